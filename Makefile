@@ -13,7 +13,7 @@ VERSION      ?= $(shell git describe --tags --always --dirty 2>/dev/null | sed '
 LDFLAGS      := -s -w -X pace-node/internal/version.Version=$(VERSION)
 PLATFORMS    := linux-amd64 linux-arm64 linux-arm windows-amd64 windows-arm64 darwin-amd64 darwin-arm64
 # These packages start no goroutines, so the race detector has nothing to find in them.
-SEQUENTIAL   := wire|identity|discovery|formation|enroll|fleet|queue|doctor|archtest|local|statedir|pack|plan
+SEQUENTIAL   := wire|identity|discovery|formation|enroll|fleet|queue|doctor|archtest|local|statedir|pack|plan|tracker
 LINT         := $(CURDIR)/build/tools/golangci-lint
 
 .PHONY: help build $(PLATFORMS) test race cover lint vet e2e test-arm page bench-page screenshots demo demo-check bench sim fuzz figures freeze docs clean vuln packages deb rpm msi pkg acceptance lint-packages test-packages

@@ -3,6 +3,7 @@ package api
 import (
 	"context"
 	"encoding/json"
+	"net/netip"
 	"time"
 
 	"pace-node/internal/executor"
@@ -77,8 +78,9 @@ type RolloutOrders interface {
 
 // ProbeRequest asks a machine for its state, before the leader plans a rollout's next step.
 type ProbeRequest struct {
-	Signer   string `json:"signer"`             // the fingerprint of the newest bundle's key
-	Revision uint64 `json:"revision,omitempty"` // a voter answers only once its state has this revision
+	Bundle   fleet.Bundle `json:"bundle"`             // the newest one
+	Signer   string       `json:"signer"`             // the fingerprint of the newest bundle's key
+	Revision uint64       `json:"revision,omitempty"` // a voter answers only once its state has this revision
 }
 
 // ProbeAnswer is a machine's state.
@@ -87,6 +89,9 @@ type ProbeAnswer struct {
 	Unable    string `json:"unable,omitempty"` // why the machine does not accept the bundle
 	CanReboot bool   `json:"can_reboot,omitempty"`
 	Unsure    bool   `json:"unsure,omitempty"` // the machine cannot read its latest attempt, so Progress may be wrong
+
+	Stored bool         `json:"stored,omitempty"` // the machine has the bundle's file
+	Subnet netip.Prefix `json:"subnet,omitzero"`  // from which the machine reaches the leader
 }
 
 // Lacks reports whether the machine certainly does not have the bundle with this serial.

@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"net"
+	"net/netip"
 
 	"pace-node/internal/api"
 	"pace-node/internal/api/server"
@@ -34,6 +35,22 @@ func (a fleetAdapter) Propose(ctx context.Context, c fleet.Command) error {
 func (a fleetAdapter) Connected(id string) bool {
 	_, err := a.Session(id)
 	return err == nil || id == a.ID()
+}
+
+func (a fleetAdapter) Source(id string) (addr netip.Addr) {
+	if id == a.ID() {
+		addr, _ = a.Network.Address()
+	} else if s, err := a.Session(id); err == nil {
+		addr = s.RemoteAddr().Addr()
+	}
+	return addr
+}
+
+func (a fleetAdapter) Subnet() netip.Prefix {
+	if s, err := a.Session(a.LeaderID()); err == nil {
+		return a.Network.Subnet(s.LocalAddr().Addr())
+	}
+	return a.Network.Subnet(a.Source(a.ID()))
 }
 
 func (a fleetAdapter) Call(ctx context.Context, id string, verb wire.Verb, payload []byte) ([]byte, error) {

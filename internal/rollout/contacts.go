@@ -10,6 +10,7 @@ import (
 	"pace-node/internal/fleet"
 	"pace-node/internal/limit"
 	"pace-node/internal/rollout/plan"
+	"pace-node/internal/rollout/tracker"
 	"pace-node/internal/wire"
 )
 
@@ -43,9 +44,10 @@ type contact struct {
 	heard     bool      // it has answered this leader at least once
 	canReboot bool
 
-	has         fleet.Bundle // the bundle that it has downloaded
-	downloading time.Time    // since when; zero if it is not
-	left        int64        // bytes that the download still needs; 0 if unknown
+	network string       // its site according to its addresses, as of the latest probe
+	site    string       // network, unless an operator's label overrides that
+	stored  string       // the digest of a bundle file that it has
+	has     fleet.Bundle // the bundle that it is ready to apply
 
 	problem    string
 	failures   int // in a row
@@ -120,6 +122,7 @@ func (l *leader) contactMachines(ctx context.Context, v *fleet.View) {
 	running := map[string]time.Duration{}
 	for m := range v.Members() {
 		c := l.contactLocked(m.ID)
+		c.site = siteOf(&m, c)
 		l.followAttemptLocked(ctx, v, m, c)
 		if c.attempt != nil && c.attempt.state == fleet.AttemptRunning {
 			running[m.ID] = time.Since(c.attempt.began)
@@ -150,6 +153,7 @@ func (l *leader) forgetOutdatedLocked(v *fleet.View) {
 	if l.newest.Bundle != v.Rollout().Newest.Bundle {
 		l.newest = v.Rollout().Newest
 		l.pushed = time.Now()
+		l.tracker.Pushed()
 		for _, c := range l.contacts {
 			c.answers = false
 			c.probed = time.Time{}
@@ -186,7 +190,7 @@ func (l *leader) facts(v *fleet.View) (facts plan.Facts, complete bool) {
 		if !connected {
 			continue
 		}
-		facts.Contacts[id] = c.describe(now)
+		facts.Contacts[id] = c.describe(now, l.tracker.Status(now, id, c.site))
 
 		if c.answers {
 			answering++
@@ -213,24 +217,24 @@ func (l *leader) unheardLocked(v *fleet.View) map[string]bool {
 	return ids
 }
 
-func (c *contact) describe(now time.Time) plan.Contact {
+func (c *contact) describe(now time.Time, download tracker.Status) plan.Contact {
 	out := plan.Contact{
-		Answers:    c.answers,
-		CanReboot:  c.canReboot,
-		Connected:  now.Sub(c.announced),
-		Idle:       now.Sub(c.ended),
-		Has:        c.has,
-		Left:       c.left,
-		Problem:    c.problem,
-		BackingOff: now.Before(c.retryAt),
-		StaleEpoch: c.staleEpoch && c.failures > excusedProbes,
+		Answers:     c.answers,
+		CanReboot:   c.canReboot,
+		Connected:   now.Sub(c.announced),
+		Idle:        now.Sub(c.ended),
+		Has:         c.has,
+		Site:        c.site,
+		Downloading: download.Downloading,
+		Left:        download.Left,
+		Queued:      download.Queued,
+		Problem:     c.problem,
+		BackingOff:  now.Before(c.retryAt),
+		StaleEpoch:  c.staleEpoch && c.failures > excusedProbes,
 	}
 	if now.Before(c.restsUntil) {
 		out.Problem = "it keeps losing its bundle, so it waits an hour. To end the wait, run: pacectl apply MACHINE"
 		out.BackingOff = true
-	}
-	if !c.downloading.IsZero() {
-		out.Downloading = max(now.Sub(c.downloading), time.Nanosecond)
 	}
 	if c.attempt != nil {
 		out.Idle = 0
@@ -258,12 +262,13 @@ func (l *leader) startProbeLocked(ctx context.Context, v *fleet.View, m fleet.Me
 // probe asks a machine how it is, and reports whether it answered.
 func (l *leader) probe(ctx context.Context, v *fleet.View, m fleet.Member) bool {
 	release := v.Rollout().Newest
-	request := api.ProbeRequest{Signer: release.Signer}
+	request := api.ProbeRequest{Bundle: release.Bundle, Signer: release.Signer}
 	if m.Role == fleet.RoleVoter {
 		request.Revision = v.Revision()
 	}
 	ctx, cancel := context.WithTimeout(ctx, probeTimeout)
 	defer cancel()
+	source := l.node.Source(m.ID)
 	answer, err := api.OrderProbe.Send(ctx, l.node, m.ID, request)
 
 	l.editContact(m.ID, func(c *contact) {
@@ -295,6 +300,13 @@ func (l *leader) probe(ctx context.Context, v *fleet.View, m fleet.Member) bool 
 			c.answers = true
 			c.heard = true
 			c.canReboot = answer.CanReboot
+			c.network = tracker.SiteOf(source, answer.Subnet)
+			c.site = siteOf(&m, c)
+			if answer.Stored {
+				c.stored = release.Digest
+			} else if c.stored == release.Digest {
+				c.stored = ""
+			}
 			c.lines.note(answer.Progress)
 			l.noteAnswerLocked(m.ID, answer)
 
@@ -341,37 +353,5 @@ func (l *leader) noteAnswerLocked(id string, answer api.ProbeAnswer) {
 	if known.State == fleet.AttemptNeedsReboot && movedOn {
 		l.contactLocked(id).attempt = nil
 		l.reportLocked(fleet.Report{ID: id, Attempt: known.Attempt, State: fleet.AttemptRunning, Rebooted: true})
-	}
-}
-
-// startDownload orders a machine to download a bundle. It sets no timeout, because each part of the file has one.
-func (l *leader) startDownload(ctx context.Context, download plan.Download) {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	l.contactLocked(download.ID).downloading = time.Now()
-
-	ctx, done := context.WithCancel(ctx)
-	l.workers.Go(func() { l.watchDownload(ctx, download.ID) })
-	l.workers.Go(func() {
-		_, err := api.OrderPrepare.Send(ctx, l.node, download.ID, download.Bundle)
-		done()
-
-		l.editContact(download.ID, func(c *contact) {
-			c.downloading = time.Time{}
-			c.left = 0
-			c.has = download.Bundle
-			if err != nil {
-				c.fail(api.ReasonOf(err))
-			}
-		})
-	})
-}
-
-// watchDownload asks a machine how far its download is, until ctx ends.
-func (l *leader) watchDownload(ctx context.Context, id string) {
-	for limit.Sleep(ctx, heartbeat) {
-		if answer, err := api.OrderLeft.Send(ctx, l.node, id, api.None{}); err == nil {
-			l.editContact(id, func(c *contact) { c.left = answer.Left })
-		}
 	}
 }

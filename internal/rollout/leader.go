@@ -9,6 +9,7 @@ import (
 	"pace-node/internal/fleet"
 	"pace-node/internal/limit"
 	"pace-node/internal/rollout/plan"
+	"pace-node/internal/rollout/tracker"
 )
 
 const (
@@ -34,15 +35,19 @@ type leader struct {
 	pushed   time.Time           // when this leader first saw newest
 	contacts map[string]*contact // by id
 	reports  []fleet.Report      // not committed yet
+
+	tracker   tracker.Tracker
+	downloads map[string]download // those that run, by machine id
 }
 
 // Lead advances the rollout for one term of leadership, which ends with ctx.
 func (s *Service) Lead(ctx context.Context) {
 	l := &leader{
-		Service:  s,
-		since:    time.Now(),
-		probing:  make(chan struct{}, parallelProbes),
-		contacts: map[string]*contact{},
+		Service:   s,
+		since:     time.Now(),
+		probing:   make(chan struct{}, parallelProbes),
+		contacts:  map[string]*contact{},
+		downloads: map[string]download{},
 	}
 	s.leader.Store(l)
 	defer s.clearHealth()
@@ -103,9 +108,7 @@ func (l *leader) step(ctx context.Context) (busy bool, err error) {
 
 	next := plan.Next(v, facts)
 	l.showHealth(v, facts, next)
-	for _, download := range next.Download {
-		l.startDownload(ctx, download)
-	}
+	l.stepDownloads(ctx, v, next.Download)
 
 	switch {
 	case l.hasBadNews():

@@ -73,11 +73,15 @@ func (s *Service) Probe(ctx context.Context, request api.ProbeRequest) (api.Prob
 		return api.ProbeAnswer{}, errors.New("it is behind the other voters")
 	}
 	unable := s.cfg.Signers.Refusal(request.Signer)
+	stored := s.store.Lists(fileOf(request.Bundle))
+	subnet := s.node.Subnet()
 
 	s.own.mu.Lock()
 	defer s.own.mu.Unlock()
 	answer := api.ProbeAnswer{Progress: s.own.progress, Unable: unable, CanReboot: s.runner.CanReboot()}
 	answer.Unsure = s.own.unknown != nil
+	answer.Stored = stored
+	answer.Subnet = subnet
 	s.own.probed = &request
 	s.own.told = answer
 	s.own.recordReplaced = false

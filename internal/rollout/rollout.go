@@ -13,6 +13,7 @@ import (
 	"context"
 	"encoding/json"
 	"log/slog"
+	"net/netip"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -38,6 +39,10 @@ type Node interface {
 	Propose(context.Context, fleet.Command) error
 	// Connected reports whether id is this machine, or there is a session with that machine.
 	Connected(id string) bool
+	// Source returns the address from which a machine, which may be this one, is connected.
+	Source(id string) netip.Addr
+	// Subnet returns the subnet from which this machine reaches the leader, or the zero value.
+	Subnet() netip.Prefix
 	// StaleEpoch returns the ids of the machines that have not followed the fleet's last recovery.
 	StaleEpoch() map[string]bool
 	// Clones returns the ids of the members whose key several running machines use.

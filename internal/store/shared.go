@@ -14,6 +14,14 @@ import (
 // PartSize is the most bytes of a file that travel in one request or answer.
 const PartSize = 256 << 10
 
+// A part shares its connection with the leader's orders, and its link with a whole site. Both wait while it travels,
+// and an interrupted part is lost. So a download sizes its parts to take about partTime.
+const (
+	partTime    = 1500 * time.Millisecond
+	minPartSize = 8 << 10 // also the size of the first part
+	partGrowth  = 4       // the largest factor from one part to the next
+)
+
 // Shared is a store of large files that every member may read, such as bundles.
 // Its files travel in parts, and a receiver asks only for the chunks that it lacks.
 type Shared struct {
@@ -145,17 +153,34 @@ func (s *Shared) downloadFrom(ctx context.Context, source string, f File) error 
 	}
 
 	defer s.downloadLeft.Store(0)
-	for offset, size := transfer.Wanted(); size > 0; offset, size = transfer.Wanted() {
+	for maxSize := int64(minPartSize); transfer.Left() > 0; {
 		s.downloadLeft.Store(transfer.Left())
+		offset, size := transfer.wanted(maxSize)
+
+		asked := time.Now()
 		data, err := s.ask(ctx, source, Part{File: f, Offset: offset, Size: size})
 		if err != nil {
 			return err
 		}
-		if err := transfer.Add(offset, data); err != nil {
+		maxSize = nextPartSize(maxSize, size, time.Since(asked))
+
+		if int64(len(data)) != size {
+			return errMismatch
+		}
+		if err := transfer.add(data); err != nil {
 			return err
 		}
 	}
 	return transfer.Complete()
+}
+
+// nextPartSize returns the new limit for a part, after one with size bytes has arrived under the limit maxSize.
+func nextPartSize(maxSize, size int64, took time.Duration) int64 {
+	fits := size * int64(partTime) / int64(max(took, time.Millisecond))
+	if took < partTime { // A part may be short because of where its chunks end. That says nothing against the limit.
+		fits = max(fits, maxSize)
+	}
+	return max(min(fits, partGrowth*maxSize, PartSize), minPartSize)
 }
 
 // expect keeps a file from being deleted before the fleet's state names it. Only one file is protected at a time, so

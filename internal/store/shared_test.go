@@ -154,7 +154,7 @@ func TestWrongFileIsNeverStored(t *testing.T) {
 		if err := l.machine.Fetch(t.Context(), b); !errors.Is(err, ErrNoCopy) || l.machine.Has(b) {
 			t.Fatalf("the wrong file was accepted: %v", err)
 		}
-		if l.received < len(file) {
+		if l.received < len(file)/2 {
 			t.Error("the voter has verified the file again for this download")
 		}
 

@@ -94,6 +94,18 @@ func (s *folder) path(name string) string { return filepath.Join(s.cfg.Dir, name
 // Has reports whether the store has f, and has not found it damaged. It rarely reads the file.
 func (s *folder) Has(f File) bool { return s.verify(f, verifyAtRest) }
 
+// Lists is like Has, but never reads the file. So it misses damage that no verification has found yet.
+func (s *folder) Lists(f File) bool {
+	if !isDigest(f.Digest) {
+		return false
+	}
+	s.mu.Lock()
+	defer s.mu.Unlock()
+
+	_, err := os.Stat(s.path(f.Digest))
+	return err == nil && !s.records[f.Digest].damaged
+}
+
 // verify reports whether the store has an undamaged copy of f. It reads the file unless it has done so within maxAge.
 // A damaged file stays until it is replaced, because most of its chunks are still good.
 func (s *folder) verify(f File, maxAge time.Duration) bool {

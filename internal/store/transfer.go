@@ -6,6 +6,7 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
+	"strings"
 
 	"pace-node/internal/api"
 	"pace-node/internal/statedir"
@@ -25,6 +26,8 @@ const (
 // ErrInterrupted means that a part does not continue the transfer. The sender must begin again.
 var ErrInterrupted = api.Busy("the transfer of the bundle was interrupted", "Push again.")
 
+var errMismatch = api.Refuse("the bundle does not match its digest", "Push again.")
+
 // Transfer is a file that is being put together. It is not safe for concurrent use.
 type Transfer struct {
 	File File
@@ -32,6 +35,7 @@ type Transfer struct {
 	store   *Shared
 	path    string // until the file is complete
 	missing []chunk
+	head    []byte // the start of the first missing chunk, if a part has ended inside it
 }
 
 // BeginUpload starts a transfer whose sender brings the parts. chunks is from ListChunks.
@@ -118,10 +122,14 @@ func (s *Shared) copyChunks(to io.WriterAt, wanted []chunk, name string) (missin
 		offsets[c.id] = c.offset
 	}
 
+	isPartial := strings.HasSuffix(name, partialSuffix)
 	buffer := make([]byte, maxChunk)
 	for _, c := range wanted {
 		data := buffer[:c.size]
 		offset, found := offsets[c.id]
+		if !found && isPartial { // The holes in an unfinished file move the cuts next to them.
+			offset, found = c.offset, true
+		}
 		if found {
 			_, err := source.ReadAt(data, offset)
 			found = err == nil && idOf(data) == c.id // The disk may have damaged it since.
@@ -138,14 +146,18 @@ func (s *Shared) copyChunks(to io.WriterAt, wanted []chunk, name string) (missin
 
 // Wanted returns the next part to add, or the size 0 if nothing is missing.
 // A part may span chunks that are there already, because a request for each gap would take longer.
-func (t *Transfer) Wanted() (offset, size int64) {
+func (t *Transfer) Wanted() (offset, size int64) { return t.wanted(PartSize) }
+
+// wanted is Wanted for a part of at most maxSize bytes. The part ends inside a chunk only if no chunk fits.
+func (t *Transfer) wanted(maxSize int64) (offset, size int64) {
 	if len(t.missing) == 0 {
 		return 0, 0
 	}
 
-	offset = t.missing[0].offset
+	offset = t.missing[0].offset + int64(len(t.head))
+	size = maxSize
 	for _, c := range t.missing {
-		if c.end()-offset > PartSize {
+		if c.end()-offset > maxSize {
 			break
 		}
 		size = c.end() - offset
@@ -158,36 +170,59 @@ func (t *Transfer) Left() (total int64) {
 	for _, c := range t.missing {
 		total += c.size
 	}
-	return total
+	return total - int64(len(t.head))
 }
 
-// Add writes the part that Wanted has asked for.
+// Add verifies and writes the part that Wanted has asked for.
 func (t *Transfer) Add(offset int64, part []byte) error {
-	if wantedOffset, size := t.Wanted(); offset != wantedOffset || int64(len(part)) != size {
+	if wantedOffset, size := t.Wanted(); offset != wantedOffset || int64(len(part)) != size || size == 0 {
 		return ErrInterrupted
+	}
+	return t.add(part)
+}
+
+// add takes the part that wanted has asked for. It writes each chunk that is now whole, up to the first wrong one.
+func (t *Transfer) add(part []byte) error {
+	start := t.missing[0].offset
+	data := part
+	if len(t.head) > 0 {
+		data = append(t.head, part...)
+	}
+
+	t.head = nil
+	if t.missing[0].size > int64(len(data)) {
+		t.head = data
+		return nil
 	}
 
 	file, err := os.OpenFile(t.path, os.O_WRONLY, 0)
 	if err != nil {
 		return err
 	}
-	_, err = file.WriteAt(part, offset)
+
+	var mismatch error
+	for err == nil && len(t.missing) > 0 && t.missing[0].end()-start <= int64(len(data)) {
+		next := t.missing[0]
+		content := data[next.offset-start : next.end()-start]
+		if idOf(content) != next.id {
+			mismatch = errMismatch
+			break
+		}
+		_, err = file.WriteAt(content, next.offset)
+		t.missing = t.missing[1:]
+	}
+
 	if err := errors.Join(err, file.Close()); err != nil {
 		_ = os.Remove(t.path) // It may have filled the disk, and then a voter cannot write the fleet's log.
 		return err
 	}
-
-	end := offset + int64(len(part))
-	for len(t.missing) > 0 && t.missing[0].end() <= end {
-		t.missing = t.missing[1:]
-	}
-	return nil
+	return mismatch
 }
 
 // Complete verifies the file, and gives it its name durably.
 func (t *Transfer) Complete() error {
 	if err := checkDigest(t.path, t.File.Digest); errors.Is(err, errWrongDigest) {
-		return api.Refuse("the bundle does not match its digest", "Push again.")
+		return errMismatch
 	} else if err != nil {
 		return err
 	}

@@ -16,6 +16,8 @@ type Network interface {
 	Dial(ctx context.Context, network, addr string) (net.Conn, error)
 	// Address returns the address to advertise, or false if this machine has none.
 	Address() (netip.Addr, bool)
+	// Subnet returns the subnet of one of this machine's addresses, or the zero value if that is unknown.
+	Subnet(addr netip.Addr) netip.Prefix
 }
 
 // SeedFinder is a Network that can ask DNS for seeds: the addresses at which a new machine finds its fleet.
@@ -77,6 +79,17 @@ func (s SystemNetwork) Address() (netip.Addr, bool) {
 		return netip.Addr{}, false
 	}
 	return AdvertiseAddress(choices, route)
+}
+
+// Subnet implements Network.
+func (s SystemNetwork) Subnet(addr netip.Addr) netip.Prefix {
+	all, _ := net.InterfaceAddrs()
+	for _, own := range all {
+		if prefix, err := netip.ParsePrefix(own.String()); err == nil && prefix.Addr() == addr.WithZone("") {
+			return prefix.Masked()
+		}
+	}
+	return netip.Prefix{}
 }
 
 // Addresses implements AddressLister. IPv4 comes first.

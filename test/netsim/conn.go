@@ -18,6 +18,8 @@ type half struct {
 	buf  []byte
 	fin  bool // the writer closed
 	dead bool // the reader closed: what is written goes nowhere
+
+	inTransit int // how many bytes at the end of buf are still crossing a Link
 }
 
 func newHalf(mu *sync.Mutex) *half {
@@ -98,14 +100,14 @@ func (c *streamConn) Read(b []byte) (int, error) {
 		case len(b) == 0:
 			return 0, nil
 		case c.unreachable(), c.net.frozen[c.local.Addr()], c.net.frozen[c.remote.Addr()]:
-		case len(c.in.buf) > 0:
-			n := copy(b, c.in.buf)
+		case len(c.in.buf) > c.in.inTransit:
+			n := copy(b, c.in.buf[:len(c.in.buf)-c.in.inTransit])
 			if c.in.buf = c.in.buf[n:]; len(c.in.buf) == 0 {
 				c.in.buf = nil // frees the array
 			}
 			c.in.cond.Broadcast()
 			return n, nil
-		case c.in.fin:
+		case c.in.fin && len(c.in.buf) == 0:
 			return 0, io.EOF
 		}
 		c.in.cond.Wait()
@@ -130,6 +132,7 @@ func (c *streamConn) Write(b []byte) (int, error) {
 		if room := min(streamBuffer-len(c.out.buf), len(b)-n); room > 0 {
 			c.out.buf = append(c.out.buf, b[n:n+room]...)
 			n += room
+			c.crossLink(room)
 			c.out.cond.Broadcast()
 			continue
 		}

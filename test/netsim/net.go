@@ -28,6 +28,7 @@ type Net struct {
 	names     map[string]netip.Addr
 	separated func(a, b netip.Addr) bool
 	dropped   func(from netip.Addr, to netip.AddrPort) bool
+	route     func(from, to netip.Addr) *Link
 	frozen    map[netip.Addr]bool
 	absent    map[netip.Addr]bool // addresses that their machine does not have yet
 	changed   chan struct{}       // closed and replaced on each change, to wake dialers

@@ -127,6 +127,9 @@ func (n network) Addresses() []netip.Addr {
 	return []netip.Addr{n.addr}
 }
 
+// Subnet puts each 250 machines on a subnet of their own: see Addr.
+func (network) Subnet(addr netip.Addr) netip.Prefix { return netip.PrefixFrom(addr, 24).Masked() }
+
 func (n network) WatchLinks(ctx context.Context, changed func()) error {
 	for {
 		select {

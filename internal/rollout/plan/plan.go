@@ -43,6 +43,8 @@ type Contact struct {
 	Has         fleet.Bundle  // it has downloaded this bundle, and is ready to apply it
 	Downloading time.Duration // for how long; 0 if it is not downloading
 	Left        int64         // bytes that the download still needs; 0 if unknown
+	Site        string        // names the machines with which it shares a link
+	Queued      time.Duration // for how long downloads at its site have had to queue; 0 if it is downloading
 	Problem     string        // why its last probe, download or start failed
 	BackingOff  bool          // it is too early to retry after Problem
 	StaleEpoch  bool          // Problem is that it keeps refusing this leader, as after a recovery

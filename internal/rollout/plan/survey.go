@@ -11,8 +11,6 @@ import (
 const (
 	// slowDownload is how long other machines wait for one machine's download.
 	slowDownload = 10 * time.Second
-	// stuckDownload is how long the end of the rollout waits for it.
-	stuckDownload = 10 * time.Minute
 	// helperWait is how long after a push the rollout waits for a machine's secrets and helper files.
 	helperWait = 30 * time.Second
 )
@@ -74,12 +72,14 @@ func (m *machine) isLearner() bool { return m.Role == fleet.RoleLearner }
 func (m *machine) ready() bool { return m.Has == m.wants && !m.needsHelper }
 
 // imminent reports whether the machine can start in a moment, so that it keeps its position in the queue.
-func (m *machine) imminent() bool { return m.expected() && m.Downloading < slowDownload }
+// Machines at a slow site are not imminent, so they reserve no slots that other sites could use.
+func (m *machine) imminent() bool {
+	slow := m.Has != m.wants && max(m.Downloading, m.Queued) >= slowDownload
+	return m.expected() && !slow
+}
 
 // expected reports whether the machine will probably become ready without an operator's help.
-func (m *machine) expected() bool {
-	return m.ready() || (m.Problem == "" && m.Downloading < stuckDownload)
-}
+func (m *machine) expected() bool { return m.ready() || m.Problem == "" }
 
 // skippedByHold reports whether an operator's hold lets other machines go ahead of m's open attempt.
 // A canary is skipped only while it answers and apply still runs. In any other state, the bundle may have broken it.

@@ -1,0 +1,124 @@
+package rollout
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"time"
+
+	"pace-node/internal/api"
+	"pace-node/internal/fleet"
+	"pace-node/internal/limit"
+	"pace-node/internal/rollout/plan"
+	"pace-node/internal/rollout/tracker"
+)
+
+// This file runs downloads on the leader. Package plan says which machines need a bundle, and package tracker says
+// which of them may download it now.
+
+// Reasons why the leader cancels a download.
+var (
+	errRequeued = errors.New("the download has to make room")
+	errStuck    = fmt.Errorf("cannot download the bundle: nothing has arrived for %s", tracker.StuckAfter)
+)
+
+// download is the leader's request to one machine to download a bundle.
+type download struct {
+	bundle fleet.Bundle
+	cancel context.CancelCauseFunc
+}
+
+// siteOf returns the name of a machine's site. c is the leader's contact with that machine.
+func siteOf(m *fleet.Member, c *contact) string {
+	return cmp.Or(m.Assigned[tracker.SiteLabel], c.network)
+}
+
+// stepDownloads starts those of the wanted downloads that have room, and cancels those that hold up others.
+func (l *leader) stepDownloads(ctx context.Context, v *fleet.View, wanted []plan.Download) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+
+	requests := make([]tracker.Request, len(wanted))
+	for i, d := range wanted {
+		requests[i] = tracker.Request{ID: d.ID, Bundle: d.Bundle}
+	}
+	var machines map[string]tracker.Machine
+	if len(requests) > 0 { // Most steps of a large fleet have none.
+		machines = l.answeringLocked(v)
+	}
+
+	step := l.tracker.Next(time.Now(), machines, requests)
+	for _, d := range step.Start {
+		l.startDownloadLocked(ctx, d)
+	}
+	for _, id := range step.Yield {
+		l.downloads[id].cancel(errRequeued)
+	}
+	for _, id := range step.Stuck {
+		l.downloads[id].cancel(errStuck)
+	}
+
+	for _, d := range l.downloads {
+		if r := v.Rollout(); d.bundle != r.Newest.Bundle && d.bundle != r.LastGood.Bundle { // A push has replaced it.
+			d.cancel(errRequeued)
+		}
+	}
+}
+
+// answeringLocked describes the machines that answer, by id.
+func (l *leader) answeringLocked(v *fleet.View) map[string]tracker.Machine {
+	machines := make(map[string]tracker.Machine, len(l.contacts))
+	for m := range v.Members() {
+		if c := l.contacts[m.ID]; c != nil && c.answers {
+			machines[m.ID] = tracker.Machine{ID: m.ID, Site: c.site, Voter: m.Role == fleet.RoleVoter, Stored: c.stored}
+		}
+	}
+	return machines
+}
+
+// startDownloadLocked has a machine get ready for its attempt. There is no timeout, because a link may be very slow.
+func (l *leader) startDownloadLocked(ctx context.Context, d tracker.Download) {
+	ctx, cancel := context.WithCancelCause(ctx)
+	l.downloads[d.ID] = download{bundle: d.Bundle, cancel: cancel}
+	if c := l.contactLocked(d.ID); c.stored != d.Bundle.Digest { // A learner keeps only its latest download.
+		c.stored = ""
+		c.has = fleet.Bundle{}
+	}
+
+	l.workers.Go(func() { l.watchDownload(ctx, d.ID) })
+	l.workers.Go(func() {
+		_, err := api.OrderPrepare.Send(ctx, l.node, d.ID, d.Bundle)
+		if err != nil {
+			err = cmp.Or(context.Cause(ctx), err)
+		}
+		cancel(nil)
+		l.endDownload(d, err)
+	})
+}
+
+func (l *leader) endDownload(d tracker.Download, err error) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	defer l.wakeLeader.Send()
+
+	delete(l.downloads, d.ID)
+	l.tracker.End(d.ID)
+
+	switch c := l.contactLocked(d.ID); {
+	case err == nil:
+		c.has = d.Bundle
+		c.stored = d.Bundle.Digest
+	case !errors.Is(err, errRequeued):
+		c.fail(api.ReasonOf(err))
+	}
+}
+
+// watchDownload asks a machine how far its download is, until ctx ends.
+func (l *leader) watchDownload(ctx context.Context, id string) {
+	for limit.Sleep(ctx, tracker.ProgressInterval) {
+		if answer, err := api.OrderLeft.Send(ctx, l.node, id, api.None{}); err == nil {
+			l.editContact(id, func(*contact) { l.tracker.Progress(time.Now(), id, answer.Left) })
+		}
+	}
+}

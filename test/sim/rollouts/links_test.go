@@ -1,0 +1,121 @@
+package rollouts
+
+import (
+	"context"
+	"net/netip"
+	"slices"
+	"testing"
+	"time"
+
+	"pace-node/internal/api"
+	"pace-node/internal/host/process"
+	"pace-node/internal/node"
+	"pace-node/internal/rollout/plan"
+	"pace-node/test/netsim"
+	"pace-node/test/sim"
+)
+
+const largeSize = 400_000
+
+// large is a change that needs 20 seconds to cross a branch's link.
+var large = change{name: "large", padding: largeSize}
+
+// branch is a subnet of learners behind a thin link.
+type branch struct {
+	*site
+	learners []*host
+	link     netsim.Link // into the branch
+}
+
+var branchSubnet = netip.PrefixFrom(sim.Addr(250), 24).Masked()
+
+func commandsSucceed(c *node.Config) {
+	c.Bundles.RunProcess = func(context.Context, process.Command) (process.Result, error) {
+		return process.Result{}, nil
+	}
+}
+
+func (s *site) addBranch(learners int) *branch {
+	b := &branch{site: s, link: netsim.Link{BytesPerSecond: largeSize / 20}}
+	for i := range learners {
+		h := &host{site: s}
+		h.Machine = s.New(commandsSucceed, h.configure, role("branch"))
+		h.Addr = sim.Addr(250 + i)
+		s.hosts = append(s.hosts, h)
+		h.Start()
+		b.learners = append(b.learners, s.enroll(s.trust(h)))
+	}
+	b.route(nil)
+	return b
+}
+
+// route sends traffic into the branch over its link. slower may name another link for a path, or be nil.
+func (b *branch) route(slower func(from, to netip.Addr) *netsim.Link) {
+	b.TCP.Route(func(from, to netip.Addr) *netsim.Link {
+		if slower != nil && slower(from, to) != nil {
+			return slower(from, to)
+		}
+		if branchSubnet.Contains(to) && !branchSubnet.Contains(from) {
+			return &b.link
+		}
+		return nil
+	})
+}
+
+// isolate keeps the branch's machines from reaching each other.
+func (b *branch) isolate() {
+	b.TCP.Firewall(func(from netip.Addr, to netip.AddrPort) bool {
+		return branchSubnet.Contains(from) && branchSubnet.Contains(to.Addr())
+	})
+}
+
+// wantCopies checks that at most so many copies of the large change have crossed the link, with all other traffic.
+func (b *branch) wantCopies(most float64) {
+	b.Helper()
+	copies := float64(b.link.Carried()) / largeSize
+	b.Logf("%.2f copies crossed the link", copies)
+	if copies < 1 || copies > most {
+		b.Errorf("want 1 to %.1f copies", most)
+	}
+}
+
+func TestThinLinkStaysUsableAndDelaysNoOtherSite(t *testing.T) {
+	run(t, 1, 0, func(s *site) {
+		b := s.addBranch(10) // They have been connected longest, so they are first in line.
+		b.isolate()
+		near := []*host{s.add(), s.add(), s.add()}
+		s.push(large)
+
+		s.wantState(plan.UpToDate, near...)
+		hasRun := func(h *host) bool { return h.installed() != "" }
+		s.Equal(slices.ContainsFunc(b.learners[2:], hasRun), false)
+
+		// A command takes a few requests, and the test lets one through in each second.
+		command := s.pacectl("run", "role=branch", "--key="+s.key.File, "--", "true")
+		s.until(15*time.Second, command.hasExited)
+		s.wantExit(command, 0)
+
+		s.always = func() {
+			for _, m := range s.leader().Fleet().Members {
+				if m.Status == api.Offline || m.Configuration.NeedsAttention() {
+					s.Fatalf("%s is %v and %s: %s", m.Name, m.Status, m.Configuration, m.ConfigurationError)
+				}
+			}
+		}
+		s.wantProgress(plan.Done)
+		s.wantState(plan.UpToDate, s.hosts...)
+		b.wantCopies(11)
+	})
+}
+
+func TestVerySlowDownloadIsNotStuck(t *testing.T) {
+	run(t, 1, 0, func(s *site) {
+		b := s.addBranch(1)
+		b.link.BytesPerSecond = 2000
+		s.push(change{name: "huge", padding: 12 * 60 * b.link.BytesPerSecond})
+
+		s.wait(11 * time.Minute)
+		s.Equal(s.leader().Fleet().Rollout.Done, false)
+		s.wantState(plan.UpToDate, s.hosts...)
+	})
+}
