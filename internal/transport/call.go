@@ -78,7 +78,7 @@ func Subscribe(
 	if answer, err = read(wire.StatusOK); err != nil {
 		stop()
 		if session != nil && ctx.Err() != nil {
-			session.suspect()
+			session.Suspect()
 		}
 		return nil, nil, nil, err
 	}

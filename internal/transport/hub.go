@@ -8,6 +8,7 @@ import (
 	"slices"
 	"sync"
 	"sync/atomic"
+	"time"
 
 	"pace-node/internal/identity"
 )
@@ -216,7 +217,10 @@ func (h *Hub) Count() map[string]int {
 
 func (h *Hub) newSession(conn keyConn, dialed string) *Session {
 	mux := newMux(h.ctx, conn, dialed != "")
-	return &Session{hub: h, mux: mux, key: conn.key, remote: addrPort(conn.RemoteAddr()), dialed: dialed}
+	return &Session{
+		hub: h, mux: mux, socket: conn.socket, opened: time.Now(),
+		key: conn.key, remote: addrPort(conn.RemoteAddr()), dialed: dialed,
+	}
 }
 
 // start registers a session and runs it. It uses a new goroutine to save memory: the TLS handshake has grown the

@@ -22,6 +22,7 @@ const (
 
 const (
 	// DeadPeerTimeout is how long a connection survives while the other machine is unreachable.
+	// On a quiet session, it counts from the next frame that is sent; see Session.SetQuiet.
 	DeadPeerTimeout = 20 * time.Second
 
 	dialTimeout          = 10 * time.Second

@@ -20,6 +20,8 @@ import (
 type Session struct {
 	hub    *Hub
 	mux    *mux
+	socket net.Conn
+	opened time.Time
 	peer   *peer
 	id     uint64
 	key    identity.PublicKey
@@ -30,6 +32,9 @@ type Session struct {
 	handlers sync.WaitGroup
 	pinging  atomic.Bool
 	hello    atomic.Pointer[greeting]
+
+	quiet      atomic.Bool  // see SetQuiet
+	heardAfter atomic.Int64 // the time.Duration from opened until the latest frame arrived
 
 	// Only the reading goroutine uses these.
 	frames   limit.Bucket
@@ -122,9 +127,9 @@ func (s *Session) ping(timeout time.Duration) {
 	}
 }
 
-// suspect pings the peer in the background, after a request got no answer in time.
+// Suspect pings the peer in the background, and closes the session unless it responds within pingTimeout.
 // TCP keep-alive cannot detect a frozen process, because its kernel still answers.
-func (s *Session) suspect() {
+func (s *Session) Suspect() {
 	if s.pinging.CompareAndSwap(false, true) {
 		s.hub.spawn(func() {
 			defer s.pinging.Store(false)
@@ -152,6 +157,7 @@ func (s *Session) receive() error {
 	if err != nil {
 		return err
 	}
+	s.heardAfter.Store(int64(time.Since(s.opened)))
 	if s.nonMember() && !s.frames.Take(time.Now(), nonMemberFrames) {
 		return refuseFlood
 	}

@@ -81,7 +81,8 @@ func peerKey(state tls.ConnectionState) (key identity.PublicKey, err error) {
 // keyConn is a TLS connection whose peer has proven its key.
 type keyConn struct {
 	*tls.Conn
-	key identity.PublicKey
+	key    identity.PublicKey
+	socket net.Conn // the connection under TLS
 }
 
 // Close skips the closing TLS alert, which blocks if the peer does not read.
@@ -110,25 +111,5 @@ func handshake(ctx context.Context, raw net.Conn, side tlsSide, config *tls.Conf
 
 	limited.reader.N = math.MaxInt64
 	key, err := peerKey(conn.ConnectionState())
-	return keyConn{Conn: conn, key: key}, err
-}
-
-// enableKeepAlive makes the kernel enforce DeadPeerTimeout, so that an idle connection never wakes this process.
-// If a system lacks an option, its own longer timeout applies.
-func enableKeepAlive(conn net.Conn) {
-	tcp, ok := conn.(*net.TCPConn)
-	if !ok {
-		return
-	}
-
-	const (
-		idle   = DeadPeerTimeout / 2
-		probes = 5
-	)
-	_ = tcp.SetKeepAliveConfig(net.KeepAliveConfig{Enable: true, Idle: idle, Interval: idle / probes, Count: probes})
-
-	// Keep-alive probes are not sent while data is unacknowledged, so retransmissions need their own timeout.
-	if raw, err := tcp.SyscallConn(); err == nil {
-		_ = raw.Control(func(fd uintptr) { _ = setRetransmitTimeout(fd, DeadPeerTimeout) })
-	}
+	return keyConn{Conn: conn, key: key, socket: raw}, err
 }

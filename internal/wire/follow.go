@@ -8,12 +8,13 @@ const (
 	PushSnapshot PushKind = iota + 1
 	PushCommand
 	PushHeartbeat
+	PushShortHeartbeat
 )
 
 // ReadPushKind returns the kind of an encoded push.
 func ReadPushKind(b []byte) (PushKind, error) {
 	r := &reader{rest: b}
-	if kind := PushKind(r.u8()); kind >= PushSnapshot && kind <= PushHeartbeat {
+	if kind := PushKind(r.u8()); kind >= PushSnapshot && kind <= PushShortHeartbeat {
 		return kind, nil
 	}
 	return 0, ErrMalformed
@@ -108,6 +109,24 @@ func DecodeHeartbeat(b []byte) (Heartbeat, error) {
 		SilentMS:       r.u64(),
 		Digest:         optional(r.optional32()),
 	})
+}
+
+// ShortHeartbeat repeats the stream's previous Heartbeat with a new time, and without its digest.
+// It is most of what an idle learner receives, so every byte counts.
+type ShortHeartbeat struct {
+	WallMS uint64 // the voter's clock, in Unix milliseconds
+}
+
+// Append encodes the push.
+func (h *ShortHeartbeat) Append(dst []byte) []byte {
+	return appendFields(dst, uint8(PushShortHeartbeat), h.WallMS)
+}
+
+// DecodeShortHeartbeat is the inverse of Append.
+func DecodeShortHeartbeat(b []byte) (ShortHeartbeat, error) {
+	r := &reader{rest: b}
+	r.require(PushKind(r.u8()) == PushShortHeartbeat)
+	return finishGrowing(r, ShortHeartbeat{WallMS: r.u64()})
 }
 
 // RaftStreamHeader starts each connection between voters.

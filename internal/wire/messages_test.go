@@ -16,7 +16,7 @@ type format struct {
 }
 
 // growing names the formats to which a later version may add fields. None of them is signed.
-var growing = []string{"snapshot", "command", "heartbeat", "error of a later version"}
+var growing = []string{"snapshot", "command", "heartbeat", "short heartbeat", "error of a later version"}
 
 // changes lists replacements by field number.
 type changes map[int][]any
@@ -91,6 +91,10 @@ func formats() map[string]format {
 		"heartbeat": {
 			recode(DecodeHeartbeat, (*Heartbeat).Append),
 			[]any{uint8(3), u64(4), "c", u64(5), "l", "l:1", u64(6), u64(7), u64(8), key}, changes{5: {"l"}, 9: {"x"}},
+		},
+		"short heartbeat": {
+			recode(DecodeShortHeartbeat, (*ShortHeartbeat).Append),
+			[]any{uint8(4), u64(7)}, changes{0: {uint8(3)}},
 		},
 		"raft header": {
 			recode(DecodeRaftStreamHeader, (*RaftStreamHeader).Append),

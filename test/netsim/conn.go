@@ -37,7 +37,9 @@ type streamConn struct {
 	err           error // set once: closed here, or reset
 	peerOff       bool  // the other machine lost its power
 	read, write   streamDeadline
-	keepAlive     *time.Timer // runs while the peer is unreachable
+	peerForgot    bool           // the other end timed out or restarted, and answers any packet with a reset
+	keepAlive     streamDeadline // runs while the peer is unreachable
+	idleTimeout   time.Duration  // see SetKeepAliveConfig
 }
 
 // streamDeadline is a deadline, and the timer that wakes a blocked call.
@@ -48,24 +50,48 @@ type streamDeadline struct {
 
 func (d *streamDeadline) passed() bool { return !d.at.IsZero() && !time.Now().Before(d.at) }
 
-// unreachable reports whether the peer is off or partitioned. The caller holds net.mu.
+// unreachable reports whether the peer is off, partitioned or has lost the connection. The caller holds net.mu.
 func (c *streamConn) unreachable() bool {
-	return c.peerOff || c.net.apart(c.local.Addr(), c.remote.Addr())
+	return c.peerOff || c.peerForgot || c.net.apart(c.local.Addr(), c.remote.Addr())
 }
 
-// updateKeepAlive imitates TCP keep-alive as package transport configures it. The caller holds net.mu.
+// SetKeepAliveConfig is like that of net.TCPConn. The default is to give up after transport.DeadPeerTimeout.
+func (c *streamConn) SetKeepAliveConfig(config net.KeepAliveConfig) error {
+	c.net.mu.Lock()
+	defer c.net.mu.Unlock()
+	c.idleTimeout = config.Idle + time.Duration(config.Count)*config.Interval
+	c.updateKeepAlive()
+	return nil
+}
+
+// updateKeepAlive imitates how the kernel notices a lost peer. The caller holds net.mu.
+// An end that sends data or frequent probes notices it soon. A quiet end notices nothing until its idleTimeout.
 func (c *streamConn) updateKeepAlive() {
-	switch {
-	case c.unreachable() && c.keepAlive == nil:
-		c.keepAlive = time.AfterFunc(transport.DeadPeerTimeout, func() {
-			c.net.mu.Lock()
-			defer c.net.mu.Unlock()
-			c.fail(syscall.ETIMEDOUT)
-			c.peer.fail(syscall.ETIMEDOUT)
-		})
-	case !c.unreachable() && c.keepAlive != nil:
-		c.keepAlive.Stop()
-		c.keepAlive = nil
+	timeout := c.idleTimeout
+	sends := len(c.out.buf) > 0 || timeout <= transport.DeadPeerTimeout
+	if sends {
+		timeout = transport.DeadPeerTimeout
+	}
+
+	switch due := time.Now().Add(timeout); {
+	case !c.unreachable():
+		c.keepAlive.stop()
+		c.keepAlive = streamDeadline{}
+	case sends && c.peerForgot && !c.net.apart(c.local.Addr(), c.remote.Addr()):
+		c.fail(syscall.ECONNRESET)
+	case c.keepAlive.timer == nil || due.Before(c.keepAlive.at):
+		c.keepAlive.stop()
+		c.keepAlive = streamDeadline{at: due, timer: time.AfterFunc(timeout, c.timeOut)}
+	}
+}
+
+func (c *streamConn) timeOut() {
+	c.net.mu.Lock()
+	defer c.net.mu.Unlock()
+	c.fail(syscall.ETIMEDOUT)
+	c.peer.peerForgot = true
+	if c.peer.err == nil {
+		c.peer.updateKeepAlive()
 	}
 }
 
@@ -119,6 +145,9 @@ func (c *streamConn) Write(b []byte) (int, error) {
 	c.net.mu.Lock()
 	defer c.net.mu.Unlock()
 	for n := 0; ; {
+		if n > 0 && c.err == nil {
+			c.updateKeepAlive()
+		}
 		switch {
 		case c.err != nil:
 			return n, opError("write", c.local, c.remote, c.err)

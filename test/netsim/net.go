@@ -57,7 +57,7 @@ func (n *Net) Name(name string, addr netip.Addr) {
 }
 
 // Partition separates the addresses for which f is true; nil ends the partition. f must be symmetric.
-// A separated connection delays its data, and fails after transport.DeadPeerTimeout.
+// A separated connection delays its data, and fails after transport.DeadPeerTimeout, or later if it is quiet.
 func (n *Net) Partition(f func(a, b netip.Addr) bool) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
@@ -136,11 +136,12 @@ func (n *Net) notify() {
 	}
 }
 
-// powerOn resets the connections that addr had before Vanish. The caller holds mu.
+// powerOn makes addr answer with a reset on the connections that it had before Vanish. The caller holds mu.
 func (n *Net) powerOn(addr netip.Addr) {
 	for c := range n.conns {
 		if c.peerOff && c.remote.Addr() == addr {
-			c.fail(syscall.ECONNRESET)
+			c.peerForgot = true
+			c.updateKeepAlive()
 		}
 	}
 }

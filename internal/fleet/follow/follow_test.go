@@ -2,6 +2,7 @@ package follow
 
 import (
 	"bytes"
+	"context"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -185,6 +186,29 @@ func TestFleetWithoutALeaderCausesFewDials(t *testing.T) {
 		}
 		if time.Sleep(10 * time.Minute); q.v0.dials.Load() > 20 {
 			q.Errorf("%d dials", q.v0.dials.Load())
+		}
+	})
+}
+
+func TestHeartbeatIsShortUnlessSomethingHasChanged(t *testing.T) {
+	simulate(t, 1, func(q *testFleet, _ *Learner) {
+		follower, _ := q.v0.Begin("self", wire.FollowRequest{Revision: q.v0.view.Revision()})
+		q.stop()
+
+		var kinds []wire.PushKind
+		ctx, cancel := context.WithTimeout(context.Background(), 4*HeartbeatEvery+time.Second)
+		defer cancel()
+		_ = follower.Run(ctx, func(pushes ...[]byte) error {
+			kind, _ := wire.ReadPushKind(pushes[0])
+			if kinds = append(kinds, kind); len(kinds) == 3 {
+				q.v0.cfg.Term = func() uint64 { return 99 }
+			}
+			return nil
+		})
+
+		const full, short = wire.PushHeartbeat, wire.PushShortHeartbeat
+		if want := []wire.PushKind{full, short, short, full, short}; !slices.Equal(kinds, want) {
+			t.Errorf("got %v, want %v", kinds, want)
 		}
 	})
 }

@@ -28,6 +28,7 @@ type Follower struct {
 	epoch, revision uint64 // what the learner has
 	digestAt        uint64 // the learner checks its state at this revision, so a push must end exactly there
 	push            func(...[]byte) error
+	lastBeat        *wire.Heartbeat // the latest that was sent in full
 }
 
 // Begin validates a Follow request. Its error is a *wire.Error.
@@ -82,6 +83,7 @@ func (f *Follower) Run(ctx context.Context, push func(...[]byte) error) error {
 		first.Digest = sum[:]
 		f.digestAt = first.Revision
 	}
+	f.lastBeat = first
 	if err := push(first.Append(nil)); err != nil {
 		return err
 	}
@@ -168,7 +170,24 @@ func (f *Follower) catchUp(ctx context.Context) (done bool, err error) {
 	if !f.heartbeatDue.Swap(false) {
 		return false, nil
 	}
-	return false, f.push(f.heartbeat(view).Append(nil))
+	return false, f.sendHeartbeat(f.heartbeat(view))
+}
+
+// sendHeartbeat uses the short form if only the time has changed.
+func (f *Follower) sendHeartbeat(beat *wire.Heartbeat) error {
+	// A voter hears its leader several times a second. That silence varies all the time, and means nothing.
+	const normalSilenceMS = 1000
+
+	last := f.lastBeat
+	sameLeader := beat.Term == last.Term && beat.LeaderID == last.LeaderID && beat.LeaderEndpoint == last.LeaderEndpoint
+	leaderHeard := max(beat.SilentMS, last.SilentMS) < normalSilenceMS
+	if sameLeader && leaderHeard && beat.Revision == last.Revision {
+		short := wire.ShortHeartbeat{WallMS: beat.WallMS}
+		return f.push(short.Append(nil))
+	}
+
+	f.lastBeat = beat
+	return f.push(beat.Append(nil))
 }
 
 // sendSnapshot sends the whole state, on one stream of a learner at a time.

@@ -28,9 +28,10 @@ type Subscribe func(context.Context, fleet.Member, wire.FollowRequest) (next fun
 // session is a learner's end of one stream.
 type session struct {
 	*Learner
-	voter   fleet.Member
-	started time.Time
-	heard   bool // the voter has pushed at least one message
+	voter    fleet.Member
+	started  time.Time
+	heard    bool           // the voter has pushed at least one message
+	lastBeat wire.Heartbeat // the latest that arrived in full
 
 	// Pushes change staged. It becomes the learner's state only when publish accepts it.
 	staged  fleet.State
@@ -91,8 +92,8 @@ func (s *session) handle(push []byte) error {
 
 	kind, _ := wire.ReadPushKind(push)
 	switch {
-	case kind == wire.PushHeartbeat:
-		return s.heartbeat(push)
+	case kind == wire.PushHeartbeat || kind == wire.PushShortHeartbeat:
+		return s.heartbeat(kind, push)
 	case s.Status().Frozen:
 		return nil
 	case kind == wire.PushCommand:
@@ -111,8 +112,22 @@ func (s *session) noteVoter() {
 	s.followed = append(s.followed, s.voter.ID)
 }
 
-func (s *session) heartbeat(push []byte) error {
-	beat, err := wire.DecodeHeartbeat(push)
+// decodeHeartbeat completes a short heartbeat from the last full one. If there was none, the fleet id stays empty.
+func (s *session) decodeHeartbeat(kind wire.PushKind, push []byte) (beat wire.Heartbeat, err error) {
+	if kind == wire.PushHeartbeat {
+		s.lastBeat, err = wire.DecodeHeartbeat(push)
+		return s.lastBeat, err
+	}
+
+	short, err := wire.DecodeShortHeartbeat(push)
+	beat = s.lastBeat
+	beat.WallMS = short.WallMS
+	beat.Digest = nil
+	return beat, err
+}
+
+func (s *session) heartbeat(kind wire.PushKind, push []byte) error {
+	beat, err := s.decodeHeartbeat(kind, push)
 	if err != nil || beat.FleetID != s.cfg.FleetID || beat.Epoch != s.Epoch() {
 		return errInvalid
 	}

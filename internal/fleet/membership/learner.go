@@ -66,7 +66,10 @@ func (r *Replica) subscribe(
 	if err != nil {
 		return nil, err
 	}
-	context.AfterFunc(ctx, stop)
+	context.AfterFunc(ctx, func() {
+		stop()
+		r.manager.suspectOtherVoters(session)
+	})
 	return next, nil
 }
 

@@ -125,9 +125,11 @@ func (m *Manager) Run(ctx context.Context) {
 	tasks.Go(func() { m.dropRemoved(ctx) })
 	tasks.Go(func() { m.avoidFullDisk(ctx) })
 
-	for limit.Sleep(ctx, limit.UntilNext(m.Started, resyncPeriod)) {
+	const ticksPerKeepAlive = int(transport.KeepAliveEvery / resyncPeriod)
+	for tick := 1; limit.Sleep(ctx, limit.UntilNext(m.Started, resyncPeriod)); tick++ {
 		name := m.name()
 		m.publish(func(p *Place) { p.Name = name })
+		m.checkSessions(tick%ticksPerKeepAlive == 0)
 	}
 	tasks.Wait()
 }

@@ -95,7 +95,7 @@ func subscribe(i int, endpoint string, revision uint64) func() ([]byte, error) {
 // completedRevision returns the revision that a learner has after this push, if the push completes one.
 func completedRevision(push []byte) (revision uint64, ok bool) {
 	switch must(wire.ReadPushKind(push)) {
-	case wire.PushHeartbeat:
+	case wire.PushHeartbeat, wire.PushShortHeartbeat:
 		return 0, false
 	case wire.PushSnapshot:
 		chunk := must(wire.DecodeSnapshotChunk(push))

@@ -1,0 +1,75 @@
+package transport
+
+// A connection must notice when the other machine is gone. By default the kernel does that with frequent TCP
+// keep-alive probes, which cost 54 MB a month. That is too much for a metered link, so a session can be made quiet.
+// One end of a quiet session then calls SendKeepAlive, and the other end calls PingIfSilent.
+
+import (
+	"net"
+	"syscall"
+	"time"
+)
+
+const (
+	// KeepAliveEvery is how often to call SendKeepAlive. It is a third of four minutes, after which strict NAT routers
+	// forget an idle TCP connection.
+	KeepAliveEvery = 80 * time.Second
+	// silenceLimit is how long PingIfSilent waits for a frame. It allows for a keep-alive that is late.
+	silenceLimit = KeepAliveEvery + 10*time.Second
+
+	probeIdle = DeadPeerTimeout / 2 // before the kernel's first probe
+	// quietProbeIdle replaces probeIdle on a quiet session. The kernel probes only if the keep-alives have stopped.
+	quietProbeIdle = 2 * time.Minute
+	probeCount     = 5
+)
+
+// SetQuiet turns the kernel's frequent probes off, or on again. Data that is sent still times out after
+// DeadPeerTimeout. Both ends must call it, because each kernel sends its own probes.
+func (s *Session) SetQuiet(quiet bool) {
+	if s.quiet.Swap(quiet) == quiet {
+		return
+	}
+	if quiet {
+		probeAfter(s.socket, quietProbeIdle)
+	} else {
+		probeAfter(s.socket, probeIdle)
+	}
+}
+
+// SendKeepAlive shows the peer that this process runs. It sends a frame without data, which needs no reply.
+// If the peer's kernel does not acknowledge the frame, the session ends after DeadPeerTimeout.
+func (s *Session) SendKeepAlive() { s.mux.send(frame{kind: frameData}) }
+
+// PingIfSilent pings a peer that has sent nothing for longer than KeepAliveEvery allows. See Suspect.
+func (s *Session) PingIfSilent() {
+	if silence := time.Since(s.opened) - time.Duration(s.heardAfter.Load()); silence >= silenceLimit {
+		s.Suspect()
+	}
+}
+
+// enableKeepAlive makes the kernel enforce DeadPeerTimeout, so that an idle connection never wakes this process.
+// If a system lacks an option, its own longer timeout applies.
+func enableKeepAlive(conn net.Conn) {
+	probeAfter(conn, probeIdle)
+
+	// Keep-alive probes are not sent while data is unacknowledged, so retransmissions need their own timeout.
+	if socket, ok := conn.(syscall.Conn); ok {
+		if raw, err := socket.SyscallConn(); err == nil {
+			_ = raw.Control(func(fd uintptr) { _ = setRetransmitTimeout(fd, DeadPeerTimeout) })
+		}
+	}
+}
+
+// prober is a TCP connection, real or simulated.
+type prober interface {
+	SetKeepAliveConfig(net.KeepAliveConfig) error
+}
+
+// probeAfter makes the kernel probe a connection that has been idle for the given time.
+func probeAfter(conn net.Conn, idle time.Duration) {
+	if socket, ok := conn.(prober); ok {
+		const interval = (DeadPeerTimeout - probeIdle) / probeCount
+		config := net.KeepAliveConfig{Enable: true, Idle: idle, Interval: interval, Count: probeCount}
+		_ = socket.SetKeepAliveConfig(config)
+	}
+}
