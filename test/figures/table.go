@@ -28,6 +28,9 @@ var (
 	percent      = unit{"% of a core", 0.01}
 	ratio        = unit{"of ssh's time", 1}
 	perSecond    = unit{"a second", 1}
+
+	megabytesAMinute = unit{"MB a minute", 1e6}
+	megabytesAMonth  = unit{"MB a month", 1e6}
 )
 
 // row is one line of the table. Less is always better.
@@ -41,7 +44,7 @@ type row struct {
 func measurements() []measurement {
 	return []measurement{
 		starting, joining, powerOn(30, 1), powerOn(100, 3), startOnly(100), failover, idle, rollout, smallChange,
-		runAgainstSSH, runOnMany,
+		runAgainstSSH, runOnMany, watchTraffic, idleTraffic,
 		crowd(100), crowd(400), crowd(1000), learners(1000), learners(5000), learners(10000),
 	}
 }

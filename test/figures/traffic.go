@@ -1,0 +1,85 @@
+//go:build linux
+
+package main
+
+import (
+	"fmt"
+	"path/filepath"
+	"slices"
+	"time"
+
+	"pace-node/test/lab"
+)
+
+// The measurements in this file count IP bytes, for machines and operators on metered links.
+
+const month = 30 * 24 * time.Hour
+
+// idleTraffic counts what an idle learner exchanges with its three voters, with and without a provisioning helper.
+// Its beacons do not count, because they stay on its own network.
+var idleTraffic = measurement{
+	rows:   []row{{"quiet-learner", megabytesAMonth, 60}, {"quiet-learner-helper", megabytesAMonth, 0}},
+	rounds: 1, sideBySide: true,
+	measure: func(r *run) {
+		counters := map[string]func() int{
+			"quiet-learner":        r.countLearner(),
+			"quiet-learner-helper": r.countLearner(r.helperFlag(lab.NewHost(r))),
+		}
+		r.sleep(30 * time.Second) // Let the joins finish.
+
+		before := map[string]int{}
+		for name, count := range counters {
+			before[name] = count()
+		}
+		began := time.Now()
+		r.sleep(4 * time.Minute) // a multiple of the period of every regular message
+		months := float64(time.Since(began)) / float64(month)
+
+		for name, count := range counters {
+			r.add(name, float64(count()-before[name])/months)
+		}
+	},
+}
+
+// countLearner starts three voters and a learner. count returns the learner's TCP traffic so far, in both directions.
+func (r *run) countLearner(voterFlags ...string) (count func() int) {
+	lan := lab.NewLAN(r)
+	node := func(name string, flags ...string) *lab.Node {
+		n := lan.Host().Node(name, flags...)
+		n.Binary = r.binary()
+		return n
+	}
+	voters := lab.Voters(node("alder", voterFlags...), node("birch", voterFlags...), node("cedar", voterFlags...))
+	leader, _ := lab.Leader(voters...)
+	learner := node("dogwood").Join(leader)
+
+	received := learner.Host.Count("input", "iifname eth0 meta l4proto tcp")
+	sent := learner.Host.Count("output", "oifname eth0 meta l4proto tcp")
+	return func() int { return received() + sent() }
+}
+
+// watchTraffic counts what reaches a workstation over ssh, while a command waits a minute for 200 machines.
+var watchTraffic = measurement{
+	rows:   []row{{"watch-push", megabytesAMinute, 1}, {"watch-run", megabytesAMinute, 1}},
+	rounds: 1,
+	measure: func(r *run) {
+		leader, key := r.trustingFleet(r.size(200, 3))
+		host := leader.Host
+		r.startSSH(host, leader, key)
+		received := host.Count("input", "tcp sport 22")
+
+		measure := func(name string, args ...string) {
+			pacectl := []string{"env", "XDG_CONFIG_HOME=" + host.Dir, filepath.Dir(r.binary()) + "/pacectl"}
+			before := received()
+			began := time.Now()
+			host.Run(slices.Concat(pacectl, args[:1], []string{"--via=voter", "--key=" + key}, args[1:])...)
+			r.add(name, float64(received()-before)/time.Since(began).Minutes())
+		}
+
+		// The canary, the waves of learners and the voter each soak, so machines change state all the time.
+		site := lab.TempDir(r)
+		lab.Script(r, site+"/apply", "true")
+		measure("watch-push", "push", site, fmt.Sprintf("--soak=%ds", r.size(6, 0)))
+		measure("watch-run", "run", "--all", "--", "sleep", fmt.Sprint(r.size(50, 0)))
+	},
+}
