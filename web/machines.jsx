@@ -7,10 +7,11 @@ import { hasState, showMachines, store, troubledStates, update } from './store.j
 const pageSize = 30; // drawing more rows makes typing slow
 const maxLabels = 200; // in the label menu; the search box still finds the other labels
 const states = [
-  'online', 'offline', 'up to date', 'behind', 'outdated', 'applying', 'failed', ...troubledStates, 'held', 'skipped',
+  'online', 'offline', 'up to date', 'behind', 'outdated', 'applying', 'failed', ...troubledStates,
+  'deferred', 'held', 'skipped',
 ];
 const columns = ['Name', 'Role', 'Status', 'Configuration', 'Last seen', 'Version', 'Labels'];
-const icons = { failed: 'bad', outdated: 'clock', applying: 'half', held: 'pause' };
+const icons = { failed: 'bad', outdated: 'clock', deferred: 'clock', applying: 'half', held: 'pause' };
 
 function Row({ machine }) {
   const icon = troubledStates.includes(machine.configuration) ? 'bad' : icons[machine.configuration];

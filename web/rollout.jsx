@@ -1,5 +1,5 @@
 // Rollout: how many machines have the newest configuration.
-import { ago, count, number, sentence } from './format.js';
+import { ago, capital, count, names, number, sentence } from './format.js';
 import { Action, Command, Icon, Section } from './parts.jsx';
 import { inState, showMachines, store, troubledStates } from './store.js';
 
@@ -9,6 +9,7 @@ const colours = {
   ...Object.fromEntries(troubledStates.map((state) => [state, 'bad'])),
   applying: 'accent',
   held: 'warn',
+  deferred: '',
   outdated: '',
 };
 
@@ -17,6 +18,21 @@ function Canary({ name }) {
   const otherwise = troubledStates.includes(state) ? 'needs attention' : 'goes first';
   const verdict = { 'up to date': 'is fine', failed: 'failed' }[state] ?? otherwise;
   return <>The canary, <span class="name">{name}</span>, {verdict}.</>;
+}
+
+const maxReasons = 5;
+
+// Reasons says why machines wait, with the most common reason first.
+function Reasons({ machines }) {
+  const byReason = new Map();
+  for (const machine of machines) {
+    const reason = machine.configuration_error ?? '';
+    if (!byReason.has(reason)) byReason.set(reason, []);
+    byReason.get(reason).push(machine);
+  }
+  return [...byReason].sort(([, a], [, b]) => b.length - a.length).slice(0, maxReasons).map(([reason, waiting]) => (
+    <p key={reason} class="small muted">{capital(waiting[0].configuration)} on {names(waiting)}: {sentence(reason)}</p>
+  ));
 }
 
 function Progress() {
@@ -70,6 +86,7 @@ function Progress() {
           </li>
         ))}
       </ul>
+      <Reasons machines={inState('deferred')} />
       <p class="small muted">
         {paused && <strong class="warn">Paused{rollout?.why ? ':' : '.'} </strong>}
         {rollout?.why ? sentence(rollout.why) : rollout?.canary && <Canary name={rollout.canary} />}

@@ -188,10 +188,10 @@ type MemberStatus struct {
 	// PromoteCommand is the command that promotes a learner. Only --cluster-status sets it.
 	PromoteCommand string `json:"admit,omitempty"`
 	// Configuration is "up to date", "outdated", "applying", "failed", "unhealthy", "missing", "needs reboot",
-	// "blocked", "held" or "skipped". It covers bundles and helpers.
+	// "blocked", "deferred", "held" or "skipped". It covers bundles and helpers.
 	// It is empty if nothing configures the machine.
 	Configuration plan.State `json:"configuration,omitempty"`
-	// ConfigurationError is the short cause of a failure, or why the machine is held.
+	// ConfigurationError is the short cause of a failure, or why the machine is held or deferred.
 	ConfigurationError string `json:"configuration_error,omitempty"`
 	// BundleFailed is set if the bundle, and not the helper, is why the machine is failed or unhealthy.
 	BundleFailed bool `json:"bundle_failed,omitempty"`

@@ -135,10 +135,11 @@ type FleetHandlers interface {
 
 // Operations that show and control provisioning.
 var (
-	ListQueue = declare("queue", Admin, Here, Handlers.ListQueue)
-	ShowQueue = declare("queue-entry", Admin, Here, Handlers.ShowQueue)
-	TryHelper = declare("try-helper", Admin, OnLeader, Handlers.TryHelper)
-	Reapply   = declare("reapply", Admin, Change, Handlers.Reapply)
+	ListQueue  = declare("queue", Admin, Here, Handlers.ListQueue)
+	ShowQueue  = declare("queue-entry", Admin, Here, Handlers.ShowQueue)
+	TryHelper  = declare("try-helper", Admin, OnLeader, Handlers.TryHelper)
+	Reapply    = declare("reapply", Admin, Change, Handlers.Reapply)
+	ReapplyNow = declare("reapply-now", Admin, Change, Handlers.ReapplyNow)
 )
 
 // QueueHandlers is implemented in provision.
@@ -147,6 +148,7 @@ type QueueHandlers interface {
 	ShowQueue(context.Context, Sender, MachineRef) (QueueShow, error)
 	TryHelper(context.Context, Sender, MachineRef) (HelperRun, error)
 	Reapply(context.Context, Sender, MachineRef) (Done, error)
+	ReapplyNow(context.Context, Sender, MachineRef) (Done, error)
 }
 
 // Operations that read what scripts have printed. OutputReader uses them.

@@ -56,13 +56,14 @@ type Step[Body any] struct {
 
 // Orders that roll out bundles.
 var (
-	OrderProbe   = declareOrder("probe", fromLeader|afterSigners, OrderHandlers.Probe)
-	OrderCopy    = declareOrder("copy", fromLeader, OrderHandlers.CopyBundle)
-	OrderPrepare = declareOrder("prepare", fromLeader|afterSigners, OrderHandlers.Prepare)
-	OrderLeft    = declareOrder("left", fromLeader, OrderHandlers.DownloadLeft)
-	OrderApply   = declareOrder("apply", fromLeader|afterSigners, OrderHandlers.Apply)
-	OrderWatch   = declareOrder("watch", fromLeader, OrderHandlers.WatchAttempt)
-	OrderOutput  = declareOrder("output", fromLeader, OrderHandlers.ReadOutput)
+	OrderProbe    = declareOrder("probe", fromLeader|afterSigners, OrderHandlers.Probe)
+	OrderCopy     = declareOrder("copy", fromLeader, OrderHandlers.CopyBundle)
+	OrderPrepare  = declareOrder("prepare", fromLeader|afterSigners, OrderHandlers.Prepare)
+	OrderLeft     = declareOrder("left", fromLeader, OrderHandlers.DownloadLeft)
+	OrderApply    = declareOrder("apply", fromLeader|afterSigners, OrderHandlers.Apply)
+	OrderWatch    = declareOrder("watch", fromLeader, OrderHandlers.WatchAttempt)
+	OrderDeferral = declareOrder("deferral", fromLeader|afterSigners, OrderHandlers.Deferral)
+	OrderOutput   = declareOrder("output", fromLeader, OrderHandlers.ReadOutput)
 )
 
 // RolloutOrders is implemented in rollout.
@@ -73,6 +74,7 @@ type RolloutOrders interface {
 	DownloadLeft(context.Context, None) (DownloadProgress, error)
 	Apply(context.Context, AttemptRequest) (Progress, error)
 	WatchAttempt(context.Context, AttemptRequest) (Progress, error)
+	Deferral(context.Context, None) (Deferral, error)
 	ReadOutput(context.Context, executor.OutputQuery) (executor.Chunk, error)
 }
 
@@ -111,6 +113,7 @@ type AttemptRequest struct {
 	Bundle  fleet.Bundle   `json:"bundle"`
 	Attempt string         `json:"attempt"`           // an id that is unique across fleets and recoveries
 	Upgrade string         `json:"upgrade,omitempty"` // $PACE_UPGRADE
+	Now     bool           `json:"now,omitempty"`     // skip the ready script
 	Soak    time.Duration  `json:"soak_ns,omitempty"` // how long check must keep passing
 	Seen    executor.Phase `json:"seen,omitempty"`    // the phase that the leader knows; the answer waits for another
 
@@ -120,6 +123,11 @@ type AttemptRequest struct {
 	// What apply must find. The leader knows what it delivered, but not whether the machine still has it.
 	Secrets     map[string]int64 `json:"secrets,omitempty"` // the serial of each, by name
 	HelperFiles bool             `json:"helper_files,omitempty"`
+}
+
+// Deferral is what a machine says now, after it has ended an attempt with "not now".
+type Deferral struct {
+	Reason string `json:"reason,omitempty"` // why it must still wait; empty if it wants another attempt
 }
 
 // Progress describes a machine's latest attempt, and its health.

@@ -32,7 +32,7 @@ type Rollout struct {
 
 	History []Pushed `json:"history"` // as in History.Pushes; the first one is this bundle
 
-	// Progress is "canaries", "learners", "voters", "done", "waiting", "stopped" or "paused".
+	// Progress is "canaries", "learners", "voters", "done", "waiting", "deferred", "stopped" or "paused".
 	Progress plan.Progress `json:"progress"`
 	Paused   bool          `json:"paused"`           // the progress is "stopped" or "paused"
 	Done     bool          `json:"done"`             // every available machine has had an attempt, even if some failed

@@ -2,8 +2,9 @@ package api
 
 // SecretRequest sets a secret.
 type SecretRequest struct {
-	Signed string   `json:"signed"`       // the signed file, which has the name and the value
-	To     []string `json:"to,omitempty"` // machine ids, assigned labels or "all"; if empty, they stay as they are
+	Signed string   `json:"signed"`        // the signed file, which has the name and the value
+	To     []string `json:"to,omitempty"`  // machine ids, assigned labels or "all"; if empty, they stay as they are
+	Now    bool     `json:"now,omitempty"` // its machines skip the bundle's ready script
 }
 
 // SecretRef names a secret.

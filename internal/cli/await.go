@@ -5,7 +5,6 @@ package cli
 
 import (
 	"cmp"
-	"slices"
 	"strings"
 	"time"
 
@@ -28,10 +27,24 @@ func (a *app) reportConfigured(results map[string]string, revision uint64) ([]me
 	err = a.changeEach(members, func(m member) (*api.Done, error) {
 		return &api.Done{Text: strings.TrimSpace(results[m.ID] + " " + f.outcome(m)), Revision: revision}, nil
 	})
-	if slices.ContainsFunc(members, f.lacksChange) {
-		return members, exitStatus(config.ExitFailed)
+	return members, cmp.Or(f.exitFor(filter(members, f.lacksChange)), err)
+}
+
+// exitFor returns the exit status of a command, given the machines that lack its change. It is nil for none.
+func (f *fleet) exitFor(lacking []member) error {
+	switch {
+	case len(lacking) == 0:
+		return nil
+	case len(filter(lacking, f.waitsOnPurpose)) == len(lacking):
+		return exitStatus(config.ExitDeferred)
 	}
-	return members, err
+	return exitStatus(config.ExitFailed)
+}
+
+// waitsOnPurpose reports whether a machine says "not now", or waits for a canary that does.
+func (f *fleet) waitsOnPurpose(m member) bool {
+	canaryWaits := f.Rollout != nil && f.Rollout.Progress == plan.NotNow
+	return m.Configuration == plan.Deferred || (m.Configuration == plan.Outdated && canaryWaits)
 }
 
 // awaitsChange reports whether a machine is applying a change, or is about to apply one. Just after an election, a
@@ -43,7 +56,6 @@ func (f *fleet) awaitsChange(m member) bool {
 }
 
 // lacksChange reports whether a machine needs attention, or should have the change by now and does not.
-// The command then exits with status 1.
 func (f *fleet) lacksChange(m member) bool {
 	return m.Configuration.LacksChange(f.mayBeOnline(m)) || f.awaitsChange(m)
 }

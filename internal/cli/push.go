@@ -43,7 +43,8 @@ func (a *app) pushCmd() *cobra.Command {
 		Long: "Sign a folder that has an apply script. Try it on one machine per system and role, then on all.\n" +
 			"If the folder also has a check script, that must pass after apply, or the machine reverts.\n" +
 			"Files that git ignores are left out.\n" +
-			"The exit status is 0 only if every online machine has it, apart from held and skipped ones.",
+			"The exit status is 0 only if every online machine has it, apart from held and skipped ones.\n" +
+			"It is 75 if nothing failed, but a ready script has deferred machines. Those follow by themselves.",
 		Example:     "  pacectl push site --dry-run\n  pacectl push site --via=alder --canary=role=staging --soak=5m",
 		Args:        takes(1, 1),
 		Annotations: handlesVia,
@@ -59,7 +60,7 @@ func (a *app) pushCmd() *cobra.Command {
 	flags.StringVarP(&options.message, "message", "m", "", "describe the push with `TEXT` (default: the commit's)")
 	addDurationFlag(flags, &options.limits.Timeout, "timeout", 0, "give apply `DURATION` to finish (default 30m)")
 	addDurationFlag(flags, &options.limits.CheckTimeout, "check-timeout", 0,
-		"give check `DURATION` to pass (default 1m)")
+		"give check `DURATION` to pass, and ready as long to answer (default 1m)")
 	return cmd
 }
 

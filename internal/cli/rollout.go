@@ -3,6 +3,7 @@ package cli
 import (
 	"cmp"
 	"fmt"
+	"maps"
 	"slices"
 
 	"github.com/spf13/cobra"
@@ -139,8 +140,12 @@ func (a *app) printRollout(t *text, f *fleet) {
 		if len(members) == 0 {
 			continue
 		}
-		width := 16 - len(state.String())
-		t.line("%s %*d  %s", configuration(state), width, len(members), list(each(members, f.nameWithActivity)))
+		if state == plan.Deferred {
+			f.printByReason(t, members)
+			continue
+		}
+		t.line("%s %*d  %s", configuration(state), countWidth(state), len(members),
+			list(each(members, f.nameWithActivity)))
 
 		members = filter(members, func(m member) bool { return m.ConfigurationError != "" && !followsLater(m) })
 		explained = append(explained, members[:min(len(members), maxFailures)]...)
@@ -150,6 +155,33 @@ func (a *app) printRollout(t *text, f *fleet) {
 		t.line("\n%s %s: %s", bold(f.name(m)), configuration(m.Configuration), cause(m))
 	}
 	a.printNextStep(t, f)
+}
+
+// countWidth aligns the numbers of machines behind the names of their states.
+func countWidth(state plan.State) int { return 16 - len(state.String()) }
+
+// printByReason prints one line for each reason that machines in one state give, the most common reason first.
+func (f *fleet) printByReason(t *text, members []member) {
+	const maxReasons = 8
+
+	state := members[0].Configuration
+	names := map[string][]string{}
+	for _, m := range members {
+		names[cause(m)] = append(names[cause(m)], f.name(m))
+	}
+	reasons := slices.SortedFunc(maps.Keys(names), func(a, b string) int {
+		return cmp.Or(cmp.Compare(len(names[b]), len(names[a])), cmp.Compare(a, b))
+	})
+
+	left := len(members)
+	for _, reason := range reasons[:min(len(reasons), maxReasons)] {
+		waiting := names[reason]
+		t.line("%s %*d  %s: %s", configuration(state), countWidth(state), len(waiting), list(waiting), reason)
+		left -= len(waiting)
+	}
+	if left > 0 {
+		t.line("%s %*d  for other reasons", configuration(state), countWidth(state), left)
+	}
 }
 
 // printNextStep says why the rollout makes no progress, and which command helps.
@@ -178,30 +210,40 @@ func (a *app) printNextStep(t *text, f *fleet) {
 	case r.Done && len(behind) > 0:
 		t.line("\nNot up to date yet: %s.", list(each(behind, f.name)))
 		t.line("%s", f.onVoter(a, "To see why", "pacectl show "+f.arg(behind[0])))
+	case len(f.configured(plan.Deferred)) > 0:
+		t.line("\nDeferred machines follow when they are ready. %s",
+			f.onVoter(a, "To skip the wait", "pacectl apply --now deferred"))
 	}
 }
+
+const nowUsage = "do not wait for the bundle's ready script; a canary still goes first"
 
 func (a *app) applyCmd() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "apply MACHINES",
-		Short: "Apply the configuration again, now",
+		Short: "Apply the configuration again",
 		Long: "Apply the configuration again, and wait for the result.\n" +
-			"The exit status is 0 only if every selected machine that is online and not held is then up to date.",
+			"The exit status is 0 only if every selected machine that is online and not held is then up to date.\n" +
+			"It is 75 if nothing failed, but machines are deferred.",
 		Example:    "  pacectl apply build-3\n  pacectl apply role=web\n  pacectl apply unhealthy",
 		SuggestFor: []string{"retry", "reprovision"},
 	}
 	takesMachines(cmd)
 	dryRun := cmd.Flags().Bool("dry-run", false, "run the provisioning helper for one machine and change nothing")
 	noWait := cmd.Flags().Bool("no-wait", false, "return before the machines are configured")
+	now := cmd.Flags().Bool("now", false, nowUsage)
 	cmd.MarkFlagsMutuallyExclusive("all", "dry-run")
+	cmd.MarkFlagsMutuallyExclusive("now", "dry-run")
 
 	cmd.RunE = func(_ *cobra.Command, args []string) error {
 		f, members, err := a.selectMachines(args)
 		switch {
 		case err != nil:
 			return err
+		case *now:
+			return a.reapply(f, members, api.ReapplyNow, *noWait)
 		case !*dryRun:
-			return a.reapply(f, members, *noWait)
+			return a.reapply(f, members, api.Reapply, *noWait)
 		case len(members) > 1:
 			return notOneMachine("--dry-run", members)
 		}
@@ -210,10 +252,10 @@ func (a *app) applyCmd() *cobra.Command {
 	return cmd
 }
 
-func (a *app) reapply(f *fleet, members []member, noWait bool) error {
+func (a *app) reapply(f *fleet, members []member, op api.Op[api.MachineRef, api.Done], noWait bool) error {
 	leftOut := func(m member) bool { return m.Configuration == plan.Held || m.Configuration == plan.Skipped }
 	request := func(m member) (*api.Done, error) {
-		done, err := call(a, api.Reapply, api.MachineRef{ID: m.ID})
+		done, err := call(a, op, api.MachineRef{ID: m.ID})
 		if err != nil && len(members) > 1 && leftOut(m) {
 			return &api.Done{Text: f.name(m) + " was skipped: " + m.ConfigurationError}, nil
 		}

@@ -10,7 +10,6 @@ import (
 	"github.com/spf13/cobra"
 
 	"pace-node/internal/api"
-	"pace-node/internal/config"
 	fleetstate "pace-node/internal/fleet"
 	"pace-node/internal/rollout/plan"
 	"pace-node/internal/selector"
@@ -21,6 +20,7 @@ import (
 type secretOptions struct {
 	to      []string
 	all     bool
+	now     bool
 	keyFile string
 }
 
@@ -67,6 +67,7 @@ func (a *app) setSecretCmd() *cobra.Command {
 	flags.StringArrayVar(&options.to, "to", nil, "deliver it to `MACHINES`: LABEL=VALUE, an id or all; may be repeated")
 	flags.BoolVar(&options.all, "all", false, "select every machine, like --to=all")
 	cmd.MarkFlagsMutuallyExclusive("to", "all")
+	flags.BoolVar(&options.now, "now", false, nowUsage)
 	addKeyFlag(flags, &options.keyFile)
 	return cmd
 }
@@ -107,7 +108,7 @@ func (a *app) setSecret(name string, options secretOptions) error {
 	if err != nil {
 		return err
 	}
-	done, err := call(a, api.SetSecret, api.SecretRequest{Signed: document, To: options.to})
+	done, err := call(a, api.SetSecret, api.SecretRequest{Signed: document, To: options.to, Now: options.now})
 	if err != nil {
 		return err
 	}
@@ -271,10 +272,7 @@ func (a *app) printSecretChange(f *fleet, affected []member, revision uint64, li
 			t.line("%s", a.hint(line))
 		}
 	})
-	if len(lacking) > 0 {
-		return exitStatus(config.ExitFailed)
-	}
-	return err
+	return cmp.Or(f.exitFor(lacking), err)
 }
 
 func (a *app) listSecrets() error {

@@ -78,6 +78,9 @@ func (a *app) printStatus(t *text, f *fleet) {
 	if f.Rollout != nil && current < len(f.Members) {
 		t.section("ROLLOUT (" + f.Rollout.Progress.String() + ")")
 		t.line("  %d of %d machines are up to date: %s", current, len(f.Members), a.hint("pacectl rollout"))
+		if deferred := f.configured(plan.Deferred); len(deferred) > 0 {
+			t.line("  %d deferred, such as %s: %s", len(deferred), f.name(deferred[0]), cause(deferred[0]))
+		}
 		if f.Rollout.Why != "" && !conditions.RolloutStopped.In(f.Conditions) {
 			t.line("  Waiting: %s.\n  What may help: %s", f.Rollout.Why, a.hint(f.Rollout.Remedy))
 		}

@@ -1,6 +1,7 @@
 package cli
 
 import (
+	"cmp"
 	"fmt"
 	"io"
 	"slices"
@@ -92,11 +93,11 @@ func (f *fleet) mayBeOnline(m member) bool { return m.Status != api.Offline || f
 // rolloutEnded reports whether nothing is left to wait for. Rollout.Done is not enough, because the leader
 // keeps no rollout open for a machine that has just joined or returned, or that waits for its helper.
 func (f *fleet) rolloutEnded() bool {
+	if f.Rollout.Progress == plan.NotNow { // That may last all night.
+		return len(f.configured(plan.Applying)) == 0
+	}
 	return f.Rollout.Done && !slices.ContainsFunc(f.Members, f.pending)
 }
-
-// rolloutSucceeded decides the exit status of push and rollback.
-func (f *fleet) rolloutSucceeded() bool { return f.rolloutEnded() && len(f.needingAttention()) == 0 }
 
 // rolloutMoves reports whether the rollout can make progress without an operator.
 func (f *fleet) rolloutMoves(waited time.Duration) bool {
@@ -217,8 +218,9 @@ func (w *watcher) printResult(f *fleet) error {
 		}
 	})
 
-	if !f.rolloutSucceeded() {
+	if !f.rolloutEnded() {
 		return exitStatus(config.ExitFailed)
 	}
-	return err
+	lacksPush := func(m member) bool { return m.Configuration.LacksChange(f.mayBeOnline(m)) }
+	return cmp.Or(f.exitFor(filter(f.Members, lacksPush)), err)
 }

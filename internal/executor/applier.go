@@ -10,7 +10,6 @@ import (
 	"io"
 	"io/fs"
 	"log/slog"
-	"maps"
 	"os"
 	"path/filepath"
 	"runtime"
@@ -60,6 +59,9 @@ type state struct {
 	LastGood *unpacked                `json:"good"`   // the last bundle that succeeded
 
 	Secrets secretSerials `json:"secrets,omitempty"`
+	// RebootDue is set if a script has asked for a reboot that had not happened during the boot in Boot.
+	// The next attempt inherits it, because its apply may find nothing left to do, and so not ask again.
+	RebootDue bool `json:"reboot_due,omitempty"`
 
 	// The rest is about the unfinished attempt.
 	Trying          *unpacked     `json:"trying"`
@@ -145,7 +147,8 @@ func (a *applier) current() (state, <-chan struct{}, error) {
 	a.state = s
 	a.loaded = true
 
-	if s.Trying != nil {
+	// Under systemd, each question to a deferred machine starts this process. That must not write to the disk.
+	if s.Trying != nil && s.Status.Phase != Deferred {
 		s.resume(a.Power.BootID(), a.slot().Pending() != "")
 		a.saveOrLog(s)
 		a.launchLocked(s)
@@ -315,13 +318,6 @@ func (a *applier) start(_ context.Context, j job, file io.Reader) error {
 		return errors.Join(err, os.RemoveAll(a.path(attempt, "")))
 	}
 
-	// This apply may find nothing left to do, so it would not ask again for the reboot that is still due.
-	if old.Trying != nil {
-		if err := a.requestReboot(attempt); err != nil {
-			return err
-		}
-	}
-
 	a.removeOldLogs(old.Status, j.Fleet)
 	s := a.newAttempt(old, attempt, header, j.Request)
 	s.Secrets = serials
@@ -340,10 +336,10 @@ func (a *applier) start(_ context.Context, j job, file io.Reader) error {
 func (a *applier) newAttempt(old state, attempt int64, header signed.Header, request Request) state {
 	s := state{
 		Status: Status{
-			Phase: Applying, Attempt: attempt, Fleet: header.Fleet, Serial: header.Serial,
+			Phase: Asking, BeforeApply: true, Attempt: attempt, Fleet: header.Fleet, Serial: header.Serial,
 			GrantID: request.GrantID, Baseline: request.Baseline,
 		},
-		Newest:          map[string]signed.Header{},
+		Newest:          old.Newest,
 		LastGood:        old.LastGood,
 		Trying:          &unpacked{Header: header, Signer: header.Key, Attempt: attempt, Env: request.environment()},
 		Soak:            min(request.Soak, MaxSoak),
@@ -355,14 +351,16 @@ func (a *applier) newAttempt(old state, attempt int64, header signed.Header, req
 	s.Trying.ScriptDigests = a.scriptDigests(s.Trying)
 	s.Trying.HasCheck = a.scriptPath(s.Trying, signed.CheckScript) != ""
 
-	maps.Copy(s.Newest, old.Newest)
-	if header.Serial > s.Newest[header.Key].Serial {
-		s.Newest[header.Key] = header
-	}
+	s.RebootDue = old.RebootDue && old.Boot == s.Boot
 	if s.LastGood != nil && s.LastGood.Fleet == header.Fleet {
-		s.Status.Current = s.LastGood.Serial
+		s.Status.Current = old.Status.Current
 		s.Status.Unhealthy = old.Status.Unhealthy
 		s.Status.UnhealthyLine = old.Status.UnhealthyLine
+	}
+
+	if request.Now || a.scriptPath(s.Trying, signed.ReadyScript) == "" {
+		s.beginApply()
+		s.enter(Applying)
 	}
 	return s
 }
@@ -457,14 +455,14 @@ func (a *applier) receive(attempt int64, h signed.Header, file io.Reader, provis
 	return syncFolders(a.path(attempt, ""))
 }
 
-// removeAllBut deletes the folders of all attempts except keep's. keep may be nil. A later call retries failures.
-func (a *applier) removeAllBut(keep *unpacked) {
+// removeUnusedFolders deletes the folders of all attempts that s no longer needs. The next attempt retries failures.
+func (a *applier) removeUnusedFolders(s state) {
 	entries, _ := os.ReadDir(a.home.Dir)
 	for _, entry := range entries {
-		path := filepath.Join(a.home.Dir, entry.Name())
-		_, err := strconv.ParseInt(entry.Name(), 10, 64)
-		if isAttempt := err == nil; isAttempt && (keep == nil || path != a.path(keep.Attempt, "")) {
-			os.RemoveAll(path)
+		attempt, err := strconv.ParseInt(entry.Name(), 10, 64)
+		holds := func(b *unpacked) bool { return b != nil && b.Attempt == attempt }
+		if isAttempt := err == nil; isAttempt && !holds(s.LastGood) && !holds(s.Trying) {
+			os.RemoveAll(filepath.Join(a.home.Dir, entry.Name()))
 		}
 	}
 }

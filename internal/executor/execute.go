@@ -59,9 +59,9 @@ func (a *applier) execute(ctx context.Context, script string, env []string, out 
 		ReportDaemons:   a.home.RootUnit,
 	}
 
-	// The root unit outlives the node anyway, and an old result of check proves nothing.
+	// The root unit outlives the node anyway, and an old result of check or ready proves nothing.
 	var result process.Result
-	isCheck := strings.HasPrefix(filepath.Base(script), signed.CheckScript)
+	isCheck := onlyLooks(filepath.Base(script))
 	if a.home.RootUnit || isCheck {
 		result, err = process.Run(ctx, command)
 	} else {

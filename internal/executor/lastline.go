@@ -15,17 +15,19 @@ const maxLastLine = 200
 type scriptError struct {
 	error
 	lastLine string
+	status   int // the exit status; 0 if the script did not exit by itself
 }
 
 func (e scriptError) Unwrap() error { return e.error }
 
-// withLastLine attaches the last line of a script's output to its error, which may be nil.
-func withLastLine(err error, output string) error {
+// withLastLine attaches a script's last line and exit status to its error, which may be nil.
+func withLastLine(err error, output string, status int) error {
 	if err == nil {
 		return nil
 	}
 	text := strings.TrimSpace(output)
-	return scriptError{error: err, lastLine: CleanLastLine(text[strings.LastIndexByte(text, '\n')+1:])}
+	lastLine := CleanLastLine(text[strings.LastIndexByte(text, '\n')+1:])
+	return scriptError{error: err, lastLine: lastLine, status: status}
 }
 
 // lastLineOf returns the last line of the script that caused err, or "".

@@ -30,6 +30,7 @@ type Step string
 
 // The steps of an attempt.
 const (
+	StepReady         Step = signed.ReadyScript // only the latest is kept
 	StepApply         Step = signed.ApplyScript
 	StepCheck         Step = signed.CheckScript // all tries in a row are one section
 	StepUndo          Step = signed.UndoScript
@@ -145,14 +146,14 @@ func (l attemptLog) open(step Step, resumed bool) *sectionWriter {
 
 	w := &sectionWriter{log: l, current: segment{start: Position{Section: last.start.Section + 1}, step: step}}
 	switch {
+	case step == StepLatestCheck || step == StepReady:
+		l.remove(slices.DeleteFunc(l.segments(), func(s segment) bool { return s.step != step }))
 	case last.step != step:
 	case resumed:
 		w.current = last
 		w.skip = last.end().Offset
 	case step == StepCheck:
 		w.current = last
-	case step == StepLatestCheck:
-		l.remove(l.section(last.start.Section))
 	}
 	w.openFile()
 	return w

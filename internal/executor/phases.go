@@ -42,8 +42,8 @@ func (a *applier) run(s state) {
 		s.enter(next)
 
 		saved := next == Applied || a.saveOrLog(s)
-		if s.Trying == nil { // Clean up even if saving failed: the failed bundle's folder may have filled the disk.
-			a.removeAllBut(s.LastGood)
+		if !next.Running() { // Clean up even if saving failed: the failed bundle's folder may have filled the disk.
+			a.removeUnusedFolders(s)
 		}
 		a.unsaved.Store(!saved)
 		a.publish(s)
@@ -90,6 +90,8 @@ func (a *applier) runPhase(s *state) (Phase, error) {
 		return Failed, a.ctx.Err()
 	case s.Restarts >= maxRestarts:
 		return Idle, fmt.Errorf("the machine or the node restarted %d times", s.Restarts)
+	case phase == Asking:
+		return a.askReady(s)
 	case phase == Applying:
 		return a.apply(s)
 	case phase == Rebooting:
@@ -116,6 +118,9 @@ func (s *state) enter(phase Phase) {
 	s.RebootOrdered = false
 	s.Status.Error = head(signed.OneLine(s.Status.Error), maxError)
 
+	if phase == Rebooting {
+		s.RebootDue = true
+	}
 	if phase == Applied {
 		s.LastGood = s.Trying
 		s.Status.Current = s.LastGood.Serial
@@ -124,7 +129,10 @@ func (s *state) enter(phase Phase) {
 	}
 	if phase == Applied || phase == Failed {
 		s.Trying = nil
-		s.Status.HasCheck = s.Status.Current != 0 && s.LastGood != nil && s.LastGood.HasCheck
+	}
+	if phase == Applied || phase == Failed || phase == Deferred {
+		// While a reboot is due, the machine has parts of a later bundle, which the old check would take for a fault.
+		s.Status.HasCheck = s.Status.Current != 0 && s.LastGood != nil && s.LastGood.HasCheck && !s.RebootDue
 	}
 }
 
@@ -133,6 +141,7 @@ func (s *state) resume(boot string, scriptSurvived bool) {
 	rebooted := boot != s.Boot
 	if rebooted {
 		s.Boot = boot
+		s.RebootDue = false
 		s.Status.Rebooted = true
 	}
 
@@ -152,7 +161,7 @@ func (s *state) resume(boot string, scriptSurvived bool) {
 		if rebooted {
 			s.enter(Failed)
 		}
-	case Applying, Reverting:
+	case Asking, Applying, Reverting:
 		if !scriptSurvived && !wasReconnecting { // No script runs while the machine waits for its network.
 			s.Restarts++
 		}
@@ -172,7 +181,7 @@ func (a *applier) apply(s *state) (next Phase, err error) {
 		return Idle, err
 	}
 
-	if a.rebootRequested(s) || a.scriptShutsDown(s) {
+	if s.RebootDue || a.rebootRequested(s) || a.scriptShutsDown(s) {
 		return Rebooting, nil
 	}
 	return Confirming, nil
@@ -277,10 +286,16 @@ func (a *applier) soak(s *state) error {
 	return nil
 }
 
+// beginRevert records a failure, and returns the next phase.
 func (a *applier) beginRevert(s *state, cause error) Phase {
 	s.Status.Error = cause.Error()
 	s.Status.ErrorLine = lastLineOf(cause)
+	if s.Status.BeforeApply {
+		return Failed
+	}
+
 	s.Restarts = 0
+	s.RebootDue = false
 	_ = os.RemoveAll(a.path(s.Status.Attempt, rebootFile)) // At worst, the machine reboots without need.
 	return Reverting
 }

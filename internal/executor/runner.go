@@ -20,9 +20,11 @@ import (
 type Phase string
 
 // An attempt goes through these phases in order, and skips those that it does not need.
-// After a failure in any of them, it continues with Reverting.
+// After a failure in any of them, it continues with Reverting, unless apply has not started.
 const (
-	Idle         Phase = "" // no bundle has run yet
+	Idle         Phase = ""         // no bundle has run yet
+	Asking       Phase = "asking"   // running the ready script
+	Deferred     Phase = "deferred" // ready said "not now"; waiting until another attempt starts
 	Applying     Phase = "applying"
 	Rebooting    Phase = "rebooting"
 	NeedsReboot  Phase = "needs reboot" // waiting until somebody reboots, or another attempt starts
@@ -41,7 +43,9 @@ const (
 )
 
 // Running reports whether the attempt continues by itself.
-func (p Phase) Running() bool { return p != Idle && p != NeedsReboot && p != Applied && p != Failed }
+func (p Phase) Running() bool {
+	return p != Idle && p != Deferred && p != NeedsReboot && p != Applied && p != Failed
+}
 
 // MaxSoak limits Request.Soak, because a machine takes no other bundle while it soaks.
 const MaxSoak = time.Hour
@@ -57,7 +61,8 @@ type Status struct {
 	Rebooted bool   `json:"rebooted"` // during the attempt, for any reason
 	Output   string `json:"output"`   // the last 4 KiB of stdout and stderr; may contain control characters
 
-	Error       string `json:"error"`        // why the attempt failed, or why the machine did not reboot
+	Error       string `json:"error"`        // why the attempt failed or is deferred, or why the machine did not reboot
+	BeforeApply bool   `json:"before_apply"` // apply has not started, so nothing was changed
 	CutOff      bool   `json:"cut_off"`      // it failed because the network was not confirmed
 	Reverted    bool   `json:"reverted"`     // undo or the previous bundle's apply ran, and neither failed
 	RevertError string `json:"revert_error"` // why reverting failed
@@ -85,6 +90,8 @@ type Request struct {
 	// GrantID is the leader's id for this attempt, and is optional. If the last attempt had the same id, Start does
 	// nothing and Finish returns its result. Otherwise a bundle that restarts the node would run again and again.
 	GrantID string `json:"grant_id"`
+	// Now skips the bundle's ready script.
+	Now bool `json:"now,omitempty"`
 	// Soak is how long check must keep passing.
 	Soak time.Duration `json:"soak"`
 	// Baseline is the caller's note of which connections worked before the attempt. It is only stored.
@@ -143,6 +150,7 @@ type backend interface {
 	wait(ctx context.Context, attempt int64, phase Phase) (Status, error)
 	confirm(ctx context.Context, c confirmation) error
 	check(ctx context.Context) (Status, error)
+	deferral(ctx context.Context) (string, error)
 	output(ctx context.Context, query OutputQuery) (Chunk, error)
 	command(ctx context.Context, j commandJob) (CommandResult, error)
 	followSigners(ctx context.Context, self Identity, versions []string) error
@@ -171,7 +179,7 @@ func (r *Runner) CanReboot() bool { return r.canReboot }
 // Close leaves a running apply or undo to the next Runner, which waits for it. The root unit keeps running.
 func (r *Runner) Close() { r.backend.close() }
 
-// Start verifies and unpacks a bundle file, and starts its apply in the background. Call Finish next.
+// Start verifies and unpacks a bundle file, and starts its scripts in the background. Call Finish next.
 // The same bundle may run again.
 // Refusals wrap ErrNoKeys, ErrUntrusted, ErrFleet, ErrIdentity, ErrOlder, ErrDamaged or ErrBusy.
 func (r *Runner) Start(ctx context.Context, request Request, file io.Reader) error {

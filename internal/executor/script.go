@@ -34,6 +34,11 @@ func findScript(folder, name, goos string) string {
 	return firstFile(folder, name)
 }
 
+// onlyLooks reports whether the script with this name or file name must be quick, and change nothing.
+func onlyLooks(name string) bool {
+	return strings.HasPrefix(name, signed.CheckScript) || strings.HasPrefix(name, signed.ReadyScript)
+}
+
 var (
 	unsafeInName  = limit.Pattern(`[^A-Za-z0-9_]`)
 	unsafeInValue = limit.Pattern(`^[-.~@+]|[^\pL\pN_.,:@+~-]`)
@@ -64,7 +69,7 @@ func (a *applier) scriptPath(b *unpacked, name string) string {
 // The other files get none, because a script may change its own folder.
 func (a *applier) scriptDigests(b *unpacked) map[string]string {
 	digests := map[string]string{}
-	for _, name := range []string{signed.ApplyScript, signed.CheckScript, signed.UndoScript} {
+	for _, name := range []string{signed.ReadyScript, signed.ApplyScript, signed.CheckScript, signed.UndoScript} {
 		if script := a.scriptPath(b, name); script != "" {
 			digests[name] = fileDigest(script)
 		}
@@ -108,7 +113,7 @@ func (a *applier) runScript(b *unpacked, name string, attempt int64) (string, er
 	}
 
 	timeout := cmp.Or(b.Timeout, a.ApplyTimeout)
-	if name == signed.CheckScript {
+	if onlyLooks(name) {
 		timeout = cmp.Or(b.CheckTimeout, signed.DefaultCheckTimeout)
 	}
 	ctx, cancel := context.WithTimeout(a.ctx, timeout)
@@ -128,6 +133,7 @@ func (a *applier) runScript(b *unpacked, name string, attempt int64) (string, er
 	}
 	out.Flush()
 
+	status := 0
 	switch exit, exited := errors.AsType[exitError](err); {
 	case err == nil:
 	case asksForReboot(err) && attempt != 0:
@@ -137,14 +143,15 @@ func (a *applier) runScript(b *unpacked, name string, attempt int64) (string, er
 	case ctx.Err() != nil:
 		err = fmt.Errorf("%s timed out after %s", name, timeout)
 	case exited && exit.ExitCode() != killedBySignal:
-		err = fmt.Errorf("%s exited with status %d", name, exit.ExitCode())
+		status = exit.ExitCode()
+		err = fmt.Errorf("%s exited with status %d", name, status)
 	default:
 		err = fmt.Errorf("%s failed: %w", name, err)
 	}
 
 	out.section.finish(err)
 	output := tail(process.Redact(string(out.end.data)), maxOutput)
-	return output, withLastLine(err, output)
+	return output, withLastLine(err, output, status)
 }
 
 func head(s string, size int) string { return strings.ToValidUTF8(s[:min(len(s), size)], "") }

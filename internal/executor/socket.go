@@ -39,10 +39,11 @@ type (
 		Signers []string    `json:"signers,omitempty"`
 	}
 	reply struct {
-		Status  Status `json:"status"`
-		Error   string `json:"error"`
-		Refusal string `json:"refusal"` // a key of refusals
-		Chunk   Chunk  `json:"chunk,omitzero"`
+		Status   Status `json:"status"`
+		Error    string `json:"error"`
+		Refusal  string `json:"refusal"` // a key of refusals
+		Chunk    Chunk  `json:"chunk,omitzero"`
+		Deferral string `json:"deferral,omitempty"`
 
 		Command CommandResult `json:"command,omitzero"`
 	}
@@ -52,13 +53,14 @@ type (
 type method string
 
 const (
-	methodStart   method = "start"
-	methodOutput  method = "output"
-	methodWait    method = "wait"
-	methodConfirm method = "confirm"
-	methodCheck   method = "check"
-	methodCommand method = "command"
-	methodSigners method = "signers"
+	methodStart    method = "start"
+	methodOutput   method = "output"
+	methodWait     method = "wait"
+	methodConfirm  method = "confirm"
+	methodCheck    method = "check"
+	methodDeferral method = "deferral"
+	methodCommand  method = "command"
+	methodSigners  method = "signers"
 )
 
 var refusals = map[string]error{
@@ -296,6 +298,8 @@ func (a *applier) dispatch(ctx context.Context, conn net.Conn, hungUp func()) (a
 		err = a.confirm(ctx, confirmation{Attempt: request.Attempt, Phase: request.Phase, Problem: request.Problem})
 	case methodCheck:
 		answer.Status, err = a.check(ctx)
+	case methodDeferral:
+		answer.Deferral, err = a.deferral(ctx)
 	case methodOutput:
 		answer.Chunk, err = a.output(ctx, request.Output)
 	case methodCommand:

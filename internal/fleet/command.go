@@ -155,6 +155,7 @@ type Command struct {
 	Attempts  []Attempt          `json:"attempts,omitempty"`
 	After     uint64             `json:"after,omitempty"`
 	Replace   bool               `json:"replace,omitempty"`
+	Now       bool               `json:"now,omitempty"` // see Deployment.Now
 	Reports   []Report           `json:"reports,omitempty"`
 
 	// Incomplete is Past.Incomplete for the push that this one replaces. Only the leader knows who is online.

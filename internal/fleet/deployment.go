@@ -36,13 +36,17 @@ const (
 	AttemptNotStarted               // no script has run, which is the machine's problem and not the bundle's
 	AttemptApplied
 	AttemptFailed
-	AttemptCutOff // failed, but only because the machine lost its network
+	AttemptCutOff   // failed, but only because the machine lost its network
+	AttemptDeferred // the bundle's ready script said "not now"
 )
 
 // Open reports whether a script of the attempt may be running.
 func (s AttemptState) Open() bool {
 	return s == AttemptRunning || s == AttemptOverdue || s == AttemptMissing
 }
+
+// Unapplied reports whether the attempt has ended before apply. It says nothing about the bundle, and is repeated.
+func (s AttemptState) Unapplied() bool { return s == AttemptNotStarted || s == AttemptDeferred }
 
 // Failed reports whether the machine tried the bundle and gave up.
 func (s AttemptState) Failed() bool { return s == AttemptFailed || s == AttemptCutOff }
@@ -70,6 +74,7 @@ type Deployment struct {
 
 	// Requests from operators and from the helper, which is the program that provisions machines.
 	Again   bool   // apply the bundle again, even if the machine has it
+	Now     bool   // skip the ready script, until the requested attempt has a result
 	Upgrade string // the version of pace-node that the helper wants apply to install
 	Held    bool   // grant no attempts
 	Secrets uint64 // the revision at which its secrets last changed, or were found to be possibly lost
@@ -77,11 +82,17 @@ type Deployment struct {
 
 func (d *Deployment) succeeded() bool { return d.State == AttemptApplied && d.Unhealthy == "" }
 
+// requestAttempt asks for another attempt. If requests pile up, one of them is enough to skip the ready script.
+func (d *Deployment) requestAttempt(now bool) {
+	d.Now = now || (d.Now && d.Again)
+	d.Again = true
+}
+
 // Begun reports whether the scripts of an open attempt are known to have started. Until then, Seconds is 0.
 func (d *Deployment) Begun() bool { return d.Rebooted || d.Seconds > 0 }
 
 func (d *Deployment) check() *refusal {
-	if d.State < NoAttempt || d.State > AttemptCutOff || d.Failures < 0 {
+	if d.State < NoAttempt || d.State > AttemptDeferred || d.Failures < 0 {
 		return refuse(hintBug, "the attempt's state or number of failures is out of range")
 	}
 	return cmp.Or(
@@ -148,7 +159,7 @@ func (r *Rollout) beginAttempt(m *Member, attempt Attempt) {
 	old := m.Deployment
 	next := Deployment{
 		Serial: old.Serial, Proves: old.Proves, Unhealthy: old.Unhealthy, Upgrade: old.Upgrade, Secrets: old.Secrets,
-		Attempt: r.LastAttempt, Group: m.Group(), Canary: attempt.Canary, State: AttemptRunning,
+		Attempt: r.LastAttempt, Group: m.Group(), Canary: attempt.Canary, State: AttemptRunning, Now: old.Now,
 	}
 
 	if attempt.Serial == r.LastGood.Serial {
@@ -241,6 +252,9 @@ func (ch *change) advanceAttempt(deployment *Deployment, report Report) {
 	deployment.Error = report.Error
 	deployment.Rebooted = deployment.Rebooted || report.Rebooted
 	deployment.Seconds = report.Seconds
+	if hasResult := !report.State.Open() && !report.State.Unapplied(); hasResult && !deployment.Again {
+		deployment.Now = false
+	}
 
 	switch {
 	case report.State == AttemptApplied:
@@ -288,8 +302,9 @@ func applyHold(ch *change, c *Command, m *Member) *refusal {
 }
 
 // Reapply requests another attempt for m. upgrade is the version of pace-node to install, or empty.
-func Reapply(m *Member, upgrade string) Command {
-	return Command{Kind: KindReapply, ID: m.ID, Version: upgrade, After: m.Deployment.Attempt}
+// now skips the bundle's ready script.
+func Reapply(m *Member, upgrade string, now bool) Command {
+	return Command{Kind: KindReapply, ID: m.ID, Version: upgrade, Now: now, After: m.Deployment.Attempt}
 }
 
 func applyReapply(ch *change, c *Command, m *Member) *refusal {
@@ -298,10 +313,11 @@ func applyReapply(ch *change, c *Command, m *Member) *refusal {
 	// "pacectl apply" also runs the helper, whose request for an upgrade may arrive first. One attempt serves both.
 	upgradeCameFirst := deployment.Upgrade != "" && (deployment.Again || deployment.Attempt != c.After)
 	if c.Version == "" && upgradeCameFirst {
+		deployment.Now = deployment.Now || c.Now
 		return nil
 	}
 
-	deployment.Again = true
+	deployment.requestAttempt(c.Now)
 	deployment.Upgrade = fit(c.Version, MaxVersion)
 	ch.result.Changed |= ChangedProvision
 	return nil

@@ -80,6 +80,7 @@ func (m *Member) privateFields() []field {
 		{34, &m.Deployment.Held},
 		{35, &m.Deployment.Secrets},
 		{36, &m.Awaited},
+		{45, &m.Deployment.Now},
 	}
 }
 

@@ -66,16 +66,16 @@ func applyLabel(ch *change, c *Command, m *Member) *refusal {
 	m.Assigned = assigned
 	m.Relabeled = ch.Revision()
 	ch.noteSecrets(m, secrets)
-	ch.applyAgain(m)
+	ch.applyAgain(m, false)
 	ch.establish()
 	ch.audit("label", m.ID, cmp.Or(strings.Join(LabelWords(assigned), " "), "none"))
 	return checkAssigned(assigned)
 }
 
 // applyAgain makes m outdated, if the fleet has a bundle. Learners hold no rollout, so they change nothing.
-func (ch *change) applyAgain(m *Member) {
+func (ch *change) applyAgain(m *Member, now bool) {
 	if ch.data.Rollout != nil {
-		m.Deployment.Again = true
+		m.Deployment.requestAttempt(now)
 		ch.result.Changed |= ChangedProvision
 	}
 }

@@ -76,7 +76,7 @@ func (r *Rollout) Done() bool { return r.LastGood.Bundle == r.Newest.Bundle }
 // Touched reports whether m has run the newest bundle, or may have.
 func (r *Rollout) Touched(m *Member) bool {
 	deployment := &m.Deployment
-	started := deployment.State != AttemptNotStarted || deployment.Failures > 0
+	started := !deployment.State.Unapplied() || deployment.Failures > 0
 	return deployment.Serial == r.Newest.Serial || (deployment.Tried == r.Newest.Bundle && started) ||
 		r.HasFailure(m.ID)
 }
@@ -141,8 +141,9 @@ func applyPush(ch *change, c *Command) *refusal {
 	hasCanary := false
 	for m := range ch.Members() {
 		hasCanary = hasCanary || (release.AllowsCanary(&m) && release.RunsOn(&m))
-		if m.Deployment.Upgrade != "" { // The helper asks again if it still wants that version.
-			m.Deployment.Upgrade = ""
+		if m.Deployment.Upgrade != "" || m.Deployment.Now {
+			m.Deployment.Upgrade = "" // The helper asks again if it still wants that version.
+			m.Deployment.Now = false  // The operator has not seen this bundle.
 			ch.put(m)
 		}
 	}
@@ -221,7 +222,7 @@ func (r *Rollout) updateFailures(m *Member) {
 	}
 
 	// A machine that vanished before apply began says nothing about the bundle.
-	neverRan := deployment.State == AttemptNotStarted && deployment.Attempt == r.Failures[at].Attempt
+	neverRan := deployment.State.Unapplied() && deployment.Attempt == r.Failures[at].Attempt
 	// A success under another role says nothing about the group that the failure has stopped.
 	proved := deployment.succeeded() && (deployment.Group == r.Failures[at].Group || r.Failures[at].Effect == Counts)
 	if proved || neverRan {
@@ -250,7 +251,7 @@ func (r *Rollout) effectOf(m *Member) Effect {
 	needsReboot := deployment.State == AttemptNeedsReboot
 
 	switch {
-	case deployment.succeeded(), deployment.State == AttemptRunning, deployment.State == AttemptNotStarted:
+	case deployment.succeeded(), deployment.State == AttemptRunning, deployment.State.Unapplied():
 		return NoEffect
 	case r.Done() && deployment.State == AttemptApplied: // It became unhealthy after the rollout.
 		return NoEffect

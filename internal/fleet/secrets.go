@@ -161,7 +161,7 @@ func applySetSecret(ch *change, c *Command) *refusal {
 		return refuse("Remove some. "+hintSecrets, "the fleet has reached its limit of %d secrets", MaxSecrets)
 	}
 
-	ch.putSecret(old, secret)
+	ch.putSecret(old, secret, c.Now)
 	ch.establish()
 	ch.audit("set-secret", "", secret.Name+", signed by "+secret.Signer+", for "+strings.Join(secret.To, " "))
 	return nil
@@ -191,13 +191,13 @@ func applyRemoveSecret(ch *change, c *Command) *refusal {
 		return refuse(hintSecrets, "no secret has that name")
 	}
 
-	ch.putSecret(old, Secret{Name: old.Name, Serial: old.Serial, Signer: old.Signer})
+	ch.putSecret(old, Secret{Name: old.Name, Serial: old.Serial, Signer: old.Signer}, false)
 	ch.audit("remove-secret", "", old.Name)
 	return nil
 }
 
 // putSecret stores a secret. Each machine that gets it, or got the old one, becomes outdated.
-func (ch *change) putSecret(old, secret Secret) {
+func (ch *change) putSecret(old, secret Secret, now bool) {
 	secret.Revision = ch.Revision()
 	at, known := ch.secretIndex(secret.Name)
 	ch.data.Secrets = slices.Clone(ch.data.Secrets)
@@ -210,7 +210,7 @@ func (ch *change) putSecret(old, secret Secret) {
 	for m := range ch.Members() {
 		if old.Selects(m.ID, m.Assigned) || secret.Selects(m.ID, m.Assigned) {
 			m.Deployment.Secrets = ch.Revision()
-			ch.applyAgain(&m)
+			ch.applyAgain(&m, now)
 			ch.put(m)
 		}
 	}

@@ -73,7 +73,7 @@ func largestMember() Member {
 			-1, text(maxGroup), text(maxDetail), text(MaxOutcomeError),
 			math.MaxUint64, Bundle{-2, digest, -3}, text(maxGroup), true, true,
 			AttemptCutOff, text(MaxLastError), true, -4, math.MaxInt,
-			true, text(MaxVersion), true, math.MaxUint64,
+			true, true, text(MaxVersion), true, math.MaxUint64,
 		},
 		true,
 		UnknownFields{laterField(maxUnknownBytes), laterField(maxUnknownBytes)},

@@ -19,11 +19,20 @@ const (
 
 // Reapply answers "pacectl apply": it runs the helper and the bundle again for a machine.
 func (s *Service) Reapply(ctx context.Context, from api.Sender, r api.MachineRef) (api.Done, error) {
+	return s.reapply(ctx, from, r, false)
+}
+
+// ReapplyNow answers "pacectl apply --now", which also skips the bundle's ready script.
+func (s *Service) ReapplyNow(ctx context.Context, from api.Sender, r api.MachineRef) (api.Done, error) {
+	return s.reapply(ctx, from, r, true)
+}
+
+func (s *Service) reapply(ctx context.Context, from api.Sender, r api.MachineRef, now bool) (api.Done, error) {
 	l, member, err := s.leaderFor(ctx, r.ID)
 	if err != nil {
 		return api.Done{}, err
 	}
-	text, err := l.reapply(ctx, member)
+	text, err := l.reapply(ctx, member, now)
 	if err != nil {
 		return api.Done{}, err
 	}
@@ -81,7 +90,7 @@ func (s *Service) awaitTerm(ctx context.Context) *leader {
 }
 
 // reapply runs the helper and the bundle again for one machine, as far as the fleet has them.
-func (l *leader) reapply(ctx context.Context, m fleet.Member) (string, error) {
+func (l *leader) reapply(ctx context.Context, m fleet.Member, now bool) (string, error) {
 	if m.Deployment.Held {
 		return "", api.Refuse(l.name(m.ID)+" is held", "To release it, run: pacectl rollout release "+l.name(m.ID))
 	}
@@ -97,7 +106,7 @@ func (l *leader) reapply(ctx context.Context, m fleet.Member) (string, error) {
 	if why := m.Deployment.Unable; why != "" {
 		text += " For now it cannot, because " + why
 	}
-	return text, l.cfg.Rollout.Reapply(ctx, m, "")
+	return text, l.cfg.Rollout.Reapply(ctx, m, "", now)
 }
 
 // reprovision queues a machine whatever its state. It commits the request, so that the next leader honors it too.

@@ -24,6 +24,7 @@ func (s *Service) SetSecret(ctx context.Context, from api.Sender, r api.SecretRe
 	}
 
 	command := fleet.SetSecret(secret, from.Key.String(), time.Now().Unix())
+	command.Now = r.Now
 	if trial := s.node.View().Try(command); trial.Err != "" {
 		return api.Done{}, api.Refuse(trial.Err, trial.Hint)
 	}

@@ -55,7 +55,7 @@ type Agent interface {
 // Rollout applies bundles. *rollout.Service implements it.
 type Rollout interface {
 	Upgrade(ctx context.Context, id, version string) (requested bool, err error)
-	Reapply(ctx context.Context, m fleet.Member, upgrade string) error
+	Reapply(ctx context.Context, m fleet.Member, upgrade string, now bool) error
 	OutputTail(ctx context.Context, id string) string
 }
 

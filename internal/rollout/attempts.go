@@ -68,6 +68,7 @@ func (l *leader) followAttemptLocked(ctx context.Context, v *fleet.View, m fleet
 	t.order.Bundle = deployment.Tried
 	t.order.Attempt = attemptID(v, deployment.Attempt)
 	t.order.Upgrade = deployment.Upgrade
+	t.order.Now = deployment.Now
 	t.order.Labels = m.Assigned
 	t.order.Secrets = secretSerials(v, &m)
 	t.order.HelperFiles = l.node.UsesHelper() && m.Provision.ConfigDigest != "" && deployment.Upgrade == ""
@@ -75,6 +76,7 @@ func (l *leader) followAttemptLocked(ctx context.Context, v *fleet.View, m fleet
 		t.order.Soak = v.Rollout().Newest.Soak
 	}
 	c.attempt = t
+	c.deferral = &deferral{}
 	l.workers.Go(func() { l.follow(ctx, t) })
 }
 
@@ -143,7 +145,8 @@ func (l *leader) noteProgress(t *attempt, news api.Progress, err error) (ended b
 		return false
 	case fleet.AttemptNotStarted:
 		c.fail(news.Error)
-	case fleet.AttemptApplied, fleet.AttemptFailed, fleet.AttemptCutOff, fleet.AttemptNeedsReboot:
+	case fleet.AttemptApplied, fleet.AttemptFailed, fleet.AttemptCutOff, fleet.AttemptNeedsReboot,
+		fleet.AttemptDeferred:
 		c.forgetProblem()
 	default: // An invalid answer counts as none.
 		if t.state != fleet.AttemptMissing && time.Since(t.heard) > t.patience() {

@@ -54,9 +54,10 @@ type contact struct {
 	retryAt    time.Time
 	staleEpoch bool // it does not know this leader, perhaps because it has not followed a recovery
 
-	attempt *attempt  // nil unless it has an attempt without a result
-	ended   time.Time // when its last attempt ended
-	lines   lastLines
+	attempt  *attempt  // nil unless it has an attempt without a result
+	ended    time.Time // when its last attempt ended
+	lines    lastLines
+	deferral *deferral // never nil
 
 	lostAttempt uint64       // the latest attempt whose bundle it has lost
 	losses      limit.Bucket // see lossRate
@@ -65,7 +66,7 @@ type contact struct {
 
 func (l *leader) contactLocked(id string) *contact {
 	if l.contacts[id] == nil {
-		l.contacts[id] = &contact{announced: l.since, ended: l.since}
+		l.contacts[id] = &contact{announced: l.since, ended: l.since, deferral: &deferral{}}
 	}
 	return l.contacts[id]
 }
@@ -231,6 +232,9 @@ func (c *contact) describe(now time.Time, download tracker.Status) plan.Contact 
 		Problem:     c.problem,
 		BackingOff:  now.Before(c.retryAt),
 		StaleEpoch:  c.staleEpoch && c.failures > excusedProbes,
+
+		Deferral:      c.deferral.reason,
+		DeferralEnded: c.deferral.ended,
 	}
 	if now.Before(c.restsUntil) {
 		out.Problem = "it keeps losing its bundle, so it waits an hour. To end the wait, run: pacectl apply MACHINE"

@@ -109,6 +109,9 @@ func (l *leader) step(ctx context.Context) (busy bool, err error) {
 	next := plan.Next(v, facts)
 	l.showHealth(v, facts, next)
 	l.stepDownloads(ctx, v, next.Download)
+	for _, id := range next.Ask {
+		l.askDeferred(ctx, id)
+	}
 
 	switch {
 	case l.hasBadNews():
@@ -121,7 +124,7 @@ func (l *leader) step(ctx context.Context) (busy bool, err error) {
 		}
 		return true, l.grant(ctx, v, next.Grant)
 	}
-	resting := next.Progress == plan.Done || next.Progress == plan.Stopped || next.Progress == plan.Paused
+	resting := slices.Contains([]plan.Progress{plan.Done, plan.NotNow, plan.Stopped, plan.Paused}, next.Progress)
 	return !resting, nil
 }
 

@@ -30,8 +30,9 @@ const (
 
 // machine is this machine's own state. It lets a probe be answered without starting the root unit.
 type machine struct {
-	attempts chan api.AttemptRequest // accepted, and not yet started
-	loaded   chan struct{}           // closed after the first try to read the latest attempt from the runner
+	attempts  chan api.AttemptRequest // accepted, and not yet started
+	questions chan chan string        // each takes the answer to Service.Deferral
+	loaded    chan struct{}           // closed after the first try to read the latest attempt from the runner
 
 	mu             sync.Mutex
 	progress       api.Progress
@@ -45,6 +46,7 @@ type machine struct {
 func newMachine() *machine {
 	return &machine{
 		attempts: make(chan api.AttemptRequest, 1), loaded: make(chan struct{}), changed: make(chan struct{}),
+		questions: make(chan chan string),
 	}
 }
 
@@ -215,6 +217,8 @@ func (s *Service) runAttempts(ctx context.Context) {
 			return
 		case o := <-s.own.attempts:
 			status = s.runAttempt(ctx, o)
+		case answer := <-s.own.questions:
+			answer <- s.deferralReason(ctx)
 		case <-checks.C:
 			if status.HasCheck {
 				status = s.check(ctx, status)
@@ -272,6 +276,7 @@ func (s *Service) start(ctx context.Context, o api.AttemptRequest) error {
 	request.Machine = s.node.ID()
 	request.GrantID = o.Attempt
 	request.Upgrade = o.Upgrade
+	request.Now = o.Now
 	request.Soak = o.Soak
 	request.Baseline = uint8(baseline)
 	return s.runner.Start(ctx, request, file)
@@ -314,6 +319,8 @@ func (s *Service) finish(ctx context.Context) executor.Status {
 	switch name := "Configuration " + signed.Version(status.Serial); status.Phase {
 	case executor.Applied:
 		s.cfg.Logger.Info(name+" applied", "event", "bundle-applied")
+	case executor.Deferred:
+		s.cfg.Logger.Info(name+" is deferred: "+status.Error, "event", "bundle-deferred")
 	case executor.NeedsReboot:
 		s.cfg.Logger.Warn(name+" needs a reboot: "+status.Error, "event", "bundle-needs-reboot")
 	case executor.Failed:
@@ -403,7 +410,7 @@ func (s *Service) progressOf(status executor.Status) api.Progress {
 		UnhealthyLine: status.UnhealthyLine,
 	}
 
-	if status.Phase == executor.NeedsReboot {
+	if status.Phase == executor.NeedsReboot || status.Phase == executor.Deferred {
 		p.Error = status.Error
 	}
 	if status.Phase == executor.Failed {
@@ -416,6 +423,8 @@ func (s *Service) progressOf(status executor.Status) api.Progress {
 // failureOf says why an attempt failed, and which bundle the machine has now.
 func failureOf(status executor.Status) string {
 	switch {
+	case status.BeforeApply:
+		return status.Error + " (apply did not run)"
 	case status.RevertError != "":
 		return status.Error + " (reverting failed: " + status.RevertError + ")"
 	case status.Reverted && status.Current == status.Serial:

@@ -79,7 +79,7 @@ func (s *Service) change(ctx context.Context, text string, commands ...fleet.Com
 }
 
 // Reapply asks for m to apply its bundle again. Call it on the leader. It fails if the machine would get no attempt.
-func (s *Service) Reapply(ctx context.Context, m fleet.Member, upgrade string) error {
+func (s *Service) Reapply(ctx context.Context, m fleet.Member, upgrade string, now bool) error {
 	v := s.node.View()
 	name := s.name(m.ID)
 
@@ -103,7 +103,7 @@ func (s *Service) Reapply(ctx context.Context, m fleet.Member, upgrade string) e
 			c.restsUntil = time.Time{}
 		}
 	})
-	return s.node.Propose(ctx, fleet.Reapply(&m, upgrade))
+	return s.node.Propose(ctx, fleet.Reapply(&m, upgrade, now))
 }
 
 // Upgrade has a machine apply the bundle with $PACE_UPGRADE set. Call it on the leader for as long as the machine
@@ -116,8 +116,8 @@ func (s *Service) Upgrade(ctx context.Context, id, version string) (requested bo
 	case deployment.Unable != "":
 		return false, errors.New(deployment.Unable)
 	case deployment.Upgrade != version:
-		return true, s.Reapply(ctx, m, version)
-	case deployment.Again || deployment.State.Open():
+		return true, s.Reapply(ctx, m, version, false)
+	case deployment.Again || deployment.State.Open() || deployment.State == fleet.AttemptDeferred:
 		return false, nil
 	}
 	return false, errors.New(cmp.Or(deployment.Error, "the bundle's apply did not install $PACE_UPGRADE"))

@@ -12,6 +12,7 @@ var phases = map[executor.Phase]struct {
 	activity string
 }{
 	executor.Idle:              {fleet.NoAttempt, ""},
+	executor.Asking:            {fleet.AttemptRunning, "running ready"},
 	executor.Applying:          {fleet.AttemptRunning, "running apply"},
 	executor.Rebooting:         {fleet.AttemptRunning, "rebooting"},
 	executor.Reconnecting:      {fleet.AttemptRunning, "waiting for its network after a restart"},
@@ -21,6 +22,7 @@ var phases = map[executor.Phase]struct {
 	executor.Reconfirming:      {fleet.AttemptRunning, "testing new connections"},
 	executor.Reverting:         {fleet.AttemptRunning, "reverting"},
 	executor.RebootingToRevert: {fleet.AttemptRunning, "reverting"},
+	executor.Deferred:          {fleet.AttemptDeferred, ""},
 	executor.NeedsReboot:       {fleet.AttemptNeedsReboot, ""},
 	executor.Applied:           {fleet.AttemptApplied, ""},
 	executor.Failed:            {fleet.AttemptFailed, ""},

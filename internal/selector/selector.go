@@ -41,6 +41,7 @@ var stateGroups = map[string]string{
 	"up to date": "configuration", "failed": "configuration", "unhealthy": "configuration",
 	"missing": "configuration", "needs reboot": "configuration", "blocked": "configuration",
 	"applying": "configuration", "outdated": "configuration", "held": "configuration", "skipped": "configuration",
+	"deferred": "configuration",
 }
 
 // KindOf returns the meaning of a word.

@@ -22,6 +22,7 @@ const (
 
 // The scripts of a bundle. On Windows, their names end in .ps1 or .cmd.
 const (
+	ReadyScript = "ready"
 	ApplyScript = "apply"
 	CheckScript = "check"
 	UndoScript  = "undo"
@@ -94,7 +95,7 @@ func (s *Scripts) Add(entry *tar.Header) {
 
 // IsScript reports whether Linux and macOS run the entry with this name.
 func IsScript(name string) bool {
-	return name == ApplyScript || name == CheckScript || name == UndoScript
+	return name == ReadyScript || name == ApplyScript || name == CheckScript || name == UndoScript
 }
 
 // FindScripts validates a tar.gz, and returns its apply scripts.

@@ -35,7 +35,7 @@ const DefaultCheckTimeout = time.Minute
 // They are signed, or a hacked leader could kill apply at a moment of its choice.
 type Limits struct {
 	Timeout      time.Duration `json:"timeout_ns,omitempty"`       // for apply and undo
-	CheckTimeout time.Duration `json:"check_timeout_ns,omitempty"` // for check to pass
+	CheckTimeout time.Duration `json:"check_timeout_ns,omitempty"` // for check to pass, and for ready
 }
 
 // Header is the signed part of a bundle file.

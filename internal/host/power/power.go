@@ -1,5 +1,5 @@
 // Package power reboots this machine, and tells one boot from the next.
-// It also flushes the disks, and lists the parts of the network that are up.
+// It also finds work that a reboot would interrupt, flushes the disks, and lists the parts of the network that are up.
 //
 // Only the installed service may reboot. Each system decides that from how this process was started, never from a
 // setting. So a test, or a node that was started by hand, cannot reboot the machine, even as root.
@@ -28,7 +28,21 @@ func (System) CanReboot() bool { return isService() }
 // Shutdown identifies the shutdown that is running or scheduled. It is "" if there is none, or the system cannot tell.
 func (System) Shutdown() string { return pendingShutdown() }
 
-// Reboot asks the system for an orderly reboot, and returns before it happens.
+// loggedIn names no user, because every machine in the fleet can read the reason.
+const loggedIn = "a person is logged in at the screen"
+
+// Blocker describes the work that a reboot would interrupt, or returns "". That is a person who is logged in at the
+// screen, or on Linux a blocking systemd inhibitor. A locked screen and a remote desktop count, because they may hold
+// unsaved work. An ssh session does not count. The text may contain any character.
+func (System) Blocker() string {
+	blocker, err := findBlocker()
+	if err != nil {
+		return "the system cannot tell whether it is in use: " + err.Error()
+	}
+	return blocker
+}
+
+// Reboot asks the system for an orderly reboot, and returns before it happens. It ignores any Blocker.
 func (System) Reboot(ctx context.Context) error {
 	if !isService() {
 		return ErrNotService

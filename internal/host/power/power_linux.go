@@ -1,11 +1,8 @@
 package power
 
 import (
-	"context"
 	"os"
-	"os/exec"
 	"strings"
-	"time"
 )
 
 // isService reports whether systemd started this process as the unit that runs bundles.
@@ -13,7 +10,8 @@ func isService() bool {
 	return os.Getppid() == 1 && strings.Contains(readFile("/proc/self/cgroup"), "/pace-node-bundle.service\n")
 }
 
-func rebootCommand() []string { return []string{"systemctl", "reboot"} }
+// rebootCommand behaves the same in all versions of systemd. Without the flag, version 257 refuses a forced reboot.
+func rebootCommand() []string { return []string{"systemctl", "reboot", "--ignore-inhibitors"} }
 
 // bootID includes the start time of process 1, because a system container reboots without a new kernel.
 func bootID() string {
@@ -52,9 +50,6 @@ func readFile(path string) string {
 
 // outputOf returns what a program prints, whatever its exit status.
 func outputOf(program string, args ...string) string {
-	ctx, cancel := context.WithTimeout(context.Background(), 5*time.Second)
-	defer cancel()
-
-	output, _ := exec.CommandContext(ctx, program, args...).Output()
-	return strings.TrimSpace(string(output))
+	output, _ := query(program, args...)
+	return output
 }

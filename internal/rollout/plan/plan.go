@@ -50,6 +50,9 @@ type Contact struct {
 	StaleEpoch  bool          // Problem is that it keeps refusing this leader, as after a recovery
 	Activity    string        // what its open attempt is doing
 	InApply     bool          // its open attempt was running the apply script when it last answered
+
+	Deferral      string // its latest reason to say "not now"; empty if it was not asked since its attempt
+	DeferralEnded bool   // it no longer says "not now"
 }
 
 func (c Contact) describeDownload() string {
@@ -66,6 +69,7 @@ type Step struct {
 	Remedy   string // the command that helps with Why
 
 	Download []Download
+	Ask      []string // the ids of the deferred machines, which the leader asks again from time to time
 	Grant    []fleet.Attempt
 	Finish   bool
 }
@@ -99,6 +103,7 @@ func Next(v *fleet.View, facts Facts) Step {
 	if p.rollout.Done() {
 		p.step.Progress = Done
 	}
+	p.askDeferred()
 	p.explainFailures()
 	p.explainSilence()
 	return p.step
@@ -115,6 +120,7 @@ func (p *planner) startFirstCanary() {
 	learners := filter(p.learners, chosen)
 	voters := filter(p.voters, chosen)
 	occupied := filter(p.occupied, chosen)
+	deferred := filter(p.deferred, chosen)
 
 	p.slots = 1
 	p.startLearners(learners)
@@ -125,6 +131,8 @@ func (p *planner) startFirstCanary() {
 	case p.startVoter(voters), p.awaitsMachines():
 	case len(occupied) > 0:
 		p.explainOccupied(occupied)
+	case len(deferred) > 0:
+		p.explainNotReady(deferred)
 	default:
 		p.explainNoCanary()
 	}
@@ -358,7 +366,7 @@ func (p *planner) describeFailure(id string) string {
 			return "failed, and then succeeded only with a different role"
 		}
 		return "is unhealthy"
-	case fleet.AttemptRunning, fleet.AttemptOverdue:
+	case fleet.AttemptRunning, fleet.AttemptOverdue, fleet.AttemptDeferred:
 		return "has not succeeded yet"
 	default:
 		return "failed"

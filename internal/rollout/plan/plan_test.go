@@ -41,7 +41,8 @@ func (m *model) commit(c fleet.Command) {
 }
 
 func (m *model) add(kind fleet.Kind, role string) (id string) {
-	key := identity.NewPrivateKey([32]byte{byte(len(m.facts.Contacts))}).Public()
+	count := len(m.facts.Contacts)
+	key := identity.NewPrivateKey([32]byte{byte(count), byte(count >> 8)}).Public()
 	id = fmt.Sprint(role, len(m.facts.Contacts))
 	m.commit(fleet.Command{Kind: kind, FleetID: fmt.Sprintf("%032d", 1), Created: 1, ID: id, Key: key})
 	m.commit(fleet.Command{

@@ -19,12 +19,13 @@ const (
 	Voters
 	Done    // every machine that was available has had an attempt; machines that were offline still follow
 	Waiting // for a canary or a voter; it continues by itself
+	NotNow  // for a canary that is deferred; it continues by itself, and nothing is wrong
 	Stopped // by failures
 	Paused  // by an operator
 )
 
 // ProgressNames has the word for each Progress.
-var ProgressNames = []string{"canaries", "learners", "voters", "done", "waiting", "stopped", "paused"}
+var ProgressNames = []string{"canaries", "learners", "voters", "done", "waiting", "deferred", "stopped", "paused"}
 
 // String returns the word from ProgressNames.
 func (s Progress) String() string { return ProgressNames[s] }
@@ -50,14 +51,15 @@ const (
 	Blocked // a problem of its own keeps it from starting or finishing
 	Applying
 	Outdated
-	Held    // on purpose: by an operator, or by its own settings
-	Skipped // the bundle has no script for its system
+	Deferred // its ready script says "not now"
+	Held     // on purpose: by an operator, or by its own settings
+	Skipped  // the bundle has no script for its system
 )
 
 // StateNames has the word for each State.
 var StateNames = []string{
 	"", "up to date", "failed", "unhealthy", "missing", "needs reboot", "blocked",
-	"applying", "outdated", "held", "skipped",
+	"applying", "outdated", "deferred", "held", "skipped",
 }
 
 // String returns the state's word.
@@ -81,7 +83,7 @@ func (s State) Pending(mayBeOnline bool) bool { return s == Applying || (s == Ou
 // LacksChange reports whether the machine keeps a change from counting as complete. The exit status of commands and
 // the history both follow this rule. It excuses held and skipped machines, and offline ones that have no problem.
 func (s State) LacksChange(mayBeOnline bool) bool {
-	return s.Pending(mayBeOnline) || s.NeedsAttention()
+	return s.Pending(mayBeOnline) || s.NeedsAttention() || s == Deferred
 }
 
 func parse[T ~uint8](value *T, names []string, text []byte) error {
@@ -107,7 +109,7 @@ func StateOf(r *fleet.Rollout, m *fleet.Member, facts Facts) (state State, cause
 	deployment := &m.Deployment
 	provision := &m.Provision
 	lacksBundle := r != nil &&
-		(deployment.Serial != r.Newest.Serial || deployment.Again || deployment.State == fleet.AttemptNotStarted)
+		(deployment.Serial != r.Newest.Serial || deployment.Again || deployment.State.Unapplied())
 
 	switch {
 	case deployment.Unhealthy != "":
@@ -121,7 +123,7 @@ func StateOf(r *fleet.Rollout, m *fleet.Member, facts Facts) (state State, cause
 	case facts.Contacts[m.ID].StaleEpoch:
 		return Blocked, facts.Contacts[m.ID].Problem
 	case lacksBundle && r.Newest.RunsOn(m):
-		return stateBeforeAttempt(m, facts)
+		return stateBeforeAttempt(m, r.Newest.Bundle, facts)
 	case queue.StateOf(*provision) == queue.StateDeferred:
 		return Outdated, provision.LastError
 	case provision.LastError != "":
@@ -163,8 +165,8 @@ func stateOfAttempt(m *fleet.Member, facts Facts) (State, string) {
 	return Unconfigured, ""
 }
 
-// stateBeforeAttempt describes a machine that is due for an attempt, and says what it waits for.
-func stateBeforeAttempt(m *fleet.Member, facts Facts) (State, string) {
+// stateBeforeAttempt describes a machine that is due for an attempt at b, and says what it waits for.
+func stateBeforeAttempt(m *fleet.Member, b fleet.Bundle, facts Facts) (State, string) {
 	contact := facts.Contacts[m.ID]
 	absent := facts.Leader != "" && !contact.Answers // Only the leader knows.
 	helperFails := m.Provision.LastError != "" && queue.StateOf(m.Provision) != queue.StateDeferred
@@ -186,6 +188,8 @@ func stateBeforeAttempt(m *fleet.Member, facts Facts) (State, string) {
 		return Blocked, contact.Problem
 	case m.Deployment.State == fleet.AttemptNotStarted:
 		return Blocked, m.Deployment.Error
+	case isDeferred(m, b, contact) && !absent:
+		return Deferred, deferralReason(m, facts)
 	case contact.Downloading >= slowDownload:
 		return Outdated, "it is " + contact.describeDownload()
 	}

@@ -33,6 +33,7 @@ type planner struct {
 	running          []*machine // each takes a slot
 	learners, voters []*machine // due for an attempt, in the order of compare
 	occupied         []*machine // learners that are due once they have finished an earlier bundle
+	deferred         []*machine // due, but their ready script says "not now"
 	busyVoter        *machine   // a voter with an open attempt
 	absentVoter      *machine   // a voter that does not answer
 
@@ -187,6 +188,8 @@ func (p *planner) classify(m *machine) {
 
 	switch {
 	case !available || !needs(&m.Member, m.wants, m.Idle):
+	case isDeferred(&m.Member, m.wants, m.Contact):
+		p.deferred = append(p.deferred, m)
 	case m.isLearner():
 		p.learners = append(p.learners, m)
 	default:
@@ -235,7 +238,7 @@ func (p *planner) bundleFor(m *fleet.Member) fleet.Bundle {
 
 	// A machine refuses a bundle that is older than one that it has tried, unless it reverted to that bundle.
 	acceptsGood := deployment.Tried.Serial <= r.LastGood.Serial || deployment.Serial == r.LastGood.Serial ||
-		deployment.State == fleet.AttemptNotStarted
+		deployment.State.Unapplied()
 	waitsForVoter := p.votersStopped && m.Role != fleet.RoleLearner && !r.HasFailure(m.ID)
 
 	switch {
@@ -262,7 +265,7 @@ func needs(m *fleet.Member, b fleet.Bundle, idle time.Duration) bool {
 	case willRetry(m):
 		return idle >= retryDelays[deployment.Failures-1]
 	default:
-		return deployment.State == fleet.AttemptNotStarted
+		return deployment.State.Unapplied()
 	}
 }
 

@@ -27,6 +27,7 @@ const (
 type change struct {
 	name               string
 	apply, check, undo script           // each may be nil
+	ready              script           // returns a notNow to defer
 	boot               script           // fails if the host does not come up
 	firewall           func(*host) bool // whether it blocks new connections on a host, in a storm
 	reboots            bool             // apply creates $PACE_REBOOT
@@ -38,6 +39,20 @@ type change struct {
 type script func(*host) error
 
 var errScript = errors.New("nginx is not running")
+
+// notNow is the exit status 75, after the script has printed this reason.
+type notNow string
+
+func (n notNow) Error() string { return string(n) }
+func (notNow) ExitCode() int   { return 75 }
+
+// whenIdle is a ready script that waits for a host's job.
+func whenIdle(h *host) error {
+	if h.job != "" {
+		return notNow(h.job)
+	}
+	return nil
+}
 
 func fails(*host) error { return errScript }
 
@@ -71,7 +86,9 @@ type host struct {
 	diskError error  // of each flush
 	since     time.Time
 	applyTime time.Duration
-	byHand    bool // the node is not an installed service
+	byHand    bool   // the node is not an installed service
+	job       string // what it is busy with
+	asked     int    // how often ready has run
 
 	boots      int
 	uplinkAt   time.Time // when it has a route to the internet, which the fleet does not need
@@ -105,6 +122,12 @@ func (h *host) exec(ctx context.Context, path string, env []string, out io.Write
 	}
 
 	switch strings.TrimSuffix(filepath.Base(path), ".ps1") {
+	case "ready":
+		h.asked++
+		if err = c.ready.run(h); err != nil {
+			_, _ = io.WriteString(out, err.Error()+"\n")
+		}
+		return err
 	case "check":
 		return c.check.run(h)
 	case "undo":

@@ -103,7 +103,8 @@ func (s *site) files(c change) map[string]string {
 	_, _ = rand.NewChaCha8([32]byte{}).Read(data)
 
 	files := map[string]string{"data": string(data)}
-	for name, present := range map[string]bool{"apply": true, "undo": true, "check": c.check != nil} {
+	scripts := map[string]bool{"ready": c.ready != nil, "apply": true, "undo": true, "check": c.check != nil}
+	for name, present := range scripts {
 		if present {
 			files[name] = "#!" + c.name
 			files[name+".ps1"] = c.name

@@ -1,0 +1,80 @@
+package executor
+
+import (
+	"encoding/binary"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"strings"
+	"testing"
+	"time"
+)
+
+func TestReadyExamplesInSh(t *testing.T) { testReadyExamples(t, []string{"./ready"}) }
+
+func TestReadyExamplesInPowerShell(t *testing.T) {
+	if _, err := exec.LookPath("pwsh"); err != nil {
+		t.Skip("needs PowerShell (pwsh)")
+	}
+	testReadyExamples(t, powerShell("pwsh", "ready.ps1"))
+}
+
+func testReadyExamples(t *testing.T, argv []string) {
+	// want runs an example. An empty reason means that the machine must be ready.
+	want := func(example, reason string, env ...string) {
+		t.Helper()
+		cmd := exec.Command(argv[0], argv[1:]...)
+		cmd.Dir = "../../docs/examples/" + example
+		cmd.Env = append(append(os.Environ(), env...),
+			"HOME="+t.TempDir(), "POWERSHELL_TELEMETRY_OPTOUT=1", "DOTNET_SYSTEM_GLOBALIZATION_INVARIANT=1")
+		output, err := cmd.CombinedOutput()
+
+		status := exitNotNow
+		if reason == "" {
+			status = 0
+		}
+		if cmd.ProcessState.ExitCode() != status || strings.TrimSpace(string(output)) != reason {
+			t.Errorf("%s with %v: got %v and %q, want status %d and %q", example, env, err, output, status, reason)
+		}
+	}
+
+	want("night-window", "outside 01:00-05:00", "PACE_LABEL_role=lab", zoneAt(t, 0))
+	want("night-window", "", "PACE_LABEL_role=lab", zoneAt(t, 1))
+	want("night-window", "outside 01:00-05:00", "PACE_LABEL_role=lab", zoneAt(t, 5))
+	want("night-window", "", "PACE_LABEL_role=web", zoneAt(t, 5))
+
+	// A process has the name of the link that started it.
+	worker := filepath.Join(t.TempDir(), "Runner.Worker")
+	if err := os.Symlink("/bin/sleep", worker); err != nil {
+		t.Fatal(err)
+	}
+	job := exec.CommandContext(t.Context(), worker, "600")
+	if err := job.Start(); err != nil {
+		t.Fatal(err)
+	}
+	want("running-job", "a build is running")
+
+	_ = job.Process.Kill()
+	_ = job.Wait()
+	want("running-job", "")
+}
+
+// zoneAt returns a TZ variable for a time zone in which it is now about half past hour.
+func zoneAt(t *testing.T, hour time.Duration) string {
+	now := time.Now()
+	offset := (hour*time.Hour + 30*time.Minute - now.Sub(now.Truncate(24*time.Hour))).Round(time.Minute)
+	if offset < -12*time.Hour {
+		offset += 24 * time.Hour
+	}
+
+	// .NET reads a zone only from a file. This is the smallest one: a header, six counts, one offset and its name.
+	zone := append([]byte("TZif"), make([]byte, 16+4*4)...)
+	for _, number := range []int32{1, 4, int32(offset.Seconds())} {
+		zone = binary.BigEndian.AppendUint32(zone, uint32(number))
+	}
+	file := filepath.Join(t.TempDir(), "zone")
+	if err := os.WriteFile(file, append(zone, "\x00\x00LAB\x00"...), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	return "TZ=" + file
+}

@@ -1,0 +1,73 @@
+package executor
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"maps"
+
+	"pace-node/internal/signed"
+)
+
+// A bundle's optional script "ready" runs before apply, and may say "not now". That ends the attempt as Deferred.
+// The bundle stays unpacked, so that the script can run again. Only a new attempt leads to apply.
+
+// exitNotNow is the exit status with which ready defers an attempt. It is EX_TEMPFAIL.
+const exitNotNow = 75
+
+// runReady runs the ready script of b, if b has one. If that says "not now", the reason is its last line.
+func (a *applier) runReady(b *unpacked) (reason, output string, err error) {
+	output, err = a.runScript(b, signed.ReadyScript, 0)
+	if script, _ := errors.AsType[scriptError](err); script.status == exitNotNow {
+		return cmp.Or(script.lastLine, "its ready script says not now"), output, nil
+	}
+	return "", output, err
+}
+
+// askReady is the work of the phase Asking.
+func (a *applier) askReady(s *state) (next Phase, err error) {
+	s.Status.Error, s.Status.Output, err = a.runReady(s.Trying)
+	if err != nil || s.Status.Error != "" {
+		return Deferred, err
+	}
+	s.beginApply()
+	return Applying, nil
+}
+
+// beginApply records that the bundle is about to change the machine. From then on, older bundles are refused.
+func (s *state) beginApply() {
+	s.Status.BeforeApply = false
+	if s.LastGood != nil && s.LastGood.Fleet == s.Trying.Fleet { // A revert may succeed even if the last one failed.
+		s.Status.Current = s.LastGood.Serial
+	}
+
+	newest := map[string]signed.Header{}
+	maps.Copy(newest, s.Newest)
+	if s.Trying.Serial > newest[s.Trying.Signer].Serial {
+		newest[s.Trying.Signer] = s.Trying.Header
+	}
+	s.Newest = newest
+}
+
+// Deferral asks again whether a Deferred attempt's bundle must wait, and returns the reason. It changes nothing.
+// It returns "" if another attempt should start. That includes a ready script that fails, so that the failure counts.
+func (r *Runner) Deferral(ctx context.Context) (string, error) { return r.backend.deferral(ctx) }
+
+func (c client) deferral(ctx context.Context) (string, error) {
+	answer, err := c.exchange(ctx, call{Method: methodDeferral}, nil)
+	return answer.Deferral, err
+}
+
+func (a *applier) deferral(context.Context) (string, error) {
+	if !a.betweenAttempts.TryLock() {
+		return "", ErrBusy
+	}
+	defer a.betweenAttempts.Unlock()
+
+	s, _, err := a.current()
+	if err != nil || s.Status.Phase != Deferred || s.Trying == nil {
+		return "", err
+	}
+	reason, _, _ := a.runReady(s.Trying)
+	return reason, a.ctx.Err()
+}

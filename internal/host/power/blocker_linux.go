@@ -1,0 +1,77 @@
+package power
+
+import (
+	"slices"
+	"strings"
+
+	"pace-node/internal/limit"
+)
+
+// findBlocker asks logind. A system without it has no inhibitors, and no record of who sits at the screen.
+func findBlocker() (string, error) {
+	switch state, err := query("systemctl", "is-active", "systemd-logind"); state {
+	case "":
+		return "", err
+	case "inactive", "failed":
+		return "", nil
+	}
+
+	inhibitors, err := query("busctl", "call", "org.freedesktop.login1", "/org/freedesktop/login1",
+		"org.freedesktop.login1.Manager", "ListInhibitors")
+	if blocker := blockingInhibitor(inhibitors); err != nil || blocker != "" {
+		return blocker, err
+	}
+
+	sessions, err := describeSessions()
+	return personAtScreen(sessions), err
+}
+
+// inhibitor matches one entry of ListInhibitors as busctl prints it: what, who, why, mode, user id and process id.
+var inhibitor = limit.Pattern(strings.Repeat(`"((?:[^"\\]|\\.)*)" `, 4) + `\d+ \d+`)
+
+// blockingInhibitor ignores the mode "delay", because systemd itself waits for those inhibitors.
+func blockingInhibitor(list string) string {
+	for _, fields := range inhibitor().FindAllStringSubmatch(list, -1) {
+		coversShutdown := slices.Contains(strings.Split(fields[1], ":"), "shutdown")
+		blocks := strings.HasPrefix(fields[4], "block") // or "block-weak"
+		if coversShutdown && blocks {
+			program, _, _ := strings.Cut(fields[2], " ") // The rest may be a command line with a password.
+			return program + " holds a systemd inhibitor: " + fields[3]
+		}
+	}
+	return ""
+}
+
+// describeSessions returns one paragraph of NAME=VALUE lines for each login session.
+func describeSessions() (string, error) {
+	list, err := query("loginctl", "list-sessions", "--no-legend")
+	if err != nil || list == "" {
+		return "", err
+	}
+
+	args := []string{"show-session", "-pClass", "-pType", "-pSeat", "-pState"}
+	for line := range strings.Lines(list) {
+		id, _, _ := strings.Cut(strings.TrimSpace(line), " ")
+		args = append(args, id)
+	}
+	return query("loginctl", args...)
+}
+
+// personAtScreen looks for a user's session that has a local screen or is graphical. A login screen has another class.
+func personAtScreen(sessions string) string {
+	for paragraph := range strings.SplitSeq(sessions, "\n\n") {
+		session := map[string]string{}
+		for line := range strings.SplitSeq(paragraph, "\n") {
+			name, value, _ := strings.Cut(line, "=")
+			session[name] = value
+		}
+
+		isUser := strings.HasPrefix(session["Class"], "user") // root's console has the class "user-early".
+		hasScreen := session["Seat"] != "" || session["Type"] == "x11" || session["Type"] == "wayland"
+		loggedOut := session["State"] == "closing" // Some of its processes still run.
+		if isUser && hasScreen && !loggedOut {
+			return loggedIn
+		}
+	}
+	return ""
+}

@@ -1,0 +1,69 @@
+package rollout
+
+import (
+	"context"
+	"time"
+
+	"pace-node/internal/api"
+	"pace-node/internal/executor"
+)
+
+// This file is how the leader learns that a machine which said "not now" has become ready. It costs no commit.
+// The leader asks, so that a pause, a hold or a failure elsewhere also stops the bundle's ready script.
+
+// deferralGap is the least time between two questions to a deferred machine.
+const deferralGap = time.Minute
+
+// deferral is what the leader has heard from a machine since its last attempt ended. leader.mu guards it.
+type deferral struct {
+	asking bool
+	heard  time.Time
+	reason string // empty until it has answered
+	ended  bool
+}
+
+// askDeferred asks a deferred machine again, if that is due. The machine limits the time that its answer takes.
+func (l *leader) askDeferred(ctx context.Context, id string) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	c := l.contactLocked(id)
+	d := c.deferral // The next attempt replaces it, which discards a late answer.
+	if d.asking || min(time.Since(c.ended), time.Since(d.heard)) < deferralGap {
+		return
+	}
+
+	d.asking = true
+	l.workers.Go(func() {
+		answer, err := api.OrderDeferral.Send(ctx, l.node, id, api.None{})
+
+		l.mu.Lock()
+		defer l.mu.Unlock()
+		d.asking = false
+		d.heard = time.Now()
+		if err == nil {
+			d.reason = executor.CleanLastLine(answer.Reason)
+			d.ended = d.reason == ""
+		}
+		if d.ended {
+			l.wakeLeader.Send()
+		}
+	})
+}
+
+// Deferral says why this machine's deferred attempt must still wait.
+// The goroutine that runs attempts and check does the work, because root runs only one script at a time.
+func (s *Service) Deferral(ctx context.Context, _ api.None) (api.Deferral, error) {
+	reason := make(chan string, 1)
+	select {
+	case s.own.questions <- reason:
+		return api.Deferral{Reason: <-reason}, ctx.Err()
+	case <-ctx.Done():
+		return api.Deferral{}, ctx.Err()
+	}
+}
+
+// deferralReason returns "" after an error. The leader then starts an attempt, which reports the problem.
+func (s *Service) deferralReason(ctx context.Context) string {
+	reason, _ := s.runner.Deferral(ctx)
+	return reason
+}

@@ -1,0 +1,143 @@
+package rollouts
+
+import (
+	"strings"
+	"testing"
+	"time"
+
+	"pace-node/internal/api"
+	"pace-node/internal/cli"
+	"pace-node/internal/rollout/plan"
+)
+
+// setJob makes hosts busy. An empty job makes them idle.
+func (s *site) setJob(job string, hosts ...*host) {
+	s.locked(func() {
+		for _, h := range hosts {
+			h.job = job
+		}
+	})
+}
+
+// askedDuring lets time pass, and returns how often ready has run on h meanwhile.
+func (s *site) askedDuring(d time.Duration, h *host) (count int) {
+	s.locked(func() { h.asked = 0 })
+	s.wait(d)
+	s.locked(func() { count = h.asked })
+	return count
+}
+
+func TestDeferredMachinesDelayNobodyAndFollow(t *testing.T) {
+	run(t, 3, 2, func(s *site) {
+		voter, learner := s.hosts[1], s.hosts[3] // Each would be the first of its kind.
+		s.setJob("a build is running", voter, learner)
+		output := s.wantExit(s.startPush(change{name: "v1", ready: whenIdle}), 75)
+		s.Contains(output, "3 of 5 up to date")
+		s.Contains(output, "a build is running")
+		s.Equal(len(s.leader().Fleet().Conditions), 0)
+		s.wantRuns("v1", 3)
+
+		// A new leader asks them too, and shows the latest reason.
+		s.do(api.HandOver, s.hosts[2])
+		s.setJob("a backup is running", voter, learner)
+		s.wait(2 * time.Minute)
+		s.Equal(s.wantState(plan.Deferred, learner, voter), "a backup is running")
+
+		s.setJob("", voter, learner)
+		s.wantState(plan.UpToDate, s.hosts...)
+		s.wantRuns("v1", 5)
+	})
+}
+
+// TestFourHundredDeferredMachinesNeedNoCommit in package plan covers a large fleet.
+func TestDeferredMachinesWaitWithoutCommits(t *testing.T) {
+	run(t, 1, 8, func(s *site) {
+		tellsTheTime := func(h *host) error {
+			if h.job == "" {
+				return nil
+			}
+			return notNow(time.Now().String())
+		}
+		s.setJob("daytime", s.hosts...)
+		s.wantExit(s.startPush(change{name: "bad", ready: tellsTheTime, apply: fails}), 75)
+		s.wantState(plan.Deferred, s.hosts...)
+
+		revision := s.leader().View().Revision()
+		asked := s.askedDuring(10*time.Minute, s.hosts[1])
+		s.Equal(asked >= 7 && asked <= 10, true)
+		s.Equal(s.leader().View().Revision(), revision)
+
+		// All become ready at once, and one canary still goes first. After its failure, the script runs no more.
+		s.setJob("", s.hosts...)
+		s.wantState(plan.Failed, s.hosts[1])
+		s.wantRuns("bad", 1)
+		s.Equal(s.askedDuring(3*time.Minute, s.hosts[0]), 0)
+	})
+}
+
+func TestReadyRunsOnceMoreBeforeApply(t *testing.T) {
+	run(t, 1, 0, func(s *site) {
+		yesOnce := func(h *host) error {
+			if h.asked == 2 {
+				return nil
+			}
+			return notNow("outside 01:00-05:00")
+		}
+		s.push(change{name: "v1", ready: yesOnce})
+		s.Equal(s.askedDuring(3*time.Minute, s.hosts[0]) > 3, true)
+		s.wantState(plan.Deferred, s.hosts[0])
+		s.wantRuns("v1", 0)
+	})
+}
+
+func TestBrokenReadyStopsAtTheCanaryAndRevertsNothing(t *testing.T) {
+	run(t, 1, 2, func(s *site) {
+		s.rollOut(v1)
+		s.wantExit(s.startPush(change{name: "v2", ready: fails}), 1)
+		s.wantState(plan.Failed, s.hosts[1])
+		s.wait(2 * time.Minute)
+
+		s.locked(func() { s.Equal(s.hosts[0].asked+s.hosts[1].asked+s.hosts[2].asked, 1) })
+		s.wantRuns("v2", 0)
+		s.wantRuns(v1.name, 3)
+	})
+}
+
+func TestNowSkipsReadyOnceButNotTheCanary(t *testing.T) {
+	run(t, 1, 2, func(s *site) {
+		s.setJob("daytime", s.hosts...)
+		s.wantExit(s.startPush(change{name: "bad", ready: whenIdle, apply: fails}), 75)
+		s.wantExit(s.pacectl("apply", "--now", "deferred"), 1)
+		s.wantRuns("bad", 1)
+
+		// What is left of that request does not cover the next push.
+		s.wantExit(s.startPush(change{name: "v2", ready: whenIdle}), 75)
+		s.wantRuns("v2", 0)
+		s.wantExit(s.pacectl("apply", "--now", "deferred"), 0)
+
+		s.wantExit(s.pacectl("apply", s.hosts[1].Name), 75)
+		s.wantRuns("v2", 3)
+
+		setSecret := func(flags ...string) *command {
+			args := append([]string{"secret", "set", "password", "--all", "--key=" + s.key.File}, flags...)
+			return s.startCommand(s.leader(), cli.Env{Stdin: strings.NewReader("swordfish")}, args...)
+		}
+		s.wantExit(setSecret(), 75)
+		s.wantExit(setSecret("--now"), 0)
+		s.wantRuns("v2", 6)
+	})
+}
+
+func TestDeferredMachineStillTakesTheLastKnownGoodBundle(t *testing.T) {
+	run(t, 1, 2, func(s *site) {
+		s.rollOut(v1)
+		s.setJob("daytime", s.hosts...)
+		s.wantExit(s.startPush(change{name: "bad", ready: whenIdle, apply: fails}), 75)
+		s.setJob("a first build", s.add())
+		newcomer := s.hosts[3]
+		s.wantState(plan.Deferred, newcomer)
+
+		s.setJob("", s.hosts[1])
+		s.until(patience, func() bool { return newcomer.installed() == v1.name })
+	})
+}
