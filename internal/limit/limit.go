@@ -1,6 +1,6 @@
 // Package limit has the project's backoff, token bucket, log rate limiter, cancelable waits, lazy patterns and
 // the syntax of durations.
-// Pure packages may use Pattern, Backoff and Bucket, which need no clock or randomness, but nothing else here.
+// Pure packages may use Pattern, Source, Backoff and Bucket, which need no clock or randomness, but nothing else here.
 package limit
 
 import "time"

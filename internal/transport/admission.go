@@ -26,7 +26,7 @@ type Admission struct {
 func (h *Hub) handleInbound(ctx context.Context, conn keyConn) error {
 	session := h.newSession(conn, "")
 	session.slot = slot{
-		source: sourceOf(session.remote),
+		source: limit.Source(session.remote.Addr()),
 		evict:  func() { session.Close(refuseStrangersFull) },
 		exempt: func() bool { return !session.stranger() },
 	}

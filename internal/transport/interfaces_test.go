@@ -72,10 +72,3 @@ func TestChooseInterfaces(t *testing.T) {
 		}
 	}
 }
-
-func TestIPv6NetworkIsOneSource(t *testing.T) {
-	source := func(host string) netip.Addr { return sourceOf(netip.MustParseAddrPort(host + ":1")) }
-	if source("[fd00::1]") != source("[fd00::9:2%eth0]") || source("[fd00::1]") == source("[fd00:0:0:1::1]") {
-		t.Error("sources are not grouped by /64")
-	}
-}

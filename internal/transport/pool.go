@@ -22,21 +22,13 @@ type pool struct {
 
 // slot is one connection in a pool. Its functions are called with the pool's lock held.
 type slot struct {
-	source netip.Addr // see sourceOf
+	source netip.Addr // see limit.Source
 	evict  func()
 	exempt func() bool // optional: reports that the connection no longer needs a slot
 	since  time.Time
 }
 
 func newPool(size int) *pool { return &pool{size: size, bySource: map[netip.Addr]int{}} }
-
-// sourceOf treats an IPv6 /64 as one source, because one machine can use all its addresses.
-func sourceOf(remote netip.AddrPort) netip.Addr {
-	if remote.Addr().Is4() {
-		return remote.Addr()
-	}
-	return netip.PrefixFrom(remote.Addr(), 64).Masked().Addr()
-}
 
 // add puts s into the pool unless it is there already, and reports whether there was room.
 func (p *pool) add(s *slot) bool {

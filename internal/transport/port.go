@@ -116,7 +116,8 @@ func (p *port) authenticate(raw net.Conn, handleInbound inboundHandler) error {
 	ctx, cancel := context.WithTimeoutCause(ctx, handshakeTimeout, refuseHandshakeLate)
 	defer cancel()
 
-	held := &slot{source: sourceOf(addrPort(raw.RemoteAddr())), evict: func() { evict(refuseHandshakesFull) }}
+	source := limit.Source(addrPort(raw.RemoteAddr()).Addr())
+	held := &slot{source: source, evict: func() { evict(refuseHandshakesFull) }}
 	if !p.handshakes.add(held) {
 		return refuseHandshakesFull
 	}

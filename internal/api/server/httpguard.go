@@ -10,6 +10,7 @@ import (
 	"sync"
 
 	"pace-node/internal/api/metrics"
+	"pace-node/internal/limit"
 )
 
 func (h *HTTP) countRefusal(reason string) {
@@ -105,7 +106,7 @@ func (l *connLimit) evictFromBusiest() {
 	counts := map[netip.Addr]int{}
 	var most, victim int
 	for i, conn := range slices.Backward(l.conns) {
-		source := addressOf(conn.RemoteAddr().String())
+		source := limit.Source(addressOf(conn.RemoteAddr().String()))
 		counts[source]++
 		if counts[source] >= most {
 			most = counts[source]

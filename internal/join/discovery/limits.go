@@ -51,17 +51,9 @@ func newLimits() limits {
 	}
 }
 
-// sourceOf returns the address that limits apply to. For IPv6 it is the /64, because one machine can have all of it.
-func sourceOf(host netip.Addr) netip.Addr {
-	if host.Is4() {
-		return host
-	}
-	return netip.PrefixFrom(host, 64).Masked().Addr()
-}
-
 // allow takes a token from the sender's bucket and from the total, or from neither.
 func (x *Exchange) allow(work *limiter, in packet) bool {
-	source := sourceOf(in.from.Addr())
+	source := limit.Source(in.from.Addr())
 	reserve := reservedTokens
 	if within(x.now, x.limits.proven[source], peerLife) {
 		reserve = 0
@@ -87,7 +79,7 @@ func (x *Exchange) allow(work *limiter, in packet) bool {
 }
 
 func (l *limits) markProven(now time.Time, host netip.Addr) {
-	source := sourceOf(host)
+	source := limit.Source(host)
 	if _, known := l.proven[source]; known || len(l.proven) < maxProvenSources {
 		l.proven[source] = now
 	}

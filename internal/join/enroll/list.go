@@ -72,7 +72,7 @@ func (r Row) RowID() RowID { return RowID{ID: r.ID, Key: r.Key} }
 type entry struct {
 	Row
 	first, heard, answered, decided time.Time
-	network                         netip.Prefix // of the first request
+	network                         netip.Addr // of the first request
 	streams                         int
 	challenge                       [32]byte
 }

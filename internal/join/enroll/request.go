@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"pace-node/internal/identity"
+	"pace-node/internal/limit"
 	"pace-node/internal/wire"
 )
 
@@ -185,7 +186,7 @@ func (l *List) enqueue(now time.Time, r *Request, f *Facts, entropy func([]byte)
 		if refusal.Err != nil {
 			return refusal
 		}
-		row = &entry{Row: Row{ID: r.ID, Key: r.Key, Decision: Waiting}, first: now, network: network(r.Source)}
+		row = &entry{Row: Row{ID: r.ID, Key: r.Key, Decision: Waiting}, first: now, network: limit.Source(r.Source)}
 		l.entries = append(l.entries, row)
 		if victim != nil {
 			result.Evicted = victim.RowID()
@@ -214,33 +215,27 @@ func (l *List) enqueue(now time.Time, r *Request, f *Facts, entropy func([]byte)
 // that source has at least two more than the new request's. So no source loses its oldest row, and two sources never
 // keep evicting each other.
 func (l *List) findRoom(r *Request) (victim *entry, refusal Result) {
-	rows := map[netip.Prefix]int{}
+	rows := map[netip.Addr]int{}
 	for _, e := range l.filter((*entry).waiting) {
 		rows[e.network]++
 		if victim == nil || rows[e.network] >= rows[victim.network] {
 			victim = e
 		}
 	}
-	source := network(r.Source)
-	limit := l.cfg.PerSource()
+	source := limit.Source(r.Source)
+	perSource := l.cfg.PerSource()
 
 	switch {
-	case rows[source] >= limit && !l.sameMachine(r):
+	case rows[source] >= perSource && !l.sameMachine(r):
 		return nil, refuse(RefusalSource, wire.CodeSourceFull,
 			"Approve or reject them, or raise the limit on a voter: sudo pacectl set enrollment.per-source=64",
-			"%d machines from %s are already waiting, which is the limit (enrollment.per-source)", limit, source)
+			"%d machines from %s are already waiting, which is the limit (enrollment.per-source)", perSource, source)
 	case !l.Full():
 		return nil, Result{}
 	case rows[victim.network] < rows[source]+2:
 		return nil, Result{Refusal: RefusalListFull, Err: FullError()}
 	}
 	return victim, Result{}
-}
-
-// network returns what counts as one source: an IPv4 address, or an IPv6 /64.
-func network(a netip.Addr) netip.Prefix {
-	a = a.Unmap()
-	return netip.PrefixFrom(a, min(a.BitLen(), 64)).Masked()
 }
 
 // update copies a request into its row, and creates the next challenge.
