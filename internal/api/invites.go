@@ -13,6 +13,9 @@ type InviteStatus struct {
 	Uses    int    `json:"uses"`    // how many machines may use it in all
 	Used    int    `json:"used"`
 
+	Voters       int `json:"voters"`        // how many machines that it names are still voters; with 0, nobody can join
+	FormerVoters int `json:"former_voters"` // how many are not
+
 	Labels map[string]string `json:"labels,omitempty"` // assigned to each machine that joins with it
 }
 

@@ -27,6 +27,9 @@ type Invite struct {
 	Revoked bool   `json:"revoked,omitempty"`
 
 	Labels map[string]string `json:"labels,omitempty"` // assigned to each machine that joins with it
+
+	// Voters has the keys of the voters that the invite names. A new machine talks to no other machine.
+	Voters []identity.PublicKey `json:"voters,omitempty"`
 }
 
 // InviteHash returns the SHA-256 of an invite's secret, in hex.
@@ -43,6 +46,17 @@ func (i Invite) Active(now int64) bool { return !i.Revoked && now < i.Expires }
 
 // Invites returns all invites, oldest first.
 func (v *View) Invites() []Invite { return slices.Clone(v.data.Invites) }
+
+// InviteVoters returns the keys in an invite that still belong to voters.
+func (v *View) InviteVoters(i Invite) []identity.PublicKey {
+	return slices.DeleteFunc(slices.Clone(i.Voters), func(key identity.PublicKey) bool { return !v.IsVoterKey(key) })
+}
+
+// IsVoterKey reports whether key belongs to a voter.
+func (v *View) IsVoterKey(key identity.PublicKey) bool {
+	member, found := v.ByKey(key)
+	return found && member.Role == RoleVoter
+}
 
 func (v *View) inviteIndex(id string) int {
 	return slices.IndexFunc(v.data.Invites, func(i Invite) bool { return i.ID() == id })

@@ -48,6 +48,9 @@ type Finder struct {
 	request    *request           // the last join request, or nil
 	stopInvite context.CancelFunc // nil without an invite
 	health     observations
+
+	// unconfirmed has the invite's keys that get no join request, because they may belong to former voters.
+	unconfirmed []identity.PublicKey
 }
 
 // New opens the discovery sockets and reads a stored invite. The Finder's tasks end with ctx. Call Close after that.

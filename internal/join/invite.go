@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"context"
 	"errors"
-	"fmt"
 	"slices"
 	"time"
 
@@ -67,6 +66,7 @@ func (f *Finder) storeInvite() error {
 		}
 	}
 
+	f.unconfirmed = keysToConfirm(inv)
 	f.formation.Invite(inv.Pin(), "", false) // Otherwise the first step could resume a request to another fleet.
 	return nil
 }
@@ -94,6 +94,7 @@ func (f *Finder) useInvite(inv *invite.Invite) <-chan error {
 			f.request.copied = false // The operator may have switched the other machine off.
 		}
 
+		f.unconfirmed = keysToConfirm(inv)
 		f.formation.Invite(inv.Pin(), "", false)
 		f.step(formation.Event{Kind: formation.EvTick})
 		f.tasks.Go(func() { f.keepRedeeming(ctx, inv, first) })
@@ -132,6 +133,7 @@ func (f *Finder) dropInvite() {
 
 	f.stopInvite()
 	f.stopInvite = nil
+	f.unconfirmed = nil
 	f.formation.Invite(nil, "", false)
 	f.manager.Board.Clear(conditions.InviteFailed)
 	f.tasks.Go(func() {
@@ -143,11 +145,19 @@ func (f *Finder) dropInvite() {
 
 // tryInvite redeems the invite once, and tells formation. It returns nil if approved, or if the invite was dropped.
 func (f *Finder) tryInvite(ctx context.Context, inv *invite.Invite) (problem error) {
-	answer, err := f.askVoters(ctx, inv)
+	var answer *redemption
+	check, err := f.checkVoters(ctx, inv)
+	if err == nil {
+		answer, err = f.askVoters(ctx, inv, check)
+	}
+
 	f.update(func() {
-		switch {
-		case ctx.Err() != nil:
+		if ctx.Err() != nil {
 			return
+		}
+
+		f.unconfirmed = check.disowned
+		switch {
 		case errors.Is(err, errCopy):
 			problem = errCopy
 			f.manager.Board.RaiseWith(conditions.InviteFailed, "Cannot use the invite: "+errCopy.Text,
@@ -169,6 +179,7 @@ func (f *Finder) tryInvite(ctx context.Context, inv *invite.Invite) (problem err
 
 		pin := inv.Pin()
 		pin.Keys = append(pin.Keys, answer.leader) // A voter of the invite vouches for the leader.
+		pin.Keys = slices.DeleteFunc(pin.Keys, check.disowns)
 		f.formation.Invite(pin, answer.endpoint, problem == nil)
 		f.step(formation.Event{Kind: formation.EvTick})
 	})
@@ -177,28 +188,15 @@ func (f *Finder) tryInvite(ctx context.Context, inv *invite.Invite) (problem err
 
 // askVoters returns the first approval, else the first refusal, else nil and the first error.
 // One refusal is not final, because that voter may be behind.
-func (f *Finder) askVoters(ctx context.Context, inv *invite.Invite) (refusal *redemption, failure error) {
-	var endpoints []string
-	for _, voter := range inv.Voters {
-		endpoints = append(endpoints, voter.Endpoint)
-	}
-	// Discovery or a seed may have found a voter at another address.
-	if target := f.manager.Now().Target; target != nil && target.FleetID == inv.Fleet {
-		endpoints = append(endpoints, target.Endpoint, target.Fallback)
-	}
-
-	for i, endpoint := range endpoints {
-		if endpoint == "" || slices.Contains(endpoints[:i], endpoint) {
-			continue
-		}
-
-		answer, err := f.redeem(ctx, inv, endpoint)
+func (f *Finder) askVoters(ctx context.Context, inv *invite.Invite,
+	check voterCheck) (refusal *redemption, failure error) {
+	for _, endpoint := range check.endpoints {
+		answer, err := f.redeem(ctx, inv, endpoint, check)
 		if errors.Is(err, errCopy) {
 			return nil, err
 		}
 		if err != nil {
-			why, _, _ := explainFailure(endpoint, "", err)
-			failure = cmp.Or(failure, fmt.Errorf("voter at %s: %s", endpoint, why))
+			failure = cmp.Or(failure, voterError(endpoint, err))
 		} else if answer.refused == "" {
 			return answer, nil
 		}
@@ -207,18 +205,16 @@ func (f *Finder) askVoters(ctx context.Context, inv *invite.Invite) (refusal *re
 	return refusal, failure
 }
 
-// redeem sends the secret to endpoint, but only after the machine there has proved a key of the invite.
-func (f *Finder) redeem(ctx context.Context, inv *invite.Invite, endpoint string) (*redemption, error) {
-	session, err := f.dial(ctx, endpoint)
+// redeem sends the secret to endpoint, but only after the machine there has proved a key that check has confirmed.
+func (f *Finder) redeem(ctx context.Context, inv *invite.Invite, endpoint string,
+	check voterCheck) (*redemption, error) {
+	session, err := f.dialInviteVoter(ctx, inv, endpoint)
 	if err != nil {
 		return nil, err
 	}
 	defer session.Close(nil)
-	if !inv.Pin().HasKey(session.Peer()) {
-		return nil, errors.New("the machine at that address has a key that is not in the invite")
-	}
-	if f.isCopyOf(ctx, session) {
-		return nil, errCopy
+	if check.disowns(session.Peer()) {
+		return nil, errUnconfirmed
 	}
 
 	answer, err := membership.CallJSON[wire.RedeemAnswer](ctx, session, wire.VerbRedeem,

@@ -180,6 +180,9 @@ func (a attempt) prepare(ctx context.Context, session *transport.Session) (paylo
 		a.finder.report(formation.Event{Kind: formation.EvKeyRefused, Request: a.serial, Endpoint: addr, From: key})
 		return nil, fmt.Errorf("%s has the key %s, which is not pinned", addr, key)
 	}
+	if err := a.finder.checkConfirmed(key); err != nil {
+		return nil, err
+	}
 
 	if err := manager.Hello(ctx, session); err != nil {
 		return nil, err

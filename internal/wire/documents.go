@@ -88,12 +88,17 @@ type RedeemRequest struct {
 	Fleet  string `json:"fleet"`
 	ID     string `json:"id"` // of the joining machine
 	Secret []byte `json:"secret"`
+
+	// Voters has the keys in an invite. If it is set, the request has no secret, and only asks for NotVoters.
+	Voters []string `json:"voters,omitempty"`
 }
 
 // RedeemAnswer is the answer of Redeem.
 type RedeemAnswer struct {
 	LeaderKey string `json:"leader_key"`
 	Refused   string `json:"refused,omitempty"` // the reason; empty if the machine is approved
+
+	NotVoters []string `json:"not_voters,omitempty"` // the keys in RedeemRequest.Voters that belong to no voter
 }
 
 // FollowRequest asks a voter for all changes to the fleet's state. It says which revision the learner already has.

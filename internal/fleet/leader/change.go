@@ -130,15 +130,20 @@ func (t *Term) changeMember(ctx context.Context, verb fleet.MembershipVerb, r su
 			return "", err
 		}
 	}
+
+	warning := ""
+	if losesVote && verb != fleet.VerbLeave { // A machine that leaves would show the warning to the wrong person.
+		warning = inviteWarning(place.Fleet, r.ID)
+	}
 	if decision.Do != fleet.DoDemoteAndRemove {
-		return decision.Text, nil
+		return decision.Text + warning, nil
 	}
 
 	text := place.NameOf(r.ID) + " is removed, and its key is revoked."
 	if verb == fleet.VerbLeave {
 		text = place.NameOf(r.ID) + " has left. Its key is not revoked."
 	}
-	return text, t.awaitRemoval(ctx, r.ID)
+	return text + warning, t.awaitRemoval(ctx, r.ID)
 }
 
 // prepareDemotion copies the secrets that only other voters hold.

@@ -3,6 +3,8 @@ package leader
 import (
 	"context"
 	"errors"
+	"slices"
+	"strings"
 	"time"
 
 	"pace-node/internal/api"
@@ -31,6 +33,7 @@ func (s *Service) CreateInvite(ctx context.Context, from api.Sender, r api.Invit
 
 	record := fleet.Invite{Hash: fleet.InviteHash(inv.Secret[:]), Expires: now + r.Seconds, Uses: r.Uses}
 	record.Labels = r.Labels
+	record.Voters = inv.Keys()
 	_, err := s.manager.Propose(ctx, fleet.CreateInvite(record, from.Key.String(), now))
 	granted := s.manager.View().SecretsFor("", r.Labels)
 	return api.NewInvite{
@@ -61,6 +64,8 @@ func (s *Service) Redeem(ctx context.Context, key identity.PublicKey, r wire.Red
 	switch {
 	case r.Fleet != place.FleetID:
 		return answer, api.Refuse("that machine has left the fleet", "")
+	case len(r.Voters) > 0:
+		return listNotVoters(place, r.Voters)
 	case place.Leader.Key.IsZero():
 		return answer, api.Busy("the fleet has no leader", "")
 	case place.Mode == formation.Learner:
@@ -89,6 +94,50 @@ func (s *Service) Redeem(ctx context.Context, key identity.PublicKey, r wire.Red
 		err = nil
 	}
 	return answer, err
+}
+
+// listNotVoters tells a new machine which keys in its invite no longer belong to voters.
+func listNotVoters(place *membership.Place, keys []string) (answer wire.RedeemAnswer, err error) {
+	if _, listed := place.Self(); !listed {
+		return answer, api.Busy("that machine does not have the fleet's state yet", "")
+	}
+
+	for _, text := range keys {
+		if key, err := identity.ParsePublicKey(text); err != nil || !place.Fleet.IsVoterKey(key) {
+			answer.NotVoters = append(answer.NotVoters, text)
+		}
+	}
+	return answer, nil
+}
+
+// inviteWarning names the open invites that lose a voter when the member with this id stops voting, or returns "".
+func inviteWarning(before *fleet.View, id string) (warning string) {
+	member, _ := before.Member(id)
+	var useless, exposed []string
+	for _, inv := range before.Invites() {
+		open := inv.Active(time.Now().Unix()) && inv.Used < inv.Uses
+		left := slices.DeleteFunc(before.InviteVoters(inv), func(k identity.PublicKey) bool { return k == member.Key })
+		switch {
+		case !open || !slices.Contains(inv.Voters, member.Key):
+		case len(left) == 0:
+			useless = append(useless, inv.ID())
+		default:
+			exposed = append(exposed, inv.ID())
+		}
+	}
+
+	if len(useless) > 0 {
+		warning += " No machine can join with these invites now, because they name no other voter: " +
+			strings.Join(useless, ", ") + "."
+	}
+	if len(exposed) > 0 {
+		warning += " These invites still work, but their machines could join its old disk: " +
+			strings.Join(exposed, ", ") + "."
+	}
+	if warning != "" {
+		warning += " Replace them, also in images. To create an invite, run: pacectl invite"
+	}
+	return warning
 }
 
 // UseInvite commits the use of an invite that a voter has forwarded.

@@ -20,6 +20,7 @@ import (
 	"os"
 	"path/filepath"
 	"regexp"
+	"slices"
 	"strings"
 
 	"golang.org/x/crypto/cryptobyte"
@@ -156,14 +157,18 @@ func Redact(text string) string { return pattern.ReplaceAllString(text, "INVITE"
 // ID returns the public name of the invite, which pacectl invite revoke takes.
 func (i *Invite) ID() string { return fleet.Invite{Hash: fleet.InviteHash(i.Secret[:])}.ID() }
 
-// Pin returns a new pin with the invite's fleet and voters.
-func (i *Invite) Pin() *formation.Pin {
-	pin := &formation.Pin{FleetID: i.Fleet}
+// Keys returns the keys of the invite's voters, each once.
+func (i *Invite) Keys() (keys []identity.PublicKey) {
 	for _, v := range i.Voters {
-		pin.Keys = append(pin.Keys, v.Key)
+		if !slices.Contains(keys, v.Key) {
+			keys = append(keys, v.Key)
+		}
 	}
-	return pin
+	return keys
 }
+
+// Pin returns a new pin with the invite's fleet and voters.
+func (i *Invite) Pin() *formation.Pin { return &formation.Pin{FleetID: i.Fleet, Keys: i.Keys()} }
 
 // Check returns why a machine with this record and this --fleet-id (may be empty) cannot use the invite.
 // It returns nil for a machine that has already joined the invite's fleet.

@@ -198,6 +198,8 @@ func (b *Backend) ListInvites(context.Context, api.Sender, api.None) (api.Invite
 	for _, i := range b.View().Invites() {
 		if i.Active(time.Now().Unix()) {
 			status := api.InviteStatus{ID: i.ID(), Expires: i.Expires, Uses: i.Uses, Used: i.Used, Labels: i.Labels}
+			status.Voters = len(b.View().InviteVoters(i))
+			status.FormerVoters = len(i.Voters) - status.Voters
 			out.Invites = append(out.Invites, status)
 		}
 	}

@@ -1,0 +1,187 @@
+package join
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"sync"
+	"time"
+
+	"pace-node/internal/fleet/membership"
+	"pace-node/internal/identity"
+	"pace-node/internal/join/invite"
+	"pace-node/internal/transport"
+	"pace-node/internal/wire"
+)
+
+// An invite names the fleet's voters at the time of its creation. One of them may have been removed or demoted since,
+// and its old disk still has its key. So a new machine first asks all of them which are still voters.
+
+// voterCheckTimeout limits how long a machine that does not answer can delay a join.
+const voterCheckTimeout = 5 * time.Second
+
+var errUnconfirmed = errors.New("the invite's voters have not confirmed that this machine is still a voter")
+
+// voterCheck is what the machines at an invite's addresses say about each other.
+type voterCheck struct {
+	endpoints []string             // where to send the invite's secret
+	disowned  []identity.PublicKey // the invite's keys that must get neither the secret nor a join request
+}
+
+func (c voterCheck) disowns(key identity.PublicKey) bool { return slices.Contains(c.disowned, key) }
+
+// voterReply is one machine's answer to the question which of the invite's keys are no longer voters.
+type voterReply struct {
+	endpoint  string
+	key       identity.PublicKey
+	notVoters []identity.PublicKey
+	err       error
+}
+
+// keysToConfirm returns the invite's distinct keys. It returns nil for a single key, which nobody can contradict.
+func keysToConfirm(inv *invite.Invite) []identity.PublicKey {
+	if keys := inv.Keys(); len(keys) > 1 {
+		return keys
+	}
+	return nil
+}
+
+// inviteEndpoints returns the addresses in the invite, and those at which discovery or a seed has found its voters.
+func (f *Finder) inviteEndpoints(inv *invite.Invite) (distinct []string) {
+	var endpoints []string
+	for _, voter := range inv.Voters {
+		endpoints = append(endpoints, voter.Endpoint)
+	}
+	if target := f.manager.Now().Target; target != nil && target.FleetID == inv.Fleet {
+		endpoints = append(endpoints, target.Endpoint, target.Fallback)
+	}
+	for _, key := range keysToConfirm(inv) {
+		discovered, _ := f.Lookup(key.MachineID())
+		endpoints = append(endpoints, discovered.Fleet)
+	}
+
+	for _, endpoint := range endpoints {
+		if endpoint != "" && !slices.Contains(distinct, endpoint) {
+			distinct = append(distinct, endpoint)
+		}
+	}
+	return distinct
+}
+
+// checkVoters asks every reachable machine of the invite. After an error, all keys count as disowned.
+func (f *Finder) checkVoters(ctx context.Context, inv *invite.Invite) (voterCheck, error) {
+	endpoints := f.inviteEndpoints(inv)
+	keys := keysToConfirm(inv)
+	if keys == nil {
+		return voterCheck{endpoints: endpoints}, nil
+	}
+
+	replies := make([]voterReply, len(endpoints))
+	var asking sync.WaitGroup
+	for i, endpoint := range endpoints {
+		asking.Go(func() { replies[i] = f.askWhoVotes(ctx, inv, endpoint) })
+	}
+	asking.Wait()
+
+	check, err := compareReplies(replies)
+	if err != nil {
+		return voterCheck{disowned: keys}, err
+	}
+	return check, nil
+}
+
+func (f *Finder) askWhoVotes(ctx context.Context, inv *invite.Invite, endpoint string) voterReply {
+	ctx, cancel := context.WithTimeout(ctx, voterCheckTimeout)
+	defer cancel()
+
+	session, err := f.dialInviteVoter(ctx, inv, endpoint)
+	if err != nil {
+		return voterReply{endpoint: endpoint, err: err}
+	}
+	defer session.Close(nil)
+
+	request := wire.RedeemRequest{Fleet: inv.Fleet}
+	for _, key := range inv.Keys() {
+		request.Voters = append(request.Voters, key.String())
+	}
+	answer, err := membership.CallJSON[wire.RedeemAnswer](ctx, session, wire.VerbRedeem, request)
+
+	stillVotes := func(key identity.PublicKey) bool { return !slices.Contains(answer.NotVoters, key.String()) }
+	return voterReply{
+		endpoint: endpoint, key: session.Peer(), notVoters: slices.DeleteFunc(inv.Keys(), stillVotes), err: err,
+	}
+}
+
+// compareReplies fails if a machine claims to be a voter and another denies it. A new machine cannot tell which of
+// the two is honest. A disowned machine that does not answer, or agrees, is only left out.
+func compareReplies(replies []voterReply) (check voterCheck, failure error) {
+	var answered []voterReply
+	for _, reply := range replies {
+		switch {
+		case errors.Is(reply.err, errCopy):
+			return check, reply.err
+		case reply.err != nil:
+			failure = cmp.Or(failure, voterError(reply.endpoint, reply.err))
+		default:
+			answered = append(answered, reply)
+			check.disowned = append(check.disowned, reply.notVoters...)
+		}
+	}
+
+	for _, claimant := range answered {
+		if slices.Contains(claimant.notVoters, claimant.key) {
+			failure = cmp.Or(failure, fmt.Errorf("the machine at %s is no longer a voter", claimant.endpoint))
+			continue
+		}
+
+		denies := func(other voterReply) bool { return slices.Contains(other.notVoters, claimant.key) }
+		if at := slices.IndexFunc(answered, denies); at >= 0 {
+			return check, fmt.Errorf("the machine at %s claims to be a voter, but the one at %s denies that. "+
+				"One of them may run from an old disk. Switch that one off, or use a new invite",
+				claimant.endpoint, answered[at].endpoint)
+		}
+		check.endpoints = append(check.endpoints, claimant.endpoint)
+	}
+
+	if len(check.endpoints) == 0 {
+		return check, failure
+	}
+	return check, nil
+}
+
+func voterError(endpoint string, err error) error {
+	why, _, _ := explainFailure(endpoint, "", err)
+	return fmt.Errorf("voter at %s: %s", endpoint, why)
+}
+
+// dialInviteVoter connects to endpoint, and fails unless the machine there proves a key of the invite.
+func (f *Finder) dialInviteVoter(ctx context.Context, inv *invite.Invite, endpoint string) (*transport.Session, error) {
+	session, err := f.dial(ctx, endpoint)
+	switch {
+	case err != nil:
+		return nil, err
+	case !inv.Pin().HasKey(session.Peer()):
+		err = errors.New("the machine at that address has a key that is not in the invite")
+	case f.isCopyOf(ctx, session):
+		err = errCopy
+	default:
+		return session, nil
+	}
+
+	session.Close(nil)
+	return nil, err
+}
+
+// checkConfirmed fails if key is one of the invite's that may no longer belong to a voter. Without this check, an old
+// disk that discovery finds could approve this machine even without the invite's secret.
+func (f *Finder) checkConfirmed(key identity.PublicKey) error {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	if slices.Contains(f.unconfirmed, key) {
+		f.retryInvite.Send() // Discovery may have found this voter at a new address.
+		return errUnconfirmed
+	}
+	return nil
+}
