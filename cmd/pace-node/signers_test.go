@@ -4,6 +4,7 @@ package main
 
 import (
 	"context"
+	"os"
 
 	"github.com/rogpeppe/go-internal/testscript"
 
@@ -34,6 +35,7 @@ func forgeSigners(ts *testscript.TestScript, args []string) {
 	chain, err := signed.Chain{}.Sign(status.FleetID, keys, nil, signer)
 	ts.Check(err)
 
+	allowReplacement(ts, args[0], chain.Latest().ID)
 	_, err = api.AddSigners.Call(ctx, leader, api.SignersRequest{Signed: chain.Latest().Signed, Restore: true})
 	ts.Check(err)
 	ts.Setenv("FORGED", chain.Latest().ID)
@@ -46,6 +48,14 @@ func loseSigners(ts *testscript.TestScript, args []string) {
 	stored, err := api.GetSigners.Call(ctx, leader, api.None{})
 	ts.Check(err)
 
+	first, err := signed.ParseSignerList(stored.Versions[0])
+	ts.Check(err)
+	allowReplacement(ts, args[0], first.ID)
 	_, err = api.AddSigners.Call(ctx, leader, api.SignersRequest{Signed: stored.Versions[0], Restore: true})
 	ts.Check(err)
+}
+
+// allowReplacement does what root on a leader must do before the version with this id may replace stored ones.
+func allowReplacement(ts *testscript.TestScript, leader, id string) {
+	ts.Check(os.WriteFile(ts.MkAbs(leader+"/replace-signers-"+id), nil, 0o600))
 }

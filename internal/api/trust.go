@@ -21,7 +21,8 @@ type SignerVersions struct {
 // SignersRequest adds one version to the fleet's signer list.
 type SignersRequest struct {
 	Signed string `json:"signed"`
-	// Restore is set for an earlier version that the fleet has lost. It replaces any versions from its number on.
+	// Restore is set for an earlier version that the fleet has lost. It replaces any versions from its number on,
+	// if root on the leader has allowed that.
 	Restore bool `json:"restore,omitempty"`
 }
 

@@ -50,6 +50,7 @@ type app struct {
 	relay       *relay              // to the --via host; nil until the first request
 
 	json      bool
+	keyTyped  bool     // --key names the signing key, so the command does not choose one by the fleet's id
 	nodeFlags []string // flags that a suggested command needs to reach the same node
 	script    bool     // started as "pace-node --FLAG", so the output has the stable format for scripts
 

@@ -167,7 +167,7 @@ func (a *app) rollback(typed string, options rollbackOptions) error {
 		return err
 	}
 
-	key, err := loadSigningKey(options.keyFile)
+	key, err := a.loadSigningKey(options.keyFile)
 	if err != nil {
 		return err
 	}

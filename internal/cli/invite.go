@@ -84,6 +84,8 @@ func (a *app) invite(lasts string, uses int, keyFile string, assign []string) er
 		if err != nil {
 			return usageError("Name a public SSH key, such as --key=ops.pub", "%v", err)
 		}
+		a.warnIfLoginKey(key)
+		a.keyTyped = true
 		trust = &key
 	}
 
@@ -189,6 +191,14 @@ func (a *app) listInvites() error {
 			return []styled{bold(i.ID), plain(fmt.Sprint(i.Used, " of ", i.Uses)), plain("in " + left),
 				plain(strings.Join(fleetstate.LabelWords(i.Labels), " "))}
 		}), 3, "ID", "USED", "EXPIRES", "LABELS")
+
+		for _, i := range filter(doc.Invites, func(i api.InviteStatus) bool { return i.FormerVoters > 0 }) {
+			why := "names a former voter, so a new machine could join that voter's old disk"
+			if i.Voters == 0 {
+				why = "names no current voter, so no machine can join with it"
+			}
+			t.line("%s  %s %s. Replace it.", yellow("WARNING"), i.ID, why)
+		}
 	})
 }
 

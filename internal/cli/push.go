@@ -122,7 +122,7 @@ func (a *app) push(folder string, options pushOptions) error {
 		return a.previewPush(folder, packed)
 	}
 
-	key, err := loadSigningKey(options.keyFile)
+	key, err := a.loadSigningKey(options.keyFile)
 	if err != nil {
 		return err
 	}

@@ -93,7 +93,7 @@ func (a *app) runCommand(words, argv []string, options runOptions) error {
 	if err != nil {
 		return err
 	}
-	key, err := loadSigningKey(options.keyFile)
+	key, err := a.loadSigningKey(options.keyFile)
 	if err != nil {
 		return err
 	}

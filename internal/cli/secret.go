@@ -83,7 +83,7 @@ func (a *app) setSecret(name string, options secretOptions) error {
 	if err != nil {
 		return err
 	}
-	key, err := loadSigningKey(options.keyFile)
+	key, err := a.loadSigningKey(options.keyFile)
 	if err != nil {
 		return err
 	}

@@ -36,6 +36,7 @@ const listIDHint = `Ask a colleague for the id that "pacectl trust --fleet" prin
 
 // trustFleet adds or removes the signer that arg names. Without arg, it lists the signers.
 func (a *app) trustFleet(arg string, options trustOptions) error {
+	a.keyTyped = false // Whatever the key, the host's fleet id chooses which remembered signer list changes.
 	f, err := a.knownFleet()
 	if err == nil && options.remove { // Only a removal signs a timestamp.
 		err = a.checkClocks(f)
@@ -43,7 +44,7 @@ func (a *app) trustFleet(arg string, options trustOptions) error {
 	if err != nil {
 		return err
 	}
-	chain, err := a.syncSigners(f.FleetID, options.listID)
+	chain, err := a.syncSigners(f.FleetID, options.listID, a.restoreSigners)
 	if err != nil {
 		return err
 	}
@@ -101,13 +102,14 @@ func (a *app) knownSigners(fleetID string) (signed.SignerList, error) {
 	if err != nil || len(d.Fleets[fleetID].Signers) == 0 {
 		return signed.SignerList{}, err
 	}
-	chain, err := a.syncSigners(fleetID, "")
+	chain, err := a.syncSigners(fleetID, "", refuseToRestore)
 	return chain.Latest(), err
 }
 
 // syncSigners brings this workstation and the fleet to the same signer list, and returns it.
 // id is empty, or the version that the operator has named as the right one.
-func (a *app) syncSigners(fleetID, id string) (signed.Chain, error) {
+// restore is called if this workstation's list is the right one, and the fleet may lack some of its versions.
+func (a *app) syncSigners(fleetID, id string, restore func(own, theirs signed.Chain) error) (signed.Chain, error) {
 	d, err := workstation.Load()
 	if err != nil {
 		return nil, err
@@ -139,7 +141,7 @@ func (a *app) syncSigners(fleetID, id string) (signed.Chain, error) {
 		a.noteNewSigners(own, theirs)
 		return theirs, rememberSigners(theirs)
 	case workstationHasTheirs || (namesOwn && !namesTheirs):
-		return own, a.restoreSigners(own, theirs)
+		return own, restore(own, theirs)
 	case len(own) == 0:
 		return nil, refusal("unknown-signers", listIDHint,
 			"this workstation does not know the fleet's signers yet, and does not take them from the host")
@@ -171,16 +173,24 @@ func rememberSigners(chain signed.Chain) error {
 	})
 }
 
+// refuseToRestore is for commands that only read the signer list. A change of the signers must never be a side effect.
+func refuseToRestore(own, _ signed.Chain) error {
+	return refusal("other-signers", "To send that version and see what it changes, run: pacectl trust --fleet",
+		"the fleet lacks version %d of the signer list, which this workstation remembers", own.Latest().Number)
+}
+
 // restoreSigners gives the fleet the versions that it lacks, as after a recovery from an old backup.
 func (a *app) restoreSigners(own, theirs signed.Chain) error {
-	for _, list := range own {
+	for i, list := range own {
 		if theirs.Index(list.ID) >= 0 {
 			continue
 		}
+
+		a.note("the fleet lacks version %d of the signer list. Sending it: %s",
+			list.Number, strings.Join(list.Changes(own[:i].Latest()), ", "))
 		if _, err := call(a, api.AddSigners, api.SignersRequest{Signed: list.Signed, Restore: true}); err != nil {
 			return err
 		}
-		a.note("the fleet lacked version %d of the signer list, and now has it", list.Number)
 	}
 	return nil
 }
@@ -248,7 +258,7 @@ func (a *app) findSigner(chain signed.Chain, word string) (string, error) {
 func (a *app) changeSigners(
 	fleetID string, chain signed.Chain, add []signed.Key, remove map[string]int64, keyFile string,
 ) (signed.Chain, error) {
-	signer, err := loadSigningKey(keyFile)
+	signer, err := a.loadSigningKey(keyFile)
 	if err != nil {
 		return nil, err
 	}
@@ -364,12 +374,8 @@ func (a *app) explainCleanUp(t *text, doc api.FleetSigners) {
 // inviteSigners returns what a new invite makes machines trust. first is the key that they trust at once, and listID is
 // this workstation's version of the signer list. key is the --key option. It, and both results, may be empty.
 func (a *app) inviteSigners(fleetID string, key *signed.Key) (first *signed.Key, listID string, err error) {
-	d, err := workstation.Load()
-	if err != nil {
+	if err := a.checkViaHost(fleetID); err != nil {
 		return nil, "", err
-	}
-	if known := d.Hosts[workstation.Machine(a.via)]; known != "" && known != fleetID {
-		return nil, "", a.otherFleet(known, fleetID)
 	}
 
 	latest, err := a.knownSigners(fleetID)

@@ -73,6 +73,9 @@ func (a *app) trust(arg string, remove bool) (err error) {
 			return err
 		}
 		fingerprint = key.Fingerprint()
+		if !remove && a.reachedVia == "" {
+			a.warnIfLoginKey(key)
+		}
 	}
 
 	if a.via != "" {

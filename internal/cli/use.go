@@ -11,12 +11,10 @@ import (
 	"strings"
 
 	"github.com/spf13/cobra"
-	"golang.org/x/crypto/ssh"
 
 	"pace-node/internal/api"
 	"pace-node/internal/cli/sshkey"
 	"pace-node/internal/cli/workstation"
-	"pace-node/internal/host"
 	"pace-node/internal/statedir"
 )
 
@@ -33,6 +31,7 @@ func (a *app) useCmd() *cobra.Command {
 	}
 	none := cmd.Flags().Bool("none", false, "talk to this machine's own node again")
 	keyFile := cmd.Flags().String("key", "", "sign for this fleet with the ssh key in `FILE` from now on")
+	typedID := cmd.Flags().String("fleet-id", "", "accept that the hosts are in the fleet with this `ID`")
 
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
 		switch {
@@ -40,14 +39,14 @@ func (a *app) useCmd() *cobra.Command {
 			return usageError("Usage: "+cmd.UseLine(), "give either a host or --none, and no --via")
 		case len(a.nodeFlags) > 0:
 			return usageError("Give it to each command, with --via.", "use cannot remember %s", a.nodeFlags[0])
-		case *keyFile != "" && len(args) == 0:
-			return usageError("For example: pacectl use root@alder --key=ops", "--key needs a host")
+		case *keyFile+*typedID != "" && len(args) == 0:
+			return usageError("For example: pacectl use root@alder --key=ops", "--key and --fleet-id need a host")
 		case *none:
 			return a.forgetHost()
 		case len(args) == 0:
 			return a.showHost()
 		}
-		return a.rememberHosts(args, *keyFile)
+		return a.rememberHosts(args, *keyFile, *typedID)
 	}
 	return cmd
 }
@@ -78,11 +77,13 @@ func (a *app) showHost() error {
 	return a.done(&api.Done{Text: result}, nil)
 }
 
-func (a *app) rememberHosts(names []string, keyFile string) (err error) {
+func (a *app) rememberHosts(names []string, keyFile, typedID string) (err error) {
 	if keyFile != "" {
-		if _, err := sshkey.LoadKey(keyFile); err != nil {
+		key, err := sshkey.LoadKey(keyFile)
+		if err != nil {
 			return usageError("Name your ssh key with --key=FILE.", "%v", err)
 		}
+		a.warnIfLoginKey(key)
 		if keyFile, err = filepath.Abs(keyFile); err != nil {
 			return err
 		}
@@ -94,11 +95,12 @@ func (a *app) rememberHosts(names []string, keyFile string) (err error) {
 	}
 
 	err = workstation.Update(func(d *workstation.State) error {
+		if err := checkHostsToUse(d, names, fleetID, typedID); err != nil {
+			return err
+		}
+
 		d.Use(names...)
 		for _, name := range names {
-			if old := d.Hosts[workstation.Machine(name)]; old != "" && old != fleetID {
-				a.note("%s was in fleet %s before", name, old)
-			}
 			d.Hosts[workstation.Machine(name)] = fleetID
 		}
 
@@ -179,8 +181,9 @@ func namesNode(cmd *cobra.Command) bool {
 // useRememberedKey defaults the --key flag to the key that "pacectl use --key" has saved for the fleet behind a.via.
 func (a *app) useRememberedKey(cmd *cobra.Command) error {
 	flag := cmd.Flags().Lookup("key")
-	lacksKey := flag != nil && flag.Annotations[annotationSigns] != nil && !flag.Changed
-	if !lacksKey || a.via == "" || actsOnThisMachine(cmd) {
+	signs := flag != nil && flag.Annotations[annotationSigns] != nil
+	a.keyTyped = signs && flag.Changed
+	if !signs || flag.Changed || a.via == "" || actsOnThisMachine(cmd) {
 		return nil
 	}
 
@@ -226,35 +229,4 @@ func (a *app) fleetToSignFor() (*fleet, error) {
 		return nil, err
 	}
 	return f, a.checkClocks(f)
-}
-
-// knownFleet fetches the fleet. It fails if the --via host names another fleet than before, because a hacked host
-// could otherwise collect signatures for any fleet.
-func (a *app) knownFleet() (*fleet, error) {
-	f, err := a.fleetOnVoter()
-	if err != nil || a.via == "" {
-		return f, err
-	}
-
-	return f, workstation.Update(func(d *workstation.State) error {
-		if known := d.Hosts[workstation.Machine(a.via)]; known != "" && known != f.FleetID {
-			return a.otherFleet(known, f.FleetID)
-		}
-		d.Hosts[workstation.Machine(a.via)] = f.FleetID
-		return nil
-	})
-}
-
-func (a *app) otherFleet(known, named string) error {
-	return refusal("other-fleet", "If you moved it there, run: pacectl use "+host.ShellQuote(a.via),
-		"nothing was signed, because %s was in fleet %s and now names %s", a.via, known, named)
-}
-
-// loadSigningKey returns the key that --key names, or the account's usual one.
-func loadSigningKey(file string) (ssh.Signer, error) {
-	key, err := sshkey.LoadSigner(file, nil)
-	if err != nil {
-		return nil, usageError("Name your ssh key with --key=FILE, or create one with ssh-keygen.", "%v", err)
-	}
-	return key, nil
 }

@@ -206,7 +206,7 @@ func (n *Node) openConfiguration(cfg Config) (err error) {
 	})
 
 	b.Signers = signers.New(signers.Config{
-		Node: self, Home: home, Runner: runner, Board: b.Board, Logger: b.Log,
+		Node: self, Home: home, Runner: runner, Board: b.Board, Logger: b.Log, StateDir: dir,
 		KeysChanged: func(id string) { b.Rollout.ProbeAgain(id) },
 	})
 	b.Commands = command.New(command.Config{Node: self, Runner: runner, Signers: b.Signers})

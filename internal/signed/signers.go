@@ -1,6 +1,7 @@
 package signed
 
 import (
+	"cmp"
 	"crypto/sha256"
 	"errors"
 	"fmt"
@@ -71,6 +72,27 @@ func (l SignerList) Has(fingerprint string) bool { return IndexKey(l.Keys, finge
 func (l SignerList) Removes(fingerprint string) bool {
 	_, removed := l.Removed[fingerprint]
 	return removed
+}
+
+// Changes says which keys l removes and adds, compared with the version before. Removals come first, because the
+// audit log cuts a long entry.
+func (l SignerList) Changes(previous SignerList) (changes []string) {
+	names := map[string]string{}
+	for _, key := range previous.Keys {
+		names[key.Fingerprint()] = key.Comment
+	}
+
+	for _, fingerprint := range slices.Sorted(maps.Keys(l.Removed)) {
+		if !previous.Removes(fingerprint) {
+			changes = append(changes, "removed "+cmp.Or(names[fingerprint], fingerprint))
+		}
+	}
+	for _, key := range l.Keys {
+		if !previous.Has(key.Fingerprint()) {
+			changes = append(changes, "added "+cmp.Or(key.Comment, key.Fingerprint()))
+		}
+	}
+	return changes
 }
 
 // checkAfter returns why l is not the successor of previous, which is zero for the first version.

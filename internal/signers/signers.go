@@ -10,7 +10,8 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
-	"maps"
+	"os"
+	"path/filepath"
 	"slices"
 	"strings"
 	"sync"
@@ -64,6 +65,8 @@ type Config struct {
 	Runner *executor.Runner
 	Board  *conditions.Board
 	Logger *slog.Logger
+
+	StateDir string // only root and the service can write there
 
 	// KeysChanged is called on the leader when the machine with this id may trust other keys than before.
 	KeysChanged func(id string)
@@ -306,7 +309,8 @@ func (s *Service) GetSigners(context.Context, api.Sender, api.None) (api.SignerV
 	return api.SignerVersions{Versions: append([]string{}, s.node.View().Signers()...)}, nil
 }
 
-// AddSigners stores a version of the signer list. Its checks catch mistakes. Security does not depend on them.
+// AddSigners stores a version of the signer list. Machines verify the list themselves, but one that has missed a
+// removal cannot tell a fork from the real list. So the leader replaces no stored version unless root allows it.
 func (s *Service) AddSigners(ctx context.Context, from api.Sender, request api.SignersRequest) (api.None, error) {
 	const hint = "Nothing was changed. To see the signers, run: pacectl trust --fleet"
 	list, err := signed.ParseSignerList(request.Signed)
@@ -325,10 +329,33 @@ func (s *Service) AddSigners(ctx context.Context, from api.Sender, request api.S
 			"Sign with another --key, or run on each machine: sudo pacectl trust FILE.pub")
 	}
 
-	changes := signerChanges(chain[:after].Latest(), list)
+	// Without Restore, the state refuses the version if its number is taken.
+	replace := request.Restore && after < len(v.Signers())
+	if replace {
+		if err := s.usePermissionToReplace(v, list); err != nil {
+			return api.None{}, err
+		}
+	}
+
+	changes := list.Changes(chain[:after].Latest())
 	detail := fmt.Sprintf("version %d, signed by %s: %s", list.Number, list.Signer, strings.Join(changes, ", "))
-	add := fleet.AddSigners(request.Signed, after, request.Restore, detail, from.Key.String(), time.Now().Unix())
+	add := fleet.AddSigners(request.Signed, after, replace, detail, from.Key.String(), time.Now().Unix())
 	return api.None{}, s.node.Propose(ctx, add)
+}
+
+// usePermissionToReplace fails unless root on this machine has created a file that names list. It deletes that file.
+// The admin socket is not enough, because a removed signer may still have access to it.
+func (s *Service) usePermissionToReplace(v *fleet.View, list signed.SignerList) error {
+	permission := filepath.Join(s.cfg.StateDir, "replace-signers-"+list.ID)
+	if os.Remove(permission) == nil {
+		return nil
+	}
+
+	return api.Refuse(
+		fmt.Sprintf("the fleet already has a version %d of the signer list, and replacing it could undo a removal",
+			list.Number),
+		"If your colleagues agree that your list is right, create this empty file as root on the leader "+
+			v.NameOf(s.node.ID())+", and repeat the command: "+permission)
 }
 
 // SurveySigners has every online machine try the signer list now, and collects the results.
@@ -399,24 +426,4 @@ func (s *Service) askSigners(ctx context.Context, id, version string) (why strin
 		return ""
 	}
 	return api.ClipReason(api.ReasonOf(err))
-}
-
-// signerChanges says whom a version removes and adds. Removals come first, because the log cuts a long entry.
-func signerChanges(previous, next signed.SignerList) (changes []string) {
-	names := map[string]string{}
-	for _, key := range previous.Keys {
-		names[key.Fingerprint()] = key.Comment
-	}
-
-	for _, fingerprint := range slices.Sorted(maps.Keys(next.Removed)) {
-		if !previous.Removes(fingerprint) {
-			changes = append(changes, "removed "+cmp.Or(names[fingerprint], fingerprint))
-		}
-	}
-	for _, key := range next.Keys {
-		if !previous.Has(key.Fingerprint()) {
-			changes = append(changes, "added "+cmp.Or(key.Comment, key.Fingerprint()))
-		}
-	}
-	return changes
 }

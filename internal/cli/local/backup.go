@@ -185,7 +185,7 @@ func (m *Machine) Restore(_ context.Context, file string, passphrase []byte,
 		"  1. A backup has no trusted keys. Add yours: pacectl trust FILE.pub",
 		"  2. Start pace-node.",
 		"  3. On every other machine, run: sudo pacectl recover --follow="+backup.Record.PublicKey,
-		"  4. On each workstation, run: pacectl use THIS-HOST",
+		"  4. On each workstation, run: pacectl use THIS-HOST --fleet-id="+preview.FleetID,
 		"  5. Remove the machines that are gone, promote two others, and take a new backup.")
 	return api.Done{Text: strings.Join(lines, "\n")}, nil
 }

@@ -11,6 +11,7 @@ import (
 	"os"
 	"path/filepath"
 	"runtime"
+	"slices"
 	"strings"
 
 	"golang.org/x/crypto/ssh"
@@ -114,19 +115,30 @@ func LoadSigner(file string, passphrase func(file string) ([]byte, error)) (ssh.
 	return signer, nil
 }
 
-func defaultKeyFile() string {
+// IsLoginKey reports whether key is in one of the files that ssh logs in with by default.
+func IsLoginKey(key ssh.PublicKey) bool {
+	return slices.ContainsFunc(loginKeyFiles(), func(file string) bool {
+		login, err := LoadKey(file)
+		return err == nil && bytes.Equal(login.Marshal(), key.Marshal())
+	})
+}
+
+func defaultKeyFile() string { return cmp.Or(loginKeyFiles()...) }
+
+// loginKeyFiles returns the account's default private key files that exist, best first.
+func loginKeyFiles() (files []string) {
 	home, err := os.UserHomeDir()
 	if err != nil {
-		return ""
+		return nil
 	}
 
 	for _, name := range []string{"id_ed25519", "id_ecdsa", "id_rsa", "id_ed25519_sk", "id_ecdsa_sk"} {
 		path := filepath.Join(home, ".ssh", name)
 		if info, err := os.Stat(path); err == nil && !info.IsDir() {
-			return path
+			files = append(files, path)
 		}
 	}
-	return ""
+	return files
 }
 
 // agentSigner returns the ssh agent's signer for want, or its first usable one if want is nil. It may return nil.

@@ -6,8 +6,10 @@ package workstation
 import (
 	"encoding/json"
 	"fmt"
+	"maps"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 
 	"pace-node/internal/statedir"
@@ -46,6 +48,16 @@ func (d *State) Use(hosts ...string) {
 		d.Host = hosts[0]
 		d.Spares = hosts[1:]
 	}
+}
+
+// HostsOf returns the known hosts of a fleet, sorted.
+func (d *State) HostsOf(fleetID string) (hosts []string) {
+	for _, host := range slices.Sorted(maps.Keys(d.Hosts)) {
+		if d.Hosts[host] == fleetID {
+			hosts = append(hosts, host)
+		}
+	}
+	return hosts
 }
 
 // Machine returns a host without its account, so that root@alder and alder must name the same fleet.

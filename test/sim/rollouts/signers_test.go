@@ -1,6 +1,7 @@
 package rollouts
 
 import (
+	"os"
 	"testing"
 	"time"
 
@@ -140,5 +141,34 @@ func TestLeaderWarnsWhileAMachineMayTrustARemovedSigner(t *testing.T) {
 		s.Now(leader.Reports(warning, stubborn.Name))
 		s.trust(stubborn)
 		s.until(patience, leader.Clears(warning))
+	})
+}
+
+func TestRemovedSignerCannotReplaceTheList(t *testing.T) {
+	run(t, 1, 1, func(s *site) {
+		alice, bob := s.key, bundletest.NewKey(t)
+		laptop := s.hosts[1]
+		first := s.nextSigners(nil, alice, bob, false)
+		s.Must(s.publish(first))
+		s.Equal(s.survey().Following, 2)
+		laptop.Stop()
+		s.Must(s.publish(s.nextSigners(first, alice, bob, true)))
+
+		// Bob still has the admin socket. He tries his own second version, and the first one without its successor.
+		fork := s.nextSigners(first, bob, alice, true).Latest()
+		restore := func(list signed.SignerList) error {
+			return s.leader().Do(api.AddSigners.With(api.SignersRequest{Signed: list.Signed, Restore: true}))
+		}
+		s.Refused(restore(fork))
+		s.Refused(restore(first.Latest()))
+		laptop.Start()
+		s.wait(time.Minute)
+		s.Contains(s.force(laptop, s.signAs(bob, laptop.FleetID(), s.files(v1))), executor.ErrUntrusted.Error())
+
+		// Control: root on the leader allows one version, once.
+		s.Must(os.WriteFile(s.leader().Path("replace-signers-"+fork.ID), nil, 0o600))
+		s.Refused(restore(first.Latest()))
+		s.Must(restore(fork))
+		s.Refused(restore(fork))
 	})
 }
