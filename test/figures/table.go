@@ -44,7 +44,7 @@ type row struct {
 func measurements() []measurement {
 	return []measurement{
 		starting, joining, powerOn(30, 1), powerOn(100, 3), startOnly(100), failover, idle, rollout, smallChange,
-		runAgainstSSH, runOnMany, watchTraffic, idleTraffic,
+		runAgainstSSH, runOnMany, watchTraffic, idleTraffic, offline,
 		crowd(100), crowd(400), crowd(1000), learners(1000), learners(5000), learners(10000),
 	}
 }

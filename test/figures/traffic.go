@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"path/filepath"
 	"slices"
+	"syscall"
 	"time"
 
 	"pace-node/test/lab"
@@ -41,21 +42,59 @@ var idleTraffic = measurement{
 	},
 }
 
-// countLearner starts three voters and a learner. count returns the learner's TCP traffic so far, in both directions.
-func (r *run) countLearner(voterFlags ...string) (count func() int) {
+// votersOnLAN starts three voters, each on its own host. join adds a learner on another.
+func (r *run) votersOnLAN(flags ...string) (voters []*lab.Node, join func(name string) *lab.Node) {
 	lan := lab.NewLAN(r)
 	node := func(name string, flags ...string) *lab.Node {
 		n := lan.Host().Node(name, flags...)
 		n.Binary = r.binary()
 		return n
 	}
-	voters := lab.Voters(node("alder", voterFlags...), node("birch", voterFlags...), node("cedar", voterFlags...))
-	leader, _ := lab.Leader(voters...)
-	learner := node("dogwood").Join(leader)
+
+	voters = lab.Voters(node("alder", flags...), node("birch", flags...), node("cedar", flags...))
+	return voters, func(name string) *lab.Node {
+		leader, _ := lab.Leader(voters...)
+		return node(name).Join(leader)
+	}
+}
+
+// countLearner starts three voters and a learner. count returns the learner's TCP traffic so far, in both directions.
+func (r *run) countLearner(voterFlags ...string) (count func() int) {
+	_, join := r.votersOnLAN(voterFlags...)
+	learner := join("dogwood")
 
 	received := learner.Host.Count("input", "iifname eth0 meta l4proto tcp")
 	sent := learner.Host.Count("output", "oifname eth0 meta l4proto tcp")
 	return func() int { return received() + sent() }
+}
+
+// offline measures the price of little traffic: the time until all three voters miss a learner that fell silent.
+var offline = measurement{
+	rows:   []row{{"offline-unplugged", seconds, 120}, {"offline-frozen", seconds, 120}},
+	rounds: 1, sideBySide: true,
+	measure: func(r *run) {
+		voters, join := r.votersOnLAN()
+		unplugged := join("unplugged")
+		frozen := join("frozen")
+		r.sleep(85 * time.Second) // The worst moment is just after a keep-alive.
+
+		unplugged.Host.Filter("input", "policy drop")
+		unplugged.Host.Filter("output", "policy drop")
+		lab.Check(r, syscall.Kill(frozen.PID(), syscall.SIGSTOP))
+		began := time.Now()
+
+		missed := map[string]bool{}
+		r.poll("both learners are offline", 2*time.Second, func() bool {
+			for _, name := range []string{"unplugged", "frozen"} {
+				showsOnline := func(voter *lab.Node) bool { return voter.Fleet().Member(name).Status == "online" }
+				if !slices.ContainsFunc(voters, showsOnline) && !missed[name] {
+					missed[name] = true
+					r.add("offline-"+name, float64(time.Since(began)))
+				}
+			}
+			return len(missed) == 2
+		})
+	},
 }
 
 // watchTraffic counts what reaches a workstation over ssh, while a command waits a minute for 200 machines.

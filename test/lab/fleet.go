@@ -49,6 +49,7 @@ type Fleet struct {
 type Member struct {
 	ID, Key, Name, Role  string
 	Provisioning, Bundle string
+	Status               string
 	Arrived              bool
 }
 
