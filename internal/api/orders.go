@@ -70,7 +70,7 @@ var (
 type RolloutOrders interface {
 	Probe(context.Context, ProbeRequest) (ProbeAnswer, error)
 	CopyBundle(context.Context, fleet.Bundle) (None, error)
-	Prepare(context.Context, fleet.Bundle) (None, error)
+	Prepare(context.Context, PrepareRequest) (PrepareAnswer, error)
 	DownloadLeft(context.Context, None) (DownloadProgress, error)
 	Apply(context.Context, AttemptRequest) (Progress, error)
 	WatchAttempt(context.Context, AttemptRequest) (Progress, error)
@@ -101,6 +101,22 @@ func (a *ProbeAnswer) Lacks(serial int64) bool {
 	// An attempt that was just accepted, or that never started, leaves Serial empty.
 	knowsSerial := !a.Unsure && a.State != fleet.AttemptRunning && a.State != fleet.AttemptNotStarted
 	return knowsSerial && a.Serial != serial
+}
+
+// PrepareRequest asks a machine to download a bundle, and to make sure that it could start an attempt.
+type PrepareRequest struct {
+	Bundle fleet.Bundle `json:"bundle"`
+
+	// Neighbour is the id of the learner to download from. If it is empty, the machine downloads from a voter.
+	Neighbour string   `json:"neighbour,omitempty"`
+	Index     string   `json:"index,omitempty"`  // with Neighbour: the SHA-256 of the file's list of chunks, if known
+	Voters    []string `json:"voters,omitempty"` // without Neighbour: the ids of the voters to try first
+}
+
+// PrepareAnswer is empty if the machine is ready.
+type PrepareAnswer struct {
+	// NeighbourFailed says why the neighbour did not deliver. The leader then names another source.
+	NeighbourFailed string `json:"neighbour_failed,omitempty"`
 }
 
 // DownloadProgress says how far a machine's download of a bundle is.

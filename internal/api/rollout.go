@@ -46,6 +46,17 @@ type Rollout struct {
 	Untouched int `json:"untouched"` // how many machines have not run the bundle
 	// Attempts lists the canaries and voters that got the bundle, and the learners that apply it now. Oldest first.
 	Attempts []RolloutAttempt `json:"attempts,omitempty"`
+
+	// Sites lists the sites that wait for their link, with the most bytes left first.
+	Sites []RolloutSite `json:"sites,omitempty"`
+}
+
+// RolloutSite is a group of machines that wait for the bundle to cross the link that they share.
+type RolloutSite struct {
+	Name     string `json:"name"`               // a subnet, the address of a NAT, or the value of the label "site"
+	Machines int    `json:"machines"`           // how many wait
+	Left     int64  `json:"left"`               // at most how many bytes must still cross the link
+	Isolated bool   `json:"isolated,omitempty"` // its machines cannot reach each other, so each needs its own copy
 }
 
 // RolloutAttempt is one machine's attempt at the newest bundle.

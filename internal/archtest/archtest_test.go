@@ -33,7 +33,7 @@ var pure = []string{
 	"wire", "identity",
 	"join/discovery", "join/formation", "join/enroll",
 	"selector", "fleet",
-	"provision/queue", "rollout/plan", "rollout/tracker",
+	"provision/queue", "rollout/tracker", "rollout/plan",
 }
 
 var (

@@ -154,6 +154,9 @@ func (a *app) printRollout(t *text, f *fleet) {
 	for _, m := range explained {
 		t.line("\n%s %s: %s", bold(f.name(m)), configuration(m.Configuration), cause(m))
 	}
+	if f.Rollout != nil {
+		printSites(t, f.Rollout.Sites)
+	}
 	a.printNextStep(t, f)
 }
 
@@ -181,6 +184,21 @@ func (f *fleet) printByReason(t *text, members []member) {
 	}
 	if left > 0 {
 		t.line("%s %*d  for other reasons", configuration(state), countWidth(state), left)
+	}
+}
+
+// printSites shows the sites that wait for their link.
+func printSites(t *text, sites []api.RolloutSite) {
+	const maxSites = 5
+	for _, site := range sites[:min(len(sites), maxSites)] {
+		t.line("\nThe site %s waits for its link: %.1f MB left for %s.",
+			site.Name, max(float64(site.Left)/1e6, 0.1), count(site.Machines, "machine"))
+		if site.Isolated {
+			t.line("Its machines cannot reach each other, so each needs a copy. To share one, open their fleet port.")
+		}
+	}
+	if len(sites) > maxSites {
+		t.line("\nIn all, %d sites wait. To list them, add --json.", len(sites))
 	}
 }
 

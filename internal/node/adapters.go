@@ -2,6 +2,7 @@ package node
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"net"
 	"net/netip"
@@ -51,6 +52,14 @@ func (a fleetAdapter) Subnet() netip.Prefix {
 		return a.Network.Subnet(s.LocalAddr().Addr())
 	}
 	return a.Network.Subnet(a.Source(a.ID()))
+}
+
+func (a fleetAdapter) Dial(ctx context.Context, id string) (*transport.Session, error) {
+	member, known := a.View().Member(id)
+	if !known {
+		return nil, errors.New("this machine does not know it yet")
+	}
+	return a.Hub.Dial(ctx, member.Endpoints.Fleet, &member.Key)
 }
 
 func (a fleetAdapter) Call(ctx context.Context, id string, verb wire.Verb, payload []byte) ([]byte, error) {

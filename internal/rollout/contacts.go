@@ -179,6 +179,7 @@ func (l *leader) facts(v *fleet.View) (facts plan.Facts, complete bool) {
 		StaleEpoch: l.node.StaleEpoch(),
 		Clones:     l.node.Clones(),
 		Unheard:    l.unheardLocked(v),
+		Sites:      l.tracker.Waits(now, plan.SlowDownload),
 	}
 	complete = l.newest.Bundle == v.Rollout().Newest.Bundle
 

@@ -15,7 +15,7 @@ import (
 )
 
 // This file runs downloads on the leader. Package plan says which machines need a bundle, and package tracker says
-// which of them may download it now.
+// which of them may download it now, and from where.
 
 // Reasons why the leader cancels a download.
 var (
@@ -88,30 +88,44 @@ func (l *leader) startDownloadLocked(ctx context.Context, d tracker.Download) {
 
 	l.workers.Go(func() { l.watchDownload(ctx, d.ID) })
 	l.workers.Go(func() {
-		_, err := api.OrderPrepare.Send(ctx, l.node, d.ID, d.Bundle)
+		request := api.PrepareRequest{Bundle: d.Bundle, Neighbour: d.Neighbour, Voters: d.Voters}
+		if d.Neighbour != "" {
+			request.Index = l.store.IndexDigest(fileOf(d.Bundle))
+		}
+
+		answer, err := api.OrderPrepare.Send(ctx, l.node, d.ID, request)
 		if err != nil {
 			err = cmp.Or(context.Cause(ctx), err)
 		}
 		cancel(nil)
-		l.endDownload(d, err)
+		l.endDownload(d, answer, err)
 	})
 }
 
-func (l *leader) endDownload(d tracker.Download, err error) {
+func (l *leader) endDownload(d tracker.Download, answer api.PrepareAnswer, err error) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	defer l.wakeLeader.Send()
 
-	delete(l.downloads, d.ID)
-	l.tracker.End(d.ID)
-
+	outcome := tracker.Aborted
 	switch c := l.contactLocked(d.ID); {
-	case err == nil:
+	case errors.Is(err, errRequeued):
+	case err != nil:
+		c.fail(api.ReasonOf(err))
+	case answer.NeighbourFailed == "":
+		outcome = tracker.Complete
 		c.has = d.Bundle
 		c.stored = d.Bundle.Digest
-	case !errors.Is(err, errRequeued):
-		c.fail(api.ReasonOf(err))
+	case d.Neighbour == "":
+		c.fail("it blames a neighbour, but was told to download from a voter")
+	default:
+		outcome = tracker.NeighbourFailed
+		l.cfg.Logger.Debug("A machine needs another source for the bundle", "machine", l.name(d.ID),
+			"neighbour", l.name(d.Neighbour), "error", api.Sentence(answer.NeighbourFailed))
 	}
+
+	delete(l.downloads, d.ID)
+	l.tracker.End(d.ID, outcome)
 }
 
 // watchDownload asks a machine how far its download is, until ctx ends.

@@ -2,13 +2,16 @@ package rollout
 
 import (
 	"context"
+	"encoding/json"
 	"fmt"
 	"slices"
 	"time"
 
+	"pace-node/internal/api"
 	"pace-node/internal/fleet"
 	"pace-node/internal/signed"
 	"pace-node/internal/store"
+	"pace-node/internal/transport"
 	"pace-node/internal/wire"
 )
 
@@ -16,6 +19,8 @@ import (
 
 const (
 	partTimeout = time.Minute
+	// neighbourDialTimeout is short, because a neighbour is on the same site, and a firewall may drop the connection.
+	neighbourDialTimeout = 3 * time.Second
 	// maxNeeded covers the history, the last known good bundle and two that are still being applied.
 	maxNeeded = fleet.MaxHistory + 3
 )
@@ -65,12 +70,35 @@ func (s *Service) neededFiles() *store.Needs {
 // CollectBundles verifies the newest bundle and the last known good one, and fetches them if necessary.
 func (s *Service) CollectBundles(ctx context.Context) error { return s.store.Collect(ctx) }
 
-// download makes sure that this machine has b.
-func (s *Service) download(ctx context.Context, b fleet.Bundle) error {
-	if err := s.store.Fetch(ctx, fileOf(b)); err != nil {
+// download makes sure that this machine has a bundle.
+func (s *Service) download(ctx context.Context, request api.PrepareRequest) (err error) {
+	if request.Neighbour == "" {
+		err = s.store.Fetch(ctx, fileOf(request.Bundle), request.Voters...)
+	} else {
+		err = s.downloadFromNeighbour(ctx, request)
+	}
+
+	if err != nil {
 		return fmt.Errorf("cannot download the bundle: %w", err)
 	}
 	return nil
+}
+
+// downloadFromNeighbour uses a session of its own, because learners keep none with each other.
+func (s *Service) downloadFromNeighbour(ctx context.Context, request api.PrepareRequest) error {
+	dialing, cancel := context.WithTimeout(ctx, neighbourDialTimeout)
+	defer cancel()
+	session, err := s.node.Dial(dialing, request.Neighbour)
+	if err != nil {
+		return fmt.Errorf("%w: %v", store.ErrNeighbour, err)
+	}
+	defer session.Close(nil)
+
+	ask := func(ctx context.Context, part store.Part) ([]byte, error) {
+		return transport.Call(ctx, session, wire.VerbBundlePart, encodePart(part))
+	}
+	neighbour := store.Neighbour{Ask: ask, IndexDigest: request.Index}
+	return s.store.FetchFromNeighbour(ctx, fileOf(request.Bundle), neighbour)
 }
 
 // partRequest is the request of wire.VerbBundlePart. The answer is the part's bytes, or for the size 0 the index.
@@ -80,12 +108,16 @@ type partRequest struct {
 	Size   int64        `json:"size"`
 }
 
+func encodePart(part store.Part) []byte {
+	payload, _ := json.Marshal(partRequest{Bundle: bundleOf(part.File), Offset: part.Offset, Size: part.Size})
+	return payload
+}
+
+// askPart asks a voter.
 func (s *Service) askPart(ctx context.Context, source string, part store.Part) ([]byte, error) {
 	ctx, cancel := context.WithTimeout(ctx, partTimeout)
 	defer cancel()
-
-	request := partRequest{Bundle: bundleOf(part.File), Offset: part.Offset, Size: part.Size}
-	return s.call(ctx, source, wire.VerbBundlePart, request)
+	return s.node.Call(ctx, source, wire.VerbBundlePart, encodePart(part))
 }
 
 // ServePart answers wire.VerbBundlePart.

@@ -108,7 +108,7 @@ func (s *Service) Able() bool { return s.cfg.Signers.Refusal("") == "" }
 
 // CopyBundle downloads a bundle, so that this voter can serve it.
 func (s *Service) CopyBundle(ctx context.Context, b fleet.Bundle) (api.None, error) {
-	return api.None{}, s.download(ctx, b)
+	return api.None{}, s.download(ctx, api.PrepareRequest{Bundle: b})
 }
 
 // DownloadLeft says how much of the running download is still missing.
@@ -117,12 +117,16 @@ func (s *Service) DownloadLeft(context.Context, api.None) (api.DownloadProgress,
 }
 
 // Prepare downloads a bundle, and fails if an attempt could not start now.
-func (s *Service) Prepare(ctx context.Context, b fleet.Bundle) (api.None, error) {
-	return api.None{}, s.prepare(ctx, b)
+func (s *Service) Prepare(ctx context.Context, request api.PrepareRequest) (api.PrepareAnswer, error) {
+	err := s.prepare(ctx, request)
+	if errors.Is(err, store.ErrNeighbour) {
+		return api.PrepareAnswer{NeighbourFailed: err.Error()}, nil
+	}
+	return api.PrepareAnswer{}, err
 }
 
 // prepare finds this machine's own problems before an attempt, so that they do not count as failures of the bundle.
-func (s *Service) prepare(ctx context.Context, b fleet.Bundle) error {
+func (s *Service) prepare(ctx context.Context, request api.PrepareRequest) error {
 	if why := s.cfg.Signers.Refusal(""); why != "" {
 		return errors.New(why)
 	}
@@ -135,7 +139,7 @@ func (s *Service) prepare(ctx context.Context, b fleet.Bundle) error {
 		return executor.ErrBusy
 	}
 
-	err = s.download(ctx, b)
+	err = s.download(ctx, request)
 	if errors.Is(err, store.ErrNoCopy) {
 		return fmt.Errorf("%w. Start any offline voters, or run: pacectl push FOLDER", err)
 	}
@@ -252,7 +256,7 @@ func (s *Service) runAttempt(ctx context.Context, o api.AttemptRequest) executor
 }
 
 func (s *Service) start(ctx context.Context, o api.AttemptRequest) error {
-	if err := s.prepare(ctx, o.Bundle); err != nil {
+	if err := s.prepare(ctx, api.PrepareRequest{Bundle: o.Bundle}); err != nil {
 		return err
 	}
 	baseline, err := s.baseline(ctx)

@@ -2,7 +2,7 @@
 //
 // An operator uploads a bundle to the leader. The leader has the voters copy it, and records its digest in the
 // replicated state. The leader then grants attempts by the rules in package plan. An attempt is one try of one bundle
-// on one machine. The machine fetches the file from a voter first, and hands it to package executor, which alone
+// on one machine. The machine downloads the file first, and hands it to package executor, which alone
 // decides whether it may run.
 //
 // An attempt is committed before it starts, and a machine that is asked twice for one attempt runs it once. So the
@@ -11,7 +11,6 @@ package rollout
 
 import (
 	"context"
-	"encoding/json"
 	"log/slog"
 	"net/netip"
 	"sync"
@@ -25,7 +24,7 @@ import (
 	"pace-node/internal/limit"
 	"pace-node/internal/signers"
 	"pace-node/internal/store"
-	"pace-node/internal/wire"
+	"pace-node/internal/transport"
 )
 
 // probeTimeout limits a request that a machine can answer at once.
@@ -39,6 +38,8 @@ type Node interface {
 	Propose(context.Context, fleet.Command) error
 	// Connected reports whether id is this machine, or there is a session with that machine.
 	Connected(id string) bool
+	// Dial opens a new session with any member, at the address that it has announced. The caller must close it.
+	Dial(ctx context.Context, id string) (*transport.Session, error)
 	// Source returns the address from which a machine, which may be this one, is connected.
 	Source(id string) netip.Addr
 	// Subnet returns the subnet from which this machine reaches the leader, or the zero value.
@@ -115,14 +116,6 @@ func (s *Service) Changed() {
 
 // name returns a word for a machine that is safe and unambiguous in a command.
 func (s *Service) name(id string) string { return api.Word(s.node.View().NameOf(id)) }
-
-func (s *Service) call(ctx context.Context, id string, verb wire.Verb, request any) ([]byte, error) {
-	payload, err := json.Marshal(request)
-	if err != nil {
-		return nil, err
-	}
-	return s.node.Call(ctx, id, verb, payload)
-}
 
 // caller sends operations to another machine.
 func (s *Service) caller(id string) api.Caller {

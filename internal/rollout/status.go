@@ -41,6 +41,11 @@ func Describe(v *fleet.View, facts plan.Facts) *api.Rollout {
 		Paused: step.Progress == plan.Paused || step.Progress == plan.Stopped, Done: r.Done(),
 	}
 
+	for _, wait := range facts.Sites {
+		out.Sites = append(out.Sites,
+			api.RolloutSite{Name: wait.Site, Machines: wait.Machines, Left: wait.Left, Isolated: wait.Isolated})
+	}
+
 	var listed []fleet.Member
 	for m := range v.Members() {
 		switch deployment := &m.Deployment; {

@@ -61,10 +61,19 @@ func OtherVoters(node Node) []string {
 	return ids
 }
 
-// trySources calls download with each source until one succeeds.
-func (s *folder) trySources(download func(source string) error) error {
-	failure := ErrNoCopy
+// trySources calls download with each source until one succeeds. The preferred sources go first.
+func (s *folder) trySources(preferred []string, download func(source string) error) error {
+	var first, rest []string
 	for _, source := range s.cfg.Sources() {
+		if slices.Contains(preferred, source) {
+			first = append(first, source)
+		} else {
+			rest = append(rest, source)
+		}
+	}
+
+	failure := ErrNoCopy
+	for _, source := range slices.Concat(first, rest) {
 		err := download(source)
 		if err == nil {
 			return nil

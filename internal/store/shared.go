@@ -45,7 +45,7 @@ type AskPart func(ctx context.Context, source string, part Part) ([]byte, error)
 // NewShared returns a Shared store for files of up to maxSize bytes.
 func NewShared(cfg Config, maxSize int64, ask AskPart) *Shared {
 	s := &Shared{folder: newFolder(cfg), ask: ask, maxSize: maxSize, downloading: make(chan struct{}, 1)}
-	s.fetch = s.download
+	s.fetch = func(ctx context.Context, f File, maxAge time.Duration) error { return s.download(ctx, f, maxAge, nil) }
 	return s
 }
 
@@ -103,12 +103,14 @@ func (s *Shared) index(name string) (index, error) {
 	return r.chunks, err
 }
 
-// Fetch makes sure that the store has f. It tries each source once.
-func (s *Shared) Fetch(ctx context.Context, f File) error { return s.download(ctx, f, verifyInUse) }
+// Fetch makes sure that the store has f. It tries each source once, beginning with those that are also in preferred.
+func (s *Shared) Fetch(ctx context.Context, f File, preferred ...string) error {
+	return s.download(ctx, f, verifyInUse, preferred)
+}
 
 // Open verifies f and opens it. It first replaces a copy that is missing or damaged.
 func (s *Shared) Open(ctx context.Context, f File) (*os.File, error) {
-	if err := s.download(ctx, f, verifyNow); err != nil {
+	if err := s.download(ctx, f, verifyNow, nil); err != nil {
 		return nil, err
 	}
 	return os.Open(s.path(f.Digest))
@@ -122,7 +124,23 @@ func (s *Shared) Collect(ctx context.Context) error {
 // DownloadLeft returns how many bytes the running download still needs, or 0.
 func (s *Shared) DownloadLeft() int64 { return s.downloadLeft.Load() }
 
-func (s *Shared) download(ctx context.Context, f File, maxAge time.Duration) error {
+// askSource is an AskPart for one source.
+type askSource func(context.Context, Part) ([]byte, error)
+
+func (s *Shared) download(ctx context.Context, f File, maxAge time.Duration, preferred []string) error {
+	downloadFrom := func(source string) error {
+		ask := func(ctx context.Context, part Part) ([]byte, error) { return s.ask(ctx, source, part) }
+		chunks, err := ask(ctx, Part{File: f})
+		if err != nil {
+			return err
+		}
+		return s.downloadChunks(ctx, f, chunks, ask)
+	}
+	return s.downloadWith(ctx, f, maxAge, func() error { return s.trySources(preferred, downloadFrom) })
+}
+
+// downloadWith calls download, unless a copy of f was verified within maxAge. Only one download runs at a time.
+func (s *Shared) downloadWith(ctx context.Context, f File, maxAge time.Duration, download func() error) error {
 	if err := s.validate(f); err != nil {
 		return err
 	}
@@ -139,14 +157,11 @@ func (s *Shared) download(ctx context.Context, f File, maxAge time.Duration) err
 	if s.Has(f) {
 		return nil
 	}
-	return s.trySources(func(source string) error { return s.downloadFrom(ctx, source, f) })
+	return download()
 }
 
-func (s *Shared) downloadFrom(ctx context.Context, source string, f File) error {
-	chunks, err := s.ask(ctx, source, Part{File: f})
-	if err != nil {
-		return err
-	}
+// downloadChunks asks one source for those of f's chunks that the store lacks. chunks is their encoded list.
+func (s *Shared) downloadChunks(ctx context.Context, f File, chunks []byte, ask askSource) error {
 	transfer, err := s.begin(partialDownload, f, chunks)
 	if err != nil {
 		return err
@@ -158,7 +173,7 @@ func (s *Shared) downloadFrom(ctx context.Context, source string, f File) error 
 		offset, size := transfer.wanted(maxSize)
 
 		asked := time.Now()
-		data, err := s.ask(ctx, source, Part{File: f, Offset: offset, Size: size})
+		data, err := ask(ctx, Part{File: f, Offset: offset, Size: size})
 		if err != nil {
 			return err
 		}

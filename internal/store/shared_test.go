@@ -276,3 +276,31 @@ func FuzzIndex(f *testing.F) {
 		}
 	})
 }
+
+func TestNeighbourCannotReplaceTheListOfChunks(t *testing.T) {
+	l := newLink(t)
+	b := l.offer(t, noise(1, PartSize))
+	forged, err := ListChunks(noise(2, PartSize))
+	check(t, err)
+
+	for _, digest := range []string{l.voter.IndexDigest(b), ""} {
+		machine := l.newStore(t.TempDir())
+		liar := Neighbour{IndexDigest: digest, Ask: func(_ context.Context, part Part) ([]byte, error) {
+			if part.Size == 0 {
+				return forged, nil
+			}
+			return noise(2, PartSize)[part.Offset:][:part.Size], nil
+		}}
+		if err := machine.FetchFromNeighbour(t.Context(), b, liar); !errors.Is(err, ErrNeighbour) {
+			t.Errorf("the neighbour is not blamed: %v", err)
+		}
+		if written, _ := os.ReadFile(machine.path(string(partialDownload))); len(written) > 0 {
+			t.Errorf("%d forged bytes were written", len(written))
+		}
+
+		honest := Neighbour{IndexDigest: digest, Ask: func(_ context.Context, part Part) ([]byte, error) {
+			return l.voter.Serve(part)
+		}}
+		check(t, machine.FetchFromNeighbour(t.Context(), b, honest))
+	}
+}

@@ -7,6 +7,7 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
+	"time"
 
 	"pace-node/internal/api"
 	"pace-node/internal/statedir"
@@ -34,6 +35,7 @@ type Transfer struct {
 
 	store   *Shared
 	path    string // until the file is complete
+	chunks  index
 	missing []chunk
 	head    []byte // the start of the first missing chunk, if a part has ended inside it
 }
@@ -62,7 +64,7 @@ func (s *Shared) begin(name partialName, f File, encodedIndex []byte) (*Transfer
 		_, _, _ = s.prune(s.needsOrNone) // The next transfer tries again.
 	}()
 
-	t := &Transfer{File: f, store: s, path: s.path(string(name)), missing: chunks}
+	t := &Transfer{File: f, store: s, path: s.path(string(name)), chunks: chunks, missing: chunks}
 	next := t.path + ".new"
 	if err := s.fill(t, next); err != nil {
 		_ = os.Remove(next) // It may have filled the disk.
@@ -239,5 +241,14 @@ func (t *Transfer) Complete() error {
 	t.store.mu.Lock()
 	defer t.store.mu.Unlock()
 	delete(t.store.records, t.File.Digest) // The record may be of a damaged copy.
-	return statedir.Rename(t.path, t.store.path(t.File.Digest))
+	path := t.store.path(t.File.Digest)
+	if err := statedir.Rename(t.path, path); err != nil {
+		return err
+	}
+
+	// Other machines may ask for the file at once, and would not wait until a slow machine has read it again.
+	if info, err := os.Stat(path); err == nil {
+		t.store.records[t.File.Digest] = record{verified: time.Now(), modified: info.ModTime(), chunks: t.chunks}
+	}
+	return nil
 }

@@ -13,6 +13,7 @@ func (s *Session) classify(verb wire.VerbInfo) {
 	const unknown = 0
 	toolVerbs := []wire.Verb{
 		unknown, wire.VerbFleetSummary, wire.VerbRedeem, wire.VerbMemberOp, wire.VerbAdminOp, wire.VerbLocalOp,
+		wire.VerbBundlePart, // A learner opens a short session for each download from another learner.
 	}
 	if slices.Contains(toolVerbs, verb.Verb) {
 		kind = kindTool

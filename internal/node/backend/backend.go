@@ -46,6 +46,7 @@ type Backend struct {
 	backup atomic.Pointer[fleet.View] // the state that a backup is fetching
 
 	systems systems
+	uploads uploads
 }
 
 // Access implements server.Backend.
@@ -206,9 +207,4 @@ func (b *Backend) forward(ctx context.Context, r api.Request) ([]byte, error) {
 // AsAdmin is an api.Caller that asks this node as its own administrator.
 func (b *Backend) AsAdmin(ctx context.Context, r api.Request) ([]byte, error) {
 	return b.Operate(ctx, server.Peer{Local: true}, r.Verb, r.Payload)
-}
-
-// BundlePart implements server.Backend.
-func (b *Backend) BundlePart(_ context.Context, _ server.Peer, payload []byte) ([]byte, error) {
-	return b.Rollout.ServePart(payload)
 }

@@ -15,6 +15,7 @@ import (
 	"time"
 
 	"pace-node/internal/fleet"
+	"pace-node/internal/rollout/tracker"
 )
 
 // Facts is what the leader knows besides the replicated state.
@@ -32,6 +33,8 @@ type Facts struct {
 	Clones map[string]bool
 	// Unheard has the ids of the machines that have not answered since a recovery. Their results may be outdated.
 	Unheard map[string]bool
+	// Sites lists the sites that have waited for their link for SlowDownload or longer.
+	Sites []tracker.Wait
 }
 
 // Contact is what the leader knows about a connected machine.
@@ -254,11 +257,20 @@ func (p *planner) explain(format, id string, args ...any) {
 	p.step.Remedy = "pacectl show " + name
 }
 
-// explainDelay names the first of machines if its download is slow.
+// explainDelay names the first of machines, or its site, if its download is slow.
 func (p *planner) explainDelay(machines []*machine) {
-	if len(machines) > 0 && machines[0].Downloading >= slowDownload {
-		p.explain("%s is %s", machines[0].ID, machines[0].describeDownload())
-		p.step.Remedy = "pacectl rollout hold " + p.view.NameOf(machines[0].ID)
+	if len(machines) == 0 {
+		return
+	}
+	first := machines[0]
+	holdsUpSeveral := func(w tracker.Wait) bool { return w.Site == first.Site && w.Machines > 1 }
+
+	switch {
+	case slices.ContainsFunc(p.facts.Sites, holdsUpSeveral) && first.Has != first.wants:
+		p.explain("%s needs the bundle, which is still crossing the link to the site %s", first.ID, first.Site)
+	case first.Downloading >= SlowDownload:
+		p.explain("%s is %s", first.ID, first.describeDownload())
+		p.step.Remedy = "pacectl rollout hold " + p.view.NameOf(first.ID)
 	}
 }
 

@@ -190,7 +190,7 @@ func stateBeforeAttempt(m *fleet.Member, b fleet.Bundle, facts Facts) (State, st
 		return Blocked, m.Deployment.Error
 	case isDeferred(m, b, contact) && !absent:
 		return Deferred, deferralReason(m, facts)
-	case contact.Downloading >= slowDownload:
+	case contact.Downloading >= SlowDownload:
 		return Outdated, "it is " + contact.describeDownload()
 	}
 	return Outdated, ""

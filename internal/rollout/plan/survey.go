@@ -9,8 +9,8 @@ import (
 )
 
 const (
-	// slowDownload is how long other machines wait for one machine's download.
-	slowDownload = 10 * time.Second
+	// SlowDownload is how long other machines wait for one machine's download.
+	SlowDownload = 10 * time.Second
 	// helperWait is how long after a push the rollout waits for a machine's secrets and helper files.
 	helperWait = 30 * time.Second
 )
@@ -75,7 +75,7 @@ func (m *machine) ready() bool { return m.Has == m.wants && !m.needsHelper }
 // imminent reports whether the machine can start in a moment, so that it keeps its position in the queue.
 // Machines at a slow site are not imminent, so they reserve no slots that other sites could use.
 func (m *machine) imminent() bool {
-	slow := m.Has != m.wants && max(m.Downloading, m.Queued) >= slowDownload
+	slow := m.Has != m.wants && max(m.Downloading, m.Queued) >= SlowDownload
 	return m.expected() && !slow
 }
 

@@ -3,6 +3,9 @@ package tracker
 import "time"
 
 // This file shares a site's link between downloads.
+//
+// One download is normally enough. But its machine may be slow for reasons of its own, and the whole site waits for it.
+// So a long download is compared with a trial download from time to time, and only one of the two continues.
 
 const (
 	// maxOnLink is how many downloads may cross one link at once. With two, each shows whether the other is slow.
@@ -14,6 +17,10 @@ const (
 	ProgressInterval = 5 * time.Second
 	// measureTime is when a download's speed is known, because it has reported twice.
 	measureTime = 2*ProgressInterval + ProgressInterval/2
+	// nearlyDone is the remaining time below which a download is not worth a trial.
+	nearlyDone = 3 * measureTime
+	// trialBackoff multiplies a download's age from one trial to the next, so that trials waste little of the link.
+	trialBackoff = 4
 	// StuckAfter is how long a download may receive nothing. In that time, its machine can give up on two voters.
 	StuckAfter = 3 * time.Minute
 )
@@ -23,7 +30,9 @@ type download struct {
 	Download
 	site        string
 	crossesLink bool
-	yielded     bool // it was cancelled, and has not ended yet
+	yielded     bool      // it was cancelled, and has not ended yet
+	trial       bool      // it runs only to be compared with the older download on its link
+	nextTrial   time.Time // when a trial may start beside it
 
 	began            time.Time
 	progressed       time.Time // when bytes last arrived
@@ -66,6 +75,41 @@ func (d *download) lagsBehind(other *download, now time.Time) bool {
 	return slowFactor*own < others && finishesLater
 }
 
+// enterLink adds d to the link if there is room, and reports whether there was.
+// needsOwnCopy means that d's machine cannot get the bundle from a neighbour.
+func (s *site) enterLink(now time.Time, d *download, needsOwnCopy bool) bool {
+	if len(s.link) >= maxOnLink {
+		return false
+	}
+	if len(s.link) == 1 && s.link[0].Bundle == d.Bundle && !needsOwnCopy {
+		if !s.link[0].needsTrial(now) {
+			return false
+		}
+		d.trial = true
+	}
+
+	d.crossesLink = true
+	d.nextTrial = now.Add(measureTime)
+	s.link = append(s.link, d)
+	return true
+}
+
+func (d *download) endsSoon(now time.Time) bool {
+	return float64(d.latest.left) < d.speed(now)*nearlyDone.Seconds()
+}
+
+func (d *download) needsTrial(now time.Time) bool {
+	return !d.endsSoon(now) && !now.Before(d.nextTrial)
+}
+
+// yield marks d as cancelled, and postpones the next trial of the download that stays.
+func (s *site) yield(now time.Time, d *download) {
+	d.yielded = true
+	for _, other := range s.link {
+		other.nextTrial = other.began.Add(trialBackoff * now.Sub(other.began))
+	}
+}
+
 // yielder returns the download that must give up its place on the link, or nil.
 func (s *site) yielder(now time.Time) *download {
 	if len(s.link) < maxOnLink {
@@ -74,11 +118,15 @@ func (s *site) yielder(now time.Time) *download {
 	older, newer := s.link[0], s.link[1]
 
 	switch {
-	case older.yielded || newer.yielded || now.Sub(newer.began) < measureTime || len(s.queue) == 0:
+	case older.yielded || newer.yielded || now.Sub(newer.began) < measureTime:
+		return nil
+	case !newer.trial && len(s.queue) == 0:
 		return nil
 	case older.lagsBehind(newer, now):
 		return older
-	case newer.lagsBehind(older, now):
+	case newer.trial || newer.lagsBehind(older, now):
+		return newer
+	case older.needsTrial(now) && !newer.endsSoon(now): // Both may be slow machines, so compare with a third.
 		return newer
 	}
 	return nil

@@ -1,7 +1,8 @@
-// Package tracker decides when each machine downloads a bundle. It is pure.
+// Package tracker decides when each machine downloads a bundle, and from which source. It is pure.
 //
-// A site is a group of machines that share one link to the voters. Only a few downloads cross that link at once.
-// Otherwise each would be too slow to finish, and the site's machines could not answer the leader.
+// A site is a group of machines that share one link to the voters. One of them downloads the bundle from a voter, and
+// the others get it from neighbours that have it. Whatever goes wrong, at most two downloads cross the link at once.
+// With more, each would be too slow to finish, and the site's machines could not answer the leader.
 package tracker
 
 import (
@@ -29,6 +30,8 @@ type Request struct {
 // Download is a request that may start now.
 type Download struct {
 	Request
+	Neighbour string   // the id of the learner to download from; "" means a voter
+	Voters    []string // the ids of the voters at the machine's own site, which it tries first
 }
 
 // Step is what the leader does next. It must call End for each download that it starts, also after a cancellation.
@@ -42,6 +45,8 @@ type Step struct {
 type Tracker struct {
 	downloads map[string]*download // by machine id
 	yields    map[string]int       // how often each machine has had to make room
+	tried     map[string][]string  // by machine id: the neighbours that have failed it since its last complete download
+	records   map[string]record    // by the neighbour's id
 	sites     map[string]*site     // as of the last call of Next; only those with downloads or requests
 }
 
@@ -51,17 +56,22 @@ type site struct {
 	link        []*download // those that cross the link, oldest first
 	queue       []Request   // those that cannot start yet
 	queuedSince time.Time   // since when it has had no room
+
+	voters     []string
+	neighbours map[string]*neighbours // by the bundle's digest
+	local      int                    // how many downloads come from neighbours
 }
 
 // Next starts as many of the requests as there is room for, in their order. The others are the sites' queues.
+// machines is by id, and may be empty if there are no requests.
 // The caller repeats a request at each step, until it starts or is no longer wanted.
 func (t *Tracker) Next(now time.Time, machines map[string]Machine, requests []Request) (step Step) {
 	if t.downloads == nil {
 		t.downloads = map[string]*download{}
-		t.yields = map[string]int{}
+		t.Pushed()
 	}
 	before := t.sites
-	t.survey()
+	t.survey(machines, requests)
 
 	requests = slices.Clone(requests)
 	slices.SortStableFunc(requests, func(a, b Request) int { return cmp.Compare(t.yields[a.ID], t.yields[b.ID]) })
@@ -85,7 +95,7 @@ func (t *Tracker) Next(now time.Time, machines map[string]Machine, requests []Re
 			s.queuedSince = s.queueStart(now, before[s.name])
 		}
 		if d := s.yielder(now); d != nil {
-			d.yielded = true
+			s.yield(now, d)
 			t.yields[d.ID]++
 			step.Yield = append(step.Yield, d.ID)
 		}
@@ -109,9 +119,14 @@ func (s *site) queueStart(now time.Time, earlier *site) time.Time {
 	return now
 }
 
-// survey sorts the running downloads into sites.
-func (t *Tracker) survey() {
+// survey builds the sites that have downloads or requests.
+func (t *Tracker) survey(machines map[string]Machine, requests []Request) {
 	t.sites = map[string]*site{}
+	for _, request := range requests {
+		t.site(machines[request.ID].Site)
+	}
+	t.surveySources(machines)
+
 	for _, d := range t.downloads {
 		if d.crossesLink {
 			s := t.site(d.site)
@@ -127,7 +142,7 @@ func (t *Tracker) survey() {
 
 func (t *Tracker) site(name string) *site {
 	if t.sites[name] == nil {
-		t.sites[name] = &site{name: name}
+		t.sites[name] = &site{name: name, neighbours: map[string]*neighbours{}}
 	}
 	return t.sites[name]
 }
@@ -139,19 +154,60 @@ func (t *Tracker) admit(now time.Time, s *site, m Machine, request Request) *dow
 		return d
 	}
 
-	if len(s.link) >= maxOnLink {
+	sources := s.neighboursWith(request.Bundle.Digest)
+	neighbour, worthWaiting := sources.choose(t.tried[m.ID])
+	needsOwnCopy := sources.isolated() || len(t.tried[m.ID]) >= maxTries
+
+	// An isolated site keeps its link busy. Its other machines try the newest neighbours, in case those work.
+	switch {
+	case (needsOwnCopy || !worthWaiting) && s.enterLink(now, d, needsOwnCopy):
+		d.Voters = s.voters
+	case neighbour != nil && s.local < maxLocal:
+		d.Neighbour = neighbour.id
+		neighbour.uploads++
+		s.local++
+	default:
 		return nil
 	}
-	d.crossesLink = true
-	s.link = append(s.link, d)
 	return d
 }
 
+// Outcome is how a download has ended.
+type Outcome uint8
+
+// The outcomes.
+const (
+	Complete Outcome = iota
+	NeighbourFailed
+	Aborted // it was cancelled, or failed for any other reason
+)
+
 // End records that a machine's download has ended.
-func (t *Tracker) End(id string) { delete(t.downloads, id) }
+func (t *Tracker) End(id string, outcome Outcome) {
+	neighbour := t.downloads[id].Neighbour
+	delete(t.downloads, id)
+
+	switch outcome {
+	case Complete:
+		delete(t.tried, id)
+		if neighbour != "" {
+			t.records[neighbour] = record{worked: true}
+		}
+	case NeighbourFailed:
+		t.tried[id] = append(t.tried[id], neighbour)
+		blamed := t.records[neighbour]
+		blamed.failures++
+		t.records[neighbour] = blamed
+	default:
+	}
+}
 
 // Pushed forgets what was learned about machines during earlier rollouts.
-func (t *Tracker) Pushed() { clear(t.yields) }
+func (t *Tracker) Pushed() {
+	t.yields = map[string]int{}
+	t.tried = map[string][]string{}
+	t.records = map[string]record{}
+}
 
 // Status is what the tracker knows about one machine.
 type Status struct {
@@ -169,4 +225,46 @@ func (t *Tracker) Status(now time.Time, id, site string) Status {
 		return Status{Queued: now.Sub(s.queuedSince)}
 	}
 	return Status{}
+}
+
+// Wait describes a site whose machines wait for its link.
+type Wait struct {
+	Site     string
+	Machines int   // those that download over the link, or queue
+	Left     int64 // the bytes that must still cross the link; an upper bound for downloads that have not reported yet
+	Isolated bool  // its machines cannot reach each other, so each needs its own copy
+}
+
+// Waits lists the sites whose link has been busy for at least minimum, with the most bytes left first.
+func (t *Tracker) Waits(now time.Time, minimum time.Duration) (waits []Wait) {
+	for _, s := range t.sites {
+		if len(s.link) == 0 {
+			continue
+		}
+		if now.Sub(s.link[0].began) >= minimum || (len(s.queue) > 0 && now.Sub(s.queuedSince) >= minimum) {
+			waits = append(waits, s.wait())
+		}
+	}
+
+	slices.SortFunc(waits, func(a, b Wait) int {
+		return cmp.Or(cmp.Compare(b.Left, a.Left), cmp.Compare(a.Site, b.Site))
+	})
+	return waits
+}
+
+func (s *site) wait() Wait {
+	wait := Wait{Site: s.name, Machines: len(s.link) + len(s.queue)}
+	for i, d := range s.link {
+		if i == 0 || !d.trial {
+			wait.Left += cmp.Or(d.latest.left, d.Bundle.Size)
+		}
+	}
+
+	for _, request := range s.queue {
+		if sources := s.neighbours[request.Bundle.Digest]; sources != nil && sources.isolated() {
+			wait.Isolated = true
+			wait.Left += request.Bundle.Size
+		}
+	}
+	return wait
 }

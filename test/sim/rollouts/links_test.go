@@ -69,13 +69,13 @@ func (b *branch) isolate() {
 	})
 }
 
-// wantCopies checks that at most so many copies of the large change have crossed the link, with all other traffic.
-func (b *branch) wantCopies(most float64) {
+// wantCopies checks how many copies of the large change have crossed the link, with all other traffic.
+func (b *branch) wantCopies(least, most float64) {
 	b.Helper()
 	copies := float64(b.link.Carried()) / largeSize
 	b.Logf("%.2f copies crossed the link", copies)
-	if copies < 1 || copies > most {
-		b.Errorf("want 1 to %.1f copies", most)
+	if copies < least || copies > most {
+		b.Errorf("want %.1f to %.1f copies", least, most)
 	}
 }
 
@@ -95,6 +95,11 @@ func TestThinLinkStaysUsableAndDelaysNoOtherSite(t *testing.T) {
 		s.until(15*time.Second, command.hasExited)
 		s.wantExit(command, 0)
 
+		s.until(patience, func() bool {
+			sites := s.leader().Fleet().Rollout.Sites
+			return len(sites) == 1 && sites[0].Isolated && sites[0].Left > 3*largeSize
+		})
+
 		s.always = func() {
 			for _, m := range s.leader().Fleet().Members {
 				if m.Status == api.Offline || m.Configuration.NeedsAttention() {
@@ -104,7 +109,7 @@ func TestThinLinkStaysUsableAndDelaysNoOtherSite(t *testing.T) {
 		}
 		s.wantProgress(plan.Done)
 		s.wantState(plan.UpToDate, s.hosts...)
-		b.wantCopies(11)
+		b.wantCopies(10, 11.5)
 	})
 }
 
@@ -118,4 +123,23 @@ func TestVerySlowDownloadIsNotStuck(t *testing.T) {
 		s.Equal(s.leader().Fleet().Rollout.Done, false)
 		s.wantState(plan.UpToDate, s.hosts...)
 	})
+}
+
+func TestSlowMachinesYieldTheLink(t *testing.T) {
+	for _, isolated := range []bool{false, true} {
+		run(t, 1, 0, func(s *site) {
+			b := s.addBranch(5)
+			if isolated {
+				b.isolate()
+			}
+			wifi := map[netip.Addr]*netsim.Link{}
+			for _, h := range b.learners[:2] { // They are first in line, and each would need five minutes.
+				wifi[h.Addr] = &netsim.Link{BytesPerSecond: largeSize / 300}
+			}
+			b.route(func(_, to netip.Addr) *netsim.Link { return wifi[to] })
+
+			s.push(large)
+			s.until(4*time.Minute, func() bool { return b.learners[4].installed() != "" })
+		})
+	}
 }

@@ -1,0 +1,66 @@
+package backend
+
+import (
+	"context"
+	"maps"
+	"sync"
+	"time"
+
+	"pace-node/internal/api"
+	"pace-node/internal/api/server"
+	"pace-node/internal/fleet"
+	"pace-node/internal/identity"
+	"pace-node/internal/rollout/tracker"
+	"pace-node/internal/transport"
+)
+
+const (
+	// maxUploads is how many machines a learner serves at once. The leader sends only half as many,
+	// but a machine that has finished may not have closed its session yet.
+	maxUploads = 2 * tracker.MaxUploads
+	// uploadIdle is how long after its last request a machine still counts as being served.
+	uploadIdle = 10 * time.Second
+)
+
+// uploads has the machines that download a bundle from this learner.
+type uploads struct {
+	mu     sync.Mutex
+	active map[identity.PublicKey]upload
+}
+
+type upload struct {
+	session *transport.Session
+	asked   time.Time
+}
+
+// admit records a request on a session, and reports whether there is room for its machine.
+func (u *uploads) admit(session *transport.Session) bool {
+	u.mu.Lock()
+	defer u.mu.Unlock()
+
+	maps.DeleteFunc(u.active, func(key identity.PublicKey, other upload) bool {
+		return key == session.Peer() || other.session.Err() != nil || time.Since(other.asked) > uploadIdle
+	})
+	if len(u.active) >= maxUploads {
+		return false
+	}
+
+	if u.active == nil {
+		u.active = map[identity.PublicKey]upload{}
+	}
+	u.active[session.Peer()] = upload{session: session, asked: time.Now()}
+	return true
+}
+
+// BundlePart implements server.Backend.
+func (b *Backend) BundlePart(_ context.Context, peer server.Peer, payload []byte) ([]byte, error) {
+	place := b.Now()
+	switch self, _ := place.Self(); {
+	case self.Role == fleet.RoleVoter:
+	case !place.HasLeader(): // The sender may have been removed from the fleet meanwhile.
+		return nil, api.Busy("this machine has no contact with its leader", "Ask a voter.")
+	case !b.uploads.admit(peer.Session):
+		return nil, api.Busy("this machine already serves enough others", "Ask a voter.")
+	}
+	return b.Rollout.ServePart(payload)
+}

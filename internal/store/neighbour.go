@@ -1,0 +1,86 @@
+package store
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"time"
+)
+
+// A neighbour is any other member of the fleet, usually on the same network. It is not trusted to be honest or fast.
+const (
+	// neighbourPatience is the longest wait for a neighbour's answer.
+	neighbourPatience = 5 * time.Second
+	// minNeighbourSpeed is in bytes per second. A slower neighbour uses up the patience, and a faster one restores it.
+	minNeighbourSpeed = 50_000
+)
+
+// ErrNeighbour marks a download that failed because of the neighbour, and not because of this machine.
+var ErrNeighbour = errors.New("the neighbour did not deliver the bundle")
+
+// Neighbour is a source for one download.
+type Neighbour struct {
+	// Ask requests a part. The other machine answers with Serve.
+	Ask func(ctx context.Context, part Part) ([]byte, error)
+	// IndexDigest is a voter's result of Shared.IndexDigest. If it is empty, a voter must send the list of chunks.
+	IndexDigest string
+}
+
+// IndexDigest returns the SHA-256 of f's list of chunks, or "" if the store lacks f.
+func (s *Shared) IndexDigest(f File) string {
+	chunks, err := s.Serve(Part{File: f})
+	if err != nil {
+		return ""
+	}
+	return Identify(chunks).Digest
+}
+
+// FetchFromNeighbour is like Fetch, but asks only n for the content. After an error, it keeps the verified chunks.
+func (s *Shared) FetchFromNeighbour(ctx context.Context, f File, n Neighbour) error {
+	ask := n.impatient()
+	return s.downloadWith(ctx, f, verifyInUse, func() error {
+		chunks, err := s.trustedIndex(ctx, f, n.IndexDigest, ask)
+		if err == nil {
+			err = s.downloadChunks(ctx, f, chunks, ask)
+		}
+		if errors.Is(err, errMismatch) {
+			return fmt.Errorf("%w: it sent wrong data", ErrNeighbour)
+		}
+		return err
+	})
+}
+
+// trustedIndex returns a voter's list of f's chunks. If its digest is known, it need not cross the site's link.
+func (s *Shared) trustedIndex(ctx context.Context, f File, digest string, ask askSource) (chunks []byte, err error) {
+	if digest == "" {
+		err = s.trySources(nil, func(source string) (err error) {
+			chunks, err = s.ask(ctx, source, Part{File: f})
+			return err
+		})
+		return chunks, err
+	}
+
+	if chunks, err = ask(ctx, Part{File: f}); err == nil && Identify(chunks).Digest != digest {
+		return nil, errMismatch
+	}
+	return chunks, err
+}
+
+// impatient returns an Ask that gives up on a slow neighbour, and whose errors wrap ErrNeighbour.
+func (n Neighbour) impatient() askSource {
+	patience := neighbourPatience
+	return func(ctx context.Context, part Part) ([]byte, error) {
+		ctx, cancel := context.WithTimeout(ctx, patience)
+		defer cancel()
+
+		asked := time.Now()
+		data, err := n.Ask(ctx, part)
+		if err != nil {
+			return nil, fmt.Errorf("%w: %v", ErrNeighbour, err) // Not %w: its refusal must not pass for this machine's.
+		}
+
+		earned := time.Duration(len(data)) * time.Second / minNeighbourSpeed
+		patience = min(patience-time.Since(asked)+earned, neighbourPatience)
+		return data, nil
+	}
+}

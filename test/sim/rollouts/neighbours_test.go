@@ -1,0 +1,197 @@
+package rollouts
+
+import (
+	"net/netip"
+	"os"
+	"path/filepath"
+	"testing"
+	"time"
+
+	"pace-node/internal/api"
+	"pace-node/internal/fleet"
+	"pace-node/internal/node"
+	"pace-node/internal/rollout"
+	"pace-node/internal/rollout/plan"
+	"pace-node/internal/rollout/tracker"
+	"pace-node/internal/statedir"
+	"pace-node/internal/wire"
+	"pace-node/test/netsim"
+	"pace-node/test/sim"
+)
+
+func TestBundleCrossesALinkOnce(t *testing.T) {
+	run(t, 1, 0, func(s *site) {
+		b := s.addBranch(8)
+		s.push(large)
+		s.wait(13 * time.Second)
+		s.Contains(s.wantExit(s.pacectl("rollout"), 0), branchSubnet.String(), "0.2 MB", "8 machines")
+
+		s.wantProgress(plan.Done)
+		s.wantState(plan.UpToDate, s.hosts...)
+		b.wantCopies(1, 1.5)
+	})
+}
+
+func TestLabelOverridesTheSite(t *testing.T) {
+	run(t, 1, 0, func(s *site) {
+		b := s.addBranch(3)
+		annex := api.LabelRequest{ID: b.learners[2].ID(), Assign: map[string]string{tracker.SiteLabel: "annex"}}
+		s.Must(s.leader().Do(api.Label.With(annex)))
+		s.rollOut(large)
+		b.wantCopies(2, 2.5)
+	})
+}
+
+func TestVoterServesItsOwnSite(t *testing.T) {
+	run(t, 2, 0, func(s *site) {
+		b := s.addBranch(3)
+		b.link.BytesPerSecond = 0
+		s.leader().MakeVoter(b.learners[0].Machine)
+		_, release := b.seed()
+		release()
+		s.wantState(plan.UpToDate, s.hosts...)
+		b.wantCopies(1, 1.7)
+	})
+}
+
+// seed pushes the large change to the branch's first machine only. The others follow after release is called.
+func (b *branch) seed() (file []byte, release func()) {
+	for _, h := range b.learners[1:] {
+		b.do(api.Hold, h)
+	}
+	file = b.push(large)
+	b.wantState(plan.UpToDate, b.learners[0])
+
+	return file, func() {
+		for _, h := range b.learners[1:] {
+			b.do(api.Release, h)
+		}
+	}
+}
+
+func TestBadNeighbourCostsSecondsAndOneMoreCopy(t *testing.T) {
+	for name, spoil := range map[string]func(b *branch, bad *host, file []byte){
+		"switched off": func(_ *branch, bad *host, _ []byte) { bad.Crash() },
+		"frozen":       func(b *branch, bad *host, _ []byte) { b.TCP.Freeze(bad.Addr, true) },
+		"firewalled": func(b *branch, bad *host, _ []byte) {
+			b.TCP.Firewall(func(_ netip.Addr, to netip.AddrPort) bool { return to.Addr() == bad.Addr })
+		},
+		"very slow": func(b *branch, bad *host, _ []byte) {
+			uplinks := map[netip.Addr]*netsim.Link{bad.Addr: {BytesPerSecond: 8000}}
+			b.route(func(from, _ netip.Addr) *netsim.Link { return uplinks[from] })
+		},
+		"sends garbage": func(b *branch, bad *host, file []byte) { // It trusts its last verification for a minute.
+			info, err := os.Stat(bad.pathOf(file))
+			b.Must(err)
+			b.Must(os.WriteFile(bad.pathOf(file), make([]byte, len(file)), 0o600))
+			b.Must(os.Chtimes(bad.pathOf(file), info.ModTime(), info.ModTime()))
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			run(t, 1, 0, func(s *site) {
+				b := s.addBranch(5)
+				bad, others := b.learners[0], b.learners[1:]
+				file, release := b.seed()
+				spoil(b, bad, file)
+				release()
+
+				s.until(time.Minute, func() bool {
+					done := true
+					for _, h := range others {
+						s.Equal(s.status(h).Configuration.NeedsAttention(), false)
+						done = done && s.status(h).Configuration == plan.UpToDate
+					}
+					return done
+				})
+				b.wantCopies(1.7, 2.4)
+				s.Equal(len(s.Log.Lines("neighbour="+bad.Name)) > 0, true) // It was tried.
+				s.TCP.Freeze(bad.Addr, false)
+			})
+		})
+	}
+}
+
+func TestDownloadsContinueUnderANewLeader(t *testing.T) {
+	run(t, 3, 0, func(s *site) {
+		b := s.addBranch(4)
+		first := s.leader()
+		s.push(large)
+		s.wait(14 * time.Second)
+		first.Crash() // The next leader may choose another machine, which starts over.
+
+		s.waitForStart(large.name, 1)
+		first.Start()
+		s.Soon(first.LedBy(s.leader().Machine))
+		s.leader().HandOver(first.Machine) // This leader must find the neighbour that has the file.
+
+		s.wantProgress(plan.Done)
+		s.wantState(plan.UpToDate, s.hosts...)
+		b.wantCopies(1, 2.4)
+	})
+}
+
+func partOf(b fleet.Bundle) []byte { return sim.JSON(map[string]any{"bundle": b, "size": 1}) }
+
+func TestLearnerServesOnlyBundlesAndOnlyToMembers(t *testing.T) {
+	runWithSecrets(t, 1, 3, func(s *safe) {
+		leader, learner, member, removed := s.hosts[0], s.hosts[1], s.hosts[2], s.hosts[3]
+		ask := func(from *sim.Machine, b fleet.Bundle) error {
+			client := learner.Connect(from.PrivateKey(), from.Addr)
+			defer client.Close()
+			return client.Call(wire.VerbBundlePart, partOf(b))
+		}
+		s.set(first, learner.ID())
+		pushed := rollout.Identify(s.rollOutFile(v1))
+		s.Must(ask(member.Machine, pushed)) // controls
+		s.Must(ask(removed.Machine, pushed))
+
+		stranger := learner.Connect(sim.Key(1), sim.Addr(100))
+		s.Equal(s.Refused(stranger.Call(wire.VerbBundlePart, partOf(pushed))), wire.CodeNotMember)
+
+		foreigner := s.Start(func(c *node.Config) { c.Settings.Discovery = "" })
+		s.Must(foreigner.Write(1)) // It leads a fleet of its own.
+		s.Equal(s.Refused(ask(foreigner, pushed)), wire.CodeNotMember)
+
+		// Neither by the digest of a secret's file, nor by a path to the secrets that the learner holds.
+		secrets, err := os.ReadDir(leader.Path(statedir.SecretsDir))
+		s.Must(err)
+		for _, path := range []string{
+			leader.Path(statedir.SecretsDir + "/" + secrets[0].Name()), learner.Path(statedir.OwnSecretsFile),
+		} {
+			content, err := os.ReadFile(path)
+			s.Must(err)
+			s.Refused(ask(member.Machine, rollout.Identify(content)))
+			s.Refused(ask(member.Machine, fleet.Bundle{Digest: "../" + filepath.Base(path), Size: int64(len(content))}))
+		}
+
+		// A learner that is cut off cannot know who was removed.
+		removed.Stop()
+		s.Cut(sim.Between(learner.Machine, leader.Machine))
+		s.Must(leader.Remove(removed.Machine))
+		s.wait(2 * time.Minute)
+		s.Refused(ask(removed.Machine, pushed))
+
+		s.Heal()
+		s.until(time.Minute, func() bool { return ask(member.Machine, pushed) == nil })
+		s.Equal(s.Refused(ask(removed.Machine, pushed)), wire.CodeRevoked)
+	})
+}
+
+func TestLearnerServesOnlyAFewAtOnce(t *testing.T) {
+	run(t, 1, 2*tracker.MaxUploads+2, func(s *site) {
+		learner := s.hosts[1]
+		part := partOf(rollout.Identify(s.rollOutFile(v1)))
+
+		var clients []*sim.Client
+		for _, h := range s.hosts[2:] {
+			clients = append(clients, learner.Connect(h.PrivateKey(), h.Addr))
+		}
+		for _, client := range clients[1:] {
+			s.Must(client.Call(wire.VerbBundlePart, part))
+		}
+		s.Equal(s.Refused(clients[0].Call(wire.VerbBundlePart, part)), wire.CodeBusy)
+
+		clients[1].Close()
+		s.Soon(func() bool { return clients[0].Call(wire.VerbBundlePart, part) == nil })
+	})
+}
