@@ -51,6 +51,7 @@ type app struct {
 
 	json      bool
 	keyTyped  bool     // --key names the signing key, so the command does not choose one by the fleet's id
+	check     bool     // status --check, whose exit statuses differ
 	nodeFlags []string // flags that a suggested command needs to reach the same node
 	script    bool     // started as "pace-node --FLAG", so the output has the stable format for scripts
 
@@ -97,6 +98,9 @@ func Run(ctx context.Context, env Env, args []string) int {
 		if _, explained := errors.AsType[*api.Failure](err); !explained {
 			err = usageError("For usage, run: "+cmd.CommandPath()+" --help", "%v", err)
 		}
+	}
+	if a.check {
+		err = a.asUnknown(err)
 	}
 	return a.finish(err)
 }

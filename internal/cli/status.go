@@ -2,6 +2,7 @@ package cli
 
 import (
 	"cmp"
+	"math"
 	"slices"
 	"strings"
 
@@ -26,13 +27,31 @@ func (a *app) lookCommands() []*cobra.Command {
 }
 
 func (a *app) statusCmd() *cobra.Command {
-	return &cobra.Command{
-		Use:        "status",
-		Short:      "Show the fleet's health and what needs attention",
-		SuggestFor: []string{"fleet", "watch", "health"},
-		Args:       takes(0, 0),
-		RunE:       func(*cobra.Command, []string) error { return a.status() },
+	cmd := &cobra.Command{
+		Use:   "status [--check [MACHINES]]",
+		Short: "Show the fleet's health and what needs attention",
+		Long: "Show the fleet's health and what needs attention.\n\n" +
+			"With --check, the exit status is 0 for OK, 1 for WARNING, 2 for CRITICAL and 3 for UNKNOWN.\n" +
+			"A learner may be offline, unless it is one of MACHINES.",
+		Example:    "  pacectl status --check role=web",
+		SuggestFor: []string{"fleet", "watch", "health", "check"},
 	}
+	explainSelector(cmd)
+	cmd.Flags().BoolVar(&a.check, "check", false, "print one line, and fail if something needs attention")
+
+	cmd.Args = func(cmd *cobra.Command, words []string) error {
+		if a.check {
+			return takes(0, math.MaxInt)(cmd, words)
+		}
+		return takes(0, 0)(cmd, words)
+	}
+	cmd.RunE = func(_ *cobra.Command, words []string) error {
+		if a.check {
+			return a.checkStatus(words)
+		}
+		return a.status()
+	}
+	return cmd
 }
 
 // problem is one thing that needs the operator's attention, with a command that helps.
@@ -50,16 +69,25 @@ var severityLabels = map[string]styled{
 }
 
 func (a *app) status() error {
-	f, err := a.fleet()
+	f, err := a.fleetWithJoin()
 	if err != nil {
 		return err
+	}
+	return a.print(f.FleetStatus, func(t *text) { a.printStatus(t, f) })
+}
+
+// fleetWithJoin returns the fleet's status, with this machine's own join request.
+func (a *app) fleetWithJoin() (*fleet, error) {
+	f, err := a.fleet()
+	if err != nil {
+		return nil, err
 	}
 	node, err := fetch(a, api.GetNode)
 	if err != nil {
-		return err
+		return nil, err
 	}
 	f.Joining = node.Joining
-	return a.print(f.FleetStatus, func(t *text) { a.printStatus(t, f) })
+	return f, nil
 }
 
 func (a *app) printStatus(t *text, f *fleet) {
