@@ -15,6 +15,7 @@ import (
 	"os/exec"
 	"path/filepath"
 	"regexp"
+	"runtime/debug"
 	"slices"
 	"strconv"
 	"strings"
@@ -88,8 +89,18 @@ func TestScripts(t *testing.T) {
 			return err
 		},
 		Cmds:               commands(t),
+		Condition:          condition,
 		RequireUniqueNames: true,
 	})
+}
+
+// condition adds [race], which holds under the race detector.
+func condition(name string) (bool, error) {
+	build, known := debug.ReadBuildInfo()
+	if name != "race" || !known {
+		return false, fmt.Errorf("unknown condition %q", name)
+	}
+	return slices.Contains(build.Settings, debug.BuildSetting{Key: "-race", Value: "true"}), nil
 }
 
 func commands(t *testing.T) map[string]func(*testscript.TestScript, bool, []string) {

@@ -16,15 +16,21 @@ import (
 
 func (a *app) machinesCmd() *cobra.Command {
 	cmd := &cobra.Command{
-		Use:        "machines [MACHINES]",
-		Short:      "List the machines",
-		Example:    "  pacectl machines role=web\n  pacectl machines failed\n  pacectl machines voter offline",
+		Use:   "machines [MACHINES]",
+		Short: "List the machines",
+		Example: "  pacectl machines role=web\n  pacectl machines voter offline\n" +
+			"  pacectl machines --format=ansible",
 		SuggestFor: []string{"list", "ls", "member", "members", "nodes"},
 		Args:       takes(0, math.MaxInt),
 	}
 	explainSelector(cmd)
+	format := cmd.Flags().String("format", "", "print the list for another `TOOL`: ansible or prometheus")
+	trustClaims := cmd.Flags().Bool("trust-claims", false, "with --format, also use the labels that machines claim")
 
 	cmd.RunE = func(_ *cobra.Command, args []string) error {
+		if listFormats[*format] == nil && (*format != "" || *trustClaims) {
+			return usageError("Use --format=ansible or --format=prometheus.", "unknown format %q", *format)
+		}
 		f, err := a.fleet()
 		if err != nil {
 			return err
@@ -34,6 +40,9 @@ func (a *app) machinesCmd() *cobra.Command {
 			return err
 		}
 
+		if *format != "" {
+			return a.printList(f, members, *format, *trustClaims)
+		}
 		return a.print(&api.MemberList{View: f.View, Members: members}, func(t *text) {
 			f.warnIfStale(t)
 			if len(members) == 0 {

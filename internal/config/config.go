@@ -22,5 +22,8 @@ type OneShot struct {
 	Arg  string // "" if the flag takes no value
 }
 
+// DefaultAdminPort is the TCP port of the metrics and the web page.
+const DefaultAdminPort = "6690"
+
 // Stored is one stored setting and its location, such as "/etc/default/pace-node line 3".
 type Stored = struct{ Value, Where string }

@@ -73,7 +73,7 @@ func declare() (*Config, *options) {
 		Listen:      ":6674",
 		ListenRaft:  ":6680",
 		Discovery:   ":6681",
-		AdminListen: "127.0.0.1:6690",
+		AdminListen: "127.0.0.1:" + DefaultAdminPort,
 		LogLevel:    "info",
 		LogFormat:   "text",
 

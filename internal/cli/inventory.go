@@ -1,0 +1,173 @@
+package cli
+
+// This file lists the machines for other tools. A machine chooses its name, its address and its claimed labels, and
+// Ansible evaluates templates and ranges in all of them. So only plain words get into a list.
+
+import (
+	"encoding/json"
+	"fmt"
+	"net"
+	"net/netip"
+	"regexp"
+	"slices"
+	"strings"
+
+	"pace-node/internal/api"
+	"pace-node/internal/config"
+	fleetstate "pace-node/internal/fleet"
+)
+
+// listFormats has the values of "machines --format". Each function returns a value to print as JSON.
+var listFormats = map[string]func([]listedMachine) any{"ansible": ansibleInventory, "prometheus": prometheusTargets}
+
+// idPrefix starts the listed name of a machine whose own name cannot be used.
+const idPrefix = "id-"
+
+var (
+	plainWord     = regexp.MustCompile(`^\w[\w.-]*$`)
+	notIdentifier = regexp.MustCompile(`\W`)
+	notLabelValue = regexp.MustCompile(`[^\pL\pN_.,:@+/ -]`)
+
+	// reservedNames mean something else to Ansible than a host or a group of ours.
+	reservedNames = []string{"all", "ungrouped", "localhost", "127.0.0.1", "plugin", "_meta"}
+)
+
+// listedMachine is a machine as other tools may see it.
+type listedMachine struct {
+	id      string
+	name    string  // a plain word that no other machine has
+	address string  // an IP address or a plain host name
+	labels  []label // assigned labels come last, so that they win if two keys become the same identifier
+}
+
+type label struct{ key, value string }
+
+// printList prints the members in one of listFormats. Claimed labels count only with trustClaims.
+func (a *app) printList(f *fleet, members []member, format string, trustClaims bool) error {
+	if f.leaderless() {
+		a.note("there is no contact with the leader, so this list may be out of date")
+	}
+	claiming := filter(members, func(m member) bool { return len(claimedLabels(m)) > 0 })
+	if len(claiming) > 0 && !trustClaims {
+		a.note("the list has only assigned labels; to include those that %s, add --trust-claims",
+			api.Plural(len(claiming), "machine claims", "machines claim"))
+	}
+
+	var taken map[string]bool
+	if format == "ansible" {
+		taken = ansibleNames(f.Members, trustClaims)
+	}
+
+	var machines []listedMachine
+	for _, m := range members {
+		address, ok := plainAddress(m.Endpoints.Fleet)
+		if !ok {
+			a.note("%s is left out, because it has no valid address; set its --advertise", f.name(m))
+			continue
+		}
+
+		name := m.Name
+		lower := strings.ToLower(name)
+		if !plainWord.MatchString(name) || !f.uniqueName(m) || taken[lower] || strings.HasPrefix(lower, idPrefix) {
+			name = idPrefix + m.ID
+			a.note("%s is listed as %s, because its name is not a plain word, or is taken", f.name(m), name)
+		}
+		machines = append(machines,
+			listedMachine{id: m.ID, name: name, address: address, labels: listedLabels(m, trustClaims)})
+	}
+
+	encoded, err := json.MarshalIndent(listFormats[format](machines), "", "  ")
+	if err == nil {
+		_, err = fmt.Fprintf(a.Stdout, "%s\n", encoded)
+	}
+	return err
+}
+
+// plainAddress returns the host of an endpoint, if that is an IP address or a plain host name.
+func plainAddress(endpoint string) (address string, ok bool) {
+	address, _, _ = net.SplitHostPort(endpoint)
+	if ip, err := netip.ParseAddr(address); err == nil {
+		return address, ip.Zone() == "" // A zone is free text, and names an interface of that machine.
+	}
+	return address, plainWord.MatchString(address)
+}
+
+func listedLabels(m member, trustClaims bool) (labels []label) {
+	words := fleetstate.LabelWords(m.Assigned)
+	if trustClaims {
+		words = append(claimedLabels(m), words...)
+	}
+	for _, word := range words {
+		key, value, _ := strings.Cut(word, "=")
+		labels = append(labels, label{key: key, value: value})
+	}
+	return labels
+}
+
+// ansibleGroups returns the group KEY_VALUE for each label, and for a role also VALUE.
+// docs/examples/ansible makes the same groups on each machine.
+func ansibleGroups(labels []label) (groups []string) {
+	for _, l := range labels {
+		if l.value != "" {
+			groups = append(groups, notIdentifier.ReplaceAllString(l.key+"_"+l.value, "_"))
+		}
+		if l.key == "role" && plainWord.MatchString(l.value) {
+			groups = append(groups, l.value)
+		}
+	}
+	return filter(groups, func(group string) bool {
+		return !slices.Contains(reservedNames, group) && !strings.HasPrefix(group, idPrefix)
+	})
+}
+
+// ansibleNames returns the names that no host may have, in lower case. A play for "db" would also match a host "db".
+func ansibleNames(wholeFleet []member, trustClaims bool) map[string]bool {
+	names := map[string]bool{}
+	for _, name := range reservedNames {
+		names[name] = true
+	}
+	for _, m := range wholeFleet {
+		for _, group := range ansibleGroups(listedLabels(m, trustClaims)) {
+			names[strings.ToLower(group)] = true
+		}
+	}
+	return names
+}
+
+// ansibleInventory returns the format of Ansible's "yaml" inventory plugin, which also reads JSON.
+func ansibleInventory(machines []listedMachine) any {
+	type variables map[string]string
+	type group struct {
+		Hosts map[string]variables `json:"hosts"`
+	}
+
+	groups := map[string]group{"all": {Hosts: map[string]variables{}}}
+	for _, m := range machines {
+		groups["all"].Hosts[m.name] = variables{"ansible_host": m.address, "pace_id": m.id}
+		for _, name := range ansibleGroups(m.labels) {
+			if _, exists := groups[name]; !exists {
+				groups[name] = group{Hosts: map[string]variables{}}
+			}
+			groups[name].Hosts[m.name] = variables{}
+		}
+	}
+	return groups
+}
+
+// prometheusTargets returns the format of Prometheus's file_sd_configs.
+// The prefix of the labels keeps a machine from setting job, instance or __address__.
+func prometheusTargets(machines []listedMachine) any {
+	type targetGroup struct {
+		Targets []string          `json:"targets"`
+		Labels  map[string]string `json:"labels"`
+	}
+
+	return each(machines, func(m listedMachine) targetGroup {
+		labels := map[string]string{"instance": m.name, "pace_id": m.id}
+		for _, l := range m.labels {
+			labels["label_"+notIdentifier.ReplaceAllString(l.key, "_")] = notLabelValue.ReplaceAllString(l.value, "_")
+		}
+		target := net.JoinHostPort(m.address, config.DefaultAdminPort)
+		return targetGroup{Targets: []string{target}, Labels: labels}
+	})
+}
