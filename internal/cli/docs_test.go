@@ -65,7 +65,9 @@ func TestCommandsInDocsExist(t *testing.T) {
 	if err := config.Help(&nodeHelp); err != nil {
 		t.Fatal(err)
 	}
-	folders := []string{".", "docs", "docs/design", "docs/install", "docs/examples", "packaging/monitoring"}
+	folders := []string{
+		".", "docs", "docs/design", "docs/install", "docs/examples", "docs/recipes", "packaging/monitoring",
+	}
 	for _, folder := range folders {
 		pages, _ := filepath.Glob(filepath.Join("../..", folder, "*.md"))
 		if len(pages) == 0 {

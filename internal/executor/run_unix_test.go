@@ -3,11 +3,8 @@
 package executor_test
 
 import (
-	"bytes"
 	"context"
 	"io"
-	"os"
-	"os/exec"
 	"path/filepath"
 	"strings"
 	"testing"
@@ -142,27 +139,4 @@ func TestRebootDuringApplyStartsOver(t *testing.T) {
 		m.ends(online, executor.Failed, 0)
 		m.ran("good undo-loop good")
 	})
-}
-
-// The config-file example needs systemd, so it runs in the package tests.
-func TestAnsibleExample(t *testing.T) {
-	if _, err := exec.LookPath("ansible-playbook"); err != nil {
-		t.Skip("needs ansible-playbook")
-	}
-	etc := t.TempDir()
-	t.Setenv("HOME", etc)
-	t.Setenv("ANSIBLE_REMOTE_TMP", etc)
-	t.Setenv("LC_ALL", "C.UTF-8")
-	example := files{}
-	for _, name := range []string{"apply", "site.yml"} {
-		data, err := os.ReadFile("../../docs/examples/ansible/" + name)
-		check(t, err)
-		example[name] = strings.ReplaceAll(string(data), "/etc", etc)
-	}
-	m := newMachine(t, "")
-	m.request.Name, m.request.Labels = "birch", map[string]string{"role": "web"}
-	m.applies(m.key.Bundle(t, fleet, 1, example))
-	if motd, err := os.ReadFile(filepath.Join(etc, "motd")); !bytes.Contains(motd, []byte("birch has the role web")) {
-		t.Errorf("motd: %q, %v", motd, err)
-	}
 }

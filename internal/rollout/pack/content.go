@@ -18,10 +18,19 @@ var (
 	puttyKey = regexp.MustCompile(`^PuTTY-User-Key-File-\d`)
 )
 
+// samplePath matches the documentation and tests of an Ansible collection, where keys are samples. A plugin's source
+// includes its documentation. Roles and playbooks do not match, because there a key may be real.
+var samplePath = limit.Pattern(
+	`(^|/)ansible_collections/\w+/\w+/((docs|tests)/.*|plugins/.*\.(py|ya?ml)|.*\.(md|rst))$`)
+
 // checkContent returns why a file must not be in a bundle, or nil.
-func checkContent(content []byte) error {
-	if pemKey().Match(content) || ageKey().Match(content) || puttyKey.Match(content) {
-		return errors.New("it holds a private key, and every machine can read a bundle; move it elsewhere")
+func (p *packer) checkContent(name string, content []byte) error {
+	switch hasKey := pemKey().Match(content) || ageKey().Match(content) || puttyKey.Match(content); {
+	case hasKey && samplePath().MatchString(name):
+		p.sampleKeys = append(p.sampleKeys, name)
+	case hasKey:
+		return errors.New("it holds a private key, and every machine can read a bundle; " +
+			"move it elsewhere, or leave it out with --exclude")
 	}
 	return nil
 }

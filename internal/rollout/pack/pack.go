@@ -398,7 +398,7 @@ func (p *packer) read(entry *tar.Header) ([]byte, error) {
 	if !p.knowsModes && isProgram(content) {
 		entry.Mode = 0o755
 	}
-	return content, cmp.Or(checkContent(content), p.reviewFile(entry.Name, content))
+	return content, cmp.Or(p.checkContent(entry.Name, content), p.reviewFile(entry.Name, content))
 }
 
 func exists(file string) bool {

@@ -249,6 +249,10 @@ func TestPrivateKeysAreFoundAnywhereInAFile(t *testing.T) {
 		"in.yaml":           "key: |\n  " + strings.ReplaceAll(block("OPENSSH PRIVATE KEY"), "\n", "\n  "),
 		"in.json":           fmt.Sprintf(`{"private_key": %q}`, block("PRIVATE KEY")),
 		"age":               "# created today\nAGE-SECRET-KEY-1" + strings.Repeat("Q", 58),
+
+		"ansible_collections/our/site/roles/web/files/tls.key": block("PRIVATE KEY"),
+		"ansible_collections/our/site/plugins/lookup/api.key":  block("PRIVATE KEY"),
+		"roles/web/docs/tls.md":                                block("PRIVATE KEY"),
 	}
 	for name, content := range keys {
 		equal(t, obstacles(t, bundletest.Folder(t, files{"apply": "", name: content})), []string{name})
@@ -256,6 +260,9 @@ func TestPrivateKeysAreFoundAnywhereInAFile(t *testing.T) {
 
 	harmless := files{
 		"apply": "", "ca.pem": block("CERTIFICATE"), "README": "It starts with -----BEGIN RSA PRIVATE KEY-----\n...",
+
+		"collections/ansible_collections/community/general/plugins/modules/java_keystore.py": block("PRIVATE KEY"),
+		"collections/ansible_collections/community/general/tests/files/rsa.pem":              block("PRIVATE KEY"),
 	}
 	equal(t, obstacles(t, bundletest.Folder(t, harmless)), nil)
 }

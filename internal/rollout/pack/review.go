@@ -38,6 +38,7 @@ type review struct {
 	scriptText  []byte          // of apply, check and undo
 	converted   []string        // git has given them Windows line endings
 	windowsText []string        // they have Windows line endings or a byte order mark for another reason
+	sampleKeys  []string        // they hold a private key, in a place where that is a sample
 }
 
 // reviewFile returns why a file would not work on the machines, or nil.
@@ -80,6 +81,9 @@ func (p *packer) reviewEntries() {
 	}
 	if len(p.windowsText) > 0 {
 		p.note("%s will reach Linux and macOS with Windows line endings or a byte order mark", several(p.windowsText))
+	}
+	if len(p.sampleKeys) > 0 {
+		p.note("every machine can read the sample private keys in %s", several(p.sampleKeys))
 	}
 
 	byName := map[string]*tar.Header{".": {Typeflag: tar.TypeDir, Name: "."}}
