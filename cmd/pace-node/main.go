@@ -76,7 +76,7 @@ func serve(h host.Host, cfg config.Config, failpoint func(string), stderr io.Wri
 		return config.ExitFailed
 	}
 
-	if err := machine.AcceptJoinOption(context.Background(), stderr); err != nil {
+	if err := machine.AcceptJoinOption(context.Background()); err != nil {
 		fmt.Fprintf(stderr, "pace-node: --join: %v\n", err)
 		h.ReportFailure(err, config.ExitConfig)
 		return config.ExitConfig

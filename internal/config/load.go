@@ -2,6 +2,7 @@ package config
 
 import (
 	"errors"
+	"io/fs"
 	"maps"
 	"slices"
 	"strings"
@@ -51,6 +52,9 @@ func (l *loader) load(verb string, env func(string) (string, bool), stored func(
 	}
 	if name := l.config.File; name != "" && readFile != nil {
 		data, err := readFile(name)
+		if errors.Is(err, fs.ErrPermission) {
+			return unreadable(err)
+		}
 		if err != nil {
 			return l.applied["config"].refuse(name, err)
 		}
@@ -145,7 +149,7 @@ func (o *option) splitCommas(s string) []string {
 func (l *loader) loadStored(read func() (map[string]Stored, error), flagsReplace bool) error {
 	stored, err := read()
 	if err != nil {
-		return &InvalidError{Why: "cannot read the settings: " + err.Error()}
+		return unreadable(err)
 	}
 
 	for _, key := range slices.Sorted(maps.Keys(stored)) {
@@ -165,6 +169,16 @@ func (l *loader) loadStored(read func() (map[string]Stored, error), flagsReplace
 		}
 	}
 	return nil
+}
+
+// unreadable explains a failure to read settings. The usual cause is a file that was closed to protect an invite.
+func unreadable(err error) error {
+	invalid := &InvalidError{Why: "cannot read the settings: " + err.Error()}
+	if errors.Is(err, fs.ErrPermission) {
+		invalid.Remedy = "delete any invite from that file, and make it readable (chmod 644). " +
+			"To use an invite, run: sudo pacectl join INVITE"
+	}
+	return invalid
 }
 
 // storedFromArguments returns the PACE_NAME=VALUE arguments of --check-arguments.

@@ -131,6 +131,9 @@ func (n *Node) start(cfg Config) error {
 func (n *Node) openState(cfg Config) (env membership.Env, err error) {
 	log := cfg.Logger
 	board := conditions.NewBoard(cfg.Logger)
+	if cfg.Settings.Join != "" && executor.Locate(cfg.Settings.StateDir).RootUnit {
+		board.Raise(conditions.InviteExposed, conditions.InviteExposedDetail)
+	}
 	env = membership.Env{
 		Settings: cfg.Settings, Started: time.Now(),
 		Log: log, Limited: limit.NewLog(log), Board: board, Metrics: metrics.New(board, log),

@@ -22,6 +22,7 @@ var (
 	EnrollmentListFull        = declare("enrollment-list-full", Warning, "pacectl approve --list")
 	EnrollmentRequestsWaiting = declare("enrollment-requests-waiting", Notice, "pacectl approve")
 	InviteFailed              = declare("invite-failed", Warning, "sudo pacectl join NEW-INVITE")
+	InviteExposed             = declare("invite-exposed", Warning, "sudo pacectl join INVITE")
 	OwnKeyRevoked             = declare("own-key-revoked", Alert, api.ResetService)
 	PinDisagrees              = declare("pin-disagrees", Alert, "pacectl node")
 	FleetUnreachable          = declare("fleet-unreachable", Alert, "pacectl recover")
@@ -49,6 +50,10 @@ var (
 	StateDirNearlyFull        = declare("state-dir-nearly-full", Warning, api.ShowDisk)
 	FleetFormatNewer          = declare("fleet-format-newer", Alert, "pacectl machines")
 )
+
+// InviteExposedDetail explains InviteExposed. The doctor also reports it for a node that has not read the setting yet.
+const InviteExposedDetail = "PACE_JOIN is in the service's settings. Every account can read it there, and the " +
+	"service cannot trust the invite's key. Delete that setting, restart the service, and join as root"
 
 // Severity of a condition.
 type Severity uint8

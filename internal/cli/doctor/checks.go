@@ -28,6 +28,7 @@ var checks = []struct {
 	conditions topic                 // health checks that are in no topic appear under "fleet"
 }{
 	{name: "node", run: checkNode},
+	{name: "settings", run: checkSettings, conditions: topic{conditions.InviteExposed}},
 	{name: "state-directory", run: checkState, conditions: topic{
 		conditions.StateDirLost, conditions.FormationMoveRefused,
 	}},
@@ -67,6 +68,17 @@ func checkNode(f *facts) findings {
 	default:
 		return found(problem, "The service "+service.Name+" is not running", service.Start)
 	}
+}
+
+func checkSettings(f *facts) findings {
+	switch {
+	case f.settingsErr != nil:
+		failure := api.FailureOf(f.settingsErr)
+		return found(problem, "The service cannot start: "+failure.Reason, failure.Remedy)
+	case f.inviteExposed:
+		return found(problem, conditions.InviteExposedDetail, conditions.InviteExposed.Remedy)
+	}
+	return nil
 }
 
 func checkState(f *facts) findings {

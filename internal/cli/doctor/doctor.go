@@ -123,7 +123,8 @@ func fromCondition(c api.ConditionStatus) findings {
 		c.Detail += ". Across a router, start the node with --fleet-seed=HOST"
 	case c.Remedy == api.Command(runDoctor) && c.RunOn == "": // The user is already running it.
 		c.Remedy = ""
-	case conditions.JoinFailing.Is(c), conditions.SeedFailing.Is(c), conditions.StateDirNearlyFull.Is(c):
+	case conditions.JoinFailing.Is(c), conditions.SeedFailing.Is(c), conditions.StateDirNearlyFull.Is(c),
+		conditions.InviteExposed.Is(c):
 		verdict = problem
 	}
 	return found(cmp.Or(verdict, unknown), c.Detail, c.Remedy).on(c.RunOn)

@@ -38,6 +38,9 @@ type facts struct {
 	nodeErr error      // why the node does not answer
 	service host.State // set only if the node does not answer
 
+	settingsErr   error // why the service cannot load its settings; set only if the node does not answer
+	inviteExposed bool  // the sandboxed service's settings hold an invite
+
 	stateDir string
 	state    statedir.Health
 	stateErr error // why the state directory could not be checked
@@ -80,6 +83,7 @@ func collect(ctx context.Context, m *local.Machine) *facts {
 		f.interfaces, f.route, _ = transport.CurrentInterfaces(transport.InterfaceRules{})
 	} else {
 		f.service = m.Service(ctx)
+		f.settingsErr = m.CheckServiceSettings()
 	}
 
 	f.state, f.stateErr = m.ExamineState()
@@ -87,6 +91,7 @@ func collect(ctx context.Context, m *local.Machine) *facts {
 	keys, _ := home.Keys()
 	f.trustsKey = len(keys) > 0
 	f.mountErr = home.CheckMount()
+	f.inviteExposed = home.RootUnit && m.Config.Join != "" && m.Config.Origins["join"] != config.OriginEnv
 
 	f.collectPorts(ctx, m.Config.Surfaces())
 

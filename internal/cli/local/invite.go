@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"io"
 	"os"
 
 	"golang.org/x/crypto/ssh"
@@ -93,9 +92,9 @@ func (m *Machine) trustKey(ctx context.Context, inv *invite.Invite) (string, err
 	return "The invite's key was removed from this machine. To trust it again, run: pacectl trust FILE.pub", nil
 }
 
-// AcceptJoinOption trusts the key of --join before a node starts. The sandboxed service may not, and only warns.
-// A machine that has already joined or founded a fleet ignores the key.
-func (m *Machine) AcceptJoinOption(ctx context.Context, stderr io.Writer) error {
+// AcceptJoinOption trusts the key of --join before a node starts. The sandboxed service cannot, and raises a
+// warning instead. A machine that is in a fleet ignores the key.
+func (m *Machine) AcceptJoinOption(ctx context.Context) error {
 	if m.Config.Join == "" {
 		return nil
 	}
@@ -108,7 +107,6 @@ func (m *Machine) AcceptJoinOption(ctx context.Context, stderr io.Writer) error 
 		return nil
 	}
 	if executor.Locate(m.Config.StateDir).RootUnit {
-		fmt.Fprintln(stderr, "pace-node: only root can trust the invite's key. Run: sudo pacectl join INVITE")
 		return nil
 	}
 

@@ -118,6 +118,18 @@ func (m *Machine) Service(ctx context.Context) host.State {
 	return host.State{}
 }
 
+// CheckServiceSettings returns why the service's account cannot load its settings, or nil. Only root can tell.
+func (m *Machine) CheckServiceSettings() error {
+	uid, gid, ok := m.rootInServiceDir()
+	if !ok {
+		return nil
+	}
+	return runAs(uid, gid, func() error {
+		_, _, err := config.Parse(nil, nil, m.host.StoredSettings, os.ReadFile)
+		return err
+	})
+}
+
 // NoAnswer returns the error to show when nothing listens on the admin socket.
 func (m *Machine) NoAnswer(ctx context.Context) error {
 	failure := api.Failure{Reason: client.ErrNotRunning.Error()}
