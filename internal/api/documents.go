@@ -157,6 +157,8 @@ type View struct {
 	VotersTotal    int   `json:"voters_total"`
 	// Behind is how many log entries this node knows of and has not applied yet.
 	Behind uint64 `json:"behind"`
+	// CutOff says why this voter hears no leader although enough voters are online, and what to check.
+	CutOff string `json:"cut_off,omitempty"`
 }
 
 // MemberStatus is one member.

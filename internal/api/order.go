@@ -30,6 +30,9 @@ type orderRules uint8
 const (
 	// fromLeader requires that the sender is the leader that the machine knows.
 	fromLeader orderRules = 1 << iota
+	// forRepair is like fromLeader, but a voter that hears no leader takes the order from any voter.
+	// A firewall or a broken disk can cut a voter off from consensus, while its sessions still work.
+	forRepair
 	// afterSigners makes the machine wait for the sender's signer list, and try to accept it.
 	// Use it if the answer depends on which keys the machine trusts.
 	afterSigners
@@ -140,9 +143,10 @@ func (h OrderHandlers) Serve(ctx context.Context, from identity.PublicKey, paylo
 func (h OrderHandlers) authorize(from identity.PublicKey, rules orderRules, o orderEnvelope[json.RawMessage]) error {
 	sender, member := h.State.ByKey(from)
 	isVoter := member && sender.Role == fleet.RoleVoter
+	mayOrder := from == h.Leader || (rules&forRepair != 0 && h.LeaderlessVoter)
 
 	switch {
-	case !isVoter || (rules&fromLeader != 0 && from != h.Leader):
+	case !isVoter || !mayOrder:
 		// The code allows a retry, because the sender may have won an election that this machine has not heard of.
 		return wire.NewError(wire.CodeRosterNotApplied,
 			"only the leader may send orders, and the sender is not known to lead", "try again in a few seconds")

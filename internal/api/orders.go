@@ -25,6 +25,8 @@ type OrderHandlers struct {
 
 	State  *fleet.View        // this machine's copy of the fleet's state
 	Leader identity.PublicKey // of the leader that this machine knows; zero if it knows none
+	// LeaderlessVoter means that this machine is a voter, and hears no leader.
+	LeaderlessVoter bool
 }
 
 // Orders that deliver secrets and the helper's answer. Each Step needs the lease from the answer to OrderQuery.
@@ -63,7 +65,7 @@ var (
 	OrderApply    = declareOrder("apply", fromLeader|afterSigners, OrderHandlers.Apply)
 	OrderWatch    = declareOrder("watch", fromLeader, OrderHandlers.WatchAttempt)
 	OrderDeferral = declareOrder("deferral", fromLeader|afterSigners, OrderHandlers.Deferral)
-	OrderOutput   = declareOrder("output", fromLeader, OrderHandlers.ReadOutput)
+	OrderOutput   = declareOrder("output", forRepair, OrderHandlers.ReadOutput)
 )
 
 // RolloutOrders is implemented in rollout.
@@ -189,7 +191,7 @@ type SignerRef struct {
 }
 
 // OrderRun starts a signed command unless it has started, and says how far it is.
-var OrderRun = declareOrder("run", fromLeader|afterSigners, OrderHandlers.Execute)
+var OrderRun = declareOrder("run", forRepair|afterSigners, OrderHandlers.Execute)
 
 // CommandOrders is implemented in command.
 type CommandOrders interface {

@@ -156,7 +156,9 @@ func (f *fleet) summary(t *text, problems int) {
 		t.line("%s Changes have to wait, and this view may be out of date.", bold(self+" cannot reach a leader."))
 		heard := f.View.VotersHeard
 		total := f.View.VotersTotal
-		if majority := total/2 + 1; heard < majority {
+		if f.View.CutOff != "" {
+			t.line("%s.", f.View.CutOff)
+		} else if majority := total/2 + 1; heard < majority {
 			t.line("It reaches %d of %s. A leader needs %d.", heard, count(total, "voter"), majority)
 		}
 

@@ -10,6 +10,7 @@ import (
 	"pace-node/internal/executor"
 	"pace-node/internal/fleet"
 	"pace-node/internal/limit"
+	"pace-node/internal/wire"
 )
 
 // This file is how the leader follows an attempt to its result. An attempt is one try of one bundle on one machine.
@@ -130,6 +131,9 @@ func (l *leader) noteProgress(t *attempt, news api.Progress, err error) (ended b
 	defer l.mu.Unlock()
 	c := l.contactLocked(t.id)
 
+	if api.HasCode(err, wire.CodeRosterNotApplied) && c.answers { // A probe records why the machine refuses orders.
+		c.stale = true
+	}
 	if err != nil || news.Attempt != t.order.Attempt {
 		news.State = fleet.NoAttempt
 	}

@@ -294,7 +294,7 @@ func (l *leader) probe(ctx context.Context, v *fleet.View, m fleet.Member) bool 
 				c.failures = min(c.failures, excusedProbes-1)
 			}
 			c.answers = false
-			c.fail("it does not answer the leader properly: " + api.ReasonOf(err))
+			c.fail(explainProbeError(err))
 		default:
 			if c.staleEpoch {
 				c.forgetProblem()
@@ -323,6 +323,14 @@ func (l *leader) probe(ctx context.Context, v *fleet.View, m fleet.Member) bool 
 		}
 	})
 	return err == nil
+}
+
+func explainProbeError(err error) string {
+	if api.HasCode(err, wire.CodeRosterNotApplied) {
+		return "it does not hear this leader. If that lasts, open its TCP ports 6680 and 6674, and check its disk. " +
+			"pacectl run still reaches it"
+	}
+	return "it does not answer the leader properly: " + api.ReasonOf(err)
 }
 
 // noteLossLocked reports that a machine no longer has the bundle that it applied in an attempt.

@@ -81,6 +81,7 @@ type Roster struct {
 	Self     RosterMember  `json:"self"` // the joiner
 
 	FleetSecret string `json:"fleet_secret,omitempty"` // proves the fleet's id; only in an approval
+	Leader      string `json:"leader,omitempty"`       // the id of the leader that the sender hears; not in an approval
 }
 
 // RedeemRequest is the request of Redeem. It uses an invite to pre-approve the key of the session.

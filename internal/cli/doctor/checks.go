@@ -174,6 +174,8 @@ func checkVoters(f *facts) findings {
 	switch {
 	case view.VotersTotal == 0:
 		return nil
+	case view.CutOff != "":
+		return found(problem, "This voter hears no leader. "+view.CutOff, "")
 	case leaderless && !hasQuorum:
 		return found(problem, "Only "+count+". Start the others, and check the network. If they have moved, "+
 			"set --fleet-seed. If they are lost for good, see the recovery guide", "pacectl doctor {voter}")

@@ -188,6 +188,7 @@ func (m *Manager) Describe() api.View {
 		VotersHeard: m.VotersOnline(),
 		Behind:      place.Replica.Behind(),
 		AsOfMS:      place.Replica.Age().Milliseconds(),
+		CutOff:      m.CutOff(),
 	}
 
 	normalSilence := ElectionTime

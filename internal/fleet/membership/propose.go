@@ -78,11 +78,13 @@ func (m *Manager) NotLeader() *wire.Error {
 	voters := len(place.Fleet.Voters())
 
 	var hint string
-	switch {
+	switch cutOff := m.CutOff(); {
 	case place.Leader.ID != "":
 		hint = "Only the leader can do this. Run it on a voter."
 	case place.Replica.WriteErr() != nil:
 		return m.cannotWrite(place.Replica.WriteErr())
+	case cutOff != "":
+		hint = cutOff + "."
 	case silence < 2*ElectionTime:
 		hint = "The voters are electing a leader. Try again in a few seconds."
 	default:

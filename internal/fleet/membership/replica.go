@@ -33,6 +33,9 @@ type Replica struct {
 	roster    atomic.Pointer[wire.Roster] // the voters as another voter listed them; may be newer than the state
 	order     atomic.Pointer[[]byte]      // the signed order to merge into another fleet, once received
 
+	// reportedLeader is the id of the leader that other voters report, while this voter hears none. It may be "".
+	reportedLeader atomic.Pointer[string]
+
 	ctx   context.Context
 	stop  context.CancelFunc
 	tasks sync.WaitGroup

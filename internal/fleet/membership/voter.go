@@ -1,6 +1,7 @@
 package membership
 
 import (
+	"cmp"
 	"context"
 	"slices"
 	"time"
@@ -125,18 +126,21 @@ func (r *Replica) watchLeader(ctx context.Context) {
 			return
 		}
 
+		var reportedLeader string
 		if r.LeaderSilence() >= ElectionTime {
-			r.askOtherVoters(ctx, p)
+			reportedLeader = r.askOtherVoters(ctx, p)
 		} else if s := r.manager.Hub.ByKey(p.Leader.Key); s != nil && time.Since(clockCompared) >= clockPeriod {
 			clockCompared = time.Now()
 			_ = r.manager.Hello(ctx, s) // After a failure, the last comparison stands.
 		}
+		r.reportedLeader.Store(&reportedLeader)
 		limit.Sleep(ctx, time.Second)
 	}
 }
 
 // askOtherVoters learns of new voters, and of this machine's demotion or removal.
-func (r *Replica) askOtherVoters(ctx context.Context, p *Place) {
+// It returns the id of the leader that any of them hears, or "".
+func (r *Replica) askOtherVoters(ctx context.Context, p *Place) (leader string) {
 	var asked, known, unknown, revoked int
 	for _, voter := range p.OtherVoters() {
 		roster, err := AskStatus(ctx, r.manager, voter, api.GetRoster)
@@ -144,6 +148,9 @@ func (r *Replica) askOtherVoters(ctx context.Context, p *Place) {
 		switch {
 		case err == nil && roster.FleetID == r.fleetID && len(roster.Voters) <= maxRoster:
 			known++
+			if roster.Epoch == p.Fleet.Epoch() && roster.Leader != p.NodeID {
+				leader = cmp.Or(leader, roster.Leader)
+			}
 			if r.takeRoster(roster) && r.showsDemotion(roster, voter) && r.hasLeader(ctx, voter) {
 				r.trigger(formation.Demoted)
 			}
@@ -168,6 +175,7 @@ func (r *Replica) askOtherVoters(ctx context.Context, p *Place) {
 	case 2*unknown > asked:
 		r.trigger(formation.Disowned)
 	}
+	return leader
 }
 
 // AskStatus fetches a status document from a member, within StatusTimeout.

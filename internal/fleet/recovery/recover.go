@@ -5,6 +5,7 @@
 package recovery
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -81,7 +82,8 @@ func checkRecovery(ctx context.Context, m *membership.Manager) (*membership.Plac
 	case online > voters/2:
 		text := fmt.Sprintf("%d of the fleet's %d voters are online, enough to elect a leader; "+
 			"recovering would split the fleet", online, voters)
-		return nil, api.Refuse(text, "Wait a few seconds. To see which voters are online, run: pacectl machines")
+		const wait = "Wait a few seconds. To see which voters are online, run: pacectl machines"
+		return nil, api.Refuse(text, cmp.Or(m.CutOff(), wait))
 	}
 	return place, nil
 }

@@ -19,6 +19,7 @@ import (
 	"pace-node/internal/identity"
 	"pace-node/internal/join"
 	"pace-node/internal/join/enroll"
+	"pace-node/internal/join/formation"
 	"pace-node/internal/node/health"
 	"pace-node/internal/node/web"
 	"pace-node/internal/provision"
@@ -164,6 +165,7 @@ func (b *Backend) Order(ctx context.Context, peer server.Peer, payload []byte) (
 		CommandOrders:   b.Commands,
 		State:           place.Fleet,
 		Leader:          place.Leader.Key,
+		LeaderlessVoter: place.Mode == formation.Voter && !place.HasLeader(),
 	}
 	return handlers.Serve(ctx, peer.Key, payload)
 }

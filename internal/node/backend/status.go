@@ -31,9 +31,13 @@ func (b *Backend) GetPromotion(context.Context, api.Sender, api.None) (fleet.Pro
 
 // GetRoster returns the voters, and the sender's own entry.
 func (b *Backend) GetRoster(_ context.Context, from api.Sender, _ api.None) (wire.Roster, error) {
-	state := b.View()
-	member, _ := state.ByKey(from.Key)
-	return state.Roster(member.ID), nil
+	place := b.Now()
+	member, _ := place.Fleet.ByKey(from.Key)
+	roster := place.Fleet.Roster(member.ID)
+	if place.HasLeader() {
+		roster.Leader = place.Leader.ID
+	}
+	return roster, nil
 }
 
 func (b *Backend) conditions() []api.ConditionStatus {

@@ -129,6 +129,9 @@ func (h *Monitor) checkReplica(p *membership.Place) {
 	if replica.Learner != nil && replica.Learner.Status().LastError != "" {
 		detail += ". Last error: " + replica.Learner.Status().LastError
 	}
+	if cutOff := h.manager.CutOff(); cutOff != "" {
+		detail += ". " + cutOff
+	}
 	h.board.Set(replica.LeaderSilence() >= membership.LeaderLostAfter, conditions.ConsensusLeaderSilent, detail)
 	h.board.Set(replica.WriteErr() != nil, conditions.ConsensusStoreUnwritable,
 		fmt.Sprint("Cannot write the fleet's log: ", replica.WriteErr()), h.manager.Dir.Path())
@@ -186,6 +189,11 @@ func (h *Monitor) checkReach(p *membership.Place) {
 	}
 	h.board.Set(len(recovered) > 0, conditions.FleetRecoveredElsewhere, strings.Join(recovered, "")+
 		"If you ran that recovery, follow the key that it printed. Otherwise remove that machine")
+
+	if h.manager.CutOff() != "" {
+		h.board.Clear(conditions.FleetUnreachable)
+		return
+	}
 
 	silence := p.Replica.LeaderSilence()
 	if l := p.Replica.Learner; l != nil && l.Status().NotMember && silence >= membership.LeaderLostAfter {

@@ -202,7 +202,7 @@ func (p *planner) startLearners(learners []*machine) {
 // startVoter grants an attempt to the first of voters, if the fleet can spare it. It reports whether voters remain.
 func (p *planner) startVoter(voters []*machine) (remain bool) {
 	if busy := p.busyVoter; busy != nil {
-		if busy.Deployment.State == fleet.AttemptMissing { // No timeout ends this wait.
+		if busy.Deployment.State == fleet.AttemptMissing || busy.Problem != "" { // No timeout ends this wait.
 			p.explainAbsentVoter(busy)
 		} else if busy.Deployment.Tried != p.rollout.Newest.Bundle {
 			p.explain("the voter %s is still busy with an earlier bundle", busy.ID)
@@ -284,6 +284,10 @@ func (p *planner) explainOccupied(learners []*machine) {
 
 func (p *planner) explainAbsentVoter(voter *machine) {
 	p.step.Progress = Waiting
+	if problem := voter.Problem; problem != "" { // It is online, so do not suggest removing it.
+		p.explain("the voter %[1]s needs a repair: %[2]s", voter.ID, problem)
+		return
+	}
 	p.explain("voters change only while all of them answer, and %[1]s does not. "+
 		"If it is gone for good, use pacectl remove", voter.ID)
 }

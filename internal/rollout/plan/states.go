@@ -144,6 +144,8 @@ func StateOf(r *fleet.Rollout, m *fleet.Member, facts Facts) (state State, cause
 // Unconfigured. A failure shows until the next attempt, because a new push alone repairs nothing.
 func stateOfAttempt(m *fleet.Member, facts Facts) (State, string) {
 	switch deployment := &m.Deployment; {
+	case deployment.State == fleet.AttemptMissing && facts.Contacts[m.ID].Problem != "":
+		return Missing, "since it got the bundle, " + facts.Contacts[m.ID].Problem
 	case deployment.State == fleet.AttemptMissing:
 		return Missing, "it stopped answering after it got the bundle"
 	case deployment.Held && deployment.State.Open() && m.Role == fleet.RoleLearner:

@@ -12,6 +12,7 @@ import (
 	"strings"
 	"time"
 
+	"pace-node/internal/host/process"
 	"pace-node/internal/limit"
 	"pace-node/internal/node"
 	"pace-node/internal/statedir"
@@ -86,9 +87,11 @@ type host struct {
 	diskError error  // of each flush
 	since     time.Time
 	applyTime time.Duration
-	byHand    bool   // the node is not an installed service
-	job       string // what it is busy with
-	asked     int    // how often ready has run
+	byHand    bool              // the node is not an installed service
+	job       string            // what it is busy with
+	asked     int               // how often ready has run
+	byHand    bool              // the node is not an installed service
+	commands  []process.Command // that "pacectl run" has started
 
 	boots      int
 	uplinkAt   time.Time // when it has a route to the internet, which the fleet does not need
@@ -107,6 +110,7 @@ type scriptRun struct {
 func (h *host) configure(c *node.Config) {
 	c.Bundles.Exec = h.exec
 	c.Bundles.Power = h
+	c.Bundles.RunProcess = h.runProcess
 }
 
 func (h *host) exec(ctx context.Context, path string, env []string, out io.Writer) error {
