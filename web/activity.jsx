@@ -23,10 +23,11 @@ const aboutMachine = {
 };
 
 // describe returns an audit entry in words, or null if another entry says the same.
-function describe({ did, detail = '', subject = '' }) {
+function describe({ did, detail = '', subject = '', count = 1, machines = [] }) {
   const machine = store.fleet.byID.get(subject);
-  const formerName = ['approve', 'approve-auto', 'forget', 'leave'].includes(did) && detail;
-  const who = machine ? <MachineLink machine={machine} /> : <b>{formerName || subject.slice(0, 8)}</b>;
+  const formerName = machines[0]?.name || (['approve', 'approve-auto'].includes(did) && detail);
+  const one = machine ? <MachineLink machine={machine} /> : <b>{formerName || subject.slice(0, 8)}</b>;
+  const who = count > 1 ? <>Each of <b>{count} machines</b></> : one;
   if (aboutMachine[did]) return <>{who} {aboutMachine[did]}</>;
   switch (did) {
     case 'role': return <>{who} changed its role: {detail}</>;
@@ -34,6 +35,7 @@ function describe({ did, detail = '', subject = '' }) {
     case 'label': return <>The assigned labels of {who} are now: <code>{detail}</code></>;
     case 'set-secret': return <>A secret was set: <code>{detail}</code></>;
     case 'remove-secret': return <>The secret <code>{detail}</code> was removed</>;
+    case 'run': return <>{who} got a run, signed by <code>{detail}</code></>;
     case 'push': return `Configuration ${detail}`;
     case 'queue-pause': return 'The rollout was paused';
     case 'queue-resume': return 'The rollout was resumed';

@@ -96,7 +96,7 @@ export function Panel({ machine }) {
     ID: <code>{id}</code>,
     Key: <code class="key">{keyGroups(machine.key).map((group) => <><span>{group}</span> </>)}</code>,
   };
-  const audit = store.fleet.audit.filter((entry) => entry.subject === id);
+  const audit = store.fleet.audit.filter((entry) => entry.subject === id || entry.machines?.some((m) => m.id === id));
   const asks = (name) => ({ name, onClick: () => setQuestion(name) });
   return (
     <>

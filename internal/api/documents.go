@@ -414,6 +414,12 @@ type AuditEntry struct {
 	Name     string `json:"name,omitempty"`    // the affected machine's current name
 	// LastLine is what a failed script printed last. Only administrators get it.
 	LastLine string `json:"last_line,omitempty"`
+	// Full is the whole text, if Detail is shortened. Only administrators get it. An old entry may have lost it.
+	Full string `json:"full,omitempty"`
+	// Count is the number of machines, for an action that can take many. If it is above 1, Subject is empty.
+	Count int `json:"count,omitempty"`
+	// Machines lists those machines. An old entry may have lost the list.
+	Machines []fleet.AuditMachine `json:"machines,omitempty"`
 }
 
 // AuditList is the answer of GetAudit and GetFullAudit, oldest first.

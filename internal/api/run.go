@@ -12,10 +12,10 @@ const (
 )
 
 // RunRequest has the leader pass an order on to machines. It is safe to repeat. After a refusal, nothing was sent.
+// The leader adds a signed command to the audit log before any machine gets it.
 type RunRequest struct {
 	Order    executor.CommandOrder `json:"order"`
-	Machines []string              `json:"machines"`      // ids
-	Log      bool                  `json:"log,omitempty"` // first add the signed command to the fleet's log
+	Machines []string              `json:"machines"` // ids
 }
 
 // RunAnswer has one reply for each machine of a RunRequest, in the same order.

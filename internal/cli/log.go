@@ -9,6 +9,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"pace-node/internal/api"
+	fleetstate "pace-node/internal/fleet"
 	"pace-node/internal/wire"
 )
 
@@ -40,7 +41,7 @@ var logSentences = map[string]string{
 	"push":                  "Configuration {detail}",
 	"apply-failed":          "{name} failed: {detail}",
 	"bundle-lost":           "{name} does not have the bundle that it had applied",
-	"run":                   "A run was signed for {detail}",
+	"run":                   "A run on {name}, signed by {detail}",
 	"hold":                  "{name} was held",
 	"release":               "{name} was released",
 	"queue-pause":           "The rollout was paused",
@@ -73,7 +74,8 @@ func (a *app) logCmd() *cobra.Command {
 		log.Entries = f.events(log.Entries)
 		if len(args) > 0 {
 			log.Entries = filter(log.Entries, func(e api.AuditEntry) bool {
-				return refersTo(args[0], e.Subject, e.Name)
+				named := func(m fleetstate.AuditMachine) bool { return refersTo(args[0], m.ID, m.Name) }
+				return refersTo(args[0], e.Subject, e.Name) || slices.ContainsFunc(e.Machines, named)
 			})
 			// A removed machine is no member, but it still has entries.
 			if _, err := f.find(args[0]); err != nil && len(log.Entries) == 0 {
@@ -91,6 +93,7 @@ func (a *app) logCmd() *cobra.Command {
 				if *dates {
 					when = time.Unix(e.At, 0).Format(time.DateTime)
 				}
+				e.Detail = strings.Join(strings.Fields(cmp.Or(e.Full, e.Detail)), " ") // Padding must hide nothing.
 				what := withLastLine(signers.inLog(e), e.LastLine)
 				return []styled{dim(when), plain(cmp.Or(e.ByName, "-")), plain(what)}
 			}), 3, "WHEN", "FROM", "WHAT")
@@ -100,14 +103,18 @@ func (a *app) logCmd() *cobra.Command {
 }
 
 // events returns the audit log with extra entries for current join requests and offline machines.
-// It also fills in the names of machines that are no longer members.
+// It also fills in the names of the machines, even of those that are no longer members.
 func (f *fleet) events(log []api.AuditEntry) []api.AuditEntry {
-	formerNames := map[string]string{}
+	names := map[string]string{}
+	for _, m := range f.Members {
+		names[m.ID] = m.Name
+	}
 	for i, entry := range slices.Backward(log) {
-		if entry.Did == "forget" || entry.Did == "leave" {
-			formerNames[entry.Subject] = entry.Detail
+		for j, m := range entry.Machines {
+			names[m.ID] = cmp.Or(names[m.ID], m.Name)
+			entry.Machines[j].Name = names[m.ID]
 		}
-		log[i].Name = cmp.Or(entry.Name, formerNames[entry.Subject])
+		log[i].Name = cmp.Or(entry.Name, names[entry.Subject])
 	}
 
 	add := func(did, id, name string, ageMS int64) {
@@ -128,5 +135,19 @@ func (f *fleet) events(log []api.AuditEntry) []api.AuditEntry {
 
 func logSentence(e api.AuditEntry) string {
 	sentence := cmp.Or(logSentences[e.Did], e.Did+": {name} {detail}")
-	return strings.NewReplacer("{name}", cmp.Or(e.Name, e.Subject), "{detail}", e.Detail).Replace(sentence)
+	if e.Count > 1 {
+		sentence = strings.Replace(sentence, "{name} was", "{name} were", 1)
+	}
+	return strings.NewReplacer("{name}", logSubject(e), "{detail}", e.Detail).Replace(sentence)
+}
+
+// logSubject names the machines of an entry, or the first few.
+func logSubject(e api.AuditEntry) string {
+	switch {
+	case e.Count <= 1:
+		return cmp.Or(e.Name, e.Subject)
+	case len(e.Machines) == 0:
+		return count(e.Count, "machine")
+	}
+	return list(each(e.Machines, func(m fleetstate.AuditMachine) string { return cmp.Or(m.Name, m.ID) }))
 }

@@ -6,6 +6,7 @@ package command
 
 import (
 	"context"
+	"crypto/sha256"
 	"fmt"
 	"slices"
 	"strings"
@@ -19,6 +20,7 @@ import (
 	"pace-node/internal/rollout/plan"
 	"pace-node/internal/signed"
 	"pace-node/internal/signers"
+	"pace-node/internal/wire"
 )
 
 // answerTimeout is how long a machine may take to answer, on top of the wait that the order asks for.
@@ -59,18 +61,35 @@ func (s *Service) RunCommand(ctx context.Context, from api.Sender, request api.R
 	if len(request.Machines) > api.MaxRunMachines {
 		return api.RunAnswer{}, api.Refuse("the request names too many machines", "Send fewer at once.")
 	}
+
+	// Decide first which machines get the order, so that the audit log names exactly those.
+	replies := make([]api.RunReply, len(request.Machines))
+	var recipients []string
+	staleEpoch := s.node.StaleEpoch()
+	for i, id := range request.Machines {
+		switch {
+		case request.Order.Signed != "" && staleEpoch[id]:
+			replies[i].Result = executor.RefuseCommand(plan.StaleEpochCause)
+		case !s.node.Connected(id):
+			replies[i].Offline = true
+		case !slices.Contains(recipients, id):
+			recipients = append(recipients, id)
+		}
+	}
 	if request.Order.Signed != "" {
-		if err := s.admitCommand(ctx, from, request); err != nil {
+		if err := s.record(ctx, from, request.Order.Signed, recipients); err != nil {
 			return api.RunAnswer{}, err
 		}
 	}
 
 	ctx, cancel := context.WithTimeout(ctx, executor.MaxCommandWait+answerTimeout)
 	defer cancel()
-	replies := make([]api.RunReply, len(request.Machines))
 
 	var calls sync.WaitGroup
 	for i, id := range request.Machines {
+		if !slices.Contains(recipients, id) {
+			continue
+		}
 		calls.Go(func() {
 			reply := s.passOn(ctx, id, request.Order)
 			if len(reply.Result.Output) > api.RunOutputBudget/len(replies) {
@@ -84,35 +103,42 @@ func (s *Service) RunCommand(ctx context.Context, from api.Sender, request api.R
 	return api.RunAnswer{Replies: replies}, nil
 }
 
-// admitCommand refuses a removed signer, whom some machines may still trust. It logs the command if the request asks.
-func (s *Service) admitCommand(ctx context.Context, from api.Sender, request api.RunRequest) error {
-	c, signer, err := signed.ReadCommand(request.Order.Signed)
-	switch {
-	case err != nil:
+// record commits a run's audit entry, or adds machines to it. If that fails, no machine may get the command.
+// The entry is in the fleet's state, so a retry or a new leader finds it, and adds no second one.
+func (s *Service) record(ctx context.Context, from api.Sender, document string, machines []string) error {
+	c, signer, err := signed.ReadCommand(document)
+	if err != nil {
 		return api.Refuse(err.Error(), "Check that pacectl and the node have the same version.")
-	case s.cfg.Signers.Removed(signer):
+	}
+	if s.cfg.Signers.Removed(signer) { // Some machines may still trust that key.
 		return signers.RefuseRemoved(signer)
-	case !request.Log:
-		return nil
 	}
 
+	text := describe(c, signer)
+	if len(text) > fleet.MaxAuditText {
+		return api.Refuse("the command is too long for the fleet's log", "Nothing was run. Shorten the command.")
+	}
+
+	// A machine forgets an id after a day. The same id with a later date is then a new run.
+	group := fmt.Sprintf("%x", sha256.Sum256(fmt.Append(nil, c.ID, " ", c.Began)))
+	entry := fleet.AuditMany("run", group, text, machines, from.Key.String(), time.Now().Unix())
+	if len(machines) == 0 || s.node.View().Audited(entry) {
+		return nil
+	}
+	return s.node.Propose(ctx, entry)
+}
+
+// describe returns the signer and the whole command as one line. Control characters are escaped.
+func describe(c signed.Command, signer string) string {
 	words := make([]string, len(c.Argv))
 	for i, word := range c.Argv {
-		words[i] = host.ShellQuote(word)
+		words[i] = wire.Printable(host.ShellQuote(word))
 	}
-	machines := api.Plural(len(c.Machines), "machine", "machines")
-	detail := fmt.Sprintf("%s by %s: %s", machines, signer, strings.Join(words, " "))
-	return s.node.Propose(ctx, fleet.Audit("run", "", detail, from.Key.String(), time.Now().Unix()))
+	return signer + ": " + strings.Join(words, " ")
 }
 
 // passOn asks one machine. It limits the reply, so that a hacked machine cannot spoil the answer for the others.
 func (s *Service) passOn(ctx context.Context, id string, command executor.CommandOrder) api.RunReply {
-	if command.Signed != "" && s.node.StaleEpoch()[id] {
-		return api.RunReply{Result: executor.RefuseCommand(plan.StaleEpochCause)}
-	}
-	if !s.node.Connected(id) {
-		return api.RunReply{Offline: true}
-	}
 	result, err := api.OrderRun.Send(ctx, s.node, id, command)
 	if err != nil {
 		return api.RunReply{NoAnswer: api.ClipReason(err.Error())}

@@ -157,6 +157,7 @@ type Command struct {
 	Replace   bool               `json:"replace,omitempty"`
 	Now       bool               `json:"now,omitempty"` // see Deployment.Now
 	Reports   []Report           `json:"reports,omitempty"`
+	Machines  []string           `json:"machines,omitempty"` // ids
 
 	// Incomplete is Past.Incomplete for the push that this one replaces. Only the leader knows who is online.
 	Incomplete bool `json:"incomplete,omitempty"`

@@ -297,7 +297,7 @@ func Hold(id string, held bool, by string, at int64) Command {
 func applyHold(ch *change, c *Command, m *Member) *refusal {
 	m.Deployment.Held = c.Kind == KindHold
 	ch.result.Changed |= ChangedProvision
-	ch.audit(string(c.Kind), c.ID, "")
+	ch.auditMachines(string(c.Kind), "", "", AuditMachine{ID: c.ID})
 	return nil
 }
 

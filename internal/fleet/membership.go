@@ -85,7 +85,7 @@ func applySetRole(ch *change, c *Command, m *Member) *refusal {
 	if m.Role == RoleVoter && c.Role == RoleLearner {
 		ch.abandonAttempt(*m)
 	}
-	ch.audit("role", m.ID, string(m.Role+" → "+c.Role))
+	ch.auditMachines("role", "", string(m.Role+" → "+c.Role), AuditMachine{ID: m.ID})
 	m.Role = c.Role
 	m.Voluntary = c.Voluntary && c.Role == RoleLeaving
 	m.move(c.Endpoints)
@@ -114,7 +114,7 @@ func applyRemove(ch *change, c *Command) *refusal {
 	ch.abandonAttempt(member)
 	ch.members.delete(ch.members.get(member.ID))
 	ch.result.Changed |= ChangedRoster
-	ch.audit(string(c.Kind), member.ID, member.Name)
+	ch.auditMachines(string(c.Kind), "", "", AuditMachine{ID: member.ID, Name: member.Name})
 	if c.Kind == KindRemove {
 		return ch.revoke(member.Key)
 	}

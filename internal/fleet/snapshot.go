@@ -37,7 +37,7 @@ type snapshotJSON struct {
 var listLimits = map[string]int{
 	"revoked": maxRevoked, "pre_approved": maxPreApproved, "audit": maxAudit, "invites": MaxInvites,
 	"secrets": MaxSecrets,
-	"signers": maxSignerLists,
+	"signers": maxSignerLists, "machines": MaxMembers,
 }
 
 const otherListLimit = 128

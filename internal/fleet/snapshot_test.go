@@ -99,7 +99,11 @@ func TestLargestSnapshotFits(t *testing.T) {
 		maxPreApproved*size(PreApproval{name, key(1), true, escaped(MaxEndpoint), name, math.MinInt64, name}) +
 		MaxInvites*(2*maxAssignedBytes+size(m.Assigned)) +
 		MaxSecrets*size(Secret{name, selector, -1, name, name, 1 << 63}) +
-		maxAudit*size(AuditEntry{math.MaxUint64, math.MinInt64, name, name, name, escaped(maxDetail), line})
+		maxAudit*size(AuditEntry{
+			math.MaxUint64, math.MinInt64, name, name, name, escaped(maxDetail), line,
+			MaxMembers, nil, MaxMembers, "", name,
+		}) +
+		2*maxAuditWeight
 	m.Provision, m.Deployment = Provision{}, Deployment{}
 	learner := shared + MaxMembers*len(encodeMember(m))
 	if voter > MaxSnapshot || learner > wire.MaxSnapshot {

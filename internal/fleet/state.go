@@ -10,7 +10,6 @@ import (
 	"slices"
 
 	"pace-node/internal/identity"
-	"pace-node/internal/wire"
 )
 
 // State is the state machine. It is not safe for concurrent use, but its views are. A copy is independent.
@@ -127,23 +126,6 @@ func (ch *change) establish() {
 	}
 }
 
-// audit appends to the audit log, and drops the oldest entry if the log is full.
-func (ch *change) audit(what, subject, detail string) { ch.auditWithLine(what, subject, detail, "") }
-
-// auditWithLine is audit for the failure of a script, with the last line that it printed.
-func (ch *change) auditWithLine(what, subject, detail, lastLine string) {
-	first := func(*AuditEntry) int { return 0 }
-	afterLast := func(*AuditEntry) int { return -1 }
-	if ch.auditLog.size >= maxAudit {
-		ch.auditLog.delete(first)
-	}
-	ch.auditLog.put(afterLast, &AuditEntry{
-		Revision: ch.Revision(), At: ch.cmd.At, By: ch.cmd.By,
-		What: what, Subject: subject, Detail: fit(detail, maxDetail), LastLine: fit(lastLine, maxLastLine),
-	})
-	ch.result.Changed |= ChangedOther
-}
-
 // MarkEstablished records permanently that somebody uses this fleet, so that it never joins another one by itself. why
 // goes to the audit log.
 func MarkEstablished(why, by string, at int64) Command {
@@ -154,17 +136,4 @@ func applyEstablished(ch *change, c *Command) *refusal {
 	ch.establish()
 	ch.audit("established", "", c.Why)
 	return nil
-}
-
-// Audit logs an action that changes nothing else. subject is a member's id, or empty.
-func Audit(what, subject, detail, by string, at int64) Command {
-	return Command{Kind: KindAudit, What: fit(what, maxWord), ID: subject, Why: fit(detail, maxDetail), By: by, At: at}
-}
-
-func applyAudit(ch *change, c *Command) *refusal {
-	if c.What == "" {
-		return refuse(hintBug, "the audit entry names no action")
-	}
-	ch.audit(c.What, c.ID, c.Why)
-	return cmp.Or(checkText("action", c.What, maxWord), checkText("subject", c.ID, wire.MaxID))
 }

@@ -47,17 +47,6 @@ type revocation struct {
 
 func compareRevocations(a, b revocation) int { return bytes.Compare(a.Key[:], b.Key[:]) }
 
-// AuditEntry is one line of pacectl log.
-type AuditEntry struct {
-	Revision uint64 `json:"revision"`
-	At       int64  `json:"at"` // Unix seconds
-	By       string `json:"by,omitempty"`
-	What     string `json:"what"`
-	Subject  string `json:"subject,omitempty"` // a member's id
-	Detail   string `json:"detail,omitempty"`
-	LastLine string `json:"last_line,omitempty"` // what a failed script printed last; only for administrators
-}
-
 // FleetID returns the fleet's id, or "" before the fleet exists.
 func (v *View) FleetID() string { return v.data.FleetID }
 

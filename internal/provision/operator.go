@@ -36,7 +36,7 @@ func (s *Service) reapply(ctx context.Context, from api.Sender, r api.MachineRef
 	if err != nil {
 		return api.Done{}, err
 	}
-	s.audit(ctx, from, "queue-reprovision", r.ID, "")
+	s.audit(ctx, from, "queue-reprovision", r.ID)
 	return s.done(text), nil
 }
 
@@ -67,10 +67,10 @@ func (s *Service) leaderFor(ctx context.Context, id string) (*leader, fleet.Memb
 	return l, member, nil
 }
 
-// audit records an action that has already happened.
-func (s *Service) audit(ctx context.Context, from api.Sender, what, subject, detail string) {
-	entry := fleet.Audit(what, subject, detail, from.Key.String(), time.Now().Unix())
-	if err := s.node.Propose(ctx, entry); err != nil {
+// audit records an action that has already happened. The sender cannot prevent that by closing its request.
+func (s *Service) audit(ctx context.Context, from api.Sender, what, id string) {
+	entry := fleet.AuditMany(what, "", "", []string{id}, from.Key.String(), time.Now().Unix())
+	if err := s.node.Propose(context.WithoutCancel(ctx), entry); err != nil {
 		s.cfg.Logger.Warn("Cannot record an action. It will be missing from pacectl log", "error", err.Error())
 	}
 }

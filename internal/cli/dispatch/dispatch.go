@@ -181,8 +181,7 @@ type run struct {
 	targets  []*target
 	command  signed.Command
 	document string // command, with its signature
-	logged   bool
-	cutOff   bool // the last request did not reach the leader
+	cutOff   bool   // the last request did not reach the leader
 	// wasCutOff is set once any request has failed to reach the leader. Machines may then need time to reconnect.
 	wasCutOff bool
 }
@@ -290,7 +289,7 @@ func (r *run) ask(ctx context.Context, s step, targets []*target) error {
 		return errInterrupted
 	}
 
-	request := api.RunRequest{Order: order, Machines: ids(targets), Log: !r.logged}
+	request := api.RunRequest{Order: order, Machines: ids(targets)}
 	answer, err := api.RunCommand.Call(ctx, r.Send, request)
 	if err == nil && len(answer.Replies) != len(targets) {
 		err = errors.New("the leader's answer is incomplete")
@@ -300,7 +299,6 @@ func (r *run) ask(ctx context.Context, s step, targets []*target) error {
 	}
 
 	r.cutOff = false
-	r.logged = true
 	for i, t := range targets {
 		r.update(t, answer.Replies[i])
 	}

@@ -90,9 +90,15 @@ func (f *fsm) logAudit(before, after *fleet.View) {
 
 	for _, entry := range after.AuditAfter(before.Revision()) {
 		// It names ids and keys, because a machine chooses its own name.
-		words := []string{"Audit:", entry.What, entry.Subject}
+		words := []string{"Audit:", entry.What}
+		if entry.Count == 0 {
+			words = append(words, entry.Subject)
+		}
+		for _, m := range entry.NewMachines() {
+			words = append(words, m.ID)
+		}
 		if entry.Detail != "" {
-			words = append(words, strconv.Quote(entry.Detail))
+			words = append(words, strconv.Quote(entry.Text()))
 		}
 		if entry.By != "" {
 			words = append(words, "by", entry.By)

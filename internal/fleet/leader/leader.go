@@ -181,10 +181,10 @@ func isFinal(err error) bool {
 	return err == nil || (refused && refusal.Code != wire.CodeNotLeader && refusal.Code != wire.CodeBusy)
 }
 
-// audit records an action that has already happened.
+// audit records an action that has already happened. The sender cannot prevent that by closing its request.
 func (t *Term) audit(ctx context.Context, what, subject, detail string, by identity.PublicKey) {
 	entry := fleet.Audit(what, subject, detail, by.String(), time.Now().Unix())
-	if _, err := t.manager.Propose(ctx, entry); err != nil {
+	if _, err := t.manager.Propose(context.WithoutCancel(ctx), entry); err != nil {
 		t.manager.Log.Warn("Cannot record an action. It will be missing from pacectl log",
 			"what", what, "error", err.Error())
 	}

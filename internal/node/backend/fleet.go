@@ -160,11 +160,12 @@ func (b *Backend) GetLastLines(ctx context.Context, from api.Sender, _ api.None)
 	return api.LastLines{Machines: b.Rollout.LastLines()}, nil
 }
 
-// GetAudit returns the fleet's history, without what scripts have printed.
+// GetAudit returns the fleet's history, without what scripts have printed, and with long commands shortened.
 func (b *Backend) GetAudit(ctx context.Context, from api.Sender, _ api.None) (api.AuditList, error) {
 	list, err := b.GetFullAudit(ctx, from, api.None{})
 	for i := range list.Entries {
 		list.Entries[i].LastLine = ""
+		list.Entries[i].Full = ""
 	}
 	return list, err
 }
@@ -187,6 +188,7 @@ func (b *Backend) GetFullAudit(ctx context.Context, from api.Sender, _ api.None)
 		out.Entries = append(out.Entries, api.AuditEntry{
 			At: e.At, Revision: e.Revision, By: e.By, ByName: actor.Name, Subject: e.Subject, Name: subject.Name,
 			Did: e.What, What: strings.TrimSpace(e.Subject + " " + e.Detail), Detail: e.Detail, LastLine: e.LastLine,
+			Full: e.Full, Count: e.Count, Machines: e.Machines,
 		})
 	}
 	return out, nil

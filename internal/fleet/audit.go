@@ -1,0 +1,239 @@
+package fleet
+
+import (
+	"cmp"
+	"fmt"
+	"slices"
+	"strings"
+
+	"pace-node/internal/wire"
+)
+
+// This file keeps the audit log, which "pacectl log" shows. It holds only the newest maxAudit entries.
+// So a command for a thousand machines must not take an entry for each: see auditMachines.
+
+const (
+	// MaxAuditText limits AuditEntry.Full, in bytes. Even in JSON, it fits into a Command.
+	MaxAuditText = 24 << 10
+
+	// maxAuditWeight limits the sum of AuditEntry.weight. A list of every machine in the largest fleet fits.
+	maxAuditWeight = 1 << 20
+
+	// groupGap is the most seconds between two requests that count as parts of one command.
+	groupGap = 10
+)
+
+// AuditEntry is one line of pacectl log.
+type AuditEntry struct {
+	Revision uint64 `json:"revision"`
+	At       int64  `json:"at"` // Unix seconds
+	By       string `json:"by,omitempty"`
+	What     string `json:"what"`
+	Subject  string `json:"subject,omitempty"` // a member's id; empty if Count is above 1
+	Detail   string `json:"detail,omitempty"`
+	LastLine string `json:"last_line,omitempty"` // what a failed script printed last; only for administrators
+
+	// The rest is only for actions that can take many machines. Old entries lose Machines and Full, to save space.
+	Count    int            `json:"count,omitempty"` // of machines
+	Machines []AuditMachine `json:"machines,omitempty"`
+	Added    int            `json:"added,omitempty"` // how many of Machines, at the end, are new in this revision
+	Full     string         `json:"full,omitempty"`  // Detail before it was shortened; only for administrators
+	Group    string         `json:"group,omitempty"` // identifies one signed run
+}
+
+// AuditMachine is one of the machines of an AuditEntry.
+type AuditMachine struct {
+	ID   string `json:"id"`
+	Name string `json:"name,omitempty"` // only if the action has removed the machine
+}
+
+// Text returns the entry's detail, unshortened if the entry still has that.
+func (e *AuditEntry) Text() string { return cmp.Or(e.Full, e.Detail) }
+
+// NewMachines returns the machines that the entry's revision has added.
+func (e *AuditEntry) NewMachines() []AuditMachine {
+	added := min(max(e.Added, 0), len(e.Machines)) // A snapshot may be forged.
+	return e.Machines[len(e.Machines)-added:]
+}
+
+// weight returns about how many bytes Full and Machines take in a snapshot.
+func (e *AuditEntry) weight() int {
+	total := len(e.Full)
+	for _, m := range e.Machines {
+		total += len(m.ID) + len(m.Name) + len(`{"id":""},`)
+	}
+	return total
+}
+
+// unlisted returns the machines that e does not have yet.
+func (e *AuditEntry) unlisted(machines []AuditMachine) []AuditMachine {
+	isListed := func(m AuditMachine) bool { return slices.Contains(e.Machines, m) }
+	return slices.DeleteFunc(slices.Clone(machines), isListed)
+}
+
+// Audit logs an action that changes nothing else. subject is a member's id, or empty.
+func Audit(what, subject, detail, by string, at int64) Command {
+	return Command{Kind: KindAudit, What: fit(what, maxWord), ID: subject, Why: fit(detail, maxDetail), By: by, At: at}
+}
+
+// AuditMany is Audit for an action that can take many machines, in one request or several. They share one entry.
+// group identifies the action among all that the log holds. If it is empty, requests in quick succession share one.
+func AuditMany(what, group, detail string, ids []string, by string, at int64) Command {
+	return Command{Kind: KindAudit, What: what, Value: group, Why: detail, Machines: ids, By: by, At: at}
+}
+
+// Audited reports whether the log has all that a command from AuditMany, with a group, would add.
+func (v *View) Audited(c Command) bool {
+	entry := v.findGroup(c.What, c.Value, fit(c.Why, MaxAuditText))
+	return entry != nil && len(entry.unlisted(auditMachinesOf(c.Machines))) == 0
+}
+
+func auditMachinesOf(ids []string) (machines []AuditMachine) {
+	for _, id := range ids {
+		machines = append(machines, AuditMachine{ID: id})
+	}
+	return machines
+}
+
+func applyAudit(ch *change, c *Command) *refusal {
+	if c.What == "" {
+		return refuse(hintBug, "the audit entry names no action")
+	}
+	for _, id := range c.Machines {
+		if refused := checkID(id); refused != nil {
+			return refused
+		}
+	}
+
+	if len(c.Machines) > 0 {
+		ch.auditMachines(c.What, c.Value, c.Why, auditMachinesOf(c.Machines)...)
+	} else {
+		ch.audit(c.What, c.ID, c.Why)
+	}
+	return cmp.Or(checkText("action", c.What, maxWord), checkText("subject", c.ID, wire.MaxID),
+		checkText("group", c.Value, maxDigest))
+}
+
+// audit appends to the audit log.
+func (ch *change) audit(what, subject, detail string) { ch.auditWithLine(what, subject, detail, "") }
+
+// auditWithLine is audit for the failure of a script, with the last line that it printed.
+func (ch *change) auditWithLine(what, subject, detail, lastLine string) {
+	ch.appendAudit(AuditEntry{
+		What: what, Subject: subject, Detail: fit(detail, maxDetail), LastLine: fit(lastLine, maxLastLine),
+	})
+}
+
+// appendAudit makes entry the newest one, and drops the oldest if the log is full.
+func (ch *change) appendAudit(entry AuditEntry) {
+	entry.Revision = ch.Revision()
+	entry.At = ch.cmd.At
+	entry.By = cmp.Or(entry.By, ch.cmd.By)
+
+	first := func(*AuditEntry) int { return 0 }
+	afterLast := func(*AuditEntry) int { return -1 }
+	if ch.auditLog.size >= maxAudit {
+		ch.auditLog.delete(first)
+	}
+	ch.auditLog.put(afterLast, &entry)
+	ch.result.Changed |= ChangedOther
+}
+
+// auditMachines logs an action on machines. If it continues an earlier entry, that entry gets the machines, and becomes
+// the newest. The sender cannot choose to leave anything out. See AuditMany for group.
+//
+// A command that calls auditMachines must add no other entry, because entries are found by their revision.
+func (ch *change) auditMachines(what, group, detail string, machines ...AuditMachine) {
+	text := fit(detail, MaxAuditText)
+	entry := AuditEntry{What: what, Group: group, Detail: summarize(text)}
+	if entry.Detail != text {
+		entry.Full = text
+	}
+
+	earlier := ch.findGroup(what, group, text)
+	if group == "" {
+		earlier = ch.findRecent(what, text, machines)
+	}
+	if earlier != nil {
+		entry = *earlier
+		machines = earlier.unlisted(machines)
+		ch.auditLog.delete(atRevision(earlier.Revision))
+	}
+
+	entry.Machines = slices.Concat(entry.Machines, machines)
+	entry.Count = len(entry.Machines)
+	entry.Added = len(machines)
+	entry.Subject = ""
+	if entry.Count == 1 {
+		entry.Subject = entry.Machines[0].ID
+	}
+	ch.appendAudit(entry)
+	ch.limitAuditWeight()
+}
+
+func atRevision(revision uint64) locator[AuditEntry] {
+	return func(entry *AuditEntry) int { return cmp.Compare(entry.Revision, revision) }
+}
+
+// continues reports whether more machines can be added to e, for an action with these values.
+func (e *AuditEntry) continues(what, group, text string) bool {
+	return e.What == what && e.Group == group && len(e.Machines) > 0 && e.Text() == text
+}
+
+// findGroup returns the entry of a group, or nil. The text must be the same too, so it cannot hide behind another one.
+func (v *View) findGroup(what, group, text string) *AuditEntry {
+	for entry := range v.auditLog.backward() {
+		if group != "" && entry.continues(what, group, text) {
+			return entry
+		}
+	}
+	return nil
+}
+
+// findRecent returns the last entry that anybody has caused, if this is the same action by the same sender, a moment
+// later, on other machines. Otherwise it returns nil.
+func (ch *change) findRecent(what, text string, machines []AuditMachine) *AuditEntry {
+	for entry := range ch.auditLog.backward() {
+		if entry.By == "" { // The leader has added it by itself, such as for a failed script.
+			continue
+		}
+
+		recent := entry.At <= ch.cmd.At && ch.cmd.At-entry.At <= groupGap
+		sameAction := entry.By == ch.cmd.By && entry.continues(what, "", text)
+		if recent && sameAction && len(entry.unlisted(machines)) == len(machines) {
+			return entry
+		}
+		break
+	}
+	return nil
+}
+
+// summarize returns a text of at most maxDetail bytes. Spaces cannot push the rest out, and a cut is never silent.
+func summarize(text string) string {
+	text = strings.Join(strings.Fields(text), " ")
+	if len(text) <= maxDetail {
+		return text
+	}
+	notice := fmt.Sprintf(" [cut from %d bytes]", len(text))
+	return fit(text, maxDetail-len(notice)) + notice
+}
+
+// limitAuditWeight takes Machines and Full from the oldest entries, until the others are within maxAuditWeight.
+func (ch *change) limitAuditWeight() {
+	var tooHeavy []AuditEntry
+	total := 0
+	for entry := range ch.auditLog.backward() {
+		weight := entry.weight()
+		total += weight
+		if (total > maxAuditWeight && weight > 0) || len(entry.Machines) > MaxMembers { // See listLimits.
+			tooHeavy = append(tooHeavy, *entry)
+		}
+	}
+
+	for _, entry := range tooHeavy {
+		entry.Machines = nil
+		entry.Added = 0
+		entry.Full = ""
+		ch.auditLog.put(atRevision(entry.Revision), &entry)
+	}
+}

@@ -1,0 +1,54 @@
+package fleet
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+	"testing"
+)
+
+func entriesOf(s *State, what string) []AuditEntry {
+	return slices.DeleteFunc(s.View().Audit(), func(e AuditEntry) bool { return e.What != what })
+}
+
+func TestCommandForManyMachinesTakesOneEntry(t *testing.T) {
+	const machines = 30
+	for what, command := range map[string]func(id string, at int64) Command{
+		"hold":    func(id string, at int64) Command { return Hold(id, true, "alice", at) },
+		"release": func(id string, at int64) Command { return Hold(id, false, "alice", at) },
+		"forget":  func(id string, at int64) Command { return Command{Kind: KindRemove, ID: id, By: "alice", At: at} },
+		"apply":   func(id string, at int64) Command { return AuditMany("apply", "", "", []string{id}, "alice", at) },
+	} {
+		f := newFleet(t, slices.Repeat([]Role{RoleLearner}, machines+1)...)
+		for n := 1; n <= machines; n++ {
+			must(t, f, command(id(n), int64(n)))
+		}
+		must(t, f, command(id(machines+1), 100)) // Control: this one comes much later.
+
+		entries := entriesOf(f, what)
+		equal(t, len(entries), 2)
+		equal(t, len(entries[0].Machines), machines)
+		equal(t, entries[1].Subject, id(machines+1))
+	}
+}
+
+func TestAuditKeepsTheOrderOfOpposingActions(t *testing.T) {
+	f := newFleet(t, RoleLearner, RoleLearner)
+	must(t, f, Hold(id(1), true, "alice", 1))
+	must(t, f, Hold(id(1), false, "alice", 1))
+	must(t, f, Hold(id(2), true, "alice", 1))
+	equal(t, len(entriesOf(f, "hold")), 2)
+}
+
+func TestLongRunsDoNotFlushTheAuditLog(t *testing.T) {
+	const runs = 2 * maxAuditWeight / MaxAuditText
+	f := newFleet(t)
+	for n := range runs {
+		must(t, f, AuditMany("run", fmt.Sprint(n), strings.Repeat("x", MaxAuditText), []string{id(0)}, "alice", 1))
+	}
+
+	entries := entriesOf(f, "run")
+	equal(t, len(entries), runs)
+	equal(t, len(entries[runs-1].Full), MaxAuditText)
+	equal(t, len(f.Snapshot()) < maxAuditWeight*5/4, true)
+}
