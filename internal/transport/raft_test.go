@@ -5,6 +5,7 @@ import (
 	"errors"
 	"io"
 	"net"
+	"net/netip"
 	"strconv"
 	"testing"
 	"testing/synctest"
@@ -110,6 +111,27 @@ func TestRaftRecheckDisconnectsARemovedVoter(t *testing.T) {
 			out.Recheck()
 			if _, err := conn.Write([]byte("x")); (err == nil) != (removed == otherMember) {
 				l.Errorf("after removing %d: %v", removed, err)
+			}
+		})
+	}
+}
+
+func TestLoopbackAddressesCannotFillTheRaftPort(t *testing.T) {
+	// The control uses as many addresses of other machines, which do fill it.
+	for network, wantServed := range map[byte]bool{127: true, 10: false} {
+		simulate(t, func(l *lab) {
+			l.raftLayer(server, nil)
+			for i := range 260 {
+				from := netip.AddrFrom4([4]byte{network, 9, byte(i >> 8), byte(i)})
+				conn, err := l.net.Dialer(from)(l.Context(), "tcp", raftEndpoint)
+				l.must(err)
+				defer conn.Close()
+			}
+			synctest.Wait()
+
+			config := transport.TLSConfig(key(member), transport.ProtocolRaft, nil)
+			if err := tls.Client(l.tcp(member, raftEndpoint), config).Handshake(); (err == nil) != wantServed {
+				l.Errorf("after a flood from %d.0.0.0/8, a voter's handshake ended with %v", network, err)
 			}
 		})
 	}
