@@ -90,7 +90,6 @@ type host struct {
 	byHand    bool              // the node is not an installed service
 	job       string            // what it is busy with
 	asked     int               // how often ready has run
-	byHand    bool              // the node is not an installed service
 	commands  []process.Command // that "pacectl run" has started
 
 	boots      int
