@@ -29,6 +29,7 @@ type Rollout struct {
 	Started     int64  `json:"started"` // Unix seconds
 	SoakMS      int64  `json:"soak_ms"`
 	MaxFailures int    `json:"max_failures"`
+	Batch       int    `json:"batch"` // the most learners that apply at once
 
 	History []Pushed `json:"history"` // as in History.Pushes; the first one is this bundle
 
@@ -62,7 +63,7 @@ type RolloutSite struct {
 // RolloutAttempt is one machine's attempt at the newest bundle.
 type RolloutAttempt struct {
 	ID       string `json:"id"`
-	Group    string `json:"group"` // such as "linux role=web"
+	Group    string `json:"group"` // such as "debian/amd64 role=web"
 	Canary   bool   `json:"canary,omitempty"`
 	Rebooted bool   `json:"rebooted,omitempty"`
 }

@@ -75,6 +75,7 @@ func addPolicyFlags(flags *pflag.FlagSet, policy *fleetstate.Policy) {
 		"require each canary and voter to stay healthy for `DURATION`, at most "+api.Span(executor.MaxSoak))
 	flags.IntVar(&policy.MaxFailures, "max-failures", 3,
 		fmt.Sprint("stop when `N` learners have failed, at most ", fleetstate.MaxRecordedFailures))
+	flags.IntVar(&policy.Batch, "batch", 0, "widen to at most `N` learners at once (default: a tenth of the fleet)")
 }
 
 const pushHint = "Nothing was pushed. For help, run: pacectl push --help"
@@ -83,6 +84,8 @@ func checkPolicy(policy fleetstate.Policy) error {
 	switch {
 	case policy.Soak < 0 || policy.Soak > executor.MaxSoak:
 		return usageError(pushHint, "--soak must be between 0 and %s", api.Span(executor.MaxSoak))
+	case policy.Batch < 0:
+		return usageError(pushHint, "--batch cannot be negative")
 	case policy.MaxFailures < 1 || policy.MaxFailures > fleetstate.MaxRecordedFailures:
 		return usageError(pushHint, "--max-failures must be between 1 and %d", fleetstate.MaxRecordedFailures)
 	}

@@ -191,7 +191,7 @@ func (w *watcher) printProgress(f *fleet) (applying []member) {
 	return applying
 }
 
-// attemptLine describes one result: "canary  linux role=db  cedar  up to date, rebooted, healthy for 30s".
+// attemptLine describes one result: "canary  debian/amd64 role=db  cedar  up to date, healthy for 30s".
 func (f *fleet) attemptLine(attempt api.RolloutAttempt, m member) string {
 	kind := fmt.Sprint(m.Role)
 	if attempt.Canary {
@@ -205,7 +205,7 @@ func (f *fleet) attemptLine(attempt api.RolloutAttempt, m member) string {
 	if m.Configuration == plan.UpToDate && f.Rollout.SoakMS > 0 {
 		result += fmt.Sprint(", healthy for ", time.Duration(f.Rollout.SoakMS)*time.Millisecond)
 	}
-	return fmt.Sprintf("%-7s %-16s %-12s %s", kind, attempt.Group, f.name(m), result)
+	return fmt.Sprintf("%-7s %-22s %-12s %s", kind, attempt.Group, f.name(m), result)
 }
 
 // printResult prints where the rollout has ended. It fails unless all is well.

@@ -159,6 +159,8 @@ type Command struct {
 	Reports   []Report           `json:"reports,omitempty"`
 	Machines  []string           `json:"machines,omitempty"` // ids
 
+	Distribution string `json:"distribution,omitempty"`
+
 	// Incomplete is Past.Incomplete for the push that this one replaces. Only the leader knows who is online.
 	Incomplete bool `json:"incomplete,omitempty"`
 }

@@ -64,8 +64,9 @@ type Deployment struct {
 	Attempt  uint64 // the revision that granted it
 	Tried    Bundle
 	Group    string // the machine's group at the grant; a script may change its labels later
-	Canary   bool
-	Late     bool // granted after the rollout had finished, or to a canary after the other groups had gone ahead
+	Canary   bool   // no machine of its group had succeeded with the change yet
+	Repeat   bool   // Tried had already succeeded on this machine; see Maintenance
+	Late     bool   // granted after the rollout had finished, or to a canary after the other groups had gone ahead
 	State    AttemptState
 	Error    string
 	Rebooted bool
@@ -112,12 +113,15 @@ func (m *Member) System() string {
 	return system
 }
 
-// Group names the machines that share a canary with m, such as "linux role=web".
+// Group names the machines that share a canary with m, such as "debian/arm64 role=web".
+// They have one distribution, one processor type and one role.
 func (m *Member) Group() string {
+	system, processor, _ := strings.Cut(m.Platform, "/")
+	group := cmp.Or(m.Distribution, system) + "/" + processor
 	if role := m.Labels["role"]; role != "" {
-		return fit(m.System()+" role="+role, maxGroup)
+		group += " role=" + role
 	}
-	return m.System()
+	return fit(group, maxGroup)
 }
 
 // Attempt is the leader's permission for one machine to apply one bundle once.
@@ -162,13 +166,14 @@ func (r *Rollout) beginAttempt(m *Member, attempt Attempt) {
 		Attempt: r.LastAttempt, Group: m.Group(), Canary: attempt.Canary, State: AttemptRunning, Now: old.Now,
 	}
 
+	next.Repeat = old.Repeats(attempt.Serial)
 	if attempt.Serial == r.LastGood.Serial {
 		next.Tried = r.LastGood.Bundle
 		next.Late = true
 	} else {
 		next.Tried = r.Newest.Bundle
 		next.Late = attempt.Canary && r.Spreading
-		r.Spreading = r.Spreading || (!attempt.Canary && old.Serial != attempt.Serial)
+		r.Spreading = r.Spreading || (!attempt.Canary && !next.Repeat)
 	}
 	if next.Tried == old.Tried && !old.Again {
 		next.Failures = old.Failures
@@ -317,6 +322,7 @@ func applyReapply(ch *change, c *Command, m *Member) *refusal {
 		return nil
 	}
 
+	ch.noteRequest()
 	deployment.requestAttempt(c.Now)
 	deployment.Upgrade = fit(c.Version, MaxVersion)
 	ch.result.Changed |= ChangedProvision

@@ -75,6 +75,7 @@ func applyLabel(ch *change, c *Command, m *Member) *refusal {
 // applyAgain makes m outdated, if the fleet has a bundle. Learners hold no rollout, so they change nothing.
 func (ch *change) applyAgain(m *Member, now bool) {
 	if ch.data.Rollout != nil {
+		ch.noteRequest()
 		m.Deployment.requestAttempt(now)
 		ch.result.Changed |= ChangedProvision
 	}

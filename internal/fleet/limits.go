@@ -67,6 +67,7 @@ func (m *Member) check() *refusal {
 		checkKey(m.Key),
 		checkText("name", m.Name, MaxName),
 		checkText("platform", m.Platform, MaxPlatform),
+		checkText("distribution", m.Distribution, maxWord),
 		checkText("version", m.Version, MaxVersion),
 		checkText("approving key", m.ApprovedBy, maxDigest),
 		checkLabels(m.Claimed, maxLabels, maxLabelBytes),

@@ -48,6 +48,8 @@ type Member struct {
 	Provision  Provision  // held by voters and by the member itself
 	Deployment Deployment // held by voters
 	Awaited    bool       // it has not connected since its approval; reliable only on voters
+	// Distribution is "windows", "macos", or the ID in Linux's os-release file. It is reliable only on voters.
+	Distribution string
 
 	Unknown UnknownFields
 }

@@ -13,6 +13,7 @@ func Announce(id string, a wire.Announce) Command {
 	return Command{
 		Kind: KindAnnounce, ID: id, Name: a.Name, Labels: a.Labels,
 		Platform: a.Platform, Version: a.Version, Format: a.Format, Endpoints: a.Endpoints, Details: a.Details,
+		Distribution: fit(a.System.Distribution, maxWord),
 	}
 }
 
@@ -27,6 +28,7 @@ func applyAnnounce(_ *change, c *Command, m *Member) *refusal {
 	m.Claimed = c.Labels
 	m.Awaited = false
 	m.Platform = c.Platform
+	m.Distribution = c.Distribution
 	m.Version = c.Version
 	m.Format = c.Format
 

@@ -29,7 +29,10 @@ func commandsFor(n, variant int, attempt uint64) []Command {
 		invite(0, 1), useInvite(0, n, 1), RevokeInvite(invite(0, 1).Invite.ID(), by, 1),
 		Push(release(bundle), "", by, 1), FinishRollout(bundle),
 		Grant([]Attempt{{ID: id(n), Serial: bundle.Serial}, {ID: id(variant), Serial: bundle.Serial}}, attempt),
-		Reported([]Report{{ID: id(n), Attempt: attempt, State: AttemptFailed, Error: text(variant % 2), Unable: "secret"}}, 1),
+		Announce(id(n), wire.Announce{System: wire.System{Distribution: text(50 * variant)}}),
+		Reported([]Report{
+			{ID: id(n), Attempt: attempt, State: AttemptFailed, Error: text(variant % 2), Unable: "secret"},
+		}, 1),
 		ResumeRollout(), Hold(id(n), variant == 0, by, 1), Reapply(&Member{ID: id(n)}, "secret", true),
 		Label(id(n), labels(3*variant, 1), []string{"00"}, by, 1),
 		setSecret(fmt.Sprint("secret", variant%2), int64(variant), id(n), "01=x"), RemoveSecret("secret0", by, 1),

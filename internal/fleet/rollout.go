@@ -32,6 +32,7 @@ type Policy struct {
 	Canary      string        `json:"canary,omitempty"` // the first canary: an id, LABEL=VALUE, or empty for any
 	Soak        time.Duration `json:"soak_ns"`          // how long a canary or voter must stay healthy
 	MaxFailures int           `json:"max_failures"`     // how many failed learners stop the rollout
+	Batch       int           `json:"batch,omitempty"`  // the most learners that apply at once; 0 means a tenth
 }
 
 // AllowsCanary reports whether m may be the first machine to try the bundle.
@@ -68,6 +69,8 @@ type Rollout struct {
 	Spreading   bool      `json:"spreading,omitempty"`    // a machine other than a canary has got Newest
 	Failures    []Failure `json:"failures,omitempty"`     // oldest first
 	Earlier     []Past    `json:"earlier,omitempty"`      // the pushes before Newest, newest first
+
+	Maintenance Maintenance `json:"maintenance,omitzero"`
 }
 
 // Done reports whether the rollout of the newest bundle has finished. Machines that were offline may still follow.
@@ -86,7 +89,7 @@ func (r *Rollout) HasFailure(id string) bool {
 	return slices.ContainsFunc(r.Failures, func(s Failure) bool { return s.ID == id })
 }
 
-// Failure is a machine whose result counts against the newest bundle. It lasts until that machine succeeds, or an
+// Failure is a machine whose result counts against a change. It lasts until that machine succeeds, or an
 // operator resumes. It outlives the member, so that removing a dead canary does not send the bundle to the next one.
 type Failure struct {
 	ID      string `json:"id"`
@@ -116,6 +119,7 @@ func (ch *change) editRollout() *Rollout {
 	if old := ch.data.Rollout; old != nil {
 		ch.data.Rollout = new(*old)
 		ch.data.Rollout.Failures = slices.Clone(old.Failures)
+		ch.data.Rollout.Maintenance.Failures = slices.Clone(old.Maintenance.Failures)
 	}
 	return ch.data.Rollout
 }
@@ -156,6 +160,7 @@ func applyPush(ch *change, c *Command) *refusal {
 	}
 
 	next := &Rollout{Newest: *release, LastGood: old.LastGood, Started: c.At, LastAttempt: old.LastAttempt}
+	next.Maintenance = old.Maintenance
 	next.Earlier = old.earlierAfterPush(c.Incomplete)
 	next.Newest.Number = old.Newest.Number + 1
 	ch.data.Rollout = next
@@ -173,6 +178,9 @@ func (r *Release) check() *refusal {
 	if r.MaxFailures < 1 || r.MaxFailures > MaxRecordedFailures {
 		return refuse("Push again with another --max-failures.",
 			"the limit of failures must be 1 to %d", MaxRecordedFailures)
+	}
+	if r.Batch < 0 {
+		return refuse("Push again with another --batch.", "the batch cannot be negative")
 	}
 	return cmp.Or(
 		checkText("digest", r.Digest, maxDigest),
@@ -199,38 +207,52 @@ func ResumeRollout() Command { return Command{Kind: KindResume} }
 func applyResume(ch *change, _ *Command) *refusal {
 	if r := ch.editRollout(); r != nil {
 		r.Failures = nil
+		r.Maintenance.Failures = nil
 		r.Newest.Canary = ""
 	}
 	return nil
 }
 
-// updateFailures adds, worsens or removes m's entry in Failures, after a report about m.
+// updateFailures records the result of m's latest attempt. A failure counts either against the push or against
+// maintenance. A success clears both.
 func (r *Rollout) updateFailures(m *Member) {
-	deployment := &m.Deployment
-	if deployment.Tried != r.Newest.Bundle {
-		return
+	switch deployment := &m.Deployment; {
+	case deployment.Tried == r.Newest.Bundle && !deployment.Repeat:
+		r.Failures = withResult(r.Failures, m, r.effectOf(m))
+		r.Maintenance.Failures = withResult(r.Maintenance.Failures, m, NoEffect)
+	case deployment.Tried == r.Newest.Bundle:
+		r.Failures = withResult(r.Failures, m, NoEffect)
+		r.Maintenance.Failures = withResult(r.Maintenance.Failures, m, maintenanceEffect(m))
+	case deployment.Tried == r.LastGood.Bundle:
+		r.Maintenance.Failures = withResult(r.Maintenance.Failures, m, maintenanceEffect(m))
 	}
+}
 
-	effect := r.effectOf(m)
-	at := slices.IndexFunc(r.Failures, func(s Failure) bool { return s.ID == m.ID })
+// withResult adds, worsens or removes m's entry in failures. effect is that of m's latest attempt.
+func withResult(failures []Failure, m *Member, effect Effect) []Failure {
+	deployment := &m.Deployment
+	at := slices.IndexFunc(failures, func(s Failure) bool { return s.ID == m.ID })
 	if at < 0 {
-		if effect != NoEffect && len(r.Failures) < MaxRecordedFailures {
-			failure := Failure{ID: m.ID, Attempt: deployment.Attempt, Group: deployment.Group, Effect: effect}
-			r.Failures = append(r.Failures, failure)
+		if effect == NoEffect || len(failures) == MaxRecordedFailures {
+			return failures
 		}
-		return
+		return append(failures, Failure{ID: m.ID, Attempt: deployment.Attempt, Group: deployment.Group, Effect: effect})
 	}
+	failure := &failures[at]
 
 	// A machine that vanished before apply began says nothing about the bundle.
-	neverRan := deployment.State.Unapplied() && deployment.Attempt == r.Failures[at].Attempt
+	neverRan := deployment.State.Unapplied() && deployment.Attempt == failure.Attempt
 	// A success under another role says nothing about the group that the failure has stopped.
-	proved := deployment.succeeded() && (deployment.Group == r.Failures[at].Group || r.Failures[at].Effect == Counts)
+	proved := deployment.succeeded() && (deployment.Group == failure.Group || failure.Effect == Counts)
 	if proved || neverRan {
-		r.Failures = slices.Delete(r.Failures, at, at+1)
-	} else if effect > r.Failures[at].Effect {
-		r.Failures[at].Effect = effect
-		r.Failures[at].Group = deployment.Group // Its role may have changed since.
+		return slices.Delete(failures, at, at+1)
 	}
+
+	if effect > failure.Effect {
+		failure.Effect = effect
+		failure.Group = deployment.Group // Its role may have changed since.
+	}
+	return failures
 }
 
 // abandonAttempt counts m's running attempt as if m had stopped answering. Call it before m is removed or demoted.
@@ -263,7 +285,7 @@ func (r *Rollout) effectOf(m *Member) Effect {
 		return StopsGroup
 	case deployment.Canary:
 		return StopsRollout
-	case r.Done(), needsReboot:
+	case needsReboot:
 		return NoEffect
 	}
 	return Counts

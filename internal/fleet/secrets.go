@@ -207,8 +207,10 @@ func (ch *change) putSecret(old, secret Secret, now bool) {
 		ch.data.Secrets = slices.Insert(ch.data.Secrets, at, secret)
 	}
 
+	affected := func(m *Member) bool { return old.Selects(m.ID, m.Assigned) || secret.Selects(m.ID, m.Assigned) }
+	ch.forgetMaintenanceFailures(affected)
 	for m := range ch.Members() {
-		if old.Selects(m.ID, m.Assigned) || secret.Selects(m.ID, m.Assigned) {
+		if affected(&m) {
 			m.Deployment.Secrets = ch.Revision()
 			ch.applyAgain(&m, now)
 			ch.put(m)

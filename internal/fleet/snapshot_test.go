@@ -71,11 +71,11 @@ func largestMember() Member {
 		},
 		Deployment{
 			-1, text(maxGroup), text(maxDetail), text(MaxOutcomeError),
-			math.MaxUint64, Bundle{-2, digest, -3}, text(maxGroup), true, true,
+			math.MaxUint64, Bundle{-2, digest, -3}, text(maxGroup), true, true, true,
 			AttemptCutOff, text(MaxLastError), true, -4, math.MaxInt,
 			true, true, text(MaxVersion), true, math.MaxUint64,
 		},
-		true,
+		true, word,
 		UnknownFields{laterField(maxUnknownBytes), laterField(maxUnknownBytes)},
 	}
 }

@@ -10,6 +10,7 @@ import (
 	"pace-node/internal/executor"
 	"pace-node/internal/fleet"
 	"pace-node/internal/limit"
+	"pace-node/internal/rollout/plan"
 	"pace-node/internal/wire"
 )
 
@@ -73,9 +74,7 @@ func (l *leader) followAttemptLocked(ctx context.Context, v *fleet.View, m fleet
 	t.order.Labels = m.Assigned
 	t.order.Secrets = secretSerials(v, &m)
 	t.order.HelperFiles = l.node.UsesHelper() && m.Provision.ConfigDigest != "" && deployment.Upgrade == ""
-	if t.canaryOrVoter {
-		t.order.Soak = v.Rollout().Newest.Soak
-	}
+	t.order.Soak = plan.Soak(v, &m)
 	c.attempt = t
 	c.deferral = &deferral{}
 	l.workers.Go(func() { l.follow(ctx, t) })

@@ -41,7 +41,7 @@ func (s *Service) Resume(ctx context.Context, from api.Sender, _ api.None) (api.
 		return s.change(ctx, "The pause has ended, but failures still stop the rollout. "+progressHint, unpause, audit)
 	case paused:
 		return s.change(ctx, "The rollout is resumed.", unpause, audit)
-	case r != nil && len(r.Failures) > 0:
+	case r != nil && len(r.Failures)+len(r.Maintenance.Failures) > 0:
 		return s.change(ctx, "The rollout continues despite its failures.", fleet.ResumeRollout(), audit)
 	}
 	return api.Done{}, api.Refuse("the rollout is not paused", progressHint)

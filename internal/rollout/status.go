@@ -35,7 +35,7 @@ func Describe(v *fleet.View, facts plan.Facts) *api.Rollout {
 	step := plan.Next(v, facts)
 	out := &api.Rollout{
 		Bundle: signed.Version(r.Newest.Serial), Serial: r.Newest.Serial, Started: r.Started,
-		SoakMS: r.Newest.Soak.Milliseconds(), MaxFailures: r.Newest.MaxFailures,
+		SoakMS: r.Newest.Soak.Milliseconds(), MaxFailures: r.Newest.MaxFailures, Batch: plan.Batch(v),
 		History: describeHistory(v, facts), Settling: facts.Settling,
 		Progress: step.Progress, Why: step.Why, Remedy: step.Remedy,
 		Paused: step.Progress == plan.Paused || step.Progress == plan.Stopped, Done: r.Done(),
@@ -63,7 +63,7 @@ func Describe(v *fleet.View, facts plan.Facts) *api.Rollout {
 		attempt := m.Deployment
 		out.Attempts = append(out.Attempts,
 			api.RolloutAttempt{ID: m.ID, Group: attempt.Group, Canary: attempt.Canary, Rebooted: attempt.Rebooted})
-		if attempt.Canary {
+		if attempt.Canary && !attempt.Repeat {
 			out.Canary = cmp.Or(out.Canary, m.Name, m.ID)
 		}
 	}
@@ -105,9 +105,7 @@ func (s *Service) Measure(out *metrics.Snapshot) {
 
 // showHealth raises or clears the leader's health checks.
 func (s *Service) showHealth(v *fleet.View, facts plan.Facts, step plan.Step) {
-	stopsOthers := func(failure fleet.Failure) bool { return failure.Effect >= fleet.StopsGroup }
-	partlyStopped := step.Progress != plan.Paused && slices.ContainsFunc(v.Rollout().Failures, stopsOthers)
-	if step.Progress == plan.Stopped || step.Progress == plan.Waiting || partlyStopped {
+	if step.Blocked || step.Progress == plan.Waiting {
 		detail := "The rollout cannot continue: " + step.Why
 		s.cfg.Board.RaiseWith(conditions.RolloutStopped, detail, step.Remedy)
 	} else {

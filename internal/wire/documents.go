@@ -51,6 +51,8 @@ type System struct {
 	Name   string `json:"name,omitempty"`   // such as "Debian GNU/Linux 12 (bookworm)"
 	Kernel string `json:"kernel,omitempty"` // its version
 	Memory uint64 `json:"memory,omitempty"` // bytes
+
+	Distribution string `json:"distribution,omitempty"` // "windows", "macos", or on Linux an ID such as "debian"
 }
 
 // RosterVoter is a voter in a Roster.

@@ -25,6 +25,7 @@ func (s *systems) record(v *fleet.View, id string, system wire.System) {
 	}
 	system.Name = clip(system.Name)
 	system.Kernel = clip(system.Kernel)
+	system.Distribution = clip(system.Distribution)
 
 	s.mu.Lock()
 	defer s.mu.Unlock()

@@ -63,6 +63,7 @@ func System() wire.System {
 
 	plainName := strings.TrimSpace(text("distribution") + " " + text("distribution_version"))
 	system := wire.System{Name: cmp.Or(text("distribution_name"), plainName), Kernel: text("kernel")}
+	system.Distribution = text("distribution")
 	system.Memory, _ = facts["memory"].(uint64)
 	return system
 }

@@ -70,6 +70,7 @@ type Step struct {
 	Progress Progress
 	Why      string // what the rollout, or one of its groups, waits for; empty while everything moves
 	Remedy   string // the command that helps with Why
+	Blocked  bool   // failures keep some machines waiting, even if the others continue
 
 	Download []Download
 	Ask      []string // the ids of the deferred machines, which the leader asks again from time to time
@@ -92,22 +93,26 @@ func Next(v *fleet.View, facts Facts) Step {
 	case v.Bool(fleet.SettingProvisionPaused):
 		return Step{Progress: Paused, Why: "an operator paused the rollout", Remedy: "pacectl rollout resume"}
 	case p.stopped:
-		p.spread() // Only retries and the last known good bundle are due.
-		p.step.Progress = Stopped
+		p.spread() // Only retries are due.
 	case !p.proven && !p.rollout.Done():
 		p.startFirstCanary()
 	case p.canariesPending():
 		p.step.Progress = Canaries
-		p.startLearners(filter(p.learners, p.isCanary))
+		p.startLearners(filter(p.learners, (*machine).isCanary), p.slots)
 	default:
 		p.step.Finish = p.spread() && !p.rollout.Done()
 	}
 
-	if p.rollout.Done() {
+	p.maintain()
+
+	if p.stopped {
+		p.step.Progress = Stopped
+	} else if p.rollout.Done() {
 		p.step.Progress = Done
 	}
 	p.askDeferred()
 	p.explainFailures()
+	p.explainMaintenance()
 	p.explainSilence()
 	return p.step
 }
@@ -115,7 +120,7 @@ func Next(v *fleet.View, facts Facts) Step {
 // startFirstCanary picks the machine that tries the bundle before any other.
 func (p *planner) startFirstCanary() {
 	p.step.Progress = Canaries
-	if len(p.running) > 0 {
+	if slices.ContainsFunc(p.running, (*machine).spreads) {
 		return
 	}
 
@@ -125,8 +130,7 @@ func (p *planner) startFirstCanary() {
 	occupied := filter(p.occupied, chosen)
 	deferred := filter(p.deferred, chosen)
 
-	p.slots = 1
-	p.startLearners(learners)
+	p.startLearners(learners, len(p.running)+1)
 	switch {
 	case len(p.step.Grant) > 0:
 	case slices.ContainsFunc(learners, (*machine).expected):
@@ -147,16 +151,17 @@ func (p *planner) canariesPending() bool {
 		return false
 	}
 
-	running := func(m *machine) bool { return m.Deployment.Canary }
-	next := func(m *machine) bool { return p.isCanary(m) && m.imminent() }
+	running := func(m *machine) bool { return m.spreads() && m.Deployment.Canary }
+	next := func(m *machine) bool { return m.isCanary() && m.imminent() }
 	return slices.ContainsFunc(p.running, running) || slices.ContainsFunc(p.learners, next)
 }
 
 // spread starts learners or, after them, a voter. It reports whether no machine is left to wait for.
 func (p *planner) spread() (complete bool) {
 	p.step.Progress = Learners
-	p.startLearners(p.learners)
-	if slices.ContainsFunc(p.running, (*machine).isLearner) || slices.ContainsFunc(p.learners, (*machine).imminent) {
+	p.startLearners(p.learners, p.slots)
+	busyLearner := func(m *machine) bool { return m.spreads() && m.isLearner() }
+	if slices.ContainsFunc(p.running, busyLearner) || slices.ContainsFunc(p.learners, (*machine).imminent) {
 		return false
 	}
 
@@ -174,23 +179,20 @@ func (p *planner) spread() (complete bool) {
 }
 
 // startLearners grants attempts while slots are free. As many machines again download the bundle in advance.
-func (p *planner) startLearners(learners []*machine) {
-	free := min(p.slots-len(p.running), fleet.MaxGrant)
-	ahead := 2 * p.slots
+func (p *planner) startLearners(learners []*machine, slots int) {
+	free := min(slots-len(p.running), fleet.MaxGrant-len(p.step.Grant))
+	ahead := 2 * slots
 
 	for _, m := range learners {
-		group := p.groups[m.group]
-		room := group.limit() - group.busy
-
-		switch {
+		switch room := p.room(m); {
 		case m.ready() && free > 0 && room > 0:
 			p.grant(m)
 			free--
 		case !m.imminent():
 			p.download(m) // It reserves nothing, so it delays nobody.
-		case ahead > 0 && room > -group.limit():
+		case ahead > 0 && p.fitsNextWave(m):
 			p.download(m)
-			group.busy++ // Reserve its slot. Otherwise the fastest download would choose the canary.
+			p.reserve(m) // Otherwise the fastest download would choose the canary.
 			ahead--
 			if room > 0 {
 				free--
@@ -239,9 +241,9 @@ func (p *planner) awaitsMachines() bool {
 }
 
 func (p *planner) grant(m *machine) {
-	p.step.Grant = append(p.step.Grant, fleet.Attempt{ID: m.ID, Serial: m.wants.Serial, Canary: p.isCanary(m)})
+	p.step.Grant = append(p.step.Grant, fleet.Attempt{ID: m.ID, Serial: m.wants.Serial, Canary: m.isCanary()})
 	p.running = append(p.running, m)
-	p.groups[m.group].busy++
+	p.reserve(m)
 }
 
 func (p *planner) download(m *machine) {
@@ -332,12 +334,10 @@ func (p *planner) explainNoCanary() {
 
 // explainFailures names the machine that has stopped the rollout, or else the voters or a group.
 func (p *planner) explainFailures() {
-	worst := func(effect fleet.Effect) []fleet.Failure {
-		return filter(p.rollout.Failures, func(s fleet.Failure) bool { return s.Effect == effect })
-	}
-	ofRollout := worst(fleet.StopsRollout)
-	ofVoters := worst(fleet.StopsVoters)
-	ofGroups := worst(fleet.StopsGroup)
+	ofRollout := withEffect(p.rollout.Failures, fleet.StopsRollout)
+	ofVoters := withEffect(p.rollout.Failures, fleet.StopsVoters)
+	ofGroups := withEffect(p.rollout.Failures, fleet.StopsGroup)
+	p.step.Blocked = p.stopped || len(ofVoters)+len(ofGroups) > 0
 
 	var id string
 	switch {
@@ -356,7 +356,11 @@ func (p *planner) explainFailures() {
 	default:
 		return
 	}
+	p.suggestRemedy(id)
+}
 
+// suggestRemedy names the command that helps with a machine's failure.
+func (p *planner) suggestRemedy(id string) {
 	switch m, member := p.view.Member(id); {
 	case !member, m.Deployment.State == fleet.AttemptApplied && m.Deployment.Unhealthy == "":
 		p.step.Remedy = "pacectl rollout resume"

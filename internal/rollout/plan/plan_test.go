@@ -72,7 +72,7 @@ func (m *model) wave(result fleet.AttemptState) map[string]int {
 func TestATenthOfTheFleetAndHalfOfAGroup(t *testing.T) {
 	m := newModel(t, map[string]int{"db": 5, "mail": 1, "web": 44})
 	for _, want := range []string{
-		"map[db:1]", "map[mail:1 web:1]", "map[db:2 web:4]", "map[db:2 web:4]", "map[web:6]",
+		"map[db:1]", "map[mail:1 web:1]", "map[db:2 web:2]", "map[db:2 web:4]", "map[web:6]",
 	} {
 		if got := fmt.Sprint(m.wave(fleet.AttemptApplied)); got != want {
 			t.Fatalf("got %s, want %s", got, want)

@@ -29,33 +29,29 @@ type planner struct {
 	proven        bool // the newest bundle has succeeded on some machine
 	slots         int  // how many machines may apply at once
 	groups        map[string]*group
+	cohorts       map[cohortKey]*cohort
 
 	running          []*machine // each takes a slot
-	learners, voters []*machine // due for an attempt, in the order of compare
+	learners, voters []*machine // due for the newest bundle, in the order of compare
 	occupied         []*machine // learners that are due once they have finished an earlier bundle
 	deferred         []*machine // due, but their ready script says "not now"
 	busyVoter        *machine   // a voter with an open attempt
 	absentVoter      *machine   // a voter that does not answer
+	maintenance      maintenance
 
 	step Step
 }
 
-// group is the machines with one operating system and one role.
+// group is the machines with one distribution, one processor type and one role.
 type group struct {
 	online  int
 	busy    int // machines that apply, or are about to
 	stopped bool
-	proven  bool // the newest bundle has succeeded here, so it needs no canary
+	proven  bool // the newest bundle has succeeded here
 	hasGood bool // the last known good bundle has succeeded here
 }
 
-// limit returns how many of the group may apply at once.
-func (g *group) limit() int {
-	if !g.proven {
-		return 1
-	}
-	return max(g.online/2, 1)
-}
+func (g *group) half() int { return max(g.online/2, 1) }
 
 // machine is a member, with what the leader knows about it.
 type machine struct {
@@ -64,7 +60,15 @@ type machine struct {
 	group       string
 	wants       fleet.Bundle
 	needsHelper bool
+	cohort      *cohort // of the attempt that it runs, or is due for
+	maintains   bool    // that attempt does not spread the newest bundle
 }
+
+// isCanary reports whether the machine would be the first of its cohort.
+func (m *machine) isCanary() bool { return !m.cohort.proven }
+
+// spreads reports whether the machine's attempt is part of the push.
+func (m *machine) spreads() bool { return !m.maintains }
 
 // isLearner is false during a promotion or demotion, because the quorum may depend on the machine.
 func (m *machine) isLearner() bool { return m.Role == fleet.RoleLearner }
@@ -91,25 +95,33 @@ func (m *machine) skippedByHold() bool {
 
 // IsStopped reports whether failures keep the newest bundle from all further machines.
 func IsStopped(r *fleet.Rollout) bool {
-	count := map[fleet.Effect]int{}
-	for _, failure := range r.Failures {
-		count[failure.Effect]++
-	}
-
-	tooMany := count[fleet.Counts] >= r.Newest.MaxFailures || len(r.Failures) == fleet.MaxRecordedFailures
-	return !r.Done() && len(r.Failures) > 0 && (count[fleet.StopsRollout] > 0 || tooMany)
+	return len(withEffect(r.Failures, fleet.StopsRollout)) > 0 || reachesLimit(r.Failures, r.Newest.MaxFailures)
 }
 
-// survey sorts the members into the planner's lists.
-func survey(v *fleet.View, facts Facts) *planner {
-	p := &planner{
+// reachesLimit reports whether too many learners have failed, or the next failure could not be recorded.
+func reachesLimit(failures []fleet.Failure, limit int) bool {
+	return len(withEffect(failures, fleet.Counts)) >= max(limit, 1) || len(failures) == fleet.MaxRecordedFailures
+}
+
+func withEffect(failures []fleet.Failure, effect fleet.Effect) []fleet.Failure {
+	return filter(failures, func(f fleet.Failure) bool { return f.Effect == effect })
+}
+
+func newPlanner(v *fleet.View, facts Facts) *planner {
+	return &planner{
 		view:    v,
 		rollout: v.Rollout(),
 		facts:   facts,
 		stopped: IsStopped(v.Rollout()),
-		slots:   (v.Len() + 9) / 10, // a tenth, rounded up
+		slots:   Batch(v),
 		groups:  map[string]*group{},
+		cohorts: map[cohortKey]*cohort{},
 	}
+}
+
+// survey sorts the members into the planner's lists.
+func survey(v *fleet.View, facts Facts) *planner {
+	p := newPlanner(v, facts)
 	p.surveyGroups()
 
 	for member := range v.Members() {
@@ -120,8 +132,9 @@ func survey(v *fleet.View, facts Facts) *planner {
 		}
 	}
 
-	slices.SortStableFunc(p.learners, p.compare)
-	slices.SortStableFunc(p.voters, p.compare)
+	for _, due := range [][]*machine{p.learners, p.voters, p.maintenance.learners, p.maintenance.voters} {
+		slices.SortStableFunc(due, p.compare)
+	}
 	return p
 }
 
@@ -138,6 +151,7 @@ func (p *planner) surveyGroups() {
 		if p.facts.Contacts[m.ID].Answers || m.Deployment.State == fleet.AttemptRunning {
 			own.online++
 		}
+		p.countSuccess(&m)
 
 		switch deployment := &m.Deployment; {
 		case deployment.Proves == "":
@@ -163,11 +177,6 @@ func (p *planner) surveyGroups() {
 		default:
 		}
 	}
-	if len(p.rollout.Failures) == fleet.MaxRecordedFailures { // The next failed canary could not be recorded.
-		for _, group := range p.groups {
-			group.stopped = group.stopped || !group.proven
-		}
-	}
 }
 
 // classify adds m to the planner's lists that it belongs in.
@@ -182,14 +191,19 @@ func (p *planner) classify(m *machine) {
 	}
 
 	m.wants = p.bundleFor(&m.Member)
+	p.joinCohort(m, m.wants)
 	m.needsHelper = p.facts.awaitsHelper(&m.Member)
-	helperIsLate := m.needsHelper && (m.Provision.LastError != "" || p.facts.Age > helperWait)
-	available := m.Answers && !m.BackingOff && !deployment.Held && deployment.Unable == "" && !helperIsLate
+	awaitsNewSecret := m.maintains && m.AwaitsSecrets() // Wait for it, or a voter with a fast delivery would go first.
+	helperIsLate := m.needsHelper && (m.Provision.LastError != "" || (p.facts.Age > helperWait && !awaitsNewSecret))
+	reachable := m.Answers && !m.BackingOff && !m.Awaited // Its group is unknown until it has announced itself.
+	available := reachable && !deployment.Held && deployment.Unable == "" && !helperIsLate
 
 	switch {
 	case !available || !needs(&m.Member, m.wants, m.Idle):
 	case isDeferred(&m.Member, m.wants, m.Contact):
 		p.deferred = append(p.deferred, m)
+	case m.maintains:
+		p.addMaintenance(m)
 	case m.isLearner():
 		p.learners = append(p.learners, m)
 	default:
@@ -200,6 +214,8 @@ func (p *planner) classify(m *machine) {
 // classifyBusy decides whether other machines must wait for m's open attempt.
 func (p *planner) classifyBusy(m *machine) {
 	deployment := &m.Deployment
+	m.group = deployment.Group
+	p.joinCohort(m, deployment.Tried)
 
 	// The quorum is at stake until a voter has a result, whichever bundle it runs and even if it is held.
 	if !m.isLearner() {
@@ -216,7 +232,7 @@ func (p *planner) classifyBusy(m *machine) {
 	case passedOver:
 	case current:
 		p.running = append(p.running, m)
-		p.group(deployment.Group).busy++
+		p.reserve(m)
 	case due && m.isLearner():
 		p.occupied = append(p.occupied, m)
 	}
@@ -224,7 +240,7 @@ func (p *planner) classifyBusy(m *machine) {
 
 // BundleFor returns the bundle that m would apply in its next attempt, or the zero value. v must have a rollout.
 func BundleFor(v *fleet.View, m *fleet.Member) fleet.Bundle {
-	p := &planner{view: v, rollout: v.Rollout(), stopped: IsStopped(v.Rollout()), groups: map[string]*group{}}
+	p := newPlanner(v, Facts{})
 	if len(p.rollout.Failures) > 0 { // Otherwise the groups do not matter, and a large fleet is slow to survey.
 		p.surveyGroups()
 	}
@@ -290,10 +306,6 @@ func (f Facts) awaitsHelper(m *fleet.Member) bool {
 	return f.Helper && m.Deployment.Upgrade == "" && (provision.Asked || (unanswered && !provision.Exempt))
 }
 
-func (p *planner) isCanary(m *machine) bool {
-	return m.wants == p.rollout.Newest.Bundle && !p.groups[m.group].proven
-}
-
 // compare orders machines by which goes first. The first of each group becomes its canary.
 func (p *planner) compare(a, b *machine) int {
 	prefer := func(good func(*machine) bool) int {
@@ -328,7 +340,7 @@ func Overdue(v *fleet.View, running map[string]time.Duration) (late []fleet.Memb
 	var slowest int64
 	byGroup := map[string]int64{}
 	for m := range v.Members() {
-		if done := &m.Deployment; done.Canary && done.State == fleet.AttemptApplied {
+		if done := &m.Deployment; done.Canary && !done.Repeat && done.State == fleet.AttemptApplied {
 			byGroup[done.Group] = max(byGroup[done.Group], done.Seconds, 1)
 			slowest = max(slowest, done.Seconds, 1)
 		}
@@ -336,7 +348,7 @@ func Overdue(v *fleet.View, running map[string]time.Duration) (late []fleet.Memb
 
 	for m := range v.Members() {
 		deployment := &m.Deployment
-		allWait := m.Role != fleet.RoleLearner || (deployment.Canary && !deployment.Late)
+		allWait := m.Role != fleet.RoleLearner || (deployment.Canary && !deployment.Late && !deployment.Repeat)
 		usual := time.Duration(cmp.Or(byGroup[deployment.Group], slowest, assumedSeconds)) * time.Second
 		if deployment.Tried != v.Rollout().Newest.Bundle { // The canaries' times are for the newest bundle only.
 			allWait = m.Role != fleet.RoleLearner

@@ -118,12 +118,14 @@ func TestLatecomersRetry(t *testing.T) {
 		s.rollOut(change{name: "apt", apply: failsIf(func(*host) bool { return mirrorDown })})
 
 		s.locked(func() { mirrorDown = true })
-		s.wantState(plan.Failed, s.add(), s.add(), s.add())
+		s.wantState(plan.Failed, s.add(), s.add())
 		s.wantProgress(plan.Done)
+		s.wantState(plan.Failed, s.add())
+		s.wantProgress(plan.Stopped)
 
 		s.locked(func() { mirrorDown = false })
 		s.add()
-		s.wantRuns("apt", 5)
+		s.wantRuns("apt", 4)
 		s.wantState(plan.UpToDate, s.hosts...)
 	})
 }
