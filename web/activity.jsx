@@ -32,7 +32,7 @@ function describe({ did, detail = '', subject = '', count = 1, machines = [] }) 
   switch (did) {
     case 'role': return <>{who} changed its role: {detail}</>;
     case 'set': return detail.startsWith('provision.paused=') ? null : <>Setting changed: <code>{detail}</code></>;
-    case 'label': return <>The assigned labels of {who} are now: <code>{detail}</code></>;
+    case 'label': return <>The labels of {who} were changed <code>{detail}</code></>;
     case 'set-secret': return <>A secret was set: <code>{detail}</code></>;
     case 'remove-secret': return <>The secret <code>{detail}</code> was removed</>;
     case 'run': return <>{who} got a run, signed by <code>{detail}</code></>;

@@ -4,6 +4,7 @@ import (
 	"encoding/json"
 	"net"
 	"strconv"
+	"strings"
 
 	"pace-node/internal/fleet"
 	"pace-node/internal/provision/queue"
@@ -161,6 +162,30 @@ type View struct {
 	CutOff string `json:"cut_off,omitempty"`
 }
 
+// LabelMismatch describes a machine that has accepted other labels than the fleet's copy shows.
+type LabelMismatch struct {
+	Keys     []string          `json:"keys"`              // of the labels that differ
+	Accepted map[string]string `json:"accepted"`          // the assigned labels that scripts see
+	Refusal  string            `json:"refusal,omitempty"` // why the machine refused a signed change, if it did
+}
+
+// String lists the labels that differ, as the machine has them: "role=db, no site".
+func (d *LabelMismatch) String() string {
+	words := make([]string, len(d.Keys))
+	for i, key := range d.Keys {
+		words[i] = "no " + key
+		if value, has := d.Accepted[key]; has {
+			words[i] = key + "=" + value
+		}
+	}
+
+	text := strings.Join(words, ", ")
+	if d.Refusal != "" {
+		text += " (" + d.Refusal + ")"
+	}
+	return text
+}
+
 // MemberStatus is one member.
 type MemberStatus struct {
 	ID     string            `json:"id"`
@@ -195,6 +220,8 @@ type MemberStatus struct {
 	Configuration plan.State `json:"configuration,omitempty"`
 	// ConfigurationError is the short cause of a failure, or why the machine is held or deferred.
 	ConfigurationError string `json:"configuration_error,omitempty"`
+	// LabelMismatch says how the labels that the machine's scripts see differ from its assigned labels.
+	LabelMismatch *LabelMismatch `json:"label_mismatch,omitempty"`
 	// BundleFailed is set if the bundle, and not the helper, is why the machine is failed or unhealthy.
 	BundleFailed bool `json:"bundle_failed,omitempty"`
 	// LastLine is the last line that the failed script printed. Nodes leave it empty. pacectl adds it for

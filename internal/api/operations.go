@@ -166,6 +166,7 @@ type OutputHandlers interface {
 // Operations that change labels and secrets.
 var (
 	Label           = declare("label", Admin, Change, Handlers.Label)
+	GetLabelSigning = declare("label-signing", Admin, OnLeader, Handlers.GetLabelSigning)
 	SetSecret       = declare("set-secret", Admin, Change, Handlers.SetSecret)
 	RemoveSecret    = declare("remove-secret", Admin, Change, Handlers.RemoveSecret)
 	ListSecrets     = declare("secrets", Admin, OnLeader, Handlers.ListSecrets)
@@ -175,7 +176,8 @@ var (
 
 // InputHandlers is implemented in provision.
 type InputHandlers interface {
-	Label(context.Context, Sender, LabelRequest) (Done, error)
+	Label(context.Context, Sender, LabelRequest) (Labeled, error)
+	GetLabelSigning(context.Context, Sender, LabelQuery) (LabelSigning, error)
 	SetSecret(context.Context, Sender, SecretRequest) (Done, error)
 	RemoveSecret(context.Context, Sender, SecretRef) (Done, error)
 	ListSecrets(context.Context, Sender, None) (SecretList, error)

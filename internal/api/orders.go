@@ -135,8 +135,8 @@ type AttemptRequest struct {
 	Soak    time.Duration  `json:"soak_ns,omitempty"` // how long check must keep passing
 	Seen    executor.Phase `json:"seen,omitempty"`    // the phase that the leader knows; the answer waits for another
 
-	// Labels are those that an operator has assigned. A learner's copy of the state may lack the latest change.
-	Labels map[string]string `json:"labels,omitempty"`
+	// LabelChanges are the signed changes of the machine's labels, oldest first. Root verifies them.
+	LabelChanges []string `json:"label_changes,omitempty"`
 
 	// What apply must find. The leader knows what it delivered, but not whether the machine still has it.
 	Secrets     map[string]int64 `json:"secrets,omitempty"` // the serial of each, by name
@@ -157,6 +157,7 @@ type Progress struct {
 	Rebooted  bool               `json:"rebooted,omitempty"`  // or is about to
 	Serial    int64              `json:"serial,omitempty"`    // of the bundle that the machine has
 	Unhealthy string             `json:"unhealthy,omitempty"` // why check fails
+	Labels    executor.Labels    `json:"labels,omitzero"`     // the assigned labels that its scripts see
 
 	// The last lines of the scripts that caused Error and Unhealthy. They are only for administrators.
 	ErrorLine     string `json:"error_line,omitempty"`

@@ -1,6 +1,7 @@
 package api
 
 import (
+	"pace-node/internal/fleet"
 	"pace-node/internal/identity"
 )
 
@@ -48,6 +49,8 @@ type RecoveredLeader struct {
 type JoinRef struct {
 	ID  string             `json:"id"`
 	Key identity.PublicKey `json:"key,omitzero"` // Reject takes a missing key to mean every request with the id
+	// Labels are assigned with an approval. It may be nil.
+	Labels *LabelRequest `json:"labels,omitempty"`
 }
 
 // AutoApproveRequest says for how long joins are auto-approved.
@@ -63,11 +66,27 @@ type InviteRequest struct {
 	Labels map[string]string `json:"labels,omitempty"` // to assign to those machines
 }
 
-// LabelRequest changes the labels that are assigned to a member.
+// LabelRequest changes the labels that are assigned to some members. Exactly one field is set.
 type LabelRequest struct {
-	ID     string            `json:"id"`
-	Assign map[string]string `json:"assign,omitempty"`
-	Remove []string          `json:"remove,omitempty"` // keys
+	Signed   string          `json:"signed,omitempty"`  // a signed.LabelChange
+	Unsigned fleet.LabelEdit `json:"unsigned,omitzero"` // only in a fleet without a signing key
+}
+
+// Labeled answers a LabelRequest.
+type Labeled struct {
+	Revision uint64            `json:"revision"`
+	Results  map[string]string `json:"results"` // a sentence for each machine, by id
+}
+
+// LabelQuery names the machines that are about to be labeled.
+type LabelQuery struct {
+	Machines []string `json:"machines"` // ids
+}
+
+// LabelSigning says how to sign a change of labels.
+type LabelSigning struct {
+	Required bool  `json:"required"` // false in a fleet without a signing key
+	Serial   int64 `json:"serial"`   // the change needs a higher one
 }
 
 // InviteRef names an invite.

@@ -2,9 +2,9 @@ package api
 
 // SecretRequest sets a secret.
 type SecretRequest struct {
-	Signed string   `json:"signed"`        // the signed file, which has the name and the value
-	To     []string `json:"to,omitempty"`  // machine ids, assigned labels or "all"; if empty, they stay as they are
-	Now    bool     `json:"now,omitempty"` // its machines skip the bundle's ready script
+	Signed     string `json:"signed"`               // the signed file, which has the name, the value and the selector
+	Recipients string `json:"recipients,omitempty"` // a signed.Recipients, if the operator has typed the selector
+	Now        bool   `json:"now,omitempty"`        // its machines skip the bundle's ready script
 }
 
 // SecretRef names a secret.
@@ -40,4 +40,6 @@ type SecretStatus struct {
 	Delivered int      `json:"delivered"` // how many of those machines have received it
 	// Missing means that the leader does not have the value. If that lasts, set the secret again.
 	Missing bool `json:"missing,omitempty"`
+	// Recipients is the signed form of To. pacectl verifies it before it signs a new value for the same machines.
+	Recipients string `json:"recipients,omitempty"`
 }

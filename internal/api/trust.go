@@ -36,6 +36,8 @@ type SignersSurvey struct {
 	PushAgain bool `json:"push_again"`
 	// SetAgain names the secrets that such a key has signed.
 	SetAgain []string `json:"set_again,omitempty"`
+	// ReviewLabels has the labels that such a key has signed, as KEY=VALUE or KEY-, with the machines' names.
+	ReviewLabels map[string][]string `json:"review_labels,omitempty"`
 }
 
 // MachineBehind is an online machine that lacks the latest version of the signer list.

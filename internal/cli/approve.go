@@ -10,8 +10,11 @@ import (
 
 	"pace-node/internal/api"
 	"pace-node/internal/config"
+	fleetstate "pace-node/internal/fleet"
 	"pace-node/internal/identity"
 	"pace-node/internal/limit"
+	"pace-node/internal/selector"
+	"pace-node/internal/signed"
 	"pace-node/internal/wire"
 )
 
@@ -58,6 +61,7 @@ func (a *app) approveCmd() *cobra.Command {
 		Short: "Approve join requests, after you compare the machines' keys",
 		Example: "  pacectl approve                    review all join requests\n" +
 			"  pacectl approve hazel --key=KEY    approve one without a prompt\n" +
+			"  pacectl approve --label=role=db    give a role to the machines that you approve\n" +
 			"  pacectl approve --all-for=15m      auto-approve joins for 15 minutes",
 		SuggestFor: []string{"enroll", "accept", "add", "admit"},
 		Args:       takes(0, 1),
@@ -65,9 +69,16 @@ func (a *app) approveCmd() *cobra.Command {
 	key := cmd.Flags().String("key", "", "the `KEY` that \"pacectl key\" shows on the machine")
 	onlyList := cmd.Flags().Bool("list", false, "list the join requests and change nothing")
 	allFor := cmd.Flags().String("all-for", "", "auto-approve joins for `DURATION` (up to 24h), or off")
+	assign := cmd.Flags().StringArray("label", nil, "assign `KEY=VALUE` before the first apply; may be repeated")
+	var with approval
+	addNamedKeyFlag(cmd.Flags(), signingKeyFlag, &with.keyFile)
 	cmd.MarkFlagsMutuallyExclusive("key", "list", "all-for")
+	cmd.MarkFlagsMutuallyExclusive("label", "list", "all-for")
 
-	cmd.RunE = func(_ *cobra.Command, args []string) error {
+	cmd.RunE = func(_ *cobra.Command, args []string) (err error) {
+		if with.labels, err = parseLabels(*assign); err != nil {
+			return err
+		}
 		if cmd.Flags().Changed("all-for") {
 			if err := takes(0, 0)(cmd, args); err != nil {
 				return err
@@ -84,10 +95,10 @@ func (a *app) approveCmd() *cobra.Command {
 				"To let it join now, run pacectl invite here, and on that machine: sudo pacectl join INVITE",
 				"%s was rejected, so it does not ask to join for an hour; nothing was approved", args[0])
 		case cmd.Flags().Changed("key"):
-			return a.done(a.approveByKey(waiting, *key))
+			return a.done(a.approveByKey(waiting, *key, with))
 		case a.interactive() && !*onlyList && len(waiting) > 0:
-			return a.review(waiting)
-		case len(args) > 0 && !*onlyList:
+			return a.review(waiting, with)
+		case (len(args) > 0 && !*onlyList) || (len(*assign) > 0 && len(waiting) > 0):
 			return usageError(`Run "pacectl key" on that machine, and add --key="KEY" here.`,
 				"approving without a terminal needs the machine's key")
 		}
@@ -112,7 +123,7 @@ func (a *app) joinRequests(args []string) (*api.EnrollList, []joinRequest, error
 
 	named := filter(all.Rows, func(r joinRequest) bool {
 		open := r.Decision == api.DecisionWaiting || r.Decision == api.DecisionRejected
-		return open && refersTo(args[0], r.ID, r.Name)
+		return open && selector.RefersTo(args[0], r.ID, r.Name)
 	})
 	if len(named) == 0 {
 		return nil, nil, refusal("unknown-machine", "To see the join requests, run: pacectl approve --list",
@@ -155,7 +166,7 @@ func warnAbout(t *text, r joinRequest) {
 }
 
 // review asks the operator to approve, reject or skip each join request. Only the whole word "yes" approves.
-func (a *app) review(waiting []joinRequest) error {
+func (a *app) review(waiting []joinRequest, with approval) error {
 	for i, request := range waiting {
 		a.presentRequest(request, i+1, len(waiting))
 		answer, ok := a.askIfKeyMatches()
@@ -166,11 +177,13 @@ func (a *app) review(waiting []joinRequest) error {
 			continue
 		}
 
-		decision := api.Reject
+		var err error
 		if answer == "yes" {
-			decision = api.Approve
+			err = a.done(a.approve(request, with))
+		} else {
+			err = a.done(a.reject(request))
 		}
-		if err := a.done(a.decide(decision, request.ID, request.Key)); err != nil {
+		if err != nil {
 			return err
 		}
 	}
@@ -211,7 +224,7 @@ func parseKey(typed string) (identity.PublicKey, error) {
 	return key, nil
 }
 
-func (a *app) approveByKey(waiting []joinRequest, typed string) (*api.Done, error) {
+func (a *app) approveByKey(waiting []joinRequest, typed string, with approval) (*api.Done, error) {
 	key, err := parseKey(typed)
 	if err != nil {
 		return nil, err
@@ -219,20 +232,55 @@ func (a *app) approveByKey(waiting []joinRequest, typed string) (*api.Done, erro
 
 	for _, r := range waiting {
 		if r.Key == key.String() {
-			return a.decide(api.Approve, r.ID, r.Key)
+			return a.approve(r, with)
 		}
 	}
 	return nil, refusal(wire.CodeKeyMismatch.String(), "Check for a typo. If there is no typo, do not approve it.",
 		"the key does not match the join request; nothing was approved")
 }
 
-// decide approves or rejects the request with this id and key.
-func (a *app) decide(op api.Op[api.JoinRef, api.Done], id, typedKey string) (*api.Done, error) {
-	key, err := parseKey(typedKey)
+// approval holds the flags of approve that apply to each approved machine.
+type approval struct {
+	labels  map[string]string
+	keyFile string
+}
+
+// approve approves a request whose key the operator has compared.
+func (a *app) approve(request joinRequest, with approval) (*api.Done, error) {
+	key, err := parseKey(request.Key)
 	if err != nil {
 		return nil, err
 	}
-	return call(a, op, api.JoinRef{ID: id, Key: key})
+	ref := api.JoinRef{ID: request.ID, Key: key}
+	if len(with.labels) == 0 {
+		return call(a, api.Approve, ref)
+	}
+
+	// The operator has compared only the key. A hacked voter could show it with the id of a database.
+	if request.ID != key.MachineID() {
+		return nil, refusal(wire.CodeKeyMismatch.String(), "Approve it without --label, then run: pacectl label",
+			"nothing was approved, because the request's id does not belong to its key")
+	}
+	f, err := a.knownFleet()
+	if err != nil {
+		return nil, err
+	}
+
+	change := signed.LabelChange{LabelEdit: fleetstate.LabelEdit{Assign: with.labels}, Selector: []string{request.ID}}
+	requests, err := a.labelRequests(f, change, []member{{ID: request.ID}}, with.keyFile)
+	if err != nil {
+		return nil, err
+	}
+	ref.Labels = &requests[0]
+	return call(a, api.Approve, ref)
+}
+
+func (a *app) reject(request joinRequest) (*api.Done, error) {
+	key, err := parseKey(request.Key)
+	if err != nil {
+		return nil, err
+	}
+	return call(a, api.Reject, api.JoinRef{ID: request.ID, Key: key})
 }
 
 func (a *app) autoApprove(typed string) (*api.Done, error) {
@@ -269,7 +317,7 @@ func (a *app) rejectCmd() *cobra.Command {
 			return usageError("To review each one by its key, run: pacectl approve",
 				"%s matches %d join requests", args[0], len(named))
 		}
-		return a.done(a.decide(api.Reject, named[0].ID, named[0].Key))
+		return a.done(a.reject(named[0]))
 	}
 	return cmd
 }

@@ -65,6 +65,8 @@ func (f *fleet) outcome(m member) string {
 	switch {
 	case m.Configuration == plan.Unconfigured:
 		return ""
+	case m.Configuration == plan.UpToDate && m.LabelMismatch != nil:
+		return "Configured, but its scripts see " + labelMismatch(m) + "."
 	case m.Configuration == plan.UpToDate:
 		return "Configured."
 	case m.Configuration.NeedsAttention():

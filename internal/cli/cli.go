@@ -17,6 +17,7 @@ import (
 
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
+	"golang.org/x/crypto/ssh"
 
 	"pace-node/internal/api"
 	"pace-node/internal/api/client"
@@ -62,6 +63,8 @@ type app struct {
 
 	hosts      []string // the voters that pacectl use has saved; via is one of them
 	hostsFleet string   // the id of the fleet that those voters belong to
+
+	labelKey ssh.Signer // kept, so that approving several machines asks for the passphrase once
 }
 
 // exitStatus ends a command that has already printed its result.
@@ -219,7 +222,8 @@ func (a *app) prepare(cmd *cobra.Command, words []string) error {
 	if cmd.Flags().Changed("via") && a.via == "" {
 		return usageError("Name a host, such as --via=root@alder", "--via is empty")
 	}
-	if a.via != "" && cmd.Annotations[annotationVia] == "" {
+	runsHere := cmd.Annotations[annotationVia] != "" || cmd.Flags().Changed("label") // approve signs only with --label
+	if a.via != "" && !runsHere {
 		return a.forward(cmd, words)
 	}
 	if cmd.Name() == "help" { // help must work when the settings are broken

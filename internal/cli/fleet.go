@@ -11,7 +11,6 @@ import (
 	"pace-node/internal/api"
 	"pace-node/internal/config"
 	fleetstate "pace-node/internal/fleet"
-	"pace-node/internal/identity"
 	"pace-node/internal/selector"
 )
 
@@ -87,24 +86,10 @@ func (a *app) member(word string) (*fleet, member, error) {
 	return f, m, err
 }
 
-// minPrefix is the shortest id prefix that names a machine. A shorter one could be a mistyped name, such as "fee".
-const minPrefix = 6
-
-// refersTo reports whether a typed word is a machine's name, its id or a prefix of its id.
-func refersTo(word, id, name string) bool {
-	isPrefix := len(word) >= minPrefix && strings.HasPrefix(id, word)
-	return word == id || isPrefix || (strings.EqualFold(word, name) && !looksLikeID(word))
-}
-
-// looksLikeID reports whether a word has the form of a generated machine id. Such a word never matches a name.
-// Discovery broadcasts reveal the id of a machine that has yet to join. An attacker could take that id as its name, and
-// get the approval or the labels that were meant for that machine.
-func looksLikeID(word string) bool { return identity.ValidGeneratedID(strings.ToLower(word)) }
-
 // find returns the one member that word refers to. Machines choose their own names, so it is an error if several match.
 // The exception is an exact id of 32 or more characters, which nobody would mean as a name.
 func (f *fleet) find(word string) (member, error) {
-	found := filter(f.Members, func(m member) bool { return refersTo(word, m.ID, m.Name) })
+	found := filter(f.Members, func(m member) bool { return selector.RefersTo(word, m.ID, m.Name) })
 	const usualID = 32
 	exact := slices.IndexFunc(found, func(m member) bool { return m.ID == word })
 	if exact >= 0 && len(word) >= usualID {
@@ -142,7 +127,7 @@ func (f *fleet) similar(word string) []string {
 }
 
 func (f *fleet) uniqueName(m member) bool {
-	readsAsName := m.Name != "" && !selector.IsFilter(m.Name) && !looksLikeID(m.Name)
+	readsAsName := m.Name != "" && !selector.IsFilter(m.Name) && !selector.LooksLikeID(m.Name)
 	return readsAsName && f.nameUse[strings.ToLower(m.Name)] == 1
 }
 
@@ -151,7 +136,7 @@ func (f *fleet) name(m member) string {
 	if f.uniqueName(m) {
 		return m.Name
 	}
-	return strings.TrimSpace(m.Name + " (" + m.ID[:min(len(m.ID), minPrefix)] + ")")
+	return strings.TrimSpace(m.Name + " (" + m.ID[:min(len(m.ID), selector.MinPrefix)] + ")")
 }
 
 // arg returns a machine's name or id as an argument for a suggested command. It is safe in a shell.

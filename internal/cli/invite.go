@@ -108,6 +108,7 @@ func (a *app) invite(lasts string, uses int, keyFile string, assign []string) er
 	}
 
 	// Always overwrite the invite's signer list and key, because a hacked voter could have put its own there.
+	inv.Labels = request.Labels
 	inv.Signers = doc.List
 	inv.Trust = nil
 	if trust != nil {

@@ -8,7 +8,10 @@ import (
 	"github.com/spf13/cobra"
 
 	"pace-node/internal/api"
+	"pace-node/internal/config"
 	fleetstate "pace-node/internal/fleet"
+	"pace-node/internal/selector"
+	"pace-node/internal/signed"
 )
 
 // labelOptions are the flags of label.
@@ -17,6 +20,7 @@ type labelOptions struct {
 	trustClaims bool
 	noWait      bool
 	yes         bool
+	keyFile     string
 }
 
 const labelHint = "For example: pacectl label birch role=db"
@@ -27,12 +31,14 @@ func (a *app) labelCmd() *cobra.Command {
 		Use:   "label MACHINES KEY=VALUE|KEY-...",
 		Short: "Assign labels to machines, or remove them",
 		Long: "Assign labels to machines, and configure those machines again. KEY- removes a label. Others stay.\n" +
+			"Labels choose what a bundle does, so the change is signed, unless the fleet has no signing key.\n" +
 			"An assigned label wins over one that the machine claims with its own --label.\n" +
 			"Only the first argument can select by label. Every later KEY=VALUE is assigned.\n" +
 			"If that overwrites a label on a machine that you did not name, the command asks first.",
 		Example: "  pacectl label birch cedar role=db\n  pacectl label role=db backup=daily\n" +
 			"  pacectl label --all backup-",
-		RunE: func(_ *cobra.Command, args []string) error { return a.label(args, options) },
+		Annotations: handlesVia,
+		RunE:        func(_ *cobra.Command, args []string) error { return a.label(args, options) },
 	}
 
 	explainSelector(cmd)
@@ -42,11 +48,12 @@ func (a *app) labelCmd() *cobra.Command {
 	flags.BoolVar(&options.trustClaims, "trust-claims", false, "also select machines that only claim LABEL=VALUE")
 	flags.BoolVar(&options.yes, "yes", false, "overwrite labels without asking")
 	flags.BoolVar(&options.noWait, "no-wait", false, "return before the machines are configured")
+	addKeyFlag(flags, &options.keyFile)
 	return cmd
 }
 
 // splitLabelArguments separates the selectors from the changes. Without --all, the first argument always selects.
-func splitLabelArguments(args []string, all bool) (selectors []string, change api.LabelRequest, err error) {
+func splitLabelArguments(args []string, all bool) (selectors []string, change fleetstate.LabelEdit, err error) {
 	var assign []string
 	for i, word := range args {
 		key, removes := strings.CutSuffix(word, "-")
@@ -99,7 +106,11 @@ func (a *app) label(args []string, options labelOptions) error {
 	if err != nil {
 		return err
 	}
-	f, members, err := a.selectMachines(selectors)
+	f, err := a.knownFleet()
+	if err != nil {
+		return err
+	}
+	members, err := a.selectIn(f, selectors)
 	if err != nil {
 		return err
 	}
@@ -122,19 +133,19 @@ func (a *app) label(args []string, options labelOptions) error {
 		}
 	}
 
-	results := map[string]string{}
-	var revision uint64
-	for _, m := range members {
-		change.ID = m.ID
-		done, err := call(a, api.Label, change)
-		if err != nil {
-			for _, m := range members[:len(results)] {
-				a.note("done before the error: %s", results[m.ID])
-			}
-			return err
-		}
-		results[m.ID] = done.Text
-		revision = done.Revision
+	// Removing a label gives a machine nothing, so its claims count.
+	typed := signed.LabelChange{LabelEdit: change, Selector: selectors}
+	typed.TrustClaims = options.trustClaims || len(change.Assign) == 0
+	if options.all {
+		typed.Selector = []string{selector.AllWord}
+	}
+	requests, err := a.labelRequests(f, typed, members, options.keyFile)
+	if err != nil {
+		return err
+	}
+	results, revision, err := a.sendLabels(requests, members)
+	if err != nil {
+		return err
 	}
 
 	if wasAlone := f.View.Mode == "solitary"; wasAlone {
@@ -146,8 +157,42 @@ func (a *app) label(args []string, options labelOptions) error {
 			return &api.Done{Text: results[m.ID], Revision: revision}, nil
 		})
 	}
-	_, err = a.reportConfigured(results, revision)
+	members, err = a.reportConfigured(results, revision)
+	refused := func(m member) bool {
+		return m.LabelMismatch != nil && slices.ContainsFunc(m.LabelMismatch.Keys, func(key string) bool {
+			return slices.Contains(change.Keys(), key)
+		})
+	}
+	if err == nil && slices.ContainsFunc(members, refused) {
+		return exitStatus(config.ExitFailed)
+	}
 	return err
+}
+
+// sendLabels returns a sentence for each of the members, by id, and the revision of the last change.
+func (a *app) sendLabels(requests []api.LabelRequest, members []member) (map[string]string, uint64, error) {
+	results := map[string]string{}
+	var revision uint64
+	for _, request := range requests {
+		done, err := call(a, api.Label, request)
+		if err != nil {
+			for _, m := range filter(members, func(m member) bool { return results[m.ID] != "" }) {
+				a.note("done before the error: %s", results[m.ID])
+			}
+			return nil, 0, err
+		}
+		maps.Copy(results, done.Results)
+		revision = done.Revision
+	}
+	return results, revision, nil
+}
+
+// labelMismatch says which assigned labels the scripts of m see, if those differ from the fleet's copy. It may be "".
+func labelMismatch(m member) string {
+	if m.LabelMismatch == nil {
+		return ""
+	}
+	return m.LabelMismatch.String()
 }
 
 // overwrittenLabels returns a sentence for each label that some of the members have with another value.

@@ -10,6 +10,7 @@ import (
 
 	"pace-node/internal/api"
 	fleetstate "pace-node/internal/fleet"
+	"pace-node/internal/selector"
 	"pace-node/internal/wire"
 )
 
@@ -33,7 +34,7 @@ var logSentences = map[string]string{
 	"role":                  "{name} changed role: {detail}",
 	"move":                  "{name} moved to {detail}",
 	"set":                   "{detail} was set",
-	"label":                 "The assigned labels of {name} are now: {detail}",
+	"label":                 "The labels of {name} were changed {detail}",
 	"set-secret":            "A secret was set: {detail}",
 	"remove-secret":         "The secret {detail} was removed",
 	"recover":               "{name} recovered the fleet",
@@ -74,8 +75,8 @@ func (a *app) logCmd() *cobra.Command {
 		log.Entries = f.events(log.Entries)
 		if len(args) > 0 {
 			log.Entries = filter(log.Entries, func(e api.AuditEntry) bool {
-				named := func(m fleetstate.AuditMachine) bool { return refersTo(args[0], m.ID, m.Name) }
-				return refersTo(args[0], e.Subject, e.Name) || slices.ContainsFunc(e.Machines, named)
+				named := func(m fleetstate.AuditMachine) bool { return selector.RefersTo(args[0], m.ID, m.Name) }
+				return selector.RefersTo(args[0], e.Subject, e.Name) || slices.ContainsFunc(e.Machines, named)
 			})
 			// A removed machine is no member, but it still has entries.
 			if _, err := f.find(args[0]); err != nil && len(log.Entries) == 0 {

@@ -140,6 +140,7 @@ func (f *fleet) printFacts(t *text, m member) {
 	facts := [][]styled{
 		{dim("Role"), plain(f.role(m))},
 		{dim("Assigned labels"), plain(strings.Join(fleetstate.LabelWords(m.Assigned), " "))},
+		{yellow("But scripts see"), plain(labelMismatch(m))},
 		{dim("Claimed labels"), plain(strings.Join(claimedLabels(m), " "))},
 		{dim("Configuration"), configuration(m.Configuration)},
 		{dim("Now"), plain(m.Activity)},

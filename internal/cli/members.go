@@ -365,7 +365,7 @@ func (a *app) leaveCmd() *cobra.Command {
 		if err != nil {
 			return err
 		}
-		return a.done(done, a.machine.ForgetIdentity())
+		return a.done(done, a.machine.ForgetFleet())
 	}
 	return cmd
 }

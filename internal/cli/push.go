@@ -64,9 +64,14 @@ func (a *app) pushCmd() *cobra.Command {
 	return cmd
 }
 
-func addKeyFlag(flags *pflag.FlagSet, file *string) {
-	flags.StringVar(file, "key", "", "sign with the ssh key in `FILE` (default: from pacectl use, or ~/.ssh)")
-	flags.Lookup("key").Annotations = map[string][]string{annotationSigns: {"yes"}}
+// signingKeyFlag replaces --key in a command where that is a machine's key.
+const signingKeyFlag = "signing-key"
+
+func addKeyFlag(flags *pflag.FlagSet, file *string) { addNamedKeyFlag(flags, "key", file) }
+
+func addNamedKeyFlag(flags *pflag.FlagSet, name string, file *string) {
+	flags.StringVar(file, name, "", "sign with the ssh key in `FILE` (default: from pacectl use, or ~/.ssh)")
+	flags.Lookup(name).Annotations = map[string][]string{annotationSigns: {"yes"}}
 }
 
 func addPolicyFlags(flags *pflag.FlagSet, policy *fleetstate.Policy) {

@@ -73,7 +73,7 @@ func (a *app) runFlag(name, arg string) error {
 	case "enroll-list":
 		return a.printEnrollList()
 	case "enroll-approve":
-		return a.done(a.decide(api.Approve, id, key))
+		return a.done(a.approve(joinRequest{ID: id, Key: key}, approval{}))
 	case "enroll-auto-approve":
 		return a.done(a.autoApprove(arg))
 

@@ -104,21 +104,31 @@ func (a *app) setSecret(name string, options secretOptions) error {
 		return err
 	}
 
-	document, err := signed.SignSecret(f.FleetID, name, serial, value, key)
+	request := api.SecretRequest{Now: options.now}
+	recipients := signed.Recipients{Fleet: f.FleetID, Name: name, Serial: serial, To: options.to}
+	if len(options.to) == 0 {
+		recipients.To, err = a.signedRecipients(f, known, name, key.PublicKey())
+	} else {
+		request.Recipients, err = recipients.Sign(key)
+	}
 	if err != nil {
 		return err
 	}
-	done, err := call(a, api.SetSecret, api.SecretRequest{Signed: document, To: options.to, Now: options.now})
-	if err != nil {
+	if request.Signed, err = signed.SignSecret(f.FleetID, name, serial, value, recipients.To, key); err != nil {
 		return err
 	}
 
-	old := findSecret(known, name)
-	secret := fleetstate.Secret{Name: name, To: options.to}
-	if len(secret.To) == 0 {
-		secret.To = old.To
+	done, err := call(a, api.SetSecret, request)
+	if err == nil && len(options.to) > 0 {
+		err = a.rememberRecipients(recipients)
 	}
-	return a.reportDelivery(old, secret, done.Revision)
+	if err != nil {
+		return err
+	}
+	if len(options.to) == 0 {
+		a.note("the secret is still for %s", strings.Join(recipients.To, " "))
+	}
+	return a.reportDelivery(findSecret(known, name), fleetstate.Secret{Name: name, To: recipients.To}, done.Revision)
 }
 
 // serialsToPass returns the serials (signed timestamps) that a secret's new value must exceed. It includes the fleet's

@@ -3,6 +3,7 @@ package cli
 import (
 	"cmp"
 	"context"
+	"maps"
 	"os"
 	"path/filepath"
 	"slices"
@@ -364,6 +365,13 @@ func (a *app) explainCleanUp(t *text, doc api.FleetSigners) {
 		t.line("A removed key signed these secrets, so apply cannot start on their machines: %s.",
 			strings.Join(doc.SetAgain, ", "))
 		t.line("%s", a.hint("Choose a new value for each, then run: pacectl secret set NAME"))
+	}
+	if len(doc.ReviewLabels) > 0 {
+		t.line("A removed key signed these labels. Machines keep them:")
+		for _, label := range slices.Sorted(maps.Keys(doc.ReviewLabels)) {
+			t.line("  %s on %s", label, list(doc.ReviewLabels[label]))
+		}
+		t.line("%s", a.hint("To confirm or correct one, run: pacectl label MACHINES KEY=VALUE"))
 	}
 	if doc.PushAgain {
 		t.line("A removed key signed the fleet's bundle. Machines no longer run its check, and cannot revert to it.")

@@ -180,7 +180,7 @@ func namesNode(cmd *cobra.Command) bool {
 
 // useRememberedKey defaults the --key flag to the key that "pacectl use --key" has saved for the fleet behind a.via.
 func (a *app) useRememberedKey(cmd *cobra.Command) error {
-	flag := cmd.Flags().Lookup("key")
+	flag := cmp.Or(cmd.Flags().Lookup(signingKeyFlag), cmd.Flags().Lookup("key"))
 	signs := flag != nil && flag.Annotations[annotationSigns] != nil
 	a.keyTyped = signs && flag.Changed
 	if !signs || flag.Changed || a.via == "" || actsOnThisMachine(cmd) {

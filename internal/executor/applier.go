@@ -45,11 +45,12 @@ type unpacked struct {
 	signed.Header
 	Signer   string   `json:"signer"` // Header.Key, which JSON leaves out
 	Attempt  int64    `json:"attempt"`
-	Env      []string `json:"env"`
+	Machine  string   `json:"machine"` // id
+	Env      []string `json:"env"`     // without the assigned labels
 	HasCheck bool     `json:"has_check"`
 
-	SecretSigners map[string]string `json:"secret_signers,omitempty"` // fingerprints, by the secret's name
-	ScriptDigests map[string]string `json:"script_digests,omitempty"` // as unpacked, by the script's name
+	Secrets       map[string]secretTerms `json:"secrets,omitempty"`        // by name
+	ScriptDigests map[string]string      `json:"script_digests,omitempty"` // as unpacked, by the script's name
 }
 
 // state is saved before each phase begins, so that the phase can start over after a reboot.
@@ -88,6 +89,7 @@ type applier struct {
 	identityMu      sync.Mutex // held during checkIdentity
 	commands        commands
 	following       sync.Mutex  // held while a signer list changes the keys
+	labeling        sync.Mutex  // held during acceptLabels
 	unsaved         atomic.Bool // the disk has an earlier phase than state, so the root unit must not exit
 
 	mu      sync.Mutex
@@ -303,6 +305,11 @@ func (a *applier) start(_ context.Context, j job, file io.Reader) error {
 		}
 	}
 
+	labels, err := a.acceptLabels(j.Request)
+	if err != nil {
+		return err
+	}
+
 	// This problem is the machine's own, so it must not count as a failure of the bundle.
 	if err := a.home.CheckMount(); err != nil {
 		return err
@@ -313,7 +320,7 @@ func (a *applier) start(_ context.Context, j job, file io.Reader) error {
 		return errors.Join(err, os.RemoveAll(a.path(attempt, "")))
 	}
 
-	serials, err := a.receiveSecrets(attempt, j, old.Secrets)
+	serials, err := a.receiveSecrets(attempt, j, labels.Assigned, old.Secrets)
 	if err != nil {
 		return errors.Join(err, os.RemoveAll(a.path(attempt, "")))
 	}
@@ -321,6 +328,7 @@ func (a *applier) start(_ context.Context, j job, file io.Reader) error {
 	a.removeOldLogs(old.Status, j.Fleet)
 	s := a.newAttempt(old, attempt, header, j.Request)
 	s.Secrets = serials
+	s.Status.Labels = labels
 
 	a.mu.Lock() // This keeps saveAgain from overwriting the new attempt.
 	defer a.mu.Unlock()
@@ -341,13 +349,14 @@ func (a *applier) newAttempt(old state, attempt int64, header signed.Header, req
 		},
 		Newest:          old.Newest,
 		LastGood:        old.LastGood,
-		Trying:          &unpacked{Header: header, Signer: header.Key, Attempt: attempt, Env: request.environment()},
+		Trying:          &unpacked{Header: header, Signer: header.Key, Attempt: attempt, Machine: request.Machine},
 		Soak:            min(request.Soak, MaxSoak),
 		Boot:            a.Power.BootID(),
 		EarlierShutdown: a.Power.Shutdown(),
 		Network:         a.Power.Network(),
 	}
-	s.Trying.SecretSigners = signersOf(request.Secrets)
+	s.Trying.Env = request.unsignedVariables()
+	s.Trying.Secrets = termsOf(request.Secrets)
 	s.Trying.ScriptDigests = a.scriptDigests(s.Trying)
 	s.Trying.HasCheck = a.scriptPath(s.Trying, signed.CheckScript) != ""
 

@@ -7,6 +7,7 @@ import (
 	"io"
 	"os"
 	"path/filepath"
+	"reflect"
 	"syscall"
 	"testing"
 	"testing/synctest"
@@ -56,7 +57,7 @@ func TestResultThatCannotBeSavedIsNoSuccess(t *testing.T) {
 		check(t, os.Rename(record+".old", record))
 		time.Sleep(time.Minute)
 		m.reboot()
-		if after := m.ends(online, executor.Failed, 0); after != failed {
+		if after := m.ends(online, executor.Failed, 0); !reflect.DeepEqual(after, failed) {
 			t.Errorf("after a restart: %+v", after)
 		}
 	})

@@ -6,6 +6,7 @@ import (
 	"context"
 	"io"
 	"path/filepath"
+	"reflect"
 	"strings"
 	"testing"
 	"testing/synctest"
@@ -44,7 +45,7 @@ func TestFailedApplyReverts(t *testing.T) {
 			t.Errorf("%d bytes of output", len(status.Output))
 		}
 		m.reboot()
-		if after := m.ends(online, executor.Failed, 1); after != status {
+		if after := m.ends(online, executor.Failed, 1); !reflect.DeepEqual(after, status) {
 			t.Errorf("after a reboot: %+v", after)
 		}
 		m.applies(good) // older than the failed bundle, but the machine is on it

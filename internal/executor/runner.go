@@ -71,6 +71,8 @@ type Status struct {
 	HasCheck  bool   `json:"has_check"` // Runner.Check has a script to run
 	Unhealthy string `json:"unhealthy"` // why that script fails
 
+	Labels Labels `json:"labels,omitzero"` // when the attempt started
+
 	// The last lines of the scripts that caused Error and Unhealthy. Like Output, they are only for administrators.
 	ErrorLine     string `json:"error_line,omitempty"`
 	UnhealthyLine string `json:"unhealthy_line,omitempty"`
@@ -82,11 +84,13 @@ type Request struct {
 	Fleet       string            `json:"fleet"`   // id of this machine's fleet
 	Machine     string            `json:"machine"` // id of this machine
 	Name        string            `json:"name"`    // $PACE_NAME
-	Labels      map[string]string `json:"labels"`  // $PACE_LABEL_name
+	Labels      map[string]string `json:"labels"`  // those that the machine claims, for $PACE_LABEL_name
 	Provisioned string            `json:"-"`       // a folder that may be missing; $PACE_PROVISIONED is a copy of it
 	Upgrade     string            `json:"upgrade"` // $PACE_UPGRADE, which is empty unless this is a version
 	// Secrets are signed files. Once they are verified, their values appear in $PACE_PROVISIONED/secrets.
 	Secrets []string `json:"secrets,omitempty"`
+	// LabelChanges are signed documents, oldest first. Once they are verified, their labels outrank Labels.
+	LabelChanges []string `json:"label_changes,omitempty"`
 	// GrantID is the leader's id for this attempt, and is optional. If the last attempt had the same id, Start does
 	// nothing and Finish returns its result. Otherwise a bundle that restarts the node would run again and again.
 	GrantID string `json:"grant_id"`

@@ -9,11 +9,9 @@ import (
 	"os"
 	"path/filepath"
 	"runtime"
-	"slices"
 	"strings"
 
 	"pace-node/internal/host/process"
-	"pace-node/internal/limit"
 	"pace-node/internal/signed"
 )
 
@@ -37,28 +35,6 @@ func findScript(folder, name, goos string) string {
 // onlyLooks reports whether the script with this name or file name must be quick, and change nothing.
 func onlyLooks(name string) bool {
 	return strings.HasPrefix(name, signed.CheckScript) || strings.HasPrefix(name, signed.ReadyScript)
-}
-
-var (
-	unsafeInName  = limit.Pattern(`[^A-Za-z0-9_]`)
-	unsafeInValue = limit.Pattern(`^[-.~@+]|[^\pL\pN_.,:@+~-]`)
-	validVersion  = limit.Pattern(`^(\d:)?[0-9A-Za-z]([\w.+~-]{0,62}[0-9A-Za-z])?$`)
-)
-
-// environment returns the request's variables for a script. Their values are not signed, so each becomes a plain
-// word that cannot be a path, an option, or shell or template syntax.
-func (r Request) environment() []string {
-	var env []string
-	set := func(name, value string) {
-		env = append(env, unsafeInName().ReplaceAllString(name, "_")+"="+unsafeInValue().ReplaceAllString(value, "_"))
-	}
-	set("PACE_NAME", r.Name)
-	set("PACE_UPGRADE", validVersion().FindString(r.Upgrade))
-	for name, value := range r.Labels {
-		set("PACE_LABEL_"+name, value)
-	}
-	slices.Sort(env)
-	return env
 }
 
 func (a *applier) scriptPath(b *unpacked, name string) string {
@@ -119,15 +95,17 @@ func (a *applier) runScript(b *unpacked, name string, attempt int64) (string, er
 	ctx, cancel := context.WithTimeout(a.ctx, timeout)
 	defer cancel()
 
-	env := append(slices.Clone(b.Env),
-		"PACE_BUNDLE="+signed.Version(b.Serial), "PACE_PROVISIONED="+a.path(b.Attempt, provisionedDir))
+	env, err := a.environment(b)
+	if err != nil {
+		return "", fmt.Errorf("%s was not run: %w", name, err)
+	}
 	if attempt != 0 {
 		env = append(env, "PACE_REBOOT="+a.path(attempt, rebootFile))
 	}
 
 	out := a.record(b, name)
 	defer out.section.close()
-	err := a.Exec(ctx, script, env, out)
+	err = a.Exec(ctx, script, env, out)
 	if a.ctx.Err() != nil && a.isPending(b, name) {
 		return "", a.ctx.Err() // The next node continues the log.
 	}

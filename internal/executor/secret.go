@@ -8,7 +8,9 @@ import (
 	"maps"
 	"os"
 	"path/filepath"
+	"strings"
 
+	"pace-node/internal/selector"
 	"pace-node/internal/signed"
 	"pace-node/internal/statedir"
 )
@@ -24,7 +26,9 @@ func serialKey(s signed.Secret, fingerprint string) string {
 
 // receiveSecrets verifies an attempt's secrets, and writes them to its provisioned folder. Call it after that folder
 // has its other files. It returns the serials to save. One bad secret stops the attempt: apply must not miss a value.
-func (a *applier) receiveSecrets(attempt int64, j job, seen secretSerials) (secretSerials, error) {
+func (a *applier) receiveSecrets(
+	attempt int64, j job, assigned map[string]string, seen secretSerials,
+) (secretSerials, error) {
 	// The file system decides which names clash. So no other spelling of this name can bring in an unsigned file.
 	folder := filepath.Join(a.path(attempt, provisionedDir), secretsDir)
 	if err := os.Mkdir(folder, 0o700); err != nil {
@@ -45,14 +49,15 @@ func (a *applier) receiveSecrets(attempt int64, j job, seen secretSerials) (secr
 		if err := secret.Authorize(keys, j.Fleet); err != nil {
 			return nil, err
 		}
+		if !selects(secret.To, j.Machine, assigned) {
+			return nil, fmt.Errorf("the secret %s is signed for %.80q, but this machine has accepted other labels; "+
+				"to assign the right ones, run: pacectl label", secret.Name, strings.Join(secret.To, " "))
+		}
 
 		newestOf := func(fingerprint string) int64 { return seen[serialKey(secret, fingerprint)] }
-		minimum, err := a.home.minimumSerial(newestOf)
+		minimum, err := a.newestSerial(keys, newestOf)
 		if err != nil {
 			return nil, err
-		}
-		for _, key := range keys {
-			minimum = max(minimum, newestOf(key.Fingerprint()))
 		}
 		if secret.Serial < minimum {
 			return nil, fmt.Errorf("this machine already had a newer value of the secret %s; "+
@@ -67,15 +72,26 @@ func (a *applier) receiveSecrets(attempt int64, j job, seen secretSerials) (secr
 	return serials, syncFolders(a.path(attempt, provisionedDir))
 }
 
-// signersOf returns the signer of each valid secret, by name.
-func signersOf(secrets []string) map[string]string {
-	signers := map[string]string{}
+// secretTerms says under which conditions scripts may see a secret.
+type secretTerms struct {
+	Signer string   `json:"signer"` // fingerprint
+	To     []string `json:"to"`
+}
+
+// termsOf returns the terms of each valid secret, by name.
+func termsOf(secrets []string) map[string]secretTerms {
+	terms := map[string]secretTerms{}
 	for _, document := range secrets {
 		if secret, err := signed.ReadSecret(document); err == nil {
-			signers[secret.Name] = secret.Signer
+			terms[secret.Name] = secretTerms{Signer: secret.Signer, To: secret.To}
 		}
 	}
-	return signers
+	return terms
+}
+
+// selects reports whether a secret's selector matches this machine. What a machine only claims never counts.
+func selects(to []string, id string, assigned map[string]string) bool {
+	return selector.Matches(to, selector.Machine{ID: id, Labels: assigned})
 }
 
 // withdrawSecrets deletes the secrets of an earlier attempt that the machine no longer holds, or whose signer it no
@@ -85,25 +101,30 @@ func (a *applier) withdrawSecrets(b *unpacked, held []string) error {
 	if b == nil {
 		return nil
 	}
-	folder := filepath.Join(a.path(b.Attempt, provisionedDir), secretsDir)
-	files, err := os.ReadDir(folder)
-	if err != nil && !errors.Is(err, fs.ErrNotExist) {
-		return err
-	}
 	keys, err := a.home.Keys()
 	if err != nil {
 		return err
 	}
 
-	current := signersOf(held)
-	for _, file := range files {
-		signer, known := b.SecretSigners[file.Name()]
-		distrusted := known && signed.IndexKey(keys, signer) < 0
-		if current[file.Name()] != "" && !distrusted {
+	current := termsOf(held)
+	return a.deleteSecrets(b, func(name string, terms secretTerms) bool {
+		_, isHeld := current[name]
+		return !isHeld || signed.IndexKey(keys, terms.Signer) < 0
+	})
+}
+
+// withdrawUnselected deletes the secrets of an attempt that are not meant for a machine with these labels.
+func (a *applier) withdrawUnselected(b *unpacked, assigned map[string]string) error {
+	return a.deleteSecrets(b, func(_ string, terms secretTerms) bool { return !selects(terms.To, b.Machine, assigned) })
+}
+
+func (a *applier) deleteSecrets(b *unpacked, mustGo func(name string, terms secretTerms) bool) error {
+	folder := filepath.Join(a.path(b.Attempt, provisionedDir), secretsDir)
+	for name, terms := range b.Secrets {
+		path := filepath.Join(folder, name)
+		if _, err := os.Lstat(path); errors.Is(err, fs.ErrNotExist) || !mustGo(name, terms) {
 			continue
 		}
-
-		path := filepath.Join(folder, file.Name())
 		if err := errors.Join(os.RemoveAll(path), statedir.SyncFolder(folder)); err != nil {
 			return err
 		}

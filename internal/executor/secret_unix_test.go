@@ -13,9 +13,7 @@ import (
 )
 
 func signSecret(t *testing.T, key bundletest.Key, fleetID, name string, serial int64, value string) string {
-	document, err := signed.SignSecret(fleetID, name, serial, []byte(value), key.Signer)
-	check(t, err)
-	return document
+	return key.Secret(t, fleetID, name, serial, value, "all")
 }
 
 // tracingSecrets returns a bundle that traces each secret as NAME:VALUE.

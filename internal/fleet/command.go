@@ -75,7 +75,7 @@ var kinds = map[Kind]struct {
 	KindCreate:       {toAll, applyCreate},
 	KindApprove:      {toAll, applyApprove},
 	KindAnnounce:     {toAll, editMember(applyAnnounce)},
-	KindLabel:        {toAll, editMember(applyLabel)},
+	KindLabel:        {toAll, applyLabel},
 	KindSetRole:      {toAll, editMember(applySetRole)},
 	KindMoveEndpoint: {toAll, editMember(applyMoveEndpoint)},
 	KindRecover:      {toAll, editMember(applyRecover)},
@@ -161,6 +161,10 @@ type Command struct {
 
 	Distribution string `json:"distribution,omitempty"`
 
+	// Learners get the command without these two.
+	LabelChange *LabelChange `json:"label_change,omitempty"`
+	Again       []string     `json:"again,omitempty"` // ids
+
 	// Incomplete is Past.Incomplete for the push that this one replaces. Only the leader knows who is online.
 	Incomplete bool `json:"incomplete,omitempty"`
 }
@@ -230,6 +234,10 @@ func ForLearners(cmd []byte) (others []byte, subject string) {
 	switch {
 	case err != nil:
 		return EmptyCommand(1), ""
+	case kinds[c.Kind].audience == toAll && (c.LabelChange != nil || c.Again != nil):
+		c.LabelChange = nil
+		c.Again = nil
+		return encodeJSON(c), ""
 	case kinds[c.Kind].audience == toAll:
 		return cmd, ""
 	case kinds[c.Kind].audience == toSubject:

@@ -79,6 +79,7 @@ func applyApprove(ch *change, c *Command) *refusal {
 
 	ch.noteSecrets(&member, nil)
 	ch.put(member)
+	ch.keepLabelChange(c.LabelChange, []string{member.ID})
 	ch.establish()
 	if member.Auto {
 		ch.audit("approve-auto", member.ID, member.Name)

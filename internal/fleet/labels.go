@@ -1,7 +1,6 @@
 package fleet
 
 import (
-	"cmp"
 	"maps"
 	"slices"
 	"strings"
@@ -46,12 +45,60 @@ func MergeLabels(claimed, assigned map[string]string) map[string]string {
 	return merged
 }
 
-// Label assigns labels to a member, and removes the assigned labels with the keys in remove. Other labels stay.
-func Label(id string, assign map[string]string, remove []string, by string, at int64) Command {
-	return Command{Kind: KindLabel, ID: id, Assigned: assign, Unassign: remove, By: by, At: at}
+// MaxLabeled is how many machines one command can label.
+const MaxLabeled = 256
+
+// LabelEdit assigns labels to machines, and removes others. Labels that it does not name stay.
+type LabelEdit struct {
+	Machines []string          `json:"machines"` // ids
+	Assign   map[string]string `json:"assign,omitempty"`
+	Remove   []string          `json:"remove,omitempty"` // keys
 }
 
-func applyLabel(ch *change, c *Command, m *Member) *refusal {
+// Keys returns the keys of the labels that e assigns or removes.
+func (e LabelEdit) Keys() []string { return append(sortedKeys(e.Assign), e.Remove...) }
+
+// Label changes the fleet's copy of the assigned labels. signed is nil in a fleet without a signing key.
+// The machines in again apply their bundle again, even if the fleet's copy of their labels stays the same.
+func Label(edit LabelEdit, signed *LabelChange, again []string, by string, at int64) Command {
+	return Command{
+		Kind: KindLabel, Machines: edit.Machines, Assigned: edit.Assign, Unassign: edit.Remove,
+		LabelChange: signed, Again: again, By: by, At: at,
+	}
+}
+
+func applyLabel(ch *change, c *Command) *refusal {
+	if len(c.Machines) == 0 || len(c.Machines) > MaxLabeled || len(c.Unassign) > maxLabels {
+		return refuse("Split the command.", "a command labels 1 to %d machines, and removes at most %d labels",
+			MaxLabeled, maxLabels)
+	}
+
+	var changed []AuditMachine
+	for _, id := range c.Machines {
+		m, ok := ch.Member(id)
+		if !ok {
+			return unknownMachine(id)
+		}
+		if ch.relabel(&m, c) {
+			changed = append(changed, AuditMachine{ID: id})
+		} else if slices.Contains(c.Again, id) {
+			ch.applyAgain(&m, false)
+		}
+		if r := checkAssigned(m.Assigned); r != nil {
+			return r
+		}
+		ch.put(m)
+	}
+
+	ch.keepLabelChange(c.LabelChange, c.Machines)
+	if len(changed) > 0 {
+		ch.auditMachines("label", "", describeLabeling(c), changed...)
+	}
+	return nil
+}
+
+// relabel gives m the labels of a command, and reports whether that has changed any.
+func (ch *change) relabel(m *Member, c *Command) bool {
 	assigned := map[string]string{}
 	maps.Copy(assigned, m.Assigned)
 	maps.Copy(assigned, c.Assigned)
@@ -59,7 +106,7 @@ func applyLabel(ch *change, c *Command, m *Member) *refusal {
 		delete(assigned, key)
 	}
 	if maps.Equal(assigned, m.Assigned) {
-		return nil
+		return false
 	}
 
 	secrets := ch.SecretsFor(m.ID, m.Assigned)
@@ -68,8 +115,20 @@ func applyLabel(ch *change, c *Command, m *Member) *refusal {
 	ch.noteSecrets(m, secrets)
 	ch.applyAgain(m, false)
 	ch.establish()
-	ch.audit("label", m.ID, cmp.Or(strings.Join(LabelWords(assigned), " "), "none"))
-	return checkAssigned(assigned)
+	return true
+}
+
+// describeLabeling returns the audit log's text for a command that labels machines.
+func describeLabeling(c *Command) string {
+	words := LabelWords(c.Assigned)
+	for _, key := range c.Unassign {
+		words = append(words, key+"-")
+	}
+
+	if c.LabelChange == nil {
+		return "without a signature: " + strings.Join(words, " ")
+	}
+	return "by " + c.LabelChange.Signer + ": " + strings.Join(words, " ")
 }
 
 // applyAgain makes m outdated, if the fleet has a bundle. Learners hold no rollout, so they change nothing.

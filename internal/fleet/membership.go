@@ -115,6 +115,7 @@ func applyRemove(ch *change, c *Command) *refusal {
 
 	ch.abandonAttempt(member)
 	ch.members.delete(ch.members.get(member.ID))
+	ch.dropObsoleteChanges(member.ID)
 	ch.result.Changed |= ChangedRoster
 	ch.auditMachines(string(c.Kind), "", "", AuditMachine{ID: member.ID, Name: member.Name})
 	if c.Kind == KindRemove {

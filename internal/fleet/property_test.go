@@ -34,7 +34,8 @@ func commandsFor(n, variant int, attempt uint64) []Command {
 			{ID: id(n), Attempt: attempt, State: AttemptFailed, Error: text(variant % 2), Unable: "secret"},
 		}, 1),
 		ResumeRollout(), Hold(id(n), variant == 0, by, 1), Reapply(&Member{ID: id(n)}, "secret", true),
-		Label(id(n), labels(3*variant, 1), []string{"00"}, by, 1),
+		Label(LabelEdit{[]string{id(n), id(variant)}, labels(3*variant, 1), []string{"00"}},
+			&LabelChange{Signed: "secret", Writes: []string{"00"}}, []string{id(n)}, by, 1),
 		setSecret(fmt.Sprint("secret", variant%2), int64(variant), id(n), "01=x"), RemoveSecret("secret0", by, 1),
 		dissolve("fleet", "other", k, n, 0),
 	}

@@ -18,6 +18,8 @@ const (
 	// Limits of one secret's selector.
 	maxSelectorWords = 32
 	maxSelectorBytes = 1024
+	// maxRecipients limits Secret.Recipients, in JSON. It leaves room for the largest signature.
+	maxRecipients = 6 << 10
 
 	hintSecrets = "To list the secrets, run: pacectl secret list"
 )
@@ -26,9 +28,11 @@ const (
 type Secret struct {
 	Name string `json:"name"`
 	// To is a selector with only machine ids, assigned labels and "all". See package selector.
-	To     []string `json:"to,omitempty"`
-	Serial int64    `json:"serial"`           // from the signed file
-	Signer string   `json:"signer,omitempty"` // the key's fingerprint
+	To []string `json:"to,omitempty"`
+	// Recipients is To as an operator has typed and signed it. It may be empty. See signed.Recipients.
+	Recipients string `json:"recipients,omitempty"`
+	Serial     int64  `json:"serial"`           // from the signed file
+	Signer     string `json:"signer,omitempty"` // the key's fingerprint
 	// Digest is the SHA-256 of the signed file, in hex. The file has a random salt, so the digest does not reveal the
 	// value.
 	Digest   string `json:"digest,omitempty"`
@@ -70,7 +74,8 @@ func checkSecretName(name string) *refusal {
 }
 
 func (s *Secret) check() *refusal {
-	if len(s.To) > maxSelectorWords || len(strings.Join(s.To, "")) > maxSelectorBytes {
+	if len(s.To) > maxSelectorWords || len(strings.Join(s.To, "")) > maxSelectorBytes ||
+		len(encodeJSON(s.Recipients)) > maxRecipients {
 		return refuse("Assign a label to the machines, and select that.",
 			"a secret's selector has at most %d parts and %d bytes", maxSelectorWords, maxSelectorBytes)
 	}
@@ -134,7 +139,7 @@ func (v *View) SecretsDiffer(m *Member, held map[string]int64) bool {
 	})
 }
 
-// SetSecret adds or replaces a secret. If secret.To is empty, the secret keeps its selector.
+// SetSecret adds or replaces a secret.
 func SetSecret(secret Secret, by string, at int64) Command {
 	return Command{Kind: KindSetSecret, Secret: &secret, By: by, At: at}
 }
@@ -145,15 +150,15 @@ func applySetSecret(ch *change, c *Command) *refusal {
 	}
 	secret := *c.Secret
 	old, known := ch.Secret(secret.Name)
-	if len(secret.To) == 0 {
-		secret.To = old.To
+	if secret.Recipients == "" && slices.Equal(secret.To, old.To) {
+		secret.Recipients = old.Recipients
 	}
 
 	switch r := secret.check(); {
 	case r != nil:
 		return r
 	case len(secret.To) == 0:
-		return refuse("Say which machines get it, such as --to=role=db.", "the secret is new, and selects no machine")
+		return refuse("Say which machines get it, such as --to=role=db.", "the secret selects no machine")
 	case secret.Serial <= old.Serial && !InFuture(old.Serial, c.At):
 		return refuse("Somebody else has just set it. "+hintSecrets,
 			"the value is not newer than the fleet's")

@@ -41,9 +41,9 @@ func TestOnlyAffectedMachinesAwaitSecrets(t *testing.T) {
 
 	must(t, s, Announce(id(2), wire.Announce{Labels: db}), setSecret("a", 1, "role=db"))
 	equal(t, awaiting(), nil)
-	must(t, s, Label(id(1), db, nil, by, 1), Label(id(2), labels(1, 1), nil, by, 1))
+	must(t, s, label(db, id(1)), label(labels(1, 1), id(2)))
 	equal(t, awaiting(), []string{id(1)})
-	must(t, s, setSecret("a", 2))
+	must(t, s, setSecret("a", 2, "role=db"))
 	equal(t, awaiting(), []string{id(1)})
 	must(t, s, setSecret("a", 3, id(2)))
 	equal(t, awaiting(), []string{id(1), id(2)})
@@ -58,7 +58,7 @@ func TestInvalidSecretsAreRefused(t *testing.T) {
 	path := setSecret("b", 1, "x=y")
 	path.Secret.Digest = strings.Repeat("../", 20) + "keys"
 	refused(t, s, path, Command{Kind: KindSetSecret}, RemoveSecret("gone", by, 1), RemoveSecret("never", by, 1),
-		setSecret("a", 5), setSecret("gone", 5, "x=y"), setSecret("gone", 6), setSecret("b", 1),
+		setSecret("a", 5, "x=y"), setSecret("gone", 5, "x=y"), setSecret("gone", 6), setSecret("b", 1),
 		setSecret("b", 1, "online"),
 		setSecret("b", 1, "no id"), setSecret("b", 1, "=y"), setSecret("b", 1, LabelWords(labels(33, 1))...))
 	for _, name := range []string{"", ".", "..", "a/b", `a\b`, "a.", "A", "a:b", "nul", "com1.txt", text(65)} {
@@ -73,7 +73,8 @@ func TestRemovedSecretsMakeRoom(t *testing.T) {
 	}
 	refused(t, s, setSecret("new", 1, "x=y"))
 
-	must(t, s, setSecret("s1", 2), RemoveSecret("s7", by, 1), RemoveSecret("s3", by, 1), setSecret("new", 1, "x=y"))
+	must(t, s, setSecret("s1", 2, "x=y"),
+		RemoveSecret("s7", by, 1), RemoveSecret("s3", by, 1), setSecret("new", 1, "x=y"))
 	restored := restore(t, s.Snapshot()).View()
 	_, first := restored.Secret("s7")
 	_, second := restored.Secret("s3")

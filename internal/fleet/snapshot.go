@@ -23,7 +23,7 @@ const (
 // Errors of Restore, besides ErrFormatNewer.
 var (
 	ErrSnapshot     = errors.New("the snapshot is truncated, damaged or from a different build")
-	ErrSnapshotSize = errors.New("the snapshot is larger than 112 MiB")
+	ErrSnapshotSize = errors.New("the snapshot is larger than 120 MiB")
 )
 
 type snapshotJSON struct {
@@ -37,7 +37,7 @@ type snapshotJSON struct {
 var listLimits = map[string]int{
 	"revoked": maxRevoked, "pre_approved": maxPreApproved, "audit": maxAudit, "invites": MaxInvites,
 	"secrets": MaxSecrets,
-	"signers": maxSignerLists, "machines": MaxMembers,
+	"signers": maxSignerLists, "label_changes": maxLabelChanges, "machines": MaxMembers,
 }
 
 const otherListLimit = 128
@@ -133,6 +133,8 @@ func (v *View) decodeData(line []byte) error {
 		return errors.New("invalid audit entry")
 	case !validSecrets(doc.Secrets):
 		return errors.New("invalid secrets")
+	case !validLabelChanges(doc.LabelChanges):
+		return errors.New("invalid label changes")
 	case !slices.IsSortedFunc(doc.Revoked, compareRevocations):
 		return errors.New("the revoked keys are not sorted")
 	}

@@ -98,7 +98,7 @@ func TestLargestSnapshotFits(t *testing.T) {
 	voter := shared + MaxMembers*len(encodeMember(m)) +
 		maxPreApproved*size(PreApproval{name, key(1), true, escaped(MaxEndpoint), name, math.MinInt64, name}) +
 		MaxInvites*(2*maxAssignedBytes+size(m.Assigned)) +
-		MaxSecrets*size(Secret{name, selector, -1, name, name, 1 << 63}) +
+		MaxSecrets*size(Secret{name, selector, text(maxRecipients), -1, name, name, 1 << 63}) + maxLabelChangeBytes +
 		maxAudit*size(AuditEntry{
 			math.MaxUint64, math.MinInt64, name, name, name, escaped(maxDetail), line,
 			MaxMembers, nil, MaxMembers, "", name,

@@ -38,6 +38,8 @@ type voterData struct {
 	Invites     []Invite      `json:"invites,omitempty"`
 	Rollout     *Rollout      `json:"rollout,omitempty"`
 	Secrets     []Secret      `json:"secrets,omitempty"` // sorted by name
+
+	LabelChanges []*LabelChange `json:"label_changes,omitempty"` // oldest first
 }
 
 type revocation struct {

@@ -5,7 +5,6 @@ import (
 	"context"
 	"encoding/json"
 	"errors"
-	"maps"
 	"slices"
 	"strings"
 	"time"
@@ -13,33 +12,85 @@ import (
 	"pace-node/internal/api"
 	"pace-node/internal/fleet"
 	"pace-node/internal/provision/queue"
+	"pace-node/internal/signed"
 	"pace-node/internal/wire"
 )
 
-// Label assigns labels to a machine, or removes them. After a change, the machine is configured again.
-func (s *Service) Label(ctx context.Context, from api.Sender, r api.LabelRequest) (api.Done, error) {
-	l, before, err := s.leaderFor(ctx, r.ID)
+// GetLabelSigning tells a workstation whether to sign a change of labels, and which serial it must exceed.
+func (s *Service) GetLabelSigning(ctx context.Context, _ api.Sender, q api.LabelQuery) (api.LabelSigning, error) {
+	view := s.node.View()
+	const anyKey = ""
+	required := view.HasSignatures() || s.cfg.Signers.Check(ctx, anyKey) == nil
+	return api.LabelSigning{Required: required, Serial: view.LabelSerial(q.Machines)}, nil
+}
+
+// Label assigns labels to machines, or removes them. After a change, the machines are configured again.
+func (s *Service) Label(ctx context.Context, from api.Sender, r api.LabelRequest) (api.Labeled, error) {
+	l := s.awaitTerm(ctx)
+	if l == nil {
+		return api.Labeled{}, s.node.NotLeader()
+	}
+	edit, change, err := s.InspectLabels(ctx, r)
 	if err != nil {
-		return api.Done{}, err
+		return api.Labeled{}, err
 	}
 
-	command := fleet.Label(r.ID, r.Assign, r.Remove, from.Key.String(), time.Now().Unix())
-	if trial := s.node.View().Try(command); trial.Err != "" {
-		return api.Done{}, api.Refuse(trial.Err, trial.Hint)
+	before := s.node.View()
+	again := slices.DeleteFunc(slices.Clone(edit.Machines), func(id string) bool {
+		return change == nil || s.cfg.Rollout.HasLabels(id)
+	})
+	command := fleet.Label(edit, change, again, from.Key.String(), time.Now().Unix())
+	if trial := before.Try(command); trial.Err != "" {
+		return api.Labeled{}, api.Refuse(trial.Err, trial.Hint)
 	}
 	if err := s.node.Propose(ctx, command); err != nil {
-		return api.Done{}, err
+		return api.Labeled{}, err
 	}
-	l.queueChanged(r.ID)
 
-	after, _ := s.node.View().Member(r.ID)
-	return s.done(s.name(r.ID) + ": " + describeLabels(r, before, after) + "."), nil
+	after := s.node.View()
+	out := api.Labeled{Revision: after.Revision(), Results: map[string]string{}}
+	for _, id := range edit.Machines {
+		l.queueChanged(id)
+		old, _ := before.Member(id)
+		current, _ := after.Member(id)
+		out.Results[id] = s.name(id) + ": " + describeLabels(edit, old, current) + "."
+	}
+	return out, nil
+}
+
+// InspectLabels returns what a request changes, and its signed form, which is nil if it has none.
+// It keeps the fleet's copy equal to what the machines accept. Scripts do not depend on it: root verifies again.
+func (s *Service) InspectLabels(ctx context.Context, r api.LabelRequest) (fleet.LabelEdit, *fleet.LabelChange, error) {
+	view := s.node.View()
+	if r.Signed == "" && view.HasSignatures() {
+		return fleet.LabelEdit{}, nil, api.Refuse("this fleet has a signing key, so labels must be signed",
+			"Run the command again, with --key=FILE.")
+	}
+	if r.Signed == "" {
+		return r.Unsigned, nil, nil
+	}
+
+	change, err := signed.ReadLabelChange(r.Signed)
+	now := time.Now().Unix()
+	switch last := view.LabelSerial(change.Machines); {
+	case err != nil:
+		err = api.Refuse(err.Error(), "Check that pacectl and the node have the same version.")
+	case change.Fleet != view.FleetID():
+		err = api.Refuse("the labels are signed for another fleet", "Assign them again in this fleet.")
+	case fleet.InFuture(change.Serial, now):
+		err = api.RefuseFuture("label change", change.Serial)
+	case change.Serial <= last && !fleet.InFuture(last, now):
+		err = api.Refuse("somebody else has just changed these machines' labels", "Run the command again.")
+	case view.HasSignatures(): // Otherwise, the machines may get the key later.
+		err = s.cfg.Signers.Check(ctx, change.Signer)
+	}
+	return change.LabelEdit, change.Stored(r.Signed), err
 }
 
 // describeLabels says what a request has done to each of its labels: "role web -> db".
-func describeLabels(r api.LabelRequest, before, after fleet.Member) string {
+func describeLabels(edit fleet.LabelEdit, before, after fleet.Member) string {
 	var changes []string
-	for _, key := range slices.Concat(slices.Sorted(maps.Keys(r.Assign)), r.Remove) {
+	for _, key := range edit.Keys() {
 		old := cmp.Or(before.Labels[key], "(none)")
 		current := cmp.Or(after.Labels[key], "(none)")
 

@@ -71,9 +71,9 @@ func (s *Service) inspect(r api.SecretRequest) (fleet.Secret, error) {
 		return fleet.Secret{}, api.RefuseFuture("secret", document.Serial)
 	}
 
-	digest := store.Identify([]byte(r.Signed)).Digest
 	return fleet.Secret{
-		Name: document.Name, To: r.To, Serial: document.Serial, Signer: document.Signer, Digest: digest,
+		Name: document.Name, To: document.To, Recipients: r.Recipients, Serial: document.Serial,
+		Signer: document.Signer, Digest: store.Identify([]byte(r.Signed)).Digest,
 	}, nil
 }
 
@@ -114,7 +114,7 @@ func (s *Service) ListSecrets(context.Context, api.Sender, api.None) (api.Secret
 
 		status := api.SecretStatus{
 			Name: secret.Name, To: secret.To, Serial: secret.Serial, Signer: secret.Signer,
-			Missing: !s.store.Has(fileOf(secret)),
+			Missing: !s.store.Has(fileOf(secret)), Recipients: secret.Recipients,
 		}
 		for m := range view.Members() {
 			if !secret.Selects(m.ID, m.Assigned) {

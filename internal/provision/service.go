@@ -57,6 +57,7 @@ type Rollout interface {
 	Upgrade(ctx context.Context, id, version string) (requested bool, err error)
 	Reapply(ctx context.Context, m fleet.Member, upgrade string, now bool) error
 	OutputTail(ctx context.Context, id string) string
+	HasLabels(id string) bool
 }
 
 // Config configures a Service. No field may be nil.

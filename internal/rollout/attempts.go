@@ -71,7 +71,7 @@ func (l *leader) followAttemptLocked(ctx context.Context, v *fleet.View, m fleet
 	t.order.Attempt = attemptID(v, deployment.Attempt)
 	t.order.Upgrade = deployment.Upgrade
 	t.order.Now = deployment.Now
-	t.order.Labels = m.Assigned
+	t.order.LabelChanges = labelChanges(v, m.ID)
 	t.order.Secrets = secretSerials(v, &m)
 	t.order.HelperFiles = l.node.UsesHelper() && m.Provision.ConfigDigest != "" && deployment.Upgrade == ""
 	t.order.Soak = plan.Soak(v, &m)
@@ -160,6 +160,7 @@ func (l *leader) noteProgress(t *attempt, news api.Progress, err error) (ended b
 
 	c.ended = time.Now()
 	c.lines.note(news)
+	c.noteLabels(news)
 	l.advanceLocked(t, news)
 	return true
 }
@@ -169,6 +170,9 @@ func (l *leader) noteRunningLocked(t *attempt, news api.Progress) {
 	t.heard = time.Now()
 	justStarted := !t.started && news.Phase != executor.Idle
 	t.started = t.started || justStarted
+	if t.started { // The order is repeated until the attempt ends, and these may be large.
+		t.order.LabelChanges = nil
+	}
 	if news.Phase != t.order.Seen {
 		t.order.Seen = news.Phase
 		t.phaseBegan = time.Now()

@@ -57,7 +57,8 @@ type contact struct {
 	attempt  *attempt  // nil unless it has an attempt without a result
 	ended    time.Time // when its last attempt ended
 	lines    lastLines
-	deferral *deferral // never nil
+	deferral *deferral        // never nil
+	labels   *executor.Labels // as the machine last reported them; nil if it has not
 
 	lostAttempt uint64       // the latest attempt whose bundle it has lost
 	losses      limit.Bucket // see lossRate
@@ -313,6 +314,7 @@ func (l *leader) probe(ctx context.Context, v *fleet.View, m fleet.Member) bool 
 				c.stored = ""
 			}
 			c.lines.note(answer.Progress)
+			c.noteLabels(answer.Progress)
 			l.noteAnswerLocked(m.ID, answer)
 
 			// After a restore or a reinstall, the fleet's state still says that the machine has the bundle.

@@ -276,7 +276,7 @@ func (s *Service) start(ctx context.Context, o api.AttemptRequest) error {
 	}
 
 	request.Fleet = s.node.View().FleetID()
-	request.Labels = fleet.MergeLabels(request.Labels, o.Labels)
+	request.LabelChanges = o.LabelChanges
 	request.Machine = s.node.ID()
 	request.GrantID = o.Attempt
 	request.Upgrade = o.Upgrade
@@ -408,6 +408,7 @@ func (s *Service) progressOf(status executor.Status) api.Progress {
 		State:     attemptState(status),
 		Phase:     status.Phase,
 		Serial:    status.Current,
+		Labels:    status.Labels,
 		Unhealthy: status.Unhealthy,
 		Rebooted:  status.Rebooted || (rebooting && s.runner.CanReboot()),
 

@@ -122,9 +122,11 @@ func (s *Service) showHealth(v *fleet.View, facts plan.Facts, step plan.Step) {
 	}
 	detail := "The configuration needs attention on " + api.Plural(count, "machine", "machines")
 	s.cfg.Board.Set(count > 0, conditions.ConfigurationFailing, detail+", such as "+example)
+	s.showLabelMismatches(v)
 }
 
 func (s *Service) clearHealth() {
 	s.cfg.Board.Clear(conditions.RolloutStopped)
 	s.cfg.Board.Clear(conditions.ConfigurationFailing)
+	s.cfg.Board.Clear(conditions.LabelsDiffer)
 }

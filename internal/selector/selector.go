@@ -8,6 +8,8 @@ package selector
 import (
 	"slices"
 	"strings"
+
+	"pace-node/internal/identity"
 )
 
 // Kind is the meaning of one word of a selector.
@@ -52,6 +54,20 @@ func KindOf(word string) Kind {
 
 // IsFilter reports whether a word is a label, a state or "all", and so can select more than one machine.
 func IsFilter(word string) bool { return KindOf(word) != Name }
+
+// MinPrefix is the shortest id prefix that names a machine. A shorter one could be a mistyped name, such as "fee".
+const MinPrefix = 6
+
+// RefersTo reports whether a typed word is a machine's name, its id or a prefix of its id.
+func RefersTo(word, id, name string) bool {
+	isPrefix := len(word) >= MinPrefix && strings.HasPrefix(id, word)
+	return word == id || isPrefix || (strings.EqualFold(word, name) && !LooksLikeID(word))
+}
+
+// LooksLikeID reports whether a word has the form of a generated machine id. Such a word never matches a name.
+// Discovery broadcasts reveal the id of a machine that has yet to join. An attacker could take that id as its name, and
+// get the approval or the labels that were meant for that machine.
+func LooksLikeID(word string) bool { return identity.ValidGeneratedID(strings.ToLower(word)) }
 
 // Matches reports whether the words select m. No words select no machine.
 // A name counts only if it is m's whole id. The caller resolves other names, which may be ambiguous.

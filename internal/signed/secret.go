@@ -29,13 +29,15 @@ type Secret struct {
 	Serial int64  `json:"serial"` // rises with each value of this name
 	Salt   string `json:"salt"`   // random, so that a hash of the signed file helps nobody to guess the value
 	Value  []byte `json:"value"`
+	// To selects the machines that may use the value, by ids, assigned labels or "all".
+	To []string `json:"to"`
 
 	Signer string `json:"-"` // the key's fingerprint; set by ReadSecret
 }
 
 // SignSecret returns the signed file for a value.
-func SignSecret(fleetID, name string, serial int64, value []byte, key ssh.Signer) (string, error) {
-	secret := Secret{Fleet: fleetID, Name: name, Serial: serial, Salt: rand.Text(), Value: value}
+func SignSecret(fleetID, name string, serial int64, value []byte, to []string, key ssh.Signer) (string, error) {
+	secret := Secret{Fleet: fleetID, Name: name, Serial: serial, Salt: rand.Text(), Value: value, To: to}
 	signed, err := SignDocument(SecretNamespace, secret, key)
 	return string(signed), err
 }
@@ -61,4 +63,22 @@ func (s Secret) Authorize(keys []Key, fleetID string) error {
 		return fmt.Errorf("the secret %s is signed for another fleet", s.Name)
 	}
 	return nil
+}
+
+// RecipientsNamespace is for Recipients.
+const RecipientsNamespace Namespace = "pace-recipients"
+
+// Recipients is a secret's selector, as an operator has typed it. A new value keeps the selector, and a workstation
+// must not sign a voter's word for it. The signed value cannot be the proof, because not every operator may read it.
+type Recipients struct {
+	Fleet  string   `json:"fleet"`
+	Name   string   `json:"name"`
+	Serial int64    `json:"serial"`
+	To     []string `json:"to"`
+}
+
+// Sign returns the signed document.
+func (r Recipients) Sign(key ssh.Signer) (string, error) {
+	document, err := SignDocument(RecipientsNamespace, r, key)
+	return string(document), err
 }

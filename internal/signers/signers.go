@@ -374,6 +374,7 @@ func (s *Service) SurveySigners(ctx context.Context, _ api.Sender, _ api.None) (
 			survey.SetAgain = append(survey.SetAgain, secret.Name)
 		}
 	}
+	survey.ReviewLabels = labelsOfRemoved(v, latest)
 
 	var mu sync.Mutex
 	var asking sync.WaitGroup
@@ -426,4 +427,25 @@ func (s *Service) askSigners(ctx context.Context, id, version string) (why strin
 		return ""
 	}
 	return api.ClipReason(api.ReasonOf(err))
+}
+
+// labelsOfRemoved returns the names of the machines for each label that a removed key has assigned or removed.
+func labelsOfRemoved(v *fleet.View, list signed.SignerList) map[string][]string {
+	const maxNames = 4096 // in all, so that the survey fits into one answer
+
+	machines := map[string][]string{}
+	names := 0
+	for m := range v.Members() {
+		for key, signer := range v.LabelSigners(m.ID) {
+			label := key + "-"
+			if value, assigned := m.Assigned[key]; assigned {
+				label = key + "=" + value
+			}
+			if list.Removes(signer) && (names < maxNames || len(machines[label]) == 0) {
+				machines[label] = append(machines[label], api.Word(v.NameOf(m.ID)))
+				names++
+			}
+		}
+	}
+	return machines
 }

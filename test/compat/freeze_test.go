@@ -88,9 +88,11 @@ func (s *site) buildSnapshot() {
 	s.rollOut("first")
 
 	serial := time.Now().Unix()
-	document, err := signed.SignSecret(s.voter.FleetID(), secretName, serial, []byte(secretValue), s.key.Signer)
+	document := s.key.Secret(s.T, s.voter.FleetID(), secretName, serial, secretValue, "role=db")
+	typed := signed.Recipients{Fleet: s.voter.FleetID(), Name: secretName, Serial: serial, To: []string{"role=db"}}
+	recipients, err := typed.Sign(s.key.Signer)
 	s.Must(err)
-	sim.Ask(s.voter, api.SetSecret, api.SecretRequest{Signed: document, To: []string{"role=db"}})
+	sim.Ask(s.voter, api.SetSecret, api.SecretRequest{Signed: document, Recipients: recipients})
 	s.Within(patience, s.lastApplied(s.learner, withSecret("first")), s.upToDate(s.learner))
 
 	lost := s.voter.AddVoter()
@@ -153,6 +155,7 @@ func (s *site) writeInvite(chain signed.Chain) {
 	s.Must(err)
 
 	created.Trust = s.key.Public.Marshal()
+	created.Labels = request.Labels
 	created.Signers = chain.Latest().ID
 	s.write(inviteFile, []byte("PACE_JOIN="+created.Encode()+"\n"))
 }

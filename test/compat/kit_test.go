@@ -192,7 +192,8 @@ func (s *site) followRecovery() {
 
 func (s *site) label(m *sim.Machine, key, value string) {
 	s.Helper()
-	sim.Ask(s.voter, api.Label, api.LabelRequest{ID: m.ID(), Assign: map[string]string{key: value}})
+	change := bundletest.LabelChange(s.voter.FleetID(), m.ID(), time.Now().Unix(), m.ID(), key+"="+value)
+	sim.Ask(s.voter, api.Label, api.LabelRequest{Signed: s.key.Labels(s.T, change)})
 }
 
 func (s *site) trust(m *sim.Machine) *sim.Machine {

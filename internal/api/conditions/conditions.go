@@ -41,6 +41,7 @@ var (
 	AdminEndpointOff          = declare("admin-endpoint-off", Warning, api.ShowPort)
 	RolloutStopped            = declare("rollout-stopped", Warning, "pacectl rollout")
 	ConfigurationFailing      = declare("configuration-failing", Warning, "pacectl rollout")
+	LabelsDiffer              = declare("labels-differ", Warning, "pacectl label MACHINE KEY=VALUE")
 	RemovedSignerTrusted      = declare("removed-signer-trusted", Warning, "pacectl trust --fleet")
 	BundleStoreUnwritable     = declare("bundle-store-unwritable", Warning, "")
 	ProvisioningPaused        = declare("provisioning-paused", Warning, api.SetHelper)

@@ -172,7 +172,7 @@ func (m *Machine) Restore(_ context.Context, file string, passphrase []byte,
 	if err != nil {
 		return api.Done{}, err
 	}
-	if err := m.ForgetIdentity(); err != nil {
+	if err := m.forgetIdentity(); err != nil {
 		return api.Done{}, err
 	}
 

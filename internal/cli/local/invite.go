@@ -25,8 +25,10 @@ func (m *Machine) AcceptInvite(ctx context.Context, inv *invite.Invite) (aboutKe
 	}
 
 	// Check the invite first, so that one that does not fit this machine trusts no key.
+	var isMember bool
 	err = m.withState(func(opt statedir.Options) error {
 		record, _, err := statedir.Peek(dir)
+		isMember = record.Established
 		if errors.Is(err, statedir.ErrEmpty) {
 			err = createStateDir(dir, opt)
 		}
@@ -42,12 +44,35 @@ func (m *Machine) AcceptInvite(ctx context.Context, inv *invite.Invite) (aboutKe
 	if err := executor.Locate(dir).ExpectFleet(inv.Fleet); err != nil {
 		return "", err
 	}
+	if err := m.recordLabels(inv, isMember); err != nil {
+		return "", err
+	}
 	if len(inv.Trust) > 0 {
 		if aboutKey, err = m.trustKey(ctx, inv); err != nil {
 			return "", err
 		}
 	}
 	return aboutKey, m.withState(func(statedir.Options) error { return inv.Save(dir) })
+}
+
+// recordLabels gives root the invite's labels. A member that already trusts a key keeps its labels, because a second
+// invite does not change the fleet's copy either.
+func (m *Machine) recordLabels(inv *invite.Invite, isMember bool) error {
+	return m.withHome(func(home executor.Home) error {
+		if keys, err := home.Keys(); err != nil || (isMember && len(keys) > 0) {
+			return err
+		}
+		return home.ExpectLabels(inv.Labels)
+	})
+}
+
+// withHome calls f with this machine's trusted keys and records, as the account that owns them.
+func (m *Machine) withHome(f func(executor.Home) error) error {
+	home := executor.Locate(m.Config.StateDir)
+	if home.RootUnit {
+		return f(home)
+	}
+	return m.withState(func(statedir.Options) error { return f(home) })
 }
 
 func createStateDir(path string, opt statedir.Options) error {
@@ -70,18 +95,12 @@ func (m *Machine) trustKey(ctx context.Context, inv *invite.Invite) (string, err
 	key := signed.Key{PublicKey: public, Comment: "from an invite"}
 
 	var trusted bool
-	home := executor.Locate(m.Config.StateDir)
-	trust := func(statedir.Options) (err error) {
+	err = m.withHome(func(home executor.Home) (err error) {
 		if trusted, err = home.TrustOnce(ctx, key); err != nil {
 			return err
 		}
 		return home.ExpectSigners(inv.Fleet, inv.Signers)
-	}
-	if home.RootUnit {
-		err = trust(statedir.Options{})
-	} else {
-		err = m.withState(trust)
-	}
+	})
 
 	switch {
 	case err != nil:
@@ -99,7 +118,7 @@ func (m *Machine) AcceptJoinOption(ctx context.Context) error {
 		return nil
 	}
 	inv, err := invite.Parse(m.Config.Join)
-	if err != nil || len(inv.Trust) == 0 {
+	if err != nil || len(inv.Trust)+len(inv.Labels) == 0 {
 		return err
 	}
 

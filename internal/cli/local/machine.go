@@ -155,7 +155,7 @@ func (m *Machine) Reset(context.Context) (api.Done, error) {
 		return api.Done{}, host.WithFix(err, "the node is still running", m.stopHint())
 	}
 	if err == nil {
-		err = m.ForgetIdentity()
+		err = m.forgetIdentity()
 	}
 
 	if archive == "" {
@@ -165,9 +165,19 @@ func (m *Machine) Reset(context.Context) (api.Done, error) {
 		". The next start creates a new one."}, err
 }
 
-// ForgetIdentity deletes the fleet id and machine id that the executor has stored. The executor runs signed code as
-// root, and refuses code for any other fleet or machine until then.
-func (m *Machine) ForgetIdentity() error { return executor.Locate(m.Config.StateDir).ForgetIdentity() }
+// forgetIdentity lets root accept another id for this machine, without the labels of the earlier one.
+func (m *Machine) forgetIdentity() error {
+	return cmp.Or(executor.Locate(m.Config.StateDir).ForgetIdentity(), m.withHome(executor.Home.ForgetLabels))
+}
+
+// ForgetFleet clears what root knows about the fleet that this machine has left. It does nothing for other accounts.
+func (m *Machine) ForgetFleet() error {
+	err := m.withHome(executor.Home.ClearLabels)
+	if errors.Is(err, fs.ErrPermission) || errors.Is(err, ErrSudo) {
+		err = nil
+	}
+	return cmp.Or(executor.Locate(m.Config.StateDir).ForgetIdentity(), err)
+}
 
 // quotePath quotes a path for a message. Unlike strconv.Quote, it does not double the backslashes of Windows.
 func quotePath(path string) string { return strings.ReplaceAll(strconv.Quote(path), `\\`, `\`) }

@@ -30,6 +30,8 @@ type Fleet struct {
 	Key string `json:"key,omitempty"`
 	// Signers is every signed version of the signer list, so that versions that the fleet has lost can be restored.
 	Signers []string `json:"signers,omitempty"`
+	// Recipients has the serial of the last selector that this workstation signed for each secret, by name.
+	Recipients map[string]int64 `json:"recipients,omitempty"`
 }
 
 // InUse returns the hosts that commands go to, in the order in which to try them.

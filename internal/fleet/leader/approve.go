@@ -86,7 +86,24 @@ func (s *Service) Approve(ctx context.Context, _ api.Sender, r api.JoinRef) (api
 				"Try again in a few seconds.")
 		}
 	}
-	return s.changeJoins(ctx, func(j *Joins) (string, error) { return j.approve(ctx, r.ID, r.Key) })
+
+	return s.changeJoins(ctx, func(j *Joins) (string, error) {
+		if r.Labels != nil {
+			edit, change, err := s.InspectLabels(ctx, *r.Labels)
+			if err != nil {
+				return "", err
+			}
+			j.labels.Store(r.Key, firstLabels{assigned: edit.Assign, signed: change})
+			defer j.labels.Delete(r.Key)
+		}
+		return j.approve(ctx, r.ID, r.Key)
+	})
+}
+
+// firstLabels are assigned in the same command that adds a member, so its first apply has them.
+type firstLabels struct {
+	assigned map[string]string
+	signed   *fleet.LabelChange
 }
 
 // Reject refuses a join request.

@@ -29,6 +29,8 @@ type Joins struct {
 
 	// waiting is the set of keys that wait for a decision. The hub reads it under its own lock.
 	waiting atomic.Pointer[map[identity.PublicKey]bool]
+	// labels holds the firstLabels of each key that is being approved. A repeated request may add the member first.
+	labels sync.Map
 
 	mu      sync.Mutex
 	list    *enroll.List
@@ -342,6 +344,11 @@ func (j *Joins) addMember(ctx context.Context, row enroll.Row, auto bool) (err e
 		j.manager.Key.Public().String(), time.Now().Unix(), auto)
 	command.Promote = advance.Promote
 	command.Assigned = v.InviteLabels(row.ID, row.Key, command.At)
+	stored, _ := j.labels.Load(row.Key)
+	if labels, ok := stored.(firstLabels); ok {
+		command.Assigned = labels.assigned
+		command.LabelChange = labels.signed
+	}
 
 	// Try it first. Otherwise a full fleet would write a refusal to its log for each retry.
 	if trial := v.Try(command); trial.Err != "" {

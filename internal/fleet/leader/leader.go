@@ -35,6 +35,8 @@ type Finder interface {
 type Service struct {
 	// BeforeDemotion copies the secrets that only the other voters hold. Set it before Run.
 	BeforeDemotion func(context.Context) error
+	// InspectLabels validates the labels of an approval. Set it before Run.
+	InspectLabels func(context.Context, api.LabelRequest) (fleet.LabelEdit, *fleet.LabelChange, error)
 
 	manager *membership.Manager
 	finder  Finder

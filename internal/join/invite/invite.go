@@ -3,7 +3,8 @@
 // An invite is "pace1-" followed by these bytes in unpadded base64url:
 //
 //	fleet id (16) | secret (16) | u8 count | count × (voter key (32) | u16 length | host:port) |
-//	u16 length | SSH public key | optional: (u16 length | signer list id) | first 4 bytes of the SHA-256 of all that
+//	u16 length | SSH public key | optional: (u16 length | signer list id) |
+//	optional: (u16 length | a line KEY=VALUE for each label) | first 4 bytes of the SHA-256 of all that
 //
 // A later version can add fields before the checksum. This version refuses them, because they may be restrictions.
 // The checksum detects copy mistakes, not tampering. No error of this package quotes the invite.
@@ -64,6 +65,8 @@ type Invite struct {
 	Trust  []byte  // the key that signs bundles, in SSH wire format; empty for none
 	// Signers is the id of a version of the fleet's signer list, in hex; empty for none. It counts only with Trust.
 	Signers string
+	// Labels are what the operator typed. Root records them, so a voter cannot choose a new machine's role.
+	Labels map[string]string
 }
 
 // Encode returns the text that Parse reads. It contains the secret, so never log it.
@@ -83,8 +86,11 @@ func (i *Invite) Encode() string {
 		addField([]byte(v.Endpoint))
 	}
 	addField(i.Trust)
-	if signers, _ := hex.DecodeString(i.Signers); len(signers) > 0 {
+	if signers, _ := hex.DecodeString(i.Signers); len(signers)+len(i.Labels) > 0 {
 		addField(signers)
+	}
+	if len(i.Labels) > 0 {
+		addField([]byte(strings.Join(fleet.LabelWords(i.Labels), "\n")))
 	}
 
 	body := b.BytesOrPanic()
@@ -135,8 +141,9 @@ func decode(body cryptobyte.String) (*Invite, error) {
 		invite.Voters = append(invite.Voters, Voter{Key: key, Endpoint: string(endpoint)})
 	}
 
-	var trust, signers cryptobyte.String
-	complete = body.ReadUint16LengthPrefixed(&trust) && (body.Empty() || body.ReadUint16LengthPrefixed(&signers))
+	var trust, signers, labels cryptobyte.String
+	complete = body.ReadUint16LengthPrefixed(&trust) && (body.Empty() || body.ReadUint16LengthPrefixed(&signers)) &&
+		(body.Empty() || body.ReadUint16LengthPrefixed(&labels))
 	if !complete || (!signers.Empty() && len(signers) != sha256.Size) {
 		return nil, ErrInvalid
 	}
@@ -145,7 +152,21 @@ func decode(body cryptobyte.String) (*Invite, error) {
 	}
 	invite.Trust = trust
 	invite.Signers = hex.EncodeToString(signers)
+	invite.Labels = decodeLabels(string(labels))
 	return &invite, nil
+}
+
+func decodeLabels(lines string) map[string]string {
+	if lines == "" {
+		return nil
+	}
+
+	labels := map[string]string{}
+	for line := range strings.SplitSeq(lines, "\n") {
+		key, value, _ := strings.Cut(line, "=")
+		labels[key] = value
+	}
+	return labels
 }
 
 // pattern matches from the length at which the secret begins, so that a host name such as pace1-web stays readable.
@@ -194,6 +215,7 @@ func (i *Invite) Save(stateDir string) error {
 	stored := *i
 	stored.Trust = nil
 	stored.Signers = ""
+	stored.Labels = nil
 	return statedir.WriteFileAtomic(filepath.Join(stateDir, File), []byte(stored.Encode()), 0o600, func(string) {})
 }
 

@@ -36,8 +36,8 @@ func TestParseDetectsCopyMistakes(t *testing.T) {
 
 func TestAddedFieldAsksForAnUpgrade(t *testing.T) {
 	raw, _ := base64.RawURLEncoding.DecodeString(sample().Encode()[len(prefix):])
-	const noSigners, added = "\x00\x00", "\x00\x01x"
-	for tail, want := range map[string]error{noSigners: nil, noSigners + added: ErrNewer} {
+	const known, added = "\x00\x00\x00\x00", "\x00\x01x" // no signers and no labels
+	for tail, want := range map[string]error{known: nil, known + added: ErrNewer} {
 		body := slices.Concat(raw[:len(raw)-checksumSize], []byte(tail))
 		_, err := Parse(prefix + base64.RawURLEncoding.EncodeToString(append(body, checksum(body)...)))
 		if !errors.Is(err, want) {

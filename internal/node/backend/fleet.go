@@ -78,6 +78,7 @@ func (b *Backend) memberStatus(p *membership.Place, m fleet.Member, facts plan.F
 	}
 	if p.Mode != formation.Learner {
 		rollout.DescribeMachine(p.Fleet, &m, facts, &status)
+		status.LabelMismatch = b.Rollout.LabelMismatch(&m)
 	}
 	return status
 }

@@ -11,6 +11,7 @@ import (
 
 	"golang.org/x/crypto/ssh"
 
+	"pace-node/internal/config"
 	"pace-node/internal/executor"
 	"pace-node/internal/signed"
 	"pace-node/test/bundletest"
@@ -43,8 +44,7 @@ func (l *lab) attackRoot() {
 		job := executor.Request{Fleet: self.Fleet, Machine: self.Machine, Secrets: secrets}
 		return l.callRoot(object{"method": "start", "job": job}, file)
 	}
-	secret, err := signed.SignSecret(self.Fleet, "db-password", serial, []byte("bobs-revenge"), bob.Signer)
-	kit.Must(l.t, err)
+	secret := bob.Secret(l.t, self.Fleet, "db-password", serial, "bobs-revenge", "all")
 
 	run(bob, "/root/by-bob").Contains(l.bob.fingerprint)
 	push(bob).Contains(l.bob.fingerprint)
@@ -52,6 +52,51 @@ func (l *lab) attackRoot() {
 
 	run(alice, "/root/by-alice") // control
 	l.laptop.Until("ls /root/by-*").Prints("/root/by-alice")
+}
+
+// attackLabels tries to give the database another role: as a member of pace-admin, and then straight at root.
+// Bob's key is removed by now. It comes last, because its bundles are newer than the fleet's.
+func (l *lab) attackLabels() {
+	alice := l.alice.key()
+	bob := l.bob.key()
+	node := l.laptop.Node()
+	serial := time.Now().Unix() + 120
+
+	l.voter.Run(`su alice -c "ssh-keygen -q -t ed25519 -N '' -f ~/own"`)
+	l.voter.Try("su alice -c 'pacectl label host3 role=lab'").Fails()
+	l.voter.Try("su alice -c 'pacectl label host3 role=lab --key=/home/alice/own'").Exits(config.ExitRefused)
+	l.bob.isRefused("pacectl label host3 role=lab")
+
+	label := func(key bundletest.Key, serial int64, selector, change string) string {
+		return key.Labels(l.t, bundletest.LabelChange(node.Fleet(), node.ID, serial, selector, change))
+	}
+	start := func(trace string, changes []string, secrets ...string) kit.Result {
+		serial++
+		script := "#!/bin/sh\n" + `echo "$PACE_LABEL_role" $(cat "$PACE_PROVISIONED"/secrets/*) >` + trace +
+			"\nfalse" // After a success, root would wait for the node's network test.
+		file := alice.Bundle(l.t, node.Fleet(), serial, map[string]string{"apply": script})
+		job := executor.Request{
+			Fleet: node.Fleet(), Machine: node.ID, Name: "host3", Labels: map[string]string{"role": "lab"},
+			LabelChanges: changes, Secrets: secrets,
+		}
+		return l.callRoot(object{"method": "start", "job": job}, file)
+	}
+	labSecret := alice.Secret(l.t, node.Fleet(), "lab-key", serial, "for-the-lab", "role=lab")
+
+	start("/root/attacked", nil, labSecret).Contains("lab-key")
+	start("/root/attacked", []string{
+		label(bundletest.NewKey(l.t), serial, "host3", "role=lab"),
+		label(bob, serial, "host3", "role=lab"),
+		label(bob, serial, "host3", "role-"),
+		label(alice, 1, "host3", "role=lab"),     // older than the machine's role
+		label(alice, serial, "lab7", "role=lab"), // a voter has answered that name with this id
+	})
+	l.laptop.Until("grep . /root/attacked").Prints("db")
+
+	// Control, once root is idle again.
+	l.laptop.Until(`grep -q '"phase":"failed"' /var/lib/pace-node-bundle/state.json`)
+	start("/root/control", []string{label(alice, serial, "host3", "role=lab")}, labSecret)
+	l.laptop.Until("grep . /root/control").Prints("lab for-the-lab")
 }
 
 type object = map[string]any

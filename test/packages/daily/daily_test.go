@@ -43,6 +43,7 @@ func TestDailyWork(t *testing.T) {
 	l.step("the laptop returns", l.refuseBob)
 	l.step("a hacked service helps bob", l.attackRoot)
 	l.step("clean up after bob", l.replaceBobsWork)
+	l.step("nobody relabels the database", l.attackLabels)
 }
 
 func (l *lab) step(name string, run func()) {
@@ -191,6 +192,7 @@ func (l *lab) runCommands() {
 }
 
 func (l *lab) moveRole() {
+	l.laptop.Run("cat /root/role").Prints("web") // from the invite
 	l.alice.does("pacectl label host3 role=db")
 	l.laptop.Run("cat /root/role").Prints("db")
 

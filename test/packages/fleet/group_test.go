@@ -15,8 +15,8 @@ func TestGroupChangesTheFleetOnAVoterThatDoesNotLead(t *testing.T) {
 	voter.Run("useradd -G pace-admin op")
 	learner.Run("useradd -G pace-admin op")
 
-	voter.Until("su op -c 'pacectl label host3 role=db'")
-	learner.Try("su op -c 'pacectl label host3 role=web'").Fails()
+	voter.Until("su op -c 'pacectl set enrollment.per-source=63'")
+	learner.Try("su op -c 'pacectl set enrollment.per-source=62'").Fails()
 	learner.Try("su op -c 'pace-node --enroll-auto-approve=1h'").Fails()
-	leader.Run("pacectl machines role=db").Contains("host3")
+	leader.Run("pacectl set | grep enrollment.per-source").Contains("63")
 }

@@ -17,7 +17,7 @@ const (
 	voterMay   = `output own-output last-lines full-audit
 		joins approve reject clear-joins start-auto-approve stop-auto-approve
 		create-invite use-invite revoke-invite admit-learner promote demote remove hand-over set
-		label set-secret remove-secret secrets store-secret-file secret-file
+		label label-signing set-secret remove-secret secrets store-secret-file secret-file
 		run add-signers survey-signers
 		queue queue-entry try-helper reapply reapply-now push pause resume hold release
 		signature files rollback`

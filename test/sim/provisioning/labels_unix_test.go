@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"pace-node/internal/api"
+	"pace-node/internal/fleet"
 	"pace-node/internal/node"
 	"pace-node/internal/provision"
 	"pace-node/internal/provision/queue"
@@ -29,7 +30,8 @@ esac`)
 
 		// The first change ends the deferral, and the second the delay after a success.
 		for _, role := range []string{"db", "mail"} {
-			s.Must(leader.Do(api.Label.With(api.LabelRequest{ID: birch.ID(), Assign: map[string]string{"role": role}})))
+			edit := fleet.LabelEdit{Machines: []string{birch.ID()}, Assign: map[string]string{"role": role}}
+			s.Must(leader.Do(api.Label.With(api.LabelRequest{Unsigned: edit})))
 			s.Within(queue.RestartDelay/2, func() bool { return leader.StatusOf(birch).Awaits == "" })
 
 			text, err := os.ReadFile(helper + ".input")

@@ -56,7 +56,7 @@ func TestSecretIsSetOnAVoterWithAWorkingDisk(t *testing.T) {
 	runWithSecrets(t, 3, 0, func(s *safe) {
 		full := s.leader()
 		obstacle := s.WriteFile(full.Path(statedir.SecretsDir), "")
-		request := api.SecretRequest{Signed: s.signSecret(s.key, "password", first), To: []string{"role=db"}}
+		request := api.SecretRequest{Signed: s.signSecret(s.key, "password", first, "role=db")}
 		_, err := api.SetSecret.Call(s.Context(), s.via(full), request)
 		s.Must(err)
 

@@ -41,7 +41,7 @@ func TestRemovedSignersSecretIsNotDelivered(t *testing.T) {
 		chain := s.nextSigners(nil, s.key, bob, false)
 		s.Must(s.publish(chain))
 		s.wait(time.Minute)
-		request := api.SecretRequest{Signed: s.signSecret(bob, "password", first), To: []string{birch.ID(), "role=db"}}
+		request := api.SecretRequest{Signed: s.signSecret(bob, "password", first, birch.ID(), "role=db")}
 		s.Must(leader.Do(api.SetSecret.With(request)))
 		s.wantSeen(birch, first) // control
 

@@ -1,25 +1,56 @@
 package rollouts
 
 import (
+	"fmt"
+	"os"
 	"slices"
 	"strings"
 	"testing"
 	"time"
 
 	"pace-node/internal/api"
+	"pace-node/internal/config"
+	"pace-node/internal/executor"
+	"pace-node/internal/fleet"
+	"pace-node/internal/fleet/consensus"
 	"pace-node/internal/rollout/plan"
+	"pace-node/internal/signed"
+	"pace-node/internal/statedir"
+	"pace-node/internal/wire"
+	"pace-node/test/bundletest"
 	"pace-node/test/sim"
 )
 
 // assign sets the label role, or removes it if role is empty.
 func (s *site) assign(h *host, role string) {
 	s.Helper()
-	request := api.LabelRequest{ID: h.ID(), Assign: map[string]string{"role": role}}
+	change := "role=" + role
 	if role == "" {
-		request = api.LabelRequest{ID: h.ID(), Remove: []string{"role"}}
+		change = "role-"
 	}
-	s.Must(s.leader().Do(api.Label.With(request)))
+	s.Must(s.leader().Do(api.Label.With(api.LabelRequest{Signed: s.signLabels(s.key, h, change)})))
 }
+
+func (s *site) signLabels(key bundletest.Key, h *host, changes ...string) string {
+	s.labelSerial = signed.NextSerial(time.Now(), s.labelSerial)
+	return key.Labels(s.T, bundletest.LabelChange(s.leader().FleetID(), h.ID(), s.labelSerial, h.ID(), changes...))
+}
+
+// label runs pacectl label, and returns its output.
+func (s *site) label(key bundletest.Key, status int, args ...string) string {
+	s.Helper()
+	return s.wantExit(s.pacectl(append([]string{"label", "--yes", "--key=" + key.File}, args...)...), status)
+}
+
+// wantRole checks the role that the latest apply on h has seen, once h is up to date.
+func (s *site) wantRole(h *host, role string) {
+	s.Helper()
+	s.wantState(plan.UpToDate, h)
+	seen := s.seenBy(h, "PACE_LABEL_role")
+	s.Equal(strings.Join(seen[max(len(seen)-1, 0):], ""), role)
+}
+
+const labelsDiffer = "labels-differ"
 
 // seenBy returns the value of a variable in each apply on h.
 func (s *site) seenBy(h *host, variable string) (values []string) {
@@ -38,6 +69,13 @@ func (s *site) seenBy(h *host, variable string) (values []string) {
 func (s *site) inviteAs(role string) api.NewInvite {
 	request := api.InviteRequest{Seconds: 3600, Uses: 1, Labels: map[string]string{"role": role}}
 	return sim.Ask(s.leader().Machine, api.CreateInvite, request)
+}
+
+// bootInvited starts a machine that has accepted an invite with a role, as "pacectl join" does.
+func (s *site) bootInvited(invite api.NewInvite, role string, options ...sim.Option) *host {
+	h := s.boot(append(options, joinWith(invite.Invite))...)
+	s.Must(executor.Locate(h.Dir).ExpectLabels(map[string]string{"role": role}))
+	return s.trust(h)
 }
 
 func TestAssignedLabelWinsUntilItIsRemoved(t *testing.T) {
@@ -82,7 +120,7 @@ func TestInviteAssignsLabelsUntilTheMachineLeaves(t *testing.T) {
 		leader := s.leader()
 		s.rollOut(v1)
 
-		birch := s.trust(s.boot(role("db"), joinWith(s.inviteAs("web").Invite)))
+		birch := s.bootInvited(s.inviteAs("web"), "web", role("db"))
 		s.wantState(plan.UpToDate, birch)
 		s.Equal(s.seenBy(birch, "PACE_LABEL_role"), []string{"web"})
 
@@ -90,5 +128,168 @@ func TestInviteAssignsLabelsUntilTheMachineLeaves(t *testing.T) {
 		birch.Restart(birch.configure, sim.InvitedBy(leader.Machine))
 		s.Soon(birch.Follows(leader.Machine))
 		s.Equal(len(s.status(birch).Assigned), 0)
+	})
+}
+
+func TestLabelsOfAMachineThatWasOff(t *testing.T) {
+	run(t, 1, 1, func(s *site) {
+		laptop := s.hosts[1]
+		s.rollOut(v1)
+		laptop.Stop()
+		s.wait(time.Minute)
+
+		// The second change selects by a label that the third replaces.
+		s.label(s.key, 0, laptop.Name, "role=db")
+		s.label(s.key, 0, "role=db", "backup=daily")
+		s.label(s.key, 0, "role=db", "role=web")
+		s.leader().Restart(s.hosts[0].configure)
+		laptop.Start()
+		s.wantRole(laptop, "web")
+		s.Equal(s.seenBy(laptop, "PACE_LABEL_backup"), []string{"daily"})
+		s.Equal(s.status(laptop).LabelMismatch == nil, true)
+	})
+}
+
+func TestHackedVoterAndAdminGroupChooseNoRole(t *testing.T) {
+	run(t, 1, 1, func(s *site) {
+		leader, db := s.hosts[0], s.hosts[1]
+		s.rollOut(v1)
+		old := s.signLabels(s.key, db, "role=lab")
+		s.Must(leader.Do(api.Label.With(api.LabelRequest{Signed: old})))
+		s.wantRole(db, "lab") // control
+		s.assign(db, "db")
+		s.wantRole(db, "db")
+
+		toLab := fleet.LabelEdit{Machines: []string{db.ID()}, Assign: map[string]string{"role": "lab"}}
+		forged := s.signLabels(bundletest.NewKey(t), db, "role=lab")
+		for _, request := range []api.LabelRequest{{Unsigned: toLab}, {Signed: forged}, {Signed: old}} {
+			s.Refused(leader.Do(api.Label.With(request)))
+		}
+
+		// A hacked leader skips those checks. It can also answer the name lab7 with the database's id.
+		misled := s.key.Labels(t, bundletest.LabelChange(db.FleetID(), db.ID(), s.labelSerial+1, "lab7", "role=lab"))
+		strip := fleet.LabelEdit{Machines: toLab.Machines, Remove: []string{"role"}}
+		for _, document := range []string{"", forged, old, misled} {
+			for _, edit := range []fleet.LabelEdit{toLab, strip} {
+				change := &fleet.LabelChange{Signed: document, Writes: edit.Keys()}
+				_, err := leader.API().Propose(s.Context(), fleet.Label(edit, change, nil, "", 1))
+				s.Must(err)
+				s.wantRole(db, "db")
+			}
+		}
+		s.Equal(len(s.seenBy(db, "PACE_LABEL_role")), 10)
+		s.until(patience, leader.Reports(labelsDiffer, db.Name, "role=db"))
+	})
+}
+
+func TestRemovedSignersLabelsStayForReview(t *testing.T) {
+	run(t, 1, 2, func(s *site) {
+		leader, db, laptop, bob := s.hosts[0], s.hosts[1], s.hosts[2], bundletest.NewKey(t)
+		chain := s.nextSigners(nil, s.key, bob, false)
+		s.Must(s.publish(chain))
+		s.rollOut(v1)
+		laptop.Stop()
+		s.wait(time.Minute)
+		s.label(bob, 0, db.Name, laptop.Name, "role=db")
+
+		s.Must(s.publish(s.nextSigners(chain, s.key, bob, true)))
+		s.Equal(len(s.survey().ReviewLabels["role=db"]), 2)
+		s.label(bob, config.ExitRefused, db.Name, "role=lab")
+		laptop.Start()
+		s.rollOut(v2)
+		s.Equal(s.seenBy(db, "PACE_LABEL_role"), []string{"db", "db"})
+		s.wantRole(laptop, "")
+		s.until(patience, leader.Reports(labelsDiffer, laptop.Name, bob.Public.Fingerprint()))
+
+		s.label(s.key, 0, db.Name, laptop.Name, "role=db")
+		s.wantRole(laptop, "db")
+		s.Equal(len(s.survey().ReviewLabels), 0)
+		s.until(patience, leader.Clears(labelsDiffer))
+	})
+}
+
+func TestLabelsAfterARestore(t *testing.T) {
+	run(t, 1, 1, func(s *site) {
+		leader, birch := s.hosts[0], s.hosts[1]
+		s.rollOut(v1)
+		s.assign(leader, "mail")
+		s.assign(birch, "web")
+		s.wantState(plan.UpToDate, s.hosts...)
+		record, key, err := statedir.PeekKey(leader.Dir)
+		s.Must(err)
+		backup := &statedir.Backup{Record: record, Seed: key.Seed(), State: leader.View().Snapshot()}
+		s.assign(birch, "db")
+		s.wantRole(birch, "db")
+
+		// The voter comes back with its old state, and without root's record.
+		s.Allow("fleet-recovered-elsewhere")
+		leader.Stop()
+		s.Must(os.RemoveAll(leader.Dir))
+		_, err = statedir.Restore(leader.Dir, statedir.Options{}, backup, func(dir string) error {
+			build := consensus.Build{Dir: dir, NodeID: record.NodeID, FleetID: record.FleetID, Epoch: 1}
+			return build.FromState(backup.State)
+		})
+		s.Must(err)
+		s.trust(leader).Start()
+		s.until(patience, birch.Reports("fleet-recovered-elsewhere"))
+		s.Must(birch.Follow(leader.Machine, leader.Endpoint()))
+		s.rollOut(v2)
+		s.Equal(slices.Contains(s.runsOf("v2")[0].env, "PACE_LABEL_role=db"), true)
+		s.Equal(slices.Contains(s.runsOf("v2")[1].env, "PACE_LABEL_role=mail"), true)
+		s.until(patience, leader.Reports(labelsDiffer, birch.Name, "role=db"))
+
+		s.label(s.key, 0, birch.Name, "role=db")
+		s.until(patience, leader.Clears(labelsDiffer))
+	})
+}
+
+func TestLabelsFromBeforeTheFirstKeyReachNoScript(t *testing.T) {
+	sim.Run(t, func(base *sim.Sim) {
+		s := newSite(base, 1, 0)
+		h := s.hosts[0]
+		s.Must(executor.Locate(h.Dir).Distrust(s.Context(), s.key.Public.Fingerprint()))
+		s.wantExit(s.pacectl("label", h.Name, "role=db"), 0)
+		s.Equal(s.status(h).Assigned["role"], "db")
+
+		s.trust(h)
+		s.rollOut(v1)
+		s.label(s.key, 0, h.Name, "room=b12")
+		s.wantRole(h, "")
+		s.until(patience, h.Reports(labelsDiffer, "no role"))
+
+		s.label(s.key, 0, h.Name, "role=db") // control
+		s.wantRole(h, "db")
+	})
+}
+
+func TestLabelFailsIfTheMachineRefusesIt(t *testing.T) {
+	run(t, 1, 1, func(s *site) {
+		bob := bundletest.NewKey(t)
+		s.Must(executor.Locate(s.leader().Dir).Trust(s.Context(), bob.Public))
+		s.rollOut(v1)
+		s.label(bob, 0, s.hosts[0].Name, "role=db") // control
+		s.Contains(s.label(bob, 1, s.hosts[1].Name, "role=db"), bob.Public.Fingerprint())
+	})
+}
+
+func TestOneCommandLabelsAThousandMachines(t *testing.T) {
+	run(t, 1, 0, func(s *site) {
+		leader := s.leader()
+		for i := range 999 {
+			key := sim.Key(1000 + i).Public()
+			approve := fleet.Approve(key.MachineID(), key, fmt.Sprint(i), "", "", wire.Endpoints{}, 1, "", 1, false)
+			_, err := leader.API().Propose(s.Context(), approve)
+			s.Must(err)
+		}
+		s.label(s.key, 0, "--all", "room=0", "--no-wait")
+		size := len(leader.View().Snapshot())
+
+		s.label(s.key, 0, "--all", "room=1", "--no-wait")
+		for m := range leader.View().Members() {
+			s.Equal(len(leader.View().LabelChanges(m.ID)), 1)
+			s.Equal(m.Assigned["room"], "1")
+		}
+		s.Equal(len(leader.View().Snapshot())-size < 2<<10, true)
+		t.Log("snapshot bytes:", size)
 	})
 }

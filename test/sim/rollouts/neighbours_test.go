@@ -35,7 +35,7 @@ func TestBundleCrossesALinkOnce(t *testing.T) {
 func TestLabelOverridesTheSite(t *testing.T) {
 	run(t, 1, 0, func(s *site) {
 		b := s.addBranch(3)
-		annex := api.LabelRequest{ID: b.learners[2].ID(), Assign: map[string]string{tracker.SiteLabel: "annex"}}
+		annex := api.LabelRequest{Signed: s.signLabels(s.key, b.learners[2], tracker.SiteLabel+"=annex")}
 		s.Must(s.leader().Do(api.Label.With(annex)))
 		s.rollOut(large)
 		b.wantCopies(2, 2.5)

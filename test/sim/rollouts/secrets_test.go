@@ -62,18 +62,20 @@ func (s *safe) read(h *host) error {
 	return nil
 }
 
-func (s *safe) signSecret(key bundletest.Key, name, value string) string {
+// signSecret signs a value. Without a selector, it keeps the secret's present one.
+func (s *safe) signSecret(key bundletest.Key, name, value string, to ...string) string {
+	if old, _ := s.leader().View().Secret(name); len(to) == 0 {
+		to = old.To
+	}
 	s.secretSerial = signed.NextSerial(time.Now(), s.secretSerial)
-	document, err := signed.SignSecret(s.leader().FleetID(), name, s.secretSerial, []byte(value), key.Signer)
-	s.Must(err)
-	return document
+	return key.Secret(s.T, s.leader().FleetID(), name, s.secretSerial, value, to...)
 }
 
 // set sets the password, and returns its signed file.
 func (s *safe) set(value string, to ...string) string {
 	s.Helper()
-	document := s.signSecret(s.key, "password", value)
-	s.Must(s.leader().Do(api.SetSecret.With(api.SecretRequest{Signed: document, To: to})))
+	document := s.signSecret(s.key, "password", value, to...)
+	s.Must(s.leader().Do(api.SetSecret.With(api.SecretRequest{Signed: document})))
 	return document
 }
 
@@ -168,7 +170,7 @@ func TestInvitedMachineHasItsSecretAtTheFirstApply(t *testing.T) {
 		invite := s.inviteAs("db")
 		s.Equal(invite.Secrets, []string{"password"})
 
-		birch := s.trust(s.boot(joinWith(invite.Invite)))
+		birch := s.bootInvited(invite, "db")
 		s.wantSeen(birch, first)
 
 		// Only the last apply's copy stays after leaving.
@@ -219,7 +221,7 @@ func TestLearnerGetsNoSecretByItsClaims(t *testing.T) {
 		fetch := api.GetSecretFile.With(api.SecretDigest{Digest: digest(document)})
 		asLiar := leader.Connect(liar.PrivateKey(), liar.Addr)
 		s.Refused(asLiar.Do(fetch))
-		s.Refused(asLiar.Do(api.Label.With(api.LabelRequest{ID: liar.ID(), Assign: map[string]string{"role": "db"}})))
+		s.Refused(asLiar.Do(api.Label.With(api.LabelRequest{Signed: s.signLabels(s.key, liar, "role=db")})))
 		secret := fleet.Bundle{Digest: digest(document), Size: int64(len(document))}
 		outside := fleet.Bundle{Digest: "../" + statedir.SecretsDir + "/" + secret.Digest, Size: secret.Size}
 		for _, size := range []int{0, 1} { // the list of chunks, and a byte
@@ -306,7 +308,7 @@ func TestMachineThatDistrustsTheSignerWaits(t *testing.T) {
 		leader, birch := s.hosts[0], s.hosts[1]
 		bob := bundletest.NewKey(t)
 		s.Must(executor.Locate(leader.Dir).Trust(s.Context(), bob.Public))
-		request := api.SecretRequest{Signed: s.signSecret(bob, "password", first), To: []string{birch.ID()}}
+		request := api.SecretRequest{Signed: s.signSecret(bob, "password", first, birch.ID())}
 		s.Must(leader.Do(api.SetSecret.With(request)))
 		s.Contains(s.wantState(plan.Blocked, birch), bob.Public.Fingerprint())
 
@@ -382,7 +384,7 @@ func TestLostValueDeletesNothing(t *testing.T) {
 		s.Soon(birch.Follows(leader.Machine))
 		s.Equal(sim.Ask(leader.Machine, api.ListSecrets, api.None{}).Secrets[0].Missing, true)
 
-		other := api.SecretRequest{Signed: s.signSecret(s.key, "other", "x"), To: []string{birch.ID()}}
+		other := api.SecretRequest{Signed: s.signSecret(s.key, "other", "x", birch.ID())}
 		s.Must(leader.Do(api.SetSecret.With(other)))
 		s.wantSeen(birch, first)
 		s.assign(cedar, "db")
@@ -403,7 +405,7 @@ func TestRecoveryOnALearnerDeletesNoSecret(t *testing.T) {
 		s.wait(time.Minute)
 		s.Must(birch.Recover())
 		s.Soon(birch.Leads)
-		other := api.SecretRequest{Signed: s.signSecret(s.key, "other", "x"), To: []string{birch.ID()}}
+		other := api.SecretRequest{Signed: s.signSecret(s.key, "other", "x", birch.ID())}
 		s.Must(birch.Do(api.SetSecret.With(other)))
 		s.push(change{name: "again", apply: s.read})
 		s.wantSeen(birch, first)
@@ -477,8 +479,7 @@ func TestVoterThatLeftHoldsNoSecret(t *testing.T) {
 		s.wantHolders(defector, first)
 		s.Refused(store(defector, s.signSecret(s.key, "password", second)))
 
-		strange, err := signed.SignSecret("strange", "filler", 1, []byte("x"), bundletest.NewKey(t).Signer)
-		s.Must(err)
+		strange := bundletest.NewKey(t).Secret(t, "strange", "filler", 1, "x", "all")
 		s.Refused(store(leader, strange))
 	})
 }

@@ -59,9 +59,8 @@ func TestMachineThatWasOffFollowsTheSigners(t *testing.T) {
 		s.Equal(survey.PushAgain, true)
 		s.Refused(s.upload(s.sign(change{name: "alice"})))
 		setSecret := func(by bundletest.Key) error {
-			document, err := signed.SignSecret(s.leader().FleetID(), "password", s.serial, []byte("x"), by.Signer)
-			s.Must(err)
-			return s.leader().Do(api.SetSecret.With(api.SecretRequest{Signed: document, To: []string{"role=db"}}))
+			document := by.Secret(t, s.leader().FleetID(), "password", s.serial, "x", "role=db")
+			return s.leader().Do(api.SetSecret.With(api.SecretRequest{Signed: document}))
 		}
 		s.Refused(setSecret(alice))
 		s.Must(setSecret(bob)) // control

@@ -31,6 +31,8 @@ type site struct {
 	serial int64        // of the last signed bundle
 	always func()       // checks rules at each tick
 
+	labelSerial int64 // of the last signed label change
+
 	commands []*command // those that have not been seen to exit
 
 	mu      sync.Mutex

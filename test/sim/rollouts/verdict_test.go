@@ -164,7 +164,7 @@ func TestCommandsWaitForTheApplyThatTheyCause(t *testing.T) {
 		s.wantExit(start(commands[0]), 0)
 		s.Must(s.leader().Do(api.Pause.With(api.PauseRequest{})))
 		s.wantExit(start(set), 1)
-		s.wantExit(s.pacectl("label", db.Name, "role=db"), 1)
+		s.label(s.key, 1, db.Name, "role=db")
 	})
 }
 
@@ -194,7 +194,7 @@ func TestCommandsWaitForMachinesThatReconnectToANewLeader(t *testing.T) {
 		s.Cut(sim.Around(db.Machine))
 		leader.Restart(leader.configure)
 		s.Soon(leader.Leads)
-		label := s.startCommand(leader, cli.Env{}, "label", db.Name, "room=b12")
+		label := s.startCommand(leader, cli.Env{}, "label", db.Name, "room=b12", "--key="+s.key.File)
 		s.wait(5 * time.Second)
 		s.Heal()
 		s.wantExit(label, 1)

@@ -1,0 +1,60 @@
+package cli
+
+// Without --to, a new value keeps the secret's selector. A hacked voter could name any selector, so the workstation
+// takes it only from a document that a trusted key has signed.
+
+import (
+	"strings"
+
+	"golang.org/x/crypto/ssh"
+
+	"pace-node/internal/api"
+	"pace-node/internal/cli/workstation"
+	"pace-node/internal/signed"
+)
+
+// signedRecipients returns the selector that an operator last typed for a secret. own is the key that will sign.
+func (a *app) signedRecipients(f *fleet, known *api.SecretList, name string, own ssh.PublicKey) ([]string, error) {
+	stored := filter(known.Secrets, func(s api.SecretStatus) bool { return s.Name == name })
+	if len(stored) == 0 {
+		return nil, refusal("refused-by-rule", "Say which machines get it, such as --to=role=db.",
+			"the secret is new, and selects no machine")
+	}
+	trusted, err := a.trustedSigners(f, own)
+	if err != nil {
+		return nil, err
+	}
+	d, err := workstation.Load()
+	if err != nil {
+		return nil, err
+	}
+
+	var proof signed.Recipients
+	signer, err := signed.VerifyDocument(signed.RecipientsNamespace, []byte(stored[0].Recipients), &proof)
+	isTrusted := err == nil && signed.IndexKey(trusted, signer) >= 0
+	isCurrent := proof.Fleet == f.FleetID && proof.Name == name && proof.Serial >= d.Fleets[f.FleetID].Recipients[name]
+	if isTrusted && isCurrent {
+		return proof.To, nil
+	}
+
+	flags := each(stored[0].To, func(word string) string { return "--to=" + api.Word(word) })
+	return nil, refusal("unverified-recipients",
+		"Say which machines get it. Check this against what you know: "+strings.Join(flags, " "),
+		"nothing was set, because the secret's selector is outdated, or signed with a key that you do not trust")
+}
+
+// rememberRecipients makes this workstation refuse the secret's earlier selectors.
+func (a *app) rememberRecipients(typed signed.Recipients) error {
+	if a.via == "" {
+		return nil
+	}
+	return workstation.Update(func(d *workstation.State) error {
+		known := d.Fleets[typed.Fleet]
+		if known.Recipients == nil {
+			known.Recipients = map[string]int64{}
+		}
+		known.Recipients[typed.Name] = typed.Serial
+		d.Fleets[typed.Fleet] = known
+		return nil
+	})
+}

@@ -1,0 +1,72 @@
+package executor
+
+import (
+	"fmt"
+	"maps"
+	"runtime"
+	"slices"
+	"strings"
+
+	"pace-node/internal/limit"
+	"pace-node/internal/signed"
+)
+
+// This file decides what a script is told about its machine. Every script gets that from applier.environment.
+
+const labelPrefix = "PACE_LABEL_"
+
+var (
+	unsafeInName  = limit.Pattern(`[^A-Za-z0-9_]`)
+	unsafeInValue = limit.Pattern(`^[-.~@+]|[^\pL\pN_.,:@+~-]`)
+	validVersion  = limit.Pattern(`^(\d:)?[0-9A-Za-z]([\w.+~-]{0,62}[0-9A-Za-z])?$`)
+)
+
+// environment returns the variables for a script of b. The script sees the newest assigned labels, even if b is an
+// earlier attempt. So environment also deletes those of b's secrets that were only meant for the earlier labels.
+func (a *applier) environment(b *unpacked) ([]string, error) {
+	record, err := a.home.readLabels()
+	if err != nil {
+		return nil, err
+	}
+	assigned := record.assigned()
+	if err := a.withdrawUnselected(b, assigned); err != nil {
+		return nil, fmt.Errorf("cannot delete a secret of the machine's earlier labels: %w", err)
+	}
+
+	return append(withAssigned(b.Env, assigned),
+		"PACE_BUNDLE="+signed.Version(b.Serial), "PACE_PROVISIONED="+a.path(b.Attempt, provisionedDir)), nil
+}
+
+// unsignedVariables returns the variables that the service and the leader choose.
+func (r Request) unsignedVariables() []string {
+	env := []string{variable("PACE_NAME", r.Name), variable("PACE_UPGRADE", validVersion().FindString(r.Upgrade))}
+	for key, value := range r.Labels {
+		env = append(env, variable(labelPrefix+key, value))
+	}
+	slices.Sort(env)
+	return env
+}
+
+// variable returns NAME=VALUE. The value becomes a plain word: never a path, an option, or shell or template syntax.
+func variable(name, value string) string {
+	return unsafeInName().ReplaceAllString(name, "_") + "=" + unsafeInValue().ReplaceAllString(value, "_")
+}
+
+// withAssigned returns env with the assigned labels. They replace each claimed label that has the same variable.
+func withAssigned(env []string, assigned map[string]string) []string {
+	nameOf := func(entry string) string {
+		name, _, _ := strings.Cut(entry, "=")
+		if runtime.GOOS == "windows" {
+			return strings.ToUpper(name)
+		}
+		return name
+	}
+
+	env = slices.Clone(env)
+	for _, key := range slices.Sorted(maps.Keys(assigned)) {
+		label := variable(labelPrefix+key, assigned[key])
+		env = slices.DeleteFunc(env, func(entry string) bool { return nameOf(entry) == nameOf(label) })
+		env = append(env, label)
+	}
+	return env
+}

@@ -1,0 +1,178 @@
+package executor
+
+import (
+	"errors"
+	"fmt"
+	"io/fs"
+	"maps"
+	"os"
+	"path/filepath"
+
+	"pace-node/internal/signed"
+	"pace-node/internal/statedir"
+)
+
+// Scripts choose what to do by this machine's labels. So root keeps its own record of the assigned ones.
+// Only an invite and signed changes add to it. Only the machine's administrator can clear it.
+
+// labelsFile, in Home.Dir, holds a labelRecord.
+const labelsFile = "labels.json"
+
+// labelRecord is all that root has accepted about this machine's labels.
+type labelRecord struct {
+	Invited map[string]string `json:"invited,omitempty"`
+	Signed  map[string]string `json:"signed,omitempty"` // these outrank Invited; "" is a removed label
+	// Serials has the highest accepted serial by the label's key, and then by the signer's fingerprint.
+	Serials map[string]map[string]int64 `json:"serials,omitempty"`
+}
+
+// assigned returns the labels that the machine has.
+func (r *labelRecord) assigned() map[string]string {
+	labels := map[string]string{}
+	maps.Copy(labels, r.Invited)
+	maps.Copy(labels, r.Signed)
+	maps.DeleteFunc(labels, func(_, value string) bool { return value == "" })
+	return labels
+}
+
+func (h Home) labelsPath() string { return filepath.Join(h.Dir, labelsFile) }
+
+func (h Home) readLabels() (labelRecord, error) {
+	r := labelRecord{Signed: map[string]string{}, Serials: map[string]map[string]int64{}}
+	data, err := os.ReadFile(h.labelsPath())
+	if err == nil {
+		err = statedir.DecodeJSON(data, &r)
+	}
+	if err == nil && (r.Signed == nil || r.Serials == nil) {
+		err = errors.New("it is incomplete")
+	}
+
+	// Starting empty would turn a database into a machine without a role, so a person has to decide that.
+	if err != nil && !errors.Is(err, fs.ErrNotExist) {
+		return labelRecord{}, fmt.Errorf("cannot read %s: %w; delete it, then assign the labels again",
+			h.labelsPath(), err)
+	}
+	return r, nil
+}
+
+// ExpectLabels records the labels of the invite that the administrator has given this machine.
+func (h Home) ExpectLabels(invited map[string]string) error {
+	r, err := h.readLabels()
+	if err != nil || maps.Equal(r.Invited, invited) {
+		return err
+	}
+	r.Invited = invited
+	return h.writeJSON(labelsFile, r)
+}
+
+// ClearLabels removes the assigned labels, after the administrator has taken this machine out of its fleet.
+// The serials stay, so that old changes cannot be replayed if it joins again. It does nothing for other accounts.
+func (h Home) ClearLabels() error {
+	r, err := h.readLabels()
+	if errors.Is(err, fs.ErrPermission) {
+		return nil
+	}
+	if err != nil || len(r.assigned())+len(r.Signed) == 0 {
+		return err
+	}
+	return h.writeJSON(labelsFile, labelRecord{Serials: r.Serials})
+}
+
+// ForgetLabels deletes the whole record, after the administrator has given this machine another id.
+// It does nothing for other accounts.
+func (h Home) ForgetLabels() error {
+	err := statedir.Remove(h.labelsPath())
+	if errors.Is(err, fs.ErrNotExist) || errors.Is(err, fs.ErrPermission) {
+		return nil
+	}
+	return err
+}
+
+// Labels describes root's record, so that the leader can compare it with the fleet's copy.
+type Labels struct {
+	Assigned map[string]string `json:"assigned,omitempty"`
+	Refusal  string            `json:"refusal,omitempty"` // why a change was last refused
+}
+
+// acceptLabels records the request's signed changes, in order. Call it after checkIdentity.
+// A refused change is no error: the machine goes on with the labels that it has.
+func (a *applier) acceptLabels(request Request) (result Labels, err error) {
+	a.labeling.Lock()
+	defer a.labeling.Unlock()
+
+	record, err := a.home.readLabels()
+	if err != nil {
+		return Labels{}, err
+	}
+	keys, err := a.home.Keys()
+	if err != nil {
+		return Labels{}, err
+	}
+
+	self := signed.LabeledMachine{
+		Fleet: request.Fleet, ID: request.Machine, Name: request.Name, Claimed: request.Labels,
+	}
+	changed := false
+	for _, document := range request.LabelChanges {
+		change, refusal := signed.ReadLabelChange(document)
+		news, err := a.newLabelKeys(&record, change, keys)
+		if err != nil {
+			return Labels{}, err
+		}
+		if len(news) > 0 {
+			self.Assigned = record.assigned()
+			refusal = change.Authorize(keys, self)
+		}
+
+		if refusal != nil {
+			result.Refusal = head(signed.OneLine(refusal.Error()), maxError)
+			a.Log.Warn("Refused a label change", "event", "labels-refused", "error", result.Refusal)
+			continue
+		}
+		for _, key := range news {
+			record.set(key, change)
+			changed = true
+		}
+	}
+
+	result.Assigned = record.assigned()
+	if !changed {
+		return result, nil
+	}
+	a.Log.Info("Accepted a label change", "event", "labels-changed", "labels", result.Assigned)
+	return result, a.home.writeJSON(labelsFile, record)
+}
+
+// newLabelKeys returns the keys of the labels for which change is newer than all that root has accepted.
+func (a *applier) newLabelKeys(r *labelRecord, change signed.LabelChange, trusted []signed.Key) ([]string, error) {
+	var news []string
+	for _, key := range change.Keys() {
+		newestOf := func(fingerprint string) int64 { return r.Serials[key][fingerprint] }
+		newest, err := a.newestSerial(trusted, newestOf)
+		if err != nil {
+			return nil, err
+		}
+		if change.Serial > max(newest, newestOf(change.Signer)) {
+			news = append(news, key)
+		}
+	}
+	return news, nil
+}
+
+// newestSerial returns the highest serial that still counts, given the newest one of each key.
+func (a *applier) newestSerial(trusted []signed.Key, newestOf func(fingerprint string) int64) (int64, error) {
+	newest, err := a.home.minimumSerial(newestOf)
+	for _, key := range trusted {
+		newest = max(newest, newestOf(key.Fingerprint()))
+	}
+	return newest, err
+}
+
+// set takes one label from a change.
+func (r *labelRecord) set(key string, change signed.LabelChange) {
+	r.Signed[key] = change.Assign[key]
+	if r.Serials[key] == nil {
+		r.Serials[key] = map[string]int64{}
+	}
+	r.Serials[key][change.Signer] = change.Serial
+}

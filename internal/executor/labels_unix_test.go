@@ -1,0 +1,158 @@
+//go:build unix
+
+package executor_test
+
+import (
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+
+	"pace-node/internal/executor"
+	"pace-node/internal/signed"
+	"pace-node/test/bundletest"
+)
+
+// labeled is the machine db1, with a bundle that traces its role and its secrets.
+type labeled struct {
+	*machine
+	file []byte
+}
+
+func withLabels(t *testing.T, test func(*testing.T, labeled)) {
+	bothWays(t, func(t *testing.T, m *machine) {
+		m.request.Machine = birch.Machine
+		m.request.Name = "db1"
+		test(t, labeled{machine: m, file: m.key.Bundle(t, fleet, 1, files{"apply": m.tracingRole()})})
+	})
+}
+
+func (m *machine) tracingRole(lines ...string) string {
+	return m.script(`${PACE_LABEL_role:-none} $(cat "$PACE_PROVISIONED"/secrets/* 2>/dev/null)`, lines...)
+}
+
+func change(serial int64, selector string, changes ...string) signed.LabelChange {
+	return bundletest.LabelChange(fleet, birch.Machine, serial, selector, changes...)
+}
+
+func (m labeled) signs(serial int64, selector string, changes ...string) string {
+	return m.key.Labels(m.t, change(serial, selector, changes...))
+}
+
+// sees hands root some changes, and checks what apply then sees.
+func (m labeled) sees(want string, documents ...string) executor.Status {
+	m.t.Helper()
+	m.request.LabelChanges = documents
+	status := m.applies(m.file)
+	m.ran(want)
+	return status
+}
+
+// The service's account, like a hacked voter, chooses all that root is given.
+func TestNobodyForgesStripsOrReplaysALabel(t *testing.T) {
+	withLabels(t, func(t *testing.T, m labeled) {
+		old := m.signs(10, "db1", "role=lab")
+		removal := m.signs(15, "db1", "role-")
+		m.sees("lab", old) // control
+		m.sees("db", m.signs(20, "db1", "role=db"))
+		m.reboot()
+
+		next := m.signs(30, "db1", "role=lab")
+		otherFleet := change(30, "all", "role=lab")
+		otherFleet.Fleet = "other"
+		otherMachine := change(30, "all", "role=lab")
+		otherMachine.Machines = []string{"lab7"}
+		otherKind, err := signed.SignDocument(signed.SecretNamespace, change(30, "db1", "role=lab"), m.key.Signer)
+		check(t, err)
+
+		m.request.Labels = map[string]string{"role": "lab", "room": "b12"}
+		status := m.sees("db",
+			old, removal, m.signs(20, "db1", "role=lab"), // replayed, withheld until now, and with a used serial
+			next[:strings.Index(next, "\n")+1], strings.Replace(old, `"serial":10`, `"serial":30`, 1),
+			bundletest.NewKey(t).Labels(t, change(30, "db1", "role=lab")), string(otherKind),
+			m.key.Labels(t, otherFleet), m.key.Labels(t, otherMachine),
+			// A voter has answered these selectors with the database's id.
+			m.signs(30, "lab7", "role=lab"), m.signs(30, "role=lab", "role-"), m.signs(30, "room=b12", "role=lab"))
+		if status.Labels.Assigned["role"] != "db" || status.Labels.Refusal == "" {
+			t.Errorf("the machine reports %+v", status.Labels)
+		}
+		m.sees("db") // stripped
+
+		// Controls: each kind of selector works where it is true.
+		byClaim := change(33, "room=b12", "role=c")
+		byClaim.TrustClaims = true
+		m.sees("b", m.signs(31, "role=db", "role=a"), m.signs(32, "role=a", "role=b"))
+		m.sees("c", m.key.Labels(t, byClaim))
+		m.sees("d", m.signs(34, "failed", "role=d"))
+		m.sees("lab", m.signs(35, "all", "role-")) // The machine's own label counts again.
+	})
+}
+
+func TestClaimCannotShadowAnAssignedLabel(t *testing.T) {
+	m := newMachine(t, "")
+	m.request.Labels = map[string]string{"data_center": "zurich"}
+	check(t, m.home.ExpectLabels(map[string]string{"data-center": "oslo"}))
+	m.applies(m.bundle(1, "$PACE_LABEL_data_center"))
+	m.ran("oslo")
+}
+
+func TestRemovedSignerChangesNoLabel(t *testing.T) {
+	withLabels(t, func(t *testing.T, m labeled) {
+		alice, bob := m.key, bundletest.NewKey(t)
+		both := adds(t, nil, alice, alice, bob)
+		m.follows(both)
+		m.sees("db", bob.Labels(t, change(1<<40, "db1", "role=db"))) // control
+
+		m.follows(removes(t, both, alice, bob))
+		m.sees("db", bob.Labels(t, change(1<<41, "db1", "role=lab")), bob.Labels(t, change(1<<42, "db1", "role-")),
+			m.signs(removedAt-1, "db1", "role=old"))
+		m.sees("web", m.signs(removedAt+1, "db1", "role=web")) // Bob's serial counts only up to his removal.
+	})
+}
+
+func TestOnlyTheAdministratorClearsLabels(t *testing.T) {
+	withLabels(t, func(t *testing.T, m labeled) {
+		invited := map[string]string{"role": "web"}
+		check(t, m.home.ExpectLabels(invited))
+		m.sees("web")
+		db := m.signs(1, "role=web", "role=db")
+		m.sees("db", db)
+		check(t, m.home.ExpectLabels(invited)) // An upgrade may repeat the invite.
+		m.sees("db")
+
+		check(t, m.home.ClearLabels())
+		m.sees("none")
+		check(t, m.home.ExpectLabels(invited))
+		m.sees("web", db) // It has joined again, and the change is from before.
+
+		check(t, os.Truncate(filepath.Join(m.home.Dir, "labels.json"), 10))
+		if m.start(m.file) == nil {
+			t.Fatal("a damaged record counts as no labels")
+		}
+	})
+}
+
+func TestNoScriptSeesAnotherRolesSecret(t *testing.T) {
+	withLabels(t, func(t *testing.T, m labeled) {
+		forDB := m.key.Secret(t, fleet, "password", 1, "for-db", "role=db")
+		forWeb := m.key.Secret(t, fleet, "password", 2, "for-web", "role=web")
+		m.request.Labels = map[string]string{"role": "db"}
+		for _, secret := range []string{forDB, strings.Replace(forDB, "role=db", "all", 1),
+			m.key.Secret(t, fleet, "password", 1, "x", "db1"), m.key.Secret(t, fleet, "password", 1, "x")} {
+			m.request.Secrets = []string{secret}
+			if m.start(m.file) == nil {
+				t.Fatalf("root accepted %s", secret)
+			}
+		}
+
+		m.request.Secrets = []string{forDB}
+		m.sees("db for-db", m.signs(1, "db1", "role=db")) // control
+
+		// The previous apply gets the new role, and so loses the old role's value.
+		m.request.Secrets = []string{forWeb}
+		m.request.LabelChanges = []string{m.signs(2, "db1", "role=web")}
+		check(t, m.start(m.key.Bundle(t, fleet, 2, files{"apply": m.tracingRole("false")})))
+		m.ends(online, executor.Failed, 1)
+		m.ran("web for-web web")
+	})
+}

@@ -1,0 +1,65 @@
+package fleet
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+	"testing"
+)
+
+func label(assign map[string]string, ids ...string) Command {
+	return Label(LabelEdit{Machines: ids, Assign: assign}, nil, nil, by, 1)
+}
+
+// signedLabel returns the command for words such as "role=db backup=daily", which stand for the signed text.
+// The first word selects if it has a question mark, as in "role? backup=daily".
+func signedLabel(words string, ids ...string) Command {
+	edit := LabelEdit{Machines: ids, Assign: map[string]string{}}
+	change := &LabelChange{Signed: words}
+	for word := range strings.FieldsSeq(words) {
+		if key, value, assigns := strings.Cut(word, "="); assigns {
+			edit.Assign[key] = value
+		} else if key, selects := strings.CutSuffix(word, "?"); selects {
+			change.Reads = []string{key}
+		} else {
+			edit.Remove = append(edit.Remove, strings.TrimSuffix(word, "-"))
+		}
+	}
+	change.Writes = edit.Keys()
+	return Label(edit, change, nil, by, 1)
+}
+
+func keptFor(s *State, n int) (texts []string) {
+	for _, change := range s.View().LabelChanges(id(n)) {
+		texts = append(texts, change.Signed)
+	}
+	return texts
+}
+
+func TestOnlyNeededLabelChangesAreKept(t *testing.T) {
+	s := newFleet(t, RoleLearner, RoleLearner)
+	must(t, s, signedLabel("role=old", id(1), id(2)), signedLabel("role=db", id(1)),
+		signedLabel("role? backup=daily", id(1)), signedLabel("role=web", id(1)))
+	equal(t, keptFor(s, 1), []string{"role=db", "role? backup=daily", "role=web"})
+	equal(t, keptFor(s, 2), []string{"role=old"})
+
+	must(t, s, signedLabel("backup-", id(1)), Remove(id(2), by, 1))
+	equal(t, keptFor(s, 1), []string{"role=web", "backup-"})
+	equal(t, len(s.View().data.LabelChanges), 2)
+
+	// Years of changes neither fill the state nor push out the role.
+	for n := range 500 {
+		must(t, s, signedLabel(fmt.Sprint("stage? stage=", n), id(1)), signedLabel(fmt.Sprint("ticket", n, "-"), id(1)))
+	}
+	equal(t, len(keptFor(s, 1)), 2+maxEarlierChanges)
+	equal(t, keptFor(s, 1)[0], "role=web")
+}
+
+func TestOldestLabelChangesMakeRoom(t *testing.T) {
+	s := newFleet(t, RoleLearner)
+	large := &LabelChange{Signed: "old", Machines: []string{id(0)}, Writes: []string{"a"}, Size: maxLabelChangeBytes}
+	s.view.data.LabelChanges = []*LabelChange{large}
+
+	must(t, s, signedLabel("role=db", id(1)))
+	equal(t, slices.Concat(keptFor(s, 0), keptFor(s, 1)), []string{"role=db"})
+}

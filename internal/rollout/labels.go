@@ -1,0 +1,108 @@
+package rollout
+
+import (
+	"fmt"
+	"maps"
+	"slices"
+
+	"pace-node/internal/api"
+	"pace-node/internal/api/conditions"
+	"pace-node/internal/executor"
+	"pace-node/internal/fleet"
+)
+
+// Scripts see the labels that root has accepted, and everything else uses the fleet's copy. The two can differ, as
+// after a restore. So each machine reports its labels, and the leader compares them. It stores nothing.
+
+// Limits of what the leader keeps of one machine's report. An honest machine stays below them.
+const (
+	maxReportedLabels = 32
+	maxReportedBytes  = 2 << 10
+)
+
+// labelChanges returns the signed changes that a machine needs, oldest first.
+func labelChanges(v *fleet.View, id string) (documents []string) {
+	for _, change := range v.LabelChanges(id) {
+		documents = append(documents, change.Signed)
+	}
+	return documents
+}
+
+// noteLabels takes the labels from a machine's answer about an attempt that has ended.
+func (c *contact) noteLabels(news api.Progress) {
+	if !ranScripts(news.State) {
+		return
+	}
+
+	c.labels = &executor.Labels{Assigned: map[string]string{}, Refusal: api.ClipReason(news.Labels.Refusal)}
+	size := 0
+	for _, key := range slices.Sorted(maps.Keys(news.Labels.Assigned)) {
+		value := news.Labels.Assigned[key]
+		if size += len(key) + len(value); size > maxReportedBytes || len(c.labels.Assigned) == maxReportedLabels {
+			break
+		}
+		c.labels.Assigned[key] = value
+	}
+}
+
+func ranScripts(state fleet.AttemptState) bool {
+	return state == fleet.AttemptApplied || state == fleet.AttemptNeedsReboot || state.Failed()
+}
+
+// acceptedLabels returns what m has reported. It returns nil if that is unknown, or a change is still on its way.
+func (s *Service) acceptedLabels(m *fleet.Member) *executor.Labels {
+	l := s.leader.Load()
+	if l == nil || m.Deployment.Again || !ranScripts(m.Deployment.State) {
+		return nil
+	}
+
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if c := l.contacts[m.ID]; c != nil {
+		return c.labels
+	}
+	return nil
+}
+
+// HasLabels reports whether a machine is known to have accepted the labels in the fleet's copy. Only the leader knows.
+func (s *Service) HasLabels(id string) bool {
+	m, _ := s.node.View().Member(id)
+	accepted := s.acceptedLabels(&m)
+	return accepted != nil && maps.Equal(accepted.Assigned, m.Assigned)
+}
+
+// LabelMismatch returns how the labels that m's scripts see differ from the fleet's copy, or nil.
+func (s *Service) LabelMismatch(m *fleet.Member) *api.LabelMismatch {
+	accepted := s.acceptedLabels(m)
+	if accepted == nil || maps.Equal(accepted.Assigned, m.Assigned) {
+		return nil
+	}
+
+	mismatch := &api.LabelMismatch{Accepted: map[string]string{}, Refusal: accepted.Refusal}
+	for _, key := range slices.Sorted(maps.Keys(fleet.MergeLabels(accepted.Assigned, m.Assigned))) {
+		value, has := accepted.Assigned[key]
+		if value == m.Assigned[key] {
+			continue
+		}
+		mismatch.Keys = append(mismatch.Keys, api.Sentence(key))
+		if has {
+			mismatch.Accepted[api.Sentence(key)] = api.Sentence(value)
+		}
+	}
+	return mismatch
+}
+
+// showLabelMismatches raises or clears conditions.LabelsDiffer.
+func (s *Service) showLabelMismatches(v *fleet.View) {
+	count := 0
+	example := ""
+	for m := range v.Members() {
+		if mismatch := s.LabelMismatch(&m); mismatch != nil {
+			count++
+			example = fmt.Sprintf("Scripts on %s see %s", s.name(m.ID), mismatch)
+		}
+	}
+
+	detail := "The labels of " + api.Plural(count, "machine", "machines") + " differ from the fleet's copy. " + example
+	s.cfg.Board.Set(count > 0, conditions.LabelsDiffer, detail)
+}

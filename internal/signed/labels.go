@@ -1,0 +1,103 @@
+package signed
+
+import (
+	"errors"
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+
+	"golang.org/x/crypto/ssh"
+
+	"pace-node/internal/fleet"
+	"pace-node/internal/selector"
+)
+
+// Labels choose what a bundle does on a machine. So an operator signs each change, and root verifies it.
+
+// LabelsNamespace is for a LabelChange.
+const LabelsNamespace Namespace = "pace-labels"
+
+// LabelChange is what "pacectl label" signs. Apart from the ids, it holds only what the operator has typed.
+type LabelChange struct {
+	Fleet  string `json:"fleet"`
+	Serial int64  `json:"serial"` // see NextSerial
+	fleet.LabelEdit
+
+	// Selector has the words that selected the machines. A voter chooses the ids, so each machine checks these too.
+	Selector []string `json:"selector"`
+	// TrustClaims lets the selector match the labels that a machine only claims.
+	TrustClaims bool `json:"trust_claims,omitempty"`
+
+	Signer string `json:"-"` // the key's fingerprint; set by ReadLabelChange
+}
+
+// Sign returns the signed document.
+func (c LabelChange) Sign(key ssh.Signer) (string, error) {
+	document, err := SignDocument(LabelsNamespace, c, key)
+	return string(document), err
+}
+
+// ReadLabelChange verifies the signature of a document. The caller must decide whether it trusts the signer.
+func ReadLabelChange(document string) (c LabelChange, err error) {
+	if len(document) > fleet.MaxSignedLabels {
+		return LabelChange{}, errors.New("a label change is too large")
+	}
+	if c.Signer, err = VerifyDocument(LabelsNamespace, []byte(document), &c); err != nil {
+		return LabelChange{}, fmt.Errorf("a label change is damaged or forged: %w", err)
+	}
+	return c, nil
+}
+
+// LabeledMachine is what a machine knows about itself.
+type LabeledMachine struct {
+	Fleet, ID, Name   string
+	Claimed, Assigned map[string]string
+}
+
+// Authorize returns an error unless one of keys has signed the change for this machine.
+func (c LabelChange) Authorize(keys []Key, m LabeledMachine) error {
+	switch {
+	case IndexKey(keys, c.Signer) < 0:
+		return fmt.Errorf("a label change is signed with %s, which this machine does not trust", c.Signer)
+	case c.Fleet != m.Fleet:
+		return errors.New("a label change is signed for another fleet")
+	case !slices.Contains(c.Machines, m.ID):
+		return errors.New("a label change is signed for other machines")
+	case !c.selects(m):
+		return fmt.Errorf("a label change is signed for %.100q, which does not select this machine",
+			strings.Join(c.Selector, " "))
+	}
+	return nil
+}
+
+func (c LabelChange) selects(m LabeledMachine) bool {
+	words := slices.Clone(c.Selector)
+	for i, word := range words {
+		switch kind := selector.KindOf(word); {
+		case kind == selector.Name && selector.RefersTo(word, m.ID, m.Name):
+			return true
+		case kind == selector.State: // Only the fleet knows a machine's state.
+			words[i] = selector.AllWord
+		}
+	}
+
+	labels := m.Assigned
+	if c.TrustClaims {
+		labels = fleet.MergeLabels(m.Claimed, m.Assigned)
+	}
+	return selector.Matches(words, selector.Machine{ID: m.ID, Labels: labels})
+}
+
+// Stored returns the change as the fleet's state keeps it. document is what ReadLabelChange has read.
+func (c LabelChange) Stored(document string) *fleet.LabelChange {
+	reads := map[string]bool{}
+	for _, word := range c.Selector {
+		if key, _, isLabel := strings.Cut(word, "="); isLabel {
+			reads[key] = true
+		}
+	}
+	return &fleet.LabelChange{
+		Signed: document, Serial: c.Serial, Signer: c.Signer, Writes: c.Keys(), Reads: slices.Sorted(maps.Keys(reads)),
+	}
+}
