@@ -33,6 +33,8 @@ const (
 	ledgerMemory = 24 * time.Hour
 	// keptResults is how many results stay on disk, for a workstation that asks after a restart.
 	keptResults = 32
+	// maskMargin is how much more output is read than kept, so that a secret is masked even if the cut goes through it.
+	maskMargin = 2 * signed.MaxSecret
 )
 
 // ledger lists the commands that have started. It is saved before each start, so nothing runs twice.
@@ -248,7 +250,7 @@ func (a *applier) awaitCommandsAtShutdown() {
 
 func (a *applier) executeCommand(c signed.Command) CommandResult {
 	command := process.Command{
-		Argv: c.Argv, Timeout: c.Timeout, MergeOutput: true, MaxStderr: MaxCommandOutput + 1,
+		Argv: c.Argv, Timeout: c.Timeout, MergeOutput: true, MaxStderr: MaxCommandOutput + maskMargin,
 		ReportLeftovers: true, ReportDaemons: a.home.RootUnit,
 	}
 	if runtime.GOOS == "windows" {
@@ -258,13 +260,16 @@ func (a *applier) executeCommand(c signed.Command) CommandResult {
 		command.Argv = append([]string{"/bin/sh", "-c", `umask 022 && exec "$@"`, "run"}, c.Argv...)
 		command.Dir = "/"
 	}
+	secrets := a.heldValues()
 	ended, err := a.RunProcess(a.ctx, command)
 
 	output := append(ended.Stderr, leftoverNotice(ended)...)
+	cut := max(0, len(output)-MaxCommandOutput)
+	output = process.MaskFrom(output, cut, secrets)
 	result := CommandResult{
 		State:     CommandFailed,
 		Output:    output[max(0, len(output)-MaxCommandOutput):],
-		Truncated: len(output) > MaxCommandOutput,
+		Truncated: cut > 0 || len(output) > MaxCommandOutput,
 	}
 	switch exit, exited := errors.AsType[exitError](ended.Exit); {
 	case err != nil:

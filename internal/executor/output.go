@@ -143,9 +143,10 @@ func wholeCharacters(text []byte) []byte {
 
 // recorder takes what one script prints. It writes the log, and keeps the end for the Status.
 type recorder struct {
-	process.Redactor
-	section *sectionWriter
-	end     endWriter
+	process.Redactor // goes first, because masking could hide the first line of a private key from it
+	masker           *process.Masker
+	section          *sectionWriter
+	end              endWriter
 }
 
 // record starts recording a script of b, in the log of the last attempt.
@@ -161,8 +162,15 @@ func (a *applier) record(b *unpacked, name string) *recorder {
 	}
 
 	r := &recorder{section: a.logOf(s.Status.Attempt, s.Status.Serial).open(step, a.isPending(b, name))}
-	r.To = io.MultiWriter(r.section, &r.end)
+	r.masker = process.NewMasker(io.MultiWriter(r.section, &r.end), a.heldValues())
+	r.To = r.masker
 	return r
+}
+
+// Flush ends the output.
+func (r *recorder) Flush() {
+	r.Redactor.Flush()
+	r.masker.Flush()
 }
 
 // isPending reports whether a script of b was started, and a node has yet to collect its result.

@@ -131,3 +131,19 @@ func (a *applier) deleteSecrets(b *unpacked, mustGo func(name string, terms secr
 	}
 	return nil
 }
+
+// heldValues returns the values of the secrets in all attempts' folders, so that output can mask them.
+// Call it before a script starts, because the script may move the files.
+func (a *applier) heldValues() (values [][]byte) {
+	home := os.DirFS(a.home.Dir)
+	names, _ := fs.Glob(home, "*/"+provisionedDir+"/"+secretsDir+"/*")
+	for _, name := range names {
+		if info, err := fs.Stat(home, name); err != nil || !info.Mode().IsRegular() || info.Size() > signed.MaxSecret {
+			continue // A script has put it there.
+		}
+		if value, err := fs.ReadFile(home, name); err == nil {
+			values = append(values, value)
+		}
+	}
+	return values
+}

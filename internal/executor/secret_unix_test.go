@@ -4,6 +4,7 @@ package executor_test
 
 import (
 	"encoding/base64"
+	"regexp"
 	"strings"
 	"testing"
 
@@ -155,5 +156,33 @@ func TestNoScriptGetsAWithdrawnSecret(t *testing.T) {
 		check(t, m.start(bad))
 		m.ends(online, executor.Failed, 1)
 		m.ran("bad undo-bad good kept")
+	})
+}
+
+func TestOutputMasksSecrets(t *testing.T) {
+	bothWays(t, func(t *testing.T, m *machine) {
+		m.request.Machine = birch.Machine
+		m.request.Secrets = []string{
+			signSecret(t, m.key, fleet, "password", 1, "correct-horse\n"),
+			signSecret(t, m.key, fleet, "config", 1, "user=battery\ntoken=staple\n"),
+		}
+		m.applies(m.bundle(1, "good", `cp "$PACE_PROVISIONED/secrets/password" '`+m.trace+`.copy'`))
+
+		// The new value replaces the old one, which the previous attempt still holds.
+		m.request.Secrets[0] = signSecret(t, m.key, fleet, "password", 2, "another-horse")
+		check(t, m.start(m.bundle(2, "careless", `cd "$PACE_PROVISIONED/secrets"`, "echo visible", "tail -1 config",
+			"cat config '"+m.trace+".copy'", "set -x", `ls "/$(cat password)"`)))
+		status := m.ends(online, executor.Failed, 1)
+		chunk, err := m.Output(t.Context(), executor.OutputQuery{Fleet: fleet})
+		check(t, err)
+		run := m.command("run", "echo visible", "cat '"+m.trace+".copy'")
+		result := m.obeys(m.order(run), birch, executor.CommandSucceeded)
+
+		for _, text := range []string{status.Output + status.ErrorLine, string(chunk.Text), string(result.Output)} {
+			leaks := regexp.MustCompile("horse|battery|staple").MatchString(text)
+			if leaks || !strings.Contains(text, "visible\n[secret]") {
+				t.Errorf("got %q", text)
+			}
+		}
 	})
 }

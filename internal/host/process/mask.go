@@ -1,0 +1,128 @@
+package process
+
+import (
+	"bytes"
+	"io"
+	"slices"
+	"strings"
+)
+
+const (
+	// minMasked is the length of the shortest text that is masked, in bytes. Shorter ones occur in any output.
+	minMasked = 8
+	maskText  = "[secret]"
+)
+
+// Masker replaces secret values in a stream. The result does not depend on how the stream is split into writes.
+// It ignores the errors of To, because a program must not fail for a log.
+type Masker struct {
+	To io.Writer
+
+	texts map[string][][]byte // what to mask, by its first minMasked bytes
+
+	held    []byte // may be the start of a text
+	covered int    // how many of the next bytes belong to a text that has been found
+	inMask  bool   // the last byte was masked
+}
+
+// NewMasker returns a Masker for values that writes to a stream.
+func NewMasker(to io.Writer, values [][]byte) *Masker {
+	m := &Masker{To: to, texts: map[string][][]byte{}}
+	for _, value := range values {
+		for _, text := range printedForms(string(value)) {
+			if len(text) >= minMasked {
+				m.texts[text[:minMasked]] = append(m.texts[text[:minMasked]], []byte(text))
+			}
+		}
+	}
+	return m
+}
+
+// printedForms returns the ways in which a script may print a value without encoding it.
+func printedForms(value string) []string {
+	trimmed := strings.TrimSpace(value)
+	if len(trimmed) < minMasked {
+		return []string{value}
+	}
+
+	forms := []string{
+		trimmed,
+		strings.ReplaceAll(trimmed, "\n", "\r\n"),  // on Windows
+		strings.Join(strings.Fields(trimmed), " "), // as an unquoted shell variable
+		strings.ReplaceAll(trimmed, "'", `'\''`),   // in the trace of bash -x
+	}
+	for line := range strings.Lines(trimmed) {
+		forms = append(forms, strings.TrimSpace(line))
+	}
+	slices.Sort(forms)
+	return slices.Compact(forms)
+}
+
+// Write implements io.Writer.
+func (m *Masker) Write(p []byte) (int, error) {
+	m.pass(append(m.held, p...), m.mayContinue)
+	return len(p), nil
+}
+
+// Flush ends the stream.
+func (m *Masker) Flush() {
+	m.pass(m.held, func([]byte) bool { return false })
+}
+
+// pass masks and writes data. It holds back the rest from the first position at which mustWait is true.
+func (m *Masker) pass(data []byte, mustWait func(rest []byte) bool) {
+	out := make([]byte, 0, len(data))
+	for ; len(data) > 0 && !mustWait(data); data = data[1:] {
+		for _, text := range m.candidates(data) {
+			if bytes.HasPrefix(data, text) {
+				m.covered = max(m.covered, len(text))
+			}
+		}
+
+		switch {
+		case m.covered == 0:
+			out = append(out, data[0])
+		case !m.inMask:
+			out = append(out, maskText...)
+		}
+		m.inMask = m.covered > 0
+		m.covered = max(m.covered-1, 0)
+	}
+
+	m.held = bytes.Clone(data)
+	if len(out) > 0 {
+		_, _ = m.To.Write(out)
+	}
+}
+
+// candidates returns the texts that begin with the same minMasked bytes as data.
+func (m *Masker) candidates(data []byte) [][]byte {
+	return m.texts[string(data[:min(len(data), minMasked)])]
+}
+
+// mayContinue reports whether the next write could complete a text that begins with rest.
+func (m *Masker) mayContinue(rest []byte) bool {
+	continues := func(text []byte) bool { return len(text) > len(rest) && bytes.HasPrefix(text, rest) }
+	if len(rest) >= minMasked {
+		return slices.ContainsFunc(m.candidates(rest), continues)
+	}
+
+	for _, texts := range m.texts {
+		if continues(texts[0]) {
+			return true
+		}
+	}
+	return false
+}
+
+// MaskFrom returns data from an offset on, with the values masked. That includes a value that begins before the offset.
+func MaskFrom(data []byte, offset int, values [][]byte) []byte {
+	m := NewMasker(io.Discard, values)
+	m.pass(data, func(rest []byte) bool { return len(rest) <= len(data)-offset })
+
+	var out bytes.Buffer
+	m.To = &out
+	m.inMask = false
+	m.Flush()
+	return out.Bytes()
+}

@@ -1,0 +1,45 @@
+package process
+
+import (
+	"slices"
+	"strings"
+	"testing"
+)
+
+func TestMaskerHidesValuesInAnySplit(t *testing.T) {
+	var values [][]byte
+	for _, value := range []string{
+		"correct-horse\n", "horse-battery", "correct-horse-staple", "7-bytes", "it's a secret",
+		"user=admin\npin=1\npassword=hunter2\n", "one\ntwo\nthree\n",
+	} {
+		values = append(values, []byte(value))
+	}
+
+	for text, want := range map[string]string{
+		"+ mysql -pcorrect-horse db\n":            "+ mysql -p[secret] db\n",
+		"correct-horse":                           "[secret]",
+		"correct-horse-staple, correct-horse-st":  "[secret], [secret]-st",
+		"correct-horse-battery!":                  "[secret]!",
+		"7-bytes correct-hors":                    "7-bytes correct-hors",
+		`+ echo 'it'\''s a secret'`:               "+ echo '[secret]'",
+		"<user=admin\npin=1\npassword=hunter2\n>": "<[secret]\n>",
+		"line 3: password=hunter2: not found":     "line 3: [secret]: not found",
+		"one\r\ntwo\r\nthree, one two three, one": "[secret], [secret], one",
+	} {
+		for size := 1; size <= len(text); size++ {
+			var out strings.Builder
+			m := NewMasker(&out, values)
+			for piece := range slices.Chunk([]byte(text), size) {
+				m.Write(piece)
+			}
+			m.Flush()
+			if out.String() != want {
+				t.Fatalf("in pieces of %d: got %q, want %q", size, out.String(), want)
+			}
+		}
+	}
+
+	if got := string(MaskFrom([]byte("a correct-horse b"), 5, values)); got != "[secret] b" {
+		t.Errorf("a value that is cut off became %q", got)
+	}
+}
