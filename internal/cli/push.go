@@ -28,7 +28,7 @@ import (
 type pushOptions struct {
 	keyFile string
 	message string
-	exclude []string
+	filter  pack.Filter
 	dryRun  bool
 	yes     bool
 	limits  signed.Limits
@@ -42,13 +42,18 @@ func (a *app) pushCmd() *cobra.Command {
 		Short: "Sign a configuration and roll it out",
 		Long: "Sign a folder that has an apply script. Try it on one machine per system and role, then on all.\n" +
 			"If the folder also has a check script, that must pass after apply, or the machine reverts.\n" +
-			"Files that git ignores are left out.\n" +
+			"Files that git ignores are left out. A pace.yaml in the folder can hold options, such as soak: 5m.\n" +
 			"The exit status is 0 only if every online machine has it, apart from held and skipped ones.\n" +
 			"It is 75 if nothing failed, but a ready script has deferred machines. Those follow by themselves.",
 		Example:     "  pacectl push site --dry-run\n  pacectl push site --via=alder --canary=role=staging --soak=5m",
 		Args:        takes(1, 1),
 		Annotations: handlesVia,
-		RunE:        func(_ *cobra.Command, args []string) error { return a.push(args[0], options) },
+		RunE: func(cmd *cobra.Command, args []string) error {
+			if err := a.loadOptionsFile(args[0], cmd.LocalFlags()); err != nil {
+				return err
+			}
+			return a.push(args[0], options)
+		},
 	}
 
 	flags := cmd.Flags()
@@ -56,7 +61,10 @@ func (a *app) pushCmd() *cobra.Command {
 	addPolicyFlags(flags, &options.policy)
 	flags.BoolVar(&options.dryRun, "dry-run", false, "list what differs from the newest bundle, and push nothing")
 	flags.BoolVar(&options.yes, "yes", false, "push even if the checkout lacks the fleet's commit")
-	flags.StringArrayVar(&options.exclude, "exclude", nil, "leave out the paths that match `PATTERN`; may be repeated")
+	flags.StringArrayVar(&options.filter.Exclude, "exclude", nil,
+		"leave out the paths that match `PATTERN`; may be repeated")
+	flags.StringArrayVar(&options.filter.Include, "include", nil,
+		"pack `PATH` in the folder even if git ignores it; may be repeated")
 	flags.StringVarP(&options.message, "message", "m", "", "describe the push with `TEXT` (default: the commit's)")
 	addDurationFlag(flags, &options.limits.Timeout, "timeout", 0, "give apply `DURATION` to finish (default 30m)")
 	addDurationFlag(flags, &options.limits.CheckTimeout, "check-timeout", 0,
@@ -122,7 +130,7 @@ func (a *app) push(folder string, options pushOptions) error {
 	if options.limits.Timeout < 0 || options.limits.CheckTimeout < 0 {
 		return usageError(pushHint, "a timeout cannot be negative")
 	}
-	packed, err := a.pack(folder, options.exclude)
+	packed, err := a.pack(folder, options.filter)
 	if err != nil {
 		return err
 	}
@@ -211,8 +219,8 @@ func (a *app) explainNoAnswer(err error) error {
 }
 
 // pack packs a folder. If some files cannot be packed, it lists them all.
-func (a *app) pack(folder string, exclude []string) (*pack.Packed, error) {
-	packed, err := pack.Folder(folder, exclude...)
+func (a *app) pack(folder string, filter pack.Filter) (*pack.Packed, error) {
+	packed, err := pack.Folder(folder, filter)
 	if err == nil && len(packed.NoInterpreter) > 0 {
 		err = packed.NoInterpreter
 	}
@@ -250,6 +258,9 @@ func authorName(keyFile string) string {
 func (a *app) printPacked(packed *pack.Packed) {
 	if len(packed.Ignored) > 0 {
 		a.progress("ignored %s", list(packed.Ignored))
+	}
+	if len(packed.Forced) > 0 {
+		a.progress("included %s, which git ignores", list(packed.Forced))
 	}
 	if origin := describeOrigin(packed.Origin); origin != "" {
 		a.progress("packed %s", origin)

@@ -79,11 +79,9 @@ func (o *option) fileValues(node *yaml.Node) (values []string, err error) {
 	}
 
 	for i, item := range items {
-		switch {
-		case item.Kind != yaml.ScalarNode:
-			return nil, errors.New("expected a plain value, not a list, mapping or alias")
-		case item.Tag == "!!null":
-			return nil, errors.New(`the value is missing; write "" for an empty one`)
+		switch err := checkPlain(item); {
+		case err != nil:
+			return nil, err
 		case !isLabelMap:
 			values = append(values, o.splitCommas(item.Value)...)
 		case i%2 == 1: // only this form allows a comma in a label's value
@@ -91,4 +89,47 @@ func (o *option) fileValues(node *yaml.Node) (values []string, err error) {
 		}
 	}
 	return values, nil
+}
+
+func checkPlain(node *yaml.Node) error {
+	switch {
+	case node.Kind != yaml.ScalarNode:
+		return errors.New("expected a plain value, not a list, mapping or alias")
+	case node.Tag == "!!null":
+		return errors.New(`the value is missing; write "" for an empty one`)
+	}
+	return nil
+}
+
+// Entry is one key of a YAML file.
+type Entry struct {
+	Line   int
+	Key    string
+	Values []string // one value, or the items of a list
+}
+
+// ReadEntries parses a YAML mapping whose values are plain, or lists of plain values.
+func ReadEntries(data []byte) ([]Entry, error) {
+	pairs, err := readMapping(data)
+	if err != nil {
+		return nil, err
+	}
+
+	var entries []Entry
+	for pair := range slices.Chunk(pairs, 2) {
+		entry := Entry{Line: pair[0].Line, Key: pair[0].Value}
+		items := pair[1:]
+		if pair[1].Kind == yaml.SequenceNode {
+			items = pair[1].Content
+		}
+
+		for _, item := range items {
+			if err := checkPlain(item); err != nil {
+				return nil, fmt.Errorf("line %d: invalid %s: %w", item.Line, quote(entry.Key), err)
+			}
+			entry.Values = append(entry.Values, item.Value)
+		}
+		entries = append(entries, entry)
+	}
+	return entries, nil
 }

@@ -50,7 +50,7 @@ func Folder(t testing.TB, files map[string]string) string {
 // Bundle returns a signed bundle file. files must include an apply script.
 func (k Key) Bundle(t testing.TB, fleet string, serial int64, files map[string]string) []byte {
 	t.Helper()
-	packed, err := pack.Folder(Folder(t, files))
+	packed, err := pack.Folder(Folder(t, files), pack.Filter{})
 	check(t, err)
 	file, err := signed.Sign(packed.Archive, signed.Header{Fleet: fleet, Serial: serial}, k.Signer)
 	check(t, err)

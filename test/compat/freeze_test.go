@@ -125,7 +125,7 @@ func (s *site) buildLog() (chain signed.Chain) {
 }
 
 func (s *site) sign(name string) []byte {
-	packed, err := pack.Folder(bundletest.Folder(s.T, bundleFiles(name)))
+	packed, err := pack.Folder(bundletest.Folder(s.T, bundleFiles(name)), pack.Filter{})
 	s.Must(err)
 	header := signed.Header{
 		Fleet:  s.voter.FleetID(),

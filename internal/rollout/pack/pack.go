@@ -25,7 +25,8 @@ import (
 type Packed struct {
 	Archive []byte       // a tar.gz; the same files always give the same bytes
 	Origin  fleet.Origin // without the author
-	Ignored []string     // what git ignores or exclude matches; a folder's name ends with a slash
+	Ignored []string     // what git ignores or Exclude matches; a folder's name ends with a slash
+	Forced  []string     // what git ignores, but Include matches
 	Notes   []string     // what the operator may not expect
 
 	// NoInterpreter lists the Unix scripts without a #! line. Folder packs them anyway, so the caller must refuse.
@@ -37,10 +38,10 @@ type Obstacles []string
 
 func (o Obstacles) Error() string { return strings.Join(o, "\n") }
 
-// Folder packs a folder, without .git and without what git ignores. It also leaves out each path that matches a
-// pattern of exclude; see matches. The error is Obstacles if files of the folder are the cause.
-func Folder(folder string, exclude ...string) (*Packed, error) {
-	p := &packer{folder: folder, exclude: exclude, knowsModes: runtime.GOOS != "windows"}
+// Folder packs a folder, without .git and without what git ignores. The filter leaves out more, or less.
+// The error is Obstacles if files of the folder are the cause.
+func Folder(folder string, filter Filter) (*Packed, error) {
+	p := &packer{folder: folder, filter: filter, knowsModes: runtime.GOOS != "windows"}
 	return p.pack()
 }
 
@@ -48,11 +49,12 @@ type packer struct {
 	Packed
 	review
 	folder     string
-	exclude    []string
+	filter     Filter
 	knowsModes bool // this system has Unix file modes
 
 	typed     string          // the folder as the operator named it, with forward slashes
-	matched   map[string]bool // the patterns of exclude that have matched
+	matched   map[string]bool // the patterns of Exclude that have matched
+	included  map[string]bool // the patterns of Include that have matched
 	git       checkout
 	entries   []*tar.Header
 	scripts   signed.Scripts
@@ -88,15 +90,10 @@ func (p *packer) pack() (*Packed, error) {
 func (p *packer) prepare() (err error) {
 	p.typed = path.Clean(filepath.ToSlash(p.folder))
 	p.matched = map[string]bool{}
+	p.included = map[string]bool{}
 	p.startable = map[string]bool{}
-	for i, pattern := range p.exclude {
-		p.exclude[i] = path.Clean(filepath.ToSlash(pattern))
-		if _, err := path.Match(p.exclude[i], ""); err != nil {
-			return fmt.Errorf("%q is not a valid pattern", pattern)
-		}
-		if strings.Contains(pattern, "**") {
-			return fmt.Errorf("%q cannot use **; a pattern without a slash matches in every folder", pattern)
-		}
+	if p.filter, err = p.filter.clean(); err != nil {
+		return err
 	}
 
 	if p.folder, err = realPath(p.folder); err != nil {
@@ -149,7 +146,7 @@ func (p *packer) visit(name string, found fs.DirEntry, err error) error {
 		return nil
 	case found.Name() == ".git": // In a submodule or a worktree, it is a file.
 		return skip(found)
-	case p.excluded(name) || p.git.ignored[name]:
+	case p.leavesOut(name, found.IsDir()):
 		if found.IsDir() {
 			name += "/"
 		}
@@ -183,31 +180,12 @@ func skip(found fs.DirEntry) error {
 	return nil
 }
 
-func (p *packer) excluded(name string) (excluded bool) {
-	for _, pattern := range p.exclude {
-		if p.matches(pattern, name) {
-			p.matched[pattern] = true
-			excluded = true
-		}
-	}
-	return excluded
-}
-
-// matches is path.Match, with two rules of .gitignore: a pattern without a slash matches in every folder, and one that
-// starts with a slash only at the top. A pattern may also start with the folder, as a shell completes it.
-func (p *packer) matches(pattern, name string) bool {
-	lastPart, _ := path.Match(pattern, path.Base(name))
-	fromTop, _ := path.Match(strings.TrimPrefix(pattern, "/"), name)
-	withFolder, _ := path.Match(strings.TrimPrefix(pattern, p.typed+"/"), name)
-	return lastPart || fromTop || withFolder
-}
-
 // noteSurprises says where more or less is left out than the operator may think.
 func (p *packer) noteSurprises() {
 	if p.git.ignoredAsWhole {
 		p.Notes = append(p.Notes, "git ignores this whole folder, so only the .gitignore files inside it count")
 	}
-	for _, pattern := range p.exclude {
+	for _, pattern := range p.filter.Exclude {
 		if !p.matched[pattern] {
 			p.Notes = append(p.Notes, "--exclude="+pattern+" matches nothing")
 		}
@@ -316,6 +294,7 @@ func (p *packer) checkWhole() error {
 		}
 		p.refuse("apply", errors.New(reason))
 	}
+	p.checkIncluded()
 	p.checkNames()
 	return nil
 }

@@ -81,7 +81,7 @@ func entries(t *testing.T, packed *pack.Packed, err error) files {
 // obstacles returns the names of the files that keep a folder from being packed.
 func obstacles(t *testing.T, folder string, exclude ...string) (names []string) {
 	t.Helper()
-	_, err := pack.Folder(folder, exclude...)
+	_, err := pack.Folder(folder, pack.Filter{Exclude: exclude})
 	listed, ok := errors.AsType[pack.Obstacles](err)
 	if !ok {
 		check(t, err)
@@ -95,12 +95,12 @@ func obstacles(t *testing.T, folder string, exclude ...string) (names []string) 
 }
 
 func TestSameFilesGiveTheSameArchive(t *testing.T) {
-	first, err := pack.Folder(bundletest.Folder(t, files{"apply": "x"}))
+	first, err := pack.Folder(bundletest.Folder(t, files{"apply": "x"}), pack.Filter{})
 	check(t, err)
 
 	older := bundletest.Folder(t, files{"apply": "x"})
 	check(t, os.Chtimes(older+"/apply", time.Unix(1, 0), time.Unix(1, 0)))
-	second, err := pack.Folder(older)
+	second, err := pack.Folder(older, pack.Filter{})
 	check(t, err)
 	equal(t, second.Archive, first.Archive)
 }
@@ -111,7 +111,7 @@ func TestModesFoldersAndLinksAreKept(t *testing.T) {
 		chmod 600 private/a; ln -s ../b private/up; ln -s private into; ln -s "$(pwd -P)/b" private/absolute
 		ln -s later dangling`)
 
-	packed, err := pack.Folder(folder)
+	packed, err := pack.Folder(folder, pack.Filter{})
 	equal(t, entries(t, packed, err), files{
 		"apply": "744", "b": "440", "shared": "644", "empty": "700", "private": "700", "private/a": "600",
 		"private/up": "-> ../b", "private/absolute": "-> ../b", "into": "-> private", "dangling": "-> later",
@@ -140,7 +140,7 @@ func TestCheckoutLeavesOutWhatGitIgnores(t *testing.T) {
 		(cd module; git init -q; echo token >.gitignore; touch token code); git rev-parse HEAD`)
 	t.Setenv("GIT_DIR", t.TempDir()) // as in a git hook
 
-	packed, err := pack.Folder(top + "/site")
+	packed, err := pack.Folder(top+"/site", pack.Filter{})
 	equal(t, entries(t, packed, err), files{
 		"apply": "744", "kept.log": "644", "new": "755", "new/file": "644",
 		"module": "755", "module/.gitignore": "644", "module/code": "644",
@@ -150,7 +150,7 @@ func TestCheckoutLeavesOutWhatGitIgnores(t *testing.T) {
 		[]any{commit, "tune nginx", true})
 
 	shell(t, top, "rm -r site/new site/module; touch elsewhere")
-	packed, err = pack.Folder(top + "/site")
+	packed, err = pack.Folder(top+"/site", pack.Filter{})
 	check(t, err)
 	equal(t, packed.Origin.Uncommitted, false)
 }
@@ -160,16 +160,16 @@ func TestIgnoreRulesWithoutACheckout(t *testing.T) {
 	shell(t, top, `mkdir -p copy repo/build; touch copy/apply copy/.env repo/build/apply
 		echo .env >copy/.gitignore; cd repo; git init -q; echo build >.gitignore`)
 
-	packed, err := pack.Folder(top + "/copy")
+	packed, err := pack.Folder(top+"/copy", pack.Filter{})
 	equal(t, entries(t, packed, err), files{"apply": "744", ".gitignore": "644"})
 
 	// A generated folder is ignored as a whole, and is still what the operator means.
-	packed, err = pack.Folder(top + "/repo/build")
+	packed, err = pack.Folder(top+"/repo/build", pack.Filter{})
 	equal(t, entries(t, packed, err), files{"apply": "744"})
 	equal(t, len(packed.Notes), 1)
 
 	shell(t, top, "mkdir outer; touch outer/apply outer/.env; mv copy outer")
-	packed, err = pack.Folder(top + "/outer")
+	packed, err = pack.Folder(top+"/outer", pack.Filter{})
 	check(t, err)
 	equal(t, packed.Ignored, []string{"copy/.env"})
 }
@@ -181,7 +181,7 @@ func TestWorkingDirectoryMayBeALink(t *testing.T) {
 	t.Chdir(top + "/short")
 
 	for _, folder := range []string{".", "../site", top + "/short/"} {
-		packed, err := pack.Folder(folder)
+		packed, err := pack.Folder(folder, pack.Filter{})
 		equal(t, entries(t, packed, err), files{"apply": "744"})
 	}
 }
@@ -194,14 +194,36 @@ func TestExcludeMatchesWhatPeopleType(t *testing.T) {
 		"token": {"app/token", "token"}, "/token": {"token"}, "*/token": {"app/token"},
 		"site/token": {"token"}, "./site/app/": {"app/"}, "tokn": nil,
 	} {
-		packed, err := pack.Folder("./site/", pattern)
+		packed, err := pack.Folder("./site/", pack.Filter{Exclude: []string{pattern}})
 		check(t, err)
 		equal(t, packed.Ignored, want)
 		equal(t, len(packed.Notes) > 0, want == nil)
 	}
 
-	if _, err := pack.Folder("site", "**/token"); err == nil {
+	if _, err := pack.Folder("site", pack.Filter{Exclude: []string{"**/token"}}); err == nil {
 		t.Error("** was accepted, but it matches at only one depth")
+	}
+}
+
+func TestIncludePacksWhatGitIgnores(t *testing.T) {
+	folder := t.TempDir()
+	shell(t, folder, `git init -q; printf '.env\n/cache\n/roles/galaxy.*\n' >.git/info/exclude
+		mkdir -p roles/own roles/galaxy.nginx/tests cache/collections cache/tmp
+		touch apply .env roles/own/.env roles/own/main roles/galaxy.nginx/main cache/collections/a cache/token`)
+
+	filter := pack.Filter{Include: []string{"roles/galaxy.*", "./cache/collections/"}, Exclude: []string{"tests"}}
+	packed, err := pack.Folder(folder, filter)
+	equal(t, entries(t, packed, err), files{
+		"apply": "744", "cache": "755", "cache/collections": "755", "cache/collections/a": "644",
+		"roles": "755", "roles/own": "755", "roles/own/main": "644",
+		"roles/galaxy.nginx": "755", "roles/galaxy.nginx/main": "644",
+	})
+	equal(t, packed.Forced, []string{"cache/collections", "roles/galaxy.nginx"})
+
+	for _, pattern := range []string{"collections", "..", ".", ".git"} {
+		if _, err := pack.Folder(folder, pack.Filter{Include: []string{pattern}}); err == nil {
+			t.Errorf("%s was accepted", pattern)
+		}
 	}
 }
 
@@ -209,7 +231,7 @@ func TestLinkToWhatIsLeftOutGetsANote(t *testing.T) {
 	folder := t.TempDir()
 	shell(t, folder, "mkdir bin vendor; touch apply vendor/tool; ln -s ../vendor/tool bin/tool; ln -s apply check")
 
-	packed, err := pack.Folder(folder, "vendor")
+	packed, err := pack.Folder(folder, pack.Filter{Exclude: []string{"vendor"}})
 	check(t, err)
 	equal(t, len(packed.Notes), 1)
 }
@@ -270,7 +292,7 @@ func TestPrivateKeysAreFoundAnywhereInAFile(t *testing.T) {
 func TestTooLargeFolderNamesItsLargestPart(t *testing.T) {
 	folder := bundletest.Folder(t, files{"apply": "", "images/disk": ""})
 	check(t, os.Truncate(filepath.Join(folder, "images/disk"), 1<<30))
-	if _, err := pack.Folder(folder); !strings.Contains(fmt.Sprint(err), "images") {
+	if _, err := pack.Folder(folder, pack.Filter{}); !strings.Contains(fmt.Sprint(err), "images") {
 		t.Errorf("got %v", err)
 	}
 }
@@ -288,7 +310,7 @@ func TestScriptsFromAWindowsEditorAreRefused(t *testing.T) {
 	packed, err := pack.Folder(bundletest.Folder(t, files{
 		"apply": "#!/bin/sh\n", "installer.sh": "#!/bin/sh\nexit\n\x00\r\n",
 		"apply.ps1": mark + "#!/usr/bin/pwsh\r\n", "check.ps1": "exit 0\r\n", "undo.cmd": "exit 0\r\n",
-	}))
+	}), pack.Filter{})
 	check(t, err)
 	equal(t, packed.Notes, nil)
 }
@@ -318,7 +340,7 @@ func TestScriptThatCannotStartIsFound(t *testing.T) {
 	equal(t, obstacles(t, folder), []string{"apply", "check"})
 
 	shell(t, folder, "chmod +x bin/run; rm check")
-	packed, err := pack.Folder(folder)
+	packed, err := pack.Folder(folder, pack.Filter{})
 	check(t, err)
 	equal(t, len(packed.NoInterpreter), 1)
 }
@@ -333,7 +355,7 @@ func TestLikelyMistakesAreNamed(t *testing.T) {
 	}) {
 		folder := t.TempDir()
 		shell(t, folder, "echo '#!/bin/sh' >apply; "+script)
-		packed, err := pack.Folder(folder)
+		packed, err := pack.Folder(folder, pack.Filter{})
 		check(t, err)
 		equal(t, len(packed.Notes) == 1 && strings.Contains(packed.Notes[0], name), true)
 	}

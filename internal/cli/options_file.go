@@ -1,0 +1,117 @@
+package cli
+
+import (
+	"errors"
+	"fmt"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+
+	"github.com/spf13/pflag"
+
+	"pace-node/internal/config"
+)
+
+// optionsFile is the optional file in a bundle's folder that holds flags of push.
+const optionsFile = "pace.yaml"
+
+// commandLineOnly lists the flags of push that the options file cannot set. Whoever can commit to the folder must not
+// choose the operator's key or answer a question. The others describe a single push, and would surprise in the next.
+var commandLineOnly = []string{"key", "yes", "dry-run", "only", "message", "help"}
+
+// loadOptionsFile sets flags from a folder's options file, if it has one. flags must lack the global ones, like --via.
+func (a *app) loadOptionsFile(folder string, flags *pflag.FlagSet) error {
+	// filepath.Join would resolve ".." without regard to links, and so might name another folder.
+	folder = strings.TrimSuffix(filepath.ToSlash(folder), "/") + "/"
+	file := folder + optionsFile
+	if !isPresent(file) {
+		if isPresent(folder + "pace.yml") {
+			a.note("pace.yml is not read; for options, name it %s", optionsFile)
+		}
+		return nil
+	}
+
+	data, err := os.ReadFile(file)
+	if err != nil {
+		return usageError("Fix or delete the file, and try again.", "%v", err)
+	}
+	entries, err := config.ReadEntries(data)
+	if err != nil {
+		return usageError(`Write one "key: value" per line. Quote patterns, as in: exclude: ["*.iso", tests]`,
+			"%s: %v", file, err)
+	}
+
+	var seen, used []string
+	for _, entry := range entries {
+		name := strings.ReplaceAll(entry.Key, "_", "-")
+		if slices.Contains(seen, name) {
+			return usageError("Keep one of the two.", "%s line %d: %s is given twice", file, entry.Line, name)
+		}
+		seen = append(seen, name)
+
+		set, err := setFromFile(flags, name, entry.Values)
+		if err != nil {
+			return usageError("The file can set: "+strings.Join(fileOptions(flags), ", "),
+				"%s line %d: %v", file, entry.Line, err)
+		}
+		used = append(used, set...)
+	}
+
+	if len(used) > 0 {
+		a.progress("%s sets %s", optionsFile, strings.Join(used, " "))
+	}
+	return nil
+}
+
+// setFromFile sets a flag, and returns the arguments that would have done the same.
+// A flag on the command line wins. Lists add up instead, so that one more --exclude never packs what the file excludes.
+func setFromFile(flags *pflag.FlagSet, name string, values []string) (arguments []string, err error) {
+	flag := flags.Lookup(name)
+	if flag == nil {
+		return nil, fmt.Errorf("unknown option %q", name)
+	}
+
+	switch _, isList := flag.Value.(pflag.SliceValue); {
+	case slices.Contains(commandLineOnly, name):
+		return nil, fmt.Errorf("--%s works only on the command line", name)
+	case !isList && len(values) != 1:
+		return nil, fmt.Errorf("%s takes one value, not a list", name)
+	case !isList && flag.Changed:
+		return nil, nil
+	}
+
+	for _, value := range values {
+		if err := flag.Value.Set(value); err != nil {
+			return nil, fmt.Errorf("invalid %s %q: %w", name, value, explainValue(flag, err))
+		}
+		arguments = append(arguments, "--"+name+"="+value)
+	}
+	return arguments, nil
+}
+
+// explainValue replaces the errors of pflag's own types, which name Go functions.
+func explainValue(flag *pflag.Flag, err error) error {
+	switch flag.Value.Type() {
+	case "bool":
+		return errors.New("expected true or false")
+	case "int":
+		return errors.New("expected a whole number")
+	}
+	return err
+}
+
+// fileOptions returns the keys that the options file may have.
+func fileOptions(flags *pflag.FlagSet) (keys []string) {
+	flags.VisitAll(func(flag *pflag.Flag) {
+		if !slices.Contains(commandLineOnly, flag.Name) {
+			keys = append(keys, flag.Name)
+		}
+	})
+	return keys
+}
+
+func isPresent(file string) bool {
+	_, err := os.Lstat(file)
+	return err == nil
+}
