@@ -37,6 +37,7 @@ function describe({ did, detail = '', subject = '', count = 1, machines = [] }) 
     case 'remove-secret': return <>The secret <code>{detail}</code> was removed</>;
     case 'run': return <>{who} got a run, signed by <code>{detail}</code></>;
     case 'push': return `Configuration ${detail}`;
+    case 'extend': return `The rollout was extended: push ${detail}`;
     case 'queue-pause': return 'The rollout was paused';
     case 'queue-resume': return 'The rollout was resumed';
     case 'invite': return 'An invite was created';

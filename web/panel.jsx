@@ -84,6 +84,7 @@ export function Panel({ machine }) {
     Configuration: [machine.bundle, configuration === 'failed' && machine.bundle ? 'outdated' : configuration]
       .filter(Boolean).join(', ') || store.fleet.unconfigured,
     Reason: configuration !== 'failed' && machine.configuration_error,
+    Stage: machine.outside_stage && 'The newest push is only for other machines.',
     'Assigned labels': assigned.join(', '),
     'Claimed labels': machine.labels.filter((label) => !assigned.includes(label)).join(', '),
     'Last seen': lastSeen(machine),

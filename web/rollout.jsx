@@ -35,16 +35,32 @@ function Reasons({ machines }) {
   ));
 }
 
+// Stage says which machines the newest push is limited to, and how to go on.
+function Stage({ stage, complete }) {
+  const nameOf = (word) => store.fleet.byID.get(word)?.name ?? word;
+  const selectors = stage.selectors.map((words) => words.map(nameOf).join(' ')).join(' and ');
+  const outside = stage.kept
+    ? `${count(stage.outside, 'machine keeps', 'machines keep')} #${stage.kept}`
+    : `${count(stage.outside, 'machine is', 'machines are')} outside the stage`;
+  return (
+    <div id="stage">
+      <p class="small">This push is only for <span class="name">{selectors}</span>. {outside}.</p>
+      {complete && <Command text="pacectl rollout extend --all" />}
+    </div>
+  );
+}
+
 function Progress() {
   const { rollout, paused, now } = store.fleet;
+  const targets = (state) => inState(state).filter((machine) => !machine.outside_stage);
   const parts = [];
   let total = 0;
   for (const [state, colour] of Object.entries(colours)) {
-    const size = inState(state).length;
+    const size = targets(state).length;
     if (size) parts.push({ state, colour, size, start: total });
     total += size;
   }
-  const current = inState('up to date').length;
+  const current = targets('up to date').length;
   if (store.fleet.unconfigured === 'unknown') return <p class="card nothing">Unknown until the leader answers.</p>;
   if (!paused && !rollout && total === 0) {
     return (
@@ -54,7 +70,7 @@ function Progress() {
       </div>
     );
   }
-  if (!paused && !rollout?.why && total > 0 && current === total) {
+  if (!paused && !rollout?.why && !rollout?.stage && total > 0 && current === total) {
     const who = total === store.fleet.machines.length ? 'All machines' : 'All configured machines';
     return (
       <p id="done" class="card nothing">
@@ -86,11 +102,12 @@ function Progress() {
           </li>
         ))}
       </ul>
+      {rollout?.stage && <Stage stage={rollout.stage} complete={rollout.progress === 'staged'} />}
       <Reasons machines={inState('deferred')} />
       <p class="small muted">
         {paused && <strong class="warn">Paused{rollout?.why ? ':' : '.'} </strong>}
         {rollout?.why ? sentence(rollout.why) : rollout?.canary && <Canary name={rollout.canary} />}
-        {rollout && !paused && !rollout.done
+        {rollout && !paused && !rollout.done && rollout.progress !== 'staged'
           && ` The rollout stops when a canary, a voter or ${count(rollout.max_failures, 'learner')} fail.`}
       </p>
       {rollout && paused && (

@@ -229,6 +229,9 @@ type MemberStatus struct {
 	LastLine string `json:"last_line,omitempty"`
 	// Awaits is "secrets", "helper" or "apply" while an operator's change or request has not reached the machine.
 	Awaits plan.Awaited `json:"awaits,omitempty"`
+	// OutsideStage is set if the newest push is only for other machines. Configuration is then about the last finished
+	// push.
+	OutsideStage bool `json:"outside_stage,omitempty"`
 	// Activity says what an applying machine does now, such as "soaking, 20s left".
 	Activity string `json:"activity,omitempty"`
 	// Bundle names the last bundle that the machine applied successfully, such as "20261224-140205".

@@ -20,7 +20,7 @@ type Pushed struct {
 	Signer string `json:"signer"` // the key's fingerprint
 	fleet.Origin
 
-	// Outcome is "rolling out", "finished", "incomplete", "stopped" or "replaced".
+	// Outcome is "rolling out", "staged", "finished", "incomplete", "stopped" or "replaced".
 	Outcome  PushOutcome `json:"outcome,omitempty"`
 	Machines int         `json:"machines"` // how many have it now
 }
@@ -31,6 +31,7 @@ type PushOutcome string
 // The outcomes of a push.
 const (
 	PushRollingOut PushOutcome = "rolling out"
+	PushStaged     PushOutcome = "staged"     // it is only for some machines, until an operator extends it
 	PushFinished   PushOutcome = "finished"   // every online machine has it, apart from held and skipped ones
 	PushIncomplete PushOutcome = "incomplete" // the rollout has ended, but some of those machines lack it
 	PushStopped    PushOutcome = "stopped"    // by failures

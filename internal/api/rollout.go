@@ -33,7 +33,9 @@ type Rollout struct {
 
 	History []Pushed `json:"history"` // as in History.Pushes; the first one is this bundle
 
-	// Progress is "canaries", "learners", "voters", "done", "waiting", "deferred", "stopped" or "paused".
+	Stage *Stage `json:"stage,omitempty"` // absent if the bundle is for all machines
+
+	// Progress is "canaries", "learners", "voters", "done", "staged", "waiting", "deferred", "stopped" or "paused".
 	Progress plan.Progress `json:"progress"`
 	Paused   bool          `json:"paused"`           // the progress is "stopped" or "paused"
 	Done     bool          `json:"done"`             // every available machine has had an attempt, even if some failed
@@ -58,6 +60,21 @@ type RolloutSite struct {
 	Machines int    `json:"machines"`           // how many wait
 	Left     int64  `json:"left"`               // at most how many bytes must still cross the link
 	Isolated bool   `json:"isolated,omitempty"` // its machines cannot reach each other, so each needs its own copy
+}
+
+// Stage describes the machines that the newest bundle is limited to.
+type Stage struct {
+	// Selectors has the words of --only, and then those of each extension. A machine must match one of them.
+	Selectors []fleet.Stage `json:"selectors"`
+	Machines  int           `json:"machines"`       // how many match
+	Outside   int           `json:"outside"`        // how many do not
+	Kept      int           `json:"kept,omitempty"` // the push that those keep; absent if none has finished
+}
+
+// ExtendRequest adds machines to the open stage.
+type ExtendRequest struct {
+	Serial int64       `json:"serial"` // of the staged bundle
+	Stage  fleet.Stage `json:"stage"`
 }
 
 // RolloutAttempt is one machine's attempt at the newest bundle.
@@ -85,6 +102,8 @@ type RolloutMachine struct {
 	Why      string     `json:"why,omitempty"`
 	Activity string     `json:"activity,omitempty"`
 	Bundle   string     `json:"bundle,omitempty"`
+
+	OutsideStage bool `json:"outside_stage,omitempty"`
 }
 
 // Witnessed says which of a voter's ports another machine has just reached over new connections.

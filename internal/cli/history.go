@@ -274,5 +274,11 @@ func (a *app) confirmRollback(f *fleet, number int, header signed.Header, yes bo
 		}
 	}
 	effect := "Its apply will run again on every machine in the fleet of " + a.hostName(f) + "."
+	if stage := f.stage(); stage != nil && stage.Kept == number {
+		effect = "This closes the stage. Its apply will run again on the machines that a staged bundle has reached."
+	}
+	if f.pausedByOperator() {
+		effect += " This also ends the pause."
+	}
 	return a.confirm(yes, "yes", append(lines, effect)...)
 }

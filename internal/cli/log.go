@@ -40,6 +40,7 @@ var logSentences = map[string]string{
 	"recover":               "{name} recovered the fleet",
 	"signers":               "The signers changed to {detail}",
 	"push":                  "Configuration {detail}",
+	"extend":                "The rollout was extended: push {detail}",
 	"apply-failed":          "{name} failed: {detail}",
 	"bundle-lost":           "{name} does not have the bundle that it had applied",
 	"run":                   "A run on {name}, signed by {detail}",

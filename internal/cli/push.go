@@ -29,6 +29,7 @@ type pushOptions struct {
 	keyFile string
 	message string
 	filter  pack.Filter
+	only    []string
 	dryRun  bool
 	yes     bool
 	limits  signed.Limits
@@ -45,7 +46,7 @@ func (a *app) pushCmd() *cobra.Command {
 			"Files that git ignores are left out. A pace.yaml in the folder can hold options, such as soak: 5m.\n" +
 			"The exit status is 0 only if every online machine has it, apart from held and skipped ones.\n" +
 			"It is 75 if nothing failed, but a ready script has deferred machines. Those follow by themselves.",
-		Example:     "  pacectl push site --dry-run\n  pacectl push site --via=alder --canary=role=staging --soak=5m",
+		Example:     "  pacectl push site --dry-run\n  pacectl push site --via=alder --only=env=staging --soak=5m",
 		Args:        takes(1, 1),
 		Annotations: handlesVia,
 		RunE: func(cmd *cobra.Command, args []string) error {
@@ -60,7 +61,9 @@ func (a *app) pushCmd() *cobra.Command {
 	addKeyFlag(flags, &options.keyFile)
 	addPolicyFlags(flags, &options.policy)
 	flags.BoolVar(&options.dryRun, "dry-run", false, "list what differs from the newest bundle, and push nothing")
-	flags.BoolVar(&options.yes, "yes", false, "push even if the checkout lacks the fleet's commit")
+	flags.BoolVar(&options.yes, "yes", false, "push even if the checkout lacks the fleet's commit, or a stage is open")
+	flags.StringArrayVar(&options.only, "only", nil,
+		"push only to `MACHINES` until you extend it: a name or LABEL=VALUE; may be repeated")
 	flags.StringArrayVar(&options.filter.Exclude, "exclude", nil,
 		"leave out the paths that match `PATTERN`; may be repeated")
 	flags.StringArrayVar(&options.filter.Include, "include", nil,
@@ -148,6 +151,9 @@ func (a *app) push(folder string, options pushOptions) error {
 	}
 	policy, err := f.resolveCanary(options.policy)
 	if err != nil {
+		return err
+	}
+	if policy.Only, err = a.chooseStage(f, options.only, options.yes); err != nil {
 		return err
 	}
 	if lacked := a.lackedPush(f, folder, packed); lacked != nil {

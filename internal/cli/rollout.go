@@ -24,7 +24,7 @@ func (a *app) configurationCommands() []*cobra.Command {
 func (a *app) rolloutCmd() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "rollout",
-		Short: "Show, pause or resume the rollout; hold a machine",
+		Short: "Show, pause, resume or extend the rollout; hold a machine",
 		Args:  unknownCommand,
 		RunE:  func(*cobra.Command, []string) error { return a.rollout() },
 	}
@@ -41,6 +41,7 @@ func (a *app) rolloutCmd() *cobra.Command {
 	cmd.AddCommand(
 		&cobra.Command{Use: "pause", Short: "Configure no more machines", Args: takes(0, 0), RunE: pause},
 		&cobra.Command{Use: "resume", Short: "Continue a paused or stopped rollout", Args: takes(0, 0), RunE: resume},
+		a.extendCmd(),
 		hold,
 		release,
 	)
@@ -59,7 +60,7 @@ func (a *app) rollout() error {
 		Paused:  f.pausedByOperator() || (f.Rollout != nil && f.Rollout.Paused),
 		Machines: each(f.Members, func(m member) api.RolloutMachine {
 			return api.RolloutMachine{ID: m.ID, Name: m.Name, State: m.Configuration,
-				Why: cause(m), Activity: m.Activity, Bundle: m.Bundle}
+				Why: cause(m), Activity: m.Activity, Bundle: m.Bundle, OutsideStage: m.OutsideStage}
 		}),
 	}
 	return a.print(status, func(t *text) {
@@ -90,6 +91,9 @@ func (a *app) printNewestPush(t *text, f *fleet) {
 	if origin := describeOrigin(newest.Origin); origin != "" {
 		t.line("It is %s.", origin)
 	}
+	if f.stage() != nil {
+		t.line("It is only for %s.", f.describeSelectors())
+	}
 }
 
 func (f *fleet) pausedByOperator() bool {
@@ -105,8 +109,20 @@ func (f *fleet) needingAttention() []member {
 	return filter(f.Members, func(m member) bool { return m.Configuration.NeedsAttention() })
 }
 
+func isUpToDate(m member) bool { return m.Configuration == plan.UpToDate }
+
+// upToDateLine counts the machines that the newest push is meant for.
 func (f *fleet) upToDateLine() string {
-	return fmt.Sprintf("%d of %d up to date", len(f.configured(plan.UpToDate)), len(f.Members))
+	targets := f.targets()
+	return fmt.Sprintf("%d of %d up to date", len(filter(targets, isUpToDate)), len(targets))
+}
+
+// summarize is upToDateLine, with the next step once a stage is complete.
+func (a *app) summarize(f *fleet) string {
+	if f.stage() != nil && f.Rollout.Progress == plan.Staged {
+		return f.upToDateLine() + ". " + a.describeOutside(f)
+	}
+	return f.upToDateLine()
 }
 
 func (f *fleet) nameWithActivity(m member) string {
@@ -132,11 +148,11 @@ func configuration(state plan.State) styled {
 
 // printRollout shows how far the fleet is, what failed, and what to do next.
 func (a *app) printRollout(t *text, f *fleet) {
-	t.line("%s\n", f.upToDateLine())
+	t.line("%s\n", a.summarize(f))
 
 	var explained []member
 	for state := plan.UpToDate; int(state) < len(plan.StateNames); state++ {
-		members := f.configured(state)
+		members := filter(f.configured(state), func(m member) bool { return !m.OutsideStage || !isUpToDate(m) })
 		if len(members) == 0 {
 			continue
 		}
@@ -274,8 +290,10 @@ func (a *app) reapply(f *fleet, members []member, op api.Op[api.MachineRef, api.
 	leftOut := func(m member) bool { return m.Configuration == plan.Held || m.Configuration == plan.Skipped }
 	request := func(m member) (*api.Done, error) {
 		done, err := call(a, op, api.MachineRef{ID: m.ID})
-		if err != nil && len(members) > 1 && leftOut(m) {
-			return &api.Done{Text: f.name(m) + " was skipped: " + m.ConfigurationError}, nil
+		noBundle := m.OutsideStage && (m.Configuration == plan.Blocked || f.stage().Kept == 0)
+		if err != nil && len(members) > 1 && (leftOut(m) || noBundle) {
+			why := cmp.Or(m.ConfigurationError, "it is outside the stage")
+			return &api.Done{Text: f.name(m) + " was skipped: " + why}, nil
 		}
 		return done, err
 	}

@@ -102,10 +102,13 @@ func (a *app) printStatus(t *text, f *fleet) {
 		a.printProblems(t, notes)
 	}
 
-	current := len(f.configured(plan.UpToDate))
-	if f.Rollout != nil && current < len(f.Members) {
+	current := len(filter(f.targets(), isUpToDate))
+	if f.stage() != nil || (f.Rollout != nil && current < len(f.Members)) {
 		t.section("ROLLOUT (" + f.Rollout.Progress.String() + ")")
-		t.line("  %d of %d machines are up to date: %s", current, len(f.Members), a.hint("pacectl rollout"))
+		t.line("  %d of %d machines are up to date: %s", current, len(f.targets()), a.hint("pacectl rollout"))
+		if f.stage() != nil {
+			t.line("  The push is only for %s. %s", f.describeSelectors(), a.describeOutside(f))
+		}
 		if deferred := f.configured(plan.Deferred); len(deferred) > 0 {
 			t.line("  %d deferred, such as %s: %s", len(deferred), f.name(deferred[0]), cause(deferred[0]))
 		}

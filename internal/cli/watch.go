@@ -32,7 +32,8 @@ type watcher struct {
 	lastLine    time.Time
 }
 
-// watchRollout prints what happens, until the rollout is done, stopped or stuck. before is the fleet before the push.
+// watchRollout prints what happens, until the rollout is done, stopped or stuck. before is the fleet before the push,
+// or nil if the push is not new.
 func (a *app) watchRollout(before *fleet, serial int64) error {
 	// Hide the messages of ssh. While the --via host reboots, every reconnect would print an error.
 	stderr := a.Stderr
@@ -69,7 +70,7 @@ func (a *app) watchRollout(before *fleet, serial int64) error {
 // describeReplaced says that this push has taken over from a rollout that was still running, or returns "".
 func (w *watcher) describeReplaced(before, after *fleet) string {
 	pushes := after.pushes()
-	if len(pushes) < 2 {
+	if len(pushes) < 2 || before == nil {
 		return ""
 	}
 
@@ -77,7 +78,9 @@ func (w *watcher) describeReplaced(before, after *fleet) string {
 	// machines were still applying. The status from before the push shows both.
 	previous := pushes[1]
 	seenRunning := before.Rollout != nil && !before.Rollout.Paused && !before.Rollout.Done
-	if previous.Outcome != api.PushReplaced && !seenRunning && len(before.configured(plan.Applying)) == 0 {
+	wasResting := before.Rollout != nil && before.Rollout.Progress == plan.Staged
+	wasRunning := (previous.Outcome == api.PushReplaced || seenRunning) && !wasResting
+	if !wasRunning && len(before.configured(plan.Applying)) == 0 {
 		return ""
 	}
 	return fmt.Sprintf("push #%d by %s was still rolling out, and this push replaces it. "+
@@ -96,12 +99,15 @@ func (f *fleet) rolloutEnded() bool {
 	if f.Rollout.Progress == plan.NotNow { // That may last all night.
 		return len(f.configured(plan.Applying)) == 0
 	}
-	return f.Rollout.Done && !slices.ContainsFunc(f.Members, f.pending)
+	return f.leaderIsDone() && !slices.ContainsFunc(f.targets(), f.pending)
 }
+
+// leaderIsDone reports whether the leader waits for no more machines of the fleet, or of the open stage.
+func (f *fleet) leaderIsDone() bool { return f.Rollout.Done || f.Rollout.Progress == plan.Staged }
 
 // rolloutMoves reports whether the rollout can make progress without an operator.
 func (f *fleet) rolloutMoves(waited time.Duration) bool {
-	if f.Rollout.Done {
+	if f.leaderIsDone() {
 		return f.machinesMove(waited)
 	}
 	return f.Rollout.Progress != plan.Waiting
@@ -211,8 +217,8 @@ func (f *fleet) attemptLine(attempt api.RolloutAttempt, m member) string {
 // printResult prints where the rollout has ended. It fails unless all is well.
 func (w *watcher) printResult(f *fleet) error {
 	err := w.print(f.FleetStatus, func(t *text) {
-		if len(f.configured(plan.UpToDate)) == len(f.Members) {
-			t.line("%s", f.upToDateLine())
+		if len(filter(f.targets(), isUpToDate)) == len(f.targets()) && f.Rollout.Why == "" {
+			t.line("%s", w.summarize(f))
 		} else {
 			w.printRollout(t, f)
 		}
@@ -222,5 +228,5 @@ func (w *watcher) printResult(f *fleet) error {
 		return exitStatus(config.ExitFailed)
 	}
 	lacksPush := func(m member) bool { return m.Configuration.LacksChange(f.mayBeOnline(m)) }
-	return cmp.Or(f.exitFor(filter(f.Members, lacksPush)), err)
+	return cmp.Or(f.exitFor(filter(f.targets(), lacksPush)), err)
 }

@@ -48,6 +48,7 @@ const (
 	KindReport       Kind = "report"
 	KindFinish       Kind = "finish"
 	KindResume       Kind = "resume"
+	KindExtend       Kind = "extend"
 	KindHold         Kind = "hold"
 	KindRelease      Kind = "release"
 	KindReapply      Kind = "reapply"
@@ -99,6 +100,7 @@ var kinds = map[Kind]struct {
 	KindReport:       {toVoters, applyReport},
 	KindFinish:       {toVoters, applyFinish},
 	KindResume:       {toVoters, applyResume},
+	KindExtend:       {toVoters, applyExtend},
 	KindHold:         {toVoters, editMember(applyHold)},
 	KindRelease:      {toVoters, editMember(applyHold)},
 	KindReapply:      {toVoters, editMember(applyReapply)},

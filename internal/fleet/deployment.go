@@ -58,7 +58,10 @@ type Deployment struct {
 	Serial    int64  // of the last bundle that succeeded; 0 if reverting to it failed
 	Proves    string // the machine's group at that success, where the bundle now needs no canary
 	Unhealthy string // why that bundle's check script fails
-	Unable    string // why the machine does not accept the newest bundle, such as not trusting its key
+	Unable    string // why the machine does not accept its next bundle, such as not trusting its key
+	// Installed is the serial that the machine knows for its bundle, if that is not Serial. A rollback signs the same
+	// files under a new serial, and the rollback of a stage skips the machines that have those files.
+	Installed int64
 
 	// Its latest attempt.
 	Attempt  uint64 // the revision that granted it
@@ -88,6 +91,9 @@ func (d *Deployment) requestAttempt(now bool) {
 	d.Now = now || (d.Now && d.Again)
 	d.Again = true
 }
+
+// OwnSerial returns the serial that the machine itself reports for its bundle.
+func (d *Deployment) OwnSerial() int64 { return cmp.Or(d.Installed, d.Serial) }
 
 // Begun reports whether the scripts of an open attempt are known to have started. Until then, Seconds is 0.
 func (d *Deployment) Begun() bool { return d.Rebooted || d.Seconds > 0 }
@@ -152,6 +158,8 @@ func applyGrant(ch *change, c *Command) *refusal {
 			return refuse(hintRollout, "%s is removed, held or applying", clip(attempt.ID))
 		case attempt.Serial != r.Newest.Serial && attempt.Serial != r.LastGood.Serial:
 			return refuse(hintRollout, "the bundle was replaced")
+		case attempt.Serial == r.Newest.Serial && !r.Includes(&m):
+			return refuse(hintRollout, "%s is outside the stage", clip(attempt.ID))
 		}
 		r.beginAttempt(&m, attempt)
 		ch.put(m)
@@ -166,6 +174,7 @@ func (r *Rollout) beginAttempt(m *Member, attempt Attempt) {
 		Attempt: r.LastAttempt, Group: m.Group(), Canary: attempt.Canary, State: AttemptRunning, Now: old.Now,
 	}
 
+	next.Installed = old.Installed
 	next.Repeat = old.Repeats(attempt.Serial)
 	if attempt.Serial == r.LastGood.Serial {
 		next.Tried = r.LastGood.Bundle
@@ -264,11 +273,13 @@ func (ch *change) advanceAttempt(deployment *Deployment, report Report) {
 	switch {
 	case report.State == AttemptApplied:
 		deployment.Serial = deployment.Tried.Serial
+		deployment.Installed = 0
 		deployment.Proves = deployment.Group
 		deployment.Unhealthy = report.Unhealthy
 	case report.State.Failed():
-		if report.Serial != deployment.Serial {
+		if report.Serial != deployment.OwnSerial() {
 			deployment.Serial = report.Serial
+			deployment.Installed = 0
 			deployment.Proves = ""
 		}
 		deployment.Failures++

@@ -83,6 +83,7 @@ func (m *Member) privateFields() []field {
 		{45, &m.Deployment.Now},
 		{50, &m.Deployment.Repeat},
 		{51, &m.Distribution},
+		{52, &m.Deployment.Installed},
 	}
 }
 

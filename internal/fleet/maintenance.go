@@ -65,7 +65,7 @@ func (r *Rollout) awaitsMaintenance(m *Member) bool {
 	deployment := &m.Deployment
 	lacksLastGood := max(deployment.Serial, deployment.Tried.Serial) < r.LastGood.Serial && r.LastGood.RunsOn(m)
 	requested := deployment.Tried.Serial != 0 && (deployment.Again || deployment.State.Unapplied())
-	return (requested || lacksLastGood) && !deployment.Held && deployment.Unable == ""
+	return (requested || lacksLastGood) && !deployment.Held && deployment.Unable == "" && !r.LeftStage(m)
 }
 
 // forgetMaintenanceFailures forgets the failures that a change may correct: those of the machines that it affects.

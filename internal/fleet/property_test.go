@@ -18,6 +18,8 @@ func commandsFor(n, variant int, attempt uint64) []Command {
 	if n == 1 {
 		provision.LastError = "its own"
 	}
+	staged := release(bundle)
+	staged.Only = Stage{id(n)}
 	return []Command{
 		admit(n), admitWithKey(n, k), Remove(id(n), by, 1), Leave(id(n), by, 1),
 		SetRole(id(n), Roles[variant%len(Roles)], by, 1), Recover(id(n), by, 1),
@@ -37,6 +39,7 @@ func commandsFor(n, variant int, attempt uint64) []Command {
 		Label(LabelEdit{[]string{id(n), id(variant)}, labels(3*variant, 1), []string{"00"}},
 			&LabelChange{Signed: "secret", Writes: []string{"00"}}, []string{id(n)}, by, 1),
 		setSecret(fmt.Sprint("secret", variant%2), int64(variant), id(n), "01=x"), RemoveSecret("secret0", by, 1),
+		Push(staged, "", by, 1), ExtendRollout(bundle.Serial, Stage{id(variant)}, by, 1),
 		dissolve("fleet", "other", k, n, 0),
 	}
 }

@@ -33,6 +33,7 @@ type Policy struct {
 	Soak        time.Duration `json:"soak_ns"`          // how long a canary or voter must stay healthy
 	MaxFailures int           `json:"max_failures"`     // how many failed learners stop the rollout
 	Batch       int           `json:"batch,omitempty"`  // the most learners that apply at once; 0 means a tenth
+	Only        Stage         `json:"only,omitempty"`   // the machines that get it for now; empty for all
 }
 
 // AllowsCanary reports whether m may be the first machine to try the bundle.
@@ -70,6 +71,7 @@ type Rollout struct {
 	Failures    []Failure `json:"failures,omitempty"`     // oldest first
 	Earlier     []Past    `json:"earlier,omitempty"`      // the pushes before Newest, newest first
 
+	Stages      []Stage     `json:"stages,omitempty"` // Policy.Only, then each extension; empty for a push to all
 	Maintenance Maintenance `json:"maintenance,omitzero"`
 }
 
@@ -142,27 +144,25 @@ func applyPush(ch *change, c *Command) *refusal {
 			"the bundle is not newer than the fleet's")
 	}
 
-	hasCanary := false
+	next := &Rollout{
+		Newest: *release, LastGood: old.LastGood, Started: c.At, LastAttempt: old.LastAttempt,
+		Earlier: old.earlierAfterPush(c.Incomplete), Maintenance: old.Maintenance,
+	}
+	next.Newest.Number = old.Newest.Number + 1
+	if r := cmp.Or(next.openStage(old), ch.checkCanary(next)); r != nil {
+		return r
+	}
+
 	for m := range ch.Members() {
-		hasCanary = hasCanary || (release.AllowsCanary(&m) && release.RunsOn(&m))
 		if m.Deployment.Upgrade != "" || m.Deployment.Now {
 			m.Deployment.Upgrade = "" // The helper asks again if it still wants that version.
 			m.Deployment.Now = false  // The operator has not seen this bundle.
 			ch.put(m)
 		}
 	}
-	if !hasCanary && release.Canary == "" {
-		return refuse("Linux and macOS run apply. Windows runs apply.ps1 or apply.cmd.",
-			"the bundle has no script for any machine in this fleet")
+	if next.abortsStage(old) {
+		ch.spareUnreached(next)
 	}
-	if !hasCanary {
-		return refuse(hintMachines, "no machine that can run the bundle matches the canary %q", release.Canary)
-	}
-
-	next := &Rollout{Newest: *release, LastGood: old.LastGood, Started: c.At, LastAttempt: old.LastAttempt}
-	next.Maintenance = old.Maintenance
-	next.Earlier = old.earlierAfterPush(c.Incomplete)
-	next.Newest.Number = old.Newest.Number + 1
 	ch.data.Rollout = next
 	ch.establish()
 
@@ -170,8 +170,36 @@ func applyPush(ch *change, c *Command) *refusal {
 	if restores := release.Origin.Restores; restores != 0 {
 		detail += fmt.Sprintf(", a rollback to #%d", restores)
 	}
+	if next.Staged() {
+		detail += ", only for " + release.Only.String()
+	}
 	ch.audit("push", "", detail)
 	return nil
+}
+
+// AllowsFirst reports whether m may be the first machine to try the newest bundle.
+func (r *Rollout) AllowsFirst(m *Member) bool {
+	return r.Includes(m) && r.Newest.AllowsCanary(m) && r.Newest.RunsOn(m)
+}
+
+// checkCanary refuses a rollout that no machine could start.
+func (ch *change) checkCanary(r *Rollout) *refusal {
+	for m := range ch.Members() {
+		if r.AllowsFirst(&m) {
+			return nil
+		}
+	}
+
+	place := "this fleet"
+	if r.Staged() {
+		place = "the stage"
+	}
+	if r.Newest.Canary == "" {
+		return refuse("Linux and macOS run apply. Windows runs apply.ps1 or apply.cmd.",
+			"the bundle has no script for any machine in %s", place)
+	}
+	return refuse(hintMachines,
+		"no machine in %s that can run the bundle matches the canary %q", place, r.Newest.Canary)
 }
 
 func (r *Release) check() *refusal {
@@ -186,6 +214,7 @@ func (r *Release) check() *refusal {
 		checkText("digest", r.Digest, maxDigest),
 		checkText("signing key", r.Signer, maxDigest),
 		checkText("canary", r.Canary, maxDetail),
+		r.Only.check(),
 		r.Origin.check(),
 	)
 }
@@ -194,7 +223,7 @@ func (r *Release) check() *refusal {
 func FinishRollout(b Bundle) Command { return Command{Kind: KindFinish, Bundle: b} }
 
 func applyFinish(ch *change, c *Command) *refusal {
-	if r := ch.editRollout(); r != nil && r.Newest.Bundle == c.Bundle {
+	if r := ch.editRollout(); r != nil && r.Newest.Bundle == c.Bundle && !r.Staged() {
 		r.LastGood = r.Newest
 		r.Failures = slices.DeleteFunc(r.Failures, func(s Failure) bool { return s.Effect != StopsGroup })
 	}

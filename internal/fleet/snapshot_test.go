@@ -70,7 +70,7 @@ func largestMember() Member {
 			Inputs{math.MaxUint64, math.MaxUint64 - 1},
 		},
 		Deployment{
-			-1, text(maxGroup), text(maxDetail), text(MaxOutcomeError),
+			-1, text(maxGroup), text(maxDetail), text(MaxOutcomeError), -5,
 			math.MaxUint64, Bundle{-2, digest, -3}, text(maxGroup), true, true, true,
 			AttemptCutOff, text(MaxLastError), true, -4, math.MaxInt,
 			true, true, text(MaxVersion), true, math.MaxUint64,

@@ -94,7 +94,7 @@ func (l *leader) reapply(ctx context.Context, m fleet.Member, now bool) (string,
 	if m.Deployment.Held {
 		return "", api.Refuse(l.name(m.ID)+" is held", "To release it, run: pacectl rollout release "+l.name(m.ID))
 	}
-	if r := l.node.View().Rollout(); r == nil || (l.HasHelper() && !r.Newest.RunsOn(&m)) {
+	if r := l.node.View().Rollout(); r == nil || (l.HasHelper() && !r.ReleaseFor(&m).RunsOn(&m)) {
 		return l.reprovision(m.ID)
 	}
 	if l.HasHelper() {

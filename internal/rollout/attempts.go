@@ -102,7 +102,7 @@ func (l *leader) follow(ctx context.Context, t *attempt) {
 		}
 
 		order := api.OrderWatch
-		if mayStart(v, &m.Deployment) && !t.started {
+		if mayStart(v, &m) && !t.started {
 			order = api.OrderApply
 		}
 
@@ -118,9 +118,10 @@ func (l *leader) follow(ctx context.Context, t *attempt) {
 }
 
 // mayStart reports whether an attempt should still start, if its machine has not started it yet.
-func mayStart(v *fleet.View, deployment *fleet.Deployment) bool {
+func mayStart(v *fleet.View, m *fleet.Member) bool {
 	r := v.Rollout()
-	current := deployment.Tried == r.Newest.Bundle || deployment.Tried == r.LastGood.Bundle
+	deployment := &m.Deployment
+	current := deployment.Tried == r.ReleaseFor(m).Bundle || deployment.Tried == r.LastGood.Bundle
 	return current && deployment.State == fleet.AttemptRunning && !deployment.Held
 }
 

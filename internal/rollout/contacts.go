@@ -40,6 +40,7 @@ type contact struct {
 	stale     bool      // it must be probed again
 	probing   bool
 	probed    time.Time // when the latest probe began; zero if none has since the push
+	signer    string    // the key that the latest probe has asked about
 	answers   bool      // its latest probe succeeded
 	heard     bool      // it has answered this leader at least once
 	canReboot bool
@@ -125,6 +126,7 @@ func (l *leader) contactMachines(ctx context.Context, v *fleet.View) {
 	for m := range v.Members() {
 		c := l.contactLocked(m.ID)
 		c.site = siteOf(&m, c)
+		c.stale = c.stale || c.signer != nextRelease(v, &m).Signer // It has entered or left a stage.
 		l.followAttemptLocked(ctx, v, m, c)
 		if c.attempt != nil && c.attempt.state == fleet.AttemptRunning {
 			running[m.ID] = time.Since(c.attempt.began)
@@ -253,6 +255,7 @@ func (c *contact) describe(now time.Time, download tracker.Status) plan.Contact 
 func (l *leader) startProbeLocked(ctx context.Context, v *fleet.View, m fleet.Member, c *contact) {
 	wait := max(time.Until(c.probed.Add(probeGap)), 0)
 	c.probed = time.Now().Add(wait)
+	c.signer = nextRelease(v, &m).Signer
 	c.probing = true
 	c.stale = false
 
@@ -267,7 +270,7 @@ func (l *leader) startProbeLocked(ctx context.Context, v *fleet.View, m fleet.Me
 
 // probe asks a machine how it is, and reports whether it answered.
 func (l *leader) probe(ctx context.Context, v *fleet.View, m fleet.Member) bool {
-	release := v.Rollout().Newest
+	release := nextRelease(v, &m)
 	request := api.ProbeRequest{Bundle: release.Bundle, Signer: release.Signer}
 	if m.Role == fleet.RoleVoter {
 		request.Revision = v.Revision()
@@ -279,7 +282,7 @@ func (l *leader) probe(ctx context.Context, v *fleet.View, m fleet.Member) bool 
 
 	l.editContact(m.ID, func(c *contact) {
 		switch {
-		case l.newest.Bundle != release.Bundle: // The answer is about another bundle's key.
+		case l.newest.Bundle != v.Rollout().Newest.Bundle: // The answer is about another bundle's key.
 		case m.Role == fleet.RoleLearner && api.HasCode(err, wire.CodeRosterNotApplied):
 			c.answers = false
 			c.fail("it does not follow this leader. After a recovery, run on it: sudo pacectl recover --follow=KEY")
@@ -319,7 +322,7 @@ func (l *leader) probe(ctx context.Context, v *fleet.View, m fleet.Member) bool 
 
 			// After a restore or a reinstall, the fleet's state still says that the machine has the bundle.
 			// m was read before the probe, so an attempt that has ended since then cannot look like a loss.
-			if known := &m.Deployment; known.State == fleet.AttemptApplied && answer.Lacks(known.Serial) {
+			if known := &m.Deployment; known.State == fleet.AttemptApplied && answer.Lacks(known.OwnSerial()) {
 				l.noteLossLocked(m.ID, known.Attempt)
 			}
 		}
@@ -333,6 +336,14 @@ func explainProbeError(err error) string {
 			"pacectl run still reaches it"
 	}
 	return "it does not answer the leader properly: " + api.ReasonOf(err)
+}
+
+// nextRelease returns the release that m would apply next. If none is meant for m yet, that is the newest.
+func nextRelease(v *fleet.View, m *fleet.Member) *fleet.Release {
+	if release := v.Rollout().ReleaseFor(m); release.Serial != 0 {
+		return release
+	}
+	return &v.Rollout().Newest
 }
 
 // noteLossLocked reports that a machine no longer has the bundle that it applied in an attempt.

@@ -36,6 +36,8 @@ func describeHistory(v *fleet.View, facts plan.Facts) (pushes []api.Pushed) {
 			pushed.Outcome = api.PushFinished
 		case (isNewest && plan.IsStopped(r)) || (!isNewest && past.HadFailures):
 			pushed.Outcome = api.PushStopped
+		case isNewest && r.Staged():
+			pushed.Outcome = api.PushStaged
 		case isNewest:
 			pushed.Outcome = api.PushRollingOut
 		default:
@@ -121,7 +123,7 @@ func (s *Service) ListFiles(ctx context.Context, _ api.Sender, request api.Files
 	return list, nil
 }
 
-// Rollback pushes the archive of an earlier push under a new signed header.
+// Rollback pushes the archive of an earlier push under a new signed header. It also ends a pause.
 func (s *Service) Rollback(ctx context.Context, from api.Sender, request api.RollbackRequest) (api.None, error) {
 	push, err := s.openPush(ctx, request.Number)
 	if err != nil {
@@ -137,5 +139,13 @@ func (s *Service) Rollback(ctx context.Context, from api.Sender, request api.Rol
 	here := func(ctx context.Context, part api.PushRequest) (api.WantedPart, error) {
 		return s.Push(ctx, from, part)
 	}
-	return api.None{}, uploadWith(ctx, here, file, request.Policy)
+	if err := uploadWith(ctx, here, file, request.Policy); err != nil {
+		return api.None{}, err
+	}
+
+	// An operator who has paused a bad rollout must not have to resume it in order to abort it.
+	if s.node.View().Bool(fleet.SettingProvisionPaused) {
+		_, err = s.Resume(ctx, from, api.None{})
+	}
+	return api.None{}, err
 }

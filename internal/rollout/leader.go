@@ -102,7 +102,7 @@ func (l *leader) step(ctx context.Context) (busy bool, err error) {
 		return true, err
 	}
 	v := l.node.View()
-	if v.Rollout() == nil || v.Rollout().Newest != asked.Rollout().Newest || !complete {
+	if v.Rollout() == nil || v.Rollout().Newest.Bundle != asked.Rollout().Newest.Bundle || !complete {
 		return true, nil
 	}
 
@@ -124,7 +124,8 @@ func (l *leader) step(ctx context.Context) (busy bool, err error) {
 		}
 		return true, l.grant(ctx, v, next.Grant)
 	}
-	resting := slices.Contains([]plan.Progress{plan.Done, plan.NotNow, plan.Stopped, plan.Paused}, next.Progress)
+	restingStates := []plan.Progress{plan.Done, plan.Staged, plan.NotNow, plan.Stopped, plan.Paused}
+	resting := slices.Contains(restingStates, next.Progress)
 	return !resting, nil
 }
 

@@ -90,7 +90,10 @@ func (s *Service) Reapply(ctx context.Context, m fleet.Member, upgrade string, n
 		return api.Refuse(name+" is held", "To release it, run: pacectl rollout release "+name)
 	case v.Bool(fleet.SettingProvisionPaused):
 		return api.Refuse("the rollout is paused", "To resume it, run: pacectl rollout resume")
-	case !r.Newest.RunsOn(&m):
+	case r.LeftStage(&m) || r.ReleaseFor(&m).Serial == 0:
+		return api.Refuse(name+" is outside the stage, and can apply no other bundle",
+			"To include it, run: pacectl rollout extend "+name)
+	case !r.ReleaseFor(&m).RunsOn(&m):
 		return api.Refuse("the bundle has no script for the system of "+name, "Add one, and push again.")
 	case plan.BundleFor(v, &m).Serial == 0:
 		return api.Refuse("the rollout has stopped before "+name, "To see why, run: pacectl rollout")

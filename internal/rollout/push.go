@@ -123,6 +123,9 @@ func (s *Service) commit(ctx context.Context, request api.PushRequest, by string
 		return err
 	}
 	release.Policy = request.Policy
+	if err := s.checkFirstStage(release.Only); err != nil {
+		return err
+	}
 
 	push := fleet.Push(release, signed.Version(release.Serial)+" signed by "+release.Signer, by, time.Now().Unix())
 	if trial := s.node.View().Try(push); trial.Err != "" {

@@ -36,7 +36,7 @@ func Describe(v *fleet.View, facts plan.Facts) *api.Rollout {
 	out := &api.Rollout{
 		Bundle: signed.Version(r.Newest.Serial), Serial: r.Newest.Serial, Started: r.Started,
 		SoakMS: r.Newest.Soak.Milliseconds(), MaxFailures: r.Newest.MaxFailures, Batch: plan.Batch(v),
-		History: describeHistory(v, facts), Settling: facts.Settling,
+		History: describeHistory(v, facts), Settling: facts.Settling, Stage: describeStage(v),
 		Progress: step.Progress, Why: step.Why, Remedy: step.Remedy,
 		Paused: step.Progress == plan.Paused || step.Progress == plan.Stopped, Done: r.Done(),
 	}
@@ -51,6 +51,7 @@ func Describe(v *fleet.View, facts plan.Facts) *api.Rollout {
 		switch deployment := &m.Deployment; {
 		case !r.Touched(&m):
 			out.Untouched++
+		case deployment.Tried != r.Newest.Bundle: // It has the files of a rollback from an earlier push.
 		case deployment.Canary || m.Role != fleet.RoleLearner || deployment.State.Open():
 			listed = append(listed, m)
 		}
@@ -75,6 +76,7 @@ func DescribeMachine(v *fleet.View, m *fleet.Member, facts plan.Facts, out *api.
 	out.Configuration, out.ConfigurationError = plan.StateOf(v.Rollout(), m, facts)
 	attemptFailed := out.Configuration == plan.Failed && m.Deployment.State.Failed()
 	out.BundleFailed = attemptFailed || out.Configuration == plan.Unhealthy
+	out.OutsideStage = v.Rollout() != nil && !v.Rollout().Includes(m)
 	out.Awaits = plan.Awaits(v.Rollout(), m, facts)
 	if out.Configuration == plan.Applying {
 		out.Activity = plan.Activity(m, facts)
@@ -93,11 +95,15 @@ func (s *Service) Measure(out *metrics.Snapshot) {
 	facts := s.Facts(v)
 	out.Set(metrics.RolloutProgress.With(plan.Next(v, facts).Progress.String()), 1)
 
+	outside := cmp.Or(describeStage(v), &api.Stage{}).Outside
+	out.Set(metrics.RolloutOutsideStage, float64(outside))
+
 	machines := map[plan.State]float64{}
 	for m := range v.Members() {
 		state, _ := plan.StateOf(v.Rollout(), &m, facts)
 		machines[state]++
 	}
+	delete(machines, plan.Unconfigured)
 	for state, count := range machines {
 		out.Set(metrics.RolloutMachines.With(state.String()), count)
 	}

@@ -147,6 +147,8 @@ var (
 	RolloutMachines = gauge("pace_rollout_machines",
 		"Machines by the state of their configuration. Only on the leader, after a push.").
 		by("state", plan.StateNames[plan.UpToDate:])
+	RolloutOutsideStage = gauge("pace_rollout_outside_stage_machines",
+		"Machines that the open stage leaves out, or 0 if none is open. Only on the leader, after a push.")
 )
 
 // The pure packages cannot import this one, so they list their counters themselves.

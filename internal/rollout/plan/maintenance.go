@@ -84,7 +84,7 @@ func Soak(v *fleet.View, m *fleet.Member) time.Duration {
 	deployment := &m.Deployment
 	othersWait := deployment.Canary && (!deployment.Repeat || hasRequest(v, deployment.Group))
 	if othersWait || m.Role != fleet.RoleLearner {
-		return v.Rollout().Newest.Soak
+		return v.Rollout().ReleaseFor(m).Soak
 	}
 	return 0
 }

@@ -99,6 +99,10 @@ func Next(v *fleet.View, facts Facts) Step {
 	case p.canariesPending():
 		p.step.Progress = Canaries
 		p.startLearners(filter(p.learners, (*machine).isCanary), p.slots)
+	case p.rollout.Staged():
+		if p.spread() {
+			p.step.Progress = Staged
+		}
 	default:
 		p.step.Finish = p.spread() && !p.rollout.Done()
 	}
@@ -124,7 +128,7 @@ func (p *planner) startFirstCanary() {
 		return
 	}
 
-	chosen := func(m *machine) bool { return p.rollout.Newest.AllowsCanary(&m.Member) }
+	chosen := func(m *machine) bool { return p.rollout.AllowsFirst(&m.Member) }
 	learners := filter(p.learners, chosen)
 	voters := filter(p.voters, chosen)
 	occupied := filter(p.occupied, chosen)
@@ -203,7 +207,7 @@ func (p *planner) startLearners(learners []*machine, slots int) {
 
 // startVoter grants an attempt to the first of voters, if the fleet can spare it. It reports whether voters remain.
 func (p *planner) startVoter(voters []*machine) (remain bool) {
-	if busy := p.busyVoter; busy != nil {
+	if busy := p.busyVoter; busy != nil && (len(voters) > 0 || p.rollout.Includes(&busy.Member)) {
 		if busy.Deployment.State == fleet.AttemptMissing || busy.Problem != "" { // No timeout ends this wait.
 			p.explainAbsentVoter(busy)
 		} else if busy.Deployment.Tried != p.rollout.Newest.Bundle {
@@ -321,7 +325,7 @@ func (p *planner) explainNoCanary() {
 	p.step.Remedy = "pacectl push FOLDER"
 
 	for m := range p.view.Members() {
-		if !p.rollout.Newest.AllowsCanary(&m) || !p.rollout.Newest.RunsOn(&m) {
+		if !p.rollout.AllowsFirst(&m) {
 			continue
 		}
 		if _, cause := StateOf(p.rollout, &m, p.facts); cause != "" {

@@ -18,6 +18,7 @@ const (
 	Learners
 	Voters
 	Done    // every machine that was available has had an attempt; machines that were offline still follow
+	Staged  // like Done, but only for the machines of the open stage; an operator must extend it
 	Waiting // for a canary or a voter; it continues by itself
 	NotNow  // for a canary that is deferred; it continues by itself, and nothing is wrong
 	Stopped // by failures
@@ -25,7 +26,9 @@ const (
 )
 
 // ProgressNames has the word for each Progress.
-var ProgressNames = []string{"canaries", "learners", "voters", "done", "waiting", "deferred", "stopped", "paused"}
+var ProgressNames = []string{
+	"canaries", "learners", "voters", "done", "staged", "waiting", "deferred", "stopped", "paused",
+}
 
 // String returns the word from ProgressNames.
 func (s Progress) String() string { return ProgressNames[s] }
@@ -100,7 +103,19 @@ const StaleEpochCause = "it has not followed the recovery. On it, run: sudo pace
 
 const cloneCause = "several machines use its key. On each copy, stop the node and run: pace-node --reset-identity"
 
+const leftStageCause = "it has run a staged bundle, but is outside the stage now, and refuses older bundles. " +
+	"Add it with pacectl rollout extend, push again, or roll back"
+
+// releaseFor returns the release that is meant for m, or the zero value. r may be nil.
+func releaseFor(r *fleet.Rollout, m *fleet.Member) *fleet.Release {
+	if r == nil {
+		return &fleet.Release{}
+	}
+	return r.ReleaseFor(m)
+}
+
 // StateOf returns the state of a machine's configuration, and the cause if it has one. r may be nil.
+// A machine outside the open stage is up to date if it has the last known good bundle.
 func StateOf(r *fleet.Rollout, m *fleet.Member, facts Facts) (state State, cause string) {
 	if state, cause = stateOfAttempt(m, facts); state != Unconfigured {
 		return state, cause
@@ -108,8 +123,9 @@ func StateOf(r *fleet.Rollout, m *fleet.Member, facts Facts) (state State, cause
 
 	deployment := &m.Deployment
 	provision := &m.Provision
-	lacksBundle := r != nil &&
-		(deployment.Serial != r.Newest.Serial || deployment.Again || deployment.State.Unapplied())
+	release := releaseFor(r, m)
+	lacksBundle := release.Serial != 0 &&
+		(deployment.Serial != release.Serial || deployment.Again || deployment.State.Unapplied())
 
 	switch {
 	case deployment.Unhealthy != "":
@@ -122,8 +138,10 @@ func StateOf(r *fleet.Rollout, m *fleet.Member, facts Facts) (state State, cause
 		return Blocked, StaleEpochCause
 	case facts.Contacts[m.ID].StaleEpoch:
 		return Blocked, facts.Contacts[m.ID].Problem
-	case lacksBundle && r.Newest.RunsOn(m):
-		return stateBeforeAttempt(m, r.Newest.Bundle, facts)
+	case r != nil && r.LeftStage(m):
+		return Blocked, leftStageCause
+	case lacksBundle && release.RunsOn(m):
+		return stateBeforeAttempt(m, release.Bundle, facts)
 	case queue.StateOf(*provision) == queue.StateDeferred:
 		return Outdated, provision.LastError
 	case provision.LastError != "":
@@ -134,7 +152,7 @@ func StateOf(r *fleet.Rollout, m *fleet.Member, facts Facts) (state State, cause
 		return Outdated, ""
 	case facts.Unheard[m.ID]:
 		return Outdated, "the fleet was recovered, and it has not answered this leader yet"
-	case r != nil || provision.LastSuccess != 0 || provision.ConfigDigest != "":
+	case release.Serial != 0 || provision.LastSuccess != 0 || provision.ConfigDigest != "":
 		return UpToDate, ""
 	}
 	return Unconfigured, ""
@@ -234,7 +252,7 @@ func Awaits(r *fleet.Rollout, m *fleet.Member, facts Facts) Awaited {
 		return AwaitsSecrets
 	case facts.awaitsHelper(m):
 		return AwaitsHelper
-	case r != nil && r.Newest.RunsOn(m) && m.Deployment.Again && m.Deployment.Unable == "":
+	case releaseFor(r, m).RunsOn(m) && m.Deployment.Again && m.Deployment.Unable == "" && !r.LeftStage(m):
 		return AwaitsApply
 	}
 	return AwaitsNothing

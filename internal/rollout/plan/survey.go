@@ -126,7 +126,8 @@ func survey(v *fleet.View, facts Facts) *planner {
 
 	for member := range v.Members() {
 		deployment := &member.Deployment
-		finished := deployment.State == fleet.AttemptApplied && !needs(&member, p.rollout.Newest.Bundle, 0)
+		meant := p.rollout.ReleaseFor(&member).Bundle
+		finished := deployment.State == fleet.AttemptApplied && !needs(&member, meant, 0)
 		if !finished || member.Role != fleet.RoleLearner {
 			p.classify(&machine{Member: member, Contact: facts.Contacts[member.ID], group: member.Group()})
 		}
@@ -198,8 +199,12 @@ func (p *planner) classify(m *machine) {
 	reachable := m.Answers && !m.BackingOff && !m.Awaited // Its group is unknown until it has announced itself.
 	available := reachable && !deployment.Held && deployment.Unable == "" && !helperIsLate
 
+	// An attempt that never applied a staged bundle may also have been for a new secret, which is then still due.
+	leftUnapplied := deployment.State.Unapplied() && m.wants.Serial != 0 && !p.rollout.Includes(&m.Member)
+	due := leftUnapplied || needs(&m.Member, m.wants, m.Idle)
+
 	switch {
-	case !available || !needs(&m.Member, m.wants, m.Idle):
+	case !available || !due:
 	case isDeferred(&m.Member, m.wants, m.Contact):
 		p.deferred = append(p.deferred, m)
 	case m.maintains:
@@ -249,21 +254,19 @@ func BundleFor(v *fleet.View, m *fleet.Member) fleet.Bundle {
 
 func (p *planner) bundleFor(m *fleet.Member) fleet.Bundle {
 	r := p.rollout
-	deployment := &m.Deployment
 	group := p.group(m.Group())
-
-	// A machine refuses a bundle that is older than one that it has tried, unless it reverted to that bundle.
-	acceptsGood := deployment.Tried.Serial <= r.LastGood.Serial || deployment.Serial == r.LastGood.Serial ||
-		deployment.State.Unapplied()
 	waitsForVoter := p.votersStopped && m.Role != fleet.RoleLearner && !r.HasFailure(m.ID)
 
 	switch {
-	case !r.Newest.RunsOn(m), waitsForVoter:
+	case !r.ReleaseFor(m).RunsOn(m), r.LeftStage(m):
+	case !r.Includes(m):
+		return r.LastGood.Bundle
+	case waitsForVoter:
 	case !p.stopped && !group.stopped:
 		return r.Newest.Bundle
 	case r.Touched(m): // It already ran this bundle, so retrying is safe while the rollout is stopped.
 		return r.Newest.Bundle
-	case group.hasGood && acceptsGood:
+	case group.hasGood && r.AcceptsLastGood(m):
 		return r.LastGood.Bundle
 	}
 	return fleet.Bundle{}

@@ -23,6 +23,7 @@ type cohortKey struct {
 	group  string
 	serial int64 // of the bundle that they apply
 	repeat bool  // they apply it again, for example with a changed secret
+	stage  int   // for the newest bundle, see Rollout.StageOf; each stage has its own canaries
 }
 
 // cohort is how far a change has come among the machines of one cohortKey.
@@ -43,6 +44,9 @@ func (c *cohort) width() int {
 // cohortOf returns the cohort in which m applies a bundle, as a member of a group.
 func (p *planner) cohortOf(m *fleet.Member, group string, serial int64, repeat bool) *cohort {
 	key := cohortKey{group: group, serial: serial, repeat: repeat}
+	if serial == p.rollout.Newest.Serial {
+		key.stage = p.rollout.StageOf(m)
+	}
 	if p.cohorts[key] == nil {
 		p.cohorts[key] = &cohort{}
 	}
@@ -61,12 +65,14 @@ func (p *planner) countSuccess(m *fleet.Member) {
 	deployment := &m.Deployment
 	applied := deployment.State == fleet.AttemptApplied
 
-	if deployment.Proves != "" {
+	// New labels may have moved it into a stage for which it has not applied the bundle.
+	mayHaveMoved := deployment.Again && deployment.Serial == p.rollout.Newest.Serial && p.rollout.StageOf(m) > 0
+	if deployment.Proves != "" && !mayHaveMoved {
 		first := p.cohortOf(m, deployment.Proves, deployment.Serial, false)
 		first.proven = true
 
 		// Machines that follow after the end of a rollout widen from the start, because much may have changed since.
-		outdated := deployment.Serial == p.rollout.LastGood.Serial && !deployment.Late
+		outdated := (deployment.Serial == p.rollout.LastGood.Serial && !deployment.Late) || deployment.Installed != 0
 		if applied && !deployment.Canary && !deployment.Repeat && !outdated {
 			first.followers++
 		}

@@ -126,14 +126,14 @@ func TestBadSecretStopsAtItsCanary(t *testing.T) {
 	m.want(Next(m.state.View(), m.facts).Why, "")
 }
 
-// "pacectl apply --all" and "pacectl label" change one machine after another, while the first may already fail.
+// "pacectl apply --all" asks one machine after another, while the first may already fail.
 func TestRequestsThatArriveOneByOneShareACanary(t *testing.T) {
 	m := newModel(t, map[string]int{"leader": 20})
 	m.finish()
 
 	var tried []string
 	for i, member := range slices.Collect(m.state.View().Members()) {
-		m.commit(fleet.Label(member.ID, map[string]string{"site": "wrong"}, nil, "", 1))
+		m.commit(fleet.Reapply(&member, "", false))
 		if i%3 == 2 {
 			tried = append(tried, m.play(always)...)
 		}
@@ -145,7 +145,7 @@ func TestFailureThatKeepsNobodyWaitingIsForgotten(t *testing.T) {
 	m := newModel(t, map[string]int{"web": 2})
 	m.finish()
 	for _, id := range []string{"web1", "web2"} {
-		m.commit(fleet.Label(id, map[string]string{"site": "wrong"}, nil, "", 1))
+		m.commit(fleet.Reapply(&fleet.Member{ID: id}, "", false))
 		m.want(m.play(always), []string{id})
 	}
 }
