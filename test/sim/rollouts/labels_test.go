@@ -1,7 +1,10 @@
 package rollouts
 
 import (
+	"bytes"
+	"context"
 	"fmt"
+	"io"
 	"maps"
 	"os"
 	"slices"
@@ -10,6 +13,7 @@ import (
 	"time"
 
 	"pace-node/internal/api"
+	"pace-node/internal/cli"
 	"pace-node/internal/config"
 	"pace-node/internal/executor"
 	"pace-node/internal/fleet"
@@ -295,5 +299,66 @@ func TestOneCommandLabelsAThousandMachines(t *testing.T) {
 		}
 		s.Equal(len(sizes), 4)
 		t.Log("bytes in the state:", slices.Collect(maps.Values(sizes)))
+	})
+}
+
+func TestWorkstationSignsNoSelectorThatAVoterNames(t *testing.T) {
+	run(t, 1, 0, func(s *site) {
+		leader := s.leader()
+		set := func(status int, flags ...string) {
+			args := append([]string{"secret", "set", "password", "--key=" + s.key.File}, flags...)
+			s.wantExit(s.startCommand(leader, cli.Env{Stdin: strings.NewReader("value")}, args...), status)
+		}
+		widen := func(recipients string) {
+			secret, _ := leader.View().Secret("password")
+			secret.To = []string{"all"}
+			secret.Recipients = recipients
+			secret.Serial++
+			_, err := leader.API().Propose(s.Context(), fleet.SetSecret(secret, "", time.Now().Unix()))
+			s.Must(err)
+		}
+		set(0, "--to=role=db")
+		typed, _ := leader.View().Secret("password")
+
+		forAll := func(name string, key bundletest.Key) string {
+			recipients := signed.Recipients{Fleet: leader.FleetID(), Name: name, To: []string{"all"}}
+			document, err := recipients.Sign(key.Signer)
+			s.Must(err)
+			return document
+		}
+		for _, forged := range []string{"junk", forAll("password", bundletest.NewKey(t)), forAll("motd", s.key)} {
+			widen(forged)
+			set(config.ExitRefused)
+		}
+
+		widen(typed.Recipients) // control
+		set(0)
+		current, _ := leader.View().Secret("password")
+		s.Equal(current.To, typed.To)
+	})
+}
+
+func TestApprovalLabelsOnlyTheMachineWhoseKeyWasCompared(t *testing.T) {
+	run(t, 1, 1, func(s *site) {
+		leader, db, newcomer := s.hosts[0], s.hosts[1], s.trust(s.boot())
+		s.Soon(leader.Reports("enrollment-requests-waiting"))
+
+		// approve returns whether the voter got a signed change. It shows the newcomer's request with this id.
+		approve := func(id string) (gotSignature bool) {
+			voter := func(ctx context.Context, request api.Request) ([]byte, error) {
+				gotSignature = gotSignature || bytes.Contains(request.Payload, []byte("SSH SIGNATURE"))
+				answer, err := leader.API().AsAdmin(ctx, request)
+				return bytes.ReplaceAll(answer, []byte(newcomer.ID()), []byte(id)), err
+			}
+			cli.Run(s.Context(), cli.Env{Host: workstation{}, Node: voter, Stdout: io.Discard, Stderr: io.Discard},
+				[]string{"approve", "--key=" + newcomer.Key().String(), "--label=role=lab",
+					"--signing-key=" + s.key.File, "--state-dir=" + s.TempDir()})
+			return gotSignature
+		}
+		s.Equal(approve(db.ID()), false)
+
+		s.Equal(approve(newcomer.ID()), true) // control
+		s.rollOut(v1)
+		s.Equal(s.seenBy(newcomer, "PACE_LABEL_role"), []string{"lab"})
 	})
 }
