@@ -36,6 +36,7 @@ func run(h host.Host, argv []string, stdout, stderr io.Writer) int {
 	program := strings.TrimSuffix(strings.ToLower(filepath.Base(argv[0])), ".exe")
 	if program == "pacectl" {
 		env.Terminal = local.ThisTerminal()
+		env.Signals = notifySignals
 		return interruptible(func(ctx context.Context) int { return cli.Run(ctx, env, argv[1:]) })
 	}
 	if len(argv) == 2 && argv[1] == executor.RootUnitFlag {
@@ -63,6 +64,11 @@ func interruptible(command func(context.Context) int) int {
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
 	defer stop()
 	return command(ctx)
+}
+
+func notifySignals(signals chan<- os.Signal) (stop func()) {
+	signal.Notify(signals, os.Interrupt, syscall.SIGTERM)
+	return func() { signal.Stop(signals) }
 }
 
 // serve runs the node until the service manager or a signal ends it.

@@ -185,12 +185,18 @@ type InputHandlers interface {
 	GetSecretFile(context.Context, Sender, SecretDigest) (SecretFile, error)
 }
 
-// RunCommand runs a signed command.
-var RunCommand = declare("run", Admin, Change, Handlers.RunCommand)
+// Operations that run a signed command, and deliver its folder.
+var (
+	RunCommand    = declare("run", Admin, Change, Handlers.RunCommand)
+	UploadFolder  = declare("upload-folder", Admin, Change, Handlers.UploadFolder)
+	DeliverFolder = declare("deliver-folder", Admin, Change, Handlers.DeliverFolder)
+)
 
 // RunHandlers is implemented in command.
 type RunHandlers interface {
 	RunCommand(context.Context, Sender, RunRequest) (RunAnswer, error)
+	UploadFolder(context.Context, Sender, PushRequest) (WantedPart, error)
+	DeliverFolder(context.Context, Sender, FolderRequest) (FolderAnswer, error)
 }
 
 // Operations that carry the signer list.

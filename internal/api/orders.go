@@ -191,10 +191,14 @@ type SignerRef struct {
 	Fingerprint string `json:"fingerprint"`
 }
 
-// OrderRun starts a signed command unless it has started, and says how far it is.
-var OrderRun = declareOrder("run", forRepair|afterSigners, OrderHandlers.Execute)
+// Orders that run a signed command, and deliver its folder.
+var (
+	OrderRun    = declareOrder("run", forRepair|afterSigners, OrderHandlers.Execute)
+	OrderFolder = declareOrder("folder", forRepair, OrderHandlers.ReceiveFolder)
+)
 
 // CommandOrders is implemented in command.
 type CommandOrders interface {
 	Execute(context.Context, executor.CommandOrder) (executor.CommandResult, error)
+	ReceiveFolder(context.Context, PushRequest) (WantedPart, error)
 }

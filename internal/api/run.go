@@ -1,7 +1,10 @@
 package api
 
 import (
+	"time"
+
 	"pace-node/internal/executor"
+	"pace-node/internal/fleet"
 )
 
 const (
@@ -9,6 +12,8 @@ const (
 	MaxRunMachines = 128
 	// RunOutputBudget is how many bytes of output fit into a RunAnswer. Each machine has an equal share.
 	RunOutputBudget = 600 << 10
+	// FolderPartTimeout is how long the leader waits for a machine to take one part of a folder.
+	FolderPartTimeout = 2 * time.Minute
 )
 
 // RunRequest has the leader pass an order on to machines. It is safe to repeat. After a refusal, nothing was sent.
@@ -29,6 +34,28 @@ type RunReply struct {
 	TooLarge bool                   `json:"too_large,omitempty"` // the output is left out; ask for fewer machines
 	Offline  bool                   `json:"offline,omitempty"`   // the order was not sent
 	NoAnswer string                 `json:"no_answer,omitempty"` // the order may have arrived
+}
+
+// FolderRequest has the leader send machines more of a folder that it got with UploadFolder. It is safe to repeat.
+type FolderRequest struct {
+	Folder   fleet.Bundle `json:"folder"`            // the archive's digest and size
+	Machines []string     `json:"machines"`          // ids; at most MaxRunMachines
+	Discard  bool         `json:"discard,omitempty"` // send nothing, and delete the leader's copy
+}
+
+// FolderAnswer has one reply for each machine of a FolderRequest, in the same order.
+type FolderAnswer struct {
+	Missing bool          `json:"missing,omitempty"` // the leader does not have the folder, so there are no replies
+	Replies []FolderReply `json:"replies"`
+}
+
+// FolderReply says how far one machine's copy of a folder is. The zero value means that others came first.
+type FolderReply struct {
+	Parts     int    `json:"parts,omitempty"` // how many the leader has sent for this request
+	Delivered bool   `json:"delivered,omitempty"`
+	Offline   bool   `json:"offline,omitempty"`
+	NoAnswer  string `json:"no_answer,omitempty"` // a failure that may be transient
+	Refusal   string `json:"refusal,omitempty"`   // a lasting failure
 }
 
 // RunOutcome says how a run ended on one machine.

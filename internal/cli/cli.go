@@ -36,7 +36,10 @@ type Env struct {
 	Stdout, Stderr io.Writer
 	Terminal       local.Terminal
 	Failpoint      func(name string) // lets a test crash between the steps of a write; may be nil
-	ClockError     time.Duration     // is added to the time, so that a test can sign with a wrong clock
+	// Signals starts sending Ctrl-C and SIGTERM to a channel, until stop is called. It may be nil.
+	// Only a command that goes on after Ctrl-C needs it, because the first signal also ends the context.
+	Signals    func(chan<- os.Signal) (stop func())
+	ClockError time.Duration // is added to the time, so that a test can sign with a wrong clock
 }
 
 // app holds the state of one invocation of pacectl.

@@ -2,11 +2,14 @@ package cli
 
 import (
 	"cmp"
+	"context"
 	"errors"
 	"fmt"
 	"io"
+	"os"
 	"slices"
 	"strings"
+	"sync"
 	"time"
 	"unicode/utf8"
 
@@ -16,6 +19,7 @@ import (
 	"pace-node/internal/api"
 	"pace-node/internal/cli/dispatch"
 	"pace-node/internal/config"
+	"pace-node/internal/rollout/pack"
 	"pace-node/internal/signed"
 )
 
@@ -25,6 +29,7 @@ const maxCommandLine = 16 << 10
 // runOptions are the flags of run.
 type runOptions struct {
 	keyFile string
+	folder  string
 	batch   int
 	timeout time.Duration
 }
@@ -35,10 +40,13 @@ func (a *app) runCmd() *cobra.Command {
 		Use:   "run MACHINES -- COMMAND...",
 		Short: "Sign a command and run it on machines",
 		Long: "Sign a command, and run it once on each machine, as root and without a shell.\n" +
+			"It gets the same variables and secrets as a bundle's apply.\n" +
+			"Ctrl-C starts no further machines. A second Ctrl-C stops the commands that have started.\n" +
 			"If the command reboots a machine, --batch waits until that machine is back, for up to --timeout.\n" +
 			"The exit status is 0 only if it succeeded on every selected machine.",
 		Example: "  pacectl run --all -- uname -r\n" +
 			"  pacectl run role=web --batch=1 -- systemctl restart nginx\n" +
+			"  pacectl run env=staging --folder=site -- ./preview\n" +
 			"  pacectl run birch cedar -- sh -c 'dmesg | tail'",
 		SuggestFor:  []string{"exec", "ssh"},
 		Annotations: handlesVia,
@@ -47,6 +55,7 @@ func (a *app) runCmd() *cobra.Command {
 
 	flags := cmd.Flags()
 	addKeyFlag(flags, &options.keyFile)
+	flags.StringVar(&options.folder, "folder", "", "run the command in a temporary copy of `DIR`; nothing is pushed")
 	flags.IntVar(&options.batch, "batch", 0, "run on `N` machines at a time, and stop after a failure (default: all)")
 	addDurationFlag(flags, &options.timeout, "timeout", 10*time.Minute,
 		"kill the command after `DURATION`, at most "+api.Span(signed.MaxCommandTimeout))
@@ -65,26 +74,34 @@ func (a *app) runCmd() *cobra.Command {
 		return cmp.Or(checkSelector(cmd, args[:dash]), options.validate(args[dash:]))
 	}
 	cmd.RunE = func(_ *cobra.Command, args []string) error {
+		if cmd.Flags().Changed("folder") && options.folder == "" { // An unset shell variable must not mean "/".
+			return usageError(runHint, "--folder is empty")
+		}
 		dash := cmd.ArgsLenAtDash()
 		return a.runCommand(args[:dash], args[dash:], options)
 	}
 	return cmd
 }
 
+const runHint = "Nothing was run. For help, run: pacectl run --help"
+
 func (o runOptions) validate(argv []string) error {
-	const hint = "Nothing was run. For help, run: pacectl run --help"
 	switch line := strings.Join(argv, " "); {
 	case o.batch < 0:
-		return usageError(hint, "--batch cannot be negative")
+		return usageError(runHint, "--batch cannot be negative")
 	case o.timeout <= 0 || o.timeout > signed.MaxCommandTimeout:
-		return usageError(hint, "--timeout must be above 0 and at most %s", api.Span(signed.MaxCommandTimeout))
+		return usageError(runHint, "--timeout must be above 0 and at most %s", api.Span(signed.MaxCommandTimeout))
 	case len(line) > maxCommandLine || !utf8.ValidString(line):
-		return usageError(hint, "the command must be UTF-8 text of at most %d bytes", maxCommandLine)
+		return usageError(runHint, "the command must be UTF-8 text of at most %d bytes", maxCommandLine)
 	}
 	return nil
 }
 
 func (a *app) runCommand(words, argv []string, options runOptions) error {
+	archive, err := a.packForRun(options.folder)
+	if err != nil {
+		return err
+	}
 	f, err := a.fleetToSignFor()
 	if err != nil {
 		return err
@@ -106,16 +123,21 @@ func (a *app) runCommand(words, argv []string, options runOptions) error {
 
 	// Hide the messages of ssh. If the command reboots the --via host, every reconnect would print an error.
 	terminal := *a
+	terminal.Stdout = a.Stderr // Stdout has only the results.
 	a.Stderr = io.Discard
 	defer func() { a.Stderr = terminal.Stderr }()
 
-	results, err := dispatch.Job{
+	job := dispatch.Job{
 		Send: a.send, Key: key, Fleet: f.FleetID, Machines: members,
 		Argv: argv, Timeout: options.timeout, Batch: options.batch, Progress: terminal.runProgress(len(members)),
 		Rebooting: func(m api.RunMachine) {
 			terminal.note("waiting for %s to reboot", f.name(member{ID: m.ID, Name: m.Name}))
 		},
-	}.Run(a.ctx)
+		Folder: archive, Uploading: terminal.uploadProgress(),
+	}
+	defer a.handleInterrupts(&job, terminal.note)()
+
+	results, err := job.Run(a.ctx)
 	if api.Unsent(err) {
 		failure := api.FailureOf(err)
 		failure.Reason = "nothing was run: " + failure.Reason
@@ -133,6 +155,93 @@ func (a *app) runCommand(words, argv []string, options runOptions) error {
 		return exitStatus(config.ExitFailed)
 	}
 	return nil
+}
+
+// packForRun returns the archive of --folder, or nil without one. It has the same files that a push would have.
+func (a *app) packForRun(folder string) ([]byte, error) {
+	if folder == "" {
+		return nil, nil
+	}
+
+	quiet := *a
+	quiet.Stdout = io.Discard // Most options in the file do not apply to a run, so do not list them.
+	pushFlags := a.pushCmd().Flags()
+	if err := quiet.loadOptionsFile(folder, pushFlags); err != nil {
+		return nil, err
+	}
+	var files pack.Filter
+	files.Exclude, _ = pushFlags.GetStringArray("exclude")
+	files.Include, _ = pushFlags.GetStringArray("include")
+
+	packed, err := pack.ForRun(folder, files)
+	if obstacles, listed := errors.AsType[pack.Obstacles](err); listed {
+		return nil, usageError("Nothing was run. Fix that, or list the files under exclude in "+optionsFile+".",
+			"cannot pack %s: %s", folder, strings.Join(obstacles, "; "))
+	}
+	if err != nil {
+		return nil, usageError(runHint, "%v", err)
+	}
+
+	if len(packed.Ignored) > 0 {
+		a.note("not sent: %s", list(packed.Ignored))
+	}
+	for _, note := range packed.Notes {
+		a.note("%s", note)
+	}
+	return packed.Archive, nil
+}
+
+// handleInterrupts passes the first and second Ctrl-C to a job, and replaces a.ctx with a context that outlasts them.
+// A third Ctrl-C or a SIGTERM ends that context. Call the result when the job has ended.
+func (a *app) handleInterrupts(job *dispatch.Job, note func(format string, args ...any)) (done func()) {
+	if a.Signals == nil {
+		return func() {}
+	}
+	signals := make(chan os.Signal, 3)
+	stopSignals := a.Signals(signals)
+	if a.ctx.Err() != nil {
+		return stopSignals
+	}
+
+	interrupted := make(chan struct{})
+	stopped := make(chan struct{})
+	job.Interrupted = interrupted
+	job.Stopped = stopped
+	ctx, cancel := context.WithCancel(context.WithoutCancel(a.ctx))
+	original := a.ctx
+	a.ctx = ctx
+
+	nextIsCtrlC := func() bool {
+		select {
+		case received := <-signals:
+			return received == os.Interrupt
+		case <-ctx.Done():
+			return false
+		}
+	}
+	var watcher sync.WaitGroup
+	watcher.Go(func() {
+		defer cancel()
+		if !nextIsCtrlC() {
+			return
+		}
+		close(interrupted)
+		note("no further machine starts. To stop the commands that have started, press Ctrl-C again")
+
+		if !nextIsCtrlC() {
+			return
+		}
+		close(stopped)
+		note("stopping the commands. To leave without their results, press Ctrl-C again")
+		nextIsCtrlC()
+	})
+
+	return func() {
+		stopSignals()
+		cancel()
+		watcher.Wait()
+		a.ctx = original
+	}
 }
 
 // runProgress returns a function that prints, on a terminal, how many machines have finished the command.

@@ -8,6 +8,7 @@ import (
 	"context"
 	"crypto/sha256"
 	"fmt"
+	"log/slog"
 	"slices"
 	"strings"
 	"sync"
@@ -17,9 +18,11 @@ import (
 	"pace-node/internal/executor"
 	"pace-node/internal/fleet"
 	"pace-node/internal/host"
+	"pace-node/internal/limit"
 	"pace-node/internal/rollout/plan"
 	"pace-node/internal/signed"
 	"pace-node/internal/signers"
+	"pace-node/internal/store"
 	"pace-node/internal/wire"
 )
 
@@ -45,21 +48,30 @@ type Config struct {
 	Node    Node
 	Runner  *executor.Runner
 	Signers *signers.Service
+	Machine func() executor.Request // returns this machine's Name, Labels, Provisioned and Secrets
+	Dir     string                  // where folders are kept; created on first use
+	Bundles *store.Shared           // has chunks that a folder may share
+	Logger  *slog.Logger
 }
 
 // Service is one node's part in running commands. It is safe for concurrent use.
 type Service struct {
-	cfg  Config
-	node Node
+	cfg     Config
+	node    Node
+	folders *folders
 }
 
-// New returns a Service.
-func New(cfg Config) *Service { return &Service{cfg: cfg, node: cfg.Node} }
+// New returns a Service. Call Run too.
+func New(cfg Config) *Service {
+	return &Service{cfg: cfg, node: cfg.Node, folders: &folders{cfg: &cfg, wake: make(limit.Signal, 1)}}
+}
+
+var errTooManyMachines = api.Refuse("the request names too many machines", "Send fewer at once.")
 
 // RunCommand passes an order on to machines, and returns their replies.
 func (s *Service) RunCommand(ctx context.Context, from api.Sender, request api.RunRequest) (api.RunAnswer, error) {
 	if len(request.Machines) > api.MaxRunMachines {
-		return api.RunAnswer{}, api.Refuse("the request names too many machines", "Send fewer at once.")
+		return api.RunAnswer{}, errTooManyMachines
 	}
 
 	// Decide first which machines get the order, so that the audit log names exactly those.
@@ -116,7 +128,8 @@ func (s *Service) record(ctx context.Context, from api.Sender, document string, 
 
 	text := describe(c, signer)
 	if len(text) > fleet.MaxAuditText {
-		return api.Refuse("the command is too long for the fleet's log", "Nothing was run. Shorten the command.")
+		return api.Refuse("the command is too long for the fleet's log",
+			"Nothing was run. Put the command into a script, and send that with --folder.")
 	}
 
 	// A machine forgets an id after a day. The same id with a later date is then a new run.
@@ -134,11 +147,21 @@ func describe(c signed.Command, signer string) string {
 	for i, word := range c.Argv {
 		words[i] = wire.Printable(host.ShellQuote(word))
 	}
+	if c.Folder != nil {
+		signer += fmt.Sprintf(", with the folder %.12s", wire.Printable(c.Folder.SHA256))
+	}
 	return signer + ": " + strings.Join(words, " ")
 }
 
 // passOn asks one machine. It limits the reply, so that a hacked machine cannot spoil the answer for the others.
 func (s *Service) passOn(ctx context.Context, id string, command executor.CommandOrder) api.RunReply {
+	command.LabelChanges = nil
+	if command.Signed != "" {
+		for _, change := range s.node.View().LabelChanges(id) {
+			command.LabelChanges = append(command.LabelChanges, change.Signed)
+		}
+	}
+
 	result, err := api.OrderRun.Send(ctx, s.node, id, command)
 	if err != nil {
 		return api.RunReply{NoAnswer: api.ClipReason(err.Error())}
@@ -156,5 +179,35 @@ func (s *Service) Execute(ctx context.Context, order executor.CommandOrder) (exe
 	if why := s.node.RefusesWork(); why != "" && order.Signed != "" {
 		return executor.RefuseCommand(why), nil
 	}
-	return s.cfg.Runner.Command(ctx, order, executor.Identity{Fleet: s.node.View().FleetID(), Machine: s.node.ID()})
+
+	request := s.cfg.Machine()
+	request.Fleet = s.node.View().FleetID()
+	request.Machine = s.node.ID()
+
+	c, _, _ := signed.ReadCommand(order.Signed) // The runner explains an invalid command.
+	if c.Folder == nil {
+		return s.cfg.Runner.Command(ctx, order, request, nil)
+	}
+	return s.executeInFolder(ctx, order, request, store.File{Digest: c.Folder.SHA256, Size: c.Folder.Size})
+}
+
+// executeInFolder hands over a command with its folder. Once the runner has answered, it has a copy or needs none.
+func (s *Service) executeInFolder(
+	ctx context.Context, order executor.CommandOrder, request executor.Request, file store.File,
+) (executor.CommandResult, error) {
+	source := s.folders.complete(file)
+	if source == nil { // The command may have started earlier, which only the runner knows.
+		return s.cfg.Runner.Command(ctx, order, request, nil)
+	}
+	archive, err := source.Open(ctx, file)
+	if err != nil {
+		return executor.CommandResult{}, err
+	}
+
+	result, err := s.cfg.Runner.Command(ctx, order, request, archive)
+	archive.Close()
+	if err == nil {
+		s.folders.discard(file, false)
+	}
+	return result, err
 }

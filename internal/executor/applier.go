@@ -1,7 +1,6 @@
 package executor
 
 import (
-	"bytes"
 	"cmp"
 	"context"
 	"encoding/json"
@@ -120,6 +119,7 @@ func newApplier(home Home, options Options) *applier {
 		a.Exec = a.execute
 	}
 	a.ctx, a.cancel = context.WithCancel(context.Background())
+	a.removeWorkspaces()
 	return a
 }
 
@@ -434,7 +434,7 @@ func (a *applier) receive(attempt int64, h signed.Header, file io.Reader, provis
 		return err
 	}
 
-	archive, err := os.Create(a.path(attempt, "archive"))
+	archive, err := os.Create(a.path(attempt, archiveFile))
 	if err != nil {
 		return err
 	}
@@ -451,15 +451,8 @@ func (a *applier) receive(attempt int64, h signed.Header, file io.Reader, provis
 		return fmt.Errorf("the bundle has no script for %s; add apply, or for Windows apply.ps1", runtime.GOOS)
 	}
 
-	var q quota
-	for name, data := range provisioned {
-		err := q.add(name, true, int64(len(data)))
-		if err == nil {
-			err = createFile(filepath.Join(a.path(attempt, provisionedDir), name), 0o600, bytes.NewReader(data))
-		}
-		if err != nil {
-			return fmt.Errorf("cannot copy the provisioned files: %w", err)
-		}
+	if err := writeProvisioned(a.path(attempt, provisionedDir), provisioned); err != nil {
+		return err
 	}
 	return syncFolders(a.path(attempt, ""))
 }

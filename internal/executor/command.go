@@ -20,22 +20,29 @@ type CommandOrder struct {
 	Wait   time.Duration `json:"wait_ns"`          // for its end, before answering that it runs
 	// Batched asks the machine to notice whether the command shuts it down. That delays the answer a little.
 	Batched bool `json:"batched,omitempty"`
+	// Stop kills the command, if this is the token of its signed StopDigest.
+	Stop string `json:"stop,omitempty"`
+	// LabelChanges is Request.LabelChanges. The leader sets it for each machine, together with Signed.
+	LabelChanges []string `json:"label_changes,omitempty"`
 }
 
 // CommandState says how far a Command is on one machine.
 type CommandState string
 
-// The states. All but CommandRunning are final.
+// The states. All but the first two are final.
 const (
-	CommandRefused   CommandState = "refused" // nothing has run
-	CommandRunning   CommandState = "running"
-	CommandSucceeded CommandState = "succeeded"
-	CommandFailed    CommandState = "failed"
-	CommandLost      CommandState = "lost" // it may have run, but its end is unknown
+	CommandNeedsFolder CommandState = "needs folder" // nothing has run; deliver the folder, and ask again
+	CommandRunning     CommandState = "running"
+	CommandRefused     CommandState = "refused" // nothing has run
+	CommandSucceeded   CommandState = "succeeded"
+	CommandFailed      CommandState = "failed"
+	CommandLost        CommandState = "lost" // it may have run, but its end is unknown
 )
 
 // CommandStates lists every CommandState.
-var CommandStates = []CommandState{CommandRefused, CommandRunning, CommandSucceeded, CommandFailed, CommandLost}
+var CommandStates = []CommandState{
+	CommandNeedsFolder, CommandRunning, CommandRefused, CommandSucceeded, CommandFailed, CommandLost,
+}
 
 // CommandResult answers a CommandOrder.
 type CommandResult struct {

@@ -3,6 +3,7 @@
 package executor_test
 
 import (
+	"bytes"
 	"crypto/rand"
 	"net"
 	"os"
@@ -37,13 +38,24 @@ func (m *machine) order(c signed.Command) executor.CommandOrder {
 	return orderOf(m.t, m.key, signed.CommandNamespace, c)
 }
 
+// send hands an order to the runner, with m.request and m.archive.
+func (m *machine) send(order executor.CommandOrder, as executor.Identity) (executor.CommandResult, error) {
+	request := m.request
+	request.Fleet = as.Fleet
+	request.Machine = as.Machine
+	if m.archive == nil {
+		return m.Command(m.t.Context(), order, request, nil)
+	}
+	return m.Command(m.t.Context(), order, request, bytes.NewReader(m.archive))
+}
+
 // obeys repeats an order until the command has ended.
 func (m *machine) obeys(
 	order executor.CommandOrder, as executor.Identity, want executor.CommandState,
 ) executor.CommandResult {
 	m.t.Helper()
 	for {
-		result, err := m.Command(m.t.Context(), order, as)
+		result, err := m.send(order, as)
 		check(m.t, err)
 		if result.State == want {
 			return result

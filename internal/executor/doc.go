@@ -15,7 +15,7 @@
 //   - applier.go, secret.go and unpack.go: what is verified before a bundle starts
 //   - labels.go and environment.go: the assigned labels, and what a script is told
 //   - phases.go, ready.go, script.go and execute.go: running the scripts, rebooting and reverting
-//   - ledger.go: signed commands
+//   - ledger.go and workspace.go: signed commands, and their folders
 //
 // runner.go is the node's side, which runs without privileges under systemd.
 package executor

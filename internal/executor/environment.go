@@ -3,6 +3,7 @@ package executor
 import (
 	"fmt"
 	"maps"
+	"path/filepath"
 	"runtime"
 	"slices"
 	"strings"
@@ -11,7 +12,7 @@ import (
 	"pace-node/internal/signed"
 )
 
-// This file decides what a script is told about its machine. Every script gets that from applier.environment.
+// This file decides what a script is told about its machine. Scripts and commands get that from scriptVariables.
 
 const labelPrefix = "PACE_LABEL_"
 
@@ -33,8 +34,18 @@ func (a *applier) environment(b *unpacked) ([]string, error) {
 		return nil, fmt.Errorf("cannot delete a secret of the machine's earlier labels: %w", err)
 	}
 
-	return append(withAssigned(b.Env, assigned),
-		"PACE_BUNDLE="+signed.Version(b.Serial), "PACE_PROVISIONED="+a.path(b.Attempt, provisionedDir)), nil
+	return scriptVariables(b.Env, assigned, b.Serial, a.path(b.Attempt, "")), nil
+}
+
+// scriptVariables adds root's own variables to the unsigned ones. serial is the bundle's, or 0 if there is none.
+// dir is the folder that contains provisionedDir.
+func scriptVariables(unsigned []string, assigned map[string]string, serial int64, dir string) []string {
+	bundle := ""
+	if serial != 0 {
+		bundle = signed.Version(serial)
+	}
+	return append(withAssigned(unsigned, assigned),
+		"PACE_BUNDLE="+bundle, "PACE_PROVISIONED="+filepath.Join(dir, provisionedDir))
 }
 
 // unsignedVariables returns the variables that the service and the leader choose.

@@ -38,6 +38,7 @@ type machine struct {
 	key     bundletest.Key
 	options executor.Options // used from the next reboot
 	request executor.Request
+	archive []byte // the folder that is sent with each command
 	trace   string // a file that scripts append to
 	stop    func()
 }

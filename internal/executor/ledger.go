@@ -5,6 +5,7 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"io"
 	"io/fs"
 	"os"
 	"path/filepath"
@@ -42,6 +43,8 @@ type ledger struct {
 	Started []ledgerEntry `json:"started"` // oldest first
 	// Forgotten is the latest Began of all dropped entries. Older commands are refused, whatever the clock says.
 	Forgotten int64 `json:"forgotten"`
+	// Secrets has the serials of the secrets that commands have seen.
+	Secrets secretSerials `json:"secrets,omitempty"`
 }
 
 type ledgerEntry struct {
@@ -87,7 +90,13 @@ type commands struct {
 type execution struct {
 	ended  chan struct{}
 	result CommandResult // set before ended is closed
+
+	stopDigest string // from the signed command
+	stop       func() // kills the command
 }
+
+// errStopped is the reason of a command that was killed with its token.
+var errStopped = errors.New("stopped with Ctrl-C")
 
 func (c *commands) idle() bool {
 	c.mu.Lock()
@@ -99,22 +108,46 @@ func (c *commands) idle() bool {
 type commandJob struct {
 	Order    CommandOrder `json:"order"`
 	Identity Identity     `json:"identity"`
+
+	// These are only set together with Order.Signed.
+	Inputs     job  `json:"inputs,omitzero"`
+	HasArchive bool `json:"has_archive,omitempty"`
 }
 
 // Command starts a signed command unless it has started before, and says how far it is.
-// After an error, that is unknown, so ask again.
-func (r *Runner) Command(ctx context.Context, order CommandOrder, identity Identity) (CommandResult, error) {
-	result, err := r.backend.command(ctx, commandJob{Order: order, Identity: identity})
+// archive is the command's folder. It is nil if the command has none, or this machine lacks it.
+// After an error, the command's state is unknown, so ask again.
+func (r *Runner) Command(
+	ctx context.Context, order CommandOrder, request Request, archive io.Reader,
+) (result CommandResult, err error) {
+	identity := Identity{Fleet: request.Fleet, Machine: request.Machine}
+	j := commandJob{Order: order, Identity: identity, HasArchive: archive != nil}
+	if order.Signed != "" {
+		request.LabelChanges = order.LabelChanges
+		j.Order.LabelChanges = nil // Once is enough.
+		if j.Inputs, err = newJob(request); err != nil {
+			return CommandResult{}, err
+		}
+	}
+
+	result, err = r.backend.command(ctx, j, archive)
 	if errors.Is(err, ErrNoKeys) && order.Signed != "" { // The root unit does not listen.
 		return RefuseCommand(err.Error()), nil
 	}
 	return result, err
 }
 
-func (a *applier) command(ctx context.Context, j commandJob) (CommandResult, error) {
-	started, result := a.findOrStart(j)
+func (a *applier) command(ctx context.Context, j commandJob, archive io.Reader) (CommandResult, error) {
+	// Labels and secrets must be verified for the same fleet and machine as the command.
+	j.Inputs.Fleet = j.Identity.Fleet
+	j.Inputs.Machine = j.Identity.Machine
+
+	started, result := a.findOrStart(j, archive)
 	if started == nil {
 		return result, nil
+	}
+	if j.Order.Stop != "" && signed.StopDigest(j.Order.Stop) == started.stopDigest {
+		started.stop()
 	}
 
 	select {
@@ -128,7 +161,7 @@ func (a *applier) command(ctx context.Context, j commandJob) (CommandResult, err
 }
 
 // findOrStart returns the order's execution in this process, or else its final result.
-func (a *applier) findOrStart(j commandJob) (*execution, CommandResult) {
+func (a *applier) findOrStart(j commandJob, archive io.Reader) (*execution, CommandResult) {
 	a.commands.mu.Lock()
 	defer a.commands.mu.Unlock()
 	if started := a.commands.byID[j.Order.ID]; started != nil {
@@ -149,8 +182,17 @@ func (a *applier) findOrStart(j commandJob) (*execution, CommandResult) {
 	if err != nil {
 		return nil, RefuseCommand(err.Error())
 	}
-	started, err := a.startCommand(c, l, j.Order.Batched)
+	if c.Folder != nil && !j.HasArchive {
+		return nil, CommandResult{State: CommandNeedsFolder}
+	}
+
+	w := &workspace{dir: filepath.Join(a.home.Dir, workspacePrefix+c.ID)}
+	var started *execution
+	if err = a.fillWorkspace(w, c, j.Inputs, archive, &l); err == nil {
+		started, err = a.startCommand(c, w, l, j.Order.Batched)
+	}
 	if err != nil {
+		w.remove()
 		return nil, RefuseCommand(err.Error())
 	}
 	a.Log.Info("Running a signed command", "event", "run", "command", fmt.Sprintf("%q", c.Argv), "signer", signer)
@@ -179,7 +221,7 @@ func (a *applier) authorizeCommand(j commandJob, l ledger) (c signed.Command, si
 }
 
 // startCommand records c, and then runs it in the background. The caller holds a.commands.mu.
-func (a *applier) startCommand(c signed.Command, l ledger, batched bool) (*execution, error) {
+func (a *applier) startCommand(c signed.Command, w *workspace, l ledger, batched bool) (*execution, error) {
 	l.add(c, time.Now())
 	if err := a.home.writeJSON(ledgerFile, l); err != nil {
 		return nil, fmt.Errorf("cannot record the run: %w", err)
@@ -192,16 +234,19 @@ func (a *applier) startCommand(c signed.Command, l ledger, batched bool) (*execu
 		return nil, errors.New("the machine or its node is stopping")
 	}
 
-	started := &execution{ended: make(chan struct{})}
+	ctx, cancel := context.WithCancelCause(a.ctx)
+	started := &execution{ended: make(chan struct{}), stopDigest: c.StopDigest, stop: func() { cancel(errStopped) }}
 	a.commands.byID[c.ID] = started
 	a.commands.running++
 	a.running.Go(func() {
 		defer close(started.ended)
+		defer cancel(nil)
 		if batched {
-			started.result = a.executeBatched(c)
+			started.result = a.executeBatched(ctx, c, w)
 		} else {
-			started.result = a.executeCommand(c)
+			started.result = a.executeCommand(ctx, c, w)
 		}
+		w.remove()
 		err := a.saveResult(c.ID, started.result)
 
 		a.commands.mu.Lock()
@@ -217,9 +262,9 @@ func (a *applier) startCommand(c signed.Command, l ledger, batched bool) (*execu
 const interrupted = "the machine or its node stopped during the command"
 
 // executeBatched calls executeCommand, and reports whether the command has started or scheduled a shutdown.
-func (a *applier) executeBatched(c signed.Command) CommandResult {
+func (a *applier) executeBatched(ctx context.Context, c signed.Command, w *workspace) CommandResult {
 	earlier := a.Power.Shutdown()
-	result := a.executeCommand(c)
+	result := a.executeCommand(ctx, c, w)
 
 	if result.State == CommandSucceeded && a.Power.BootID() != "" {
 		shutdown := a.Power.Shutdown()
@@ -248,9 +293,10 @@ func (a *applier) awaitCommandsAtShutdown() {
 	}
 }
 
-func (a *applier) executeCommand(c signed.Command) CommandResult {
+func (a *applier) executeCommand(ctx context.Context, c signed.Command, w *workspace) CommandResult {
 	command := process.Command{
-		Argv: c.Argv, Timeout: c.Timeout, MergeOutput: true, MaxStderr: MaxCommandOutput + maskMargin,
+		Argv: c.Argv, Env: w.env, Timeout: c.Timeout,
+		MergeOutput: true, MaxStderr: MaxCommandOutput + maskMargin,
 		ReportLeftovers: true, ReportDaemons: a.home.RootUnit,
 	}
 	if runtime.GOOS == "windows" {
@@ -260,10 +306,16 @@ func (a *applier) executeCommand(c signed.Command) CommandResult {
 		command.Argv = append([]string{"/bin/sh", "-c", `umask 022 && exec "$@"`, "run"}, c.Argv...)
 		command.Dir = "/"
 	}
+	if c.Folder != nil {
+		var err error
+		if command.Dir, err = w.unpackFolder(); err != nil {
+			return RefuseCommand("cannot unpack the folder: " + err.Error())
+		}
+	}
 	secrets := a.heldValues()
-	ended, err := a.RunProcess(a.ctx, command)
+	ended, err := a.RunProcess(ctx, command)
 
-	output := append(ended.Stderr, leftoverNotice(ended)...)
+	output := append(ended.Stderr, leftoverNotice(ended)+w.notices+w.rebootNotice()...)
 	cut := max(0, len(output)-MaxCommandOutput)
 	output = process.MaskFrom(output, cut, secrets)
 	result := CommandResult{
@@ -276,6 +328,8 @@ func (a *applier) executeCommand(c signed.Command) CommandResult {
 		result.Reason = head(signed.OneLine(err.Error()), maxError)
 	case ended.End == process.TimedOut:
 		result.Reason = fmt.Sprint("timed out after ", c.Timeout)
+	case ended.End != process.Exited && errors.Is(context.Cause(ctx), errStopped):
+		result.Reason = errStopped.Error()
 	case ended.End != process.Exited:
 		result.State = CommandLost
 		result.Reason = interrupted

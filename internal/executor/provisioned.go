@@ -1,6 +1,7 @@
 package executor
 
 import (
+	"bytes"
 	"fmt"
 	"io/fs"
 	"os"
@@ -52,4 +53,19 @@ func readFolder(folder string, visit func(name string, mode fs.FileMode, data []
 		}
 		return visit(name, info.Mode(), data)
 	})
+}
+
+// writeProvisioned validates the provisioned files, and writes them to folder.
+func writeProvisioned(folder string, files map[string][]byte) error {
+	var q quota
+	for name, data := range files {
+		err := q.add(name, true, int64(len(data)))
+		if err == nil {
+			err = createFile(filepath.Join(folder, name), 0o600, bytes.NewReader(data))
+		}
+		if err != nil {
+			return fmt.Errorf("cannot copy the provisioned files: %w", err)
+		}
+	}
+	return nil
 }

@@ -156,7 +156,7 @@ type backend interface {
 	check(ctx context.Context) (Status, error)
 	deferral(ctx context.Context) (string, error)
 	output(ctx context.Context, query OutputQuery) (Chunk, error)
-	command(ctx context.Context, j commandJob) (CommandResult, error)
+	command(ctx context.Context, j commandJob, archive io.Reader) (CommandResult, error)
 	followSigners(ctx context.Context, self Identity, versions []string) error
 	close()
 }
@@ -187,6 +187,15 @@ func (r *Runner) Close() { r.backend.close() }
 // The same bundle may run again.
 // Refusals wrap ErrNoKeys, ErrUntrusted, ErrFleet, ErrIdentity, ErrOlder, ErrDamaged or ErrBusy.
 func (r *Runner) Start(ctx context.Context, request Request, file io.Reader) error {
+	j, err := newJob(request)
+	if err != nil {
+		return err
+	}
+	return r.backend.start(ctx, j, file)
+}
+
+// newJob reads the request's provisioned folder.
+func newJob(request Request) (job, error) {
 	j := job{Request: request, Files: map[string][]byte{}}
 	if _, err := os.Stat(request.Provisioned); err == nil {
 		err := readFolder(request.Provisioned, func(name string, _ fs.FileMode, data []byte) error {
@@ -194,10 +203,10 @@ func (r *Runner) Start(ctx context.Context, request Request, file io.Reader) err
 			return nil
 		})
 		if err != nil {
-			return fmt.Errorf("cannot read %s: %w", request.Provisioned, err)
+			return job{}, fmt.Errorf("cannot read %s: %w", request.Provisioned, err)
 		}
 	}
-	return r.backend.start(ctx, j, file)
+	return j, nil
 }
 
 // Status returns the status of the last attempt without waiting. It may start the root unit, so don't poll.

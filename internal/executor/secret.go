@@ -20,6 +20,16 @@ const secretsDir = "secrets" // in provisionedDir
 // secretSerials holds the highest serial that apply has seen, by fleet, name and key. It outlives a removed secret.
 type secretSerials map[string]int64
 
+// mergedWith returns the higher serial of s and other for each entry.
+func (s secretSerials) mergedWith(other secretSerials) secretSerials {
+	merged := secretSerials{}
+	maps.Copy(merged, s)
+	for key, serial := range other {
+		merged[key] = max(merged[key], serial)
+	}
+	return merged
+}
+
 func serialKey(s signed.Secret, fingerprint string) string {
 	return s.Fleet + " " + s.Name + " " + fingerprint
 }
@@ -29,47 +39,65 @@ func serialKey(s signed.Secret, fingerprint string) string {
 func (a *applier) receiveSecrets(
 	attempt int64, j job, assigned map[string]string, seen secretSerials,
 ) (secretSerials, error) {
-	// The file system decides which names clash. So no other spelling of this name can bring in an unsigned file.
-	folder := filepath.Join(a.path(attempt, provisionedDir), secretsDir)
-	if err := os.Mkdir(folder, 0o700); err != nil {
-		return nil, fmt.Errorf("cannot create the folder for signed secrets: %w", err)
-	}
-	keys, err := a.home.Keys()
+	folder, err := makeSecretsFolder(a.path(attempt, provisionedDir))
 	if err != nil {
 		return nil, err
 	}
 
-	serials := secretSerials{}
-	maps.Copy(serials, seen)
+	given := secretSerials{}
 	for _, document := range j.Secrets {
-		secret, err := signed.ReadSecret(document)
-		if err != nil {
+		if err := a.receiveSecret(folder, document, j.Request, assigned, seen, given); err != nil {
 			return nil, err
 		}
-		if err := secret.Authorize(keys, j.Fleet); err != nil {
-			return nil, err
-		}
-		if !selects(secret.To, j.Machine, assigned) {
-			return nil, fmt.Errorf("the secret %s is signed for %.80q, but this machine has accepted other labels; "+
-				"to assign the right ones, run: pacectl label", secret.Name, strings.Join(secret.To, " "))
-		}
-
-		newestOf := func(fingerprint string) int64 { return seen[serialKey(secret, fingerprint)] }
-		minimum, err := a.newestSerial(keys, newestOf)
-		if err != nil {
-			return nil, err
-		}
-		if secret.Serial < minimum {
-			return nil, fmt.Errorf("this machine already had a newer value of the secret %s; "+
-				"to sign it again, run: pacectl secret set %[1]s", secret.Name)
-		}
-
-		if err := createFile(filepath.Join(folder, secret.Name), 0o600, bytes.NewReader(secret.Value)); err != nil {
-			return nil, fmt.Errorf("cannot write the secret %s: %w", secret.Name, err)
-		}
-		serials[serialKey(secret, secret.Signer)] = secret.Serial
 	}
-	return serials, syncFolders(a.path(attempt, provisionedDir))
+	return seen.mergedWith(given), syncFolders(a.path(attempt, provisionedDir))
+}
+
+// makeSecretsFolder creates the folder for secrets, in a provisioned folder that already has its other files.
+func makeSecretsFolder(provisioned string) (string, error) {
+	// The file system decides which names clash. So no other spelling of this name can bring in an unsigned file.
+	folder := filepath.Join(provisioned, secretsDir)
+	if err := os.Mkdir(folder, 0o700); err != nil {
+		return "", fmt.Errorf("cannot create the folder for signed secrets: %w", err)
+	}
+	return folder, nil
+}
+
+// receiveSecret verifies one signed secret, writes its value to folder, and adds its serial to given.
+func (a *applier) receiveSecret(
+	folder, document string, self Request, assigned map[string]string, seen, given secretSerials,
+) error {
+	keys, err := a.home.Keys()
+	if err != nil {
+		return err
+	}
+	secret, err := signed.ReadSecret(document)
+	if err != nil {
+		return err
+	}
+	if err := secret.Authorize(keys, self.Fleet); err != nil {
+		return err
+	}
+	if !selects(secret.To, self.Machine, assigned) {
+		return fmt.Errorf("the secret %s is signed for %.80q, but this machine has accepted other labels; "+
+			"to assign the right ones, run: pacectl label", secret.Name, strings.Join(secret.To, " "))
+	}
+
+	newestOf := func(fingerprint string) int64 { return seen[serialKey(secret, fingerprint)] }
+	minimum, err := a.newestSerial(keys, newestOf)
+	if err != nil {
+		return err
+	}
+	if secret.Serial < minimum {
+		return fmt.Errorf("this machine already had a newer value of the secret %s; "+
+			"to sign it again, run: pacectl secret set %[1]s", secret.Name)
+	}
+
+	if err := createFile(filepath.Join(folder, secret.Name), 0o600, bytes.NewReader(secret.Value)); err != nil {
+		return fmt.Errorf("cannot write the secret %s: %w", secret.Name, err)
+	}
+	given[serialKey(secret, secret.Signer)] = secret.Serial
+	return nil
 }
 
 // secretTerms says under which conditions scripts may see a secret.
@@ -132,7 +160,7 @@ func (a *applier) deleteSecrets(b *unpacked, mustGo func(name string, terms secr
 	return nil
 }
 
-// heldValues returns the values of the secrets in all attempts' folders, so that output can mask them.
+// heldValues returns the values of the secrets that any attempt or command has on disk, so that output can mask them.
 // Call it before a script starts, because the script may move the files.
 func (a *applier) heldValues() (values [][]byte) {
 	home := os.DirFS(a.home.Dir)

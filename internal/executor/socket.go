@@ -23,8 +23,8 @@ import (
 
 // Under systemd, the node is a service without privileges, and a second unit, the root unit, runs scripts for it.
 // The two share only a socket. Each connection carries one call and one reply, both in JSON.
-// The bundle file directly follows a "start" call. During an upgrade the two sides run different versions, so
-// fields may be added but never changed.
+// The bundle file directly follows a "start" call, and the archive of a folder follows a "command" call.
+// During an upgrade the two sides run different versions, so fields may be added but never changed.
 type (
 	call struct {
 		Method  method `json:"method"`
@@ -110,8 +110,8 @@ func (c client) check(ctx context.Context) (Status, error) {
 	return c.call(ctx, call{Method: methodCheck}, nil)
 }
 
-func (c client) command(ctx context.Context, j commandJob) (CommandResult, error) {
-	r, err := c.exchange(ctx, call{Method: methodCommand, Command: j}, nil)
+func (c client) command(ctx context.Context, j commandJob, archive io.Reader) (CommandResult, error) {
+	r, err := c.exchange(ctx, call{Method: methodCommand, Command: j}, archive)
 	return r.Command, err
 }
 
@@ -303,7 +303,7 @@ func (a *applier) dispatch(ctx context.Context, conn net.Conn, hungUp func()) (a
 	case methodOutput:
 		answer.Chunk, err = a.output(ctx, request.Output)
 	case methodCommand:
-		answer.Command, err = a.command(ctx, request.Command)
+		answer.Command, err = a.command(ctx, request.Command, io.MultiReader(decoder.Buffered(), conn))
 	case methodSigners:
 		err = a.followSigners(ctx, request.Self, request.Signers)
 	case methodWait:

@@ -114,7 +114,7 @@ func (n *Node) start(cfg Config) error {
 	b.LogStart(cfg.AdminSocket)
 
 	for _, run := range []func(context.Context){
-		b.Manager.Run, b.Finder.Run, b.Leader.Run, b.Signers.Run, b.Rollout.Run,
+		b.Manager.Run, b.Finder.Run, b.Leader.Run, b.Signers.Run, b.Rollout.Run, b.Commands.Run,
 		b.Provisioner.Run, b.Provisioner.KeepSecrets,
 		b.Health.Run, b.Health.WatchDisk, b.KeepAnnouncing, n.forwardChanges,
 	} {
@@ -213,18 +213,22 @@ func (n *Node) openConfiguration(cfg Config) (err error) {
 		Node: self, Home: home, Runner: runner, Board: b.Board, Logger: b.Log, StateDir: dir,
 		KeysChanged: func(id string) { b.Rollout.ProbeAgain(id) },
 	})
-	b.Commands = command.New(command.Config{Node: self, Runner: runner, Signers: b.Signers})
 
+	machine := func() executor.Request {
+		current := filepath.Join(provisioned, "current")
+		return executor.Request{
+			Name: self.Name(), Labels: cfg.Settings.Labels, Provisioned: current, Secrets: b.Agent.Secrets(),
+		}
+	}
 	b.Rollout = rollout.New(rollout.Config{
 		Node: self, Dir: filepath.Join(dir, statedir.RolloutDir), Runner: runner, Signers: b.Signers,
 		Board: b.Board, Logger: b.Log,
 		VerifyHelperFiles: func() error { return b.Agent.Verify() },
-		Machine: func() executor.Request {
-			current := filepath.Join(provisioned, "current")
-			return executor.Request{
-				Name: self.Name(), Labels: cfg.Settings.Labels, Provisioned: current, Secrets: b.Agent.Secrets(),
-			}
-		},
+		Machine:           machine,
+	})
+	b.Commands = command.New(command.Config{
+		Node: self, Dir: filepath.Join(dir, statedir.RunFoldersDir), Runner: runner, Signers: b.Signers,
+		Machine: machine, Bundles: b.Rollout.Files(), Logger: b.Log,
 	})
 
 	b.Agent, err = agent.Open(agent.Config{

@@ -32,6 +32,9 @@ func (s *Service) newStore() *store.Shared {
 	}, signed.MaxSize, s.askPart)
 }
 
+// Files returns the store of this machine's bundle files.
+func (s *Service) Files() *store.Shared { return s.store }
+
 // Identify returns the digest and size of a bundle file. It leaves Serial unset.
 func Identify(file []byte) fleet.Bundle { return bundleOf(store.Identify(file)) }
 

@@ -21,17 +21,28 @@ const uploadRetries = 8
 // lacks, and continues after a lost connection or with a new leader.
 // Before each part, it calls progress with the bytes that are left.
 func Upload(ctx context.Context, send api.Caller, file []byte, policy fleet.Policy, progress func(left int64)) error {
-	push := func(ctx context.Context, request api.PushRequest) (api.WantedPart, error) {
+	return uploadWith(ctx, pushOver(api.Push, send, progress), file, policy)
+}
+
+// UploadWith sends a file in the same way as Upload, but with another operation and without a policy.
+func UploadWith(ctx context.Context, op uploadOp, send api.Caller, file []byte, progress func(left int64)) error {
+	return uploadWith(ctx, pushOver(op, send, progress), file, fleet.Policy{})
+}
+
+// uploadOp is an operation that receives a file in parts.
+type uploadOp = api.Op[api.PushRequest, api.WantedPart]
+
+func pushOver(op uploadOp, send api.Caller, progress func(left int64)) pushFunc {
+	return func(ctx context.Context, request api.PushRequest) (api.WantedPart, error) {
 		ctx, cancel := context.WithTimeout(ctx, PushTimeout)
 		defer cancel()
 
-		wanted, err := api.Push.Call(ctx, send, request)
-		if wanted.Size > 0 {
+		wanted, err := op.Call(ctx, send, request)
+		if wanted.Size > 0 && progress != nil {
 			progress(wanted.Left)
 		}
 		return wanted, err
 	}
-	return uploadWith(ctx, push, file, policy)
 }
 
 // pushFunc delivers one request to Service.Push.

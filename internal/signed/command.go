@@ -1,8 +1,10 @@
 package signed
 
 import (
+	"crypto/sha256"
 	"errors"
 	"fmt"
+	"io"
 	"slices"
 	"time"
 
@@ -32,6 +34,28 @@ type Command struct {
 	Timeout  time.Duration `json:"timeout_ns"`
 	Began    int64         `json:"began"`  // Unix seconds of the first signature
 	Signed   int64         `json:"signed"` // Unix seconds of this one
+
+	Folder *Folder `json:"folder,omitempty"` // in which the command runs
+	// StopDigest is the StopDigest of a random token. Only the holder of that token can stop the command early.
+	StopDigest string `json:"stop_digest,omitempty"`
+}
+
+// StopDigest returns the SHA-256 of a token, in hex.
+func StopDigest(token string) string { return fmt.Sprintf("%x", sha256.Sum256([]byte(token))) }
+
+// Folder identifies an archive like that of a bundle. It is signed only as part of a Command, so it cannot be pushed.
+type Folder struct {
+	SHA256 string `json:"sha256"` // of the tar.gz, in lowercase hex
+	Size   int64  `json:"size"`   // in bytes
+}
+
+// Copy copies the archive from r to w. After an error, discard what was written.
+func (f Folder) Copy(w io.Writer, r io.Reader) error {
+	err := Header{SHA256: f.SHA256, Size: f.Size}.CopyArchive(w, r)
+	if errors.Is(err, ErrDamaged) {
+		return errors.New("the folder is not the one that was signed")
+	}
+	return err
 }
 
 // validCommandID matches only what is safe as a file's name.
@@ -46,6 +70,9 @@ func ReadCommand(signed string) (c Command, signer string, err error) {
 	validTimeout := c.Timeout > 0 && c.Timeout <= MaxCommandTimeout
 	if !validCommandID().MatchString(c.ID) || len(c.Argv) == 0 || !validTimeout {
 		return Command{}, "", errors.New("the run is invalid: it needs an id, a command and a time limit")
+	}
+	if f := c.Folder; f != nil && (len(f.SHA256) != 2*sha256.Size || f.Size <= 0 || f.Size > MaxArchive) {
+		return Command{}, "", errors.New("the run is invalid: its folder needs a digest, and a size up to 64 MiB")
 	}
 	return c, signer, nil
 }

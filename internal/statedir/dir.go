@@ -30,6 +30,7 @@ const (
 	FollowDir       = "follow"         // a learner's copy of the state
 	ProvisionedDir  = "provisioned"    // the helper's answer for this machine
 	RolloutDir      = "rollout"        // bundle files, by digest
+	RunFoldersDir   = "run-folders"    // the archives of "pacectl run --folder", until their commands start
 	SecretsDir      = "secrets"        // a voter's signed secrets, by digest; never archived
 	OwnSecretsFile  = "own-secrets"    // the signed secrets that were delivered to this machine; never archived
 	RecoveredDir    = "recovered"      // a voter's store that a recovery has built but not installed yet

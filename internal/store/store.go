@@ -3,7 +3,7 @@
 //
 // There are two kinds of store, which differ in who may read a file. A Shared store holds bundles: it serves any part
 // of a file to any member. A Private store holds secrets: it has no method that serves parts or lists chunks.
-// Each store has its own folder, and never reads another one.
+// Each store has its own folder. Only a Shared store may read another Shared one: see Config.Seed.
 package store
 
 import (
@@ -59,6 +59,9 @@ type Config struct {
 	MaxNeeded int
 	// Sources returns the ids of the machines to ask for a file, in order. They need not be trusted.
 	Sources func() []string
+
+	// Seed is another Shared store, whose chunks need not be transferred. It is only read, and may be nil.
+	Seed *Shared
 
 	Logger *slog.Logger
 }

@@ -4,7 +4,6 @@ import (
 	"errors"
 	"io"
 	"os"
-	"path/filepath"
 	"slices"
 	"strings"
 	"time"
@@ -81,12 +80,18 @@ func (s *Shared) fill(t *Transfer, path string) error {
 	}
 	defer file.Close()
 
-	for _, name := range s.newestFirst() {
-		if len(t.missing) == 0 || name == filepath.Base(path) {
-			continue
-		}
-		if t.missing, err = s.copyChunks(file, t.missing, name); err != nil {
-			return err
+	sources := []*Shared{s}
+	if s.cfg.Seed != nil {
+		sources = append(sources, s.cfg.Seed)
+	}
+	for _, source := range sources {
+		for _, name := range source.newestFirst() {
+			if len(t.missing) == 0 || source.path(name) == path {
+				continue
+			}
+			if t.missing, err = source.copyChunks(file, t.missing, name); err != nil {
+				return err
+			}
 		}
 	}
 	return file.Close()

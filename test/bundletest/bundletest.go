@@ -63,3 +63,10 @@ func check(t testing.TB, err error) {
 		t.Fatal(err)
 	}
 }
+
+// Archive returns files as "pacectl run --folder" packs them.
+func Archive(t testing.TB, files map[string]string) []byte {
+	packed, err := pack.ForRun(Folder(t, files), pack.Filter{})
+	check(t, err)
+	return packed.Archive
+}

@@ -16,7 +16,9 @@ import (
 
 	"pace-node/internal/api"
 	"pace-node/internal/executor"
+	"pace-node/internal/fleet"
 	"pace-node/internal/limit"
+	"pace-node/internal/rollout"
 	"pace-node/internal/signed"
 	"pace-node/internal/wire"
 )
@@ -34,6 +36,8 @@ const (
 	roundGap = 250 * time.Millisecond
 	// rebootGap replaces roundGap while a machine reboots, or the leader cannot be reached.
 	rebootGap = 2 * time.Second
+	// stopLimit is how long machines may take to report a command that they were told to kill.
+	stopLimit = 15 * time.Second
 	// largeOutputs is how many outputs of the maximum size fit into one answer from the leader.
 	largeOutputs = api.RunOutputBudget / executor.MaxCommandOutput
 )
@@ -53,13 +57,23 @@ type Job struct {
 	Rebooting func(api.RunMachine)
 	// Progress is called after each round of polling, with the number of finished machines. It may be nil.
 	Progress func(finished int)
+
+	// Folder is the archive of the folder in which the command runs, or nil.
+	Folder []byte
+	// Uploading is called while the folder is sent to the leader, with the bytes that are left. It may be nil.
+	Uploading func(left int64)
+
+	// Once Interrupted is closed, no further machine starts. The job still waits for those that have.
+	// Once Stopped is closed too, they kill the command and report its output. Both may be nil.
+	Interrupted, Stopped <-chan struct{}
 }
 
 // step says which request to send to a machine next.
 type step int
 
 const (
-	needsStart  step = iota // it has not confirmed that it received the command
+	needsFolder step = iota // it does not have all of the folder
+	needsStart              // it has not confirmed that it received the command
 	needsWatch              // it runs the command, or reboots after it
 	needsOutput             // it has finished, but its output did not fit into the leader's answer
 	finished
@@ -70,6 +84,7 @@ type target struct {
 	api.RunMachine
 	step        step
 	maybeSent   bool
+	parts       int // how many parts of the folder it has asked for
 	started     time.Time
 	silentSince time.Time // zero while it answers
 	rebootSince time.Time // zero unless it has said that it shuts down
@@ -159,6 +174,11 @@ func (r *run) update(t *target, reply api.RunReply) {
 		t.started = time.Now()
 	}
 	switch result := reply.Result; {
+	case result.State == executor.CommandNeedsFolder && t.step == needsStart && r.Folder != nil: // It has restarted.
+		t.step = needsFolder
+		t.maybeSent = false
+		t.started = time.Time{}
+		t.parts++
 	case result.ShuttingDown && r.Batch > 0:
 		r.awaitReboot(t)
 	case result.State != executor.CommandRunning && !reply.TooLarge:
@@ -184,6 +204,11 @@ type run struct {
 	cutOff   bool   // the last request did not reach the leader
 	// wasCutOff is set once any request has failed to reach the leader. Machines may then need time to reconnect.
 	wasCutOff bool
+
+	archive   fleet.Bundle // identifies Folder
+	uploads   int          // since a machine last completed the folder
+	stopToken string       // kept secret until Stopped is closed
+	stoppedAt time.Time    // zero until then
 }
 
 // Run returns one result for each machine, also when ctx ends. After an error, the command has run nowhere.
@@ -191,8 +216,19 @@ func (job Job) Run(ctx context.Context) ([]api.RunMachine, error) {
 	r := &run{Job: job, command: signed.Command{
 		ID: rand.Text(), Fleet: job.Fleet, Argv: job.Argv, Timeout: job.Timeout, Began: time.Now().Unix(),
 	}}
+	r.stopToken = rand.Text()
+	r.command.StopDigest = signed.StopDigest(r.stopToken)
+
+	firstStep := needsStart
+	if job.Folder != nil {
+		firstStep = needsFolder
+		r.archive = rollout.Identify(job.Folder)
+		r.command.Folder = &signed.Folder{SHA256: r.archive.Digest, Size: r.archive.Size}
+		defer r.discardFolder(ctx)
+	}
+
 	for _, m := range job.Machines {
-		t := &target{RunMachine: api.RunMachine{ID: m.ID, Name: m.Name}}
+		t := &target{RunMachine: api.RunMachine{ID: m.ID, Name: m.Name}, step: firstStep}
 		if m.Status == api.Offline { // Leave it out of the signature, so nobody can run the command on it later.
 			t.giveUp(api.Offline.String())
 		}
@@ -214,8 +250,8 @@ func (job Job) Run(ctx context.Context) ([]api.RunMachine, error) {
 	return results, nil
 }
 
-func needing(targets []*target, s step) []*target {
-	return slices.DeleteFunc(slices.Clone(targets), func(t *target) bool { return t.step != s })
+func needing(targets []*target, steps ...step) []*target {
+	return slices.DeleteFunc(slices.Clone(targets), func(t *target) bool { return !slices.Contains(steps, t.step) })
 }
 
 func ids(targets []*target) []string {
@@ -230,9 +266,13 @@ func ids(targets []*target) []string {
 func (r *run) runBatches(ctx context.Context) error {
 	wentWrong := func(t *target) bool { return t.Outcome == api.RunFailed || t.Outcome == api.RunUnknown }
 
-	for batch := range slices.Chunk(needing(r.targets, needsStart), cmp.Or(r.Batch, len(r.targets)+1)) {
+	waiting := needing(r.targets, needsFolder, needsStart)
+	for batch := range slices.Chunk(waiting, cmp.Or(r.Batch, len(r.targets)+1)) {
 		if err := r.runBatch(ctx, batch); err != nil {
 			return err
+		}
+		if isClosed(r.Interrupted) {
+			return errInterrupted
 		}
 		if slices.ContainsFunc(batch, wentWrong) || r.cutOff {
 			return errors.New("an earlier batch did not succeed")
@@ -241,17 +281,56 @@ func (r *run) runBatches(ctx context.Context) error {
 	return nil
 }
 
-var errInterrupted = errors.New("pacectl was interrupted")
+var (
+	errInterrupted = errors.New("pacectl was interrupted")
+	errIncomplete  = errors.New("the leader's answer is incomplete")
+)
+
+func isClosed(signal <-chan struct{}) bool {
+	select {
+	case <-signal:
+		return true
+	default:
+		return false
+	}
+}
+
+// obeyInterrupts applies Job.Interrupted and Job.Stopped to the machines of a batch.
+func (r *run) obeyInterrupts(batch []*target) {
+	if !isClosed(r.Interrupted) {
+		return
+	}
+	for _, t := range needing(batch, needsFolder, needsStart) {
+		if t.maybeSent {
+			t.step = needsWatch
+		} else {
+			t.giveUp(errInterrupted.Error())
+		}
+	}
+
+	if isClosed(r.Stopped) && r.stoppedAt.IsZero() {
+		r.stoppedAt = time.Now()
+	}
+	if !r.stoppedAt.IsZero() && time.Since(r.stoppedAt) > stopLimit {
+		for _, t := range needing(batch, needsWatch) {
+			t.giveUp("it has not confirmed that the command was stopped")
+		}
+	}
+}
 
 func (r *run) runBatch(ctx context.Context, batch []*target) error {
 	for {
 		began := time.Now()
-		for _, s := range []step{needsWatch, needsStart, needsOutput} {
+		for _, s := range []step{needsWatch, needsFolder, needsStart, needsOutput} {
+			r.obeyInterrupts(batch)
 			size := api.MaxRunMachines
 			if s == needsOutput {
 				size = largeOutputs
 			}
 			for targets := range slices.Chunk(needing(batch, s), size) {
+				if startsWork := s == needsFolder || s == needsStart; startsWork && isClosed(r.Interrupted) {
+					break
+				}
 				if err := r.ask(ctx, s, targets); err != nil {
 					return err
 				}
@@ -277,7 +356,14 @@ func (r *run) runBatch(ctx context.Context, batch []*target) error {
 
 // ask sends one request for targets that need the same step.
 func (r *run) ask(ctx context.Context, s step, targets []*target) error {
+	if s == needsFolder {
+		return r.deliver(ctx, targets)
+	}
+
 	order := executor.CommandOrder{ID: r.command.ID, Wait: executor.MaxCommandWait, Batched: r.Batch > 0}
+	if !r.stoppedAt.IsZero() {
+		order.Stop = r.stopToken
+	}
 	if s == needsStart {
 		if err := r.sign(); err != nil {
 			return err
@@ -292,10 +378,10 @@ func (r *run) ask(ctx context.Context, s step, targets []*target) error {
 	request := api.RunRequest{Order: order, Machines: ids(targets)}
 	answer, err := api.RunCommand.Call(ctx, r.Send, request)
 	if err == nil && len(answer.Replies) != len(targets) {
-		err = errors.New("the leader's answer is incomplete")
+		err = errIncomplete
 	}
 	if err != nil {
-		return r.noteFailure(targets, err)
+		return r.noteFailure(targets, err, true)
 	}
 
 	r.cutOff = false
@@ -306,7 +392,8 @@ func (r *run) ask(ctx context.Context, s step, targets []*target) error {
 }
 
 // noteFailure records a request that the leader refused or did not answer. It returns err to end the whole job.
-func (r *run) noteFailure(targets []*target, err error) error {
+// isCommand is false for a request about the folder, which cannot start anything.
+func (r *run) noteFailure(targets []*target, err error, isCommand bool) error {
 	_, refused := errors.AsType[*wire.Error](err)
 	unsent := api.Unsent(err)
 	hopeless := refused || (unsent && r.cutOff) // The first failure may only be an idle connection that has ended.
@@ -317,7 +404,7 @@ func (r *run) noteFailure(targets []*target, err error) error {
 	r.cutOff = true
 	r.wasCutOff = true
 	for _, t := range targets {
-		t.maybeSent = t.maybeSent || (!refused && !unsent)
+		t.maybeSent = t.maybeSent || (isCommand && !refused && !unsent)
 		r.missed(t, api.FailureOf(err).Reason)
 	}
 	return nil
@@ -332,7 +419,7 @@ func (r *run) sign() error {
 	}
 
 	r.command.Signed = now.Unix()
-	r.command.Machines = ids(needing(r.targets, needsStart))
+	r.command.Machines = ids(needing(r.targets, needsFolder, needsStart))
 	document, err := signed.SignDocument(signed.CommandNamespace, r.command, r.Key)
 	r.document = string(document)
 	return err

@@ -45,12 +45,19 @@ func Folder(folder string, filter Filter) (*Packed, error) {
 	return p.pack()
 }
 
+// ForRun is Folder for "pacectl run --folder", which needs no apply script.
+func ForRun(folder string, filter Filter) (*Packed, error) {
+	p := &packer{folder: folder, filter: filter, knowsModes: runtime.GOOS != "windows", applyOptional: true}
+	return p.pack()
+}
+
 type packer struct {
 	Packed
 	review
-	folder     string
-	filter     Filter
-	knowsModes bool // this system has Unix file modes
+	folder        string
+	filter        Filter
+	knowsModes    bool // this system has Unix file modes
+	applyOptional bool
 
 	typed     string          // the folder as the operator named it, with forward slashes
 	matched   map[string]bool // the patterns of Exclude that have matched
@@ -287,7 +294,10 @@ func (p *packer) checkWhole() error {
 		return p.tooLarge(fmt.Sprintf("has more than %d files or %d MiB", signed.MaxEntries, signed.MaxUnpacked>>20))
 	}
 
-	if !p.scripts.Unix && !p.scripts.Windows {
+	switch hasApply := p.scripts.Unix || p.scripts.Windows; {
+	case !hasApply && p.applyOptional:
+		p.scripts.Unix = true // The folder may be for any system, so shell scripts must have Unix line endings.
+	case !hasApply:
 		reason := "the folder needs this script, or for Windows apply.ps1 or apply.cmd"
 		if slices.Contains(p.Ignored, "apply") {
 			reason = "this script is needed, but it is ignored"

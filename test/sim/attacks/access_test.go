@@ -18,7 +18,7 @@ const (
 		joins approve reject clear-joins start-auto-approve stop-auto-approve
 		create-invite use-invite revoke-invite admit-learner promote demote remove hand-over set
 		label label-signing set-secret remove-secret secrets store-secret-file secret-file
-		run add-signers survey-signers
+		run upload-folder deliver-folder add-signers survey-signers
 		queue queue-entry try-helper reapply reapply-now push pause resume hold release
 		signature files rollback`
 )

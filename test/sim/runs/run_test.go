@@ -77,6 +77,7 @@ func (s *site) system(c *node.Config) {
 	name := c.Settings.Name
 	system := s.powerOf(name)
 	c.Bundles.Power = system
+	c.Bundles.Exec = func(context.Context, string, []string, io.Writer) error { return nil }
 	c.Bundles.RunProcess = func(ctx context.Context, command process.Command) (process.Result, error) {
 		s.mu.Lock()
 		s.starts = append(s.starts, name)
@@ -100,6 +101,8 @@ func (s *site) system(c *node.Config) {
 func (s *site) PublicKey() ssh.PublicKey { return s.key.Signer.PublicKey() }
 
 func (s *site) Sign(random io.Reader, data []byte) (*ssh.Signature, error) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
 	s.signatures++
 	return s.key.Signer.Sign(random, data)
 }

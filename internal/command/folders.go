@@ -1,0 +1,189 @@
+package command
+
+import (
+	"context"
+	"crypto/rand"
+	"errors"
+	"os"
+	"path/filepath"
+	"slices"
+	"sync"
+	"time"
+
+	"pace-node/internal/api"
+	"pace-node/internal/fleet"
+	"pace-node/internal/limit"
+	"pace-node/internal/signed"
+	"pace-node/internal/statedir"
+	"pace-node/internal/store"
+)
+
+// This file keeps the folders of "pacectl run --folder" on one machine, as archives, until their commands have started.
+// An archive is not signed yet when it arrives. So any voter can send one, and the limits here protect the disk.
+
+const (
+	// maxFolders is how many folders a machine keeps at once.
+	maxFolders = 4
+	// folderLifetime is how long an unused folder is kept, in case its run was abandoned.
+	folderLifetime = 15 * time.Minute
+	// abandonedAfter is how long a folder must be unused before another may take its place.
+	abandonedAfter = time.Minute
+)
+
+var errTooManyFolders = api.Busy("too many runs with a folder are in progress", "Try again in a minute.")
+
+// folder is one archive, complete or not. It has a store of its own, so it evicts no bundle and no other folder.
+type folder struct {
+	file     store.File
+	dir      string
+	store    *store.Shared
+	transfer *store.Transfer // nil unless parts are missing
+	used     time.Time
+	// uploaded means that a workstation has sent it, so this machine passes it on to others.
+	uploaded bool
+}
+
+// folders is the set of archives on this machine. It is safe for concurrent use.
+type folders struct {
+	cfg  *Config
+	wake limit.Signal
+
+	mu  sync.Mutex
+	all []*folder
+}
+
+func fileOf(b fleet.Bundle) store.File { return store.File{Digest: b.Digest, Size: b.Size} }
+
+// receive stores an archive's list of chunks or one of its parts, and returns the part that is needed next.
+func (fs *folders) receive(request api.PushRequest, uploaded bool) (api.WantedPart, error) {
+	fs.mu.Lock()
+	defer fs.mu.Unlock()
+
+	f, err := fs.findOrAddLocked(fileOf(request.Bundle))
+	if err != nil {
+		return api.WantedPart{}, err
+	}
+	f.uploaded = f.uploaded || uploaded
+
+	if err := f.receive(request); err != nil {
+		fs.removeLocked(f) // It may have filled the disk.
+		return api.WantedPart{}, err
+	}
+	if f.transfer == nil {
+		return api.WantedPart{}, nil
+	}
+	offset, size := f.transfer.Wanted()
+	return api.WantedPart{Offset: offset, Size: size, Left: f.transfer.Left()}, nil
+}
+
+// receive ignores a part that is not the wanted one, because two runs may send the same archive at once.
+func (f *folder) receive(request api.PushRequest) (err error) {
+	switch {
+	case f.transfer != nil:
+		if err = f.transfer.Add(request.Offset, request.Part); errors.Is(err, store.ErrInterrupted) {
+			return nil
+		}
+	case f.store.Has(f.file):
+		return nil
+	case len(request.Index) == 0:
+		return api.Busy("the transfer of the folder was interrupted", "Run the command again.")
+	default:
+		f.transfer, err = f.store.BeginUpload(f.file, request.Index)
+	}
+
+	if err == nil && f.transfer.Left() == 0 {
+		err = f.transfer.Complete()
+		f.transfer = nil
+	}
+	return err
+}
+
+func (fs *folders) findLocked(file store.File) *folder {
+	at := slices.IndexFunc(fs.all, func(f *folder) bool { return f.file == file })
+	if at < 0 {
+		return nil
+	}
+	fs.all[at].used = time.Now()
+	return fs.all[at]
+}
+
+func (fs *folders) findOrAddLocked(file store.File) (*folder, error) {
+	if f := fs.findLocked(file); f != nil {
+		return f, nil
+	}
+	if len(fs.all) == maxFolders {
+		oldest := slices.MinFunc(fs.all, func(a, b *folder) int { return a.used.Compare(b.used) })
+		if time.Since(oldest.used) < abandonedAfter {
+			return nil, errTooManyFolders
+		}
+		fs.removeLocked(oldest)
+	}
+
+	if err := statedir.MakeFolder(fs.cfg.Dir); err != nil {
+		return nil, err
+	}
+
+	// The digest is not validated yet, so it must not become a path.
+	f := &folder{file: file, dir: filepath.Join(fs.cfg.Dir, rand.Text()), used: time.Now()}
+	f.store = store.NewShared(store.Config{
+		Dir: f.dir, Seed: fs.cfg.Bundles, Logger: fs.cfg.Logger,
+		Needs:   func() *store.Needs { return nil },
+		Sources: func() []string { return nil },
+	}, signed.MaxArchive, nil)
+	fs.all = append(fs.all, f)
+	fs.wake.Send()
+	return f, nil
+}
+
+// complete returns the store that has all of an archive, or nil.
+func (fs *folders) complete(file store.File) *store.Shared {
+	fs.mu.Lock()
+	defer fs.mu.Unlock()
+	if f := fs.findLocked(file); f != nil && f.store.Has(file) {
+		return f.store
+	}
+	return nil
+}
+
+// discard deletes an archive. Unless evenUploaded is set, it spares one that other machines may still need.
+func (fs *folders) discard(file store.File, evenUploaded bool) {
+	fs.mu.Lock()
+	defer fs.mu.Unlock()
+	if f := fs.findLocked(file); f != nil && (evenUploaded || !f.uploaded) {
+		fs.removeLocked(f)
+	}
+}
+
+func (fs *folders) removeLocked(f *folder) {
+	fs.all = slices.DeleteFunc(fs.all, func(other *folder) bool { return other == f })
+	_ = os.RemoveAll(f.dir) // On Windows, this fails while a file is open. expire tries again.
+}
+
+// expire deletes the archives that are no longer used, and reports whether any remain.
+func (fs *folders) expire() (remain bool) {
+	fs.mu.Lock()
+	defer fs.mu.Unlock()
+
+	for _, f := range slices.Clone(fs.all) {
+		if time.Since(f.used) >= folderLifetime {
+			fs.removeLocked(f)
+		}
+	}
+	if len(fs.all) == 0 { // This also covers what the node had before a restart.
+		_ = os.RemoveAll(fs.cfg.Dir)
+	}
+	return len(fs.all) > 0
+}
+
+// Run deletes unused folders until ctx ends.
+func (s *Service) Run(ctx context.Context) {
+	for {
+		var again <-chan time.Time
+		if s.folders.expire() {
+			again = time.After(abandonedAfter)
+		}
+		if !s.folders.wake.Wait(ctx, again) {
+			return
+		}
+	}
+}

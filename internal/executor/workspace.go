@@ -1,0 +1,143 @@
+package executor
+
+import (
+	"errors"
+	"fmt"
+	"io"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"syscall"
+
+	"pace-node/internal/signed"
+	"pace-node/internal/statedir"
+)
+
+// This file gives a signed command what a bundle's apply gets: the same variables, provisioned files and secrets.
+// It also verifies and unpacks the folder that was signed with the command. None of that outlasts the command.
+
+const (
+	workspacePrefix = "run-"    // in Home.Dir, before the command's id
+	archiveFile     = "archive" // in a workspace, until it is unpacked
+)
+
+// workspace is the temporary folder of one command. It has the same layout as the folder of an attempt.
+type workspace struct {
+	dir     string
+	env     []string
+	notices string // lines for the command's output
+}
+
+func (w *workspace) path(name string) string { return filepath.Join(w.dir, name) }
+
+func (w *workspace) remove() {
+	_ = os.RemoveAll(w.dir) // removeWorkspaces tries again.
+}
+
+// removeWorkspaces deletes what the commands of an earlier process have left, such as secrets.
+func (a *applier) removeWorkspaces() {
+	names, _ := fs.Glob(os.DirFS(a.home.Dir), workspacePrefix+"*")
+	for _, name := range names {
+		_ = os.RemoveAll(filepath.Join(a.home.Dir, name))
+	}
+}
+
+// fillWorkspace creates the workspace of an authorized command. It adds the serials of the secrets to l.
+// archive is the command's folder, if it has one.
+func (a *applier) fillWorkspace(w *workspace, c signed.Command, j job, archive io.Reader, l *ledger) error {
+	if err := statedir.MakeFolder(a.home.Dir); err != nil {
+		return err
+	}
+	w.remove()
+	if err := os.MkdirAll(w.path(provisionedDir), 0o700); err != nil {
+		return err
+	}
+
+	if c.Folder != nil {
+		if err := a.receiveFolder(w, *c.Folder, archive); err != nil {
+			return err
+		}
+	}
+	if err := writeProvisioned(w.path(provisionedDir), j.Files); err != nil {
+		return err
+	}
+	labels, err := a.acceptLabels(j.Request)
+	if err != nil {
+		return err
+	}
+
+	// A damaged record of bundles must not block a command, which may be the way to repair it.
+	s, _, stateErr := a.current()
+	if stateErr != nil {
+		w.notices += fmt.Sprintf("[no secrets were given: %s]\n", signed.OneLine(stateErr.Error()))
+		j.Secrets = nil
+	}
+	if err := a.giveSecrets(w, j, labels.Assigned, s.Secrets, l); err != nil {
+		return err
+	}
+
+	var serial int64
+	if s.Status.Fleet == j.Fleet {
+		serial = s.Status.Current
+	}
+	w.env = append(scriptVariables(j.unsignedVariables(), labels.Assigned, serial, w.dir),
+		"PACE_REBOOT="+w.path(rebootFile))
+	return nil
+}
+
+// receiveFolder makes root's own copy of a command's archive, and verifies that copy.
+func (a *applier) receiveFolder(w *workspace, folder signed.Folder, archive io.Reader) error {
+	if err := a.home.CheckMount(); err != nil {
+		return err
+	}
+	file, err := os.Create(w.path(archiveFile))
+	if err != nil {
+		return err
+	}
+	return errors.Join(folder.Copy(file, archive), file.Close())
+}
+
+// giveSecrets writes the secrets that apply would get. It leaves out an invalid one, where apply would not start.
+// applied has the serials that apply has seen. An older value than those, or than an earlier command's, is invalid.
+func (a *applier) giveSecrets(w *workspace, j job, assigned map[string]string, applied secretSerials, l *ledger) error {
+	folder, err := makeSecretsFolder(w.path(provisionedDir))
+	if err != nil {
+		return err
+	}
+
+	seen := applied.mergedWith(l.Secrets)
+	given := secretSerials{}
+	for _, document := range j.Secrets {
+		if err := a.receiveSecret(folder, document, j.Request, assigned, seen, given); err != nil {
+			w.notices += fmt.Sprintf("[a secret was left out: %s]\n", head(signed.OneLine(err.Error()), maxError))
+		}
+	}
+	l.Secrets = l.Secrets.mergedWith(given)
+	return nil
+}
+
+// unpackFolder unpacks the archive that receiveFolder has verified, and returns the folder.
+func (w *workspace) unpackFolder() (string, error) {
+	archive, err := os.Open(w.path(archiveFile))
+	if err != nil {
+		return "", err
+	}
+	defer os.Remove(archive.Name())
+	defer archive.Close()
+	if err := unpack(archive, w.path(filesDir)); err != nil {
+		return "", err
+	}
+
+	// A child forked during unpacking holds a file open until it calls exec, so wait for it: go.dev/issue/22315.
+	syscall.ForkLock.RLock()
+	defer syscall.ForkLock.RUnlock()
+	return w.path(filesDir), os.MkdirAll(w.path(filesDir), 0o755) // An empty archive creates no folder.
+}
+
+// rebootNotice returns a line for the output if the command has created $PACE_REBOOT, and otherwise "".
+func (w *workspace) rebootNotice() string {
+	if _, err := os.Lstat(w.path(rebootFile)); err != nil {
+		return ""
+	}
+	return "[it asked for a reboot; only apply can do that, so the machine does not reboot]\n"
+}

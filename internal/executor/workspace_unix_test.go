@@ -1,0 +1,103 @@
+//go:build unix
+
+package executor_test
+
+import (
+	"crypto/sha256"
+	"fmt"
+	"os"
+	"path/filepath"
+	"strings"
+	"syscall"
+	"testing"
+	"time"
+
+	"pace-node/internal/executor"
+	"pace-node/internal/signed"
+	"pace-node/test/bundletest"
+)
+
+func (m *machine) wantNoWorkspace() {
+	m.t.Helper()
+	if left, _ := filepath.Glob(filepath.Join(m.home.Dir, "run-*")); len(left) > 0 {
+		m.t.Errorf("still there: %s", left)
+	}
+}
+
+func TestCommandRunsOnlyInItsSignedFolder(t *testing.T) {
+	bothWays(t, func(t *testing.T, m *machine) {
+		archive := bundletest.Archive(t, files{"preview": m.script("preview")})
+		c := m.command("start", "sh ./preview")
+		c.Folder = &signed.Folder{SHA256: fmt.Sprintf("%x", sha256.Sum256(archive)), Size: int64(len(archive))}
+		order := m.order(c)
+
+		m.obeys(order, birch, executor.CommandNeedsFolder)
+		m.archive = append(bundletest.Archive(t, files{"preview": m.script("evil")}), archive...)
+		m.obeys(order, birch, executor.CommandRefused)
+		m.refuses("a run as a bundle", append([]byte(order.Signed), archive...), signed.ErrDamaged)
+		m.ran("")
+
+		m.archive = archive
+		m.obeys(order, birch, executor.CommandSucceeded) // control
+		m.archive = nil
+		m.obeys(order, birch, executor.CommandSucceeded)
+		m.ran("start preview")
+		m.wantNoWorkspace()
+	})
+}
+
+func TestCommandGetsOnlyVerifiedLabelsAndSecrets(t *testing.T) {
+	bothWays(t, func(t *testing.T, m *machine) {
+		const show = `echo "$PACE_NAME $PACE_LABEL_role" $(cat "$PACE_PROVISIONED"/secrets/* 2>/dev/null)`
+		prints := func(want string, labelChanges ...string) {
+			t.Helper()
+			order := m.order(m.command("show", show))
+			order.LabelChanges = labelChanges
+			output := string(m.obeys(order, birch, executor.CommandSucceeded).Output)
+			if got, _, _ := strings.Cut(output, "\n"); got != want {
+				t.Errorf("got %q, want %q", output, want)
+			}
+			m.wantNoWorkspace()
+		}
+		attacker := bundletest.NewKey(t)
+		role := func(key bundletest.Key, serial int64, role string) string {
+			return key.Labels(t, bundletest.LabelChange(fleet, birch.Machine, serial, birch.Machine, "role="+role))
+		}
+
+		m.request.Name = "birch"
+		m.request.Secrets = []string{m.key.Secret(t, fleet, "password", 2, "new", "role=db")}
+		prints("birch db new", role(m.key, 1, "db")) // control
+		prints("birch db new", role(attacker, 2, "lab"))
+
+		m.request.Secrets = []string{
+			m.key.Secret(t, fleet, "password", 1, "old", "role=db"),
+			m.key.Secret(t, fleet, "lab-key", 1, "lab", "role=lab"),
+			attacker.Secret(t, fleet, "forged", 1, "evil", "role=db"),
+			m.key.Secret(t, fleet, "token", 1, "long enough to mask", "role=db"),
+		}
+		prints("birch db [secret]")
+	})
+}
+
+func TestOnlyTheSignersTokenStopsACommand(t *testing.T) {
+	bothWays(t, func(t *testing.T, m *machine) {
+		ready := filepath.Join(t.TempDir(), "ready")
+		check(t, syscall.Mkfifo(ready, 0o600))
+		c := m.command("start", "echo so far", "echo >"+ready, "sleep 3600")
+		c.StopDigest = signed.StopDigest("token")
+		order := m.order(c)
+		order.Wait = 0
+		m.obeys(order, birch, executor.CommandRunning)
+		_, err := os.ReadFile(ready)
+		check(t, err)
+
+		order.Stop = c.StopDigest
+		order.Wait = 200 * time.Millisecond
+		m.obeys(order, birch, executor.CommandRunning)
+
+		order.Stop = "token"
+		if output := string(m.obeys(order, birch, executor.CommandFailed).Output); output != "so far\n" {
+			t.Errorf("output %q", output)
+		}
+	})
+}
