@@ -102,7 +102,7 @@ func (s thawed) checkAppliedBundles() {
 	runner := executor.NewRunner(executor.Locate(s.learner.Dir), executor.Options{})
 	older := s.key.Bundle(s.T, fleetID, 1, bundleFiles("older"))
 	refusal := runner.Start(s.Context(), executor.Request{Fleet: fleetID}, bytes.NewReader(older))
-	result, err := runner.Command(s.Context(), executor.CommandOrder{ID: commandID}, executor.Identity{})
+	result, err := runner.Command(s.Context(), executor.CommandOrder{ID: commandID}, executor.Request{}, nil)
 	runner.Close()
 	s.Must(err)
 	s.Equal(result.State, executor.CommandSucceeded)

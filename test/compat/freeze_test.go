@@ -200,7 +200,8 @@ func (s *site) runCommand() {
 	runner := executor.NewRunner(executor.Locate(s.learner.Dir), executor.Options{RunProcess: succeed})
 	defer runner.Close()
 	order := executor.CommandOrder{ID: commandID, Signed: string(document), Wait: time.Second}
-	result, err := runner.Command(s.Context(), order, self)
+	request := executor.Request{Fleet: self.Fleet, Machine: self.Machine}
+	result, err := runner.Command(s.Context(), order, request, nil)
 	s.Must(err)
 	s.Equal(result.State, executor.CommandSucceeded)
 }
