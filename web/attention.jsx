@@ -1,7 +1,7 @@
 // The section "Needs attention". Each item describes one problem, and offers one action.
 import { ago, capital, count, duration, nameOf, names, sentence } from './format.js';
 import { Action, Copy, Icon, Section } from './parts.jsx';
-import { canChange, inState, joinLink, machineLink, showMachines, store, troubledStates } from './store.js';
+import { canChange, inState, isTroubled, joinLink, machineLink, showMachines, store, troubledStates } from './store.js';
 
 const show = (machine) => <a class="button" href={machineLink(machine)}><span>Show {machine.name}</span></a>;
 
@@ -26,8 +26,8 @@ function failures() {
   }));
 }
 
-const troubles = () => troubledStates.filter((state) => inState(state).length > 0).map((state) => {
-  const machines = inState(state);
+const troubles = () => troubledStates.filter((state) => inState(state).some(isTroubled)).map((state) => {
+  const machines = inState(state).filter(isTroubled);
   return {
     id: 'configuration-failing',
     key: state,

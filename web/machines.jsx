@@ -2,7 +2,7 @@
 import { useMemo, useState } from 'preact/hooks';
 import { capital, lastSeen, number } from './format.js';
 import { Icon, MachineLink } from './parts.jsx';
-import { hasState, showMachines, store, troubledStates, update } from './store.js';
+import { hasState, isTroubled, showMachines, store, troubledStates, update } from './store.js';
 
 const pageSize = 30; // drawing more rows makes typing slow
 const maxLabels = 200; // in the label menu; the search box still finds the other labels
@@ -11,10 +11,12 @@ const states = [
   'deferred', 'held', 'skipped',
 ];
 const columns = ['Name', 'Role', 'Status', 'Configuration', 'Last seen', 'Version', 'Labels'];
-const icons = { failed: 'bad', outdated: 'clock', deferred: 'clock', applying: 'half', held: 'pause' };
+const icons = {
+  failed: 'bad', outdated: 'clock', deferred: 'clock', 'needs reboot': 'clock', applying: 'half', held: 'pause',
+};
 
 function Row({ machine }) {
-  const icon = troubledStates.includes(machine.configuration) ? 'bad' : icons[machine.configuration];
+  const icon = isTroubled(machine) ? 'bad' : icons[machine.configuration];
   return useMemo(() => (
     <tr>
       <th scope="row"><MachineLink machine={machine} /></th>

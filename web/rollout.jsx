@@ -1,12 +1,13 @@
 // Rollout: how many machines have the newest configuration.
 import { ago, capital, count, names, number, sentence } from './format.js';
 import { Action, Command, Icon, Section } from './parts.jsx';
-import { inState, showMachines, store, troubledStates } from './store.js';
+import { inState, isTroubled, showMachines, store, troubledStates } from './store.js';
 
 const colours = {
   'up to date': 'good',
   failed: 'bad',
   ...Object.fromEntries(troubledStates.map((state) => [state, 'bad'])),
+  'needs reboot': 'warn',
   applying: 'accent',
   held: 'warn',
   deferred: '',
@@ -14,8 +15,9 @@ const colours = {
 };
 
 function Canary({ name }) {
-  const state = store.fleet.machines.find((m) => m.name === name)?.configuration;
-  const otherwise = troubledStates.includes(state) ? 'needs attention' : 'goes first';
+  const machine = store.fleet.machines.find((m) => m.name === name) ?? {};
+  const state = machine.configuration;
+  const otherwise = isTroubled(machine) ? 'needs attention' : 'goes first';
   const verdict = { 'up to date': 'is fine', failed: 'failed' }[state] ?? otherwise;
   return <>The canary, <span class="name">{name}</span>, {verdict}.</>;
 }
@@ -104,6 +106,7 @@ function Progress() {
       </ul>
       {rollout?.stage && <Stage stage={rollout.stage} complete={rollout.progress === 'staged'} />}
       <Reasons machines={inState('deferred')} />
+      <Reasons machines={inState('needs reboot').filter((m) => m.reboot_deferred)} />
       <p class="small muted">
         {paused && <strong class="warn">Paused{rollout?.why ? ':' : '.'} </strong>}
         {rollout?.why ? sentence(rollout.why) : rollout?.canary && <Canary name={rollout.canary} />}

@@ -193,3 +193,6 @@ export function showMachines(state) {
 
 // The states of a machine's configuration, other than 'failed', that need attention.
 export const troubledStates = ['unhealthy', 'missing', 'needs reboot', 'blocked'];
+
+// A machine that will reboot by itself needs nobody.
+export const isTroubled = (machine) => troubledStates.includes(machine.configuration) && !machine.reboot_deferred;

@@ -222,6 +222,8 @@ type MemberStatus struct {
 	ConfigurationError string `json:"configuration_error,omitempty"`
 	// LabelMismatch says how the labels that the machine's scripts see differ from its assigned labels.
 	LabelMismatch *LabelMismatch `json:"label_mismatch,omitempty"`
+	// RebootDeferred is set if the machine "needs reboot", and will reboot by itself once that disturbs nobody.
+	RebootDeferred bool `json:"reboot_deferred,omitempty"`
 	// BundleFailed is set if the bundle, and not the helper, is why the machine is failed or unhealthy.
 	BundleFailed bool `json:"bundle_failed,omitempty"`
 	// LastLine is the last line that the failed script printed. Nodes leave it empty. pacectl adds it for
@@ -236,6 +238,11 @@ type MemberStatus struct {
 	Activity string `json:"activity,omitempty"`
 	// Bundle names the last bundle that the machine applied successfully, such as "20261224-140205".
 	Bundle string `json:"bundle,omitempty"`
+}
+
+// NeedsAttention reports whether a person should look at the machine's configuration.
+func (m *MemberStatus) NeedsAttention() bool {
+	return m.Configuration.NeedsAttention() && !m.RebootDeferred
 }
 
 // RaftEndpoint returns a voter's consensus endpoint, or where a learner would open one. It is "" if unknown.

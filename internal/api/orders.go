@@ -154,10 +154,11 @@ type Progress struct {
 	State     fleet.AttemptState `json:"state,omitempty"`
 	Phase     executor.Phase     `json:"phase,omitempty"`
 	Error     string             `json:"error,omitempty"`
-	Rebooted  bool               `json:"rebooted,omitempty"`  // or is about to
-	Serial    int64              `json:"serial,omitempty"`    // of the bundle that the machine has
-	Unhealthy string             `json:"unhealthy,omitempty"` // why check fails
-	Labels    executor.Labels    `json:"labels,omitzero"`     // the assigned labels that its scripts see
+	Rebooted  bool               `json:"rebooted,omitempty"`   // or is about to
+	RebootDue bool               `json:"reboot_due,omitempty"` // it is deferred after apply, and waits to reboot
+	Serial    int64              `json:"serial,omitempty"`     // of the bundle that the machine has
+	Unhealthy string             `json:"unhealthy,omitempty"`  // why check fails
+	Labels    executor.Labels    `json:"labels,omitzero"`      // the assigned labels that its scripts see
 
 	// The last lines of the scripts that caused Error and Unhealthy. They are only for administrators.
 	ErrorLine     string `json:"error_line,omitempty"`

@@ -41,10 +41,10 @@ func (f *fleet) exitFor(lacking []member) error {
 	return exitStatus(config.ExitFailed)
 }
 
-// waitsOnPurpose reports whether a machine says "not now", or waits for a canary that does.
+// waitsOnPurpose reports whether a machine says "not now" to apply or to a reboot, or waits for a canary that does.
 func (f *fleet) waitsOnPurpose(m member) bool {
 	canaryWaits := f.Rollout != nil && f.Rollout.Progress == plan.NotNow
-	return m.Configuration == plan.Deferred || (m.Configuration == plan.Outdated && canaryWaits)
+	return m.Configuration == plan.Deferred || m.RebootDeferred || (m.Configuration == plan.Outdated && canaryWaits)
 }
 
 // awaitsChange reports whether a machine is applying a change, or is about to apply one. Just after an election, a

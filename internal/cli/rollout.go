@@ -106,7 +106,7 @@ func (f *fleet) configured(state plan.State) []member {
 }
 
 func (f *fleet) needingAttention() []member {
-	return filter(f.Members, func(m member) bool { return m.Configuration.NeedsAttention() })
+	return filter(f.Members, func(m member) bool { return m.NeedsAttention() })
 }
 
 func isUpToDate(m member) bool { return m.Configuration == plan.UpToDate }
@@ -140,6 +140,9 @@ func followsLater(m member) bool { return m.Configuration == plan.Outdated && m.
 
 // configuration returns a machine's rollout state for display, in red if it needs attention.
 func configuration(state plan.State) styled {
+	if state == plan.NeedsReboot { // Usually the machine reboots by itself.
+		return yellow(state.String())
+	}
 	if state.NeedsAttention() {
 		return red(state.String())
 	}
@@ -156,7 +159,7 @@ func (a *app) printRollout(t *text, f *fleet) {
 		if len(members) == 0 {
 			continue
 		}
-		if state == plan.Deferred {
+		if state == plan.Deferred || state == plan.NeedsReboot {
 			f.printByReason(t, members)
 			continue
 		}
@@ -247,6 +250,8 @@ func (a *app) printNextStep(t *text, f *fleet) {
 	case len(f.configured(plan.Deferred)) > 0:
 		t.line("\nDeferred machines follow when they are ready. %s",
 			f.onVoter(a, "To skip the wait", "pacectl apply --now deferred"))
+	case len(f.configured(plan.NeedsReboot)) > 0:
+		t.line("\nEach machine reboots by itself once that disturbs nobody. You can also reboot it yourself.")
 	}
 }
 
@@ -258,7 +263,7 @@ func (a *app) applyCmd() *cobra.Command {
 		Short: "Apply the configuration again",
 		Long: "Apply the configuration again, and wait for the result.\n" +
 			"The exit status is 0 only if every selected machine that is online and not held is then up to date.\n" +
-			"It is 75 if nothing failed, but machines are deferred.",
+			"It is 75 if nothing failed, but machines are deferred or wait to reboot.",
 		Example:    "  pacectl apply build-3\n  pacectl apply role=web\n  pacectl apply unhealthy",
 		SuggestFor: []string{"retry", "reprovision"},
 	}

@@ -109,9 +109,8 @@ func (a *app) printStatus(t *text, f *fleet) {
 		if f.stage() != nil {
 			t.line("  The push is only for %s. %s", f.describeSelectors(), a.describeOutside(f))
 		}
-		if deferred := f.configured(plan.Deferred); len(deferred) > 0 {
-			t.line("  %d deferred, such as %s: %s", len(deferred), f.name(deferred[0]), cause(deferred[0]))
-		}
+		f.printFirstReason(t, "deferred", f.configured(plan.Deferred))
+		f.printFirstReason(t, "waiting to reboot", filter(f.Members, func(m member) bool { return m.RebootDeferred }))
 		if f.Rollout.Why != "" && !conditions.RolloutStopped.In(f.Conditions) {
 			t.line("  Waiting: %s.\n  What may help: %s", f.Rollout.Why, a.hint(f.Rollout.Remedy))
 		}
@@ -131,6 +130,13 @@ func (a *app) printStatus(t *text, f *fleet) {
 // inState returns the members with a status, such as offline.
 func (f *fleet) inState(state api.Presence) []member {
 	return filter(f.Members, func(m member) bool { return m.Status == state })
+}
+
+// printFirstReason counts the machines that wait on purpose, and says why the first one does.
+func (f *fleet) printFirstReason(t *text, what string, waiting []member) {
+	if len(waiting) > 0 {
+		t.line("  %d %s, such as %s: %s", len(waiting), what, f.name(waiting[0]), cause(waiting[0]))
+	}
 }
 
 func (f *fleet) leaderless() bool { return f.Leader == nil || f.View.LeaderSilentMS > 0 }

@@ -47,6 +47,7 @@ type unpacked struct {
 	Machine  string   `json:"machine"` // id
 	Env      []string `json:"env"`     // without the assigned labels
 	HasCheck bool     `json:"has_check"`
+	Inputs   string   `json:"inputs,omitempty"` // see inputsOf
 
 	Secrets       map[string]secretTerms `json:"secrets,omitempty"`        // by name
 	ScriptDigests map[string]string      `json:"script_digests,omitempty"` // as unpacked, by the script's name
@@ -70,6 +71,7 @@ type state struct {
 	Boot            string        `json:"boot"`             // the id of the system's current boot
 	EarlierShutdown string        `json:"earlier_shutdown"` // a shutdown scheduled before the attempt began
 	RebootOrdered   bool          `json:"reboot_ordered"`   // the current phase has ordered a reboot
+	RebootForced    bool          `json:"reboot_forced"`    // a script insists on rebooting, even over somebody's work
 	RebootedForward bool          `json:"rebooted_forward"` // apply asked for a reboot, and it has happened
 	Network         []string      `json:"network"`          // Power.Network, before the attempt
 	Interrupted     Phase         `json:"interrupted"`      // the phase to resume after Reconnecting
@@ -150,8 +152,10 @@ func (a *applier) current() (state, <-chan struct{}, error) {
 	a.loaded = true
 
 	// Under systemd, each question to a deferred machine starts this process. That must not write to the disk.
-	if s.Trying != nil && s.Status.Phase != Deferred {
-		s.resume(a.Power.BootID(), a.slot().Pending() != "")
+	boot := a.Power.BootID()
+	stillDeferred := s.Status.Phase == Deferred && (s.Status.BeforeApply || s.Boot == boot)
+	if s.Trying != nil && !stillDeferred {
+		s.resume(boot, a.slot().Pending() != "")
 		a.saveOrLog(s)
 		a.launchLocked(s)
 	}
@@ -165,7 +169,7 @@ func (a *applier) load() (state, error) {
 	if err == nil {
 		err = statedir.DecodeJSON(data, &s)
 	}
-	if err == nil && s.Status.Phase.Running() && s.Trying == nil {
+	if err == nil && (s.Status.Phase.Running() || s.Status.Phase == Deferred) && s.Trying == nil {
 		err = errors.New("the running bundle is missing")
 	}
 
@@ -315,6 +319,11 @@ func (a *applier) start(_ context.Context, j job, file io.Reader) error {
 		return err
 	}
 
+	inputs := inputsOf(header, j)
+	if old.Status.Phase == Deferred && old.awaitsReboot() && old.Trying.Inputs == inputs {
+		return a.launch(a.continueDeferred(old, j.Request))
+	}
+
 	attempt := old.Status.Attempt + 1
 	if err := a.receive(attempt, header, file, j.Files); err != nil {
 		return errors.Join(err, os.RemoveAll(a.path(attempt, "")))
@@ -329,7 +338,12 @@ func (a *applier) start(_ context.Context, j job, file io.Reader) error {
 	s := a.newAttempt(old, attempt, header, j.Request)
 	s.Secrets = serials
 	s.Status.Labels = labels
+	s.Trying.Inputs = inputs
+	return a.launch(s)
+}
 
+// launch saves the first state of an attempt, and runs it in the background.
+func (a *applier) launch(s state) error {
 	a.mu.Lock() // This keeps saveAgain from overwriting the new attempt.
 	defer a.mu.Unlock()
 	if err := a.save(s); err != nil {

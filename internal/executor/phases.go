@@ -16,12 +16,6 @@ const (
 	maxRestarts = 3
 	// checkGap is the wait between two runs of check, while a machine has not succeeded yet.
 	checkGap = 2 * time.Second
-	// rebootNotice gives the leader time to hear of a reboot, so that it waits longer for the machine.
-	rebootNotice = 2 * time.Second
-	// rebootTimeout is how long the system may take to stop this process, once it has agreed to reboot.
-	rebootTimeout = 10 * time.Minute
-	// shutdownPoll is how often a scheduled shutdown is looked up, because a person may cancel it.
-	shutdownPoll = 15 * time.Second
 	// saveRetry is the wait between retries to save an attempt's result, while the disk is full.
 	saveRetry = 5 * time.Second
 )
@@ -95,10 +89,11 @@ func (a *applier) runPhase(s *state) (Phase, error) {
 	case phase == Applying:
 		return a.apply(s)
 	case phase == Rebooting:
-		s.Status.Error = a.reboot(s).Error()
-		return NeedsReboot, a.ctx.Err()
+		return a.rebootForward(s)
 	case phase == Confirming && s.Restarts > 0 && a.scriptPath(s.Trying, signed.ApplyScript) == "":
 		return Idle, errors.New("its files are gone") // It may have reverted while the disk was full.
+	case phase == Confirming && s.RebootDue:
+		return Deferred, a.confirmNetwork(s)
 	case phase == Confirming:
 		return Checking, a.confirmNetwork(s)
 	case phase == Checking && s.Soak > 0:
@@ -118,7 +113,7 @@ func (s *state) enter(phase Phase) {
 	s.RebootOrdered = false
 	s.Status.Error = head(signed.OneLine(s.Status.Error), maxError)
 
-	if phase == Rebooting {
+	if phase == Rebooting || phase == RebootingToRevert {
 		s.RebootDue = true
 	}
 	if phase == Applied {
@@ -139,10 +134,18 @@ func (s *state) enter(phase Phase) {
 // resume decides where an unfinished attempt continues after this process has restarted. boot is the boot's id.
 func (s *state) resume(boot string, scriptSurvived bool) {
 	rebooted := boot != s.Boot
+	awaitedReboot := s.awaitsReboot()
 	if rebooted {
 		s.Boot = boot
 		s.RebootDue = false
 		s.Status.Rebooted = true
+	}
+
+	if rebooted && awaitedReboot {
+		s.RebootedForward = true
+		s.Status.Error = ""
+		s.enter(Confirming)
+		return
 	}
 
 	wasReconnecting := s.Status.Phase == Reconnecting
@@ -152,11 +155,6 @@ func (s *state) resume(boot string, scriptSurvived bool) {
 
 	switch s.Status.Phase {
 	case Rebooting, NeedsReboot:
-		if rebooted {
-			s.RebootedForward = true
-			s.Status.Error = ""
-			s.enter(Confirming)
-		}
 	case RebootingToRevert:
 		if rebooted {
 			s.enter(Failed)
@@ -208,47 +206,6 @@ func (a *applier) flush() error {
 		return fmt.Errorf("the changes could not be written to disk: %w", err)
 	}
 	return nil
-}
-
-func (a *applier) rebootRequested(s *state) bool {
-	_, err := os.Lstat(a.path(s.Status.Attempt, rebootFile))
-	return err == nil
-}
-
-// scriptShutsDown reports whether a shutdown was started or scheduled since the attempt began.
-func (a *applier) scriptShutsDown(s *state) bool {
-	shutdown := a.Power.Shutdown()
-	return shutdown != "" && shutdown != s.EarlierShutdown
-}
-
-// reboot waits for the system to stop this process. It always returns an error, which says why that did not happen.
-func (a *applier) reboot(s *state) error {
-	if a.scriptShutsDown(s) {
-		for a.scriptShutsDown(s) {
-			if !limit.Sleep(a.ctx, shutdownPoll) {
-				return a.ctx.Err()
-			}
-		}
-		return errors.New("the scheduled shutdown was cancelled")
-	}
-
-	// Save the request before rebooting, and never repeat it. Then even an unchanged boot id causes no reboot loop.
-	if s.RebootOrdered {
-		return errors.New("a reboot was ordered, but the system reports no new boot")
-	}
-	if a.Power.CanReboot() && !limit.Sleep(a.ctx, rebootNotice) {
-		return a.ctx.Err()
-	}
-	s.RebootOrdered = true
-	if err := a.save(*s); err != nil {
-		return err
-	}
-	if err := a.Power.Reboot(a.ctx); err != nil {
-		return err
-	}
-
-	limit.Sleep(a.ctx, rebootTimeout)
-	return fmt.Errorf("the system did not reboot within %s", rebootTimeout)
 }
 
 // awaitHealthy repeats check until it passes, because services start slowly.

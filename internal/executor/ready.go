@@ -27,8 +27,11 @@ func (a *applier) runReady(b *unpacked) (reason, output string, err error) {
 // askReady is the work of the phase Asking.
 func (a *applier) askReady(s *state) (next Phase, err error) {
 	s.Status.Error, s.Status.Output, err = a.runReady(s.Trying)
-	if err != nil || s.Status.Error != "" {
+	switch {
+	case err != nil || s.Status.Error != "":
 		return Deferred, err
+	case s.awaitsReboot():
+		return Rebooting, nil
 	}
 	s.beginApply()
 	return Applying, nil
@@ -49,7 +52,7 @@ func (s *state) beginApply() {
 	s.Newest = newest
 }
 
-// Deferral asks again whether a Deferred attempt's bundle must wait, and returns the reason. It changes nothing.
+// Deferral asks again whether a Deferred attempt must wait, and returns the reason. It changes nothing.
 // It returns "" if another attempt should start. That includes a ready script that fails, so that the failure counts.
 func (r *Runner) Deferral(ctx context.Context) (string, error) { return r.backend.deferral(ctx) }
 
@@ -65,8 +68,14 @@ func (a *applier) deferral(context.Context) (string, error) {
 	defer a.betweenAttempts.Unlock()
 
 	s, _, err := a.current()
-	if err != nil || s.Status.Phase != Deferred || s.Trying == nil {
+	if err != nil || s.Status.Phase != Deferred {
 		return "", err
+	}
+
+	if s.awaitsReboot() {
+		if blocker := a.blocker(&s); blocker != "" {
+			return blocker, nil
+		}
 	}
 	reason, _, _ := a.runReady(s.Trying)
 	return reason, a.ctx.Err()

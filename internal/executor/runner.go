@@ -24,7 +24,7 @@ type Phase string
 const (
 	Idle         Phase = ""         // no bundle has run yet
 	Asking       Phase = "asking"   // running the ready script
-	Deferred     Phase = "deferred" // ready said "not now"; waiting until another attempt starts
+	Deferred     Phase = "deferred" // ready said "not now", or the reboot must wait for somebody's work
 	Applying     Phase = "applying"
 	Rebooting    Phase = "rebooting"
 	NeedsReboot  Phase = "needs reboot" // waiting until somebody reboots, or another attempt starts
@@ -114,6 +114,7 @@ type Power interface {
 	BootID() string
 	CanReboot() bool
 	Shutdown() string
+	Blocker() string
 	Reboot(context.Context) error
 	Flush() error
 	Network() []string
@@ -125,6 +126,7 @@ type noPower struct{}
 func (noPower) BootID() string               { return "" }
 func (noPower) CanReboot() bool              { return false }
 func (noPower) Shutdown() string             { return "" }
+func (noPower) Blocker() string              { return "" }
 func (noPower) Reboot(context.Context) error { return power.ErrNotService }
 func (noPower) Flush() error                 { return nil }
 func (noPower) Network() []string            { return nil }

@@ -62,10 +62,6 @@ func fileDigest(path string) string {
 	return fmt.Sprintf("%x", sha256.Sum256(content))
 }
 
-func (a *applier) requestReboot(attempt int64) error {
-	return os.WriteFile(a.path(attempt, rebootFile), nil, 0o600)
-}
-
 // runScript runs a script of b, if b has it. It returns the end of the output. The error starts with name.
 // The script may request a reboot for the attempt with that number. With 0, it may not.
 func (a *applier) runScript(b *unpacked, name string, attempt int64) (string, error) {

@@ -37,7 +37,7 @@ const (
 	AttemptApplied
 	AttemptFailed
 	AttemptCutOff   // failed, but only because the machine lost its network
-	AttemptDeferred // the bundle's ready script said "not now"
+	AttemptDeferred // the bundle's ready script said "not now", or the reboot would disturb somebody
 )
 
 // Open reports whether a script of the attempt may be running.
@@ -45,8 +45,8 @@ func (s AttemptState) Open() bool {
 	return s == AttemptRunning || s == AttemptOverdue || s == AttemptMissing
 }
 
-// Unapplied reports whether the attempt has ended before apply. It says nothing about the bundle, and is repeated.
-func (s AttemptState) Unapplied() bool { return s == AttemptNotStarted || s == AttemptDeferred }
+// Postponed reports whether the attempt has ended without a result. It says nothing about the bundle, and is repeated.
+func (s AttemptState) Postponed() bool { return s == AttemptNotStarted || s == AttemptDeferred }
 
 // Failed reports whether the machine tried the bundle and gave up.
 func (s AttemptState) Failed() bool { return s == AttemptFailed || s == AttemptCutOff }
@@ -64,17 +64,18 @@ type Deployment struct {
 	Installed int64
 
 	// Its latest attempt.
-	Attempt  uint64 // the revision that granted it
-	Tried    Bundle
-	Group    string // the machine's group at the grant; a script may change its labels later
-	Canary   bool   // no machine of its group had succeeded with the change yet
-	Repeat   bool   // Tried had already succeeded on this machine; see Maintenance
-	Late     bool   // granted after the rollout had finished, or to a canary after the other groups had gone ahead
-	State    AttemptState
-	Error    string
-	Rebooted bool
-	Seconds  int64 // how long it took; see Begun for an open attempt
-	Failures int   // failed attempts at Tried in a row; a request for another attempt resets the count
+	Attempt   uint64 // the revision that granted it
+	Tried     Bundle
+	Group     string // the machine's group at the grant; a script may change its labels later
+	Canary    bool   // no machine of its group had succeeded with the change yet
+	Repeat    bool   // Tried had already succeeded on this machine; see Maintenance
+	Late      bool   // granted after the rollout had finished, or to a canary after the other groups had gone ahead
+	State     AttemptState
+	Error     string
+	Rebooted  bool
+	RebootDue bool  // apply has run in this attempt or an earlier one at Tried, and its reboot was deferred
+	Seconds   int64 // how long it took; see Begun for an open attempt
+	Failures  int   // failed attempts at Tried in a row; a request for another attempt resets the count
 
 	// Requests from operators and from the helper, which is the program that provisions machines.
 	Again   bool   // apply the bundle again, even if the machine has it
@@ -85,6 +86,14 @@ type Deployment struct {
 }
 
 func (d *Deployment) succeeded() bool { return d.State == AttemptApplied && d.Unhealthy == "" }
+
+// Unapplied reports whether the latest attempt has ended, and the apply script of Tried has not changed the machine.
+func (d *Deployment) Unapplied() bool { return d.State.Postponed() && !d.RebootDue }
+
+// AwaitsReboot reports whether the latest attempt continues by itself if somebody reboots the machine.
+func (d *Deployment) AwaitsReboot() bool {
+	return d.State == AttemptNeedsReboot || (d.State == AttemptDeferred && d.RebootDue)
+}
 
 // requestAttempt asks for another attempt. If requests pile up, one of them is enough to skip the ready script.
 func (d *Deployment) requestAttempt(now bool) {
@@ -184,6 +193,7 @@ func (r *Rollout) beginAttempt(m *Member, attempt Attempt) {
 		next.Late = attempt.Canary && r.Spreading
 		r.Spreading = r.Spreading || (!attempt.Canary && !next.Repeat)
 	}
+	next.RebootDue = old.RebootDue && next.Tried == old.Tried
 	if next.Tried == old.Tried && !old.Again {
 		next.Failures = old.Failures
 	}
@@ -196,13 +206,14 @@ type Report struct {
 	Unable    string `json:"unable,omitempty"` // ignored unless Attempt is 0
 	Unhealthy string `json:"unhealthy,omitempty"`
 
-	Attempt  uint64       `json:"attempt,omitempty"` // 0 if the report is not about an attempt
-	State    AttemptState `json:"state,omitempty"`   // NoAttempt if the machine has lost its bundle
-	Error    string       `json:"error,omitempty"`
-	Serial   int64        `json:"serial,omitempty"` // the bundle that a failed machine is left with
-	Rebooted bool         `json:"rebooted,omitempty"`
-	Seconds  int64        `json:"seconds,omitempty"`
-	LastLine string       `json:"last_line,omitempty"` // of the script that caused Error; only the audit log keeps it
+	Attempt   uint64       `json:"attempt,omitempty"` // 0 if the report is not about an attempt
+	State     AttemptState `json:"state,omitempty"`   // NoAttempt if the machine has lost its bundle
+	Error     string       `json:"error,omitempty"`
+	Serial    int64        `json:"serial,omitempty"` // the bundle that a failed machine is left with
+	Rebooted  bool         `json:"rebooted,omitempty"`
+	RebootDue bool         `json:"reboot_due,omitempty"`
+	Seconds   int64        `json:"seconds,omitempty"`
+	LastLine  string       `json:"last_line,omitempty"` // of the script that caused Error; only the audit log keeps it
 }
 
 // Shortened returns the report with its texts as the state stores them.
@@ -237,7 +248,7 @@ func applyReport(ch *change, c *Command) *refusal {
 
 		deployment := &m.Deployment
 		old := *deployment
-		unfinished := old.State.Open() || old.State == AttemptNeedsReboot
+		unfinished := old.State.Open() || old.AwaitsReboot()
 		switch {
 		case report.Attempt == 0:
 			deployment.Unable = report.Unable
@@ -266,11 +277,15 @@ func (ch *change) advanceAttempt(deployment *Deployment, report Report) {
 	deployment.Error = report.Error
 	deployment.Rebooted = deployment.Rebooted || report.Rebooted
 	deployment.Seconds = report.Seconds
-	if hasResult := !report.State.Open() && !report.State.Unapplied(); hasResult && !deployment.Again {
-		deployment.Now = false
+	if hasResult := !report.State.Open() && !report.State.Postponed(); hasResult {
+		deployment.Now = deployment.Now && deployment.Again
+		deployment.RebootDue = false
 	}
 
 	switch {
+	case report.State == AttemptDeferred && report.RebootDue:
+		deployment.RebootDue = true
+		deployment.Rebooted = false // It was only about to.
 	case report.State == AttemptApplied:
 		deployment.Serial = deployment.Tried.Serial
 		deployment.Installed = 0

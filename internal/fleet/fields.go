@@ -81,6 +81,7 @@ func (m *Member) privateFields() []field {
 		{35, &m.Deployment.Secrets},
 		{36, &m.Awaited},
 		{45, &m.Deployment.Now},
+		{46, &m.Deployment.RebootDue},
 		{50, &m.Deployment.Repeat},
 		{51, &m.Distribution},
 		{52, &m.Deployment.Installed},

@@ -29,7 +29,7 @@ func (f Failure) Concerns(m *Member) bool {
 func maintenanceEffect(m *Member) Effect {
 	deployment := &m.Deployment
 	switch state := deployment.State; {
-	case state == AttemptApplied, state == AttemptRunning, state.Unapplied():
+	case state == AttemptApplied, state == AttemptRunning, state.Postponed():
 		return NoEffect
 	case m.Role != RoleLearner:
 		return StopsVoters
@@ -64,7 +64,7 @@ func (ch *change) noteRequest() {
 func (r *Rollout) awaitsMaintenance(m *Member) bool {
 	deployment := &m.Deployment
 	lacksLastGood := max(deployment.Serial, deployment.Tried.Serial) < r.LastGood.Serial && r.LastGood.RunsOn(m)
-	requested := deployment.Tried.Serial != 0 && (deployment.Again || deployment.State.Unapplied())
+	requested := deployment.Tried.Serial != 0 && (deployment.Again || deployment.State.Postponed())
 	return (requested || lacksLastGood) && !deployment.Held && deployment.Unable == "" && !r.LeftStage(m)
 }
 

@@ -81,7 +81,7 @@ func (r *Rollout) Done() bool { return r.LastGood.Bundle == r.Newest.Bundle }
 // Touched reports whether m has run the newest bundle, or may have.
 func (r *Rollout) Touched(m *Member) bool {
 	deployment := &m.Deployment
-	started := !deployment.State.Unapplied() || deployment.Failures > 0
+	started := !deployment.Unapplied() || deployment.Failures > 0
 	return deployment.Serial == r.Newest.Serial || (deployment.Tried == r.Newest.Bundle && started) ||
 		r.HasFailure(m.ID)
 }
@@ -269,11 +269,11 @@ func withResult(failures []Failure, m *Member, effect Effect) []Failure {
 	}
 	failure := &failures[at]
 
-	// A machine that vanished before apply began says nothing about the bundle.
-	neverRan := deployment.State.Unapplied() && deployment.Attempt == failure.Attempt
+	// A machine that was missing or slow, and then had no result after all, says nothing about the bundle.
+	noResult := deployment.State.Postponed() && deployment.Attempt == failure.Attempt
 	// A success under another role says nothing about the group that the failure has stopped.
 	proved := deployment.succeeded() && (deployment.Group == failure.Group || failure.Effect == Counts)
-	if proved || neverRan {
+	if proved || noResult {
 		return slices.Delete(failures, at, at+1)
 	}
 
@@ -287,7 +287,8 @@ func withResult(failures []Failure, m *Member, effect Effect) []Failure {
 // abandonAttempt counts m's running attempt as if m had stopped answering. Call it before m is removed or demoted.
 // The bundle may have cut m off the network, so it must not go to the next machine.
 func (ch *change) abandonAttempt(m Member) {
-	if m.Deployment.State != AttemptRunning { // Any other state was counted when it was reported.
+	waitingCanary := m.Deployment.Canary && m.Deployment.RebootDue && m.Deployment.State.Postponed()
+	if m.Deployment.State != AttemptRunning && !waitingCanary { // Any other state was counted when it was reported.
 		return
 	}
 	if r := ch.editRollout(); r != nil {
@@ -302,7 +303,7 @@ func (r *Rollout) effectOf(m *Member) Effect {
 	needsReboot := deployment.State == AttemptNeedsReboot
 
 	switch {
-	case deployment.succeeded(), deployment.State == AttemptRunning, deployment.State.Unapplied():
+	case deployment.succeeded(), deployment.State == AttemptRunning, deployment.State.Postponed():
 		return NoEffect
 	case r.Done() && deployment.State == AttemptApplied: // It became unhealthy after the rollout.
 		return NoEffect

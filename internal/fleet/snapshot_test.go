@@ -72,7 +72,7 @@ func largestMember() Member {
 		Deployment{
 			-1, text(maxGroup), text(maxDetail), text(MaxOutcomeError), -5,
 			math.MaxUint64, Bundle{-2, digest, -3}, text(maxGroup), true, true, true,
-			AttemptCutOff, text(MaxLastError), true, -4, math.MaxInt,
+			AttemptCutOff, text(MaxLastError), true, true, -4, math.MaxInt,
 			true, true, text(MaxVersion), true, math.MaxUint64,
 		},
 		true, word,

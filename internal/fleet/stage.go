@@ -71,7 +71,7 @@ func (r *Rollout) ReleaseFor(m *Member) *Release {
 // one that it has tried, unless it has reverted to that bundle.
 func (r *Rollout) AcceptsLastGood(m *Member) bool {
 	deployment := &m.Deployment
-	neverStarted := deployment.State.Unapplied() && deployment.Failures == 0
+	neverStarted := deployment.Unapplied() && deployment.Failures == 0
 	triedNewer := deployment.Serial > r.LastGood.Serial ||
 		(deployment.Tried.Serial > r.LastGood.Serial && !neverStarted)
 	reverted := deployment.Serial != 0 && deployment.Serial == r.LastGood.Serial

@@ -160,6 +160,7 @@ func (l *leader) noteProgress(t *attempt, news api.Progress, err error) (ended b
 	}
 
 	c.ended = time.Now()
+	c.deferral.heard = c.ended
 	c.lines.note(news)
 	c.noteLabels(news)
 	l.advanceLocked(t, news)
@@ -197,6 +198,7 @@ func (l *leader) advanceLocked(t *attempt, news api.Progress) {
 	l.reportLocked(fleet.Report{
 		ID: t.id, Attempt: t.number, State: news.State, Error: news.Error, Serial: news.Serial,
 		Unhealthy: news.Unhealthy, Rebooted: t.rebooted, Seconds: seconds, LastLine: news.ErrorLine,
+		RebootDue: news.RebootDue,
 	})
 }
 

@@ -375,8 +375,8 @@ func (l *leader) noteAnswerLocked(id string, answer api.ProbeAnswer) {
 	}
 
 	// After somebody has rebooted the machine by hand, its attempt continues.
-	movedOn := answer.Attempt == attemptID(v, known.Attempt) && answer.State != fleet.AttemptNeedsReboot
-	if known.State == fleet.AttemptNeedsReboot && movedOn {
+	movedOn := answer.Attempt == attemptID(v, known.Attempt) && answer.State != known.State
+	if known.AwaitsReboot() && movedOn {
 		l.contactLocked(id).attempt = nil
 		l.reportLocked(fleet.Report{ID: id, Attempt: known.Attempt, State: fleet.AttemptRunning, Rebooted: true})
 	}

@@ -17,8 +17,8 @@ const deferralGap = time.Minute
 // deferral is what the leader has heard from a machine since its last attempt ended. leader.mu guards it.
 type deferral struct {
 	asking bool
-	heard  time.Time
-	reason string // empty until it has answered
+	heard  time.Time // zero for a new leader, which asks at once
+	reason string    // empty until it has answered
 	ended  bool
 }
 
@@ -26,9 +26,8 @@ type deferral struct {
 func (l *leader) askDeferred(ctx context.Context, id string) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	c := l.contactLocked(id)
-	d := c.deferral // The next attempt replaces it, which discards a late answer.
-	if d.asking || min(time.Since(c.ended), time.Since(d.heard)) < deferralGap {
+	d := l.contactLocked(id).deferral // The next attempt replaces it, which discards a late answer.
+	if d.asking || time.Since(d.heard) < deferralGap {
 		return
 	}
 

@@ -412,6 +412,8 @@ func (s *Service) progressOf(status executor.Status) api.Progress {
 		Unhealthy: status.Unhealthy,
 		Rebooted:  status.Rebooted || (rebooting && s.runner.CanReboot()),
 
+		RebootDue: status.Phase == executor.Deferred && !status.BeforeApply,
+
 		UnhealthyLine: status.UnhealthyLine,
 	}
 

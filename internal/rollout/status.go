@@ -77,6 +77,7 @@ func DescribeMachine(v *fleet.View, m *fleet.Member, facts plan.Facts, out *api.
 	attemptFailed := out.Configuration == plan.Failed && m.Deployment.State.Failed()
 	out.BundleFailed = attemptFailed || out.Configuration == plan.Unhealthy
 	out.OutsideStage = v.Rollout() != nil && !v.Rollout().Includes(m)
+	out.RebootDeferred = plan.RebootsLater(out.Configuration, m)
 	out.Awaits = plan.Awaits(v.Rollout(), m, facts)
 	if out.Configuration == plan.Applying {
 		out.Activity = plan.Activity(m, facts)
@@ -121,7 +122,7 @@ func (s *Service) showHealth(v *fleet.View, facts plan.Facts, step plan.Step) {
 	count := 0
 	example := ""
 	for m := range v.Members() {
-		if state, _ := plan.StateOf(v.Rollout(), &m, facts); state.NeedsAttention() {
+		if state, _ := plan.StateOf(v.Rollout(), &m, facts); state.NeedsAttention() && !plan.RebootsLater(state, &m) {
 			count++
 			example = fmt.Sprintf("%s (%s)", v.NameOf(m.ID), state)
 		}

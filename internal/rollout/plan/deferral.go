@@ -2,11 +2,13 @@ package plan
 
 import (
 	"cmp"
+	"slices"
 
 	"pace-node/internal/fleet"
 )
 
-// A machine is deferred after the bundle's ready script has said "not now". That ends its attempt, so it holds no slot.
+// A machine is deferred after the bundle's ready script has said "not now", or while its reboot would disturb somebody.
+// That ends its attempt, so it holds no slot.
 // The leader asks it again without a commit. Once it is ready, it is due for an attempt like any other machine.
 
 // isDeferred reports whether m still says "not now" to b.
@@ -32,7 +34,55 @@ func (p *planner) askDeferred() {
 // explainNotReady names the first of the deferred machines that could be the canary.
 func (p *planner) explainNotReady(candidates []*machine) {
 	first := candidates[0]
+	if first.Deployment.RebootDue {
+		p.explainWaitingCanary(&first.Member)
+		return
+	}
+
 	p.step.Progress = NotNow
 	p.explain("no machine is ready to be the canary. %s: %s", first.ID, deferralReason(&first.Member, p.facts))
 	p.step.Remedy = "pacectl apply --now " + p.view.NameOf(first.ID)
+}
+
+// RebootsLater reports whether m, which has this state, will reboot by itself. It then needs no attention.
+func RebootsLater(state State, m *fleet.Member) bool {
+	return state == NeedsReboot && m.Deployment.RebootDue
+}
+
+// noteWaitingCanary keeps m the canary if it waits to reboot. Otherwise each occupied desktop would get a bad kernel.
+// A hold lets another machine take over, but only while m answers: somebody may have rebooted it into that kernel.
+func (p *planner) noteWaitingCanary(m *fleet.Member) {
+	deployment := &m.Deployment
+	waits := deployment.Canary && deployment.RebootDue && deployment.State.Postponed()
+	skipped := deployment.Held && p.facts.Contacts[m.ID].Answers
+	if waits && !skipped {
+		p.cohortOf(m, deployment.Group, deployment.Tried.Serial, deployment.Repeat).waitingCanary = new(*m)
+	}
+}
+
+// isBehindCanary reports whether another machine is the canary for m, and waits to reboot.
+func (m *machine) isBehindCanary() bool {
+	canary := m.cohort.waitingCanary
+	return !m.cohort.proven && canary != nil && canary.ID != m.ID
+}
+
+// explainBehindCanary names a canary that waits to reboot, once nothing else moves or has failed.
+func (p *planner) explainBehindCanary() {
+	due := slices.Concat(p.learners, p.voters, p.maintenance.learners, p.maintenance.voters)
+	moves := len(p.running) > 0 || slices.ContainsFunc(due, (*machine).expected) || p.facts.Settling
+	if len(p.behindCanary) > 0 && !moves && !p.step.Blocked {
+		p.explainWaitingCanary(p.behindCanary[0].cohort.waitingCanary)
+	}
+}
+
+func (p *planner) explainWaitingCanary(canary *fleet.Member) {
+	if !p.facts.Contacts[canary.ID].Answers {
+		p.step.Progress = Waiting
+		p.explain("the canary %s has yet to finish its reboot, and does not answer", canary.ID)
+		return
+	}
+
+	p.step.Progress = NotNow
+	p.explain("the canary %s waits to reboot: %s", canary.ID, deferralReason(canary, p.facts))
+	p.step.Remedy = "pacectl rollout hold " + p.view.NameOf(canary.ID)
 }

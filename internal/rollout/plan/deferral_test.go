@@ -9,8 +9,10 @@ import (
 func TestFourHundredDeferredMachinesNeedNoCommit(t *testing.T) {
 	const machines = 400
 	m := newModel(t, map[string]int{"lab": machines - 1})
-	for range machines {
-		m.wave(fleet.AttemptDeferred)
+	for id := range m.facts.Contacts {
+		m.commit(fleet.Grant([]fleet.Attempt{{ID: id, Serial: pushed.Serial}}, m.state.View().Rollout().LastAttempt))
+		report := fleet.Report{ID: id, Attempt: m.state.View().Rollout().LastAttempt, State: fleet.AttemptDeferred}
+		m.commit(fleet.Reported([]fleet.Report{report}, 1))
 	}
 
 	step := Next(m.state.View(), m.facts)

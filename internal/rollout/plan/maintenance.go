@@ -92,7 +92,7 @@ func Soak(v *fleet.View, m *fleet.Member) time.Duration {
 // hasRequest reports whether any machine of a group was asked to apply again, and has not done so yet.
 func hasRequest(v *fleet.View, group string) bool {
 	for m := range v.Members() {
-		if (m.Deployment.Again || m.Deployment.State.Unapplied()) && m.Group() == group {
+		if (m.Deployment.Again || m.Deployment.State.Postponed()) && m.Group() == group {
 			return true
 		}
 	}

@@ -117,6 +117,7 @@ func Next(v *fleet.View, facts Facts) Step {
 	p.askDeferred()
 	p.explainFailures()
 	p.explainMaintenance()
+	p.explainBehindCanary()
 	p.explainSilence()
 	return p.step
 }
@@ -179,7 +180,7 @@ func (p *planner) spread() (complete bool) {
 	slow := filter(p.learners, (*machine).expected)
 	p.explainOccupied(p.occupied)
 	p.explainDelay(slow)
-	return len(slow) == 0 && len(p.occupied) == 0
+	return len(slow) == 0 && len(p.occupied) == 0 && !slices.ContainsFunc(p.behindCanary, (*machine).spreads)
 }
 
 // startLearners grants attempts while slots are free. As many machines again download the bundle in advance.

@@ -20,7 +20,7 @@ const (
 	Done    // every machine that was available has had an attempt; machines that were offline still follow
 	Staged  // like Done, but only for the machines of the open stage; an operator must extend it
 	Waiting // for a canary or a voter; it continues by itself
-	NotNow  // for a canary that is deferred; it continues by itself, and nothing is wrong
+	NotNow  // for a canary that is deferred or waits to reboot; it continues by itself, and nothing is wrong
 	Stopped // by failures
 	Paused  // by an operator
 )
@@ -74,7 +74,7 @@ func (s State) MarshalText() ([]byte, error) { return []byte(s.String()), nil }
 // UnmarshalText implements encoding.TextUnmarshaler.
 func (s *State) UnmarshalText(text []byte) error { return parse(s, StateNames, text) }
 
-// NeedsAttention reports whether a person should look at the machine.
+// NeedsAttention reports whether a person should look at the machine, unless RebootsLater is true for it.
 func (s State) NeedsAttention() bool {
 	return s == Failed || s == Unhealthy || s == Missing || s == NeedsReboot || s == Blocked
 }
@@ -125,7 +125,7 @@ func StateOf(r *fleet.Rollout, m *fleet.Member, facts Facts) (state State, cause
 	provision := &m.Provision
 	release := releaseFor(r, m)
 	lacksBundle := release.Serial != 0 &&
-		(deployment.Serial != release.Serial || deployment.Again || deployment.State.Unapplied())
+		(deployment.Serial != release.Serial || deployment.Again || deployment.State.Postponed())
 
 	switch {
 	case deployment.Unhealthy != "":
@@ -208,6 +208,8 @@ func stateBeforeAttempt(m *fleet.Member, b fleet.Bundle, facts Facts) (State, st
 		return Blocked, contact.Problem
 	case m.Deployment.State == fleet.AttemptNotStarted:
 		return Blocked, m.Deployment.Error
+	case isDeferred(m, b, contact) && !absent && m.Deployment.RebootDue:
+		return NeedsReboot, deferralReason(m, facts)
 	case isDeferred(m, b, contact) && !absent:
 		return Deferred, deferralReason(m, facts)
 	case contact.Downloading >= SlowDownload:

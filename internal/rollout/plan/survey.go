@@ -35,6 +35,7 @@ type planner struct {
 	learners, voters []*machine // due for the newest bundle, in the order of compare
 	occupied         []*machine // learners that are due once they have finished an earlier bundle
 	deferred         []*machine // due, but their ready script says "not now"
+	behindCanary     []*machine // due, but their canary waits to reboot
 	busyVoter        *machine   // a voter with an open attempt
 	absentVoter      *machine   // a voter that does not answer
 	maintenance      maintenance
@@ -153,6 +154,7 @@ func (p *planner) surveyGroups() {
 			own.online++
 		}
 		p.countSuccess(&m)
+		p.noteWaitingCanary(&m)
 
 		switch deployment := &m.Deployment; {
 		case deployment.Proves == "":
@@ -200,13 +202,15 @@ func (p *planner) classify(m *machine) {
 	available := reachable && !deployment.Held && deployment.Unable == "" && !helperIsLate
 
 	// An attempt that never applied a staged bundle may also have been for a new secret, which is then still due.
-	leftUnapplied := deployment.State.Unapplied() && m.wants.Serial != 0 && !p.rollout.Includes(&m.Member)
+	leftUnapplied := deployment.Unapplied() && m.wants.Serial != 0 && !p.rollout.Includes(&m.Member)
 	due := leftUnapplied || needs(&m.Member, m.wants, m.Idle)
 
 	switch {
 	case !available || !due:
 	case isDeferred(&m.Member, m.wants, m.Contact):
 		p.deferred = append(p.deferred, m)
+	case m.isBehindCanary():
+		p.behindCanary = append(p.behindCanary, m)
 	case m.maintains:
 		p.addMaintenance(m)
 	case m.isLearner():
@@ -284,7 +288,7 @@ func needs(m *fleet.Member, b fleet.Bundle, idle time.Duration) bool {
 	case willRetry(m):
 		return idle >= retryDelays[deployment.Failures-1]
 	default:
-		return deployment.State.Unapplied()
+		return deployment.State.Postponed()
 	}
 }
 

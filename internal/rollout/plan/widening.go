@@ -31,6 +31,8 @@ type cohort struct {
 	proven    bool // the change has succeeded here, so it needs no canary
 	followers int  // successes after the canary's
 	busy      int  // machines that apply, or are about to
+
+	waitingCanary *fleet.Member // it has applied the change, and waits to reboot; may be nil
 }
 
 // width returns how many of the cohort may apply at once.

@@ -95,6 +95,17 @@ func (s *site) await(h *kit.Host, holds func(api.MemberStatus) bool) (member api
 	return member
 }
 
+// follower returns a voter that does not lead, and is not the workstation. The fleet must have three voters.
+func (s *site) follower() *kit.Host {
+	var status api.FleetStatus
+	output := s.workstation.Until(`pacectl status --json | grep '"leader":{'`).Output
+	kit.Must(s.t, json.Unmarshal([]byte(output), &status))
+	if status.Leader.Name == fmt.Sprint("host", s.hosts[1].Number) {
+		return s.hosts[2]
+	}
+	return s.hosts[1]
+}
+
 // wantReverted waits until a host has failed, and checks that it reverted and has stopped the rollout.
 func (s *site) wantReverted(h *kit.Host, cause string) {
 	s.t.Helper()
@@ -167,6 +178,7 @@ func (s *site) useKernelExample(hosts ...*kit.Host) {
 }
 
 // pushGoodKernel checks that each machine reboots once, and that a voter is back before the next one begins.
+// A real inhibitor delays one voter's reboot. That adds little time, because the next leader asks that voter at once.
 func (s *site) pushGoodKernel() {
 	s.useKernelExample(s.hosts...)
 	s.workstation.Run(`echo 'test -e /root/back || date +%s%N >/root/back' >>/root/site/check`)
@@ -176,7 +188,16 @@ func (s *site) pushGoodKernel() {
 		"fcntl.lockf(lock, fcntl.LOCK_EX)",
 		`os.system("until grep -rqs 'held by' /var/lib/pace-node-bundle/output; do sleep 0.2; done")`)
 	s.workstation.Run("systemd-run --quiet python3 /root/lock.py")
+	inhibited := s.follower()
+	inhibited.Run("systemd-run --quiet --unit=backup systemd-inhibit --who=borg --why=nightly sleep infinity")
+	inhibited.Until("systemd-inhibit --list | grep nightly")
 	s.pushAndLeave("")
+
+	waiting := s.await(inhibited, func(m api.MemberStatus) bool { return m.RebootDeferred })
+	if waiting.Configuration != plan.NeedsReboot || !strings.Contains(waiting.ConfigurationError, "borg") {
+		s.t.Errorf("the inhibited voter is %q: %s", waiting.Configuration, waiting.ConfigurationError)
+	}
+	inhibited.Run("cat /root/boots", "systemctl stop backup").Prints()
 
 	type attempt struct{ began, back int64 }
 	var attempts []attempt
@@ -185,6 +206,10 @@ func (s *site) pushGoodKernel() {
 		recorded := h.Until("test -s /root/back", "cat /root/kernel /root/back").Output
 		_, err := fmt.Sscan(recorded, &times.began, &times.back)
 		kit.Must(s.t, err)
+		if h == inhibited { // It applied the bundle long before it went away.
+			_, err = fmt.Sscan(h.Run("date -r /root/boots +%s%N").Output, &times.began)
+			kit.Must(s.t, err)
+		}
 		attempts = append(attempts, times)
 	}
 	s.workstation.AwaitMachines(len(s.hosts), "configuration", "up to date")

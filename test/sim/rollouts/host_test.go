@@ -32,6 +32,7 @@ type change struct {
 	boot               script           // fails if the host does not come up
 	firewall           func(*host) bool // whether it blocks new connections on a host, in a storm
 	reboots            bool             // apply creates $PACE_REBOOT
+	rebootFile         string           // what it writes there
 	prints             string           // the output of each script
 	padding            int              // bytes
 }
@@ -91,6 +92,11 @@ type host struct {
 	job       string            // what it is busy with
 	asked     int               // how often ready has run
 	commands  []process.Command // that "pacectl run" has started
+	blocker   string            // the work that a reboot would interrupt
+
+	agreedTo   []string // the changes whose ready script has passed
+	wasBlocked bool     // a reboot has had to wait
+	rudeness   string   // what it did despite ready or the blocker; only --now and force allow that
 
 	boots      int
 	uplinkAt   time.Time // when it has a route to the internet, which the fleet does not need
@@ -129,6 +135,8 @@ func (h *host) exec(ctx context.Context, path string, env []string, out io.Write
 		h.asked++
 		if err = c.ready.run(h); err != nil {
 			_, _ = io.WriteString(out, err.Error()+"\n")
+		} else {
+			h.agreedTo = append(h.agreedTo, c.name)
 		}
 		return err
 	case "check":
@@ -139,6 +147,9 @@ func (h *host) exec(ctx context.Context, path string, env []string, out io.Write
 	}
 
 	h.site.runs = append(h.site.runs, scriptRun{change: c.name, host: h, env: env, at: time.Now()})
+	if c.ready != nil && !slices.Contains(h.agreedTo, c.name) {
+		h.rudeness = "applied " + c.name + " without a yes from ready"
+	}
 	h.has = c
 	h.since = time.Now()
 	takes := cmp.Or(h.applyTime, applyTime)
@@ -151,7 +162,7 @@ func (h *host) exec(ctx context.Context, path string, env []string, out io.Write
 
 	for _, variable := range env {
 		if file, ok := strings.CutPrefix(variable, "PACE_REBOOT="); ok && c.reboots {
-			err = os.WriteFile(file, nil, 0o600)
+			err = os.WriteFile(file, []byte(c.rebootFile), 0o600)
 		}
 	}
 	return errors.Join(err, c.apply.run(h))
@@ -173,11 +184,24 @@ func (h *host) Shutdown() (id string) {
 	return id
 }
 
+func (h *host) Blocker() (blocker string) {
+	h.site.locked(func() {
+		blocker = h.blocker
+		h.wasBlocked = h.wasBlocked || blocker != ""
+	})
+	return blocker
+}
+
 func (h *host) Reboot(context.Context) error {
 	if h.byHand {
 		return errors.New("not a service")
 	}
-	h.site.locked(func() { h.shutdownAt = time.Now() })
+	h.site.locked(func() {
+		h.shutdownAt = time.Now()
+		if h.blocker != "" {
+			h.rudeness = "rebooted while " + h.blocker
+		}
+	})
 	return nil
 }
 

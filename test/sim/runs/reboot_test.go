@@ -21,6 +21,7 @@ type power struct {
 	silent       atomic.Bool // it cannot report a shutdown, like Windows
 }
 
+func (p *power) Blocker() string              { return "" }
 func (p *power) Flush() error                 { return nil }
 func (p *power) Network() []string            { return nil }
 func (p *power) BootID() string               { return fmt.Sprint(p.boots.Load()) }

@@ -1,0 +1,156 @@
+package executor
+
+import (
+	"cmp"
+	"crypto/sha256"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"os"
+	"slices"
+	"time"
+
+	"pace-node/internal/limit"
+	"pace-node/internal/signed"
+)
+
+// A machine never reboots over somebody's work, unless the bundle insists. It confirms its network instead, and the
+// attempt ends as Deferred. The attempt continues after the next boot, or when the leader grants it again.
+
+const (
+	// rebootNotice gives the leader time to hear of a reboot, so that it waits longer for the machine.
+	rebootNotice = 2 * time.Second
+	// rebootTimeout is how long the system may take to stop this process, once it has agreed to reboot.
+	rebootTimeout = 10 * time.Minute
+	// shutdownPoll is how often a scheduled shutdown is looked up, because a person may cancel it.
+	shutdownPoll = 15 * time.Second
+)
+
+// blockedError says which work has prevented a reboot.
+type blockedError string
+
+func (e blockedError) Error() string { return string(e) }
+
+// requestReboot creates $PACE_REBOOT. It keeps what a script has written there.
+func (a *applier) requestReboot(attempt int64) error {
+	file, err := os.OpenFile(a.path(attempt, rebootFile), os.O_WRONLY|os.O_CREATE, 0o600)
+	if err != nil {
+		return err
+	}
+	return file.Close()
+}
+
+func (a *applier) rebootRequested(s *state) bool {
+	_, err := os.Lstat(a.path(s.Status.Attempt, rebootFile))
+	return err == nil
+}
+
+// rebootForced reports whether a script has written "force" to $PACE_REBOOT.
+func (a *applier) rebootForced(s *state) bool {
+	content, _ := os.ReadFile(a.path(s.Status.Attempt, rebootFile))
+
+	// Only the letters count, because PowerShell 5.1 writes UTF-16 with a byte order mark.
+	letters := slices.DeleteFunc(content, func(b byte) bool { return b < 'A' || b > 'z' })
+	return string(letters) == "force"
+}
+
+// scriptShutsDown reports whether a shutdown was started or scheduled since the attempt began.
+func (a *applier) scriptShutsDown(s *state) bool {
+	shutdown := a.Power.Shutdown()
+	return shutdown != "" && shutdown != s.EarlierShutdown
+}
+
+// blocker describes the work that the attempt's reboot must wait for, or returns "".
+func (a *applier) blocker(s *state) string {
+	if s.RebootForced || !a.Power.CanReboot() {
+		return ""
+	}
+	return CleanLastLine(a.Power.Blocker())
+}
+
+// rebootForward is the work of the phase Rebooting. It returns only if the machine has not rebooted.
+func (a *applier) rebootForward(s *state) (Phase, error) {
+	err := a.reboot(s)
+	s.Status.Error = err.Error()
+
+	// The wait may be long, and other machines go ahead meanwhile. So apply must not have cut this one off.
+	if _, blocked := errors.AsType[blockedError](err); blocked {
+		return Confirming, nil
+	}
+	return NeedsReboot, a.ctx.Err()
+}
+
+// reboot waits for the system to stop this process. It always returns an error, which says why that did not happen.
+func (a *applier) reboot(s *state) error {
+	s.RebootForced = s.RebootForced || a.rebootForced(s)
+	if a.scriptShutsDown(s) {
+		for a.scriptShutsDown(s) {
+			if !limit.Sleep(a.ctx, shutdownPoll) {
+				return a.ctx.Err()
+			}
+		}
+		return errors.New("the scheduled shutdown was cancelled")
+	}
+
+	// Save the request before rebooting, and never repeat it. Then even an unchanged boot id causes no reboot loop.
+	if s.RebootOrdered {
+		return errors.New("a reboot was ordered, but the system reports no new boot")
+	}
+	if a.Power.CanReboot() && !limit.Sleep(a.ctx, rebootNotice) {
+		return a.ctx.Err()
+	}
+	if blocker := a.blocker(s); blocker != "" {
+		return cmp.Or[error](a.ctx.Err(), blockedError(blocker))
+	}
+	s.RebootOrdered = true
+	if err := a.save(*s); err != nil {
+		return err
+	}
+	if err := a.Power.Reboot(a.ctx); err != nil {
+		return err
+	}
+
+	limit.Sleep(a.ctx, rebootTimeout)
+	return fmt.Errorf("the system did not reboot within %s", rebootTimeout)
+}
+
+// awaitsReboot reports whether apply has finished, and the reboot that it asked for has not happened.
+func (s *state) awaitsReboot() bool {
+	switch s.Status.Phase {
+	case Rebooting, NeedsReboot:
+		return true
+	case Asking, Confirming, Deferred:
+		return s.RebootDue && !s.Status.BeforeApply
+	default:
+		return false
+	}
+}
+
+// inputsOf returns a digest of all that apply gets: the bundle, the variables, the secrets and the helper's files.
+func inputsOf(header signed.Header, j job) string {
+	j.GrantID = ""
+	j.Now = false
+	j.Soak = 0
+	j.Baseline = 0
+	encoded, _ := json.Marshal(j)
+	return fmt.Sprintf("%x", sha256.Sum256(append(encoded, header.Raw...)))
+}
+
+// continueDeferred returns the state in which an attempt that waits to reboot continues under a new grant.
+// apply does not run again, because its folder may hold what undo needs.
+func (a *applier) continueDeferred(s state, request Request) state {
+	s.Status.GrantID = request.GrantID
+	s.Status.Baseline = request.Baseline
+	s.Status.Error = ""
+	s.Soak = min(request.Soak, MaxSoak)
+	s.Restarts = 0
+	s.EarlierShutdown = a.Power.Shutdown()
+	s.Network = a.Power.Network()
+
+	if request.Now {
+		s.enter(Rebooting)
+	} else {
+		s.enter(Asking)
+	}
+	return s
+}
