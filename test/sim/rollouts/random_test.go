@@ -28,6 +28,9 @@ type storm struct {
 
 	pushes   map[string]*command // the latest for each change, by name
 	troubled map[*host]time.Time // when each host last had a reason to be offline
+
+	freeAt    map[*host]time.Time // when each occupied host's job ends, and its person leaves
+	ungranted map[*host]string    // see cutPower
 }
 
 // fault is something that is wrong with a host for a while.
@@ -61,6 +64,7 @@ func newStorm(base *sim.Sim, seed uint64) *storm {
 		roles: map[*host]string{}, names: map[string]string{}, breaks: map[string]string{},
 		faults: map[*host]fault{}, victims: map[*host]int{},
 		pushes: map[string]*command{}, troubled: map[*host]time.Time{},
+		freeAt: map[*host]time.Time{}, ungranted: map[*host]string{},
 	}
 	s.voters = slices.Clone(s.hosts)
 	s.UDP.Set(netsim.Knobs{Loss: oneOf(s, 0, 0.2, 0.5), MaxDelay: 50 * time.Millisecond})
@@ -73,8 +77,10 @@ func newStorm(base *sim.Sim, seed uint64) *storm {
 	s.policy.Soak = 10 * time.Second
 	s.always = func() {
 		s.endFaults()
+		s.endOccupations()
 		s.observe()
 		s.checkVoters()
+		s.checkManners()
 		s.checkBadChanges()
 		s.checkStatus()
 	}
@@ -108,7 +114,10 @@ func (s *storm) note(words ...any) {
 func (s *storm) goodChange(name string) change {
 	startsSlowly := func(h *host) bool { return time.Since(h.since) < 4*time.Second }
 	downloads := failsIf(func(h *host) bool { return h.since.Before(h.uplinkAt) }) // as its first step
-	return change{name: name, reboots: s.random.IntN(4) == 0, apply: downloads, check: failsIf(startsSlowly)}
+	return change{
+		name: name, reboots: s.random.IntN(3) == 0,
+		ready: oneOf(s, nil, whenIdle), apply: downloads, check: failsIf(startsSlowly),
+	}
 }
 
 func (s *storm) pushRandom() {
@@ -141,6 +150,7 @@ func (s *storm) pushRandom() {
 
 // pushWith starts pacectl push on any voter. It does not wait, so pushes overlap.
 func (s *storm) pushWith(c change, clockError time.Duration) {
+	s.occupy()
 	via := oneOf(s, s.voters...)
 	s.note("push", c.name, "via", via.Name, "with the clock off by", clockError)
 
@@ -213,10 +223,10 @@ func (s *storm) strike(h *host, kind string) {
 
 	switch kind {
 	case "power cut":
-		h.cutPower()
+		s.cutPower(h)
 		end = func() { h.bootAt = time.Now() }
 	case "late address": // after a short power cut
-		h.cutPower()
+		s.cutPower(h)
 		h.LoseAddress()
 		h.bootAt = time.Now().Add(time.Second)
 		lasts = oneOf[time.Duration](s, 4, 10, 30) * time.Second

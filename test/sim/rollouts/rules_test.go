@@ -81,14 +81,18 @@ func (h *host) onDisk() executor.Status {
 }
 
 func (s *storm) checkVoters() {
-	var busy []string
-	for _, h := range s.voters {
-		if h.onDisk().Phase.Running() {
-			busy = append(busy, h.Name)
+	powerCut := func(h *host) bool { return s.ungranted[h] != "" && s.ungranted[h] == h.onDisk().GrantID }
+	s.wantOneBusyVoter(slices.DeleteFunc(slices.Clone(s.voters), powerCut))
+}
+
+// checkManners checks that no host has applied a change without a yes from ready, or rebooted over a person.
+func (s *storm) checkManners() {
+	for _, h := range s.hosts {
+		var rudeness string
+		s.locked(func() { rudeness = h.rudeness })
+		if rudeness != "" {
+			s.Fatalf("%s has %s", h.Name, rudeness)
 		}
-	}
-	if len(busy) > 1 {
-		s.Fatalf("the voters %v apply at once", busy)
 	}
 }
 
@@ -129,7 +133,14 @@ func (s *storm) checkStatus() {
 		if state == plan.UpToDate && (h.installed() != newest || (bad && s.roles[h] == victim)) {
 			s.Fatalf("%s is shown as up to date with %s, and has %q", h.Name, newest, h.installed())
 		}
-		if shown := s.names[signed.Version(m.Deployment.Serial)]; !m.Deployment.State.Open() && shown != h.installed() {
+
+		// A blocked reboot leaves a host between two bundles, until its next success.
+		between := m.Deployment.State.Open()
+		s.locked(func() {
+			h.wasBlocked = h.wasBlocked && m.Deployment.State != fleet.AttemptApplied
+			between = between || h.wasBlocked
+		})
+		if shown := s.names[signed.Version(m.Deployment.Serial)]; !between && shown != h.installed() {
 			s.Fatalf("%s is shown with %q, and has %q: %+v", h.Name, shown, h.installed(), m.Deployment)
 		}
 	}
@@ -174,7 +185,9 @@ func (s *storm) needsPerson(h *host) bool {
 	m := s.leader().Entry(h.Machine)
 	attempt := m.Deployment
 	riskyToRetry := attempt.State == fleet.AttemptCutOff && (attempt.Rebooted || m.Role == fleet.RoleVoter)
-	rebootLoop := attempt.State == fleet.AttemptFailed && strings.Contains(attempt.Error, "restarted") && s.victims[h] >= 3
+	failed := attempt.State == fleet.AttemptFailed
+	rebootLoop := failed && strings.Contains(attempt.Error, "restarted") && s.victims[h] >= 3
+	halfReverted := failed && strings.Contains(attempt.Error, atTheScreen)
 	triedLast := s.names[signed.Version(attempt.Tried.Serial)] == "last"
-	return triedLast && !attempt.Again && (riskyToRetry || rebootLoop)
+	return triedLast && !attempt.Again && (riskyToRetry || rebootLoop || halfReverted)
 }
