@@ -26,12 +26,15 @@ type labelRecord struct {
 	Serials map[string]map[string]int64 `json:"serials,omitempty"`
 }
 
-// assigned returns the labels that the machine has.
+// assigned returns the labels that the machine has, or nil.
 func (r *labelRecord) assigned() map[string]string {
 	labels := map[string]string{}
 	maps.Copy(labels, r.Invited)
 	maps.Copy(labels, r.Signed)
 	maps.DeleteFunc(labels, func(_, value string) bool { return value == "" })
+	if len(labels) == 0 {
+		return nil
+	}
 	return labels
 }
 
