@@ -63,6 +63,11 @@ func (f Fleet) Member(name string) Member {
 	return Member{}
 }
 
+// AllHaveBundle reports whether every machine has applied some bundle.
+func (f Fleet) AllHaveBundle() bool {
+	return !slices.ContainsFunc(f.Members, func(m Member) bool { return m.Bundle == "" })
+}
+
 // Requests is the output of pace-node --enroll-list.
 type Requests struct {
 	Rows []struct{ ID, Key, Name, Decision string }

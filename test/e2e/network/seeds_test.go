@@ -11,18 +11,6 @@ import (
 	"pace-node/test/lab"
 )
 
-// routedHosts returns hosts at 10.1.0.2 and 10.2.0.2, and the router between them. No beacon passes the router.
-func routedHosts(t *testing.T) (near, far, router *lab.Host) {
-	first, second := lab.NewLAN(t), lab.NewLAN(t)
-	near, far, router = first.Host(), second.Host(), lab.NewHost(t)
-	first.Connect(router, "eth0", "10.1.255.254/16")
-	second.Connect(router, "eth1", "10.2.255.254/16")
-	router.Run("sysctl", "-w", "net.ipv4.ip_forward=1")
-	far.SetAddress("10.2.0.2/16")
-	far.IP("route add default via 10.2.255.254")
-	return near, far, router
-}
-
 // serveDNS runs a name server for the domain "test".
 func serveDNS(t *testing.T, host *lab.Host, records ...string) {
 	cmd := lab.Command("dnsmasq", "--no-daemon", "--conf-file=/dev/null", "--no-resolv", "--no-hosts", "--local=/test/")
@@ -36,8 +24,8 @@ func serveDNS(t *testing.T, host *lab.Host, records ...string) {
 
 func TestSeedBehindNAT(t *testing.T) {
 	t.Parallel()
-	near, far, router := routedHosts(t)
-	router.Run("nft", "table ip nat { chain c { type nat hook postrouting priority 100; oifname eth0 masquerade; }; }")
+	near, far, router := lab.RoutedHosts(t)
+	router.Masquerade("eth0")
 	alder := near.Node("alder").Found()
 	birch := far.Node("birch", "--fleet-seed="+near.Addr).Join(alder)
 	lab.Until(t, "doctor suggests the router's address", func() (bool, any) {
@@ -53,7 +41,7 @@ func TestSeedBehindNAT(t *testing.T) {
 
 func TestSRVRecordsNameTheFleet(t *testing.T) {
 	t.Parallel()
-	near, far, router := routedHosts(t)
+	near, far, router := lab.RoutedHosts(t)
 	serveDNS(t, router,
 		"--srv-host=_pace._tcp.corp.test,gone.corp.test,6674,0", "--host-record=gone.corp.test,10.1.0.200",
 		"--srv-host=_pace._tcp.corp.test,alder.corp.test,6674,10", "--host-record=alder.corp.test,"+near.Addr)
