@@ -5,6 +5,7 @@ package main
 import (
 	"crypto/rand"
 	"fmt"
+	"net"
 	"os"
 	"slices"
 	"strconv"
@@ -17,12 +18,15 @@ import (
 
 // The measurements in this file use one process for the leader, and one for all other machines.
 
-// joinCrowd starts the crowd program with its state in dir, and waits until all its machines have joined.
-func (r *run) joinCrowd(program string, leader *lab.Node, dir string, count int) (pid int) {
+// joinCrowd starts the crowd program on host with its state in dir, and waits until all its machines have joined.
+func (r *run) joinCrowd(program string, leader *lab.Node, host *lab.Host, dir string, count int) (pid int) {
 	leader.Run("--enroll-auto-approve=1h")
 	cmd := lab.Command(program, "-dir", dir, "-seed", leader.Endpoint, "-count", strconv.Itoa(count))
+	if host != leader.Host { // Only then, because the crowd of an earlier checkout may not know the flag.
+		cmd.Args = append(cmd.Args, "-host", host.Addr)
+	}
 	cmd.Stderr = os.Stderr
-	leader.Host.Background(cmd)
+	host.Background(cmd)
 
 	r.awaitMetric(leader, learnerCount, count, 100*time.Millisecond)
 	leader.AwaitFleet("hears from all machines", func(f lab.Fleet) bool {
@@ -64,7 +68,7 @@ func crowd(size int) measurement {
 		leader.Retry("rollout", "pause")
 
 		var pid int
-		r.time(join, func() { pid = r.joinCrowd(program, leader, dir, count) })
+		r.time(join, func() { pid = r.joinCrowd(program, leader, host, dir, count) })
 		if slices.ContainsFunc(provisionRows, r.wants) {
 			r.awaitCalm(pid)
 			r.provision(provision, leader, pid, count)
@@ -104,9 +108,7 @@ var rollout = measurement{
 
 		r.time("rollout-time", func() {
 			leader.Run("push", site, "--key="+key, "--soak=0")
-			leader.AwaitFleet("has rolled out the bundle", func(f lab.Fleet) bool {
-				return !slices.ContainsFunc(f.Members, func(m lab.Member) bool { return m.Bundle == "" })
-			})
+			leader.AwaitFleet("has rolled out the bundle", lab.Fleet.AllHaveBundle)
 		})
 		r.add("rollout-leader-memory", float64(lab.UsageOf(r, leader.PID()).PeakMemory))
 		r.timeDisk("rollout-disk-limit", data, count)
@@ -146,7 +148,7 @@ func learners(count int) measurement {
 // smallChange pushes 20 MB to 50 machines on one disk, and then again with one changed line.
 var smallChange = measurement{
 	rows: []row{
-		{"change-first-time", seconds, 0}, {"change-first-traffic", megabytes, 0},
+		{"change-first-time", seconds, 0}, {"change-first-traffic", megabytes, 0}, {"change-voter-sends", copies, 5},
 		{"change-small-time", seconds, 0}, {"change-small-traffic", megabytes, 10}, {"change-disk-limit", seconds, 0},
 	},
 	rounds: 1,
@@ -162,12 +164,16 @@ var smallChange = measurement{
 			lab.WriteFile(r, fmt.Sprint(site, "/data", i), string(content))
 		}
 
+		_, port, _ := net.SplitHostPort(leader.Endpoint)
+		sent := leader.Host.Count("output", "tcp sport "+port)
+
 		for _, name := range []string{"change-first", "change-small"} {
 			lab.Script(r, site+"/apply", "echo "+name)
 			before := r.loopbackBytes(leader)
 			r.time(name+"-time", func() { leader.Run("push", site, "--key="+key, "--soak=0") })
 			r.add(name+"-traffic", r.loopbackBytes(leader)-before)
 		}
+		r.add("change-voter-sends", float64(sent())/float64(len(data)))
 		r.timeDisk("change-disk-limit", data, count)
 	},
 }
@@ -191,17 +197,22 @@ func (r *run) trustingFleet(count int) (leader *lab.Node, key string) {
 // trustingFleetIn is trustingFleet with the learners' state in dir.
 func (r *run) trustingFleetIn(host *lab.Host, dir string, count int) (leader *lab.Node, key string) {
 	leader = r.node(host, "alder").Start()
-	pid := r.joinCrowd(r.compileCrowd(), leader, dir, count-1)
+	return leader, r.addTrustingCrowd(leader, host, dir, count-1)
+}
+
+// addTrustingCrowd adds learners on host, and makes the whole fleet trust a new key.
+func (r *run) addTrustingCrowd(leader *lab.Node, host *lab.Host, dir string, learners int) (key string) {
+	pid := r.joinCrowd(r.compileCrowd(), leader, host, dir, learners)
 
 	key = host.Dir + "/key"
 	host.Run("ssh-keygen", "-q", "-t", "ed25519", "-N", "", "-f", key)
 	leader.Run("trust", key+".pub")
-	for i := range count - 1 {
+	for i := range learners {
 		host.Run("cp", leader.Dir+"/trusted-keys", fmt.Sprint(dir, "/m", i))
 	}
 
 	r.awaitCalm(pid)
-	return leader, key
+	return key
 }
 
 // timeDisk measures how long the disk needs for count durable copies of data.

@@ -51,7 +51,7 @@ func main() {
 	flag.BoolVar(&o.quick, "quick", false, "use tiny sizes and times, only to check that everything runs")
 	flag.Parse()
 
-	lab.Timeout = 6 * time.Minute
+	lab.Timeout = 12 * time.Minute
 	if err := measureAll(o, os.Stdout); err != nil {
 		fmt.Fprintln(os.Stderr, "figures:", err)
 		os.Exit(1)

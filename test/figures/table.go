@@ -29,6 +29,10 @@ var (
 	ratio        = unit{"of ssh's time", 1}
 	perSecond    = unit{"a second", 1}
 
+	copies     = unit{"copies", 1}
+	machines   = unit{"machines", 1}
+	ofCopyTime = unit{"of the time for one copy each", 1}
+
 	megabytesAMinute = unit{"MB a minute", 1e6}
 	megabytesAMonth  = unit{"MB a month", 1e6}
 )
@@ -40,11 +44,14 @@ type row struct {
 	goal float64 // in the row's unit; 0 for none
 }
 
+// mustBeZero is the goal of a row that counts faults.
+const mustBeZero = -1
+
 // measurements returns everything that can be measured, the quick ones first.
 func measurements() []measurement {
 	return []measurement{
 		starting, joining, powerOn(30, 1), powerOn(100, 3), startOnly(100), failover, idle, rollout, smallChange,
-		runAgainstSSH, runOnMany, watchTraffic, idleTraffic, offline,
+		runAgainstSSH, runOnMany, watchTraffic, idleTraffic, thinLink, isolatedSite, offline,
 		crowd(100), crowd(400), crowd(1000), learners(1000), learners(5000), learners(10000),
 	}
 }
@@ -75,9 +82,10 @@ func (r row) print(out io.Writer, runs []*run) {
 	}
 
 	goal := ""
-	if r.goal > 0 {
-		goal = fmt.Sprint("≤ ", r.goal)
-		if medians[len(medians)-1] > r.goal {
+	if r.goal != 0 {
+		most := max(r.goal, 0)
+		goal = fmt.Sprint("≤ ", most)
+		if medians[len(medians)-1] > most {
 			goal += ", **missed**"
 		}
 	}

@@ -16,17 +16,20 @@ import (
 	"pace-node/internal/transport"
 )
 
+const loopback = "127.0.0.1"
+
 func main() {
 	dir := flag.String("dir", "", "the folder for the state directories m0, m1 and so on")
 	seed := flag.String("seed", "", "the leader's endpoint")
 	count := flag.Int("count", 1, "the number of nodes")
+	host := flag.String("host", loopback, "the address to listen at")
 	flag.Parse()
 
 	const starters = 8
 	for first := range starters {
 		go func() {
 			for i := first; i < *count; i += starters {
-				if err := start(*dir, fmt.Sprint("m", i), *seed); err != nil {
+				if err := start(*dir, fmt.Sprint("m", i), *seed, *host); err != nil {
 					log.Fatal(err)
 				}
 			}
@@ -35,18 +38,18 @@ func main() {
 	select {}
 }
 
-func start(dir, name, seed string) error {
+func start(dir, name, seed, host string) error {
 	flags := []string{"--state-dir=" + filepath.Join(dir, name), "--name=" + name, "--fleet-seed=" + seed,
-		"--discovery=", "--discovery-loopback", "--admin-listen="}
+		"--discovery=", "--admin-listen=", fmt.Sprint("--discovery-loopback=", host == loopback)}
 	settings, _, err := config.Parse(flags, os.LookupEnv, nil, nil)
 	if err != nil {
 		return err
 	}
-	settings.Listen, settings.ListenRaft = "127.0.0.1:0", "127.0.0.1:0"
+	settings.Listen, settings.ListenRaft = host+":0", host+":0"
 
 	_, err = node.Start(node.Config{
 		Settings: settings,
-		Network:  transport.SystemNetwork{Loopback: true},
+		Network:  transport.SystemNetwork{Loopback: host == loopback},
 		Entropy:  func(b []byte) { rand.Read(b) },
 		Random:   mathrand.Float64,
 	})
