@@ -81,7 +81,7 @@ func (r *run) enter(stage string) {
 
 func (r *run) leave() { r.cfg.Failpoint("provision." + *r.stage.Load() + ".after") }
 
-// probe fetches the machine's status, with the fencing token that later steps must present (see wire.Lease).
+// probe fetches the machine's status, with the fencing token that later steps must present (the lease).
 func (r *run) probe() (err error) {
 	r.enter(queue.StageProbe)
 	if r.status, err = r.query(r.ctx, r.member.ID); err != nil {
