@@ -18,6 +18,8 @@ const aboutMachine = {
   'queue-reprovision': 'was asked to apply its configuration',
   hold: 'was put on hold',
   'apply-failed': 'failed to apply its configuration',
+  repair: 'was repaired',
+  'repair-failed': 'could not be repaired',
   'use-invite': 'used an invite',
   release: 'was released',
 };

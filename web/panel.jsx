@@ -57,13 +57,15 @@ const runEvent = ({ at, outcome, error }) => ({
   text: outcome === 'error' ? failed(error) : outcomes[outcome] ?? capital(outcome.replaceAll('_', ' ')),
 });
 
+const isFailure = (entry) => entry.did === 'apply-failed' || entry.did === 'repair-failed';
+
 const historyEvents = (entry) => (entry.did === 'apply-failed'
   ? [{ at: entry.at * 1000, text: failed(entry.detail) }]
   : auditEvents([entry]));
 
 function Failure({ machine, queue, audit }) {
   const last = Math.max(0, ...[...audit, ...queue?.outcomes ?? []]
-    .filter((event) => event.error || event.did === 'apply-failed').map((event) => event.at));
+    .filter((event) => event.error || isFailure(event)).map((event) => event.at));
   const due = queue ? queue.loaded + queue.entry.due_ms - Date.now() : 0;
   return (
     <div class="problem">
@@ -73,6 +75,12 @@ function Failure({ machine, queue, audit }) {
       <p><Action name="reprovision" id={machine.id} primary>Try again now</Action></p>
     </div>
   );
+}
+
+function describeRepair({ state, why, ended, recent }) {
+  if (state === 'running') return 'Running';
+  if (state === 'deferred') return `Deferred: ${why}`;
+  return `${capital(state)} ${ago(store.fleet.now - ended * 1000)}, ${recent} of at most 3 in 24 hours`;
 }
 
 export function Panel({ machine }) {
@@ -85,6 +93,7 @@ export function Panel({ machine }) {
       .filter(Boolean).join(', ') || store.fleet.unconfigured,
     Reason: configuration !== 'failed' && machine.configuration_error,
     Stage: machine.outside_stage && 'The newest push is only for other machines.',
+    Repair: machine.repair && describeRepair(machine.repair),
     'Assigned labels': assigned.join(', '),
     'Claimed labels': machine.labels.filter((label) => !assigned.includes(label)).join(', '),
     'Last seen': lastSeen(machine),

@@ -1,5 +1,5 @@
 // Rollout: how many machines have the newest configuration.
-import { ago, capital, count, names, number, sentence } from './format.js';
+import { ago, capital, count, duration, names, number, sentence } from './format.js';
 import { Action, Command, Icon, Section } from './parts.jsx';
 import { inState, isTroubled, showMachines, store, troubledStates } from './store.js';
 
@@ -121,4 +121,23 @@ function Progress() {
   );
 }
 
-export const Rollout = () => <Section id="rollout" title="Rollout"><Progress /></Section>;
+// Repairs counts the machines by their latest repair, and names the groups whose repairs are suspended.
+function Repairs() {
+  const { machines, rollout, now } = store.fleet;
+  const repairs = machines.map((machine) => machine.repair).filter(Boolean);
+  if (repairs.length === 0) return null;
+  const counts = ['running', 'deferred', 'failed', 'repaired']
+    .map((state) => [repairs.filter((repair) => repair.state === state).length, state])
+    .filter(([size]) => size > 0)
+    .map(([size, state]) => `${number(size)} ${state}`);
+  return (
+    <p id="repairs" class="small muted">
+      Repairs in the last 24 hours: {counts.join(', ')}.
+      {rollout?.repairs_suspended?.map(({ group, until }) => (
+        <> Suspended for another {duration(until * 1000 - now)} in <span class="name">{group}</span>.</>
+      ))}
+    </p>
+  );
+}
+
+export const Rollout = () => <Section id="rollout" title="Rollout"><Progress /><Repairs /></Section>;

@@ -234,6 +234,8 @@ type MemberStatus struct {
 	// OutsideStage is set if the newest push is only for other machines. Configuration is then about the last finished
 	// push.
 	OutsideStage bool `json:"outside_stage,omitempty"`
+	// Repair is absent unless the machine is being repaired, or was in the last 24 hours.
+	Repair *Repair `json:"repair,omitempty"`
 	// Activity says what an applying machine does now, such as "soaking, 20s left".
 	Activity string `json:"activity,omitempty"`
 	// Bundle names the last bundle that the machine applied successfully, such as "20261224-140205".

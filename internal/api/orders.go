@@ -132,6 +132,7 @@ type AttemptRequest struct {
 	Attempt string         `json:"attempt"`           // an id that is unique across fleets and recoveries
 	Upgrade string         `json:"upgrade,omitempty"` // $PACE_UPGRADE
 	Now     bool           `json:"now,omitempty"`     // skip the ready script
+	Repair  bool           `json:"repair,omitempty"`  // do not revert after a failure
 	Soak    time.Duration  `json:"soak_ns,omitempty"` // how long check must keep passing
 	Seen    executor.Phase `json:"seen,omitempty"`    // the phase that the leader knows; the answer waits for another
 

@@ -50,6 +50,10 @@ type Rollout struct {
 	// Attempts lists the canaries and voters that got the bundle, and the learners that apply it now. Oldest first.
 	Attempts []RolloutAttempt `json:"attempts,omitempty"`
 
+	Repair bool `json:"repair"` // the bundle was pushed with --repair
+	// Suspended lists the groups that are not repaired for now.
+	Suspended []SuspendedGroup `json:"repairs_suspended,omitempty"`
+
 	// Sites lists the sites that wait for their link, with the most bytes left first.
 	Sites []RolloutSite `json:"sites,omitempty"`
 }
@@ -101,6 +105,7 @@ type RolloutMachine struct {
 	State    plan.State `json:"state,omitempty"`
 	Why      string     `json:"why,omitempty"`
 	Activity string     `json:"activity,omitempty"`
+	Repair   *Repair    `json:"repair,omitempty"`
 	Bundle   string     `json:"bundle,omitempty"`
 
 	OutsideStage bool `json:"outside_stage,omitempty"`

@@ -42,6 +42,8 @@ var logSentences = map[string]string{
 	"push":                  "Configuration {detail}",
 	"extend":                "The rollout was extended: push {detail}",
 	"apply-failed":          "{name} failed: {detail}",
+	"repair":                "{name} was repaired",
+	"repair-failed":         "The repair of {name} failed: {detail}",
 	"bundle-lost":           "{name} does not have the bundle that it had applied",
 	"run":                   "A run on {name}, signed by {detail}",
 	"hold":                  "{name} was held",

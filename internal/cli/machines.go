@@ -144,6 +144,7 @@ func (f *fleet) printFacts(t *text, m member) {
 		{dim("Claimed labels"), plain(strings.Join(claimedLabels(m), " "))},
 		{dim("Configuration"), configuration(m.Configuration)},
 		{dim("Now"), plain(m.Activity)},
+		{dim("Repair"), plain(describeRepair(m))},
 		{dim("Last applied"), plain(m.Bundle)},
 		{dim("Last seen"), plain(lastSeen(m))},
 		{dim("Version"), plain(m.Version)},

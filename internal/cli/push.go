@@ -60,6 +60,8 @@ func (a *app) pushCmd() *cobra.Command {
 	flags := cmd.Flags()
 	addKeyFlag(flags, &options.keyFile)
 	addPolicyFlags(flags, &options.policy)
+	flags.BoolVar(&options.policy.Repair, "repair", false,
+		"apply it again where check keeps failing, at most three times a day")
 	flags.BoolVar(&options.dryRun, "dry-run", false, "list what differs from the newest bundle, and push nothing")
 	flags.BoolVar(&options.yes, "yes", false, "push even if the checkout lacks the fleet's commit, or a stage is open")
 	flags.StringArrayVar(&options.only, "only", nil,

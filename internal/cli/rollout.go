@@ -60,7 +60,7 @@ func (a *app) rollout() error {
 		Paused:  f.pausedByOperator() || (f.Rollout != nil && f.Rollout.Paused),
 		Machines: each(f.Members, func(m member) api.RolloutMachine {
 			return api.RolloutMachine{ID: m.ID, Name: m.Name, State: m.Configuration,
-				Why: cause(m), Activity: m.Activity, Bundle: m.Bundle, OutsideStage: m.OutsideStage}
+				Why: cause(m), Activity: m.Activity, Repair: m.Repair, Bundle: m.Bundle, OutsideStage: m.OutsideStage}
 		}),
 	}
 	return a.print(status, func(t *text) {
@@ -75,6 +75,7 @@ func (a *app) rollout() error {
 			t.line("%s", f.onVoter(a, "To see the helper's work", "pacectl queue"))
 		}
 		a.printRollout(t, f)
+		f.printRepairs(t)
 	})
 }
 

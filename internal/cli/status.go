@@ -115,6 +115,7 @@ func (a *app) printStatus(t *text, f *fleet) {
 			t.line("  Waiting: %s.\n  What may help: %s", f.Rollout.Why, a.hint(f.Rollout.Remedy))
 		}
 	}
+	f.printRepairs(t)
 
 	offline := f.inState(api.Offline)
 	switch {

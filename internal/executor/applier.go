@@ -379,6 +379,7 @@ func (a *applier) newAttempt(old state, attempt int64, header signed.Header, req
 		s.Status.Current = old.Status.Current
 		s.Status.Unhealthy = old.Status.Unhealthy
 		s.Status.UnhealthyLine = old.Status.UnhealthyLine
+		s.Status.Repair = request.Repair && s.LastGood.SHA256 == header.SHA256
 	}
 
 	if request.Now || a.scriptPath(s.Trying, signed.ReadyScript) == "" {

@@ -247,7 +247,10 @@ func (a *applier) soak(s *state) error {
 func (a *applier) beginRevert(s *state, cause error) Phase {
 	s.Status.Error = cause.Error()
 	s.Status.ErrorLine = lastLineOf(cause)
-	if s.Status.BeforeApply {
+	if s.Status.Repair { // The machine must pass check before it counts as healthy again.
+		s.Status.Unhealthy = cmp.Or(s.Status.Unhealthy, "its repair has failed")
+	}
+	if s.Status.BeforeApply || s.Status.Repair {
 		return Failed
 	}
 

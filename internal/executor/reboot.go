@@ -127,6 +127,7 @@ func (s *state) awaitsReboot() bool {
 }
 
 // inputsOf returns a digest of all that apply gets: the bundle, the variables, the secrets and the helper's files.
+// It includes Request.Repair, so that another attempt never continues a repair, which does not revert.
 func inputsOf(header signed.Header, j job) string {
 	j.GrantID = ""
 	j.Now = false

@@ -63,6 +63,7 @@ type Status struct {
 
 	Error       string `json:"error"`        // why the attempt failed or is deferred, or why the machine did not reboot
 	BeforeApply bool   `json:"before_apply"` // apply has not started, so nothing was changed
+	Repair      bool   `json:"repair"`       // it applies the current bundle again, and never reverts
 	CutOff      bool   `json:"cut_off"`      // it failed because the network was not confirmed
 	Reverted    bool   `json:"reverted"`     // undo or the previous bundle's apply ran, and neither failed
 	RevertError string `json:"revert_error"` // why reverting failed
@@ -96,6 +97,8 @@ type Request struct {
 	GrantID string `json:"grant_id"`
 	// Now skips the bundle's ready script.
 	Now bool `json:"now,omitempty"`
+	// Repair keeps the machine from reverting after a failure. It is ignored for any bundle but the current one.
+	Repair bool `json:"repair,omitempty"`
 	// Soak is how long check must keep passing.
 	Soak time.Duration `json:"soak"`
 	// Baseline is the caller's note of which connections worked before the attempt. It is only stored.

@@ -83,6 +83,8 @@ type Deployment struct {
 	Upgrade string // the version of pace-node that the helper wants apply to install
 	Held    bool   // grant no attempts
 	Secrets uint64 // the revision at which its secrets last changed, or were found to be possibly lost
+
+	Repairs Repairs
 }
 
 func (d *Deployment) succeeded() bool { return d.State == AttemptApplied && d.Unhealthy == "" }
@@ -144,6 +146,7 @@ type Attempt struct {
 	ID     string `json:"id"`
 	Serial int64  `json:"serial"` // of the newest or the last known good bundle
 	Canary bool   `json:"canary,omitempty"`
+	Repair bool   `json:"repair,omitempty"` // see Repairs
 }
 
 // Grant starts attempts. after is the Rollout.LastAttempt that the planner saw. If it has changed, the grant fails.
@@ -167,6 +170,8 @@ func applyGrant(ch *change, c *Command) *refusal {
 			return refuse(hintRollout, "%s is removed, held or applying", clip(attempt.ID))
 		case attempt.Serial != r.Newest.Serial && attempt.Serial != r.LastGood.Serial:
 			return refuse(hintRollout, "the bundle was replaced")
+		case attempt.Repair && !m.Repairable():
+			return refuse(hintRollout, "%s no longer needs a repair", clip(attempt.ID))
 		case attempt.Serial == r.Newest.Serial && !r.Includes(&m):
 			return refuse(hintRollout, "%s is outside the stage", clip(attempt.ID))
 		}
@@ -185,6 +190,8 @@ func (r *Rollout) beginAttempt(m *Member, attempt Attempt) {
 
 	next.Installed = old.Installed
 	next.Repeat = old.Repeats(attempt.Serial)
+	next.Repairs = old.Repairs
+	next.Repairs.Latest = attempt.Repair
 	if attempt.Serial == r.LastGood.Serial {
 		next.Tried = r.LastGood.Bundle
 		next.Late = true
@@ -259,6 +266,7 @@ func applyReport(ch *change, c *Command) *refusal {
 		case report.State != NoAttempt && unfinished:
 			ch.advanceAttempt(deployment, report)
 		}
+		deployment.dropNeedlessRepair()
 		if refused := deployment.check(); refused != nil {
 			return refused
 		}
@@ -273,6 +281,7 @@ func applyReport(ch *change, c *Command) *refusal {
 }
 
 func (ch *change) advanceAttempt(deployment *Deployment, report Report) {
+	ch.recordRepair(deployment, report)
 	deployment.State = report.State
 	deployment.Error = report.Error
 	deployment.Rebooted = deployment.Rebooted || report.Rebooted
@@ -298,7 +307,9 @@ func (ch *change) advanceAttempt(deployment *Deployment, report Report) {
 			deployment.Proves = ""
 		}
 		deployment.Failures++
-		ch.auditWithLine("apply-failed", report.ID, report.Error, report.LastLine)
+		if !deployment.Repairs.Latest {
+			ch.auditWithLine("apply-failed", report.ID, report.Error, report.LastLine)
+		}
 	}
 }
 
@@ -306,7 +317,7 @@ func (ch *change) advanceAttempt(deployment *Deployment, report Report) {
 func (ch *change) forgetBundle(m *Member) {
 	old := m.Deployment
 	m.Deployment = Deployment{
-		Unable: old.Unable, Attempt: old.Attempt,
+		Unable: old.Unable, Attempt: old.Attempt, Repairs: Repairs{Ended: old.Repairs.Ended},
 		Again: old.Again, Upgrade: old.Upgrade, Held: old.Held, Secrets: old.Secrets,
 	}
 	ch.audit("bundle-lost", m.ID, "")

@@ -85,6 +85,11 @@ func (m *Member) privateFields() []field {
 		{50, &m.Deployment.Repeat},
 		{51, &m.Distribution},
 		{52, &m.Deployment.Installed},
+		{60, &m.Deployment.Repairs.Latest},
+		{61, &m.Deployment.Repairs.Ended[0]},
+		{62, &m.Deployment.Repairs.Ended[1]},
+		{63, &m.Deployment.Repairs.Ended[2]},
+		{64, &m.Deployment.Repairs.Failed},
 	}
 }
 

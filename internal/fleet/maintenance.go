@@ -29,7 +29,7 @@ func (f Failure) Concerns(m *Member) bool {
 func maintenanceEffect(m *Member) Effect {
 	deployment := &m.Deployment
 	switch state := deployment.State; {
-	case state == AttemptApplied, state == AttemptRunning, state.Postponed():
+	case deployment.Repairs.Latest, state == AttemptApplied, state == AttemptRunning, state.Postponed():
 		return NoEffect
 	case m.Role != RoleLearner:
 		return StopsVoters

@@ -33,6 +33,7 @@ type Policy struct {
 	Soak        time.Duration `json:"soak_ns"`          // how long a canary or voter must stay healthy
 	MaxFailures int           `json:"max_failures"`     // how many failed learners stop the rollout
 	Batch       int           `json:"batch,omitempty"`  // the most learners that apply at once; 0 means a tenth
+	Repair      bool          `json:"repair,omitempty"` // apply it again where check keeps failing
 	Only        Stage         `json:"only,omitempty"`   // the machines that get it for now; empty for all
 }
 

@@ -74,6 +74,7 @@ func largestMember() Member {
 			math.MaxUint64, Bundle{-2, digest, -3}, text(maxGroup), true, true, true,
 			AttemptCutOff, text(MaxLastError), true, true, -4, math.MaxInt,
 			true, true, text(MaxVersion), true, math.MaxUint64,
+			Repairs{true, [RepairsPerDay]int64{-5, -6, -7}, -8},
 		},
 		true, word,
 		UnknownFields{laterField(maxUnknownBytes), laterField(maxUnknownBytes)},

@@ -71,6 +71,7 @@ func (l *leader) followAttemptLocked(ctx context.Context, v *fleet.View, m fleet
 	t.order.Attempt = attemptID(v, deployment.Attempt)
 	t.order.Upgrade = deployment.Upgrade
 	t.order.Now = deployment.Now
+	t.order.Repair = deployment.Repairs.Latest
 	t.order.LabelChanges = labelChanges(v, m.ID)
 	t.order.Secrets = secretSerials(v, &m)
 	t.order.HelperFiles = l.node.UsesHelper() && m.Provision.ConfigDigest != "" && deployment.Upgrade == ""
@@ -213,6 +214,9 @@ func (t *attempt) patience() time.Duration {
 // activity says in a few words what the machine does.
 func (t *attempt) activity(now time.Time) string {
 	activity := cmp.Or(phases[t.order.Seen].activity, "starting")
+	if t.order.Repair {
+		activity = "repair: " + activity
+	}
 	if t.order.Seen == executor.Soaking {
 		left := max(t.order.Soak-now.Sub(t.phaseBegan), 0)
 		return fmt.Sprintf("%s, %s left", activity, left.Round(time.Second))

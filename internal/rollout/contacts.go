@@ -64,6 +64,8 @@ type contact struct {
 	lostAttempt uint64       // the latest attempt whose bundle it has lost
 	losses      limit.Bucket // see lossRate
 	restsUntil  time.Time    // it has lost its bundle too often, and gets no attempt before then
+
+	unhealthySince time.Time // zero while it is healthy or offline
 }
 
 func (l *leader) contactLocked(id string) *contact {
@@ -127,6 +129,7 @@ func (l *leader) contactMachines(ctx context.Context, v *fleet.View) {
 		c := l.contactLocked(m.ID)
 		c.site = siteOf(&m, c)
 		c.stale = c.stale || c.signer != nextRelease(v, &m).Signer // It has entered or left a stage.
+		c.noteHealth(&m, l.node.Connected(m.ID))
 		l.followAttemptLocked(ctx, v, m, c)
 		if c.attempt != nil && c.attempt.state == fleet.AttemptRunning {
 			running[m.ID] = time.Since(c.attempt.began)
@@ -175,6 +178,7 @@ func (l *leader) facts(v *fleet.View) (facts plan.Facts, complete bool) {
 	now := time.Now()
 	facts = plan.Facts{
 		Leader:     l.node.ID(),
+		Now:        now.Unix(),
 		Helper:     l.node.UsesHelper(),
 		Age:        now.Sub(l.pushed),
 		Contacts:   make(map[string]plan.Contact, len(l.contacts)),
@@ -240,6 +244,7 @@ func (c *contact) describe(now time.Time, download tracker.Status) plan.Contact 
 		Deferral:      c.deferral.reason,
 		DeferralEnded: c.deferral.ended,
 	}
+	out.UnhealthyFor = c.unhealthyFor(now)
 	if now.Before(c.restsUntil) {
 		out.Problem = "it keeps losing its bundle, so it waits an hour. To end the wait, run: pacectl apply MACHINE"
 		out.BackingOff = true

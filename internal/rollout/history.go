@@ -139,6 +139,7 @@ func (s *Service) Rollback(ctx context.Context, from api.Sender, request api.Rol
 	here := func(ctx context.Context, part api.PushRequest) (api.WantedPart, error) {
 		return s.Push(ctx, from, part)
 	}
+	request.Policy.Repair = rollbackRepairs(s.node.View(), request.Number)
 	if err := uploadWith(ctx, here, file, request.Policy); err != nil {
 		return api.None{}, err
 	}

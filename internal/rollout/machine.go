@@ -281,6 +281,7 @@ func (s *Service) start(ctx context.Context, o api.AttemptRequest) error {
 	request.GrantID = o.Attempt
 	request.Upgrade = o.Upgrade
 	request.Now = o.Now
+	request.Repair = o.Repair
 	request.Soak = o.Soak
 	request.Baseline = uint8(baseline)
 	return s.runner.Start(ctx, request, file)
@@ -432,6 +433,8 @@ func failureOf(status executor.Status) string {
 	switch {
 	case status.BeforeApply:
 		return status.Error + " (apply did not run)"
+	case status.Repair:
+		return status.Error + " (during a repair, so nothing was reverted)"
 	case status.RevertError != "":
 		return status.Error + " (reverting failed: " + status.RevertError + ")"
 	case status.Reverted && status.Current == status.Serial:

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"fmt"
 	"slices"
+	"time"
 
 	"pace-node/internal/api"
 	"pace-node/internal/api/conditions"
@@ -21,6 +22,7 @@ func (s *Service) Facts(v *fleet.View) plan.Facts {
 	}
 	return plan.Facts{
 		Helper: s.node.UsesHelper(), Settling: true, StaleEpoch: s.node.StaleEpoch(), Clones: s.node.Clones(),
+		Now: time.Now().Unix(),
 	}
 }
 
@@ -39,6 +41,7 @@ func Describe(v *fleet.View, facts plan.Facts) *api.Rollout {
 		History: describeHistory(v, facts), Settling: facts.Settling, Stage: describeStage(v),
 		Progress: step.Progress, Why: step.Why, Remedy: step.Remedy,
 		Paused: step.Progress == plan.Paused || step.Progress == plan.Stopped, Done: r.Done(),
+		Repair: r.Newest.Repair, Suspended: describeSuspended(v, facts),
 	}
 
 	for _, wait := range facts.Sites {
@@ -79,6 +82,7 @@ func DescribeMachine(v *fleet.View, m *fleet.Member, facts plan.Facts, out *api.
 	out.OutsideStage = v.Rollout() != nil && !v.Rollout().Includes(m)
 	out.RebootDeferred = plan.RebootsLater(out.Configuration, m)
 	out.Awaits = plan.Awaits(v.Rollout(), m, facts)
+	out.Repair = describeRepair(m, facts)
 	if out.Configuration == plan.Applying {
 		out.Activity = plan.Activity(m, facts)
 	}
@@ -95,6 +99,7 @@ func (s *Service) Measure(out *metrics.Snapshot) {
 	}
 	facts := s.Facts(v)
 	out.Set(metrics.RolloutProgress.With(plan.Next(v, facts).Progress.String()), 1)
+	measureRepairs(v, facts, out)
 
 	outside := cmp.Or(describeStage(v), &api.Stage{}).Outside
 	out.Set(metrics.RolloutOutsideStage, float64(outside))

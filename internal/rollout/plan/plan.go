@@ -21,6 +21,7 @@ import (
 // Facts is what the leader knows besides the replicated state.
 type Facts struct {
 	Leader   string             // id
+	Now      int64              // Unix seconds; only for limits that outlast a leader
 	Helper   bool               // the leader delivers files from a helper program, which apply may read
 	Age      time.Duration      // since this leader first saw the newest bundle
 	Settling bool               // the leader is new, so machines that look offline may still be reconnecting
@@ -53,6 +54,8 @@ type Contact struct {
 	StaleEpoch  bool          // Problem is that it keeps refusing this leader, as after a recovery
 	Activity    string        // what its open attempt is doing
 	InApply     bool          // its open attempt was running the apply script when it last answered
+
+	UnhealthyFor time.Duration // as far as this leader has seen
 
 	Deferral      string // its latest reason to say "not now"; empty if it was not asked since its attempt
 	DeferralEnded bool   // it no longer says "not now"
@@ -108,6 +111,7 @@ func Next(v *fleet.View, facts Facts) Step {
 	}
 
 	p.maintain()
+	p.repair()
 
 	if p.stopped {
 		p.step.Progress = Stopped

@@ -36,6 +36,7 @@ type planner struct {
 	occupied         []*machine // learners that are due once they have finished an earlier bundle
 	deferred         []*machine // due, but their ready script says "not now"
 	behindCanary     []*machine // due, but their canary waits to reboot
+	unhealthy        []*machine // their next attempt is a repair
 	busyVoter        *machine   // a voter with an open attempt
 	absentVoter      *machine   // a voter that does not answer
 	maintenance      maintenance
@@ -128,7 +129,8 @@ func survey(v *fleet.View, facts Facts) *planner {
 	for member := range v.Members() {
 		deployment := &member.Deployment
 		meant := p.rollout.ReleaseFor(&member).Bundle
-		finished := deployment.State == fleet.AttemptApplied && !needs(&member, meant, 0)
+		healthy := deployment.State == fleet.AttemptApplied && deployment.Unhealthy == ""
+		finished := healthy && !needs(&member, meant, 0)
 		if !finished || member.Role != fleet.RoleLearner {
 			p.classify(&machine{Member: member, Contact: facts.Contacts[member.ID], group: member.Group()})
 		}
@@ -206,6 +208,8 @@ func (p *planner) classify(m *machine) {
 	due := leftUnapplied || needs(&m.Member, m.wants, m.Idle)
 
 	switch {
+	case available && p.needsRepair(m):
+		p.unhealthy = append(p.unhealthy, m)
 	case !available || !due:
 	case isDeferred(&m.Member, m.wants, m.Contact):
 		p.deferred = append(p.deferred, m)
@@ -293,12 +297,12 @@ func needs(m *fleet.Member, b fleet.Bundle, idle time.Duration) bool {
 }
 
 // willRetry reports whether m has a failure that is probably transient: other machines have succeeded, or it only
-// lost its network. Never retry after a reboot, to avoid a reboot loop.
+// lost its network. Never retry after a reboot, to avoid a reboot loop. Repairs have their own limits.
 func willRetry(m *fleet.Member) bool {
 	deployment := &m.Deployment
 	transient := deployment.Late || (deployment.State == fleet.AttemptCutOff && m.Role == fleet.RoleLearner)
 	triesLeft := deployment.Failures > 0 && deployment.Failures <= len(retryDelays)
-	return deployment.State.Failed() && transient && triesLeft && !deployment.Rebooted
+	return deployment.State.Failed() && transient && triesLeft && !deployment.Rebooted && !deployment.Repairs.Latest
 }
 
 // awaitsHelper reports whether m lacks its secrets or the files from the helper program, which apply may read.

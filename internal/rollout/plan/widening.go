@@ -80,7 +80,8 @@ func (p *planner) countSuccess(m *fleet.Member) {
 		}
 	}
 
-	if applied && deployment.Repeat && deployment.Attempt > p.rollout.Maintenance.Requested {
+	requested := deployment.Repeat && !deployment.Repairs.Latest // A repair says nothing about a changed secret.
+	if applied && requested && deployment.Attempt > p.rollout.Maintenance.Requested {
 		again := p.cohortOf(m, deployment.Group, deployment.Serial, true)
 		again.proven = true
 		if !deployment.Canary {

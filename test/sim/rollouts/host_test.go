@@ -91,6 +91,7 @@ type host struct {
 	byHand    bool              // the node is not an installed service
 	job       string            // what it is busy with
 	asked     int               // how often ready has run
+	drifted   bool              // somebody has edited a file, which apply puts back
 	commands  []process.Command // that "pacectl run" has started
 	blocker   string            // the work that a reboot would interrupt
 
@@ -151,6 +152,7 @@ func (h *host) exec(ctx context.Context, path string, env []string, out io.Write
 		h.rudeness = "applied " + c.name + " without a yes from ready"
 	}
 	h.has = c
+	h.drifted = false
 	h.since = time.Now()
 	takes := cmp.Or(h.applyTime, applyTime)
 	h.site.mu.Unlock()

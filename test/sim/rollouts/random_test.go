@@ -53,6 +53,7 @@ func TestRandomRollouts(t *testing.T) {
 			s.pushLast()
 			s.rage()
 			s.settle()
+			s.driftAndRepair()
 		})
 	})
 }
@@ -112,11 +113,11 @@ func (s *storm) note(words ...any) {
 }
 
 func (s *storm) goodChange(name string) change {
-	startsSlowly := func(h *host) bool { return time.Since(h.since) < 4*time.Second }
+	unhealthy := func(h *host) bool { return time.Since(h.since) < 4*time.Second || h.drifted }
 	downloads := failsIf(func(h *host) bool { return h.since.Before(h.uplinkAt) }) // as its first step
 	return change{
 		name: name, reboots: s.random.IntN(3) == 0,
-		ready: oneOf(s, nil, whenIdle), apply: downloads, check: failsIf(startsSlowly),
+		ready: oneOf(s, nil, whenIdle), apply: downloads, check: failsIf(unhealthy),
 	}
 }
 
@@ -154,7 +155,7 @@ func (s *storm) pushWith(c change, clockError time.Duration) {
 	via := oneOf(s, s.voters...)
 	s.note("push", c.name, "via", via.Name, "with the clock off by", clockError)
 
-	push := s.startCommand(via, cli.Env{ClockError: clockError}, append(s.pushArguments(c), "--json")...)
+	push := s.startCommand(via, cli.Env{ClockError: clockError}, append(s.pushArguments(c), "--json", "--repair")...)
 	push.onExit = func() { s.checkVerdict(c.name, push) }
 	s.pushes[c.name] = push
 }

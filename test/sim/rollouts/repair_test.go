@@ -1,0 +1,122 @@
+package rollouts
+
+import (
+	"testing"
+	"time"
+
+	"pace-node/internal/api"
+	"pace-node/internal/rollout/plan"
+)
+
+// The tests of package plan cover the limits that take a day.
+
+// repairTime is enough for check to fail twice, and for a repair to start.
+const repairTime = 12 * time.Minute
+
+var noDrift = failsIf(func(h *host) bool { return h.drifted })
+
+func (s *site) drift(hosts ...*host) {
+	s.locked(func() {
+		for _, h := range hosts {
+			h.drifted = true
+		}
+	})
+}
+
+func (h *host) hasDrifted() (drifted bool) {
+	h.site.locked(func() { drifted = h.drifted })
+	return drifted
+}
+
+func (s *site) wantRepair(state api.RepairState, h *host) *api.Repair {
+	s.Helper()
+	s.until(repairTime, func() bool { return s.status(h).Repair != nil && s.status(h).Repair.State == state })
+	return s.status(h).Repair
+}
+
+func TestDriftIsRepairedWhenReadyAndNotHeld(t *testing.T) {
+	run(t, 1, 3, func(s *site) {
+		leader, held, busy, fixedByHand := s.hosts[0], s.hosts[1], s.hosts[2], s.hosts[3]
+		push := s.pushArguments(change{name: "v1", ready: whenIdle, check: noDrift})
+		s.wantExit(s.pacectl(append(push, "--repair")...), 0)
+		s.do(api.Hold, held)
+		s.setJob("a build is running", busy, fixedByHand)
+		s.drift(s.hosts...)
+
+		s.wantRepair(api.RepairDone, leader)
+		s.Equal(s.wantRepair(api.RepairDeferred, busy).Why, "a build is running")
+		s.wantRepair(api.RepairDeferred, fixedByHand)
+		s.Contains(s.wantExit(s.pacectl("status"), 0), leader.Name+": repaired")
+		s.Contains(s.wantExit(s.pacectl("log", leader.Name), 0), "was repaired")
+		s.Soon(leader.Counts("pace_rollout_recent_repairs", 1))
+
+		s.locked(func() { fixedByHand.drifted = false })
+		s.wantState(plan.UpToDate, fixedByHand)
+		s.setJob("", busy, fixedByHand)
+		s.wantRepair(api.RepairDone, busy)
+		s.wantRuns("v1", 4+2)
+		s.Equal(held.hasDrifted(), true)
+	})
+}
+
+func TestFailedRepairsRevertNothingAndAreSuspended(t *testing.T) {
+	run(t, 1, 4, func(s *site) {
+		databaseIsDown := false
+		needsDatabase := failsIf(func(h *host) bool { return databaseIsDown && h != s.hosts[0] })
+		s.policy.Repair = true
+		s.rollOut(change{name: "web", apply: needsDatabase, check: needsDatabase})
+
+		s.locked(func() { databaseIsDown = true })
+		s.until(repairTime, func() bool { return len(s.leader().Fleet().Rollout.Suspended) == 1 })
+		s.wait(3 * time.Minute)
+		repairs := s.wantRuns("web", 5+3)[5:] // A revert would run apply once more.
+		s.Equal(waves(repairs), []int{1, 1, 1})
+		s.Contains(s.wantState(plan.Failed, repairs[0].host), "nothing was reverted")
+		s.Equal(s.leader().Fleet().Rollout.Progress, plan.Done)
+		s.Contains(s.wantExit(s.pacectl("rollout"), 0), "Suspended")
+		s.Soon(s.leader().Counts("pace_rollout_repair_suspended_groups", 1))
+
+		s.locked(func() { databaseIsDown = false })
+		s.wantState(plan.UpToDate, s.hosts...)
+		s.wantRuns("web", 5+3)
+
+		// A rollback brings the setting back.
+		s.policy.Repair = false
+		s.rollOut(v2)
+		s.Equal(len(s.leader().Fleet().Rollout.Suspended), 0)
+		s.wantExit(s.pacectl("rollback", "--yes", "--soak=0", "--key="+s.key.File), 0)
+		s.Equal(s.leader().Fleet().Rollout.Repair, true)
+	})
+}
+
+func TestLeaderCannotKeepANewBundleFromReverting(t *testing.T) {
+	run(t, 1, 0, func(s *site) {
+		h := s.hosts[0]
+		broken := false
+		current := change{name: "v1", apply: failsIf(func(*host) bool { return broken })}
+		s.rollOut(current)
+		s.Must(s.leader().Do(api.Pause.With(api.PauseRequest{})))
+		s.push(change{name: "bad", apply: fails})
+		rollout := h.View().Rollout()
+
+		failRepair := func(request api.AttemptRequest) (ran []string) {
+			var before int
+			s.locked(func() { before = len(s.runs) })
+			request.Repair = true
+			_, err := h.API().Rollout.Apply(s.Context(), request)
+			s.Must(err)
+			s.wait(4 * applyTime)
+
+			s.locked(func() {
+				for _, r := range s.runs[before:] {
+					ran = append(ran, r.change)
+				}
+			})
+			return ran
+		}
+		s.Equal(failRepair(api.AttemptRequest{Bundle: rollout.Newest.Bundle, Attempt: "a"}), []string{"bad", "v1"})
+
+		s.locked(func() { broken = true })
+		s.Equal(failRepair(api.AttemptRequest{Bundle: rollout.LastGood.Bundle, Attempt: "b"}), []string{"v1"})
+	})
+}
