@@ -33,12 +33,12 @@ function describe({ did, detail = '', subject = '', count = 1, machines = [] }) 
   if (aboutMachine[did]) return <>{who} {aboutMachine[did]}</>;
   switch (did) {
     case 'role': return <>{who} changed its role: {detail}</>;
-    case 'set': return detail.startsWith('provision.paused=') ? null : <>Setting changed: <code>{detail}</code></>;
-    case 'label': return <>The labels of {who} were changed <code>{detail}</code></>;
+    case 'set': return <>Setting changed: <code>{detail}</code></>;
+    case 'label': return <>The labels of {who} were changed: <code>{detail}</code></>;
     case 'set-secret': return <>A secret was set: <code>{detail}</code></>;
     case 'remove-secret': return <>The secret <code>{detail}</code> was removed</>;
-    case 'run': return <>{who} got a run, signed by <code>{detail}</code></>;
-    case 'push': return `Configuration ${detail}`;
+    case 'run': return <>{who} got a run: <code>{detail}</code></>;
+    case 'push': return `A push: ${detail}`;
     case 'extend': return `The rollout was extended: push ${detail}`;
     case 'queue-pause': return 'The rollout was paused';
     case 'queue-resume': return 'The rollout was resumed';

@@ -286,7 +286,7 @@ type FleetStatus struct {
 type PreApproved struct {
 	ID    string `json:"id"`
 	Key   string `json:"key"`
-	Voter bool   `json:"seat,omitempty"` // as a voter
+	Voter bool   `json:"voter,omitempty"` // as a voter
 }
 
 // ConditionStatus is a health check that has something to report.
@@ -342,7 +342,7 @@ type DiscoveryStatus struct {
 	Listener   string            `json:"listener,omitempty"`
 	Answering  string            `json:"answering,omitempty"`
 	Interfaces []InterfaceStatus `json:"interfaces"`
-	OffReason  string            `json:"said,omitempty"` // why it is off
+	OffReason  string            `json:"off_reason,omitempty"` // why it is off
 }
 
 // NodeStatus is the answer of GetNode.
@@ -412,7 +412,7 @@ type PendingJoin struct {
 type SeedStatus struct {
 	Endpoint string `json:"endpoint"`
 	Origin   string `json:"origin"`
-	Result   string `json:"said,omitempty"`
+	Result   string `json:"result,omitempty"`
 }
 
 // Endpoints is where this node serves.
@@ -447,6 +447,7 @@ type AuditEntry struct {
 	Did      string `json:"did"`
 	What     string `json:"what"` // Subject and Detail, joined by a space
 	Detail   string `json:"detail,omitempty"`
+	Signer   string `json:"signer,omitempty"` // the fingerprint of the operator's key, if the action was signed
 	Revision uint64 `json:"revision"`
 	Subject  string `json:"subject,omitempty"` // the affected machine's id
 	ByName   string `json:"by_name,omitempty"` // the acting machine's current name

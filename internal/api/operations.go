@@ -46,7 +46,7 @@ var (
 	GetFullAudit = declare("full-audit", Admin, Here, Handlers.GetFullAudit)
 )
 
-// StatusHandlers is implemented in node/backend.
+// StatusHandlers answers the operations above. Package node/backend implements it.
 type StatusHandlers interface {
 	GetNode(context.Context, Sender, None) (NodeStatus, error)
 	GetFleet(context.Context, Sender, None) (FleetStatus, error)
@@ -73,7 +73,7 @@ var (
 	FollowRecovery  = declare("follow-recovery", Local, Here, Handlers.FollowRecovery)
 )
 
-// MachineHandlers is implemented in node/backend.
+// MachineHandlers answers the operations above. Package node/backend implements it.
 type MachineHandlers interface {
 	GetFacts(context.Context, Sender, None) (NodeFacts, error)
 	GetBackupPart(context.Context, Sender, BackupRequest) (BackupPart, error)
@@ -98,7 +98,7 @@ var (
 	RevokeInvite     = declare("revoke-invite", Admin, Change, Handlers.RevokeInvite)
 )
 
-// JoinHandlers is implemented in fleet/leader.
+// JoinHandlers answers the operations above. Package fleet/leader implements it.
 type JoinHandlers interface {
 	ListJoins(context.Context, Sender, None) (EnrollList, error)
 	Approve(context.Context, Sender, JoinRef) (Done, error)
@@ -122,7 +122,7 @@ var (
 	Set         = declare("set", Admin, Change, Handlers.Set)
 )
 
-// FleetHandlers is implemented in fleet/leader.
+// FleetHandlers answers the operations above. Package fleet/leader implements it.
 type FleetHandlers interface {
 	MakeLearner(context.Context, Sender, LearnerRequest) (Done, error)
 	Promote(context.Context, Sender, PromoteRequest) (Done, error)
@@ -142,7 +142,7 @@ var (
 	ReapplyNow = declare("reapply-now", Admin, Change, Handlers.ReapplyNow)
 )
 
-// QueueHandlers is implemented in provision.
+// QueueHandlers answers the operations above. Package provision implements it.
 type QueueHandlers interface {
 	ListQueue(context.Context, Sender, None) (QueueList, error)
 	ShowQueue(context.Context, Sender, MachineRef) (QueueShow, error)
@@ -157,7 +157,7 @@ var (
 	GetOwnOutput = declare("own-output", Admin, Here, Handlers.GetOwnOutput)
 )
 
-// OutputHandlers is implemented in rollout.
+// OutputHandlers answers the operations above. Package rollout implements it.
 type OutputHandlers interface {
 	GetOutput(context.Context, Sender, OutputRequest) (executor.Chunk, error)
 	GetOwnOutput(context.Context, Sender, OutputRequest) (executor.Chunk, error)
@@ -174,7 +174,7 @@ var (
 	GetSecretFile   = declare("secret-file", Admin, OnVoter, Handlers.GetSecretFile)
 )
 
-// InputHandlers is implemented in provision.
+// InputHandlers answers the operations above. Package provision implements it.
 type InputHandlers interface {
 	Label(context.Context, Sender, LabelRequest) (Labeled, error)
 	GetLabelSigning(context.Context, Sender, LabelQuery) (LabelSigning, error)
@@ -192,7 +192,7 @@ var (
 	DeliverFolder = declare("deliver-folder", Admin, Change, Handlers.DeliverFolder)
 )
 
-// RunHandlers is implemented in command.
+// RunHandlers answers the operations above. Package command implements it.
 type RunHandlers interface {
 	RunCommand(context.Context, Sender, RunRequest) (RunAnswer, error)
 	UploadFolder(context.Context, Sender, PushRequest) (WantedPart, error)
@@ -206,7 +206,7 @@ var (
 	SurveySigners = declare("survey-signers", Admin, OnLeader, Handlers.SurveySigners)
 )
 
-// SignerHandlers is implemented in signers.
+// SignerHandlers answers the operations above. Package signers implements it.
 type SignerHandlers interface {
 	GetSigners(context.Context, Sender, None) (SignerVersions, error)
 	AddSigners(context.Context, Sender, SignersRequest) (None, error)
@@ -228,7 +228,7 @@ var (
 	Rollback     = declare("rollback", Admin, Change, Handlers.Rollback)
 )
 
-// RolloutHandlers is implemented in rollout.
+// RolloutHandlers answers the operations above. Package rollout implements it.
 type RolloutHandlers interface {
 	Push(context.Context, Sender, PushRequest) (WantedPart, error)
 	Pause(context.Context, Sender, PauseRequest) (Done, error)

@@ -75,7 +75,7 @@ func (o *order) Name() string { return o.name }
 // orderEnvelope is the payload of wire.VerbOrder.
 type orderEnvelope[In any] struct {
 	Name    string `json:"order"`
-	Fleet   string `json:"cluster"`           // the sender's fleet id
+	Fleet   string `json:"fleet"`             // the sender's fleet id
 	Epoch   uint64 `json:"epoch,omitempty"`   // how often the sender's fleet was recovered
 	Signers int    `json:"signers,omitempty"` // how many versions the sender's signer list has
 	Request In     `json:"request"`

@@ -14,43 +14,44 @@ import (
 	"pace-node/internal/wire"
 )
 
-// logSentences describes the entries of the audit log. {name} is the subject and {detail} the entry's detail.
+// logSentences describes the entries of the audit log. {name} is the subject, {detail} the entry's detail, and
+// {signed} names its signer, if it has one. {was} agrees with the number of machines.
 var logSentences = map[string]string{
 	"found":                 "{name} founded the fleet",
 	"established":           "The fleet is established and no longer joins other fleets",
 	"ask":                   "{name} asked to join",
-	"approve":               "{name} was approved",
-	"approve-auto":          "{name} was auto-approved",
-	"pre-approve":           "{name} was approved in advance",
+	"approve":               "{name} {was} approved",
+	"approve-auto":          "{name} {was} auto-approved",
+	"pre-approve":           "{name} {was} approved in advance",
 	"invite":                "Invite {detail} was created",
 	"revoke-invite":         "Invite {detail} was revoked",
 	"use-invite":            "{name} used invite {detail}",
 	"withdraw-pre-approval": "The approval of {name} was withdrawn",
-	"reject":                "{name} was rejected",
+	"reject":                "{name} {was} rejected",
 	"window":                "Auto-approve was set to {detail}",
-	"forget":                "{name} was removed",
+	"forget":                "{name} {was} removed",
 	"leave":                 "{name} left",
 	"offline":               "{name} went offline",
 	"role":                  "{name} changed role: {detail}",
 	"move":                  "{name} moved to {detail}",
 	"set":                   "{detail} was set",
-	"label":                 "The labels of {name} were changed {detail}",
-	"set-secret":            "A secret was set: {detail}",
+	"label":                 "The labels of {name} were changed{signed}: {detail}",
+	"set-secret":            "A secret was set: {detail}{signed}",
 	"remove-secret":         "The secret {detail} was removed",
 	"recover":               "{name} recovered the fleet",
-	"signers":               "The signers changed to {detail}",
-	"push":                  "Configuration {detail}",
+	"signers":               "The signers changed{signed}: {detail}",
+	"push":                  "A push{signed}: {detail}",
 	"extend":                "The rollout was extended: push {detail}",
 	"apply-failed":          "{name} failed: {detail}",
 	"repair":                "{name} was repaired",
 	"repair-failed":         "The repair of {name} failed: {detail}",
 	"bundle-lost":           "{name} does not have the bundle that it had applied",
-	"run":                   "A run on {name}, signed by {detail}",
-	"hold":                  "{name} was held",
-	"release":               "{name} was released",
+	"run":                   "A run on {name}{signed}: {detail}",
+	"hold":                  "{name} {was} held",
+	"release":               "{name} {was} released",
 	"queue-pause":           "The rollout was paused",
 	"queue-resume":          "The rollout was resumed",
-	"queue-reprovision":     "{name} was told to apply its configuration again",
+	"queue-reprovision":     "{name} {was} told to apply its configuration again",
 }
 
 func (a *app) logCmd() *cobra.Command {
@@ -98,7 +99,7 @@ func (a *app) logCmd() *cobra.Command {
 					when = time.Unix(e.At, 0).Format(time.DateTime)
 				}
 				e.Detail = strings.Join(strings.Fields(cmp.Or(e.Full, e.Detail)), " ") // Padding must hide nothing.
-				what := withLastLine(signers.inLog(e), e.LastLine)
+				what := withLastLine(logSentence(e, signers), e.LastLine)
 				return []styled{dim(when), plain(cmp.Or(e.ByName, "-")), plain(what)}
 			}), 3, "WHEN", "FROM", "WHAT")
 		})
@@ -137,12 +138,18 @@ func (f *fleet) events(log []api.AuditEntry) []api.AuditEntry {
 	return log
 }
 
-func logSentence(e api.AuditEntry) string {
-	sentence := cmp.Or(logSentences[e.Did], e.Did+": {name} {detail}")
+func logSentence(e api.AuditEntry, signers signerNames) string {
+	was := "was"
 	if e.Count > 1 {
-		sentence = strings.Replace(sentence, "{name} was", "{name} were", 1)
+		was = "were"
 	}
-	return strings.NewReplacer("{name}", logSubject(e), "{detail}", e.Detail).Replace(sentence)
+	signedBy := ""
+	if e.Signer != "" {
+		signedBy = ", signed by " + signers.show(e.Signer, "")
+	}
+
+	values := strings.NewReplacer("{name}", logSubject(e), "{was}", was, "{signed}", signedBy, "{detail}", e.Detail)
+	return values.Replace(cmp.Or(logSentences[e.Did], e.Did+": {name} {detail}"))
 }
 
 // logSubject names the machines of an entry, or the first few.

@@ -3,9 +3,7 @@ package cli
 import (
 	"cmp"
 	"fmt"
-	"regexp"
 	"slices"
-	"strings"
 
 	"pace-node/internal/api"
 	"pace-node/internal/signed"
@@ -54,16 +52,4 @@ func (n signerNames) show(fingerprint, author string) string {
 		author = cmp.Or(author, n.pushes[at].Author)
 	}
 	return showSigner(cmp.Or(n.listed[fingerprint], author), fingerprint)
-}
-
-var fingerprintPattern = regexp.MustCompile(`SHA256:[\w+/]{43}`)
-
-// inLog returns the sentence for a log entry, with the name of the signer added to the first key fingerprint.
-// A later fingerprint may be part of a command that was run, so it stays as it is.
-func (n signerNames) inLog(entry api.AuditEntry) string {
-	signer := fingerprintPattern.FindString(entry.Detail)
-	if signer != "" && slices.Contains([]string{"push", "run", "set-secret", "signers"}, entry.Did) {
-		entry.Detail = strings.Replace(entry.Detail, signer, n.show(signer, ""), 1)
-	}
-	return logSentence(entry)
 }

@@ -126,31 +126,31 @@ func (s *Service) record(ctx context.Context, from api.Sender, document string, 
 		return signers.RefuseRemoved(signer)
 	}
 
-	text := describe(c, signer)
+	text := describe(c)
 	if len(text) > fleet.MaxAuditText {
 		return api.Refuse("the command is too long for the fleet's log",
 			"Nothing was run. Put the command into a script, and send that with --folder.")
 	}
 
 	// A machine forgets an id after a day. The same id with a later date is then a new run.
-	group := fmt.Sprintf("%x", sha256.Sum256(fmt.Append(nil, c.ID, " ", c.Began)))
-	entry := fleet.AuditMany("run", group, text, machines, from.Key.String(), time.Now().Unix())
+	group := fmt.Sprintf("%x", sha256.Sum256(fmt.Append(nil, c.ID, " ", c.Began, " ", signer)))
+	entry := fleet.AuditMany("run", group, text, machines, from.Key.String(), time.Now().Unix()).SignedBy(signer)
 	if len(machines) == 0 || s.node.View().Audited(entry) {
 		return nil
 	}
 	return s.node.Propose(ctx, entry)
 }
 
-// describe returns the signer and the whole command as one line. Control characters are escaped.
-func describe(c signed.Command, signer string) string {
+// describe returns the whole command as one line. Control characters are escaped.
+func describe(c signed.Command) string {
 	words := make([]string, len(c.Argv))
 	for i, word := range c.Argv {
 		words[i] = wire.Printable(host.ShellQuote(word))
 	}
 	if c.Folder != nil {
-		signer += fmt.Sprintf(", with the folder %.12s", wire.Printable(c.Folder.SHA256))
+		words = slices.Insert(words, 0, fmt.Sprintf("(in the folder %.12s)", wire.Printable(c.Folder.SHA256)))
 	}
-	return signer + ": " + strings.Join(words, " ")
+	return strings.Join(words, " ")
 }
 
 // passOn asks one machine. It limits the reply, so that a hacked machine cannot spoil the answer for the others.

@@ -17,5 +17,12 @@
 //   - phases.go, ready.go, reboot.go, script.go and execute.go: running the scripts, rebooting and reverting
 //   - ledger.go and workspace.go: signed commands, and their folders
 //
-// runner.go is the node's side, which runs without privileges under systemd.
+// The other files record output, and wait for the network. runner.go is the node's side, which runs without privileges
+// under systemd.
+//
+// This package acts through three others: host/process starts programs, host/power reboots, and statedir writes files.
+// Its other imports are pure types and rules. internal/archtest/root_test.go lists them all.
+//
+// Root also runs the package's install scripts, and what the machine's own administrator types with sudo, such as
+// "pacectl trust" and "pacectl join". No other machine can start those.
 package executor

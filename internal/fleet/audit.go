@@ -28,6 +28,7 @@ type AuditEntry struct {
 	Revision uint64 `json:"revision"`
 	At       int64  `json:"at"` // Unix seconds
 	By       string `json:"by,omitempty"`
+	Signer   string `json:"signer,omitempty"` // the fingerprint of the operator's key, if the action was signed
 	What     string `json:"what"`
 	Subject  string `json:"subject,omitempty"` // a member's id; empty if Count is above 1
 	Detail   string `json:"detail,omitempty"`
@@ -129,6 +130,7 @@ func (ch *change) appendAudit(entry AuditEntry) {
 	entry.Revision = ch.Revision()
 	entry.At = ch.cmd.At
 	entry.By = cmp.Or(entry.By, ch.cmd.By)
+	entry.Signer = fit(ch.cmd.Signer, maxDigest)
 
 	first := func(*AuditEntry) int { return 0 }
 	afterLast := func(*AuditEntry) int { return -1 }
@@ -199,7 +201,7 @@ func (ch *change) findRecent(what, text string, machines []AuditMachine) *AuditE
 		}
 
 		recent := entry.At <= ch.cmd.At && ch.cmd.At-entry.At <= groupGap
-		sameAction := entry.By == ch.cmd.By && entry.continues(what, "", text)
+		sameAction := entry.By == ch.cmd.By && entry.Signer == ch.cmd.Signer && entry.continues(what, "", text)
 		if recent && sameAction && len(entry.unlisted(machines)) == len(machines) {
 			return entry
 		}

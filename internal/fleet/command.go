@@ -128,6 +128,8 @@ type Command struct {
 	At   int64  `json:"at,omitempty"` // the leader's clock, in Unix seconds
 	By   string `json:"by,omitempty"` // the key that acted
 
+	Signer string `json:"signer,omitempty"` // see SignedBy
+
 	FleetID   string             `json:"cluster,omitempty"`
 	Created   uint64             `json:"created,omitempty"`
 	ID        string             `json:"id,omitempty"`
@@ -142,7 +144,7 @@ type Command struct {
 	Endpoints wire.Endpoints     `json:"endpoints,omitzero"`
 	Details   []byte             `json:"details,omitempty"` // see Details.Encode
 	Auto      bool               `json:"auto,omitempty"`
-	Promote   bool               `json:"seat,omitempty"` // promote the machine as soon as it joins
+	Promote   bool               `json:"promote,omitempty"` // promote the machine as soon as it joins
 	Invite    *Invite            `json:"invite,omitempty"`
 	Secret    *Secret            `json:"secret,omitempty"`
 	Role      Role               `json:"role,omitempty"`
@@ -167,8 +169,15 @@ type Command struct {
 	LabelChange *LabelChange `json:"label_change,omitempty"`
 	Again       []string     `json:"again,omitempty"` // ids
 
-	// Incomplete is Past.Incomplete for the push that this one replaces. Only the leader knows who is online.
+	// Incomplete means that an online or failed machine lacks the bundle that this push replaces. The leader sets it,
+	// because only it knows who is online.
 	Incomplete bool `json:"incomplete,omitempty"`
+}
+
+// SignedBy returns c with the fingerprint of the operator's key that signed the change. Only the audit log uses it.
+func (c Command) SignedBy(fingerprint string) Command {
+	c.Signer = fingerprint
+	return c
 }
 
 // since returns the oldest format that can express c. A new kind or field needs a case here.

@@ -112,8 +112,8 @@ func (v *View) checkKeyFree(id string, key identity.PublicKey) *refusal {
 type PreApproval struct {
 	ID      string             `json:"id"`
 	Key     identity.PublicKey `json:"key"`
-	Promote bool               `json:"seat,omitempty"` // promote it when it joins
-	Raft    string             `json:"raft,omitempty"` // its consensus endpoint, if an operator gave one
+	Promote bool               `json:"promote,omitempty"` // promote it when it joins
+	Raft    string             `json:"raft,omitempty"`    // its consensus endpoint, if an operator gave one
 	By      string             `json:"by,omitempty"`
 	At      int64              `json:"at,omitempty"`     // Unix seconds
 	Invite  string             `json:"invite,omitempty"` // the id of the invite that it used, if any

@@ -61,10 +61,14 @@ func (e LabelEdit) Keys() []string { return append(sortedKeys(e.Assign), e.Remov
 // Label changes the fleet's copy of the assigned labels. signed is nil in a fleet without a signing key.
 // The machines in again apply their bundle again, even if the fleet's copy of their labels stays the same.
 func Label(edit LabelEdit, signed *LabelChange, again []string, by string, at int64) Command {
-	return Command{
+	c := Command{
 		Kind: KindLabel, Machines: edit.Machines, Assigned: edit.Assign, Unassign: edit.Remove,
 		LabelChange: signed, Again: again, By: by, At: at,
 	}
+	if signed != nil {
+		c.Signer = signed.Signer
+	}
+	return c
 }
 
 func applyLabel(ch *change, c *Command) *refusal {
@@ -126,9 +130,9 @@ func describeLabeling(c *Command) string {
 	}
 
 	if c.LabelChange == nil {
-		return "without a signature: " + strings.Join(words, " ")
+		words = append(words, "(not signed)")
 	}
-	return "by " + c.LabelChange.Signer + ": " + strings.Join(words, " ")
+	return strings.Join(words, " ")
 }
 
 // applyAgain makes m outdated, if the fleet has a bundle. Learners hold no rollout, so they change nothing.

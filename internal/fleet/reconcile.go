@@ -21,11 +21,11 @@ const (
 
 // PromotionReport is a member's own report on its promotion.
 type PromotionReport struct {
-	Open            bool   `json:"open"`           // its consensus port is open
-	Error           string `json:"said,omitempty"` // why the port is not open
-	Endpoint        string `json:"endpoint"`       // of that port
-	RaftRevision    uint64 `json:"counted"`        // its revision in raft's log
-	LearnerRevision uint64 `json:"followed"`       // its revision as a learner
+	Open            bool   `json:"open"`            // its consensus port is open
+	Error           string `json:"error,omitempty"` // why the port is not open
+	Endpoint        string `json:"endpoint"`        // of that port
+	RaftRevision    uint64 `json:"counted"`         // its revision in raft's log
+	LearnerRevision uint64 `json:"followed"`        // its revision as a learner
 }
 
 // Progress is how far a promotion has come.

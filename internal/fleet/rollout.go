@@ -129,7 +129,7 @@ func (ch *change) editRollout() *Rollout {
 
 // Push starts the rollout of a release. name is for the audit log.
 func Push(release Release, name, by string, at int64) Command {
-	return Command{Kind: KindPush, Release: release, Name: name, By: by, At: at}
+	return Command{Kind: KindPush, Release: release, Name: name, By: by, At: at}.SignedBy(release.Signer)
 }
 
 func applyPush(ch *change, c *Command) *refusal {

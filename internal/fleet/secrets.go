@@ -141,7 +141,7 @@ func (v *View) SecretsDiffer(m *Member, held map[string]int64) bool {
 
 // SetSecret adds or replaces a secret.
 func SetSecret(secret Secret, by string, at int64) Command {
-	return Command{Kind: KindSetSecret, Secret: &secret, By: by, At: at}
+	return Command{Kind: KindSetSecret, Secret: &secret, By: by, At: at}.SignedBy(secret.Signer)
 }
 
 func applySetSecret(ch *change, c *Command) *refusal {
@@ -168,7 +168,7 @@ func applySetSecret(ch *change, c *Command) *refusal {
 
 	ch.putSecret(old, secret, c.Now)
 	ch.establish()
-	ch.audit("set-secret", "", secret.Name+", signed by "+secret.Signer+", for "+strings.Join(secret.To, " "))
+	ch.audit("set-secret", "", secret.Name+", for "+strings.Join(secret.To, " "))
 	return nil
 }
 

@@ -13,11 +13,11 @@ const (
 // Signers returns every signed version of the signer list, oldest first. Read only.
 func (v *View) Signers() []string { return v.data.Signers }
 
-// AddSigners stores the version of the signer list that follows the first after versions. If replace is set, it may
-// take the place of later ones. detail is for the audit log.
-func AddSigners(signed string, after int, replace bool, detail, by string, at int64) Command {
+// AppendSignerList keeps the first keep versions of the signer list, and appends signed as the next one.
+// The command is refused if that would drop a version, unless replace is set. detail is for the audit log.
+func AppendSignerList(signed string, keep int, replace bool, detail, by string, at int64) Command {
 	return Command{
-		Kind: KindSigners, Value: signed, After: uint64(after), Replace: replace,
+		Kind: KindSigners, Value: signed, After: uint64(keep), Replace: replace,
 		Why: fit(detail, maxDetail), By: by, At: at,
 	}
 }

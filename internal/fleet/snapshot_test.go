@@ -101,7 +101,7 @@ func TestLargestSnapshotFits(t *testing.T) {
 		MaxInvites*(2*maxAssignedBytes+size(m.Assigned)) +
 		MaxSecrets*size(Secret{name, selector, text(maxRecipients), -1, name, name, 1 << 63}) + maxLabelChangeBytes +
 		maxAudit*size(AuditEntry{
-			math.MaxUint64, math.MinInt64, name, name, name, escaped(maxDetail), line,
+			math.MaxUint64, math.MinInt64, name, name, name, name, escaped(maxDetail), line,
 			MaxMembers, nil, MaxMembers, "", name,
 		}) +
 		2*maxAuditWeight

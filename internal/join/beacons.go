@@ -171,7 +171,7 @@ func (f *Finder) advertise(place *membership.Place) {
 	if place.Target != nil {
 		retained = append(retained, place.Target.FleetID)
 	}
-	f.exchange.SetRetained(retained)
+	f.exchange.SetPriorityFleets(retained)
 }
 
 // summarize returns the public description of this machine's fleet. While the machine waits to join another fleet, the

@@ -108,17 +108,12 @@ func (s *Service) show(ctx context.Context, view api.View, id string) (api.Queue
 }
 
 // pausedBy returns who paused the rollout and why, or nil if the audit log no longer has it.
-// The reason is in an entry of its own, after that of the setting.
 func pausedBy(state *fleet.View) *api.QueuePause {
-	reason := ""
 	for entry := range state.AuditBackward() {
 		if entry.What == "queue-pause" {
-			reason = entry.Detail
-		}
-		if entry.What == "set" && entry.Detail == fleet.SettingProvisionPaused+"=true" {
 			key, _ := identity.ParsePublicKey(entry.By)
 			member, _ := state.ByKey(key)
-			return &api.QueuePause{By: entry.By, ByName: member.Name, At: entry.At, Reason: reason}
+			return &api.QueuePause{By: entry.By, ByName: member.Name, At: entry.At, Reason: entry.Detail}
 		}
 	}
 	return nil

@@ -168,7 +168,8 @@ func (l *leader) noteProgress(t *attempt, news api.Progress, err error) (ended b
 	return true
 }
 
-// noteRunningLocked commits only what the next leader needs. The phase stays in memory.
+// noteRunningLocked records a running attempt's progress. It commits only a reboot, the return of a missing machine,
+// or the start on a canary or voter.
 func (l *leader) noteRunningLocked(t *attempt, news api.Progress) {
 	t.heard = time.Now()
 	justStarted := !t.started && news.Phase != executor.Idle

@@ -19,11 +19,8 @@ func (s *Service) Pause(ctx context.Context, from api.Sender, request api.PauseR
 		return api.Done{}, api.Refuse("the rollout is already paused", progressHint)
 	}
 
-	by := from.Key.String()
-	now := time.Now().Unix()
-	return s.change(ctx, "The rollout is paused. Running steps will finish.",
-		fleet.Set(fleet.SettingProvisionPaused, "true", by, now),
-		fleet.Audit("queue-pause", "", request.Reason, by, now))
+	pause := fleet.Pause(request.Reason, from.Key.String(), time.Now().Unix())
+	return s.change(ctx, "The rollout is paused. Running steps will finish.", pause)
 }
 
 // Resume ends a pause, or else continues despite failures.
@@ -38,9 +35,9 @@ func (s *Service) Resume(ctx context.Context, from api.Sender, _ api.None) (api.
 	paused := v.Bool(fleet.SettingProvisionPaused)
 	switch r := v.Rollout(); {
 	case paused && r != nil && plan.IsStopped(r):
-		return s.change(ctx, "The pause has ended, but failures still stop the rollout. "+progressHint, unpause, audit)
+		return s.change(ctx, "The pause has ended, but failures still stop the rollout. "+progressHint, unpause)
 	case paused:
-		return s.change(ctx, "The rollout is resumed.", unpause, audit)
+		return s.change(ctx, "The rollout is resumed.", unpause)
 	case r != nil && len(r.Failures)+len(r.Maintenance.Failures) > 0:
 		return s.change(ctx, "The rollout continues despite its failures.", fleet.ResumeRollout(), audit)
 	}

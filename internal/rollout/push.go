@@ -127,7 +127,7 @@ func (s *Service) commit(ctx context.Context, request api.PushRequest, by string
 		return err
 	}
 
-	push := fleet.Push(release, signed.Version(release.Serial)+" signed by "+release.Signer, by, time.Now().Unix())
+	push := fleet.Push(release, signed.Version(release.Serial), by, time.Now().Unix())
 	if trial := s.node.View().Try(push); trial.Err != "" {
 		return api.Refuse(trial.Err, trial.Hint)
 	}

@@ -338,8 +338,9 @@ func (s *Service) AddSigners(ctx context.Context, from api.Sender, request api.S
 	}
 
 	changes := list.Changes(chain[:after].Latest())
-	detail := fmt.Sprintf("version %d, signed by %s: %s", list.Number, list.Signer, strings.Join(changes, ", "))
-	add := fleet.AddSigners(request.Signed, after, replace, detail, from.Key.String(), time.Now().Unix())
+	detail := fmt.Sprintf("version %d: %s", list.Number, strings.Join(changes, ", "))
+	add := fleet.AppendSignerList(request.Signed, after, replace, detail, from.Key.String(), time.Now().Unix())
+	add = add.SignedBy(list.Signer)
 	return api.None{}, s.node.Propose(ctx, add)
 }
 

@@ -100,6 +100,9 @@ func (f *fsm) logAudit(before, after *fleet.View) {
 		if entry.Detail != "" {
 			words = append(words, strconv.Quote(entry.Text()))
 		}
+		if entry.Signer != "" {
+			words = append(words, "signer", entry.Signer)
+		}
 		if entry.By != "" {
 			words = append(words, "by", entry.By)
 		}

@@ -14,8 +14,9 @@ const wantedCandidates = 3
 // sampleRate limits challenges of beacons that cannot change a decision. On a small network, it covers every machine.
 var sampleRate = limit.Rate{Burst: 8, Every: time.Second}
 
-// SetRetained names the fleets whose beacons always matter: the pinned one, and the one that this node asked to join.
-func (x *Exchange) SetRetained(fleets []string) { x.retained = slices.Clone(fleets) }
+// SetPriorityFleets names the fleets whose beacons are always verified: the only fleet that this node may join, and
+// the one that it has asked to join.
+func (x *Exchange) SetPriorityFleets(fleets []string) { x.priority = slices.Clone(fleets) }
 
 // handleBeacon decides whether to challenge the sender.
 func (x *Exchange) handleBeacon(in packet) {
@@ -87,7 +88,7 @@ func (x *Exchange) matters(claim *wire.Summary) bool {
 		member := x.peers.members[claim.Node]
 		moved := member != nil && !sameEndpoints(&member.summary, claim)
 		return isVoter(claim) || moved
-	case claim.State == wire.StateEstablished || slices.Contains(x.retained, claim.FleetID):
+	case claim.State == wire.StateEstablished || slices.Contains(x.priority, claim.FleetID):
 		return true
 	case x.self.State != wire.StateSolitary:
 		return false

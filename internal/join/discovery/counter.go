@@ -67,7 +67,7 @@ var Counters = [counterKinds]CounterRow{
 	{
 		Counter: CountRefusedRevokedKey,
 		Metric:  "pace_discovery_proofs_refused_revoked_key_total",
-		Help:    "Proofs under a revoked key, which is never admitted again.",
+		Help:    "Proofs under a revoked key, which is never approved again.",
 	},
 	{
 		Counter: CountRefusedForged,

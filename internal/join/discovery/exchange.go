@@ -75,7 +75,7 @@ type Exchange struct {
 	limits   limits
 	peers    peers
 
-	retained   []string     // see SetRetained
+	priority   []string     // see SetPriorityFleets
 	samples    limit.Bucket // for challenges that cannot change a decision
 	crowdedAt  time.Time    // when a beacon was last skipped, or a proven machine evicted
 	cloneAsked time.Time    // when a beacon with this node's id was last challenged

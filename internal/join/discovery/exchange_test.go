@@ -99,7 +99,7 @@ func TestCrowdHidesNoBeaconThatMatters(t *testing.T) {
 		"pending hears an older machine":  {pending, solitary(2), false},
 	} {
 		n := newNode(t, c.self)
-		n.SetRetained([]string{"retained"})
+		n.SetPriorityFleets([]string{"retained"})
 		for _, i := range []int{10, 20, 30} {
 			n.meet(solitary(i))
 		}

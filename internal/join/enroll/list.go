@@ -179,7 +179,7 @@ func (l *List) Challenge(id RowID) ([32]byte, bool) {
 	return [32]byte{}, false
 }
 
-// Tick returns the waiting rows that expired, and those whose streams need the "pending" answer again.
+// Tick removes and returns expired join requests. It also returns those that are due another "pending" answer.
 func (l *List) Tick(now time.Time) (expired, repeat []RowID) {
 	for _, e := range l.entries {
 		if e.open() && !now.Before(e.due()) {

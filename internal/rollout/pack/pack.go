@@ -284,7 +284,7 @@ func (p *packer) link(name, target string) *tar.Header {
 	return entry
 }
 
-// checkWhole looks at all entries together.
+// checkWhole validates the bundle as a whole: its size, its apply script, its included files and its file names.
 func (p *packer) checkWhole() error {
 	var size int64
 	for _, entry := range p.entries {

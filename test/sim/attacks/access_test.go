@@ -93,7 +93,7 @@ func TestEveryOrderFromEverySender(t *testing.T) {
 
 		for _, order := range api.OrderNames() {
 			check := func(sender string, from *sim.Machine, fleetID string, epoch uint64, want bool) {
-				payload := sim.JSON(map[string]any{"order": order, "cluster": fleetID, "epoch": epoch, "request": 0})
+				payload := sim.JSON(map[string]any{"order": order, "fleet": fleetID, "epoch": epoch, "request": 0})
 				_, err := target.API().Order(s.Context(), from.Peer(), payload)
 				if got := s.Refused(err) == wire.CodeMalformed; got != want {
 					s.Errorf("%s may send %q: %v, want %v", sender, order, got, want)

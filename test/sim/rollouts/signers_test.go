@@ -88,7 +88,8 @@ func TestLeaderCannotAddASigner(t *testing.T) {
 		victim := s.hosts[1]
 		hacker := bundletest.NewKey(t)
 		tries := func(chain signed.Chain) string {
-			_, err := s.leader().API().Propose(s.Context(), fleet.AddSigners(chain.Latest().Signed, 0, true, "", "", 1))
+			replace := fleet.AppendSignerList(chain.Latest().Signed, 0, true, "", "", 1)
+			_, err := s.leader().API().Propose(s.Context(), replace)
 			s.Must(err)
 			s.wait(2 * time.Minute)
 			return s.force(victim, s.signAs(hacker, victim.FleetID(), s.files(v1)))

@@ -365,7 +365,7 @@ func TestRunWaitsForTheSignerList(t *testing.T) {
 		s.Equal(s.force(laptop, order), executor.CommandRefused) // control
 
 		// The order overtakes the list, as it may on a machine that has just come back.
-		early := sim.JSON(map[string]any{"order": "run", "cluster": laptop.FleetID(), "request": order, "signers": 1})
+		early := sim.JSON(map[string]any{"order": "run", "fleet": laptop.FleetID(), "request": order, "signers": 1})
 		var leader sync.WaitGroup
 		leader.Go(func() { _, _ = laptop.API().Order(s.Context(), s.entry.Peer(), early) })
 		time.Sleep(time.Second)
