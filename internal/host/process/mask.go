@@ -51,8 +51,12 @@ func printedForms(value string) []string {
 		strings.Join(strings.Fields(trimmed), " "), // as an unquoted shell variable
 		strings.ReplaceAll(trimmed, "'", `'\''`),   // in the trace of bash -x
 	}
-	for line := range strings.Lines(trimmed) {
-		forms = append(forms, strings.TrimSpace(line))
+
+	// A Redactor may have replaced a private key in the middle of a line, as in JSON. The rest must still match.
+	for _, part := range append(keyBlock().Split(trimmed, -1), trimmed) {
+		for line := range strings.Lines(part) {
+			forms = append(forms, strings.TrimSpace(line))
+		}
 	}
 	slices.Sort(forms)
 	return slices.Compact(forms)

@@ -43,3 +43,24 @@ func TestMaskerHidesValuesInAnySplit(t *testing.T) {
 		t.Errorf("a value that is cut off became %q", got)
 	}
 }
+
+func TestMaskerHidesWhatSurroundsARedactedKey(t *testing.T) {
+	const value = `{"password":"swordfish","key":"-----BEGIN PRIVATE KEY-----\nAAAA\n-----END PRIVATE KEY-----\n",` +
+		`"token":"swordfish"}`
+	leaks := func(values ...[]byte) bool {
+		var out strings.Builder
+		m := NewMasker(&out, values)
+		r := Redactor{To: m}
+		r.Write([]byte(value))
+		r.Flush()
+		m.Flush()
+		return strings.Contains(out.String(), "swordfish")
+	}
+
+	if leaks([]byte(value)) {
+		t.Error("a part of the value was printed")
+	}
+	if !leaks() {
+		t.Error("control: a text that is no secret was hidden")
+	}
+}
