@@ -22,6 +22,7 @@ const labelsFile = "labels.json"
 type labelRecord struct {
 	Invited map[string]string `json:"invited,omitempty"`
 	Signed  map[string]string `json:"signed,omitempty"` // these outrank Invited; "" is a removed label
+	Fleet   string            `json:"fleet,omitempty"`  // for which the last change was signed
 	// Serials has the highest accepted serial by the label's key, and then by the signer's fingerprint.
 	Serials map[string]map[string]int64 `json:"serials,omitempty"`
 }
@@ -59,10 +60,17 @@ func (h Home) readLabels() (labelRecord, error) {
 }
 
 // ExpectLabels records the labels of the invite that the administrator has given this machine.
-func (h Home) ExpectLabels(invited map[string]string) error {
+// It drops the labels that were signed for another fleet. They remain if anybody but root took the machine out of
+// that fleet, and would outrank the invite.
+func (h Home) ExpectLabels(fleet string, invited map[string]string) error {
 	r, err := h.readLabels()
-	if err != nil || maps.Equal(r.Invited, invited) {
+	changesFleet := r.Fleet != "" && r.Fleet != fleet
+	if err != nil || (maps.Equal(r.Invited, invited) && !changesFleet) {
 		return err
+	}
+
+	if changesFleet {
+		r = labelRecord{Serials: r.Serials}
 	}
 	r.Invited = invited
 	return h.writeJSON(labelsFile, r)
@@ -173,6 +181,7 @@ func (a *applier) newestSerial(trusted []signed.Key, newestOf func(fingerprint s
 
 // set takes one label from a change.
 func (r *labelRecord) set(key string, change signed.LabelChange) {
+	r.Fleet = change.Fleet
 	r.Signed[key] = change.Assign[key]
 	if r.Serials[key] == nil {
 		r.Serials[key] = map[string]int64{}

@@ -91,7 +91,7 @@ func TestNobodyForgesStripsOrReplaysALabel(t *testing.T) {
 func TestClaimCannotShadowAnAssignedLabel(t *testing.T) {
 	m := newMachine(t, "")
 	m.request.Labels = map[string]string{"data_center": "zurich"}
-	check(t, m.home.ExpectLabels(map[string]string{"data-center": "oslo"}))
+	check(t, m.home.ExpectLabels(fleet, map[string]string{"data-center": "oslo"}))
 	m.applies(m.bundle(1, "$PACE_LABEL_data_center"))
 	m.ran("oslo")
 }
@@ -113,22 +113,38 @@ func TestRemovedSignerChangesNoLabel(t *testing.T) {
 func TestOnlyTheAdministratorClearsLabels(t *testing.T) {
 	withLabels(t, func(t *testing.T, m labeled) {
 		invited := map[string]string{"role": "web"}
-		check(t, m.home.ExpectLabels(invited))
+		check(t, m.home.ExpectLabels(fleet, invited))
 		m.sees("web")
 		db := m.signs(1, "role=web", "role=db")
 		m.sees("db", db)
-		check(t, m.home.ExpectLabels(invited)) // An upgrade may repeat the invite.
+		check(t, m.home.ExpectLabels(fleet, invited)) // An upgrade may repeat the invite.
 		m.sees("db")
 
 		check(t, m.home.ClearLabels())
 		m.sees("none")
-		check(t, m.home.ExpectLabels(invited))
+		check(t, m.home.ExpectLabels(fleet, invited))
 		m.sees("web", db) // It has joined again, and the change is from before.
 
 		check(t, os.Truncate(filepath.Join(m.home.Dir, "labels.json"), 10))
 		if m.start(m.file) == nil {
 			t.Fatal("a damaged record counts as no labels")
 		}
+	})
+}
+
+// A hacked voter or pace-admin can take a machine out of its fleet, which clears no label.
+func TestLabelsOfAnEarlierFleetDoNotOutrankAnInvite(t *testing.T) {
+	withLabels(t, func(t *testing.T, m labeled) {
+		invited := map[string]string{"role": "db"}
+		m.sees("lab", m.signs(1, "db1", "role=lab"))
+		check(t, m.home.ExpectLabels(fleet, invited))
+		m.sees("lab") // control
+
+		m.request.Fleet = "production"
+		m.file = m.key.Bundle(t, m.request.Fleet, 2, files{"apply": m.tracingRole()})
+		check(t, m.home.ExpectFleet(m.request.Fleet))
+		check(t, m.home.ExpectLabels(m.request.Fleet, invited))
+		m.sees("db")
 	})
 }
 

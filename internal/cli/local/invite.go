@@ -62,7 +62,7 @@ func (m *Machine) recordLabels(inv *invite.Invite, isMember bool) error {
 		if keys, err := home.Keys(); err != nil || (isMember && len(keys) > 0) {
 			return err
 		}
-		return home.ExpectLabels(inv.Labels)
+		return home.ExpectLabels(inv.Fleet, inv.Labels)
 	})
 }
 

@@ -79,7 +79,7 @@ func (s *site) inviteAs(role string) api.NewInvite {
 // bootInvited starts a machine that has accepted an invite with a role, as "pacectl join" does.
 func (s *site) bootInvited(invite api.NewInvite, role string, options ...sim.Option) *host {
 	h := s.boot(append(options, joinWith(invite.Invite))...)
-	s.Must(executor.Locate(h.Dir).ExpectLabels(map[string]string{"role": role}))
+	s.Must(executor.Locate(h.Dir).ExpectLabels(s.leader().View().FleetID(), map[string]string{"role": role}))
 	return s.trust(h)
 }
 
