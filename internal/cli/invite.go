@@ -233,12 +233,12 @@ func (a *app) join(typed string, noWait bool) error {
 		return a.ssh(strings.NewReader(inv.Encode()), a.Stdout,
 			"join", fmt.Sprint("--json=", a.json), fmt.Sprint("--no-wait=", noWait), "-")
 	}
-	aboutKey, err := a.machine.AcceptInvite(a.ctx, inv)
+	notice, err := a.machine.AcceptInvite(a.ctx, inv)
 	if err != nil {
 		return err
 	}
-	if aboutKey != "" && !a.json {
-		fmt.Fprintln(a.Stdout, aboutKey)
+	if notice != "" && !a.json {
+		fmt.Fprintln(a.Stdout, notice)
 	}
 
 	done, err := call(a, api.Join, api.JoinOptions{NoWait: noWait})

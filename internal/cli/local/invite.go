@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"os"
+	"strings"
 
 	"golang.org/x/crypto/ssh"
 
@@ -17,8 +18,9 @@ import (
 )
 
 // AcceptInvite trusts the invite's key and stores the invite for the node, which need not be running.
-// It returns a sentence about the key, or "" if the invite has no key. It creates no identity, so it suits an image.
-func (m *Machine) AcceptInvite(ctx context.Context, inv *invite.Invite) (aboutKey string, err error) {
+// It returns what to tell the operator about the key and the labels, or "". It creates no identity, so it suits an
+// image.
+func (m *Machine) AcceptInvite(ctx context.Context, inv *invite.Invite) (notice string, err error) {
 	dir := m.Config.StateDir
 	if err := m.createServiceDir(); err != nil {
 		return "", err
@@ -44,26 +46,34 @@ func (m *Machine) AcceptInvite(ctx context.Context, inv *invite.Invite) (aboutKe
 	if err := executor.Locate(dir).ExpectFleet(inv.Fleet); err != nil {
 		return "", err
 	}
-	if err := m.recordLabels(inv, isMember); err != nil {
+	recorded, err := m.recordLabels(inv, isMember)
+	if err != nil {
 		return "", err
 	}
 	if len(inv.Trust) > 0 {
-		if aboutKey, err = m.trustKey(ctx, inv); err != nil {
+		if notice, err = m.trustKey(ctx, inv); err != nil {
 			return "", err
 		}
 	}
-	return aboutKey, m.withState(func(statedir.Options) error { return inv.Save(dir) })
+
+	if !recorded && len(inv.Labels) > 0 {
+		notice = strings.TrimSpace(notice + "\nThis machine is already a member, so the invite assigns no labels. " +
+			"To assign them, use pacectl label on your workstation.")
+	}
+	return notice, m.withState(func(statedir.Options) error { return inv.Save(dir) })
 }
 
 // recordLabels gives root the invite's labels. A member that already trusts a key keeps its labels, because a second
 // invite does not change the fleet's copy either.
-func (m *Machine) recordLabels(inv *invite.Invite, isMember bool) error {
-	return m.withHome(func(home executor.Home) error {
+func (m *Machine) recordLabels(inv *invite.Invite, isMember bool) (recorded bool, err error) {
+	err = m.withHome(func(home executor.Home) error {
 		if keys, err := home.Keys(); err != nil || (isMember && len(keys) > 0) {
 			return err
 		}
+		recorded = true
 		return home.ExpectLabels(inv.Fleet, inv.Labels)
 	})
+	return recorded, err
 }
 
 // withHome calls f with this machine's trusted keys and records, as the account that owns them.
@@ -148,12 +158,12 @@ func (m *Machine) addInvite(ctx context.Context, r *host.Registration) error {
 	}
 
 	r.BeforeStart = func(outcome *host.Outcome) error {
-		aboutKey, err := m.AcceptInvite(ctx, inv)
+		notice, err := m.AcceptInvite(ctx, inv)
 		if err != nil {
 			return err
 		}
-		if aboutKey != "" {
-			outcome.Changef("%s", aboutKey)
+		for line := range strings.Lines(notice) {
+			outcome.Changef("%s", strings.TrimSpace(line))
 		}
 		outcome.Changef("the invite is stored until this machine has joined")
 		return nil
