@@ -280,6 +280,9 @@ func (f *Finder) Join(ctx context.Context, wait bool) (string, error) {
 		if err := f.checkNotCopied(ctx, inv); err != nil {
 			return "", err
 		}
+		if err := f.checkOwnVoters(ctx, inv); err != nil {
+			return "", err
+		}
 	}
 	return f.manager.Now().Name + " has joined the fleet.", removeErr
 }

@@ -9,6 +9,7 @@ import (
 	"sync"
 	"time"
 
+	"pace-node/internal/api"
 	"pace-node/internal/fleet/membership"
 	"pace-node/internal/identity"
 	"pace-node/internal/join/invite"
@@ -22,6 +23,9 @@ import (
 // voterCheckTimeout limits how long a machine that does not answer can delay a join.
 const voterCheckTimeout = 5 * time.Second
 
+// maxAskedKeys is how many keys fit into one request of wire.VerbRedeem.
+const maxAskedKeys = 15
+
 var errUnconfirmed = errors.New("the invite's voters have not confirmed that this machine is still a voter")
 
 // voterCheck is what the machines at an invite's addresses say about each other.
@@ -32,7 +36,7 @@ type voterCheck struct {
 
 func (c voterCheck) disowns(key identity.PublicKey) bool { return slices.Contains(c.disowned, key) }
 
-// voterReply is one machine's answer to the question which of the invite's keys are no longer voters.
+// voterReply is one machine's answer to the question which of some keys are no longer voters.
 type voterReply struct {
 	endpoint  string
 	key       identity.PublicKey
@@ -78,21 +82,51 @@ func (f *Finder) checkVoters(ctx context.Context, inv *invite.Invite) (voterChec
 		return voterCheck{endpoints: endpoints}, nil
 	}
 
-	replies := make([]voterReply, len(endpoints))
-	var asking sync.WaitGroup
-	for i, endpoint := range endpoints {
-		asking.Go(func() { replies[i] = f.askWhoVotes(ctx, inv, endpoint) })
-	}
-	asking.Wait()
-
-	check, err := compareReplies(replies)
+	check, err := compareReplies(f.askAllWhoVotes(ctx, inv, endpoints, keys))
 	if err != nil {
 		return voterCheck{disowned: keys}, err
 	}
 	return check, nil
 }
 
-func (f *Finder) askWhoVotes(ctx context.Context, inv *invite.Invite, endpoint string) voterReply {
+// checkOwnVoters fails if a machine of the invite denies one of the voters that this member follows.
+// A machine that ran before it got the invite may have joined an old disk, which has the same fleet id.
+func (f *Finder) checkOwnVoters(ctx context.Context, inv *invite.Invite) error {
+	place := f.manager.Now()
+	var keys []identity.PublicKey
+	for _, voter := range place.Replica.KnownVoters() {
+		keys = append(keys, voter.Key)
+	}
+
+	for batch := range slices.Chunk(keys, maxAskedKeys) {
+		for _, reply := range f.askAllWhoVotes(ctx, inv, f.inviteEndpoints(inv), batch) {
+			if len(reply.notVoters) == 0 {
+				continue
+			}
+			denied, _ := place.Fleet.ByKey(reply.notVoters[0])
+			return api.Refuse(
+				fmt.Sprintf("this machine had already joined, and counts %s as a voter, but the machine at %s "+
+					"denies that. One of them may run from an old disk", place.NameOf(denied.ID), reply.endpoint),
+				"Switch the old disk off. If this machine has joined it, run: pacectl leave --force. Then join again.")
+		}
+	}
+	return nil
+}
+
+// askAllWhoVotes asks the invite's machines, in parallel, which of keys are no longer voters.
+func (f *Finder) askAllWhoVotes(ctx context.Context, inv *invite.Invite, endpoints []string,
+	keys []identity.PublicKey) []voterReply {
+	replies := make([]voterReply, len(endpoints))
+	var asking sync.WaitGroup
+	for i, endpoint := range endpoints {
+		asking.Go(func() { replies[i] = f.askWhoVotes(ctx, inv, endpoint, keys) })
+	}
+	asking.Wait()
+	return replies
+}
+
+func (f *Finder) askWhoVotes(ctx context.Context, inv *invite.Invite, endpoint string,
+	keys []identity.PublicKey) voterReply {
 	ctx, cancel := context.WithTimeout(ctx, voterCheckTimeout)
 	defer cancel()
 
@@ -103,15 +137,14 @@ func (f *Finder) askWhoVotes(ctx context.Context, inv *invite.Invite, endpoint s
 	defer session.Close(nil)
 
 	request := wire.RedeemRequest{Fleet: inv.Fleet}
-	for _, key := range inv.Keys() {
+	for _, key := range keys {
 		request.Voters = append(request.Voters, key.String())
 	}
 	answer, err := membership.CallJSON[wire.RedeemAnswer](ctx, session, wire.VerbRedeem, request)
 
 	stillVotes := func(key identity.PublicKey) bool { return !slices.Contains(answer.NotVoters, key.String()) }
-	return voterReply{
-		endpoint: endpoint, key: session.Peer(), notVoters: slices.DeleteFunc(inv.Keys(), stillVotes), err: err,
-	}
+	notVoters := slices.DeleteFunc(slices.Clone(keys), stillVotes)
+	return voterReply{endpoint: endpoint, key: session.Peer(), notVoters: notVoters, err: err}
 }
 
 // compareReplies fails if a machine claims to be a voter and another denies it. A new machine cannot tell which of

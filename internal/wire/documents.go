@@ -92,7 +92,7 @@ type RedeemRequest struct {
 	ID     string `json:"id"` // of the joining machine
 	Secret []byte `json:"secret"`
 
-	// Voters has the keys in an invite. If it is set, the request has no secret, and only asks for NotVoters.
+	// Voters has the keys to ask about. If it is set, the request has no secret, and only asks for NotVoters.
 	Voters []string `json:"voters,omitempty"`
 }
 

@@ -55,6 +55,39 @@ func TestInviteDoesNotLeadToAFormerVotersOldDisk(t *testing.T) {
 	}
 }
 
+// The service usually runs before its administrator gives it the invite.
+func TestJoinTellsAMachineThatAnOldDiskTookFirst(t *testing.T) {
+	sim.Run(t, func(s *sim.Sim) {
+		old, honest := s.Pair()
+		old.Stop()
+		disk := old.Disk()
+		s.Soon(old.Start().Leads)
+		old.HandOver(old.MakeVoter(honest))
+		s.Must(honest.Remove(old))
+		old.Stop()
+		inv := longInvite(s, honest)
+
+		member := s.Start(invited(inv))
+		s.Soon(member.Follows(honest))
+		s.Must(join(member, inv)) // control
+		member.Stop()
+
+		honest.Stop()
+		s.Soon(old.SetDisk(disk).Start().Leads)
+		s.Must(old.AutoApprove(time.Hour))
+		newcomer := s.Start()
+		s.Soon(newcomer.Follows(old))
+		s.Soon(honest.Start().Leads)
+		s.Refused(join(newcomer, inv), honest.Addr.String(), "old disk")
+
+		// The advice works.
+		old.Stop()
+		s.Must(newcomer.Do(api.Leave.With(api.LeaveOptions{Force: true})))
+		s.Must(join(newcomer, inv))
+		s.Soon(newcomer.Follows(honest))
+	})
+}
+
 func TestRetiringVotersNamesTheirInvites(t *testing.T) {
 	sim.Run(t, func(s *sim.Sim) {
 		a := s.Founder()
