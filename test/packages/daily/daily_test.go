@@ -43,6 +43,11 @@ func TestDailyWork(t *testing.T) {
 	l.step("the laptop returns", l.refuseBob)
 	l.step("a hacked service helps bob", l.attackRoot)
 	l.step("clean up after bob", l.replaceBobsWork)
+	l.step("preview", l.previewChange)
+	l.step("a stage", l.pushStage)
+	l.step("extend during a build", l.extendStage)
+	l.step("the build ends", l.endBuild)
+	l.step("apply --now", l.applyDuringBuild)
 	l.step("nobody relabels the database", l.attackLabels)
 }
 
