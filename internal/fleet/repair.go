@@ -57,6 +57,10 @@ func (ch *change) recordRepair(deployment *Deployment, report Report) {
 			repairs.Failed = now
 			ch.audit("repair-failed", report.ID, "it has reported no result in time")
 		}
+	case AttemptDeferred: // If it was missing but apply has succeeded, its reboot must not wait for a retry.
+		if wasMissing := repairs.Failed > repairs.Ended[0]; wasMissing && report.RebootDue {
+			repairs.Failed = 0
+		}
 	default:
 	}
 }
