@@ -10,6 +10,7 @@ import (
 
 	"pace-node/internal/api"
 	"pace-node/internal/cli"
+	"pace-node/internal/node"
 	"pace-node/test/netsim"
 	"pace-node/test/sim"
 )
@@ -31,6 +32,13 @@ type storm struct {
 
 	freeAt    map[*host]time.Time // when each occupied host's job ends, and its person leaves
 	ungranted map[*host]string    // see cutPower
+
+	staging       map[*host]bool    // the hosts with the label env=staging
+	stages        map[string]*stage // of the changes that were pushed with --only, by name
+	keptOutside   map[string]bool   // the changes that hosts outside a stage were to keep, by name
+	safe          *safe
+	secretChanges int
+	secretIsFinal bool // a new value would also undo drift, and so hide a missing repair
 }
 
 // fault is something that is wrong with a host for a while.
@@ -49,6 +57,10 @@ func TestRandomRollouts(t *testing.T) {
 			for range 1 + s.random.IntN(3) {
 				s.pushRandom()
 				s.rage()
+				if s.random.IntN(2) == 0 { // Only a finished push can be followed by a stage.
+					s.rest()
+					s.extendStage()
+				}
 			}
 			s.pushLast()
 			s.rage()
@@ -66,7 +78,9 @@ func newStorm(base *sim.Sim, seed uint64) *storm {
 		faults: map[*host]fault{}, victims: map[*host]int{},
 		pushes: map[string]*command{}, troubled: map[*host]time.Time{},
 		freeAt: map[*host]time.Time{}, ungranted: map[*host]string{},
+		staging: map[*host]bool{}, stages: map[string]*stage{}, keptOutside: map[string]bool{},
 	}
+	s.safe = &safe{site: s.site, seen: map[*host][]string{}}
 	s.voters = slices.Clone(s.hosts)
 	s.UDP.Set(netsim.Knobs{Loss: oneOf(s, 0, 0.2, 0.5), MaxDelay: 50 * time.Millisecond})
 	for range 3 + s.random.IntN(3) {
@@ -83,6 +97,7 @@ func newStorm(base *sim.Sim, seed uint64) *storm {
 		s.checkVoters()
 		s.checkManners()
 		s.checkBadChanges()
+		s.checkStages()
 		s.checkStatus()
 	}
 	return s
@@ -146,16 +161,26 @@ func (s *storm) pushRandom() {
 	default:
 		delete(s.breaks, c.name)
 	}
-	s.pushWith(c, oneOf(s, 0, 0, 0, 0, 50*time.Second, -50*time.Second, 10*time.Minute, -8*time.Hour))
+	clockError := oneOf(s, 0, 0, 0, 0, 50*time.Second, -50*time.Second, 10*time.Minute, -8*time.Hour)
+	s.pushWith(c, clockError, s.stageRandomly(c.name)...)
+}
+
+// rest waits a few minutes at most, until every pacectl has exited.
+func (s *storm) rest() {
+	for began := time.Now(); len(s.commands) > 0 && time.Since(began) < 4*time.Minute; {
+		s.wait(time.Second)
+	}
 }
 
 // pushWith starts pacectl push on any voter. It does not wait, so pushes overlap.
-func (s *storm) pushWith(c change, clockError time.Duration) {
+func (s *storm) pushWith(c change, clockError time.Duration, flags ...string) {
 	s.occupy()
 	via := oneOf(s, s.voters...)
-	s.note("push", c.name, "via", via.Name, "with the clock off by", clockError)
+	s.note("push", c.name, "via", via.Name, "with the clock off by", clockError, flags)
 
-	push := s.startCommand(via, cli.Env{ClockError: clockError}, append(s.pushArguments(c), "--json", "--repair")...)
+	c.apply = s.readingSecret(c.apply)
+	arguments := slices.Concat(s.pushArguments(c), flags, []string{"--json", "--repair", "--yes"})
+	push := s.startCommand(via, cli.Env{ClockError: clockError}, arguments...)
 	push.onExit = func() { s.checkVerdict(c.name, push) }
 	s.pushes[c.name] = push
 }
@@ -194,7 +219,9 @@ func (s *storm) invite() {
 		return
 	}
 	name := oneOf(s, "web", "web", "db")
-	h := s.boot(role(name), joinWith(invite.Invite))
+	labels := map[string]string{"role": name, "env": oneOf(s, "staging", "production")}
+	h := s.boot(func(c *node.Config) { c.Settings.Labels = labels }, joinWith(invite.Invite))
+	s.staging[h] = labels["env"] == "staging"
 	s.locked(func() { s.roles[h] = name })
 	s.trust(h).slowDown(oneOf(s, applyTime, applyTime, applyTime, time.Minute))
 }
@@ -212,7 +239,7 @@ func (s *storm) rage() {
 		})
 		if _, faulty := s.faults[h]; !faulty && h.Running() && s.leader().Running() {
 			s.strike(h, oneOf(s, "power cut", "late address", "freeze", "partition", "full disk", "slow apply",
-				"leader change", "invite"))
+				"leader change", "invite", "secret", "extend"))
 		}
 	}
 }
@@ -250,6 +277,14 @@ func (s *storm) strike(h *host, kind string) {
 		end = h.fillDisk()
 	case "leader change":
 		_ = s.leader().Do(api.HandOver.With(api.MachineRef{ID: oneOf(s, s.voters...).ID()}))
+		return
+	case "secret":
+		if !s.secretIsFinal {
+			_, _ = s.changeSecret(oneOf(s, "", "", badSecret))
+		}
+		return
+	case "extend":
+		s.extendStage()
 		return
 	case "invite":
 		s.invite()

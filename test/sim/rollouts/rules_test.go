@@ -24,6 +24,9 @@ func (s *storm) observe() {
 		for _, past := range r.History() {
 			s.names[signed.Version(past.Serial)] = past.Origin.Message
 		}
+		if r.Staged() {
+			s.keptOutside[r.LastGood.Origin.Message] = true
+		}
 	}
 
 	for _, h := range s.hosts {
@@ -44,7 +47,8 @@ func (s *storm) calmFor(d time.Duration, hosts ...*host) bool {
 	return !slices.ContainsFunc(hosts, func(h *host) bool { return time.Since(s.troubled[h]) < d })
 }
 
-// checkVerdict checks that a push that exits with 0, or that the history calls finished, is on every online host.
+// checkVerdict checks that a push that exits with 0, or that the history calls finished, is on every online host
+// of its stage.
 func (s *storm) checkVerdict(name string, push *command) {
 	const reconnectTime = 30 * time.Second
 	s.note("push", name, "exits with", push.status)
@@ -64,7 +68,8 @@ func (s *storm) checkVerdict(name string, push *command) {
 
 		ran := slices.ContainsFunc(s.runsOf(name), func(r scriptRun) bool { return r.host == h })
 		succeeded := ran && h.onDisk().Current >= status.Rollout.Serial
-		if (shownOnline || reachable) && !succeeded {
+		meant := status.Rollout.Stage == nil || s.inFirstStage(name, h)
+		if meant && (shownOnline || reachable) && !succeeded {
 			s.Fatalf("the push of %s exits with %d and is %s, but the online host %s has not applied it",
 				name, push.status, status.Rollout.History[0].Outcome, h.Name)
 		}
@@ -105,7 +110,7 @@ func (s *storm) checkBadChanges() {
 				broken[r.host.Name] = true
 			}
 		}
-		if len(broken) > 1 {
+		if len(broken) > s.allowedVictims(name) {
 			s.Fatalf("%s has broken %v", name, broken)
 		}
 	}
@@ -123,15 +128,15 @@ func (s *storm) checkStatus() {
 	if r == nil {
 		return
 	}
-	newest := s.names[signed.Version(r.Newest.Serial)]
 	facts := leader.API().Rollout.Facts(v)
 
 	for _, h := range s.hosts {
 		m := leader.Entry(h.Machine)
 		state, _ := plan.StateOf(r, &m, facts)
-		victim, bad := s.breaks[newest]
-		if state == plan.UpToDate && (h.installed() != newest || (bad && s.roles[h] == victim)) {
-			s.Fatalf("%s is shown as up to date with %s, and has %q", h.Name, newest, h.installed())
+		meant := r.ReleaseFor(&m).Origin.Message
+		victim, bad := s.breaks[meant]
+		if state == plan.UpToDate && (h.installed() != meant || (bad && s.roles[h] == victim)) {
+			s.Fatalf("%s is shown as up to date with %q, and has %q", h.Name, meant, h.installed())
 		}
 
 		// A blocked reboot leaves a host between two bundles, until its next success.
@@ -152,9 +157,10 @@ func (s *storm) checkStatus() {
 	}
 }
 
-// settle checks that the fleet heals: the last push reaches every host, and every command ends.
+// settle checks that the fleet heals: the last push and secret reach every host, and every command ends.
 // A person helps only where the rules forbid a retry.
 func (s *storm) settle() {
+	secret := s.correctSecret()
 	s.until(time.Hour, func() bool {
 		s.wait(5 * time.Second)
 		leader := s.leader()
@@ -177,6 +183,7 @@ func (s *storm) settle() {
 
 	for _, h := range s.hosts {
 		s.Equal(h.installed(), "last")
+		s.locked(func() { s.Equal(s.lastSecret(h), secret) })
 	}
 }
 
