@@ -263,6 +263,10 @@ func describeReach(members []member) string {
 // It returns exit status 1 if an online machine lacks the change, or if any of the machines needs attention.
 func (a *app) printSecretChange(f *fleet, affected []member, revision uint64, lines ...string) error {
 	lacking := filter(affected, f.lacksChange)
+	troubled := func(m member) bool { return m.Configuration.NeedsAttention() }
+	waiting := filter(lacking, func(m member) bool { return !troubled(m) })
+	lacking = append(filter(lacking, troubled), waiting...) // A failed canary is why the others wait.
+
 	for _, m := range lacking[:min(len(lacking), maxFailures)] {
 		lines = append(lines, "Not applied on "+f.name(m)+". "+f.outcome(m))
 	}

@@ -74,7 +74,7 @@ func (r *Rollout) AcceptsLastGood(m *Member) bool {
 	neverStarted := deployment.Unapplied() && deployment.Failures == 0
 	triedNewer := deployment.Serial > r.LastGood.Serial ||
 		(deployment.Tried.Serial > r.LastGood.Serial && !neverStarted)
-	reverted := deployment.Serial != 0 && deployment.Serial == r.LastGood.Serial
+	reverted := deployment.Serial != 0 && deployment.OwnSerial() == r.LastGood.Serial
 	return !triedNewer || reverted
 }
 

@@ -90,6 +90,7 @@ type Download struct {
 // Next plans the next step. v must have a rollout.
 //
 // One canary goes first, alone. The other groups' canaries follow, then the learners, then the voters one at a time.
+// While a stage is open, that concerns only its machines. Maintenance attempts take the slots that remain.
 func Next(v *fleet.View, facts Facts) Step {
 	p := survey(v, facts)
 	switch {
