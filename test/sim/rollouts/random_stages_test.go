@@ -29,6 +29,18 @@ func (s *storm) stageRandomly(name string) (flags []string) {
 	return flags
 }
 
+// openStage starts a storm with a finished push and an open stage. Most other stages are refused, because an earlier
+// push is unfinished.
+func (s *storm) openStage() {
+	s.pushWith(change{name: "base"}, 0)
+	s.rest()
+
+	s.stages["staged"] = &stage{voter: s.voters[0]}
+	s.pushWith(s.goodChange("staged"), 0, "--only="+staging, "--only="+s.voters[0].ID())
+	s.until(patience, func() bool { return s.arrived("staged") })
+	s.rage()
+}
+
 // inFirstStage reports whether a change was meant for h when it was pushed.
 func (s *storm) inFirstStage(name string, h *host) bool {
 	stage := s.stages[name]

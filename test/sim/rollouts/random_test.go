@@ -53,6 +53,9 @@ func TestRandomRollouts(t *testing.T) {
 			base.Seed = seed
 			base.Allow("") // any alert
 			s := newStorm(base, seed)
+			if seed%4 == 1 {
+				s.openStage()
+			}
 
 			for range 1 + s.random.IntN(3) {
 				s.pushRandom()
