@@ -20,11 +20,50 @@ func TestFourHundredDeferredMachinesNeedNoCommit(t *testing.T) {
 		t.Fatalf("it grants %v, finishes: %t, and asks %d machines", step.Grant, step.Finish, len(step.Ask))
 	}
 
-	for id, contact := range m.facts.Contacts {
-		contact.DeferralEnded = true
-		m.facts.Contacts[id] = contact
-	}
+	m.editContacts(func(c *Contact) { c.DeferralEnded = true })
 	if granted := Next(m.state.View(), m.facts).Grant; len(granted) != 1 {
 		t.Errorf("once all are ready, it grants %v", granted)
 	}
+}
+
+// report ends the latest attempt of a machine. A deferred one waits to reboot.
+func (m *model) report(id string, state fleet.AttemptState) {
+	member, _ := m.state.View().Member(id)
+	m.commit(fleet.Reported([]fleet.Report{{
+		ID: id, Attempt: member.Deployment.Attempt, State: state, Serial: member.Deployment.Serial,
+		RebootDue: state == fleet.AttemptDeferred,
+	}}, 1))
+}
+
+// deferReboots lets every machine that gets an attempt apply its bundle, and then wait to reboot.
+func (m *model) deferReboots() {
+	for {
+		attempts := Next(m.state.View(), m.facts).Grant
+		if len(attempts) == 0 {
+			return
+		}
+		m.commit(fleet.Grant(attempts, m.state.View().Rollout().LastAttempt))
+		for _, attempt := range attempts {
+			m.report(attempt.ID, fleet.AttemptDeferred)
+		}
+	}
+}
+
+func (m *model) editContacts(edit func(*Contact)) {
+	for id, contact := range m.facts.Contacts {
+		edit(&contact)
+		m.facts.Contacts[id] = contact
+	}
+}
+
+func TestFailuresAlsoStopDeferredReboots(t *testing.T) {
+	m := newModel(t, map[string]int{"leader": 39}) // one group
+	m.wave(fleet.AttemptApplied)
+	m.deferReboots()
+
+	m.editContacts(func(c *Contact) { c.DeferralEnded = true })
+	m.want(len(m.play(always)), 4)
+
+	m.commit(fleet.ResumeRollout())
+	m.want(len(m.play(func(int) bool { return false })), 35)
 }

@@ -264,6 +264,8 @@ func (p *planner) bundleFor(m *fleet.Member) fleet.Bundle {
 	r := p.rollout
 	group := p.group(m.Group())
 	waitsForVoter := p.votersStopped && m.Role != fleet.RoleLearner && !r.HasFailure(m.ID)
+	// Its first reboot into the bundle is no retry. That reboot may be what has broken the other machines.
+	awaitsFirstReboot := m.Deployment.RebootDue && !m.Deployment.Repeat && !r.HasFailure(m.ID)
 
 	switch {
 	case !r.ReleaseFor(m).RunsOn(m), r.LeftStage(m):
@@ -272,7 +274,7 @@ func (p *planner) bundleFor(m *fleet.Member) fleet.Bundle {
 	case waitsForVoter:
 	case !p.stopped && !group.stopped:
 		return r.Newest.Bundle
-	case r.Touched(m): // It already ran this bundle, so retrying is safe while the rollout is stopped.
+	case r.Touched(m) && !awaitsFirstReboot: // It already ran this bundle, so a retry spreads nothing.
 		return r.Newest.Bundle
 	case group.hasGood && r.AcceptsLastGood(m):
 		return r.LastGood.Bundle
