@@ -74,7 +74,9 @@ func (r *Rollout) AcceptsLastGood(m *Member) bool {
 	neverStarted := deployment.Unapplied() && deployment.Failures == 0
 	triedNewer := deployment.Serial > r.LastGood.Serial ||
 		(deployment.Tried.Serial > r.LastGood.Serial && !neverStarted)
-	reverted := deployment.Serial != 0 && deployment.OwnSerial() == r.LastGood.Serial
+	// Until a newer bundle's reboot, Serial still names the old bundle, although the machine has not reverted to it.
+	unfinished := deployment.Tried.Serial > r.LastGood.Serial && (deployment.RebootDue || deployment.AwaitsReboot())
+	reverted := deployment.Serial != 0 && deployment.OwnSerial() == r.LastGood.Serial && !unfinished
 	return !triedNewer || reverted
 }
 

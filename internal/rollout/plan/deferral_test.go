@@ -67,3 +67,27 @@ func TestFailuresAlsoStopDeferredReboots(t *testing.T) {
 	m.commit(fleet.ResumeRollout())
 	m.want(len(m.play(func(int) bool { return false })), 35)
 }
+
+func TestMachineThatLeavesTheStageBeforeItsRebootIsBlocked(t *testing.T) {
+	m := newModel(t, map[string]int{"web": 1, "db": 1})
+	m.finish()
+	pushOnly := func(serial int64, word string) {
+		release := fleet.Release{Bundle: fleet.Bundle{Serial: serial}, Unix: true}
+		release.Policy = fleet.Policy{MaxFailures: 3, Only: fleet.Stage{word}}
+		m.commit(fleet.Push(release, "", "", 1))
+		m.editContacts(func(c *Contact) { c.Has = release.Bundle })
+	}
+
+	pushOnly(2, "role=web")
+	m.deferReboots()
+	pushOnly(3, "role=db")
+
+	v := m.state.View()
+	for member := range v.Members() {
+		if member.Labels["role"] == "web" {
+			state, _ := StateOf(v.Rollout(), &member, m.facts)
+			m.want(state, Blocked)
+			m.want(BundleFor(v, &member), fleet.Bundle{})
+		}
+	}
+}
