@@ -66,12 +66,17 @@ func (m *machine) isBehindCanary() bool {
 	return !m.cohort.proven && canary != nil && canary.ID != m.ID
 }
 
-// explainBehindCanary names a canary that waits to reboot, once nothing else moves or has failed.
+// explainBehindCanary names a canary that waits to reboot, once nothing else moves. A failure is named instead.
 func (p *planner) explainBehindCanary() {
 	due := slices.Concat(p.learners, p.voters, p.maintenance.learners, p.maintenance.voters)
 	moves := len(p.running) > 0 || slices.ContainsFunc(due, (*machine).expected) || p.facts.Settling
-	if len(p.behindCanary) > 0 && !moves && !p.step.Blocked {
+
+	switch {
+	case len(p.behindCanary) == 0 || moves:
+	case !p.step.Blocked:
 		p.explainWaitingCanary(p.behindCanary[0].cohort.waitingCanary)
+	case p.step.Progress == Voters: // Only that canary keeps the rollout open, perhaps all night.
+		p.step.Progress = Waiting
 	}
 }
 

@@ -91,3 +91,17 @@ func TestMachineThatLeavesTheStageBeforeItsRebootIsBlocked(t *testing.T) {
 		}
 	}
 }
+
+// "pacectl push" watches a rollout for as long as it seems to move.
+func TestRolloutRestsWhenOneGroupIsStoppedAndAnotherWaitsToReboot(t *testing.T) {
+	m := newModel(t, map[string]int{"web": 2, "db": 2, "lab": 2})
+	m.wave(fleet.AttemptApplied)
+	for _, result := range []fleet.AttemptState{fleet.AttemptNeedsReboot, fleet.AttemptDeferred} {
+		canary := Next(m.state.View(), m.facts).Grant[:1]
+		m.commit(fleet.Grant(canary, m.state.View().Rollout().LastAttempt))
+		m.report(canary[0].ID, result)
+	}
+
+	m.waves()
+	m.want(Next(m.state.View(), m.facts).Progress, Waiting)
+}
