@@ -147,6 +147,13 @@ func applyExtend(ch *change, c *Command) *refusal {
 		return refuse("Extend it to all machines, or push again.", "a rollout has at most %d stages", maxStages)
 	}
 
+	for m := range ch.Members() {
+		if m.Deployment.Now && !r.Includes(&m) && stage.Selects(&m) {
+			m.Deployment.Now = false // The operator has asked to skip the ready script of another bundle.
+			ch.put(m)
+		}
+	}
+
 	r.Stages = append(slices.Clone(r.Stages), stage)
 	r.Spreading = false // The new stage begins with its own canaries.
 	ch.audit("extend", "", fmt.Sprintf("#%d to %s", r.Newest.Number, stage))

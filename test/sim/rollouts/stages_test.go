@@ -193,3 +193,18 @@ func TestBadSecretStopsAtItsCanaryOutsideTheStage(t *testing.T) {
 		s.Soon(s.leader().Clears("rollout-stopped"))
 	})
 }
+
+func TestNowDoesNotCoverALaterExtension(t *testing.T) {
+	runWithStaging(t, func(s *site, _, others []*host) {
+		away := others[1]
+		s.pushOnly(change{name: "v2", ready: whenIdle}, staging)
+		s.wantProgress(plan.Staged)
+
+		away.Stop()
+		s.setJob("daytime", away)
+		s.wantExit(s.pacectl("apply", "--now", away.Name), 1)
+		s.Must(s.extend("all"))
+		away.Start()
+		s.wantState(plan.Deferred, away)
+	})
+}
