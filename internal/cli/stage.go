@@ -120,8 +120,16 @@ func (f *fleet) describeSelectors() string {
 func (a *app) describeOutside(f *fleet) string {
 	stage := f.stage()
 	next := f.onVoter(a, "To go on", "pacectl rollout extend --all")
+	outside := api.Plural(stage.Outside, "machine is", "machines are") + " outside the stage"
+
+	// These may not have the last finished push. For example, they still run an earlier stage's bundle.
+	troubled := filter(f.needingAttention(), func(m member) bool { return m.OutsideStage })
+	if len(troubled) > 0 {
+		return fmt.Sprintf("%s, and %s attention: %s. %s",
+			outside, api.Plural(len(troubled), "needs", "need"), list(each(troubled, f.name)), next)
+	}
 	if stage.Kept == 0 {
-		return api.Plural(stage.Outside, "machine is", "machines are") + " outside the stage. " + next
+		return outside + ". " + next
 	}
 	return fmt.Sprintf("%s #%d. %s", api.Plural(stage.Outside, "machine keeps", "machines keep"), stage.Kept, next)
 }

@@ -208,3 +208,14 @@ func TestNowDoesNotCoverALaterExtension(t *testing.T) {
 		s.wantState(plan.Deferred, away)
 	})
 }
+
+func TestNarrowerPushNamesTheMachinesThatItLeavesBehind(t *testing.T) {
+	runWithStaging(t, func(s *site, staged, _ []*host) {
+		s.pushOnly(v2, staging)
+		s.wantProgress(plan.Staged)
+
+		push := s.pacectl(append(s.pushArguments(change{name: "v3"}), "--only="+staged[0].Name)...)
+		s.Contains(s.wantExit(push, 0), staged[1].Name)
+		s.wantState(plan.Blocked, staged[1])
+	})
+}
