@@ -56,6 +56,7 @@ func (p *planner) maintain() {
 		return
 	}
 
+	// startVoter also sets the progress and its reason, but those of the push come first.
 	push := p.step
 	p.startVoter(voters)
 	p.step.Progress = push.Progress

@@ -7,6 +7,16 @@
 //
 //  1. A bad change stops at its canary.
 //  2. Once the canaries have passed, no single learner stops a good change.
+//
+// Start reading at Next. It calls survey, which sorts the machines into lists by what they need, and then grants
+// attempts from those lists. There are three kinds of attempts, in order of priority:
+//
+//   - The push spreads the newest bundle (plan.go).
+//   - Maintenance applies a bundle again, or the last known good one (maintenance.go).
+//   - A repair applies a bundle again because its check script keeps failing (repair.go).
+//
+// widening.go limits how many machines apply at once. deferral.go covers machines that say "not now".
+// states.go derives what the status shows.
 package plan
 
 import (

@@ -34,7 +34,7 @@ type planner struct {
 	running          []*machine // each takes a slot
 	learners, voters []*machine // due for the newest bundle, in the order of compare
 	occupied         []*machine // learners that are due once they have finished an earlier bundle
-	deferred         []*machine // due, but their ready script says "not now"
+	deferred         []*machine // due, but their ready script says "not now", or their reboot has to wait
 	behindCanary     []*machine // due, but their canary waits to reboot
 	unhealthy        []*machine // their next attempt is a repair
 	busyVoter        *machine   // a voter with an open attempt
@@ -60,10 +60,10 @@ type machine struct {
 	fleet.Member
 	Contact
 	group       string
-	wants       fleet.Bundle
-	needsHelper bool
-	cohort      *cohort // of the attempt that it runs, or is due for
-	maintains   bool    // that attempt does not spread the newest bundle
+	wants       fleet.Bundle // for its next attempt; zero if it may apply none
+	needsHelper bool         // it still lacks its secrets or the helper's files
+	cohort      *cohort      // of the attempt that it runs, or is due for
+	maintains   bool         // that attempt does not spread the newest bundle
 }
 
 // isCanary reports whether the machine would be the first of its cohort.
@@ -75,7 +75,7 @@ func (m *machine) spreads() bool { return !m.maintains }
 // isLearner is false during a promotion or demotion, because the quorum may depend on the machine.
 func (m *machine) isLearner() bool { return m.Role == fleet.RoleLearner }
 
-// ready reports whether the machine can start now.
+// ready reports whether the machine has all that it needs to start. It is not about the bundle's ready script.
 func (m *machine) ready() bool { return m.Has == m.wants && !m.needsHelper }
 
 // imminent reports whether the machine can start in a moment, so that it keeps its position in the queue.
@@ -203,7 +203,8 @@ func (p *planner) classify(m *machine) {
 	reachable := m.Answers && !m.BackingOff && !m.Awaited // Its group is unknown until it has announced itself.
 	available := reachable && !deployment.Held && deployment.Unable == "" && !helperIsLate
 
-	// An attempt that never applied a staged bundle may also have been for a new secret, which is then still due.
+	// A machine may leave the stage while its attempt is deferred. That attempt would also have applied any changed
+	// secrets, so the machine applies the last known good bundle instead.
 	leftUnapplied := deployment.Unapplied() && m.wants.Serial != 0 && !p.rollout.Includes(&m.Member)
 	due := leftUnapplied || needs(&m.Member, m.wants, m.Idle)
 
@@ -260,6 +261,7 @@ func BundleFor(v *fleet.View, m *fleet.Member) fleet.Bundle {
 	return p.bundleFor(m)
 }
 
+// bundleFor is BundleFor once the groups are surveyed. A case without a return statement means no bundle.
 func (p *planner) bundleFor(m *fleet.Member) fleet.Bundle {
 	r := p.rollout
 	group := p.group(m.Group())

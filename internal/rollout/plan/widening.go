@@ -18,7 +18,8 @@ func Batch(v *fleet.View) int {
 	return cmp.Or(min(v.Rollout().Newest.Batch, v.Len()), tenth)
 }
 
-// cohortKey names the machines whose successes vouch for each other.
+// cohortKey names a cohort: the machines of one group that get the same change in the same stage.
+// Each cohort has its own canary, and only successes within it let more of its machines start.
 type cohortKey struct {
 	group  string
 	serial int64 // of the bundle that they apply
@@ -74,8 +75,9 @@ func (p *planner) countSuccess(m *fleet.Member) {
 		first.proven = true
 
 		// Machines that follow after the end of a rollout widen from the start, because much may have changed since.
-		outdated := (deployment.Serial == p.rollout.LastGood.Serial && !deployment.Late) || deployment.Installed != 0
-		if applied && !deployment.Canary && !deployment.Repeat && !outdated {
+		beforeTheEnd := deployment.Serial == p.rollout.LastGood.Serial && !deployment.Late
+		skippedRollback := deployment.Installed != 0 // It had the files already, and ran nothing.
+		if applied && !deployment.Canary && !deployment.Repeat && !beforeTheEnd && !skippedRollback {
 			first.followers++
 		}
 	}
@@ -98,6 +100,7 @@ func (p *planner) room(m *machine) int {
 }
 
 // fitsNextWave reports whether m can start once the machines that are busy have finished.
+// That holds until a whole further wave is reserved, which makes the room negative by the size of a wave.
 func (p *planner) fitsNextWave(m *machine) bool {
 	return p.room(m) > -min(m.cohort.width(), p.group(m.group).half())
 }
