@@ -251,7 +251,11 @@ func (r *Rollout) updateFailures(m *Member) {
 		r.Failures = withResult(r.Failures, m, r.effectOf(m))
 		r.Maintenance.Failures = withResult(r.Maintenance.Failures, m, NoEffect)
 	case deployment.Tried == r.Newest.Bundle:
-		r.Failures = withResult(r.Failures, m, NoEffect)
+		onPush := NoEffect
+		if deployment.State == AttemptApplied { // Its health counts until the rollout ends, which may take days.
+			onPush = r.effectOf(m)
+		}
+		r.Failures = withResult(r.Failures, m, onPush)
 		r.Maintenance.Failures = withResult(r.Maintenance.Failures, m, maintenanceEffect(m))
 	case deployment.Tried == r.LastGood.Bundle:
 		r.Maintenance.Failures = withResult(r.Maintenance.Failures, m, maintenanceEffect(m))

@@ -71,16 +71,10 @@ func TestFailuresAlsoStopDeferredReboots(t *testing.T) {
 func TestMachineThatLeavesTheStageBeforeItsRebootIsBlocked(t *testing.T) {
 	m := newModel(t, map[string]int{"web": 1, "db": 1})
 	m.finish()
-	pushOnly := func(serial int64, word string) {
-		release := fleet.Release{Bundle: fleet.Bundle{Serial: serial}, Unix: true}
-		release.Policy = fleet.Policy{MaxFailures: 3, Only: fleet.Stage{word}}
-		m.commit(fleet.Push(release, "", "", 1))
-		m.editContacts(func(c *Contact) { c.Has = release.Bundle })
-	}
 
-	pushOnly(2, "role=web")
+	m.pushOnly(2, "role=web")
 	m.deferReboots()
-	pushOnly(3, "role=db")
+	m.pushOnly(3, "role=db")
 
 	v := m.state.View()
 	for member := range v.Members() {

@@ -168,3 +168,24 @@ func TestEachDistributionAndProcessorHasACanary(t *testing.T) {
 	}
 	m.want(canaries, 3)
 }
+
+func (m *model) pushOnly(serial int64, word string) {
+	release := fleet.Release{Bundle: fleet.Bundle{Serial: serial}, Unix: true}
+	release.Policy = fleet.Policy{MaxFailures: 3, Only: fleet.Stage{word}}
+	m.commit(fleet.Push(release, "", "", 1))
+	m.editContacts(func(c *Contact) { c.Has = release.Bundle })
+}
+
+func TestUnhealthyCanaryStopsItsStageAlsoAfterANewSecret(t *testing.T) {
+	m := newModel(t, map[string]int{"web": 1})
+	m.finish()
+	m.pushOnly(2, "role=web")
+	m.waves()
+	m.setSecret(1)
+	m.waves()
+
+	m.commit(fleet.Reported([]fleet.Report{{ID: "web1", Unhealthy: "it has run out of memory"}}, 1))
+	m.want(Next(m.state.View(), m.facts).Progress, Stopped)
+	m.commit(fleet.Reported([]fleet.Report{{ID: "web1"}}, 1))
+	m.want(Next(m.state.View(), m.facts).Progress, Staged)
+}
