@@ -43,6 +43,7 @@ func (ch *change) recordRepair(deployment *Deployment, report Report) {
 	}
 
 	now := ch.cmd.At
+	countedAsMissing := repairs.Failed > repairs.Ended[0]
 	switch report.State {
 	case AttemptApplied:
 		repairs.end(now)
@@ -53,12 +54,12 @@ func (ch *change) recordRepair(deployment *Deployment, report Report) {
 		deployment.Unhealthy = cmp.Or(report.Unhealthy, deployment.Unhealthy)
 		ch.auditWithLine("repair-failed", report.ID, report.Error, report.LastLine)
 	case AttemptMissing, AttemptOverdue: // The repair may have broken the machine, and then no result ever comes.
-		if alreadyCounted := repairs.Failed > repairs.Ended[0]; !alreadyCounted {
+		if !countedAsMissing {
 			repairs.Failed = now
 			ch.audit("repair-failed", report.ID, "it has reported no result in time")
 		}
-	case AttemptDeferred: // If it was missing but apply has succeeded, its reboot must not wait for a retry.
-		if wasMissing := repairs.Failed > repairs.Ended[0]; wasMissing && report.RebootDue {
+	case AttemptNotStarted, AttemptDeferred, AttemptNeedsReboot: // The machine answers, and no script has failed.
+		if countedAsMissing {
 			repairs.Failed = 0
 		}
 	default:

@@ -83,3 +83,33 @@ func TestRepairDoesNotHideAnUnhealthyCanary(t *testing.T) {
 	m.want(len(m.repairsDuring(time.Hour, fleet.AttemptApplied)), 0)
 	m.want(Next(m.state.View(), m.facts).Progress, Stopped)
 }
+
+func TestRepairHasNotFailedIfItsMissingMachineReturnsWithoutAResult(t *testing.T) {
+	for name, c := range map[string]struct {
+		answer  fleet.Report
+		retried bool
+	}{
+		"the order never arrived": {fleet.Report{State: fleet.AttemptNotStarted}, true},
+		"ready said not now":      {fleet.Report{State: fleet.AttemptDeferred}, true},
+		"the reboot is deferred":  {fleet.Report{State: fleet.AttemptDeferred, RebootDue: true}, true},
+		"a person must reboot":    {fleet.Report{State: fleet.AttemptNeedsReboot}, false},
+	} {
+		t.Run(name, func(t *testing.T) {
+			m := newRepairModel(t, failuresToSuspend, true)
+			m.waves()
+			m.commit(fleet.FinishRollout(m.state.View().Rollout().Newest.Bundle))
+			m.repairsDuring(30*time.Minute, fleet.AttemptMissing)
+			m.want(len(SuspendedGroups(m.state.View(), m.facts.Now)), 1)
+
+			for member := range m.state.View().Members() {
+				report := c.answer
+				report.ID = member.ID
+				report.Attempt = member.Deployment.Attempt
+				m.commit(fleet.Reported([]fleet.Report{report}, m.facts.Now))
+				m.facts.Contacts[member.ID] = Contact{Answers: true, Has: member.Deployment.Tried, DeferralEnded: true}
+			}
+			m.want(len(SuspendedGroups(m.state.View(), m.facts.Now)), 0)
+			m.want(len(Next(m.state.View(), m.facts).Grant) == 1, c.retried)
+		})
+	}
+}
