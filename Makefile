@@ -16,7 +16,7 @@ PLATFORMS    := linux-amd64 linux-arm64 linux-arm windows-amd64 windows-arm64 da
 SEQUENTIAL   := wire|identity|discovery|formation|enroll|fleet|queue|doctor|archtest|local|statedir|pack|plan|tracker
 LINT         := $(CURDIR)/build/tools/golangci-lint
 
-.PHONY: help build $(PLATFORMS) test race cover lint vet e2e test-arm page bench-page screenshots demo demo-check bench sim fuzz figures freeze docs clean vuln packages deb rpm msi pkg acceptance lint-packages test-packages
+.PHONY: help build $(PLATFORMS) test race race-all cover lint vet e2e test-arm page bench-page screenshots demo demo-check bench sim fuzz figures freeze docs clean vuln packages deb rpm msi pkg acceptance lint-packages test-packages
 
 help: ## list the targets
 	@grep -hE '^[a-z][a-z0-9-]*:.*## ' $(MAKEFILE_LIST) | sort | awk 'BEGIN {FS = ":.*## "}; {printf "  make %-15s %s\n", $$1, $$2}'
@@ -52,9 +52,21 @@ test: ## run the tests that need no root
 
 # With more than one processor, the race detector itself can crash in testing/synctest (golang/go#78156).
 # It finds races on one processor too. Each random scenario runs one seed here, and its other seeds in "make test".
-race: ## run the tests with the race detector (needs a C compiler)
-	PACE_SIM_SEEDS=1 CGO_ENABLED=1 test/run.sh -vet=off -race -cpu 1 -timeout 30m \
-		$$(go list ./... | sed 's/^pace-node/./' | grep -vE '/($(SEQUENTIAL))$$')
+# Cryptography and compression are not instrumented: they are slow that way, and share no memory of ours.
+RACE = PACE_SIM_SEEDS=1 CGO_ENABLED=1 test/run.sh -vet=off -race -cpu 1 -timeout 30m \
+	$(foreach tree,crypto golang.org/x/crypto compress,-gcflags=$(tree)/...=-race=false)
+packages_except = $$(go list ./... | sed 's/^pace-node/./' | grep -vE '/($(1))$$')
+
+# These packages take the same code through many variations. "make race" runs only a sample of two of them.
+REPETITIVE  := cmd/pace-node|compat|sim/(attacks|joining|recovery|rollouts|scale)
+RACE_SAMPLE := Random|NewLeader|CrossesALink|ServesOnlyAFew|DeferredMachinesDelay|TestScripts/^(fleet|output|push|run|use)$$
+
+race: ## run the unit tests and a sample of the others with the race detector (needs a C compiler)
+	$(RACE) $(call packages_except,$(SEQUENTIAL)|$(REPETITIVE))
+	$(RACE) -run '$(RACE_SAMPLE)' ./cmd/pace-node ./test/sim/rollouts
+
+race-all: ## run all tests with the race detector; takes about ten minutes
+	$(RACE) $(call packages_except,$(SEQUENTIAL))
 
 # Every test counts for every package, because the simulator tests most of them.
 cover: ## show test coverage per package, and write build/cover.html
