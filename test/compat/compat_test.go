@@ -108,7 +108,7 @@ func (s thawed) checkAppliedBundles() {
 	s.Equal(result.State, executor.CommandSucceeded)
 	s.Equal(errors.Is(refusal, executor.ErrOlder), true)
 
-	// After a failure, it goes back to the bundle that the earlier version unpacked.
+	// After a failure, it reverts to the bundle that the earlier version unpacked.
 	s.startFleet()
 	s.push(s.sign(brokenBundle))
 	s.Within(patience, s.lastApplied(s.learner, withSecret(appliedBundle)))

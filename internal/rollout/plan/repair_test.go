@@ -89,10 +89,10 @@ func TestRepairHasNotFailedIfItsMissingMachineReturnsWithoutAResult(t *testing.T
 		answer  fleet.Report
 		retried bool
 	}{
-		"the order never arrived": {fleet.Report{State: fleet.AttemptNotStarted}, true},
-		"ready said not now":      {fleet.Report{State: fleet.AttemptDeferred}, true},
-		"the reboot is deferred":  {fleet.Report{State: fleet.AttemptDeferred, RebootDue: true}, true},
-		"a person must reboot":    {fleet.Report{State: fleet.AttemptNeedsReboot}, false},
+		"the order never arrived":  {fleet.Report{State: fleet.AttemptNotStarted}, true},
+		"ready said not now":       {fleet.Report{State: fleet.AttemptDeferred}, true},
+		"the reboot is deferred":   {fleet.Report{State: fleet.AttemptDeferred, RebootDue: true}, true},
+		"it needs a manual reboot": {fleet.Report{State: fleet.AttemptNeedsReboot}, false},
 	} {
 		t.Run(name, func(t *testing.T) {
 			m := newRepairModel(t, failuresToSuspend, true)

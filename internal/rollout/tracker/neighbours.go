@@ -53,7 +53,7 @@ func (n *neighbours) add(candidate *neighbour) {
 // isolated reports whether the site's machines seem unable to reach each other, as on a guest Wi-Fi.
 func (n *neighbours) isolated() bool { return n.givenUp >= isolatedAfter && !n.proven }
 
-// choose returns the best neighbour with room, or nil. tried has the ids of those that the machine has tried in vain.
+// choose returns the best neighbour with room, or nil. tried has the ids of the neighbours that have failed.
 // worthWaiting reports whether any neighbour is suitable, even a busy one.
 func (n *neighbours) choose(tried []string) (best *neighbour, worthWaiting bool) {
 	if len(tried) >= maxTries {

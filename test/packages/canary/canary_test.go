@@ -236,7 +236,7 @@ func (s *site) pushScriptThatReboots() {
 		h.Run("cat /root/reboots").Prints("run")
 	}
 
-	s.newBundle("harmless") // The next steps go back to this one.
+	s.newBundle("harmless") // The next steps revert to this one.
 	s.workstation.Run(kit.PushSite)
 }
 

@@ -51,7 +51,7 @@ func TestSilentCanaryIsNotReplaced(t *testing.T) {
 	}
 }
 
-// A machine that never began its turn is replaced. One that was restored to its earlier state only looks like that.
+// A machine that never began its attempt is replaced. One that was restored from a snapshot only looks like that.
 func TestNewLeaderKnowsThatARestoredCanaryHadBegun(t *testing.T) {
 	run(t, 1, 2, func(s *site) {
 		canary := s.hosts[1]

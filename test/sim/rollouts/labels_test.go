@@ -89,7 +89,7 @@ func TestAssignedLabelWinsUntilItIsRemoved(t *testing.T) {
 		s.rollOut(v1)
 
 		s.assign(birch, "db")
-		s.Equal(s.status(birch).Configuration == plan.UpToDate, false) // Its turn may have begun already.
+		s.Equal(s.status(birch).Configuration == plan.UpToDate, false) // Its attempt may have begun already.
 		s.wantState(plan.UpToDate, birch)
 		s.Contains(s.leader().Entry(birch.Machine).Deployment.Group, "role=db")
 

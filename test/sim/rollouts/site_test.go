@@ -179,7 +179,7 @@ func (s *site) until(limit time.Duration, check sim.Check) {
 	}
 }
 
-// patience covers going back after a lost network.
+// patience covers reverting after a lost network.
 const patience = 10 * time.Minute
 
 func (s *site) runsOf(name string) []scriptRun {
