@@ -2,7 +2,10 @@ package rollouts
 
 import (
 	"fmt"
+	"maps"
+	"slices"
 	"strings"
+	"time"
 
 	"pace-node/internal/api"
 )
@@ -32,8 +35,13 @@ func (s *storm) stageRandomly(name string) (flags []string) {
 // openStage starts a storm with a finished push and an open stage. Most other stages are refused, because an earlier
 // push is unfinished.
 func (s *storm) openStage() {
+	for !slices.Contains(slices.Collect(maps.Values(s.staging)), true) { // pacectl refuses a label that no host has.
+		s.invite()
+		s.wait(5 * time.Second)
+	}
 	s.pushWith(change{name: "base"}, 0)
 	s.rest()
+	s.wantExit(s.pushes["base"], 0) // Slow hosts may need longer than the rest.
 
 	s.stages["staged"] = &stage{voter: s.voters[0]}
 	s.pushWith(s.goodChange("staged"), 0, "--only="+staging, "--only="+s.voters[0].ID())
