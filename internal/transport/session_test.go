@@ -29,7 +29,7 @@ func TestConcurrentLargeCallsInBothDirections(t *testing.T) {
 				calls.Go(func() {
 					sent := make([]byte, i*10_001)
 					rand.Read(sent)
-					got, err := transport.Call(l.Context(), ends[i%2], wire.VerbOrder, sent)
+					got, err := transport.Call(l.Context(), ends[i%2], wire.VerbAdminOp, sent)
 					if err != nil || !bytes.Equal(got, sent) {
 						l.Errorf("sent %d bytes, got %d: %v", len(sent), len(got), err)
 					}

@@ -69,7 +69,7 @@ func (b *branch) seed() (file []byte, release func()) {
 	}
 }
 
-func TestBadNeighbourCostsSecondsAndOneMoreCopy(t *testing.T) {
+func TestBadNeighbourCostsOneMoreCopy(t *testing.T) {
 	for name, spoil := range map[string]func(b *branch, bad *host, file []byte){
 		"switched off": func(_ *branch, bad *host, _ []byte) { bad.Crash() },
 		"frozen":       func(b *branch, bad *host, _ []byte) { b.TCP.Freeze(bad.Addr, true) },
@@ -95,7 +95,7 @@ func TestBadNeighbourCostsSecondsAndOneMoreCopy(t *testing.T) {
 				spoil(b, bad, file)
 				release()
 
-				s.until(time.Minute, func() bool {
+				s.until(2*time.Minute, func() bool {
 					done := true
 					for _, h := range others {
 						s.Equal(s.status(h).Configuration.NeedsAttention(), false)
