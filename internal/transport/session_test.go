@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"context"
 	"crypto/rand"
+	"encoding/hex"
 	"errors"
 	"io"
 	"net"
@@ -27,8 +28,9 @@ func TestConcurrentLargeCallsInBothDirections(t *testing.T) {
 			var calls sync.WaitGroup
 			for i := range 40 {
 				calls.Go(func() {
-					sent := make([]byte, i*10_001)
-					rand.Read(sent)
+					random := make([]byte, i*5_001)
+					rand.Read(random)
+					sent := hex.AppendEncode(nil, random) // Raw bytes could look like a JSON list that is too long.
 					got, err := transport.Call(l.Context(), ends[i%2], wire.VerbAdminOp, sent)
 					if err != nil || !bytes.Equal(got, sent) {
 						l.Errorf("sent %d bytes, got %d: %v", len(sent), len(got), err)
