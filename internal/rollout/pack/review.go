@@ -39,6 +39,8 @@ type review struct {
 	converted   []string        // git has given them Windows line endings
 	windowsText []string        // they have Windows line endings or a byte order mark for another reason
 	sampleKeys  []string        // they hold a private key, in a place where that is a sample
+
+	vaultPasswords []string // an ansible.cfg names them as password files; some may be outside the folder
 }
 
 // reviewFile returns why a file would not work on the machines, or nil.
@@ -89,6 +91,7 @@ func (p *packer) reviewEntries() {
 	byName := map[string]*tar.Header{".": {Typeflag: tar.TypeDir, Name: "."}}
 	for _, entry := range p.entries {
 		byName[entry.Name] = entry
+		p.checkVaultPassword(entry.Name)
 	}
 	for _, entry := range p.entries {
 		target := resolve(byName, entry.Name)
