@@ -94,8 +94,12 @@ func (r *Rollout) openStage(old *Rollout) *refusal {
 	}
 
 	if old.Newest.Serial != 0 && !old.Done() && !old.Staged() { // Its machines could not return to the last good one.
-		return refuse("Let it finish, push to all machines, or run: pacectl rollback",
-			"--only is not possible while push #%d to all machines is unfinished", old.Newest.Number)
+		remedy := "If it has stopped, push a fix without --only, and choose the first machine with --canary."
+		if old.LastGood.Serial != 0 {
+			remedy += " To restore the last finished push, run: pacectl rollback"
+		}
+		return refuse(remedy, "--only is not possible while push #%d to all machines is unfinished",
+			old.Newest.Number)
 	}
 
 	if old.Done() { // The machines outside still get that bundle, so its failures still count.

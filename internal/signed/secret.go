@@ -56,6 +56,9 @@ func ReadSecret(signed string) (secret Secret, err error) {
 // Authorize returns an error unless one of keys has signed the secret for this fleet.
 func (s Secret) Authorize(keys []Key, fleetID string) error {
 	switch {
+	case len(keys) == 0:
+		return fmt.Errorf("the secret %s is refused, because this machine trusts no key; "+
+			"run on it: sudo pacectl trust FILE.pub", s.Name)
 	case IndexKey(keys, s.Signer) < 0:
 		return fmt.Errorf("the secret %s is signed with %s, which this machine does not trust; "+
 			"to sign it again, run: pacectl secret set %[1]s", s.Name, s.Signer)
