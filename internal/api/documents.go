@@ -224,6 +224,8 @@ type MemberStatus struct {
 	LabelMismatch *LabelMismatch `json:"label_mismatch,omitempty"`
 	// RebootDeferred is set if the machine "needs reboot", and will reboot by itself once that disturbs nobody.
 	RebootDeferred bool `json:"reboot_deferred,omitempty"`
+	// Deferral is set if an "unhealthy" machine is also deferred. It is the reason that the machine gives.
+	Deferral string `json:"deferral,omitempty"`
 	// BundleFailed is set if the bundle, and not the helper, is why the machine is failed or unhealthy.
 	BundleFailed bool `json:"bundle_failed,omitempty"`
 	// LastLine is the last line that the failed script printed. Nodes leave it empty. pacectl adds it for

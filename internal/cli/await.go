@@ -69,6 +69,8 @@ func (f *fleet) outcome(m member) string {
 		return "Configured, but its scripts see " + labelMismatch(m) + "."
 	case m.Configuration == plan.UpToDate:
 		return "Configured."
+	case m.Deferral != "":
+		return m.Configuration.String() + ": " + cause(m) + ". To skip the wait, run: pacectl apply --now " + f.arg(m)
 	case m.Configuration.NeedsAttention():
 	case m.Status != api.Online:
 		return "It is offline, and will follow."

@@ -66,7 +66,13 @@ func (a *app) addLastLines(f *fleet) {
 }
 
 // cause says why m is not up to date, for example with the error of its apply script. It may return "".
-func cause(m member) string { return withLastLine(m.ConfigurationError, m.LastLine) }
+func cause(m member) string {
+	why := withLastLine(m.ConfigurationError, m.LastLine)
+	if m.Deferral != "" {
+		why += ". It is also deferred: " + m.Deferral
+	}
+	return why
+}
 
 // withLastLine adds to a failure's text what the script printed last, if that is known.
 func withLastLine(failure, line string) string {

@@ -113,7 +113,7 @@ func describeOrigin(origin fleetstate.Origin) string {
 func outcome(push api.Pushed) styled {
 	words := string(push.Outcome)
 	if push.Machines > 0 {
-		words += ", on " + count(push.Machines, "machine")
+		words += ", now on " + count(push.Machines, "machine")
 	}
 	if push.Outcome == api.PushStopped || push.Outcome == api.PushIncomplete {
 		return red(words)

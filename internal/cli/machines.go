@@ -35,7 +35,11 @@ func (a *app) machinesCmd() *cobra.Command {
 		if err != nil {
 			return err
 		}
-		members, err := f.matching(args)
+		choose := f.matching
+		if *format == "ansible" { // With an empty inventory, Ansible would skip every play and succeed.
+			choose = f.selected
+		}
+		members, err := choose(args)
 		if err != nil {
 			return err
 		}
@@ -117,7 +121,9 @@ func (a *app) printMachine(t *text, f *fleet, details *api.MemberShow) {
 	if m.ConfigurationError != "" {
 		t.line("\n  Configuration %s: %s", configuration(m.Configuration), cause(m))
 	}
-	if m.Configuration == plan.Failed || m.Configuration == plan.Unhealthy {
+	if m.Configuration == plan.Deferred || m.Deferral != "" {
+		t.line("  %s", f.onVoter(a, "To skip the wait", "pacectl apply --now "+f.arg(m)))
+	} else if m.Configuration == plan.Failed || m.Configuration == plan.Unhealthy {
 		if due := history.Entry.DueMS; due != nil && *due > 0 {
 			t.line("  Next retry in %s.", duration(*due))
 		}

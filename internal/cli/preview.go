@@ -14,13 +14,19 @@ import (
 )
 
 // previewPush prints how a packed folder differs from the fleet's newest bundle.
-func (a *app) previewPush(folder string, packed *pack.Packed) error {
+func (a *app) previewPush(folder string, packed *pack.Packed, options pushOptions) error {
 	next, err := signed.List(bytes.NewReader(packed.Archive))
 	if err != nil {
 		return err
 	}
 	f, err := a.fleetOnVoter()
 	if err != nil {
+		return err
+	}
+	if _, err := f.resolveCanary(options.policy); err != nil {
+		return err
+	}
+	if _, err := a.resolveStage(f, options.only); err != nil {
 		return err
 	}
 	current, err := a.newestFiles(f)

@@ -140,7 +140,7 @@ func (a *app) push(folder string, options pushOptions) error {
 		return err
 	}
 	if options.dryRun {
-		return a.previewPush(folder, packed)
+		return a.previewPush(folder, packed, options)
 	}
 
 	key, err := a.loadSigningKey(options.keyFile)

@@ -7,6 +7,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"pace-node/internal/rollout/plan"
 	"pace-node/internal/selector"
 )
 
@@ -54,6 +55,9 @@ func (f *fleet) passing(words []string) []member {
 	filters := append(filter(words, selector.IsFilter), selector.AllWord)
 	return filter(f.Members, func(m member) bool {
 		states := []string{m.Status.String(), string(m.Role), m.Configuration.String()}
+		if m.Deferral != "" {
+			states = append(states, plan.Deferred.String())
+		}
 		return selector.Matches(filters, selector.Machine{ID: m.ID, Labels: m.Labels, States: states})
 	})
 }

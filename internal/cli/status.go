@@ -32,7 +32,7 @@ func (a *app) statusCmd() *cobra.Command {
 		Short: "Show the fleet's health and what needs attention",
 		Long: "Show the fleet's health and what needs attention.\n\n" +
 			"With --check, the exit status is 0 for OK, 1 for WARNING, 2 for CRITICAL and 3 for UNKNOWN.\n" +
-			"A learner may be offline, unless it is one of MACHINES.",
+			"It always checks the whole fleet. MACHINES must also be online; other learners may be offline.",
 		Example:    "  pacectl status --check role=web",
 		SuggestFor: []string{"fleet", "watch", "health", "check"},
 	}

@@ -81,6 +81,7 @@ func DescribeMachine(v *fleet.View, m *fleet.Member, facts plan.Facts, out *api.
 	out.BundleFailed = attemptFailed || out.Configuration == plan.Unhealthy
 	out.OutsideStage = v.Rollout() != nil && !v.Rollout().Includes(m)
 	out.RebootDeferred = plan.RebootsLater(out.Configuration, m)
+	out.Deferral = plan.HiddenDeferral(out.Configuration, v.Rollout(), m, facts)
 	out.Awaits = plan.Awaits(v.Rollout(), m, facts)
 	out.Repair = describeRepair(m, facts)
 	if out.Configuration == plan.Applying {

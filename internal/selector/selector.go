@@ -34,7 +34,7 @@ type Machine struct {
 	States []string // as pacectl shows them, such as "online", "voter" and "up to date"
 }
 
-// stateGroups maps each state to its group. A machine has at most one state of a group.
+// stateGroups maps each state to its group. The states of one group are alternatives.
 var stateGroups = map[string]string{
 	"online": "status", "offline": "status",
 

@@ -24,6 +24,17 @@ func deferralReason(m *fleet.Member, facts Facts) string {
 	return cmp.Or(facts.Contacts[m.ID].Deferral, m.Deployment.Error)
 }
 
+// HiddenDeferral returns why m is deferred, if the state Unhealthy hides that. Otherwise it returns "". r may be nil.
+func HiddenDeferral(state State, r *fleet.Rollout, m *fleet.Member, facts Facts) string {
+	if state != Unhealthy || m.Deployment.Held {
+		return ""
+	}
+	if hidden, reason := stateBeforeAttempt(m, releaseFor(r, m).Bundle, facts); hidden == Deferred {
+		return reason
+	}
+	return ""
+}
+
 // askDeferred has the leader ask each deferred machine again.
 func (p *planner) askDeferred() {
 	for _, m := range p.deferred {

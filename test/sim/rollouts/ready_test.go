@@ -75,6 +75,27 @@ func TestDeferredMachinesWaitWithoutCommits(t *testing.T) {
 	})
 }
 
+func TestUnhealthyMachineIsStillDeferred(t *testing.T) {
+	run(t, 1, 0, func(s *site) {
+		h := s.hosts[0]
+		s.rollOut(change{name: "v1", ready: whenIdle, check: noDrift})
+		s.setJob("daytime", h)
+		s.wantExit(s.startPush(change{name: "v2", ready: whenIdle, check: noDrift}), 75)
+		s.wantExit(s.pacectl("status", "--check"), 0)
+
+		s.drift(h)
+		s.until(repairTime, func() bool { return s.status(h).Configuration == plan.Unhealthy })
+		for command, status := range map[string]int{"show": 0, "apply": 1} {
+			output := s.wantExit(s.pacectl(command, h.Name), status)
+			s.Contains(output, "daytime")
+			s.Contains(output, "apply --now")
+		}
+
+		s.wantExit(s.pacectl("apply", "--now", "deferred"), 0)
+		s.wantRuns("v2", 1)
+	})
+}
+
 func TestReadyRunsOnceMoreBeforeApply(t *testing.T) {
 	run(t, 1, 0, func(s *site) {
 		yesOnce := func(h *host) error {
