@@ -160,7 +160,7 @@ func (l *leader) forgetOutdatedLocked(v *fleet.View) {
 	if l.newest.Bundle != v.Rollout().Newest.Bundle {
 		l.newest = v.Rollout().Newest
 		l.pushed = time.Now()
-		l.tracker.Pushed()
+		l.tracker.ForgetMachines()
 		for _, c := range l.contacts {
 			c.answers = false
 			c.probed = time.Time{}

@@ -59,8 +59,10 @@ func (l *leader) stepDownloads(ctx context.Context, v *fleet.View, wanted []plan
 		l.downloads[id].cancel(errStuck)
 	}
 
-	for _, d := range l.downloads {
-		if r := v.Rollout(); d.bundle != r.Newest.Bundle && d.bundle != r.LastGood.Bundle { // A push has replaced it.
+	for id, d := range l.downloads {
+		r := v.Rollout()
+		replaced := d.bundle != r.Newest.Bundle && d.bundle != r.LastGood.Bundle
+		if m, isMember := v.Member(id); replaced || !isMember || m.Deployment.Held {
 			d.cancel(errRequeued)
 		}
 	}

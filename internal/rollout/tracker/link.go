@@ -46,13 +46,17 @@ type sample struct {
 }
 
 // Progress records how many bytes a machine's download still needs. 0 means that the machine does not know yet.
+// Only a new minimum counts. Otherwise a machine could keep the link for ever, by reporting more and less in turn.
 func (t *Tracker) Progress(now time.Time, id string, left int64) {
 	d := t.downloads[id]
-	if d == nil || left <= 0 || left > d.Bundle.Size || left == d.latest.left {
+	if d == nil || left <= 0 || left > d.Bundle.Size {
 		return
 	}
 
-	if left < d.latest.left {
+	if reportedBefore := d.latest.left > 0; reportedBefore {
+		if left >= d.latest.left {
+			return
+		}
 		d.progressed = now
 	}
 	d.previous = d.latest

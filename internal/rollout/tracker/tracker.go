@@ -68,7 +68,7 @@ type site struct {
 func (t *Tracker) Next(now time.Time, machines map[string]Machine, requests []Request) (step Step) {
 	if t.downloads == nil {
 		t.downloads = map[string]*download{}
-		t.Pushed()
+		t.ForgetMachines()
 	}
 	before := t.sites
 	t.survey(machines, requests)
@@ -158,7 +158,7 @@ func (t *Tracker) admit(now time.Time, s *site, m Machine, request Request) *dow
 	neighbour, worthWaiting := sources.choose(t.tried[m.ID])
 	needsOwnCopy := sources.isolated() || len(t.tried[m.ID]) >= maxTries
 
-	// An isolated site keeps its link busy. Its other machines try the newest neighbours, in case those work.
+	// In an isolated site, take the link first. If it is full, try a neighbour that has not been given up.
 	switch {
 	case (needsOwnCopy || !worthWaiting) && s.enterLink(now, d, needsOwnCopy):
 		d.Voters = s.voters
@@ -202,8 +202,8 @@ func (t *Tracker) End(id string, outcome Outcome) {
 	}
 }
 
-// Pushed forgets what was learned about machines during earlier rollouts.
-func (t *Tracker) Pushed() {
+// ForgetMachines forgets what was learned about machines during earlier rollouts.
+func (t *Tracker) ForgetMachines() {
 	t.yields = map[string]int{}
 	t.tried = map[string][]string{}
 	t.records = map[string]record{}
