@@ -60,8 +60,8 @@ func (h Home) readLabels() (labelRecord, error) {
 }
 
 // ExpectLabels records the labels of the invite that the administrator has given this machine.
-// It drops the labels that were signed for another fleet. They remain if anybody but root took the machine out of
-// that fleet, and would outrank the invite.
+// It drops the labels that were signed for another fleet. Such labels are still here unless root ran "leave", and
+// they would outrank the invite.
 func (h Home) ExpectLabels(fleet string, invited map[string]string) error {
 	r, err := h.readLabels()
 	changesFleet := r.Fleet != "" && r.Fleet != fleet
@@ -77,7 +77,8 @@ func (h Home) ExpectLabels(fleet string, invited map[string]string) error {
 }
 
 // ClearLabels removes the assigned labels, after the administrator has taken this machine out of its fleet.
-// The serials stay, so that old changes cannot be replayed if it joins again. It does nothing for other accounts.
+// The serials stay, so that old changes cannot be replayed if it joins again.
+// If the caller may not access root's record, it does nothing.
 func (h Home) ClearLabels() error {
 	r, err := h.readLabels()
 	if errors.Is(err, fs.ErrPermission) {
@@ -90,7 +91,7 @@ func (h Home) ClearLabels() error {
 }
 
 // ForgetLabels deletes the whole record, after the administrator has given this machine another id.
-// It does nothing for other accounts.
+// If the caller may not access root's record, it does nothing.
 func (h Home) ForgetLabels() error {
 	err := statedir.Remove(h.labelsPath())
 	if errors.Is(err, fs.ErrNotExist) || errors.Is(err, fs.ErrPermission) {
@@ -170,7 +171,8 @@ func (a *applier) newLabelKeys(r *labelRecord, change signed.LabelChange, truste
 	return news, nil
 }
 
-// newestSerial returns the highest serial that still counts, given the newest one of each key.
+// newestSerial returns the highest serial that any signing key has used. newestOf returns that serial for one key.
+// A removed signer's serials count only up to its removal.
 func (a *applier) newestSerial(trusted []signed.Key, newestOf func(fingerprint string) int64) (int64, error) {
 	newest, err := a.home.minimumSerial(newestOf)
 	for _, key := range trusted {

@@ -53,7 +53,8 @@ func (s *state) beginApply() {
 }
 
 // Deferral asks again whether a Deferred attempt must wait, and returns the reason. It changes nothing.
-// It returns "" if another attempt should start. That includes a ready script that fails, so that the failure counts.
+// It returns "" if another attempt should start. It also does so if the ready script fails: the next attempt then runs
+// the script again, and records the failure.
 func (r *Runner) Deferral(ctx context.Context) (string, error) { return r.backend.deferral(ctx) }
 
 func (c client) deferral(ctx context.Context) (string, error) {

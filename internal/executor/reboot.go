@@ -73,7 +73,7 @@ func (a *applier) rebootForward(s *state) (Phase, error) {
 	err := a.reboot(s)
 	s.Status.Error = err.Error()
 
-	// The wait may be long, and other machines go ahead meanwhile. So apply must not have cut this one off.
+	// Other machines go ahead during the wait, so first test that apply has not broken this machine's network.
 	if _, blocked := errors.AsType[blockedError](err); blocked {
 		return Confirming, nil
 	}
@@ -127,7 +127,7 @@ func (s *state) awaitsReboot() bool {
 }
 
 // inputsOf returns a digest of all that apply gets: the bundle, the variables, the secrets and the helper's files.
-// It includes Request.Repair, so that another attempt never continues a repair, which does not revert.
+// It includes Request.Repair: repairs never revert, so an ordinary attempt must not continue one.
 func inputsOf(header signed.Header, j job) string {
 	j.GrantID = ""
 	j.Now = false
