@@ -58,7 +58,7 @@ RACE = PACE_SIM_SEEDS=1 CGO_ENABLED=1 test/run.sh -vet=off -race -cpu 1 -timeout
 packages_except = $$(go list ./... | sed 's/^pace-node/./' | grep -vE '/($(1))$$')
 
 # These packages take the same code through many variations. "make race" runs only a sample of two of them.
-REPETITIVE  := cmd/pace-node|compat|sim/(attacks|joining|recovery|rollouts|scale)
+REPETITIVE  := cmd/pace-node|compat|sim/(attacks|joining|network|recovery|rollouts|scale)
 RACE_SAMPLE := Random|NewLeader|CrossesALink|ServesOnlyAFew|DeferredMachinesDelay|TestScripts/^(fleet|output|push|run|use)$$
 
 race: ## run the unit tests and a sample of the others with the race detector (needs a C compiler)
