@@ -52,18 +52,17 @@ test: ## run the tests that need no root
 
 # With more than one processor, the race detector itself can crash in testing/synctest (golang/go#78156).
 # It finds races on one processor too. Each random scenario runs one seed here, and its other seeds in "make test".
-# Cryptography and compression are not instrumented: they are slow that way, and share no memory of ours.
-RACE = PACE_SIM_SEEDS=1 CGO_ENABLED=1 test/run.sh -vet=off -race -cpu 1 -timeout 30m \
-	$(foreach tree,crypto golang.org/x/crypto compress,-gcflags=$(tree)/...=-race=false)
+RACE = PACE_SIM_SEEDS=1 CGO_ENABLED=1 test/run.sh -vet=off -race -cpu 1 -timeout 30m
 packages_except = $$(go list ./... | sed 's/^pace-node/./' | grep -vE '/($(1))$$')
 
-# These packages take the same code through many variations. "make race" runs only a sample of two of them.
-REPETITIVE  := cmd/pace-node|compat|sim/(attacks|joining|network|recovery|rollouts|scale)
-RACE_SAMPLE := Random|NewLeader|CrossesALink|ServesOnlyAFew|DeferredMachinesDelay|TestScripts/^(fleet|output|push|run|use)$$
+# These packages take the same code through many variations. "make race" runs only a sample of three of them.
+REPETITIVE  := cmd/pace-node|compat|sim/(attacks|joining|network|recovery|rollouts|runs|scale)
+RACE_SAMPLE := Random|NewLeader|CrossesALink|ServesOnlyAFew|DeferredMachinesDelay|EachMachineHasAResult
+RACE_SAMPLE := $(RACE_SAMPLE)|TestScripts/^(fleet|output|push|run|use)$$
 
 race: ## run the unit tests and a sample of the others with the race detector (needs a C compiler)
 	$(RACE) $(call packages_except,$(SEQUENTIAL)|$(REPETITIVE))
-	$(RACE) -run '$(RACE_SAMPLE)' ./cmd/pace-node ./test/sim/rollouts
+	$(RACE) -run '$(RACE_SAMPLE)' ./cmd/pace-node ./test/sim/rollouts ./test/sim/runs
 
 race-all: ## run all tests with the race detector; takes about ten minutes
 	$(RACE) $(call packages_except,$(SEQUENTIAL))
