@@ -29,5 +29,8 @@ func TestHandoverToAnAbsentVoterDoesNotBlockTheFleet(t *testing.T) {
 			s.Equal(leader.API().HandOver(s.Context(), away.ID()) != nil, true)
 		}
 		s.Must(leader.Write(6))
+
+		// Raft leaks the goroutine of a failed handover if it shuts down before that voter has answered.
+		s.Soon(sim.Agree(leader, away.Start()))
 	})
 }
