@@ -104,7 +104,9 @@ func TestBadNeighbourCostsOneMoreCopy(t *testing.T) {
 					return done
 				})
 				b.wantCopies(1.7, 2.4)
-				s.Equal(len(s.Log.Lines("neighbour="+bad.Name)) > 0, true) // It was tried.
+				if bad.Running() { // Otherwise the leader may notice that it is off before anybody tries it.
+					s.Equal(len(s.Log.Lines("neighbour="+bad.Name)) > 0, true)
+				}
 				s.TCP.Freeze(bad.Addr, false)
 			})
 		})
