@@ -56,8 +56,10 @@ func TestRunRepairsAVoterThatABundleHasCutOff(t *testing.T) {
 		s.wantNoAdviceToRecover(voter, "6680")
 
 		s.push(v2)
-		s.Contains(s.wantState(plan.Missing, voter), "6680")
-		s.Contains(s.wantProgress(plan.Waiting), "6680")
+		s.until(patience, func() bool { // The leader learns the cause with its next probe.
+			return strings.Contains(s.wantState(plan.Missing, voter), "6680") &&
+				strings.Contains(s.wantProgress(plan.Waiting), "6680")
+		})
 		_, err := sim.SendOrder(s.leader().Machine, voter.Machine, api.OrderApply, api.AttemptRequest{})
 		s.Equal(s.Refused(err), wire.CodeRosterNotApplied)
 
