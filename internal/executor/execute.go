@@ -56,7 +56,7 @@ func (a *applier) execute(ctx context.Context, script string, env []string, out 
 		Log:         out,
 
 		ReportLeftovers: true,
-		ReportDaemons:   a.home.RootUnit,
+		ReportDaemons:   a.ownCgroup,
 	}
 
 	// The root unit outlives the node anyway, and an old result of check or ready proves nothing.

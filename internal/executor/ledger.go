@@ -297,7 +297,7 @@ func (a *applier) executeCommand(ctx context.Context, c signed.Command, w *works
 	command := process.Command{
 		Argv: c.Argv, Env: w.env, Timeout: c.Timeout,
 		MergeOutput: true, MaxStderr: MaxCommandOutput + maskMargin,
-		ReportLeftovers: true, ReportDaemons: a.home.RootUnit,
+		ReportLeftovers: true, ReportDaemons: a.ownCgroup,
 	}
 	if runtime.GOOS == "windows" {
 		command.Argv = append([]string{process.Find(c.Argv[0])}, c.Argv[1:]...)

@@ -150,6 +150,9 @@ type Options struct {
 	Exec func(ctx context.Context, script string, env []string, out io.Writer) error
 	// RunProcess runs the program of a Command. Nil starts a real process.
 	RunProcess func(context.Context, process.Command) (process.Result, error)
+
+	// ownCgroup means that no other program shares this process's cgroup, so a script started any daemon in it.
+	ownCgroup bool
 }
 
 // backend is an applier in this process, or a client of the root unit's applier.

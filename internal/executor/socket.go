@@ -201,6 +201,7 @@ func runRootUnit(log *slog.Logger) error {
 		ConfirmTimeout: timeout("PACE_CONFIRM_TIMEOUT"),
 		Power:          power.System{},
 		Log:            log,
+		ownCgroup:      true,
 	}
 	return serve(ctx, unix, rootHome, options, idleTimeout)
 }
