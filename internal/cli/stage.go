@@ -19,24 +19,37 @@ func (a *app) extendCmd() *cobra.Command {
 		Use:   "extend MACHINES",
 		Short: "Roll a staged push out to more machines",
 		Long: "Add machines to a push that was limited with --only, and wait for the result.\n" +
-			"They have canaries of their own. With --all, the rollout finishes. The exit status is that of push.\n\n" +
+			"They have canaries of their own. With --all, the rollout finishes. The exit status is that of push.\n" +
+			"Without --push, it extends the newest push, whoever made it.\n\n" +
 			"MACHINES are names, ids or LABEL=VALUE. Names add up, and labels narrow each other down.",
-		Example:           "  pacectl rollout extend site=berlin\n  pacectl rollout extend --all",
+		Example:           "  pacectl rollout extend site=berlin\n  pacectl rollout extend --all --push=42",
 		Annotations:       handlesVia, // The watcher must outlive a reboot of the voter.
 		Args:              checkSelector,
 		ValidArgsFunction: a.completeMachine,
-		RunE:              func(_ *cobra.Command, words []string) error { return a.extend(words) },
 	}
 	cmd.Flags().Bool("all", false, "select every machine")
+	push := cmd.Flags().Int("push", 0, "refuse unless the newest push has this `NUMBER`")
+
+	cmd.RunE = func(cmd *cobra.Command, words []string) error {
+		if cmd.Flags().Changed("push") && *push < 1 {
+			return usageError(historyHint, "%d is not the number of a push", *push)
+		}
+		return a.extend(words, *push)
+	}
 	return cmd
 }
 
-// extend adds a stage. No words mean all machines.
-func (a *app) extend(words []string) error {
-	f, err := a.fleet()
+// extend adds a stage. No words mean all machines. The push number 0 means the newest push.
+func (a *app) extend(words []string, push int) error {
+	f, err := a.fleetOnVoter()
 	if err != nil {
 		return err
 	}
+	if push != 0 && push != f.newestPush() {
+		return refusal("replaced", historyHint, "nothing was extended, because #%d is not the newest push", push)
+	}
+
+	// The serial ties the request to that push. The commit fails if another push has come in between.
 	request := api.ExtendRequest{Stage: fleetstate.Stage{selector.AllWord}}
 	if f.Rollout != nil {
 		request.Serial = f.Rollout.Serial
@@ -99,6 +112,14 @@ func (f *fleet) stage() *api.Stage {
 	return f.Rollout.Stage
 }
 
+// newestPush returns the number of the newest push, or 0 if there is none.
+func (f *fleet) newestPush() int {
+	if pushes := f.pushes(); len(pushes) > 0 {
+		return pushes[0].Number
+	}
+	return 0
+}
+
 // targets returns the members that the newest push is meant for.
 func (f *fleet) targets() []member {
 	return filter(f.Members, func(m member) bool { return !m.OutsideStage })
@@ -119,7 +140,7 @@ func (f *fleet) describeSelectors() string {
 // describeOutside says what the machines outside the open stage have, and how to go on.
 func (a *app) describeOutside(f *fleet) string {
 	stage := f.stage()
-	next := f.onVoter(a, "To go on", "pacectl rollout extend --all")
+	next := f.onVoter(a, "To go on", fmt.Sprintf("pacectl rollout extend --all --push=%d", f.newestPush()))
 	outside := api.Plural(stage.Outside, "machine is", "machines are") + " outside the stage"
 
 	// These may not have the last finished push. For example, they still run an earlier stage's bundle.

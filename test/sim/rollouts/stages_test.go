@@ -80,6 +80,26 @@ func TestStageWaitsUntilItIsExtended(t *testing.T) {
 	})
 }
 
+func TestExtendRefusesAnotherPush(t *testing.T) {
+	runWithStaging(t, func(s *site, _, others []*host) {
+		output := s.wantExit(s.pacectl(append(s.pushArguments(v2), "--only="+staging)...), 0)
+		s.Contains(output, "--push=2")
+		tested := s.leader().Fleet().Rollout.Serial
+		s.wantExit(s.pacectl(append(s.pushArguments(change{name: "v3"}), "--only="+staging)...), 0)
+
+		s.wantExit(s.pacectl("rollout", "extend", "--all", "--push=2"), config.ExitRefused)
+		s.wantExit(s.pacectl("rollout", "extend", "--all", "--push=0"), config.ExitUsage)
+
+		// The other push may also arrive after pacectl has compared the numbers.
+		late := api.ExtendRequest{Serial: tested, Stage: fleet.Stage{"all"}}
+		s.Refused(s.leader().Do(api.Extend.With(late)), "replaced")
+		s.wantInstalled("v1", others...)
+
+		s.wantExit(s.pacectl("rollout", "extend", "--all", "--push=3"), 0)
+		s.wantInstalled("v3", s.hosts...)
+	})
+}
+
 func TestResumeStaysInTheStage(t *testing.T) {
 	runWithStaging(t, func(s *site, _, others []*host) {
 		s.pushOnly(change{name: "bad", apply: fails}, staging)
