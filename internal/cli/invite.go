@@ -212,7 +212,7 @@ func (a *app) joinCmd() *cobra.Command {
 		Long: "Join a fleet with an invite, and trust the invite's key.\n\n" +
 			"Other accounts can see arguments. To hide the invite, set PACE_JOIN, or give - to read it from stdin.",
 	}
-	noWait := cmd.Flags().Bool("no-wait", false, "return at once; the node need not be running")
+	noWait := cmd.Flags().Bool("no-wait", false, "store the invite without checking it; the node need not be running")
 
 	cmd.RunE = func(_ *cobra.Command, args []string) error {
 		return a.join(cmp.Or(strings.Join(args, ""), os.Getenv("PACE_JOIN")), *noWait)
@@ -243,7 +243,7 @@ func (a *app) join(typed string, noWait bool) error {
 
 	done, err := call(a, api.Join, api.JoinOptions{NoWait: noWait})
 	if err != nil && api.FailureOf(err).Code == api.CodeNoAnswer {
-		const stored = "The invite is stored. This machine joins when pace-node starts."
+		const stored = "The invite is stored. This machine tries to join when pace-node starts."
 		if noWait {
 			return a.done(&api.Done{Text: stored}, nil)
 		}

@@ -259,7 +259,7 @@ func (f *Finder) Join(ctx context.Context, wait bool) (string, error) {
 	if f.checkInvite(inv) == nil && !joinedBefore {
 		first := f.useInvite(inv)
 		if !wait {
-			return "This machine is joining the fleet. To check, run: pacectl status", nil
+			return "The invite is stored, but the fleet may still refuse it. To check, run: pacectl status", nil
 		}
 		if err := f.awaitJoin(ctx, first); err != nil {
 			return "", err
