@@ -13,7 +13,6 @@ import (
 	"strings"
 
 	"pace-node/internal/api"
-	"pace-node/internal/config"
 	fleetstate "pace-node/internal/fleet"
 )
 
@@ -37,13 +36,14 @@ type listedMachine struct {
 	id      string
 	name    string  // a plain word that no other machine has
 	address string  // an IP address or a plain host name
+	metrics string  // the address and port of its metrics
 	labels  []label // assigned labels come last, so that they win if two keys become the same identifier
 }
 
 type label struct{ key, value string }
 
 // printList prints the members in one of listFormats. Claimed labels count only with trustClaims.
-func (a *app) printList(f *fleet, members []member, format string, trustClaims bool) error {
+func (a *app) printList(f *fleet, members []member, format, metricsPort string, trustClaims bool) error {
 	if f.leaderless() {
 		a.note("there is no contact with the leader, so this list may be out of date")
 	}
@@ -72,8 +72,8 @@ func (a *app) printList(f *fleet, members []member, format string, trustClaims b
 			name = idPrefix + m.ID
 			a.note("%s is listed as %s, because its name is not a plain word, or is taken", f.name(m), name)
 		}
-		machines = append(machines,
-			listedMachine{id: m.ID, name: name, address: address, labels: listedLabels(m, trustClaims)})
+		machines = append(machines, listedMachine{id: m.ID, name: name, address: address,
+			metrics: net.JoinHostPort(address, metricsPort), labels: listedLabels(m, trustClaims)})
 	}
 
 	encoded, err := json.MarshalIndent(listFormats[format](machines), "", "  ")
@@ -167,7 +167,6 @@ func prometheusTargets(machines []listedMachine) any {
 		for _, l := range m.labels {
 			labels["label_"+notIdentifier.ReplaceAllString(l.key, "_")] = notLabelValue.ReplaceAllString(l.value, "_")
 		}
-		target := net.JoinHostPort(m.address, config.DefaultAdminPort)
-		return targetGroup{Targets: []string{target}, Labels: labels}
+		return targetGroup{Targets: []string{m.metrics}, Labels: labels}
 	})
 }

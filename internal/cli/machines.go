@@ -5,11 +5,13 @@ import (
 	"fmt"
 	"math"
 	"slices"
+	"strconv"
 	"strings"
 
 	"github.com/spf13/cobra"
 
 	"pace-node/internal/api"
+	"pace-node/internal/config"
 	fleetstate "pace-node/internal/fleet"
 	"pace-node/internal/rollout/plan"
 )
@@ -26,11 +28,20 @@ func (a *app) machinesCmd() *cobra.Command {
 	explainSelector(cmd)
 	format := cmd.Flags().String("format", "", "print the list for another `TOOL`: ansible or prometheus")
 	trustClaims := cmd.Flags().Bool("trust-claims", false, "with --format, also use the labels that machines claim")
+	metricsPort := cmd.Flags().String("metrics-port", config.DefaultAdminPort,
+		"with --format=prometheus, the `PORT` in the machines' --admin-listen, which is not detected")
 
-	cmd.RunE = func(_ *cobra.Command, args []string) error {
+	cmd.RunE = func(cmd *cobra.Command, args []string) error {
 		if listFormats[*format] == nil && (*format != "" || *trustClaims) {
 			return usageError("Use --format=ansible or --format=prometheus.", "unknown format %q", *format)
 		}
+		if cmd.Flags().Changed("metrics-port") && *format != "prometheus" {
+			return usageError("Add --format=prometheus.", "--metrics-port is only for Prometheus targets")
+		}
+		if port, err := strconv.ParseUint(*metricsPort, 10, 16); err != nil || port == 0 {
+			return usageError("Use a number from 1 to 65535.", "invalid --metrics-port %q", *metricsPort)
+		}
+
 		f, err := a.fleet()
 		if err != nil {
 			return err
@@ -45,7 +56,7 @@ func (a *app) machinesCmd() *cobra.Command {
 		}
 
 		if *format != "" {
-			return a.printList(f, members, *format, *trustClaims)
+			return a.printList(f, members, *format, *metricsPort, *trustClaims)
 		}
 		return a.print(&api.MemberList{View: f.View, Members: members}, func(t *text) {
 			f.warnIfStale(t)
