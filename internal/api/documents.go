@@ -524,7 +524,7 @@ type QueueShow struct {
 	Digest   string         `json:"config_digest,omitempty"`
 	Wants    string         `json:"wants,omitempty"`  // on the machine itself: why it wants provisioning
 	Outcomes []QueueOutcome `json:"outcomes"`         // oldest first, at most 20
-	Output   string         `json:"output,omitempty"` // the end of what the latest bundle's apply printed
+	Output   string         `json:"output,omitempty"` // the end of what apply, or a failing check, printed
 }
 
 // HelperRun is the input and the redacted output of a dry run. It answers TryHelper.

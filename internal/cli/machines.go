@@ -138,6 +138,9 @@ func (a *app) printMachine(t *text, f *fleet, details *api.MemberShow) {
 		if due := history.Entry.DueMS; due != nil && *due > 0 {
 			t.line("  Next retry in %s.", duration(*due))
 		}
+		if f.expectsRepair(m) {
+			t.line("  A repair usually starts after check has failed for six minutes, unless the machine is held.")
+		}
 		t.line("  %s", f.onVoter(a, "To try again now", "pacectl apply "+f.arg(m)))
 	}
 

@@ -6,6 +6,7 @@ import (
 
 	"pace-node/internal/api"
 	fleetstate "pace-node/internal/fleet"
+	"pace-node/internal/rollout/plan"
 )
 
 // describeRepair says in a few words how a machine's latest repair went, or returns "".
@@ -21,6 +22,19 @@ func describeRepair(m member) string {
 	}
 	return fmt.Sprintf("%s %s, %d of at most %d in 24 hours",
 		repair.State, since(repair.Ended), repair.Recent, fleetstate.RepairsPerDay)
+}
+
+// expectsRepair reports whether m is unhealthy, and nothing in the status stands in the way of its repair.
+// The status does not show whether an unhealthy machine is held.
+func (f *fleet) expectsRepair(m member) bool {
+	r := f.Rollout
+	fleetRepairs := r != nil && r.Repair && r.Progress == plan.Done && len(r.Suspended) == 0
+	if !fleetRepairs {
+		return false
+	}
+
+	withinLimit := m.Repair == nil || (m.Repair.State == api.RepairDone && m.Repair.Recent < fleetstate.RepairsPerDay)
+	return m.Configuration == plan.Unhealthy && m.Bundle == r.Bundle && withinLimit
 }
 
 // printRepairs adds a section about the repairs of the last 24 hours, if there are any.

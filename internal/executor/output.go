@@ -23,7 +23,8 @@ type OutputQuery struct {
 	Fleet   string   `json:"fleet"`   // attempts for other fleets are not shown
 	Attempt int64    `json:"attempt"` // 0 is the last one
 	From    Position `json:"from"`
-	// Tail asks only for the last 4 KiB that the latest attempt's scripts have printed. The Chunk then has only Text.
+	// Tail asks only for the last 4 KiB that the latest attempt's scripts have printed, or the check that has failed
+	// since. The Chunk then has only Text.
 	Tail bool `json:"tail,omitempty"`
 }
 
@@ -61,7 +62,7 @@ func (a *applier) output(_ context.Context, query OutputQuery) (Chunk, error) {
 		return Chunk{}, err
 	}
 	if query.Tail {
-		return Chunk{Text: []byte(s.Status.Output)}, nil
+		return Chunk{Text: []byte(a.outputTail(s.Status))}, nil
 	}
 
 	log := a.logOf(s.Status.Attempt, s.Status.Serial)
@@ -84,6 +85,26 @@ func (a *applier) output(_ context.Context, query OutputQuery) (Chunk, error) {
 			return chunk, err
 		}
 	}
+}
+
+// outputTail returns the end of the output that explains a status.
+// If the attempt has not failed but the periodic check does, that is the output of the check.
+func (a *applier) outputTail(status Status) string {
+	onlyCheckFails := status.Unhealthy != "" && (status.Phase == Applied || status.Phase == Deferred)
+	if !onlyCheckFails {
+		return status.Output
+	}
+
+	log := a.logOf(status.Attempt, status.Serial)
+	for _, s := range slices.Backward(log.segments()) {
+		if s.step != StepLatestCheck {
+			continue
+		}
+		if text, err := log.readSegment(s, max(s.start.Offset, s.end().Offset-maxOutput)); err == nil {
+			return "--- the latest check ---\n" + tail(string(text), maxOutput)
+		}
+	}
+	return status.Output
 }
 
 // read returns the chunk that follows a position.

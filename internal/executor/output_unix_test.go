@@ -109,6 +109,29 @@ func TestLogHasEveryLineOfEveryScript(t *testing.T) {
 	})
 }
 
+func TestTailIsOfTheCheckWhileThatFails(t *testing.T) {
+	m := newMachine(t, "")
+	drift := filepath.Join(t.TempDir(), "drift")
+	m.applies(m.key.Bundle(t, fleet, 1, files{
+		"apply": m.script("apply", "echo installed"),
+		"check": m.script("check", "test ! -e '"+drift+"' || { seq 5000; echo motd differs; exit 1; }"),
+	}))
+	wantTail := func(want string) {
+		t.Helper()
+		_, err := m.Check(t.Context())
+		check(t, err)
+		chunk, err := m.Output(t.Context(), executor.OutputQuery{Fleet: fleet, Tail: true})
+		if err != nil || !strings.Contains(string(chunk.Text), want) {
+			t.Errorf("the tail lacks %q: %q, %v", want, chunk.Text, err)
+		}
+	}
+
+	check(t, os.WriteFile(drift, nil, 0o600))
+	wantTail("5000\nmotd differs\n")
+	check(t, os.Remove(drift))
+	wantTail("installed")
+}
+
 func TestOnlyRecentLogsOfThisFleetAreKept(t *testing.T) {
 	m := newMachine(t, "")
 	for serial := range int64(4) {

@@ -43,6 +43,8 @@ func TestDriftIsRepairedWhenReadyAndNotHeld(t *testing.T) {
 		s.setJob("a build is running", busy, fixedByHand)
 		s.drift(s.hosts...)
 
+		s.until(repairTime, func() bool { return s.status(leader).Configuration == plan.Unhealthy })
+		s.Contains(s.wantExit(s.pacectl("show", leader.Name), 0), "repair")
 		s.wantRepair(api.RepairDone, leader)
 		s.Equal(s.wantRepair(api.RepairDeferred, busy).Why, "a build is running")
 		s.wantRepair(api.RepairDeferred, fixedByHand)
