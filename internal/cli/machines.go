@@ -132,7 +132,7 @@ func (a *app) printMachine(t *text, f *fleet, details *api.MemberShow) {
 	if m.ConfigurationError != "" {
 		t.line("\n  Configuration %s: %s", configuration(m.Configuration), cause(m))
 	}
-	if m.Configuration == plan.Deferred || m.Deferral != "" {
+	if isDeferred(m) {
 		t.line("  %s", f.onVoter(a, "To skip the wait", "pacectl apply --now "+f.arg(m)))
 	} else if m.Configuration == plan.Failed || m.Configuration == plan.Unhealthy {
 		if due := history.Entry.DueMS; due != nil && *due > 0 {

@@ -112,6 +112,9 @@ func (f *fleet) needingAttention() []member {
 
 func isUpToDate(m member) bool { return m.Configuration == plan.UpToDate }
 
+// isDeferred includes the deferred machines whose state is "unhealthy".
+func isDeferred(m member) bool { return m.Configuration == plan.Deferred || m.Deferral != "" }
+
 // upToDateLine counts the machines that the newest push is meant for.
 func (f *fleet) upToDateLine() string {
 	targets := f.targets()

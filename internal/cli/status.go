@@ -109,7 +109,7 @@ func (a *app) printStatus(t *text, f *fleet) {
 		if f.stage() != nil {
 			t.line("  The push is only for %s. %s", f.describeSelectors(), a.describeOutside(f))
 		}
-		f.printFirstReason(t, "deferred", f.configured(plan.Deferred))
+		f.printFirstReason(t, "deferred", filter(f.Members, isDeferred))
 		f.printFirstReason(t, "waiting to reboot", filter(f.Members, func(m member) bool { return m.RebootDeferred }))
 		if f.Rollout.Why != "" && !conditions.RolloutStopped.In(f.Conditions) {
 			t.line("  Waiting: %s.\n  What may help: %s", f.Rollout.Why, a.hint(f.Rollout.Remedy))
@@ -136,7 +136,8 @@ func (f *fleet) inState(state api.Presence) []member {
 // printFirstReason counts the machines that wait on purpose, and says why the first one does.
 func (f *fleet) printFirstReason(t *text, what string, waiting []member) {
 	if len(waiting) > 0 {
-		t.line("  %d %s, such as %s: %s", len(waiting), what, f.name(waiting[0]), cause(waiting[0]))
+		first := waiting[0]
+		t.line("  %d %s, such as %s: %s", len(waiting), what, f.name(first), cmp.Or(first.Deferral, cause(first)))
 	}
 }
 

@@ -85,6 +85,7 @@ func TestUnhealthyMachineIsStillDeferred(t *testing.T) {
 
 		s.drift(h)
 		s.until(repairTime, func() bool { return s.status(h).Configuration == plan.Unhealthy })
+		s.Contains(s.wantExit(s.pacectl("status"), 0), "1 deferred")
 		for command, status := range map[string]int{"show": 0, "apply": 1} {
 			output := s.wantExit(s.pacectl(command, h.Name), status)
 			s.Contains(output, "daytime")
