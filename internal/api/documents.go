@@ -87,10 +87,8 @@ type RestorePreview struct {
 	FleetID  string
 	Name, ID string
 	Epoch    uint64 // how often the fleet has been recovered, including this restore
-	Revision uint64
 	Members  int
 	At       int64 // Unix seconds; when it was written
-	Version  string
 }
 
 // EnrollList lists the join requests.

@@ -5,9 +5,7 @@ package fleet
 // Format is higher with the build tag formatnext, so that tests can upgrade between two builds that really differ.
 const Format = 2
 
-var testSettings = []SettingInfo{
-	{Name: "format.next", Default: "false", Since: 2, About: "has no effect; tests the next format"},
-}
+var testSettings = []SettingInfo{{Name: "format.next", Default: "false", Since: 2}} // has no effect
 
 // TestDetails gives a machine's record one more field.
 type TestDetails struct{ Location string }

@@ -12,8 +12,8 @@ import (
 
 // Names of the settings.
 const (
-	SettingPerSource       = "enrollment.per-source"
-	SettingProvisionPaused = "provision.paused"
+	SettingPerSource       = "enrollment.per-source" // how many join requests from one source network may wait
+	SettingProvisionPaused = "provision.paused"      // pauses the configuration of machines
 )
 
 // SettingInfo describes a setting.
@@ -21,21 +21,14 @@ type SettingInfo struct {
 	Name     string
 	Default  string
 	Min, Max int // of a number; both are 0 for a setting that is true or false
-	About    string
 	Since    int // the format that introduced it
 }
 
 // Settings lists what may be set for the whole fleet. Any leader can change a setting, and every member can read it.
 // So a setting must never hold a command, a path or a secret.
 var Settings = append([]SettingInfo{
-	{
-		Name: SettingPerSource, Default: "4", Min: 1, Max: 64, Since: 1,
-		About: "maximum number of waiting join requests from one source network",
-	},
-	{
-		Name: SettingProvisionPaused, Default: "false", Since: 1,
-		About: "pauses the configuration of machines",
-	},
+	{Name: SettingPerSource, Default: "4", Min: 1, Max: 64, Since: 1},
+	{Name: SettingProvisionPaused, Default: "false", Since: 1},
 }, testSettings...)
 
 func lookupSetting(name string) *SettingInfo {

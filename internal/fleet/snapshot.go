@@ -42,9 +42,6 @@ var listLimits = map[string]int{
 
 const otherListLimit = 128
 
-// Snapshot returns the snapshot of the current view.
-func (s *State) Snapshot() []byte { return s.view.Snapshot() }
-
 // Snapshot returns the whole state, as a voter holds it.
 func (v *View) Snapshot() []byte {
 	return v.encode(snapshotJSON{fleetData: v.data, Audit: slices.Collect(v.auditLog.all())}, (*record).encodePrivate)

@@ -25,6 +25,9 @@ func labels(count, size int) map[string]string {
 	return all
 }
 
+// Snapshot returns the snapshot of the current view.
+func (s *State) Snapshot() []byte { return s.view.Snapshot() }
+
 func restore(t failer, snapshot []byte) *State {
 	t.Helper()
 	s, err := Restore(snapshot)

@@ -60,7 +60,6 @@ type Received struct {
 // SendError describes a beacon that could not be sent.
 type SendError struct {
 	Interface string
-	From      netip.Addr
 	To        netip.AddrPort
 	Err       error
 }
@@ -297,7 +296,7 @@ func (d *Datagrams) Beacon(b []byte) (failed []SendError) {
 		to := netip.AddrPortFrom(choice.Broadcast, d.ListenerAddr().Port())
 		if err := d.write(from, choice.Index, to, b); err != nil {
 			d.sendErrors.Add(1)
-			failed = append(failed, SendError{Interface: choice.Name, From: from, To: to, Err: err})
+			failed = append(failed, SendError{Interface: choice.Name, To: to, Err: err})
 			d.log.Warn("beacon "+choice.Name, "Cannot send a discovery beacon. Retrying",
 				"interface", choice.Name, "from", from.String(), "to", to.String(), "error", err)
 		}

@@ -20,8 +20,6 @@ const (
 	KindProof
 )
 
-func (k Kind) String() string { return enumName(k, "beacon", "challenge", "proof") }
-
 // Verdict says whether ParseDatagram accepted a datagram, and if not, why.
 type Verdict uint8
 

@@ -226,7 +226,7 @@ func (p *Port) Beacon(b []byte) []transport.SendError {
 	}
 	to := netip.AddrPortFrom(p.broadcast(), p.listener.Port())
 	if err := p.sendable(); err != nil {
-		return []transport.SendError{{Interface: "sim0", From: p.answering.Addr(), To: to, Err: err}}
+		return []transport.SendError{{Interface: "sim0", To: to, Err: err}}
 	}
 	p.segment.send(Frame{From: p.answering, To: to, Broadcast: true, Bytes: b})
 	return nil

@@ -205,14 +205,12 @@ func previewRestore(backup *statedir.Backup) (api.RestorePreview, error) {
 	}
 
 	return api.RestorePreview{
-		FleetID:  view.FleetID(),
-		Name:     self.Name,
-		ID:       self.ID,
-		Epoch:    view.Epoch() + 1,
-		Revision: view.Revision(),
-		Members:  view.Len(),
-		At:       backup.At,
-		Version:  backup.Version,
+		FleetID: view.FleetID(),
+		Name:    self.Name,
+		ID:      self.ID,
+		Epoch:   view.Epoch() + 1,
+		Members: view.Len(),
+		At:      backup.At,
 	}, nil
 }
 

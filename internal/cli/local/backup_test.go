@@ -41,7 +41,7 @@ func founded(t *testing.T) (m *Machine, f api.BackupState) {
 		t.Fatal(err, res.Err)
 	}
 	v := state.View()
-	return m, api.BackupState{Revision: v.Revision(), State: state.Snapshot()}
+	return m, api.BackupState{Revision: v.Revision(), State: v.Snapshot()}
 }
 
 func TestBackupAndRestore(t *testing.T) {
@@ -82,7 +82,7 @@ func TestBackupAndRestore(t *testing.T) {
 		t.Fatal(err)
 	}
 	if shown.FleetID != record.FleetID || shown.ID != record.NodeID || shown.Name != "alder" || shown.Epoch != 1 ||
-		shown.Revision != 1 || shown.Members != 1 || !strings.Contains(done.Text, key.String()) {
+		shown.Members != 1 || !strings.Contains(done.Text, key.String()) {
 		t.Errorf("%+v %q", shown, done.Text)
 	}
 	got, gotKey, err := statedir.Peek(other.Config.StateDir)
