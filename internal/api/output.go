@@ -31,8 +31,8 @@ type Output struct {
 // OutputPart is text that one script has printed, without a gap.
 type OutputPart struct {
 	Section int64 `json:"section"` // the parts from one start of a script have the same number
-	// Step is the script: "apply", "check", "undo", "previous-apply" (the previous bundle's apply, run to revert) or
-	// "latest-check" (the periodic check after the attempt).
+	// Step is the script: "ready", "apply", "check", "undo", "previous-apply" (the previous bundle's apply, run to
+	// revert) or "latest-check" (the periodic check after the attempt).
 	Step executor.Step `json:"step"`
 	Cut  int64         `json:"cut_bytes"` // how much is missing before the text
 	Text string        `json:"text"`      // may contain control characters
