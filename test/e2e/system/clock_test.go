@@ -24,10 +24,26 @@ func nodeWithClock(t *testing.T, lan *lab.LAN, name string, skew time.Duration, 
 	return n
 }
 
+// setClock returns once a running node has the new date. The node reads the file in the background.
 func setClock(t *testing.T, n *lab.Node, skew time.Duration) {
 	path := n.Host.Dir + "/clock"
 	lab.Check(t, os.Rename(lab.WriteFile(t, path+".new", fmt.Sprint(int64(skew.Seconds()))), path))
-	time.Sleep(100 * time.Millisecond) // The node reads the file every 50 ms.
+	if !n.Running() {
+		return
+	}
+
+	client := http.Client{Transport: &http.Transport{DialContext: n.Host.Dial, DisableKeepAlives: true}}
+	client.Timeout = lab.Timeout
+	lab.Until(t, n.Name+" has the new date", func() (bool, any) {
+		response, err := client.Get("http://" + n.Admin + "/healthz")
+		if err != nil {
+			return false, err
+		}
+		response.Body.Close()
+
+		date, _ := http.ParseTime(response.Header.Get("Date"))
+		return (time.Until(date) - skew).Abs() < jump/2, date
+	})
 }
 
 // backTo1970 returns the skew of a board without a clock chip.
