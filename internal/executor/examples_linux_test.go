@@ -1,6 +1,7 @@
 package executor
 
 import (
+	"crypto/rand"
 	"encoding/binary"
 	"os"
 	"os/exec"
@@ -20,11 +21,11 @@ func TestReadyExamplesInPowerShell(t *testing.T) {
 }
 
 func testReadyExamples(t *testing.T, argv []string) {
-	// want runs an example. An empty reason means that the machine must be ready.
+	// want runs the example in a folder. An empty reason means that the machine must be ready.
 	want := func(example, reason string, env ...string) {
 		t.Helper()
 		cmd := exec.Command(argv[0], argv[1:]...)
-		cmd.Dir = "../../docs/examples/" + example
+		cmd.Dir = example
 		cmd.Env = append(append(os.Environ(), env...),
 			"HOME="+t.TempDir(), "POWERSHELL_TELEMETRY_OPTOUT=1", "DOTNET_SYSTEM_GLOBALIZATION_INVARIANT=1")
 		output, err := cmd.CombinedOutput()
@@ -38,13 +39,23 @@ func testReadyExamples(t *testing.T, argv []string) {
 		}
 	}
 
-	want("night-window", "outside 01:00-05:00", "PACE_LABEL_role=lab", zoneAt(t, 0))
-	want("night-window", "", "PACE_LABEL_role=lab", zoneAt(t, 1))
-	want("night-window", "outside 01:00-05:00", "PACE_LABEL_role=lab", zoneAt(t, 5))
-	want("night-window", "", "PACE_LABEL_role=web", zoneAt(t, 5))
+	const nightWindow = "../../docs/examples/night-window"
+	want(nightWindow, "outside 01:00-05:00", "PACE_LABEL_role=lab", zoneAt(t, 0))
+	want(nightWindow, "", "PACE_LABEL_role=lab", zoneAt(t, 1))
+	want(nightWindow, "outside 01:00-05:00", "PACE_LABEL_role=lab", zoneAt(t, 5))
+	want(nightWindow, "", "PACE_LABEL_role=web", zoneAt(t, 5))
+
+	// The example sees every process, and this machine may have a real Runner.Worker. So it gets a name of its own.
+	name := "Job." + rand.Text()[:9]
+	runningJob := t.TempDir()
+	rename := exec.Command("sh", "-ec", `cp ready ready.ps1 "$0"; sed -i "s/Runner.Worker/$1/" "$0"/*`, runningJob, name)
+	rename.Dir = "../../docs/examples/running-job"
+	if output, err := rename.CombinedOutput(); err != nil {
+		t.Fatalf("%v: %s", err, output)
+	}
 
 	// A process has the name of the link that started it.
-	worker := filepath.Join(t.TempDir(), "Runner.Worker")
+	worker := filepath.Join(t.TempDir(), name)
 	if err := os.Symlink("/bin/sleep", worker); err != nil {
 		t.Fatal(err)
 	}
@@ -52,11 +63,11 @@ func testReadyExamples(t *testing.T, argv []string) {
 	if err := job.Start(); err != nil {
 		t.Fatal(err)
 	}
-	want("running-job", "a build is running")
+	want(runningJob, "a build is running")
 
 	_ = job.Process.Kill()
 	_ = job.Wait()
-	want("running-job", "")
+	want(runningJob, "")
 }
 
 // zoneAt returns a TZ variable for a time zone in which it is now about half past hour.
