@@ -19,7 +19,7 @@ function Push({ push }) {
           {push.commit && <>, <code>{push.commit.slice(0, 7)}</code></>}
           {push.uncommitted && ', with uncommitted changes'}
           , <span class={push.outcome === 'stopped' ? 'bad' : ''}>{push.outcome}</span>
-          {push.machines > 0 && `, now on ${count(push.machines, 'machine')}`}
+          {push.machines > 0 && <>, <span class="whole">now on {count(push.machines, 'machine')}</span></>}
         </p>
       </div>
       <time dateTime={new Date(at).toJSON()} title={new Date(at).toLocaleString()}>

@@ -8,12 +8,19 @@ const pageSize = 30; // drawing more rows makes typing slow
 const maxLabels = 200; // in the label menu; the search box still finds the other labels
 const states = [
   'online', 'offline', 'up to date', 'behind', 'outdated', 'applying', 'failed', ...troubledStates,
-  'deferred', 'held', 'skipped',
+  'deferred', 'held', 'skipped', 'outside the stage',
 ];
 const columns = ['Name', 'Role', 'Status', 'Configuration', 'Last seen', 'Version', 'Labels'];
 const icons = {
   failed: 'bad', outdated: 'clock', deferred: 'clock', 'needs reboot': 'clock', applying: 'half', held: 'pause',
 };
+
+function describeConfiguration({ configuration, deferral, outside_stage: outside, reboot_deferred: rebootsLater }) {
+  if (deferral) return `${configuration}, deferred`;
+  if (rebootsLater) return 'waiting to reboot';
+  if (outside && configuration === 'up to date') return 'outside the stage';
+  return configuration ?? store.fleet.unconfigured;
+}
 
 function Row({ machine }) {
   const icon = isTroubled(machine) ? 'bad' : icons[machine.configuration];
@@ -23,7 +30,7 @@ function Row({ machine }) {
       <td class={machine.role === 'learner' ? 'role muted' : 'role'}>{machine.title}</td>
       <td class="status"><span class={machine.status}>{capital(machine.status)}</span></td>
       <td class={`config ${icon ?? 'muted'}`}>
-        {icon && <Icon name={icon} />}{capital(machine.configuration ?? store.fleet.unconfigured)}
+        {icon && <Icon name={icon} />}{capital(describeConfiguration(machine))}
       </td>
       <td class="seen muted">{lastSeen(machine)}</td>
       <td class="version muted">{machine.version}</td>

@@ -4,6 +4,7 @@ import { auditEvents, Timeline } from './activity.jsx';
 import { ago, capital, duration, keyGroups, lastSeen, platform } from './format.js';
 import { Output } from './output.jsx';
 import { Action, Dialog } from './parts.jsx';
+import { describeRepair } from './repairs.jsx';
 import { act, canChange, go, loadMachineDetails, store } from './store.js';
 
 const questions = {
@@ -77,12 +78,6 @@ function Failure({ machine, queue, audit }) {
   );
 }
 
-function describeRepair({ state, why, ended, recent }) {
-  if (state === 'running') return 'Running';
-  if (state === 'deferred') return `Deferred: ${why}`;
-  return `${capital(state)} ${ago(store.fleet.now - ended * 1000)}, ${recent} of at most 3 in 24 hours`;
-}
-
 export function Panel({ machine }) {
   const { id, configuration } = machine;
   const queue = store.runs;
@@ -92,6 +87,8 @@ export function Panel({ machine }) {
     Configuration: [machine.bundle, configuration === 'failed' && machine.bundle ? 'outdated' : configuration]
       .filter(Boolean).join(', ') || store.fleet.unconfigured,
     Reason: configuration !== 'failed' && machine.configuration_error,
+    Deferred: machine.deferral,
+    Reboot: machine.reboot_deferred && 'It reboots by itself once that disturbs nobody.',
     Stage: machine.outside_stage && 'The newest push is only for other machines.',
     Repair: machine.repair && describeRepair(machine.repair),
     'Assigned labels': assigned.join(', '),

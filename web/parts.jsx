@@ -31,6 +31,9 @@ export const Section = ({ id, title, children }) => (
 
 export const MachineLink = ({ machine }) => <a class="name" href={machineLink(machine)}>{machine.name}</a>;
 
+// Reason shows text that a machine chose. It is cut after three lines, so that it cannot crowd out the rest.
+export const Reason = ({ colour = 'muted', children }) => <p class={`reason small ${colour}`}>{children}</p>;
+
 // Action is a button that makes a change. It is absent on a read-only page.
 export const Action = ({ name, id, done, primary, children }) => canChange() && (
   <button name={name} class={primary && 'primary'} aria-disabled={store.busy} onClick={() => act(name, { id }, done)}>

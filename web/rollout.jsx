@@ -1,6 +1,6 @@
 // Rollout: how many machines have the newest configuration.
-import { ago, capital, count, duration, names, number, sentence } from './format.js';
-import { Action, Command, Icon, Section } from './parts.jsx';
+import { ago, count, names, number, sentence } from './format.js';
+import { Action, Command, Icon, Reason, Section } from './parts.jsx';
 import { inState, isTroubled, showMachines, store, troubledStates } from './store.js';
 
 const colours = {
@@ -23,30 +23,60 @@ function Canary({ name }) {
 }
 
 const maxReasons = 5;
+const maxSites = 3;
 
 // Reasons says why machines wait, with the most common reason first.
-function Reasons({ machines }) {
+function Reasons({ title, machines }) {
   const byReason = new Map();
   for (const machine of machines) {
-    const reason = machine.configuration_error ?? '';
+    const reason = machine.deferral ?? machine.configuration_error ?? 'No reason is known';
     if (!byReason.has(reason)) byReason.set(reason, []);
     byReason.get(reason).push(machine);
   }
-  return [...byReason].sort(([, a], [, b]) => b.length - a.length).slice(0, maxReasons).map(([reason, waiting]) => (
-    <p key={reason} class="small muted">{capital(waiting[0].configuration)} on {names(waiting)}: {sentence(reason)}</p>
-  ));
+  const shown = [...byReason].sort(([, a], [, b]) => b.length - a.length).slice(0, maxReasons);
+  const others = shown.reduce((left, [, waiting]) => left - waiting.length, machines.length);
+  return machines.length > 0 && (
+    <div class="waits">
+      <h4 class="small">{title}</h4>
+      {shown.map(([reason, waiting]) => (
+        <Reason key={reason}><span class="name">{names(waiting)}</span>: {sentence(reason)}</Reason>
+      ))}
+      {others > 0 && <p class="small muted">{count(others, 'machine waits', 'machines wait')} for other reasons.</p>}
+    </div>
+  );
 }
+
+// Sites lists the sites that wait for the bundle to cross their link.
+const Sites = ({ sites }) => (
+  <div id="sites" class="waits">
+    <h4 class="small">{count(sites.length, 'site waits for its link', 'sites wait for their links')}</h4>
+    {sites.slice(0, maxSites).map(({ name, machines, left, isolated }) => (
+      <p key={name} class="small muted">
+        <span class="name">{name}</span>: {Math.max(left / 1e6, 0.1).toFixed(1)} MB left
+        for {count(machines, 'machine')}.
+        {isolated && ' They cannot reach each other, so each needs a copy. To share one, open their fleet port.'}
+      </p>
+    ))}
+  </div>
+);
+
+const needsAttention = (machine) => machine.configuration === 'failed' || isTroubled(machine);
 
 // Stage says which machines the newest push is limited to, and how to go on.
 function Stage({ stage, complete }) {
   const nameOf = (word) => store.fleet.byID.get(word)?.name ?? word;
   const selectors = stage.selectors.map((words) => words.map(nameOf).join(' ')).join(' and ');
-  const outside = stage.kept
-    ? `${count(stage.outside, 'machine keeps', 'machines keep')} #${stage.kept}`
+  // A machine that needs attention may not have the last finished push.
+  const allKeep = stage.kept && !store.fleet.machines.some((m) => m.outside_stage && needsAttention(m));
+  const outside = allKeep
+    ? `${count(stage.outside, 'machine keeps', 'machines keep')} push #${stage.kept}`
     : `${count(stage.outside, 'machine is', 'machines are')} outside the stage`;
   return (
-    <div id="stage">
-      <p class="small">This push is only for <span class="name">{selectors}</span>. {outside}.</p>
+    <div id="stage" class="waits">
+      <h4 class="small">Stage</h4>
+      <p class="small muted">
+        Only for <span class="name">{selectors}</span>. {outside}.{complete && ' To go on, run:'}
+      </p>
       {complete && <Command text="pacectl rollout extend --all" />}
     </div>
   );
@@ -54,7 +84,7 @@ function Stage({ stage, complete }) {
 
 function Progress() {
   const { rollout, paused, now } = store.fleet;
-  const targets = (state) => inState(state).filter((machine) => !machine.outside_stage);
+  const targets = (state) => inState(state).filter((m) => m.configuration === state && !m.outside_stage);
   const parts = [];
   let total = 0;
   for (const [state, colour] of Object.entries(colours)) {
@@ -104,9 +134,6 @@ function Progress() {
           </li>
         ))}
       </ul>
-      {rollout?.stage && <Stage stage={rollout.stage} complete={rollout.progress === 'staged'} />}
-      <Reasons machines={inState('deferred')} />
-      <Reasons machines={inState('needs reboot').filter((m) => m.reboot_deferred)} />
       <p class="small muted">
         {paused && <strong class="warn">Paused{rollout?.why ? ':' : '.'} </strong>}
         {rollout?.why ? sentence(rollout.why) : rollout?.canary && <Canary name={rollout.canary} />}
@@ -117,27 +144,12 @@ function Progress() {
         <p class="small muted">Push a fix, or roll back with <code>pacectl rollback</code></p>
       )}
       {!paused && <p><Action name="pause" done="The rollout is paused.">Pause</Action></p>}
+      {rollout?.stage && <Stage stage={rollout.stage} complete={rollout.progress === 'staged'} />}
+      <Reasons title="Deferred" machines={inState('deferred')} />
+      <Reasons title="Waiting to reboot" machines={inState('needs reboot').filter((m) => m.reboot_deferred)} />
+      {rollout?.sites && <Sites sites={rollout.sites} />}
     </div>
   );
 }
 
-// Repairs counts the machines by their latest repair, and names the groups whose repairs are suspended.
-function Repairs() {
-  const { machines, rollout, now } = store.fleet;
-  const repairs = machines.map((machine) => machine.repair).filter(Boolean);
-  if (repairs.length === 0) return null;
-  const counts = ['running', 'deferred', 'failed', 'repaired']
-    .map((state) => [repairs.filter((repair) => repair.state === state).length, state])
-    .filter(([size]) => size > 0)
-    .map(([size, state]) => `${number(size)} ${state}`);
-  return (
-    <p id="repairs" class="small muted">
-      Repairs in the last 24 hours: {counts.join(', ')}.
-      {rollout?.repairs_suspended?.map(({ group, until }) => (
-        <> Suspended for another {duration(until * 1000 - now)} in <span class="name">{group}</span>.</>
-      ))}
-    </p>
-  );
-}
-
-export const Rollout = () => <Section id="rollout" title="Rollout"><Progress /><Repairs /></Section>;
+export const Rollout = () => <Section id="rollout" title="Rollout"><Progress /></Section>;

@@ -79,6 +79,9 @@ function toFleet({ now, node, fleet, audit }) {
 
 export function hasState(machine, state) {
   if (state === 'behind') return Boolean(machine.configuration) && machine.configuration !== 'up to date';
+  if (state === 'outside the stage') return Boolean(machine.outside_stage);
+  if (state === 'up to date' && machine.outside_stage) return false; // it lacks the newest push
+  if (state === 'deferred' && machine.deferral) return true; // it is also unhealthy
   return machine.status === state || machine.configuration === state;
 }
 

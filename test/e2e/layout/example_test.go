@@ -10,6 +10,7 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
+	"slices"
 	"strings"
 	"sync"
 	"time"
@@ -97,12 +98,12 @@ func newExampleFleet() *exampleFleet {
 			ID: exampleID(name), Key: exampleKey(byte(i)), Name: name, Role: "learner",
 			Status: api.Online, Configuration: plan.UpToDate, Bundle: "20261215-091044", Version: "1.4.2",
 			Platform: "linux/amd64", Endpoints: wire.Endpoints{Fleet: fmt.Sprintf("10.20.1.%d:6674", 31+i)},
-			Labels: map[string]string{"role": role, "site": []string{"oslo", "oslo", "bergen"}[i%3]},
+			Labels: map[string]string{"role": role, "site": []string{"oslo", "bergen", "oslo"}[i%3]},
 		}
 		switch {
 		case name == "build-3":
 			m.Configuration, m.ConfigurationError = plan.Failed, exampleError
-		case name == "build-4", name == "desk-4":
+		case name == "build-4", name == "desk-5":
 			m.Configuration = plan.Applying
 		case name == "db-2":
 			m.Configuration, m.Status, m.HeardMS = plan.Outdated, api.Offline, new((72 * time.Hour).Milliseconds())
@@ -129,4 +130,47 @@ func newExampleFleet() *exampleFleet {
 		api.AuditEntry{At: minutesAgo(2), Did: "apply-failed", Subject: failed, Detail: exampleError},
 		api.AuditEntry{At: minutesAgo(14), Did: "push", Detail: f.fleet.Rollout.Bundle})
 	return f
+}
+
+func (f *exampleFleet) machine(name string) *api.MemberStatus {
+	named := func(m api.MemberStatus) bool { return m.Name == name }
+	return &f.fleet.Members[slices.IndexFunc(f.fleet.Members, named)]
+}
+
+// openStage limits the push to one site, where a machine is deferred.
+func (f *exampleFleet) openStage() {
+	stage := &api.Stage{Selectors: []fleet.Stage{{"site=oslo"}}, Kept: 41}
+	for i := range f.fleet.Members {
+		if m := &f.fleet.Members[i]; m.Labels["site"] == "oslo" {
+			stage.Machines++
+		} else {
+			m.Configuration, m.OutsideStage = plan.UpToDate, true
+			stage.Outside++
+		}
+	}
+
+	busy := f.machine("build-1")
+	busy.Configuration, busy.ConfigurationError = plan.Deferred, "a build is running"
+
+	rollout := f.fleet.Rollout
+	rollout.Stage = stage
+	rollout.History[0].Outcome, rollout.History[0].Machines = api.PushStaged, 7
+	rollout.History[1].Machines = 17
+}
+
+// addWaits adds a waiting reboot, a slow site, repairs, and a machine that is both unhealthy and deferred.
+func (f *exampleFleet) addWaits() {
+	occupied := f.machine("desk-2")
+	occupied.Configuration, occupied.ConfigurationError = plan.NeedsReboot, "alice is logged in"
+	occupied.RebootDeferred = true
+
+	drifted := f.machine("web-3")
+	drifted.Configuration, drifted.ConfigurationError = plan.Unhealthy, "check exited with status 1"
+	drifted.Deferral = "outside the night window"
+	drifted.Repair = &api.Repair{State: api.RepairDeferred, Why: drifted.Deferral}
+	f.machine("web-4").Repair = &api.Repair{State: api.RepairDone, Ended: minutesAgo(90), Recent: 1}
+	f.machine("web-6").Repair = &api.Repair{State: api.RepairFailed, Ended: minutesAgo(30), Recent: 2}
+
+	f.fleet.Rollout.Suspended = []api.SuspendedGroup{{Group: "debian/amd64 role=db", Until: minutesAgo(-330)}}
+	f.fleet.Rollout.Sites = []api.RolloutSite{{Name: "10.20.7.0/24", Machines: 2, Left: 48_200_000, Isolated: true}}
 }

@@ -48,13 +48,22 @@ func inspect(b *browser.Tab, state string, pictures bool) {
 func TestPageLooksRightEverywhere(t *testing.T) {
 	t.Parallel()
 	f, host := newExampleFleet(), lab.NewHost(t)
+	f.openStage()
 	p := f.page()
 	server := host.Serve("127.0.0.1:6690", p)
 	ticket, _ := p.Ticket()
 	b := browser.New(t, host)
 	b.Open(pageAddress + "#token=" + ticket)
 	b.Shows("[name=sign-out]")
+	b.Shows("#stage", "site=oslo", "#41")
+	b.Shows("#rollout", "build-1: a build is running")
 	inspect(b, "", true)
+
+	f.change(f.addWaits)
+	b.Shows("#rollout", "desk-2: alice is logged in", "web-3: outside the night window")
+	b.Shows("#sites", "10.20.7.0/24", "48.2")
+	b.Shows("#repairs", "web-3", "outside the night window", "web-4", "web-6", "role=db")
+	inspect(b, "waits", true)
 
 	b.Click(compareKeys)
 	b.Shows("#approve")
@@ -69,7 +78,12 @@ func TestPageLooksRightEverywhere(t *testing.T) {
 	inspect(b, "machine", true)
 
 	long := strings.Repeat("W", 63)
+	const markup = "<img src=x onerror=alert(1)>"
+	hostile := markup + "\x1b[2J\x00\r\n\u202e" + strings.Repeat(long, 20)
 	f.change(func() {
+		drifted := f.machine("web-3")
+		drifted.Deferral, drifted.Repair.Why = hostile, hostile
+		f.machine("build-1").ConfigurationError = hostile
 		m := &f.fleet.Members[2]
 		m.Name, m.Version, m.ConfigurationError = "\u202e"+long, long, long+long
 		m.Labels[long], f.fleet.Waiting[0].Name = long, long
@@ -79,6 +93,9 @@ func TestPageLooksRightEverywhere(t *testing.T) {
 	b.Click("[name=remove]")
 	b.Shows("#confirm", "\ufffd"+long)
 	b.Waits("a command without the machine's name", "document.querySelector('#attention code').innerText === 'uptime'")
+	b.Shows("#rollout", markup, "\ufffd"+long)
+	b.Shows("#repairs", markup)
+	b.Counts("img", 0)
 	inspect(b, "long-names", false)
 	b.Press(kb.Escape)
 	b.Counts("dialog", 1)
@@ -86,7 +103,8 @@ func TestPageLooksRightEverywhere(t *testing.T) {
 	b.Counts("dialog", 0)
 
 	f.change(func() {
-		f.node.Conditions, f.fleet.Waiting, f.fleet.Members = nil, nil, newExampleFleet().fleet.Members
+		f.fleet = newExampleFleet().fleet
+		f.node.Conditions, f.fleet.Waiting = nil, nil
 		for i := range f.fleet.Members {
 			f.fleet.Members[i].Configuration, f.fleet.Members[i].Status = plan.UpToDate, api.Online
 		}
