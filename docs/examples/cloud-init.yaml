@@ -8,7 +8,14 @@ runcmd:
       # The image already has pace-node.
       PACE_JOIN=$invite pacectl join --no-wait
     else
-      curl -fsSL --retry 5 -o /var/cache/pace-node.deb URL
-      echo 'SHA256  /var/cache/pace-node.deb' | sha256sum --check
-      PACE_JOIN=$invite apt-get install -qy -o DPkg::Lock::Timeout=600 /var/cache/pace-node.deb
+      if command -v apt-get >/dev/null; then
+        package=/var/cache/pace-node.deb
+        install='apt-get install -qy -o DPkg::Lock::Timeout=600'
+      else
+        package=/var/cache/pace-node.rpm
+        install='dnf install -qy'
+      fi
+      curl -fsSL --retry 5 -o $package URL
+      echo "SHA256  $package" | sha256sum --check
+      PACE_JOIN=$invite $install $package
     fi
