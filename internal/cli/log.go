@@ -51,7 +51,7 @@ var logSentences = map[string]string{
 	"release":               "{name} {was} released",
 	"queue-pause":           "The rollout was paused",
 	"queue-resume":          "The rollout was resumed",
-	"queue-reprovision":     "{name} {was} told to apply its configuration again",
+	"queue-reprovision":     "{name} {was} told to apply the configuration again",
 }
 
 func (a *app) logCmd() *cobra.Command {
