@@ -71,13 +71,15 @@ function Stage({ stage, complete }) {
   const outside = allKeep
     ? `${count(stage.outside, 'machine keeps', 'machines keep')} push #${stage.kept}`
     : `${count(stage.outside, 'machine is', 'machines are')} outside the stage`;
+  const newest = store.fleet.rollout.history?.[0];
+  const extend = `pacectl rollout extend --all${newest ? ` --push=${newest.number}` : ''}`;
   return (
     <div id="stage" class="waits">
       <h4 class="small">Stage</h4>
       <p class="small muted">
         Only for <span class="name">{selectors}</span>. {outside}.{complete && ' To go on, run:'}
       </p>
-      {complete && <Command text="pacectl rollout extend --all" />}
+      {complete && <Command text={extend} />}
     </div>
   );
 }
