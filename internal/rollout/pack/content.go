@@ -30,6 +30,14 @@ var samplePath = limit.Pattern(
 // vaultSetting finds the settings of ansible.cfg that name password files. Its group is the value, without a comment.
 var vaultSetting = limit.Pattern(`(?mi)^[ \t]*vault_(?:password_file|identity_list)[ \t]*[=:]([^;\n]*)`)
 
+// vaultPasswordName matches the usual names of a password file, which people also give on Ansible's command line.
+var vaultPasswordName = limit.Pattern(
+	`(?i)(^|/)\.?(ansible[-_.])?vault[-_.]?(pass|passwd|password|pwd?)([-_]file)?(\.txt)?$`)
+
+var errVaultPassword = errors.New(
+	"its name or Ansible's settings say that it holds a vault's password, and every machine can read a bundle; " +
+		"move it elsewhere, or leave it out with --exclude, and send the password with pacectl secret set")
+
 // checkContent returns why a file must not be in a bundle, or nil.
 func (p *packer) checkContent(name string, content []byte) error {
 	if path.Base(name) == "ansible.cfg" {
@@ -49,30 +57,43 @@ func (p *packer) checkContent(name string, content []byte) error {
 // findVaultPasswords records the files that an ansible.cfg names as the vault's passwords.
 func (p *packer) findVaultPasswords(config string, content []byte) {
 	for _, setting := range vaultSetting().FindAllSubmatch(content, -1) {
-		for file := range strings.SplitSeq(string(setting[1]), ",") {
-			if _, afterID, hasID := strings.Cut(file, "@"); hasID {
-				file = afterID
-			}
-			file = strings.Trim(file, " \t\r\"'")
+		p.addVaultPasswords(filepath.Join(p.folder, path.Dir(config)), string(setting[1]))
+	}
+}
 
-			if home, err := os.UserHomeDir(); err == nil && strings.HasPrefix(file, "~/") {
-				file = filepath.Join(home, file[1:])
-			} else if !filepath.IsAbs(file) {
-				file = filepath.Join(p.folder, path.Dir(config), file)
-			}
-			if target, err := filepath.EvalSymlinks(file); err == nil {
-				name, _ := filepath.Rel(p.folder, target) // A name outside the folder matches no entry.
-				p.vaultPasswords = append(p.vaultPasswords, filepath.ToSlash(name))
-			}
+// addVaultPasswords records the files in a value of Ansible's settings: a list of FILE or ID@FILE, with commas.
+// It expands each path as Ansible does when it runs in dir.
+func (p *packer) addVaultPasswords(dir, value string) {
+	for file := range strings.SplitSeq(value, ",") {
+		if _, afterID, hasID := strings.Cut(file, "@"); hasID {
+			file = afterID
+		}
+		file = os.ExpandEnv(strings.Trim(file, " \t\r\"'"))
+		file = strings.ReplaceAll(file, "{{CWD}}", dir)
+
+		if home, err := os.UserHomeDir(); err == nil && strings.HasPrefix(file, "~/") {
+			file = filepath.Join(home, file[1:])
+		} else if !filepath.IsAbs(file) {
+			file = filepath.Join(dir, file)
+		}
+		if target, err := filepath.EvalSymlinks(file); err == nil {
+			name, _ := filepath.Rel(p.folder, target) // A name outside the folder matches no entry.
+			p.vaultPasswords = append(p.vaultPasswords, filepath.ToSlash(name))
 		}
 	}
 }
 
-// checkVaultPassword refuses a packed file that holds the vault's password. A program only fetches it, so it may stay.
-func (p *packer) checkVaultPassword(name string) {
-	if program, packed := p.startable[name]; packed && !program && slices.Contains(p.vaultPasswords, name) {
-		p.refuse(name, errors.New("ansible.cfg names it as the vault's password, and every machine can read a bundle; "+
-			"move it elsewhere, or leave it out with --exclude, and send the password with pacectl secret set"))
+// checkVaultPasswords refuses the files that hold a vault's password. A program only fetches one, so it may stay.
+func (p *packer) checkVaultPasswords() {
+	p.addVaultPasswords(p.folder, os.Getenv("ANSIBLE_VAULT_PASSWORD_FILE"))
+	p.addVaultPasswords(p.folder, os.Getenv("ANSIBLE_VAULT_IDENTITY_LIST"))
+
+	for _, entry := range p.entries {
+		program, isFile := p.startable[entry.Name]
+		hasUsualName := vaultPasswordName().MatchString(entry.Name) && !samplePath().MatchString(entry.Name)
+		if isFile && !program && (hasUsualName || slices.Contains(p.vaultPasswords, entry.Name)) {
+			p.refuse(entry.Name, errVaultPassword)
+		}
 	}
 }
 

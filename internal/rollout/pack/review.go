@@ -40,7 +40,7 @@ type review struct {
 	windowsText []string        // they have Windows line endings or a byte order mark for another reason
 	sampleKeys  []string        // they hold a private key, in a place where that is a sample
 
-	vaultPasswords []string // an ansible.cfg names them as password files; some may be outside the folder
+	vaultPasswords []string // Ansible's settings name them as password files; some may be outside the folder
 }
 
 // reviewFile returns why a file would not work on the machines, or nil.
@@ -88,10 +88,11 @@ func (p *packer) reviewEntries() {
 		p.note("every machine can read the sample private keys in %s", several(p.sampleKeys))
 	}
 
+	p.checkVaultPasswords()
+
 	byName := map[string]*tar.Header{".": {Typeflag: tar.TypeDir, Name: "."}}
 	for _, entry := range p.entries {
 		byName[entry.Name] = entry
-		p.checkVaultPassword(entry.Name)
 	}
 	for _, entry := range p.entries {
 		target := resolve(byName, entry.Name)
