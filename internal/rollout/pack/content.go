@@ -34,9 +34,8 @@ var vaultSetting = limit.Pattern(`(?mi)^[ \t]*vault_(?:password_file|identity_li
 var vaultPasswordName = limit.Pattern(
 	`(?i)(^|/)\.?(ansible[-_.])?vault[-_.]?(pass|passwd|password|pwd?)([-_]file)?(\.txt)?$`)
 
-var errVaultPassword = errors.New(
-	"its name or Ansible's settings say that it holds a vault's password, and every machine can read a bundle; " +
-		"move it elsewhere, or leave it out with --exclude, and send the password with pacectl secret set")
+var errVaultPassword = errors.New("it looks like an Ansible vault's password, and every machine can read a bundle; " +
+	"move it elsewhere, or leave it out with --exclude, and send the password with pacectl secret set")
 
 // checkContent returns why a file must not be in a bundle, or nil.
 func (p *packer) checkContent(name string, content []byte) error {
@@ -61,32 +60,45 @@ func (p *packer) findVaultPasswords(config string, content []byte) {
 	}
 }
 
-// addVaultPasswords records the files in a value of Ansible's settings: a list of FILE or ID@FILE, with commas.
-// It expands each path as Ansible does when it runs in dir.
+// addVaultPasswords records the files that a value of Ansible's settings may name, if Ansible runs in dir.
+// The value is one path, or a list of FILE or ID@FILE with commas.
 func (p *packer) addVaultPasswords(dir, value string) {
-	for file := range strings.SplitSeq(value, ",") {
-		if _, afterID, hasID := strings.Cut(file, "@"); hasID {
-			file = afterID
-		}
-		file = os.ExpandEnv(strings.Trim(file, " \t\r\"'"))
-		file = strings.ReplaceAll(file, "{{CWD}}", dir)
+	files := []string{value}
+	for item := range strings.SplitSeq(value, ",") {
+		_, afterID, _ := strings.Cut(item, "@")
+		files = append(files, item, afterID)
+	}
 
-		if home, err := os.UserHomeDir(); err == nil && strings.HasPrefix(file, "~/") {
-			file = filepath.Join(home, file[1:])
-		} else if !filepath.IsAbs(file) {
-			file = filepath.Join(dir, file)
-		}
-		if target, err := filepath.EvalSymlinks(file); err == nil {
+	for _, file := range files {
+		if target, err := filepath.EvalSymlinks(expandAnsiblePath(dir, file)); err == nil {
 			name, _ := filepath.Rel(p.folder, target) // A name outside the folder matches no entry.
 			p.vaultPasswords = append(p.vaultPasswords, filepath.ToSlash(name))
 		}
 	}
 }
 
-// checkVaultPasswords refuses the files that hold a vault's password. A program only fetches one, so it may stay.
+// expandAnsiblePath returns the absolute path that Ansible means by file, if it runs in dir.
+func expandAnsiblePath(dir, file string) string {
+	file = os.ExpandEnv(strings.Trim(file, " \t\r\"'"))
+	file = strings.ReplaceAll(file, "{{CWD}}", dir)
+
+	if home, err := os.UserHomeDir(); err == nil && strings.HasPrefix(file, "~/") {
+		return filepath.Join(home, file[1:])
+	}
+	if filepath.IsAbs(file) {
+		return file
+	}
+	return filepath.Join(dir, file)
+}
+
+// checkVaultPasswords refuses the files that hold a vault's password.
+// It accepts a program, because Ansible runs that to fetch the password from elsewhere.
 func (p *packer) checkVaultPasswords() {
-	p.addVaultPasswords(p.folder, os.Getenv("ANSIBLE_VAULT_PASSWORD_FILE"))
-	p.addVaultPasswords(p.folder, os.Getenv("ANSIBLE_VAULT_IDENTITY_LIST"))
+	workingDir, _ := os.Getwd() // Without it, only paths relative to the folder are found.
+	for _, variable := range []string{"ANSIBLE_VAULT_PASSWORD_FILE", "ANSIBLE_VAULT_IDENTITY_LIST"} {
+		p.addVaultPasswords(p.folder, os.Getenv(variable))
+		p.addVaultPasswords(workingDir, os.Getenv(variable))
+	}
 
 	for _, entry := range p.entries {
 		program, isFile := p.startable[entry.Name]
