@@ -88,7 +88,7 @@ export function Panel({ machine }) {
       .filter(Boolean).join(', ') || store.fleet.unconfigured,
     Reason: configuration !== 'failed' && machine.configuration_error,
     Deferred: machine.deferral,
-    Reboot: machine.reboot_deferred && 'It reboots by itself once that disturbs nobody.',
+    Reboot: machine.reboot_deferred && 'It reboots by itself once no person or program blocks that.',
     Stage: machine.outside_stage && 'The newest push is only for other machines.',
     Repair: machine.repair && describeRepair(machine.repair),
     'Assigned labels': assigned.join(', '),

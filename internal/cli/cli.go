@@ -171,8 +171,8 @@ func unknownCommand(cmd *cobra.Command, args []string) error {
 	if similar := cmd.SuggestionsFor(args[0]); len(similar) > 0 {
 		hint = "Did you mean " + strings.Join(similar, " or ") + "?"
 	}
-	// SuggestFor can only name a command, and a plain push is no preview.
-	if slices.Contains([]string{"preview", "diff", "plan"}, args[0]) {
+	// Cobra's SuggestFor cannot suggest a flag.
+	if !cmd.HasParent() && slices.Contains([]string{"preview", "diff", "plan"}, args[0]) {
 		hint = "To list what a push would change, run: pacectl push FOLDER --dry-run"
 	}
 	return usageError(hint, "unknown command %q", args[0])

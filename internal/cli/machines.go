@@ -29,7 +29,7 @@ func (a *app) machinesCmd() *cobra.Command {
 	format := cmd.Flags().String("format", "", "print the list for another `TOOL`: ansible or prometheus")
 	trustClaims := cmd.Flags().Bool("trust-claims", false, "with --format, also use the labels that machines claim")
 	metricsPort := cmd.Flags().String("metrics-port", config.DefaultAdminPort,
-		"with --format=prometheus, the `PORT` in the machines' --admin-listen, which is not detected")
+		"with --format=prometheus, the machines' metrics `PORT`, if you changed their --admin-listen")
 
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
 		if listFormats[*format] == nil && (*format != "" || *trustClaims) {

@@ -45,10 +45,11 @@ func testReadyExamples(t *testing.T, argv []string) {
 	want(nightWindow, "outside 01:00-05:00", "PACE_LABEL_role=lab", zoneAt(t, 5))
 	want(nightWindow, "", "PACE_LABEL_role=web", zoneAt(t, 5))
 
-	// The example sees every process, and this machine may have a real Runner.Worker. So it gets a name of its own.
+	// The example sees every process, and this machine may have a real Runner.Worker. So the job gets a random name.
 	name := "Job." + rand.Text()[:9]
 	runningJob := t.TempDir()
-	rename := exec.Command("sh", "-ec", `cp ready ready.ps1 "$0"; sed -i "s/Runner.Worker/$1/" "$0"/*`, runningJob, name)
+	const copyAndRename = `cp ready ready.ps1 "$0"; sed -i "s/Runner.Worker/$1/" "$0"/*`
+	rename := exec.Command("sh", "-ec", copyAndRename, runningJob, name)
 	rename.Dir = "../../docs/examples/running-job"
 	if output, err := rename.CombinedOutput(); err != nil {
 		t.Fatalf("%v: %s", err, output)

@@ -23,8 +23,8 @@ type OutputQuery struct {
 	Fleet   string   `json:"fleet"`   // attempts for other fleets are not shown
 	Attempt int64    `json:"attempt"` // 0 is the last one
 	From    Position `json:"from"`
-	// Tail asks only for the last 4 KiB that the latest attempt's scripts have printed, or the check that has failed
-	// since. The Chunk then has only Text.
+	// Tail asks only for the last 4 KiB that the latest attempt's scripts have printed.
+	// If only the periodic check fails, it asks for the output of that check. The Chunk then has only Text.
 	Tail bool `json:"tail,omitempty"`
 }
 
@@ -88,7 +88,7 @@ func (a *applier) output(_ context.Context, query OutputQuery) (Chunk, error) {
 }
 
 // outputTail returns the end of the output that explains a status.
-// If the attempt has not failed but the periodic check does, that is the output of the check.
+// If only the periodic check fails, it returns that check's output.
 func (a *applier) outputTail(status Status) string {
 	onlyCheckFails := status.Unhealthy != "" && (status.Phase == Applied || status.Phase == Deferred)
 	if !onlyCheckFails {

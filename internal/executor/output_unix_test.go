@@ -109,7 +109,7 @@ func TestLogHasEveryLineOfEveryScript(t *testing.T) {
 	})
 }
 
-func TestTailIsOfTheCheckWhileThatFails(t *testing.T) {
+func TestTailShowsTheFailingCheck(t *testing.T) {
 	m := newMachine(t, "")
 	drift := filepath.Join(t.TempDir(), "drift")
 	m.applies(m.key.Bundle(t, fleet, 1, files{
@@ -121,8 +121,8 @@ func TestTailIsOfTheCheckWhileThatFails(t *testing.T) {
 		_, err := m.Check(t.Context())
 		check(t, err)
 		chunk, err := m.Output(t.Context(), executor.OutputQuery{Fleet: fleet, Tail: true})
-		if err != nil || !strings.Contains(string(chunk.Text), want) {
-			t.Errorf("the tail lacks %q: %q, %v", want, chunk.Text, err)
+		if err != nil || !strings.Contains(string(chunk.Text), want) || len(chunk.Text) > 5<<10 {
+			t.Errorf("the tail is too long, or lacks %q: %q, %v", want, chunk.Text, err)
 		}
 	}
 

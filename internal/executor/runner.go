@@ -151,7 +151,7 @@ type Options struct {
 	// RunProcess runs the program of a Command. Nil starts a real process.
 	RunProcess func(context.Context, process.Command) (process.Result, error)
 
-	// ownCgroup means that no other program shares this process's cgroup, so a script started any daemon in it.
+	// ownCgroup means that no other program shares this process's cgroup. So every daemon there is a script's.
 	ownCgroup bool
 }
 
