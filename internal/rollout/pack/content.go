@@ -27,12 +27,15 @@ var (
 var samplePath = limit.Pattern(
 	`(^|/)ansible_collections/\w+/\w+/((docs|tests)/.*|plugins/.*\.(py|ya?ml)|.*\.(md|rst))$`)
 
-// vaultSetting finds the settings of ansible.cfg that name password files. Its group is the value, without a comment.
-var vaultSetting = limit.Pattern(`(?mi)^[ \t]*vault_(?:password_file|identity_list)[ \t]*[=:]([^;\n]*)`)
+// vaultSetting finds the settings of ansible.cfg that name password files. Its group is the value, with any
+// comments and indented continuation lines.
+var vaultSetting = limit.Pattern(
+	`(?mi)^[ \t]*vault_(?:password_file|identity_list)[ \t]*[=:](.*(?:\n[ \t]+[^=\n]*$)*)`)
 
 // vaultPasswordName matches the usual names of a password file, which people also give on Ansible's command line.
 var vaultPasswordName = limit.Pattern(
-	`(?i)(^|/)\.?(ansible[-_.])?vault[-_.]?(pass|passwd|password|pwd?)([-_]file)?(\.txt)?$`)
+	`(?i)(^|/)(\.?(ansible[-_.])?vault[-_.]?(pass|passwd|password|pwd?)|\.vault[-_.]?key)` +
+		`([-_.](file|prod|production|staging|dev))?(\.txt)?(~|\.bak|\.old|\.orig)?$`)
 
 var errVaultPassword = errors.New("it looks like an Ansible vault's password, and every machine can read a bundle; " +
 	"move it elsewhere, or leave it out with --exclude, and send the password with pacectl secret set")
@@ -40,7 +43,7 @@ var errVaultPassword = errors.New("it looks like an Ansible vault's password, an
 // checkContent returns why a file must not be in a bundle, or nil.
 func (p *packer) checkContent(name string, content []byte) error {
 	if path.Base(name) == "ansible.cfg" {
-		p.findVaultPasswords(name, content)
+		p.findVaultPasswords(filepath.Join(p.folder, path.Dir(name)), content)
 	}
 
 	switch hasKey := pemKey().Match(content) || ageKey().Match(content) || puttyKey.Match(content); {
@@ -53,10 +56,13 @@ func (p *packer) checkContent(name string, content []byte) error {
 	return nil
 }
 
-// findVaultPasswords records the files that an ansible.cfg names as the vault's passwords.
-func (p *packer) findVaultPasswords(config string, content []byte) {
-	for _, setting := range vaultSetting().FindAllSubmatch(content, -1) {
-		p.addVaultPasswords(filepath.Join(p.folder, path.Dir(config)), string(setting[1]))
+// findVaultPasswords records the files that an ansible.cfg in dir names as the vault's passwords.
+func (p *packer) findVaultPasswords(dir string, config []byte) {
+	for _, setting := range vaultSetting().FindAllSubmatch(config, -1) {
+		for line := range strings.SplitSeq(string(setting[1]), "\n") {
+			value, _, _ := strings.Cut(line, ";")
+			p.addVaultPasswords(dir, value)
+		}
 	}
 }
 
@@ -98,6 +104,12 @@ func (p *packer) checkVaultPasswords() {
 	for _, variable := range []string{"ANSIBLE_VAULT_PASSWORD_FILE", "ANSIBLE_VAULT_IDENTITY_LIST"} {
 		p.addVaultPasswords(p.folder, os.Getenv(variable))
 		p.addVaultPasswords(workingDir, os.Getenv(variable))
+	}
+	for _, name := range []string{"$ANSIBLE_CONFIG", "~/.ansible.cfg", "/etc/ansible/ansible.cfg"} {
+		file := expandAnsiblePath(workingDir, name)
+		if config, err := os.ReadFile(file); err == nil {
+			p.findVaultPasswords(filepath.Dir(file), config)
+		}
 	}
 
 	for _, entry := range p.entries {
