@@ -21,6 +21,9 @@ func TestBundleCrossesTheRouterOnce(t *testing.T) {
 	alder := near.Node("alder").Found()
 	alder.Run("trust", key+".pub")
 
+	// Behind the router, all machines ask from one address, in any order. By default, only four of them may wait.
+	alder.Retry("set", fmt.Sprint("enrollment.per-source=", machines))
+
 	var learners []*lab.Node
 	for i := range machines {
 		n := far.Node(fmt.Sprint("far", i), "--fleet-seed="+near.Addr, "--discovery=",
