@@ -239,6 +239,7 @@ func (s systemd) reload(ctx context.Context) error {
 func (s systemd) Restart(ctx context.Context, name string) error {
 	err := s.systemctl(ctx, "restart", unit(name))
 	if err != nil {
+		_, _ = s.run(ctx, "journalctl", "--sync") // The journal may not have stored the last line yet.
 		log, _ := s.run(ctx, "journalctl", "_SYSTEMD_UNIT="+unit(name), "--lines=3", "--output=cat", "--quiet")
 		if log != "" {
 			return errors.New(strings.ReplaceAll(log, "\n", " / "))

@@ -77,6 +77,9 @@ func TestErrors(t *testing.T) {
 
 	h.Run(install)
 	before := h.Node()
+
+	// If systemd restarted the failed service first, the second install would report "restarted".
+	h.Override("pace-node", "RestartSec=1h")
 	h.Try(install+" --listen=10.9.9.9:6674").Exits(1).Contains("did not start", "10.9.9.9:6674")
 	h.Run(install+" --listen=:6674").Changes("stored PACE_LISTEN in "+settings, "started pace-node")
 	h.Try("echo PACE_LISTEN=nonsense >>"+settings, install).Exits(78).Contains(settings + " line")
