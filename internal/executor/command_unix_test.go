@@ -181,9 +181,14 @@ func TestRootUnitStaysForACommand(t *testing.T) {
 	}()
 	t.Cleanup(func() { <-exited })
 
-	order := m.order(m.command("slow", "sleep 0.5", "echo finished >>"+m.trace))
+	// The command waits until its caller has the answer, and then runs for much longer than Serve stays idle.
+	answered := filepath.Join(t.TempDir(), "answered")
+	awaitAnswer := "until [ -e '" + answered + "' ]; do sleep 0.05; done"
+	order := m.order(m.command("slow", awaitAnswer, "sleep 0.5", "echo finished >>"+m.trace))
 	order.Wait = 0
 	m.obeys(order, birch, executor.CommandRunning)
+	check(t, os.WriteFile(answered, nil, 0o600))
+
 	for deadline := time.Now().Add(time.Minute); time.Now().Before(deadline); time.Sleep(50 * time.Millisecond) {
 		if trace, _ := os.ReadFile(m.trace); strings.Contains(string(trace), "finished") {
 			break
