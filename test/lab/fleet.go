@@ -186,7 +186,14 @@ func (n *Node) Join(leader *Node) *Node {
 	if !n.Running() {
 		n.Start()
 	}
-	leader.Retry("--enroll-approve=" + n.Asks(leader))
+
+	// If an election interrupts an approval, it may still take effect. Repeating it is then refused.
+	request := n.Asks(leader)
+	Until(n.t, leader.Name+" approves "+n.Name, func() (bool, any) {
+		_, err := leader.Try("--enroll-approve=" + request)
+		return err == nil || strings.HasPrefix(request, leader.Fleet().Member(n.Name).ID+"@"), err
+	})
+
 	leader.AwaitFleet("hears from "+n.Name, func(f Fleet) bool { return f.Member(n.Name).Arrived })
 	n.Follows(leader)
 	return n

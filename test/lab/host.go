@@ -251,6 +251,10 @@ func (l *LAN) Host() *Host {
 func (l *LAN) Connect(h *Host, name, prefix string) {
 	l.ports++
 	l.bridge.IP(fmt.Sprintf("link add p%d up master br0 type veth peer name %s netns %d", l.ports, name, h.Thread))
+
+	// Duplicate address detection would add the IPv6 link-local address seconds later, in the middle of a test.
+	// Chromium aborts its requests when an address changes.
+	h.Run("sysctl", "--ignore", "-w", "net.ipv6.conf."+name+".accept_dad=0")
 	h.IP("addr add "+prefix+" brd + dev "+name, "link set "+name+" up")
 
 	// The kernel activates links in the background. A beacon sent before that would be lost.

@@ -40,6 +40,7 @@ func approves(b *browser.Tab, n *lab.Node) {
 	b.Activate("[name=approve]")
 	b.Shows(rowOf(n.Status().ID), n.Name)
 	b.Counts("dialog", 0)
+	b.Counts("[data-busy=true]", 0) // A periodic refresh can show the machine before the approval has returned.
 }
 
 func TestPageManagesMachinesByKeyboard(t *testing.T) {

@@ -47,7 +47,8 @@ func New(t *testing.T, host *lab.Host) *Tab {
 		chromedp.Flag("host-resolver-rules", "MAP evil.example 127.0.0.1"),
 		chromedp.Flag("no-proxy-server", true),
 		chromedp.ModifyCmdFunc(func(cmd *exec.Cmd) {
-			enter := lab.Command("nsenter", "--net", "--target", strconv.Itoa(host.Thread), cmd.Path)
+			// Without nice, several browsers can starve the voters of processor time, and cause an election.
+			enter := lab.Command("nice", "nsenter", "--net", "--target", strconv.Itoa(host.Thread), cmd.Path)
 			cmd.Path, cmd.Args = enter.Path, append(enter.Args, cmd.Args[1:]...)
 		}))
 	allocator, exit := chromedp.NewExecAllocator(context.Background(), options...)
