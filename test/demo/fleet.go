@@ -7,6 +7,7 @@ import (
 	"net/http"
 	"slices"
 	"strings"
+	"time"
 
 	"pace-node/internal/api"
 	"pace-node/internal/provision/queue"
@@ -35,7 +36,8 @@ func (d *demo) discover() {
 
 	d.start("alder", "--provision-helper=./helper.sh")
 	// Fleets that are founded within one second are equally old, and any of them could win.
-	d.await("alder to be the oldest", func() bool { return d.node("alder").UptimeMS > 1000 })
+	founded := time.Now().Unix()
+	d.await("alder to be the oldest", func() bool { return time.Now().Unix() > founded })
 	for _, name := range joiners {
 		d.start(name)
 	}
