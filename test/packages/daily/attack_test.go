@@ -7,6 +7,7 @@ import (
 	"encoding/json"
 	"os"
 	"path/filepath"
+	"strings"
 	"time"
 
 	"golang.org/x/crypto/ssh"
@@ -93,8 +94,11 @@ func (l *lab) attackLabels() {
 	})
 	l.laptop.Until("grep . /root/attacked").Prints("db")
 
-	// Control, once root is idle again.
-	l.laptop.Until(`grep -q '"phase":"failed"' /var/lib/pace-node-bundle/state.json`)
+	// Control, once root is idle again. Until then, it refuses the method "check".
+	kit.Poll(l.t, "root to be idle", func() (string, bool) {
+		reply := l.callRoot(object{"method": "check"}, nil).Output
+		return reply, strings.Contains(reply, `"phase":"failed"`)
+	})
 	start("/root/control", []string{label(alice, serial, "host3", "role=lab")}, labSecret)
 	l.laptop.Until("grep . /root/control").Prints("lab for-the-lab")
 }

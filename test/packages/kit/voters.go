@@ -26,7 +26,8 @@ func BootFleet(t *testing.T, version string, voters, learners int) []*Host {
 	}
 	for _, h := range hosts[1:voters] {
 		node := h.Node()
-		first.Run(fmt.Sprintf("pace-node --cluster-admit=%s=10.79.0.%d:6680@%s", node.ID, h.Number, node.Key))
+		// While the fleet has exactly two voters, a stall of either interrupts the command. It is safe to repeat.
+		first.Until(fmt.Sprintf("pace-node --cluster-admit=%s=10.79.0.%d:6680@%s", node.ID, h.Number, node.Key))
 		h.Await("mode", "voter")
 	}
 	return hosts

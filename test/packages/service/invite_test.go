@@ -92,7 +92,8 @@ func TestCloudInit(t *testing.T) {
 			"ssh_genkeytypes: [ed25519]", "locale: false")
 		h.Write(seed+"meta-data", "instance-id: first")
 		h.Write(seed+"user-data", userData)
-		h.Run("chmod 600 "+seed+"user-data", "rm /etc/cloud/cloud-init.disabled", "systemctl --no-block reboot")
+		h.Run("chmod 600 "+seed+"user-data", "rm /etc/cloud/cloud-init.disabled")
+		h.Try("systemctl --no-block reboot") // The reboot may kill the shell.
 	}
 
 	for _, h := range []*kit.Host{plain, image} {
