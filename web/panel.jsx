@@ -82,7 +82,6 @@ export function Panel({ machine }) {
   const { id, configuration } = machine;
   const queue = store.runs;
   const [question, setQuestion] = useState('');
-  const assigned = Object.entries(machine.assigned_labels ?? {}).map((pair) => pair.join('='));
   const facts = {
     Configuration: [machine.bundle, configuration === 'failed' && machine.bundle ? 'outdated' : configuration]
       .filter(Boolean).join(', ') || store.fleet.unconfigured,
@@ -91,8 +90,7 @@ export function Panel({ machine }) {
     Reboot: machine.reboot_deferred && 'It reboots by itself once no person or program blocks that.',
     Stage: machine.outside_stage && 'The newest push is only for other machines.',
     Repair: machine.repair && describeRepair(machine.repair),
-    'Assigned labels': assigned.join(', '),
-    'Claimed labels': machine.labels.filter((label) => !assigned.includes(label)).join(', '),
+    Labels: machine.labels.join(', '),
     'Last seen': lastSeen(machine),
     Version: machine.version,
     Platform: platform(machine.platform),

@@ -2,7 +2,7 @@
 # A provisioning helper reads a machine's facts as JSON on stdin, and writes its configuration as JSON to stdout.
 # This one gives every machine a greeting, its id and the same two settings.
 input=$(cat)
-# Take the id only from the start. A machine can put "identity" into its labels, and so pose as another.
+# Take the id only from the start. A machine can put "identity" into its inventory, and so pose as another.
 id=$(printf '%s' "$input" | sed -n 's/^{"identity":"\([^"]*\)".*/\1/p')
 name=$(printf '%s' "$input" | sed -n 's/.*"name":"\([A-Za-z0-9._-]*\)".*/\1/p')
 cat <<JSON

@@ -163,7 +163,7 @@ type View struct {
 // LabelMismatch describes a machine that has accepted other labels than the fleet's copy shows.
 type LabelMismatch struct {
 	Keys     []string          `json:"keys"`              // of the labels that differ
-	Accepted map[string]string `json:"accepted"`          // the assigned labels that scripts see
+	Accepted map[string]string `json:"accepted"`          // the labels that scripts see
 	Refusal  string            `json:"refusal,omitempty"` // why the machine refused a signed change, if it did
 }
 
@@ -186,12 +186,10 @@ func (d *LabelMismatch) String() string {
 
 // MemberStatus is one member.
 type MemberStatus struct {
-	ID     string            `json:"id"`
-	Key    string            `json:"key"`
-	Name   string            `json:"name,omitempty"`
-	Labels map[string]string `json:"labels,omitempty"`
-	// set by an operator; the machine reports its other labels itself
-	Assigned     map[string]string `json:"assigned_labels,omitempty"`
+	ID           string            `json:"id"`
+	Key          string            `json:"key"`
+	Name         string            `json:"name,omitempty"`
+	Labels       map[string]string `json:"labels,omitempty"`
 	Role         fleet.Role        `json:"role"` // voter, learner, voter-pending, leaving
 	Platform     string            `json:"platform,omitempty"`
 	Version      string            `json:"version,omitempty"`
@@ -218,7 +216,7 @@ type MemberStatus struct {
 	Configuration plan.State `json:"configuration,omitempty"`
 	// ConfigurationError is the short cause of a failure, or why the machine is held or deferred.
 	ConfigurationError string `json:"configuration_error,omitempty"`
-	// LabelMismatch says how the labels that the machine's scripts see differ from its assigned labels.
+	// LabelMismatch says how the labels that the machine's scripts see differ from the fleet's copy.
 	LabelMismatch *LabelMismatch `json:"label_mismatch,omitempty"`
 	// RebootDeferred is set if the machine "needs reboot", and will reboot by itself once that disturbs nobody.
 	RebootDeferred bool `json:"reboot_deferred,omitempty"`

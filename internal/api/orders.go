@@ -159,7 +159,7 @@ type Progress struct {
 	RebootDue bool               `json:"reboot_due,omitempty"` // it is deferred after apply, and waits to reboot
 	Serial    int64              `json:"serial,omitempty"`     // of the bundle that the machine has
 	Unhealthy string             `json:"unhealthy,omitempty"`  // why check fails
-	Labels    executor.Labels    `json:"labels,omitzero"`      // the assigned labels that its scripts see
+	Labels    executor.Labels    `json:"labels,omitzero"`      // the labels that its scripts see
 
 	// The last lines of the scripts that caused Error and Unhealthy. They are only for administrators.
 	ErrorLine     string `json:"error_line,omitempty"`

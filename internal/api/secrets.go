@@ -33,7 +33,7 @@ type SecretList struct {
 // SecretStatus describes a secret without its value.
 type SecretStatus struct {
 	Name      string   `json:"name"`
-	To        []string `json:"to"`        // machine ids, assigned labels or "all"
+	To        []string `json:"to"`        // machine ids, labels or "all"
 	Serial    int64    `json:"serial"`    // about when it was signed, in Unix seconds
 	Signer    string   `json:"signer"`    // the key's fingerprint
 	Machines  int      `json:"machines"`  // how many it selects

@@ -1,7 +1,7 @@
 package cli
 
-// This file lists the machines for other tools. A machine chooses its name, its address and its claimed labels, and
-// Ansible evaluates templates and ranges in all of them. So only plain words get into a list.
+// This file lists the machines for other tools. A machine chooses its name and its address, a voter can forge labels,
+// and Ansible evaluates templates and ranges in all of them. So only plain words get into a list.
 
 import (
 	"encoding/json"
@@ -12,7 +12,6 @@ import (
 	"slices"
 	"strings"
 
-	"pace-node/internal/api"
 	fleetstate "pace-node/internal/fleet"
 )
 
@@ -34,28 +33,23 @@ var (
 // listedMachine is a machine as other tools may see it.
 type listedMachine struct {
 	id      string
-	name    string  // a plain word that no other machine has
-	address string  // an IP address or a plain host name
-	metrics string  // the address and port of its metrics
-	labels  []label // assigned labels come last, so that they win if two keys become the same identifier
+	name    string // a plain word that no other machine has
+	address string // an IP address or a plain host name
+	metrics string // the address and port of its metrics
+	labels  []label
 }
 
 type label struct{ key, value string }
 
-// printList prints the members in one of listFormats. Claimed labels count only with trustClaims.
-func (a *app) printList(f *fleet, members []member, format, metricsPort string, trustClaims bool) error {
+// printList prints the members in one of listFormats.
+func (a *app) printList(f *fleet, members []member, format, metricsPort string) error {
 	if f.leaderless() {
 		a.note("there is no contact with the leader, so this list may be out of date")
-	}
-	claiming := filter(members, func(m member) bool { return len(claimedLabels(m)) > 0 })
-	if len(claiming) > 0 && !trustClaims {
-		a.note("the list has only assigned labels; to include those that %s, add --trust-claims",
-			api.Plural(len(claiming), "machine claims", "machines claim"))
 	}
 
 	var taken map[string]bool
 	if format == "ansible" {
-		taken = ansibleNames(f.Members, trustClaims)
+		taken = ansibleNames(f.Members)
 	}
 
 	var machines []listedMachine
@@ -73,7 +67,7 @@ func (a *app) printList(f *fleet, members []member, format, metricsPort string, 
 			a.note("%s is listed as %s, because its name is not a plain word, or is taken", f.name(m), name)
 		}
 		machines = append(machines, listedMachine{id: m.ID, name: name, address: address,
-			metrics: net.JoinHostPort(address, metricsPort), labels: listedLabels(m, trustClaims)})
+			metrics: net.JoinHostPort(address, metricsPort), labels: listedLabels(m)})
 	}
 
 	encoded, err := json.MarshalIndent(listFormats[format](machines), "", "  ")
@@ -92,12 +86,8 @@ func plainAddress(endpoint string) (address string, ok bool) {
 	return address, plainWord.MatchString(address)
 }
 
-func listedLabels(m member, trustClaims bool) (labels []label) {
-	words := fleetstate.LabelWords(m.Assigned)
-	if trustClaims {
-		words = append(claimedLabels(m), words...)
-	}
-	for _, word := range words {
+func listedLabels(m member) (labels []label) {
+	for _, word := range fleetstate.LabelWords(m.Labels) {
 		key, value, _ := strings.Cut(word, "=")
 		labels = append(labels, label{key: key, value: value})
 	}
@@ -121,13 +111,13 @@ func ansibleGroups(labels []label) (groups []string) {
 }
 
 // ansibleNames returns the names that no host may have, in lower case. A play for "db" would also match a host "db".
-func ansibleNames(wholeFleet []member, trustClaims bool) map[string]bool {
+func ansibleNames(wholeFleet []member) map[string]bool {
 	names := map[string]bool{}
 	for _, name := range reservedNames {
 		names[name] = true
 	}
 	for _, m := range wholeFleet {
-		for _, group := range ansibleGroups(listedLabels(m, trustClaims)) {
+		for _, group := range ansibleGroups(listedLabels(m)) {
 			names[strings.ToLower(group)] = true
 		}
 	}

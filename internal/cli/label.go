@@ -16,11 +16,10 @@ import (
 
 // labelOptions are the flags of label.
 type labelOptions struct {
-	all         bool
-	trustClaims bool
-	noWait      bool
-	yes         bool
-	keyFile     string
+	all     bool
+	noWait  bool
+	yes     bool
+	keyFile string
 }
 
 const labelHint = "For example: pacectl label birch role=db"
@@ -32,7 +31,6 @@ func (a *app) labelCmd() *cobra.Command {
 		Short: "Assign labels to machines, or remove them",
 		Long: "Assign labels to machines, and configure those machines again. KEY- removes a label. Others stay.\n" +
 			"Labels choose what a bundle does, so the change is signed, unless the fleet has no signing key.\n" +
-			"An assigned label wins over one that the machine claims with its own --label.\n" +
 			"Only the first argument can select by label. Every later KEY=VALUE is assigned.\n" +
 			"If that overwrites a label on a machine that you did not name, the command asks first.",
 		Example: "  pacectl label birch cedar role=db\n  pacectl label role=db backup=daily\n" +
@@ -45,7 +43,6 @@ func (a *app) labelCmd() *cobra.Command {
 
 	flags := cmd.Flags()
 	flags.BoolVar(&options.all, "all", false, "select every machine")
-	flags.BoolVar(&options.trustClaims, "trust-claims", false, "also select machines that only claim LABEL=VALUE")
 	flags.BoolVar(&options.yes, "yes", false, "overwrite labels without asking")
 	flags.BoolVar(&options.noWait, "no-wait", false, "return before the machines are configured")
 	addKeyFlag(flags, &options.keyFile)
@@ -115,16 +112,6 @@ func (a *app) label(args []string, options labelOptions) error {
 		return err
 	}
 
-	// A machine can claim any label with its own --label option. Labels that an operator assigns grant secrets,
-	// so a claim alone must not earn one.
-	if !options.all && !options.trustClaims && len(change.Assign) > 0 {
-		if claimants := claiming(members, selectors[0]); len(claimants) > 0 {
-			return refusal("only-claimed", "If you trust these machines, name them, or add --trust-claims.",
-				"nothing was changed, because %s is claimed and not assigned on %s",
-				selectors[0], list(each(claimants, f.name)))
-		}
-	}
-
 	// In other commands, every KEY=VALUE selects. So the operator may not expect these changes.
 	if lines := f.overwrittenLabels(members, change.Assign); len(lines) > 0 && !onlyNames(selectors) {
 		lines = append(lines, "Only the first argument selects by label. Every later KEY=VALUE is assigned.")
@@ -133,9 +120,7 @@ func (a *app) label(args []string, options labelOptions) error {
 		}
 	}
 
-	// Removing a label gives a machine nothing, so its claims count.
 	typed := signed.LabelChange{LabelEdit: change, Selector: selectors}
-	typed.TrustClaims = options.trustClaims || len(change.Assign) == 0
 	if options.all {
 		typed.Selector = []string{selector.AllWord}
 	}
@@ -187,7 +172,7 @@ func (a *app) sendLabels(requests []api.LabelRequest, members []member) (map[str
 	return results, revision, nil
 }
 
-// labelMismatch says which assigned labels the scripts of m see, if those differ from the fleet's copy. It may be "".
+// labelMismatch says which labels the scripts of m see, if those differ from the fleet's copy. It may be "".
 func labelMismatch(m member) string {
 	if m.LabelMismatch == nil {
 		return ""
@@ -205,24 +190,4 @@ func (f *fleet) overwrittenLabels(members []member, assign map[string]string) (l
 		}
 	}
 	return lines
-}
-
-// claiming returns the members that claim a label, given as KEY=VALUE, without an operator having assigned it.
-func claiming(members []member, label string) []member {
-	return filter(members, func(m member) bool { return slices.Contains(claimedLabels(m), label) })
-}
-
-// claimedLabels returns the labels of m that no operator has assigned.
-func claimedLabels(m member) []string {
-	assigned := fleetstate.LabelWords(m.Assigned)
-	return filter(labels(m), func(label string) bool { return !slices.Contains(assigned, label) })
-}
-
-// assignedMark follows an assigned label in a table.
-const assignedMark = "*"
-
-// markedLabels returns the labels of m, the assigned ones first.
-func markedLabels(m member) []string {
-	assigned := each(fleetstate.LabelWords(m.Assigned), func(label string) string { return label + assignedMark })
-	return append(assigned, claimedLabels(m)...)
 }

@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"fmt"
 	"math"
-	"slices"
 	"strconv"
 	"strings"
 
@@ -12,7 +11,6 @@ import (
 
 	"pace-node/internal/api"
 	"pace-node/internal/config"
-	fleetstate "pace-node/internal/fleet"
 	"pace-node/internal/rollout/plan"
 )
 
@@ -27,12 +25,11 @@ func (a *app) machinesCmd() *cobra.Command {
 	}
 	explainSelector(cmd)
 	format := cmd.Flags().String("format", "", "print the list for another `TOOL`: ansible or prometheus")
-	trustClaims := cmd.Flags().Bool("trust-claims", false, "with --format, also use the labels that machines claim")
 	metricsPort := cmd.Flags().String("metrics-port", config.DefaultAdminPort,
 		"with --format=prometheus, the machines' metrics `PORT`, if you changed their --admin-listen")
 
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
-		if listFormats[*format] == nil && (*format != "" || *trustClaims) {
+		if listFormats[*format] == nil && *format != "" {
 			return usageError("Use --format=ansible or --format=prometheus.", "unknown format %q", *format)
 		}
 		if cmd.Flags().Changed("metrics-port") && *format != "prometheus" {
@@ -56,7 +53,7 @@ func (a *app) machinesCmd() *cobra.Command {
 		}
 
 		if *format != "" {
-			return a.printList(f, members, *format, *metricsPort, *trustClaims)
+			return a.printList(f, members, *format, *metricsPort)
 		}
 		return a.print(&api.MemberList{View: f.View, Members: members}, func(t *text) {
 			f.warnIfStale(t)
@@ -86,12 +83,9 @@ func presence(status api.Presence) styled {
 func (f *fleet) table(t *text, members []member) {
 	rows := each(members, func(m member) []styled {
 		return []styled{bold(f.name(m)), plain(f.role(m)), presence(m.Status), configuration(m.Configuration),
-			dim(lastSeen(m)), plain(m.Version), plain(strings.Join(markedLabels(m), " "))}
+			dim(lastSeen(m)), plain(m.Version), plain(strings.Join(labels(m), " "))}
 	})
 	t.table(rows, 1, "NAME", "ROLE", "STATUS", "CONFIGURATION", "LAST SEEN", "VERSION", "LABELS")
-	if slices.ContainsFunc(members, func(m member) bool { return len(m.Assigned) > 0 }) {
-		t.line("%s", dim(assignedMark+" assigned by an operator; machines claim their other labels themselves"))
-	}
 }
 
 func (a *app) showCmd() *cobra.Command {
@@ -159,9 +153,8 @@ func (a *app) printMachine(t *text, f *fleet, details *api.MemberShow) {
 func (f *fleet) printFacts(t *text, m member) {
 	facts := [][]styled{
 		{dim("Role"), plain(f.role(m))},
-		{dim("Assigned labels"), plain(strings.Join(fleetstate.LabelWords(m.Assigned), " "))},
+		{dim("Labels"), plain(strings.Join(labels(m), " "))},
 		{yellow("But scripts see"), plain(labelMismatch(m))},
-		{dim("Claimed labels"), plain(strings.Join(claimedLabels(m), " "))},
 		{dim("Configuration"), configuration(m.Configuration)},
 		{dim("Now"), plain(m.Activity)},
 		{dim("Repair"), plain(describeRepair(m))},

@@ -326,7 +326,7 @@ func (a *app) remindOfSecrets(removed []member) {
 	var names []string
 	for _, secret := range all.Secrets {
 		stored := fleetstate.Secret{To: secret.To}
-		held := func(m member) bool { return !isLearner(m) || stored.Selects(m.ID, m.Assigned) }
+		held := func(m member) bool { return !isLearner(m) || stored.Selects(m.ID, m.Labels) }
 		if slices.ContainsFunc(removed, held) {
 			names = append(names, secret.Name)
 		}

@@ -48,7 +48,7 @@ func (a *app) setSecretCmd() *cobra.Command {
 		Use:   "set NAME",
 		Short: "Sign a value from standard input, and deliver it",
 		Long: "Sign a value from standard input, and deliver it. apply finds it in $PACE_PROVISIONED/secrets/NAME.\n" +
-			"--to takes assigned labels, whole machine ids or all, because a machine can claim anything else.\n" +
+			"--to takes labels, whole machine ids or all, because a machine can claim anything else.\n" +
 			"With all, every machine that joins later gets the secret too.\n" +
 			"Ids add up. Labels narrow each other down, and two values of one label mean either.\n" +
 			"Without --to, an existing secret keeps its machines.",
@@ -160,7 +160,7 @@ func (a *app) removeSecret(name string) error {
 	}
 
 	old := findSecret(known, name)
-	hadIt := func(m member) bool { return old.Selects(m.ID, m.Assigned) }
+	hadIt := func(m member) bool { return old.Selects(m.ID, m.Labels) }
 	f, err := a.awaitMachines(done.Revision, hadIt)
 	if err != nil {
 		return err
@@ -215,7 +215,7 @@ func (f *fleet) checkRecipient(word string) error {
 		_, err := parseLabels([]string{word})
 		return err
 	case kind == selector.State || word == "":
-		return usageError(secretHint, "only assigned labels, machine ids and all can select a secret, not %q", word)
+		return usageError(secretHint, "only labels, machine ids and all can select a secret, not %q", word)
 	}
 
 	m, err := f.find(word)
@@ -231,8 +231,8 @@ func (f *fleet) checkRecipient(word string) error {
 
 // reportDelivery waits for the machines that gain or lose a secret, and says which have it.
 func (a *app) reportDelivery(old, secret fleetstate.Secret, revision uint64) error {
-	selected := func(m member) bool { return secret.Selects(m.ID, m.Assigned) }
-	affected := func(m member) bool { return selected(m) || old.Selects(m.ID, m.Assigned) }
+	selected := func(m member) bool { return secret.Selects(m.ID, m.Labels) }
+	affected := func(m member) bool { return selected(m) || old.Selects(m.ID, m.Labels) }
 	f, err := a.awaitMachines(revision, affected)
 	if err != nil {
 		return err
@@ -242,10 +242,6 @@ func (a *app) reportDelivery(old, secret fleetstate.Secret, revision uint64) err
 	if members := filter(f.Members, selected); len(members) > 0 {
 		path := "$PACE_PROVISIONED/secrets/" + secret.Name
 		lines = []string{"Delivered to " + describeReach(members) + ". apply finds it in " + path}
-	}
-	claimants := filter(f.Members, func(m member) bool { return !selected(m) && secret.Selects(m.ID, m.Labels) })
-	if len(claimants) > 0 {
-		lines = append(lines, "Left out, because the label is claimed and not assigned: "+list(each(claimants, f.name)))
 	}
 	return a.printSecretChange(f, filter(f.Members, affected), revision, lines...)
 }

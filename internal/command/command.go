@@ -48,7 +48,7 @@ type Config struct {
 	Node    Node
 	Runner  *executor.Runner
 	Signers *signers.Service
-	Machine func() executor.Request // returns this machine's Name, Labels, Provisioned and Secrets
+	Machine func() executor.Request // returns this machine's Name, Provisioned and Secrets
 	Dir     string                  // where folders are kept; created on first use
 	Bundles *store.Shared           // has chunks that a folder may share
 	Logger  *slog.Logger

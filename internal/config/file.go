@@ -72,21 +72,15 @@ func readMapping(data []byte) ([]*yaml.Node, error) {
 // fileValues converts a YAML value to the texts that the option's flag would take.
 func (o *option) fileValues(node *yaml.Node) (values []string, err error) {
 	items := []*yaml.Node{node}
-	isLabelMap := node.Kind == yaml.MappingNode && o.name == "label"
-	isList := node.Kind == yaml.SequenceNode && o.list
-	if isLabelMap || isList {
+	if node.Kind == yaml.SequenceNode && o.list {
 		items = node.Content
 	}
 
-	for i, item := range items {
-		switch err := checkPlain(item); {
-		case err != nil:
+	for _, item := range items {
+		if err := checkPlain(item); err != nil {
 			return nil, err
-		case !isLabelMap:
-			values = append(values, o.splitCommas(item.Value)...)
-		case i%2 == 1: // only this form allows a comma in a label's value
-			values = append(values, items[i-1].Value+"="+item.Value)
 		}
+		values = append(values, o.splitCommas(item.Value)...)
 	}
 	return values, nil
 }

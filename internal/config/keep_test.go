@@ -11,18 +11,19 @@ import (
 func TestKeep(t *testing.T) {
 	c := mustParse(t, sources{
 		args: []string{"--install-service", "--json", "--state-dir=rel", "--fleet-seed=a", "--fleet-seed=[::1]:9",
-			"--label=site=main hall", "--discovery=",
+			"--provision-deny=*.evil", "--discovery=",
 			"--discovery-loopback", "--firewall-allow=10.0.0.0/8", "--provision-default=d.json",
 			"--service-name=Pace2", "--listen=:7000", "--join=secret"},
 		env: map[string]string{"PACE_LISTEN_RAFT": ":7001"}, stored: map[string]string{"PACE_NAME": "n"},
 	})
 	got, err := c.ServiceSettings(func(path string) (string, error) { return "/cwd/" + path, nil })
 	want := []ServiceSetting{
-		{"PACE_STATE_DIR", []string{"/cwd/rel"}, false}, {"PACE_LABEL", []string{"site=main hall"}, true},
+		{"PACE_STATE_DIR", []string{"/cwd/rel"}, false},
 		{"PACE_LISTEN", []string{":7000"}, false},
 		{"PACE_FLEET_SEED", []string{"a", "[::1]:9"}, true},
 		{"PACE_DISCOVERY", []string{""}, false}, {"PACE_DISCOVERY_LOOPBACK", []string{"true"}, false},
 		{"PACE_PROVISION_DEFAULT", []string{"/cwd/d.json"}, false},
+		{"PACE_PROVISION_DENY", []string{"*.evil"}, true},
 		{"PACE_SERVICE_NAME", []string{"Pace2"}, false}, {"PACE_FIREWALL_ALLOW", []string{"10.0.0.0/8"}, true},
 	}
 	if d := cmp.Diff(want, got); err != nil || d != "" {
@@ -91,30 +92,15 @@ func TestPublicSurfaces(t *testing.T) {
 }
 
 func TestKeptTextReadsBackTheSame(t *testing.T) {
-	for _, labels := range []string{"a=b", "a=b,c=d", "a=b c=d", "a=b c,d=", "a=b\u00a0c"} {
-		c := mustParse(t, sources{args: []string{"--label=" + labels}})
+	for _, patterns := range []string{"a", "a,b", "a\u00a0b"} {
+		c := mustParse(t, sources{args: []string{"--provision-deny=" + patterns}})
 		kept, err := c.ServiceSettings(nil)
 		if err != nil {
 			t.Fatal(err)
 		}
 		again := mustParse(t, sources{stored: map[string]string{kept[0].Key: kept[0].Text()}})
-		if d := cmp.Diff(c.Labels, again.Labels); d != "" {
-			t.Errorf("%q:\n%s", labels, d)
-		}
-	}
-}
-
-func TestInstallKeepsOtherLabels(t *testing.T) {
-	stored := func() (map[string]Stored, error) {
-		return map[string]Stored{"PACE_LABEL": {Value: "role=web"}, "PACE_LISTEN": {Value: "nonsense"}}, nil
-	}
-	for flag, want := range map[string]string{"room=b12": "role=web room=b12", "role=db": "role=db", "role=": ""} {
-		c := mustParse(t, sources{args: []string{"--install-service", "--listen=:7000", "--label=" + flag}})
-		if err := c.MergeLabels(stored, nil); err != nil {
-			t.Fatal(err)
-		}
-		if kept, err := c.ServiceSettings(nil); err != nil || kept[0].Key != "PACE_LABEL" || kept[0].Text() != want {
-			t.Errorf("--label=%s stores %v, %v; want %q", flag, kept, err, want)
+		if d := cmp.Diff(c.Provision.Deny, again.Provision.Deny); d != "" {
+			t.Errorf("%q:\n%s", patterns, d)
 		}
 	}
 }

@@ -9,9 +9,8 @@ import (
 
 // Config is the validated configuration of a node or a command.
 type Config struct {
-	StateDir string            // "" = the platform's default
-	Name     string            // "" = the host name
-	Labels   map[string]string // never nil
+	StateDir string // "" = the platform's default
+	Name     string // "" = the host name
 
 	Listen, ListenRaft string // [host]:port; port 0 = any free port
 	Advertise          string // host[:port]; "" = detect the address
@@ -66,7 +65,6 @@ type ProvisionConfig struct {
 // declare returns all options and one-shot flags, bound to a new Config that holds the defaults.
 func declare() (*Config, *options) {
 	c := &Config{
-		Labels:  map[string]string{},
 		Origins: map[string]Origin{},
 		Flags:   map[string][]string{},
 
@@ -98,7 +96,6 @@ func (o *options) declareNode(c *Config) {
 	o.add("state-dir=DIR", text(&c.StateDir, checkPath), "where to keep identity and state", isPath)
 	o.add("config=FILE", text(&c.File, checkPath), "read options from a YAML file", isPath, notInFile)
 	o.add("name=NAME", text(&c.Name, checkName), "machine name (default: the host name)")
-	o.add("label=KEY=VALUE", labels(c.Labels), "labels for selecting machines")
 	o.add("log-level=LEVEL", choice(&c.LogLevel, "debug", "info", "warn", "error"), "debug, info, warn or error")
 	o.add("log-format=FORMAT", choice(&c.LogFormat, "text", "json"), "text or json")
 

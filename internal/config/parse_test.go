@@ -178,7 +178,7 @@ func TestJSONIsKnownInFailure(t *testing.T) {
 
 func TestListsTakeCommasInEverySource(t *testing.T) {
 	items := map[string][2]string{
-		"label": {"rack=7", "site=north"}, "fleet-seed": {"a", "[::1]:9"}, "provision-deny": {"*.evil", "NAME"},
+		"fleet-seed": {"a", "[::1]:9"}, "provision-deny": {"*.evil", "NAME"},
 		"discovery-interface": {"eth*", "!docker0"}, "firewall-allow": {"10.0.0.0/8", "fd00::1"},
 	}
 	_, o := declare()
@@ -206,8 +206,8 @@ func TestListsTakeCommasInEverySource(t *testing.T) {
 }
 
 func TestFileForms(t *testing.T) {
-	c := mustParse(t, sources{file: "label: {site: 'a,b', rack: 3}\ndiscovery: ''\nprovision_pki: yes\nfleet_seed: []"})
-	if c.Labels["site"] != "a,b" || c.Labels["rack"] != "3" || c.Discovery != "" || !c.Provision.PKI {
+	c := mustParse(t, sources{file: "discovery: ''\nprovision_pki: yes\nfleet_seed: []"})
+	if c.Discovery != "" || !c.Provision.PKI {
 		t.Errorf("%+v", c)
 	}
 	for _, empty := range []string{"\n", "# nothing\n", "---\n", "null\n", "\ufeff"} {

@@ -27,7 +27,6 @@ func TestValidAndInvalidValues(t *testing.T) {
 		"state-dir": {{"/x y", `C:\x`, "a,b"}, {"", "a\nb", `C:\x"`, long(4097)}},
 		"config":    {nil, {"/not/there"}},
 		"name":      {{long(64), "Büro"}, {"", long(65), " a", "a\x1b[2J", "\xff"}},
-		"label":     {{"a=", "a=b=c", "a=b c"}, {"", "a", "=b", "a b=c", "a=b,c", "a=1,a=2", "a=" + long(257)}},
 		"listen": {{":0", "10.1.0.2:1", "[::1]:1", "localhost:1", "0.0.0.0:65535", "[fe80::1%eth0]:1"},
 			{"", "6674", ":65536", ":-1", ":x", "::1:6674", "node1:6674", "[1.2.3.4]:5", ":6680"}},
 		"listen-raft":  {{":6681"}, {"6680", "127.0.0.1:6674"}},
@@ -119,7 +118,7 @@ func TestFileErrorsNameLineAndKey(t *testing.T) {
 	for _, line := range []string{
 		"fleet_sed: x", "fleet-seed: x", "provision_interval: 5s", "fleet_seed: [a, 'http://b']", "name: twice",
 		"discovery:", "advertise: [a, b]", "advertise: {a: b}", "fleet_seed: [[b]]", "advertise: *x", "config: /x",
-		"scheduler: x", "reset_identity: true", "label: [a=1, a=2]", "listen: overridden by the flag",
+		"scheduler: x", "reset_identity: true", "listen: overridden by the flag",
 	} {
 		key, _, _ := strings.Cut(line, ":")
 		wantRefused(t, sources{args: []string{"--listen=:1"}, file: "name: &x a\n" + line}, fileName+" line 2", key)
@@ -141,8 +140,8 @@ func TestStoredErrorsNameLineAndKey(t *testing.T) {
 }
 
 func FuzzParse(f *testing.F) {
-	f.Add("--listen\n:1\n--fleet-seed=x", "name: a\nfleet_seed: [b]\nlabel: {c: d}\n")
-	f.Add("--check-arguments\nPACE_LABEL=a", "")
+	f.Add("--listen\n:1\n--fleet-seed=x", "name: a\nfleet_seed: [b]\nlisten: {c: d}\n")
+	f.Add("--check-arguments\nPACE_NAME=a", "")
 	f.Add("--json", "!!null [a]")
 	f.Fuzz(func(t *testing.T, args, file string) {
 		_, _, err := sources{args: strings.Split(args, "\n"), file: file}.parse()

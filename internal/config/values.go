@@ -99,19 +99,3 @@ func list(field *[]string, parse func(string) (string, error)) value {
 		return err
 	}}
 }
-
-// labels has limits because all labels must fit into one wire.Announce.
-func labels(field map[string]string) value {
-	return value{list: true, set: func(s string) error {
-		key, val, found := strings.Cut(s, "=")
-		if !found || !wire.ValidID(key) || len(val) > 256 {
-			return errors.New("expected KEY=VALUE,... with keys of " + idForm + " and values of up to 256 bytes")
-		}
-		if _, twice := field[key]; twice {
-			return fmt.Errorf("label %s is given twice", key)
-		}
-
-		field[key] = val
-		return expect(len(field) <= 32, "at most 32 labels")
-	}}
-}

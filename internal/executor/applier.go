@@ -45,7 +45,7 @@ type unpacked struct {
 	Signer   string   `json:"signer"` // Header.Key, which JSON leaves out
 	Attempt  int64    `json:"attempt"`
 	Machine  string   `json:"machine"` // id
-	Env      []string `json:"env"`     // without the assigned labels
+	Env      []string `json:"env"`     // without the labels
 	HasCheck bool     `json:"has_check"`
 	Inputs   string   `json:"inputs,omitempty"` // see inputsOf
 

@@ -142,7 +142,8 @@ func TestHostileServiceAccount(t *testing.T) {
 	evil := filepath.Join(bundletest.Folder(t, files{"evil": m.script("evil")}), "evil")
 	careless := m.bundle(2, "careless", `eval "echo $PACE_NAME $PACE_UPGRADE"`, `sh "./$PACE_LABEL_role" || :`)
 	for _, value := range []string{"$(sh " + evil + ")", "x\nsh " + evil, strings.Repeat("../", 20) + evil, "undo"} {
-		m.request.Name, m.request.Upgrade, m.request.Labels = value, value, map[string]string{"role": value}
+		m.request.Name, m.request.Upgrade = value, value
+		check(t, m.home.ExpectLabels(fleet, map[string]string{"role": value}))
 		m.applies(careless)
 	}
 	m.ran("good careless careless careless careless undo-careless")

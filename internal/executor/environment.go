@@ -4,9 +4,7 @@ import (
 	"fmt"
 	"maps"
 	"path/filepath"
-	"runtime"
 	"slices"
-	"strings"
 
 	"pace-node/internal/limit"
 	"pace-node/internal/signed"
@@ -22,7 +20,7 @@ var (
 	validVersion  = limit.Pattern(`^(\d:)?[0-9A-Za-z]([\w.+~-]{0,62}[0-9A-Za-z])?$`)
 )
 
-// environment returns the variables for a script of b. The script sees the newest assigned labels, even if b is an
+// environment returns the variables for a script of b. The script sees the newest labels, even if b is an
 // earlier attempt. So environment also deletes those of b's secrets that were only meant for the earlier labels.
 func (a *applier) environment(b *unpacked) ([]string, error) {
 	record, err := a.home.readLabels()
@@ -39,45 +37,25 @@ func (a *applier) environment(b *unpacked) ([]string, error) {
 
 // scriptVariables adds root's own variables to the unsigned ones. serial is the bundle's, or 0 if there is none.
 // dir is the folder that contains provisionedDir.
-func scriptVariables(unsigned []string, assigned map[string]string, serial int64, dir string) []string {
+func scriptVariables(unsigned []string, labels map[string]string, serial int64, dir string) []string {
 	bundle := ""
 	if serial != 0 {
 		bundle = signed.Version(serial)
 	}
-	return append(withAssigned(unsigned, assigned),
-		"PACE_BUNDLE="+bundle, "PACE_PROVISIONED="+filepath.Join(dir, provisionedDir))
+
+	env := slices.Clone(unsigned)
+	for _, key := range slices.Sorted(maps.Keys(labels)) {
+		env = append(env, variable(labelPrefix+key, labels[key]))
+	}
+	return append(env, "PACE_BUNDLE="+bundle, "PACE_PROVISIONED="+filepath.Join(dir, provisionedDir))
 }
 
 // unsignedVariables returns the variables that the service and the leader choose.
 func (r Request) unsignedVariables() []string {
-	env := []string{variable("PACE_NAME", r.Name), variable("PACE_UPGRADE", validVersion().FindString(r.Upgrade))}
-	for key, value := range r.Labels {
-		env = append(env, variable(labelPrefix+key, value))
-	}
-	slices.Sort(env)
-	return env
+	return []string{variable("PACE_NAME", r.Name), variable("PACE_UPGRADE", validVersion().FindString(r.Upgrade))}
 }
 
 // variable returns NAME=VALUE. The value becomes a plain word: never a path, an option, or shell or template syntax.
 func variable(name, value string) string {
 	return unsafeInName().ReplaceAllString(name, "_") + "=" + unsafeInValue().ReplaceAllString(value, "_")
-}
-
-// withAssigned returns env with the assigned labels. They replace each claimed label that has the same variable.
-func withAssigned(env []string, assigned map[string]string) []string {
-	nameOf := func(entry string) string {
-		name, _, _ := strings.Cut(entry, "=")
-		if runtime.GOOS == "windows" {
-			return strings.ToUpper(name)
-		}
-		return name
-	}
-
-	env = slices.Clone(env)
-	for _, key := range slices.Sorted(maps.Keys(assigned)) {
-		label := variable(labelPrefix+key, assigned[key])
-		env = slices.DeleteFunc(env, func(entry string) bool { return nameOf(entry) == nameOf(label) })
-		env = append(env, label)
-	}
-	return env
 }

@@ -12,7 +12,7 @@ import (
 	"pace-node/internal/statedir"
 )
 
-// Scripts choose what to do by this machine's labels. So root keeps its own record of the assigned ones.
+// Scripts choose what to do by this machine's labels. So root keeps its own record of them.
 // Only an invite and signed changes add to it. Only the machine's administrator can clear it.
 
 // labelsFile, in Home.Dir, holds a labelRecord.
@@ -76,7 +76,7 @@ func (h Home) ExpectLabels(fleet string, invited map[string]string) error {
 	return h.writeJSON(labelsFile, r)
 }
 
-// ClearLabels removes the assigned labels, after the administrator has taken this machine out of its fleet.
+// ClearLabels removes the labels, after the administrator has taken this machine out of its fleet.
 // The serials stay, so that old changes cannot be replayed if it joins again.
 // If the caller may not access root's record, it does nothing.
 func (h Home) ClearLabels() error {
@@ -121,9 +121,7 @@ func (a *applier) acceptLabels(request Request) (result Labels, err error) {
 		return Labels{}, err
 	}
 
-	self := signed.LabeledMachine{
-		Fleet: request.Fleet, ID: request.Machine, Name: request.Name, Claimed: request.Labels,
-	}
+	self := signed.LabeledMachine{Fleet: request.Fleet, ID: request.Machine, Name: request.Name}
 	changed := false
 	for _, document := range request.LabelChanges {
 		change, refusal := signed.ReadLabelChange(document)
@@ -132,7 +130,7 @@ func (a *applier) acceptLabels(request Request) (result Labels, err error) {
 			return Labels{}, err
 		}
 		if len(news) > 0 {
-			self.Assigned = record.assigned()
+			self.Labels = record.assigned()
 			refusal = change.Authorize(keys, self)
 		}
 

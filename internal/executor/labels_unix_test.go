@@ -65,7 +65,6 @@ func TestNobodyForgesStripsOrReplaysALabel(t *testing.T) {
 		otherKind, err := signed.SignDocument(signed.SecretNamespace, change(30, "db1", "role=lab"), m.key.Signer)
 		check(t, err)
 
-		m.request.Labels = map[string]string{"role": "lab", "room": "b12"}
 		status := m.sees("db",
 			old, removal, m.signs(20, "db1", "role=lab"), // replayed, withheld until now, and with a used serial
 			next[:strings.Index(next, "\n")+1], strings.Replace(old, `"serial":10`, `"serial":30`, 1),
@@ -79,21 +78,10 @@ func TestNobodyForgesStripsOrReplaysALabel(t *testing.T) {
 		m.sees("db") // stripped
 
 		// Controls: each kind of selector works where it is true.
-		byClaim := change(33, "room=b12", "role=c")
-		byClaim.TrustClaims = true
 		m.sees("b", m.signs(31, "role=db", "role=a"), m.signs(32, "role=a", "role=b"))
-		m.sees("c", m.key.Labels(t, byClaim))
 		m.sees("d", m.signs(34, "failed", "role=d"))
-		m.sees("lab", m.signs(35, "all", "role-")) // The machine's own label counts again.
+		m.sees("none", m.signs(35, "all", "role-"))
 	})
-}
-
-func TestClaimCannotShadowAnAssignedLabel(t *testing.T) {
-	m := newMachine(t, "")
-	m.request.Labels = map[string]string{"data_center": "zurich"}
-	check(t, m.home.ExpectLabels(fleet, map[string]string{"data-center": "oslo"}))
-	m.applies(m.bundle(1, "$PACE_LABEL_data_center"))
-	m.ran("oslo")
 }
 
 func TestRemovedSignerChangesNoLabel(t *testing.T) {
@@ -152,7 +140,6 @@ func TestNoScriptSeesAnotherRolesSecret(t *testing.T) {
 	withLabels(t, func(t *testing.T, m labeled) {
 		forDB := m.key.Secret(t, fleet, "password", 1, "for-db", "role=db")
 		forWeb := m.key.Secret(t, fleet, "password", 2, "for-web", "role=web")
-		m.request.Labels = map[string]string{"role": "db"}
 		for _, secret := range []string{forDB, strings.Replace(forDB, "role=db", "all", 1),
 			m.key.Secret(t, fleet, "password", 1, "x", "db1"), m.key.Secret(t, fleet, "password", 1, "x")} {
 			m.request.Secrets = []string{secret}

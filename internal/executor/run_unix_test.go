@@ -20,7 +20,7 @@ func TestApplySeesItsMachine(t *testing.T) {
 	t.Setenv("PACE_JOIN", "secret")
 	bothWays(t, func(t *testing.T, m *machine) {
 		m.request.Name, m.request.Upgrade = "birch", "1:1.4.0~rc1+b2"
-		m.request.Labels = map[string]string{"role": "web", "data-center": "Köln 2"}
+		check(t, m.home.ExpectLabels(fleet, map[string]string{"role": "web", "data-center": "Köln 2"}))
 		m.request.Provisioned = bundletest.Folder(t, files{"files/motd": "hello "})
 		script := m.script("apply", "echo $PACE_NAME $PACE_LABEL_role $PACE_LABEL_data_center $PACE_UPGRADE $PACE_JOIN",
 			`cat "$PACE_PROVISIONED/files/motd" www/index.html >&2`)

@@ -79,18 +79,17 @@ type Status struct {
 	UnhealthyLine string `json:"unhealthy_line,omitempty"`
 }
 
-// Request describes this machine to a bundle. In Name and Labels, scripts see "_" in place of
+// Request describes this machine to a bundle. In Name and in labels, scripts see "_" in place of
 // any character except letters, digits and _.,:@+~-, and in place of a leading -.~@+.
 type Request struct {
-	Fleet       string            `json:"fleet"`   // id of this machine's fleet
-	Machine     string            `json:"machine"` // id of this machine
-	Name        string            `json:"name"`    // $PACE_NAME
-	Labels      map[string]string `json:"labels"`  // those that the machine claims, for $PACE_LABEL_name
-	Provisioned string            `json:"-"`       // a folder that may be missing; $PACE_PROVISIONED is a copy of it
-	Upgrade     string            `json:"upgrade"` // $PACE_UPGRADE, which is empty unless this is a version
+	Fleet       string `json:"fleet"`   // id of this machine's fleet
+	Machine     string `json:"machine"` // id of this machine
+	Name        string `json:"name"`    // $PACE_NAME
+	Provisioned string `json:"-"`       // a folder that may be missing; $PACE_PROVISIONED is a copy of it
+	Upgrade     string `json:"upgrade"` // $PACE_UPGRADE, which is empty unless this is a version
 	// Secrets are signed files. Once they are verified, their values appear in $PACE_PROVISIONED/secrets.
 	Secrets []string `json:"secrets,omitempty"`
-	// LabelChanges are signed documents, oldest first. Once they are verified, their labels outrank Labels.
+	// LabelChanges are signed documents, oldest first. Once they are verified, they set $PACE_LABEL_name.
 	LabelChanges []string `json:"label_changes,omitempty"`
 	// GrantID is the leader's id for this attempt, and is optional. If the last attempt had the same id, Start does
 	// nothing and Finish returns its result. Otherwise a bundle that restarts the node would run again and again.

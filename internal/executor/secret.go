@@ -117,7 +117,7 @@ func termsOf(secrets []string) map[string]secretTerms {
 	return terms
 }
 
-// selects reports whether a secret's selector matches this machine. What a machine only claims never counts.
+// selects reports whether a secret's selector matches this machine.
 func selects(to []string, id string, assigned map[string]string) bool {
 	return selector.Matches(to, selector.Machine{ID: id, Labels: assigned})
 }

@@ -136,7 +136,6 @@ type Command struct {
 	Key       identity.PublicKey `json:"key,omitzero"`
 	Name      string             `json:"name,omitempty"`
 	Labels    map[string]string  `json:"labels,omitempty"`
-	Assigned  map[string]string  `json:"assigned,omitempty"`
 	Unassign  []string           `json:"unassign,omitempty"`
 	Platform  string             `json:"platform,omitempty"`
 	Version   string             `json:"version,omitempty"`

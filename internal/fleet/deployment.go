@@ -66,7 +66,7 @@ type Deployment struct {
 	// Its latest attempt.
 	Attempt   uint64 // the revision that granted it
 	Tried     Bundle
-	Group     string // the machine's group at the grant; a script may change its labels later
+	Group     string // the machine's group at the grant; its labels may change later
 	Canary    bool   // no machine of its group had succeeded with the change yet
 	Repeat    bool   // Tried had already succeeded on this machine; see Maintenance
 	Late      bool   // granted after the rollout had finished, or to a canary after the other groups had gone ahead
@@ -323,7 +323,7 @@ func (ch *change) forgetBundle(m *Member) {
 	ch.audit("bundle-lost", m.ID, "")
 
 	// It may also have lost its secrets and the helper's files. apply reads them, so they are delivered again first.
-	if len(ch.SecretsFor(m.ID, m.Assigned)) > 0 || m.Provision.ConfigDigest != "" {
+	if len(ch.SecretsFor(m.ID, m.Labels)) > 0 || m.Provision.ConfigDigest != "" {
 		m.Deployment.Secrets = ch.Revision()
 	}
 }

@@ -24,7 +24,7 @@ func (m *Member) sharedFields() []field {
 		{fieldID, &m.ID},
 		{fieldKey, &m.Key},
 		{fieldName, &m.Name},
-		{4, &m.Claimed},
+		{4, &m.Labels},
 		{5, (*string)(&m.Role)},
 		{6, &m.Platform},
 		{7, &m.Version},
@@ -34,10 +34,9 @@ func (m *Member) sharedFields() []field {
 		{11, &m.ApprovedAt},
 		{12, &m.ApprovedBy},
 		{13, &m.Auto},
-		{14, &m.Assigned},
-		{15, &m.Relabeled},
-		{16, &m.Voluntary},
-		{17, &m.Details},
+		{14, &m.Relabeled},
+		{15, &m.Voluntary},
+		{16, &m.Details},
 	}
 }
 

@@ -116,7 +116,7 @@ func applyInvite(ch *change, c *Command) *refusal {
 	ch.dropEndedApprovals()
 	ch.establish()
 	ch.audit("invite", "", invite.ID())
-	return cmp.Or(ch.checkNotMerging(), checkAssigned(invite.Labels))
+	return cmp.Or(ch.checkNotMerging(), checkLabels(invite.Labels))
 }
 
 func applyRevokeInvite(ch *change, c *Command) *refusal {

@@ -12,7 +12,7 @@ import (
 func Create(fleetID string, created uint64, m Member) Command {
 	return Command{
 		Kind: KindCreate, FleetID: fleetID, Created: created, At: m.ApprovedAt, By: m.ApprovedBy,
-		ID: m.ID, Key: m.Key, Name: m.Name, Labels: m.Labels,
+		ID: m.ID, Key: m.Key, Name: m.Name,
 		Platform: m.Platform, Version: m.Version, Format: m.Format, Endpoints: m.Endpoints,
 	}
 }
@@ -35,7 +35,7 @@ func applyCreate(ch *change, c *Command) *refusal {
 
 func (c *Command) newMember(role Role) Member {
 	return Member{
-		ID: c.ID, Key: c.Key, Name: c.Name, Claimed: c.Labels, Assigned: c.Assigned, Role: role,
+		ID: c.ID, Key: c.Key, Name: c.Name, Labels: c.Labels, Role: role,
 		Platform: c.Platform, Version: c.Version, Format: c.Format, Endpoints: c.Endpoints,
 		ApprovedAt: c.At, ApprovedBy: c.By, Auto: c.Auto,
 	}

@@ -148,7 +148,7 @@ func (v *View) obsoleteChanges(id string) (obsolete []*LabelChange) {
 	earlier := 0
 	for _, change := range slices.Backward(v.LabelChanges(id)) {
 		isPresent := slices.ContainsFunc(change.Writes, func(key string) bool {
-			_, assigned := m.Assigned[key]
+			_, assigned := m.Labels[key]
 			return assigned && !rewritten[key]
 		})
 		matters := slices.ContainsFunc(change.Writes, func(key string) bool { return !unread[key] })

@@ -8,14 +8,6 @@ import (
 	"pace-node/internal/identity"
 )
 
-// A machine claims labels, and an operator assigns them. Only an assigned label proves anything.
-
-// Limits of the labels that are assigned to one member, or by one invite.
-const (
-	maxAssigned      = 16
-	maxAssignedBytes = 512
-)
-
 // Inputs says when an operator last changed what a machine is configured from. Each field is a revision, or 0.
 type Inputs struct {
 	Labels  uint64 `json:"labels,omitempty"`
@@ -33,18 +25,6 @@ func (m *Member) Inputs() Inputs { return Inputs{Labels: m.Relabeled, Secrets: m
 // AwaitsSecrets reports whether a change to m's secrets has not reached it yet. Only voters know.
 func (m *Member) AwaitsSecrets() bool { return m.Deployment.Secrets > m.Provision.Inputs.Secrets }
 
-// MergeLabels returns the labels that count for a machine. The result is read-only.
-func MergeLabels(claimed, assigned map[string]string) map[string]string {
-	if len(assigned) == 0 {
-		return claimed
-	}
-
-	merged := map[string]string{}
-	maps.Copy(merged, claimed)
-	maps.Copy(merged, assigned)
-	return merged
-}
-
 // MaxLabeled is how many machines one command can label.
 const MaxLabeled = 256
 
@@ -58,11 +38,11 @@ type LabelEdit struct {
 // Keys returns the keys of the labels that e assigns or removes.
 func (e LabelEdit) Keys() []string { return append(sortedKeys(e.Assign), e.Remove...) }
 
-// Label changes the fleet's copy of the assigned labels. signed is nil in a fleet without a signing key.
+// Label changes the fleet's copy of the labels. signed is nil in a fleet without a signing key.
 // The machines in again apply their bundle again, even if the fleet's copy of their labels stays the same.
 func Label(edit LabelEdit, signed *LabelChange, again []string, by string, at int64) Command {
 	c := Command{
-		Kind: KindLabel, Machines: edit.Machines, Assigned: edit.Assign, Unassign: edit.Remove,
+		Kind: KindLabel, Machines: edit.Machines, Labels: edit.Assign, Unassign: edit.Remove,
 		LabelChange: signed, Again: again, By: by, At: at,
 	}
 	if signed != nil {
@@ -88,7 +68,7 @@ func applyLabel(ch *change, c *Command) *refusal {
 		} else if slices.Contains(c.Again, id) {
 			ch.applyAgain(&m, false)
 		}
-		if r := checkAssigned(m.Assigned); r != nil {
+		if r := checkLabels(m.Labels); r != nil {
 			return r
 		}
 		ch.put(m)
@@ -103,18 +83,18 @@ func applyLabel(ch *change, c *Command) *refusal {
 
 // relabel gives m the labels of a command, and reports whether that has changed any.
 func (ch *change) relabel(m *Member, c *Command) bool {
-	assigned := map[string]string{}
-	maps.Copy(assigned, m.Assigned)
-	maps.Copy(assigned, c.Assigned)
+	labels := map[string]string{}
+	maps.Copy(labels, m.Labels)
+	maps.Copy(labels, c.Labels)
 	for _, key := range c.Unassign {
-		delete(assigned, key)
+		delete(labels, key)
 	}
-	if maps.Equal(assigned, m.Assigned) {
+	if maps.Equal(labels, m.Labels) {
 		return false
 	}
 
-	secrets := ch.SecretsFor(m.ID, m.Assigned)
-	m.Assigned = assigned
+	secrets := ch.SecretsFor(m.ID, m.Labels)
+	m.Labels = labels
 	m.Relabeled = ch.Revision()
 	ch.noteSecrets(m, secrets)
 	ch.applyAgain(m, false)
@@ -124,7 +104,7 @@ func (ch *change) relabel(m *Member, c *Command) bool {
 
 // describeLabeling returns the audit log's text for a command that labels machines.
 func describeLabeling(c *Command) string {
-	words := LabelWords(c.Assigned)
+	words := LabelWords(c.Labels)
 	for _, key := range c.Unassign {
 		words = append(words, key+"-")
 	}
@@ -159,8 +139,4 @@ func (v *View) InviteLabels(id string, key identity.PublicKey, now int64) map[st
 		return nil
 	}
 	return v.data.Invites[v.inviteIndex(approval.Invite)].Labels
-}
-
-func checkAssigned(labels map[string]string) *refusal {
-	return checkLabels(labels, maxAssigned, maxAssignedBytes)
 }

@@ -15,7 +15,7 @@ import (
 const (
 	MaxMembers     = 10240
 	MaxOutcomes    = 20 // per member
-	maxLabels      = 32 // per member
+	maxLabels      = 16 // per member or invite
 	maxRevoked     = 50000
 	maxPreApproved = 4000
 	maxAudit       = 1000
@@ -34,7 +34,7 @@ const (
 	MaxOutcomeError = 120
 
 	maxLabelKey   = 63
-	maxLabelBytes = 1024 // all keys and values of one member
+	maxLabelBytes = 512 // all keys and values of one member or invite
 	maxDigest     = 64
 	maxWord       = 32 // the name of a stage, result or action
 	maxDetail     = 256
@@ -70,8 +70,7 @@ func (m *Member) check() *refusal {
 		checkText("distribution", m.Distribution, maxWord),
 		checkText("version", m.Version, MaxVersion),
 		checkText("approving key", m.ApprovedBy, maxDigest),
-		checkLabels(m.Claimed, maxLabels, maxLabelBytes),
-		checkAssigned(m.Assigned),
+		checkLabels(m.Labels),
 		checkEndpoints(m.Endpoints),
 	)
 }
@@ -101,9 +100,9 @@ func checkText(what, text string, limit int) *refusal {
 	return nil
 }
 
-func checkLabels(labels map[string]string, maxCount, maxBytes int) *refusal {
-	if len(labels) > maxCount {
-		return refuse("Remove some labels.", "there are %d labels, but the limit is %d", len(labels), maxCount)
+func checkLabels(labels map[string]string) *refusal {
+	if len(labels) > maxLabels {
+		return refuse("Remove some labels.", "there are %d labels, but the limit is %d", len(labels), maxLabels)
 	}
 
 	total := 0
@@ -118,8 +117,8 @@ func checkLabels(labels map[string]string, maxCount, maxBytes int) *refusal {
 		total += len(key) + len(labels[key])
 	}
 
-	if total > maxBytes {
-		return refuse("Shorten the labels.", "the labels have %d bytes, but the limit is %d", total, maxBytes)
+	if total > maxLabelBytes {
+		return refuse("Shorten the labels.", "the labels have %d bytes, but the limit is %d", total, maxLabelBytes)
 	}
 	return nil
 }

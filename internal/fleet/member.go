@@ -30,10 +30,8 @@ type Member struct {
 	ID         string
 	Key        identity.PublicKey
 	Name       string
-	Labels     map[string]string // Claimed, overridden by Assigned; computed, and not stored
-	Claimed    map[string]string // labels that the machine reports about itself; they prove nothing
-	Assigned   map[string]string // labels that an operator has assigned
-	Relabeled  uint64            // the revision at which an operator last changed Assigned
+	Labels     map[string]string // assigned by an operator
+	Relabeled  uint64            // the revision at which an operator last changed Labels
 	Role       Role
 	Platform   string // GOOS/GOARCH
 	Version    string
@@ -74,7 +72,6 @@ type record struct {
 }
 
 func newRecord(m Member) *record {
-	m.Labels = MergeLabels(m.Claimed, m.Assigned)
 	r := encodedRecord(&m, m.encodeShared(), "")
 	r.decoded.Store(&m)
 	return r
@@ -97,7 +94,6 @@ func (r *record) member() *Member {
 	m := new(Member)
 	m.Unknown.Shared, _ = decodeFields(r.shared, m.sharedFields())
 	m.Unknown.Private, _ = decodeFields(r.private, m.privateFields())
-	m.Labels = MergeLabels(m.Claimed, m.Assigned)
 
 	r.decoded.Store(m)
 	return m

@@ -11,7 +11,7 @@ import (
 // Announce records a member's description of itself.
 func Announce(id string, a wire.Announce) Command {
 	return Command{
-		Kind: KindAnnounce, ID: id, Name: a.Name, Labels: a.Labels,
+		Kind: KindAnnounce, ID: id, Name: a.Name,
 		Platform: a.Platform, Version: a.Version, Format: a.Format, Endpoints: a.Endpoints, Details: a.Details,
 		Distribution: fit(a.System.Distribution, maxWord),
 	}
@@ -25,7 +25,6 @@ func applyAnnounce(_ *change, c *Command, m *Member) *refusal {
 
 	m.Details = details
 	m.Name = c.Name
-	m.Claimed = c.Labels
 	m.Awaited = false
 	m.Platform = c.Platform
 	m.Distribution = c.Distribution

@@ -38,7 +38,6 @@ type Policy struct {
 }
 
 // AllowsCanary reports whether m may be the first machine to try the bundle.
-// Labels that a machine gave itself count as well as those that an operator assigned.
 func (p *Policy) AllowsCanary(m *Member) bool {
 	return p.Canary == "" || selector.Matches([]string{p.Canary}, selector.Machine{ID: m.ID, Labels: m.Labels})
 }

@@ -27,7 +27,7 @@ const (
 // Secret says which machines get a signed value. The value itself stays out of the state. Only voters hold secrets.
 type Secret struct {
 	Name string `json:"name"`
-	// To is a selector with only machine ids, assigned labels and "all". See package selector.
+	// To is a selector with only machine ids, labels and "all". See package selector.
 	To []string `json:"to,omitempty"`
 	// Recipients is To as an operator has typed and signed it. It may be empty. See signed.Recipients.
 	Recipients string `json:"recipients,omitempty"`
@@ -43,9 +43,9 @@ type Secret struct {
 // secrets that its fleet knows. So a recovery that loses an entry deletes nothing.
 func (s *Secret) Removed() bool { return s.Digest == "" }
 
-// Selects reports whether a machine gets the secret. What a machine claims about itself never counts.
-func (s *Secret) Selects(id string, assigned map[string]string) bool {
-	return selector.Matches(s.To, selector.Machine{ID: id, Labels: assigned})
+// Selects reports whether a machine gets the secret.
+func (s *Secret) Selects(id string, labels map[string]string) bool {
+	return selector.Matches(s.To, selector.Machine{ID: id, Labels: labels})
 }
 
 var (
@@ -87,9 +87,9 @@ func (s *Secret) check() *refusal {
 			r = cmp.Or(r, checkID(word))
 		case selector.Label:
 			key, value, _ := strings.Cut(word, "=")
-			r = cmp.Or(r, checkAssigned(map[string]string{key: value}))
+			r = cmp.Or(r, checkLabels(map[string]string{key: value}))
 		case selector.State:
-			r = cmp.Or(r, refuse("Use assigned labels, machine ids or all.", "a state cannot select a secret"))
+			r = cmp.Or(r, refuse("Use labels, machine ids or all.", "a state cannot select a secret"))
 		case selector.All:
 		}
 	}
@@ -118,10 +118,10 @@ func (v *View) secretIndex(name string) (int, bool) {
 	})
 }
 
-// SecretsFor returns the names of the secrets that a machine with this id and these assigned labels gets.
-func (v *View) SecretsFor(id string, assigned map[string]string) (names []string) {
+// SecretsFor returns the names of the secrets that a machine with this id and these labels gets.
+func (v *View) SecretsFor(id string, labels map[string]string) (names []string) {
 	for _, secret := range v.data.Secrets {
-		if secret.Selects(id, assigned) {
+		if secret.Selects(id, labels) {
 			names = append(names, secret.Name)
 		}
 	}
@@ -132,7 +132,7 @@ func (v *View) SecretsFor(id string, assigned map[string]string) (names []string
 func (v *View) SecretsDiffer(m *Member, held map[string]int64) bool {
 	return slices.ContainsFunc(v.data.Secrets, func(secret Secret) bool {
 		serial, holds := held[secret.Name]
-		if secret.Selects(m.ID, m.Assigned) {
+		if secret.Selects(m.ID, m.Labels) {
 			return serial < secret.Serial
 		}
 		return holds
@@ -212,7 +212,7 @@ func (ch *change) putSecret(old, secret Secret, now bool) {
 		ch.data.Secrets = slices.Insert(ch.data.Secrets, at, secret)
 	}
 
-	affected := func(m *Member) bool { return old.Selects(m.ID, m.Assigned) || secret.Selects(m.ID, m.Assigned) }
+	affected := func(m *Member) bool { return old.Selects(m.ID, m.Labels) || secret.Selects(m.ID, m.Labels) }
 	ch.forgetMaintenanceFailures(affected)
 	for m := range ch.Members() {
 		if affected(&m) {
@@ -226,7 +226,7 @@ func (ch *change) putSecret(old, secret Secret, now bool) {
 // noteSecrets records that m needs a delivery, unless it gets exactly the secrets that it got before.
 // Learners hold no secrets, so they change nothing.
 func (ch *change) noteSecrets(m *Member, before []string) {
-	if !slices.Equal(before, ch.SecretsFor(m.ID, m.Assigned)) {
+	if !slices.Equal(before, ch.SecretsFor(m.ID, m.Labels)) {
 		m.Deployment.Secrets = ch.Revision()
 	}
 }

@@ -5,7 +5,6 @@ import (
 	"strings"
 	"testing"
 
-	"pace-node/internal/wire"
 )
 
 func setSecret(name string, serial int64, to ...string) Command {
@@ -39,7 +38,7 @@ func TestOnlyAffectedMachinesAwaitSecrets(t *testing.T) {
 	}
 	db := map[string]string{"role": "db"}
 
-	must(t, s, Announce(id(2), wire.Announce{Labels: db}), setSecret("a", 1, "role=db"))
+	must(t, s, setSecret("a", 1, "role=db"))
 	equal(t, awaiting(), nil)
 	must(t, s, label(db, id(1)), label(labels(1, 1), id(2)))
 	equal(t, awaiting(), []string{id(1)})

@@ -61,11 +61,9 @@ func laterField(size int) string { return encodeText(2000, text(size-4)) }
 func largestMember() Member {
 	word, digest, endpoint := text(maxWord), text(maxDigest), text(253)+":65535"
 	outcomes := slices.Repeat([]Outcome{{-1, word, word, text(MaxOutcomeError)}}, MaxOutcomes)
-	claimed := labels(maxLabels, maxLabelBytes/maxLabels-2)
-	assigned := labels(maxAssigned, maxAssignedBytes/maxAssigned-2)
 	return Member{
 		text(wire.MaxID), key(1), text(MaxName),
-		MergeLabels(claimed, assigned), claimed, assigned, math.MaxUint64, RoleVoterPending,
+		labels(maxLabels, maxLabelBytes/maxLabels-2), math.MaxUint64, RoleVoterPending,
 		text(MaxPlatform), text(MaxVersion), math.MaxInt, endpoints(endpoint, endpoint), -1, digest, true, true,
 		Details{Unknown: laterField(maxDetailsBytes)},
 		Provision{
@@ -101,7 +99,7 @@ func TestLargestSnapshotFits(t *testing.T) {
 	shared := everythingElse + maxRevoked*size(revocation{key(1), math.MaxUint64})
 	voter := shared + MaxMembers*len(encodeMember(m)) +
 		maxPreApproved*size(PreApproval{name, key(1), true, escaped(MaxEndpoint), name, math.MinInt64, name}) +
-		MaxInvites*(2*maxAssignedBytes+size(m.Assigned)) +
+		MaxInvites*(2*maxLabelBytes+size(m.Labels)) +
 		MaxSecrets*size(Secret{name, selector, text(maxRecipients), -1, name, name, 1 << 63}) + maxLabelChangeBytes +
 		maxAudit*size(AuditEntry{
 			math.MaxUint64, math.MinInt64, name, name, name, name, escaped(maxDetail), line,

@@ -17,7 +17,6 @@ import (
 const maxStages = 16
 
 // Stage is a selector with only machine ids and labels, or with only "all". See package selector.
-// Labels that a machine gave itself count as well as those that an operator assigned.
 type Stage []string
 
 // IsAll reports whether the stage selects all machines.

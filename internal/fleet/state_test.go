@@ -298,11 +298,12 @@ func TestInvalidDescriptionsAreRefused(t *testing.T) {
 	s, long := newFleet(t), strings.Repeat("ü", 200)
 	for _, a := range []wire.Announce{
 		{Name: long}, {Name: "a\x1b[2J"}, {Platform: long}, {Version: long}, {Format: -1},
-		{Labels: labels(maxLabels+1, 1)}, {Labels: labels(4, 300)},
-		{Labels: map[string]string{"a b": "1"}}, {Labels: map[string]string{"a": "\n"}},
 		{Endpoints: endpoints("nowhere", "")}, {Endpoints: endpoints("", text(MaxEndpoint)+":1")},
 	} {
 		refused(t, s, Announce(id(0), a))
+	}
+	for _, invalid := range []map[string]string{labels(maxLabels+1, 1), labels(2, 300), {"a b": "1"}, {"a": "\n"}} {
+		refused(t, s, label(invalid, id(0)))
 	}
 	for _, p := range []Provision{
 		{LastError: long + long}, {Outcomes: []Outcome{{Error: "\x1b"}}}, {Outcomes: make([]Outcome, MaxOutcomes+1)},

@@ -216,9 +216,7 @@ func (n *Node) openConfiguration(cfg Config) (err error) {
 
 	machine := func() executor.Request {
 		current := filepath.Join(provisioned, "current")
-		return executor.Request{
-			Name: self.Name(), Labels: cfg.Settings.Labels, Provisioned: current, Secrets: b.Agent.Secrets(),
-		}
+		return executor.Request{Name: self.Name(), Provisioned: current, Secrets: b.Agent.Secrets()}
 	}
 	b.Rollout = rollout.New(rollout.Config{
 		Node: self, Dir: filepath.Join(dir, statedir.RolloutDir), Runner: runner, Signers: b.Signers,
@@ -235,7 +233,7 @@ func (n *Node) openConfiguration(cfg Config) (err error) {
 		Node: self, Dir: provisioned, Always: cfg.Settings.Provision.Mode == config.ProvisionAlways,
 		Component:   cfg.Settings.Provision.Component,
 		SecretsFile: filepath.Join(dir, statedir.OwnSecretsFile), TrustedKeys: home.Keys,
-		Name: self.Name, Labels: cfg.Settings.Labels, Upgradable: b.Rollout.Able, Shutdown: n.shutDown,
+		Name: self.Name, Upgradable: b.Rollout.Able, Shutdown: n.shutDown,
 		Metrics: b.Metrics, Logger: b.Log, Failpoint: cfg.Failpoint,
 	})
 	if err != nil {

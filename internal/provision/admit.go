@@ -39,7 +39,7 @@ func (l *leader) round() {
 	slots := make(semaphore, parallelQueries)
 	for member := range l.node.View().Members() {
 		id := member.ID
-		// Skip a new member until it has announced itself, because the helper needs the labels in its announcement.
+		// Skip a new member until it has announced itself, because the helper needs what it announces.
 		announced := !member.Awaited || id == l.node.ID()
 		if !announced || !l.node.Connected(id) {
 			continue

@@ -43,9 +43,6 @@ type HelperMachine struct {
 	Platform  string            `json:"platform"`
 	Name      string            `json:"name"`
 	Labels    map[string]string `json:"labels"` // never null
-	// Assigned has only the labels that an operator has assigned. Labels also has those that the machine reports about
-	// itself, which prove nothing. It is never null.
-	Assigned map[string]string `json:"assigned_labels"`
 }
 
 // input returns the helper's input.
@@ -59,9 +56,7 @@ func (r *run) input() []byte {
 		Platform:  r.member.Platform,
 		Name:      r.member.Name,
 		Labels:    map[string]string{},
-		Assigned:  map[string]string{},
 	}
-	maps.Copy(machine.Assigned, r.member.Assigned)
 	maps.Copy(machine.Labels, r.member.Labels)
 	if record.FirstSeen != 0 {
 		machine.FirstSeen = time.Unix(record.FirstSeen, 0).UTC().Format(time.RFC3339)

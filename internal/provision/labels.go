@@ -3,8 +3,6 @@ package provision
 import (
 	"cmp"
 	"context"
-	"encoding/json"
-	"errors"
 	"slices"
 	"strings"
 	"time"
@@ -98,9 +96,6 @@ func describeLabels(edit fleet.LabelEdit, before, after fleet.Member) string {
 		if old == current {
 			change = key + " stays " + current
 		}
-		if after.Labels[key] != after.Assigned[key] {
-			change += " (claimed by the machine)"
-		}
 		changes = append(changes, change)
 	}
 	return strings.Join(changes, ", ")
@@ -140,22 +135,4 @@ func (l *leader) queueChanged(id string) {
 	if l.outdated(&m) && !l.notePause() {
 		l.add(queue.Request{ID: id, Source: queue.SourceDiscovery, Inputs: m.Inputs()})
 	}
-}
-
-// relabelInventory adds the labels that an operator assigned to the inventory's facts. The machine reports only its own
-// labels.
-func (r *run) relabelInventory() error {
-	if len(r.member.Assigned) == 0 {
-		return nil
-	}
-
-	var inventory, facts map[string]json.RawMessage
-	if json.Unmarshal(r.inventory, &inventory) != nil || json.Unmarshal(inventory["facts"], &facts) != nil ||
-		facts == nil {
-		return errors.New("its inventory has no facts")
-	}
-	facts["labels"] = encode(r.member.Labels)
-	inventory["facts"] = encode(facts)
-	r.inventory = encode(inventory)
-	return nil
 }

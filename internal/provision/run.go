@@ -166,9 +166,6 @@ func (r *run) collect() (err error) {
 	if !bytes.HasPrefix(r.inventory, []byte("{")) {
 		return errors.New("its inventory is not a JSON object")
 	}
-	if err := r.relabelInventory(); err != nil {
-		return err
-	}
 	if !r.cfg.Options.PKI {
 		return nil
 	}

@@ -117,7 +117,7 @@ func (s *Service) ListSecrets(context.Context, api.Sender, api.None) (api.Secret
 			Missing: !s.store.Has(fileOf(secret)), Recipients: secret.Recipients,
 		}
 		for m := range view.Members() {
-			if !secret.Selects(m.ID, m.Assigned) {
+			if !secret.Selects(m.ID, m.Labels) {
 				continue
 			}
 			status.Machines++
@@ -141,7 +141,7 @@ func (r *run) deliverSecrets() error {
 	var body wire.SecretsBody
 	var missing error
 	for _, secret := range r.view.Secrets() {
-		if !secret.Selects(r.member.ID, r.member.Assigned) {
+		if !secret.Selects(r.member.ID, r.member.Labels) {
 			body.Delete = append(body.Delete, secret.Name)
 		} else if r.cfg.Signers.Removed(secret.Signer) { // A machine that has just returned may still trust that key.
 			missing = cmp.Or(missing, fmt.Errorf("the fleet has removed the signer of the secret %s; "+

@@ -85,7 +85,7 @@ func (l *leader) followAttemptLocked(ctx context.Context, v *fleet.View, m fleet
 func secretSerials(v *fleet.View, m *fleet.Member) map[string]int64 {
 	serials := map[string]int64{}
 	for _, secret := range v.Secrets() {
-		if secret.Selects(m.ID, m.Assigned) {
+		if secret.Selects(m.ID, m.Labels) {
 			serials[secret.Name] = secret.Serial
 		}
 	}

@@ -31,7 +31,7 @@ type download struct {
 
 // siteOf returns the name of a machine's site. c is the leader's contact with that machine.
 func siteOf(m *fleet.Member, c *contact) string {
-	return cmp.Or(m.Assigned[tracker.SiteLabel], c.network)
+	return cmp.Or(m.Labels[tracker.SiteLabel], c.network)
 }
 
 // stepDownloads starts those of the wanted downloads that have room, and cancels those that hold up others.

@@ -68,20 +68,23 @@ func (s *Service) acceptedLabels(m *fleet.Member) *executor.Labels {
 func (s *Service) HasLabels(id string) bool {
 	m, _ := s.node.View().Member(id)
 	accepted := s.acceptedLabels(&m)
-	return accepted != nil && maps.Equal(accepted.Assigned, m.Assigned)
+	return accepted != nil && maps.Equal(accepted.Assigned, m.Labels)
 }
 
 // LabelMismatch returns how the labels that m's scripts see differ from the fleet's copy, or nil.
 func (s *Service) LabelMismatch(m *fleet.Member) *api.LabelMismatch {
 	accepted := s.acceptedLabels(m)
-	if accepted == nil || maps.Equal(accepted.Assigned, m.Assigned) {
+	if accepted == nil || maps.Equal(accepted.Assigned, m.Labels) {
 		return nil
 	}
 
 	mismatch := &api.LabelMismatch{Accepted: map[string]string{}, Refusal: accepted.Refusal}
-	for _, key := range slices.Sorted(maps.Keys(fleet.MergeLabels(accepted.Assigned, m.Assigned))) {
+	both := map[string]string{}
+	maps.Copy(both, accepted.Assigned)
+	maps.Copy(both, m.Labels)
+	for _, key := range slices.Sorted(maps.Keys(both)) {
 		value, has := accepted.Assigned[key]
-		if value == m.Assigned[key] {
+		if value == m.Labels[key] {
 			continue
 		}
 		mismatch.Keys = append(mismatch.Keys, api.Sentence(key))

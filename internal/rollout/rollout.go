@@ -64,7 +64,7 @@ type Config struct {
 	Dir     string // where bundle files are kept; created on first use
 	Runner  *executor.Runner
 	Signers *signers.Service
-	Machine func() executor.Request // returns this machine's Name, Labels, Provisioned and Secrets
+	Machine func() executor.Request // returns this machine's Name, Provisioned and Secrets
 	Board   *conditions.Board
 	Logger  *slog.Logger
 

@@ -26,8 +26,7 @@ const (
 // AllWord is the filter that every machine passes.
 const AllWord = "all"
 
-// Machine is what a selector can test. The caller leaves out what must not count, such as labels that the machine gave
-// itself.
+// Machine is what a selector can test. The caller leaves out what must not count.
 type Machine struct {
 	ID     string
 	Labels map[string]string

@@ -26,8 +26,6 @@ type LabelChange struct {
 
 	// Selector has the words that selected the machines. A voter chooses the ids, so each machine checks these too.
 	Selector []string `json:"selector"`
-	// TrustClaims lets the selector match the labels that a machine only claims.
-	TrustClaims bool `json:"trust_claims,omitempty"`
 
 	Signer string `json:"-"` // the key's fingerprint; set by ReadLabelChange
 }
@@ -51,8 +49,8 @@ func ReadLabelChange(document string) (c LabelChange, err error) {
 
 // LabeledMachine is what a machine knows about itself.
 type LabeledMachine struct {
-	Fleet, ID, Name   string
-	Claimed, Assigned map[string]string
+	Fleet, ID, Name string
+	Labels          map[string]string
 }
 
 // Authorize returns an error unless one of keys has signed the change for this machine.
@@ -82,11 +80,7 @@ func (c LabelChange) selects(m LabeledMachine) bool {
 		}
 	}
 
-	labels := m.Assigned
-	if c.TrustClaims {
-		labels = fleet.MergeLabels(m.Claimed, m.Assigned)
-	}
-	return selector.Matches(words, selector.Machine{ID: m.ID, Labels: labels})
+	return selector.Matches(words, selector.Machine{ID: m.ID, Labels: m.Labels})
 }
 
 // Stored returns the change as the fleet's state keeps it. document is what ReadLabelChange has read.

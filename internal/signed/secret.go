@@ -29,7 +29,7 @@ type Secret struct {
 	Serial int64  `json:"serial"` // rises with each value of this name
 	Salt   string `json:"salt"`   // random, so that a hash of the signed file helps nobody to guess the value
 	Value  []byte `json:"value"`
-	// To selects the machines that may use the value, by ids, assigned labels or "all".
+	// To selects the machines that may use the value, by ids, labels or "all".
 	To []string `json:"to"`
 
 	Signer string `json:"-"` // the key's fingerprint; set by ReadSecret

@@ -439,7 +439,7 @@ func labelsOfRemoved(v *fleet.View, list signed.SignerList) map[string][]string 
 	for m := range v.Members() {
 		for key, signer := range v.LabelSigners(m.ID) {
 			label := key + "-"
-			if value, assigned := m.Assigned[key]; assigned {
+			if value, assigned := m.Labels[key]; assigned {
 				label = key + "=" + value
 			}
 			if list.Removes(signer) && (names < maxNames || len(machines[label]) == 0) {

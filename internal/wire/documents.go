@@ -34,16 +34,15 @@ type Hello struct {
 
 // Announce is a member's description of itself.
 type Announce struct {
-	Name       string            `json:"name"`
-	Labels     map[string]string `json:"labels,omitempty"`
-	Platform   string            `json:"platform"`
-	Version    string            `json:"version"`
-	Format     int               `json:"format"`
-	Endpoints  Endpoints         `json:"endpoints"`
-	Details    []byte            `json:"details,omitempty"`    // encoded fleet.Details
-	Agent      QueryAnswer       `json:"agent,omitzero"`       // whether it wants provisioning
-	Provisions bool              `json:"provisions,omitempty"` // it has a helper script or a default answer
-	System     System            `json:"system,omitzero"`
+	Name       string      `json:"name"`
+	Platform   string      `json:"platform"`
+	Version    string      `json:"version"`
+	Format     int         `json:"format"`
+	Endpoints  Endpoints   `json:"endpoints"`
+	Details    []byte      `json:"details,omitempty"`    // encoded fleet.Details
+	Agent      QueryAnswer `json:"agent,omitzero"`       // whether it wants provisioning
+	Provisions bool        `json:"provisions,omitempty"` // it has a helper script or a default answer
+	System     System      `json:"system,omitzero"`
 }
 
 // System describes a machine's operating system and hardware. A field is empty if the machine cannot tell.

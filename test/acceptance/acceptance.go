@@ -63,7 +63,7 @@ func (test Test) Run(t *testing.T) {
 		t.Logf("ok: %s (%.1f s)", name, time.Since(start).Seconds())
 	}
 
-	step("install with a seed, an invite and a label", s.installPackage)
+	step("install with a seed, an invite and a name", s.installPackage)
 	step("join and get provisioned", s.join)
 	step("a good bundle, which restarts the service", s.applyGoodBundle)
 	step("a failing bundle", s.applyFailingBundle)
@@ -76,10 +76,10 @@ func (test Test) Run(t *testing.T) {
 func (s *scenario) installPackage() {
 	key := bundletest.NewKey(s.t).File
 	s.key = s.Leader.Upload(key)
-	printed := s.await(s.Leader, "PACE_JOIN=", "invite", "--key="+s.Leader.Upload(key+".pub"))
+	printed := s.await(s.Leader, "PACE_JOIN=", "invite", "--label=role=web", "--key="+s.Leader.Upload(key+".pub"))
 	invite := strings.Fields(printed[strings.Index(printed, "PACE_JOIN="):])[0]
 
-	settings := []string{"PACE_FLEET_SEED=" + s.Seed, "PACE_LABEL=role=web", invite}
+	settings := []string{"PACE_FLEET_SEED=" + s.Seed, "PACE_NAME=first-name", invite}
 	s.run(s.Target, s.install(s.Target.Upload(s.Old), settings)...)
 	s.awaitVersion(oldVersion)
 	s.contains(s.run(s.Target, s.node, "--print-surfaces"), "seed "+s.Seed)
@@ -94,7 +94,7 @@ func (s *scenario) installPackage() {
 
 func (s *scenario) join() {
 	s.await(s.Target, `"mode":"learner"`, s.pacectl, "node", "--json")
-	s.await(s.Leader, `"role":"web"`, "show", s.id, "--json")
+	s.contains(s.await(s.Leader, `"name":"first-name"`, "show", s.id, "--json"), `"role":"web"`)
 	s.await(s.Target, "from-the-leader", s.printProvisioned...)
 }
 
@@ -102,7 +102,7 @@ func (s *scenario) applyGoodBundle() {
 	s.run(s.Leader, "rollout", "hold", "voter") // The leader trusts no key, which would fail each push.
 	s.push(true, map[string]string{s.script: s.header + s.good})
 	s.await(s.Leader, "from-the-leader", "show", s.id)
-	s.contains(s.await(s.Leader, `"room":"b12"`, "show", s.id, "--json"), `"role":"web"`)
+	s.contains(s.await(s.Leader, `"name":"second-name"`, "show", s.id, "--json"), `"role":"web"`)
 	s.ran("good")
 }
 

@@ -18,7 +18,7 @@ type system struct {
 // shell is the language of a system's bundles.
 type shell struct {
 	script, header string
-	good           string                   // prints the file in Answer, adds a label, and traces "good"
+	good           string                   // prints the file in Answer, renames the machine, and traces "good"
 	trace          func(word string) string // returns a line that appends word to a file
 	printTrace     []string
 	leaveRunning   []string // exits with 0, and leaves the program leftover in the background
@@ -30,7 +30,7 @@ var posix = shell{
 	header: "#!/bin/sh -e\n",
 	good: `cat "$PACE_PROVISIONED/files/motd"
 test "$(umask)" = 0022
-pace-node --install-service --label=room=b12
+pace-node --install-service --name=second-name
 echo good >>/etc/pace-trace
 `,
 	trace:      func(word string) string { return "echo " + word + " >>/etc/pace-trace\n" },
@@ -44,7 +44,7 @@ var batch = shell{
 	script: "apply.cmd",
 	header: "@echo off\n",
 	good: `type "%PACE_PROVISIONED%\files\motd"
-pace-node --install-service --label=room=b12
+pace-node --install-service --name=second-name
 if errorlevel 1 exit 1
 echo good >>C:\pace-trace
 `,

@@ -104,7 +104,6 @@ func (s *site) testKey(name string) bundletest.Key {
 func (s *site) add() *sim.Machine {
 	return s.New(sim.Provisioner, func(c *node.Config) {
 		name := c.Settings.Name
-		c.Settings.Labels = map[string]string{"rack": "rack-of-" + name}
 		c.Bundles.Exec = func(_ context.Context, script string, env []string, _ io.Writer) error {
 			return s.apply(name, script, env)
 		}

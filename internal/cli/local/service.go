@@ -61,9 +61,6 @@ func (m *Machine) registration(ctx context.Context) (r host.Registration, err er
 		return r, err
 	}
 
-	if err := m.Config.MergeLabels(m.host.StoredSettings, os.ReadFile); err != nil {
-		return r, err
-	}
 	if r.Settings, err = m.Config.ServiceSettings(filepath.Abs); err != nil {
 		return r, err
 	}

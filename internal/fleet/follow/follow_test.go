@@ -51,7 +51,7 @@ func TestHiddenCommitsSharePushes(t *testing.T) {
 }
 
 func announce(id, name string) fleet.Command {
-	return fleet.Announce(id, wire.Announce{Name: name, Labels: map[string]string{name: "yes"}, Format: 1})
+	return fleet.Announce(id, wire.Announce{Name: name, Format: 1})
 }
 
 func TestJoinsInABurstSharePushes(t *testing.T) {
@@ -109,7 +109,9 @@ func TestSnapshotOfSeveralChunks(t *testing.T) {
 		q.stop()
 		for i := range 1100 {
 			command := approve(fmt.Sprint(i))
-			command.Labels = map[string]string{"room": strings.Repeat("x", 1000)}
+			command.Labels = map[string]string{"room": strings.Repeat("x", 500)}
+			command.Name = strings.Repeat("x", fleet.MaxName)
+			command.Endpoints.Fleet = strings.Repeat("x", 250) + ":1"
 			q.apply(command)
 		}
 		q.wantCurrent(q.start("0"), 0, 1)

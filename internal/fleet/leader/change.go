@@ -6,7 +6,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"maps"
 	"time"
 
 	"pace-node/internal/api"
@@ -223,10 +222,9 @@ func (t *Term) Announce(ctx context.Context, id string, a wire.Announce) error {
 
 // matches reports whether the member's entry already says what the announcement says.
 func matches(m fleet.Member, a wire.Announce) bool {
-	sameNames := m.Name == a.Name && maps.Equal(m.Claimed, a.Labels)
 	samePlatform := m.Platform == a.Platform && m.Distribution == fleet.Announce(m.ID, a).Distribution
 	sameBuild := samePlatform && m.Version == a.Version && m.Format == a.Format
 	sameRaft := a.Endpoints.Raft == "" || m.Endpoints.Raft == a.Endpoints.Raft
 	sameEndpoints := sameRaft && m.Endpoints.Fleet == a.Endpoints.Fleet
-	return !m.Awaited && sameNames && sameBuild && sameEndpoints && bytes.Equal(m.Details.Encode(), a.Details)
+	return !m.Awaited && m.Name == a.Name && sameBuild && sameEndpoints && bytes.Equal(m.Details.Encode(), a.Details)
 }

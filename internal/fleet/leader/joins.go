@@ -343,10 +343,10 @@ func (j *Joins) addMember(ctx context.Context, row enroll.Row, auto bool) (err e
 	command := fleet.Approve(row.ID, row.Key, row.Name, row.Platform, row.Version, endpoints, row.Format,
 		j.manager.Key.Public().String(), time.Now().Unix(), auto)
 	command.Promote = advance.Promote
-	command.Assigned = v.InviteLabels(row.ID, row.Key, command.At)
+	command.Labels = v.InviteLabels(row.ID, row.Key, command.At)
 	stored, _ := j.labels.Load(row.Key)
 	if labels, ok := stored.(firstLabels); ok {
-		command.Assigned = labels.assigned
+		command.Labels = labels.assigned
 		command.LabelChange = labels.signed
 	}
 

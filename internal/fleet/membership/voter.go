@@ -72,7 +72,6 @@ func (m *Manager) asFounder(raftAddr string) fleet.Member {
 		ID:         m.ID,
 		Key:        m.Key.Public(),
 		Name:       m.Now().Name,
-		Labels:     m.Settings.Labels,
 		Role:       fleet.RoleVoter,
 		Platform:   version.Platform(),
 		Version:    version.Version,

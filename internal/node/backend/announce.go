@@ -19,7 +19,7 @@ import (
 	"pace-node/internal/wire"
 )
 
-// A machine announces its name, labels, version and addresses to each new leader, and again when they change.
+// A machine announces its name, version and addresses to each new leader, and again when they change.
 // That is also its startup event for provisioning. Voters tell the other voters too, which compare their helpers.
 
 var announceRetry = limit.Backoff{First: 250 * time.Millisecond, Max: 5 * time.Second, Jitter: 0.5}
@@ -39,7 +39,7 @@ func (b *Backend) Announce(ctx context.Context, peer server.Peer, a wire.Announc
 
 	term, err := b.Leader.Term(ctx)
 	if err == nil {
-		err = term.Announce(ctx, member.ID, a) // first, because a helper reads the labels
+		err = term.Announce(ctx, member.ID, a) // first, because a helper reads the name
 		b.Rollout.Announced(member.ID)
 		b.Signers.Announced()
 	}
@@ -57,7 +57,7 @@ func (b *Backend) KeepAnnouncing(ctx context.Context) {
 
 	for place := range b.Watch(ctx) {
 		announcement := wire.Announce{
-			Name: place.Name, Labels: b.Settings.Labels, Endpoints: b.AnnouncedEndpoints(place),
+			Name: place.Name, Endpoints: b.AnnouncedEndpoints(place),
 			Platform: version.Platform(), Version: version.Version, Format: fleet.Format,
 			Provisions: b.Provisioner.HasHelper(), Details: fleet.OwnDetails().Encode(),
 		}
@@ -121,7 +121,7 @@ func (b *Backend) announceTo(ctx context.Context, p *membership.Place, s *transp
 		_, err = transport.Call(ctx, s, wire.VerbAnnounce, payload)
 	}
 	if api.HasCode(err, wire.CodeRefusedByRule) {
-		b.Limited.Warn("announce", "The leader did not record this machine's name, labels and address. Retrying",
+		b.Limited.Warn("announce", "The leader did not record this machine's name and address. Retrying",
 			"error", api.Sentence(err.Error()))
 	}
 

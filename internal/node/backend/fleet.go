@@ -63,7 +63,7 @@ func (b *Backend) memberStatus(p *membership.Place, m fleet.Member, facts plan.F
 		Platform: m.Platform, Version: m.Version, Endpoints: m.Endpoints, Provisioning: provisioningText(m.Provision),
 		ProvisioningError: m.Provision.LastError,
 		Arrived:           arrived, ApprovedAt: m.ApprovedAt, ApprovedMS: ageMS(m.ApprovedAt), ApprovedBy: m.ApprovedBy,
-		Status: api.Offline, HeardMS: api.MillisecondsSince(b.LastSeen(m)), Assigned: m.Assigned,
+		Status: api.Offline, HeardMS: api.MillisecondsSince(b.LastSeen(m)),
 		System: b.systems.of(m.ID),
 	}
 	if m.Role == fleet.RoleLearner {

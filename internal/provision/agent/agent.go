@@ -38,7 +38,7 @@ type Node interface {
 	RefusesWork() string
 }
 
-// Config configures an Agent. Only Always and Labels are optional.
+// Config configures an Agent. Only Always is optional.
 type Config struct {
 	Node        Node
 	Dir         string // created if it is missing
@@ -47,7 +47,6 @@ type Config struct {
 	Always      bool   // ask for a configuration at every start
 	Component   string // named in the startup event
 	Name        func() string
-	Labels      map[string]string
 	Upgradable  func() bool      // reports whether this machine accepts bundles
 	Shutdown    func(msg string) // stops the node once the answer is sent; must not block
 	Metrics     *metrics.Registry

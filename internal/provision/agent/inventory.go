@@ -21,12 +21,9 @@ const (
 
 // inventory describes this machine to the helper. It is not cached, because names and addresses change.
 func (a *Agent) inventory() wire.Inventory {
-	labels := map[string]string{}
-	maps.Copy(labels, a.cfg.Labels)
 	facts := map[string]any{
 		"id":        a.node.ID(),
 		"name":      a.cfg.Name(),
-		"labels":    labels,
 		"os":        runtime.GOOS,
 		"arch":      runtime.GOARCH,
 		"platform":  version.Platform(),

@@ -44,10 +44,11 @@ func (m *model) add(kind fleet.Kind, role string) (id string) {
 	count := len(m.facts.Contacts)
 	key := identity.NewPrivateKey([32]byte{byte(count), byte(count >> 8)}).Public()
 	id = fmt.Sprint(role, len(m.facts.Contacts))
-	m.commit(fleet.Command{Kind: kind, FleetID: fmt.Sprintf("%032d", 1), Created: 1, ID: id, Key: key})
 	m.commit(fleet.Command{
-		Kind: fleet.KindAnnounce, ID: id, Platform: "linux/amd64", Labels: map[string]string{"role": role},
+		Kind: kind, FleetID: fmt.Sprintf("%032d", 1), Created: 1, ID: id, Key: key,
+		Labels: map[string]string{"role": role},
 	})
+	m.commit(fleet.Command{Kind: fleet.KindAnnounce, ID: id, Platform: "linux/amd64"})
 	m.facts.Contacts[id] = Contact{Answers: true, Has: pushed}
 	return id
 }

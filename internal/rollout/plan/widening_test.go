@@ -153,10 +153,7 @@ func TestFailureThatKeepsNobodyWaitingIsForgotten(t *testing.T) {
 func TestEachDistributionAndProcessorHasACanary(t *testing.T) {
 	m := newModel(t, map[string]int{"web": 39})
 	for id, system := range map[string][2]string{"web1": {"linux/arm64", ""}, "web2": {"linux/amd64", "fedora"}} {
-		m.commit(fleet.Command{
-			Kind: fleet.KindAnnounce, ID: id, Platform: system[0], Distribution: system[1],
-			Labels: map[string]string{"role": "web"},
-		})
+		m.commit(fleet.Command{Kind: fleet.KindAnnounce, ID: id, Platform: system[0], Distribution: system[1]})
 	}
 	m.waves()
 

@@ -2,7 +2,7 @@ package tracker
 
 import "net/netip"
 
-// SiteLabel is the label with which an operator overrides a machine's site. A machine cannot claim it for itself.
+// SiteLabel is the label with which an operator overrides a machine's site.
 const SiteLabel = "site"
 
 // SiteOf names the site of a machine that connects from source, and reports that it is on subnet.

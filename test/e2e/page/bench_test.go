@@ -10,7 +10,6 @@ import (
 	"net"
 	"os"
 	"slices"
-	"strconv"
 	"strings"
 	"testing"
 	"time"
@@ -53,7 +52,6 @@ func addMember(t *testing.T, leader *lab.Node, i int) {
 	})
 	announce, _ := json.Marshal(wire.Announce{
 		Name: name, Platform: "linux/amd64", Version: "1.4.2", Format: 1, Endpoints: wire.Endpoints{Fleet: endpoint},
-		Labels: map[string]string{"role": "web", "rack": strconv.Itoa(i / 40)},
 	})
 
 	_, err = transport.Call(t.Context(), session, wire.VerbHello, hello)

@@ -77,8 +77,7 @@ func (l *lab) attackLabels() {
 			"\nfalse" // After a success, root would wait for the node's network test.
 		file := alice.Bundle(l.t, node.Fleet(), serial, map[string]string{"apply": script})
 		job := executor.Request{
-			Fleet: node.Fleet(), Machine: node.ID, Name: "host3", Labels: map[string]string{"role": "lab"},
-			LabelChanges: changes, Secrets: secrets,
+			Fleet: node.Fleet(), Machine: node.ID, Name: "host3", LabelChanges: changes, Secrets: secrets,
 		}
 		return l.callRoot(object{"method": "start", "job": job}, file)
 	}

@@ -31,8 +31,8 @@ func boot(t *testing.T) *kit.Host {
 
 func TestInstall(t *testing.T) {
 	h := boot(t)
-	h.Run(install+" --fleet-seed=10.79.0.77 --fleet-seed=[fd00::1]:6674 --label='site=main hall'").Changes(
-		"created the account pace-node", "stored PACE_LABEL, PACE_FLEET_SEED in "+settings,
+	h.Run(install+" --fleet-seed=10.79.0.77 --fleet-seed=[fd00::1]:6674 --provision-deny='*.evil'").Changes(
+		"created the account pace-node", "stored PACE_FLEET_SEED, PACE_PROVISION_DENY in "+settings,
 		"set "+unit+" to run "+program, "enabled pace-node", "started pace-node")
 	h.ServiceIs("enabled", "active")
 	h.IsConfined()
@@ -51,7 +51,7 @@ func TestInstall(t *testing.T) {
 	const invocation = "systemctl show -p InvocationID --value pace-node"
 	first := h.Run(invocation).Output
 	h.Run(install).Changes("nothing")
-	h.Run(install + " --label='site=main hall'").Changes("nothing")
+	h.Run(install + " --provision-deny='*.evil'").Changes("nothing")
 	h.Run(install + " --json").Contains(`"changed":[]`)
 	h.Run(invocation).Prints(first)
 

@@ -37,7 +37,7 @@ func TestBundleUpgradesThreeVoters(t *testing.T) {
 	before := map[*kit.Host]kit.Node{}
 	for _, h := range f.hosts {
 		before[h] = h.Node()
-		h.Run("echo '# edited' >>/etc/default/pace-node", "echo 'label: [a=b]' >>/etc/pace-node/pace-node.yaml")
+		h.Run("echo '# edited' >>/etc/default/pace-node", "echo 'log_level: info' >>/etc/pace-node/pace-node.yaml")
 		h.Write("/root/writer", writer)
 		h.Run("touch /root/written", "systemd-run --quiet --unit=writer sh /root/writer")
 	}
@@ -60,7 +60,7 @@ func TestBundleUpgradesThreeVoters(t *testing.T) {
 		h.Run("touch /root/continue")
 		h.Until("test -e /root/upgraded")
 		h.ServiceIs("enabled", "active")
-		h.Run("tail -qn 1 /etc/default/pace-node /etc/pace-node/pace-node.yaml").Prints("# edited", "label: [a=b]")
+		h.Run("tail -qn 1 /etc/default/pace-node /etc/pace-node/pace-node.yaml").Prints("# edited", "log_level: info")
 		f.checkUpgraded(h, before[h])
 		upgraded = h
 	}

@@ -44,9 +44,9 @@ func boot(t *testing.T) *kit.Wine {
 
 func TestInstallChangeAndRemove(t *testing.T) {
 	w := boot(t)
-	w.Run(kit.Program, install, "--name=win one", `--label=site=main hall "1"`, "--discovery-reply-port=6682",
+	w.Run(kit.Program, install, "--name=win one", "--discovery-reply-port=6682",
 		"--fleet-seed=[::1]:6674", "--fleet-seed=10.0.0.9").Changes(
-		"stored PACE_NAME, PACE_LABEL, PACE_FLEET_SEED, PACE_DISCOVERY_REPLY_PORT in "+kit.SettingsKey,
+		"stored PACE_NAME, PACE_FLEET_SEED, PACE_DISCOVERY_REPLY_PORT in "+kit.SettingsKey,
 		"set PaceNode to run "+kit.Program,
 		"added "+nodeRule, "added "+raftRule, "added "+beaconRule, "added "+replyRule, "started PaceNode")
 	w.AwaitHealthy()
@@ -54,8 +54,7 @@ func TestInstallChangeAndRemove(t *testing.T) {
 	if got := w.Run(kit.Program, "--print-surfaces").Output; !surfaces.MatchString(got) {
 		t.Errorf("--print-surfaces:\n%s", got)
 	}
-	settings := w.HasSettings("PACE_NAME=win one", "PACE_FLEET_SEED=[::1]:6674 10.0.0.9").
-		Contains(`PACE_LABEL    REG_MULTI_SZ    site=main hall "1"`)
+	settings := w.HasSettings("PACE_NAME=win one", "PACE_FLEET_SEED=[::1]:6674 10.0.0.9")
 	w.IsRegistered()
 	w.HasRules(4, "|dir=in|action=allow|program="+kit.Program+"|protocol=").Contains(
 		"name=PaceNode discovery-reply udp/6682|", "|protocol=udp|localport=6682|remoteip=any|profile=any|enable=yes|",

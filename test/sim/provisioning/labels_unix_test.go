@@ -9,7 +9,6 @@ import (
 
 	"pace-node/internal/api"
 	"pace-node/internal/fleet"
-	"pace-node/internal/node"
 	"pace-node/internal/provision"
 	"pace-node/internal/provision/queue"
 	"pace-node/internal/wire"
@@ -21,11 +20,11 @@ func TestNewLabelEndsTheHelpersWait(t *testing.T) {
 		helper := s.Script(`#!/bin/sh
 input=$(cat)
 case $input in
-*'"assigned_labels":{}'*) echo '{"defer":true,"pace":{"retry_after":"24h"}}' ;;
+*'"labels":{}'*) echo '{"defer":true,"pace":{"retry_after":"24h"}}' ;;
 *) printf %s "$input" >"$0.input"; echo '{"configuration":{"a":"b"}}' ;;
 esac`)
 		leader := s.Founder(sim.Helper(helper))
-		birch := leader.AddLearner(func(c *node.Config) { c.Settings.Labels = map[string]string{"role": "web"} })
+		birch := leader.AddLearner()
 		s.Soon(func() bool { return leader.QueueEntry(birch).State == queue.StateDeferred })
 
 		// The first change ends the deferral, and the second the delay after a success.
@@ -39,7 +38,6 @@ esac`)
 			input, err := wire.DecodeDocument[provision.HelperInput](text)
 			s.Must(err)
 			s.Equal(input.Pace.Labels["role"], role)
-			s.Contains(input.Inventory, `"labels":{"role":"`+role+`"}`)
 		}
 
 		runs := len(leader.Entry(birch).Provision.Outcomes)

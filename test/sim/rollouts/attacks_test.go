@@ -76,16 +76,6 @@ func TestLeaderCannotForgeABundle(t *testing.T) {
 	})
 }
 
-func TestLabelsAffectOnlyTheirOwnMachine(t *testing.T) {
-	run(t, 1, 1, func(s *site) {
-		liar := s.add(role("db"))
-		s.push(v1)
-		for _, r := range s.wantRuns("v1", 3) {
-			s.Equal(slices.Contains(r.env, "PACE_LABEL_role=db"), r.host == liar)
-		}
-	})
-}
-
 func TestLearnersOnlyReadBundlesAndStrangersGetNothing(t *testing.T) {
 	run(t, 1, 1, func(s *site) {
 		leader := s.hosts[0]

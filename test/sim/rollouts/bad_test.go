@@ -282,7 +282,7 @@ func TestServiceThatCrashesLaterStopsAtTheCanary(t *testing.T) {
 func (s *site) setPlatform(h *host, platform string) {
 	m := s.leader().Entry(h.Machine)
 	_, err := s.leader().Propose(s.Context(), fleet.Command{
-		Kind: fleet.KindAnnounce, ID: m.ID, Name: m.Name, Labels: m.Labels, Platform: platform,
+		Kind: fleet.KindAnnounce, ID: m.ID, Name: m.Name, Platform: platform,
 		Version: m.Version, Format: m.Format, Endpoints: m.Endpoints,
 	})
 	s.Must(err)
@@ -290,7 +290,7 @@ func (s *site) setPlatform(h *host, platform string) {
 
 func TestEachGroupHasItsOwnCanary(t *testing.T) {
 	for _, add := range []func(*site) *host{
-		func(s *site) *host { return s.add(role("web")) },
+		func(s *site) *host { return s.addWith("role", "web") },
 		func(s *site) *host {
 			h := s.add()
 			s.setPlatform(h, "plan9/amd64")
@@ -309,8 +309,8 @@ func TestEachGroupHasItsOwnCanary(t *testing.T) {
 
 func TestLateCanaryStopsOnlyItsGroup(t *testing.T) {
 	run(t, 1, 1, func(s *site) {
-		first := s.add(role("laptop"))
-		second := s.add(role("laptop"))
+		first := s.addWith("role", "laptop")
+		second := s.addWith("role", "laptop")
 		first.Stop()
 		second.Stop()
 		s.push(change{name: "bad", apply: failsOn(first, second)})

@@ -128,8 +128,8 @@ func TestSilentVoterIsNotFollowedByAnother(t *testing.T) {
 
 func TestSuccessUnderAnotherRoleDoesNotClearAFailure(t *testing.T) {
 	run(t, 1, 0, func(s *site) {
-		canary := s.add(role("db"))
-		s.add(role("db"))
+		canary := s.addWith("role", "db")
+		s.addWith("role", "db")
 		broken := true
 		s.push(change{name: "bad", apply: failsIf(func(*host) bool { return broken })})
 		s.wantProgress(plan.Stopped)
@@ -147,12 +147,12 @@ func TestSuccessUnderAnotherRoleDoesNotClearAFailure(t *testing.T) {
 func TestLateCanaryThatFailsUnderANewRoleStopsThatGroupToo(t *testing.T) {
 	run(t, 1, 0, func(s *site) {
 		s.rollOut(change{name: "bad", apply: failsIf(func(h *host) bool { return h != s.hosts[0] })})
-		canary := s.add(role("db"))
+		canary := s.addWith("role", "db")
 		s.wantState(plan.Failed, canary)
 		s.assign(canary, "web")
 		s.wantRuns("bad", 3)
 
-		s.add(role("web"))
+		s.addWith("role", "web")
 		s.wantRuns("bad", 3)
 	})
 }

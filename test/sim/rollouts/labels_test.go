@@ -83,9 +83,20 @@ func (s *site) bootInvited(invite api.NewInvite, role string, options ...sim.Opt
 	return s.trust(h)
 }
 
-func TestAssignedLabelWinsUntilItIsRemoved(t *testing.T) {
+// addWith adds a learner whose invite gives it one label.
+func (s *site) addWith(key, value string) *host {
+	s.Helper()
+	leader, labels := s.leader(), map[string]string{key: value}
+	invite := sim.Ask(leader.Machine, api.CreateInvite, api.InviteRequest{Seconds: 3600, Uses: 1, Labels: labels})
+	h := s.boot(joinWith(invite.Invite))
+	s.Must(executor.Locate(h.Dir).ExpectLabels(leader.FleetID(), labels))
+	s.Soon(s.trust(h).Follows(leader.Machine))
+	return h
+}
+
+func TestLabelStaysUntilItIsRemoved(t *testing.T) {
 	run(t, 1, 1, func(s *site) {
-		birch := s.add(role("web"))
+		birch := s.addWith("role", "web")
 		s.rollOut(v1)
 
 		s.assign(birch, "db")
@@ -94,7 +105,7 @@ func TestAssignedLabelWinsUntilItIsRemoved(t *testing.T) {
 		s.Contains(s.leader().Entry(birch.Machine).Deployment.Group, "role=db")
 
 		s.assign(birch, "db") // no change, so no run
-		birch.Restart(role("mail"), birch.configure)
+		birch.Restart(birch.configure)
 		s.wantRuns("v1", 4)
 		s.Equal(s.status(birch).Labels["role"], "db")
 
@@ -102,7 +113,7 @@ func TestAssignedLabelWinsUntilItIsRemoved(t *testing.T) {
 		s.assign(birch, "")
 		birch.Start()
 		s.wantRuns("v1", 5)
-		s.Equal(s.seenBy(birch, "PACE_LABEL_role"), []string{"web", "db", "mail"})
+		s.Equal(s.seenBy(birch, "PACE_LABEL_role"), []string{"web", "db"})
 	})
 }
 
@@ -125,14 +136,14 @@ func TestInviteAssignsLabelsUntilTheMachineLeaves(t *testing.T) {
 		leader := s.leader()
 		s.rollOut(v1)
 
-		birch := s.bootInvited(s.inviteAs("web"), "web", role("db"))
+		birch := s.bootInvited(s.inviteAs("web"), "web")
 		s.wantState(plan.UpToDate, birch)
 		s.Equal(s.seenBy(birch, "PACE_LABEL_role"), []string{"web"})
 
 		s.Must(birch.Leave())
 		birch.Restart(birch.configure, sim.InvitedBy(leader.Machine))
 		s.Soon(birch.Follows(leader.Machine))
-		s.Equal(len(s.status(birch).Assigned), 0)
+		s.Equal(len(s.status(birch).Labels), 0)
 	})
 }
 
@@ -254,7 +265,7 @@ func TestLabelsFromBeforeTheFirstKeyReachNoScript(t *testing.T) {
 		h := s.hosts[0]
 		s.Must(executor.Locate(h.Dir).Distrust(s.Context(), s.key.Public.Fingerprint()))
 		s.wantExit(s.pacectl("label", h.Name, "role=db"), 0)
-		s.Equal(s.status(h).Assigned["role"], "db")
+		s.Equal(s.status(h).Labels["role"], "db")
 
 		s.trust(h)
 		s.rollOut(v1)
@@ -292,7 +303,7 @@ func TestOneCommandLabelsAThousandMachines(t *testing.T) {
 		// The second change has replaced the first, and many machines share each signature.
 		sizes := map[*fleet.LabelChange]int{}
 		for m := range leader.View().Members() {
-			s.Equal(m.Assigned["room"], "1")
+			s.Equal(m.Labels["room"], "1")
 			for _, change := range leader.View().LabelChanges(m.ID) {
 				sizes[change] = change.Size
 			}

@@ -39,11 +39,12 @@ func (s *site) addBranch(learners int) *branch {
 	b := &branch{site: s, link: netsim.Link{BytesPerSecond: largeSize / 20}}
 	for i := range learners {
 		h := &host{site: s}
-		h.Machine = s.New(commandsSucceed, h.configure, role("branch"))
+		h.Machine = s.New(commandsSucceed, h.configure)
 		h.Addr = sim.Addr(250 + i)
 		s.hosts = append(s.hosts, h)
 		h.Start()
 		b.learners = append(b.learners, s.enroll(s.trust(h)))
+		s.assign(h, "branch")
 	}
 	b.route(nil)
 	return b

@@ -10,7 +10,7 @@ import (
 
 	"pace-node/internal/api"
 	"pace-node/internal/cli"
-	"pace-node/internal/node"
+	"pace-node/internal/executor"
 	"pace-node/test/netsim"
 	"pace-node/test/sim"
 )
@@ -216,14 +216,15 @@ func (s *storm) pushLast() {
 }
 
 func (s *storm) invite() {
+	name := oneOf(s, "web", "web", "db")
+	labels := map[string]string{"role": name, "env": oneOf(s, "staging", "production")}
 	invite, err := api.CreateInvite.Call(s.Context(), s.leader().API().AsAdmin,
-		api.InviteRequest{Seconds: 24 * 3600, Uses: 1})
+		api.InviteRequest{Seconds: 24 * 3600, Uses: 1, Labels: labels})
 	if err != nil {
 		return
 	}
-	name := oneOf(s, "web", "web", "db")
-	labels := map[string]string{"role": name, "env": oneOf(s, "staging", "production")}
-	h := s.boot(func(c *node.Config) { c.Settings.Labels = labels }, joinWith(invite.Invite))
+	h := s.boot(joinWith(invite.Invite))
+	s.Must(executor.Locate(h.Dir).ExpectLabels(s.leader().FleetID(), labels))
 	s.staging[h] = labels["env"] == "staging"
 	s.locked(func() { s.roles[h] = name })
 	s.trust(h).slowDown(oneOf(s, applyTime, applyTime, applyTime, time.Minute))

@@ -202,7 +202,7 @@ func TestSecretArrivesBesideTheHelpersAnswer(t *testing.T) {
 func TestLearnerGetsNoSecretByItsClaims(t *testing.T) {
 	runWithSecrets(t, 2, 1, func(s *safe) {
 		leader, voter, birch := s.hosts[0], s.hosts[1], s.hosts[2]
-		liar := s.add(role("db"), sim.Named(birch.ID()))
+		liar := s.add(sim.Named(birch.ID()))
 		twin := s.add(sim.Named(birch.Name))
 		s.wantSeen(liar, "-")
 		s.wantSeen(twin, "-")
@@ -238,7 +238,7 @@ func TestLearnerGetsNoSecretByItsClaims(t *testing.T) {
 			s.Equal(reveals(data, first), false)
 		}
 
-		// Controls: an assigned label and a vote do give the value.
+		// Controls: a label and a vote do give the value.
 		asLiar.Close()
 		s.wait(time.Second)
 		liar.Start()

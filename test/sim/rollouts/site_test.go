@@ -68,10 +68,6 @@ func (s *site) locked(f func()) {
 	f()
 }
 
-func role(name string) sim.Option {
-	return func(c *node.Config) { c.Settings.Labels = map[string]string{"role": name} }
-}
-
 func (s *site) boot(options ...sim.Option) *host {
 	h := &host{site: s}
 	h.Machine = s.New(append(options, h.configure)...)

@@ -8,24 +8,18 @@ import (
 	"pace-node/internal/api"
 	"pace-node/internal/config"
 	"pace-node/internal/fleet"
-	"pace-node/internal/node"
 	"pace-node/internal/rollout/plan"
-	"pace-node/test/sim"
 )
 
 // These tests show that a push with --only stays on its machines until an operator extends it.
 
 const staging = "env=staging"
 
-func env(name string) sim.Option {
-	return func(c *node.Config) { c.Settings.Labels = map[string]string{"env": name} }
-}
-
 // runWithStaging runs f on a fleet that has v1: one voter, two learners, and two more learners for staging.
 func runWithStaging(t *testing.T, f func(s *site, staged, others []*host)) {
 	run(t, 1, 2, func(s *site) {
 		others := slices.Clone(s.hosts)
-		staged := []*host{s.add(env("staging")), s.add(env("staging"))}
+		staged := []*host{s.addWith("env", "staging"), s.addWith("env", "staging")}
 		s.rollOut(v1)
 		f(s, staged, others)
 	})
@@ -198,7 +192,7 @@ func TestBadSecretStopsAtItsCanaryOutsideTheStage(t *testing.T) {
 			s.Must(s.read(h))
 			return failsIf(func(*host) bool { return s.seen[h][len(s.seen[h])-1] == first })(h)
 		}})
-		staged := s.add(env("staging"))
+		staged := s.addWith("env", "staging")
 		s.wantState(plan.UpToDate, staged)
 		s.pushOnly(v2, staging)
 		s.wantProgress(plan.Staged)

@@ -25,7 +25,7 @@ func TestPushWaitsForAMachineThatIsBusyWithAnEarlierOne(t *testing.T) {
 	for name, earlier := range map[string]change{"applying": v1, "rebooting": {name: "v1", reboots: true}} {
 		// overlap returns the only db machine while it is busy with the earlier push.
 		overlap := func(s *site) *host {
-			db := s.add(role("db"))
+			db := s.addWith("role", "db")
 			if !earlier.reboots {
 				db.slowDown(40 * time.Second)
 			}
