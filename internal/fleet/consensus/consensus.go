@@ -9,6 +9,7 @@ import (
 	"fmt"
 	"log/slog"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/hashicorp/raft"
@@ -109,6 +110,7 @@ type Consensus struct {
 	wake       limit.Signal  // makes dispatch resume raft if it is paused
 	stop       chan struct{} // closed to end dispatch
 	dispatcher sync.WaitGroup
+	beating    atomic.Bool // an answered heartbeat waits for raft
 	requests   requests
 	stopRaft   func() raft.Future
 	close      func() error
@@ -168,6 +170,7 @@ func (c *Consensus) startRaft() error {
 		return errors.Join(err, c.transport.Close(), c.store.Close())
 	}
 	c.transport.redial.raft.Store(c.raft)
+	c.transport.NetworkTransport.SetHeartbeatHandler(c.heartbeat)
 
 	// Raft calls the filter right after each change, so the observer needs no channel.
 	c.raft.RegisterObserver(raft.NewObserver(nil, false, func(o *raft.Observation) bool {

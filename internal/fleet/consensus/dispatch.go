@@ -85,6 +85,32 @@ func (c *Consensus) forward(rpc raft.RPC) {
 	}
 }
 
+// heartbeat passes a leader's heartbeat to raft's main loop.
+//
+// Raft's own handler changes the term beside that loop, which can make the voters' logs differ: hashicorp/raft#695.
+// But the loop may wait for the disk, and a leader without answers steps down. So a heartbeat that changes nothing is
+// answered here.
+func (c *Consensus) heartbeat(rpc raft.RPC) {
+	if !c.transport.validator.allow(&rpc) {
+		return
+	}
+
+	term := rpc.Command.(*raft.AppendEntriesRequest).Term
+	if term != c.Term() || c.raft.State() != raft.Follower {
+		c.wake.Send()
+		c.deliver(rpc)
+		return
+	}
+
+	rpc.Respond(&raft.AppendEntriesResponse{Term: term, Success: true}, nil)
+	if c.beating.CompareAndSwap(false, true) {
+		go func() {
+			defer c.beating.Store(false)
+			c.deliver(raft.RPC{Command: rpc.Command, RespChan: discardResponse()})
+		}()
+	}
+}
+
 // deliver waits until raft's main loop takes the request. It returns false after Close.
 func (c *Consensus) deliver(rpc raft.RPC) bool {
 	select {

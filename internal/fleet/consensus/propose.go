@@ -13,6 +13,8 @@ import (
 	"pace-node/internal/limit"
 )
 
+const transferPoll = 10 * time.Millisecond
+
 // Apply commits a command, and waits until this voter has applied it.
 // A command that breaks a rule of the fleet is not an error; Result.Err has the reason.
 func (c *Consensus) Apply(ctx context.Context, command fleet.Command) (fleet.Result, error) {
@@ -75,20 +77,16 @@ func (c *Consensus) reconfigure(ctx context.Context, start func() raft.Future) e
 	return c.call(ctx, start)
 }
 
-// Transfer hands leadership to a voter. An empty id selects the voter with the longest log.
+// Transfer hands leadership to a voter. An empty id selects any voter that has the whole log.
 // Transfer may return before that voter has won its election.
 func (c *Consensus) Transfer(ctx context.Context, id string) error {
-	// Raft would accept a nonvoter, and leave the fleet without a leader.
-	if id != "" && c.Configuration()[id] != fleet.RaftVoter {
-		return fmt.Errorf("%w: %q has no vote", ErrNoSuccessor, id)
+	successor, err := c.awaitSuccessor(ctx, id)
+	if err != nil {
+		return err
 	}
 
-	err := c.call(ctx, func() raft.Future {
-		c.transport.redial.lastTransfer.Store(new(time.Now()))
-		if id == "" {
-			return c.raft.LeadershipTransfer()
-		}
-		return c.raft.LeadershipTransferToServer(raft.ServerID(id), raft.ServerAddress(id))
+	err = c.call(ctx, func() raft.Future {
+		return c.raft.LeadershipTransferToServer(raft.ServerID(successor), raft.ServerAddress(successor))
 	})
 	switch err {
 	case nil, ErrNotLeader, ErrLeadershipLost, ErrTimeout, ErrClosed:
@@ -97,12 +95,38 @@ func (c *Consensus) Transfer(ctx context.Context, id string) error {
 	return fmt.Errorf("%w: %w", ErrNoSuccessor, err)
 }
 
+// awaitSuccessor returns the voter with the id, or any if id is empty, once it confirms that it has the whole log.
+//
+// Raft commits nothing while a transfer waits for a voter. After two transfers to a voter that hangs, that can last
+// until this node restarts: hashicorp/raft#696. A transfer to a nonvoter would leave the fleet without a leader.
+func (c *Consensus) awaitSuccessor(ctx context.Context, id string) (string, error) {
+	began := time.Now()
+	index := c.raft.LastIndex()
+
+	for c.IsLeader() {
+		for other, status := range c.Configuration() {
+			wanted := status == fleet.RaftVoter && (id == "" || id == other)
+			if wanted && c.transport.keepsUp(other, began, index) {
+				return other, nil
+			}
+		}
+
+		if time.Since(began) >= electionTimeout {
+			return "", ErrNoSuccessor
+		}
+		if !limit.Sleep(ctx, transferPoll) {
+			return "", ErrTimeout
+		}
+	}
+	return "", ErrNotLeader
+}
+
 // call sends raft a request, waits for the answer, and translates its error.
 func (c *Consensus) call(ctx context.Context, start func() raft.Future) error {
 	for {
 		switch err := c.callOnce(ctx, start); err {
 		case raft.ErrLeadershipTransferInProgress: // If the transfer fails, this voter still leads.
-			if !limit.Sleep(ctx, 10*time.Millisecond) {
+			if !limit.Sleep(ctx, transferPoll) {
 				return ErrTimeout
 			}
 		case raft.ErrLeadershipLost:

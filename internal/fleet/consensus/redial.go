@@ -11,21 +11,15 @@ import (
 // After failed calls, raft sleeps up to ten seconds before it sends a voter more entries, and nothing can wake it.
 // So while a voter is unreachable, the transport redials within one call. A voter that returns then catches up at once.
 
-const (
-	redialPause = electionTimeout / 2
-	// transferGrace is how long calls fail as usual after a leadership transfer began. A transfer waits for the running
-	// call, and raft commits nothing meanwhile.
-	transferGrace = 3 * rpcTimeout
-)
+const redialPause = electionTimeout / 2
 
 // dialError means that a request was not sent.
 type dialError struct{ error }
 
 // redialer decides whether to keep retrying a call to an unreachable voter.
 type redialer struct {
-	raft         atomic.Pointer[raft.Raft]
-	lastTransfer atomic.Pointer[time.Time]
-	stop         <-chan struct{}
+	raft atomic.Pointer[raft.Raft]
+	stop <-chan struct{}
 }
 
 // AppendEntries implements raft.Transport. Heartbeats fail as usual: their backoff is short, and raft logs them.
@@ -35,6 +29,10 @@ func (t *transport) AppendEntries(
 	heartbeat := r.PrevLogEntry == 0 && len(r.Entries) == 0
 	for {
 		err := t.NetworkTransport.AppendEntries(id, to, r, answer)
+		if err == nil && answer.Success && !heartbeat {
+			t.accepted.Store(string(id), acceptance{at: time.Now(), index: r.PrevLogEntry + uint64(len(r.Entries))})
+		}
+
 		_, unreachable := errors.AsType[dialError](err)
 		if heartbeat || !unreachable || !t.redial.wanted(id, r.Term) {
 			return err
@@ -52,9 +50,6 @@ func (t *transport) AppendEntries(
 func (d *redialer) wanted(id raft.ServerID, term uint64) bool {
 	node := d.raft.Load()
 	if node == nil || node.State() != raft.Leader || node.CurrentTerm() != term {
-		return false
-	}
-	if began := d.lastTransfer.Load(); began != nil && time.Since(*began) < transferGrace {
 		return false
 	}
 

@@ -21,7 +21,7 @@ var (
 )
 
 const (
-	termRetry = 500 * time.Millisecond
+	writeRetry = 500 * time.Millisecond
 	// abstainFor is how long a voter does not vote for itself after it failed to write its log.
 	// It is longer than an election, so that a voter with a working disk wins.
 	abstainFor = 5 * time.Second
@@ -45,6 +45,8 @@ type store struct {
 	updates limit.Signal
 	stop    <-chan struct{}
 	resumed atomic.Pointer[chan struct{}] // closed when raft's latest pause ends; nil before the first
+	// truncated means that raft has deleted the end of the log, and has yet to write the entries that replace it.
+	truncated atomic.Bool
 
 	mu        sync.Mutex
 	failure   error // cleared when the log is written again
@@ -76,11 +78,29 @@ func (s *store) FirstIndex() (uint64, error) {
 	return s.BoltStore.FirstIndex()
 }
 
-// StoreLogs implements raft.LogStore.
+// DeleteRange implements raft.LogStore.
+func (s *store) DeleteRange(from, to uint64) error {
+	last, err := s.LastIndex()
+	if err == nil {
+		err = s.BoltStore.DeleteRange(from, to)
+	}
+	if err == nil && to >= last {
+		s.truncated.Store(true)
+	}
+	return err
+}
+
+// StoreLogs implements raft.LogStore. It retries entries that replace deleted ones, which blocks raft meanwhile.
+// After an error, raft would believe that it still has the deleted entries, and refuse all others until a restart.
 func (s *store) StoreLogs(entries []*raft.Log) error {
 	s.cfg.failpoint("log.before")
 	defer s.cfg.failpoint("log.after")
-	return s.write(writeLog, func() error { return s.BoltStore.StoreLogs(entries) })
+
+	commit := func() error { return s.BoltStore.StoreLogs(entries) }
+	if s.truncated.Swap(false) {
+		return s.insist(writeLog, commit)
+	}
+	return s.write(writeLog, commit)
 }
 
 // Set implements raft.StableStore. Raft does not cast a vote that it cannot store.
@@ -106,11 +126,17 @@ func (s *store) SetUint64(key []byte, value uint64) error {
 		return s.write(writeVote, commit)
 	}
 
-	for s.write(writeTerm, commit) != nil {
+	_ = s.insist(writeTerm, commit) // After Close, this is safe, because write refuses every vote and entry.
+	return nil
+}
+
+// insist repeats write until it succeeds. It fails only after Close.
+func (s *store) insist(kind writeKind, commit func() error) error {
+	for s.write(kind, commit) != nil {
 		select {
 		case <-s.stop:
-			return nil // This is safe, because write now refuses every vote and entry.
-		case <-time.After(termRetry):
+			return ErrClosed
+		case <-time.After(writeRetry):
 		}
 	}
 	return nil

@@ -3,6 +3,7 @@ package consensus
 import (
 	"context"
 	"net"
+	"sync"
 	"time"
 
 	"github.com/hashicorp/go-hclog"
@@ -50,25 +51,38 @@ type transport struct {
 	validator *validator
 	validated chan raft.RPC // unbuffered; written by dispatch
 	redial    redialer
+	accepted  sync.Map // the latest acceptance of each voter, by id
 }
 
 func newTransport(cfg *Config, v *validator, logger hclog.Logger) *transport {
-	const pooledConnections = 2
-	layer := streamLayer{Layer: cfg.Layer, self: idAddr(cfg.NodeID)}
-	network := raft.NewNetworkTransportWithLogger(layer, pooledConnections, rpcTimeout, logger)
+	network := raft.NewNetworkTransportWithConfig(&raft.NetworkTransportConfig{
+		Stream:  streamLayer{Layer: cfg.Layer, self: idAddr(cfg.NodeID)},
+		MaxPool: 2,
+		Timeout: rpcTimeout,
+		Logger:  logger,
+		// No pipelining. It can deadlock for good when a follower refuses entries: hashicorp/raft#612.
+		MaxRPCsInFlight: 1,
+	})
 	return &transport{NetworkTransport: network, validator: v, validated: make(chan raft.RPC)}
 }
 
 // Consumer implements raft.Transport.
 func (t *transport) Consumer() <-chan raft.RPC { return t.validated }
 
-// SetHeartbeatHandler implements raft.Transport. Heartbeats bypass Consumer, so they are checked here.
-func (t *transport) SetHeartbeatHandler(handle func(raft.RPC)) {
-	t.NetworkTransport.SetHeartbeatHandler(func(rpc raft.RPC) {
-		if t.validator.allow(&rpc) {
-			handle(rpc)
-		}
-	})
+// SetHeartbeatHandler implements raft.Transport. It ignores raft's handler: see Consensus.heartbeat.
+func (t *transport) SetHeartbeatHandler(func(raft.RPC)) {}
+
+// acceptance says that a voter's log matched the leader's up to an index. Raft asks for that many times a second.
+type acceptance struct {
+	at    time.Time
+	index uint64
+}
+
+// keepsUp reports whether a voter has confirmed after the time since that it has the log up to index.
+func (t *transport) keepsUp(id string, since time.Time, index uint64) bool {
+	latest, _ := t.accepted.Load(id)
+	accepted, _ := latest.(acceptance)
+	return accepted.at.After(since) && accepted.index >= index
 }
 
 // RequestVote implements raft.Transport. It checks the answer, because a candidate adopts the answer's term.
