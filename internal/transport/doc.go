@@ -14,8 +14,9 @@ var (
 	ErrClosed = errors.New("closed")
 	// ErrFrameTooLarge means that a request exceeds the size limit for its type. It was not sent.
 	ErrFrameTooLarge = errors.New("frame too large")
+	// ErrUnresponsive means that a session was closed because a ping got no answer.
+	ErrUnresponsive = errors.New("the other machine stopped responding")
 
-	errProtocol     = errors.New("the other machine does not follow the protocol")
-	errIdle         = errors.New("the session of an unapproved machine was idle")
-	errUnresponsive = errors.New("the other machine stopped responding")
+	errProtocol = errors.New("the other machine does not follow the protocol")
+	errIdle     = errors.New("the session of an unapproved machine was idle")
 )

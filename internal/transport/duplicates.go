@@ -29,6 +29,12 @@ func (s *Session) classify(verb wire.VerbInfo) {
 		for _, older := range s.peer.open(func(o *Session) bool { return o.Inbound() && o.kind == kindNode }) {
 			s.hub.spawn(func() { s.hub.detectClone(older, s) })
 		}
+
+		// The peer may have a new address. TCP would take DeadPeerTimeout to notice that the old one is gone.
+		elsewhere := func(o *Session) bool { return !o.Inbound() && o.remote.Addr() != s.remote.Addr() }
+		for _, dialed := range s.peer.open(elsewhere) {
+			dialed.SuspectMoved()
+		}
 	}
 	s.kind = kind
 }

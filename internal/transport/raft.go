@@ -122,6 +122,17 @@ func (l *RaftLayer) Recheck() {
 	}
 }
 
+// Drop closes the connections that run between the same two addresses as a session that is dead.
+func (l *RaftLayer) Drop(dead *Session) {
+	for _, conn := range l.open() {
+		sameLocal := addrPort(conn.LocalAddr()).Addr() == dead.LocalAddr().Addr()
+		sameRemote := addrPort(conn.RemoteAddr()).Addr() == dead.remote.Addr()
+		if conn.key == dead.key && sameLocal && sameRemote {
+			conn.Close()
+		}
+	}
+}
+
 func (l *RaftLayer) open() []*raftConn {
 	l.mu.Lock()
 	defer l.mu.Unlock()

@@ -123,7 +123,7 @@ func (s *Session) ping(timeout time.Duration) {
 	stream.SetDeadline(time.Now().Add(timeout))
 	s.mux.send(frame{kind: framePing, stream: stream.id})
 	if _, err := stream.Read(nil); err != io.EOF {
-		s.Close(errUnresponsive)
+		s.Close(ErrUnresponsive)
 	}
 }
 
@@ -137,6 +137,9 @@ func (s *Session) Suspect() {
 		})
 	}
 }
+
+// SuspectMoved is like Suspect, but waits less. Call it if the address of either end has probably changed.
+func (s *Session) SuspectMoved() { s.hub.spawn(func() { s.ping(duplicatePingTimeout) }) }
 
 // nonMember reports whether the peer dialed and is not a member.
 func (s *Session) nonMember() bool { return s.Inbound() && !s.hub.cfg.Admission.Member(s.key) }

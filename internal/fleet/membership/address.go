@@ -59,10 +59,19 @@ func (m *Manager) SetAddresses(route netip.Addr, all []netip.Addr) {
 		address.previous = old
 		address.current = route
 	}
-	address.others = slices.DeleteFunc(all, func(addr netip.Addr) bool { return addr == route })
+	address.others = slices.DeleteFunc(slices.Clone(all), func(addr netip.Addr) bool { return addr == route })
 	address.mu.Unlock()
 
-	if route == old || address.fixedHost != "" || m.Now().Replica == nil {
+	if route == old || m.Now().Replica == nil {
+		return
+	}
+	for _, session := range m.Hub.Sessions() {
+		if local := session.LocalAddr().Addr().Unmap(); route.IsValid() && !slices.Contains(all, local) {
+			session.SuspectMoved()
+		}
+	}
+
+	if address.fixedHost != "" {
 		return
 	}
 	if old.IsValid() {

@@ -3,6 +3,7 @@ package membership
 import (
 	"cmp"
 	"context"
+	"errors"
 	"maps"
 	"slices"
 	"sync"
@@ -64,8 +65,14 @@ func (b *peerBook) noteWorking(key identity.PublicKey, endpoint string) {
 	b.dialed[key] = endpoint
 }
 
-// NoteClosed remembers when a member's session ended.
+// NoteClosed remembers when a member's session ended. If its path is dead, raft must not wait for that path either.
 func (m *Manager) NoteClosed(s *transport.Session) {
+	if replica := m.Now().Replica; replica != nil && errors.Is(s.Err(), transport.ErrUnresponsive) {
+		if port := replica.port.Load(); port != nil {
+			port.layer.Drop(s)
+		}
+	}
+
 	m.peers.mu.Lock()
 	defer m.peers.mu.Unlock()
 	if m.IsMember(s.Peer()) {

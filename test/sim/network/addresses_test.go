@@ -28,6 +28,7 @@ type roaming struct {
 	second  netip.Addr
 	route   atomic.Value  // netip.Addr
 	changes chan struct{} // nil: the system does not report changes
+	gone    atomic.Bool   // the machine no longer has its first address
 }
 
 // newRoaming adds a stopped machine with two addresses.
@@ -64,6 +65,9 @@ func (r *roaming) Address() (netip.Addr, bool) {
 }
 
 func (r *roaming) Addresses() []netip.Addr {
+	if r.gone.Load() {
+		return []netip.Addr{r.second}
+	}
 	return append(r.Network.(transport.AddressLister).Addresses(), r.second)
 }
 
@@ -217,6 +221,34 @@ func TestVotersMoveWhileRunning(t *testing.T) {
 			s.Soon(sim.Agree(a, b, c))
 		})
 	}
+}
+
+func TestVotersSoonUseTheLeadersNewAddress(t *testing.T) {
+	sim.Run(t, func(s *sim.Sim) {
+		a, link := newRoaming(s)
+		s.Must(a.Start().Write(5))
+		b, c := a.AddVoter(), a.AddVoter()
+		time.Sleep(time.Minute)
+
+		s.TCP.Assign(a.Addr, false)
+		link.gone.Store(true)
+		link.moveTo(link.second)
+
+		hasLeft := func(other *sim.Machine) sim.Check {
+			return func() bool {
+				session := other.API().Hub.ByKey(a.Key())
+				return session != nil && session.RemoteAddr().Addr() == link.second
+			}
+		}
+		endpoint := sim.Endpoints(link.second).Fleet
+		s.Within(7*time.Second, hasLeft(b), hasLeft(c), knowsAt(b, a, endpoint), sim.Agree(a, b, c))
+
+		if leader := s.Leader(a, b, c); leader != a {
+			leader.HandOver(a)
+		}
+		s.Within(time.Second, b.LedBy(a))
+		s.Refused(b.Write(6), endpoint)
+	})
 }
 
 func TestFleetMovesWhileSwitchedOff(t *testing.T) {
