@@ -111,7 +111,7 @@ func formationConfig(m *membership.Manager) (formation.Config, error) {
 	}
 
 	for _, rejection := range record.Rejections {
-		left := time.Duration(rejection.LeftSeconds) * time.Second
+		left := time.Until(time.Unix(rejection.Until, 0))
 		cfg.Rejections = append(cfg.Rejections,
 			formation.Rejection{FleetID: rejection.FleetID, Left: left, ByFleet: rejection.ByFleet})
 	}

@@ -109,7 +109,7 @@ func TestRecordSurvivesRestart(t *testing.T) {
 	r.Target = &formation.Target{FleetID: "another fleet", Endpoint: "10.1.0.9:6674",
 		Keys: []identity.PublicKey{identity.NewPrivateKey([32]byte{1}).Public()}}
 	r.Joined = &Joined{Signer: r.PublicKey, Roster: []byte("{\n \"signed\" : \"<&>\" }")}
-	r.Rejections = []Rejection{{FleetID: fleetID(2), LeftSeconds: 3600}}
+	r.Rejections = []Rejection{{FleetID: fleetID(2), Until: 3600}}
 	order := wire.MergeOrder{
 		OldFleetID: r.OldFleetID, Survivor: "s", LeaderID: "n", LeaderEndpoint: "h:1", Signer: "m",
 	}

@@ -54,9 +54,9 @@ type Joined struct {
 
 // Rejection is a fleet that this node does not ask for a while.
 type Rejection struct {
-	FleetID     string `json:"cluster"`
-	LeftSeconds int64  `json:"left_seconds"`       // remaining wait; not a date, because clocks jump
-	ByFleet     bool   `json:"by_fleet,omitempty"` // false if this node has left or cancelled
+	FleetID string `json:"cluster"`
+	Until   int64  `json:"until"`              // Unix seconds; a start never waits longer than formation.RejectionFor
+	ByFleet bool   `json:"by_fleet,omitempty"` // false if this node has left or cancelled
 }
 
 // Recovery describes how this machine becomes the only voter of its fleet.
@@ -88,7 +88,7 @@ func (r *Record) validate() error {
 	check("cluster", identity.ValidGeneratedID(r.FleetID))
 	check("target", (r.Target != nil) == (r.Mode == formation.Pending.String()))
 	check("rejections", all(r.Rejections, func(rejection Rejection) bool {
-		return validFleetID(rejection.FleetID) && rejection.LeftSeconds >= 0
+		return validFleetID(rejection.FleetID) && rejection.Until >= 0
 	}))
 	check("revoked_in", all(r.RevokedIn, validFleetID))
 	check("remembered", all(r.Remembered, wire.ValidEndpoint))

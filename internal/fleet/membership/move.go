@@ -156,8 +156,10 @@ func setMode(rec *statedir.Record, move Move) {
 	rec.RevokedIn = move.RevokedIn
 	rec.Rejections = nil
 	for _, rejection := range move.Rejections {
+		// Round up. A request just before the end of the wait would be rejected for another hour.
+		until := time.Now().Add(rejection.Left).Unix() + 1
 		rec.Rejections = append(rec.Rejections, statedir.Rejection{
-			FleetID: rejection.FleetID, LeftSeconds: int64(rejection.Left.Seconds()), ByFleet: rejection.ByFleet,
+			FleetID: rejection.FleetID, Until: until, ByFleet: rejection.ByFleet,
 		})
 	}
 }

@@ -210,7 +210,7 @@ func (m *FSM) avoids(id string) bool {
 	return m.avoid.revoked.has(id) || !m.reached(until)
 }
 
-// Rejection is a fleet to avoid. It holds a duration, because the clock may be wrong after a restart.
+// Rejection is a fleet to avoid. New limits Left to RejectionFor, because the clock may be wrong after a restart.
 type Rejection struct {
 	FleetID string
 	Left    time.Duration

@@ -64,9 +64,9 @@ func TestRejectedMachineWaitsAnHour(t *testing.T) {
 		s.Must(a.Reject(b.ID()))
 		s.Within(time.Second, b.Is(formation.Solitary))
 		s.During(10*time.Minute, b.Is(formation.Solitary))
-		b.Restart() // The hour may start again: the machine cannot know how long it was off.
+		b.Restart()
 		s.During(49*time.Minute, b.Is(formation.Solitary))
-		s.Within(12*time.Minute, b.WaitsAt(a))
+		s.Within(3*time.Minute, b.WaitsAt(a))
 		s.Equal(a.Metric("pace_enrollment_requests_total"), 2)
 	})
 }
