@@ -311,7 +311,7 @@ func (p *planner) explainAbsentVoter(voter *machine) {
 		return
 	}
 	p.explain("voters change only while all of them answer, and %[1]s does not. "+
-		"If it is gone for good, use pacectl remove", voter.ID)
+		"To go on without it, use pacectl demote. If it is gone for good, use pacectl remove", voter.ID)
 }
 
 // explainSilence names a machine that keeps its slot although it does not answer.

@@ -49,6 +49,17 @@ func TestOrderOfMachines(t *testing.T) {
 	})
 }
 
+func TestVotersGoOnAfterAnAbsentOneIsDemoted(t *testing.T) {
+	run(t, 3, 1, func(s *site) {
+		absent := s.hosts[2]
+		absent.Stop()
+		s.push(v1)
+		s.Contains(s.wantProgress(plan.Waiting), "pacectl demote")
+		s.Must(s.leader().Demote(absent.Machine))
+		s.wantState(plan.UpToDate, s.hosts[:2]...)
+	})
+}
+
 func TestNextLeaderContinuesTheRollout(t *testing.T) {
 	run(t, 3, 2, func(s *site) {
 		first := s.leader()
