@@ -111,8 +111,9 @@ type PrepareRequest struct {
 
 	// Neighbour is the id of the learner to download from. If it is empty, the machine downloads from a voter.
 	Neighbour string   `json:"neighbour,omitempty"`
-	Index     string   `json:"index,omitempty"`  // with Neighbour: the SHA-256 of the file's list of chunks, if known
-	Voters    []string `json:"voters,omitempty"` // without Neighbour: the ids of the voters to try first
+	Index     string   `json:"index,omitempty"`   // with Neighbour: the SHA-256 of the file's list of chunks, if known
+	Compare   bool     `json:"compare,omitempty"` // with Neighbour: give up if a voter is far faster
+	Voters    []string `json:"voters,omitempty"`  // without Neighbour: the ids of the voters to try first
 }
 
 // PrepareAnswer is empty if the machine is ready.

@@ -90,7 +90,7 @@ func (l *leader) startDownloadLocked(ctx context.Context, d tracker.Download) {
 
 	l.workers.Go(func() { l.watchDownload(ctx, d.ID) })
 	l.workers.Go(func() {
-		request := api.PrepareRequest{Bundle: d.Bundle, Neighbour: d.Neighbour, Voters: d.Voters}
+		request := api.PrepareRequest{Bundle: d.Bundle, Neighbour: d.Neighbour, Compare: d.Compare, Voters: d.Voters}
 		if d.Neighbour != "" {
 			request.Index = l.store.IndexDigest(fileOf(d.Bundle))
 		}
@@ -127,7 +127,7 @@ func (l *leader) endDownload(d tracker.Download, answer api.PrepareAnswer, err e
 	}
 
 	delete(l.downloads, d.ID)
-	l.tracker.End(d.ID, outcome)
+	l.tracker.End(time.Now(), d.ID, outcome)
 }
 
 // watchDownload asks a machine how far its download is, until ctx ends.

@@ -100,7 +100,7 @@ func (s *Service) downloadFromNeighbour(ctx context.Context, request api.Prepare
 	ask := func(ctx context.Context, part store.Part) ([]byte, error) {
 		return transport.Call(ctx, session, wire.VerbBundlePart, encodePart(part))
 	}
-	neighbour := store.Neighbour{Ask: ask, IndexDigest: request.Index}
+	neighbour := store.Neighbour{Ask: ask, IndexDigest: request.Index, Compare: request.Compare}
 	return s.store.FetchFromNeighbour(ctx, fileOf(request.Bundle), neighbour)
 }
 

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"math"
 	"time"
 )
 
@@ -13,6 +14,8 @@ const (
 	neighbourPatience = 5 * time.Second
 	// minNeighbourSpeed is in bytes per second. A slower neighbour uses up the patience, and a faster one restores it.
 	minNeighbourSpeed = 50_000
+	// compareAfter is the time over which a neighbour's speed is measured, before it is compared with a voter's.
+	compareAfter = 2 * time.Second
 )
 
 // ErrNeighbour marks a download that failed because of the neighbour, and not because of this machine.
@@ -24,6 +27,8 @@ type Neighbour struct {
 	Ask func(ctx context.Context, part Part) ([]byte, error)
 	// IndexDigest is a voter's result of Shared.IndexDigest. If it is empty, a voter must send the list of chunks.
 	IndexDigest string
+	// Compare ends the download if a voter is twice as fast. The comparison costs a little traffic from that voter.
+	Compare bool
 }
 
 // IndexDigest returns the SHA-256 of f's list of chunks, or "" if the store lacks f.
@@ -38,6 +43,10 @@ func (s *Shared) IndexDigest(f File) string {
 // FetchFromNeighbour is like Fetch, but asks only n for the content. After an error, it keeps the verified chunks.
 func (s *Shared) FetchFromNeighbour(ctx context.Context, f File, n Neighbour) error {
 	ask := n.impatient()
+	if n.Compare {
+		ask = s.compared(ask)
+	}
+
 	return s.downloadWith(ctx, f, verifyInUse, func() error {
 		chunks, err := s.trustedIndex(ctx, f, n.IndexDigest, ask)
 		if err == nil {
@@ -83,4 +92,54 @@ func (n Neighbour) impatient() askSource {
 		patience = min(patience-time.Since(asked)+earned, neighbourPatience)
 		return data, nil
 	}
+}
+
+// compared returns an ask that gives up on a neighbour if a voter is twice as fast.
+// Otherwise a hacked neighbour could hold up its site until the voters have applied the bundle.
+func (s *Shared) compared(ask askSource) askSource {
+	since := time.Now()
+	received := 0
+	enough := math.Inf(1) // a speed that needs no further comparison
+
+	return func(ctx context.Context, part Part) ([]byte, error) {
+		if took := time.Since(since); took >= compareAfter {
+			if speed := max(float64(received)/took.Seconds(), minNeighbourSpeed); speed < enough {
+				if s.voterReaches(ctx, part.File, 2*speed) {
+					return nil, fmt.Errorf("%w: a voter is far faster", ErrNeighbour)
+				}
+				enough = speed / 2
+			}
+			since = time.Now()
+			received = 0
+		}
+
+		data, err := ask(ctx, part)
+		received += len(data)
+		return data, err
+	}
+}
+
+// voterReaches reports whether a voter sends f with this many bytes per second.
+// The parts begin small, and the first late one ends the comparison. So a thin link carries few bytes.
+func (s *Shared) voterReaches(ctx context.Context, f File, speed float64) bool {
+	const roundTrip = 300 * time.Millisecond
+
+	voters := s.cfg.Sources()
+	if len(voters) == 0 {
+		return false
+	}
+
+	due := time.Now()
+	for size := int64(PartSize / 16); size <= PartSize; size *= 4 {
+		part := Part{File: f, Size: min(size, f.Size)}
+		due = due.Add(time.Duration(float64(part.Size) / speed * float64(time.Second)))
+
+		ctx, cancel := context.WithDeadline(ctx, due.Add(roundTrip))
+		_, err := s.ask(ctx, voters[0], part)
+		cancel()
+		if err != nil {
+			return false
+		}
+	}
+	return time.Now().Before(due)
 }

@@ -6,6 +6,9 @@ import "time"
 //
 // One download is normally enough. But its machine may be slow for reasons of its own, and the whole site waits for it.
 // So a long download is compared with a trial download from time to time, and only one of the two continues.
+//
+// A machine may lie about its progress. So its speed is the average of all its downloads of a bundle, and counts at
+// most one copy. Whatever it reports, it loses every trial once it has had the time for slowFactor copies.
 
 const (
 	// maxOnLink is how many downloads may cross one link at once. With two, each shows whether the other is slow.
@@ -15,7 +18,7 @@ const (
 
 	// ProgressInterval is how often the leader must call Progress for each download.
 	ProgressInterval = 5 * time.Second
-	// measureTime is when a download's speed is known, because it has reported twice.
+	// measureTime is the least time that a trial takes. In that time, a download can report twice.
 	measureTime = 2*ProgressInterval + ProgressInterval/2
 	// nearlyDone is the remaining time below which a download is not worth a trial.
 	nearlyDone = 3 * measureTime
@@ -34,9 +37,16 @@ type download struct {
 	trial       bool      // it runs only to be compared with the older download on its link
 	nextTrial   time.Time // when a trial may start beside it
 
-	began            time.Time
-	progressed       time.Time // when bytes last arrived
-	previous, latest sample    // the last two reports that differ
+	began         time.Time
+	progressed    time.Time // when bytes last arrived
+	first, latest sample    // the first report, and the lowest
+	earlier       effort    // of the machine's earlier downloads of this bundle over the link
+}
+
+// effort is how many bytes a machine has reported as received, and in which time.
+type effort struct {
+	bytes int64
+	took  time.Duration
 }
 
 // sample is a machine's report of how many bytes its download still needs.
@@ -53,30 +63,38 @@ func (t *Tracker) Progress(now time.Time, id string, left int64) {
 		return
 	}
 
-	if reportedBefore := d.latest.left > 0; reportedBefore {
-		if left >= d.latest.left {
-			return
-		}
+	switch report := (sample{at: now, left: left}); {
+	case d.first.left == 0:
+		d.first = report
+		d.latest = report
+	case left < d.latest.left:
+		d.latest = report
 		d.progressed = now
 	}
-	d.previous = d.latest
-	d.latest = sample{at: now, left: left}
 }
 
-// speed returns the recent bytes per second. It falls towards 0 while no report shows progress.
-func (d *download) speed(now time.Time) float64 {
-	if d.previous.left <= d.latest.left {
-		return 0
+// isMeasured reports whether the download has shown progress. On a thin link, the list of chunks delays that.
+func (d *download) isMeasured() bool { return d.latest.left < d.first.left }
+
+// effort includes the machine's earlier downloads.
+func (d *download) effort(now time.Time) effort {
+	total := d.earlier
+	if d.first.left > 0 {
+		total.bytes = min(total.bytes+d.first.left-d.latest.left, d.Bundle.Size)
+		total.took += now.Sub(d.first.at)
 	}
-	return float64(d.previous.left-d.latest.left) / max(now.Sub(d.previous.at), time.Second).Seconds()
+	return total
 }
 
-// lagsBehind reports whether d is far slower than other, and would also finish later.
+// speed returns the machine's average bytes per second.
+func (d *download) speed(now time.Time) float64 {
+	total := d.effort(now)
+	return float64(total.bytes) / max(total.took, time.Second).Seconds()
+}
+
+// lagsBehind reports whether d is far slower than other.
 func (d *download) lagsBehind(other *download, now time.Time) bool {
-	own := d.speed(now)
-	others := other.speed(now)
-	finishesLater := float64(d.latest.left)*others >= float64(other.latest.left)*own
-	return slowFactor*own < others && finishesLater
+	return slowFactor*d.speed(now) < other.speed(now)
 }
 
 // enterLink adds d to the link if there is room, and reports whether there was.
@@ -98,19 +116,22 @@ func (s *site) enterLink(now time.Time, d *download, needsOwnCopy bool) bool {
 	return true
 }
 
-func (d *download) endsSoon(now time.Time) bool {
-	return float64(d.latest.left) < d.speed(now)*nearlyDone.Seconds()
-}
-
+// needsTrial reports whether a trial is due. A download that promises to end soon can postpone it by nearlyDone.
 func (d *download) needsTrial(now time.Time) bool {
-	return !d.endsSoon(now) && !now.Before(d.nextTrial)
+	endsSoon := d.isMeasured() && float64(d.latest.left) < d.speed(now)*nearlyDone.Seconds()
+	if endsSoon {
+		return !now.Before(d.nextTrial.Add(nearlyDone))
+	}
+	return !now.Before(d.nextTrial)
 }
 
 // yield marks d as cancelled, and postpones the next trial of the download that stays.
-func (s *site) yield(now time.Time, d *download) {
+// Only measureTime of a trial counts for that, so a machine that reports late cannot postpone the next one further.
+func (s *site) yield(d *download) {
 	d.yielded = true
+	compared := s.link[len(s.link)-1].began.Add(measureTime)
 	for _, other := range s.link {
-		other.nextTrial = other.began.Add(trialBackoff * now.Sub(other.began))
+		other.nextTrial = other.began.Add(trialBackoff * compared.Sub(other.began))
 	}
 }
 
@@ -126,11 +147,13 @@ func (s *site) yielder(now time.Time) *download {
 		return nil
 	case !newer.trial && len(s.queue) == 0:
 		return nil
+	case !newer.isMeasured(): // If that lasts, it ends as stuck.
+		return nil
 	case older.lagsBehind(newer, now):
 		return older
 	case newer.trial || newer.lagsBehind(older, now):
 		return newer
-	case older.needsTrial(now) && !newer.endsSoon(now): // Both may be slow machines, so compare with a third.
+	case older.needsTrial(now) && newer.needsTrial(now): // Both may be slow machines, so compare with a third.
 		return newer
 	}
 	return nil

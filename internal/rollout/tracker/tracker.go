@@ -31,6 +31,7 @@ type Request struct {
 type Download struct {
 	Request
 	Neighbour string   // the id of the learner to download from; "" means a voter
+	Compare   bool     // with Neighbour: no neighbour of the site has delivered yet, so a voter may be far faster
 	Voters    []string // the ids of the voters at the machine's own site, which it tries first
 }
 
@@ -44,6 +45,7 @@ type Step struct {
 // Tracker is the leader's memory of downloads. The zero value is ready to use.
 type Tracker struct {
 	downloads map[string]*download // by machine id
+	efforts   map[Request]effort   // of downloads over a link that have ended
 	yields    map[string]int       // how often each machine has had to make room
 	tried     map[string][]string  // by machine id: the neighbours that have failed it since its last complete download
 	records   map[string]record    // by the neighbour's id
@@ -95,7 +97,7 @@ func (t *Tracker) Next(now time.Time, machines map[string]Machine, requests []Re
 			s.queuedSince = s.queueStart(now, before[s.name])
 		}
 		if d := s.yielder(now); d != nil {
-			s.yield(now, d)
+			s.yield(d)
 			t.yields[d.ID]++
 			step.Yield = append(step.Yield, d.ID)
 		}
@@ -150,6 +152,7 @@ func (t *Tracker) site(name string) *site {
 // admit returns the download for a request, or nil if the request must wait.
 func (t *Tracker) admit(now time.Time, s *site, m Machine, request Request) *download {
 	d := &download{Download: Download{Request: request}, site: s.name, began: now, progressed: now}
+	d.earlier = t.efforts[request]
 	if m.Voter || m.Stored == request.Bundle.Digest { // A voter fetches each bundle by itself, right after the push.
 		return d
 	}
@@ -164,6 +167,7 @@ func (t *Tracker) admit(now time.Time, s *site, m Machine, request Request) *dow
 		d.Voters = s.voters
 	case neighbour != nil && s.local < maxLocal:
 		d.Neighbour = neighbour.id
+		d.Compare = !sources.proven
 		neighbour.uploads++
 		s.local++
 	default:
@@ -183,9 +187,13 @@ const (
 )
 
 // End records that a machine's download has ended.
-func (t *Tracker) End(id string, outcome Outcome) {
-	neighbour := t.downloads[id].Neighbour
+func (t *Tracker) End(now time.Time, id string, outcome Outcome) {
+	d := t.downloads[id]
+	neighbour := d.Neighbour
 	delete(t.downloads, id)
+	if d.crossesLink {
+		t.efforts[d.Request] = d.effort(now)
+	}
 
 	switch outcome {
 	case Complete:
@@ -204,6 +212,7 @@ func (t *Tracker) End(id string, outcome Outcome) {
 
 // ForgetMachines forgets what was learned about machines during earlier rollouts.
 func (t *Tracker) ForgetMachines() {
+	t.efforts = map[Request]effort{}
 	t.yields = map[string]int{}
 	t.tried = map[string][]string{}
 	t.records = map[string]record{}

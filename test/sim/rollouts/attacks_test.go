@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"math/rand/v2"
 	"net"
+	"net/netip"
 	"slices"
 	"strings"
 	"sync/atomic"
@@ -149,5 +150,67 @@ func TestEndlessDownloadDelaysNobodyElse(t *testing.T) {
 		s.Equal(len(s.runsOf("v1")), 2)
 		s.Contains(s.leader().Fleet().Rollout.Why, s.hosts[1].Name)
 		s.wantProgress(plan.Done)
+	})
+}
+
+func TestFalseProgressDoesNotStallASite(t *testing.T) {
+	run(t, 1, 0, func(s *site) {
+		b := s.addBranch(2)
+		liar, honest := b.learners[0], b.learners[1]
+		var polls atomic.Int64
+		s.impersonate(liar, func(ctx context.Context, order string) string {
+			switch {
+			case strings.Contains(order, "prepare"):
+				<-ctx.Done()
+			case strings.Contains(order, "left"):
+				return fmt.Sprintf(`{"left":%d}`, 20_000-polls.Add(1))
+			}
+			return fmt.Sprintf(`{"can_reboot":true,"subnet":%q}`, branchSubnet)
+		})
+
+		s.do(api.Hold, honest)
+		s.push(large)
+		s.until(time.Minute, func() bool { return polls.Load() > 0 })
+		b.link.BytesPerSecond = 1000
+		s.do(api.Release, honest)
+		s.until(10*time.Minute, func() bool { return honest.installed() != "" })
+	})
+}
+
+func TestFalseClaimsDoNotStallASite(t *testing.T) {
+	for name, claim := range map[string]string{
+		"has the file":       `"stored":true`,
+		"blames neighbours":  `"neighbour_failed":"no"`,
+		"is done at once":    `"left":0`,
+		"is on every subnet": `"subnet":"0.0.0.0/0"`,
+	} {
+		t.Run(name, func(t *testing.T) {
+			run(t, 1, 1, func(s *site) {
+				s.assign(s.hosts[1], "branch") // It is the branch's canary. A hacked canary can always stop a push.
+				b := s.addBranch(4)
+				s.impersonate(b.learners[0], func(context.Context, string) string {
+					return fmt.Sprintf(`{"can_reboot":true,"subnet":%q,%s}`, branchSubnet, claim)
+				})
+
+				s.push(large)
+				lacksIt := func(h *host) bool { return h.installed() == "" }
+				s.until(4*time.Minute, func() bool { return !slices.ContainsFunc(b.learners[1:], lacksIt) })
+				b.wantCopies(1, 2.4)
+			})
+		})
+	}
+}
+
+func TestSlowNeighbourCannotPushLearnersBehindTheVoter(t *testing.T) {
+	run(t, 1, 0, func(s *site) {
+		b := s.addBranch(2)
+		b.link.BytesPerSecond = 0
+		liar, honest := b.learners[0], b.learners[1]
+		uplinks := map[netip.Addr]*netsim.Link{liar.Addr: {BytesPerSecond: 55_000}}
+		b.route(func(from, _ netip.Addr) *netsim.Link { return uplinks[from] })
+
+		s.push(change{name: "bad", padding: 2_000_000, apply: failsIf(func(h *host) bool { return h != liar })})
+		s.Equal(s.waitForStart("bad", 1).Name, liar.Name)
+		s.Equal(s.waitForStart("bad", 2).Name, honest.Name)
 	})
 }

@@ -197,3 +197,13 @@ func TestLearnerServesOnlyAFewAtOnce(t *testing.T) {
 		s.Soon(func() bool { return clients[0].Call(wire.VerbBundlePart, part) == nil })
 	})
 }
+
+func TestSlowNeighbourIsKeptIfTheLinkIsSlower(t *testing.T) {
+	run(t, 1, 0, func(s *site) {
+		b := s.addBranch(2)
+		uplinks := map[netip.Addr]*netsim.Link{b.learners[0].Addr: {BytesPerSecond: 55_000}}
+		b.route(func(from, _ netip.Addr) *netsim.Link { return uplinks[from] })
+		s.rollOut(large)
+		b.wantCopies(1, 1.5)
+	})
+}
