@@ -43,7 +43,8 @@ var errVaultPassword = errors.New("it looks like an Ansible vault's password, an
 // checkContent returns why a file must not be in a bundle, or nil.
 func (p *packer) checkContent(name string, content []byte) error {
 	if path.Base(name) == "ansible.cfg" {
-		p.findVaultPasswords(filepath.Join(p.folder, path.Dir(name)), content)
+		files := vaultFilesInConfig(filepath.Join(p.folder, path.Dir(name)), content)
+		p.addVaultPasswords(slices.DeleteFunc(files, p.isOutside))
 	}
 
 	switch hasKey := pemKey().Match(content) || ageKey().Match(content) || puttyKey.Match(content); {
@@ -56,27 +57,42 @@ func (p *packer) checkContent(name string, content []byte) error {
 	return nil
 }
 
-// findVaultPasswords records the files that an ansible.cfg in dir names as the vault's passwords.
-func (p *packer) findVaultPasswords(dir string, config []byte) {
+// isOutside reports whether an absolute path leads to no file of the folder. It looks at nothing outside the folder.
+// A commit could name /net/HOST/$TOKEN or \\HOST\$TOKEN, and looking there would send that variable to the host.
+func (p *packer) isOutside(file string) bool {
+	name, err := filepath.Rel(p.folder, file)
+	if err == nil {
+		_, err = p.root.Stat(name)
+	}
+	return err != nil
+}
+
+// vaultFilesInConfig returns the files that an ansible.cfg in dir names as the vault's passwords.
+func vaultFilesInConfig(dir string, config []byte) (files []string) {
 	for _, setting := range vaultSetting().FindAllSubmatch(config, -1) {
 		for line := range strings.SplitSeq(string(setting[1]), "\n") {
 			value, _, _ := strings.Cut(line, ";")
-			p.addVaultPasswords(dir, value)
+			files = append(files, vaultFiles(dir, value)...)
 		}
 	}
+	return files
 }
 
-// addVaultPasswords records the files that a value of Ansible's settings may name, if Ansible runs in dir.
+// vaultFiles returns the files that a value of Ansible's settings may name, if Ansible runs in dir.
 // The value is one path, or a list of FILE or ID@FILE with commas.
-func (p *packer) addVaultPasswords(dir, value string) {
-	files := []string{value}
+func vaultFiles(dir, value string) []string {
+	files := []string{expandAnsiblePath(dir, value)}
 	for item := range strings.SplitSeq(value, ",") {
 		_, afterID, _ := strings.Cut(item, "@")
-		files = append(files, item, afterID)
+		files = append(files, expandAnsiblePath(dir, item), expandAnsiblePath(dir, afterID))
 	}
+	return files
+}
 
+// addVaultPasswords records the files that these absolute paths lead to.
+func (p *packer) addVaultPasswords(files []string) {
 	for _, file := range files {
-		if target, err := filepath.EvalSymlinks(expandAnsiblePath(dir, file)); err == nil {
+		if target, err := filepath.EvalSymlinks(file); err == nil {
 			name, _ := filepath.Rel(p.folder, target) // A name outside the folder matches no entry.
 			p.vaultPasswords = append(p.vaultPasswords, filepath.ToSlash(name))
 		}
@@ -92,7 +108,7 @@ func expandAnsiblePath(dir, file string) string {
 		return filepath.Join(home, file[1:])
 	}
 	if filepath.IsAbs(file) {
-		return file
+		return filepath.Clean(file)
 	}
 	return filepath.Join(dir, file)
 }
@@ -102,13 +118,13 @@ func expandAnsiblePath(dir, file string) string {
 func (p *packer) checkVaultPasswords() {
 	workingDir, _ := os.Getwd() // Without it, only paths relative to the folder are found.
 	for _, variable := range []string{"ANSIBLE_VAULT_PASSWORD_FILE", "ANSIBLE_VAULT_IDENTITY_LIST"} {
-		p.addVaultPasswords(p.folder, os.Getenv(variable))
-		p.addVaultPasswords(workingDir, os.Getenv(variable))
+		p.addVaultPasswords(vaultFiles(p.folder, os.Getenv(variable)))
+		p.addVaultPasswords(vaultFiles(workingDir, os.Getenv(variable)))
 	}
 	for _, name := range []string{"$ANSIBLE_CONFIG", "~/.ansible.cfg", "/etc/ansible/ansible.cfg"} {
 		file := expandAnsiblePath(workingDir, name)
 		if config, err := os.ReadFile(file); err == nil {
-			p.findVaultPasswords(filepath.Dir(file), config)
+			p.addVaultPasswords(vaultFilesInConfig(filepath.Dir(file), config))
 		}
 	}
 

@@ -1,11 +1,9 @@
 package pack
 
 import (
-	"bytes"
 	"errors"
 	"fmt"
 	"os"
-	"os/exec"
 	"path"
 	"path/filepath"
 	"regexp"
@@ -46,54 +44,48 @@ func (c *checkout) open(folder string) (fleet.Origin, error) {
 	c.wantsCRLF = map[string]bool{}
 	c.converted = map[string]bool{}
 
-	switch {
-	case c.inCheckout(folder):
-		if err := c.add(folder, ""); err != nil {
+	if top := checkoutTop(folder); top != "" {
+		r, err := openCheckout(top, folder)
+		if err != nil {
 			return fleet.Origin{}, err
 		}
-		return describeCommit(folder)
-	case exists(filepath.Join(folder, ".gitignore")):
+		_, notIgnored := r.git("check-ignore", "--quiet", ".")
+		if c.ignoredAsWhole = notIgnored == nil && folder != top; !c.ignoredAsWhole {
+			if err := c.add(r, ""); err != nil {
+				return fleet.Origin{}, err
+			}
+			return r.describeCommit()
+		}
+	}
+
+	if exists(filepath.Join(folder, ".gitignore")) {
 		return fleet.Origin{}, c.addWithoutRepository(folder, "")
 	}
 	return fleet.Origin{}, nil
 }
 
-// inCheckout reports whether folder belongs to a git checkout. One that is ignored as a whole does not.
-func (c *checkout) inCheckout(folder string) bool {
-	for parent := folder; !exists(filepath.Join(parent, ".git")); parent = filepath.Dir(parent) {
-		if parent == filepath.Dir(parent) {
-			return false
-		}
-	}
-
-	_, notIgnored := git(folder, "check-ignore", "--quiet", ".")
-	c.ignoredAsWhole = notIgnored == nil && !exists(filepath.Join(folder, ".git"))
-	return !c.ignoredAsWhole
-}
-
 // addWithoutRepository obeys the .gitignore of a copied checkout, which may still hold the ignored files.
 func (c *checkout) addWithoutRepository(folder, prefix string) error {
-	repository, err := os.MkdirTemp("", "pacectl")
+	gitDir, err := os.MkdirTemp("", "pacectl")
 	if err != nil {
 		return err
 	}
-	defer os.RemoveAll(repository)
+	defer os.RemoveAll(gitDir)
 
-	if _, err := git(repository, "init", "--quiet", "--bare"); err != nil {
+	if _, err := (repository{folder: gitDir}).git("init", "--quiet", "--bare"); err != nil {
 		return err
 	}
-	return c.add(folder, prefix, "--git-dir="+repository, "--work-tree=.")
+	r, err := openRepository(gitDir, folder, folder)
+	if err != nil {
+		return err
+	}
+	return c.add(r, prefix)
 }
 
 // add records what git says about a folder, whose names start with prefix.
-func (c *checkout) add(folder, prefix string, gitFlags ...string) error {
-	list := func(flags ...string) ([]string, error) {
-		out, err := git(folder, slices.Concat(gitFlags, []string{"ls-files", "-z"}, flags)...)
-		return strings.FieldsFunc(out, func(r rune) bool { return r == 0 }), err
-	}
-
+func (c *checkout) add(r repository, prefix string) error {
 	c.asked[path.Clean(prefix)] = true
-	ignored, err := list("--others", "--ignored", "--exclude-standard", "--directory")
+	ignored, err := r.list("ls-files", "-z", "--others", "--ignored", "--exclude-standard", "--directory")
 	if err != nil {
 		return err
 	}
@@ -101,7 +93,7 @@ func (c *checkout) add(folder, prefix string, gitFlags ...string) error {
 		c.ignored[prefix+strings.TrimSuffix(name, "/")] = true
 	}
 
-	tracked, err := list("--stage", "--eol")
+	tracked, err := r.list("ls-files", "-z", "--stage", "--eol")
 	for _, line := range tracked { // "MODE HASH STAGE\ti/lf w/crlf attr/ATTRIBUTES\tNAME"
 		index, rest, _ := strings.Cut(line, "\t")
 		endings, name, _ := strings.Cut(rest, "\t")
@@ -117,42 +109,65 @@ func (c *checkout) add(folder, prefix string, gitFlags ...string) error {
 	return err
 }
 
-// describeCommit returns the checkout's commit. Only changes inside folder count as uncommitted.
-func describeCommit(folder string) (fleet.Origin, error) {
-	changes, err := git(folder, "status", "--porcelain", "--untracked-files=normal", "--", ".")
-	if err != nil {
-		return fleet.Origin{}, err
+// describeCommit returns the checkout's commit. Only changes inside the folder count as uncommitted.
+func (r repository) describeCommit() (origin fleet.Origin, err error) {
+	if origin.Uncommitted, err = r.hasChanges(); err != nil {
+		return origin, err
 	}
-	origin := fleet.Origin{Uncommitted: changes != ""}
 
 	// This fails in a repository without commits.
-	if line, err := git(folder, "log", "-1", "--no-show-signature", "--format=%H %s"); err == nil {
+	if line, err := r.git("log", "-1", "--format=%H %s"); err == nil {
 		origin.Commit, origin.Message, _ = strings.Cut(strings.TrimSpace(line), " ")
 	}
 	return origin, nil
 }
 
-// git runs git in a folder, and returns its output.
-func git(folder string, args ...string) (string, error) {
-	cmd := exec.Command("git", append([]string{"--no-optional-locks", "-c", "core.fsmonitor=false"}, args...)...)
-	cmd.Dir = folder
-	cmd.Env = slices.DeleteFunc(cmd.Environ(), namesRepository)
-	var messages bytes.Buffer
-	cmd.Stderr = &messages
-
-	out, err := cmd.Output()
-	if errors.Is(err, exec.ErrNotFound) {
-		return "", errors.New("only git knows which of its files are ignored; install git")
-	} else if err != nil {
-		return "", fmt.Errorf("git failed with %w: %s", err, strings.Join(strings.Fields(messages.String()), " "))
+// refuseTrackedLinks fails if a typed path leads through a link that is in git.
+// A commit could point that link at any of the operator's folders. depth counts the links before this path.
+func refuseTrackedLinks(typed string, depth int) error {
+	if depth > maxLinks {
+		return errors.New("its path has too many links")
 	}
-	return string(out), nil
+
+	parent := ""
+	for part := range strings.SplitAfterSeq(filepath.ToSlash(typed), "/") {
+		name := strings.TrimSuffix(part, "/")
+		if target, err := os.Readlink(parent + name); err == nil {
+			if isTracked(parent+".", name) {
+				return fmt.Errorf("%s is a link in git, so a commit can make it lead anywhere; name the folder itself",
+					parent+name)
+			}
+			if !filepath.IsAbs(target) {
+				target = parent + target
+			}
+			if err := refuseTrackedLinks(target, depth+1); err != nil {
+				return err
+			}
+		}
+		parent += part
+	}
+	return nil
 }
 
-// namesRepository reports whether a variable points git at another repository, as those in a git hook do.
-func namesRepository(variable string) bool {
-	name, _, _ := strings.Cut(variable, "=")
-	return name == "GIT_DIR" || name == "GIT_WORK_TREE" || name == "GIT_INDEX_FILE"
+// isTracked reports whether git has a file of a folder.
+func isTracked(folder, name string) bool {
+	r, ok := checkoutAround(folder)
+	if !ok {
+		return false
+	}
+	tracked, _ := r.list("ls-files", "-z")
+	return slices.ContainsFunc(tracked, func(file string) bool { return strings.EqualFold(file, name) })
+}
+
+// checkoutAround returns the repository for a typed folder, if that is in a checkout which git can read.
+func checkoutAround(typed string) (r repository, ok bool) {
+	folder, err := realPath(typed)
+	top := checkoutTop(folder)
+	if err != nil || top == "" {
+		return r, false
+	}
+	r, err = openCheckout(top, folder)
+	return r, err == nil
 }
 
 // Ancestry says whether a checkout builds on a commit.
@@ -171,20 +186,23 @@ var fullHash = regexp.MustCompile(`^[0-9a-f]{40,64}$`)
 // FindCommit reports whether the checkout around folder has all changes to that folder up to commit.
 // Changes that were rebased count, and so do the operator's own, which may have been amended.
 func FindCommit(folder, commit string) Ancestry {
-	if !fullHash.MatchString(commit) {
+	r, ok := checkoutAround(folder)
+	if !ok || !fullHash.MatchString(commit) {
 		return LacksCommit
+	}
+	if _, err := r.git("merge-base", "--is-ancestor", commit, "HEAD"); err == nil {
+		return HasCommit // The next command needs more objects, which a partial clone may lack.
 	}
 
 	// This fails if the repository does not know the commit.
-	authors, err := git(folder, "log", "--no-show-signature", "--format=<%ae>", "--cherry-pick", "--right-only",
-		"HEAD..."+commit, "--", ".")
-	own, _ := git(folder, "config", "user.email")
+	authors, err := r.git("log", "--format=<%ae>", "--cherry-pick", "--right-only", "HEAD..."+commit, "--", ".")
+	own, _ := r.git("config", "user.email")
 	others := strings.ReplaceAll(authors, "<"+strings.TrimSpace(own)+">\n", "")
 	if err == nil && others == "" {
 		return HasCommit
 	}
 
-	if shallow, _ := git(folder, "rev-parse", "--is-shallow-repository"); strings.TrimSpace(shallow) == "true" {
+	if shallow, _ := r.git("rev-parse", "--is-shallow-repository"); strings.TrimSpace(shallow) == "true" {
 		return CannotTell
 	}
 	return LacksCommit

@@ -62,6 +62,7 @@ type packer struct {
 	typed     string          // the folder as the operator named it, with forward slashes
 	matched   map[string]bool // the patterns of Exclude that have matched
 	included  map[string]bool // the patterns of Include that have matched
+	root      *os.Root        // reads files, and follows no link out of the folder
 	git       checkout
 	entries   []*tar.Header
 	scripts   signed.Scripts
@@ -72,6 +73,8 @@ func (p *packer) pack() (*Packed, error) {
 	if err := p.prepare(); err != nil {
 		return nil, fmt.Errorf("cannot pack %s: %w", p.folder, err)
 	}
+	defer p.root.Close()
+
 	if err := fs.WalkDir(os.DirFS(p.folder), ".", p.visit); err != nil {
 		return nil, fmt.Errorf("cannot pack %s: %w", p.folder, err)
 	}
@@ -103,13 +106,19 @@ func (p *packer) prepare() (err error) {
 		return err
 	}
 
+	if err := refuseTrackedLinks(p.folder, 0); err != nil {
+		return err
+	}
 	if p.folder, err = realPath(p.folder); err != nil {
 		return err
 	}
 	if _, err := os.ReadDir(p.folder); err != nil {
 		return err
 	}
-	p.Origin, err = p.git.open(p.folder)
+	if p.Origin, err = p.git.open(p.folder); err != nil {
+		return err
+	}
+	p.root, err = os.OpenRoot(p.folder)
 	return err
 }
 
@@ -208,7 +217,7 @@ func within(set map[string]bool, name string) bool {
 func (p *packer) enter(name string) error {
 	folder := filepath.Join(p.folder, name)
 	if exists(filepath.Join(folder, ".git")) {
-		return p.git.add(folder, name+"/")
+		return p.enterRepository(folder, name)
 	}
 	if !within(p.git.asked, name) && exists(filepath.Join(folder, ".gitignore")) {
 		return p.git.addWithoutRepository(folder, name+"/")
@@ -221,6 +230,18 @@ func (p *packer) enter(name string) error {
 		return errors.New("this submodule is empty; to fill it, run: git submodule update --init")
 	}
 	return nil
+}
+
+// enterRepository is enter for a submodule, or for another checkout inside the folder.
+func (p *packer) enterRepository(folder, name string) error {
+	r, err := openCheckout(folder, folder)
+	if err == nil && p.git.modes[name] == gitSubmodule && !p.Origin.Uncommitted {
+		p.Origin.Uncommitted, err = r.hasChanges()
+	}
+	if err != nil {
+		return err
+	}
+	return p.git.add(r, name+"/")
 }
 
 // describe returns the archive's entry for a file, without owner or time.
@@ -241,7 +262,7 @@ func (p *packer) describe(name string, found fs.DirEntry) (*tar.Header, error) {
 	case !info.Mode().IsRegular():
 		entry.Typeflag = tar.TypeFifo // CheckEntry refuses it.
 	case !p.knowsModes && p.git.modes[name] == gitLink: // Git for Windows writes the target into a plain file.
-		target, err := os.ReadFile(file)
+		target, err := p.root.ReadFile(name)
 		return p.link(name, string(target)), err
 	default:
 		entry.Typeflag = tar.TypeReg
@@ -378,7 +399,7 @@ func (p *packer) read(entry *tar.Header) ([]byte, error) {
 	if entry.Typeflag != tar.TypeReg {
 		return nil, nil
 	}
-	content, err := os.ReadFile(filepath.Join(p.folder, entry.Name))
+	content, err := p.root.ReadFile(entry.Name)
 	if err != nil {
 		return nil, err
 	}

@@ -16,6 +16,8 @@ import (
 )
 
 const (
+	maxLinks = 40 // in one path
+
 	utf8Mark  = "\xef\xbb\xbf"
 	utf16Mark = "\xff\xfe"
 	lfsStart  = "version https://git-lfs.github.com/spec/v1"
@@ -131,8 +133,6 @@ func (p *packer) started(name string) bool {
 
 // resolve follows the links in a path, and returns the entry that it leads to, or nil.
 func resolve(byName map[string]*tar.Header, name string) *tar.Header {
-	const maxLinks = 40
-
 	entry := byName["."]
 	parts := strings.Split(name, "/")
 	for links := 0; len(parts) > 0; {

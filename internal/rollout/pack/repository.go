@@ -1,0 +1,110 @@
+package pack
+
+// This file is the only place that starts git. Somebody else may have written to the checkout, and git runs the
+// programs that a repository's settings name. So git never searches for a repository, and those settings are off.
+
+import (
+	"bytes"
+	"errors"
+	"fmt"
+	"os/exec"
+	"path/filepath"
+	"slices"
+	"strings"
+)
+
+var (
+	// gitVariables work with old versions of git, which refuse unknown flags.
+	gitVariables = []string{
+		"GIT_OPTIONAL_LOCKS=0", // Writing the index would run a hook.
+		// A partial clone would fetch missing objects, with any program. No protocol, helper or alias has this name.
+		"GIT_ALLOW_PROTOCOL=/",
+		"GIT_NO_LAZY_FETCH=1",
+	}
+	// gitSettings has an empty monitor, because git before 2.36 takes "false" for the name of a program.
+	gitSettings = []string{"-c", "core.fsmonitor=", "-c", "log.showSignature=false"}
+)
+
+// repository runs git in one folder of a checkout.
+type repository struct {
+	folder string
+	flags  []string
+}
+
+// checkoutTop returns the nearest folder that has a .git, from folder upwards, or "". A commit cannot add that name.
+// But it can add HEAD, objects, refs and config, and git's own search would take those for a repository.
+func checkoutTop(folder string) string {
+	for !exists(filepath.Join(folder, ".git")) {
+		if folder == filepath.Dir(folder) {
+			return ""
+		}
+		folder = filepath.Dir(folder)
+	}
+	return folder
+}
+
+// openCheckout returns the repository for a folder in the checkout that starts at top.
+func openCheckout(top, folder string) (repository, error) {
+	// git refuses another account's repository only if it has found that by itself. This command starts no program.
+	if _, err := (repository{folder: top}).git("rev-parse", "--git-dir"); err != nil {
+		return repository{}, err
+	}
+	return openRepository(filepath.Join(top, ".git"), top, folder)
+}
+
+// openRepository turns off all filters. The operator's own count too: they may run a script from the checkout.
+func openRepository(gitDir, top, folder string) (repository, error) {
+	r := repository{folder: folder, flags: []string{"--git-dir=" + gitDir, "--work-tree=" + top}}
+	settings, err := r.list("config", "-z", "--list")
+	if err != nil {
+		return repository{}, err
+	}
+
+	for _, setting := range settings {
+		switch name, _, _ := strings.Cut(setting, "\n"); {
+		case !strings.HasPrefix(name, "filter."):
+		case strings.Contains(name, "="):
+			return repository{}, fmt.Errorf("git's setting %q cannot be turned off; rename or delete that filter", name)
+		default:
+			r.flags = append(r.flags, "-c", name+"=")
+		}
+	}
+	return r, nil
+}
+
+// hasChanges reports whether the folder differs from its commit. A file with a filter, as in Git LFS, also counts if
+// its time has changed. Files in submodules do not count, because git would read them with the submodule's filters.
+func (r repository) hasChanges() (bool, error) {
+	changes, err := r.git("status", "--porcelain", "--untracked-files=normal", "--ignore-submodules=dirty", "--", ".")
+	return changes != "", err
+}
+
+// list runs a git command that has the flag -z, and returns its records.
+func (r repository) list(args ...string) ([]string, error) {
+	out, err := r.git(args...)
+	return strings.FieldsFunc(out, func(r rune) bool { return r == 0 }), err
+}
+
+// git runs git, and returns its output.
+func (r repository) git(args ...string) (string, error) {
+	cmd := exec.Command("git", slices.Concat(gitSettings, r.flags, args)...)
+	cmd.Dir = r.folder
+	cmd.Env = append(slices.DeleteFunc(cmd.Environ(), namesRepository), gitVariables...)
+	var messages bytes.Buffer
+	cmd.Stderr = &messages
+
+	out, err := cmd.Output()
+	if errors.Is(err, exec.ErrNotFound) {
+		return "", errors.New("only git knows which of its files are ignored; install git")
+	} else if err != nil {
+		return "", fmt.Errorf("git failed with %w: %s", err, strings.Join(strings.Fields(messages.String()), " "))
+	}
+	return string(out), nil
+}
+
+// namesRepository reports whether a variable points git at another repository, as those in a git hook do.
+// GIT_CONFIG would hide the repository's filters from "git config", but not from the other commands.
+func namesRepository(variable string) bool {
+	name, _, _ := strings.Cut(variable, "=")
+	return slices.Contains([]string{"GIT_DIR", "GIT_WORK_TREE", "GIT_INDEX_FILE", "GIT_CONFIG"}, name)
+}
