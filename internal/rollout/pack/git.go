@@ -85,12 +85,16 @@ func (c *checkout) addWithoutRepository(folder, prefix string) error {
 // add records what git says about a folder, whose names start with prefix.
 func (c *checkout) add(r repository, prefix string) error {
 	c.asked[path.Clean(prefix)] = true
-	ignored, err := r.list("ls-files", "-z", "--others", "--ignored", "--exclude-standard", "--directory")
-	if err != nil {
-		return err
-	}
-	for _, name := range ignored {
-		c.ignored[prefix+strings.TrimSuffix(name, "/")] = true
+
+	// Before version 2.32, --directory misses the ignored files in an untracked folder. So list those files too.
+	for _, folders := range []string{"--directory", "--no-directory"} {
+		ignored, err := r.list("ls-files", "-z", "--others", "--ignored", "--exclude-standard", folders)
+		if err != nil {
+			return err
+		}
+		for _, name := range ignored {
+			c.ignored[prefix+strings.TrimSuffix(name, "/")] = true
+		}
 	}
 
 	tracked, err := r.list("ls-files", "-z", "--stage", "--eol")
