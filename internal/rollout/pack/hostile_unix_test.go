@@ -82,7 +82,8 @@ func TestChangeInASubmoduleIsUncommitted(t *testing.T) {
 }
 
 func TestCommittedLinkCannotChooseTheFolder(t *testing.T) {
-	t.Chdir(t.TempDir())
+	top := t.TempDir()
+	t.Chdir(top)
 	shell(t, ".", `mkdir -p private/cloud; touch private/cloud/token; git init -q repo; cd repo
 		ln -s ../private site; git add site; ln -s ../private own; ln -s repo/site ../short`)
 
@@ -92,6 +93,11 @@ func TestCommittedLinkCannotChooseTheFolder(t *testing.T) {
 		if _, err := pack.ForRun(folder, pack.Filter{}); (err == nil) != allowed {
 			t.Errorf("%s: got %v", folder, err)
 		}
+	}
+
+	t.Chdir(top + "/repo/site")
+	if _, err := pack.ForRun(".", pack.Filter{}); err == nil {
+		t.Error("the link was accepted as the working directory")
 	}
 }
 

@@ -106,7 +106,11 @@ func (p *packer) prepare() (err error) {
 		return err
 	}
 
-	if err := refuseTrackedLinks(p.folder, 0); err != nil {
+	absolute, err := absolutePath(p.folder)
+	if err == nil {
+		err = refuseTrackedLinks(absolute, 0)
+	}
+	if err != nil {
 		return err
 	}
 	if p.folder, err = realPath(p.folder); err != nil {
@@ -122,14 +126,19 @@ func (p *packer) prepare() (err error) {
 	return err
 }
 
+// absolutePath returns an absolute path with all its links, also those of the working directory.
+func absolutePath(folder string) (string, error) {
+	if runtime.GOOS == "windows" || filepath.IsAbs(folder) {
+		return filepath.Abs(folder)
+	}
+	workingDir, err := os.Getwd()
+	return workingDir + "/" + folder, err // Abs would take ".." back through a link.
+}
+
 // realPath returns an absolute path without links. The working directory may be a link too, and then its parents are
 // not those of the checkout.
 func realPath(folder string) (string, error) {
-	absolute, err := filepath.Abs(folder)
-	if runtime.GOOS != "windows" && !filepath.IsAbs(folder) {
-		absolute, err = os.Getwd()
-		absolute += "/" + folder // Abs would take ".." back through the link.
-	}
+	absolute, err := absolutePath(folder)
 	if err != nil {
 		return folder, err
 	}
