@@ -56,7 +56,24 @@ func TestMain(m *testing.M) {
 		env := cli.Env{Host: bare{newHost()}, Stdin: os.Stdin, Stdout: os.Stdout, Stderr: os.Stderr, ClockError: ahead}
 		os.Exit(cli.Run(context.Background(), env, os.Args[2:]))
 	}
-	testscript.Main(m, map[string]func(){"pace-node": command, "pacectl": command, "person": person, "skewed": skewed})
+	// apart is pacectl in a fleet whose machines do not all share the loopback address.
+	apart := func() {
+		env := cli.Env{Host: bare{newHost()}, Node: withOwnAddresses, Stdout: os.Stdout, Stderr: os.Stderr}
+		os.Exit(cli.Run(context.Background(), env, os.Args[1:]))
+	}
+	testscript.Main(m, map[string]func(){
+		"pace-node": command, "pacectl": command, "person": person, "skewed": skewed, "apart": apart,
+	})
+}
+
+// withOwnAddresses asks the current node, and changes its answer so that each machine connects from 192.0.2.N.
+func withOwnAddresses(ctx context.Context, request api.Request) ([]byte, error) {
+	answer, err := client.Local(statedir.SocketPath(os.Getenv("PACE_STATE_DIR")))(ctx, request)
+	n := 0
+	return regexp.MustCompile(`"connects_from":"[^"]+"`).ReplaceAllFunc(answer, func([]byte) []byte {
+		n++
+		return fmt.Appendf(nil, `"connects_from":"192.0.2.%d"`, n)
+	}), err
 }
 
 // Absolute paths, because scripts run in other folders.

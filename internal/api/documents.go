@@ -206,6 +206,9 @@ type MemberStatus struct {
 	ApprovedBy string         `json:"admitted_by,omitempty"`
 	ApprovedMS int64          `json:"admitted_ms,omitempty"` // since its approval, if known
 	Status     Presence       `json:"status"`                // online, offline or unknown
+	// ConnectsFrom is the address from which the machine last connected. Unlike Endpoints, that is no claim.
+	// For the leader's own host, it is the leader's address. It is absent if the leader has not heard from the machine.
+	ConnectsFrom string `json:"connects_from,omitempty"`
 	// System is absent until the leader has heard from the machine since its own start.
 	System wire.System `json:"system,omitzero"`
 	// PromoteCommand is the command that promotes a learner. Only --cluster-status sets it.
@@ -493,6 +496,8 @@ type QueueList struct {
 	By      *QueuePause  `json:"paused_by,omitempty"` // absent once the log has dropped the entry
 	Entries []QueueEntry `json:"entries"`
 	Note    string       `json:"note,omitempty"` // what is missing here, and where to ask
+	// NoHelper is set if the queue is paused only because the leader has no helper, and there is no secret to deliver.
+	NoHelper bool `json:"no_helper,omitempty"`
 }
 
 // QueuePause says who paused the queue.

@@ -1,9 +1,10 @@
 package cli
 
-// This file lists the machines for other tools. A machine chooses its name and its address, a voter can forge labels,
+// This file lists the machines for other tools. A machine chooses its name, a voter can forge labels,
 // and Ansible evaluates templates and ranges in all of them. So only plain words get into a list.
 
 import (
+	"cmp"
 	"encoding/json"
 	"fmt"
 	"net"
@@ -53,13 +54,8 @@ func (a *app) printList(f *fleet, members []member, format, metricsPort string) 
 	}
 
 	var machines []listedMachine
-	for _, m := range members {
-		address, ok := plainAddress(m.Endpoints.Fleet)
-		if !ok {
-			a.note("%s is left out, because it has no valid address; set its --advertise", f.name(m))
-			continue
-		}
-
+	for _, m := range a.withOwnAddress(f, members) {
+		address := m.ConnectsFrom
 		name := m.Name
 		lower := strings.ToLower(name)
 		if !plainWord.MatchString(name) || !f.uniqueName(m) || taken[lower] || strings.HasPrefix(lower, idPrefix) {
@@ -69,6 +65,10 @@ func (a *app) printList(f *fleet, members []member, format, metricsPort string) 
 		machines = append(machines, listedMachine{id: m.ID, name: name, address: address,
 			metrics: net.JoinHostPort(address, metricsPort), labels: listedLabels(m)})
 	}
+	if len(machines) == 0 && format == "ansible" { // Ansible would skip every play, and succeed.
+		return refusal("unknown-machine", "To see a machine's address, run: pacectl show MACHINE",
+			"no selected machine has an address of its own")
+	}
 
 	encoded, err := json.MarshalIndent(listFormats[format](machines), "", "  ")
 	if err == nil {
@@ -77,13 +77,35 @@ func (a *app) printList(f *fleet, members []member, format, metricsPort string) 
 	return err
 }
 
-// plainAddress returns the host of an endpoint, if that is an IP address or a plain host name.
-func plainAddress(endpoint string) (address string, ok bool) {
-	address, _, _ = net.SplitHostPort(endpoint)
-	if ip, err := netip.ParseAddr(address); err == nil {
-		return address, ip.Zone() == "" // A zone is free text, and names an interface of that machine.
+// withOwnAddress keeps the members that other tools can safely connect to. It never uses an address that a machine
+// claims, because that could send the machine's play to another machine. The same can happen behind a shared address.
+func (a *app) withOwnAddress(f *fleet, members []member) []member {
+	users := map[string]int{}
+	for _, m := range f.Members {
+		users[cmp.Or(m.ConnectsFrom, hostOf(m.Endpoints.Fleet))]++ // A claim can only take a machine off the list.
 	}
-	return address, plainWord.MatchString(address)
+
+	return filter(members, func(m member) bool {
+		switch address := m.ConnectsFrom; {
+		case address == "":
+			a.note("%s is left out, because the leader has not heard from it yet", f.name(m))
+		case !isPlainAddress(address):
+			a.note("%s is left out, because its address %s works only on the leader", f.name(m), address)
+		case users[address] > 1:
+			a.note("%s is left out, because %d machines connect from %s", f.name(m), users[address], address)
+		default:
+			return true
+		}
+		return false
+	})
+}
+
+// isPlainAddress reports whether address is an IP address or a plain host name.
+func isPlainAddress(address string) bool {
+	if ip, err := netip.ParseAddr(address); err == nil {
+		return ip.Zone() == "" // A zone is free text, and names an interface of that machine.
+	}
+	return plainWord.MatchString(address)
 }
 
 func listedLabels(m member) (labels []label) {

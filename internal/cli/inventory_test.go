@@ -2,15 +2,14 @@ package cli
 
 import "testing"
 
-// A hacked machine can announce addresses that a real node would refuse as options, so no script can test these.
+// A hacked leader can report addresses that a real node would refuse as options, so no script can test these.
 func TestListsTakeOnlyPlainAddresses(t *testing.T) {
-	for endpoint, want := range map[string]bool{
-		"192.0.2.1:6674": true, "[fd00::1]:6674": true, "alder.example.net:6674": true,
-		"": false, "{{7*7}}:6674": false, "-oProxyCommand=id:6674": false, "[fe80::1%{{x}}]:6674": false,
-		"$(id):6674": false,
+	for address, want := range map[string]bool{
+		"192.0.2.1": true, "fd00::1": true, "alder.example.net": true,
+		"": false, "{{7*7}}": false, "-oProxyCommand=id": false, "fe80::1%{{x}}": false, "$(id)": false,
 	} {
-		if _, got := plainAddress(endpoint); got != want {
-			t.Errorf("%q: accepted is %t", endpoint, got)
+		if got := isPlainAddress(address); got != want {
+			t.Errorf("%q: accepted is %t", address, got)
 		}
 	}
 }

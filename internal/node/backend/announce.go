@@ -35,7 +35,7 @@ func (b *Backend) Announce(ctx context.Context, peer server.Peer, a wire.Announc
 	if peer.Session != nil && peer.Session.Duplicate() {
 		return wire.NewError(wire.CodeKeyInUse, "", "")
 	}
-	b.systems.record(b.View(), member.ID, a.System)
+	b.systems.record(b.View(), member.ID, a.System, sourceOf(peer.Session))
 
 	term, err := b.Leader.Term(ctx)
 	if err == nil {

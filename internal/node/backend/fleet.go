@@ -58,13 +58,14 @@ func ageMS(unix int64) int64 {
 
 func (b *Backend) memberStatus(p *membership.Place, m fleet.Member, facts plan.Facts) api.MemberStatus {
 	arrived := !m.Awaited || p.Replica.Learner != nil // Only voters know.
+	heard := b.systems.of(m.ID)
 	status := api.MemberStatus{
 		ID: m.ID, Key: m.Key.String(), Name: m.Name, Labels: m.Labels, Role: m.Role, Self: m.ID == b.ID,
 		Platform: m.Platform, Version: m.Version, Endpoints: m.Endpoints, Provisioning: provisioningText(m.Provision),
 		ProvisioningError: m.Provision.LastError,
 		Arrived:           arrived, ApprovedAt: m.ApprovedAt, ApprovedMS: ageMS(m.ApprovedAt), ApprovedBy: m.ApprovedBy,
 		Status: api.Offline, HeardMS: api.MillisecondsSince(b.LastSeen(m)),
-		System: b.systems.of(m.ID),
+		System: heard.System, ConnectsFrom: heard.connectsFrom(p),
 	}
 	if m.Role == fleet.RoleLearner {
 		status.Endpoints.Raft = b.PromotionEndpoint(m)
