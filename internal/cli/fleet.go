@@ -106,9 +106,7 @@ func (f *fleet) find(word string) (member, error) {
 	}
 
 	if len(found) > 1 {
-		return member{}, &api.Failure{Code: "ambiguous", Exit: config.ExitUsage,
-			Reason: word + " matches " + count(len(found), "machine"),
-			Remedy: "Use one of their ids: " + list(each(found, func(m member) string { return api.Word(m.ID) }))}
+		return member{}, f.ambiguous(word, found)
 	}
 
 	hint := "To list the machines, run: pacectl machines"
@@ -116,6 +114,31 @@ func (f *fleet) find(word string) (member, error) {
 		hint = "Did you mean " + strings.Join(similar[:min(len(similar), 3)], " or ") + "?"
 	}
 	return member{}, refusal("unknown-machine", hint, "there is no machine %q", word)
+}
+
+// ambiguous is the error for a word that refers to several members.
+func (f *fleet) ambiguous(word string, found []member) error {
+	hint := "Use one of their ids: " + list(each(found, func(m member) string {
+		if m.Status == api.Offline {
+			return api.Word(m.ID) + " (offline, last seen: " + lastSeen(m) + ")"
+		}
+		return api.Word(m.ID) + " (" + m.Status.String() + ")"
+	}))
+	if old := f.replaced(found); len(old) > 0 {
+		hint += ". If the machine was reinstalled, remove its old id: pacectl remove " + f.arg(old[0])
+	}
+	return &api.Failure{Code: "ambiguous", Exit: config.ExitUsage,
+		Reason: word + " matches " + count(len(found), "machine"), Remedy: hint}
+}
+
+// replaced returns the offline members whose name an online member has too, as after a reinstall.
+// A machine can take any name, so only the operator can decide to remove one.
+func (f *fleet) replaced(members []member) []member {
+	online := map[string]bool{}
+	for _, m := range f.inState(api.Online) {
+		online[strings.ToLower(m.Name)] = m.Name != ""
+	}
+	return filter(members, func(m member) bool { return m.Status == api.Offline && online[strings.ToLower(m.Name)] })
 }
 
 // similar returns the names closest to a mistyped word. It borrows cobra's suggestions for commands.

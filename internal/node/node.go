@@ -181,6 +181,7 @@ func (n *Node) openComponents(cfg Config, env membership.Env, listen net.Addr) (
 	b.Leader = leader.New(b.Manager, b.Finder, b.Provisioner.Lead, b.Rollout.Lead, b.Signers.Lead)
 	b.Leader.BeforeDemotion = b.Provisioner.CollectSecrets
 	b.Leader.InspectLabels = b.Provisioner.InspectLabels
+	b.Leader.RefusalOn = b.Signers.RefusalOn
 	b.Health = health.New(b.Manager, b.Finder)
 
 	n.server = server.New(server.Config{Backend: b, Logger: b.Log, Metrics: b.Metrics})

@@ -264,7 +264,10 @@ func send[In, Out any](ctx context.Context, s *Service, order api.Order[In, Out]
 	}
 
 	s.count(metrics.ProvisionRPCErrors.With(name))
-	if _, refused := errors.AsType[*wire.Error](err); refused || errors.Is(err, api.ErrInvalidAnswer) {
+	if refusal, ok := errors.AsType[*wire.Error](err); ok { // Its wrapper only adds the protocol's name of the request.
+		return out, fmt.Errorf("%s failed on the machine: %w", name, refusal)
+	}
+	if errors.Is(err, api.ErrInvalidAnswer) {
 		return out, fmt.Errorf("%s failed on the machine: %w", name, err)
 	}
 	if ctx.Err() != nil {

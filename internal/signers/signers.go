@@ -182,10 +182,22 @@ func (s *Service) anyMachineTrusts(ctx context.Context, signer string) bool {
 	return trusted.Load()
 }
 
+// RefusalOn returns the Refusal of the machine with this id, or "" if it does not answer. Only the leader can ask.
+func (s *Service) RefusalOn(ctx context.Context, id, signer string) string {
+	ctx, cancel := context.WithTimeout(ctx, trustsTimeout)
+	defer cancel()
+
+	err := askPatiently(ctx, s.node, api.OrderTrusts, id, api.SignerRef{Fingerprint: signer})
+	if !api.HasCode(err, wire.CodeRefusedByRule) {
+		return ""
+	}
+	return api.ClipReason(api.ReasonOf(err))
+}
+
 // CheckTrusted fails unless this machine accepts what a key has signed.
 func (s *Service) CheckTrusted(_ context.Context, signer api.SignerRef) (api.None, error) {
 	if why := s.Refusal(signer.Fingerprint); why != "" {
-		return api.None{}, errors.New(why)
+		return api.None{}, api.Refuse(why, "")
 	}
 	return api.None{}, nil
 }
@@ -412,22 +424,26 @@ func (s *Service) askSigners(ctx context.Context, id, version string) (why strin
 	ctx, cancel := context.WithTimeout(ctx, 2*signersTimeout)
 	defer cancel()
 
-	// A machine that has just joined, or missed an election, needs a moment to learn who leads.
-	const retries = 5
-	var err error
-	for failures := 0; ; failures++ {
-		_, err = api.OrderSigners.Send(ctx, s.node, id, api.SignerListRef{ID: version})
-		tooEarly := api.HasCode(err, wire.CodeNotMember) || api.HasCode(err, wire.CodeRosterNotApplied)
-		if !tooEarly || failures == retries || !limit.Sleep(ctx, orderRetry.Delay(failures+1, 0)) {
-			break
-		}
-	}
+	err := askPatiently(ctx, s.node, api.OrderSigners, id, api.SignerListRef{ID: version})
 	s.cfg.KeysChanged(id)
 
 	if err == nil {
 		return ""
 	}
 	return api.ClipReason(api.ReasonOf(err))
+}
+
+// askPatiently sends an order, with retries for a machine that has just joined, or missed an election.
+// Such a machine needs a moment to learn who leads.
+func askPatiently[In any](ctx context.Context, node Node, order api.Order[In, api.None], id string, in In) error {
+	const retries = 5
+	for failures := 0; ; failures++ {
+		_, err := order.Send(ctx, node, id, in)
+		tooEarly := api.HasCode(err, wire.CodeNotMember) || api.HasCode(err, wire.CodeRosterNotApplied)
+		if !tooEarly || failures == retries || !limit.Sleep(ctx, orderRetry.Delay(failures+1, 0)) {
+			return err
+		}
+	}
 }
 
 // labelsOfRemoved returns the names of the machines for each label that a removed key has assigned or removed.

@@ -87,17 +87,30 @@ func (s *Service) Approve(ctx context.Context, _ api.Sender, r api.JoinRef) (api
 		}
 	}
 
-	return s.changeJoins(ctx, func(j *Joins) (string, error) {
+	signer := "" // of the labels
+	done, err := s.changeJoins(ctx, func(j *Joins) (string, error) {
 		if r.Labels != nil {
 			edit, change, err := s.InspectLabels(ctx, *r.Labels)
 			if err != nil {
 				return "", err
+			}
+			if change != nil {
+				signer = change.Signer
 			}
 			j.labels.Store(r.Key, firstLabels{assigned: edit.Assign, signed: change})
 			defer j.labels.Delete(r.Key)
 		}
 		return j.approve(ctx, r.ID, r.Key)
 	})
+
+	// Unlike an invite, an approval brings no key. Say so now, while the operator is still at the machine.
+	view := s.manager.View()
+	if member, _ := view.Member(r.ID); err == nil && !member.Awaited && view.HasSignatures() {
+		if why := s.RefusalOn(ctx, r.ID, signer); why != "" {
+			done.Text += " It takes no labels, secrets or bundles yet, because " + why
+		}
+	}
+	return done, err
 }
 
 // firstLabels are assigned in the same command that adds a member, so its first apply has them.
