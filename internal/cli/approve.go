@@ -79,6 +79,9 @@ func (a *app) approveCmd() *cobra.Command {
 		if with.labels, err = parseLabels(*assign); err != nil {
 			return err
 		}
+		if cmd.Flags().Changed(signingKeyFlag) && len(*assign) == 0 {
+			return usageError("Add --label=KEY=VALUE, or leave it out.", "--signing-key only signs labels")
+		}
 		if cmd.Flags().Changed("all-for") {
 			if err := takes(0, 0)(cmd, args); err != nil {
 				return err

@@ -88,6 +88,9 @@ func Run(ctx context.Context, env Env, args []string) int {
 		if err := cmd.ValidateFlagGroups(); err != nil {
 			return err
 		}
+		if err := refuseEmptyFlags(cmd); err != nil {
+			return err
+		}
 		parsed = true
 		if err := a.useRememberedHost(cmd); err != nil {
 			return err
@@ -226,9 +229,6 @@ func actsOnThisMachine(cmd *cobra.Command) bool {
 
 // prepare loads the settings for a command. With --via, it runs the command over ssh and returns an exitStatus.
 func (a *app) prepare(cmd *cobra.Command, words []string) error {
-	if cmd.Flags().Changed("via") && a.via == "" {
-		return usageError("Name a host, such as --via=root@alder", "--via is empty")
-	}
 	runsHere := cmd.Annotations[annotationVia] != "" || cmd.Flags().Changed("label") // approve signs only with --label
 	if a.via != "" && !runsHere {
 		return a.forward(cmd, words)
@@ -236,6 +236,7 @@ func (a *app) prepare(cmd *cobra.Command, words []string) error {
 	if cmd.Name() == "help" { // help must work when the settings are broken
 		return nil
 	}
+	a.expandHomeInFlags(cmd)
 
 	var flags []string
 	for _, name := range []string{"state-dir", "config", "scheduler"} {

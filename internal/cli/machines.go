@@ -142,7 +142,7 @@ func (a *app) printMachine(t *text, f *fleet, details *api.MemberShow) {
 	if history.Output != "" {
 		t.section("END OF THE OUTPUT")
 		for line := range strings.Lines(history.Output) {
-			t.line("  %s", strings.TrimRight(line, "\r\n"))
+			t.line("  %s", expandTabs(strings.TrimRight(line, "\r\n")))
 		}
 		t.line("\n  %s", a.hint("To read all of it: pacectl output "+f.arg(m)))
 	}
@@ -166,6 +166,7 @@ func (f *fleet) printFacts(t *text, m member) {
 		{dim("Kernel"), plain(m.System.Kernel)},
 		{dim("Memory"), plain(gibibytes(m.System.Memory))},
 		{dim("Address"), plain(m.Endpoints.Fleet)},
+		{dim("Connects from"), plain(m.ConnectsFrom)},
 		{dim("ID"), plain(m.ID)},
 		{dim("Key"), plain(strings.Join(keyGroups(m.Key), " "))},
 	}

@@ -32,6 +32,10 @@ func (a *app) loadOptionsFile(folder string, flags *pflag.FlagSet) error {
 		return nil
 	}
 
+	// A commit could link it to a private file, which an error would quote, or to a device that never ends.
+	if info, err := os.Lstat(file); err == nil && !info.Mode().IsRegular() {
+		return usageError("Replace it with a file, and try again.", "%s is a link, or not a regular file", file)
+	}
 	data, err := os.ReadFile(file)
 	if err != nil {
 		return usageError("Fix or delete the file, and try again.", "%v", err)

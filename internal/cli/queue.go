@@ -76,7 +76,11 @@ func printQueueSummary(t *text, status *api.QueueList) {
 	}
 	t.line("%s.", bold(cmp.Or(strings.Join(counts, ", "), "The queue is empty")))
 
-	if status.Paused {
+	switch {
+	case status.NoHelper:
+		t.line("There is no helper. Bundles and secrets need none.")
+		t.line("To add one, set --provision-helper=COMMAND or --provision-default=JSON on each voter, and restart it.")
+	case status.Paused:
 		t.line("Provisioning is paused: %s", status.Why)
 	}
 }

@@ -277,6 +277,7 @@ func (a *app) applyCmd() *cobra.Command {
 	now := cmd.Flags().Bool("now", false, nowUsage)
 	cmd.MarkFlagsMutuallyExclusive("all", "dry-run")
 	cmd.MarkFlagsMutuallyExclusive("now", "dry-run")
+	cmd.MarkFlagsMutuallyExclusive("no-wait", "dry-run")
 
 	cmd.RunE = func(_ *cobra.Command, args []string) error {
 		f, members, err := a.selectMachines(args)

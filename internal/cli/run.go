@@ -18,6 +18,7 @@ import (
 
 	"pace-node/internal/api"
 	"pace-node/internal/cli/dispatch"
+	"pace-node/internal/cli/local"
 	"pace-node/internal/config"
 	"pace-node/internal/rollout/pack"
 	"pace-node/internal/signed"
@@ -25,6 +26,9 @@ import (
 
 // maxCommandLine leaves room in one request for the ids of the largest fleet.
 const maxCommandLine = 16 << 10
+
+// inputPatience is how long run waits for the first byte from an open pipe.
+const inputPatience = 500 * time.Millisecond
 
 // runOptions are the flags of run.
 type runOptions struct {
@@ -39,7 +43,7 @@ func (a *app) runCmd() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "run MACHINES -- COMMAND...",
 		Short: "Sign a command and run it on machines",
-		Long: "Sign a command, and run it once on each machine, as root and without a shell.\n" +
+		Long: "Sign a command, and run it once on each machine, as root, without a shell and without input.\n" +
 			"It gets the same variables and secrets as a bundle's apply.\n" +
 			"Ctrl-C starts no further machines. A second Ctrl-C stops the commands that have started.\n" +
 			"If the command reboots a machine, --batch waits until that machine is back, for up to --timeout.\n" +
@@ -74,9 +78,6 @@ func (a *app) runCmd() *cobra.Command {
 		return cmp.Or(checkSelector(cmd, args[:dash]), options.validate(args[dash:]))
 	}
 	cmd.RunE = func(_ *cobra.Command, args []string) error {
-		if cmd.Flags().Changed("folder") && options.folder == "" { // An unset shell variable must not mean "/".
-			return usageError(runHint, "--folder is empty")
-		}
 		dash := cmd.ArgsLenAtDash()
 		return a.runCommand(args[:dash], args[dash:], options)
 	}
@@ -115,6 +116,11 @@ func (a *app) runCommand(words, argv []string, options runOptions) error {
 		return err
 	}
 
+	if local.HasData(a.Stdin, inputPatience) {
+		return usageError("To send a file, add --folder=DIR. To run without input, add </dev/null.",
+			"nothing was run, because the command would not get the data on standard input")
+	}
+
 	// A reboot of this machine would end pacectl, and with it all later batches.
 	if options.batch > 0 && a.via == "" && !onlyNames(words) {
 		isSelf := func(m member) bool { return m.Self }
@@ -145,6 +151,10 @@ func (a *app) runCommand(words, argv []string, options runOptions) error {
 	}
 	if err != nil {
 		return err
+	}
+
+	if local.HasData(a.Stdin, 0) {
+		terminal.note("the command did not get the data on standard input. To send a file, add --folder=DIR")
 	}
 
 	report := &api.RunReport{Command: argv, Machines: results}

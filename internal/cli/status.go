@@ -11,6 +11,7 @@ import (
 	"pace-node/internal/api"
 	"pace-node/internal/api/conditions"
 	fleetstate "pace-node/internal/fleet"
+	"pace-node/internal/host"
 	"pace-node/internal/rollout/plan"
 )
 
@@ -245,6 +246,12 @@ func (f *fleet) problems() (problems, notes []problem) {
 		}
 	}
 
+	replaced := f.replaced(f.Members)
+	for _, m := range replaced[:min(len(replaced), maxFailures)] {
+		notes = append(notes, problem{label: severityLabels["notice"], toFix: "pacectl remove " + f.arg(m),
+			what: f.name(m) + " is offline, and an online machine has its name. If it was reinstalled, remove it:"})
+	}
+
 	if n := len(f.Waiting); n > 0 {
 		verb := "want"
 		if n == 1 {
@@ -297,21 +304,34 @@ func wrap(s string, width int) (lines []string) {
 
 func (a *app) dashboardCmd() *cobra.Command {
 	return &cobra.Command{
-		Use:         "dashboard",
-		Short:       "Print a link that opens the web page for changes",
-		Args:        takes(0, 0),
-		Annotations: thisMachineOnly,
-		RunE: func(*cobra.Command, []string) error {
-			page, err := fetch(a, api.OpenDashboard)
-			if err != nil {
-				return err
-			}
-			return a.print(page, func(t *text) {
-				t.line("On this machine, open:\n  %s\n", page.URL)
-				t.line("On another machine, start this tunnel and open its own link:\n  %s\n  %s\n",
-					page.Tunnel, page.TunnelURL)
-				t.line("You can sign in once, within %s.", duration(page.LifeMS))
-			})
-		},
+		Use:   "dashboard",
+		Short: "Print a link that opens the web page for changes",
+		Args:  takes(0, 0),
+		RunE:  func(*cobra.Command, []string) error { return a.dashboard() },
 	}
+}
+
+func (a *app) dashboard() error {
+	if a.machine.Config.Scheduler != "" {
+		return usageError("For another machine's page, use --via=HOST.", "the web page does not work with --scheduler")
+	}
+	page, err := fetch(a, api.OpenDashboard)
+	if err != nil {
+		return err
+	}
+
+	// The tunnel's last word is the node's guess of its ssh host. The workstation's own word is known to work.
+	if a.reachedVia != "" {
+		page.Tunnel = page.Tunnel[:strings.LastIndexByte(page.Tunnel, ' ')+1] + host.ShellQuote(a.reachedVia)
+	}
+	return a.print(page, func(t *text) {
+		if a.reachedVia == "" {
+			t.line("On this machine, open:\n  %s\n", page.URL)
+			t.line("On another machine, start this tunnel and open its own link:")
+		} else {
+			t.line("Start this tunnel, and open the link:")
+		}
+		t.line("  %s\n  %s\n", page.Tunnel, page.TunnelURL)
+		t.line("You can sign in once, within %s.", duration(page.LifeMS))
+	})
 }

@@ -52,6 +52,7 @@ func (s *Service) list(view api.View) api.QueueList {
 		out.By = pausedBy(state)
 	} else if problem := s.idleReason(); view.Leads && problem != nil {
 		out.Paused = true
+		out.NoHelper = !s.UsesHelper()
 		out.Why = problem.Error()
 	}
 	if by := out.By; by != nil {

@@ -1,0 +1,23 @@
+package local
+
+import (
+	"os"
+	"time"
+	"unsafe"
+
+	"golang.org/x/sys/windows"
+)
+
+var peekNamedPipe = windows.NewLazySystemDLL("kernel32.dll").NewProc("PeekNamedPipe")
+
+func pipeHasData(pipe *os.File, patience time.Duration) bool {
+	const poll = 10 * time.Millisecond
+
+	for end := time.Now().Add(patience); ; time.Sleep(poll) {
+		var unread uint32
+		isOpen, _, _ := peekNamedPipe.Call(pipe.Fd(), 0, 0, 0, uintptr(unsafe.Pointer(&unread)), 0)
+		if isOpen == 0 || unread > 0 || time.Now().After(end) {
+			return unread > 0
+		}
+	}
+}
