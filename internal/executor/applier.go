@@ -67,6 +67,7 @@ type state struct {
 	// The rest is about the unfinished attempt.
 	Trying          *unpacked     `json:"trying"`
 	Soak            time.Duration `json:"soak"`
+	Now             bool          `json:"now"`              // see Request.Now
 	Restarts        int           `json:"restarts"`         // unplanned restarts; a revert resets the count
 	Boot            string        `json:"boot"`             // the id of the system's current boot
 	EarlierShutdown string        `json:"earlier_shutdown"` // a shutdown scheduled before the attempt began
@@ -365,6 +366,7 @@ func (a *applier) newAttempt(old state, attempt int64, header signed.Header, req
 		LastGood:        old.LastGood,
 		Trying:          &unpacked{Header: header, Signer: header.Key, Attempt: attempt, Machine: request.Machine},
 		Soak:            min(request.Soak, MaxSoak),
+		Now:             request.Now,
 		Boot:            a.Power.BootID(),
 		EarlierShutdown: a.Power.Shutdown(),
 		Network:         a.Power.Network(),

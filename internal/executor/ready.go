@@ -9,8 +9,8 @@ import (
 	"pace-node/internal/signed"
 )
 
-// A bundle's optional script "ready" runs before apply, and may say "not now". That ends the attempt as Deferred.
-// The bundle stays unpacked, so that the script can run again. Only a new attempt leads to apply.
+// A bundle's optional script "ready" runs before apply and before its reboot, and may say "not now". That ends the
+// attempt as Deferred. The bundle stays unpacked, so that the script can run again. Only a new attempt leads to apply.
 
 // exitNotNow is the exit status with which ready defers an attempt. It is EX_TEMPFAIL.
 const exitNotNow = 75
@@ -27,11 +27,8 @@ func (a *applier) runReady(b *unpacked) (reason, output string, err error) {
 // askReady is the work of the phase Asking.
 func (a *applier) askReady(s *state) (next Phase, err error) {
 	s.Status.Error, s.Status.Output, err = a.runReady(s.Trying)
-	switch {
-	case err != nil || s.Status.Error != "":
+	if err != nil || s.Status.Error != "" {
 		return Deferred, err
-	case s.awaitsReboot():
-		return Rebooting, nil
 	}
 	s.beginApply()
 	return Applying, nil

@@ -62,18 +62,31 @@ func (a *applier) scriptShutsDown(s *state) bool {
 
 // blocker describes the work that the attempt's reboot must wait for, or returns "".
 func (a *applier) blocker(s *state) string {
-	if s.RebootForced || !a.Power.CanReboot() {
+	if s.RebootForced || a.rebootForced(s) || !a.Power.CanReboot() {
 		return ""
 	}
 	return CleanLastLine(a.Power.Blocker())
 }
 
 // rebootForward is the work of the phase Rebooting. It returns only if the machine has not rebooted.
+// If the reboot must wait, other machines go ahead. So the next phase tests that apply has not broken the network.
 func (a *applier) rebootForward(s *state) (Phase, error) {
+	// Ask ready again, because apply may have outlasted its answer.
+	mayReboot := a.Power.CanReboot() && !s.RebootOrdered && !a.scriptShutsDown(s)
+	if mayReboot && !s.Now {
+		reason, output, err := a.runReady(s.Trying)
+		if err != nil {
+			s.Status.addOutput(signed.ReadyScript, output)
+			return Idle, err
+		}
+		if reason != "" {
+			s.Status.Error = reason
+			return Confirming, nil
+		}
+	}
+
 	err := a.reboot(s)
 	s.Status.Error = err.Error()
-
-	// Other machines go ahead during the wait, so first test that apply has not broken this machine's network.
 	if _, blocked := errors.AsType[blockedError](err); blocked {
 		return Confirming, nil
 	}
@@ -119,7 +132,7 @@ func (s *state) awaitsReboot() bool {
 	switch s.Status.Phase {
 	case Rebooting, NeedsReboot:
 		return true
-	case Asking, Confirming, Deferred:
+	case Confirming, Deferred:
 		return s.RebootDue && !s.Status.BeforeApply
 	default:
 		return false
@@ -147,11 +160,7 @@ func (a *applier) continueDeferred(s state, request Request) state {
 	s.Restarts = 0
 	s.EarlierShutdown = a.Power.Shutdown()
 	s.Network = a.Power.Network()
-
-	if request.Now {
-		s.enter(Rebooting)
-	} else {
-		s.enter(Asking)
-	}
+	s.Now = request.Now
+	s.enter(Rebooting)
 	return s
 }

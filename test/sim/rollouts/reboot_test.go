@@ -66,6 +66,45 @@ func TestVotersThatWaitedRebootOneAtATime(t *testing.T) {
 	})
 }
 
+func TestRebootAsksReadyAgain(t *testing.T) {
+	run(t, 1, 0, func(s *site) {
+		only := s.hosts[0]
+		slow := newKernel
+		slow.apply = func(h *host) error {
+			h.job = "the window has closed"
+			return nil
+		}
+		s.wantExit(s.startPush(slow), 75)
+		s.Equal(s.wantState(plan.NeedsReboot, only), "the window has closed")
+		s.wantBoots(0, only)
+
+		s.setJob("", only)
+		s.wantState(plan.UpToDate, only)
+		s.wantBoots(1, only)
+		s.wantRuns(slow.name, 1)
+
+		// --now skips ready for the reboot too.
+		s.pacectl("apply", "--now", only.Name)
+		s.wait(3 * time.Minute)
+		s.wantState(plan.UpToDate, only)
+		s.wantBoots(2, only)
+	})
+}
+
+func TestRebootToRevertDoesNotAskReady(t *testing.T) {
+	run(t, 1, 1, func(s *site) {
+		s.rollOut(change{name: "good", ready: whenIdle})
+		bad := newKernel
+		bad.check = func(h *host) error {
+			h.job = "the window has closed"
+			return errScript
+		}
+		s.push(bad)
+		s.wantState(plan.Failed, s.hosts[1])
+		s.wantBoots(2, s.hosts[1])
+	})
+}
+
 func TestCanaryThatWaitsToRebootStaysTheCanary(t *testing.T) {
 	run(t, 1, 2, func(s *site) {
 		canary := s.hosts[1]
