@@ -45,15 +45,16 @@ func testReadyExamples(t *testing.T, argv []string) {
 	want(nightWindow, "outside 01:00-05:00", "PACE_LABEL_role=lab", zoneAt(t, 5))
 	want(nightWindow, "", "PACE_LABEL_role=web", zoneAt(t, 5))
 
-	// The example sees every process, and this machine may have a real Runner.Worker. So the job gets a random name.
-	name := "Job." + rand.Text()[:9]
-	runningJob := t.TempDir()
-	const copyAndRename = `cp ready ready.ps1 "$0"; sed -i "s/Runner.Worker/$1/" "$0"/*`
-	rename := exec.Command("sh", "-ec", copyAndRename, runningJob, name)
-	rename.Dir = "../../docs/examples/running-job"
-	if output, err := rename.CombinedOutput(); err != nil {
-		t.Fatalf("%v: %s", err, output)
+	overMidnight := editedExample(t, nightWindow, `/^\$\?from *=/s/1/22/`)
+	const closed = "outside 22:00-05:00"
+	for hour, reason := range map[time.Duration]string{9: closed, 22: "", 0: "", 5: closed} {
+		want(overMidnight, reason, "PACE_LABEL_role=lab", zoneAt(t, hour))
 	}
+
+	// The example sees every process, and this machine may have a real Runner.Worker. So the job gets a random name.
+	// It is longer than the 15 bytes that Linux keeps.
+	name := "Job." + rand.Text()[:16]
+	runningJob := editedExample(t, "../../docs/examples/running-job", "s/Runner.Worker/"+name+"/")
 
 	// A process has the name of the link that started it.
 	worker := filepath.Join(t.TempDir(), name)
@@ -69,6 +70,17 @@ func testReadyExamples(t *testing.T, argv []string) {
 	_ = job.Process.Kill()
 	_ = job.Wait()
 	want(runningJob, "")
+}
+
+// editedExample returns a folder with an example's ready scripts, after a sed command has changed them.
+func editedExample(t *testing.T, example, edit string) string {
+	folder := t.TempDir()
+	cmd := exec.Command("sh", "-ec", `cp ready ready.ps1 "$0"; sed -i "$1" "$0"/*`, folder, edit)
+	cmd.Dir = example
+	if output, err := cmd.CombinedOutput(); err != nil {
+		t.Fatalf("%v: %s", err, output)
+	}
+	return folder
 }
 
 // zoneAt returns a TZ variable for a time zone in which it is now about half past hour.

@@ -9,7 +9,7 @@ New-Item -ItemType Directory -Force $folder | Out-Null
 "Configured $env:PACE_NAME"
 
 # Install the package beside this script, if there is one. Without -Wait, PowerShell would not wait for msiexec.
-# Status 3010 asks for a reboot.
+# Status 3010 asks for a reboot. Most packages refuse to replace a newer version, so a rollback past an upgrade fails.
 if (Test-Path example.msi) {
     $installer = Start-Process msiexec.exe '/i example.msi /qn /norestart' -Wait -PassThru
     exit $installer.ExitCode

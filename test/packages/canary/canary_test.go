@@ -292,3 +292,15 @@ func (s *site) wantDeadCanary(canary *kit.Host) {
 		s.t.Fatalf("the dead canary is shown as %q", state)
 	}
 }
+
+// The boot loader would start the newer kernel again, so going back must fail without a reboot.
+func TestKernelExampleRefusesAnOlderKernel(t *testing.T) {
+	h := kit.Boot(t)
+	s := &site{t: t, workstation: h}
+	h.Run("mkdir /root/site")
+	s.useKernelExample(h)
+	const apply = "cd /root/site && PACE_REBOOT=/root/reboot ./apply"
+
+	h.Run("touch /boot/vmlinuz-99.0.0-1-amd64", "! { "+apply+"; }", "test ! -e /root/reboot")
+	h.Run("rm /boot/vmlinuz-99.0.0-1-amd64", apply, "test -e /root/reboot")
+}
