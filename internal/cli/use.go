@@ -25,7 +25,7 @@ func (a *app) useCmd() *cobra.Command {
 		Long: "Remember voters and their fleet, so that commands need no --via. Without a host, show those in use.\n" +
 			"If one host does not work, a command tries the next.\n" +
 			"Commands about this machine itself, such as key, trust and leave, still run here.",
-		Example:     "  pacectl use root@alder root@birch root@cedar --key=ops\n  pacectl use --none",
+		Example:     "  pacectl use alder birch cedar --key=ops\n  pacectl use --none",
 		Args:        takes(0, math.MaxInt),
 		Annotations: thisMachineOrVia,
 	}
@@ -40,7 +40,7 @@ func (a *app) useCmd() *cobra.Command {
 		case len(a.nodeFlags) > 0:
 			return usageError("Give it to each command, with --via.", "use cannot remember %s", a.nodeFlags[0])
 		case *keyFile+*typedID != "" && len(args) == 0:
-			return usageError("For example: pacectl use root@alder --key=ops", "--key and --fleet-id need a host")
+			return usageError("For example: pacectl use alder --key=ops", "--key and --fleet-id need a host")
 		case *none:
 			return a.forgetHost()
 		case len(args) == 0:

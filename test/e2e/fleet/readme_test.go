@@ -30,7 +30,7 @@ func TestReadme(t *testing.T) {
 	nodes := map[string]*lab.Node{"alder": alder, "birch": birch, "laptop": lan.Host().Node("laptop")}
 	homes := map[string]string{"alder": t.TempDir(), "birch": t.TempDir(), "laptop": t.TempDir()}
 	motds := t.TempDir()
-	tools := sshTools(t, alder, birch)
+	tools := sshTools(t, homes, alder, birch)
 
 	typed := regexp.MustCompile(`(?m)^(alder|birch|laptop)\$ (.*)`)
 	for _, line := range typed.FindAllStringSubmatch(string(readme), -1) {
@@ -67,15 +67,21 @@ func TestReadme(t *testing.T) {
 	}
 }
 
-// sshTools returns a folder with two programs: an ssh that reaches the nodes, and an askpass for ssh-keygen.
-func sshTools(t *testing.T, nodes ...*lab.Node) string {
-	script := `while [ "$1" != -- ]; do shift; done; cd /` + "\n"
+// sshTools returns a folder with stand-ins for ssh, scp, usermod and ssh-keygen's askpass.
+// As on a hardened machine, root cannot log in. An account reaches its node only as a member of pace-admin.
+func sshTools(t *testing.T, homes map[string]string, nodes ...*lab.Node) string {
+	ssh := `while [ "$1" != -- ]; do shift; done; cd /` + "\n"
+	scp := ""
 	for _, node := range nodes {
-		script += `[ "$2" = root@` + node.Name + ` ] && exec env PACE_STATE_DIR=` + node.Dir + ` sh -c "$3"` + "\n"
+		ssh += `[ "$2" = ` + node.Name + ` ] && grep -qw pace-admin ` + homes[node.Name] + `/groups && ` +
+			`exec env PACE_STATE_DIR=` + node.Dir + ` sh -c "$3"` + "\n"
+		scp += `[ "$2" = ` + node.Name + `: ] && exec cp "$1" ` + homes[node.Name] + "\n"
 	}
 
 	tools := lab.TempDir(t)
-	lab.Script(t, tools+"/ssh", script+"exit 255")
+	lab.Script(t, tools+"/ssh", ssh+"exit 255")
+	lab.Script(t, tools+"/scp", scp+"exit 255")
+	lab.Script(t, tools+"/usermod", `echo "$@" >>"$HOME/groups"`)
 	lab.Script(t, tools+"/askpass", "echo "+passphrase)
 	return tools
 }
