@@ -60,7 +60,8 @@ const (
 )
 
 func TestValuesAreNormalized(t *testing.T) {
-	c := mustParse(t, sources{args: []string{"--fleet-seed=a", "--firewall-allow=10.1.2.3/8,::ffff:10.1.2.3,fd00::1"}})
+	c := mustParse(t, sources{args: []string{
+		"--install-service", "--fleet-seed=a", "--firewall-allow=10.1.2.3/8,::ffff:10.1.2.3,fd00::1"}})
 	if got := fmt.Sprint(c.FleetSeeds, c.FirewallAllow); got != "[a:6674] [10.0.0.0/8 10.1.2.3/32 fd00::1/128]" {
 		t.Error(got)
 	}
@@ -187,10 +188,10 @@ func TestListsTakeCommasInEverySource(t *testing.T) {
 			continue
 		}
 		flag, a, b := "--"+opt.name+"=", items[opt.name][0], items[opt.name][1]
-		want := mustParse(t, sources{args: []string{flag + a, flag + b}})
+		want := mustParse(t, sources{args: []string{"--install-service", flag + a, flag + b}})
 		for _, list := range []string{a + "," + b, a + ", " + b + ","} {
 			variable := map[string]string{opt.key(OriginEnv): list}
-			all := []sources{{args: []string{flag + list}}, {env: variable}, {stored: variable}}
+			all := []sources{{args: []string{"--install-service", flag + list}}, {env: variable}, {stored: variable}}
 			if key := opt.key(OriginFile); key != "" {
 				all = append(all, sources{file: key + ": '" + list + "'"})
 			}

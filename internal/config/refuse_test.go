@@ -20,6 +20,17 @@ func wantRefused(t *testing.T, s sources, names ...string) {
 	}
 }
 
+func TestFlagsOfTheInstallNeedTheInstall(t *testing.T) {
+	for _, flag := range []string{"--firewall-allow=10.0.0.0/8", "--service-name=other"} {
+		if _, _, err := Parse([]string{flag}, nil, nil, nil); !errors.As(err, new(*UsageError)) {
+			t.Errorf("%s alone: got %v, want a usage error", flag, err)
+		}
+		if _, _, err := Parse([]string{flag, "--install-service"}, nil, nil, nil); err != nil {
+			t.Error(err)
+		}
+	}
+}
+
 func TestValidAndInvalidValues(t *testing.T) {
 	const pin = fleetA + "@" + keyA
 	long := func(n int) string { return strings.Repeat("x", n) }

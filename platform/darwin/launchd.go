@@ -80,6 +80,10 @@ func (l launchd) Query(ctx context.Context, name string) host.State {
 }
 
 func (l launchd) Prepare(_ context.Context, r host.Registration, outcome *host.Outcome) error {
+	if len(r.Allow) > 0 {
+		return host.WithFix(nil, "--firewall-allow is refused: the macOS application firewall cannot filter by address",
+			"Remove it from the flags and from pace-node.env. To limit the networks, write rules for pf.")
+	}
 	if err := host.CheckProgram(r.Program); err != nil && !l.packaged(r.Name) {
 		return host.WithFix(err, err.Error(), "Run a copy that only root can change: "+
 			"sudo mkdir -p /opt/pace-node/bin && sudo install -m 755 pace-node "+packagedProgram)
@@ -120,9 +124,6 @@ func (l launchd) Register(ctx context.Context, r host.Registration, outcome *hos
 }
 
 func (l launchd) OpenFirewall(ctx context.Context, r host.Registration, outcome *host.Outcome) {
-	if len(r.Allow) > 0 {
-		outcome.Notef("--firewall-allow has no effect: the macOS application firewall cannot filter by address")
-	}
 	l.updateFirewall(ctx, r.Name, "--add", outcome)
 	l.updateFirewall(ctx, r.Name, "--unblockapp", outcome)
 }

@@ -162,3 +162,13 @@ func TestOnlyALargeLogIsRotated(t *testing.T) {
 		}
 	}
 }
+
+// Accepting the networks would open the program to all of them.
+func TestFirewallAllowIsRefused(t *testing.T) {
+	onMac(t, func(t *testing.T, m *fakeMac) {
+		_, err := m.Install(t.Context(), host.Registration{Program: program, Allow: []string{"10.0.0.0/8"}})
+		if err == nil || len(m.allowed) > 0 || m.loaded {
+			t.Errorf("got %v, with %v in the firewall", err, m.allowed)
+		}
+	})
+}

@@ -1,6 +1,8 @@
 package main
 
 import (
+	"os"
+	"regexp"
 	"strings"
 	"testing"
 
@@ -40,6 +42,19 @@ func TestCheck(t *testing.T) {
 		}
 		if c.status != config.ExitOK && !strings.Contains(logged, "nothing was changed") {
 			t.Errorf("%s: logged %q", c.line, logged)
+		}
+	}
+}
+
+// Windows Installer ignores a property that the package does not name.
+func TestPackageStoresOrRefusesEverySetting(t *testing.T) {
+	source, err := os.ReadFile("../../../packaging/windows/pace-node.wxs")
+	if err != nil {
+		t.Fatal(err)
+	}
+	for _, name := range config.IgnoredByInstall(func(string) (string, bool) { return "set", true }) {
+		if !regexp.MustCompile(`\b` + name + `\b`).Match(source) {
+			t.Errorf("pace-node.wxs neither stores nor refuses %s", name)
 		}
 	}
 }

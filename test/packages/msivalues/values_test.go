@@ -45,6 +45,7 @@ func TestInvalidValuesChangeNothing(t *testing.T) {
 		w.Msiexec("/i", kit.New, property).Exits(kit.ActionFailed)
 		w.Try("reg", "query", kit.SettingsKey).Fails()
 	}
+	w.Msiexec("/i", kit.New, "PACE_PROVISION_MODE=never").Exits(kit.ConditionFailed) // The package cannot store it.
 	w.IsNotInstalled()
 
 	w.Install(kit.Old, "PACE_FLEET_SEED=a.example")
