@@ -29,6 +29,11 @@ func main() {
 	os.Exit(run(newHost(), os.Args, output(os.Stdout), output(os.Stderr)))
 }
 
+// packageFlags is a host whose packages' scripts have flags of their own.
+type packageFlags interface {
+	RunPackageFlag(flag string, stderr io.Writer) bool
+}
+
 // run acts as pacectl, the root unit, a one-shot flag or the service. It returns the exit status.
 func run(h host.Host, argv []string, stdout, stderr io.Writer) int {
 	env := cli.Env{Host: h, Stdin: os.Stdin, Stdout: stdout, Stderr: stderr, Failpoint: failpoints()}
@@ -41,6 +46,9 @@ func run(h host.Host, argv []string, stdout, stderr io.Writer) int {
 	}
 	if len(argv) == 2 && argv[1] == executor.RootUnitFlag {
 		return executor.RootUnitMain(stderr)
+	}
+	if packaged, ok := h.(packageFlags); ok && len(argv) == 2 && packaged.RunPackageFlag(argv[1], stderr) {
+		return config.ExitOK
 	}
 
 	cfg, call, err := config.Parse(argv[1:], os.LookupEnv, h.StoredSettings, os.ReadFile)

@@ -31,7 +31,7 @@ type Config struct {
 	Provision ProvisionConfig
 
 	ServiceName   string   // "" = the platform's default
-	FirewallAllow []string // masked networks such as 10.0.0.0/8; empty = all
+	FirewallAllow []string // masked networks such as 10.0.0.0/8; empty = the system's default
 
 	Scheduler string // host:port of the machine that a command goes to; "" = this machine
 	JSON      bool
@@ -144,7 +144,7 @@ func (o *options) declareCommands(c *Config) {
 	o.verb("uninstall-service", nil, "remove the service; keep its state and settings")
 	o.add("service-name=NAME", text(&c.ServiceName, checkServiceName), "use another name for the service", notInFile)
 	o.add("firewall-allow=NETWORK", list(&c.FirewallAllow, parseNetwork),
-		"open the firewall only to these (default: to all)", notInFile)
+		"open the firewall to these (default: Windows all, Linux none)", notInFile)
 
 	o.group("For scripts")
 	o.verb("print-identity", nil,

@@ -41,7 +41,7 @@ type Registration struct {
 	StateDir string                  // "" is the default
 	Settings []config.ServiceSetting // settings to add or replace
 	Surfaces []config.Surface        // ports to open in the firewall
-	Allow    []string                // networks that may reach them; empty means all
+	Allow    []string                // networks that may reach them; empty means all, but on Linux none
 
 	// BeforeStart, if not nil, runs after the service's account is created. A change restarts the service.
 	BeforeStart func(*Outcome) error

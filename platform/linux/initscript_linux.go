@@ -15,7 +15,7 @@ import (
 const scriptDescription = "Pace fleet node"
 
 // initScript implements host.Manager for System V, OpenRC, Upstart and procd.
-type initScript struct{ manualFirewall }
+type initScript struct{}
 
 func scriptPath(name string) string {
 	if service.Platform() == "linux-upstart" {
@@ -100,10 +100,16 @@ func (s initScript) Stop(ctx context.Context, name string) error {
 	return control(name, "", service.Service.Stop)
 }
 
-func (initScript) Unregister(_ context.Context, name string, outcome *host.Outcome) error {
+func (initScript) OpenFirewall(ctx context.Context, r host.Registration, outcome *host.Outcome) {
+	firewall{run: runTool}.update(ctx, r, outcome)
+}
+
+func (s initScript) Unregister(ctx context.Context, name string, outcome *host.Outcome) error {
 	if !host.Exists(scriptPath(name)) {
 		return nil
 	}
+	s.OpenFirewall(ctx, host.Registration{}, outcome) // No networks means no rules.
+
 	if err := control(name, "", service.Service.Uninstall); err != nil && !errors.Is(err, os.ErrNotExist) {
 		return err
 	}

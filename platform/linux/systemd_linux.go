@@ -28,7 +28,6 @@ var hiddenPath = regexp.MustCompile(`^/(home|root|run/user|tmp|var/tmp)/`)
 
 // systemd implements host.Manager. It uses the package's units if they exist, and otherwise writes copies of them.
 type systemd struct {
-	manualFirewall
 	root    string // a prefix for system paths, in tests
 	run     host.Runner
 	account func() (uid, gid int, ok bool)
@@ -252,10 +251,15 @@ func (s systemd) Stop(ctx context.Context, name string) error {
 	return s.systemctl(ctx, "stop", unit(name))
 }
 
+func (s systemd) OpenFirewall(ctx context.Context, r host.Registration, outcome *host.Outcome) {
+	firewall{root: s.root, run: s.run}.update(ctx, r, outcome)
+}
+
 func (s systemd) Unregister(ctx context.Context, name string, outcome *host.Outcome) error {
 	if exists, _ := s.Lookup(name); !exists {
 		return nil
 	}
+	s.OpenFirewall(ctx, host.Registration{}, outcome) // No networks means no rules.
 
 	if s.active(ctx, executor.SocketUnit) {
 		if err := s.systemctl(ctx, "stop", executor.SocketUnit); err != nil {
@@ -275,13 +279,4 @@ func (s systemd) Unregister(ctx context.Context, name string, outcome *host.Outc
 		outcome.Notef("the package is still installed. To remove it, run apt remove pace-node or dnf remove pace-node")
 	}
 	return s.removeUnits(ctx, name, outcome)
-}
-
-// manualFirewall leaves the firewall to the administrator.
-type manualFirewall struct{}
-
-func (manualFirewall) OpenFirewall(_ context.Context, r host.Registration, outcome *host.Outcome) {
-	if len(r.Allow) > 0 {
-		outcome.Notef("--firewall-allow has no effect on Linux. Open the ports that pace-node --print-surfaces lists")
-	}
 }

@@ -59,7 +59,8 @@ func detectFirewall(ctx context.Context, goos, program string, ports []port, run
 		listed := prints("/pace-node", macFirewall, "--listapps")
 		return firewall{kind: macApplication, allows: listed, args: []string{program}}
 	case succeeds("firewall-cmd", "--state"):
-		byPort := succeeds("firewall-cmd", "--query-port=6674/tcp")
+		byPort := succeeds("firewall-cmd", "--query-port=6674/tcp") ||
+			prints(`port="6674".* accept`, "firewall-cmd", "--list-rich-rules")
 		return firewall{kind: firewalld, allows: byPort || succeeds("firewall-cmd", "--query-service=pace-node")}
 	case prints("Status: active", "ufw", "status"):
 		return firewall{kind: ufw, allows: prints("pace-node|6681", "ufw", "status")}

@@ -41,9 +41,56 @@ func TestFirewalld(t *testing.T) {
 func TestUFW(t *testing.T) {
 	server, client := boot(t)
 	server.Run("ufw app info pace-node", "ufw --force enable")
+	server.Run("pace-node --install-service").Changes("nothing") // without --firewall-allow
 	client.Try(connect).Fails()
 	server.Run("ufw allow from 10.79.0.0/24 to any app pace-node")
 	join(server, client)
+}
+
+// allowOnly checks --firewall-allow under an active firewall. rules prints all rules, both active and stored.
+func allowOnly(t *testing.T, format, enable, reload, rules string) {
+	hosts := kit.BootLAN(t, 2)
+	server, client := hosts[0], hosts[1]
+	install, remove := "dpkg -i ", "dpkg -r pace-node"
+	if format == "rpm" {
+		install, remove = "rpm -i --nodeps ", "rpm -e pace-node"
+	}
+	server.Run(enable)
+	before := server.Run(rules).Output
+
+	server.Run("PACE_FIREWALL_ALLOW='10.79.0.2 fd00::/8' " + install + server.Package(kit.New, format)).Omits("sudo")
+	server.Await("mode", "solitary")
+	client.Run(connect)
+	client.Install(kit.New)
+	client.Until("pacectl node --json | grep -q " + server.Node().Fleet()) // Discovery works too.
+
+	// New values replace the rules, and follow the ports. They survive a reload.
+	const otherPort = "timeout 1 bash -c 'echo >/dev/tcp/10.79.0.1/7000'"
+	server.Run("pace-node --install-service --firewall-allow=10.79.0.3")
+	client.Try(connect).Fails()
+	server.Run("pace-node --install-service --firewall-allow=10.79.0.0/24 --listen=:7000", reload)
+	client.Run(otherPort)
+
+	server.Run("pace-node --uninstall-service")
+	server.Run(rules).Prints(before)
+	server.Run("pace-node --install-service")
+	client.Run(otherPort)
+	server.Run(remove)
+	server.Run(rules).Prints(before)
+}
+
+func TestFirewallAllowWithUFW(t *testing.T) {
+	const enable = "chmod +x /usr/sbin/ufw && chmod -x /usr/bin/firewall-offline-cmd && " +
+		"ufw allow 22/tcp && ufw --force enable"
+	allowOnly(t, "deb", enable, "ufw reload", "ufw status")
+}
+
+func TestFirewallAllowWithFirewalld(t *testing.T) {
+	// The interface is not in the default zone.
+	const enable = "chmod +x /usr/bin/firewall-cmd && systemctl unmask firewalld && systemctl start firewalld && " +
+		"firewall-cmd --permanent --zone=work --add-interface=eth0 && firewall-cmd --reload"
+	allowOnly(t, "rpm", enable, "firewall-cmd --reload",
+		"firewall-cmd --list-all-zones && firewall-cmd --permanent --list-all-zones")
 }
 
 func TestNftables(t *testing.T) {

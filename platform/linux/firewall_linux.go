@@ -1,0 +1,219 @@
+package linux
+
+import (
+	"context"
+	"fmt"
+	"io"
+	"os"
+	"slices"
+	"strings"
+
+	"pace-node/internal/config"
+	"pace-node/internal/host"
+)
+
+// rulesFile lists the rules that pace-node has added, one per line. No other rule is ever removed.
+const rulesFile = "/etc/pace-node/firewall-rules"
+
+// rule lets one network reach the node. It names the ports, and not the packaged profile: the ports may have been
+// changed, and firewalld sees a new profile only after a reload, which drops the administrator's temporary rules.
+type rule struct {
+	place   string // "ufw", or "firewalld:" and a zone
+	network string
+	ports   string // such as "6674/tcp,6681/udp"
+}
+
+func (r rule) String() string { return r.place + " " + r.network + " " + r.ports }
+
+// firewall changes ufw and firewalld. It never turns them on or off.
+type firewall struct {
+	root string // a prefix for system paths, in tests
+	run  host.Runner
+}
+
+// update replaces the rules of the last call by those that r asks for. Without r.Allow, that is none.
+func (f firewall) update(ctx context.Context, r host.Registration, outcome *host.Outcome) {
+	old := f.recorded()
+	wanted := f.wanted(ctx, r, outcome)
+
+	// Remove first, because an old and a new rule may share ports. Open connections outlast the gap.
+	for _, stale := range old {
+		if slices.Contains(wanted, stale) {
+			continue
+		}
+		if err := f.change(ctx, "remove", stale); err != nil {
+			outcome.Notef("cannot remove the firewall rule %q: %v. Remove it yourself", stale, err)
+		} else {
+			outcome.Changef("removed the firewall rule %q", stale)
+		}
+	}
+
+	if err := f.record(wanted); err != nil {
+		outcome.Notef("cannot record the firewall rules, so none was added: %v", err)
+		return
+	}
+
+	// Add known rules too, because somebody may have reset the firewall.
+	for _, added := range wanted {
+		if err := f.change(ctx, "add", added); err != nil {
+			outcome.Notef("cannot add the firewall rule %q: %v. To retry, run: sudo pace-node --install-service",
+				added, err)
+		} else if !slices.Contains(old, added) {
+			outcome.Changef("added the firewall rule %q", added)
+		}
+	}
+}
+
+// wanted returns rules for each installed firewall. One that is off gets them too, so that they hold once it is on.
+func (f firewall) wanted(ctx context.Context, r host.Registration, outcome *host.Outcome) (rules []rule) {
+	if len(r.Allow) == 0 {
+		return nil
+	}
+
+	var ports []string
+	for _, surface := range r.Surfaces {
+		switch {
+		case !surface.Public():
+		case surface.Port == 0:
+			outcome.Notef("the %s port changes at each start, so no firewall rule can open it. "+
+				"Choose a port, for example with --discovery-reply-port=6682", surface.Name)
+		default:
+			ports = append(ports, surface.PortText()+"/"+surface.Proto)
+		}
+	}
+	if ports == nil {
+		return nil
+	}
+
+	places, active := f.places(ctx)
+	if !active {
+		outcome.Notef("neither ufw nor firewalld is active, so --firewall-allow opens and limits nothing now. " +
+			"For another firewall, list the ports with: pace-node --print-surfaces")
+	}
+	for _, place := range places {
+		for _, network := range r.Allow {
+			rules = append(rules, rule{place: place, network: network, ports: strings.Join(ports, ",")})
+		}
+	}
+	return rules
+}
+
+// places returns where rules belong, and whether any firewall is on.
+func (f firewall) places(ctx context.Context) (places []string, active bool) {
+	status, err := f.run(ctx, "ufw", "status")
+	if err == nil {
+		places = append(places, "ufw")
+	}
+	active = strings.Contains(status, "Status: active")
+
+	zone, err := f.run(ctx, "firewall-cmd", "--get-default-zone")
+	if err != nil {
+		if zone, err = f.run(ctx, "firewall-offline-cmd", "--get-default-zone"); err == nil {
+			places = append(places, "firewalld:"+zone)
+		}
+		return places, active
+	}
+
+	// Each zone's name starts a line, and its details are indented. The zones drop and block hold unwanted machines.
+	places = append(places, "firewalld:"+zone)
+	zones, _ := f.run(ctx, "firewall-cmd", "--get-active-zones")
+	for line := range strings.Lines(zones) {
+		name, _, _ := strings.Cut(strings.TrimSuffix(line, "\n"), " ")
+		if !slices.Contains([]string{"", zone, "drop", "block"}, name) {
+			places = append(places, "firewalld:"+name)
+		}
+	}
+	return places, true
+}
+
+// change adds or removes a rule, now and for later boots. Both are safe to repeat.
+func (f firewall) change(ctx context.Context, action string, r rule) error {
+	if zone, isFirewalld := strings.CutPrefix(r.place, "firewalld:"); isFirewalld {
+		return f.changeFirewalld(ctx, action, zone, r)
+	}
+
+	for port := range strings.SplitSeq(r.ports, ",") {
+		number, protocol, _ := strings.Cut(port, "/")
+		args := []string{"allow", "from", r.network, "to", "any", "port", number, "proto", protocol,
+			"comment", serviceName}
+		if action == "remove" {
+			args = slices.Insert(args, 0, "delete")
+		}
+		if _, err := f.run(ctx, "ufw", args...); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+func (f firewall) changeFirewalld(ctx context.Context, action, zone string, r rule) error {
+	family := "ipv4"
+	if strings.Contains(r.network, ":") {
+		family = "ipv6"
+	}
+	args := []string{"--zone=" + zone}
+	for port := range strings.SplitSeq(r.ports, ",") {
+		number, protocol, _ := strings.Cut(port, "/")
+		rich := fmt.Sprintf("rule family=%s source address=%s port port=%s protocol=%s accept",
+			family, r.network, number, protocol)
+		args = append(args, "--"+action+"-rich-rule="+rich)
+	}
+
+	if _, err := f.run(ctx, "firewall-cmd", "--state"); err != nil {
+		_, err = f.run(ctx, "firewall-offline-cmd", args...)
+		return err
+	}
+	if _, err := f.run(ctx, "firewall-cmd", append(args, "--permanent")...); err != nil {
+		return err
+	}
+	_, err := f.run(ctx, "firewall-cmd", args...)
+	return err
+}
+
+func (f firewall) recorded() (rules []rule) {
+	text, _ := os.ReadFile(f.root + rulesFile) // A missing file has no rules.
+	for line := range strings.Lines(string(text)) {
+		if words := strings.Fields(line); len(words) == 3 {
+			rules = append(rules, rule{place: words[0], network: words[1], ports: words[2]})
+		}
+	}
+	return rules
+}
+
+func (f firewall) record(rules []rule) error {
+	if len(rules) == 0 {
+		return os.RemoveAll(f.root + rulesFile)
+	}
+
+	var text strings.Builder
+	for _, r := range rules {
+		fmt.Fprintln(&text, r)
+	}
+	_, err := host.UpdateFile(f.root+rulesFile, text.String(), 0o644)
+	return err
+}
+
+// RunPackageFlag runs a flag that is only for the packages' scripts, and reports whether flag is one.
+// The scripts cannot use --install-service, because that would start a service that the administrator has disabled.
+func (s system) RunPackageFlag(flag string, stderr io.Writer) bool {
+	var r host.Registration
+	switch flag {
+	case "--close-firewall": // It reads no settings, so that invalid ones cannot keep a port open.
+	case "--open-firewall":
+		settings, _, err := config.Parse(nil, nil, s.StoredSettings, os.ReadFile)
+		if err != nil {
+			fmt.Fprintln(stderr, "pace-node: the firewall was not updated:", err)
+			return true
+		}
+		r = host.Registration{Surfaces: settings.Surfaces(), Allow: settings.FirewallAllow}
+	default:
+		return false
+	}
+
+	var outcome host.Outcome
+	s.Manager.OpenFirewall(context.Background(), r, &outcome)
+	for _, line := range slices.Concat(outcome.Changes, outcome.Notes) {
+		fmt.Fprintln(stderr, "pace-node:", line)
+	}
+	return true
+}
