@@ -16,7 +16,7 @@ PLATFORMS    := linux-amd64 linux-arm64 linux-arm windows-amd64 windows-arm64 da
 SEQUENTIAL   := wire|identity|discovery|formation|enroll|fleet|queue|doctor|archtest|local|statedir|pack|plan|tracker
 LINT         := $(CURDIR)/build/tools/golangci-lint
 
-.PHONY: help build $(PLATFORMS) test race race-all cover lint vet e2e test-arm page bench-page screenshots demo demo-check bench sim fuzz figures freeze docs clean vuln packages deb rpm msi pkg acceptance lint-packages test-packages
+.PHONY: help build $(PLATFORMS) test race race-all cover lint vet e2e test-arm page bench-page screenshots demo demo-check bench sim fuzz figures freeze docs clean vuln packages deb rpm msi pkg pacectl release rename-module acceptance lint-packages test-packages
 
 help: ## list the targets
 	@grep -hE '^[a-z][a-z0-9-]*:.*## ' $(MAKEFILE_LIST) | sort | awk 'BEGIN {FS = ":.*## "}; {printf "  make %-15s %s\n", $$1, $$2}'
@@ -53,7 +53,7 @@ test: ## run the tests that need no root
 # With more than one processor, the race detector itself can crash in testing/synctest (golang/go#78156).
 # It finds races on one processor too. Each random scenario runs one seed here, and its other seeds in "make test".
 RACE = PACE_SIM_SEEDS=1 CGO_ENABLED=1 test/run.sh -vet=off -race -cpu 1 -timeout 30m
-packages_except = $$(go list ./... | sed 's/^pace-node/./' | grep -vE '/($(1))$$')
+packages_except = $$(go list ./... | sed "s|^$$(go list -m)|.|" | grep -vE '/($(1))$$')
 
 # These packages take the same code through many variations. "make race" runs only a sample of three of them.
 REPETITIVE  := cmd/pace-node|compat|sim/(attacks|joining|network|recovery|rollouts|runs|scale)
@@ -190,6 +190,18 @@ pkg: darwin-amd64 darwin-arm64 ## build the macOS package into dist/
 	for arch in amd64 arm64; do build/tools/mkmacpkg sbom -o '$(DIST)/pace-node_$(VERSION)_darwin_'$$arch.cdx.json -version '$(VERSION)' build/darwin-$$arch/pace-node; done
 	build/tools/mkmacpkg check '$(DIST)/pace-node-$(VERSION).pkg'
 	$(CHECKSUMS)
+
+PACECTL_PLATFORMS := $(filter $(SYSTEM)%,$(PLATFORMS))
+pacectl: $(PACECTL_PLATFORMS) ## build archives with only pacectl into dist/; SYSTEM=linux selects one system
+	cd installer && go run ./cmd/mkpacectl -out '$(abspath $(DIST))' -version '$(VERSION)' $(PACECTL_PLATFORMS)
+	$(CHECKSUMS)
+
+# PASSED='windows darwin' names the systems that are not previews.
+release: ## build all that a tag publishes into build/release; set VERSION=1.2.3
+	installer/release/build.sh '$(VERSION)' $(PASSED)
+
+rename-module: ## give the Go module the repository's address; set MODULE=HOST/OWNER/NAME
+	installer/release/rename-module.sh '$(MODULE)'
 
 acceptance: ## build the acceptance test for a disposable machine; set FORMAT=deb|rpm|msi|pkg and ARCH
 	test/acceptance/build.sh '$(FORMAT)' $(or $(ARCH),amd64)

@@ -14,76 +14,54 @@ defaults:
     shell: bash
 
 jobs:
-  test:
-    strategy:
-      fail-fast: false
-      matrix:
-        os: [ubuntu-latest, windows-latest, macos-latest]
-    runs-on: ${{ matrix.os }}
+  lint:
+    runs-on: ubuntu-latest
+    timeout-minutes: 30
+    steps:
+      - uses: actions/checkout@v5
+      - uses: actions/setup-go@v6
+        with:
+          go-version-file: go.mod
+      - run: make lint
+
+  # These are three jobs instead of a matrix, because the release needs the result of each.
+  linux:
+    uses: ./.github/workflows/system.yml
+    with: { runner: ubuntu-latest, format: deb, arch: amd64 }
+  windows:
+    uses: ./.github/workflows/system.yml
+    with: { runner: windows-latest, format: msi, arch: amd64 }
+  macos:
+    uses: ./.github/workflows/system.yml
+    with: { runner: macos-latest, format: pkg, arch: arm64 }
+
+  # Only lint and Linux must pass. If Windows or macOS fails, its files are published as a preview.
+  release:
+    needs: [lint, linux, windows, macos]
+    if: >-
+      !cancelled() && github.ref_type == 'tag' && needs.lint.result == 'success' && needs.linux.result == 'success'
+    runs-on: ubuntu-latest
     timeout-minutes: 45
-    steps:
-      - run: git config --global core.autocrlf false
-      - uses: actions/checkout@v5
-      - uses: actions/setup-go@v6
-        with:
-          go-version-file: go.mod
-      - if: runner.os == 'Windows'
-        run: choco install make --no-progress
-      # With CI set, a skipped test fails. That is for .ci/run, which is root and has every tool.
-      - run: env -u CI make test SHELL=bash
-
-  # All packages are built on Linux.
-  build-acceptance:
-    runs-on: ubuntu-latest
-    timeout-minutes: 30
+    permissions:
+      contents: write
     steps:
       - uses: actions/checkout@v5
-      - uses: actions/setup-go@v6
         with:
-          go-version-file: go.mod
-      - run: sudo apt-get update && sudo apt-get install -y wixl msitools
-      - run: |
-          make acceptance FORMAT=deb ARCH=amd64
-          make acceptance FORMAT=msi ARCH=amd64
-          make acceptance FORMAT=pkg ARCH=arm64
-      - uses: actions/upload-artifact@v4
-        with:
-          name: acceptance
-          path: build/acceptance
-          retention-days: 7
-
-  acceptance:
-    needs: build-acceptance
-    strategy:
-      fail-fast: false
-      matrix:
-        include:
-          - { os: ubuntu-latest, command: sudo deb/acceptance }
-          - { os: windows-latest, command: msi/acceptance.exe }
-          - { os: macos-latest, command: sudo pkg/acceptance }
-    runs-on: ${{ matrix.os }}
-    timeout-minutes: 20
-    steps:
-      - uses: actions/download-artifact@v5
-        with:
-          name: acceptance
-      - run: chmod +x ./*/acceptance* ./*/leader* # An artifact keeps no file modes.
-      - run: ${{ matrix.command }} -disposable -test.v
-
-  packages:
-    if: github.ref_type == 'tag'
-    needs: [test, acceptance]
-    runs-on: ubuntu-latest
-    timeout-minutes: 30
-    steps:
-      - uses: actions/checkout@v5
+          persist-credentials: false
       - uses: actions/setup-go@v6
         with:
           go-version: stable # A release needs the latest security fixes.
+          cache: false # A release must not contain what another job compiled.
       - run: sudo apt-get update && sudo apt-get install -y wixl msitools
       - run: make vuln
-      - run: make deb rpm msi pkg VERSION="${GITHUB_REF_NAME#v}"
-      - uses: actions/upload-artifact@v4
-        with:
-          name: packages
-          path: dist
+      - run: make release VERSION="${GITHUB_REF_NAME#v}" PASSED="$WINDOWS $MACOS"
+        env:
+          WINDOWS: ${{ needs.windows.result == 'success' && 'windows' || '' }}
+          MACOS: ${{ needs.macos.result == 'success' && 'darwin' || '' }}
+      - name: Publish
+        run: >-
+          gh release create "$GITHUB_REF_NAME" --verify-tag --prerelease="$PRERELEASE"
+          --title="pace-node ${GITHUB_REF_NAME#v}" --notes-file=build/release/notes.md build/release/files/*
+        env:
+          GH_TOKEN: ${{ github.token }}
+          PRERELEASE: ${{ contains(github.ref_name, '-') }}

@@ -173,7 +173,7 @@ func buildOne(built map[string][]byte, o options, version msipkg.Version, arch m
 // compile builds a stripped, reproducible executable.
 func compile(root, out, from, version, arch, ldflags string) error {
 	cmd := exec.Command("go", "build", "-trimpath", "-buildvcs=false",
-		"-ldflags", "-s -w -buildid= -X pace-node/internal/version.Version="+version+ldflags, "-o", out, from)
+		"-ldflags", source.LinkerFlags(version)+ldflags, "-o", out, from)
 	cmd.Dir, cmd.Stderr = root, os.Stderr
 	cmd.Env = append(os.Environ(), "CGO_ENABLED=0", "GOOS=windows", "GOARCH="+arch, "GOFLAGS=", "GOWORK=off")
 	if err := cmd.Run(); err != nil {

@@ -54,7 +54,7 @@ func (b *Build) temp(name string) string { return filepath.Join(b.Scratch, name)
 func (b *Build) Binary() (string, error) {
 	out := b.temp(name)
 	cmd := exec.Command("go", "build", "-trimpath", "-buildvcs=false", "-tags", b.Tags,
-		"-ldflags", "-s -w -buildid= -X pace-node/internal/version.Version="+b.Version, "-o", out, "./cmd/pace-node")
+		"-ldflags", source.LinkerFlags(b.Version), "-o", out, "./cmd/pace-node")
 	cmd.Dir, cmd.Stderr = b.Root, os.Stderr
 	cmd.Env = append(os.Environ(), "CGO_ENABLED=0", "GOOS=linux", "GOARCH="+b.Arch, "GOFLAGS=", "GOWORK=off")
 	cmd.Env = append(cmd.Env, "GOARM=6") // The armhf of Raspberry Pi OS includes ARMv6.

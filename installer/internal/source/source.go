@@ -29,6 +29,11 @@ func Git(root string, args ...string) (string, error) {
 	return strings.TrimSpace(string(output)), err
 }
 
+// LinkerFlags returns the flags for a stripped, reproducible program that knows its version.
+func LinkerFlags(version string) string {
+	return "-s -w -buildid= -X pace-node/internal/version.Version=" + version
+}
+
 // Date returns SOURCE_DATE_EPOCH, or else the date of the last commit.
 // Without git, as in a downloaded archive, it returns the date of go.mod.
 func Date(root string) (date time.Time, err error) {
