@@ -18,6 +18,7 @@ const aboutMachine = {
   'queue-reprovision': 'was asked to apply its configuration',
   hold: 'was put on hold',
   'apply-failed': 'failed to apply its configuration',
+  'bundle-lost': 'lost its bundle',
   repair: 'was repaired',
   'repair-failed': 'could not be repaired',
   'use-invite': 'used an invite',
@@ -39,7 +40,7 @@ function describe({ did, detail = '', subject = '', count = 1, machines = [] }) 
     case 'remove-secret': return <>The secret <code>{detail}</code> was removed</>;
     case 'run': return <>{who} got a run: <code>{detail}</code></>;
     case 'push': return `A push: ${detail}`;
-    case 'extend': return `The rollout was extended: push ${detail}`;
+    case 'resume': return <>The change <code>{detail}</code> was resumed</>;
     case 'queue-pause': return 'The rollout was paused';
     case 'queue-resume': return 'The rollout was resumed';
     case 'invite': return 'An invite was created';

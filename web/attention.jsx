@@ -52,11 +52,24 @@ const pausedRollout = ({ paused }) => paused && {
   id: 'provisioning-paused',
   icon: 'warn',
   title: 'The rollout is paused',
-  text: inState('failed').length
-    ? 'Push a fix or the previous folder. If you resume instead, the other machines get this configuration.'
-    : 'Machines get no new configuration.',
-  action: <Action name="resume" done="The rollout continues.">Resume</Action>,
+  text: 'Machines get no new configuration.',
+  action: <Action name="resume">Resume</Action>,
 };
+
+const maxStopped = 3;
+
+// Several changes may wait for one that is stopped. Only that one gets an item.
+const stoppedChanges = ({ changes }) => changes
+  .filter(({ resume }, i) => resume && changes.findIndex((other) => other.resume === resume) === i)
+  .slice(0, maxStopped)
+  .map(({ resume, why }) => ({
+    id: 'rollout-stopped',
+    key: resume,
+    icon: 'bad',
+    title: <><span class="name">{resume}</span> is stopped</>,
+    text: `${sentence(why)} Fix or undo the change. If you resume instead, it may fail on more machines.`,
+    action: <Action name="resume" change={resume}>Resume anyway</Action>,
+  }));
 
 const joinRequests = ({ joins }) => joins.length > 0 && {
   id: 'enrollment-requests-waiting',
@@ -104,14 +117,15 @@ function healthCheck({ id, severity, detail, remedy, run_on: runOn }, node) {
 
 // Bundles and the provisioning helper have separate health checks. The page shows both kinds as the same items,
 // so this maps the id of a bundle's health check to the id of the item that replaces it.
-const sharedItems = { 'configuration-failing': 'provisioning-failing', 'rollout-stopped': 'provisioning-paused' };
+const sharedItems = { 'configuration-failing': 'provisioning-failing' };
 const replaces = (item, check) => item.id === check.id || item.id === sharedItems[check.id];
 
 // attentionItems returns the list, worst first. An item with a button replaces the health check that has its id.
 // Health checks come from this node only: a command to paste must not come from another machine.
 export function attentionItems(fleet) {
-  const items = [failures, troubles, offlineVoters, pausedRollout, joinRequests, autoApproval, ownRequest]
-    .flatMap((find) => find(fleet) || []);
+  const items = [
+    stoppedChanges, failures, troubles, offlineVoters, pausedRollout, joinRequests, autoApproval, ownRequest,
+  ].flatMap((find) => find(fleet) || []);
   const checks = (fleet.node.conditions ?? []).filter((check) => !items.some((item) => replaces(item, check)));
   const rank = (item) => ['bad', 'warn', 'join', 'info'].indexOf(item.icon);
   return [...checks.map((check) => healthCheck(check, fleet.node)), ...items].sort((a, b) => rank(a) - rank(b));

@@ -2,7 +2,7 @@
 import { useState } from 'preact/hooks';
 import { ago, count } from './format.js';
 import { Section } from './parts.jsx';
-import { store } from './store.js';
+import { describeSelector, store } from './store.js';
 
 const shownAtFirst = 3;
 
@@ -18,6 +18,7 @@ function Push({ push }) {
           <span class="name" title={push.signer}>{push.author || push.signer}</span>
           {push.commit && <>, <code>{push.commit.slice(0, 7)}</code></>}
           {push.uncommitted && ', with uncommitted changes'}
+          {push.only && <>, for <span class="name">{describeSelector(push)}</span></>}
           , <span class={push.outcome === 'stopped' ? 'bad' : ''}>{push.outcome}</span>
           {push.machines > 0 && <>, <span class="whole">now on {count(push.machines, 'machine')}</span></>}
         </p>

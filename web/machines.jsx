@@ -8,17 +8,16 @@ const pageSize = 30; // drawing more rows makes typing slow
 const maxLabels = 200; // in the label menu; the search box still finds the other labels
 const states = [
   'online', 'offline', 'up to date', 'behind', 'outdated', 'applying', 'failed', ...troubledStates,
-  'deferred', 'held', 'skipped', 'outside the stage',
+  'deferred', 'held', 'skipped',
 ];
 const columns = ['Name', 'Role', 'Status', 'Configuration', 'Last seen', 'Version', 'Labels'];
 const icons = {
   failed: 'bad', outdated: 'clock', deferred: 'clock', 'needs reboot': 'clock', applying: 'half', held: 'pause',
 };
 
-function describeConfiguration({ configuration, deferral, outside_stage: outside, reboot_deferred: rebootsLater }) {
+function describeConfiguration({ configuration, deferral, reboot_deferred: rebootsLater }) {
   if (deferral) return `${configuration}, deferred`;
   if (rebootsLater) return 'waiting to reboot';
-  if (outside && configuration === 'up to date') return 'outside the stage';
   return configuration ?? store.fleet.unconfigured;
 }
 
@@ -31,6 +30,7 @@ function Row({ machine }) {
       <td class="status"><span class={machine.status}>{capital(machine.status)}</span></td>
       <td class={`config ${icon ?? 'muted'}`}>
         {icon && <Icon name={icon} />}{capital(describeConfiguration(machine))}
+        {store.fleet.targets.length > 1 && machine.push && <span class="muted">, on #{machine.push}</span>}
       </td>
       <td class="seen muted">{lastSeen(machine)}</td>
       <td class="version muted">{machine.version}</td>

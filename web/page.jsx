@@ -9,7 +9,6 @@ import { History } from './history.jsx';
 import { Machines } from './machines.jsx';
 import { Panel } from './panel.jsx';
 import { Message } from './parts.jsx';
-import { Repairs } from './repairs.jsx';
 import { Rollout } from './rollout.jsx';
 import { followAddress, inState, refresh, signOut, store } from './store.js';
 
@@ -53,7 +52,7 @@ function Session() {
   );
 }
 
-const Past = () => <div class="past"><Repairs /><History /><Activity /></div>;
+const Past = () => <div class="past"><History /><Activity /></div>;
 
 function Page() {
   const { fleet, route, lost } = store;

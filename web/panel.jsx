@@ -4,8 +4,7 @@ import { auditEvents, Timeline } from './activity.jsx';
 import { ago, capital, duration, keyGroups, lastSeen, platform } from './format.js';
 import { Output } from './output.jsx';
 import { Action, Dialog } from './parts.jsx';
-import { describeRepair } from './repairs.jsx';
-import { act, canChange, go, loadMachineDetails, store } from './store.js';
+import { act, canChange, describeSelector, go, loadMachineDetails, store } from './store.js';
 
 const questions = {
   remove: (name) => ({
@@ -82,14 +81,14 @@ export function Panel({ machine }) {
   const { id, configuration } = machine;
   const queue = store.runs;
   const [question, setQuestion] = useState('');
+  const target = store.fleet.targets.find((push) => push.number === machine.target);
   const facts = {
-    Configuration: [machine.bundle, configuration === 'failed' && machine.bundle ? 'outdated' : configuration]
-      .filter(Boolean).join(', ') || store.fleet.unconfigured,
+    Configuration: configuration ?? store.fleet.unconfigured,
+    Push: machine.push && `#${machine.push}`,
+    Target: target && `#${target.number}, for ${describeSelector(target)}`,
     Reason: configuration !== 'failed' && machine.configuration_error,
     Deferred: machine.deferral,
     Reboot: machine.reboot_deferred && 'It reboots by itself once no person or program blocks that.',
-    Stage: machine.outside_stage && 'The newest push is only for other machines.',
-    Repair: machine.repair && describeRepair(machine.repair),
     Labels: machine.labels.join(', '),
     'Last seen': lastSeen(machine),
     Version: machine.version,

@@ -1,7 +1,7 @@
-// Rollout: how many machines have the newest configuration.
-import { ago, count, names, number, sentence } from './format.js';
+// Rollout: how many machines have their target, and which changes are on their way.
+import { count, names, number, sentence } from './format.js';
 import { Action, Command, Icon, Reason, Section } from './parts.jsx';
-import { inState, isTroubled, showMachines, store, troubledStates } from './store.js';
+import { describeSelector, inState, showMachines, store, troubledStates } from './store.js';
 
 const colours = {
   'up to date': 'good',
@@ -14,16 +14,9 @@ const colours = {
   outdated: '',
 };
 
-function Canary({ name }) {
-  const machine = store.fleet.machines.find((m) => m.name === name) ?? {};
-  const state = machine.configuration;
-  const otherwise = isTroubled(machine) ? 'needs attention' : 'goes first';
-  const verdict = { 'up to date': 'is fine', failed: 'failed' }[state] ?? otherwise;
-  return <>The canary, <span class="name">{name}</span>, {verdict}.</>;
-}
-
 const maxReasons = 5;
 const maxSites = 3;
+const maxChanges = 5;
 
 // Reasons says why machines wait, with the most common reason first.
 function Reasons({ title, machines }) {
@@ -60,41 +53,54 @@ const Sites = ({ sites }) => (
   </div>
 );
 
-const needsAttention = (machine) => machine.configuration === 'failed' || isTroubled(machine);
-
-// Stage says which machines the newest push is limited to, and how to go on.
-function Stage({ stage, complete }) {
-  const nameOf = (word) => store.fleet.byID.get(word)?.name ?? word;
-  const selectors = stage.selectors.map((words) => words.map(nameOf).join(' ')).join(' and ');
-  // A machine that needs attention may not have the last finished push.
-  const allKeep = stage.kept && !store.fleet.machines.some((m) => m.outside_stage && needsAttention(m));
-  const outside = allKeep
-    ? `${count(stage.outside, 'machine keeps', 'machines keep')} push #${stage.kept}`
-    : `${count(stage.outside, 'machine is', 'machines are')} outside the stage`;
-  const newest = store.fleet.rollout.history?.[0];
-  const extend = `pacectl rollout extend --all${newest ? ` --push=${newest.number}` : ''}`;
+// Targets lists the pushes that are some machine's target.
+function Targets() {
+  const { targets, rollout } = store.fleet;
   return (
-    <div id="stage" class="waits">
-      <h4 class="small">Stage</h4>
-      <p class="small muted">
-        Only for <span class="name">{selectors}</span>. {outside}.{complete && ' To go on, run:'}
-      </p>
-      {complete && <Command text={extend} />}
+    <div id="targets" class="waits small">
+      {targets.map((push) => (
+        <p key={push.number}>
+          <b>#{push.number}</b> is for <span class="name">{describeSelector(push)}</span>
+          <span class="muted"> ({number(push.targets)})</span>
+        </p>
+      ))}
+      {rollout.unselected > 0 && <p class="warn">No push selects {count(rollout.unselected, 'machine')}.</p>}
+    </div>
+  );
+}
+
+const progressColours = { stopped: 'bad', waiting: 'warn', paused: 'warn' };
+const lacking = ({ counts }) => Object.values(counts).reduce((sum, machines) => sum + machines, 0);
+
+// Changes lists the unfinished changes. The node has put those that need attention first.
+function Changes() {
+  const changes = store.fleet.changes.filter((change) => change.progress !== 'done');
+  return changes.length > 0 && (
+    <div id="changes" class="waits">
+      <h4 class="small">Changes</h4>
+      {changes.slice(0, maxChanges).map((change) => (
+        <Reason key={change.change}>
+          <b class="name">{change.change}</b>:{' '}
+          <span class={progressColours[change.progress]}>{change.progress}</span>,{' '}
+          {count(lacking(change), 'machine')} to go{change.why ? `: ${sentence(change.why)}` : '.'}
+        </Reason>
+      ))}
+      {changes.length > maxChanges && <p class="small muted">For more, run <code>pacectl rollout</code></p>}
     </div>
   );
 }
 
 function Progress() {
-  const { rollout, paused, now } = store.fleet;
-  const targets = (state) => inState(state).filter((m) => m.configuration === state && !m.outside_stage);
+  const { rollout, paused } = store.fleet;
+  const sizeOf = (state) => inState(state).filter((m) => m.configuration === state).length;
   const parts = [];
   let total = 0;
   for (const [state, colour] of Object.entries(colours)) {
-    const size = targets(state).length;
+    const size = sizeOf(state);
     if (size) parts.push({ state, colour, size, start: total });
     total += size;
   }
-  const current = targets('up to date').length;
+  const current = sizeOf('up to date');
   if (store.fleet.unconfigured === 'unknown') return <p class="card nothing">Unknown until the leader answers.</p>;
   if (!paused && !rollout && total === 0) {
     return (
@@ -104,24 +110,19 @@ function Progress() {
       </div>
     );
   }
-  if (!paused && !rollout?.why && !rollout?.stage && total > 0 && current === total) {
+  if (!paused && !rollout?.why && total > 0 && current === total) {
     const who = total === store.fleet.machines.length ? 'All machines' : 'All configured machines';
     return (
-      <p id="done" class="card nothing">
-        <Icon name="good" />
-        <span>{who} {rollout ? <>have <code class="bundle">{rollout.bundle}</code></> : 'are up to date'}.</span>
-      </p>
+      <div class="card rollout">
+        <p id="done" class="row"><Icon name="good" /> {who} are up to date.</p>
+        {rollout && <Targets />}
+      </div>
     );
   }
   const percent = (n) => `${(100 * n) / total}%`;
   return (
     <div class="card rollout">
-      <div>
-        <h3>{number(current)} of {count(total, 'machine')} {current === 1 ? 'is' : 'are'} up to date</h3>
-        {rollout && (
-          <p class="small muted"><code>{rollout.bundle}</code>, started {ago(now - rollout.started * 1000)}</p>
-        )}
-      </div>
+      <h3>{number(current)} of {count(total, 'machine')} {current === 1 ? 'is' : 'are'} up to date</h3>
       <svg class="progress" aria-hidden="true">
         {parts.map(({ colour, start, size }) => colour && (
           <rect class={colour} x={percent(start)} width={percent(size)} height="100%" />
@@ -136,17 +137,11 @@ function Progress() {
           </li>
         ))}
       </ul>
-      <p class="small muted">
-        {paused && <strong class="warn">Paused{rollout?.why ? ':' : '.'} </strong>}
-        {rollout?.why ? sentence(rollout.why) : rollout?.canary && <Canary name={rollout.canary} />}
-        {rollout && !paused && !rollout.done && rollout.progress !== 'staged'
-          && ` The rollout stops when a canary, a voter or ${count(rollout.max_failures, 'learner')} fail.`}
-      </p>
-      {rollout && paused && (
-        <p class="small muted">Push a fix, or roll back with <code>pacectl rollback</code></p>
-      )}
-      {!paused && <p><Action name="pause" done="The rollout is paused.">Pause</Action></p>}
-      {rollout?.stage && <Stage stage={rollout.stage} complete={rollout.progress === 'staged'} />}
+      {paused
+        ? <p class="small warn"><strong>Paused.</strong></p>
+        : <p><Action name="pause" done="The rollout is paused.">Pause</Action></p>}
+      {rollout && <Targets />}
+      <Changes />
       <Reasons title="Deferred" machines={inState('deferred')} />
       <Reasons title="Waiting to reboot" machines={inState('needs reboot').filter((m) => m.reboot_deferred)} />
       {rollout?.sites && <Sites sites={rollout.sites} />}

@@ -57,7 +57,8 @@ function toFleet({ now, node, fleet, audit }) {
     const labels = Object.entries(member.labels ?? {}).map((pair) => pair.join('='));
     const role = member.role === 'voter-pending' ? 'Becoming a voter' : capital(member.role);
     const title = member.id === fleet.leader?.id ? `${role}, leader` : role;
-    const search = [member.name, member.endpoints.fc, member.version, title, ...labels].join(' ').toLowerCase();
+    const push = member.push ? `#${member.push}` : '';
+    const search = [member.name, member.endpoints.fc, member.version, title, push, ...labels].join(' ').toLowerCase();
     return { ...member, name: nameOf(member), labels, title, search };
   });
   machines.sort((a, b) => compare(a.name, b.name));
@@ -67,7 +68,10 @@ function toFleet({ now, node, fleet, audit }) {
     machines,
     leader: fleet.leader,
     rollout: fleet.rollout,
-    paused: fleet.rollout?.paused || fleet.settings?.some((s) => s.name === 'provision.paused' && s.value === 'true'),
+    changes: fleet.rollout?.changes ?? [],
+    targets: fleet.rollout?.history?.filter((push) => push.targets > 0) ?? [],
+    paused: fleet.rollout?.progress === 'paused'
+      || fleet.settings?.some((s) => s.name === 'provision.paused' && s.value === 'true'),
     unconfigured: fleet.view.mode === 'learner' ? 'unknown' : 'not configured', // only voters store this
     joins: fleet.waiting ?? [],
     audit: audit.entries ?? [],
@@ -77,10 +81,12 @@ function toFleet({ now, node, fleet, audit }) {
   };
 }
 
+// describeSelector says which machines a push is for. A signed selector has ids, and people know names.
+export const describeSelector = ({ only }) =>
+  only?.map((word) => store.fleet.byID.get(word)?.name ?? word).join(' ') ?? 'all machines';
+
 export function hasState(machine, state) {
   if (state === 'behind') return Boolean(machine.configuration) && machine.configuration !== 'up to date';
-  if (state === 'outside the stage') return Boolean(machine.outside_stage);
-  if (state === 'up to date' && machine.outside_stage) return false; // it lacks the newest push
   if (state === 'deferred' && machine.deferral) return true; // it is also unhealthy
   return machine.status === state || machine.configuration === state;
 }

@@ -36,7 +36,7 @@ func doc[T any](file, title, where string) document {
 // documents lists what a user's script or helper reads. Messages between nodes have no schema.
 var documents = []document{
 	doc[api.FleetStatus]("cluster-status", "Fleet status",
-		"`pacectl status`, `pacectl push`, `pacectl set`, `pace-node --cluster-status`"),
+		"`pacectl status`, `pacectl set`, `pace-node --cluster-status`"),
 	doc[api.MemberList]("member-list", "Machines", "`pacectl machines`"),
 	doc[api.MemberShow]("member-show", "Machine", "`pacectl show`"),
 	doc[api.Output]("output", "Output of scripts", "`pacectl output`"),
@@ -51,6 +51,8 @@ var documents = []document{
 	doc[api.TrustList]("trust-list", "Trusted keys", "`pacectl trust`"),
 	doc[api.FleetSigners]("fleet-signers", "Signers", "`pacectl trust --fleet`"),
 	doc[api.RolloutStatus]("rollout-status", "Rollout", "`pacectl rollout`"),
+	doc[api.Verdict]("verdict", "Verdict on a change",
+		"`pacectl push`, `rollback`, `apply`, `label`, `secret set`, `secret remove`"),
 	doc[api.History]("history", "History", "`pacectl history`"),
 	doc[api.PushPreview]("push-preview", "Dry run of a push", "`pacectl push --dry-run`"),
 	doc[api.RunReport]("run-report", "Results of a run", "`pacectl run`"),
@@ -143,7 +145,11 @@ func (c comments) refine(s *jsonschema.Schema, t reflect.Type) {
 		for _, field := range reflect.VisibleFields(t) {
 			name, _, _ := strings.Cut(field.Tag.Get("json"), ",")
 			if property := s.Properties[name]; property != nil {
-				property.Description = c[t.String()+"."+field.Name]
+				owner := t
+				if depth := len(field.Index) - 1; depth > 0 { // The field is promoted from an embedded struct.
+					owner = t.FieldByIndex(field.Index[:depth]).Type
+				}
+				property.Description = c[owner.String()+"."+field.Name]
 				c.refine(property, field.Type)
 			}
 		}
@@ -160,8 +166,8 @@ func must(t *testing.T, err error) {
 // generate returns the content of this folder by file name.
 func generate(t *testing.T) map[string]string {
 	c := comments{}
-	for _, dir := range []string{"../../internal/wire", "../../internal/api", "../../internal/provision", "."} {
-		paths, _ := filepath.Glob(dir + "/*.go")
+	for _, dir := range []string{"wire", "api", "provision", "rollout/plan", "../docs/schema"} {
+		paths, _ := filepath.Glob("../../internal/" + dir + "/*.go")
 		for _, path := range paths {
 			file, err := parser.ParseFile(token.NewFileSet(), path, nil, parser.ParseComments)
 			must(t, err)

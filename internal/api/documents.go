@@ -230,17 +230,12 @@ type MemberStatus struct {
 	// LastLine is the last line that the failed script printed. Nodes leave it empty. pacectl adds it for
 	// administrators.
 	LastLine string `json:"last_line,omitempty"`
-	// Awaits is "secrets", "helper" or "apply" while an operator's change or request has not reached the machine.
-	Awaits plan.Awaited `json:"awaits,omitempty"`
-	// OutsideStage is set if the newest push is only for other machines. Configuration is then about the last finished
-	// push.
-	OutsideStage bool `json:"outside_stage,omitempty"`
-	// Repair is absent unless the machine is being repaired, or was in the last 24 hours.
-	Repair *Repair `json:"repair,omitempty"`
 	// Activity says what an applying machine does now, such as "soaking, 20s left".
 	Activity string `json:"activity,omitempty"`
-	// Bundle names the last bundle that the machine applied successfully, such as "20261224-140205".
-	Bundle string `json:"bundle,omitempty"`
+	// Push is the number of the push that the machine has. It is absent if it has none, or reverting has failed.
+	Push int `json:"push,omitempty"`
+	// Target is the number of the newest push that selects the machine. It is absent if none does.
+	Target int `json:"target,omitempty"`
 }
 
 // NeedsAttention reports whether a person should look at the machine's configuration.

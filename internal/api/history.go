@@ -8,7 +8,7 @@ import (
 // History is the output of "pacectl history".
 type History struct {
 	V int `json:"v"`
-	// Pushes has the last ten, newest first. If the last one's number is above 1, older pushes were dropped.
+	// Pushes has the last ten, and older ones that machines still need. The newest comes first.
 	Pushes []Pushed `json:"pushes"`
 }
 
@@ -20,22 +20,30 @@ type Pushed struct {
 	Signer string `json:"signer"` // the key's fingerprint
 	fleet.Origin
 
-	// Outcome is "rolling out", "staged", "finished", "incomplete", "stopped" or "replaced".
+	Only    fleet.Selector `json:"only,omitempty"` // ids and labels; absent if it is for all machines
+	Archive string         `json:"archive"`        // the SHA-256 of its files; pushes of the same files share it
+	SoakMS  int64          `json:"soak_ms"`
+	Repair  bool           `json:"repair,omitempty"` // it was pushed with --repair
+
+	// Outcome is "rolling out", "finished", "incomplete", "stopped" or "replaced".
 	Outcome  PushOutcome `json:"outcome,omitempty"`
-	Machines int         `json:"machines"` // how many have it now
+	Machines int         `json:"machines"`         // how many have it now
+	Targets  int         `json:"targets"`          // for how many it is the newest push
+	Failed   int         `json:"failed,omitempty"` // how many have failed with it, or have it and are unhealthy
+	// Before lists the other pushes that its online targets have, or had before it. Empty for other pushes.
+	Before []int `json:"before,omitempty"`
 }
 
-// PushOutcome is how the rollout of a push has ended.
+// PushOutcome is where a push stands.
 type PushOutcome string
 
 // The outcomes of a push.
 const (
 	PushRollingOut PushOutcome = "rolling out"
-	PushStaged     PushOutcome = "staged"     // it is only for some machines, until an operator extends it
-	PushFinished   PushOutcome = "finished"   // every online machine has it, apart from held and skipped ones
+	PushFinished   PushOutcome = "finished"   // its online machines have it, apart from held and skipped ones
 	PushIncomplete PushOutcome = "incomplete" // the rollout has ended, but some of those machines lack it
 	PushStopped    PushOutcome = "stopped"    // by failures
-	PushReplaced   PushOutcome = "replaced"   // by the next push, before it had finished
+	PushReplaced   PushOutcome = "replaced"   // by later pushes, on all of its machines
 )
 
 // PushRef names a push of the History.
@@ -57,24 +65,26 @@ type RollbackRequest struct {
 
 // FilesRequest selects a page of a FileList.
 type FilesRequest struct {
-	Skip int `json:"skip"` // how many files
+	Number int `json:"number"` // of the push
+	Skip   int `json:"skip"`   // how many files
 }
 
-// FileList is one page of the newest bundle's files.
+// FileList is one page of a push's files.
 type FileList struct {
 	Serial int64         `json:"serial"`
 	Total  int           `json:"total"`
 	Files  []signed.File `json:"files"`
 }
 
-// PushPreview is the output of "pacectl push --dry-run". It compares a folder with the newest bundle.
+// PushPreview is the output of "pacectl push --dry-run". It compares a folder with the target of its machines.
 // Names use forward slashes, and a folder's name ends with one.
 type PushPreview struct {
 	V       int      `json:"v"`
+	Push    int      `json:"push,omitempty"` // the number of that target; the newest, if there are several
 	Added   []string `json:"added"`
 	Changed []string `json:"changed"` // in content, mode or target
 	Removed []string `json:"removed"`
 	Ignored []string `json:"ignored"` // by git or --exclude
 
-	LacksCommit string `json:"lacks_commit,omitempty"` // the fleet's commit, if the checkout lacks it
+	LacksCommit string `json:"lacks_commit,omitempty"` // a commit that those machines run, and the checkout lacks
 }

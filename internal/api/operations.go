@@ -135,11 +135,10 @@ type FleetHandlers interface {
 
 // Operations that show and control provisioning.
 var (
-	ListQueue  = declare("queue", Admin, Here, Handlers.ListQueue)
-	ShowQueue  = declare("queue-entry", Admin, Here, Handlers.ShowQueue)
-	TryHelper  = declare("try-helper", Admin, OnLeader, Handlers.TryHelper)
-	Reapply    = declare("reapply", Admin, Change, Handlers.Reapply)
-	ReapplyNow = declare("reapply-now", Admin, Change, Handlers.ReapplyNow)
+	ListQueue = declare("queue", Admin, Here, Handlers.ListQueue)
+	ShowQueue = declare("queue-entry", Admin, Here, Handlers.ShowQueue)
+	TryHelper = declare("try-helper", Admin, OnLeader, Handlers.TryHelper)
+	Reapply   = declare("reapply", Admin, Change, Handlers.Reapply)
 )
 
 // QueueHandlers answers the operations above. Package provision implements it.
@@ -147,8 +146,7 @@ type QueueHandlers interface {
 	ListQueue(context.Context, Sender, None) (QueueList, error)
 	ShowQueue(context.Context, Sender, MachineRef) (QueueShow, error)
 	TryHelper(context.Context, Sender, MachineRef) (HelperRun, error)
-	Reapply(context.Context, Sender, MachineRef) (Done, error)
-	ReapplyNow(context.Context, Sender, MachineRef) (Done, error)
+	Reapply(context.Context, Sender, ApplyRequest) (Done, error)
 }
 
 // Operations that read what scripts have printed. OutputReader uses them.
@@ -218,11 +216,11 @@ var (
 	Push    = declare("push", Admin, Change, Handlers.Push)
 	Pause   = declare("pause", Admin, Change, Handlers.Pause)
 	Resume  = declare("resume", Admin, Change, Handlers.Resume)
-	Extend  = declare("extend", Admin, Change, Handlers.Extend)
 	Hold    = declare("hold", Admin, Change, Handlers.Hold)
 	Release = declare("release", Admin, Change, Handlers.Release)
 	Witness = declare("witness", Member, Here, Handlers.Witness)
 
+	GetVerdict   = declare("verdict", Admin, OnLeader, Handlers.GetVerdict)
 	GetSignature = declare("signature", Admin, OnLeader, Handlers.GetSignature)
 	ListFiles    = declare("files", Admin, OnLeader, Handlers.ListFiles)
 	Rollback     = declare("rollback", Admin, Change, Handlers.Rollback)
@@ -232,8 +230,8 @@ var (
 type RolloutHandlers interface {
 	Push(context.Context, Sender, PushRequest) (WantedPart, error)
 	Pause(context.Context, Sender, PauseRequest) (Done, error)
-	Resume(context.Context, Sender, None) (Done, error)
-	Extend(context.Context, Sender, ExtendRequest) (None, error)
+	Resume(context.Context, Sender, ResumeRequest) (Done, error)
+	GetVerdict(context.Context, Sender, VerdictRequest) (Verdict, error)
 	Hold(context.Context, Sender, MachineRef) (Done, error)
 	Release(context.Context, Sender, MachineRef) (Done, error)
 	Witness(context.Context, Sender, None) (Witnessed, error)

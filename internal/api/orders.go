@@ -82,8 +82,8 @@ type RolloutOrders interface {
 
 // ProbeRequest asks a machine for its state, before the leader plans a rollout's next step.
 type ProbeRequest struct {
-	Bundle   fleet.Bundle `json:"bundle"`             // the newest one
-	Signer   string       `json:"signer"`             // the fingerprint of the newest bundle's key
+	Bundle   fleet.Bundle `json:"bundle"`             // of the machine's newest push
+	Signer   string       `json:"signer"`             // the fingerprint of that bundle's key
 	Revision uint64       `json:"revision,omitempty"` // a voter answers only once its state has this revision
 }
 
@@ -92,6 +92,7 @@ type ProbeAnswer struct {
 	Progress
 	Unable    string `json:"unable,omitempty"` // why the machine does not accept the bundle
 	CanReboot bool   `json:"can_reboot,omitempty"`
+	InUse     bool   `json:"in_use,omitempty"` // somebody's work would keep it from rebooting
 	Unsure    bool   `json:"unsure,omitempty"` // the machine cannot read its latest attempt, so Progress may be wrong
 
 	Stored bool         `json:"stored,omitempty"` // the machine has the bundle's file
@@ -134,6 +135,7 @@ type AttemptRequest struct {
 	Upgrade string         `json:"upgrade,omitempty"` // $PACE_UPGRADE
 	Now     bool           `json:"now,omitempty"`     // skip the ready script
 	Repair  bool           `json:"repair,omitempty"`  // do not revert after a failure
+	Adopt   bool           `json:"adopt,omitempty"`   // it has these files, so only record the signature
 	Soak    time.Duration  `json:"soak_ns,omitempty"` // how long check must keep passing
 	Seen    executor.Phase `json:"seen,omitempty"`    // the phase that the leader knows; the answer waits for another
 
@@ -141,7 +143,7 @@ type AttemptRequest struct {
 	LabelChanges []string `json:"label_changes,omitempty"`
 
 	// What apply must find. The leader knows what it delivered, but not whether the machine still has it.
-	Secrets     map[string]int64 `json:"secrets,omitempty"` // the serial of each, by name
+	Secrets     map[string]int64 `json:"secrets,omitempty"` // serials, by name; others keep their last good value
 	HelperFiles bool             `json:"helper_files,omitempty"`
 }
 
@@ -159,6 +161,7 @@ type Progress struct {
 	Rebooted  bool               `json:"rebooted,omitempty"`   // or is about to
 	RebootDue bool               `json:"reboot_due,omitempty"` // it is deferred after apply, and waits to reboot
 	Serial    int64              `json:"serial,omitempty"`     // of the bundle that the machine has
+	Seconds   int64              `json:"seconds,omitempty"`    // how long it has worked on the attempt
 	Unhealthy string             `json:"unhealthy,omitempty"`  // why check fails
 	Labels    executor.Labels    `json:"labels,omitzero"`      // the labels that its scripts see
 

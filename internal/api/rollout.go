@@ -22,40 +22,58 @@ type WantedPart struct {
 	Left   int64 `json:"left"` // all that it still needs
 }
 
-// Rollout describes the newest bundle. Each machine's state is in MemberStatus.Configuration.
+// Rollout describes the pushes, and the changes that are on their way.
+// Each machine's state is in MemberStatus.Configuration.
 type Rollout struct {
-	Bundle      string `json:"bundle"`  // such as "20261224-140205"
-	Serial      int64  `json:"serial"`  // from the bundle's signed header
-	Started     int64  `json:"started"` // Unix seconds
-	SoakMS      int64  `json:"soak_ms"`
-	MaxFailures int    `json:"max_failures"`
-	Batch       int    `json:"batch"` // the most learners that apply at once
+	Serial  int64    `json:"serial"`  // of the newest push, from its signed header
+	History []Pushed `json:"history"` // as in History.Pushes
 
-	History []Pushed `json:"history"` // as in History.Pushes; the first one is this bundle
+	// Changes has the pushes, secrets, labels and apply commands that some machine lacks, at most 20.
+	// Those that need the most attention come first. Their counts cover only the machines that lack them.
+	Changes []plan.Verdict `json:"changes"`
 
-	Stage *Stage `json:"stage,omitempty"` // absent if the bundle is for all machines
-
-	// Progress is "canaries", "learners", "voters", "done", "staged", "waiting", "deferred", "stopped" or "paused".
+	// Progress is "done", "deferred", "rolling out", "waiting", "stopped" or "paused".
+	// Like Why and Remedy, it is that of the first change.
 	Progress plan.Progress `json:"progress"`
-	Paused   bool          `json:"paused"`           // the progress is "stopped" or "paused"
-	Done     bool          `json:"done"`             // every available machine has had an attempt, even if some failed
-	Why      string        `json:"why,omitempty"`    // what the rollout, or one group, waits for
+	Why      string        `json:"why,omitempty"`    // what has stopped that change, or what it waits for
 	Remedy   string        `json:"remedy,omitempty"` // the command that helps
-	Canary   string        `json:"canary,omitempty"` // the first canary's name; empty until one is chosen
 
 	// Settling is set while it is not known which machines are online: the leader is new, or did not answer.
 	Settling bool `json:"settling,omitempty"`
-
-	Untouched int `json:"untouched"` // how many machines have not run the bundle
-	// Attempts lists the canaries and voters that got the bundle, and the learners that apply it now. Oldest first.
-	Attempts []RolloutAttempt `json:"attempts,omitempty"`
-
-	Repair bool `json:"repair"` // the bundle was pushed with --repair
-	// Suspended lists the groups that are not repaired for now.
-	Suspended []SuspendedGroup `json:"repairs_suspended,omitempty"`
+	// Unselected counts the machines that no push selects.
+	Unselected int `json:"unselected,omitempty"`
 
 	// Sites lists the sites that wait for their link, with the most bytes left first.
 	Sites []RolloutSite `json:"sites,omitempty"`
+}
+
+// VerdictRequest asks where the change of one command stands.
+type VerdictRequest struct {
+	plan.Question
+	// Seen is the Tag of the previous answer. The leader waits a few seconds for the verdict to differ from that.
+	Seen string `json:"seen,omitempty"`
+}
+
+// Verdict is what push, rollback, apply, label and secret wait for, and what they print with --json.
+type Verdict struct {
+	V int `json:"v"`
+	plan.Verdict
+	Tag string `json:"tag,omitempty"` // see VerdictRequest.Seen
+}
+
+// ResumeRequest names a stopped change.
+type ResumeRequest struct {
+	// Change is a plan.Verdict.Resume. It may be empty to end a pause, or if only one change is stopped.
+	Change string `json:"change,omitempty"`
+}
+
+// ApplyRequest asks one machine to apply its configuration again.
+type ApplyRequest struct {
+	ID string `json:"id"`
+	// Command is a random number up to fleet.MaxChangeNumber. All requests of one command have the same.
+	// If it is 0, the leader chooses one.
+	Command uint64 `json:"command,omitempty"`
+	Now     bool   `json:"now,omitempty"` // skip the bundle's ready script
 }
 
 // RolloutSite is a group of machines that wait for the bundle to cross the link that they share.
@@ -66,34 +84,11 @@ type RolloutSite struct {
 	Isolated bool   `json:"isolated,omitempty"` // its machines cannot reach each other, so each needs its own copy
 }
 
-// Stage describes the machines that the newest bundle is limited to.
-type Stage struct {
-	// Selectors has the words of --only, and then those of each extension. A machine must match one of them.
-	Selectors []fleet.Stage `json:"selectors"`
-	Machines  int           `json:"machines"`       // how many match
-	Outside   int           `json:"outside"`        // how many do not
-	Kept      int           `json:"kept,omitempty"` // the push that those keep; absent if none has finished
-}
-
-// ExtendRequest adds machines to the open stage.
-type ExtendRequest struct {
-	Serial int64       `json:"serial"` // of the staged bundle
-	Stage  fleet.Stage `json:"stage"`
-}
-
-// RolloutAttempt is one machine's attempt at the newest bundle.
-type RolloutAttempt struct {
-	ID       string `json:"id"`
-	Group    string `json:"group"` // such as "debian/amd64 role=web"
-	Canary   bool   `json:"canary,omitempty"`
-	Rebooted bool   `json:"rebooted,omitempty"`
-}
-
 // RolloutStatus is the output of "pacectl rollout".
 type RolloutStatus struct {
 	V        int              `json:"v"`
 	View     View             `json:"view"`
-	Paused   bool             `json:"paused"`            // by an operator, or stopped by failures
+	Paused   bool             `json:"paused"`            // by an operator
 	Rollout  *Rollout         `json:"rollout,omitempty"` // absent if no bundle was pushed
 	Machines []RolloutMachine `json:"machines"`
 }
@@ -105,10 +100,8 @@ type RolloutMachine struct {
 	State    plan.State `json:"state,omitempty"`
 	Why      string     `json:"why,omitempty"`
 	Activity string     `json:"activity,omitempty"`
-	Repair   *Repair    `json:"repair,omitempty"`
-	Bundle   string     `json:"bundle,omitempty"`
-
-	OutsideStage bool `json:"outside_stage,omitempty"`
+	Push     int        `json:"push,omitempty"`
+	Target   int        `json:"target,omitempty"`
 }
 
 // Witnessed says which of a voter's ports another machine has just reached over new connections.

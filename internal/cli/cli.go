@@ -215,7 +215,8 @@ const (
 var (
 	// thisMachineOnly marks a command that acts on the machine it runs on, so --scheduler cannot redirect it.
 	thisMachineOnly = map[string]string{annotationLocal: "yes"}
-	// handlesVia marks a command that reads local files, so it runs locally. Only its requests go over ssh.
+	// handlesVia marks a command that runs locally, because it reads local files or must outlast a reboot of the host.
+	// Only its requests go over ssh.
 	handlesVia = map[string]string{annotationVia: "yes"}
 	// thisMachineOrVia combines both.
 	thisMachineOrVia = map[string]string{annotationLocal: "yes", annotationVia: "yes"}

@@ -23,7 +23,7 @@ import (
 func (a *app) historyCmd() *cobra.Command {
 	return &cobra.Command{
 		Use:   "history",
-		Short: "List the last pushes: who, which commit, and how each ended",
+		Short: "List the last pushes: for which machines, by whom, and where each runs",
 		Args:  takes(0, 0),
 		RunE: func(*cobra.Command, []string) error {
 			f, err := a.fleet()
@@ -46,15 +46,19 @@ func (f *fleet) pushes() []api.Pushed {
 	return f.Rollout.History
 }
 
-// lastFinishedPush returns the number of the latest finished push, not counting the newest push, or 0 if there is none.
-// A push that failed on a few machines counts as finished. Otherwise one broken machine would prevent any rollback.
-func (f *fleet) lastFinishedPush() int {
-	for i, push := range f.pushes() {
-		if i > 0 && (push.Outcome == api.PushFinished || push.Outcome == api.PushIncomplete) {
-			return push.Number
+// push returns the push with a number, or the zero value if the voters do not keep it.
+func (f *fleet) push(number int) api.Pushed {
+	for _, push := range f.pushes() {
+		if push.Number == number {
+			return push
 		}
 	}
-	return 0
+	return api.Pushed{}
+}
+
+// targets returns the pushes that are the target of some machine, newest first.
+func (f *fleet) targets() []api.Pushed {
+	return filter(f.pushes(), func(push api.Pushed) bool { return push.Targets > 0 })
 }
 
 func (a *app) printPushes(t *text, f *fleet) {
@@ -67,9 +71,9 @@ func (a *app) printPushes(t *text, f *fleet) {
 	signers := a.signerNames(f)
 	t.table(each(pushes, func(push api.Pushed) []styled {
 		signer := signers.show(push.Signer, push.Author)
-		return []styled{bold(fmt.Sprint("#", push.Number)), plain(since(push.At)), plain(signer),
-			plain(shortCommit(push.Origin)), outcome(push), plain(messageOf(push.Origin))}
-	}), 6, "PUSH", "SIGNED", "BY", "COMMIT", "RESULT", "MESSAGE")
+		return []styled{bold(pushName(push.Number)), plain(f.describeSelector(push.Only)), plain(since(push.At)),
+			plain(signer), plain(shortCommit(push.Origin)), outcome(push), plain(messageOf(push.Origin))}
+	}), 7, "PUSH", "FOR", "SIGNED", "BY", "COMMIT", "RESULT", "MESSAGE")
 
 	if slices.ContainsFunc(pushes, func(push api.Pushed) bool { return push.Uncommitted }) {
 		t.line("\n* with uncommitted changes")
@@ -112,8 +116,10 @@ func describeOrigin(origin fleetstate.Origin) string {
 
 func outcome(push api.Pushed) styled {
 	words := string(push.Outcome)
-	if push.Machines > 0 {
-		words += ", now on " + count(push.Machines, "machine")
+	if on := "on " + count(push.Machines, "machine"); push.Outcome == api.PushFinished {
+		words = on
+	} else if push.Machines > 0 {
+		words += ", " + on
 	}
 	if push.Outcome == api.PushStopped || push.Outcome == api.PushIncomplete {
 		return red(words)
@@ -124,6 +130,7 @@ func outcome(push api.Pushed) styled {
 // rollbackOptions are the flags of rollback.
 type rollbackOptions struct {
 	keyFile string
+	only    []string
 	yes     bool
 	policy  fleetstate.Policy
 }
@@ -134,9 +141,10 @@ func (a *app) rollbackCmd() *cobra.Command {
 		Use:   "rollback [NUMBER]",
 		Short: "Sign an earlier push again, and roll it out",
 		Long: "Sign the files of an earlier push again, and roll them out like a new push.\n" +
-			"Without a number, roll back to the latest earlier push that is finished or incomplete.\n" +
+			"They go to the machines that the earlier push was for, unless you add --only.\n" +
+			"Without a number, undo the newest push on its machines. If that is ambiguous, list the choices.\n" +
 			"Your key, or another of the fleet's signers, must have signed that push for this fleet.",
-		Example:     "  pacectl rollback\n  pacectl rollback 41 --soak=5s",
+		Example:     "  pacectl rollback\n  pacectl rollback 41 --only=env=prod --soak=5s",
 		SuggestFor:  []string{"revert", "undo"},
 		Args:        takes(0, 1),
 		Annotations: handlesVia,
@@ -146,6 +154,8 @@ func (a *app) rollbackCmd() *cobra.Command {
 	flags := cmd.Flags()
 	addKeyFlag(flags, &options.keyFile)
 	addPolicyFlags(flags, &options.policy)
+	flags.StringArrayVar(&options.only, "only", nil,
+		"roll back `MACHINES`: a name, LABEL=VALUE or all; may be repeated")
 	flags.BoolVar(&options.yes, "yes", false, "do not ask for confirmation")
 	return cmd
 }
@@ -162,7 +172,11 @@ func (a *app) rollback(typed string, options rollbackOptions) error {
 	if err != nil {
 		return err
 	}
-	number, err := f.pushNumber(typed)
+	only, err := a.resolveOnly(f, options.only)
+	if err != nil {
+		return err
+	}
+	number, err := a.pushNumber(f, typed, options.only)
 	if err != nil {
 		return err
 	}
@@ -175,6 +189,13 @@ func (a *app) rollback(typed string, options rollbackOptions) error {
 	if err != nil {
 		return err
 	}
+	switch {
+	case len(options.only) > 0:
+		header.Only = only
+	case typed == "" && len(header.Only) == 0: // Only --only may widen what was signed.
+		header.Only = f.pushes()[0].Only
+	}
+	proposed := proposal{archive: header.SHA256, only: header.Only, restores: true}
 	if err := a.confirmRollback(f, number, header, options.yes); err != nil {
 		return err
 	}
@@ -196,13 +217,13 @@ func (a *app) rollback(typed string, options rollbackOptions) error {
 	if _, err := api.Rollback.Call(ctx, a.send, request); err != nil {
 		return a.explainNoAnswer(err)
 	}
-	return a.watchRollout(f, header.Serial)
+	return a.awaitPush(f, proposed, header.Serial)
 }
 
 const historyHint = "To list the pushes, run: pacectl history"
 
-// pushNumber parses "41" or "#41". For "", it finds the last push that finished before the newest.
-func (f *fleet) pushNumber(typed string) (int, error) {
+// pushNumber parses "41" or "#41". For "", it finds the push that undoes the newest one.
+func (a *app) pushNumber(f *fleet, typed string, only []string) (int, error) {
 	if typed != "" {
 		number, err := strconv.Atoi(strings.TrimPrefix(typed, "#"))
 		if err != nil || number < 1 {
@@ -210,11 +231,69 @@ func (f *fleet) pushNumber(typed string) (int, error) {
 		}
 		return number, nil
 	}
-
-	if number := f.lastFinishedPush(); number != 0 {
-		return number, nil
+	if len(only) > 0 {
+		return 0, usageError(historyHint, "--only needs the number of a push")
 	}
-	return 0, refusal("refused-by-rule", historyHint, "no earlier push has finished, so there is none to roll back to")
+
+	targets := f.targets()
+	var choices []string
+	for _, push := range targets {
+		earlier := f.predecessors(push)
+		isClear := len(targets) == 1 && len(earlier) == 1 && push.Number == f.pushes()[0].Number &&
+			!f.wasStagedSince(push, earlier[0])
+		if isClear && (len(earlier[0].Only) == 0 || slices.Equal(earlier[0].Only, push.Only)) {
+			return earlier[0].Number, nil
+		}
+		for _, before := range earlier {
+			choices = append(choices, fmt.Sprintf("To go back from %s to %s, which is for %s, run: %s",
+				describePush(push), describePush(before), f.describeSelector(before.Only),
+				f.rollbackCommand(push, before)))
+		}
+	}
+
+	if len(choices) == 0 {
+		return 0, refusal("refused-by-rule", historyHint, "the machines had no good push before, so name one")
+	}
+	hint := strings.Join(choices, "\n")
+	if !a.json {
+		fmt.Fprintln(a.Stderr, strings.Join(each(each(choices, a.hint), api.Sentence), "\n"))
+		hint = "Choose one of the commands above. " + historyHint
+	}
+	return 0, refusal("ambiguous", hint, "nothing was signed, because the machines have, or had, different pushes")
+}
+
+// predecessors returns the pushes that a push's machines had before, newest first, and without repeats.
+// It leaves out stopped pushes. One that only failed on a few machines counts, or they would prevent any rollback.
+func (f *fleet) predecessors(push api.Pushed) []api.Pushed {
+	seen := map[string]bool{}
+	return filter(f.pushes(), func(before api.Pushed) bool {
+		files := before.Archive + " " + before.Only.String()
+		isGood := slices.Contains(push.Before, before.Number) && before.Outcome != api.PushStopped &&
+			before.Number < push.Number
+		if !isGood || before.Archive == push.Archive || seen[files] {
+			return false
+		}
+		seen[files] = true
+		return true
+	})
+}
+
+// wasStagedSince reports whether some machines got the files of a push on their own, after the push before.
+// Going back to that one would undo their push too.
+func (f *fleet) wasStagedSince(push, before api.Pushed) bool {
+	return slices.ContainsFunc(f.pushes(), func(other api.Pushed) bool {
+		return other.Archive == push.Archive && other.Number > before.Number && !slices.Equal(other.Only, push.Only)
+	})
+}
+
+// rollbackCommand returns the command that replaces a push with an earlier one. It uses the narrower selector.
+func (f *fleet) rollbackCommand(push, before api.Pushed) string {
+	command := fmt.Sprint("pacectl rollback ", before.Number)
+	widens := slices.ContainsFunc(f.selectedBy(push.Only), func(m member) bool { return !selects(before.Only, m) })
+	if len(push.Only) == 0 || widens || slices.Equal(push.Only, before.Only) {
+		return command
+	}
+	return command + " --only=" + strings.Join(f.selectorWords(push.Only), " --only=")
 }
 
 // verifiedPush returns the header of an earlier push, if a key that this workstation trusts signed it for this fleet.
@@ -268,17 +347,18 @@ func (a *app) confirmRollback(f *fleet, number int, header signed.Header, yes bo
 		lines = append(lines, "It is "+origin+".")
 	}
 
+	only := fleetstate.Selector(header.Only)
+	lines = append(lines, fmt.Sprintf("This rolls its files out to %s (%s) in the fleet of %s.",
+		count(len(f.selectedBy(only)), "machine"), f.describeSelector(only), a.hostName(f)))
+	lines = append(lines, f.objections(proposal{archive: header.SHA256, only: only})...)
+	if f.pausedByOperator() {
+		lines = append(lines, "This also ends the pause.")
+	}
+
 	if yes {
 		for _, line := range lines {
 			a.progress("%s", line)
 		}
 	}
-	effect := "Its apply will run again on every machine in the fleet of " + a.hostName(f) + "."
-	if stage := f.stage(); stage != nil && stage.Kept == number {
-		effect = "This closes the stage. Its apply will run again on the machines that a staged bundle has reached."
-	}
-	if f.pausedByOperator() {
-		effect += " This also ends the pause."
-	}
-	return a.confirm(yes, "yes", append(lines, effect)...)
+	return a.confirm(yes, "yes", lines...)
 }

@@ -7,13 +7,12 @@ import (
 	"cmp"
 	"encoding/json"
 	"fmt"
+	"maps"
 	"net"
 	"net/netip"
 	"regexp"
 	"slices"
 	"strings"
-
-	fleetstate "pace-node/internal/fleet"
 )
 
 // listFormats has the values of "machines --format". Each function returns a value to print as JSON.
@@ -37,10 +36,8 @@ type listedMachine struct {
 	name    string // a plain word that no other machine has
 	address string // an IP address or a plain host name
 	metrics string // the address and port of its metrics
-	labels  []label
+	labels  map[string]string
 }
-
-type label struct{ key, value string }
 
 // printList prints the members in one of listFormats.
 func (a *app) printList(f *fleet, members []member, format, metricsPort string) error {
@@ -63,7 +60,7 @@ func (a *app) printList(f *fleet, members []member, format, metricsPort string) 
 			a.note("%s is listed as %s, because its name is not a plain word, or is taken", f.name(m), name)
 		}
 		machines = append(machines, listedMachine{id: m.ID, name: name, address: address,
-			metrics: net.JoinHostPort(address, metricsPort), labels: listedLabels(m)})
+			metrics: net.JoinHostPort(address, metricsPort), labels: m.Labels})
 	}
 	if len(machines) == 0 && format == "ansible" { // Ansible would skip every play, and succeed.
 		return refusal("unknown-machine", "To see a machine's address, run: pacectl show MACHINE",
@@ -108,23 +105,15 @@ func isPlainAddress(address string) bool {
 	return plainWord.MatchString(address)
 }
 
-func listedLabels(m member) (labels []label) {
-	for _, word := range fleetstate.LabelWords(m.Labels) {
-		key, value, _ := strings.Cut(word, "=")
-		labels = append(labels, label{key: key, value: value})
-	}
-	return labels
-}
-
 // ansibleGroups returns the group KEY_VALUE for each label, and for a role also VALUE.
 // docs/examples/ansible makes the same groups on each machine.
-func ansibleGroups(labels []label) (groups []string) {
-	for _, l := range labels {
-		if l.value != "" {
-			groups = append(groups, notIdentifier.ReplaceAllString(l.key+"_"+l.value, "_"))
+func ansibleGroups(labels map[string]string) (groups []string) {
+	for key, value := range labels {
+		if value != "" {
+			groups = append(groups, notIdentifier.ReplaceAllString(key+"_"+value, "_"))
 		}
-		if l.key == "role" && plainWord.MatchString(l.value) {
-			groups = append(groups, l.value)
+		if key == "role" && plainWord.MatchString(value) {
+			groups = append(groups, value)
 		}
 	}
 	return filter(groups, func(group string) bool {
@@ -139,7 +128,7 @@ func ansibleNames(wholeFleet []member) map[string]bool {
 		names[name] = true
 	}
 	for _, m := range wholeFleet {
-		for _, group := range ansibleGroups(listedLabels(m)) {
+		for _, group := range ansibleGroups(m.Labels) {
 			names[strings.ToLower(group)] = true
 		}
 	}
@@ -176,8 +165,9 @@ func prometheusTargets(machines []listedMachine) any {
 
 	return each(machines, func(m listedMachine) targetGroup {
 		labels := map[string]string{"instance": m.name, "pace_id": m.id}
-		for _, l := range m.labels {
-			labels["label_"+notIdentifier.ReplaceAllString(l.key, "_")] = notLabelValue.ReplaceAllString(l.value, "_")
+		for _, key := range slices.Sorted(maps.Keys(m.labels)) { // Two keys may get the same name.
+			value := notLabelValue.ReplaceAllString(m.labels[key], "_")
+			labels["label_"+notIdentifier.ReplaceAllString(key, "_")] = value
 		}
 		return targetGroup{Targets: []string{m.metrics}, Labels: labels}
 	})

@@ -1,6 +1,7 @@
 package cli
 
 import (
+	"fmt"
 	"maps"
 	"slices"
 	"strings"
@@ -8,8 +9,8 @@ import (
 	"github.com/spf13/cobra"
 
 	"pace-node/internal/api"
-	"pace-node/internal/config"
 	fleetstate "pace-node/internal/fleet"
+	"pace-node/internal/rollout/plan"
 	"pace-node/internal/selector"
 	"pace-node/internal/signed"
 )
@@ -32,7 +33,8 @@ func (a *app) labelCmd() *cobra.Command {
 		Long: "Assign labels to machines, and configure those machines again. KEY- removes a label. Others stay.\n" +
 			"Labels choose what a bundle does, so the change is signed, unless the fleet has no signing key.\n" +
 			"Only the first argument can select by label. Every later KEY=VALUE is assigned.\n" +
-			"If that overwrites a label on a machine that you did not name, the command asks first.",
+			"If that overwrites a label on a machine that you did not name, the command asks first.\n" +
+			"It also asks before it moves a machine to another push. The exit status is that of push.",
 		Example: "  pacectl label birch cedar role=db\n  pacectl label role=db backup=daily\n" +
 			"  pacectl label --all backup-",
 		Annotations: handlesVia,
@@ -43,7 +45,7 @@ func (a *app) labelCmd() *cobra.Command {
 
 	flags := cmd.Flags()
 	flags.BoolVar(&options.all, "all", false, "select every machine")
-	flags.BoolVar(&options.yes, "yes", false, "overwrite labels without asking")
+	flags.BoolVar(&options.yes, "yes", false, "do not ask for confirmation")
 	flags.BoolVar(&options.noWait, "no-wait", false, "return before the machines are configured")
 	addKeyFlag(flags, &options.keyFile)
 	return cmd
@@ -99,7 +101,7 @@ func parseLabels(words []string) (map[string]string, error) {
 }
 
 func (a *app) label(args []string, options labelOptions) error {
-	selectors, change, err := splitLabelArguments(args, options.all)
+	selectors, edit, err := splitLabelArguments(args, options.all)
 	if err != nil {
 		return err
 	}
@@ -112,15 +114,23 @@ func (a *app) label(args []string, options labelOptions) error {
 		return err
 	}
 
+	moves := f.movedMachines(members, edit)
+	questions := moves
 	// In other commands, every KEY=VALUE selects. So the operator may not expect these changes.
-	if lines := f.overwrittenLabels(members, change.Assign); len(lines) > 0 && !onlyNames(selectors) {
+	if lines := f.overwrittenLabels(members, edit.Assign); len(lines) > 0 && !onlyNames(selectors) {
 		lines = append(lines, "Only the first argument selects by label. Every later KEY=VALUE is assigned.")
-		if err := a.confirm(options.yes, "yes", lines...); err != nil {
+		questions = append(lines, moves...)
+	}
+	if len(questions) > 0 {
+		if err := a.confirm(options.yes, "yes", questions...); err != nil {
 			return err
 		}
 	}
+	if options.yes && len(moves) > 0 {
+		a.note("%s", strings.Join(moves, " "))
+	}
 
-	typed := signed.LabelChange{LabelEdit: change, Selector: selectors}
+	typed := signed.LabelChange{LabelEdit: edit, Selector: selectors}
 	if options.all {
 		typed.Selector = []string{selector.AllWord}
 	}
@@ -137,21 +147,47 @@ func (a *app) label(args []string, options labelOptions) error {
 		a.note("this machine is now a fleet of its own, and joins no other. To undo that, run: pacectl leave")
 	}
 
+	sentences := each(members, func(m member) string { return results[m.ID] })
 	if options.noWait {
-		return a.changeEach(members, func(m member) (*api.Done, error) {
-			return &api.Done{Text: results[m.ID], Revision: revision}, nil
-		})
+		return a.printResults(sentences, revision)
 	}
-	members, err = a.reportConfigured(results, revision)
-	refused := func(m member) bool {
-		return m.LabelMismatch != nil && slices.ContainsFunc(m.LabelMismatch.Keys, func(key string) bool {
-			return slices.Contains(change.Keys(), key)
-		})
+	for _, sentence := range sentences {
+		a.progress("%s", a.hint(sentence))
 	}
-	if err == nil && slices.ContainsFunc(members, refused) {
-		return exitStatus(config.ExitFailed)
+
+	question := plan.Question{Labels: map[string]string{}, Machines: askAbout(members), Revision: revision}
+	for _, key := range edit.Keys() {
+		question.Labels[key] = edit.Assign[key]
 	}
-	return err
+	return a.await(change{Question: question, headline: func(_ *api.Verdict, reach string) []string {
+		return []string{"Applied on " + reach + "."}
+	}})
+}
+
+// movedMachines says which members would leave their push because of an edit, and for which other push.
+func (f *fleet) movedMachines(members []member, edit fleetstate.LabelEdit) (lines []string) {
+	names := map[string][]string{} // by move
+	for _, m := range filter(members, func(m member) bool { return m.Target != 0 }) {
+		labels := map[string]string{}
+		maps.Copy(labels, m.Labels)
+		maps.Copy(labels, edit.Assign)
+		maps.DeleteFunc(labels, func(key, _ string) bool { return slices.Contains(edit.Remove, key) })
+		m.Labels = labels
+
+		to := "no push"
+		if pushes := filter(f.pushes(), func(push api.Pushed) bool { return selects(push.Only, m) }); len(pushes) > 0 {
+			to = describePush(pushes[0])
+		}
+		if from := describePush(f.push(m.Target)); from != to {
+			move := fmt.Sprintf("from %s to %s", from, to)
+			names[move] = append(names[move], f.name(m))
+		}
+	}
+
+	for _, move := range slices.Sorted(maps.Keys(names)) {
+		lines = append(lines, "This moves "+list(names[move])+" "+move+".")
+	}
+	return lines
 }
 
 // sendLabels returns a sentence for each of the members, by id, and the revision of the last change.

@@ -83,9 +83,25 @@ func presence(status api.Presence) styled {
 func (f *fleet) table(t *text, members []member) {
 	rows := each(members, func(m member) []styled {
 		return []styled{bold(f.name(m)), plain(f.role(m)), presence(m.Status), configuration(m.Configuration),
-			dim(lastSeen(m)), plain(m.Version), plain(strings.Join(labels(m), " "))}
+			plain(pushOf(m)), dim(lastSeen(m)), plain(m.Version), plain(strings.Join(labels(m), " "))}
 	})
-	t.table(rows, 1, "NAME", "ROLE", "STATUS", "CONFIGURATION", "LAST SEEN", "VERSION", "LABELS")
+	t.table(rows, 1, "NAME", "ROLE", "STATUS", "CONFIGURATION", "PUSH", "LAST SEEN", "VERSION", "LABELS")
+}
+
+// pushOf names the push that a machine has, and its target if that differs: "#41 -> #42".
+func pushOf(m member) string {
+	if m.Push == m.Target {
+		return cmp.Or(pushName(m.Push), "-")
+	}
+	return cmp.Or(pushName(m.Push), "none") + " -> " + cmp.Or(pushName(m.Target), "none")
+}
+
+// pushName returns a name such as "#42", or "" for 0.
+func pushName(number int) string {
+	if number == 0 {
+		return ""
+	}
+	return fmt.Sprint("#", number)
 }
 
 func (a *app) showCmd() *cobra.Command {
@@ -132,9 +148,6 @@ func (a *app) printMachine(t *text, f *fleet, details *api.MemberShow) {
 		if due := history.Entry.DueMS; due != nil && *due > 0 {
 			t.line("  Next retry in %s.", duration(*due))
 		}
-		if f.expectsRepair(m) {
-			t.line("  A repair usually starts after check has failed for six minutes, unless the machine is held.")
-		}
 		t.line("  %s", f.onVoter(a, "To try again now", "pacectl apply "+f.arg(m)))
 	}
 
@@ -157,8 +170,8 @@ func (f *fleet) printFacts(t *text, m member) {
 		{yellow("But scripts see"), plain(labelMismatch(m))},
 		{dim("Configuration"), configuration(m.Configuration)},
 		{dim("Now"), plain(m.Activity)},
-		{dim("Repair"), plain(describeRepair(m))},
-		{dim("Last applied"), plain(m.Bundle)},
+		{dim("Push"), plain(pushName(m.Push))},
+		{dim("Target"), plain(pushName(m.Target))},
 		{dim("Last seen"), plain(lastSeen(m))},
 		{dim("Version"), plain(m.Version)},
 		{dim("Platform"), plain(m.Platform)},

@@ -54,7 +54,11 @@ func (a *app) changeEach(members []member, do func(member) (*api.Done, error)) e
 		results = append(results, done.Text)
 		revision = done.Revision
 	}
+	return a.printResults(results, revision)
+}
 
+// printResults prints a sentence for each machine that a command has changed.
+func (a *app) printResults(results []string, revision uint64) error {
 	return a.print(&api.Done{Text: strings.Join(results, "\n"), Revision: revision}, func(t *text) {
 		for _, result := range results {
 			t.line("%s", a.hint(result))

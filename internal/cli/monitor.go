@@ -67,7 +67,7 @@ func (f *fleet) check(required []member) (checkState, string) {
 	}
 
 	// A deferral is harmless only on a machine that already has a configuration.
-	if bare := filter(f.configured(plan.Deferred), func(m member) bool { return m.Bundle == "" }); len(bare) > 0 {
+	if bare := filter(f.configured(plan.Deferred), func(m member) bool { return m.Push == 0 }); len(bare) > 0 {
 		warnings = append(warnings, fmt.Sprintf("Deferred and never configured: %s. To skip the wait, run: %s",
 			list(each(bare, f.name)), "pacectl apply --now "+f.arg(bare[0])))
 	}

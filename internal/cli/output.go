@@ -174,10 +174,14 @@ func since(unix int64) string { return ago(time.Since(time.Unix(unix, 0)).Millis
 func count(n int, noun string) string { return api.Plural(n, noun, noun+"s") }
 
 // list names a few things: "a, b and c", or "a, b, c, d, e and 7 more".
-func list(names []string) string {
+func list(names []string) string { return listOf(names, len(names)) }
+
+// listOf is list for a total of which only some names are known.
+func listOf(names []string, total int) string {
 	const most = 6
-	if len(names) > most {
-		names = append(slices.Clone(names[:most-1]), fmt.Sprint(len(names)-most+1, " more"))
+	if total > min(most, len(names)) {
+		shown := min(most-1, len(names))
+		names = append(slices.Clone(names[:shown]), fmt.Sprint(total-shown, " more"))
 	}
 	if last := len(names) - 1; last > 0 {
 		return strings.Join(names[:last], ", ") + " and " + names[last]

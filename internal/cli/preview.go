@@ -2,7 +2,7 @@ package cli
 
 import (
 	"bytes"
-	"errors"
+	"fmt"
 	"maps"
 	"path"
 	"slices"
@@ -13,7 +13,8 @@ import (
 	"pace-node/internal/signed"
 )
 
-// previewPush prints how a packed folder differs from the fleet's newest bundle.
+// previewPush prints how a packed folder differs from the push that its machines have as their target.
+// If they have several, it takes the newest.
 func (a *app) previewPush(folder string, packed *pack.Packed, options pushOptions) error {
 	next, err := signed.List(bytes.NewReader(packed.Archive))
 	if err != nil {
@@ -26,22 +27,30 @@ func (a *app) previewPush(folder string, packed *pack.Packed, options pushOption
 	if _, err := f.resolveCanary(options.policy); err != nil {
 		return err
 	}
-	if _, err := a.resolveStage(f, options.only); err != nil {
+	proposed, err := a.propose(f, packed, options.only)
+	if err != nil {
 		return err
 	}
-	current, err := a.newestFiles(f)
+	var target api.Pushed
+	for _, m := range f.selectedBy(proposed.only) {
+		if m.Target > target.Number {
+			target = f.push(m.Target)
+		}
+	}
+	current, err := a.filesOf(target)
 	if err != nil {
 		return err
 	}
 
 	preview := compareFiles(current, next)
 	preview.Ignored = append([]string{}, packed.Ignored...)
+	preview.Push = target.Number
 
-	var warning []string
-	if lacked := a.lackedPush(f, folder, packed); lacked != nil {
+	lacked := a.lackedPush(f, proposed, folder, packed)
+	if lacked != nil {
 		preview.LacksCommit = lacked.Commit
-		warning = a.explainLacked(f, lacked)
 	}
+	warning := append(f.objections(proposed), a.explainLacked(f, lacked)...)
 
 	return a.print(preview, func(t *text) {
 		printNames := func(kind string, names []string) {
@@ -55,7 +64,9 @@ func (a *app) previewPush(folder string, packed *pack.Packed, options pushOption
 		printNames("ignored", preview.Ignored)
 
 		if len(preview.Added)+len(preview.Changed)+len(preview.Removed) == 0 {
-			t.line("The files are the same as in the newest bundle.")
+			t.line("The files are the same as in %s.", describePush(target))
+		} else if target.Number != 0 {
+			t.line("That is the difference from %s.", describePush(target))
 		}
 		for _, line := range warning {
 			t.line("%s", line)
@@ -64,19 +75,19 @@ func (a *app) previewPush(folder string, packed *pack.Packed, options pushOption
 	})
 }
 
-// newestFiles returns the files of the fleet's newest bundle, or none if nothing was pushed.
-func (a *app) newestFiles(f *fleet) (files []signed.File, err error) {
-	if f.Rollout == nil {
+// filesOf returns the files of a push, or none for the zero value.
+func (a *app) filesOf(push api.Pushed) (files []signed.File, err error) {
+	if push.Number == 0 {
 		return nil, nil
 	}
 
 	for {
-		page, err := call(a, api.ListFiles, api.FilesRequest{Skip: len(files)})
+		page, err := call(a, api.ListFiles, api.FilesRequest{Number: push.Number, Skip: len(files)})
 		if err != nil {
 			return nil, err
 		}
-		if page.Serial != f.Rollout.Serial || len(page.Files) == 0 || page.Total > signed.MaxEntries {
-			return nil, errors.New("another push arrived during the comparison; try again")
+		if page.Serial != push.At || len(page.Files) == 0 || page.Total > signed.MaxEntries {
+			return nil, fmt.Errorf("the leader sent an invalid list of the files of #%d", push.Number)
 		}
 
 		files = append(files, page.Files...)

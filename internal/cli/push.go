@@ -2,6 +2,7 @@ package cli
 
 import (
 	"cmp"
+	"crypto/sha256"
 	"errors"
 	"fmt"
 	"os/user"
@@ -41,10 +42,11 @@ func (a *app) pushCmd() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "push FOLDER",
 		Short: "Sign a configuration and roll it out",
-		Long: "Sign a folder that has an apply script. Try it on one machine per system and role, then on all.\n" +
+		Long: "Sign a folder that has an apply script. Try it on one machine per system and role, then on the rest.\n" +
+			"A machine runs the newest push that selects it. Scripts run only where the files change.\n" +
 			"If the folder also has a check script, that must pass after apply, or the machine reverts.\n" +
 			"Files that git ignores are left out. A pace.yaml in the folder can hold options, such as soak: 5m.\n" +
-			"The exit status is 0 only if every online machine has it, apart from held and skipped ones.\n" +
+			"The exit status is 0 only if all of its online machines have it, apart from held and skipped ones.\n" +
 			"It is 75 if nothing failed, but machines are deferred or wait to reboot. Those follow by themselves.",
 		Example:     "  pacectl push site --dry-run\n  pacectl push site --via=alder --only=env=staging --soak=5m",
 		Args:        takes(1, 1),
@@ -60,12 +62,10 @@ func (a *app) pushCmd() *cobra.Command {
 	flags := cmd.Flags()
 	addKeyFlag(flags, &options.keyFile)
 	addPolicyFlags(flags, &options.policy)
-	flags.BoolVar(&options.policy.Repair, "repair", false,
-		"apply it again where check keeps failing, at most three times a day")
-	flags.BoolVar(&options.dryRun, "dry-run", false, "list what differs from the newest bundle, and push nothing")
-	flags.BoolVar(&options.yes, "yes", false, "push even if the checkout lacks the fleet's commit, or a stage is open")
-	flags.StringArrayVar(&options.only, "only", nil,
-		"push only to `MACHINES` until you extend it: a name or LABEL=VALUE; may be repeated")
+	flags.BoolVar(&options.policy.Repair, "repair", false, "apply it again where check keeps failing")
+	flags.BoolVar(&options.dryRun, "dry-run", false, "list what differs from the machines' push, and push nothing")
+	flags.BoolVar(&options.yes, "yes", false, "push even if that undoes another push, or these files have failed")
+	flags.StringArrayVar(&options.only, "only", nil, "push only to `MACHINES`: a name or LABEL=VALUE; may be repeated")
 	flags.StringArrayVar(&options.filter.Exclude, "exclude", nil,
 		"leave out the paths that match `PATTERN`; may be repeated")
 	flags.StringArrayVar(&options.filter.Include, "include", nil,
@@ -93,7 +93,7 @@ func addPolicyFlags(flags *pflag.FlagSet, policy *fleetstate.Policy) {
 		"require each canary and voter to stay healthy for `DURATION`, at most "+api.Span(executor.MaxSoak))
 	flags.IntVar(&policy.MaxFailures, "max-failures", 3,
 		fmt.Sprint("stop when `N` learners have failed, at most ", fleetstate.MaxRecordedFailures))
-	flags.IntVar(&policy.Batch, "batch", 0, "widen to at most `N` learners at once (default: a tenth of the fleet)")
+	flags.IntVar(&policy.Batch, "batch", 0, "widen to at most `N` learners at once (default: a tenth of its machines)")
 }
 
 const pushHint = "Nothing was pushed. For help, run: pacectl push --help"
@@ -155,11 +155,16 @@ func (a *app) push(folder string, options pushOptions) error {
 	if err != nil {
 		return err
 	}
-	if policy.Only, err = a.chooseStage(f, options.only, options.yes); err != nil {
+	proposed, err := a.propose(f, packed, options.only)
+	if err != nil {
 		return err
 	}
-	if lacked := a.lackedPush(f, folder, packed); lacked != nil {
-		if err := a.confirm(options.yes, "yes", a.explainLacked(f, lacked)...); err != nil {
+	if record := f.describeRecord(proposed); record != "" {
+		a.progress("%s", record)
+	}
+	lacked := a.lackedPush(f, proposed, folder, packed)
+	if objections := append(f.objections(proposed), a.explainLacked(f, lacked)...); len(objections) > 0 {
+		if err := a.confirm(options.yes, "yes", objections...); err != nil {
 			return err
 		}
 	}
@@ -170,7 +175,9 @@ func (a *app) push(folder string, options pushOptions) error {
 	}
 	packed.Origin.Author = authorName(options.keyFile)
 	packed.Origin.Message = cmp.Or(options.message, packed.Origin.Message)
-	header := signed.Header{Fleet: f.FleetID, Serial: serial, Limits: options.limits, Origin: packed.Origin}
+	header := signed.Header{
+		Fleet: f.FleetID, Serial: serial, Only: proposed.only, Limits: options.limits, Origin: packed.Origin,
+	}
 	file, err := signed.Sign(packed.Archive, header, key)
 	if err != nil {
 		return err
@@ -181,35 +188,17 @@ func (a *app) push(folder string, options pushOptions) error {
 	if err := rollout.Upload(a.ctx, a.send, file, policy, a.uploadProgress()); err != nil {
 		return a.explainNoAnswer(err)
 	}
+	a.noteUnfinished(f, proposed)
 	if policy.Soak > quietTimeout {
 		a.progress("Each canary and voter must stay healthy for %s. To shorten that, push with --soak=5s.", policy.Soak)
 	}
-	return a.watchRollout(f, serial)
+	return a.awaitPush(f, proposed, serial)
 }
 
-// lackedPush returns the fleet's newest push if the folder's checkout lacks its commit, and otherwise nil.
-func (a *app) lackedPush(f *fleet, folder string, packed *pack.Packed) *api.Pushed {
-	pushes := f.pushes()
-	if len(pushes) == 0 || pushes[0].Commit == "" || packed.Origin.Commit == "" {
-		return nil
-	}
-
-	newest := &pushes[0]
-	switch pack.FindCommit(folder, newest.Commit) {
-	case pack.LacksCommit:
-		return newest
-	case pack.CannotTell:
-		a.note("this clone is too shallow to tell whether it has the fleet's commit, %.7s", newest.Commit)
-	}
-	return nil
-}
-
-func (a *app) explainLacked(f *fleet, lacked *api.Pushed) []string {
-	signer := a.signerNames(f).show(lacked.Signer, lacked.Author)
-	return []string{
-		fmt.Sprintf("The fleet runs %.7s by %s, which your checkout lacks.", lacked.Commit, signer),
-		"A push would undo that change on every machine. To keep it, first run: git pull",
-	}
+// propose returns the proposal to push a packed folder, given the words of --only.
+func (a *app) propose(f *fleet, packed *pack.Packed, words []string) (proposal, error) {
+	only, err := a.resolveOnly(f, words)
+	return proposal{archive: fmt.Sprintf("%x", sha256.Sum256(packed.Archive)), only: only}, err
 }
 
 // explainNoAnswer adds advice to the error of an interrupted upload. The leader may still have received all of it.

@@ -26,8 +26,6 @@ const (
 	relayGreeting = "pacectl relay 1"
 	// maxRelayLine leaves room for the largest answer in base64.
 	maxRelayLine = 2 * wire.MaxStatusAnswer
-	// minDeltaAnswer is the size in bytes from which an answer is worth compressing.
-	minDeltaAnswer = 256
 	// relayExitTimeout is how long to wait for the last messages of ssh.
 	relayExitTimeout = time.Second
 	// relaySSHOptions turn off agent forwarding and the terminal, and end ssh after a minute of silence.
@@ -42,34 +40,9 @@ type relayRequest struct {
 // relayReply has one of three results: the node's answer, the node's refusal, or a failure to reach the node.
 type relayReply struct {
 	Answer  []byte       `json:"answer,omitempty"`
-	Delta   []byte       `json:"delta,omitempty"` // replaces a large Answer on the way; see answerHistory
 	Refusal *wire.Error  `json:"refusal,omitempty"`
 	Failure *api.Failure `json:"failure,omitempty"`
 	Unsent  bool         `json:"unsent,omitempty"` // the request never left the host, so it had no effect
-}
-
-// answerHistory holds the last large answer to each operation, by the operation's name. Both ends of an ssh
-// connection keep one, so that the next answer can be sent as a delta.
-type answerHistory map[string][]byte
-
-// compress replaces a large answer with its delta.
-func (h answerHistory) compress(operation string, reply *relayReply) {
-	if len(reply.Answer) < minDeltaAnswer {
-		return
-	}
-	reply.Delta = encodeDelta(h[operation], reply.Answer)
-	h[operation] = reply.Answer
-	reply.Answer = nil
-}
-
-// expand is the inverse of compress.
-func (h answerHistory) expand(operation string, reply *relayReply) (err error) {
-	if reply.Delta == nil {
-		return nil
-	}
-	reply.Answer, err = applyDelta(h[operation], reply.Delta)
-	h[operation] = reply.Answer
-	return err
 }
 
 func (a *app) relayCmd() *cobra.Command {
@@ -86,7 +59,6 @@ func (a *app) serveRelay() error {
 	fmt.Fprintln(a.Stdout, "\n"+relayGreeting)
 	requests := json.NewDecoder(a.Stdin)
 	replies := json.NewEncoder(a.Stdout)
-	sent := answerHistory{}
 
 	for {
 		var request relayRequest
@@ -96,9 +68,7 @@ func (a *app) serveRelay() error {
 			return err
 		}
 
-		reply := a.relayOne(request)
-		sent.compress(request.Request.Name, &reply)
-		if err := replies.Encode(reply); err != nil {
+		if err := replies.Encode(a.relayOne(request)); err != nil {
 			return err
 		}
 	}
@@ -129,7 +99,6 @@ type relay struct {
 	input   io.WriteCloser
 	replies *bufio.Scanner
 	output  io.Closer
-	history answerHistory
 }
 
 // sendOverSSH is an api.Caller for the --via host. It connects at the first request, and again after an error.
@@ -182,7 +151,7 @@ func (a *app) startRelay(command string) (status int, err error) {
 		return 0, err
 	}
 
-	r := &relay{ssh: ssh, input: input, output: output, replies: bufio.NewScanner(output), history: answerHistory{}}
+	r := &relay{ssh: ssh, input: input, output: output, replies: bufio.NewScanner(output)}
 	r.replies.Buffer(nil, maxRelayLine)
 	for r.replies.Scan() {
 		if strings.TrimSpace(r.replies.Text()) == relayGreeting {
@@ -213,10 +182,7 @@ func (r *relay) exchange(ctx context.Context, request api.Request) (reply relayR
 	if !r.replies.Scan() {
 		return reply, cmp.Or(r.replies.Err(), errors.New("the ssh connection has ended"))
 	}
-	if err := json.Unmarshal(r.replies.Bytes(), &reply); err != nil {
-		return reply, err
-	}
-	err = r.history.expand(request.Name, &reply)
+	err = json.Unmarshal(r.replies.Bytes(), &reply)
 	return reply, err
 }
 

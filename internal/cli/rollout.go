@@ -4,7 +4,9 @@ import (
 	"cmp"
 	"fmt"
 	"maps"
+	"math/rand/v2"
 	"slices"
+	"strings"
 
 	"github.com/spf13/cobra"
 
@@ -24,12 +26,23 @@ func (a *app) configurationCommands() []*cobra.Command {
 func (a *app) rolloutCmd() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "rollout",
-		Short: "Show, pause, resume or extend the rollout; hold a machine",
+		Short: "Show, pause or resume the rollout; hold a machine",
 		Args:  unknownCommand,
 		RunE:  func(*cobra.Command, []string) error { return a.rollout() },
 	}
 	pause := func(*cobra.Command, []string) error { return a.done(call(a, api.Pause, api.PauseRequest{})) }
-	resume := func(*cobra.Command, []string) error { return a.done(call(a, api.Resume, api.None{})) }
+	resume := &cobra.Command{
+		Use:   "resume [CHANGE]",
+		Short: "End a pause, or continue a stopped change",
+		Long: "End a pause, or continue a change that failures have stopped. The machines that failed try again.\n" +
+			"CHANGE is a push's number, KEY=VALUE, KEY-, secret:NAME or apply:ID. \"pacectl rollout\" lists them.\n" +
+			"You need it only if several changes are stopped.",
+		Example: "  pacectl rollout resume\n  pacectl rollout resume 42\n  pacectl rollout resume secret:db-password",
+		Args:    takes(0, 1),
+		RunE: func(_ *cobra.Command, args []string) error {
+			return a.done(call(a, api.Resume, api.ResumeRequest{Change: strings.Join(args, "")}))
+		},
+	}
 
 	hold := &cobra.Command{Use: "hold MACHINES", Short: "Keep machines out of rollouts",
 		RunE: a.changeMachines(api.Hold), ValidArgsFunction: a.completeMachine}
@@ -40,8 +53,7 @@ func (a *app) rolloutCmd() *cobra.Command {
 
 	cmd.AddCommand(
 		&cobra.Command{Use: "pause", Short: "Configure no more machines", Args: takes(0, 0), RunE: pause},
-		&cobra.Command{Use: "resume", Short: "Continue a paused or stopped rollout", Args: takes(0, 0), RunE: resume},
-		a.extendCmd(),
+		resume,
 		hold,
 		release,
 	)
@@ -57,17 +69,17 @@ func (a *app) rollout() error {
 	status := &api.RolloutStatus{
 		View:    f.View,
 		Rollout: f.Rollout,
-		Paused:  f.pausedByOperator() || (f.Rollout != nil && f.Rollout.Paused),
+		Paused:  f.pausedByOperator(),
 		Machines: each(f.Members, func(m member) api.RolloutMachine {
 			return api.RolloutMachine{ID: m.ID, Name: m.Name, State: m.Configuration,
-				Why: cause(m), Activity: m.Activity, Repair: m.Repair, Bundle: m.Bundle, OutsideStage: m.OutsideStage}
+				Why: cause(m), Activity: m.Activity, Push: m.Push, Target: m.Target}
 		}),
 	}
 	return a.print(status, func(t *text) {
 		f.warnIfStale(t)
 		switch {
 		case f.Rollout != nil:
-			a.printNewestPush(t, f)
+			a.printTargets(t, f)
 		case f.leaderless() && f.View.Mode == "learner":
 			return // Only voters store the rollout.
 		default:
@@ -75,25 +87,18 @@ func (a *app) rollout() error {
 			t.line("%s", f.onVoter(a, "To see the helper's work", "pacectl queue"))
 		}
 		a.printRollout(t, f)
-		f.printRepairs(t)
 	})
 }
 
-// printNewestPush says who pushed which commit.
-func (a *app) printNewestPush(t *text, f *fleet) {
-	pushes := f.pushes()
-	if len(pushes) == 0 {
-		return
-	}
-
-	newest := pushes[0]
-	t.line("Configuration %s is push #%d, by %s, %s.",
-		newest.Bundle, newest.Number, a.signerNames(f).show(newest.Signer, newest.Author), since(f.Rollout.Started))
-	if origin := describeOrigin(newest.Origin); origin != "" {
-		t.line("It is %s.", origin)
-	}
-	if f.stage() != nil {
-		t.line("It is only for %s.", f.describeSelectors())
+// printTargets says who pushed which commit for which machines.
+func (a *app) printTargets(t *text, f *fleet) {
+	signers := a.signerNames(f)
+	for _, push := range f.targets() {
+		t.line("Push #%d is for %s, and the target of %s. It is by %s, %s.", push.Number, f.describeSelector(push.Only),
+			count(push.Targets, "machine"), signers.show(push.Signer, push.Author), since(push.At))
+		if origin := describeOrigin(push.Origin); origin != "" {
+			t.line("It is %s.", origin)
+		}
 	}
 }
 
@@ -110,24 +115,8 @@ func (f *fleet) needingAttention() []member {
 	return filter(f.Members, func(m member) bool { return m.NeedsAttention() })
 }
 
-func isUpToDate(m member) bool { return m.Configuration == plan.UpToDate }
-
 // isDeferred includes the deferred machines whose state is "unhealthy".
 func isDeferred(m member) bool { return m.Configuration == plan.Deferred || m.Deferral != "" }
-
-// upToDateLine counts the machines that the newest push is meant for.
-func (f *fleet) upToDateLine() string {
-	targets := f.targets()
-	return fmt.Sprintf("%d of %d up to date", len(filter(targets, isUpToDate)), len(targets))
-}
-
-// summarize is upToDateLine, with the next step once a stage is complete.
-func (a *app) summarize(f *fleet) string {
-	if f.stage() != nil && f.Rollout.Progress == plan.Staged {
-		return f.upToDateLine() + ". " + a.describeOutside(f)
-	}
-	return f.upToDateLine()
-}
 
 func (f *fleet) nameWithActivity(m member) string {
 	switch {
@@ -155,11 +144,11 @@ func configuration(state plan.State) styled {
 
 // printRollout shows how far the fleet is, what failed, and what to do next.
 func (a *app) printRollout(t *text, f *fleet) {
-	t.line("%s\n", a.summarize(f))
+	t.line("%d of %d up to date\n", len(f.configured(plan.UpToDate)), len(f.Members))
 
 	var explained []member
 	for state := plan.UpToDate; int(state) < len(plan.StateNames); state++ {
-		members := filter(f.configured(state), func(m member) bool { return !m.OutsideStage || !isUpToDate(m) })
+		members := f.configured(state)
 		if len(members) == 0 {
 			continue
 		}
@@ -180,7 +169,45 @@ func (a *app) printRollout(t *text, f *fleet) {
 	if f.Rollout != nil {
 		printSites(t, f.Rollout.Sites)
 	}
+	if changes := f.changes(); len(changes) > 0 {
+		t.section("CHANGES")
+		a.printChanges(t, f, changes)
+	}
 	a.printNextStep(t, f)
+}
+
+// changes returns the changes that are on their way or stopped. Those that need the most attention come first.
+func (f *fleet) changes() []plan.Verdict {
+	if f.Rollout == nil {
+		return nil
+	}
+	return filter(f.Rollout.Changes, func(c plan.Verdict) bool { return c.Progress != plan.Done })
+}
+
+// printChanges says how many machines lack each change, why, and which command helps.
+func (a *app) printChanges(t *text, f *fleet, changes []plan.Verdict) {
+	suggest := func(purpose, command string) string { return f.onVoter(a, purpose, command) }
+	for _, c := range changes {
+		t.line("  %s", describeChange(c))
+		if c.Progress != plan.Paused {
+			printDelay(t, "    ", c, suggest)
+		}
+		isStoppedPush := c.Resume == c.Change && strings.HasPrefix(c.Change, "#")
+		if isStoppedPush && c.Change != "#1" {
+			t.line("    %s", suggest(undoPurpose, "pacectl rollback"))
+		}
+	}
+}
+
+// describeChange returns a line such as "#42 (stopped): 1 failed, 5 stopped".
+func describeChange(c plan.Verdict) string {
+	var counts []string
+	for _, row := range lackingOutcomes {
+		if machines := c.Counts[row.outcome]; machines > 0 {
+			counts = append(counts, fmt.Sprint(machines, " ", row.outcome))
+		}
+	}
+	return fmt.Sprintf("%s (%s): %s", c.Change, c.Progress, strings.Join(counts, ", "))
 }
 
 // countWidth aligns the numbers of machines behind the names of their states.
@@ -225,32 +252,16 @@ func printSites(t *text, sites []api.RolloutSite) {
 	}
 }
 
-// printNextStep says why the rollout makes no progress, and which command helps.
+// printNextStep says which command helps, unless the list of changes has said so.
 func (a *app) printNextStep(t *text, f *fleet) {
-	const resume = "pacectl rollout resume"
 	troubled := f.needingAttention()
-	behind := filter(f.configured(plan.Outdated), f.pending)
 
-	switch r := cmp.Or(f.Rollout, &api.Rollout{}); {
+	switch {
 	case f.pausedByOperator():
-		t.line("\nAn operator paused the rollout.\n%s", f.onVoter(a, "To resume", resume))
-	case r.Progress == plan.Stopped:
-		t.line("\nStopped: %s. %s not touched.", r.Why, api.Plural(r.Untouched, "machine was", "machines were"))
-		if r.Remedy != resume {
-			t.line("%s", f.onVoter(a, "To see why", r.Remedy))
-		}
-		if f.lastFinishedPush() != 0 {
-			t.line("%s", f.onVoter(a, "To roll back all machines", "pacectl rollback"))
-		}
-		t.line("Push a fix. %s", f.onVoter(a, "To continue anyway", resume))
-	case r.Why != "":
-		t.line("\nWaiting: %s.", r.Why)
-		t.line("The rollout continues by itself when that changes. %s", f.onVoter(a, "What may help", r.Remedy))
+		t.line("\nAn operator paused the rollout.\n%s", f.onVoter(a, "To resume", "pacectl rollout resume"))
+	case f.Rollout != nil && f.Rollout.Why != "":
 	case len(troubled) > 0:
 		t.line("\n%s", f.onVoter(a, "To see why", f.whyCommand(troubled[0])))
-	case r.Done && len(behind) > 0:
-		t.line("\nNot up to date yet: %s.", list(each(behind, f.name)))
-		t.line("%s", f.onVoter(a, "To see why", "pacectl show "+f.arg(behind[0])))
 	case len(f.configured(plan.Deferred)) > 0:
 		t.line("\nDeferred machines follow when they are ready. %s",
 			f.onVoter(a, "To skip the wait", "pacectl apply --now deferred"))
@@ -267,9 +278,10 @@ func (a *app) applyCmd() *cobra.Command {
 		Short: "Apply the configuration again",
 		Long: "Apply the configuration again, and wait for the result.\n" +
 			"The exit status is 0 only if every selected machine that is online and not held is then up to date.\n" +
-			"It is 75 if nothing failed, but machines are deferred or wait to reboot.",
-		Example:    "  pacectl apply build-3\n  pacectl apply role=web\n  pacectl apply unhealthy",
-		SuggestFor: []string{"retry", "reprovision"},
+			"It is 75 if nothing failed, but machines are deferred or wait to reboot, or all are offline.",
+		Example:     "  pacectl apply build-3\n  pacectl apply role=web\n  pacectl apply unhealthy",
+		SuggestFor:  []string{"retry", "reprovision"},
+		Annotations: handlesVia,
 	}
 	takesMachines(cmd)
 	dryRun := cmd.Flags().Bool("dry-run", false, "run the provisioning helper for one machine and change nothing")
@@ -284,10 +296,8 @@ func (a *app) applyCmd() *cobra.Command {
 		switch {
 		case err != nil:
 			return err
-		case *now:
-			return a.reapply(f, members, api.ReapplyNow, *noWait)
 		case !*dryRun:
-			return a.reapply(f, members, api.Reapply, *noWait)
+			return a.reapply(f, members, *now, *noWait)
 		case len(members) > 1:
 			return notOneMachine("--dry-run", members)
 		}
@@ -296,44 +306,43 @@ func (a *app) applyCmd() *cobra.Command {
 	return cmd
 }
 
-func (a *app) reapply(f *fleet, members []member, op api.Op[api.MachineRef, api.Done], noWait bool) error {
-	leftOut := func(m member) bool { return m.Configuration == plan.Held || m.Configuration == plan.Skipped }
-	request := func(m member) (*api.Done, error) {
-		done, err := call(a, op, api.MachineRef{ID: m.ID})
-		noBundle := m.OutsideStage && (m.Configuration == plan.Blocked || f.stage().Kept == 0)
-		if err != nil && len(members) > 1 && (leftOut(m) || noBundle) {
-			why := cmp.Or(m.ConfigurationError, "it is outside the stage")
-			return &api.Done{Text: f.name(m) + " was skipped: " + why}, nil
-		}
-		return done, err
-	}
-	if noWait {
-		return a.changeEach(members, request)
-	}
+func (a *app) reapply(f *fleet, members []member, now, noWait bool) error {
+	question := plan.Question{Apply: 1 + rand.Uint64N(fleetstate.MaxChangeNumber)}
+	var asked []member
+	var results, skipped []string
 
-	results := map[string]string{}
-	var revision uint64
-	for i, m := range members {
-		done, err := request(m)
-		if err != nil {
-			if i > 0 {
-				a.note("requested before the error: %s", list(each(members[:i], f.name)))
+	// Ask the voters last, or one of them could become the canary before any learner has the request.
+	isLearner := func(m member) bool { return m.Role == fleetstate.RoleLearner }
+	voters := slices.DeleteFunc(slices.Clone(members), isLearner)
+	for _, m := range append(filter(members, isLearner), voters...) {
+		done, err := call(a, api.Reapply, api.ApplyRequest{ID: m.ID, Command: question.Apply, Now: now})
+		leftOut := m.Configuration == plan.Held || m.Configuration == plan.Skipped
+		switch {
+		case err == nil:
+			asked = append(asked, m)
+			results = append(results, done.Text)
+			question.Revision = max(question.Revision, done.Revision)
+		case leftOut && len(members) > 1:
+			skipped = append(skipped, f.name(m)+" was skipped: "+m.ConfigurationError)
+		default:
+			if len(asked) > 0 {
+				a.note("requested before the error: %s", list(each(asked, f.name)))
 			}
 			return err
 		}
-		results[m.ID] = f.name(m) + ":"
-		revision = max(revision, done.Revision)
 	}
 
-	applied := func(m member) bool {
-		done := m.Status == api.Online || m.Configuration == plan.UpToDate
-		return done && !leftOut(m)
+	if len(asked) == 0 {
+		return &api.Failure{Code: "skipped", Exit: config.ExitFailed, Remedy: "To see why, run: pacectl rollout",
+			Reason: "nothing was applied, because all of these machines are held or skipped"}
 	}
-	after, err := a.reportConfigured(results, revision)
-	if err == nil && !slices.ContainsFunc(after, applied) {
-		return exitStatus(config.ExitFailed)
+	if noWait {
+		return a.printResults(append(results, skipped...), question.Revision)
 	}
-	return err
+	question.Machines = askAbout(asked)
+	return a.await(change{Question: question, headline: func(_ *api.Verdict, reach string) []string {
+		return append(skipped, "Applied on "+reach+".")
+	}})
 }
 
 func (a *app) tryHelper(m member) error {

@@ -37,7 +37,8 @@ func (a *app) secretCmd() *cobra.Command {
 		Use: "list", Short: "List the secrets, without their values", Args: takes(0, 0), RunE: cmd.RunE,
 	}, &cobra.Command{
 		Use: "remove NAME", Short: "Delete a secret from the fleet and its machines", Args: takes(1, 1),
-		RunE: func(_ *cobra.Command, args []string) error { return a.removeSecret(args[0]) },
+		Annotations: handlesVia,
+		RunE:        func(_ *cobra.Command, args []string) error { return a.removeSecret(args[0]) },
 	})
 	return cmd
 }
@@ -128,7 +129,15 @@ func (a *app) setSecret(name string, options secretOptions) error {
 	if len(options.to) == 0 {
 		a.note("the secret is still for %s", strings.Join(recipients.To, " "))
 	}
-	return a.reportDelivery(findSecret(known, name), fleetstate.Secret{Name: name, To: recipients.To}, done.Revision)
+
+	headline := func(_ *api.Verdict, reach string) []string {
+		if len(f.selectedBy(recipients.To)) == 0 {
+			return []string{"The secret is set, but selects no machine yet. To assign labels: pacectl label --help"}
+		}
+		path := "$PACE_PROVISIONED/secrets/" + name
+		return []string{"The secret is set, and applied on " + reach + ". apply finds it in " + path}
+	}
+	return a.await(change{Question: plan.Question{Secret: name, Revision: done.Revision}, headline: headline})
 }
 
 // serialsToPass returns the serials (signed timestamps) that a secret's new value must exceed. It includes the fleet's
@@ -139,39 +148,20 @@ func serialsToPass(known *api.SecretList, name string) []int64 {
 	return append(each(named, func(s api.SecretStatus) int64 { return s.Serial }), known.Serial)
 }
 
-// findSecret returns a secret's selector. For an unknown name, it selects no machine.
-func findSecret(known *api.SecretList, name string) fleetstate.Secret {
-	for _, secret := range known.Secrets {
-		if secret.Name == name {
-			return fleetstate.Secret{Name: name, To: secret.To}
-		}
-	}
-	return fleetstate.Secret{Name: name}
-}
-
 func (a *app) removeSecret(name string) error {
-	known, err := fetch(a, api.ListSecrets)
-	if err != nil {
-		return err
-	}
 	done, err := call(a, api.RemoveSecret, api.SecretRef{Name: name})
 	if err != nil {
 		return err
 	}
 
-	old := findSecret(known, name)
-	hadIt := func(m member) bool { return old.Selects(m.ID, m.Labels) }
-	f, err := a.awaitMachines(done.Revision, hadIt)
-	if err != nil {
-		return err
+	headline := func(verdict *api.Verdict, reach string) []string {
+		lines := []string{"The secret " + name + " is removed, and deleted on " + reach + "."}
+		if verdict.Counts[plan.OutcomeHeld] > 0 {
+			lines = append(lines, "On a held machine, root keeps its copy until you release the machine.")
+		}
+		return lines
 	}
-
-	members := filter(f.Members, hadIt)
-	lines := []string{"The secret " + name + " is removed, and deleted on " + describeReach(members) + "."}
-	if held := filter(members, func(m member) bool { return m.Configuration == plan.Held }); len(held) > 0 {
-		lines = append(lines, "Held, so root keeps its copy until you release them: "+list(each(held, f.name)))
-	}
-	return a.printSecretChange(f, members, done.Revision, lines...)
+	return a.await(change{Question: plan.Question{Secret: name, Revision: done.Revision}, headline: headline})
 }
 
 // readSecretValue returns standard input exactly as it is.
@@ -227,62 +217,6 @@ func (f *fleet) checkRecipient(word string) error {
 	}
 	return usageError("Assign it a label, or check the machine and use --to="+api.Word(m.ID),
 		"nothing was set, because any machine can call itself %s", word)
-}
-
-// reportDelivery waits for the machines that gain or lose a secret, and says which have it.
-func (a *app) reportDelivery(old, secret fleetstate.Secret, revision uint64) error {
-	selected := func(m member) bool { return secret.Selects(m.ID, m.Labels) }
-	affected := func(m member) bool { return selected(m) || old.Selects(m.ID, m.Labels) }
-	f, err := a.awaitMachines(revision, affected)
-	if err != nil {
-		return err
-	}
-
-	lines := []string{"The secret is set, but selects no machine yet. To assign labels, run: pacectl label --help"}
-	if members := filter(f.Members, selected); len(members) > 0 {
-		path := "$PACE_PROVISIONED/secrets/" + secret.Name
-		lines = []string{"Delivered to " + describeReach(members) + ". apply finds it in " + path}
-	}
-	return a.printSecretChange(f, filter(f.Members, affected), revision, lines...)
-}
-
-// describeReach says how many of members have their latest secrets: "3 machines", or "2 of 3 machines".
-func describeReach(members []member) string {
-	reached := filter(members, func(m member) bool { return m.Awaits != plan.AwaitsSecrets })
-	if len(reached) < len(members) {
-		return fmt.Sprint(len(reached), " of ", count(len(members), "machine"))
-	}
-	return count(len(members), "machine")
-}
-
-// printSecretChange prints lines, and then the affected machines that are not done.
-// It returns exit status 1 if an online machine lacks the change, or if any of the machines needs attention.
-func (a *app) printSecretChange(f *fleet, affected []member, revision uint64, lines ...string) error {
-	lacking := filter(affected, f.lacksChange)
-	troubled := func(m member) bool { return m.Configuration.NeedsAttention() }
-	waiting := filter(lacking, func(m member) bool { return !troubled(m) })
-	lacking = append(filter(lacking, troubled), waiting...) // A failed canary is why the others wait.
-
-	for _, m := range lacking[:min(len(lacking), maxFailures)] {
-		lines = append(lines, "Not applied on "+f.name(m)+". "+f.outcome(m))
-	}
-	if more := len(lacking) - maxFailures; more > 0 {
-		lines = append(lines, fmt.Sprintf("Not applied on %d more. To see why, run: pacectl rollout", more))
-	}
-
-	offline := filter(affected, func(m member) bool {
-		return m.Status != api.Online && m.Awaits != plan.AwaitsNothing && !f.lacksChange(m)
-	})
-	if len(offline) > 0 {
-		lines = append(lines, "Offline, and will follow: "+list(each(offline, f.name)))
-	}
-
-	err := a.print(&api.Done{Text: strings.Join(lines, "\n"), Revision: revision}, func(t *text) {
-		for _, line := range lines {
-			t.line("%s", a.hint(line))
-		}
-	})
-	return cmp.Or(f.exitFor(lacking), err)
 }
 
 func (a *app) listSecrets() error {

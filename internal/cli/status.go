@@ -103,20 +103,15 @@ func (a *app) printStatus(t *text, f *fleet) {
 		a.printProblems(t, notes)
 	}
 
-	current := len(filter(f.targets(), isUpToDate))
-	if f.stage() != nil || (f.Rollout != nil && current < len(f.Members)) {
+	if current := len(f.configured(plan.UpToDate)); f.Rollout != nil && current < len(f.Members) {
 		t.section("ROLLOUT (" + f.Rollout.Progress.String() + ")")
-		t.line("  %d of %d machines are up to date: %s", current, len(f.targets()), a.hint("pacectl rollout"))
-		if f.stage() != nil {
-			t.line("  The push is only for %s. %s", f.describeSelectors(), a.describeOutside(f))
-		}
+		t.line("  %d of %d machines are up to date: %s", current, len(f.Members), a.hint("pacectl rollout"))
 		f.printFirstReason(t, "deferred", filter(f.Members, isDeferred))
 		f.printFirstReason(t, "waiting to reboot", filter(f.Members, func(m member) bool { return m.RebootDeferred }))
 		if f.Rollout.Why != "" && !conditions.RolloutStopped.In(f.Conditions) {
 			t.line("  Waiting: %s.\n  What may help: %s", f.Rollout.Why, a.hint(f.Rollout.Remedy))
 		}
 	}
-	f.printRepairs(t)
 
 	offline := f.inState(api.Offline)
 	switch {
@@ -246,6 +241,12 @@ func (f *fleet) problems() (problems, notes []problem) {
 		}
 	}
 
+	if f.Rollout != nil && f.Rollout.Unselected > 0 {
+		unselected := filter(f.Members, func(m member) bool { return m.Target == 0 })
+		problems = append(problems, problem{label: yellow("WARNING"), toFix: "pacectl history",
+			what: "No push selects " + list(each(unselected, f.name)) + ". Assign a label, or push for more machines"})
+	}
+
 	replaced := f.replaced(f.Members)
 	for _, m := range replaced[:min(len(replaced), maxFailures)] {
 		notes = append(notes, problem{label: severityLabels["notice"], toFix: "pacectl remove " + f.arg(m),
@@ -263,12 +264,12 @@ func (f *fleet) problems() (problems, notes []problem) {
 	return problems, notes
 }
 
-// lostVoterAdvice says how to remove an offline voter. It returns "" for other machines, and if there is no leader.
+// lostVoterAdvice says how to go on without an offline voter. It returns "" for other machines, and without a leader.
 func (f *fleet) lostVoterAdvice(m member) string {
 	if m.Role != fleetstate.RoleVoter || m.Status != api.Offline || f.leaderless() {
 		return ""
 	}
-	return "If it is gone for good: pacectl remove " + f.arg(m)
+	return "To go on without it: pacectl demote " + f.arg(m) + ". If it is gone for good: pacectl remove " + f.arg(m)
 }
 
 // printProblems wraps each description to the terminal. It never wraps a command, so that it copies well.

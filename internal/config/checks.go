@@ -57,14 +57,18 @@ func checkPin(s string) error {
 }
 
 func parseDeny(s string) (string, error) {
-	return s, expect(len(s) <= 255 && !strings.ContainsAny(s, " ;"), "patterns of up to 255 bytes, such as *.lan,root")
+	return s, expect(len(s) <= 255 && isOneItem(s), "patterns of up to 255 bytes, such as *.lan,root")
 }
 
 func parseInterface(s string) (string, error) {
 	name := strings.TrimPrefix(s, "!")
 	_, err := path.Match(name, "")
-	return s, expect(err == nil && name != "" && !strings.ContainsAny(name, "/ ;"), "names such as eth0,wl*,!docker0")
+	valid := err == nil && name != "" && !strings.Contains(name, "/") && isOneItem(name)
+	return s, expect(valid, "names such as eth0,wl*,!docker0")
 }
+
+// isOneItem refuses what looks like several items of a list. A stored list is split at every kind of space.
+func isOneItem(s string) bool { return !strings.Contains(s, ";") && len(strings.Fields(s)) == 1 }
 
 // parseNetwork returns an address or a network in CIDR form.
 func parseNetwork(s string) (string, error) {

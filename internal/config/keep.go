@@ -3,22 +3,13 @@ package config
 import (
 	"errors"
 	"strings"
-	"unicode"
 )
 
 // ServiceSetting is one setting that --install-service stores.
 type ServiceSetting struct {
-	Key    string   // such as PACE_FLEET_SEED
-	Values []string // exactly one, unless List is set
-	List   bool
-}
-
-// Text returns the values as one string, which Parse reads back as the same values.
-func (s ServiceSetting) Text() string {
-	if s.List && strings.ContainsFunc(strings.Join(s.Values, ""), unicode.IsSpace) {
-		return strings.Join(s.Values, "\n") + "\n"
-	}
-	return strings.Join(s.Values, " ")
+	Key   string // such as PACE_FLEET_SEED
+	Value string // spaces separate the items of a list
+	List  bool
 }
 
 // ServiceSettings returns the flags that --install-service stores.
@@ -43,7 +34,8 @@ func (c *Config) ServiceSettings(absolute func(string) (string, error)) ([]Servi
 			values = []string{path}
 		}
 
-		kept = append(kept, ServiceSetting{Key: opt.key(OriginStored), Values: values, List: opt.list})
+		value := strings.Join(values, " ")
+		kept = append(kept, ServiceSetting{Key: opt.key(OriginStored), Value: value, List: opt.list})
 	}
 	return kept, nil
 }

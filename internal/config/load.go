@@ -110,12 +110,10 @@ func (l *loader) apply(s setting) error {
 }
 
 // applyVariable applies a PACE_NAME variable. An empty one counts as unset, unless empty means off.
-// Besides commas, line ends separate the items of a list. If there is no line end, spaces do.
+// Besides commas, spaces and line ends separate the items of a list.
 func (l *loader) applyVariable(opt *option, origin Origin, where, text string) error {
 	values := []string{text}
-	if opt.list && strings.Contains(text, "\n") {
-		values = strings.FieldsFunc(text, func(r rune) bool { return r == '\n' || r == '\r' })
-	} else if opt.list {
+	if opt.list {
 		values = strings.Fields(text)
 	}
 

@@ -13,6 +13,7 @@ import (
 	"path/filepath"
 	"runtime"
 	"strconv"
+	"strings"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -29,6 +30,9 @@ var (
 	ErrFleet     = errors.New("the bundle was signed for another fleet")
 	ErrOlder     = errors.New("the bundle is outdated")
 	ErrBusy      = errors.New("another bundle is being applied")
+
+	ErrNotSelected = errors.New("the bundle is signed for other machines")
+	ErrCannotAdopt = errors.New("this machine must run the bundle's scripts")
 )
 
 // Home.Dir holds stateFile and one folder per attempt, named by its number. The other names are inside that folder.
@@ -55,9 +59,9 @@ type unpacked struct {
 
 // state is saved before each phase begins, so that the phase can start over after a reboot.
 type state struct {
-	Status   Status                   `json:"status"`
-	Newest   map[string]signed.Header `json:"newest"` // the newest accepted bundle of each key, by fingerprint
-	LastGood *unpacked                `json:"good"`   // the last bundle that succeeded
+	Status   Status    `json:"status"`
+	Floors   floors    `json:"floors"` // what the machine has begun to apply
+	LastGood *unpacked `json:"good"`   // the last bundle that succeeded
 
 	Secrets secretSerials `json:"secrets,omitempty"`
 	// RebootDue is set if a script has asked for a reboot that had not happened during the boot in Boot.
@@ -76,6 +80,8 @@ type state struct {
 	RebootedForward bool          `json:"rebooted_forward"` // apply asked for a reboot, and it has happened
 	Network         []string      `json:"network"`          // Power.Network, before the attempt
 	Interrupted     Phase         `json:"interrupted"`      // the phase to resume after Reconnecting
+	Worked          time.Duration `json:"worked"`           // Status.Seconds, before rounding
+	CountedUntil    time.Time     `json:"counted_until"`    // Worked includes the time up to here
 }
 
 // applier verifies and runs bundles, in the node or in the root unit. All arguments of its methods may be hostile.
@@ -101,7 +107,7 @@ type applier struct {
 }
 
 func newApplier(home Home, options Options) *applier {
-	options.ApplyTimeout = cmp.Or(options.ApplyTimeout, 30*time.Minute)
+	options.ApplyTimeout = cmp.Or(options.ApplyTimeout, signed.DefaultTimeout)
 	options.ConfirmTimeout = cmp.Or(options.ConfirmTimeout, 5*time.Minute)
 	options.Log = cmp.Or(options.Log, slog.New(slog.DiscardHandler))
 	if options.Power == nil {
@@ -261,7 +267,7 @@ func (a *applier) check(context.Context) (Status, error) {
 
 	unhealthy := ""
 	_, checkErr := a.runScript(s.LastGood, signed.CheckScript, 0)
-	if checkErr != nil {
+	if checkErr != nil && !errors.Is(checkErr, ErrNotSelected) {
 		unhealthy = head(signed.OneLine(checkErr.Error()), maxError)
 	}
 
@@ -296,10 +302,8 @@ func (a *applier) start(_ context.Context, j job, file io.Reader) error {
 	if err != nil {
 		return err
 	}
-	if err := a.authorize(old, header, j.Fleet); err != nil {
-		return err
-	}
-	if err := a.checkIdentity(Identity{Fleet: j.Fleet, Machine: j.Machine}); err != nil {
+	labels, err := a.authorize(old, header, j.Request)
+	if err != nil {
 		return err
 	}
 
@@ -310,9 +314,8 @@ func (a *applier) start(_ context.Context, j job, file io.Reader) error {
 		}
 	}
 
-	labels, err := a.acceptLabels(j.Request)
-	if err != nil {
-		return err
+	if j.Adopt {
+		return a.adopt(old, header, j.Request)
 	}
 
 	// This problem is the machine's own, so it must not count as a failure of the bundle.
@@ -330,23 +333,54 @@ func (a *applier) start(_ context.Context, j job, file io.Reader) error {
 		return errors.Join(err, os.RemoveAll(a.path(attempt, "")))
 	}
 
-	serials, err := a.receiveSecrets(attempt, j, labels.Assigned, old.Secrets)
-	if err != nil {
+	s := a.newAttempt(old, attempt, header, j.Request)
+	s.Status.Labels = labels
+	s.Trying.Inputs = inputs
+	if err := a.receiveSecrets(&s, j.Request); err != nil {
 		return errors.Join(err, os.RemoveAll(a.path(attempt, "")))
 	}
 
 	a.removeOldLogs(old.Status, j.Fleet)
-	s := a.newAttempt(old, attempt, header, j.Request)
-	s.Secrets = serials
-	s.Status.Labels = labels
-	s.Trying.Inputs = inputs
 	return a.launch(s)
+}
+
+// adopt gives the last good bundle a new header with the same files. It is no attempt, so the number, the output and
+// the labels of the last attempt stay.
+func (a *applier) adopt(s state, header signed.Header, request Request) error {
+	switch {
+	case s.LastGood == nil || s.LastGood.Fleet != header.Fleet || s.LastGood.SHA256 != header.SHA256:
+		return fmt.Errorf("%w, because it has other files", ErrCannotAdopt)
+	case s.Status.Current == 0 || s.RebootDue:
+		return fmt.Errorf("%w, because it has parts of a later attempt", ErrCannotAdopt)
+	}
+
+	good := *s.LastGood
+	good.Header = header
+	good.Signer = header.Key
+	good.Machine = request.Machine
+	s.LastGood = &good
+	s.Trying = nil
+	s.Floors = s.Floors.with(header.Key, header)
+
+	last := s.Status
+	s.Status = Status{
+		Phase: Applied, GrantID: request.GrantID, Baseline: request.Baseline,
+		Fleet: header.Fleet, Serial: header.Serial, Current: header.Serial, HasCheck: good.HasCheck,
+		Attempt: last.Attempt, Output: last.Output, Labels: last.Labels,
+		Unhealthy: last.Unhealthy, UnhealthyLine: last.UnhealthyLine,
+	}
+	if err := a.launch(s); err != nil {
+		return err
+	}
+	a.removeUnusedFolders(s)
+	return nil
 }
 
 // launch saves the first state of an attempt, and runs it in the background.
 func (a *applier) launch(s state) error {
 	a.mu.Lock() // This keeps saveAgain from overwriting the new attempt.
 	defer a.mu.Unlock()
+	s.CountedUntil = time.Now()
 	if err := a.save(s); err != nil {
 		return err
 	}
@@ -362,7 +396,8 @@ func (a *applier) newAttempt(old state, attempt int64, header signed.Header, req
 			Phase: Asking, BeforeApply: true, Attempt: attempt, Fleet: header.Fleet, Serial: header.Serial,
 			GrantID: request.GrantID, Baseline: request.Baseline,
 		},
-		Newest:          old.Newest,
+		Floors:          old.Floors,
+		Secrets:         old.Secrets,
 		LastGood:        old.LastGood,
 		Trying:          &unpacked{Header: header, Signer: header.Key, Attempt: attempt, Machine: request.Machine},
 		Soak:            min(request.Soak, MaxSoak),
@@ -372,7 +407,6 @@ func (a *applier) newAttempt(old state, attempt int64, header signed.Header, req
 		Network:         a.Power.Network(),
 	}
 	s.Trying.Env = request.unsignedVariables()
-	s.Trying.Secrets = termsOf(request.Secrets)
 	s.Trying.ScriptDigests = a.scriptDigests(s.Trying)
 	s.Trying.HasCheck = a.scriptPath(s.Trying, signed.CheckScript) != ""
 
@@ -406,37 +440,40 @@ func (a *applier) checkTrust(fingerprint string) ([]signed.Key, error) {
 	return keys, nil
 }
 
-// authorize decides whether this machine may run the bundle with header h.
-func (a *applier) authorize(s state, h signed.Header, fleet string) error {
+// authorize decides whether this machine may run the bundle with header h, and returns the machine's labels.
+// The labels decide that, so it first accepts the request's label changes. They stay even if the bundle is refused.
+func (a *applier) authorize(s state, h signed.Header, request Request) (Labels, error) {
 	keys, err := a.checkTrust(h.Key)
 	if err != nil {
-		return err
+		return Labels{}, err
 	}
-	if h.Fleet != fleet {
-		return ErrFleet
+	if h.Fleet != request.Fleet {
+		return Labels{}, ErrFleet
 	}
-
-	same := func(o signed.Header) bool { return o.Fleet == h.Fleet && o.Serial == h.Serial && o.SHA256 == h.SHA256 }
-	if s.LastGood != nil && same(s.LastGood.Header) {
-		return nil // the machine is on this bundle already, even if a newer one failed
+	if err := a.checkIdentity(Identity{Fleet: request.Fleet, Machine: request.Machine}); err != nil {
+		return Labels{}, err
 	}
 
-	newestOf := func(fingerprint string) int64 { return s.Newest[fingerprint].Serial }
-	if minimum, err := a.home.minimumSerial(newestOf); err != nil {
-		return err
-	} else if h.Serial < minimum {
-		return fmt.Errorf("%w: this machine already had a later one; to sign it again, run: pacectl push FOLDER",
-			ErrOlder)
+	labels, err := a.acceptLabels(request)
+	if err != nil {
+		return Labels{}, err
 	}
-
-	// Beyond that, removed keys don't count, so a stolen key cannot block its successor with a high serial.
-	for _, key := range keys {
-		if newest := s.Newest[key.Fingerprint()]; h.Serial <= newest.Serial && !same(newest) {
-			return fmt.Errorf("%w: this machine already had %s; to sign it again, run: pacectl push FOLDER",
-				ErrOlder, signed.Version(newest.Serial))
+	if err := checkSelector(h, request.Machine, labels.Assigned); err != nil {
+		if labels.Refusal != "" {
+			err = fmt.Errorf("%w; %s", err, labels.Refusal)
 		}
+		return Labels{}, err
 	}
-	return nil
+	return labels, a.checkAge(s.Floors, h, keys, request.Machine, labels.Assigned)
+}
+
+// checkSelector returns an error unless the bundle with header h is for this machine.
+func checkSelector(h signed.Header, id string, labels map[string]string) error {
+	if h.Selects(id, labels) {
+		return nil
+	}
+	return fmt.Errorf("%w: %.80q does not match the labels that this machine has accepted; "+
+		"to change them, run: pacectl label", ErrNotSelected, strings.Join(h.Only, " "))
 }
 
 // receive fills the folder of an attempt. It parses the archive only after verifying its own copy.

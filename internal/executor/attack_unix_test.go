@@ -177,6 +177,7 @@ func TestSwitchingFleetsAllowsNoDowngrade(t *testing.T) {
 		m.refuses("older, for the other fleet", foreign(15), executor.ErrOlder)
 		m.applies(foreign(30)) // control, and the reason to use one key per fleet
 		m.request.Fleet = fleet
+		check(t, m.home.ForgetIdentity())
 		m.refuses("older, after switching back", old, executor.ErrOlder)
 		m.ran("old current foreign")
 	})

@@ -22,6 +22,7 @@ var (
 
 // environment returns the variables for a script of b. The script sees the newest labels, even if b is an
 // earlier attempt. So environment also deletes those of b's secrets that were only meant for the earlier labels.
+// It fails if b itself was only meant for them. All three use one reading of the labels, which a command may change.
 func (a *applier) environment(b *unpacked) ([]string, error) {
 	record, err := a.home.readLabels()
 	if err != nil {
@@ -30,6 +31,9 @@ func (a *applier) environment(b *unpacked) ([]string, error) {
 	assigned := record.assigned()
 	if err := a.withdrawUnselected(b, assigned); err != nil {
 		return nil, fmt.Errorf("cannot delete a secret of the machine's earlier labels: %w", err)
+	}
+	if err := checkSelector(b.Header, b.Machine, assigned); err != nil {
+		return nil, err
 	}
 
 	return scriptVariables(b.Env, assigned, b.Serial, a.path(b.Attempt, "")), nil

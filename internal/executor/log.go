@@ -61,6 +61,16 @@ func (a *applier) logOf(attempt, serial int64) attemptLog {
 	return attemptLog{attempt: attempt, serial: serial, dir: dir}
 }
 
+// lastLog returns the log of the attempt in status. It may have an earlier serial, because of Request.Adopt.
+func (a *applier) lastLog(status Status) attemptLog {
+	for _, log := range a.logs() {
+		if log.attempt == status.Attempt {
+			return log
+		}
+	}
+	return a.logOf(status.Attempt, status.Serial)
+}
+
 // logs returns the logs on disk.
 func (a *applier) logs() (logs []attemptLog) {
 	entries, _ := os.ReadDir(filepath.Join(a.home.Dir, logsDir))

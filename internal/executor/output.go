@@ -65,7 +65,7 @@ func (a *applier) output(_ context.Context, query OutputQuery) (Chunk, error) {
 		return Chunk{Text: []byte(a.outputTail(s.Status))}, nil
 	}
 
-	log := a.logOf(s.Status.Attempt, s.Status.Serial)
+	log := a.lastLog(s.Status)
 	phase := s.Status.Phase
 	if query.Attempt != 0 && query.Attempt != log.attempt {
 		logs := a.logs()
@@ -95,7 +95,7 @@ func (a *applier) outputTail(status Status) string {
 		return status.Output
 	}
 
-	log := a.logOf(status.Attempt, status.Serial)
+	log := a.lastLog(status)
 	for _, s := range slices.Backward(log.segments()) {
 		if s.step != StepLatestCheck {
 			continue
@@ -182,7 +182,7 @@ func (a *applier) record(b *unpacked, name string) *recorder {
 		step = StepLatestCheck
 	}
 
-	r := &recorder{section: a.logOf(s.Status.Attempt, s.Status.Serial).open(step, a.isPending(b, name))}
+	r := &recorder{section: a.lastLog(s.Status).open(step, a.isPending(b, name))}
 	r.masker = process.NewMasker(io.MultiWriter(r.section, &r.end), a.heldValues())
 	r.To = r.masker
 	return r

@@ -18,12 +18,15 @@ const (
 	checkGap = 2 * time.Second
 	// saveRetry is the wait between retries to save an attempt's result, while the disk is full.
 	saveRetry = 5 * time.Second
+	// maxDowntime is the most that one restart adds to Status.Seconds. A machine may be off, or its clock may be wrong.
+	maxDowntime = time.Hour
 )
 
 // run takes s through its phases. If the applier is closed, the current phase stays on disk for the next start.
 func (a *applier) run(s state) {
 	for s.Status.Phase.Running() {
 		next, err := a.runPhase(&s)
+		s.countWork(time.Since(s.CountedUntil))
 		if err == nil && next == Applied {
 			err = a.saveSuccess(s)
 		}
@@ -131,8 +134,27 @@ func (s *state) enter(phase Phase) {
 	}
 }
 
+// countWork adds to the time that the attempt has taken.
+func (s *state) countWork(took time.Duration) {
+	s.Worked += max(took, 0)
+	s.CountedUntil = time.Now()
+	s.Status.Seconds = int64(s.Worked.Round(time.Second) / time.Second)
+}
+
 // resume decides where an unfinished attempt continues after this process has restarted. boot is the boot's id.
 func (s *state) resume(boot string, scriptSurvived bool) {
+	if s.Status.Phase.Running() {
+		s.countWork(min(time.Since(s.CountedUntil), maxDowntime))
+	}
+	s.CountedUntil = time.Now()
+
+	// The change may have been stopped or replaced meanwhile, so the leader must grant it again.
+	if s.Status.BeforeApply {
+		s.Status.Error = "the machine or its node restarted before apply began"
+		s.enter(Deferred)
+		return
+	}
+
 	rebooted := boot != s.Boot
 	awaitedReboot := s.awaitsReboot()
 	if rebooted {
@@ -223,7 +245,7 @@ func (a *applier) awaitHealthy(s *state) error {
 			began = time.Now()
 		}
 		timedOut := time.Since(began) >= cmp.Or(s.Trying.CheckTimeout, signed.DefaultCheckTimeout)
-		if timedOut || !limit.Sleep(a.ctx, checkGap) {
+		if timedOut || errors.Is(err, ErrNotSelected) || !limit.Sleep(a.ctx, checkGap) {
 			s.Status.addOutput(signed.CheckScript, output)
 			return err
 		}
@@ -289,7 +311,13 @@ func (a *applier) revert(s *state) (Phase, error) {
 		a.awaitNetwork(s, time.Now())
 	}
 	if hasPrevious {
-		if output, err := a.runAndFlush(s.LastGood, signed.ApplyScript, status.Attempt); err != nil {
+		output, err := a.runAndFlush(s.LastGood, signed.ApplyScript, status.Attempt)
+		if errors.Is(err, ErrNotSelected) { // With its new labels, the machine has no previous bundle.
+			status.Reverted = status.Reverted && hasUndo
+			status.Current = 0
+			status.Unhealthy = ""
+			status.UnhealthyLine = ""
+		} else if err != nil {
 			status.addOutput("the previous apply", output)
 			status.failToRevert(fmt.Errorf("the previous %w", err))
 		}

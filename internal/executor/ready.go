@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"context"
 	"errors"
-	"maps"
 
 	"pace-node/internal/signed"
 )
@@ -40,13 +39,7 @@ func (s *state) beginApply() {
 	if s.LastGood != nil && s.LastGood.Fleet == s.Trying.Fleet { // A revert may succeed even if the last one failed.
 		s.Status.Current = s.LastGood.Serial
 	}
-
-	newest := map[string]signed.Header{}
-	maps.Copy(newest, s.Newest)
-	if s.Trying.Serial > newest[s.Trying.Signer].Serial {
-		newest[s.Trying.Signer] = s.Trying.Header
-	}
-	s.Newest = newest
+	s.Floors = s.Floors.with(s.Trying.Signer, s.Trying.Header)
 }
 
 // Deferral asks again whether a Deferred attempt must wait, and returns the reason. It changes nothing.

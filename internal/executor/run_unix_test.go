@@ -48,7 +48,7 @@ func TestFailedApplyReverts(t *testing.T) {
 		if after := m.ends(online, executor.Failed, 1); !reflect.DeepEqual(after, status) {
 			t.Errorf("after a reboot: %+v", after)
 		}
-		m.applies(good) // older than the failed bundle, but the machine is on it
+		m.applies(m.bundle(3, "good"))
 		if kept, _ := filepath.Glob(filepath.Join(m.home.Dir, "*", "bundle")); len(kept) != 1 {
 			t.Errorf("kept %v, want one bundle", kept)
 		}

@@ -24,7 +24,7 @@ type Phase string
 const (
 	Idle         Phase = ""         // no bundle has run yet
 	Asking       Phase = "asking"   // running the ready script
-	Deferred     Phase = "deferred" // ready said "not now", or the reboot must wait for somebody's work
+	Deferred     Phase = "deferred" // ready said "not now" or was cut off by a restart, or the reboot must wait
 	Applying     Phase = "applying"
 	Rebooting    Phase = "rebooting"
 	NeedsReboot  Phase = "needs reboot" // waiting until somebody reboots, or another attempt starts
@@ -60,6 +60,8 @@ type Status struct {
 	Serial   int64  `json:"serial"`
 	Rebooted bool   `json:"rebooted"` // during the attempt, for any reason
 	Output   string `json:"output"`   // the last 4 KiB of stdout and stderr; may contain control characters
+	// Seconds is how long the machine has worked on the attempt, with its reboots. Time spent Deferred does not count.
+	Seconds int64 `json:"seconds,omitempty"`
 
 	Error       string `json:"error"`        // why the attempt failed or is deferred, or why the machine did not reboot
 	BeforeApply bool   `json:"before_apply"` // apply has not started, so nothing was changed
@@ -68,7 +70,7 @@ type Status struct {
 	Reverted    bool   `json:"reverted"`     // undo or the previous bundle's apply ran, and neither failed
 	RevertError string `json:"revert_error"` // why reverting failed
 
-	Current   int64  `json:"current"`   // serial of the last bundle that succeeded; 0 if reverting to it failed
+	Current   int64  `json:"current"`   // serial of the last bundle that succeeded; 0 if it could not revert to that
 	HasCheck  bool   `json:"has_check"` // Runner.Check has a script to run
 	Unhealthy string `json:"unhealthy"` // why that script fails
 
@@ -89,11 +91,16 @@ type Request struct {
 	Upgrade     string `json:"upgrade"` // $PACE_UPGRADE, which is empty unless this is a version
 	// Secrets are signed files. Once they are verified, their values appear in $PACE_PROVISIONED/secrets.
 	Secrets []string `json:"secrets,omitempty"`
+	// KeepSecrets names those of Secrets whose value is left out. The attempt gets the value that the last good attempt
+	// has, if this machine may still use it, or else none. Commands ignore it.
+	KeepSecrets []string `json:"keep_secrets,omitempty"`
 	// LabelChanges are signed documents, oldest first. Once they are verified, they set $PACE_LABEL_name.
 	LabelChanges []string `json:"label_changes,omitempty"`
 	// GrantID is the leader's id for this attempt, and is optional. If the last attempt had the same id, Start does
 	// nothing and Finish returns its result. Otherwise a bundle that restarts the node would run again and again.
 	GrantID string `json:"grant_id"`
+	// Adopt records the bundle's signature, and runs no script. Start fails unless the machine is on the same files.
+	Adopt bool `json:"adopt,omitempty"`
 	// Now skips the bundle's ready script.
 	Now bool `json:"now,omitempty"`
 	// Repair keeps the machine from reverting after a failure. It is ignored for any bundle but the current one.
@@ -191,8 +198,8 @@ func (r *Runner) CanReboot() bool { return r.canReboot }
 func (r *Runner) Close() { r.backend.close() }
 
 // Start verifies and unpacks a bundle file, and starts its scripts in the background. Call Finish next.
-// The same bundle may run again.
-// Refusals wrap ErrNoKeys, ErrUntrusted, ErrFleet, ErrIdentity, ErrOlder, ErrDamaged or ErrBusy.
+// The same bundle may run again, until a newer one that selects this machine has begun to apply. Refusals wrap
+// ErrNoKeys, ErrUntrusted, ErrFleet, ErrIdentity, ErrNotSelected, ErrOlder, ErrCannotAdopt, ErrDamaged or ErrBusy.
 func (r *Runner) Start(ctx context.Context, request Request, file io.Reader) error {
 	j, err := newJob(request)
 	if err != nil {

@@ -8,6 +8,7 @@ import (
 	"maps"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 
 	"pace-node/internal/selector"
@@ -34,23 +35,66 @@ func serialKey(s signed.Secret, fingerprint string) string {
 	return s.Fleet + " " + s.Name + " " + fingerprint
 }
 
-// receiveSecrets verifies an attempt's secrets, and writes them to its provisioned folder. Call it after that folder
-// has its other files. It returns the serials to save. One bad secret stops the attempt: apply must not miss a value.
-func (a *applier) receiveSecrets(
-	attempt int64, j job, assigned map[string]string, seen secretSerials,
-) (secretSerials, error) {
-	folder, err := makeSecretsFolder(a.path(attempt, provisionedDir))
+// receiveSecrets verifies the secrets of the attempt in s, writes them to its provisioned folder, and records them.
+// Call it after that folder has its other files. One bad secret stops the attempt: apply must not miss a value.
+func (a *applier) receiveSecrets(s *state, request Request) error {
+	provisioned := a.path(s.Trying.Attempt, provisionedDir)
+	folder, err := makeSecretsFolder(provisioned)
 	if err != nil {
-		return nil, err
+		return err
 	}
 
+	documents, kept := request.splitSecrets()
 	given := secretSerials{}
-	for _, document := range j.Secrets {
-		if err := a.receiveSecret(folder, document, j.Request, assigned, seen, given); err != nil {
-			return nil, err
+	for _, document := range documents {
+		if err := a.receiveSecret(folder, document, request, s.Status.Labels.Assigned, s.Secrets, given); err != nil {
+			return err
 		}
 	}
-	return seen.mergedWith(given), syncFolders(a.path(attempt, provisionedDir))
+	s.Secrets = s.Secrets.mergedWith(given)
+	s.Trying.Secrets = termsOf(documents)
+
+	for _, name := range kept {
+		if err := a.keepSecret(s, folder, name); err != nil {
+			return fmt.Errorf("cannot keep the value of the secret %s: %w", name, err)
+		}
+	}
+	return syncFolders(provisioned)
+}
+
+// splitSecrets returns the signed secrets that an attempt gets, and the sorted names of those that it leaves out.
+func (r Request) splitSecrets() (documents, kept []string) {
+	for _, document := range r.Secrets {
+		if secret, err := signed.ReadSecret(document); err == nil && slices.Contains(r.KeepSecrets, secret.Name) {
+			kept = append(kept, secret.Name)
+		} else {
+			documents = append(documents, document)
+		}
+	}
+	slices.Sort(kept)
+	return documents, kept
+}
+
+// keepSecret copies the last good attempt's value of a secret to folder, if there is one for this machine.
+// Call it after withdrawSecrets, which deletes the values of removed signers.
+func (a *applier) keepSecret(s *state, folder, name string) error {
+	good := s.LastGood
+	if good == nil || good.Fleet != s.Trying.Fleet {
+		return nil
+	}
+	terms, had := good.Secrets[name]
+	if !had || !selects(terms.To, s.Trying.Machine, s.Status.Labels.Assigned) {
+		return nil
+	}
+
+	value, err := os.ReadFile(filepath.Join(a.path(good.Attempt, provisionedDir), secretsDir, name))
+	if errors.Is(err, fs.ErrNotExist) {
+		return nil
+	} else if err != nil {
+		return err
+	}
+	s.Trying.Secrets[name] = terms
+	return createFile(filepath.Join(folder, name), 0o600, bytes.NewReader(value))
 }
 
 // makeSecretsFolder creates the folder for secrets, in a provisioned folder that already has its other files.

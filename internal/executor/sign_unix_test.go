@@ -11,6 +11,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -101,6 +102,29 @@ func TestDefaultKeyWithPassphraseOrAgent(t *testing.T) {
 	check(t, os.RemoveAll(home))
 	if !signs("wrong") {
 		t.Error("the agent did not sign without a key file")
+	}
+}
+
+func TestLimitsOfASignedSelector(t *testing.T) {
+	key := bundletest.NewKey(t)
+	reads := func(only ...string) bool {
+		header := signed.Header{Fleet: fleet, Serial: 1, Only: only}
+		long := strings.Repeat("<", 200) // JSON needs six bytes for each.
+		header.Origin.Author, header.Origin.Commit, header.Origin.Message = long, long, long
+		file, err := signed.Sign([]byte("archive"), header, key.Signer)
+		check(t, err)
+		_, err = signed.ReadHeader(bytes.NewReader(file))
+		return err == nil
+	}
+	if !reads(slices.Repeat([]string{"a=" + strings.Repeat("<", 30)}, 32)...) {
+		t.Error("the largest selector is refused")
+	}
+	for _, only := range [][]string{
+		{"voter"}, {"a=b", "failed"}, {""}, slices.Repeat([]string{"a=b"}, 33), {strings.Repeat("a", 1025)},
+	} {
+		if reads(only...) {
+			t.Errorf("%.40q is accepted", only)
+		}
 	}
 }
 

@@ -66,6 +66,7 @@ const (
 var refusals = map[string]error{
 	"no-keys": ErrNoKeys, "untrusted": ErrUntrusted, "fleet": ErrFleet,
 	"older": ErrOlder, "damaged": signed.ErrDamaged, "busy": ErrBusy, "identity": ErrIdentity,
+	"not-selected": ErrNotSelected, "cannot-adopt": ErrCannotAdopt,
 }
 
 const (

@@ -61,6 +61,14 @@ func appendField(data []byte, f field) []byte {
 		text = string(appendLabels(nil, *value))
 	case *[]Outcome:
 		text = string(encodeOutcomes(*value))
+	case *[]Change:
+		for _, c := range *value {
+			text += encodePart(Part{Change: c})
+		}
+	case *[]Part:
+		for _, part := range *value {
+			text += encodePart(part)
+		}
 	case *Details:
 		text = string(value.Encode())
 	default:
@@ -99,6 +107,41 @@ func encodeOutcomes(outcomes []Outcome) (data []byte) {
 		data = protowire.AppendBytes(data, one)
 	}
 	return data
+}
+
+// A part's first varint has its number, then two bits for its scope, and three for its kind.
+const (
+	kindBits  = 3
+	scopeBits = 2
+)
+
+// hasTexts reports whether changes of this kind have a name and a value in place of a number.
+func (k ChangeKind) hasTexts() bool { return k == OfLabel || k == OfUpgrade }
+
+// encodePart uses no field numbers, because each member may hold hundreds of parts.
+func encodePart(part Part) string {
+	data := protowire.AppendVarint(nil, (part.Number<<scopeBits|uint64(part.Stops))<<kindBits|uint64(part.Kind))
+	if part.Kind.hasTexts() {
+		data = protowire.AppendString(protowire.AppendString(data, part.Name), part.Value)
+	}
+	return string(data)
+}
+
+func decodeParts(data string) (parts []Part, ok bool) {
+	d := decoder{data: data}
+	for d.more() && d.require(len(parts) < maxChanges) {
+		head := d.varint()
+		part := Part{Stops: Scope(head >> kindBits % (1 << scopeBits))}
+		part.Kind = ChangeKind(head % (1 << kindBits))
+		part.Number = head >> (kindBits + scopeBits)
+		if part.Kind.hasTexts() {
+			part.Name = d.text()
+			part.Value = d.text()
+		}
+		d.require(part.check() == nil)
+		parts = append(parts, part)
+	}
+	return parts, !d.failed
 }
 
 // decodeFields sets the fields that data has. It returns the other fields of data, still encoded.
@@ -155,6 +198,11 @@ func (f *rawField) decodeTo(target any) (ok bool) {
 		*target, ok = decodeLabels(f.text)
 	case *[]Outcome:
 		*target, ok = decodeOutcomes(f.text)
+	case *[]Change:
+		parts, valid := decodeParts(f.text)
+		*target, ok = ChangesOf(parts), valid && !slices.ContainsFunc(parts, Part.IsCanary)
+	case *[]Part:
+		*target, ok = decodeParts(f.text)
 	case *Details:
 		*target, ok = decodeDetails(f.text)
 	}

@@ -46,9 +46,7 @@ const (
 	KindPush         Kind = "push"
 	KindGrant        Kind = "grant"
 	KindReport       Kind = "report"
-	KindFinish       Kind = "finish"
 	KindResume       Kind = "resume"
-	KindExtend       Kind = "extend"
 	KindHold         Kind = "hold"
 	KindRelease      Kind = "release"
 	KindReapply      Kind = "reapply"
@@ -98,9 +96,7 @@ var kinds = map[Kind]struct {
 	KindPush:         {toVoters, applyPush},
 	KindGrant:        {toVoters, applyGrant},
 	KindReport:       {toVoters, applyReport},
-	KindFinish:       {toVoters, applyFinish},
 	KindResume:       {toVoters, applyResume},
-	KindExtend:       {toVoters, applyExtend},
 	KindHold:         {toVoters, editMember(applyHold)},
 	KindRelease:      {toVoters, editMember(applyHold)},
 	KindReapply:      {toVoters, editMember(applyReapply)},
@@ -153,12 +149,12 @@ type Command struct {
 	Provision *Provision         `json:"provision,omitempty"`
 	What      string             `json:"what,omitempty"`
 	Order     []byte             `json:"order,omitempty"`
-	Bundle    Bundle             `json:"bundle,omitzero"`
+	Change    Change             `json:"change,omitzero"`
 	Release   Release            `json:"release,omitzero"`
 	Attempts  []Attempt          `json:"attempts,omitempty"`
 	After     uint64             `json:"after,omitempty"`
 	Replace   bool               `json:"replace,omitempty"`
-	Now       bool               `json:"now,omitempty"` // see Deployment.Now
+	Now       bool               `json:"now,omitempty"` // see Deployment.SkipReadySince
 	Reports   []Report           `json:"reports,omitempty"`
 	Machines  []string           `json:"machines,omitempty"` // ids
 
@@ -167,10 +163,6 @@ type Command struct {
 	// Learners get the command without these two.
 	LabelChange *LabelChange `json:"label_change,omitempty"`
 	Again       []string     `json:"again,omitempty"` // ids
-
-	// Incomplete means that an online or failed machine lacks the bundle that this push replaces. The leader sets it,
-	// because only it knows who is online.
-	Incomplete bool `json:"incomplete,omitempty"`
 }
 
 // SignedBy returns c with the fingerprint of the operator's key that signed the change. Only the audit log uses it.

@@ -2,13 +2,13 @@ package fleet
 
 import (
 	"cmp"
+	"slices"
 	"strings"
 )
 
-// This file records each machine's part in the rollout, and rollout.go the rollout as a whole.
+// This file records each machine's part in the rollout.
 //
-// A group is machines that are alike; see Member.Group. A canary is the first machine of its group to try a bundle.
-// A serial is a bundle's version number, which rises with each push.
+// A group is machines that are alike; see Member.Group. A canary is the first machine of its group to try a change.
 
 // The most reports, and the most granted attempts, that one command may hold.
 const (
@@ -51,72 +51,118 @@ func (s AttemptState) Postponed() bool { return s == AttemptNotStarted || s == A
 // Failed reports whether the machine tried the bundle and gave up.
 func (s AttemptState) Failed() bool { return s == AttemptFailed || s == AttemptCutOff }
 
-// Deployment is one machine's bundle, health and latest attempt. Only voters hold it.
-// List a new field in fields.go too.
+// Part is a change that an attempt carries, because the machine has not succeeded with it yet.
+type Part struct {
+	Change
+	// Stops is set if the machine is the change's canary. It is StopsGroup if other groups have already gone ahead.
+	Stops Scope `json:"stops,omitempty"`
+}
+
+// IsCanary reports whether the change had not worked in the machine's group yet.
+func (p Part) IsCanary() bool { return p.Stops != StopsNobody }
+
+func (p Part) check() *refusal {
+	if p.Stops < StopsNobody || p.Stops > StopsAll {
+		return refuse(hintBug, "the scope is out of range")
+	}
+	return p.Change.check()
+}
+
+// Deployment is one machine's bundle, health and latest attempt. Only voters hold it. Its slices are read-only.
+// Pushes are given by their numbers. List a new field in fields.go too.
 type Deployment struct {
-	// What the machine has.
-	Serial    int64  // of the last bundle that succeeded; 0 if reverting to it failed
-	Proves    string // the machine's group at that success, where the bundle now needs no canary
+	// Its last success.
+	Push     int // 0 if it never had one, or has lost its bundle
+	Files    int // that push's Release.Files
+	Previous int // its push before that, with other files
+
+	// What that success proves to other machines.
+	SucceededIn string // the group in which its scripts succeeded; empty if apply has run again without success
+	ProvenPush  int    // the Attempt.PushToProve of those scripts
+
+	// What it reports.
+	Serial    int64  // of the bundle that it has; 0 if it has none, or reverting failed
 	Unhealthy string // why that bundle's check script fails
 	Unable    string // why the machine does not accept its next bundle, such as not trusting its key
-	// Installed is the serial that the machine knows for its bundle, if that is not Serial. A rollback signs the same
-	// files under a new serial, and the rollback of a stage skips the machines that have those files.
-	Installed int64
 
-	// Its latest attempt.
-	Attempt   uint64 // the revision that granted it
-	Tried     Bundle
-	Group     string // the machine's group at the grant; its labels may change later
-	Canary    bool   // no machine of its group had succeeded with the change yet
-	Repeat    bool   // Tried had already succeeded on this machine; see Maintenance
-	Late      bool   // granted after the rollout had finished, or to a canary after the other groups had gone ahead
-	State     AttemptState
-	Error     string
-	Rebooted  bool
-	RebootDue bool  // apply has run in this attempt or an earlier one at Tried, and its reboot was deferred
-	Seconds   int64 // how long it took; see Begun for an open attempt
-	Failures  int   // failed attempts at Tried in a row; a request for another attempt resets the count
+	// What it lacks, and has tried.
+	Pending    []Change // see View.Pending
+	FailedWith []Change // what its last failed attempt carried, until one succeeds
+	Begun      []Change // the pushes that it has tried, oldest first; the machine refuses older ones
+
+	// Its latest attempt. Attempt describes the fields that the two types share.
+	Attempt     uint64 // the revision that granted it
+	Tried       int
+	PushToProve int
+	Carried     []Part
+	Adopts      bool
+	Repair      bool
+	Retries     int
+	Group       string // the machine's group at the grant; its labels may change later
+	State       AttemptState
+	Error       string
+	Rebooted    bool
+	RebootDue   bool  // apply has run in this attempt or an earlier one, and its reboot was deferred
+	Seconds     int64 // how long the machine worked on it; see Started for an open attempt
+	Ended       int64 // when an attempt last had a result, in Unix seconds on the leader's clock
 
 	// Requests from operators and from the helper, which is the program that provisions machines.
-	Again   bool   // apply the bundle again, even if the machine has it
-	Now     bool   // skip the ready script, until the requested attempt has a result
-	Upgrade string // the version of pace-node that the helper wants apply to install
-	Held    bool   // grant no attempts
-	Secrets uint64 // the revision at which its secrets last changed, or were found to be possibly lost
-
-	Repairs Repairs
+	Retry          bool   // try again, although the target has not changed since the last failure
+	SkipReadySince uint64 // the revision of a command with --now, until a later attempt has a result
+	Upgrade        string // the version of pace-node that the helper wants apply to install
+	Held           bool   // grant no attempts
+	Secrets        uint64 // the revision at which its secrets last changed, or were found to be possibly lost
 }
 
 func (d *Deployment) succeeded() bool { return d.State == AttemptApplied && d.Unhealthy == "" }
 
-// Unapplied reports whether the latest attempt has ended, and the apply script of Tried has not changed the machine.
-func (d *Deployment) Unapplied() bool { return d.State.Postponed() && !d.RebootDue }
+// Clean reports whether apply has succeeded, and has not run since.
+func (d *Deployment) Clean() bool { return d.SucceededIn != "" }
+
+// AtRest reports whether the machine should have the bundle of its last success, and runs no script.
+func (d *Deployment) AtRest() bool { return d.Clean() && !d.State.Open() }
+
+// Lost reports whether the machine has lost its bundle, and has had no attempt since.
+func (d *Deployment) Lost() bool { return d.State == NoAttempt && d.Attempt != 0 }
+
+// Carries reports whether the latest attempt carries c.
+func (d *Deployment) Carries(c Change) bool {
+	return slices.ContainsFunc(d.Carried, func(part Part) bool { return part.Change == c })
+}
+
+// Lacks reports whether a change of this kind is pending.
+func (d *Deployment) Lacks(kind ChangeKind) bool {
+	return slices.ContainsFunc(d.Pending, func(c Change) bool { return c.Kind == kind })
+}
+
+// IsCanary reports whether the latest attempt is the canary of any change.
+func (d *Deployment) IsCanary() bool { return slices.ContainsFunc(d.Carried, Part.IsCanary) }
+
+// IsWaitingCanary reports whether the machine has run apply as a canary, and waits to reboot.
+func (d *Deployment) IsWaitingCanary() bool {
+	return d.IsCanary() && d.RebootDue && d.State.Postponed()
+}
 
 // AwaitsReboot reports whether the latest attempt continues by itself if somebody reboots the machine.
 func (d *Deployment) AwaitsReboot() bool {
 	return d.State == AttemptNeedsReboot || (d.State == AttemptDeferred && d.RebootDue)
 }
 
-// requestAttempt asks for another attempt. If requests pile up, one of them is enough to skip the ready script.
-func (d *Deployment) requestAttempt(now bool) {
-	d.Now = now || (d.Now && d.Again)
-	d.Again = true
-}
-
-// OwnSerial returns the serial that the machine itself reports for its bundle.
-func (d *Deployment) OwnSerial() int64 { return cmp.Or(d.Installed, d.Serial) }
-
-// Begun reports whether the scripts of an open attempt are known to have started. Until then, Seconds is 0.
-func (d *Deployment) Begun() bool { return d.Rebooted || d.Seconds > 0 }
+// Started reports whether the scripts of an open attempt are known to have started. Until then, Seconds is 0.
+func (d *Deployment) Started() bool { return d.Rebooted || d.Seconds > 0 }
 
 func (d *Deployment) check() *refusal {
-	if d.State < NoAttempt || d.State > AttemptDeferred || d.Failures < 0 {
-		return refuse(hintBug, "the attempt's state or number of failures is out of range")
+	if d.State < NoAttempt || d.State > AttemptDeferred || d.Retries < 0 || len(d.Carried) > maxChanges {
+		return refuse(hintBug, "the attempt's state, retries or changes are out of range")
 	}
-	return cmp.Or(
-		checkText("digest", d.Tried.Digest, maxDigest),
+
+	var r *refusal
+	for _, part := range d.Carried {
+		r = cmp.Or(r, part.check())
+	}
+	return cmp.Or(r,
 		checkText("group", d.Group, maxGroup),
-		checkText("group", d.Proves, maxGroup),
+		checkText("group", d.SucceededIn, maxGroup),
 		checkText("error", d.Error, MaxLastError),
 		checkText("version", d.Upgrade, MaxVersion),
 		checkText("reason", d.Unable, MaxOutcomeError),
@@ -143,68 +189,64 @@ func (m *Member) Group() string {
 
 // Attempt is the leader's permission for one machine to apply one bundle once.
 type Attempt struct {
-	ID     string `json:"id"`
-	Serial int64  `json:"serial"` // of the newest or the last known good bundle
-	Canary bool   `json:"canary,omitempty"`
-	Repair bool   `json:"repair,omitempty"` // see Repairs
+	ID   string `json:"id"`
+	Push int    `json:"push"`
+	// PushToProve is what a success counts for: Push, or the first of several pushes in a row with the same files.
+	PushToProve int    `json:"offer,omitempty"`
+	Carried     []Part `json:"carried,omitempty"`
+	Adopts      bool   `json:"adopts,omitempty"`  // the machine has these files, so it only records the new signature
+	Repair      bool   `json:"repair,omitempty"`  // its check keeps failing; a failure reverts nothing
+	Retries     int    `json:"retries,omitempty"` // its position in the retry schedule; 0 if it is no retry
 }
 
-// Grant starts attempts. after is the Rollout.LastAttempt that the planner saw. If it has changed, the grant fails.
+// Grant starts attempts. after is the Rollout.Revision that the planner saw. If that has changed, the grant fails.
 func Grant(attempts []Attempt, after uint64) Command {
 	return Command{Kind: KindGrant, Attempts: attempts, After: after}
 }
 
 // applyGrant checks again what may have changed since the leader planned the attempts.
 func applyGrant(ch *change, c *Command) *refusal {
-	r := ch.editRollout()
 	// A grant that timed out may still be committed. A grant planned without it could start a second canary.
-	if r == nil || r.LastAttempt != c.After || ch.Bool(SettingProvisionPaused) {
+	if r := ch.Rollout(); r == nil || r.Revision != c.After || ch.Bool(SettingProvisionPaused) {
 		return refuse(hintRollout, "the rollout was paused, or has moved on")
 	}
-	r.LastAttempt = ch.Revision()
+	r := ch.editRollout()
 
 	for _, attempt := range c.Attempts {
 		m, ok := ch.Member(attempt.ID)
-		switch {
-		case !ok || m.Deployment.Held || m.Deployment.State.Open():
+		deployment := &m.Deployment
+		switch push := r.Push(attempt.Push); {
+		case !ok || deployment.Held || deployment.State.Open():
 			return refuse(hintRollout, "%s is removed, held or applying", clip(attempt.ID))
-		case attempt.Serial != r.Newest.Serial && attempt.Serial != r.LastGood.Serial:
-			return refuse(hintRollout, "the bundle was replaced")
-		case attempt.Repair && !m.Repairable():
-			return refuse(hintRollout, "%s no longer needs a repair", clip(attempt.ID))
-		case attempt.Serial == r.Newest.Serial && !r.Includes(&m):
-			return refuse(hintRollout, "%s is outside the stage", clip(attempt.ID))
+		case push == nil || !push.Only.Selects(&m):
+			return refuse(hintRollout, "the push is not for %s", clip(attempt.ID))
 		}
-		r.beginAttempt(&m, attempt)
+
+		deployment.begin(attempt, ch.Revision(), m.Group())
+		if refused := deployment.check(); refused != nil {
+			return refused
+		}
 		ch.put(m)
 	}
 	return nil
 }
 
-func (r *Rollout) beginAttempt(m *Member, attempt Attempt) {
-	old := m.Deployment
-	next := Deployment{
-		Serial: old.Serial, Proves: old.Proves, Unhealthy: old.Unhealthy, Upgrade: old.Upgrade, Secrets: old.Secrets,
-		Attempt: r.LastAttempt, Group: m.Group(), Canary: attempt.Canary, State: AttemptRunning, Now: old.Now,
-	}
+func (d *Deployment) begin(attempt Attempt, revision uint64, group string) {
+	d.Attempt = revision
+	d.Tried = attempt.Push
+	d.PushToProve = attempt.PushToProve
+	d.Carried = attempt.Carried
+	d.Adopts = attempt.Adopts
+	d.Repair = attempt.Repair
+	d.Retries = attempt.Retries
+	d.Group = group
 
-	next.Installed = old.Installed
-	next.Repeat = old.Repeats(attempt.Serial)
-	next.Repairs = old.Repairs
-	next.Repairs.Latest = attempt.Repair
-	if attempt.Serial == r.LastGood.Serial {
-		next.Tried = r.LastGood.Bundle
-		next.Late = true
-	} else {
-		next.Tried = r.Newest.Bundle
-		next.Late = attempt.Canary && r.Spreading
-		r.Spreading = r.Spreading || (!attempt.Canary && !next.Repeat)
-	}
-	next.RebootDue = old.RebootDue && next.Tried == old.Tried
-	if next.Tried == old.Tried && !old.Again {
-		next.Failures = old.Failures
-	}
-	m.Deployment = next
+	d.State = AttemptRunning
+	d.Error = ""
+	d.Unable = ""
+	d.Rebooted = false
+	d.Seconds = 0
+	d.Retry = false
 }
 
 // Report is what the leader has learned about one machine. Its fields update the Deployment's fields of the same name.
@@ -212,6 +254,9 @@ type Report struct {
 	ID        string `json:"id"`
 	Unable    string `json:"unable,omitempty"` // ignored unless Attempt is 0
 	Unhealthy string `json:"unhealthy,omitempty"`
+	// Spreading says that a change of the machine's latest attempt is still on its way to others.
+	// If the machine has turned unhealthy, that then counts as a failure of the attempt.
+	Spreading bool `json:"spreading,omitempty"`
 
 	Attempt   uint64       `json:"attempt,omitempty"` // 0 if the report is not about an attempt
 	State     AttemptState `json:"state,omitempty"`   // NoAttempt if the machine has lost its bundle
@@ -254,71 +299,133 @@ func applyReport(ch *change, c *Command) *refusal {
 		}
 
 		deployment := &m.Deployment
-		old := *deployment
-		unfinished := old.State.Open() || old.AwaitsReboot()
+		unfinished := deployment.State.Open() || deployment.AwaitsReboot()
 		switch {
 		case report.Attempt == 0:
-			deployment.Unable = report.Unable
-			deployment.Unhealthy = report.Unhealthy
-		case report.Attempt != old.Attempt: // The report is about an earlier attempt.
-		case report.State == NoAttempt && old.State == AttemptApplied:
+			ch.recordHealth(r, &m, report)
+		case report.Attempt != deployment.Attempt: // The report is about an earlier attempt.
+		case report.State == NoAttempt && deployment.AtRest():
 			ch.forgetBundle(&m)
 		case report.State != NoAttempt && unfinished:
-			ch.advanceAttempt(deployment, report)
+			ch.advanceAttempt(r, &m, report)
 		}
-		deployment.dropNeedlessRepair()
 		if refused := deployment.check(); refused != nil {
 			return refused
-		}
-
-		// A repeated report must not bring back a failure that an operator has dismissed with "rollout resume".
-		if deployment.State != old.State || deployment.succeeded() != old.succeeded() {
-			r.updateFailures(&m)
 		}
 		ch.put(m)
 	}
 	return nil
 }
 
-func (ch *change) advanceAttempt(deployment *Deployment, report Report) {
-	ch.recordRepair(deployment, report)
+// recordHealth records a report that is not about an attempt.
+func (ch *change) recordHealth(r *Rollout, m *Member, report Report) {
+	deployment := &m.Deployment
+	hadSucceeded := deployment.succeeded()
+	deployment.Unable = report.Unable
+	deployment.Unhealthy = report.Unhealthy
+
+	// A failed repair no longer matters once check passes again, as when a database is back.
+	// One that has cut the machine off stays a failure, because check does not test the network.
+	if deployment.Repair && deployment.State == AttemptFailed && deployment.Unhealthy == "" && deployment.Serial != 0 {
+		deployment.State = AttemptApplied
+		deployment.Error = ""
+		deployment.SucceededIn = deployment.Group
+	}
+
+	recovered := !hadSucceeded && deployment.succeeded()
+	if recovered || (hadSucceeded && !deployment.succeeded() && report.Spreading) {
+		ch.updateFailures(r, m)
+	}
+}
+
+func (ch *change) advanceAttempt(r *Rollout, m *Member, report Report) {
+	deployment := &m.Deployment
+	isNews := report.State != deployment.State
 	deployment.State = report.State
 	deployment.Error = report.Error
 	deployment.Rebooted = deployment.Rebooted || report.Rebooted
 	deployment.Seconds = report.Seconds
-	if hasResult := !report.State.Open() && !report.State.Postponed(); hasResult {
-		deployment.Now = deployment.Now && deployment.Again
-		deployment.RebootDue = false
+
+	hasResult := !report.State.Open() && !report.State.Postponed()
+	waitsToReboot := report.State == AttemptDeferred && report.RebootDue
+	if hasResult || waitsToReboot {
+		deployment.noteBegun(r)
+		deployment.RebootDue = waitsToReboot
+		deployment.Rebooted = deployment.Rebooted && !waitsToReboot // It was only about to.
+	}
+	if hasResult {
+		deployment.Ended = ch.cmd.At
+		if deployment.SkipReadySince < deployment.Attempt {
+			deployment.SkipReadySince = 0
+		}
+	}
+	if report.State == AttemptApplied {
+		deployment.Unhealthy = report.Unhealthy
+		deployment.succeed(r)
+	} else if hasResult || waitsToReboot {
+		deployment.SucceededIn = ""
+	}
+
+	// A repeated report must not bring back a failure that an operator has dismissed with "rollout resume".
+	if isNews && !deployment.Adopts {
+		ch.updateFailures(r, m)
 	}
 
 	switch {
-	case report.State == AttemptDeferred && report.RebootDue:
-		deployment.RebootDue = true
-		deployment.Rebooted = false // It was only about to.
-	case report.State == AttemptApplied:
-		deployment.Serial = deployment.Tried.Serial
-		deployment.Installed = 0
-		deployment.Proves = deployment.Group
-		deployment.Unhealthy = report.Unhealthy
+	case report.State.Failed() && deployment.Repair:
+		deployment.Unhealthy = cmp.Or(report.Unhealthy, deployment.Unhealthy)
+		ch.auditWithLine("repair-failed", m.ID, report.Error, report.LastLine)
 	case report.State.Failed():
-		if report.Serial != deployment.OwnSerial() {
-			deployment.Serial = report.Serial
-			deployment.Installed = 0
-			deployment.Proves = ""
-		}
-		deployment.Failures++
-		if !deployment.Repairs.Latest {
-			ch.auditWithLine("apply-failed", report.ID, report.Error, report.LastLine)
-		}
+		deployment.Serial = report.Serial
+		deployment.FailedWith = ChangesOf(deployment.Carried)
+		ch.auditWithLine("apply-failed", m.ID, report.Error, report.LastLine)
+	case report.State == AttemptApplied && deployment.Repair:
+		ch.audit("repair", m.ID, "")
 	}
 }
 
-// forgetBundle makes m a machine that never had a bundle. Its hold, requests and recorded failure stay.
+// ChangesOf returns the change of each part.
+func ChangesOf(parts []Part) (changes []Change) {
+	for _, part := range parts {
+		changes = append(changes, part.Change)
+	}
+	return changes
+}
+
+// noteBegun adds the latest attempt's push to Begun. It drops the pushes that can no longer be chosen.
+func (d *Deployment) noteBegun(r *Rollout) {
+	tried := r.Push(d.Tried)
+	d.Begun = append(without(d.Begun, func(c Change) bool {
+		old := r.Push(int(c.Number))
+		return old == nil || (tried != nil && old.Number <= tried.Number && tried.Only.covers(old.Only))
+	}), PushChange(d.Tried))
+}
+
+// succeed records that the machine has all that its latest attempt carried.
+func (d *Deployment) succeed(r *Rollout) {
+	push := cmp.Or(r.Push(d.Tried), &Release{}) // It is missing only after very many pushes during one attempt.
+	if push.Files != d.Files {
+		d.Previous = d.Push
+	}
+	d.Push = d.Tried
+	d.Files = push.Files
+	d.Serial = push.Serial
+
+	if !d.Adopts { // No script has run otherwise, so the machine proves nothing new.
+		d.SucceededIn = d.Group
+		d.ProvenPush = d.PushToProve
+		d.Pending = without(d.Pending, d.Carries)
+		d.FailedWith = nil
+	}
+}
+
+// forgetBundle makes m a machine that has no bundle. Its hold, requests, retries and recorded failures stay.
 func (ch *change) forgetBundle(m *Member) {
 	old := m.Deployment
 	m.Deployment = Deployment{
-		Unable: old.Unable, Attempt: old.Attempt, Repairs: Repairs{Ended: old.Repairs.Ended},
-		Again: old.Again, Upgrade: old.Upgrade, Held: old.Held, Secrets: old.Secrets,
+		Unable: old.Unable, Pending: old.Pending, Begun: old.Begun,
+		Attempt: old.Attempt, Tried: old.Tried, Retries: old.Retries, Ended: old.Ended,
+		SkipReadySince: old.SkipReadySince, Upgrade: old.Upgrade, Held: old.Held, Secrets: old.Secrets,
 	}
 	ch.audit("bundle-lost", m.ID, "")
 
@@ -343,27 +450,31 @@ func applyHold(ch *change, c *Command, m *Member) *refusal {
 	return nil
 }
 
-// Reapply requests another attempt for m. upgrade is the version of pace-node to install, or empty.
-// now skips the bundle's ready script.
-func Reapply(m *Member, upgrade string, now bool) Command {
-	return Command{Kind: KindReapply, ID: m.ID, Version: upgrade, Now: now, After: m.Deployment.Attempt}
+// Reapply asks a machine to apply again. c is of the kind OfApply or OfUpgrade. now skips the bundle's ready script.
+func Reapply(id string, c Change, now bool) Command {
+	c.Value = fit(c.Value, MaxVersion)
+	return Command{Kind: KindReapply, ID: id, Change: c, Now: now}
 }
 
 func applyReapply(ch *change, c *Command, m *Member) *refusal {
 	deployment := &m.Deployment
-
-	// "pacectl apply" also runs the helper, whose request for an upgrade may arrive first. One attempt serves both.
-	upgradeCameFirst := deployment.Upgrade != "" && (deployment.Again || deployment.Attempt != c.After)
-	if c.Version == "" && upgradeCameFirst {
-		deployment.Now = deployment.Now || c.Now
-		return nil
+	switch {
+	case c.Change.Kind != OfApply && c.Change.Kind != OfUpgrade:
+		return refuse(hintBug, "the change is no request to apply")
+	case c.Change.Kind == OfUpgrade || !deployment.Lacks(OfUpgrade): // "pacectl apply" also asks the helper again.
+		deployment.Upgrade = c.Change.Value
 	}
 
-	ch.noteRequest()
-	deployment.requestAttempt(c.Now)
-	deployment.Upgrade = fit(c.Version, MaxVersion)
-	ch.result.Changed |= ChangedProvision
-	return nil
+	ch.request(m, c.Change)
+	ch.skipReady(m, c.Now)
+	return c.Change.check()
+}
+
+// skipReady has m's next attempt skip the ready script, if now is set.
+func (ch *change) skipReady(m *Member, now bool) {
+	if now && ch.Rollout() != nil {
+		m.Deployment.SkipReadySince = ch.Revision()
+	}
 }
 
 // OptedOut is the Deployment.Unable of a machine that refuses bundles on purpose. Any other value is a fault.

@@ -5,8 +5,13 @@ import (
 	"slices"
 )
 
-// MaxHistory is how many pushes the voters keep, with the newest.
-const MaxHistory = 10
+// Limits of Rollout.Pushes.
+const (
+	// MaxHistory is how many pushes the voters keep, as long as no more are needed.
+	MaxHistory = 10
+	// MaxPushes is how many they keep at most.
+	MaxPushes = 50
+)
 
 // maxOrigin limits each text of an Origin, in bytes.
 const maxOrigin = 200
@@ -36,36 +41,76 @@ func (o Origin) check() *refusal {
 	)
 }
 
-// Past is a push, and where its rollout stood when the next push came.
-type Past struct {
-	Release
-	Finished    bool `json:"finished,omitempty"`   // the leader waited for no more machines
-	Incomplete  bool `json:"incomplete,omitempty"` // an online or failed machine lacked the bundle
-	HadFailures bool `json:"had_failures,omitempty"`
-}
+// Need says why the voters keep a push.
+type Need int
 
-// History returns the pushes that are kept, newest first. They always include the last known good bundle.
-func (r *Rollout) History() []Past {
-	history := r.recent()
-	isGood := func(past Past) bool { return past.Bundle == r.LastGood.Bundle }
-	if r.LastGood.Serial != 0 && !slices.ContainsFunc(history, isGood) {
-		history = append(history, Past{Release: r.LastGood, Finished: true})
+// The needs, weakest first.
+const (
+	NotNeeded    Need = iota
+	NeededLater       // a rollback may restore it, or a machine that joins or gets other labels may get it
+	NeededNow         // a machine has it, or has tried it last
+	NeededTarget      // it is the newest push that selects some machine
+)
+
+// NeededPushes says why each push is kept, by its number. v must have a rollout.
+func (v *View) NeededPushes() map[int]Need {
+	r := v.Rollout()
+	needs := map[int]Need{}
+	raise := func(number int, need Need) { needs[number] = max(needs[number], need) }
+
+	raise(r.Newest().Number, NeededTarget)
+	for i, push := range r.Pushes {
+		if !slices.ContainsFunc(r.Pushes[:i], func(newer Release) bool { return newer.Only.covers(push.Only) }) {
+			raise(push.Number, NeededLater)
+		}
 	}
-	return history
+	for m := range v.Members() {
+		for _, begun := range m.Deployment.Begun { // It decides which older pushes the machine refuses.
+			raise(int(begun.Number), NeededLater)
+		}
+		raise(m.Deployment.Previous, NeededLater)
+		raise(m.Deployment.Push, NeededNow)
+		raise(m.Deployment.Tried, NeededNow)
+		if target := r.NewestFor(&m); target != nil {
+			raise(target.Number, NeededTarget)
+		}
+	}
+	return needs
 }
 
-func (r *Rollout) recent() []Past {
-	newest := Past{Release: r.Newest, Finished: r.Done(), HadFailures: len(r.Failures) > 0}
-	return append([]Past{newest}, r.Earlier...)
+// CurrentPushes returns the pushes that some machine has or should have, newest first. v must have a rollout.
+func (v *View) CurrentPushes() []Release {
+	needs := v.NeededPushes()
+	return without(v.Rollout().Pushes, func(push Release) bool { return needs[push.Number] < NeededNow })
 }
 
-// earlierAfterPush returns the value of Earlier after the next push. It stores incomplete in the newest entry.
-func (r *Rollout) earlierAfterPush(incomplete bool) []Past {
-	if r.Newest.Serial == 0 {
-		return nil
+// dropOldPushes keeps the history within its limits, so that no push is ever refused for lack of room.
+// It drops the oldest of the pushes that are needed least.
+func (ch *change) dropOldPushes(r *Rollout) {
+	if len(r.Pushes) <= MaxHistory {
+		return
 	}
 
-	recent := r.recent()
-	recent[0].Incomplete = incomplete
-	return recent[:min(len(recent), MaxHistory-1)]
+	needs := ch.NeededPushes()
+	targets := map[int]int{} // how many machines each push is the newest for
+	for m := range ch.Members() {
+		if target := r.NewestFor(&m); target != nil {
+			targets[target.Number]++
+		}
+	}
+
+	for len(r.Pushes) > MaxHistory {
+		oldest := slices.MinFunc(r.Pushes[1:], func(a, b Release) int {
+			return cmp.Or(
+				cmp.Compare(needs[a.Number], needs[b.Number]),
+				cmp.Compare(targets[a.Number], targets[b.Number]),
+				cmp.Compare(a.Number, b.Number),
+			)
+		})
+		if needs[oldest.Number] != NotNeeded && len(r.Pushes) <= MaxPushes {
+			return
+		}
+		r.Pushes = without(r.Pushes, func(push Release) bool { return push.Number == oldest.Number })
+		r.forget(func(f Failure) bool { return f.Change == PushChange(oldest.Number) })
+	}
 }

@@ -66,7 +66,8 @@ func applyLabel(ch *change, c *Command) *refusal {
 		if ch.relabel(&m, c) {
 			changed = append(changed, AuditMachine{ID: id})
 		} else if slices.Contains(c.Again, id) {
-			ch.applyAgain(&m, false)
+			ch.requestLabels(&m, append(sortedKeys(c.Labels), c.Unassign...))
+			m.Deployment.Retry = m.Deployment.Retry || m.Deployment.State.Failed()
 		}
 		if r := checkLabels(m.Labels); r != nil {
 			return r
@@ -93,11 +94,13 @@ func (ch *change) relabel(m *Member, c *Command) bool {
 		return false
 	}
 
-	secrets := ch.SecretsFor(m.ID, m.Labels)
+	old := m.Labels
 	m.Labels = labels
 	m.Relabeled = ch.Revision()
-	ch.noteSecrets(m, secrets)
-	ch.applyAgain(m, false)
+	ch.noteSecrets(m, ch.SecretsFor(m.ID, old))
+	ch.requestLabels(m, without(append(sortedKeys(c.Labels), c.Unassign...), func(key string) bool {
+		return old[key] == labels[key]
+	}))
 	ch.establish()
 	return true
 }
@@ -115,12 +118,10 @@ func describeLabeling(c *Command) string {
 	return strings.Join(words, " ")
 }
 
-// applyAgain makes m outdated, if the fleet has a bundle. Learners hold no rollout, so they change nothing.
-func (ch *change) applyAgain(m *Member, now bool) {
-	if ch.data.Rollout != nil {
-		ch.noteRequest()
-		m.Deployment.requestAttempt(now)
-		ch.result.Changed |= ChangedProvision
+// requestLabels makes m apply the values that it now has for these keys.
+func (ch *change) requestLabels(m *Member, keys []string) {
+	for _, key := range keys {
+		ch.request(m, Change{Kind: OfLabel, Name: fit(key, maxLabelKey), Value: m.Labels[key]})
 	}
 }
 

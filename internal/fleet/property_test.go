@@ -18,8 +18,9 @@ func commandsFor(n, variant int, attempt uint64) []Command {
 	if n == 1 {
 		provision.LastError = "its own"
 	}
-	staged := release(bundle)
-	staged.Only = Stage{id(n)}
+	limited := release(Bundle{Serial: int64(2 + variant), Digest: "secret"})
+	limited.Only = Selector{id(n)}
+	carried := []Part{{PushChange(1), StopsAll}, {Change{Kind: OfLabel, Name: "00", Value: "secret"}, StopsNobody}}
 	return []Command{
 		admit(n), admitWithKey(n, k), Remove(id(n), by, 1), Leave(id(n), by, 1),
 		SetRole(id(n), Roles[variant%len(Roles)], by, 1), Recover(id(n), by, 1),
@@ -29,17 +30,18 @@ func commandsFor(n, variant int, attempt uint64) []Command {
 		Set(SettingPerSource, fmt.Sprint(variant), by, 1), ProvisionUpdate(id(n), provision),
 		preApprove(id(n), k, true, "secret", 1), {Kind: KindUnapprove, ID: id(n)}, Audit("secret", "", "", by, 1),
 		invite(0, 1), useInvite(0, n, 1), RevokeInvite(invite(0, 1).Invite.ID(), by, 1),
-		Push(release(bundle), "", by, 1), FinishRollout(bundle),
-		Grant([]Attempt{{ID: id(n), Serial: bundle.Serial}, {ID: id(variant), Serial: bundle.Serial}}, attempt),
+		Push(release(bundle), "", by, 1), Push(limited, "", by, 1),
+		Grant([]Attempt{{ID: id(n), Push: 1, Carried: carried}, {ID: id(variant), Push: 1}}, attempt),
+		Reported([]Report{{ID: id(n), Attempt: attempt, State: AttemptState(variant)}}, 1),
 		Announce(id(n), wire.Announce{System: wire.System{Distribution: text(50 * variant)}}),
 		Reported([]Report{
 			{ID: id(n), Attempt: attempt, State: AttemptFailed, Error: text(variant % 2), Unable: "secret"},
 		}, 1),
-		ResumeRollout(), Hold(id(n), variant == 0, by, 1), Reapply(&Member{ID: id(n)}, "secret", true),
+		Resume(PushChange(1), by, 1), Hold(id(n), variant == 0, by, 1),
+		Reapply(id(n), Change{Kind: OfUpgrade, Value: "secret"}, true),
 		Label(LabelEdit{[]string{id(n), id(variant)}, labels(3*variant, 1), []string{"00"}},
 			&LabelChange{Signed: "secret", Writes: []string{"00"}}, []string{id(n)}, by, 1),
 		setSecret(fmt.Sprint("secret", variant%2), int64(variant), id(n), "01=x"), RemoveSecret("secret0", by, 1),
-		Push(staged, "", by, 1), ExtendRollout(bundle.Serial, Stage{id(variant)}, by, 1),
 		dissolve("fleet", "other", k, n, 0),
 	}
 }
@@ -86,6 +88,9 @@ func TestReplicasAgree(t *testing.T) {
 		for range 50 {
 			n, variant := rapid.IntRange(0, 5).Draw(t, "machine"), rapid.IntRange(0, 7).Draw(t, "variant")
 			c := rapid.SampledFrom(commandsFor(n, variant, member(leader, n).Deployment.Attempt)).Draw(t, "command")
+			if r := leader.View().Rollout(); r != nil && c.Kind == KindGrant {
+				c.After = r.Revision
+			}
 			applyEverywhere(t, leader, learner, c.Encode())
 
 			sent, _ := ForLearners(c.Encode())
@@ -164,4 +169,6 @@ func BenchmarkRestore(b *testing.B) {
 	}
 }
 
-func release(b Bundle) Release { return Release{Bundle: b, Policy: Policy{MaxFailures: 3}, Unix: true} }
+func release(b Bundle) Release {
+	return Release{Bundle: b, Policy: Policy{MaxFailures: 3}, Archive: fmt.Sprint(b.Serial), Unix: true}
+}

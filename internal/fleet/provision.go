@@ -23,6 +23,7 @@ type Provision struct {
 	Outcomes []Outcome `json:"outcomes,omitempty"` // oldest first
 	// the changes of labels and secrets that the machine has received
 	Inputs Inputs `json:"inputs,omitzero"`
+	Tried  Inputs `json:"tried,omitzero"` // the changes that the last attempt tried to deliver
 }
 
 // IsZero reports whether nothing is recorded.

@@ -182,6 +182,12 @@ func (ch *change) forgetRemovedSecret() bool {
 	oldest := slices.MinFunc(removed, func(a, b Secret) int { return cmp.Compare(a.Revision, b.Revision) })
 	at, _ := ch.secretIndex(oldest.Name)
 	ch.data.Secrets = slices.Delete(slices.Clone(ch.data.Secrets), at, at+1)
+	for m := range ch.Members() {
+		if slices.ContainsFunc(m.Deployment.Pending, oldest.isAbout) { // Its next attempt still deletes the value.
+			m.withdraw(oldest.isAbout)
+			ch.put(m)
+		}
+	}
 	return true
 }
 
@@ -212,22 +218,48 @@ func (ch *change) putSecret(old, secret Secret, now bool) {
 		ch.data.Secrets = slices.Insert(ch.data.Secrets, at, secret)
 	}
 
-	affected := func(m *Member) bool { return old.Selects(m.ID, m.Labels) || secret.Selects(m.ID, m.Labels) }
-	ch.forgetMaintenanceFailures(affected)
+	// Until a machine has applied a new label, root may have the secrets of the earlier one.
+	mayStillHave := func(c Change) bool {
+		usesLabel := func(word string) bool { return c.Kind == OfLabel && strings.HasPrefix(word, c.Name+"=") }
+		return old.isAbout(c) || (!slices.Equal(old.To, secret.To) && slices.ContainsFunc(old.To, usesLabel))
+	}
+
 	for m := range ch.Members() {
-		if affected(&m) {
-			m.Deployment.Secrets = ch.Revision()
-			ch.applyAgain(&m, now)
-			ch.put(m)
+		had := old.Selects(m.ID, m.Labels) || slices.ContainsFunc(m.Deployment.Pending, mayStillHave)
+		gets := secret.Selects(m.ID, m.Labels)
+		if !had && !gets {
+			continue
 		}
+
+		m.Deployment.Secrets = ch.Revision()
+		m.withdraw(old.isAbout)
+		if gets {
+			ch.request(&m, Change{Kind: OfSecret, Number: secret.Revision})
+		} else if m.Deployment.Attempt != 0 {
+			ch.request(&m, Change{Kind: OfSecretRemoval, Number: secret.Revision})
+		}
+		ch.skipReady(&m, now)
+		ch.put(m)
+	}
+	if r := ch.editRollout(); r != nil {
+		r.forget(func(f Failure) bool { return old.isAbout(f.Change) })
 	}
 }
 
-// noteSecrets records that m needs a delivery, unless it gets exactly the secrets that it got before.
+// noteSecrets records which secrets m has gained or lost with its labels. before names those that it got until now.
 // Learners hold no secrets, so they change nothing.
 func (ch *change) noteSecrets(m *Member, before []string) {
-	if !slices.Equal(before, ch.SecretsFor(m.ID, m.Labels)) {
+	for _, secret := range ch.data.Secrets {
+		gets := secret.Selects(m.ID, m.Labels)
+		if gets == slices.Contains(before, secret.Name) {
+			continue
+		}
+
 		m.Deployment.Secrets = ch.Revision()
+		m.withdraw(secret.isAbout)
+		if gets && m.Deployment.Attempt != 0 { // Otherwise it lacks all of its secrets anyway.
+			ch.request(m, Change{Kind: OfSecret, Number: secret.Revision})
+		}
 	}
 }
 

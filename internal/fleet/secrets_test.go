@@ -4,7 +4,6 @@ import (
 	"fmt"
 	"strings"
 	"testing"
-
 )
 
 func setSecret(name string, serial int64, to ...string) Command {

@@ -23,7 +23,7 @@ const (
 // Errors of Restore, besides ErrFormatNewer.
 var (
 	ErrSnapshot     = errors.New("the snapshot is truncated, damaged or from a different build")
-	ErrSnapshotSize = errors.New("the snapshot is larger than 120 MiB")
+	ErrSnapshotSize = fmt.Errorf("the snapshot is larger than %d MiB", MaxSnapshot>>20)
 )
 
 type snapshotJSON struct {
@@ -36,7 +36,7 @@ type snapshotJSON struct {
 // listLimits limits the JSON lists by name, before they are decoded. All other lists get otherListLimit.
 var listLimits = map[string]int{
 	"revoked": maxRevoked, "pre_approved": maxPreApproved, "audit": maxAudit, "invites": MaxInvites,
-	"secrets": MaxSecrets,
+	"secrets": MaxSecrets, "failures": maxFailures,
 	"signers": maxSignerLists, "label_changes": maxLabelChanges, "machines": MaxMembers,
 }
 
@@ -128,6 +128,8 @@ func (v *View) decodeData(line []byte) error {
 		return errors.New("invalid format")
 	case slices.Contains(doc.Audit, nil):
 		return errors.New("invalid audit entry")
+	case !doc.Rollout.valid():
+		return errors.New("invalid rollout")
 	case !validSecrets(doc.Secrets):
 		return errors.New("invalid secrets")
 	case !validLabelChanges(doc.LabelChanges):

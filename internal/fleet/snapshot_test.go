@@ -57,10 +57,28 @@ func encodeText(number protowire.Number, text string) string {
 // laterField returns an encoded field of size bytes that no version knows yet.
 func laterField(size int) string { return encodeText(2000, text(size-4)) }
 
+// largestChanges returns the most that one attempt can carry, with its push first.
+func largestChanges() []Change {
+	present := Change{Kind: OfLabel, Name: "00", Value: text(maxLabelBytes/maxLabels - 2)}
+	return slices.Concat(
+		[]Change{{Kind: OfPush, Number: MaxChangeNumber}, {Kind: OfApply, Number: MaxChangeNumber}},
+		[]Change{{Kind: OfUpgrade, Value: text(MaxVersion)}},
+		slices.Repeat([]Change{{Kind: OfSecret, Number: MaxChangeNumber}}, MaxSecrets),
+		slices.Repeat([]Change{present}, maxLabels),
+		slices.Repeat([]Change{{Kind: OfLabel, Name: text(maxLabelKey)}}, maxPendingLabels),
+	)
+}
+
 // largestMember names no fields, so that a new field does not compile until it is added here.
 func largestMember() Member {
 	word, digest, endpoint := text(maxWord), text(maxDigest), text(253)+":65535"
 	outcomes := slices.Repeat([]Outcome{{-1, word, word, text(MaxOutcomeError)}}, MaxOutcomes)
+	changes := largestChanges()
+	var carried []Part
+	for _, c := range changes {
+		carried = append(carried, Part{c, StopsAll})
+	}
+
 	return Member{
 		text(wire.MaxID), key(1), text(MaxName),
 		labels(maxLabels, maxLabelBytes/maxLabels-2), math.MaxUint64, RoleVoterPending,
@@ -68,14 +86,15 @@ func largestMember() Member {
 		Details{Unknown: laterField(maxDetailsBytes)},
 		Provision{
 			word, text(MaxLastError), word, math.MaxInt, -1, -2, -3, word, digest, true, word, true, outcomes,
-			Inputs{math.MaxUint64, math.MaxUint64 - 1},
+			Inputs{math.MaxUint64, math.MaxUint64 - 1}, Inputs{math.MaxUint64 - 2, math.MaxUint64 - 3},
 		},
 		Deployment{
-			-1, text(maxGroup), text(maxDetail), text(MaxOutcomeError), -5,
-			math.MaxUint64, Bundle{-2, digest, -3}, text(maxGroup), true, true, true,
-			AttemptCutOff, text(MaxLastError), true, true, -4, math.MaxInt,
-			true, true, text(MaxVersion), true, math.MaxUint64,
-			Repairs{true, [RepairsPerDay]int64{-5, -6, -7}, -8},
+			-1, -2, -3, text(maxGroup), -4,
+			-5, text(maxDetail), text(MaxOutcomeError),
+			changes[1:], changes, slices.Repeat(changes[:1], MaxPushes+1),
+			math.MaxUint64, -6, -7, carried, true, true, math.MaxInt, text(maxGroup),
+			AttemptCutOff, text(MaxLastError), true, true, -8, -9,
+			true, math.MaxUint64 - 1, text(MaxVersion), true, math.MaxUint64 - 2,
 		},
 		true, word,
 		UnknownFields{laterField(maxUnknownBytes), laterField(maxUnknownBytes)},
@@ -95,6 +114,17 @@ func TestLargestSnapshotFits(t *testing.T) {
 	name, m := escaped(wire.MaxID), largestMember()
 	line := escaped(maxLastLine)
 	selector := []string{escaped(maxSelectorBytes + 2*maxSelectorWords)}
+	digest, origin := escaped(maxDigest), escaped(maxOrigin)
+	push := Release{
+		Bundle{math.MinInt64, digest, math.MinInt64},
+		Policy{escaped(maxDetail), math.MinInt64, MaxRecordedFailures, math.MaxInt, true},
+		selector, digest, Origin{origin, origin, origin, true, math.MinInt}, digest, false, false, math.MinInt64,
+		math.MaxInt, math.MaxInt, math.MaxUint64,
+	}
+	failure := Failure{
+		Change{OfLabel, MaxChangeNumber, escaped(maxLabelKey), escaped(maxLabelBytes)},
+		name, math.MaxUint64, escaped(maxGroup), StopsAll, MaxRecordedFailures,
+	}
 
 	shared := everythingElse + maxRevoked*size(revocation{key(1), math.MaxUint64})
 	voter := shared + MaxMembers*len(encodeMember(m)) +
@@ -105,7 +135,7 @@ func TestLargestSnapshotFits(t *testing.T) {
 			math.MaxUint64, math.MinInt64, name, name, name, name, escaped(maxDetail), line,
 			MaxMembers, nil, MaxMembers, "", name,
 		}) +
-		2*maxAuditWeight
+		2*maxAuditWeight + MaxPushes*size(push) + maxFailures*size(failure)
 	m.Provision, m.Deployment = Provision{}, Deployment{}
 	learner := shared + MaxMembers*len(encodeMember(m))
 	if voter > MaxSnapshot || learner > wire.MaxSnapshot {

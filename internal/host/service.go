@@ -187,14 +187,14 @@ func (s Service) store(settings []config.ServiceSetting, outcome *Outcome) error
 	values := map[string]string{}
 	for _, setting := range settings {
 		old, exists := stored[setting.Key]
-		if exists && old.Value == setting.Text() {
+		if exists && old.Value == setting.Value {
 			continue
 		}
 		keys = append(keys, setting.Key)
-		values[setting.Key] = setting.Text()
+		values[setting.Key] = setting.Value
 
 		// Report the items that a list loses, because the administrator may have meant to add to it.
-		lost := func(item string) bool { return !slices.Contains(strings.Fields(setting.Text()), item) }
+		lost := func(item string) bool { return !slices.Contains(strings.Fields(setting.Value), item) }
 		if setting.List && slices.ContainsFunc(strings.Fields(old.Value), lost) {
 			outcome.Notef("%s was replaced. Its old value was %q", setting.Key, old.Value)
 		}

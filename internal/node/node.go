@@ -221,7 +221,7 @@ func (n *Node) openConfiguration(cfg Config) (err error) {
 	}
 	b.Rollout = rollout.New(rollout.Config{
 		Node: self, Dir: filepath.Join(dir, statedir.RolloutDir), Runner: runner, Signers: b.Signers,
-		Board: b.Board, Logger: b.Log,
+		Board: b.Board, Logger: b.Log, Power: cfg.Bundles.Power,
 		VerifyHelperFiles: func() error { return b.Agent.Verify() },
 		Machine:           machine,
 	})

@@ -49,6 +49,7 @@ func (s *Service) Label(ctx context.Context, from api.Sender, r api.LabelRequest
 	out := api.Labeled{Revision: after.Revision(), Results: map[string]string{}}
 	for _, id := range edit.Machines {
 		l.queueChanged(id)
+		s.cfg.Rollout.ForgetProblem(id)
 		old, _ := before.Member(id)
 		current, _ := after.Member(id)
 		out.Results[id] = s.name(id) + ": " + describeLabels(edit, old, current) + "."

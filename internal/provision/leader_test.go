@@ -137,7 +137,7 @@ func TestOperatorRequestOutlivesTheLeader(t *testing.T) {
 		f.join("a")
 		f.announce("a")
 		f.fail("a", "inventory", errHang)
-		do(f, f.Reapply, api.MachineRef{ID: "a"})
+		do(f, f.Reapply, api.ApplyRequest{ID: "a"})
 		equal(t, f.expect("a", queue.StateRunning, 1).Stage, "inventory")
 		f.fail("a", "", nil)
 		f.elect()

@@ -18,21 +18,12 @@ const (
 )
 
 // Reapply answers "pacectl apply": it runs the helper and the bundle again for a machine.
-func (s *Service) Reapply(ctx context.Context, from api.Sender, r api.MachineRef) (api.Done, error) {
-	return s.reapply(ctx, from, r, false)
-}
-
-// ReapplyNow answers "pacectl apply --now", which also skips the bundle's ready script.
-func (s *Service) ReapplyNow(ctx context.Context, from api.Sender, r api.MachineRef) (api.Done, error) {
-	return s.reapply(ctx, from, r, true)
-}
-
-func (s *Service) reapply(ctx context.Context, from api.Sender, r api.MachineRef, now bool) (api.Done, error) {
+func (s *Service) Reapply(ctx context.Context, from api.Sender, r api.ApplyRequest) (api.Done, error) {
 	l, member, err := s.leaderFor(ctx, r.ID)
 	if err != nil {
 		return api.Done{}, err
 	}
-	text, err := l.reapply(ctx, member, now)
+	text, err := l.reapply(ctx, member, r)
 	if err != nil {
 		return api.Done{}, err
 	}
@@ -90,11 +81,12 @@ func (s *Service) awaitTerm(ctx context.Context) *leader {
 }
 
 // reapply runs the helper and the bundle again for one machine, as far as the fleet has them.
-func (l *leader) reapply(ctx context.Context, m fleet.Member, now bool) (string, error) {
+func (l *leader) reapply(ctx context.Context, m fleet.Member, request api.ApplyRequest) (string, error) {
 	if m.Deployment.Held {
 		return "", api.Refuse(l.name(m.ID)+" is held", "To release it, run: pacectl rollout release "+l.name(m.ID))
 	}
-	if r := l.node.View().Rollout(); r == nil || (l.HasHelper() && !r.ReleaseFor(&m).RunsOn(&m)) {
+	r := l.node.View().Rollout()
+	if push := r.NewestFor(&m); r == nil || (l.HasHelper() && (push == nil || !push.RunsOn(&m))) {
 		return l.reprovision(m.ID)
 	}
 	if l.HasHelper() {
@@ -106,7 +98,7 @@ func (l *leader) reapply(ctx context.Context, m fleet.Member, now bool) (string,
 	if why := m.Deployment.Unable; why != "" {
 		text += " For now it cannot, because " + why
 	}
-	return text, l.cfg.Rollout.Reapply(ctx, m, "", now)
+	return text, l.cfg.Rollout.Reapply(ctx, m, request)
 }
 
 // reprovision queues a machine whatever its state. It commits the request, so that the next leader honors it too.

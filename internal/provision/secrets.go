@@ -96,6 +96,9 @@ func (s *Service) changeSecrets(ctx context.Context, command fleet.Command, text
 	if l := s.leader.Load(); l != nil { // Without a queue, do nothing: a new leader queries all members anyway.
 		for m := range s.node.View().Members() {
 			l.queueChanged(m.ID)
+			if m.AwaitsSecrets() {
+				s.cfg.Rollout.ForgetProblem(m.ID)
+			}
 		}
 	}
 	return s.done(text), nil

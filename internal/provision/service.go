@@ -55,9 +55,10 @@ type Agent interface {
 // Rollout applies bundles. *rollout.Service implements it.
 type Rollout interface {
 	Upgrade(ctx context.Context, id, version string) (requested bool, err error)
-	Reapply(ctx context.Context, m fleet.Member, upgrade string, now bool) error
+	Reapply(ctx context.Context, m fleet.Member, request api.ApplyRequest) error
 	OutputTail(ctx context.Context, id string) string
 	HasLabels(id string) bool
+	ForgetProblem(id string)
 }
 
 // Config configures a Service. No field may be nil.

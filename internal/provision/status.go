@@ -101,7 +101,7 @@ func (s *Service) show(ctx context.Context, view api.View, id string) (api.Queue
 	}
 
 	ownOutput := self && !view.Leads
-	hasApplied := m.Deployment.Tried.Serial != 0
+	hasApplied := m.Deployment.Tried != 0
 	if ownOutput || (view.Leads && hasApplied) {
 		out.Output = s.cfg.Rollout.OutputTail(ctx, id)
 	}

@@ -4,13 +4,13 @@ import (
 	"cmp"
 	"context"
 	"fmt"
+	"slices"
 	"time"
 
 	"pace-node/internal/api"
 	"pace-node/internal/executor"
 	"pace-node/internal/fleet"
 	"pace-node/internal/limit"
-	"pace-node/internal/rollout/plan"
 	"pace-node/internal/wire"
 )
 
@@ -21,6 +21,8 @@ const (
 	// A machine is missing after this long without an answer. Its attempt stays open, and can still succeed.
 	missingAfter       = time.Minute
 	missingAfterReboot = 5 * time.Minute
+	// maxSeconds limits the time that a machine may claim for its attempt.
+	maxSeconds = 24 * 60 * 60
 	// attemptRetry is the wait before a machine that did not answer is asked again.
 	attemptRetry = time.Second
 )
@@ -36,6 +38,7 @@ type attempt struct {
 
 	state      fleet.AttemptState // as last reported
 	started    bool               // the machine has said that its scripts run
+	withdrawn  bool               // it must no longer start, which is not the machine's problem
 	rebooted   bool
 	heard      time.Time // when the machine last reported progress
 	phaseBegan time.Time // when the phase order.Seen began
@@ -62,34 +65,43 @@ func (l *leader) followAttemptLocked(ctx context.Context, v *fleet.View, m fleet
 		number:        deployment.Attempt,
 		began:         time.Now(),
 		state:         deployment.State,
-		started:       deployment.Begun(),
-		canaryOrVoter: deployment.Canary || m.Role != fleet.RoleLearner,
+		started:       deployment.Started(),
+		canaryOrVoter: deployment.IsCanary() || m.Role != fleet.RoleLearner,
 		rebooted:      deployment.Rebooted,
 		heard:         time.Now(),
 	}
-	t.order.Bundle = deployment.Tried
+	push := cmp.Or(v.Rollout().Push(deployment.Tried), &fleet.Release{})
+	t.order.Bundle = push.Bundle
 	t.order.Attempt = attemptID(v, deployment.Attempt)
-	t.order.Upgrade = deployment.Upgrade
-	t.order.Now = deployment.Now
-	t.order.Repair = deployment.Repairs.Latest
-	t.order.LabelChanges = labelChanges(v, m.ID)
-	t.order.Secrets = secretSerials(v, &m)
-	t.order.HelperFiles = l.node.UsesHelper() && m.Provision.ConfigDigest != "" && deployment.Upgrade == ""
-	t.order.Soak = plan.Soak(v, &m)
+	t.order.Adopt = deployment.Adopts
+	t.order.Now = deployment.SkipReadySince != 0
+	t.order.Repair = deployment.Repair
+	if t.canaryOrVoter {
+		t.order.Soak = push.Soak
+	}
 	c.attempt = t
 	c.deferral = &deferral{}
 	l.workers.Go(func() { l.follow(ctx, t) })
 }
 
-// secretSerials returns the serial of each secret that m gets, by name.
-func secretSerials(v *fleet.View, m *fleet.Member) map[string]int64 {
-	serials := map[string]int64{}
+// withInputs adds the machine's labels, secrets and requests to an order. mayStart must be true for m.
+func (l *leader) withInputs(order api.AttemptRequest, v *fleet.View, m *fleet.Member) api.AttemptRequest {
+	deployment := &m.Deployment
+	leftOut := func(c fleet.Change) bool { return slices.Contains(deployment.Pending, c) && !deployment.Carries(c) }
+
+	order.LabelChanges = labelChanges(v, m.ID)
+	if !leftOut(fleet.Change{Kind: fleet.OfUpgrade, Value: deployment.Upgrade}) {
+		order.Upgrade = deployment.Upgrade
+	}
+	order.HelperFiles = l.node.UsesHelper() && m.Provision.ConfigDigest != "" && deployment.Upgrade == ""
+
+	order.Secrets = map[string]int64{}
 	for _, secret := range v.Secrets() {
-		if secret.Selects(m.ID, m.Labels) {
-			serials[secret.Name] = secret.Serial
+		if secret.Selects(m.ID, m.Labels) && !leftOut(fleet.Change{Kind: fleet.OfSecret, Number: secret.Revision}) {
+			order.Secrets[secret.Name] = secret.Serial
 		}
 	}
-	return serials
+	return order
 }
 
 // follow asks a machine about its attempt until the attempt has a result, or the machine is removed.
@@ -102,14 +114,14 @@ func (l *leader) follow(ctx context.Context, t *attempt) {
 			return
 		}
 
-		order := api.OrderWatch
-		if mayStart(v, &m) && !t.started {
-			order = api.OrderApply
+		order, request := api.OrderWatch, t.order
+		if t.withdrawn = !mayStart(v, &m); !t.started && !t.withdrawn {
+			order, request = api.OrderApply, l.withInputs(t.order, v, &m)
 		}
 
 		// After a timeout, the session pings the machine. So a frozen machine is marked as offline.
 		call, cancel := context.WithTimeout(ctx, heartbeat+probeTimeout)
-		answer, err := order.Send(call, l.node, t.id, t.order)
+		answer, err := order.Send(call, l.node, t.id, request)
 		cancel()
 
 		if ctx.Err() != nil || l.noteProgress(t, answer, err) || !limit.Sleep(ctx, retry.Delay(asked, 0)) {
@@ -119,11 +131,13 @@ func (l *leader) follow(ctx context.Context, t *attempt) {
 }
 
 // mayStart reports whether an attempt should still start, if its machine has not started it yet.
+// A label or secret that has changed since the grant has not passed the gate, and neither has a newer push.
 func mayStart(v *fleet.View, m *fleet.Member) bool {
-	r := v.Rollout()
 	deployment := &m.Deployment
-	current := deployment.Tried == r.ReleaseFor(m).Bundle || deployment.Tried == r.LastGood.Bundle
-	return current && deployment.State == fleet.AttemptRunning && !deployment.Held
+	newest := v.Rollout().NewestFor(m)
+	pushedSince := newest == nil || newest.Revision > deployment.Attempt
+	changedSince := max(m.Relabeled, deployment.Secrets) > deployment.Attempt
+	return !pushedSince && !changedSince && deployment.State == fleet.AttemptRunning && !deployment.Held
 }
 
 // noteProgress records a machine's answer, or the lack of one. It reports whether the attempt has ended.
@@ -149,7 +163,9 @@ func (l *leader) noteProgress(t *attempt, news api.Progress, err error) (ended b
 		l.noteRunningLocked(t, news)
 		return false
 	case fleet.AttemptNotStarted:
-		c.fail(news.Error)
+		if !t.withdrawn {
+			c.fail(news.Error)
+		}
 	case fleet.AttemptApplied, fleet.AttemptFailed, fleet.AttemptCutOff, fleet.AttemptNeedsReboot,
 		fleet.AttemptDeferred:
 		c.forgetProblem()
@@ -160,8 +176,7 @@ func (l *leader) noteProgress(t *attempt, news api.Progress, err error) (ended b
 		return false
 	}
 
-	c.ended = time.Now()
-	c.deferral.heard = c.ended
+	c.deferral.heard = time.Now()
 	c.lines.note(news)
 	c.noteLabels(news)
 	l.advanceLocked(t, news)
@@ -174,9 +189,6 @@ func (l *leader) noteRunningLocked(t *attempt, news api.Progress) {
 	t.heard = time.Now()
 	justStarted := !t.started && news.Phase != executor.Idle
 	t.started = t.started || justStarted
-	if t.started { // The order is repeated until the attempt ends, and these may be large.
-		t.order.LabelChanges = nil
-	}
 	if news.Phase != t.order.Seen {
 		t.order.Seen = news.Phase
 		t.phaseBegan = time.Now()
@@ -195,7 +207,7 @@ func (l *leader) advanceLocked(t *attempt, news api.Progress) {
 
 	var seconds int64
 	if t.started || !t.state.Open() {
-		seconds = max(int64(time.Since(t.began).Seconds()), 1)
+		seconds = min(max(news.Seconds, 1), maxSeconds)
 	}
 	l.reportLocked(fleet.Report{
 		ID: t.id, Attempt: t.number, State: news.State, Error: news.Error, Serial: news.Serial,

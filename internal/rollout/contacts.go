@@ -1,8 +1,10 @@
 package rollout
 
 import (
+	"cmp"
 	"context"
 	"maps"
+	"slices"
 	"time"
 
 	"pace-node/internal/api"
@@ -30,20 +32,17 @@ const (
 // problemBackoff is the wait after a machine's own problem, such as a full disk.
 var problemBackoff = limit.Backoff{First: time.Second, Max: 5 * time.Minute}
 
-// lossRate limits how often a machine that reports its bundle as lost may apply it again. Each loss costs commits, an
-// entry in the audit log and perhaps a reboot. The leader cannot verify the report.
-var lossRate = limit.Rate{Burst: 3, Every: time.Hour}
-
 // contact is the leader's memory of one machine. leader.mu guards it.
 type contact struct {
 	announced time.Time // when it last connected, or announced a change
 	stale     bool      // it must be probed again
 	probing   bool
 	probed    time.Time // when the latest probe began; zero if none has since the push
-	signer    string    // the key that the latest probe has asked about
+	asked     int       // the push that the latest probe has asked about
 	answers   bool      // its latest probe succeeded
 	heard     bool      // it has answered this leader at least once
 	canReboot bool
+	inUse     bool
 
 	network string       // its site according to its addresses, as of the latest probe
 	site    string       // network, unless an operator's label overrides that
@@ -55,22 +54,17 @@ type contact struct {
 	retryAt    time.Time
 	staleEpoch bool // it does not know this leader, perhaps because it has not followed a recovery
 
-	attempt  *attempt  // nil unless it has an attempt without a result
-	ended    time.Time // when its last attempt ended
+	attempt  *attempt // nil unless it has an attempt without a result
 	lines    lastLines
 	deferral *deferral        // never nil
 	labels   *executor.Labels // as the machine last reported them; nil if it has not
-
-	lostAttempt uint64       // the latest attempt whose bundle it has lost
-	losses      limit.Bucket // see lossRate
-	restsUntil  time.Time    // it has lost its bundle too often, and gets no attempt before then
 
 	unhealthySince time.Time // zero while it is healthy or offline
 }
 
 func (l *leader) contactLocked(id string) *contact {
 	if l.contacts[id] == nil {
-		l.contacts[id] = &contact{announced: l.since, ended: l.since, deferral: &deferral{}}
+		l.contacts[id] = &contact{announced: l.since, deferral: &deferral{}}
 	}
 	return l.contacts[id]
 }
@@ -91,6 +85,16 @@ func (c *contact) forgetProblem() {
 	c.retryAt = time.Time{}
 }
 
+// noteHealth records since when a machine is unhealthy. The time starts over when it reconnects, because a machine
+// that was switched off has not run check.
+func (c *contact) noteHealth(m *fleet.Member, connected bool) {
+	if m.Deployment.Unhealthy == "" || !connected {
+		c.unhealthySince = time.Time{}
+	} else if c.unhealthySince.IsZero() {
+		c.unhealthySince = time.Now()
+	}
+}
+
 // Announced says that a machine has connected, or that its state has changed. It never blocks for long.
 func (s *Service) Announced(id string) {
 	s.editContact(id, func(c *contact) {
@@ -104,6 +108,15 @@ func (s *Service) Announced(id string) {
 
 // ProbeAgain makes the leader probe a machine soon, because its answer may have changed.
 func (s *Service) ProbeAgain(id string) { s.editContact(id, func(c *contact) { c.stale = true }) }
+
+// ForgetProblem ends a machine's backoff, because an operator's command may have fixed its problem.
+// Call it before the command is answered, so that the verdict on the command does not report that problem.
+func (s *Service) ForgetProblem(id string) {
+	s.editContact(id, func(c *contact) {
+		c.stale = true
+		c.forgetProblem()
+	})
+}
 
 // editContact changes what the leader remembers of a machine. On other machines, it does nothing.
 func (s *Service) editContact(id string, edit func(*contact)) {
@@ -128,7 +141,7 @@ func (l *leader) contactMachines(ctx context.Context, v *fleet.View) {
 	for m := range v.Members() {
 		c := l.contactLocked(m.ID)
 		c.site = siteOf(&m, c)
-		c.stale = c.stale || c.signer != nextRelease(v, &m).Signer // It has entered or left a stage.
+		c.stale = c.stale || c.asked != nextRelease(v, &m).Number // Its labels have moved it to another push.
 		c.noteHealth(&m, l.node.Connected(m.ID))
 		l.followAttemptLocked(ctx, v, m, c)
 		if c.attempt != nil && c.attempt.state == fleet.AttemptRunning {
@@ -148,7 +161,7 @@ func (l *leader) contactMachines(ctx context.Context, v *fleet.View) {
 	}
 }
 
-// forgetOutdatedLocked drops removed machines, and clears every machine's problem and backoff after a push.
+// forgetOutdatedLocked drops removed machines, and clears the problems and backoffs of a new push's machines.
 func (l *leader) forgetOutdatedLocked(v *fleet.View) {
 	if len(l.contacts) > v.Len() {
 		maps.DeleteFunc(l.contacts, func(id string, _ *contact) bool {
@@ -157,15 +170,18 @@ func (l *leader) forgetOutdatedLocked(v *fleet.View) {
 		})
 	}
 
-	if l.newest.Bundle != v.Rollout().Newest.Bundle {
-		l.newest = v.Rollout().Newest
+	if l.newest != v.Rollout().Newest().Bundle {
+		earlier := l.newest
+		l.newest = v.Rollout().Newest().Bundle
 		l.pushed = time.Now()
 		l.tracker.ForgetMachines()
-		for _, c := range l.contacts {
-			c.answers = false
-			c.probed = time.Time{}
-			c.restsUntil = time.Time{}
-			c.forgetProblem()
+		for m := range v.Members() {
+			push := nextRelease(v, &m)
+			if c := l.contacts[m.ID]; c != nil && (push.Bundle == l.newest || push.Serial > earlier.Serial) {
+				c.answers = false
+				c.probed = time.Time{}
+				c.forgetProblem()
+			}
 		}
 	}
 }
@@ -182,13 +198,14 @@ func (l *leader) facts(v *fleet.View) (facts plan.Facts, complete bool) {
 		Helper:     l.node.UsesHelper(),
 		Age:        now.Sub(l.pushed),
 		Contacts:   make(map[string]plan.Contact, len(l.contacts)),
+		Spreading:  l.spreading,
 		Silent:     map[string]time.Duration{},
 		StaleEpoch: l.node.StaleEpoch(),
 		Clones:     l.node.Clones(),
 		Unheard:    l.unheardLocked(v),
 		Sites:      l.tracker.Waits(now, plan.SlowDownload),
 	}
-	complete = l.newest.Bundle == v.Rollout().Newest.Bundle
+	complete = l.newest == v.Rollout().Newest().Bundle
 
 	answering := 0
 	for id, c := range l.contacts {
@@ -228,29 +245,24 @@ func (l *leader) unheardLocked(v *fleet.View) map[string]bool {
 
 func (c *contact) describe(now time.Time, download tracker.Status) plan.Contact {
 	out := plan.Contact{
-		Answers:     c.answers,
-		CanReboot:   c.canReboot,
-		Connected:   now.Sub(c.announced),
-		Idle:        now.Sub(c.ended),
-		Has:         c.has,
-		Site:        c.site,
-		Downloading: download.Downloading,
-		Left:        download.Left,
-		Queued:      download.Queued,
-		Problem:     c.problem,
-		BackingOff:  now.Before(c.retryAt),
-		StaleEpoch:  c.staleEpoch && c.failures > excusedProbes,
+		Status:     download,
+		Answers:    c.answers,
+		CanReboot:  c.canReboot,
+		Connected:  now.Sub(c.announced),
+		InUse:      c.inUse,
+		Has:        c.has,
+		Site:       c.site,
+		Problem:    c.problem,
+		BackingOff: now.Before(c.retryAt),
+		StaleEpoch: c.staleEpoch && c.failures > excusedProbes,
 
 		Deferral:      c.deferral.reason,
 		DeferralEnded: c.deferral.ended,
 	}
-	out.UnhealthyFor = c.unhealthyFor(now)
-	if now.Before(c.restsUntil) {
-		out.Problem = "it keeps losing its bundle, so it waits an hour. To end the wait, run: pacectl apply MACHINE"
-		out.BackingOff = true
+	if !c.unhealthySince.IsZero() {
+		out.UnhealthyFor = now.Sub(c.unhealthySince)
 	}
 	if c.attempt != nil {
-		out.Idle = 0
 		out.Activity = c.attempt.activity(now)
 		out.InApply = c.attempt.order.Seen == executor.Applying
 	}
@@ -260,7 +272,7 @@ func (c *contact) describe(now time.Time, download tracker.Status) plan.Contact 
 func (l *leader) startProbeLocked(ctx context.Context, v *fleet.View, m fleet.Member, c *contact) {
 	wait := max(time.Until(c.probed.Add(probeGap)), 0)
 	c.probed = time.Now().Add(wait)
-	c.signer = nextRelease(v, &m).Signer
+	c.asked = nextRelease(v, &m).Number
 	c.probing = true
 	c.stale = false
 
@@ -287,7 +299,8 @@ func (l *leader) probe(ctx context.Context, v *fleet.View, m fleet.Member) bool 
 
 	l.editContact(m.ID, func(c *contact) {
 		switch {
-		case l.newest.Bundle != v.Rollout().Newest.Bundle: // The answer is about another bundle's key.
+		case l.newest != v.Rollout().Newest().Bundle: // The answer may be about another bundle's key.
+			c.stale = true
 		case m.Role == fleet.RoleLearner && api.HasCode(err, wire.CodeRosterNotApplied):
 			c.answers = false
 			c.fail("it does not follow this leader. After a recovery, run on it: sudo pacectl recover --follow=KEY")
@@ -314,6 +327,7 @@ func (l *leader) probe(ctx context.Context, v *fleet.View, m fleet.Member) bool 
 			c.answers = true
 			c.heard = true
 			c.canReboot = answer.CanReboot
+			c.inUse = answer.InUse
 			c.network = tracker.SiteOf(source, answer.Subnet)
 			c.site = siteOf(&m, c)
 			if answer.Stored {
@@ -327,8 +341,8 @@ func (l *leader) probe(ctx context.Context, v *fleet.View, m fleet.Member) bool 
 
 			// After a restore or a reinstall, the fleet's state still says that the machine has the bundle.
 			// m was read before the probe, so an attempt that has ended since then cannot look like a loss.
-			if known := &m.Deployment; known.State == fleet.AttemptApplied && answer.Lacks(known.OwnSerial()) {
-				l.noteLossLocked(m.ID, known.Attempt)
+			if known := &m.Deployment; known.AtRest() && answer.Lacks(known.Serial) {
+				l.reportLocked(fleet.Report{ID: m.ID, Attempt: known.Attempt, State: fleet.NoAttempt})
 			}
 		}
 	})
@@ -343,26 +357,9 @@ func explainProbeError(err error) string {
 	return "it does not answer the leader properly: " + api.ReasonOf(err)
 }
 
-// nextRelease returns the release that m would apply next. If none is meant for m yet, that is the newest.
+// nextRelease returns the newest push that selects m, or else the newest of all.
 func nextRelease(v *fleet.View, m *fleet.Member) *fleet.Release {
-	if release := v.Rollout().ReleaseFor(m); release.Serial != 0 {
-		return release
-	}
-	return &v.Rollout().Newest
-}
-
-// noteLossLocked reports that a machine no longer has the bundle that it applied in an attempt.
-func (l *leader) noteLossLocked(id string, attempt uint64) {
-	c := l.contactLocked(id)
-	if c.lostAttempt == attempt {
-		return
-	}
-
-	c.lostAttempt = attempt
-	if now := time.Now(); !c.losses.Take(now, lossRate) {
-		c.restsUntil = now.Add(lossRate.Every)
-	}
-	l.reportLocked(fleet.Report{ID: id, Attempt: attempt, State: fleet.NoAttempt})
+	return cmp.Or(v.Rollout().NewestFor(m), v.Rollout().Newest())
 }
 
 // noteAnswerLocked reports what a probe's answer adds to the fleet's state.
@@ -376,6 +373,9 @@ func (l *leader) noteAnswerLocked(id string, answer api.ProbeAnswer) {
 		news.Unhealthy = answer.Unhealthy
 	}
 	if news = news.Shortened(); news.Unable != known.Unable || news.Unhealthy != known.Unhealthy {
+		news.Spreading = news.Unhealthy != "" && slices.ContainsFunc(known.Carried, func(part fleet.Part) bool {
+			return l.spreading[part.Family()] != 0
+		})
 		l.reportLocked(news)
 	}
 

@@ -35,20 +35,17 @@ func siteOf(m *fleet.Member, c *contact) string {
 }
 
 // stepDownloads starts those of the wanted downloads that have room, and cancels those that hold up others.
-func (l *leader) stepDownloads(ctx context.Context, v *fleet.View, wanted []plan.Download) {
+func (l *leader) stepDownloads(ctx context.Context, next *plan.Plan) {
+	v := next.View()
 	l.mu.Lock()
 	defer l.mu.Unlock()
 
-	requests := make([]tracker.Request, len(wanted))
-	for i, d := range wanted {
-		requests[i] = tracker.Request{ID: d.ID, Bundle: d.Bundle}
-	}
 	var machines map[string]tracker.Machine
-	if len(requests) > 0 { // Most steps of a large fleet have none.
+	if len(next.Download) > 0 { // Most steps of a large fleet have none.
 		machines = l.answeringLocked(v)
 	}
 
-	step := l.tracker.Next(time.Now(), machines, requests)
+	step := l.tracker.Next(time.Now(), machines, next.Download)
 	for _, d := range step.Start {
 		l.startDownloadLocked(ctx, d)
 	}
@@ -60,9 +57,8 @@ func (l *leader) stepDownloads(ctx context.Context, v *fleet.View, wanted []plan
 	}
 
 	for id, d := range l.downloads {
-		r := v.Rollout()
-		replaced := d.bundle != r.Newest.Bundle && d.bundle != r.LastGood.Bundle
-		if m, isMember := v.Member(id); replaced || !isMember || m.Deployment.Held {
+		m, isMember := v.Member(id)
+		if target := next.Target(&m); !isMember || target == nil || target.Bundle != d.bundle || m.Deployment.Held {
 			d.cancel(errRequeued)
 		}
 	}

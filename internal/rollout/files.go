@@ -4,7 +4,6 @@ import (
 	"context"
 	"encoding/json"
 	"fmt"
-	"slices"
 	"time"
 
 	"pace-node/internal/api"
@@ -21,13 +20,11 @@ const (
 	partTimeout = time.Minute
 	// neighbourDialTimeout is short, because a neighbour is on the same site, and a firewall may drop the connection.
 	neighbourDialTimeout = 3 * time.Second
-	// maxNeeded covers the history, the last known good bundle and two that are still being applied.
-	maxNeeded = fleet.MaxHistory + 3
 )
 
 func (s *Service) newStore() *store.Shared {
 	return store.NewShared(store.Config{
-		Dir: s.cfg.Dir, Needs: s.neededFiles, MaxNeeded: maxNeeded, Logger: s.cfg.Logger,
+		Dir: s.cfg.Dir, Needs: s.neededFiles, MaxNeeded: fleet.MaxPushes, Logger: s.cfg.Logger,
 		Sources: func() []string { return store.OtherVoters(s.node) },
 	}, signed.MaxSize, s.askPart)
 }
@@ -49,28 +46,20 @@ func (s *Service) neededFiles() *store.Needs {
 		return nil
 	}
 
-	var files []store.File
-	add := func(b fleet.Bundle) {
-		if b.Digest != "" && !slices.Contains(files, fileOf(b)) {
-			files = append(files, fileOf(b))
+	// A backup holds only the current pushes, so after a restore no voter has the others.
+	var needs store.Needs
+	needed := v.NeededPushes()
+	for _, push := range v.Rollout().Pushes {
+		if needed[push.Number] >= fleet.NeededNow {
+			needs.Required = append(needs.Required, fileOf(push.Bundle))
+		} else {
+			needs.Optional = append(needs.Optional, fileOf(push.Bundle))
 		}
 	}
-	add(v.Rollout().Newest.Bundle)
-	add(v.Rollout().LastGood.Bundle)
-	required := len(files) // A backup holds only these two, so after a restore no voter has the others.
-
-	for _, past := range v.Rollout().History() {
-		add(past.Bundle)
-	}
-	for m := range v.Members() {
-		if m.Deployment.State.Open() {
-			add(m.Deployment.Tried)
-		}
-	}
-	return &store.Needs{Required: files[:required], Optional: files[required:]}
+	return &needs
 }
 
-// CollectBundles verifies the newest bundle and the last known good one, and fetches them if necessary.
+// CollectBundles verifies the bundles that machines have or should have, and fetches them if necessary.
 func (s *Service) CollectBundles(ctx context.Context) error { return s.store.Collect(ctx) }
 
 // download makes sure that this machine has a bundle.

@@ -19,40 +19,81 @@ import (
 const historyHint = "To list the pushes that are kept, run: pacectl history"
 
 // describeHistory lists the pushes that the voters keep, newest first.
-func describeHistory(v *fleet.View, facts plan.Facts) (pushes []api.Pushed) {
+func describeHistory(p *plan.Plan, changes []plan.Verdict) []api.Pushed {
+	v := p.View()
 	r := v.Rollout()
-	machines := map[int64]int{}
-	for m := range v.Members() {
-		machines[m.Deployment.Serial]++
+	pushes := make([]api.Pushed, len(r.Pushes))
+	byNumber := map[int]*api.Pushed{}
+	for i, push := range r.Pushes {
+		pushes[i] = api.Pushed{
+			Number: push.Number, Bundle: signed.Version(push.Serial), At: push.Serial, Signer: push.Signer,
+			Origin: push.Origin, Only: push.Only, Archive: push.Archive,
+			SoakMS: push.Soak.Milliseconds(), Repair: push.Repair,
+		}
+		byNumber[push.Number] = &pushes[i]
 	}
 
-	for _, past := range r.History() {
-		pushed := describePush(past.Release)
-		pushed.Machines = machines[past.Serial]
-		switch isNewest := past.Bundle == r.Newest.Bundle; {
-		case past.Finished && (past.Incomplete || (isNewest && plan.Incomplete(v, facts))):
-			pushed.Outcome = api.PushIncomplete
-		case past.Finished:
-			pushed.Outcome = api.PushFinished
-		case (isNewest && plan.IsStopped(r)) || (!isNewest && past.HadFailures):
-			pushed.Outcome = api.PushStopped
-		case isNewest && r.Staged():
-			pushed.Outcome = api.PushStaged
-		case isNewest:
-			pushed.Outcome = api.PushRollingOut
-		default:
-			pushed.Outcome = api.PushReplaced
+	for m := range v.Members() {
+		deployment := &m.Deployment
+		if has := r.PushOf(deployment.Serial); has != nil {
+			byNumber[has.Number].Machines++
+			if deployment.Unhealthy != "" {
+				byNumber[has.Number].Failed++
+			}
 		}
-		pushes = append(pushes, pushed)
+
+		target := r.NewestFor(&m)
+		if target == nil {
+			continue
+		}
+		pushed := byNumber[target.Number]
+		pushed.Targets++
+		before := deployment.Push
+		if deployment.Files == target.Files {
+			before = deployment.Previous
+		}
+		if _, online := p.Facts().Contacts[m.ID]; online && before != 0 && !slices.Contains(pushed.Before, before) {
+			pushed.Before = append(pushed.Before, before)
+		}
+	}
+
+	stops := map[int]bool{}
+	for _, failure := range r.Failures {
+		if pushed := byNumber[int(failure.Change.Number)]; pushed != nil && failure.Change.Kind == fleet.OfPush {
+			m, _ := v.Member(failure.ID)
+			countedAsUnhealthy := m.Deployment.Serial == pushed.At && m.Deployment.Unhealthy != ""
+			if !countedAsUnhealthy {
+				pushed.Failed++
+			}
+			stops[pushed.Number] = stops[pushed.Number] || failure.Stops != fleet.StopsNobody
+		}
+	}
+
+	for i := range pushes {
+		pushes[i].Outcome = outcomeOf(&pushes[i], changes, stops[pushes[i].Number])
 	}
 	return pushes
 }
 
-func describePush(release fleet.Release) api.Pushed {
-	return api.Pushed{
-		Number: release.Number, Bundle: signed.Version(release.Serial), At: release.Serial,
-		Signer: release.Signer, Origin: release.Origin,
+// outcomeOf sums up a push. changes has a verdict on it if some machine lacks it.
+func outcomeOf(push *api.Pushed, changes []plan.Verdict, hasStopped bool) api.PushOutcome {
+	var verdict plan.Verdict
+	name := fmt.Sprint("#", push.Number)
+	if at := slices.IndexFunc(changes, func(c plan.Verdict) bool { return c.Change == name }); at >= 0 {
+		verdict = changes[at]
 	}
+
+	switch counts := verdict.Counts; {
+	case verdict.Progress == plan.Stopped, push.Targets == 0 && hasStopped:
+		return api.PushStopped
+	case push.Targets == 0:
+		return api.PushReplaced
+	case counts[plan.OutcomePending] > 0:
+		return api.PushRollingOut
+	case counts[plan.OutcomeFailed]+counts[plan.OutcomeDeferred] > 0, push.Machines == 0:
+		return api.PushIncomplete
+	}
+	return api.PushFinished
 }
 
 // storedPush is the open file of a push.
@@ -60,28 +101,27 @@ type storedPush struct {
 	io.Closer
 	header  signed.Header
 	archive io.Reader
+	repair  bool
 }
 
-// openPush opens a push of the history. The number 0 means the newest.
+// openPush opens a push of the history.
 func (s *Service) openPush(ctx context.Context, number int) (*storedPush, error) {
 	r := s.node.View().Rollout()
 	if r == nil {
 		return nil, api.Refuse("no bundle was pushed", "To push one, run: pacectl push FOLDER")
 	}
-	history := r.History()
-	at := slices.IndexFunc(history, func(past fleet.Past) bool { return past.Number == number || number == 0 })
-	if at < 0 {
+	past := r.Push(number)
+	if past == nil {
 		return nil, api.Refuse(fmt.Sprintf("the voters do not keep a push #%d", number), historyHint)
 	}
 
-	past := history[at]
 	file, err := s.store.Open(ctx, fileOf(past.Bundle))
 	if err != nil {
 		return nil, api.Refuse(fmt.Sprintf("the file of push #%d is gone: %s", past.Number, api.ReasonOf(err)),
 			"Check out its commit, and push that.")
 	}
 
-	push := &storedPush{Closer: file, archive: bufio.NewReader(file)}
+	push := &storedPush{Closer: file, archive: bufio.NewReader(file), repair: past.Repair}
 	if push.header, err = signed.ReadHeader(push.archive); err != nil {
 		file.Close()
 		return nil, err
@@ -98,9 +138,9 @@ func (s *Service) GetSignature(ctx context.Context, _ api.Sender, ref api.PushRe
 	return api.Signature{Header: push.header.Raw}, push.Close()
 }
 
-// ListFiles returns as many of the newest bundle's files as fit into an answer.
+// ListFiles returns as many of a push's files as fit into an answer.
 func (s *Service) ListFiles(ctx context.Context, _ api.Sender, request api.FilesRequest) (api.FileList, error) {
-	push, err := s.openPush(ctx, 0)
+	push, err := s.openPush(ctx, request.Number)
 	if err != nil {
 		return api.FileList{}, err
 	}
@@ -139,14 +179,14 @@ func (s *Service) Rollback(ctx context.Context, from api.Sender, request api.Rol
 	here := func(ctx context.Context, part api.PushRequest) (api.WantedPart, error) {
 		return s.Push(ctx, from, part)
 	}
-	request.Policy.Repair = rollbackRepairs(s.node.View(), request.Number)
+	request.Policy.Repair = push.repair
 	if err := uploadWith(ctx, here, file, request.Policy); err != nil {
 		return api.None{}, err
 	}
 
 	// An operator who has paused a bad rollout must not have to resume it in order to abort it.
 	if s.node.View().Bool(fleet.SettingProvisionPaused) {
-		_, err = s.Resume(ctx, from, api.None{})
+		_, err = s.Resume(ctx, from, api.ResumeRequest{})
 	}
 	return api.None{}, err
 }

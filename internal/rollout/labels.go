@@ -52,7 +52,7 @@ func ranScripts(state fleet.AttemptState) bool {
 // acceptedLabels returns what m has reported. It returns nil if that is unknown, or a change is still on its way.
 func (s *Service) acceptedLabels(m *fleet.Member) *executor.Labels {
 	l := s.leader.Load()
-	if l == nil || m.Deployment.Again || !ranScripts(m.Deployment.State) {
+	if l == nil || m.Deployment.Lacks(fleet.OfLabel) || !ranScripts(m.Deployment.State) {
 		return nil
 	}
 

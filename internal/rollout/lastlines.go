@@ -4,7 +4,6 @@ import (
 	"pace-node/internal/api"
 	"pace-node/internal/executor"
 	"pace-node/internal/fleet"
-	"pace-node/internal/rollout/plan"
 )
 
 // lastLines holds what a machine's failed scripts printed last. A line may contain a secret, so it stays out of the
@@ -28,11 +27,11 @@ func (l *lastLines) note(news api.Progress) {
 
 // explaining returns the line that belongs to m's current state, or "".
 func (l *lastLines) explaining(v *fleet.View, m *fleet.Member) string {
-	switch state, _ := plan.StateOf(v.Rollout(), m, plan.Facts{}); {
-	case state == plan.Unhealthy:
-		return l.unhealthy
-	case state == plan.Failed && l.attempt == attemptID(v, m.Deployment.Attempt):
+	switch deployment := &m.Deployment; {
+	case deployment.State.Failed() && l.attempt == attemptID(v, deployment.Attempt):
 		return l.failure
+	case deployment.Unhealthy != "" && !deployment.State.Failed() && !deployment.State.Open():
+		return l.unhealthy
 	}
 	return ""
 }

@@ -31,10 +31,12 @@ type leader struct {
 	probing chan struct{} // limits the probes that run at once
 
 	mu       sync.Mutex
-	newest   fleet.Release
+	newest   fleet.Bundle
 	pushed   time.Time           // when this leader first saw newest
 	contacts map[string]*contact // by id
 	reports  []fleet.Report      // not committed yet
+
+	spreading map[fleet.Change]uint64 // from the latest plan; read-only
 
 	tracker   tracker.Tracker
 	downloads map[string]download // those that run, by machine id
@@ -102,13 +104,16 @@ func (l *leader) step(ctx context.Context) (busy bool, err error) {
 		return true, err
 	}
 	v := l.node.View()
-	if v.Rollout() == nil || v.Rollout().Newest.Bundle != asked.Rollout().Newest.Bundle || !complete {
+	if v.Rollout() == nil || v.Rollout().Newest().Bundle != asked.Rollout().Newest().Bundle || !complete {
 		return true, nil
 	}
 
-	next := plan.Next(v, facts)
-	l.showHealth(v, facts, next)
-	l.stepDownloads(ctx, v, next.Download)
+	next := plan.New(v, facts)
+	l.mu.Lock()
+	l.spreading = next.Spreading
+	l.mu.Unlock()
+	l.showHealth(next)
+	l.stepDownloads(ctx, next)
 	for _, id := range next.Ask {
 		l.askDeferred(ctx, id)
 	}
@@ -116,35 +121,31 @@ func (l *leader) step(ctx context.Context) (busy bool, err error) {
 	switch {
 	case l.hasBadNews():
 		return true, nil
-	case next.Finish:
-		return true, l.node.Propose(ctx, fleet.FinishRollout(v.Rollout().Newest.Bundle))
 	case len(next.Grant) > 0:
 		if !l.heldCanariesAnswer(ctx, v, facts) {
 			return true, nil
 		}
 		return true, l.grant(ctx, v, next.Grant)
 	}
-	restingStates := []plan.Progress{plan.Done, plan.Staged, plan.NotNow, plan.Stopped, plan.Paused}
-	resting := slices.Contains(restingStates, next.Progress)
-	return !resting, nil
+	return next.Busy || facts.Settling, nil
 }
 
 // grant commits the attempts whose machines answer a probe now. An open session proves nothing, because it outlives a
 // machine that lost power. A voter's attempt needs an answer from every voter.
 func (l *leader) grant(ctx context.Context, v *fleet.View, attempts []fleet.Attempt) error {
-	var doubtful sync.Map // of fleet.Attempt
+	var doubtful sync.Map // of ids
 	var probes sync.WaitGroup
 	for _, attempt := range attempts {
 		m, _ := v.Member(attempt.ID)
 		needed := []fleet.Member{m}
-		if m.Role != fleet.RoleLearner {
+		if m.Role != fleet.RoleLearner && !attempt.Adopts {
 			needed = append(needed, v.Voters()...)
 		}
 
 		for _, machine := range needed {
 			probes.Go(func() {
 				if !l.probe(ctx, v, machine) {
-					doubtful.Store(attempt, true)
+					doubtful.Store(attempt.ID, true)
 				}
 			})
 		}
@@ -152,13 +153,13 @@ func (l *leader) grant(ctx context.Context, v *fleet.View, attempts []fleet.Atte
 	probes.Wait()
 
 	attempts = slices.DeleteFunc(attempts, func(attempt fleet.Attempt) bool {
-		_, found := doubtful.Load(attempt)
+		_, found := doubtful.Load(attempt.ID)
 		return found
 	})
 	if len(attempts) == 0 || l.hasBadNews() {
 		return nil
 	}
-	if err := l.node.Propose(ctx, fleet.Grant(attempts, v.Rollout().LastAttempt)); err != nil {
+	if err := l.node.Propose(ctx, fleet.Grant(attempts, v.Rollout().Revision)); err != nil {
 		return err
 	}
 	l.contactMachines(ctx, l.node.View())
@@ -171,7 +172,7 @@ func (l *leader) grant(ctx context.Context, v *fleet.View, attempts []fleet.Atte
 func (l *leader) heldCanariesAnswer(ctx context.Context, v *fleet.View, facts plan.Facts) bool {
 	for m := range v.Members() {
 		deployment := &m.Deployment
-		heldCanary := deployment.Held && deployment.Canary && deployment.State == fleet.AttemptRunning
+		heldCanary := deployment.Held && deployment.IsCanary() && deployment.State == fleet.AttemptRunning
 		if heldCanary && facts.Contacts[m.ID].Answers && !l.probe(ctx, v, m) {
 			return false
 		}

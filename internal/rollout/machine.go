@@ -77,17 +77,36 @@ func (s *Service) Probe(ctx context.Context, request api.ProbeRequest) (api.Prob
 	unable := s.cfg.Signers.Refusal(request.Signer)
 	stored := s.store.Lists(fileOf(request.Bundle))
 	subnet := s.node.Subnet()
+	inUse := s.inUse()
 
 	s.own.mu.Lock()
 	defer s.own.mu.Unlock()
 	answer := api.ProbeAnswer{Progress: s.own.progress, Unable: unable, CanReboot: s.runner.CanReboot()}
 	answer.Unsure = s.own.unknown != nil
 	answer.Stored = stored
+	answer.InUse = inUse
 	answer.Subnet = subnet
 	s.own.probed = &request
 	s.own.told = answer
 	s.own.recordReplaced = false
 	return answer, nil
+}
+
+// inUse reports whether somebody's work would keep this machine from rebooting. That only makes it the last choice
+// as a canary, so a system that is slow to tell must not fail the probe.
+func (s *Service) inUse() bool {
+	if s.cfg.Power == nil || !s.runner.CanReboot() {
+		return false
+	}
+
+	blocker := make(chan string, 1)
+	go func() { blocker <- s.cfg.Power.Blocker() }()
+	select {
+	case work := <-blocker:
+		return work != ""
+	case <-time.After(time.Second):
+		return true
+	}
 }
 
 // HasNews reports whether this machine would answer the leader's last probe differently now.
@@ -271,7 +290,7 @@ func (s *Service) start(ctx context.Context, o api.AttemptRequest) error {
 	defer file.Close()
 
 	request := s.cfg.Machine()
-	if err := s.checkInputs(o, request.Secrets); err != nil {
+	if request.KeepSecrets, err = s.checkInputs(o, request.Secrets); err != nil {
 		return err
 	}
 
@@ -282,6 +301,7 @@ func (s *Service) start(ctx context.Context, o api.AttemptRequest) error {
 	request.Upgrade = o.Upgrade
 	request.Now = o.Now
 	request.Repair = o.Repair
+	request.Adopt = o.Adopt
 	request.Soak = o.Soak
 	request.Baseline = uint8(baseline)
 	return s.runner.Start(ctx, request, file)
@@ -289,26 +309,34 @@ func (s *Service) start(ctx context.Context, o api.AttemptRequest) error {
 
 // checkInputs fails if this machine has lost a secret or one of the helper's files, which apply reads.
 // The leader's provisioning queue notices that too, and delivers a new copy.
-func (s *Service) checkInputs(o api.AttemptRequest, secrets []string) error {
+// It returns the secrets whose value the order does not name. Those are stopped, or have only just been set.
+func (s *Service) checkInputs(o api.AttemptRequest, secrets []string) (leftOut []string, err error) {
+	if o.Adopt {
+		return nil, nil
+	}
+
 	held := map[string]int64{}
 	for _, document := range secrets {
 		if secret, err := signed.ReadSecret(document); err == nil {
 			held[secret.Name] = secret.Serial
+			if secret.Serial != o.Secrets[secret.Name] {
+				leftOut = append(leftOut, secret.Name)
+			}
 		}
 	}
 	for name, serial := range o.Secrets {
 		if held[name] < serial {
-			return fmt.Errorf("it has lost the secret %s, and waits for a new copy", api.Word(name))
+			return nil, fmt.Errorf("it has lost the secret %s, and waits for a new copy", api.Word(name))
 		}
 	}
 
 	if !o.HelperFiles {
-		return nil
+		return leftOut, nil
 	}
 	if err := s.cfg.VerifyHelperFiles(); err != nil {
-		return fmt.Errorf("the helper's files are damaged, and it waits for a new copy: %w", err)
+		return nil, fmt.Errorf("the helper's files are damaged, and it waits for a new copy: %w", err)
 	}
-	return nil
+	return leftOut, nil
 }
 
 // finish waits until the latest attempt has ended, and logs its result.
@@ -409,6 +437,7 @@ func (s *Service) progressOf(status executor.Status) api.Progress {
 		State:     attemptState(status),
 		Phase:     status.Phase,
 		Serial:    status.Current,
+		Seconds:   status.Seconds,
 		Labels:    status.Labels,
 		Unhealthy: status.Unhealthy,
 		Rebooted:  status.Rebooted || (rebooting && s.runner.CanReboot()),

@@ -4,6 +4,9 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"fmt"
+	"slices"
+	"strings"
 	"time"
 
 	"pace-node/internal/api"
@@ -23,25 +26,51 @@ func (s *Service) Pause(ctx context.Context, from api.Sender, request api.PauseR
 	return s.change(ctx, "The rollout is paused. Running steps will finish.", pause)
 }
 
-// Resume ends a pause, or else continues despite failures.
+// Resume ends a pause, or else lets one change continue despite its failures.
 // It never does both, because a canary may have failed during the pause, without the operator noticing.
-func (s *Service) Resume(ctx context.Context, from api.Sender, _ api.None) (api.Done, error) {
+func (s *Service) Resume(ctx context.Context, from api.Sender, request api.ResumeRequest) (api.Done, error) {
 	by := from.Key.String()
 	now := time.Now().Unix()
-	unpause := fleet.Set(fleet.SettingProvisionPaused, "false", by, now)
-	audit := fleet.Audit("queue-resume", "", "", by, now)
-
 	v := s.node.View()
-	paused := v.Bool(fleet.SettingProvisionPaused)
-	switch r := v.Rollout(); {
-	case paused && r != nil && plan.IsStopped(r):
-		return s.change(ctx, "The pause has ended, but failures still stop the rollout. "+progressHint, unpause)
-	case paused:
-		return s.change(ctx, "The rollout is resumed.", unpause)
-	case r != nil && len(r.Failures)+len(r.Maintenance.Failures) > 0:
-		return s.change(ctx, "The rollout continues despite its failures.", fleet.ResumeRollout(), audit)
+	stopped := stoppedChanges(s.Plan(v))
+
+	if v.Bool(fleet.SettingProvisionPaused) && request.Change == "" {
+		text := "The rollout is resumed."
+		if len(stopped) > 0 {
+			text = "The pause has ended, but failures still stop " + strings.Join(stopped, ", ") + ". " + progressHint
+		}
+		return s.change(ctx, text, fleet.Set(fleet.SettingProvisionPaused, "false", by, now))
 	}
-	return api.Done{}, api.Refuse("the rollout is not paused", progressHint)
+
+	name := request.Change
+	switch {
+	case name != "":
+	case len(stopped) == 0:
+		return api.Done{}, api.Refuse("nothing is paused or stopped", progressHint)
+	case len(stopped) > 1:
+		return api.Done{}, api.Refuse("several changes are stopped: "+strings.Join(stopped, ", "),
+			"Name one, as in: "+plan.ResumeCommand(stopped[0]))
+	default:
+		name = stopped[0]
+	}
+
+	for _, failure := range cmp.Or(v.Rollout(), &fleet.Rollout{}).Failures {
+		if known := v.NameOfChange(failure.Change); known == name || known == "#"+name {
+			text := known + " continues despite its failures. The machines that failed try again."
+			return s.change(ctx, text, fleet.Resume(failure.Change, by, now))
+		}
+	}
+	return api.Done{}, api.Refuse(fmt.Sprintf("no failure counts against %.80q", name), progressHint)
+}
+
+// stoppedChanges names the changes whose failures keep machines waiting, or have ended a change's only attempts.
+func stoppedChanges(p *plan.Plan) (names []string) {
+	for _, verdict := range p.Changes() {
+		if verdict.Resume != "" && !slices.Contains(names, verdict.Resume) {
+			names = append(names, verdict.Resume)
+		}
+	}
+	return names
 }
 
 // Hold keeps a machine out of rollouts.
@@ -76,34 +105,30 @@ func (s *Service) change(ctx context.Context, text string, commands ...fleet.Com
 }
 
 // Reapply asks for m to apply its bundle again. Call it on the leader. It fails if the machine would get no attempt.
-func (s *Service) Reapply(ctx context.Context, m fleet.Member, upgrade string, now bool) error {
+func (s *Service) Reapply(ctx context.Context, m fleet.Member, request api.ApplyRequest) error {
+	command := fleet.Change{Kind: fleet.OfApply, Number: cmp.Or(request.Command, s.node.View().Revision())}
+	return s.request(ctx, m, command, request.Now)
+}
+
+func (s *Service) request(ctx context.Context, m fleet.Member, c fleet.Change, now bool) error {
 	v := s.node.View()
 	name := s.name(m.ID)
 
-	switch r := v.Rollout(); {
-	case r == nil:
+	switch push := v.Rollout().NewestFor(&m); {
+	case v.Rollout() == nil:
 		return api.Refuse("no bundle was pushed", "To push one, run: pacectl push FOLDER")
 	case m.Deployment.Held:
 		return api.Refuse(name+" is held", "To release it, run: pacectl rollout release "+name)
 	case v.Bool(fleet.SettingProvisionPaused):
 		return api.Refuse("the rollout is paused", "To resume it, run: pacectl rollout resume")
-	case r.LeftStage(&m) || r.ReleaseFor(&m).Serial == 0:
-		return api.Refuse(name+" is outside the stage, and can apply no other bundle",
-			"To include it, run: pacectl rollout extend "+name)
-	case !r.ReleaseFor(&m).RunsOn(&m):
+	case push == nil:
+		return api.Refuse("no push selects "+name, "To see what each push is for, run: pacectl history")
+	case !push.RunsOn(&m):
 		return api.Refuse("the bundle has no script for the system of "+name, "Add one, and push again.")
-	case plan.BundleFor(v, &m).Serial == 0:
-		return api.Refuse("the rollout has stopped before "+name, "To see why, run: pacectl rollout")
 	}
 
-	s.editContact(m.ID, func(c *contact) {
-		c.stale = true
-		c.forgetProblem()
-		if upgrade == "" { // Only an operator may end the wait: a machine can make the helper ask for an upgrade.
-			c.restsUntil = time.Time{}
-		}
-	})
-	return s.node.Propose(ctx, fleet.Reapply(&m, upgrade, now))
+	s.ForgetProblem(m.ID)
+	return s.node.Propose(ctx, fleet.Reapply(m.ID, c, now))
 }
 
 // Upgrade has a machine apply the bundle with $PACE_UPGRADE set. Call it on the leader for as long as the machine
@@ -111,13 +136,14 @@ func (s *Service) Reapply(ctx context.Context, m fleet.Member, upgrade string, n
 func (s *Service) Upgrade(ctx context.Context, id, version string) (requested bool, err error) {
 	m, _ := s.node.View().Member(id)
 	deployment := m.Deployment
+	upgrade := fleet.Change{Kind: fleet.OfUpgrade, Value: version}
 
 	switch {
 	case deployment.Unable != "":
 		return false, errors.New(deployment.Unable)
 	case deployment.Upgrade != version:
-		return true, s.Reapply(ctx, m, version, false)
-	case deployment.Again || deployment.State.Open() || deployment.State == fleet.AttemptDeferred:
+		return true, s.request(ctx, m, upgrade, false)
+	case deployment.Lacks(fleet.OfUpgrade) && !(deployment.State.Failed() && deployment.Carries(upgrade)):
 		return false, nil
 	}
 	return false, errors.New(cmp.Or(deployment.Error, "the bundle's apply did not install $PACE_UPGRADE"))

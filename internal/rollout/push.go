@@ -2,11 +2,11 @@ package rollout
 
 import (
 	"bufio"
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"io"
-	"slices"
 	"sync"
 	"syscall"
 	"time"
@@ -15,7 +15,6 @@ import (
 	"pace-node/internal/api/conditions"
 	"pace-node/internal/fleet"
 	"pace-node/internal/limit"
-	"pace-node/internal/rollout/plan"
 	"pace-node/internal/signed"
 	"pace-node/internal/store"
 )
@@ -44,7 +43,7 @@ type upload struct {
 
 // Push receives the index or a part of a bundle. Once the file is complete, it starts the rollout.
 func (s *Service) Push(ctx context.Context, from api.Sender, request api.PushRequest) (api.WantedPart, error) {
-	if r := s.node.View().Rollout(); r != nil && r.Newest.Digest == request.Bundle.Digest {
+	if r := s.node.View().Rollout(); r != nil && r.Newest().Digest == request.Bundle.Digest {
 		return api.WantedPart{}, nil // The workstation has missed the answer to its last request.
 	}
 	if wanted, err := s.receive(request); err != nil || wanted.Size > 0 {
@@ -123,9 +122,6 @@ func (s *Service) commit(ctx context.Context, request api.PushRequest, by string
 		return err
 	}
 	release.Policy = request.Policy
-	if err := s.checkFirstStage(release.Only); err != nil {
-		return err
-	}
 
 	push := fleet.Push(release, signed.Version(release.Serial), by, time.Now().Unix())
 	if trial := s.node.View().Try(push); trial.Err != "" {
@@ -139,12 +135,13 @@ func (s *Service) commit(ctx context.Context, request api.PushRequest, by string
 		return api.Refuse("cannot copy the bundle to a majority of the voters: "+err.Error(), "pacectl status")
 	}
 
-	if v := s.node.View(); v.Rollout() != nil {
-		facts := s.Facts(v)
-		facts.Settling = false // The history is permanent, so a machine that has not connected counts as offline.
-		push.Incomplete = plan.Incomplete(v, facts)
+	if err := s.node.Propose(ctx, push); err != nil {
+		return err
 	}
-	return s.node.Propose(ctx, push)
+	for m := range s.node.View().Members() {
+		s.ForgetProblem(m.ID)
+	}
+	return nil
 }
 
 // inspect catches an operator's mistakes early. Security does not depend on it: each machine verifies for itself.
@@ -173,14 +170,14 @@ func (s *Service) inspect(ctx context.Context, b fleet.Bundle) (release fleet.Re
 	scripts, err := signed.FindScripts(io.NewSectionReader(file, int64(len(header.Raw)), header.Size))
 	return fleet.Release{
 		Bundle: b, Origin: header.Origin.Shortened(), Signer: header.Key, Unix: scripts.Unix, Windows: scripts.Windows,
+		Only: header.Only, Archive: header.SHA256, Timeout: cmp.Or(header.Timeout, signed.DefaultTimeout),
 	}, err
 }
 
 // followsEarlierPush reports whether serial is that of an earlier push plus 1. A serial is normally the signing time.
 // If an earlier one is in the future, this is the only way to replace that bundle.
 func (s *Service) followsEarlierPush(serial int64) bool {
-	r := s.node.View().Rollout()
-	return r != nil && slices.ContainsFunc(r.History(), func(past fleet.Past) bool { return serial == past.Serial+1 })
+	return s.node.View().Rollout().PushOf(serial-1) != nil
 }
 
 // replicate returns when a majority of the voters has b, so that any later leader can reach a copy.

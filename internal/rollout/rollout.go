@@ -68,6 +68,7 @@ type Config struct {
 	Board   *conditions.Board
 	Logger  *slog.Logger
 
+	Power executor.Power // may be nil
 	// VerifyHelperFiles returns an error unless the files from the provisioning helper are intact on this machine.
 	VerifyHelperFiles func() error
 }

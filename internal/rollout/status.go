@@ -1,8 +1,10 @@
 package rollout
 
 import (
-	"cmp"
+	"context"
+	"encoding/json"
 	"fmt"
+	"hash/crc32"
 	"slices"
 	"time"
 
@@ -10,8 +12,8 @@ import (
 	"pace-node/internal/api/conditions"
 	"pace-node/internal/api/metrics"
 	"pace-node/internal/fleet"
+	"pace-node/internal/limit"
 	"pace-node/internal/rollout/plan"
-	"pace-node/internal/signed"
 )
 
 // Facts returns the planner's input that is not in v. Only the leader knows which machines answer.
@@ -26,70 +28,117 @@ func (s *Service) Facts(v *fleet.View) plan.Facts {
 	}
 }
 
+// Plan returns what the leader would do next in v. All status comes from that, so it cannot differ from what happens.
+func (s *Service) Plan(v *fleet.View) *plan.Plan { return plan.New(v, s.Facts(v)) }
+
+// maxChanges limits api.Rollout.Changes.
+const maxChanges = 20
+
 // Describe returns the status of the rollout, or nil if nothing was pushed.
-// It asks the planner, so the status cannot differ from what the leader does.
-func Describe(v *fleet.View, facts plan.Facts) *api.Rollout {
-	r := v.Rollout()
-	if r == nil {
+func Describe(p *plan.Plan) *api.Rollout {
+	v, facts := p.View(), p.Facts()
+	if v.Rollout() == nil {
 		return nil
 	}
 
-	step := plan.Next(v, facts)
+	changes := p.Changes()
+	worst := worstOf(v, changes)
 	out := &api.Rollout{
-		Bundle: signed.Version(r.Newest.Serial), Serial: r.Newest.Serial, Started: r.Started,
-		SoakMS: r.Newest.Soak.Milliseconds(), MaxFailures: r.Newest.MaxFailures, Batch: plan.Batch(v),
-		History: describeHistory(v, facts), Settling: facts.Settling, Stage: describeStage(v),
-		Progress: step.Progress, Why: step.Why, Remedy: step.Remedy,
-		Paused: step.Progress == plan.Paused || step.Progress == plan.Stopped, Done: r.Done(),
-		Repair: r.Newest.Repair, Suspended: describeSuspended(v, facts),
+		Serial: v.Rollout().Newest().Serial, History: describeHistory(p, changes),
+		Changes:  changes[:min(len(changes), maxChanges)],
+		Progress: worst.Progress, Why: worst.Why, Remedy: worst.Remedy,
+		Settling: facts.Settling, Unselected: v.Len(),
 	}
-
+	for _, push := range out.History {
+		out.Unselected -= push.Targets
+	}
 	for _, wait := range facts.Sites {
 		out.Sites = append(out.Sites,
 			api.RolloutSite{Name: wait.Site, Machines: wait.Machines, Left: wait.Left, Isolated: wait.Isolated})
 	}
-
-	var listed []fleet.Member
-	for m := range v.Members() {
-		switch deployment := &m.Deployment; {
-		case !r.Touched(&m):
-			out.Untouched++
-		case deployment.Tried != r.Newest.Bundle: // It has the files of a rollback from an earlier push.
-		case deployment.Canary || m.Role != fleet.RoleLearner || deployment.State.Open():
-			listed = append(listed, m)
-		}
-	}
-
-	slices.SortStableFunc(listed, func(a, b fleet.Member) int {
-		return cmp.Compare(a.Deployment.Attempt, b.Deployment.Attempt)
-	})
-	for _, m := range listed {
-		attempt := m.Deployment
-		out.Attempts = append(out.Attempts,
-			api.RolloutAttempt{ID: m.ID, Group: attempt.Group, Canary: attempt.Canary, Rebooted: attempt.Rebooted})
-		if attempt.Canary && !attempt.Repeat {
-			out.Canary = cmp.Or(out.Canary, m.Name, m.ID)
-		}
-	}
 	return out
 }
 
+// worstOf returns the verdict that stands for the whole rollout.
+func worstOf(v *fleet.View, changes []plan.Verdict) plan.Verdict {
+	switch {
+	case v.Bool(fleet.SettingProvisionPaused):
+		return plan.Verdict{
+			Progress: plan.Paused, Why: "an operator paused the rollout", Remedy: "pacectl rollout resume",
+		}
+	case len(changes) > 0:
+		return changes[0]
+	}
+	return plan.Verdict{Progress: plan.Done}
+}
+
 // DescribeMachine fills in the fields of out that are about m's bundle.
-func DescribeMachine(v *fleet.View, m *fleet.Member, facts plan.Facts, out *api.MemberStatus) {
-	out.Configuration, out.ConfigurationError = plan.StateOf(v.Rollout(), m, facts)
+func DescribeMachine(p *plan.Plan, m *fleet.Member, out *api.MemberStatus) {
+	out.Configuration, out.ConfigurationError = p.StateOf(m)
 	attemptFailed := out.Configuration == plan.Failed && m.Deployment.State.Failed()
 	out.BundleFailed = attemptFailed || out.Configuration == plan.Unhealthy
-	out.OutsideStage = v.Rollout() != nil && !v.Rollout().Includes(m)
 	out.RebootDeferred = plan.RebootsLater(out.Configuration, m)
-	out.Deferral = plan.HiddenDeferral(out.Configuration, v.Rollout(), m, facts)
-	out.Awaits = plan.Awaits(v.Rollout(), m, facts)
-	out.Repair = describeRepair(m, facts)
+	if out.Configuration == plan.Unhealthy {
+		out.Deferral = p.DeferralOf(m.ID)
+	}
 	if out.Configuration == plan.Applying {
-		out.Activity = plan.Activity(m, facts)
+		out.Activity = p.Activity(m)
 	}
-	if serial := m.Deployment.Serial; serial != 0 {
-		out.Bundle = signed.Version(serial)
+
+	if m.Deployment.Serial != 0 {
+		out.Push = m.Deployment.Push
 	}
+	if target := p.View().Rollout().NewestFor(m); target != nil {
+		out.Target = target.Number
+	}
+}
+
+// verdictWait is how long GetVerdict waits for news.
+const verdictWait = 3 * time.Second
+
+// GetVerdict says where the change of one command stands. It answers once that differs from what the caller has seen.
+func (s *Service) GetVerdict(ctx context.Context, _ api.Sender, request api.VerdictRequest) (api.Verdict, error) {
+	poll := min(100*time.Millisecond+time.Duration(s.node.View().Len())*time.Millisecond, verdictWait)
+	for began := time.Now(); ; {
+		if request.Seen != "" && !limit.Sleep(ctx, poll) { // A verdict looks at every machine.
+			return api.Verdict{}, ctx.Err()
+		}
+
+		v := s.node.View()
+		lacksPush := request.Push != 0 && (v.Rollout() == nil || v.Rollout().Newest().Serial < request.Push)
+		if v.Revision() < request.Revision || lacksPush {
+			return api.Verdict{}, api.Busy("this leader has not seen the change yet", progressHint)
+		}
+
+		out := api.Verdict{V: api.DocumentVersion, Verdict: s.verdict(v, request.Question)}
+		encoded, _ := json.Marshal(out)
+		out.Tag = fmt.Sprintf("%08x", crc32.ChecksumIEEE(encoded))
+
+		if out.Tag != request.Seen || time.Since(began) >= verdictWait {
+			return out, nil
+		}
+	}
+}
+
+// verdict adds to the planner's verdict what only the leader's contacts know.
+func (s *Service) verdict(v *fleet.View, question plan.Question) plan.Verdict {
+	question.Refused = func(m *fleet.Member) string {
+		mismatch := s.LabelMismatch(m)
+		isAsked := func(key string) bool { _, asked := question.Labels[key]; return asked }
+		if mismatch == nil || !slices.ContainsFunc(mismatch.Keys, isAsked) {
+			return ""
+		}
+		return "its scripts see " + mismatch.String()
+	}
+
+	verdict := s.Plan(v).Verdict(question)
+	lines := s.LastLines()
+	for i, m := range verdict.Machines {
+		if m.Outcome == plan.OutcomeFailed {
+			verdict.Machines[i].LastLine = lines[m.ID]
+		}
+	}
+	return verdict
 }
 
 // Measure sets the gauges for one scrape. Only the leader has them, so that a sum counts each machine once.
@@ -98,16 +147,14 @@ func (s *Service) Measure(out *metrics.Snapshot) {
 	if s.leader.Load() == nil || v.Rollout() == nil {
 		return
 	}
-	facts := s.Facts(v)
-	out.Set(metrics.RolloutProgress.With(plan.Next(v, facts).Progress.String()), 1)
-	measureRepairs(v, facts, out)
-
-	outside := cmp.Or(describeStage(v), &api.Stage{}).Outside
-	out.Set(metrics.RolloutOutsideStage, float64(outside))
+	p := s.Plan(v)
+	status := Describe(p)
+	out.Set(metrics.RolloutProgress.With(status.Progress.String()), 1)
+	out.Set(metrics.RolloutUnselected, float64(status.Unselected))
 
 	machines := map[plan.State]float64{}
 	for m := range v.Members() {
-		state, _ := plan.StateOf(v.Rollout(), &m, facts)
+		state, _ := p.StateOf(&m)
 		machines[state]++
 	}
 	delete(machines, plan.Unconfigured)
@@ -117,10 +164,11 @@ func (s *Service) Measure(out *metrics.Snapshot) {
 }
 
 // showHealth raises or clears the leader's health checks.
-func (s *Service) showHealth(v *fleet.View, facts plan.Facts, step plan.Step) {
-	if step.Blocked || step.Progress == plan.Waiting {
-		detail := "The rollout cannot continue: " + step.Why
-		s.cfg.Board.RaiseWith(conditions.RolloutStopped, detail, step.Remedy)
+func (s *Service) showHealth(p *plan.Plan) {
+	v := p.View()
+	if worst := worstOf(v, p.Changes()); worst.Progress == plan.Stopped || worst.Progress == plan.Waiting {
+		detail := "The rollout of " + worst.Change + " cannot continue: " + worst.Why
+		s.cfg.Board.RaiseWith(conditions.RolloutStopped, detail, worst.Remedy)
 	} else {
 		s.cfg.Board.Clear(conditions.RolloutStopped)
 	}
@@ -128,7 +176,7 @@ func (s *Service) showHealth(v *fleet.View, facts plan.Facts, step plan.Step) {
 	count := 0
 	example := ""
 	for m := range v.Members() {
-		if state, _ := plan.StateOf(v.Rollout(), &m, facts); state.NeedsAttention() && !plan.RebootsLater(state, &m) {
+		if state, _ := p.StateOf(&m); state.NeedsAttention() && !plan.RebootsLater(state, &m) {
 			count++
 			example = fmt.Sprintf("%s (%s)", v.NameOf(m.ID), state)
 		}

@@ -8,11 +8,13 @@ import (
 	"fmt"
 	"io"
 	"slices"
+	"strings"
 	"time"
 
 	"golang.org/x/crypto/ssh"
 
 	"pace-node/internal/fleet"
+	"pace-node/internal/selector"
 )
 
 // A bundle is a folder with an apply script. Its file has three parts: one line of JSON, the OpenSSH signature of that
@@ -20,16 +22,25 @@ import (
 
 // Size limits of a bundle file, in bytes.
 const (
-	MaxHead    = 8 << 10  // the JSON line and its signature
+	MaxHead    = 16 << 10 // the JSON line and its signature
 	MaxArchive = 64 << 20 // the tar.gz
 	MaxSize    = MaxHead + MaxArchive
+)
+
+// Limits of Header.Only.
+const (
+	maxOnlyWords = 32
+	maxOnlyBytes = 1024
 )
 
 // ErrDamaged means that a bundle file is malformed, or is not what was signed.
 var ErrDamaged = errors.New("the bundle is invalid")
 
-// DefaultCheckTimeout is how long check may take to pass, unless the bundle says otherwise.
-const DefaultCheckTimeout = time.Minute
+// The time limits of a bundle that has none of its own. See Limits.
+const (
+	DefaultTimeout      = 30 * time.Minute
+	DefaultCheckTimeout = time.Minute
+)
 
 // Limits are a bundle's time limits. Zero means the machine's default.
 // They are signed, or a hacked leader could kill apply at a moment of its choice.
@@ -48,6 +59,13 @@ type Header struct {
 	Raw    []byte `json:"-"`      // the line and its signature, as read
 	Limits
 	Origin fleet.Origin `json:"origin,omitzero"`
+	// Only selects the machines that may run the bundle, by id and by KEY=VALUE. Without it, all machines may.
+	Only []string `json:"only,omitempty"`
+}
+
+// Selects reports whether the bundle is for the machine with this id and these labels.
+func (h Header) Selects(id string, labels map[string]string) bool {
+	return len(h.Only) == 0 || selector.Matches(h.Only, selector.Machine{ID: id, Labels: labels})
 }
 
 // NextSerial returns the serial for a new bundle or secret: now in Unix seconds, or else one above the earlier serials.
@@ -101,7 +119,18 @@ func ReadHeader(r io.Reader) (Header, error) {
 	if !h.valid() {
 		return Header{}, fmt.Errorf("%w: the header needs fleet, serial, sha256 and a size up to 64 MiB", ErrDamaged)
 	}
+	if !validSelector(h.Only) {
+		return Header{}, fmt.Errorf("%w: its selector may only have ids and labels, up to %d words and %d bytes",
+			ErrDamaged, maxOnlyWords, maxOnlyBytes)
+	}
 	return h, nil
+}
+
+// validSelector reports whether a machine can evaluate the words. Only the fleet knows a machine's state.
+func validSelector(words []string) bool {
+	invalid := func(word string) bool { return word == "" || selector.KindOf(word) == selector.State }
+	return len(words) <= maxOnlyWords && len(strings.Join(words, "")) <= maxOnlyBytes &&
+		!slices.ContainsFunc(words, invalid)
 }
 
 func (h Header) valid() bool {

@@ -380,7 +380,10 @@ func (s *Service) SurveySigners(ctx context.Context, _ api.Sender, _ api.None) (
 	latest := latestSigners(v)
 	survey := api.SignersSurvey{Machines: v.Len(), Offline: []string{}, Behind: []api.MachineBehind{}}
 	if r := v.Rollout(); r != nil {
-		survey.PushAgain = latest.Removes(r.Newest.Signer) || latest.Removes(r.LastGood.Signer)
+		needs := v.NeededPushes()
+		survey.PushAgain = slices.ContainsFunc(r.Pushes, func(push fleet.Release) bool {
+			return needs[push.Number] == fleet.NeededTarget && latest.Removes(push.Signer)
+		})
 	}
 	for _, secret := range v.Secrets() {
 		if !secret.Removed() && latest.Removes(secret.Signer) {

@@ -95,7 +95,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "The rollout on {{ $labels.instance }} needs attention"
-          description: "It has stopped, or machines have failed, are unhealthy or are missing."
+          description: "A change has stopped or cannot continue, or machines have failed, are unhealthy or are missing."
           remedy: "pacectl rollout"
       - alert: PaceProvisioningHelperMissing
         expr: pace_condition{id="provisioning-helper-missing"} == 1

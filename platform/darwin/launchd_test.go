@@ -98,7 +98,7 @@ func TestInstallWithoutAPackage(t *testing.T) {
 	onMac(t, func(t *testing.T, m *fakeMac) {
 		m.expect(m.install(), "bootstrap")
 		m.expect(m.install(), "")
-		m.expect(m.install(config.ServiceSetting{Key: "PACE_NAME", Values: []string{"x"}}), "kickstart")
+		m.expect(m.install(config.ServiceSetting{Key: "PACE_NAME", Value: "x"}), "kickstart")
 		host.UpdateFile(m.plist, plistMark+"an older version", 0o644)
 		m.expect(m.install(), "bootout bootstrap")
 

@@ -103,7 +103,7 @@ func (m *fakeLinux) refuses(r host.Registration, reason string) {
 }
 
 func setting(key, value string) []config.ServiceSetting {
-	return []config.ServiceSetting{{Key: key, Values: []string{value}}}
+	return []config.ServiceSetting{{Key: key, Value: value}}
 }
 
 func TestInstallRestartsOnlyAfterAChange(t *testing.T) {

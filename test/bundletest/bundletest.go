@@ -50,9 +50,15 @@ func Folder(t testing.TB, files map[string]string) string {
 // Bundle returns a signed bundle file. files must include an apply script.
 func (k Key) Bundle(t testing.TB, fleet string, serial int64, files map[string]string) []byte {
 	t.Helper()
+	return k.BundleFor(t, fleet, serial, nil, files)
+}
+
+// BundleFor is Bundle for the machines that only selects.
+func (k Key) BundleFor(t testing.TB, fleet string, serial int64, only []string, files map[string]string) []byte {
+	t.Helper()
 	packed, err := pack.Folder(Folder(t, files), pack.Filter{})
 	check(t, err)
-	file, err := signed.Sign(packed.Archive, signed.Header{Fleet: fleet, Serial: serial}, k.Signer)
+	file, err := signed.Sign(packed.Archive, signed.Header{Fleet: fleet, Serial: serial, Only: only}, k.Signer)
 	check(t, err)
 	return file
 }

@@ -78,7 +78,8 @@ func (d *demo) pushBroken() {
 
 	status := query[api.FleetStatus](d, "alder", "status")
 	stopped := status.Rollout != nil && status.Rollout.Progress == plan.Stopped
-	d.require(stopped && status.Rollout.Untouched == len(names)-1, "the rollout did not stop at its canary")
+	stoppedAtCanary := stopped && status.Rollout.Changes[0].Counts[plan.OutcomeStopped] == len(names)-1
+	d.require(stoppedAtCanary, "the rollout did not stop at its canary")
 	for _, m := range status.Members {
 		failedItsCheck := m.Configuration == plan.Failed && strings.HasPrefix(m.ConfigurationError, "check ")
 		d.require(failedItsCheck == (m.Name == canary), "%s is %q: %s", m.Name, m.Configuration, m.ConfigurationError)

@@ -47,10 +47,11 @@ type Fleet struct {
 
 // Member is a machine in a Fleet.
 type Member struct {
-	ID, Key, Name, Role  string
-	Provisioning, Bundle string
-	Status               string
-	Arrived              bool
+	ID, Key, Name, Role string
+	Provisioning        string
+	Push                int
+	Status              string
+	Arrived             bool
 }
 
 // Member returns the machine with that name, or the zero value.
@@ -65,7 +66,7 @@ func (f Fleet) Member(name string) Member {
 
 // AllHaveBundle reports whether every machine has applied some bundle.
 func (f Fleet) AllHaveBundle() bool {
-	return !slices.ContainsFunc(f.Members, func(m Member) bool { return m.Bundle == "" })
+	return !slices.ContainsFunc(f.Members, func(m Member) bool { return m.Push == 0 })
 }
 
 // Requests is the output of pace-node --enroll-list.

@@ -333,7 +333,7 @@ func TestStoreSettings(t *testing.T) {
 		{"none", shipped, []string{"PACE_FLEET_SEED=none"}, nil, 0, shipped},
 		{"empty, where that means off", "", []string{"PACE_ADMIN_LISTEN=", "PACE_DISCOVERY=none"}, nil, 0,
 			"PACE_ADMIN_LISTEN=\"\"\nPACE_DISCOVERY=\"\"\n"},
-		{"one is there, and is off", "PACE_DISCOVERY=\n", []string{"PACE_DISCOVERY=:7000"}, nil, 0, "PACE_DISCOVERY=\n"},
+		{"one is there, but off", "PACE_DISCOVERY=\n", []string{"PACE_DISCOVERY=:7000"}, nil, 0, "PACE_DISCOVERY=\n"},
 		{"a seed", shipped, []string{"PACE_FLEET_SEED=a.example"}, nil, 0,
 			with("#PACE_FLEET_SEED=\n", "PACE_FLEET_SEED=\"a.example\"\n")},
 		{"two seeds", shipped, []string{"PACE_FLEET_SEED=a.example [::1]:6674"}, nil, 0,

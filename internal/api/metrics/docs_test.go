@@ -21,15 +21,9 @@ func TestDocsMetrics(t *testing.T) {
 
 // rolloutNotes has apostrophes for backticks, which a raw string cannot hold.
 const rolloutNotes = `
-## Stages, deferred machines and repairs
+## Deferred machines
 
-| To see | Use |
-|---|---|
-| an open stage | 'pace_rollout_outside_stage_machines' |
-| a stage that waits to be extended | 'pace_rollout_progress{progress="staged"}' |
-| deferred machines | 'pace_rollout_machines{state="deferred"}' |
-| repairs | 'pace_rollout_recent_repairs' and 'pace_rollout_repair_suspended_groups' |
-
+'pace_rollout_machines{state="deferred"}' counts them.
 Each machine counts in one state. A deferred machine that is also unhealthy counts as 'unhealthy'.
 A machine that waits to reboot counts as 'needs reboot'.
 

@@ -142,17 +142,14 @@ var (
 
 // Rollouts.
 var (
-	RolloutProgress = gauge("pace_rollout_progress", "1 for where the newest rollout stands. Only on the leader.").
-			by("progress", plan.ProgressNames)
+	RolloutProgress = gauge("pace_rollout_progress",
+		"1 for where the change that needs the most attention stands. Only on the leader.").
+		by("progress", plan.ProgressNames)
 	RolloutMachines = gauge("pace_rollout_machines",
 		"Machines by the state of their configuration. Only on the leader, after a push.").
 		by("state", plan.StateNames[plan.UpToDate:])
-	RolloutRecentRepairs = gauge("pace_rollout_recent_repairs",
-		"Repairs that succeeded or failed in the last 24 hours. Only on the leader, after a push.")
-	RolloutSuspendedGroups = gauge("pace_rollout_repair_suspended_groups",
-		"Groups that are not repaired, because several repairs have failed. Only on the leader, after a push.")
-	RolloutOutsideStage = gauge("pace_rollout_outside_stage_machines",
-		"Machines that the open stage leaves out, or 0 if none is open. Only on the leader, after a push.")
+	RolloutUnselected = gauge("pace_rollout_unselected_machines",
+		"Machines that no push selects. Only on the leader, after a push.")
 )
 
 // The pure packages cannot import this one, so they list their counters themselves.

@@ -11,7 +11,6 @@ import (
 	"log/slog"
 	"os"
 	"path/filepath"
-	"slices"
 	"strings"
 	"time"
 
@@ -63,7 +62,7 @@ func (m *Machine) Backup(_ context.Context, file string, passphrase []byte, runn
 		At:      time.Now().Unix(),
 		Version: version.Version,
 	}
-	missing, err := m.addBundles(&backup, view.Rollout())
+	missing, err := m.addBundles(&backup, view)
 	if err != nil {
 		return api.Done{}, err
 	}
@@ -103,16 +102,14 @@ func (m *Machine) Backup(_ context.Context, file string, passphrase []byte, runn
 }
 
 // addBundles adds the newest bundle and the last known good bundle. It reports whether this machine lacks either.
-func (m *Machine) addBundles(backup *statedir.Backup, rollout *fleet.Rollout) (missing bool, err error) {
-	if rollout == nil {
+func (m *Machine) addBundles(backup *statedir.Backup, view *fleet.View) (missing bool, err error) {
+	if view.Rollout() == nil {
 		return false, nil
 	}
 
 	err = m.withState(func(statedir.Options) error {
-		for _, digest := range slices.Compact([]string{rollout.Newest.Digest, rollout.LastGood.Digest}) {
-			if digest == "" {
-				continue
-			}
+		for _, push := range view.CurrentPushes() {
+			digest := push.Digest
 			if err := backup.AddFile(m.Config.StateDir, statedir.RolloutDir, digest); errors.Is(err, fs.ErrNotExist) {
 				missing = true
 			} else if err != nil {

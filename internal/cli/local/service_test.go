@@ -39,8 +39,8 @@ func TestInstallStoresFlagsButNotTheEnvironment(t *testing.T) {
 	dir, _ := filepath.Abs("relative")
 	want := host.Registration{Program: program, StateDir: dir, Allow: cfg.FirewallAllow, Surfaces: cfg.Surfaces()}
 	want.Settings = []config.ServiceSetting{
-		{Key: "PACE_STATE_DIR", Values: []string{dir}},
-		{Key: "PACE_FIREWALL_ALLOW", Values: []string{"10.0.0.0/8"}, List: true},
+		{Key: "PACE_STATE_DIR", Value: dir},
+		{Key: "PACE_FIREWALL_ALLOW", Value: "10.0.0.0/8", List: true},
 	}
 	if diff := cmp.Diff(want, h.installed); diff != "" {
 		t.Error(diff)

@@ -37,7 +37,8 @@ type Service struct {
 	BeforeDemotion func(context.Context) error
 	// InspectLabels validates the labels of an approval. Set it before Run.
 	InspectLabels func(context.Context, api.LabelRequest) (fleet.LabelEdit, *fleet.LabelChange, error)
-	// RefusalOn returns why a machine accepts nothing from signer, or "". An empty signer is any key. Set it before Run.
+	// RefusalOn returns why a machine accepts nothing from signer, or "". An empty signer is any key.
+	// Set it before Run.
 	RefusalOn func(ctx context.Context, id, signer string) string
 
 	manager *membership.Manager

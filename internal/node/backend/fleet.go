@@ -27,16 +27,16 @@ func (b *Backend) GetFleet(context.Context, api.Sender, api.None) (api.FleetStat
 func (b *Backend) fleetStatus() api.FleetStatus {
 	place := b.Now()
 	view := place.Fleet
-	facts := b.Rollout.Facts(view)
+	rolloutPlan := b.Rollout.Plan(view)
 	out := api.FleetStatus{
 		V: api.DocumentVersion, FleetID: view.FleetID(), Created: view.Created(),
 		Leader: leaderOf(place), View: b.Describe(),
-		AgeMS: ageMS(int64(view.Created())), Conditions: b.conditions(), Rollout: rollout.Describe(view, facts),
+		AgeMS: ageMS(int64(view.Created())), Conditions: b.conditions(), Rollout: rollout.Describe(rolloutPlan),
 		Members: make([]api.MemberStatus, 0, view.Len()), PreApprove: []api.PreApproved{},
 	}
 
 	for member := range view.Members() {
-		out.Members = append(out.Members, b.memberStatus(place, member, facts))
+		out.Members = append(out.Members, b.memberStatus(place, member, rolloutPlan))
 	}
 	for _, a := range view.PreApprovals() {
 		out.PreApprove = append(out.PreApprove, api.PreApproved{ID: a.ID, Key: a.Key.String(), Voter: a.Promote})
@@ -56,7 +56,7 @@ func ageMS(unix int64) int64 {
 	return max(time.Now().Unix()-unix, 0) * 1000
 }
 
-func (b *Backend) memberStatus(p *membership.Place, m fleet.Member, facts plan.Facts) api.MemberStatus {
+func (b *Backend) memberStatus(p *membership.Place, m fleet.Member, rolloutPlan *plan.Plan) api.MemberStatus {
 	arrived := !m.Awaited || p.Replica.Learner != nil // Only voters know.
 	heard := b.systems.of(m.ID)
 	status := api.MemberStatus{
@@ -78,7 +78,7 @@ func (b *Backend) memberStatus(p *membership.Place, m fleet.Member, facts plan.F
 		status.Status = api.Unknown
 	}
 	if p.Mode != formation.Learner {
-		rollout.DescribeMachine(p.Fleet, &m, facts, &status)
+		rollout.DescribeMachine(rolloutPlan, &m, &status)
 		status.LabelMismatch = b.Rollout.LabelMismatch(&m)
 	}
 	return status

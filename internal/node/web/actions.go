@@ -21,20 +21,21 @@ const (
 
 // target is the body of an action. Key is the key that the person compared.
 type target struct {
-	ID  string `json:"id"`
-	Key string `json:"key"`
+	ID     string `json:"id"`
+	Key    string `json:"key"`
+	Change string `json:"change"` // to resume; empty to end a pause
 }
 
 func (p *Page) serveAction(w http.ResponseWriter, r *http.Request) {
-	var machine target
-	if json.NewDecoder(http.MaxBytesReader(w, r.Body, maxActionBytes)).Decode(&machine) != nil {
+	var body target
+	if json.NewDecoder(http.MaxBytesReader(w, r.Body, maxActionBytes)).Decode(&body) != nil {
 		fail(w, http.StatusBadRequest, errors.New("invalid request; reload the page"))
 		return
 	}
 
 	ctx, cancel := context.WithTimeout(r.Context(), actionTimeout)
 	defer cancel()
-	done, err := p.act(ctx, r.PathValue("action"), machine)
+	done, err := p.act(ctx, r.PathValue("action"), body)
 	p.cache.invalidate()
 	if err != nil {
 		fail(w, http.StatusConflict, err)
@@ -44,19 +45,19 @@ func (p *Page) serveAction(w http.ResponseWriter, r *http.Request) {
 }
 
 // act makes one change. The page can request no other operations than these.
-func (p *Page) act(ctx context.Context, action string, machine target) (api.Done, error) {
+func (p *Page) act(ctx context.Context, action string, body target) (api.Done, error) {
 	fleet := &client.Client{Node: p.cfg.Node, DialLeader: p.dialLeader}
-	member := api.MachineRef{ID: machine.ID}
+	member := api.MachineRef{ID: body.ID}
 
 	switch action {
 	case "approve":
-		return decide(ctx, fleet.Send, api.Approve, machine)
+		return decide(ctx, fleet.Send, api.Approve, body)
 	case "reject":
-		return decide(ctx, fleet.Send, api.Reject, machine)
+		return decide(ctx, fleet.Send, api.Reject, body)
 	case "stop-auto-approve":
 		return api.StopAutoApprove.Call(ctx, fleet.Send, api.None{})
 	case "promote":
-		return api.Promote.Call(ctx, fleet.Send, api.PromoteRequest{ID: machine.ID})
+		return api.Promote.Call(ctx, fleet.Send, api.PromoteRequest{ID: body.ID})
 	case "demote":
 		return api.Demote.Call(ctx, fleet.Send, member)
 	case "remove":
@@ -64,9 +65,9 @@ func (p *Page) act(ctx context.Context, action string, machine target) (api.Done
 	case "pause":
 		return api.Pause.Call(ctx, fleet.Send, api.PauseRequest{})
 	case "resume":
-		return api.Resume.Call(ctx, fleet.Send, api.None{})
+		return api.Resume.Call(ctx, fleet.Send, api.ResumeRequest{Change: body.Change})
 	case "reprovision":
-		return api.Reapply.Call(ctx, fleet.Send, member)
+		return api.Reapply.Call(ctx, fleet.Send, api.ApplyRequest{ID: body.ID})
 	}
 	return api.Done{}, fmt.Errorf("unknown action %q; reload the page", action)
 }
@@ -77,10 +78,10 @@ func (p *Page) dialLeader(context.Context, api.Request, string) (api.Caller, err
 }
 
 // decide approves or rejects a join request.
-func decide(ctx context.Context, send api.Caller, op api.Op[api.JoinRef, api.Done], machine target) (api.Done, error) {
-	key, err := identity.ParsePublicKey(machine.Key)
-	if err != nil || !wire.ValidID(machine.ID) {
+func decide(ctx context.Context, send api.Caller, op api.Op[api.JoinRef, api.Done], body target) (api.Done, error) {
+	key, err := identity.ParsePublicKey(body.Key)
+	if err != nil || !wire.ValidID(body.ID) {
 		return api.Done{}, errors.New("invalid id or key; reload the page")
 	}
-	return op.Call(ctx, send, api.JoinRef{ID: machine.ID, Key: key})
+	return op.Call(ctx, send, api.JoinRef{ID: body.ID, Key: key})
 }

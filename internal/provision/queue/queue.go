@@ -88,7 +88,6 @@ type machine struct {
 	phase  phase
 	again  bool // another run follows the current one
 	added  time.Time
-	tried  fleet.Inputs // by its last run
 
 	due           time.Time // when it is added again, or zero
 	obstacle      Obstacle  // why it must wait until then, unless the record says so
@@ -111,7 +110,7 @@ type Queue struct {
 func New(now time.Time, cfg Config, view *fleet.View) *Queue {
 	q := &Queue{cfg: cfg, machines: map[string]*machine{}, failing: map[string]bool{}}
 	for member := range view.Members() {
-		m := &machine{id: member.ID, record: member.Provision, tried: member.Provision.Inputs}
+		m := &machine{id: member.ID, record: member.Provision}
 		q.machines[m.id] = m
 		q.trackFailing(m)
 
@@ -167,7 +166,7 @@ func (q *Queue) Add(now time.Time, request Request) Verdict {
 	case m.phase != idle:
 		return Duplicate
 
-	case request.Inputs.NewerThan(m.tried):
+	case request.Inputs.NewerThan(m.record.Tried):
 		// The labels or secrets have changed since the last run, so its backoff does not apply.
 
 	case now.Before(m.delayedUntil) && !force:

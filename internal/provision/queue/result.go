@@ -123,10 +123,9 @@ func (m *machine) limitNotReady(now time.Time, outcome Outcome) Outcome {
 
 // recordAttempt adds a result to the machine's record.
 func (m *machine) recordAttempt(now time.Time, result Result) {
-	m.tried = result.Tried
-
 	record := m.record
 	record.Attempts++
+	record.Tried = result.Tried
 	record.Inputs = result.Reached
 	record.Stage = result.Stage
 	record.LastError = result.Error

@@ -280,20 +280,17 @@ func (p *packer) describe(name string, found fs.DirEntry) (*tar.Header, error) {
 	return entry, nil
 }
 
-// modeOf returns a file's mode without write access for others, which would depend on the workstation's umask.
+// modeOf returns one of two modes, as git does. Any other bit would depend on the workstation's umask or file system.
 func (p *packer) modeOf(name string, info fs.FileInfo) int64 {
-	mode := int64(info.Mode().Perm()) & 0o755
-	if !p.knowsModes {
-		mode = 0o644
-		if info.IsDir() || p.git.modes[name] == gitExecutable {
-			mode = 0o755
-		}
+	executable := p.knowsModes && info.Mode()&0o100 != 0
+	if mode, tracked := p.git.modes[name]; tracked {
+		executable = mode == gitExecutable
 	}
 
-	if signed.IsScript(name) {
-		mode |= 0o100
+	if executable || info.IsDir() || signed.IsScript(name) {
+		return 0o755
 	}
-	return mode
+	return 0o644
 }
 
 // link returns the entry for a symbolic link. A target in the folder becomes relative, so that it works anywhere.
@@ -414,7 +411,7 @@ func (p *packer) read(entry *tar.Header) ([]byte, error) {
 	}
 
 	entry.Size = int64(len(content))
-	if !p.knowsModes && isProgram(content) {
+	if isProgram(content) { // Windows has no mode that could say so, and all systems must pack the same bytes.
 		entry.Mode = 0o755
 	}
 	return content, cmp.Or(p.checkContent(entry.Name, content), p.reviewFile(entry.Name, content))

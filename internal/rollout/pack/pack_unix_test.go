@@ -14,7 +14,6 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
-	"time"
 
 	"github.com/google/go-cmp/cmp"
 
@@ -94,26 +93,38 @@ func obstacles(t *testing.T, folder string, exclude ...string) (names []string) 
 	return names
 }
 
-func TestSameFilesGiveTheSameArchive(t *testing.T) {
-	first, err := pack.Folder(bundletest.Folder(t, files{"apply": "x"}), pack.Filter{})
+func TestSameCheckoutGivesTheSameArchive(t *testing.T) {
+	top := t.TempDir()
+	shell(t, top, `mkdir -p first/etc; cd first; git init -q; touch apply etc/b etc/a marked; ln -s etc/a link
+		echo '#!/bin/sh' >script; chmod +x marked; git add .; git commit -qm first; cd ..
+		(umask 077; git clone -q first private); (umask 002; git clone -q first shared)
+		git clone -q first old; touch -t 200001010000 old/apply old/etc; chmod g+s old/etc
+		git clone -q first mounted; chmod -R 777 mounted; git -C mounted config core.fileMode false
+		git clone -q -c core.symlinks=false first windows; chmod -x windows/marked`)
+	want, err := pack.Folder(top+"/first", pack.Filter{})
 	check(t, err)
 
-	older := bundletest.Folder(t, files{"apply": "x"})
-	check(t, os.Chtimes(older+"/apply", time.Unix(1, 0), time.Unix(1, 0)))
-	second, err := pack.Folder(older, pack.Filter{})
-	check(t, err)
-	equal(t, second.Archive, first.Archive)
+	for _, name := range []string{"private", "shared", "old", "mounted", "windows"} {
+		got, err := pack.Folder(top+"/"+name, pack.Filter{})
+		if name == "windows" {
+			got, err = pack.FolderOnWindows(top + "/" + name)
+		}
+		equal(t, entries(t, got, err), entries(t, want, nil))
+		if !bytes.Equal(got.Archive, want.Archive) {
+			t.Errorf("%s packs to other bytes", name)
+		}
+	}
 }
 
-func TestModesFoldersAndLinksAreKept(t *testing.T) {
+func TestProgramsFoldersAndLinksAreKept(t *testing.T) {
 	folder := t.TempDir()
-	shell(t, folder, `mkdir -m 700 private empty; touch apply private/a b shared; chmod 440 b; chmod 666 shared
+	shell(t, folder, `mkdir -m 700 private empty; touch apply private/a b shared; chmod 540 b; chmod 666 shared
 		chmod 600 private/a; ln -s ../b private/up; ln -s private into; ln -s "$(pwd -P)/b" private/absolute
 		ln -s later dangling`)
 
 	packed, err := pack.Folder(folder, pack.Filter{})
 	equal(t, entries(t, packed, err), files{
-		"apply": "744", "b": "440", "shared": "644", "empty": "700", "private": "700", "private/a": "600",
+		"apply": "755", "b": "755", "shared": "644", "empty": "755", "private": "755", "private/a": "644",
 		"private/up": "-> ../b", "private/absolute": "-> ../b", "into": "-> private", "dangling": "-> later",
 	})
 }
@@ -127,7 +138,7 @@ func TestWindowsWorkstationPacksProgramsAndLinks(t *testing.T) {
 
 	packed, err := pack.FolderOnWindows(folder)
 	equal(t, entries(t, packed, err), files{
-		"apply": "744", "tool": "755", "script": "755", "marked": "755", "text": "644", "link": "-> text",
+		"apply": "755", "tool": "755", "script": "755", "marked": "755", "text": "644", "link": "-> text",
 	})
 }
 
@@ -142,7 +153,7 @@ func TestCheckoutLeavesOutWhatGitIgnores(t *testing.T) {
 
 	packed, err := pack.Folder(top+"/site", pack.Filter{})
 	equal(t, entries(t, packed, err), files{
-		"apply": "744", "kept.log": "644", "new": "755", "new/file": "644",
+		"apply": "755", "kept.log": "644", "new": "755", "new/file": "644",
 		"module": "755", "module/.gitignore": "644", "module/code": "644",
 	})
 	equal(t, packed.Ignored, []string{".env", ".venv/", "module/token", "new/.env"})
@@ -161,11 +172,11 @@ func TestIgnoreRulesWithoutACheckout(t *testing.T) {
 		echo .env >copy/.gitignore; cd repo; git init -q; echo build >.gitignore`)
 
 	packed, err := pack.Folder(top+"/copy", pack.Filter{})
-	equal(t, entries(t, packed, err), files{"apply": "744", ".gitignore": "644"})
+	equal(t, entries(t, packed, err), files{"apply": "755", ".gitignore": "644"})
 
 	// A generated folder is ignored as a whole, and is still what the operator means.
 	packed, err = pack.Folder(top+"/repo/build", pack.Filter{})
-	equal(t, entries(t, packed, err), files{"apply": "744"})
+	equal(t, entries(t, packed, err), files{"apply": "755"})
 	equal(t, len(packed.Notes), 1)
 
 	shell(t, top, "mkdir outer; touch outer/apply outer/.env; mv copy outer")
@@ -182,7 +193,7 @@ func TestWorkingDirectoryMayBeALink(t *testing.T) {
 
 	for _, folder := range []string{".", "../site", top + "/short/"} {
 		packed, err := pack.Folder(folder, pack.Filter{})
-		equal(t, entries(t, packed, err), files{"apply": "744"})
+		equal(t, entries(t, packed, err), files{"apply": "755"})
 	}
 }
 
@@ -214,7 +225,7 @@ func TestIncludePacksWhatGitIgnores(t *testing.T) {
 	filter := pack.Filter{Include: []string{"roles/galaxy.*", "./cache/collections/"}, Exclude: []string{"tests"}}
 	packed, err := pack.Folder(folder, filter)
 	equal(t, entries(t, packed, err), files{
-		"apply": "744", "cache": "755", "cache/collections": "755", "cache/collections/a": "644",
+		"apply": "755", "cache": "755", "cache/collections": "755", "cache/collections/a": "644",
 		"roles": "755", "roles/own": "755", "roles/own/main": "644",
 		"roles/galaxy.nginx": "755", "roles/galaxy.nginx/main": "644",
 	})
@@ -337,9 +348,9 @@ func TestScriptThatCannotStartIsFound(t *testing.T) {
 	folder := t.TempDir()
 	shell(t, folder, `mkdir bin; echo '#!/bin/sh' >bin/run; ln -s bin tools; ln -s tools/run apply; ln -s gone check
 		echo true >undo`)
-	equal(t, obstacles(t, folder), []string{"apply", "check"})
+	equal(t, obstacles(t, folder), []string{"check"})
 
-	shell(t, folder, "chmod +x bin/run; rm check")
+	shell(t, folder, "rm check")
 	packed, err := pack.Folder(folder, pack.Filter{})
 	check(t, err)
 	equal(t, len(packed.NoInterpreter), 1)
@@ -351,7 +362,6 @@ func TestLikelyMistakesAreNamed(t *testing.T) {
 		"dangling":  "ln -s gone dangling",
 		"loop":      "ln -s loop loop",
 		"check.sh":  "touch check.sh",
-		"step":      "cp apply step; echo ./step >>apply",
 	}) {
 		folder := t.TempDir()
 		shell(t, folder, "echo '#!/bin/sh' >apply; "+script)

@@ -105,8 +105,6 @@ func (p *packer) reviewEntries() {
 			p.note("%s links to %s, which is not in the bundle", entry.Name, entry.Linkname)
 		case entry.Typeflag == tar.TypeReg && scriptLookalike.MatchString(entry.Name) && !p.mentioned(entry.Name):
 			p.note("%s never runs; name it check or undo, with .ps1 or .cmd for Windows", entry.Name)
-		case p.startable[target.Name] && target.Mode&0o100 == 0 && p.started(entry.Name):
-			p.note("a script starts ./%s, which is not executable; to change that, run: chmod +x %[1]s", entry.Name)
 		}
 	}
 }
@@ -125,11 +123,6 @@ func (p *packer) reviewScript(name string, target *tar.Header) {
 
 // mentioned reports whether apply, check or undo contains a file's name.
 func (p *packer) mentioned(name string) bool { return bytes.Contains(p.scriptText, []byte(name)) }
-
-// started reports whether a line of apply, check or undo begins with ./name.
-func (p *packer) started(name string) bool {
-	return regexp.MustCompile(`(?m)^\s*(exec )?\./` + regexp.QuoteMeta(name) + `(\s|$)`).Match(p.scriptText)
-}
 
 // resolve follows the links in a path, and returns the entry that it leads to, or nil.
 func resolve(byName map[string]*tar.Header, name string) *tar.Header {

@@ -1,22 +1,19 @@
-// Package plan decides which machine applies a bundle next, and says where a rollout stands. It is pure.
+// Package plan decides which machine applies a bundle next, and says where each change stands. It is pure.
 //
-// An attempt is one try of one bundle on one machine. A group is machines that are alike, and its canary is the first
-// of them to try a bundle. Voters are the machines that replicate the fleet's state, and learners are all others.
+// A change is a push, a secret's value, a label's value or an apply command. An attempt is one try of one bundle on one
+// machine, and carries the changes that are new there. A group is machines that are alike. A change's canary is the
+// first machine of a group to try it. Voters replicate the fleet's state, and learners are all other machines.
 //
-// The planner keeps two promises. Where they conflict, the first wins:
+// The rules, with the files that implement them:
 //
-//  1. A bad change stops at its canary.
-//  2. Once the canaries have passed, no single learner stops a good change.
+//  1. A push is for all machines, or for those that its selector matches.
+//  2. A machine's target is the newest push that selects it, with its labels and secrets (target.go).
+//  3. Every change passes one gate: canaries, then more and more learners, then the voters one at a time (gate.go).
+//  4. A failed canary or voter stops that change, and so do a few other machines (evidence.go).
+//  5. A stopped change is left out, and other changes go on (target.go).
+//  6. A machine that is off its target retries by itself, if the change works in its group (retry.go).
 //
-// Start reading at Next. It calls survey, which sorts the machines into lists by what they need, and then grants
-// attempts from those lists. There are three kinds of attempts, in order of priority:
-//
-//   - The push spreads the newest bundle (plan.go).
-//   - Maintenance applies a bundle again, or the last known good one (maintenance.go).
-//   - A repair applies a bundle again because its check script keeps failing (repair.go).
-//
-// widening.go limits how many machines apply at once. deferral.go covers machines that say "not now".
-// states.go derives what the status shows.
+// Start reading at New. states.go describes one machine, and verdict.go one change.
 package plan
 
 import (
@@ -25,17 +22,27 @@ import (
 	"time"
 
 	"pace-node/internal/fleet"
+	"pace-node/internal/provision/queue"
 	"pace-node/internal/rollout/tracker"
+)
+
+const (
+	// SlowDownload is how long other machines wait for one machine's download.
+	SlowDownload = 10 * time.Second
+	// helperWait is how long after a push other machines wait for one machine's secrets and helper files.
+	helperWait = 30 * time.Second
 )
 
 // Facts is what the leader knows besides the replicated state.
 type Facts struct {
-	Leader   string             // id
-	Now      int64              // Unix seconds; only for limits that outlast a leader
+	Leader   string             // id; empty if this node does not lead
+	Now      int64              // Unix seconds
 	Helper   bool               // the leader delivers files from a helper program, which apply may read
-	Age      time.Duration      // since this leader first saw the newest bundle
+	Age      time.Duration      // since this leader first saw the newest push
 	Settling bool               // the leader is new, so machines that look offline may still be reconnecting
 	Contacts map[string]Contact // the connected machines, by id
+	// Spreading is Step.Spreading of this leader's previous plan.
+	Spreading map[fleet.Change]uint64
 	// Silent has the machines that do not answer during an attempt, by id, with the time until each counts as missing.
 	Silent map[string]time.Duration
 	// StaleEpoch has the ids of the machines that have not followed the fleet's last "pacectl recover".
@@ -50,20 +57,19 @@ type Facts struct {
 
 // Contact is what the leader knows about a connected machine.
 type Contact struct {
-	Answers     bool // it answered the latest probe
-	CanReboot   bool
-	Connected   time.Duration // for how long
-	Idle        time.Duration // since its last attempt ended, as far as this leader has seen
-	Has         fleet.Bundle  // it has downloaded this bundle, and is ready to apply it
-	Downloading time.Duration // for how long; 0 if it is not downloading
-	Left        int64         // bytes that the download still needs; 0 if unknown
-	Site        string        // names the machines with which it shares a link
-	Queued      time.Duration // for how long downloads at its site have had to queue; 0 if it is downloading
-	Problem     string        // why its last probe, download or start failed
-	BackingOff  bool          // it is too early to retry after Problem
-	StaleEpoch  bool          // Problem is that it keeps refusing this leader, as after a recovery
-	Activity    string        // what its open attempt is doing
-	InApply     bool          // its open attempt was running the apply script when it last answered
+	tracker.Status // of its download
+
+	Answers    bool // it answered the latest probe
+	CanReboot  bool
+	InUse      bool          // somebody's work would keep it from rebooting
+	Connected  time.Duration // for how long
+	Has        fleet.Bundle  // it has downloaded this bundle, and is ready to apply it
+	Site       string        // names the machines with which it shares a link
+	Problem    string        // why its last probe, download or start failed
+	BackingOff bool          // it is too early to retry after Problem
+	StaleEpoch bool          // Problem is that it keeps refusing this leader, as after a recovery
+	Activity   string        // what its open attempt is doing
+	InApply    bool          // its open attempt was running the apply script when it last answered
 
 	UnhealthyFor time.Duration // as far as this leader has seen
 
@@ -78,341 +84,168 @@ func (c Contact) describeDownload() string {
 	return fmt.Sprintf("still downloading the bundle, %.1f MB left", float64(c.Left)/1e6)
 }
 
-// Step is where a rollout stands, and what the leader does next.
+// Step is what the leader does next.
 type Step struct {
-	Progress Progress
-	Why      string // what the rollout, or one of its groups, waits for; empty while everything moves
-	Remedy   string // the command that helps with Why
-	Blocked  bool   // failures keep some machines waiting, even if the others continue
-
-	Download []Download
-	Ask      []string // the ids of the deferred machines, which the leader asks again from time to time
+	Download []tracker.Request // machines fetch a bundle before their attempt is granted
+	Ask      []string          // the ids of the deferred machines, which the leader asks again from time to time
 	Grant    []fleet.Attempt
-	Finish   bool
+	Busy     bool // machines are applying, or are about to
+	// Spreading has each fleet.Change.Family that is on its way, with the revision since which that is so.
+	// Only later successes widen it. So machines that follow after a break start slowly again.
+	Spreading map[fleet.Change]uint64
 }
 
-// Download tells a machine to fetch a bundle, before its attempt is granted.
-type Download struct {
-	ID     string
-	Bundle fleet.Bundle
+// Plan is the next step, and the reason for each machine that it leaves waiting.
+type Plan struct {
+	Step
+
+	view    *fleet.View
+	rollout *fleet.Rollout // nil if nothing was pushed
+	facts   Facts
+
+	machines []*machine // the voters, and the learners that may need an attempt or have one; sorted by id
+	byID     map[string]*machine
+	evidence
+	gate
 }
 
-// Next plans the next step. v must have a rollout.
-//
-// One canary goes first, alone. The other groups' canaries follow, then the learners, then the voters one at a time.
-// While a stage is open, that concerns only its machines. Maintenance attempts take the slots that remain.
-func Next(v *fleet.View, facts Facts) Step {
-	p := survey(v, facts)
-	switch {
-	case v.Bool(fleet.SettingProvisionPaused):
-		return Step{Progress: Paused, Why: "an operator paused the rollout", Remedy: "pacectl rollout resume"}
-	case p.stopped:
-		p.spread() // Only retries are due.
-	case !p.proven && !p.rollout.Done():
-		p.startFirstCanary()
-	case p.canariesPending():
-		p.step.Progress = Canaries
-		p.startLearners(filter(p.learners, (*machine).isCanary), p.slots)
-	case p.rollout.Staged():
-		if p.spread() {
-			p.step.Progress = Staged
+// machine is a member, with what the leader knows about it.
+type machine struct {
+	fleet.Member
+	Contact
+	group   string
+	newest  *fleet.Release // the newest push that selects it; nil if there is none
+	pending []fleet.Change // see fleet.View.Pending
+
+	push    *fleet.Release                  // for its open or next attempt; nil if it can have none
+	attempt fleet.Attempt                   // its open or next attempt
+	leftOut map[fleet.Change]*fleet.Failure // the stopped changes that it lacks, each with a cause
+	status  status
+	behind  *machine // what it waits for, if that is another machine
+}
+
+// status is what a machine needs, or waits for.
+type status uint8
+
+const (
+	idle        status = iota // it has its target, or can only wait
+	applying                  // its attempt is open
+	unavailable               // it is due, but is offline, held or has a problem
+	deferred                  // it is due, but says "not now"
+	queued                    // it is due, and waits at the gate
+)
+
+// isLearner is false during a promotion or demotion, because the quorum may depend on the machine.
+func (m *machine) isLearner() bool { return m.Role == fleet.RoleLearner }
+
+// New plans the next step.
+func New(v *fleet.View, facts Facts) *Plan {
+	p := &Plan{view: v, rollout: v.Rollout(), facts: facts, byID: map[string]*machine{}}
+	if p.rollout == nil {
+		return p
+	}
+
+	p.survey()
+	p.gatherEvidence()
+	for _, m := range p.machines {
+		p.classify(m)
+	}
+	p.admit()
+	return p
+}
+
+// View returns the state that the plan is for.
+func (p *Plan) View() *fleet.View { return p.view }
+
+// Facts returns the facts that the plan is for.
+func (p *Plan) Facts() Facts { return p.facts }
+
+// survey lists the machines that need a closer look. In a large fleet, those are usually few.
+func (p *Plan) survey() {
+	p.pools = map[poolKey]*pool{}
+	for member := range p.view.Members() {
+		deployment := &member.Deployment
+		newest := p.rollout.NewestFor(&member)
+		contact := p.facts.Contacts[member.ID]
+		group := member.Group()
+		if newest != nil && (contact.Answers || deployment.State == fleet.AttemptRunning) {
+			p.pool(group, newest.Number).online++
 		}
-	default:
-		p.step.Finish = p.spread() && !p.rollout.Done()
-	}
 
-	p.maintain()
-	p.repair()
-
-	if p.stopped {
-		p.step.Progress = Stopped
-	} else if p.rollout.Done() {
-		p.step.Progress = Done
+		if !isOnTarget(&member, newest) || member.Role != fleet.RoleLearner {
+			m := &machine{Member: member, Contact: contact, group: group, newest: newest}
+			m.pending = p.view.Pending(&m.Member)
+			p.machines = append(p.machines, m)
+			p.byID[m.ID] = m
+		}
 	}
-	p.askDeferred()
-	p.explainFailures()
-	p.explainMaintenance()
-	p.explainBehindCanary()
-	p.explainSilence()
-	return p.step
 }
 
-// startFirstCanary picks the machine that tries the bundle before any other.
-func (p *planner) startFirstCanary() {
-	p.step.Progress = Canaries
-	if slices.ContainsFunc(p.running, (*machine).spreads) {
+// isOnTarget reports whether m is healthy, and has all that it should. newest may be nil.
+func isOnTarget(m *fleet.Member, newest *fleet.Release) bool {
+	deployment := &m.Deployment
+	healthy := deployment.State == fleet.AttemptApplied && deployment.Unhealthy == ""
+	return healthy && newest != nil && deployment.Push == newest.Number && len(deployment.Pending) == 0
+}
+
+// classify decides m's next attempt, and whether it could start.
+func (p *Plan) classify(m *machine) {
+	deployment := &m.Deployment
+	p.chooseTarget(m)
+
+	if deployment.State.Open() {
+		m.status = applying
+		m.push = p.rollout.Push(deployment.Tried)
+		m.attempt = latestAttempt(&m.Member)
+		return
+	}
+	if m.push == nil || !p.isDue(m) {
 		return
 	}
 
-	chosen := func(m *machine) bool { return p.rollout.AllowsFirst(&m.Member) }
-	learners := filter(p.learners, chosen)
-	voters := filter(p.voters, chosen)
-	occupied := filter(p.occupied, chosen)
-	deferred := filter(p.deferred, chosen)
+	// A changed secret or label needs a delivery. Wait for it, or a voter with a fast delivery would go first.
+	awaitsChange := deployment.Push != 0 && slices.ContainsFunc(deployment.Pending, m.carries)
+	retriesLater := m.delivery() == queue.StateBackingOff || m.delivery() == queue.StateDeferred
+	helperIsSlow := retriesLater || (p.facts.Age > helperWait && !awaitsChange)
+	reachable := m.Answers && !m.BackingOff && !m.Awaited // Its group is unknown until it has announced itself.
 
-	p.startLearners(learners, len(p.running)+1)
 	switch {
-	case len(p.step.Grant) > 0:
-	case slices.ContainsFunc(learners, (*machine).expected):
-		p.explainDelay(learners)
-	case p.startVoter(voters), p.awaitsMachines():
-	case len(occupied) > 0:
-		p.explainOccupied(occupied)
-	case len(deferred) > 0:
-		p.explainNotReady(deferred)
+	case !reachable || deployment.Held || deployment.Unable != "" || (p.needsHelper(m) && helperIsSlow):
+		m.status = unavailable
+	case m.saysNotNow() && !m.DeferralEnded:
+		m.status = deferred
 	default:
-		p.explainNoCanary()
+		m.status = queued
 	}
 }
 
-// canariesPending reports whether the other learners must still wait for a canary.
-func (p *planner) canariesPending() bool {
-	if p.rollout.Spreading || p.rollout.Done() {
-		return false
-	}
-
-	running := func(m *machine) bool { return m.spreads() && m.Deployment.Canary }
-	next := func(m *machine) bool { return m.isCanary() && m.imminent() }
-	return slices.ContainsFunc(p.running, running) || slices.ContainsFunc(p.learners, next)
-}
-
-// spread starts learners or, after them, a voter. It reports whether no machine is left to wait for.
-func (p *planner) spread() (complete bool) {
-	p.step.Progress = Learners
-	p.startLearners(p.learners, p.slots)
-	busyLearner := func(m *machine) bool { return m.spreads() && m.isLearner() }
-	if slices.ContainsFunc(p.running, busyLearner) || slices.ContainsFunc(p.learners, (*machine).imminent) {
-		return false
-	}
-
-	p.step.Progress = Voters
-	if p.startVoter(p.voters) || p.awaitsMachines() {
-		return false
-	}
-
-	// Learners that download slowly, or still run an earlier bundle, delay no other machine.
-	// But the rollout stays open, so that their failures count.
-	slow := filter(p.learners, (*machine).expected)
-	p.explainOccupied(p.occupied)
-	p.explainDelay(slow)
-	return len(slow) == 0 && len(p.occupied) == 0 && !slices.ContainsFunc(p.behindCanary, (*machine).spreads)
-}
-
-// startLearners grants attempts while slots are free. As many machines again download the bundle in advance.
-func (p *planner) startLearners(learners []*machine, slots int) {
-	free := min(slots-len(p.running), fleet.MaxGrant-len(p.step.Grant))
-	ahead := 2 * slots
-
-	for _, m := range learners {
-		switch room := p.room(m); {
-		case m.ready() && free > 0 && room > 0:
-			p.grant(m)
-			free--
-		case !m.imminent():
-			p.download(m) // It reserves nothing, so it delays nobody.
-		case ahead > 0 && p.fitsNextWave(m):
-			p.download(m)
-			p.reserve(m) // Otherwise the fastest download would choose the canary.
-			ahead--
-			if room > 0 {
-				free--
-			}
-		}
+func latestAttempt(m *fleet.Member) fleet.Attempt {
+	deployment := &m.Deployment
+	return fleet.Attempt{
+		ID: m.ID, Push: deployment.Tried, PushToProve: deployment.PushToProve, Carried: deployment.Carried,
+		Adopts: deployment.Adopts, Repair: deployment.Repair, Retries: deployment.Retries,
 	}
 }
 
-// startVoter grants an attempt to the first of voters, if the fleet can spare it. It reports whether voters remain.
-func (p *planner) startVoter(voters []*machine) (remain bool) {
-	if busy := p.busyVoter; busy != nil && (len(voters) > 0 || p.rollout.Includes(&busy.Member)) {
-		if busy.Deployment.State == fleet.AttemptMissing || busy.Problem != "" { // No timeout ends this wait.
-			p.explainAbsentVoter(busy)
-		} else if busy.Deployment.Tried != p.rollout.Newest.Bundle {
-			p.explain("the voter %s is still busy with an earlier bundle", busy.ID)
-		}
+// saysNotNow reports whether m has deferred the attempt that it is due for.
+// Any new change ends a deferral, because the ready script must see it.
+func (m *machine) saysNotNow() bool {
+	return m.Deployment.State == fleet.AttemptDeferred && m.repeats()
+}
+
+// needsHelper reports whether m's next attempt must wait for its secrets or the helper's files.
+func (p *Plan) needsHelper(m *machine) bool {
+	return !m.attempt.Adopts && p.facts.awaitsHelper(&m.Member)
+}
+
+// awaitsHelper reports whether m lacks its secrets or the files from the helper program, which apply may read.
+// If the helper has asked for an upgrade, the order is reversed: the helper waits for apply.
+func (f Facts) awaitsHelper(m *fleet.Member) bool {
+	if m.AwaitsSecrets() {
 		return true
 	}
 
-	for _, m := range voters {
-		p.download(m)
-	}
-	voters = filter(voters, (*machine).expected)
-
-	switch {
-	case len(voters) == 0:
-		return false
-	case p.awaitsMachines():
-	case p.absentVoter != nil:
-		p.explainAbsentVoter(p.absentVoter)
-	case voters[0].ready():
-		p.grant(voters[0])
-	default:
-		p.explainDelay(voters)
-	}
-	return true
-}
-
-// awaitsMachines reports whether it is too early to treat the machines that do not answer as offline.
-func (p *planner) awaitsMachines() bool {
-	if p.facts.Settling && !p.rollout.Done() {
-		p.step.Why = "the leader is waiting for the machines to answer"
-		p.step.Remedy = "pacectl machines"
-	}
-	return p.facts.Settling
-}
-
-func (p *planner) grant(m *machine) {
-	p.step.Grant = append(p.step.Grant, fleet.Attempt{ID: m.ID, Serial: m.wants.Serial, Canary: m.isCanary()})
-	p.running = append(p.running, m)
-	p.reserve(m)
-}
-
-func (p *planner) download(m *machine) {
-	if m.Has != m.wants && m.Downloading == 0 {
-		p.step.Download = append(p.step.Download, Download{ID: m.ID, Bundle: m.wants})
-	}
-}
-
-// explain says what the rollout waits for. The format's first argument is the name of the machine id.
-func (p *planner) explain(format, id string, args ...any) {
-	name := p.view.NameOf(id)
-	p.step.Why = fmt.Sprintf(format, append([]any{name}, args...)...)
-	p.step.Remedy = "pacectl show " + name
-}
-
-// explainDelay names the first of machines, or its site, if its download is slow.
-func (p *planner) explainDelay(machines []*machine) {
-	if len(machines) == 0 {
-		return
-	}
-	first := machines[0]
-	holdsUpSeveral := func(w tracker.Wait) bool { return w.Site == first.Site && w.Machines > 1 }
-
-	switch {
-	case slices.ContainsFunc(p.facts.Sites, holdsUpSeveral) && first.Has != first.wants:
-		p.explain("%s needs the bundle, which is still crossing the link to the site %s", first.ID, first.Site)
-	case first.Downloading >= SlowDownload:
-		p.explain("%s is %s", first.ID, first.describeDownload())
-		p.step.Remedy = "pacectl rollout hold " + p.view.NameOf(first.ID)
-	}
-}
-
-// explainOccupied names the first of learners, which all still run an earlier bundle.
-func (p *planner) explainOccupied(learners []*machine) {
-	if len(learners) > 0 {
-		p.explain("%s is still busy with an earlier bundle", learners[0].ID)
-		p.step.Remedy = "pacectl output " + p.view.NameOf(learners[0].ID)
-	}
-}
-
-func (p *planner) explainAbsentVoter(voter *machine) {
-	p.step.Progress = Waiting
-	if problem := voter.Problem; problem != "" { // It is online, so do not suggest removing it.
-		p.explain("the voter %[1]s needs a repair: %[2]s", voter.ID, problem)
-		return
-	}
-	p.explain("voters change only while all of them answer, and %[1]s does not. "+
-		"To go on without it, use pacectl demote. If it is gone for good, use pacectl remove", voter.ID)
-}
-
-// explainSilence names a machine that keeps its slot although it does not answer.
-func (p *planner) explainSilence() {
-	for _, m := range p.running {
-		left, silent := p.facts.Silent[m.ID]
-		if !silent || p.step.Why != "" {
-			continue
-		}
-
-		doing := "does not answer"
-		if m.Deployment.Rebooted {
-			doing = "is not back from its reboot"
-		}
-		p.explain("%s %s, and the rollout waits for it for another %s", m.ID, doing, left.Round(time.Second))
-
-		// Do not suggest skipping a canary or voter, which the bundle may have broken, or a machine that reboots.
-		if m.isLearner() && !m.Deployment.Canary && !m.Deployment.Rebooted {
-			p.step.Remedy = "pacectl rollout hold " + p.view.NameOf(m.ID)
-		}
-	}
-}
-
-func (p *planner) explainNoCanary() {
-	p.step.Progress = Waiting
-	p.step.Why = "no machine can be the canary"
-	p.step.Remedy = "pacectl push FOLDER"
-
-	for m := range p.view.Members() {
-		if !p.rollout.AllowsFirst(&m) {
-			continue
-		}
-		if _, cause := StateOf(p.rollout, &m, p.facts); cause != "" {
-			p.explain("no machine can be the canary. %s: %s", m.ID, cause)
-			return
-		}
-		p.explain("no machine can be the canary. %s is offline", m.ID)
-	}
-}
-
-// explainFailures names the machine that has stopped the rollout, or else the voters or a group.
-func (p *planner) explainFailures() {
-	ofRollout := withEffect(p.rollout.Failures, fleet.StopsRollout)
-	ofVoters := withEffect(p.rollout.Failures, fleet.StopsVoters)
-	ofGroups := withEffect(p.rollout.Failures, fleet.StopsGroup)
-	p.step.Blocked = p.stopped || len(ofVoters)+len(ofGroups) > 0
-
-	var id string
-	switch {
-	case len(ofRollout) > 0:
-		id = ofRollout[0].ID
-		p.explain("%s %s", id, p.describeFailure(id))
-	case p.stopped:
-		id = p.rollout.Failures[0].ID
-		p.explain("the limit of failures (%[2]d) is reached, and %[1]s was the first", id, p.rollout.Newest.MaxFailures)
-	case len(ofVoters) > 0:
-		id = ofVoters[0].ID
-		p.explain("%s %s, so the other voters wait", id, p.describeFailure(id))
-	case len(ofGroups) > 0 && (p.step.Why == "" || !p.proven):
-		id = ofGroups[0].ID
-		p.explain("%s %s, so the group %q waits", id, p.describeFailure(id), ofGroups[0].Group)
-	default:
-		return
-	}
-	p.suggestRemedy(id)
-}
-
-// suggestRemedy names the command that helps with a machine's failure.
-func (p *planner) suggestRemedy(id string) {
-	switch m, member := p.view.Member(id); {
-	case !member, m.Deployment.State == fleet.AttemptApplied && m.Deployment.Unhealthy == "":
-		p.step.Remedy = "pacectl rollout resume"
-	case m.Deployment.State != fleet.AttemptMissing:
-		p.step.Remedy = "pacectl output " + p.view.NameOf(id)
-	}
-}
-
-// describeFailure says in a few words what is wrong with a machine in Rollout.Failures.
-func (p *planner) describeFailure(id string) string {
-	m, member := p.view.Member(id)
-	if !member {
-		return "left the fleet before it had succeeded"
-	}
-
-	switch m.Deployment.State {
-	case fleet.AttemptMissing:
-		return "stopped answering after it got the bundle"
-	case fleet.AttemptNeedsReboot:
-		return "needs a reboot"
-	case fleet.AttemptApplied:
-		if m.Deployment.Unhealthy == "" {
-			return "failed, and then succeeded only with a different role"
-		}
-		return "is unhealthy"
-	case fleet.AttemptRunning, fleet.AttemptOverdue, fleet.AttemptDeferred:
-		return "has not succeeded yet"
-	default:
-		return "failed"
-	}
-}
-
-func filter[T any](all []T, keep func(T) bool) []T {
-	return slices.DeleteFunc(slices.Clone(all), func(item T) bool { return !keep(item) })
+	provision := &m.Provision
+	unanswered := provision.ConfigDigest == "" || provision.LastError != "" || m.Relabeled > provision.Inputs.Labels
+	return f.Helper && m.Deployment.Upgrade == "" && (provision.Asked || (unanswered && !provision.Exempt))
 }

@@ -9,36 +9,6 @@ import (
 	"pace-node/internal/provision/queue"
 )
 
-// Progress is where a rollout stands. It is computed, and never stored.
-type Progress uint8
-
-// The values of Progress. A rollout that goes well passes through the first four.
-const (
-	Canaries Progress = iota
-	Learners
-	Voters
-	Done    // every machine that was available has had an attempt; machines that were offline still follow
-	Staged  // like Done, but only for the machines of the open stage; an operator must extend it
-	Waiting // for a canary or a voter; it continues by itself
-	NotNow  // for a canary that is deferred or waits to reboot; it continues by itself, and nothing is wrong
-	Stopped // by failures
-	Paused  // by an operator
-)
-
-// ProgressNames has the word for each Progress.
-var ProgressNames = []string{
-	"canaries", "learners", "voters", "done", "staged", "waiting", "deferred", "stopped", "paused",
-}
-
-// String returns the word from ProgressNames.
-func (s Progress) String() string { return ProgressNames[s] }
-
-// MarshalText implements encoding.TextMarshaler.
-func (s Progress) MarshalText() ([]byte, error) { return []byte(s.String()), nil }
-
-// UnmarshalText implements encoding.TextUnmarshaler.
-func (s *Progress) UnmarshalText(text []byte) error { return parse(s, ProgressNames, text) }
-
 // State is a machine's state as "pacectl status" shows it. It is computed from the machine's latest attempt, its
 // health, its hold, and the delivery of its secrets and of the files from the helper program.
 type State uint8
@@ -56,7 +26,7 @@ const (
 	Outdated
 	Deferred // its ready script says "not now"
 	Held     // on purpose: by an operator, or by its own settings
-	Skipped  // the bundle has no script for its system
+	Skipped  // no push selects it, or the bundle has no script for its system
 )
 
 // StateNames has the word for each State.
@@ -79,16 +49,6 @@ func (s State) NeedsAttention() bool {
 	return s == Failed || s == Unhealthy || s == Missing || s == NeedsReboot || s == Blocked
 }
 
-// Pending reports whether the machine is applying a change, or can be expected to apply one soon.
-// mayBeOnline is false only if the machine is known to be offline.
-func (s State) Pending(mayBeOnline bool) bool { return s == Applying || (s == Outdated && mayBeOnline) }
-
-// LacksChange reports whether the machine keeps a change from counting as complete. The exit status of commands and
-// the history both follow this rule. It excuses held and skipped machines, and offline ones that have no problem.
-func (s State) LacksChange(mayBeOnline bool) bool {
-	return s.Pending(mayBeOnline) || s.NeedsAttention() || s == Deferred
-}
-
 func parse[T ~uint8](value *T, names []string, text []byte) error {
 	index := slices.Index(names, string(text))
 	if index < 0 {
@@ -103,70 +63,97 @@ const StaleEpochCause = "it has not followed the recovery. On it, run: sudo pace
 
 const cloneCause = "several machines use its key. On each copy, stop the node and run: pace-node --reset-identity"
 
-const leftStageCause = "it has run a staged bundle, but is outside the stage now, and refuses older bundles. " +
-	"Add it with pacectl rollout extend, push again, or roll back"
+// NoPushCause explains a machine that is Skipped because of its labels.
+const NoPushCause = "no push selects it"
 
-// releaseFor returns the release that is meant for m, or the zero value. r may be nil.
-func releaseFor(r *fleet.Rollout, m *fleet.Member) *fleet.Release {
-	if r == nil {
-		return &fleet.Release{}
+// machineOf returns what the plan knows about a member.
+func (p *Plan) machineOf(member *fleet.Member) *machine {
+	if m := p.byID[member.ID]; m != nil {
+		return m
 	}
-	return r.ReleaseFor(m)
+	return &machine{Member: *member, Contact: p.facts.Contacts[member.ID], newest: p.rollout.NewestFor(member)}
 }
 
-// StateOf returns the state of a machine's configuration, and the cause if it has one. r may be nil.
-// A machine outside the open stage is up to date if it has the last known good bundle.
-func StateOf(r *fleet.Rollout, m *fleet.Member, facts Facts) (state State, cause string) {
-	if state, cause = stateOfAttempt(m, facts); state != Unconfigured {
+// lacks returns the changes that m does not have, whether they are stopped or not.
+func (m *machine) lacks() []fleet.Change {
+	switch {
+	case m.newest == nil:
+		return m.pending
+	case m.newest.Number != m.Deployment.Push:
+		return append([]fleet.Change{fleet.PushChange(m.newest.Number)}, m.pending...)
+	}
+	return m.pending
+}
+
+// StateOf returns the state of a machine's configuration, and the cause if it has one.
+func (p *Plan) StateOf(member *fleet.Member) (state State, cause string) {
+	return p.stateOf(p.machineOf(member))
+}
+
+func (p *Plan) stateOf(m *machine) (state State, cause string) {
+	if state, cause = m.stateOfAttempt(); state != Unconfigured {
 		return state, cause
 	}
 
 	deployment := &m.Deployment
 	provision := &m.Provision
-	release := releaseFor(r, m)
-	lacksBundle := release.Serial != 0 &&
-		(deployment.Serial != release.Serial || deployment.Again || deployment.State.Postponed())
+	runs := m.newest != nil && m.newest.RunsOn(&m.Member)
+	offTarget := len(m.lacks()) > 0 || !deployment.Clean()
 
-	switch {
+	switch fault := p.faultOf(m); {
 	case deployment.Unhealthy != "":
 		return Unhealthy, deployment.Unhealthy
 	case deployment.Held:
 		return Held, "an operator holds it"
-	case facts.Clones[m.ID]:
-		return Blocked, cloneCause
-	case facts.StaleEpoch[m.ID]:
-		return Blocked, StaleEpochCause
-	case facts.Contacts[m.ID].StaleEpoch:
-		return Blocked, facts.Contacts[m.ID].Problem
-	case r != nil && r.LeftStage(m):
-		return Blocked, leftStageCause
-	case lacksBundle && release.RunsOn(m):
-		return stateBeforeAttempt(m, release.Bundle, facts)
+	case fault != "":
+		return Blocked, fault
+	case runs && offTarget:
+		return p.stateBeforeAttempt(m)
 	case queue.StateOf(*provision) == queue.StateDeferred:
 		return Outdated, provision.LastError
 	case provision.LastError != "":
 		return Failed, provision.LastError
-	case lacksBundle:
-		return Skipped, "the bundle has no script for " + m.System()
-	case facts.awaitsHelper(m):
+	case p.rollout != nil && !runs:
+		return Skipped, m.skipCause()
+	case p.facts.awaitsHelper(&m.Member):
 		return Outdated, ""
-	case facts.Unheard[m.ID]:
+	case p.facts.Unheard[m.ID]:
 		return Outdated, "the fleet was recovered, and it has not answered this leader yet"
-	case release.Serial != 0 || provision.LastSuccess != 0 || provision.ConfigDigest != "":
+	case runs || provision.LastSuccess != 0 || provision.ConfigDigest != "":
 		return UpToDate, ""
 	}
 	return Unconfigured, ""
 }
 
+func (m *machine) skipCause() string {
+	if m.newest == nil {
+		return NoPushCause
+	}
+	return "the bundle has no script for " + m.System()
+}
+
+// faultOf returns why nothing that m reports can be trusted, or "".
+func (p *Plan) faultOf(m *machine) string {
+	switch {
+	case p.facts.Clones[m.ID]:
+		return cloneCause
+	case p.facts.StaleEpoch[m.ID]:
+		return StaleEpochCause
+	case m.StaleEpoch:
+		return m.Problem
+	}
+	return ""
+}
+
 // stateOfAttempt describes a machine whose latest attempt is unfinished or has failed. Otherwise it returns
 // Unconfigured. A failure shows until the next attempt, because a new push alone repairs nothing.
-func stateOfAttempt(m *fleet.Member, facts Facts) (State, string) {
+func (m *machine) stateOfAttempt() (State, string) {
 	switch deployment := &m.Deployment; {
-	case deployment.State == fleet.AttemptMissing && facts.Contacts[m.ID].Problem != "":
-		return Missing, "since it got the bundle, " + facts.Contacts[m.ID].Problem
+	case deployment.State == fleet.AttemptMissing && m.Problem != "":
+		return Missing, "since it got the bundle, " + m.Problem
 	case deployment.State == fleet.AttemptMissing:
 		return Missing, "it stopped answering after it got the bundle"
-	case deployment.Held && deployment.State.Open() && m.Role == fleet.RoleLearner:
+	case deployment.Held && deployment.State.Open() && m.isLearner():
 		return Held, "an operator holds it, and its apply is still running"
 	case deployment.State == fleet.AttemptOverdue:
 		return Blocked, "it takes far longer than its canary"
@@ -175,9 +162,9 @@ func stateOfAttempt(m *fleet.Member, facts Facts) (State, string) {
 	case deployment.Held:
 	case deployment.State == fleet.AttemptNeedsReboot:
 		return NeedsReboot, deployment.Error + ". To continue, reboot it"
-	case deployment.State.Failed() && facts.Contacts[m.ID].Problem != "":
-		return Failed, deployment.Error + ". It cannot try again: " + facts.Contacts[m.ID].Problem
-	case willRetry(m):
+	case deployment.State.Failed() && m.Problem != "":
+		return Failed, deployment.Error + ". It cannot try again: " + m.Problem
+	case m.willRetry():
 		return Failed, deployment.Error + ". It will try again by itself"
 	case deployment.State.Failed():
 		return Failed, deployment.Error
@@ -185,86 +172,99 @@ func stateOfAttempt(m *fleet.Member, facts Facts) (State, string) {
 	return Unconfigured, ""
 }
 
-// stateBeforeAttempt describes a machine that is due for an attempt at b, and says what it waits for.
-func stateBeforeAttempt(m *fleet.Member, b fleet.Bundle, facts Facts) (State, string) {
-	contact := facts.Contacts[m.ID]
-	absent := facts.Leader != "" && !contact.Answers // Only the leader knows.
-	helperFails := m.Provision.LastError != "" && queue.StateOf(m.Provision) != queue.StateDeferred
+// stateBeforeAttempt describes a machine that is off its target, and says what it waits for.
+func (p *Plan) stateBeforeAttempt(m *machine) (State, string) {
+	deployment := &m.Deployment
+	absent := p.facts.Leader != "" && !m.Answers // Only the leader knows.
+	due := m.status != idle
 
-	switch {
-	case m.Deployment.Unable == fleet.OptedOut:
-		return Held, m.Deployment.Unable
-	case m.Deployment.Unable != "" && !absent: // An absent machine's reason may be about an earlier bundle.
-		return Blocked, m.Deployment.Unable
-	case m.AwaitsSecrets() && helperFails:
-		return Blocked, "apply waits for its secrets: " + m.Provision.LastError
-	case m.AwaitsSecrets():
-		return Outdated, "apply waits for its secrets"
-	case facts.awaitsHelper(m) && helperFails:
-		return Blocked, "apply waits for the helper: " + m.Provision.LastError
-	case facts.awaitsHelper(m):
-		return Outdated, "apply waits for the helper: " + cmp.Or(m.Provision.LastError, "it has not answered yet")
-	case contact.Problem != "":
-		return Blocked, contact.Problem
-	case m.Deployment.State == fleet.AttemptNotStarted:
-		return Blocked, m.Deployment.Error
-	case isDeferred(m, b, contact) && !absent && m.Deployment.RebootDue:
-		return NeedsReboot, deferralReason(m, facts)
-	case isDeferred(m, b, contact) && !absent:
-		return Deferred, deferralReason(m, facts)
-	case contact.Downloading >= SlowDownload:
-		return Outdated, "it is " + contact.describeDownload()
+	switch state, cause := p.stateOfInputs(m); {
+	case deployment.Unable == fleet.OptedOut:
+		return Held, deployment.Unable
+	case deployment.Unable != "" && !absent: // An absent machine's reason may be about an earlier bundle.
+		return Blocked, deployment.Unable
+	case state != Unconfigured:
+		return state, cause
+	case !due && len(m.leftOut) > 0:
+		return Outdated, p.view.NameOfChange(m.firstLeftOut()) + " is stopped"
+	case !due && deployment.Lost():
+		return Blocked, "it keeps losing its bundle, so it waits. To end the wait, run: pacectl apply " + p.name(m.ID)
+	case m.Problem != "":
+		return Blocked, m.Problem
+	case deployment.State == fleet.AttemptNotStarted && m.repeats():
+		return Blocked, deployment.Error
+	case due && m.saysNotNow() && !m.DeferralEnded && !absent && deployment.RebootDue:
+		return NeedsReboot, m.deferralReason()
+	case due && m.saysNotNow() && !m.DeferralEnded && !absent:
+		return Deferred, m.deferralReason()
+	case m.Downloading >= SlowDownload:
+		return Outdated, "it is " + m.describeDownload()
 	}
 	return Outdated, ""
 }
 
-// Incomplete reports whether State.LacksChange holds for any machine without the newest bundle.
-// v must have a rollout.
-func Incomplete(v *fleet.View, facts Facts) bool {
-	r := v.Rollout()
-	for m := range v.Members() {
-		if m.Deployment.Serial == r.Newest.Serial || m.Deployment.Held || !r.Newest.RunsOn(&m) {
-			continue
-		}
-
-		state, _ := StateOf(r, &m, facts)
-		_, connected := facts.Contacts[m.ID]
-		if state.LacksChange(connected || facts.Settling) {
-			return true
-		}
+// delivery returns where the delivery of m's secrets and of the helper's files stands.
+// An error or a deferral from before the latest label, secret or apply command says nothing about that command.
+func (m *machine) delivery() queue.State {
+	if m.Inputs().NewerThan(m.Provision.Tried) {
+		return queue.StateWaiting
 	}
-	return false
+	return queue.StateOf(m.Provision)
 }
 
-// Awaited is the next thing that must happen, before an operator's change or request has reached a machine.
-type Awaited string
-
-// What a machine may wait for, in order.
-const (
-	AwaitsSecrets Awaited = "secrets"
-	AwaitsHelper  Awaited = "helper"
-	AwaitsApply   Awaited = "apply"
-	AwaitsNothing Awaited = ""
-)
-
-// Awaits returns what m waits for. An earlier failure hides that in its State, but not here. r may be nil.
-func Awaits(r *fleet.Rollout, m *fleet.Member, facts Facts) Awaited {
+// stateOfInputs describes a machine that lacks its secrets or the helper's files. Otherwise it returns Unconfigured.
+func (p *Plan) stateOfInputs(m *machine) (State, string) {
+	helperFails := m.delivery() == queue.StateBackingOff
 	switch {
+	case m.AwaitsSecrets() && helperFails:
+		return Blocked, "apply waits for its secrets: " + m.Provision.LastError
 	case m.AwaitsSecrets():
-		return AwaitsSecrets
-	case facts.awaitsHelper(m):
-		return AwaitsHelper
-	case releaseFor(r, m).RunsOn(m) && m.Deployment.Again && m.Deployment.Unable == "" && !r.LeftStage(m):
-		return AwaitsApply
+		return Outdated, "apply waits for its secrets"
+	case p.needsHelper(m) && helperFails:
+		return Blocked, "apply waits for the helper: " + m.Provision.LastError
+	case p.needsHelper(m) && m.delivery() == queue.StateDeferred:
+		return Outdated, "apply waits for the helper: " + cmp.Or(m.Provision.LastError, "it defers this machine")
+	case p.needsHelper(m):
+		return Outdated, "apply waits for the helper: it has not answered yet"
 	}
-	return AwaitsNothing
+	return Unconfigured, ""
+}
+
+// firstLeftOut returns one of the changes in m.leftOut, which must not be empty.
+func (m *machine) firstLeftOut() fleet.Change {
+	lacks := m.lacks()
+	return lacks[slices.IndexFunc(lacks, func(c fleet.Change) bool { return m.leftOut[c] != nil })]
+}
+
+// deferralReason returns the latest reason that a deferred machine has given. Only the first one is committed.
+func (m *machine) deferralReason() string { return cmp.Or(m.Deferral, m.Deployment.Error) }
+
+// DeferralOf returns why a machine says "not now" to its next attempt, or "". The state Unhealthy may hide that.
+func (p *Plan) DeferralOf(id string) string {
+	if m := p.byID[id]; m != nil && m.status == deferred {
+		return m.deferralReason()
+	}
+	return ""
+}
+
+// Target returns the push of a machine's open or next attempt. It is nil if the machine must wait, or has no push.
+func (p *Plan) Target(member *fleet.Member) *fleet.Release {
+	if m := p.byID[member.ID]; m != nil {
+		return m.push
+	}
+	return p.rollout.NewestFor(member)
+}
+
+// RebootsLater reports whether m, which has this state, will reboot by itself. It then needs no attention.
+func RebootsLater(state State, m *fleet.Member) bool {
+	return state == NeedsReboot && m.Deployment.RebootDue
 }
 
 // Activity says what a machine that is Applying does now.
-func Activity(m *fleet.Member, facts Facts) string {
-	contact, connected := facts.Contacts[m.ID]
+func (p *Plan) Activity(m *fleet.Member) string {
+	contact, connected := p.facts.Contacts[m.ID]
 	switch {
-	case connected || facts.Leader == "": // Only the leader knows.
+	case connected || p.facts.Leader == "": // Only the leader knows.
 		return contact.Activity
 	case m.Deployment.Rebooted:
 		return "rebooting"

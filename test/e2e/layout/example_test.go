@@ -71,14 +71,28 @@ func (f *exampleFleet) page() *web.Page {
 	})
 }
 
-func exampleHistory() []api.Pushed {
+// exampleRollout has a push for each of two environments. That of staging has stopped at its canary.
+func exampleRollout() *api.Rollout {
 	push := func(number int, age int64, author, message string, outcome api.PushOutcome, machines int) api.Pushed {
 		origin := fleet.Origin{Author: author, Commit: exampleID(message), Message: message}
 		return api.Pushed{Number: number, At: minutesAgo(age), Origin: origin, Outcome: outcome, Machines: machines}
 	}
-	return []api.Pushed{
-		push(42, 14, "ops", "Install nginx 1.28", api.PushRollingOut, 13),
-		push(41, 13_000, "ci", "Rotate the logs daily", api.PushFinished, 11),
+	prod := push(43, 6, "alice", "Close port 23", api.PushRollingOut, 12)
+	prod.Only, prod.Targets = fleet.Selector{"env=prod"}, 20
+	staging := push(42, 14, "ci", "Install nginx 1.28", api.PushStopped, 0)
+	staging.Only, staging.Targets = fleet.Selector{"env=staging"}, 4
+
+	stopped := plan.Verdict{
+		Change: "#42", Progress: plan.Stopped, Why: "build-3 failed", Resume: "#42",
+		Counts: map[plan.Outcome]int{plan.OutcomeFailed: 1, plan.OutcomeStopped: 3},
+	}
+	rolling := plan.Verdict{
+		Change: "#43", Progress: plan.Rolling,
+		Counts: map[plan.Outcome]int{plan.OutcomePending: 6, plan.OutcomeDeferred: 1, plan.OutcomeOffline: 1},
+	}
+	return &api.Rollout{
+		History: []api.Pushed{prod, staging, push(41, 13_000, "ci", "Rotate the logs daily", api.PushReplaced, 12)},
+		Changes: []plan.Verdict{stopped, rolling}, Progress: stopped.Progress, Why: stopped.Why,
 	}
 }
 
@@ -89,28 +103,34 @@ func newExampleFleet() *exampleFleet {
 		Detail: "The disk is nearly full: 48 MiB of 20480 MiB are free", Remedy: "df -h /var/lib/pace-node",
 	}}}
 	f.fleet.Leader = &api.Machine{ID: exampleID("core-1"), Name: "core-1"}
-	f.fleet.Rollout = &api.Rollout{Bundle: "20261224-140205", Started: minutesAgo(14), Canary: "web-1", MaxFailures: 3}
-	f.fleet.Rollout.History = exampleHistory()
+	f.fleet.Rollout = exampleRollout()
 	for i, name := range strings.Fields(`build-1 build-2 build-3 build-4 core-1 core-2 core-3 db-1 db-2 db-3
 		desk-1 desk-2 desk-3 desk-4 desk-5 desk-6 edge-1 edge-2 web-1 web-2 web-3 web-4 web-5 web-6`) {
 		role, _, _ := strings.Cut(name, "-")
 		m := api.MemberStatus{
 			ID: exampleID(name), Key: exampleKey(byte(i)), Name: name, Role: "learner",
-			Status: api.Online, Configuration: plan.UpToDate, Bundle: "20261215-091044", Version: "1.4.2",
+			Status: api.Online, Configuration: plan.UpToDate, Push: 43, Target: 43, Version: "1.4.2",
 			Platform: "linux/amd64", Endpoints: wire.Endpoints{Fleet: fmt.Sprintf("10.20.1.%d:6674", 31+i)},
-			Labels: map[string]string{"role": role, "site": []string{"oslo", "bergen", "oslo"}[i%3]},
+			Labels: map[string]string{"role": role, "env": "prod"},
 		}
 		switch {
-		case name == "build-3":
-			m.Configuration, m.ConfigurationError = plan.Failed, exampleError
-		case name == "build-4", name == "desk-5":
+		case role == "build":
+			m.Labels["env"], m.Target = "staging", 42
+			m.Configuration, m.ConfigurationError = plan.Outdated, "#42 is stopped"
+			if name == "build-3" {
+				m.Configuration, m.ConfigurationError = plan.Failed, exampleError
+			}
+		case name == "desk-4", name == "desk-5", name == "edge-2":
 			m.Configuration = plan.Applying
+		case name == "db-1":
+			m.Configuration, m.ConfigurationError = plan.Deferred, "a backup is running"
 		case name == "db-2":
 			m.Configuration, m.Status, m.HeardMS = plan.Outdated, api.Offline, new((72 * time.Hour).Milliseconds())
 		case role == "core":
 			m.Configuration, m.Role = plan.Outdated, "voter"
-		case role == "db", role == "edge":
-			m.Configuration = plan.Outdated
+		}
+		if m.Configuration != plan.UpToDate {
+			m.Push = 41
 		}
 		f.fleet.Members = append(f.fleet.Members, m)
 	}
@@ -127,8 +147,9 @@ func newExampleFleet() *exampleFleet {
 	voter, failed := exampleID("core-3"), exampleID("build-3")
 	f.audit.Entries = append(f.audit.Entries,
 		api.AuditEntry{At: minutesAgo(1500), Did: "role", Subject: voter, Detail: "learner → voter"},
-		api.AuditEntry{At: minutesAgo(2), Did: "apply-failed", Subject: failed, Detail: exampleError},
-		api.AuditEntry{At: minutesAgo(14), Did: "push", Detail: f.fleet.Rollout.Bundle})
+		api.AuditEntry{At: minutesAgo(12), Did: "apply-failed", Subject: failed, Detail: exampleError},
+		api.AuditEntry{At: minutesAgo(14), Did: "push", Detail: "20261224-140205 is push #42, only for env=staging"},
+		api.AuditEntry{At: minutesAgo(6), Did: "push", Detail: "20261224-141012 is push #43, only for env=prod"})
 	return f
 }
 
@@ -137,28 +158,16 @@ func (f *exampleFleet) machine(name string) *api.MemberStatus {
 	return &f.fleet.Members[slices.IndexFunc(f.fleet.Members, named)]
 }
 
-// openStage limits the push to one site, where a machine is deferred.
-func (f *exampleFleet) openStage() {
-	stage := &api.Stage{Selectors: []fleet.Stage{{"site=oslo"}}, Kept: 41}
+// finish gives every machine its target.
+func (f *exampleFleet) finish() {
+	f.fleet.Rollout = &api.Rollout{History: f.fleet.Rollout.History}
 	for i := range f.fleet.Members {
-		if m := &f.fleet.Members[i]; m.Labels["site"] == "oslo" {
-			stage.Machines++
-		} else {
-			m.Configuration, m.OutsideStage = plan.UpToDate, true
-			stage.Outside++
-		}
+		m := &f.fleet.Members[i]
+		m.Configuration, m.Status, m.Push = plan.UpToDate, api.Online, m.Target
 	}
-
-	busy := f.machine("build-1")
-	busy.Configuration, busy.ConfigurationError = plan.Deferred, "a build is running"
-
-	rollout := f.fleet.Rollout
-	rollout.Stage = stage
-	rollout.History[0].Outcome, rollout.History[0].Machines = api.PushStaged, 7
-	rollout.History[1].Machines = 17
 }
 
-// addWaits adds a waiting reboot, a slow site, repairs, and a machine that is both unhealthy and deferred.
+// addWaits adds a waiting reboot, a slow site, and a machine that is both unhealthy and deferred.
 func (f *exampleFleet) addWaits() {
 	occupied := f.machine("desk-2")
 	occupied.Configuration, occupied.ConfigurationError = plan.NeedsReboot, "alice is logged in"
@@ -167,10 +176,6 @@ func (f *exampleFleet) addWaits() {
 	drifted := f.machine("web-3")
 	drifted.Configuration, drifted.ConfigurationError = plan.Unhealthy, "check exited with status 1"
 	drifted.Deferral = "outside the night window"
-	drifted.Repair = &api.Repair{State: api.RepairDeferred, Why: drifted.Deferral}
-	f.machine("web-4").Repair = &api.Repair{State: api.RepairDone, Ended: minutesAgo(90), Recent: 1}
-	f.machine("web-6").Repair = &api.Repair{State: api.RepairFailed, Ended: minutesAgo(30), Recent: 2}
 
-	f.fleet.Rollout.Suspended = []api.SuspendedGroup{{Group: "debian/amd64 role=db", Until: minutesAgo(-330)}}
 	f.fleet.Rollout.Sites = []api.RolloutSite{{Name: "10.20.7.0/24", Machines: 2, Left: 48_200_000, Isolated: true}}
 }

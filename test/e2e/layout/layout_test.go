@@ -14,7 +14,6 @@ import (
 
 	"github.com/chromedp/chromedp/kb"
 
-	"pace-node/internal/api"
 	"pace-node/internal/rollout/plan"
 	"pace-node/test/lab"
 	"pace-node/test/lab/browser"
@@ -48,21 +47,21 @@ func inspect(b *browser.Tab, state string, pictures bool) {
 func TestPageLooksRightEverywhere(t *testing.T) {
 	t.Parallel()
 	f, host := newExampleFleet(), lab.NewHost(t)
-	f.openStage()
 	p := f.page()
 	server := host.Serve("127.0.0.1:6690", p)
 	ticket, _ := p.Ticket()
 	b := browser.New(t, host)
 	b.Open(pageAddress + "#token=" + ticket)
 	b.Shows("[name=sign-out]")
-	b.Shows("#stage", "site=oslo", "#41")
-	b.Shows("#rollout", "build-1: a build is running")
+	b.Shows("#targets", "#43", "env=prod", "#42", "env=staging")
+	b.Shows("#changes", "#42", "build-3 failed", "#43")
+	b.Shows("#history", "env=prod", "env=staging")
+	b.Shows("#rollout", "db-1: a backup is running")
 	inspect(b, "", true)
 
 	f.change(f.addWaits)
 	b.Shows("#rollout", "desk-2: alice is logged in", "web-3: outside the night window")
 	b.Shows("#sites", "10.20.7.0/24", "48.2")
-	b.Shows("#repairs", "web-3", "outside the night window", "web-4", "web-6", "role=db")
 	inspect(b, "waits", true)
 
 	b.Click(compareKeys)
@@ -81,9 +80,11 @@ func TestPageLooksRightEverywhere(t *testing.T) {
 	const markup = "<img src=x onerror=alert(1)>"
 	hostile := markup + "\x1b[2J\x00\r\n\u202e" + strings.Repeat(long, 20)
 	f.change(func() {
-		drifted := f.machine("web-3")
-		drifted.Deferral, drifted.Repair.Why = hostile, hostile
-		f.machine("build-1").ConfigurationError = hostile
+		f.machine("web-3").Deferral = hostile
+		f.machine("db-1").ConfigurationError = hostile
+		stopped := &f.fleet.Rollout.Changes[0]
+		stopped.Change, stopped.Resume, stopped.Why = "role="+long, "role="+long, markup+long+long
+		f.fleet.Rollout.History[0].Only[0] = "env=" + long
 		m := &f.fleet.Members[2]
 		m.Name, m.Version, m.ConfigurationError = "\u202e"+long, long, long+long
 		m.Labels[long], f.fleet.Waiting[0].Name = long, long
@@ -94,7 +95,7 @@ func TestPageLooksRightEverywhere(t *testing.T) {
 	b.Shows("#confirm", "\ufffd"+long)
 	b.Waits("a command without the machine's name", "document.querySelector('#attention code').innerText === 'uptime'")
 	b.Shows("#rollout", markup, "\ufffd"+long)
-	b.Shows("#repairs", markup)
+	b.Shows("#changes", markup)
 	b.Counts("img", 0)
 	inspect(b, "long-names", false)
 	b.Press(kb.Escape)
@@ -105,9 +106,7 @@ func TestPageLooksRightEverywhere(t *testing.T) {
 	f.change(func() {
 		f.fleet = newExampleFleet().fleet
 		f.node.Conditions, f.fleet.Waiting = nil, nil
-		for i := range f.fleet.Members {
-			f.fleet.Members[i].Configuration, f.fleet.Members[i].Status = plan.UpToDate, api.Online
-		}
+		f.finish()
 	})
 	b.Shows("#done")
 	b.Click("[name=sign-out]")
@@ -123,9 +122,7 @@ func TestPageLooksRightEverywhere(t *testing.T) {
 func TestPageNamesEveryMachineThatNeedsAttention(t *testing.T) {
 	t.Parallel()
 	f, host := newExampleFleet(), lab.NewHost(t)
-	for i := range f.fleet.Members {
-		f.fleet.Members[i].Configuration = plan.UpToDate
-	}
+	f.finish()
 	host.Serve("127.0.0.1:6690", f.page())
 	b := browser.New(t, host)
 	b.Open(pageAddress)

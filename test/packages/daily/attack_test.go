@@ -93,13 +93,48 @@ func (l *lab) attackLabels() {
 	})
 	l.laptop.Until("grep . /root/attacked").Prints("db")
 
-	// Control, once root is idle again. Until then, it refuses the method "check".
+	l.awaitFailure() // The control follows.
+	start("/root/control", []string{label(alice, serial, "host3", "role=lab")}, labSecret)
+	l.laptop.Until("grep . /root/control").Prints("lab for-the-lab")
+}
+
+// attackTargets hands root the pushes that a hacked voter could choose. The laptop begins in staging.
+func (l *lab) attackTargets() {
+	alice := l.alice.key()
+	node := l.laptop.Node()
+	serial := time.Now().Unix() + 240
+
+	// Each script fails, because after a success root would wait for the node's network test.
+	start := func(name string, serial int64, only string, job executor.Request) kit.Result {
+		l.awaitFailure()
+		script := "#!/bin/sh\necho " + name + ` $PACE_LABEL_env $(cat "$PACE_PROVISIONED"/secrets/*) >>/root/targets` +
+			"\nfalse"
+		file := alice.BundleFor(l.t, node.Fleet(), serial, []string{only}, map[string]string{"apply": script})
+		job.Fleet, job.Machine, job.Name = node.Fleet(), node.ID, "host3"
+		return l.callRoot(object{"method": "start", "job": job}, file)
+	}
+	relabel := bundletest.LabelChange(node.Fleet(), node.ID, serial, "host3", "env=prod")
+	inProduction := executor.Request{
+		LabelChanges: []string{alice.Labels(l.t, relabel)},
+		Secrets:      []string{alice.Secret(l.t, node.Fleet(), "prod-key", serial, "for-production", "env=prod")},
+	}
+
+	start("staging", serial+2, "env=staging", executor.Request{}) // control
+	start("replayed", serial+1, "env=staging", executor.Request{}).Contains(executor.ErrOlder.Error())
+	start("misdirected", serial+3, "env=prod", executor.Request{}).Contains(executor.ErrNotSelected.Error())
+	start("thief", serial+3, "env=staging", inProduction).Contains(executor.ErrNotSelected.Error())
+	start("production", serial+1, "env=prod", inProduction) // control: other labels allow an older push
+
+	l.awaitFailure()
+	l.laptop.Run("cat /root/targets").Prints("staging staging", "production prod for-production")
+}
+
+// awaitFailure waits until root is idle after a failed attempt. Until then, it refuses the method "check".
+func (l *lab) awaitFailure() {
 	kit.Poll(l.t, "root to be idle", func() (string, bool) {
 		reply := l.callRoot(object{"method": "check"}, nil).Output
 		return reply, strings.Contains(reply, `"phase":"failed"`)
 	})
-	start("/root/control", []string{label(alice, serial, "host3", "role=lab")}, labSecret)
-	l.laptop.Until("grep . /root/control").Prints("lab for-the-lab")
 }
 
 type object = map[string]any

@@ -44,11 +44,12 @@ func TestDailyWork(t *testing.T) {
 	l.step("a hacked service helps bob", l.attackRoot)
 	l.step("clean up after bob", l.replaceBobsWork)
 	l.step("preview", l.previewChange)
-	l.step("a stage", l.pushStage)
-	l.step("extend during a build", l.extendStage)
+	l.step("staging and a hotfix", l.pushToBothEnvironments)
+	l.step("to all, during a build", l.pushToAll)
 	l.step("the build ends", l.endBuild)
 	l.step("apply --now", l.applyDuringBuild)
 	l.step("nobody relabels the database", l.attackLabels)
+	l.step("staging stays out of production", l.attackTargets)
 }
 
 func (l *lab) step(name string, run func()) {
@@ -234,7 +235,7 @@ func (l *lab) removeBob() {
 	l.voter.AwaitMachines(1, "status", "offline")
 
 	l.alice.try("pacectl run --all -- uname -r").Exits(1).Contains("host3")
-	l.bob.does("echo bobs-last | pacectl secret set db-password").Contains("host3")
+	l.bob.try("echo bobs-last | pacectl secret set db-password").Exits(config.ExitDeferred).Contains("host3")
 	l.bob.commit("bobs-last")
 	l.bob.does(push)
 	wantApplied("bobs-last", l.voter, l.server)
@@ -269,7 +270,7 @@ func (l *lab) refuseBob() {
 // replaceBobsWork does what the removal has asked for, in that order.
 func (l *lab) replaceBobsWork() {
 	// The laptop gets the value, but cannot apply anything before the next push.
-	l.alice.try("echo tuna | pacectl secret set db-password").Exits(1).Contains("Delivered to 1 machine", "host3")
+	l.alice.try("echo tuna | pacectl secret set db-password").Exits(1).Contains("host3")
 	l.alice.commit("third")
 	l.alice.does(push + " --yes") // She drops Bob's commits on purpose.
 

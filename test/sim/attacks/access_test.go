@@ -19,7 +19,7 @@ const (
 		create-invite use-invite revoke-invite admit-learner promote demote remove hand-over set
 		label label-signing set-secret remove-secret secrets store-secret-file secret-file
 		run upload-folder deliver-folder add-signers survey-signers
-		queue queue-entry try-helper reapply reapply-now push pause resume extend hold release
+		queue queue-entry try-helper reapply push pause resume verdict hold release
 		signature files rollback`
 )
 

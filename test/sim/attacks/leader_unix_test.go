@@ -55,7 +55,7 @@ func TestLeaderCannotReplaceTheProgram(t *testing.T) {
 		before := victim.Manifest()
 
 		s.WriteFile(answer, `{"configuration":{"a":"c"},"upgrade":"999.0"}`)
-		s.Must(leader.Do(api.Reapply.With(api.MachineRef{ID: victim.ID()})))
+		s.Must(leader.Do(api.Reapply.With(api.ApplyRequest{ID: victim.ID()})))
 		s.Within(2*time.Minute, func() bool { return strings.Contains(leader.QueueEntry(victim).LastError, "upgrade") })
 		s.Equal(victim.Manifest(), before)
 	})

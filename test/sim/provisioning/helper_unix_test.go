@@ -29,7 +29,7 @@ func TestFailingHelperIsReportedAndRetried(t *testing.T) {
 		s.Soon(b.ProvisionedBy(a))
 
 		s.WriteFile(helper, shebang+"exit 3")
-		s.Must(a.Do(api.Reapply.With(api.MachineRef{ID: b.ID()})))
+		s.Must(a.Do(api.Reapply.With(api.ApplyRequest{ID: b.ID()})))
 		s.Within(time.Hour, a.Reports("provisioning-failing", "exit code 3", "pacectl show "+b.Name))
 
 		s.WriteFile(helper, shebang+printAnswer)
@@ -141,7 +141,7 @@ func TestSecretsStayPrivate(t *testing.T) {
 			answer + "}'",
 		} {
 			s.WriteFile(helper, script)
-			s.Must(leader.Do(api.Reapply.With(api.MachineRef{ID: learner.ID()})))
+			s.Must(leader.Do(api.Reapply.With(api.ApplyRequest{ID: learner.ID()})))
 			time.Sleep(30 * time.Second)
 			request := api.TryHelper.With(api.MachineRef{ID: learner.ID()})
 			doc, err := leader.API().AsAdmin(s.Context(), request)

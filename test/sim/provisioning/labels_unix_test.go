@@ -11,6 +11,7 @@ import (
 	"pace-node/internal/fleet"
 	"pace-node/internal/provision"
 	"pace-node/internal/provision/queue"
+	"pace-node/internal/rollout/plan"
 	"pace-node/internal/wire"
 	"pace-node/test/sim"
 )
@@ -31,7 +32,7 @@ esac`)
 		for _, role := range []string{"db", "mail"} {
 			edit := fleet.LabelEdit{Machines: []string{birch.ID()}, Assign: map[string]string{"role": role}}
 			s.Must(leader.Do(api.Label.With(api.LabelRequest{Unsigned: edit})))
-			s.Within(queue.RestartDelay/2, func() bool { return leader.StatusOf(birch).Awaits == "" })
+			s.Within(queue.RestartDelay/2, func() bool { return leader.StatusOf(birch).Configuration == plan.UpToDate })
 
 			text, err := os.ReadFile(helper + ".input")
 			s.Must(err)

@@ -29,7 +29,7 @@ func TestNextLeaderFinishesTheQueue(t *testing.T) {
 			a.AddLearner()
 		}
 		armed.Store(true)
-		s.Must(a.Do(api.Resume.With(api.None{})))
+		s.Must(a.Do(api.Resume.With(api.ResumeRequest{})))
 		close(resumed)
 		s.Soon(sim.Not(armed.Load))
 
@@ -49,7 +49,7 @@ func TestNextLeaderKeepsAnOperatorsRequest(t *testing.T) {
 		s.Soon(learner.ProvisionedBy(a))
 		learner.Stop()
 		before := b.Metric(provisioned)
-		s.Must(a.Do(api.Reapply.With(api.MachineRef{ID: learner.ID()})))
+		s.Must(a.Do(api.Reapply.With(api.ApplyRequest{ID: learner.ID()})))
 		a.HandOver(b)
 		learner.Start()
 		s.Within(2*time.Minute, b.Counts(provisioned, before+1))

@@ -94,7 +94,7 @@ func TestPauseSurvivesARestart(t *testing.T) {
 		s.Now(a.Reports(paused))
 		s.Contains(a.QueueEntry(b).Why, "paused")
 
-		s.Must(a.Do(api.Resume.With(api.None{})))
+		s.Must(a.Do(api.Resume.With(api.ResumeRequest{})))
 		s.Within(10*time.Second, b.ProvisionedBy(a), a.Clears(paused))
 	})
 }
@@ -112,7 +112,7 @@ func TestPauseShowsWhoAndWhy(t *testing.T) {
 			s.Contains(fmt.Sprint(m.QueueList().By), a.Name, reason)
 		}
 
-		s.Must(b.Do(api.Resume.With(api.None{})))
+		s.Must(b.Do(api.Resume.With(api.ResumeRequest{})))
 		s.Soon(b.Clears(paused))
 		s.Equal(b.QueueList().By, nil)
 		s.Must(b.Do(api.Set.With(api.SetRequest{Name: fleet.SettingProvisionPaused, Value: "true"})))
@@ -149,7 +149,7 @@ func TestRemovedMachineLeavesTheQueue(t *testing.T) {
 	sim.Run(t, func(s *sim.Sim) {
 		a, b := s.Pair(sim.Provisioner)
 		b.Stop()
-		s.Must(a.Do(api.Reapply.With(api.MachineRef{ID: b.ID()})))
+		s.Must(a.Do(api.Reapply.With(api.ApplyRequest{ID: b.ID()})))
 		a.Restart()
 		queued := func() bool { return a.QueueEntry(b).ID != "" }
 		s.Soon(queued)
@@ -169,7 +169,7 @@ func TestClonesAreReportedAndNotProvisioned(t *testing.T) {
 		s.Soon(b.Follows(a))
 		s.Within(2*time.Minute, clone.Start().Reports(cloned), b.Reports(cloned), a.Reports(cloned))
 
-		s.Must(a.Do(api.Reapply.With(api.MachineRef{ID: b.ID()})))
+		s.Must(a.Do(api.Reapply.With(api.ApplyRequest{ID: b.ID()})))
 		time.Sleep(2 * time.Minute)
 		s.Now(a.Counts(provisioned, 2))
 		clone.Stop()

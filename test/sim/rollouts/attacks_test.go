@@ -28,8 +28,14 @@ import (
 
 // force acts as a hacked leader: it serves any file, and orders the victim to apply it. It returns the refusal.
 func (s *site) force(victim *host, file []byte) string {
+	return s.forceWith(api.AttemptRequest{}, victim, file)
+}
+
+// forceWith is force with the other fields of the order.
+func (s *site) forceWith(request api.AttemptRequest, victim *host, file []byte) string {
 	s.WriteFile(s.leader().Path(statedir.RolloutDir+"/"+rollout.Identify(file).Digest), string(file))
-	request := api.AttemptRequest{Bundle: rollout.Identify(file), Attempt: fmt.Sprint(rand.Int())}
+	request.Bundle = rollout.Identify(file)
+	request.Attempt = fmt.Sprint(rand.Int())
 	progress, err := sim.SendOrder(s.leader().Machine, victim.Machine, api.OrderApply, request)
 	s.Must(err)
 	return progress.Error

@@ -14,7 +14,6 @@ import (
 	"pace-node/internal/fleet"
 	"pace-node/internal/rollout/plan"
 	"pace-node/internal/signed"
-	"pace-node/test/sim"
 )
 
 // These tests show that a bad change stops at its canary.
@@ -30,16 +29,16 @@ func TestFailedCanaryStopsTheRollout(t *testing.T) {
 		s.Contains(s.wantProgress(plan.Stopped), canary.Name)
 		s.Contains(s.wantState(plan.Failed, canary), "reverted to "+good)
 		s.Equal(canary.installed(), "v1")
-		s.Equal(s.status(canary).Bundle, good)
+		s.Equal(s.status(canary).Push, 1)
 
 		// A voter that starts from a snapshot knows of the failure too.
 		state, err := fleet.Restore(s.leader().View().Snapshot())
 		s.Must(err)
-		s.Equal(plan.IsStopped(state.View().Rollout()), true)
+		s.Equal(plan.New(state.View(), plan.Facts{}).Changes()[0].Progress, plan.Stopped)
 
 		// Neither a late joiner nor "pacectl apply" spreads the bad bundle. Nor does the end of a pause.
 		s.add()
-		s.do(api.Reapply, s.hosts[1])
+		s.reapply(s.hosts[1])
 		s.Must(s.leader().Do(api.Pause.With(api.PauseRequest{})))
 		s.resume()
 		s.wantRuns("v1", 6)
@@ -56,15 +55,16 @@ func TestThreeFailedLearnersStopTheRollout(t *testing.T) {
 	run(t, 1, 5, func(s *site) {
 		s.push(change{name: "two", apply: failsOn(s.hosts[2:4]...)})
 		s.wantState(plan.Failed, s.hosts[2])
-		s.do(api.Reapply, s.hosts[2]) // a third failure, but not a third machine
+		s.reapply(s.hosts[2]) // a third failure, but not a third machine
 		s.wantProgress(plan.Done)
 
+		s.rollOut(v1)
 		s.push(change{name: "four", apply: failsOn(s.hosts[2:]...)})
 		s.wantProgress(plan.Stopped)
 		s.wantRuns("four", 4)
 		s.resume()
 		s.wantProgress(plan.Done)
-		s.wantRuns("four", 6)
+		s.wantRuns("four", 6+3) // The three try again, and count no more.
 	})
 }
 
@@ -115,7 +115,7 @@ func TestNodeThatCannotRebootProvesNothing(t *testing.T) {
 		s.push(change{name: "kernel", reboots: true})
 		s.wantState(plan.NeedsReboot, canary)
 		canary.Restart() // only the node
-		s.Contains(s.wantProgress(plan.Waiting), canary.Name)
+		s.Contains(s.wantProgress(plan.Stopped), canary.Name, "reboot")
 		s.wantRuns("kernel", 1)
 
 		canary.Stop()
@@ -208,6 +208,7 @@ func TestRetryStillNeedsWhatTheFirstAttemptBroke(t *testing.T) {
 
 		s.push(change{name: "firewall", apply: func(*host) error { blocked = true; return nil }})
 		s.wantState(plan.Failed, canary)
+		s.reapply(canary)
 		s.Equal(s.waitForStart("firewall", 2).Name, canary.Name)
 		s.Contains(s.wantState(plan.Failed, canary), "new connection")
 		s.wantRuns("firewall", 2)
@@ -217,7 +218,7 @@ func TestRetryStillNeedsWhatTheFirstAttemptBroke(t *testing.T) {
 	})
 }
 
-func TestLateVoterThatFailsStopsTheOtherVoters(t *testing.T) {
+func TestLateVoterThatFailsStopsThePushUntilItsRetrySucceeds(t *testing.T) {
 	run(t, 3, 1, func(s *site) {
 		voters := s.hosts[:3]
 		for _, h := range voters {
@@ -232,8 +233,8 @@ func TestLateVoterThatFailsStopsTheOtherVoters(t *testing.T) {
 		}
 		first := s.waitForStart("bad", 2)
 		s.Soon(s.leader().Reports(conditions.RolloutStopped.ID, first.Name))
-		s.wantState(plan.UpToDate, s.add())
-		s.wantRuns("bad", 3)
+		s.wantState(plan.Outdated, s.add())
+		s.wantRuns("bad", 2)
 
 		s.locked(func() { broken = false })
 		s.wantState(plan.UpToDate, s.hosts...)
@@ -302,7 +303,7 @@ func TestEachGroupHasItsOwnCanary(t *testing.T) {
 			s.push(change{name: "bad", apply: failsOn(group...)})
 			s.Contains(s.wantProgress(plan.Stopped), group[0].Name)
 			s.Equal(waves(s.wantRuns("bad", 2)), []int{1, 1})
-			s.Equal(s.leader().Fleet().Rollout.Untouched, 4)
+			s.Equal(s.leader().Fleet().Rollout.Changes[0].Counts[plan.OutcomeStopped], 4)
 		})
 	}
 }
@@ -334,18 +335,13 @@ func TestFailedUndoIsNotCalledReverted(t *testing.T) {
 		cause := s.wantState(plan.Failed, s.hosts[1])
 		s.Contains(cause, "reverting failed")
 		s.Equal(strings.Contains(cause, "(reverted"), false)
-		s.Equal(s.status(s.hosts[1]).Bundle, "")
+		s.Equal(s.status(s.hosts[1]).Push, 0)
 	})
 }
 
 func TestApplyWaitsForAFailingHelper(t *testing.T) {
 	run(t, 1, 0, func(s *site) {
-		const answer = `{"configuration":{"a":"b"}}`
-		leader := s.leader()
-		file := s.TempFile(answer)
-		leader.Restart(leader.configure, sim.DefaultAnswer(file))
-		s.Soon(leader.ProvisionedBy(leader.Machine))
-
+		file := s.useHelper()
 		s.WriteFile(file, "{")
 		learner := s.add()
 		s.push(v1)
@@ -353,7 +349,7 @@ func TestApplyWaitsForAFailingHelper(t *testing.T) {
 		s.wait(2 * time.Minute)
 		s.Equal(learner.installed(), "")
 
-		s.WriteFile(file, answer)
+		s.WriteFile(file, helperAnswer)
 		s.wantState(plan.UpToDate, s.hosts...)
 	})
 }
@@ -362,12 +358,11 @@ func TestOldBundleDoesNotProveTheNewOne(t *testing.T) {
 	run(t, 1, 3, func(s *site) {
 		s.push(v1)
 		s.waitForStart("v1", 1)
-		succeeding := signed.Version(s.serial)
 
 		// The old bundle succeeds after the push, and before the new canary is chosen.
 		s.Must(s.leader().Do(api.Pause.With(api.PauseRequest{})))
 		s.push(change{name: "bad", apply: fails})
-		s.Soon(func() bool { return s.status(s.hosts[1]).Bundle == succeeding })
+		s.Soon(func() bool { return s.status(s.hosts[1]).Push == 1 })
 		s.resume()
 		s.wantProgress(plan.Stopped)
 		s.wantRuns("bad", 1)

@@ -139,7 +139,11 @@ func TestSuccessUnderAnotherRoleDoesNotClearAFailure(t *testing.T) {
 		s.wantState(plan.UpToDate, canary)
 		s.wantRuns("bad", 2)
 
-		s.resume() // control
+		// Control. The label was new in the failed attempt too.
+		s.Refused(s.leader().Do(api.Resume.With(api.ResumeRequest{})), "#1", "role=db")
+		for _, name := range []string{"1", "role=db"} {
+			s.Must(s.leader().Do(api.Resume.With(api.ResumeRequest{Change: name})))
+		}
 		s.wantProgress(plan.Done)
 	})
 }

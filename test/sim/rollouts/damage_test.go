@@ -50,7 +50,7 @@ func TestDamagedBundleIsFetchedAgainBeforeApply(t *testing.T) {
 		file := s.rollOutFile(v1)
 		for i, h := range s.hosts {
 			h.damage(file)
-			s.do(api.Reapply, h)
+			s.reapply(h)
 			s.wantRuns("v1", len(s.hosts)+i+1)
 			s.wantState(plan.UpToDate, h)
 			s.Now(h.holds(file))

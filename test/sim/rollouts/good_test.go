@@ -46,7 +46,7 @@ func TestFrozenCanaryIsOfflineAndMayReturn(t *testing.T) {
 	})
 }
 
-func TestCanaryThatLostItsNetworkGoesBackAndRetries(t *testing.T) {
+func TestCanaryThatLostItsNetworkRevertsAndWaits(t *testing.T) {
 	run(t, 1, 1, func(s *site) {
 		s.rollOut(v1)
 		s.push(v2)
@@ -56,7 +56,10 @@ func TestCanaryThatLostItsNetworkGoesBackAndRetries(t *testing.T) {
 
 		s.Heal()
 		s.wantState(plan.Failed, canary)
+		s.wait(3 * time.Minute)
 		s.wantRuns("v2", 1)
+
+		s.resume()
 		s.wantState(plan.UpToDate, s.hosts...)
 	})
 }
@@ -95,7 +98,7 @@ func TestCanaryWithAFullDiskIsReplaced(t *testing.T) {
 		s.push(v1)
 		s.wantProgress(plan.Done)
 		s.Contains(s.wantState(plan.Blocked, full), "cannot download")
-		s.Equal(s.leader().Fleet().Rollout.Canary, s.hosts[2].Name)
+		s.Equal(s.runsOf("v1")[0].host.Name, s.hosts[2].Name)
 
 		free()
 		s.wantState(plan.UpToDate, full)

@@ -3,6 +3,7 @@ package rollouts
 import (
 	"cmp"
 	"context"
+	"encoding/json"
 	"errors"
 	"io"
 	"os"
@@ -12,6 +13,7 @@ import (
 	"strings"
 	"time"
 
+	"pace-node/internal/executor"
 	"pace-node/internal/host/process"
 	"pace-node/internal/limit"
 	"pace-node/internal/node"
@@ -93,11 +95,11 @@ type host struct {
 	asked     int               // how often ready has run
 	drifted   bool              // somebody has edited a file, which apply puts back
 	commands  []process.Command // that "pacectl run" has started
+	env       []string          // of its latest script
 	blocker   string            // the work that a reboot would interrupt
 
-	agreedTo   []string // the changes whose ready script has passed
-	wasBlocked bool     // a reboot has had to wait
-	rudeness   string   // what it did despite ready or the blocker; only --now and force allow that
+	agreedTo []string // the changes whose ready script has passed
+	rudeness string   // what it did despite ready or the blocker; only --now and force allow that
 
 	boots      int
 	uplinkAt   time.Time // when it has a route to the internet, which the fleet does not need
@@ -127,11 +129,17 @@ func (h *host) exec(ctx context.Context, path string, env []string, out io.Write
 	h.site.mu.Lock()
 	defer h.site.mu.Unlock()
 	c := h.site.changes[strings.TrimPrefix(string(name), "#!")]
+	h.env = env
 	if c.prints != "" {
 		_, _ = io.WriteString(out, c.prints)
 	}
 
-	switch strings.TrimSuffix(filepath.Base(path), ".ps1") {
+	script := strings.TrimSuffix(filepath.Base(path), ".ps1")
+	if h.site.onScript != nil {
+		h.site.onScript(h, script, c)
+	}
+
+	switch script {
 	case "ready":
 		h.asked++
 		if err = c.ready.run(h); err != nil {
@@ -170,6 +178,33 @@ func (h *host) exec(ctx context.Context, path string, env []string, out io.Write
 	return errors.Join(err, c.apply.run(h))
 }
 
+// secrets returns the values that the running script can read, by name.
+func (h *host) secrets() map[string]string {
+	values := map[string]string{}
+	files, _ := filepath.Glob(filepath.Join(h.variables("PACE_")["PROVISIONED"], "secrets", "*"))
+	for _, file := range files {
+		if value, err := os.ReadFile(file); err == nil {
+			values[filepath.Base(file)] = string(value)
+		}
+	}
+	return values
+}
+
+// password returns the secret "password" to a script, or "-" if there is no such file.
+func (h *host) password() string { return cmp.Or(h.secrets()["password"], "-") }
+
+// variables returns those of the running script that have a prefix, without it.
+func (h *host) variables(prefix string) map[string]string {
+	values := map[string]string{}
+	for _, variable := range h.env {
+		if rest, ok := strings.CutPrefix(variable, prefix); ok {
+			name, value, _ := strings.Cut(rest, "=")
+			values[name] = value
+		}
+	}
+	return values
+}
+
 func (h *host) CanReboot() bool { return !h.byHand }
 
 func (h *host) BootID() (id string) {
@@ -187,10 +222,7 @@ func (h *host) Shutdown() (id string) {
 }
 
 func (h *host) Blocker() (blocker string) {
-	h.site.locked(func() {
-		blocker = h.blocker
-		h.wasBlocked = h.wasBlocked || blocker != ""
-	})
+	h.site.locked(func() { blocker = h.blocker })
 	return blocker
 }
 
@@ -266,6 +298,21 @@ func (h *host) slowDown(d time.Duration) { h.site.locked(func() { h.applyTime = 
 func (h *host) installed() (name string) {
 	h.site.locked(func() { name = h.has.name })
 	return name
+}
+
+// onDisk returns root's record of the latest attempt.
+func (h *host) onDisk() executor.Status { return h.rootState().Status }
+
+type rootState struct {
+	Status executor.Status
+	Good   struct{ Attempt int64 } // the last one that succeeded
+}
+
+func (h *host) rootState() (state rootState) {
+	if data, err := os.ReadFile(h.Path("bundle/state.json")); err == nil {
+		h.site.Must(json.Unmarshal(data, &state))
+	}
+	return state
 }
 
 // fillDisk makes every write of a bundle file fail, until free is called.

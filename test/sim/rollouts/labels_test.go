@@ -131,6 +131,21 @@ func TestLabelThatChangesDuringApplyIsAppliedToo(t *testing.T) {
 	})
 }
 
+func TestLabelThatChangesBackIsAppliedAgain(t *testing.T) {
+	run(t, 1, 1, func(s *site) {
+		birch := s.hosts[1]
+		s.rollOut(v1)
+		s.label(s.key, 0, birch.Name, "role=db")
+
+		s.do(api.Hold, birch)
+		s.label(s.key, 75, birch.Name, "role=web")
+		s.label(s.key, 75, birch.Name, "role=db")
+		s.do(api.Release, birch)
+		s.wantState(plan.UpToDate, birch)
+		s.Equal(s.seenBy(birch, "PACE_LABEL_role"), []string{"db", "db"})
+	})
+}
+
 func TestInviteAssignsLabelsUntilTheMachineLeaves(t *testing.T) {
 	run(t, 1, 0, func(s *site) {
 		leader := s.leader()
@@ -155,9 +170,9 @@ func TestLabelsOfAMachineThatWasOff(t *testing.T) {
 		s.wait(time.Minute)
 
 		// The second change selects by a label that the third replaces.
-		s.label(s.key, 0, laptop.Name, "role=db")
-		s.label(s.key, 0, "role=db", "backup=daily")
-		s.label(s.key, 0, "role=db", "role=web")
+		s.label(s.key, 75, laptop.Name, "role=db")
+		s.label(s.key, 75, "role=db", "backup=daily")
+		s.label(s.key, 75, "role=db", "role=web")
 		s.leader().Restart(s.hosts[0].configure)
 		laptop.Start()
 		s.wantRole(laptop, "web")

@@ -121,7 +121,7 @@ func TestVerySlowDownloadIsNotStuck(t *testing.T) {
 		s.push(change{name: "huge", padding: 12 * 60 * b.link.BytesPerSecond})
 
 		s.wait(11 * time.Minute)
-		s.Equal(s.leader().Fleet().Rollout.Done, false)
+		s.Equal(s.leader().Fleet().Rollout.Progress, plan.Rolling)
 		s.wantState(plan.UpToDate, s.hosts...)
 	})
 }

@@ -61,26 +61,24 @@ func TestMachineThatKeepsLosingItsBundleMustWait(t *testing.T) {
 			learner.Start()
 		}
 
-		for runs := 3; runs <= 5; runs++ { // control
+		for runs := 3; runs <= 4; runs++ { // at once, and after two minutes
 			lose()
 			s.wantRuns("v1", runs)
 		}
 		lose()
 		s.wait(5 * time.Minute)
-		s.wantRuns("v1", 5)
+		s.wantRuns("v1", 4)
 		s.wantState(plan.Blocked, learner)
 
-		s.do(api.Reapply, learner) // An operator need not wait.
+		s.reapply(learner) // An operator need not wait.
+		s.until(time.Minute, func() bool { return len(s.runsOf("v1")) == 5 })
+
+		lose()
 		s.wantRuns("v1", 6)
-
 		lose()
 		s.wantState(plan.Blocked, learner)
-		s.rollOut(v2) // Nor need a new bundle.
-
-		lose()
-		s.wantState(plan.Blocked, learner)
-		s.wait(time.Hour)
-		s.wantRuns("v2", 3)
+		s.push(v2) // Nor need a new bundle.
+		s.until(time.Minute, func() bool { return learner.installed() == "v2" })
 	})
 }
 

@@ -25,7 +25,7 @@ func TestFlagsOverrideTheOptionsFile(t *testing.T) {
 		output := s.wantExit(s.pushWithOptions(options, "--soak=2s", "--exclude=notes"), 0)
 		s.Contains(output, "ignored disk.iso and notes")
 
-		newest := s.leader().View().Rollout().Newest
+		newest := s.leader().View().Rollout().Newest()
 		s.Equal(newest.Soak, 2*time.Second)
 		s.Equal(newest.MaxFailures, 7)
 	})

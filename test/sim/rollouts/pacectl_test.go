@@ -61,7 +61,9 @@ func (s *site) pushArguments(c change) []string {
 	return []string{"push", folder, "--key=" + s.key.File, "--soak=" + s.policy.Soak.String(), "--message=" + c.name}
 }
 
-func (s *site) startPush(c change) *command { return s.pacectl(s.pushArguments(c)...) }
+func (s *site) startPush(c change, flags ...string) *command {
+	return s.pacectl(append(s.pushArguments(c), flags...)...)
+}
 
 func (c *command) send(ctx context.Context, request api.Request) ([]byte, error) {
 	select {

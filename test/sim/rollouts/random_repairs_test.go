@@ -4,21 +4,20 @@ import (
 	"slices"
 	"time"
 
-	"pace-node/internal/api"
 	"pace-node/internal/executor"
-	"pace-node/internal/rollout/plan"
+	"pace-node/internal/fleet"
 )
 
 // This file lets the hosts of a storm drift, and has the rules for their repairs. Every push of a storm has --repair.
 
 // driftAndRepair edits files on some hosts, and causes faults during their repairs. All files must come back.
-// A person retries only the repairs that a fault has made fail, which would otherwise wait for an hour.
 func (s *storm) driftAndRepair() {
 	drifted := slices.DeleteFunc(slices.Clone(s.hosts), func(*host) bool { return s.random.IntN(3) == 0 })
 	if len(drifted) == 0 {
 		return
 	}
 	s.note("drift on", len(drifted), "hosts")
+	s.noCommands = true
 	s.drift(drifted...)
 	otherRules := s.always
 	s.always = func() {
@@ -27,30 +26,14 @@ func (s *storm) driftAndRepair() {
 	}
 
 	time.Sleep(6 * time.Minute) // No repair starts sooner, and checking the rules at each tick is slow.
-	s.until(2*patience, func() bool { return slices.ContainsFunc(drifted, (*host).isRepairing) })
+	s.until(2*patience, func() bool { return slices.ContainsFunc(drifted, s.isRepairing) })
 	s.occupy()
 	s.rage()
-
-	s.until(time.Hour, func() bool {
-		s.wait(5 * time.Second)
-		leader := s.leader()
-		if len(s.faults) > 0 || !leader.Running() || !leader.Leads() {
-			return false
-		}
-
-		for _, h := range s.hosts {
-			if attempt := leader.Entry(h.Machine).Deployment; attempt.State.Failed() && !attempt.Again {
-				s.Logf("a person retries %s: %s", h.Name, attempt.Error)
-				_ = leader.Do(api.Reapply.With(api.MachineRef{ID: h.ID()}))
-			}
-		}
-		damaged := func(h *host) bool { return s.status(h).Configuration != plan.UpToDate || h.hasDrifted() }
-		return !slices.ContainsFunc(s.hosts, damaged)
-	})
+	s.settle()
 }
 
-func (h *host) isRepairing() bool {
-	status := h.onDisk()
+func (s *storm) isRepairing(h *host) bool {
+	status := s.attempts[h]
 	return status.Repair && status.Phase.Running()
 }
 
@@ -60,7 +43,7 @@ func (s *storm) checkRepairs() {
 
 	repairing := map[string]*host{}
 	for _, h := range s.hosts {
-		status := h.onDisk()
+		status := s.attempts[h]
 		if !status.Repair {
 			continue
 		}
@@ -68,7 +51,9 @@ func (s *storm) checkRepairs() {
 		if status.Phase == executor.Reverting || status.Reverted {
 			s.Fatalf("the repair of %s reverts", h.Name)
 		}
-		if r := s.leader().View().Rollout(); r != nil && r.HasFailure(h.ID()) {
+		m, _ := s.view.Member(h.ID())
+		blamed := func(f fleet.Failure) bool { return f.ID == m.ID && f.Attempt == m.Deployment.Attempt }
+		if m.Deployment.Repair && slices.ContainsFunc(s.view.Rollout().Failures, blamed) {
 			s.Fatalf("the repair of %s counts against the push", h.Name)
 		}
 
@@ -76,9 +61,9 @@ func (s *storm) checkRepairs() {
 		if !status.Phase.Running() || !undisturbed {
 			continue
 		}
-		if other := repairing[s.roles[h]]; other != nil {
+		if other := repairing[m.Labels["role"]]; other != nil {
 			s.Fatalf("%s and %s are repaired at once", h.Name, other.Name)
 		}
-		repairing[s.roles[h]] = h
+		repairing[m.Labels["role"]] = h
 	}
 }

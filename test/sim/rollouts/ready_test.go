@@ -1,12 +1,10 @@
 package rollouts
 
 import (
-	"strings"
 	"testing"
 	"time"
 
 	"pace-node/internal/api"
-	"pace-node/internal/cli"
 	"pace-node/internal/rollout/plan"
 )
 
@@ -32,7 +30,7 @@ func TestDeferredMachinesDelayNobodyAndFollow(t *testing.T) {
 		voter, learner := s.hosts[1], s.hosts[3] // Each would be the first of its kind.
 		s.setJob("a build is running", voter, learner)
 		output := s.wantExit(s.startPush(change{name: "v1", ready: whenIdle}), 75)
-		s.Contains(output, "3 of 5 up to date")
+		s.Contains(output, "3 of 5")
 		s.Contains(output, "a build is running")
 		s.Equal(len(s.leader().Fleet().Conditions), 0)
 		s.wantRuns("v1", 3)
@@ -86,7 +84,7 @@ func TestUnhealthyMachineIsStillDeferred(t *testing.T) {
 		s.drift(h)
 		s.until(repairTime, func() bool { return s.status(h).Configuration == plan.Unhealthy })
 		s.Contains(s.wantExit(s.pacectl("status"), 0), "1 deferred")
-		for command, status := range map[string]int{"show": 0, "apply": 1} {
+		for command, status := range map[string]int{"show": 0, "apply": 75} {
 			output := s.wantExit(s.pacectl(command, h.Name), status)
 			s.Contains(output, "daytime")
 			s.Contains(output, "apply --now")
@@ -140,17 +138,13 @@ func TestNowSkipsReadyOnceButNotTheCanary(t *testing.T) {
 		s.wantExit(s.pacectl("apply", s.hosts[1].Name), 75)
 		s.wantRuns("v2", 3)
 
-		setSecret := func(flags ...string) *command {
-			args := append([]string{"secret", "set", "password", "--all", "--key=" + s.key.File}, flags...)
-			return s.startCommand(s.leader(), cli.Env{Stdin: strings.NewReader("swordfish")}, args...)
-		}
-		s.wantExit(setSecret(), 75)
-		s.wantExit(setSecret("--now"), 0)
+		s.wantExit(s.startSecret(first, "--all"), 75)
+		s.wantExit(s.startSecret(first, "--all", "--now"), 0)
 		s.wantRuns("v2", 6)
 	})
 }
 
-func TestDeferredMachineStillTakesTheLastKnownGoodBundle(t *testing.T) {
+func TestDeferredMachineStillTakesThePushThatWorks(t *testing.T) {
 	run(t, 1, 2, func(s *site) {
 		s.rollOut(v1)
 		s.setJob("daytime", s.hosts...)

@@ -1,6 +1,7 @@
 package rollouts
 
 import (
+	"fmt"
 	"testing"
 	"time"
 
@@ -108,7 +109,7 @@ func TestRebootToRevertDoesNotAskReady(t *testing.T) {
 func TestCanaryThatWaitsToRebootStaysTheCanary(t *testing.T) {
 	run(t, 1, 2, func(s *site) {
 		canary := s.hosts[1]
-		s.setBlocker(atTheScreen, canary)
+		s.setBlocker(atTheScreen, s.hosts[1:]...)
 		bad := change{name: "bad", reboots: true, check: fails}
 		s.Contains(s.wantExit(s.startPush(bad), 75), "canary "+canary.Name)
 
@@ -125,16 +126,25 @@ func TestCanaryThatWaitsToRebootStaysTheCanary(t *testing.T) {
 		s.wantBoots(1, canary)
 		s.wantRuns("bad", 1)
 
-		s.setBlocker("", canary)
+		s.setBlocker("", s.hosts[1:]...)
 		s.wantExit(s.startPush(change{name: "fix"}), 0)
 		s.wantBoots(2, canary)
 	})
 }
 
-func TestHoldReplacesACanaryThatWaitsToReboot(t *testing.T) {
+func TestMachineInUseIsTheLastChoiceAsCanary(t *testing.T) {
 	run(t, 1, 2, func(s *site) {
 		s.setBlocker(atTheScreen, s.hosts[1])
+		s.push(newKernel)
+		s.Equal(s.waitForStart(newKernel.name, 1).Name, s.hosts[2].Name)
+	})
+}
+
+func TestHoldReplacesACanaryThatWaitsToReboot(t *testing.T) {
+	run(t, 1, 2, func(s *site) {
+		s.setBlocker(atTheScreen, s.hosts[1:]...)
 		s.wantExit(s.startPush(newKernel), 75)
+		s.setBlocker("", s.hosts[2])
 		s.wantRuns(newKernel.name, 1)
 
 		s.do(api.Hold, s.hosts[1])
@@ -164,7 +174,7 @@ func TestBundleCanInsistOnItsReboot(t *testing.T) {
 	run(t, 1, 0, func(s *site) {
 		s.setBlocker(atTheScreen, s.hosts[0])
 		for boots, content := range []string{"force\n", "\xff\xfef\x00o\x00r\x00c\x00e\x00\r\x00\n\x00"} {
-			s.rollOut(change{name: "kiosk", reboots: true, rebootFile: content})
+			s.rollOut(change{name: fmt.Sprint("kiosk ", boots), reboots: true, rebootFile: content})
 			s.wantBoots(boots+1, s.hosts[0])
 		}
 	})

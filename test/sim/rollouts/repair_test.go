@@ -1,6 +1,7 @@
 package rollouts
 
 import (
+	"slices"
 	"testing"
 	"time"
 
@@ -28,10 +29,10 @@ func (h *host) hasDrifted() (drifted bool) {
 	return drifted
 }
 
-func (s *site) wantRepair(state api.RepairState, h *host) *api.Repair {
+func (s *site) wantRepaired(h *host) {
 	s.Helper()
-	s.until(repairTime, func() bool { return s.status(h).Repair != nil && s.status(h).Repair.State == state })
-	return s.status(h).Repair
+	s.until(repairTime, func() bool { return !h.hasDrifted() })
+	s.wantState(plan.UpToDate, h)
 }
 
 func TestDriftIsRepairedWhenReadyAndNotHeld(t *testing.T) {
@@ -44,24 +45,22 @@ func TestDriftIsRepairedWhenReadyAndNotHeld(t *testing.T) {
 		s.drift(s.hosts...)
 
 		s.until(repairTime, func() bool { return s.status(leader).Configuration == plan.Unhealthy })
-		s.Contains(s.wantExit(s.pacectl("show", leader.Name), 0), "repair")
-		s.wantRepair(api.RepairDone, leader)
-		s.Equal(s.wantRepair(api.RepairDeferred, busy).Why, "a build is running")
-		s.wantRepair(api.RepairDeferred, fixedByHand)
-		s.Contains(s.wantExit(s.pacectl("status"), 0), leader.Name+": repaired")
+		s.wantRepaired(leader)
+		for _, h := range []*host{busy, fixedByHand} {
+			s.until(repairTime, func() bool { return s.status(h).Deferral == "a build is running" })
+		}
 		s.Contains(s.wantExit(s.pacectl("log", leader.Name), 0), "was repaired")
-		s.Soon(leader.Counts("pace_rollout_recent_repairs", 1))
 
 		s.locked(func() { fixedByHand.drifted = false })
 		s.wantState(plan.UpToDate, fixedByHand)
 		s.setJob("", busy, fixedByHand)
-		s.wantRepair(api.RepairDone, busy)
+		s.wantRepaired(busy)
 		s.wantRuns("v1", 4+2)
 		s.Equal(held.hasDrifted(), true)
 	})
 }
 
-func TestFailedRepairsRevertNothingAndAreSuspended(t *testing.T) {
+func TestFailedRepairsRevertNothingAndDoNotSpread(t *testing.T) {
 	run(t, 1, 4, func(s *site) {
 		databaseIsDown := false
 		needsDatabase := failsIf(func(h *host) bool { return databaseIsDown && h != s.hosts[0] })
@@ -69,25 +68,28 @@ func TestFailedRepairsRevertNothingAndAreSuspended(t *testing.T) {
 		s.rollOut(change{name: "web", apply: needsDatabase, check: needsDatabase})
 
 		s.locked(func() { databaseIsDown = true })
-		s.until(repairTime, func() bool { return len(s.leader().Fleet().Rollout.Suspended) == 1 })
-		s.wait(3 * time.Minute)
+		s.until(repairTime, func() bool { return len(s.runsOf("web")) > 5 })
+		s.wait(time.Minute)
 		repairs := s.wantRuns("web", 5+3)[5:] // A revert would run apply once more.
 		s.Equal(waves(repairs), []int{1, 1, 1})
 		s.Contains(s.wantState(plan.Failed, repairs[0].host), "nothing was reverted")
 		s.Equal(s.leader().Fleet().Rollout.Progress, plan.Done)
-		s.Contains(s.wantExit(s.pacectl("rollout"), 0), "Suspended")
-		s.Soon(s.leader().Counts("pace_rollout_repair_suspended_groups", 1))
+
+		// Those three machines retry, and the fourth is left alone.
+		s.wait(3 * time.Minute)
+		for _, retry := range s.wantRuns("web", 5+3+3)[5+3:] {
+			s.Equal(slices.ContainsFunc(repairs, func(r scriptRun) bool { return r.host == retry.host }), true)
+		}
 
 		s.locked(func() { databaseIsDown = false })
 		s.wantState(plan.UpToDate, s.hosts...)
-		s.wantRuns("web", 5+3)
+		s.wantRuns("web", 5+3+3+1) // Once the three pass their checks, the fourth may be repaired.
 
 		// A rollback brings the setting back.
 		s.policy.Repair = false
 		s.rollOut(v2)
-		s.Equal(len(s.leader().Fleet().Rollout.Suspended), 0)
 		s.wantExit(s.pacectl("rollback", "--yes", "--soak=0", "--key="+s.key.File), 0)
-		s.Equal(s.leader().Fleet().Rollout.Repair, true)
+		s.Equal(s.leader().Fleet().Rollout.History[0].Repair, true)
 	})
 }
 
@@ -116,9 +118,11 @@ func TestLeaderCannotKeepANewBundleFromReverting(t *testing.T) {
 			})
 			return ran
 		}
-		s.Equal(failRepair(api.AttemptRequest{Bundle: rollout.Newest.Bundle, Attempt: "a"}), []string{"bad", "v1"})
 
-		s.locked(func() { broken = true })
-		s.Equal(failRepair(api.AttemptRequest{Bundle: rollout.LastGood.Bundle, Attempt: "b"}), []string{"v1"})
+		s.locked(func() { broken = true }) // control
+		s.Equal(failRepair(api.AttemptRequest{Bundle: rollout.Push(1).Bundle, Attempt: "a"}), []string{"v1"})
+
+		s.locked(func() { broken = false })
+		s.Equal(failRepair(api.AttemptRequest{Bundle: rollout.Newest().Bundle, Attempt: "b"}), []string{"bad", "v1"})
 	})
 }

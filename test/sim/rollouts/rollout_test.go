@@ -152,7 +152,7 @@ func TestHelperAsksForAnUpgrade(t *testing.T) {
 		s.rollOut(v1)
 
 		s.WriteFile(file, answer("99.0"))
-		s.do(api.Reapply, learner)
+		s.reapply(learner)
 		s.Contains(fmt.Sprint(s.wantRuns("v1", 3)[2].env), "PACE_UPGRADE=99.0")
 		s.Contains(fmt.Sprint(leader.Entry(learner.Machine).Provision.Outcomes), "upgraded")
 		s.wantState(plan.Failed, learner) // The version has not changed.
@@ -199,7 +199,7 @@ func TestUnhealthyMachineIsShownAndRepaired(t *testing.T) {
 		s.Equal(leader.View().Revision(), revision)
 		s.wantRuns("nginx", 2)
 
-		s.do(api.Reapply, learner)
+		s.reapply(learner)
 		s.wantState(plan.UpToDate, learner)
 		s.Soon(leader.Clears(conditions.ConfigurationFailing.ID))
 	})

@@ -1,9 +1,12 @@
 package rollouts
 
 import (
+	"cmp"
 	"encoding/json"
+	"fmt"
 	"maps"
 	"os"
+	"path/filepath"
 	"slices"
 	"strings"
 	"time"
@@ -13,33 +16,201 @@ import (
 	"pace-node/internal/fleet"
 	"pace-node/internal/rollout/plan"
 	"pace-node/internal/signed"
+	"pace-node/internal/statedir"
 )
 
-// This file has the rules that hold in every storm.
+// This file has the rules that hold in every storm. They judge from what the hosts have run.
 
-// observe notes which pushes have arrived, and which hosts have a reason to be offline.
-func (s *storm) observe() {
-	v := s.leader().View()
-	if r := v.Rollout(); r != nil {
-		for _, past := range r.History() {
-			s.names[signed.Version(past.Serial)] = past.Origin.Message
+// trial is what the apply of one attempt has seen.
+type trial struct {
+	bundle          string
+	labels, secrets map[string]string
+	changes         []string // all of the above, by their names in the storm
+
+	began     time.Time // or when it last waited to reboot, because "pacectl apply" only continues such an attempt
+	failed    bool
+	goodUntil time.Time // when it was last seen to be the host's last success
+}
+
+// record is what a host has run. site.mu guards it.
+type record struct {
+	trials     map[int64]*trial // by root's number of the attempt
+	last, good *trial           // never nil
+	role       string           // that its configuration was made for
+	failing    bool             // an attempt has failed since good
+	agreed     int64            // the last attempt to which ready has said yes
+	seen       map[string]bool  // the changes that any script has seen
+}
+
+func (s *storm) record(h *host) *record {
+	if s.records[h] == nil {
+		none := &trial{}
+		s.records[h] = &record{trials: map[int64]*trial{0: none}, last: none, good: none, seen: map[string]bool{}}
+	}
+	return s.records[h]
+}
+
+func (r *record) noteSuccess(state rootState) {
+	good := r.trials[state.Good.Attempt]
+	r.failing = r.failing && good == r.good
+	r.good = good
+	good.goodUntil = time.Now()
+}
+
+// inputs names the labels and secrets that the running script sees.
+func (h *host) inputs() []string {
+	names := slices.Collect(maps.Values(h.secrets()))
+	for key, value := range h.variables("PACE_LABEL_") {
+		names = append(names, key+"="+value)
+	}
+	return names
+}
+
+// breaksRole reports whether a change breaks the hosts of a role. The caller holds site.mu.
+func (s *storm) breaksRole(name, role string) bool {
+	victim, bad := s.breaks[name]
+	return bad && (victim == role || victim == anyRole)
+}
+
+// violate lets the next tick end the test, which a node's goroutine cannot do.
+func (s *storm) violate(format string, args ...any) {
+	s.violation = cmp.Or(s.violation, fmt.Sprintf(format, args...))
+}
+
+// watchScript records and checks a script that is about to run.
+func (s *storm) watchScript(h *host, script string, c change) {
+	r, state := s.record(h), h.rootState()
+	r.noteSuccess(state)
+	attempt := state.Status.Attempt
+	t := &trial{
+		bundle: c.name, labels: h.variables("PACE_LABEL_"), secrets: h.secrets(),
+		changes: append(h.inputs(), c.name), began: time.Now(),
+	}
+	if script != "check" {
+		s.note(h.Name, "runs", script, "of", t.changes, "in the phase", state.Status.Phase)
+	}
+	s.checkSelectors(h, script, t)
+
+	switch {
+	case script == "ready" && c.ready.run(h) == nil:
+		r.agreed = attempt
+	case script == "undo":
+		r.last.failed = true
+		r.failing = true
+		r.role = r.good.labels["role"]
+	case script == "apply" && state.Status.Phase == executor.Applying && r.trials[attempt] == nil:
+		if c.ready != nil && r.agreed != attempt {
+			s.violate("%s applies %s without a yes from ready", h.Name, c.name)
 		}
-		if r.Staged() {
-			s.keptOutside[r.LastGood.Origin.Message] = true
+		s.checkCanary(h, t)
+		r.trials[attempt] = t
+		r.last = t
+		r.role = t.labels["role"]
+	}
+}
+
+// checkSelectors checks that a script runs only where its bundle is meant to, and only with secrets for that host.
+// It also checks that a secret's value reaches no script on a further host, once its canary has failed with it.
+func (s *storm) checkSelectors(h *host, script string, t *trial) {
+	r := s.record(h)
+	selects := func(only fleet.Selector) bool { return only.Selects(&fleet.Member{ID: h.ID(), Labels: t.labels}) }
+	for _, name := range append(slices.Collect(maps.Values(t.secrets)), t.bundle) {
+		if !slices.ContainsFunc(s.meantFor[name], selects) {
+			s.violate("%s on %s, with the labels %v, gets %s, which is for %v",
+				script, h.Name, t.labels, name, s.meantFor[name])
+		}
+		if !r.seen[name] && !r.failing && len(s.broken[name]) > 0 && s.breaksRole(name, t.labels["role"]) {
+			s.violate("%s on %s gets %s, which has broken %s", script, h.Name, name, s.broken[name][0].Name)
+		}
+		r.seen[name] = true
+	}
+}
+
+// checkCanary checks that a bad change breaks one host. Each push of the same files is a change of its own.
+// A host whose last attempt has failed does not count, because it may fail for the old reason.
+func (s *storm) checkCanary(h *host, t *trial) {
+	r := s.record(h)
+	if unfinished := r.last != r.good && !r.last.failed; unfinished { // It was waiting to reboot, and has been spared.
+		for name, hosts := range s.broken {
+			if slices.Contains(r.last.changes, strings.Fields(name)[0]) {
+				s.broken[name] = slices.DeleteFunc(hosts, func(other *host) bool { return other == h })
+			}
 		}
 	}
 
-	for _, h := range s.hosts {
-		_, faulty := s.faults[h]
-		s.locked(func() { faulty = faulty || h.has.firewall != nil })
-		if faulty || !h.Running() || !v.IsMember(h.ID(), h.Key()) {
-			s.troubled[h] = time.Now()
+	for _, name := range t.changes {
+		if r.failing || slices.Contains(r.good.changes, name) || !s.breaksRole(name, t.labels["role"]) {
+			continue
+		}
+		if name == t.bundle {
+			name += " " + h.variables("PACE_")["BUNDLE"]
+		}
+		if s.broken[name] = append(s.broken[name], h); len(s.broken[name]) > 1 {
+			s.violate("%s has broken %s, and goes to %s", name, s.broken[name][0].Name, h.Name)
 		}
 	}
 }
 
-func (s *storm) arrived(name string) bool {
-	return slices.Contains(slices.Collect(maps.Values(s.names)), name)
+// checkScripts ends the test if a script has broken a rule, or a host has rebooted over a person.
+func (s *storm) checkScripts() {
+	var violation string
+	s.locked(func() {
+		for _, h := range s.hosts {
+			if h.rudeness != "" {
+				s.violate("%s has %s", h.Name, h.rudeness)
+			}
+		}
+		violation = s.violation
+	})
+	if violation != "" {
+		s.Fatal(violation)
+	}
+}
+
+// checkRefusals checks that root has never had to refuse a bundle or a secret.
+func (s *storm) checkRefusals() {
+	for _, reason := range []string{
+		executor.ErrNotSelected.Error(), executor.ErrOlder.Error(), executor.ErrCannotAdopt.Error(),
+		"has accepted other labels", "already had a newer value",
+	} {
+		if lines := s.Log.Lines("event=bundle-not-started", reason); len(lines) > 0 {
+			s.Fatalf("root has refused the leader: %s", lines[0])
+		}
+	}
+}
+
+// observe notes what has arrived in the fleet's state, what has succeeded, and which hosts have a reason to be offline.
+func (s *storm) observe() {
+	before := s.view
+	for _, voter := range s.voters {
+		if voter.Running() && voter.View().Revision() > s.view.Revision() {
+			s.view = voter.View()
+		}
+	}
+	for _, push := range cmp.Or(s.view.Rollout(), &fleet.Rollout{}).Pushes {
+		s.releases[push.Number] = push
+	}
+
+	for _, h := range s.hosts {
+		_, faulty := s.faults[h]
+		state := h.rootState()
+		s.attempts[h] = state.Status
+		s.locked(func() {
+			faulty = faulty || h.has.firewall != nil
+			s.record(h).noteSuccess(state)
+			if state.Status.Phase == executor.Deferred && !state.Status.BeforeApply {
+				s.record(h).last.began = time.Now()
+			}
+		})
+		if faulty || !h.Running() || !s.view.IsMember(h.ID(), h.Key()) {
+			s.troubled[h] = time.Now()
+		}
+
+		old, _ := before.Member(h.ID())
+		if m, _ := s.view.Member(h.ID()); !maps.Equal(m.Labels, old.Labels) {
+			s.relabelled[h] = time.Now()
+		}
+	}
 }
 
 // calmFor reports whether none of the hosts has had a reason to be offline lately.
@@ -47,154 +218,196 @@ func (s *storm) calmFor(d time.Duration, hosts ...*host) bool {
 	return !slices.ContainsFunc(hosts, func(h *host) bool { return time.Since(s.troubled[h]) < d })
 }
 
-// checkVerdict checks that a push that exits with 0, or that the history calls finished, is on every online host
-// of its stage.
-func (s *storm) checkVerdict(name string, push *command) {
+// checkVerdict checks the promise of a command that has exited with 0.
+func (s *storm) checkVerdict(c *command, began time.Time, p promise) {
 	const reconnectTime = 30 * time.Second
-	s.note("push", name, "exits with", push.status)
+	const verdictAge = 2 * time.Second // The test sees the exit only at its next tick.
 
-	var status api.FleetStatus
-	s.Must(json.Unmarshal([]byte(push.stdout.String()), &status))
-	finished := status.Rollout != nil && status.Rollout.History[0].Outcome == api.PushFinished
-	if push.status != 0 && !finished {
-		return
-	}
+	var verdict api.Verdict
+	s.Must(json.Unmarshal([]byte(c.stdout.String()), &verdict))
+	s.observe()
 
 	for _, h := range s.hosts {
-		shownOnline := slices.ContainsFunc(status.Members, func(m api.MemberStatus) bool {
-			return m.ID == h.ID() && m.Status == api.Online
+		m, _ := s.view.Member(h.ID())
+		hasPush := m.ID != "" && s.view.Rollout().NewestFor(&m) != nil
+		if !hasPush || time.Since(s.relabelled[h]) <= verdictAge || !p.isFor(&m, &verdict) {
+			continue
+		}
+
+		var succeeded bool
+		s.locked(func() {
+			for _, t := range s.record(h).trials {
+				succeeded = succeeded || (!t.goodUntil.Before(began) && p.isIn(t, &verdict))
+			}
+		})
+		shownAsDone := slices.ContainsFunc(verdict.Machines, func(line plan.MachineVerdict) bool {
+			return line.ID == m.ID && (line.Outcome == plan.OutcomeApplied || line.Outcome == plan.OutcomeUnchanged)
 		})
 		reachable := s.calmFor(reconnectTime, h) && s.calmFor(reconnectTime, s.voters...)
-
-		ran := slices.ContainsFunc(s.runsOf(name), func(r scriptRun) bool { return r.host == h })
-		succeeded := ran && h.onDisk().Current >= status.Rollout.Serial
-		meant := status.Rollout.Stage == nil || s.inFirstStage(name, h)
-		if meant && (shownOnline || reachable) && !succeeded {
-			s.Fatalf("the push of %s exits with %d and is %s, but the online host %s has not applied it",
-				name, push.status, status.Rollout.History[0].Outcome, h.Name)
+		if (shownAsDone || reachable) && !succeeded {
+			s.Fatalf("%s exits with 0, but the online host %s has not applied it", verdict.Change, h.Name)
 		}
 	}
-}
-
-// onDisk returns the host's own record of its last run.
-func (h *host) onDisk() executor.Status {
-	var state struct{ Status executor.Status }
-	if data, err := os.ReadFile(h.Path("bundle/state.json")); err == nil {
-		h.site.Must(json.Unmarshal(data, &state))
-	}
-	return state.Status
 }
 
 func (s *storm) checkVoters() {
-	powerCut := func(h *host) bool { return s.ungranted[h] != "" && s.ungranted[h] == h.onDisk().GrantID }
-	s.wantOneBusyVoter(slices.DeleteFunc(slices.Clone(s.voters), powerCut))
+	powerCut := func(h *host) bool { return s.ungranted[h] != "" && s.ungranted[h] == s.attempts[h].GrantID }
+	idle := func(h *host) bool { return !s.attempts[h].Phase.Running() || powerCut(h) }
+	s.wantOneBusyVoter(slices.DeleteFunc(slices.Clone(s.voters), idle))
 }
 
-// checkManners checks that no host has applied a change without a yes from ready, or rebooted over a person.
-func (s *storm) checkManners() {
-	for _, h := range s.hosts {
-		var rudeness string
-		s.locked(func() { rudeness = h.rudeness })
-		if rudeness != "" {
-			s.Fatalf("%s has %s", h.Name, rudeness)
-		}
-	}
-}
-
-// checkBadChanges checks the first promise.
-func (s *storm) checkBadChanges() {
-	for name, victim := range s.breaks {
-		broken := map[string]bool{}
-		for _, r := range s.runsOf(name) {
-			if s.roles[r.host] == victim {
-				broken[r.host.Name] = true
-			}
-		}
-		if len(broken) > s.allowedVictims(name) {
-			s.Fatalf("%s has broken %v", name, broken)
-		}
-	}
-}
-
-// checkStatus compares the newest status with what the hosts really ran, and checks the second promise.
+// checkStatus compares the leader's status with what the hosts have run.
 func (s *storm) checkStatus() {
-	leader := s.leader()
-	ahead := func(h *host) bool { return h.View().Revision() > leader.View().Revision() }
-	if !leader.Running() || !leader.Leads() || slices.ContainsFunc(s.voters, ahead) {
+	leader, r := s.leader(), s.view.Rollout()
+	if !leader.Running() || !leader.Leads() || leader.View().Revision() != s.view.Revision() || r == nil {
 		return
 	}
-	v := leader.View()
-	r := v.Rollout()
-	if r == nil {
-		return
-	}
-	facts := leader.API().Rollout.Facts(v)
+	current := leader.API().Rollout.Plan(s.view)
 
 	for _, h := range s.hosts {
 		m := leader.Entry(h.Machine)
-		state, _ := plan.StateOf(r, &m, facts)
-		meant := r.ReleaseFor(&m).Origin.Message
-		victim, bad := s.breaks[meant]
-		if state == plan.UpToDate && (h.installed() != meant || (bad && s.roles[h] == victim)) {
-			s.Fatalf("%s is shown as up to date with %q, and has %q", h.Name, meant, h.installed())
+		if state, _ := current.StateOf(&m); state == plan.UpToDate && m.ID != "" {
+			s.checkTarget(h, &m)
 		}
 
-		// A blocked reboot leaves a host between two bundles, until its next success.
-		between := m.Deployment.State.Open()
-		s.locked(func() {
-			h.wasBlocked = h.wasBlocked && m.Deployment.State != fleet.AttemptApplied
-			between = between || h.wasBlocked
-		})
-		if shown := s.names[signed.Version(m.Deployment.Serial)]; !between && shown != h.installed() {
-			s.Fatalf("%s is shown with %q, and has %q: %+v", h.Name, shown, h.installed(), m.Deployment)
-		}
-	}
-
-	if plan.IsStopped(r) && r.Spreading && len(r.Failures) == 1 {
-		if m, _ := v.Member(r.Failures[0].ID); m.Role == fleet.RoleLearner {
-			s.Fatalf("the learner %s alone has stopped the rollout", m.Name)
+		deployment := &m.Deployment
+		halfReverted := deployment.Serial == 0 && deployment.Attempt != 0
+		between := deployment.State.Open() || deployment.RebootDue || halfReverted
+		shown := cmp.Or(r.PushOf(deployment.Serial), &fleet.Release{}).Origin.Message
+		if !between && shown != h.installed() {
+			s.Fatalf("%s has %q, and is shown with %+v", h.Name, h.installed(), m.Deployment)
 		}
 	}
 }
 
-// settle checks that the fleet heals: the last push and secret reach every host, and every command ends.
-// A person helps only where the rules forbid a retry.
+// secretsFor returns the values that the operator has set for m, by name.
+func (s *storm) secretsFor(m *fleet.Member) map[string]string {
+	values := map[string]string{}
+	for _, secret := range s.view.Secrets() {
+		if secret.Selects(m.ID, m.Labels) {
+			values[secret.Name] = s.valueOf(secret)
+		}
+	}
+	return values
+}
+
+// valueOf returns a secret's value, or "" while no voter can read its file.
+func (s *storm) valueOf(secret fleet.Secret) string {
+	for _, voter := range s.voters {
+		if s.values[secret.Digest] != "" {
+			break
+		}
+		file, _ := os.ReadFile(filepath.Join(voter.Path(statedir.SecretsDir), secret.Digest))
+		if read, err := signed.ReadSecret(string(file)); err == nil {
+			s.values[secret.Digest] = string(read.Value)
+		}
+	}
+	return s.values[secret.Digest]
+}
+
+// checkTarget checks that h's last attempt has succeeded, with its newest push, its labels and its secrets.
+func (s *storm) checkTarget(h *host, m *fleet.Member) {
+	var r record
+	s.locked(func() { r = *s.record(h) })
+	bundle, secrets := s.view.Rollout().NewestFor(m).Origin.Message, s.secretsFor(m)
+
+	// A repair runs the same again, and check may pass although it has failed.
+	hasInputs := func(t *trial) bool { return maps.Equal(t.labels, m.Labels) && maps.Equal(t.secrets, secrets) }
+	if r.failing || r.good.bundle != bundle || h.installed() != bundle || !hasInputs(r.good) || !hasInputs(r.last) {
+		s.Fatalf("%s is shown as up to date with %s, %v and %v. It has %s, has succeeded with %v, and has tried %v",
+			h.Name, bundle, m.Labels, secrets, h.installed(), r.good.changes, r.last.changes)
+	}
+}
+
+// settle checks that the fleet heals: once all that is bad is replaced, every host gets its target, and every command
+// ends. A person does only what the status names, and only when nothing moves any more. Each remedy must help at once.
 func (s *storm) settle() {
-	secret := s.correctSecret()
-	s.until(time.Hour, func() bool {
-		s.wait(5 * time.Second)
+	const quiet = 45 * time.Second // A new leader has settled by then.
+	var fix *command
+	remedies := map[string]bool{}
+	moved := time.Now()
+
+	s.until(2*time.Hour, func() bool {
+		s.wait(4 * time.Second)
 		leader := s.leader()
-		if len(s.faults) > 0 || !leader.Running() || !leader.Leads() {
+		if len(s.faults) > 0 || !leader.Running() || !leader.Leads() || (fix != nil && !fix.hasExited()) {
+			moved = time.Now()
+			return false
+		}
+		if fix = s.replaceBadChange(); fix != nil {
 			return false
 		}
 
 		status := leader.Fleet()
-		for _, h := range s.hosts {
-			if s.needsPerson(h) {
-				s.Logf("a person retries %s: %s", h.Name, s.status(h).ConfigurationError)
-				_ = leader.Do(api.Reapply.With(api.MachineRef{ID: h.ID()}))
-			}
-		}
 		behind := func(m api.MemberStatus) bool { return m.Configuration != plan.UpToDate }
-		allJoined := len(status.Members) == len(s.hosts)
-		finished := status.Rollout.History[0].Outcome == api.PushFinished
-		return finished && allJoined && !slices.ContainsFunc(status.Members, behind) && len(s.commands) == 0
-	})
+		if len(status.Members) == len(s.hosts) && !slices.ContainsFunc(status.Members, behind) {
+			return len(s.commands) == 0 && !slices.ContainsFunc(s.hosts, (*host).hasDrifted)
+		}
 
-	for _, h := range s.hosts {
-		s.Equal(h.installed(), "last")
-		s.locked(func() { s.Equal(s.lastSecret(h), secret) })
-	}
+		works := func(h *host) bool { return !h.Running() || s.attempts[h].Phase.Running() }
+		if len(s.freeAt) > 0 || slices.ContainsFunc(s.hosts, works) {
+			moved = time.Now()
+		}
+		if remedy := s.remedyIn(status); remedy != nil && time.Since(moved) > quiet {
+			if remedies[fmt.Sprint(remedy)] {
+				s.Fatalf("%v has not helped; the rollout is %+v", remedy, status.Rollout)
+			}
+			remedies[fmt.Sprint(remedy)] = true
+			s.note("a person runs", remedy, "because", status.Rollout.Why)
+			fix = s.pacectl(remedy...)
+		}
+		return false
+	})
 }
 
-// needsPerson reports whether faults have made the last push look bad on h, in a way that is never retried.
-func (s *storm) needsPerson(h *host) bool {
-	m := s.leader().Entry(h.Machine)
-	attempt := m.Deployment
-	riskyToRetry := attempt.State == fleet.AttemptCutOff && (attempt.Rebooted || m.Role == fleet.RoleVoter)
-	failed := attempt.State == fleet.AttemptFailed
-	rebootLoop := failed && strings.Contains(attempt.Error, "restarted") && s.victims[h] >= 3
-	halfReverted := failed && strings.Contains(attempt.Error, atTheScreen)
-	triedLast := s.names[signed.Version(attempt.Tried.Serial)] == "last"
-	return triedLast && !attempt.Again && (riskyToRetry || rebootLoop || halfReverted)
+// replaceBadChange replaces one bad change that some machine should get, or gives a machine its first push.
+// It returns nil if nothing is left to do.
+func (s *storm) replaceBadChange() *command {
+	isBad := func(name string) (bad bool) {
+		s.locked(func() { _, bad = s.breaks[name] })
+		return bad
+	}
+
+	for _, secret := range s.view.Secrets() {
+		if !secret.Removed() && isBad(s.valueOf(secret)) {
+			return s.setSecret(secret.Name, s.name("value"), nil)
+		}
+	}
+	for m := range s.view.Members() {
+		rack := m.Labels["rack"]
+		switch push := s.view.Rollout().NewestFor(&m); {
+		case isBad("rack=" + rack):
+			var ids []string
+			for other := range s.view.Members() {
+				if other.Labels["rack"] == rack {
+					ids = append(ids, other.ID)
+				}
+			}
+			return s.setLabel("rack", oneOf(s, "", "fine"), ids...)
+		case push == nil:
+			return s.pushWith(s.goodChange(), nil, 0)
+		case isBad(push.Origin.Message):
+			return s.pushWith(s.goodChange(), push.Only, 0)
+		}
+	}
+	return nil
+}
+
+// remedyIn returns the command that the status asks a person to run, or nil.
+func (s *storm) remedyIn(status api.FleetStatus) []string {
+	for _, verdict := range status.Rollout.Changes {
+		if verdict.Resume != "" {
+			return []string{"rollout", "resume", verdict.Resume}
+		}
+	}
+
+	// Only these failures stop nothing, and are still never retried.
+	for m := range s.view.Members() {
+		deployment := &m.Deployment
+		risky := deployment.Rebooted || (deployment.State == fleet.AttemptCutOff && m.Role == fleet.RoleVoter)
+		if deployment.State.Failed() && risky {
+			return []string{"apply", m.ID}
+		}
+	}
+	return nil
 }

@@ -7,7 +7,6 @@ import (
 	"fmt"
 	"maps"
 	"os"
-	"path/filepath"
 	"slices"
 	"strings"
 	"testing"
@@ -48,17 +47,7 @@ func runWithSecrets(t *testing.T, voters, learners int, f func(*safe)) {
 }
 
 func (s *safe) read(h *host) error {
-	value := []byte("-")
-	for _, r := range s.runs {
-		for _, variable := range r.env {
-			if folder, ok := strings.CutPrefix(variable, "PACE_PROVISIONED="); ok && r.host == h {
-				if value, _ = os.ReadFile(filepath.Join(folder, "secrets", "password")); value == nil {
-					value = []byte("-")
-				}
-			}
-		}
-	}
-	s.seen[h] = append(s.seen[h], string(value))
+	s.seen[h] = append(s.seen[h], h.password())
 	return nil
 }
 
@@ -211,7 +200,7 @@ func TestLearnerGetsNoSecretByItsClaims(t *testing.T) {
 		s.wantSeen(birch, first) // control
 		s.wait(3 * time.Minute)
 		for _, h := range []*host{liar, twin} {
-			s.do(api.Reapply, h)
+			s.reapply(h)
 			s.wantSeen(h, "-")
 			s.wantHolders(h, first)
 		}
@@ -228,7 +217,7 @@ func TestLearnerGetsNoSecretByItsClaims(t *testing.T) {
 			part := func(b fleet.Bundle) []byte { return sim.JSON(map[string]any{"bundle": b, "size": size}) }
 			s.Refused(asLiar.Call(wire.VerbBundlePart, part(secret)))
 			s.Refused(asLiar.Call(wire.VerbBundlePart, part(outside)))
-			s.Must(asLiar.Call(wire.VerbBundlePart, part(leader.View().Rollout().Newest.Bundle))) // control
+			s.Must(asLiar.Call(wire.VerbBundlePart, part(leader.View().Rollout().Newest().Bundle))) // control
 		}
 		s.Refused(leader.Do(fetch))
 		for _, data := range [][]byte{
@@ -288,16 +277,22 @@ func TestHackedVoterCannotForgeASecret(t *testing.T) {
 			Configuration: map[string]string{"a": "b"},
 			Files:         map[string]wire.WorkFile{"secrets/password": {Text: "evil"}},
 		}))
-		s.do(api.Reapply, victim)
+		s.reapply(victim)
 		s.wantSeen(victim, second)
 
 		// The voter can make the service forget the newer value, but not root.
 		bundleFile := s.sign(change{name: "reader", apply: s.read})
 		s.Must(deliver(wire.SecretsBody{Delete: []string{"password"}, Store: []string{old}}))
-		s.Contains(s.force(victim, bundleFile), "password")
+		withSecret := func(document string) string {
+			secret, err := signed.ReadSecret(document)
+			s.Must(err)
+			order := api.AttemptRequest{Secrets: map[string]int64{"password": secret.Serial}}
+			return s.forceWith(order, victim, bundleFile)
+		}
+		s.Contains(withSecret(old), "password")
 
 		s.Must(deliver(wire.SecretsBody{Store: []string{current}})) // control
-		s.Equal(s.force(victim, bundleFile), "")
+		s.Equal(withSecret(current), "")
 		s.wait(2 * applyTime)
 		s.wantSeen(victim, second)
 	})

@@ -38,6 +38,8 @@ type site struct {
 	mu      sync.Mutex
 	changes map[string]change // by name
 	runs    []scriptRun
+
+	onScript func(h *host, script string, c change) // is called before each script, with mu held; may be nil
 }
 
 // run runs f on a fleet whose machines all trust the operator's key. The voters come first.
@@ -111,20 +113,23 @@ func (s *site) files(c change) map[string]string {
 	return files
 }
 
-func (s *site) signAs(key bundletest.Key, fleetID string, files map[string]string) []byte {
+func (s *site) signAs(key bundletest.Key, fleetID string, files map[string]string, only ...string) []byte {
 	s.serial = signed.NextSerial(time.Now(), s.serial)
-	return key.Bundle(s.T, fleetID, s.serial, files)
+	return key.BundleFor(s.T, fleetID, s.serial, only, files)
 }
 
-func (s *site) sign(c change) []byte { return s.signAs(s.key, s.leader().FleetID(), s.files(c)) }
+// sign signs a change for the machines that only selects, or for all.
+func (s *site) sign(c change, only ...string) []byte {
+	return s.signAs(s.key, s.leader().FleetID(), s.files(c), only...)
+}
 
 func (s *site) upload(file []byte) error {
 	return rollout.Upload(s.Context(), s.leader().API().AsAdmin, file, s.policy, func(int64) {})
 }
 
-func (s *site) push(c change) []byte {
+func (s *site) push(c change, only ...string) []byte {
 	s.Helper()
-	file := s.sign(c)
+	file := s.sign(c, only...)
 	s.Must(s.upload(file))
 	return file
 }
@@ -143,9 +148,16 @@ func (s *site) do(op api.Op[api.MachineRef, api.Done], h *host) {
 	s.Must(s.leader().Do(op.With(api.MachineRef{ID: h.ID()})))
 }
 
+// reapply asks one machine to apply again, as "pacectl apply" does.
+func (s *site) reapply(h *host) {
+	s.Helper()
+	s.Must(s.leader().Do(api.Reapply.With(api.ApplyRequest{ID: h.ID()})))
+}
+
+// resume ends the pause, or resumes the only stopped change.
 func (s *site) resume() {
 	s.Helper()
-	s.Must(s.leader().Do(api.Resume.With(api.None{})))
+	s.Must(s.leader().Do(api.Resume.With(api.ResumeRequest{})))
 }
 
 // wait lets time pass, and hosts reboot.
@@ -207,7 +219,7 @@ func (s *site) wantProgress(progress plan.Progress) (why string) {
 	s.Helper()
 	s.until(patience, func() bool {
 		r := s.leader().Fleet().Rollout
-		return s.leader().Running() && r != nil && r.Serial == s.serial && r.Progress == progress
+		return s.leader().Running() && r != nil && r.Serial >= s.serial && r.Progress == progress
 	})
 	return s.leader().Fleet().Rollout.Why
 }

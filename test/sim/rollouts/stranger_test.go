@@ -34,7 +34,7 @@ func TestFormerLeaderGivesNoOrdersForAStrangersFleet(t *testing.T) {
 		run(t, 1, 1, func(s *site) {
 			s.Allow("") // Both fleets have reason to warn.
 			defector, victim, file := begin(s)
-			release := defector.View().Rollout().Newest
+			release := *defector.View().Rollout().Newest()
 
 			stranger := s.Start(sim.FoundedAt(sim.LongAgo))
 			s.Must(stranger.AutoApprove(time.Hour))

@@ -1,6 +1,7 @@
 package rollouts
 
 import (
+	"net/netip"
 	"strings"
 	"testing"
 	"time"
@@ -8,6 +9,8 @@ import (
 	"pace-node/internal/api"
 	"pace-node/internal/cli"
 	"pace-node/internal/rollout/plan"
+	"pace-node/test/bundletest"
+	"pace-node/test/netsim"
 	"pace-node/test/sim"
 )
 
@@ -68,30 +71,93 @@ func TestPushWaitsForItsChosenCanary(t *testing.T) {
 	})
 }
 
+const helperAnswer = `{"configuration":{"a":"b"}}`
+
+// useHelper gives the leader a helper, and returns the file with its answer.
+func (s *site) useHelper() (file string) {
+	leader := s.leader()
+	file = s.TempFile(helperAnswer)
+	leader.Restart(leader.configure, sim.DefaultAnswer(file))
+	for _, h := range s.hosts {
+		s.Soon(h.ProvisionedBy(leader.Machine))
+	}
+	return file
+}
+
+func TestCommandDoesNotReportTheErrorThatItFixes(t *testing.T) {
+	run(t, 1, 1, func(s *site) {
+		birch := s.hosts[1]
+		answer := s.useHelper()
+		s.rollOut(v1)
+
+		// The link is slow, so the command asks before the next delivery has a result.
+		link := &netsim.Link{BytesPerSecond: 1000}
+		s.TCP.Route(func(_, to netip.Addr) *netsim.Link { return map[netip.Addr]*netsim.Link{birch.Addr: link}[to] })
+		commands := []func(value string) *command{
+			func(string) *command { return s.pacectl("apply", birch.Name) },
+			func(value string) *command {
+				return s.pacectl("label", "--yes", "--key="+s.key.File, birch.Name, "room="+value)
+			},
+		}
+		for _, start := range commands {
+			for _, obstacle := range []struct {
+				answer string
+				status int
+			}{{"{", 1}, {`{"defer":true}`, 75}} {
+				s.WriteFile(answer, obstacle.answer)
+				s.wantExit(start("a"), obstacle.status)
+				s.WriteFile(answer, helperAnswer)
+				s.wantExit(start("b"), 0)
+			}
+		}
+
+		alice := s.key
+		s.key = bundletest.NewKey(t)
+		s.trust(s.leader())
+		s.wantExit(s.startSecret(first, "--to="+birch.ID()), 1)
+		s.key = alice
+		s.wantExit(s.startSecret(second, "--to="+birch.ID()), 0)
+	})
+}
+
+func TestVerdictRightAfterAPushHasNoEarlierProblem(t *testing.T) {
+	run(t, 1, 1, func(s *site) {
+		full := s.hosts[1]
+		free := full.fillDisk()
+		s.wantExit(s.startPush(v1, "--only="+full.Name), 1)
+		s.wait(time.Minute)
+		free()
+
+		s.push(v2, full.ID())
+		question := api.VerdictRequest{Question: plan.Question{Push: s.serial}}
+		verdict := sim.Ask(s.leader().Machine, api.GetVerdict, question)
+		s.Equal(verdict.Result(), plan.Unfinished)
+	})
+}
+
 func TestPushIsIncompleteWhileAnOnlineMachineLacksIt(t *testing.T) {
-	for name, add := range map[string]func(*site) *host{
-		"it trusts no key": func(s *site) *host { return s.enroll(s.boot()) },
-		"the helper defers it": func(s *site) *host {
-			leader := s.leader()
-			answer := s.TempFile(`{"configuration":{"a":"b"}}`)
-			leader.Restart(leader.configure, sim.DefaultAnswer(answer))
-			s.Soon(leader.ProvisionedBy(leader.Machine))
-			s.WriteFile(answer, `{"defer":true}`)
+	for name, test := range map[string]struct {
+		status int
+		add    func(*site) *host
+	}{
+		"it trusts no key": {1, func(s *site) *host { return s.enroll(s.boot()) }},
+		"the helper defers it": {75, func(s *site) *host {
+			s.WriteFile(s.useHelper(), `{"defer":true}`)
 			return s.add()
-		},
+		}},
 	} {
 		t.Run(name, func(t *testing.T) {
 			run(t, 1, 0, func(s *site) {
-				lacking := add(s)
-				s.Contains(s.wantExit(s.startPush(v1), 1), lacking.Name)
+				lacking := test.add(s)
+				s.Contains(s.wantExit(s.startPush(v1), test.status), lacking.Name)
 				s.Equal(s.outcomes(), []api.PushOutcome{api.PushIncomplete})
 
-				// An incomplete push stays so in the history, and is still the one to roll back to.
-				s.wantExit(s.startPush(v2), 1)
+				// An incomplete push is still the one to roll back to.
+				s.wantExit(s.startPush(v2), test.status)
 				s.do(api.Hold, lacking)
-				s.wantExit(s.pacectl("rollback", "--yes", "--soak=0", "--key="+s.key.File), 0)
+				s.wantExit(s.startRollback(), 0)
 				s.Equal(s.leader().installed(), "v1")
-				s.Equal(s.outcomes(), []api.PushOutcome{api.PushFinished, api.PushFinished, api.PushIncomplete})
+				s.Equal(s.outcomes(), []api.PushOutcome{api.PushFinished, api.PushReplaced, api.PushReplaced})
 			})
 		})
 	}
@@ -109,9 +175,9 @@ func TestPushWaitsForAMachineThatReturnsAtTheEnd(t *testing.T) {
 		// The command is slow to ask again, and misses the moment in which the rollout was done.
 		push := s.startPush(v2)
 		s.waitForStart("v2", 1)
-		s.Within(time.Minute, func() bool { return s.leader().Fleet().Rollout.Done })
+		s.Within(time.Minute, func() bool { return s.leader().Fleet().Rollout.Progress == plan.Done })
 		s.Soon(laptop.Start().Follows(s.leader().Machine))
-		s.Equal(s.outcomes()[0], api.PushIncomplete)
+		s.Equal(s.outcomes()[0], api.PushRollingOut)
 
 		s.wantExit(push, 0)
 		s.Equal(s.status(laptop).Configuration, plan.UpToDate)
@@ -125,16 +191,16 @@ func TestPushDoesNotWaitForEverForAMissingVoter(t *testing.T) {
 	})
 }
 
-func TestReachingNoMachineIsAFailure(t *testing.T) {
+func TestReachingNoMachineIsNoSuccess(t *testing.T) {
 	run(t, 1, 1, func(s *site) {
 		offline := s.hosts[1]
 		s.rollOut(v1)
 		offline.Stop()
 		s.wantExit(s.pacectl("apply", "--all"), 0) // control
-		s.wantExit(s.pacectl("apply", offline.Name), 1)
+		s.wantExit(s.pacectl("apply", offline.Name), 75)
 
 		s.do(api.Hold, s.hosts[0])
-		s.wantExit(s.startPush(v2), 1)
+		s.wantExit(s.startPush(v2), 75)
 	})
 }
 

@@ -142,9 +142,9 @@ func (p *player) doOnLeader(st step, leader, m *sim.Machine) {
 	case "pause":
 		p.background(func() { leader.Do(api.Pause.With(api.PauseRequest{})) })
 	case "resume":
-		p.background(func() { leader.Do(api.Resume.With(api.None{})) })
+		p.background(func() { leader.Do(api.Resume.With(api.ResumeRequest{})) })
 	case "reprovision":
-		p.background(func() { leader.Do(api.Reapply.With(api.MachineRef{ID: id})) })
+		p.background(func() { leader.Do(api.Reapply.With(api.ApplyRequest{ID: id})) })
 	default:
 		p.Fatalf("unknown action %q", st.action)
 	}

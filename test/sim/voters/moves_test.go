@@ -22,7 +22,7 @@ func TestRequestsBetweenTwoModes(t *testing.T) {
 				api.GetNode.With(none), api.GetOverview.With(none), api.GetFacts.With(none), api.GetAudit.With(none),
 				api.ListStale.With(api.StaleRequest{}), api.GetBackupPart.With(api.BackupRequest{}),
 				api.PreviewRecovery.With(none), api.ListQueue.With(none), api.ShowQueue.With(self),
-				api.Resume.With(none), api.Reapply.With(self),
+				api.Resume.With(api.ResumeRequest{}), api.Reapply.With(api.ApplyRequest{ID: self.ID}),
 			} {
 				wg.Go(func() { b.Do(request) })
 			}

@@ -8,7 +8,8 @@ import (
 	"pace-node/test/packages/kit"
 )
 
-// This file takes one change through a preview, a stage and its extension. The laptop is the staging machine.
+// This file takes one change through a preview and staging to production, past a hotfix.
+// The laptop is the staging machine.
 
 // previewScript prints the secrets in capitals, because their real values would be masked.
 const previewScript = `#!/bin/sh -e
@@ -22,7 +23,8 @@ const startBuild = "cp /bin/sleep /srv/Runner.Worker && " +
 	"systemd-run --quiet --property=Type=exec --unit=build /srv/Runner.Worker infinity"
 
 func (l *lab) previewChange() {
-	l.alice.does("pacectl label host3 env=staging")
+	l.alice.does("pacectl label host3 env=staging && pacectl label host1 host2 env=prod")
+	l.alice.does("cp -a site hotfix && cd hotfix && echo hotfix >nginx/site.conf")
 	l.workstation.Copy(kit.Root+"docs/examples/running-job/ready", "/home/alice/site/ready")
 	l.workstation.Write("/home/alice/site/preview", previewScript)
 	l.workstation.Run("chmod 755 /home/alice/site/preview")
@@ -47,18 +49,27 @@ func (l *lab) previewChange() {
 	}
 }
 
-func (l *lab) pushStage() {
-	l.alice.does(push+" --only=env=staging").Contains("1 of 1 up to date", "pacectl rollout extend --all")
+func (l *lab) pushToBothEnvironments() {
+	l.alice.does(push+" --only=env=staging").Contains("is on 1 of 1 machine", "without --only")
 	wantApplied("staged", l.laptop)
 	wantApplied("third", l.voter, l.server)
+
+	l.alice.does("pacectl push hotfix --soak=0 --only=env=prod -m 'close port 23'").Contains("is on 2 of 2 machines")
+	wantApplied("hotfix", l.voter, l.server)
+	wantApplied("staged", l.laptop)
+	l.alice.does("pacectl history").Contains("env=prod", "env=staging", "replaced")
 }
 
-func (l *lab) extendStage() {
+// pushToAll replaces the hotfix, so it needs a yes. Staging has those files already, and runs nothing.
+func (l *lab) pushToAll() {
 	l.server.Run(startBuild)
-	l.alice.try("pacectl rollout extend --all").Exits(config.ExitDeferred).
-		Contains("2 of 3 up to date", "host2: a build is running")
+	l.alice.try(push).Fails().Contains("close port 23")
+	l.alice.try("echo yes | script -qec '"+push+"' /dev/null").Exits(config.ExitDeferred).
+		Contains("which works on 1 machine", "is on 2 of 3 machines", "a build is running")
+
 	wantApplied("staged", l.voter)
-	wantApplied("third", l.server)
+	wantApplied("hotfix", l.server)
+	l.laptop.Run("grep -c staged /root/applied").Prints("1")
 	l.alice.does("pacectl machines deferred").Contains("host2").Omits("host3")
 }
 

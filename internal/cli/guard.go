@@ -1,0 +1,226 @@
+package cli
+
+// A push is for all machines, or for those that its signed selector selects. This file chooses that selector, and
+// finds the reasons why push and rollback ask first.
+
+import (
+	"cmp"
+	"fmt"
+	"slices"
+	"strings"
+
+	"pace-node/internal/api"
+	fleetstate "pace-node/internal/fleet"
+	"pace-node/internal/rollout/pack"
+	"pace-node/internal/rollout/plan"
+	"pace-node/internal/selector"
+)
+
+// resolveOnly turns the words of --only into the selector to sign. Labels stay, and names become ids.
+func (a *app) resolveOnly(f *fleet, words []string) (only fleetstate.Selector, err error) {
+	hasLabel := false
+	for _, word := range words {
+		switch selector.KindOf(word) {
+		case selector.State:
+			return nil, usageError("Use names or labels.", "a state such as %q cannot select a push", word)
+		case selector.Name:
+			m, err := f.find(word)
+			if err != nil {
+				return nil, err
+			}
+			if err := checkSelectableID(m.ID); err != nil {
+				return nil, err
+			}
+			only = append(only, m.ID)
+		case selector.Label:
+			hasLabel = true
+			only = append(only, word)
+		case selector.All:
+		}
+	}
+	if len(words) == 0 || (slices.Contains(words, selector.AllWord) && !hasLabel) {
+		return nil, nil
+	}
+
+	slices.Sort(only)
+	_, err = a.selectIn(f, only)
+	return slices.Compact(only), err
+}
+
+func selects(only fleetstate.Selector, m member) bool {
+	return only.Selects(&fleetstate.Member{ID: m.ID, Labels: m.Labels})
+}
+
+// selectedBy returns the machines that a push with this selector is for.
+func (f *fleet) selectedBy(only fleetstate.Selector) []member {
+	return filter(f.Members, func(m member) bool { return selects(only, m) })
+}
+
+// selectorWords returns a push's selector as one would type it, with names for ids.
+func (f *fleet) selectorWords(only fleetstate.Selector) []string {
+	if len(only) == 0 {
+		return []string{selector.AllWord}
+	}
+	return each(only, func(word string) string {
+		if at := slices.IndexFunc(f.Members, func(m member) bool { return m.ID == word }); at >= 0 {
+			return f.arg(f.Members[at])
+		}
+		return api.Word(word)
+	})
+}
+
+// describeSelector returns a push's selector for display, such as "env=staging birch" or "all".
+func (f *fleet) describeSelector(only fleetstate.Selector) string {
+	return strings.Join(f.selectorWords(only), " ")
+}
+
+// describePush returns a phrase such as "#43 (close port 23)".
+func describePush(push api.Pushed) string {
+	return strings.TrimSuffix(fmt.Sprintf("#%d (%s)", push.Number, messageOf(push.Origin)), " ()")
+}
+
+// proposal is a push or rollback that is not signed yet.
+type proposal struct {
+	archive  string // the SHA-256 of its files
+	only     fleetstate.Selector
+	restores bool // it is a rollback
+}
+
+// objections returns a sentence for each reason to ask before a proposal is signed.
+func (f *fleet) objections(p proposal) (lines []string) {
+	members := f.selectedBy(p.only)
+	for _, push := range f.pushes() {
+		replaced := filter(members, func(m member) bool { return m.Target == push.Number })
+		isForOthers := len(push.Only) > 0 && !slices.Equal(push.Only, p.only)
+
+		switch sameFiles := push.Archive == p.archive; {
+		case sameFiles && push.Failed > 0:
+			lines = append(lines, fmt.Sprintf("These are the files of #%d, which has failed or is unhealthy on %s.",
+				push.Number, count(push.Failed, "machine")))
+		case !sameFiles && isForOthers && len(replaced) > 0:
+			lines = append(lines, fmt.Sprintf("This replaces %s on %s. That push is for %s, and has other files.",
+				describePush(push), count(len(replaced), "machine"), f.describeSelector(push.Only)))
+		}
+	}
+	return lines
+}
+
+// lackedPush returns a push that the proposal's machines run or are about to, if the checkout lacks its commit.
+func (a *app) lackedPush(f *fleet, p proposal, folder string, packed *pack.Packed) *api.Pushed {
+	members := f.selectedBy(p.only)
+	for _, push := range f.pushes() {
+		isComing := push.Failed == 0 && push.Outcome != api.PushStopped
+		runs := slices.ContainsFunc(members, func(m member) bool {
+			return m.Push == push.Number || (isComing && m.Target == push.Number)
+		})
+		if !runs || push.Archive == p.archive || push.Commit == "" || packed.Origin.Commit == "" {
+			continue
+		}
+
+		switch pack.FindCommit(folder, push.Commit) {
+		case pack.LacksCommit:
+			return &push
+		case pack.CannotTell:
+			a.note("this clone is too shallow to tell whether it has the commit of #%d, %.7s", push.Number, push.Commit)
+		}
+	}
+	return nil
+}
+
+// explainLacked returns the objection to undoing a push. It returns nothing for nil.
+func (a *app) explainLacked(f *fleet, lacked *api.Pushed) []string {
+	if lacked == nil {
+		return nil
+	}
+	signer := a.signerNames(f).show(lacked.Signer, lacked.Author)
+	where := "runs on " + count(lacked.Machines, "machine")
+	if lacked.Machines == 0 {
+		where = "is on its way to " + count(lacked.Targets, "machine")
+	}
+	return []string{
+		fmt.Sprintf("#%d %s. It is commit %.7s by %s, which your checkout lacks.",
+			lacked.Number, where, lacked.Commit, signer),
+		"This push would undo that change. To keep it, first run: git pull",
+	}
+}
+
+// describeRecord says where the proposal's files work. It returns "" if they run nowhere, or have failed somewhere.
+func (f *fleet) describeRecord(p proposal) string {
+	var numbers []string
+	machines := 0
+	for _, push := range filter(f.pushes(), func(push api.Pushed) bool { return push.Archive == p.archive }) {
+		if push.Failed > 0 {
+			return ""
+		}
+		if push.Machines > 0 {
+			numbers = append(numbers, fmt.Sprint("#", push.Number))
+			machines += push.Machines
+		}
+	}
+
+	switch len(numbers) {
+	case 0:
+		return ""
+	case 1:
+		return "These are the files of " + numbers[0] + ", which works on " + count(machines, "machine") + "."
+	}
+	return "These are the files of " + list(numbers) + ", which work on " + count(machines, "machine") + "."
+}
+
+// noteUnfinished says if the proposal takes over from a push that is still rolling out.
+func (a *app) noteUnfinished(f *fleet, p proposal) {
+	members := f.selectedBy(p.only)
+	for _, push := range f.pushes() {
+		replaced := slices.ContainsFunc(members, func(m member) bool { return m.Target == push.Number })
+		if replaced && push.Outcome == api.PushRollingOut {
+			a.note("push #%d by %s was still rolling out, and this push replaces it. "+
+				"Machines that are applying it finish that first",
+				push.Number, a.signerNames(f).show(push.Signer, push.Author))
+		}
+	}
+}
+
+// awaitPush waits for a push or rollback. before is the fleet before it.
+func (a *app) awaitPush(before *fleet, p proposal, serial int64) error {
+	headline := func(verdict *api.Verdict, reach string) []string {
+		lines := []string{cmp.Or(verdict.Change, "The push") + " is on " + reach + "."}
+		if verdict.Result() == plan.Success && a.mayGoToAll(p) {
+			lines[0] += " To roll it out to all, push the same files without --only."
+		}
+		if verdict.Counts[plan.OutcomeUnchanged] > 0 {
+			lines = append(lines, "No script ran on "+namesWith(verdict, plan.OutcomeUnchanged)+
+				", where the files are the same. To run the scripts anyway: pacectl apply "+
+				before.describeSelector(p.only))
+		}
+		return lines
+	}
+
+	return a.await(change{Question: plan.Question{Push: serial}, headline: headline, undo: before.undoCommand(p)})
+}
+
+// undoCommand returns the command that gives a proposal's machines back what they have now, or "" if they have nothing.
+func (f *fleet) undoCommand(p proposal) string {
+	members := filter(f.selectedBy(p.only), func(m member) bool { return m.Push != 0 })
+	if len(members) == 0 {
+		return ""
+	}
+
+	current := f.push(members[0].Push)
+	if current.Number == 0 || slices.ContainsFunc(members, func(m member) bool { return m.Push != current.Number }) {
+		return "pacectl rollback" // It lists the choices.
+	}
+	return f.rollbackCommand(api.Pushed{Only: p.only}, current)
+}
+
+// mayGoToAll reports whether a limited push could go to all machines without a question, and some lack its files.
+func (a *app) mayGoToAll(p proposal) bool {
+	if len(p.only) == 0 || p.restores {
+		return false
+	}
+	f, err := a.fleet()
+	if err != nil {
+		return false
+	}
+	lacksFiles := func(m member) bool { return f.push(m.Target).Archive != p.archive }
+	return slices.ContainsFunc(f.Members, lacksFiles) && len(f.objections(proposal{archive: p.archive})) == 0
+}

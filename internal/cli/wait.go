@@ -1,0 +1,308 @@
+package cli
+
+// The commands push, rollback, apply, label and secret each make one change, and wait for the leader's verdict on it.
+
+import (
+	"cmp"
+	"fmt"
+	"io"
+	"slices"
+	"strings"
+	"time"
+
+	"pace-node/internal/api"
+	"pace-node/internal/config"
+	"pace-node/internal/limit"
+	"pace-node/internal/rollout/plan"
+	"pace-node/internal/wire"
+)
+
+const (
+	watchPoll      = 100 * time.Millisecond
+	reconnectPoll  = time.Second      // between two attempts to reconnect over ssh
+	quietTimeout   = 10 * time.Second // after this long without output, a command says what it waits for
+	stallTimeout   = 15 * time.Second // without progress, after which the operator probably has to act
+	restartTimeout = 10 * time.Minute // for a node that does not answer: the bundle may restart it
+
+	maxAskedMachines = 256 // in one plan.Question
+)
+
+const undoPurpose = "Push a fix, or undo this push"
+
+// change is what a command waits for, and how it words the result.
+type change struct {
+	plan.Question
+	// headline returns the first lines of the result. reach is a phrase such as "3 of 4 machines".
+	headline func(verdict *api.Verdict, reach string) []string
+	undo string // the command that undoes the change; may be empty
+}
+
+// askAbout returns the ids for plan.Question.Machines. If there are too many, the leader finds the machines itself.
+func askAbout(members []member) []string {
+	if len(members) > maxAskedMachines {
+		return nil
+	}
+	return each(members, func(m member) string { return m.ID })
+}
+
+// await prints the progress of a change and then its result. The error carries the exit status.
+func (a *app) await(c change) error {
+	// Hide the messages of ssh. While the --via host reboots, every reconnect would print an error.
+	stderr := a.Stderr
+	a.Stderr = io.Discard
+	defer func() { a.Stderr = stderr }()
+
+	w := &watcher{app: a, lastByTopic: map[string]string{}, lastLine: time.Now()}
+	request := api.VerdictRequest{Question: c.Question}
+	for {
+		verdict, err := w.nextVerdict(request)
+		if err != nil {
+			return err
+		}
+		if verdict.Tag != request.Seen || verdict.Busy {
+			w.lastNews = time.Now()
+		}
+		request.Seen = verdict.Tag
+
+		w.printProgress(verdict)
+		if verdict.Result() != plan.Unfinished || time.Since(w.lastNews) > stallTimeout {
+			err := a.print(verdict, func(t *text) { a.printVerdict(t, c, verdict) })
+			return cmp.Or(exitFor(verdict.Result()), err)
+		}
+	}
+}
+
+func exitFor(result plan.Result) error {
+	switch result {
+	case plan.Success:
+		return nil
+	case plan.Later:
+		return exitStatus(config.ExitDeferred)
+	}
+	return exitStatus(config.ExitFailed)
+}
+
+// watcher prints the progress of one change.
+type watcher struct {
+	*app
+	lastByTopic map[string]string // the last line that was printed on each topic, to avoid repeats
+	lastLine    time.Time
+	lastNews    time.Time // when the change last moved, or the leader last failed to answer
+}
+
+// nextVerdict asks until a leader answers. The change itself may restart the leader, or reboot the --via host.
+func (w *watcher) nextVerdict(request api.VerdictRequest) (*api.Verdict, error) {
+	const remedy = "To see it, run: pacectl rollout"
+
+	for began := time.Now(); time.Since(began) < restartTimeout; {
+		verdict, err := call(w.app, api.GetVerdict, request)
+		if err == nil {
+			delete(w.lastByTopic, "host")
+			return verdict, nil
+		}
+		if api.FailureOf(err).Code == wire.CodeRefusedByRule.String() { // This machine may have been demoted.
+			return nil, &api.Failure{Code: "interrupted", Exit: config.ExitFailed, Remedy: remedy,
+				Reason: "the rollout continues, but this command cannot wait for it: " + api.ReasonOf(err)}
+		}
+
+		w.disconnect()
+		w.lastNews = time.Now()
+		poll := watchPoll
+		if w.via != "" {
+			poll = reconnectPoll
+		}
+		if !limit.Sleep(w.ctx, poll) {
+			break
+		}
+
+		if w.via != "" && !api.HasCode(err, wire.CodeNotLeader) && !api.HasCode(err, wire.CodeBusy) {
+			w.say("host", "waiting for "+w.via+", which does not answer; the rollout does not need this connection")
+		} else {
+			w.sayIfQuiet("waiting", "waiting for a leader; with one or two voters, there is none while one restarts")
+		}
+	}
+	return nil, &api.Failure{Code: "interrupted", Exit: config.ExitFailed,
+		Reason: "stopped waiting, but the rollout continues", Remedy: remedy}
+}
+
+// say prints a line, unless it repeats the last one on its topic.
+func (w *watcher) say(topic, line string) {
+	if w.lastByTopic[topic] != line {
+		w.lastByTopic[topic] = line
+		w.lastLine = time.Now()
+		w.progress("%s", line)
+	}
+}
+
+func (w *watcher) sayIfQuiet(topic, line string) {
+	if time.Since(w.lastLine) > quietTimeout {
+		w.say(topic, line)
+	}
+}
+
+// printProgress prints the results of canaries and voters, and now and then what the change waits for.
+func (w *watcher) printProgress(verdict *api.Verdict) {
+	if strings.HasPrefix(verdict.Change, "#") {
+		w.say("number", "rolling out push "+verdict.Change)
+	}
+
+	var applying []string
+	for _, m := range verdict.Machines {
+		hasEnded := m.Outcome == plan.OutcomeApplied || m.Outcome == plan.OutcomeFailed
+		if m.State == plan.Applying && m.Outcome == plan.OutcomePending {
+			applying = append(applying, strings.TrimSuffix(m.Name+" ("+m.Why+")", " ()"))
+		} else if hasEnded && m.Attempt != 0 && (m.Canary || m.Voter) {
+			w.say(m.ID, attemptLine(m))
+		}
+	}
+
+	if verdict.Why != "" && verdict.Result() == plan.Unfinished {
+		w.sayIfQuiet("why", "waiting: "+verdict.Why+". What may help: "+w.hint(verdict.Remedy))
+	}
+	if len(applying) > 0 {
+		w.sayIfQuiet("waiting", "done on "+reach(verdict)+"; waiting for "+list(applying))
+	}
+}
+
+// attemptLine describes one result: "canary  debian/amd64 role=db  cedar  applied, rebooted".
+func attemptLine(m plan.MachineVerdict) string {
+	kind := "voter"
+	if m.Canary {
+		kind = "canary"
+	}
+
+	result := string(m.Outcome)
+	if m.Outcome == plan.OutcomeFailed {
+		result = describeTrouble(m)
+	} else if m.Rebooted {
+		result += ", rebooted"
+	}
+	return fmt.Sprintf("%-7s %-22s %-12s %s", kind, m.Group, m.Name, result)
+}
+
+// describeTrouble says why a machine lacks a change: "failed: apply exited with status 1. Last line: …".
+func describeTrouble(m plan.MachineVerdict) string {
+	state := string(m.Outcome)
+	if m.State.NeedsAttention() {
+		state = m.State.String()
+	}
+	return strings.TrimSuffix(state+": "+withLastLine(m.Why, m.LastLine), ": ")
+}
+
+// reach says how many of its machines have a change: "3 of 4 machines".
+func reach(verdict *api.Verdict) string {
+	total := 0
+	for _, machines := range verdict.Counts {
+		total += machines
+	}
+	reached := verdict.Counts[plan.OutcomeApplied] + verdict.Counts[plan.OutcomeUnchanged]
+	return fmt.Sprint(reached, " of ", count(total, "machine"))
+}
+
+// listed returns the machines with an outcome that a verdict lists. It may count more.
+func listed(verdict *api.Verdict, outcome plan.Outcome) []plan.MachineVerdict {
+	return filter(verdict.Machines, func(m plan.MachineVerdict) bool { return m.Outcome == outcome })
+}
+
+// namesWith names a few of the machines with an outcome, and counts the others.
+func namesWith(verdict *api.Verdict, outcome plan.Outcome) string {
+	names := each(listed(verdict, outcome), func(m plan.MachineVerdict) string { return m.Name })
+	return listOf(names, verdict.Counts[outcome])
+}
+
+// lackingOutcomes has the outcomes of machines that lack a change, in display order, each with its explanation.
+var lackingOutcomes = []struct {
+	outcome plan.Outcome
+	meaning string
+}{
+	{plan.OutcomeFailed, ""},
+	{plan.OutcomeStopped, "not touched"},
+	{plan.OutcomePending, ""},
+	{plan.OutcomeDeferred, ""},
+	{plan.OutcomeOffline, "will follow"},
+	{plan.OutcomeHeld, ""},
+	{plan.OutcomeSkipped, ""},
+	{plan.OutcomeReplaced, "a later command took over"},
+}
+
+// printVerdict shows how far a change has come, which machines lack it, and what to do next.
+func (a *app) printVerdict(t *text, c change, verdict *api.Verdict) {
+	for _, line := range c.headline(verdict, reach(verdict)) {
+		t.line("%s", a.hint(line))
+	}
+
+	for _, row := range lackingOutcomes {
+		machines := listed(verdict, row.outcome)
+		if len(machines) == 0 {
+			continue
+		}
+		why := row.meaning
+		if why == "" && row.outcome != plan.OutcomeFailed {
+			why = commonReason(machines)
+		}
+		names := strings.TrimSuffix(namesWith(verdict, row.outcome)+": "+why, ": ")
+		t.line("%-9s %4d  %s", string(row.outcome), verdict.Counts[row.outcome], names)
+	}
+
+	failed := listed(verdict, plan.OutcomeFailed)
+	for _, m := range failed[:min(len(failed), maxFailures)] {
+		t.line("\n%s %s", bold(m.Name), describeTrouble(m))
+	}
+
+	suggest := func(purpose, command string) string { return purpose + ": " + a.hint(command) }
+	switch {
+	case verdict.Why != "":
+		t.line("")
+		printDelay(t, "", verdict.Verdict, suggest)
+	case len(failed) > 0:
+		t.line("\n%s", suggest("To see why", commandToExplain(failed[0])))
+	case verdict.Counts[plan.OutcomeDeferred] > 0:
+		t.line("\nDeferred machines follow when they are ready. %s",
+			suggest("To skip the wait", "pacectl apply --now deferred"))
+	case verdict.Result() != plan.Success:
+		t.line("\n%s", suggest("To see more", "pacectl rollout"))
+	}
+	if c.undo != "" && slices.ContainsFunc(failed, failedInAttempt) {
+		t.line("%s", suggest(undoPurpose, c.undo))
+	}
+}
+
+// commonReason returns the first machine's reason, and says whose it is unless all machines give the same.
+func commonReason(machines []plan.MachineVerdict) string {
+	first := machines[0]
+	others := filter(machines, func(m plan.MachineVerdict) bool { return m.Why != first.Why })
+	if first.Why == "" || len(others) == 0 {
+		return first.Why
+	}
+	return "on " + first.Name + ", " + first.Why
+}
+
+// failedInAttempt reports whether a machine has run a change and failed, as opposed to having a problem of its own.
+func failedInAttempt(m plan.MachineVerdict) bool { return m.Attempt != 0 && m.State.NeedsAttention() }
+
+// commandToExplain returns the command that shows why a machine has failed. Only a script has output.
+func commandToExplain(m plan.MachineVerdict) string {
+	if m.LastLine != "" || (failedInAttempt(m) && m.State != plan.Missing) {
+		return "pacectl output " + api.Word(m.Name)
+	}
+	return "pacectl show " + api.Word(m.Name)
+}
+
+// printDelay says what has stopped a change or what it waits for, and which commands help.
+// suggest words a command with its purpose.
+func printDelay(t *text, indent string, verdict plan.Verdict, suggest func(purpose, command string) string) {
+	switch resume := plan.ResumeCommand(verdict.Resume); {
+	case verdict.Why == "":
+	case verdict.Resume != "":
+		t.line(indent+"Stopped: %s.", verdict.Why)
+		if verdict.Remedy != resume {
+			t.line(indent+"%s", suggest("To see why", verdict.Remedy))
+		}
+		t.line(indent+"%s", suggest("To retry and continue", resume))
+	case verdict.Progress == plan.Paused:
+		t.line(indent+"An operator paused the rollout. %s", suggest("To resume", verdict.Remedy))
+	default:
+		t.line(indent+"Waiting: %s.", verdict.Why)
+		t.line(indent+"It continues by itself when that changes. %s", suggest("What may help", verdict.Remedy))
+	}
+}

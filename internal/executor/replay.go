@@ -1,0 +1,73 @@
+package executor
+
+import (
+	"cmp"
+	"fmt"
+	"maps"
+	"slices"
+
+	"pace-node/internal/signed"
+)
+
+// A machine refuses a bundle that is older than one which it has begun to apply, and which still selects it.
+// So a machine that moves from staging to production accepts production's older push. With unchanged labels, a machine
+// never goes back.
+
+// maxFloors limits the selectors that root remembers for one key.
+const maxFloors = 32
+
+// floors holds the newest bundle of each selector, oldest first, by the fingerprint of the signing key.
+type floors map[string][]signed.Header
+
+// with returns a copy of f that also has h.
+func (f floors) with(signer string, h signed.Header) floors {
+	h = signed.Header{Fleet: h.Fleet, Serial: h.Serial, SHA256: h.SHA256, Only: slices.Sorted(slices.Values(h.Only))}
+	kept := slices.DeleteFunc(slices.Clone(f[signer]), func(old signed.Header) bool {
+		return old.Serial <= h.Serial && (len(h.Only) == 0 || slices.Equal(old.Only, h.Only))
+	})
+	kept = append(kept, h)
+	slices.SortStableFunc(kept, func(a, b signed.Header) int { return cmp.Compare(a.Serial, b.Serial) })
+
+	// Forgetting a selector would allow a replay. So the oldest entry that stays counts for all labels.
+	if len(kept) > maxFloors {
+		kept = kept[1:]
+		kept[0].Only = nil
+	}
+
+	next := floors{}
+	maps.Copy(next, f)
+	next[signer] = kept
+	return next
+}
+
+// newest returns the newest bundle of a key that selects this machine, or the zero Header.
+func (f floors) newest(signer, id string, labels map[string]string) signed.Header {
+	for _, h := range slices.Backward(f[signer]) {
+		if h.Selects(id, labels) {
+			return h
+		}
+	}
+	return signed.Header{}
+}
+
+// checkAge returns an error if the bundle with header h is outdated for this machine. keys are the trusted ones.
+func (a *applier) checkAge(f floors, h signed.Header, keys []signed.Key, id string, labels map[string]string) error {
+	newestOf := func(fingerprint string) int64 { return f.newest(fingerprint, id, labels).Serial }
+	if minimum, err := a.home.minimumSerial(newestOf); err != nil {
+		return err
+	} else if h.Serial < minimum {
+		return fmt.Errorf("%w: this machine already had a later one; to sign it again, run: pacectl push FOLDER",
+			ErrOlder)
+	}
+
+	// Beyond that, removed keys don't count, so a stolen key cannot block its successor with a high serial.
+	for _, key := range keys {
+		newest := f.newest(key.Fingerprint(), id, labels)
+		same := newest.Fleet == h.Fleet && newest.Serial == h.Serial && newest.SHA256 == h.SHA256
+		if h.Serial <= newest.Serial && !same {
+			return fmt.Errorf("%w: this machine already had %s; to sign it again, run: pacectl push FOLDER",
+				ErrOlder, signed.Version(newest.Serial))
+		}
+	}
+	return nil
+}

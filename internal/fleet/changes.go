@@ -1,0 +1,175 @@
+package fleet
+
+import (
+	"cmp"
+	"fmt"
+	"slices"
+	"strconv"
+)
+
+// This file defines what passes the rollout's gate, and records which of that each machine still lacks.
+
+// ChangeKind says which command has made a Change.
+type ChangeKind int
+
+// The kinds of changes. The numbers are stored and sent.
+const (
+	OfPush          ChangeKind = iota + 1
+	OfSecret                   // a secret's new value
+	OfSecretRemoval            // a secret that a machine no longer gets
+	OfLabel                    // a label's new value, or its removal
+	OfApply                    // an operator's "pacectl apply"
+	OfUpgrade                  // the helper's request for another version of pace-node
+)
+
+// Change is one thing that machines must apply. Successes and failures belong to changes. It is comparable.
+// A label's change is its value, and not the command. So many commands that assign one value share a canary.
+type Change struct {
+	Kind   ChangeKind `json:"kind"`
+	Number uint64     `json:"number,omitempty"` // a push's number, a Secret.Revision, or the id of an apply command
+	Name   string     `json:"name,omitempty"`   // a label's key
+	Value  string     `json:"value,omitempty"`  // a label's value, or "" for its removal; an upgrade's version
+}
+
+// Limits of the changes that one machine lacks. Beyond them, it forgets the oldest, but still applies all of them.
+const (
+	maxPendingLabels = 2 * maxLabels                                 // with removals
+	maxChanges       = MaxSecrets + maxPendingLabels + maxLabels + 3 // with a push and two requests
+)
+
+// MaxChangeNumber limits Change.Number, so that JavaScript reads it exactly.
+const MaxChangeNumber = 1<<53 - 1
+
+// PushChange returns the change of the push with this number.
+func PushChange(number int) Change { return Change{Kind: OfPush, Number: uint64(number)} }
+
+// Family returns the same value for all changes that share their widening and their limit of failures.
+// Those are the values of one label. Otherwise 400 commands with 400 values would have 400 canaries at once.
+func (c Change) Family() Change {
+	if c.Kind == OfLabel {
+		c.Value = ""
+	}
+	return c
+}
+
+// replaces reports whether a machine that gets c no longer needs old.
+func (c Change) replaces(old Change) bool {
+	isRequest := c.Kind == OfApply || c.Kind == OfUpgrade
+	return c.Family() == old.Family() || (isRequest && c.Kind == old.Kind)
+}
+
+func (c Change) check() *refusal {
+	hasTexts := c.Name != "" || c.Value != ""
+	if c.Kind < OfPush || c.Kind > OfUpgrade || c.Number > MaxChangeNumber || (hasTexts && !c.Kind.hasTexts()) {
+		return refuse(hintBug, "the change is invalid")
+	}
+	return cmp.Or(checkText("label", c.Name, maxLabelKey), checkText("value", c.Value, maxLabelBytes))
+}
+
+// NameOfChange returns the word by which people see and resume a change, such as "#42", "role=db" or "secret:token".
+func (v *View) NameOfChange(c Change) string {
+	switch c.Kind {
+	case OfPush:
+		return fmt.Sprint("#", c.Number)
+	case OfSecret:
+		return "secret:" + v.SecretOf(c).Name
+	case OfSecretRemoval:
+		return "secret:" + v.SecretOf(c).Name + "-"
+	case OfLabel:
+		if c.Value == "" {
+			return c.Name + "-"
+		}
+		return c.Name + "=" + c.Value
+	case OfUpgrade:
+		return "upgrade:" + c.Value
+	default:
+		return "apply:" + strconv.FormatUint(c.Number, 36)
+	}
+}
+
+// SecretOf returns the secret that a change is about. It returns an empty one if that secret has changed again.
+func (v *View) SecretOf(c Change) *Secret {
+	for i := range v.data.Secrets {
+		if v.data.Secrets[i].Revision == c.Number {
+			return &v.data.Secrets[i]
+		}
+	}
+	return &Secret{}
+}
+
+// Pending returns the changes that m has not succeeded with, apart from its push. The result is read-only.
+// A machine without a bundle lacks all of its labels and secrets.
+func (v *View) Pending(m *Member) []Change {
+	deployment := &m.Deployment
+	if deployment.Push != 0 {
+		return deployment.Pending
+	}
+
+	pending := slices.Clone(deployment.Pending)
+	add := func(c Change) {
+		if !slices.Contains(deployment.Pending, c) {
+			pending = append(pending, c)
+		}
+	}
+	for _, key := range sortedKeys(m.Labels) {
+		add(Change{Kind: OfLabel, Name: key, Value: m.Labels[key]})
+	}
+	for i := range v.data.Secrets {
+		if secret := &v.data.Secrets[i]; secret.Selects(m.ID, m.Labels) {
+			add(Change{Kind: OfSecret, Number: secret.Revision})
+		}
+	}
+	return pending
+}
+
+// Has reports whether m's last successful attempt included c, and nothing has replaced c since.
+// For a removal or a request, that is known only until m's next attempt.
+func (v *View) Has(m *Member, c Change) bool {
+	switch deployment := &m.Deployment; {
+	case deployment.Push == 0 || slices.Contains(deployment.Pending, c):
+		return false
+	case c.Kind == OfPush:
+		return c == PushChange(deployment.Push)
+	case c.Kind == OfLabel && c.Value != "":
+		return m.Labels[c.Name] == c.Value
+	case c.Kind == OfSecret:
+		return v.SecretOf(c).Selects(m.ID, m.Labels)
+	default:
+		return deployment.State == AttemptApplied && deployment.Carries(c)
+	}
+}
+
+// request makes m lack a change. Before the first push there is nothing to apply, and learners hold no rollout.
+func (ch *change) request(m *Member, c Change) {
+	if ch.editRollout() == nil {
+		return
+	}
+
+	pending := append(without(m.Deployment.Pending, c.replaces), c)
+	isLabel := func(c Change) bool { return c.Kind == OfLabel }
+	if labels := len(pending) - len(without(pending, isLabel)); labels > maxPendingLabels {
+		oldest := slices.IndexFunc(pending, func(c Change) bool { return isLabel(c) && c.Value == "" })
+		pending = slices.Delete(pending, max(oldest, 0), max(oldest, 0)+1)
+	}
+	m.Deployment.Pending = pending
+}
+
+// withdraw forgets the pending changes of m that match, because they no longer exist.
+func (m *Member) withdraw(matches func(Change) bool) {
+	m.Deployment.Pending = without(m.Deployment.Pending, matches)
+}
+
+// isAbout reports whether c gives a machine this state of the secret, or takes the secret away.
+func (s *Secret) isAbout(c Change) bool {
+	return (c.Kind == OfSecret || c.Kind == OfSecretRemoval) && c.Number == s.Revision
+}
+
+// without returns a new list that lacks the items that match, or nil if none is left.
+func without[T any](list []T, matches func(T) bool) (rest []T) {
+	for _, item := range list {
+		if !matches(item) {
+			rest = append(rest, item)
+		}
+	}
+	return rest
+}

@@ -1,0 +1,157 @@
+package fleet
+
+import (
+	"cmp"
+	"slices"
+)
+
+// This file records which change a failed attempt counts against. Package rollout/plan decides what that stops.
+
+const (
+	// MaxRecordedFailures limits the failures that are recorded for one change, and so Policy.MaxFailures.
+	MaxRecordedFailures = 100
+	// maxFailures limits Rollout.Failures. Beyond it, the oldest are forgotten.
+	maxFailures = 2048
+)
+
+// Scope is the machines that one failure keeps a change from.
+type Scope int
+
+// The scopes, narrowest first.
+const (
+	StopsNobody Scope = iota // the failure only counts towards the change's limit
+	StopsGroup
+	StopsAll
+)
+
+// Failure is a machine's result that counts against a change. It ends when that machine succeeds with the change, or
+// an operator resumes. It outlives the member, so that removing a dead canary does not send the change to the next one.
+type Failure struct {
+	Change  Change `json:"change"`
+	ID      string `json:"id"`
+	Attempt uint64 `json:"attempt"`
+	Group   string `json:"group"`
+	Stops   Scope  `json:"stops,omitempty"`
+	Limit   int    `json:"limit"` // how many failures stop the change; from the push that the machine tried
+}
+
+// blame records the failure of m's latest attempt against each change that it carried.
+// If m's previous attempt failed with one of them, the machine was already broken, so nothing is blamed.
+func (r *Rollout) blame(m *Member) {
+	deployment := &m.Deployment
+	if slices.ContainsFunc(deployment.FailedWith, deployment.Carries) {
+		return
+	}
+
+	limit := cmp.Or(r.Push(deployment.Tried), r.Newest()).MaxFailures
+	for _, part := range deployment.Carried {
+		failure := Failure{
+			Change: part.Change, ID: m.ID, Attempt: deployment.Attempt, Group: deployment.Group,
+			Stops: scopeOf(m, part), Limit: limit,
+		}
+		// A learner that waits for a person to reboot it has not failed. It only keeps its group from a canary.
+		if deployment.State == AttemptNeedsReboot && m.Role == RoleLearner {
+			if !part.IsCanary() {
+				continue
+			}
+			failure.Stops = StopsGroup
+		}
+		r.record(failure)
+	}
+}
+
+// scopeOf returns what a failure of m stops. A canary's failure stops only the changes that had not worked there yet.
+func scopeOf(m *Member, part Part) Scope {
+	if m.Role != RoleLearner && (part.IsCanary() || !m.Deployment.IsCanary()) {
+		return StopsAll
+	}
+	return part.Stops
+}
+
+// record adds a failure, or widens the machine's earlier one.
+func (r *Rollout) record(failure Failure) {
+	count := 0
+	for i, old := range r.Failures {
+		if old.Change != failure.Change {
+			continue
+		}
+		if old.ID == failure.ID && old.Group == failure.Group {
+			r.Failures[i].Stops = max(old.Stops, failure.Stops)
+			return
+		}
+		count++
+	}
+
+	if count < MaxRecordedFailures || failure.Stops != StopsNobody {
+		r.Failures = append(r.Failures[max(len(r.Failures)+1-maxFailures, 0):], failure)
+	}
+}
+
+// updateFailures records what m's latest attempt, which has just changed its state, says about its changes.
+func (ch *change) updateFailures(r *Rollout, m *Member) {
+	switch deployment := &m.Deployment; {
+	case deployment.State == AttemptRunning:
+	case deployment.State.Postponed(): // It was missing or slow, and then had no result after all.
+		r.forget(func(f Failure) bool { return f.ID == m.ID && f.Attempt == deployment.Attempt })
+	case deployment.succeeded(): // A success in another group says nothing about the group that it has stopped.
+		r.forget(func(f Failure) bool {
+			inGroup := f.Group == deployment.SucceededIn || f.Stops == StopsNobody
+			return f.ID == m.ID && inGroup && (deployment.Carries(f.Change) || ch.Has(m, f.Change))
+		})
+	default:
+		r.blame(m)
+	}
+}
+
+func (r *Rollout) forget(matches func(Failure) bool) {
+	r.Failures = slices.DeleteFunc(r.Failures, matches)
+}
+
+// dropOldFailures forgets the failures of replaced secrets, and of the requests that no machine lacks any more.
+func (ch *change) dropOldFailures(r *Rollout) {
+	pending := map[Change]bool{}
+	for m := range ch.Members() {
+		for _, c := range m.Deployment.Pending {
+			pending[c] = true
+		}
+	}
+
+	r.forget(func(f Failure) bool {
+		kind := f.Change.Kind
+		newMachinesGetIt := kind == OfPush || kind == OfLabel || (kind == OfSecret && ch.SecretOf(f.Change).Name != "")
+		return !newMachinesGetIt && !pending[f.Change]
+	})
+}
+
+// abandonAttempt counts m's running attempt as if m had stopped answering. Call it before m is removed or demoted.
+// The change may have cut m off the network, so it must not go to the next machine.
+func (ch *change) abandonAttempt(m Member) {
+	if m.Deployment.State != AttemptRunning && !m.Deployment.IsWaitingCanary() { // Other states were already counted.
+		return
+	}
+	if r := ch.editRollout(); r != nil {
+		r.blame(&m)
+	}
+}
+
+// Resume forgets the failures of one change. The machines that failed with it try again.
+func Resume(c Change, by string, at int64) Command {
+	return Command{Kind: KindResume, Change: c, By: by, At: at}
+}
+
+func applyResume(ch *change, c *Command) *refusal {
+	r := ch.editRollout()
+	if r == nil {
+		return refuse(hintRollout, "no bundle was pushed")
+	}
+
+	r.forget(func(f Failure) bool { return f.Change == c.Change })
+	for m := range ch.Members() {
+		if slices.Contains(m.Deployment.FailedWith, c.Change) {
+			m.Deployment.Retry = true
+			ch.put(m)
+		}
+	}
+	ch.audit("resume", "", ch.NameOfChange(c.Change))
+	return c.Change.check()
+}

@@ -1,0 +1,116 @@
+package plan_test
+
+import (
+	"cmp"
+	"fmt"
+	"math/rand/v2"
+	"os"
+	"slices"
+	"strconv"
+	"strings"
+	"testing"
+)
+
+// tenMachines has three groups, and two environments.
+const tenMachines = `
+	join v1 env=prod role=ctl; join v2 env=prod role=ctl; join v3 env=prod role=ctl
+	;join w1 env=staging role=web disk=ssd; join w2 env=prod role=web disk=ssd
+	;join w3 env=prod role=web; join w4 env=prod role=web
+	;join d1 env=prod role=db disk=ssd; join d2 env=prod role=db; join d3 env=staging role=db
+	;push all ok; run`
+
+// TestRandomSequences checks the promises in checks_test.go. PACE_SEQUENCES sets how many sequences it plays.
+func TestRandomSequences(t *testing.T) {
+	count, err := strconv.Atoi(cmp.Or(os.Getenv("PACE_SEQUENCES"), "600"))
+	if err != nil {
+		t.Fatal("PACE_SEQUENCES:", err)
+	}
+
+	start := newWorld(tenMachines)
+	var reported []string
+	for seed := range count {
+		commands := randomSequence(uint64(seed))
+		broken := attempt(start.clone(), commands)
+		if broken.promise == "" || slices.Contains(reported, broken.promise) {
+			continue
+		}
+		reported = append(reported, broken.promise)
+
+		commands = shorten(start, commands, broken.promise)
+		var log strings.Builder
+		w := start.clone()
+		w.log = func(format string, args ...any) { fmt.Fprintf(&log, format+"\n", args...) }
+		broken = attempt(w, commands)
+		t.Errorf("sequence %d: %s: %s\nafter: %s", seed, broken.promise, broken.detail, strings.Join(commands, "; "))
+		if testing.Verbose() {
+			t.Log(log.String())
+		}
+	}
+}
+
+// attempt plays commands, and returns the promise that they break, if any.
+func attempt(w *world, commands []string) violation {
+	return catch(func() { w.play(strings.Join(commands, ";")) })
+}
+
+// shorten drops commands for as long as the same promise is broken.
+func shorten(start *world, commands []string, promise string) []string {
+	for i := range commands {
+		fewer := slices.Delete(slices.Clone(commands), i, i+1)
+		if attempt(start.clone(), fewer).promise == promise {
+			return shorten(start, fewer, promise)
+		}
+	}
+	return commands
+}
+
+func randomSequence(seed uint64) (commands []string) {
+	random := rand.New(rand.NewPCG(seed, 0))
+	pick := func(words string) string {
+		list := strings.Split(words, " ")
+		return list[random.IntN(len(list))]
+	}
+
+	// Each sequence prefers a few kinds of commands, so that rare ones meet too.
+	emphasis := map[int]int{}
+	for i := range 4 + random.IntN(24) {
+		one := pick("w1 w1 w2 w3 d1 d1 d2 d3 v1 v2 failed busy busy")
+		some := pick("all all env=staging env=prod role=db " + pick("w1 w2 d1"))
+		who := pick(one + " " + one + " " + some)
+		flaw := pick("ok ok ok all all role=db")
+		env, role := pick("env=prod env=staging"), pick("role=web role=db")
+		label := pick(fmt.Sprintf("%s %[1]s %s %[2]s x=bad x=bad%d x=fine x- disk-", env, role, i))
+
+		choices := []string{"tick", "run"}
+		kind := 0
+		add := func(weight int, words ...string) {
+			if kind++; i == 0 {
+				emphasis[kind] = []int{0, 1, 1, 3}[random.IntN(4)]
+			}
+			weight *= emphasis[kind]
+			choices = append(choices, slices.Repeat([]string{strings.TrimSpace(strings.Join(words, " "))}, weight)...)
+		}
+		add(6, "push", some, flaw, pick("   reboot reboot repair canary="+pick("w2 d1 v2")))
+		add(3, "repush", some, pick("1 2 3"))
+		add(4, "secret", pick("a b"), some, flaw)
+		add(1, "unsecret", pick("a b"), pick("ok all"))
+		add(5, "label", who, label)
+		add(1, "apply", who, pick("  now"))
+		add(1, "push", some, flaw, "reboot")
+		add(2, pick("inuse inuse noreboot"), pick(who+" all"))
+		add(1, pick("promote demote"), one)
+		add(1, "run;", pick("hold release away remove reboot"), "busy")
+		add(2, pick("away away hold"), who)
+		add(2, pick("slow notready"), who)
+		add(2, pick("sick drift lose"), who)
+		add(2, pick("back back release"), who)
+		add(1, "join", fmt.Sprint("n", i), env, role)
+		add(1, "remove", one)
+		add(2, "resume")
+		add(2, pick("pause unpause unpause elect elect restart restart"))
+		add(6, pick("tick tick grant"))
+		add(9, pick("run run run run wait"))
+		commands = append(commands, choices[random.IntN(len(choices))])
+	}
+	return append(commands, "check "+pick("healing healing urgent urgent promotion"))
+}

@@ -1,0 +1,149 @@
+package plan
+
+import (
+	"cmp"
+	"time"
+
+	"pace-node/internal/fleet"
+)
+
+// This file decides whether a machine is due for an attempt. A new change is due at once. A machine that has failed,
+// lost its bundle or turned unhealthy follows one schedule. The state holds its position there, so that a script which
+// restarts the leader does not reset it.
+
+// retryDelays has the wait between a machine's last result and each retry. A failure skips the first entry.
+var retryDelays = []time.Duration{0, 2 * time.Minute, 10 * time.Minute, time.Hour, 6 * time.Hour, 16 * time.Hour}
+
+const (
+	// scheduleReset is how long after a successful retry the schedule starts over.
+	scheduleReset = 24 * time.Hour
+	// repairAfter is how long a machine must be unhealthy. check runs every five minutes, so it has failed twice.
+	repairAfter = 6 * time.Minute
+)
+
+// isDue reports whether m should start m.attempt now. For a retry, it completes the attempt's fields.
+func (p *Plan) isDue(m *machine) bool {
+	deployment := &m.Deployment
+	hasTarget := deployment.Clean() && len(m.attempt.Carried) == 0
+	needsRepair := m.push.Repair && deployment.Unhealthy != ""
+
+	switch {
+	case m.attempt.Adopts:
+		return true
+	case hasTarget && !needsRepair:
+		return false
+	case m.repeats() && deployment.State.Postponed():
+		m.attempt.Retries = deployment.Retries
+		m.attempt.Repair = deployment.Repair && needsRepair
+		return true
+	case hasTarget:
+		m.attempt.Repair = true
+		return m.UnhealthyFor >= repairAfter && p.mayRepair(m) && p.schedule(m)
+	case deployment.Lost() && m.attempt.Push == deployment.Tried && len(deployment.Pending) == 0:
+		return p.schedule(m)
+	case !m.repeats():
+		return true
+	default:
+		m.attempt.Repair = deployment.Repair
+		return m.mayRetry() && (!deployment.Repair || p.mayRepair(m)) && p.schedule(m)
+	}
+}
+
+// schedule gives m's attempt its position in the retry schedule, and reports whether its time has come.
+func (p *Plan) schedule(m *machine) bool {
+	deployment := &m.Deployment
+	// The order of the two times does not matter, because clocks jump back.
+	waited := time.Duration(max(p.facts.Now-deployment.Ended, deployment.Ended-p.facts.Now)) * time.Second
+
+	position := deployment.Retries
+	if deployment.State.Failed() {
+		position = max(position, 1)
+	} else if waited >= scheduleReset {
+		position = 0
+	}
+	if deployment.Rebooted && position > 0 { // Avoid a reboot loop.
+		return false
+	}
+	m.attempt.Retries = position + 1
+	return position < len(retryDelays) && waited >= retryDelays[position]
+}
+
+// mayRetry reports whether m's failure is probably transient, because its changes work in its group.
+// Never retry a voter that was cut off, which risks the quorum.
+func (m *machine) mayRetry() bool {
+	deployment := &m.Deployment
+	risky := deployment.State == fleet.AttemptCutOff && !m.isLearner()
+	return deployment.State.Failed() && !m.isCanary() && !risky
+}
+
+// willRetry reports whether m has failed, and tries again by itself.
+func (m *machine) willRetry() bool {
+	return m.attempt.Retries > 0 && m.attempt.Retries <= len(retryDelays) && m.Deployment.State.Failed()
+}
+
+// mayRepair reports whether m may apply again because it is unhealthy.
+// It may not while its health counts against a change, because restarting a canary would hide a bad change.
+// Nor may it once repairs have failed on too many others. The cause is then probably elsewhere, such as a database.
+func (p *Plan) mayRepair(m *machine) bool {
+	if p.isBlamed(m) {
+		return false
+	}
+
+	p.countFailedRepairs()
+	if own := m.Deployment; own.Repair && own.State.Failed() {
+		return true
+	}
+	return p.failedRepairs[m.group] < m.push.MaxFailures && (m.isLearner() || !p.voterRepairFailed)
+}
+
+func (p *Plan) countFailedRepairs() {
+	if p.failedRepairs != nil {
+		return
+	}
+
+	p.failedRepairs = map[string]int{}
+	for _, m := range p.machines {
+		state := m.Deployment.State
+		if m.Deployment.Repair && (state.Failed() || state == fleet.AttemptMissing || state == fleet.AttemptOverdue) {
+			p.failedRepairs[m.Deployment.Group]++
+			p.voterRepairFailed = p.voterRepairFailed || !m.isLearner()
+		}
+	}
+}
+
+// Overdue lists the learners that take far longer than their canary. running says how long each attempt has lasted.
+// A canary has nothing to be compared with, so its push's time limit counts. Other voters always wait for a voter.
+func Overdue(v *fleet.View, running map[string]time.Duration) (late []fleet.Member) {
+	if len(running) == 0 {
+		return nil
+	}
+
+	const assumedSeconds = 600 // if no canary's time is known
+	slowest := map[cohort]int64{}
+	for m := range v.Members() {
+		for _, part := range m.Deployment.Carried {
+			if part.IsCanary() && m.Deployment.State == fleet.AttemptApplied {
+				key := cohort{part.Change, m.Deployment.Group}
+				slowest[key] = max(slowest[key], m.Deployment.Seconds, 1)
+			}
+		}
+	}
+
+	for id, lasted := range running {
+		m, _ := v.Member(id)
+		deployment := &m.Deployment
+		var usual int64
+		for _, part := range deployment.Carried {
+			usual = max(usual, cmp.Or(slowest[cohort{part.Change, deployment.Group}], assumedSeconds))
+		}
+		if push := v.Rollout().Push(deployment.Tried); push != nil && deployment.IsCanary() {
+			usual = max(usual, int64((push.Timeout + push.Soak).Seconds()))
+		}
+
+		limit := 3*time.Duration(cmp.Or(usual, assumedSeconds))*time.Second + 2*time.Minute
+		if deployment.State == fleet.AttemptRunning && m.Role == fleet.RoleLearner && lasted > limit {
+			late = append(late, m)
+		}
+	}
+	return late
+}

@@ -1,0 +1,192 @@
+package plan
+
+import (
+	"slices"
+
+	"pace-node/internal/fleet"
+)
+
+// This file decides what a machine should run now, and which changes that carries.
+
+// chooseTarget sets m.push and m.attempt. It leaves m.push nil if m must wait for a stopped change, or has no push.
+func (p *Plan) chooseTarget(m *machine) {
+	if m.newest == nil || !m.newest.RunsOn(&m.Member) {
+		return
+	}
+	deployment := &m.Deployment
+	push := p.choosePush(m)
+	mustWait := push == nil
+
+	sharedFailure := p.sharedFailure(m)
+	var changes []fleet.Change
+	for _, c := range m.pending {
+		optional := p.canDoWithout(m, c)
+		if (m.hasTried(c) && !(optional && sharedFailure)) || !p.leaveOutIfStopped(m, c) {
+			changes = append(changes, c)
+		} else if !optional {
+			mustWait = true
+		}
+	}
+	if mustWait {
+		return
+	}
+
+	hasFiles := deployment.Clean() && deployment.Files == push.Files
+	if deployment.Push != push.Number && !hasFiles {
+		changes = slices.Insert(changes, 0, fleet.PushChange(push.Number))
+	}
+
+	m.push = push
+	m.attempt = fleet.Attempt{ID: m.ID, Push: push.Number, PushToProve: p.pushToProve(m, push)}
+	m.attempt.Adopts = hasFiles && deployment.Push != push.Number && len(changes) == 0
+	for _, c := range changes {
+		m.attempt.Carried = append(m.attempt.Carried, fleet.Part{Change: c, Stops: p.scopeAsCanary(m, c)})
+	}
+}
+
+// sharedFailure reports whether m has failed with all of its changes that are not stopped. A stopped one may be the
+// cause, so they get an attempt of their own. A new change may be the fix, so it is tried with the stopped ones first.
+func (p *Plan) sharedFailure(m *machine) (shared bool) {
+	for _, c := range m.lacks() {
+		if p.stopper(c, m.group) == nil {
+			if !slices.Contains(m.Deployment.FailedWith, c) {
+				return false
+			}
+			shared = true
+		}
+	}
+	return shared
+}
+
+// canDoWithout reports whether m can apply without one of its pending changes.
+// It can keep a secret's earlier value, or ignore a request. It cannot keep an earlier label or a removed secret.
+// Nor has it an earlier value if it is new, or a new label has only just given it the secret.
+func (p *Plan) canDoWithout(m *machine, c fleet.Change) bool {
+	if c.Kind != fleet.OfSecret {
+		return c.Kind == fleet.OfApply || c.Kind == fleet.OfUpgrade
+	}
+
+	grantsIt := func(label fleet.Change) bool {
+		return label.Kind == fleet.OfLabel && slices.Contains(p.view.SecretOf(c).To, label.Name+"="+label.Value)
+	}
+	return m.Deployment.Push != 0 && !slices.ContainsFunc(m.pending, grantsIt)
+}
+
+// leaveOutIfStopped reports whether c is stopped in m's group. If so, it notes that in m.leftOut.
+func (p *Plan) leaveOutIfStopped(m *machine, c fleet.Change) bool {
+	failure := p.stopper(c, m.group)
+	if failure == nil {
+		return false
+	}
+
+	if m.leftOut == nil {
+		m.leftOut = map[fleet.Change]*fleet.Failure{}
+	}
+	m.leftOut[c] = failure
+	return true
+}
+
+// hasTried reports whether another attempt with c would spread nothing.
+// A machine that waits for its first reboot has not tried its push: that reboot may be what has broken other machines.
+func (m *machine) hasTried(c fleet.Change) bool {
+	deployment := &m.Deployment
+	if slices.Contains(deployment.FailedWith, c) || c == fleet.PushChange(deployment.Push) {
+		return true
+	}
+	awaitsPerson := deployment.State == fleet.AttemptNeedsReboot && deployment.Carries(c)
+	return awaitsPerson || (slices.Contains(deployment.Begun, c) && !m.awaitsFirstReboot())
+}
+
+// awaitsFirstReboot reports whether m has run apply for a new push, and has no result yet.
+func (m *machine) awaitsFirstReboot() bool {
+	deployment := &m.Deployment
+	if !deployment.RebootDue || len(deployment.Begun) == 0 {
+		return false
+	}
+	last := deployment.Begun[len(deployment.Begun)-1]
+	return last != fleet.PushChange(deployment.Push) && !slices.Contains(deployment.FailedWith, last)
+}
+
+// choosePush returns m's newest push. If that is left out, m keeps the push that it tried last.
+// A machine that is new, or whose labels have moved it off that push, gets the newest one that is safe for it.
+func (p *Plan) choosePush(m *machine) *fleet.Release {
+	if c := fleet.PushChange(m.newest.Number); m.hasTried(c) || !p.leaveOutIfStopped(m, c) {
+		return m.newest
+	}
+	if m.awaitsFirstReboot() { // It has no push to keep, and refuses older ones.
+		return nil
+	}
+
+	begun := m.Deployment.Begun
+	var proven *fleet.Release
+	for i := range p.rollout.Pushes {
+		push := &p.rollout.Pushes[i]
+		c := fleet.PushChange(push.Number)
+		switch {
+		case !push.Only.Selects(&m.Member) || !push.RunsOn(&m.Member):
+		case slices.Contains(begun, c):
+			if proven == nil || c == begun[len(begun)-1] {
+				return push
+			}
+			return proven
+		case proven == nil && p.stopper(c, m.group) == nil:
+			if p.works(fleet.PushChange(p.pushToProve(m, push)), m.group, push) {
+				proven = push
+			}
+		}
+	}
+	return proven
+}
+
+// pushToProve returns the number of the first of m's pushes in a row that have the files of push.
+// A machine proves, and needs proof of, only that one. So staging cannot prove a later push for production.
+func (p *Plan) pushToProve(m *machine, push *fleet.Release) int {
+	first := push
+	for i := range p.rollout.Pushes {
+		older := &p.rollout.Pushes[i]
+		if older.Number >= push.Number || !older.Only.Selects(&m.Member) {
+			continue
+		}
+		if older.Files != push.Files {
+			break
+		}
+		first = older
+	}
+	return first.Number
+}
+
+// proofOf returns the change whose successes count for c on m.
+func (m *machine) proofOf(c fleet.Change) fleet.Change {
+	if c.Kind == fleet.OfPush {
+		return fleet.PushChange(m.attempt.PushToProve)
+	}
+	return c
+}
+
+// scopeAsCanary returns what a failure of m would stop. That is nobody if c already works in m's group.
+func (p *Plan) scopeAsCanary(m *machine, c fleet.Change) fleet.Scope {
+	switch proof := m.proofOf(c); {
+	case p.works(proof, m.group, m.push):
+		return fleet.StopsNobody
+	case p.wentAhead(proof):
+		return fleet.StopsGroup
+	}
+	return fleet.StopsAll
+}
+
+// isCanary reports whether m's open or next attempt is the canary of any change.
+func (m *machine) isCanary() bool { return slices.ContainsFunc(m.attempt.Carried, fleet.Part.IsCanary) }
+
+// carries reports whether m's open or next attempt carries c.
+func (m *machine) carries(c fleet.Change) bool {
+	return slices.ContainsFunc(m.attempt.Carried, func(part fleet.Part) bool { return part.Change == c })
+}
+
+// repeats reports whether m's next attempt would be the same as its latest, which has not succeeded.
+func (m *machine) repeats() bool {
+	deployment := &m.Deployment
+	differs := func(part fleet.Part) bool { return !deployment.Carries(part.Change) }
+	sameChanges := len(m.attempt.Carried) == len(deployment.Carried) && !slices.ContainsFunc(m.attempt.Carried, differs)
+	isOver := deployment.State == fleet.AttemptApplied || deployment.Retry
+	return m.attempt.Push == deployment.Tried && sameChanges && !isOver
+}

@@ -1,0 +1,298 @@
+package plan
+
+import (
+	"cmp"
+	"maps"
+	"slices"
+	"strings"
+
+	"pace-node/internal/fleet"
+)
+
+// This file says where one change stands. Commands, the status and the history all take their words from here.
+
+// Progress is where a change stands. It is computed, and never stored.
+type Progress uint8
+
+// The values of Progress. Later ones need more attention.
+const (
+	Done    Progress = iota // every machine that was available has had an attempt; offline machines still follow
+	NotNow                  // only deferred machines are left; they follow by themselves
+	Rolling                 // machines are applying it, or are about to
+	Waiting                 // for a canary or a voter that does not answer; it continues by itself
+	Stopped                 // by failures, in some groups or in all
+	Paused                  // by an operator
+)
+
+// ProgressNames has the word for each Progress.
+var ProgressNames = []string{"done", "deferred", "rolling out", "waiting", "stopped", "paused"}
+
+// String returns the word from ProgressNames.
+func (s Progress) String() string { return ProgressNames[s] }
+
+// MarshalText implements encoding.TextMarshaler.
+func (s Progress) MarshalText() ([]byte, error) { return []byte(s.String()), nil }
+
+// UnmarshalText implements encoding.TextUnmarshaler.
+func (s *Progress) UnmarshalText(text []byte) error { return parse(s, ProgressNames, text) }
+
+// Outcome is what has become of a change on one machine.
+type Outcome string
+
+// The outcomes.
+const (
+	OutcomeApplied   Outcome = "applied"
+	OutcomeUnchanged Outcome = "unchanged" // it had the files of the push already, so no script ran
+	OutcomePending   Outcome = "pending"   // it is applying, or will without anybody's help
+	OutcomeDeferred  Outcome = "deferred"  // it says "not now", or waits for a canary that does
+	OutcomeFailed    Outcome = "failed"    // it has failed or is unhealthy, or a problem of its own keeps it back
+	OutcomeStopped   Outcome = "stopped"   // failures of other machines keep it back
+	OutcomeOffline   Outcome = "offline"
+	OutcomeHeld      Outcome = "held"
+	OutcomeSkipped   Outcome = "skipped"  // it has no bundle to apply
+	OutcomeReplaced  Outcome = "replaced" // by a later command
+)
+
+// Verdict says where a change stands.
+type Verdict struct {
+	Change   string   `json:"change"` // such as "#42", "role=db" or "secret:token"; see "pacectl rollout resume"
+	Progress Progress `json:"progress"`
+	Why      string   `json:"why,omitempty"`    // what has stopped it, or what it waits for
+	Remedy   string   `json:"remedy,omitempty"` // the command that helps with Why
+	// Resume is the argument with which "pacectl rollout resume" ends the stop. It may name another change.
+	Resume string `json:"resume,omitempty"`
+	// Busy is set while a pending machine has something at work for it, such as a script or a download.
+	Busy   bool            `json:"busy,omitempty"`
+	Counts map[Outcome]int `json:"counts"` // of machines
+	// Machines has the canaries and voters that got it, and some machines of each other outcome.
+	Machines []MachineVerdict `json:"machines,omitempty"`
+
+	weight weight // of Why
+}
+
+// MachineVerdict says what has become of a change on one machine.
+type MachineVerdict struct {
+	ID       string  `json:"id"`
+	Name     string  `json:"name"` // unambiguous in a command
+	Outcome  Outcome `json:"outcome"`
+	State    State   `json:"state,omitempty"`
+	Why      string  `json:"why,omitempty"`       // the cause of State, or what the machine is doing
+	LastLine string  `json:"last_line,omitempty"` // of the script that has failed
+	Voter    bool    `json:"voter,omitempty"`
+
+	// These describe its latest attempt, if that carries the change.
+	Group    string `json:"group,omitempty"` // such as "debian/amd64 role=web"
+	Canary   bool   `json:"canary,omitempty"`
+	Rebooted bool   `json:"rebooted,omitempty"`
+	Attempt  uint64 `json:"attempt,omitempty"` // rises with each grant
+}
+
+// Result is the end of a command's wait for its change.
+type Result uint8
+
+// The results.
+const (
+	Unfinished Result = iota // wait longer; if that is not possible, it is a Failure
+	Success                  // every online machine has it, apart from held and skipped ones
+	Later                    // nothing has failed, and the remaining machines follow by themselves
+	Failure
+)
+
+// Result sums up the counts. A secret or label may concern no machine with a bundle, but a push must reach one.
+func (v *Verdict) Result() Result {
+	reached := v.Counts[OutcomeApplied]+v.Counts[OutcomeUnchanged] > 0
+	switch {
+	case v.Counts[OutcomePending] > 0 && (v.Busy || v.Progress != Paused):
+		return Unfinished
+	case v.Counts[OutcomePending]+v.Counts[OutcomeFailed]+v.Counts[OutcomeStopped]+v.Counts[OutcomeReplaced] > 0:
+		return Failure
+	case v.Counts[OutcomeDeferred] > 0 || (!reached && v.Counts[OutcomeOffline]+v.Counts[OutcomeHeld] > 0):
+		return Later
+	case !reached && strings.HasPrefix(v.Change, "#"): // Its machines were removed, or have other labels now.
+		return Failure
+	}
+	return Success
+}
+
+// Question names the change of one command. Exactly one of Push, Secret, Labels and Apply is set.
+type Question struct {
+	Push   int64             `json:"push,omitempty"`   // the serial
+	Secret string            `json:"secret,omitempty"` // the name of one that was set or removed
+	Labels map[string]string `json:"labels,omitempty"` // a value of "" means removed
+	Apply  uint64            `json:"apply,omitempty"`  // the command's id
+
+	// Machines has the ids that a label or apply command was for. If it is empty, all that have or lack it count.
+	Machines []string `json:"machines,omitempty"`
+	// Revision is one at which the command was committed. A later value of the secret has replaced the command's.
+	Revision uint64 `json:"revision,omitempty"`
+
+	// Refused returns why a machine has applied without accepting the labels, or "". The leader sets it.
+	Refused func(*fleet.Member) string `json:"-"`
+}
+
+// maxListed is how many machines of each kind a Verdict lists.
+const maxListed = 16
+
+// Verdict says where the change of one command stands, whatever other changes do.
+func (p *Plan) Verdict(q Question) Verdict {
+	changes := p.changesOf(q)
+	if len(changes) == 0 {
+		return Verdict{Counts: map[Outcome]int{}}
+	}
+	names := make([]string, len(changes))
+	for i, c := range changes {
+		names[i] = p.view.NameOfChange(c)
+	}
+	if q.Secret != "" {
+		names = names[:1]
+	}
+	verdict := Verdict{Change: strings.Join(names, " "), Counts: map[Outcome]int{}}
+
+	type kind struct {
+		outcome Outcome
+		tried   bool
+	}
+	listed := map[kind]int{}
+	for member := range p.view.Members() {
+		m := p.machineOf(&member)
+		concerned, replaced := p.concerns(q, changes, m)
+		if !concerned {
+			continue
+		}
+
+		found := finding{outcome: OutcomeReplaced}
+		if !replaced {
+			found = p.find(m, changes)
+		}
+		line := p.describe(m, changes, found.outcome)
+		if found.outcome == OutcomeApplied && len(q.Labels) > 0 && q.Refused != nil {
+			if why := q.Refused(&m.Member); why != "" {
+				found.outcome, line.Outcome, line.Why = OutcomeFailed, OutcomeFailed, why
+			}
+		}
+		verdict.add(found)
+
+		key := kind{found.outcome, line.Canary || (line.Attempt != 0 && (line.Voter || m.status == applying))}
+		if listed[key]++; listed[key] <= maxListed {
+			verdict.Machines = append(verdict.Machines, line)
+		}
+	}
+
+	slices.SortStableFunc(verdict.Machines, func(a, b MachineVerdict) int { return cmp.Compare(a.Attempt, b.Attempt) })
+	return verdict
+}
+
+// changesOf returns the changes that a command has made.
+func (p *Plan) changesOf(q Question) (changes []fleet.Change) {
+	switch {
+	case q.Push != 0:
+		return []fleet.Change{fleet.PushChange(cmp.Or(p.rollout.PushOf(q.Push), &fleet.Release{}).Number)}
+	case q.Secret != "":
+		secret, _ := p.view.Secret(q.Secret)
+		removal := fleet.Change{Kind: fleet.OfSecretRemoval, Number: secret.Revision}
+		if secret.Removed() {
+			return []fleet.Change{removal}
+		}
+		return []fleet.Change{{Kind: fleet.OfSecret, Number: secret.Revision}, removal}
+	case q.Apply != 0:
+		return []fleet.Change{{Kind: fleet.OfApply, Number: q.Apply}}
+	}
+
+	for _, key := range slices.Sorted(maps.Keys(q.Labels)) {
+		changes = append(changes, fleet.Change{Kind: fleet.OfLabel, Name: key, Value: q.Labels[key]})
+	}
+	return changes
+}
+
+// concerns reports whether a command was for m, and whether a later command has replaced it there.
+func (p *Plan) concerns(q Question, changes []fleet.Change, m *machine) (concerned, replaced bool) {
+	deployment := &m.Deployment
+	involved := slices.ContainsFunc(changes, func(c fleet.Change) bool {
+		return slices.Contains(m.pending, c) || deployment.Carries(c)
+	})
+
+	switch {
+	case q.Push != 0:
+		push := p.rollout.PushOf(q.Push)
+		if push == nil { // So many pushes have followed that it is no longer kept.
+			return true, true
+		}
+		return push.Only.Selects(&m.Member), m.newest != push && !m.had(push)
+	case q.Secret != "":
+		secret, _ := p.view.Secret(q.Secret)
+		loses := secret.Revision != 0 && deployment.Secrets == secret.Revision
+		return involved || loses || secret.Selects(m.ID, m.Labels), secret.Revision > q.Revision
+	case q.Apply != 0:
+		involved = involved || (p.rollout == nil && m.Provision.Asked)
+		replaced = deployment.Lacks(fleet.OfApply) && !involved
+	default:
+		replaced = slices.ContainsFunc(changes, func(c fleet.Change) bool { return m.Labels[c.Name] != c.Value })
+		involved = involved || (!replaced && m.Relabeled != 0)
+	}
+
+	if len(q.Machines) > 0 {
+		return slices.Contains(q.Machines, m.ID), replaced
+	}
+	return involved, replaced
+}
+
+// had reports whether m has a push, or had it before its present one.
+func (m *machine) had(push *fleet.Release) bool {
+	return m.Deployment.Push == push.Number || m.Deployment.Previous == push.Number
+}
+
+// describe returns m's line in the verdict on some changes.
+func (p *Plan) describe(m *machine, changes []fleet.Change, outcome Outcome) MachineVerdict {
+	deployment := &m.Deployment
+	line := MachineVerdict{ID: m.ID, Name: p.view.NameOf(m.ID), Outcome: outcome, Voter: !m.isLearner()}
+	if line.State, line.Why = p.stateOf(m); line.State == Applying {
+		line.Why = p.Activity(&m.Member)
+	}
+	if outcome == OutcomeDeferred && m.status == deferred {
+		line.Why = m.deferralReason()
+	}
+
+	for _, part := range deployment.Carried {
+		if slices.Contains(changes, part.Change) {
+			line.Group = deployment.Group
+			line.Canary = line.Canary || part.IsCanary()
+			line.Rebooted = deployment.Rebooted
+			line.Attempt = deployment.Attempt
+		}
+	}
+	return line
+}
+
+// Changes returns a verdict on each change that some machine lacks. Those that need the most attention come first.
+// They count only the machines that lack the change, and list none.
+func (p *Plan) Changes() []Verdict {
+	verdicts := map[fleet.Change]*Verdict{}
+	for _, m := range p.machines {
+		for _, c := range m.lacks() {
+			if verdicts[c] == nil {
+				verdicts[c] = &Verdict{Change: p.view.NameOfChange(c), Counts: map[Outcome]int{}}
+			}
+			verdicts[c].add(p.find(m, []fleet.Change{c}))
+		}
+	}
+
+	list := make([]Verdict, 0, len(verdicts))
+	for _, verdict := range verdicts {
+		list = append(list, *verdict)
+	}
+	slices.SortFunc(list, func(a, b Verdict) int {
+		return cmp.Or(cmp.Compare(b.Progress, a.Progress), cmp.Compare(a.Change, b.Change))
+	})
+	return list
+}
+
+// add counts one machine. The reason that weighs most explains the change.
+func (v *Verdict) add(found finding) {
+	v.Counts[found.outcome]++
+	v.Busy = v.Busy || found.busy
+	v.Progress = max(v.Progress, found.progress)
+	if found.weight > v.weight {
+		v.weight = found.weight
+		v.Why, v.Remedy, v.Resume = found.explain()
+	}
+}

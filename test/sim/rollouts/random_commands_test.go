@@ -1,0 +1,277 @@
+package rollouts
+
+import (
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+	"time"
+
+	"pace-node/internal/api"
+	"pace-node/internal/cli"
+	"pace-node/internal/fleet"
+)
+
+// This file has the commands of a storm. They run on any voter, and nothing waits for them, so they overlap.
+
+const anyRole = "any"
+
+// promise is what the exit status 0 says: each online machine that the change is for has succeeded with it.
+type promise struct {
+	isFor func(m *fleet.Member, verdict *api.Verdict) bool
+	isIn  func(t *trial, verdict *api.Verdict) bool
+}
+
+func (s *storm) start(env cli.Env, p promise, args ...string) *command {
+	via := oneOf(s, s.voters...)
+	s.note("via", via.Name, "with the clock off by", env.ClockError, args)
+	began := time.Now()
+	c := s.startCommand(via, env, append(args, "--json")...)
+	c.onExit = func() {
+		s.note(args, "exits with", c.status, strings.Join(strings.Fields(c.stdout.String()), " "))
+		if c.status == 0 {
+			s.checkVerdict(c, began, p)
+		}
+	}
+	return c
+}
+
+// name returns the name of a new change.
+func (s *storm) name(kind string) string {
+	s.named++
+	return fmt.Sprint(kind, "-", s.named)
+}
+
+// spoil makes a change break the hosts of one of the roles.
+func (s *storm) spoil(name string, roles ...string) {
+	role := oneOf(s, roles...)
+	s.note(name, "breaks the role", role)
+	s.locked(func() { s.breaks[name] = role })
+}
+
+// selector returns a random one. It may match no machine, which pacectl refuses.
+func (s *storm) selector() fleet.Selector {
+	return oneOf(s, nil, nil, nil, fleet.Selector{staging}, fleet.Selector{production}, fleet.Selector{"role=web"},
+		fleet.Selector{staging, oneOf(s, s.voters...).ID()})
+}
+
+// aim notes that a change is meant for the machines of a selector, and returns the flags that say so.
+func (s *storm) aim(name, flag string, selector fleet.Selector) (flags []string) {
+	s.locked(func() { s.meantFor[name] = append(s.meantFor[name], selector) })
+	for word := range strings.FieldsSeq(selector.String()) {
+		flags = append(flags, flag+"="+word)
+	}
+	return flags
+}
+
+// startWithEnvironments gives all hosts a bundle, and then gives staging its own bundle and both their own secrets.
+func (s *storm) startWithEnvironments() {
+	s.wantExit(s.pushWith(change{name: "base", check: noDrift}, nil, 0), 0)
+	s.occupy()
+	s.pushWith(s.goodChange(), fleet.Selector{staging}, 0)
+	s.setSecret("token", s.name("value"), fleet.Selector{staging})
+	s.wait(5 * time.Second)
+	s.setSecret("key", s.name("value"), fleet.Selector{production})
+	if s.random.IntN(2) == 0 {
+		s.rest()
+		s.moveAndBreak()
+	}
+	s.rage()
+}
+
+func (s *storm) goodChange() change {
+	unhealthy := func(h *host) bool { return time.Since(h.since) < 4*time.Second || h.drifted }
+	downloads := failsIf(func(h *host) bool { return h.since.Before(h.uplinkAt) }) // as its first step
+	return change{
+		name: s.name("bundle"), reboots: s.random.IntN(3) == 0,
+		ready: oneOf(s, nil, whenIdle), apply: downloads, check: failsIf(unhealthy),
+	}
+}
+
+func (s *storm) pushRandom() {
+	c := s.goodChange()
+	hit := func(h *host) bool { return s.breaksRole(c.name, s.record(h).role) }
+
+	switch s.random.IntN(6) {
+	case 0:
+		s.spoil(c.name, "web", "db", "", anyRole)
+		c.apply = failsIf(hit)
+	case 1:
+		s.spoil(c.name, "web", "db", "", anyRole)
+		c.check = failsIf(func(h *host) bool { return hit(h) && time.Since(h.since) > 8*time.Second })
+	case 2: // Only a person gets the machine up again, with its old kernel.
+		s.spoil(c.name, "web", "db", "")
+		c.reboots = true
+		c.boot = failsIf(func(h *host) bool { return hit(h) && time.Since(h.since) < 6*time.Minute })
+		c.check = failsIf(hit)
+	case 3:
+		// Only what worked before apply must work afterwards. An only voter may have had nobody to test that with.
+		if len(s.voters) == 1 {
+			s.spoil(c.name, "web", "db")
+		} else {
+			s.spoil(c.name, "web", "db", "")
+		}
+		c.firewall = hit
+	}
+	s.occupy()
+	s.pushWith(c, s.selector(), oneOf(s, 0, 0, 0, 0, 50*time.Second, -50*time.Second, 10*time.Minute, -8*time.Hour))
+}
+
+// pushWith pushes c, whose apply then also fails with a bad label or secret.
+func (s *storm) pushWith(c change, only fleet.Selector, clockError time.Duration) *command {
+	apply := c.apply
+	c.apply = func(h *host) error {
+		breaks := func(input string) bool { return s.breaksRole(input, s.record(h).role) }
+		if slices.ContainsFunc(h.inputs(), breaks) {
+			return errScript
+		}
+		return apply.run(h)
+	}
+	args := slices.Concat(s.pushArguments(c), s.aim(c.name, "--only", only), []string{"--repair", "--yes"})
+	return s.start(cli.Env{ClockError: clockError}, s.pushPromise(), args...)
+}
+
+func (s *storm) pushPromise() promise {
+	return promise{
+		isFor: func(m *fleet.Member, verdict *api.Verdict) bool {
+			return fmt.Sprint("#", s.view.Rollout().NewestFor(m).Number) == verdict.Change
+		},
+		isIn: func(t *trial, verdict *api.Verdict) bool {
+			var number int
+			_, _ = fmt.Sscanf(verdict.Change, "#%d", &number)
+			return t.bundle == s.releases[number].Origin.Message
+		},
+	}
+}
+
+// pushLast pushes a good change. Once faults have ended, nothing that happened before may prevent it.
+func (s *storm) pushLast() {
+	const recovery = 2 * time.Minute
+	last := s.goodChange()
+	arrived := func() bool {
+		isLast := func(push fleet.Release) bool { return push.Origin.Message == last.name }
+		return slices.ContainsFunc(slices.Collect(maps.Values(s.releases)), isLast)
+	}
+
+	only := oneOf(s, nil, fleet.Selector{staging, s.voters[0].ID()})
+	for s.occupy(); !arrived(); s.wait(5 * time.Second) {
+		// Staging may have no machine, and another push may come first.
+		mustWork := only == nil && len(s.commands) == 0 && s.calmFor(recovery, s.voters...)
+		push := s.pushWith(last, only, 0)
+		s.until(time.Hour, func() bool { return push.hasExited() || arrived() })
+
+		if !arrived() && mustWork && s.calmFor(recovery, s.voters...) {
+			s.Fatalf("without any fault, a push is refused: %s", &push.stdout)
+		}
+		only = nil
+	}
+}
+
+// rollBackRandom undoes the newest push, or signs any earlier one again, good or bad.
+func (s *storm) rollBackRandom() {
+	args := []string{"rollback", "--yes", "--key=" + s.key.File, "--soak=" + s.policy.Soak.String()}
+	if number := s.random.IntN(len(s.releases) + 1); number > 0 {
+		args = append(args, fmt.Sprint(number))
+		if s.random.IntN(2) == 0 {
+			args = append(args, s.aim(s.releases[number].Origin.Message, "--only", s.selector())...)
+		}
+	}
+	s.start(cli.Env{}, s.pushPromise(), args...)
+}
+
+func (s *storm) secretRandom() {
+	name := oneOf(s, "password", "token", "key")
+	if s.random.IntN(6) == 0 {
+		s.start(cli.Env{}, promise{
+			isFor: func(*fleet.Member, *api.Verdict) bool { return true },
+			isIn:  func(t *trial, _ *api.Verdict) bool { return t.secrets[name] == "" },
+		}, "secret", "remove", name)
+		return
+	}
+
+	value := s.name("value")
+	if s.random.IntN(3) == 0 {
+		s.spoil(value, anyRole, anyRole, "web", "db")
+	}
+	s.setSecret(name, value, s.selector())
+}
+
+func (s *storm) setSecret(name, value string, to fleet.Selector) *command {
+	s.note("set the secret", name, "to", value)
+	return s.start(cli.Env{Stdin: strings.NewReader(value)}, promise{
+		isFor: func(m *fleet.Member, _ *api.Verdict) bool { return to.Selects(m) },
+		isIn:  func(t *trial, _ *api.Verdict) bool { return t.secrets[name] == value },
+	}, append([]string{"secret", "set", name, "--key=" + s.key.File}, s.aim(value, "--to", to)...)...)
+}
+
+// someMembers returns the ids of a few machines.
+func (s *storm) someMembers(hosts []*host) (ids []string) {
+	share := oneOf(s, 0, 0.5, 1)
+	first := oneOf(s, hosts...)
+	for _, h := range hosts {
+		if h == first || (s.random.Float64() < share && s.view.IsMember(h.ID(), h.Key())) {
+			ids = append(ids, h.ID())
+		}
+	}
+	return ids
+}
+
+// labelRandom moves hosts to another push or group, or gives them a label that may be bad.
+func (s *storm) labelRandom() {
+	switch s.random.IntN(5) {
+	case 0:
+		s.setLabel("role", oneOf(s, "web", "db"), oneOf(s, s.hosts[len(s.voters):]...).ID())
+	case 1:
+		value := s.name("rack")
+		if s.random.IntN(2) == 0 {
+			s.spoil("rack="+value, anyRole, anyRole, "web", "db")
+		}
+		s.setLabel("rack", value, s.someMembers(s.hosts)...)
+	case 2:
+		s.moveAndBreak()
+	default:
+		s.setLabel("env", oneOf(s, "staging", "staging", "prod", "prod", ""), s.someMembers(s.hosts)...)
+	}
+}
+
+// moveAndBreak moves a learner to the other environment, and makes that attempt fail. Its revert must then use neither
+// the bundle nor the secrets of the environment that it has left.
+func (s *storm) moveAndBreak() {
+	id := oneOf(s, s.hosts[len(s.voters):]...).ID()
+	env := staging
+	if m, _ := s.view.Member(id); m.Labels["env"] == "staging" {
+		env = production
+	}
+	value := s.name("rack")
+	s.spoil("rack="+value, anyRole)
+	s.setLabel("rack", value, id, env)
+}
+
+// setLabel removes the label if value is empty. The ids may be followed by another KEY=VALUE.
+func (s *storm) setLabel(key, value string, ids ...string) *command {
+	edit := key + "=" + value
+	if value == "" {
+		edit = key + "-"
+	}
+	return s.start(cli.Env{}, promise{
+		isFor: func(m *fleet.Member, _ *api.Verdict) bool {
+			return slices.Contains(ids, m.ID) && m.Labels[key] == value
+		},
+		isIn: func(t *trial, _ *api.Verdict) bool { return t.labels[key] == value },
+	}, slices.Concat([]string{"label", "--yes", "--key=" + s.key.File}, ids, []string{edit})...)
+}
+
+func (s *storm) applyRandom() {
+	if s.apply == nil || s.apply.hasExited() { // A second one would take over machines from the first.
+		s.applyOn(s.someMembers(s.hosts)...)
+	}
+}
+
+func (s *storm) applyOn(ids ...string) *command {
+	began := time.Now()
+	s.apply = s.start(cli.Env{}, promise{
+		isFor: func(m *fleet.Member, _ *api.Verdict) bool { return slices.Contains(ids, m.ID) },
+		isIn:  func(t *trial, _ *api.Verdict) bool { return !t.began.Before(began) },
+	}, append([]string{"apply"}, ids...)...)
+	return s.apply
+}
