@@ -18,6 +18,8 @@ type Pushed struct {
 	Bundle string `json:"bundle"` // such as "20261224-140205"
 	At     int64  `json:"at"`     // when it was signed, in Unix seconds
 	Signer string `json:"signer"` // the key's fingerprint
+	// Limited means that the key signs only for some machines.
+	Limited bool `json:"limited,omitempty"`
 	fleet.Origin
 
 	Only    fleet.Selector `json:"only,omitempty"` // ids and labels; absent if it is for all machines

@@ -41,6 +41,8 @@ const (
 type Sender struct {
 	Key   identity.PublicKey // the sending machine's key, which the audit log names
 	Local bool               // this machine's own administrator
+	// Limited marks a limited login, here or on the sending machine. It gets no script's output, and no join requests.
+	Limited bool
 }
 
 // Op is an operation that takes an In and answers with an Out.
@@ -97,6 +99,7 @@ type Request struct {
 type envelope[In any] struct {
 	Op      string `json:"op"`
 	Request In     `json:"request"`
+	Limited bool   `json:"limited,omitempty"` // see Limit
 }
 
 // With encodes a request. Use Call instead if you need the decoded answer.
@@ -170,6 +173,10 @@ func (h Handlers) Serve(ctx context.Context, from Sender, verb wire.Verb, payloa
 	op := declared[request.Op]
 	if op == nil || op.access != Access(verb) {
 		return nil, Unsupported(request.Op)
+	}
+
+	if from.Limited = request.Limited; from.Limited && !op.openToLimited() {
+		return nil, ErrLimitedLogin
 	}
 
 	answer, err := op.serve(ctx, h, from, request.Request)

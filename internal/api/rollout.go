@@ -9,7 +9,8 @@ import (
 // Once the leader has the whole file, it starts the rollout.
 type PushRequest struct {
 	Bundle fleet.Bundle `json:"bundle"`
-	Index  []byte       `json:"index,omitempty"` // the file's chunks; see docs/protocol.md
+	Index  []byte       `json:"index,omitempty"`  // the file's chunks; see docs/protocol.md
+	Header []byte       `json:"header,omitempty"` // with Index: the signed start of a bundle, which names its key
 	Offset int64        `json:"offset,omitempty"`
 	Part   []byte       `json:"part,omitempty"`
 	fleet.Policy

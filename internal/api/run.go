@@ -21,6 +21,8 @@ const (
 type RunRequest struct {
 	Order    executor.CommandOrder `json:"order"`
 	Machines []string              `json:"machines"` // ids
+	// Proof is the signed command, if Order lacks it. A limited login gets no result without it.
+	Proof string `json:"proof,omitempty"`
 }
 
 // RunAnswer has one reply for each machine of a RunRequest, in the same order.

@@ -11,6 +11,8 @@ type TrustList struct {
 type TrustedKey struct {
 	Fingerprint string `json:"fingerprint"` // "SHA256:…"
 	Key         string `json:"key"`         // as in a .pub file
+	// Only has the labels, as KEY=VALUE, of the machines that a limited key signs for.
+	Only []string `json:"only,omitempty"`
 }
 
 // SignerVersions is every signed version of the fleet's signer list, oldest first. The reader must verify them.
@@ -54,6 +56,8 @@ type FleetSigners struct {
 	SignersSurvey
 	// OpenInvites has the ids of the invites that can still be used. It is only set after a removal.
 	OpenInvites []string `json:"open_invites,omitempty"`
+	// SecretsInReach names the secrets that a limited key can read. It is only set after adding such a key.
+	SecretsInReach []string `json:"secrets_in_reach,omitempty"`
 }
 
 // FleetSigner is a key in the fleet's signer list.

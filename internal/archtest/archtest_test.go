@@ -16,9 +16,9 @@ import (
 var layers = slices.Concat(
 	[]string{"version", "limit"},
 	pure,
-	[]string{"statedir", "host/process", "host/power", "join/invite"},
+	[]string{"durable", "host/process", "host/power"},
 	[]string{"signed", "executor"}, // They run as root, so they come before the network.
-	[]string{"rollout/pack"},
+	[]string{"executor/runner", "statedir", "join/invite", "rollout/pack"},
 	[]string{"transport", "fleet/follow", "fleet/consensus", "config", "host"},
 	[]string{"api/socket", "api", "api/conditions", "api/metrics", "api/client", "api/server", "node/web"},
 	[]string{"store"}, // It knows files only by their digests, so it comes before what uses them.
@@ -30,7 +30,7 @@ var layers = slices.Concat(
 
 // pure are the packages that decide. They use no I/O, clock, randomness, log, lock or goroutine.
 var pure = []string{
-	"wire", "identity",
+	"terms", "wire", "identity",
 	"join/discovery", "join/formation", "join/enroll",
 	"selector", "fleet",
 	"provision/queue", "rollout/tracker", "rollout/plan",

@@ -8,16 +8,17 @@ import (
 )
 
 // usedByRoot lists every package of ours that executor may import, directly or not. An audit of root covers them.
+// So never add the fleet's state, the rules of joining, or executor/runner, which is the node's side.
 var usedByRoot = []string{
-	"signed", "host/power", "host/process", "statedir", "limit",
-	"fleet", "selector", "identity", "wire", "join/formation", // pure types and rules
+	"signed", "host/power", "host/process", "durable", "limit",
+	"selector", "terms", // pure types and rules
 }
 
 // forbiddenForRoot matches the libraries for HTTP, TLS, consensus and the ssh agent.
 var forbiddenForRoot = regexp.MustCompile(
 	`^(net/http|net/rpc|crypto/tls|github\.com/hashicorp|github\.com/prometheus|golang\.org/x/crypto/ssh/agent)(/|$)`)
 
-func TestRootHasNoNetworkCode(t *testing.T) {
+func TestRootImportsOnlyWhatAnAuditCovers(t *testing.T) {
 	for _, name := range append([]string{"executor"}, usedByRoot...) {
 		for _, path := range load(t, name).Imports {
 			ours, isOurs := strings.CutPrefix(path, "pace-node/internal/")

@@ -45,7 +45,8 @@ func (a *app) checkClocks(f *fleet) error {
 
 // nextSerial returns the serial for a new bundle. own is the key that will sign it.
 func (a *app) nextSerial(f *fleet, own ssh.PublicKey) (int64, error) {
-	pushes := f.pushes()
+	binds := func(push api.Pushed) bool { return !push.Limited || push.Signer == ssh.FingerprintSHA256(own) }
+	pushes := filter(f.pushes(), binds)
 	if len(pushes) == 0 {
 		return a.serialAfter(f)
 	}
@@ -53,7 +54,7 @@ func (a *app) nextSerial(f *fleet, own ssh.PublicKey) (int64, error) {
 	// Search the whole history: the last push may have a lower serial than an earlier one, and have been refused.
 	latest := slices.MaxFunc(pushes, func(a, b api.Pushed) int { return cmp.Compare(a.At, b.At) })
 	last := latest.At
-	serial, err := a.serialAfter(f, f.Rollout.Serial, last)
+	serial, err := a.serialAfter(f, pushes[0].At, last)
 	if err != nil || serial > last {
 		return serial, err
 	}

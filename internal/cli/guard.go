@@ -9,6 +9,8 @@ import (
 	"slices"
 	"strings"
 
+	"golang.org/x/crypto/ssh"
+
 	"pace-node/internal/api"
 	fleetstate "pace-node/internal/fleet"
 	"pace-node/internal/rollout/pack"
@@ -181,7 +183,7 @@ func (a *app) noteUnfinished(f *fleet, p proposal) {
 }
 
 // awaitPush waits for a push or rollback. before is the fleet before it.
-func (a *app) awaitPush(before *fleet, p proposal, serial int64) error {
+func (a *app) awaitPush(before *fleet, p proposal, serial int64, key ssh.PublicKey) error {
 	headline := func(verdict *api.Verdict, reach string) []string {
 		lines := []string{cmp.Or(verdict.Change, "The push") + " is on " + reach + "."}
 		if verdict.Result() == plan.Success && a.mayGoToAll(p) {
@@ -195,7 +197,8 @@ func (a *app) awaitPush(before *fleet, p proposal, serial int64) error {
 		return lines
 	}
 
-	return a.await(change{Question: plan.Question{Push: serial}, headline: headline, undo: before.undoCommand(p)})
+	question := plan.Question{Push: serial, Signer: ssh.FingerprintSHA256(key)}
+	return a.await(change{Question: question, headline: headline, undo: before.undoCommand(p)})
 }
 
 // undoCommand returns the command that gives a proposal's machines back what they have now, or "" if they have nothing.

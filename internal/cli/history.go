@@ -195,6 +195,11 @@ func (a *app) rollback(typed string, options rollbackOptions) error {
 	case typed == "" && len(header.Only) == 0: // Only --only may widen what was signed.
 		header.Only = f.pushes()[0].Only
 	}
+	if !header.Within.Covers(header.Only) {
+		return refusal("untrusted", "To release those files, check out the commit, review it, and push that.",
+			"nothing was signed, because the files of #%d come from a key that signs only for %s",
+			number, header.Within)
+	}
 	proposed := proposal{archive: header.SHA256, only: header.Only, restores: true}
 	if err := a.confirmRollback(f, number, header, options.yes); err != nil {
 		return err
@@ -217,7 +222,7 @@ func (a *app) rollback(typed string, options rollbackOptions) error {
 	if _, err := api.Rollback.Call(ctx, a.send, request); err != nil {
 		return a.explainNoAnswer(err)
 	}
-	return a.awaitPush(f, proposed, header.Serial)
+	return a.awaitPush(f, proposed, header.Serial, key.PublicKey())
 }
 
 const historyHint = "To list the pushes, run: pacectl history"
@@ -320,6 +325,11 @@ func (a *app) verifiedPush(f *fleet, number int, own ssh.PublicKey) (signed.Head
 	case !slices.ContainsFunc(trusted, isSigner):
 		return header, refusal("untrusted", checkOut+" To see the signers, run: pacectl trust --fleet",
 			"nothing was signed, because this computer does not trust the key of #%d, %s", number, header.Key)
+	}
+
+	// A limited key has written the commit and the message too, so they say nothing about the files.
+	if only := signed.LimitOf(trusted, header.Key); len(only) > 0 {
+		header.Within = only
 	}
 	return header, nil
 }

@@ -327,17 +327,22 @@ func (a *app) remindOfSecrets(removed []member) {
 		return
 	}
 
+	if names := secretsOn(all, removed); len(names) > 0 {
+		a.note("a removed machine had these secrets: %s. %s", strings.Join(names, ", "), advice)
+	}
+}
+
+// secretsOn names the secrets that some of the members store.
+func secretsOn(all *api.SecretList, members []member) []string {
 	var names []string
 	for _, secret := range all.Secrets {
 		stored := fleetstate.Secret{To: secret.To}
 		held := func(m member) bool { return !isLearner(m) || stored.Selects(m.ID, m.Labels) }
-		if slices.ContainsFunc(removed, held) {
+		if slices.ContainsFunc(members, held) {
 			names = append(names, secret.Name)
 		}
 	}
-	if len(names) > 0 {
-		a.note("a removed machine had these secrets: %s. %s", strings.Join(names, ", "), advice)
-	}
+	return names
 }
 
 func (a *app) leaveCmd() *cobra.Command {

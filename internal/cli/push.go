@@ -192,7 +192,7 @@ func (a *app) push(folder string, options pushOptions) error {
 	if policy.Soak > quietTimeout {
 		a.progress("Each canary and voter must stay healthy for %s. To shorten that, push with --soak=5s.", policy.Soak)
 	}
-	return a.awaitPush(f, proposed, serial)
+	return a.awaitPush(f, proposed, serial, key.PublicKey())
 }
 
 // propose returns the proposal to push a packed folder, given the words of --only.

@@ -31,7 +31,7 @@ func (a *app) signedRecipients(f *fleet, known *api.SecretList, name string, own
 
 	var proof signed.Recipients
 	signer, err := signed.VerifyDocument(signed.RecipientsNamespace, []byte(stored[0].Recipients), &proof)
-	isTrusted := err == nil && signed.IndexKey(trusted, signer) >= 0
+	isTrusted := err == nil && signed.IndexKey(signed.Unlimited(trusted), signer) >= 0
 	isCurrent := proof.Fleet == f.FleetID && proof.Name == name && proof.Serial >= d.Fleets[f.FleetID].Recipients[name]
 	if isTrusted && isCurrent {
 		return proof.To, nil

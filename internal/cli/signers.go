@@ -30,6 +30,7 @@ type trustOptions struct {
 	fleet   bool
 	keyFile string
 	listID  string
+	only    []string
 }
 
 const listIDHint = `Ask a colleague for the id that "pacectl trust --fleet" prints. ` +
@@ -57,7 +58,7 @@ func (a *app) trustFleet(arg string, options trustOptions) error {
 		chain, err = a.removeSigner(f.FleetID, chain, arg, options.keyFile)
 	case arg != "":
 		outcome = "Added"
-		chain, err = a.addSigner(f.FleetID, chain, arg, options.keyFile)
+		chain, err = a.addSigner(f.FleetID, chain, arg, options)
 	}
 	if err != nil {
 		return err
@@ -66,6 +67,9 @@ func (a *app) trustFleet(arg string, options trustOptions) error {
 	doc := api.FleetSigners{List: chain.Latest().ID, Signers: describeSigners(chain)}
 	if options.remove {
 		doc.OpenInvites = a.openInvites()
+	}
+	if len(options.only) > 0 {
+		doc.SecretsInReach = a.secretsInReach(f, options.only)
 	}
 	return a.showSigners(doc, outcome, arg != "")
 }
@@ -160,7 +164,8 @@ func (a *app) syncSigners(fleetID, id string, restore func(own, theirs signed.Ch
 func (a *app) noteNewSigners(old, current signed.Chain) {
 	for _, signer := range describeSigners(current) {
 		if len(old) > 0 && !old.Latest().Has(signer.Fingerprint) {
-			a.note("%s has added the signer %s (%s)", signer.AddedBy, signer.Name, signer.Fingerprint)
+			a.note("%s has added the signer %s (%s)%s",
+				signer.AddedBy, signer.Name, signer.Fingerprint, describeLimit(signer.Only))
 		}
 	}
 }
@@ -196,21 +201,28 @@ func (a *app) restoreSigners(own, theirs signed.Chain) error {
 	return nil
 }
 
-func (a *app) addSigner(fleetID string, chain signed.Chain, file, keyFile string) (signed.Chain, error) {
+func (a *app) addSigner(fleetID string, chain signed.Chain, file string, options trustOptions) (signed.Chain, error) {
 	key, err := a.readPublicKey(file)
 	if err != nil {
 		return nil, usageError("Name a public SSH key, such as bob.pub", "%v", err)
 	}
 	key.Comment = signerName(file, key.Comment)
+	key.Only = slices.Compact(slices.Sorted(slices.Values(options.only)))
+	if err := key.Only.Check(); err != nil {
+		return nil, usageError(limitHint, "%v", err)
+	}
 
 	switch latest := chain.Latest(); {
-	case latest.Has(key.Fingerprint()):
+	case latest.Has(key.Fingerprint()) && slices.Equal(signed.LimitOf(latest.Keys, key.Fingerprint()), key.Only):
 		return chain, nil
+	case latest.Has(key.Fingerprint()):
+		return nil, refusal("refused-by-rule", "Remove it, and add a new key from: ssh-keygen -t ed25519",
+			"%s is already a signer, and a key's limit is fixed when the key is added", key.Fingerprint())
 	case latest.Removes(key.Fingerprint()):
 		return nil, refusal("refused-by-rule", "Its owner can create a new key with: ssh-keygen -t ed25519",
 			"%s was removed, and a removed key never returns", key.Fingerprint())
 	}
-	return a.changeSigners(fleetID, chain, []signed.Key{key}, nil, keyFile)
+	return a.changeSigners(fleetID, chain, []signed.Key{key}, nil, options.keyFile)
 }
 
 // signerName returns "bob" for bob.pub. If the file's name says nothing, it returns the key's comment.
@@ -273,9 +285,12 @@ func (a *app) changeSigners(
 		return nil, refusal("refused-by-rule", "Sign with another --key, or ask a signer to add yours.",
 			"%s is not one of the fleet's signers", own.Fingerprint())
 	}
-	if _, removesOwn := remove[own.Fingerprint()]; removesOwn && len(chain.Latest().Keys) <= 1 {
+	if only := signed.LimitOf(slices.Concat(chain.Latest().Keys, add), own.Fingerprint()); len(only) > 0 {
+		return nil, signers.RefuseLimited(only)
+	}
+	if _, removesOwn := remove[own.Fingerprint()]; removesOwn && len(signed.Unlimited(chain.Latest().Keys)) <= 1 {
 		return nil, refusal("refused-by-rule", "First add another: pacectl trust --fleet FILE.pub",
-			"the last signer cannot be removed")
+			"the last signer without a limit cannot be removed")
 	}
 
 	if chain, err = chain.Sign(fleetID, add, remove, signer); err != nil {
@@ -307,11 +322,15 @@ func (a *app) showSigners(doc api.FleetSigners, outcome string, changed bool) (e
 
 	err = a.print(&doc, func(t *text) {
 		t.table(each(doc.Signers, func(s api.FleetSigner) []styled {
-			return []styled{bold(s.Name), plain(s.Fingerprint), plain(s.AddedBy)}
+			return []styled{bold(s.Name), plain(s.Fingerprint), plain(s.AddedBy + describeLimit(s.Only))}
 		}), 3, "SIGNER", "KEY", "ADDED BY")
 		t.line("\nOn another workstation, run once: pacectl trust --fleet --list=%s\n", doc.List)
 		a.explainSurvey(t, doc.SignersSurvey, outcome)
 		a.explainCleanUp(t, doc)
+		if len(doc.SecretsInReach) > 0 {
+			t.line("The key is root on its machines, so it can read these secrets: %s.",
+				strings.Join(doc.SecretsInReach, ", "))
+		}
 	})
 	if err == nil && changed && len(doc.Behind) > 0 {
 		return exitStatus(config.ExitFailed)
@@ -336,7 +355,7 @@ func describeSigners(chain signed.Chain) []api.FleetSigner {
 
 	return each(chain.Latest().Keys, func(key signed.Key) api.FleetSigner {
 		return api.FleetSigner{
-			TrustedKey: api.TrustedKey{Fingerprint: key.Fingerprint(), Key: key.String()},
+			TrustedKey: api.TrustedKey{Fingerprint: key.Fingerprint(), Key: key.String(), Only: key.Only},
 			Name:       key.Comment,
 			AddedBy:    names[addedBy[key.Fingerprint()]],
 		}
@@ -388,10 +407,13 @@ func (a *app) inviteSigners(fleetID string, key *signed.Key) (first *signed.Key,
 
 	latest, err := a.knownSigners(fleetID)
 	switch {
+	case key != nil && len(signed.LimitOf(slices.Concat(latest.Keys, a.limitedSigners()), key.Fingerprint())) > 0:
+		return nil, "", refusal("refused-by-rule", "Name a key without a limit, with --key.",
+			"%s is a limited key, and an invite would give it the whole machine", key.Fingerprint())
 	case err != nil || latest.ID == "":
 		return key, "", err
 	case key == nil:
-		return &latest.Keys[0], latest.ID, nil
+		return &signed.Unlimited(latest.Keys)[0], latest.ID, nil
 	case latest.Removes(key.Fingerprint()):
 		return nil, "", refusal("refused-by-rule", "Leave out --key. The invite then has the fleet's signers.",
 			"the fleet has removed %s", key.Fingerprint())

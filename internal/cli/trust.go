@@ -23,9 +23,11 @@ func (a *app) trustCmd() *cobra.Command {
 		Short: "Let an SSH key sign for this machine or the whole fleet, or list the keys",
 		Long: "Let an SSH key sign bundles for this machine. The key's owner can then run anything here.\n" +
 			"Without a file, list the keys. The file - is standard input. With --via, the file is read here.\n" +
-			"With --fleet, change the signers of every machine. The exit status is 1 if an online machine refuses.",
+			"With --fleet, change the signers of every machine. The exit status is 1 if an online machine refuses.\n" +
+			"With --only, the key signs only pushes and runs, for machines with that label. A limit never changes.",
 		Example: "  sudo pacectl trust ops.pub\n  sudo pacectl trust --remove SHA256:k17ivk...\n" +
-			"  pacectl trust --fleet bob.pub\n  pacectl trust --fleet --remove bob",
+			"  pacectl trust --fleet bob.pub\n  pacectl trust --fleet --remove bob\n" +
+			"  pacectl trust --fleet ci.pub --only=env=staging",
 		Annotations: thisMachineOrVia,
 		Args: func(cmd *cobra.Command, args []string) error {
 			if options.remove {
@@ -35,6 +37,8 @@ func (a *app) trustCmd() *cobra.Command {
 		},
 		RunE: func(_ *cobra.Command, args []string) error {
 			switch {
+			case len(options.only) > 0 && (!options.fleet || options.remove || len(args) == 0):
+				return usageError(limitHint, "--only needs --fleet, and a key to add")
 			case options.fleet:
 				return a.trustFleet(strings.Join(args, ""), options)
 			case options.keyFile != "" || options.listID != "":
@@ -47,6 +51,8 @@ func (a *app) trustCmd() *cobra.Command {
 	flags := cmd.Flags()
 	flags.BoolVar(&options.remove, "remove", false, "stop trusting a file or a fingerprint; with --fleet, also a name")
 	flags.BoolVar(&options.fleet, "fleet", false, "change or list the signers of the whole fleet")
+	flags.StringArrayVar(&options.only, "only", nil,
+		"limit the new key to machines with `LABEL=VALUE`; may be repeated")
 	addKeyFlag(flags, &options.keyFile)
 	flags.StringVar(&options.listID, "list", "", "trust the signer list with this `ID`, which a colleague gives you")
 	return cmd
@@ -137,7 +143,7 @@ func (a *app) listTrusted(home executor.Home) error {
 		return err
 	}
 	doc := api.TrustList{List: following.ID, Keys: each(keys, func(k signed.Key) api.TrustedKey {
-		return api.TrustedKey{Fingerprint: k.Fingerprint(), Key: k.String()}
+		return api.TrustedKey{Fingerprint: k.Fingerprint(), Key: k.String(), Only: k.Only}
 	})}
 
 	return a.print(&doc, func(t *text) {
@@ -146,7 +152,7 @@ func (a *app) listTrusted(home executor.Home) error {
 			t.line("%s", a.hint("To add a key, run: pacectl trust FILE.pub"))
 		}
 		for _, key := range keys {
-			t.line("%s (%s)", cmp.Or(key.Comment, "no name"), key.Fingerprint())
+			t.line("%s (%s)%s", cmp.Or(key.Comment, "no name"), key.Fingerprint(), describeLimit(key.Only))
 		}
 		if doc.List != "" {
 			t.line("It follows the fleet's signer list %s", doc.List)

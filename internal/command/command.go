@@ -5,6 +5,7 @@
 package command
 
 import (
+	"cmp"
 	"context"
 	"crypto/sha256"
 	"fmt"
@@ -16,6 +17,7 @@ import (
 
 	"pace-node/internal/api"
 	"pace-node/internal/executor"
+	"pace-node/internal/executor/runner"
 	"pace-node/internal/fleet"
 	"pace-node/internal/host"
 	"pace-node/internal/limit"
@@ -46,7 +48,7 @@ type Node interface {
 // Config configures a Service. No field may be nil.
 type Config struct {
 	Node    Node
-	Runner  *executor.Runner
+	Runner  *runner.Runner
 	Signers *signers.Service
 	Machine func() executor.Request // returns this machine's Name, Provisioned and Secrets
 	Dir     string                  // where folders are kept; created on first use
@@ -74,12 +76,19 @@ func (s *Service) RunCommand(ctx context.Context, from api.Sender, request api.R
 		return api.RunAnswer{}, errTooManyMachines
 	}
 
+	only, err := s.limitOf(from, request)
+	if err != nil {
+		return api.RunAnswer{}, err
+	}
+
 	// Decide first which machines get the order, so that the audit log names exactly those.
 	replies := make([]api.RunReply, len(request.Machines))
 	var recipients []string
 	staleEpoch := s.node.StaleEpoch()
 	for i, id := range request.Machines {
-		switch {
+		switch m, _ := s.node.View().Member(id); {
+		case !only.Includes(m.Labels):
+			replies[i].Result = executor.RefuseCommand("this key signs only for " + only.String())
 		case request.Order.Signed != "" && staleEpoch[id]:
 			replies[i].Result = executor.RefuseCommand(plan.StaleEpochCause)
 		case !s.node.Connected(id):
@@ -113,6 +122,17 @@ func (s *Service) RunCommand(ctx context.Context, from api.Sender, request api.R
 	}
 	calls.Wait()
 	return api.RunAnswer{Replies: replies}, nil
+}
+
+// limitOf returns the limit of a run's key. A machine answers by the run's id alone, which a sender can copy from
+// another run. So only this limit keeps a limited login from reading the output of other machines.
+func (s *Service) limitOf(from api.Sender, request api.RunRequest) (signed.Limit, error) {
+	c, signer, err := signed.ReadCommand(cmp.Or(request.Order.Signed, request.Proof))
+	only := s.cfg.Signers.LimitOf(signer)
+	if from.Limited && (err != nil || len(only) == 0 || c.ID != request.Order.ID) {
+		return nil, api.ErrNeedsLimitedKey
+	}
+	return only, nil
 }
 
 // record commits a run's audit entry, or adds machines to it. If that fails, no machine may get the command.

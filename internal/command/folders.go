@@ -11,10 +11,10 @@ import (
 	"time"
 
 	"pace-node/internal/api"
+	"pace-node/internal/durable"
 	"pace-node/internal/fleet"
 	"pace-node/internal/limit"
 	"pace-node/internal/signed"
-	"pace-node/internal/statedir"
 	"pace-node/internal/store"
 )
 
@@ -119,7 +119,7 @@ func (fs *folders) findOrAddLocked(file store.File) (*folder, error) {
 		fs.removeLocked(oldest)
 	}
 
-	if err := statedir.MakeFolder(fs.cfg.Dir); err != nil {
+	if err := durable.MakeFolder(fs.cfg.Dir); err != nil {
 		return nil, err
 	}
 

@@ -18,9 +18,9 @@ import (
 	"sync/atomic"
 	"time"
 
+	"pace-node/internal/durable"
 	"pace-node/internal/host/process"
 	"pace-node/internal/signed"
-	"pace-node/internal/statedir"
 )
 
 // Reasons to refuse a bundle, besides signed.ErrDamaged. Nothing has run when one of them is returned.
@@ -31,7 +31,7 @@ var (
 	ErrOlder     = errors.New("the bundle is outdated")
 	ErrBusy      = errors.New("another bundle is being applied")
 
-	ErrNotSelected = errors.New("the bundle is signed for other machines")
+	ErrNotSelected = errors.New("it is signed for other machines")
 	ErrCannotAdopt = errors.New("this machine must run the bundle's scripts")
 )
 
@@ -46,7 +46,8 @@ const (
 // unpacked is a verified bundle on disk.
 type unpacked struct {
 	signed.Header
-	Signer   string   `json:"signer"` // Header.Key, which JSON leaves out
+	Signer   string   `json:"signer"`          // Header.Key, which JSON leaves out
+	Floor    string   `json:"floor,omitempty"` // see floorOf; empty stands for Signer
 	Attempt  int64    `json:"attempt"`
 	Machine  string   `json:"machine"` // id
 	Env      []string `json:"env"`     // without the labels
@@ -174,7 +175,7 @@ func (a *applier) load() (state, error) {
 	path := filepath.Join(a.home.Dir, stateFile)
 	data, err := os.ReadFile(path)
 	if err == nil {
-		err = statedir.DecodeJSON(data, &s)
+		err = durable.DecodeJSON(data, &s)
 	}
 	if err == nil && (s.Status.Phase.Running() || s.Status.Phase == Deferred) && s.Trying == nil {
 		err = errors.New("the running bundle is missing")
@@ -192,7 +193,7 @@ func (a *applier) save(s state) error {
 	if err != nil {
 		return err
 	}
-	return statedir.WriteFileAtomic(filepath.Join(a.home.Dir, stateFile), data, 0o600, nil)
+	return durable.WriteFileAtomic(filepath.Join(a.home.Dir, stateFile), data, 0o600, nil)
 }
 
 // saveOrLog reports whether s was saved. The attempt continues anyway, to revert a bundle that filled the disk.
@@ -282,7 +283,7 @@ func (a *applier) check(context.Context) (Status, error) {
 	return s.Status, nil
 }
 
-func (a *applier) start(_ context.Context, j job, file io.Reader) error {
+func (a *applier) start(_ context.Context, j Job, file io.Reader) error {
 	if !a.betweenAttempts.TryLock() {
 		return ErrBusy
 	}
@@ -302,7 +303,7 @@ func (a *applier) start(_ context.Context, j job, file io.Reader) error {
 	if err != nil {
 		return err
 	}
-	labels, err := a.authorize(old, header, j.Request)
+	labels, floor, err := a.authorize(old, header, j.Request)
 	if err != nil {
 		return err
 	}
@@ -315,7 +316,7 @@ func (a *applier) start(_ context.Context, j job, file io.Reader) error {
 	}
 
 	if j.Adopt {
-		return a.adopt(old, header, j.Request)
+		return a.adopt(old, header, floor, j.Request)
 	}
 
 	// This problem is the machine's own, so it must not count as a failure of the bundle.
@@ -333,7 +334,7 @@ func (a *applier) start(_ context.Context, j job, file io.Reader) error {
 		return errors.Join(err, os.RemoveAll(a.path(attempt, "")))
 	}
 
-	s := a.newAttempt(old, attempt, header, j.Request)
+	s := a.newAttempt(old, attempt, header, floor, j.Request)
 	s.Status.Labels = labels
 	s.Trying.Inputs = inputs
 	if err := a.receiveSecrets(&s, j.Request); err != nil {
@@ -346,7 +347,7 @@ func (a *applier) start(_ context.Context, j job, file io.Reader) error {
 
 // adopt gives the last good bundle a new header with the same files. It is no attempt, so the number, the output and
 // the labels of the last attempt stay.
-func (a *applier) adopt(s state, header signed.Header, request Request) error {
+func (a *applier) adopt(s state, header signed.Header, floor string, request Request) error {
 	switch {
 	case s.LastGood == nil || s.LastGood.Fleet != header.Fleet || s.LastGood.SHA256 != header.SHA256:
 		return fmt.Errorf("%w, because it has other files", ErrCannotAdopt)
@@ -360,7 +361,7 @@ func (a *applier) adopt(s state, header signed.Header, request Request) error {
 	good.Machine = request.Machine
 	s.LastGood = &good
 	s.Trying = nil
-	s.Floors = s.Floors.with(header.Key, header)
+	s.Floors = s.Floors.with(floor, header)
 
 	last := s.Status
 	s.Status = Status{
@@ -390,7 +391,7 @@ func (a *applier) launch(s state) error {
 }
 
 // newAttempt returns the state in which an unpacked bundle starts.
-func (a *applier) newAttempt(old state, attempt int64, header signed.Header, request Request) state {
+func (a *applier) newAttempt(old state, attempt int64, header signed.Header, floor string, request Request) state {
 	s := state{
 		Status: Status{
 			Phase: Asking, BeforeApply: true, Attempt: attempt, Fleet: header.Fleet, Serial: header.Serial,
@@ -406,6 +407,7 @@ func (a *applier) newAttempt(old state, attempt int64, header signed.Header, req
 		EarlierShutdown: a.Power.Shutdown(),
 		Network:         a.Power.Network(),
 	}
+	s.Trying.Floor = floor
 	s.Trying.Env = request.unsignedVariables()
 	s.Trying.ScriptDigests = a.scriptDigests(s.Trying)
 	s.Trying.HasCheck = a.scriptPath(s.Trying, signed.CheckScript) != ""
@@ -442,29 +444,40 @@ func (a *applier) checkTrust(fingerprint string) ([]signed.Key, error) {
 
 // authorize decides whether this machine may run the bundle with header h, and returns the machine's labels.
 // The labels decide that, so it first accepts the request's label changes. They stay even if the bundle is refused.
-func (a *applier) authorize(s state, h signed.Header, request Request) (Labels, error) {
+func (a *applier) authorize(s state, h signed.Header, request Request) (_ Labels, floor string, _ error) {
 	keys, err := a.checkTrust(h.Key)
 	if err != nil {
-		return Labels{}, err
+		return Labels{}, "", err
 	}
 	if h.Fleet != request.Fleet {
-		return Labels{}, ErrFleet
+		return Labels{}, "", ErrFleet
 	}
 	if err := a.checkIdentity(Identity{Fleet: request.Fleet, Machine: request.Machine}); err != nil {
-		return Labels{}, err
+		return Labels{}, "", err
 	}
 
 	labels, err := a.acceptLabels(request)
 	if err != nil {
-		return Labels{}, err
+		return Labels{}, "", err
 	}
-	if err := checkSelector(h, request.Machine, labels.Assigned); err != nil {
+	err = cmp.Or(a.checkLimit(h.Key, labels.Assigned), checkSelector(h, request.Machine, labels.Assigned))
+	if err != nil {
 		if labels.Refusal != "" {
 			err = fmt.Errorf("%w; %s", err, labels.Refusal)
 		}
-		return Labels{}, err
+		return Labels{}, "", err
 	}
-	return labels, a.checkAge(s.Floors, h, keys, request.Machine, labels.Assigned)
+	return labels, floorOf(keys, h.Key), a.checkAge(s.Floors, h, keys, request.Machine, labels.Assigned)
+}
+
+// checkLimit returns an error unless a trusted key may sign for a machine with these labels, which must be root's own.
+func (a *applier) checkLimit(fingerprint string, labels map[string]string) error {
+	keys, err := a.checkTrust(fingerprint)
+	if only := signed.LimitOf(keys, fingerprint); !only.Includes(labels) {
+		return fmt.Errorf("%w: its key signs only for %.80q, and this machine has accepted other labels",
+			ErrNotSelected, only)
+	}
+	return err
 }
 
 // checkSelector returns an error unless the bundle with header h is for this machine.
@@ -478,7 +491,7 @@ func checkSelector(h signed.Header, id string, labels map[string]string) error {
 
 // receive fills the folder of an attempt. It parses the archive only after verifying its own copy.
 func (a *applier) receive(attempt int64, h signed.Header, file io.Reader, provisioned map[string][]byte) error {
-	if err := statedir.MakeFolder(a.home.Dir); err != nil {
+	if err := durable.MakeFolder(a.home.Dir); err != nil {
 		return err
 	}
 	if err := os.RemoveAll(a.path(attempt, "")); err != nil {

@@ -4,8 +4,10 @@
 // An attempt is one try of one bundle. A bundle's serial is its signed version number, which rises with each push.
 //
 // A machine runs only what is signed with a key that its own administrator gave it, or that such a key has added.
-// This package enforces that rule. It trusts neither the fleet nor the node that hands it a request. Package signed has
-// the formats. Neither package may import network, consensus, HTTP or ssh agent code; package archtest checks that.
+// A limited key counts only while the machine has certain labels; see checkLimit and signed.Limit.
+// This package enforces those rules. It trusts neither the fleet nor the node that hands it a request. Package signed
+// has the formats. Neither package may import the fleet's state, the node's side of the socket, or network, consensus,
+// HTTP or ssh agent code. Package archtest checks that.
 //
 // Under systemd, the node has no privileges, and this package runs in a root unit of its own. Elsewhere it runs inside
 // the node. To audit it, read these files in order:
@@ -17,10 +19,9 @@
 //   - phases.go, ready.go, reboot.go, script.go and execute.go: running the scripts, rebooting and reverting
 //   - ledger.go and workspace.go: signed commands, and their folders
 //
-// The other files record output, and wait for the network. runner.go is the node's side, which runs without privileges
-// under systemd.
+// The other files record output, and wait for the network. Package runner is the node's side, and no part of an audit.
 //
-// This package acts through three others: host/process starts programs, host/power reboots, and statedir writes files.
+// This package acts through three others: host/process starts programs, host/power reboots, and durable writes files.
 // Its other imports are pure types and rules. internal/archtest/root_test.go lists them all.
 //
 // Root also runs the package's install scripts, and what the machine's own administrator types with sudo, such as

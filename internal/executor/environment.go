@@ -1,6 +1,7 @@
 package executor
 
 import (
+	"cmp"
 	"fmt"
 	"maps"
 	"path/filepath"
@@ -22,7 +23,8 @@ var (
 
 // environment returns the variables for a script of b. The script sees the newest labels, even if b is an
 // earlier attempt. So environment also deletes those of b's secrets that were only meant for the earlier labels.
-// It fails if b itself was only meant for them. All three use one reading of the labels, which a command may change.
+// It fails if b or its key was only meant for them. All of this uses one reading of the labels, which a command may
+// change.
 func (a *applier) environment(b *unpacked) ([]string, error) {
 	record, err := a.home.readLabels()
 	if err != nil {
@@ -32,7 +34,7 @@ func (a *applier) environment(b *unpacked) ([]string, error) {
 	if err := a.withdrawUnselected(b, assigned); err != nil {
 		return nil, fmt.Errorf("cannot delete a secret of the machine's earlier labels: %w", err)
 	}
-	if err := checkSelector(b.Header, b.Machine, assigned); err != nil {
+	if err := cmp.Or(a.checkLimit(b.Signer, assigned), checkSelector(b.Header, b.Machine, assigned)); err != nil {
 		return nil, err
 	}
 

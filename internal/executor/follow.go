@@ -10,8 +10,9 @@ import (
 	"path/filepath"
 	"slices"
 
+	"pace-node/internal/durable"
 	"pace-node/internal/signed"
-	"pace-node/internal/statedir"
+	"pace-node/internal/terms"
 )
 
 // This file is how a machine follows its fleet's signer list: a chain of signed versions that name the trusted keys.
@@ -25,7 +26,7 @@ type Following struct {
 }
 
 func (h Home) followingFile() string {
-	return filepath.Join(filepath.Dir(h.KeysFile), statedir.SignersFile)
+	return filepath.Join(filepath.Dir(h.KeysFile), terms.SignersFile)
 }
 
 // startOver is the manual fix for a machine that follows the wrong list.
@@ -35,7 +36,7 @@ func (h Home) startOver() string { return "to start over, delete " + h.following
 func (h Home) Following() (following Following, err error) {
 	data, err := os.ReadFile(h.followingFile())
 	if err == nil {
-		err = statedir.DecodeJSON(data, &following)
+		err = durable.DecodeJSON(data, &following)
 	}
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return Following{}, fmt.Errorf("cannot read which signer list this machine follows: %w; %s", err, h.startOver())
@@ -48,7 +49,7 @@ func (h Home) saveFollowing(following Following) error {
 	if err != nil {
 		return err
 	}
-	return statedir.WriteFileAtomic(h.followingFile(), append(data, '\n'), 0o644, nil)
+	return durable.WriteFileAtomic(h.followingFile(), append(data, '\n'), 0o644, nil)
 }
 
 // ExpectSigners obeys an invite: this machine will accept the fleet's signer list from the version with this ID on.
@@ -64,7 +65,7 @@ func (h Home) ExpectSigners(fleet, id string) error {
 	case id != "":
 		return h.saveFollowing(Following{Fleet: fleet, ID: id})
 	case following.Fleet != "":
-		return statedir.Remove(h.followingFile())
+		return durable.Remove(h.followingFile())
 	}
 	return nil
 }
@@ -87,7 +88,8 @@ func (h Home) trustState() (t trustState, err error) {
 	return t, err
 }
 
-// accept returns the state after a version. It never adds a key that this machine has removed.
+// accept returns the state after a version. It never adds a key that this machine has removed, and never lifts a limit.
+// A limit also binds a key that the machine was given directly.
 func (t trustState) accept(list signed.SignerList) trustState {
 	removed := func(k signed.Key) bool { return list.Removes(k.Fingerprint()) }
 	next := trustState{
@@ -97,8 +99,11 @@ func (t trustState) accept(list signed.SignerList) trustState {
 	}
 
 	for _, key := range list.Keys {
-		if signed.IndexKey(next.keys, key.Fingerprint()) < 0 && !slices.Contains(t.history, key.Fingerprint()) {
+		switch at := signed.IndexKey(next.keys, key.Fingerprint()); {
+		case at < 0 && !slices.Contains(t.history, key.Fingerprint()):
 			next.keys = append(next.keys, key)
+		case at >= 0 && len(next.keys[at].Only) == 0:
+			next.keys[at].Only = key.Only
 		}
 		next.history = append(next.history, key.Fingerprint())
 	}
@@ -112,7 +117,7 @@ func (t trustState) accept(list signed.SignerList) trustState {
 }
 
 func (t trustState) same(other trustState) bool {
-	sameKey := func(a, b signed.Key) bool { return a.Fingerprint() == b.Fingerprint() }
+	sameKey := func(a, b signed.Key) bool { return a.Fingerprint() == b.Fingerprint() && slices.Equal(a.Only, b.Only) }
 	return t.following.ID == other.following.ID && len(t.following.Removed) == len(other.following.Removed) &&
 		slices.EqualFunc(t.keys, other.keys, sameKey) && len(t.history) == len(other.history)
 }
@@ -141,11 +146,17 @@ func (h Home) planSigners(chain signed.Chain) (old, next trustState, err error) 
 
 	// A version from a key that this machine does not trust counts only if a trusted key signs a later one.
 	for _, list := range later {
-		if signed.IndexKey(next.keys, list.Signer) >= 0 {
+		if signed.IndexKey(signed.Unlimited(next.keys), list.Signer) >= 0 {
 			next = next.accept(list)
 		}
 	}
 	return old, next, nil
+}
+
+// PreviewSigners returns the ID of the version that this machine would accept, and whether anything would change.
+func (h Home) PreviewSigners(chain signed.Chain) (accepts string, changes bool, err error) {
+	old, next, err := h.planSigners(chain)
+	return next.following.ID, !next.same(old), err
 }
 
 func (a *applier) followSigners(_ context.Context, self Identity, versions []string) error {
@@ -174,25 +185,6 @@ func (a *applier) followSigners(_ context.Context, self Identity, versions []str
 	}
 	a.Log.Info("Accepted a signer list", "event", "signers-changed", "list", next.following.ID, "keys", len(next.keys))
 	return a.home.writeHistory(next.history)
-}
-
-// FollowSigners updates the trusted keys from all versions of the fleet's signer list. It returns nil if this machine
-// then has the latest version. It starts the root unit only if something changes.
-func (r *Runner) FollowSigners(ctx context.Context, self Identity, versions []string) error {
-	chain, err := signed.ParseChain(self.Fleet, versions)
-	if err != nil {
-		return err
-	}
-	old, next, err := r.home.planSigners(chain)
-	if err == nil && !next.same(old) {
-		err = r.backend.followSigners(ctx, self, versions)
-	}
-
-	if latest := chain.Latest(); err == nil && next.following.ID != latest.ID {
-		return fmt.Errorf("it does not trust %s, which signed the signer list; run on it: sudo pacectl trust FILE.pub",
-			latest.Signer)
-	}
-	return err
 }
 
 // checkNotRemoved fails for a key that the fleet's signers have removed.

@@ -10,8 +10,9 @@ import (
 	"slices"
 	"strings"
 
+	"pace-node/internal/durable"
 	"pace-node/internal/signed"
-	"pace-node/internal/statedir"
+	"pace-node/internal/terms"
 )
 
 // TrustOnce is Trust for the key of an invite. It returns false if that key was trusted before and has been removed.
@@ -37,7 +38,7 @@ func (h Home) TrustOnce(ctx context.Context, key signed.Key) (trusted bool, err 
 }
 
 func (h Home) historyFile() string {
-	return filepath.Join(filepath.Dir(h.KeysFile), statedir.KeyHistoryFile)
+	return filepath.Join(filepath.Dir(h.KeysFile), terms.KeyHistoryFile)
 }
 
 // history returns the fingerprints of the keys that an invite or a signer list has added, or that were removed.
@@ -59,5 +60,5 @@ func (h Home) addToHistory(fingerprint string) error {
 
 func (h Home) writeHistory(history []string) error {
 	text := strings.Join(history, "\n") + "\n"
-	return statedir.WriteFileAtomic(h.historyFile(), []byte(text), 0o644, nil)
+	return durable.WriteFileAtomic(h.historyFile(), []byte(text), 0o644, nil)
 }

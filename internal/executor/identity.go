@@ -8,7 +8,7 @@ import (
 	"os"
 	"path/filepath"
 
-	"pace-node/internal/statedir"
+	"pace-node/internal/durable"
 )
 
 // The unprivileged node (the service) tells root which fleet and machine this is. A hacked service could name others,
@@ -34,7 +34,7 @@ func (h Home) identityPath() string { return filepath.Join(h.Dir, identityFile) 
 func (h Home) readIdentity() (recorded Identity, err error) {
 	data, err := os.ReadFile(h.identityPath())
 	if err == nil {
-		err = statedir.DecodeJSON(data, &recorded)
+		err = durable.DecodeJSON(data, &recorded)
 	}
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return Identity{}, fmt.Errorf("cannot read %s: %w; to record it again, delete it", h.identityPath(), err)
@@ -52,10 +52,10 @@ func (h Home) writeJSON(name string, content any) error {
 	if err != nil {
 		return err
 	}
-	if err := statedir.MakeFolder(h.Dir); err != nil {
+	if err := durable.MakeFolder(h.Dir); err != nil {
 		return err
 	}
-	return statedir.WriteFileAtomic(filepath.Join(h.Dir, name), data, 0o600, nil)
+	return durable.WriteFileAtomic(filepath.Join(h.Dir, name), data, 0o600, nil)
 }
 
 // ExpectFleet records the fleet that the administrator has told this machine to join.
@@ -75,7 +75,7 @@ func (h Home) ForgetIdentity() error {
 	if !h.keepsIdentity() {
 		return nil
 	}
-	err := statedir.Remove(h.identityPath())
+	err := durable.Remove(h.identityPath())
 	if errors.Is(err, fs.ErrNotExist) || errors.Is(err, fs.ErrPermission) {
 		return nil
 	}

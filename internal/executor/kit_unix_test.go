@@ -15,6 +15,7 @@ import (
 	"time"
 
 	"pace-node/internal/executor"
+	"pace-node/internal/executor/runner"
 	"pace-node/internal/signed"
 	"pace-node/test/bundletest"
 )
@@ -32,7 +33,7 @@ func check(t *testing.T, err error) {
 
 // machine is a Runner that trusts one key.
 type machine struct {
-	*executor.Runner
+	*runner.Runner
 	t       *testing.T
 	home    executor.Home
 	key     bundletest.Key
@@ -80,7 +81,7 @@ func (m *machine) reboot() {
 			}
 		})
 	}
-	m.Runner = executor.NewRunner(m.home, m.options)
+	m.Runner = runner.New(m.home, m.options)
 	m.stop = func() {
 		m.Close()
 		cancel()
@@ -115,7 +116,7 @@ func (m *machine) start(file []byte) error {
 func online(context.Context, uint8) error  { return nil }
 func offline(context.Context, uint8) error { return errors.New("network is unreachable") }
 
-func (m *machine) ends(network executor.NetworkTest, phase executor.Phase, current int64) executor.Status {
+func (m *machine) ends(network runner.NetworkTest, phase executor.Phase, current int64) executor.Status {
 	m.t.Helper()
 	status, err := m.Finish(m.t.Context(), network, func(executor.Status) {})
 	if err != nil || status.Phase != phase || status.Current != current {

@@ -8,8 +8,8 @@ import (
 	"os"
 	"path/filepath"
 
+	"pace-node/internal/durable"
 	"pace-node/internal/signed"
-	"pace-node/internal/statedir"
 )
 
 // Scripts choose what to do by this machine's labels. So root keeps its own record of them.
@@ -45,7 +45,7 @@ func (h Home) readLabels() (labelRecord, error) {
 	r := labelRecord{Signed: map[string]string{}, Serials: map[string]map[string]int64{}}
 	data, err := os.ReadFile(h.labelsPath())
 	if err == nil {
-		err = statedir.DecodeJSON(data, &r)
+		err = durable.DecodeJSON(data, &r)
 	}
 	if err == nil && (r.Signed == nil || r.Serials == nil) {
 		err = errors.New("it is incomplete")
@@ -93,7 +93,7 @@ func (h Home) ClearLabels() error {
 // ForgetLabels deletes the whole record, after the administrator has given this machine another id.
 // If the caller may not access root's record, it does nothing.
 func (h Home) ForgetLabels() error {
-	err := statedir.Remove(h.labelsPath())
+	err := durable.Remove(h.labelsPath())
 	if errors.Is(err, fs.ErrNotExist) || errors.Is(err, fs.ErrPermission) {
 		return nil
 	}

@@ -1,6 +1,7 @@
 package executor
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -15,10 +16,10 @@ import (
 	"sync"
 	"time"
 
+	"pace-node/internal/durable"
 	"pace-node/internal/host/process"
 	"pace-node/internal/limit"
 	"pace-node/internal/signed"
-	"pace-node/internal/statedir"
 )
 
 // This file runs the signed commands of "pacectl run". They are independent of bundles, and may run beside one.
@@ -71,7 +72,7 @@ func (a *applier) readLedger() (l ledger, err error) {
 	path := filepath.Join(a.home.Dir, ledgerFile)
 	data, err := os.ReadFile(path)
 	if err == nil {
-		err = statedir.DecodeJSON(data, &l)
+		err = durable.DecodeJSON(data, &l)
 	}
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return ledger{}, fmt.Errorf("cannot read %s: %w; to forget earlier runs, delete it", path, err)
@@ -104,40 +105,17 @@ func (c *commands) idle() bool {
 	return c.running == 0
 }
 
-// commandJob is a command, with the fleet and machine that the unprivileged node says this is.
-type commandJob struct {
+// CommandJob is a command, with the fleet and machine that the unprivileged node says this is.
+type CommandJob struct {
 	Order    CommandOrder `json:"order"`
 	Identity Identity     `json:"identity"`
 
 	// These are only set together with Order.Signed.
-	Inputs     job  `json:"inputs,omitzero"`
+	Inputs     Job  `json:"inputs,omitzero"`
 	HasArchive bool `json:"has_archive,omitempty"`
 }
 
-// Command starts a signed command unless it has started before, and says how far it is.
-// archive is the command's folder. It is nil if the command has none, or this machine lacks it.
-// After an error, the command's state is unknown, so ask again.
-func (r *Runner) Command(
-	ctx context.Context, order CommandOrder, request Request, archive io.Reader,
-) (result CommandResult, err error) {
-	identity := Identity{Fleet: request.Fleet, Machine: request.Machine}
-	j := commandJob{Order: order, Identity: identity, HasArchive: archive != nil}
-	if order.Signed != "" {
-		request.LabelChanges = order.LabelChanges
-		j.Order.LabelChanges = nil // Once is enough.
-		if j.Inputs, err = newJob(request); err != nil {
-			return CommandResult{}, err
-		}
-	}
-
-	result, err = r.backend.command(ctx, j, archive)
-	if errors.Is(err, ErrNoKeys) && order.Signed != "" { // The root unit does not listen.
-		return RefuseCommand(err.Error()), nil
-	}
-	return result, err
-}
-
-func (a *applier) command(ctx context.Context, j commandJob, archive io.Reader) (CommandResult, error) {
+func (a *applier) command(ctx context.Context, j CommandJob, archive io.Reader) (CommandResult, error) {
 	// Labels and secrets must be verified for the same fleet and machine as the command.
 	j.Inputs.Fleet = j.Identity.Fleet
 	j.Inputs.Machine = j.Identity.Machine
@@ -161,7 +139,7 @@ func (a *applier) command(ctx context.Context, j commandJob, archive io.Reader) 
 }
 
 // findOrStart returns the order's execution in this process, or else its final result.
-func (a *applier) findOrStart(j commandJob, archive io.Reader) (*execution, CommandResult) {
+func (a *applier) findOrStart(j CommandJob, archive io.Reader) (*execution, CommandResult) {
 	a.commands.mu.Lock()
 	defer a.commands.mu.Unlock()
 	if started := a.commands.byID[j.Order.ID]; started != nil {
@@ -182,13 +160,17 @@ func (a *applier) findOrStart(j commandJob, archive io.Reader) (*execution, Comm
 	if err != nil {
 		return nil, RefuseCommand(err.Error())
 	}
+	labels, err := a.acceptLabels(j.Inputs.Request)
+	if err = cmp.Or(err, a.checkLimit(signer, labels.Assigned)); err != nil {
+		return nil, RefuseCommand(err.Error())
+	}
 	if c.Folder != nil && !j.HasArchive {
 		return nil, CommandResult{State: CommandNeedsFolder}
 	}
 
 	w := &workspace{dir: filepath.Join(a.home.Dir, workspacePrefix+c.ID)}
 	var started *execution
-	if err = a.fillWorkspace(w, c, j.Inputs, archive, &l); err == nil {
+	if err = a.fillWorkspace(w, c, j.Inputs, labels, archive, &l); err == nil {
 		started, err = a.startCommand(c, w, l, j.Order.Batched)
 	}
 	if err != nil {
@@ -200,7 +182,7 @@ func (a *applier) findOrStart(j commandJob, archive io.Reader) (*execution, Comm
 }
 
 // authorizeCommand returns the job's command, if this machine may run it now.
-func (a *applier) authorizeCommand(j commandJob, l ledger) (c signed.Command, signer string, err error) {
+func (a *applier) authorizeCommand(j CommandJob, l ledger) (c signed.Command, signer string, err error) {
 	if c, signer, err = signed.ReadCommand(j.Order.Signed); err != nil {
 		return c, signer, err
 	}
@@ -364,7 +346,7 @@ func (a *applier) saveResult(id string, result CommandResult) error {
 		return err
 	}
 	folder := filepath.Join(a.home.Dir, resultsDir)
-	if err := statedir.MakeFolder(folder); err != nil {
+	if err := durable.MakeFolder(folder); err != nil {
 		return err
 	}
 	return os.WriteFile(filepath.Join(folder, id), data, 0o600)

@@ -41,20 +41,6 @@ type Chunk struct {
 	End  Position `json:"end"`  // where the log ends for now
 }
 
-// Output returns the next piece of an attempt's log. It does not wait for more.
-func (r *Runner) Output(ctx context.Context, query OutputQuery) (Chunk, error) {
-	chunk, err := r.backend.output(ctx, query)
-	if errors.Is(err, ErrNoKeys) {
-		return Chunk{}, nil
-	}
-	return chunk, err
-}
-
-func (c client) output(ctx context.Context, query OutputQuery) (Chunk, error) {
-	answer, err := c.exchange(ctx, call{Method: methodOutput, Output: query}, nil)
-	return answer.Chunk, err
-}
-
 func (a *applier) output(_ context.Context, query OutputQuery) (Chunk, error) {
 	// The phase is read first. So if the attempt has ended, the log is complete.
 	s, _, err := a.current()

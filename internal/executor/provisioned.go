@@ -3,18 +3,17 @@ package executor
 import (
 	"bytes"
 	"fmt"
-	"io/fs"
-	"os"
 	"path/filepath"
 	"strings"
 
 	"pace-node/internal/signed"
 )
 
-// quota validates the files from the leader's helper. They are not signed, so only plain, regular files pass.
-type quota struct{ files, bytes int64 }
+// Quota validates the files from the leader's helper. They are not signed, so only plain, regular files pass.
+type Quota struct{ files, bytes int64 }
 
-func (q *quota) add(name string, regular bool, size int64) error {
+// Add counts one file, or returns why it may not pass.
+func (q *Quota) Add(name string, regular bool, size int64) error {
 	const mostFiles = 4096
 
 	q.files++
@@ -30,36 +29,11 @@ func (q *quota) add(name string, regular bool, size int64) error {
 	return nil
 }
 
-// readFolder calls visit for each file below folder, in sorted order. Names use forward slashes.
-func readFolder(folder string, visit func(name string, mode fs.FileMode, data []byte) error) error {
-	var q quota
-	files := os.DirFS(folder)
-	return fs.WalkDir(files, ".", func(name string, entry fs.DirEntry, err error) error {
-		if err != nil || entry.IsDir() {
-			return err
-		}
-
-		info, err := entry.Info()
-		if err != nil {
-			return err
-		}
-		if err := q.add(name, info.Mode().IsRegular(), info.Size()); err != nil {
-			return err
-		}
-
-		data, err := fs.ReadFile(files, name)
-		if err != nil {
-			return err
-		}
-		return visit(name, info.Mode(), data)
-	})
-}
-
 // writeProvisioned validates the provisioned files, and writes them to folder.
 func writeProvisioned(folder string, files map[string][]byte) error {
-	var q quota
+	var q Quota
 	for name, data := range files {
-		err := q.add(name, true, int64(len(data)))
+		err := q.Add(name, true, int64(len(data)))
 		if err == nil {
 			err = createFile(filepath.Join(folder, name), 0o600, bytes.NewReader(data))
 		}

@@ -39,17 +39,7 @@ func (s *state) beginApply() {
 	if s.LastGood != nil && s.LastGood.Fleet == s.Trying.Fleet { // A revert may succeed even if the last one failed.
 		s.Status.Current = s.LastGood.Serial
 	}
-	s.Floors = s.Floors.with(s.Trying.Signer, s.Trying.Header)
-}
-
-// Deferral asks again whether a Deferred attempt must wait, and returns the reason. It changes nothing.
-// It returns "" if another attempt should start. It also does so if the ready script fails: the next attempt then runs
-// the script again, and records the failure.
-func (r *Runner) Deferral(ctx context.Context) (string, error) { return r.backend.deferral(ctx) }
-
-func (c client) deferral(ctx context.Context) (string, error) {
-	answer, err := c.exchange(ctx, call{Method: methodDeferral}, nil)
-	return answer.Deferral, err
+	s.Floors = s.Floors.with(cmp.Or(s.Trying.Floor, s.Trying.Signer), s.Trying.Header)
 }
 
 func (a *applier) deferral(context.Context) (string, error) {

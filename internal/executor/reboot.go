@@ -141,7 +141,7 @@ func (s *state) awaitsReboot() bool {
 
 // inputsOf returns a digest of all that apply gets: the bundle, the variables, the secrets and the helper's files.
 // It includes Request.Repair: repairs never revert, so an ordinary attempt must not continue one.
-func inputsOf(header signed.Header, j job) string {
+func inputsOf(header signed.Header, j Job) string {
 	j.GrantID = ""
 	j.Now = false
 	j.Soak = 0

@@ -16,8 +16,17 @@ import (
 // maxFloors limits the selectors that root remembers for one key.
 const maxFloors = 32
 
-// floors holds the newest bundle of each selector, oldest first, by the fingerprint of the signing key.
+// floors holds the newest bundle of each selector, oldest first, by the floorOf the signing key.
 type floors map[string][]signed.Header
+
+// floorOf returns the name under which a key's bundles are remembered. That is normally its fingerprint.
+// A limited key gets a name that no other key looks up, so its serials bind only itself, even after its removal.
+func floorOf(keys []signed.Key, fingerprint string) string {
+	if len(signed.LimitOf(keys, fingerprint)) > 0 {
+		return "limited " + fingerprint
+	}
+	return fingerprint
+}
 
 // with returns a copy of f that also has h.
 func (f floors) with(signer string, h signed.Header) floors {
@@ -61,8 +70,12 @@ func (a *applier) checkAge(f floors, h signed.Header, keys []signed.Key, id stri
 	}
 
 	// Beyond that, removed keys don't count, so a stolen key cannot block its successor with a high serial.
-	for _, key := range keys {
-		newest := f.newest(key.Fingerprint(), id, labels)
+	binding := []string{floorOf(keys, h.Key)}
+	for _, key := range signed.Unlimited(keys) {
+		binding = append(binding, key.Fingerprint())
+	}
+	for _, floor := range binding {
+		newest := f.newest(floor, id, labels)
 		same := newest.Fleet == h.Fleet && newest.Serial == h.Serial && newest.SHA256 == h.SHA256
 		if h.Serial <= newest.Serial && !same {
 			return fmt.Errorf("%w: this machine already had %s; to sign it again, run: pacectl push FOLDER",

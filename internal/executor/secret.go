@@ -11,9 +11,9 @@ import (
 	"slices"
 	"strings"
 
+	"pace-node/internal/durable"
 	"pace-node/internal/selector"
 	"pace-node/internal/signed"
-	"pace-node/internal/statedir"
 )
 
 const secretsDir = "secrets" // in provisionedDir
@@ -181,7 +181,7 @@ func (a *applier) withdrawSecrets(b *unpacked, held []string) error {
 	current := termsOf(held)
 	return a.deleteSecrets(b, func(name string, terms secretTerms) bool {
 		_, isHeld := current[name]
-		return !isHeld || signed.IndexKey(keys, terms.Signer) < 0
+		return !isHeld || signed.IndexKey(signed.Unlimited(keys), terms.Signer) < 0
 	})
 }
 
@@ -197,7 +197,7 @@ func (a *applier) deleteSecrets(b *unpacked, mustGo func(name string, terms secr
 		if _, err := os.Lstat(path); errors.Is(err, fs.ErrNotExist) || !mustGo(name, terms) {
 			continue
 		}
-		if err := errors.Join(os.RemoveAll(path), statedir.SyncFolder(folder)); err != nil {
+		if err := errors.Join(os.RemoveAll(path), durable.SyncFolder(folder)); err != nil {
 			return err
 		}
 	}

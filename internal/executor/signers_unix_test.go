@@ -51,7 +51,10 @@ func (m *machine) rejects(what, fleet string, versions []string) {
 	if m.FollowSigners(m.t.Context(), in(fleet), versions) == nil {
 		m.t.Fatalf("%s was accepted", what)
 	}
-	_ = executor.ForceSigners(m.t.Context(), m.Runner, in(fleet), versions) // The caller checks the keys.
+	root := executor.NewInProcess(m.home, m.options)
+	defer root.Close()
+	call := executor.Call{Method: executor.MethodSigners, Self: in(fleet), Signers: versions}
+	_, _ = root.Do(m.t.Context(), call, nil) // The caller checks the keys.
 }
 
 func (m *machine) trusts(want ...key) {

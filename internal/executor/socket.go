@@ -1,7 +1,6 @@
 package executor
 
 import (
-	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -26,22 +25,24 @@ import (
 // The bundle file directly follows a "start" call, and the archive of a folder follows a "command" call.
 // During an upgrade the two sides run different versions, so fields may be added but never changed.
 type (
-	call struct {
-		Method  method `json:"method"`
-		Job     job    `json:"job,omitzero"`
+	// Call is a request to root.
+	Call struct {
+		Method  Method `json:"method"`
+		Job     Job    `json:"job,omitzero"`
 		Attempt int64  `json:"attempt"`
 		Phase   Phase  `json:"phase"`
 		Problem string `json:"problem,omitempty"`
 
 		Output  OutputQuery `json:"output,omitzero"`
-		Command commandJob  `json:"command,omitzero"`
+		Command CommandJob  `json:"command,omitzero"`
 		Self    Identity    `json:"self,omitzero"`
 		Signers []string    `json:"signers,omitempty"`
 	}
-	reply struct {
+	// Reply is the answer to a Call.
+	Reply struct {
 		Status   Status `json:"status"`
 		Error    string `json:"error"`
-		Refusal  string `json:"refusal"` // a key of refusals
+		Refusal  string `json:"refusal"` // a key of Refusals
 		Chunk    Chunk  `json:"chunk,omitzero"`
 		Deferral string `json:"deferral,omitempty"`
 
@@ -49,21 +50,23 @@ type (
 	}
 )
 
-// method names a method of backend.
-type method string
+// method says what a Call asks for.
+type Method string
 
+// The methods.
 const (
-	methodStart    method = "start"
-	methodOutput   method = "output"
-	methodWait     method = "wait"
-	methodConfirm  method = "confirm"
-	methodCheck    method = "check"
-	methodDeferral method = "deferral"
-	methodCommand  method = "command"
-	methodSigners  method = "signers"
+	MethodStart    Method = "start"
+	MethodOutput   Method = "output"
+	MethodWait     Method = "wait"
+	MethodConfirm  Method = "confirm"
+	MethodCheck    Method = "check"
+	MethodDeferral Method = "deferral"
+	MethodCommand  Method = "command"
+	MethodSigners  Method = "signers"
 )
 
-var refusals = map[string]error{
+// Refusals names the errors that keep their identity across the socket.
+var Refusals = map[string]error{
 	"no-keys": ErrNoKeys, "untrusted": ErrUntrusted, "fleet": ErrFleet,
 	"older": ErrOlder, "damaged": signed.ErrDamaged, "busy": ErrBusy, "identity": ErrIdentity,
 	"not-selected": ErrNotSelected, "cannot-adopt": ErrCannotAdopt,
@@ -76,86 +79,6 @@ const (
 	idleTimeout    = 5 * time.Second
 	shutdownGrace  = 10 * time.Second
 )
-
-var errNoReply = errors.New("the bundle service did not reply; run: journalctl -u " + ServiceUnit)
-
-type remoteError struct{ reply reply }
-
-func (e remoteError) Error() string { return e.reply.Error }
-func (e remoteError) Unwrap() error { return refusals[e.reply.Refusal] }
-
-// client calls the root unit.
-type client struct{ home Home }
-
-func (c client) start(ctx context.Context, j job, file io.Reader) error {
-	_, err := c.call(ctx, call{Method: methodStart, Job: j}, file)
-	return err
-}
-
-func (c client) wait(ctx context.Context, attempt int64, phase Phase) (Status, error) {
-	return c.call(ctx, call{Method: methodWait, Attempt: attempt, Phase: phase}, nil)
-}
-
-func (c client) followSigners(ctx context.Context, self Identity, versions []string) error {
-	_, err := c.call(ctx, call{Method: methodSigners, Self: self, Signers: versions}, nil)
-	return err
-}
-
-func (c client) confirm(ctx context.Context, verdict confirmation) error {
-	request := call{Method: methodConfirm, Attempt: verdict.Attempt, Phase: verdict.Phase, Problem: verdict.Problem}
-	_, err := c.call(ctx, request, nil)
-	return err
-}
-
-func (c client) check(ctx context.Context) (Status, error) {
-	return c.call(ctx, call{Method: methodCheck}, nil)
-}
-
-func (c client) command(ctx context.Context, j commandJob, archive io.Reader) (CommandResult, error) {
-	r, err := c.exchange(ctx, call{Method: methodCommand, Command: j}, archive)
-	return r.Command, err
-}
-
-func (client) close() {}
-
-func (c client) call(ctx context.Context, request call, file io.Reader) (Status, error) {
-	answer, err := c.exchange(ctx, request, file)
-	return answer.Status, err
-}
-
-func (c client) exchange(ctx context.Context, request call, file io.Reader) (reply, error) {
-	data, err := json.Marshal(request)
-	if err != nil {
-		return reply{}, err
-	}
-
-	conn, err := net.DialUnix("unix", nil, &net.UnixAddr{Name: c.home.Socket})
-	if err != nil {
-		if keys, err := c.home.Keys(); len(keys) == 0 {
-			return reply{}, cmp.Or(err, ErrNoKeys)
-		}
-		return reply{}, fmt.Errorf("cannot reach the bundle service: %w; run: sudo systemctl start %s",
-			err, SocketUnit)
-	}
-	defer conn.Close()
-	defer context.AfterFunc(ctx, func() { conn.Close() })()
-
-	// Writes fail when root refuses the bundle early. The reply has the reason.
-	conn.Write(data)
-	if file != nil {
-		io.Copy(conn, file)
-		conn.CloseWrite()
-	}
-
-	var r reply
-	if err := json.NewDecoder(conn).Decode(&r); err != nil {
-		return reply{}, cmp.Or(ctx.Err(), errNoReply)
-	}
-	if r.Error != "" {
-		return reply{}, remoteError{reply: r}
-	}
-	return r, nil
-}
 
 // RootUnitFlag is the only argument of pace-node in the root unit.
 const RootUnitFlag = "--run-bundles"
@@ -268,7 +191,7 @@ func (a *applier) handle(ctx context.Context, conn net.Conn) {
 	defer cancel()
 	context.AfterFunc(ctx, func() { conn.Close() })
 
-	answer, err := a.dispatch(ctx, conn, cancel)
+	answer, err := a.receiveCall(ctx, conn, cancel)
 	if ctx.Err() != nil {
 		return
 	}
@@ -276,7 +199,7 @@ func (a *applier) handle(ctx context.Context, conn net.Conn) {
 	if err != nil {
 		answer.Error = head(signed.OneLine(err.Error()), maxError)
 	}
-	for name, refusal := range refusals {
+	for name, refusal := range Refusals {
 		if errors.Is(err, refusal) {
 			answer.Refusal = name
 		}
@@ -284,39 +207,63 @@ func (a *applier) handle(ctx context.Context, conn net.Conn) {
 	_ = json.NewEncoder(conn).Encode(answer) // The caller reports a missing reply.
 }
 
-// dispatch reads a call and runs its method. It calls hungUp if the caller stops waiting.
-func (a *applier) dispatch(ctx context.Context, conn net.Conn, hungUp func()) (answer reply, err error) {
+// receiveCall reads a call and runs its method. It calls hungUp if the caller stops waiting.
+func (a *applier) receiveCall(ctx context.Context, conn net.Conn, hungUp func()) (Reply, error) {
 	conn.SetReadDeadline(time.Now().Add(receiveTimeout))
-	var request call
+	var request Call
 	decoder := json.NewDecoder(io.LimitReader(conn, maxCall))
 	if decoder.Decode(&request) != nil {
-		return reply{}, errors.New("invalid or oversized request to the bundle service")
+		return Reply{}, errors.New("invalid or oversized request to the bundle service")
 	}
 
-	switch request.Method {
-	case methodStart:
-		err = a.start(ctx, request.Job, io.MultiReader(decoder.Buffered(), conn))
-	case methodConfirm:
-		err = a.confirm(ctx, confirmation{Attempt: request.Attempt, Phase: request.Phase, Problem: request.Problem})
-	case methodCheck:
-		answer.Status, err = a.check(ctx)
-	case methodDeferral:
-		answer.Deferral, err = a.deferral(ctx)
-	case methodOutput:
-		answer.Chunk, err = a.output(ctx, request.Output)
-	case methodCommand:
-		answer.Command, err = a.command(ctx, request.Command, io.MultiReader(decoder.Buffered(), conn))
-	case methodSigners:
-		err = a.followSigners(ctx, request.Self, request.Signers)
-	case methodWait:
+	if request.Method == MethodWait {
 		conn.SetReadDeadline(time.Time{})
 		go func() {
 			_, _ = conn.Read(make([]byte, 1)) // returns when either side hangs up
 			hungUp()
 		}()
+	}
+	return a.dispatch(ctx, request, io.MultiReader(decoder.Buffered(), conn))
+}
+
+// dispatch runs a call's method. file is the bundle or the archive that follows the call.
+func (a *applier) dispatch(ctx context.Context, request Call, file io.Reader) (answer Reply, err error) {
+	switch request.Method {
+	case MethodStart:
+		err = a.start(ctx, request.Job, file)
+	case MethodConfirm:
+		err = a.confirm(ctx, confirmation{Attempt: request.Attempt, Phase: request.Phase, Problem: request.Problem})
+	case MethodCheck:
+		answer.Status, err = a.check(ctx)
+	case MethodDeferral:
+		answer.Deferral, err = a.deferral(ctx)
+	case MethodOutput:
+		answer.Chunk, err = a.output(ctx, request.Output)
+	case MethodCommand:
+		answer.Command, err = a.command(ctx, request.Command, file)
+	case MethodSigners:
+		err = a.followSigners(ctx, request.Self, request.Signers)
+	case MethodWait:
 		answer.Status, err = a.wait(ctx, request.Attempt, request.Phase)
 	default:
 		err = errors.New("unknown request to the bundle service")
 	}
 	return answer, err
 }
+
+// InProcess answers the same calls inside the node, on a machine without a root unit.
+type InProcess struct{ applier *applier }
+
+// NewInProcess returns the executor for home. A Home must not have two at once.
+func NewInProcess(home Home, o Options) InProcess { return InProcess{applier: newApplier(home, o)} }
+
+// Do answers one call.
+func (p InProcess) Do(ctx context.Context, request Call, file io.Reader) (Reply, error) {
+	return p.applier.dispatch(ctx, request, file)
+}
+
+// CanReboot reports whether this machine reboots when a bundle asks for it.
+func (p InProcess) CanReboot() bool { return p.applier.Power.CanReboot() }
+
+// Close leaves a running apply or undo to the next process, which waits for it.
+func (p InProcess) Close() { p.applier.close() }

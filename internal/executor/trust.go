@@ -11,13 +11,14 @@ import (
 	"slices"
 	"strings"
 
+	"pace-node/internal/durable"
 	"pace-node/internal/signed"
-	"pace-node/internal/statedir"
+	"pace-node/internal/terms"
 )
 
 // Home is where a machine keeps its trusted keys and unpacked bundles.
 type Home struct {
-	KeysFile string // one public SSH key per line
+	KeysFile string // one public SSH key per line, with its limit
 	Dir      string
 	RootUnit bool   // both belong to root, and a systemd unit runs the bundles
 	Socket   string // of that unit
@@ -47,8 +48,8 @@ func Locate(stateDir string) Home {
 		stateDir = abs
 	}
 	return Home{
-		KeysFile: filepath.Join(stateDir, statedir.TrustedKeysFile),
-		Dir:      filepath.Join(stateDir, statedir.BundleDir),
+		KeysFile: filepath.Join(stateDir, terms.TrustedKeysFile),
+		Dir:      filepath.Join(stateDir, terms.BundleDir),
 	}
 }
 
@@ -70,8 +71,8 @@ func (h Home) Keys() ([]signed.Key, error) {
 		if line = strings.TrimSpace(line); line == "" || line[0] == '#' {
 			continue
 		}
-		key, err := signed.ParseKey([]byte(line))
-		if err != nil {
+		var key signed.Key
+		if err := key.UnmarshalText([]byte(line)); err != nil {
 			return nil, fmt.Errorf("%s line %d: %w", h.KeysFile, i+1, err)
 		}
 		keys = append(keys, key)
@@ -93,6 +94,10 @@ func (h Home) Trust(ctx context.Context, key signed.Key) error {
 		return err
 	}
 
+	if only := signed.LimitOf(keys, key.Fingerprint()); len(only) > 0 {
+		return fmt.Errorf("%s signs only for %s, and a key's limit never changes; use another key",
+			key.Fingerprint(), only)
+	}
 	if signed.IndexKey(keys, key.Fingerprint()) < 0 {
 		keys = append(keys, key)
 	}
@@ -127,22 +132,26 @@ func (h Home) writeKeys(keys []signed.Key) error {
 		return fmt.Errorf("cannot change %s: %w", h.KeysFile, fs.ErrPermission)
 	}
 	if len(keys) == 0 {
-		return statedir.Remove(h.KeysFile)
+		return durable.Remove(h.KeysFile)
 	}
 
 	folder := filepath.Dir(h.KeysFile)
 	if err := os.MkdirAll(filepath.Dir(folder), 0o755); err != nil {
 		return err
 	}
-	if err := statedir.MakeFolder(folder); err != nil {
+	if err := durable.MakeFolder(folder); err != nil {
 		return err
 	}
 
 	var text []byte
 	for _, key := range keys {
-		text = fmt.Appendln(text, key)
+		line, err := key.MarshalText()
+		if err != nil {
+			return err
+		}
+		text = fmt.Appendf(text, "%s\n", line)
 	}
-	return statedir.WriteFileAtomic(h.KeysFile, text, 0o644, nil)
+	return durable.WriteFileAtomic(h.KeysFile, text, 0o644, nil)
 }
 
 func (h Home) systemctl(ctx context.Context, args ...string) error {

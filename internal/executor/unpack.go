@@ -11,8 +11,8 @@ import (
 	"path/filepath"
 	"runtime"
 
+	"pace-node/internal/durable"
 	"pace-node/internal/signed"
-	"pace-node/internal/statedir"
 )
 
 // unpack extracts a tar.gz into a new folder. Links come last, so that nothing is ever written through one.
@@ -90,7 +90,7 @@ func syncFolders(root string) error {
 		case err != nil:
 			return err
 		case entry.IsDir():
-			return statedir.SyncFolder(path)
+			return durable.SyncFolder(path)
 		case entry.Type().IsRegular():
 			return syncFile(path)
 		}

@@ -9,8 +9,8 @@ import (
 	"path/filepath"
 	"syscall"
 
+	"pace-node/internal/durable"
 	"pace-node/internal/signed"
-	"pace-node/internal/statedir"
 )
 
 // This file gives a signed command what a bundle's apply gets: the same variables, provisioned files and secrets.
@@ -44,8 +44,10 @@ func (a *applier) removeWorkspaces() {
 
 // fillWorkspace creates the workspace of an authorized command. It adds the serials of the secrets to l.
 // archive is the command's folder, if it has one.
-func (a *applier) fillWorkspace(w *workspace, c signed.Command, j job, archive io.Reader, l *ledger) error {
-	if err := statedir.MakeFolder(a.home.Dir); err != nil {
+func (a *applier) fillWorkspace(
+	w *workspace, c signed.Command, j Job, labels Labels, archive io.Reader, l *ledger,
+) error {
+	if err := durable.MakeFolder(a.home.Dir); err != nil {
 		return err
 	}
 	w.remove()
@@ -59,10 +61,6 @@ func (a *applier) fillWorkspace(w *workspace, c signed.Command, j job, archive i
 		}
 	}
 	if err := writeProvisioned(w.path(provisionedDir), j.Files); err != nil {
-		return err
-	}
-	labels, err := a.acceptLabels(j.Request)
-	if err != nil {
 		return err
 	}
 
@@ -99,7 +97,7 @@ func (a *applier) receiveFolder(w *workspace, folder signed.Folder, archive io.R
 
 // giveSecrets writes the secrets that apply would get. It leaves out an invalid one, where apply would not start.
 // applied has the serials that apply has seen. An older value than those, or than an earlier command's, is invalid.
-func (a *applier) giveSecrets(w *workspace, j job, assigned map[string]string, applied secretSerials, l *ledger) error {
+func (a *applier) giveSecrets(w *workspace, j Job, assigned map[string]string, applied secretSerials, l *ledger) error {
 	folder, err := makeSecretsFolder(w.path(provisionedDir))
 	if err != nil {
 		return err

@@ -3,41 +3,23 @@ package fleet
 import (
 	"cmp"
 	"slices"
+
+	"pace-node/internal/terms"
 )
 
 // Limits of Rollout.Pushes.
 const (
 	// MaxHistory is how many pushes the voters keep, as long as no more are needed.
 	MaxHistory = 10
-	// MaxPushes is how many they keep at most.
+	// MaxPushes is how many they keep at most. Besides these, each limited key has room for MaxHistory of its own.
 	MaxPushes = 50
 )
 
-// maxOrigin limits each text of an Origin, in bytes.
-const maxOrigin = 200
-
-// Origin says where a bundle came from. The operator's workstation signs it with the bundle.
-type Origin struct {
-	Author      string `json:"author,omitempty"`      // the name that the signer gave; nothing verifies it
-	Commit      string `json:"commit,omitempty"`      // git's full hash
-	Message     string `json:"message,omitempty"`     // one line
-	Uncommitted bool   `json:"uncommitted,omitempty"` // the folder differed from Commit
-	Restores    int    `json:"restores,omitempty"`    // for a rollback, the number of the earlier push
-}
-
-// Shortened returns the origin with its texts as the state stores them.
-func (o Origin) Shortened() Origin {
-	o.Author = fit(o.Author, maxOrigin)
-	o.Commit = fit(o.Commit, maxOrigin)
-	o.Message = fit(o.Message, maxOrigin)
-	return o
-}
-
-func (o Origin) check() *refusal {
+func checkOrigin(o Origin) *refusal {
 	return cmp.Or(
-		checkText("author", o.Author, maxOrigin),
-		checkText("commit", o.Commit, maxOrigin),
-		checkText("message", o.Message, maxOrigin),
+		checkText("author", o.Author, terms.MaxOrigin),
+		checkText("commit", o.Commit, terms.MaxOrigin),
+		checkText("message", o.Message, terms.MaxOrigin),
 	)
 }
 
@@ -85,8 +67,8 @@ func (v *View) CurrentPushes() []Release {
 }
 
 // dropOldPushes keeps the history within its limits, so that no push is ever refused for lack of room.
-// It drops the oldest of the pushes that are needed least.
-func (ch *change) dropOldPushes(r *Rollout) {
+// Of one owner's pushes, it drops the oldest of those that are needed least.
+func (ch *change) dropOldPushes(r *Rollout, owner string) {
 	if len(r.Pushes) <= MaxHistory {
 		return
 	}
@@ -98,19 +80,31 @@ func (ch *change) dropOldPushes(r *Rollout) {
 			targets[target.Number]++
 		}
 	}
+	drop := func(number int) {
+		r.Pushes = without(r.Pushes, func(push Release) bool { return push.Number == number })
+		r.forget(func(f Failure) bool { return f.Change == PushChange(number) })
+	}
 
-	for len(r.Pushes) > MaxHistory {
-		oldest := slices.MinFunc(r.Pushes[1:], func(a, b Release) int {
-			return cmp.Or(
-				cmp.Compare(needs[a.Number], needs[b.Number]),
-				cmp.Compare(targets[a.Number], targets[b.Number]),
-				cmp.Compare(a.Number, b.Number),
-			)
-		})
-		if needs[oldest.Number] != NotNeeded && len(r.Pushes) <= MaxPushes {
-			return
+	most := MaxHistory
+	if owner == "" {
+		most = MaxPushes
+		for _, push := range r.Pushes[MaxHistory:] { // Their key may never push again.
+			if push.Limited && needs[push.Number] == NotNeeded {
+				drop(push.Number)
+			}
 		}
-		r.Pushes = without(r.Pushes, func(push Release) bool { return push.Number == oldest.Number })
-		r.forget(func(f Failure) bool { return f.Change == PushChange(oldest.Number) })
+	}
+
+	older := without(r.Pushes[1:], func(push Release) bool { return push.owner() != owner })
+	slices.SortFunc(older, func(a, b Release) int {
+		return cmp.Or(
+			cmp.Compare(needs[a.Number], needs[b.Number]),
+			cmp.Compare(targets[a.Number], targets[b.Number]),
+			cmp.Compare(a.Number, b.Number),
+		)
+	})
+	for len(older) >= most || (len(older) >= MaxHistory && needs[older[0].Number] == NotNeeded) {
+		drop(older[0].Number)
+		older = older[1:]
 	}
 }

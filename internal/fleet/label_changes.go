@@ -10,9 +10,6 @@ import (
 // Learners hold none of this. So no rule in this file may refuse a command.
 
 const (
-	// MaxSignedLabels limits one signed change, in bytes. All changes of a machine must fit into one request.
-	MaxSignedLabels = 14 << 10
-
 	// maxEarlierChanges is how many changes are kept for a machine, besides those that assigned its present labels.
 	maxEarlierChanges = 12
 

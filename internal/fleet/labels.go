@@ -28,16 +28,6 @@ func (m *Member) AwaitsSecrets() bool { return m.Deployment.Secrets > m.Provisio
 // MaxLabeled is how many machines one command can label.
 const MaxLabeled = 256
 
-// LabelEdit assigns labels to machines, and removes others. Labels that it does not name stay.
-type LabelEdit struct {
-	Machines []string          `json:"machines"` // ids
-	Assign   map[string]string `json:"assign,omitempty"`
-	Remove   []string          `json:"remove,omitempty"` // keys
-}
-
-// Keys returns the keys of the labels that e assigns or removes.
-func (e LabelEdit) Keys() []string { return append(sortedKeys(e.Assign), e.Remove...) }
-
 // Label changes the fleet's copy of the labels. signed is nil in a fleet without a signing key.
 // The machines in again apply their bundle again, even if the fleet's copy of their labels stays the same.
 func Label(edit LabelEdit, signed *LabelChange, again []string, by string, at int64) Command {

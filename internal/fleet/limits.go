@@ -4,8 +4,6 @@ import (
 	"cmp"
 	"fmt"
 	"slices"
-	"strings"
-	"unicode/utf8"
 
 	"pace-node/internal/identity"
 	"pace-node/internal/wire"
@@ -130,22 +128,6 @@ func checkEndpoints(e wire.Endpoints) *refusal {
 		}
 	}
 	return nil
-}
-
-// fit replaces control characters with spaces, and shortens s to at most limit bytes.
-func fit(s string, limit int) string {
-	if !wire.ValidText(s) {
-		s = strings.Map(func(r rune) rune {
-			if r == utf8.RuneError || !wire.ValidText(string(r)) {
-				return ' '
-			}
-			return r
-		}, s)
-	}
-	if len(s) <= limit {
-		return s
-	}
-	return strings.ToValidUTF8(s[:limit-len("…")], "") + "…"
 }
 
 // clip prepares untrusted text for an error message.

@@ -76,6 +76,8 @@ type Release struct {
 	Signer  string   `json:"signer"`  // the key's fingerprint
 	Unix    bool     `json:"unix"`    // it has an apply script for Linux and macOS
 	Windows bool     `json:"windows"` // it has one for Windows
+	// Limited means that a limited key has signed it. It then takes nothing from the pushes of other keys.
+	Limited bool `json:"limited,omitempty"`
 
 	Timeout time.Duration `json:"timeout_ns,omitempty"` // for its apply script
 
@@ -83,6 +85,14 @@ type Release struct {
 	Number   int    `json:"number"`   // counts the fleet's pushes
 	Files    int    `json:"files"`    // the number of the first push with the same Archive
 	Revision uint64 `json:"revision"` // of its command
+}
+
+// owner returns the same text for pushes that share their serials and their room in the history.
+func (r *Release) owner() string {
+	if r.Limited {
+		return r.Signer
+	}
+	return ""
 }
 
 // RunsOn reports whether the bundle has a script for m's operating system.
@@ -107,7 +117,7 @@ func (r *Release) check() *refusal {
 		checkText("signing key", r.Signer, maxDigest),
 		checkText("canary", r.Canary, maxDetail),
 		r.Only.check(),
-		r.Origin.check(),
+		checkOrigin(r.Origin),
 	)
 }
 
@@ -127,8 +137,15 @@ func (r *Rollout) Push(number int) *Release {
 }
 
 // PushOf returns the push with this serial, or nil if it is not kept.
-func (r *Rollout) PushOf(serial int64) *Release {
-	return r.find(func(push *Release) bool { return push.Serial == serial })
+// A limited key may use the same serial as another key. signer tells such pushes apart, and is empty for any.
+func (r *Rollout) PushOf(serial int64, signer string) *Release {
+	return r.find(func(push *Release) bool { return push.Serial == serial && (signer == "" || push.Signer == signer) })
+}
+
+// NewestBinding returns the newest push whose serial a key must exceed, or an empty one.
+// The serials of a limited key bind only that key.
+func (r *Rollout) NewestBinding(signer string) *Release {
+	return cmp.Or(r.find(func(push *Release) bool { return !push.Limited || push.Signer == signer }), &Release{})
 }
 
 // NewestFor returns the newest push that selects m, or nil if there is none.
@@ -177,7 +194,7 @@ func applyPush(ch *change, c *Command) *refusal {
 	r := cmp.Or(ch.editRollout(), &Rollout{Revision: ch.Revision()})
 	newest := cmp.Or(r.find(func(*Release) bool { return true }), &Release{})
 	// A bundle from the future, pushed under a wrong clock, must not block all later pushes.
-	if push.Serial <= newest.Serial && !InFuture(newest.Serial, c.At) {
+	if last := r.NewestBinding(push.Signer); push.Serial <= last.Serial && !InFuture(last.Serial, c.At) {
 		return refuse("Another push came first. To see it, run: pacectl history",
 			"the bundle is not newer than the fleet's")
 	}
@@ -195,7 +212,7 @@ func applyPush(ch *change, c *Command) *refusal {
 	r.Pushes = append([]Release{push}, r.Pushes...)
 	ch.data.Rollout = r
 	ch.result.Changed |= ChangedProvision
-	ch.dropOldPushes(r)
+	ch.dropOldPushes(r, push.owner())
 	ch.dropOldFailures(r)
 	ch.establish()
 

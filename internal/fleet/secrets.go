@@ -2,12 +2,9 @@ package fleet
 
 import (
 	"cmp"
-	"fmt"
-	"regexp"
 	"slices"
 	"strings"
 
-	"pace-node/internal/limit"
 	"pace-node/internal/selector"
 )
 
@@ -46,31 +43,6 @@ func (s *Secret) Removed() bool { return s.Digest == "" }
 // Selects reports whether a machine gets the secret.
 func (s *Secret) Selects(id string, labels map[string]string) bool {
 	return selector.Matches(s.To, selector.Machine{ID: id, Labels: labels})
-}
-
-var (
-	secretName    = limit.Pattern(`^[a-z0-9]([a-z0-9._-]{0,62}[a-z0-9])?$`)
-	windowsDevice = regexp.MustCompile(`^(con|prn|aux|nul|com\d|lpt\d)(\.|$)`)
-)
-
-// CheckSecretName accepts only names that mean one plain file on every system.
-// The error never repeats the name, which may be a value that was typed in the wrong place.
-func CheckSecretName(name string) error {
-	if r := checkSecretName(name); r != nil {
-		return fmt.Errorf("%s. %s", r.text, r.hint)
-	}
-	return nil
-}
-
-func checkSecretName(name string) *refusal {
-	switch {
-	case !secretName().MatchString(name):
-		return refuse("Use up to 64 lower-case letters and digits, with dots, underscores or hyphens between them.",
-			"the secret's name is not valid")
-	case windowsDevice.MatchString(name):
-		return refuse("Choose another name.", "the secret's name means a device on Windows")
-	}
-	return nil
 }
 
 func (s *Secret) check() *refusal {

@@ -12,6 +12,7 @@ import (
 
 	"google.golang.org/protobuf/encoding/protowire"
 
+	"pace-node/internal/terms"
 	"pace-node/internal/wire"
 )
 
@@ -109,17 +110,18 @@ func TestSnapshotKeepsEveryField(t *testing.T) {
 
 func TestLargestSnapshotFits(t *testing.T) {
 	const everythingElse = 1 << 20
+	const limitedKeys = 100 // signed.MaxSigners
 	escaped := func(n int) string { return strings.Repeat(`"`, n) }
 	size := func(v any) int { return len(encodeJSON(v)) + 1 }
 	name, m := escaped(wire.MaxID), largestMember()
 	line := escaped(maxLastLine)
 	selector := []string{escaped(maxSelectorBytes + 2*maxSelectorWords)}
-	digest, origin := escaped(maxDigest), escaped(maxOrigin)
+	digest, origin := escaped(maxDigest), escaped(terms.MaxOrigin)
 	push := Release{
 		Bundle{math.MinInt64, digest, math.MinInt64},
 		Policy{escaped(maxDetail), math.MinInt64, MaxRecordedFailures, math.MaxInt, true},
-		selector, digest, Origin{origin, origin, origin, true, math.MinInt}, digest, false, false, math.MinInt64,
-		math.MaxInt, math.MaxInt, math.MaxUint64,
+		selector, digest, Origin{origin, origin, origin, true, math.MinInt}, digest, false, false, true,
+		math.MinInt64, math.MaxInt, math.MaxInt, math.MaxUint64,
 	}
 	failure := Failure{
 		Change{OfLabel, MaxChangeNumber, escaped(maxLabelKey), escaped(maxLabelBytes)},
@@ -135,7 +137,7 @@ func TestLargestSnapshotFits(t *testing.T) {
 			math.MaxUint64, math.MinInt64, name, name, name, name, escaped(maxDetail), line,
 			MaxMembers, nil, MaxMembers, "", name,
 		}) +
-		2*maxAuditWeight + MaxPushes*size(push) + maxFailures*size(failure)
+		2*maxAuditWeight + (MaxPushes+limitedKeys*MaxHistory)*size(push) + maxFailures*size(failure)
 	m.Provision, m.Deployment = Provision{}, Deployment{}
 	learner := shared + MaxMembers*len(encodeMember(m))
 	if voter > MaxSnapshot || learner > wire.MaxSnapshot {

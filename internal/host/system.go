@@ -12,7 +12,7 @@ import (
 	"strings"
 	"time"
 
-	"pace-node/internal/statedir"
+	"pace-node/internal/durable"
 )
 
 // Runner is the type of Run, which tests replace.
@@ -68,7 +68,7 @@ func UpdateFile(path, content string, mode fs.FileMode) (changed bool, err error
 	if err := os.MkdirAll(filepath.Dir(path), 0o755); err != nil {
 		return false, err
 	}
-	err = statedir.WriteFileAtomic(path, []byte(content), mode, nil)
+	err = durable.WriteFileAtomic(path, []byte(content), mode, nil)
 	return err == nil, err
 }
 

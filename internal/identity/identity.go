@@ -20,11 +20,6 @@ func (k PublicKey) MachineID() string {
 	return hex.EncodeToString(sum[:16])
 }
 
-// ValidGeneratedID reports whether s has the form that NewID and MachineID return: 32 lowercase hex digits.
-func ValidGeneratedID(s string) bool {
-	return len(s) == 32 && strings.Trim(s, "0123456789abcdef") == ""
-}
-
 // ParseIDAndKey parses <id>@<key>.
 func ParseIDAndKey(text string) (id string, key PublicKey, err error) {
 	id, keyText, ok := strings.Cut(text, "@")

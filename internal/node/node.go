@@ -20,6 +20,7 @@ import (
 	"pace-node/internal/command"
 	"pace-node/internal/config"
 	"pace-node/internal/executor"
+	"pace-node/internal/executor/runner"
 	"pace-node/internal/fleet"
 	"pace-node/internal/fleet/leader"
 	"pace-node/internal/fleet/membership"
@@ -97,12 +98,18 @@ func (n *Node) start(cfg Config) error {
 	}
 	n.onStop(func() { port.Close() })
 
-	var admin net.Listener
+	var admin, limited net.Listener
 	if cfg.AdminSocket != "" {
 		if admin, err = socket.Listen(cfg.AdminSocket); err != nil {
 			return fmt.Errorf("cannot open the admin socket %s: %w", cfg.AdminSocket, err)
 		}
 		n.onStop(func() { admin.Close() })
+	}
+	if cfg.AdminSocket == socket.Packaged {
+		if limited, err = socket.Listen(socket.Limited); err != nil {
+			return err
+		}
+		n.onStop(func() { limited.Close() })
 	}
 
 	if err := n.openComponents(cfg, env, port.Addr()); err != nil {
@@ -123,6 +130,9 @@ func (n *Node) start(cfg Config) error {
 	go n.serve("the fleet port (--listen)", b.Hub.Serve, port)
 	if admin != nil {
 		go n.serve("the admin socket", n.server.ServeAdmin, admin)
+	}
+	if limited != nil {
+		go n.serve("the socket for limited logins", n.server.ServeLimited, limited)
 	}
 	return nil
 }
@@ -204,14 +214,14 @@ func (n *Node) openConfiguration(cfg Config) (err error) {
 
 	// Close the runner before the tasks have ended, because one of them may be waiting for a script.
 	home := executor.Locate(dir)
-	runner := executor.NewRunner(home, cfg.Bundles)
+	root := runner.New(home, cfg.Bundles)
 	n.tasks.Go(func() {
 		<-n.ctx.Done()
-		runner.Close()
+		root.Close()
 	})
 
 	b.Signers = signers.New(signers.Config{
-		Node: self, Home: home, Runner: runner, Board: b.Board, Logger: b.Log, StateDir: dir,
+		Node: self, Home: home, Runner: root, Board: b.Board, Logger: b.Log, StateDir: dir,
 		KeysChanged: func(id string) { b.Rollout.ProbeAgain(id) },
 	})
 
@@ -220,13 +230,13 @@ func (n *Node) openConfiguration(cfg Config) (err error) {
 		return executor.Request{Name: self.Name(), Provisioned: current, Secrets: b.Agent.Secrets()}
 	}
 	b.Rollout = rollout.New(rollout.Config{
-		Node: self, Dir: filepath.Join(dir, statedir.RolloutDir), Runner: runner, Signers: b.Signers,
+		Node: self, Dir: filepath.Join(dir, statedir.RolloutDir), Runner: root, Signers: b.Signers,
 		Board: b.Board, Logger: b.Log, Power: cfg.Bundles.Power,
 		VerifyHelperFiles: func() error { return b.Agent.Verify() },
 		Machine:           machine,
 	})
 	b.Commands = command.New(command.Config{
-		Node: self, Dir: filepath.Join(dir, statedir.RunFoldersDir), Runner: runner, Signers: b.Signers,
+		Node: self, Dir: filepath.Join(dir, statedir.RunFoldersDir), Runner: root, Signers: b.Signers,
 		Machine: machine, Bundles: b.Rollout.Files(), Logger: b.Log,
 	})
 

@@ -3,6 +3,7 @@ package provision
 import (
 	"cmp"
 	"context"
+	"maps"
 	"slices"
 	"strings"
 	"time"
@@ -83,7 +84,20 @@ func (s *Service) InspectLabels(ctx context.Context, r api.LabelRequest) (fleet.
 	case view.HasSignatures(): // Otherwise, the machines may get the key later.
 		err = s.cfg.Signers.Check(ctx, change.Signer)
 	}
-	return change.LabelEdit, change.Stored(r.Signed), err
+	return change.LabelEdit, storedChange(change, r.Signed), err
+}
+
+// storedChange returns a change as the fleet's state keeps it. document is its signed form.
+func storedChange(c signed.LabelChange, document string) *fleet.LabelChange {
+	reads := map[string]bool{}
+	for _, word := range c.Selector {
+		if key, _, isLabel := strings.Cut(word, "="); isLabel {
+			reads[key] = true
+		}
+	}
+	return &fleet.LabelChange{
+		Signed: document, Serial: c.Serial, Signer: c.Signer, Writes: c.Keys(), Reads: slices.Sorted(maps.Keys(reads)),
+	}
 }
 
 // describeLabels says what a request has done to each of its labels: "role web -> db".

@@ -170,9 +170,9 @@ func (l *leader) forgetOutdatedLocked(v *fleet.View) {
 		})
 	}
 
-	if l.newest != v.Rollout().Newest().Bundle {
+	if l.newest != newestUnlimited(v) {
 		earlier := l.newest
-		l.newest = v.Rollout().Newest().Bundle
+		l.newest = newestUnlimited(v)
 		l.pushed = time.Now()
 		l.tracker.ForgetMachines()
 		for m := range v.Members() {
@@ -205,7 +205,7 @@ func (l *leader) facts(v *fleet.View) (facts plan.Facts, complete bool) {
 		Unheard:    l.unheardLocked(v),
 		Sites:      l.tracker.Waits(now, plan.SlowDownload),
 	}
-	complete = l.newest == v.Rollout().Newest().Bundle
+	complete = l.newest == newestUnlimited(v)
 
 	answering := 0
 	for id, c := range l.contacts {
@@ -299,7 +299,7 @@ func (l *leader) probe(ctx context.Context, v *fleet.View, m fleet.Member) bool 
 
 	l.editContact(m.ID, func(c *contact) {
 		switch {
-		case l.newest != v.Rollout().Newest().Bundle: // The answer may be about another bundle's key.
+		case l.newest != newestUnlimited(v): // The answer may be about another bundle's key.
 			c.stale = true
 		case m.Role == fleet.RoleLearner && api.HasCode(err, wire.CodeRosterNotApplied):
 			c.answers = false
@@ -356,6 +356,10 @@ func explainProbeError(err error) string {
 	}
 	return "it does not answer the leader properly: " + api.ReasonOf(err)
 }
+
+// newestUnlimited returns the push after which the leader has asked every machine anew.
+// A limited key's push does not count, or a stream of them would stall all machines. Its own machines become stale.
+func newestUnlimited(v *fleet.View) fleet.Bundle { return v.Rollout().NewestBinding("").Bundle }
 
 // nextRelease returns the newest push that selects m, or else the newest of all.
 func nextRelease(v *fleet.View, m *fleet.Member) *fleet.Release {

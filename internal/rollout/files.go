@@ -23,8 +23,9 @@ const (
 )
 
 func (s *Service) newStore() *store.Shared {
+	const mostPushes = fleet.MaxPushes + signed.MaxSigners*fleet.MaxHistory
 	return store.NewShared(store.Config{
-		Dir: s.cfg.Dir, Needs: s.neededFiles, MaxNeeded: fleet.MaxPushes, Logger: s.cfg.Logger,
+		Dir: s.cfg.Dir, Needs: s.neededFiles, MaxNeeded: mostPushes, Logger: s.cfg.Logger,
 		Sources: func() []string { return store.OtherVoters(s.node) },
 	}, signed.MaxSize, s.askPart)
 }

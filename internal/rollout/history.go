@@ -3,6 +3,7 @@ package rollout
 import (
 	"bufio"
 	"bytes"
+	"cmp"
 	"context"
 	"encoding/json"
 	"fmt"
@@ -27,7 +28,7 @@ func describeHistory(p *plan.Plan, changes []plan.Verdict) []api.Pushed {
 	for i, push := range r.Pushes {
 		pushes[i] = api.Pushed{
 			Number: push.Number, Bundle: signed.Version(push.Serial), At: push.Serial, Signer: push.Signer,
-			Origin: push.Origin, Only: push.Only, Archive: push.Archive,
+			Origin: push.Origin, Only: push.Only, Archive: push.Archive, Limited: push.Limited,
 			SoakMS: push.Soak.Milliseconds(), Repair: push.Repair,
 		}
 		byNumber[push.Number] = &pushes[i]
@@ -35,7 +36,8 @@ func describeHistory(p *plan.Plan, changes []plan.Verdict) []api.Pushed {
 
 	for m := range v.Members() {
 		deployment := &m.Deployment
-		if has := r.PushOf(deployment.Serial); has != nil {
+		signer := cmp.Or(r.Push(deployment.Push), &fleet.Release{}).Signer
+		if has := cmp.Or(r.PushOf(deployment.Serial, signer), r.PushOf(deployment.Serial, "")); has != nil {
 			byNumber[has.Number].Machines++
 			if deployment.Unhealthy != "" {
 				byNumber[has.Number].Failed++

@@ -47,6 +47,7 @@ func (s *Service) Lead(ctx context.Context) {
 	l := &leader{
 		Service:   s,
 		since:     time.Now(),
+		pushed:    time.Now(),
 		probing:   make(chan struct{}, parallelProbes),
 		contacts:  map[string]*contact{},
 		downloads: map[string]download{},

@@ -98,7 +98,7 @@ func (s *Service) measureNetwork(ctx context.Context) (paths, error) {
 	return working, nil
 }
 
-// testNetwork implements executor.NetworkTest.
+// testNetwork implements runner.NetworkTest.
 func (s *Service) testNetwork(ctx context.Context, baseline uint8) error {
 	witnesses, wanted := s.witnesses()
 	wanted &= paths(baseline)

@@ -2,6 +2,7 @@ package rollout
 
 import (
 	"bufio"
+	"bytes"
 	"cmp"
 	"context"
 	"errors"
@@ -24,21 +25,54 @@ const (
 	PushTimeout = 10 * time.Minute
 	// abandonedAfter is how long an unfinished upload blocks other pushes.
 	abandonedAfter = 10 * time.Second
+	// abandonedForLimited replaces that if a limited key wants to push. It must not cut off an upload on a slow link.
+	abandonedForLimited = 2 * time.Minute
+	// limitedTurn is how long one limited key may keep another waiting. It is less than the retries of an upload take.
+	limitedTurn = 25 * time.Second
 )
 
 var (
 	errOtherPush = api.Refuse("another push is in progress",
 		"If you have just interrupted it, push again in "+abandonedAfter.String()+". Otherwise run: pacectl rollout")
+	errOtherTurn    = api.Busy("another push is in progress", "Push again in a minute.")
 	errStillCopying = api.Busy("the bundle has arrived, and the voters are still copying it",
 		"To see whether its rollout starts, run: pacectl rollout")
 )
 
 // upload is the one push that the leader receives at a time.
+// A limited key must not block others with it. So it yields to other keys at once, and takes turns with limited ones.
 type upload struct {
 	sync.Mutex
-	file       *store.Transfer // nil between uploads
-	lastPart   time.Time       // when file last grew
-	committing bool            // file is complete, and is being copied to the voters
+	file       *store.Transfer    // nil between uploads
+	lastPart   time.Time          // when file last grew
+	stopCommit context.CancelFunc // nil unless file is complete, and is being copied to the voters
+
+	limitedKey string    // the fingerprint of the latest upload's key, if that is limited
+	since      time.Time // when limitedKey last changed
+}
+
+// admit returns why a request may not use the upload now, or nil. limitedKey is that of a request with an index.
+func (u *upload) admit(request api.PushRequest, limitedKey string) error {
+	idle := time.Since(u.lastPart)
+	committing := u.stopCommit != nil
+	sameFile := u.file != nil && u.file.File == fileOf(request.Bundle)
+
+	switch {
+	case sameFile && committing: // The workstation has lost its connection, and asks again.
+		return errStillCopying
+	case u.file == nil || (sameFile && (len(request.Index) == 0 || limitedKey == u.limitedKey)):
+		return nil
+	case len(request.Index) == 0:
+		return errOtherPush
+	case u.limitedKey != "" && limitedKey != u.limitedKey:
+		if limitedKey != "" && time.Since(u.since) < limitedTurn {
+			return errOtherTurn
+		}
+		return nil
+	case committing || idle < abandonedAfter || (limitedKey != u.limitedKey && idle < abandonedForLimited):
+		return errOtherPush
+	}
+	return nil
 }
 
 // Push receives the index or a part of a bundle. Once the file is complete, it starts the rollout.
@@ -46,44 +80,88 @@ func (s *Service) Push(ctx context.Context, from api.Sender, request api.PushReq
 	if r := s.node.View().Rollout(); r != nil && r.Newest().Digest == request.Bundle.Digest {
 		return api.WantedPart{}, nil // The workstation has missed the answer to its last request.
 	}
-	if wanted, err := s.receive(request); err != nil || wanted.Size > 0 {
+	limitedKey, err := s.limitedKeyOf(request)
+	if err == nil && from.Limited && limitedKey == "" && len(request.Index) > 0 {
+		err = api.ErrNeedsLimitedKey
+	}
+	if err != nil {
+		return api.WantedPart{}, err
+	}
+
+	commitCtx, stopCommit := context.WithCancel(ctx)
+	defer stopCommit()
+	file, wanted, err := s.receive(request, from, limitedKey, stopCommit)
+	if err != nil || wanted.Size > 0 {
 		return wanted, s.explainDisk(ctx, err)
 	}
-	err := s.commit(ctx, request, from.Key.String())
+	err = s.commit(commitCtx, request, from)
 
 	s.upload.Lock()
 	defer s.upload.Unlock()
-	s.upload.file = nil
-	s.upload.committing = false
+	if s.upload.file == file {
+		s.upload.file = nil
+		s.upload.stopCommit = nil
+	} else if err != nil {
+		err = errOtherPush
+	}
 	return api.WantedPart{}, err
 }
 
+// limitedKeyOf returns the key's fingerprint if a request starts the upload of a limited key, and otherwise "".
+// It refuses what that key may not push. commit checks the file's own header again.
+func (s *Service) limitedKeyOf(request api.PushRequest) (string, error) {
+	header, err := signed.ReadHeader(bytes.NewReader(request.Header))
+	if err != nil || len(s.cfg.Signers.LimitOf(header.Key)) == 0 {
+		return "", nil
+	}
+
+	// Every learner can read the headers of earlier pushes, so they prove nothing.
+	last := s.node.View().Rollout().NewestBinding(header.Key).Serial
+	if header.Serial <= last && !fleet.InFuture(last, time.Now().Unix()) {
+		return "", api.Refuse("the bundle is not newer than the fleet's",
+			"Another push came first. To see it, run: pacectl history")
+	}
+	return header.Key, s.cfg.Signers.CheckSelector(header.Key, header.Only)
+}
+
 // receive stores the request's index or part, and returns the part that the leader needs next.
-func (s *Service) receive(request api.PushRequest) (api.WantedPart, error) {
+// Once the file is complete, another upload may call stopCommit to take its place.
+func (s *Service) receive(
+	request api.PushRequest, from api.Sender, limitedKey string, stopCommit context.CancelFunc,
+) (*store.Transfer, api.WantedPart, error) {
 	u := &s.upload
 	u.Lock()
 	defer u.Unlock()
 
-	otherUpload := u.file != nil && u.file.File != fileOf(request.Bundle)
-	if u.committing && !otherUpload { // The workstation has lost its connection, and asks again.
-		return api.WantedPart{}, errStillCopying
+	if from.Limited && len(request.Index) == 0 && u.limitedKey == "" { // A wrong part would end that upload.
+		return nil, api.WantedPart{}, errOtherPush
 	}
-	if u.committing || (otherUpload && time.Since(u.lastPart) < abandonedAfter) {
-		return api.WantedPart{}, errOtherPush
+	if err := u.admit(request, limitedKey); err != nil {
+		return nil, api.WantedPart{}, err
+	}
+	if u.stopCommit != nil {
+		u.stopCommit()
+		u.stopCommit = nil
+	}
+	if len(request.Index) > 0 && limitedKey != u.limitedKey {
+		u.limitedKey = limitedKey
+		u.since = time.Now()
 	}
 
 	file, err := s.continueUpload(u.file, request)
 	if err != nil {
 		u.file = nil
-		return api.WantedPart{}, err
+		return nil, api.WantedPart{}, err
 	}
 	s.cfg.Board.Clear(conditions.BundleStoreUnwritable)
 
 	offset, size := file.Wanted()
 	u.file = file
 	u.lastPart = time.Now()
-	u.committing = size == 0
-	return api.WantedPart{Offset: offset, Size: size, Left: file.Left()}, nil
+	if size == 0 {
+		u.stopCommit = stopCommit
+	}
+	return file, api.WantedPart{Offset: offset, Size: size, Left: file.Left()}, nil
 }
 
 func (s *Service) continueUpload(file *store.Transfer, request api.PushRequest) (_ *store.Transfer, err error) {
@@ -116,18 +194,25 @@ func (s *Service) explainDisk(ctx context.Context, err error) error {
 }
 
 // commit validates the complete file, copies it to the voters, and starts its rollout.
-func (s *Service) commit(ctx context.Context, request api.PushRequest, by string) error {
+func (s *Service) commit(ctx context.Context, request api.PushRequest, from api.Sender) error {
 	release, err := s.inspect(ctx, request.Bundle)
 	if err != nil {
 		return err
 	}
 	release.Policy = request.Policy
+	release.Limited = len(s.cfg.Signers.LimitOf(release.Signer)) > 0
+	if from.Limited && !release.Limited {
+		return api.ErrNeedsLimitedKey
+	}
+	if err := s.cfg.Signers.CheckSelector(release.Signer, release.Only); err != nil {
+		return err
+	}
 
-	push := fleet.Push(release, signed.Version(release.Serial), by, time.Now().Unix())
+	push := fleet.Push(release, signed.Version(release.Serial), from.Key.String(), time.Now().Unix())
 	if trial := s.node.View().Try(push); trial.Err != "" {
 		return api.Refuse(trial.Err, trial.Hint)
 	}
-	if err := s.cfg.Signers.Check(ctx, release.Signer); err != nil {
+	if err := s.cfg.Signers.CheckAccepted(ctx, release.Signer); err != nil {
 		return err
 	}
 
@@ -177,7 +262,8 @@ func (s *Service) inspect(ctx context.Context, b fleet.Bundle) (release fleet.Re
 // followsEarlierPush reports whether serial is that of an earlier push plus 1. A serial is normally the signing time.
 // If an earlier one is in the future, this is the only way to replace that bundle.
 func (s *Service) followsEarlierPush(serial int64) bool {
-	return s.node.View().Rollout().PushOf(serial-1) != nil
+	earlier := s.node.View().Rollout().PushOf(serial-1, "")
+	return earlier != nil && !earlier.Limited
 }
 
 // replicate returns when a majority of the voters has b, so that any later leader can reach a copy.

@@ -20,6 +20,7 @@ import (
 	"pace-node/internal/api"
 	"pace-node/internal/api/conditions"
 	"pace-node/internal/executor"
+	"pace-node/internal/executor/runner"
 	"pace-node/internal/fleet"
 	"pace-node/internal/limit"
 	"pace-node/internal/signers"
@@ -62,7 +63,7 @@ type Node interface {
 type Config struct {
 	Node    Node
 	Dir     string // where bundle files are kept; created on first use
-	Runner  *executor.Runner
+	Runner  *runner.Runner
 	Signers *signers.Service
 	Machine func() executor.Request // returns this machine's Name, Provisioned and Secrets
 	Board   *conditions.Board
@@ -78,7 +79,7 @@ type Service struct {
 	cfg    Config
 	node   Node
 	store  *store.Shared
-	runner *executor.Runner
+	runner *runner.Runner
 	own    *machine
 	upload upload
 	leader atomic.Pointer[leader] // nil unless this node leads

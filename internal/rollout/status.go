@@ -97,7 +97,7 @@ func DescribeMachine(p *plan.Plan, m *fleet.Member, out *api.MemberStatus) {
 const verdictWait = 3 * time.Second
 
 // GetVerdict says where the change of one command stands. It answers once that differs from what the caller has seen.
-func (s *Service) GetVerdict(ctx context.Context, _ api.Sender, request api.VerdictRequest) (api.Verdict, error) {
+func (s *Service) GetVerdict(ctx context.Context, from api.Sender, request api.VerdictRequest) (api.Verdict, error) {
 	poll := min(100*time.Millisecond+time.Duration(s.node.View().Len())*time.Millisecond, verdictWait)
 	for began := time.Now(); ; {
 		if request.Seen != "" && !limit.Sleep(ctx, poll) { // A verdict looks at every machine.
@@ -105,12 +105,13 @@ func (s *Service) GetVerdict(ctx context.Context, _ api.Sender, request api.Verd
 		}
 
 		v := s.node.View()
-		lacksPush := request.Push != 0 && (v.Rollout() == nil || v.Rollout().Newest().Serial < request.Push)
+		isAsNew := func(push fleet.Release) bool { return push.Serial >= request.Push }
+		lacksPush := request.Push != 0 && (v.Rollout() == nil || !slices.ContainsFunc(v.Rollout().Pushes, isAsNew))
 		if v.Revision() < request.Revision || lacksPush {
 			return api.Verdict{}, api.Busy("this leader has not seen the change yet", progressHint)
 		}
 
-		out := api.Verdict{V: api.DocumentVersion, Verdict: s.verdict(v, request.Question)}
+		out := api.Verdict{V: api.DocumentVersion, Verdict: s.verdict(v, from, request.Question)}
 		encoded, _ := json.Marshal(out)
 		out.Tag = fmt.Sprintf("%08x", crc32.ChecksumIEEE(encoded))
 
@@ -121,7 +122,7 @@ func (s *Service) GetVerdict(ctx context.Context, _ api.Sender, request api.Verd
 }
 
 // verdict adds to the planner's verdict what only the leader's contacts know.
-func (s *Service) verdict(v *fleet.View, question plan.Question) plan.Verdict {
+func (s *Service) verdict(v *fleet.View, from api.Sender, question plan.Question) plan.Verdict {
 	question.Refused = func(m *fleet.Member) string {
 		mismatch := s.LabelMismatch(m)
 		isAsked := func(key string) bool { _, asked := question.Labels[key]; return asked }
@@ -134,7 +135,7 @@ func (s *Service) verdict(v *fleet.View, question plan.Question) plan.Verdict {
 	verdict := s.Plan(v).Verdict(question)
 	lines := s.LastLines()
 	for i, m := range verdict.Machines {
-		if m.Outcome == plan.OutcomeFailed {
+		if m.Outcome == plan.OutcomeFailed && !from.Limited {
 			verdict.Machines[i].LastLine = lines[m.ID]
 		}
 	}

@@ -1,6 +1,7 @@
 package rollout
 
 import (
+	"bytes"
 	"context"
 	"errors"
 	"time"
@@ -8,6 +9,7 @@ import (
 	"pace-node/internal/api"
 	"pace-node/internal/fleet"
 	"pace-node/internal/limit"
+	"pace-node/internal/signed"
 	"pace-node/internal/store"
 	"pace-node/internal/wire"
 )
@@ -54,6 +56,8 @@ func uploadWith(ctx context.Context, push pushFunc, file []byte, policy fleet.Po
 		return err
 	}
 	first := api.PushRequest{Bundle: Identify(file), Index: chunks, Policy: policy}
+	header, _ := signed.ReadHeader(bytes.NewReader(file)) // A run's folder has none.
+	first.Header = header.Raw
 
 	request := first
 	var previous error

@@ -9,7 +9,7 @@ import (
 	"slices"
 	"strings"
 
-	"pace-node/internal/identity"
+	"pace-node/internal/terms"
 )
 
 // Kind is the meaning of one word of a selector.
@@ -66,7 +66,7 @@ func RefersTo(word, id, name string) bool {
 // LooksLikeID reports whether a word has the form of a generated machine id. Such a word never matches a name.
 // Discovery broadcasts reveal the id of a machine that has yet to join. An attacker could take that id as its name, and
 // get the approval or the labels that were meant for that machine.
-func LooksLikeID(word string) bool { return identity.ValidGeneratedID(strings.ToLower(word)) }
+func LooksLikeID(word string) bool { return terms.ValidGeneratedID(strings.ToLower(word)) }
 
 // Matches reports whether the words select m. No words select no machine.
 // A name counts only if it is m's whole id. The caller resolves other names, which may be ambiguous.

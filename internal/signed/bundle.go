@@ -13,8 +13,8 @@ import (
 
 	"golang.org/x/crypto/ssh"
 
-	"pace-node/internal/fleet"
 	"pace-node/internal/selector"
+	"pace-node/internal/terms"
 )
 
 // A bundle is a folder with an apply script. Its file has three parts: one line of JSON, the OpenSSH signature of that
@@ -58,9 +58,11 @@ type Header struct {
 	Key    string `json:"-"`      // fingerprint of the signing key: "SHA256:…"
 	Raw    []byte `json:"-"`      // the line and its signature, as read
 	Limits
-	Origin fleet.Origin `json:"origin,omitzero"`
+	Origin terms.Origin `json:"origin,omitzero"`
 	// Only selects the machines that may run the bundle, by id and by KEY=VALUE. Without it, all machines may.
 	Only []string `json:"only,omitempty"`
+	// Within is set by a rollback to the files of a limited key. It binds later rollbacks to that key's limit.
+	Within Limit `json:"within,omitempty"`
 }
 
 // Selects reports whether the bundle is for the machine with this id and these labels.
@@ -70,14 +72,14 @@ func (h Header) Selects(id string, labels map[string]string) bool {
 
 // NextSerial returns the serial for a new bundle or secret: now in Unix seconds, or else one above the earlier serials.
 //
-// A colleague's clock can be ahead of the leader's by fleet.MaxClockSkew, and the leader's ahead of ours by as much.
+// A colleague's clock can be ahead of the leader's by terms.MaxClockSkew, and the leader's ahead of ours by as much.
 // Serials beyond that are ignored. Otherwise a hostile leader could obtain a high serial for one bundle, and later
 // replace another workstation's newer bundle with it.
 func NextSerial(now time.Time, earlier ...int64) int64 {
 	serial := now.Unix()
-	latestLeaderClock := now.Add(fleet.MaxClockSkew).Unix()
+	latestLeaderClock := now.Add(terms.MaxClockSkew).Unix()
 	for _, last := range earlier {
-		if !fleet.InFuture(last-1, latestLeaderClock) { // One second allows for rounding.
+		if !terms.InFuture(last-1, latestLeaderClock) { // One second allows for rounding.
 			serial = max(serial, last+1)
 		}
 	}

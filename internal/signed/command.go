@@ -8,8 +8,8 @@ import (
 	"slices"
 	"time"
 
-	"pace-node/internal/fleet"
 	"pace-node/internal/limit"
+	"pace-node/internal/terms"
 )
 
 // CommandNamespace is for a Command.
@@ -89,7 +89,7 @@ func (c Command) Allows(fleetID, machineID string, now time.Time) error {
 		return errors.New("the run was signed for other machines")
 	case age < -clockTolerance || age > CommandLifetime+clockTolerance:
 		return fmt.Errorf("the run was signed at %s, but the machine's clock shows %s; "+
-			"correct that clock over ssh or with a bundle", fleet.FormatTime(signed), fleet.FormatTime(now))
+			"correct that clock over ssh or with a bundle", terms.FormatTime(signed), terms.FormatTime(now))
 	}
 	return nil
 }

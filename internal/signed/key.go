@@ -2,7 +2,9 @@ package signed
 
 import (
 	"bytes"
+	"cmp"
 	"errors"
+	"fmt"
 	"slices"
 	"strings"
 	"unicode"
@@ -14,12 +16,13 @@ import (
 type Key struct {
 	ssh.PublicKey
 	Comment string
+	Only    Limit
 }
 
 // Fingerprint returns "SHA256:…", as ssh-keygen -l prints it.
 func (k Key) Fingerprint() string { return ssh.FingerprintSHA256(k.PublicKey) }
 
-// String returns the key as the line of a .pub file, without the newline.
+// String returns the key as the line of a .pub file, without the newline. It leaves out the limit.
 func (k Key) String() string {
 	return OneLine(string(ssh.MarshalAuthorizedKey(k.PublicKey)) + k.Comment)
 }
@@ -33,13 +36,27 @@ func ParseKey(line []byte) (Key, error) {
 	return Key{PublicKey: key, Comment: OneLine(comment)}, CheckKeyType(key)
 }
 
-// MarshalText implements encoding.TextMarshaler.
-func (k Key) MarshalText() ([]byte, error) { return []byte(k.String()), nil }
+// MarshalText returns the key's line in a signer list or a file of trusted keys.
+// A limit comes first, in the form of authorized_keys options: only="env=staging".
+func (k Key) MarshalText() ([]byte, error) {
+	if len(k.Only) == 0 {
+		return []byte(k.String()), nil
+	}
+	return fmt.Appendf(nil, `only="%s" %s`, strings.Join(k.Only, `",only="`), k), k.Only.Check()
+}
 
-// UnmarshalText implements encoding.TextUnmarshaler.
+// UnmarshalText is the inverse of MarshalText.
 func (k *Key) UnmarshalText(line []byte) (err error) {
+	var only Limit
+	if rest, limited := bytes.CutPrefix(line, []byte(`only="`)); limited {
+		var words []byte
+		words, line, _ = bytes.Cut(rest, []byte(`" `))
+		only = strings.Split(string(words), `",only="`)
+	}
+
 	*k, err = ParseKey(line)
-	return err
+	k.Only = only
+	return cmp.Or(err, only.Check())
 }
 
 // IndexKey returns the position of the key with this fingerprint, or -1.

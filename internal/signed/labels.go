@@ -3,14 +3,13 @@ package signed
 import (
 	"errors"
 	"fmt"
-	"maps"
 	"slices"
 	"strings"
 
 	"golang.org/x/crypto/ssh"
 
-	"pace-node/internal/fleet"
 	"pace-node/internal/selector"
+	"pace-node/internal/terms"
 )
 
 // Labels choose what a bundle does on a machine. So an operator signs each change, and root verifies it.
@@ -22,7 +21,7 @@ const LabelsNamespace Namespace = "pace-labels"
 type LabelChange struct {
 	Fleet  string `json:"fleet"`
 	Serial int64  `json:"serial"` // see NextSerial
-	fleet.LabelEdit
+	terms.LabelEdit
 
 	// Selector has the words that selected the machines. A voter chooses the ids, so each machine checks these too.
 	Selector []string `json:"selector"`
@@ -38,7 +37,7 @@ func (c LabelChange) Sign(key ssh.Signer) (string, error) {
 
 // ReadLabelChange verifies the signature of a document. The caller must decide whether it trusts the signer.
 func ReadLabelChange(document string) (c LabelChange, err error) {
-	if len(document) > fleet.MaxSignedLabels {
+	if len(document) > terms.MaxSignedLabels {
 		return LabelChange{}, errors.New("a label change is too large")
 	}
 	if c.Signer, err = VerifyDocument(LabelsNamespace, []byte(document), &c); err != nil {
@@ -58,6 +57,8 @@ func (c LabelChange) Authorize(keys []Key, m LabeledMachine) error {
 	switch {
 	case IndexKey(keys, c.Signer) < 0:
 		return fmt.Errorf("a label change is signed with %s, which this machine does not trust", c.Signer)
+	case len(LimitOf(keys, c.Signer)) > 0:
+		return fmt.Errorf("a label change is signed with %s, which is a limited key", c.Signer)
 	case c.Fleet != m.Fleet:
 		return errors.New("a label change is signed for another fleet")
 	case !slices.Contains(c.Machines, m.ID):
@@ -81,17 +82,4 @@ func (c LabelChange) selects(m LabeledMachine) bool {
 	}
 
 	return selector.Matches(words, selector.Machine{ID: m.ID, Labels: m.Labels})
-}
-
-// Stored returns the change as the fleet's state keeps it. document is what ReadLabelChange has read.
-func (c LabelChange) Stored(document string) *fleet.LabelChange {
-	reads := map[string]bool{}
-	for _, word := range c.Selector {
-		if key, _, isLabel := strings.Cut(word, "="); isLabel {
-			reads[key] = true
-		}
-	}
-	return &fleet.LabelChange{
-		Signed: document, Serial: c.Serial, Signer: c.Signer, Writes: c.Keys(), Reads: slices.Sorted(maps.Keys(reads)),
-	}
 }

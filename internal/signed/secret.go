@@ -7,7 +7,7 @@ import (
 
 	"golang.org/x/crypto/ssh"
 
-	"pace-node/internal/fleet"
+	"pace-node/internal/terms"
 )
 
 // A password or an authorized key is as good as code. So an operator signs each value, and root verifies it.
@@ -50,7 +50,7 @@ func ReadSecret(signed string) (secret Secret, err error) {
 	if secret.Signer, err = VerifyDocument(SecretNamespace, []byte(signed), &secret); err != nil {
 		return Secret{}, fmt.Errorf("a secret is damaged or forged: %w", err)
 	}
-	return secret, fleet.CheckSecretName(secret.Name)
+	return secret, terms.CheckSecretName(secret.Name)
 }
 
 // Authorize returns an error unless one of keys has signed the secret for this fleet.
@@ -61,6 +61,9 @@ func (s Secret) Authorize(keys []Key, fleetID string) error {
 			"run on it: sudo pacectl trust FILE.pub", s.Name)
 	case IndexKey(keys, s.Signer) < 0:
 		return fmt.Errorf("the secret %s is signed with %s, which this machine does not trust; "+
+			"to sign it again, run: pacectl secret set %[1]s", s.Name, s.Signer)
+	case len(LimitOf(keys, s.Signer)) > 0:
+		return fmt.Errorf("the secret %s is signed with %s, which is a limited key; "+
 			"to sign it again, run: pacectl secret set %[1]s", s.Name, s.Signer)
 	case s.Fleet != fleetID:
 		return fmt.Errorf("the secret %s is signed for another fleet", s.Name)

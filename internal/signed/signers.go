@@ -49,8 +49,8 @@ func ParseSignerList(signed string) (list SignerList, err error) {
 	list.ID = fmt.Sprintf("%x", sha256.Sum256([]byte(line)))
 	list.Signed = signed
 
-	if len(list.Keys) == 0 || len(list.Keys) > MaxSigners {
-		return SignerList{}, fmt.Errorf("it must have 1 to %d keys", MaxSigners)
+	if len(Unlimited(list.Keys)) == 0 || len(list.Keys) > MaxSigners {
+		return SignerList{}, fmt.Errorf("it must have a key without a limit, and at most %d keys", MaxSigners)
 	}
 	for i, key := range list.Keys {
 		if key.PublicKey == nil || IndexKey(list.Keys[:i], key.Fingerprint()) >= 0 || list.Removes(key.Fingerprint()) {
@@ -89,7 +89,11 @@ func (l SignerList) Changes(previous SignerList) (changes []string) {
 	}
 	for _, key := range l.Keys {
 		if !previous.Has(key.Fingerprint()) {
-			changes = append(changes, "added "+cmp.Or(key.Comment, key.Fingerprint()))
+			change := "added " + cmp.Or(key.Comment, key.Fingerprint())
+			if len(key.Only) > 0 {
+				change += " only for " + key.Only.String()
+			}
+			changes = append(changes, change)
 		}
 	}
 	return changes
@@ -107,6 +111,8 @@ func (l SignerList) checkAfter(previous SignerList) error {
 		return errors.New("it does not follow the version before")
 	case !authority.Has(l.Signer):
 		return fmt.Errorf("it was signed with %s, which is not a signer", l.Signer)
+	case len(LimitOf(authority.Keys, l.Signer)) > 0:
+		return fmt.Errorf("it was signed with %s, which is a limited key", l.Signer)
 	}
 
 	for _, key := range previous.Keys {
@@ -115,6 +121,8 @@ func (l SignerList) checkAfter(previous SignerList) error {
 			return errors.New("it leaves out a key without removing it")
 		case at >= 0 && l.Keys[at].Comment != key.Comment: // Removing a signer by name would hit the wrong key.
 			return errors.New("it renames a key")
+		case at >= 0 && !slices.Equal(l.Keys[at].Only, key.Only):
+			return errors.New("it changes a key's limit")
 		}
 	}
 	for fingerprint, serial := range previous.Removed {

@@ -12,7 +12,7 @@ import (
 
 	"golang.org/x/crypto/ssh"
 
-	"pace-node/internal/statedir"
+	"pace-node/internal/durable"
 )
 
 // Namespace says what a signature is for. It keeps the signature of a git commit, or of another kind of document,
@@ -65,11 +65,11 @@ func VerifyDocument(namespace Namespace, signed []byte, document any) (signer st
 	return ssh.FingerprintSHA256(key), nil
 }
 
-// decodeSigned decodes a signed line. An unknown field is statedir.ErrNewerFormat, because the field may be a
+// decodeSigned decodes a signed line. An unknown field is durable.ErrNewerFormat, because the field may be a
 // restriction that the signer relies on.
 func decodeSigned(line []byte, document any) error {
 	var fields map[string]json.RawMessage
-	if err := cmp.Or(statedir.DecodeJSON(line, document), json.Unmarshal(line, &fields)); err != nil {
+	if err := cmp.Or(durable.DecodeJSON(line, document), json.Unmarshal(line, &fields)); err != nil {
 		return err
 	}
 
@@ -83,7 +83,7 @@ func decodeSigned(line []byte, document any) error {
 	strict := json.NewDecoder(bytes.NewReader(withoutFormat))
 	strict.DisallowUnknownFields()
 	if err := strict.Decode(document); err != nil {
-		return fmt.Errorf("%w: %.100v, so upgrade pace-node", statedir.ErrNewerFormat, err)
+		return fmt.Errorf("%w: %.100v, so upgrade pace-node", durable.ErrNewerFormat, err)
 	}
 	return nil
 }

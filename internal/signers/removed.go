@@ -31,7 +31,8 @@ const (
 
 // removal is what one leader has learned about one version of the signer list.
 type removal struct {
-	version string    // as it is stored
+	version string // as it is stored
+	keys    []signed.Key
 	at      time.Time // of the latest removal; zero if there was none
 	quiet   time.Time // no warning before this time; see reconnectTime
 
@@ -47,16 +48,17 @@ type removalAnswer struct {
 }
 
 func newRemoval(v *fleet.View) *removal {
-	r := &removal{version: latestOf(v), answers: map[string]removalAnswer{}}
+	r := &removal{version: latestOf(v), keys: latestSigners(v).Keys, answers: map[string]removalAnswer{}}
 	if times := slices.Collect(maps.Values(latestSigners(v).Removed)); len(times) > 0 {
 		r.at = time.Unix(slices.Max(times), 0)
 	}
 	return r
 }
 
-// Lead keeps conditions.RemovedSignerTrusted current for one term of leadership, which ends with ctx.
+// Lead keeps the warnings about signers current for one term of leadership, which ends with ctx.
 func (s *Service) Lead(ctx context.Context) {
 	defer s.cfg.Board.Clear(conditions.RemovedSignerTrusted)
+	defer s.cfg.Board.Clear(conditions.VoterWithinLimit)
 
 	r := newRemoval(s.node.View())
 	r.quiet = time.Now().Add(reconnectTime)
@@ -65,6 +67,8 @@ func (s *Service) Lead(ctx context.Context) {
 		if latestOf(v) != r.version {
 			r = newRemoval(v)
 		}
+
+		s.showVotersInReach(v, r.keys)
 
 		var again <-chan time.Time
 		if doubtful := s.showRemoval(v, r); len(doubtful) > 0 {

@@ -21,6 +21,7 @@ import (
 	"pace-node/internal/api"
 	"pace-node/internal/api/conditions"
 	"pace-node/internal/executor"
+	"pace-node/internal/executor/runner"
 	"pace-node/internal/fleet"
 	"pace-node/internal/limit"
 	"pace-node/internal/signed"
@@ -62,7 +63,7 @@ type Node interface {
 type Config struct {
 	Node   Node
 	Home   executor.Home // has the keys that this machine trusts
-	Runner *executor.Runner
+	Runner *runner.Runner
 	Board  *conditions.Board
 	Logger *slog.Logger
 
@@ -141,8 +142,16 @@ func RefuseRemoved(signer string) error {
 	return api.Refuse("the fleet has removed the signer "+signer, "Sign with another --key.")
 }
 
-// Check returns an error unless an online machine accepts the key with this fingerprint. Only the leader can ask.
+// Check is CheckAccepted for labels and secrets, which a limited key may not sign.
 func (s *Service) Check(ctx context.Context, signer string) error {
+	if only := s.LimitOf(signer); len(only) > 0 {
+		return RefuseLimited(only)
+	}
+	return s.CheckAccepted(ctx, signer)
+}
+
+// CheckAccepted fails unless an online machine accepts the key with this fingerprint. Only the leader can ask.
+func (s *Service) CheckAccepted(ctx context.Context, signer string) error {
 	if s.Removed(signer) {
 		return RefuseRemoved(signer)
 	}
@@ -221,6 +230,8 @@ func (s *Service) Refusal(signer string) string {
 		return "it trusts no key" + remedy
 	case !slices.ContainsFunc(keys, isSigner):
 		return "it does not trust the bundle's key" + remedy
+	case len(signed.LimitOf(keys, signer)) > 0 && len(s.LimitOf(signer)) == 0: // as after restoring an old backup
+		return "the fleet's signer list lacks the limit of the bundle's key. To restore it, run: pacectl trust --fleet"
 	}
 	return ""
 }

@@ -10,7 +10,8 @@ import (
 	"slices"
 	"strings"
 
-	"pace-node/internal/identity"
+	"pace-node/internal/durable"
+	"pace-node/internal/terms"
 )
 
 const (
@@ -46,7 +47,7 @@ func readJournal(dir string) (journal, error) {
 	}
 
 	var j journal
-	if err := DecodeJSON(data, &j); err != nil {
+	if err := durable.DecodeJSON(data, &j); err != nil {
 		return journal{}, err
 	}
 	if !plainName(j.Folder) || !all(j.Archive, plainName) || !all(j.Install, plainName) {
@@ -66,7 +67,7 @@ func (d *Dir) Archive(fleetID string, names ...string) (string, error) {
 	isStore := func(name string) bool {
 		return plainName(name) && name != KeyFile && name != RecordFile && !slices.Contains(keptByReset, name)
 	}
-	if !identity.ValidGeneratedID(fleetID) || !all(names, isStore) {
+	if !terms.ValidGeneratedID(fleetID) || !all(names, isStore) {
 		return "", fmt.Errorf("%w: cannot archive %q of fleet %q", ErrRecord, names, fleetID)
 	}
 
@@ -101,7 +102,8 @@ func Reset(path string, opt Options) (string, error) {
 // replaceIdentity archives the current identity, and installs the named entries of stagingDir.
 func (d *Dir) replaceIdentity(install ...string) (string, error) {
 	// Delete secrets instead of archiving them. Archives are kept for ever, and nobody expects passwords there.
-	err := errors.Join(os.RemoveAll(d.file(SecretsDir)), os.RemoveAll(d.file(OwnSecretsFile)), SweepTemp(d.path))
+	err := errors.Join(os.RemoveAll(d.file(SecretsDir)), os.RemoveAll(d.file(OwnSecretsFile)),
+		durable.SweepTemp(d.path))
 	if err != nil {
 		return "", err
 	}
@@ -171,10 +173,10 @@ func (d *Dir) finishJournal() error {
 func (d *Dir) replay(j journal) error {
 	folder := d.file(ArchiveDir, j.Folder)
 	for _, name := range j.Archive {
-		if err := MakeFolder(d.file(ArchiveDir)); err != nil {
+		if err := durable.MakeFolder(d.file(ArchiveDir)); err != nil {
 			return err
 		}
-		if err := MakeFolder(folder); err != nil {
+		if err := durable.MakeFolder(folder); err != nil {
 			return err
 		}
 
@@ -195,7 +197,7 @@ func (d *Dir) replay(j journal) error {
 	if err := os.Remove(d.file(journalFile)); err != nil {
 		return err
 	}
-	return SyncFolder(d.path)
+	return durable.SyncFolder(d.path)
 }
 
 // moveOnce skips a move that happened before a crash. If from exists again by then, it is a newer file.
@@ -203,7 +205,7 @@ func moveOnce(from, to string) error {
 	if exists(to) {
 		return nil
 	}
-	if err := Rename(from, to); !errors.Is(err, fs.ErrNotExist) {
+	if err := durable.Rename(from, to); !errors.Is(err, fs.ErrNotExist) {
 		return err
 	}
 	return nil

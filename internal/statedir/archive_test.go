@@ -4,6 +4,8 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
+
+	"pace-node/internal/durable"
 )
 
 func buildStore(dir string) error { return write(filepath.Join(dir, "log"), "store") }
@@ -76,7 +78,8 @@ func afterCrashes(t *testing.T, path string, run func(Options) error, check func
 				equal(t, peeked, d.Record())
 			}
 			for name := range files(t, crashed) {
-				if name == journalFile || strings.Contains(name, tempMark) || strings.Contains(name, stagingDir) {
+				isTemporary := strings.Contains(name, durable.TempMark)
+				if name == journalFile || isTemporary || strings.Contains(name, stagingDir) {
 					t.Errorf("%s is left over", name)
 				}
 			}

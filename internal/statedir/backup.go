@@ -16,6 +16,7 @@ import (
 
 	"filippo.io/age"
 
+	"pace-node/internal/durable"
 	"pace-node/internal/identity"
 	"pace-node/internal/wire"
 )
@@ -212,9 +213,9 @@ func WriteBackup(path string, data []byte) error {
 		return cmp.Or(CheckBackupPath(path), err) // Prefer the error that names a fix.
 	}
 
-	err = writeAndClose(f, data, fileMode)
+	err = durable.WriteAndClose(f, data, fileMode)
 	if err == nil {
-		err = SyncFolder(filepath.Dir(path))
+		err = durable.SyncFolder(filepath.Dir(path))
 	}
 	if err != nil {
 		os.Remove(path)
@@ -277,12 +278,12 @@ func (d *Dir) stage(backup *Backup, build func(dir string) error) error {
 		return err
 	}
 
-	if err := MakeFolder(d.file(stagingDir)); err != nil {
+	if err := durable.MakeFolder(d.file(stagingDir)); err != nil {
 		return err
 	}
 	d.failpoint("restore.begin.after")
 
-	if err := WriteFileAtomic(d.file(stagingDir, KeyFile), encodeKey(backup.Seed), fileMode, nil); err != nil {
+	if err := durable.WriteFileAtomic(d.file(stagingDir, KeyFile), encodeKey(backup.Seed), fileMode, nil); err != nil {
 		return err
 	}
 	if err := d.stageFiles(backup.Files); err != nil {
@@ -291,16 +292,16 @@ func (d *Dir) stage(backup *Backup, build func(dir string) error) error {
 	if err := build(d.file(stagingDir, RecoveredDir)); err != nil {
 		return err
 	}
-	return WriteFileAtomic(d.file(stagingDir, RecordFile), encoded, fileMode, nil)
+	return durable.WriteFileAtomic(d.file(stagingDir, RecordFile), encoded, fileMode, nil)
 }
 
 func (d *Dir) stageFiles(files map[string][]byte) error {
 	for path, data := range files {
 		path = d.file(stagingDir, path)
-		if err := MakeFolder(filepath.Dir(path)); err != nil {
+		if err := durable.MakeFolder(filepath.Dir(path)); err != nil {
 			return err
 		}
-		if err := WriteFileAtomic(path, data, fileMode, nil); err != nil {
+		if err := durable.WriteFileAtomic(path, data, fileMode, nil); err != nil {
 			return err
 		}
 	}

@@ -1,5 +1,5 @@
 // Package statedir owns a node's state directory: its permissions and lock, the identity key, the record of the
-// node's fleet, archives and backups. It also provides crash-safe file writes to other packages.
+// node's fleet, archives and backups.
 //
 // It never creates a second identity where it cannot read the first one.
 package statedir
@@ -15,31 +15,34 @@ import (
 	"sync"
 	"time"
 
+	"pace-node/internal/durable"
 	"pace-node/internal/identity"
 	"pace-node/internal/join/formation"
+	"pace-node/internal/terms"
 )
 
 // Names inside the state directory.
 const (
-	LockFile        = "node.lock"      // locked by the process that uses the directory; holds its pid
-	KeyFile         = "node-key"       // the private key
-	RecordFile      = "formation.json" // this node's fleet and mode; see Record
-	ArchiveDir      = "archive"        // replaced stores and identities
-	SocketFile      = "admin.sock"     // the admin socket, unless a package provides a folder for it
-	ConsensusDir    = "consensus"      // a voter's log, term and snapshots
-	FollowDir       = "follow"         // a learner's copy of the state
-	ProvisionedDir  = "provisioned"    // the helper's answer for this machine
-	RolloutDir      = "rollout"        // bundle files, by digest
-	RunFoldersDir   = "run-folders"    // the archives of "pacectl run --folder", until their commands start
-	SecretsDir      = "secrets"        // a voter's signed secrets, by digest; never archived
-	OwnSecretsFile  = "own-secrets"    // the signed secrets that were delivered to this machine; never archived
-	RecoveredDir    = "recovered"      // a voter's store that a recovery has built but not installed yet
-	EnvFile         = "pace-node.env"  // the installer's settings on macOS
-	InviteFile      = "invite"         // kept until this machine has joined
-	TrustedKeysFile = "trusted-keys"   // keys that may sign bundles, unless the root unit runs them
-	KeyHistoryFile  = "key-history"    // keys that an invite may not add to TrustedKeysFile again
-	SignersFile     = "signers"        // the version of the fleet's signer list that TrustedKeysFile follows
-	BundleDir       = "bundle"         // unpacked bundles and the last result, unless the root unit runs them
+	LockFile       = "node.lock"      // locked by the process that uses the directory; holds its pid
+	KeyFile        = "node-key"       // the private key
+	RecordFile     = "formation.json" // this node's fleet and mode; see Record
+	ArchiveDir     = "archive"        // replaced stores and identities
+	SocketFile     = "admin.sock"     // the admin socket, unless a package provides a folder for it
+	ConsensusDir   = "consensus"      // a voter's log, term and snapshots
+	FollowDir      = "follow"         // a learner's copy of the state
+	ProvisionedDir = "provisioned"    // the helper's answer for this machine
+	RolloutDir     = "rollout"        // bundle files, by digest
+	RunFoldersDir  = "run-folders"    // the archives of "pacectl run --folder", until their commands start
+	SecretsDir     = "secrets"        // a voter's signed secrets, by digest; never archived
+	OwnSecretsFile = "own-secrets"    // the signed secrets that were delivered to this machine; never archived
+	RecoveredDir   = "recovered"      // a voter's store that a recovery has built but not installed yet
+	EnvFile        = "pace-node.env"  // the installer's settings on macOS
+	InviteFile     = "invite"         // kept until this machine has joined
+
+	TrustedKeysFile = terms.TrustedKeysFile
+	KeyHistoryFile  = terms.KeyHistoryFile
+	SignersFile     = terms.SignersFile
+	BundleDir       = terms.BundleDir
 )
 
 const (
@@ -115,7 +118,7 @@ func (d *Dir) create() error {
 	if err := makeParents(filepath.Dir(d.path)); err != nil {
 		return err
 	}
-	if err := MakeFolder(d.path); err != nil {
+	if err := durable.MakeFolder(d.path); err != nil {
 		return err
 	}
 	d.failpoint("create.after")
@@ -168,7 +171,8 @@ func (d *Dir) writeFile(name string, data []byte, failpoint string) error {
 	if err := d.diskError("file"); err != nil {
 		return err
 	}
-	return WriteFileAtomic(d.file(name), data, fileMode, func(step string) { d.failpoint(failpoint + "." + step) })
+	atStep := func(step string) { d.failpoint(failpoint + "." + step) }
+	return durable.WriteFileAtomic(d.file(name), data, fileMode, atStep)
 }
 
 // Close releases the lock.
@@ -205,7 +209,7 @@ func (d *Dir) Load(firstStart FirstStart) (Record, identity.PrivateKey, error) {
 	// The pid only improves an error message, so a failed write does not matter.
 	d.lock.Truncate(0)
 	d.lock.WriteAt(fmt.Appendf(nil, "%d\n", os.Getpid()), 0)
-	return record.clone(), key, SweepTemp(d.path)
+	return record.clone(), key, durable.SweepTemp(d.path)
 }
 
 // createIdentity writes a key, and then the record of a fleet of one. It keeps a key that an interrupted start left.

@@ -5,6 +5,8 @@ import (
 	"fmt"
 	"regexp"
 	"strings"
+
+	"pace-node/internal/durable"
 )
 
 // Errors to test for with errors.Is. The returned errors also name the path and the fix.
@@ -12,7 +14,7 @@ var (
 	ErrInUse       = errors.New("the state directory is in use")
 	ErrUnsafe      = errors.New("the state directory is not safe to use")
 	ErrDamaged     = errors.New("the state directory is damaged")
-	ErrNewerFormat = errors.New("the file is too new")
+	ErrNewerFormat = durable.ErrNewerFormat
 	ErrEmpty       = errors.New("no node has run here yet")
 	ErrRecord      = errors.New("invalid formation record")
 	ErrEstablished = errors.New("this machine is in a fleet")

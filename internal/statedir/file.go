@@ -9,85 +9,9 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
-	"strings"
+
+	"pace-node/internal/durable"
 )
-
-// tempMark is part of the name of every temporary file.
-const tempMark = ".tmp-"
-
-// WriteFileAtomic replaces a file durably. Readers see the old or the new content, also after a power cut.
-// The file gets exactly mode, whatever the umask. failpoint may be nil.
-func WriteFileAtomic(path string, data []byte, mode fs.FileMode, failpoint func(string)) error {
-	if failpoint == nil {
-		failpoint = func(string) {}
-	}
-
-	temp, err := os.CreateTemp(filepath.Dir(path), "."+filepath.Base(path)+tempMark)
-	if err != nil {
-		return fmt.Errorf("write %s: %w", path, err)
-	}
-
-	err = writeAndClose(temp, data, mode)
-	if err == nil {
-		failpoint("rename.before")
-		err = Rename(temp.Name(), path)
-	}
-	if err != nil {
-		os.Remove(temp.Name())
-		return fmt.Errorf("write %s: %w", path, err)
-	}
-	failpoint("rename.after")
-	return nil
-}
-
-// writeAndClose returns once data is on the disk. It closes f even if it fails.
-func writeAndClose(f *os.File, data []byte, mode fs.FileMode) error {
-	defer f.Close()
-
-	if _, err := f.Write(data); err != nil {
-		return err
-	}
-	if err := setMode(f, mode); err != nil {
-		return err
-	}
-	if err := f.Sync(); err != nil {
-		return err
-	}
-	return f.Close()
-}
-
-// Remove deletes a file durably.
-func Remove(path string) error {
-	if err := os.Remove(path); err != nil {
-		return err
-	}
-	return SyncFolder(filepath.Dir(path))
-}
-
-// SweepTemp removes the temporary files that a crash left in dir. Only the folder's sole writer may call it.
-func SweepTemp(dir string) error {
-	entries, err := os.ReadDir(dir)
-	for _, entry := range entries {
-		name := entry.Name()
-		temporary := strings.HasPrefix(name, ".") && strings.Contains(name, tempMark)
-		if temporary && entry.Type().IsRegular() {
-			err = errors.Join(err, os.Remove(filepath.Join(dir, name)))
-		}
-	}
-	return err
-}
-
-// MakeFolder durably creates a folder that only this account can enter. An existing folder is not an error.
-func MakeFolder(path string) error {
-	err := makePrivateDir(path)
-	if errors.Is(err, fs.ErrExist) {
-		return nil
-	}
-	if err != nil {
-		return err
-	}
-	return SyncFolder(filepath.Dir(path))
-}
 
 // makeParents is a durable os.MkdirAll that ignores the umask.
 func makeParents(path string) error {
@@ -109,7 +33,7 @@ func makeParents(path string) error {
 	if err := os.Chmod(path, 0o755); err != nil {
 		return err
 	}
-	return SyncFolder(parent)
+	return durable.SyncFolder(parent)
 }
 
 func exists(path string) bool {
@@ -151,26 +75,6 @@ func unsealJSON(magic string, known uint64, data []byte, v any) error {
 		return errors.New("its checksum is wrong")
 	}
 	return json.Unmarshal(body, v)
-}
-
-// jsonFormat is the newest format of plain JSON documents that this version reads.
-const jsonFormat = 1
-
-// DecodeJSON decodes a stored JSON object. It ignores unknown fields, so the next write drops them.
-// The field "format" is 1 if it is absent. A later version raises it for a change that this one must not ignore or
-// drop, and the error is then ErrNewerFormat.
-func DecodeJSON(data []byte, v any) error {
-	var document struct {
-		Format uint64 `json:"format"`
-	}
-	if err := json.Unmarshal(data, &document); err != nil {
-		return err
-	}
-	if document.Format > jsonFormat {
-		return fmt.Errorf("%w: it has format %d, and this version reads up to %d, so upgrade pace-node",
-			ErrNewerFormat, document.Format, jsonFormat)
-	}
-	return json.Unmarshal(data, v)
 }
 
 func header(magic string, format uint64, body []byte) string {

@@ -5,6 +5,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"pace-node/internal/durable"
 	"pace-node/test/baddisk"
 )
 
@@ -25,8 +26,8 @@ func TestNewNamesAreSynced(t *testing.T) {
 	must(t, write(d.file("old"), ""))
 
 	for name, change := range map[string]func() error{
-		"rename":  func() error { return Rename(d.file("old"), d.file("new")) },
-		"folder":  func() error { return MakeFolder(d.file("folder")) },
+		"rename":  func() error { return durable.Rename(d.file("old"), d.file("new")) },
+		"folder":  func() error { return durable.MakeFolder(d.file("folder")) },
 		"parents": func() error { return makeParents(d.file("a", "b")) },
 		"backup":  func() error { return WriteBackup(d.file("backup"), nil) },
 	} {

@@ -8,6 +8,7 @@ import (
 
 	"pace-node/internal/identity"
 	"pace-node/internal/join/formation"
+	"pace-node/internal/terms"
 	"pace-node/internal/wire"
 )
 
@@ -82,10 +83,10 @@ func (r *Record) validate() error {
 	}
 
 	check("format", r.Format >= 1 && r.Format <= RecordFormat)
-	check("node_id", identity.ValidGeneratedID(r.NodeID))
+	check("node_id", terms.ValidGeneratedID(r.NodeID))
 	check("public_key", validKey(r.PublicKey))
 	check("mode", slices.Contains(formation.ModeNames, r.Mode))
-	check("cluster", identity.ValidGeneratedID(r.FleetID))
+	check("cluster", terms.ValidGeneratedID(r.FleetID))
 	check("target", (r.Target != nil) == (r.Mode == formation.Pending.String()))
 	check("rejections", all(r.Rejections, func(rejection Rejection) bool {
 		return validFleetID(rejection.FleetID) && rejection.Until >= 0

@@ -10,6 +10,8 @@ import (
 	"strings"
 	"syscall"
 	"testing"
+
+	"pace-node/internal/durable"
 )
 
 func TestModesIgnoreTheUmask(t *testing.T) {
@@ -17,7 +19,7 @@ func TestModesIgnoreTheUmask(t *testing.T) {
 		path := filepath.Join(t.TempDir(), "parent", "state")
 		old := syscall.Umask(mask)
 		d := start(t, path)
-		must(t, WriteFileAtomic(d.file("public"), nil, 0o644, nil), WriteBackup(d.file("backup"), nil))
+		must(t, durable.WriteFileAtomic(d.file("public"), nil, 0o644, nil), WriteBackup(d.file("backup"), nil))
 		syscall.Umask(old)
 
 		for name, want := range map[string]fs.FileMode{
@@ -44,7 +46,7 @@ func TestUnsafePathsAreRefused(t *testing.T) {
 		for _, file := range []string{".", KeyFile, RecordFile, LockFile, ArchiveDir} {
 			t.Run(name+" "+file, func(t *testing.T) {
 				d := stopped(t)
-				must(t, MakeFolder(d.file(ArchiveDir)), attack(d.file(file)))
+				must(t, durable.MakeFolder(d.file(ArchiveDir)), attack(d.file(file)))
 				wantRefusal(t, d.path, file, ErrUnsafe)
 				wantErr(t, Examine(d.path).Err, ErrUnsafe)
 			})

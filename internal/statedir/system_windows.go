@@ -4,107 +4,23 @@ import (
 	"cmp"
 	"errors"
 	"fmt"
-	"io/fs"
 	"os"
 	"path/filepath"
-	"time"
 	"unsafe"
 
 	"golang.org/x/sys/windows"
+
+	"pace-node/internal/durable"
 )
 
 // sidInstaller is TrustedInstaller, which owns the system's folders.
 const sidInstaller = "S-1-5-80-956008885-3418522649-1831038044-1853292631-2271478464"
 
-// SyncFolder does nothing, because Windows cannot sync a folder. Rename writes through instead.
-func SyncFolder(string) error { return nil }
-
-const (
-	// privateAccess is the access list for SYSTEM and Administrators only, in SDDL.
-	privateAccess = "D:PAI(A;OICI;FA;;;SY)(A;OICI;FA;;;BA)"
-
-	renameTimeout = 10 * time.Second
-	renamePause   = 25 * time.Millisecond
-)
-
-// Rename moves a file or folder durably. It retries while another program, such as a virus scanner, has it open.
-func Rename(from, to string) error {
-	for deadline := time.Now().Add(renameTimeout); ; time.Sleep(renamePause) {
-		err := moveFile(from, to)
-		if err == nil {
-			return nil
-		}
-
-		inUse := errors.Is(err, windows.ERROR_SHARING_VIOLATION) || errors.Is(err, windows.ERROR_ACCESS_DENIED)
-		if target, err := os.Lstat(to); err == nil && target.IsDir() {
-			inUse = false // Windows never replaces a folder, and gives the same error for that.
-		}
-		if !inUse || time.Now().After(deadline) {
-			return &os.LinkError{Op: "rename", Old: from, New: to, Err: err}
-		}
-	}
-}
-
-func moveFile(from, to string) error {
-	source, err := windows.UTF16PtrFromString(from)
-	if err != nil {
-		return err
-	}
-	target, err := windows.UTF16PtrFromString(to)
-	if err != nil {
-		return err
-	}
-	return windows.MoveFileEx(source, target, windows.MOVEFILE_REPLACE_EXISTING|windows.MOVEFILE_WRITE_THROUGH)
-}
-
-// setMode does nothing, because a file inherits its folder's access list.
-func setMode(*os.File, fs.FileMode) error { return nil }
-
-// makePrivateDir creates a folder for SYSTEM, Administrators and this account. It inherits no rights.
-func makePrivateDir(path string) error {
-	self, err := currentSID()
-	if err != nil {
-		return err
-	}
-	if self != sidSystem && !windows.GetCurrentProcessToken().IsElevated() {
-		return createDirectory(path, "O:"+self+"G:"+self+privateAccess+"(A;OICI;FA;;;"+self+")")
-	}
-
-	err = createDirectory(path, "O:SYG:SY"+privateAccess)
-	if errors.Is(err, windows.ERROR_INVALID_OWNER) || errors.Is(err, windows.ERROR_PRIVILEGE_NOT_HELD) {
-		// Without the restore privilege, an administrator cannot make SYSTEM the owner.
-		return createDirectory(path, "O:BAG:SY"+privateAccess)
-	}
-	return err
-}
-
-func createDirectory(path, sddl string) error {
-	name, nameErr := windows.UTF16PtrFromString(path)
-	descriptor, err := windows.SecurityDescriptorFromString(sddl)
-	if err = cmp.Or(nameErr, err); err == nil {
-		attributes := windows.SecurityAttributes{SecurityDescriptor: descriptor}
-		attributes.Length = uint32(unsafe.Sizeof(attributes))
-		err = windows.CreateDirectory(name, &attributes)
-	}
-	if err != nil {
-		return &os.PathError{Op: "mkdir", Path: path, Err: err}
-	}
-	return nil
-}
-
-func currentSID() (string, error) {
-	user, err := windows.GetCurrentProcessToken().GetTokenUser()
-	if err != nil {
-		return "", fmt.Errorf("cannot find the account of this process: %w", err)
-	}
-	return user.User.Sid.String(), nil
-}
-
 func checkPath(path string, want kind) error {
 	if want == kindParent {
 		return nil // Write access to the parent does not allow renaming a folder that has its own access list.
 	}
-	self, err := currentSID()
+	self, err := durable.CurrentSID()
 	if err != nil {
 		return err
 	}
@@ -126,7 +42,7 @@ func checkPath(path string, want kind) error {
 
 // makePrivateAgain resets a folder's access list. Windows passes the change on to the files in it.
 func makePrivateAgain(path string) error {
-	descriptor, err := windows.SecurityDescriptorFromString(privateAccess)
+	descriptor, err := windows.SecurityDescriptorFromString(durable.PrivateAccess)
 	if err != nil {
 		return err
 	}

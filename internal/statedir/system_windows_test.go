@@ -6,6 +6,8 @@ import (
 	"testing"
 	"testing/synctest"
 	"time"
+
+	"pace-node/internal/durable"
 )
 
 func TestWriteWaitsForAVirusScanner(t *testing.T) {
@@ -14,11 +16,11 @@ func TestWriteWaitsForAVirusScanner(t *testing.T) {
 		must(t, os.WriteFile(path, []byte("old"), fileMode))
 		scanner, err := os.Open(path)
 		must(t, err)
-		if WriteFileAtomic(path, []byte("new"), fileMode, nil) == nil {
+		if durable.WriteFileAtomic(path, []byte("new"), fileMode, nil) == nil {
 			t.Fatal("a file that stays open was replaced")
 		}
 
 		time.AfterFunc(3*time.Second, func() { scanner.Close() })
-		must(t, WriteFileAtomic(path, []byte("new"), fileMode, nil))
+		must(t, durable.WriteFileAtomic(path, []byte("new"), fileMode, nil))
 	})
 }

@@ -8,7 +8,7 @@ import (
 	"os"
 	"time"
 
-	"pace-node/internal/statedir"
+	"pace-node/internal/durable"
 )
 
 // Private is a store of small files that only voters may read, such as secrets.
@@ -86,11 +86,11 @@ func (s *Private) Put(data []byte) error {
 		return errors.New("too many values wait for their commit; try again in a minute")
 	}
 
-	if err := statedir.MakeFolder(s.cfg.Dir); err != nil {
+	if err := durable.MakeFolder(s.cfg.Dir); err != nil {
 		return err
 	}
 	digest := Identify(data).Digest
-	if err := statedir.WriteFileAtomic(s.path(digest), data, 0o600, nil); err != nil {
+	if err := durable.WriteFileAtomic(s.path(digest), data, 0o600, nil); err != nil {
 		return err
 	}
 

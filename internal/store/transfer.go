@@ -9,7 +9,7 @@ import (
 	"time"
 
 	"pace-node/internal/api"
-	"pace-node/internal/statedir"
+	"pace-node/internal/durable"
 )
 
 // partialName is the file of one kind of transfer. There is at most one transfer of each kind at a time.
@@ -54,7 +54,7 @@ func (s *Shared) begin(name partialName, f File, encodedIndex []byte) (*Transfer
 	if err != nil {
 		return nil, err
 	}
-	if err := statedir.MakeFolder(s.cfg.Dir); err != nil {
+	if err := durable.MakeFolder(s.cfg.Dir); err != nil {
 		return nil, err
 	}
 
@@ -69,7 +69,7 @@ func (s *Shared) begin(name partialName, f File, encodedIndex []byte) (*Transfer
 		_ = os.Remove(next) // It may have filled the disk.
 		return nil, err
 	}
-	return t, statedir.Rename(next, t.path)
+	return t, durable.Rename(next, t.path)
 }
 
 // fill creates a file at path, and copies t's chunks to it from the store's other files.
@@ -247,7 +247,7 @@ func (t *Transfer) Complete() error {
 	defer t.store.mu.Unlock()
 	delete(t.store.records, t.File.Digest) // The record may be of a damaged copy.
 	path := t.store.path(t.File.Digest)
-	if err := statedir.Rename(t.path, path); err != nil {
+	if err := durable.Rename(t.path, path); err != nil {
 		return err
 	}
 

@@ -4,7 +4,8 @@ import (
 	"net/netip"
 	"strconv"
 	"strings"
-	"unicode/utf8"
+
+	"pace-node/internal/terms"
 )
 
 // ValidEndpoint reports whether s is a host:port, with an IPv6 address in brackets.
@@ -42,23 +43,6 @@ func ValidID(s string) bool {
 	return s != "" && len(s) <= MaxID
 }
 
-// ValidText reports whether s is UTF-8 without control characters or bidirectional overrides.
-func ValidText(s string) bool {
-	for s != "" && s[0] >= ' ' && s[0] <= '~' { // Most text is plain ASCII, and learners check that of every member.
-		s = s[1:]
-	}
-	return utf8.ValidString(s) && !strings.ContainsFunc(s, isControl)
-}
-
-func isControl(r rune) bool {
-	control := r < 0x20 || (r >= 0x7f && r <= 0x9f)
-	lineBreak := r == 0x2028 || r == 0x2029
-	directionOverride := (r >= 0x202a && r <= 0x202e) || (r >= 0x2066 && r <= 0x2069)
-	directionMark := r == 0x200e || r == 0x200f || r == 0x061c
-	byteOrderMark := r == 0xfeff
-	return control || lineBreak || directionOverride || directionMark || byteOrderMark
-}
-
 // Printable makes s safe for a terminal or a log. Unless s is valid text, it is escaped as by strconv.Quote.
 func Printable(s string) string {
 	if ValidText(s) {
@@ -67,3 +51,6 @@ func Printable(s string) string {
 	quoted := strconv.Quote(s)
 	return strings.ReplaceAll(quoted[1:len(quoted)-1], `\"`, `"`)
 }
+
+// ValidText is terms.ValidText.
+func ValidText(s string) bool { return terms.ValidText(s) }

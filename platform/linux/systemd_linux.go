@@ -102,7 +102,7 @@ func (s systemd) Prepare(ctx context.Context, r host.Registration, outcome *host
 	}
 	if err := s.createAccount(ctx, outcome); err != nil {
 		return host.WithFix(err, "cannot create the account "+accountName+": "+err.Error(),
-			"Create a system account and a group with that name. Add the account to a group named pace-admin.")
+			"Create a system account and a group with that name. Add the account to pace-admin and pace-deploy.")
 	}
 	return nil
 }
@@ -112,14 +112,15 @@ func (s systemd) createAccount(ctx context.Context, outcome *host.Outcome) error
 		return nil
 	}
 
-	for _, group := range []string{accountName, "pace-admin"} {
+	for _, group := range []string{accountName, "pace-admin", "pace-deploy"} {
 		if _, err := s.run(ctx, "groupadd", "--system", "--force", group); err != nil {
 			return err
 		}
 	}
 
-	_, err := s.run(ctx, "useradd", "--system", "--gid", accountName, "--groups", "pace-admin", "--no-create-home",
-		"--home-dir", stateDir, "--shell", "/usr/sbin/nologin", "--comment", "Pace fleet node", accountName)
+	_, err := s.run(ctx, "useradd", "--system", "--gid", accountName, "--groups", "pace-admin,pace-deploy",
+		"--no-create-home", "--home-dir", stateDir, "--shell", "/usr/sbin/nologin",
+		"--comment", "Pace fleet node", accountName)
 	if err == nil {
 		outcome.Changef("created the account %s", accountName)
 	}

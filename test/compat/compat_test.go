@@ -12,6 +12,7 @@ import (
 	"pace-node/internal/api"
 	"pace-node/internal/cli/workstation"
 	"pace-node/internal/executor"
+	"pace-node/internal/executor/runner"
 	"pace-node/internal/join/invite"
 	"pace-node/internal/signed"
 	"pace-node/test/sim"
@@ -99,11 +100,11 @@ func (s thawed) checkAppliedBundles() {
 	s.learner.Start().Stop()
 	fleetID := s.learner.FleetID()
 
-	runner := executor.NewRunner(executor.Locate(s.learner.Dir), executor.Options{})
+	root := runner.New(executor.Locate(s.learner.Dir), executor.Options{})
 	older := s.key.Bundle(s.T, fleetID, 1, bundleFiles("older"))
-	refusal := runner.Start(s.Context(), executor.Request{Fleet: fleetID}, bytes.NewReader(older))
-	result, err := runner.Command(s.Context(), executor.CommandOrder{ID: commandID}, executor.Request{}, nil)
-	runner.Close()
+	refusal := root.Start(s.Context(), executor.Request{Fleet: fleetID}, bytes.NewReader(older))
+	result, err := root.Command(s.Context(), executor.CommandOrder{ID: commandID}, executor.Request{}, nil)
+	root.Close()
 	s.Must(err)
 	s.Equal(result.State, executor.CommandSucceeded)
 	s.Equal(errors.Is(refusal, executor.ErrOlder), true)

@@ -13,6 +13,7 @@ import (
 	"pace-node/internal/api"
 	"pace-node/internal/cli/workstation"
 	"pace-node/internal/executor"
+	"pace-node/internal/executor/runner"
 	"pace-node/internal/fleet"
 	"pace-node/internal/host/process"
 	"pace-node/internal/join/invite"
@@ -197,11 +198,11 @@ func (s *site) runCommand() {
 	succeed := func(context.Context, process.Command) (process.Result, error) {
 		return process.Result{End: process.Exited}, nil
 	}
-	runner := executor.NewRunner(executor.Locate(s.learner.Dir), executor.Options{RunProcess: succeed})
-	defer runner.Close()
+	root := runner.New(executor.Locate(s.learner.Dir), executor.Options{RunProcess: succeed})
+	defer root.Close()
 	order := executor.CommandOrder{ID: commandID, Signed: string(document), Wait: time.Second}
 	request := executor.Request{Fleet: self.Fleet, Machine: self.Machine}
-	result, err := runner.Command(s.Context(), order, request, nil)
+	result, err := root.Command(s.Context(), order, request, nil)
 	s.Must(err)
 	s.Equal(result.State, executor.CommandSucceeded)
 }

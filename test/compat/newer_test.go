@@ -11,6 +11,7 @@ import (
 
 	"pace-node/internal/cli/workstation"
 	"pace-node/internal/executor"
+	"pace-node/internal/executor/runner"
 	"pace-node/internal/join/invite"
 	"pace-node/internal/signed"
 	"pace-node/internal/statedir"
@@ -72,9 +73,9 @@ func TestLaterFormatsAreRefused(t *testing.T) {
 	run("applied bundles", func(s *site) {
 		home := executor.Locate(s.learner.Dir)
 		s.keepsLaterFile(filepath.Join(home.Dir, "state.json"), func() error {
-			runner := executor.NewRunner(home, executor.Options{})
-			defer runner.Close()
-			return runner.Start(s.Context(), executor.Request{}, bytes.NewReader(s.read(bundleFile)))
+			root := runner.New(home, executor.Options{})
+			defer root.Close()
+			return root.Start(s.Context(), executor.Request{}, bytes.NewReader(s.read(bundleFile)))
 		})
 		s.keepsLaterFile(s.learner.Path(statedir.SignersFile), func() error { return home.ExpectSigners("f", "id") })
 	})

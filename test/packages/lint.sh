@@ -47,7 +47,7 @@ shellcheck -s bash -e SC2207 test/packages/kit/hosts.sh installer/release/*.sh |
 
 echo "== actionlint"
 if command -v actionlint >/dev/null; then
-	actionlint .github/workflows/*.yml || fail "actionlint failed"
+	actionlint .github/workflows/*.yml docs/recipes/staging.yml || fail "actionlint failed"
 else
 	echo "skipped: actionlint is not installed"
 fi

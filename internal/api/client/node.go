@@ -64,6 +64,11 @@ type adminSockets []string
 func (paths adminSockets) Open(ctx context.Context) (net.Conn, error) {
 	for _, path := range paths {
 		conn, err := socket.Dial(ctx, path)
+		if path == socket.Packaged && errors.Is(err, fs.ErrPermission) {
+			if limited, err := socket.Dial(ctx, socket.Limited); err == nil {
+				return limited, nil
+			}
+		}
 		if err == nil {
 			return conn, nil
 		}

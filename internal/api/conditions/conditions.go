@@ -43,6 +43,7 @@ var (
 	ConfigurationFailing      = declare("configuration-failing", Warning, "pacectl rollout")
 	LabelsDiffer              = declare("labels-differ", Warning, "pacectl label MACHINE KEY=VALUE")
 	RemovedSignerTrusted      = declare("removed-signer-trusted", Warning, "pacectl trust --fleet")
+	VoterWithinLimit          = declare("voter-within-limit", Warning, "pacectl demote {machine}")
 	BundleStoreUnwritable     = declare("bundle-store-unwritable", Warning, "")
 	ProvisioningPaused        = declare("provisioning-paused", Warning, api.SetHelper)
 	ProvisioningHelperMissing = declare("provisioning-helper-missing", Warning, api.SetHelper)

@@ -12,7 +12,8 @@ import (
 
 // Peer is the sender of a request.
 type Peer struct {
-	Local   bool               // on the admin socket; the other fields are then zero
+	Local   bool               // on the admin socket; the fields below Limited are then zero
+	Limited bool               // on the socket for limited logins; Local is then set too
 	Key     identity.PublicKey // the session's TLS key
 	Addr    netip.AddrPort     // the session's remote address
 	Session *transport.Session // nil for a request from this machine
@@ -27,10 +28,14 @@ const (
 	kindLearner  peerKind = "a learner"
 	kindVoter    peerKind = "a voter"
 	kindLocal    peerKind = "the admin socket"
+	kindLimited  peerKind = "a limited login"
 )
 
 // classify returns the peer's kind, and the backend's reason if it gave one for denying access.
 func (s *Server) classify(p Peer) (peerKind, *wire.Error) {
+	if p.Limited {
+		return kindLimited, nil
+	}
 	if p.Local {
 		return kindLocal, nil
 	}
@@ -50,6 +55,9 @@ func (s *Server) classify(p Peer) (peerKind, *wire.Error) {
 
 // allowed reports whether this kind of peer may send the verb.
 func allowed(verb wire.VerbInfo, kind peerKind) bool {
+	if kind == kindLimited { // Package api decides which of these operations it may request.
+		return verb.Verb == wire.VerbMemberOp || verb.Verb == wire.VerbAdminOp
+	}
 	local := kind == kindLocal
 	voter := kind == kindVoter
 
@@ -76,6 +84,8 @@ func (s *Server) authorize(p Peer, verb wire.VerbInfo) error {
 	switch {
 	case allowed(verb, kind):
 		return nil
+	case kind == kindLimited:
+		return api.ErrLimitedLogin
 	case kind == kindRevoked:
 		const reset = "to join again, run pace-node --reset-identity on the removed machine"
 		return wire.NewError(denied.Code, denied.Text, cmp.Or(denied.Hint, reset))

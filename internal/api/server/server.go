@@ -85,7 +85,14 @@ func (s *Server) enter() bool {
 
 // ServeAdmin serves the admin socket until the listener or the server is closed, and then returns net.ErrClosed.
 // Every client is an administrator, because the socket's permissions decide who can connect.
-func (s *Server) ServeAdmin(listener net.Listener) error {
+func (s *Server) ServeAdmin(listener net.Listener) error { return s.serve(listener, Peer{Local: true}) }
+
+// ServeLimited is ServeAdmin for the socket of limited logins. They cannot use up the admin socket's connections.
+func (s *Server) ServeLimited(listener net.Listener) error {
+	return s.serve(listener, Peer{Local: true, Limited: true})
+}
+
+func (s *Server) serve(listener net.Listener, peer Peer) error {
 	if !s.enter() {
 		listener.Close()
 		return net.ErrClosed
@@ -100,7 +107,7 @@ func (s *Server) ServeAdmin(listener net.Listener) error {
 		conn, err := listener.Accept()
 		switch {
 		case err == nil:
-			s.running.Go(func() { s.ServeStream(s.ctx, Peer{Local: true}, conn) })
+			s.running.Go(func() { s.ServeStream(s.ctx, peer, conn) })
 		case errors.Is(err, net.ErrClosed) || s.ctx.Err() != nil:
 			return net.ErrClosed
 		default:
@@ -178,7 +185,7 @@ func (s *Server) read(r *request) ([]byte, error) {
 	kind, _ := s.classify(r.peer)
 	stranger := kind == kindStranger || kind == kindRevoked
 	timeout := memberRequestTimeout
-	if stranger || kind == kindLocal {
+	if stranger || r.peer.Local {
 		timeout = requestTimeout
 	}
 	r.stream.SetReadDeadline(time.Now().Add(timeout))

@@ -18,13 +18,14 @@ import (
 )
 
 const (
-	runtimeDir   = "/run/pace-node" // the Linux packages create this directory, the group and the user
+	runtimeDir   = "/run/pace-node" // the Linux packages create this directory, the groups and the user
 	adminGroup   = "pace-admin"
+	limitedGroup = "pace-deploy"
 	serviceUser  = "pace-node"
 	staleTimeout = 2 * time.Second // for another node to accept a connection
 )
 
-// Listen opens the admin socket with mode 0600, or 0660 for the group pace-admin in /run/pace-node.
+// Listen opens the admin socket with mode 0600, or 0660 for its group in /run/pace-node.
 // It replaces a dead node's socket. If the path is taken, the error wraps ErrInUse or ErrNotSocket.
 func Listen(path string) (net.Listener, error) {
 	l := &unixListener{path: path}
@@ -94,8 +95,13 @@ func (l *unixListener) open() error {
 
 // publishSocket sets the socket's permissions and then moves it to path.
 func publishSocket(hidden, path string) error {
+	name := adminGroup
+	if path == Limited {
+		name = limitedGroup
+	}
+
 	mode := os.FileMode(0o600)
-	if group, err := user.LookupGroup(adminGroup); err == nil && filepath.Dir(path) == runtimeDir {
+	if group, err := user.LookupGroup(name); err == nil && filepath.Dir(path) == runtimeDir {
 		// Chown fails if this account is not in the group. The node then serves only root and itself.
 		if gid, err := strconv.Atoi(group.Gid); err == nil && os.Chown(hidden, -1, gid) == nil {
 			mode = 0o660

@@ -4,8 +4,11 @@ package socket
 
 import "errors"
 
-// Packaged is the admin socket of the Linux packages.
-const Packaged = "/run/pace-node/admin.sock"
+// The sockets of the Linux service.
+const (
+	Packaged = "/run/pace-node/admin.sock"
+	Limited  = "/run/pace-node/deploy.sock" // for limited logins
+)
 
 var (
 	// ErrInUse means that another node serves the admin socket.

@@ -376,6 +376,9 @@ func (r *run) ask(ctx context.Context, s step, targets []*target) error {
 	}
 
 	request := api.RunRequest{Order: order, Machines: ids(targets)}
+	if order.Signed == "" {
+		request.Proof = r.document
+	}
 	answer, err := api.RunCommand.Call(ctx, r.Send, request)
 	if err == nil && len(answer.Replies) != len(targets) {
 		err = errIncomplete

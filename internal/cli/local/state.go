@@ -7,6 +7,7 @@ import (
 	"os"
 	"path/filepath"
 
+	"pace-node/internal/durable"
 	"pace-node/internal/host"
 	"pace-node/internal/identity"
 	"pace-node/internal/statedir"
@@ -92,7 +93,7 @@ func (m *Machine) createServiceDir() error {
 
 	err := os.Mkdir(dir, 0o700)
 	if err == nil {
-		err = errors.Join(os.Lchown(dir, uid, gid), statedir.SyncFolder(filepath.Dir(dir)))
+		err = errors.Join(os.Lchown(dir, uid, gid), durable.SyncFolder(filepath.Dir(dir)))
 	}
 	if err != nil && !errors.Is(err, fs.ErrExist) {
 		return statedir.Explain(fmt.Errorf("create the state directory: %w", err), dir)

@@ -12,7 +12,7 @@ import (
 	"slices"
 	"strings"
 
-	"pace-node/internal/statedir"
+	"pace-node/internal/durable"
 )
 
 // State is the content of the file pace-node/workstation.json in the account's configuration folder.
@@ -98,7 +98,7 @@ func (d *State) read(path string) error {
 	if err != nil {
 		return err
 	}
-	return statedir.DecodeJSON(data, d)
+	return durable.DecodeJSON(data, d)
 }
 
 // Update loads the State, lets edit change it, and saves it. If edit fails, nothing is saved.
@@ -130,5 +130,5 @@ func (d *State) save() error {
 	if err := os.MkdirAll(filepath.Dir(path), 0o700); err != nil {
 		return err
 	}
-	return statedir.WriteFileAtomic(path, append(data, '\n'), 0o600, nil)
+	return durable.WriteFileAtomic(path, append(data, '\n'), 0o600, nil)
 }

@@ -15,7 +15,7 @@ import (
 	raftboltdb "github.com/hashicorp/raft-boltdb/v2"
 	"go.etcd.io/bbolt"
 
-	"pace-node/internal/statedir"
+	"pace-node/internal/durable"
 )
 
 // Files in the store's folder. Raft adds the folder "snapshots".
@@ -82,12 +82,12 @@ func createIfMissing(cfg *Config) error {
 
 // create makes a store. The log file is renamed into place last, so a crash never leaves an incomplete store.
 func create(cfg *Config, fill func(*raftboltdb.BoltStore) error) error {
-	if err := statedir.MakeFolder(cfg.Dir); err != nil {
+	if err := durable.MakeFolder(cfg.Dir); err != nil {
 		return err
 	}
 
 	// Remove what an interrupted attempt has left.
-	if err := statedir.SweepTemp(cfg.Dir); err != nil {
+	if err := durable.SweepTemp(cfg.Dir); err != nil {
 		return err
 	}
 	if err := os.RemoveAll(cfg.path(newLogFile)); err != nil {
@@ -111,7 +111,7 @@ func create(cfg *Config, fill func(*raftboltdb.BoltStore) error) error {
 	if cfg.NoSync {
 		return os.Rename(cfg.path(newLogFile), cfg.path(logFile))
 	}
-	return statedir.Rename(cfg.path(newLogFile), cfg.path(logFile))
+	return durable.Rename(cfg.path(newLogFile), cfg.path(logFile))
 }
 
 // Owner returns the id of the fleet that the store in dir belongs to, or "" if there is no store.
@@ -140,7 +140,7 @@ func writeLine(cfg *Config, name, line, failpoint string) error {
 	if cfg.NoSync {
 		return os.WriteFile(path, data, 0o600)
 	}
-	return statedir.WriteFileAtomic(path, data, 0o600, func(step string) { cfg.failpoint(failpoint + "." + step) })
+	return durable.WriteFileAtomic(path, data, 0o600, func(step string) { cfg.failpoint(failpoint + "." + step) })
 }
 
 func checksum(data []byte) []byte {

@@ -7,9 +7,9 @@ import (
 	"path/filepath"
 	"time"
 
+	"pace-node/internal/durable"
 	"pace-node/internal/fleet"
 	"pace-node/internal/limit"
-	"pace-node/internal/statedir"
 )
 
 const (
@@ -29,10 +29,10 @@ func State(dir string) ([]byte, error) {
 
 // Install replaces the snapshot in dir. A demoted voter uses it to keep its state.
 func Install(dir string, noSync bool, failpoint func(string), snapshot []byte) error {
-	if err := statedir.MakeFolder(dir); err != nil {
+	if err := durable.MakeFolder(dir); err != nil {
 		return err
 	}
-	if err := statedir.SweepTemp(dir); err != nil {
+	if err := durable.SweepTemp(dir); err != nil {
 		return err
 	}
 
@@ -43,7 +43,7 @@ func Install(dir string, noSync bool, failpoint func(string), snapshot []byte) e
 		}
 		return os.Rename(path+".new", path)
 	}
-	return statedir.WriteFileAtomic(path, snapshot, 0o600, func(step string) {
+	return durable.WriteFileAtomic(path, snapshot, 0o600, func(step string) {
 		if failpoint != nil {
 			failpoint("follow.snapshot." + step)
 		}

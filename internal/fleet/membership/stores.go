@@ -6,6 +6,7 @@ import (
 	"io/fs"
 	"os"
 
+	"pace-node/internal/durable"
 	"pace-node/internal/fleet/consensus"
 	"pace-node/internal/fleet/follow"
 	"pace-node/internal/statedir"
@@ -65,7 +66,7 @@ func (m *Manager) installRecovered(rec statedir.Record) error {
 		return err
 	}
 	m.Failpoint("node.recover.place.before")
-	return statedir.Rename(recovered, current)
+	return durable.Rename(recovered, current)
 }
 
 // buildRecovered works under a temporary name, so that dir exists only when it is complete.
@@ -98,7 +99,7 @@ func (m *Manager) buildRecovered(rec statedir.Record, dir string) error {
 	if err != nil {
 		return err
 	}
-	return statedir.Rename(build.Dir, dir)
+	return durable.Rename(build.Dir, dir)
 }
 
 // keepState saves a replica's state as the learner's cache, so that the next replica does not start from an older one.

@@ -8,6 +8,7 @@ import (
 	"strings"
 
 	"pace-node/internal/identity"
+	"pace-node/internal/terms"
 	"pace-node/internal/wire"
 )
 
@@ -28,7 +29,7 @@ func ParsePin(text string) (*Pin, error) {
 	switch {
 	case list == "":
 		return nil, errors.New("expected ID@KEY, but there is no key; copy fleet-id from pacectl node on a voter")
-	case !identity.ValidGeneratedID(id):
+	case !terms.ValidGeneratedID(id):
 		return nil, fmt.Errorf("the fleet's id must be 32 lowercase hex digits: %.80q", id)
 	case len(keys) > MaxPinKeys:
 		return nil, fmt.Errorf("expected at most %d keys; list only the voters", MaxPinKeys)

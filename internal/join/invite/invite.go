@@ -26,6 +26,7 @@ import (
 
 	"golang.org/x/crypto/cryptobyte"
 
+	"pace-node/internal/durable"
 	"pace-node/internal/fleet"
 	"pace-node/internal/identity"
 	"pace-node/internal/join/formation"
@@ -216,7 +217,7 @@ func (i *Invite) Save(stateDir string) error {
 	stored.Trust = nil
 	stored.Signers = ""
 	stored.Labels = nil
-	return statedir.WriteFileAtomic(filepath.Join(stateDir, File), []byte(stored.Encode()), 0o600, func(string) {})
+	return durable.WriteFileAtomic(filepath.Join(stateDir, File), []byte(stored.Encode()), 0o600, func(string) {})
 }
 
 // Load returns the stored invite, or nil if no invite is stored.

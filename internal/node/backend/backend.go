@@ -171,7 +171,14 @@ func (b *Backend) Order(ctx context.Context, peer server.Peer, payload []byte) (
 }
 
 // Operate implements server.Backend.
-func (b *Backend) Operate(ctx context.Context, peer server.Peer, verb wire.Verb, payload []byte) ([]byte, error) {
+func (b *Backend) Operate(
+	ctx context.Context, peer server.Peer, verb wire.Verb, payload []byte,
+) (_ []byte, err error) {
+	if peer.Limited {
+		if payload, err = api.Limit(payload); err != nil {
+			return nil, err
+		}
+	}
 	if peer.Local && api.IsForLeader(payload) {
 		return b.forward(ctx, api.Request{Verb: verb, Payload: payload})
 	}

@@ -118,6 +118,9 @@ func (b *Backend) GetOverview(ctx context.Context, from api.Sender, _ api.None) 
 			return r.Decision != api.DecisionWaiting
 		})
 	}
+	if from.Limited {
+		out.Waiting = out.Waiting[:0]
+	}
 	return out, nil
 }
 
@@ -128,6 +131,9 @@ func fleetWideConditions(leader api.FleetStatus) (shared []api.ConditionStatus) 
 		switch condition.ID {
 		case conditions.RolloutStopped.ID, conditions.ConfigurationFailing.ID:
 			condition.Remedy = "pacectl rollout"
+			condition.RunOn = ""
+		case conditions.VoterWithinLimit.ID:
+			condition.Remedy = "pacectl demote MACHINE"
 			condition.RunOn = ""
 		case conditions.BundleStoreUnwritable.ID, conditions.StateDirNearlyFull.ID:
 			condition.Detail = "On the leader: " + condition.Detail

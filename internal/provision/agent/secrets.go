@@ -10,8 +10,8 @@ import (
 	"os"
 	"slices"
 
+	"pace-node/internal/durable"
 	"pace-node/internal/signed"
-	"pace-node/internal/statedir"
 	"pace-node/internal/wire"
 )
 
@@ -137,7 +137,7 @@ func (a *Agent) saveSecrets(held heldSecrets) error {
 
 	data, err := json.Marshal(files)
 	if err == nil {
-		err = statedir.WriteFileAtomic(a.cfg.SecretsFile, data, secretMode, nil)
+		err = durable.WriteFileAtomic(a.cfg.SecretsFile, data, secretMode, nil)
 	}
 	if err != nil {
 		return fmt.Errorf("cannot write the secrets: %w; check the free disk space and permissions", err)

@@ -12,7 +12,7 @@ import (
 	"path/filepath"
 	"runtime"
 
-	"pace-node/internal/statedir"
+	"pace-node/internal/durable"
 )
 
 // Names in the agent's folder. A configuration (the helper's answer) moves from staging to current, previous and
@@ -81,7 +81,7 @@ func (s store) exists(name string) bool {
 // prepare creates the folder, completes an interrupted swap, and removes leftovers.
 func (s store) prepare() error {
 	if !s.exists(".") {
-		return statedir.MakeFolder(s.dir)
+		return durable.MakeFolder(s.dir)
 	}
 	if info, err := os.Lstat(s.dir); err != nil || !info.IsDir() {
 		return errors.New("it is not a folder")
@@ -101,7 +101,7 @@ func (s store) prepare() error {
 		}
 	}
 
-	return errors.Join(os.RemoveAll(s.path(stagingDir)), os.RemoveAll(s.path(discardDir)), statedir.SweepTemp(s.dir))
+	return errors.Join(os.RemoveAll(s.path(stagingDir)), os.RemoveAll(s.path(discardDir)), durable.SweepTemp(s.dir))
 }
 
 // install replaces the current configuration. If ctx ends before the swap, nothing changes.
@@ -169,7 +169,7 @@ func (s store) stage(ctx context.Context, m manifest, files []file) error {
 
 	// A new file survives a power cut only if the folders above it are synced too.
 	for dir := range folders {
-		if err := statedir.SyncFolder(s.path(dir)); err != nil {
+		if err := durable.SyncFolder(s.path(dir)); err != nil {
 			return err
 		}
 	}
@@ -194,7 +194,7 @@ func create(name string, f file) error {
 }
 
 // rename moves a folder durably.
-func (s store) rename(from, to string) error { return statedir.Rename(s.path(from), s.path(to)) }
+func (s store) rename(from, to string) error { return durable.Rename(s.path(from), s.path(to)) }
 
 // verify checks a configuration against its manifest. The error is fs.ErrNotExist if there is no manifest.
 func (s store) verify(dir string) (manifest, error) {

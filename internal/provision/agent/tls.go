@@ -13,7 +13,7 @@ import (
 	"os"
 	"strings"
 
-	"pace-node/internal/statedir"
+	"pace-node/internal/durable"
 	"pace-node/internal/wire"
 )
 
@@ -136,7 +136,7 @@ func (s store) newRequestKey() (*ecdsa.PrivateKey, error) {
 
 	text := encodePEM("PRIVATE KEY", der)
 	failpoint := func(step string) { s.failpoint("agent.csr." + step) }
-	return key, statedir.WriteFileAtomic(s.path(requestKeyFile), []byte(text), secretMode, failpoint)
+	return key, durable.WriteFileAtomic(s.path(requestKeyFile), []byte(text), secretMode, failpoint)
 }
 
 // dropRequestKey removes the request's key if the configuration uses it. If that fails, the key is merely reused.

@@ -117,6 +117,7 @@ func (v *Verdict) Result() Result {
 // Question names the change of one command. Exactly one of Push, Secret, Labels and Apply is set.
 type Question struct {
 	Push   int64             `json:"push,omitempty"`   // the serial
+	Signer string            `json:"signer,omitempty"` // the fingerprint of the key of that push
 	Secret string            `json:"secret,omitempty"` // the name of one that was set or removed
 	Labels map[string]string `json:"labels,omitempty"` // a value of "" means removed
 	Apply  uint64            `json:"apply,omitempty"`  // the command's id
@@ -186,7 +187,7 @@ func (p *Plan) Verdict(q Question) Verdict {
 func (p *Plan) changesOf(q Question) (changes []fleet.Change) {
 	switch {
 	case q.Push != 0:
-		return []fleet.Change{fleet.PushChange(cmp.Or(p.rollout.PushOf(q.Push), &fleet.Release{}).Number)}
+		return []fleet.Change{fleet.PushChange(cmp.Or(p.rollout.PushOf(q.Push, q.Signer), &fleet.Release{}).Number)}
 	case q.Secret != "":
 		secret, _ := p.view.Secret(q.Secret)
 		removal := fleet.Change{Kind: fleet.OfSecretRemoval, Number: secret.Revision}
@@ -213,7 +214,7 @@ func (p *Plan) concerns(q Question, changes []fleet.Change, m *machine) (concern
 
 	switch {
 	case q.Push != 0:
-		push := p.rollout.PushOf(q.Push)
+		push := p.rollout.PushOf(q.Push, q.Signer)
 		if push == nil { // So many pushes have followed that it is no longer kept.
 			return true, true
 		}

@@ -48,6 +48,7 @@ func TestDailyWork(t *testing.T) {
 	l.step("to all, during a build", l.pushToAll)
 	l.step("the build ends", l.endBuild)
 	l.step("apply --now", l.applyDuringBuild)
+	l.step("the CI recipe", l.followCIRecipe)
 	l.step("nobody relabels the database", l.attackLabels)
 	l.step("staging stays out of production", l.attackTargets)
 }

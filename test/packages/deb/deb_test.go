@@ -26,7 +26,7 @@ func TestInstallWithoutANetwork(t *testing.T) {
 	h.Run(`ss -Hnltu | awk '{n = split($5, a, ":"); print $1, a[n]}' | sort -u`).
 		Prints("tcp 6674", "tcp 6680", "tcp 6690", "udp 6681", "udp 6682")
 
-	// Only root and the group pace-admin can reach the node.
+	// Only root and the two groups can reach the node.
 	node := h.Node()
 	h.Run("pace-node --print-identity").Contains("node-id " + node.ID + "\npublic-key " + node.Key)
 	h.Run("useradd -G pace-admin op", "useradd other")
@@ -114,8 +114,8 @@ func TestImageGetsItsKeyAtFirstBoot(t *testing.T) {
 	install := "PACE_FLEET_SEED=fleet.example dpkg -i " + h.Package(kit.New, "deb")
 	h.Run("unshare -m sh -c 'mount -t tmpfs none /run && " + install + "'")
 	h.ServiceIs("enabled", "inactive")
-	h.Run("test ! -e "+state, "id -nG pace-node", "grep ^PACE_FLEET_SEED "+settings).
-		Prints("pace-node pace-admin", `PACE_FLEET_SEED="fleet.example"`)
+	h.Run("test ! -e "+state, "id -nG pace-node | xargs -n1 | sort | xargs", "grep ^PACE_FLEET_SEED "+settings).
+		Prints("pace-admin pace-deploy pace-node", `PACE_FLEET_SEED="fleet.example"`)
 
 	h.Reboot()
 	h.Until("systemctl -q is-active pace-node", "test -s "+state+"/node-key")

@@ -97,6 +97,7 @@ func (h *Host) IsConfined() {
 	h.t.Helper()
 	h.Run("stat -c '%a %U %G' /var/lib/pace-node /var/lib/pace-node/node-key /run/pace-node/admin.sock").
 		Prints("700 pace-node pace-node", "600 pace-node pace-node", "660 pace-node pace-admin")
+	h.Run("stat -c '%a %U %G' /run/pace-node/deploy.sock").Prints("660 pace-node pace-deploy")
 	h.Run("systemd-analyze security --no-pager --threshold=15 pace-node.service")
 	h.Run("cat /proc/$(systemctl show -p MainPID --value pace-node)/status").
 		Contains("CapEff:\t0000000000000000", "NoNewPrivs:\t1", "Seccomp:\t2")

@@ -18,6 +18,7 @@ type command struct {
 	via     *host
 	attempt chan api.Caller
 	onExit  func() // may be nil
+	limited bool   // it uses the socket for limited logins
 
 	// These are valid once exited is closed.
 	exited         chan struct{}
@@ -82,7 +83,9 @@ func switchedOff(context.Context, api.Request) ([]byte, error) {
 func (s *site) serveCommands() {
 	for _, c := range slices.Clone(s.commands) {
 		node := switchedOff
-		if c.via.Running() {
+		if c.via.Running() && c.limited {
+			node = c.via.limitedLogin
+		} else if c.via.Running() {
 			node = c.via.API().AsAdmin
 		}
 		select {

@@ -2,18 +2,12 @@ package executor
 
 import (
 	"context"
-	"errors"
-	"fmt"
 	"io"
-	"io/fs"
 	"log/slog"
-	"os"
-	"sync"
 	"time"
 
 	"pace-node/internal/host/power"
 	"pace-node/internal/host/process"
-	"pace-node/internal/limit"
 )
 
 // Phase is how far an attempt has come on this machine. An attempt is one try of one bundle.
@@ -141,7 +135,7 @@ func (noPower) Flush() error                 { return nil }
 func (noPower) Network() []string            { return nil }
 
 // job is a Request with the content of its provisioned folder. Root never opens a path that the service controls.
-type job struct {
+type Job struct {
 	Request
 	Files map[string][]byte `json:"files"`
 }
@@ -159,128 +153,4 @@ type Options struct {
 
 	// ownCgroup means that no other program shares this process's cgroup. So every daemon there is a script's.
 	ownCgroup bool
-}
-
-// backend is an applier in this process, or a client of the root unit's applier.
-type backend interface {
-	start(ctx context.Context, j job, file io.Reader) error
-	// wait returns the status once attempt has left phase. For a phase that is not Running, it returns at once.
-	wait(ctx context.Context, attempt int64, phase Phase) (Status, error)
-	confirm(ctx context.Context, c confirmation) error
-	check(ctx context.Context) (Status, error)
-	deferral(ctx context.Context) (string, error)
-	output(ctx context.Context, query OutputQuery) (Chunk, error)
-	command(ctx context.Context, j commandJob, archive io.Reader) (CommandResult, error)
-	followSigners(ctx context.Context, self Identity, versions []string) error
-	close()
-}
-
-// Runner runs bundles on this machine, one at a time. It is safe for concurrent use.
-type Runner struct {
-	home      Home
-	backend   backend
-	canReboot bool
-}
-
-// NewRunner returns the Runner for home. A Home must not have two Runners at once.
-func NewRunner(home Home, o Options) *Runner {
-	if home.Socket != "" {
-		return &Runner{home: home, backend: client{home: home}, canReboot: true}
-	}
-	a := newApplier(home, o)
-	return &Runner{home: home, backend: a, canReboot: a.Power.CanReboot()}
-}
-
-// CanReboot reports whether this machine reboots when a bundle asks for it.
-func (r *Runner) CanReboot() bool { return r.canReboot }
-
-// Close leaves a running apply or undo to the next Runner, which waits for it. The root unit keeps running.
-func (r *Runner) Close() { r.backend.close() }
-
-// Start verifies and unpacks a bundle file, and starts its scripts in the background. Call Finish next.
-// The same bundle may run again, until a newer one that selects this machine has begun to apply. Refusals wrap
-// ErrNoKeys, ErrUntrusted, ErrFleet, ErrIdentity, ErrNotSelected, ErrOlder, ErrCannotAdopt, ErrDamaged or ErrBusy.
-func (r *Runner) Start(ctx context.Context, request Request, file io.Reader) error {
-	j, err := newJob(request)
-	if err != nil {
-		return err
-	}
-	return r.backend.start(ctx, j, file)
-}
-
-// newJob reads the request's provisioned folder.
-func newJob(request Request) (job, error) {
-	j := job{Request: request, Files: map[string][]byte{}}
-	if _, err := os.Stat(request.Provisioned); err == nil {
-		err := readFolder(request.Provisioned, func(name string, _ fs.FileMode, data []byte) error {
-			j.Files[name] = data
-			return nil
-		})
-		if err != nil {
-			return job{}, fmt.Errorf("cannot read %s: %w", request.Provisioned, err)
-		}
-	}
-	return j, nil
-}
-
-// Status returns the status of the last attempt without waiting. It may start the root unit, so don't poll.
-func (r *Runner) Status(ctx context.Context) (Status, error) {
-	status, err := r.backend.wait(ctx, 0, Idle)
-	if errors.Is(err, ErrNoKeys) {
-		return Status{}, nil
-	}
-	return status, err
-}
-
-// Check runs the current bundle's check once, unless an attempt is unfinished. The result is Status.Unhealthy.
-func (r *Runner) Check(ctx context.Context) (Status, error) { return r.backend.check(ctx) }
-
-// NetworkTest returns nil if the network works as well as before an attempt. baseline is from its Request.
-type NetworkTest func(ctx context.Context, baseline uint8) error
-
-// Finish waits until the last attempt has ended, and passes its phases to observe. Call it after Start, and when the
-// node starts. A failed attempt is a Status, not an error.
-//
-// After apply, Finish repeats test until it passes. If that takes too long, the machine reverts.
-func (r *Runner) Finish(ctx context.Context, test NetworkTest, observe func(Status)) (Status, error) {
-	status, err := r.Status(ctx)
-	for err == nil && status.Phase.Running() {
-		observe(status)
-
-		status, err = r.nextPhase(ctx, status, test)
-		if errors.Is(err, errNoReply) && limit.Sleep(ctx, time.Second) {
-			status, err = r.backend.wait(ctx, 0, Idle) // systemd restarts the root unit, which resumes the attempt
-		}
-	}
-	return status, err
-}
-
-func (r *Runner) nextPhase(ctx context.Context, status Status, test NetworkTest) (Status, error) {
-	var confirming sync.WaitGroup
-	defer confirming.Wait()
-	ctx, cancel := context.WithCancel(ctx)
-	defer cancel()
-
-	if status.Phase == Confirming || status.Phase == Reconfirming || status.Phase == Reconnecting {
-		confirming.Go(func() { r.keepConfirming(ctx, status, test) })
-	}
-	return r.backend.wait(ctx, status.Attempt, status.Phase)
-}
-
-// keepConfirming passes on the results of test until ctx ends with the phase.
-func (r *Runner) keepConfirming(ctx context.Context, status Status, test NetworkTest) {
-	retry := limit.Backoff{First: 250 * time.Millisecond, Max: 5 * time.Second}
-	for tries := 1; ; tries++ {
-		verdict := confirmation{Attempt: status.Attempt, Phase: status.Phase}
-		if err := test(ctx, status.Baseline); err != nil {
-			verdict.Problem = err.Error()
-		}
-
-		if ctx.Err() == nil {
-			_ = r.backend.confirm(ctx, verdict) // If the verdict is lost, the phase lasts and the loop repeats it.
-		}
-		if !limit.Sleep(ctx, retry.Delay(tries, 0)) {
-			return
-		}
-	}
 }

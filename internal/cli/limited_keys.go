@@ -1,0 +1,57 @@
+package cli
+
+import (
+	"pace-node/internal/api"
+	fleetstate "pace-node/internal/fleet"
+	"pace-node/internal/signed"
+)
+
+// This file tells the operator what a limited key can reach.
+
+const limitHint = "For example: pacectl trust --fleet ci.pub --only=env=staging"
+
+// describeLimit returns what follows a key's name: ", only for env=staging", or "" for a key without a limit.
+func describeLimit(only signed.Limit) string {
+	if len(only) == 0 {
+		return ""
+	}
+	return ", only for " + only.String()
+}
+
+// limitedSigners returns the limited keys, as the fleet reports them. Use them only to warn or to refuse.
+func (a *app) limitedSigners() []signed.Key {
+	stored, err := fetch(a, api.GetSigners)
+	if err != nil || len(stored.Versions) == 0 {
+		return nil
+	}
+	latest, _ := signed.ParseSignerList(stored.Versions[len(stored.Versions)-1])
+	return filter(latest.Keys, func(key signed.Key) bool { return len(key.Only) > 0 })
+}
+
+// secretsInReach names the secrets on the machines within a limit. A voter stores every secret.
+func (a *app) secretsInReach(f *fleet, only signed.Limit) []string {
+	members := filter(f.Members, func(m member) bool { return only.Includes(m.Labels) })
+	if len(members) == 0 {
+		a.note("no machine has %s yet", only)
+	}
+	all, err := fetch(a, api.ListSecrets)
+	if err != nil {
+		a.note("cannot list the secrets that the key can read: %s", api.FailureOf(err).Reason)
+		return nil
+	}
+	return secretsOn(all, members)
+}
+
+// noteLeftLimits warns about the members that an edit takes out of a key's limit.
+func (a *app) noteLeftLimits(f *fleet, members []member, edit fleetstate.LabelEdit) {
+	for _, key := range a.limitedSigners() {
+		leaving := filter(members, func(m member) bool {
+			return key.Only.Includes(m.Labels) && !key.Only.Includes(edited(m.Labels, edit))
+		})
+		if len(leaving) > 0 {
+			a.note("the limited key %s has been root on %s, and may have left something behind. "+
+				"Reinstall a machine that leaves a limit", showSigner(key.Comment, key.Fingerprint()),
+				list(each(leaving, f.name)))
+		}
+	}
+}

@@ -1,0 +1,88 @@
+// Package durable writes files so that they survive a power cut, and reads stored JSON. Root and the node both use it.
+package durable
+
+import (
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"strings"
+)
+
+// TempMark is part of the name of every temporary file.
+const TempMark = ".tmp-"
+
+// WriteFileAtomic replaces a file durably. Readers see the old or the new content, also after a power cut.
+// The file gets exactly mode, whatever the umask. failpoint may be nil.
+func WriteFileAtomic(path string, data []byte, mode fs.FileMode, failpoint func(string)) error {
+	if failpoint == nil {
+		failpoint = func(string) {}
+	}
+
+	temp, err := os.CreateTemp(filepath.Dir(path), "."+filepath.Base(path)+TempMark)
+	if err != nil {
+		return fmt.Errorf("write %s: %w", path, err)
+	}
+
+	err = WriteAndClose(temp, data, mode)
+	if err == nil {
+		failpoint("rename.before")
+		err = Rename(temp.Name(), path)
+	}
+	if err != nil {
+		os.Remove(temp.Name())
+		return fmt.Errorf("write %s: %w", path, err)
+	}
+	failpoint("rename.after")
+	return nil
+}
+
+// WriteAndClose returns once data is on the disk. It closes f even if it fails.
+func WriteAndClose(f *os.File, data []byte, mode fs.FileMode) error {
+	defer f.Close()
+
+	if _, err := f.Write(data); err != nil {
+		return err
+	}
+	if err := setMode(f, mode); err != nil {
+		return err
+	}
+	if err := f.Sync(); err != nil {
+		return err
+	}
+	return f.Close()
+}
+
+// Remove deletes a file durably.
+func Remove(path string) error {
+	if err := os.Remove(path); err != nil {
+		return err
+	}
+	return SyncFolder(filepath.Dir(path))
+}
+
+// SweepTemp removes the temporary files that a crash left in dir. Only the folder's sole writer may call it.
+func SweepTemp(dir string) error {
+	entries, err := os.ReadDir(dir)
+	for _, entry := range entries {
+		name := entry.Name()
+		temporary := strings.HasPrefix(name, ".") && strings.Contains(name, TempMark)
+		if temporary && entry.Type().IsRegular() {
+			err = errors.Join(err, os.Remove(filepath.Join(dir, name)))
+		}
+	}
+	return err
+}
+
+// MakeFolder durably creates a folder that only this account can enter. An existing folder is not an error.
+func MakeFolder(path string) error {
+	err := makePrivateDir(path)
+	if errors.Is(err, fs.ErrExist) {
+		return nil
+	}
+	if err != nil {
+		return err
+	}
+	return SyncFolder(filepath.Dir(path))
+}

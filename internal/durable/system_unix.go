@@ -1,0 +1,44 @@
+//go:build !windows
+
+package durable
+
+import (
+	"io/fs"
+	"os"
+	"path/filepath"
+)
+
+// SyncFolder makes the names in a folder durable.
+func SyncFolder(path string) error {
+	f, err := os.Open(path)
+	if err != nil {
+		return err
+	}
+	defer f.Close()
+	return f.Sync()
+}
+
+// Rename moves a file or folder durably.
+func Rename(from, to string) error {
+	if err := os.Rename(from, to); err != nil {
+		return err
+	}
+
+	// Sync the new name first, so that a power cut cannot lose both names.
+	if err := SyncFolder(filepath.Dir(to)); err != nil {
+		return err
+	}
+	if filepath.Dir(from) == filepath.Dir(to) {
+		return nil
+	}
+	return SyncFolder(filepath.Dir(from))
+}
+
+func setMode(f *os.File, mode fs.FileMode) error { return f.Chmod(mode) }
+
+func makePrivateDir(path string) error {
+	if err := os.Mkdir(path, 0o700); err != nil {
+		return err
+	}
+	return os.Chmod(path, 0o700) // The umask may have removed the owner's rights.
+}

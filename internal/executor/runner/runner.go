@@ -1,0 +1,227 @@
+// Package runner is the node's side of package executor. Root does not trust it.
+package runner
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"io/fs"
+	"os"
+	"sync"
+	"time"
+
+	"pace-node/internal/executor"
+	"pace-node/internal/limit"
+	"pace-node/internal/signed"
+)
+
+// backend is an executor in this process, or a client of the root unit.
+type backend interface {
+	Do(ctx context.Context, request executor.Call, file io.Reader) (executor.Reply, error)
+	CanReboot() bool
+	Close()
+}
+
+// Runner runs bundles on this machine, one at a time. It is safe for concurrent use.
+type Runner struct {
+	home    executor.Home
+	backend backend
+}
+
+// New returns the Runner for home. A Home must not have two Runners at once.
+func New(home executor.Home, o executor.Options) *Runner {
+	if home.Socket != "" {
+		return &Runner{home: home, backend: client{home: home}}
+	}
+	return &Runner{home: home, backend: executor.NewInProcess(home, o)}
+}
+
+// CanReboot reports whether this machine reboots when a bundle asks for it.
+func (r *Runner) CanReboot() bool { return r.backend.CanReboot() }
+
+// Close leaves a running apply or undo to the next Runner, which waits for it. The root unit keeps running.
+func (r *Runner) Close() { r.backend.Close() }
+
+// Start verifies and unpacks a bundle file, and starts its scripts in the background. Call Finish next.
+// The same bundle may run again, until a newer one that selects this machine has begun to apply. Refusals wrap
+// ErrNoKeys, ErrUntrusted, ErrFleet, ErrIdentity, ErrNotSelected, ErrOlder, ErrCannotAdopt, ErrDamaged or ErrBusy.
+func (r *Runner) Start(ctx context.Context, request executor.Request, file io.Reader) error {
+	j, err := newJob(request)
+	if err != nil {
+		return err
+	}
+	_, err = r.backend.Do(ctx, executor.Call{Method: executor.MethodStart, Job: j}, file)
+	return err
+}
+
+// newJob reads the request's provisioned folder.
+func newJob(request executor.Request) (executor.Job, error) {
+	j := executor.Job{Request: request, Files: map[string][]byte{}}
+	if _, err := os.Stat(request.Provisioned); err == nil {
+		err := readFolder(request.Provisioned, func(name string, _ fs.FileMode, data []byte) error {
+			j.Files[name] = data
+			return nil
+		})
+		if err != nil {
+			return executor.Job{}, fmt.Errorf("cannot read %s: %w", request.Provisioned, err)
+		}
+	}
+	return j, nil
+}
+
+// Status returns the status of the last attempt without waiting. It may start the root unit, so don't poll.
+func (r *Runner) Status(ctx context.Context) (executor.Status, error) {
+	status, err := r.wait(ctx, 0, executor.Idle)
+	if errors.Is(err, executor.ErrNoKeys) {
+		return executor.Status{}, nil
+	}
+	return status, err
+}
+
+// Check runs the current bundle's check once, unless an attempt is unfinished. The result is Status.Unhealthy.
+func (r *Runner) Check(ctx context.Context) (executor.Status, error) {
+	answer, err := r.backend.Do(ctx, executor.Call{Method: executor.MethodCheck}, nil)
+	return answer.Status, err
+}
+
+// wait returns the status once attempt has left phase. For a phase that is not Running, it returns at once.
+func (r *Runner) wait(ctx context.Context, attempt int64, phase executor.Phase) (executor.Status, error) {
+	answer, err := r.backend.Do(ctx, executor.Call{Method: executor.MethodWait, Attempt: attempt, Phase: phase}, nil)
+	return answer.Status, err
+}
+
+// NetworkTest returns nil if the network works as well as before an attempt. baseline is from its Request.
+type NetworkTest func(ctx context.Context, baseline uint8) error
+
+// Finish waits until the last attempt has ended, and passes its phases to observe. Call it after Start, and when the
+// node starts. A failed attempt is a Status, not an error.
+//
+// After apply, Finish repeats test until it passes. If that takes too long, the machine reverts.
+func (r *Runner) Finish(ctx context.Context, test NetworkTest, observe func(executor.Status)) (executor.Status, error) {
+	status, err := r.Status(ctx)
+	for err == nil && status.Phase.Running() {
+		observe(status)
+
+		status, err = r.nextPhase(ctx, status, test)
+		if errors.Is(err, errNoReply) && limit.Sleep(ctx, time.Second) {
+			status, err = r.wait(ctx, 0, executor.Idle) // systemd restarts the root unit, which resumes the attempt
+		}
+	}
+	return status, err
+}
+
+func (r *Runner) nextPhase(ctx context.Context, status executor.Status, test NetworkTest) (executor.Status, error) {
+	var confirming sync.WaitGroup
+	defer confirming.Wait()
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+
+	switch status.Phase {
+	case executor.Confirming, executor.Reconfirming, executor.Reconnecting:
+		confirming.Go(func() { r.keepConfirming(ctx, status, test) })
+	}
+	return r.wait(ctx, status.Attempt, status.Phase)
+}
+
+// keepConfirming passes on the results of test until ctx ends with the phase.
+func (r *Runner) keepConfirming(ctx context.Context, status executor.Status, test NetworkTest) {
+	retry := limit.Backoff{First: 250 * time.Millisecond, Max: 5 * time.Second}
+	for tries := 1; ; tries++ {
+		verdict := executor.Call{Method: executor.MethodConfirm, Attempt: status.Attempt, Phase: status.Phase}
+		if err := test(ctx, status.Baseline); err != nil {
+			verdict.Problem = err.Error()
+		}
+
+		if ctx.Err() == nil {
+			_, _ = r.backend.Do(ctx, verdict, nil) // If the verdict is lost, the phase lasts and the loop repeats it.
+		}
+		if !limit.Sleep(ctx, retry.Delay(tries, 0)) {
+			return
+		}
+	}
+}
+
+// Deferral asks again whether a Deferred attempt must wait, and returns the reason. It changes nothing.
+// It returns "" if another attempt should start. It also does so if the ready script fails: the next attempt then runs
+// the script again, and records the failure.
+func (r *Runner) Deferral(ctx context.Context) (string, error) {
+	answer, err := r.backend.Do(ctx, executor.Call{Method: executor.MethodDeferral}, nil)
+	return answer.Deferral, err
+}
+
+// Output returns the next piece of an attempt's log. It does not wait for more.
+func (r *Runner) Output(ctx context.Context, query executor.OutputQuery) (executor.Chunk, error) {
+	answer, err := r.backend.Do(ctx, executor.Call{Method: executor.MethodOutput, Output: query}, nil)
+	if errors.Is(err, executor.ErrNoKeys) {
+		return executor.Chunk{}, nil
+	}
+	return answer.Chunk, err
+}
+
+// Command starts a signed command unless it has started before, and says how far it is.
+// archive is the command's folder. It is nil if the command has none, or this machine lacks it.
+// After an error, the command's state is unknown, so ask again.
+func (r *Runner) Command(
+	ctx context.Context, order executor.CommandOrder, request executor.Request, archive io.Reader,
+) (_ executor.CommandResult, err error) {
+	identity := executor.Identity{Fleet: request.Fleet, Machine: request.Machine}
+	j := executor.CommandJob{Order: order, Identity: identity, HasArchive: archive != nil}
+	if order.Signed != "" {
+		request.LabelChanges = order.LabelChanges
+		j.Order.LabelChanges = nil // Once is enough.
+		if j.Inputs, err = newJob(request); err != nil {
+			return executor.CommandResult{}, err
+		}
+	}
+
+	answer, err := r.backend.Do(ctx, executor.Call{Method: executor.MethodCommand, Command: j}, archive)
+	if errors.Is(err, executor.ErrNoKeys) && order.Signed != "" { // The root unit does not listen.
+		return executor.RefuseCommand(err.Error()), nil
+	}
+	return answer.Command, err
+}
+
+// FollowSigners updates the trusted keys from all versions of the fleet's signer list. It returns nil if this machine
+// then has the latest version. It starts the root unit only if something changes.
+func (r *Runner) FollowSigners(ctx context.Context, self executor.Identity, versions []string) error {
+	chain, err := signed.ParseChain(self.Fleet, versions)
+	if err != nil {
+		return err
+	}
+	accepts, changes, err := r.home.PreviewSigners(chain)
+	if err == nil && changes {
+		_, err = r.backend.Do(ctx, executor.Call{Method: executor.MethodSigners, Self: self, Signers: versions}, nil)
+	}
+
+	if latest := chain.Latest(); err == nil && accepts != latest.ID {
+		return fmt.Errorf("it does not trust %s, which signed the signer list; run on it: sudo pacectl trust FILE.pub",
+			latest.Signer)
+	}
+	return err
+}
+
+// readFolder calls visit for each file below folder, in sorted order. Names use forward slashes.
+func readFolder(folder string, visit func(name string, mode fs.FileMode, data []byte) error) error {
+	var q executor.Quota
+	files := os.DirFS(folder)
+	return fs.WalkDir(files, ".", func(name string, entry fs.DirEntry, err error) error {
+		if err != nil || entry.IsDir() {
+			return err
+		}
+
+		info, err := entry.Info()
+		if err != nil {
+			return err
+		}
+		if err := q.Add(name, info.Mode().IsRegular(), info.Size()); err != nil {
+			return err
+		}
+
+		data, err := fs.ReadFile(files, name)
+		if err != nil {
+			return err
+		}
+		return visit(name, info.Mode(), data)
+	})
+}

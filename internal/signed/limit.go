@@ -1,0 +1,69 @@
+package signed
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+
+	"pace-node/internal/limit"
+	"pace-node/internal/selector"
+)
+
+// A limited key signs only bundles and runs, and only for machines with certain labels. So it cannot widen its own
+// reach: labels, secrets and signer lists need a key without a limit.
+
+// Limit is the labels that a machine needs to obey a key, each as KEY=VALUE. An empty Limit restricts nothing.
+// As in any selector, two values of one label are alternatives.
+type Limit []string
+
+// limitWord matches a label that needs no escapes in a file of keys.
+var limitWord = limit.Pattern(`^[A-Za-z0-9._-]+=[^\pC\pZ"\\]+$`)
+
+// Check returns an error unless l has only labels.
+func (l Limit) Check() error {
+	for _, word := range l {
+		if !limitWord().MatchString(word) {
+			return fmt.Errorf("%.80q cannot limit a key: use LABEL=VALUE, without spaces or quotes", word)
+		}
+	}
+	if !validSelector(l) {
+		return fmt.Errorf("a key's limit has at most %d labels and %d bytes", maxOnlyWords, maxOnlyBytes)
+	}
+	return nil
+}
+
+func (l Limit) String() string { return strings.Join(l, " ") }
+
+// Includes reports whether a machine with these labels is within the limit.
+func (l Limit) Includes(labels map[string]string) bool {
+	return len(l) == 0 || selector.Matches(l, selector.Machine{Labels: labels})
+}
+
+// Covers reports whether a bundle's selector stays within the limit, whichever labels the machines get later.
+func (l Limit) Covers(only []string) bool {
+	if len(l) > 0 && slices.ContainsFunc(only, func(word string) bool { return !selector.IsFilter(word) }) {
+		return false
+	}
+
+	for _, needed := range l {
+		key, _, _ := strings.Cut(needed, "=")
+		values := slices.DeleteFunc(slices.Clone(only), func(w string) bool { return !strings.HasPrefix(w, key+"=") })
+		if len(values) == 0 || slices.ContainsFunc(values, func(w string) bool { return !slices.Contains(l, w) }) {
+			return false
+		}
+	}
+	return true
+}
+
+// LimitOf returns the limit of the key with this fingerprint. It is empty if keys lacks that key.
+func LimitOf(keys []Key, fingerprint string) Limit {
+	if at := IndexKey(keys, fingerprint); at >= 0 {
+		return keys[at].Only
+	}
+	return nil
+}
+
+// Unlimited returns the keys that may sign labels, secrets and signer lists.
+func Unlimited(keys []Key) []Key {
+	return slices.DeleteFunc(slices.Clone(keys), func(k Key) bool { return len(k.Only) > 0 })
+}

@@ -1,0 +1,48 @@
+package signers
+
+import (
+	"cmp"
+	"fmt"
+	"strings"
+
+	"pace-node/internal/api"
+	"pace-node/internal/api/conditions"
+	"pace-node/internal/fleet"
+	"pace-node/internal/signed"
+)
+
+// Root enforces a key's limit. The leader refuses early, so that a useless push takes no machine's target away.
+
+// LimitOf returns the limit that the fleet's signer list gives a key. It is empty for other keys.
+func (s *Service) LimitOf(signer string) signed.Limit {
+	return signed.LimitOf(latestSigners(s.node.View()).Keys, signer)
+}
+
+// RefuseLimited is the error for labels, secrets and signer lists that a limited key would sign.
+func RefuseLimited(only signed.Limit) error {
+	return api.Refuse("this key signs only pushes and runs for "+only.String(), "Sign with another --key.")
+}
+
+// CheckSelector returns an error unless a key may push to the machines that selector selects.
+func (s *Service) CheckSelector(signer string, selector []string) error {
+	if only := s.LimitOf(signer); !only.Covers(selector) {
+		return api.Refuse("this key signs only for "+only.String(),
+			"Push with --only="+strings.Join(only, " --only=")+", or sign with another --key.")
+	}
+	return nil
+}
+
+// showVotersInReach warns if one of keys is limited, and is root on a voter. A voter holds every secret.
+func (s *Service) showVotersInReach(v *fleet.View, keys []signed.Key) {
+	for _, key := range keys {
+		for _, m := range v.Voters() {
+			if len(key.Only) > 0 && key.Only.Includes(m.Labels) {
+				detail := fmt.Sprintf("The limited key %s can read all secrets, because it is root on the voter %s",
+					api.Word(cmp.Or(key.Comment, key.Fingerprint())), v.NameOf(m.ID))
+				s.cfg.Board.Raise(conditions.VoterWithinLimit, detail, v.NameOf(m.ID))
+				return
+			}
+		}
+	}
+	s.cfg.Board.Clear(conditions.VoterWithinLimit)
+}

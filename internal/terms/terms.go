@@ -1,0 +1,96 @@
+// Package terms has the values and rules that root shares with the rest of the program.
+// They are here so that an audit of root need not cover the fleet's state or the protocol.
+package terms
+
+import (
+	"fmt"
+	"maps"
+	"regexp"
+	"slices"
+	"strings"
+	"time"
+
+	"pace-node/internal/limit"
+)
+
+// Names of root's files. Without a root unit, they are in the node's state directory.
+const (
+	TrustedKeysFile = "trusted-keys" // keys that may sign bundles, unless the root unit runs them
+	KeyHistoryFile  = "key-history"  // keys that an invite may not add to TrustedKeysFile again
+	SignersFile     = "signers"      // the version of the fleet's signer list that TrustedKeysFile follows
+	BundleDir       = "bundle"       // unpacked bundles and the last result, unless the root unit runs them
+)
+
+// MaxClockSkew is how far a workstation's clock may differ from the leader's. It also limits how far a serial, the
+// signing time of a bundle or secret, may be ahead of the leader's clock.
+const MaxClockSkew = time.Minute
+
+// InFuture reports whether serial is more than MaxClockSkew ahead of now. Both are in Unix seconds.
+func InFuture(serial, now int64) bool { return serial > now+int64(MaxClockSkew/time.Second) }
+
+// FormatTime formats a time for a message that compares clocks.
+func FormatTime(t time.Time) string { return t.UTC().Format("2006-01-02 15:04:05 UTC") }
+
+// MaxOrigin limits each text of an Origin, in bytes.
+const MaxOrigin = 200
+
+// Origin says where a bundle came from. The operator's workstation signs it with the bundle.
+type Origin struct {
+	Author      string `json:"author,omitempty"`      // the name that the signer gave; nothing verifies it
+	Commit      string `json:"commit,omitempty"`      // git's full hash
+	Message     string `json:"message,omitempty"`     // one line
+	Uncommitted bool   `json:"uncommitted,omitempty"` // the folder differed from Commit
+	Restores    int    `json:"restores,omitempty"`    // for a rollback, the number of the earlier push
+}
+
+// Shortened returns the origin with its texts as the state stores them.
+func (o Origin) Shortened() Origin {
+	o.Author = Fit(o.Author, MaxOrigin)
+	o.Commit = Fit(o.Commit, MaxOrigin)
+	o.Message = Fit(o.Message, MaxOrigin)
+	return o
+}
+
+// MaxSignedLabels limits one signed change of labels, in bytes. All changes of a machine must fit into one request.
+const MaxSignedLabels = 14 << 10
+
+// LabelEdit assigns labels to machines, and removes others. Labels that it does not name stay.
+type LabelEdit struct {
+	Machines []string          `json:"machines"` // ids
+	Assign   map[string]string `json:"assign,omitempty"`
+	Remove   []string          `json:"remove,omitempty"` // keys
+}
+
+// Keys returns the keys of the labels that e assigns or removes.
+func (e LabelEdit) Keys() []string { return append(slices.Sorted(maps.Keys(e.Assign)), e.Remove...) }
+
+var (
+	secretName    = limit.Pattern(`^[a-z0-9]([a-z0-9._-]{0,62}[a-z0-9])?$`)
+	windowsDevice = regexp.MustCompile(`^(con|prn|aux|nul|com\d|lpt\d)(\.|$)`)
+)
+
+// SecretNameProblem returns why a name does not mean one plain file on every system, and a hint. Both may be "".
+// They never repeat the name, which may be a value that was typed in the wrong place.
+func SecretNameProblem(name string) (problem, hint string) {
+	switch {
+	case !secretName().MatchString(name):
+		return "the secret's name is not valid",
+			"Use up to 64 lower-case letters and digits, with dots, underscores or hyphens between them."
+	case windowsDevice.MatchString(name):
+		return "the secret's name means a device on Windows", "Choose another name."
+	}
+	return "", ""
+}
+
+// CheckSecretName returns the SecretNameProblem as an error, or nil.
+func CheckSecretName(name string) error {
+	if problem, hint := SecretNameProblem(name); problem != "" {
+		return fmt.Errorf("%s. %s", problem, hint)
+	}
+	return nil
+}
+
+// ValidGeneratedID reports whether s has the form of a generated machine id: 32 lowercase hex digits.
+func ValidGeneratedID(s string) bool {
+	return len(s) == 32 && strings.Trim(s, "0123456789abcdef") == ""
+}

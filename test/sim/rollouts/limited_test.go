@@ -1,0 +1,345 @@
+package rollouts
+
+import (
+	"bytes"
+	"context"
+	"crypto/rand"
+	"fmt"
+	"os"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"pace-node/internal/api"
+	"pace-node/internal/api/server"
+	"pace-node/internal/config"
+	"pace-node/internal/executor"
+	"pace-node/internal/fleet"
+	"pace-node/internal/fleet/consensus"
+	"pace-node/internal/rollout"
+	"pace-node/internal/rollout/plan"
+	"pace-node/internal/signed"
+	"pace-node/internal/statedir"
+	"pace-node/internal/store"
+	"pace-node/internal/wire"
+	"pace-node/test/bundletest"
+	"pace-node/test/sim"
+)
+
+// In these tests, a thief has all that a staging pipeline has: a limited key, a limited login on a voter, and root on
+// the staging learners.
+
+// pipeline is a fleet whose key ci signs only for staging.
+type pipeline struct {
+	*environments
+	ci    bundletest.Key
+	chain signed.Chain
+}
+
+func runWithPipeline(t *testing.T, f func(*pipeline)) {
+	runWithEnvironments(t, func(base *environments) {
+		s := &pipeline{environments: base}
+		s.ci = s.addLimitedKey(staging)
+		f(s)
+	})
+}
+
+func (s *pipeline) addLimitedKey(only string) bundletest.Key {
+	key := bundletest.NewKey(s.T)
+	key.Public.Only = signed.Limit{only}
+	s.chain = s.nextSigners(s.chain, s.key, key, false)
+	s.Must(s.publish(s.chain))
+	s.survey()
+	return key
+}
+
+// limitedLogin is an api.Caller for the group pace-deploy.
+func (h *host) limitedLogin(ctx context.Context, r api.Request) ([]byte, error) {
+	return h.API().Operate(ctx, server.Peer{Local: true, Limited: true}, r.Verb, r.Payload)
+}
+
+// job starts pacectl with the limited login and key.
+func (s *pipeline) job(command string, args ...string) *command {
+	c := s.pacectl(append([]string{command, "--key=" + s.ci.File}, args...)...)
+	c.limited = true
+	return c
+}
+
+func (s *pipeline) pushJob(c change, flags ...string) *command {
+	return s.job("push", append(flags, bundletest.Folder(s.T, s.files(c)), "--soak=0")...)
+}
+
+// signAhead signs a change with a serial that is some seconds ahead of the clock.
+func (s *pipeline) signAhead(key bundletest.Key, seconds int64, c change, only ...string) []byte {
+	return key.BundleFor(s.T, s.voter.FleetID(), time.Now().Unix()+seconds, only, s.files(c))
+}
+
+// send pushes a file through the limited login.
+func (s *pipeline) send(file []byte) error {
+	return rollout.Upload(s.Context(), s.voter.limitedLogin, file, s.policy, nil)
+}
+
+// indexOf returns the first request of a push.
+func (s *pipeline) indexOf(file []byte) api.PushRequest {
+	header, err := signed.ReadHeader(bytes.NewReader(file))
+	s.Must(err)
+	index, err := store.ListChunks(file)
+	s.Must(err)
+	return api.PushRequest{Bundle: rollout.Identify(file), Index: index, Header: header.Raw, Policy: s.policy}
+}
+
+func (s *pipeline) signRun(key bundletest.Key, id string, on *host) executor.CommandOrder {
+	now := time.Now().Unix()
+	document, err := signed.SignDocument(signed.CommandNamespace, signed.Command{
+		ID: id, Fleet: on.FleetID(), Machines: []string{on.ID()}, Argv: []string{"id"}, Timeout: time.Minute,
+		Began: now, Signed: now,
+	}, key.Signer)
+	s.Must(err)
+	return executor.CommandOrder{ID: id, Signed: string(document), Wait: time.Second}
+}
+
+var stolen = change{name: "stolen"}
+
+func TestStolenPipelineRunsNothingInProduction(t *testing.T) {
+	runWithPipeline(t, func(s *pipeline) {
+		s.wantExit(s.pushJob(v2, "--only="+staging), 0) // controls
+		s.wantExit(s.job("run", staging, "--", "id"), 0)
+		s.wantInstalled("v2", s.staged...)
+
+		victim := s.prod[0]
+		for _, only := range [][]string{nil, {production}, {staging, production}, {staging, victim.ID()}, {"all"}} {
+			file := s.signAhead(s.ci, 5, stolen, only...)
+			s.Refused(s.send(file), "only for "+staging)
+
+			// The header of the upload need not be the file's.
+			s.Refused(s.sendAs(file, s.signAhead(s.ci, 5, stolen, staging)), "only for "+staging)
+			s.Contains(s.force(victim, file), executor.ErrNotSelected.Error()) // with a hacked voter
+		}
+		s.wantExit(s.job("run", production, "--", "id"), config.ExitFailed)
+		order := s.signRun(s.ci, rand.Text(), victim)
+		result, err := sim.SendOrder(s.voter.Machine, victim.Machine, api.OrderRun, order)
+		s.Must(err)
+		s.Equal(result.State, executor.CommandRefused)
+
+		// Even an administrator's login gets no label or secret past the leader.
+		s.label(s.ci, config.ExitRefused, victim.Name, staging)
+		secret := s.ci.Secret(t, victim.FleetID(), "password", time.Now().Unix(), "x", staging)
+		s.Refused(s.voter.Do(api.SetSecret.With(api.SecretRequest{Signed: secret})), staging)
+
+		// Root on staging can vouch for a key of the thief's own, which has no limit.
+		own := bundletest.NewKey(t)
+		s.Must(executor.Locate(s.staged[0].Dir).Trust(s.Context(), own.Public))
+		s.Refused(s.send(s.signAhead(own, 5, stolen)), "limited login")
+		s.Refused(s.sendAs(s.signAhead(own, 5, stolen), s.signAhead(s.ci, 5, stolen, staging)), "limited login")
+
+		s.wantRuns("stolen", 0)
+		s.Equal(len(victim.commands), 0)
+		s.wantInstalled("v1", s.prod...)
+		s.Contains(s.wantExit(s.startPush(v2), 0), "#2") // A person releases the same files.
+		s.wantInstalled("v2", s.prod...)
+	})
+}
+
+// sendAs pushes a small file through the limited login, under the header of another.
+func (s *pipeline) sendAs(file, other []byte) error {
+	request := s.indexOf(file)
+	request.Header = s.indexOf(other).Header
+	for {
+		wanted, err := api.Push.Call(s.Context(), s.voter.limitedLogin, request)
+		if err != nil || wanted.Size == 0 {
+			return err
+		}
+		request.Index, request.Header = nil, nil
+		request.Offset, request.Part = wanted.Offset, file[wanted.Offset:wanted.Offset+wanted.Size]
+	}
+}
+
+func TestLimitedLoginReadsOnlyItsOwnOutput(t *testing.T) {
+	runWithPipeline(t, func(s *pipeline) {
+		id := rand.Text()
+		ask := func(send api.Caller, h *host, o executor.CommandOrder, proof string) (executor.CommandState, error) {
+			request := api.RunRequest{Order: o, Machines: []string{h.ID()}, Proof: proof}
+			answer, err := api.RunCommand.Call(s.Context(), send, request)
+			if err != nil {
+				return "", err
+			}
+			return answer.Replies[0].Result.State, nil
+		}
+		want := func(state executor.CommandState) func(executor.CommandState, error) {
+			return func(got executor.CommandState, err error) {
+				s.Helper()
+				s.Must(err)
+				s.Equal(got, state)
+			}
+		}
+		login, victim, poll := s.voter.limitedLogin, s.prod[0], executor.CommandOrder{ID: id}
+
+		// A person's run is no secret: a staging machine sees it too if it is for all machines.
+		persons := s.signRun(s.key, id, victim)
+		want(executor.CommandSucceeded)(ask(s.voter.API().AsAdmin, victim, persons, ""))
+		for _, proof := range []string{"", persons.Signed, s.signRun(s.ci, rand.Text(), victim).Signed} {
+			_, err := ask(login, victim, poll, proof)
+			s.Refused(err)
+		}
+		_, err := ask(login, victim, persons, "")
+		s.Refused(err)
+		want(executor.CommandRefused)(ask(login, victim, s.signRun(s.ci, id, victim), ""))
+		want(executor.CommandRefused)(ask(login, victim, poll, s.signRun(s.ci, id, victim).Signed))
+
+		own := s.signRun(s.ci, id, s.staged[0]) // controls
+		want(executor.CommandSucceeded)(ask(login, s.staged[0], own, ""))
+		want(executor.CommandSucceeded)(ask(login, s.staged[0], poll, own.Signed))
+
+		s.push(change{name: "bad", apply: fails, prints: "hunter2"}, production)
+		s.wantProgress(plan.Stopped)
+		verdict := api.GetVerdict.With(api.VerdictRequest{Question: plan.Question{Push: s.serial}})
+		reveals := func(send api.Caller) bool {
+			answer, err := send(s.Context(), verdict)
+			s.Must(err)
+			return bytes.Contains(answer, []byte("hunter2"))
+		}
+		s.until(patience, func() bool { return reveals(s.voter.API().AsAdmin) }) // control
+		s.Equal(reveals(login), false)
+	})
+}
+
+func TestEveryOperationAsALimitedLogin(t *testing.T) {
+	const allowed = "node fleet overview conditions audit promotion roster invites stale signers push verdict files run"
+
+	run(t, 2, 0, func(s *site) {
+		for _, name := range api.Names() {
+			// The request is invalid, so one that passes all checks gets as far as its decoder.
+			// The second voter passes it on under its own key, despite the attempt to take the mark off.
+			plain := fmt.Sprintf(`{"op":%q,"request":0,"limited":false}`, name)
+			forwarded := fmt.Sprintf(`{"forward":true,"op":%q,"request":0,"LIMITED":false}`, name)
+			for h, payload := range map[*host]string{s.hosts[0]: plain, s.hosts[1]: forwarded} {
+				reaches := slices.ContainsFunc([]wire.Verb{wire.VerbMemberOp, wire.VerbAdminOp, wire.VerbLocalOp},
+					func(verb wire.Verb) bool {
+						_, err := h.limitedLogin(s.Context(), api.Request{Verb: verb, Payload: []byte(payload)})
+						return s.Refused(err) == wire.CodeMalformed
+					})
+				if reaches != slices.Contains(strings.Fields(allowed), name) {
+					s.Errorf("a limited login on %s may request %q: %v", h.Name, name, reaches)
+				}
+			}
+		}
+
+		request := api.RunCommand.With(api.RunRequest{}).ForLeader()
+		s.Must(s.hosts[1].Do(request)) // control
+		_, err := s.hosts[1].limitedLogin(s.Context(), request)
+		s.Refused(err, "limited login")
+	})
+}
+
+func TestStolenPipelineBlocksNoOtherPush(t *testing.T) {
+	runWithPipeline(t, func(s *pipeline) {
+		s.Refused(s.send(s.signAhead(s.ci, 3600, stolen, staging)))
+		s.label(s.key, 0, s.voter.Name, production) // A voter goes after the learners, but must not wait for staging.
+		s.wantExit(s.startPush(v2, "--only="+production), 0)
+		s.staged[0].slowDown(time.Hour)
+		s.impersonate(s.staged[1], func(ctx context.Context, _ string) string {
+			<-ctx.Done()
+			return willing
+		})
+
+		// The thief pushes every second, as far in the future as the leader allows, and with a new selector each time.
+		// Between two pushes, it holds the upload.
+		var held []byte
+		pushes := 0
+		s.always = func() {
+			if held != nil {
+				_ = s.send(held) // The person's upload may be in the way.
+			}
+			pushes++
+			only := slices.Repeat([]string{staging}, 1+pushes%30)
+			held = s.signAhead(s.ci, 60, change{name: fmt.Sprint(pushes)}, only...)
+			_, _ = api.Push.Call(s.Context(), s.voter.limitedLogin, s.indexOf(held))
+		}
+		s.wait(time.Minute)
+		s.wantExit(s.startPush(change{name: "hotfix"}, "--only="+production), 0)
+		s.wantInstalled("hotfix", append(s.prod, s.voter)...)
+		s.wantExit(s.startRollback("2"), 0)
+		s.wantInstalled("v2", s.prod...)
+
+		r := s.voter.View().Rollout()
+		s.Equal(r.Newest().Number > fleet.MaxPushes, true) // control
+		s.Equal(len(r.Pushes) <= 4+fleet.MaxHistory, true)
+	})
+}
+
+func TestLimitedKeysTakeTurnsToUpload(t *testing.T) {
+	runWithPipeline(t, func(s *pipeline) {
+		held := s.indexOf(s.signAhead(s.ci, 30, stolen, staging))
+		s.always = func() { _, _ = api.Push.Call(s.Context(), s.voter.limitedLogin, held) }
+		s.wait(time.Second)
+
+		s.ci = s.addLimitedKey(production)
+		s.wantExit(s.pushJob(v2, "--only="+production), 0)
+		s.wantInstalled("v2", s.prod...)
+	})
+}
+
+func TestLimitHoldsOnAMachineThatWasOff(t *testing.T) {
+	runWithEnvironments(t, func(base *environments) {
+		s := &pipeline{environments: base}
+		laptops := []*host{s.prod[0], s.staged[0]}
+		for _, h := range laptops {
+			h.Stop()
+		}
+		s.wait(time.Minute)
+		s.ci = s.addLimitedKey(staging)
+		for _, h := range laptops {
+			s.Soon(h.Start().Follows(s.voter.Machine))
+		}
+
+		file := s.signAhead(s.ci, 0, stolen)
+		s.Contains(s.force(s.prod[0], file), executor.ErrNotSelected.Error())
+		s.Equal(s.force(s.staged[0], file), "") // control
+	})
+}
+
+func TestLimitHoldsAfterARestoreFromBeforeTheKey(t *testing.T) {
+	runWithEnvironments(t, func(base *environments) {
+		s := &pipeline{environments: base}
+		record, key, err := statedir.PeekKey(s.voter.Dir)
+		s.Must(err)
+		backup := &statedir.Backup{Record: record, Seed: key.Seed(), State: s.voter.View().Snapshot()}
+		s.ci = s.addLimitedKey(staging)
+
+		s.Allow("fleet-recovered-elsewhere")
+		s.voter.Stop()
+		s.Must(os.RemoveAll(s.voter.Dir))
+		_, err = statedir.Restore(s.voter.Dir, statedir.Options{}, backup, func(dir string) error {
+			build := consensus.Build{Dir: dir, NodeID: record.NodeID, FleetID: record.FleetID, Epoch: 1}
+			return build.FromState(backup.State)
+		})
+		s.Must(err)
+		s.trust(s.voter).Start()
+		for _, h := range s.hosts[1:] {
+			s.until(patience, h.Reports("fleet-recovered-elsewhere"))
+			s.Must(h.Follow(s.voter.Machine, s.voter.Endpoint()))
+			s.until(patience, h.Follows(s.voter.Machine))
+		}
+
+		// The leader has forgotten the limit, and the machines have not.
+		file := s.signAhead(s.ci, 0, stolen)
+		s.Refused(s.send(file))
+		s.Refused(s.upload(file))
+		s.Contains(s.force(s.prod[0], file), executor.ErrNotSelected.Error())
+
+		s.Must(s.publish(s.chain)) // control
+		s.wantExit(s.pushJob(v2, "--only="+staging), 0)
+	})
+}
+
+func TestVoterWithinALimitIsAWarning(t *testing.T) {
+	runWithPipeline(t, func(s *pipeline) {
+		const warning = "voter-within-limit"
+		s.Now(s.voter.Clears(warning))
+		s.label(s.key, 0, s.voter.Name, staging)
+		s.until(patience, s.voter.Reports(warning))
+		s.Contains(s.label(s.key, 0, s.voter.Name, production), "Reinstall")
+		s.until(patience, s.voter.Clears(warning))
+	})
+}
