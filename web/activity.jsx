@@ -17,6 +17,7 @@ const aboutMachine = {
   recover: 'recovered the fleet',
   'queue-reprovision': 'was asked to apply its configuration',
   hold: 'was put on hold',
+  'local-hold': 'was put on hold by its own administrator',
   'apply-failed': 'failed to apply its configuration',
   'bundle-lost': 'lost its bundle',
   repair: 'was repaired',
@@ -40,6 +41,7 @@ function describe({ did, detail = '', subject = '', count = 1, machines = [] }) 
     case 'remove-secret': return <>The secret <code>{detail}</code> was removed</>;
     case 'run': return <>{who} got a run: <code>{detail}</code></>;
     case 'push': return `A push: ${detail}`;
+    case 'stop': return `A change stopped: ${detail}`;
     case 'resume': return <>The change <code>{detail}</code> was resumed</>;
     case 'queue-pause': return 'The rollout was paused';
     case 'queue-resume': return 'The rollout was resumed';
@@ -52,7 +54,8 @@ function describe({ did, detail = '', subject = '', count = 1, machines = [] }) 
 }
 
 export const auditEvents = (entries) =>
-  entries.map((entry) => ({ at: entry.at * 1000, text: describe(entry) })).filter((event) => event.text);
+  entries.map((entry) => ({ at: entry.at * 1000, text: describe(entry), login: entry.login }))
+    .filter((event) => event.text);
 
 // Timeline shows the newest events first. An event is { at: Unix milliseconds, text }.
 export function Timeline({ events }) {
@@ -64,9 +67,9 @@ export function Timeline({ events }) {
   return (
     <>
       <ol class="activity">
-        {newest.map(({ at, text }) => (
+        {newest.map(({ at, text, login }) => (
           <li>
-            <span>{text}</span>
+            <span>{text}{login && ` (${login})`}</span>
             <time dateTime={new Date(at).toJSON()} title={new Date(at).toLocaleString()}>
               {ago(store.fleet.now - at, true)}
             </time>

@@ -108,16 +108,25 @@ function healthCheck({ id, severity, detail, remedy, run_on: runOn }, node) {
   return {
     id,
     icon: { alert: 'bad', warning: 'warn' }[severity] ?? 'info',
-    serious: severity === 'alert',
     title: `${capital(id.replaceAll('-', ' '))}, on ${node.name}`,
     text: <>{sentence(detail)} {remedy && <>On {runOn ?? node.name}, run: <code>{remedy}</code></>}</>,
     action: remedy && <Copy text={remedy}>Copy command</Copy>,
   };
 }
 
+// A problem is a part of the node's verdict. It gets this item if no other one shows it.
+const problem = ({ id, level, detail, remedy, run_on: runOn }) => ({
+  id,
+  key: detail,
+  icon: level === 'critical' ? 'bad' : 'warn',
+  title: capital(id.replaceAll('-', ' ')),
+  text: <>{sentence(detail)} {remedy && <>{runOn ? `On ${runOn}, run` : 'Run'}: <code>{remedy}</code></>}</>,
+  action: remedy && <Copy text={remedy}>Copy command</Copy>,
+});
+
 // Bundles and the provisioning helper have separate health checks. The page shows both kinds as the same items,
 // so this maps the id of a bundle's health check to the id of the item that replaces it.
-const sharedItems = { 'configuration-failing': 'provisioning-failing' };
+const sharedItems = { 'configuration-failing': 'provisioning-failing', 'not-joined': 'pending' };
 const replaces = (item, check) => item.id === check.id || item.id === sharedItems[check.id];
 
 // attentionItems returns the list, worst first. An item with a button replaces the health check that has its id.
@@ -128,7 +137,10 @@ export function attentionItems(fleet) {
   ].flatMap((find) => find(fleet) || []);
   const checks = (fleet.node.conditions ?? []).filter((check) => !items.some((item) => replaces(item, check)));
   const rank = (item) => ['bad', 'warn', 'join', 'info'].indexOf(item.icon);
-  return [...checks.map((check) => healthCheck(check, fleet.node)), ...items].sort((a, b) => rank(a) - rank(b));
+  const shown = [...checks.map((check) => healthCheck(check, fleet.node)), ...items];
+  const others = (fleet.verdict.problems ?? [])
+    .filter((other) => other.id !== 'no-leader' && !shown.some((item) => replaces(item, other))); // see the header
+  return [...shown, ...others.map(problem)].sort((a, b) => rank(a) - rank(b));
 }
 
 const Nothing = () => (store.lost

@@ -9,7 +9,7 @@ const shownAtFirst = 3;
 function Push({ push }) {
   const at = push.at * 1000;
   const back = push.restores && `Back to #${push.restores}`;
-  const title = [back, push.message].filter(Boolean).join(': ') || push.bundle;
+  const title = [back, push.message].filter(Boolean).join(': ');
   return (
     <li>
       <div>

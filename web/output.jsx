@@ -27,10 +27,10 @@ function Part({ part, first }) {
 
 function Attempt({ output }) {
   if (output.error) return <p class="small muted">{sentence(output.error)}</p>;
-  const { attempt, bundle, phase, parts } = output;
+  const { attempt, what, phase, parts } = output;
   return (
     <>
-      <p class="small muted">Attempt {attempt}, configuration {bundle}. {sentence(capital(phase ?? 'ended'))}</p>
+      <p class="small muted">Attempt {attempt}, {sentence(what ?? '')} {sentence(capital(phase ?? 'ended'))}</p>
       {parts.map((part, i) => (
         <Part key={`${attempt} ${i} ${part.text.length}`} part={part} first={part.section !== parts[i - 1]?.section} />
       ))}

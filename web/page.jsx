@@ -13,7 +13,7 @@ import { Rollout } from './rollout.jsx';
 import { followAddress, inState, refresh, signOut, store } from './store.js';
 
 function Verdict({ items }) {
-  const { node, leader } = store.fleet;
+  const { node, leader, verdict } = store.fleet;
   if (store.lost) {
     return (
       <p id="lost" class="bad">
@@ -24,7 +24,8 @@ function Verdict({ items }) {
   }
   const needs = items.length > 0 && `${count(items.length, 'thing needs', 'things need')} your attention.`;
   if (!leader) return <p class="bad"><strong>The fleet has no leader.</strong> Changes wait until it has one.</p>;
-  if (items.some((item) => item.serious)) return <p class="bad">There is a problem. <strong>{needs}</strong></p>;
+  if (verdict.level === 'critical') return <p class="bad">There is a problem. <strong>{needs}</strong></p>;
+  if (verdict.level === 'warning') return <p>Working, but with a warning. <strong>{needs}</strong></p>;
   if (needs) return <p>Working normally. <strong>{needs}</strong></p>;
   const state = ['behind', 'offline'].find((name) => inState(name).length);
   if (state) return <p>Working normally. {count(inState(state).length, 'machine is', 'machines are')} {state}.</p>;

@@ -1,7 +1,8 @@
 // The side panel with one machine's details.
 import { useState } from 'preact/hooks';
 import { auditEvents, Timeline } from './activity.jsx';
-import { ago, capital, duration, keyGroups, lastSeen, platform } from './format.js';
+import { ago, capital, duration, keyGroups, lastSeen, platform, withWait } from './format.js';
+import { Journal } from './journal.jsx';
 import { Output } from './output.jsx';
 import { Action, Dialog } from './parts.jsx';
 import { act, canChange, describeSelector, go, loadMachineDetails, store } from './store.js';
@@ -43,6 +44,41 @@ function Confirm({ action, machine, onClose }) {
   );
 }
 
+const hour = 3_600_000;
+
+function Hold({ machine, onClose }) {
+  async function confirm(event) {
+    event.preventDefault();
+    const { reason, span } = event.target.elements;
+    if (await act('hold', { id: machine.id, reason: reason.value, for_ms: Number(span.value) })) onClose();
+  }
+  return (
+    <Dialog id="confirm" title={`Hold ${machine.name}?`} onClose={onClose}>
+      <form onSubmit={confirm}>
+        <p>It starts no attempt while it is held. One that has started still finishes.</p>
+        <p class="row">
+          <input name="reason" aria-label="Reason" placeholder="Reason" maxLength="120" autocomplete="off" />
+          <select name="span" aria-label="Duration">
+            {[hour, 24 * hour, 168 * hour].map((ms) => <option value={ms}>For {duration(ms)}</option>)}
+            <option value="0">Until it is released</option>
+          </select>
+        </p>
+        <p class="row actions">
+          <button type="button" onClick={onClose}>Cancel</button>
+          <button name="confirm" class="primary">Hold it</button>
+        </p>
+      </form>
+    </Dialog>
+  );
+}
+
+const describeHold = ({ login, reason, local }) => (
+  <>
+    by {login ?? 'an operator'}{reason && `: ${reason}`}
+    {local && <>. To end that, run on the machine: <code>sudo pacectl release</code></>}
+  </>
+);
+
 const outcomes = {
   success: 'Received its configuration',
   provisioned: 'Applied its configuration',
@@ -77,39 +113,46 @@ function Failure({ machine, queue, audit }) {
   );
 }
 
+const Fields = ({ values }) => (
+  <dl>{Object.entries(values).map(([name, value]) => value && <><dt>{name}</dt><dd>{value}</dd></>)}</dl>
+);
+
 export function Panel({ machine }) {
-  const { id, configuration } = machine;
+  const { id, configuration, hold } = machine;
   const queue = store.runs;
   const [question, setQuestion] = useState('');
   const target = store.fleet.targets.find((push) => push.number === machine.target);
-  const facts = {
-    Configuration: configuration ?? store.fleet.unconfigured,
+  const record = {
+    Configuration: withWait(configuration ?? store.fleet.unconfigured, machine),
     Push: machine.push && `#${machine.push}`,
     Target: target && `#${target.number}, for ${describeSelector(target)}`,
-    Reason: configuration !== 'failed' && machine.configuration_error,
+    Reason: configuration !== 'failed' && !(configuration === 'held' && hold) && machine.configuration_error,
+    Held: hold && describeHold(hold),
+    Unhealthy: configuration !== 'unhealthy' && machine.unhealthy,
     Deferred: machine.deferral,
     Reboot: machine.reboot_deferred && 'It reboots by itself once no person or program blocks that.',
     Labels: machine.labels.join(', '),
     'Last seen': lastSeen(machine),
     Version: machine.version,
     Platform: platform(machine.platform),
-    System: machine.system?.name,
-    Kernel: machine.system?.kernel,
-    Memory: machine.system?.memory && `${(machine.system.memory / 2 ** 30).toFixed(1)} GiB`,
+    System: machine.system,
     Address: machine.endpoints.fc,
     ID: <code>{id}</code>,
     Key: <code class="key">{keyGroups(machine.key).map((group) => <><span>{group}</span> </>)}</code>,
   };
   const audit = store.fleet.audit.filter((entry) => entry.subject === id || entry.machines?.some((m) => m.id === id));
+  const Question = question === 'hold' ? Hold : Confirm;
   const asks = (name) => ({ name, onClick: () => setQuestion(name) });
   return (
     <>
       <Dialog id="panel" title={machine.name}>
         <p class="muted">{[capital(machine.status), machine.title.toLowerCase(), ...machine.labels].join(', ')}</p>
         {configuration === 'failed' && <Failure machine={machine} queue={queue} audit={audit} />}
-        <dl>{Object.entries(facts).map(([name, value]) => value && <><dt>{name}</dt><dd>{value}</dd></>)}</dl>
+        <Fields values={record} />
+        {store.facts && <><h3>Facts</h3><Fields values={store.facts} /></>}
         <Output />
-        <h3>History</h3>
+        <Journal />
+        <h3>Activity</h3>
         <Timeline events={[...audit.flatMap(historyEvents), ...(queue?.outcomes ?? []).map(runEvent)]} />
         {queue && <p><button class="plain small accent" onClick={loadMachineDetails}>Check for newer runs</button></p>}
         {canChange() && (
@@ -118,12 +161,15 @@ export function Panel({ machine }) {
             {machine.role === 'learner'
               ? <button {...asks('promote')}>Make it a voter…</button>
               : <button {...asks('demote')}>Make it a learner…</button>}
+            {hold && !hold.local
+              ? <Action name="release" id={id}>Release</Action>
+              : <button {...asks('hold')}>Hold…</button>}
             {configuration === 'outdated' && <Action name="reprovision" id={id}>Apply now</Action>}
             {configuration === 'up to date' && <Action name="reprovision" id={id}>Apply again</Action>}
           </p>
         )}
       </Dialog>
-      {question && <Confirm action={question} machine={machine} onClose={() => setQuestion('')} />}
+      {question && <Question action={question} machine={machine} onClose={() => setQuestion('')} />}
     </>
   );
 }

@@ -6,8 +6,10 @@ export const store = {
   updated: 0, // when the node last answered, by the browser's clock
   lost: false, // the last request to the node failed
   sessionEnds: Number(sessionStorage.getItem('ends')), // 0 without a session
+  facts: null, // see loadFacts
   runs: null, // see loadMachineDetails
   output: null, // see loadOutput
+  journal: null, // see loadJournal
   signInError: '',
   route: new URLSearchParams(), // the URL's fragment, which names the open dialog
   filter: { text: '', state: '', label: '' },
@@ -25,7 +27,7 @@ export const canChange = () => store.sessionEnds > 0 && !store.lost && store.fle
 
 function forgetSession() {
   sessionStorage.clear();
-  update({ sessionEnds: 0, runs: null, output: null });
+  update({ sessionEnds: 0, facts: null, runs: null, output: null, journal: null });
 }
 
 // Send the session token only when the user acts, never on a timer. If an ssh tunnel drops, another account
@@ -58,7 +60,8 @@ function toFleet({ now, node, fleet, audit }) {
     const role = member.role === 'voter-pending' ? 'Becoming a voter' : capital(member.role);
     const title = member.id === fleet.leader?.id ? `${role}, leader` : role;
     const push = member.push ? `#${member.push}` : '';
-    const search = [member.name, member.endpoints.fc, member.version, title, push, ...labels].join(' ').toLowerCase();
+    const search = [member.name, member.endpoints.fc, member.version, member.system, title, push, ...labels]
+      .join(' ').toLowerCase();
     return { ...member, name: nameOf(member), labels, title, search };
   });
   machines.sort((a, b) => compare(a.name, b.name));
@@ -67,12 +70,14 @@ function toFleet({ now, node, fleet, audit }) {
     node,
     machines,
     leader: fleet.leader,
+    verdict: fleet.verdict,
     rollout: fleet.rollout,
     changes: fleet.rollout?.changes ?? [],
     targets: fleet.rollout?.history?.filter((push) => push.targets > 0) ?? [],
     paused: fleet.rollout?.progress === 'paused'
       || fleet.settings?.some((s) => s.name === 'provision.paused' && s.value === 'true'),
-    unconfigured: fleet.view.mode === 'learner' ? 'unknown' : 'not configured', // only voters store this
+    // Only voters store this, so a learner must have heard from the leader.
+    unconfigured: fleet.view.mode === 'learner' && !fleet.leader_clock_ms ? 'unknown' : 'not configured',
     joins: fleet.waiting ?? [],
     audit: audit.entries ?? [],
     byState: {}, // filled by inState
@@ -88,6 +93,7 @@ export const describeSelector = ({ only }) =>
 export function hasState(machine, state) {
   if (state === 'behind') return Boolean(machine.configuration) && machine.configuration !== 'up to date';
   if (state === 'deferred' && machine.deferral) return true; // it is also unhealthy
+  if (state === 'held' && machine.hold) return true;
   return machine.status === state || machine.configuration === state;
 }
 
@@ -119,11 +125,25 @@ export async function refresh() {
   update(changes);
 }
 
-// loadOutput fetches all that a machine's scripts printed in its latest attempt, or { error }.
-async function loadOutput(route) {
-  const path = `output?id=${encodeURIComponent(route.get('machine'))}`;
+// loadOutput fetches all that a machine's scripts printed in one attempt or run, or { error }. 0 is the latest attempt.
+export async function loadOutput(route, attempt = 0) {
+  const path = `output?id=${encodeURIComponent(route.get('machine'))}&attempt=${attempt}`;
   const answer = await request('GET', path, { token: sessionToken() }).catch(() => {}); // the page header shows errors
   if (answer && route === store.route && store.sessionEnds) update({ output: answer.data });
+}
+
+// loadJournal fetches a machine's attempts and runs, or { error }.
+async function loadJournal(route) {
+  const path = `history?id=${encodeURIComponent(route.get('machine'))}`;
+  const answer = await request('GET', path, { token: sessionToken() }).catch(() => {}); // the page header shows errors
+  if (answer && route === store.route && store.sessionEnds) update({ journal: answer.data });
+}
+
+// loadFacts fetches what a machine reports about itself.
+async function loadFacts(route) {
+  const path = `facts?id=${encodeURIComponent(route.get('machine'))}`;
+  const answer = await request('GET', path, { token: sessionToken() }).catch(() => {}); // the page header shows errors
+  if (route === store.route && store.sessionEnds) update({ facts: answer?.data?.machines?.[0]?.facts });
 }
 
 // loadMachineDetails fetches the provisioning history and script output of the machine in the side panel.
@@ -131,7 +151,9 @@ async function loadOutput(route) {
 export async function loadMachineDetails() {
   const { route } = store;
   if (!store.sessionEnds || !route.has('machine')) return;
+  loadFacts(route);
   loadOutput(route);
+  loadJournal(route);
   const path = `machine?id=${encodeURIComponent(route.get('machine'))}`;
   const answer = await request('GET', path, { token: sessionToken() }).catch(() => {}); // the page header shows errors
   if (answer?.data && route === store.route) update({ runs: { ...answer.data, loaded: Date.now() } });
@@ -175,7 +197,7 @@ export const joinLink = (join) => `#/${new URLSearchParams({ approve: join.id, k
 export function go(link = '') {
   history.replaceState(null, '', location.pathname + link);
   const message = store.message?.failed ? null : store.message;
-  update({ route: new URLSearchParams(link.slice(2)), runs: null, output: null, message });
+  update({ route: new URLSearchParams(link.slice(2)), facts: null, runs: null, output: null, journal: null, message });
   loadMachineDetails();
 }
 

@@ -54,6 +54,7 @@ var documents = []document{
 	doc[api.Verdict]("verdict", "Verdict on a change",
 		"`pacectl push`, `rollback`, `apply`, `label`, `secret set`, `secret remove`"),
 	doc[api.History]("history", "History", "`pacectl history`"),
+	doc[api.MachineHistory]("machine-history", "History of a machine", "`pacectl history MACHINE`"),
 	doc[api.PushPreview]("push-preview", "Dry run of a push", "`pacectl push --dry-run`"),
 	doc[api.RunReport]("run-report", "Results of a run", "`pacectl run`"),
 	doc[api.QueueList]("queue-list", "Provisioning queue", "`pacectl queue`"),

@@ -199,7 +199,7 @@ type MemberStatus struct {
 	ProvisioningError string `json:"provisioning_error,omitempty"`
 
 	Endpoints  wire.Endpoints `json:"endpoints"`
-	HeardMS    *int64         `json:"heard_ms"`           // null: not heard since this node started
+	HeardMS    *int64         `json:"heard_ms"`           // since it was last online; null: unknown
 	Self       bool           `json:"self,omitempty"`     // the node that answers
 	Arrived    bool           `json:"arrived"`            // connected since its approval; a learner assumes so
 	ApprovedAt int64          `json:"admitted,omitempty"` // Unix seconds
@@ -209,8 +209,10 @@ type MemberStatus struct {
 	// ConnectsFrom is the address from which the machine last connected. Unlike Endpoints, that is no claim.
 	// For the leader's own host, it is the leader's address. It is absent if the leader has not heard from the machine.
 	ConnectsFrom string `json:"connects_from,omitempty"`
-	// System is absent until the leader has heard from the machine since its own start.
-	System wire.System `json:"system,omitzero"`
+	// System is the operating system that the machine reports, such as "Debian 12".
+	System string `json:"system,omitempty"`
+	// Facts are what the machine reports about itself. Nodes leave them out. pacectl machines and show add them.
+	Facts wire.Facts `json:"facts,omitempty"`
 	// PromoteCommand is the command that promotes a learner. Only --cluster-status sets it.
 	PromoteCommand string `json:"admit,omitempty"`
 	// Configuration is "up to date", "outdated", "applying", "failed", "unhealthy", "missing", "needs reboot",
@@ -219,6 +221,11 @@ type MemberStatus struct {
 	Configuration plan.State `json:"configuration,omitempty"`
 	// ConfigurationError is the short cause of a failure, or why the machine is held or deferred.
 	ConfigurationError string `json:"configuration_error,omitempty"`
+	// ConfigurationMS is how long that state has lasted, if known. A wait counts from the oldest change that it lacks.
+	ConfigurationMS int64 `json:"configuration_ms,omitempty"`
+	// Hold and Unhealthy, which says why check fails, are set whatever Configuration shows.
+	Hold      *HoldStatus `json:"hold,omitempty"`
+	Unhealthy string      `json:"unhealthy,omitempty"`
 	// LabelMismatch says how the labels that the machine's scripts see differ from the fleet's copy.
 	LabelMismatch *LabelMismatch `json:"label_mismatch,omitempty"`
 	// RebootDeferred is set if the machine "needs reboot", and will reboot by itself once that disturbs nobody.
@@ -271,12 +278,17 @@ type FleetStatus struct {
 	Settings   []Setting         `json:"settings"`
 	Conditions []ConditionStatus `json:"conditions"`        // worst first
 	Waiting    []JoinRequest     `json:"waiting,omitempty"` // join requests; from GetOverview on voters
-	Joining    *PendingJoin      `json:"asks,omitempty"`    // this machine's own join request; in pacectl status
+	Joining    *PendingJoin      `json:"asks,omitempty"`    // this machine's own join request; from GetOverview
 	// LeaderClockMS is the leader's clock in Unix milliseconds. It is absent unless the leader has answered.
 	LeaderClockMS int64 `json:"leader_clock_ms,omitempty"`
 	// Rollout is absent if no bundle was pushed.
 	Rollout *Rollout `json:"rollout,omitempty"`
+	// Verdict is what pacectl status, its --check and the web page show. Only GetOverview sets it.
+	Verdict Assessment `json:"verdict,omitzero"`
 }
+
+// Leaderless reports whether the node that answers has no contact with a leader.
+func (f *FleetStatus) Leaderless() bool { return f.Leader == nil || f.View.LeaderSilentMS > 0 }
 
 // PreApproved is a machine that was approved in advance.
 type PreApproved struct {
@@ -447,6 +459,7 @@ type AuditEntry struct {
 	Revision uint64 `json:"revision"`
 	Subject  string `json:"subject,omitempty"` // the affected machine's id
 	ByName   string `json:"by_name,omitempty"` // the acting machine's current name
+	Login    string `json:"login,omitempty"`   // the account behind a hold, pause or resume; not verified
 	Name     string `json:"name,omitempty"`    // the affected machine's current name
 	// LastLine is what a failed script printed last. Only administrators get it.
 	LastLine string `json:"last_line,omitempty"`

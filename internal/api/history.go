@@ -15,7 +15,6 @@ type History struct {
 // Pushed describes one push, as the leader has recorded it.
 type Pushed struct {
 	Number int    `json:"number"` // counts the fleet's pushes, from 1
-	Bundle string `json:"bundle"` // such as "20261224-140205"
 	At     int64  `json:"at"`     // when it was signed, in Unix seconds
 	Signer string `json:"signer"` // the key's fingerprint
 	// Limited means that the key signs only for some machines.

@@ -40,10 +40,13 @@ var (
 	ListInvites   = declare("invites", Member, OnVoter, Handlers.ListInvites)
 	ListStale     = declare("stale", Member, OnLeader, Handlers.ListStale)
 
+	ReportFacts = declare("report-facts", Member, Here, Handlers.ReportFacts)
+
 	// The next operations need Admin, because they return the output of scripts. Member operations must never include
 	// it.
 	GetLastLines = declare("last-lines", Admin, Here, Handlers.GetLastLines)
 	GetFullAudit = declare("full-audit", Admin, Here, Handlers.GetFullAudit)
+	ListFacts    = declare("list-facts", Admin, Here, Handlers.ListFacts)
 )
 
 // StatusHandlers answers the operations above. Package node/backend implements it.
@@ -59,6 +62,8 @@ type StatusHandlers interface {
 	ListStale(context.Context, Sender, StaleRequest) (StaleList, error)
 	GetLastLines(context.Context, Sender, None) (LastLines, error)
 	GetFullAudit(context.Context, Sender, None) (AuditList, error)
+	ReportFacts(context.Context, Sender, wire.Facts) (None, error)
+	ListFacts(context.Context, Sender, FactsQuery) (FactsList, error)
 }
 
 // Operations that act on this machine alone.
@@ -213,12 +218,14 @@ type SignerHandlers interface {
 
 // Operations that roll out bundles.
 var (
-	Push    = declare("push", Admin, Change, Handlers.Push)
-	Pause   = declare("pause", Admin, Change, Handlers.Pause)
-	Resume  = declare("resume", Admin, Change, Handlers.Resume)
-	Hold    = declare("hold", Admin, Change, Handlers.Hold)
-	Release = declare("release", Admin, Change, Handlers.Release)
-	Witness = declare("witness", Member, Here, Handlers.Witness)
+	Push        = declare("push", Admin, Change, Handlers.Push)
+	Pause       = declare("pause", Admin, Change, Handlers.Pause)
+	Resume      = declare("resume", Admin, Change, Handlers.Resume)
+	Hold        = declare("hold", Admin, Change, Handlers.Hold)
+	Release     = declare("release", Admin, Change, Handlers.Release)
+	HoldHere    = declare("hold-here", Local, Here, Handlers.HoldHere)
+	ReleaseHere = declare("release-here", Local, Here, Handlers.ReleaseHere)
+	Witness     = declare("witness", Member, Here, Handlers.Witness)
 
 	GetVerdict   = declare("verdict", Admin, OnLeader, Handlers.GetVerdict)
 	GetSignature = declare("signature", Admin, OnLeader, Handlers.GetSignature)
@@ -232,8 +239,10 @@ type RolloutHandlers interface {
 	Pause(context.Context, Sender, PauseRequest) (Done, error)
 	Resume(context.Context, Sender, ResumeRequest) (Done, error)
 	GetVerdict(context.Context, Sender, VerdictRequest) (Verdict, error)
-	Hold(context.Context, Sender, MachineRef) (Done, error)
-	Release(context.Context, Sender, MachineRef) (Done, error)
+	Hold(context.Context, Sender, HoldRequest) (Done, error)
+	Release(context.Context, Sender, HoldRequest) (Done, error)
+	HoldHere(context.Context, Sender, HoldRequest) (Done, error)
+	ReleaseHere(context.Context, Sender, None) (Done, error)
 	Witness(context.Context, Sender, None) (Witnessed, error)
 
 	GetSignature(context.Context, Sender, PushRef) (Signature, error)

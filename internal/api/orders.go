@@ -9,6 +9,7 @@ import (
 	"pace-node/internal/executor"
 	"pace-node/internal/fleet"
 	"pace-node/internal/identity"
+	"pace-node/internal/terms"
 	"pace-node/internal/wire"
 )
 
@@ -95,6 +96,7 @@ type ProbeAnswer struct {
 	InUse     bool   `json:"in_use,omitempty"` // somebody's work would keep it from rebooting
 	Unsure    bool   `json:"unsure,omitempty"` // the machine cannot read its latest attempt, so Progress may be wrong
 
+	Hold   fleet.Hold   `json:"hold,omitzero"`    // from the machine's own administrator
 	Stored bool         `json:"stored,omitempty"` // the machine has the bundle's file
 	Subnet netip.Prefix `json:"subnet,omitzero"`  // from which the machine reaches the leader
 }
@@ -138,6 +140,10 @@ type AttemptRequest struct {
 	Adopt   bool           `json:"adopt,omitempty"`   // it has these files, so only record the signature
 	Soak    time.Duration  `json:"soak_ns,omitempty"` // how long check must keep passing
 	Seen    executor.Phase `json:"seen,omitempty"`    // the phase that the leader knows; the answer waits for another
+
+	// Push and Causes are for the machine's history and messages. See executor.Request.
+	Push   int            `json:"push,omitempty"`
+	Causes []terms.Change `json:"causes,omitempty"`
 
 	// LabelChanges are the signed changes of the machine's labels, oldest first. Root verifies them.
 	LabelChanges []string `json:"label_changes,omitempty"`

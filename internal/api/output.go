@@ -6,7 +6,6 @@ import (
 	"strings"
 
 	"pace-node/internal/executor"
-	"pace-node/internal/signed"
 )
 
 // OutputRequest asks for the next piece of what a machine's scripts have printed.
@@ -14,15 +13,25 @@ type OutputRequest struct {
 	ID      string            `json:"id"`
 	Attempt int64             `json:"attempt"` // 0 is the latest
 	From    executor.Position `json:"from"`
+
+	// List and Since ask for the history instead. See executor.OutputQuery.
+	List  bool  `json:"list,omitempty"`
+	Since int64 `json:"since,omitempty"`
 }
 
-// Output is what the scripts of one attempt have printed on a machine. It is the output of "pacectl output".
+// Query returns what to ask the machine.
+func (r OutputRequest) Query() executor.OutputQuery {
+	return executor.OutputQuery{Attempt: r.Attempt, From: r.From, List: r.List, Since: r.Since}
+}
+
+// Output is what one attempt or run has printed on a machine. It is the output of "pacectl output".
 type Output struct {
 	V       int    `json:"v"`
 	ID      string `json:"id"`
-	Attempt int64  `json:"attempt"`          // counts the machine's attempts from 1; 0 if it has had none
-	Bundle  string `json:"bundle,omitempty"` // such as "20261224-140205"
+	Attempt int64  `json:"attempt"`        // its number in the machine's history; 0 if there is none
+	What    string `json:"what,omitempty"` // its causes, such as "push #43: close port 23"
 	// Phase is how far the attempt is, such as "applying", "applied" or "failed". Only the latest attempt has one.
+	// A run has "running" until it ends.
 	Phase   executor.Phase `json:"phase,omitempty"`
 	Running bool           `json:"running"` // the scripts may print more
 	Parts   []OutputPart   `json:"parts"`
@@ -32,7 +41,7 @@ type Output struct {
 type OutputPart struct {
 	Section int64 `json:"section"` // the parts from one start of a script have the same number
 	// Step is the script: "ready", "apply", "check", "undo", "previous-apply" (the previous bundle's apply, run to
-	// revert) or "latest-check" (the periodic check after the attempt).
+	// revert), "latest-check" (the periodic check after the attempt) or "run".
 	Step executor.Step `json:"step"`
 	Cut  int64         `json:"cut_bytes"` // how much is missing before the text
 	Text string        `json:"text"`      // may contain control characters
@@ -46,7 +55,7 @@ type LastLines struct {
 // maxOutput is more bytes than the log of an attempt holds. It stops a hacked machine from sending without end.
 const maxOutput = 48 << 20
 
-// OutputReader reads the output of one attempt.
+// OutputReader reads the output of one attempt, or a machine's history.
 type OutputReader struct {
 	Send Caller
 	// Own means that the machine is the node that Send asks first. It then answers even without a leader.
@@ -54,15 +63,17 @@ type OutputReader struct {
 	Request OutputRequest // Read moves it forward
 }
 
+func (r *OutputReader) op() Op[OutputRequest, executor.Chunk] {
+	if r.Own {
+		return GetOwnOutput
+	}
+	return GetOutput
+}
+
 // Read returns what was printed since the last call. After an error, the next call starts at the same place.
 func (r *OutputReader) Read(ctx context.Context) (Output, error) {
-	op := GetOutput
-	if r.Own {
-		op = GetOwnOutput
-	}
-
 	// Read only up to the end that the first answer reports, because a script may print faster than we read.
-	first, err := op.Call(ctx, r.Send, r.Request)
+	first, err := r.op().Call(ctx, r.Send, r.Request)
 	if err != nil {
 		return Output{}, err
 	}
@@ -81,20 +92,16 @@ func (r *OutputReader) Read(ctx context.Context) (Output, error) {
 		if request.From.Compare(first.End) >= 0 {
 			break
 		}
-		if chunk, err = op.Call(ctx, r.Send, request); err != nil {
+		if chunk, err = r.op().Call(ctx, r.Send, request); err != nil {
 			return Output{}, err
 		}
 	}
 
 	r.Request = request
-	out := Output{
+	return Output{
 		V: DocumentVersion, ID: request.ID, Attempt: first.Attempt, Phase: first.Phase, Running: first.Phase.Running(),
-		Parts: joinChunks(chunks),
-	}
-	if first.Attempt != 0 {
-		out.Bundle = signed.Version(first.Serial)
-	}
-	return out, nil
+		What: executor.CleanWhat(first.What), Parts: joinChunks(chunks),
+	}, nil
 }
 
 // joinChunks makes one part of all chunks that follow each other without a gap.

@@ -122,5 +122,6 @@ type PromoteRequest struct {
 
 // PauseRequest says why an operator pauses.
 type PauseRequest struct {
+	Login  string `json:"login,omitempty"` // for the log; not verified
 	Reason string `json:"reason,omitempty"`
 }

@@ -66,6 +66,23 @@ type Verdict struct {
 type ResumeRequest struct {
 	// Change is a plan.Verdict.Resume. It may be empty to end a pause, or if only one change is stopped.
 	Change string `json:"change,omitempty"`
+	Login  string `json:"login,omitempty"` // for the log; not verified
+}
+
+// HoldRequest holds or releases a machine.
+type HoldRequest struct {
+	ID     string `json:"id,omitempty"`     // not for HoldHere
+	ForMS  int64  `json:"for_ms,omitempty"` // 0 means until it is released
+	Reason string `json:"reason,omitempty"`
+	Login  string `json:"login,omitempty"` // not verified
+}
+
+// HoldStatus describes the hold on a machine.
+type HoldStatus struct {
+	Reason string `json:"reason,omitempty"`
+	Login  string `json:"login,omitempty"`   // of its author; not verified
+	LeftMS int64  `json:"left_ms,omitempty"` // absent if only a release ends it
+	Local  bool   `json:"local,omitempty"`   // it was set on the machine, and can be released only there
 }
 
 // ApplyRequest asks one machine to apply its configuration again.

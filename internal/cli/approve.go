@@ -124,6 +124,9 @@ func (a *app) joinRequests(args []string) (*api.EnrollList, []joinRequest, error
 		return all, filter(all.Rows, func(r joinRequest) bool { return r.Decision == api.DecisionWaiting }), nil
 	}
 
+	if err := refuseFacts(args[0]); err != nil { // A machine could take such a word as its name.
+		return nil, nil, err
+	}
 	named := filter(all.Rows, func(r joinRequest) bool {
 		open := r.Decision == api.DecisionWaiting || r.Decision == api.DecisionRejected
 		return open && selector.RefersTo(args[0], r.ID, r.Name)

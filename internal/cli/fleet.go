@@ -23,6 +23,8 @@ type fleet struct {
 	nameUse map[string]int // how many members have each name, in lower case
 
 	leaderAhead time.Duration // the leader's clock minus this computer's; 0 if the leader has not answered
+
+	factsAllowed bool // see allowFacts
 }
 
 func (a *app) fleet() (*fleet, error) {

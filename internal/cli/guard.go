@@ -25,6 +25,8 @@ func (a *app) resolveOnly(f *fleet, words []string) (only fleetstate.Selector, e
 		switch selector.KindOf(word) {
 		case selector.State:
 			return nil, usageError("Use names or labels.", "a state such as %q cannot select a push", word)
+		case selector.Fact:
+			return nil, refuseFacts(word)
 		case selector.Name:
 			m, err := f.find(word)
 			if err != nil {

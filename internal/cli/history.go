@@ -21,21 +21,31 @@ import (
 )
 
 func (a *app) historyCmd() *cobra.Command {
-	return &cobra.Command{
-		Use:   "history",
-		Short: "List the last pushes: for which machines, by whom, and where each runs",
-		Args:  takes(0, 0),
-		RunE: func(*cobra.Command, []string) error {
-			f, err := a.fleet()
-			if err != nil {
-				return err
-			}
-			if f.leaderless() && f.View.Mode == "learner" { // Only voters store the history.
-				return wire.NewError(wire.CodeNotLeader, "", "")
-			}
-			return a.print(&api.History{Pushes: f.pushes()}, func(t *text) { a.printPushes(t, f) })
-		},
+	cmd := &cobra.Command{
+		Use:               "history [MACHINE]",
+		Short:             "List the last pushes, or all that has changed on one machine, and by whom",
+		Example:           "  pacectl history\n  pacectl history birch --since=7d",
+		Args:              takes(0, 1),
+		ValidArgsFunction: a.completeMachine,
 	}
+	start := addSinceFlag(cmd)
+
+	cmd.RunE = func(_ *cobra.Command, args []string) error {
+		f, err := a.fleet()
+		if err != nil {
+			return err
+		}
+		if len(args) > 0 {
+			return a.machineHistory(f, args[0], start())
+		}
+
+		if f.leaderless() && f.View.Mode == "learner" { // Only voters store the history.
+			return wire.NewError(wire.CodeNotLeader, "", "")
+		}
+		pushes := filter(f.pushes(), func(push api.Pushed) bool { return push.At >= start() })
+		return a.print(&api.History{Pushes: pushes}, func(t *text) { a.printPushes(t, f, pushes) })
+	}
+	return cmd
 }
 
 // pushes returns the history, newest first.
@@ -61,9 +71,9 @@ func (f *fleet) targets() []api.Pushed {
 	return filter(f.pushes(), func(push api.Pushed) bool { return push.Targets > 0 })
 }
 
-func (a *app) printPushes(t *text, f *fleet) {
-	pushes := f.pushes()
-	if len(pushes) == 0 {
+func (a *app) printPushes(t *text, f *fleet, pushes []api.Pushed) {
+	kept := f.pushes()
+	if len(kept) == 0 {
 		t.line("%s", a.hint("No bundle was pushed yet. To start, run: pacectl push FOLDER"))
 		return
 	}
@@ -78,7 +88,7 @@ func (a *app) printPushes(t *text, f *fleet) {
 	if slices.ContainsFunc(pushes, func(push api.Pushed) bool { return push.Uncommitted }) {
 		t.line("\n* with uncommitted changes")
 	}
-	if dropped := pushes[0].Number - len(pushes); dropped > 0 {
+	if dropped := kept[0].Number - len(kept); dropped > 0 {
 		t.line("\n%s no longer kept.", api.Plural(dropped, "older push is", "older pushes are"))
 	}
 }

@@ -92,6 +92,9 @@ func parseLabels(words []string) (map[string]string, error) {
 		if key == "" || value == "" {
 			return nil, usageError("Write a label as KEY=VALUE, such as role=db.", "the label %q is incomplete", word)
 		}
+		if selector.IsFact(word) {
+			return nil, usageError("Choose another key.", "the label key %q is reserved for facts", key)
+		}
 		if parsed[key] != "" {
 			return nil, usageError("A label has one value. Give it once.", "the label %s is given twice", key)
 		}

@@ -42,12 +42,15 @@ var logSentences = map[string]string{
 	"signers":               "The signers changed{signed}: {detail}",
 	"push":                  "A push{signed}: {detail}",
 	"extend":                "The rollout was extended: push {detail}",
+	"stop":                  "A change stopped: {detail}",
+	"resume":                "The change {detail} was resumed",
 	"apply-failed":          "{name} failed: {detail}",
 	"repair":                "{name} was repaired",
 	"repair-failed":         "The repair of {name} failed: {detail}",
 	"bundle-lost":           "{name} does not have the bundle that it had applied",
 	"run":                   "A run on {name}{signed}: {detail}",
-	"hold":                  "{name} {was} held",
+	"hold":                  "{name} {was} held: {detail}",
+	"local-hold":            "{name} was held on the machine itself: {detail}",
 	"release":               "{name} {was} released",
 	"queue-pause":           "The rollout was paused",
 	"queue-resume":          "The rollout was resumed",
@@ -62,49 +65,67 @@ func (a *app) logCmd() *cobra.Command {
 		Args:       takes(0, 1),
 	}
 	dates := cmd.Flags().Bool("time", false, "print dates instead of relative times")
+	start := addSinceFlag(cmd)
 
 	cmd.RunE = func(_ *cobra.Command, args []string) error {
 		f, err := a.fleet()
 		if err != nil {
 			return err
 		}
-		log, err := fetch(a, api.GetFullAudit)
-		if api.HasCode(err, wire.CodeRefusedByRule) { // With --scheduler, a learner may ask another machine.
-			log, err = fetch(a, api.GetAudit)
-		}
+		log, err := a.auditLog(f)
 		if err != nil {
 			return err
 		}
 
-		log.Entries = f.events(log.Entries)
 		if len(args) > 0 {
-			log.Entries = filter(log.Entries, func(e api.AuditEntry) bool {
-				named := func(m fleetstate.AuditMachine) bool { return selector.RefersTo(args[0], m.ID, m.Name) }
-				return selector.RefersTo(args[0], e.Subject, e.Name) || slices.ContainsFunc(e.Machines, named)
-			})
+			log.Entries = filter(log.Entries, func(e api.AuditEntry) bool { return isAbout(e, args[0]) })
 			// A removed machine is no member, but it still has entries.
 			if _, err := f.find(args[0]); err != nil && len(log.Entries) == 0 {
 				return err
 			}
 		}
 
-		if log.Note != "" {
-			a.note("%s", log.Note)
+		log.Entries = filter(log.Entries, func(e api.AuditEntry) bool { return e.At >= start() })
+
+		when := since
+		if *dates {
+			when = func(unix int64) string { return time.Unix(unix, 0).Format(time.DateTime) }
 		}
 		signers := a.signerNames(f)
-		return a.print(log, func(t *text) {
-			t.table(each(log.Entries, func(e api.AuditEntry) []styled {
-				when := since(e.At)
-				if *dates {
-					when = time.Unix(e.At, 0).Format(time.DateTime)
-				}
-				e.Detail = strings.Join(strings.Fields(cmp.Or(e.Full, e.Detail)), " ") // Padding must hide nothing.
-				what := withLastLine(logSentence(e, signers), e.LastLine)
-				return []styled{dim(when), plain(cmp.Or(e.ByName, "-")), plain(what)}
-			}), 3, "WHEN", "FROM", "WHAT")
-		})
+		return a.print(log, func(t *text) { printLog(t, log.Entries, signers, when) })
 	}
 	return cmd
+}
+
+// auditLog fetches as much of the log as this machine's administrator may read.
+func (a *app) auditLog(f *fleet) (*api.AuditList, error) {
+	log, err := fetch(a, api.GetFullAudit)
+	if api.HasCode(err, wire.CodeRefusedByRule) { // With --scheduler, a learner may ask another machine.
+		log, err = fetch(a, api.GetAudit)
+	}
+	if err != nil {
+		return nil, err
+	}
+
+	if log.Note != "" {
+		a.note("%s", log.Note)
+	}
+	log.Entries = f.events(log.Entries)
+	return log, nil
+}
+
+// isAbout reports whether an entry concerns the machine that word refers to.
+func isAbout(e api.AuditEntry, word string) bool {
+	named := func(m fleetstate.AuditMachine) bool { return selector.RefersTo(word, m.ID, m.Name) }
+	return selector.RefersTo(word, e.Subject, e.Name) || slices.ContainsFunc(e.Machines, named)
+}
+
+func printLog(t *text, entries []api.AuditEntry, signers signerNames, when func(unix int64) string) {
+	t.table(each(entries, func(e api.AuditEntry) []styled {
+		e.Detail = strings.Join(strings.Fields(cmp.Or(e.Full, e.Detail)), " ") // Padding must hide nothing.
+		what := withLastLine(logSentence(e, signers), e.LastLine)
+		return []styled{dim(when(e.At)), plain(logSender(e)), plain(what)}
+	}), 3, "WHEN", "FROM", "WHAT")
 }
 
 // events returns the audit log with extra entries for current join requests and offline machines.
@@ -149,7 +170,15 @@ func logSentence(e api.AuditEntry, signers signerNames) string {
 	}
 
 	values := strings.NewReplacer("{name}", logSubject(e), "{was}", was, "{signed}", signedBy, "{detail}", e.Detail)
-	return values.Replace(cmp.Or(logSentences[e.Did], e.Did+": {name} {detail}"))
+	return strings.TrimSuffix(values.Replace(cmp.Or(logSentences[e.Did], e.Did+": {name} {detail}")), ": ")
+}
+
+// logSender names the machine that an entry came from, and the login that it claims.
+func logSender(e api.AuditEntry) string {
+	if e.Login == "" {
+		return cmp.Or(e.ByName, "-")
+	}
+	return cmp.Or(e.ByName, e.Name, "-") + " (" + e.Login + ")"
 }
 
 // logSubject names the machines of an entry, or the first few.

@@ -19,14 +19,17 @@ func (a *app) machinesCmd() *cobra.Command {
 		Use:   "machines [MACHINES]",
 		Short: "List the machines",
 		Example: "  pacectl machines role=web\n  pacectl machines voter offline\n" +
-			"  pacectl machines --format=ansible",
+			"  pacectl machines facts.os=linux --columns=kernel,disk-free\n  pacectl machines --format=ansible",
 		SuggestFor: []string{"list", "ls", "member", "members", "nodes"},
 		Args:       takes(0, math.MaxInt),
 	}
 	explainSelector(cmd)
+	cmd.Long += factsHelp
+	columns := cmd.Flags().StringSlice("columns", nil, "show the facts with these `NAMES`, such as kernel,disk-free")
 	format := cmd.Flags().String("format", "", "print the list for another `TOOL`: ansible or prometheus")
 	metricsPort := cmd.Flags().String("metrics-port", config.DefaultAdminPort,
 		"with --format=prometheus, the machines' metrics `PORT`, if you changed their --admin-listen")
+	cmd.MarkFlagsMutuallyExclusive("columns", "format")
 
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
 		if listFormats[*format] == nil && *format != "" {
@@ -43,6 +46,13 @@ func (a *app) machinesCmd() *cobra.Command {
 		if err != nil {
 			return err
 		}
+		names, err := f.factNames(*columns)
+		if err == nil && *format == "" { // Other tools act on their lists, so facts must not select for them.
+			err = a.allowFacts(f, args)
+		}
+		if err != nil {
+			return err
+		}
 		choose := f.matching
 		if *format == "ansible" { // With an empty inventory, Ansible would skip every play and succeed.
 			choose = f.selected
@@ -55,13 +65,23 @@ func (a *app) machinesCmd() *cobra.Command {
 		if *format != "" {
 			return a.printList(f, members, *format, *metricsPort)
 		}
+		if len(names) > 0 || a.json {
+			if err := a.fetchFacts(members, names); err != nil && len(names) > 0 {
+				return err
+			} else if err != nil {
+				a.note("cannot read the facts: %v", err)
+			}
+		}
 		return a.print(&api.MemberList{View: f.View, Members: members}, func(t *text) {
 			f.warnIfStale(t)
-			if len(members) == 0 {
+			switch {
+			case len(members) == 0:
 				t.line("No machine matches.")
-				return
+			case len(names) > 0:
+				f.factsTable(t, members, names)
+			default:
+				f.table(t, members)
 			}
-			f.table(t, members)
 		})
 	}
 	return cmd
@@ -82,10 +102,11 @@ func presence(status api.Presence) styled {
 
 func (f *fleet) table(t *text, members []member) {
 	rows := each(members, func(m member) []styled {
-		return []styled{bold(f.name(m)), plain(f.role(m)), presence(m.Status), configuration(m.Configuration),
-			plain(pushOf(m)), dim(lastSeen(m)), plain(m.Version), plain(strings.Join(labels(m), " "))}
+		return []styled{bold(f.name(m)), plain(f.role(m)), presence(m.Status), stateWithReason(m),
+			plain(pushOf(m)), plain(cmp.Or(m.System, "-")), dim(lastSeen(m)), plain(m.Version),
+			plain(strings.Join(labels(m), " "))}
 	})
-	t.table(rows, 1, "NAME", "ROLE", "STATUS", "CONFIGURATION", "PUSH", "LAST SEEN", "VERSION", "LABELS")
+	t.table(rows, 1, "NAME", "ROLE", "STATUS", "CONFIGURATION", "PUSH", "SYSTEM", "LAST SEEN", "VERSION", "LABELS")
 }
 
 // pushOf names the push that a machine has, and its target if that differs: "#41 -> #42".
@@ -119,7 +140,12 @@ func (a *app) showCmd() *cobra.Command {
 				return err
 			}
 
-			details := &api.MemberShow{View: f.View, Member: m}
+			shown := []member{m}
+			if err := a.fetchFacts(shown, nil); err != nil {
+				a.note("cannot read the facts: %v", err)
+			}
+
+			details := &api.MemberShow{View: f.View, Member: shown[0]}
 			details.Queue, _ = call(a, api.ShowQueue, api.MachineRef{ID: m.ID}) // A learner fails for other machines.
 			return a.print(details, func(t *text) { a.printMachine(t, f, details) })
 		},
@@ -140,7 +166,7 @@ func (a *app) printMachine(t *text, f *fleet, details *api.MemberShow) {
 		t.line("%s", a.hint(advice))
 	}
 	if m.ConfigurationError != "" {
-		t.line("\n  Configuration %s: %s", configuration(m.Configuration), cause(m))
+		t.line("\n  Configuration %s: %s", describeState(m), cause(m))
 	}
 	if isDeferred(m) {
 		t.line("  %s", f.onVoter(a, "To skip the wait", "pacectl apply --now "+f.arg(m)))
@@ -151,7 +177,8 @@ func (a *app) printMachine(t *text, f *fleet, details *api.MemberShow) {
 		t.line("  %s", f.onVoter(a, "To try again now", "pacectl apply "+f.arg(m)))
 	}
 
-	f.printFacts(t, m)
+	f.printRecord(t, m)
+	printFacts(t, m)
 	if history.Output != "" {
 		t.section("END OF THE OUTPUT")
 		for line := range strings.Lines(history.Output) {
@@ -162,37 +189,29 @@ func (a *app) printMachine(t *text, f *fleet, details *api.MemberShow) {
 	printHistory(t, history)
 }
 
-// printFacts lists what is known about a machine.
-func (f *fleet) printFacts(t *text, m member) {
-	facts := [][]styled{
+// printRecord lists what the fleet knows about a machine.
+func (f *fleet) printRecord(t *text, m member) {
+	rows := [][]styled{
 		{dim("Role"), plain(f.role(m))},
 		{dim("Labels"), plain(strings.Join(labels(m), " "))},
 		{yellow("But scripts see"), plain(labelMismatch(m))},
-		{dim("Configuration"), configuration(m.Configuration)},
+		{dim("Configuration"), describeState(m)},
+		{dim("Held"), plain(describeHold(m))},
+		{dim("Unhealthy"), plain(m.Unhealthy)},
 		{dim("Now"), plain(m.Activity)},
 		{dim("Push"), plain(pushName(m.Push))},
 		{dim("Target"), plain(pushName(m.Target))},
 		{dim("Last seen"), plain(lastSeen(m))},
 		{dim("Version"), plain(m.Version)},
 		{dim("Platform"), plain(m.Platform)},
-		{dim("System"), plain(m.System.Name)},
-		{dim("Kernel"), plain(m.System.Kernel)},
-		{dim("Memory"), plain(gibibytes(m.System.Memory))},
+		{dim("System"), plain(m.System)},
 		{dim("Address"), plain(m.Endpoints.Fleet)},
 		{dim("Connects from"), plain(m.ConnectsFrom)},
 		{dim("ID"), plain(m.ID)},
 		{dim("Key"), plain(strings.Join(keyGroups(m.Key), " "))},
 	}
 	t.line("")
-	t.table(filter(facts, func(row []styled) bool { return row[1].text != "" }), 2)
-}
-
-// gibibytes formats a size, or returns "" for 0.
-func gibibytes(bytes uint64) string {
-	if bytes == 0 {
-		return ""
-	}
-	return fmt.Sprintf("%.1f GiB", float64(bytes)/(1<<30))
+	t.table(filter(rows, func(row []styled) bool { return row[1].text != "" }), 2)
 }
 
 func printHistory(t *text, history *api.QueueShow) {

@@ -281,7 +281,7 @@ func (a *app) offlineFor(members []member, typed string) ([]member, error) {
 		return nil, err
 	}
 	if stale.ListenedMS < stale.ForMS {
-		a.note("the leader started %s and cannot know of longer absences", ago(stale.ListenedMS))
+		a.note("the leader started %s and counts absences only from then", ago(stale.ListenedMS))
 	}
 
 	return filter(members, func(m member) bool {

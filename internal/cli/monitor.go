@@ -10,7 +10,6 @@ import (
 
 	"pace-node/internal/api"
 	"pace-node/internal/join/invite"
-	"pace-node/internal/rollout/plan"
 )
 
 // checkState is the exit status of status --check.
@@ -27,7 +26,7 @@ func (s checkState) String() string { return [...]string{"OK", "WARNING", "CRITI
 
 // checkStatus prints the line of status --check. The machines that the words select must be online.
 func (a *app) checkStatus(words []string) error {
-	f, err := a.fleetWithJoin()
+	f, err := a.fleet()
 	if err != nil {
 		return err
 	}
@@ -45,46 +44,29 @@ func (a *app) checkStatus(words []string) error {
 	return exitStatus(state)
 }
 
-// check returns the fleet's state, and a sentence about its worst problem.
+// checkStates has the exit status for each verdict.
+var checkStates = map[api.Level]checkState{api.OK: checkOK, api.Warning: checkWarning, api.Critical: checkCritical}
+
+// check returns the fleet's verdict, and a sentence about its worst problem.
 func (f *fleet) check(required []member) (checkState, string) {
-	var critical, warnings []string
-	if f.Joining != nil {
-		warnings = append(warnings, f.name(f.self)+" has not joined its fleet yet")
-	} else if f.leaderless() {
-		critical = append(critical, f.name(f.self)+" cannot reach a leader")
+	state, known := checkStates[f.Verdict.Level]
+	if !known {
+		return checkUnknown, "the node gave no verdict"
 	}
+
+	all := each(f.Verdict.Problems, f.describeProblem)
 	if away := filter(required, func(m member) bool { return m.Status != api.Online }); len(away) > 0 {
-		critical = append(critical, "Not online: "+list(each(away, f.name)))
+		state = checkCritical
+		all = slices.Insert(all, 0, "Not online: "+list(each(away, f.name)))
 	}
 
-	problems, _ := f.problems()
-	for _, p := range problems {
-		if p.label == severityLabels["alert"] {
-			critical = append(critical, p.what)
-		} else {
-			warnings = append(warnings, p.what)
-		}
+	switch len(all) {
+	case 0:
+		return state, fmt.Sprintf("%s, %d online", count(len(f.Members), "machine"), len(f.inState(api.Online)))
+	case 1:
+		return state, all[0]
 	}
-
-	// A deferral is harmless only on a machine that already has a configuration.
-	if bare := filter(f.configured(plan.Deferred), func(m member) bool { return m.Push == 0 }); len(bare) > 0 {
-		warnings = append(warnings, fmt.Sprintf("Deferred and never configured: %s. To skip the wait, run: %s",
-			list(each(bare, f.name)), "pacectl apply --now "+f.arg(bare[0])))
-	}
-
-	all := slices.Concat(critical, warnings)
-	if len(all) == 0 {
-		return checkOK, fmt.Sprintf("%s, %d online", count(len(f.Members), "machine"), len(f.inState(api.Online)))
-	}
-
-	summary := all[0]
-	if len(all) > 1 {
-		summary += " (and more; run pacectl status)"
-	}
-	if len(critical) > 0 || (f.Rollout != nil && f.Rollout.Progress == plan.Stopped) {
-		return checkCritical, summary
-	}
-	return checkWarning, summary
+	return state, all[0] + " (and more; run pacectl status)"
 }
 
 // checkLine formats a result. Nagios would read the text after a "|" as performance data.

@@ -243,9 +243,10 @@ func (a *app) pack(folder string, filter pack.Filter) (*pack.Packed, error) {
 
 // authorName returns the comment in a key's .pub file, or else the account's name.
 func authorName(keyFile string) string {
-	if comment := sshkey.KeyComment(keyFile); comment != "" {
-		return comment
-	}
+	return cmp.Or(sshkey.KeyComment(keyFile), accountName())
+}
+
+func accountName() string {
 	if account, err := user.Current(); err == nil {
 		return account.Username
 	}
@@ -266,7 +267,7 @@ func (a *app) printPacked(packed *pack.Packed) {
 
 func (a *app) printSigned(f *fleet, header signed.Header, key ssh.PublicKey) {
 	signer := a.signerNames(f).show(ssh.FingerprintSHA256(key), header.Origin.Author)
-	a.progress("signed %s as %s, sending it to %s", signed.Version(header.Serial), signer, a.hostName(f))
+	a.progress("signed the bundle as %s, sending it to %s", signer, a.hostName(f))
 }
 
 // hostName names the machine that a command's requests go to.

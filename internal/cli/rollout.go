@@ -19,18 +19,20 @@ import (
 func (a *app) configurationCommands() []*cobra.Command {
 	return []*cobra.Command{
 		a.useCmd(), a.trustCmd(), a.pushCmd(), a.rolloutCmd(), a.historyCmd(), a.rollbackCmd(),
-		a.applyCmd(), a.secretCmd(), a.setCmd(),
+		a.applyCmd(), a.holdCmd(), a.releaseCmd(), a.secretCmd(), a.setCmd(),
 	}
 }
 
 func (a *app) rolloutCmd() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "rollout",
-		Short: "Show, pause or resume the rollout; hold a machine",
+		Short: "Show, pause or resume the rollout",
 		Args:  unknownCommand,
 		RunE:  func(*cobra.Command, []string) error { return a.rollout() },
 	}
-	pause := func(*cobra.Command, []string) error { return a.done(call(a, api.Pause, api.PauseRequest{})) }
+	pause := func(*cobra.Command, []string) error {
+		return a.done(call(a, api.Pause, api.PauseRequest{Login: login()}))
+	}
 	resume := &cobra.Command{
 		Use:   "resume [CHANGE]",
 		Short: "End a pause, or continue a stopped change",
@@ -40,22 +42,13 @@ func (a *app) rolloutCmd() *cobra.Command {
 		Example: "  pacectl rollout resume\n  pacectl rollout resume 42\n  pacectl rollout resume secret:db-password",
 		Args:    takes(0, 1),
 		RunE: func(_ *cobra.Command, args []string) error {
-			return a.done(call(a, api.Resume, api.ResumeRequest{Change: strings.Join(args, "")}))
+			return a.done(call(a, api.Resume, api.ResumeRequest{Change: strings.Join(args, ""), Login: login()}))
 		},
 	}
-
-	hold := &cobra.Command{Use: "hold MACHINES", Short: "Keep machines out of rollouts",
-		RunE: a.changeMachines(api.Hold), ValidArgsFunction: a.completeMachine}
-	release := &cobra.Command{Use: "release MACHINES", Short: "Include held machines again",
-		RunE: a.changeMachines(api.Release), ValidArgsFunction: a.completeMachine}
-	takesMachines(hold)
-	takesMachines(release)
 
 	cmd.AddCommand(
 		&cobra.Command{Use: "pause", Short: "Configure no more machines", Args: takes(0, 0), RunE: pause},
 		resume,
-		hold,
-		release,
 	)
 	return cmd
 }
@@ -159,12 +152,15 @@ func (a *app) printRollout(t *text, f *fleet) {
 		t.line("%s %*d  %s", configuration(state), countWidth(state), len(members),
 			list(each(members, f.nameWithActivity)))
 
-		members = filter(members, func(m member) bool { return m.ConfigurationError != "" && !followsLater(m) })
+		members = filter(members, func(m member) bool {
+			isNews := m.ConfigurationError != "" && m.ConfigurationError != plan.WaitsForTurn
+			return isNews && !followsLater(m)
+		})
 		explained = append(explained, members[:min(len(members), maxFailures)]...)
 	}
 
 	for _, m := range explained {
-		t.line("\n%s %s: %s", bold(f.name(m)), configuration(m.Configuration), cause(m))
+		t.line("\n%s %s: %s", bold(f.name(m)), describeState(m), cause(m))
 	}
 	if f.Rollout != nil {
 		printSites(t, f.Rollout.Sites)

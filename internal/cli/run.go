@@ -56,6 +56,7 @@ func (a *app) runCmd() *cobra.Command {
 		Annotations: handlesVia,
 	}
 	takesMachines(cmd)
+	cmd.Long += factsHelp
 
 	flags := cmd.Flags()
 	addKeyFlag(flags, &options.keyFile)
@@ -107,6 +108,9 @@ func (a *app) runCommand(words, argv []string, options runOptions) error {
 	if err != nil {
 		return err
 	}
+	if err := a.allowFacts(f, words); err != nil {
+		return err
+	}
 	members, err := a.selectIn(f, words)
 	if err != nil {
 		return err
@@ -120,6 +124,8 @@ func (a *app) runCommand(words, argv []string, options runOptions) error {
 		return usageError("To send a file, add --folder=DIR. To run without input, add </dev/null.",
 			"nothing was run, because the command would not get the data on standard input")
 	}
+
+	a.noteHolds(f, members)
 
 	// A reboot of this machine would end pacectl, and with it all later batches.
 	if options.batch > 0 && a.via == "" && !onlyNames(words) {

@@ -19,13 +19,13 @@ const followPoll = 300 * time.Millisecond
 func (a *app) outputCmd() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:               "output [MACHINE]",
-		Short:             "Show what a machine's scripts have printed",
+		Short:             "Show what a machine's scripts or runs have printed",
 		Example:           "  pacectl output birch\n  pacectl output birch --follow",
 		Args:              takes(0, 1),
 		ValidArgsFunction: a.completeMachine,
 	}
 	follow := cmd.Flags().BoolP("follow", "f", false, "keep printing until the attempt has ended")
-	attempt := cmd.Flags().Uint32("attempt", 0, "show the attempt with this `NUMBER` instead of the latest")
+	attempt := cmd.Flags().Uint32("attempt", 0, "show the attempt or run with this `NUMBER` in the history")
 
 	cmd.RunE = func(_ *cobra.Command, args []string) error {
 		f, err := a.fleet()
@@ -45,8 +45,8 @@ func (a *app) outputCmd() *cobra.Command {
 			return err
 		}
 		if output.Attempt == 0 && *attempt != 0 {
-			return refusal("unknown-attempt", "To see the latest, run: pacectl output "+f.arg(m),
-				"%s has no attempt %d; a machine keeps only its last three", p.name, *attempt)
+			return refusal("unknown-attempt", "To list those that it keeps, run: pacectl history "+f.arg(m),
+				"%s has no attempt or run %d", p.name, *attempt)
 		}
 		return p.show(output, *follow)
 	}
@@ -122,7 +122,7 @@ func (p *outputPrinter) render(t *text, output api.Output, final bool) {
 	case output.Attempt == 0:
 		t.line("%s has not run a bundle yet.", bold(p.name))
 	default:
-		t.line("%s, attempt %d, configuration %s", bold(p.name), output.Attempt, output.Bundle)
+		t.line("%s, attempt %d, %s", bold(p.name), output.Attempt, output.What)
 	}
 
 	for _, part := range output.Parts {

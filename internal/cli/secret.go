@@ -204,6 +204,8 @@ func (f *fleet) checkRecipient(word string) error {
 	case kind == selector.Label:
 		_, err := parseLabels([]string{word})
 		return err
+	case kind == selector.Fact:
+		return refuseFacts(word)
 	case kind == selector.State || word == "":
 		return usageError(secretHint, "only labels, machine ids and all can select a secret, not %q", word)
 	}

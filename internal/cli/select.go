@@ -58,13 +58,20 @@ func (f *fleet) passing(words []string) []member {
 		if m.Deferral != "" {
 			states = append(states, plan.Deferred.String())
 		}
-		return selector.Matches(filters, selector.Machine{ID: m.ID, Labels: m.Labels, States: states})
+		if m.Hold != nil {
+			states = append(states, plan.Held.String())
+		}
+		return selector.Matches(filters, selector.Machine{ID: m.ID, Labels: m.Labels, Facts: m.Facts, States: states})
 	})
 }
 
 // matching returns the members that a selector means, each once: the named ones as typed, then the others by name.
 // No words mean all members. An unknown name is an error.
 func (f *fleet) matching(words []string) ([]member, error) {
+	if err := refuseFacts(words...); err != nil && !f.factsAllowed {
+		return nil, err
+	}
+
 	var members []member
 	for _, word := range filter(words, func(word string) bool { return !selector.IsFilter(word) }) {
 		m, err := f.find(word)
@@ -87,11 +94,12 @@ func (f *fleet) matching(words []string) ([]member, error) {
 
 // selected is like matching, but for a command that changes machines: it also fails if labels and states match nothing.
 func (f *fleet) selected(words []string) ([]member, error) {
-	if len(f.passing(words)) == 0 {
+	members, err := f.matching(words)
+	if err == nil && len(f.passing(words)) == 0 {
 		return nil, refusal("unknown-machine", "To list them, run: pacectl machines",
 			"no machine matches %q", strings.Join(filter(words, selector.IsFilter), " "))
 	}
-	return f.matching(words)
+	return members, err
 }
 
 // selectMachines fetches the fleet and returns the selected members.

@@ -5,6 +5,7 @@ import (
 	"math"
 	"slices"
 	"strings"
+	"time"
 
 	"github.com/spf13/cobra"
 
@@ -70,25 +71,11 @@ var severityLabels = map[string]styled{
 }
 
 func (a *app) status() error {
-	f, err := a.fleetWithJoin()
+	f, err := a.fleet()
 	if err != nil {
 		return err
 	}
 	return a.print(f.FleetStatus, func(t *text) { a.printStatus(t, f) })
-}
-
-// fleetWithJoin returns the fleet's status, with this machine's own join request.
-func (a *app) fleetWithJoin() (*fleet, error) {
-	f, err := a.fleet()
-	if err != nil {
-		return nil, err
-	}
-	node, err := fetch(a, api.GetNode)
-	if err != nil {
-		return nil, err
-	}
-	f.Joining = node.Joining
-	return f, nil
 }
 
 func (a *app) printStatus(t *text, f *fleet) {
@@ -108,7 +95,8 @@ func (a *app) printStatus(t *text, f *fleet) {
 		t.line("  %d of %d machines are up to date: %s", current, len(f.Members), a.hint("pacectl rollout"))
 		f.printFirstReason(t, "deferred", filter(f.Members, isDeferred))
 		f.printFirstReason(t, "waiting to reboot", filter(f.Members, func(m member) bool { return m.RebootDeferred }))
-		if f.Rollout.Why != "" && !conditions.RolloutStopped.In(f.Conditions) {
+		explained := conditions.RolloutStopped.In(f.Conditions) || conditions.CanaryWaiting.In(f.Conditions)
+		if f.Rollout.Why != "" && !explained {
 			t.line("  Waiting: %s.\n  What may help: %s", f.Rollout.Why, a.hint(f.Rollout.Remedy))
 		}
 	}
@@ -137,7 +125,7 @@ func (f *fleet) printFirstReason(t *text, what string, waiting []member) {
 	}
 }
 
-func (f *fleet) leaderless() bool { return f.Leader == nil || f.View.LeaderSilentMS > 0 }
+func (f *fleet) leaderless() bool { return f.Leaderless() }
 
 func joinFails(raised []api.ConditionStatus) bool { return conditions.JoinFailing.In(raised) }
 
@@ -170,98 +158,73 @@ func (f *fleet) summary(t *text, problems int) {
 		}
 
 	case len(f.Members) == 1:
-		t.line("%s It is the only machine in its fleet.", bold(self+" "+f.verdict()))
+		t.line("%s It is the only machine in its fleet.", bold(self+" "+verdicts[f.Verdict.Level]))
 		if len(f.Waiting) == 0 {
 			t.line("To add a machine, install pace-node on it. It finds this fleet and asks to join.")
 		}
 
 	default:
-		t.line("%s %s", bold("The fleet "+f.verdict()), attention)
+		t.line("%s %s", bold("The fleet "+verdicts[f.Verdict.Level]), attention)
 		t.line("%s, %d online. %s, led by %s.", count(len(f.Members), "machine"), len(f.inState(api.Online)),
 			count(f.View.VotersTotal, "voter"), cmp.Or(f.Leader.Name, f.Leader.ID))
 	}
 }
 
-// verdict ends a sentence about a fleet that has a leader.
-func (f *fleet) verdict() string {
-	switch {
-	case f.Rollout != nil && f.Rollout.Progress == plan.Stopped:
-		return "has stopped a rollout."
-	case len(f.needingAttention()) > 0:
-		return "has a problem with its configuration."
-	case slices.ContainsFunc(f.Conditions, isAlert):
-		return "has a problem."
-	}
-	return "is working."
-}
-
-func isAlert(check api.ConditionStatus) bool { return check.Severity == conditions.Alert.String() }
-
-// troubles describes the states that need attention.
-var troubles = map[plan.State]string{
-	plan.Failed:      "could not apply its configuration",
-	plan.Unhealthy:   "is unhealthy",
-	plan.Missing:     "is missing",
-	plan.NeedsReboot: "needs a reboot",
-	plan.Blocked:     "is blocked",
+// verdicts end a sentence about a fleet that has a leader.
+var verdicts = map[api.Level]string{
+	api.OK: "is working.", api.Warning: "is working, but has a warning.", api.Critical: "has a problem.",
 }
 
 // problems returns what needs the operator's attention, and the notices that can wait.
 func (f *fleet) problems() (problems, notes []problem) {
-	troubled := f.needingAttention()
-	for _, m := range troubled[:min(len(troubled), maxFailures)] {
-		what := f.name(m) + " " + troubles[m.Configuration] + ": " + cause(m)
-		problems = append(problems, problem{label: red("FAILED"), what: what, toFix: f.whyCommand(m)})
-	}
-	if more := len(troubled) - maxFailures; more > 0 {
-		what := api.Plural(more, "more machine needs", "more machines need") + " attention"
-		problems = append(problems, problem{label: red("FAILED"), what: what, toFix: "pacectl rollout"})
+	for _, p := range f.Verdict.Problems {
+		item := problem{label: yellow("WARNING"), what: f.describeProblem(p), toFix: p.Remedy, runOn: p.RunOn}
+		switch {
+		case p.ID == conditions.NotJoined || p.ID == conditions.NoLeader: // The summary explains these.
+			continue
+		case p.ID == conditions.EnrollmentRequestsWaiting.ID:
+			item.label = bold("JOIN")
+		case p.ID == conditions.VoterOffline:
+			item.otherwise = f.lostVoterAdvice(f.byID(p.Machine))
+		case p.Level == api.Critical:
+			item.label = red("FAILED")
+		}
+		problems = append(problems, item)
 	}
 
 	for _, check := range f.Conditions {
-		item := problem{label: severityLabels[check.Severity], what: check.Detail,
-			toFix: check.Remedy, runOn: check.RunOn}
-		switch {
-		case conditions.EnrollmentRequestsWaiting.Is(check), conditions.ConfigurationFailing.Is(check),
-			conditions.ProvisioningFailing.Is(check) && len(troubled) > 0:
-			// Skip these: this function lists the failed machines and the join requests itself.
-		case check.Severity == conditions.Notice.String():
-			notes = append(notes, item)
-		default:
-			item.what += " (started " + ago(check.SinceMS) + ")"
-			problems = append(problems, item)
+		if check.Severity == conditions.Notice.String() && !conditions.EnrollmentRequestsWaiting.Is(check) {
+			notes = append(notes,
+				problem{label: severityLabels["notice"], what: check.Detail, toFix: check.Remedy, runOn: check.RunOn})
 		}
 	}
-
-	for _, m := range f.inState(api.Offline) {
-		if m.Role == fleetstate.RoleVoter {
-			what := "The voter " + f.name(m) + " is offline"
-			problems = append(problems, problem{label: yellow("WARNING"), what: what,
-				toFix: "sudo pacectl doctor", runOn: f.arg(m), otherwise: f.lostVoterAdvice(m)})
-		}
-	}
-
-	if f.Rollout != nil && f.Rollout.Unselected > 0 {
-		unselected := filter(f.Members, func(m member) bool { return m.Target == 0 })
-		problems = append(problems, problem{label: yellow("WARNING"), toFix: "pacectl history",
-			what: "No push selects " + list(each(unselected, f.name)) + ". Assign a label, or push for more machines"})
-	}
-
 	replaced := f.replaced(f.Members)
 	for _, m := range replaced[:min(len(replaced), maxFailures)] {
 		notes = append(notes, problem{label: severityLabels["notice"], toFix: "pacectl remove " + f.arg(m),
 			what: f.name(m) + " is offline, and an online machine has its name. If it was reinstalled, remove it:"})
 	}
-
-	if n := len(f.Waiting); n > 0 {
-		verb := "want"
-		if n == 1 {
-			verb = "wants"
-		}
-		what := list(each(f.Waiting, requestName)) + " " + verb + " to join"
-		problems = append(problems, problem{label: bold("JOIN"), what: what, toFix: "pacectl approve"})
-	}
 	return problems, notes
+}
+
+// describeProblem adds a problem's age, and the last line of a failed script, which only administrators get.
+func (f *fleet) describeProblem(p api.Problem) string {
+	text := p.Detail
+	if p.ID == conditions.ConfigurationFailing.ID {
+		m := f.byID(p.Machine)
+		text += strings.TrimPrefix(cause(m), m.ConfigurationError)
+	}
+	if p.SinceMS >= time.Minute.Milliseconds() {
+		text += " (started " + ago(p.SinceMS) + ")"
+	}
+	return text
+}
+
+// byID returns the member with an id, or the zero value.
+func (f *fleet) byID(id string) member {
+	if at := slices.IndexFunc(f.Members, func(m member) bool { return m.ID == id }); at >= 0 {
+		return f.Members[at]
+	}
+	return member{}
 }
 
 // lostVoterAdvice says how to go on without an offline voter. It returns "" for other machines, and without a leader.

@@ -34,7 +34,7 @@ type change struct {
 	plan.Question
 	// headline returns the first lines of the result. reach is a phrase such as "3 of 4 machines".
 	headline func(verdict *api.Verdict, reach string) []string
-	undo string // the command that undoes the change; may be empty
+	undo     string // the command that undoes the change; may be empty
 }
 
 // askAbout returns the ids for plan.Question.Machines. If there are too many, the leader finds the machines itself.
@@ -250,12 +250,16 @@ func (a *app) printVerdict(t *text, c change, verdict *api.Verdict) {
 	}
 
 	suggest := func(purpose, command string) string { return purpose + ": " + a.hint(command) }
+	deferred := listed(verdict, plan.OutcomeDeferred)
+	notHeld := func(m plan.MachineVerdict) bool { return m.State != plan.Held }
 	switch {
 	case verdict.Why != "":
 		t.line("")
 		printDelay(t, "", verdict.Verdict, suggest)
 	case len(failed) > 0:
 		t.line("\n%s", suggest("To see why", commandToExplain(failed[0])))
+	case len(deferred) > 0 && !slices.ContainsFunc(deferred, notHeld):
+		t.line("\nDeferred machines follow when their holds end.")
 	case verdict.Counts[plan.OutcomeDeferred] > 0:
 		t.line("\nDeferred machines follow when they are ready. %s",
 			suggest("To skip the wait", "pacectl apply --now deferred"))

@@ -49,8 +49,9 @@ type unpacked struct {
 	Signer   string   `json:"signer"`          // Header.Key, which JSON leaves out
 	Floor    string   `json:"floor,omitempty"` // see floorOf; empty stands for Signer
 	Attempt  int64    `json:"attempt"`
-	Machine  string   `json:"machine"` // id
-	Env      []string `json:"env"`     // without the labels
+	Machine  string   `json:"machine"`        // id
+	Env      []string `json:"env"`            // without the labels
+	Push     int      `json:"push,omitempty"` // see Request.Push
 	HasCheck bool     `json:"has_check"`
 	Inputs   string   `json:"inputs,omitempty"` // see inputsOf
 
@@ -63,6 +64,8 @@ type state struct {
 	Status   Status    `json:"status"`
 	Floors   floors    `json:"floors"` // what the machine has begun to apply
 	LastGood *unpacked `json:"good"`   // the last bundle that succeeded
+	// Entry describes the attempt in Status. It is empty after Request.Adopt, because the journal then has all of it.
+	Entry Entry `json:"entry,omitzero"`
 
 	Secrets secretSerials `json:"secrets,omitempty"`
 	// RebootDue is set if a script has asked for a reboot that had not happened during the boot in Boot.
@@ -216,7 +219,7 @@ func (a *applier) publishLocked(s state) {
 	close(a.changed)
 	a.changed = make(chan struct{})
 
-	attributes := []any{"bundle", signed.Version(s.Status.Serial)}
+	attributes := []any{"push", s.Status.Push, "attempt", s.Status.Attempt}
 	if s.Status.Error != "" {
 		attributes = append(attributes, "error", s.Status.Error, "output", s.Status.Output)
 	}
@@ -329,8 +332,9 @@ func (a *applier) start(_ context.Context, j Job, file io.Reader) error {
 		return a.launch(a.continueDeferred(old, j.Request))
 	}
 
-	attempt := old.Status.Attempt + 1
+	attempt := a.reserveEntry(old.Status.Attempt)
 	if err := a.receive(attempt, header, file, j.Files); err != nil {
+		a.removeEntry(attempt)
 		return errors.Join(err, os.RemoveAll(a.path(attempt, "")))
 	}
 
@@ -338,11 +342,17 @@ func (a *applier) start(_ context.Context, j Job, file io.Reader) error {
 	s.Status.Labels = labels
 	s.Trying.Inputs = inputs
 	if err := a.receiveSecrets(&s, j.Request); err != nil {
+		a.removeEntry(attempt)
 		return errors.Join(err, os.RemoveAll(a.path(attempt, "")))
 	}
 
-	a.removeOldLogs(old.Status, j.Fleet)
-	return a.launch(s)
+	s.Entry = a.describeAttempt(s, j.Causes)
+	a.replaceLatest(old, storedEntry{Entry: s.Entry, Fleet: j.Fleet}, attempt)
+	if err := a.launch(s); err != nil {
+		a.removeEntry(attempt)
+		return err
+	}
+	return nil
 }
 
 // adopt gives the last good bundle a new header with the same files. It is no attempt, so the number, the output and
@@ -355,7 +365,9 @@ func (a *applier) adopt(s state, header signed.Header, floor string, request Req
 		return fmt.Errorf("%w, because it has parts of a later attempt", ErrCannotAdopt)
 	}
 
+	old := s
 	good := *s.LastGood
+	good.Push = request.Push
 	good.Header = header
 	good.Signer = header.Key
 	good.Machine = request.Machine
@@ -364,13 +376,19 @@ func (a *applier) adopt(s state, header signed.Header, floor string, request Req
 	s.Floors = s.Floors.with(floor, header)
 
 	last := s.Status
+	s.Entry = Entry{}
 	s.Status = Status{
 		Phase: Applied, GrantID: request.GrantID, Baseline: request.Baseline,
 		Fleet: header.Fleet, Serial: header.Serial, Current: header.Serial, HasCheck: good.HasCheck,
-		Attempt: last.Attempt, Output: last.Output, Labels: last.Labels,
+		Attempt: last.Attempt, Output: last.Output, Labels: last.Labels, Push: request.Push,
 		Unhealthy: last.Unhealthy, UnhealthyLine: last.UnhealthyLine,
 	}
+	s.Status.HasFacts = s.hasFacts()
+
+	number := a.reserveEntry(last.Attempt)
+	a.replaceLatest(old, a.describeAdoption(number, &good), last.Attempt)
 	if err := a.launch(s); err != nil {
+		a.removeEntry(number)
 		return err
 	}
 	a.removeUnusedFolders(s)
@@ -395,7 +413,7 @@ func (a *applier) newAttempt(old state, attempt int64, header signed.Header, flo
 	s := state{
 		Status: Status{
 			Phase: Asking, BeforeApply: true, Attempt: attempt, Fleet: header.Fleet, Serial: header.Serial,
-			GrantID: request.GrantID, Baseline: request.Baseline,
+			GrantID: request.GrantID, Baseline: request.Baseline, Push: request.Push,
 		},
 		Floors:          old.Floors,
 		Secrets:         old.Secrets,
@@ -410,11 +428,13 @@ func (a *applier) newAttempt(old state, attempt int64, header signed.Header, flo
 	s.Trying.Floor = floor
 	s.Trying.Env = request.unsignedVariables()
 	s.Trying.ScriptDigests = a.scriptDigests(s.Trying)
+	s.Trying.Push = request.Push
 	s.Trying.HasCheck = a.scriptPath(s.Trying, signed.CheckScript) != ""
 
 	s.RebootDue = old.RebootDue && old.Boot == s.Boot
 	if s.LastGood != nil && s.LastGood.Fleet == header.Fleet {
 		s.Status.Current = old.Status.Current
+		s.Status.PreviousPush = s.LastGood.Push
 		s.Status.Unhealthy = old.Status.Unhealthy
 		s.Status.UnhealthyLine = old.Status.UnhealthyLine
 		s.Status.Repair = request.Repair && s.LastGood.SHA256 == header.SHA256

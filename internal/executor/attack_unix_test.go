@@ -99,6 +99,7 @@ func TestHostileArchives(t *testing.T) {
 		m.refuses(entry.Name, with(entry), signed.ErrDamaged)
 	}
 	m.refuses("duplicate", with(tar.Header{Name: "apply"}), os.ErrExist)
+	check(t, os.Remove(m.journalPath(""))) // It must be empty.
 	if left, err := os.ReadDir(m.home.Dir); err != nil || len(left) > 0 {
 		t.Errorf("left behind: %v, %v", left, err)
 	}

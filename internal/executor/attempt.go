@@ -8,6 +8,7 @@ import (
 
 	"pace-node/internal/host/power"
 	"pace-node/internal/host/process"
+	"pace-node/internal/terms"
 )
 
 // Phase is how far an attempt has come on this machine. An attempt is one try of one bundle.
@@ -34,6 +35,9 @@ const (
 
 	// Reconnecting waits for the network, before a script that a boot has interrupted starts over.
 	Reconnecting Phase = "reconnecting"
+
+	// Executing is no phase of an attempt. A Chunk has it while a signed command runs.
+	Executing Phase = "running"
 )
 
 // Running reports whether the attempt continues by itself.
@@ -47,7 +51,7 @@ const MaxSoak = time.Hour
 // Status describes this machine's last attempt. It survives restarts. Each error is one line of at most 400 bytes.
 type Status struct {
 	Phase    Phase  `json:"phase"`
-	Attempt  int64  `json:"attempt"`  // counts this machine's attempts from 1, as "pacectl output" shows
+	Attempt  int64  `json:"attempt"`  // its number in the journal
 	GrantID  string `json:"grant_id"` // from the Request
 	Baseline uint8  `json:"baseline"` // from the Request
 	Fleet    string `json:"fleet"`
@@ -56,6 +60,9 @@ type Status struct {
 	Output   string `json:"output"`   // the last 4 KiB of stdout and stderr; may contain control characters
 	// Seconds is how long the machine has worked on the attempt, with its reboots. Time spent Deferred does not count.
 	Seconds int64 `json:"seconds,omitempty"`
+
+	Push         int `json:"push,omitempty"`          // from the Request
+	PreviousPush int `json:"previous_push,omitempty"` // that of the bundle to which it would revert
 
 	Error       string `json:"error"`        // why the attempt failed or is deferred, or why the machine did not reboot
 	BeforeApply bool   `json:"before_apply"` // apply has not started, so nothing was changed
@@ -67,6 +74,8 @@ type Status struct {
 	Current   int64  `json:"current"`   // serial of the last bundle that succeeded; 0 if it could not revert to that
 	HasCheck  bool   `json:"has_check"` // Runner.Check has a script to run
 	Unhealthy string `json:"unhealthy"` // why that script fails
+
+	HasFacts bool `json:"has_facts,omitempty"` // Runner.Facts has a script to run
 
 	Labels Labels `json:"labels,omitzero"` // when the attempt started
 
@@ -93,6 +102,10 @@ type Request struct {
 	// GrantID is the leader's id for this attempt, and is optional. If the last attempt had the same id, Start does
 	// nothing and Finish returns its result. Otherwise a bundle that restarts the node would run again and again.
 	GrantID string `json:"grant_id"`
+	// Push and Causes are the leader's unsigned word, for people: the bundle's number, and the changes that the attempt
+	// carries. The change of a secret has its Name. No script sees them.
+	Push   int            `json:"push,omitempty"`
+	Causes []terms.Change `json:"causes,omitempty"`
 	// Adopt records the bundle's signature, and runs no script. Start fails unless the machine is on the same files.
 	Adopt bool `json:"adopt,omitempty"`
 	// Now skips the bundle's ready script.

@@ -133,7 +133,7 @@ func TestInterruptedCommandNeverResumes(t *testing.T) {
 		m.obeys(order, birch, executor.CommandLost)
 
 		// A power cut leaves no result.
-		check(t, os.RemoveAll(filepath.Join(m.home.Dir, "command-results")))
+		check(t, os.RemoveAll(filepath.Join(m.home.Dir, "journal")))
 		m.obeys(order, birch, executor.CommandLost)
 		m.ran("reboot")
 	})

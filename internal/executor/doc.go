@@ -19,7 +19,8 @@
 //   - phases.go, ready.go, reboot.go, script.go and execute.go: running the scripts, rebooting and reverting
 //   - ledger.go and workspace.go: signed commands, and their folders
 //
-// The other files record output, and wait for the network. Package runner is the node's side, and no part of an audit.
+// The other files keep the journal, and wait for the network. Package runner is the node's side, and no part of an
+// audit.
 //
 // This package acts through three others: host/process starts programs, host/power reboots, and durable writes files.
 // Its other imports are pure types and rules. internal/archtest/root_test.go lists them all.

@@ -24,17 +24,14 @@ import (
 
 // This file runs the signed commands of "pacectl run". They are independent of bundles, and may run beside one.
 
-// Names in Home.Dir.
 const (
-	ledgerFile = "commands.json"
-	resultsDir = "command-results" // one file per Command.ID
+	ledgerFile = "commands.json" // in Home.Dir
+	resultFile = "result.json"   // in the run's folder of the journal
 )
 
 const (
 	// ledgerMemory is how long the ledger lists a command.
 	ledgerMemory = 24 * time.Hour
-	// keptResults is how many results stay on disk, for a workstation that asks after a restart.
-	keptResults = 32
 	// maskMargin is how much more output is read than kept, so that a secret is masked even if the cut goes through it.
 	maskMargin = 2 * signed.MaxSecret
 )
@@ -49,15 +46,16 @@ type ledger struct {
 }
 
 type ledgerEntry struct {
-	ID    string `json:"id"`
-	Began int64  `json:"began"`
+	ID     string `json:"id"`
+	Began  int64  `json:"began"`
+	Number int64  `json:"number"` // in the journal
 }
 
-func (l *ledger) has(id string) bool {
-	return slices.ContainsFunc(l.Started, func(entry ledgerEntry) bool { return entry.ID == id })
+func (l *ledger) index(id string) int {
+	return slices.IndexFunc(l.Started, func(entry ledgerEntry) bool { return entry.ID == id })
 }
 
-func (l *ledger) add(c signed.Command, now time.Time) {
+func (l *ledger) add(c signed.Command, number int64, now time.Time) {
 	l.Started = slices.DeleteFunc(l.Started, func(entry ledgerEntry) bool {
 		isOld := entry.Began < now.Add(-ledgerMemory).Unix()
 		if isOld {
@@ -65,7 +63,7 @@ func (l *ledger) add(c signed.Command, now time.Time) {
 		}
 		return isOld
 	})
-	l.Started = append(l.Started, ledgerEntry{ID: c.ID, Began: c.Began})
+	l.Started = append(l.Started, ledgerEntry{ID: c.ID, Began: c.Began, Number: number})
 }
 
 func (a *applier) readLedger() (l ledger, err error) {
@@ -147,9 +145,9 @@ func (a *applier) findOrStart(j CommandJob, archive io.Reader) (*execution, Comm
 	}
 
 	l, err := a.readLedger()
-	switch {
-	case l.has(j.Order.ID):
-		return nil, a.savedResult(j.Order.ID)
+	switch at := l.index(j.Order.ID); {
+	case at >= 0:
+		return nil, a.savedResult(l.Started[at].Number, j.Order.ID)
 	case j.Order.Signed == "":
 		return nil, CommandResult{State: CommandLost, Reason: "the machine has no record of the run"}
 	case err != nil:
@@ -171,7 +169,7 @@ func (a *applier) findOrStart(j CommandJob, archive io.Reader) (*execution, Comm
 	w := &workspace{dir: filepath.Join(a.home.Dir, workspacePrefix+c.ID)}
 	var started *execution
 	if err = a.fillWorkspace(w, c, j.Inputs, labels, archive, &l); err == nil {
-		started, err = a.startCommand(c, w, l, j.Order.Batched)
+		started, err = a.startCommand(c, signer, w, l, j.Order.Batched)
 	}
 	if err != nil {
 		w.remove()
@@ -203,12 +201,17 @@ func (a *applier) authorizeCommand(j CommandJob, l ledger) (c signed.Command, si
 }
 
 // startCommand records c, and then runs it in the background. The caller holds a.commands.mu.
-func (a *applier) startCommand(c signed.Command, w *workspace, l ledger, batched bool) (*execution, error) {
-	l.add(c, time.Now())
+func (a *applier) startCommand(
+	c signed.Command, signer string, w *workspace, l ledger, batched bool,
+) (*execution, error) {
+	s, _, _ := a.current() // A damaged state must not block a command.
+	number := a.reserveEntry(s.Status.Attempt)
+	l.add(c, number, time.Now())
 	if err := a.home.writeJSON(ledgerFile, l); err != nil {
+		a.removeEntry(number)
 		return nil, fmt.Errorf("cannot record the run: %w", err)
 	}
-	a.removeOldResults(l)
+	a.openEntry(a.describeCommand(number, c, signer), s.Status.Attempt)
 
 	a.mu.Lock()
 	defer a.mu.Unlock()
@@ -229,7 +232,7 @@ func (a *applier) startCommand(c signed.Command, w *workspace, l ledger, batched
 			started.result = a.executeCommand(ctx, c, w)
 		}
 		w.remove()
-		err := a.saveResult(c.ID, started.result)
+		err := a.saveResult(number, c.ID, started.result)
 
 		a.commands.mu.Lock()
 		defer a.commands.mu.Unlock()
@@ -333,45 +336,33 @@ func (a *applier) executeCommand(ctx context.Context, c signed.Command, w *works
 	return result
 }
 
-// resultFile is a CommandResult on disk.
-type resultFile struct {
+// storedResult is a CommandResult on disk.
+type storedResult struct {
 	CommandResult
+	ID   string `json:"id"`   // numbers start again if somebody deletes the journal
 	Boot string `json:"boot"` // in which the command ran
 }
 
 // saveResult does not wait for the disk. After a power cut, a missing or partial file reads as CommandLost.
-func (a *applier) saveResult(id string, result CommandResult) error {
-	data, err := json.Marshal(resultFile{CommandResult: result, Boot: a.Power.BootID()})
+func (a *applier) saveResult(number int64, id string, result CommandResult) error {
+	data, err := json.Marshal(storedResult{CommandResult: result, ID: id, Boot: a.Power.BootID()})
 	if err != nil {
 		return err
 	}
-	folder := filepath.Join(a.home.Dir, resultsDir)
-	if err := durable.MakeFolder(folder); err != nil {
+	if err := os.MkdirAll(a.entryPath(number, ""), 0o700); err != nil {
 		return err
 	}
-	return os.WriteFile(filepath.Join(folder, id), data, 0o600)
+	return os.WriteFile(a.entryPath(number, resultFile), data, 0o600)
 }
 
-// savedResult returns the result of a command in the ledger that does not run now.
-func (a *applier) savedResult(id string) CommandResult {
-	var saved resultFile
-	data, err := os.ReadFile(filepath.Join(a.home.Dir, resultsDir, id))
-	if err != nil || json.Unmarshal(data, &saved) != nil {
+// savedResult returns the result of a command that does not run now.
+func (a *applier) savedResult(number int64, id string) CommandResult {
+	var saved storedResult
+	data, err := os.ReadFile(a.entryPath(number, resultFile))
+	if err != nil || json.Unmarshal(data, &saved) != nil || saved.ID != id {
 		return CommandResult{State: CommandLost, Reason: interrupted}
 	}
 
 	saved.ShuttingDown = saved.ShuttingDown && saved.Boot == a.Power.BootID()
 	return saved.CommandResult
-}
-
-// removeOldResults ignores errors, because the next command tries again.
-func (a *applier) removeOldResults(l ledger) {
-	newest := ledger{Started: l.Started[max(0, len(l.Started)-keptResults):]}
-	folder := filepath.Join(a.home.Dir, resultsDir)
-	files, _ := os.ReadDir(folder)
-	for _, file := range files {
-		if !newest.has(file.Name()) {
-			os.Remove(filepath.Join(folder, file.Name()))
-		}
-	}
 }

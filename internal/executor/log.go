@@ -11,16 +11,13 @@ import (
 	"pace-node/internal/signed"
 )
 
-// An attempt's log holds what its scripts have printed. It is the folder logsDir/ATTEMPT-SERIAL in Home.Dir.
+// An attempt's log holds what its scripts have printed. It is in the attempt's folder of the journal.
 //
 // Each start of a script is a section of the log, and a section consists of segment files. Their names say where they
 // belong, so there is no index that a crash could damage. A gap between two segments is output that was cut.
 const (
-	logsDir       = "output"
-	logFormat     = "%d-%d"    // the attempt's number, and the bundle's serial
 	segmentFormat = "%d-%d-%s" // section, offset and step
 
-	keptLogs     = 3
 	segmentSize  = 1 << 20 // bytes
 	keptSegments = 3       // of each section: the first one and the last two
 )
@@ -30,12 +27,15 @@ type Step string
 
 // The steps of an attempt.
 const (
+	StepFacts         Step = signed.FactsScript // only the latest is kept
 	StepReady         Step = signed.ReadyScript // only the latest is kept
 	StepApply         Step = signed.ApplyScript
 	StepCheck         Step = signed.CheckScript // all tries in a row are one section
 	StepUndo          Step = signed.UndoScript
 	StepPreviousApply Step = "previous-apply" // the last known good bundle's apply, during a revert
 	StepLatestCheck   Step = "latest-check"   // the periodic check after the attempt; only the latest is kept
+
+	StepRun Step = "run" // the only step of a run
 )
 
 // Position is a place in a log. The zero value is its start.
@@ -52,45 +52,11 @@ func (p Position) Compare(other Position) int {
 // attemptLog names the log of one attempt.
 type attemptLog struct {
 	attempt int64
-	serial  int64
 	dir     string
 }
 
-func (a *applier) logOf(attempt, serial int64) attemptLog {
-	dir := filepath.Join(a.home.Dir, logsDir, fmt.Sprintf(logFormat, attempt, serial))
-	return attemptLog{attempt: attempt, serial: serial, dir: dir}
-}
-
-// lastLog returns the log of the attempt in status. It may have an earlier serial, because of Request.Adopt.
-func (a *applier) lastLog(status Status) attemptLog {
-	for _, log := range a.logs() {
-		if log.attempt == status.Attempt {
-			return log
-		}
-	}
-	return a.logOf(status.Attempt, status.Serial)
-}
-
-// logs returns the logs on disk.
-func (a *applier) logs() (logs []attemptLog) {
-	entries, _ := os.ReadDir(filepath.Join(a.home.Dir, logsDir))
-	for _, entry := range entries {
-		var attempt, serial int64
-		if _, err := fmt.Sscanf(entry.Name(), logFormat, &attempt, &serial); err == nil {
-			logs = append(logs, a.logOf(attempt, serial))
-		}
-	}
-	return logs
-}
-
-// removeOldLogs makes room for the attempt after last. It also deletes all logs if the fleet has changed.
-func (a *applier) removeOldLogs(last Status, fleet string) {
-	for _, log := range a.logs() {
-		recent := log.attempt <= last.Attempt && log.attempt > last.Attempt+1-keptLogs
-		if !recent || last.Fleet != fleet {
-			_ = os.RemoveAll(log.dir) // The next attempt tries again.
-		}
-	}
+func (a *applier) logOf(attempt int64) attemptLog {
+	return attemptLog{attempt: attempt, dir: a.entryPath(attempt, "")}
 }
 
 // segment is one file of a log.
@@ -156,7 +122,7 @@ func (l attemptLog) open(step Step, resumed bool) *sectionWriter {
 
 	w := &sectionWriter{log: l, current: segment{start: Position{Section: last.start.Section + 1}, step: step}}
 	switch {
-	case step == StepLatestCheck || step == StepReady:
+	case step == StepLatestCheck || step == StepReady || step == StepFacts:
 		l.remove(slices.DeleteFunc(l.segments(), func(s segment) bool { return s.step != step }))
 	case last.step != step:
 	case resumed:

@@ -2,6 +2,7 @@ package executor
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -18,55 +19,63 @@ import (
 // maxChunk is the most bytes in a Chunk. In base64, it must fit into the answer to the leader's order.
 const maxChunk = 44 << 10
 
-// OutputQuery asks for the next Chunk of what an attempt's scripts have printed.
+// OutputQuery asks for the next Chunk of the journal: what an attempt's scripts or a run have printed.
 type OutputQuery struct {
 	Fleet   string   `json:"fleet"`   // attempts for other fleets are not shown
-	Attempt int64    `json:"attempt"` // 0 is the last one
+	Attempt int64    `json:"attempt"` // an Entry's number; 0 is the last attempt
 	From    Position `json:"from"`
 	// Tail asks only for the last 4 KiB that the latest attempt's scripts have printed.
 	// If only the periodic check fails, it asks for the output of that check. The Chunk then has only Text.
 	Tail bool `json:"tail,omitempty"`
+	// List asks for the entries below Attempt, or for the newest if that is 0. The Chunk then has only Entries.
+	List  bool  `json:"list,omitempty"`
+	Since int64 `json:"since,omitempty"` // with List: the earliest Entry.At
 }
 
 // Chunk is a piece of an attempt's log, from one script. Private keys were removed, but control characters were not.
 type Chunk struct {
-	Attempt int64 `json:"attempt"` // 0 if there is no such attempt, or its log is gone
-	Serial  int64 `json:"serial"`
-	Phase   Phase `json:"phase"` // Idle for any attempt but the last
+	Attempt int64  `json:"attempt"` // 0 if there is no such attempt, or its log is gone
+	What    string `json:"what"`    // from its Entry
+	Phase   Phase  `json:"phase"`   // Idle for any attempt but the last
 
 	Step Step     `json:"step"` // empty if there is nothing new
 	Cut  int64    `json:"cut"`  // how many bytes are missing before Text
 	Text []byte   `json:"text"`
 	Next Position `json:"next"` // where Text ends
 	End  Position `json:"end"`  // where the log ends for now
+
+	Entries []Entry `json:"entries,omitempty"` // newest first; there are no more once it is empty
 }
 
 func (a *applier) output(_ context.Context, query OutputQuery) (Chunk, error) {
 	// The phase is read first. So if the attempt has ended, the log is complete.
 	s, _, err := a.current()
-	if err != nil || s.Status.Attempt == 0 || s.Status.Fleet != query.Fleet {
+	switch {
+	case query.List: // A damaged state must not hide the runs that try to repair it.
+		return Chunk{Entries: a.listEntries(s, query)}, nil
+	case err != nil && query.Attempt == 0:
 		return Chunk{}, err
-	}
-	if query.Tail {
+	case query.Tail && s.Status.Fleet == query.Fleet:
 		return Chunk{Text: []byte(a.outputTail(s.Status))}, nil
 	}
 
-	log := a.lastLog(s.Status)
-	phase := s.Status.Phase
-	if query.Attempt != 0 && query.Attempt != log.attempt {
-		logs := a.logs()
-		found := slices.IndexFunc(logs, func(l attemptLog) bool { return l.attempt == query.Attempt })
-		if found < 0 || query.Attempt > log.attempt {
-			return Chunk{}, nil
-		}
-		log = logs[found]
-		phase = Idle
+	entry, found := a.findEntry(s, query.Fleet, cmp.Or(query.Attempt, s.Status.Attempt))
+	if !found {
+		return Chunk{}, nil
+	}
+	if entry.RunID != "" {
+		return a.readRun(entry, query.From), nil
+	}
+	phase := Idle
+	if entry.Attempt == s.Entry.Attempt {
+		phase = s.Status.Phase
 	}
 
 	// A script that prints fast can have a segment cut between the listing and the reading.
 	const tries = 10
 	for try := 1; ; try++ {
-		chunk, err := log.read(query.From, phase)
+		chunk, err := a.logOf(entry.Attempt).read(query.From, phase)
+		chunk.What = entry.What
 		if !errors.Is(err, fs.ErrNotExist) || try == tries {
 			return chunk, err
 		}
@@ -81,7 +90,7 @@ func (a *applier) outputTail(status Status) string {
 		return status.Output
 	}
 
-	log := a.lastLog(status)
+	log := a.logOf(status.Attempt)
 	for _, s := range slices.Backward(log.segments()) {
 		if s.step != StepLatestCheck {
 			continue
@@ -95,7 +104,7 @@ func (a *applier) outputTail(status Status) string {
 
 // read returns the chunk that follows a position.
 func (l attemptLog) read(from Position, phase Phase) (Chunk, error) {
-	chunk := Chunk{Attempt: l.attempt, Serial: l.serial, Phase: phase, Next: from, End: from}
+	chunk := Chunk{Attempt: l.attempt, Phase: phase, Next: from, End: from}
 	all := l.segments()
 	found := slices.IndexFunc(all, func(s segment) bool { return s.end().Compare(from) > 0 })
 	if found < 0 {
@@ -168,7 +177,7 @@ func (a *applier) record(b *unpacked, name string) *recorder {
 		step = StepLatestCheck
 	}
 
-	r := &recorder{section: a.lastLog(s.Status).open(step, a.isPending(b, name))}
+	r := &recorder{section: a.logOf(s.Status.Attempt).open(step, a.isPending(b, name))}
 	r.masker = process.NewMasker(io.MultiWriter(r.section, &r.end), a.heldValues())
 	r.To = r.masker
 	return r

@@ -132,22 +132,6 @@ func TestTailShowsTheFailingCheck(t *testing.T) {
 	wantTail("installed")
 }
 
-func TestOnlyRecentLogsOfThisFleetAreKept(t *testing.T) {
-	m := newMachine(t, "")
-	for serial := range int64(4) {
-		m.applies(m.bundle(serial+1, "apply", fmt.Sprint("echo ", serial+1)))
-	}
-	m.hasPrinted(1, "")
-	m.hasPrinted(2, "<apply>2\n")
-
-	m.request.Fleet = "another"
-	m.applies(m.key.Bundle(t, "another", 5, files{"apply": m.script("apply")}))
-	chunk, err := m.Output(t.Context(), executor.OutputQuery{Fleet: "another", Attempt: 4})
-	if err != nil || chunk.Attempt != 0 {
-		t.Errorf("the next fleet reads %+v, %v", chunk, err)
-	}
-}
-
 func TestLongLogKeepsItsStartAndEnd(t *testing.T) {
 	everyWay(t, func(t *testing.T, m *machine) {
 		const flood = 12_000_000
@@ -212,10 +196,11 @@ func TestLogKeepsWhatWasPrintedBeforeAReboot(t *testing.T) {
 func TestScriptRunsEvenIfItsLogCannotBeWritten(t *testing.T) {
 	m := newMachine(t, "")
 	check(t, os.MkdirAll(m.home.Dir, 0o700))
-	check(t, os.WriteFile(filepath.Join(m.home.Dir, "output"), nil, 0o600))
+	check(t, os.WriteFile(filepath.Join(m.home.Dir, "journal"), nil, 0o600))
 	if status := m.applies(m.bundle(1, "repair", "echo done")); status.Output != "done\n" {
 		t.Errorf("output %q", status.Output)
 	}
+	m.obeys(m.order(m.command("run")), birch, executor.CommandSucceeded)
 }
 
 // The filter passes its input on only after the script has exited.

@@ -132,6 +132,7 @@ func (s *state) enter(phase Phase) {
 		// While a reboot is due, the machine has parts of a later bundle, which the old check would take for a fault.
 		s.Status.HasCheck = s.Status.Current != 0 && s.LastGood != nil && s.LastGood.HasCheck && !s.RebootDue
 	}
+	s.Status.HasFacts = s.hasFacts()
 }
 
 // countWork adds to the time that the attempt has taken.

@@ -146,6 +146,7 @@ func inputsOf(header signed.Header, j Job) string {
 	j.Now = false
 	j.Soak = 0
 	j.Baseline = 0
+	j.Causes = nil
 	j.Secrets, j.KeepSecrets = j.splitSecrets()
 	encoded, _ := json.Marshal(j)
 	return fmt.Sprintf("%x", sha256.Sum256(append(encoded, header.Raw...)))

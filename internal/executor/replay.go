@@ -78,8 +78,8 @@ func (a *applier) checkAge(f floors, h signed.Header, keys []signed.Key, id stri
 		newest := f.newest(floor, id, labels)
 		same := newest.Fleet == h.Fleet && newest.Serial == h.Serial && newest.SHA256 == h.SHA256
 		if h.Serial <= newest.Serial && !same {
-			return fmt.Errorf("%w: this machine already had %s; to sign it again, run: pacectl push FOLDER",
-				ErrOlder, signed.Version(newest.Serial))
+			return fmt.Errorf("%w: this machine already had a later one; to sign it again, run: pacectl push FOLDER",
+				ErrOlder)
 		}
 	}
 	return nil

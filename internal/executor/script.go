@@ -34,7 +34,8 @@ func findScript(folder, name, goos string) string {
 
 // onlyLooks reports whether the script with this name or file name must be quick, and change nothing.
 func onlyLooks(name string) bool {
-	return strings.HasPrefix(name, signed.CheckScript) || strings.HasPrefix(name, signed.ReadyScript)
+	return strings.HasPrefix(name, signed.CheckScript) || strings.HasPrefix(name, signed.ReadyScript) ||
+		strings.HasPrefix(name, signed.FactsScript)
 }
 
 func (a *applier) scriptPath(b *unpacked, name string) string {
@@ -45,7 +46,8 @@ func (a *applier) scriptPath(b *unpacked, name string) string {
 // The other files get none, because a script may change its own folder.
 func (a *applier) scriptDigests(b *unpacked) map[string]string {
 	digests := map[string]string{}
-	for _, name := range []string{signed.ReadyScript, signed.ApplyScript, signed.CheckScript, signed.UndoScript} {
+	names := []string{signed.ReadyScript, signed.ApplyScript, signed.CheckScript, signed.UndoScript, signed.FactsScript}
+	for _, name := range names {
 		if script := a.scriptPath(b, name); script != "" {
 			digests[name] = fileDigest(script)
 		}
@@ -87,6 +89,9 @@ func (a *applier) runScript(b *unpacked, name string, attempt int64) (string, er
 	timeout := cmp.Or(b.Timeout, a.ApplyTimeout)
 	if onlyLooks(name) {
 		timeout = cmp.Or(b.CheckTimeout, signed.DefaultCheckTimeout)
+	}
+	if name == signed.FactsScript {
+		timeout = factsTimeout
 	}
 	ctx, cancel := context.WithTimeout(a.ctx, timeout)
 	defer cancel()

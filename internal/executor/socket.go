@@ -46,6 +46,8 @@ type (
 		Chunk    Chunk  `json:"chunk,omitzero"`
 		Deferral string `json:"deferral,omitempty"`
 
+		Facts FactsResult `json:"facts,omitzero"`
+
 		Command CommandResult `json:"command,omitzero"`
 	}
 )
@@ -60,6 +62,7 @@ const (
 	MethodWait     Method = "wait"
 	MethodConfirm  Method = "confirm"
 	MethodCheck    Method = "check"
+	MethodFacts    Method = "facts"
 	MethodDeferral Method = "deferral"
 	MethodCommand  Method = "command"
 	MethodSigners  Method = "signers"
@@ -235,6 +238,8 @@ func (a *applier) dispatch(ctx context.Context, request Call, file io.Reader) (a
 		err = a.confirm(ctx, confirmation{Attempt: request.Attempt, Phase: request.Phase, Problem: request.Problem})
 	case MethodCheck:
 		answer.Status, err = a.check(ctx)
+	case MethodFacts:
+		answer.Facts, err = a.facts(ctx)
 	case MethodDeferral:
 		answer.Deferral, err = a.deferral(ctx)
 	case MethodOutput:

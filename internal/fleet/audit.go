@@ -29,6 +29,7 @@ type AuditEntry struct {
 	At       int64  `json:"at"` // Unix seconds
 	By       string `json:"by,omitempty"`
 	Signer   string `json:"signer,omitempty"` // the fingerprint of the operator's key, if the action was signed
+	Login    string `json:"login,omitempty"`  // see Command.WithLogin
 	What     string `json:"what"`
 	Subject  string `json:"subject,omitempty"` // a member's id; empty if Count is above 1
 	Detail   string `json:"detail,omitempty"`
@@ -131,6 +132,7 @@ func (ch *change) appendAudit(entry AuditEntry) {
 	entry.At = ch.cmd.At
 	entry.By = cmp.Or(entry.By, ch.cmd.By)
 	entry.Signer = fit(ch.cmd.Signer, maxDigest)
+	entry.Login = fit(ch.cmd.Login, maxLogin)
 
 	first := func(*AuditEntry) int { return 0 }
 	afterLast := func(*AuditEntry) int { return -1 }
@@ -201,8 +203,8 @@ func (ch *change) findRecent(what, text string, machines []AuditMachine) *AuditE
 		}
 
 		recent := entry.At <= ch.cmd.At && ch.cmd.At-entry.At <= groupGap
-		sameAction := entry.By == ch.cmd.By && entry.Signer == ch.cmd.Signer && entry.continues(what, "", text)
-		if recent && sameAction && len(entry.unlisted(machines)) == len(machines) {
+		sameSender := entry.By == ch.cmd.By && entry.Signer == ch.cmd.Signer && entry.Login == ch.cmd.Login
+		if recent && sameSender && entry.continues(what, "", text) && len(entry.unlisted(machines)) == len(machines) {
 			return entry
 		}
 		break

@@ -14,8 +14,8 @@ func entriesOf(s *State, what string) []AuditEntry {
 func TestCommandForManyMachinesTakesOneEntry(t *testing.T) {
 	const machines = 30
 	for what, command := range map[string]func(id string, at int64) Command{
-		"hold":    func(id string, at int64) Command { return Hold(id, true, "alice", at) },
-		"release": func(id string, at int64) Command { return Hold(id, false, "alice", at) },
+		"hold":    func(id string, at int64) Command { return SetHold(id, Hold{On: true}, "alice", at) },
+		"release": func(id string, at int64) Command { return SetHold(id, Hold{On: false}, "alice", at) },
 		"forget":  func(id string, at int64) Command { return Command{Kind: KindRemove, ID: id, By: "alice", At: at} },
 		"apply":   func(id string, at int64) Command { return AuditMany("apply", "", "", []string{id}, "alice", at) },
 	} {
@@ -34,9 +34,9 @@ func TestCommandForManyMachinesTakesOneEntry(t *testing.T) {
 
 func TestAuditKeepsTheOrderOfOpposingActions(t *testing.T) {
 	f := newFleet(t, RoleLearner, RoleLearner)
-	must(t, f, Hold(id(1), true, "alice", 1))
-	must(t, f, Hold(id(1), false, "alice", 1))
-	must(t, f, Hold(id(2), true, "alice", 1))
+	must(t, f, SetHold(id(1), Hold{On: true}, "alice", 1))
+	must(t, f, SetHold(id(1), Hold{On: false}, "alice", 1))
+	must(t, f, SetHold(id(2), Hold{On: true}, "alice", 1))
 	equal(t, len(entriesOf(f, "hold")), 2)
 }
 

@@ -5,31 +5,27 @@ import (
 	"fmt"
 	"slices"
 	"strconv"
+
+	"pace-node/internal/terms"
 )
 
 // This file defines what passes the rollout's gate, and records which of that each machine still lacks.
 
+// Change is one thing that machines must apply. Successes and failures belong to changes. See terms.Change.
+type Change terms.Change
+
 // ChangeKind says which command has made a Change.
-type ChangeKind int
+type ChangeKind = terms.ChangeKind
 
-// The kinds of changes. The numbers are stored and sent.
+// The kinds of changes.
 const (
-	OfPush          ChangeKind = iota + 1
-	OfSecret                   // a secret's new value
-	OfSecretRemoval            // a secret that a machine no longer gets
-	OfLabel                    // a label's new value, or its removal
-	OfApply                    // an operator's "pacectl apply"
-	OfUpgrade                  // the helper's request for another version of pace-node
+	OfPush          = terms.OfPush
+	OfSecret        = terms.OfSecret
+	OfSecretRemoval = terms.OfSecretRemoval
+	OfLabel         = terms.OfLabel
+	OfApply         = terms.OfApply
+	OfUpgrade       = terms.OfUpgrade
 )
-
-// Change is one thing that machines must apply. Successes and failures belong to changes. It is comparable.
-// A label's change is its value, and not the command. So many commands that assign one value share a canary.
-type Change struct {
-	Kind   ChangeKind `json:"kind"`
-	Number uint64     `json:"number,omitempty"` // a push's number, a Secret.Revision, or the id of an apply command
-	Name   string     `json:"name,omitempty"`   // a label's key
-	Value  string     `json:"value,omitempty"`  // a label's value, or "" for its removal; an upgrade's version
-}
 
 // Limits of the changes that one machine lacks. Beyond them, it forgets the oldest, but still applies all of them.
 const (
@@ -59,8 +55,8 @@ func (c Change) replaces(old Change) bool {
 }
 
 func (c Change) check() *refusal {
-	hasTexts := c.Name != "" || c.Value != ""
-	if c.Kind < OfPush || c.Kind > OfUpgrade || c.Number > MaxChangeNumber || (hasTexts && !c.Kind.hasTexts()) {
+	setsTexts := c.Name != "" || c.Value != ""
+	if c.Kind < OfPush || c.Kind > OfUpgrade || c.Number > MaxChangeNumber || (setsTexts && !hasTexts(c.Kind)) {
 		return refuse(hintBug, "the change is invalid")
 	}
 	return cmp.Or(checkText("label", c.Name, maxLabelKey), checkText("value", c.Value, maxLabelBytes))

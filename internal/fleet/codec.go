@@ -116,12 +116,12 @@ const (
 )
 
 // hasTexts reports whether changes of this kind have a name and a value in place of a number.
-func (k ChangeKind) hasTexts() bool { return k == OfLabel || k == OfUpgrade }
+func hasTexts(k ChangeKind) bool { return k == OfLabel || k == OfUpgrade }
 
 // encodePart uses no field numbers, because each member may hold hundreds of parts.
 func encodePart(part Part) string {
 	data := protowire.AppendVarint(nil, (part.Number<<scopeBits|uint64(part.Stops))<<kindBits|uint64(part.Kind))
-	if part.Kind.hasTexts() {
+	if hasTexts(part.Kind) {
 		data = protowire.AppendString(protowire.AppendString(data, part.Name), part.Value)
 	}
 	return string(data)
@@ -134,7 +134,7 @@ func decodeParts(data string) (parts []Part, ok bool) {
 		part := Part{Stops: Scope(head >> kindBits % (1 << scopeBits))}
 		part.Kind = ChangeKind(head % (1 << kindBits))
 		part.Number = head >> (kindBits + scopeBits)
-		if part.Kind.hasTexts() {
+		if hasTexts(part.Kind) {
 			part.Name = d.text()
 			part.Value = d.text()
 		}

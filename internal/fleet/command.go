@@ -48,7 +48,7 @@ const (
 	KindReport       Kind = "report"
 	KindResume       Kind = "resume"
 	KindHold         Kind = "hold"
-	KindRelease      Kind = "release"
+	KindLocalHold    Kind = "local-hold"
 	KindReapply      Kind = "reapply"
 	KindSigners      Kind = "signers"
 	KindEmpty        Kind = "empty"
@@ -98,7 +98,7 @@ var kinds = map[Kind]struct {
 	KindReport:       {toVoters, applyReport},
 	KindResume:       {toVoters, applyResume},
 	KindHold:         {toVoters, editMember(applyHold)},
-	KindRelease:      {toVoters, editMember(applyHold)},
+	KindLocalHold:    {toVoters, editMember(applyLocalHold)},
 	KindReapply:      {toVoters, editMember(applyReapply)},
 }
 
@@ -125,6 +125,7 @@ type Command struct {
 	By   string `json:"by,omitempty"` // the key that acted
 
 	Signer string `json:"signer,omitempty"` // see SignedBy
+	Login  string `json:"login,omitempty"`  // see WithLogin
 
 	FleetID   string             `json:"cluster,omitempty"`
 	Created   uint64             `json:"created,omitempty"`
@@ -151,6 +152,7 @@ type Command struct {
 	Order     []byte             `json:"order,omitempty"`
 	Change    Change             `json:"change,omitzero"`
 	Release   Release            `json:"release,omitzero"`
+	Hold      Hold               `json:"hold,omitzero"`
 	Attempts  []Attempt          `json:"attempts,omitempty"`
 	After     uint64             `json:"after,omitempty"`
 	Replace   bool               `json:"replace,omitempty"`
@@ -168,6 +170,12 @@ type Command struct {
 // SignedBy returns c with the fingerprint of the operator's key that signed the change. Only the audit log uses it.
 func (c Command) SignedBy(fingerprint string) Command {
 	c.Signer = fingerprint
+	return c
+}
+
+// WithLogin returns c with the account that an operator claims to use. Only the audit log uses it.
+func (c Command) WithLogin(login string) Command {
+	c.Login = fit(login, maxLogin)
 	return c
 }
 

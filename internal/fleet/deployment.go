@@ -110,8 +110,15 @@ type Deployment struct {
 	Retry          bool   // try again, although the target has not changed since the last failure
 	SkipReadySince uint64 // the revision of a command with --now, until a later attempt has a result
 	Upgrade        string // the version of pace-node that the helper wants apply to install
-	Held           bool   // grant no attempts
 	Secrets        uint64 // the revision at which its secrets last changed, or were found to be possibly lost
+
+	Hold      Hold // from the fleet: grant no attempts
+	LocalHold Hold // from the machine's own administrator, as last reported; its Until is by the machine's clock
+
+	// Unix seconds on the leader's clock, or 0.
+	StateSince     int64 // when State last changed
+	BehindSince    int64 // since when it lacks a change; further changes do not renew that
+	UnhealthySince int64
 }
 
 func (d *Deployment) succeeded() bool { return d.State == AttemptApplied && d.Unhealthy == "" }
@@ -216,13 +223,14 @@ func applyGrant(ch *change, c *Command) *refusal {
 		m, ok := ch.Member(attempt.ID)
 		deployment := &m.Deployment
 		switch push := r.Push(attempt.Push); {
-		case !ok || deployment.Held || deployment.State.Open():
+		case !ok || deployment.Hold.On || deployment.State.Open():
 			return refuse(hintRollout, "%s is removed, held or applying", clip(attempt.ID))
 		case push == nil || !push.Only.Selects(&m):
 			return refuse(hintRollout, "the push is not for %s", clip(attempt.ID))
 		}
 
 		deployment.begin(attempt, ch.Revision(), m.Group())
+		deployment.StateSince = c.At
 		if refused := deployment.check(); refused != nil {
 			return refused
 		}
@@ -341,6 +349,9 @@ func (ch *change) recordHealth(r *Rollout, m *Member, report Report) {
 func (ch *change) advanceAttempt(r *Rollout, m *Member, report Report) {
 	deployment := &m.Deployment
 	isNews := report.State != deployment.State
+	if isNews {
+		deployment.StateSince = ch.cmd.At
+	}
 	deployment.State = report.State
 	deployment.Error = report.Error
 	deployment.Rebooted = deployment.Rebooted || report.Rebooted
@@ -416,6 +427,7 @@ func (d *Deployment) succeed(r *Rollout) {
 		d.ProvenPush = d.PushToProve
 		d.Pending = without(d.Pending, d.Carries)
 		d.FailedWith = nil
+		d.BehindSince = 0
 	}
 }
 
@@ -425,7 +437,8 @@ func (ch *change) forgetBundle(m *Member) {
 	m.Deployment = Deployment{
 		Unable: old.Unable, Pending: old.Pending, Begun: old.Begun,
 		Attempt: old.Attempt, Tried: old.Tried, Retries: old.Retries, Ended: old.Ended,
-		SkipReadySince: old.SkipReadySince, Upgrade: old.Upgrade, Held: old.Held, Secrets: old.Secrets,
+		SkipReadySince: old.SkipReadySince, Upgrade: old.Upgrade, Secrets: old.Secrets,
+		Hold: old.Hold, LocalHold: old.LocalHold,
 	}
 	ch.audit("bundle-lost", m.ID, "")
 
@@ -433,21 +446,6 @@ func (ch *change) forgetBundle(m *Member) {
 	if len(ch.SecretsFor(m.ID, m.Labels)) > 0 || m.Provision.ConfigDigest != "" {
 		m.Deployment.Secrets = ch.Revision()
 	}
-}
-
-// Hold keeps a machine out of rollouts, or includes it again if held is false.
-func Hold(id string, held bool, by string, at int64) Command {
-	if held {
-		return Command{Kind: KindHold, ID: id, By: by, At: at}
-	}
-	return Command{Kind: KindRelease, ID: id, By: by, At: at}
-}
-
-func applyHold(ch *change, c *Command, m *Member) *refusal {
-	m.Deployment.Held = c.Kind == KindHold
-	ch.result.Changed |= ChangedProvision
-	ch.auditMachines(string(c.Kind), "", "", AuditMachine{ID: c.ID})
-	return nil
 }
 
 // Reapply asks a machine to apply again. c is of the kind OfApply or OfUpgrade. now skips the bundle's ready script.

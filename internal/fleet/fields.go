@@ -70,7 +70,7 @@ func (m *Member) privateFields() []field {
 		{25, &m.Deployment.Rebooted},
 		{26, &m.Deployment.Seconds},
 		{27, &m.Deployment.Upgrade},
-		{28, &m.Deployment.Held},
+		{28, &m.Deployment.Hold.On},
 		{29, &m.Deployment.Secrets},
 		{30, &m.Awaited},
 		{31, &m.Distribution},
@@ -92,6 +92,18 @@ func (m *Member) privateFields() []field {
 		{47, &m.Deployment.Retry},
 		{48, &m.Provision.Tried.Labels},
 		{49, &m.Provision.Tried.Secrets},
+		{70, &m.Deployment.Hold.Reason},
+		{71, &m.Deployment.Hold.Login},
+		{72, &m.Deployment.Hold.Until},
+		{73, &m.Deployment.Hold.Since},
+		{74, &m.Deployment.LocalHold.On},
+		{75, &m.Deployment.LocalHold.Reason},
+		{76, &m.Deployment.LocalHold.Login},
+		{77, &m.Deployment.LocalHold.Until},
+		{78, &m.Deployment.LocalHold.Since},
+		{79, &m.Deployment.BehindSince},
+		{90, &m.Deployment.UnhealthySince},
+		{91, &m.Deployment.StateSince},
 	}
 }
 

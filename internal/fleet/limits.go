@@ -4,8 +4,10 @@ import (
 	"cmp"
 	"fmt"
 	"slices"
+	"strings"
 
 	"pace-node/internal/identity"
+	"pace-node/internal/selector"
 	"pace-node/internal/wire"
 )
 
@@ -108,6 +110,9 @@ func checkLabels(labels map[string]string) *refusal {
 		if len(key) > maxLabelKey || !wire.ValidID(key) {
 			return refuse("A label's key has 1 to 63 letters, digits, dots, underscores or hyphens.",
 				"the label key %q is not valid", clip(key))
+		}
+		if strings.HasPrefix(key, selector.FactPrefix) {
+			return refuse("Choose another key.", "the label key %q is reserved for facts", key)
 		}
 		if !wire.ValidText(labels[key]) {
 			return refuse("Remove the control characters.", "the value of label %q contains control characters", key)

@@ -13,7 +13,7 @@ func Announce(id string, a wire.Announce) Command {
 	return Command{
 		Kind: KindAnnounce, ID: id, Name: a.Name,
 		Platform: a.Platform, Version: a.Version, Format: a.Format, Endpoints: a.Endpoints, Details: a.Details,
-		Distribution: fit(a.System.Distribution, maxWord),
+		Distribution: fit(a.Distribution, maxWord),
 	}
 }
 

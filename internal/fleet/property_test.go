@@ -30,16 +30,17 @@ func commandsFor(n, variant int, attempt uint64) []Command {
 		Set(SettingPerSource, fmt.Sprint(variant), by, 1), ProvisionUpdate(id(n), provision),
 		preApprove(id(n), k, true, "secret", 1), {Kind: KindUnapprove, ID: id(n)}, Audit("secret", "", "", by, 1),
 		invite(0, 1), useInvite(0, n, 1), RevokeInvite(invite(0, 1).Invite.ID(), by, 1),
-		Push(release(bundle), "", by, 1), Push(limited, "", by, 1),
+		Push(release(bundle), by, 1), Push(limited, by, 1),
 		Grant([]Attempt{{ID: id(n), Push: 1, Carried: carried}, {ID: id(variant), Push: 1}}, attempt),
 		Reported([]Report{{ID: id(n), Attempt: attempt, State: AttemptState(variant)}}, 1),
-		Announce(id(n), wire.Announce{System: wire.System{Distribution: text(50 * variant)}}),
+		Announce(id(n), wire.Announce{Distribution: text(50 * variant)}),
 		Reported([]Report{
 			{ID: id(n), Attempt: attempt, State: AttemptFailed, Error: text(variant % 2), Unable: "secret"},
 		}, 1),
-		Resume(PushChange(1), by, 1), Hold(id(n), variant == 0, by, 1),
+		Resume(PushChange(1), by, 1), SetHold(id(n), Hold{On: variant == 0}, by, 1),
+		ReportHold(id(n), Hold{On: variant == 0}, 1),
 		Reapply(id(n), Change{Kind: OfUpgrade, Value: "secret"}, true),
-		Label(LabelEdit{[]string{id(n), id(variant)}, labels(3*variant, 1), []string{"00"}},
+		Label(LabelEdit{Machines: []string{id(n), id(variant)}, Assign: labels(3*variant, 1), Remove: []string{"00"}},
 			&LabelChange{Signed: "secret", Writes: []string{"00"}}, []string{id(n)}, by, 1),
 		setSecret(fmt.Sprint("secret", variant%2), int64(variant), id(n), "01=x"), RemoveSecret("secret0", by, 1),
 		dissolve("fleet", "other", k, n, 0),
@@ -107,7 +108,7 @@ func FuzzApply(f *testing.F) {
 		f.Add(c.Encode())
 	}
 	start := newFleet(f, RoleLearner)
-	must(f, start, invite(0, 1), Push(release(Bundle{Serial: 1, Digest: "secret"}), "", by, 1))
+	must(f, start, invite(0, 1), Push(release(Bundle{Serial: 1, Digest: "secret"}), by, 1))
 	f.Fuzz(func(t *testing.T, command []byte) {
 		applyEverywhere(t, new(*start), restore(t, start.View().SnapshotFor(id(1))), command)
 	})

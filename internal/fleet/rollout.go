@@ -58,8 +58,8 @@ func (s Selector) check() *refusal {
 
 	var r *refusal
 	for _, word := range s {
-		if selector.KindOf(word) == selector.State {
-			return refuse("Use labels or machines.", "a state such as %q cannot select a push", word)
+		if selector.KindOf(word) == selector.State || selector.IsFact(word) {
+			return refuse("Use labels or machines.", "a state or fact such as %q cannot select a push", word)
 		}
 		r = cmp.Or(r, checkText("selector", word, maxSelectorBytes))
 	}
@@ -107,6 +107,9 @@ func (r *Release) check() *refusal {
 	if r.MaxFailures < 1 || r.MaxFailures > MaxRecordedFailures {
 		return refuse("Push again with another --max-failures.",
 			"the limit of failures must be 1 to %d", MaxRecordedFailures)
+	}
+	if selector.IsFact(r.Canary) {
+		return refuse("Use a label or a machine.", "a fact cannot select a canary")
 	}
 	if r.Batch < 0 {
 		return refuse("Push again with another --batch.", "the batch cannot be negative")
@@ -180,9 +183,9 @@ func (ch *change) editRollout() *Rollout {
 	return ch.data.Rollout
 }
 
-// Push adds a push. name is for the audit log.
-func Push(release Release, name, by string, at int64) Command {
-	return Command{Kind: KindPush, Release: release, Name: name, By: by, At: at}.SignedBy(release.Signer)
+// Push adds a push.
+func Push(release Release, by string, at int64) Command {
+	return Command{Kind: KindPush, Release: release, By: by, At: at}.SignedBy(release.Signer)
 }
 
 func applyPush(ch *change, c *Command) *refusal {
@@ -214,9 +217,14 @@ func applyPush(ch *change, c *Command) *refusal {
 	ch.result.Changed |= ChangedProvision
 	ch.dropOldPushes(r, push.owner())
 	ch.dropOldFailures(r)
+	for m := range ch.Members() {
+		if ch.noteTimes(&m) {
+			ch.put(m)
+		}
+	}
 	ch.establish()
 
-	detail := fmt.Sprintf("%s is push #%d", c.Name, push.Number)
+	detail := ch.NameOfChange(PushChange(push.Number))
 	if restores := push.Origin.Restores; restores != 0 {
 		detail += fmt.Sprintf(", a rollback to #%d", restores)
 	}

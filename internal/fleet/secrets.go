@@ -60,8 +60,8 @@ func (s *Secret) check() *refusal {
 		case selector.Label:
 			key, value, _ := strings.Cut(word, "=")
 			r = cmp.Or(r, checkLabels(map[string]string{key: value}))
-		case selector.State:
-			r = cmp.Or(r, refuse("Use labels, machine ids or all.", "a state cannot select a secret"))
+		case selector.State, selector.Fact:
+			r = cmp.Or(r, refuse("Use labels, machine ids or all.", "a state or fact cannot select a secret"))
 		case selector.All:
 		}
 	}

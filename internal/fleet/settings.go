@@ -12,8 +12,9 @@ import (
 
 // Names of the settings.
 const (
-	SettingPerSource       = "enrollment.per-source" // how many join requests from one source network may wait
-	SettingProvisionPaused = "provision.paused"      // pauses the configuration of machines
+	SettingPerSource       = "enrollment.per-source"    // how many join requests from one source network may wait
+	SettingProvisionPaused = "provision.paused"         // pauses the configuration of machines
+	SettingWaitWarning     = "rollout.warn-after-hours" // how long a machine may lack a change without a warning
 )
 
 // SettingInfo describes a setting.
@@ -29,6 +30,7 @@ type SettingInfo struct {
 var Settings = append([]SettingInfo{
 	{Name: SettingPerSource, Default: "4", Min: 1, Max: 64, Since: 1},
 	{Name: SettingProvisionPaused, Default: "false", Since: 1},
+	{Name: SettingWaitWarning, Default: "168", Min: 1, Max: 365 * 24, Since: 1},
 }, testSettings...)
 
 func lookupSetting(name string) *SettingInfo {

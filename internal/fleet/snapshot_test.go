@@ -95,7 +95,9 @@ func largestMember() Member {
 			changes[1:], changes, slices.Repeat(changes[:1], MaxPushes+1),
 			math.MaxUint64, -6, -7, carried, true, true, math.MaxInt, text(maxGroup),
 			AttemptCutOff, text(MaxLastError), true, true, -8, -9,
-			true, math.MaxUint64 - 1, text(MaxVersion), true, math.MaxUint64 - 2,
+			true, math.MaxUint64 - 1, text(MaxVersion), math.MaxUint64 - 2,
+			Hold{true, text(MaxHoldReason), text(maxLogin), -10, -11},
+			Hold{true, text(MaxHoldReason), text(maxLogin), -12, -13}, -14, -15, -16,
 		},
 		true, word,
 		UnknownFields{laterField(maxUnknownBytes), laterField(maxUnknownBytes)},
@@ -120,7 +122,9 @@ func TestLargestSnapshotFits(t *testing.T) {
 	push := Release{
 		Bundle{math.MinInt64, digest, math.MinInt64},
 		Policy{escaped(maxDetail), math.MinInt64, MaxRecordedFailures, math.MaxInt, true},
-		selector, digest, Origin{origin, origin, origin, true, math.MinInt}, digest, false, false, true,
+		selector, digest,
+		Origin{Author: origin, Commit: origin, Message: origin, Uncommitted: true, Restores: math.MinInt},
+		digest, false, false, true,
 		math.MinInt64, math.MaxInt, math.MaxInt, math.MaxUint64,
 	}
 	failure := Failure{
@@ -134,7 +138,7 @@ func TestLargestSnapshotFits(t *testing.T) {
 		MaxInvites*(2*maxLabelBytes+size(m.Labels)) +
 		MaxSecrets*size(Secret{name, selector, text(maxRecipients), -1, name, name, 1 << 63}) + maxLabelChangeBytes +
 		maxAudit*size(AuditEntry{
-			math.MaxUint64, math.MinInt64, name, name, name, name, escaped(maxDetail), line,
+			math.MaxUint64, math.MinInt64, name, name, escaped(maxLogin), name, name, escaped(maxDetail), line,
 			MaxMembers, nil, MaxMembers, "", name,
 		}) +
 		2*maxAuditWeight + (MaxPushes+limitedKeys*MaxHistory)*size(push) + maxFailures*size(failure)

@@ -95,7 +95,10 @@ func (ch *change) apply(c *Command) *refusal {
 }
 
 // put adds or replaces a member.
-func (ch *change) put(m Member) { ch.putRecord(newRecord(m)) }
+func (ch *change) put(m Member) {
+	ch.noteTimes(&m)
+	ch.putRecord(newRecord(m))
+}
 
 func (ch *change) putRecord(r *record) {
 	old := ch.members.get(r.id)

@@ -124,6 +124,7 @@ func (n *Node) start(cfg Config) error {
 		b.Manager.Run, b.Finder.Run, b.Leader.Run, b.Signers.Run, b.Rollout.Run, b.Commands.Run,
 		b.Provisioner.Run, b.Provisioner.KeepSecrets,
 		b.Health.Run, b.Health.WatchDisk, b.KeepAnnouncing, n.forwardChanges,
+		b.KeepReportingFacts, b.KeepFacts,
 	} {
 		n.tasks.Go(func() { run(n.ctx) })
 	}
@@ -231,8 +232,9 @@ func (n *Node) openConfiguration(cfg Config) (err error) {
 	}
 	b.Rollout = rollout.New(rollout.Config{
 		Node: self, Dir: filepath.Join(dir, statedir.RolloutDir), Runner: root, Signers: b.Signers,
-		Board: b.Board, Logger: b.Log, Power: cfg.Bundles.Power,
+		Board: b.Board, Logger: b.Log, Power: cfg.Bundles.Power, HoldFile: filepath.Join(dir, statedir.HoldFile),
 		VerifyHelperFiles: func() error { return b.Agent.Verify() },
+		FactsChanged:      b.Refresh,
 		Machine:           machine,
 	})
 	b.Commands = command.New(command.Config{

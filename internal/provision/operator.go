@@ -82,8 +82,8 @@ func (s *Service) awaitTerm(ctx context.Context) *leader {
 
 // reapply runs the helper and the bundle again for one machine, as far as the fleet has them.
 func (l *leader) reapply(ctx context.Context, m fleet.Member, request api.ApplyRequest) (string, error) {
-	if m.Deployment.Held {
-		return "", api.Refuse(l.name(m.ID)+" is held", "To release it, run: pacectl rollout release "+l.name(m.ID))
+	if m.Deployment.Hold.On {
+		return "", api.Refuse(l.name(m.ID)+" is held", "To release it, run: pacectl release "+l.name(m.ID))
 	}
 	r := l.node.View().Rollout()
 	if push := r.NewestFor(&m); r == nil || (l.HasHelper() && (push == nil || !push.RunsOn(&m))) {

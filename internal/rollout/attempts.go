@@ -11,6 +11,7 @@ import (
 	"pace-node/internal/executor"
 	"pace-node/internal/fleet"
 	"pace-node/internal/limit"
+	"pace-node/internal/terms"
 	"pace-node/internal/wire"
 )
 
@@ -72,6 +73,8 @@ func (l *leader) followAttemptLocked(ctx context.Context, v *fleet.View, m fleet
 	}
 	push := cmp.Or(v.Rollout().Push(deployment.Tried), &fleet.Release{})
 	t.order.Bundle = push.Bundle
+	t.order.Push = deployment.Tried
+	t.order.Causes = causesOf(v, deployment.Carried)
 	t.order.Attempt = attemptID(v, deployment.Attempt)
 	t.order.Adopt = deployment.Adopts
 	t.order.Now = deployment.SkipReadySince != 0
@@ -82,6 +85,17 @@ func (l *leader) followAttemptLocked(ctx context.Context, v *fleet.View, m fleet
 	c.attempt = t
 	c.deferral = &deferral{}
 	l.workers.Go(func() { l.follow(ctx, t) })
+}
+
+// causesOf returns an attempt's changes for the machine's history. A learner cannot look up a secret's name.
+func causesOf(v *fleet.View, carried []fleet.Part) (causes []terms.Change) {
+	for _, c := range fleet.ChangesOf(carried[:min(len(carried), executor.MaxCauses)]) {
+		if c.Kind == fleet.OfSecret || c.Kind == fleet.OfSecretRemoval {
+			c.Name = v.SecretOf(c).Name
+		}
+		causes = append(causes, terms.Change(c))
+	}
+	return causes
 }
 
 // withInputs adds the machine's labels, secrets and requests to an order. mayStart must be true for m.
@@ -137,7 +151,7 @@ func mayStart(v *fleet.View, m *fleet.Member) bool {
 	newest := v.Rollout().NewestFor(m)
 	pushedSince := newest == nil || newest.Revision > deployment.Attempt
 	changedSince := max(m.Relabeled, deployment.Secrets) > deployment.Attempt
-	return !pushedSince && !changedSince && deployment.State == fleet.AttemptRunning && !deployment.Held
+	return !pushedSince && !changedSince && deployment.State == fleet.AttemptRunning && !deployment.Hold.On
 }
 
 // noteProgress records a machine's answer, or the lack of one. It reports whether the attempt has ended.

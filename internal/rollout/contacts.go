@@ -43,6 +43,7 @@ type contact struct {
 	heard     bool      // it has answered this leader at least once
 	canReboot bool
 	inUse     bool
+	hold      fleet.Hold // its local hold, as of the latest probe
 
 	network string       // its site according to its addresses, as of the latest probe
 	site    string       // network, unless an operator's label overrides that
@@ -328,6 +329,7 @@ func (l *leader) probe(ctx context.Context, v *fleet.View, m fleet.Member) bool 
 			c.heard = true
 			c.canReboot = answer.CanReboot
 			c.inUse = answer.InUse
+			c.hold = answer.Hold.Shortened()
 			c.network = tracker.SiteOf(source, answer.Subnet)
 			c.site = siteOf(&m, c)
 			if answer.Stored {

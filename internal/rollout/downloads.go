@@ -58,7 +58,7 @@ func (l *leader) stepDownloads(ctx context.Context, next *plan.Plan) {
 
 	for id, d := range l.downloads {
 		m, isMember := v.Member(id)
-		if target := next.Target(&m); !isMember || target == nil || target.Bundle != d.bundle || m.Deployment.Held {
+		if target := next.Target(&m); !isMember || target == nil || target.Bundle != d.bundle || m.Deployment.Hold.On {
 			d.cancel(errRequeued)
 		}
 	}

@@ -27,7 +27,7 @@ func describeHistory(p *plan.Plan, changes []plan.Verdict) []api.Pushed {
 	byNumber := map[int]*api.Pushed{}
 	for i, push := range r.Pushes {
 		pushes[i] = api.Pushed{
-			Number: push.Number, Bundle: signed.Version(push.Serial), At: push.Serial, Signer: push.Signer,
+			Number: push.Number, At: push.Serial, Signer: push.Signer,
 			Origin: push.Origin, Only: push.Only, Archive: push.Archive, Limited: push.Limited,
 			SoakMS: push.Soak.Milliseconds(), Repair: push.Repair,
 		}

@@ -94,7 +94,7 @@ func (l *leader) untilNextRetry() time.Duration {
 // step does what is due, and reports whether more will be due soon.
 func (l *leader) step(ctx context.Context) (busy bool, err error) {
 	if l.node.View().Rollout() == nil {
-		return false, nil
+		return l.updateHolds(ctx)
 	}
 
 	// Take the facts before the commit. Then the state includes the reports from every answer that the facts count.
@@ -102,6 +102,9 @@ func (l *leader) step(ctx context.Context) (busy bool, err error) {
 	l.contactMachines(ctx, asked)
 	facts, complete := l.facts(asked)
 	if err := l.commitReports(ctx); err != nil {
+		return true, err
+	}
+	if _, err := l.updateHolds(ctx); err != nil {
 		return true, err
 	}
 	v := l.node.View()
@@ -113,7 +116,8 @@ func (l *leader) step(ctx context.Context) (busy bool, err error) {
 	l.mu.Lock()
 	l.spreading = next.Spreading
 	l.mu.Unlock()
-	l.showHealth(next)
+	changes := next.Changes()
+	l.showHealth(next, changes)
 	l.stepDownloads(ctx, next)
 	for _, id := range next.Ask {
 		l.askDeferred(ctx, id)
@@ -128,7 +132,7 @@ func (l *leader) step(ctx context.Context) (busy bool, err error) {
 		}
 		return true, l.grant(ctx, v, next.Grant)
 	}
-	return next.Busy || facts.Settling, nil
+	return next.Busy || facts.Settling, l.logStops(ctx, v, changes)
 }
 
 // grant commits the attempts whose machines answer a probe now. An open session proves nothing, because it outlives a
@@ -145,7 +149,7 @@ func (l *leader) grant(ctx context.Context, v *fleet.View, attempts []fleet.Atte
 
 		for _, machine := range needed {
 			probes.Go(func() {
-				if !l.probe(ctx, v, machine) {
+				if !l.probe(ctx, v, machine) || (machine.ID == attempt.ID && l.isHeldLocally(machine.ID)) {
 					doubtful.Store(attempt.ID, true)
 				}
 			})
@@ -160,7 +164,9 @@ func (l *leader) grant(ctx context.Context, v *fleet.View, attempts []fleet.Atte
 	if len(attempts) == 0 || l.hasBadNews() {
 		return nil
 	}
-	if err := l.node.Propose(ctx, fleet.Grant(attempts, v.Rollout().Revision)); err != nil {
+	command := fleet.Grant(attempts, v.Rollout().Revision)
+	command.At = time.Now().Unix()
+	if err := l.node.Propose(ctx, command); err != nil {
 		return err
 	}
 	l.contactMachines(ctx, l.node.View())
@@ -173,7 +179,7 @@ func (l *leader) grant(ctx context.Context, v *fleet.View, attempts []fleet.Atte
 func (l *leader) heldCanariesAnswer(ctx context.Context, v *fleet.View, facts plan.Facts) bool {
 	for m := range v.Members() {
 		deployment := &m.Deployment
-		heldCanary := deployment.Held && deployment.IsCanary() && deployment.State == fleet.AttemptRunning
+		heldCanary := deployment.Hold.On && deployment.IsCanary() && deployment.State == fleet.AttemptRunning
 		if heldCanary && facts.Contacts[m.ID].Answers && !l.probe(ctx, v, m) {
 			return false
 		}

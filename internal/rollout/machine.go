@@ -13,6 +13,7 @@ import (
 	"pace-node/internal/limit"
 	"pace-node/internal/signed"
 	"pace-node/internal/store"
+	"pace-node/internal/wire"
 )
 
 // This file is what every machine does: it answers the leader's orders, runs attempts, and repeats the bundle's check
@@ -41,6 +42,7 @@ type machine struct {
 	probed         *api.ProbeRequest // the latest probe; nil before the first
 	told           api.ProbeAnswer   // the answer to that probe
 	recordReplaced bool              // the runner's state file was deleted or replaced since that probe
+	facts          wire.Facts        // see ScriptFacts
 }
 
 func newMachine() *machine {
@@ -85,6 +87,7 @@ func (s *Service) Probe(ctx context.Context, request api.ProbeRequest) (api.Prob
 	answer.Unsure = s.own.unknown != nil
 	answer.Stored = stored
 	answer.InUse = inUse
+	answer.Hold = s.LocalHold()
 	answer.Subnet = subnet
 	s.own.probed = &request
 	s.own.told = answer
@@ -119,7 +122,8 @@ func (s *Service) HasNews() bool {
 	becameAble := told.Unable != "" && s.cfg.Signers.Refusal(s.own.probed.Signer) == ""
 	becameSure := told.Unsure && s.own.unknown == nil
 	changedHealth := told.Unhealthy != s.own.progress.Unhealthy
-	return s.own.probed != nil && (becameAble || becameSure || changedHealth || s.own.recordReplaced)
+	changedHold := told.Hold != s.LocalHold()
+	return s.own.probed != nil && (becameAble || becameSure || changedHealth || changedHold || s.own.recordReplaced)
 }
 
 // Able reports whether this machine accepts bundles. It reads a file.
@@ -232,6 +236,8 @@ func (s *Service) runAttempts(ctx context.Context) {
 		status = s.finish(ctx)
 	}
 
+	s.collectFacts(ctx, status)
+
 	checks := time.NewTicker(checkInterval)
 	defer checks.Stop()
 	for {
@@ -240,12 +246,14 @@ func (s *Service) runAttempts(ctx context.Context) {
 			return
 		case o := <-s.own.attempts:
 			status = s.runAttempt(ctx, o)
+			s.collectFacts(ctx, status)
 		case answer := <-s.own.questions:
 			answer <- s.deferralReason(ctx)
 		case <-checks.C:
 			if status.HasCheck {
 				status = s.check(ctx, status)
 			}
+			s.collectFacts(ctx, status)
 		}
 	}
 }
@@ -262,7 +270,7 @@ func (s *Service) runAttempt(ctx context.Context, o api.AttemptRequest) executor
 	}
 
 	cause := fmt.Sprint("apply did not start: ", startErr)
-	s.cfg.Logger.Warn("Configuration "+signed.Version(o.Bundle.Serial)+": "+cause, "event", "bundle-not-started")
+	s.cfg.Logger.Warn("Configuration of "+executor.PushName(o.Push)+": "+cause, "event", "bundle-not-started")
 
 	s.own.mu.Lock()
 	defer s.own.mu.Unlock()
@@ -298,12 +306,19 @@ func (s *Service) start(ctx context.Context, o api.AttemptRequest) error {
 	request.LabelChanges = o.LabelChanges
 	request.Machine = s.node.ID()
 	request.GrantID = o.Attempt
+	request.Push = o.Push
+	request.Causes = o.Causes
 	request.Upgrade = o.Upgrade
 	request.Now = o.Now
 	request.Repair = o.Repair
 	request.Adopt = o.Adopt
 	request.Soak = o.Soak
 	request.Baseline = uint8(baseline)
+
+	// The leader may not have heard of the hold yet.
+	if hold := s.LocalHold(); hold.On {
+		return errors.New(hold.String())
+	}
 	return s.runner.Start(ctx, request, file)
 }
 
@@ -349,7 +364,7 @@ func (s *Service) finish(ctx context.Context) executor.Status {
 	}
 	s.observe(status, nil)
 
-	switch name := "Configuration " + signed.Version(status.Serial); status.Phase {
+	switch name := "Configuration of " + executor.PushName(status.Push); status.Phase {
 	case executor.Applied:
 		s.cfg.Logger.Info(name+" applied", "event", "bundle-applied")
 	case executor.Deferred:
@@ -357,7 +372,7 @@ func (s *Service) finish(ctx context.Context) executor.Status {
 	case executor.NeedsReboot:
 		s.cfg.Logger.Warn(name+" needs a reboot: "+status.Error, "event", "bundle-needs-reboot")
 	case executor.Failed:
-		s.cfg.Logger.Warn(name+" failed: "+failureOf(status), "event", "bundle-failed", "last_line", status.ErrorLine)
+		s.cfg.Logger.Warn(name+" failed: "+status.Failure(), "event", "bundle-failed", "last_line", status.ErrorLine)
 	default:
 	}
 	return status
@@ -451,27 +466,8 @@ func (s *Service) progressOf(status executor.Status) api.Progress {
 		p.Error = status.Error
 	}
 	if status.Phase == executor.Failed {
-		p.Error = failureOf(status)
+		p.Error = status.Failure()
 		p.ErrorLine = status.ErrorLine
 	}
 	return p
-}
-
-// failureOf says why an attempt failed, and which bundle the machine has now.
-func failureOf(status executor.Status) string {
-	switch {
-	case status.BeforeApply:
-		return status.Error + " (apply did not run)"
-	case status.Repair:
-		return status.Error + " (during a repair, so nothing was reverted)"
-	case status.RevertError != "":
-		return status.Error + " (reverting failed: " + status.RevertError + ")"
-	case status.Reverted && status.Current == status.Serial:
-		return status.Error + " (the same bundle was applied again)"
-	case status.Reverted && status.Current != 0:
-		return status.Error + " (reverted to " + signed.Version(status.Current) + ")"
-	case status.Reverted:
-		return status.Error + " (reverted)"
-	}
-	return status.Error + " (nothing to revert to)"
 }

@@ -22,7 +22,7 @@ func (s *Service) Pause(ctx context.Context, from api.Sender, request api.PauseR
 		return api.Done{}, api.Refuse("the rollout is already paused", progressHint)
 	}
 
-	pause := fleet.Pause(request.Reason, from.Key.String(), time.Now().Unix())
+	pause := fleet.Pause(request.Reason, from.Key.String(), time.Now().Unix()).WithLogin(request.Login)
 	return s.change(ctx, "The rollout is paused. Running steps will finish.", pause)
 }
 
@@ -39,7 +39,7 @@ func (s *Service) Resume(ctx context.Context, from api.Sender, request api.Resum
 		if len(stopped) > 0 {
 			text = "The pause has ended, but failures still stop " + strings.Join(stopped, ", ") + ". " + progressHint
 		}
-		return s.change(ctx, text, fleet.Set(fleet.SettingProvisionPaused, "false", by, now))
+		return s.change(ctx, text, fleet.Set(fleet.SettingProvisionPaused, "false", by, now).WithLogin(request.Login))
 	}
 
 	name := request.Change
@@ -57,7 +57,7 @@ func (s *Service) Resume(ctx context.Context, from api.Sender, request api.Resum
 	for _, failure := range cmp.Or(v.Rollout(), &fleet.Rollout{}).Failures {
 		if known := v.NameOfChange(failure.Change); known == name || known == "#"+name {
 			text := known + " continues despite its failures. The machines that failed try again."
-			return s.change(ctx, text, fleet.Resume(failure.Change, by, now))
+			return s.change(ctx, text, fleet.Resume(failure.Change, by, now).WithLogin(request.Login))
 		}
 	}
 	return api.Done{}, api.Refuse(fmt.Sprintf("no failure counts against %.80q", name), progressHint)
@@ -71,27 +71,6 @@ func stoppedChanges(p *plan.Plan) (names []string) {
 		}
 	}
 	return names
-}
-
-// Hold keeps a machine out of rollouts.
-func (s *Service) Hold(ctx context.Context, from api.Sender, machine api.MachineRef) (api.Done, error) {
-	hold := fleet.Hold(machine.ID, true, from.Key.String(), time.Now().Unix())
-	return s.change(ctx, s.name(machine.ID)+" gets no bundles until you release it.", hold)
-}
-
-// Release ends a Hold. The answer says if the machine still takes no bundle for another reason.
-func (s *Service) Release(ctx context.Context, from api.Sender, machine api.MachineRef) (api.Done, error) {
-	m, known := s.node.View().Member(machine.ID)
-	obstacle := ""
-	if why := m.Deployment.Unable; why != "" {
-		obstacle = " It still takes no bundle, because " + why
-	}
-
-	if known && !m.Deployment.Held {
-		return s.change(ctx, "No operator holds "+s.name(machine.ID)+"."+obstacle)
-	}
-	release := fleet.Hold(machine.ID, false, from.Key.String(), time.Now().Unix())
-	return s.change(ctx, s.name(machine.ID)+" is released."+obstacle, release)
 }
 
 // change commits commands in order, and answers with text.
@@ -117,8 +96,8 @@ func (s *Service) request(ctx context.Context, m fleet.Member, c fleet.Change, n
 	switch push := v.Rollout().NewestFor(&m); {
 	case v.Rollout() == nil:
 		return api.Refuse("no bundle was pushed", "To push one, run: pacectl push FOLDER")
-	case m.Deployment.Held:
-		return api.Refuse(name+" is held", "To release it, run: pacectl rollout release "+name)
+	case m.Deployment.Hold.On:
+		return api.Refuse(name+" is held", "To release it, run: pacectl release "+name)
 	case v.Bool(fleet.SettingProvisionPaused):
 		return api.Refuse("the rollout is paused", "To resume it, run: pacectl rollout resume")
 	case push == nil:
@@ -128,7 +107,9 @@ func (s *Service) request(ctx context.Context, m fleet.Member, c fleet.Change, n
 	}
 
 	s.ForgetProblem(m.ID)
-	return s.node.Propose(ctx, fleet.Reapply(m.ID, c, now))
+	command := fleet.Reapply(m.ID, c, now)
+	command.At = time.Now().Unix()
+	return s.node.Propose(ctx, command)
 }
 
 // Upgrade has a machine apply the bundle with $PACE_UPGRADE set. Call it on the leader for as long as the machine

@@ -31,18 +31,17 @@ func (s *Service) GetOutput(ctx context.Context, _ api.Sender, request api.Outpu
 
 	ctx, cancel := context.WithTimeout(ctx, outputTimeout)
 	defer cancel()
-	query := executor.OutputQuery{Attempt: request.Attempt, From: request.From}
-	answer, err := api.OrderOutput.Send(ctx, s.node, request.ID, query)
+	answer, err := api.OrderOutput.Send(ctx, s.node, request.ID, request.Query())
 	if err != nil {
 		cause := api.Sentence(fmt.Sprintf("%.400s", err))
-		return executor.Chunk{}, api.Busy("cannot get the output of "+name+": "+cause, hint)
+		return executor.Chunk{}, api.Busy("cannot ask "+name+": "+cause, hint)
 	}
 	return answer, nil
 }
 
 // GetOwnOutput is GetOutput for this machine. It needs no leader, because a bundle may have cut the machine off.
 func (s *Service) GetOwnOutput(ctx context.Context, _ api.Sender, request api.OutputRequest) (executor.Chunk, error) {
-	return s.ReadOutput(ctx, executor.OutputQuery{Attempt: request.Attempt, From: request.From})
+	return s.ReadOutput(ctx, request.Query())
 }
 
 // OutputTail returns the end of what a machine's latest attempt printed, or "" if the machine does not answer.

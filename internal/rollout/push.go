@@ -208,7 +208,7 @@ func (s *Service) commit(ctx context.Context, request api.PushRequest, from api.
 		return err
 	}
 
-	push := fleet.Push(release, signed.Version(release.Serial), from.Key.String(), time.Now().Unix())
+	push := fleet.Push(release, from.Key.String(), time.Now().Unix())
 	if trial := s.node.View().Try(push); trial.Err != "" {
 		return api.Refuse(trial.Err, trial.Hint)
 	}

@@ -69,9 +69,12 @@ type Config struct {
 	Board   *conditions.Board
 	Logger  *slog.Logger
 
-	Power executor.Power // may be nil
+	HoldFile string         // where the local hold is kept
+	Power    executor.Power // may be nil
 	// VerifyHelperFiles returns an error unless the files from the provisioning helper are intact on this machine.
 	VerifyHelperFiles func() error
+	// FactsChanged is called when the result of ScriptFacts has changed.
+	FactsChanged func()
 }
 
 // Service is one node's part in rollouts. It is safe for concurrent use.
@@ -83,6 +86,9 @@ type Service struct {
 	own    *machine
 	upload upload
 	leader atomic.Pointer[leader] // nil unless this node leads
+
+	localHold  atomic.Pointer[fleet.Hold]
+	savingHold sync.Mutex
 
 	wakeLeader limit.Signal
 }
@@ -97,6 +103,7 @@ func New(cfg Config) *Service {
 		wakeLeader: make(limit.Signal, 1),
 	}
 	s.store = s.newStore()
+	s.loadHold()
 	return s
 }
 

@@ -75,6 +75,12 @@ func worstOf(v *fleet.View, changes []plan.Verdict) plan.Verdict {
 // DescribeMachine fills in the fields of out that are about m's bundle.
 func DescribeMachine(p *plan.Plan, m *fleet.Member, out *api.MemberStatus) {
 	out.Configuration, out.ConfigurationError = p.StateOf(m)
+	if since := plan.Since(out.Configuration, m); since > 0 {
+		out.ConfigurationMS = max(p.Facts().Now-since, 0) * 1000
+	}
+	out.Hold = DescribeHold(m.Deployment.ShownHold())
+	out.Unhealthy = m.Deployment.Unhealthy
+
 	attemptFailed := out.Configuration == plan.Failed && m.Deployment.State.Failed()
 	out.BundleFailed = attemptFailed || out.Configuration == plan.Unhealthy
 	out.RebootDeferred = plan.RebootsLater(out.Configuration, m)
@@ -165,9 +171,9 @@ func (s *Service) Measure(out *metrics.Snapshot) {
 }
 
 // showHealth raises or clears the leader's health checks.
-func (s *Service) showHealth(p *plan.Plan) {
+func (s *Service) showHealth(p *plan.Plan, changes []plan.Verdict) {
 	v := p.View()
-	if worst := worstOf(v, p.Changes()); worst.Progress == plan.Stopped || worst.Progress == plan.Waiting {
+	if worst := worstOf(v, changes); worst.Progress == plan.Stopped || worst.Progress == plan.Waiting {
 		detail := "The rollout of " + worst.Change + " cannot continue: " + worst.Why
 		s.cfg.Board.RaiseWith(conditions.RolloutStopped, detail, worst.Remedy)
 	} else {
@@ -185,10 +191,41 @@ func (s *Service) showHealth(p *plan.Plan) {
 	detail := "The configuration needs attention on " + api.Plural(count, "machine", "machines")
 	s.cfg.Board.Set(count > 0, conditions.ConfigurationFailing, detail+", such as "+example)
 	s.showLabelMismatches(v)
+	s.showWaits(p)
+}
+
+// showWaits warns about the waits that may not end without a person.
+func (s *Service) showWaits(p *plan.Plan) {
+	if why, remedy := p.WaitingCanary(); why != "" {
+		s.cfg.Board.RaiseWith(conditions.CanaryWaiting, "Machines cannot go ahead: "+why, remedy)
+	} else {
+		s.cfg.Board.Clear(conditions.CanaryWaiting)
+	}
+
+	count := 0
+	var oldest int64
+	example := ""
+	for m := range p.View().Members() {
+		since := m.Deployment.BehindSince
+		if since == 0 {
+			continue
+		}
+		if state, cause := p.StateOf(&m); p.WaitsTooLong(state, &m) {
+			if count++; count == 1 || since < oldest {
+				oldest = since
+				waited := api.Span(time.Duration(p.Facts().Now-since) * time.Second)
+				example = fmt.Sprintf("%s is %s behind, and %s: %s", s.name(m.ID), waited, state, cause)
+			}
+		}
+	}
+	detail := api.Plural(count, "machine has", "machines have") + " waited too long. " + example
+	s.cfg.Board.Set(count > 0, conditions.WaitTooLong, detail)
 }
 
 func (s *Service) clearHealth() {
 	s.cfg.Board.Clear(conditions.RolloutStopped)
 	s.cfg.Board.Clear(conditions.ConfigurationFailing)
 	s.cfg.Board.Clear(conditions.LabelsDiffer)
+	s.cfg.Board.Clear(conditions.WaitTooLong)
+	s.cfg.Board.Clear(conditions.CanaryWaiting)
 }

@@ -1,6 +1,6 @@
 // Package selector is the one grammar for selecting machines. Commands, canaries and secrets all use it.
 //
-// A selector is a list of words. A word names one machine, or is a filter: a label, a state or "all".
+// A selector is a list of words. A word names one machine, or is a filter: a label, a fact, a state or "all".
 // A machine is selected if it is named, or if it passes all filters.
 // Two values of one label are alternatives, and so are two states of one group, such as "failed" and "unhealthy".
 package selector
@@ -21,16 +21,21 @@ const (
 	Label             // KEY=VALUE
 	State             // such as failed, offline or voter
 	All               // AllWord
+	Fact              // facts.NAME=VALUE
 )
 
 // AllWord is the filter that every machine passes.
 const AllWord = "all"
 
+// FactPrefix starts a word that selects by a fact. No label's key may start with it.
+const FactPrefix = "facts."
+
 // Machine is what a selector can test. The caller leaves out what must not count.
 type Machine struct {
 	ID     string
 	Labels map[string]string
-	States []string // as pacectl shows them, such as "online", "voter" and "up to date"
+	Facts  map[string]string // what the machine claims
+	States []string          // as pacectl shows them, such as "online", "voter" and "up to date"
 }
 
 // stateGroups maps each state to its group. The states of one group are alternatives.
@@ -51,7 +56,10 @@ func KindOf(word string) Kind {
 	return kind
 }
 
-// IsFilter reports whether a word is a label, a state or "all", and so can select more than one machine.
+// IsFact reports whether a word selects by a fact.
+func IsFact(word string) bool { return KindOf(word) == Fact }
+
+// IsFilter reports whether a word is a label, a fact, a state or "all", and so can select more than one machine.
 func IsFilter(word string) bool { return KindOf(word) != Name }
 
 // MinPrefix is the shortest id prefix that names a machine. A shorter one could be a mistyped name, such as "fee".
@@ -93,6 +101,9 @@ func Matches(words []string, m Machine) bool {
 // classify returns a word's kind and, for a filter, its group. Filters of one group are alternatives.
 func classify(word string) (kind Kind, group string) {
 	if at := strings.IndexByte(word, '='); at >= 0 {
+		if strings.HasPrefix(word, FactPrefix) {
+			return Fact, word[:at+1]
+		}
 		return Label, word[:at+1]
 	}
 	if word == AllWord {
@@ -115,6 +126,10 @@ func (m Machine) passes(word, group string) bool {
 	case kind == Label:
 		key, want, _ := strings.Cut(word, "=")
 		value, present := m.Labels[key]
+		return present && value == want
+	case kind == Fact:
+		name, want, _ := strings.Cut(strings.TrimPrefix(word, FactPrefix), "=")
+		value, present := m.Facts[name]
 		return present && value == want
 	case kind == State:
 		return slices.Contains(m.States, stateName(word))

@@ -10,6 +10,7 @@ import (
 	"io/fs"
 	"path"
 	"regexp"
+	"slices"
 	"strings"
 )
 
@@ -26,6 +27,7 @@ const (
 	ApplyScript = "apply"
 	CheckScript = "check"
 	UndoScript  = "undo"
+	FactsScript = "facts"
 )
 
 // CheckEntry returns why an archive may not hold an entry, or nil. The error does not repeat the entry's name.
@@ -95,7 +97,7 @@ func (s *Scripts) Add(entry *tar.Header) {
 
 // IsScript reports whether Linux and macOS run the entry with this name.
 func IsScript(name string) bool {
-	return name == ReadyScript || name == ApplyScript || name == CheckScript || name == UndoScript
+	return slices.Contains([]string{ReadyScript, ApplyScript, CheckScript, UndoScript, FactsScript}, name)
 }
 
 // FindScripts validates a tar.gz, and returns its apply scripts.

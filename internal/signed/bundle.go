@@ -86,7 +86,7 @@ func NextSerial(now time.Time, earlier ...int64) int64 {
 	return serial
 }
 
-// Version formats a serial for people, in UTC: "20261224-140205".
+// Version formats a serial for $PACE_BUNDLE, in UTC: "20261224-140205". People see the push's number instead.
 func Version(serial int64) string { return time.Unix(serial, 0).UTC().Format("20060102-150405") }
 
 // Sign returns the bundle file for an archive made by package pack. It fills in the header's SHA256 and Size.
@@ -130,7 +130,9 @@ func ReadHeader(r io.Reader) (Header, error) {
 
 // validSelector reports whether a machine can evaluate the words. Only the fleet knows a machine's state.
 func validSelector(words []string) bool {
-	invalid := func(word string) bool { return word == "" || selector.KindOf(word) == selector.State }
+	invalid := func(word string) bool {
+		return word == "" || selector.KindOf(word) == selector.State || selector.IsFact(word)
+	}
 	return len(words) <= maxOnlyWords && len(strings.Join(words, "")) <= maxOnlyBytes &&
 		!slices.ContainsFunc(words, invalid)
 }

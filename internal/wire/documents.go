@@ -42,16 +42,9 @@ type Announce struct {
 	Details    []byte      `json:"details,omitempty"`    // encoded fleet.Details
 	Agent      QueryAnswer `json:"agent,omitzero"`       // whether it wants provisioning
 	Provisions bool        `json:"provisions,omitempty"` // it has a helper script or a default answer
-	System     System      `json:"system,omitzero"`
-}
 
-// System describes a machine's operating system and hardware. A field is empty if the machine cannot tell.
-type System struct {
-	Name   string `json:"name,omitempty"`   // such as "Debian GNU/Linux 12 (bookworm)"
-	Kernel string `json:"kernel,omitempty"` // its version
-	Memory uint64 `json:"memory,omitempty"` // bytes
-
-	Distribution string `json:"distribution,omitempty"` // "windows", "macos", or on Linux an ID such as "debian"
+	// Distribution is "windows", "macos", or on Linux an ID such as "debian". It is part of the machine's canary group.
+	Distribution string `json:"distribution,omitempty"`
 }
 
 // RosterVoter is a voter in a Roster.

@@ -99,7 +99,7 @@ func (s *scenario) join() {
 }
 
 func (s *scenario) applyGoodBundle() {
-	s.run(s.Leader, "rollout", "hold", "voter") // The leader trusts no key, which would fail each push.
+	s.run(s.Leader, "hold", "voter") // The leader trusts no key, which would fail each push.
 	s.push(true, map[string]string{s.script: s.header + s.good})
 	s.await(s.Leader, "from-the-leader", "show", s.id)
 	s.contains(s.await(s.Leader, `"name":"second-name"`, "show", s.id, "--json"), `"role":"web"`)

@@ -41,6 +41,8 @@ var (
 	AdminEndpointOff          = declare("admin-endpoint-off", Warning, api.ShowPort)
 	RolloutStopped            = declare("rollout-stopped", Warning, "pacectl rollout")
 	ConfigurationFailing      = declare("configuration-failing", Warning, "pacectl rollout")
+	WaitTooLong               = declare("wait-too-long", Warning, "pacectl rollout")
+	CanaryWaiting             = declare("canary-waiting", Warning, "pacectl rollout")
 	LabelsDiffer              = declare("labels-differ", Warning, "pacectl label MACHINE KEY=VALUE")
 	RemovedSignerTrusted      = declare("removed-signer-trusted", Warning, "pacectl trust --fleet")
 	VoterWithinLimit          = declare("voter-within-limit", Warning, "pacectl demote {machine}")

@@ -85,6 +85,12 @@ func (r *Runner) Check(ctx context.Context) (executor.Status, error) {
 	return answer.Status, err
 }
 
+// Facts runs the current bundle's facts script, if Status.HasFacts is set. It changes nothing.
+func (r *Runner) Facts(ctx context.Context) (executor.FactsResult, error) {
+	answer, err := r.backend.Do(ctx, executor.Call{Method: executor.MethodFacts}, nil)
+	return answer.Facts, err
+}
+
 // wait returns the status once attempt has left phase. For a phase that is not Running, it returns at once.
 func (r *Runner) wait(ctx context.Context, attempt int64, phase executor.Phase) (executor.Status, error) {
 	answer, err := r.backend.Do(ctx, executor.Call{Method: executor.MethodWait, Attempt: attempt, Phase: phase}, nil)

@@ -80,7 +80,16 @@ func (m *Manager) NoteClosed(s *transport.Session) {
 	}
 }
 
-// LastSeen returns when a member was last online, or zero if this process has never seen it.
+// NoteSeen records that a member was online at a time, according to another voter or an earlier run of this node.
+func (m *Manager) NoteSeen(key identity.PublicKey, at time.Time) {
+	m.peers.mu.Lock()
+	defer m.peers.mu.Unlock()
+	if at.After(m.peers.lastSeen[key]) {
+		m.peers.lastSeen[key] = at
+	}
+}
+
+// LastSeen returns when a member was last online, or zero if that is unknown.
 func (m *Manager) LastSeen(member fleet.Member) time.Time {
 	if m.Online(member) {
 		return time.Now()

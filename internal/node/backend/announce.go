@@ -35,7 +35,7 @@ func (b *Backend) Announce(ctx context.Context, peer server.Peer, a wire.Announc
 	if peer.Session != nil && peer.Session.Duplicate() {
 		return wire.NewError(wire.CodeKeyInUse, "", "")
 	}
-	b.systems.record(b.View(), member.ID, a.System, sourceOf(peer.Session))
+	b.sources.record(b.View(), member.ID, sourceOf(peer.Session))
 
 	term, err := b.Leader.Term(ctx)
 	if err == nil {
@@ -113,7 +113,7 @@ func (b *Backend) announceTo(ctx context.Context, p *membership.Place, s *transp
 	defer cancel()
 
 	a.Agent = b.Agent.Status()
-	a.System = agent.System()
+	a.Distribution = agent.Facts()["distribution"]
 	payload, err := json.Marshal(a)
 	if s == nil {
 		err = b.Announce(ctx, server.Peer{Key: p.Key}, a)

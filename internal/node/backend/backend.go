@@ -46,7 +46,8 @@ type Backend struct {
 	page   *web.Page
 	backup atomic.Pointer[fleet.View] // the state that a backup is fetching
 
-	systems systems
+	sources sources
+	facts   factBook
 	uploads uploads
 }
 

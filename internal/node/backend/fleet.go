@@ -58,14 +58,13 @@ func ageMS(unix int64) int64 {
 
 func (b *Backend) memberStatus(p *membership.Place, m fleet.Member, rolloutPlan *plan.Plan) api.MemberStatus {
 	arrived := !m.Awaited || p.Replica.Learner != nil // Only voters know.
-	heard := b.systems.of(m.ID)
 	status := api.MemberStatus{
 		ID: m.ID, Key: m.Key.String(), Name: m.Name, Labels: m.Labels, Role: m.Role, Self: m.ID == b.ID,
 		Platform: m.Platform, Version: m.Version, Endpoints: m.Endpoints, Provisioning: provisioningText(m.Provision),
 		ProvisioningError: m.Provision.LastError,
 		Arrived:           arrived, ApprovedAt: m.ApprovedAt, ApprovedMS: ageMS(m.ApprovedAt), ApprovedBy: m.ApprovedBy,
 		Status: api.Offline, HeardMS: api.MillisecondsSince(b.LastSeen(m)),
-		System: heard.System, ConnectsFrom: heard.connectsFrom(p),
+		System: b.facts.of(m.Key).facts.System(), ConnectsFrom: connectsFrom(p, b.sources.of(m.ID)),
 	}
 	if m.Role == fleet.RoleLearner {
 		status.Endpoints.Raft = b.PromotionEndpoint(m)
@@ -121,6 +120,18 @@ func (b *Backend) GetOverview(ctx context.Context, from api.Sender, _ api.None) 
 	if from.Limited {
 		out.Waiting = out.Waiting[:0]
 	}
+
+	// The leader may be out of reach, or may not have heard of this machine's own hold yet.
+	for i, member := range out.Members {
+		if member.Self && member.Hold == nil {
+			out.Members[i].Hold = rollout.DescribeHold(b.Rollout.LocalHold(), true)
+		}
+	}
+
+	var node api.NodeStatus
+	b.Finder.Status(&node)
+	out.Joining = node.Joining
+	out.Verdict = conditions.Assess(&out, b.View().NameOf)
 	return out, nil
 }
 
@@ -129,7 +140,8 @@ func (b *Backend) GetOverview(ctx context.Context, from api.Sender, _ api.None) 
 func fleetWideConditions(leader api.FleetStatus) (shared []api.ConditionStatus) {
 	for _, condition := range leader.Conditions {
 		switch condition.ID {
-		case conditions.RolloutStopped.ID, conditions.ConfigurationFailing.ID:
+		case conditions.RolloutStopped.ID, conditions.ConfigurationFailing.ID, conditions.WaitTooLong.ID,
+			conditions.CanaryWaiting.ID:
 			condition.Remedy = "pacectl rollout"
 			condition.RunOn = ""
 		case conditions.VoterWithinLimit.ID:
@@ -196,7 +208,7 @@ func (b *Backend) GetFullAudit(ctx context.Context, from api.Sender, _ api.None)
 		out.Entries = append(out.Entries, api.AuditEntry{
 			At: e.At, Revision: e.Revision, By: e.By, ByName: actor.Name, Subject: e.Subject, Name: subject.Name,
 			Did: e.What, What: strings.TrimSpace(e.Subject + " " + e.Detail), Detail: e.Detail, LastLine: e.LastLine,
-			Signer: e.Signer, Full: e.Full, Count: e.Count, Machines: e.Machines,
+			Signer: e.Signer, Login: e.Login, Full: e.Full, Count: e.Count, Machines: e.Machines,
 		})
 	}
 	return out, nil
@@ -227,7 +239,8 @@ func (b *Backend) ListStale(_ context.Context, _ api.Sender, r api.StaleRequest)
 	for member := range p.Fleet.Members() {
 		silent := out.ListenedMS
 		if seen := b.LastSeen(member); !seen.IsZero() {
-			silent = time.Since(seen).Milliseconds()
+			// Count no time before this node's start. After a long outage of the voters, every machine would be stale.
+			silent = min(silent, time.Since(seen).Milliseconds())
 		} else if member.Awaited && member.ApprovedAt >= int64(wire.EarliestCreated) { // else the clock was not set
 			silent = max(silent, ageMS(member.ApprovedAt))
 		}

@@ -17,6 +17,8 @@ import (
 const (
 	actionTimeout  = 35 * time.Second
 	maxActionBytes = 4 << 10
+	// login stands for the person in the log, because the page does not know their account.
+	login = "the web page"
 )
 
 // target is the body of an action. Key is the key that the person compared.
@@ -24,6 +26,8 @@ type target struct {
 	ID     string `json:"id"`
 	Key    string `json:"key"`
 	Change string `json:"change"` // to resume; empty to end a pause
+	Reason string `json:"reason"` // of a hold
+	ForMS  int64  `json:"for_ms"` // of a hold
 }
 
 func (p *Page) serveAction(w http.ResponseWriter, r *http.Request) {
@@ -63,9 +67,14 @@ func (p *Page) act(ctx context.Context, action string, body target) (api.Done, e
 	case "remove":
 		return api.Remove.Call(ctx, fleet.Send, member)
 	case "pause":
-		return api.Pause.Call(ctx, fleet.Send, api.PauseRequest{})
+		return api.Pause.Call(ctx, fleet.Send, api.PauseRequest{Login: login})
 	case "resume":
-		return api.Resume.Call(ctx, fleet.Send, api.ResumeRequest{Change: body.Change})
+		return api.Resume.Call(ctx, fleet.Send, api.ResumeRequest{Change: body.Change, Login: login})
+	case "hold":
+		hold := api.HoldRequest{ID: body.ID, ForMS: body.ForMS, Reason: body.Reason, Login: login}
+		return api.Hold.Call(ctx, fleet.Send, hold)
+	case "release":
+		return api.Release.Call(ctx, fleet.Send, api.HoldRequest{ID: body.ID, Login: login})
 	case "reprovision":
 		return api.Reapply.Call(ctx, fleet.Send, api.ApplyRequest{ID: body.ID})
 	}

@@ -4,14 +4,31 @@ import (
 	"context"
 	"encoding/json"
 	"net/http"
+	"strconv"
 
 	"pace-node/internal/api"
 	"pace-node/internal/api/client"
 )
 
-// serveOutput answers with the Output of ?id=.
+// serveOutput answers with the Output of ?id= and ?attempt=.
 // It needs a session, because only administrators may read what scripts print.
 func (p *Page) serveOutput(w http.ResponseWriter, r *http.Request) {
+	p.askMachine(w, r, func(ctx context.Context, reader *api.OutputReader) (any, error) {
+		reader.Request.Attempt, _ = strconv.ParseInt(r.FormValue("attempt"), 10, 64) // 0 is the latest.
+		return reader.Read(ctx)
+	})
+}
+
+// serveHistory answers with the MachineHistory of ?id=. It needs a session too.
+func (p *Page) serveHistory(w http.ResponseWriter, r *http.Request) {
+	p.askMachine(w, r, func(ctx context.Context, reader *api.OutputReader) (any, error) {
+		return reader.History(ctx, 0)
+	})
+}
+
+func (p *Page) askMachine(
+	w http.ResponseWriter, r *http.Request, read func(context.Context, *api.OutputReader) (any, error),
+) {
 	ctx, cancel := context.WithTimeout(r.Context(), readTimeout)
 	defer cancel()
 
@@ -20,10 +37,10 @@ func (p *Page) serveOutput(w http.ResponseWriter, r *http.Request) {
 	fleet := &client.Client{Node: p.cfg.Node, DialLeader: p.dialLeader}
 	reader := api.OutputReader{Send: fleet.Send, Own: id == self.NodeID, Request: api.OutputRequest{ID: id}}
 
-	output, err := reader.Read(ctx)
+	document, err := read(ctx, &reader)
 	if err != nil { // An offline machine is normal, so the request itself succeeds.
 		fail(w, http.StatusOK, err)
 		return
 	}
-	json.NewEncoder(w).Encode(output)
+	json.NewEncoder(w).Encode(document)
 }

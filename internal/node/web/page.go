@@ -62,7 +62,9 @@ func New(cfg Config) *Page {
 
 	p.mux.HandleFunc("GET /api/state", p.serveState)
 	p.mux.HandleFunc("GET /api/machine", p.signedIn(p.serveMachine))
+	p.mux.HandleFunc("GET /api/facts", p.signedIn(p.serveFacts))
 	p.mux.HandleFunc("GET /api/output", p.signedIn(p.serveOutput))
+	p.mux.HandleFunc("GET /api/history", p.signedIn(p.serveHistory))
 	p.mux.HandleFunc("POST /api/session", p.signIn)
 	p.mux.HandleFunc("DELETE /api/session", p.signOut)
 	p.mux.HandleFunc("POST /api/actions/{action}", p.signedIn(p.serveAction))

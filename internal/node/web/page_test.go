@@ -19,24 +19,29 @@ import (
 
 // follower is a node that does not lead. It counts the requests that reach the leader.
 type follower struct {
-	leaderAnswer string
-	forwarded    map[wire.Verb]int
+	answer    string
+	overviews int
+	forwarded map[wire.Verb]int
 }
 
-func (*follower) node(_ context.Context, r api.Request) ([]byte, error) {
+func (f *follower) node(_ context.Context, r api.Request) ([]byte, error) {
 	if r.Route != api.Here {
 		return nil, wire.NewError(wire.CodeNotLeader, "leader:6674", "")
+	}
+	if r.Name == api.GetOverview.Name() {
+		f.overviews++
+		return []byte(f.answer), nil
 	}
 	return []byte(`"local"`), nil
 }
 
 func (f *follower) leader(_ context.Context, r api.Request) ([]byte, error) {
 	f.forwarded[r.Verb]++
-	return []byte(f.leaderAnswer), nil
+	return []byte(f.answer), nil
 }
 
-func newPage(leaderAnswer string) (*Page, *follower) {
-	f := &follower{leaderAnswer: leaderAnswer, forwarded: map[wire.Verb]int{}}
+func newPage(answer string) (*Page, *follower) {
+	f := &follower{answer: answer, forwarded: map[wire.Verb]int{}}
 	return New(Config{
 		Node: f.node, Leader: f.leader, Metrics: metrics.New(nil, nil),
 		Logger: slog.New(slog.DiscardHandler), Entropy: func(b []byte) { rand.Read(b) },
@@ -65,6 +70,7 @@ func TestChangesNeedALiveSession(t *testing.T) {
 		unused, _ := p.Ticket()
 		call(t, p, "GET /api/machine?id=a", "", http.StatusUnauthorized)
 		call(t, p, "GET /api/output?id=a", "", http.StatusUnauthorized)
+		call(t, p, "GET /api/history?id=a", "", http.StatusUnauthorized)
 		call(t, p, pause, "", http.StatusUnauthorized)
 		call(t, p, pause, ticket, http.StatusUnauthorized)
 		session := call(t, p, signIn, ticket, http.StatusOK).Token
@@ -93,8 +99,8 @@ func TestReadersShareOneStateUntilAChange(t *testing.T) {
 		readAfter := func(wait time.Duration, builds int) {
 			t.Helper()
 			time.Sleep(wait)
-			if call(t, p, state, "", http.StatusOK); node.forwarded[wire.VerbMemberOp] != builds {
-				t.Fatalf("built %d times, want %d", node.forwarded[wire.VerbMemberOp], builds)
+			if call(t, p, state, "", http.StatusOK); node.overviews != builds {
+				t.Fatalf("built %d times, want %d", node.overviews, builds)
 			}
 		}
 		readAfter(0, 1)
@@ -103,13 +109,4 @@ func TestReadersShareOneStateUntilAChange(t *testing.T) {
 		call(t, p, "POST /api/actions/approve", p.sessions.issue(), http.StatusConflict)
 		readAfter(0, 3)
 	})
-}
-
-func TestLeaderCannotReplaceThisNodesStatus(t *testing.T) {
-	for answer, want := range map[string]string{`"leader"`: "leader", `"leader","node":"forged"`: "local"} {
-		p, _ := newPage(answer)
-		if got := call(t, p, state, "", http.StatusOK); got.Node != "local" || got.Fleet != want {
-			t.Errorf("%s: %+v", answer, got)
-		}
-	}
 }

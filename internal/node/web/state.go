@@ -2,7 +2,6 @@ package web
 
 import (
 	"context"
-	"encoding/json"
 	"fmt"
 	"net/http"
 	"sync"
@@ -12,8 +11,7 @@ import (
 )
 
 const (
-	readTimeout   = 10 * time.Second
-	leaderTimeout = 2 * time.Second // then the page shows what this machine knows
+	readTimeout = 10 * time.Second
 	// stateRate is how many bytes of state the node builds per second at most, however many pages are open.
 	// A small fleet refreshes every second, and 5,000 machines about every 20 seconds.
 	stateRate = 125_000
@@ -70,13 +68,8 @@ func (p *Page) buildState(ctx context.Context) ([]byte, error) {
 		return nil, err
 	}
 
-	brief, cancel := context.WithTimeout(ctx, leaderTimeout)
-	defer cancel()
-	// Only the leader hears from every machine. The backend would ask it too, but would decode its answer.
-	fleet, err := p.cfg.Leader(brief, api.GetOverview.With(api.None{}))
-	if err != nil || !json.Valid(fleet) { // Invalid JSON could add its own fields to the state.
-		fleet, err = p.cfg.Node(ctx, api.GetOverview.With(api.None{}))
-	}
+	// The verdict is this node's own, as for pacectl status. The node fetches the rest from the leader.
+	fleet, err := p.cfg.Node(ctx, api.GetOverview.With(api.None{}))
 
 	const layout = `{"now":%d,"node":%s,"audit":%s,"fleet":%s}`
 	return fmt.Appendf(nil, layout, time.Now().UnixMilli(), node, audit, fleet), err

@@ -1,6 +1,10 @@
 package agent
 
-import "golang.org/x/sys/unix"
+import (
+	"time"
+
+	"golang.org/x/sys/unix"
+)
 
 // systemFacts describes the operating system. It leaves out what it cannot read.
 func systemFacts() map[string]any {
@@ -13,6 +17,9 @@ func systemFacts() map[string]any {
 	}
 	if value, err := unix.SysctlUint64("hw.memsize"); err == nil {
 		facts["memory"] = value // bytes
+	}
+	if at, err := unix.SysctlTimeval("kern.boottime"); err == nil {
+		facts["booted"] = bootTime(time.Unix(at.Unix()))
 	}
 	return facts
 }

@@ -3,6 +3,7 @@ package agent
 import (
 	"os"
 	"strings"
+	"time"
 
 	"golang.org/x/sys/unix"
 )
@@ -22,6 +23,10 @@ func systemFacts() map[string]any {
 	var info unix.Sysinfo_t
 	if unix.Sysinfo(&info) == nil {
 		facts["memory"] = uint64(info.Totalram) * uint64(info.Unit) // bytes
+	}
+	var now, uptime unix.Timespec // The service's sandbox hides /proc/stat.
+	if unix.ClockGettime(unix.CLOCK_REALTIME, &now) == nil && unix.ClockGettime(unix.CLOCK_BOOTTIME, &uptime) == nil {
+		facts["booted"] = bootTime(time.Unix(0, now.Nano()-uptime.Nano()))
 	}
 
 	release, err := os.ReadFile("/etc/os-release")

@@ -1,13 +1,18 @@
 package agent
 
 import (
+	"cmp"
 	"fmt"
+	"time"
 	"unsafe"
 
 	"golang.org/x/sys/windows"
 )
 
 var globalMemoryStatusEx = windows.NewLazySystemDLL("kernel32.dll").NewProc("GlobalMemoryStatusEx")
+
+// productWorkstation is VER_NT_WORKSTATION.
+const productWorkstation = 1
 
 // memoryStatus is MEMORYSTATUSEX.
 type memoryStatus struct {
@@ -23,10 +28,24 @@ func systemFacts() map[string]any {
 	v := windows.RtlGetVersion()
 	version := fmt.Sprintf("%d.%d.%d", v.MajorVersion, v.MinorVersion, v.BuildNumber)
 	facts := map[string]any{"distribution": "windows", "distribution_version": version, "kernel": version}
+	facts["release"] = windowsRelease(v.BuildNumber, v.ProductType != productWorkstation)
+	facts["booted"] = bootTime(time.Now().Add(-windows.DurationSinceBoot()))
 
 	memory := memoryStatus{Length: uint32(unsafe.Sizeof(memoryStatus{}))}
 	if ok, _, _ := globalMemoryStatusEx.Call(uintptr(unsafe.Pointer(&memory))); ok != 0 {
 		facts["memory"] = memory.TotalPhys // bytes
 	}
 	return facts
+}
+
+// windowsRelease returns the name under which a build of Windows is sold, such as "11" or "Server 2022".
+func windowsRelease(build uint32, isServer bool) string {
+	years := map[uint32]string{14393: "2016", 17763: "2019", 20348: "2022", 26100: "2025"}
+	switch {
+	case isServer:
+		return "Server " + cmp.Or(years[build], fmt.Sprint("build ", build))
+	case build >= 22000:
+		return "11"
+	}
+	return "10"
 }

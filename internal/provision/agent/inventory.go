@@ -2,12 +2,14 @@ package agent
 
 import (
 	"cmp"
+	"fmt"
 	"maps"
 	"net"
 	"os"
 	"runtime"
 	"slices"
-	"strings"
+	"strconv"
+	"time"
 
 	"pace-node/internal/version"
 	"pace-node/internal/wire"
@@ -50,20 +52,27 @@ func (a *Agent) inventory() wire.Inventory {
 	}
 }
 
-// System returns the facts that people see about this machine.
-func System() wire.System {
-	facts := systemFacts()
+// Facts returns the built-in facts that describe the operating system and the hardware.
+func Facts() wire.Facts {
+	system := systemFacts()
 	text := func(name string) string {
-		value, _ := facts[name].(string)
+		value, _ := system[name].(string)
 		return value
 	}
 
-	plainName := strings.TrimSpace(text("distribution") + " " + text("distribution_version"))
-	system := wire.System{Name: cmp.Or(text("distribution_name"), plainName), Kernel: text("kernel")}
-	system.Distribution = text("distribution")
-	system.Memory, _ = facts["memory"].(uint64)
-	return system
+	facts := wire.Facts{"os": runtime.GOOS, "arch": runtime.GOARCH, "cpus": strconv.Itoa(runtime.NumCPU())}
+	facts.Set("distribution", text("distribution"))
+	facts.Set("release", cmp.Or(text("release"), text("distribution_version")))
+	facts.Set("kernel", text("kernel"))
+	facts.Set("booted", text("booted"))
+	if memory, known := system["memory"].(uint64); known {
+		facts.Set("memory", fmt.Sprintf("%.1f GiB", float64(memory)/(1<<30)))
+	}
+	return facts
 }
+
+// bootTime formats the time of the boot. It leaves out the seconds, which differ from one reading to the next.
+func bootTime(at time.Time) string { return at.UTC().Truncate(time.Minute).Format(time.RFC3339) }
 
 // addresses returns this machine's addresses, except loopback and link-local ones.
 func addresses() []string {

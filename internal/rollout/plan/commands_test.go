@@ -149,7 +149,7 @@ func (w *world) befall(h *host, verb string) {
 		}
 	case "hold", "release":
 		h.held = verb == "hold"
-		w.commit(fleet.Hold(h.id, h.held, "", w.now))
+		w.commit(fleet.SetHold(h.id, fleet.Hold{On: h.held}, "", w.now))
 		if h.held && (h.attempt != 0 || h.rebootDue) { // The operator lets another machine take over.
 			w.pardon(h, nil)
 		}
@@ -217,7 +217,7 @@ func (w *world) push(p *push, flaw string, options []string) {
 		return
 	}
 
-	w.commit(fleet.Push(release, "", "", w.now))
+	w.commit(fleet.Push(release, "", w.now))
 	w.pushes = append(w.pushes, p)
 	w.flaws[p.change] = flaw
 	for _, h := range w.choose(p.only) {

@@ -28,6 +28,7 @@ type weight uint8
 
 const (
 	forDeferral weight = iota + 1
+	forPerson          // a canary keeps other machines waiting until somebody acts
 	forDelay
 	forAbsence
 	forPause
@@ -53,7 +54,7 @@ func (p *Plan) find(m *machine, changes []fleet.Change) finding {
 		return !slices.Contains(m.lacks(), c)
 	})
 	runs := m.newest != nil && m.newest.RunsOn(&m.Member)
-	held := deployment.Held || deployment.Unable == fleet.OptedOut
+	held := deployment.Hold.On || deployment.Unable == fleet.OptedOut
 
 	isSecret := changes[0].Kind == fleet.OfSecret || changes[0].Kind == fleet.OfSecretRemoval
 	awaitsInputs := changes[0].Kind != fleet.OfPush && p.facts.awaitsHelper(&m.Member)
@@ -169,7 +170,7 @@ func (p *Plan) findApplying(m *machine, inAttempt bool) finding {
 		return found.because(forDelay, "pacectl show", name,
 			"%s is not back from its reboot, and counts as missing in %s", left.Round(time.Second))
 	case silent:
-		remedy := "pacectl rollout hold"
+		remedy := "pacectl hold"
 		if m.isCanary() || !m.isLearner() { // Do not suggest skipping a machine that the change may have broken.
 			remedy = "pacectl show"
 		}
@@ -195,8 +196,11 @@ func (p *Plan) findQueued(m *machine) finding {
 	notNow := finding{outcome: OutcomeDeferred, progress: NotNow}
 
 	switch {
+	case first.status == deferred && first.Deployment.LocalHold.On:
+		return notNow.because(forPerson, "pacectl hold", p.name(first.ID),
+			"the canary %s says not now, because %s", first.deferralReason())
 	case first.Deployment.IsWaitingCanary() && first.Answers && first.status != queued:
-		return notNow.because(forDeferral, "pacectl rollout hold", p.name(first.ID),
+		return notNow.because(forPerson, "pacectl hold", p.name(first.ID),
 			"the canary %s waits to reboot: %s", first.deferralReason())
 	case first.status == deferred:
 		return notNow.because(forDeferral, "pacectl apply --now", p.name(first.ID),
@@ -210,6 +214,20 @@ func (p *Plan) findQueued(m *machine) finding {
 		return finding{outcome: OutcomeFailed}
 	}
 	return p.explainDownload(found, first)
+}
+
+// WaitingCanary explains a canary that keeps other machines waiting for a person. It returns "" if there is none.
+func (p *Plan) WaitingCanary() (why, remedy string) {
+	for _, m := range p.machines {
+		if m.status != queued {
+			continue
+		}
+		if found := p.findQueued(m); found.weight == forPerson {
+			why, remedy, _ = found.explain()
+			break
+		}
+	}
+	return why, remedy
 }
 
 func (p *Plan) explainAbsentVoter(found finding, voter *machine) finding {
@@ -230,7 +248,7 @@ func (p *Plan) explainDownload(found finding, m *machine) finding {
 		return found.because(forDelay, "pacectl show", p.name(m.ID),
 			"%s needs the bundle, which is still crossing the link to the site %s", m.Site)
 	case m.Downloading >= SlowDownload:
-		return found.because(forDelay, "pacectl rollout hold", p.name(m.ID), "%s is %s", m.describeDownload())
+		return found.because(forDelay, "pacectl hold", p.name(m.ID), "%s is %s", m.describeDownload())
 	}
 	return found
 }

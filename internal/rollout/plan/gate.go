@@ -96,7 +96,7 @@ func (p *Plan) admit() {
 		p.consider(m)
 	}
 	for _, m := range p.machines {
-		if m.status == deferred {
+		if m.status == deferred && !m.Deployment.LocalHold.On {
 			p.Ask = append(p.Ask, m.ID)
 		}
 	}
@@ -119,7 +119,7 @@ func (p *Plan) noteObstacles(m *machine) {
 
 	// A canary that waits to reboot stays the canary. Otherwise each occupied desktop would get a bad kernel.
 	// A hold lets another machine take over, but only while m answers: somebody may have rebooted it into that kernel.
-	if deployment.IsWaitingCanary() && !(deployment.Held && m.Answers) {
+	if deployment.IsWaitingCanary() && !(deployment.Hold.On && m.Answers) {
 		for _, part := range deployment.Carried {
 			if flight := p.flight(part.Change); part.IsCanary() {
 				flight.rebooting = append(flight.rebooting, m)
@@ -130,7 +130,7 @@ func (p *Plan) noteObstacles(m *machine) {
 	if m.status == idle {
 		return
 	}
-	if push := m.newest; push != nil && push.Canary != "" && push.AllowsCanary(&m.Member) && !deployment.Held {
+	if push := m.newest; push != nil && push.Canary != "" && push.AllowsCanary(&m.Member) && !deployment.Hold.On {
 		c := fleet.PushChange(push.Number)
 		if flight := p.flight(c); (m.carries(c) || m.status == applying) && (flight.chosen == nil || m.isLearner()) {
 			flight.chosen = m
@@ -156,7 +156,7 @@ func (p *Plan) sinceFor(m *machine, part fleet.Part) uint64 {
 // A canary is skipped only while it answers and apply still runs. In any other state, the change may have broken it.
 func (m *machine) skippedByHold() bool {
 	hangs := m.Answers && m.InApply
-	return m.Deployment.Held && (hangs || !m.isCanary())
+	return m.Deployment.Hold.On && (hangs || !m.isCanary())
 }
 
 // compare orders machines by which goes first. The first of each group becomes the canary.

@@ -210,9 +210,9 @@ func (p *Plan) classify(m *machine) {
 	reachable := m.Answers && !m.BackingOff && !m.Awaited // Its group is unknown until it has announced itself.
 
 	switch {
-	case !reachable || deployment.Held || deployment.Unable != "" || (p.needsHelper(m) && helperIsSlow):
+	case !reachable || deployment.Hold.On || deployment.Unable != "" || (p.needsHelper(m) && helperIsSlow):
 		m.status = unavailable
-	case m.saysNotNow() && !m.DeferralEnded:
+	case deployment.LocalHold.On || (m.saysNotNow() && !m.DeferralEnded):
 		m.status = deferred
 	default:
 		m.status = queued

@@ -103,10 +103,12 @@ func (p *Plan) stateOf(m *machine) (state State, cause string) {
 	switch fault := p.faultOf(m); {
 	case deployment.Unhealthy != "":
 		return Unhealthy, deployment.Unhealthy
-	case deployment.Held:
-		return Held, "an operator holds it"
+	case deployment.Hold.On:
+		return Held, deployment.Hold.String()
 	case fault != "":
 		return Blocked, fault
+	case deployment.LocalHold.On:
+		return Held, deployment.LocalHold.String()
 	case runs && offTarget:
 		return p.stateBeforeAttempt(m)
 	case queue.StateOf(*provision) == queue.StateDeferred:
@@ -116,7 +118,7 @@ func (p *Plan) stateOf(m *machine) (state State, cause string) {
 	case p.rollout != nil && !runs:
 		return Skipped, m.skipCause()
 	case p.facts.awaitsHelper(&m.Member):
-		return Outdated, ""
+		return Outdated, "it waits for the helper or its secrets"
 	case p.facts.Unheard[m.ID]:
 		return Outdated, "the fleet was recovered, and it has not answered this leader yet"
 	case runs || provision.LastSuccess != 0 || provision.ConfigDigest != "":
@@ -153,13 +155,13 @@ func (m *machine) stateOfAttempt() (State, string) {
 		return Missing, "since it got the bundle, " + m.Problem
 	case deployment.State == fleet.AttemptMissing:
 		return Missing, "it stopped answering after it got the bundle"
-	case deployment.Held && deployment.State.Open() && m.isLearner():
-		return Held, "an operator holds it, and its apply is still running"
+	case deployment.Hold.On && deployment.State.Open() && m.isLearner():
+		return Held, deployment.Hold.String() + ". Its apply is still running"
 	case deployment.State == fleet.AttemptOverdue:
 		return Blocked, "it takes far longer than its canary"
 	case deployment.State == fleet.AttemptRunning:
 		return Applying, ""
-	case deployment.Held:
+	case deployment.Hold.On:
 	case deployment.State == fleet.AttemptNeedsReboot:
 		return NeedsReboot, deployment.Error + ". To continue, reboot it"
 	case deployment.State.Failed() && m.Problem != "":
@@ -199,8 +201,41 @@ func (p *Plan) stateBeforeAttempt(m *machine) (State, string) {
 		return Deferred, m.deferralReason()
 	case m.Downloading >= SlowDownload:
 		return Outdated, "it is " + m.describeDownload()
+	case p.view.Bool(fleet.SettingProvisionPaused):
+		return Outdated, "the rollout is paused"
+	case absent:
+		return Outdated, "it does not answer"
 	}
-	return Outdated, ""
+	return Outdated, WaitsForTurn
+}
+
+// WaitsForTurn explains a machine that is Outdated for no reason of its own.
+const WaitsForTurn = "it waits for its turn"
+
+// Since returns the Unix time since which m has this state, or 0 if that is unknown.
+// A wait counts from the oldest change that m lacks, so a new push does not hide it.
+func Since(state State, m *fleet.Member) int64 {
+	deployment := &m.Deployment
+	hold, _ := deployment.ShownHold()
+
+	switch {
+	case state == Unhealthy:
+		return deployment.UnhealthySince
+	case state == Held && hold.On:
+		return hold.Since
+	case state == Applying || state == Missing || (state == Failed && deployment.State.Failed()):
+		return deployment.StateSince
+	}
+	return deployment.BehindSince
+}
+
+// WaitsTooLong reports whether m, which has this state, has lacked a change for longer than the fleet allows.
+// It is false if m needs attention anyway, or takes no bundles on purpose.
+func (p *Plan) WaitsTooLong(state State, m *fleet.Member) bool {
+	const hour = 60 * 60
+	since := m.Deployment.BehindSince
+	waits := (!state.NeedsAttention() || RebootsLater(state, m)) && m.Deployment.Unable != fleet.OptedOut
+	return waits && since != 0 && p.facts.Now-since >= hour*int64(p.view.Number(fleet.SettingWaitWarning))
 }
 
 // delivery returns where the delivery of m's secrets and of the helper's files stands.
@@ -237,11 +272,16 @@ func (m *machine) firstLeftOut() fleet.Change {
 }
 
 // deferralReason returns the latest reason that a deferred machine has given. Only the first one is committed.
-func (m *machine) deferralReason() string { return cmp.Or(m.Deferral, m.Deployment.Error) }
+func (m *machine) deferralReason() string {
+	if hold := m.Deployment.LocalHold; hold.On {
+		return hold.String()
+	}
+	return cmp.Or(m.Deferral, m.Deployment.Error)
+}
 
 // DeferralOf returns why a machine says "not now" to its next attempt, or "". The state Unhealthy may hide that.
 func (p *Plan) DeferralOf(id string) string {
-	if m := p.byID[id]; m != nil && m.status == deferred {
+	if m := p.byID[id]; m != nil && m.status == deferred && !m.Deployment.LocalHold.On {
 		return m.deferralReason()
 	}
 	return ""

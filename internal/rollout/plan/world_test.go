@@ -432,7 +432,7 @@ func (w *world) start(h *host) []fleet.Report {
 	known := &m.Deployment
 	newest := w.state.View().Rollout().NewestFor(&m)
 	outdated := max(newest.Revision, m.Relabeled, known.Secrets) > known.Attempt
-	if outdated || known.Held || known.State != fleet.AttemptRunning {
+	if outdated || known.Hold.On || known.State != fleet.AttemptRunning {
 		return h.end(fleet.Report{State: fleet.AttemptNotStarted})
 	}
 

@@ -3,6 +3,7 @@
 package layout
 
 import (
+	"bytes"
 	"context"
 	"crypto/rand"
 	"crypto/sha256"
@@ -16,6 +17,7 @@ import (
 	"time"
 
 	"pace-node/internal/api"
+	"pace-node/internal/api/conditions"
 	"pace-node/internal/executor"
 	"pace-node/internal/fleet"
 	"pace-node/internal/identity"
@@ -32,12 +34,26 @@ type exampleFleet struct {
 	audit api.AuditList
 }
 
-const exampleError = "apply exited with status 1 (reverted to 20261215-091044)"
+const exampleError = "apply exited with status 1 (reverted to #41)"
 
 var exampleOutput = executor.Chunk{
-	Attempt: 7, Serial: time.Date(2026, 12, 24, 14, 2, 5, 0, time.UTC).Unix(), Phase: executor.Failed,
+	Attempt: 7, What: "push #42: tune nginx", Phase: executor.Failed,
 	Step: executor.StepApply, Text: []byte("Installing nginx\nNo space left on /var\n"),
 	Next: executor.Position{Section: 1}, End: executor.Position{Section: 1},
+}
+
+// exampleHistory is all in the first answer.
+func exampleHistory(first bool) executor.Chunk {
+	if !first {
+		return executor.Chunk{}
+	}
+	alice := []executor.Signer{{Fingerprint: "SHA256:b3S9mdr+", Name: "alice"}}
+	return executor.Chunk{Entries: []executor.Entry{
+		{Attempt: 7, At: minutesAgo(12), What: exampleOutput.What, Signers: alice,
+			Outcome: executor.OutcomeFailed, Result: "failed: " + exampleError},
+		{Attempt: 6, At: minutesAgo(200), What: "run: systemctl restart redis", Signers: alice,
+			Outcome: executor.OutcomeSucceeded, Result: "exit status 0"},
+	}}
 }
 
 func exampleID(name string) string { return fmt.Sprintf("%.16x", sha256.Sum256([]byte(name))) }
@@ -49,6 +65,10 @@ func minutesAgo(n int64) int64 { return time.Now().Unix() - 60*n }
 func (f *exampleFleet) answer(_ context.Context, r api.Request) ([]byte, error) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
+	if r.Name == api.GetOutput.Name() && bytes.Contains(r.Payload, []byte(`"list":true`)) {
+		return json.Marshal(exampleHistory(bytes.Contains(r.Payload, []byte(`"attempt":0`))))
+	}
+	f.fleet.Verdict = conditions.Assess(&f.fleet, f.nameOf)
 	return json.Marshal(map[string]any{
 		api.GetNode.Name():     f.node,
 		api.GetOverview.Name(): f.fleet,
@@ -56,6 +76,15 @@ func (f *exampleFleet) answer(_ context.Context, r api.Request) ([]byte, error) 
 		api.ShowQueue.Name():   api.QueueShow{},
 		api.GetOutput.Name():   exampleOutput,
 	}[r.Name])
+}
+
+func (f *exampleFleet) nameOf(id string) string {
+	for _, m := range f.fleet.Members {
+		if m.ID == id {
+			return m.Name
+		}
+	}
+	return id
 }
 
 func (f *exampleFleet) change(edit func()) {
@@ -148,8 +177,8 @@ func newExampleFleet() *exampleFleet {
 	f.audit.Entries = append(f.audit.Entries,
 		api.AuditEntry{At: minutesAgo(1500), Did: "role", Subject: voter, Detail: "learner → voter"},
 		api.AuditEntry{At: minutesAgo(12), Did: "apply-failed", Subject: failed, Detail: exampleError},
-		api.AuditEntry{At: minutesAgo(14), Did: "push", Detail: "20261224-140205 is push #42, only for env=staging"},
-		api.AuditEntry{At: minutesAgo(6), Did: "push", Detail: "20261224-141012 is push #43, only for env=prod"})
+		api.AuditEntry{At: minutesAgo(14), Did: "push", Detail: "#42, only for env=staging"},
+		api.AuditEntry{At: minutesAgo(6), Did: "push", Detail: "#43, only for env=prod"})
 	return f
 }
 

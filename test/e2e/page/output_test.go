@@ -55,6 +55,7 @@ func TestPageShowsOutputOnlyToAdministrators(t *testing.T) {
 	b.Shows("[name=sign-out]")
 	b.Activate(rowOf(id))
 	b.Shows("#output", private, "Unpacking file 1\n", "Unpacking file 3000\n", `removed \x1b[31mnginx`)
+	b.Shows("#journal", "push #1", "status 100")
 	b.Counts("img", 0)
 	b.Screenshot("output")
 	b.Fits("a machine's output")

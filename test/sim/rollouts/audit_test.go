@@ -12,8 +12,8 @@ func TestCommandForManyMachinesHasOneAuditEntry(t *testing.T) {
 		for _, args := range [][]string{
 			{"apply", "learner"},
 			{"label", "learner", "tier=gold", "--key=" + s.key.File},
-			{"rollout", "hold", "learner"},
-			{"rollout", "release", "learner"},
+			{"hold", "learner"},
+			{"release", "learner"},
 			{"remove", "learner", "--yes"},
 		} {
 			before := s.leader().View().Revision()

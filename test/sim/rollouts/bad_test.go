@@ -21,13 +21,12 @@ import (
 func TestFailedCanaryStopsTheRollout(t *testing.T) {
 	run(t, 1, 2, func(s *site) {
 		s.rollOut(v1)
-		good := signed.Version(s.serial)
 		canary := s.hosts[2]
 
 		s.policy.Canary = canary.ID()
 		s.push(change{name: "bad", apply: fails})
 		s.Contains(s.wantProgress(plan.Stopped), canary.Name)
-		s.Contains(s.wantState(plan.Failed, canary), "reverted to "+good)
+		s.Contains(s.wantState(plan.Failed, canary), "reverted to #1")
 		s.Equal(canary.installed(), "v1")
 		s.Equal(s.status(canary).Push, 1)
 

@@ -36,7 +36,7 @@ func TestDeferredMachinesDelayNobodyAndFollow(t *testing.T) {
 		s.wantRuns("v1", 3)
 
 		// A new leader asks them too, and shows the latest reason.
-		s.do(api.HandOver, s.hosts[2])
+		s.Must(s.leader().Do(api.HandOver.With(api.MachineRef{ID: s.hosts[2].ID()})))
 		s.setJob("a backup is running", voter, learner)
 		s.wait(2 * time.Minute)
 		s.Equal(s.wantState(plan.Deferred, learner, voter), "a backup is running")

@@ -142,10 +142,10 @@ func (s *site) rollOut(c change) {
 	s.wantState(plan.UpToDate, s.hosts...)
 }
 
-// do runs an operator's command for one machine.
-func (s *site) do(op api.Op[api.MachineRef, api.Done], h *host) {
+// do holds or releases one machine.
+func (s *site) do(op api.Op[api.HoldRequest, api.Done], h *host) {
 	s.Helper()
-	s.Must(s.leader().Do(op.With(api.MachineRef{ID: h.ID()})))
+	s.Must(s.leader().Do(op.With(api.HoldRequest{ID: h.ID()})))
 }
 
 // reapply asks one machine to apply again, as "pacectl apply" does.

@@ -1,0 +1,171 @@
+package conditions
+
+import (
+	"cmp"
+	"fmt"
+	"slices"
+	"strings"
+
+	"pace-node/internal/api"
+	"pace-node/internal/fleet"
+	"pace-node/internal/rollout/plan"
+)
+
+// The kinds of problem that are not health checks.
+const (
+	NotJoined       = "not-joined"
+	NoLeader        = "no-leader"
+	VoterOffline    = "voter-offline"
+	Unselected      = "unselected"
+	NeverConfigured = "never-configured"
+)
+
+// maxNamed is how many machines a verdict names for one kind of problem.
+const maxNamed = 5
+
+// troubles describes the states that need attention.
+var troubles = map[plan.State]string{
+	plan.Failed:      "could not apply its configuration",
+	plan.Unhealthy:   "is unhealthy",
+	plan.Missing:     "is missing",
+	plan.NeedsReboot: "needs a reboot",
+	plan.Blocked:     "is blocked",
+}
+
+// assessment collects the problems of a fleet.
+type assessment struct {
+	*api.FleetStatus
+	nameOf   func(id string) string
+	problems []api.Problem
+}
+
+// Assess returns the verdict on a fleet. nameOf returns a word that selects only that machine.
+func Assess(status *api.FleetStatus, nameOf func(id string) string) api.Assessment {
+	a := &assessment{FleetStatus: status, nameOf: nameOf}
+	if a.Joining != nil {
+		a.add(api.Problem{ID: NotJoined, Level: api.Warning, Detail: "This machine has not joined its fleet yet"})
+	} else if a.Leaderless() {
+		a.add(api.Problem{ID: NoLeader, Level: api.Critical, Detail: "This machine cannot reach a leader"})
+	}
+	troubled := a.addTroubledMachines()
+	a.addHealthChecks(troubled)
+	a.addWarnings()
+
+	slices.SortStableFunc(a.problems, func(x, y api.Problem) int {
+		return cmp.Compare(x.Level, y.Level) // "critical" sorts before "warning".
+	})
+	if len(a.problems) == 0 {
+		return api.Assessment{Level: api.OK}
+	}
+	return api.Assessment{Level: a.problems[0].Level, Problems: a.problems}
+}
+
+func (a *assessment) add(p api.Problem) { a.problems = append(a.problems, p) }
+
+func (a *assessment) name(id string) string { return api.Word(a.nameOf(id)) }
+
+// members returns the members that match.
+func (a *assessment) members(matches func(*api.MemberStatus) bool) (found []*api.MemberStatus) {
+	for i := range a.Members {
+		if matches(&a.Members[i]) {
+			found = append(found, &a.Members[i])
+		}
+	}
+	return found
+}
+
+// list names the first few things.
+func list[T any](things []T, name func(T) string) string {
+	var names []string
+	for _, thing := range things[:min(len(things), maxNamed)] {
+		names = append(names, name(thing))
+	}
+	if more := len(things) - maxNamed; more > 0 {
+		names = append(names, fmt.Sprint(more, " more"))
+	}
+
+	last := len(names) - 1
+	return strings.TrimPrefix(strings.Join(names[:last], ", ")+" and "+names[last], " and ")
+}
+
+func (a *assessment) addTroubledMachines() (found bool) {
+	troubled := a.members((*api.MemberStatus).NeedsAttention)
+	for _, m := range troubled[:min(len(troubled), maxNamed)] {
+		remedy := "pacectl show "
+		if m.BundleFailed && m.Status == api.Online {
+			remedy = "pacectl output "
+		}
+		a.add(api.Problem{
+			ID: ConfigurationFailing.ID, Level: api.Critical, Machine: m.ID, SinceMS: m.ConfigurationMS,
+			Detail: a.name(m.ID) + " " + troubles[m.Configuration] + ": " + m.ConfigurationError,
+			Remedy: remedy + a.name(m.ID),
+		})
+	}
+
+	if more := len(troubled) - maxNamed; more > 0 {
+		a.add(api.Problem{ID: ConfigurationFailing.ID, Level: api.Critical, Remedy: "pacectl rollout",
+			Detail: api.Plural(more, "more machine needs", "more machines need") + " attention"})
+	}
+	return len(troubled) > 0
+}
+
+func (a *assessment) addHealthChecks(troubled bool) {
+	// Only the leader raises RolloutStopped, and a moment later.
+	checks := a.Conditions
+	stopped := a.Rollout != nil && a.Rollout.Progress == plan.Stopped
+	if stopped && !RolloutStopped.In(checks) {
+		checks = append(slices.Clone(checks), api.ConditionStatus{
+			ID: RolloutStopped.ID, Detail: "The rollout cannot continue: " + a.Rollout.Why, Remedy: "pacectl rollout",
+		})
+	}
+
+	for _, check := range checks {
+		listed := ConfigurationFailing.Is(check) || (ProvisioningFailing.Is(check) && troubled)
+		if listed || check.Severity == Notice.String() {
+			continue
+		}
+
+		level := api.Warning
+		if check.Severity == Alert.String() || (RolloutStopped.Is(check) && stopped) {
+			level = api.Critical
+		}
+		a.add(api.Problem{ID: check.ID, Level: level, Detail: check.Detail, Remedy: check.Remedy, RunOn: check.RunOn,
+			SinceMS: check.SinceMS})
+	}
+}
+
+func (a *assessment) addWarnings() {
+	name := func(m *api.MemberStatus) string { return a.name(m.ID) }
+	warn := func(id, detail, remedy string) {
+		a.add(api.Problem{ID: id, Level: api.Warning, Detail: detail, Remedy: remedy})
+	}
+
+	// An offline learner is normal: it may be a laptop.
+	for _, m := range a.members(func(m *api.MemberStatus) bool { return m.Role == fleet.RoleVoter }) {
+		if m.Status == api.Offline {
+			a.add(api.Problem{ID: VoterOffline, Level: api.Warning, Detail: "The voter " + name(m) + " is offline",
+				Remedy: "sudo pacectl doctor", RunOn: name(m), Machine: m.ID})
+		}
+	}
+
+	unselected := a.members(func(m *api.MemberStatus) bool { return m.Target == 0 })
+	if a.Rollout != nil && a.Rollout.Unselected > 0 && len(unselected) > 0 {
+		warn(Unselected, "No push selects "+list(unselected, name)+". Assign a label, or push for more machines",
+			"pacectl history")
+	}
+
+	// A deferral is harmless only on a machine that already has a configuration.
+	bare := a.members(func(m *api.MemberStatus) bool { return m.Configuration == plan.Deferred && m.Push == 0 })
+	if len(bare) > 0 {
+		warn(NeverConfigured, "Deferred and never configured: "+list(bare, name), "pacectl apply --now "+name(bare[0]))
+	}
+
+	if len(a.Waiting) > 0 {
+		verb := " want to join"
+		if len(a.Waiting) == 1 {
+			verb = " wants to join"
+		}
+		asker := func(r api.JoinRequest) string { return api.Word(cmp.Or(r.Name, r.ID)) }
+		warn(EnrollmentRequestsWaiting.ID, list(a.Waiting, asker)+verb, "pacectl approve")
+	}
+}

@@ -1,0 +1,58 @@
+package api
+
+import (
+	"context"
+	"errors"
+	"slices"
+
+	"pace-node/internal/fleet"
+	"pace-node/internal/wire"
+)
+
+// FactsQuery asks for one part of a FactsList. An empty field does not narrow the answer down.
+type FactsQuery struct {
+	IDs    []string `json:"ids,omitempty"`
+	Select []string `json:"select,omitempty"` // words of the form facts.NAME=VALUE
+	Names  []string `json:"names,omitempty"`  // the facts to return
+	Since  uint64   `json:"since,omitempty"`  // a FactsList.Version from the same process
+	After  string   `json:"after,omitempty"`  // FactsList.Next of the previous part
+}
+
+// FactsList has machines' facts, sorted by id. It answers ListFacts.
+type FactsList struct {
+	Machines []MachineFacts `json:"machines"`
+	Version  uint64         `json:"version"`        // rises with each report
+	Next     string         `json:"next,omitempty"` // set if another part follows
+}
+
+// MachineFacts is what a voter remembers of one machine.
+type MachineFacts struct {
+	ID         string     `json:"id"`
+	Facts      wire.Facts `json:"facts,omitempty"`
+	ReportedMS *int64     `json:"reported_ms,omitempty"` // since the machine reported the facts
+	HeardMS    *int64     `json:"heard_ms,omitempty"`    // since it was last online
+}
+
+// ReadFacts requests all parts of a list, and joins them. The result has the Version of the first part.
+func ReadFacts(ctx context.Context, send Caller, query FactsQuery) (all FactsList, err error) {
+	invalid := func(m MachineFacts) bool { return !wire.ValidID(m.ID) || !m.Facts.Valid() }
+	for {
+		part, err := ListFacts.Call(ctx, send, query)
+		if err != nil {
+			return FactsList{}, err
+		}
+		if query.After == "" {
+			all.Version = part.Version
+		}
+
+		all.Machines = append(all.Machines, part.Machines...)
+		endless := part.Next != "" && (len(part.Machines) == 0 || len(all.Machines) > fleet.MaxMembers)
+		switch {
+		case endless || slices.ContainsFunc(part.Machines, invalid):
+			return FactsList{}, errors.New("the node's list of facts is invalid")
+		case part.Next == "":
+			return all, nil
+		}
+		query.After = part.Next
+	}
+}

@@ -1,0 +1,112 @@
+package cli
+
+import (
+	"cmp"
+	"maps"
+	"slices"
+	"strings"
+
+	"pace-node/internal/api"
+	"pace-node/internal/selector"
+	"pace-node/internal/wire"
+)
+
+// factsHelp ends the help of the commands that may select by facts.
+const factsHelp = "\nfacts.NAME=VALUE selects by what machines report, such as facts.os=linux. " +
+	"To see the facts, run: pacectl show"
+
+// refuseFacts returns an error if a word selects by a fact.
+func refuseFacts(words ...string) error {
+	if at := slices.IndexFunc(words, selector.IsFact); at >= 0 {
+		return usageError("Use names or labels. To list those machines, run: pacectl machines "+api.Word(words[at]),
+			"facts select only for the list of machines and for run, because a machine can claim any fact")
+	}
+	return nil
+}
+
+// allowFacts lets the words select by facts. It fetches the named facts of the machines that match.
+func (a *app) allowFacts(f *fleet, words []string) error {
+	query := api.FactsQuery{Select: filter(words, selector.IsFact)}
+	if len(query.Select) == 0 {
+		return nil
+	}
+	names, err := f.factNames(each(query.Select, func(word string) string {
+		name, _, _ := strings.Cut(word, "=")
+		return name
+	}))
+	if err != nil {
+		return err
+	}
+
+	query.Names = names
+	f.factsAllowed = true
+	return a.addFacts(f.Members, query)
+}
+
+// factNames validates typed names of facts, and returns them without their prefix.
+func (f *fleet) factNames(typed []string) ([]string, error) {
+	if len(typed) > 0 && isLearner(f.self) {
+		return nil, refusal("not-a-voter", "Run the command on a voter. To list them, run: pacectl machines voter",
+			"only voters hold the facts of other machines")
+	}
+
+	names := each(typed, func(name string) string { return strings.TrimPrefix(name, selector.FactPrefix) })
+	for _, name := range names {
+		if !wire.ValidFactName(name) {
+			return nil, usageError("To see a machine's facts, run: pacectl show", "%q is not the name of a fact", name)
+		}
+	}
+	return names, nil
+}
+
+// addFacts sets the facts of the members to the answer of a query.
+func (a *app) addFacts(members []member, query api.FactsQuery) error {
+	list, err := api.ReadFacts(a.ctx, a.send, query)
+	if err != nil {
+		return err
+	}
+
+	byID := map[string]wire.Facts{}
+	for _, m := range list.Machines {
+		byID[m.ID] = m.Facts
+	}
+	for i, m := range members {
+		members[i].Facts = byID[m.ID]
+	}
+	return nil
+}
+
+// fetchFacts fills in the named facts of the members. No names mean all facts.
+func (a *app) fetchFacts(members []member, names []string) error {
+	const idsPerRequest = 2000
+	for batch := range slices.Chunk(members, idsPerRequest) {
+		ids := each(batch, func(m member) string { return m.ID })
+		if err := a.addFacts(batch, api.FactsQuery{IDs: ids, Names: names}); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// factsTable lists members with one column for each named fact. It keeps them all, even in a narrow terminal.
+func (f *fleet) factsTable(t *text, members []member, names []string) {
+	rows := each(members, func(m member) []styled {
+		values := each(names, func(name string) styled { return plain(cmp.Or(m.Facts[name], "-")) })
+		return append([]styled{bold(f.name(m)), presence(m.Status)}, values...)
+	})
+	headings := append([]string{"NAME", "STATUS"}, each(names, strings.ToUpper)...)
+	t.table(rows, len(headings), headings...)
+}
+
+func printFacts(t *text, m member) {
+	if len(m.Facts) == 0 {
+		return
+	}
+	t.section("FACTS")
+	t.table(each(slices.Sorted(maps.Keys(m.Facts)), func(name string) []styled {
+		if name == wire.FactScriptError {
+			return []styled{yellow("  " + name), plain(m.Facts[name])}
+		}
+		return []styled{dim("  " + name), plain(m.Facts[name])}
+	}), 2)
+}

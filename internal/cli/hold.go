@@ -1,0 +1,154 @@
+package cli
+
+import (
+	"cmp"
+	"math"
+	"os"
+	"strings"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"pace-node/internal/api"
+	"pace-node/internal/rollout"
+	"pace-node/internal/rollout/plan"
+)
+
+func (a *app) holdCmd() *cobra.Command {
+	cmd := &cobra.Command{
+		Use:   "hold [MACHINES]",
+		Short: "Keep machines, or this one, out of rollouts",
+		Long: "Keep machines out of rollouts. A running attempt finishes, and \"pacectl run\" still works.\n" +
+			"Without MACHINES, it holds the machine where you type, also after \"pacectl use\".\n" +
+			"Such a local hold needs no voter, but needs --for, of at most " + api.Span(rollout.MaxLocalHold) + ".",
+		Example: "  sudo pacectl hold --for=1h --reason='debugging TLS'\n" +
+			"  pacectl hold role=db --reason='year-end close'",
+	}
+	takesMachinesOrThisOne(cmd)
+	var span time.Duration
+	addDurationFlag(cmd.Flags(), &span, "for", 0, "end the hold after `DURATION` (default: until you release it)")
+	reason := cmd.Flags().String("reason", "", "tell others why, in a short `TEXT`")
+
+	cmd.RunE = func(_ *cobra.Command, args []string) error {
+		request := api.HoldRequest{ForMS: span.Milliseconds(), Reason: *reason, Login: login()}
+		switch {
+		case cmd.Flags().Changed("for") && span < time.Second:
+			return usageError("Give a duration such as --for=1h.", "--for must be at least a second")
+		case !actsOnThisMachine(cmd):
+			return a.changeHolds(api.Hold, request, args)
+		case span == 0:
+			return usageError("Add a duration such as --for=1h, or name the machines to hold.",
+				"a hold on this machine needs an end")
+		}
+		return a.done(call(a, api.HoldHere, request))
+	}
+	return cmd
+}
+
+func (a *app) releaseCmd() *cobra.Command {
+	cmd := &cobra.Command{
+		Use:        "release [MACHINES]",
+		Short:      "End the hold on machines, or on this one",
+		Long:       "End the hold on machines. Without MACHINES, it ends the local hold of the machine where you type.",
+		SuggestFor: []string{"unhold"},
+	}
+	takesMachinesOrThisOne(cmd)
+
+	cmd.RunE = func(_ *cobra.Command, args []string) error {
+		if actsOnThisMachine(cmd) {
+			return a.done(fetch(a, api.ReleaseHere))
+		}
+		return a.changeHolds(api.Release, api.HoldRequest{Login: login()}, args)
+	}
+	return cmd
+}
+
+// takesMachinesOrThisOne makes a command take a selector, and act on the machine where it runs if it gets none.
+func takesMachinesOrThisOne(cmd *cobra.Command) {
+	takesMachines(cmd)
+	cmd.Annotations = handlesVia // The login is that on the workstation.
+	cmd.Args = func(cmd *cobra.Command, words []string) error {
+		if all, _ := cmd.Flags().GetBool("all"); all {
+			return takes(0, 0)(cmd, words)
+		}
+		if len(words) == 0 {
+			cmd.Annotations = thisMachineOrVia
+		}
+		return takes(0, math.MaxInt)(cmd, words)
+	}
+}
+
+func (a *app) changeHolds(op api.Op[api.HoldRequest, api.Done], request api.HoldRequest, words []string) error {
+	_, members, err := a.selectMachines(words)
+	if err != nil {
+		return err
+	}
+	return a.changeEach(members, func(m member) (*api.Done, error) {
+		request.ID = m.ID
+		return call(a, op, request)
+	})
+}
+
+// login returns the account of the person who types. Nobody verifies it.
+func login() string { return cmp.Or(os.Getenv("SUDO_USER"), accountName()) }
+
+// describeState returns a machine's state with its age and its hold, such as "unhealthy; held for 40 more minutes".
+func describeState(m member) styled {
+	state := configuration(m.Configuration)
+	ends := m.Hold != nil && m.Hold.LeftMS > 0
+	if m.ConfigurationMS >= time.Minute.Milliseconds() && !(m.Configuration == plan.Held && ends) {
+		state.text += " for " + duration(m.ConfigurationMS)
+	}
+
+	if m.Hold != nil && m.Configuration != plan.Held {
+		state.text += "; held"
+	}
+	if ends {
+		state.text += " for " + strings.Replace(duration(m.Hold.LeftMS), " ", " more ", 1)
+	}
+	return state
+}
+
+// stateWithReason is describeState for a table. It adds why a machine waits on purpose.
+func stateWithReason(m member) styled {
+	const most = 32 // characters
+	state := describeState(m)
+
+	var reason []rune
+	if m.Hold != nil {
+		reason = []rune(m.Hold.Reason)
+	} else if m.Configuration == plan.Deferred {
+		reason = []rune(m.ConfigurationError)
+	}
+	if len(reason) > most {
+		reason = append(reason[:most-1], '…')
+	}
+	if len(reason) > 0 {
+		state.text += ": " + string(reason)
+	}
+	return state
+}
+
+// describeHold says who holds a machine, where and why. It returns "" if nobody does.
+func describeHold(m member) string {
+	if m.Hold == nil {
+		return ""
+	}
+
+	text := "by " + cmp.Or(m.Hold.Login, "an operator")
+	if m.Hold.Local {
+		text += " on the machine itself"
+	}
+	return strings.TrimSuffix(text+": "+m.Hold.Reason, ": ")
+}
+
+// noteHolds says which of the machines are held, before a command that works on them anyway.
+func (a *app) noteHolds(f *fleet, members []member) {
+	held := filter(members, func(m member) bool { return m.Hold != nil })
+	for _, m := range held[:min(len(held), maxFailures)] {
+		a.note("%s is held %s", f.name(m), describeHold(m))
+	}
+	if more := len(held) - maxFailures; more > 0 {
+		a.note("%s held", api.Plural(more, "more machine is", "more machines are"))
+	}
+}

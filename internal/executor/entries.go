@@ -1,0 +1,247 @@
+package executor
+
+import (
+	"cmp"
+	"fmt"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+
+	"pace-node/internal/host/process"
+	"pace-node/internal/signed"
+	"pace-node/internal/terms"
+)
+
+// This file puts attempts and runs into words, for the journal.
+
+// MaxCauses limits Request.Causes. Their words would not fit into an Entry anyway.
+const MaxCauses = 32
+
+// maxMessage limits a push's message in an Entry, in bytes. That leaves room for the other causes.
+const maxMessage = 100
+
+// PushName returns a name such as "push #43".
+func PushName(number int) string {
+	if number <= 0 {
+		return "a push"
+	}
+	return fmt.Sprint("push #", number)
+}
+
+// Failure says why an attempt failed, and which push the machine has now.
+func (s *Status) Failure() string {
+	switch {
+	case s.BeforeApply:
+		return s.Error + " (apply did not run)"
+	case s.Repair:
+		return s.Error + " (during a repair, so nothing was reverted)"
+	case s.RevertError != "":
+		return s.Error + " (reverting failed: " + s.RevertError + ")"
+	case s.Reverted && s.Current == s.Serial:
+		return s.Error + " (the same bundle was applied again)"
+	case s.Reverted && s.Current != 0 && s.PreviousPush > 0:
+		return fmt.Sprintf("%s (reverted to #%d)", s.Error, s.PreviousPush)
+	case s.Reverted:
+		return s.Error + " (reverted)"
+	}
+	return s.Error + " (nothing to revert to)"
+}
+
+// latestEntry returns the entry of the attempt in s.Status, with its result so far.
+func (s *state) latestEntry() (entry storedEntry, found bool) {
+	entry = storedEntry{Entry: s.Entry, Fleet: s.Status.Fleet}
+	switch status := &s.Status; status.Phase {
+	case Applied:
+		entry.Outcome = OutcomeSucceeded
+		entry.Result = fmt.Sprint("applied in ", time.Duration(status.Seconds)*time.Second)
+	case Failed:
+		entry.Outcome = OutcomeFailed
+		entry.Result = "failed: " + status.Failure()
+	case Deferred, NeedsReboot:
+		entry.Outcome = OutcomeDeferred
+		entry.Result = string(status.Phase) + ": " + status.Error
+	default:
+		entry.Outcome = OutcomeRunning
+		entry.Result = string(status.Phase)
+	}
+
+	if s.Status.Rebooted {
+		entry.Result += ", rebooted"
+	}
+	return entry, s.Entry.Attempt != 0
+}
+
+// replaceLatest moves the entry of the attempt in old to the journal, and adds a new one.
+func (a *applier) replaceLatest(old state, entry storedEntry, latestAttempt int64) {
+	if ended, found := old.latestEntry(); found {
+		a.writeEntry(ended)
+	}
+	a.openEntry(entry, latestAttempt)
+}
+
+// describeAttempt returns the entry of a new attempt. Its result shows only if the state is lost.
+// Nobody has signed causes. So root names only the secrets and labels that it has verified, and finds their signers.
+func (a *applier) describeAttempt(s state, causes []terms.Change) Entry {
+	b := s.Trying
+	keys, _ := a.home.Keys()
+	labels, _ := a.home.readLabels()
+
+	var words, signers []string
+	add := func(word, signer string) {
+		words = append(words, word)
+		signers = append(signers, signer)
+	}
+	for _, c := range causes[:min(len(causes), MaxCauses)] {
+		secret, holdsSecret := b.Secrets[c.Name]
+		labelSigner := lastSigner(labels.Serials[c.Name], keys)
+		hasValue := c.Value == s.Status.Labels.Assigned[c.Name]
+
+		switch {
+		case c.Kind == terms.OfSecret && holdsSecret:
+			add("secret "+c.Name, secret.Signer)
+		case c.Kind == terms.OfSecretRemoval && !holdsSecret && terms.CheckSecretName(c.Name) == nil:
+			add("removed secret "+c.Name, "")
+		case c.Kind == terms.OfLabel && hasValue && c.Value != "":
+			add("label "+c.Name+"="+c.Value, labelSigner)
+		case c.Kind == terms.OfLabel && hasValue && labelSigner != "":
+			add("removed label "+c.Name, labelSigner)
+		case c.Kind == terms.OfApply:
+			add("pacectl apply", "")
+		case c.Kind == terms.OfUpgrade:
+			add("upgrade of pace-node", "")
+		}
+	}
+
+	// Root sees for itself that a bundle is new, so the leader cannot hide that behind another cause.
+	if isNew := s.LastGood == nil || s.LastGood.Serial != b.Serial; isNew || s.Status.Repair || len(words) == 0 {
+		push := describePush(b)
+		if s.Status.Repair {
+			push = "repair with " + push
+		}
+		words = slices.Insert(words, 0, push)
+		signers = slices.Insert(signers, 0, b.Signer)
+	}
+	return Entry{
+		Attempt: b.Attempt, At: time.Now().Unix(), What: CleanWhat(strings.Join(words, "; ")), Push: b.Push,
+		Signers: a.nameSigners(signers...), Outcome: OutcomeUnknown, Result: "its result is lost",
+	}
+}
+
+// describeAdoption returns the entry of a push that has the files which the machine already runs.
+func (a *applier) describeAdoption(number int64, b *unpacked) storedEntry {
+	return storedEntry{Fleet: b.Fleet, Entry: Entry{
+		Attempt: number, At: time.Now().Unix(), What: describePush(b), Push: b.Push, Signers: a.nameSigners(b.Signer),
+		Outcome: OutcomeSucceeded, Result: "same files, so no script ran",
+	}}
+}
+
+func describePush(b *unpacked) string {
+	name := PushName(b.Push)
+	if b.Origin.Restores != 0 {
+		name += fmt.Sprint(", back to #", b.Origin.Restores)
+	}
+	if b.Origin.Message == "" {
+		return name
+	}
+	return name + ": " + shorten(b.Origin.Message, maxMessage)
+}
+
+// lastSigner returns the trusted key with the highest serial, or "". serials is by fingerprint.
+func lastSigner(serials map[string]int64, keys []signed.Key) (last string) {
+	for _, key := range keys {
+		if fingerprint := key.Fingerprint(); serials[fingerprint] > serials[last] {
+			last = fingerprint
+		}
+	}
+	return last
+}
+
+// nameSigners returns each trusted key among fingerprints once.
+func (a *applier) nameSigners(fingerprints ...string) (signers []Signer) {
+	keys, _ := a.home.Keys()
+	for i, fingerprint := range fingerprints {
+		if at := signed.IndexKey(keys, fingerprint); at >= 0 && !slices.Contains(fingerprints[:i], fingerprint) {
+			signers = append(signers, Signer{Fingerprint: fingerprint, Name: keys[at].Comment})
+		}
+	}
+	return signers
+}
+
+// describeCommand returns the entry of a run that starts now.
+func (a *applier) describeCommand(number int64, c signed.Command, signer string) storedEntry {
+	secrets := a.heldValues()
+	words := make([]string, len(c.Argv))
+	for i, word := range c.Argv {
+		words[i] = string(process.MaskFrom([]byte(process.Redact(word)), 0, secrets))
+		if word == "" || signed.OneLine(word) != word || strings.ContainsAny(word, ` "`) {
+			words[i] = strconv.Quote(words[i])
+		}
+	}
+
+	return storedEntry{Fleet: c.Fleet, RunID: c.ID, Entry: Entry{
+		Attempt: number, At: time.Now().Unix(), What: "run: " + strings.Join(words, " "),
+		Signers: a.nameSigners(signer),
+	}}
+}
+
+func describeRun(result CommandResult) (Outcome, string) {
+	switch result.State {
+	case CommandRunning:
+		return OutcomeRunning, string(CommandRunning)
+	case CommandSucceeded:
+		return OutcomeSucceeded, "exit status 0"
+	case CommandLost:
+		return OutcomeUnknown, result.Reason
+	default:
+		return OutcomeFailed, cmp.Or(result.Reason, string(result.State))
+	}
+}
+
+// resultOf returns how far a run is.
+func (a *applier) resultOf(run storedEntry) CommandResult {
+	a.commands.mu.Lock()
+	started := a.commands.byID[run.RunID]
+	a.commands.mu.Unlock()
+	if started == nil {
+		return a.savedResult(run.Attempt, run.RunID)
+	}
+
+	select {
+	case <-started.ended:
+		return started.result
+	default:
+		return CommandResult{State: CommandRunning}
+	}
+}
+
+// readRun returns the chunk of a run's output that follows a position. There is no output before the run has ended.
+func (a *applier) readRun(run storedEntry, from Position) Chunk {
+	chunk := Chunk{Attempt: run.Attempt, What: run.What, Next: from, End: from}
+	result := a.resultOf(run)
+	if result.State == CommandRunning {
+		chunk.Phase = Executing
+		return chunk
+	}
+
+	text := process.Redact(string(result.Output))
+	if result.Truncated {
+		text = "[the start of the output was cut]\n" + text
+	}
+	if text != "" && !strings.HasSuffix(text, "\n") {
+		text += "\n"
+	}
+	if result.Reason != "" {
+		text += "[" + result.Reason + "]\n"
+	}
+
+	offset := min(max(from.Offset, 0), int64(len(text)))
+	chunk.Step = StepRun
+	chunk.Text = []byte(text[offset:])
+	if len(chunk.Text) > maxChunk {
+		chunk.Text = wholeCharacters(chunk.Text[:maxChunk])
+	}
+	chunk.Next = Position{Section: 1, Offset: offset + int64(len(chunk.Text))}
+	chunk.End = Position{Section: 1, Offset: int64(len(text))}
+	return chunk
+}

@@ -1,0 +1,201 @@
+package executor
+
+import (
+	"encoding/json"
+	"errors"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"slices"
+	"strconv"
+
+	"pace-node/internal/durable"
+	"pace-node/internal/signed"
+)
+
+// The journal is this machine's history of attempts and runs. Both take their numbers from one sequence.
+// Each has a folder journalDir/NUMBER in Home.Dir, with entryFile and its output.
+//
+// Nothing fails because the journal cannot be written: a bundle or a run may be the way to repair the disk.
+const (
+	journalDir = "journal"
+	entryFile  = "entry.json"
+
+	// maxJournal limits the journal, in bytes. The latest attempt and the newest entry may add to that.
+	maxJournal = 64 << 20
+	// MaxEntries limits the entries of the journal, apart from the latest attempt.
+	MaxEntries = 1000
+)
+
+// Limits of an Entry.
+const (
+	maxWhat    = 300 // bytes
+	maxSigners = 8
+	maxName    = 64 // bytes, of a signer's name or fingerprint, and of an Outcome
+)
+
+// Entry describes one attempt or run.
+type Entry struct {
+	Attempt int64    `json:"attempt"`        // its number, for "pacectl output --attempt"
+	At      int64    `json:"at"`             // when it began, in Unix seconds on the machine's clock
+	What    string   `json:"what"`           // its causes, such as "push #43: close port 23" or "run: uptime"
+	Push    int      `json:"push,omitempty"` // whose bundle it used; absent for a run
+	Signers []Signer `json:"signers,omitempty"`
+	Outcome Outcome  `json:"outcome"` // "running", "succeeded", "failed", "deferred" or "unknown"
+	Result  string   `json:"result"`  // such as "applied in 41s, rebooted" or "exit status 0"
+}
+
+// Signer is a key that has signed a cause of an Entry.
+type Signer struct {
+	Fingerprint string `json:"fingerprint"`
+	Name        string `json:"name,omitempty"` // the key's comment on that machine
+}
+
+// Outcome says how an attempt or run has ended.
+type Outcome string
+
+// The outcomes.
+const (
+	OutcomeRunning   Outcome = "running"
+	OutcomeSucceeded Outcome = "succeeded"
+	OutcomeFailed    Outcome = "failed"
+	OutcomeDeferred  Outcome = "deferred" // or it needs a reboot
+	OutcomeUnknown   Outcome = "unknown"
+)
+
+// Clean returns e with short, printable texts. Use it on the entries of another machine too, which may be hacked.
+func (e Entry) Clean() Entry {
+	e.What = CleanWhat(e.What)
+	e.Outcome = Outcome(shorten(string(e.Outcome), maxName))
+	e.Result = shorten(e.Result, 2*maxError)
+	e.Signers = slices.Clone(e.Signers[:min(len(e.Signers), maxSigners)])
+	for i, signer := range e.Signers {
+		e.Signers[i] = Signer{Fingerprint: shorten(signer.Fingerprint, maxName), Name: shorten(signer.Name, maxName)}
+	}
+	return e
+}
+
+// CleanWhat makes an Entry.What short and printable.
+func CleanWhat(what string) string { return shorten(what, maxWhat) }
+
+// shorten returns one line of at most size bytes. A cut is visible.
+func shorten(text string, size int) string {
+	const mark = "..."
+	if text = signed.OneLine(text); len(text) > size {
+		return head(text, size-len(mark)) + mark
+	}
+	return text
+}
+
+// storedEntry is an Entry on disk.
+type storedEntry struct {
+	Entry
+	Fleet string `json:"fleet"`
+	RunID string `json:"run_id,omitempty"` // a run's result is in resultFile, and not in Entry
+}
+
+func (a *applier) entryPath(number int64, name string) string {
+	return filepath.Join(a.home.Dir, journalDir, strconv.FormatInt(number, 10), name)
+}
+
+// entryNumbers returns the numbers of the journal's folders, newest first.
+func (a *applier) entryNumbers() (numbers []int64) {
+	folders, _ := os.ReadDir(filepath.Join(a.home.Dir, journalDir))
+	for _, folder := range folders {
+		if number, err := strconv.ParseInt(folder.Name(), 10, 64); err == nil {
+			numbers = append(numbers, number)
+		}
+	}
+	slices.Sort(numbers)
+	slices.Reverse(numbers)
+	return numbers
+}
+
+// reserveEntry returns the next number. Creating its folder keeps a run and an attempt from sharing a number.
+// Call openEntry or removeEntry next.
+func (a *applier) reserveEntry(latestAttempt int64) int64 {
+	_ = durable.MakeFolder(a.home.Dir)
+	_ = durable.MakeFolder(filepath.Join(a.home.Dir, journalDir))
+	for number := slices.Max(append(a.entryNumbers(), latestAttempt)) + 1; ; number++ {
+		if err := os.Mkdir(a.entryPath(number, ""), 0o700); !errors.Is(err, fs.ErrExist) {
+			return number
+		}
+	}
+}
+
+// removeEntry ignores errors, because the next openEntry tries again.
+func (a *applier) removeEntry(number int64) { _ = os.RemoveAll(a.entryPath(number, "")) }
+
+// openEntry writes a new entry. It removes those of other fleets, and the oldest ones beyond the limits.
+// The latest attempt stays, because its output explains the machine's state.
+func (a *applier) openEntry(entry storedEntry, latestAttempt int64) {
+	var size int64
+	for newer, number := range a.entryNumbers() {
+		size += a.entrySize(number)
+		old, found := a.readEntry(number)
+
+		tooOld := (size > maxJournal || newer >= MaxEntries) && number != latestAttempt && number != entry.Attempt
+		if tooOld || (found && old.Fleet != entry.Fleet) {
+			a.removeEntry(number)
+		}
+	}
+	a.writeEntry(entry)
+}
+
+func (a *applier) entrySize(number int64) (size int64) {
+	files, _ := os.ReadDir(a.entryPath(number, ""))
+	for _, file := range files {
+		if info, err := file.Info(); err == nil {
+			size += info.Size()
+		}
+	}
+	return size
+}
+
+func (a *applier) writeEntry(entry storedEntry) {
+	entry.Entry = entry.Clean()
+	name := filepath.Join(journalDir, strconv.FormatInt(entry.Attempt, 10), entryFile)
+	if err := a.home.writeJSON(name, entry); err != nil {
+		a.Log.Warn("Cannot add to this machine's history", "error", err)
+	}
+}
+
+func (a *applier) readEntry(number int64) (entry storedEntry, found bool) {
+	data, err := os.ReadFile(a.entryPath(number, entryFile))
+	found = err == nil && json.Unmarshal(data, &entry) == nil && entry.Attempt == number
+	return entry, found
+}
+
+// findEntry returns an entry of a fleet. The state has the latest attempt's, so the two never disagree after a crash.
+func (a *applier) findEntry(s state, fleet string, number int64) (storedEntry, bool) {
+	entry, found := s.latestEntry()
+	if !found || entry.Attempt != number {
+		entry, found = a.readEntry(number)
+	}
+	return entry, found && entry.Fleet == fleet
+}
+
+// listEntries returns as many entries as fit into a Chunk, newest first.
+func (a *applier) listEntries(s state, query OutputQuery) (entries []Entry) {
+	size := 0
+	for _, number := range a.entryNumbers() {
+		if query.Attempt != 0 && number >= query.Attempt {
+			continue
+		}
+		stored, found := a.findEntry(s, query.Fleet, number)
+		if !found || stored.At < query.Since {
+			continue
+		}
+
+		if stored.RunID != "" {
+			stored.Outcome, stored.Result = describeRun(a.resultOf(stored))
+		}
+		entry := stored.Clean()
+		encoded, _ := json.Marshal(entry)
+		if size += len(encoded); size > maxChunk {
+			break
+		}
+		entries = append(entries, entry)
+	}
+	return entries
+}

@@ -1,0 +1,122 @@
+package fleet
+
+import "cmp"
+
+// This file records holds, and since when a machine waits.
+
+// The limits of a hold's reason, and of a login, in bytes.
+const (
+	MaxHoldReason = 120
+	maxLogin      = 48
+)
+
+// Hold keeps attempts away from a machine. An attempt that has started still finishes, or reverts.
+type Hold struct {
+	On     bool   `json:"on,omitempty"` // the other fields are zero otherwise
+	Reason string `json:"reason,omitempty"`
+	Login  string `json:"login,omitempty"` // of its author; not verified
+	Until  int64  `json:"until,omitempty"` // Unix seconds; 0 if only a release ends it
+	Since  int64  `json:"-"`               // set by the state
+}
+
+// At returns the hold, or no hold if it has ended by now (Unix seconds).
+func (h Hold) At(now int64) Hold {
+	if h.Until != 0 && h.Until <= now {
+		return Hold{}
+	}
+	return h
+}
+
+// Shortened returns the hold as the state stores it, but without Since.
+func (h Hold) Shortened() Hold {
+	const latest = 1 << 36 // A machine may claim any time, and arithmetic with it must not overflow.
+	if !h.On {
+		return Hold{}
+	}
+	until := min(max(h.Until, 0), latest)
+	return Hold{On: true, Reason: fit(h.Reason, MaxHoldReason), Login: fit(h.Login, maxLogin), Until: until}
+}
+
+// String says who holds the machine, and why.
+func (h Hold) String() string {
+	text := cmp.Or(h.Login, "an operator") + " holds it"
+	if h.Reason != "" {
+		text += ": " + h.Reason
+	}
+	return text
+}
+
+// SetHold replaces the fleet's hold on a machine. A hold that is not On releases the machine.
+func SetHold(id string, hold Hold, by string, at int64) Command {
+	c := Command{Kind: KindHold, ID: id, Hold: hold.Shortened(), By: by, At: at}
+	return c.WithLogin(hold.Login)
+}
+
+func applyHold(ch *change, c *Command, m *Member) *refusal {
+	m.Deployment.Hold = c.Hold.begunAt(c.At)
+	ch.result.Changed |= ChangedProvision
+
+	what := "hold"
+	if !c.Hold.On {
+		what = "release"
+	}
+	ch.auditMachines(what, "", m.Deployment.Hold.Reason, AuditMachine{ID: c.ID})
+	return nil
+}
+
+// ReportHold records the hold that a machine's own administrator has set, or its end.
+func ReportHold(id string, hold Hold, at int64) Command {
+	c := Command{Kind: KindLocalHold, ID: id, Hold: hold.Shortened(), At: at}
+	return c.WithLogin(hold.Login)
+}
+
+// applyLocalHold logs only each machine's latest hold. Otherwise one machine could push all else out of the audit log.
+func applyLocalHold(ch *change, c *Command, m *Member) *refusal {
+	m.Deployment.LocalHold = c.Hold.begunAt(c.At)
+	if !c.Hold.On {
+		return nil
+	}
+
+	for entry := range ch.auditLog.backward() {
+		if entry.What == string(KindLocalHold) && entry.Subject == c.ID {
+			ch.auditLog.delete(atRevision(entry.Revision))
+			break
+		}
+	}
+	ch.audit(string(KindLocalHold), c.ID, m.Deployment.LocalHold.Reason)
+	return nil
+}
+
+func (h Hold) begunAt(at int64) Hold {
+	if h = h.Shortened(); h.On {
+		h.Since = at
+	}
+	return h
+}
+
+// ShownHold returns the hold that people see. If a machine has both kinds, that is the one from the fleet.
+func (d *Deployment) ShownHold() (hold Hold, local bool) {
+	if d.Hold.On {
+		return d.Hold, false
+	}
+	return d.LocalHold, d.LocalHold.On
+}
+
+// noteTimes keeps BehindSince and UnhealthySince true, and reports whether it has changed them.
+func (ch *change) noteTimes(m *Member) (changed bool) {
+	note := func(since *int64, lasts bool) {
+		old := *since
+		*since = 0
+		if lasts {
+			*since = cmp.Or(old, ch.cmd.At)
+		}
+		changed = changed || *since != old
+	}
+
+	d := &m.Deployment
+	target := ch.Rollout().NewestFor(m)
+	runs := target != nil && target.RunsOn(m)
+	note(&d.BehindSince, runs && (d.Push != target.Number || len(d.Pending) > 0 || !d.Clean()))
+	note(&d.UnhealthySince, d.Unhealthy != "")
+	return changed
+}

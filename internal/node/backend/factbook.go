@@ -1,0 +1,278 @@
+package backend
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"maps"
+	"os"
+	"path/filepath"
+	"slices"
+	"sync"
+	"time"
+
+	"pace-node/internal/api"
+	"pace-node/internal/api/client"
+	"pace-node/internal/durable"
+	"pace-node/internal/fleet"
+	"pace-node/internal/fleet/membership"
+	"pace-node/internal/identity"
+	"pace-node/internal/selector"
+	"pace-node/internal/statedir"
+	"pace-node/internal/transport"
+	"pace-node/internal/wire"
+)
+
+// Each voter keeps all machines' facts, and when it last saw them, in a file of its own. It copies newer entries from
+// the other voters. They stay out of the fleet's state, because no rule reads them. So a report causes no commit,
+// reaches no learner, and writes to no disk.
+
+const (
+	copyFactsEvery = time.Minute
+	saveFactsEvery = 10 * time.Minute // and when the node stops
+
+	factsPartSize = 256 << 10 // bytes of names and values, after which a list continues in another part
+	entrySize     = 128       // roughly what a machine adds to a part, besides its facts
+)
+
+// factBook holds the latest facts of each member.
+type factBook struct {
+	mu      sync.Mutex
+	byKey   map[identity.PublicKey]factEntry
+	version uint64
+}
+
+type factEntry struct {
+	facts    wire.Facts // read-only
+	reported time.Time
+	version  uint64
+}
+
+// put stores facts, unless the book has a later report.
+func (f *factBook) put(key identity.PublicKey, facts wire.Facts, reported time.Time, isCopy bool) {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+
+	// Skip a copy that changes nothing, or the voters would pass it back and forth.
+	if old := f.byKey[key]; isCopy && (reported.Before(old.reported) || maps.Equal(facts, old.facts)) {
+		return
+	}
+	if f.byKey == nil {
+		f.byKey = map[identity.PublicKey]factEntry{}
+	}
+	f.version++
+	f.byKey[key] = factEntry{facts: facts, reported: reported, version: f.version}
+}
+
+func (f *factBook) of(key identity.PublicKey) factEntry {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	return f.byKey[key]
+}
+
+func (f *factBook) latestVersion() uint64 {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	return f.version
+}
+
+func (f *factBook) keepOnly(keep func(identity.PublicKey) bool) {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	maps.DeleteFunc(f.byKey, func(key identity.PublicKey, _ factEntry) bool { return !keep(key) })
+}
+
+func holdsFacts(p *membership.Place) bool {
+	self, isMember := p.Self()
+	return isMember && self.Role != fleet.RoleLearner
+}
+
+// ReportFacts stores the sender's facts.
+func (b *Backend) ReportFacts(_ context.Context, from api.Sender, facts wire.Facts) (api.None, error) {
+	switch {
+	case !facts.Valid():
+		return api.None{}, api.Malformed("report-facts", errors.New("the facts are invalid, or over the limits"))
+	case !holdsFacts(b.Now()):
+		return api.None{}, b.NotLeader()
+	}
+	b.facts.put(from.Key, facts, time.Now(), false)
+	return api.None{}, nil
+}
+
+// ListFacts returns one part of the facts. A learner knows only its own.
+// For its administrator, a voter asks the leader, whose facts are up to a minute newer.
+func (b *Backend) ListFacts(ctx context.Context, from api.Sender, query api.FactsQuery) (api.FactsList, error) {
+	p := b.Now()
+	if !holdsFacts(p) {
+		own := []api.MachineFacts{}
+		if facts, ok := pickFacts(b.ownFacts(), query); ok && (query.IDs == nil || slices.Contains(query.IDs, b.ID)) {
+			own = append(own, api.MachineFacts{ID: b.ID, Facts: facts})
+		}
+		return api.FactsList{Machines: own}, nil
+	}
+
+	if from.Local && !p.Leads() {
+		brief, cancel := context.WithTimeout(ctx, membership.StatusTimeout)
+		defer cancel()
+		if list, err := api.ListFacts.Call(brief, b.callLeader, query); err == nil {
+			return list, nil
+		}
+	}
+	return b.listFacts(p.Fleet, query), nil
+}
+
+func (b *Backend) listFacts(v *fleet.View, query api.FactsQuery) api.FactsList {
+	list := api.FactsList{Machines: []api.MachineFacts{}, Version: b.facts.latestVersion()}
+	slices.Sort(query.IDs)
+
+	size := 0
+	for m := range v.Members() {
+		if _, named := slices.BinarySearch(query.IDs, m.ID); m.ID <= query.After || (!named && query.IDs != nil) {
+			continue
+		}
+		entry := b.facts.of(m.Key)
+		facts, passes := pickFacts(entry.facts, query)
+		if !passes || (query.Since > 0 && entry.version <= query.Since) {
+			continue
+		}
+
+		list.Machines = append(list.Machines, api.MachineFacts{
+			ID: m.ID, Facts: facts,
+			ReportedMS: api.MillisecondsSince(entry.reported), HeardMS: api.MillisecondsSince(b.LastSeen(m)),
+		})
+		if size += entrySize + facts.Size(); size >= factsPartSize {
+			list.Next = m.ID
+			break
+		}
+	}
+	return list
+}
+
+// pickFacts returns the facts that a query asks for, and whether its selector matches.
+func pickFacts(all wire.Facts, query api.FactsQuery) (picked wire.Facts, passes bool) {
+	if len(query.Select) > 0 && !selector.Matches(query.Select, selector.Machine{Facts: all}) {
+		return nil, false
+	}
+	if len(query.Names) == 0 {
+		return all, true
+	}
+	picked = maps.Clone(all)
+	maps.DeleteFunc(picked, func(name, _ string) bool { return !slices.Contains(query.Names, name) })
+	return picked, true
+}
+
+// mergeFacts adds what another voter or the file says. Its times count back from asOf.
+func (b *Backend) mergeFacts(machines []api.MachineFacts, asOf time.Time) {
+	at := func(ms int64) time.Time {
+		const century = 100 * 365 * 24 * time.Hour
+		return asOf.Add(-time.Duration(min(max(ms, 0), century.Milliseconds())) * time.Millisecond)
+	}
+
+	view := b.View()
+	for _, m := range machines {
+		member, isMember := view.Member(m.ID)
+		if isMember && m.HeardMS != nil {
+			b.NoteSeen(member.Key, at(*m.HeardMS))
+		}
+		if isMember && m.ReportedMS != nil && m.Facts.Valid() {
+			b.facts.put(member.Key, m.Facts, at(*m.ReportedMS), true)
+		}
+	}
+}
+
+// KeepFacts loads, copies and saves the facts while this machine is a voter. It returns when ctx ends.
+func (b *Backend) KeepFacts(ctx context.Context) {
+	hasOthers := func(p *membership.Place) bool { return holdsFacts(p) && p.Fleet.Len() > 1 }
+	b.loadFacts()
+	for {
+		if _, err := b.Wait(ctx, hasOthers); err != nil {
+			return
+		}
+
+		copied := map[*transport.Session]uint64{}
+		saved := time.Now()
+		for ctx.Err() == nil && hasOthers(b.Now()) {
+			voters := b.VoterSessions()
+			copied = b.copyFacts(ctx, voters, copied)
+
+			waiting, cancel := context.WithTimeout(ctx, copyFactsEvery)
+			_, _ = b.Wait(waiting, func(p *membership.Place) bool {
+				return !hasOthers(p) || !slices.Equal(b.VoterSessions(), voters)
+			})
+			cancel()
+			if time.Since(saved) >= saveFactsEvery {
+				b.saveFacts()
+				saved = time.Now()
+			}
+		}
+
+		if hasOthers(b.Now()) { // The node stops.
+			b.saveFacts()
+			return
+		}
+		b.facts.keepOnly(func(key identity.PublicKey) bool { return key == b.Key.Public() })
+		_ = os.Remove(b.factsPath()) // It may not exist yet.
+	}
+}
+
+// copyFacts fetches what has changed on each voter since the version in copied. It returns the new versions.
+func (b *Backend) copyFacts(
+	ctx context.Context, voters []*transport.Session, copied map[*transport.Session]uint64,
+) map[*transport.Session]uint64 {
+	versions := map[*transport.Session]uint64{}
+	for _, s := range voters {
+		versions[s] = copied[s]
+		began := time.Now()
+		list, err := api.ReadFacts(ctx, client.Node(s, "a voter"), api.FactsQuery{Since: copied[s]})
+		if err == nil {
+			b.mergeFacts(list.Machines, began) // An entry may look older than it is, but never newer.
+			versions[s] = list.Version
+		}
+	}
+	return versions
+}
+
+// factsFile is the content of statedir.FactsFile.
+type factsFile struct {
+	Fleet    string             `json:"fleet"`
+	Saved    time.Time          `json:"saved"`
+	Machines []api.MachineFacts `json:"machines"`
+}
+
+func (b *Backend) factsPath() string { return filepath.Join(b.Dir.Path(), statedir.FactsFile) }
+
+// loadFacts ignores a damaged file, because the machines and the other voters replace its content.
+func (b *Backend) loadFacts() {
+	var file factsFile
+	data, _ := os.ReadFile(b.factsPath())
+	if json.Unmarshal(data, &file) != nil || file.Fleet != b.View().FleetID() || !holdsFacts(b.Now()) {
+		_ = os.Remove(b.factsPath())
+		return
+	}
+	b.mergeFacts(file.Machines, time.Now().Add(-max(time.Since(file.Saved), 0)))
+}
+
+func (b *Backend) saveFacts() {
+	if b.Dir.Lost() != nil {
+		return
+	}
+	b.facts.keepOnly(b.IsMember)
+
+	view := b.View()
+	file := factsFile{Fleet: view.FleetID(), Saved: time.Now()}
+	for part := b.listFacts(view, api.FactsQuery{}); ; part = b.listFacts(view, api.FactsQuery{After: part.Next}) {
+		file.Machines = append(file.Machines, part.Machines...)
+		if part.Next == "" {
+			break
+		}
+	}
+
+	data, err := json.Marshal(file)
+	if err == nil {
+		err = durable.WriteFileAtomic(b.factsPath(), data, 0o600, nil)
+	}
+	if err != nil {
+		b.Limited.Warn("facts", "Cannot save the machines' facts. A restart loses those of offline machines",
+			"error", err)
+	}
+}

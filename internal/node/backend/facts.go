@@ -1,0 +1,96 @@
+package backend
+
+import (
+	"context"
+	"fmt"
+	"maps"
+	"net"
+	"time"
+
+	"pace-node/internal/api"
+	"pace-node/internal/fleet/membership"
+	"pace-node/internal/limit"
+	"pace-node/internal/provision/agent"
+	"pace-node/internal/transport"
+	"pace-node/internal/wire"
+)
+
+// A machine reports its facts to each new leader, and again when they change. They are no part of its announcement,
+// because an announcement makes the leader probe and provision the machine.
+
+// collectEvery is how often a machine reads its built-in facts.
+const collectEvery = 5 * time.Minute
+
+var (
+	// factsRate limits the reports of changed facts. A value that keeps changing then costs at most 2 MB a month.
+	factsRate  = limit.Rate{Burst: 12, Every: time.Hour}
+	factsRetry = limit.Backoff{First: time.Second, Max: time.Hour, Jitter: 0.5}
+)
+
+// ownFacts collects this machine's facts.
+func (b *Backend) ownFacts() wire.Facts {
+	facts := agent.Facts()
+	maps.Copy(facts, b.Rollout.ScriptFacts())
+
+	address, _, _ := net.SplitHostPort(b.AnnouncedEndpoints(b.Now()).Fleet)
+	facts.Set("address", address)
+	if space, err := b.Dir.DiskSpace(); err == nil && space.Size > 0 {
+		facts.Set("disk-free", fmt.Sprintf("%d%% (%d GiB)", space.Free*100/space.Size, space.Free>>30))
+	}
+	return facts
+}
+
+// leaderLink identifies a connection to a leader. The session is nil on the leader itself, and while there is none.
+type leaderLink struct {
+	leader  membership.Leader
+	session *transport.Session
+}
+
+func (b *Backend) leaderLink(p *membership.Place) leaderLink {
+	return leaderLink{leader: p.Leader, session: b.Hub.ByKey(p.Leader.Key)}
+}
+
+// KeepReportingFacts sends this machine's facts to the leader until ctx ends.
+func (b *Backend) KeepReportingFacts(ctx context.Context) {
+	var reported wire.Facts
+	var reportedOn leaderLink
+	var changes limit.Bucket
+	failures := 0
+
+	for ctx.Err() == nil {
+		link := b.leaderLink(b.Now())
+		fromScript := b.Rollout.ScriptFacts()
+		facts := b.ownFacts()
+
+		pause := collectEvery
+		switch {
+		case link.session == nil && link.leader.ID != b.ID:
+		case link == reportedOn && (maps.Equal(facts, reported) || !changes.Take(time.Now(), factsRate)):
+		case b.sendFacts(ctx, link.session, facts) == nil:
+			reported = facts
+			reportedOn = link
+			failures = 0
+		default:
+			failures++
+			pause = factsRetry.Delay(failures, b.Random())
+		}
+
+		waiting, cancel := context.WithTimeout(ctx, pause)
+		_, _ = b.Wait(waiting, func(p *membership.Place) bool {
+			return b.leaderLink(p) != link || !maps.Equal(b.Rollout.ScriptFacts(), fromScript)
+		})
+		cancel()
+	}
+}
+
+func (b *Backend) sendFacts(ctx context.Context, leader *transport.Session, facts wire.Facts) error {
+	ctx, cancel := context.WithTimeout(ctx, membership.CallTimeout)
+	defer cancel()
+
+	send := b.AsAdmin
+	if leader != nil {
+		send = api.Over(leader)
+	}
+	_, err := api.ReportFacts.Call(ctx, send, facts)
+	return err
+}

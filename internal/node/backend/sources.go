@@ -1,0 +1,63 @@
+package backend
+
+import (
+	"maps"
+	"net"
+	"net/netip"
+	"sync"
+
+	"pace-node/internal/fleet"
+	"pace-node/internal/fleet/membership"
+	"pace-node/internal/transport"
+)
+
+// sources holds the address from which each member has announced itself. It is not saved, because an address may pass
+// to another machine. Each new leader hears it again from the machines that are online.
+type sources struct {
+	mu   sync.Mutex
+	byID map[string]netip.Addr // see sourceOf
+}
+
+// sourceOf returns the address at the other end of a session, which is nil for this node itself.
+// It is a loopback address for everything on this host.
+func sourceOf(s *transport.Session) netip.Addr {
+	if s == nil || s.RemoteAddr().Addr().Unmap() == s.LocalAddr().Addr().Unmap() {
+		return netip.IPv6Loopback()
+	}
+	return s.RemoteAddr().Addr().Unmap()
+}
+
+// connectsFrom returns api.MemberStatus.ConnectsFrom. A loopback address would lead a workstation to itself.
+func connectsFrom(p *membership.Place, source netip.Addr) string {
+	switch {
+	case !source.IsValid():
+		return ""
+	case source.IsLoopback():
+		self, _ := p.Self()
+		own, _, _ := net.SplitHostPort(self.Endpoints.Fleet)
+		return own
+	}
+	return source.String()
+}
+
+func (s *sources) record(v *fleet.View, id string, source netip.Addr) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.byID == nil {
+		s.byID = map[string]netip.Addr{}
+	}
+	s.byID[id] = source
+
+	if len(s.byID) > v.Len() {
+		maps.DeleteFunc(s.byID, func(id string, _ netip.Addr) bool {
+			_, isMember := v.Member(id)
+			return !isMember
+		})
+	}
+}
+
+func (s *sources) of(id string) netip.Addr {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return s.byID[id]
+}

@@ -1,0 +1,111 @@
+package wire
+
+import (
+	"fmt"
+	"strings"
+)
+
+// Facts are what a machine reports about itself, by name. They are claims, so no decision may depend on them.
+type Facts map[string]string
+
+// Limits of one machine's facts. Sizes are in bytes, and count names and values.
+const (
+	MaxFacts     = 32
+	MaxFactBytes = 2048
+	maxFactName  = 32
+	maxFactValue = 100
+
+	// The bundle's script gets a share, so that the built-in facts always fit.
+	maxScriptFacts = 20
+	maxScriptBytes = 1024
+)
+
+// FactScriptError is the built-in fact that says why the bundle's facts script has failed.
+const FactScriptError = "script-error"
+
+// builtInFacts are the names that a script may not use, even on a system that lacks the fact.
+var builtInFacts = map[string]bool{
+	"os": true, "distribution": true, "release": true, "arch": true, "kernel": true, "cpus": true, "memory": true,
+	"disk-free": true, "address": true, "booted": true, FactScriptError: true,
+}
+
+// ValidFactName reports whether name has 1 to 32 lower-case letters, digits, dots, underscores or hyphens.
+func ValidFactName(name string) bool {
+	return ValidID(name) && len(name) <= maxFactName && name == strings.ToLower(name)
+}
+
+// Set stores a value, escaped and cut to the limit. It ignores an empty value.
+func (f Facts) Set(name, value string) {
+	value = Printable(strings.TrimSpace(value))
+	if value != "" {
+		f[name] = strings.ToValidUTF8(value[:min(len(value), maxFactValue)], "")
+	}
+}
+
+// Size returns the bytes of all names and values.
+func (f Facts) Size() (size int) {
+	for name, value := range f {
+		size += len(name) + len(value)
+	}
+	return size
+}
+
+// Valid reports whether facts from another machine are within the limits, and have no control characters.
+func (f Facts) Valid() bool {
+	for name, value := range f {
+		if !ValidFactName(name) || len(value) > maxFactValue || !ValidText(value) {
+			return false
+		}
+	}
+	return len(f) <= MaxFacts && f.Size() <= MaxFactBytes
+}
+
+// ParseFacts reads the NAME=VALUE lines of a facts script. It skips a line that it cannot use, and names the first
+// such line in FactScriptError.
+func ParseFacts(output string) Facts {
+	facts := Facts{}
+	firstProblem := ""
+	for i, line := range strings.Split(strings.TrimPrefix(output, "\ufeff"), "\n") {
+		if problem := facts.addLine(strings.TrimSpace(line)); problem != "" && firstProblem == "" {
+			firstProblem = fmt.Sprintf("line %d of the output %s", i+1, problem)
+		}
+	}
+	facts.Set(FactScriptError, firstProblem)
+	return facts
+}
+
+func (f Facts) addLine(line string) (problem string) {
+	name, value, assigns := strings.Cut(line, "=")
+	switch {
+	case line == "":
+		return ""
+	case !assigns || !ValidFactName(name):
+		return "is not NAME=VALUE with a lower-case name"
+	case builtInFacts[name]:
+		return "sets a built-in fact"
+	}
+
+	f.Set(name, value)
+	if len(f) > maxScriptFacts || f.Size() > maxScriptBytes {
+		delete(f, name)
+		return fmt.Sprintf("is over the limit of %d facts and %d bytes", maxScriptFacts, maxScriptBytes)
+	}
+	return ""
+}
+
+// System names the operating system for people, such as "Debian 12". It is short, because every status has it.
+func (f Facts) System() string {
+	const maxSystem = 32
+
+	name := f["distribution"]
+	switch {
+	case name == "":
+		name = f["os"]
+	case name == "macos":
+		name = "macOS"
+	case name[0] >= 'a' && name[0] <= 'z':
+		name = strings.ToUpper(name[:1]) + name[1:]
+	}
+	name = strings.TrimSpace(name + " " + f["release"])
+	return strings.ToValidUTF8(name[:min(len(name), maxSystem)], "")
+}

@@ -1,0 +1,42 @@
+package wire
+
+import (
+	"fmt"
+	"maps"
+	"strings"
+	"testing"
+)
+
+func TestParseFacts(t *testing.T) {
+	for output, wantError := range map[string]bool{
+		"model=T14\n": false, "\ufeffmodel=T14 \r\n\r\nserial=\r\n": false,
+		"model=T14\nos=plan9": true, "warning\nmodel=T14": true, "Model=x\nmodel=T14": true,
+	} {
+		facts := ParseFacts(output)
+		_, failed := facts[FactScriptError]
+		delete(facts, FactScriptError)
+		if failed != wantError || !maps.Equal(facts, Facts{"model": "T14"}) {
+			t.Errorf("%q: got %v, and an error: %v", output, facts, failed)
+		}
+	}
+}
+
+// Otherwise the leader would refuse all facts of a machine because of its script.
+func TestScriptLeavesRoomForBuiltInFacts(t *testing.T) {
+	for _, value := range []string{"x", strings.Repeat("ä", 45), strings.Repeat("€", 99), "\x1b[2J\xff\u202e"} {
+		output := ""
+		for i := range 100 {
+			output += fmt.Sprintf("fact-%d=%s\n", i, value)
+		}
+		facts := ParseFacts(output)
+		for _, name := range []string{"distribution", "release", "kernel", "address", FactScriptError} {
+			facts.Set(name, strings.Repeat("x", 500))
+		}
+		for _, name := range []string{"os", "arch", "cpus", "memory", "disk-free", "booted"} {
+			facts.Set(name, strings.Repeat("x", 30))
+		}
+		if !facts.Valid() || facts["fact-0"] == "" {
+			t.Errorf("%q: got %v", value, facts)
+		}
+	}
+}

@@ -1,0 +1,145 @@
+package rollouts
+
+import (
+	"encoding/json"
+	"strings"
+	"testing"
+	"time"
+
+	"pace-node/internal/api"
+	"pace-node/internal/api/conditions"
+	"pace-node/internal/cli"
+	"pace-node/internal/fleet"
+	"pace-node/internal/rollout/plan"
+	"pace-node/test/sim"
+)
+
+// typeOn runs pacectl on one machine, and returns its output.
+func (s *site) typeOn(h *host, status int, args ...string) string {
+	s.Helper()
+	return s.wantExit(s.startCommand(h, cli.Env{}, args...), status)
+}
+
+// wantVerdict checks that status --check on h agrees with the document that its web page gets.
+func (s *site) wantVerdict(h *host, level api.Level, problem string) {
+	s.Helper()
+	s.typeOn(h, map[api.Level]int{api.OK: 0, api.Warning: 1, api.Critical: 2}[level], "status", "--check")
+	verdict := sim.Ask(h.Machine, api.GetOverview, api.None{}).Verdict
+	s.Equal(verdict.Level, level)
+	encoded, _ := json.Marshal(verdict.Problems)
+	s.Contains(string(encoded), problem)
+}
+
+func TestLocalHoldNeedsNoVoterAndEndsByItself(t *testing.T) {
+	run(t, 1, 1, func(s *site) {
+		leader, held := s.hosts[0], s.hosts[1]
+		s.rollOut(v1)
+		leader.Stop()
+		s.typeOn(held, 2, "hold")
+		s.typeOn(held, 4, "hold", "--for=31d")
+		s.typeOn(held, 0, "hold", "--for=1h", "--reason=debugging TLS")
+		held.Restart()
+		s.Contains(s.typeOn(held, 0, "show"), "debugging TLS")
+
+		leader.powerOn()
+		s.wantState(plan.Held, held)
+		s.wantExit(s.startPush(v2), 75)
+		s.wantExit(s.pacectl("apply", "--now", held.Name), 75)
+		s.wantExit(s.pacectl("release", held.Name), 0)
+		s.Contains(s.wantExit(s.pacectl("log", held.Name), 0), "debugging TLS")
+		s.Contains(s.wantExit(s.pacectl("machines", "held"), 0), "more minutes")
+		s.wait(45 * time.Minute)
+		s.wantRuns(v2.name, 1)
+
+		s.wait(10 * time.Minute)
+		s.wantState(plan.UpToDate, held)
+	})
+}
+
+func TestLocalHoldStopsAnOrderThatIsOnItsWay(t *testing.T) {
+	run(t, 1, 1, func(s *site) {
+		held := s.hosts[1]
+		s.rollOut(v1)
+		s.typeOn(held, 0, "hold", "--for=1h")
+		s.wantState(plan.Held, held)
+		s.push(v2)
+		s.wantState(plan.UpToDate, s.hosts[0])
+
+		v := s.leader().View()
+		grant := fleet.Grant([]fleet.Attempt{{ID: held.ID(), Push: 2}}, v.Rollout().Revision)
+		_, err := s.leader().Propose(s.Context(), grant)
+		s.Must(err)
+		s.wait(time.Minute)
+		s.wantRuns(v2.name, 1)
+
+		s.typeOn(held, 0, "release")
+		s.wantState(plan.UpToDate, held)
+	})
+}
+
+func TestLocalHoldDoesNotDelayARevert(t *testing.T) {
+	run(t, 1, 1, func(s *site) {
+		s.rollOut(v1)
+		s.push(change{name: "bad", check: fails})
+		canary := s.waitForStart("bad", 1)
+		s.typeOn(canary, 0, "hold", "--for=1d")
+		s.Contains(s.wantState(plan.Failed, canary), "reverted")
+		s.until(patience, func() bool { return s.status(canary).Hold != nil })
+		s.wantVerdict(canary, api.Critical, conditions.RolloutStopped.ID)
+	})
+}
+
+func TestOneMachinesHoldsCannotFillTheLog(t *testing.T) {
+	run(t, 1, 1, func(s *site) {
+		s.rollOut(v1)
+		before := s.leader().View().Revision()
+		for i := range 5 {
+			hold := api.HoldRequest{ForMS: 60_000, Reason: "\x1b[2J\n\u202e", Login: strings.Repeat("\x1b", 1000*i)}
+			s.Must(s.hosts[1].Do(api.HoldHere.With(hold)))
+			s.wait(5 * time.Second)
+		}
+		s.Equal(len(s.leader().View().AuditAfter(before)), 1)
+
+		for _, command := range []string{"log", "machines", "rollout"} {
+			if out := s.wantExit(s.pacectl(command), 0); strings.ContainsAny(out, "\x1b\u202e") {
+				s.Errorf("%s printed %q", command, out)
+			}
+		}
+	})
+}
+
+func TestWaitOutlastsPushesAndLeadersAndThenWarns(t *testing.T) {
+	run(t, 1, 1, func(s *site) {
+		held := s.hosts[1]
+		s.rollOut(v1)
+		s.wantExit(s.pacectl("set", fleet.SettingWaitWarning+"=1"), 0)
+		s.wantExit(s.pacectl("hold", held.Name, "--for=80m"), 0)
+		s.wantExit(s.startPush(v2), 0)
+		s.wait(40 * time.Minute)
+		s.wantExit(s.startPush(change{name: "v3"}), 0)
+		s.wantVerdict(held, api.OK, "")
+
+		s.hosts[0].Restart()
+		s.wait(25 * time.Minute)
+		s.wantVerdict(held, api.Warning, conditions.WaitTooLong.ID)
+
+		s.wait(15 * time.Minute)
+		s.wantState(plan.UpToDate, held)
+		s.wait(time.Second)
+		s.wantVerdict(held, api.OK, "")
+	})
+}
+
+func TestCanaryThatWaitsForAPersonWarnsAtOnce(t *testing.T) {
+	run(t, 1, 2, func(s *site) {
+		s.rollOut(v1)
+		s.setBlocker(atTheScreen, s.hosts[1], s.hosts[2])
+		s.wantExit(s.startPush(newKernel), 75)
+		s.wantVerdict(s.hosts[2], api.Warning, conditions.CanaryWaiting.ID)
+
+		// Its own administrator cannot pass the risk on to the next machine.
+		s.typeOn(s.waitForStart(newKernel.name, 1), 0, "hold", "--for=1h")
+		s.wait(5 * time.Minute)
+		s.wantRuns(newKernel.name, 1)
+	})
+}
