@@ -33,6 +33,9 @@ type Failure struct {
 	Group   string `json:"group"`
 	Stops   Scope  `json:"stops,omitempty"`
 	Limit   int    `json:"limit"` // how many failures stop the change; from the push that the machine tried
+	// Within is that push's signer, if its key is limited and the change is another one. The failure then stops only
+	// the machines of that key's pushes, because a stolen key could fail on purpose.
+	Within string `json:"within,omitempty"`
 }
 
 // blame records the failure of m's latest attempt against each change that it carried.
@@ -43,11 +46,14 @@ func (r *Rollout) blame(m *Member) {
 		return
 	}
 
-	limit := cmp.Or(r.Push(deployment.Tried), r.Newest()).MaxFailures
+	push := cmp.Or(r.Push(deployment.Tried), r.Newest())
 	for _, part := range deployment.Carried {
 		failure := Failure{
 			Change: part.Change, ID: m.ID, Attempt: deployment.Attempt, Group: deployment.Group,
-			Stops: scopeOf(m, part), Limit: limit,
+			Stops: scopeOf(m, part), Limit: push.MaxFailures,
+		}
+		if part.Kind != OfPush {
+			failure.Within = push.LimitedSigner()
 		}
 		// A learner that waits for a person to reboot it has not failed. It only keeps its group from a canary.
 		if deployment.State == AttemptNeedsReboot && m.Role == RoleLearner {

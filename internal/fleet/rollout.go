@@ -15,6 +15,9 @@ import (
 
 const hintRollout = "pacectl rollout"
 
+// maxSoak limits Policy.Soak. No machine soaks for longer.
+const maxSoak = time.Hour
+
 // Bundle identifies a signed bundle's file, which is stored outside the replicated log.
 type Bundle struct {
 	Serial int64  `json:"serial"` // the signed version number, which rises with each push; 0 means no bundle
@@ -95,6 +98,14 @@ func (r *Release) owner() string {
 	return ""
 }
 
+// LimitedSigner returns Signer if that key is limited, and otherwise "". r may be nil.
+func (r *Release) LimitedSigner() string {
+	if r == nil || !r.Limited {
+		return ""
+	}
+	return r.Signer
+}
+
 // RunsOn reports whether the bundle has a script for m's operating system.
 func (r *Release) RunsOn(m *Member) bool {
 	if m.System() == "windows" {
@@ -110,6 +121,9 @@ func (r *Release) check() *refusal {
 	}
 	if selector.IsFact(r.Canary) {
 		return refuse("Use a label or a machine.", "a fact cannot select a canary")
+	}
+	if r.Soak < 0 || r.Soak > maxSoak {
+		return refuse("Push again with another --soak.", "the soak must be between 0 and %s", maxSoak)
 	}
 	if r.Batch < 0 {
 		return refuse("Push again with another --batch.", "the batch cannot be negative")

@@ -129,7 +129,7 @@ func TestLargestSnapshotFits(t *testing.T) {
 	}
 	failure := Failure{
 		Change{OfLabel, MaxChangeNumber, escaped(maxLabelKey), escaped(maxLabelBytes)},
-		name, math.MaxUint64, escaped(maxGroup), StopsAll, MaxRecordedFailures,
+		name, math.MaxUint64, escaped(maxGroup), StopsAll, MaxRecordedFailures, digest,
 	}
 
 	shared := everythingElse + maxRevoked*size(revocation{key(1), math.MaxUint64})

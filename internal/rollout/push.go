@@ -25,54 +25,56 @@ const (
 	PushTimeout = 10 * time.Minute
 	// abandonedAfter is how long an unfinished upload blocks other pushes.
 	abandonedAfter = 10 * time.Second
-	// abandonedForLimited replaces that if a limited key wants to push. It must not cut off an upload on a slow link.
-	abandonedForLimited = 2 * time.Minute
-	// limitedTurn is how long one limited key may keep another waiting. It is less than the retries of an upload take.
-	limitedTurn = 25 * time.Second
 )
 
 var (
 	errOtherPush = api.Refuse("another push is in progress",
 		"If you have just interrupted it, push again in "+abandonedAfter.String()+". Otherwise run: pacectl rollout")
-	errOtherTurn    = api.Busy("another push is in progress", "Push again in a minute.")
 	errStillCopying = api.Busy("the bundle has arrived, and the voters are still copying it",
 		"To see whether its rollout starts, run: pacectl rollout")
 )
 
-// upload is the one push that the leader receives at a time.
-// A limited key must not block others with it. So it yields to other keys at once, and takes turns with limited ones.
+// upload is one push that the leader receives at a time.
 type upload struct {
 	sync.Mutex
-	file       *store.Transfer    // nil between uploads
-	lastPart   time.Time          // when file last grew
-	stopCommit context.CancelFunc // nil unless file is complete, and is being copied to the voters
+	key        string          // see uploads
+	file       *store.Transfer // nil between uploads
+	lastPart   time.Time       // when file last grew
+	committing bool            // file is complete, and is being copied to the voters
 
-	limitedKey string    // the fingerprint of the latest upload's key, if that is limited
-	since      time.Time // when limitedKey last changed
+	announced store.File // by the latest index that was admitted; uploads.mu guards it
 }
 
-// admit returns why a request may not use the upload now, or nil. limitedKey is that of a request with an index.
-func (u *upload) admit(request api.PushRequest, limitedKey string) error {
-	idle := time.Since(u.lastPart)
-	committing := u.stopCommit != nil
-	sameFile := u.file != nil && u.file.File == fileOf(request.Bundle)
+// uploads has one upload for each limited key, by its fingerprint, and one under "" that all other keys share.
+// So a stolen key can only block itself.
+type uploads struct {
+	mu    sync.Mutex
+	byKey map[string]*upload
+}
 
-	switch {
-	case sameFile && committing: // The workstation has lost its connection, and asks again.
-		return errStillCopying
-	case u.file == nil || (sameFile && (len(request.Index) == 0 || limitedKey == u.limitedKey)):
-		return nil
-	case len(request.Index) == 0:
-		return errOtherPush
-	case u.limitedKey != "" && limitedKey != u.limitedKey:
-		if limitedKey != "" && time.Since(u.since) < limitedTurn {
-			return errOtherTurn
+// of returns the upload that a request belongs to. limitedKey is known only for a request with an index.
+func (all *uploads) of(request api.PushRequest, limitedKey string) *upload {
+	all.mu.Lock()
+	defer all.mu.Unlock()
+
+	for _, u := range all.byKey {
+		if len(request.Index) == 0 && u.announced == fileOf(request.Bundle) {
+			return u
 		}
-		return nil
-	case committing || idle < abandonedAfter || (limitedKey != u.limitedKey && idle < abandonedForLimited):
-		return errOtherPush
 	}
-	return nil
+	if all.byKey == nil {
+		all.byKey = map[string]*upload{}
+	}
+	if all.byKey[limitedKey] == nil {
+		all.byKey[limitedKey] = &upload{key: limitedKey}
+	}
+	return all.byKey[limitedKey]
+}
+
+func (all *uploads) announce(u *upload, file store.File) {
+	all.mu.Lock()
+	defer all.mu.Unlock()
+	u.announced = file
 }
 
 // Push receives the index or a part of a bundle. Once the file is complete, it starts the rollout.
@@ -88,22 +90,19 @@ func (s *Service) Push(ctx context.Context, from api.Sender, request api.PushReq
 		return api.WantedPart{}, err
 	}
 
-	commitCtx, stopCommit := context.WithCancel(ctx)
-	defer stopCommit()
-	file, wanted, err := s.receive(request, from, limitedKey, stopCommit)
-	if err != nil || wanted.Size > 0 {
+	u := s.uploads.of(request, limitedKey)
+	if from.Limited && u.key == "" { // A wrong part would end that upload.
+		return api.WantedPart{}, store.ErrInterrupted
+	}
+	if wanted, err := s.receive(u, request); err != nil || wanted.Size > 0 {
 		return wanted, s.explainDisk(ctx, err)
 	}
-	err = s.commit(commitCtx, request, from)
+	err = s.commit(ctx, request, from)
 
-	s.upload.Lock()
-	defer s.upload.Unlock()
-	if s.upload.file == file {
-		s.upload.file = nil
-		s.upload.stopCommit = nil
-	} else if err != nil {
-		err = errOtherPush
-	}
+	u.Lock()
+	defer u.Unlock()
+	u.file = nil
+	u.committing = false
 	return api.WantedPart{}, err
 }
 
@@ -125,49 +124,38 @@ func (s *Service) limitedKeyOf(request api.PushRequest) (string, error) {
 }
 
 // receive stores the request's index or part, and returns the part that the leader needs next.
-// Once the file is complete, another upload may call stopCommit to take its place.
-func (s *Service) receive(
-	request api.PushRequest, from api.Sender, limitedKey string, stopCommit context.CancelFunc,
-) (*store.Transfer, api.WantedPart, error) {
-	u := &s.upload
+func (s *Service) receive(u *upload, request api.PushRequest) (api.WantedPart, error) {
 	u.Lock()
 	defer u.Unlock()
 
-	if from.Limited && len(request.Index) == 0 && u.limitedKey == "" { // A wrong part would end that upload.
-		return nil, api.WantedPart{}, errOtherPush
+	otherUpload := u.file != nil && u.file.File != fileOf(request.Bundle)
+	if u.committing && !otherUpload { // The workstation has lost its connection, and asks again.
+		return api.WantedPart{}, errStillCopying
 	}
-	if err := u.admit(request, limitedKey); err != nil {
-		return nil, api.WantedPart{}, err
-	}
-	if u.stopCommit != nil {
-		u.stopCommit()
-		u.stopCommit = nil
-	}
-	if len(request.Index) > 0 && limitedKey != u.limitedKey {
-		u.limitedKey = limitedKey
-		u.since = time.Now()
+	if u.committing || (otherUpload && time.Since(u.lastPart) < abandonedAfter) {
+		return api.WantedPart{}, errOtherPush
 	}
 
-	file, err := s.continueUpload(u.file, request)
+	file, err := s.continueUpload(u, request)
 	if err != nil {
 		u.file = nil
-		return nil, api.WantedPart{}, err
+		return api.WantedPart{}, err
 	}
 	s.cfg.Board.Clear(conditions.BundleStoreUnwritable)
+	s.uploads.announce(u, file.File)
 
 	offset, size := file.Wanted()
 	u.file = file
 	u.lastPart = time.Now()
-	if size == 0 {
-		u.stopCommit = stopCommit
-	}
-	return file, api.WantedPart{Offset: offset, Size: size, Left: file.Left()}, nil
+	u.committing = size == 0
+	return api.WantedPart{Offset: offset, Size: size, Left: file.Left()}, nil
 }
 
-func (s *Service) continueUpload(file *store.Transfer, request api.PushRequest) (_ *store.Transfer, err error) {
+func (s *Service) continueUpload(u *upload, request api.PushRequest) (_ *store.Transfer, err error) {
+	file := u.file
 	switch {
 	case len(request.Index) > 0:
-		file, err = s.store.BeginUpload(fileOf(request.Bundle), request.Index)
+		file, err = s.store.BeginUploadFrom(u.key, fileOf(request.Bundle), request.Index)
 	case file == nil || file.File != fileOf(request.Bundle):
 		err = store.ErrInterrupted
 	default:

@@ -79,13 +79,15 @@ type Config struct {
 
 // Service is one node's part in rollouts. It is safe for concurrent use.
 type Service struct {
-	cfg    Config
-	node   Node
-	store  *store.Shared
-	runner *runner.Runner
-	own    *machine
-	upload upload
-	leader atomic.Pointer[leader] // nil unless this node leads
+	cfg     Config
+	node    Node
+	store   *store.Shared
+	runner  *runner.Runner
+	own     *machine
+	uploads uploads
+	// listing is held while a push's files are listed. That unpacks the archive, and a limited login may ask for it.
+	listing sync.Mutex
+	leader  atomic.Pointer[leader] // nil unless this node leads
 
 	localHold  atomic.Pointer[fleet.Hold]
 	savingHold sync.Mutex

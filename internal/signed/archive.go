@@ -122,7 +122,8 @@ func List(archive io.Reader) (files []File, err error) {
 		fmt.Fprintf(sum, "%c %o %q\n", entry.Typeflag, entry.Mode, entry.Linkname)
 		_, err := io.Copy(sum, content)
 
-		file := File{Name: entry.Name, Digest: fmt.Sprintf("%.16x", sum.Sum(nil))}
+		// The name may be a part of a very large header, which it would keep in memory.
+		file := File{Name: strings.Clone(entry.Name), Digest: fmt.Sprintf("%.16x", sum.Sum(nil))}
 		if entry.Typeflag == tar.TypeDir {
 			file.Name += "/"
 		}

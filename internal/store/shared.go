@@ -162,7 +162,7 @@ func (s *Shared) downloadWith(ctx context.Context, f File, maxAge time.Duration,
 
 // downloadChunks asks one source for those of f's chunks that the store lacks. chunks is their encoded list.
 func (s *Shared) downloadChunks(ctx context.Context, f File, chunks []byte, ask askSource) error {
-	transfer, err := s.begin(partialDownload, f, chunks)
+	transfer, err := s.begin(partialDownload, "", f, chunks)
 	if err != nil {
 		return err
 	}
@@ -198,13 +198,15 @@ func nextPartSize(maxSize, size int64, took time.Duration) int64 {
 	return max(min(fits, partGrowth*maxSize, PartSize), minPartSize)
 }
 
-// expect keeps a file from being deleted before the fleet's state names it. Only one file is protected at a time, so
-// failed pushes cannot fill the disk. A learner's state names no files, so a learner keeps only its latest download.
-func (s *Shared) expect(digest string) {
+// expect keeps a file from being deleted before the fleet's state names it. Only one file of each sender is protected,
+// so failed pushes cannot fill the disk. A learner's state names no files, so a learner keeps only its latest download.
+func (s *Shared) expect(sender, digest string) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if !s.needsOrNone().limited(s.cfg.MaxNeeded).digests()[digest] {
-		s.pending = map[string]time.Time{digest: time.Now()}
+		delete(s.pending, s.expected[sender])
+		s.expected[sender] = digest
+		s.pending[digest] = time.Now()
 	}
 }
 

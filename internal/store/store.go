@@ -78,6 +78,8 @@ type folder struct {
 	records map[string]record // by digest
 	// pending has the arrival times of files that the state does not name yet. A file is copied before its commit.
 	pending map[string]time.Time
+	// expected has the latest of those files for each sender. Only Shared uses it.
+	expected map[string]string
 }
 
 // record is what a store remembers about a complete file, to avoid reading it again.
@@ -89,7 +91,10 @@ type record struct {
 }
 
 func newFolder(cfg Config) *folder {
-	return &folder{cfg: cfg, wake: make(limit.Signal, 1), records: map[string]record{}, pending: map[string]time.Time{}}
+	return &folder{
+		cfg: cfg, wake: make(limit.Signal, 1), records: map[string]record{},
+		pending: map[string]time.Time{}, expected: map[string]string{},
+	}
 }
 
 func (s *folder) path(name string) string { return filepath.Join(s.cfg.Dir, name) }

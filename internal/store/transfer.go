@@ -2,6 +2,7 @@ package store
 
 import (
 	"errors"
+	"fmt"
 	"io"
 	"os"
 	"slices"
@@ -42,11 +43,21 @@ type Transfer struct {
 // BeginUpload starts a transfer whose sender brings the parts. chunks is from ListChunks.
 // The caller must not use an earlier upload afterwards.
 func (s *Shared) BeginUpload(f File, chunks []byte) (*Transfer, error) {
-	return s.begin(partialUpload, f, chunks)
+	return s.begin(partialUpload, "", f, chunks)
+}
+
+// BeginUploadFrom is BeginUpload for one of several senders, whose uploads never disturb each other.
+// The number of senders must be small, because each may leave two files behind.
+func (s *Shared) BeginUploadFrom(sender string, f File, chunks []byte) (*Transfer, error) {
+	if sender == "" {
+		return s.BeginUpload(f, chunks)
+	}
+	name := fmt.Sprintf("%.16s-%s", Identify([]byte(sender)).Digest, partialUpload)
+	return s.begin(partialName(name), sender, f, chunks)
 }
 
 // begin starts a transfer of f, with all of its chunks that the store already has.
-func (s *Shared) begin(name partialName, f File, encodedIndex []byte) (*Transfer, error) {
+func (s *Shared) begin(name partialName, sender string, f File, encodedIndex []byte) (*Transfer, error) {
 	if err := s.validate(f); err != nil {
 		return nil, err
 	}
@@ -58,7 +69,7 @@ func (s *Shared) begin(name partialName, f File, encodedIndex []byte) (*Transfer
 		return nil, err
 	}
 
-	s.expect(f.Digest)
+	s.expect(sender, f.Digest)
 	defer func() { // Prune only at the end, because chunks are copied from the old files.
 		_, _, _ = s.prune(s.needsOrNone) // The next transfer tries again.
 	}()

@@ -145,19 +145,34 @@ func (e *evidence) wentAhead(c fleet.Change) bool {
 	return false
 }
 
-// stopper returns a failure that keeps a change from a group, or nil.
-func (e *evidence) stopper(c fleet.Change, group string) *fleet.Failure {
+// stopper returns a failure that keeps a change from m in a group, or nil.
+func (e *evidence) stopper(c fleet.Change, m *machine, group string) *fleet.Failure {
 	for _, failure := range e.failures[c] {
-		if failure.Stops == fleet.StopsAll || (failure.Stops == fleet.StopsGroup && failure.Group == group) {
+		stops := failure.Stops == fleet.StopsAll || (failure.Stops == fleet.StopsGroup && failure.Group == group)
+		if stops && m.heeds(failure.Within) {
 			return failure
 		}
 	}
 
-	counted := e.counted[c.Family()]
-	for _, failure := range counted {
-		if len(counted) >= failure.Limit {
-			return failure
+	count := 0
+	var strictest *fleet.Failure
+	for _, failure := range e.counted[c.Family()] {
+		if !m.heeds(failure.Within) {
+			continue
+		}
+		count++
+		if strictest == nil || failure.Limit < strictest.Limit {
+			strictest = failure
 		}
 	}
-	return nil
+	if strictest == nil || count < strictest.Limit {
+		return nil
+	}
+	return strictest
+}
+
+// heeds reports whether m waits for what happens under the pushes of a key. It is "" for all keys without a limit.
+// A limited key must not keep a secret or label from machines that it does not sign for.
+func (m *machine) heeds(limitedSigner string) bool {
+	return limitedSigner == "" || limitedSigner == m.newest.LimitedSigner()
 }

@@ -266,15 +266,16 @@ func (p *Plan) goesFirst(m *machine, part fleet.Part) *machine {
 	flight := p.flight(part.Change)
 	isFirst := part.IsCanary() && !p.worksSomewhere(m.proofOf(part.Change))
 
-	if !part.IsCanary() && len(flight.canaries) > 0 {
-		return flight.canaries[0]
+	heeds := func(other *machine) bool { return m.heeds(other.push.LimitedSigner()) }
+	if at := slices.IndexFunc(flight.canaries, heeds); !part.IsCanary() && at >= 0 {
+		return flight.canaries[at]
 	}
 	if part.IsCanary() {
 		// A canary that is ready to reboot is queued again. If it might wait for m there, m must not wait for it.
 		mayBeAwaited := p.isChosen(m) || m.Deployment.IsWaitingCanary()
 		for i, other := range slices.Concat(flight.canaries, flight.rebooting) {
 			mightWaitForM := mayBeAwaited && i >= len(flight.canaries) && other.status == queued
-			if !mightWaitForM && (isFirst || other.attemptGroup() == m.group) {
+			if !mightWaitForM && heeds(other) && (isFirst || other.attemptGroup() == m.group) {
 				return other
 			}
 		}

@@ -48,7 +48,7 @@ func (p *Plan) chooseTarget(m *machine) {
 // cause, so they get an attempt of their own. A new change may be the fix, so it is tried with the stopped ones first.
 func (p *Plan) sharedFailure(m *machine) (shared bool) {
 	for _, c := range m.lacks() {
-		if p.stopper(c, m.group) == nil {
+		if p.stopper(c, m, m.group) == nil {
 			if !slices.Contains(m.Deployment.FailedWith, c) {
 				return false
 			}
@@ -74,7 +74,7 @@ func (p *Plan) canDoWithout(m *machine, c fleet.Change) bool {
 
 // leaveOutIfStopped reports whether c is stopped in m's group. If so, it notes that in m.leftOut.
 func (p *Plan) leaveOutIfStopped(m *machine, c fleet.Change) bool {
-	failure := p.stopper(c, m.group)
+	failure := p.stopper(c, m, m.group)
 	if failure == nil {
 		return false
 	}
@@ -129,7 +129,7 @@ func (p *Plan) choosePush(m *machine) *fleet.Release {
 				return push
 			}
 			return proven
-		case proven == nil && p.stopper(c, m.group) == nil:
+		case proven == nil && p.stopper(c, m, m.group) == nil:
 			if p.works(fleet.PushChange(p.pushToProve(m, push)), m.group, push) {
 				proven = push
 			}

@@ -268,7 +268,7 @@ func TestStolenPipelineBlocksNoOtherPush(t *testing.T) {
 	})
 }
 
-func TestLimitedKeysTakeTurnsToUpload(t *testing.T) {
+func TestEachLimitedKeyHasItsOwnUpload(t *testing.T) {
 	runWithPipeline(t, func(s *pipeline) {
 		held := s.indexOf(s.signAhead(s.ci, 30, stolen, staging))
 		s.always = func() { _, _ = api.Push.Call(s.Context(), s.voter.limitedLogin, held) }
@@ -277,6 +277,18 @@ func TestLimitedKeysTakeTurnsToUpload(t *testing.T) {
 		s.ci = s.addLimitedKey(production)
 		s.wantExit(s.pushJob(v2, "--only="+production), 0)
 		s.wantInstalled("v2", s.prod...)
+	})
+}
+
+func TestLimitedKeyCannotKeepASecretFromProduction(t *testing.T) {
+	runWithPipeline(t, func(s *pipeline) {
+		sabotage := change{name: "sabotage", apply: failsIf(func(h *host) bool { return h.password() == second })}
+		s.wantExit(s.startSecret(first, "--all"), 0)
+		s.wantExit(s.pushJob(sabotage, "--only="+staging, "--max-failures=1"), 0)
+
+		s.wantExit(s.startSecret(second, "--all"), 1)
+		s.wantState(plan.UpToDate, append(s.prod, s.voter)...)
+		s.wantRuns("sabotage", 2+2) // Control: in staging, the canary has reverted, and has stopped the secret.
 	})
 }
 
