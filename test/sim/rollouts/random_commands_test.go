@@ -269,8 +269,13 @@ func (s *storm) applyRandom() {
 
 func (s *storm) applyOn(ids ...string) *command {
 	began := time.Now()
+	s.observe()
+	asked := slices.DeleteFunc(slices.Clone(ids), func(id string) bool { // The command skips a host without a push.
+		m, _ := s.view.Member(id)
+		return s.view.Rollout().NewestFor(&m) == nil
+	})
 	s.apply = s.start(cli.Env{}, promise{
-		isFor: func(m *fleet.Member, _ *api.Verdict) bool { return slices.Contains(ids, m.ID) },
+		isFor: func(m *fleet.Member, _ *api.Verdict) bool { return slices.Contains(asked, m.ID) },
 		isIn:  func(t *trial, _ *api.Verdict) bool { return !t.began.Before(began) },
 	}, append([]string{"apply"}, ids...)...)
 	return s.apply

@@ -207,7 +207,9 @@ func (s *storm) observe() {
 		}
 
 		old, _ := before.Member(h.ID())
-		if m, _ := s.view.Member(h.ID()); !maps.Equal(m.Labels, old.Labels) {
+		m, _ := s.view.Member(h.ID())
+		gotFirstPush := before.Rollout().NewestFor(&old) == nil && s.view.Rollout().NewestFor(&m) != nil
+		if gotFirstPush || !maps.Equal(m.Labels, old.Labels) { // A verdict from just before says nothing about it.
 			s.relabelled[h] = time.Now()
 		}
 	}
