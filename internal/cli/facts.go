@@ -13,7 +13,8 @@ import (
 
 // factsHelp ends the help of the commands that may select by facts.
 const factsHelp = "\nfacts.NAME=VALUE selects by what machines report, such as facts.os=linux. " +
-	"To see the facts, run: pacectl show"
+	"To see the facts, run: pacectl show\n" +
+	"To add your own, give the bundle a script named facts that prints NAME=VALUE lines."
 
 // refuseFacts returns an error if a word selects by a fact.
 func refuseFacts(words ...string) error {

@@ -166,9 +166,11 @@ func (a *app) printMachine(t *text, f *fleet, details *api.MemberShow) {
 		t.line("%s", a.hint(advice))
 	}
 	if m.ConfigurationError != "" {
-		t.line("\n  Configuration %s: %s", describeState(m), cause(m))
+		t.line("\n  Configuration %s: %s", configuration(m.Configuration), cause(m))
 	}
-	if isDeferred(m) {
+	if m.Hold != nil { // No command would start an attempt.
+		t.line("  It applies nothing until its hold ends.")
+	} else if isDeferred(m) {
 		t.line("  %s", f.onVoter(a, "To skip the wait", "pacectl apply --now "+f.arg(m)))
 	} else if m.Configuration == plan.Failed || m.Configuration == plan.Unhealthy {
 		if due := history.Entry.DueMS; due != nil && *due > 0 {

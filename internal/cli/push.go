@@ -47,7 +47,7 @@ func (a *app) pushCmd() *cobra.Command {
 			"If the folder also has a check script, that must pass after apply, or the machine reverts.\n" +
 			"Files that git ignores are left out. A pace.yaml in the folder can hold options, such as soak: 5m.\n" +
 			"The exit status is 0 only if all of its online machines have it, apart from held and skipped ones.\n" +
-			"It is 75 if nothing failed, but machines are deferred or wait to reboot. Those follow by themselves.",
+			"It is 75 if nothing failed, but machines are deferred, hold themselves, or wait to reboot.",
 		Example:     "  pacectl push site --dry-run\n  pacectl push site --via=alder --only=env=staging --soak=5m",
 		Args:        takes(1, 1),
 		Annotations: handlesVia,

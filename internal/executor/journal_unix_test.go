@@ -123,7 +123,8 @@ func TestHistoryMasksSecrets(t *testing.T) {
 	m.obeys(m.order(c), birch, executor.CommandSucceeded)
 
 	for _, shown := range []string{m.printed(1), m.history(fleet)[0].What} {
-		if strings.Contains(shown, value) || strings.Contains(shown, "KEYBYTES") || !strings.Contains(shown, "control") {
+		leaks := strings.Contains(shown, value) || strings.Contains(shown, "KEYBYTES")
+		if leaks || !strings.Contains(shown, "control") {
 			t.Errorf("the history shows %q", shown)
 		}
 	}

@@ -32,7 +32,7 @@ const (
 	StepApply         Step = signed.ApplyScript
 	StepCheck         Step = signed.CheckScript // all tries in a row are one section
 	StepUndo          Step = signed.UndoScript
-	StepPreviousApply Step = "previous-apply" // the last known good bundle's apply, during a revert
+	StepPreviousApply Step = "previous-apply" // the previous bundle's apply, during a revert
 	StepLatestCheck   Step = "latest-check"   // the periodic check after the attempt; only the latest is kept
 
 	StepRun Step = "run" // the only step of a run

@@ -101,7 +101,7 @@ func (m *Machine) Backup(_ context.Context, file string, passphrase []byte, runn
 	return api.Done{Revision: view.Revision(), Text: message}, nil
 }
 
-// addBundles adds the newest bundle and the last known good bundle. It reports whether this machine lacks either.
+// addBundles adds the bundles that machines have or should have. It reports whether this machine lacks any.
 func (m *Machine) addBundles(backup *statedir.Backup, view *fleet.View) (missing bool, err error) {
 	if view.Rollout() == nil {
 		return false, nil

@@ -139,6 +139,7 @@ func newExampleFleet() *exampleFleet {
 		m := api.MemberStatus{
 			ID: exampleID(name), Key: exampleKey(byte(i)), Name: name, Role: "learner",
 			Status: api.Online, Configuration: plan.UpToDate, Push: 43, Target: 43, Version: "1.4.2",
+			System:   "Debian 12",
 			Platform: "linux/amd64", Endpoints: wire.Endpoints{Fleet: fmt.Sprintf("10.20.1.%d:6674", 31+i)},
 			Labels: map[string]string{"role": role, "env": "prod"},
 		}

@@ -174,8 +174,8 @@ func TestPageActsOnlyWhenThePersonDoes(t *testing.T) {
 	b.Counts("[data-busy=true]", 0)
 	f.change(func() { f.fleet.Members[2].Version = "9.9.9" })
 	b.Shows("#panel", "9.9.9")
-	if got := tokens.Load(); got > 6 {
-		t.Errorf("%d requests had a token, want sign-in, approval, and twice the two of the panel", got)
+	if got := tokens.Load(); got > 10 {
+		t.Errorf("%d requests had a token, want sign-in, approval, and twice the four of the panel", got)
 	}
 
 	b.Expects("ERR_")
