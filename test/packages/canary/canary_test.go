@@ -186,7 +186,7 @@ func (s *site) pushGoodKernel() {
 	// Automatic updates hold dpkg's lock on the first host, until apply has begun and apt-get has found it locked.
 	s.workstation.Write("/root/lock.py", "import fcntl, os", "lock = open('/var/lib/dpkg/lock-frontend', 'w')",
 		"fcntl.lockf(lock, fcntl.LOCK_EX)",
-		`os.system("until grep -rqs 'held by' /var/lib/pace-node-bundle/output; do sleep 0.2; done")`)
+		`os.system("until grep -rqs 'held by' /var/lib/pace-node-bundle/journal; do sleep 0.2; done")`)
 	s.workstation.Run("systemd-run --quiet python3 /root/lock.py")
 	inhibited := s.follower()
 	inhibited.Run("systemd-run --quiet --unit=backup systemd-inhibit --who=borg --why=nightly sleep infinity")
