@@ -4,7 +4,7 @@
 input=$(cat)
 # Take the id only from the start. A machine can put "identity" into its inventory, and so pose as another.
 id=$(printf '%s' "$input" | sed -n 's/^{"identity":"\([^"]*\)".*/\1/p')
-name=$(printf '%s' "$input" | sed -n 's/.*"name":"\([A-Za-z0-9._-]*\)".*/\1/p')
+name=$(printf '%s' "$input" | sed -n 's/.*"name":"\([A-Za-z0-9._-]*\)","labels":.*/\1/p') # A label may be called name too.
 cat <<JSON
 {
   "configuration": {
