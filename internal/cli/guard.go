@@ -171,6 +171,14 @@ func (f *fleet) describeRecord(p proposal) string {
 	return "These are the files of " + list(numbers) + ", which work on " + count(machines, "machine") + "."
 }
 
+// noteUnusedCanary says if --canary has no effect. That is no error, because pace.yaml serves all selectors.
+func (a *app) noteUnusedCanary(f *fleet, p proposal, policy fleetstate.Policy) {
+	matches := func(m member) bool { return selects(fleetstate.Selector{policy.Canary}, m) }
+	if policy.Canary != "" && !slices.ContainsFunc(f.selectedBy(p.only), matches) {
+		a.note("the canary is not among this push's machines, so any of them may go first")
+	}
+}
+
 // noteUnfinished says if the proposal takes over from a push that is still rolling out.
 func (a *app) noteUnfinished(f *fleet, p proposal) {
 	members := f.selectedBy(p.only)

@@ -211,6 +211,7 @@ func (a *app) rollback(typed string, options rollbackOptions) error {
 			number, header.Within)
 	}
 	proposed := proposal{archive: header.SHA256, only: header.Only, restores: true}
+	a.noteUnusedCanary(f, proposed, policy)
 	if err := a.confirmRollback(f, number, header, options.yes); err != nil {
 		return err
 	}

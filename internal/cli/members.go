@@ -112,7 +112,7 @@ func (a *app) promote(f *fleet, members []member, address string, handOver bool)
 	}
 
 	if handOver {
-		return a.done(call(a, api.HandOver, api.MachineRef{ID: members[0].ID}))
+		return a.handOver(f, members[0])
 	}
 	var revision uint64
 	for i, m := range members {
@@ -170,6 +170,27 @@ func (a *app) awaitVoters(f *fleet, members []member, revision uint64) error {
 	return &api.Failure{Code: "promotion-stalled", Exit: config.ExitFailed,
 		Reason: "not a voter yet: " + list(each(members, f.name)) + ". The leader keeps trying",
 		Remedy: "Check that the machine is online and that TCP port 6680 is open. For details, run: pacectl status"}
+}
+
+// handOver makes a voter the leader. The old leader only steps down, and any voter may win the election that follows.
+func (a *app) handOver(f *fleet, m member) error {
+	const timeout = 10 * time.Second
+
+	done, err := call(a, api.HandOver, api.MachineRef{ID: m.ID})
+	if err != nil {
+		return err
+	}
+	for began := time.Now(); time.Since(began) < timeout; {
+		if now, err := a.fleet(); err == nil && now.Leader != nil && now.Leader.ID == m.ID {
+			return a.done(done, nil)
+		}
+		if !limit.Sleep(a.ctx, watchPoll) {
+			break
+		}
+	}
+	return &api.Failure{Code: "promotion-stalled", Exit: config.ExitFailed,
+		Reason: f.name(m) + " has not won the election",
+		Remedy: "A new voter needs a few seconds to catch up. Run the command again."}
 }
 
 func isLearner(m member) bool { return m.Role == fleetstate.RoleLearner }

@@ -11,6 +11,7 @@ import (
 	"github.com/spf13/pflag"
 
 	"pace-node/internal/config"
+	"pace-node/internal/rollout/pack"
 )
 
 // optionsFile is the optional file in a bundle's folder that holds flags of push.
@@ -35,6 +36,9 @@ func (a *app) loadOptionsFile(folder string, flags *pflag.FlagSet) error {
 	// A commit could link it to a private file, which an error would quote, or to a device that never ends.
 	if info, err := os.Lstat(file); err == nil && !info.Mode().IsRegular() {
 		return usageError("Replace it with a file, and try again.", "%s is a link, or not a regular file", file)
+	}
+	if err := pack.CheckPath(folder); err != nil {
+		return usageError(pushHint, "%v", err)
 	}
 	data, err := os.ReadFile(file)
 	if err != nil {

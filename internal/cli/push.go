@@ -159,6 +159,7 @@ func (a *app) push(folder string, options pushOptions) error {
 	if err != nil {
 		return err
 	}
+	a.noteUnusedCanary(f, proposed, policy)
 	if record := f.describeRecord(proposed); record != "" {
 		a.progress("%s", record)
 	}

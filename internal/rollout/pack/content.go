@@ -123,6 +123,9 @@ func (p *packer) checkVaultPasswords() {
 	}
 	for _, name := range []string{"$ANSIBLE_CONFIG", "~/.ansible.cfg", "/etc/ansible/ansible.cfg"} {
 		file := expandAnsiblePath(workingDir, name)
+		if CheckPath(file) != nil {
+			continue
+		}
 		if config, err := os.ReadFile(file); err == nil {
 			p.addVaultPasswords(vaultFilesInConfig(filepath.Dir(file), config))
 		}

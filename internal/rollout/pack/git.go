@@ -126,6 +126,15 @@ func (r repository) describeCommit() (origin fleet.Origin, err error) {
 	return origin, nil
 }
 
+// CheckPath fails if a path leads through a link that is in git. Call it before reading a file of a folder to push.
+func CheckPath(typed string) error {
+	absolute, err := absolutePath(typed)
+	if err != nil {
+		return err
+	}
+	return refuseTrackedLinks(absolute, 0)
+}
+
 // refuseTrackedLinks fails if a typed path leads through a link that is in git.
 // A commit could point that link at any of the operator's folders. depth counts the links before this path.
 func refuseTrackedLinks(typed string, depth int) error {

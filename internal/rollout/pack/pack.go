@@ -106,11 +106,7 @@ func (p *packer) prepare() (err error) {
 		return err
 	}
 
-	absolute, err := absolutePath(p.folder)
-	if err == nil {
-		err = refuseTrackedLinks(absolute, 0)
-	}
-	if err != nil {
+	if err := CheckPath(p.folder); err != nil {
 		return err
 	}
 	if p.folder, err = realPath(p.folder); err != nil {
