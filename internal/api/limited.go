@@ -26,7 +26,7 @@ func (op *operation) openToLimited() bool {
 }
 
 // Limit marks the payload of a limited login's request. The mark stays on if the node passes it on to the leader.
-// The payload is encoded anew, so that no trick of its sender can hide the mark.
+// The payload is encoded again, so that no trick of its sender can hide the mark.
 func Limit(payload []byte) ([]byte, error) {
 	request := envelope[json.RawMessage]{Request: []byte("{}")}
 	if err := json.Unmarshal(payload, &request); err != nil {

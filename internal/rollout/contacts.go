@@ -359,7 +359,7 @@ func explainProbeError(err error) string {
 	return "it does not answer the leader properly: " + api.ReasonOf(err)
 }
 
-// newestUnlimited returns the push after which the leader has asked every machine anew.
+// newestUnlimited returns the push after which the leader has asked every machine again.
 // A limited key's push does not count, or a stream of them would stall all machines. Its own machines become stale.
 func newestUnlimited(v *fleet.View) fleet.Bundle { return v.Rollout().NewestBinding("").Bundle }
 

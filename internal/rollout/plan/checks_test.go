@@ -77,9 +77,9 @@ func (w *world) pardon(h *host, next *run) {
 	}
 }
 
-// isSuspect reports whether an attempt with c, or with another value of its label, has had a setback.
+// isSuspect reports whether an attempt with c, or with another value of its label, has had a failure.
 func (w *world) isSuspect(c change) bool {
-	return slices.ContainsFunc(w.setbacks, func(s setback) bool {
+	return slices.ContainsFunc(w.failedRuns, func(s failedRun) bool {
 		return slices.ContainsFunc(s.run.carried, func(other change) bool { return other.family() == c.family() })
 	})
 }
@@ -189,7 +189,7 @@ func (w *world) replaceOneBadChange() bool {
 
 // needsAPerson reports whether a machine has failed through a fault of its own, or can no longer end its failure.
 func (w *world) needsAPerson() bool {
-	return slices.ContainsFunc(w.setbacks, func(s setback) bool {
+	return slices.ContainsFunc(w.failedRuns, func(s failedRun) bool {
 		h := w.host(s.id)
 		if h == nil || h.labels["role"] != s.run.group || h.wasTroubled || h.wasSpared {
 			return true
@@ -233,15 +233,15 @@ func (w *world) checkUrgentPush() {
 	urgent := w.pushes[len(w.pushes)-1]
 
 	// The push may share its first attempt with a bad change that the machine had not tried.
-	for seen := len(before.setbacks); slices.Contains(w.resumable(), urgent.name); {
-		shared := slices.ContainsFunc(w.setbacks[seen:], func(s setback) bool {
+	for seen := len(before.failedRuns); slices.Contains(w.resumable(), urgent.name); {
+		shared := slices.ContainsFunc(w.failedRuns[seen:], func(s failedRun) bool {
 			old := before.host(s.id)
 			return slices.ContainsFunc(s.run.carried, func(c change) bool {
 				return w.breaks(c, s.run.group) && !(old.failed && old.last.has(c))
 			})
 		})
 		require(shared, "(e) a good push is blamed")
-		seen = len(w.setbacks)
+		seen = len(w.failedRuns)
 		w.resume(urgent.name)
 		w.play("run")
 	}

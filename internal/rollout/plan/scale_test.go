@@ -92,8 +92,8 @@ func TestBadSecretBreaksOneOfFourHundredMachines(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			w := fourHundred().clone().add(30, "o", "role=web site=oslo")
 			w.wavesOf(t, "run;"+commands)
-			for _, s := range w.setbacks {
-				want(t, s.id, w.setbacks[0].id)
+			for _, s := range w.failedRuns {
+				want(t, s.id, w.failedRuns[0].id)
 			}
 			want(t, w.resumable(), []string{"secret:a"})
 		})

@@ -124,8 +124,8 @@ func with[V any](old map[string]V, key string, value V) map[string]V {
 	return next
 }
 
-// setback is an attempt that has failed, or looked so to the leader.
-type setback struct {
+// failedRun is an attempt that has failed, or looked so to the leader.
+type failedRun struct {
 	id  string
 	run *run
 }
@@ -138,16 +138,16 @@ type world struct {
 	paused    bool
 	plan      *plan.Plan // the latest
 
-	hosts    []*host
-	pushes   []*push // oldest first
-	secrets  map[string]*secret
-	latest   map[string]int    // the version of each secret's last value or removal
-	flaws    map[change]string // selects the machines on which a change makes the scripts fail
-	orders   []order
-	serial   int
-	victims  map[change][]string // the ids of the sound machines that got a bad change
-	setbacks []setback
-	waves    []int // how many machines started their scripts in each tick
+	hosts      []*host
+	pushes     []*push // oldest first
+	secrets    map[string]*secret
+	latest     map[string]int    // the version of each secret's last value or removal
+	flaws      map[change]string // selects the machines on which a change makes the scripts fail
+	orders     []order
+	serial     int
+	victims    map[change][]string // the ids of the sound machines that got a bad change
+	failedRuns []failedRun
+	waves      []int // how many machines started their scripts in each tick
 
 	log func(format string, args ...any) // may be nil
 }
@@ -183,7 +183,7 @@ func (w *world) clone() *world {
 	}
 	next.pushes = slices.Clone(w.pushes)
 	next.orders = slices.Clone(w.orders)
-	next.setbacks = slices.Clone(w.setbacks)
+	next.failedRuns = slices.Clone(w.failedRuns)
 	next.secrets = maps.Clone(w.secrets)
 	next.flaws = maps.Clone(w.flaws)
 	next.victims = maps.Clone(w.victims)
@@ -413,7 +413,7 @@ func (w *world) suspect(h *host) {
 	if r != nil {
 		suspected := *r
 		suspected.carried = r.changes()
-		w.setbacks = append(w.setbacks, setback{h.id, &suspected})
+		w.failedRuns = append(w.failedRuns, failedRun{h.id, &suspected})
 	}
 }
 
@@ -501,7 +501,7 @@ func (w *world) finish(h *host) []fleet.Report {
 		return h.end(report)
 	}
 	h.wasTroubled = h.wasTroubled || h.sick
-	w.setbacks = append(w.setbacks, setback{h.id, h.last})
+	w.failedRuns = append(w.failedRuns, failedRun{h.id, h.last})
 	report.State = fleet.AttemptFailed
 	if h.good != nil && h.matches(h.good.push.only) { // Otherwise root cannot revert.
 		report.Serial = h.good.push.bundle().Serial
