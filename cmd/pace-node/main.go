@@ -21,7 +21,7 @@ import (
 	"pace-node/internal/config"
 	"pace-node/internal/executor"
 	"pace-node/internal/host"
-	"pace-node/internal/join/invite"
+	"pace-node/internal/invite"
 	"pace-node/internal/node"
 )
 

@@ -17,8 +17,8 @@ import (
 
 	"pace-node/internal/api"
 	"pace-node/internal/provision"
-	"pace-node/internal/provision/queue"
-	"pace-node/internal/rollout/plan"
+	"pace-node/internal/schedule/plan"
+	"pace-node/internal/schedule/queue"
 	"pace-node/internal/wire"
 )
 
@@ -167,7 +167,7 @@ func must(t *testing.T, err error) {
 // generate returns the content of this folder by file name.
 func generate(t *testing.T) map[string]string {
 	c := comments{}
-	for _, dir := range []string{"wire", "api", "provision", "rollout/plan", "../docs/schema"} {
+	for _, dir := range []string{"wire", "api", "provision", "schedule/plan", "../docs/schema"} {
 		paths, _ := filepath.Glob("../../internal/" + dir + "/*.go")
 		for _, path := range paths {
 			file, err := parser.ParseFile(token.NewFileSet(), path, nil, parser.ParseComments)

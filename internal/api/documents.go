@@ -7,8 +7,8 @@ import (
 	"strings"
 
 	"pace-node/internal/fleet"
-	"pace-node/internal/provision/queue"
-	"pace-node/internal/rollout/plan"
+	"pace-node/internal/schedule/plan"
+	"pace-node/internal/schedule/queue"
 	"pace-node/internal/wire"
 )
 

@@ -103,7 +103,7 @@ var (
 	RevokeInvite     = declare("revoke-invite", Admin, Change, Handlers.RevokeInvite)
 )
 
-// JoinHandlers answers the operations above. Package fleet/leader implements it.
+// JoinHandlers answers the operations above. Package membership/leader implements it.
 type JoinHandlers interface {
 	ListJoins(context.Context, Sender, None) (EnrollList, error)
 	Approve(context.Context, Sender, JoinRef) (Done, error)
@@ -127,7 +127,7 @@ var (
 	Set         = declare("set", Admin, Change, Handlers.Set)
 )
 
-// FleetHandlers answers the operations above. Package fleet/leader implements it.
+// FleetHandlers answers the operations above. Package membership/leader implements it.
 type FleetHandlers interface {
 	MakeLearner(context.Context, Sender, LearnerRequest) (Done, error)
 	Promote(context.Context, Sender, PromoteRequest) (Done, error)

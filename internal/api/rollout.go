@@ -2,7 +2,7 @@ package api
 
 import (
 	"pace-node/internal/fleet"
-	"pace-node/internal/rollout/plan"
+	"pace-node/internal/schedule/plan"
 )
 
 // PushRequest starts the upload of a bundle with its Index, or continues it with the WantedPart.

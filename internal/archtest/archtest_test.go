@@ -13,27 +13,27 @@ import (
 )
 
 // layers lists the product's packages from the bottom up. Each may import only those before it.
-var layers = slices.Concat(
-	[]string{"version", "limit"},
-	pure,
-	[]string{"durable", "host/process", "host/power"},
-	[]string{"signed", "executor"}, // They run as root, so they come before the network.
-	[]string{"executor/runner", "statedir", "join/invite", "rollout/pack"},
-	[]string{"transport", "fleet/follow", "fleet/consensus", "config", "host"},
-	[]string{"api/socket", "api", "api/conditions", "api/metrics", "api/client", "api/server", "node/web"},
-	[]string{"store"}, // It knows files only by their digests, so it comes before what uses them.
-	[]string{"signers", "provision/agent", "provision", "rollout", "command"},
-	[]string{"fleet/membership", "join", "fleet/leader", "fleet/recovery"},
-	[]string{"node/health", "node/backend", "node"},
-	[]string{"cli/sshkey", "cli/local", "cli/workstation", "cli/dispatch", "cli/doctor", "cli"},
-)
+// The packages of one folder stay together, so that folders cannot import each other either.
+var layers = []string{
+	"version", "limit", "terms", "wire", "identity", "selector", "durable", "process", "power",
+	"signed", "executor", "executor/runner", // Root's code comes before the network.
+	"formation", "formation/discovery", "formation/enroll",
+	"fleet", "fleet/follow", "fleet/consensus",
+	"schedule/queue", "schedule/tracker", "schedule/plan",
+	"statedir", "invite", "transport", "config", "host",
+	"api/socket", "api", "api/conditions", "api/metrics", "api/client", "api/server",
+	"store", // It knows files only by their digests, so it comes before what uses them.
+	"signers", "provision/agent", "provision", "rollout/pack", "rollout", "command",
+	"membership", "membership/leader", "membership/recovery", "join",
+	"node/web", "node/health", "node/backend", "node",
+	"cli/sshkey", "cli/local", "cli/workstation", "cli/dispatch", "cli/doctor", "cli",
+}
 
 // pure are the packages that decide. They use no I/O, clock, randomness, log, lock or goroutine.
 var pure = []string{
-	"terms", "wire", "identity",
-	"join/discovery", "join/formation", "join/enroll",
-	"selector", "fleet",
-	"provision/queue", "rollout/tracker", "rollout/plan",
+	"terms", "wire", "identity", "selector", "fleet",
+	"formation", "formation/discovery", "formation/enroll",
+	"schedule/queue", "schedule/tracker", "schedule/plan",
 }
 
 var (
@@ -94,12 +94,25 @@ func TestImportsPointDown(t *testing.T) {
 	}
 }
 
+func TestFoldersDoNotImportEachOther(t *testing.T) {
+	var folders []string
+	for _, name := range layers {
+		folder, _, _ := strings.Cut(name, "/")
+		if slices.Contains(folders, folder) && folders[len(folders)-1] != folder {
+			t.Errorf("%s is apart from the rest of %s/ in layers: move it there, or to another folder", name, folder)
+		}
+		folders = append(folders, folder)
+	}
+}
+
 func TestPurePackagesStayPure(t *testing.T) {
 	for _, name := range pure {
 		pkg := load(t, name)
 		for _, path := range pkg.Imports {
 			cachesDecoding := name == "fleet" && path == "sync/atomic" // No result depends on that cache.
-			if (!pureImport.MatchString(path) && !cachesDecoding) || path == "crypto/rand" {
+			ours, isOurs := strings.CutPrefix(path, "pace-node/internal/")
+			acts := path == "crypto/rand" || (isOurs && ours != "limit" && !slices.Contains(pure, ours))
+			if acts || (!pureImport.MatchString(path) && !cachesDecoding) {
 				t.Errorf("the pure package %s imports %s", name, path)
 			}
 		}

@@ -8,7 +8,7 @@ import (
 	"testing"
 
 	"pace-node/internal/fleet"
-	"pace-node/internal/join/formation"
+	"pace-node/internal/formation"
 )
 
 var comparedWord = regexp.MustCompile(`\.(Role|Mode) [!=]= "([^"]+)"`)

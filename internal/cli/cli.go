@@ -24,7 +24,7 @@ import (
 	"pace-node/internal/cli/local"
 	"pace-node/internal/config"
 	"pace-node/internal/host"
-	"pace-node/internal/join/invite"
+	"pace-node/internal/invite"
 	"pace-node/internal/version"
 )
 

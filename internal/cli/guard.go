@@ -14,7 +14,7 @@ import (
 	"pace-node/internal/api"
 	fleetstate "pace-node/internal/fleet"
 	"pace-node/internal/rollout/pack"
-	"pace-node/internal/rollout/plan"
+	"pace-node/internal/schedule/plan"
 	"pace-node/internal/selector"
 )
 

@@ -13,7 +13,7 @@ import (
 	"pace-node/internal/api"
 	"pace-node/internal/cli/workstation"
 	"pace-node/internal/config"
-	"pace-node/internal/join/formation"
+	"pace-node/internal/formation"
 )
 
 // probeTimeout is how long a host's node may take to describe itself.

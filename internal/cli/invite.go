@@ -16,7 +16,7 @@ import (
 	"pace-node/internal/api"
 	"pace-node/internal/cli/sshkey"
 	fleetstate "pace-node/internal/fleet"
-	"pace-node/internal/join/invite"
+	"pace-node/internal/invite"
 	"pace-node/internal/limit"
 	"pace-node/internal/signed"
 )

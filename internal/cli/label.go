@@ -10,7 +10,7 @@ import (
 
 	"pace-node/internal/api"
 	fleetstate "pace-node/internal/fleet"
-	"pace-node/internal/rollout/plan"
+	"pace-node/internal/schedule/plan"
 	"pace-node/internal/selector"
 	"pace-node/internal/signed"
 )

@@ -12,7 +12,7 @@ import (
 	"pace-node/internal/api"
 	"pace-node/internal/config"
 	fleetstate "pace-node/internal/fleet"
-	"pace-node/internal/join/formation"
+	"pace-node/internal/formation"
 	"pace-node/internal/limit"
 	"pace-node/internal/selector"
 	"pace-node/internal/wire"

@@ -9,7 +9,7 @@ import (
 	"strings"
 
 	"pace-node/internal/api"
-	"pace-node/internal/join/invite"
+	"pace-node/internal/invite"
 )
 
 // checkState is the exit status of status --check.

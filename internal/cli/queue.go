@@ -9,7 +9,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"pace-node/internal/api"
-	workqueue "pace-node/internal/provision/queue"
+	workqueue "pace-node/internal/schedule/queue"
 )
 
 // queueStates lists the states in the order in which they are shown, with the words that people read.

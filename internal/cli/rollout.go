@@ -13,7 +13,7 @@ import (
 	"pace-node/internal/api"
 	"pace-node/internal/config"
 	fleetstate "pace-node/internal/fleet"
-	"pace-node/internal/rollout/plan"
+	"pace-node/internal/schedule/plan"
 )
 
 func (a *app) configurationCommands() []*cobra.Command {

@@ -7,7 +7,7 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"pace-node/internal/rollout/plan"
+	"pace-node/internal/schedule/plan"
 	"pace-node/internal/selector"
 )
 

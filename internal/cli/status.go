@@ -13,7 +13,7 @@ import (
 	"pace-node/internal/api/conditions"
 	fleetstate "pace-node/internal/fleet"
 	"pace-node/internal/host"
-	"pace-node/internal/rollout/plan"
+	"pace-node/internal/schedule/plan"
 )
 
 const (

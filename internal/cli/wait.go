@@ -13,7 +13,7 @@ import (
 	"pace-node/internal/api"
 	"pace-node/internal/config"
 	"pace-node/internal/limit"
-	"pace-node/internal/rollout/plan"
+	"pace-node/internal/schedule/plan"
 	"pace-node/internal/wire"
 )
 

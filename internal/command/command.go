@@ -21,7 +21,7 @@ import (
 	"pace-node/internal/fleet"
 	"pace-node/internal/host"
 	"pace-node/internal/limit"
-	"pace-node/internal/rollout/plan"
+	"pace-node/internal/schedule/plan"
 	"pace-node/internal/signed"
 	"pace-node/internal/signers"
 	"pace-node/internal/store"

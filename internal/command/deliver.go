@@ -7,7 +7,7 @@ import (
 
 	"pace-node/internal/api"
 	"pace-node/internal/fleet"
-	"pace-node/internal/rollout/plan"
+	"pace-node/internal/schedule/plan"
 	"pace-node/internal/store"
 	"pace-node/internal/wire"
 )

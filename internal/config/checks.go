@@ -11,10 +11,10 @@ import (
 	"strconv"
 	"strings"
 
-	"pace-node/internal/host/process"
+	"pace-node/internal/formation"
 	"pace-node/internal/identity"
-	"pace-node/internal/join/formation"
 	"pace-node/internal/limit"
+	"pace-node/internal/process"
 	"pace-node/internal/wire"
 )
 

@@ -4,7 +4,7 @@ import (
 	"runtime"
 	"time"
 
-	"pace-node/internal/join/formation"
+	"pace-node/internal/formation"
 )
 
 // Config is the validated configuration of a node or a command.

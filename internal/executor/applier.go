@@ -19,7 +19,7 @@ import (
 	"time"
 
 	"pace-node/internal/durable"
-	"pace-node/internal/host/process"
+	"pace-node/internal/process"
 	"pace-node/internal/signed"
 )
 

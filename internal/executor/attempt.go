@@ -6,8 +6,8 @@ import (
 	"log/slog"
 	"time"
 
-	"pace-node/internal/host/power"
-	"pace-node/internal/host/process"
+	"pace-node/internal/power"
+	"pace-node/internal/process"
 	"pace-node/internal/terms"
 )
 

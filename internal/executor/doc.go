@@ -22,7 +22,7 @@
 // The other files keep the journal, and wait for the network. Package runner is the node's side, and no part of an
 // audit.
 //
-// This package acts through three others: host/process starts programs, host/power reboots, and durable writes files.
+// This package acts through three others: process starts programs, power reboots, and durable writes files.
 // Its other imports are pure types and rules. internal/archtest/root_test.go lists them all.
 //
 // Root also runs the package's install scripts, and what the machine's own administrator types with sudo, such as

@@ -8,7 +8,7 @@ import (
 	"strings"
 	"time"
 
-	"pace-node/internal/host/process"
+	"pace-node/internal/process"
 	"pace-node/internal/signed"
 	"pace-node/internal/terms"
 )

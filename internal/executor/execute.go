@@ -12,7 +12,7 @@ import (
 	"strings"
 	"syscall"
 
-	"pace-node/internal/host/process"
+	"pace-node/internal/process"
 	"pace-node/internal/signed"
 )
 

@@ -17,8 +17,8 @@ import (
 	"time"
 
 	"pace-node/internal/durable"
-	"pace-node/internal/host/process"
 	"pace-node/internal/limit"
+	"pace-node/internal/process"
 	"pace-node/internal/signed"
 )
 

@@ -12,7 +12,7 @@ import (
 	"slices"
 	"unicode/utf8"
 
-	"pace-node/internal/host/process"
+	"pace-node/internal/process"
 	"pace-node/internal/signed"
 )
 

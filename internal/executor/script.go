@@ -11,7 +11,7 @@ import (
 	"runtime"
 	"strings"
 
-	"pace-node/internal/host/process"
+	"pace-node/internal/process"
 	"pace-node/internal/signed"
 )
 

@@ -15,8 +15,8 @@ import (
 	"syscall"
 	"time"
 
-	"pace-node/internal/host/power"
 	"pace-node/internal/limit"
+	"pace-node/internal/power"
 	"pace-node/internal/signed"
 )
 

@@ -5,7 +5,7 @@ import (
 	"slices"
 )
 
-// This file records which change a failed attempt counts against. Package rollout/plan decides what that stops.
+// This file records which change a failed attempt counts against. Package schedule/plan decides what that stops.
 
 const (
 	// MaxRecordedFailures limits the failures that are recorded for one change, and so Policy.MaxFailures.

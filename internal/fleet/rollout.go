@@ -11,7 +11,7 @@ import (
 )
 
 // This file records the pushes. changes.go has the other changes, deployment.go each machine's part, and failures.go
-// what has failed. Package rollout/plan decides.
+// what has failed. Package schedule/plan decides.
 
 const hintRollout = "pacectl rollout"
 

@@ -13,11 +13,11 @@ import (
 	"time"
 
 	"pace-node/internal/api"
-	"pace-node/internal/fleet/membership"
+	"pace-node/internal/formation"
+	"pace-node/internal/formation/discovery"
 	"pace-node/internal/identity"
-	"pace-node/internal/join/discovery"
-	"pace-node/internal/join/formation"
 	"pace-node/internal/limit"
+	"pace-node/internal/membership"
 	"pace-node/internal/transport"
 	"pace-node/internal/wire"
 )

@@ -10,9 +10,9 @@ import (
 
 	"pace-node/internal/api"
 	"pace-node/internal/api/conditions"
-	"pace-node/internal/fleet/membership"
-	"pace-node/internal/join/discovery"
-	"pace-node/internal/join/formation"
+	"pace-node/internal/formation"
+	"pace-node/internal/formation/discovery"
+	"pace-node/internal/membership"
 	"pace-node/internal/transport"
 	"pace-node/internal/wire"
 )

@@ -10,7 +10,7 @@ import (
 	"time"
 
 	"pace-node/internal/config"
-	"pace-node/internal/join/formation"
+	"pace-node/internal/formation"
 	"pace-node/internal/limit"
 	"pace-node/internal/transport"
 )

@@ -9,11 +9,11 @@ import (
 
 	"pace-node/internal/api"
 	"pace-node/internal/api/conditions"
-	"pace-node/internal/fleet/membership"
+	"pace-node/internal/formation"
 	"pace-node/internal/identity"
-	"pace-node/internal/join/formation"
-	"pace-node/internal/join/invite"
+	"pace-node/internal/invite"
 	"pace-node/internal/limit"
+	"pace-node/internal/membership"
 	"pace-node/internal/transport"
 	"pace-node/internal/wire"
 )

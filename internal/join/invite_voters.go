@@ -10,9 +10,9 @@ import (
 	"time"
 
 	"pace-node/internal/api"
-	"pace-node/internal/fleet/membership"
 	"pace-node/internal/identity"
-	"pace-node/internal/join/invite"
+	"pace-node/internal/invite"
+	"pace-node/internal/membership"
 	"pace-node/internal/transport"
 	"pace-node/internal/wire"
 )

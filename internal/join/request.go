@@ -8,10 +8,10 @@ import (
 	"time"
 
 	"pace-node/internal/api"
-	"pace-node/internal/fleet/membership"
+	"pace-node/internal/formation"
+	"pace-node/internal/formation/enroll"
 	"pace-node/internal/identity"
-	"pace-node/internal/join/enroll"
-	"pace-node/internal/join/formation"
+	"pace-node/internal/membership"
 	"pace-node/internal/transport"
 	"pace-node/internal/wire"
 )

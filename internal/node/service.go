@@ -15,10 +15,10 @@ import (
 
 	"pace-node/internal/config"
 	"pace-node/internal/executor"
-	"pace-node/internal/fleet/membership"
+	"pace-node/internal/formation"
 	"pace-node/internal/host"
-	"pace-node/internal/host/power"
-	"pace-node/internal/join/formation"
+	"pace-node/internal/membership"
+	"pace-node/internal/power"
 	"pace-node/internal/statedir"
 	"pace-node/internal/transport"
 )

@@ -5,7 +5,7 @@ import (
 	"time"
 
 	"pace-node/internal/api/metrics"
-	"pace-node/internal/provision/queue"
+	"pace-node/internal/schedule/queue"
 	"pace-node/internal/wire"
 )
 

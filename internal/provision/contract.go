@@ -11,7 +11,7 @@ import (
 	"unicode/utf8"
 
 	"pace-node/internal/limit"
-	"pace-node/internal/provision/queue"
+	"pace-node/internal/schedule/queue"
 	"pace-node/internal/wire"
 )
 

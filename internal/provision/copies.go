@@ -10,7 +10,7 @@ import (
 
 	"pace-node/internal/api"
 	"pace-node/internal/fleet"
-	"pace-node/internal/join/formation"
+	"pace-node/internal/formation"
 	"pace-node/internal/limit"
 	"pace-node/internal/signed"
 	"pace-node/internal/store"

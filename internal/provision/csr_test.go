@@ -12,7 +12,7 @@ import (
 	"testing"
 
 	"pace-node/internal/config"
-	"pace-node/internal/provision/queue"
+	"pace-node/internal/schedule/queue"
 	"pace-node/internal/wire"
 )
 

@@ -6,7 +6,7 @@ import (
 
 	"pace-node/internal/api"
 	"pace-node/internal/fleet"
-	"pace-node/internal/provision/queue"
+	"pace-node/internal/schedule/queue"
 )
 
 const whyPaused = "the queue is paused"

@@ -19,7 +19,7 @@ import (
 	"pace-node/internal/config"
 	"pace-node/internal/fleet"
 	"pace-node/internal/identity"
-	"pace-node/internal/provision/queue"
+	"pace-node/internal/schedule/queue"
 	"pace-node/internal/wire"
 )
 

@@ -13,7 +13,7 @@ import (
 	"time"
 
 	"pace-node/internal/config"
-	"pace-node/internal/host/process"
+	"pace-node/internal/process"
 )
 
 const (

@@ -11,7 +11,7 @@ import (
 
 	"pace-node/internal/api"
 	"pace-node/internal/config"
-	"pace-node/internal/provision/queue"
+	"pace-node/internal/schedule/queue"
 )
 
 func script(t *testing.T, text string) config.ProvisionConfig {

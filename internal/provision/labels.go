@@ -10,7 +10,7 @@ import (
 
 	"pace-node/internal/api"
 	"pace-node/internal/fleet"
-	"pace-node/internal/provision/queue"
+	"pace-node/internal/schedule/queue"
 	"pace-node/internal/signed"
 	"pace-node/internal/wire"
 )

@@ -11,7 +11,7 @@ import (
 	"pace-node/internal/api/conditions"
 	"pace-node/internal/api/metrics"
 	"pace-node/internal/limit"
-	"pace-node/internal/provision/queue"
+	"pace-node/internal/schedule/queue"
 )
 
 const (

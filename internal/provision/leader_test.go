@@ -13,7 +13,7 @@ import (
 	"pace-node/internal/api/conditions"
 	"pace-node/internal/config"
 	"pace-node/internal/fleet"
-	"pace-node/internal/provision/queue"
+	"pace-node/internal/schedule/queue"
 	"pace-node/internal/wire"
 )
 

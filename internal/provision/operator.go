@@ -8,7 +8,7 @@ import (
 	"pace-node/internal/api"
 	"pace-node/internal/fleet"
 	"pace-node/internal/limit"
-	"pace-node/internal/provision/queue"
+	"pace-node/internal/schedule/queue"
 	"pace-node/internal/wire"
 )
 

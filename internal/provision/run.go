@@ -16,7 +16,7 @@ import (
 	"pace-node/internal/api/metrics"
 	"pace-node/internal/fleet"
 	"pace-node/internal/limit"
-	"pace-node/internal/provision/queue"
+	"pace-node/internal/schedule/queue"
 	"pace-node/internal/wire"
 )
 

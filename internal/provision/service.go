@@ -23,7 +23,7 @@ import (
 	"pace-node/internal/config"
 	"pace-node/internal/fleet"
 	"pace-node/internal/limit"
-	"pace-node/internal/provision/queue"
+	"pace-node/internal/schedule/queue"
 	"pace-node/internal/signers"
 	"pace-node/internal/store"
 	"pace-node/internal/wire"

@@ -9,7 +9,7 @@ import (
 	"pace-node/internal/api"
 	"pace-node/internal/fleet"
 	"pace-node/internal/identity"
-	"pace-node/internal/provision/queue"
+	"pace-node/internal/schedule/queue"
 )
 
 const learnerNote = "a learner knows only its own configuration status"

@@ -9,7 +9,7 @@ import (
 	"pace-node/internal/api/metrics"
 	"pace-node/internal/fleet"
 	"pace-node/internal/limit"
-	"pace-node/internal/provision/queue"
+	"pace-node/internal/schedule/queue"
 )
 
 // dispatch starts a goroutine for each job, until the term ends. A semaphore limits the jobs that wait for a worker.

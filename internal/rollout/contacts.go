@@ -11,8 +11,8 @@ import (
 	"pace-node/internal/executor"
 	"pace-node/internal/fleet"
 	"pace-node/internal/limit"
-	"pace-node/internal/rollout/plan"
-	"pace-node/internal/rollout/tracker"
+	"pace-node/internal/schedule/plan"
+	"pace-node/internal/schedule/tracker"
 	"pace-node/internal/wire"
 )
 

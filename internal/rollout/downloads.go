@@ -10,8 +10,8 @@ import (
 	"pace-node/internal/api"
 	"pace-node/internal/fleet"
 	"pace-node/internal/limit"
-	"pace-node/internal/rollout/plan"
-	"pace-node/internal/rollout/tracker"
+	"pace-node/internal/schedule/plan"
+	"pace-node/internal/schedule/tracker"
 )
 
 // This file runs downloads on the leader. Package plan says which machines need a bundle, and package tracker says

@@ -8,8 +8,8 @@ import (
 
 	"pace-node/internal/fleet"
 	"pace-node/internal/limit"
-	"pace-node/internal/rollout/plan"
-	"pace-node/internal/rollout/tracker"
+	"pace-node/internal/schedule/plan"
+	"pace-node/internal/schedule/tracker"
 )
 
 const (

@@ -11,7 +11,7 @@ import (
 
 	"pace-node/internal/api"
 	"pace-node/internal/fleet"
-	"pace-node/internal/rollout/plan"
+	"pace-node/internal/schedule/plan"
 )
 
 const progressHint = "To see the progress, run: pacectl rollout"

@@ -13,7 +13,7 @@ import (
 	"pace-node/internal/api/metrics"
 	"pace-node/internal/fleet"
 	"pace-node/internal/limit"
-	"pace-node/internal/rollout/plan"
+	"pace-node/internal/schedule/plan"
 )
 
 // Facts returns the planner's input that is not in v. Only the leader knows which machines answer.

@@ -8,7 +8,7 @@ import (
 	"time"
 
 	"pace-node/internal/fleet"
-	"pace-node/internal/rollout/plan"
+	"pace-node/internal/schedule/plan"
 )
 
 // logStops adds each stopped change to the audit log.

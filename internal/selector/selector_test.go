@@ -4,7 +4,7 @@ import (
 	"strings"
 	"testing"
 
-	"pace-node/internal/rollout/plan"
+	"pace-node/internal/schedule/plan"
 	"pace-node/internal/selector"
 )
 

@@ -16,8 +16,8 @@ import (
 	"time"
 
 	"pace-node/internal/durable"
+	"pace-node/internal/formation"
 	"pace-node/internal/identity"
-	"pace-node/internal/join/formation"
 	"pace-node/internal/terms"
 )
 

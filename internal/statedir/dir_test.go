@@ -19,8 +19,8 @@ import (
 
 	"pace-node/internal/wire"
 
+	"pace-node/internal/formation"
 	"pace-node/internal/identity"
-	"pace-node/internal/join/formation"
 )
 
 var mint = FirstStart{Entropy: func(b []byte) { rand.Read(b) }, Now: time.Unix(1790000000, 0)}

@@ -6,8 +6,8 @@ import (
 	"path/filepath"
 	"slices"
 
+	"pace-node/internal/formation"
 	"pace-node/internal/identity"
-	"pace-node/internal/join/formation"
 	"pace-node/internal/terms"
 	"pace-node/internal/wire"
 )

@@ -32,7 +32,7 @@ import (
 	"pace-node/internal/host"
 	"pace-node/internal/node"
 	"pace-node/internal/rollout"
-	"pace-node/internal/rollout/plan"
+	"pace-node/internal/schedule/plan"
 	"pace-node/internal/signed"
 	"pace-node/test/bundletest"
 	"pace-node/test/sim"

@@ -8,8 +8,8 @@ import (
 
 	"pace-node/internal/api"
 	"pace-node/internal/host"
-	"pace-node/internal/provision/queue"
-	"pace-node/internal/rollout/plan"
+	"pace-node/internal/schedule/plan"
+	"pace-node/internal/schedule/queue"
 )
 
 // The bundle's scripts, given the demo's folder.

@@ -8,7 +8,7 @@ import (
 
 	"pace-node/internal/api"
 	"pace-node/internal/fleet"
-	"pace-node/internal/join/formation"
+	"pace-node/internal/formation"
 )
 
 // A Check reports whether something is true at the moment of the call.

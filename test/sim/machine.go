@@ -12,8 +12,8 @@ import (
 	"time"
 
 	"pace-node/internal/config"
+	"pace-node/internal/formation"
 	"pace-node/internal/identity"
-	"pace-node/internal/join/formation"
 	"pace-node/internal/limit"
 	"pace-node/internal/node"
 	"pace-node/internal/statedir"

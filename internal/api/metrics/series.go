@@ -3,11 +3,11 @@ package metrics
 import (
 	"pace-node/internal/api/conditions"
 	"pace-node/internal/fleet"
-	"pace-node/internal/join/discovery"
-	"pace-node/internal/join/enroll"
-	"pace-node/internal/join/formation"
-	"pace-node/internal/provision/queue"
-	"pace-node/internal/rollout/plan"
+	"pace-node/internal/formation"
+	"pace-node/internal/formation/discovery"
+	"pace-node/internal/formation/enroll"
+	"pace-node/internal/schedule/plan"
+	"pace-node/internal/schedule/queue"
 	"pace-node/internal/transport"
 	"pace-node/internal/wire"
 )

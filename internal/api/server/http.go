@@ -15,7 +15,7 @@ import (
 	"pace-node/internal/api"
 	"pace-node/internal/api/conditions"
 	"pace-node/internal/api/metrics"
-	"pace-node/internal/join/formation"
+	"pace-node/internal/formation"
 	"pace-node/internal/limit"
 )
 

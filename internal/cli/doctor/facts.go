@@ -20,8 +20,8 @@ import (
 	"pace-node/internal/cli/local"
 	"pace-node/internal/config"
 	"pace-node/internal/executor"
+	"pace-node/internal/formation"
 	"pace-node/internal/host"
-	"pace-node/internal/join/formation"
 	"pace-node/internal/statedir"
 	"pace-node/internal/transport"
 )

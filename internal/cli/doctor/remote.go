@@ -14,9 +14,9 @@ import (
 	"pace-node/internal/api"
 	"pace-node/internal/api/client"
 	"pace-node/internal/cli/local"
+	"pace-node/internal/formation"
 	"pace-node/internal/host"
 	"pace-node/internal/identity"
-	"pace-node/internal/join/formation"
 	"pace-node/internal/transport"
 	"pace-node/internal/wire"
 )

@@ -20,7 +20,7 @@ import (
 	"pace-node/internal/fleet"
 	"pace-node/internal/fleet/consensus"
 	"pace-node/internal/host"
-	"pace-node/internal/host/process"
+	"pace-node/internal/process"
 	"pace-node/internal/statedir"
 	"pace-node/internal/version"
 )

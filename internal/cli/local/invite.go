@@ -12,7 +12,7 @@ import (
 	"pace-node/internal/config"
 	"pace-node/internal/executor"
 	"pace-node/internal/host"
-	"pace-node/internal/join/invite"
+	"pace-node/internal/invite"
 	"pace-node/internal/signed"
 	"pace-node/internal/statedir"
 )

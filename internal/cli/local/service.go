@@ -12,7 +12,7 @@ import (
 	"pace-node/internal/api/client"
 	"pace-node/internal/config"
 	"pace-node/internal/host"
-	"pace-node/internal/join/invite"
+	"pace-node/internal/invite"
 )
 
 // Surfaces lists the ports and sockets that the node opens.

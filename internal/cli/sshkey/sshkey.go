@@ -18,7 +18,7 @@ import (
 	"golang.org/x/crypto/ssh/agent"
 	"golang.org/x/term"
 
-	"pace-node/internal/host/process"
+	"pace-node/internal/process"
 	"pace-node/internal/signed"
 )
 

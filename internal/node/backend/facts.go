@@ -8,8 +8,8 @@ import (
 	"time"
 
 	"pace-node/internal/api"
-	"pace-node/internal/fleet/membership"
 	"pace-node/internal/limit"
+	"pace-node/internal/membership"
 	"pace-node/internal/provision/agent"
 	"pace-node/internal/transport"
 	"pace-node/internal/wire"

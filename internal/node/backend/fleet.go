@@ -9,11 +9,11 @@ import (
 	"pace-node/internal/api"
 	"pace-node/internal/api/conditions"
 	"pace-node/internal/fleet"
-	"pace-node/internal/fleet/membership"
+	"pace-node/internal/formation"
 	"pace-node/internal/identity"
-	"pace-node/internal/join/formation"
+	"pace-node/internal/membership"
 	"pace-node/internal/rollout"
-	"pace-node/internal/rollout/plan"
+	"pace-node/internal/schedule/plan"
 	"pace-node/internal/wire"
 )
 

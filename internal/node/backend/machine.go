@@ -4,8 +4,8 @@ import (
 	"context"
 
 	"pace-node/internal/api"
-	"pace-node/internal/fleet/recovery"
-	"pace-node/internal/join/formation"
+	"pace-node/internal/formation"
+	"pace-node/internal/membership/recovery"
 )
 
 // Join uses the invite that pacectl has stored.

@@ -10,7 +10,7 @@ import (
 	"pace-node/internal/api/server"
 	"pace-node/internal/fleet"
 	"pace-node/internal/identity"
-	"pace-node/internal/rollout/tracker"
+	"pace-node/internal/schedule/tracker"
 	"pace-node/internal/transport"
 )
 

@@ -7,7 +7,7 @@ import (
 	"sync"
 
 	"pace-node/internal/fleet"
-	"pace-node/internal/fleet/membership"
+	"pace-node/internal/membership"
 	"pace-node/internal/transport"
 )
 

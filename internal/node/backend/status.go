@@ -8,8 +8,8 @@ import (
 
 	"pace-node/internal/api"
 	"pace-node/internal/fleet"
-	"pace-node/internal/fleet/membership"
-	"pace-node/internal/join/formation"
+	"pace-node/internal/formation"
+	"pace-node/internal/membership"
 	"pace-node/internal/version"
 	"pace-node/internal/wire"
 )

@@ -17,10 +17,10 @@ import (
 	"pace-node/internal/api/conditions"
 	"pace-node/internal/api/server"
 	"pace-node/internal/fleet"
-	"pace-node/internal/fleet/membership"
+	"pace-node/internal/formation"
 	"pace-node/internal/join"
-	"pace-node/internal/join/formation"
 	"pace-node/internal/limit"
+	"pace-node/internal/membership"
 )
 
 const (

@@ -22,7 +22,7 @@ import (
 	"pace-node/internal/fleet"
 	"pace-node/internal/identity"
 	"pace-node/internal/node/web"
-	"pace-node/internal/rollout/plan"
+	"pace-node/internal/schedule/plan"
 	"pace-node/internal/wire"
 )
 

@@ -13,7 +13,7 @@ import (
 	"time"
 
 	"pace-node/internal/api"
-	"pace-node/internal/rollout/plan"
+	"pace-node/internal/schedule/plan"
 	"pace-node/test/packages/kit"
 )
 

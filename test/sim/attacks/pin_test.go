@@ -7,7 +7,7 @@ import (
 	"time"
 
 	"pace-node/internal/api"
-	"pace-node/internal/join/formation"
+	"pace-node/internal/formation"
 	"pace-node/internal/node"
 	"pace-node/test/sim"
 )

@@ -8,7 +8,7 @@ import (
 	"time"
 
 	"pace-node/internal/api"
-	"pace-node/internal/join/enroll"
+	"pace-node/internal/formation/enroll"
 	"pace-node/internal/wire"
 	"pace-node/test/sim"
 )

@@ -12,7 +12,7 @@ import (
 	"testing"
 	"time"
 
-	"pace-node/internal/join/formation"
+	"pace-node/internal/formation"
 	"pace-node/internal/wire"
 	"pace-node/test/netsim"
 	"pace-node/test/sim"

@@ -10,8 +10,8 @@ import (
 	"time"
 
 	"pace-node/internal/api"
+	"pace-node/internal/formation"
 	"pace-node/internal/host"
-	"pace-node/internal/join/formation"
 	"pace-node/internal/node"
 	"pace-node/internal/statedir"
 	"pace-node/internal/wire"

@@ -12,8 +12,8 @@ import (
 
 	"pace-node/internal/api"
 	"pace-node/internal/fleet"
+	"pace-node/internal/formation"
 	"pace-node/internal/identity"
-	"pace-node/internal/join/formation"
 	"pace-node/internal/node"
 	"pace-node/internal/wire"
 	"pace-node/test/netsim"

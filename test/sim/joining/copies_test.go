@@ -5,7 +5,7 @@ import (
 	"testing"
 	"time"
 
-	"pace-node/internal/join/formation"
+	"pace-node/internal/formation"
 	"pace-node/internal/statedir"
 	"pace-node/internal/wire"
 	"pace-node/test/sim"

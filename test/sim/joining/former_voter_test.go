@@ -6,8 +6,8 @@ import (
 	"time"
 
 	"pace-node/internal/api"
-	"pace-node/internal/join/formation"
-	"pace-node/internal/join/invite"
+	"pace-node/internal/formation"
+	"pace-node/internal/invite"
 	"pace-node/test/sim"
 )
 

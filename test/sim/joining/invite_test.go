@@ -15,9 +15,9 @@ import (
 
 	"pace-node/internal/api"
 	"pace-node/internal/api/server"
+	"pace-node/internal/formation"
 	"pace-node/internal/identity"
-	"pace-node/internal/join/formation"
-	"pace-node/internal/join/invite"
+	"pace-node/internal/invite"
 	"pace-node/internal/node"
 	"pace-node/internal/wire"
 	"pace-node/test/sim"

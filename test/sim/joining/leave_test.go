@@ -8,7 +8,7 @@ import (
 	"time"
 
 	"pace-node/internal/api"
-	"pace-node/internal/join/formation"
+	"pace-node/internal/formation"
 	"pace-node/internal/statedir"
 	"pace-node/internal/wire"
 	"pace-node/test/sim"

@@ -13,7 +13,7 @@ import (
 	"time"
 
 	"pace-node/internal/api"
-	"pace-node/internal/join/formation"
+	"pace-node/internal/formation"
 	"pace-node/internal/node"
 	"pace-node/internal/transport"
 	"pace-node/internal/wire"

@@ -8,7 +8,7 @@ import (
 
 	"pace-node/internal/api"
 	"pace-node/internal/config"
-	"pace-node/internal/join/formation"
+	"pace-node/internal/formation"
 	"pace-node/internal/node"
 	"pace-node/internal/transport"
 	"pace-node/test/netsim"

@@ -10,7 +10,7 @@ import (
 	"testing"
 	"time"
 
-	"pace-node/internal/join/formation"
+	"pace-node/internal/formation"
 	"pace-node/internal/node"
 	"pace-node/internal/transport"
 	"pace-node/test/sim"

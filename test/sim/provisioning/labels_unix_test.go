@@ -10,8 +10,8 @@ import (
 	"pace-node/internal/api"
 	"pace-node/internal/fleet"
 	"pace-node/internal/provision"
-	"pace-node/internal/provision/queue"
-	"pace-node/internal/rollout/plan"
+	"pace-node/internal/schedule/plan"
+	"pace-node/internal/schedule/queue"
 	"pace-node/internal/wire"
 	"pace-node/test/sim"
 )

@@ -9,8 +9,8 @@ import (
 
 	"pace-node/internal/api"
 	"pace-node/internal/fleet"
-	"pace-node/internal/join/formation"
-	"pace-node/internal/provision/queue"
+	"pace-node/internal/formation"
+	"pace-node/internal/schedule/queue"
 	"pace-node/test/sim"
 )
 

@@ -8,8 +8,8 @@ import (
 
 	"pace-node/internal/api"
 	"pace-node/internal/fleet/consensus"
-	"pace-node/internal/join/formation"
-	"pace-node/internal/rollout/plan"
+	"pace-node/internal/formation"
+	"pace-node/internal/schedule/plan"
 	"pace-node/internal/statedir"
 	"pace-node/test/sim"
 )

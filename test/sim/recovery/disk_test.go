@@ -11,7 +11,7 @@ import (
 	"time"
 
 	"pace-node/internal/fleet"
-	"pace-node/internal/join/formation"
+	"pace-node/internal/formation"
 	"pace-node/internal/statedir"
 	"pace-node/test/sim"
 )

@@ -6,7 +6,7 @@ import (
 	"time"
 
 	"pace-node/internal/fleet"
-	"pace-node/internal/join/formation"
+	"pace-node/internal/formation"
 	"pace-node/internal/statedir"
 	"pace-node/internal/wire"
 	"pace-node/test/netsim"

@@ -12,7 +12,7 @@ import (
 	"pace-node/internal/api"
 	"pace-node/internal/api/conditions"
 	"pace-node/internal/fleet"
-	"pace-node/internal/rollout/plan"
+	"pace-node/internal/schedule/plan"
 	"pace-node/internal/signed"
 )
 

@@ -11,7 +11,7 @@ import (
 
 	"pace-node/internal/api"
 	"pace-node/internal/rollout"
-	"pace-node/internal/rollout/plan"
+	"pace-node/internal/schedule/plan"
 	"pace-node/internal/statedir"
 	"pace-node/test/sim"
 )

@@ -9,7 +9,7 @@ import (
 	"pace-node/internal/api"
 	"pace-node/internal/api/client"
 	"pace-node/internal/rollout"
-	"pace-node/internal/rollout/plan"
+	"pace-node/internal/schedule/plan"
 	"pace-node/internal/statedir"
 )
 

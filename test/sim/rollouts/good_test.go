@@ -10,7 +10,7 @@ import (
 
 	"pace-node/internal/api"
 	"pace-node/internal/rollout"
-	"pace-node/internal/rollout/plan"
+	"pace-node/internal/schedule/plan"
 	"pace-node/internal/store"
 	"pace-node/test/bundletest"
 	"pace-node/test/sim"

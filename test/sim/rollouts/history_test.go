@@ -13,7 +13,7 @@ import (
 	"pace-node/internal/api"
 	"pace-node/internal/fleet"
 	"pace-node/internal/rollout"
-	"pace-node/internal/rollout/plan"
+	"pace-node/internal/schedule/plan"
 	"pace-node/internal/signed"
 	"pace-node/internal/store"
 	"pace-node/test/sim"

@@ -10,7 +10,7 @@ import (
 	"pace-node/internal/api/conditions"
 	"pace-node/internal/cli"
 	"pace-node/internal/fleet"
-	"pace-node/internal/rollout/plan"
+	"pace-node/internal/schedule/plan"
 	"pace-node/test/sim"
 )
 

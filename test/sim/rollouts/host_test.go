@@ -14,9 +14,9 @@ import (
 	"time"
 
 	"pace-node/internal/executor"
-	"pace-node/internal/host/process"
 	"pace-node/internal/limit"
 	"pace-node/internal/node"
+	"pace-node/internal/process"
 	"pace-node/internal/statedir"
 	"pace-node/test/sim"
 )

@@ -7,7 +7,7 @@ import (
 
 	"pace-node/internal/api"
 	"pace-node/internal/executor"
-	"pace-node/internal/rollout/plan"
+	"pace-node/internal/schedule/plan"
 	"pace-node/internal/statedir"
 	"pace-node/test/bundletest"
 	"pace-node/test/sim"

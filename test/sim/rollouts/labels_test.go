@@ -18,7 +18,7 @@ import (
 	"pace-node/internal/executor"
 	"pace-node/internal/fleet"
 	"pace-node/internal/fleet/consensus"
-	"pace-node/internal/rollout/plan"
+	"pace-node/internal/schedule/plan"
 	"pace-node/internal/signed"
 	"pace-node/internal/statedir"
 	"pace-node/internal/wire"

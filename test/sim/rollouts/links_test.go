@@ -8,9 +8,9 @@ import (
 	"time"
 
 	"pace-node/internal/api"
-	"pace-node/internal/host/process"
 	"pace-node/internal/node"
-	"pace-node/internal/rollout/plan"
+	"pace-node/internal/process"
+	"pace-node/internal/schedule/plan"
 	"pace-node/test/netsim"
 	"pace-node/test/sim"
 )

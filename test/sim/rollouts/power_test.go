@@ -5,7 +5,7 @@ import (
 	"testing"
 	"time"
 
-	"pace-node/internal/rollout/plan"
+	"pace-node/internal/schedule/plan"
 	"pace-node/test/sim"
 )
 

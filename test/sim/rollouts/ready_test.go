@@ -5,7 +5,7 @@ import (
 	"time"
 
 	"pace-node/internal/api"
-	"pace-node/internal/rollout/plan"
+	"pace-node/internal/schedule/plan"
 )
 
 // setJob makes hosts busy. An empty job makes them idle.

@@ -6,7 +6,7 @@ import (
 	"time"
 
 	"pace-node/internal/api"
-	"pace-node/internal/rollout/plan"
+	"pace-node/internal/schedule/plan"
 )
 
 const atTheScreen = "a person is logged in at the screen"

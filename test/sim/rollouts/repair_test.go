@@ -6,7 +6,7 @@ import (
 	"time"
 
 	"pace-node/internal/api"
-	"pace-node/internal/rollout/plan"
+	"pace-node/internal/schedule/plan"
 )
 
 // The tests of package plan cover the limits that take a day.

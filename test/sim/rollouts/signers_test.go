@@ -8,7 +8,7 @@ import (
 	"pace-node/internal/api"
 	"pace-node/internal/executor"
 	"pace-node/internal/fleet"
-	"pace-node/internal/rollout/plan"
+	"pace-node/internal/schedule/plan"
 	"pace-node/internal/signed"
 	"pace-node/test/bundletest"
 )

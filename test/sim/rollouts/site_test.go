@@ -14,7 +14,7 @@ import (
 	"pace-node/internal/fleet"
 	"pace-node/internal/node"
 	"pace-node/internal/rollout"
-	"pace-node/internal/rollout/plan"
+	"pace-node/internal/schedule/plan"
 	"pace-node/internal/signed"
 	"pace-node/test/bundletest"
 	"pace-node/test/sim"

@@ -3,7 +3,7 @@ package rollouts
 import (
 	"testing"
 
-	"pace-node/internal/rollout/plan"
+	"pace-node/internal/schedule/plan"
 )
 
 func TestEachStopIsLoggedOnce(t *testing.T) {

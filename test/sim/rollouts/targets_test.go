@@ -9,7 +9,7 @@ import (
 	"pace-node/internal/cli"
 	"pace-node/internal/config"
 	"pace-node/internal/executor"
-	"pace-node/internal/rollout/plan"
+	"pace-node/internal/schedule/plan"
 	"pace-node/test/bundletest"
 )
 

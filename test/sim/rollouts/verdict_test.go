@@ -8,7 +8,7 @@ import (
 
 	"pace-node/internal/api"
 	"pace-node/internal/cli"
-	"pace-node/internal/rollout/plan"
+	"pace-node/internal/schedule/plan"
 	"pace-node/test/bundletest"
 	"pace-node/test/netsim"
 	"pace-node/test/sim"

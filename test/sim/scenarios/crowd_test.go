@@ -9,8 +9,8 @@ import (
 	"time"
 
 	"pace-node/internal/api"
+	"pace-node/internal/formation"
 	"pace-node/internal/identity"
-	"pace-node/internal/join/formation"
 	"pace-node/test/netsim"
 	"pace-node/test/sim"
 )

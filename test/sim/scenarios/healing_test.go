@@ -8,7 +8,7 @@ import (
 	"time"
 
 	"pace-node/internal/fleet"
-	"pace-node/internal/join/formation"
+	"pace-node/internal/formation"
 	"pace-node/internal/node"
 	"pace-node/internal/transport"
 	"pace-node/test/netsim"

@@ -6,7 +6,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"pace-node/internal/join/formation"
+	"pace-node/internal/formation"
 	"pace-node/test/sim"
 )
 

@@ -7,7 +7,7 @@ import (
 	"time"
 
 	"pace-node/internal/fleet"
-	"pace-node/internal/join/formation"
+	"pace-node/internal/formation"
 	"pace-node/internal/wire"
 	"pace-node/test/sim"
 )

@@ -6,7 +6,7 @@ import (
 	"time"
 
 	"pace-node/internal/api"
-	"pace-node/internal/join/formation"
+	"pace-node/internal/formation"
 	"pace-node/test/sim"
 )
 

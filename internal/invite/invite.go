@@ -1,0 +1,250 @@
+// Package invite encodes the string that lets a machine join a fleet without approval, and stores it until the join.
+//
+// An invite is "pace1-" followed by these bytes in unpadded base64url:
+//
+//	fleet id (16) | secret (16) | u8 count | count × (voter key (32) | u16 length | host:port) |
+//	u16 length | SSH public key | optional: (u16 length | signer list id) |
+//	optional: (u16 length | a line KEY=VALUE for each label) | first 4 bytes of the SHA-256 of all that
+//
+// A later version can add fields before the checksum. This version refuses them, because they may be restrictions.
+// The checksum detects copy mistakes, not tampering. No error of this package quotes the invite.
+package invite
+
+import (
+	"bytes"
+	"crypto/sha256"
+	"encoding/base64"
+	"encoding/hex"
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"regexp"
+	"slices"
+	"strings"
+
+	"golang.org/x/crypto/cryptobyte"
+
+	"pace-node/internal/durable"
+	"pace-node/internal/fleet"
+	"pace-node/internal/formation"
+	"pace-node/internal/identity"
+	"pace-node/internal/statedir"
+	"pace-node/internal/wire"
+)
+
+const (
+	// MaxVoters is how many voters an invite names. One reachable voter is enough to join.
+	MaxVoters = 5
+	// File is the stored invite's name in the state directory.
+	File = statedir.InviteFile
+
+	prefix       = "pace1-"
+	checksumSize = 4
+)
+
+// ErrInvalid is returned for text that is not a complete invite.
+var ErrInvalid = errors.New("the invite is incomplete or mistyped; copy all of it, starting with " + prefix)
+
+// ErrNewer is returned for an invite with more fields, or one that starts with a higher number, such as "pace2-".
+var ErrNewer = errors.New("the invite is from a later version; upgrade pace-node on this machine")
+
+var newerPrefix = regexp.MustCompile(`^pace([2-9]|[1-9]\d+)-`)
+
+// Voter is a machine that may receive the secret.
+type Voter struct {
+	Key      identity.PublicKey
+	Endpoint string // host:port
+}
+
+// Invite is a decoded invite.
+type Invite struct {
+	Fleet  string // 32 hex digits
+	Secret [16]byte
+	Voters []Voter // 1 to MaxVoters
+	Trust  []byte  // the key that signs bundles, in SSH wire format; empty for none
+	// Signers is the id of a version of the fleet's signer list, in hex; empty for none. It counts only with Trust.
+	Signers string
+	// Labels are what the operator typed. Root records them, so a voter cannot choose a new machine's role.
+	Labels map[string]string
+}
+
+// Encode returns the text that Parse reads. It contains the secret, so never log it.
+func (i *Invite) Encode() string {
+	var b cryptobyte.Builder
+	addField := func(field []byte) {
+		b.AddUint16(uint16(len(field)))
+		b.AddBytes(field)
+	}
+
+	id, _ := hex.DecodeString(i.Fleet) // Parse refuses the result of an invalid id.
+	b.AddBytes(id)
+	b.AddBytes(i.Secret[:])
+	b.AddUint8(uint8(len(i.Voters)))
+	for _, v := range i.Voters {
+		b.AddBytes(v.Key[:])
+		addField([]byte(v.Endpoint))
+	}
+	addField(i.Trust)
+	if signers, _ := hex.DecodeString(i.Signers); len(signers)+len(i.Labels) > 0 {
+		addField(signers)
+	}
+	if len(i.Labels) > 0 {
+		addField([]byte(strings.Join(fleet.LabelWords(i.Labels), "\n")))
+	}
+
+	body := b.BytesOrPanic()
+	return prefix + base64.RawURLEncoding.EncodeToString(append(body, checksum(body)...))
+}
+
+func checksum(body []byte) []byte {
+	sum := sha256.Sum256(body)
+	return sum[:checksumSize]
+}
+
+// Parse decodes an invite, or returns ErrInvalid or ErrNewer.
+// It ignores white space, a byte order mark and a leading "PACE_JOIN=".
+func Parse(text string) (*Invite, error) {
+	text = strings.TrimPrefix(text, "\ufeff")
+	text = strings.TrimPrefix(strings.Join(strings.Fields(text), ""), "PACE_JOIN=")
+	if newerPrefix.MatchString(text) {
+		return nil, ErrNewer
+	}
+	text, ok := strings.CutPrefix(text, prefix)
+
+	raw, err := base64.RawURLEncoding.Strict().DecodeString(text)
+	end := len(raw) - checksumSize
+	if !ok || err != nil || end < 0 || !bytes.Equal(raw[end:], checksum(raw[:end])) {
+		return nil, ErrInvalid
+	}
+	return decode(raw[:end])
+}
+
+// decode reads the bytes before the checksum.
+func decode(body cryptobyte.String) (*Invite, error) {
+	var invite Invite
+	var fleetID [16]byte
+	var count uint8
+	complete := body.CopyBytes(fleetID[:]) && body.CopyBytes(invite.Secret[:]) && body.ReadUint8(&count)
+	if !complete || count < 1 || count > MaxVoters {
+		return nil, ErrInvalid
+	}
+	invite.Fleet = identity.NewID(fleetID)
+
+	for range count {
+		var key identity.PublicKey
+		var endpoint cryptobyte.String
+		complete = body.CopyBytes(key[:]) && body.ReadUint16LengthPrefixed(&endpoint)
+		if !complete || key.Check() != nil || !wire.ValidEndpoint(string(endpoint)) {
+			return nil, ErrInvalid
+		}
+		invite.Voters = append(invite.Voters, Voter{Key: key, Endpoint: string(endpoint)})
+	}
+
+	var trust, signers, labels cryptobyte.String
+	complete = body.ReadUint16LengthPrefixed(&trust) && (body.Empty() || body.ReadUint16LengthPrefixed(&signers)) &&
+		(body.Empty() || body.ReadUint16LengthPrefixed(&labels))
+	if !complete || (!signers.Empty() && len(signers) != sha256.Size) {
+		return nil, ErrInvalid
+	}
+	if !body.Empty() {
+		return nil, ErrNewer
+	}
+	invite.Trust = trust
+	invite.Signers = hex.EncodeToString(signers)
+	invite.Labels = decodeLabels(string(labels))
+	return &invite, nil
+}
+
+func decodeLabels(lines string) map[string]string {
+	if lines == "" {
+		return nil
+	}
+
+	labels := map[string]string{}
+	for line := range strings.SplitSeq(lines, "\n") {
+		key, value, _ := strings.Cut(line, "=")
+		labels[key] = value
+	}
+	return labels
+}
+
+// pattern matches from the length at which the secret begins, so that a host name such as pace1-web stays readable.
+var pattern = regexp.MustCompile(`pace\d+-[\w-]{22,}`)
+
+// Redact replaces every invite in text with the word INVITE.
+func Redact(text string) string { return pattern.ReplaceAllString(text, "INVITE") }
+
+// ID returns the public name of the invite, which pacectl invite revoke takes.
+func (i *Invite) ID() string { return fleet.Invite{Hash: fleet.InviteHash(i.Secret[:])}.ID() }
+
+// Keys returns the keys of the invite's voters, each once.
+func (i *Invite) Keys() (keys []identity.PublicKey) {
+	for _, v := range i.Voters {
+		if !slices.Contains(keys, v.Key) {
+			keys = append(keys, v.Key)
+		}
+	}
+	return keys
+}
+
+// Pin returns a new pin with the invite's fleet and voters.
+func (i *Invite) Pin() *formation.Pin { return &formation.Pin{FleetID: i.Fleet, Keys: i.Keys()} }
+
+// Check returns why a machine with this record and this --fleet-id (may be empty) cannot use the invite.
+// It returns nil for a machine that has already joined the invite's fleet.
+func (i *Invite) Check(rec statedir.Record, fleetID string) error {
+	if pinned, _, _ := strings.Cut(fleetID, "@"); pinned != "" && pinned != i.Fleet {
+		return wire.NewError(wire.CodeRefusedByRule, "the invite is for another fleet than --fleet-id allows",
+			"remove PACE_FLEET_ID from this machine's settings and restart the node")
+	}
+	if !rec.Established || rec.FleetID == i.Fleet {
+		return nil
+	}
+
+	hint := "leave that fleet first: pacectl leave"
+	if rec.Mode == formation.Solitary.String() {
+		hint = "a change on this machine made it a fleet of its own. To discard that fleet, run: pacectl leave"
+	}
+	return wire.NewError(wire.CodeRefusedByRule, "this machine is already in another fleet", hint)
+}
+
+// Save stores the invite in a state directory, with mode 0600.
+// It leaves out the key to trust: the service can write this file, so trust must never come from it.
+func (i *Invite) Save(stateDir string) error {
+	stored := *i
+	stored.Trust = nil
+	stored.Signers = ""
+	stored.Labels = nil
+	return durable.WriteFileAtomic(filepath.Join(stateDir, File), []byte(stored.Encode()), 0o600, func(string) {})
+}
+
+// Load returns the stored invite, or nil if no invite is stored.
+func Load(stateDir string) (*Invite, error) {
+	path := filepath.Join(stateDir, File)
+	text, err := os.ReadFile(path)
+	if errors.Is(err, fs.ErrNotExist) {
+		return nil, nil
+	}
+	if err != nil {
+		return nil, err
+	}
+
+	i, err := Parse(string(text))
+	if errors.Is(err, ErrNewer) {
+		return nil, fmt.Errorf("%s: %w", path, err)
+	}
+	if err != nil {
+		return nil, fmt.Errorf("%s is damaged; delete it, then run pacectl join again", path)
+	}
+	return i, nil
+}
+
+// Remove deletes the stored invite, if there is one.
+func Remove(stateDir string) error {
+	if err := os.Remove(filepath.Join(stateDir, File)); !errors.Is(err, fs.ErrNotExist) {
+		return err
+	}
+	return nil
+}

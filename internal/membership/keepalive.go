@@ -1,0 +1,43 @@
+package membership
+
+// This file decides how a machine notices that another one is unplugged or frozen. Sessions between voters use the
+// kernel's frequent probes. A learner may be on a metered link, so it only sends each voter a rare keep-alive.
+
+import (
+	"pace-node/internal/fleet"
+	"pace-node/internal/formation"
+	"pace-node/internal/transport"
+)
+
+// checkSessions runs once per resyncPeriod. A learner sends its keep-alives if keepAliveDue is set.
+//
+// A voter closes the session of a silent member after 110 seconds at most: 90 of silence, up to 10 until this runs,
+// and 10 for a ping. The member then shows as offline.
+func (m *Manager) checkSessions(keepAliveDue bool) {
+	place := m.Now()
+	isLearner := place.Mode == formation.Learner
+
+	for _, session := range m.Hub.Sessions() {
+		peer, isMember := place.Fleet.ByKey(session.Peer())
+		peerIsLearner := peer.Role == fleet.RoleLearner
+		learnerAndVoter := isMember && isLearner != peerIsLearner
+		session.SetQuiet(learnerAndVoter)
+
+		if isLearner && learnerAndVoter && keepAliveDue {
+			session.SendKeepAlive()
+		}
+		if !isLearner && isMember {
+			session.PingIfSilent()
+		}
+	}
+}
+
+// suspectOtherVoters pings all voters but one. A learner calls it when it stops following that one, and so needs
+// the others. If the cause is a new address or a restarted NAT router, those sessions are dead too.
+func (m *Manager) suspectOtherVoters(followed *transport.Session) {
+	for _, session := range m.VoterSessions() {
+		if session != followed {
+			session.Suspect()
+		}
+	}
+}

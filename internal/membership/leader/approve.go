@@ -1,0 +1,278 @@
+package leader
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"time"
+
+	"pace-node/internal/api"
+	"pace-node/internal/fleet"
+	"pace-node/internal/formation/enroll"
+	"pace-node/internal/identity"
+	"pace-node/internal/limit"
+	"pace-node/internal/membership"
+	"pace-node/internal/wire"
+)
+
+// This file has an operator's decisions on join requests. joins.go answers the machines that send them.
+
+const (
+	settlePoll = 100 * time.Millisecond
+	// arrivalWait is how long an approval waits for its machine to connect as a member.
+	arrivalWait = 5 * time.Second
+)
+
+var decisionNames = map[enroll.Decision]string{
+	enroll.Waiting: api.DecisionWaiting, enroll.ApprovedManually: api.DecisionApproved,
+	enroll.ApprovedAuto: api.DecisionAuto, enroll.Rejected: api.DecisionRejected,
+}
+
+// List returns the join requests, and the state of auto-approve.
+func (j *Joins) List() api.EnrollList {
+	j.mu.Lock()
+	defer j.mu.Unlock()
+
+	now := time.Now()
+	out := api.EnrollList{
+		V: api.DocumentVersion, FleetID: j.manager.Now().FleetID, Full: j.list.Full(), Rows: []api.JoinRequest{},
+	}
+	if left, since, open := j.list.AutoApprove(now); open {
+		out.Window = api.AutoApprove{Armed: true, LeftMS: left.Milliseconds(), ArmedAt: since.Unix()}
+	}
+
+	for _, row := range j.list.Rows(now) {
+		out.Rows = append(out.Rows, describeRequest(row))
+	}
+	return out
+}
+
+func describeRequest(row enroll.Row) api.JoinRequest {
+	request := api.JoinRequest{
+		Decision: decisionNames[row.Decision], ID: row.ID, Key: row.Key.String(),
+		Name: row.Name, Platform: row.Platform, Version: row.Version,
+		Endpoint: row.Endpoint, Source: row.Source.String(),
+		AgeMS: row.Age.Milliseconds(), HeardMS: row.Heard.Milliseconds(), Attempts: uint64(row.Attempts),
+		AddressDiffers: row.EndpointDiffers,
+	}
+
+	if row.NameOf != "" {
+		request.NameOf = &api.NameClash{ID: row.NameOf, HeardMS: api.MillisecondsSince(row.NameHeard)}
+	}
+	if !row.AutoSince.IsZero() {
+		request.ArmedAt = row.AutoSince.Unix()
+	}
+	return request
+}
+
+// ListJoins returns the join requests.
+func (s *Service) ListJoins(ctx context.Context, _ api.Sender, _ api.None) (api.EnrollList, error) {
+	term, err := s.Term(ctx)
+	if err != nil {
+		return api.EnrollList{}, err
+	}
+	return term.Joins.List(), nil
+}
+
+// Approve approves a join request.
+func (s *Service) Approve(ctx context.Context, _ api.Sender, r api.JoinRef) (api.Done, error) {
+	// An approval right after the start could split machines that started together into two fleets.
+	for s.finder.Settling() {
+		if !limit.Sleep(ctx, settlePoll) {
+			return api.Done{}, api.Busy(
+				"this machine has just started and is still looking for a fleet; nothing was approved",
+				"Try again in a few seconds.")
+		}
+	}
+
+	signer := "" // of the labels
+	done, err := s.changeJoins(ctx, func(j *Joins) (string, error) {
+		if r.Labels != nil {
+			edit, change, err := s.InspectLabels(ctx, *r.Labels)
+			if err != nil {
+				return "", err
+			}
+			if change != nil {
+				signer = change.Signer
+			}
+			j.labels.Store(r.Key, firstLabels{assigned: edit.Assign, signed: change})
+			defer j.labels.Delete(r.Key)
+		}
+		return j.approve(ctx, r.ID, r.Key)
+	})
+
+	// Unlike an invite, an approval brings no key. Say so now, while the operator is still at the machine.
+	view := s.manager.View()
+	if member, _ := view.Member(r.ID); err == nil && !member.Awaited && view.HasSignatures() {
+		if why := s.RefusalOn(ctx, r.ID, signer); why != "" {
+			done.Text += " It takes no labels, secrets or bundles yet, because " + why
+		}
+	}
+	return done, err
+}
+
+// firstLabels are assigned in the same command that adds a member, so its first apply has them.
+type firstLabels struct {
+	assigned map[string]string
+	signed   *fleet.LabelChange
+}
+
+// Reject refuses a join request.
+func (s *Service) Reject(ctx context.Context, from api.Sender, r api.JoinRef) (api.Done, error) {
+	return s.changeJoins(ctx, func(j *Joins) (string, error) { return j.reject(ctx, r.ID, r.Key, from.Key) })
+}
+
+// StartAutoApprove approves all join requests for a while.
+func (s *Service) StartAutoApprove(ctx context.Context, from api.Sender, r api.AutoApproveRequest) (api.Done, error) {
+	return s.changeJoins(ctx, func(j *Joins) (string, error) { return j.startAutoApprove(ctx, r.Seconds, from.Key) })
+}
+
+// StopAutoApprove makes join requests wait for manual approval again.
+func (s *Service) StopAutoApprove(ctx context.Context, from api.Sender, _ api.None) (api.Done, error) {
+	return s.changeJoins(ctx, func(j *Joins) (string, error) {
+		j.update(j.list.StopAutoApprove)
+		j.term.audit(ctx, "window", "", "off", from.Key)
+		return "Auto-approve is off.", nil
+	})
+}
+
+// ClearJoins empties the waiting list.
+func (s *Service) ClearJoins(ctx context.Context, _ api.Sender, _ api.None) (api.Done, error) {
+	return s.changeJoins(ctx, func(j *Joins) (string, error) {
+		var cleared string
+		j.update(func(time.Time) {
+			j.endAll(nil)
+			cleared = api.Plural(j.list.Clear(), "join request was", "join requests were")
+		})
+		return cleared + " cleared. Machines that are still running will ask again.", nil
+	})
+}
+
+// changeJoins carries out an operator's decision. do returns a sentence for the operator.
+func (s *Service) changeJoins(ctx context.Context, do func(*Joins) (string, error)) (api.Done, error) {
+	term, err := s.Term(ctx)
+	if err != nil {
+		return api.Done{}, err
+	}
+	if err := term.Joins.refusal(); err != nil {
+		return api.Done{}, err
+	}
+	return s.done(do(term.Joins))
+}
+
+// refusal returns why this machine cannot decide on join requests, or nil.
+func (j *Joins) refusal() error {
+	place := j.manager.Now()
+	if merge := place.Fleet.Merging(); merge != nil {
+		return api.Refuse("this fleet is merging into "+api.ShortID(merge.Survivor)+", so it cannot approve machines",
+			"Run this on that fleet's leader, at "+api.Word(merge.LeaderEndpoint))
+	}
+	if j.term.ctx.Err() != nil {
+		return j.manager.NotLeader()
+	}
+	return place.RefuseIfPending()
+}
+
+// decide runs change on the list of join requests, and returns the requests whose ids change returns.
+func (j *Joins) decide(change func(now time.Time) ([]enroll.RowID, error)) (rows []enroll.Row, err error) {
+	j.update(func(now time.Time) {
+		if err = j.refusal(); err != nil {
+			return
+		}
+
+		ids, refused := change(now)
+		if errors.Is(refused, enroll.ErrRejected) {
+			err = api.Refuse(refused.Error(),
+				"To let it join now, run pacectl invite here, and on that machine: sudo pacectl join INVITE")
+		} else if refused != nil {
+			err = api.Refuse(refused.Error(), "To see the join requests, run: pacectl approve --list")
+		}
+		rows = slices.DeleteFunc(j.list.Rows(now), func(r enroll.Row) bool { return !slices.Contains(ids, r.RowID()) })
+	})
+	return rows, err
+}
+
+func (j *Joins) approve(ctx context.Context, id string, key identity.PublicKey) (string, error) {
+	if _, revoked := j.manager.View().Revoked(key); revoked {
+		return "", api.Refuse("the key of "+api.Word(id)+" is revoked and cannot join again", api.ResetHint)
+	}
+
+	rows, err := j.decide(func(now time.Time) ([]enroll.RowID, error) {
+		row, err := j.list.Approve(now, id, key)
+		return []enroll.RowID{row}, err
+	})
+	if err != nil {
+		return "", err
+	}
+	if err := j.addMembers(ctx, rows, false); err != nil {
+		return "", err
+	}
+
+	name := j.manager.Now().NameOf(id)
+	if !j.awaitArrival(ctx, id) {
+		return name + " is approved, but has not joined yet. It may be off, or no longer asking. " +
+			"To see why, run on it: sudo pacectl status", nil
+	}
+	return name + " has joined.", nil
+}
+
+// awaitArrival reports whether an approved machine has saved its approval and connected as a member.
+func (j *Joins) awaitArrival(ctx context.Context, id string) bool {
+	ctx, cancel := context.WithTimeout(ctx, arrivalWait)
+	defer cancel()
+
+	_, err := j.manager.Wait(ctx, func(p *membership.Place) bool {
+		member, ok := p.Fleet.Member(id)
+		return ok && !member.Awaited
+	})
+	return err == nil
+}
+
+func (j *Joins) reject(ctx context.Context, id string, only, by identity.PublicKey) (string, error) {
+	var key *identity.PublicKey
+	if !only.IsZero() {
+		key = &only
+	}
+
+	rows, err := j.decide(func(now time.Time) ([]enroll.RowID, error) {
+		rejected, err := j.list.Reject(now, id, key)
+		for _, row := range rejected {
+			j.end(row, ending{outcome: wire.OutcomeRejected})
+		}
+		return rejected, err
+	})
+
+	name := id
+	for _, row := range rows {
+		name = cmp.Or(row.Name, id)
+		j.term.audit(ctx, "reject", row.ID, row.Key.String(), by)
+	}
+	return api.Word(name) + " is rejected. It can ask again in an hour.", err
+}
+
+// startAutoApprove first marks the fleet as established, which means that this machine never asks to join another.
+func (j *Joins) startAutoApprove(ctx context.Context, seconds uint64, by identity.PublicKey) (string, error) {
+	window, err := enroll.AutoApproveDuration(seconds)
+	if err != nil {
+		return "", api.Refuse(err.Error(), "For example: pacectl approve --all-for=15m")
+	}
+
+	establish := fleet.MarkEstablished("window of "+window.String(), by.String(), time.Now().Unix())
+	if _, err := j.manager.Propose(ctx, establish); err != nil {
+		return "", err
+	}
+
+	rows, err := j.decide(func(now time.Time) ([]enroll.RowID, error) { return j.list.StartAutoApprove(now, window) })
+	if err != nil {
+		return "", err
+	}
+	time.AfterFunc(window, j.manager.Refresh) // clears the notice on time
+
+	j.manager.Log.Warn("Auto-approving joins for "+api.Span(window)+". To stop, run: pacectl approve --all-for=off",
+		"event", "auto-approve", "for", window)
+	approved := api.Plural(len(rows), "waiting machine is", "waiting machines are")
+	text := fmt.Sprintf("Joins are auto-approved for %s. %s approved.", api.Span(window), approved)
+	return text, j.addMembers(ctx, rows, true)
+}

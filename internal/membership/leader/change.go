@@ -1,0 +1,230 @@
+package leader
+
+import (
+	"bytes"
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"time"
+
+	"pace-node/internal/api"
+	"pace-node/internal/fleet"
+	"pace-node/internal/fleet/consensus"
+	"pace-node/internal/identity"
+	"pace-node/internal/limit"
+	"pace-node/internal/membership"
+	"pace-node/internal/wire"
+)
+
+// announceRate limits how often one member changes its own entry. Every change goes to every machine.
+var announceRate = limit.Rate{Burst: 16, Every: time.Second}
+
+// change runs do if this machine is the leader, within ProposeTimeout. do returns a sentence for the operator.
+func (s *Service) change(ctx context.Context, do func(context.Context, *Term) (string, error)) (api.Done, error) {
+	term, err := s.Term(ctx)
+	if err != nil {
+		return api.Done{}, err
+	}
+
+	ctx, cancel := context.WithTimeout(ctx, membership.ProposeTimeout)
+	defer cancel()
+	return s.done(do(ctx, term))
+}
+
+// commit proposes one command. text is the sentence for the operator.
+func (s *Service) commit(ctx context.Context, command fleet.Command, text string) (api.Done, error) {
+	_, err := s.manager.Propose(ctx, command)
+	return s.done(text, err)
+}
+
+func (s *Service) done(text string, err error) (api.Done, error) {
+	return api.Done{V: api.DocumentVersion, Text: text, Revision: s.manager.View().Revision()}, err
+}
+
+// Set changes a setting of the fleet.
+func (s *Service) Set(ctx context.Context, from api.Sender, r api.SetRequest) (api.Done, error) {
+	if err := fleet.CheckSetting(r.Name, r.Value); err != nil {
+		return api.Done{}, err
+	}
+	text := fmt.Sprintf("%s is now %s.", r.Name, cmp.Or(r.Value, "at its default"))
+	return s.commit(ctx, fleet.Set(r.Name, r.Value, from.Key.String(), time.Now().Unix()), text)
+}
+
+// MakeLearner approves a machine in advance. If the machine is a voter, it demotes it.
+func (s *Service) MakeLearner(ctx context.Context, from api.Sender, r api.LearnerRequest) (api.Done, error) {
+	return s.change(ctx, func(ctx context.Context, t *Term) (string, error) {
+		return t.changeMember(ctx, fleet.VerbMakeLearner, subject{ID: r.ID, Key: r.Key}, from.Key)
+	})
+}
+
+// Promote makes a learner a voter, or approves a new voter in advance.
+func (s *Service) Promote(ctx context.Context, from api.Sender, r api.PromoteRequest) (api.Done, error) {
+	return s.change(ctx, func(ctx context.Context, t *Term) (string, error) {
+		if member, _ := t.manager.View().Member(r.ID); member.Role == fleet.RoleLearner && r.Endpoint == "" {
+			r.Endpoint = t.manager.PromotionEndpoint(member)
+		}
+		return t.changeMember(ctx, fleet.VerbMakeVoter, subject(r), from.Key)
+	})
+}
+
+// Demote makes a voter a learner.
+func (s *Service) Demote(ctx context.Context, from api.Sender, r api.MachineRef) (api.Done, error) {
+	return s.MakeLearner(ctx, from, api.LearnerRequest{ID: r.ID})
+}
+
+// Remove removes a member and revokes its key.
+func (s *Service) Remove(ctx context.Context, from api.Sender, r api.MachineRef) (api.Done, error) {
+	return s.change(ctx, func(ctx context.Context, t *Term) (string, error) {
+		return t.changeMember(ctx, fleet.VerbRemove, subject{ID: r.ID}, from.Key)
+	})
+}
+
+// Withdraw takes the sender out of the fleet, without revoking its key. A machine sends it when it leaves.
+func (s *Service) Withdraw(ctx context.Context, from api.Sender, _ api.None) (api.Done, error) {
+	return s.change(ctx, func(ctx context.Context, t *Term) (string, error) {
+		member, ok := t.manager.View().ByKey(from.Key)
+		if !ok {
+			return "", wire.NewError(wire.CodeNotMember, "", "")
+		}
+		return t.changeMember(ctx, fleet.VerbLeave, subject{ID: member.ID}, from.Key)
+	})
+}
+
+// HandOver makes another voter the leader.
+func (s *Service) HandOver(ctx context.Context, _ api.Sender, r api.MachineRef) (api.Done, error) {
+	return s.change(ctx, func(ctx context.Context, t *Term) (string, error) {
+		return "Leadership was handed over.", t.transfer(ctx, r.ID)
+	})
+}
+
+// subject is the machine that changeMember acts on. Only ID is required.
+type subject struct{ ID, Key, Endpoint string }
+
+// changeMember adds, promotes, demotes or removes a machine, by the rules in package fleet.
+func (t *Term) changeMember(ctx context.Context, verb fleet.MembershipVerb, r subject,
+	by identity.PublicKey) (string, error) {
+	var key *identity.PublicKey
+	if r.Key != "" {
+		parsed, err := identity.ParsePublicKey(r.Key)
+		if err != nil {
+			return "", api.Refuse(err.Error(), "To see a machine's key, run on that machine: sudo pacectl key")
+		}
+		key = &parsed
+	}
+
+	place := t.manager.Now()
+	decision := place.Fleet.Decide(verb, r.ID, key, r.Endpoint, by.String(), time.Now().Unix())
+	losesVote := decision.Do == fleet.DoDemote || decision.Do == fleet.DoDemoteAndRemove
+	switch {
+	case decision.Refused():
+		return "", api.Refuse(decision.Text, decision.Hint)
+	case r.ID == t.manager.ID && losesVote:
+		return "", t.stepDown(ctx)
+	case decision.Commit:
+		if losesVote {
+			t.prepareDemotion(ctx)
+		}
+		if _, err := t.manager.Propose(ctx, decision.Command); err != nil {
+			return "", err
+		}
+	}
+
+	warning := ""
+	if losesVote && verb != fleet.VerbLeave { // A machine that leaves would show the warning to the wrong person.
+		warning = inviteWarning(place.Fleet, r.ID)
+	}
+	if decision.Do != fleet.DoDemoteAndRemove {
+		return decision.Text + warning, nil
+	}
+
+	text := place.NameOf(r.ID) + " is removed, and its key is revoked."
+	if verb == fleet.VerbLeave {
+		text = place.NameOf(r.ID) + " has left. Its key is not revoked."
+	}
+	return text + warning, t.awaitRemoval(ctx, r.ID)
+}
+
+// prepareDemotion copies the secrets that only other voters hold.
+// It only logs a failure, because a dead or hostile voter must not be able to block its own demotion.
+func (t *Term) prepareDemotion(ctx context.Context) {
+	ctx, cancel := context.WithTimeout(ctx, membership.CallTimeout)
+	defer cancel()
+
+	if err := t.beforeDemotion(ctx); err != nil {
+		t.manager.Log.Warn("The leader lacks a secret: " + err.Error())
+	}
+}
+
+// awaitRemoval waits until this leader or the next has taken a voter out of raft, and then out of the fleet.
+func (t *Term) awaitRemoval(ctx context.Context, id string) error {
+	for p := range t.manager.Watch(ctx) {
+		if _, member := p.Fleet.Member(id); !member {
+			return nil
+		}
+	}
+	return api.Busy(fmt.Sprintf("removing %s did not finish within %s; the leader keeps trying",
+		t.manager.Now().NameOf(id), membership.ProposeTimeout), membership.QuorumHint)
+}
+
+// stepDown hands leadership over before this machine loses its vote. It returns the redirect to the new leader.
+func (t *Term) stepDown(ctx context.Context) error {
+	if err := t.manager.HandOver(ctx, ""); err != nil && !errors.Is(err, consensus.ErrNotLeader) {
+		return api.Refuse("this machine is the leader, and no other voter took over: "+err.Error(),
+			membership.QuorumHint)
+	}
+
+	ctx, cancel := context.WithTimeout(ctx, 2*membership.ElectionTime)
+	defer cancel()
+	_, _ = t.manager.Wait(ctx, func(p *membership.Place) bool { return p.Leader.ID != "" && !p.Leads() })
+	return t.manager.NotLeader()
+}
+
+// transfer hands leadership to the voter with the id, or to any voter if id is empty.
+func (t *Term) transfer(ctx context.Context, id string) error {
+	p := t.manager.Now()
+	if member, _ := p.Fleet.Member(id); id != "" && member.Role != fleet.RoleVoter {
+		return api.Refuse(p.NameOf(id)+" is not a voter", "To list the machines, run: pacectl machines")
+	}
+	if id == t.manager.ID {
+		return api.Refuse(p.NameOf(id)+" is already the leader", "To see the leader, run: pacectl status")
+	}
+
+	err := t.manager.HandOver(ctx, id)
+	switch {
+	case errors.Is(err, consensus.ErrNoSuccessor), errors.Is(err, consensus.ErrTimeout):
+		return api.Refuse("cannot hand over leadership: "+err.Error(),
+			"To see which voters are online, run: pacectl machines")
+	case err != nil:
+		return t.manager.NotLeader()
+	}
+	return nil
+}
+
+// Announce commits what a member says about itself, if the fleet's state says something else.
+func (t *Term) Announce(ctx context.Context, id string, a wire.Announce) error {
+	if member, _ := t.manager.View().Member(id); matches(member, a) {
+		return nil
+	}
+
+	t.mu.Lock()
+	bucket := t.announced[id]
+	allowed := bucket.Take(time.Now(), announceRate)
+	t.announced[id] = bucket
+	t.mu.Unlock()
+	if !allowed {
+		return api.Busy("this machine announces changes too often", "Try again in a second.")
+	}
+
+	_, err := t.manager.Propose(ctx, fleet.Announce(id, a))
+	return err
+}
+
+// matches reports whether the member's entry already says what the announcement says.
+func matches(m fleet.Member, a wire.Announce) bool {
+	samePlatform := m.Platform == a.Platform && m.Distribution == fleet.Announce(m.ID, a).Distribution
+	sameBuild := samePlatform && m.Version == a.Version && m.Format == a.Format
+	sameRaft := a.Endpoints.Raft == "" || m.Endpoints.Raft == a.Endpoints.Raft
+	sameEndpoints := sameRaft && m.Endpoints.Fleet == a.Endpoints.Fleet
+	return !m.Awaited && m.Name == a.Name && sameBuild && sameEndpoints && bytes.Equal(m.Details.Encode(), a.Details)
+}

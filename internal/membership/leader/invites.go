@@ -1,0 +1,153 @@
+package leader
+
+import (
+	"context"
+	"errors"
+	"slices"
+	"strings"
+	"time"
+
+	"pace-node/internal/api"
+	"pace-node/internal/fleet"
+	"pace-node/internal/formation"
+	"pace-node/internal/formation/enroll"
+	"pace-node/internal/identity"
+	"pace-node/internal/invite"
+	"pace-node/internal/membership"
+	"pace-node/internal/wire"
+)
+
+// forwardTimeout limits a voter's wait for the leader, so that the new machine can try the next voter.
+const forwardTimeout = 4 * time.Second
+
+// CreateInvite records a new invite and returns it. pacectl adds the signing key.
+func (s *Service) CreateInvite(ctx context.Context, from api.Sender, r api.InviteRequest) (api.NewInvite, error) {
+	p := s.manager.Now()
+	now := time.Now().Unix()
+	inv := invite.Invite{Fleet: p.FleetID}
+	s.manager.Entropy(inv.Secret[:])
+	inv.Voters = s.inviteVoters(p)
+	if len(inv.Voters) == 0 {
+		return api.NewInvite{}, api.Refuse("cannot create an invite: no voter has a network address", "pacectl doctor")
+	}
+
+	record := fleet.Invite{Hash: fleet.InviteHash(inv.Secret[:]), Expires: now + r.Seconds, Uses: r.Uses}
+	record.Labels = r.Labels
+	record.Voters = inv.Keys()
+	_, err := s.manager.Propose(ctx, fleet.CreateInvite(record, from.Key.String(), now))
+	granted := s.manager.View().SecretsFor("", r.Labels)
+	return api.NewInvite{
+		V: api.DocumentVersion, ID: record.ID(), Invite: inv.Encode(), Expires: record.Expires, Secrets: granted,
+	}, err
+}
+
+// inviteVoters lists the leader, then the other voters. The leader is listed at several addresses if it has them,
+// because nobody knows which network the new machine is in.
+func (s *Service) inviteVoters(p *membership.Place) (voters []invite.Voter) {
+	const maxOwnAddresses = 3
+	for _, endpoint := range s.manager.OwnEndpoints(p, maxOwnAddresses) {
+		voters = append(voters, invite.Voter{Key: p.Key, Endpoint: endpoint})
+	}
+	for _, voter := range p.OtherVoters() {
+		if wire.ValidEndpoint(voter.Endpoints.Fleet) && len(voters) < invite.MaxVoters {
+			voters = append(voters, invite.Voter{Key: voter.Key, Endpoint: voter.Endpoints.Fleet})
+		}
+	}
+	return voters
+}
+
+// Redeem approves a key in advance, in exchange for an invite's secret. Any voter can do that, through the leader.
+// An error means that a retry may succeed.
+func (s *Service) Redeem(ctx context.Context, key identity.PublicKey, r wire.RedeemRequest) (wire.RedeemAnswer, error) {
+	place := s.manager.Now()
+	answer := wire.RedeemAnswer{LeaderKey: place.Leader.Key.String()}
+	switch {
+	case r.Fleet != place.FleetID:
+		return answer, api.Refuse("that machine has left the fleet", "")
+	case len(r.Voters) > 0:
+		return listNotVoters(place, r.Voters)
+	case place.Leader.Key.IsZero():
+		return answer, api.Busy("the fleet has no leader", "")
+	case place.Mode == formation.Learner:
+		answer.Refused = "the invite names a machine that is no longer a voter"
+		return answer, nil
+	}
+
+	// Anybody can send this request. So try the invite locally, and forward only a valid one to the leader.
+	hash := fleet.InviteHash(r.Secret)
+	leaderAhead, _ := place.Replica.ClockOffset()
+	leaderNow := time.Now().Add(leaderAhead).Unix()
+	if trial := place.Fleet.Try(fleet.UseInvite(hash, r.ID, key, "", leaderNow)); trial.Changed == 0 {
+		answer.Refused = trial.Err
+		return answer, nil
+	}
+	if refusal := enroll.CheckID(r.ID, key); refusal != nil {
+		answer.Refused = refusal.Text
+		return answer, nil
+	}
+
+	ctx, cancel := context.WithTimeout(ctx, forwardTimeout)
+	defer cancel()
+	err := s.Ask(ctx, api.UseInvite.With(api.InviteUse{Hash: hash, ID: r.ID, Key: key}))
+	if refusal, ok := errors.AsType[*wire.Error](err); ok && refusal.Code == wire.CodeRefusedByRule {
+		answer.Refused = refusal.Text
+		err = nil
+	}
+	return answer, err
+}
+
+// listNotVoters tells a new machine which keys in its invite no longer belong to voters.
+func listNotVoters(place *membership.Place, keys []string) (answer wire.RedeemAnswer, err error) {
+	if _, listed := place.Self(); !listed {
+		return answer, api.Busy("that machine does not have the fleet's state yet", "")
+	}
+
+	for _, text := range keys {
+		if key, err := identity.ParsePublicKey(text); err != nil || !place.Fleet.IsVoterKey(key) {
+			answer.NotVoters = append(answer.NotVoters, text)
+		}
+	}
+	return answer, nil
+}
+
+// inviteWarning names the open invites that lose a voter when the member with this id stops voting, or returns "".
+func inviteWarning(before *fleet.View, id string) (warning string) {
+	member, _ := before.Member(id)
+	var useless, exposed []string
+	for _, inv := range before.Invites() {
+		open := inv.Active(time.Now().Unix()) && inv.Used < inv.Uses
+		left := slices.DeleteFunc(before.InviteVoters(inv), func(k identity.PublicKey) bool { return k == member.Key })
+		switch {
+		case !open || !slices.Contains(inv.Voters, member.Key):
+		case len(left) == 0:
+			useless = append(useless, inv.ID())
+		default:
+			exposed = append(exposed, inv.ID())
+		}
+	}
+
+	if len(useless) > 0 {
+		warning += " No machine can join with these invites now, because they name no other voter: " +
+			strings.Join(useless, ", ") + "."
+	}
+	if len(exposed) > 0 {
+		warning += " These invites still work, but their machines could join its old disk: " +
+			strings.Join(exposed, ", ") + "."
+	}
+	if warning != "" {
+		warning += " Replace them, also in images. To create an invite, run: pacectl invite"
+	}
+	return warning
+}
+
+// UseInvite commits the use of an invite that a voter has forwarded.
+// The leader's clock decides whether the invite has expired.
+func (s *Service) UseInvite(ctx context.Context, from api.Sender, r api.InviteUse) (api.Done, error) {
+	return s.commit(ctx, fleet.UseInvite(r.Hash, r.ID, r.Key, from.Key.String(), time.Now().Unix()), "")
+}
+
+// RevokeInvite ends an invite before it expires.
+func (s *Service) RevokeInvite(ctx context.Context, from api.Sender, r api.InviteRef) (api.Done, error) {
+	return s.commit(ctx, fleet.RevokeInvite(r.ID, from.Key.String(), time.Now().Unix()),
+		"The invite is revoked. Machines that joined with it stay in the fleet.")
+}

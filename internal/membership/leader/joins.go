@@ -1,0 +1,381 @@
+package leader
+
+import (
+	"cmp"
+	"context"
+	"encoding/json"
+	"fmt"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"pace-node/internal/api"
+	"pace-node/internal/api/conditions"
+	"pace-node/internal/api/metrics"
+	"pace-node/internal/fleet"
+	"pace-node/internal/formation/enroll"
+	"pace-node/internal/identity"
+	"pace-node/internal/limit"
+	"pace-node/internal/membership"
+	"pace-node/internal/wire"
+)
+
+// Joins holds the join requests of one term of leadership. Package enroll has the rules. It is safe for concurrent use.
+type Joins struct {
+	term    *Term
+	manager *membership.Manager
+	gate    chan struct{} // Join requests queue here and not at mu, so operators never wait behind a flood.
+
+	// waiting is the set of keys that wait for a decision. The hub reads it under its own lock.
+	waiting atomic.Pointer[map[identity.PublicKey]bool]
+	// labels holds the firstLabels of each key that is being approved. A repeated request may add the member first.
+	labels sync.Map
+
+	mu      sync.Mutex
+	list    *enroll.List
+	streams map[enroll.RowID][]*stream
+}
+
+// stream is a join request whose sender waits for the decision.
+type stream struct {
+	remind chan wire.EnrollAnswer // "still pending", not yet signed
+	end    chan ending
+}
+
+// ending ends a stream with an outcome, with an error, or with neither.
+type ending struct {
+	outcome wire.Outcome
+	err     error
+}
+
+func newJoins(t *Term) *Joins {
+	j := &Joins{term: t, manager: t.manager, gate: make(chan struct{}, 1), streams: map[enroll.RowID][]*stream{}}
+	j.waiting.Store(new(map[identity.PublicKey]bool))
+	j.list = enroll.NewList(enroll.ListConfig{
+		Count:      func(counter enroll.Counter) { t.manager.Metrics.Add(metrics.Enrollment[counter], 1) },
+		Refused:    func(reason string) { t.manager.Metrics.Add(metrics.EnrollmentRequestsRefused.With(reason), 1) },
+		LoopbackOK: t.manager.Settings.DiscoveryLoopback,
+		PerSource:  func() int { return t.manager.View().Number(fleet.SettingPerSource) },
+	})
+	return j
+}
+
+// Waits reports whether a key waits for a decision.
+func (j *Joins) Waits(key identity.PublicKey) bool { return (*j.waiting.Load())[key] }
+
+// update runs change with the lock held, then updates the waiting keys and the health checks.
+func (j *Joins) update(change func(now time.Time)) {
+	j.mu.Lock()
+	defer j.mu.Unlock()
+	now := time.Now()
+	change(now)
+
+	if j.term.ctx.Err() != nil || Redirect(j.manager.Now()) != nil {
+		j.list.Drop()
+		j.endAll(cmp.Or(Redirect(j.manager.Now()), wire.NewError(wire.CodeNotLeader, "", "")))
+	}
+	j.publishWaiting(now)
+	j.showConditions(now)
+}
+
+func (j *Joins) publishWaiting(now time.Time) {
+	waiting := map[identity.PublicKey]bool{}
+	if j.list.Waiting() > 0 {
+		for _, row := range j.list.Rows(now) {
+			waiting[row.Key] = waiting[row.Key] || row.Decision == enroll.Waiting
+		}
+	}
+	j.waiting.Store(&waiting)
+}
+
+func (j *Joins) showConditions(now time.Time) {
+	board := j.manager.Board
+	count := j.list.Waiting()
+	board.Set(count > 0, conditions.EnrollmentRequestsWaiting,
+		api.Plural(count, "machine wants", "machines want")+" to join")
+	board.Set(j.list.Full(), conditions.EnrollmentListFull,
+		"The list of join requests is full, so requests from the busiest addresses are dropped")
+
+	left, _, open := j.list.AutoApprove(now)
+	board.Set(open, conditions.EnrollmentWindowOpen,
+		fmt.Sprintf("Every join request is auto-approved for another %d min", enroll.MinutesLeft(left)))
+}
+
+// Redirect returns where join requests must go instead of this machine, or nil if it accepts them.
+func Redirect(p *membership.Place) *wire.Error {
+	const hint = "This machine does not accept join requests."
+	merge := p.Fleet.Merging()
+	switch {
+	case merge != nil:
+		return wire.NewError(wire.CodeNotLeader, merge.LeaderEndpoint, hint)
+	case p.Target != nil:
+		return wire.NewError(wire.CodeNotLeader, p.Target.Endpoint, hint)
+	case !p.Leads():
+		return wire.NewError(wire.CodeNotLeader, p.Leader.Endpoint, hint)
+	}
+	return nil
+}
+
+// run expires and approves waiting requests as time passes and the fleet's state changes.
+// The leader must do that by itself, because a machine does not repeat its request while its stream is open.
+func (j *Joins) run(ctx context.Context) {
+	defer j.update(func(time.Time) {}) // This redirects the open streams.
+
+	before := j.manager.View()
+	for place := range j.manager.Watch(ctx) {
+		var approved []enroll.Row
+		j.update(func(now time.Time) {
+			j.tick(now)
+			j.list.DropApprovals(func(r enroll.RowID) bool {
+				return !place.Fleet.IsMember(r.ID, r.Key) && before.IsMember(r.ID, r.Key)
+			})
+			before = place.Fleet
+			approved = j.review(now, place.Fleet)
+		})
+
+		if err := j.addMembers(ctx, approved, false); err != nil {
+			j.warnNotSaved(err)
+			limit.Sleep(ctx, time.Second)
+		}
+	}
+}
+
+// tick ends the streams of expired requests, and reminds the others that they still wait.
+func (j *Joins) tick(now time.Time) {
+	expired, remind := j.list.Tick(now)
+	for _, id := range expired {
+		j.end(id, ending{})
+	}
+
+	for _, id := range remind {
+		answer := wire.EnrollAnswer{Outcome: wire.OutcomePending}
+		answer.Challenge, answer.HasChallenge = j.list.Challenge(id)
+		for _, s := range j.streams[id] {
+			offer(s.remind, answer)
+		}
+	}
+}
+
+// review answers machines that have become members, and returns those that were approved in advance meanwhile.
+func (j *Joins) review(now time.Time, v *fleet.View) (approved []enroll.Row) {
+	for _, id := range j.list.Review(now, j.facts(now)) {
+		j.end(id, ending{outcome: wire.OutcomeApproved})
+	}
+	if j.list.Waiting() == 0 {
+		return nil
+	}
+
+	for _, row := range j.list.Rows(now) {
+		if row.Decision == enroll.Waiting && v.MayJoin(row.ID, row.Key, now.Unix()) {
+			if _, err := j.list.Approve(now, row.ID, row.Key); err == nil {
+				approved = append(approved, row)
+			}
+		}
+	}
+	return approved
+}
+
+func (j *Joins) facts(now time.Time) enroll.Facts {
+	v := j.manager.View()
+	return enroll.Facts{
+		FormatInUse: v.FormatInUse(), Revoked: v.Revoked, IsMember: v.IsMember,
+		PreApproved: func(id string, key identity.PublicKey) bool { return v.MayJoin(id, key, now.Unix()) },
+		MemberNamed: func(name string) (string, time.Time, bool) {
+			for member := range v.Named(name) {
+				return member.ID, j.manager.LastSeen(member), true
+			}
+			return "", time.Time{}, false
+		},
+	}
+}
+
+// Request answers a join request. If the machine must wait, it blocks and also sends the later answers.
+func (j *Joins) Request(ctx context.Context, r enroll.Request, send func(wire.EnrollAnswer) error) error {
+	later := &stream{remind: make(chan wire.EnrollAnswer, 1), end: make(chan ending, 1)}
+	decision, err := j.submit(ctx, r, later)
+	if err != nil {
+		return err
+	}
+	if decision.Err != nil {
+		return decision.Err
+	}
+
+	signAndSend := func(a wire.EnrollAnswer) error { return send(j.sign(r, a)) }
+	first := j.carryOut(ctx, r, decision)
+	waits := decision.Waits && first.Outcome == wire.OutcomePending
+	if err := signAndSend(first); err != nil || !waits {
+		return err
+	}
+	return later.serve(ctx, signAndSend)
+}
+
+// submit passes requests to the list, one at a time. If the machine must wait, later gets the next answers.
+func (j *Joins) submit(ctx context.Context, r enroll.Request, later *stream) (decision enroll.Result, err error) {
+	select {
+	case j.gate <- struct{}{}:
+		defer func() { <-j.gate }()
+	case <-ctx.Done():
+		return decision, ctx.Err()
+	}
+
+	j.update(func(now time.Time) {
+		decision = j.list.Decide(now, r, j.facts(now), j.manager.Entropy)
+		j.end(decision.Evicted, ending{err: enroll.FullError()})
+		if decision.Waits {
+			j.streams[decision.Row] = append(j.streams[decision.Row], later)
+			j.list.Opened(now, decision.Row)
+			context.AfterFunc(ctx, func() { j.closed(decision.Row, later) })
+		}
+	})
+	return decision, nil
+}
+
+// carryOut adds the member if the decision says so, and returns the first answer.
+func (j *Joins) carryOut(ctx context.Context, r enroll.Request, decision enroll.Result) wire.EnrollAnswer {
+	answer := wire.EnrollAnswer{Outcome: decision.Outcome}
+	if decision.AddMember {
+		answer.Outcome = wire.OutcomeApproved
+		if err := j.addMember(ctx, r.Row(), decision.Auto); err != nil {
+			j.warnNotSaved(err)
+			answer.Outcome = wire.OutcomePending
+		}
+	}
+
+	if answer.Outcome == wire.OutcomePending {
+		answer.Challenge = decision.Challenge
+		answer.HasChallenge = decision.HasChallenge
+	}
+	return answer
+}
+
+// serve pushes the later answers, until the stream or ctx ends.
+func (s *stream) serve(ctx context.Context, push func(wire.EnrollAnswer) error) error {
+	for {
+		select {
+		case answer := <-s.remind:
+			if err := push(answer); err != nil {
+				return err
+			}
+		case e := <-s.end:
+			if e.outcome == 0 {
+				return e.err
+			}
+			return push(wire.EnrollAnswer{Outcome: e.outcome})
+		case <-ctx.Done():
+			return nil
+		}
+	}
+}
+
+func (j *Joins) closed(id enroll.RowID, s *stream) {
+	j.mu.Lock()
+	defer j.mu.Unlock()
+	j.list.Closed(time.Now(), id)
+	j.streams[id] = slices.DeleteFunc(j.streams[id], func(other *stream) bool { return other == s })
+	if len(j.streams[id]) == 0 {
+		delete(j.streams, id)
+	}
+}
+
+// end ends the streams of one request. The caller holds the lock.
+func (j *Joins) end(id enroll.RowID, e ending) {
+	for _, s := range j.streams[id] {
+		offer(s.end, e)
+	}
+}
+
+func (j *Joins) endAll(err error) {
+	for id := range j.streams {
+		j.end(id, ending{err: err})
+	}
+}
+
+// Measure updates the metrics of join requests.
+func (j *Joins) Measure(s *metrics.Snapshot) {
+	j.update(func(time.Time) {
+		s.Set(metrics.EnrollmentWaiting, float64(j.list.Waiting()))
+	})
+}
+
+// offer sends value, unless c is full.
+func offer[T any](c chan<- T, value T) {
+	select {
+	case c <- value:
+	default:
+	}
+}
+
+func (j *Joins) sign(r enroll.Request, a wire.EnrollAnswer) wire.EnrollAnswer {
+	v := j.term.raft.View()
+	if a.Outcome == wire.OutcomeApproved {
+		roster := v.Roster(r.ID)
+		roster.FleetSecret = j.term.fleetSecret
+		a.Roster, _ = json.Marshal(roster) // It holds only strings and numbers.
+	}
+
+	a.Signer = j.manager.Key.Public()
+	a.Signature = j.manager.Key.Sign(a.Message(r.Nonce, r.ID, r.Key, v.FleetID()))
+	return a
+}
+
+// addMembers adds the machines at once, so that they share writes to the disk.
+func (j *Joins) addMembers(ctx context.Context, rows []enroll.Row, auto bool) error {
+	errs := make([]error, len(rows))
+	var commits sync.WaitGroup
+	for i, row := range rows {
+		commits.Go(func() { errs[i] = j.addMember(ctx, row, auto) })
+	}
+	commits.Wait()
+	return cmp.Or(errs...)
+}
+
+// addMember commits a new member, and only then tells the machine that it is approved.
+func (j *Joins) addMember(ctx context.Context, row enroll.Row, auto bool) (err error) {
+	v := j.manager.View()
+	advance, _ := v.PreApproval(row.ID, row.Key)
+	endpoints := wire.Endpoints{Fleet: row.Endpoint, Raft: advance.Raft}
+	if !advance.Promote {
+		// Store the endpoint that the machine will announce. Its announcement then need not be sent to all learners.
+		endpoints.Raft = cmp.Or(advance.Raft, row.RaftEndpoint)
+	}
+
+	command := fleet.Approve(row.ID, row.Key, row.Name, row.Platform, row.Version, endpoints, row.Format,
+		j.manager.Key.Public().String(), time.Now().Unix(), auto)
+	command.Promote = advance.Promote
+	command.Labels = v.InviteLabels(row.ID, row.Key, command.At)
+	stored, _ := j.labels.Load(row.Key)
+	if labels, ok := stored.(firstLabels); ok {
+		command.Labels = labels.assigned
+		command.LabelChange = labels.signed
+	}
+
+	// Try it first. Otherwise a full fleet would write a refusal to its log for each retry.
+	if trial := v.Try(command); trial.Err != "" {
+		err = api.Refuse(trial.Err, trial.Hint)
+	} else {
+		_, err = j.manager.Propose(ctx, command)
+	}
+	if err != nil {
+		j.update(func(now time.Time) { j.list.Failed(now, row.RowID()) })
+		return err
+	}
+
+	j.update(func(time.Time) {
+		j.list.Committed(auto)
+		j.end(row.RowID(), ending{outcome: wire.OutcomeApproved})
+	})
+
+	how := "approved"
+	if auto {
+		how = "auto-approved"
+	}
+	j.manager.Log.Info(api.Word(row.Name)+" at "+row.Source.String()+" was "+how, "event", "approved",
+		"id", row.ID, "name", api.Word(row.Name), "key", row.Key.String(), "by-window", auto)
+	return nil
+}
+
+func (j *Joins) warnNotSaved(err error) {
+	j.manager.Limited.Warn("approve", "Cannot save an approval. The machine has not joined yet",
+		"error", api.Sentence(err.Error()))
+}

@@ -1,0 +1,196 @@
+// Package leader is what a machine does while it leads its fleet: it approves joins, and changes members and roles.
+// What a promoted or demoted machine then does itself is in package membership.
+//
+// All state belongs to a Term, and ends with it. A new leader starts from the fleet's replicated state alone.
+package leader
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"pace-node/internal/api"
+	"pace-node/internal/fleet"
+	"pace-node/internal/fleet/consensus"
+	"pace-node/internal/formation"
+	"pace-node/internal/identity"
+	"pace-node/internal/limit"
+	"pace-node/internal/membership"
+	"pace-node/internal/transport"
+	"pace-node/internal/wire"
+)
+
+// Finder is what a leader needs from package join.
+type Finder interface {
+	// Settling reports whether this machine has just started, and is still looking for an existing fleet.
+	Settling() bool
+	// Witnesses returns the other fleets that voters of this fleet say they are in. Each is evidence of a split.
+	Witnesses() []formation.Fleet
+}
+
+// Service creates a Term whenever this machine leads. It is safe for concurrent use.
+type Service struct {
+	// BeforeDemotion copies the secrets that only the other voters hold. Set it before Run.
+	BeforeDemotion func(context.Context) error
+	// InspectLabels validates the labels of an approval. Set it before Run.
+	InspectLabels func(context.Context, api.LabelRequest) (fleet.LabelEdit, *fleet.LabelChange, error)
+	// RefusalOn returns why a machine accepts nothing from signer, or "". An empty signer is any key.
+	// Set it before Run.
+	RefusalOn func(ctx context.Context, id, signer string) string
+
+	manager *membership.Manager
+	finder  Finder
+	duties  []func(term context.Context)
+	current atomic.Pointer[Term]
+}
+
+// Term is one period of leadership. It is safe for concurrent use.
+type Term struct {
+	Joins *Joins
+
+	manager *membership.Manager
+	finder  Finder
+	ctx     context.Context // ends with the term
+	raft    *consensus.Consensus
+
+	fleetSecret    string
+	firstEndpoint  string // this machine's endpoint in the state when the term began
+	beforeDemotion func(context.Context) error
+
+	mu        sync.Mutex
+	announced map[string]limit.Bucket // by member id
+}
+
+// New returns a Service. Each of the duties runs once per term, and must return when its context ends.
+func New(m *membership.Manager, finder Finder, duties ...func(term context.Context)) *Service {
+	return &Service{manager: m, finder: finder, duties: duties}
+}
+
+// Run serves each term until ctx ends.
+func (s *Service) Run(ctx context.Context) { s.manager.WhileLeading(ctx, s.lead) }
+
+func (s *Service) lead(ctx context.Context, p *membership.Place) {
+	if p.Fleet.Len() > 1 {
+		s.manager.Log.Info(p.Name+" is now the leader", "event", "leading", "fleet", p.FleetID, "term", p.Term)
+	}
+
+	self, _ := p.Self()
+	term := &Term{
+		manager:        s.manager,
+		finder:         s.finder,
+		ctx:            ctx,
+		raft:           p.Replica.Raft,
+		fleetSecret:    s.manager.Dir.Record().FleetSecret,
+		firstEndpoint:  self.Endpoints.Fleet,
+		beforeDemotion: s.BeforeDemotion,
+		announced:      map[string]limit.Bucket{},
+	}
+	term.Joins = newJoins(term)
+
+	own := []func(context.Context){term.Joins.run, term.reconcileVoters, term.mergeSplits, term.dialAbsent}
+	var running sync.WaitGroup
+	for _, duty := range append(own, s.duties...) {
+		running.Go(func() { duty(ctx) })
+	}
+
+	s.current.Store(term)
+	s.manager.Refresh()
+	running.Wait()
+	s.current.Store(nil)
+}
+
+// Current returns the running term, or nil.
+func (s *Service) Current() *Term {
+	if t := s.current.Load(); t != nil && t.ctx.Err() == nil {
+		return t
+	}
+	return nil
+}
+
+// Term returns the running term, or the refusal that names the leader. Right after an election, it waits for the term.
+func (s *Service) Term(ctx context.Context) (*Term, error) {
+	ctx, cancel := context.WithTimeout(ctx, membership.ProposeTimeout)
+	defer cancel()
+
+	for p := range s.manager.Watch(ctx) {
+		if !p.Leads() {
+			return nil, s.manager.NotLeader()
+		}
+		if t := s.Current(); t != nil {
+			return t, nil
+		}
+	}
+	return nil, ctx.Err()
+}
+
+// CheckRoute returns nil if this machine may answer an operation now. route says which machine must answer it, such as
+// any voter or the leader. Otherwise the error is a redirect or a refusal.
+func (s *Service) CheckRoute(ctx context.Context, route api.Route) error {
+	if route == api.Here || (route == api.OnVoter && s.manager.Now().Mode != formation.Learner) {
+		return nil
+	}
+	if _, err := s.Term(ctx); err != nil {
+		return err
+	}
+	if route == api.Change {
+		return s.manager.Now().RefuseIfPending()
+	}
+	return nil
+}
+
+// Ask sends one of this package's operations to the leader, which may be this machine.
+// It retries until a leader answers or ctx ends.
+// Only the leader's refusal is a *wire.Error. After another error, the change may still take effect.
+func (s *Service) Ask(ctx context.Context, r api.Request) error {
+	fleetID := s.manager.Now().FleetID
+	for {
+		p := s.manager.Now()
+		if p.FleetID != fleetID {
+			return errors.New("this machine is no longer in that fleet")
+		}
+
+		err := s.askOnce(ctx, p, r)
+		if isFinal(err) {
+			return err
+		}
+		if !limit.Sleep(ctx, time.Second) {
+			return fmt.Errorf("no leader answered: %v", err)
+		}
+	}
+}
+
+func (s *Service) askOnce(ctx context.Context, p *membership.Place, r api.Request) error {
+	self := api.Handlers{JoinHandlers: s, FleetHandlers: s, CheckRoute: s.CheckRoute}
+	_, err := self.Serve(ctx, api.Sender{Key: p.Key}, r.Verb, r.Payload)
+
+	for _, voter := range p.OtherVoters() {
+		if isFinal(err) {
+			break
+		}
+		var session *transport.Session
+		if session, err = s.manager.Connect(ctx, voter); err == nil {
+			attempt, cancel := context.WithTimeout(ctx, membership.CallTimeout)
+			_, err = api.Over(session)(attempt, r)
+			cancel()
+		}
+	}
+	return err
+}
+
+// isFinal reports whether asking again, or asking another voter, would not help.
+func isFinal(err error) bool {
+	refusal, refused := errors.AsType[*wire.Error](err)
+	return err == nil || (refused && refusal.Code != wire.CodeNotLeader && refusal.Code != wire.CodeBusy)
+}
+
+// audit records an action that has already happened. The sender cannot prevent that by closing its request.
+func (t *Term) audit(ctx context.Context, what, subject, detail string, by identity.PublicKey) {
+	entry := fleet.Audit(what, subject, detail, by.String(), time.Now().Unix())
+	if _, err := t.manager.Propose(context.WithoutCancel(ctx), entry); err != nil {
+		t.manager.Log.Warn("Cannot record an action. It will be missing from pacectl log",
+			"what", what, "error", err.Error())
+	}
+}

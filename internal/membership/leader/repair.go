@@ -1,0 +1,116 @@
+package leader
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"sync"
+	"time"
+
+	"pace-node/internal/api"
+	"pace-node/internal/fleet"
+	"pace-node/internal/formation"
+	"pace-node/internal/identity"
+	"pace-node/internal/limit"
+	"pace-node/internal/membership"
+)
+
+const (
+	mergeRetry = time.Minute
+	// callPause is the pause between two rounds of dialing absent members.
+	callPause = 30 * time.Second
+)
+
+// mergeSplits orders this fleet to merge into an older one, if one of its voters says that it is in that fleet.
+// Such a voter is called a witness. Its administrator must have chosen the older fleet.
+func (t *Term) mergeSplits(ctx context.Context) {
+	for place := range t.manager.Watch(ctx) {
+		witnesses := t.finder.Witnesses()
+		if len(witnesses) == 0 {
+			continue
+		}
+
+		for _, witness := range witnesses {
+			err := t.orderMerge(ctx, witness)
+			if err == nil || ctx.Err() != nil {
+				break
+			}
+			t.manager.Limited.Warn("merge", "A voter is in another fleet. Not merging into that fleet",
+				"voter", place.NameOf(witness.Speaker), "error", api.Sentence(err.Error()))
+		}
+		limit.Sleep(ctx, mergeRetry)
+	}
+}
+
+// orderMerge asks a voter about its other fleet. The order holds only what the voter signed in that one answer.
+func (t *Term) orderMerge(ctx context.Context, witness formation.Fleet) error {
+	manager := t.manager
+	other, err := t.askWitness(ctx, witness)
+	if err != nil {
+		return fmt.Errorf("cannot reach the voter: %w", err)
+	}
+	if merge := manager.View().Merging(); merge != nil && merge.Survivor == other.FleetID {
+		return nil
+	}
+	if err := formation.CheckMerge(manager.Now().Own, other, manager.Pin); err != nil {
+		return err
+	}
+
+	// Every member will go to the other leader's address, so it must work.
+	leader := other.Leader
+	key := identity.PublicKey(leader.Key)
+	reached, err := manager.FetchSummary(ctx, leader.Endpoint, &key, formation.OriginBeacon)
+	if err != nil {
+		return fmt.Errorf("cannot reach the other fleet's leader: %w", err)
+	}
+	if reached.FleetID != other.FleetID || reached.Leader.Key != leader.Key {
+		return errors.New("the other fleet's leader has changed")
+	}
+
+	p := manager.Now()
+	order := fleet.SignMerge(p.FleetID, other.FleetID, leader.ID, key, leader.Endpoint, manager.ID, manager.Key)
+	command := fleet.MergeInto(order.Append(nil), p.Key.String(), time.Now().Unix())
+	if _, err := manager.Propose(ctx, command); err != nil {
+		return err
+	}
+	manager.Log.Warn("The fleet is split. This part will merge into the fleet "+api.ShortID(other.FleetID),
+		"event", "split", "survivor", api.Word(other.FleetID),
+		"shown-by", api.Word(other.Speaker), "key", other.SpeakerKey.String())
+	return nil
+}
+
+// askWitness fetches a voter's signed description of its fleet, and requires that voter's key.
+func (t *Term) askWitness(ctx context.Context, witness formation.Fleet) (formation.Fleet, error) {
+	answer, err := t.manager.FetchSummary(ctx, witness.SpeakerEndpoint, &witness.SpeakerKey, formation.OriginBeacon)
+	heardAt := formation.AtSource(witness.SpeakerEndpoint, witness.From.Addr())
+	if err != nil && heardAt != witness.SpeakerEndpoint {
+		return t.manager.FetchSummary(ctx, heardAt, &witness.SpeakerKey, formation.OriginBeacon)
+	}
+	return answer, err
+}
+
+// dialAbsent connects to the members that cannot find this leader by themselves. They dial only the voters and
+// addresses that they know, so they would never hear of a recovery, or of this machine's new address.
+func (t *Term) dialAbsent(ctx context.Context) {
+	needed := func(p *membership.Place) bool {
+		self, _ := p.Self()
+		return p.Fleet.Epoch() > 0 || (p.InFleet() && self.Endpoints.Fleet != t.firstEndpoint)
+	}
+	if _, err := t.manager.Wait(ctx, needed); err != nil {
+		return
+	}
+
+	var calls sync.WaitGroup
+	defer calls.Wait()
+	for ; ctx.Err() == nil; limit.Sleep(ctx, callPause) {
+		for member := range t.manager.View().Members() {
+			if member.ID == t.manager.ID || t.manager.Follows(member) {
+				continue
+			}
+			calls.Go(func() { _, _ = t.manager.Connect(ctx, member) }) // The next round tries again.
+			if !limit.Sleep(ctx, time.Second) {
+				return
+			}
+		}
+	}
+}

@@ -1,0 +1,180 @@
+package leader
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+	"time"
+
+	"pace-node/internal/api"
+	"pace-node/internal/api/conditions"
+	"pace-node/internal/fleet"
+	"pace-node/internal/limit"
+	"pace-node/internal/membership"
+)
+
+const (
+	// stalledAfter is when a promotion gets a warning. A normal one takes seconds.
+	stalledAfter = time.Minute
+	// timedOutFor is how long the warning stays after a promotion has timed out.
+	timedOutFor = time.Hour
+)
+
+// promotion is a learner on its way to becoming a voter.
+type promotion struct {
+	began    time.Time
+	report   *fleet.PromotionReport // nil if the learner did not answer
+	timedOut bool
+}
+
+// reconcileVoters makes raft's list of servers follow the roles in the fleet's state, one change at a time.
+func (t *Term) reconcileVoters(ctx context.Context) {
+	defer t.manager.Board.Clear(conditions.PromotionStalled)
+	promotions := map[string]*promotion{} // by member id
+	for range t.manager.Watch(ctx) {
+		for ctx.Err() == nil && t.reconcileOnce(ctx, promotions) {
+		}
+	}
+}
+
+// reconcileOnce makes the next change or waits a moment for it. It returns false if there is nothing left to do.
+func (t *Term) reconcileOnce(ctx context.Context, promotions map[string]*promotion) bool {
+	in := fleet.ReconcileInput{View: t.raft.View(), Self: t.manager.ID, Raft: t.raft.Configuration()}
+	if in.Raft == nil {
+		return false
+	}
+	in.Progress = t.askProgress(ctx, in, promotions)
+	t.showStalled(promotions)
+
+	step, id := fleet.Reconcile(in)
+	if step == fleet.StepNone {
+		return len(in.Progress) > 0 && limit.Sleep(ctx, membership.PromotionPoll)
+	}
+
+	name := t.manager.Now().NameOf(id)
+	result, err := t.takeStep(ctx, step, id)
+	if err != nil {
+		t.manager.Limited.Info("voters", "Cannot change the role of "+name+" yet. Retrying", "error", err.Error())
+		return limit.Sleep(ctx, time.Second)
+	}
+
+	if step == fleet.StepWithdraw {
+		promotions[id].timedOut = true
+	}
+	t.manager.Log.Info(name+" "+result, "event", "voters-changed", "id", api.Word(id))
+	return step != fleet.StepHandOver
+}
+
+// askProgress asks each learner that is being promoted how far it is, and updates promotions.
+// It skips the learners that wait for an earlier promotion.
+func (t *Term) askProgress(ctx context.Context, in fleet.ReconcileInput,
+	promotions map[string]*promotion) map[string]fleet.Progress {
+	progress := map[string]fleet.Progress{}
+	ids, waiting := fleet.Promoting(in.View, in.Self, in.Raft)
+	for _, id := range ids {
+		if waiting[id] {
+			continue
+		}
+
+		current := &promotion{began: time.Now()}
+		if old := promotions[id]; old != nil && !old.timedOut {
+			current.began = old.began
+		}
+		learner, _ := in.View.Member(id)
+		if report, err := membership.AskStatus(ctx, t.manager, learner, api.GetPromotion); err == nil {
+			current.report = &report
+		}
+		promotions[id] = current
+		progress[id] = fleet.ProgressOf(current.report, time.Since(current.began))
+	}
+
+	// Forget the promotions that have ended. One that timed out stays for a while, to explain why.
+	maps.DeleteFunc(promotions, func(id string, p *promotion) bool {
+		if p.timedOut {
+			member, _ := in.View.Member(id)
+			return member.Role != fleet.RoleLearner || time.Since(p.began) > timedOutFor
+		}
+		_, running := progress[id]
+		return !running
+	})
+	return progress
+}
+
+// takeStep makes one change, and returns its result in words.
+func (t *Term) takeStep(ctx context.Context, step fleet.ReconcileStep, id string) (string, error) {
+	ctx, cancel := context.WithTimeout(ctx, membership.ProposeTimeout)
+	defer cancel()
+
+	by := t.manager.Key.Public().String()
+	now := time.Now().Unix()
+	commit := func(c fleet.Command) error {
+		_, err := t.manager.Propose(ctx, c)
+		return err
+	}
+
+	switch step {
+	case fleet.StepAddNonvoter:
+		return "is catching up to become a voter", t.raft.AddNonvoter(ctx, id)
+	case fleet.StepMakeVoter:
+		return "has caught up", t.raft.AddVoter(ctx, id)
+	case fleet.StepRecordVoter:
+		return "is now a voter", commit(fleet.SetRole(id, fleet.RoleVoter, by, now))
+	case fleet.StepWithdraw:
+		return "stays a learner: its promotion timed out", commit(fleet.SetRole(id, fleet.RoleLearner, by, now))
+	case fleet.StepHandOver:
+		return "handed over leadership", t.manager.HandOver(ctx, "")
+	case fleet.StepRemoveFromRaft:
+		return "no longer votes", t.raft.RemoveServer(ctx, id)
+	}
+
+	if member, _ := t.raft.View().Member(id); member.Voluntary {
+		return "has left the fleet", commit(fleet.Leave(id, by, now))
+	}
+	return "was removed from the fleet", commit(fleet.Remove(id, by, now))
+}
+
+func (t *Term) showStalled(promotions map[string]*promotion) {
+	var details, names []string
+	place := t.manager.Now()
+	for _, id := range slices.Sorted(maps.Keys(promotions)) {
+		p := promotions[id]
+		name := place.NameOf(id)
+		if time.Since(p.began) < stalledAfter {
+			continue
+		}
+
+		detail := "The promotion of " + name + " is stuck: "
+		if p.timedOut {
+			detail = "The promotion timed out, so " + name + " stays a learner: "
+		}
+		learner, _ := place.Fleet.Member(id)
+		details = append(details, detail+whyStalled(learner, p.report))
+		names = append(names, name)
+	}
+
+	if len(details) == 0 {
+		t.manager.Board.Clear(conditions.PromotionStalled)
+		return
+	}
+	t.manager.Board.RaiseOn(conditions.PromotionStalled, strings.Join(details, ". "),
+		api.Word(names[0]), api.Command(conditions.PromotionStalled.Remedy))
+}
+
+func whyStalled(learner fleet.Member, r *fleet.PromotionReport) string {
+	if r == nil {
+		return "it does not answer at " + api.Word(learner.Endpoints.Fleet)
+	}
+
+	port := api.Word(cmp.Or(learner.Endpoints.Raft, r.Endpoint))
+	switch {
+	case !r.Open:
+		return strings.TrimSuffix("its consensus port "+port+" did not open: "+api.Sentence(r.Error), ": ")
+	case r.RaftRevision == 0:
+		return "nothing reached its consensus port " + port
+	default:
+		return fmt.Sprintf("it has received %d of %d changes at %s", r.RaftRevision, r.LearnerRevision, port)
+	}
+}

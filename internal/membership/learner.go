@@ -1,0 +1,141 @@
+package membership
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"time"
+
+	"pace-node/internal/api"
+	"pace-node/internal/fleet"
+	"pace-node/internal/fleet/consensus"
+	"pace-node/internal/fleet/follow"
+	"pace-node/internal/formation"
+	"pace-node/internal/limit"
+	"pace-node/internal/statedir"
+	"pace-node/internal/transport"
+	"pace-node/internal/wire"
+)
+
+// PromotionPoll is how often both ends of a promotion check its progress.
+const PromotionPoll = 200 * time.Millisecond
+
+func (r *Replica) openLearner(rec statedir.Record) (err error) {
+	var approval wire.Roster
+	if rec.Joined == nil || json.Unmarshal(rec.Joined.Roster, &approval) != nil {
+		return errors.New("the formation record names no voters; restore the state directory from a backup")
+	}
+	r.roster.Store(&approval)
+
+	manager := r.manager
+	r.Learner, err = follow.OpenLearner(follow.LearnerConfig{
+		Dir:       manager.path(statedir.FollowDir),
+		FleetID:   r.fleetID,
+		Self:      manager.ID,
+		Key:       manager.Key.Public(),
+		Roster:    rec.Joined.Roster,
+		OnRemoved: r.removed,
+		OnRefused: func(err *wire.Error) { r.noteRefusal(err) },
+		Logger:    manager.Log,
+		NoSync:    manager.NoSync,
+		Failpoint: manager.Failpoint,
+		Rand:      manager.Random,
+	})
+	return err
+}
+
+func (r *Replica) follow(ctx context.Context) { r.Learner.Run(ctx, r.subscribe) }
+
+// subscribe implements follow.Subscribe.
+func (r *Replica) subscribe(
+	ctx context.Context, voter fleet.Member, request wire.FollowRequest,
+) (func() ([]byte, error), error) {
+	session, err := r.manager.Connect(ctx, voter)
+	if err != nil {
+		return nil, err
+	}
+	payload, err := json.Marshal(request)
+	if err != nil {
+		return nil, err
+	}
+
+	_, next, stop, err := transport.Subscribe(ctx, session, wire.VerbFollow, payload)
+	if api.HasCode(err, wire.CodeRevoked) && !r.stillInFleet(ctx, voter) {
+		return nil, ErrOtherFleet // Any fleet can revoke any key.
+	}
+	if err != nil {
+		return nil, err
+	}
+	context.AfterFunc(ctx, func() {
+		stop()
+		r.manager.suspectOtherVoters(session)
+	})
+	return next, nil
+}
+
+// awaitPromotion keeps the consensus port open while the fleet's state says that this learner is to be a voter.
+// Raft then fills its log. Until the promotion is complete, the machine still uses its learner's copy of the state.
+func (r *Replica) awaitPromotion(ctx context.Context) {
+	promoted := func(p *Place) bool {
+		self, ok := p.Self()
+		// After a demotion, the state may be older than the saved list of voters, and still name this machine as a
+		// voter.
+		return ok && self.Role != fleet.RoleLearner && r.newerRoster() == nil
+	}
+
+	for p := range r.manager.Watch(ctx) {
+		for ; promoted(p) && ctx.Err() == nil; p = r.manager.Now() {
+			if err := r.advancePromotion(ctx, p); err != nil && ctx.Err() == nil {
+				r.portError.Store(&err)
+				r.manager.Limited.Warn("promotion", "Cannot prepare this machine to become a voter. Retrying",
+					"error", err.Error())
+			}
+			limit.Sleep(ctx, PromotionPoll)
+		}
+
+		r.closePort()
+		r.portError.Store(nil)
+	}
+}
+
+// advancePromotion takes one step: it opens the port, or makes this machine a voter once raft has caught up.
+func (r *Replica) advancePromotion(ctx context.Context, p *Place) error {
+	port := r.port.Load()
+	if port == nil {
+		listener, err := r.manager.Listen(r.manager.Settings.ListenRaft, "--listen-raft")
+		if err != nil {
+			return err
+		}
+		_, err = r.openPort(listener, consensus.Config{Promoting: true})
+		r.manager.Refresh()
+		return err
+	}
+
+	port.layer.Recheck()
+	if port.raft.IsLeader() {
+		// This machine won an election before its promotion was complete. It cannot commit yet, so it hands over.
+		ctx, cancel := context.WithTimeout(ctx, CallTimeout)
+		defer cancel()
+		_ = port.raft.Transfer(ctx, "") // The next poll tries again.
+	}
+
+	self, _ := p.Self()
+	caughtUp := port.raft.Revision() >= p.Fleet.Revision()
+	hasVote := self.Role == fleet.RoleVoter && port.raft.Configuration()[self.ID] == fleet.RaftVoter
+	if caughtUp && hasVote {
+		r.trigger(formation.Promoted)
+	}
+	return nil
+}
+
+// PromotionReport tells the leader how far this machine's promotion has come.
+func (p *Place) PromotionReport() fleet.PromotionReport {
+	report := fleet.PromotionReport{LearnerRevision: p.Fleet.Revision(), Endpoint: p.Endpoints.Raft}
+	if port := p.Replica.port.Load(); port != nil {
+		report.Open = true
+		report.RaftRevision = port.raft.Revision()
+	} else if err := p.Replica.portError.Load(); err != nil {
+		report.Error = api.Sentence((*err).Error())
+	}
+	return report
+}

@@ -1,0 +1,202 @@
+package membership
+
+import (
+	"cmp"
+	"context"
+	"crypto/rand"
+	"fmt"
+	"log/slog"
+	"net"
+	"net/netip"
+	"path/filepath"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"pace-node/internal/api"
+	"pace-node/internal/api/conditions"
+	"pace-node/internal/api/metrics"
+	"pace-node/internal/config"
+	"pace-node/internal/fleet"
+	"pace-node/internal/fleet/follow"
+	"pace-node/internal/formation"
+	"pace-node/internal/identity"
+	"pace-node/internal/limit"
+	"pace-node/internal/statedir"
+	"pace-node/internal/transport"
+	"pace-node/internal/wire"
+)
+
+// resyncPeriod is the longest time until the Manager publishes a new Place, even if nothing has changed.
+// Callers of Watch use that for their periodic work, so an idle node needs only one timer.
+const resyncPeriod = 10 * time.Second
+
+// Env is what all components of a node share. It does not change while the node runs.
+type Env struct {
+	ID       string
+	Key      identity.PrivateKey
+	Dir      *statedir.Dir
+	Settings config.Config
+	Pin      *formation.Pin // the fleet and keys that --fleet-id allows; nil allows every fleet
+	Started  time.Time
+
+	Log     *slog.Logger
+	Limited *limit.Log // for lines that may repeat often
+	Board   *conditions.Board
+	Metrics *metrics.Registry
+
+	Network   transport.Network
+	HostName  func() string  // nil if --name is given
+	Entropy   func([]byte)   // fills its argument with unpredictable bytes
+	Random    func() float64 // in [0, 1), for jitter
+	Failpoint func(name string)
+	NoSync    bool                    // skips fsync; tests only
+	DiskError func(what string) error // fails a write; tests only
+}
+
+// Finder is what a Manager needs from package join.
+type Finder interface {
+	// Trigger asks package formation to change this machine's role or fleet, which ends in a call of Manager.Move.
+	// It does not wait.
+	// It does nothing if the replica that gave the reason is no longer in use.
+	// If the change cannot be saved, formation keeps the event and retries.
+	Trigger(from *Replica, e formation.Event)
+	// Lookup returns the endpoints that a member has recently proved by discovery, and the source of that proof.
+	Lookup(id string) (wire.Endpoints, netip.Addr)
+}
+
+// Manager owns this machine's record (its membership, as saved in formation.json) and its replica of the fleet's state.
+// It publishes both as a Place. It is safe for concurrent use.
+type Manager struct {
+	Env
+	Hub *transport.Hub
+
+	instance string // see wire.Hello
+	finder   Finder
+	address  ownAddress
+	peers    peerBook
+
+	place      atomic.Pointer[Place]
+	publishing sync.Mutex
+	saving     chan struct{} // held while the record is changed
+}
+
+// New returns a Manager for the record in env.Dir. Until Open, its Place has no Fleet and no Replica.
+// listen is the address of the fleet port.
+func New(env Env, listen net.Addr) (*Manager, error) {
+	rec := env.Dir.Record()
+	own, err := ownOf(rec, env.Key.Public())
+	if err != nil {
+		return nil, err
+	}
+
+	m := &Manager{Env: env, instance: rand.Text(), saving: make(chan struct{}, 1)}
+	m.address.init(env.Settings, listen)
+	m.peers.init(rec.Remembered)
+	m.place.Store(&Place{Own: own, RevokedIn: rec.RevokedIn, Name: m.name(), changed: make(chan struct{})})
+	return m, nil
+}
+
+// Open opens the replica. It first finishes a change of role or fleet that a crash has interrupted.
+func (m *Manager) Open(ctx context.Context, hub *transport.Hub, finder Finder) error {
+	m.Hub = hub
+	m.finder = finder
+
+	replica, err := m.openReplica(ctx)
+	if err != nil {
+		return err
+	}
+	m.publish(func(p *Place) { p.Replica = replica })
+	replica.start()
+	return nil
+}
+
+// Close closes the replica. No Move may be running.
+func (m *Manager) Close() {
+	if r := m.Now().Replica; r != nil {
+		r.close()
+	}
+}
+
+// Run keeps the Place, the record and the sessions up to date until ctx ends.
+func (m *Manager) Run(ctx context.Context) {
+	var tasks sync.WaitGroup
+	tasks.Go(func() { m.keepRecord(ctx) })
+	tasks.Go(func() { m.dropRemoved(ctx) })
+	tasks.Go(func() { m.avoidFullDisk(ctx) })
+
+	const ticksPerKeepAlive = int(transport.KeepAliveEvery / resyncPeriod)
+	for tick := 1; limit.Sleep(ctx, limit.UntilNext(m.Started, resyncPeriod)); tick++ {
+		name := m.name()
+		m.publish(func(p *Place) { p.Name = name })
+		m.checkSessions(tick%ticksPerKeepAlive == 0)
+	}
+	tasks.Wait()
+}
+
+// name follows the host name, which cloud-init or DHCP may set after the node has started.
+func (m *Manager) name() string {
+	if m.HostName != nil {
+		return cmp.Or(m.HostName(), m.Settings.Name, m.ID)
+	}
+	return cmp.Or(m.Settings.Name, m.ID)
+}
+
+// View returns the fleet's state in the newest Place.
+func (m *Manager) View() *fleet.View { return m.Now().Fleet }
+
+// PinDisagrees reports whether --fleet-id rejects this machine's fleet, or the key that approved this machine.
+// Such a machine refuses provisioning and bundles.
+func (m *Manager) PinDisagrees() bool {
+	p := m.Now()
+	return p.State() == wire.StateEstablished && !m.Pin.Allows(p.FleetID, cmp.Or(p.ApprovedBy, p.Key))
+}
+
+// Listen opens a TCP listener. Its error names the flag that chooses another port.
+func (e *Env) Listen(addr, flag string) (net.Listener, error) {
+	listener, err := e.Network.Listen(addr)
+	if err != nil {
+		return nil, fmt.Errorf(
+			"cannot listen on %s: %w. Stop the program that uses the port, or choose another port with %s",
+			addr, err, flag)
+	}
+	return listener, nil
+}
+
+func (e *Env) path(name string) string { return filepath.Join(e.Dir.Path(), name) }
+
+// RefusesWork returns why this machine refuses provisioning and bundles from its fleet, or "".
+func (m *Manager) RefusesWork() string {
+	switch {
+	case m.PinDisagrees():
+		return "its fleet does not match its --fleet-id"
+	case m.Settings.Provision.Mode == config.ProvisionNever:
+		return fleet.OptedOut
+	}
+	return ""
+}
+
+// Describe says how current this machine's state is, for status documents.
+func (m *Manager) Describe() api.View {
+	place := m.Now()
+	view := api.View{
+		Mode:        place.Mode.String(),
+		Leads:       place.Leads(),
+		Epoch:       place.Fleet.Epoch(),
+		Revision:    place.Fleet.Revision(),
+		VotersTotal: len(place.Fleet.Voters()),
+		VotersHeard: m.VotersOnline(),
+		Behind:      place.Replica.Behind(),
+		AsOfMS:      place.Replica.Age().Milliseconds(),
+		CutOff:      m.CutOff(),
+	}
+
+	normalSilence := ElectionTime
+	if place.Mode == formation.Learner {
+		normalSilence = follow.SilenceLimit
+	}
+	if silence := place.Replica.LeaderSilence(); silence > normalSilence {
+		view.LeaderSilentMS = silence.Milliseconds()
+	}
+	return view
+}

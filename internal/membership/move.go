@@ -1,0 +1,273 @@
+package membership
+
+import (
+	"cmp"
+	"context"
+	"encoding/json"
+	"fmt"
+	"log/slog"
+	"slices"
+	"time"
+
+	"pace-node/internal/api"
+	"pace-node/internal/api/conditions"
+	"pace-node/internal/fleet"
+	"pace-node/internal/formation"
+	"pace-node/internal/formation/enroll"
+	"pace-node/internal/identity"
+	"pace-node/internal/limit"
+	"pace-node/internal/statedir"
+)
+
+// reopenDelay is the wait before a replica that failed to open is tried again.
+const reopenDelay = 5 * time.Second
+
+// Move is a change of this machine's mode (solitary, pending, learner or voter) or fleet.
+// Package formation decides on it.
+type Move struct {
+	formation.Action
+	Rejections []formation.Rejection // fleets to avoid for a while
+	RevokedIn  []string              // fleets that have revoked this machine's key
+}
+
+// Move saves the change to the record in formation.json, then replaces the replica if the move needs that.
+// Only one Move may run at a time.
+// An error means that nothing has changed, or that ctx has ended and the next start finishes the move.
+func (m *Manager) Move(ctx context.Context, move Move) error {
+	from := m.Now()
+	if move.Transition.On == formation.Recovered && from.HasLeader() { // A full disk can delay a move for hours.
+		m.Log.Warn("Cancelled the recovery, because the fleet has a leader again")
+		m.Board.Clear(conditions.FormationMoveRefused)
+		return nil
+	}
+
+	m.publish(func(p *Place) { p.Moving = move.Transition.Rebuild })
+	m.Failpoint("node.move.record.before")
+	err := m.save(func(rec *statedir.Record) error { return m.applyMove(rec, move, from) })
+	if err != nil {
+		m.publish(func(p *Place) { p.Moving = false })
+		// The warning expires by itself, because retries stop if the move is no longer needed. Each retry renews it.
+		m.Board.RaiseBriefly(conditions.FormationMoveRefused,
+			"Cannot write to the state directory: "+err.Error(), m.Dir.Path())
+		return err
+	}
+	m.Failpoint("node.move.record.after")
+
+	if move.Transition.Rebuild {
+		if err := m.replaceReplica(ctx, from.Replica, move.Transition.On); err != nil {
+			return err
+		}
+	}
+	m.Board.Clear(conditions.FormationMoveRefused)
+	m.logMove(move, from)
+	return nil
+}
+
+func (m *Manager) replaceReplica(ctx context.Context, old *Replica, reason formation.Trigger) error {
+	old.close()
+	m.Failpoint("node.move.closed.after")
+	if reason != formation.Promoted && reason != formation.Demoted {
+		m.closeSessions(m.IsMember) // On these sessions, this machine has named its old fleet or epoch.
+	}
+
+	rec := m.Dir.Record()
+	own, err := ownOf(rec, m.Key.Public())
+	if err != nil {
+		return err
+	}
+
+	// The record is saved, so the move cannot be undone. Retry until the new replica opens.
+	for {
+		replica, err := m.openReplica(ctx)
+		if err == nil {
+			m.Failpoint("node.move.opened.after")
+			m.publish(func(p *Place) {
+				p.Own = own
+				p.RevokedIn = rec.RevokedIn
+				p.Replica = replica
+				p.Moving = false
+			})
+			replica.start()
+			return nil
+		}
+		if ctx.Err() == nil {
+			m.Board.Raise(conditions.FormationMoveRefused,
+				"Cannot open the fleet's database: "+err.Error(), m.Dir.Path())
+		}
+		if !limit.Sleep(ctx, reopenDelay) {
+			return ctx.Err()
+		}
+	}
+}
+
+// applyMove changes rec to the record after the move.
+func (m *Manager) applyMove(rec *statedir.Record, move Move, from *Place) error {
+	setMode(rec, move)
+
+	switch move.Transition.On {
+	case formation.Approved:
+		if err := m.Dir.CheckArchive(); err != nil {
+			return err
+		}
+		return m.enterFleet(rec, from.Target.FleetID, move)
+	case formation.RecoveryFollowed:
+		move.Chosen = move.Chosen || (from.Chosen && from.FleetID == move.Target.FleetID)
+		return m.enterFleet(rec, move.Target.FleetID, move)
+	case formation.Demoted:
+		return m.becomeLearner(rec, from)
+	case formation.Recovered:
+		rec.Recovery = &statedir.Recovery{Epoch: from.Fleet.Epoch() + 1, From: from.Mode.String()}
+	case formation.RequestCancelled:
+		rec.BoundTo = nil
+		rec.Remembered = nil
+	case formation.Disowned:
+		rec.BoundTo = &formation.Pin{FleetID: rec.FleetID}
+		for _, voter := range from.OtherVoters() {
+			rec.BoundTo.Keys = append(rec.BoundTo.Keys, voter.Key)
+		}
+		m.createFleet(rec)
+	case formation.Left, formation.Removed:
+		rec.BoundTo = nil
+		rec.Remembered = nil
+		m.createFleet(rec)
+	case formation.MergedInto:
+		rec.Order = *from.Replica.order.Load()
+		rec.OldFleetID = rec.FleetID
+		rec.BoundTo = &formation.Pin{FleetID: move.Target.FleetID, Keys: move.Target.Keys}
+		known := append([]string{move.Target.Endpoint}, rec.Remembered...)
+		rec.Remembered = firstEndpoints(known, formation.MaxRemembered)
+		m.createFleet(rec)
+	}
+	return nil
+}
+
+// setMode records what every move changes, whatever its reason.
+func setMode(rec *statedir.Record, move Move) {
+	to := move.Transition.To
+	rec.Mode = to.String()
+	rec.Target = nil
+	switch to {
+	case formation.Pending:
+		rec.Target = move.Target
+	case formation.Learner, formation.Voter:
+		rec.Established = true
+	}
+
+	rec.RevokedIn = move.RevokedIn
+	rec.Rejections = nil
+	for _, rejection := range move.Rejections {
+		// Round up. A request just before the end of the wait would be rejected for another hour.
+		until := time.Now().Add(rejection.Left).Unix() + 1
+		rec.Rejections = append(rec.Rejections, statedir.Rejection{
+			FleetID: rejection.FleetID, Until: until, ByFleet: rejection.ByFleet,
+		})
+	}
+}
+
+// becomeLearner gives a demoted voter what a learner starts from: a cached state, and a list of the voters.
+func (m *Manager) becomeLearner(rec *statedir.Record, from *Place) error {
+	if err := m.keepState(from.Replica); err != nil {
+		return err
+	}
+
+	ownRoster := from.Replica.View().Roster(m.ID)
+	roster, err := json.Marshal(cmp.Or(from.Replica.newerRoster(), &ownRoster))
+	if err != nil {
+		return err
+	}
+
+	signer := cmp.Or(from.ApprovedBy, from.Key) // Nobody has approved the founder.
+	rec.Joined = &statedir.Joined{Signer: signer.String(), Roster: roster, Chosen: from.Chosen}
+	return nil
+}
+
+// enterFleet records the approval that the move carries.
+func (m *Manager) enterFleet(rec *statedir.Record, fleetID string, move Move) error {
+	roster, err := enroll.CheckRoster(move.Roster, fleetID, m.ID, m.Key.Public())
+	if err != nil {
+		return err
+	}
+
+	rec.ArchiveAs = rec.FleetID
+	rec.Recovery = nil
+	rec.FleetID = fleetID
+	rec.Created = roster.Created
+	rec.Joined = &statedir.Joined{Signer: move.From.String(), Roster: move.Roster, Chosen: move.Chosen}
+	rec.FleetSecret = roster.FleetSecret
+	rec.BoundTo = nil
+
+	rec.Remembered = m.peers.toRemember(fleet.VotersOf(roster))
+	rec.RevokedIn = slices.DeleteFunc(rec.RevokedIn, func(id string) bool { return id == fleetID })
+	if rec.OldFleetID == fleetID { // An operator has undone a merge.
+		rec.Order = nil
+		rec.OldFleetID = ""
+	}
+	return nil
+}
+
+// createFleet records a new fleet of one.
+func (m *Manager) createFleet(rec *statedir.Record) {
+	var random [16]byte
+	m.Entropy(random[:])
+
+	rec.ArchiveAs = rec.FleetID
+	rec.FleetID, rec.FleetSecret = identity.NewFleet(random)
+	rec.Created = statedir.CreationTime(time.Now())
+	rec.Established = false
+	rec.Joined = nil
+	rec.Recovery = nil
+}
+
+func (m *Manager) logMove(move Move, from *Place) {
+	place := m.Now()
+	reason := move.Transition.On
+	level := slog.LevelInfo
+	msg := fmt.Sprintf("%s is now a %s of the fleet %s", place.Name, place.Mode, api.ShortID(place.FleetID))
+
+	switch {
+	case reason == formation.MergedInto:
+		level = slog.LevelWarn
+		msg = "The fleet has merged into " + api.ShortID(place.Target.FleetID) + ". Asking to join it. " + AfterMerge
+	case place.Mode == formation.Pending:
+		msg = fmt.Sprintf("Found the fleet %s at %s and asked to join",
+			api.ShortID(place.Target.FleetID), api.Word(hostOf(place.Target.Endpoint)))
+	case reason == formation.Approved:
+		msg = "Approved: " + msg
+	case reason == formation.Rejected:
+		level = slog.LevelWarn
+		msg = "The fleet rejected the join request. This machine keeps looking for a fleet"
+	case reason == formation.Removed:
+		level = slog.LevelWarn
+		msg = "This machine was removed from the fleet " + api.ShortID(from.FleetID)
+	case reason == formation.Left, reason == formation.Disowned:
+		msg = "This machine has left the fleet " + api.ShortID(from.FleetID)
+	case place.Mode == formation.Solitary:
+		msg = "Gave up the join request. This machine keeps looking for a fleet"
+	}
+
+	m.Log.Log(context.Background(), level, msg, "event", "moved",
+		"from", from.Mode.String(), "mode", place.Mode.String(), "because", reason.String(), "fleet", place.FleetID)
+}
+
+// Request makes the move that an operator has asked for, and waits until it is done.
+// from is the Place against which the caller validated the request.
+func (m *Manager) Request(ctx context.Context, from *Place, event formation.Event) (*Place, error) {
+	event.Kind = formation.EvTrigger
+	m.finder.Trigger(from.Replica, event)
+
+	transition, _ := formation.Next(from.Mode, event.Trigger)
+	place, err := m.Wait(ctx, func(p *Place) bool {
+		return p.Replica != from.Replica || (!transition.Rebuild && p.Mode != from.Mode)
+	})
+	if err != nil {
+		return nil, api.Busy("the change is not finished yet, and continues in the background",
+			"To see what delays it, run: pacectl status")
+	}
+
+	// A machine that has left may already be asking to join another fleet.
+	hasLeft := transition.To == formation.Solitary && !place.InFleet()
+	if place.Mode != transition.To && !hasLeft {
+		return nil, api.Busy("this machine became a "+place.Mode.String()+" in the meantime", "Run the command again.")
+	}
+	return place, nil
+}

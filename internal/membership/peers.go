@@ -1,0 +1,282 @@
+package membership
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"maps"
+	"slices"
+	"sync"
+	"time"
+
+	"pace-node/internal/fleet"
+	"pace-node/internal/formation"
+	"pace-node/internal/identity"
+	"pace-node/internal/limit"
+	"pace-node/internal/transport"
+	"pace-node/internal/wire"
+)
+
+const (
+	// maxDials limits how many endpoints of one member are tried in a row, so that the next voter is tried soon.
+	maxDials = 4
+
+	maxRivals   = 16
+	rivalExpiry = 5 * time.Minute
+)
+
+// peerBook is what this process has learned about other machines, outside of the fleet's state.
+type peerBook struct {
+	remembered []string // the voters' endpoints that were saved on disk when the node started
+
+	mu         sync.Mutex
+	dialed     map[identity.PublicKey]string    // the endpoint that worked, which a machine behind NAT cannot announce
+	lastSeen   map[identity.PublicKey]time.Time // when a member's last session ended
+	staleEpoch map[identity.PublicKey]bool      // members whose last Hello was from before the last recovery
+	rivals     []Rival
+}
+
+// Rival is a machine that claims to be a voter of this fleet, although this machine's state disagrees.
+// It may have recovered the fleet, or it may lie. Only the administrator can decide to follow it.
+type Rival struct {
+	Key      identity.PublicKey
+	Endpoint string
+	Epoch    uint64 // the count of recoveries that it reports, if that is higher and it is a member; else 0
+	seen     time.Time
+}
+
+func (b *peerBook) init(remembered []string) {
+	b.remembered = remembered
+	b.dialed = map[identity.PublicKey]string{}
+	b.lastSeen = map[identity.PublicKey]time.Time{}
+	b.staleEpoch = map[identity.PublicKey]bool{}
+}
+
+// NoteDialed remembers the endpoint at which a session with a member was opened.
+func (m *Manager) NoteDialed(s *transport.Session) {
+	if s.Dialed() != "" {
+		m.peers.noteWorking(s.Peer(), s.Dialed())
+	}
+}
+
+func (b *peerBook) noteWorking(key identity.PublicKey, endpoint string) {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	b.dialed[key] = endpoint
+}
+
+// NoteClosed remembers when a member's session ended. If its path is dead, raft must not wait for that path either.
+func (m *Manager) NoteClosed(s *transport.Session) {
+	if replica := m.Now().Replica; replica != nil && errors.Is(s.Err(), transport.ErrUnresponsive) {
+		if port := replica.port.Load(); port != nil {
+			port.layer.Drop(s)
+		}
+	}
+
+	m.peers.mu.Lock()
+	defer m.peers.mu.Unlock()
+	if m.IsMember(s.Peer()) {
+		m.peers.lastSeen[s.Peer()] = time.Now()
+	}
+}
+
+// NoteSeen records that a member was online at a time, according to another voter or an earlier run of this node.
+func (m *Manager) NoteSeen(key identity.PublicKey, at time.Time) {
+	m.peers.mu.Lock()
+	defer m.peers.mu.Unlock()
+	if at.After(m.peers.lastSeen[key]) {
+		m.peers.lastSeen[key] = at
+	}
+}
+
+// LastSeen returns when a member was last online, or zero if that is unknown.
+func (m *Manager) LastSeen(member fleet.Member) time.Time {
+	if m.Online(member) {
+		return time.Now()
+	}
+
+	m.peers.mu.Lock()
+	defer m.peers.mu.Unlock()
+	return m.peers.lastSeen[member.Key]
+}
+
+func (b *peerBook) noteStaleEpoch(key identity.PublicKey, staleEpoch bool) {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	if staleEpoch {
+		b.staleEpoch[key] = true
+	} else {
+		delete(b.staleEpoch, key)
+	}
+}
+
+// StaleEpoch returns the ids of the members that had not followed the fleet's recovery when they last spoke.
+// A member stays listed after its session ends, because it keeps disconnecting from a leader that it does not know.
+func (m *Manager) StaleEpoch() map[string]bool {
+	view := m.View()
+	m.peers.mu.Lock()
+	defer m.peers.mu.Unlock()
+
+	ids := map[string]bool{}
+	for key := range m.peers.staleEpoch {
+		if member, ok := view.ByKey(key); ok && view.Epoch() > 0 {
+			ids[member.ID] = true
+		}
+	}
+	return ids
+}
+
+// NoteRival remembers a rival for five minutes.
+func (m *Manager) NoteRival(rival Rival) {
+	book := &m.peers
+	book.mu.Lock()
+	defer book.mu.Unlock()
+
+	rival.seen = time.Now()
+	if i := slices.IndexFunc(book.rivals, func(r Rival) bool { return r.Key == rival.Key }); i >= 0 {
+		rival.Epoch = max(rival.Epoch, book.rivals[i].Epoch)
+		book.rivals[i] = rival
+		return
+	}
+
+	// The highest epochs come first, so non-members cannot crowd out a member that has recovered the fleet.
+	book.rivals = append(book.rivals, rival)
+	slices.SortStableFunc(book.rivals, func(x, y Rival) int { return cmp.Compare(y.Epoch, x.Epoch) })
+	book.rivals = book.rivals[:min(len(book.rivals), maxRivals)]
+}
+
+// Rivals returns the rivals whose claims still contradict this machine's state.
+func (m *Manager) Rivals() []Rival {
+	place := m.Now()
+	book := &m.peers
+	book.mu.Lock()
+	defer book.mu.Unlock()
+
+	book.rivals = slices.DeleteFunc(book.rivals, func(r Rival) bool {
+		member, known := place.Fleet.ByKey(r.Key)
+		_, revoked := place.Fleet.Revoked(r.Key)
+		expired := time.Since(r.seen) > rivalExpiry
+		if revoked || expired || !place.InFleet() {
+			return true
+		}
+
+		if r.Epoch == 0 {
+			return member.Role == fleet.RoleVoter
+		}
+		return !known || r.Epoch <= place.Replica.Epoch()
+	})
+	return slices.Clone(book.rivals)
+}
+
+// EndpointsOf returns where to try a member's fleet port, best first. The key decides whether it is the right machine.
+func (m *Manager) EndpointsOf(member fleet.Member) []string {
+	proven, source := m.finder.Lookup(member.ID)
+	book := &m.peers
+	book.mu.Lock()
+	defer book.mu.Unlock()
+
+	all := []string{cmp.Or(proven.Fleet, member.Endpoints.Fleet), book.dialed[member.Key], member.Endpoints.Fleet}
+	if source.IsValid() {
+		all = append(all, formation.AtSource(proven.Fleet, source))
+	}
+
+	// The saved endpoints do not say which voter each belongs to. Try those at which no machine has answered yet.
+	taken := slices.Collect(maps.Values(book.dialed))
+	for _, known := range book.remembered {
+		if !slices.Contains(taken, known) {
+			all = append(all, known)
+		}
+	}
+	return firstEndpoints(all, maxDials)
+}
+
+// RouteToLeader returns where this machine reaches the leader. That may not be where other machines reach it.
+func (m *Manager) RouteToLeader(p *Place) string {
+	session := m.Hub.ByKey(p.Leader.Key)
+	if session == nil {
+		return p.Leader.Endpoint
+	}
+
+	// The source of an inbound session may be a NAT, so it counts only if dialing it has worked before.
+	m.peers.mu.Lock()
+	defer m.peers.mu.Unlock()
+	source := formation.AtSource(p.Leader.Endpoint, session.RemoteAddr().Addr())
+	workedBefore := source == m.peers.dialed[session.Peer()] || slices.Contains(m.peers.remembered, source)
+	if session.Inbound() && workedBefore {
+		return source
+	}
+	return cmp.Or(session.Dialed(), p.Leader.Endpoint)
+}
+
+// raftEndpointsOf returns where to try a voter's consensus port, best first.
+func (m *Manager) raftEndpointsOf(voter fleet.Member) []string {
+	proven, _ := m.finder.Lookup(voter.ID)
+	fleetEndpoints := m.EndpointsOf(voter)
+	if session := m.Hub.ByKey(voter.Key); session != nil {
+		hello, _, _ := session.Hello()
+		fleetEndpoints = slices.Insert(fleetEndpoints, 0, session.RemoteAddr().String(), hello.Endpoints.Fleet)
+	}
+
+	// A host that has the voter's fleet port probably has its consensus port too.
+	all := []string{proven.Raft, voter.Endpoints.Raft}
+	port := raftPortOf(cmp.Or(all...))
+	for _, e := range fleetEndpoints {
+		all = append(all, endpoint(hostOf(e), port))
+	}
+	return firstEndpoints(all, maxDials)
+}
+
+// toRemember returns the endpoints at which the next start should look for these voters.
+func (b *peerBook) toRemember(voters []fleet.Member) []string {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+
+	var all, older []string
+	for _, voter := range voters {
+		all = append(all, b.dialed[voter.Key], voter.Endpoints.Fleet)
+		if b.dialed[voter.Key] == "" { // Not reached yet, so keep the older endpoints: one may still work.
+			older = b.remembered
+		}
+	}
+	return firstEndpoints(append(all, older...), formation.MaxRemembered)
+}
+
+// firstEndpoints returns the first n endpoints that are valid and distinct.
+func firstEndpoints(all []string, n int) (first []string) {
+	for _, e := range all {
+		if len(first) < n && wire.ValidEndpoint(e) && !slices.Contains(first, e) {
+			first = append(first, e)
+		}
+	}
+	return first
+}
+
+// removalGrace gives a removed machine time to receive the change that removes it.
+const removalGrace = 400 * time.Millisecond
+
+// dropRemoved closes the sessions of revoked keys, and applies the limits for non-members to removed machines.
+func (m *Manager) dropRemoved(ctx context.Context) {
+	var checked *fleet.View
+	for place := range m.Watch(ctx) {
+		if place.Fleet == checked {
+			continue
+		}
+		checked = place.Fleet
+
+		// Spare the sessions that open during the wait. They must get the answer that their key is revoked.
+		sessions := m.Hub.Sessions()
+		if !limit.Sleep(ctx, removalGrace) {
+			return
+		}
+		for _, session := range sessions {
+			if _, revoked := place.Fleet.Revoked(session.Peer()); revoked && place.Replica == m.Now().Replica {
+				session.Close(nil)
+			}
+		}
+		m.Hub.Recheck()
+
+		m.peers.mu.Lock()
+		maps.DeleteFunc(m.peers.lastSeen, func(key identity.PublicKey, _ time.Time) bool { return !m.IsMember(key) })
+		m.peers.mu.Unlock()
+	}
+}

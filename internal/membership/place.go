@@ -1,0 +1,165 @@
+// Package membership knows where this machine stands: in which fleet, in which role, and under which leader.
+//
+// A Manager publishes that as one immutable Place. Other packages read the newest Place and keep no copy of it.
+// The Manager also runs the replica that the Place comes from, and keeps the sessions with the fleet's voters.
+// When the machine is approved, promoted, demoted or removed, move.go saves that and replaces the replica.
+package membership
+
+import (
+	"context"
+	"iter"
+	"slices"
+
+	"pace-node/internal/api"
+	"pace-node/internal/fleet"
+	"pace-node/internal/fleet/follow"
+	"pace-node/internal/formation"
+	"pace-node/internal/identity"
+	"pace-node/internal/wire"
+)
+
+// Place is a snapshot of this machine's membership: its fleet, role and leader.
+// It never changes; the Manager replaces it.
+type Place struct {
+	formation.Own // mode (such as learner), fleet id and the fleet it asks to join, as saved on disk
+
+	RevokedIn []string       // fleets that have revoked this machine's key
+	Name      string         // this machine's name
+	Endpoints wire.Endpoints // where other machines reach it; empty without a network address
+	Fleet     *fleet.View    // the replicated state; empty on a new learner until its first snapshot
+	Leader    Leader         // zero if no leader is known
+	Term      uint64         // raft's term while this machine leads, and otherwise 0
+	Replica   *Replica
+	Moving    bool // Replica is being replaced
+
+	changed chan struct{}
+}
+
+// Leader identifies the fleet's leader.
+type Leader struct {
+	ID, Endpoint string
+	Key          identity.PublicKey
+}
+
+// Changed returns a channel that is closed when there is a newer Place.
+func (p *Place) Changed() <-chan struct{} { return p.changed }
+
+// Leads reports whether this machine is the leader. A machine that is alone leads its fleet of one.
+func (p *Place) Leads() bool { return p.Term != 0 }
+
+// HasLeader reports whether this machine leads, or has heard of a leader lately.
+func (p *Place) HasLeader() bool {
+	return p.Leader.ID != "" && p.Replica.LeaderSilence() < follow.SilenceLimit
+}
+
+// InFleet reports whether this machine is a learner or a voter, and so not alone.
+func (p *Place) InFleet() bool { return p.Mode == formation.Learner || p.Mode == formation.Voter }
+
+// Self returns this machine's entry in the fleet's state. An entry with another key does not count.
+func (p *Place) Self() (fleet.Member, bool) {
+	self, ok := p.Fleet.Member(p.NodeID)
+	return self, ok && self.Key == p.Key
+}
+
+// OtherVoters returns the voters except this machine, with the leader first.
+func (p *Place) OtherVoters() (voters []fleet.Member) {
+	for _, voter := range p.Replica.KnownVoters() {
+		switch voter.ID {
+		case p.NodeID:
+			continue
+		case p.Leader.ID:
+			voters = slices.Insert(voters, 0, voter)
+		default:
+			voters = append(voters, voter)
+		}
+	}
+	return voters
+}
+
+// NameOf returns a member's name if it is unambiguous and safe in a command, and otherwise its escaped id.
+func (p *Place) NameOf(id string) string {
+	name := p.Fleet.NameOf(id)
+	if _, isID := p.Fleet.Member(name); isID || !api.Pasteable(name) {
+		return api.Word(id)
+	}
+	return name
+}
+
+// Now returns the newest Place.
+func (m *Manager) Now() *Place { return m.place.Load() }
+
+// Watch yields the newest Place at once, after each change, and at least every ten seconds, until ctx ends.
+// A slow reader misses some, so it must act on what is true now, not on what has changed.
+func (m *Manager) Watch(ctx context.Context) iter.Seq[*Place] {
+	return func(yield func(*Place) bool) {
+		for p := m.Now(); ctx.Err() == nil && yield(p); p = m.Now() {
+			select {
+			case <-p.changed:
+			case <-ctx.Done():
+			}
+		}
+	}
+}
+
+// Wait returns the first Place that satisfies want, or the error of ctx.
+func (m *Manager) Wait(ctx context.Context, want func(*Place) bool) (*Place, error) {
+	for p := range m.Watch(ctx) {
+		if want(p) {
+			return p, nil
+		}
+	}
+	return nil, ctx.Err()
+}
+
+// WhileLeading calls lead once for each term in which this machine leads, until ctx ends.
+// By then, all commits of earlier leaders are applied. lead must return when its context ends with the term.
+func (m *Manager) WhileLeading(ctx context.Context, lead func(term context.Context, p *Place)) {
+	for place := range m.Watch(ctx) {
+		if !place.Leads() {
+			continue
+		}
+
+		term, end := context.WithCancel(ctx)
+		go func() {
+			defer end()
+			_, _ = m.Wait(term, func(now *Place) bool { return now.Term != place.Term || now.Replica != place.Replica })
+		}()
+
+		if place.Replica.Raft.Barrier(term) == nil {
+			m.Refresh()
+			lead(term, place)
+		}
+		end()
+	}
+}
+
+// Refresh publishes a new Place, which wakes every watcher. Call it after changing anything that watchers look at.
+func (m *Manager) Refresh() { m.publish(func(*Place) {}) }
+
+// publish is the only writer of the Place. It applies edit to a copy, and reads the other fields from the replica.
+func (m *Manager) publish(edit func(*Place)) {
+	m.publishing.Lock()
+	defer m.publishing.Unlock()
+
+	old := m.Now()
+	next := *old
+	edit(&next)
+
+	next.changed = make(chan struct{})
+	next.Fleet = next.Replica.View()
+	next.Endpoints = m.address.endpoints(next.Replica.RaftAddr())
+	next.Leader = Leader{}
+	next.Term = 0
+	if !next.Moving {
+		next.Leader, next.Term = next.Replica.leader()
+	}
+	if next.Leads() {
+		next.Leader = Leader{ID: m.ID, Key: next.Key, Endpoint: m.address.leaderEndpoint(&next)}
+	}
+
+	m.place.Store(&next)
+	close(old.changed)
+	if next.Leader != old.Leader && next.Replica.Source != nil {
+		next.Replica.Source.SendHeartbeat()
+	}
+}

@@ -1,0 +1,135 @@
+package membership
+
+import (
+	"context"
+	"encoding/json"
+	"fmt"
+	"reflect"
+	"slices"
+
+	"pace-node/internal/fleet"
+	"pace-node/internal/formation"
+	"pace-node/internal/identity"
+	"pace-node/internal/statedir"
+	"pace-node/internal/wire"
+)
+
+// save changes the record: this machine's membership, as saved in formation.json. Then it publishes a new Place.
+// During a move (a change of role or fleet), Move publishes it later, together with the new replica.
+func (m *Manager) save(edit func(*statedir.Record) error) error {
+	m.saving <- struct{}{}
+	defer func() { <-m.saving }()
+
+	rec := m.Dir.Record()
+	if err := edit(&rec); err != nil {
+		return err
+	}
+	if reflect.DeepEqual(rec, m.Dir.Record()) {
+		return nil
+	}
+
+	own, err := ownOf(rec, m.Key.Public())
+	if err != nil {
+		return err
+	}
+	if err := m.Dir.Save(rec); err != nil {
+		return err
+	}
+
+	if p := m.Now(); p.Replica != nil && !p.Moving {
+		m.publish(func(p *Place) {
+			p.Own = own
+			p.RevokedIn = rec.RevokedIn
+		})
+	}
+	return nil
+}
+
+// saveOrWarn saves a change that nothing waits for. It does nothing during a move.
+func (m *Manager) saveOrWarn(edit func(*statedir.Record, *Place)) {
+	err := m.save(func(rec *statedir.Record) error {
+		if p := m.Now(); !p.Moving {
+			edit(rec, p)
+		}
+		return nil
+	})
+	if err != nil {
+		m.Limited.Warn("record", "Cannot save this machine's membership. Retrying", "error", err.Error())
+	}
+}
+
+// keepRecord copies to the record what the next start must know before it opens the replica.
+func (m *Manager) keepRecord(ctx context.Context) {
+	for range m.Watch(ctx) {
+		m.saveOrWarn(func(rec *statedir.Record, p *Place) {
+			rec.Established = rec.Established || p.Fleet.Established()
+			if rec.Recovery != nil && p.Fleet.Epoch() >= rec.Recovery.Epoch {
+				rec.Recovery = nil
+			}
+
+			others := slices.DeleteFunc(slices.Clone(p.Fleet.Voters()), func(v fleet.Member) bool {
+				return v.ID == m.ID
+			})
+			if len(others) > 0 {
+				rec.Remembered = m.peers.toRemember(others)
+			}
+			if p.Mode == formation.Learner {
+				updateRoster(rec.Joined, p)
+			}
+		})
+	}
+}
+
+// updateRoster keeps the voters in a learner's record current. A learner that loses its copy of the state trusts
+// those voters. Without updates, it would trust the voters from when it joined, even if they were removed since.
+func updateRoster(joined *statedir.Joined, p *Place) {
+	var saved wire.Roster
+	if json.Unmarshal(joined.Roster, &saved) != nil {
+		return
+	}
+
+	current := p.Fleet.Roster(p.NodeID)
+	isNewer := fleet.ComparePosition(current.Epoch, current.Revision, saved.Epoch, saved.Revision) > 0
+	if isNewer && !slices.Equal(current.Voters, saved.Voters) {
+		joined.Roster, _ = json.Marshal(current) // It holds only strings and numbers.
+	}
+}
+
+// Redirect records that the pending join request now goes to another machine of the same fleet.
+func (m *Manager) Redirect(target *formation.Target) {
+	m.saveOrWarn(func(rec *statedir.Record, _ *Place) {
+		if rec.Target != nil && rec.Target.FleetID == target.FleetID {
+			rec.Target = target
+		}
+	})
+}
+
+// ownOf converts the saved record to the form that package formation uses.
+func ownOf(rec statedir.Record, key identity.PublicKey) (own formation.Own, err error) {
+	mode, ok := formation.ParseMode(rec.Mode)
+	if !ok {
+		return own, fmt.Errorf("the formation record has the mode %q, which this version does not know", rec.Mode)
+	}
+
+	own = formation.Own{
+		Mode:        mode,
+		NodeID:      rec.NodeID,
+		Key:         key,
+		Target:      rec.Target,
+		FleetID:     rec.FleetID,
+		Created:     rec.Created,
+		Established: rec.Established,
+		OldFleetID:  rec.OldFleetID,
+		Chosen:      rec.Joined == nil || rec.Joined.Chosen,
+		BoundTo:     rec.BoundTo,
+	}
+	if rec.Joined == nil { // This machine founded its fleet.
+		return own, nil
+	}
+
+	own.ApprovedBy, err = identity.ParsePublicKey(rec.Joined.Signer)
+	if err != nil {
+		return own, fmt.Errorf("the formation record has an invalid key: %w", err)
+	}
+	return own, nil
+}

@@ -1,0 +1,84 @@
+package recovery
+
+import (
+	"context"
+	"errors"
+	"fmt"
+
+	"pace-node/internal/api"
+	"pace-node/internal/fleet"
+	"pace-node/internal/formation"
+	"pace-node/internal/membership"
+	"pace-node/internal/membership/leader"
+	"pace-node/internal/wire"
+)
+
+// Leave takes this machine out of its fleet, or cancels its join request. With force, it does not tell the fleet.
+// If it is interrupted, running it again finishes the job.
+func Leave(ctx context.Context, m *membership.Manager, lead *leader.Service, force bool) (string, error) {
+	ctx, cancel := context.WithTimeout(ctx, timeout)
+	defer cancel()
+
+	place := m.Now()
+	ownFleet := place.Mode == formation.Solitary && (place.Established || place.Fleet.Established())
+	if !place.InFleet() && !ownFleet {
+		return stopJoining(ctx, m, place)
+	}
+
+	voters := len(place.Fleet.Voters())
+	others := place.Fleet.Len() - 1
+	text := "This machine has left the fleet " + place.FleetID + ". "
+	switch {
+	case ownFleet || (place.Mode == formation.Voter && others == 0):
+		text += "It was the only machine, and now looks for another fleet."
+	case place.Mode == formation.Voter && voters == 1 && !force:
+		return "", api.Refuse("this machine is the last voter of its fleet, and "+
+			api.Plural(others, "machine depends", "machines depend")+" on it",
+			fleet.PromoteHint+" (or leave the fleet without a voter: pacectl leave --force)")
+	case place.Mode == formation.Voter && voters == 1:
+		text += api.Plural(others, "machine is", "machines are") +
+			" left without a voter. On one of them, run: sudo pacectl recover"
+	case force:
+		text += fmt.Sprintf("The fleet still lists it as a %s. On a voter, run: sudo pacectl remove %s",
+			place.Mode, place.NameOf(m.ID))
+	default:
+		text += "Its key is not revoked. It will not ask to join that fleet for an hour."
+		if err := askToLeave(ctx, lead); err != nil && m.Now().FleetID == place.FleetID {
+			return "", err
+		}
+	}
+
+	now := m.Now()
+	if now.FleetID != place.FleetID { // The replica has already seen the removal.
+		return text, nil
+	}
+	_, err := m.Request(ctx, now, formation.Event{Trigger: formation.Left})
+	return text, err
+}
+
+// stopJoining is Leave for a machine that waits for approval, or that is alone in a fleet that was never used.
+func stopJoining(ctx context.Context, m *membership.Manager, p *membership.Place) (string, error) {
+	if p.Mode == formation.Solitary && p.BoundTo == nil {
+		return "", api.Refuse("this machine is alone, so there is no fleet to leave",
+			"For details, run: pacectl status")
+	}
+
+	_, err := m.Request(ctx, p, formation.Event{Trigger: formation.RequestCancelled})
+	if p.Mode == formation.Solitary {
+		return "This machine no longer waits for the fleet " + api.Word(p.BoundTo.FleetID) + ".", err
+	}
+	return "The join request to the fleet " + api.Word(p.Target.FleetID) +
+		" is cancelled. This machine will not ask again for an hour.", err
+}
+
+func askToLeave(ctx context.Context, lead *leader.Service) error {
+	err := lead.Ask(ctx, api.Withdraw.With(api.None{}))
+	if err == nil || api.HasCode(err, wire.CodeNotMember) { // An earlier request has worked.
+		return nil
+	}
+	if refusal, ok := errors.AsType[*wire.Error](err); ok {
+		return refusal
+	}
+	return api.Busy(fmt.Sprintf("the fleet did not confirm within %s (%v)", timeout, err),
+		"Start a voter and try again, or leave without telling the fleet: pacectl leave --force")
+}

@@ -1,0 +1,147 @@
+// Package recovery has the commands that an operator runs on a machine to change that machine's membership:
+// leave a fleet, recover a fleet that has lost its voters, and follow such a recovery.
+//
+// Each returns a sentence for the operator, or an error with a hint. No other machine may cause them.
+package recovery
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"time"
+
+	"pace-node/internal/api"
+	"pace-node/internal/fleet/follow"
+	"pace-node/internal/formation"
+	"pace-node/internal/membership"
+)
+
+// timeout limits each command.
+const timeout = 30 * time.Second
+
+// maxRevision leaves a recovered fleet room for four billion changes before its revision overflows.
+const maxRevision = 1<<64 - 1<<32
+
+// Recover makes this machine the only voter of its fleet, and raises the recovery epoch, which counts recoveries.
+// confirm must be the fleet's id.
+func Recover(ctx context.Context, m *membership.Manager, confirm string) (string, error) {
+	ctx, cancel := context.WithTimeout(ctx, timeout)
+	defer cancel()
+
+	place, err := checkRecovery(ctx, m)
+	if err != nil {
+		return "", err
+	}
+	if place.Fleet.Revision() > maxRevision {
+		return "", api.Refuse("a voter has forged this machine's copy of the fleet's state",
+			"Recover on another machine, or restore a backup.")
+	}
+	if confirm != place.FleetID {
+		return "", api.Refuse("confirmation did not match; nothing was changed",
+			"Confirm with the fleet's id: "+place.FleetID)
+	}
+
+	m.Log.Warn("Recovering the fleet. This machine will be its only voter", "event", "recovering",
+		"fleet", place.FleetID, "epoch", place.Fleet.Epoch()+1, "revision", place.Fleet.Revision())
+	if place, err = m.Request(ctx, place, formation.Event{Trigger: formation.Recovered}); err != nil {
+		return "", err
+	}
+	return fmt.Sprintf("This machine is now the only voter of fleet %s, in recovery epoch %d. "+
+		"On every other machine, run: sudo pacectl recover --follow=%s",
+		place.FleetID, place.Fleet.Epoch(), place.Key), nil
+}
+
+// checkRecovery refuses a recovery that is impossible, or that would split a working fleet.
+func checkRecovery(ctx context.Context, m *membership.Manager) (*membership.Place, error) {
+	online := countVoters(ctx, m)
+	place := m.Now()
+	_, member := place.Self()
+	silence := place.Replica.LeaderSilence()
+	voters := len(place.Fleet.Voters())
+
+	switch {
+	case place.Moving:
+		return nil, errMoving
+	case !place.InFleet():
+		return nil, api.Refuse("this machine is alone, so there is nothing to recover",
+			"For details, run: pacectl status")
+	case !member:
+		return nil, api.Refuse("this machine has no copy of the fleet's state in which it is a member",
+			"Run this on another machine of the fleet.")
+	case place.Replica.NeedsUpgrade():
+		return nil, api.Refuse("the fleet uses a newer data format, so this machine's copy is incomplete",
+			"Upgrade this machine first.")
+	case place.Leads():
+		return nil, api.Refuse("this machine leads the fleet: there is nothing to recover",
+			"To remove a lost machine, run: pacectl remove MACHINE")
+	case place.HasLeader():
+		text := fmt.Sprintf("the fleet has a leader, %s, last seen %s ago; recovering would split the fleet",
+			place.NameOf(place.Leader.ID), silence.Truncate(time.Second))
+		return nil, api.Refuse(text, "If the leader is lost, try again in "+follow.SilenceLimit.String())
+	case online > voters/2:
+		text := fmt.Sprintf("%d of the fleet's %d voters are online, enough to elect a leader; "+
+			"recovering would split the fleet", online, voters)
+		const wait = "Wait a few seconds. To see which voters are online, run: pacectl machines"
+		return nil, api.Refuse(text, cmp.Or(m.CutOff(), wait))
+	}
+	return place, nil
+}
+
+var errMoving = api.Busy("this machine is changing its role or fleet", "Try again in a few seconds.")
+
+// countVoters counts the voters that could elect a leader. One that left by force is online, but does not count.
+func countVoters(ctx context.Context, m *membership.Manager) (count int) {
+	ctx, cancel := context.WithTimeout(ctx, membership.StatusTimeout)
+	defer cancel()
+
+	p := m.Now()
+	if p.Mode == formation.Voter {
+		count++
+	}
+	for _, voter := range p.OtherVoters() {
+		if !m.Online(voter) {
+			continue
+		}
+		if _, err := m.Connect(ctx, voter); !errors.Is(err, membership.ErrOtherFleet) {
+			count++
+		}
+	}
+	return count
+}
+
+// Preview returns what Recover would do, and what may be lost.
+func Preview(ctx context.Context, m *membership.Manager) (*api.RecoverPreview, error) {
+	place, err := checkRecovery(ctx, m)
+	if err != nil {
+		return nil, err
+	}
+
+	out := &api.RecoverPreview{
+		V: api.DocumentVersion, View: m.Describe(),
+		FleetID: place.FleetID, Epoch: place.Fleet.Epoch() + 1, Members: place.Fleet.Len(),
+	}
+	for _, voter := range place.OtherVoters() {
+		out.Voters = append(out.Voters, api.RecoverVoter{
+			Machine: api.Machine{ID: voter.ID, Name: voter.Name, Endpoint: voter.Endpoints.Fleet},
+			HeardMS: api.MillisecondsSince(m.LastSeen(voter)),
+		})
+	}
+
+	for _, rival := range m.Rivals() { // only a warning, because a member may lie
+		if member, _ := place.Fleet.ByKey(rival.Key); rival.Epoch > 0 {
+			out.Lost = append(out.Lost, "a single fleet: "+place.NameOf(member.ID)+" claims to have recovered it. "+
+				"If you ran that recovery, follow the key that it printed instead")
+		}
+	}
+
+	data := "none of this voter's data; changes that a majority never confirmed are kept too"
+	if place.Mode == formation.Learner {
+		data = "data that only voters keep: the history, advance approvals and each machine's configuration status"
+	}
+	changes := fmt.Sprintf("any change after revision %d, the last one that this machine received",
+		place.Fleet.Revision())
+	out.Lost = append(out.Lost, changes, data,
+		"the other voters: they become learners, after you run pacectl recover --follow=KEY on each")
+	return out, nil
+}

@@ -1,0 +1,273 @@
+package membership
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"pace-node/internal/fleet"
+	"pace-node/internal/fleet/consensus"
+	"pace-node/internal/fleet/follow"
+	"pace-node/internal/formation"
+	"pace-node/internal/identity"
+	"pace-node/internal/wire"
+)
+
+// Replica is this machine's copy of one fleet's state, in one role. A change of fleet or role replaces it.
+type Replica struct {
+	Raft    *consensus.Consensus // nil on a learner
+	Source  *follow.Source       // feeds the learners; nil on a learner
+	Learner *follow.Learner      // only on a learner
+	Opened  time.Time
+
+	manager *Manager
+	fleetID string
+	ready   atomic.Bool // the fields above are set; the consensus port accepts connections earlier
+
+	port      atomic.Pointer[raftPort]    // nil on a learner, except during its promotion
+	portError atomic.Pointer[error]       // why a promotion could not open the port
+	roster    atomic.Pointer[wire.Roster] // the voters as another voter listed them; may be newer than the state
+	order     atomic.Pointer[[]byte]      // the signed order to merge into another fleet, once received
+
+	// reportedLeader is the id of the leader that other voters report, while this voter hears none. It may be "".
+	reportedLeader atomic.Pointer[string]
+
+	ctx   context.Context
+	stop  context.CancelFunc
+	tasks sync.WaitGroup
+}
+
+// openReplica makes the stores on disk match the saved membership. Then it opens the learner's or the voter's store.
+func (m *Manager) openReplica(ctx context.Context) (*Replica, error) {
+	if err := m.prepareStores(); err != nil {
+		return nil, err
+	}
+	m.Failpoint("node.move.archived.after")
+
+	rec := m.Dir.Record()
+	replica := &Replica{manager: m, fleetID: rec.FleetID, Opened: time.Now()}
+	replica.ctx, replica.stop = context.WithCancel(ctx)
+
+	open := replica.openVoter
+	if rec.Mode == formation.Learner.String() {
+		open = replica.openLearner
+	}
+	if err := open(rec); err != nil {
+		replica.stop()
+		return nil, err
+	}
+	replica.ready.Store(true)
+	return replica, nil
+}
+
+// start runs the replica's tasks. The Place must hold the replica already.
+func (r *Replica) start() {
+	tasks := []func(context.Context){r.publishUpdates, r.connectVoters, r.keepSearching, r.obeyMergeOrders}
+	if r.Learner != nil {
+		tasks = append(tasks, r.follow, r.awaitPromotion)
+	} else {
+		tasks = append(tasks, r.watchOwnRole, r.watchLeader)
+	}
+
+	for _, task := range tasks {
+		r.tasks.Go(func() { task(r.ctx) })
+	}
+}
+
+// close stops the tasks and closes the stores, so that their folders can be renamed. It may be called twice.
+func (r *Replica) close() {
+	r.stop()
+	r.tasks.Wait()
+	if r.Source != nil {
+		r.Source.Close()
+	}
+	r.closePort()
+}
+
+// store is what both kinds of replica have in common.
+type store interface {
+	View() *fleet.View
+	Updates() <-chan struct{}
+}
+
+func (r *Replica) store() store {
+	if r.Learner != nil {
+		return r.Learner
+	}
+	return r.Raft
+}
+
+func (r *Replica) publishUpdates(ctx context.Context) {
+	for {
+		select {
+		case <-r.store().Updates():
+			r.manager.Refresh()
+		case <-ctx.Done():
+			return
+		}
+	}
+}
+
+// trigger asks for a change of this machine's role or fleet because of what this replica has learned.
+func (r *Replica) trigger(t formation.Trigger) {
+	r.manager.finder.Trigger(r, formation.Event{Kind: formation.EvTrigger, Trigger: t})
+}
+
+// Feed accepts a learner. serve then pushes the state to it, until ctx ends or this replica closes.
+func (r *Replica) Feed(ctx context.Context, learner string, request wire.FollowRequest) (
+	serve func(push func(...[]byte) error) error, err error) {
+	follower, err := r.Source.Begin(learner, request)
+	if err != nil {
+		return nil, err
+	}
+
+	return func(push func(...[]byte) error) error {
+		ctx, cancel := context.WithCancel(ctx)
+		defer cancel()
+		unwatch := context.AfterFunc(r.ctx, cancel)
+		defer unwatch()
+		return follower.Run(ctx, push)
+	}, nil
+}
+
+// View returns the state as last applied.
+func (r *Replica) View() *fleet.View { return r.store().View() }
+
+// Epoch returns how often the fleet was recovered.
+func (r *Replica) Epoch() uint64 {
+	if r.Learner != nil {
+		return r.Learner.Epoch()
+	}
+	return r.View().Epoch()
+}
+
+// newerRoster returns the list of voters in r.roster if it is newer than the state, and otherwise nil.
+func (r *Replica) newerRoster() *wire.Roster {
+	roster := r.roster.Load()
+	view := r.View()
+	if roster == nil || fleet.ComparePosition(roster.Epoch, roster.Revision, view.Epoch(), view.Revision()) <= 0 {
+		return nil
+	}
+	return roster
+}
+
+// KnownVoters returns the voters in the state, and those that only a newer roster names.
+// A machine that is behind needs the new voters, or it would refuse the state that they send.
+// Those entries are less trustworthy, because a single voter supplied the roster.
+func (r *Replica) KnownVoters() []fleet.Member {
+	if r.Learner != nil { // A learner uses its roster only until it has a state.
+		return r.Learner.Voters()
+	}
+
+	voters := r.View().Voters()
+	if roster := r.newerRoster(); roster != nil {
+		for _, voter := range fleet.VotersOf(*roster) {
+			if !slices.ContainsFunc(voters, func(m fleet.Member) bool { return m.ID == voter.ID }) {
+				voters = append(slices.Clip(voters), voter)
+			}
+		}
+	}
+	return voters
+}
+
+func (r *Replica) isVoter(key identity.PublicKey) bool {
+	return slices.ContainsFunc(r.KnownVoters(), func(m fleet.Member) bool { return m.Key == key })
+}
+
+// Member looks an id up in KnownVoters, then in the state.
+func (r *Replica) Member(id string) (fleet.Member, bool) {
+	for _, voter := range r.KnownVoters() {
+		if voter.ID == id {
+			return voter, true
+		}
+	}
+	return r.View().Member(id)
+}
+
+// leader returns the leader if it is another machine, or the term if it is this one.
+func (r *Replica) leader() (Leader, uint64) {
+	var id, endpoint string
+	if r.Learner != nil {
+		status := r.Learner.Status()
+		id = status.LeaderID
+		endpoint = status.LeaderEndpoint
+	} else {
+		if term, leads := r.Raft.LeadsIn(); leads {
+			return Leader{}, term
+		}
+		id = r.Raft.Leader()
+	}
+
+	if id == r.manager.ID { // out of date, because this machine does not lead
+		return Leader{}, 0
+	}
+	member, _ := r.View().Member(id)
+	return Leader{ID: id, Key: member.Key, Endpoint: cmp.Or(endpoint, member.Endpoints.Fleet)}, 0
+}
+
+// LeaderLostAfter is the silence after which the fleet counts as having no leader.
+const LeaderLostAfter = 90 * time.Second
+
+// LeaderSilence returns the time since a leader was last heard. It is zero on the leader.
+func (r *Replica) LeaderSilence() time.Duration {
+	if r.Learner == nil {
+		return r.Raft.LastContact()
+	}
+	return max(r.Age(), r.Learner.Status().LeaderSilent)
+}
+
+// Age returns the time since a learner last heard from a voter. It is zero on a voter.
+func (r *Replica) Age() time.Duration {
+	if r.Learner == nil {
+		return 0
+	}
+	return min(r.Learner.Silence(time.Now()), time.Since(r.Opened))
+}
+
+// Behind returns how many changes a voter has reported that this replica does not have yet.
+func (r *Replica) Behind() uint64 {
+	if r.Learner != nil {
+		return r.Learner.Stats().Lag
+	}
+
+	// Raft's heartbeats carry no commit index, so use the revision in each voter's Hello.
+	applied := r.View().Revision()
+	newest := applied
+	for _, session := range r.manager.VoterSessions() {
+		if hello, _, _ := session.Hello(); !r.Raft.IsLeader() && r.manager.checkHello(session) == nil {
+			newest = max(newest, hello.Revision)
+		}
+	}
+	return newest - applied
+}
+
+// ClockOffset returns how far the leader's clock is ahead of this machine's, if that is known.
+func (r *Replica) ClockOffset() (offset time.Duration, known bool) {
+	if r.Learner != nil {
+		return r.Learner.ClockOffset(time.Now())
+	}
+	if session := r.manager.Hub.ByKey(r.manager.Now().Leader.Key); session != nil {
+		_, offset, known = session.Hello()
+	}
+	return offset, known
+}
+
+// NeedsUpgrade reports whether the replica has stopped at a change in a newer format.
+func (r *Replica) NeedsUpgrade() bool {
+	if r.Learner != nil {
+		return r.Learner.Status().Frozen
+	}
+	return errors.Is(r.Raft.Err(), consensus.ErrFormatNewer)
+}
+
+// WriteErr returns why a voter cannot write its log, or nil.
+func (r *Replica) WriteErr() error {
+	if r.Raft == nil {
+		return nil
+	}
+	return r.Raft.WriteErr()
+}

@@ -1,0 +1,92 @@
+package membership
+
+import (
+	"context"
+	"time"
+
+	"pace-node/internal/formation"
+	"pace-node/internal/limit"
+	"pace-node/internal/transport"
+)
+
+// This file finds voters that have a new address, on networks that their beacons do not reach.
+
+// maxSearched limits how many endpoints one search asks.
+const maxSearched = 64
+
+// searchRetry is the backoff between searches. The first delay leaves time for an election.
+// The jitter keeps a whole fleet from asking one seed at once.
+var searchRetry = limit.Backoff{First: 3 * ElectionTime, Max: time.Minute, Jitter: 0.5}
+
+// keepSearching looks for the voters while this machine does not reach a leader.
+func (r *Replica) keepSearching(ctx context.Context) {
+	manager := r.manager
+	for range manager.Watch(ctx) {
+		for searches := 1; manager.lacksLeader(); searches++ {
+			if !limit.Sleep(ctx, searchRetry.Delay(searches, manager.Random())) {
+				return
+			}
+			if manager.lacksLeader() {
+				r.search(ctx)
+			}
+		}
+	}
+}
+
+func (m *Manager) lacksLeader() bool {
+	p := m.Now()
+	reachesLeader := p.HasLeader() && m.Hub.ByKey(p.Leader.Key) != nil
+	return p.InFleet() && !p.Leads() && !reachesLeader
+}
+
+// search asks for the leader's address: at the configured seed addresses, at the voters that still answer, and at each
+// leader that an answer names.
+// The answers are only hints. An address is used once a known voter has proved its key there.
+func (r *Replica) search(ctx context.Context) {
+	manager := r.manager
+	endpoints := manager.seeds(ctx)
+	for _, session := range manager.VoterSessions() {
+		hello, _, _ := session.Hello()
+		endpoints = append(endpoints, session.Dialed(), hello.Endpoints.Fleet)
+	}
+	endpoints = firstEndpoints(endpoints, maxSearched)
+
+	for i := 0; i < len(endpoints) && manager.lacksLeader(); i++ {
+		found, err := manager.FetchSummary(ctx, endpoints[i], nil, formation.OriginSeed)
+		if err != nil || found.FleetID != r.fleetID || found.SpeakerKey == manager.Key.Public() {
+			continue
+		}
+
+		switch {
+		case r.isVoter(found.SpeakerKey):
+			manager.peers.noteWorking(found.SpeakerKey, endpoints[i])
+		case found.Leader.ID == found.Speaker:
+			manager.NoteRival(Rival{Key: found.SpeakerKey, Endpoint: endpoints[i]})
+		}
+		endpoints = firstEndpoints(append(endpoints, found.Leader.Endpoint), maxSearched)
+	}
+}
+
+// seeds returns the endpoints of --fleet-seed and of the DNS SRV records.
+func (m *Manager) seeds(ctx context.Context) (endpoints []string) {
+	for _, text := range m.Settings.FleetSeeds {
+		if endpoint, err := formation.ParseSeed(text); err == nil { // An invalid seed stops the node at its start.
+			endpoints = append(endpoints, endpoint)
+		}
+	}
+
+	dns, hasDNS := m.Network.(transport.SeedFinder)
+	if !hasDNS || m.Settings.DiscoveryLoopback {
+		return endpoints
+	}
+	ctx, cancel := context.WithTimeout(ctx, formation.DialTimeout)
+	defer cancel()
+	_, found, _ := dns.LookupSRV(ctx, formation.SRVService, formation.SRVProto) // The next search asks again.
+
+	var records []formation.SRVRecord
+	for _, record := range found {
+		records = append(records, formation.SRVRecord(record))
+	}
+	fromDNS, _ := formation.SRVEndpoints(records)
+	return append(endpoints, fromDNS...)
+}

@@ -1,0 +1,299 @@
+package membership
+
+import (
+	"cmp"
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"time"
+
+	"pace-node/internal/fleet"
+	"pace-node/internal/formation"
+	"pace-node/internal/identity"
+	"pace-node/internal/limit"
+	"pace-node/internal/transport"
+	"pace-node/internal/version"
+	"pace-node/internal/wire"
+)
+
+// CallTimeout limits a short request to another machine.
+const CallTimeout = 10 * time.Second
+
+// Reasons why a request cannot be sent to a member.
+var (
+	ErrOffline    = errors.New("it is offline")
+	ErrCloned     = errors.New("two running machines use its key")
+	ErrOtherFleet = errors.New("that machine is now in another fleet")
+	errOtherEpoch = errors.New("that machine follows another recovery of this fleet; see pacectl status")
+)
+
+// reconnect has a wide jitter, so that a restarted voter does not get all handshakes at once.
+var reconnect = limit.Backoff{First: time.Second, Max: 15 * time.Second, Jitter: 0.75}
+
+// IsMember reports whether the fleet's state holds the key.
+func (m *Manager) IsMember(key identity.PublicKey) bool {
+	_, ok := m.View().ByKey(key)
+	return ok
+}
+
+// Online reports whether a member is this machine, or has a session with it.
+func (m *Manager) Online(member fleet.Member) bool {
+	return member.ID == m.ID || m.Hub.ByKey(member.Key) != nil
+}
+
+// Follows reports whether another member is online, and has last reported that it is in this fleet and recovery epoch.
+// The epoch counts the fleet's recoveries from a lost majority.
+func (m *Manager) Follows(member fleet.Member) bool {
+	s := m.Hub.ByKey(member.Key)
+	return s != nil && m.checkHello(s) == nil
+}
+
+// VoterSessions returns the open sessions with other voters.
+func (m *Manager) VoterSessions() (sessions []*transport.Session) {
+	for _, voter := range m.Now().OtherVoters() {
+		if session := m.Hub.ByKey(voter.Key); session != nil {
+			sessions = append(sessions, session)
+		}
+	}
+	return sessions
+}
+
+// Session returns the open session with another member, or ErrOffline or ErrCloned.
+func (m *Manager) Session(id string) (*transport.Session, error) {
+	member, _ := m.View().Member(id)
+	session := m.Hub.ByKey(member.Key)
+	if session == nil {
+		return nil, ErrOffline
+	}
+	if session.Duplicate() {
+		return nil, ErrCloned
+	}
+	return session, nil
+}
+
+// Clones returns the ids of the members whose key several running machines use.
+func (m *Manager) Clones() map[string]bool {
+	view := m.View()
+	ids := map[string]bool{}
+	for _, pair := range m.Hub.Duplicates() {
+		if member, ok := view.ByKey(pair[0].Peer()); ok {
+			ids[member.ID] = true
+		}
+	}
+	return ids
+}
+
+// CallJSON sends request as JSON and decodes the reply, within CallTimeout. A refusal is a *wire.Error.
+func CallJSON[Reply any](ctx context.Context, s *transport.Session, verb wire.Verb, request any) (Reply, error) {
+	ctx, cancel := context.WithTimeout(ctx, CallTimeout)
+	defer cancel()
+
+	var reply Reply
+	payload, err := json.Marshal(request)
+	if err != nil {
+		return reply, err
+	}
+	payload, err = transport.Call(ctx, s, verb, payload)
+	if err != nil {
+		return reply, err
+	}
+	return wire.DecodeDocument[Reply](payload)
+}
+
+// Dial returns the session with a key. If there is none, it tries the endpoints in order.
+func (m *Manager) Dial(ctx context.Context, key identity.PublicKey, endpoints []string) (*transport.Session, error) {
+	if session := m.Hub.ByKey(key); session != nil && len(endpoints) == 0 {
+		return session, nil
+	}
+
+	lastErr := errors.New("its address is unknown")
+	for i, address := range endpoints {
+		timeout := formation.DialTimeout
+		if i == len(endpoints)-1 { // No other endpoint is left to try.
+			timeout = CallTimeout
+		}
+
+		attempt, cancel := context.WithTimeout(ctx, timeout)
+		session, err := m.Hub.Connect(attempt, address, key, m.Hello)
+		cancel()
+		if err == nil {
+			m.NoteDialed(session)
+			return session, nil
+		}
+		lastErr = err
+	}
+	return nil, lastErr
+}
+
+// Connect returns a session with a member that is still in this fleet and recovery epoch.
+// A machine keeps its key when it moves to another fleet, but its answers then mean nothing here.
+func (m *Manager) Connect(ctx context.Context, member fleet.Member) (*transport.Session, error) {
+	session, err := m.Dial(ctx, member.Key, m.EndpointsOf(member))
+	if err != nil {
+		return nil, err
+	}
+	if m.checkHello(session) == nil {
+		return session, nil
+	}
+
+	if err := m.Hello(ctx, session); err != nil { // Its last Hello may be out of date.
+		return nil, err
+	}
+	return session, m.checkHello(session)
+}
+
+// checkHello returns an error unless the session's last Hello named this fleet and recovery epoch.
+func (m *Manager) checkHello(session *transport.Session) error {
+	p := m.Now()
+	hello, _, _ := session.Hello()
+	switch {
+	case hello.FleetID != p.FleetID:
+		return ErrOtherFleet
+	case hello.Epoch != p.Replica.Epoch():
+		return errOtherEpoch
+	}
+	return nil
+}
+
+// Hello introduces this machine on a session, and stores the answer with the session.
+func (m *Manager) Hello(ctx context.Context, session *transport.Session) error {
+	replica := m.Now().Replica
+	sent := time.Now()
+
+	hello, err := CallJSON[wire.Hello](ctx, session, wire.VerbHello, m.OwnHello(session.Peer()))
+	if err == nil {
+		m.NoteHello(session, hello, sent)
+	} else if replica.isVoter(session.Peer()) {
+		replica.noteRefusal(err)
+	}
+	return err
+}
+
+// OwnHello returns the Hello that this machine sends to the machine with the key to. Only members learn the revision.
+func (m *Manager) OwnHello(to identity.PublicKey) wire.Hello {
+	place := m.Now()
+	hello := wire.Hello{
+		ID:        m.ID,
+		Name:      place.Name,
+		Endpoints: place.Endpoints,
+		FleetID:   place.FleetID,
+		Epoch:     place.Replica.Epoch(),
+		Platform:  version.Platform(),
+		Version:   version.Version,
+		Wire:      []int{wire.ProtocolVersion},
+		Format:    fleet.Format,
+		ClockMS:   time.Now().UnixMilli(),
+		Instance:  m.instance,
+	}
+	if place.Mode == formation.Pending { // When it joins, the consensus port of its fleet of one closes.
+		hello.Endpoints = m.address.endpoints("")
+	}
+	if m.IsMember(to) {
+		hello.Revision = place.Fleet.Revision()
+	}
+	return hello
+}
+
+// NoteHello stores another machine's introduction. sent is when the exchange began.
+func (m *Manager) NoteHello(s *transport.Session, hello wire.Hello, sent time.Time) {
+	s.SetHello(hello, sent)
+
+	p := m.Now()
+	if hello.FleetID != p.FleetID || !m.IsMember(s.Peer()) {
+		return
+	}
+	m.peers.noteStaleEpoch(s.Peer(), hello.Epoch < p.Replica.Epoch())
+	if hello.Epoch > p.Replica.Epoch() {
+		m.NoteRival(Rival{Key: s.Peer(), Endpoint: cmp.Or(hello.Endpoints.Fleet, s.Dialed()), Epoch: hello.Epoch})
+	}
+}
+
+// FetchSummary asks the machine at endpoint for a signed description of its fleet. want is the required key, or nil.
+func (m *Manager) FetchSummary(ctx context.Context, endpoint string, want *identity.PublicKey,
+	origin formation.Origin) (formation.Fleet, error) {
+	ctx, cancel := context.WithTimeout(ctx, formation.DialTimeout)
+	defer cancel()
+
+	s, err := m.Hub.Dial(ctx, endpoint, want)
+	if err != nil {
+		return formation.Fleet{}, err
+	}
+	defer s.Close(nil)
+	return m.SummaryOf(ctx, s, origin)
+}
+
+// SummaryOf is FetchSummary on an open session. A machine answers it only once per session.
+func (m *Manager) SummaryOf(ctx context.Context, s *transport.Session,
+	origin formation.Origin) (formation.Fleet, error) {
+	var nonce [32]byte
+	m.Entropy(nonce[:])
+	request := wire.FleetSummaryRequest{Nonce: nonce}
+	reply, err := transport.Call(ctx, s, wire.VerbFleetSummary, request.Append(nil))
+	if err != nil {
+		return formation.Fleet{}, err
+	}
+
+	answer, err := wire.DecodeFleetSummaryAnswer(reply)
+	if err != nil {
+		return formation.Fleet{}, fmt.Errorf("invalid fleet summary: %w", err)
+	}
+	if !identity.Verify(s.Peer(), wire.FleetSummaryMessage(nonce, answer.Raw, s.Peer()), answer.Signature) {
+		return formation.Fleet{}, errors.New("the fleet summary is not signed with the connection's key")
+	}
+
+	other := formation.FleetOf(&answer.Summary, s.Peer(), origin, s.RemoteAddr())
+	other.Evidence = m.Now().SplitEvidence(other.Speaker, s.Peer())
+	if answer.Vouch != nil {
+		other.Vouched = identity.Verify(s.Peer(), wire.VouchMessage(nonce, answer.Raw, s.Peer()), *answer.Vouch)
+	}
+	return other, nil
+}
+
+// closeSessions closes the sessions with the matching keys.
+func (m *Manager) closeSessions(match func(identity.PublicKey) bool) {
+	for _, session := range m.Hub.Sessions() {
+		if match(session.Peer()) {
+			session.Close(nil)
+		}
+	}
+}
+
+// connectVoters keeps a session with every voter, so that a new leader reaches this machine at once.
+func (r *Replica) connectVoters(ctx context.Context) {
+	running := map[identity.PublicKey]context.CancelFunc{}
+	for place := range r.manager.Watch(ctx) {
+		for key, stop := range running {
+			if !r.isVoter(key) {
+				stop()
+				delete(running, key)
+			}
+		}
+
+		for _, voter := range place.OtherVoters() {
+			if running[voter.Key] == nil {
+				ctx, stop := context.WithCancel(ctx)
+				running[voter.Key] = stop
+				r.tasks.Go(func() { r.stayConnected(ctx, voter.ID) })
+			}
+		}
+	}
+}
+
+func (r *Replica) stayConnected(ctx context.Context, id string) {
+	for failures := 1; ; failures++ {
+		voter, _ := r.Member(id)
+		if session, err := r.manager.Dial(ctx, voter.Key, r.manager.EndpointsOf(voter)); err == nil {
+			failures = 1
+			r.manager.Refresh()
+			select {
+			case <-session.Done():
+			case <-ctx.Done():
+			}
+		}
+
+		if !limit.Sleep(ctx, reconnect.Delay(failures, r.manager.Random())) {
+			return
+		}
+	}
+}

@@ -1,0 +1,226 @@
+package membership
+
+import (
+	"cmp"
+	"context"
+	"slices"
+	"time"
+
+	"pace-node/internal/api"
+	"pace-node/internal/fleet"
+	"pace-node/internal/fleet/consensus"
+	"pace-node/internal/fleet/follow"
+	"pace-node/internal/formation"
+	"pace-node/internal/limit"
+	"pace-node/internal/statedir"
+	"pace-node/internal/version"
+	"pace-node/internal/wire"
+)
+
+const (
+	// ElectionTime is longer than a normal election.
+	ElectionTime = 3 * time.Second
+	// demotedAfter is how long a voter hears no leader before it believes other voters that it was demoted.
+	demotedAfter = 30 * time.Second
+	// StatusTimeout limits a status request. It is short, because callers ask several members one after another.
+	StatusTimeout = 2 * time.Second
+	// clockPeriod is how often a voter compares its clock with the leader's.
+	clockPeriod = 10 * time.Second
+	// maxRoster limits a roster: the list of voters that another voter sends. This machine dials all of them.
+	maxRoster = 64
+)
+
+// openVoter opens raft. A machine that is alone is the only voter of its fleet of one.
+func (r *Replica) openVoter(rec statedir.Record) error {
+	manager := r.manager
+	listener, err := manager.Listen(manager.Settings.ListenRaft, "--listen-raft")
+	if err != nil {
+		return err
+	}
+
+	r.Source = follow.NewSource(follow.SourceConfig{
+		Started: r.manager.Started,
+		Silent: func() time.Duration {
+			if r.WriteErr() != nil { // This voter's state gets old, so its learners should follow another one.
+				return max(r.LeaderSilence(), follow.HeartbeatEvery)
+			}
+			return r.LeaderSilence()
+		},
+		Term: func() uint64 { return r.Raft.Term() },
+		Leader: func() (id, endpoint string) {
+			leader := manager.Now().Leader
+			return leader.ID, leader.Endpoint
+		},
+	})
+
+	cfg := consensus.Config{RecoveredBy: manager.Key.Public().String(), OnApply: r.Source.Publish}
+	if rec.Recovery != nil {
+		cfg.Epoch = rec.Recovery.Epoch
+	}
+	// Never create a fleet again once it was in use. With an empty store, it would forget its revoked keys.
+	if !rec.Established {
+		cfg.Bootstrap = &consensus.Bootstrap{Created: rec.Created, Member: manager.asFounder(listener.Addr().String())}
+	}
+
+	r.Raft, err = r.openPort(listener, cfg)
+	return err
+}
+
+// asFounder returns this machine as the first member of a new fleet.
+func (m *Manager) asFounder(raftAddr string) fleet.Member {
+	return fleet.Member{
+		ID:         m.ID,
+		Key:        m.Key.Public(),
+		Name:       m.Now().Name,
+		Role:       fleet.RoleVoter,
+		Platform:   version.Platform(),
+		Version:    version.Version,
+		Format:     fleet.Format,
+		Endpoints:  m.address.endpoints(raftAddr),
+		ApprovedAt: time.Now().Unix(),
+		ApprovedBy: m.Key.Public().String(),
+	}
+}
+
+// watchOwnRole makes this voter become a learner or leave, when the fleet's state says it was demoted or removed.
+func (r *Replica) watchOwnRole(ctx context.Context) {
+	for place := range r.manager.Watch(ctx) {
+		if leader, _ := place.Fleet.Member(place.Leader.ID); leader.Role == fleet.RoleVoter && place.HasLeader() {
+			r.roster.Store(nil) // The state is current now. A roster with a forged revision must not stay.
+		}
+		r.port.Load().layer.Recheck()
+
+		if place.Mode != formation.Voter || place.Fleet.FleetID() == "" {
+			continue
+		}
+		self, isMember := place.Self()
+		switch {
+		case !isMember:
+			_, revoked := place.Fleet.Revoked(place.Key)
+			r.removed(revoked)
+		case self.Role == fleet.RoleLearner && !place.Leads():
+			// Until raft's list of servers drops this machine, the next leader may need its vote.
+			if servers := r.Raft.Configuration(); servers != nil && servers[self.ID] == fleet.RaftAbsent {
+				r.trigger(formation.Demoted)
+			}
+		}
+	}
+}
+
+// removed makes this machine start a new fleet of one.
+func (r *Replica) removed(revoked bool) {
+	if revoked {
+		r.trigger(formation.Removed)
+	} else {
+		r.trigger(formation.Left)
+	}
+}
+
+// watchLeader finds out why this voter hears no leader. Raft does not tell a voter what happened while it was away.
+func (r *Replica) watchLeader(ctx context.Context) {
+	var clockCompared time.Time
+	for {
+		p, err := r.manager.Wait(ctx, func(p *Place) bool { return !p.Leads() })
+		if err != nil {
+			return
+		}
+
+		var reportedLeader string
+		if r.LeaderSilence() >= ElectionTime {
+			reportedLeader = r.askOtherVoters(ctx, p)
+		} else if s := r.manager.Hub.ByKey(p.Leader.Key); s != nil && time.Since(clockCompared) >= clockPeriod {
+			clockCompared = time.Now()
+			_ = r.manager.Hello(ctx, s) // After a failure, the last comparison stands.
+		}
+		r.reportedLeader.Store(&reportedLeader)
+		limit.Sleep(ctx, time.Second)
+	}
+}
+
+// askOtherVoters learns of new voters, and of this machine's demotion or removal.
+// It returns the id of the leader that any of them hears, or "".
+func (r *Replica) askOtherVoters(ctx context.Context, p *Place) (leader string) {
+	var asked, known, unknown, revoked int
+	for _, voter := range p.OtherVoters() {
+		roster, err := AskStatus(ctx, r.manager, voter, api.GetRoster)
+		r.noteRefusal(err)
+		switch {
+		case err == nil && roster.FleetID == r.fleetID && len(roster.Voters) <= maxRoster:
+			known++
+			if roster.Epoch == p.Fleet.Epoch() && roster.Leader != p.NodeID {
+				leader = cmp.Or(leader, roster.Leader)
+			}
+			if r.takeRoster(roster) && r.showsDemotion(roster, voter) && r.hasLeader(ctx, voter) {
+				r.trigger(formation.Demoted)
+			}
+		case api.HasCode(err, wire.CodeRevoked):
+			if !r.stillInFleet(ctx, voter) {
+				continue
+			}
+			revoked++
+		case api.HasCode(err, wire.CodeNotMember):
+			if !r.hasLeader(ctx, voter) {
+				continue
+			}
+			unknown++
+		}
+		asked++
+	}
+
+	// One voter that is hostile or behind must not remove a machine that the others still know.
+	switch {
+	case revoked > known:
+		r.trigger(formation.Removed)
+	case 2*unknown > asked:
+		r.trigger(formation.Disowned)
+	}
+	return leader
+}
+
+// AskStatus fetches a status document from a member, within StatusTimeout.
+func AskStatus[T any](ctx context.Context, m *Manager, member fleet.Member, op api.Op[api.None, T]) (T, error) {
+	ctx, cancel := context.WithTimeout(ctx, StatusTimeout)
+	defer cancel()
+	s, err := m.Connect(ctx, member)
+	if err != nil {
+		return *new(T), err
+	}
+	return op.Call(ctx, api.Over(s), api.None{})
+}
+
+// takeRoster keeps a roster unless this machine knows something newer.
+func (r *Replica) takeRoster(roster wire.Roster) bool {
+	view := r.View()
+	old := r.roster.Load()
+	outdated := roster.Revision < view.Revision() || (old != nil && roster.Revision < old.Revision)
+	if outdated || roster.Epoch != view.Epoch() {
+		return false
+	}
+	r.roster.Store(&roster)
+	return true
+}
+
+// showsDemotion reports whether to believe a roster that lists this machine as a learner.
+func (r *Replica) showsDemotion(roster wire.Roster, sender fleet.Member) bool {
+	self := roster.Self
+	isThisMachine := self.ID == r.manager.ID && self.Key == r.manager.Key.Public().String()
+	isLearner := self.Role == string(fleet.RoleLearner)
+	fromVoter := slices.ContainsFunc(roster.Voters, func(v wire.RosterVoter) bool { return v.ID == sender.ID })
+	return isThisMachine && isLearner && fromVoter && r.LeaderSilence() >= demotedAfter
+}
+
+// stillInFleet asks a voter again which fleet it is in. It may have joined another since its session began.
+func (r *Replica) stillInFleet(ctx context.Context, voter fleet.Member) bool {
+	s := r.manager.Hub.ByKey(voter.Key)
+	return s != nil && r.manager.Hello(ctx, s) == nil && r.manager.checkHello(s) == nil
+}
+
+// hasLeader reports whether a voter follows a leader of this fleet. If not, it may be behind, or need this vote.
+func (r *Replica) hasLeader(ctx context.Context, voter fleet.Member) bool {
+	for _, address := range r.manager.EndpointsOf(voter) {
+		if summary, err := r.manager.FetchSummary(ctx, address, &voter.Key, formation.OriginRemembered); err == nil {
+			return summary.FleetID == r.fleetID && summary.Leader.ID != "" && summary.Leader.ID != r.manager.ID
+		}
+	}
+	return false
+}

@@ -1,0 +1,276 @@
+package plan_test
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+
+	"pace-node/internal/fleet"
+	"pace-node/internal/schedule/plan"
+)
+
+// This file has the promises of a rollout:
+//
+//	(a) Root accepts all that the leader grants.
+//	(b) A bad change breaks one machine.
+//	(c) Voters apply one at a time, and nothing starts against an operator's wish.
+//	(d) Once all that is bad is replaced, the fleet heals. If that needs a person, the status names what helps.
+//	(e) A good push reaches every sound machine, whatever else is stopped.
+//	(f) Large fleets take few waves; see TestManyMachinesAndCommandsTakeFewWaves.
+//	(g) A command's verdict is true.
+
+// limit is how many failed machines stop a change.
+const limit = 3
+
+func (w *world) checkRootAccepts(h *host, p *push, adopts bool) {
+	require(h.matches(p.only), "(a) root refuses a push for other machines", h.id, p.name)
+	for selector, number := range h.floors {
+		require(number <= p.number || !h.matches(selector), "(a) root refuses an older push", h.id, p.name)
+	}
+	if adopts {
+		hasFiles := h.good != nil && h.good.push.files == p.files && !h.rebootDue && !h.failed
+		require(hasFiles, "(a) root refuses to adopt a push", h.id, p.name)
+	}
+}
+
+func (w *world) checkGrant(h *host, attempt fleet.Attempt) {
+	require(!h.held && !w.paused && !h.away, "(c) a held, paused or offline machine starts", h.id)
+	if !h.voter || attempt.Adopts {
+		return
+	}
+	for _, other := range w.hosts {
+		applies := other.attempt != 0 && !w.member(other).Deployment.Adopts
+		require(!other.voter || !applies, "(c) two voters apply at once", h.id, other.id)
+		require(!other.voter || !other.away, "(c) a voter applies while another is offline", h.id, other.id)
+	}
+}
+
+// checkRun is called before h starts r.
+func (w *world) checkRun(h *host, r *run) {
+	if h.rebootDue || r.push.canary == h.id { // It may overtake a canary that is ready, and has not rebooted yet.
+		for _, other := range w.hosts {
+			if other != h && other.rebootDue && other.attempt == 0 {
+				w.pardon(other, nil)
+			}
+		}
+	}
+	if h.failed { // It costs nothing to try there.
+		return
+	}
+
+	for _, c := range r.carried {
+		hadFiles := c.isPush() && h.good != nil && h.good.push.files == r.push.files
+		repeats := h.rebootDue && h.last.has(c) && h.last.group == r.group
+		if w.breaks(c, r.group) && !hadFiles && !repeats && !slices.Contains(w.victims[c], h.id) {
+			w.victims[c] = append(slices.Clip(w.victims[c]), h.id)
+			require(len(w.victims[c]) == 1, "(b) a bad change reaches two machines", c.name, w.victims[c])
+		}
+	}
+}
+
+// pardon stops counting h as a victim of its last run, apart from the changes that break next too. next may be nil.
+func (w *world) pardon(h *host, next *run) {
+	for c, ids := range w.victims {
+		if !next.has(c) || !w.breaks(c, next.group) {
+			w.victims[c] = slices.DeleteFunc(slices.Clone(ids), func(id string) bool { return id == h.id })
+		}
+	}
+}
+
+// isSuspect reports whether an attempt with c, or with another value of its label, has had a failure.
+func (w *world) isSuspect(c change) bool {
+	return slices.ContainsFunc(w.failedRuns, func(s failedRun) bool {
+		return slices.ContainsFunc(s.run.carried, func(other change) bool { return other.family() == c.family() })
+	})
+}
+
+// mayWait reports whether h lacks a suspect change that cannot be left out.
+func (w *world) mayWait(h *host) bool {
+	hasNoPushToKeep := h.good == nil || !h.matches(h.good.push.only) || h.rebootDue
+	return slices.ContainsFunc(w.lacks(h), func(c change) bool {
+		return w.isSuspect(c) && (w.isEssential(h, c) || (c.isPush() && hasNoPushToKeep))
+	})
+}
+
+// isEssential reports whether h has nothing to keep in place of c, which it lacks.
+func (w *world) isEssential(h *host, c change) bool {
+	s := w.secrets[strings.TrimPrefix(c.name, "secret:")]
+	comesWithLabel := s != nil && strings.Contains(s.to, "=") && !h.good.has(change{name: s.to})
+	return c.isLabel() || c.isRemoval() || h.good == nil || comesWithLabel
+}
+
+// checkVerdicts compares the verdicts on the latest commands with the machines. The fleet must be at rest.
+func (w *world) checkVerdicts() {
+	for _, o := range w.orders[max(len(w.orders)-3, 0):] {
+		verdict := w.plan.Verdict(o.question)
+		result := verdict.Result()
+		w.note("  %s: result %d, %s %v %s", o.text, result, verdict.Progress, verdict.Counts, verdict.Why)
+
+		concerned, missing, mayFail := 0, 0, w.paused
+		for _, h := range w.hosts {
+			c, needed := o.needs(w, h)
+			if !needed {
+				continue
+			}
+			concerned++
+			mayFail = mayFail || h.failed || h.drifted || w.isSuspect(c) || w.mayWait(h) || (h.away && h.attempt != 0)
+			mayFail = mayFail || (h.good == nil && h.granted) || (h.rebootDue && h.cannotReboot)
+			if !h.good.has(c) && !h.away && !h.held {
+				missing++
+				require(result != plan.Success, "(g) a change succeeds although a machine lacks it", o.text, h.id)
+			}
+		}
+
+		require(result != plan.Unfinished || verdict.Why != "", "(g) a command waits for no stated reason", o.text)
+		mayFail = mayFail || concerned < total(verdict) // A later command has replaced it somewhere.
+		mayFail = mayFail || concerned == 0             // Its machines were removed or relabelled.
+		require(result != plan.Failure || mayFail, "(g) a good change fails", o.text, verdict.Why)
+		require(result != plan.Later || missing > 0 || w.hasAbsentees(), "(g) a finished change is not done", o.text)
+	}
+}
+
+func (w *world) hasAbsentees() bool {
+	return slices.ContainsFunc(w.hosts, func(h *host) bool { return h.away || h.held || h.notReady || h.inUse })
+}
+
+func total(verdict plan.Verdict) (machines int) {
+	for _, count := range verdict.Counts {
+		machines += count
+	}
+	return machines
+}
+
+// endings are the checks that end a random sequence.
+var endings map[string]func(*world)
+
+func init() {
+	endings = map[string]func(*world){
+		"healing": (*world).checkHealing, "urgent": (*world).checkUrgentPush, "promotion": (*world).checkPromotion,
+	}
+}
+
+func (w *world) bringAllBack() {
+	w.play("back all; unpause")
+	for _, h := range w.hosts {
+		if h.held {
+			w.befall(h, "release")
+		}
+	}
+}
+
+// behind returns the machines that are off their target.
+func (w *world) behind() []*host {
+	return slices.DeleteFunc(slices.Clone(w.hosts), func(h *host) bool { return !h.failed && len(w.lacks(h)) == 0 })
+}
+
+// replaceOneBadChange reports whether there was one that a machine should get.
+func (w *world) replaceOneBadChange() bool {
+	for _, h := range w.hosts {
+		r := w.wanted(h)
+		for _, c := range r.changes() {
+			switch name := c.family().name; {
+			case w.flaws[c] == "" || w.flaws[c] == "ok":
+				continue
+			case c.isPush():
+				w.play("push " + r.push.only + " ok")
+			case c.isLabel():
+				w.play(fmt.Sprintf("label %s %s=fine", h.id, name))
+			case c.isRemoval():
+				w.play("secret " + name[len("secret:"):len(name)-1] + " all ok")
+			default:
+				name = name[len("secret:"):]
+				w.play("secret " + name + " " + w.secrets[name].to + " ok")
+			}
+			return true
+		}
+	}
+	return false
+}
+
+// needsAPerson reports whether a machine has failed through a fault of its own, or can no longer end its failure.
+func (w *world) needsAPerson() bool {
+	return slices.ContainsFunc(w.failedRuns, func(s failedRun) bool {
+		h := w.host(s.id)
+		if h == nil || h.labels["role"] != s.run.group || h.wasTroubled || h.wasSpared {
+			return true
+		}
+		return slices.ContainsFunc(s.run.carried, func(c change) bool {
+			isWanted := func(h *host) bool { return w.wanted(h).has(c) }
+			return !isWanted(h) && slices.ContainsFunc(w.hosts, isWanted)
+		})
+	})
+}
+
+func (w *world) checkHealing() {
+	w.bringAllBack()
+	for w.replaceOneBadChange() {
+	}
+	w.play("wait")
+	require(len(w.behind()) == 0 || w.needsAPerson(), "(d) machines are stuck for no known reason", idsOf(w.behind()))
+
+	var resumed []string
+	for names := w.resumable(); len(names) > 0; names = w.resumable() {
+		require(!slices.Contains(resumed, names[0]), "(d) resume does not help", names[0])
+		resumed = append(resumed, names[0])
+		w.resume(names[0])
+		w.play("wait")
+	}
+
+	// A machine does not retry for ever, or after a reboot. Its failure then stops no other machine.
+	for _, h := range w.behind() {
+		require(h.failed && h.wasTroubled, "(d) a machine is stuck, and the status names no resume", h.id, w.lacks(h))
+		w.play("apply " + h.id)
+	}
+	w.play("run")
+	require(len(w.behind()) == 0, "(d) apply does not help", idsOf(w.behind()))
+}
+
+func (w *world) checkUrgentPush() {
+	w.bringAllBack()
+	w.play("wait")
+	before := w.clone()
+	w.play("push all ok; run")
+	urgent := w.pushes[len(w.pushes)-1]
+
+	// The push may share its first attempt with a bad change that the machine had not tried.
+	for seen := len(before.failedRuns); slices.Contains(w.resumable(), urgent.name); {
+		shared := slices.ContainsFunc(w.failedRuns[seen:], func(s failedRun) bool {
+			old := before.host(s.id)
+			return slices.ContainsFunc(s.run.carried, func(c change) bool {
+				return w.breaks(c, s.run.group) && !(old.failed && old.last.has(c))
+			})
+		})
+		require(shared, "(e) a good push is blamed")
+		seen = len(w.failedRuns)
+		w.resume(urgent.name)
+		w.play("run")
+	}
+
+	for _, h := range w.hosts {
+		waits := slices.ContainsFunc(w.lacks(h), func(c change) bool {
+			return c != urgent.change && w.isSuspect(c) && w.isEssential(h, c)
+		})
+		isBroken := h.failed && w.isBad(h.last) && h.last.push == urgent
+		require(h.good.has(urgent.change) || isBroken || waits, "(e) a good push is blocked", h.id)
+	}
+}
+
+// checkPromotion checks that files which work in staging still get a canary in production.
+func (w *world) checkPromotion() {
+	w.bringAllBack()
+	w.play("label all role=web; push env=staging ok; run")
+	if len(w.behind()) > 0 || w.pushes[len(w.pushes)-1].only != "env=staging" {
+		return
+	}
+
+	w.play("repush all 1; away env=prod; apply env=staging; join late env=staging role=web; run; back all")
+	promoted := w.pushes[len(w.pushes)-1]
+	for moves := true; moves; {
+		moves = w.tick(true)
+		tried := slices.DeleteFunc(slices.Clone(w.hosts), func(h *host) bool {
+			return h.matches("env=staging") || !h.last.has(promoted.change)
+		})
+		proven := slices.ContainsFunc(tried, func(h *host) bool { return h.good.has(promoted.change) })
+		require(proven || len(tried) < 2, "(b) production has no canary", idsOf(tried))
+	}
+}

@@ -1,0 +1,394 @@
+package plan_test
+
+import (
+	"crypto/sha256"
+	"fmt"
+	"maps"
+	"slices"
+	"strconv"
+	"strings"
+
+	"pace-node/internal/fleet"
+	"pace-node/internal/schedule/plan"
+	"pace-node/internal/wire"
+)
+
+// This file has the commands of the tests' world. WHO is all, an id or KEY=VALUE. FLAW is ok, all or role=NAME.
+//
+//	push WHO FLAW [reboot] [repair] [canary=ID]    repush WHO N      the files of the Nth last push
+//	secret NAME WHO FLAW                           unsecret NAME FLAW
+//	label WHO KEY=VALUE                            label WHO KEY-    "x=bad…" and "disk-" make scripts fail
+//	apply WHO [now]    resume [CHANGE]    pause    unpause    hold WHO    release WHO
+//	join ID KEY=VALUE…    remove WHO               an id that starts with v is a voter's
+//	away, slow, sick, drift, notready, inuse or noreboot WHO         back WHO ends them all
+//	lose WHO    reboot WHO    promote WHO    demote WHO              a lost bundle; a reboot by hand
+//	tick    grant    run    wait                   one tick; one with late orders; until rest; the same for a day
+//	elect    restart                               a new leader; one that also reads a snapshot
+//
+// Commands for machines also take "failed" and "busy" for WHO.
+
+// order is an operator's command that waits for a verdict.
+type order struct {
+	text     string
+	question plan.Question
+	// needs returns what a machine must have from the command. It returns false if that is nothing, or is replaced.
+	needs func(*world, *host) (change, bool)
+}
+
+func newWorld(script string) *world {
+	w := &world{
+		state: *fleet.New(), now: 1e9,
+		secrets: map[string]*secret{}, flaws: map[change]string{}, victims: map[change][]string{},
+	}
+	w.play(script)
+	return w
+}
+
+// play does commands that are separated by semicolons.
+func (w *world) play(script string) {
+	for command := range strings.SplitSeq(script, ";") {
+		if words := strings.Fields(command); len(words) > 0 {
+			w.note("%s", strings.TrimSpace(command))
+			w.do(words[0], words[1:])
+		}
+	}
+}
+
+func (w *world) do(verb string, args []string) {
+	switch verb {
+	case "push":
+		w.push(&push{only: args[0], reboots: slices.Contains(args, "reboot")}, args[1], args[2:])
+	case "repush":
+		back, _ := strconv.Atoi(args[1])
+		old := w.pushes[max(len(w.pushes)-back, 0)]
+		w.push(&push{only: args[0], files: old.files, reboots: old.reboots}, w.flaws[old.change], nil)
+	case "secret":
+		w.setSecret(args[0], args[1], args[2])
+	case "unsecret":
+		w.setSecret(args[0], "", args[1])
+	case "label":
+		key, value, _ := strings.Cut(strings.TrimSuffix(args[1], "-"), "=")
+		w.label(w.choose(args[0]), key, value)
+	case "apply":
+		w.apply(w.choose(args[0]), len(args) > 1)
+	case "resume":
+		if len(args) == 0 {
+			args = w.resumable()
+		}
+		w.resume(args[:min(len(args), 1)]...)
+	case "pause", "unpause":
+		w.paused = verb == "pause"
+		w.commit(fleet.Set(fleet.SettingProvisionPaused, fmt.Sprint(w.paused), "", w.now))
+	case "join":
+		w.join(args[0], args[1:])
+	case "tick", "grant":
+		w.tick(verb == "tick")
+	case "run":
+		w.settle()
+		w.checkVerdicts()
+	case "wait":
+		w.waitADay()
+		w.checkVerdicts()
+	case "elect", "restart":
+		w.elect(verb == "restart")
+	case "check":
+		endings[args[0]](w)
+	default:
+		for _, h := range w.choose(args[0]) {
+			w.befall(h, verb)
+		}
+	}
+}
+
+func (w *world) choose(who string) []*host {
+	return slices.DeleteFunc(slices.Clone(w.hosts), func(h *host) bool {
+		busy := h.attempt != 0 || h.rebootDue
+		return !(h.matches(who) || (who == "failed" && h.failed) || (who == "busy" && busy))
+	})
+}
+
+func (w *world) befall(h *host, verb string) {
+	switch verb {
+	case "away":
+		h.away = h.id != w.leader
+	case "slow":
+		h.slow = true
+	case "sick":
+		h.sick = true
+	case "notready":
+		h.notReady = true
+	case "inuse":
+		h.inUse = true
+	case "noreboot":
+		h.cannotReboot = true
+	case "reboot":
+		if h.suspended != 0 && h.attempt == 0 && !h.away {
+			h.attempt, h.suspended, h.ticksLeft, h.rebootDue = h.suspended, 0, 1, false
+			w.report([]fleet.Report{{ID: h.id, Attempt: h.attempt, State: fleet.AttemptRunning, Rebooted: true}})
+		}
+	case "promote", "demote":
+		if h.id != w.leader {
+			if h.voter && verb == "demote" && (h.attempt != 0 || h.rebootDue) {
+				w.suspect(h)
+			}
+			h.voter = verb == "promote"
+			role := map[bool]fleet.Role{true: fleet.RoleVoter, false: fleet.RoleLearner}[h.voter]
+			w.commit(fleet.SetRole(h.id, role, "", w.now))
+		}
+	case "drift":
+		h.drifted = h.good != nil
+	case "back":
+		h.away, h.slow, h.sick, h.notReady, h.inUse, h.drifted = false, false, false, false, false, false
+		if h.cannotReboot {
+			h.cannotReboot = false
+			w.befall(h, "reboot")
+		}
+	case "lose":
+		if w.member(h).Deployment.State == fleet.AttemptApplied {
+			h.lose()
+		}
+	case "hold", "release":
+		h.held = verb == "hold"
+		w.commit(fleet.SetHold(h.id, fleet.Hold{On: h.held}, "", w.now))
+		if h.held && (h.attempt != 0 || h.rebootDue) { // The operator lets another machine take over.
+			w.pardon(h, nil)
+		}
+	case "remove":
+		if !h.voter {
+			if h.attempt != 0 || h.rebootDue {
+				w.suspect(h)
+			}
+			w.commit(fleet.Remove(h.id, "", w.now))
+			w.hosts = slices.DeleteFunc(w.hosts, func(other *host) bool { return other == h })
+		}
+	default:
+		panic("unknown command " + verb)
+	}
+}
+
+// lose takes h's bundle away. The removals and requests that it has had are not repeated.
+func (h *host) lose() {
+	h.labels, h.lost = maps.Clone(h.labels), maps.Clone(h.lost)
+	maps.DeleteFunc(h.labels, func(key, value string) bool { return value == "" && h.good.has(labelChange(key, "")) })
+	maps.DeleteFunc(h.lost, func(_ string, c change) bool { return h.good.has(c) })
+	if h.good.has(h.request) {
+		h.request = change{}
+	}
+	h.good, h.drifted = nil, false
+}
+
+func (w *world) join(id string, labels []string) {
+	h := &host{id: id, voter: id[0] == 'v', labels: map[string]string{}}
+	for _, label := range labels {
+		key, value, _ := strings.Cut(label, "=")
+		h.labels[key] = value
+	}
+
+	c := fleet.Command{Kind: fleet.KindApprove, ID: id, Key: sha256.Sum256([]byte(id)), Labels: h.labels}
+	if w.leader == "" {
+		c.Kind, c.FleetID, w.leader = fleet.KindCreate, "fleet", id
+	}
+	w.commit(c)
+	w.commit(fleet.Announce(id, wire.Announce{Name: id, Platform: "linux/amd64"}))
+	if h.voter {
+		w.commit(fleet.SetRole(id, fleet.RoleVoter, "", w.now))
+	}
+	w.hosts = append(w.hosts, h)
+}
+
+func (w *world) push(p *push, flaw string, options []string) {
+	p.number = len(w.pushes) + 1
+	p.name = fmt.Sprint("#", p.number)
+	if p.files == 0 {
+		p.files = p.number
+	}
+
+	release := fleet.Release{Bundle: p.bundle(), Archive: fmt.Sprint(p.files), Unix: true}
+	release.Policy = fleet.Policy{MaxFailures: limit, Repair: slices.Contains(options, "repair")}
+	for _, option := range options {
+		if id, found := strings.CutPrefix(option, "canary="); found {
+			release.Canary, p.canary = id, id
+		}
+	}
+	if p.only != "all" {
+		release.Only = fleet.Selector{p.only}
+	}
+	if len(w.choose(p.only)) == 0 {
+		return
+	}
+
+	w.commit(fleet.Push(release, "", w.now))
+	w.pushes = append(w.pushes, p)
+	w.flaws[p.change] = flaw
+	for _, h := range w.choose(p.only) {
+		if !h.slow { // The others download it when they are told to.
+			h.stored = p.bundle()
+		}
+	}
+	w.expect(p.name, plan.Question{Push: release.Serial}, func(w *world, h *host) (change, bool) {
+		return p.change, w.newestFor(h) == p
+	})
+}
+
+func (w *world) expect(text string, q plan.Question, needs func(*world, *host) (change, bool)) {
+	q.Revision = w.state.View().Revision()
+	w.orders = append(w.orders, order{text, q, needs})
+}
+
+// setSecret removes the secret if to is empty.
+func (w *world) setSecret(name, to, flaw string) {
+	w.serial++
+	old := w.secrets[name]
+	value := &secret{change{"secret:" + name, w.serial}, to}
+	removal := change{value.name + "-", w.serial}
+
+	switch {
+	case to != "":
+		stored := fleet.Secret{Name: name, To: []string{to}, Serial: int64(w.serial), Digest: strings.Repeat("a", 64)}
+		w.commit(fleet.SetSecret(stored, "", w.now))
+		w.secrets[name] = value
+		w.flaws[value.change] = flaw
+	case old != nil:
+		w.commit(fleet.RemoveSecret(name, "", w.now))
+		delete(w.secrets, name)
+		w.flaws[removal] = flaw
+	default:
+		return
+	}
+
+	w.latest = with(w.latest, name, value.version)
+	for _, h := range w.hosts {
+		earlier, lost := h.lost[name]
+		had := (old != nil && h.matches(old.to)) || (lost && !h.good.has(earlier))
+		if had && h.granted {
+			h.lost = with(h.lost, name, removal)
+		}
+		w.regain(h)
+	}
+	w.expect(value.name, plan.Question{Secret: name}, func(w *world, h *host) (change, bool) {
+		if w.secrets[name] == value && h.matches(to) {
+			return value.change, true
+		}
+		return removal, h.lost[name] == removal && w.latest[name] == value.version
+	})
+}
+
+// regain forgets the removal of the secrets that h gets again.
+func (w *world) regain(h *host) {
+	h.lost = maps.Clone(h.lost)
+	maps.DeleteFunc(h.lost, func(name string, _ change) bool {
+		return w.secrets[name] != nil && h.matches(w.secrets[name].to)
+	})
+}
+
+func idsOf(hosts []*host) (ids []string) {
+	for _, h := range hosts {
+		ids = append(ids, h.id)
+	}
+	return ids
+}
+
+// label removes the label if value is empty.
+func (w *world) label(hosts []*host, key, value string) {
+	c := labelChange(key, value)
+	if strings.HasPrefix(value, "bad") || c.name == "disk-" {
+		w.flaws[c] = "all"
+	}
+	hosts = slices.DeleteFunc(hosts, func(h *host) bool { return h.labels[key] == value })
+	ids := idsOf(hosts)
+	if len(ids) == 0 {
+		return
+	}
+
+	for chunk := range slices.Chunk(ids, fleet.MaxLabeled) {
+		edit := fleet.LabelEdit{Machines: chunk, Assign: map[string]string{key: value}}
+		if value == "" {
+			edit = fleet.LabelEdit{Machines: chunk, Remove: []string{key}}
+		}
+		w.commit(fleet.Label(edit, nil, nil, "", w.now))
+	}
+	for _, h := range hosts {
+		h.labels = with(h.labels, key, value)
+		w.regain(h)
+		h.good = h.good.without(c) // A label that returns to an earlier value applies again.
+		if h.attempt != 0 && h.started && !slices.Contains(h.last.carried, c) {
+			h.last = h.last.without(c)
+		}
+	}
+
+	question := plan.Question{Labels: map[string]string{key: value}, Machines: ids}
+	w.expect(c.name, question, func(_ *world, h *host) (change, bool) {
+		has, known := h.labels[key]
+		return c, known && has == value && slices.Contains(ids, h.id)
+	})
+}
+
+func (w *world) apply(hosts []*host, now bool) {
+	hosts = slices.DeleteFunc(hosts, func(h *host) bool { return h.held || w.paused }) // The leader refuses those.
+	if len(hosts) == 0 {
+		return
+	}
+
+	w.serial++
+	request := fleet.Change{Kind: fleet.OfApply, Number: uint64(w.serial)}
+	c := change{name: w.state.View().NameOfChange(request)}
+	for _, h := range hosts {
+		w.commit(fleet.Reapply(h.id, request, now))
+		h.request = c
+	}
+	question := plan.Question{Apply: request.Number, Machines: idsOf(hosts)}
+	w.expect(c.name, question, func(_ *world, h *host) (change, bool) { return c, h.request == c })
+}
+
+// resumable returns the arguments for "rollout resume" that the status names.
+func (w *world) resumable() (names []string) {
+	for _, verdict := range plan.New(w.state.View(), w.facts()).Changes() {
+		if verdict.Resume != "" && !slices.Contains(names, verdict.Resume) {
+			names = append(names, verdict.Resume)
+		}
+	}
+	return names
+}
+
+// resume finds each change by its name, as the leader does. A bad change may then break one more machine.
+func (w *world) resume(names ...string) {
+	for _, name := range names {
+		v := w.state.View()
+		failures := v.Rollout().Failures
+		at := slices.IndexFunc(failures, func(f fleet.Failure) bool { return v.NameOfChange(f.Change) == name })
+		require(at >= 0, "(d) the resume that the status names is refused", name)
+
+		w.note("  resume %s", name)
+		w.commit(fleet.Resume(failures[at].Change, "", w.now))
+		maps.DeleteFunc(w.victims, func(c change, _ []string) bool { return c.name == name })
+	}
+}
+
+// waitADay lets all retries happen.
+func (w *world) waitADay() {
+	w.settle()
+	for range 6 {
+		if !slices.ContainsFunc(w.hosts, func(h *host) bool { return h.failed || h.drifted || h.good == nil }) {
+			return
+		}
+		w.now += 16 * 60 * 60
+		w.settle()
+	}
+}
+
+// elect makes the next voter the leader, which knows only the replicated state.
+func (w *world) elect(restart bool) {
+	w.spreading = nil
+	for _, h := range w.hosts {
+		if h.voter && !h.away && h.id != w.leader {
+			w.leader = h.id
+			break
+		}
+	}
+
+	if restart {
+		state, err := fleet.Restore(w.state.View().Snapshot())
+		require(err == nil, "a snapshot is unreadable", err)
+		w.state = *state
+	}
+}

@@ -1,0 +1,251 @@
+// Package plan decides which machine applies a bundle next, and says where each change stands. It is pure.
+//
+// A change is a push, a secret's value, a label's value or an apply command. An attempt is one try of one bundle on one
+// machine, and carries the changes that are new there. A group is machines that are alike. A change's canary is the
+// first machine of a group to try it. Voters replicate the fleet's state, and learners are all other machines.
+//
+// The rules, with the files that implement them:
+//
+//  1. A push is for all machines, or for those that its selector matches.
+//  2. A machine's target is the newest push that selects it, with its labels and secrets (target.go).
+//  3. Every change passes one gate: canaries, then more and more learners, then the voters one at a time (gate.go).
+//  4. A failed canary or voter stops that change, and so do a few other machines (evidence.go).
+//  5. A stopped change is left out, and other changes go on (target.go).
+//  6. A machine that is off its target retries by itself, if the change works in its group (retry.go).
+//
+// Start reading at New. states.go describes one machine, and verdict.go one change.
+package plan
+
+import (
+	"fmt"
+	"slices"
+	"time"
+
+	"pace-node/internal/fleet"
+	"pace-node/internal/schedule/queue"
+	"pace-node/internal/schedule/tracker"
+)
+
+const (
+	// SlowDownload is how long other machines wait for one machine's download.
+	SlowDownload = 10 * time.Second
+	// helperWait is how long after a push other machines wait for one machine's secrets and helper files.
+	helperWait = 30 * time.Second
+)
+
+// Facts is what the leader knows besides the replicated state.
+type Facts struct {
+	Leader   string             // id; empty if this node does not lead
+	Now      int64              // Unix seconds
+	Helper   bool               // the leader delivers files from a helper program, which apply may read
+	Age      time.Duration      // since this leader first saw the newest push
+	Settling bool               // the leader is new, so machines that look offline may still be reconnecting
+	Contacts map[string]Contact // the connected machines, by id
+	// Spreading is Step.Spreading of this leader's previous plan.
+	Spreading map[fleet.Change]uint64
+	// Silent has the machines that do not answer during an attempt, by id, with the time until each counts as missing.
+	Silent map[string]time.Duration
+	// StaleEpoch has the ids of the machines that have not followed the fleet's last "pacectl recover".
+	StaleEpoch map[string]bool
+	// Clones has the ids whose key several running machines use. Those machines get no attempts.
+	Clones map[string]bool
+	// Unheard has the ids of the machines that have not answered since a recovery. Their results may be outdated.
+	Unheard map[string]bool
+	// Sites lists the sites that have waited for their link for SlowDownload or longer.
+	Sites []tracker.Wait
+}
+
+// Contact is what the leader knows about a connected machine.
+type Contact struct {
+	tracker.Status // of its download
+
+	Answers    bool // it answered the latest probe
+	CanReboot  bool
+	InUse      bool          // somebody's work would keep it from rebooting
+	Connected  time.Duration // for how long
+	Has        fleet.Bundle  // it has downloaded this bundle, and is ready to apply it
+	Site       string        // names the machines with which it shares a link
+	Problem    string        // why its last probe, download or start failed
+	BackingOff bool          // it is too early to retry after Problem
+	StaleEpoch bool          // Problem is that it keeps refusing this leader, as after a recovery
+	Activity   string        // what its open attempt is doing
+	InApply    bool          // its open attempt was running the apply script when it last answered
+
+	UnhealthyFor time.Duration // as far as this leader has seen
+
+	Deferral      string // its latest reason to say "not now"; empty if it was not asked since its attempt
+	DeferralEnded bool   // it no longer says "not now"
+}
+
+func (c Contact) describeDownload() string {
+	if c.Left <= 0 {
+		return "still downloading the bundle"
+	}
+	return fmt.Sprintf("still downloading the bundle, %.1f MB left", float64(c.Left)/1e6)
+}
+
+// Step is what the leader does next.
+type Step struct {
+	Download []tracker.Request // machines fetch a bundle before their attempt is granted
+	Ask      []string          // the ids of the deferred machines, which the leader asks again from time to time
+	Grant    []fleet.Attempt
+	Busy     bool // machines are applying, or are about to
+	// Spreading has each fleet.Change.Family that is on its way, with the revision since which that is so.
+	// Only later successes widen it. So machines that follow after a break start slowly again.
+	Spreading map[fleet.Change]uint64
+}
+
+// Plan is the next step, and the reason for each machine that it leaves waiting.
+type Plan struct {
+	Step
+
+	view    *fleet.View
+	rollout *fleet.Rollout // nil if nothing was pushed
+	facts   Facts
+
+	machines []*machine // the voters, and the learners that may need an attempt or have one; sorted by id
+	byID     map[string]*machine
+	evidence
+	gate
+}
+
+// machine is a member, with what the leader knows about it.
+type machine struct {
+	fleet.Member
+	Contact
+	group   string
+	newest  *fleet.Release // the newest push that selects it; nil if there is none
+	pending []fleet.Change // see fleet.View.Pending
+
+	push    *fleet.Release                  // for its open or next attempt; nil if it can have none
+	attempt fleet.Attempt                   // its open or next attempt
+	leftOut map[fleet.Change]*fleet.Failure // the stopped changes that it lacks, each with a cause
+	status  status
+	behind  *machine // what it waits for, if that is another machine
+}
+
+// status is what a machine needs, or waits for.
+type status uint8
+
+const (
+	idle        status = iota // it has its target, or can only wait
+	applying                  // its attempt is open
+	unavailable               // it is due, but is offline, held or has a problem
+	deferred                  // it is due, but says "not now"
+	queued                    // it is due, and waits at the gate
+)
+
+// isLearner is false during a promotion or demotion, because the quorum may depend on the machine.
+func (m *machine) isLearner() bool { return m.Role == fleet.RoleLearner }
+
+// New plans the next step.
+func New(v *fleet.View, facts Facts) *Plan {
+	p := &Plan{view: v, rollout: v.Rollout(), facts: facts, byID: map[string]*machine{}}
+	if p.rollout == nil {
+		return p
+	}
+
+	p.survey()
+	p.gatherEvidence()
+	for _, m := range p.machines {
+		p.classify(m)
+	}
+	p.admit()
+	return p
+}
+
+// View returns the state that the plan is for.
+func (p *Plan) View() *fleet.View { return p.view }
+
+// Facts returns the facts that the plan is for.
+func (p *Plan) Facts() Facts { return p.facts }
+
+// survey lists the machines that need a closer look. In a large fleet, those are usually few.
+func (p *Plan) survey() {
+	p.pools = map[poolKey]*pool{}
+	for member := range p.view.Members() {
+		deployment := &member.Deployment
+		newest := p.rollout.NewestFor(&member)
+		contact := p.facts.Contacts[member.ID]
+		group := member.Group()
+		if newest != nil && (contact.Answers || deployment.State == fleet.AttemptRunning) {
+			p.pool(group, newest.Number).online++
+		}
+
+		if !isOnTarget(&member, newest) || member.Role != fleet.RoleLearner {
+			m := &machine{Member: member, Contact: contact, group: group, newest: newest}
+			m.pending = p.view.Pending(&m.Member)
+			p.machines = append(p.machines, m)
+			p.byID[m.ID] = m
+		}
+	}
+}
+
+// isOnTarget reports whether m is healthy, and has all that it should. newest may be nil.
+func isOnTarget(m *fleet.Member, newest *fleet.Release) bool {
+	deployment := &m.Deployment
+	healthy := deployment.State == fleet.AttemptApplied && deployment.Unhealthy == ""
+	return healthy && newest != nil && deployment.Push == newest.Number && len(deployment.Pending) == 0
+}
+
+// classify decides m's next attempt, and whether it could start.
+func (p *Plan) classify(m *machine) {
+	deployment := &m.Deployment
+	p.chooseTarget(m)
+
+	if deployment.State.Open() {
+		m.status = applying
+		m.push = p.rollout.Push(deployment.Tried)
+		m.attempt = latestAttempt(&m.Member)
+		return
+	}
+	if m.push == nil || !p.isDue(m) {
+		return
+	}
+
+	// A changed secret or label needs a delivery. Wait for it, or a voter with a fast delivery would go first.
+	awaitsChange := deployment.Push != 0 && slices.ContainsFunc(deployment.Pending, m.carries)
+	retriesLater := m.delivery() == queue.StateBackingOff || m.delivery() == queue.StateDeferred
+	helperIsSlow := retriesLater || (p.facts.Age > helperWait && !awaitsChange)
+	reachable := m.Answers && !m.BackingOff && !m.Awaited // Its group is unknown until it has announced itself.
+
+	switch {
+	case !reachable || deployment.Hold.On || deployment.Unable != "" || (p.needsHelper(m) && helperIsSlow):
+		m.status = unavailable
+	case deployment.LocalHold.On || (m.saysNotNow() && !m.DeferralEnded):
+		m.status = deferred
+	default:
+		m.status = queued
+	}
+}
+
+func latestAttempt(m *fleet.Member) fleet.Attempt {
+	deployment := &m.Deployment
+	return fleet.Attempt{
+		ID: m.ID, Push: deployment.Tried, PushToProve: deployment.PushToProve, Carried: deployment.Carried,
+		Adopts: deployment.Adopts, Repair: deployment.Repair, Retries: deployment.Retries,
+	}
+}
+
+// saysNotNow reports whether m has deferred the attempt that it is due for.
+// Any new change ends a deferral, because the ready script must see it.
+func (m *machine) saysNotNow() bool {
+	return m.Deployment.State == fleet.AttemptDeferred && m.repeats()
+}
+
+// needsHelper reports whether m's next attempt must wait for its secrets or the helper's files.
+func (p *Plan) needsHelper(m *machine) bool {
+	return !m.attempt.Adopts && p.facts.awaitsHelper(&m.Member)
+}
+
+// awaitsHelper reports whether m lacks its secrets or the files from the helper program, which apply may read.
+// If the helper has asked for an upgrade, the order is reversed: the helper waits for apply.
+func (f Facts) awaitsHelper(m *fleet.Member) bool {
+	if m.AwaitsSecrets() {
+		return true
+	}
+
+	provision := &m.Provision
+	unanswered := provision.ConfigDigest == "" || provision.LastError != "" || m.Relabeled > provision.Inputs.Labels
+	return f.Helper && m.Deployment.Upgrade == "" && (provision.Asked || (unanswered && !provision.Exempt))
+}

@@ -1,0 +1,144 @@
+package plan_test
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+	"testing"
+
+	"pace-node/internal/schedule/plan"
+)
+
+// step is some commands, and what the fleet looks like after them. See commands_test.go and world.String.
+type step struct{ commands, want string }
+
+// String says how the latest command ends, and which push each machine runs. "!" marks a machine that has failed.
+func (w *world) String() string {
+	machines := map[string][]string{}
+	for _, h := range w.hosts {
+		name, id := "none", h.id
+		if h.good != nil {
+			name = h.good.push.name
+		}
+		if h.failed {
+			id += "!"
+		}
+		machines[name] = append(machines[name], id)
+	}
+
+	var groups []string
+	for name, ids := range machines {
+		groups = append(groups, name+": "+strings.Join(ids, " "))
+	}
+	slices.Sort(groups)
+
+	verdict := w.plan.Verdict(w.orders[len(w.orders)-1].question)
+	results := map[plan.Result]string{
+		plan.Unfinished: "waits", plan.Success: "succeeds", plan.Later: "later", plan.Failure: "fails",
+	}
+	return results[verdict.Result()] + "; " + strings.Join(groups, "; ")
+}
+
+// guarded runs a test, and fails it if the world finds a broken promise.
+func guarded(t *testing.T, test func()) {
+	t.Helper()
+	if broken := catch(test); broken.promise != "" {
+		t.Fatalf("%s: %s", broken.promise, broken.detail)
+	}
+}
+
+func want(t *testing.T, got, want any) {
+	t.Helper()
+	if fmt.Sprint(got) != fmt.Sprint(want) {
+		t.Fatalf("\n got %v\nwant %v", got, want)
+	}
+}
+
+// Each sequence starts with tenMachines, of which w1 and d3 are staging.
+func TestSequences(t *testing.T) {
+	const production, all = "v1 v2 v3 w2 w3 w4 d1 d2", "v1 v2 v3 w1 w2 w3 w4 d1 d2 d3"
+	start := newWorld(tenMachines)
+
+	for name, steps := range map[string][]step{
+		"staging and production keep their own pushes": {
+			{"push env=staging ok; run", "succeeds; #1: " + production + "; #2: w1 d3"},
+			{"push env=prod ok; run", "succeeds; #2: w1 d3; #3: " + production},
+			{"push env=staging ok; run", "succeeds; #3: " + production + "; #4: w1 d3"},
+			{"join n1 env=prod role=web; run", "succeeds; #3: " + production + " n1; #4: w1 d3"},
+		},
+		"a rollback stays on its machines": {
+			{"push w2 ok; run; push w2 ok; run; repush w2 2; run", "succeeds; #1: v1 v2 v3 w1 w3 w4 d1 d2 d3; #4: w2"},
+		},
+		"a rollback has a canary": {
+			{"push env=staging ok; run; push env=staging ok; run", "succeeds; #1: " + production + "; #3: w1 d3"},
+			{"sick env=staging; repush env=staging 2; run", "fails; #1: " + production + "; #3: w1 d3!"},
+		},
+		"deferred machines keep their canary after another push for staging": {
+			{"push env=staging ok; run; notready env=prod", "succeeds; #1: " + production + "; #2: w1 d3"},
+			{"repush all 1; run", "later; #1: " + production + "; #3: w1 d3"},
+			{"push env=staging ok; run", "succeeds; #1: " + production + "; #4: w1 d3"},
+			{"back all; sick env=prod; run", "succeeds; #1: v1 v2 v3 w2 w3 w4 d1! d2; #4: w1 d3"},
+		},
+		"a failed secret stays stopped after a push and another secret": {
+			{"secret a all all; run", "fails; #1: v1 v2 v3 w1 w2 w3 w4 d1! d2 d3"},
+			{"push all ok; run", "succeeds; #2: " + all},
+			{"secret b all ok; run", "succeeds; #2: " + all},
+			{"secret a all ok; run", "succeeds; #2: " + all},
+		},
+		"a push for staging needs no voter": {
+			{"away v3; push env=prod ok; run", "waits; #1: v1 v2 v3 w1 d3; #2: w2 w3 w4 d1 d2"},
+			{"push env=staging ok; run", "succeeds; #1: v1 v2 v3; #2: w2 w3 w4 d1 d2; #3: w1 d3"},
+		},
+		"a push for staging is accepted while all machines are deferred": {
+			{"notready all; push all ok; run; push env=staging ok; run", "later; #1: " + all},
+			{"back all; run", "succeeds; #2: " + production + "; #3: w1 d3"},
+		},
+		"a relabelled machine gets the older push of its new labels": {
+			{"push env=prod ok; push env=staging ok; run", "succeeds; #2: " + production + "; #3: w1 d3"},
+			{"label w1 env=prod; run", "succeeds; #2: v1 v2 v3 w1 w2 w3 w4 d1 d2; #3: d3"},
+		},
+		"a chosen voter does not wait for the learners of another change": {
+			{"label all x=fine; push all ok canary=v2; run", "succeeds; #2: " + all},
+		},
+		"a chosen canary does not wait for one that is ready to reboot": {
+			{"inuse all; secret a all ok; push d1 ok reboot; run", "later; #1: " + all},
+			{"push all ok canary=w2; back all; run", "succeeds; #3: " + all},
+		},
+		"two canaries that are ready to reboot do not wait for each other": {
+			{"inuse all; push all ok reboot; run; hold d1; run", "later; #1: " + all},
+			{"release d1; back all; run", "succeeds; #2: " + all},
+		},
+		"a voter that is ready to reboot does not wait for the learners behind it": {
+			{"away all; back role=ctl; inuse all; push all ok reboot; run", "later; #1: " + all},
+			{"back all; run", "succeeds; #2: " + all},
+		},
+		"a canary that somebody must reboot keeps its secret": {
+			{"noreboot all; push all ok reboot; secret a all ok; run; back all; run", "succeeds; #2: " + all},
+		},
+		"a label that returns to its last value applies again": {
+			{"label w1 x=fine; run; label w1 x=other; label w1 x=fine; run", "succeeds; #1: " + all},
+		},
+		"a missing voter takes no learner's turn": {
+			{"apply v2; tick; away v2; run", "fails; #1: " + all},
+			{"apply w1; run", "succeeds; #1: " + all},
+		},
+		"a group that is stopped and one that waits to reboot end the wait": {
+			{"inuse role=web; push all role=db reboot; run", "fails; #1: v1 v2 v3 w1 w2 w3 w4 d1! d2 d3"},
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			w := start.clone()
+			w.log = t.Logf
+			for _, step := range steps {
+				guarded(t, func() { w.play(step.commands) })
+				want(t, w, step.want)
+			}
+		})
+	}
+}
+
+func TestFixIsTriedWithTheSecretThatItsMachineHasFailedWith(t *testing.T) {
+	w := newWorld(tenMachines)
+	w.wavesOf(t, "label w1 x=bad; secret b w1 ok; run; secret a w1 ok; tick; label w1 x=fine; run")
+	want(t, idsOf(w.behind()), []string{})
+}
