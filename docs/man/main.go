@@ -1,4 +1,5 @@
 // Command man prints the manual page pacectl.1 or pace-node.8. The package builders run it.
+// Its test writes the same text to docs/commands.md.
 package main
 
 import (
@@ -7,6 +8,8 @@ import (
 	"log"
 	"os"
 	"strings"
+
+	"github.com/spf13/cobra"
 
 	"pace-node/internal/cli"
 	"pace-node/internal/config"
@@ -17,6 +20,7 @@ const exitStatuses = `0   success
 2   invalid usage
 4   the fleet refused
 5   no answer, or no leader
+75  nothing failed, but machines still wait for the change
 78  invalid configuration
 `
 
@@ -31,6 +35,32 @@ func main() {
 	}
 }
 
+// commands lists the visible commands below parent, each followed by its subcommands.
+func commands(parent *cobra.Command) []*cobra.Command {
+	var all []*cobra.Command
+	for _, cmd := range parent.Commands() {
+		if cmd.IsAvailableCommand() {
+			all = append(all, cmd)
+			all = append(all, commands(cmd)...)
+		}
+	}
+	return all
+}
+
+// commandHelp is what --help prints, without the flags that all commands share.
+func commandHelp(cmd *cobra.Command) string {
+	usage, _, _ := strings.Cut(cmd.UsageString(), "Global Flags:")
+	return cmp.Or(cmd.Long, cmd.Short+".") + "\n\n" + usage
+}
+
+func nodeHelp() string {
+	var help strings.Builder
+	if err := config.Help(&help); err != nil {
+		log.Fatal(err)
+	}
+	return help.String()
+}
+
 func section(heading, body string) {
 	roff := strings.NewReplacer(`\`, `\e`, "-", `\-`, "…", "...", "\n.", "\n\\&.", "\n'", "\n\\&'")
 	fmt.Printf("%s\n.nf\n%s\n.fi\n", heading, roff.Replace(strings.TrimSpace(body)))
@@ -39,22 +69,17 @@ func section(heading, body string) {
 func pacectl() {
 	root := cli.Commands()
 	fmt.Println(".TH PACECTL 1 \"\" pace-node\n.SH NAME\npacectl \\- manage a fleet of machines")
-	section(".SH DESCRIPTION", root.Long+"\n\n"+root.UsageString())
+	section(".SH DESCRIPTION", commandHelp(root))
 	fmt.Println(".SH COMMANDS")
-	for _, cmd := range root.Commands() {
-		usage, _, _ := strings.Cut(cmd.UsageString(), "Global Flags:")
-		section(".SS "+cmd.Name(), cmp.Or(cmd.Long, cmd.Short+".")+"\n\n"+usage)
+	for _, cmd := range commands(root) {
+		section(".SS "+strings.TrimPrefix(cmd.CommandPath(), "pacectl "), commandHelp(cmd))
 	}
 	section(".SH EXIT STATUS", exitStatuses)
 	fmt.Println(".SH SEE ALSO\n.BR pace\\-node (8)")
 }
 
 func node() {
-	var help strings.Builder
-	if err := config.Help(&help); err != nil {
-		log.Fatal(err)
-	}
 	fmt.Println(".TH PACE-NODE 8 \"\" pace-node\n.SH NAME\npace-node \\- make machines one fleet and configure them")
-	section(".SH DESCRIPTION", help.String())
+	section(".SH DESCRIPTION", nodeHelp())
 	fmt.Println(".SH SEE ALSO\n.BR pacectl (1)")
 }
