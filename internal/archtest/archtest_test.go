@@ -26,7 +26,7 @@ var layers = []string{
 	"signers", "provision/agent", "provision", "rollout/pack", "rollout", "command",
 	"membership", "membership/leader", "membership/recovery", "join",
 	"node/web", "node/health", "node/backend", "node",
-	"cli/sshkey", "cli/local", "cli/workstation", "cli/dispatch", "cli/doctor", "cli",
+	"cli/sshkey", "cli/local", "cli/workstation", "cli/direct", "cli/remote", "cli/dispatch", "cli/doctor", "cli",
 }
 
 // pure are the packages that decide. They use no I/O, clock, randomness, log, lock or goroutine.

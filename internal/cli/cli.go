@@ -20,8 +20,9 @@ import (
 	"golang.org/x/crypto/ssh"
 
 	"pace-node/internal/api"
-	"pace-node/internal/api/client"
+	"pace-node/internal/cli/direct"
 	"pace-node/internal/cli/local"
+	"pace-node/internal/cli/remote"
 	"pace-node/internal/config"
 	"pace-node/internal/host"
 	"pace-node/internal/invite"
@@ -49,10 +50,6 @@ type app struct {
 	machine *local.Machine // nil until the settings are loaded
 	input   *bufio.Reader
 
-	client      *client.Client      // nil until the first request
-	connections []*local.Connection // to other machines
-	relay       *relay              // to the --via host; nil until the first request
-
 	json      bool
 	keyTyped  bool     // --key names the signing key, so the command does not choose one by the fleet's id
 	check     bool     // status --check, whose exit statuses differ
@@ -60,25 +57,20 @@ type app struct {
 	script    bool     // started as "pace-node --FLAG", so the output has the stable format for scripts
 
 	// A command over ssh is two processes: pacectl on the operator's workstation starts pacectl on the host.
-	via        string // on the workstation: the host, from --via or from pacectl use; empty without ssh
-	viaFromUse bool   // in both processes: the host came from pacectl use, so hints need no --via
-	reachedVia string // on the host: the name under which the workstation reached it; only for hints
-
-	hosts      []string // the voters that pacectl use has saved; via is one of them
-	hostsFleet string   // the id of the fleet that those voters belong to
+	via        remote.Link // on the workstation; on the host, only FromUse is set
+	reachedVia string      // on the host: the name under which the workstation reached it; only for hints
+	direct     direct.Link // without ssh
 
 	labelKey ssh.Signer // kept, so that approving several machines asks for the passphrase once
 }
 
 // exitStatus ends a command that has already printed its result.
-type exitStatus int
-
-func (s exitStatus) Error() string { return fmt.Sprintf("exit status %d", int(s)) }
+type exitStatus = remote.ExitStatus
 
 // Run runs pacectl with args, which exclude the program name, and returns the exit status.
 func Run(ctx context.Context, env Env, args []string) int {
-	a := &app{Env: env, ctx: ctx}
-	args = decodeArguments(args)
+	a := &app{Env: env, ctx: ctx, via: remote.Link{Stderr: env.Stderr}}
+	args = remote.DecodeArguments(args)
 	root := a.commands()
 	root.SetArgs(append([]string{}, args...)) // cobra reads os.Args if given nil
 
@@ -155,12 +147,12 @@ func (a *app) commands() *cobra.Command {
 
 func (a *app) addGlobalFlags(flags *pflag.FlagSet) {
 	flags.BoolVar(&a.json, "json", false, "print one JSON value, for scripts")
-	flags.StringVar(&a.via, "via", "", "run the command on `HOST`, over ssh")
+	flags.StringVar(&a.via.Host, "via", "", "run the command on `HOST`, over ssh")
 	flags.String("state-dir", "", "use the node that keeps its state in `FOLDER`")
 	flags.String("config", "", "read the node's options from `FILE`")
 	flags.String("scheduler", "", "ask the node on `HOST`, with this machine's key")
 	flags.StringVar(&a.reachedVia, "reached-via", "", "")
-	flags.BoolVar(&a.viaFromUse, "via-from-use", false, "")
+	flags.BoolVar(&a.via.FromUse, "via-from-use", false, "")
 	for _, name := range []string{"config", "scheduler", "reached-via", "via-from-use"} {
 		flags.Lookup(name).Hidden = true
 	}
@@ -231,7 +223,7 @@ func actsOnThisMachine(cmd *cobra.Command) bool {
 // prepare loads the settings for a command. With --via, it runs the command over ssh and returns an exitStatus.
 func (a *app) prepare(cmd *cobra.Command, words []string) error {
 	runsHere := cmd.Annotations[annotationVia] != "" || cmd.Flags().Changed("label") // approve signs only with --label
-	if a.via != "" && !runsHere {
+	if a.via.Host != "" && !runsHere {
 		return a.forward(cmd, words)
 	}
 	if cmd.Name() == "help" { // help must work when the settings are broken
@@ -250,6 +242,7 @@ func (a *app) prepare(cmd *cobra.Command, words []string) error {
 		return err
 	}
 	a.nodeFlags = flags
+	a.via.Flags = flags
 	return a.use(cfg, actsOnThisMachine(cmd))
 }
 
@@ -262,7 +255,8 @@ func (a *app) forward(cmd *cobra.Command, words []string) error {
 		}
 	})
 
-	if err := a.ssh(nil, a.Stdout, slices.Concat(args, []string{"--"}, words)...); err != nil {
+	args = slices.Concat(args, []string{"--"}, words)
+	if err := a.via.Forward(a.ctx, a.Stdin, a.Stdout, a.interactive(), args); err != nil {
 		return err
 	}
 	return exitStatus(config.ExitOK)
@@ -277,6 +271,10 @@ func (a *app) use(cfg config.Config, localOnly bool) error {
 	}
 	a.machine = local.New(a.Host, cfg)
 	a.machine.Failpoint = a.Failpoint
+	a.direct = direct.Link{Machine: a.machine, Node: a.Node}
+	if a.script {
+		a.direct.Redirected = func(endpoint string) { a.note("not the leader, asking the leader at %s", endpoint) }
+	}
 	return nil
 }
 

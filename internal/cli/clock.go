@@ -78,7 +78,7 @@ func (a *app) nextSerial(f *fleet, own ssh.PublicKey) (int64, error) {
 // signed with a high serial, and later replay it over a newer bundle.
 func (a *app) serialAfter(f *fleet, earlier ...int64) (serial int64, err error) {
 	serial = signed.NextSerial(a.now(), earlier...)
-	if a.via != "" {
+	if a.via.Host != "" {
 		err = workstation.Update(func(d *workstation.State) error {
 			known := d.Fleets[f.FleetID]
 			serial = max(serial, signed.NextSerial(a.now(), known.Serial))

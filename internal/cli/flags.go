@@ -28,7 +28,7 @@ func (a *app) expandHomeInFlags(cmd *cobra.Command) {
 	cmd.Flags().Visit(func(flag *pflag.Flag) {
 		kind, _ := pflag.UnquoteUsage(flag)
 		isPath := slices.Contains([]string{"FILE", "DIR", "FOLDER"}, kind)
-		onHost := a.via != "" && cmd.Root().PersistentFlags().Lookup(flag.Name) != nil
+		onHost := a.via.Host != "" && cmd.Root().PersistentFlags().Lookup(flag.Name) != nil
 		if isPath && !onHost {
 			_ = flag.Value.Set(a.expandHome(flag.Value.String())) // A string flag accepts any value.
 		}

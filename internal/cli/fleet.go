@@ -203,7 +203,7 @@ func lastSeen(m member) string {
 }
 
 func (a *app) completeMachine(cmd *cobra.Command, _ []string, _ string) ([]string, cobra.ShellCompDirective) {
-	if a.via != "" || a.prepare(cmd, nil) != nil {
+	if a.via.Host != "" || a.prepare(cmd, nil) != nil {
 		return nil, cobra.ShellCompDirectiveNoFileComp
 	}
 	f, err := a.fleet()

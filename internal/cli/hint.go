@@ -39,17 +39,17 @@ func (a *app) hint(advice string) string {
 func (a *app) remedy(runOn, command string) string {
 	withoutSudo, needsRoot := strings.CutPrefix(command, "sudo ")
 	isPacectl := strings.HasPrefix(withoutSudo, "pacectl ")
-	remote := cmp.Or(a.via, a.reachedVia)
+	viaHost := cmp.Or(a.via.Host, a.reachedVia)
 	reachedAsRoot := a.reachedVia != "" && os.Geteuid() == 0
 
 	switch {
 	case runOn != "" || command == "":
 		return api.OnMachine(runOn, command)
-	case remote != "" && (!isPacectl || (needsRoot && !reachedAsRoot)): // --via runs only pacectl, and without sudo.
-		return api.OnMachine(remote, command)
+	case viaHost != "" && (!isPacectl || (needsRoot && !reachedAsRoot)): // --via runs only pacectl, and without sudo.
+		return api.OnMachine(viaHost, command)
 	case !isPacectl:
 		return command
-	case remote == "" && needsRoot && !a.startedWithSudo():
+	case viaHost == "" && needsRoot && !a.startedWithSudo():
 		return "sudo " + a.hint(withoutSudo)
 	}
 	return a.hint(withoutSudo)
@@ -66,7 +66,7 @@ func (a *app) invocation(name string, wholeFleet bool) string {
 	flags := a.nodeFlags
 	via := a.typedVia()
 	if actsOnThisMachine(cmd) && !wholeFleet { // Such a command ignores "pacectl use", and refuses --scheduler.
-		via = cmp.Or(a.via, a.reachedVia)
+		via = cmp.Or(a.via.Host, a.reachedVia)
 		flags = filter(flags, func(flag string) bool { return !strings.HasPrefix(flag, "--scheduler=") })
 	}
 

@@ -1,10 +1,14 @@
 package cli
 
-import "testing"
+import (
+	"testing"
+
+	"pace-node/internal/cli/remote"
+)
 
 func TestSuggestedCommandsWorkFromAWorkstation(t *testing.T) {
-	afterUse := &app{reachedVia: "alder", viaFromUse: true}
-	typed := &app{via: "alder"}
+	afterUse := &app{reachedVia: "alder", via: remote.Link{FromUse: true}}
+	typed := &app{via: remote.Link{Host: "alder"}}
 	own := &app{nodeFlags: []string{"--state-dir=/n"}}
 	t.Setenv("SUDO_USER", "")
 

@@ -142,19 +142,19 @@ func (a *app) explainInvite(doc api.NewInvite, uses int, lifetime time.Duration)
 }
 
 func (a *app) requestInvite(request api.InviteRequest) (*api.NewInvite, error) {
-	if a.via == "" {
+	if a.via.Host == "" {
 		return call(a, api.CreateInvite, request)
 	}
 
 	// Capture the host's output instead of printing it. A hacked host could print an invite that trusts its own key.
 	var out, messages bytes.Buffer
-	remote := *a
-	remote.Stderr = &messages
+	link := a.via
+	link.Stderr = &messages
 	args := []string{"invite", "--json", fmt.Sprintf("--for=%ds", request.Seconds), fmt.Sprint("--uses=", request.Uses)}
 	for _, label := range fleetstate.LabelWords(request.Labels) {
 		args = append(args, "--label="+label)
 	}
-	err := remote.ssh(strings.NewReader(""), &out, args...)
+	err := link.Run(a.ctx, "", &out, args...)
 
 	doc, err := decode[api.NewInvite](out.Bytes(), err)
 	if err != nil {
@@ -229,8 +229,8 @@ func (a *app) join(typed string, noWait bool) error {
 		return usageError("To create an invite, run this on a voter: sudo pacectl invite", "%v", err)
 	}
 
-	if a.via != "" {
-		return a.ssh(strings.NewReader(inv.Encode()), a.Stdout,
+	if a.via.Host != "" {
+		return a.via.Run(a.ctx, inv.Encode(), a.Stdout,
 			"join", fmt.Sprint("--json=", a.json), fmt.Sprint("--no-wait=", noWait), "-")
 	}
 	notice, err := a.machine.AcceptInvite(a.ctx, inv)

@@ -23,18 +23,18 @@ func (a *app) knownFleet() (*fleet, error) {
 
 // checkViaHost checks the --via host's claim to be in a fleet, and remembers a first contact.
 func (a *app) checkViaHost(claimed string) error {
-	if a.via == "" {
+	if a.via.Host == "" {
 		return nil
 	}
 
 	return workstation.Update(func(d *workstation.State) error {
-		isNew := d.Hosts[workstation.Machine(a.via)] == ""
-		err := checkClaim(d, a.via, claimed)
+		isNew := d.Hosts[workstation.Machine(a.via.Host)] == ""
+		err := checkClaim(d, a.via.Host, claimed)
 		switch {
 		case err == nil:
-			d.Hosts[workstation.Machine(a.via)] = claimed
+			d.Hosts[workstation.Machine(a.via.Host)] = claimed
 		case isNew && a.keyTyped: // The operator chose the key. The claim is not saved, so it never selects a key.
-			a.note("%s says that it is in the same fleet as %s", a.via, list(d.HostsOf(claimed)))
+			a.note("%s says that it is in the same fleet as %s", a.via.Host, list(d.HostsOf(claimed)))
 			return nil
 		}
 		return err

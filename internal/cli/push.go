@@ -272,7 +272,7 @@ func (a *app) printSigned(f *fleet, header signed.Header, key ssh.PublicKey) {
 }
 
 // hostName names the machine that a command's requests go to.
-func (a *app) hostName(f *fleet) string { return cmp.Or(a.via, f.name(f.self)) }
+func (a *app) hostName(f *fleet) string { return cmp.Or(a.via.Host, f.name(f.self)) }
 
 // uploadProgress returns a function that says every few seconds how much is left.
 func (a *app) uploadProgress() func(left int64) {

@@ -128,26 +128,27 @@ func (a *app) runCommand(words, argv []string, options runOptions) error {
 	a.noteHolds(f, members)
 
 	// A reboot of this machine would end pacectl, and with it all later batches.
-	if options.batch > 0 && a.via == "" && !onlyNames(words) {
+	if options.batch > 0 && a.via.Host == "" && !onlyNames(words) {
 		isSelf := func(m member) bool { return m.Self }
 		members = append(slices.DeleteFunc(slices.Clone(members), isSelf), filter(members, isSelf)...)
 	}
 
 	// Hide the messages of ssh. If the command reboots the --via host, every reconnect would print an error.
+	a.via.Stderr = io.Discard
+	defer func() { a.via.Stderr = a.Stderr }()
+
 	terminal := *a
 	terminal.Stdout = a.Stderr // Stdout has only the results.
-	a.Stderr = io.Discard
-	defer func() { a.Stderr = terminal.Stderr }()
 
 	job := dispatch.Job{
 		Send: a.send, Key: key, Fleet: f.FleetID, Machines: members,
-		Argv: argv, Timeout: options.timeout, Batch: options.batch, Progress: terminal.runProgress(len(members)),
+		Argv: argv, Timeout: options.timeout, Batch: options.batch, Progress: a.runProgress(len(members)),
 		Rebooting: func(m api.RunMachine) {
-			terminal.note("waiting for %s to reboot", f.name(member{ID: m.ID, Name: m.Name}))
+			a.note("waiting for %s to reboot", f.name(member{ID: m.ID, Name: m.Name}))
 		},
 		Folder: archive, Uploading: terminal.uploadProgress(),
 	}
-	defer a.handleInterrupts(&job, terminal.note)()
+	defer a.handleInterrupts(&job, a.note)()
 
 	results, err := job.Run(a.ctx)
 	if api.Unsent(err) {
@@ -160,7 +161,7 @@ func (a *app) runCommand(words, argv []string, options runOptions) error {
 	}
 
 	if local.HasData(a.Stdin, 0) {
-		terminal.note("the command did not get the data on standard input. To send a file, add --folder=DIR")
+		a.note("the command did not get the data on standard input. To send a file, add --folder=DIR")
 	}
 
 	report := &api.RunReport{Command: argv, Machines: results}

@@ -45,7 +45,7 @@ func (a *app) signedRecipients(f *fleet, known *api.SecretList, name string, own
 
 // rememberRecipients makes this workstation refuse the secret's earlier selectors.
 func (a *app) rememberRecipients(typed signed.Recipients) error {
-	if a.via == "" {
+	if a.via.Host == "" {
 		return nil
 	}
 	return workstation.Update(func(d *workstation.State) error {

@@ -60,7 +60,7 @@ func (a *app) trustCmd() *cobra.Command {
 
 // trust adds or removes the key that arg names. Without arg, it lists the keys.
 func (a *app) trust(arg string, remove bool) (err error) {
-	if a.via == "" && a.isWorkstation() {
+	if a.via.Host == "" && a.isWorkstation() {
 		return refusal("no-node", "Add --via=root@HOST for one machine, or --fleet for all. "+
 			"For a node of your own that has not started yet, add --state-dir.",
 			"this computer runs no node, so it has no trusted keys")
@@ -84,7 +84,7 @@ func (a *app) trust(arg string, remove bool) (err error) {
 		}
 	}
 
-	if a.via != "" {
+	if a.via.Host != "" {
 		input := ""
 		args := []string{"trust"}
 		if a.json {
@@ -96,7 +96,7 @@ func (a *app) trust(arg string, remove bool) (err error) {
 			input = key.String()
 			args = append(args, "-")
 		}
-		return a.ssh(strings.NewReader(input), a.Stdout, args...)
+		return a.via.Run(a.ctx, input, a.Stdout, args...)
 	}
 
 	home := executor.Locate(a.machine.Config.StateDir)

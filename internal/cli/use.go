@@ -35,7 +35,7 @@ func (a *app) useCmd() *cobra.Command {
 
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
 		switch {
-		case a.via != "" || (*none && len(args) > 0):
+		case a.via.Host != "" || (*none && len(args) > 0):
 			return usageError("Usage: "+cmd.UseLine(), "give either a host or --none, and no --via")
 		case len(a.nodeFlags) > 0:
 			return usageError("Give it to each command, with --via.", "use cannot remember %s", a.nodeFlags[0])
@@ -117,14 +117,14 @@ func (a *app) rememberHosts(names []string, keyFile, typedID string) (err error)
 
 // commonFleet returns the id of the fleet that the hosts are voters of. Some may be down, but not all.
 func (a *app) commonFleet(names []string) (fleetID string, err error) {
-	a.viaFromUse = true
+	a.via.FromUse = true
 	var silent []string
 	var firstFailure error
 
 	for _, name := range names {
-		a.via = name
+		a.via.Host = name
 		f, err := a.fleetOnVoter()
-		a.disconnect()
+		a.via.Close()
 
 		switch {
 		case err != nil && api.FailureOf(err).Code == api.CodeNoAnswer:
@@ -149,7 +149,7 @@ func (a *app) commonFleet(names []string) (fleetID string, err error) {
 	return fleetID, nil
 }
 
-// useRememberedHost sets a.via to the host that "pacectl use" has saved. It does nothing if the command is about
+// useRememberedHost sets a.via.Host to the host that "pacectl use" has saved. It does nothing if the command is about
 // this machine, or names a node itself.
 func (a *app) useRememberedHost(cmd *cobra.Command) error {
 	topLevel := cmd
@@ -165,10 +165,10 @@ func (a *app) useRememberedHost(cmd *cobra.Command) error {
 	if err != nil {
 		return err
 	}
-	a.via = d.Host
-	a.hosts = d.InUse()
-	a.hostsFleet = d.Hosts[workstation.Machine(d.Host)]
-	a.viaFromUse = true
+	a.via.Host = d.Host
+	a.via.Hosts = d.InUse()
+	a.via.FleetID = d.Hosts[workstation.Machine(d.Host)]
+	a.via.FromUse = true
 	return nil
 }
 
@@ -178,12 +178,12 @@ func namesNode(cmd *cobra.Command) bool {
 	return slices.ContainsFunc(flags, cmd.Flags().Changed) || environmentNamesNode()
 }
 
-// useRememberedKey defaults the --key flag to the key that "pacectl use --key" has saved for the fleet behind a.via.
+// useRememberedKey defaults the --key flag to the key that "pacectl use --key" has saved for the host's fleet.
 func (a *app) useRememberedKey(cmd *cobra.Command) error {
 	flag := cmp.Or(cmd.Flags().Lookup(signingKeyFlag), cmd.Flags().Lookup("key"))
 	signs := flag != nil && flag.Annotations[annotationSigns] != nil
 	a.keyTyped = signs && flag.Changed
-	if !signs || flag.Changed || a.via == "" || actsOnThisMachine(cmd) {
+	if !signs || flag.Changed || a.via.Host == "" || actsOnThisMachine(cmd) {
 		return nil
 	}
 
@@ -191,7 +191,7 @@ func (a *app) useRememberedKey(cmd *cobra.Command) error {
 	if err != nil {
 		return err
 	}
-	return flag.Value.Set(d.Fleets[d.Hosts[workstation.Machine(a.via)]].Key)
+	return flag.Value.Set(d.Fleets[d.Hosts[workstation.Machine(a.via.Host)]].Key)
 }
 
 // environmentNamesNode reports whether PACE_STATE_DIR leads to a node, as in the demo's shell.
@@ -204,10 +204,10 @@ func environmentNamesNode() bool {
 
 // typedVia returns the --via that the user typed, or "". The workstation and the host get the same result.
 func (a *app) typedVia() string {
-	if a.viaFromUse {
+	if a.via.FromUse {
 		return ""
 	}
-	return cmp.Or(a.via, a.reachedVia)
+	return cmp.Or(a.via.Host, a.reachedVia)
 }
 
 // fleetOnVoter fetches the fleet, and fails if a learner answers.

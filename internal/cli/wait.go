@@ -48,9 +48,8 @@ func askAbout(members []member) []string {
 // await prints the progress of a change and then its result. The error carries the exit status.
 func (a *app) await(c change) error {
 	// Hide the messages of ssh. While the --via host reboots, every reconnect would print an error.
-	stderr := a.Stderr
-	a.Stderr = io.Discard
-	defer func() { a.Stderr = stderr }()
+	a.via.Stderr = io.Discard
+	defer func() { a.via.Stderr = a.Stderr }()
 
 	w := &watcher{app: a, lastByTopic: map[string]string{}, lastLine: time.Now()}
 	request := api.VerdictRequest{Question: c.Question}
@@ -108,15 +107,16 @@ func (w *watcher) nextVerdict(request api.VerdictRequest) (*api.Verdict, error) 
 		w.disconnect()
 		w.lastNews = time.Now()
 		poll := watchPoll
-		if w.via != "" {
+		if w.via.Host != "" {
 			poll = reconnectPoll
 		}
 		if !limit.Sleep(w.ctx, poll) {
 			break
 		}
 
-		if w.via != "" && !api.HasCode(err, wire.CodeNotLeader) && !api.HasCode(err, wire.CodeBusy) {
-			w.say("host", "waiting for "+w.via+", which does not answer; the rollout does not need this connection")
+		if w.via.Host != "" && !api.HasCode(err, wire.CodeNotLeader) && !api.HasCode(err, wire.CodeBusy) {
+			w.say("host", "waiting for "+w.via.Host+
+				", which does not answer; the rollout does not need this connection")
 		} else {
 			w.sayIfQuiet("waiting", "waiting for a leader; with one or two voters, there is none while one restarts")
 		}

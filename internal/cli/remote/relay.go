@@ -1,4 +1,4 @@
-package cli
+package remote
 
 import (
 	"bufio"
@@ -11,8 +11,6 @@ import (
 	"os/exec"
 	"strings"
 	"time"
-
-	"github.com/spf13/cobra"
 
 	"pace-node/internal/api"
 	"pace-node/internal/wire"
@@ -45,20 +43,18 @@ type relayReply struct {
 	Unsent  bool         `json:"unsent,omitempty"` // the request never left the host, so it had no effect
 }
 
-func (a *app) relayCmd() *cobra.Command {
-	return &cobra.Command{
-		Use:    "relay",
-		Hidden: true,
-		Args:   takes(0, 0),
-		RunE:   func(*cobra.Command, []string) error { return a.serveRelay() },
-	}
+// Node is the relay's way to the node on its own host.
+type Node interface {
+	Send(context.Context, api.Request) ([]byte, error)
+	// Close drops all connections. The next Send connects again.
+	Close()
 }
 
-// serveRelay answers requests until its input ends.
-func (a *app) serveRelay() error {
-	fmt.Fprintln(a.Stdout, "\n"+relayGreeting)
-	requests := json.NewDecoder(a.Stdin)
-	replies := json.NewEncoder(a.Stdout)
+// ServeRelay is the host's end of the relay. It passes requests to node until its input ends.
+func ServeRelay(ctx context.Context, node Node, stdin io.Reader, stdout io.Writer) error {
+	fmt.Fprintln(stdout, "\n"+relayGreeting)
+	requests := json.NewDecoder(stdin)
+	replies := json.NewEncoder(stdout)
 
 	for {
 		var request relayRequest
@@ -68,28 +64,27 @@ func (a *app) serveRelay() error {
 			return err
 		}
 
-		if err := replies.Encode(a.relayOne(request)); err != nil {
+		if err := replies.Encode(relayOne(ctx, node, request)); err != nil {
 			return err
 		}
 	}
 }
 
-func (a *app) relayOne(request relayRequest) relayReply {
-	ctx := a.ctx
+func relayOne(ctx context.Context, node Node, request relayRequest) relayReply {
 	if request.Timeout > 0 {
 		var cancel context.CancelFunc
 		ctx, cancel = context.WithTimeout(ctx, request.Timeout)
 		defer cancel()
 	}
 
-	answer, err := a.send(ctx, request.Request)
+	answer, err := node.Send(ctx, request.Request)
 	if err == nil {
 		return relayReply{Answer: answer}
 	}
 	if refused, ok := errors.AsType[*wire.Error](err); ok {
 		return relayReply{Refusal: refused}
 	}
-	a.disconnect() // The next request may find another leader.
+	node.Close() // The next request may find another leader.
 	return relayReply{Failure: new(api.FailureOf(err)), Unsent: api.Unsent(err)}
 }
 
@@ -101,29 +96,40 @@ type relay struct {
 	output  io.Closer
 }
 
-// sendOverSSH is an api.Caller for the --via host. It connects at the first request, and again after an error.
-func (a *app) sendOverSSH(ctx context.Context, request api.Request) ([]byte, error) {
-	if a.relay != nil {
-		answer, err := a.sendToRelay(ctx, request)
-		if !api.Unsent(err) || !a.hasSeveralHosts() {
-			return answer, err
+// Caller returns an api.Caller for the host. It connects at the first request, and again after an error.
+// The connection lasts until Close, or until session ends.
+func (l *Link) Caller(session context.Context) api.Caller {
+	return func(ctx context.Context, request api.Request) ([]byte, error) {
+		if l.relay != nil {
+			answer, err := l.sendToRelay(ctx, request)
+			if !api.Unsent(err) || !l.hasSeveralHosts() {
+				return answer, err
+			}
+			l.Close() // The request has certainly had no effect, so another host may get it.
 		}
-		a.disconnect() // The request has certainly had no effect, so another host may get it.
-	}
 
-	if err := a.connect(); err != nil {
-		return nil, &api.UnsentError{Err: err}
+		if err := l.connect(session); err != nil {
+			return nil, &api.UnsentError{Err: err}
+		}
+		return l.sendToRelay(ctx, request)
 	}
-	return a.sendToRelay(ctx, request)
+}
+
+// Close ends the connection, if there is one. The next request connects again.
+func (l *Link) Close() {
+	if l.relay != nil {
+		_ = l.relay.close() // A request has already reported any failure.
+		l.relay = nil
+	}
 }
 
 // sendToRelay is an api.Caller for a relay that has started.
-func (a *app) sendToRelay(ctx context.Context, request api.Request) ([]byte, error) {
-	reply, err := a.relay.exchange(ctx, request)
+func (l *Link) sendToRelay(ctx context.Context, request api.Request) ([]byte, error) {
+	reply, err := l.relay.exchange(ctx, request)
 	switch {
 	case err != nil:
-		a.disconnect()
-		return nil, &api.NoAnswerError{Where: a.via, Err: cmp.Or(ctx.Err(), err)}
+		l.Close()
+		return nil, &api.NoAnswerError{Where: l.Host, Err: cmp.Or(ctx.Err(), err)}
 	case reply.Refusal != nil:
 		return nil, reply.Refusal
 	case reply.Failure != nil:
@@ -137,10 +143,14 @@ func (a *app) sendToRelay(ctx context.Context, request api.Request) ([]byte, err
 	return reply.Answer, nil
 }
 
-// startRelay sets a.relay. If the relay's greeting never arrives, it returns ssh's exit status and error.
-func (a *app) startRelay(command string) (status int, err error) {
-	ssh := a.sshCommand(relaySSHOptions, command)
-	ssh.Stderr = a.Stderr
+// openRelay starts "pacectl relay" on l.Host.
+func (l *Link) openRelay(ctx context.Context) error {
+	return l.tryPacectl(ctx, []string{"relay"}, func(command string) (int, error) { return l.startRelay(ctx, command) })
+}
+
+// startRelay sets l.relay. If the relay's greeting never arrives, it returns ssh's exit status and error.
+func (l *Link) startRelay(ctx context.Context, command string) (status int, err error) {
+	ssh := l.sshCommand(ctx, relaySSHOptions, command)
 	ssh.WaitDelay = relayExitTimeout
 	input, inputErr := ssh.StdinPipe()
 	output, outputErr := ssh.StdoutPipe()
@@ -155,7 +165,7 @@ func (a *app) startRelay(command string) (status int, err error) {
 	r.replies.Buffer(nil, maxRelayLine)
 	for r.replies.Scan() {
 		if strings.TrimSpace(r.replies.Text()) == relayGreeting {
-			a.relay = r
+			l.relay = r
 			return 0, nil
 		}
 	}

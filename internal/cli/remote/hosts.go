@@ -1,4 +1,4 @@
-package cli
+package remote
 
 // "pacectl use" can save several ssh hosts. A command chooses a working host before it sends its first request, so that
 // no change is sent twice.
@@ -19,29 +19,29 @@ import (
 // probeTimeout is how long a host's node may take to describe itself.
 const probeTimeout = 10 * time.Second
 
-func (a *app) hasSeveralHosts() bool { return len(a.hosts) > 1 }
+func (l *Link) hasSeveralHosts() bool { return len(l.Hosts) > 1 }
 
 // connect starts "pacectl relay" over ssh, which passes requests to the host's node. If there are several hosts,
 // it chooses the first voter that has a leader.
-func (a *app) connect() error {
-	if !a.hasSeveralHosts() {
-		return a.tryPacectl([]string{"relay"}, a.startRelay)
+func (l *Link) connect(ctx context.Context) error {
+	if !l.hasSeveralHosts() {
+		return l.openRelay(ctx)
 	}
 
 	var problems []string
 	withoutLeader := ""
-	for _, name := range a.hosts {
-		a.via = name
-		hasLeader, err := a.probeHost()
+	for _, name := range l.Hosts {
+		l.Host = name
+		hasLeader, err := l.probeHost(ctx)
 		if hasLeader {
-			a.preferHost(problems)
+			l.preferHost(problems)
 			return nil
 		}
 
-		a.disconnect()
+		l.Close()
 		switch {
-		case a.ctx.Err() != nil:
-			return a.ctx.Err()
+		case ctx.Err() != nil:
+			return ctx.Err()
 		case err != nil:
 			problems = append(problems, name+": "+api.FailureOf(err).Reason)
 		default:
@@ -51,49 +51,49 @@ func (a *app) connect() error {
 	}
 
 	if withoutLeader != "" { // A voter without a leader can still wait for an election, or show the status.
-		a.via = withoutLeader
-		return a.tryPacectl([]string{"relay"}, a.startRelay)
+		l.Host = withoutLeader
+		return l.openRelay(ctx)
 	}
 	return &api.Failure{Code: api.CodeNoAnswer, Exit: config.ExitNoAnswer,
 		Reason: "none of your hosts works: " + strings.Join(problems, "; "),
 		Remedy: "Start one of them, or choose other voters with: pacectl use HOST..."}
 }
 
-// probeHost connects to a.via, and fails unless that is a voter of the fleet in use.
-func (a *app) probeHost() (hasLeader bool, err error) {
-	if err := a.tryPacectl([]string{"relay"}, a.startRelay); err != nil {
+// probeHost connects to l.Host, and fails unless that is a voter of the fleet in use.
+func (l *Link) probeHost(ctx context.Context) (hasLeader bool, err error) {
+	if err := l.openRelay(ctx); err != nil {
 		return false, err
 	}
 
-	ctx, cancel := context.WithTimeout(a.ctx, probeTimeout)
+	ctx, cancel := context.WithTimeout(ctx, probeTimeout)
 	defer cancel()
-	node, err := api.GetNode.Call(ctx, a.sendToRelay, api.None{})
+	node, err := api.GetNode.Call(ctx, l.sendToRelay, api.None{})
 	if err != nil {
 		return false, err
 	}
 
 	switch fleetID, _, _ := strings.Cut(node.FleetID, "@"); {
-	case fleetID != a.hostsFleet:
-		return false, fmt.Errorf("it is no longer in fleet %s", a.hostsFleet)
+	case fleetID != l.FleetID:
+		return false, fmt.Errorf("it is no longer in fleet %s", l.FleetID)
 	case node.Mode == formation.Learner.String():
-		return false, fmt.Errorf("it is no longer a voter of fleet %s", a.hostsFleet)
+		return false, fmt.Errorf("it is no longer a voter of fleet %s", l.FleetID)
 	}
 	return node.Leader != nil && node.View.LeaderSilentMS == 0, nil
 }
 
-// preferHost moves a.via to the front, so that later commands do not wait for the hosts that have just failed.
-func (a *app) preferHost(problems []string) {
+// preferHost moves l.Host to the front, so that later commands do not wait for the hosts that have just failed.
+func (l *Link) preferHost(problems []string) {
 	if len(problems) == 0 {
 		return
 	}
-	a.note("using %s instead of %s", a.via, strings.Join(problems, "; "))
+	fmt.Fprintln(l.Stderr, api.Sentence("note: using "+l.Host+" instead of "+strings.Join(problems, "; ")))
 
-	old := a.hosts
-	at := slices.Index(old, a.via)
-	a.hosts = slices.Concat(old[at:], old[:at])
+	old := l.Hosts
+	at := slices.Index(old, l.Host)
+	l.Hosts = slices.Concat(old[at:], old[:at])
 	_ = workstation.Update(func(d *workstation.State) error { // Ignore an error: the order is only an optimization.
 		if slices.Equal(d.InUse(), old) {
-			d.Use(a.hosts...)
+			d.Use(l.Hosts...)
 		}
 		return nil
 	})

@@ -1,0 +1,161 @@
+// Package direct reaches a node without ssh: this machine's node through the admin socket, and the leader or the
+// node of --scheduler with this machine's key.
+package direct
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io/fs"
+	"strings"
+	"time"
+
+	"pace-node/internal/api"
+	"pace-node/internal/api/client"
+	"pace-node/internal/cli/local"
+	"pace-node/internal/config"
+	"pace-node/internal/fleet"
+	"pace-node/internal/formation"
+	"pace-node/internal/wire"
+)
+
+const dialTimeout = 5 * time.Second
+
+// Link sends one command's requests. It connects at the first request.
+type Link struct {
+	Machine *local.Machine
+	Node    api.Caller // replaces the admin socket in a simulation; may be nil
+	// Redirected is told the leader's address before a request goes there. If it is nil, a learner refuses what only
+	// a voter may request, and does not ask the leader.
+	Redirected func(endpoint string)
+
+	client      *client.Client      // nil until the first request
+	connections []*local.Connection // to other machines
+}
+
+// Send is an api.Caller.
+func (l *Link) Send(ctx context.Context, request api.Request) (answer []byte, err error) {
+	if l.client == nil {
+		node := l.sendLocal
+		if endpoint := l.Machine.Config.Scheduler; endpoint != "" {
+			if node, err = l.dial(ctx, endpoint); err != nil {
+				return nil, &api.UnsentError{Err: err}
+			}
+		}
+		l.client = &client.Client{Node: node, DialLeader: l.dialLeader}
+	}
+	return l.client.Send(ctx, request)
+}
+
+// sendLocal asks this machine's node, and explains why it does not answer.
+func (l *Link) sendLocal(ctx context.Context, request api.Request) ([]byte, error) {
+	if l.Node != nil {
+		return l.Node(ctx, request)
+	}
+
+	answer, err := client.Local(l.Machine.AdminPaths()...)(ctx, request)
+	if errors.Is(err, client.ErrNotRunning) {
+		return nil, &api.UnsentError{Err: l.Machine.NoAnswer(ctx)}
+	}
+	if errors.Is(err, fs.ErrPermission) {
+		return nil, &api.Failure{Code: api.CodeNoAnswer, Exit: config.ExitFailed,
+			Reason: "permission denied: only administrators may talk to pace-node",
+			Remedy: "Run it with sudo, or as a member of the group pace-admin. On Windows, run it as administrator."}
+	}
+	return answer, err
+}
+
+func (l *Link) dialLeader(ctx context.Context, request api.Request, endpoint string) (api.Caller, error) {
+	if l.Redirected != nil {
+		l.Redirected(endpoint)
+	} else if err := l.refuseLearner(ctx, request); err != nil {
+		return nil, err
+	}
+
+	if l.Machine.Config.Scheduler == "" && !l.Machine.CanDial() {
+		return l.sendThroughNode, nil
+	}
+	return l.dial(ctx, endpoint)
+}
+
+// sendThroughNode has this machine's node ask the leader.
+func (l *Link) sendThroughNode(ctx context.Context, request api.Request) ([]byte, error) {
+	answer, err := l.sendLocal(ctx, request.ForLeader())
+	if silent, ok := errors.AsType[*api.NoAnswerError](err); ok {
+		silent.Where = "the leader"
+	}
+	return answer, err
+}
+
+// refuseLearner fails early if this machine is a learner and the request needs a voter. The error names the leader.
+func (l *Link) refuseLearner(ctx context.Context, request api.Request) error {
+	node, err := api.GetNode.Call(ctx, l.Send, api.None{})
+	isLocal := l.Machine.Config.Scheduler == ""
+	localLearner := err == nil && isLocal && node.Mode == formation.Learner.String()
+	if !localLearner || request.Verb == wire.VerbMemberOp || node.Leader == nil {
+		return nil
+	}
+	return refusal(wire.CodeRefusedByRule, "Run it on "+node.Leader.Name+".",
+		"only a voter can do this, and %s is a learner", node.Name)
+}
+
+// dial connects to another member of this fleet. The connection stays open until Close.
+func (l *Link) dial(ctx context.Context, endpoint string) (api.Caller, error) {
+	ctx, cancel := context.WithTimeout(ctx, dialTimeout)
+	defer cancel()
+
+	name := "the machine at " + endpoint
+	connection, err := l.Machine.Dial(ctx, endpoint)
+	if err != nil {
+		return nil, &api.NoAnswerError{Where: name, Err: err}
+	}
+	l.connections = append(l.connections, connection)
+
+	// Anybody can answer at an address. Only this machine's own node can say whose key that is.
+	own, _ := api.GetFleet.Call(ctx, l.sendLocal, api.None{})
+	send := client.Node(connection, name)
+	for _, member := range own.Members {
+		if member.Key != connection.Peer().String() {
+			continue
+		}
+		if err := checkFleet(ctx, send, name, own.FleetID); err != nil {
+			return nil, err
+		}
+		if member.Role == fleet.RoleLearner {
+			return client.Learner(send, own.Leader), nil
+		}
+		return send, nil
+	}
+
+	return nil, refusal(wire.CodeNotMember,
+		"Check the address. Run the command on a machine of that fleet, while its node runs.",
+		"nothing was sent to %s, because this machine does not know its key as a member's", name)
+}
+
+// checkFleet refuses a member that is now in another fleet. It has kept its key, but would act for that fleet.
+func checkFleet(ctx context.Context, send api.Caller, name, fleetID string) error {
+	node, err := api.GetNode.Call(ctx, send, api.None{})
+	if err != nil {
+		return err
+	}
+
+	if id, _, _ := strings.Cut(node.FleetID, "@"); id != fleetID {
+		return refusal(wire.CodeNotMember, "To see what happened, run: pacectl status",
+			"the command was not sent to %s, because that is now in another fleet", name)
+	}
+	return nil
+}
+
+// Close drops all connections. The next request connects again.
+func (l *Link) Close() {
+	for _, connection := range l.connections {
+		connection.Close()
+	}
+	l.connections = nil
+	l.client = nil
+}
+
+func refusal(code wire.ErrorCode, hint, format string, args ...any) error {
+	reason := fmt.Sprintf(format, args...)
+	return &api.Failure{Code: code.String(), Exit: config.ExitRefused, Reason: reason, Remedy: hint}
+}

@@ -1,0 +1,184 @@
+// Package remote reaches pacectl on another machine over ssh, for --via and for the hosts of "pacectl use".
+// It either runs a whole command there, or sends single requests through a relay.
+package remote
+
+import (
+	"context"
+	"encoding/base64"
+	"fmt"
+	"io"
+	"os/exec"
+	"regexp"
+	"slices"
+	"strings"
+
+	"pace-node/internal/api"
+	"pace-node/internal/config"
+	"pace-node/internal/host"
+)
+
+const (
+	shellErrors     = 126 // from here on, an exit status comes from the shell or from ssh
+	commandNotFound = 127
+
+	// macPacectl needs its full path, because macOS gives a command over ssh only the system's own folders.
+	macPacectl = "/opt/pace-node/bin/pacectl"
+
+	encodedPrefix = "--encoded="
+
+	connectTimeout = "-oConnectTimeout=10" // seconds
+
+	// Both turn off agent forwarding, because the host could sign bundles with the agent.
+	withTerminal    = "-at"
+	withoutTerminal = "-aT"
+)
+
+// Link is the workstation's way to a host. It connects when it is first used.
+type Link struct {
+	Host    string   // empty if the command does not use ssh; with several Hosts, connecting may change it
+	Hosts   []string // the voters that "pacectl use" has saved; Host is one of them
+	FleetID string   // of the fleet that those voters belong to
+	FromUse bool     // Host came from "pacectl use", so hints need no --via
+	Flags   []string // flags that name the node on the host
+	Stderr  io.Writer
+
+	relay *relay // nil until the first request
+}
+
+// ExitStatus is the error of a pacectl that has already printed its result.
+type ExitStatus int
+
+func (s ExitStatus) Error() string { return fmt.Sprintf("exit status %d", int(s)) }
+
+// Lines that ssh -G prints.
+var (
+	noConnectTimeout = regexp.MustCompile(`(?m)^connecttimeout none\b`)
+	sshProxy         = regexp.MustCompile(`(?m)^proxy(jump|command) `)
+)
+
+// plainArgument matches the words that mean the same to sh, cmd.exe and PowerShell.
+var plainArgument = regexp.MustCompile(`^(-|(--|[\w/])[\w./:@+=-]*)$`)
+
+// encodeArguments returns a command line for an unknown shell. No quoting works in all of them, so it uses base64.
+func encodeArguments(args []string) string {
+	words := slices.Clone(args)
+	for i, word := range words {
+		if !plainArgument.MatchString(word) || strings.HasPrefix(word, encodedPrefix) {
+			words[i] = encodedPrefix + base64.RawURLEncoding.EncodeToString([]byte(word))
+		}
+	}
+	return strings.Join(words, " ")
+}
+
+// DecodeArguments undoes encodeArguments on the --via host. Invalid base64 stays, and fails as an unknown flag.
+func DecodeArguments(words []string) []string {
+	args := slices.Clone(words)
+	for i, word := range words {
+		encoded, isEncoded := strings.CutPrefix(word, encodedPrefix)
+		if decoded, err := base64.RawURLEncoding.DecodeString(encoded); isEncoded && err == nil {
+			args[i] = string(decoded)
+		}
+	}
+
+	// Only a command that pacectl sent over ssh starts with this flag. Decode no other command, because a pasted
+	// machine name such as "--encoded=…" could turn into any flag.
+	if len(args) == 0 || !strings.HasPrefix(args[0], "--reached-via=") {
+		return words
+	}
+	return args
+}
+
+// Run runs pacectl with args on the host, without a terminal. If that pacectl fails, the error is its ExitStatus.
+func (l *Link) Run(ctx context.Context, input string, stdout io.Writer, args ...string) error {
+	return l.runOnce(ctx, args, func(command string) (int, error) {
+		return l.runOverSSH(ctx, withoutTerminal, command, strings.NewReader(input), stdout)
+	})
+}
+
+// Forward is Run for a command that the user typed. It gets the user's input, and a terminal if interactive is set.
+func (l *Link) Forward(ctx context.Context, stdin io.Reader, stdout io.Writer, interactive bool, args []string) error {
+	options := withoutTerminal
+	if interactive {
+		options = withTerminal
+	}
+	return l.runOnce(ctx, args, func(command string) (int, error) {
+		return l.runOverSSH(ctx, options, command, stdin, stdout)
+	})
+}
+
+func (l *Link) runOnce(ctx context.Context, args []string, run func(command string) (status int, err error)) error {
+	// When ssh fails, nobody knows whether the command has run. So choose the host first, and run it only once.
+	if l.hasSeveralHosts() {
+		if err := l.connect(ctx); err != nil {
+			return err
+		}
+		l.Close()
+	}
+
+	return l.tryPacectl(ctx, args, run)
+}
+
+// tryPacectl builds the command line for pacectl on the --via host, and passes it to run. If pacectl is not in
+// the host's PATH, it retries with the path on macOS. It turns a failure of ssh into an error with advice.
+func (l *Link) tryPacectl(ctx context.Context, args []string, run func(command string) (status int, err error)) error {
+	origin := []string{"--reached-via=" + l.Host}
+	if l.FromUse {
+		origin = append(origin, "--via-from-use")
+	}
+
+	arguments := encodeArguments(slices.Concat(origin, l.Flags, args))
+	status, err := run("pacectl " + arguments)
+	if status == commandNotFound {
+		status, err = run(macPacectl + " " + arguments)
+	}
+
+	if err == nil {
+		return nil
+	}
+	if ctx.Err() != nil {
+		return &api.Failure{Code: "interrupted", Exit: config.ExitFailed,
+			Reason: "interrupted; anything that " + l.Host + " has started continues",
+			Remedy: "To check, run: pacectl status"}
+	}
+	if status > 0 && status < shellErrors {
+		return ExitStatus(status)
+	}
+
+	remedy := "Check that pace-node is installed there, and that this works: ssh " + host.ShellQuote(l.Host)
+	if l.hasSeveralHosts() {
+		remedy = "The command may have run. Before you repeat it, run: pacectl log"
+	} else if len(l.Hosts) == 1 {
+		remedy = "If that voter is down, name others with \"pacectl use HOST...\". " + remedy
+	}
+	return &api.Failure{
+		Code: api.CodeNoAnswer, Exit: config.ExitNoAnswer,
+		Reason: fmt.Sprintf("cannot run pacectl on %s over ssh: %v", l.Host, err),
+		Remedy: remedy,
+	}
+}
+
+// sshCommand returns the ssh that runs command on the --via host.
+func (l *Link) sshCommand(ctx context.Context, options, command string) *exec.Cmd {
+	args := []string{options, "--", l.Host, command}
+	if l.needsConnectTimeout(ctx) {
+		args = slices.Insert(args, 1, connectTimeout)
+	}
+	ssh := exec.CommandContext(ctx, "ssh", args...)
+	ssh.Stderr = l.Stderr
+	return ssh
+}
+
+// needsConnectTimeout reports whether ssh would wait for a dead host as long as the system does, which takes minutes.
+// It is false if the user has set ConnectTimeout. It is also false with a proxy, whose password prompt could time out.
+func (l *Link) needsConnectTimeout(ctx context.Context) bool {
+	settings, err := exec.CommandContext(ctx, "ssh", "-G", "-T", "--", l.Host).Output()
+	return err == nil && noConnectTimeout.Match(settings) && !sshProxy.Match(settings)
+}
+
+func (l *Link) runOverSSH(ctx context.Context, options, command string, in io.Reader, out io.Writer) (int, error) {
+	ssh := l.sshCommand(ctx, options, command)
+	ssh.Stdin = in
+	ssh.Stdout = out
+	err := ssh.Run()
+	return ssh.ProcessState.ExitCode(), err
+}
