@@ -9,6 +9,7 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
+	"strings"
 	"sync"
 	"syscall"
 	"time"
@@ -65,6 +66,9 @@ func (s system) StoredSettings() (map[string]host.Setting, error) {
 	settings, err := s.Settings.Read()
 	if errors.Is(err, fs.ErrPermission) && s.Unprivileged() {
 		return nil, nil // Only root can open the folder, and a user's own node does not need it.
+	}
+	if strings.TrimSpace(settings["PACE_FIREWALL_ALLOW"].Value) != "" {
+		return nil, fmt.Errorf("PACE_FIREWALL_ALLOW is refused: %s. Remove it from %s", noAddressFilter, s.Settings)
 	}
 	return settings, err
 }

@@ -31,6 +31,20 @@ func TestDaemonEndsWithItsNode(t *testing.T) {
 	}
 }
 
+// Accepting the networks would leave the program open to all others.
+func TestStoredFirewallAllowIsRefused(t *testing.T) {
+	file := host.EnvFile{Path: t.TempDir() + "/pace-node.env", Mode: 0o600}
+	mac := system{Service: host.Service{Settings: file}}
+	for networks, refused := range map[string]bool{"10.0.0.0/8": true, "": false} {
+		if err := file.Write(map[string]string{"PACE_FIREWALL_ALLOW": networks}); err != nil {
+			t.Fatal(err)
+		}
+		if _, _, err := config.Parse(nil, nil, mac.StoredSettings, nil); (err != nil) != refused {
+			t.Errorf("with %q: %v", networks, err)
+		}
+	}
+}
+
 // The package takes its settings from a file that was written before the install.
 func TestSettingsFileGivesSeedAndInvite(t *testing.T) {
 	file := host.EnvFile{Path: t.TempDir() + "/pace-node.env"}

@@ -79,10 +79,13 @@ func (l launchd) Query(ctx context.Context, name string) host.State {
 	return state
 }
 
+// noAddressFilter is why a Mac refuses --firewall-allow. Ignoring it would open the node to all networks.
+const noAddressFilter = "the macOS application firewall cannot filter by address"
+
 func (l launchd) Prepare(_ context.Context, r host.Registration, outcome *host.Outcome) error {
 	if len(r.Allow) > 0 {
-		return host.WithFix(nil, "--firewall-allow is refused: the macOS application firewall cannot filter by address",
-			"Remove it from the flags and from pace-node.env. To limit the networks, write rules for pf.")
+		return host.WithFix(nil, "--firewall-allow is refused: "+noAddressFilter,
+			"Leave it out. To limit the networks, write rules for pf.")
 	}
 	if err := host.CheckProgram(r.Program); err != nil && !l.packaged(r.Name) {
 		return host.WithFix(err, err.Error(), "Run a copy that only root can change: "+
