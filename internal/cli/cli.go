@@ -84,6 +84,9 @@ func Run(ctx context.Context, env Env, args []string) int {
 			return err
 		}
 		parsed = true
+		if printsFixedText(cmd) {
+			return refuseGlobalFlags(cmd)
+		}
 		if err := a.useRememberedHost(cmd); err != nil {
 			return err
 		}
@@ -111,15 +114,21 @@ func init() { cobra.EnableCommandSorting = false }
 // commands builds the command tree.
 func (a *app) commands() *cobra.Command {
 	root := &cobra.Command{
-		Use:     "pacectl",
-		Long:    "pacectl manages a fleet of machines. Without a command, it shows the status.",
-		Version: version.Version + " " + version.Platform(),
-		Args:    unknownCommand,
-		RunE:    func(*cobra.Command, []string) error { return a.status() },
+		Use:  "pacectl",
+		Long: "pacectl manages a fleet of machines. Without a command, it shows the status.",
+		Args: unknownCommand,
 
 		SilenceErrors:              true,
 		SilenceUsage:               true,
 		SuggestionsMinimumDistance: 2,
+	}
+	// Cobra's own --version would skip the checks of the other flags.
+	root.Flags().BoolP("version", "v", false, "print the version")
+	root.RunE = func(cmd *cobra.Command, _ []string) error {
+		if cmd.Flags().Changed("version") {
+			return a.print(nil, func(t *text) { t.line("pacectl version %s %s", version.Version, version.Platform()) })
+		}
+		return a.status()
 	}
 	root.SetOut(a.Stdout)
 	root.SetErr(a.Stderr)
@@ -226,9 +235,6 @@ func (a *app) prepare(cmd *cobra.Command, words []string) error {
 	if a.via.Host != "" && !runsHere {
 		return a.forward(cmd, words)
 	}
-	if cmd.Name() == "help" { // help must work when the settings are broken
-		return nil
-	}
 	a.expandHomeInFlags(cmd)
 
 	var flags []string
@@ -251,7 +257,7 @@ func (a *app) forward(cmd *cobra.Command, words []string) error {
 	args := strings.Fields(cmd.CommandPath())[1:]
 	cmd.Flags().Visit(func(f *pflag.Flag) {
 		if f.Name != "via" {
-			args = append(args, "--"+f.Name+"="+f.Value.String())
+			args = append(args, each(valuesOf(f), func(value string) string { return "--" + f.Name + "=" + value })...)
 		}
 	})
 

@@ -1,6 +1,7 @@
 package cli
 
 import (
+	"errors"
 	"time"
 
 	"github.com/spf13/pflag"
@@ -26,6 +27,9 @@ func (d *durationValue) Type() string { return "duration" }
 
 func (d *durationValue) Set(text string) error {
 	parsed, err := limit.ParseDuration(text)
+	if parsed < 0 {
+		return errors.New("it cannot be negative")
+	}
 	*d = durationValue(parsed)
 	return err
 }

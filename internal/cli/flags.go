@@ -15,8 +15,33 @@ import (
 // as the login key or this machine's node. The hidden flags are the node's options, where an empty value means "off".
 func refuseEmptyFlags(cmd *cobra.Command) (err error) {
 	cmd.Flags().Visit(func(flag *pflag.Flag) {
-		if flag.Value.String() == "" && !flag.Hidden {
+		if values := valuesOf(flag); (len(values) == 0 || slices.Contains(values, "")) && !flag.Hidden {
 			err = usageError("Give it a value, or leave it out.", "--%s is empty", flag.Name)
+		}
+	})
+	return err
+}
+
+// valuesOf returns a flag's value, or each item of a list, in the form in which it can be typed again.
+func valuesOf(flag *pflag.Flag) []string {
+	if list, isList := flag.Value.(pflag.SliceValue); isList {
+		return list.GetSlice()
+	}
+	return []string{flag.Value.String()}
+}
+
+// printsFixedText reports whether cmd prints the help, a completion script or the version.
+// These need no node and no settings, and have no JSON form.
+func printsFixedText(cmd *cobra.Command) bool {
+	name, _, _ := strings.Cut(strings.TrimPrefix(cmd.CommandPath(), "pacectl "), " ")
+	return name == "help" || name == "completion" || cmd.Flags().Changed("version")
+}
+
+// refuseGlobalFlags fails if a flag such as --json or --via was typed.
+func refuseGlobalFlags(cmd *cobra.Command) (err error) {
+	cmd.Flags().Visit(func(flag *pflag.Flag) {
+		if cmd.Root().PersistentFlags().Lookup(flag.Name) != nil {
+			err = usageError("Leave it out.", "--%s has no effect on this command", flag.Name)
 		}
 	})
 	return err

@@ -74,6 +74,9 @@ func (a *app) pushCmd() *cobra.Command {
 	addDurationFlag(flags, &options.limits.Timeout, "timeout", 0, "give apply `DURATION` to finish (default 30m)")
 	addDurationFlag(flags, &options.limits.CheckTimeout, "check-timeout", 0,
 		"give check `DURATION` to pass, and ready as long to answer (default 1m)")
+	for _, unused := range []string{"key", "yes", "message", "repair"} { // A dry run validates the other flags.
+		cmd.MarkFlagsMutuallyExclusive("dry-run", unused)
+	}
 	return cmd
 }
 
@@ -100,7 +103,7 @@ const pushHint = "Nothing was pushed. For help, run: pacectl push --help"
 
 func checkPolicy(policy fleetstate.Policy) error {
 	switch {
-	case policy.Soak < 0 || policy.Soak > executor.MaxSoak:
+	case policy.Soak > executor.MaxSoak:
 		return usageError(pushHint, "--soak must be between 0 and %s", api.Span(executor.MaxSoak))
 	case policy.Batch < 0:
 		return usageError(pushHint, "--batch cannot be negative")
@@ -131,9 +134,6 @@ func (f *fleet) resolveCanary(policy fleetstate.Policy) (fleetstate.Policy, erro
 func (a *app) push(folder string, options pushOptions) error {
 	if err := checkPolicy(options.policy); err != nil {
 		return err
-	}
-	if options.limits.Timeout < 0 || options.limits.CheckTimeout < 0 {
-		return usageError(pushHint, "a timeout cannot be negative")
 	}
 	packed, err := a.pack(folder, options.filter)
 	if err != nil {

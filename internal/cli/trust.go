@@ -39,6 +39,8 @@ func (a *app) trustCmd() *cobra.Command {
 			switch {
 			case len(options.only) > 0 && (!options.fleet || options.remove || len(args) == 0):
 				return usageError(limitHint, "--only needs --fleet, and a key to add")
+			case a.keyTyped && len(args) == 0:
+				return usageError("Name a key to add or remove, or leave it out.", "--key only signs a change")
 			case options.fleet:
 				return a.trustFleet(strings.Join(args, ""), options)
 			case options.keyFile != "" || options.listID != "":

@@ -156,7 +156,7 @@ func (a *app) useRememberedHost(cmd *cobra.Command) error {
 	for topLevel.HasParent() && topLevel.Parent().HasParent() {
 		topLevel = topLevel.Parent()
 	}
-	builtIn := topLevel.HasParent() && topLevel.GroupID == "" // such as help and completion
+	builtIn := topLevel.HasParent() && topLevel.GroupID == "" // such as relay
 	if builtIn || namesNode(cmd) || actsOnThisMachine(cmd) {
 		return nil
 	}

@@ -44,7 +44,8 @@ func Parse(args []string, env func(string) (string, bool), stored func() (map[st
 	case err != nil: // returned below
 	case call.Name == "" && l.config.Flags["scheduler"] != nil:
 		err = usageError("--scheduler needs a command to send", "add one, such as --cluster-status")
-	case call.Name == "" && (l.config.Flags["firewall-allow"] != nil || l.config.Flags["service-name"] != nil):
+	case l.config.Flags["firewall-allow"] != nil && call.Name != flagInstall,
+		l.config.Flags["service-name"] != nil && call.Name != flagInstall && call.Name != flagUninstall:
 		err = usageError("--firewall-allow and --service-name are only for the install", "add --install-service")
 	case call.Name == flagUninstall: // broken settings must not prevent it
 		err = l.load(call.Name, env, nil, nil)

@@ -67,10 +67,10 @@ func TestValidAndInvalidValues(t *testing.T) {
 		"scheduler": {{"h", "[::1]:5"}, {"h:0", "a,b"}},
 	} {
 		for _, valid := range values[0] {
-			mustParse(t, sources{args: []string{"--cluster-status", "--" + name + "=" + valid}})
+			mustParse(t, sources{args: []string{"--install-service", "--" + name + "=" + valid}})
 		}
 		for _, invalid := range values[1] {
-			wantRefused(t, sources{args: []string{"--cluster-status", "--" + name + "=" + invalid}}, "--"+name)
+			wantRefused(t, sources{args: []string{"--install-service", "--" + name + "=" + invalid}}, "--"+name)
 		}
 	}
 }
