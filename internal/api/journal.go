@@ -15,7 +15,8 @@ type MachineHistory struct {
 	Entries []executor.Entry `json:"entries"`
 	// Unavailable says why the machine could not be asked. Entries is then empty.
 	Unavailable string `json:"unavailable,omitempty"`
-	// Log is what "pacectl log" has about the machine, newest first. It is set only together with Unavailable.
+	// Log has the machine's holds, newest first. With Unavailable, it has all that the voters know about the machine,
+	// except the command lines of runs.
 	Log []AuditEntry `json:"log,omitempty"`
 }
 

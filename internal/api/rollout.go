@@ -89,9 +89,11 @@ type HoldStatus struct {
 type ApplyRequest struct {
 	ID string `json:"id"`
 	// Command is a random number up to fleet.MaxChangeNumber. All requests of one command have the same.
-	// If it is 0, the leader chooses one.
+	// If it is 0, the leader chooses the number and the name.
 	Command uint64 `json:"command,omitempty"`
-	Now     bool   `json:"now,omitempty"` // skip the bundle's ready script
+	// Name is one word that tells people which command it is, such as "role=web". It must be safe to paste.
+	Name string `json:"name,omitempty"`
+	Now  bool   `json:"now,omitempty"` // skip the bundle's ready script
 }
 
 // RolloutSite is a group of machines that wait for the bundle to cross the link that they share.

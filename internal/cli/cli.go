@@ -111,12 +111,20 @@ func Run(ctx context.Context, env Env, args []string) int {
 
 func init() { cobra.EnableCommandSorting = false }
 
+const everydayQuestions = `  pacectl status                         # Is all well? Has anything waited too long?
+  pacectl history birch --since=7d       # What has changed on birch, and who did it?
+  pacectl output birch --attempt=57      # What did that attempt or run print?
+  pacectl machines facts.os=windows      # Which machines run Windows?
+  pacectl machines --columns=disk-free   # Which disk is nearly full?
+  sudo pacectl hold --for=1h             # Keep rollouts off this machine while I debug.`
+
 // commands builds the command tree.
 func (a *app) commands() *cobra.Command {
 	root := &cobra.Command{
-		Use:  "pacectl",
-		Long: "pacectl manages a fleet of machines. Without a command, it shows the status.",
-		Args: unknownCommand,
+		Use:     "pacectl",
+		Long:    "pacectl manages a fleet of machines. Without a command, it shows the status.",
+		Args:    unknownCommand,
+		Example: everydayQuestions,
 
 		SilenceErrors:              true,
 		SilenceUsage:               true,

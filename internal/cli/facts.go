@@ -11,9 +11,11 @@ import (
 	"pace-node/internal/wire"
 )
 
+var builtInFactsHelp = "Built in: " + strings.Join(wire.BuiltInFacts, ", ") + "."
+
 // factsHelp ends the help of the commands that may select by facts.
-const factsHelp = "\nfacts.NAME=VALUE selects by what machines report, such as facts.os=linux. " +
-	"To see the facts, run: pacectl show\n" +
+var factsHelp = "\n\nfacts.NAME=VALUE selects by what machines report: facts.os=linux, windows or darwin.\n" +
+	builtInFactsHelp + "\n" +
 	"To add your own, give the bundle a script named facts that prints NAME=VALUE lines."
 
 // refuseFacts returns an error if a word selects by a fact.
@@ -42,6 +44,29 @@ func (a *app) allowFacts(f *fleet, words []string) error {
 	query.Names = names
 	f.factsAllowed = true
 	return a.addFacts(f.Members, query)
+}
+
+// noteUnknownFact says if no machine reports the fact of a selector's word, because that is often a typo.
+func (a *app) noteUnknownFact(word string) {
+	name, _, _ := strings.Cut(strings.TrimPrefix(word, selector.FactPrefix), "=")
+	found, err := call(a, api.ListFacts, api.FactsQuery{Select: []string{word}, Names: []string{name}})
+	switch {
+	case err != nil || len(found.Machines) > 0:
+	case slices.Contains(wire.BuiltInFacts, name):
+		a.note("no machine reports %s. To see the values, run: pacectl machines --columns=%s", word, name)
+	default:
+		a.note("no machine reports %s. %s", word, builtInFactsHelp)
+	}
+}
+
+// noteEmptyColumns says which of the named facts none of the members has.
+func (a *app) noteEmptyColumns(members []member, names []string) {
+	for _, name := range names {
+		hasIt := func(m member) bool { return m.Facts[name] != "" }
+		if len(members) > 0 && name != wire.FactScriptError && !slices.ContainsFunc(members, hasIt) {
+			a.note("none of these machines reports the fact %s. %s", name, builtInFactsHelp)
+		}
+	}
 }
 
 // factNames validates typed names of facts, and returns them without their prefix.

@@ -22,9 +22,13 @@ import (
 
 func (a *app) historyCmd() *cobra.Command {
 	cmd := &cobra.Command{
-		Use:               "history [MACHINE]",
-		Short:             "List the last pushes, or all that has changed on one machine, and by whom",
-		Example:           "  pacectl history\n  pacectl history birch --since=7d",
+		Use:   "history [MACHINE]",
+		Short: "List the last pushes, or all that has changed on one machine, and by whom",
+		Long: "List the last pushes. With MACHINE, list its attempts and runs, with their causes and signers.\n" +
+			"Holds come from the fleet's log, which keeps only a machine's latest local hold.\n" +
+			"If the machine is offline, you get what the voters know: its pushes, secrets, labels, runs and holds.",
+		Example: "  pacectl history\n  pacectl history birch --since=7d\n" +
+			"  pacectl output birch --attempt=57    # what one of them printed",
 		Args:              takes(0, 1),
 		ValidArgsFunction: a.completeMachine,
 	}

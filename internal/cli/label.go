@@ -164,6 +164,9 @@ func (a *app) label(args []string, options labelOptions) error {
 		question.Labels[key] = edit.Assign[key]
 	}
 	return a.await(change{Question: question, headline: func(_ *api.Verdict, reach string) []string {
+		if f.Rollout == nil {
+			return []string{"Recorded for " + reach + ". " + noBundleYet}
+		}
 		return []string{"Applied on " + reach + "."}
 	}})
 }
@@ -176,12 +179,15 @@ func (f *fleet) movedMachines(members []member, edit fleetstate.LabelEdit) (line
 
 		to := "no push"
 		if pushes := filter(f.pushes(), func(push api.Pushed) bool { return selects(push.Only, m) }); len(pushes) > 0 {
-			to = describePush(pushes[0])
+			if pushes[0].Number == m.Target {
+				continue
+			}
+			if to = describePush(pushes[0]); pushes[0].Outcome == api.PushStopped {
+				to += ", which is stopped. Where it is stopped, a machine gets an earlier push, or waits"
+			}
 		}
-		if from := describePush(f.push(m.Target)); from != to {
-			move := fmt.Sprintf("from %s to %s", from, to)
-			names[move] = append(names[move], f.name(m))
-		}
+		move := fmt.Sprintf("from %s to %s", describePush(f.push(m.Target)), to)
+		names[move] = append(names[move], f.name(m))
 	}
 
 	for _, move := range slices.Sorted(maps.Keys(names)) {

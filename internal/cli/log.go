@@ -141,6 +141,9 @@ func (f *fleet) events(log []api.AuditEntry) []api.AuditEntry {
 			entry.Machines[j].Name = names[m.ID]
 		}
 		log[i].Name = cmp.Or(entry.Name, names[entry.Subject])
+		if entry.Did == "push" || entry.Did == "set-secret" { // These end with a signed selector, which has ids.
+			log[i].Detail = strings.Join(each(strings.Fields(entry.Detail), f.nameIfID), " ")
+		}
 	}
 
 	add := func(did, id, name string, ageMS int64) {
@@ -157,6 +160,14 @@ func (f *fleet) events(log []api.AuditEntry) []api.AuditEntry {
 
 	slices.SortStableFunc(log, func(x, y api.AuditEntry) int { return cmp.Compare(x.At, y.At) })
 	return log
+}
+
+// nameIfID returns the name of the member whose id is word, or else word.
+func (f *fleet) nameIfID(word string) string {
+	if !selector.LooksLikeID(word) {
+		return word
+	}
+	return f.describeSelector(fleetstate.Selector{word})
 }
 
 func logSentence(e api.AuditEntry, signers signerNames) string {

@@ -30,16 +30,37 @@ func (a *app) machineHistory(f *fleet, word string, start int64) error {
 		return err
 	}
 
+	history.Log = filter(a.logAbout(f, m, start), func(e api.AuditEntry) bool { return holdEvents[e.Did] != "" })
 	signers := a.signerNames(f)
 	return a.print(&history, func(t *text) {
-		if len(history.Entries) == 0 {
-			t.line("%s has no attempts or runs to show.", bold(f.name(m)))
+		if len(history.Entries)+len(history.Log) == 0 {
+			t.line("%s has no attempts, runs or holds to show.", bold(f.name(m)))
 			return
 		}
-		t.table(each(history.Entries, func(e executor.Entry) []styled { return entryRow(e, signers) }),
-			5, "ATTEMPT", "WHEN", "WHAT", "BY", "RESULT")
+		t.table(historyRows(history, signers), 5, "ATTEMPT", "WHEN", "WHAT", "BY", "RESULT")
 		t.line("\n%s", a.hint("To read what one printed, run: pacectl output "+f.arg(m)+" --attempt=NUMBER"))
 	})
+}
+
+// holdEvents has the words for the log's entries about holds.
+var holdEvents = map[string]string{"hold": "held", "local-hold": "held on the machine itself", "release": "released"}
+
+// historyRows merges a machine's own entries with its holds, newest first.
+func historyRows(history api.MachineHistory, signers signerNames) (rows [][]styled) {
+	entries := history.Entries
+	for _, hold := range history.Log {
+		for ; len(entries) > 0 && entries[0].At > hold.At; entries = entries[1:] {
+			rows = append(rows, entryRow(entries[0], signers))
+		}
+		what := strings.TrimSuffix(holdEvents[hold.Did]+": "+hold.Detail, ": ")
+		rows = append(rows, []styled{
+			plain("-"), dim(dayAndTime(hold.At)), plain(what), plain(cmp.Or(hold.Login, "-")), plain("-"),
+		})
+	}
+	for _, entry := range entries {
+		rows = append(rows, entryRow(entry, signers))
+	}
+	return rows
 }
 
 func entryRow(e executor.Entry, signers signerNames) []styled {
@@ -58,22 +79,58 @@ func entryRow(e executor.Entry, signers signerNames) []styled {
 		plain(cmp.Or(strings.Join(by, ", "), "-")), result}
 }
 
-// historyFromVoters prints what the voters know of a machine that cannot be asked.
-func (a *app) historyFromVoters(f *fleet, m member, start int64, why string) error {
+// logAbout returns the log's entries about a machine, newest first. Without them, a history is still of use.
+func (a *app) logAbout(f *fleet, m member, start int64) []api.AuditEntry {
 	log, err := a.auditLog(f)
 	if err != nil {
-		return err
+		a.note("cannot read the fleet's log: %v", err)
+		return nil
 	}
+
 	entries := filter(log.Entries, func(e api.AuditEntry) bool { return e.At >= start && isAbout(e, m.ID) })
 	slices.Reverse(entries)
+	return entries
+}
+
+// historyFromVoters prints what the voters know of a machine that cannot be asked.
+func (a *app) historyFromVoters(f *fleet, m member, start int64, why string) error {
+	entries := a.logAbout(f, m, start)
+	for i := range entries {
+		if e := &entries[i]; e.Did == "run" { // Only the machine masks the secrets in a command line.
+			e.What, e.Detail, e.Full = "", "", ""
+		}
+	}
+	entries = append(entries, filter(a.changesFor(f, m), func(e api.AuditEntry) bool { return e.At >= start })...)
+	slices.SortStableFunc(entries, func(x, y api.AuditEntry) int { return cmp.Compare(y.At, x.At) })
 
 	signers := a.signerNames(f)
 	return a.print(&api.MachineHistory{ID: m.ID, Unavailable: why, Log: entries}, func(t *text) {
 		t.line("%s", yellow(why+"."))
-		t.line("Each machine keeps its own history. This is only what the voters know.")
-		t.line("\nPush: %s. Configuration: %s.\n", pushOf(m), configuration(m.Configuration))
+		t.line("Each machine keeps its own history. The voters know what was meant for it, but not all that it did.")
+		t.line("\nPush: %s. Configuration: %s.\n", pushOf(m), describeState(m))
 		printLog(t, entries, signers, dayAndTime)
 	})
+}
+
+// changesFor returns the pushes and the current secrets that select a machine now, as entries of the log.
+// The log's own entries do not list their machines.
+func (a *app) changesFor(f *fleet, m member) (entries []api.AuditEntry) {
+	add := func(did, detail, signer string, at int64) {
+		entries = append(entries, api.AuditEntry{At: at, Did: did, Detail: detail, Signer: signer})
+	}
+	for _, push := range filter(f.pushes(), func(push api.Pushed) bool { return selects(push.Only, m) }) {
+		add("push", describePush(push), push.Signer, push.At)
+	}
+
+	known, err := fetch(a, api.ListSecrets)
+	if err != nil {
+		a.note("cannot list the secrets: %v", err)
+		return entries
+	}
+	for _, secret := range filter(known.Secrets, func(s api.SecretStatus) bool { return selects(s.To, m) }) {
+		add("set-secret", secret.Name, secret.Signer, secret.Serial)
+	}
+	return entries
 }
 
 // dayAndTime returns a local time such as "Tue 14:02". If the weekday would be ambiguous, it gives the date.

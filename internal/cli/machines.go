@@ -17,8 +17,10 @@ import (
 func (a *app) machinesCmd() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "machines [MACHINES]",
-		Short: "List the machines",
+		Short: "List the machines, with their pushes, waits and facts",
+		Long:  "List the machines. CONFIGURATION says since when a machine waits, fails or is held.",
 		Example: "  pacectl machines role=web\n  pacectl machines voter offline\n" +
+			"  pacectl machines outdated deferred held\n  pacectl machines facts.os=windows\n" +
 			"  pacectl machines facts.os=linux --columns=kernel,disk-free\n  pacectl machines --format=ansible",
 		SuggestFor: []string{"list", "ls", "member", "members", "nodes"},
 		Args:       takes(0, math.MaxInt),
@@ -62,6 +64,7 @@ func (a *app) machinesCmd() *cobra.Command {
 			return err
 		}
 
+		a.noteUnmatched(f, args)
 		if *format != "" {
 			return a.printList(f, members, *format, *metricsPort)
 		}
@@ -72,6 +75,7 @@ func (a *app) machinesCmd() *cobra.Command {
 				a.note("cannot read the facts: %v", err)
 			}
 		}
+		a.noteEmptyColumns(members, names)
 		return a.print(&api.MemberList{View: f.View, Members: members}, func(t *text) {
 			f.warnIfStale(t)
 			switch {
@@ -128,7 +132,7 @@ func pushName(number int) string {
 func (a *app) showCmd() *cobra.Command {
 	return &cobra.Command{
 		Use:   "show [MACHINE]",
-		Short: "Show one machine, or this one",
+		Short: "Show the state and the facts of one machine, or of this one",
 		Args:  takes(0, 1),
 		RunE: func(_ *cobra.Command, args []string) error {
 			f, err := a.fleet()

@@ -2,6 +2,7 @@ package cli
 
 import (
 	"cmp"
+	"fmt"
 	"net"
 	"slices"
 	"strings"
@@ -404,8 +405,8 @@ func (a *app) setCmd() *cobra.Command {
 	return &cobra.Command{
 		Use:     "set [NAME=VALUE]",
 		Short:   "Show or change the fleet's settings",
-		Long:    "Show the fleet's settings, or change one. An empty value restores the default.",
-		Example: "  pacectl set enrollment.per-source=64",
+		Long:    "Show the fleet's settings, or change one. An empty value restores the default.\n" + settingsHelp(),
+		Example: "  pacectl set " + fleetstate.SettingWaitWarning + "=48",
 		Args:    takes(0, 1),
 		RunE: func(_ *cobra.Command, args []string) error {
 			if len(args) == 1 {
@@ -419,6 +420,13 @@ func (a *app) setCmd() *cobra.Command {
 			return a.print(f.FleetStatus, func(t *text) { t.table(each(f.Settings, settingRow), 2, "NAME", "VALUE") })
 		},
 	}
+}
+
+func settingsHelp() (help string) {
+	for _, setting := range fleetstate.Settings {
+		help += fmt.Sprintf("\n  %-25s %s (default %s)", setting.Name, setting.Help, setting.Default)
+	}
+	return help
 }
 
 func settingRow(setting api.Setting) []styled {

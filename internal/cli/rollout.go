@@ -14,6 +14,7 @@ import (
 	"pace-node/internal/config"
 	fleetstate "pace-node/internal/fleet"
 	"pace-node/internal/schedule/plan"
+	"pace-node/internal/selector"
 )
 
 func (a *app) configurationCommands() []*cobra.Command {
@@ -27,6 +28,7 @@ func (a *app) rolloutCmd() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "rollout",
 		Short: "Show, pause or resume the rollout",
+		Long:  "Show which machines lack a change, why, and since when. You can also pause or resume the rollout.",
 		Args:  unknownCommand,
 		RunE:  func(*cobra.Command, []string) error { return a.rollout() },
 	}
@@ -37,8 +39,8 @@ func (a *app) rolloutCmd() *cobra.Command {
 		Use:   "resume [CHANGE]",
 		Short: "End a pause, or continue a stopped change",
 		Long: "End a pause, or continue a change that failures have stopped. The machines that failed try again.\n" +
-			"CHANGE is a push's number, KEY=VALUE, KEY-, secret:NAME or apply:ID. \"pacectl rollout\" lists them.\n" +
-			"You need it only if several changes are stopped.",
+			"CHANGE is a push's number, KEY=VALUE, KEY-, secret:NAME or apply:MACHINES.\n" +
+			"You need it only if several changes are stopped. \"pacectl rollout\" lists them.",
 		Example: "  pacectl rollout resume\n  pacectl rollout resume 42\n  pacectl rollout resume secret:db-password",
 		Args:    takes(0, 1),
 		RunE: func(_ *cobra.Command, args []string) error {
@@ -142,6 +144,9 @@ func (a *app) printRollout(t *text, f *fleet) {
 	var explained []member
 	for state := plan.UpToDate; int(state) < len(plan.StateNames); state++ {
 		members := f.configured(state)
+		if state == plan.Held { // A held machine may also be counted in a state that needs attention.
+			members = filter(f.Members, func(m member) bool { return m.Configuration == state || m.Hold != nil })
+		}
 		if len(members) == 0 {
 			continue
 		}
@@ -154,7 +159,7 @@ func (a *app) printRollout(t *text, f *fleet) {
 
 		members = filter(members, func(m member) bool {
 			isNews := m.ConfigurationError != "" && m.ConfigurationError != plan.WaitsForTurn
-			return isNews && !followsLater(m)
+			return isNews && m.Configuration == state && !followsLater(m)
 		})
 		explained = append(explained, members[:min(len(members), maxFailures)]...)
 	}
@@ -293,7 +298,7 @@ func (a *app) applyCmd() *cobra.Command {
 		case err != nil:
 			return err
 		case !*dryRun:
-			return a.reapply(f, members, *now, *noWait)
+			return a.reapply(f, members, nameOfApply(args, members), *now, *noWait)
 		case len(members) > 1:
 			return notOneMachine("--dry-run", members)
 		}
@@ -302,8 +307,17 @@ func (a *app) applyCmd() *cobra.Command {
 	return cmd
 }
 
-func (a *app) reapply(f *fleet, members []member, now, noWait bool) error {
-	question := plan.Question{Apply: 1 + rand.Uint64N(fleetstate.MaxChangeNumber)}
+// nameOfApply returns the word by which people know an apply command: its selector, as it was typed.
+func nameOfApply(words []string, members []member) string {
+	name := cmp.Or(strings.Join(words, ","), selector.AllWord)
+	if !api.Pasteable(name) || len(name) > fleetstate.MaxApplyName {
+		return strings.ReplaceAll(count(len(members), "machine"), " ", "-")
+	}
+	return name
+}
+
+func (a *app) reapply(f *fleet, members []member, name string, now, noWait bool) error {
+	question := plan.Question{Apply: 1 + rand.Uint64N(fleetstate.MaxChangeNumber), ApplyName: name}
 	var asked []member
 	var results, skipped []string
 
@@ -311,7 +325,7 @@ func (a *app) reapply(f *fleet, members []member, now, noWait bool) error {
 	isLearner := func(m member) bool { return m.Role == fleetstate.RoleLearner }
 	voters := slices.DeleteFunc(slices.Clone(members), isLearner)
 	for _, m := range append(filter(members, isLearner), voters...) {
-		done, err := call(a, api.Reapply, api.ApplyRequest{ID: m.ID, Command: question.Apply, Now: now})
+		done, err := call(a, api.Reapply, api.ApplyRequest{ID: m.ID, Command: question.Apply, Name: name, Now: now})
 		leftOut := m.Configuration == plan.Held || m.Configuration == plan.Skipped
 		switch {
 		case err == nil:

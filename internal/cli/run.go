@@ -47,7 +47,8 @@ func (a *app) runCmd() *cobra.Command {
 			"It gets the same variables and secrets as a bundle's apply.\n" +
 			"Ctrl-C starts no further machines. A second Ctrl-C stops the commands that have started.\n" +
 			"If the command reboots a machine, --batch waits until that machine is back, for up to --timeout.\n" +
-			"The exit status is 0 only if it succeeded on every selected machine.",
+			"The exit status is 0 only if it succeeded on every selected machine.\n" +
+			"To read the output again later, use \"pacectl history MACHINE\" and \"pacectl output --attempt\".",
 		Example: "  pacectl run --all -- uname -r\n" +
 			"  pacectl run role=web --batch=1 -- systemctl restart nginx\n" +
 			"  pacectl run env=staging --folder=site -- ./preview\n" +

@@ -18,9 +18,12 @@ const followPoll = 300 * time.Millisecond
 
 func (a *app) outputCmd() *cobra.Command {
 	cmd := &cobra.Command{
-		Use:               "output [MACHINE]",
-		Short:             "Show what a machine's scripts or runs have printed",
-		Example:           "  pacectl output birch\n  pacectl output birch --follow",
+		Use:   "output [MACHINE]",
+		Short: "Show what a machine's scripts or runs have printed",
+		Long: "Show what a machine's scripts printed in its latest attempt.\n" +
+			"For an earlier attempt, or for a run, look up its number with: pacectl history MACHINE",
+		Example: "  pacectl output birch\n  pacectl output birch --follow\n" +
+			"  pacectl output birch --attempt=57",
 		Args:              takes(0, 1),
 		ValidArgsFunction: a.completeMachine,
 	}

@@ -135,6 +135,9 @@ func (a *app) setSecret(name string, options secretOptions) error {
 			return []string{"The secret is set, but selects no machine yet. To assign labels: pacectl label --help"}
 		}
 		path := "$PACE_PROVISIONED/secrets/" + name
+		if f.Rollout == nil {
+			return []string{"The secret is set, and delivered to " + reach + " as " + path, noBundleYet}
+		}
 		return []string{"The secret is set, and applied on " + reach + ". apply finds it in " + path}
 	}
 	return a.await(change{Question: plan.Question{Secret: name, Revision: done.Revision}, headline: headline})

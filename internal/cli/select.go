@@ -9,6 +9,7 @@ import (
 
 	"pace-node/internal/schedule/plan"
 	"pace-node/internal/selector"
+	"pace-node/internal/wire"
 )
 
 // selectorHelp ends the help of every command that takes machines.
@@ -112,20 +113,30 @@ func (a *app) selectMachines(words []string) (*fleet, []member, error) {
 	return f, members, err
 }
 
-// selectIn calls f.selected, and warns about each label that no machine has.
-// Otherwise the typo in "role=web role=bd" would go unnoticed, because role=web matches.
+// selectIn calls f.selected and noteUnmatched.
 func (a *app) selectIn(f *fleet, words []string) ([]member, error) {
 	members, err := f.selected(words)
-	if err != nil {
-		return nil, err
+	if err == nil {
+		a.noteUnmatched(f, words)
 	}
+	return members, err
+}
 
+// noteUnmatched warns about each label or fact that no machine has.
+// Otherwise the typo in "role=web role=bd" would go unnoticed, because role=web matches.
+func (a *app) noteUnmatched(f *fleet, words []string) {
 	for _, word := range words {
-		if selector.KindOf(word) == selector.Label && len(f.passing([]string{word})) == 0 {
+		key, _, hasValue := strings.Cut(word, "=")
+		switch {
+		case !hasValue || len(f.passing([]string{word})) > 0:
+		case selector.IsFact(word):
+			a.noteUnknownFact(word)
+		case slices.Contains(wire.BuiltInFacts, key):
+			a.note("no machine has the label %s. For the fact, write %s", word, selector.FactPrefix+word)
+		default:
 			a.note("no machine has the label %s", word)
 		}
 	}
-	return members, nil
 }
 
 // onlyNames reports whether a selector has only names and ids, and no label, state or "all".

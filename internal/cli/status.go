@@ -21,6 +21,10 @@ const (
 	maxFailures = 5  // status shows this many failed machines and counts the others
 )
 
+const waitsHelp = "It warns about a machine that has waited for a change for a week, even if it is offline or held.\n" +
+	"To change that limit, run: pacectl set " + fleetstate.SettingWaitWarning + "=48\n" +
+	"To see how long each machine has waited, run: pacectl machines outdated deferred held"
+
 func (a *app) lookCommands() []*cobra.Command {
 	return []*cobra.Command{
 		a.statusCmd(), a.machinesCmd(), a.showCmd(), a.outputCmd(), a.queueCmd(), a.logCmd(),
@@ -31,8 +35,8 @@ func (a *app) lookCommands() []*cobra.Command {
 func (a *app) statusCmd() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "status [--check [MACHINES]]",
-		Short: "Show the fleet's health and what needs attention",
-		Long: "Show the fleet's health and what needs attention.\n\n" +
+		Short: "Show the fleet's health, what needs attention, and what has waited too long",
+		Long: "Show the fleet's health and what needs attention.\n\n" + waitsHelp + "\n\n" +
 			"With --check, the exit status is 0 for OK, 1 for WARNING, 2 for CRITICAL and 3 for UNKNOWN.\n" +
 			"It always checks the whole fleet. MACHINES must also be online; other learners may be offline.",
 		Example:    "  pacectl status --check role=web",

@@ -27,7 +27,10 @@ const (
 	maxAskedMachines = 256 // in one plan.Question
 )
 
-const undoPurpose = "Push a fix, or undo this push"
+const (
+	undoPurpose = "Push a fix, or undo this push"
+	noBundleYet = "No bundle was pushed yet, so apply has not run."
+)
 
 // change is what a command waits for, and how it words the result.
 type change struct {

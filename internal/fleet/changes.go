@@ -36,6 +36,9 @@ const (
 // MaxChangeNumber limits Change.Number, so that JavaScript reads it exactly.
 const MaxChangeNumber = 1<<53 - 1
 
+// MaxApplyName limits the Name of an apply command, in bytes.
+const MaxApplyName = maxLabelKey
+
 // PushChange returns the change of the push with this number.
 func PushChange(number int) Change { return Change{Kind: OfPush, Number: uint64(number)} }
 
@@ -79,7 +82,7 @@ func (v *View) NameOfChange(c Change) string {
 	case OfUpgrade:
 		return "upgrade:" + c.Value
 	default:
-		return "apply:" + strconv.FormatUint(c.Number, 36)
+		return "apply:" + cmp.Or(c.Name, strconv.FormatUint(c.Number, 36))
 	}
 }
 

@@ -115,8 +115,8 @@ const (
 	scopeBits = 2
 )
 
-// hasTexts reports whether changes of this kind have a name and a value in place of a number.
-func hasTexts(k ChangeKind) bool { return k == OfLabel || k == OfUpgrade }
+// hasTexts reports whether changes of this kind have a name and a value.
+func hasTexts(k ChangeKind) bool { return k == OfLabel || k == OfUpgrade || k == OfApply }
 
 // encodePart uses no field numbers, because each member may hold hundreds of parts.
 func encodePart(part Part) string {

@@ -12,14 +12,15 @@ import (
 
 // Names of the settings.
 const (
-	SettingPerSource       = "enrollment.per-source"    // how many join requests from one source network may wait
-	SettingProvisionPaused = "provision.paused"         // pauses the configuration of machines
-	SettingWaitWarning     = "rollout.warn-after-hours" // how long a machine may lack a change without a warning
+	SettingPerSource       = "enrollment.per-source"
+	SettingProvisionPaused = "provision.paused"
+	SettingWaitWarning     = "rollout.warn-after-hours"
 )
 
 // SettingInfo describes a setting.
 type SettingInfo struct {
 	Name     string
+	Help     string
 	Default  string
 	Min, Max int // of a number; both are 0 for a setting that is true or false
 	Since    int // the format that introduced it
@@ -28,9 +29,12 @@ type SettingInfo struct {
 // Settings lists what may be set for the whole fleet. Any leader can change a setting, and every member can read it.
 // So a setting must never hold a command, a path or a secret.
 var Settings = append([]SettingInfo{
-	{Name: SettingPerSource, Default: "4", Min: 1, Max: 64, Since: 1},
-	{Name: SettingProvisionPaused, Default: "false", Since: 1},
-	{Name: SettingWaitWarning, Default: "168", Min: 1, Max: 365 * 24, Since: 1},
+	{Name: SettingPerSource, Default: "4", Min: 1, Max: 64, Since: 1,
+		Help: "how many join requests from one network may wait"},
+	{Name: SettingProvisionPaused, Default: "false", Since: 1,
+		Help: "whether the rollout is paused"},
+	{Name: SettingWaitWarning, Default: "168", Min: 1, Max: 365 * 24, Since: 1,
+		Help: "status warns once a machine has waited this long for a change"},
 }, testSettings...)
 
 func lookupSetting(name string) *SettingInfo {

@@ -62,7 +62,8 @@ func laterField(size int) string { return encodeText(2000, text(size-4)) }
 func largestChanges() []Change {
 	present := Change{Kind: OfLabel, Name: "00", Value: text(maxLabelBytes/maxLabels - 2)}
 	return slices.Concat(
-		[]Change{{Kind: OfPush, Number: MaxChangeNumber}, {Kind: OfApply, Number: MaxChangeNumber}},
+		[]Change{{Kind: OfPush, Number: MaxChangeNumber}},
+		[]Change{{Kind: OfApply, Number: MaxChangeNumber, Name: text(MaxApplyName)}},
 		[]Change{{Kind: OfUpgrade, Value: text(MaxVersion)}},
 		slices.Repeat([]Change{{Kind: OfSecret, Number: MaxChangeNumber}}, MaxSecrets),
 		slices.Repeat([]Change{present}, maxLabels),

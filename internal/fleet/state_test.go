@@ -316,7 +316,7 @@ func TestInvalidDescriptionsAreRefused(t *testing.T) {
 func TestNameOfIsSafeToPaste(t *testing.T) {
 	s := newFleet(t, RoleLearner, RoleLearner)
 	equal(t, s.View().NameOf(id(1)), "pc1")
-	for _, name := range []string{"", "pc2", id(2), "--all", "$(reboot)"} {
+	for _, name := range []string{"", "pc2", id(2), "--all", "all", "failed", "$(reboot)"} {
 		must(t, s, Announce(id(1), wire.Announce{Name: name}))
 		equal(t, s.View().NameOf(id(1)), id(1))
 	}

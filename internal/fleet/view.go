@@ -7,6 +7,7 @@ import (
 	"strings"
 
 	"pace-node/internal/identity"
+	"pace-node/internal/selector"
 	"pace-node/internal/wire"
 )
 
@@ -110,15 +111,38 @@ func membersOf(records iter.Seq[*record]) iter.Seq[Member] {
 // member, or if the name is ambiguous or unsafe to paste into a shell.
 func (v *View) NameOf(id string) string {
 	m, ok := v.Member(id)
-	if !ok || !wire.ValidID(m.Name) || m.Name[0] == '-' || v.members.get(m.Name) != nil {
+	if !ok || !v.meansOnly(m.Name, id) {
 		return id
 	}
-	for other := range v.Named(m.Name) {
-		if other.ID != id {
-			return id
+	return m.Name
+}
+
+// LastNameOf is NameOf for a machine that may have been removed. The audit log then has its name.
+func (v *View) LastNameOf(id string) string {
+	if v.members.get(id) != nil {
+		return v.NameOf(id)
+	}
+	for entry := range v.auditLog.backward() {
+		for _, m := range entry.Machines {
+			if m.ID == id && v.meansOnly(m.Name, id) {
+				return m.Name
+			}
 		}
 	}
-	return m.Name
+	return id
+}
+
+// meansOnly reports whether name is safe to paste, and selects no member other than id.
+func (v *View) meansOnly(name, id string) bool {
+	if !wire.ValidID(name) || name[0] == '-' || selector.IsFilter(name) || v.members.get(name) != nil {
+		return false
+	}
+	for other := range v.Named(name) {
+		if other.ID != id {
+			return false
+		}
+	}
+	return true
 }
 
 // Voters returns the members with RoleVoter, sorted by id.

@@ -54,13 +54,20 @@ func (s *Service) Resume(ctx context.Context, from api.Sender, request api.Resum
 		name = stopped[0]
 	}
 
+	var changes []fleet.Change // Two apply commands with the same selector have the same name.
+	var commands []fleet.Command
 	for _, failure := range cmp.Or(v.Rollout(), &fleet.Rollout{}).Failures {
-		if known := v.NameOfChange(failure.Change); known == name || known == "#"+name {
-			text := known + " continues despite its failures. The machines that failed try again."
-			return s.change(ctx, text, fleet.Resume(failure.Change, by, now).WithLogin(request.Login))
+		known := v.NameOfChange(failure.Change)
+		if (known == name || known == "#"+name) && !slices.Contains(changes, failure.Change) {
+			changes = append(changes, failure.Change)
+			commands = append(commands, fleet.Resume(failure.Change, by, now).WithLogin(request.Login))
 		}
 	}
-	return api.Done{}, api.Refuse(fmt.Sprintf("no failure counts against %.80q", name), progressHint)
+	if len(changes) == 0 {
+		return api.Done{}, api.Refuse(fmt.Sprintf("no failure counts against %.80q", name), progressHint)
+	}
+	text := v.NameOfChange(changes[0]) + " continues despite its failures. The machines that failed try again."
+	return s.change(ctx, text, commands...)
 }
 
 // stoppedChanges names the changes whose failures keep machines waiting, or have ended a change's only attempts.
@@ -85,7 +92,14 @@ func (s *Service) change(ctx context.Context, text string, commands ...fleet.Com
 
 // Reapply asks for m to apply its bundle again. Call it on the leader. It fails if the machine would get no attempt.
 func (s *Service) Reapply(ctx context.Context, m fleet.Member, request api.ApplyRequest) error {
-	command := fleet.Change{Kind: fleet.OfApply, Number: cmp.Or(request.Command, s.node.View().Revision())}
+	command := fleet.Change{Kind: fleet.OfApply, Number: request.Command, Name: request.Name}
+	if command.Number == 0 {
+		command.Number = s.node.View().Revision()
+		command.Name = fmt.Sprintf("%.*s", fleet.MaxApplyName, s.name(m.ID))
+	}
+	if command.Name != "" && !api.Pasteable(command.Name) {
+		return api.Refuse("the command's name is invalid", "Check that pacectl and the node have the same version.")
+	}
 	return s.request(ctx, m, command, request.Now)
 }
 

@@ -18,6 +18,6 @@ const (
 type Change struct {
 	Kind   ChangeKind `json:"kind"`
 	Number uint64     `json:"number,omitempty"` // a push's number, a secret's revision, or the id of an apply command
-	Name   string     `json:"name,omitempty"`   // a label's key
+	Name   string     `json:"name,omitempty"`   // a label's key, or the selector of an apply command
 	Value  string     `json:"value,omitempty"`  // a label's value, or "" for its removal; an upgrade's version
 }

@@ -2,6 +2,7 @@ package wire
 
 import (
 	"fmt"
+	"slices"
 	"strings"
 )
 
@@ -23,10 +24,9 @@ const (
 // FactScriptError is the built-in fact that says why the bundle's facts script has failed.
 const FactScriptError = "script-error"
 
-// builtInFacts are the names that a script may not use, even on a system that lacks the fact.
-var builtInFacts = map[string]bool{
-	"os": true, "distribution": true, "release": true, "arch": true, "kernel": true, "cpus": true, "memory": true,
-	"disk-free": true, "address": true, "booted": true, FactScriptError: true,
+// BuiltInFacts are the names that a script may not use, even on a system that lacks the fact.
+var BuiltInFacts = []string{
+	"os", "distribution", "release", "arch", "kernel", "cpus", "memory", "disk-free", "address", "booted",
 }
 
 // ValidFactName reports whether name has 1 to 32 lower-case letters, digits, dots, underscores or hyphens.
@@ -81,7 +81,7 @@ func (f Facts) addLine(line string) (problem string) {
 		return ""
 	case !assigns || !ValidFactName(name):
 		return "is not NAME=VALUE with a lower-case name"
-	case builtInFacts[name]:
+	case slices.Contains(BuiltInFacts, name) || name == FactScriptError:
 		return "sets a built-in fact"
 	}
 

@@ -21,6 +21,19 @@ func TestParseFacts(t *testing.T) {
 	}
 }
 
+func TestSystemIsNamedForPeople(t *testing.T) {
+	for want, facts := range map[string]Facts{
+		"Debian 12":           {"os": "linux", "distribution": "debian", "release": "12"},
+		"Windows Server 2022": {"os": "windows", "distribution": "windows", "release": "Server 2022"},
+		"macOS 15.5":          {"os": "darwin", "distribution": "macos", "release": "15.5"},
+		"linux":               {"os": "linux"},
+	} {
+		if got := facts.System(); got != want {
+			t.Errorf("%v: got %q, want %q", facts, got, want)
+		}
+	}
+}
+
 // Otherwise the leader would refuse all facts of a machine because of its script.
 func TestScriptLeavesRoomForBuiltInFacts(t *testing.T) {
 	for _, value := range []string{"x", strings.Repeat("ä", 45), strings.Repeat("€", 99), "\x1b[2J\xff\u202e"} {

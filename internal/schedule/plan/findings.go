@@ -264,7 +264,7 @@ func (p *Plan) stoppedBy(found finding, c fleet.Change, failure *fleet.Failure, 
 			remedy = ResumeCommand(resume)
 		}
 
-		switch why = p.name(failure.ID) + " " + what; {
+		switch why = p.view.LastNameOf(failure.ID) + " " + what; {
 		case failure.Stops == fleet.StopsGroup:
 			why += fmt.Sprintf(", so the group %q waits", failure.Group)
 		case failure.Stops == fleet.StopsNobody:

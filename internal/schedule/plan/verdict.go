@@ -122,6 +122,9 @@ type Question struct {
 	Labels map[string]string `json:"labels,omitempty"` // a value of "" means removed
 	Apply  uint64            `json:"apply,omitempty"`  // the command's id
 
+	// ApplyName goes with Apply. It is the name that the command has given itself.
+	ApplyName string `json:"apply_name,omitempty"`
+
 	// Machines has the ids that a label or apply command was for. If it is empty, all that have or lack it count.
 	Machines []string `json:"machines,omitempty"`
 	// Revision is one at which the command was committed. A later value of the secret has replaced the command's.
@@ -196,7 +199,7 @@ func (p *Plan) changesOf(q Question) (changes []fleet.Change) {
 		}
 		return []fleet.Change{{Kind: fleet.OfSecret, Number: secret.Revision}, removal}
 	case q.Apply != 0:
-		return []fleet.Change{{Kind: fleet.OfApply, Number: q.Apply}}
+		return []fleet.Change{{Kind: fleet.OfApply, Number: q.Apply, Name: q.ApplyName}}
 	}
 
 	for _, key := range slices.Sorted(maps.Keys(q.Labels)) {
