@@ -142,8 +142,8 @@ func checkVoter(s string) error {
 	return expect(valid, "ID=HOST:PORT[@KEY], as --print-identity prints it")
 }
 
-// checkWindow validates the duration of auto-approve. The leader checks the upper limit.
-func checkWindow(s string) error {
+// checkAutoApprove validates the duration of auto-approve. The leader checks the upper limit.
+func checkAutoApprove(s string) error {
 	d, _ := limit.ParseDuration(s)
 	return expect(d > 0 || s == "off", "a duration such as 15m or 24h, or off")
 }

@@ -154,7 +154,7 @@ func (o *options) declareCommands(c *Config) {
 	o.verb("reset-identity", nil, "archive the identity; the next start creates one")
 	o.verb("enroll-list", nil, "list join requests")
 	o.verb("enroll-approve=ID@KEY", checkIDAndKey, "approve a join request; compare the key first")
-	o.verb("enroll-auto-approve=TIME|off", checkWindow, "approve every join request, for up to 24h")
+	o.verb("enroll-auto-approve=TIME|off", checkAutoApprove, "approve every join request, for up to 24h")
 	o.verb("cluster-status", nil, "print the fleet's machines, settings and warnings")
 	o.verb("cluster-admit=ID=HOST:PORT[@KEY]", checkVoter, "make a machine a voter")
 	o.verb("cluster-admit-learner=ID[@KEY]", checkIDMaybeKey, "approve a machine in advance, or demote a voter")

@@ -115,7 +115,7 @@ func applyRemove(ch *change, c *Command) *refusal {
 	ch.abandonAttempt(member)
 	ch.members.delete(ch.members.get(member.ID))
 	ch.dropObsoleteChanges(member.ID)
-	ch.result.Changed |= ChangedRoster
+	ch.result.Changed |= ChangedMembers
 	ch.auditMachines(string(c.Kind), "", "", AuditMachine{ID: member.ID, Name: member.Name})
 	if c.Kind == KindRemove {
 		return ch.revoke(member.Key)

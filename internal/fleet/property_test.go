@@ -65,7 +65,7 @@ func applyEverywhere(t failer, leader, learner *State, command []byte) {
 	check(result == again && bytes.Equal(restarted.Snapshot(), v.Snapshot()), "voters differ")
 	check(bytes.Equal(before.Snapshot(), snapshot), "an old view changed")
 	check(restore(t, v.Snapshot()).View().Digest() == v.Digest(), "a snapshot changed the digest")
-	check(!result.Changed.Has(ChangedRoster) || v.Digest() != before.Digest(), "the digest did not change")
+	check(!result.Changed.Has(ChangedMembers) || v.Digest() != before.Digest(), "the digest did not change")
 	check(len(v.Voters()) > 0, "no voter is left")
 	for m := range v.Members() {
 		_, revoked := v.Revoked(m.Key)

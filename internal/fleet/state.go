@@ -34,7 +34,7 @@ type Changed uint16
 
 // Parts of the state.
 const (
-	ChangedRoster    Changed = 1 << iota // the list of members, or a member's shared fields
+	ChangedMembers   Changed = 1 << iota // the list of members, or a member's shared fields
 	ChangedProvision                     // a Provision, a Deployment or the Rollout
 	ChangedRevocations
 	ChangedMerging
@@ -103,7 +103,7 @@ func (ch *change) put(m Member) {
 func (ch *change) putRecord(r *record) {
 	old := ch.members.get(r.id)
 	if old == nil || old.shared != r.shared {
-		ch.result.Changed |= ChangedRoster
+		ch.result.Changed |= ChangedMembers
 	}
 	ch.members.put(r)
 }

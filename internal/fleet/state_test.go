@@ -110,7 +110,7 @@ func TestApproval(t *testing.T) {
 func TestRemovalRevokesButLeavingDoesNot(t *testing.T) {
 	s := newFleet(t, RoleLearner, RoleLearner)
 	r := must(t, s, Leave(id(1), by, 1), admit(1), Remove(id(1), by, 1))
-	equal(t, r.Changed.Has(ChangedRoster|ChangedRevocations), true)
+	equal(t, r.Changed.Has(ChangedMembers|ChangedRevocations), true)
 	refused(t, s, admit(1), admitWithKey(7, key(1)), preApprove("x", key(1), false, by, 1))
 }
 

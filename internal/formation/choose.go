@@ -19,9 +19,9 @@ const (
 	SettleAfter = maxChoice
 	// proofLife is how long a proven summary counts.
 	proofLife = 90 * time.Second
-	// speakerLife is how long a fleet's summary from one machine is preferred to an equally good one from another
+	// senderLife is how long a fleet's summary from one machine is preferred to an equally good one from another
 	// machine.
-	speakerLife   = 30 * time.Second
+	senderLife    = 30 * time.Second
 	maxCandidates = 32
 )
 
@@ -63,7 +63,7 @@ func (c *choice) endsAt(best *candidate) time.Time {
 func (c *choice) knows(leader wire.Leader) bool {
 	return slices.ContainsFunc(c.candidates, func(f *candidate) bool {
 		return f.State != wire.StatePending &&
-			(names(leader, f.Speaker, f.SpeakerKey) || names(leader, f.Leader.ID, f.Leader.Key))
+			(names(leader, f.Sender, f.SenderKey) || names(leader, f.Leader.ID, f.Leader.Key))
 	})
 }
 
@@ -74,12 +74,12 @@ func (m *FSM) remember(seen Fleet) {
 
 	if old := m.choice.find(seen.FleetID); old != nil {
 		next.firstProof = old.firstProof
-		sameSpeaker := old.SpeakerKey == seen.SpeakerKey
-		recent := m.now.Sub(old.lastProof) < speakerLife
-		if !sameSpeaker && recent && !m.betterSpeaker(seen, old.Fleet) {
+		sameSender := old.SenderKey == seen.SenderKey
+		recent := m.now.Sub(old.lastProof) < senderLife
+		if !sameSender && recent && !m.betterSender(seen, old.Fleet) {
 			return
 		}
-		if sameSpeaker && old.Origin < seen.Origin { // A fleet that a seed found outranks one from a beacon.
+		if sameSender && old.Origin < seen.Origin { // A fleet that a seed found outranks one from a beacon.
 			seen.Origin = old.Origin
 			seen.dialed = old.dialed
 		}
@@ -102,9 +102,9 @@ func (m *FSM) evictCandidate() {
 	m.counts[CountFleetsOverBound]++
 }
 
-func (m *FSM) betterSpeaker(a, b Fleet) bool {
+func (m *FSM) betterSender(a, b Fleet) bool {
 	return cmp.Or(
-		prefer(m.pin.HasKey(a.SpeakerKey), m.pin.HasKey(b.SpeakerKey)),
+		prefer(m.pin.HasKey(a.SenderKey), m.pin.HasKey(b.SenderKey)),
 		cmp.Compare(a.Origin, b.Origin),
 		prefer(a.fromLeader(), b.fromLeader()),
 	) < 0

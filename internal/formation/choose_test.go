@@ -14,7 +14,7 @@ func TestSolitaryMachineAsksTheBestFleet(t *testing.T) {
 	noClock, sameAge, election, loopback := solitary(1), solitary(3), member(7, 2, 2), established(2)
 	noClock.Created, sameAge.Created = 20, solitary(self).Created
 	election.Leader = wire.Leader{}
-	loopback.Leader.Endpoint, loopback.SpeakerEndpoint = "127.0.0.1:1", "0.0.0.0:1"
+	loopback.Leader.Endpoint, loopback.SenderEndpoint = "127.0.0.1:1", "0.0.0.0:1"
 	for name, c := range map[string]struct {
 		heard []Fleet
 		want  string
@@ -27,8 +27,8 @@ func TestSolitaryMachineAsksTheBestFleet(t *testing.T) {
 		"undialable":         {[]Fleet{loopback}, ""},
 		"no leader":          {[]Fleet{election}, "yield-decided, ask m7"},
 		"leader knows best":  {[]Fleet{member(7, 2, 3), established(2), member(8, 2, 3)}, "yield-decided, ask m2"},
-		"pointer to itself":  {[]Fleet{pending(6, self)}, ""},
-		"pointer to a known": {[]Fleet{pending(7, 6), solitary(6)}, ""},
+		"asks this machine":  {[]Fleet{pending(6, self)}, ""},
+		"asks a known fleet": {[]Fleet{pending(7, 6), solitary(6)}, ""},
 	} {
 		t.Run(name, func(t *testing.T) {
 			d := newDriver(t, Config{}, established(9))
@@ -38,7 +38,7 @@ func TestSolitaryMachineAsksTheBestFleet(t *testing.T) {
 	}
 }
 
-func TestPointersAreFollowedBeforeTheChoice(t *testing.T) {
+func TestAskedLeadersAreContactedBeforeTheChoice(t *testing.T) {
 	d := newDriver(t, Config{}, established(8), established(9))
 	d.beacon(solitary(1), pending(2, 9), pending(3, 8)).wait(referralDelay + pollGap)
 	d.expect("fetch m9, fetch m8, yield-decided, ask m8")
@@ -73,8 +73,8 @@ func TestMachineWaitsWhileBetterSolitaryMachinesAppear(t *testing.T) {
 }
 
 func TestSourceOfTheLeadersProofIsTheFallback(t *testing.T) {
-	for speaker, want := range map[int]string{2: "10.2.0.9:1", 3: ""} {
-		f := member(speaker, 2, 2)
+	for sender, want := range map[int]string{2: "10.2.0.9:1", 3: ""} {
+		f := member(sender, 2, 2)
 		f.From = netip.MustParseAddrPort("[::ffff:10.2.0.9]:6682")
 		equal(t, "fallback", waitingAt(t, Config{}, f).Own().Target.Fallback, want)
 	}
@@ -158,7 +158,7 @@ func TestRefusedConnectionIsRetriedSoonWithJitter(t *testing.T) {
 	for name, fail := range map[string]func(Own) *driver{
 		"typed seed": func(o Own) *driver { return newDriver(t, Config{Own: o, Seeds: []Seed{typed(1)}}) },
 		"DNS seed":   func(o Own) *driver { return newDriver(t, Config{Own: o, Seeds: []Seed{{"a:1", OriginSRV}}}) },
-		"pointer": func(o Own) *driver {
+		"asked": func(o Own) *driver {
 			return newDriver(t, Config{Own: o}).beacon(pending(2, 1)).wait(referralDelay)
 		},
 		"pinned leader": func(o Own) *driver {

@@ -8,22 +8,22 @@ import (
 	"pace-node/internal/wire"
 )
 
-// Fleet is a verified summary: the public description of a fleet. The speaker is the machine that signed it.
+// Fleet is a verified summary: the public description of a fleet. The sender is the machine that signed it.
 type Fleet struct {
 	FleetID string
 	Created uint64 // Unix seconds, as claimed
 	State   wire.SummaryState
 	Leader  wire.Leader // zero while pending
-	Pointer wire.Leader // while pending: the leader that the speaker asked
+	Asked   wire.Leader // while pending: the leader that the sender asked
 
-	Speaker         string
-	SpeakerKey      identity.PublicKey
-	SpeakerEndpoint string
+	Sender         string
+	SenderKey      identity.PublicKey
+	SenderEndpoint string
 
 	Origin   Origin
 	From     netip.AddrPort // the source of the proof; may be invalid
 	Evidence Evidence
-	Vouched  bool // the speaker founded this fleet, or joined by pin or invite; never set for a beacon
+	Vouched  bool // the sender founded this fleet, or joined by pin or invite; never set for a beacon
 
 	dialed string // the endpoint that it was fetched from; empty for a beacon
 }
@@ -31,20 +31,20 @@ type Fleet struct {
 // FleetOf converts a summary that key has signed.
 func FleetOf(summary *wire.Summary, key identity.PublicKey, origin Origin, from netip.AddrPort) Fleet {
 	return Fleet{
-		FleetID:         summary.FleetID,
-		Created:         summary.Created,
-		State:           summary.State,
-		Leader:          summary.Leader,
-		Pointer:         summary.Pointer,
-		Speaker:         summary.Node,
-		SpeakerKey:      key,
-		SpeakerEndpoint: summary.OwnEndpoint,
-		Origin:          origin,
-		From:            from,
+		FleetID:        summary.FleetID,
+		Created:        summary.Created,
+		State:          summary.State,
+		Leader:         summary.Leader,
+		Asked:          summary.Asked,
+		Sender:         summary.Node,
+		SenderKey:      key,
+		SenderEndpoint: summary.OwnEndpoint,
+		Origin:         origin,
+		From:           from,
 	}
 }
 
-func (f *Fleet) fromLeader() bool { return names(f.Leader, f.Speaker, f.SpeakerKey) }
+func (f *Fleet) fromLeader() bool { return names(f.Leader, f.Sender, f.SenderKey) }
 
 // names reports whether l refers to the given machine: by key if l has one, or else by id.
 func names(l wire.Leader, id string, key identity.PublicKey) bool {
@@ -60,8 +60,8 @@ type Evidence uint8
 // Kinds of evidence, weakest first.
 const (
 	NoSplit       Evidence = iota
-	LearnerSpeaks          // the speaker is a learner here; only reported
-	VoterSpeaks            // the speaker has the id and key of a voter of this fleet
+	SentByLearner          // the sender is a learner here; only reported
+	SentByVoter            // the sender has the id and key of a voter of this fleet
 )
 
 // Outcome is what a machine does when it meets a fleet.
@@ -72,7 +72,7 @@ const (
 	Stay            Outcome = iota
 	Yield                   // ask to join it
 	TieBreakYield           // ask to join it, because it wins the tie-break
-	FollowPointer           // contact the fleet that the speaker asked
+	FollowAsked             // contact the fleet that the sender asked
 	ForeignFleet            // warn, because neither yields
 	PinnedElsewhere         // warn, because the pin forbids the join
 )
@@ -86,23 +86,23 @@ type encounter struct{ own, seen wire.SummaryState }
 var encounters = map[encounter]Outcome{
 	{own: wire.StateSolitary, seen: wire.StateEstablished}:    Yield,
 	{own: wire.StateSolitary, seen: wire.StateSolitary}:       TieBreakYield,
-	{own: wire.StateSolitary, seen: wire.StatePending}:        FollowPointer,
+	{own: wire.StateSolitary, seen: wire.StatePending}:        FollowAsked,
 	{own: wire.StateEstablished, seen: wire.StateEstablished}: ForeignFleet,
 }
 
 // Classify decides what a machine does about a proven fleet.
 func Classify(own Own, seen Fleet, evidence Evidence, pin *Pin) Outcome {
 	outcome := encounters[encounter{own: own.State(), seen: seen.State}]
-	if outcome == ForeignFleet && evidence == VoterSpeaks {
+	if outcome == ForeignFleet && evidence == SentByVoter {
 		outcome = TieBreakYield
 	}
 
-	asksThisMachine := outcome == FollowPointer && names(seen.Pointer, own.NodeID, own.Key)
+	asksThisMachine := outcome == FollowAsked && names(seen.Asked, own.NodeID, own.Key)
 	losesTieBreak := outcome == TieBreakYield && !winsTieBreak(own, seen, pin)
 	switch {
 	case seen.FleetID == own.FleetID || asksThisMachine || losesTieBreak:
 		return Stay
-	case outcome.yields() && !pin.Allows(seen.FleetID, seen.SpeakerKey):
+	case outcome.yields() && !pin.Allows(seen.FleetID, seen.SenderKey):
 		return PinnedElsewhere
 	}
 	return outcome
@@ -110,7 +110,7 @@ func Classify(own Own, seen Fleet, evidence Evidence, pin *Pin) Outcome {
 
 // winsTieBreak reports whether seen wins against own. An administrator's choice wins regardless of age.
 func winsTieBreak(own Own, seen Fleet, pin *Pin) bool {
-	pinned := pin != nil && pin.Allows(seen.FleetID, seen.SpeakerKey)
+	pinned := pin != nil && pin.Allows(seen.FleetID, seen.SenderKey)
 	seeded := seen.State == wire.StateSolitary && (seen.Origin == OriginSeed || seen.Origin == OriginSRV)
 	return pinned || seeded || TieBreakYields(own.Created, own.FleetID, seen.Created, seen.FleetID)
 }

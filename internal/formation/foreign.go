@@ -55,7 +55,7 @@ func (m *FSM) warn(warning VisibleFleet) {
 	old := m.warningAbout(warning.FleetID)
 	if old == nil && len(m.foreign) == maxWarnings {
 		m.counts[CountFleetsOverBound]++
-		if !m.pin.isFor(warning.FleetID) && warning.Evidence != VoterSpeaks {
+		if !m.pin.isFor(warning.FleetID) && warning.Evidence != SentByVoter {
 			return
 		}
 		oldest := m.foreign[0]
@@ -95,11 +95,11 @@ func (m *FSM) meetEstablished(seen Fleet) {
 	switch {
 	case seen.Evidence == NoSplit:
 		warning.Why = WhyNeitherYields
-	case seen.Evidence == LearnerSpeaks:
+	case seen.Evidence == SentByLearner:
 		warning.Why = WhySplitByHand
 	case m.classify(seen) == TieBreakYield:
 		warning.Why = WhySplitYields
-		m.addWitness(seen)
+		m.addSplitVoter(seen)
 	default:
 		warning.Why = WhySplitStays
 	}

@@ -15,7 +15,7 @@ func withEvidence(n int, evidence Evidence) Fleet {
 }
 
 func TestOnlyAVotersKeyCausesAMerge(t *testing.T) {
-	split, election := withEvidence(2, VoterSpeaks), withEvidence(2, VoterSpeaks)
+	split, election := withEvidence(2, SentByVoter), withEvidence(2, SentByVoter)
 	election.Leader = wire.Leader{}
 	firstUse := split
 	firstUse.Vouched = false
@@ -27,14 +27,14 @@ func TestOnlyAVotersKeyCausesAMerge(t *testing.T) {
 	}{
 		"no evidence":      {established(2), nil, WhyNeitherYields, false},
 		"asked before":     {established(1), nil, WhyNeitherYields, false},
-		"learner's key":    {withEvidence(2, LearnerSpeaks), nil, WhySplitByHand, false},
+		"learner's key":    {withEvidence(2, SentByLearner), nil, WhySplitByHand, false},
 		"voter's key":      {split, nil, WhySplitYields, true},
 		"not vouched":      {firstUse, nil, WhySplitYields, false},
-		"newer fleet":      {withEvidence(9, VoterSpeaks), nil, WhySplitStays, false},
+		"newer fleet":      {withEvidence(9, SentByVoter), nil, WhySplitStays, false},
 		"no leader":        {election, nil, WhySplitYields, false},
 		"pinned here":      {split, pinOf(self, self), WhyPinnedFleet, false},
 		"own key unpinned": {split, pinOf(2, 2), WhySplitYields, false},
-		"pinned to newer":  {withEvidence(9, VoterSpeaks), pinOf(9, 9, self), WhySplitYields, true},
+		"pinned to newer":  {withEvidence(9, SentByVoter), pinOf(9, 9, self), WhySplitYields, true},
 	} {
 		d := newDriver(t, Config{Own: ownOf(self, Voter), Pin: c.pin, RevokedIn: []string{fleetID(1)}})
 		merges := CheckMerge(d.beacon(c.seen).Own(), c.seen, c.pin) == nil
@@ -45,20 +45,20 @@ func TestOnlyAVotersKeyCausesAMerge(t *testing.T) {
 	}
 }
 
-func TestEvidenceSurvivesOtherSpeakersUntilItIsStale(t *testing.T) {
+func TestEvidenceSurvivesOtherSendersUntilItIsStale(t *testing.T) {
 	d := newDriver(t, Config{Own: ownOf(self, Voter)})
 	for n := 10; n < 40; n++ {
 		d.beacon(established(n))
 	}
-	d.beacon(withEvidence(3, VoterSpeaks), withEvidence(2, VoterSpeaks))
+	d.beacon(withEvidence(3, SentByVoter), withEvidence(2, SentByVoter))
 	d.wait(time.Minute).beacon(member(7, 2, 7))
-	equal(t, "witnesses", len(d.Witnesses(d.clock)), 2)
-	equal(t, "best witness", d.Witnesses(d.clock)[0], withEvidence(2, VoterSpeaks))
-	equal(t, "witnesses later", len(d.Witnesses(start.Add(proofLife))), 0)
+	equal(t, "voters", len(d.SplitVoters(d.clock)), 2)
+	equal(t, "best voter", d.SplitVoters(d.clock)[0], withEvidence(2, SentByVoter))
+	equal(t, "voters later", len(d.SplitVoters(start.Add(proofLife))), 0)
 }
 
 func TestMergedMachineBacksOffAndDoesNotReturn(t *testing.T) {
-	d := newDriver(t, Config{Own: ownOf(self, Voter)}).beacon(withEvidence(2, VoterSpeaks))
+	d := newDriver(t, Config{Own: ownOf(self, Voter)}).beacon(withEvidence(2, SentByVoter))
 	d.step(Event{Kind: EvTrigger, Trigger: MergedInto, Target: d.targetOf(established(2))})
 	d.expect("dissolved-into, ask m2")
 	equal(t, "warnings", len(d.warnings), 0)

@@ -55,8 +55,8 @@ type FSM struct {
 	moves   moves
 	avoid   avoided
 
-	foreign   []*VisibleFleet
-	witnesses []candidate
+	foreign     []*VisibleFleet
+	splitVoters []candidate
 
 	now      time.Time // of the current Step
 	next     time.Time // the earliest deadline that the Step has met

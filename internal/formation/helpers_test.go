@@ -54,7 +54,7 @@ func pinOf(fleet int, keys ...int) *Pin {
 func member(n, fleet, leader int) Fleet {
 	return Fleet{FleetID: fleetID(fleet), Created: wire.EarliestCreated + uint64(fleet), State: wire.StateEstablished,
 		Leader: leaderOf(leader), Origin: OriginBeacon,
-		Speaker: leaderOf(n).ID, SpeakerKey: keyOf(n), SpeakerEndpoint: endpoint(n)}
+		Sender: leaderOf(n).ID, SenderKey: keyOf(n), SenderEndpoint: endpoint(n)}
 }
 
 func established(n int) Fleet { return member(n, n, n) }
@@ -67,7 +67,7 @@ func solitary(n int) Fleet {
 
 func pending(n, target int) Fleet {
 	f := established(n)
-	f.State, f.Leader, f.Pointer = wire.StatePending, wire.Leader{}, leaderOf(target)
+	f.State, f.Leader, f.Asked = wire.StatePending, wire.Leader{}, leaderOf(target)
 	return f
 }
 
@@ -119,7 +119,7 @@ func waitingAt(t *testing.T, cfg Config, f Fleet) *driver {
 
 func (d *driver) serve(fleets ...Fleet) *driver {
 	for _, f := range fleets {
-		d.online[f.SpeakerEndpoint] = f
+		d.online[f.SenderEndpoint] = f
 	}
 	return d
 }

@@ -8,30 +8,30 @@ import (
 
 // A fleet is split if its machines have ended up in two fleets. The newer one then merges into the older one.
 //
-// A witness is a voter of this fleet that was heard in an older fleet. That alone proves no split: after
+// A split voter is a voter of this fleet that was heard in an older fleet. That alone proves no split: after
 // pacectl leave --force, or with a disk that was rolled back, a voter joins any stranger's fleet.
-// So the leader asks the witness, and merges only if CheckMerge accepts the answer.
+// So the leader asks the voter, and merges only if CheckMerge accepts the answer.
 
-// addWitness keeps one summary for each voter, so a voter in a stranger's fleet cannot hide a real split.
-func (m *FSM) addWitness(f Fleet) {
-	m.witnesses = slices.DeleteFunc(m.witnesses, func(old candidate) bool {
-		return old.SpeakerKey == f.SpeakerKey || m.now.Sub(old.lastProof) >= proofLife
+// addSplitVoter keeps one summary for each voter, so a voter in a stranger's fleet cannot hide a real split.
+func (m *FSM) addSplitVoter(f Fleet) {
+	m.splitVoters = slices.DeleteFunc(m.splitVoters, func(old candidate) bool {
+		return old.SenderKey == f.SenderKey || m.now.Sub(old.lastProof) >= proofLife
 	})
-	m.witnesses = append(m.witnesses, candidate{Fleet: f, lastProof: m.now})
+	m.splitVoters = append(m.splitVoters, candidate{Fleet: f, lastProof: m.now})
 }
 
-// Witnesses returns the summaries of the voters that the leader should ask, oldest fleet first.
-func (m *FSM) Witnesses(now time.Time) (recent []Fleet) {
-	for _, witness := range m.witnesses {
-		if now.Sub(witness.lastProof) < proofLife {
-			recent = append(recent, witness.Fleet)
+// SplitVoters returns the summaries of the voters that the leader should ask, oldest fleet first.
+func (m *FSM) SplitVoters(now time.Time) (recent []Fleet) {
+	for _, voter := range m.splitVoters {
+		if now.Sub(voter.lastProof) < proofLife {
+			recent = append(recent, voter.Fleet)
 		}
 	}
 	slices.SortFunc(recent, rank)
 	return recent
 }
 
-// CheckMerge returns why a witness's answer does not allow a merge into its fleet, or nil.
+// CheckMerge returns why a split voter's answer does not allow a merge into its fleet, or nil.
 func CheckMerge(own Own, answer Fleet, pin *Pin) error {
 	hasLeader := answer.Leader.ID != "" && answer.Leader.Endpoint != "" && answer.Leader.HasKey
 	switch {

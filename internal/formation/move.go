@@ -148,7 +148,7 @@ func (m *FSM) finishMove(own Own) {
 		m.choice = choice{began: m.now}
 	}
 	m.choice.found = time.Time{}
-	m.witnesses = nil
+	m.splitVoters = nil
 	m.choice.drop(own.FleetID)
 	m.dropSeedAnswers()
 

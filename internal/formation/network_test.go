@@ -81,7 +81,7 @@ func (h *host) summary() *wire.Summary {
 	s := &wire.Summary{FleetID: h.own.FleetID, Created: h.own.Created, State: h.own.State(), Node: h.own.NodeID,
 		Leader: leaderOf(h.number), OwnEndpoint: endpoint(h.number), RaftEndpoint: endpoint(h.number), Total: 1}
 	if t := h.own.Target; t != nil {
-		s.Leader, s.Pointer = wire.Leader{}, wire.Leader{ID: t.LeaderID, Endpoint: t.Endpoint}
+		s.Leader, s.Asked = wire.Leader{}, wire.Leader{ID: t.LeaderID, Endpoint: t.Endpoint}
 	}
 	return s
 }

@@ -117,7 +117,7 @@ func (m *FSM) updatePin() {
 // pinNextLeader adds the leader that a pinned key names to a pin from Own.BoundTo. No administrator maintains that pin,
 // so it must follow elections by itself.
 func (m *FSM) pinNextLeader(f Fleet) {
-	if m.bound() && f.Leader.HasKey && m.pin.Allows(f.FleetID, f.SpeakerKey) {
+	if m.bound() && f.Leader.HasKey && m.pin.Allows(f.FleetID, f.SenderKey) {
 		m.pin = m.pin.with(f.Leader.Key)
 	}
 }
@@ -142,7 +142,7 @@ func (m *FSM) Invite(pin *Pin, seed string, approved bool) {
 // Learners are not pinned. If one names a pinned leader, that leader is asked for its own summary.
 func (m *FSM) checkPin(seen Fleet) bool {
 	switch {
-	case m.pin.Allows(seen.FleetID, seen.SpeakerKey):
+	case m.pin.Allows(seen.FleetID, seen.SenderKey):
 		return true
 	case !m.pin.isFor(seen.FleetID):
 		m.refuseByPin(seen, WhyPinnedFleet, identity.PublicKey{})
@@ -151,7 +151,7 @@ func (m *FSM) checkPin(seen Fleet) bool {
 	case seen.Leader.HasKey && !m.pin.HasKey(seen.Leader.Key):
 		m.refuseByPin(seen, WhyPinnedKey, seen.Leader.Key)
 	default:
-		m.refuseByPin(seen, WhyPinnedKey, seen.SpeakerKey)
+		m.refuseByPin(seen, WhyPinnedKey, seen.SenderKey)
 	}
 	return false
 }
@@ -163,7 +163,7 @@ func (m *FSM) namesPinnedLeader(f Fleet) bool {
 // isImpostor reports whether f claims the pinned fleet's id without any pinned key, before this machine has joined.
 func (m *FSM) isImpostor(f Fleet) bool {
 	claimsID := m.own.State() != wire.StateEstablished && m.pin.isFor(f.FleetID)
-	return claimsID && !m.pin.HasKey(f.SpeakerKey) && !m.namesPinnedLeader(f)
+	return claimsID && !m.pin.HasKey(f.SenderKey) && !m.namesPinnedLeader(f)
 }
 
 func (m *FSM) refuseByPin(f Fleet, why Why, missing identity.PublicKey) {

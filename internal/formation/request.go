@@ -171,8 +171,8 @@ func (m *FSM) refuseSigner(reply Event, why Why) {
 	}
 
 	impostor := m.own.Target.fleet()
-	impostor.SpeakerKey = reply.From
-	impostor.SpeakerEndpoint = reply.Endpoint
+	impostor.SenderKey = reply.From
+	impostor.SenderEndpoint = reply.Endpoint
 	m.refuseByPin(impostor, why, reply.From)
 }
 

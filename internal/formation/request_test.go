@@ -45,7 +45,7 @@ func TestSilentFleetIsAbandoned(t *testing.T) {
 
 func TestRequestFollowsItsTarget(t *testing.T) {
 	impostor := pending(2, 10)
-	impostor.SpeakerKey = keyOf(66)
+	impostor.SenderKey = keyOf(66)
 	for name, c := range map[string]struct {
 		heard Fleet
 		want  string

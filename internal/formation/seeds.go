@@ -209,7 +209,7 @@ func (m *FSM) seedAnswered(answer Fleet) {
 	if s := m.seeds.list.find(answer.dialed); s != nil {
 		s.tried = true
 		s.failures = 0
-		if answer.SpeakerKey == m.own.Key {
+		if answer.SenderKey == m.own.Key {
 			m.setProblem(s, LogSeedIsSelf, "")
 		} else {
 			s.Problem = 0

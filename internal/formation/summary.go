@@ -64,15 +64,15 @@ func (m *FSM) fetchFailed(failed *fetch, result Event) {
 	switch {
 	case m.pin != nil && !result.From.IsZero() && failed.refuses(result.From):
 		impostor := Fleet{
-			FleetID:         m.pin.FleetID,
-			State:           wire.StateEstablished,
-			Origin:          failed.Origin,
-			SpeakerKey:      result.From,
-			SpeakerEndpoint: failed.Endpoint,
+			FleetID:        m.pin.FleetID,
+			State:          wire.StateEstablished,
+			Origin:         failed.Origin,
+			SenderKey:      result.From,
+			SenderEndpoint: failed.Endpoint,
 		}
 		m.refuseByPin(impostor, WhyLeaderUnpinned, result.From)
 	case referral != nil && referral.namedBy != nil: // No pinned leader confirms that machine's claim.
-		m.refuseByPin(*referral.namedBy, WhyPinnedKey, referral.namedBy.SpeakerKey)
+		m.refuseByPin(*referral.namedBy, WhyPinnedKey, referral.namedBy.SenderKey)
 	}
 
 	m.seedFailed(failed.Endpoint, result.Err)
@@ -85,8 +85,8 @@ func (m *FSM) handleSummary(seen Fleet, endpoint string) {
 	m.dropUndialable(&seen)
 
 	if fetched := m.takeFetch(endpoint); fetched != nil {
-		if fetched.refuses(seen.SpeakerKey) {
-			m.fetchFailed(fetched, Event{Err: "the machine's key is not in --fleet-id", From: seen.SpeakerKey})
+		if fetched.refuses(seen.SenderKey) {
+			m.fetchFailed(fetched, Event{Err: "the machine's key is not in --fleet-id", From: seen.SenderKey})
 			return
 		}
 		seen.Origin = fetched.Origin
@@ -116,14 +116,14 @@ func (m *FSM) meet(seen Fleet) {
 		m.checkPin(seen)
 	case m.isImpostor(seen) && !m.request.probes(seen.dialed): // For a probe, trackTarget checks the pin.
 		m.checkPin(seen)
-	case outcome == FollowPointer && seen.Pointer.Endpoint != "":
-		m.addReferral(seen.Pointer, OriginBeacon, identity.PublicKey{})
+	case outcome == FollowAsked && seen.Asked.Endpoint != "":
+		m.addReferral(seen.Asked, OriginBeacon, identity.PublicKey{})
 	case m.own.State() == wire.StateEstablished && seen.State == wire.StateEstablished:
 		m.meetEstablished(seen)
 	}
 }
 
-func (m *FSM) isOwn(f Fleet) bool { return f.SpeakerKey == m.own.Key || f.FleetID == m.own.FleetID }
+func (m *FSM) isOwn(f Fleet) bool { return f.SenderKey == m.own.Key || f.FleetID == m.own.FleetID }
 
 func (m *FSM) classify(f Fleet) Outcome {
 	own := m.own
@@ -139,7 +139,7 @@ func (m *FSM) dropUndialable(f *Fleet) {
 		return
 	}
 
-	for _, endpoint := range []*string{&f.Leader.Endpoint, &f.Pointer.Endpoint, &f.SpeakerEndpoint} {
+	for _, endpoint := range []*string{&f.Leader.Endpoint, &f.Asked.Endpoint, &f.SenderEndpoint} {
 		if *endpoint != "" && wire.ReachOf(*endpoint) != wire.ReachOthers {
 			*endpoint = ""
 			m.counts[CountEndpointsRefused]++

@@ -39,10 +39,10 @@ func (m *FSM) targetOf(seen Fleet) *Target {
 		Endpoint: seen.Leader.Endpoint,
 	}
 
-	keys := []identity.PublicKey{seen.Leader.Key, seen.SpeakerKey}
-	if target.Endpoint == "" { // The speaker will redirect once it knows the leader.
-		target.LeaderID = seen.Speaker
-		target.Endpoint = seen.SpeakerEndpoint
+	keys := []identity.PublicKey{seen.Leader.Key, seen.SenderKey}
+	if target.Endpoint == "" { // The sender will redirect once it knows the leader.
+		target.LeaderID = seen.Sender
+		target.Endpoint = seen.SenderEndpoint
 		slices.Reverse(keys)
 	}
 	target.Keys = slices.DeleteFunc(slices.Compact(keys), func(key identity.PublicKey) bool {
@@ -50,8 +50,8 @@ func (m *FSM) targetOf(seen Fleet) *Target {
 	})
 
 	// A machine on two networks may be reachable only where it was heard.
-	if target.LeaderID == seen.Speaker || seen.fromLeader() {
-		heardAt := cmp.Or(seen.dialed, AtSource(seen.SpeakerEndpoint, seen.From.Addr()))
+	if target.LeaderID == seen.Sender || seen.fromLeader() {
+		heardAt := cmp.Or(seen.dialed, AtSource(seen.SenderEndpoint, seen.From.Addr()))
 		target.Endpoint = cmp.Or(target.Endpoint, heardAt)
 		if heardAt != target.Endpoint {
 			target.Fallback = heardAt
@@ -83,7 +83,7 @@ func (m *FSM) trackTarget(seen Fleet) {
 	switch {
 	case finished.redirect:
 		m.followRedirect(seen)
-	case finished.chain != nil || slices.Contains(target.Keys, seen.SpeakerKey):
+	case finished.chain != nil || slices.Contains(target.Keys, seen.SenderKey):
 		m.follow(seen, finished.chain)
 	case seen.FleetID == target.FleetID && seen.State != wire.StatePending:
 		m.hearOtherMember(seen)
@@ -94,7 +94,7 @@ func (m *FSM) trackTarget(seen Fleet) {
 // Anybody can claim a fleet's id, so only a pinned key can move a request that is being answered.
 func (m *FSM) hearOtherMember(seen Fleet) {
 	silent := m.now.Sub(m.request.lastAnswer) >= targetSilent
-	if silent || m.pin.HasKey(seen.SpeakerKey) {
+	if silent || m.pin.HasKey(seen.SenderKey) {
 		m.updateLeader(seen)
 		return
 	}
@@ -132,11 +132,11 @@ func (m *FSM) followRedirect(seen Fleet) {
 // follow takes a summary of the target, or of the machine that a chain of pending machines leads to.
 func (m *FSM) follow(seen Fleet, chain []Fleet) {
 	switch {
-	case seen.SpeakerKey == m.own.Key && chain != nil:
+	case seen.SenderKey == m.own.Key && chain != nil:
 		m.breakCycle(chain)
 	case m.isOwn(seen): // There is nothing to follow.
 	case seen.State == wire.StatePending:
-		m.followPointer(seen, chain)
+		m.followAsked(seen, chain)
 	case seen.FleetID == m.own.Target.FleetID:
 		m.updateLeader(seen)
 	case !m.checkPin(seen) || m.avoids(seen.FleetID):
@@ -148,16 +148,16 @@ func (m *FSM) follow(seen Fleet, chain []Fleet) {
 	}
 }
 
-// followPointer probes the machine that a pending machine has asked.
-func (m *FSM) followPointer(pending Fleet, chain []Fleet) {
+// followAsked probes the machine that a pending machine has asked.
+func (m *FSM) followAsked(pending Fleet, chain []Fleet) {
 	visited := slices.ContainsFunc(chain, func(other Fleet) bool { return other.FleetID == pending.FleetID })
 	chain = append(chain, pending)
 
 	switch {
-	case names(pending.Pointer, m.own.NodeID, m.own.Key):
+	case names(pending.Asked, m.own.NodeID, m.own.Key):
 		m.breakCycle(chain)
 	case !visited && len(chain) <= maxChain:
-		m.startProbe(probe{endpoint: pending.Pointer.Endpoint, chain: chain})
+		m.startProbe(probe{endpoint: pending.Asked.Endpoint, chain: chain})
 	}
 }
 

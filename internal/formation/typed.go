@@ -18,7 +18,7 @@ const TypedSeedWait = 30 * time.Second
 type seedAnswer struct {
 	resolved bool    // it leads to a fleet, or back to this machine
 	target   *Target // that fleet, or nil
-	pointer  string  // if the seed is pending: the endpoint that it asks
+	asked    string  // if the seed is pending: the endpoint that it asks
 }
 
 // prefersSeed reports whether typed seeds decide which fleet is asked. A pin or a merge already names one.
@@ -39,7 +39,7 @@ func (m *FSM) resolveTypedSeeds(seen Fleet) {
 	seen.Origin = OriginSeed
 	for _, s := range m.seeds.list.all {
 		direct := seen.dialed == s.Endpoint
-		if s.typed && (direct || seen.dialed == s.answer.pointer) {
+		if s.typed && (direct || seen.dialed == s.answer.asked) {
 			m.resolve(&s.answer, seen, direct)
 		}
 	}
@@ -47,24 +47,24 @@ func (m *FSM) resolveTypedSeeds(seen Fleet) {
 
 // resolve updates one seed's answer. direct says that the summary is the seed's own, not that of the fleet it asked.
 func (m *FSM) resolve(answer *seedAnswer, seen Fleet, direct bool) {
-	if direct && answer.pointer != seen.Pointer.Endpoint {
-		*answer = seedAnswer{pointer: seen.Pointer.Endpoint}
+	if direct && answer.asked != seen.Asked.Endpoint {
+		*answer = seedAnswer{asked: seen.Asked.Endpoint}
 	}
 
 	switch {
-	case m.isOwn(seen) || names(seen.Pointer, m.own.NodeID, m.own.Key):
+	case m.isOwn(seen) || names(seen.Asked, m.own.NodeID, m.own.Key):
 		answer.resolved = true
 		answer.target = nil
 	case seen.State != wire.StatePending:
 		answer.resolved = true
 		answer.target = m.targetOf(seen)
-	case !direct || answer.pointer == "": // Wait until the seed has found a leader.
+	case !direct || answer.asked == "": // Wait until the seed has found a leader.
 		answer.resolved = false
 		answer.target = nil
-	case m.anyTypedSeed(func(other *seed) bool { return other.Endpoint == answer.pointer }):
+	case m.anyTypedSeed(func(other *seed) bool { return other.Endpoint == answer.asked }):
 		// Do not fetch: that seed is polled anyway, and two seeds that point at each other would cause a loop.
 	default:
-		m.fetch(answer.pointer, OriginSeed, identity.PublicKey{})
+		m.fetch(answer.asked, OriginSeed, identity.PublicKey{})
 	}
 }
 

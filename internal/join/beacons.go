@@ -108,15 +108,15 @@ func (f *Finder) discovered(event discovery.Event) {
 	switch event.Kind {
 	case discovery.EventForeignProven:
 		other := formation.FleetOf(&event.Summary, event.Key, formation.OriginBeacon, event.From)
-		other.Evidence = place.SplitEvidence(other.Speaker, event.Key)
+		other.Evidence = place.SplitEvidence(other.Sender, event.Key)
 		f.step(formation.Event{Kind: formation.EvProven, Fleet: other})
 	case discovery.EventPeerProven:
 		if event.Summary.Leader.ID == event.ID && event.ID != place.Leader.ID {
-			f.manager.NoteRival(membership.Rival{Key: event.Key, Endpoint: event.Summary.OwnEndpoint})
+			f.manager.NoteClaim(membership.VoterClaim{Key: event.Key, Endpoint: event.Summary.OwnEndpoint})
 		}
 	case discovery.EventUnknownKey:
 		if event.Summary.RaftEndpoint != "" {
-			f.manager.NoteRival(membership.Rival{Key: event.Key, Endpoint: event.Summary.OwnEndpoint})
+			f.manager.NoteClaim(membership.VoterClaim{Key: event.Key, Endpoint: event.Summary.OwnEndpoint})
 		}
 		f.tasks.Go(func() { f.logUnknownKey(event) })
 	case discovery.EventRevokedKey:
@@ -191,7 +191,7 @@ func summarize(place *membership.Place) wire.Summary {
 	}
 
 	if target := place.Target; target != nil {
-		summary.Pointer = leaderAt(target.LeaderID, target.Endpoint, cmp.Or(target.Keys...))
+		summary.Asked = leaderAt(target.LeaderID, target.Endpoint, cmp.Or(target.Keys...))
 	} else if leader := place.Leader; leader.ID != "" {
 		summary.Leader = leaderAt(leader.ID, leader.Endpoint, leader.Key)
 	}

@@ -299,12 +299,12 @@ func (f *Finder) Settling() bool {
 	return f.formation.Settling(time.Now())
 }
 
-// Witnesses returns the summaries of this fleet's voters that now announce an older fleet. They suggest that the fleet
-// has split.
-func (f *Finder) Witnesses() []formation.Fleet {
+// SplitVoters returns the summaries of this fleet's voters that now announce an older fleet. They suggest that the
+// fleet has split.
+func (f *Finder) SplitVoters() []formation.Fleet {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	return f.formation.Witnesses(time.Now())
+	return f.formation.SplitVoters(time.Now())
 }
 
 func (f *Finder) fetchSummary(action formation.Action) {

@@ -234,8 +234,8 @@ const separateAdvice = "To keep the fleets apart, give new machines an invite or
 
 func describeForeign(warning formation.Action, place *membership.Place) foreignFleet {
 	detail := "Fleet " + api.Word(warning.Fleet.FleetID) + " " + explainForeign(warning, place)
-	if warning.Fleet.SpeakerEndpoint != "" {
-		detail += " (seen at " + api.Word(warning.Fleet.SpeakerEndpoint) + ")"
+	if warning.Fleet.SenderEndpoint != "" {
+		detail += " (seen at " + api.Word(warning.Fleet.SenderEndpoint) + ")"
 	}
 
 	if warning.Why == formation.WhySplitYields || warning.Why == formation.WhySplitStays {
@@ -253,10 +253,10 @@ func explainForeign(warning formation.Action, place *membership.Place) string {
 	key := warning.PinKey.String() + ", which --fleet-id does not name. Add the key only if it belongs to your voter"
 	switch warning.Why {
 	case formation.WhySplitYields:
-		return "is older and has the voter " + place.NameOf(warning.Fleet.Speaker) + ". This fleet merges into it " +
+		return "is older and has the voter " + place.NameOf(warning.Fleet.Sender) + ". This fleet merges into it " +
 			"only if that voter founded it, or joined it by pin or invite. Otherwise remove the voter"
 	case formation.WhySplitStays:
-		return "is newer and has the voter " + place.NameOf(warning.Fleet.Speaker)
+		return "is newer and has the voter " + place.NameOf(warning.Fleet.Sender)
 	case formation.WhySplitByHand:
 		return "may have split from this fleet, and will not merge by itself"
 	case formation.WhyNeitherYields:
@@ -267,8 +267,8 @@ func explainForeign(warning formation.Action, place *membership.Place) string {
 		return "is the target of a merge ordered by the key " + key
 	}
 
-	if speaker := warning.Fleet.SpeakerKey; !speaker.IsZero() && speaker != warning.PinKey {
-		return "uses the key " + speaker.String() + " and names a leader with the key " + key
+	if sender := warning.Fleet.SenderKey; !sender.IsZero() && sender != warning.PinKey {
+		return "uses the key " + sender.String() + " and names a leader with the key " + key
 	}
 	return "uses the key " + key
 }

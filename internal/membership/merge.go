@@ -32,9 +32,9 @@ func (p *Place) SplitEvidence(id string, key identity.PublicKey) formation.Evide
 	case !ok || member.Key != key:
 		return formation.NoSplit
 	case member.Role == fleet.RoleVoter:
-		return formation.VoterSpeaks
+		return formation.SentByVoter
 	}
-	return formation.LearnerSpeaks
+	return formation.SentByLearner
 }
 
 func (r *Replica) obeyMergeOrders(ctx context.Context) {
@@ -71,7 +71,7 @@ func (r *Replica) noteRefusal(err error) {
 }
 
 func (r *Replica) ignoreOrder(reason string) {
-	r.manager.Metrics.Add(metrics.DissolveOrdersRefused.With(reason), 1)
+	r.manager.Metrics.Add(metrics.MergeOrdersRefused.With(reason), 1)
 	r.manager.Limited.Warn("merge-order", "Ignoring an order to merge into another fleet", "reason", reason)
 }
 

@@ -21,8 +21,8 @@ const (
 	// maxDials limits how many endpoints of one member are tried in a row, so that the next voter is tried soon.
 	maxDials = 4
 
-	maxRivals   = 16
-	rivalExpiry = 5 * time.Minute
+	maxClaims   = 16
+	claimExpiry = 5 * time.Minute
 )
 
 // peerBook is what this process has learned about other machines, outside of the fleet's state.
@@ -33,12 +33,12 @@ type peerBook struct {
 	dialed     map[identity.PublicKey]string    // the endpoint that worked, which a machine behind NAT cannot announce
 	lastSeen   map[identity.PublicKey]time.Time // when a member's last session ended
 	staleEpoch map[identity.PublicKey]bool      // members whose last Hello was from before the last recovery
-	rivals     []Rival
+	claims     []VoterClaim
 }
 
-// Rival is a machine that claims to be a voter of this fleet, although this machine's state disagrees.
+// VoterClaim is a machine's claim to be a voter of this fleet, although this machine's state disagrees.
 // It may have recovered the fleet, or it may lie. Only the administrator can decide to follow it.
-type Rival struct {
+type VoterClaim struct {
 	Key      identity.PublicKey
 	Endpoint string
 	Epoch    uint64 // the count of recoveries that it reports, if that is higher and it is a member; else 0
@@ -126,36 +126,36 @@ func (m *Manager) StaleEpoch() map[string]bool {
 	return ids
 }
 
-// NoteRival remembers a rival for five minutes.
-func (m *Manager) NoteRival(rival Rival) {
+// NoteClaim remembers a claim for five minutes.
+func (m *Manager) NoteClaim(claim VoterClaim) {
 	book := &m.peers
 	book.mu.Lock()
 	defer book.mu.Unlock()
 
-	rival.seen = time.Now()
-	if i := slices.IndexFunc(book.rivals, func(r Rival) bool { return r.Key == rival.Key }); i >= 0 {
-		rival.Epoch = max(rival.Epoch, book.rivals[i].Epoch)
-		book.rivals[i] = rival
+	claim.seen = time.Now()
+	if i := slices.IndexFunc(book.claims, func(r VoterClaim) bool { return r.Key == claim.Key }); i >= 0 {
+		claim.Epoch = max(claim.Epoch, book.claims[i].Epoch)
+		book.claims[i] = claim
 		return
 	}
 
 	// The highest epochs come first, so non-members cannot crowd out a member that has recovered the fleet.
-	book.rivals = append(book.rivals, rival)
-	slices.SortStableFunc(book.rivals, func(x, y Rival) int { return cmp.Compare(y.Epoch, x.Epoch) })
-	book.rivals = book.rivals[:min(len(book.rivals), maxRivals)]
+	book.claims = append(book.claims, claim)
+	slices.SortStableFunc(book.claims, func(x, y VoterClaim) int { return cmp.Compare(y.Epoch, x.Epoch) })
+	book.claims = book.claims[:min(len(book.claims), maxClaims)]
 }
 
-// Rivals returns the rivals whose claims still contradict this machine's state.
-func (m *Manager) Rivals() []Rival {
+// Claims returns the claims that still contradict this machine's state.
+func (m *Manager) Claims() []VoterClaim {
 	place := m.Now()
 	book := &m.peers
 	book.mu.Lock()
 	defer book.mu.Unlock()
 
-	book.rivals = slices.DeleteFunc(book.rivals, func(r Rival) bool {
+	book.claims = slices.DeleteFunc(book.claims, func(r VoterClaim) bool {
 		member, known := place.Fleet.ByKey(r.Key)
 		_, revoked := place.Fleet.Revoked(r.Key)
-		expired := time.Since(r.seen) > rivalExpiry
+		expired := time.Since(r.seen) > claimExpiry
 		if revoked || expired || !place.InFleet() {
 			return true
 		}
@@ -165,7 +165,7 @@ func (m *Manager) Rivals() []Rival {
 		}
 		return !known || r.Epoch <= place.Replica.Epoch()
 	})
-	return slices.Clone(book.rivals)
+	return slices.Clone(book.claims)
 }
 
 // EndpointsOf returns where to try a member's fleet port, best first. The key decides whether it is the right machine.

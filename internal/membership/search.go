@@ -53,15 +53,15 @@ func (r *Replica) search(ctx context.Context) {
 
 	for i := 0; i < len(endpoints) && manager.lacksLeader(); i++ {
 		found, err := manager.FetchSummary(ctx, endpoints[i], nil, formation.OriginSeed)
-		if err != nil || found.FleetID != r.fleetID || found.SpeakerKey == manager.Key.Public() {
+		if err != nil || found.FleetID != r.fleetID || found.SenderKey == manager.Key.Public() {
 			continue
 		}
 
 		switch {
-		case r.isVoter(found.SpeakerKey):
-			manager.peers.noteWorking(found.SpeakerKey, endpoints[i])
-		case found.Leader.ID == found.Speaker:
-			manager.NoteRival(Rival{Key: found.SpeakerKey, Endpoint: endpoints[i]})
+		case r.isVoter(found.SenderKey):
+			manager.peers.noteWorking(found.SenderKey, endpoints[i])
+		case found.Leader.ID == found.Sender:
+			manager.NoteClaim(VoterClaim{Key: found.SenderKey, Endpoint: endpoints[i]})
 		}
 		endpoints = firstEndpoints(append(endpoints, found.Leader.Endpoint), maxSearched)
 	}

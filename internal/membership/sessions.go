@@ -205,7 +205,7 @@ func (m *Manager) NoteHello(s *transport.Session, hello wire.Hello, sent time.Ti
 	}
 	m.peers.noteStaleEpoch(s.Peer(), hello.Epoch < p.Replica.Epoch())
 	if hello.Epoch > p.Replica.Epoch() {
-		m.NoteRival(Rival{Key: s.Peer(), Endpoint: cmp.Or(hello.Endpoints.Fleet, s.Dialed()), Epoch: hello.Epoch})
+		m.NoteClaim(VoterClaim{Key: s.Peer(), Endpoint: cmp.Or(hello.Endpoints.Fleet, s.Dialed()), Epoch: hello.Epoch})
 	}
 }
 
@@ -243,7 +243,7 @@ func (m *Manager) SummaryOf(ctx context.Context, s *transport.Session,
 	}
 
 	other := formation.FleetOf(&answer.Summary, s.Peer(), origin, s.RemoteAddr())
-	other.Evidence = m.Now().SplitEvidence(other.Speaker, s.Peer())
+	other.Evidence = m.Now().SplitEvidence(other.Sender, s.Peer())
 	if answer.Vouch != nil {
 		other.Vouched = identity.Verify(s.Peer(), wire.VouchMessage(nonce, answer.Raw, s.Peer()), *answer.Vouch)
 	}

@@ -31,7 +31,7 @@ type Summary struct {
 	State        SummaryState
 	Created      uint64   // Unix seconds
 	Leader       Leader   // unless State is StatePending
-	Pointer      Leader   // if State is StatePending: the leader of the fleet that the sender asked to join
+	Asked        Leader   // if State is StatePending: the leader of the fleet that the sender asked to join
 	Node         string   // the sender's id
 	RaftEndpoint string   // the sender's; empty on a learner
 	Members      []string // up to MaxMembers different ids
@@ -39,10 +39,10 @@ type Summary struct {
 	OwnEndpoint  string   // the sender's session endpoint
 }
 
-// encodedLeader returns the field that is sent. Leader and Pointer share one position in the encoding.
+// encodedLeader returns the field that is sent. Leader and Asked share one position in the encoding.
 func (s *Summary) encodedLeader() *Leader {
 	if s.State == StatePending {
-		return &s.Pointer
+		return &s.Asked
 	}
 	return &s.Leader
 }

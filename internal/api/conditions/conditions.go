@@ -18,7 +18,7 @@ var (
 	CatchingUp                = declare("catching-up", Notice, "")
 	ForeignFleetVisible       = declare("foreign-fleet-visible", Warning, "pacectl node").on("the fleet to pin")
 	FleetSplitHealing         = declare("fleet-split-healing", Alert, "pacectl machines")
-	EnrollmentWindowOpen      = declare("enrollment-window-open", Notice, "pacectl approve --all-for=off")
+	AutoApproveOn             = declare("enrollment-window-open", Notice, "pacectl approve --all-for=off")
 	EnrollmentListFull        = declare("enrollment-list-full", Warning, "pacectl approve --list")
 	EnrollmentRequestsWaiting = declare("enrollment-requests-waiting", Notice, "pacectl approve")
 	InviteFailed              = declare("invite-failed", Warning, "sudo pacectl join NEW-INVITE")

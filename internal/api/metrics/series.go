@@ -60,7 +60,7 @@ var (
 	AdminRequestsRefused = counter("pace_admin_requests_refused_total",
 		"Refused requests to --admin-listen.").
 		by("reason", adminRefusals)
-	DissolveOrdersRefused = counter("pace_dissolve_orders_refused_total",
+	MergeOrdersRefused = counter("pace_dissolve_orders_refused_total",
 		"Refused orders to merge into another fleet.").
 		by("reason", fleet.OrderRefusals, []string{"malformed", "pinned"})
 )

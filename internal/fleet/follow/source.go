@@ -167,7 +167,7 @@ func (e *entry) encode(command []byte, previous, view *fleet.View, result fleet.
 		e.private = push.Append(nil)
 	}
 
-	onlyForSubject := subject != "" && !result.Changed.Has(fleet.ChangedRoster)
+	onlyForSubject := subject != "" && !result.Changed.Has(fleet.ChangedMembers)
 	onlyForVoters := bytes.Equal(public, fleet.EmptyCommand(1))
 	hidden := onlyForSubject || onlyForVoters
 	if !hidden || view.FormatInUse() != previous.FormatInUse() {

@@ -114,7 +114,7 @@ func newAnnouncement(summary wire.Summary, loopbackOK bool) announcement {
 
 // undialable returns an endpoint of s that other machines cannot dial, or "".
 func undialable(s *wire.Summary, loopbackOK bool) string {
-	for _, endpoint := range []string{s.OwnEndpoint, s.RaftEndpoint, s.Leader.Endpoint, s.Pointer.Endpoint} {
+	for _, endpoint := range []string{s.OwnEndpoint, s.RaftEndpoint, s.Leader.Endpoint, s.Asked.Endpoint} {
 		if endpoint == "" {
 			continue
 		}

@@ -75,7 +75,7 @@ func sameEndpoints(a, b *wire.Summary) bool {
 // sameClaims ignores the member list. No decision depends on it, and it changes with every join.
 func sameClaims(a, b *wire.Summary) bool {
 	return sameEndpoints(a, b) && a.State == b.State && a.Created == b.Created &&
-		a.Leader == b.Leader && a.Pointer == b.Pointer
+		a.Leader == b.Leader && a.Asked == b.Asked
 }
 
 // refresh records a beacon, and reports whether a recent proof covers it.

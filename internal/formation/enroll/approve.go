@@ -18,7 +18,7 @@ var (
 	ErrOtherKey = errors.New("the key does not match the join request")
 	ErrDecided  = errors.New("that machine is already approved")
 	ErrRejected = errors.New("that machine was rejected, so it does not ask to join for an hour; nothing was approved")
-	ErrWindow   = errors.New("auto-approve needs a duration above 0 and at most 24h, or off")
+	ErrDuration = errors.New("auto-approve needs a duration above 0 and at most 24h, or off")
 )
 
 // Approve approves a waiting row. The caller commits the member, and then calls Committed or Failed.
@@ -138,7 +138,7 @@ func (l *List) Drop() {
 // StartAutoApprove turns auto-approve on for d. It returns the waiting rows that it approved, for the caller to commit.
 func (l *List) StartAutoApprove(now time.Time, d time.Duration) (approved []RowID, err error) {
 	if d <= 0 || d > maxAutoApprove {
-		return nil, ErrWindow
+		return nil, ErrDuration
 	}
 	l.expire(now)
 
@@ -179,7 +179,7 @@ func MinutesLeft(left time.Duration) int { return int((left + time.Minute - 1) /
 // AutoApproveDuration validates an auto-approve duration given in seconds.
 func AutoApproveDuration(seconds uint64) (time.Duration, error) {
 	if seconds == 0 || seconds > uint64(maxAutoApprove/time.Second) {
-		return 0, ErrWindow
+		return 0, ErrDuration
 	}
 	return time.Duration(seconds) * time.Second, nil
 }

@@ -254,25 +254,25 @@ func (j *Joins) reject(ctx context.Context, id string, only, by identity.PublicK
 
 // startAutoApprove first marks the fleet as established, which means that this machine never asks to join another.
 func (j *Joins) startAutoApprove(ctx context.Context, seconds uint64, by identity.PublicKey) (string, error) {
-	window, err := enroll.AutoApproveDuration(seconds)
+	duration, err := enroll.AutoApproveDuration(seconds)
 	if err != nil {
 		return "", api.Refuse(err.Error(), "For example: pacectl approve --all-for=15m")
 	}
 
-	establish := fleet.MarkEstablished("window of "+window.String(), by.String(), time.Now().Unix())
+	establish := fleet.MarkEstablished("window of "+duration.String(), by.String(), time.Now().Unix())
 	if _, err := j.manager.Propose(ctx, establish); err != nil {
 		return "", err
 	}
 
-	rows, err := j.decide(func(now time.Time) ([]enroll.RowID, error) { return j.list.StartAutoApprove(now, window) })
+	rows, err := j.decide(func(now time.Time) ([]enroll.RowID, error) { return j.list.StartAutoApprove(now, duration) })
 	if err != nil {
 		return "", err
 	}
-	time.AfterFunc(window, j.manager.Refresh) // clears the notice on time
+	time.AfterFunc(duration, j.manager.Refresh) // clears the notice on time
 
-	j.manager.Log.Warn("Auto-approving joins for "+api.Span(window)+". To stop, run: pacectl approve --all-for=off",
-		"event", "auto-approve", "for", window)
+	j.manager.Log.Warn("Auto-approving joins for "+api.Span(duration)+". To stop, run: pacectl approve --all-for=off",
+		"event", "auto-approve", "for", duration)
 	approved := api.Plural(len(rows), "waiting machine is", "waiting machines are")
-	text := fmt.Sprintf("Joins are auto-approved for %s. %s approved.", api.Span(window), approved)
+	text := fmt.Sprintf("Joins are auto-approved for %s. %s approved.", api.Span(duration), approved)
 	return text, j.addMembers(ctx, rows, true)
 }

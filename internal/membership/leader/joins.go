@@ -98,7 +98,7 @@ func (j *Joins) showConditions(now time.Time) {
 		"The list of join requests is full, so requests from the busiest addresses are dropped")
 
 	left, _, open := j.list.AutoApprove(now)
-	board.Set(open, conditions.EnrollmentWindowOpen,
+	board.Set(open, conditions.AutoApproveOn,
 		fmt.Sprintf("Every join request is auto-approved for another %d min", enroll.MinutesLeft(left)))
 }
 

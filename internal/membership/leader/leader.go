@@ -27,8 +27,8 @@ import (
 type Finder interface {
 	// Settling reports whether this machine has just started, and is still looking for an existing fleet.
 	Settling() bool
-	// Witnesses returns the other fleets that voters of this fleet say they are in. Each is evidence of a split.
-	Witnesses() []formation.Fleet
+	// SplitVoters returns the other fleets that voters of this fleet say they are in. Each is evidence of a split.
+	SplitVoters() []formation.Fleet
 }
 
 // Service creates a Term whenever this machine leads. It is safe for concurrent use.

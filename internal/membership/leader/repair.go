@@ -22,30 +22,30 @@ const (
 )
 
 // mergeSplits orders this fleet to merge into an older one, if one of its voters says that it is in that fleet.
-// Such a voter is called a witness. Its administrator must have chosen the older fleet.
+// That voter's administrator must have chosen the older fleet.
 func (t *Term) mergeSplits(ctx context.Context) {
 	for place := range t.manager.Watch(ctx) {
-		witnesses := t.finder.Witnesses()
-		if len(witnesses) == 0 {
+		voters := t.finder.SplitVoters()
+		if len(voters) == 0 {
 			continue
 		}
 
-		for _, witness := range witnesses {
-			err := t.orderMerge(ctx, witness)
+		for _, voter := range voters {
+			err := t.orderMerge(ctx, voter)
 			if err == nil || ctx.Err() != nil {
 				break
 			}
 			t.manager.Limited.Warn("merge", "A voter is in another fleet. Not merging into that fleet",
-				"voter", place.NameOf(witness.Speaker), "error", api.Sentence(err.Error()))
+				"voter", place.NameOf(voter.Sender), "error", api.Sentence(err.Error()))
 		}
 		limit.Sleep(ctx, mergeRetry)
 	}
 }
 
 // orderMerge asks a voter about its other fleet. The order holds only what the voter signed in that one answer.
-func (t *Term) orderMerge(ctx context.Context, witness formation.Fleet) error {
+func (t *Term) orderMerge(ctx context.Context, voter formation.Fleet) error {
 	manager := t.manager
-	other, err := t.askWitness(ctx, witness)
+	other, err := t.askSplitVoter(ctx, voter)
 	if err != nil {
 		return fmt.Errorf("cannot reach the voter: %w", err)
 	}
@@ -75,16 +75,16 @@ func (t *Term) orderMerge(ctx context.Context, witness formation.Fleet) error {
 	}
 	manager.Log.Warn("The fleet is split. This part will merge into the fleet "+api.ShortID(other.FleetID),
 		"event", "split", "survivor", api.Word(other.FleetID),
-		"shown-by", api.Word(other.Speaker), "key", other.SpeakerKey.String())
+		"shown-by", api.Word(other.Sender), "key", other.SenderKey.String())
 	return nil
 }
 
-// askWitness fetches a voter's signed description of its fleet, and requires that voter's key.
-func (t *Term) askWitness(ctx context.Context, witness formation.Fleet) (formation.Fleet, error) {
-	answer, err := t.manager.FetchSummary(ctx, witness.SpeakerEndpoint, &witness.SpeakerKey, formation.OriginBeacon)
-	heardAt := formation.AtSource(witness.SpeakerEndpoint, witness.From.Addr())
-	if err != nil && heardAt != witness.SpeakerEndpoint {
-		return t.manager.FetchSummary(ctx, heardAt, &witness.SpeakerKey, formation.OriginBeacon)
+// askSplitVoter fetches a voter's signed description of its fleet, and requires that voter's key.
+func (t *Term) askSplitVoter(ctx context.Context, voter formation.Fleet) (formation.Fleet, error) {
+	answer, err := t.manager.FetchSummary(ctx, voter.SenderEndpoint, &voter.SenderKey, formation.OriginBeacon)
+	heardAt := formation.AtSource(voter.SenderEndpoint, voter.From.Addr())
+	if err != nil && heardAt != voter.SenderEndpoint {
+		return t.manager.FetchSummary(ctx, heardAt, &voter.SenderKey, formation.OriginBeacon)
 	}
 	return answer, err
 }

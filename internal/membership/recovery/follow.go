@@ -109,9 +109,9 @@ func checkKey(m *membership.Manager, p *membership.Place, key identity.PublicKey
 func dialLeader(ctx context.Context, m *membership.Manager, key identity.PublicKey,
 	endpoint string) (*transport.Session, error) {
 	var endpoints []string
-	for _, rival := range m.Rivals() {
-		if rival.Key == key {
-			endpoints = append(endpoints, rival.Endpoint)
+	for _, claim := range m.Claims() {
+		if claim.Key == key {
+			endpoints = append(endpoints, claim.Endpoint)
 		}
 	}
 	if member, ok := m.View().ByKey(key); ok {

@@ -128,8 +128,8 @@ func Preview(ctx context.Context, m *membership.Manager) (*api.RecoverPreview, e
 		})
 	}
 
-	for _, rival := range m.Rivals() { // only a warning, because a member may lie
-		if member, _ := place.Fleet.ByKey(rival.Key); rival.Epoch > 0 {
+	for _, claim := range m.Claims() { // only a warning, because a member may lie
+		if member, _ := place.Fleet.ByKey(claim.Key); claim.Epoch > 0 {
 			out.Lost = append(out.Lost, "a single fleet: "+place.NameOf(member.ID)+" claims to have recovered it. "+
 				"If you ran that recovery, follow the key that it printed instead")
 		}

@@ -180,11 +180,11 @@ func (h *Monitor) checkClock(p *membership.Place) {
 // machine.
 func (h *Monitor) checkReach(p *membership.Place) {
 	var recovered, unknown []string
-	for _, rival := range h.manager.Rivals() {
-		if member, _ := p.Fleet.ByKey(rival.Key); rival.Epoch > 0 {
+	for _, claim := range h.manager.Claims() {
+		if member, _ := p.Fleet.ByKey(claim.Key); claim.Epoch > 0 {
 			recovered = append(recovered, p.NameOf(member.ID)+" claims to have recovered the fleet. ")
 		} else {
-			unknown = append(unknown, api.Word(rival.Endpoint))
+			unknown = append(unknown, api.Word(claim.Endpoint))
 		}
 	}
 	h.board.Set(len(recovered) > 0, conditions.FleetRecoveredElsewhere, strings.Join(recovered, "")+

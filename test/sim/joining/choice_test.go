@@ -132,9 +132,9 @@ func TestPendingMachinePointsAtTheLeader(t *testing.T) {
 		time.Sleep(2 * time.Second)
 		pending := s.Start()
 		s.Within(20*time.Second, pending.WaitsAt(leader))
-		pointer := pending.Summary().Pointer
-		s.Equal(pointer.Endpoint, leader.Endpoint())
-		s.Equal(identity.PublicKey(pointer.Key), leader.Key())
+		asked := pending.Summary().Asked
+		s.Equal(asked.Endpoint, leader.Endpoint())
+		s.Equal(identity.PublicKey(asked.Key), leader.Key())
 
 		s.UDP.Partition(sim.Around(leader, learner))
 		last := s.Start()
