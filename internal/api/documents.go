@@ -195,7 +195,7 @@ type MemberStatus struct {
 	Version      string            `json:"version,omitempty"`
 	Provisioning string            `json:"provisioning,omitempty"` // provisioned, failing or -
 
-	// ProvisioningError says why the helper's data or a secret has not reached the machine.
+	// ProvisioningError says why the helper's data has not reached the machine.
 	ProvisioningError string `json:"provisioning_error,omitempty"`
 
 	Endpoints  wire.Endpoints `json:"endpoints"`
@@ -479,7 +479,7 @@ type AuditList struct {
 	Note    string       `json:"note,omitempty"` // why the list is empty here, and where to ask
 }
 
-// QueueEntry is one machine in the provisioning queue, which delivers secrets and the helper's answers.
+// QueueEntry is one machine in the provisioning queue, which delivers the helper's answers.
 type QueueEntry struct {
 	ID   string `json:"id"`
 	Name string `json:"name,omitempty"`
@@ -504,7 +504,7 @@ type QueueList struct {
 	By      *QueuePause  `json:"paused_by,omitempty"` // absent once the log has dropped the entry
 	Entries []QueueEntry `json:"entries"`
 	Note    string       `json:"note,omitempty"` // what is missing here, and where to ask
-	// NoHelper is set if the queue is paused only because the leader has no helper, and there is no secret to deliver.
+	// NoHelper is set if the queue is paused only because the leader has no helper.
 	NoHelper bool `json:"no_helper,omitempty"`
 }
 

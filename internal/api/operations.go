@@ -18,7 +18,8 @@ type Handlers struct {
 	JoinHandlers
 	FleetHandlers
 	QueueHandlers
-	InputHandlers
+	LabelHandlers
+	SecretHandlers
 	RolloutHandlers
 	OutputHandlers
 	RunHandlers
@@ -166,10 +167,20 @@ type OutputHandlers interface {
 	GetOwnOutput(context.Context, Sender, OutputRequest) (executor.Chunk, error)
 }
 
-// Operations that change labels and secrets.
+// Operations that change labels.
 var (
 	Label           = declare("label", Admin, Change, Handlers.Label)
 	GetLabelSigning = declare("label-signing", Admin, OnLeader, Handlers.GetLabelSigning)
+)
+
+// LabelHandlers answers the operations above. Package provision implements it.
+type LabelHandlers interface {
+	Label(context.Context, Sender, LabelRequest) (Labeled, error)
+	GetLabelSigning(context.Context, Sender, LabelQuery) (LabelSigning, error)
+}
+
+// Operations on secrets.
+var (
 	SetSecret       = declare("set-secret", Admin, Change, Handlers.SetSecret)
 	RemoveSecret    = declare("remove-secret", Admin, Change, Handlers.RemoveSecret)
 	ListSecrets     = declare("secrets", Admin, OnLeader, Handlers.ListSecrets)
@@ -177,10 +188,8 @@ var (
 	GetSecretFile   = declare("secret-file", Admin, OnVoter, Handlers.GetSecretFile)
 )
 
-// InputHandlers answers the operations above. Package provision implements it.
-type InputHandlers interface {
-	Label(context.Context, Sender, LabelRequest) (Labeled, error)
-	GetLabelSigning(context.Context, Sender, LabelQuery) (LabelSigning, error)
+// SecretHandlers answers the operations above. Package rollout implements it.
+type SecretHandlers interface {
 	SetSecret(context.Context, Sender, SecretRequest) (Done, error)
 	RemoveSecret(context.Context, Sender, SecretRef) (Done, error)
 	ListSecrets(context.Context, Sender, None) (SecretList, error)

@@ -30,10 +30,9 @@ type OrderHandlers struct {
 	LeaderlessVoter bool
 }
 
-// Orders that deliver secrets and the helper's answer. Each Step needs the lease from the answer to OrderQuery.
+// Orders that deliver the helper's answer. Each Step needs the lease from the answer to OrderQuery.
 var (
 	OrderQuery     = declareOrder("query", fromLeader, OrderHandlers.Query)
-	OrderSecrets   = declareOrder("secrets", fromLeader, OrderHandlers.UpdateSecrets)
 	OrderInventory = declareOrder("inventory", fromLeader, OrderHandlers.Inventory)
 	OrderCSR       = declareOrder("csr", fromLeader, OrderHandlers.RequestCertificate)
 	OrderConfigure = declareOrder("configure", fromLeader, OrderHandlers.Configure)
@@ -43,7 +42,6 @@ var (
 // ProvisionOrders is implemented in provision/agent.
 type ProvisionOrders interface {
 	Query(context.Context, None) (wire.QueryAnswer, error)
-	UpdateSecrets(context.Context, Step[wire.SecretsBody]) (None, error)
 	// Inventory answers with a wire.Inventory. It stays encoded, so that the helper gets a newer machine's fields too.
 	Inventory(context.Context, Step[None]) (json.RawMessage, error)
 	RequestCertificate(context.Context, Step[None]) (wire.CSRAnswer, error)
@@ -145,12 +143,12 @@ type AttemptRequest struct {
 	Push   int            `json:"push,omitempty"`
 	Causes []terms.Change `json:"causes,omitempty"`
 
-	// LabelChanges are the signed changes of the machine's labels, oldest first. Root verifies them.
-	LabelChanges []string `json:"label_changes,omitempty"`
+	// Root verifies these. LabelChanges are signed documents, oldest first.
+	LabelChanges []string              `json:"label_changes,omitempty"`
+	Secrets      executor.SecretUpdate `json:"secrets,omitzero"`
 
-	// What apply must find. The leader knows what it delivered, but not whether the machine still has it.
-	Secrets     map[string]int64 `json:"secrets,omitempty"` // serials, by name; others keep their last good value
-	HelperFiles bool             `json:"helper_files,omitempty"`
+	// HelperFiles is the digest of the helper's files that apply must find, if any. The machine may have lost them.
+	HelperFiles string `json:"helper_files,omitempty"`
 }
 
 // Deferral is what a machine says now, after it has ended an attempt with "not now".

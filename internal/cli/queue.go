@@ -125,10 +125,7 @@ func (a *app) printQueueHints(t *text, f *fleet, status *api.QueueList) {
 		t.line("\nNote: %s", status.Note)
 	}
 
-	failed := filter(inQueueState(status.Entries, workqueue.StateBackingOff), func(entry api.QueueEntry) bool {
-		return entry.Stage != workqueue.StageSecrets // The helper program is not involved in delivering secrets.
-	})
-	if len(failed) > 0 {
+	if failed := inQueueState(status.Entries, workqueue.StateBackingOff); len(failed) > 0 {
 		machine := f.arg(member{ID: failed[0].ID, Name: failed[0].Name})
 		t.line("\n%s", f.onVoter(a, "To test the helper", "pacectl apply "+machine+" --dry-run"))
 	}

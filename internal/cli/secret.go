@@ -160,7 +160,7 @@ func (a *app) removeSecret(name string) error {
 	headline := func(verdict *api.Verdict, reach string) []string {
 		lines := []string{"The secret " + name + " is removed, and deleted on " + reach + "."}
 		if verdict.Counts[plan.OutcomeHeld] > 0 {
-			lines = append(lines, "On a held machine, root keeps its copy until you release the machine.")
+			lines = append(lines, "A held machine keeps its copy until you release it.")
 		}
 		return lines
 	}

@@ -50,9 +50,10 @@ type Config struct {
 	Node    Node
 	Runner  *runner.Runner
 	Signers *signers.Service
-	Machine func() executor.Request // returns this machine's Name, Provisioned and Secrets
-	Dir     string                  // where folders are kept; created on first use
-	Bundles *store.Shared           // has chunks that a folder may share
+	Machine func() executor.Request                                    // returns this machine's Name and Provisioned
+	Secrets func(ctx context.Context, id string) executor.SecretUpdate // on the leader, for any machine
+	Dir     string                                                     // where folders are kept; created on first use
+	Bundles *store.Shared                                              // has chunks that a folder may share
 	Logger  *slog.Logger
 }
 
@@ -176,7 +177,9 @@ func describe(c signed.Command) string {
 // passOn asks one machine. It limits the reply, so that a hacked machine cannot spoil the answer for the others.
 func (s *Service) passOn(ctx context.Context, id string, command executor.CommandOrder) api.RunReply {
 	command.LabelChanges = nil
+	command.Secrets = executor.SecretUpdate{}
 	if command.Signed != "" {
+		command.Secrets = s.cfg.Secrets(ctx, id)
 		for _, change := range s.node.View().LabelChanges(id) {
 			command.LabelChanges = append(command.LabelChanges, change.Signed)
 		}

@@ -327,7 +327,7 @@ func (a *applier) start(_ context.Context, j Job, file io.Reader) error {
 		return err
 	}
 
-	inputs := inputsOf(header, j)
+	inputs := inputsOf(header, j, old.LastGood)
 	if old.Status.Phase == Deferred && old.awaitsReboot() && old.Trying.Inputs == inputs {
 		return a.launch(a.continueDeferred(old, j.Request))
 	}

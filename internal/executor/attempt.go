@@ -92,11 +92,8 @@ type Request struct {
 	Name        string `json:"name"`    // $PACE_NAME
 	Provisioned string `json:"-"`       // a folder that may be missing; $PACE_PROVISIONED is a copy of it
 	Upgrade     string `json:"upgrade"` // $PACE_UPGRADE, which is empty unless this is a version
-	// Secrets are signed files. Once they are verified, their values appear in $PACE_PROVISIONED/secrets.
-	Secrets []string `json:"secrets,omitempty"`
-	// KeepSecrets names those of Secrets whose value is left out. The attempt gets the value that the last good attempt
-	// has, if this machine may still use it, or else none. Commands ignore it.
-	KeepSecrets []string `json:"keep_secrets,omitempty"`
+
+	Secrets SecretUpdate `json:"secrets,omitzero"`
 	// LabelChanges are signed documents, oldest first. Once they are verified, they set $PACE_LABEL_name.
 	LabelChanges []string `json:"label_changes,omitempty"`
 	// GrantID is the leader's id for this attempt, and is optional. If the last attempt had the same id, Start does

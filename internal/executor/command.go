@@ -22,8 +22,9 @@ type CommandOrder struct {
 	Batched bool `json:"batched,omitempty"`
 	// Stop kills the command, if this is the token of its signed StopDigest.
 	Stop string `json:"stop,omitempty"`
-	// LabelChanges is Request.LabelChanges. The leader sets it for each machine, together with Signed.
-	LabelChanges []string `json:"label_changes,omitempty"`
+	// These are the Request's. The leader sets them for each machine, together with Signed.
+	LabelChanges []string     `json:"label_changes,omitempty"`
+	Secrets      SecretUpdate `json:"secrets,omitzero"`
 }
 
 // CommandState says how far a Command is on one machine.

@@ -88,7 +88,7 @@ func TestHistoryNamesOnlyVerifiedCauses(t *testing.T) {
 		m.request.Causes = []terms.Change{{Kind: terms.OfApply}} // It cannot hide the new bundle.
 		m.applies(m.file)
 
-		m.request.Secrets = []string{signSecret(t, ci, fleet, "token", 1, "value")}
+		m.request.Secrets.Signed = []string{signSecret(t, ci, fleet, "token", 1, "value")}
 		m.request.LabelChanges = []string{ci.Labels(t, change(1, birch.Machine, "role=db"))}
 		m.request.Causes = []terms.Change{
 			{Kind: terms.OfSecret, Name: "token"}, {Kind: terms.OfLabel, Name: "role", Value: "db"},
@@ -117,10 +117,11 @@ func TestHistoryMasksSecrets(t *testing.T) {
 	const value = "correct-horse"
 	const key = "-----BEGIN PRIVATE KEY-----\nKEYBYTES\n-----END PRIVATE KEY-----"
 	m := newMachine(t, "")
-	m.request.Secrets = []string{signSecret(t, m.key, fleet, "password", 1, value)}
 	c := m.command("")
 	c.Argv = []string{"printf", `%s\n`, value, key, "control"}
-	m.obeys(m.order(c), birch, executor.CommandSucceeded)
+	order := m.order(c)
+	order.Secrets.Signed = []string{signSecret(t, m.key, fleet, "password", 1, value)}
+	m.obeys(order, birch, executor.CommandSucceeded)
 
 	for _, shown := range []string{m.printed(1), m.history(fleet)[0].What} {
 		leaks := strings.Contains(shown, value) || strings.Contains(shown, "KEYBYTES")

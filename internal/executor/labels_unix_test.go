@@ -142,17 +142,17 @@ func TestNoScriptSeesAnotherRolesSecret(t *testing.T) {
 		forWeb := m.key.Secret(t, fleet, "password", 2, "for-web", "role=web")
 		for _, secret := range []string{forDB, strings.Replace(forDB, "role=db", "all", 1),
 			m.key.Secret(t, fleet, "password", 1, "x", "db1"), m.key.Secret(t, fleet, "password", 1, "x")} {
-			m.request.Secrets = []string{secret}
+			m.request.Secrets.Signed = []string{secret}
 			if m.start(m.file) == nil {
 				t.Fatalf("root accepted %s", secret)
 			}
 		}
 
-		m.request.Secrets = []string{forDB}
+		m.request.Secrets.Signed = []string{forDB}
 		m.sees("db for-db", m.signs(1, "db1", "role=db")) // control
 
 		// The previous apply gets the new role, and so loses the old role's value.
-		m.request.Secrets = []string{forWeb}
+		m.request.Secrets.Signed = []string{forWeb}
 		m.request.LabelChanges = []string{m.signs(2, "db1", "role=web")}
 		check(t, m.start(m.key.Bundle(t, fleet, 2, files{"apply": m.tracingRole("false")})))
 		m.ends(online, executor.Failed, 1)

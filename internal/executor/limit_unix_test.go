@@ -69,11 +69,11 @@ func TestLimitedKeyRunsNothingOutsideItsLimit(t *testing.T) {
 
 func TestLimitedKeySignsNoSecret(t *testing.T) {
 	withLimitedKey(t, func(t *testing.T, m labeled, ci key, _ signed.Chain) {
-		m.request.Secrets = []string{ci.Secret(t, fleet, "password", 1, "chosen", "all")}
+		m.request.Secrets.Signed = []string{ci.Secret(t, fleet, "password", 1, "chosen", "all")}
 		if m.start(m.file) == nil {
 			t.Fatal("the secret was accepted")
 		}
-		m.request.Secrets = []string{m.key.Secret(t, fleet, "password", 1, "control", "all")}
+		m.request.Secrets.Signed = []string{m.key.Secret(t, fleet, "password", 1, "control", "all")}
 		m.sees("staging control")
 	})
 }

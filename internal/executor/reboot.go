@@ -141,13 +141,19 @@ func (s *state) awaitsReboot() bool {
 
 // inputsOf returns a digest of all that apply gets: the bundle, the variables, the secrets and the helper's files.
 // It includes Request.Repair: repairs never revert, so an ordinary attempt must not continue one.
-func inputsOf(header signed.Header, j Job) string {
+func inputsOf(header signed.Header, j Job, good *unpacked) string {
 	j.GrantID = ""
 	j.Now = false
 	j.Soak = 0
 	j.Baseline = 0
 	j.Causes = nil
-	j.Secrets, j.KeepSecrets = j.splitSecrets()
+	names := j.Secrets.Delete
+	j.Secrets.Delete = nil
+	for _, name := range names {
+		if good != nil && good.Secrets[name].Signer != "" { // The others are secrets of other machines.
+			j.Secrets.Delete = append(j.Secrets.Delete, name)
+		}
+	}
 	encoded, _ := json.Marshal(j)
 	return fmt.Sprintf("%x", sha256.Sum256(append(encoded, header.Raw...)))
 }

@@ -138,20 +138,19 @@ func TestRestartBeforeApplyDropsTheAttempt(t *testing.T) {
 	})
 }
 
-func TestLeftOutSecretDoesNotRestartADeferredReboot(t *testing.T) {
+func TestOtherMachinesSecretDoesNotRestartADeferredReboot(t *testing.T) {
 	onDesktop(t, func(t *testing.T, d *desktop) {
 		d.set(&d.blocker, "somebody is logged in")
-		offer := func(serial int64, keep ...string) {
-			d.request.Secrets = []string{signSecret(t, d.key, fleet, "password", serial, "value")}
-			d.request.KeepSecrets = keep
+		offer := func(update executor.SecretUpdate) {
+			d.request.Secrets = update
 			check(t, d.start(d.file))
 			d.ends(online, executor.Deferred, 0)
 		}
-		offer(1, "password")
+		offer(executor.SecretUpdate{})
 		d.started("ready apply ready")
-		offer(2, "password")
+		offer(executor.SecretUpdate{Delete: []string{"password"}})
 		d.started("ready")
-		offer(2) // control
+		offer(executor.SecretUpdate{Signed: []string{signSecret(t, d.key, fleet, "password", 1, "value")}}) // control
 		d.started("ready apply ready")
 	})
 }

@@ -2,6 +2,7 @@ package executor
 
 import (
 	"bytes"
+	"cmp"
 	"errors"
 	"fmt"
 	"io/fs"
@@ -17,6 +18,13 @@ import (
 )
 
 const secretsDir = "secrets" // in provisionedDir
+
+// SecretUpdate says which secrets scripts get, in $PACE_PROVISIONED/secrets. A secret that is in neither list keeps
+// the value of the last good attempt. So a machine loses nothing that its fleet has lost, or that is stopped.
+type SecretUpdate struct {
+	Signed []string `json:"signed,omitempty"` // signed files
+	Delete []string `json:"delete,omitempty"` // names
+}
 
 // secretSerials holds the highest serial that apply has seen, by fleet, name and key. It outlives a removed secret.
 type secretSerials map[string]int64
@@ -35,113 +43,110 @@ func serialKey(s signed.Secret, fingerprint string) string {
 	return s.Fleet + " " + s.Name + " " + fingerprint
 }
 
-// receiveSecrets verifies the secrets of the attempt in s, writes them to its provisioned folder, and records them.
-// Call it after that folder has its other files. One bad secret stops the attempt: apply must not miss a value.
+// givenSecrets describes a folder of secrets.
+type givenSecrets struct {
+	terms   map[string]secretTerms // by name
+	serials secretSerials          // of the signed files
+	refused []error                // about the signed files that are not in the folder
+}
+
+// receiveSecrets fills the provisioned folder of the attempt in s, and records its secrets.
+// One bad secret stops the attempt, because apply must not miss a value.
 func (a *applier) receiveSecrets(s *state, request Request) error {
 	provisioned := a.path(s.Trying.Attempt, provisionedDir)
-	folder, err := makeSecretsFolder(provisioned)
-	if err != nil {
+	given, err := a.giveSecrets(provisioned, request, s.Status.Labels.Assigned, s.LastGood, s.Secrets)
+	if err := cmp.Or(err, cmp.Or(given.refused...)); err != nil {
 		return err
 	}
 
-	documents, kept := request.splitSecrets()
-	given := secretSerials{}
-	for _, document := range documents {
-		if err := a.receiveSecret(folder, document, request, s.Status.Labels.Assigned, s.Secrets, given); err != nil {
-			return err
-		}
-	}
-	s.Secrets = s.Secrets.mergedWith(given)
-	s.Trying.Secrets = termsOf(documents)
-
-	for _, name := range kept {
-		if err := a.keepSecret(s, folder, name); err != nil {
-			return fmt.Errorf("cannot keep the value of the secret %s: %w", name, err)
-		}
-	}
+	s.Secrets = s.Secrets.mergedWith(given.serials)
+	s.Trying.Secrets = given.terms
 	return syncFolders(provisioned)
 }
 
-// splitSecrets returns the signed secrets that an attempt gets, and the sorted names of those that it leaves out.
-func (r Request) splitSecrets() (documents, kept []string) {
-	for _, document := range r.Secrets {
-		if secret, err := signed.ReadSecret(document); err == nil && slices.Contains(r.KeepSecrets, secret.Name) {
-			kept = append(kept, secret.Name)
-		} else {
-			documents = append(documents, document)
-		}
-	}
-	slices.Sort(kept)
-	return documents, kept
-}
-
-// keepSecret copies the last good attempt's value of a secret to folder, if there is one for this machine.
-// Call it after withdrawSecrets, which deletes the values of removed signers.
-func (a *applier) keepSecret(s *state, folder, name string) error {
-	good := s.LastGood
-	if good == nil || good.Fleet != s.Trying.Fleet {
-		return nil
-	}
-	terms, had := good.Secrets[name]
-	if !had || !selects(terms.To, s.Trying.Machine, s.Status.Labels.Assigned) {
-		return nil
-	}
-
-	value, err := os.ReadFile(filepath.Join(a.path(good.Attempt, provisionedDir), secretsDir, name))
-	if errors.Is(err, fs.ErrNotExist) {
-		return nil
-	} else if err != nil {
-		return err
-	}
-	s.Trying.Secrets[name] = terms
-	return createFile(filepath.Join(folder, name), 0o600, bytes.NewReader(value))
-}
-
-// makeSecretsFolder creates the folder for secrets, in a provisioned folder that already has its other files.
-func makeSecretsFolder(provisioned string) (string, error) {
+// giveSecrets writes a request's secrets to a provisioned folder that already has its other files.
+// good is the last good attempt, or nil. A value that is older than those in seen is not used.
+func (a *applier) giveSecrets(
+	provisioned string, request Request, assigned map[string]string, good *unpacked, seen secretSerials,
+) (given givenSecrets, err error) {
 	// The file system decides which names clash. So no other spelling of this name can bring in an unsigned file.
 	folder := filepath.Join(provisioned, secretsDir)
 	if err := os.Mkdir(folder, 0o700); err != nil {
-		return "", fmt.Errorf("cannot create the folder for signed secrets: %w", err)
+		return given, fmt.Errorf("cannot create the folder for signed secrets: %w", err)
 	}
-	return folder, nil
-}
-
-// receiveSecret verifies one signed secret, writes its value to folder, and adds its serial to given.
-func (a *applier) receiveSecret(
-	folder, document string, self Request, assigned map[string]string, seen, given secretSerials,
-) error {
 	keys, err := a.home.Keys()
 	if err != nil {
-		return err
+		return given, err
 	}
+
+	values, terms := a.keptSecrets(good, request, keys, assigned)
+	given = givenSecrets{terms: terms, serials: secretSerials{}}
+	for _, document := range request.Secrets.Signed {
+		secret, err := a.verifySecret(document, request, keys, assigned, seen)
+		switch _, kept := values[secret.Name]; {
+		case err == nil:
+			values[secret.Name] = secret.Value
+			given.terms[secret.Name] = secretTerms{Signer: secret.Signer, To: secret.To}
+			given.serials[serialKey(secret, secret.Signer)] = secret.Serial
+		case !kept || !errors.Is(err, errOlderSecret): // After a restore, the fleet may have the older value.
+			given.refused = append(given.refused, err)
+			delete(values, secret.Name)
+		}
+	}
+
+	for name, value := range values {
+		if err := createFile(filepath.Join(folder, name), 0o600, bytes.NewReader(value)); err != nil {
+			return given, fmt.Errorf("cannot write the secret %s: %w", name, err)
+		}
+	}
+	return given, nil
+}
+
+// keptSecrets returns the secrets of the last good attempt that this machine may still use, by name. good may be nil.
+func (a *applier) keptSecrets(good *unpacked, request Request, keys []signed.Key, assigned map[string]string) (
+	values map[string][]byte, kept map[string]secretTerms,
+) {
+	values = map[string][]byte{}
+	kept = map[string]secretTerms{}
+	if good == nil || good.Fleet != request.Fleet {
+		return values, kept
+	}
+
+	for name, terms := range good.Secrets {
+		if request.Secrets.withdraws(name, terms, keys) || !selects(terms.To, request.Machine, assigned) {
+			continue
+		}
+		if value, ok := readSecret(a.path(good.Attempt, provisionedDir), secretsDir+"/"+name); ok {
+			values[name] = value
+			kept[name] = terms
+		}
+	}
+	return values, kept
+}
+
+var errOlderSecret = errors.New("this machine already had a newer value of the secret")
+
+// verifySecret reads a signed file, and fails unless this machine's scripts may get its value.
+func (a *applier) verifySecret(
+	document string, self Request, keys []signed.Key, assigned map[string]string, seen secretSerials,
+) (signed.Secret, error) {
 	secret, err := signed.ReadSecret(document)
 	if err != nil {
-		return err
+		return secret, err
 	}
 	if err := secret.Authorize(keys, self.Fleet); err != nil {
-		return err
+		return secret, err
 	}
 	if !selects(secret.To, self.Machine, assigned) {
-		return fmt.Errorf("the secret %s is signed for %.80q, but this machine has accepted other labels; "+
+		return secret, fmt.Errorf("the secret %s is signed for %.80q, but this machine has accepted other labels; "+
 			"to assign the right ones, run: pacectl label", secret.Name, strings.Join(secret.To, " "))
 	}
 
-	newestOf := func(fingerprint string) int64 { return seen[serialKey(secret, fingerprint)] }
-	minimum, err := a.newestSerial(keys, newestOf)
-	if err != nil {
-		return err
+	minimum, err := a.newestSerial(keys, func(fingerprint string) int64 { return seen[serialKey(secret, fingerprint)] })
+	if err == nil && secret.Serial < minimum {
+		err = fmt.Errorf("%w %s; to sign it again, run: pacectl secret set %[2]s", errOlderSecret, secret.Name)
 	}
-	if secret.Serial < minimum {
-		return fmt.Errorf("this machine already had a newer value of the secret %s; "+
-			"to sign it again, run: pacectl secret set %[1]s", secret.Name)
-	}
-
-	if err := createFile(filepath.Join(folder, secret.Name), 0o600, bytes.NewReader(secret.Value)); err != nil {
-		return fmt.Errorf("cannot write the secret %s: %w", secret.Name, err)
-	}
-	given[serialKey(secret, secret.Signer)] = secret.Serial
-	return nil
+	return secret, err
 }
 
 // secretTerms says under which conditions scripts may see a secret.
@@ -150,26 +155,19 @@ type secretTerms struct {
 	To     []string `json:"to"`
 }
 
-// termsOf returns the terms of each valid secret, by name.
-func termsOf(secrets []string) map[string]secretTerms {
-	terms := map[string]secretTerms{}
-	for _, document := range secrets {
-		if secret, err := signed.ReadSecret(document); err == nil {
-			terms[secret.Name] = secretTerms{Signer: secret.Signer, To: secret.To}
-		}
-	}
-	return terms
-}
-
 // selects reports whether a secret's selector matches this machine.
 func selects(to []string, id string, assigned map[string]string) bool {
 	return selector.Matches(to, selector.Machine{ID: id, Labels: assigned})
 }
 
-// withdrawSecrets deletes the secrets of an earlier attempt that the machine no longer holds, or whose signer it no
-// longer trusts. That attempt's scripts can run again, to revert or to check. They must not get those values, even if
-// they then fail. b may be nil.
-func (a *applier) withdrawSecrets(b *unpacked, held []string) error {
+// withdraws reports whether u deletes a secret, or this machine no longer trusts its signer.
+func (u SecretUpdate) withdraws(name string, terms secretTerms, keys []signed.Key) bool {
+	return slices.Contains(u.Delete, name) || signed.IndexKey(signed.Unlimited(keys), terms.Signer) < 0
+}
+
+// withdrawSecrets deletes the secrets that an update withdraws from an earlier attempt. That attempt's scripts can run
+// again, to revert or to check. They must not get those values, even if they then fail. b may be nil.
+func (a *applier) withdrawSecrets(b *unpacked, update SecretUpdate) error {
 	if b == nil {
 		return nil
 	}
@@ -177,12 +175,7 @@ func (a *applier) withdrawSecrets(b *unpacked, held []string) error {
 	if err != nil {
 		return err
 	}
-
-	current := termsOf(held)
-	return a.deleteSecrets(b, func(name string, terms secretTerms) bool {
-		_, isHeld := current[name]
-		return !isHeld || signed.IndexKey(signed.Unlimited(keys), terms.Signer) < 0
-	})
+	return a.deleteSecrets(b, func(name string, terms secretTerms) bool { return update.withdraws(name, terms, keys) })
 }
 
 // withdrawUnselected deletes the secrets of an attempt that are not meant for a machine with these labels.
@@ -207,15 +200,21 @@ func (a *applier) deleteSecrets(b *unpacked, mustGo func(name string, terms secr
 // heldValues returns the values of the secrets that any attempt or command has on disk, so that output can mask them.
 // Call it before a script starts, because the script may move the files.
 func (a *applier) heldValues() (values [][]byte) {
-	home := os.DirFS(a.home.Dir)
-	names, _ := fs.Glob(home, "*/"+provisionedDir+"/"+secretsDir+"/*")
+	names, _ := fs.Glob(os.DirFS(a.home.Dir), "*/"+provisionedDir+"/"+secretsDir+"/*")
 	for _, name := range names {
-		if info, err := fs.Stat(home, name); err != nil || !info.Mode().IsRegular() || info.Size() > signed.MaxSecret {
-			continue // A script has put it there.
-		}
-		if value, err := fs.ReadFile(home, name); err == nil {
+		if value, ok := readSecret(a.home.Dir, name); ok {
 			values = append(values, value)
 		}
 	}
 	return values
+}
+
+// readSecret reads a value below dir. A script may have moved it, or put something else in its place.
+func readSecret(dir, name string) (value []byte, ok bool) {
+	files := os.DirFS(dir)
+	if info, err := fs.Stat(files, name); err != nil || !info.Mode().IsRegular() || info.Size() > signed.MaxSecret {
+		return nil, false
+	}
+	value, err := fs.ReadFile(files, name)
+	return value, err == nil
 }

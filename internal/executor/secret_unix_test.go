@@ -29,12 +29,17 @@ func TestRootVerifiesEachSecret(t *testing.T) {
 		file := m.tracingSecrets()
 		old := signSecret(t, m.key, fleet, "password", 1, "old")
 		current := signSecret(t, m.key, fleet, "password", 2, "new")
-		m.request.Secrets = []string{current}
+		m.request.Secrets.Signed = []string{current}
 		m.applies(file) // control
 		m.ran("apply password:new")
 
+		// After a restore, the fleet may offer an older value.
+		m.request.Secrets.Signed = []string{old}
+		m.applies(file)
+		m.ran("apply password:new")
+
 		// Neither an attempt without the secret nor a reboot makes root forget its serial.
-		m.request.Secrets = nil
+		m.request.Secrets = executor.SecretUpdate{Delete: []string{"password"}}
 		m.applies(file)
 		m.ran("apply")
 		m.reboot()
@@ -49,19 +54,18 @@ func TestRootVerifiesEachSecret(t *testing.T) {
 			"changed name":  {strings.Replace(current, "password", "root-key", 1)},
 			"raised serial": {strings.Replace(old, `"serial":1`, `"serial":3`, 1)},
 			"old value":     {old},
-			"two values":    {current, signSecret(t, m.key, fleet, "password", 3, "next")},
 			"untrusted key": {signSecret(t, bundletest.NewKey(t), fleet, "password", 3, "evil")},
 			"other fleet":   {signSecret(t, m.key, "other", "password", 3, "evil")},
 			"other kind":    {string(otherKind)},
 			"path":          {signSecret(t, m.key, fleet, "../../bundle/check", 3, "evil")},
 		} {
-			m.request.Secrets = secrets
+			m.request.Secrets.Signed = secrets
 			if m.start(file) == nil {
 				t.Fatalf("%s: root accepted it", what)
 			}
 		}
 
-		m.request.Secrets = []string{current}
+		m.request.Secrets.Signed = []string{current}
 		for _, name := range []string{"secrets/root-key", "secrets"} {
 			m.request.Provisioned = bundletest.Folder(t, files{name: "evil"})
 			if m.start(file) == nil {
@@ -84,20 +88,19 @@ func TestRemovedKeyNeitherSignsNorBlocksASecret(t *testing.T) {
 	theirs := []string{signSecret(t, stolen, fleet, "password", 1<<60, "theirs")}
 	ours := []string{signSecret(t, m.key, fleet, "password", 2, "ours")}
 
-	m.request.Secrets = theirs
+	m.request.Secrets.Signed = theirs
 	m.applies(file)
-	m.request.Secrets = ours
-	if m.start(file) == nil {
-		t.Fatal("another key brought back an older value")
-	}
+	m.request.Secrets.Signed = ours
+	m.applies(file)
+	m.ran("apply password:theirs apply password:theirs") // Another key brings back no older value.
 
 	check(t, m.home.Distrust(t.Context(), stolen.Public.Fingerprint()))
 	m.applies(file)
-	m.request.Secrets = theirs
+	m.request.Secrets.Signed = theirs
 	if m.start(file) == nil {
 		t.Fatal("a removed key still signs secrets")
 	}
-	m.ran("apply password:theirs apply password:ours")
+	m.ran("apply password:ours")
 }
 
 func TestRemovedSignerSetsNoSecretAndBringsNoOldOneBack(t *testing.T) {
@@ -105,7 +108,7 @@ func TestRemovedSignerSetsNoSecretAndBringsNoOldOneBack(t *testing.T) {
 		alice, bob := m.key, bundletest.NewKey(t)
 		file := m.tracingSecrets()
 		give := func(by key, serial int64, value string) {
-			m.request.Secrets = []string{signSecret(t, by, fleet, "password", serial, value)}
+			m.request.Secrets.Signed = []string{signSecret(t, by, fleet, "password", serial, value)}
 		}
 		both := adds(t, nil, alice, alice, bob)
 		m.request.Machine = birch.Machine
@@ -138,12 +141,12 @@ func TestNoScriptGetsAWithdrawnSecret(t *testing.T) {
 		bad := m.bundle(2, "bad", "false")
 		kept := signSecret(t, m.key, fleet, "a", 1, "kept ")
 		bobs := signSecret(t, bob, fleet, "b", 1, "bobs ")
-		m.request.Secrets = []string{kept, bobs, signSecret(t, m.key, fleet, "c", 1, "removed ")}
+		m.request.Secrets.Signed = []string{kept, bobs, signSecret(t, m.key, fleet, "c", 1, "removed ")}
 		m.applies(good)
 		m.ran("good kept bobs removed check kept bobs removed") // control
 
 		// Root learns of the removal from an attempt that it refuses.
-		m.request.Secrets = []string{kept, bobs, "forged"}
+		m.request.Secrets = executor.SecretUpdate{Signed: []string{kept, bobs, "forged"}, Delete: []string{"c"}}
 		if m.start(good) == nil {
 			t.Fatal("root accepted a forged secret")
 		}
@@ -152,7 +155,7 @@ func TestNoScriptGetsAWithdrawnSecret(t *testing.T) {
 		m.ran("check kept bobs")
 
 		check(t, m.home.Distrust(t.Context(), bob.Public.Fingerprint()))
-		m.request.Secrets = []string{kept, signSecret(t, m.key, fleet, "b", 2, "replaced ")}
+		m.request.Secrets.Signed = []string{kept, signSecret(t, m.key, fleet, "b", 2, "replaced ")}
 		check(t, m.start(bad))
 		m.ends(online, executor.Failed, 1)
 		m.ran("bad undo-bad good kept")
@@ -162,14 +165,14 @@ func TestNoScriptGetsAWithdrawnSecret(t *testing.T) {
 func TestOutputMasksSecrets(t *testing.T) {
 	bothWays(t, func(t *testing.T, m *machine) {
 		m.request.Machine = birch.Machine
-		m.request.Secrets = []string{
+		m.request.Secrets.Signed = []string{
 			signSecret(t, m.key, fleet, "password", 1, "correct-horse\n"),
 			signSecret(t, m.key, fleet, "config", 1, "user=battery\ntoken=staple\n"),
 		}
 		m.applies(m.bundle(1, "good", `cp "$PACE_PROVISIONED/secrets/password" '`+m.trace+`.copy'`))
 
 		// The new value replaces the old one, which the previous attempt still holds.
-		m.request.Secrets[0] = signSecret(t, m.key, fleet, "password", 2, "another-horse")
+		m.request.Secrets.Signed[0] = signSecret(t, m.key, fleet, "password", 2, "another-horse")
 		check(t, m.start(m.bundle(2, "careless", `cd "$PACE_PROVISIONED/secrets"`, "echo visible", "tail -1 config",
 			"cat config '"+m.trace+".copy'", "set -x", `ls "/$(cat password)"`)))
 		status := m.ends(online, executor.Failed, 1)

@@ -68,7 +68,7 @@ func TestBundleRunsOnlyWhereItIsSignedFor(t *testing.T) {
 		m.applies(staging)
 		m.ran("id:staging staging:staging")
 
-		m.request.Secrets = []string{m.key.Secret(t, fleet, "password", 1, "for-prod", "role=prod")}
+		m.request.Secrets.Signed = []string{m.key.Secret(t, fleet, "password", 1, "for-prod", "role=prod")}
 		m.offersRole(1, "prod")
 		m.refuses("the current bundle, with production's secret", staging, executor.ErrNotSelected)
 		m.request.LabelChanges = nil
@@ -298,26 +298,23 @@ func TestAdoptNeedsAMachineThatIsOnThoseFiles(t *testing.T) {
 func TestKeptSecretHasItsLastGoodValue(t *testing.T) {
 	inStaging(t, func(t *testing.T, m labeled) {
 		secret := func(serial int64, value, to string) {
-			m.request.Secrets = []string{m.key.Secret(t, fleet, "password", serial, value, to)}
+			m.request.Secrets.Signed = []string{m.key.Secret(t, fleet, "password", serial, value, to)}
 		}
 		keeps := func(want string) {
 			t.Helper()
-			m.request.KeepSecrets = []string{"password", "../../bundle/apply"}
+			m.request.Secrets = executor.SecretUpdate{Delete: []string{"other", "../../bundle/apply"}}
 			m.sees(want)
-			m.request.KeepSecrets = nil
 		}
-		secret(1, "first", "role=staging")
 		keeps("staging")
+		secret(1, "first", "role=staging")
 		m.sees("staging first") // control
 
-		secret(9, "bad", "all")
 		keeps("staging first")
 		keeps("staging first")
-		secret(2, "second", "role=staging") // The value that was left out has raised no serial.
+		secret(2, "second", "role=staging")
 		m.sees("staging second")
 
 		// The kept value has its own selector, also after it was kept once.
-		secret(9, "bad", "all")
 		keeps("staging second")
 		m.getsRole(1, "prod")
 		keeps("prod")
@@ -325,15 +322,16 @@ func TestKeptSecretHasItsLastGoodValue(t *testing.T) {
 		// It has its own signer, too.
 		bob := bundletest.NewKey(t)
 		check(t, m.home.Trust(t.Context(), bob.Public))
-		m.request.Secrets = []string{bob.Secret(t, fleet, "password", 3, "bob", "all")}
+		m.request.Secrets.Signed = []string{bob.Secret(t, fleet, "password", 3, "bob", "all")}
 		m.sees("prod bob")
-		secret(9, "bad", "all")
 		keeps("prod bob")
 		check(t, m.home.Distrust(t.Context(), bob.Public.Fingerprint()))
 		keeps("prod")
 
-		m.sees("prod bad")
-		m.request.Secrets = nil
+		secret(9, "last", "all")
+		m.sees("prod last")
+		m.request.Secrets = executor.SecretUpdate{Delete: []string{"password"}}
+		m.sees("prod")
 		keeps("prod")
 	})
 }

@@ -68,11 +68,17 @@ func (a *applier) fillWorkspace(
 	s, _, stateErr := a.current()
 	if stateErr != nil {
 		w.notices += fmt.Sprintf("[no secrets were given: %s]\n", signed.OneLine(stateErr.Error()))
-		j.Secrets = nil
+		j.Secrets = SecretUpdate{}
 	}
-	if err := a.giveSecrets(w, j, labels.Assigned, s.Secrets, l); err != nil {
+	seen := s.Secrets.mergedWith(l.Secrets)
+	given, err := a.giveSecrets(w.path(provisionedDir), j.Request, labels.Assigned, s.LastGood, seen)
+	if err != nil {
 		return err
 	}
+	for _, err := range given.refused { // apply would not start.
+		w.notices += fmt.Sprintf("[a secret was left out: %s]\n", head(signed.OneLine(err.Error()), maxError))
+	}
+	l.Secrets = l.Secrets.mergedWith(given.serials)
 
 	var serial int64
 	if s.Status.Fleet == j.Fleet {
@@ -93,25 +99,6 @@ func (a *applier) receiveFolder(w *workspace, folder signed.Folder, archive io.R
 		return err
 	}
 	return errors.Join(folder.Copy(file, archive), file.Close())
-}
-
-// giveSecrets writes the secrets that apply would get. It leaves out an invalid one, where apply would not start.
-// applied has the serials that apply has seen. An older value than those, or than an earlier command's, is invalid.
-func (a *applier) giveSecrets(w *workspace, j Job, assigned map[string]string, applied secretSerials, l *ledger) error {
-	folder, err := makeSecretsFolder(w.path(provisionedDir))
-	if err != nil {
-		return err
-	}
-
-	seen := applied.mergedWith(l.Secrets)
-	given := secretSerials{}
-	for _, document := range j.Secrets {
-		if err := a.receiveSecret(folder, document, j.Request, assigned, seen, given); err != nil {
-			w.notices += fmt.Sprintf("[a secret was left out: %s]\n", head(signed.OneLine(err.Error()), maxError))
-		}
-	}
-	l.Secrets = l.Secrets.mergedWith(given)
-	return nil
 }
 
 // unpackFolder unpacks the archive that receiveFolder has verified, and returns the folder.

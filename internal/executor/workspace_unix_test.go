@@ -49,10 +49,12 @@ func TestCommandRunsOnlyInItsSignedFolder(t *testing.T) {
 func TestCommandGetsOnlyVerifiedLabelsAndSecrets(t *testing.T) {
 	bothWays(t, func(t *testing.T, m *machine) {
 		const show = `echo "$PACE_NAME $PACE_LABEL_role" $(cat "$PACE_PROVISIONED"/secrets/* 2>/dev/null)`
+		var secrets executor.SecretUpdate
 		prints := func(want string, labelChanges ...string) {
 			t.Helper()
 			order := m.order(m.command("show", show))
 			order.LabelChanges = labelChanges
+			order.Secrets = secrets
 			output := string(m.obeys(order, birch, executor.CommandSucceeded).Output)
 			if got, _, _ := strings.Cut(output, "\n"); got != want {
 				t.Errorf("got %q, want %q", output, want)
@@ -65,11 +67,11 @@ func TestCommandGetsOnlyVerifiedLabelsAndSecrets(t *testing.T) {
 		}
 
 		m.request.Name = "birch"
-		m.request.Secrets = []string{m.key.Secret(t, fleet, "password", 2, "new", "role=db")}
+		secrets.Signed = []string{m.key.Secret(t, fleet, "password", 2, "new", "role=db")}
 		prints("birch db new", role(m.key, 1, "db")) // control
 		prints("birch db new", role(attacker, 2, "lab"))
 
-		m.request.Secrets = []string{
+		secrets.Signed = []string{
 			m.key.Secret(t, fleet, "password", 1, "old", "role=db"),
 			m.key.Secret(t, fleet, "lab-key", 1, "lab", "role=lab"),
 			attacker.Secret(t, fleet, "forged", 1, "evil", "role=db"),

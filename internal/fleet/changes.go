@@ -115,7 +115,7 @@ func (v *View) Pending(m *Member) []Change {
 	}
 	for i := range v.data.Secrets {
 		if secret := &v.data.Secrets[i]; secret.Selects(m.ID, m.Labels) {
-			add(Change{Kind: OfSecret, Number: secret.Revision})
+			add(secret.Change())
 		}
 	}
 	return pending

@@ -110,7 +110,7 @@ type Deployment struct {
 	Retry          bool   // try again, although the target has not changed since the last failure
 	SkipReadySince uint64 // the revision of a command with --now, until a later attempt has a result
 	Upgrade        string // the version of pace-node that the helper wants apply to install
-	Secrets        uint64 // the revision at which its secrets last changed, or were found to be possibly lost
+	Secrets        uint64 // the revision at which its secrets last changed
 
 	Hold      Hold // from the fleet: grant no attempts
 	LocalHold Hold // from the machine's own administrator, as last reported; its Until is by the machine's clock
@@ -441,11 +441,6 @@ func (ch *change) forgetBundle(m *Member) {
 		Hold: old.Hold, LocalHold: old.LocalHold,
 	}
 	ch.audit("bundle-lost", m.ID, "")
-
-	// It may also have lost its secrets and the helper's files. apply reads them, so they are delivered again first.
-	if len(ch.SecretsFor(m.ID, m.Labels)) > 0 || m.Provision.ConfigDigest != "" {
-		m.Deployment.Secrets = ch.Revision()
-	}
 }
 
 // Reapply asks a machine to apply again. c is of the kind OfApply or OfUpgrade. now skips the bundle's ready script.

@@ -8,23 +8,6 @@ import (
 	"pace-node/internal/identity"
 )
 
-// Inputs says when an operator last changed what a machine is configured from. Each field is a revision, or 0.
-type Inputs struct {
-	Labels  uint64 `json:"labels,omitempty"`
-	Secrets uint64 `json:"secrets,omitempty"`
-}
-
-// NewerThan reports whether i has a change that other lacks.
-func (i Inputs) NewerThan(other Inputs) bool {
-	return i.Labels > other.Labels || i.Secrets > other.Secrets
-}
-
-// Inputs returns the latest changes for m. Provision.Inputs has those that provisioning has dealt with.
-func (m *Member) Inputs() Inputs { return Inputs{Labels: m.Relabeled, Secrets: m.Deployment.Secrets} }
-
-// AwaitsSecrets reports whether a change to m's secrets has not reached it yet. Only voters know.
-func (m *Member) AwaitsSecrets() bool { return m.Deployment.Secrets > m.Provision.Inputs.Secrets }
-
 // MaxLabeled is how many machines one command can label.
 const MaxLabeled = 256
 

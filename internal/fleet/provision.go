@@ -21,9 +21,9 @@ type Provision struct {
 	// an operator requested provisioning, which has not succeeded yet
 	Asked    bool      `json:"asked,omitempty"`
 	Outcomes []Outcome `json:"outcomes,omitempty"` // oldest first
-	// the changes of labels and secrets that the machine has received
-	Inputs Inputs `json:"inputs,omitzero"`
-	Tried  Inputs `json:"tried,omitzero"` // the changes that the last attempt tried to deliver
+	// Member.Relabeled as of the last answer that the machine has received, and as of the last attempt
+	Labels      uint64 `json:"labels,omitempty"`
+	TriedLabels uint64 `json:"tried_labels,omitempty"`
 }
 
 // IsZero reports whether nothing is recorded.

@@ -40,6 +40,9 @@ type Secret struct {
 // secrets that its fleet knows. So a recovery that loses an entry deletes nothing.
 func (s *Secret) Removed() bool { return s.Digest == "" }
 
+// Change returns the change that gives a machine this value.
+func (s *Secret) Change() Change { return Change{Kind: OfSecret, Number: s.Revision} }
+
 // Selects reports whether a machine gets the secret.
 func (s *Secret) Selects(id string, labels map[string]string) bool {
 	return selector.Matches(s.To, selector.Machine{ID: id, Labels: labels})
@@ -98,17 +101,6 @@ func (v *View) SecretsFor(id string, labels map[string]string) (names []string) 
 		}
 	}
 	return names
-}
-
-// SecretsDiffer reports whether m lacks a secret, or has one that it must delete. held has its serials, by name.
-func (v *View) SecretsDiffer(m *Member, held map[string]int64) bool {
-	return slices.ContainsFunc(v.data.Secrets, func(secret Secret) bool {
-		serial, holds := held[secret.Name]
-		if secret.Selects(m.ID, m.Labels) {
-			return serial < secret.Serial
-		}
-		return holds
-	})
 }
 
 // SetSecret adds or replaces a secret.
@@ -206,7 +198,7 @@ func (ch *change) putSecret(old, secret Secret, now bool) {
 		m.Deployment.Secrets = ch.Revision()
 		m.withdraw(old.isAbout)
 		if gets {
-			ch.request(&m, Change{Kind: OfSecret, Number: secret.Revision})
+			ch.request(&m, secret.Change())
 		} else if m.Deployment.Attempt != 0 {
 			ch.request(&m, Change{Kind: OfSecretRemoval, Number: secret.Revision})
 		}
@@ -230,7 +222,7 @@ func (ch *change) noteSecrets(m *Member, before []string) {
 		m.Deployment.Secrets = ch.Revision()
 		m.withdraw(secret.isAbout)
 		if gets && m.Deployment.Attempt != 0 { // Otherwise it lacks all of its secrets anyway.
-			ch.request(m, Change{Kind: OfSecret, Number: secret.Revision})
+			ch.request(m, secret.Change())
 		}
 	}
 }

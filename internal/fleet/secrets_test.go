@@ -24,29 +24,30 @@ func TestWhatASecretSelects(t *testing.T) {
 	}
 }
 
-func TestOnlyAffectedMachinesAwaitSecrets(t *testing.T) {
+func TestOnlyAffectedMachinesGetAChangeOfSecrets(t *testing.T) {
 	s := newFleet(t, RoleLearner, RoleLearner)
-	awaiting := func() (ids []string) {
+	var seen uint64
+	affected := func() (ids []string) {
 		for m := range s.View().Members() {
-			if m.AwaitsSecrets() {
+			if m.Deployment.Secrets > seen {
 				ids = append(ids, m.ID)
-				must(t, s, ProvisionUpdate(m.ID, Provision{Inputs: m.Inputs()}))
 			}
 		}
+		seen = s.View().Revision()
 		return ids
 	}
 	db := map[string]string{"role": "db"}
 
 	must(t, s, setSecret("a", 1, "role=db"))
-	equal(t, awaiting(), nil)
+	equal(t, affected(), nil)
 	must(t, s, label(db, id(1)), label(labels(1, 1), id(2)))
-	equal(t, awaiting(), []string{id(1)})
+	equal(t, affected(), []string{id(1)})
 	must(t, s, setSecret("a", 2, "role=db"))
-	equal(t, awaiting(), []string{id(1)})
+	equal(t, affected(), []string{id(1)})
 	must(t, s, setSecret("a", 3, id(2)))
-	equal(t, awaiting(), []string{id(1), id(2)})
+	equal(t, affected(), []string{id(1), id(2)})
 	must(t, s, RemoveSecret("a", by, 1))
-	equal(t, awaiting(), []string{id(2)})
+	equal(t, affected(), []string{id(2)})
 }
 
 func TestInvalidSecretsAreRefused(t *testing.T) {

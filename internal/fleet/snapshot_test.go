@@ -88,7 +88,7 @@ func largestMember() Member {
 		Details{Unknown: laterField(maxDetailsBytes)},
 		Provision{
 			word, text(MaxLastError), word, math.MaxInt, -1, -2, -3, word, digest, true, word, true, outcomes,
-			Inputs{math.MaxUint64, math.MaxUint64 - 1}, Inputs{math.MaxUint64 - 2, math.MaxUint64 - 3},
+			math.MaxUint64, math.MaxUint64 - 1,
 		},
 		Deployment{
 			-1, -2, -3, text(maxGroup), -4,

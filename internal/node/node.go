@@ -122,7 +122,7 @@ func (n *Node) start(cfg Config) error {
 
 	for _, run := range []func(context.Context){
 		b.Manager.Run, b.Finder.Run, b.Leader.Run, b.Signers.Run, b.Rollout.Run, b.Commands.Run,
-		b.Provisioner.Run, b.Provisioner.KeepSecrets,
+		b.Provisioner.Run,
 		b.Health.Run, b.Health.WatchDisk, b.KeepAnnouncing, n.forwardChanges,
 		b.KeepReportingFacts, b.KeepFacts,
 	} {
@@ -190,7 +190,7 @@ func (n *Node) openComponents(cfg Config, env membership.Env, listen net.Addr) (
 		return err
 	}
 	b.Leader = leader.New(b.Manager, b.Finder, b.Provisioner.Lead, b.Rollout.Lead, b.Signers.Lead)
-	b.Leader.BeforeDemotion = b.Provisioner.CollectSecrets
+	b.Leader.BeforeDemotion = b.Rollout.CollectSecrets
 	b.Leader.InspectLabels = b.Provisioner.InspectLabels
 	b.Leader.RefusalOn = b.Signers.RefusalOn
 	b.Health = health.New(b.Manager, b.Finder)
@@ -227,26 +227,28 @@ func (n *Node) openConfiguration(cfg Config) (err error) {
 	})
 
 	machine := func() executor.Request {
-		current := filepath.Join(provisioned, "current")
-		return executor.Request{Name: self.Name(), Provisioned: current, Secrets: b.Agent.Secrets()}
+		return executor.Request{Name: self.Name(), Provisioned: filepath.Join(provisioned, "current")}
 	}
-	b.Rollout = rollout.New(rollout.Config{
+	b.Rollout, err = rollout.New(rollout.Config{
 		Node: self, Dir: filepath.Join(dir, statedir.RolloutDir), Runner: root, Signers: b.Signers,
 		Board: b.Board, Logger: b.Log, Power: cfg.Bundles.Power, HoldFile: filepath.Join(dir, statedir.HoldFile),
-		VerifyHelperFiles: func() error { return b.Agent.Verify() },
+		VerifyHelperFiles: func(digest string) error { return b.Agent.Verify(digest) },
 		FactsChanged:      b.Refresh,
 		Machine:           machine,
+		SecretsDir:        filepath.Join(dir, statedir.SecretsDir),
 	})
+	if err != nil {
+		return err
+	}
 	b.Commands = command.New(command.Config{
 		Node: self, Dir: filepath.Join(dir, statedir.RunFoldersDir), Runner: root, Signers: b.Signers,
-		Machine: machine, Bundles: b.Rollout.Files(), Logger: b.Log,
+		Machine: machine, Secrets: b.Rollout.SecretsForRun, Bundles: b.Rollout.Files(), Logger: b.Log,
 	})
 
 	b.Agent, err = agent.Open(agent.Config{
 		Node: self, Dir: provisioned, Always: cfg.Settings.Provision.Mode == config.ProvisionAlways,
-		Component:   cfg.Settings.Provision.Component,
-		SecretsFile: filepath.Join(dir, statedir.OwnSecretsFile), TrustedKeys: home.Keys,
-		Name: self.Name, Upgradable: b.Rollout.Able, Shutdown: n.shutDown,
+		Component: cfg.Settings.Provision.Component,
+		Name:      self.Name, Upgradable: b.Rollout.Able, Shutdown: n.shutDown,
 		Metrics: b.Metrics, Logger: b.Log, Failpoint: cfg.Failpoint,
 	})
 	if err != nil {
@@ -256,8 +258,7 @@ func (n *Node) openConfiguration(cfg Config) (err error) {
 
 	b.Provisioner, err = provision.New(provision.Config{
 		Node: self, Options: cfg.Settings.Provision, Agent: b.Agent, Rollout: b.Rollout, Signers: b.Signers,
-		SecretsDir: filepath.Join(dir, statedir.SecretsDir),
-		Board:      b.Board, Metrics: b.Metrics, Logger: b.Log, Failpoint: cfg.Failpoint,
+		Board: b.Board, Metrics: b.Metrics, Logger: b.Log, Failpoint: cfg.Failpoint,
 	})
 	return err
 }
@@ -266,13 +267,10 @@ func (n *Node) forwardChanges(ctx context.Context) {
 	var last *fleet.View
 	for p := range n.backend.Watch(ctx) {
 		n.backend.Provisioner.Changed()
-		if last == nil || p.Fleet.FleetID() != last.FleetID() {
-			n.backend.Agent.DropFormerSecrets()
-		}
+		n.backend.Rollout.Changed()
 		if p.Fleet != last {
 			last = p.Fleet
 			n.backend.Signers.Changed()
-			n.backend.Rollout.Changed()
 		}
 	}
 }

@@ -116,26 +116,16 @@ func describeLabels(edit fleet.LabelEdit, before, after fleet.Member) string {
 	return strings.Join(changes, ", ")
 }
 
-// outdated reports whether m's labels or secrets have changed since it was provisioned. The caller holds mu.
+// outdated reports whether m's labels have changed since it was provisioned. The caller holds mu.
 func (l *leader) outdated(m *fleet.Member) bool {
-	changes := m.Inputs()
-	if !l.UsesHelper() {
-		changes.Labels = 0
-	}
-	return changes.NewerThan(l.queue.Record(m.ID).Inputs)
+	return l.UsesHelper() && m.Relabeled > l.queue.Record(m.ID).Labels
 }
 
 // needs reports whether a machine with this status needs a run. The caller holds mu.
 func (l *leader) needs(id string, status wire.QueryAnswer) bool {
-	if !l.UsesHelper() { // Only secrets are delivered, so the machine's configuration does not matter.
-		status.Wants = false
-		status.ConfigDigest = l.queue.Record(id).ConfigDigest
-	}
-
-	view := l.node.View()
-	m, _ := view.Member(id)
-	status.Wants = status.Wants || l.outdated(&m) || view.SecretsDiffer(&m, status.Secrets)
-	return l.queue.Needs(id, status)
+	m, _ := l.node.View().Member(id)
+	status.Wants = status.Wants || l.outdated(&m)
+	return l.UsesHelper() && l.queue.Needs(id, status)
 }
 
 // queueChanged queues a machine at once if it is outdated. An offline machine is found when it returns.
@@ -148,6 +138,6 @@ func (l *leader) queueChanged(id string) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if l.outdated(&m) && !l.notePause() {
-		l.add(queue.Request{ID: id, Source: queue.SourceDiscovery, Inputs: m.Inputs()})
+		l.add(queue.Request{ID: id, Source: queue.SourceDiscovery, Labels: m.Relabeled})
 	}
 }

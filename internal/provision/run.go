@@ -47,7 +47,7 @@ func classify(err error) queue.Result {
 	return result
 }
 
-// run is one attempt to provision a machine: to deliver its secrets and the helper's answer.
+// run is one attempt to provision a machine: to deliver the helper's answer.
 type run struct {
 	*Service
 	ctx    context.Context
@@ -58,7 +58,6 @@ type run struct {
 	status    wire.QueryAnswer
 	inventory json.RawMessage
 	csr       *wire.CSRAnswer
-	reached   fleet.Inputs // see queue.Result
 	// stderr is the helper's standard error, which is appended to errors for administrators. It may hold secrets, so
 	// never commit it.
 	stderr string
@@ -70,7 +69,7 @@ func (s *Service) newRun(ctx context.Context, id string, record fleet.Provision)
 	member.ID = id // The machine may just have been removed.
 	member.Provision = record
 
-	return &run{Service: s, ctx: ctx, view: view, member: member, reached: record.Inputs}
+	return &run{Service: s, ctx: ctx, view: view, member: member}
 }
 
 // enter starts a stage. Call leave once the stage has succeeded.
@@ -95,16 +94,8 @@ func (r *run) probe() (err error) {
 	return nil
 }
 
-// provision delivers a probed machine's secrets. Then it asks the helper, if there is one, and acts on the answer.
+// provision asks the helper about a probed machine, and acts on the answer.
 func (r *run) provision() (queue.Result, error) {
-	if err := r.deliverSecrets(); err != nil {
-		return queue.Result{}, err
-	}
-	if !r.UsesHelper() {
-		r.enter(queue.StageConfirm)
-		return queue.Result{Outcome: queue.Provisioned, Digest: r.member.Provision.ConfigDigest}, nil
-	}
-
 	if err := r.collect(); err != nil {
 		return queue.Result{}, err
 	}
@@ -153,7 +144,6 @@ func (r *run) configure(body wire.ConfigureBody) (queue.Result, error) {
 		return queue.Result{}, errors.New("it reported an invalid digest")
 	}
 
-	r.reached.Labels = r.member.Relabeled
 	r.enter(queue.StageConfirm) // leader.report leaves this stage, after the commit.
 	return queue.Result{Outcome: queue.Provisioned, Digest: configured.Digest}, nil
 }

@@ -1,6 +1,6 @@
-// Package provision is the leader's side of provisioning, which gives each machine its own data: secrets, settings and
-// certificates. It finds the machines that need data, runs the helper (a program that the administrator provides) for
-// each, and sends the answer to package agent on the machine. Bundles are separate: see package rollout.
+// Package provision is the leader's side of provisioning, which gives each machine its own settings and certificates.
+// It finds the machines that need them, runs the helper (a program that the administrator provides) for each, and
+// sends the answer to package agent on the machine. Bundles and secrets are separate: see package rollout.
 //
 // Package queue decides the order and the retries. The queue and its workers live for one raft term. Results are
 // committed, so the next leader continues from the fleet's state.
@@ -25,7 +25,6 @@ import (
 	"pace-node/internal/limit"
 	"pace-node/internal/schedule/queue"
 	"pace-node/internal/signers"
-	"pace-node/internal/store"
 	"pace-node/internal/wire"
 )
 
@@ -43,8 +42,6 @@ type Node interface {
 	Describe() api.View
 	// NotLeader returns the error that redirects a request to the leader.
 	NotLeader() error
-	// DiskFailed hands over leadership if it can. It returns the redirect, or else a refusal with cause and hint.
-	DiskFailed(ctx context.Context, cause, hint string) error
 }
 
 // Agent configures this machine. *agent.Agent implements it.
@@ -63,16 +60,15 @@ type Rollout interface {
 
 // Config configures a Service. No field may be nil.
 type Config struct {
-	Node       Node
-	Options    config.ProvisionConfig
-	SecretsDir string // where a voter keeps the values; created on first use
-	Agent      Agent
-	Rollout    Rollout
-	Signers    *signers.Service
-	Board      *conditions.Board
-	Metrics    *metrics.Registry
-	Logger     *slog.Logger
-	Failpoint  func(string) // called at each failpoint, for crash tests
+	Node      Node
+	Options   config.ProvisionConfig
+	Agent     Agent
+	Rollout   Rollout
+	Signers   *signers.Service
+	Board     *conditions.Board
+	Metrics   *metrics.Registry
+	Logger    *slog.Logger
+	Failpoint func(string) // called at each failpoint, for crash tests
 }
 
 // Service is one node's part in provisioning others. It is safe for concurrent use.
@@ -83,8 +79,6 @@ type Service struct {
 	helper  helper
 	problem atomic.Pointer[error]  // the latest result of helper.check
 	leader  atomic.Pointer[leader] // nil unless this node leads
-
-	store *store.Private // the signed values of secrets
 
 	healthMu   sync.Mutex
 	withHelper map[string]bool // ids of the members that say that they have a helper
@@ -110,9 +104,6 @@ func New(cfg Config) (*Service, error) {
 		helper:     answers,
 		withHelper: map[string]bool{},
 	}
-	if s.store, err = s.openStore(); err != nil {
-		return nil, err
-	}
 	s.checkHelper()
 	return s, nil
 }
@@ -134,26 +125,15 @@ func (s *Service) HasHelper() bool { return s.helperProblem() == nil }
 // UsesHelper reports whether this node was given a helper or a default answer, even a broken one.
 func (s *Service) UsesHelper() bool { return !errors.Is(s.helperProblem(), errNoHelper) }
 
-// idleReason returns why the queue has nothing to deliver, or nil. Secrets need no helper, but wait for a broken one.
-func (s *Service) idleReason() error {
-	if !s.UsesHelper() && len(s.node.View().Secrets()) > 0 {
-		return nil
-	}
-	return s.helperProblem()
-}
-
 // paused reports whether an operator has paused provisioning.
 func (s *Service) paused() bool {
-	return s.idleReason() != nil || s.node.View().Bool(fleet.SettingProvisionPaused)
+	return !s.HasHelper() || s.node.View().Bool(fleet.SettingProvisionPaused)
 }
 
 // Changed says that the fleet's state has changed. It never blocks.
 func (s *Service) Changed() {
 	if l := s.leader.Load(); l != nil {
 		l.followState()
-	}
-	if len(s.node.View().Secrets()) > 0 || !s.store.Empty() {
-		s.store.Wake()
 	}
 	s.updateHealth()
 }

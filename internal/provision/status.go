@@ -50,7 +50,7 @@ func (s *Service) list(view api.View) api.QueueList {
 		out.Paused = true
 		out.Why = "an operator paused it"
 		out.By = pausedBy(state)
-	} else if problem := s.idleReason(); view.Leads && problem != nil {
+	} else if problem := s.helperProblem(); view.Leads && problem != nil {
 		out.Paused = true
 		out.NoHelper = !s.UsesHelper()
 		out.Why = problem.Error()

@@ -60,8 +60,7 @@ func (l *leader) process(job queue.Job, releaseSlot func()) {
 	}
 	result.Stage = *r.stage.Load()
 	result.BootID = r.status.BootID
-	result.Tried = r.member.Inputs()
-	result.Reached = r.reached
+	result.Labels = r.member.Relabeled
 
 	l.mu.Lock()
 	result.Outcome = l.queue.Finish(time.Now(), job, result)
@@ -72,7 +71,7 @@ func (l *leader) process(job queue.Job, releaseSlot func()) {
 	if result.Outcome != "" && l.commitResult(job.ID) {
 		l.report(job, r, result)
 	}
-	if m, _ := l.node.View().Member(job.ID); m.Inputs().NewerThan(result.Tried) {
+	if m, _ := l.node.View().Member(job.ID); m.Relabeled > result.Labels {
 		l.queueChanged(job.ID) // An operator's change during this run was dropped as a duplicate, so queue it now.
 	}
 

@@ -40,6 +40,7 @@ type attempt struct {
 	state      fleet.AttemptState // as last reported
 	started    bool               // the machine has said that its scripts run
 	withdrawn  bool               // it must no longer start, which is not the machine's problem
+	obstacle   string             // why the leader has not sent the order to apply
 	rebooted   bool
 	heard      time.Time // when the machine last reported progress
 	phaseBegan time.Time // when the phase order.Seen began
@@ -99,7 +100,10 @@ func causesOf(v *fleet.View, carried []fleet.Part) (causes []terms.Change) {
 }
 
 // withInputs adds the machine's labels, secrets and requests to an order. mayStart must be true for m.
-func (l *leader) withInputs(order api.AttemptRequest, v *fleet.View, m *fleet.Member) api.AttemptRequest {
+// It fails if a secret is missing.
+func (l *leader) withInputs(
+	ctx context.Context, order api.AttemptRequest, v *fleet.View, m *fleet.Member,
+) (_ api.AttemptRequest, err error) {
 	deployment := &m.Deployment
 	leftOut := func(c fleet.Change) bool { return slices.Contains(deployment.Pending, c) && !deployment.Carries(c) }
 
@@ -107,15 +111,15 @@ func (l *leader) withInputs(order api.AttemptRequest, v *fleet.View, m *fleet.Me
 	if !leftOut(fleet.Change{Kind: fleet.OfUpgrade, Value: deployment.Upgrade}) {
 		order.Upgrade = deployment.Upgrade
 	}
-	order.HelperFiles = l.node.UsesHelper() && m.Provision.ConfigDigest != "" && deployment.Upgrade == ""
-
-	order.Secrets = map[string]int64{}
-	for _, secret := range v.Secrets() {
-		if secret.Selects(m.ID, m.Labels) && !leftOut(fleet.Change{Kind: fleet.OfSecret, Number: secret.Revision}) {
-			order.Secrets[secret.Name] = secret.Serial
-		}
+	if order.Adopt { // No script runs.
+		return order, nil
 	}
-	return order
+
+	if l.node.UsesHelper() && deployment.Upgrade == "" {
+		order.HelperFiles = m.Provision.ConfigDigest
+	}
+	order.Secrets, err = l.secretsFor(ctx, v, m, leftOut)
+	return order, err
 }
 
 // follow asks a machine about its attempt until the attempt has a result, or the machine is removed.
@@ -130,7 +134,11 @@ func (l *leader) follow(ctx context.Context, t *attempt) {
 
 		order, request := api.OrderWatch, t.order
 		if t.withdrawn = !mayStart(v, &m); !t.started && !t.withdrawn {
-			order, request = api.OrderApply, l.withInputs(t.order, v, &m)
+			if complete, err := l.withInputs(ctx, t.order, v, &m); err != nil {
+				t.obstacle = err.Error()
+			} else {
+				order, request = api.OrderApply, complete
+			}
 		}
 
 		// After a timeout, the session pings the machine. So a frozen machine is marked as offline.
@@ -177,7 +185,9 @@ func (l *leader) noteProgress(t *attempt, news api.Progress, err error) (ended b
 		l.noteRunningLocked(t, news)
 		return false
 	case fleet.AttemptNotStarted:
-		if !t.withdrawn {
+		news.Error = cmp.Or(t.obstacle, news.Error)
+		v := l.node.View()
+		if m, _ := v.Member(t.id); !t.withdrawn && mayStart(v, &m) { // Otherwise a command may have fixed the problem.
 			c.fail(news.Error)
 		}
 	case fleet.AttemptApplied, fleet.AttemptFailed, fleet.AttemptCutOff, fleet.AttemptNeedsReboot,

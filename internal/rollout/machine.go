@@ -11,7 +11,6 @@ import (
 	"pace-node/internal/executor"
 	"pace-node/internal/fleet"
 	"pace-node/internal/limit"
-	"pace-node/internal/signed"
 	"pace-node/internal/store"
 	"pace-node/internal/wire"
 )
@@ -297,13 +296,16 @@ func (s *Service) start(ctx context.Context, o api.AttemptRequest) error {
 	}
 	defer file.Close()
 
-	request := s.cfg.Machine()
-	if request.KeepSecrets, err = s.checkInputs(o, request.Secrets); err != nil {
-		return err
+	if o.HelperFiles != "" { // The provisioning queue notices the damage too.
+		if err := s.cfg.VerifyHelperFiles(o.HelperFiles); err != nil {
+			return fmt.Errorf("the helper's files are damaged, and it waits for a new copy: %w", err)
+		}
 	}
 
+	request := s.cfg.Machine()
 	request.Fleet = s.node.View().FleetID()
 	request.LabelChanges = o.LabelChanges
+	request.Secrets = o.Secrets
 	request.Machine = s.node.ID()
 	request.GrantID = o.Attempt
 	request.Push = o.Push
@@ -320,38 +322,6 @@ func (s *Service) start(ctx context.Context, o api.AttemptRequest) error {
 		return errors.New(hold.String())
 	}
 	return s.runner.Start(ctx, request, file)
-}
-
-// checkInputs fails if this machine has lost a secret or one of the helper's files, which apply reads.
-// The leader's provisioning queue notices that too, and delivers a new copy.
-// It returns the secrets whose value the order does not name. Those are stopped, or have only just been set.
-func (s *Service) checkInputs(o api.AttemptRequest, secrets []string) (leftOut []string, err error) {
-	if o.Adopt {
-		return nil, nil
-	}
-
-	held := map[string]int64{}
-	for _, document := range secrets {
-		if secret, err := signed.ReadSecret(document); err == nil {
-			held[secret.Name] = secret.Serial
-			if secret.Serial != o.Secrets[secret.Name] {
-				leftOut = append(leftOut, secret.Name)
-			}
-		}
-	}
-	for name, serial := range o.Secrets {
-		if held[name] < serial {
-			return nil, fmt.Errorf("it has lost the secret %s, and waits for a new copy", api.Word(name))
-		}
-	}
-
-	if !o.HelperFiles {
-		return leftOut, nil
-	}
-	if err := s.cfg.VerifyHelperFiles(); err != nil {
-		return nil, fmt.Errorf("the helper's files are damaged, and it waits for a new copy: %w", err)
-	}
-	return leftOut, nil
 }
 
 // finish waits until the latest attempt has ended, and logs its result.

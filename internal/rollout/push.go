@@ -95,7 +95,7 @@ func (s *Service) Push(ctx context.Context, from api.Sender, request api.PushReq
 		return api.WantedPart{}, store.ErrInterrupted
 	}
 	if wanted, err := s.receive(u, request); err != nil || wanted.Size > 0 {
-		return wanted, s.explainDisk(ctx, err)
+		return wanted, s.explainDisk(ctx, err, "bundle", s.cfg.Dir)
 	}
 	err = s.commit(ctx, request, from)
 
@@ -169,16 +169,16 @@ func (s *Service) continueUpload(u *upload, request api.PushRequest) (_ *store.T
 }
 
 // explainDisk adds this machine's name to a disk error, because the operator may be on another machine.
-// If another voter can take over, the push continues there.
-func (s *Service) explainDisk(ctx context.Context, err error) error {
+// If another voter can take over, the command continues there.
+func (s *Service) explainDisk(ctx context.Context, err error, what, dir string) error {
 	failure, ok := errors.AsType[syscall.Errno](err)
 	if !ok {
 		return err
 	}
 
 	name := s.name(s.node.ID())
-	cause := fmt.Sprintf("%s cannot write the bundle to its disk, in %s: %v", name, s.cfg.Dir, failure)
-	return s.node.DiskFailed(ctx, cause, "Nothing was pushed. On "+name+": "+api.Command(api.ShowDisk, s.cfg.Dir))
+	cause := fmt.Sprintf("%s cannot write the %s to its disk, in %s: %v", name, what, dir, failure)
+	return s.node.DiskFailed(ctx, cause, "Nothing was changed. On "+name+": "+api.Command(api.ShowDisk, dir))
 }
 
 // commit validates the complete file, copies it to the voters, and starts its rollout.

@@ -1,4 +1,4 @@
-// Package rollout brings signed bundles to the machines of a fleet.
+// Package rollout brings signed bundles and secrets to the machines of a fleet.
 //
 // An operator uploads a bundle to the leader. The leader has the voters copy it, and records its digest in the
 // replicated state. The leader then grants attempts by the rules in package plan. An attempt is one try of one bundle
@@ -35,6 +35,10 @@ const probeTimeout = 5 * time.Second
 type Node interface {
 	ID() string
 	api.Link
+	// LeaderID returns the leader that this machine knows, or "".
+	LeaderID() string
+	// Describe returns this node's mode, and how current its state is.
+	Describe() api.View
 	// Propose commits a command. It fails unless this node leads.
 	Propose(context.Context, fleet.Command) error
 	// Connected reports whether id is this machine, or there is a session with that machine.
@@ -65,14 +69,15 @@ type Config struct {
 	Dir     string // where bundle files are kept; created on first use
 	Runner  *runner.Runner
 	Signers *signers.Service
-	Machine func() executor.Request // returns this machine's Name, Provisioned and Secrets
+	Machine func() executor.Request // returns this machine's Name and Provisioned
 	Board   *conditions.Board
 	Logger  *slog.Logger
 
-	HoldFile string         // where the local hold is kept
-	Power    executor.Power // may be nil
-	// VerifyHelperFiles returns an error unless the files from the provisioning helper are intact on this machine.
-	VerifyHelperFiles func() error
+	SecretsDir string         // where a voter keeps the values; created on first use
+	HoldFile   string         // where the local hold is kept
+	Power      executor.Power // may be nil
+	// VerifyHelperFiles returns an error unless the files from the provisioning helper are intact, and have this digest.
+	VerifyHelperFiles func(digest string) error
 	// FactsChanged is called when the result of ScriptFacts has changed.
 	FactsChanged func()
 }
@@ -82,6 +87,7 @@ type Service struct {
 	cfg     Config
 	node    Node
 	store   *store.Shared
+	secrets *store.Private
 	runner  *runner.Runner
 	own     *machine
 	uploads uploads
@@ -95,8 +101,8 @@ type Service struct {
 	wakeLeader limit.Signal
 }
 
-// New returns a Service that does nothing until Run is called.
-func New(cfg Config) *Service {
+// New returns a Service that does nothing until Run is called. It fails if it cannot read SecretsDir.
+func New(cfg Config) (_ *Service, err error) {
 	s := &Service{
 		cfg:        cfg,
 		node:       cfg.Node,
@@ -106,7 +112,8 @@ func New(cfg Config) *Service {
 	}
 	s.store = s.newStore()
 	s.loadHold()
-	return s
+	s.secrets, err = s.openSecrets()
+	return s, err
 }
 
 // Run works until ctx ends.
@@ -114,14 +121,19 @@ func (s *Service) Run(ctx context.Context) {
 	var tasks sync.WaitGroup
 	tasks.Go(func() { s.runAttempts(ctx) })
 	tasks.Go(func() { s.store.Run(ctx) })
+	tasks.Go(func() { s.secrets.Run(ctx) })
 	tasks.Wait()
 }
 
 // Changed says that the replicated state has changed. It never blocks.
 func (s *Service) Changed() {
-	if v := s.node.View(); v != nil && v.Rollout() != nil {
+	v := s.node.View()
+	if v != nil && v.Rollout() != nil {
 		s.wakeLeader.Send()
 		s.store.Wake()
+	}
+	if len(v.Secrets()) > 0 || !s.secrets.Empty() {
+		s.secrets.Wake()
 	}
 }
 

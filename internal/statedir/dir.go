@@ -35,7 +35,6 @@ const (
 	HoldFile       = "hold"           // the hold that this machine's own administrator has set
 	RunFoldersDir  = "run-folders"    // the archives of "pacectl run --folder", until their commands start
 	SecretsDir     = "secrets"        // a voter's signed secrets, by digest; never archived
-	OwnSecretsFile = "own-secrets"    // the signed secrets that were delivered to this machine; never archived
 	FactsFile      = "facts.json"     // a voter's copy of the machines' facts, and when it last saw them
 	RecoveredDir   = "recovered"      // a voter's store that a recovery has built but not installed yet
 	EnvFile        = "pace-node.env"  // the installer's settings on macOS

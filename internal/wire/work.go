@@ -6,7 +6,7 @@ import "encoding/json"
 const ComponentProvision = "provision_mode_server"
 
 // QueryAnswer says whether a machine wants provisioning: its own settings and files, which the leader gets from a
-// helper script, and its secrets.
+// helper script.
 type QueryAnswer struct {
 	Wants        bool   `json:"wants"`
 	Exempt       bool   `json:"exempt,omitempty"`        // it refuses provisioning
@@ -20,8 +20,6 @@ type QueryAnswer struct {
 	// configuration, and when its fleet or recovery epoch changes. So a delayed request cannot overwrite newer work,
 	// and no clock is needed. It is empty in an Announce.
 	Lease string `json:"lease,omitempty"`
-
-	Secrets map[string]int64 `json:"secrets,omitempty"` // the version number of each secret that it holds
 }
 
 // Inventory is the answer of the step inventory. Lists are never null.
@@ -66,12 +64,6 @@ type ConfigureBody struct {
 // ConfigureAnswer is the answer of the step configure.
 type ConfigureAnswer struct {
 	Digest string `json:"digest"` // 64 hex digits
-}
-
-// SecretsBody is the body of the step secrets. The machine keeps any secret that is in neither list.
-type SecretsBody struct {
-	Store  []string `json:"store,omitempty"`  // signed files
-	Delete []string `json:"delete,omitempty"` // names
 }
 
 // ShutdownBody is the body of the step shutdown.

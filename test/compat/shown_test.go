@@ -60,7 +60,6 @@ func (s *site) learnersOwn() map[string]any {
 		"signer_list":   following.ID,
 		"removed_keys":  following.Removed,
 		"configuration": s.learner.Query().ConfigDigest,
-		"secrets":       s.learner.API().Agent.Secrets(),
 	})
 }
 

@@ -175,7 +175,9 @@ func (r *Runner) Command(
 	j := executor.CommandJob{Order: order, Identity: identity, HasArchive: archive != nil}
 	if order.Signed != "" {
 		request.LabelChanges = order.LabelChanges
+		request.Secrets = order.Secrets
 		j.Order.LabelChanges = nil // Once is enough.
+		j.Order.Secrets = executor.SecretUpdate{}
 		if j.Inputs, err = newJob(request); err != nil {
 			return executor.CommandResult{}, err
 		}

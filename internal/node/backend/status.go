@@ -150,7 +150,7 @@ func (b *Backend) repairFiles(ctx context.Context) {
 	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
 
-	_ = b.Provisioner.CollectSecrets(ctx)
+	_ = b.Rollout.CollectSecrets(ctx)
 	_ = b.Rollout.CollectBundles(ctx)
 }
 

@@ -22,7 +22,6 @@ import (
 	"pace-node/internal/api/metrics"
 	"pace-node/internal/fleet"
 	"pace-node/internal/limit"
-	"pace-node/internal/signed"
 	"pace-node/internal/wire"
 )
 
@@ -40,18 +39,16 @@ type Node interface {
 
 // Config configures an Agent. Only Always is optional.
 type Config struct {
-	Node        Node
-	Dir         string // created if it is missing
-	SecretsFile string
-	TrustedKeys func() ([]signed.Key, error)
-	Always      bool   // ask for a configuration at every start
-	Component   string // named in the startup event
-	Name        func() string
-	Upgradable  func() bool      // reports whether this machine accepts bundles
-	Shutdown    func(msg string) // stops the node once the answer is sent; must not block
-	Metrics     *metrics.Registry
-	Logger      *slog.Logger
-	Failpoint   func(string) // called at each failpoint, for crash tests
+	Node       Node
+	Dir        string // created if it is missing
+	Always     bool   // ask for a configuration at every start
+	Component  string // named in the startup event
+	Name       func() string
+	Upgradable func() bool      // reports whether this machine accepts bundles
+	Shutdown   func(msg string) // stops the node once the answer is sent; must not block
+	Metrics    *metrics.Registry
+	Logger     *slog.Logger
+	Failpoint  func(string) // called at each failpoint, for crash tests
 }
 
 // Agent configures this machine. It is safe for concurrent use.
@@ -73,8 +70,7 @@ type Agent struct {
 	damage     error    // why there is none
 	configured bool     // since this start
 	writing    bool
-	token      string      // the random part of the lease
-	secrets    heldSecrets // a writer must hold both disk and mu
+	token      string // the random part of the lease
 }
 
 // Open reads the folder, and completes a change that a crash interrupted.
@@ -94,7 +90,6 @@ func Open(cfg Config) (*Agent, error) {
 		return nil, fmt.Errorf("cannot use the folder %s: %w; fix its permissions, or move it away", cfg.Dir, err)
 	}
 
-	a.loadSecrets()
 	a.current, a.damage = a.store.verify(currentDir)
 	if a.damage != nil && !errors.Is(a.damage, fs.ErrNotExist) {
 		a.warnDamaged(a.damage)
@@ -113,12 +108,11 @@ func (a *Agent) Close() {
 func (a *Agent) Status() wire.QueryAnswer {
 	refusal := a.node.RefusesWork()
 	fleetID := a.node.View().FleetID()
-	secrets := a.secretsOf(fleetID).serials()
 
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	status := wire.QueryAnswer{
-		Component: a.cfg.Component, BootID: a.bootID, ConfigDigest: a.current.Digest, Busy: a.writing, Secrets: secrets,
+		Component: a.cfg.Component, BootID: a.bootID, ConfigDigest: a.current.Digest, Busy: a.writing,
 	}
 	if refusal != "" {
 		status.Exempt = true
@@ -189,12 +183,16 @@ func (a *Agent) checkFiles() {
 	a.damage = damage
 }
 
-// Verify returns an error unless the configuration on disk is whole. It waits for a running step.
-func (a *Agent) Verify() error {
+// Verify returns an error unless the configuration on disk is whole, and has this digest.
+// It waits for a running step.
+func (a *Agent) Verify(digest string) error {
 	a.disk <- struct{}{}
 	defer func() { <-a.disk }()
 
-	_, err := a.store.verify(currentDir)
+	current, err := a.store.verify(currentDir)
+	if err == nil && current.Digest != digest {
+		return errors.New("they are not those that the leader has sent last")
+	}
 	return err
 }
 
@@ -231,13 +229,6 @@ func (a *Agent) step(ctx context.Context, name, lease string, work func(fleetID 
 		return &wire.Error{Code: wire.CodeRefusedByRule, Text: text}
 	}
 	return nil
-}
-
-// UpdateSecrets stores and deletes this machine's secrets.
-func (a *Agent) UpdateSecrets(ctx context.Context, s api.Step[wire.SecretsBody]) (api.None, error) {
-	return api.None{}, a.step(ctx, api.OrderSecrets.Name(), s.Lease, func(fleetID string) error {
-		return a.updateSecrets(fleetID, s.Body)
-	})
 }
 
 // Inventory describes this machine to the leader's helper.

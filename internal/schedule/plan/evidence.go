@@ -103,7 +103,7 @@ func (p *Plan) readSuccesses(m *fleet.Member, wanted map[fleet.Change]bool, secr
 	}
 	for _, secret := range secrets {
 		if secret.Selects(m.ID, m.Labels) {
-			proveIfWanted(fleet.Change{Kind: fleet.OfSecret, Number: secret.Revision})
+			proveIfWanted(secret.Change())
 		}
 	}
 

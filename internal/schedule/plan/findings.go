@@ -55,28 +55,24 @@ func (p *Plan) find(m *machine, changes []fleet.Change) finding {
 	})
 	runs := m.newest != nil && m.newest.RunsOn(&m.Member)
 	held := deployment.Hold.On || deployment.Unable == fleet.OptedOut
-
-	isSecret := changes[0].Kind == fleet.OfSecret || changes[0].Kind == fleet.OfSecretRemoval
-	awaitsInputs := changes[0].Kind != fleet.OfPush && p.facts.awaitsHelper(&m.Member)
-	if isSecret { // Held and skipped machines get their secrets too.
-		awaitsInputs = m.AwaitsSecrets()
-	}
+	kind := changes[0].Kind
+	asksHelper := kind == fleet.OfLabel || kind == fleet.OfApply || kind == fleet.OfUpgrade
 
 	switch {
 	case p.faultOf(m) != "" && !held:
 		return finding{outcome: OutcomeFailed}
 	case len(lacking) > 0 && runs && (!held || (deployment.State.Open() && !m.isLearner())):
 		return p.findLacking(m, lacking)
-	case awaitsInputs:
+	case asksHelper && p.facts.awaitsHelper(&m.Member):
 		return p.findWaiting(m)
 	case len(lacking) > 0 && held:
 		return finding{outcome: OutcomeHeld}
-	case len(lacking) > 0:
+	case len(lacking) > 0, !runs && !asksHelper:
 		return finding{outcome: OutcomeSkipped}
 	}
 
 	isLatest := slices.ContainsFunc(changes, deployment.Carries) || changes[0] == fleet.PushChange(deployment.Tried)
-	helperFails := !isSecret && changes[0].Kind != fleet.OfPush && m.Provision.LastError != ""
+	helperFails := asksHelper && m.Provision.LastError != ""
 	switch state, _ := p.stateOf(m); {
 	case isLatest && (deployment.Unhealthy != "" || deployment.Serial == 0), helperFails && state == Failed:
 		return p.findFailed(m, changes)
@@ -133,7 +129,7 @@ func (p *Plan) findFailed(m *machine, changes []fleet.Change) finding {
 // findWaiting describes a machine that cannot start, or lacks only what the provisioning queue delivers.
 func (p *Plan) findWaiting(m *machine) finding {
 	_, connected := p.facts.Contacts[m.ID]
-	inputs, _ := p.stateOfInputs(m)
+	inputs, _ := p.stateOfHelper(m)
 	hasProblem := m.status == unavailable && (m.Problem != "" || m.Deployment.Unable != "")
 
 	switch {

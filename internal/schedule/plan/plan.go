@@ -29,7 +29,7 @@ import (
 const (
 	// SlowDownload is how long other machines wait for one machine's download.
 	SlowDownload = 10 * time.Second
-	// helperWait is how long after a push other machines wait for one machine's secrets and helper files.
+	// helperWait is how long after a push other machines wait for one machine's files from the helper.
 	helperWait = 30 * time.Second
 )
 
@@ -203,7 +203,7 @@ func (p *Plan) classify(m *machine) {
 		return
 	}
 
-	// A changed secret or label needs a delivery. Wait for it, or a voter with a fast delivery would go first.
+	// A changed label needs a new answer from the helper. Wait for it, or a voter with a fast one would go first.
 	awaitsChange := deployment.Push != 0 && slices.ContainsFunc(deployment.Pending, m.carries)
 	retriesLater := m.delivery() == queue.StateBackingOff || m.delivery() == queue.StateDeferred
 	helperIsSlow := retriesLater || (p.facts.Age > helperWait && !awaitsChange)
@@ -233,19 +233,15 @@ func (m *machine) saysNotNow() bool {
 	return m.Deployment.State == fleet.AttemptDeferred && m.repeats()
 }
 
-// needsHelper reports whether m's next attempt must wait for its secrets or the helper's files.
+// needsHelper reports whether m's next attempt must wait for the helper's files.
 func (p *Plan) needsHelper(m *machine) bool {
 	return !m.attempt.Adopts && p.facts.awaitsHelper(&m.Member)
 }
 
-// awaitsHelper reports whether m lacks its secrets or the files from the helper program, which apply may read.
+// awaitsHelper reports whether m lacks the files from the helper program, which apply may read.
 // If the helper has asked for an upgrade, the order is reversed: the helper waits for apply.
 func (f Facts) awaitsHelper(m *fleet.Member) bool {
-	if m.AwaitsSecrets() {
-		return true
-	}
-
 	provision := &m.Provision
-	unanswered := provision.ConfigDigest == "" || provision.LastError != "" || m.Relabeled > provision.Inputs.Labels
+	unanswered := provision.ConfigDigest == "" || provision.LastError != "" || m.Relabeled > provision.Labels
 	return f.Helper && m.Deployment.Upgrade == "" && (provision.Asked || (unanswered && !provision.Exempt))
 }

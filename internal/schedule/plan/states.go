@@ -10,7 +10,7 @@ import (
 )
 
 // State is a machine's state as "pacectl status" shows it. It is computed from the machine's latest attempt, its
-// health, its hold, and the delivery of its secrets and of the files from the helper program.
+// health, its hold, and the delivery of the files from the helper program.
 type State uint8
 
 // The states, in display order.
@@ -118,7 +118,7 @@ func (p *Plan) stateOf(m *machine) (state State, cause string) {
 	case p.rollout != nil && !runs:
 		return Skipped, m.skipCause()
 	case p.facts.awaitsHelper(&m.Member):
-		return Outdated, "it waits for the helper or its secrets"
+		return Outdated, "it waits for the helper"
 	case p.facts.Unheard[m.ID]:
 		return Outdated, "the fleet was recovered, and it has not answered this leader yet"
 	case runs || provision.LastSuccess != 0 || provision.ConfigDigest != "":
@@ -180,7 +180,7 @@ func (p *Plan) stateBeforeAttempt(m *machine) (State, string) {
 	absent := p.facts.Leader != "" && !m.Answers // Only the leader knows.
 	due := m.status != idle
 
-	switch state, cause := p.stateOfInputs(m); {
+	switch state, cause := p.stateOfHelper(m); {
 	case deployment.Unable == fleet.OptedOut:
 		return Held, deployment.Unable
 	case deployment.Unable != "" && !absent: // An absent machine's reason may be about an earlier bundle.
@@ -238,31 +238,26 @@ func (p *Plan) WaitsTooLong(state State, m *fleet.Member) bool {
 	return waits && since != 0 && p.facts.Now-since >= hour*int64(p.view.Number(fleet.SettingWaitWarning))
 }
 
-// delivery returns where the delivery of m's secrets and of the helper's files stands.
-// An error or a deferral from before the latest label, secret or apply command says nothing about that command.
+// delivery returns where the delivery of the helper's files stands.
+// An error or a deferral from before the latest label says nothing about that label.
 func (m *machine) delivery() queue.State {
-	if m.Inputs().NewerThan(m.Provision.Tried) {
+	if m.Relabeled > m.Provision.TriedLabels {
 		return queue.StateWaiting
 	}
 	return queue.StateOf(m.Provision)
 }
 
-// stateOfInputs describes a machine that lacks its secrets or the helper's files. Otherwise it returns Unconfigured.
-func (p *Plan) stateOfInputs(m *machine) (State, string) {
-	helperFails := m.delivery() == queue.StateBackingOff
-	switch {
-	case m.AwaitsSecrets() && helperFails:
-		return Blocked, "apply waits for its secrets: " + m.Provision.LastError
-	case m.AwaitsSecrets():
-		return Outdated, "apply waits for its secrets"
-	case p.needsHelper(m) && helperFails:
+// stateOfHelper describes a machine that lacks the helper's files. Otherwise it returns Unconfigured.
+func (p *Plan) stateOfHelper(m *machine) (State, string) {
+	switch delivery := m.delivery(); {
+	case !p.needsHelper(m):
+		return Unconfigured, ""
+	case delivery == queue.StateBackingOff:
 		return Blocked, "apply waits for the helper: " + m.Provision.LastError
-	case p.needsHelper(m) && m.delivery() == queue.StateDeferred:
+	case delivery == queue.StateDeferred:
 		return Outdated, "apply waits for the helper: " + cmp.Or(m.Provision.LastError, "it defers this machine")
-	case p.needsHelper(m):
-		return Outdated, "apply waits for the helper: it has not answered yet"
 	}
-	return Unconfigured, ""
+	return Outdated, "apply waits for the helper: it has not answered yet"
 }
 
 // firstLeftOut returns one of the changes in m.leftOut, which must not be empty.

@@ -197,7 +197,7 @@ func (p *Plan) changesOf(q Question) (changes []fleet.Change) {
 		if secret.Removed() {
 			return []fleet.Change{removal}
 		}
-		return []fleet.Change{{Kind: fleet.OfSecret, Number: secret.Revision}, removal}
+		return []fleet.Change{secret.Change(), removal}
 	case q.Apply != 0:
 		return []fleet.Change{{Kind: fleet.OfApply, Number: q.Apply, Name: q.ApplyName}}
 	}

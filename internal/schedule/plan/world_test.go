@@ -368,9 +368,6 @@ func (w *world) hear(h *host) []fleet.Report {
 		w.suspect(h)
 		return []fleet.Report{{ID: h.id, Attempt: h.attempt, State: fleet.AttemptMissing}}
 	}
-	if m.AwaitsSecrets() {
-		w.commit(fleet.ProvisionUpdate(h.id, fleet.Provision{Inputs: m.Inputs()}))
-	}
 
 	switch {
 	case h.attempt != 0 && !h.started:

@@ -1,5 +1,5 @@
 // Package queue decides which machine is provisioned next, and when a failed one is retried. A run is one attempt to
-// deliver a machine's secrets and the helper's answer.
+// deliver the helper's answer to a machine.
 //
 // The package is pure. Time and randomness are arguments, and the caller serializes all calls.
 package queue
@@ -62,7 +62,7 @@ type Request struct {
 	Source Source
 	Age    time.Duration // since the machine was seen
 	BootID string        // empty if unknown
-	Inputs fleet.Inputs  // when the machine's labels and secrets last changed; a change skips any backoff
+	Labels uint64        // the machine's fleet.Member.Relabeled; a change skips any backoff
 }
 
 // Job is a run that was taken from the queue. The caller must pass it to Finish.
@@ -166,8 +166,8 @@ func (q *Queue) Add(now time.Time, request Request) Verdict {
 	case m.phase != idle:
 		return Duplicate
 
-	case request.Inputs.NewerThan(m.record.Tried):
-		// The labels or secrets have changed since the last run, so its backoff does not apply.
+	case request.Labels > m.record.TriedLabels:
+		// The labels have changed since the last run, so its backoff does not apply.
 
 	case now.Before(m.delayedUntil) && !force:
 		// Remember the request, because a machine sends one event per start, and the next query may be hours away.

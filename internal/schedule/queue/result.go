@@ -23,7 +23,6 @@ var backoff = limit.Backoff{First: 5 * time.Second, Max: 10 * time.Minute, Jitte
 // The stages of a run. Those that send work to the machine have the name of their wire step.
 const (
 	StageProbe     = "probe"
-	StageSecrets   = "secrets"
 	StageInventory = "inventory"
 	StageCSR       = "csr"
 	StageHelper    = "helper"
@@ -33,9 +32,7 @@ const (
 )
 
 // Stages lists the stages in order.
-var Stages = []string{
-	StageProbe, StageSecrets, StageInventory, StageCSR, StageHelper, StageShutdown, StageConfigure, StageConfirm,
-}
+var Stages = []string{StageProbe, StageInventory, StageCSR, StageHelper, StageShutdown, StageConfigure, StageConfirm}
 
 // Outcome is how a run ended.
 type Outcome string
@@ -70,8 +67,7 @@ type Result struct {
 	RetryAfter  time.Duration // Deferred: replaces the backoff, unless zero
 	Digest      string        // Provisioned: of the new configuration
 	BootID      string        // empty if unknown
-	Tried       fleet.Inputs  // the changes of labels and secrets that the run tried to deliver
-	Reached     fleet.Inputs  // the changes that the machine has, from this run or an earlier one
+	Labels      uint64        // the machine's fleet.Member.Relabeled when the run began
 }
 
 // Finish ends a job, and schedules the next attempt. It returns the outcome that it recorded, or "" for none.
@@ -125,8 +121,7 @@ func (m *machine) limitNotReady(now time.Time, outcome Outcome) Outcome {
 func (m *machine) recordAttempt(now time.Time, result Result) {
 	record := m.record
 	record.Attempts++
-	record.Tried = result.Tried
-	record.Inputs = result.Reached
+	record.TriedLabels = result.Labels
 	record.Stage = result.Stage
 	record.LastError = result.Error
 	record.ErrorKind = result.errorKind()
@@ -135,6 +130,7 @@ func (m *machine) recordAttempt(now time.Time, result Result) {
 	if result.Outcome == Provisioned {
 		record.LastSuccess = now.Unix()
 		record.ConfigDigest = result.Digest
+		record.Labels = result.Labels
 	}
 
 	// Views share the old slice, so it must not be appended to in place.

@@ -42,7 +42,7 @@ func (l *lab) attackRoot() {
 	}
 	push := func(key bundletest.Key, secrets ...string) kit.Result {
 		file := key.Bundle(l.t, self.Fleet, serial, map[string]string{"apply": "#!/bin/sh\ntouch /root/by-bob\n"})
-		job := executor.Request{Fleet: self.Fleet, Machine: self.Machine, Secrets: secrets}
+		job := executor.Request{Fleet: self.Fleet, Machine: self.Machine, Secrets: executor.SecretUpdate{Signed: secrets}}
 		return l.callRoot(object{"method": "start", "job": job}, file)
 	}
 	secret := bob.Secret(l.t, self.Fleet, "db-password", serial, "bobs-revenge", "all")
@@ -77,7 +77,8 @@ func (l *lab) attackLabels() {
 			"\nfalse" // After a success, root would wait for the node's network test.
 		file := alice.Bundle(l.t, node.Fleet(), serial, map[string]string{"apply": script})
 		job := executor.Request{
-			Fleet: node.Fleet(), Machine: node.ID, Name: "host3", LabelChanges: changes, Secrets: secrets,
+			Fleet: node.Fleet(), Machine: node.ID, Name: "host3", LabelChanges: changes,
+			Secrets: executor.SecretUpdate{Signed: secrets},
 		}
 		return l.callRoot(object{"method": "start", "job": job}, file)
 	}
@@ -116,7 +117,9 @@ func (l *lab) attackTargets() {
 	relabel := bundletest.LabelChange(node.Fleet(), node.ID, serial, "host3", "env=prod")
 	inProduction := executor.Request{
 		LabelChanges: []string{alice.Labels(l.t, relabel)},
-		Secrets:      []string{alice.Secret(l.t, node.Fleet(), "prod-key", serial, "for-production", "env=prod")},
+		Secrets: executor.SecretUpdate{
+			Signed: []string{alice.Secret(l.t, node.Fleet(), "prod-key", serial, "for-production", "env=prod")},
+		},
 	}
 
 	start("staging", serial+2, "env=staging", executor.Request{}) // control

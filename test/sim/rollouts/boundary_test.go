@@ -59,13 +59,12 @@ func TestHackedVoterCannotGiveStagingsScriptsProductionsSecrets(t *testing.T) {
 		file := s.push(change{name: "spy", ready: spy, apply: spy, check: spy, undo: spy}, only...)
 		s.wantState(plan.UpToDate, victim)
 
-		// The hold keeps the honest part of the leader out of the way. The machine still gets its secret.
+		// The hold keeps the honest part of the leader out of the way.
 		s.do(api.Hold, victim)
 		moved := s.signLabels(s.key, victim, production)
 		s.Must(s.leader().Do(api.Label.With(api.LabelRequest{Signed: moved})))
 		s.wantExit(s.startSecret(first, "--to="+production), 75)
-		secret, _ := s.leader().View().Secret("password")
-		order := api.AttemptRequest{Secrets: map[string]int64{secret.Name: secret.Serial}}
+		order := api.AttemptRequest{Secrets: s.leader().API().Rollout.SecretsForRun(s.Context(), victim.ID())}
 
 		s.forceWith(order, victim, file) // without the new label
 		note(4 * applyTime)

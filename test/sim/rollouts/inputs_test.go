@@ -8,7 +8,6 @@ import (
 	"pace-node/internal/api"
 	"pace-node/internal/executor"
 	"pace-node/internal/schedule/plan"
-	"pace-node/internal/statedir"
 	"pace-node/test/bundletest"
 	"pace-node/test/sim"
 )
@@ -53,27 +52,6 @@ func TestRemovedSignersSecretIsNotDelivered(t *testing.T) {
 		s.wait(3 * time.Minute)
 		s.Equal(len(stubborn.holders(first)), 0)
 		s.Equal(sim.Ask(leader.Machine, api.ListSecrets, api.None{}).Secrets[0].Delivered, 1)
-	})
-}
-
-func TestApplyWaitsForALostSecret(t *testing.T) {
-	runWithSecrets(t, 1, 1, func(s *safe) {
-		birch := s.hosts[1]
-		s.set(first, birch.ID())
-		s.wantSeen(birch, first)
-
-		// The machine cannot store a new copy at first, so its attempt comes before the repair.
-		birch.Stop()
-		file := birch.Path(statedir.OwnSecretsFile)
-		s.Must(os.Remove(file))
-		s.Must(os.Mkdir(file, 0o700))
-		s.push(change{name: "next", apply: s.read})
-		s.wantProgress(plan.Done)
-		birch.Start()
-		s.wait(time.Minute)
-
-		s.Must(os.Remove(file))
-		s.wantSeen(birch, first)
 	})
 }
 

@@ -23,12 +23,12 @@ func TestBlankMachineGetsItsSecretsAndAppliesAgain(t *testing.T) {
 			s.wantSeen(h)
 
 			h.Stop()
-			for _, name := range []string{statedir.BundleDir, statedir.OwnSecretsFile, statedir.TrustedKeysFile} {
+			for _, name := range []string{statedir.BundleDir, statedir.TrustedKeysFile} {
 				s.Must(os.RemoveAll(h.Path(name)))
 			}
 			h.Start()
 			s.wantState(plan.Blocked, h)
-			s.wait(2 * time.Minute) // It refuses its secrets meanwhile, so their next delivery is not due at once.
+			s.wait(2 * time.Minute)
 			s.wantSeen(s.trust(h), first)
 		}
 	})

@@ -122,7 +122,7 @@ func TestSecretFollowsItsSelector(t *testing.T) {
 		s.Equal(sim.Ask(leader.Machine, api.ListSecrets, api.None{}).Secrets[0].Delivered, 1)
 		cedar.Start()
 		s.wantSeen(cedar, second)
-		s.wantHolders(cedar, second, statedir.BundleDir, statedir.OwnSecretsFile)
+		s.wantHolders(cedar, second, statedir.BundleDir)
 		s.wantHolders(leader, second, statedir.SecretsDir)
 
 		s.assign(birch, "web")
@@ -148,6 +148,28 @@ func TestChangedSecretIsAppliedAtThePaceOfARollout(t *testing.T) {
 		s.Equal(waves(s.wantRuns("reader", 8)[4:]), []int{1, 1, 1, 1})
 		for _, h := range s.hosts {
 			s.wantSeen(h, first)
+		}
+	})
+}
+
+func TestStoppedValueReachesOnlyItsCanary(t *testing.T) {
+	runWithSecrets(t, 1, 3, func(s *safe) {
+		s.rollOut(change{name: "picky", apply: func(h *host) error {
+			if h.password() == second {
+				return fails(h)
+			}
+			return nil
+		}})
+		s.set(second, "all")
+		s.wantProgress(plan.Stopped)
+		s.wait(time.Minute)
+
+		others := slices.DeleteFunc(slices.Clone(s.hosts[1:]), func(h *host) bool {
+			return s.leader().Entry(h.Machine).Deployment.State.Failed()
+		})
+		s.Equal(len(others), 2)
+		for _, h := range others {
+			s.Equal(len(h.holders(second)), 0)
 		}
 	})
 }
@@ -262,38 +284,28 @@ func TestHackedVoterCannotForgeASecret(t *testing.T) {
 		s.wantSeen(victim, first)
 		current := s.set(second)
 		s.wantSeen(victim, second)
-		deliver := func(body wire.SecretsBody) error {
-			return sim.SendStep(leader.Machine, victim.Machine, api.OrderSecrets, body)
+		bundleFile := s.sign(change{name: "reader", apply: s.read})
+		force := func(update executor.SecretUpdate) string {
+			defer s.wait(2 * applyTime)
+			return s.forceWith(api.AttemptRequest{Secrets: update}, victim, bundleFile)
 		}
 
 		forged := s.signSecret(bundletest.NewKey(t), "password", "evil")
 		renamed := strings.Replace(s.signSecret(s.key, "motd", "evil"), "motd", "password", 1)
 		s.Refused(leader.Do(api.SetSecret.With(api.SecretRequest{Signed: forged})))
 		for _, document := range []string{forged, renamed} {
-			s.Equal(deliver(wire.SecretsBody{Store: []string{document}}) == nil, false)
+			s.Equal(force(executor.SecretUpdate{Signed: []string{document}}) == "", false)
 		}
-		s.Must(deliver(wire.SecretsBody{Store: []string{old}})) // The newer value stays.
 		s.Must(sim.SendStep(leader.Machine, victim.Machine, api.OrderConfigure, wire.ConfigureBody{
 			Configuration: map[string]string{"a": "b"},
 			Files:         map[string]wire.WorkFile{"secrets/password": {Text: "evil"}},
 		}))
-		s.reapply(victim)
-		s.wantSeen(victim, second)
+		s.Equal(force(executor.SecretUpdate{Signed: []string{old}}), "")
+		s.wantSeen(victim, second) // The newer value stays.
 
-		// The voter can make the service forget the newer value, but not root.
-		bundleFile := s.sign(change{name: "reader", apply: s.read})
-		s.Must(deliver(wire.SecretsBody{Delete: []string{"password"}, Store: []string{old}}))
-		withSecret := func(document string) string {
-			secret, err := signed.ReadSecret(document)
-			s.Must(err)
-			order := api.AttemptRequest{Secrets: map[string]int64{"password": secret.Serial}}
-			return s.forceWith(order, victim, bundleFile)
-		}
-		s.Contains(withSecret(old), "password")
-
-		s.Must(deliver(wire.SecretsBody{Store: []string{current}})) // control
-		s.Equal(withSecret(current), "")
-		s.wait(2 * applyTime)
+		// The voter can make root delete the newer value, but not forget it.
+		s.Contains(force(executor.SecretUpdate{Delete: []string{"password"}, Signed: []string{old}}), "password")
+		s.Equal(force(executor.SecretUpdate{Signed: []string{current}}), "") // control
 		s.wantSeen(victim, second)
 	})
 }
@@ -345,11 +357,9 @@ func TestDamagedCopiesOfASecretAreReplaced(t *testing.T) {
 		document := s.set(first, birch.ID())
 		s.wantSeen(birch, first)
 
-		birch.Stop()
-		s.WriteFile(birch.Path(statedir.OwnSecretsFile), "damaged")
 		s.WriteFile(leader.Path(statedir.SecretsDir+"/"+digest(document)), "damaged")
-		birch.Start()
-		s.wantHolders(birch, first, statedir.BundleDir, statedir.OwnSecretsFile)
+		s.reapply(birch)
+		s.wantSeen(birch, first)
 		s.wantHolders(leader, first, statedir.SecretsDir)
 	})
 }
@@ -450,7 +460,7 @@ func TestResetArchivesNoSecret(t *testing.T) {
 		leader := s.hosts[0]
 		s.set(first, leader.ID())
 		s.wantSeen(leader, first)
-		s.wantHolders(leader, first, statedir.BundleDir, statedir.OwnSecretsFile, statedir.SecretsDir)
+		s.wantHolders(leader, first, statedir.BundleDir, statedir.SecretsDir)
 
 		leader.Stop()
 		_, err := statedir.Reset(leader.Dir, statedir.Options{})

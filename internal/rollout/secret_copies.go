@@ -1,11 +1,9 @@
-package provision
+package rollout
 
 import (
 	"cmp"
 	"context"
-	"errors"
 	"fmt"
-	"syscall"
 	"time"
 
 	"pace-node/internal/api"
@@ -20,14 +18,14 @@ import (
 
 const copyTimeout = 5 * time.Second
 
-func (s *Service) openStore() (*store.Private, error) {
+func (s *Service) openSecrets() (*store.Private, error) {
 	return store.OpenPrivate(store.Config{
-		Dir: s.cfg.SecretsDir, Needs: s.neededFiles, MaxNeeded: fleet.MaxSecrets, Logger: s.cfg.Logger,
+		Dir: s.cfg.SecretsDir, Needs: s.neededSecrets, MaxNeeded: fleet.MaxSecrets, Logger: s.cfg.Logger,
 		Sources: func() []string { return store.OtherVoters(s.node) },
 	}, s.askFile)
 }
 
-func fileOf(secret fleet.Secret) store.File { return store.File{Digest: secret.Digest} }
+func valueOf(secret fleet.Secret) store.File { return store.File{Digest: secret.Digest} }
 
 // StoreSecretFile keeps a value that the leader is about to commit.
 func (s *Service) StoreSecretFile(_ context.Context, _ api.Sender, file api.SecretFile) (api.None, error) {
@@ -41,7 +39,7 @@ func (s *Service) StoreSecretFile(_ context.Context, _ api.Sender, file api.Secr
 		return api.None{}, api.Refuse("the secret is signed for another fleet", "")
 	}
 
-	if err := s.store.Put([]byte(file.Signed)); err != nil {
+	if err := s.secrets.Put([]byte(file.Signed)); err != nil {
 		return api.None{}, api.Refuse(err.Error(), "")
 	}
 	return api.None{}, nil
@@ -54,7 +52,7 @@ func (s *Service) GetSecretFile(_ context.Context, from api.Sender, r api.Secret
 	if from.Local {
 		return api.SecretFile{}, api.Refuse("only another voter may read a secret", "")
 	}
-	document, ok := s.store.Read(store.File{Digest: r.Digest})
+	document, ok := s.secrets.Read(store.File{Digest: r.Digest})
 	if !ok {
 		return api.SecretFile{}, api.Refuse("this voter does not have that secret", "")
 	}
@@ -62,41 +60,21 @@ func (s *Service) GetSecretFile(_ context.Context, from api.Sender, r api.Secret
 }
 
 func (s *Service) askFile(ctx context.Context, voter string, f store.File) ([]byte, error) {
+	ctx, cancel := context.WithTimeout(ctx, copyTimeout)
+	defer cancel()
 	file, err := api.GetSecretFile.Call(ctx, s.caller(voter), api.SecretDigest{Digest: f.Digest})
 	return []byte(file.Signed), err
 }
 
-// caller sends operations to another machine.
-func (s *Service) caller(id string) api.Caller {
-	return func(ctx context.Context, r api.Request) ([]byte, error) {
-		ctx, cancel := context.WithTimeout(ctx, copyTimeout)
-		defer cancel()
-		return s.node.Call(ctx, id, r.Verb, r.Payload)
-	}
-}
-
-// storeOnLeader saves a validated secret on the leader's disk. If the disk fails, another voter may become the leader.
-func (s *Service) storeOnLeader(ctx context.Context, document string) error {
-	err := s.store.Put([]byte(document))
-	if failure, ofDisk := errors.AsType[syscall.Errno](err); ofDisk {
-		name := s.name(s.node.ID())
-		cause := fmt.Sprintf("%s cannot write the secret to its disk, in %s: %v", name, s.cfg.SecretsDir, failure)
-		hint := "Nothing was changed. On " + name + ": " + api.Command(api.ShowDisk, s.cfg.SecretsDir)
-		return s.node.DiskFailed(ctx, cause, hint)
-	}
-	if err != nil {
-		return api.Refuse(err.Error(), "")
-	}
-	return nil
-}
-
-// replicate returns when a majority of the voters has the leader's value, so that any later leader can reach a copy.
-func (s *Service) replicate(ctx context.Context, file api.SecretFile) error {
+// replicateSecret returns when a majority of the voters has the value, so that any later leader can reach a copy.
+func (s *Service) replicateSecret(ctx context.Context, file api.SecretFile) error {
 	const tries = 3 // A new voter may not know of its promotion yet.
 	return limit.Majority(ctx, s.node.View().Voters(), tries, func(ctx context.Context, voter fleet.Member) error {
 		if voter.ID == s.node.ID() {
 			return nil
 		}
+		ctx, cancel := context.WithTimeout(ctx, copyTimeout)
+		defer cancel()
 		if _, err := api.StoreSecretFile.Call(ctx, s.caller(voter.ID), file); err != nil {
 			return fmt.Errorf("%s: %w", s.name(voter.ID), err)
 		}
@@ -107,7 +85,7 @@ func (s *Service) replicate(ctx context.Context, file api.SecretFile) error {
 // signedFile returns a secret's file. If this voter lacks it, it tries each connected voter once.
 // If it fetches the file and cannot store it, it returns both the file and an error.
 func (s *Service) signedFile(ctx context.Context, secret fleet.Secret) (string, error) {
-	document, err := s.store.Load(ctx, fileOf(secret))
+	document, err := s.secrets.Load(ctx, valueOf(secret))
 	if document == nil {
 		return "", fmt.Errorf("no online voter has the value of the secret %s; "+
 			"start the voters, or run: pacectl secret set %[1]s", secret.Name)
@@ -127,13 +105,10 @@ func (s *Service) CollectSecrets(ctx context.Context) (failure error) {
 	return failure
 }
 
-// KeepSecrets fetches and deletes secret files until ctx ends, so that a voter holds all of them and a learner none.
-func (s *Service) KeepSecrets(ctx context.Context) { s.store.Run(ctx) }
-
-// neededFiles returns the values of all secrets on a voter, and none on a learner.
-func (s *Service) neededFiles() *store.Needs {
+// neededSecrets returns the values of all secrets on a voter, and none on a learner.
+func (s *Service) neededSecrets() *store.Needs {
 	view := s.node.View()
-	if len(view.Secrets()) == 0 && s.store.Empty() {
+	if len(view.Secrets()) == 0 && s.secrets.Empty() {
 		return nil
 	}
 
@@ -148,7 +123,7 @@ func (s *Service) neededFiles() *store.Needs {
 	needs := &store.Needs{}
 	for _, secret := range view.Secrets() {
 		if !secret.Removed() {
-			needs.Required = append(needs.Required, fileOf(secret))
+			needs.Required = append(needs.Required, valueOf(secret))
 		}
 	}
 	if s.node.LeaderID() != "" && status.Behind == 0 { // A voter that is out of touch cannot know what was committed.

@@ -1,24 +1,25 @@
-package provision
+package rollout
 
 import (
-	"cmp"
 	"context"
 	"fmt"
 	"time"
 
 	"pace-node/internal/api"
+	"pace-node/internal/executor"
 	"pace-node/internal/fleet"
 	"pace-node/internal/signed"
 	"pace-node/internal/store"
-	"pace-node/internal/wire"
 )
 
-// Secrets are delivered by the provisioning queue, with or without a helper program. The fleet's state says which
-// machine gets which secret.
+// A secret's value travels in the orders that start scripts, as labels do. So only root and the voters keep values.
 
-// SetSecret stores a value on the voters, commits it, and queues its machines.
+// maxSecrets is how many secrets one machine may get. They fit into one order.
+const maxSecrets = 64
+
+// SetSecret stores a value on the voters, and commits it.
 func (s *Service) SetSecret(ctx context.Context, from api.Sender, r api.SecretRequest) (api.Done, error) {
-	secret, err := s.inspect(r)
+	secret, err := s.inspectSecret(r)
 	if err != nil {
 		return api.Done{}, err
 	}
@@ -35,10 +36,10 @@ func (s *Service) SetSecret(ctx context.Context, from api.Sender, r api.SecretRe
 		return api.Done{}, err
 	}
 
-	if err := s.storeOnLeader(ctx, r.Signed); err != nil {
-		return api.Done{}, err
+	if err := s.secrets.Put([]byte(r.Signed)); err != nil {
+		return api.Done{}, s.explainDisk(ctx, err, "secret", s.cfg.SecretsDir)
 	}
-	if err := s.replicate(ctx, api.SecretFile{Signed: r.Signed}); err != nil {
+	if err := s.replicateSecret(ctx, api.SecretFile{Signed: r.Signed}); err != nil {
 		return api.Done{}, api.Refuse("cannot copy the secret to a majority of the voters: "+err.Error(),
 			"Nothing was changed. To see the voters, run: pacectl status")
 	}
@@ -58,9 +59,8 @@ func (s *Service) checkReplaces(ctx context.Context, secret fleet.Secret) error 
 	return api.Refuse(reason, "Nothing was changed. Set it again after that time, or give the secret another name.")
 }
 
-// inspect validates a request to set a secret, to catch an operator's mistakes early. Security does not depend on it,
-// because each machine verifies the signature itself.
-func (s *Service) inspect(r api.SecretRequest) (fleet.Secret, error) {
+// inspectSecret catches an operator's mistakes early. Security does not depend on it: each machine verifies for itself.
+func (s *Service) inspectSecret(r api.SecretRequest) (fleet.Secret, error) {
 	document, err := signed.ReadSecret(r.Signed)
 	switch {
 	case err != nil:
@@ -87,21 +87,16 @@ func (s *Service) RemoveSecret(ctx context.Context, from api.Sender, r api.Secre
 		"The secret "+r.Name+" is removed. Its machines delete their copies, and run apply again.")
 }
 
-// changeSecrets commits a command, and queues the machines that it has made outdated.
+// changeSecrets commits a command. It may have fixed the problem of each machine that it concerns.
 func (s *Service) changeSecrets(ctx context.Context, command fleet.Command, text string) (api.Done, error) {
-	if err := s.node.Propose(ctx, command); err != nil {
-		return api.Done{}, err
-	}
-
-	if l := s.leader.Load(); l != nil { // Without a queue, do nothing: a new leader queries all members anyway.
-		for m := range s.node.View().Members() {
-			l.queueChanged(m.ID)
-			if m.AwaitsSecrets() {
-				s.cfg.Rollout.ForgetProblem(m.ID)
-			}
+	before := s.node.View().Revision()
+	done, err := s.change(ctx, text, command)
+	for m := range s.node.View().Members() {
+		if m.Deployment.Secrets > before {
+			s.ForgetProblem(m.ID)
 		}
 	}
-	return s.done(text), nil
+	return done, err
 }
 
 // ListSecrets describes the secrets, without their values.
@@ -117,14 +112,14 @@ func (s *Service) ListSecrets(context.Context, api.Sender, api.None) (api.Secret
 
 		status := api.SecretStatus{
 			Name: secret.Name, To: secret.To, Serial: secret.Serial, Signer: secret.Signer,
-			Missing: !s.store.Has(fileOf(secret)), Recipients: secret.Recipients,
+			Missing: !s.secrets.Has(valueOf(secret)), Recipients: secret.Recipients,
 		}
 		for m := range view.Members() {
 			if !secret.Selects(m.ID, m.Labels) {
 				continue
 			}
 			status.Machines++
-			if !m.AwaitsSecrets() || m.Provision.Inputs.Secrets >= max(secret.Revision, m.Relabeled) {
+			if view.Has(&m, secret.Change()) {
 				status.Delivered++
 			}
 		}
@@ -133,32 +128,36 @@ func (s *Service) ListSecrets(context.Context, api.Sender, api.None) (api.Secret
 	return out, nil
 }
 
-// deliverSecrets sends a machine its secrets, and the names of those that it must delete. It names only secrets that
-// the fleet's state lists. So a machine keeps a secret that the fleet lost in a recovery.
-func (r *run) deliverSecrets() error {
-	held := r.status.Secrets
-	if r.member.Inputs().Secrets == r.reached.Secrets && !r.view.SecretsDiffer(&r.member, held) {
-		return nil
-	}
+// SecretsForRun returns the secrets that a command gets on a machine: the newest values that this voter can send.
+func (s *Service) SecretsForRun(ctx context.Context, id string) executor.SecretUpdate {
+	v := s.node.View()
+	m, _ := v.Member(id)
+	update, _ := s.secretsFor(ctx, v, &m, func(fleet.Change) bool { return false }) // A command may be the repair.
+	return update
+}
 
-	var body wire.SecretsBody
-	var missing error
-	for _, secret := range r.view.Secrets() {
-		if !secret.Selects(r.member.ID, r.member.Labels) {
-			body.Delete = append(body.Delete, secret.Name)
-		} else if r.cfg.Signers.Removed(secret.Signer) { // A machine that has just returned may still trust that key.
-			missing = cmp.Or(missing, fmt.Errorf("the fleet has removed the signer of the secret %s; "+
-				"choose a new value, and run: pacectl secret set %[1]s", secret.Name))
-		} else if document, err := r.signedFile(r.ctx, secret); document != "" {
-			body.Store = append(body.Store, document)
-		} else if held[secret.Name] < secret.Serial {
-			missing = cmp.Or(missing, err)
+// secretsFor returns m's secrets, apart from the values that are left out. If m needs a value that cannot be sent, it
+// returns the others and an error.
+func (s *Service) secretsFor(
+	ctx context.Context, v *fleet.View, m *fleet.Member, leftOut func(fleet.Change) bool,
+) (update executor.SecretUpdate, missing error) {
+	for _, secret := range v.Secrets() {
+		switch {
+		case !secret.Selects(m.ID, m.Labels):
+			update.Delete = append(update.Delete, secret.Name)
+		case leftOut(secret.Change()):
+		case len(update.Signed) == maxSecrets:
+			missing = fmt.Errorf("a machine gets at most %d secrets; to see them, run: pacectl secret list", maxSecrets)
+		case s.cfg.Signers.Removed(secret.Signer):
+			missing = fmt.Errorf("the fleet has removed the signer of the secret %s; "+
+				"choose a new value, and run: pacectl secret set %[1]s", secret.Name)
+		default:
+			if document, err := s.signedFile(ctx, secret); document != "" {
+				update.Signed = append(update.Signed, document)
+			} else if !v.Has(m, secret.Change()) {
+				missing = err
+			}
 		}
 	}
-
-	if _, err := step(r, api.OrderSecrets, body); err != nil || missing != nil {
-		return cmp.Or(err, missing)
-	}
-	r.reached.Secrets = r.member.Inputs().Secrets
-	return nil
+	return update, missing
 }
