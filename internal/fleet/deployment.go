@@ -206,7 +206,8 @@ type Attempt struct {
 	Retries     int    `json:"retries,omitempty"` // its position in the retry schedule; 0 if it is no retry
 }
 
-// Grant starts attempts. after is the Rollout.Revision that the planner saw. If that has changed, the grant fails.
+// Grant starts attempts. after is the revision that the planner saw. If the rollout has moved on, the grant fails.
+// A later push cancels only the attempts of its own machines, or a stream of pushes could keep all others waiting.
 func Grant(attempts []Attempt, after uint64) Command {
 	return Command{Kind: KindGrant, Attempts: attempts, After: after}
 }
@@ -214,7 +215,7 @@ func Grant(attempts []Attempt, after uint64) Command {
 // applyGrant checks again what may have changed since the leader planned the attempts.
 func applyGrant(ch *change, c *Command) *refusal {
 	// A grant that timed out may still be committed. A grant planned without it could start a second canary.
-	if r := ch.Rollout(); r == nil || r.Revision != c.After || ch.Bool(SettingProvisionPaused) {
+	if r := ch.Rollout(); r == nil || r.Revision > c.After || ch.Bool(SettingProvisionPaused) {
 		return refuse(hintRollout, "the rollout was paused, or has moved on")
 	}
 	r := ch.editRollout()
@@ -222,7 +223,9 @@ func applyGrant(ch *change, c *Command) *refusal {
 	for _, attempt := range c.Attempts {
 		m, ok := ch.Member(attempt.ID)
 		deployment := &m.Deployment
-		switch push := r.Push(attempt.Push); {
+		switch push, newest := r.Push(attempt.Push), r.NewestFor(&m); {
+		case newest != nil && newest.Revision > c.After:
+			continue
 		case !ok || deployment.Hold.On || deployment.State.Open():
 			return refuse(hintRollout, "%s is removed, held or applying", clip(attempt.ID))
 		case push == nil || !push.Only.Selects(&m):

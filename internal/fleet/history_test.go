@@ -24,7 +24,7 @@ func try(t *testing.T, s *State, n int, result AttemptState) {
 		attempt.Carried = append(attempt.Carried, Part{c, StopsAll})
 	}
 
-	granted := must(t, s, Grant([]Attempt{attempt}, r.Revision))
+	granted := must(t, s, Grant([]Attempt{attempt}, s.View().Revision()))
 	must(t, s, Reported([]Report{{ID: m.ID, Attempt: granted.Revision, State: result}}, 1))
 }
 
@@ -110,7 +110,7 @@ func TestChangesOfOneMachineStayWithinTheirLimit(t *testing.T) {
 func TestOnlyOneOfTwoPlansIsGranted(t *testing.T) {
 	s := newFleet(t, RoleLearner, RoleLearner)
 	pushFor(t, s)
-	planned := s.View().Rollout().Revision
+	planned := s.View().Revision()
 	must(t, s, Grant([]Attempt{{ID: id(1), Push: 1}}, planned))
 	refused(t, s, Grant([]Attempt{{ID: id(2), Push: 1}}, planned))
 }

@@ -89,8 +89,8 @@ func TestReplicasAgree(t *testing.T) {
 		for range 50 {
 			n, variant := rapid.IntRange(0, 5).Draw(t, "machine"), rapid.IntRange(0, 7).Draw(t, "variant")
 			c := rapid.SampledFrom(commandsFor(n, variant, member(leader, n).Deployment.Attempt)).Draw(t, "command")
-			if r := leader.View().Rollout(); r != nil && c.Kind == KindGrant {
-				c.After = r.Revision
+			if c.Kind == KindGrant {
+				c.After = leader.View().Revision()
 			}
 			applyEverywhere(t, leader, learner, c.Encode())
 

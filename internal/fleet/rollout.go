@@ -142,7 +142,7 @@ func (r *Release) check() *refusal {
 type Rollout struct {
 	Pushes   []Release `json:"pushes"`             // newest first; never empty
 	Failures []Failure `json:"failures,omitempty"` // oldest first
-	Revision uint64    `json:"revision"`           // of the latest command that a plan must take into account
+	Revision uint64    `json:"revision"`           // of the latest command that outdates every plan; see Grant
 }
 
 // Newest returns the latest push, whichever machines it is for. Like all results of Rollout, it is read-only.
@@ -160,9 +160,15 @@ func (r *Rollout) PushOf(serial int64, signer string) *Release {
 }
 
 // NewestBinding returns the newest push whose serial a key must exceed, or an empty one.
-// The serials of a limited key bind only that key.
+// The serials of a limited key bind only that key. They still do after a push with a lower one, or anybody could
+// send that key's last push again.
 func (r *Rollout) NewestBinding(signer string) *Release {
-	return cmp.Or(r.find(func(push *Release) bool { return !push.Limited || push.Signer == signer }), &Release{})
+	newest := cmp.Or(r.find(func(push *Release) bool { return !push.Limited || push.Signer == signer }), &Release{})
+	own := r.find(func(push *Release) bool { return push.Limited && push.Signer == signer })
+	if own != nil && own.Serial > newest.Serial {
+		return own
+	}
+	return newest
 }
 
 // NewestFor returns the newest push that selects m, or nil if there is none.
@@ -208,7 +214,8 @@ func applyPush(ch *change, c *Command) *refusal {
 		return r
 	}
 
-	r := cmp.Or(ch.editRollout(), &Rollout{Revision: ch.Revision()})
+	r := new(*cmp.Or(ch.Rollout(), &Rollout{})) // Unlike editRollout, keep the Revision.
+	r.Failures = slices.Clone(r.Failures)
 	newest := cmp.Or(r.find(func(*Release) bool { return true }), &Release{})
 	// A bundle from the future, pushed under a wrong clock, must not block all later pushes.
 	if last := r.NewestBinding(push.Signer); push.Serial <= last.Serial && !InFuture(last.Serial, c.At) {

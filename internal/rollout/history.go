@@ -141,9 +141,12 @@ func (s *Service) GetSignature(ctx context.Context, _ api.Sender, ref api.PushRe
 }
 
 // ListFiles returns as many of a push's files as fit into an answer.
-func (s *Service) ListFiles(ctx context.Context, _ api.Sender, request api.FilesRequest) (api.FileList, error) {
-	s.listing.Lock()
-	defer s.listing.Unlock()
+func (s *Service) ListFiles(ctx context.Context, from api.Sender, request api.FilesRequest) (api.FileList, error) {
+	unlock, err := s.listing.Take(ctx, from.Limited)
+	if err != nil {
+		return api.FileList{}, err
+	}
+	defer unlock()
 
 	push, err := s.openPush(ctx, request.Number)
 	if err != nil {

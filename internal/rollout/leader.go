@@ -164,7 +164,7 @@ func (l *leader) grant(ctx context.Context, v *fleet.View, attempts []fleet.Atte
 	if len(attempts) == 0 || l.hasBadNews() {
 		return nil
 	}
-	command := fleet.Grant(attempts, v.Rollout().Revision)
+	command := fleet.Grant(attempts, v.Revision())
 	command.At = time.Now().Unix()
 	if err := l.node.Propose(ctx, command); err != nil {
 		return err

@@ -212,7 +212,9 @@ func (s *Service) commit(ctx context.Context, request api.PushRequest, from api.
 		return err
 	}
 	for m := range s.node.View().Members() {
-		s.ForgetProblem(m.ID)
+		if release.Only.Selects(&m) {
+			s.ForgetProblem(m.ID)
+		}
 	}
 	return nil
 }

@@ -91,8 +91,8 @@ type Service struct {
 	runner  *runner.Runner
 	own     *machine
 	uploads uploads
-	// listing is held while a push's files are listed. That unpacks the archive, and a limited login may ask for it.
-	listing sync.Mutex
+	// listing is held while a push's files are listed, which unpacks the archive. Limited logins queue separately.
+	listing limit.KeyedLock[bool]
 	leader  atomic.Pointer[leader] // nil unless this node leads
 
 	localHold  atomic.Pointer[fleet.Hold]

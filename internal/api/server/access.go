@@ -12,8 +12,9 @@ import (
 
 // Peer is the sender of a request.
 type Peer struct {
-	Local   bool               // on the admin socket; the fields below Limited are then zero
+	Local   bool               // on the admin socket; the fields below Account are then zero
 	Limited bool               // on the socket for limited logins; Local is then set too
+	Account uint32             // with Local: the client's user id, if it is known
 	Key     identity.PublicKey // the session's TLS key
 	Addr    netip.AddrPort     // the session's remote address
 	Session *transport.Session // nil for a request from this machine

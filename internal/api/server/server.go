@@ -13,10 +13,9 @@ import (
 	"sync"
 	"time"
 
-	"golang.org/x/net/netutil"
-
 	"pace-node/internal/api"
 	"pace-node/internal/api/metrics"
+	"pace-node/internal/api/socket"
 	"pace-node/internal/identity"
 	"pace-node/internal/limit"
 	"pace-node/internal/transport"
@@ -99,15 +98,21 @@ func (s *Server) serve(listener net.Listener, peer Peer) error {
 	}
 	defer s.running.Done()
 
-	listener = netutil.LimitListener(listener, maxAdminConns)
 	defer listener.Close()
 	defer context.AfterFunc(s.ctx, func() { listener.Close() })()
 
+	slots := make(chan struct{}, maxAdminConns)
 	for {
 		conn, err := listener.Accept()
 		switch {
 		case err == nil:
-			s.running.Go(func() { s.ServeStream(s.ctx, peer, conn) })
+			slots <- struct{}{}
+			s.running.Go(func() {
+				defer func() { <-slots }()
+				client := peer
+				client.Account, _ = socket.AccountOf(conn)
+				s.ServeStream(s.ctx, client, conn)
+			})
 		case errors.Is(err, net.ErrClosed) || s.ctx.Err() != nil:
 			return net.ErrClosed
 		default:
@@ -172,7 +177,9 @@ func (s *Server) handle(r *request) error {
 	}
 
 	ctx := r.ctx
-	if r.peer.Local { // Only a session cancels the context itself when the client disconnects.
+	// Only a session cancels the context itself when the client disconnects. A limited login's request goes on, so that
+	// it counts against that login for as long as the leader works on it.
+	if r.peer.Local && !r.peer.Limited {
 		var stop func()
 		ctx, stop = transport.WatchClose(ctx, r.stream)
 		defer stop()

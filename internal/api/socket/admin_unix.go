@@ -136,21 +136,30 @@ func Dial(ctx context.Context, path string) (net.Conn, error) {
 	}
 
 	c, err := new(net.Dialer).DialContext(ctx, "unix", path)
-	if err == nil && !trustedPeer(c.(*net.UnixConn)) {
+	if err != nil {
+		return nil, err
+	}
+	if uid, known := AccountOf(c); !known || !trustedOwner(uid) {
 		c.Close()
 		return nil, ErrSocketOwner
 	}
-	return c, err
+	return c, nil
 }
 
-func trustedPeer(c *net.UnixConn) (trusted bool) {
+// AccountOf returns the user id of the process at the other end of a connection.
+func AccountOf(conn net.Conn) (uid uint32, known bool) {
+	c, isUnix := conn.(*net.UnixConn)
+	if !isUnix {
+		return 0, false
+	}
 	if raw, err := c.SyscallConn(); err == nil {
-		_ = raw.Control(func(fd uintptr) { // A failure leaves the peer untrusted.
-			peer, err := peerCredentials(fd)
-			trusted = err == nil && trustedOwner(peer.Uid)
+		_ = raw.Control(func(fd uintptr) { // A failure leaves the account unknown.
+			if peer, err := peerCredentials(fd); err == nil {
+				uid, known = peer.Uid, true
+			}
 		})
 	}
-	return trusted
+	return uid, known
 }
 
 // trustedOwner reports whether uid is root, this account or the service.

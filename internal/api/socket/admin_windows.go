@@ -99,3 +99,6 @@ func checkOwner(conn net.Conn) error {
 	}
 	return nil
 }
+
+// AccountOf knows no account, because Windows has no limited logins.
+func AccountOf(net.Conn) (uid uint32, known bool) { return 0, false }

@@ -6,6 +6,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"sync"
 	"sync/atomic"
 	"time"
 
@@ -45,6 +46,8 @@ type Backend struct {
 	http   atomic.Pointer[server.HTTP] // nil without --admin-listen
 	page   *web.Page
 	backup atomic.Pointer[fleet.View] // the state that a backup is fetching
+
+	loginRequests sync.Map // from a limited login's user id to an *atomic.Int32; see maxLoginRequests
 
 	sources sources
 	facts   factBook
@@ -171,11 +174,23 @@ func (b *Backend) Order(ctx context.Context, peer server.Peer, payload []byte) (
 	return handlers.Serve(ctx, peer.Key, payload)
 }
 
+// maxLoginRequests limits the unfinished requests of one limited login. This node passes them on under its own key, and
+// the leader serves only 64 for a key. Without any left, a voter could not fetch the bundle of a push.
+const maxLoginRequests = 8
+
+var errLoginBusy = api.Busy("this account has too many unfinished requests", "Try again in a few seconds.")
+
 // Operate implements server.Backend.
 func (b *Backend) Operate(
 	ctx context.Context, peer server.Peer, verb wire.Verb, payload []byte,
 ) (_ []byte, err error) {
 	if peer.Limited {
+		counter, _ := b.loginRequests.LoadOrStore(peer.Account, new(atomic.Int32))
+		open := counter.(*atomic.Int32)
+		defer open.Add(-1)
+		if open.Add(1) > maxLoginRequests {
+			return nil, errLoginBusy
+		}
 		if payload, err = api.Limit(payload); err != nil {
 			return nil, err
 		}

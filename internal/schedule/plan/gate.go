@@ -20,15 +20,14 @@ const maxGrantBytes = fleet.MaxCommand / 2
 
 type gate struct {
 	pools    map[poolKey]*pool
-	flights  map[fleet.Change]*flight
-	cohorts  map[cohort]int      // how many of each cohort apply, or are about to
-	retrying map[string]*machine // by group
+	flights  map[flightKey]*flight
+	retrying map[poolKey]*machine
 
 	busyVoter   *machine // a voter that applies, or is about to
 	absentVoter *machine // a voter that does not answer
 	grantBytes  int
 
-	failedRepairs     map[string]int // by group; see countFailedRepairs
+	failedRepairs     map[poolKey]int // see countFailedRepairs
 	voterRepairFailed bool
 }
 
@@ -54,10 +53,22 @@ type flight struct {
 	learner   *machine   // one that applies, or can start in a moment
 	expected  *machine   // a learner that can start later, such as after a slow download
 	chosen    *machine   // one that the operator has chosen as the first canary
+
+	busy map[string]int // by group: how many apply, or are about to; counted only in the flight of the change's family
+}
+
+// flightKey gives the pushes of each limited key their own flights, so that its scripts delay no other machine.
+type flightKey struct {
+	change        fleet.Change
+	limitedSigner string
 }
 
 func (g *gate) pool(group string, push int) *pool { return entry(g.pools, poolKey{group, push}) }
-func (g *gate) flight(c fleet.Change) *flight     { return entry(g.flights, c) }
+
+// flight returns the flight of a change, for the machines that apply it with push.
+func (g *gate) flight(c fleet.Change, push *fleet.Release) *flight {
+	return entry(g.flights, flightKey{c, push.LimitedSigner()})
+}
 
 // entry returns the value of a key, which it adds if necessary.
 func entry[K comparable, V any](table map[K]*V, key K) *V {
@@ -75,9 +86,8 @@ func Batch(v *fleet.View, push *fleet.Release) int {
 
 // admit plans the downloads and the grants.
 func (p *Plan) admit() {
-	p.flights = map[fleet.Change]*flight{}
-	p.cohorts = map[cohort]int{}
-	p.retrying = map[string]*machine{}
+	p.flights = map[flightKey]*flight{}
+	p.retrying = map[poolKey]*machine{}
 	p.Spreading = map[fleet.Change]uint64{}
 
 	var queue []*machine
@@ -121,7 +131,7 @@ func (p *Plan) noteObstacles(m *machine) {
 	// A hold lets another machine take over, but only while m answers: somebody may have rebooted it into that kernel.
 	if deployment.IsWaitingCanary() && !(deployment.Hold.On && m.Answers) {
 		for _, part := range deployment.Carried {
-			if flight := p.flight(part.Change); part.IsCanary() {
+			if flight := p.flight(part.Change, cmp.Or(m.push, m.newest)); part.IsCanary() {
 				flight.rebooting = append(flight.rebooting, m)
 			}
 		}
@@ -132,7 +142,8 @@ func (p *Plan) noteObstacles(m *machine) {
 	}
 	if push := m.newest; push != nil && push.Canary != "" && push.AllowsCanary(&m.Member) && !deployment.Hold.On {
 		c := fleet.PushChange(push.Number)
-		if flight := p.flight(c); (m.carries(c) || m.status == applying) && (flight.chosen == nil || m.isLearner()) {
+		flight := p.flight(c, push)
+		if (m.carries(c) || m.status == applying) && (flight.chosen == nil || m.isLearner()) {
 			flight.chosen = m
 		}
 	}
@@ -231,7 +242,7 @@ func (p *Plan) consider(m *machine) {
 func (p *Plan) noteLearner(m *machine, note func(*flight), counts bool) {
 	if counts && m.isLearner() {
 		for _, part := range m.attempt.Carried {
-			note(p.flight(part.Change))
+			note(p.flight(part.Change, m.push))
 		}
 	}
 }
@@ -243,7 +254,7 @@ func (p *Plan) obstacle(m *machine) (behind *machine, passes bool) {
 			return behind, false
 		}
 	}
-	if other := p.retrying[m.group]; other != nil && m.attempt.Retries > 0 {
+	if other := p.retrying[poolKey{m.group, m.push.Number}]; other != nil && m.attempt.Retries > 0 {
 		return other, false
 	}
 	if !m.isLearner() {
@@ -253,7 +264,7 @@ func (p *Plan) obstacle(m *machine) (behind *machine, passes bool) {
 
 	// Each success makes room for one more machine, so the waves double.
 	for _, part := range m.attempt.Carried {
-		if key := (cohort{part.Family(), m.group}); p.cohorts[key] > p.successes[key] {
+		if p.flight(part.Family(), m.push).busy[m.group] > p.successes[cohort{part.Family(), m.group}] {
 			return nil, false
 		}
 	}
@@ -263,19 +274,18 @@ func (p *Plan) obstacle(m *machine) (behind *machine, passes bool) {
 
 // goesFirst returns a machine whose result m must wait for, before it gets one of its changes. It may return nil.
 func (p *Plan) goesFirst(m *machine, part fleet.Part) *machine {
-	flight := p.flight(part.Change)
+	flight := p.flight(part.Change, m.push)
 	isFirst := part.IsCanary() && !p.worksSomewhere(m.proofOf(part.Change))
 
-	heeds := func(other *machine) bool { return m.heeds(other.push.LimitedSigner()) }
-	if at := slices.IndexFunc(flight.canaries, heeds); !part.IsCanary() && at >= 0 {
-		return flight.canaries[at]
+	if !part.IsCanary() && len(flight.canaries) > 0 {
+		return flight.canaries[0]
 	}
 	if part.IsCanary() {
 		// A canary that is ready to reboot is queued again. If it might wait for m there, m must not wait for it.
 		mayBeAwaited := p.isChosen(m) || m.Deployment.IsWaitingCanary()
 		for i, other := range slices.Concat(flight.canaries, flight.rebooting) {
 			mightWaitForM := mayBeAwaited && i >= len(flight.canaries) && other.status == queued
-			if !mightWaitForM && heeds(other) && (isFirst || other.attemptGroup() == m.group) {
+			if !mightWaitForM && (isFirst || other.attemptGroup() == m.group) {
 				return other
 			}
 		}
@@ -294,7 +304,7 @@ func (p *Plan) goesFirst(m *machine, part fleet.Part) *machine {
 
 // isChosen reports whether an operator wants m to try its push first. A voter is chosen only if no learner is.
 func (p *Plan) isChosen(m *machine) bool {
-	chosen := p.flight(fleet.PushChange(m.push.Number)).chosen
+	chosen := p.flight(fleet.PushChange(m.push.Number), m.push).chosen
 	return chosen != nil && chosen.isLearner() == m.isLearner() && m.push.AllowsCanary(&m.Member) &&
 		!p.worksSomewhere(fleet.PushChange(m.attempt.PushToProve))
 }
@@ -314,7 +324,7 @@ func (p *Plan) reserve(m *machine) {
 	p.pool(group, m.attempt.Push).busy++
 	p.pool(allGroups, m.attempt.Push).busy++
 	if m.attempt.Retries > 0 {
-		p.retrying[group] = m
+		p.retrying[poolKey{group, m.attempt.Push}] = m
 	}
 	if !m.isLearner() {
 		p.busyVoter = m
@@ -322,8 +332,12 @@ func (p *Plan) reserve(m *machine) {
 
 	p.noteLearner(m, func(f *flight) { f.learner = m }, true)
 	for _, part := range m.attempt.Carried {
-		p.cohorts[cohort{part.Family(), group}]++
-		if flight := p.flight(part.Change); part.IsCanary() {
+		family := p.flight(part.Family(), m.push)
+		if family.busy == nil {
+			family.busy = map[string]int{}
+		}
+		family.busy[group]++
+		if flight := p.flight(part.Change, m.push); part.IsCanary() {
 			flight.canaries = append(flight.canaries, m)
 		}
 	}

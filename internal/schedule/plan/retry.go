@@ -93,7 +93,8 @@ func (p *Plan) mayRepair(m *machine) bool {
 	if own := m.Deployment; own.Repair && own.State.Failed() {
 		return true
 	}
-	return p.failedRepairs[m.group] < m.push.MaxFailures && (m.isLearner() || !p.voterRepairFailed)
+	failed := p.failedRepairs[poolKey{m.group, m.push.Number}]
+	return failed < m.push.MaxFailures && (m.isLearner() || !p.voterRepairFailed)
 }
 
 func (p *Plan) countFailedRepairs() {
@@ -101,11 +102,11 @@ func (p *Plan) countFailedRepairs() {
 		return
 	}
 
-	p.failedRepairs = map[string]int{}
+	p.failedRepairs = map[poolKey]int{}
 	for _, m := range p.machines {
 		state := m.Deployment.State
 		if m.Deployment.Repair && (state.Failed() || state == fleet.AttemptMissing || state == fleet.AttemptOverdue) {
-			p.failedRepairs[m.Deployment.Group]++
+			p.failedRepairs[poolKey{m.Deployment.Group, m.Deployment.Tried}]++
 			p.voterRepairFailed = p.voterRepairFailed || !m.isLearner()
 		}
 	}

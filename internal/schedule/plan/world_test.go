@@ -292,7 +292,7 @@ func (w *world) tick(prompt bool) (moves bool) {
 		w.host(download.ID).stored = download.Bundle
 	}
 	if len(w.plan.Grant) > 0 {
-		w.commit(fleet.Grant(w.plan.Grant, w.state.View().Rollout().Revision))
+		w.commit(fleet.Grant(w.plan.Grant, w.state.View().Revision()))
 	}
 
 	reports = nil

@@ -46,7 +46,7 @@ type Step struct {
 type Tracker struct {
 	downloads map[string]*download // by machine id
 	efforts   map[Request]effort   // of downloads over a link that have ended
-	yields    map[string]int       // how often each machine has had to make room
+	leftLink  map[string]time.Time // when each machine's latest download over a link ended
 	tried     map[string][]string  // by machine id: the neighbours that have failed it since its last complete download
 	records   map[string]record    // by the neighbour's id
 	sites     map[string]*site     // as of the last call of Next; only those with downloads or requests
@@ -75,8 +75,9 @@ func (t *Tracker) Next(now time.Time, machines map[string]Machine, requests []Re
 	before := t.sites
 	t.survey(machines, requests)
 
+	// Machines take turns on a link. Otherwise those with ever new bundles could keep it.
 	requests = slices.Clone(requests)
-	slices.SortStableFunc(requests, func(a, b Request) int { return cmp.Compare(t.yields[a.ID], t.yields[b.ID]) })
+	slices.SortStableFunc(requests, func(a, b Request) int { return t.leftLink[a.ID].Compare(t.leftLink[b.ID]) })
 	for _, request := range requests {
 		m, answers := machines[request.ID]
 		if !answers || t.downloads[m.ID] != nil {
@@ -98,7 +99,6 @@ func (t *Tracker) Next(now time.Time, machines map[string]Machine, requests []Re
 		}
 		if d := s.yielder(now); d != nil {
 			s.yield(d)
-			t.yields[d.ID]++
 			step.Yield = append(step.Yield, d.ID)
 		}
 	}
@@ -193,6 +193,7 @@ func (t *Tracker) End(now time.Time, id string, outcome Outcome) {
 	delete(t.downloads, id)
 	if d.crossesLink {
 		t.efforts[d.Request] = d.effort(now)
+		t.leftLink[id] = now
 	}
 
 	switch outcome {
@@ -213,7 +214,7 @@ func (t *Tracker) End(now time.Time, id string, outcome Outcome) {
 // ForgetMachines forgets what was learned about machines during earlier rollouts.
 func (t *Tracker) ForgetMachines() {
 	t.efforts = map[Request]effort{}
-	t.yields = map[string]int{}
+	t.leftLink = map[string]time.Time{}
 	t.tried = map[string][]string{}
 	t.records = map[string]record{}
 }

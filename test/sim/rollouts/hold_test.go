@@ -66,7 +66,7 @@ func TestLocalHoldStopsAnOrderThatIsOnItsWay(t *testing.T) {
 		s.wantState(plan.UpToDate, s.hosts[0])
 
 		v := s.leader().View()
-		grant := fleet.Grant([]fleet.Attempt{{ID: held.ID(), Push: 2}}, v.Rollout().Revision)
+		grant := fleet.Grant([]fleet.Attempt{{ID: held.ID(), Push: 2}}, v.Revision())
 		_, err := s.leader().Propose(s.Context(), grant)
 		s.Must(err)
 		s.wait(time.Minute)

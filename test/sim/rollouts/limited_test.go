@@ -355,3 +355,27 @@ func TestVoterWithinALimitIsAWarning(t *testing.T) {
 		s.until(patience, s.voter.Clears(warning))
 	})
 }
+
+func TestLimitedLoginRepeatsNoPushOfAnotherLimitedKey(t *testing.T) {
+	runWithPipeline(t, func(s *pipeline) {
+		// The clock of production's pipeline is ahead, so a person's hotfix gets a lower serial than its bad push.
+		other := s.addLimitedKey(production)
+		bad := s.signAhead(other, 50, change{name: "bad"}, production)
+		s.Must(s.send(bad))
+		s.wantHotfix()
+
+		s.Refused(s.send(bad))
+		s.Refused(s.sendAs(bad, s.signAhead(s.ci, 5, stolen, staging)))
+		s.Must(s.send(s.signAhead(other, 55, v2, production))) // control
+	})
+}
+
+func TestLeaderRefusesASoakThatNoMachineObeys(t *testing.T) {
+	runWithPipeline(t, func(s *pipeline) {
+		for _, s.policy.Soak = range []time.Duration{-time.Second, executor.MaxSoak + 1} {
+			s.Refused(s.send(s.signAhead(s.ci, 5, stolen, staging)), "soak")
+		}
+		s.policy.Soak = executor.MaxSoak // control
+		s.Must(s.send(s.signAhead(s.ci, 5, stolen, staging)))
+	})
+}

@@ -28,8 +28,10 @@ type environments struct {
 }
 
 // runWithEnvironments runs f once all machines have v1, which is push #1.
-func runWithEnvironments(t *testing.T, f func(*environments)) {
-	run(t, 1, 0, func(base *site) {
+func runWithEnvironments(t *testing.T, f func(*environments)) { runWithVoters(t, 1, f) }
+
+func runWithVoters(t *testing.T, voters int, f func(*environments)) {
+	run(t, voters, 0, func(base *site) {
 		s := &environments{site: base, voter: base.leader()}
 		s.staged = []*host{s.addWith("env", "staging"), s.addWith("env", "staging")}
 		s.prod = []*host{s.addWith("env", "prod"), s.addWith("env", "prod")}

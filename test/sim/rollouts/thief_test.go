@@ -1,0 +1,212 @@
+package rollouts
+
+import (
+	"context"
+	"encoding/json"
+	"fmt"
+	"strings"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"pace-node/internal/api"
+	"pace-node/internal/config"
+	"pace-node/internal/executor"
+	"pace-node/internal/fleet"
+	"pace-node/internal/limit"
+	"pace-node/internal/schedule/plan"
+	"pace-node/test/sim"
+)
+
+// In these tests, the thief of limited_test.go tries to hold up production through what all machines share.
+
+func runWithThreeVoters(t *testing.T, f func(*pipeline)) {
+	runWithVoters(t, 3, func(base *environments) {
+		s := &pipeline{environments: base}
+		s.ci = s.addLimitedKey(staging)
+		f(s)
+	})
+}
+
+// steal pushes a change to staging with the stolen key.
+func (s *pipeline) steal(c change, only ...string) {
+	s.Helper()
+	s.Must(s.send(s.signAs(s.ci, s.voter.FleetID(), s.files(c), append(only, staging)...)))
+}
+
+// hang replaces a learner with a program that claims to have no bundle, and then never finishes its attempt.
+func (s *pipeline) hang(h *host) {
+	s.impersonate(h, func(ctx context.Context, payload string) string {
+		var order struct{ Request api.AttemptRequest }
+		if json.Unmarshal([]byte(payload), &order) != nil || order.Request.Attempt == "" {
+			return willing
+		}
+		limit.Sleep(ctx, 4*time.Second)
+		progress := api.Progress{Attempt: order.Request.Attempt, State: fleet.AttemptRunning, Phase: executor.Soaking}
+		return string(sim.JSON(progress))
+	})
+	s.voter.API().Rollout.Announced(h.ID())
+	s.wantState(plan.Applying, h)
+}
+
+func (s *pipeline) wantHotfix() {
+	s.Helper()
+	s.wantExit(s.startPush(change{name: "hotfix"}, "--only="+production), 0)
+	s.wantInstalled("hotfix", s.prod...)
+}
+
+func TestPushesDuringASlowProbeCancelNoOtherGrant(t *testing.T) {
+	runWithPipeline(t, func(s *pipeline) {
+		s.assign(s.staged[1], "decoy")
+		s.wantState(plan.UpToDate, s.staged...)
+		s.steal(stolen)
+		s.wantInstalled("stolen", s.staged...)
+
+		s.always = func() { s.steal(stolen, "role=decoy") }
+		s.impersonate(s.staged[0], func(ctx context.Context, order string) string {
+			if strings.Contains(order, "probe") {
+				limit.Sleep(ctx, 2*time.Second)
+			}
+			return willing
+		})
+		s.wait(10 * time.Second)
+		s.wantHotfix()
+	})
+}
+
+func TestEverNewDownloadsDoNotKeepTheLinkOfASite(t *testing.T) {
+	runWithPipeline(t, func(s *pipeline) {
+		s.label(s.key, 0, "--all", "site=office")
+		for i, h := range s.staged { // A machine that has failed goes first.
+			s.assign(h, fmt.Sprint(i))
+			s.wantState(plan.UpToDate, h)
+			s.steal(change{name: "bad", apply: fails}, fmt.Sprint("role=", i))
+			s.wantState(plan.Failed, h)
+		}
+		for _, h := range s.staged {
+			s.impersonate(h, func(ctx context.Context, order string) string {
+				if strings.Contains(order, "prepare") {
+					<-ctx.Done()
+				}
+				return willing
+			})
+		}
+
+		ticks := 0
+		s.always = func() {
+			if ticks++; ticks%4 == 0 {
+				s.steal(change{name: fmt.Sprint(ticks)}, fmt.Sprint("role=", ticks/4%2))
+			}
+		}
+		s.wait(10 * time.Second)
+		s.wantHotfix()
+	})
+}
+
+func TestLimitedPushEndsNoBackoffOfOtherMachines(t *testing.T) {
+	runWithPipeline(t, func(s *pipeline) {
+		var probes atomic.Int32
+		s.impersonate(s.prod[0], func(_ context.Context, order string) string {
+			if strings.Contains(order, "probe") {
+				probes.Add(1)
+			}
+			return "junk"
+		})
+		s.always = func() { s.steal(stolen) }
+		s.wait(20 * time.Second)
+		s.Equal(probes.Load() < 10, true)
+	})
+}
+
+func TestHangingUnderALimitedPushDelaysNoSecretOrLabel(t *testing.T) {
+	runWithThreeVoters(t, func(s *pipeline) {
+		s.wantExit(s.startSecret(first, "--all"), 0)
+		s.steal(stolen)
+		s.wantInstalled("stolen", s.staged...)
+
+		s.staged[0].slowDown(time.Hour)
+		s.startSecret(second, "--all")
+		s.wantState(plan.Applying, s.staged[0])
+		s.wantState(plan.UpToDate, append(s.prod, s.hosts[:3]...)...)
+		s.wantRuns("stolen", 2+1) // Control: the rest of staging waits for its canary.
+	})
+
+	runWithThreeVoters(t, func(s *pipeline) {
+		s.steal(stolen)
+		s.wantInstalled("stolen", s.staged...)
+		s.hang(s.staged[0]) // Its attempt carries its label env, as does the first attempt of a new machine.
+		s.wantInstalled("v1", s.addWith("env", "prod"))
+	})
+}
+
+func TestRetriesInStagingDelayNoneInProduction(t *testing.T) {
+	runWithPipeline(t, func(s *pipeline) {
+		s.staged[0].slowDown(9 * time.Minute) // The others may then take three times as long.
+		s.steal(change{name: "flaky", apply: failsOn(s.staged[1])})
+		s.wantState(plan.Failed, s.staged[1])
+		s.staged[1].slowDown(time.Hour)
+		s.wantState(plan.Applying, s.staged[1])
+
+		tries := 0
+		s.push(change{name: "hotfix", apply: failsIf(func(*host) bool { tries++; return tries == 2 })}, production)
+		s.wantInstalled("hotfix", s.prod...)
+	})
+}
+
+func TestFailedRepairsInStagingStopNoneInProduction(t *testing.T) {
+	runWithPipeline(t, func(s *pipeline) {
+		s.policy = fleet.Policy{MaxFailures: 1, Repair: true}
+		broken := map[*host]bool{}
+		isBroken := failsIf(func(h *host) bool { return broken[h] })
+		s.steal(change{name: "stolen", apply: isBroken, check: isBroken})
+		s.push(change{name: "web", apply: func(h *host) error { broken[h] = false; return nil }, check: isBroken},
+			production)
+		s.wantState(plan.UpToDate, s.hosts...)
+
+		s.locked(func() { broken[s.staged[0]] = true })
+		s.wait(time.Minute)
+		s.locked(func() { broken[s.prod[0]] = true })
+		s.until(2*patience, func() bool { return len(s.runsOf("web")) == 2+1 })
+		s.Equal(len(s.runsOf("stolen")), 2+1) // control
+	})
+}
+
+// An operator's push that includes staging depends on staging. Each way around that takes one command.
+func TestOperatorGetsPastHackedStagingMachines(t *testing.T) {
+	runWithThreeVoters(t, func(s *pipeline) {
+		s.steal(change{name: "hotfix", apply: fails})
+		s.wantProgress(plan.Stopped)
+		s.wantExit(s.startPush(change{name: "hotfix"}, "--only="+production), config.ExitUsage) // control
+		s.wantExit(s.startPush(change{name: "hotfix"}, "--only="+production, "--yes"), 0)
+
+		s.staged[0].slowDown(time.Hour)
+		s.push(v2)
+		s.Equal(s.wantRuns("v2", 1)[0].host.Name, s.staged[0].Name) // Control: everybody waits for that canary.
+		s.wantExit(s.startPush(v2, "--only="+production), 0)
+		s.wantExit(s.startSecret(first, "--to="+production), 0)
+		s.wantInstalled("v2", s.prod...)
+	})
+}
+
+func TestLimitedLoginCannotUseUpTheRequestsOfAVoter(t *testing.T) {
+	runWithThreeVoters(t, func(s *pipeline) {
+		question := api.VerdictRequest{Question: plan.Question{Push: s.serial}}
+		question.Seen = sim.Ask(s.voter.Machine, api.GetVerdict, question).Tag
+		slow := api.GetVerdict.With(question).ForLeader()
+
+		// Each request waits on the leader. So the other voters might have none left to fetch a bundle.
+		for _, voter := range s.hosts[1:3] {
+			for range 100 {
+				go func() {
+					for s.Context().Err() == nil {
+						if _, err := voter.limitedLogin(s.Context(), slow); err != nil {
+							limit.Sleep(s.Context(), time.Second)
+						}
+					}
+				}()
+			}
+		}
+		s.wait(time.Second)
+		s.wantHotfix()
+	})
+}
