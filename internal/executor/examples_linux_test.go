@@ -20,6 +20,18 @@ func TestReadyExamplesInPowerShell(t *testing.T) {
 	testReadyExamples(t, powerShell("pwsh", "ready.ps1"))
 }
 
+// In sh, a comparison with an invalid number is only false. That must not open the window.
+func TestNightWindowRefusesMinutes(t *testing.T) {
+	for to, status := range map[string]int{"5:30": 1, "6": exitNotNow} {
+		cmd := exec.Command("./ready")
+		cmd.Dir = editedExample(t, "../../docs/examples/night-window", "s/^to=5/to="+to+"/")
+		cmd.Env = append(os.Environ(), "PACE_LABEL_role=lab", zoneAt(t, 12))
+		if output, err := cmd.CombinedOutput(); cmd.ProcessState.ExitCode() != status {
+			t.Errorf("until %s, at noon: got %v, want status %d\n%s", to, err, status, output)
+		}
+	}
+}
+
 func testReadyExamples(t *testing.T, argv []string) {
 	// want runs the example in a folder. An empty reason means that the machine must be ready.
 	want := func(example, reason string, env ...string) {

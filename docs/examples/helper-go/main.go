@@ -1,5 +1,6 @@
 // Command helper-go is a provisioning helper that signs certificate requests (--provision-pki) with your CA.
 // A machine that sends no request gets only its configuration.
+// Nothing renews a certificate by itself. Before it or your CA expires, run: pacectl apply --all
 //
 //	go build -o /usr/local/lib/pace/helper ./docs/examples/helper-go
 //	pace-node --provision-pki \
@@ -71,7 +72,7 @@ func run(in io.Reader, out io.Writer, caFile, keyFile string) error {
 	}
 	a := answer{Configuration: map[string]string{"identity": r.Identity, "hostname": inventory.Facts.Hostname,
 		"platform": inventory.Facts.Platform}}
-	if r.CSR != nil && caFile != "" {
+	if r.CSR != nil {
 		var err error
 		if a.Certificate, a.CA, err = sign(r, caFile, keyFile); err != nil {
 			return err
@@ -124,6 +125,9 @@ func text(der []byte) string {
 }
 
 func load(caFile, keyFile string) (*x509.Certificate, crypto.Signer, error) {
+	if caFile == "" || keyFile == "" {
+		return nil, nil, errors.New("signing a certificate needs -ca and -ca-key")
+	}
 	certificate, err := decode(caFile)
 	if err != nil {
 		return nil, nil, err

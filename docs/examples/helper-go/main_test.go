@@ -125,6 +125,7 @@ func TestRefuses(t *testing.T) {
 		"no PEM":       {strings.ReplaceAll(input(t, "birch"), "-----BEGIN", "X"), ca, key, "is no PEM"},
 		"no JSON":      {"", ca, key, "is invalid"},
 		"no authority": {input(t, "birch"), "/does/not/exist", key, "/does/not/exist"},
+		"no -ca":       {input(t, "birch"), "", key, "-ca"},
 		"no key":       {input(t, "birch"), ca, ca, "ca.pem"},
 	} {
 		var out bytes.Buffer

@@ -303,4 +303,7 @@ func TestKernelExampleRefusesAnOlderKernel(t *testing.T) {
 
 	h.Run("touch /boot/vmlinuz-99.0.0-1-amd64", "! { "+apply+"; }", "test ! -e /root/reboot")
 	h.Run("rm /boot/vmlinuz-99.0.0-1-amd64", apply, "test -e /root/reboot")
+
+	// undo removes the kernel. It must also succeed if there is none to remove, as after a typo in the version.
+	h.Run("cd /root/site", "./undo", "! ls /boot/vmlinuz-*", "echo 6.1.0-typo >version", "./undo")
 }
