@@ -51,6 +51,16 @@ func TestInstallUpgradeAndRemove(t *testing.T) {
 	w.Runs(kit.New).Prints(identity)
 }
 
+func TestInviteAndNameReachAnInstalledPackage(t *testing.T) {
+	leader := kit.Boot(t)
+	leader.Install(kit.New)
+	w := leader.AddWine()
+	w.Install(kit.New)
+
+	w.Install(kit.New, leader.Until("pacectl invite 2>/dev/null").Output, "PACE_NAME=birch")
+	leader.Until("pacectl machines learner | grep birch")
+}
+
 func TestDowngradeIsRefused(t *testing.T) {
 	w := kit.BootWine(t)
 	w.Install(kit.New, "PACE_FLEET_SEED=a.example")
@@ -86,6 +96,10 @@ func TestDisabledServiceStaysDisabled(t *testing.T) {
 	w.AwaitHealthy()
 	w.StopService()
 	w.Run("reg", "add", kit.ServiceKey, "/v", "Start", "/t", "REG_DWORD", "/d", "4", "/f") // Wine has no sc config
+
+	// Only --install-service stores these, and that would enable the service.
+	w.Msiexec("/i", kit.New, "PACE_JOIN=pace1-x").Exits(kit.ConditionFailed)
+	w.Msiexec("/i", kit.New, "PACE_NAME=birch").Exits(kit.ConditionFailed)
 
 	w.Install(kit.New)
 	w.Run("sc", "query", "PaceNode").Contains("STOPPED")
