@@ -46,7 +46,8 @@ esac
 
 // moved lists the paths that are redirected to the temporary folder.
 var moved = []string{"/etc/default", "/etc/pace-node", "/run/systemd/system", "/var/lib/", "/usr/libexec/pace-node",
-	"/usr/share/debconf", "/usr/bin/pace-node", "/usr/bin/.pace-node", "/etc/systemd/system", "/proc/self/mountinfo"}
+	"/usr/share/debconf", "/usr/bin/pace-node", "/usr/bin/.pace-node", "/etc/systemd/system", "/proc/self/mountinfo",
+	"/usr/bin/pacectl"}
 
 // scratch simulates a machine in a temporary folder.
 type scratch struct {
@@ -315,6 +316,20 @@ func TestScriptsWithEveryArgument(t *testing.T) {
 				t.Error("state was deleted through a link")
 			}
 		})
+	}
+}
+
+// The service never sees the installer's environment, so that must not decide where the invite goes.
+func TestJoinGetsOnlyTheInvite(t *testing.T) {
+	const pacectl = "#!/bin/sh\necho \"invite: ${PACE_JOIN:-$(cat)}, state: ${PACE_STATE_DIR:-default}\"\n"
+	for script, action := range map[string]string{"deb/postinst": "configure", "rpm/post": "1"} {
+		s := newScratch(t)
+		s.write("usr/bin/pacectl", pacectl)
+
+		status, _, output := s.run(script, []string{"PACE_JOIN=pace1-x", "PACE_STATE_DIR=/srv/other"}, action)
+		if status != 0 || !strings.Contains(output, "invite: pace1-x, state: default") {
+			t.Errorf("%s: status %d\n%s", script, status, output)
+		}
 	}
 }
 
