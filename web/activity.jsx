@@ -2,7 +2,7 @@
 import { useState } from 'preact/hooks';
 import { ago, capital, nameOf } from './format.js';
 import { MachineLink, Section } from './parts.jsx';
-import { store } from './store.js';
+import { describeSelector, store } from './store.js';
 
 const aboutMachine = {
   found: 'started the fleet',
@@ -26,6 +26,9 @@ const aboutMachine = {
   release: 'was released',
 };
 
+// withNames replaces the ids in a signed selector.
+const withNames = (detail) => detail.replace(/\b[0-9a-f]{32}\b/g, (id) => describeSelector({ only: [id] }));
+
 // describe returns an audit entry in words, or null if another entry says the same.
 function describe({ did, detail = '', subject = '', count = 1, machines = [] }) {
   const machine = store.fleet.byID.get(subject);
@@ -37,10 +40,10 @@ function describe({ did, detail = '', subject = '', count = 1, machines = [] }) 
     case 'role': return <>{who} changed its role: {detail}</>;
     case 'set': return <>Setting changed: <code>{detail}</code></>;
     case 'label': return <>The labels of {who} were changed: <code>{detail}</code></>;
-    case 'set-secret': return <>A secret was set: <code>{detail}</code></>;
+    case 'set-secret': return <>A secret was set: <code>{withNames(detail)}</code></>;
     case 'remove-secret': return <>The secret <code>{detail}</code> was removed</>;
     case 'run': return <>{who} got a run: <code>{detail}</code></>;
-    case 'push': return `A push: ${detail}`;
+    case 'push': return `A push: ${withNames(detail)}`;
     case 'stop': return `A change stopped: ${detail}`;
     case 'resume': return <>The change <code>{detail}</code> was resumed</>;
     case 'queue-pause': return 'The rollout was paused';

@@ -25,13 +25,17 @@ export function lastSeen(machine) {
   return machine.arrived ? 'unknown' : 'never';
 }
 
+export const timeLeft = (hold) => duration(hold.left_ms).replace(' ', ' more ');
+
 // withWait adds to a machine's state how long it has lasted, and its hold: "unhealthy; held for 40 more minutes".
 export function withWait(state, { configuration, configuration_ms: age, hold }) {
   const isHeld = configuration === 'held';
   const lasted = age >= 60_000 && !(isHeld && hold?.left_ms) ? ` for ${duration(age)}` : '';
-  const left = hold?.left_ms ? ` for ${duration(hold.left_ms).replace(' ', ' more ')}` : '';
+  const left = hold?.left_ms ? ` for ${timeLeft(hold)}` : '';
   return state + lasted + (hold && !isHeld ? '; held' : '') + left;
 }
+
+export const describeHold = ({ login, reason }) => `${reason ?? 'no reason given'} (${login ?? 'an operator'})`;
 
 export const platform = (text = '') =>
   text.replace(/^(linux|windows|darwin)\//, (_, system) => `${system === 'darwin' ? 'macOS' : capital(system)}, `);

@@ -1,6 +1,6 @@
 // Machines: the searchable list.
 import { useMemo, useState } from 'preact/hooks';
-import { capital, lastSeen, number, withWait } from './format.js';
+import { capital, duration, number, withWait } from './format.js';
 import { Icon, MachineLink } from './parts.jsx';
 import { hasState, isTroubled, showMachines, store, troubledStates, update } from './store.js';
 
@@ -10,7 +10,7 @@ const states = [
   'online', 'offline', 'up to date', 'behind', 'outdated', 'applying', 'failed', ...troubledStates,
   'deferred', 'held', 'skipped',
 ];
-const columns = ['Name', 'Role', 'Status', 'Configuration', 'Last seen', 'System', 'Version', 'Labels'];
+const columns = ['Name', 'Role', 'Status', 'Push', 'Configuration', 'System', 'Version', 'Labels'];
 const icons = {
   failed: 'bad', outdated: 'clock', deferred: 'clock', 'needs reboot': 'clock', applying: 'half', held: 'pause',
 };
@@ -23,17 +23,22 @@ function describeConfiguration({ configuration, deferral, reboot_deferred: reboo
 
 function Row({ machine }) {
   const icon = isTroubled(machine) ? 'bad' : icons[machine.configuration];
+  const away = machine.status === 'offline' && machine.heard_ms >= 60_000;
+  const [state, hold] = withWait(describeConfiguration(machine), machine).split('; ');
   return useMemo(() => (
     <tr>
       <th scope="row"><MachineLink machine={machine} /></th>
       <td class={machine.role === 'learner' ? 'role muted' : 'role'}>{machine.title}</td>
-      <td class="status"><span class={machine.status}>{capital(machine.status)}</span></td>
-      <td class={`config ${icon ?? 'muted'}`}>
-        {icon && <Icon name={icon} />}{capital(withWait(describeConfiguration(machine), machine))}
-        {store.fleet.targets.length > 1 && machine.push && <span class="muted">, on #{machine.push}</span>}
+      <td class="status">
+        <span class={machine.status}>{capital(machine.status)}</span>
+        {away && <small class="muted"> for {duration(machine.heard_ms, true)}</small>}
       </td>
-      <td class="seen muted">{lastSeen(machine)}</td>
-      <td class="version muted">{machine.system}</td>
+      <td class="push muted">{machine.push && `#${machine.push}`}</td>
+      <td class={`config ${icon ?? 'muted'}`}>
+        {icon && <Icon name={icon} />}{capital(state)}
+        {hold && <small class="warn"> {hold}</small>}
+      </td>
+      <td class="system muted">{machine.system}</td>
       <td class="version muted">{machine.version}</td>
       <td class="labels muted">{machine.labels.map((label) => <><span>{label}</span> </>)}</td>
     </tr>

@@ -43,8 +43,8 @@ export function Output() {
   if (!sessionEnds && fleet.rollout) {
     return (
       <section id="output">
-        <h3>Output</h3>
-        <p class="small muted">Only administrators can read it. To sign in, run <code>pacectl dashboard</code>.</p>
+        <h3>Output, history and facts</h3>
+        <p class="small muted">Only administrators can read them. To sign in, run <code>pacectl dashboard</code>.</p>
       </section>
     );
   }

@@ -25,7 +25,7 @@ function Verdict({ items }) {
   const needs = items.length > 0 && `${count(items.length, 'thing needs', 'things need')} your attention.`;
   if (!leader) return <p class="bad"><strong>The fleet has no leader.</strong> Changes wait until it has one.</p>;
   if (verdict.level === 'critical') return <p class="bad">There is a problem. <strong>{needs}</strong></p>;
-  if (verdict.level === 'warning') return <p>Working, but with a warning. <strong>{needs}</strong></p>;
+  if (verdict.level === 'warning') return <p class="warn">Working, but with a warning. <strong>{needs}</strong></p>;
   if (needs) return <p>Working normally. <strong>{needs}</strong></p>;
   const state = ['behind', 'offline'].find((name) => inState(name).length);
   if (state) return <p>Working normally. {count(inState(state).length, 'machine is', 'machines are')} {state}.</p>;

@@ -1,7 +1,7 @@
 // The side panel with one machine's details.
 import { useState } from 'preact/hooks';
 import { auditEvents, Timeline } from './activity.jsx';
-import { ago, capital, duration, keyGroups, lastSeen, platform, withWait } from './format.js';
+import { ago, capital, describeHold, duration, keyGroups, lastSeen, platform, timeLeft, withWait } from './format.js';
 import { Journal } from './journal.jsx';
 import { Output } from './output.jsx';
 import { Action, Dialog } from './parts.jsx';
@@ -72,11 +72,14 @@ function Hold({ machine, onClose }) {
   );
 }
 
-const describeHold = ({ login, reason, local }) => (
-  <>
-    by {login ?? 'an operator'}{reason && `: ${reason}`}
-    {local && <>. To end that, run on the machine: <code>sudo pacectl release</code></>}
-  </>
+const Held = ({ machine: { id, hold } }) => (
+  <div id="held" class="problem held">
+    <h3 class="warn">Held {hold.left_ms ? `for ${timeLeft(hold)}` : 'until it is released'}</h3>
+    <p>{capital(describeHold(hold))}</p>
+    {hold.local
+      ? <p class="small muted">It was held on the machine itself. There, run: <code>sudo pacectl release</code></p>
+      : <p><Action name="release" id={id}>Release</Action></p>}
+  </div>
 );
 
 const outcomes = {
@@ -127,7 +130,6 @@ export function Panel({ machine }) {
     Push: machine.push && `#${machine.push}`,
     Target: target && `#${target.number}, for ${describeSelector(target)}`,
     Reason: configuration !== 'failed' && !(configuration === 'held' && hold) && machine.configuration_error,
-    Held: hold && describeHold(hold),
     Unhealthy: configuration !== 'unhealthy' && machine.unhealthy,
     Deferred: machine.deferral,
     Reboot: machine.reboot_deferred && 'It reboots by itself once no person or program blocks that.',
@@ -148,10 +150,11 @@ export function Panel({ machine }) {
       <Dialog id="panel" title={machine.name}>
         <p class="muted">{[capital(machine.status), machine.title.toLowerCase(), ...machine.labels].join(', ')}</p>
         {configuration === 'failed' && <Failure machine={machine} queue={queue} audit={audit} />}
+        {hold && <Held machine={machine} />}
         <Fields values={record} />
-        {store.facts && <><h3>Facts</h3><Fields values={store.facts} /></>}
         <Output />
         <Journal />
+        {store.facts && <section id="facts"><h3>Facts</h3><Fields values={store.facts} /></section>}
         <h3>Activity</h3>
         <Timeline events={[...audit.flatMap(historyEvents), ...(queue?.outcomes ?? []).map(runEvent)]} />
         {queue && <p><button class="plain small accent" onClick={loadMachineDetails}>Check for newer runs</button></p>}
@@ -161,9 +164,7 @@ export function Panel({ machine }) {
             {machine.role === 'learner'
               ? <button {...asks('promote')}>Make it a voter…</button>
               : <button {...asks('demote')}>Make it a learner…</button>}
-            {hold && !hold.local
-              ? <Action name="release" id={id}>Release</Action>
-              : <button {...asks('hold')}>Hold…</button>}
+            {(!hold || hold.local) && <button {...asks('hold')}>Hold…</button>}
             {configuration === 'outdated' && <Action name="reprovision" id={id}>Apply now</Action>}
             {configuration === 'up to date' && <Action name="reprovision" id={id}>Apply again</Action>}
           </p>

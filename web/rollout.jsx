@@ -1,5 +1,5 @@
 // Rollout: how many machines have their target, and which changes are on their way.
-import { count, names, number, sentence } from './format.js';
+import { count, describeHold, names, number, sentence } from './format.js';
 import { Action, Command, Icon, Reason, Section } from './parts.jsx';
 import { describeSelector, inState, showMachines, store, troubledStates } from './store.js';
 
@@ -19,10 +19,10 @@ const maxSites = 3;
 const maxChanges = 5;
 
 // Reasons says why machines wait, with the most common reason first.
-function Reasons({ title, machines }) {
+function Reasons({ title, machines, reasonOf = (m) => m.deferral ?? m.configuration_error }) {
   const byReason = new Map();
   for (const machine of machines) {
-    const reason = machine.deferral ?? machine.configuration_error ?? 'No reason is known';
+    const reason = reasonOf(machine) ?? 'No reason is known';
     if (!byReason.has(reason)) byReason.set(reason, []);
     byReason.get(reason).push(machine);
   }
@@ -97,7 +97,8 @@ function Progress() {
   let total = 0;
   for (const [state, colour] of Object.entries(colours)) {
     const size = sizeOf(state);
-    if (size) parts.push({ state, colour, size, start: total });
+    const machines = state === 'held' ? inState(state).length : size; // a held machine may also be unhealthy
+    if (machines) parts.push({ state, colour, size, machines, start: total });
     total += size;
   }
   const current = sizeOf('up to date');
@@ -129,10 +130,10 @@ function Progress() {
         ))}
       </svg>
       <ul class="counts small">
-        {parts.map(({ state, colour, size }) => (
+        {parts.map(({ state, colour, machines }) => (
           <li key={state}>
             <button class="plain" name={state} onClick={() => showMachines(state)}>
-              <b class={colour}>{number(size)}</b> {state}
+              <b class={colour}>{number(machines)}</b> {state}
             </button>
           </li>
         ))}
@@ -144,6 +145,8 @@ function Progress() {
       <Changes />
       <Reasons title="Deferred" machines={inState('deferred')} />
       <Reasons title="Waiting to reboot" machines={inState('needs reboot').filter((m) => m.reboot_deferred)} />
+      <Reasons title="Held" machines={inState('held')}
+        reasonOf={(m) => (m.hold ? describeHold(m.hold) : m.configuration_error)} />
       {rollout?.sites && <Sites sites={rollout.sites} />}
     </div>
   );

@@ -32,12 +32,13 @@ type exampleFleet struct {
 	node  api.NodeStatus
 	fleet api.FleetStatus
 	audit api.AuditList
+	facts wire.Facts // of every machine
 }
 
 const exampleError = "apply exited with status 1 (reverted to #41)"
 
 var exampleOutput = executor.Chunk{
-	Attempt: 7, What: "push #42: tune nginx", Phase: executor.Failed,
+	Attempt: 7, What: "push #42: Install nginx 1.28", Phase: executor.Failed,
 	Step: executor.StepApply, Text: []byte("Installing nginx\nNo space left on /var\n"),
 	Next: executor.Position{Section: 1}, End: executor.Position{Section: 1},
 }
@@ -75,6 +76,7 @@ func (f *exampleFleet) answer(_ context.Context, r api.Request) ([]byte, error) 
 		api.GetAudit.Name():    f.audit,
 		api.ShowQueue.Name():   api.QueueShow{},
 		api.GetOutput.Name():   exampleOutput,
+		api.ListFacts.Name():   api.FactsList{Machines: []api.MachineFacts{{Facts: f.facts}}},
 	}[r.Name])
 }
 
@@ -106,7 +108,7 @@ func exampleRollout() *api.Rollout {
 		origin := fleet.Origin{Author: author, Commit: exampleID(message), Message: message}
 		return api.Pushed{Number: number, At: minutesAgo(age), Origin: origin, Outcome: outcome, Machines: machines}
 	}
-	prod := push(43, 6, "alice", "Close port 23", api.PushRollingOut, 12)
+	prod := push(43, 6, "alice", "Close port 23", api.PushRollingOut, 11)
 	prod.Only, prod.Targets = fleet.Selector{"env=prod"}, 20
 	staging := push(42, 14, "ci", "Install nginx 1.28", api.PushStopped, 0)
 	staging.Only, staging.Targets = fleet.Selector{"env=staging"}, 4
@@ -117,24 +119,30 @@ func exampleRollout() *api.Rollout {
 	}
 	rolling := plan.Verdict{
 		Change: "#43", Progress: plan.Rolling,
-		Counts: map[plan.Outcome]int{plan.OutcomePending: 6, plan.OutcomeDeferred: 1, plan.OutcomeOffline: 1},
+		Counts: map[plan.Outcome]int{
+			plan.OutcomePending: 6, plan.OutcomeDeferred: 1, plan.OutcomeOffline: 1, plan.OutcomeHeld: 1,
+		},
 	}
 	return &api.Rollout{
-		History: []api.Pushed{prod, staging, push(41, 13_000, "ci", "Rotate the logs daily", api.PushReplaced, 12)},
+		History: []api.Pushed{prod, staging, push(41, 13_000, "ci", "Rotate the logs daily", api.PushReplaced, 13)},
 		Changes: []plan.Verdict{stopped, rolling}, Progress: stopped.Progress, Why: stopped.Why,
 	}
 }
 
+var exampleSystems = map[string]string{
+	"app-4": "Ubuntu 24.04", "build-1": "Windows Server 2022", "build-2": "macOS 15.5", "desk-1": "Windows 11",
+}
+
 func newExampleFleet() *exampleFleet {
-	f := &exampleFleet{}
-	f.node = api.NodeStatus{Name: "core-1", Mode: "voter", Voters: 3, Conditions: []api.ConditionStatus{{
-		ID: "state-dir-nearly-full", Severity: "warning",
-		Detail: "The disk is nearly full: 48 MiB of 20480 MiB are free", Remedy: "df -h /var/lib/pace-node",
-	}}}
+	f := &exampleFleet{node: api.NodeStatus{Name: "core-1", Mode: "voter", Voters: 3}}
+	f.facts = wire.Facts{
+		"os": "linux", "distribution": "debian", "release": "12", "arch": "amd64", "kernel": "6.1.0-37-amd64",
+		"cpus": "8", "memory": "15.6 GiB", "disk-free": "0% (0 GiB)", "model": "PowerEdge R350",
+	}
 	f.fleet.Leader = &api.Machine{ID: exampleID("core-1"), Name: "core-1"}
 	f.fleet.Rollout = exampleRollout()
-	for i, name := range strings.Fields(`build-1 build-2 build-3 build-4 core-1 core-2 core-3 db-1 db-2 db-3
-		desk-1 desk-2 desk-3 desk-4 desk-5 desk-6 edge-1 edge-2 web-1 web-2 web-3 web-4 web-5 web-6`) {
+	for i, name := range strings.Fields(`app-1 app-2 app-3 app-4 build-1 build-2 build-3 build-4 core-1 core-2 core-3
+		db-1 db-2 desk-1 desk-2 desk-3 desk-4 desk-5 desk-6 web-1 web-2 web-3 web-4 web-5`) {
 		role, _, _ := strings.Cut(name, "-")
 		m := api.MemberStatus{
 			ID: exampleID(name), Key: exampleKey(byte(i)), Name: name, Role: "learner",
@@ -143,17 +151,25 @@ func newExampleFleet() *exampleFleet {
 			Platform: "linux/amd64", Endpoints: wire.Endpoints{Fleet: fmt.Sprintf("10.20.1.%d:6674", 31+i)},
 			Labels: map[string]string{"role": role, "env": "prod"},
 		}
+		if system := exampleSystems[name]; system != "" {
+			m.System = system
+		}
 		switch {
 		case role == "build":
 			m.Labels["env"], m.Target = "staging", 42
 			m.Configuration, m.ConfigurationError = plan.Outdated, "#42 is stopped"
 			if name == "build-3" {
 				m.Configuration, m.ConfigurationError = plan.Failed, exampleError
+				m.ConfigurationMS = (12 * time.Minute).Milliseconds()
 			}
-		case name == "desk-4", name == "desk-5", name == "edge-2":
+		case name == "desk-4", name == "desk-5", name == "app-4":
 			m.Configuration = plan.Applying
-		case name == "db-1":
+		case name == "app-2":
 			m.Configuration, m.ConfigurationError = plan.Deferred, "a backup is running"
+			m.ConfigurationMS = (6 * time.Minute).Milliseconds()
+		case name == "app-3":
+			m.Configuration, m.ConfigurationError = plan.Held, "bob holds it: debugging TLS"
+			m.Hold = &api.HoldStatus{Login: "bob", Reason: "debugging TLS", LeftMS: (40 * time.Minute).Milliseconds()}
 		case name == "db-2":
 			m.Configuration, m.Status, m.HeardMS = plan.Outdated, api.Offline, new((72 * time.Hour).Milliseconds())
 		case role == "core":
@@ -170,13 +186,14 @@ func newExampleFleet() *exampleFleet {
 			Platform: "darwin/arm64", Source: "10.20.4.17", AgeMS: int64(4+60*i) * 60_000,
 		})
 	}
-	for i, name := range []string{"desk-6", "desk-5", "web-6", "web-5", "build-3"} {
+	for i, name := range []string{"desk-6", "desk-5", "web-5", "web-4", "build-3"} {
 		f.audit.Entries = append(f.audit.Entries,
 			api.AuditEntry{At: minutesAgo(2000 << i), Did: "approve", Subject: exampleID(name)})
 	}
 	voter, failed := exampleID("core-3"), exampleID("build-3")
 	f.audit.Entries = append(f.audit.Entries,
 		api.AuditEntry{At: minutesAgo(1500), Did: "role", Subject: voter, Detail: "learner → voter"},
+		api.AuditEntry{At: minutesAgo(20), Did: "hold", Subject: exampleID("app-3"), Login: "bob"},
 		api.AuditEntry{At: minutesAgo(12), Did: "apply-failed", Subject: failed, Detail: exampleError},
 		api.AuditEntry{At: minutesAgo(14), Did: "push", Detail: "#42, only for env=staging"},
 		api.AuditEntry{At: minutesAgo(6), Did: "push", Detail: "#43, only for env=prod"})
@@ -194,11 +211,22 @@ func (f *exampleFleet) finish() {
 	for i := range f.fleet.Members {
 		m := &f.fleet.Members[i]
 		m.Configuration, m.Status, m.Push = plan.UpToDate, api.Online, m.Target
+		m.ConfigurationMS, m.Hold = 0, nil
 	}
 }
 
-// addWaits adds a waiting reboot, a slow site, and a machine that is both unhealthy and deferred.
+// addWaits adds a full disk, a waiting reboot, a slow site, and unhealthy machines that are also deferred or held.
 func (f *exampleFleet) addWaits() {
+	f.node.Conditions = []api.ConditionStatus{{
+		ID: "state-dir-nearly-full", Severity: "warning",
+		Detail: "The disk is nearly full: 48 MiB of 20480 MiB are free", Remedy: "df -h /var/lib/pace-node",
+	}}
+
+	debugged := f.machine("app-1")
+	debugged.Configuration, debugged.ConfigurationError = plan.Unhealthy, "check exited with status 1"
+	debugged.ConfigurationMS = (9 * 24 * time.Hour).Milliseconds()
+	debugged.Hold = &api.HoldStatus{Login: "alice", Local: true, LeftMS: (3 * time.Hour).Milliseconds()}
+
 	occupied := f.machine("desk-2")
 	occupied.Configuration, occupied.ConfigurationError = plan.NeedsReboot, "alice is logged in"
 	occupied.RebootDeferred = true

@@ -12,9 +12,12 @@ import (
 	"sync/atomic"
 	"testing"
 
+	"github.com/chromedp/chromedp"
 	"github.com/chromedp/chromedp/kb"
 
+	"pace-node/internal/api"
 	"pace-node/internal/schedule/plan"
+	"pace-node/internal/wire"
 	"pace-node/test/lab"
 	"pace-node/test/lab/browser"
 )
@@ -56,11 +59,19 @@ func TestPageLooksRightEverywhere(t *testing.T) {
 	b.Shows("#targets", "#43", "env=prod", "#42", "env=staging")
 	b.Shows("#changes", "#42", "build-3 failed", "#43")
 	b.Shows("#history", "env=prod", "env=staging")
-	b.Shows("#rollout", "db-1: a backup is running")
+	b.Shows("#rollout", "app-2: a backup is running", "app-3: debugging TLS")
+	b.Shows("tbody", "#41", "#43", "Windows 11", "Deferred for 6 minutes", "40 more minutes", "3 days")
 	inspect(b, "", true)
+
+	b.Click(`tbody [href="#/machine=` + chromedp.CSS(exampleID("app-3")) + `"]`)
+	b.Shows("#held", "bob", "40 more minutes")
+	b.Screenshot("held-desktop")
+	b.Press(kb.Escape)
 
 	f.change(f.addWaits)
 	b.Shows("#rollout", "desk-2: alice is logged in", "web-3: outside the night window")
+	b.Shows("#rollout [name=held]", "2")
+	b.Shows("#rollout [name=unhealthy]", "2")
 	b.Shows("#sites", "10.20.7.0/24", "48.2")
 	inspect(b, "waits", true)
 
@@ -74,23 +85,32 @@ func TestPageLooksRightEverywhere(t *testing.T) {
 	b.Click(`#attention [href^="#/machine="]`)
 	b.Shows("#panel pre")
 	b.Shows("#panel .activity .bad")
+	b.Shows("#journal", "alice", "systemctl restart redis")
+	b.Shows("#facts", "PowerEdge")
 	inspect(b, "machine", true)
+	browser.Eval[bool](b, "!document.querySelector('#panel .actions').scrollIntoView()")
+	b.Screenshot("machine-end-desktop")
 
 	long := strings.Repeat("W", 63)
 	const markup = "<img src=x onerror=alert(1)>"
 	hostile := markup + "\x1b[2J\x00\r\n\u202e" + strings.Repeat(long, 20)
 	f.change(func() {
 		f.machine("web-3").Deferral = hostile
-		f.machine("db-1").ConfigurationError = hostile
+		f.machine("app-2").ConfigurationError = hostile
+		f.facts = wire.Facts{long: hostile}
 		stopped := &f.fleet.Rollout.Changes[0]
 		stopped.Change, stopped.Resume, stopped.Why = "role="+long, "role="+long, markup+long+long
 		f.fleet.Rollout.History[0].Only[0] = "env=" + long
-		m := &f.fleet.Members[2]
+		m := f.machine("build-3")
+		m.System, m.Hold = hostile, &api.HoldStatus{Login: hostile, Reason: hostile}
 		m.Name, m.Version, m.ConfigurationError = "\u202e"+long, long, long+long
 		m.Labels[long], f.fleet.Waiting[0].Name = long, long
 		f.node.Conditions[0].RunOn = "a: reboot; b"
 		f.node.Conditions[0].Remedy = "uptime"
 	})
+	b.Click("[name=reload-output]")
+	b.Shows("#facts", markup, "\ufffd"+long)
+	b.Shows("#held", markup)
 	b.Click("[name=remove]")
 	b.Shows("#confirm", "\ufffd"+long)
 	b.Waits("a command without the machine's name", "document.querySelector('#attention code').innerText === 'uptime'")
@@ -172,7 +192,7 @@ func TestPageActsOnlyWhenThePersonDoes(t *testing.T) {
 	b.Shows("#panel pre")
 	finishApproval()
 	b.Counts("[data-busy=true]", 0)
-	f.change(func() { f.fleet.Members[2].Version = "9.9.9" })
+	f.change(func() { f.machine("build-3").Version = "9.9.9" })
 	b.Shows("#panel", "9.9.9")
 	if got := tokens.Load(); got > 10 {
 		t.Errorf("%d requests had a token, want sign-in, approval, and twice the four of the panel", got)

@@ -33,6 +33,22 @@ func dashboard(t *testing.T, n *lab.Node) string {
 
 func rowOf(id string) string { return `tbody [href="#/machine=` + id + `"]` }
 
+// agrees waits until "pacectl status --check" gives a verdict, and the page's header has that verdict's colour.
+func agrees(t *testing.T, b *browser.Tab, n *lab.Node, verdict string) {
+	t.Helper()
+	lab.Until(t, n.Name+" says "+verdict, func() (bool, any) {
+		line, err := n.Try("status", "--check")
+		return strings.Contains(fmt.Sprint(line, err), verdict), fmt.Sprint(line, err)
+	})
+	colour := map[string]string{"OK": "", "WARNING": "warn", "CRITICAL": "bad"}[verdict]
+	b.Waits("the page to say "+verdict, "document.querySelector('h1 + p').className === '"+colour+"'")
+
+	alarms := browser.Eval[int](b, "document.querySelectorAll('#attention svg:is(.bad, .warn, .join)').length")
+	if (alarms == 0) != (verdict == "OK") {
+		t.Errorf("the verdict is %s, but %d things need attention", verdict, alarms)
+	}
+}
+
 // approves compares the key of the only join request and approves it, using the keyboard.
 func approves(b *browser.Tab, n *lab.Node) {
 	b.Activate(compareKeys)
@@ -57,12 +73,14 @@ func TestPageManagesMachinesByKeyboard(t *testing.T) {
 	b.Counts("[name=approve]", 0)
 	b.Press(kb.Escape)
 	b.Counts(compareKeys+":focus", 1)
+	agrees(t, b, alder, "WARNING")
 
 	link := dashboard(t, alder)
 	b.Open(link)
 	approves(b, birch)
 	birch.Becomes("learner")
 	alder.AwaitFleet("hears from birch", func(f lab.Fleet) bool { return f.Member("birch").Arrived })
+	agrees(t, b, alder, "OK")
 	if got := browser.Eval[string](b, "location.href + document.cookie"); got != pageAddress {
 		t.Errorf("the address or a cookie keeps a secret: %s", got)
 	}
@@ -95,6 +113,7 @@ func TestPageManagesMachinesByKeyboard(t *testing.T) {
 	b.Expects("401")
 	alder.Stop()
 	b.Shows("#lost")
+	agrees(t, voter, birch, "CRITICAL")
 	alder.Start()
 	b.Shows("#view-only")
 	b.Open(link)
@@ -137,12 +156,14 @@ func TestPageFollowsARollout(t *testing.T) {
 [ -e fixed ] || { echo '<img> installing'; echo 'no package ngnix'; exit 100; }
 while [ -e fixed ] && [ ! -e finish ]; do sleep 0.1; done`
 	lab.Script(t, site+"/apply", script)
+	lab.Script(t, site+"/facts", "echo 'model=<img src=x onerror=alert(1)>'")
 	b := browser.New(t, alder.Host)
 	b.Open(dashboard(t, alder))
 	_, err := alder.Try("push", site, "--key="+key.File, "--canary=birch", "--soak=0")
 	lab.Contains(t, fmt.Sprint(err), "ngnix")
 	b.Shows("#attention", "birch", "status 100")
 	b.Shows("#changes", "#1", "stopped")
+	agrees(t, b, alder, "CRITICAL")
 	b.Counts("#attention [name=resume]", 1)
 	b.Click("#rollout [name=failed]")
 	b.Counts("tbody tr", 1)
@@ -169,6 +190,19 @@ while [ -e fixed ] && [ ! -e finish ]; do sleep 0.1; done`
 	b.Activate(rowOf(birch.Status().ID))
 	b.Activate("#panel [name=reprovision]")
 	b.Shows("#panel .activity", "asked to apply")
+	b.Shows("#journal", "push #1", "status 100")
+	b.Shows("#facts", "linux", "<img src=x")
+	b.Counts("img", 0)
+
+	// The page holds and releases a machine.
+	b.Activate("[name=hold]")
+	b.Click("[name=reason]")
+	b.Press("debugging TLS" + kb.Enter)
+	b.Shows("#held", "TLS")
+	lab.Contains(t, alder.Run("machines", "held"), "debugging TLS")
+	b.Activate("[name=release]")
+	b.Counts("#held", 0)
+	agrees(t, b, alder, "OK")
 
 	// Anybody on the machine may read the history.
 	alder.Run("push", site, "--key="+key.File, "--soak=0", "--only=birch", "--message=<img> tune nginx")
