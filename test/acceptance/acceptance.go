@@ -8,6 +8,7 @@ import (
 	"encoding/json"
 	"os"
 	"path/filepath"
+	"regexp"
 	"strings"
 	"testing"
 	"time"
@@ -66,6 +67,7 @@ func (test Test) Run(t *testing.T) {
 	step("install with a seed, an invite and a name", s.installPackage)
 	step("join and get provisioned", s.join)
 	step("a good bundle, which restarts the service", s.applyGoodBundle)
+	step("built-in facts, and those of the bundle's script", s.reportFacts)
 	step("a failing bundle", s.applyFailingBundle)
 	step("signed commands", s.runCommands)
 	step("a bundle that upgrades pace-node", s.upgrade)
@@ -100,10 +102,32 @@ func (s *scenario) join() {
 
 func (s *scenario) applyGoodBundle() {
 	s.run(s.Leader, "hold", "voter") // The leader trusts no key, which would fail each push.
-	s.push(true, map[string]string{s.script: s.header + s.good})
+	s.push(true, map[string]string{
+		s.script: s.header + s.good, "facts" + filepath.Ext(s.script): s.header + "echo rack=b12\n",
+	})
 	s.await(s.Leader, "from-the-leader", "show", s.id)
 	s.contains(s.await(s.Leader, `"name":"second-name"`, "show", s.id, "--json"), `"role":"web"`)
 	s.ran("good")
+}
+
+func (s *scenario) reportFacts() {
+	var shown struct {
+		Member struct{ Facts map[string]string }
+	}
+	s.check(json.Unmarshal([]byte(s.await(s.Leader, `"rack":"b12"`, "show", s.id, "--json")), &shown))
+	facts := shown.Member.Facts
+	s.t.Log(facts)
+
+	for name, pattern := range map[string]string{
+		"os": `linux|windows|darwin`, "distribution": `[a-z].*`, "release": `(Server )?\d.*`, "arch": `amd64|arm64|arm`,
+		"kernel": `\d+\.\d+.*`, "cpus": `[1-9]\d*`, "memory": `(0\.[1-9]|[1-9]\d*\.\d) GiB`,
+		"disk-free": `[1-9]\d*% \(\d+ GiB\)`, "address": `[\da-f.:]+`, "booted": `20\d\d-.*Z`,
+	} {
+		if !regexp.MustCompile("^(" + pattern + ")$").MatchString(facts[name]) {
+			s.t.Errorf("the fact %s is %q, want %s", name, facts[name], pattern)
+		}
+	}
+	s.contains(s.run(s.Leader, "machines", "facts.os="+facts["os"], "facts.rack=b12"), "second-name")
 }
 
 func (s *scenario) applyFailingBundle() {
@@ -178,8 +202,10 @@ func (s *scenario) removePackage() {
 // push rolls out a bundle, and returns what pacectl printed.
 func (s *scenario) push(wantSuccess bool, files map[string]string) string {
 	s.t.Helper()
-	if batch, ok := files["apply.cmd"]; ok {
-		files["apply.cmd"] = strings.ReplaceAll(batch, "\n", "\r\n")
+	for name, content := range files {
+		if filepath.Ext(name) == ".cmd" {
+			files[name] = strings.ReplaceAll(content, "\n", "\r\n")
+		}
 	}
 
 	s.await(s.Leader, "2 online", "status")

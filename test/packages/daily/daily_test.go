@@ -43,6 +43,9 @@ func TestDailyWork(t *testing.T) {
 	l.step("the laptop returns", l.refuseBob)
 	l.step("a hacked service helps bob", l.attackRoot)
 	l.step("clean up after bob", l.replaceBobsWork)
+	l.step("facts", l.askForFacts)
+	l.step("a machine's history", l.askForHistory)
+	l.step("a local hold", l.holdLocally)
 	l.step("preview", l.previewChange)
 	l.step("staging and a hotfix", l.pushToBothEnvironments)
 	l.step("to all, during a build", l.pushToAll)
@@ -272,6 +275,7 @@ func (l *lab) refuseBob() {
 func (l *lab) replaceBobsWork() {
 	// The laptop gets the value, but cannot apply anything before the next push.
 	l.alice.try("echo tuna | pacectl secret set db-password").Exits(1).Contains("host3")
+	l.addFactsScript()
 	l.alice.commit("third")
 	l.alice.does(push + " --yes") // She drops Bob's commits on purpose.
 

@@ -102,7 +102,7 @@ func TestHostileFactsAreRefusedAndCauseNoCommit(t *testing.T) {
 		hacked.Stop()
 		revision := leader.View().Revision()
 		for i := range 50 {
-			s.Must(report(leader, hacked, wire.Facts{"load": fmt.Sprint(i)}))
+			s.Must(report(leader, hacked, wire.Facts{"load": fmt.Sprint(i), fmt.Sprint("new-", i): "x"}))
 			time.Sleep(time.Second)
 		}
 
@@ -118,6 +118,10 @@ func TestHostileFactsAreRefusedAndCauseNoCommit(t *testing.T) {
 			s.Equal(s.Refused(report(leader, hacked, facts)), wire.CodeMalformed)
 		}
 		s.Now(hasFact(s, leader, hacked, "load", "49"))
+		s.Equal(len(remembered(s, leader, hacked).Facts), 2) // Reports do not add up.
+		if _, err := os.Stat(leader.Path(statedir.FactsFile)); err == nil {
+			s.Errorf("a report was written to the disk")
+		}
 		s.Equal(leader.View().Revision(), revision)
 	})
 }
