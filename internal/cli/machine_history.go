@@ -37,7 +37,7 @@ func (a *app) machineHistory(f *fleet, word string, start int64) error {
 			t.line("%s has no attempts, runs or holds to show.", bold(f.name(m)))
 			return
 		}
-		t.table(historyRows(history, signers), 5, "ATTEMPT", "WHEN", "WHAT", "BY", "RESULT")
+		t.table(historyRows(m, history, signers), 5, "ATTEMPT", "WHEN", "WHAT", "BY", "RESULT")
 		t.line("\n%s", a.hint("To read what one printed, run: pacectl output "+f.arg(m)+" --attempt=NUMBER"))
 	})
 }
@@ -46,15 +46,19 @@ func (a *app) machineHistory(f *fleet, word string, start int64) error {
 var holdEvents = map[string]string{"hold": "held", "local-hold": "held on the machine itself", "release": "released"}
 
 // historyRows merges a machine's own entries with its holds, newest first.
-func historyRows(history api.MachineHistory, signers signerNames) (rows [][]styled) {
+func historyRows(m member, history api.MachineHistory, signers signerNames) (rows [][]styled) {
 	entries := history.Entries
 	for _, hold := range history.Log {
 		for ; len(entries) > 0 && entries[0].At > hold.At; entries = entries[1:] {
 			rows = append(rows, entryRow(entries[0], signers))
 		}
 		what := strings.TrimSuffix(holdEvents[hold.Did]+": "+hold.Detail, ": ")
+		result := "-"
+		if hold.Did == "local-hold" && m.Hold == nil { // The log has no entry for its end.
+			result = "ended"
+		}
 		rows = append(rows, []styled{
-			plain("-"), dim(dayAndTime(hold.At)), plain(what), plain(cmp.Or(hold.Login, "-")), plain("-"),
+			plain("-"), dim(dayAndTime(hold.At)), plain(what), plain(cmp.Or(hold.Login, "-")), plain(result),
 		})
 	}
 	for _, entry := range entries {

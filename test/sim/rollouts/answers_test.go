@@ -41,6 +41,10 @@ func TestHistoryOfAnOfflineMachineHasWhatConcernedIt(t *testing.T) {
 		s.wantState(plan.Held, db)
 		everything := []string{"close port 23", "secret", "password", "role=db", "run", "year-end", "released", "TLS"}
 		s.Contains(history(), everything...)
+		s.omits(history(), "ended")
+		s.typeOn(db, 0, "release")
+		s.wantState(plan.UpToDate, db)
+		s.Contains(history(), "ended")
 
 		db.Stop()
 		s.until(patience, func() bool { return s.status(db).Status == api.Offline })
