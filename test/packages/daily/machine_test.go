@@ -43,6 +43,7 @@ func (l *lab) askForFacts() {
 	l.alice.does("pacectl run facts.gpu=host2-gpu -- touch /root/has-gpu")
 	l.server.Run("test -e /root/has-gpu")
 	l.laptop.Run("test ! -e /root/has-gpu")
+	l.alice.does("pacectl machines --format=ansible").Contains("host2").Omits("gpu").Omits("kernel")
 	l.alice.try("pacectl label facts.gpu=host2-gpu role=db").Exits(config.ExitUsage)
 }
 
