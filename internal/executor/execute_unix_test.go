@@ -71,6 +71,24 @@ func TestNextNodeKillsAHangingScript(t *testing.T) {
 	check(t, err)
 }
 
+func TestTimeLimitGoesOnAfterARestart(t *testing.T) {
+	m := newMachine(t, "")
+	m.options.ApplyTimeout = 500 * time.Millisecond
+	m.reboot()
+	check(t, m.start(m.key.Bundle(t, fleet, 1, files{"apply": m.script("hang", "sleep 30")})))
+
+	for range 40 {
+		time.Sleep(m.options.ApplyTimeout / 2)
+		if status, _ := m.Status(t.Context()); status.Phase == executor.Failed {
+			return
+		}
+		m.reboot()
+		_, err := m.Status(t.Context())
+		check(t, err)
+	}
+	t.Error("apply has run for 20 times its limit")
+}
+
 func TestScriptsDoNotInheritLaunchdsDefaults(t *testing.T) {
 	defer syscall.Umask(syscall.Umask(0o077))
 	t.Setenv("PATH", "/usr/bin:/bin")

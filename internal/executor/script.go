@@ -93,7 +93,7 @@ func (a *applier) runScript(b *unpacked, name string, attempt int64) (string, er
 	if name == signed.FactsScript {
 		timeout = factsTimeout
 	}
-	ctx, cancel := context.WithTimeout(a.ctx, timeout)
+	ctx, cancel := context.WithTimeout(a.ctx, timeout-a.slot().Spent(script))
 	defer cancel()
 
 	env, err := a.environment(b)

@@ -19,6 +19,7 @@ const (
 	pidFile    = "pid"    // of the supervisor; valid only while lockFile is locked
 	outputFile = "output" // stdout and stderr
 	statusFile = "status" // the exit status
+	spentFile  = "spent"  // the milliseconds for which earlier processes have waited for the program
 	copierFile = "copier" // on Unix, the pid of the process that writes outputFile
 )
 
@@ -61,11 +62,22 @@ func (s Slot) Pending() string {
 	return ""
 }
 
+// Spent returns how long earlier processes have waited for the pending program, if it has this name.
+// Subtract it from the time limit. Otherwise a program that keeps restarting the service would never reach that limit.
+func (s Slot) Spent(name string) time.Duration {
+	milliseconds, _ := s.readNumber(spentFile)
+	if milliseconds == 0 || s.Pending() != name {
+		return 0
+	}
+	return time.Duration(milliseconds) * time.Millisecond
+}
+
 // Run waits for the pending program, and returns its result if it has this name. Otherwise it then runs c.
 //
 // If ctx is canceled, the program keeps running. If the deadline of ctx passes, it is killed.
 // c must set MergeOutput, and have no Input. c.Log gets the output from its start, even of a pending program.
 func (s Slot) Run(ctx context.Context, name string, c Command) (Result, error) {
+	began := time.Now().Add(-s.Spent(name))
 	output := &follower{path: s.path(outputFile), to: io.Discard}
 	if s.Pending() == name {
 		output.to = c.log()
@@ -84,6 +96,8 @@ func (s Slot) Run(ctx context.Context, name string, c Command) (Result, error) {
 
 	if result.End == Canceled {
 		output.copy(slotPiece) // The next process copies the rest, unless the machine reboots.
+		spent := strconv.FormatInt(time.Since(began).Milliseconds(), 10)
+		_ = os.WriteFile(s.path(spentFile), []byte(spent), 0o600) // At worst, the time limit starts again.
 	} else {
 		if output.copy(math.MaxInt64) > maxSlotOutput {
 			result = Result{End: OutputTooLarge}
@@ -227,8 +241,10 @@ func (s Slot) reset(name string) error {
 	if err := os.MkdirAll(s.Dir, 0o700); err != nil {
 		return err
 	}
-	if err := errors.Join(os.RemoveAll(s.path(statusFile)), os.RemoveAll(s.path(pidFile))); err != nil {
-		return err
+	for _, file := range []string{statusFile, pidFile, spentFile} {
+		if err := os.RemoveAll(s.path(file)); err != nil {
+			return err
+		}
 	}
 	return os.WriteFile(s.path(nameFile), []byte(s.Boot+"\n"+name), 0o600)
 }
