@@ -186,7 +186,8 @@ func (s *state) resume(boot string, scriptSurvived bool) {
 		if !scriptSurvived && !wasReconnecting { // No script runs while the machine waits for its network.
 			s.Restarts++
 		}
-		if rebooted || wasReconnecting {
+		// A boot during the wait ends it. A watchdog may reboot a machine without a network before the wait is over.
+		if rebooted != wasReconnecting {
 			s.Interrupted = s.Status.Phase
 			s.enter(Reconnecting)
 		}

@@ -2,6 +2,7 @@ package executor
 
 import (
 	"cmp"
+	"context"
 	"crypto/sha256"
 	"encoding/json"
 	"errors"
@@ -20,7 +21,7 @@ import (
 const (
 	// rebootNotice gives the leader time to hear of a reboot, so that it waits longer for the machine.
 	rebootNotice = 2 * time.Second
-	// rebootTimeout is how long the system may take to stop this process, once it has agreed to reboot.
+	// rebootTimeout is how long the system may take to stop this process, once it was asked to reboot.
 	rebootTimeout = 10 * time.Minute
 	// shutdownPoll is how often a scheduled shutdown is looked up, because a person may cancel it.
 	shutdownPoll = 15 * time.Second
@@ -119,11 +120,14 @@ func (a *applier) reboot(s *state) error {
 	if err := a.save(*s); err != nil {
 		return err
 	}
-	if err := a.Power.Reboot(a.ctx); err != nil {
+
+	ctx, cancel := context.WithTimeout(a.ctx, rebootTimeout)
+	defer cancel()
+	if err := a.Power.Reboot(ctx); err != nil {
 		return err
 	}
 
-	limit.Sleep(a.ctx, rebootTimeout)
+	<-ctx.Done()
 	return fmt.Errorf("the system did not reboot within %s", rebootTimeout)
 }
 

@@ -154,3 +154,44 @@ func TestOtherMachinesSecretDoesNotRestartADeferredReboot(t *testing.T) {
 		d.started("ready apply ready")
 	})
 }
+
+// hangingReboot is a system whose reboot command never returns.
+type hangingReboot struct{ *desktop }
+
+func (hangingReboot) Reboot(ctx context.Context) error {
+	<-ctx.Done()
+	return ctx.Err()
+}
+
+func TestRebootCommandThatHangsEndsTheAttempt(t *testing.T) {
+	onDesktop(t, func(t *testing.T, d *desktop) {
+		d.options.Power = hangingReboot{d}
+		d.reboot()
+		check(t, d.start(d.file))
+		time.Sleep(time.Hour)
+		if status, _ := d.Status(t.Context()); status.Phase != executor.NeedsReboot {
+			t.Errorf("got %q after an hour", status.Phase)
+		}
+	})
+}
+
+// apply breaks the network, and a watchdog then reboots the machine every minute.
+func TestBootLoopWithoutANetworkReverts(t *testing.T) {
+	onDesktop(t, func(t *testing.T, d *desktop) {
+		d.options.Exec = func(ctx context.Context, script string, env []string, out io.Writer) error {
+			if filepath.Base(script) == "apply" {
+				<-ctx.Done()
+				return ctx.Err()
+			}
+			return d.exec(ctx, script, env, out)
+		}
+		d.reboot()
+		check(t, d.start(d.key.Bundle(t, fleet, 2, files{"apply": "", "undo": ""})))
+		for range 10 {
+			_, err := d.Status(t.Context())
+			check(t, err)
+			d.powerCycle(time.Minute, time.Minute)
+		}
+		d.started("undo")
+	})
+}

@@ -15,7 +15,9 @@ func query(program string, args ...string) (string, error) {
 	ctx, cancel := context.WithTimeout(context.Background(), 5*time.Second)
 	defer cancel()
 
-	output, err := exec.CommandContext(ctx, program, args...).Output()
+	cmd := exec.CommandContext(ctx, program, args...)
+	cmd.WaitDelay = time.Second // A child of the program may keep the pipes open.
+	output, err := cmd.Output()
 	if err != nil {
 		err = fmt.Errorf("%s failed: %w", program, err)
 	}
