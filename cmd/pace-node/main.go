@@ -15,6 +15,7 @@ import (
 	"path/filepath"
 	"strings"
 	"syscall"
+	"time"
 
 	"pace-node/internal/cli"
 	"pace-node/internal/cli/local"
@@ -68,9 +69,11 @@ func run(h host.Host, argv []string, stdout, stderr io.Writer) int {
 }
 
 // interruptible runs a command with a context that ends on Ctrl-C or SIGTERM.
+// A later signal kills the process, because some waits ignore the context, such as a read from the ssh agent.
 func interruptible(command func(context.Context) int) int {
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
 	defer stop()
+	context.AfterFunc(ctx, func() { time.AfterFunc(cli.InterruptGrace, stop) })
 	return command(ctx)
 }
 

@@ -209,6 +209,10 @@ func (a *app) packForRun(folder string) ([]byte, error) {
 	return packed.Archive, nil
 }
 
+// InterruptGrace is how long an interrupted command has to print its result, before a further signal can kill it.
+// A program such as timeout sends two signals at once.
+const InterruptGrace = time.Second
+
 // handleInterrupts passes the first and second Ctrl-C to a job, and replaces a.ctx with a context that outlasts them.
 // A third Ctrl-C or a SIGTERM ends that context. Call the result when the job has ended.
 func (a *app) handleInterrupts(job *dispatch.Job, note func(format string, args ...any)) (done func()) {
@@ -239,7 +243,10 @@ func (a *app) handleInterrupts(job *dispatch.Job, note func(format string, args 
 	}
 	var watcher sync.WaitGroup
 	watcher.Go(func() {
-		defer cancel()
+		defer func() {
+			cancel()
+			time.AfterFunc(InterruptGrace, stopSignals)
+		}()
 		if !nextIsCtrlC() {
 			return
 		}

@@ -1,0 +1,32 @@
+package cli
+
+import (
+	"os"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"pace-node/internal/cli/dispatch"
+)
+
+// An ssh agent that never signs ignores the context. Only a signal that pacectl does not catch ends that wait.
+func TestRunStopsCatchingSignalsAfterTheThird(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var catches atomic.Bool
+		a := &app{ctx: t.Context()}
+		a.Signals = func(signals chan<- os.Signal) (stop func()) {
+			catches.Store(true)
+			for range 3 {
+				signals <- os.Interrupt
+			}
+			return func() { catches.Store(false) }
+		}
+
+		defer a.handleInterrupts(&dispatch.Job{}, func(string, ...any) {})()
+		time.Sleep(time.Minute)
+		if catches.Load() {
+			t.Error("a fourth Ctrl-C would have no effect")
+		}
+	})
+}
