@@ -26,9 +26,11 @@ const (
 	maxRelayLine = 2 * wire.MaxStatusAnswer
 	// relayExitTimeout is how long to wait for the last messages of ssh.
 	relayExitTimeout = time.Second
-	// relaySSHOptions turn off agent forwarding and the terminal, and end ssh after a minute of silence.
-	relaySSHOptions = "-aToServerAliveInterval=15"
 )
+
+// relayTimeout limits the wait for the greeting, and for a reply to a request without a deadline. ssh cannot notice
+// that a login or a program hangs. The limit leaves time for a password, for which sshd allows two minutes.
+var relayTimeout = 3 * time.Minute
 
 type relayRequest struct {
 	Request api.Request   `json:"request"`
@@ -150,7 +152,7 @@ func (l *Link) openRelay(ctx context.Context) error {
 
 // startRelay sets l.relay. If the relay's greeting never arrives, it returns ssh's exit status and error.
 func (l *Link) startRelay(ctx context.Context, command string) (status int, err error) {
-	ssh := l.sshCommand(ctx, relaySSHOptions, command)
+	ssh := l.sshCommand(ctx, withoutTerminal, command)
 	ssh.WaitDelay = relayExitTimeout
 	input, inputErr := ssh.StdinPipe()
 	output, outputErr := ssh.StdoutPipe()
@@ -163,6 +165,8 @@ func (l *Link) startRelay(ctx context.Context, command string) (status int, err 
 
 	r := &relay{ssh: ssh, input: input, output: output, replies: bufio.NewScanner(output)}
 	r.replies.Buffer(nil, maxRelayLine)
+	timeout := time.AfterFunc(relayTimeout, r.hangUp)
+	defer timeout.Stop()
 	for r.replies.Scan() {
 		if strings.TrimSpace(r.replies.Text()) == relayGreeting {
 			l.relay = r
@@ -170,17 +174,23 @@ func (l *Link) startRelay(ctx context.Context, command string) (status int, err 
 		}
 	}
 
+	timedOut := !timeout.Stop()
 	err = cmp.Or(r.close(), errors.New("it ended without an answer"))
+	if timedOut {
+		return 0, fmt.Errorf("it did not start within %s", api.Span(relayTimeout))
+	}
 	return ssh.ProcessState.ExitCode(), err
 }
 
 func (r *relay) exchange(ctx context.Context, request api.Request) (reply relayReply, err error) {
-	defer context.AfterFunc(ctx, r.hangUp)()
-
 	message := relayRequest{Request: request}
 	if deadline, limited := ctx.Deadline(); limited {
 		message.Timeout = time.Until(deadline)
 	}
+	ctx, cancel := context.WithTimeout(ctx, cmp.Or(message.Timeout, relayTimeout))
+	defer cancel()
+	defer context.AfterFunc(ctx, r.hangUp)()
+
 	line, err := json.Marshal(message)
 	if err != nil {
 		return reply, &api.UnsentError{Err: err}
@@ -190,7 +200,7 @@ func (r *relay) exchange(ctx context.Context, request api.Request) (reply relayR
 	}
 
 	if !r.replies.Scan() {
-		return reply, cmp.Or(r.replies.Err(), errors.New("the ssh connection has ended"))
+		return reply, cmp.Or(ctx.Err(), r.replies.Err(), errors.New("the ssh connection has ended"))
 	}
 	err = json.Unmarshal(r.replies.Bytes(), &reply)
 	return reply, err

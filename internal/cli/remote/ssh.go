@@ -29,8 +29,9 @@ const (
 	connectTimeout = "-oConnectTimeout=10" // seconds
 
 	// Both turn off agent forwarding, because the host could sign bundles with the agent.
-	withTerminal    = "-at"
-	withoutTerminal = "-aT"
+	// Both end ssh once the host has been silent for a minute.
+	withTerminal    = "-atoServerAliveInterval=15"
+	withoutTerminal = "-aToServerAliveInterval=15"
 )
 
 // Link is the workstation's way to a host. It connects when it is first used.
