@@ -165,7 +165,7 @@ func (a *app) label(args []string, options labelOptions) error {
 	}
 	return a.await(change{Question: question, headline: func(_ *api.Verdict, reach string) []string {
 		if f.Rollout == nil {
-			return []string{"Recorded for " + reach + ". " + noBundleYet}
+			return []string{"Recorded for " + reach + ". No bundle was pushed yet, so apply has not run."}
 		}
 		return []string{"Applied on " + reach + "."}
 	}})

@@ -136,7 +136,7 @@ func (a *app) setSecret(name string, options secretOptions) error {
 		}
 		path := "$PACE_PROVISIONED/secrets/" + name
 		if f.Rollout == nil {
-			return []string{"The secret is set, and delivered to " + reach + " as " + path, noBundleYet}
+			return []string{"The secret is set. Machines get it with the first push, and apply finds it in " + path}
 		}
 		return []string{"The secret is set, and applied on " + reach + ". apply finds it in " + path}
 	}

@@ -27,10 +27,7 @@ const (
 	maxAskedMachines = 256 // in one plan.Question
 )
 
-const (
-	undoPurpose = "Push a fix, or undo this push"
-	noBundleYet = "No bundle was pushed yet, so apply has not run."
-)
+const undoPurpose = "Push a fix, or undo this push"
 
 // change is what a command waits for, and how it words the result.
 type change struct {
