@@ -23,7 +23,7 @@ const (
 
 const waitsHelp = "It warns about a machine that has waited for a change for a week, even if it is offline or held.\n" +
 	"To change that limit, run: pacectl set " + fleetstate.SettingWaitWarning + "=48\n" +
-	"To see how long each machine has waited, run: pacectl machines outdated deferred held"
+	"To see how long each machine has waited, run: pacectl machines outdated deferred held needs-reboot"
 
 func (a *app) lookCommands() []*cobra.Command {
 	return []*cobra.Command{
