@@ -60,7 +60,7 @@ func (m *Manager) explainFailure(p *Place, err error) error {
 		oldest := p.NameOf(p.Fleet.OutdatedMember())
 		return api.Refuse(oldest+" runs a version that is too old for this change",
 			"Upgrade "+oldest+" first. To see all versions, run: pacectl machines")
-	case errors.Is(err, consensus.ErrLeadershipLost):
+	case errors.Is(err, consensus.ErrLeadershipLost), mayCommit && !m.Now().Leads():
 		return api.Busy("the leader changed before the voters answered; the change may still take effect",
 			"Check the result before you try again: pacectl status")
 	case errors.Is(err, consensus.ErrTimeout):

@@ -166,6 +166,7 @@ func (c *Consensus) startRaft() error {
 	term, _ := c.store.GetUint64(keyTerm) // A new store has no term.
 	c.transport = newTransport(&c.cfg, newValidator(c.fsm, snapshots, term), conf.Logger)
 	c.transport.redial.stop = c.stop
+	c.transport.diskHangs = c.store.hangs
 	if c.raft, err = raft.NewRaft(conf, c.fsm, c.store, c.store, snapshots, c.transport); err != nil {
 		return errors.Join(err, c.transport.Close(), c.store.Close())
 	}
@@ -269,9 +270,10 @@ func (c *Consensus) Leader() string {
 func (c *Consensus) Term() uint64 { return c.raft.CurrentTerm() }
 
 // LeadsIn returns the current term, and whether this voter leads in that same term.
+// While the disk hangs, raft cannot notice that another voter has taken over.
 func (c *Consensus) LeadsIn() (term uint64, ok bool) {
 	term = c.Term()
-	return term, c.IsLeader() && c.Term() == term
+	return term, c.IsLeader() && c.Term() == term && !c.store.hangs()
 }
 
 // Commits counts the commands applied since Open.

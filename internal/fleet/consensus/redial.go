@@ -26,6 +26,11 @@ type redialer struct {
 func (t *transport) AppendEntries(
 	id raft.ServerID, to raft.ServerAddress, r *raft.AppendEntriesRequest, answer *raft.AppendEntriesResponse,
 ) error {
+	// Raft sends heartbeats while its main loop waits for the disk, so nobody would take over: hashicorp/raft#503.
+	if t.diskHangs() {
+		return errHung
+	}
+
 	heartbeat := r.PrevLogEntry == 0 && len(r.Entries) == 0
 	for {
 		err := t.NetworkTransport.AppendEntries(id, to, r, answer)

@@ -3,6 +3,7 @@ package consensus
 import (
 	"bytes"
 	"errors"
+	"fmt"
 	"os"
 	"sync"
 	"sync/atomic"
@@ -25,7 +26,12 @@ const (
 	// abstainFor is how long a voter does not vote for itself after it failed to write its log.
 	// It is longer than an election, so that a voter with a working disk wins.
 	abstainFor = 5 * time.Second
+
+	// hungAfter is how long one write may take before the disk counts as failed.
+	hungAfter = 20 * time.Second
 )
+
+var errHung = fmt.Errorf("the disk has not finished a write for %s", hungAfter)
 
 // writeKind says what raft is writing.
 type writeKind string
@@ -47,6 +53,8 @@ type store struct {
 	resumed atomic.Pointer[chan struct{}] // closed when raft's latest pause ends; nil before the first
 	// truncated means that raft has deleted the end of the log, and has yet to write the entries that replace it.
 	truncated atomic.Bool
+
+	writingSince atomic.Pointer[time.Time] // nil between writes; only raft's main loop writes
 
 	mu        sync.Mutex
 	failure   error // cleared when the log is written again
@@ -93,10 +101,12 @@ func (s *store) DeleteRange(from, to uint64) error {
 // StoreLogs implements raft.LogStore. It retries entries that replace deleted ones, which blocks raft meanwhile.
 // After an error, raft would believe that it still has the deleted entries, and refuse all others until a restart.
 func (s *store) StoreLogs(entries []*raft.Log) error {
-	s.cfg.failpoint("log.before")
 	defer s.cfg.failpoint("log.after")
 
-	commit := func() error { return s.BoltStore.StoreLogs(entries) }
+	commit := func() error {
+		s.cfg.failpoint("log.before")
+		return s.BoltStore.StoreLogs(entries)
+	}
 	if s.truncated.Swap(false) {
 		return s.insist(writeLog, commit)
 	}
@@ -154,7 +164,9 @@ func (s *store) write(kind writeKind, commit func() error) (err error) {
 		err = s.cfg.DiskError(string(kind))
 	}
 	if err == nil {
+		s.writingSince.Store(new(time.Now()))
 		err = commit()
+		s.writingSince.Store(nil)
 	}
 	if err == nil && kind != writeLog {
 		return nil // A term or vote often fits on a full disk, so this success does not clear the failure.
@@ -179,7 +191,17 @@ func (s *store) abstains() bool {
 	return time.Since(s.logFailed) < abstainFor
 }
 
+// hangs reports whether a write has neither failed nor finished in time.
+func (s *store) hangs() bool {
+	since := s.writingSince.Load()
+	return since != nil && time.Since(*since) >= hungAfter
+}
+
 func (s *store) err() error {
+	if s.hangs() {
+		return errHung
+	}
+
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return s.failure

@@ -3,12 +3,16 @@ package consensus
 import (
 	"context"
 	"errors"
+	"net"
+	"strings"
 	"sync/atomic"
 	"syscall"
 	"testing"
 	"time"
 
 	"github.com/hashicorp/raft"
+
+	"pace-node/internal/fleet"
 )
 
 // These tests provoke bugs of hashicorp/raft that this package works around.
@@ -151,5 +155,39 @@ func TestSlowDiskOfAFollowerCausesNoElection(t *testing.T) {
 		if time.Sleep(2 * time.Second); a.Term() != term {
 			q.Error("there was an election")
 		}
+	})
+}
+
+// thinLink is a Layer that receives 16 kB a second.
+type thinLink struct{ Layer }
+
+type thinConn struct{ net.Conn }
+
+func (l thinLink) Accept() (net.Conn, error) {
+	conn, err := l.Layer.Accept()
+	return thinConn{conn}, err
+}
+
+func (c thinConn) Read(b []byte) (int, error) {
+	n, err := c.Conn.Read(b[:min(len(b), 1000)])
+	time.Sleep(time.Duration(n) * time.Second / 16_000)
+	return n, err
+}
+
+func TestVoterGetsASnapshotOverAThinLink(t *testing.T) {
+	simulate(t, func(q *testFleet) {
+		a := q.start("n-a")
+		for range trailingLogs + 40 {
+			_, err := a.Apply(q.Context(), fleet.Audit("test", "x", strings.Repeat("x", 250), "", 0))
+			q.must(err)
+		}
+		q.must(a.raft.Snapshot().Error())
+
+		b := q.start("n-b", promoting, func(cfg *Config) { cfg.Layer = thinLink{cfg.Layer} })
+		q.must(a.AddNonvoter(q.Context(), "n-b"))
+		q.want("n-b catches up", func() bool { return b.Revision() == a.Revision() })
+		time.Sleep(time.Second)
+		q.stop("n-b")
+		time.Sleep(time.Second) // for the last slow read
 	})
 }

@@ -13,6 +13,10 @@ import (
 // rpcTimeout limits one call to another voter.
 const rpcTimeout = 10 * time.Second
 
+// snapshotBytesPerTimeout gives a snapshot another rpcTimeout for each so many bytes. With raft's default, a voter on
+// a thin link would never get one.
+const snapshotBytesPerTimeout = 32 << 10
+
 // Layer provides authenticated connections between voters. Its addresses are machine ids.
 type Layer interface {
 	Dial(ctx context.Context, id string) (net.Conn, error)
@@ -51,6 +55,7 @@ type transport struct {
 	validator *validator
 	validated chan raft.RPC // unbuffered; written by dispatch
 	redial    redialer
+	diskHangs func() bool
 	accepted  sync.Map // the latest acceptance of each voter, by id
 }
 
@@ -63,6 +68,7 @@ func newTransport(cfg *Config, v *validator, logger hclog.Logger) *transport {
 		// No pipelining. It can deadlock for good when a follower refuses entries: hashicorp/raft#612.
 		MaxRPCsInFlight: 1,
 	})
+	network.TimeoutScale = snapshotBytesPerTimeout
 	return &transport{NetworkTransport: network, validator: v, validated: make(chan raft.RPC)}
 }
 

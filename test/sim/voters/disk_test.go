@@ -1,6 +1,7 @@
 package voters
 
 import (
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -36,4 +37,28 @@ func TestChangeIsRedirectedWhenTheLeaderCannotWriteItsLog(t *testing.T) {
 			s.Soon(sim.Agree(a, b, c), a.Healthy)
 		})
 	}
+}
+
+func TestLeaderWhoseDiskHangsIsReplaced(t *testing.T) {
+	sim.Run(t, func(s *sim.Sim) {
+		s.Allow("consensus-store-unwritable")
+		var hangs atomic.Bool
+		defer hangs.Store(false)
+		a := s.Founder(s.At("consensus.log.before", func() {
+			for hangs.Load() {
+				time.Sleep(time.Second)
+			}
+		}))
+		b, c, learner := a.AddVoter(), a.AddVoter(), a.AddLearner()
+
+		hangs.Store(true)
+		s.Refused(a.Write(5))
+		s.Now(sim.Not(a.Leads), a.Reports("consensus-store-unwritable"))
+		leader := s.Leader(b, c)
+		s.Must(leader.Write(6))
+		s.Soon(learner.Follows(leader))
+
+		hangs.Store(false)
+		s.Soon(sim.Agree(a, b, c), a.Healthy)
+	})
 }
