@@ -119,6 +119,27 @@ func TestSnapshotOfSeveralChunks(t *testing.T) {
 	})
 }
 
+func TestCloseDoesNotWaitForALearner(t *testing.T) {
+	simulate(t, 1, func(q *testFleet, _ *Learner) {
+		q.stop()
+		follower, err := q.v0.Begin("self", wire.FollowRequest{})
+		q.must(err)
+		go follower.Run(q.Context(), func(...[]byte) error {
+			select { // The learner reads slowly.
+			case <-time.After(20 * time.Second):
+			case <-q.Context().Done():
+			}
+			return nil
+		})
+		synctest.Wait()
+
+		start := time.Now()
+		if q.v0.Close(); time.Since(start) > 0 {
+			q.Errorf("Close took %v", time.Since(start))
+		}
+	})
+}
+
 func TestCatchUpAfterAnAbsence(t *testing.T) {
 	for missed, snapshots := range map[int]uint64{0: 0, 3: 0, backlogEntries + 1: 1} {
 		simulate(t, 1, func(q *testFleet, l *Learner) {

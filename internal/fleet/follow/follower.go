@@ -13,7 +13,8 @@ import (
 	"pace-node/internal/wire"
 )
 
-// batchBytes is the size at which commands stop being added to one write.
+// batchBytes is the size at which commands stop being added to one write, and the size of a snapshot's chunks.
+// A push must cross a thin link within SilenceLimit, or the learner starts again.
 const batchBytes = 64 << 10
 
 // Follower is a voter's end of one learner's stream.
@@ -66,7 +67,7 @@ func notMember() error {
 }
 
 // Run keeps the learner up to date. It returns nil after it has sent the command that removes the learner.
-// push writes its arguments as one frame each, and must return when ctx ends.
+// push writes its arguments as one frame each, and must time out.
 func (f *Follower) Run(ctx context.Context, push func(...[]byte) error) error {
 	f.push = push
 	view, digest, err := f.register()
@@ -119,7 +120,6 @@ func (f *Follower) register() (view *fleet.View, digest func() [32]byte, err err
 		older.wake.Send()
 	}
 	source.followers[f.id] = f
-	source.running.Add(1)
 	return source.view, source.digest, nil
 }
 
@@ -131,7 +131,6 @@ func (f *Follower) unregister() {
 	if source.followers[f.id] == f {
 		delete(source.followers, f.id)
 	}
-	source.running.Done()
 }
 
 // catchUp sends everything that is due. done means that the learner has received its removal.

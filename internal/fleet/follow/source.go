@@ -45,7 +45,6 @@ type SourceConfig struct {
 // Source sends a voter's commits to its learners. Its methods are safe for concurrent use.
 type Source struct {
 	cfg       SourceConfig
-	running   sync.WaitGroup
 	snapshots limit.KeyedLock[string] // by learner
 	lastRun   atomic.Pointer[encodedRun]
 
@@ -234,16 +233,15 @@ func (s *Source) SendHeartbeat() {
 
 func (s *Source) planHeartbeat() { s.heartbeat.Reset(limit.UntilNext(s.cfg.Started, HeartbeatEvery)) }
 
-// Close ends every Follower.Run, and waits for them.
+// Close ends every Follower.Run after its current pushes. It does not wait, because a learner may read slowly.
 func (s *Source) Close() {
 	s.mu.Lock()
+	defer s.mu.Unlock()
+
 	s.closed = true
 	s.heartbeat.Stop()
 	s.wakeAll()
 	clear(s.followers)
-	s.mu.Unlock()
-
-	s.running.Wait()
 }
 
 // encodedSnapshot is a snapshot as a list of pushes, encoded on first use.
@@ -276,7 +274,7 @@ func newSnapshot(view *fleet.View, learner string) *encodedSnapshot {
 }
 
 func encodeSnapshot(view *fleet.View, learner string) (pushes [][]byte) {
-	parts := slices.Collect(slices.Chunk(view.SnapshotFor(learner), wire.SnapshotChunkSize))
+	parts := slices.Collect(slices.Chunk(view.SnapshotFor(learner), batchBytes))
 	for i, part := range parts {
 		chunk := wire.SnapshotChunk{
 			Epoch:    view.Epoch(),
