@@ -20,6 +20,10 @@ import (
 // timeout limits each command.
 const timeout = 30 * time.Second
 
+// startGrace is how long a node that has just started listens for its leader before it allows a recovery.
+// That is enough to try a voter's second address.
+const startGrace = 2 * formation.DialTimeout
+
 // maxRevision leaves a recovered fleet room for four billion changes before its revision overflows.
 const maxRevision = 1<<64 - 1<<32
 
@@ -54,6 +58,10 @@ func Recover(ctx context.Context, m *membership.Manager, confirm string) (string
 
 // checkRecovery refuses a recovery that is impossible, or that would split a working fleet.
 func checkRecovery(ctx context.Context, m *membership.Manager) (*membership.Place, error) {
+	listening, cancel := context.WithDeadline(ctx, m.Started.Add(startGrace))
+	defer cancel()
+	_, _ = m.Wait(listening, func(p *membership.Place) bool { return !p.InFleet() || p.HasLeader() })
+
 	online := countVoters(ctx, m)
 	place := m.Now()
 	_, member := place.Self()

@@ -120,6 +120,20 @@ func TestRecoverIsRefusedWhileAQuorumIsReachable(t *testing.T) {
 	})
 }
 
+func TestRecoverRightAfterAStartWaitsForTheLeader(t *testing.T) {
+	sim.Run(t, func(s *sim.Sim) {
+		voter, learner := s.Pair()
+		s.Cut(sim.Everywhere)
+		learner.Restart()
+		time.AfterFunc(2*time.Second, func() { s.TCP.Partition(nil) })
+		s.Refused(learner.Recover(), voter.Name)
+
+		voter.Stop()
+		learner.Restart()
+		s.Must(learner.Recover())
+	})
+}
+
 func TestNobodyFollowsARecoveryUnasked(t *testing.T) {
 	sim.Run(t, func(s *sim.Sim) {
 		founder, leader, learner := recovered(s)
