@@ -79,11 +79,11 @@ func (s *Service) ListJoins(ctx context.Context, _ api.Sender, _ api.None) (api.
 // Approve approves a join request.
 func (s *Service) Approve(ctx context.Context, _ api.Sender, r api.JoinRef) (api.Done, error) {
 	// An approval right after the start could split machines that started together into two fleets.
-	for s.finder.Settling() {
-		if !limit.Sleep(ctx, settlePoll) {
+	for began := time.Now(); s.finder.Settling(); {
+		if time.Since(began) >= membership.CallTimeout || !limit.Sleep(ctx, settlePoll) {
 			return api.Done{}, api.Busy(
-				"this machine has just started and is still looking for a fleet; nothing was approved",
-				"Try again in a few seconds.")
+				"this machine is still looking for a fleet; nothing was approved",
+				"Try again in a few seconds. To see what delays it, run: pacectl status")
 		}
 	}
 

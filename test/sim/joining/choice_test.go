@@ -256,6 +256,20 @@ func TestFirstApprovalWaitsForTheChoiceOfAFleet(t *testing.T) {
 	})
 }
 
+func TestApprovalDoesNotWaitForAChoiceThatCannotBeSaved(t *testing.T) {
+	sim.Run(t, func(s *sim.Sim) {
+		s.Founder()
+		a := s.Start()
+		a.BreakDisk(sim.DiskFull)
+		time.Sleep(time.Minute)
+
+		start := time.Now()
+		time.AfterFunc(time.Minute, a.FixDisk)
+		s.Refused(a.Do(api.Approve.With(api.JoinRef{ID: sim.ID(1), Key: sim.Key(1).Public()})))
+		s.Now(func() bool { return time.Since(start) < 30*time.Second })
+	})
+}
+
 func TestApprovalThatCommitsLateCancelsTheYield(t *testing.T) {
 	sim.Run(t, func(s *sim.Sim) {
 		oldest := s.Founder()
