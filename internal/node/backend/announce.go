@@ -65,6 +65,12 @@ func (b *Backend) KeepAnnouncing(ctx context.Context) {
 		if b.Rollout.HasNews() || place.Leader != lastLeader || !reflect.DeepEqual(announcement, last) {
 			clear(delivered)
 		}
+		if place.Leader.ID != lastLeader.ID { // An offline machine may have told another leader a newer address.
+			b.sources.keepOnly(func(id string) bool {
+				member, _ := place.Fleet.Member(id)
+				return b.Online(member)
+			})
+		}
 		last = announcement
 		lastLeader = place.Leader
 		maps.DeleteFunc(delivered, func(s *transport.Session, _ bool) bool { return s != nil && s.Err() != nil })

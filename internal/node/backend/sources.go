@@ -56,6 +56,12 @@ func (s *sources) record(v *fleet.View, id string, source netip.Addr) {
 	}
 }
 
+func (s *sources) keepOnly(keep func(id string) bool) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	maps.DeleteFunc(s.byID, func(id string, _ netip.Addr) bool { return !keep(id) })
+}
+
 func (s *sources) of(id string) netip.Addr {
 	s.mu.Lock()
 	defer s.mu.Unlock()

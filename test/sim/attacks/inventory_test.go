@@ -7,24 +7,15 @@ import (
 	"testing"
 
 	"pace-node/internal/cli"
-	"pace-node/internal/host"
 	"pace-node/internal/node"
 	"pace-node/internal/wire"
 	"pace-node/test/sim"
 )
 
-// workstation is a computer on which pace-node is not installed.
-type workstation struct{ host.Host }
-
-func (workstation) StateDir(bool) string                             { return "" }
-func (workstation) Unprivileged() bool                               { return false }
-func (workstation) Account() (uid, gid int, ok bool)                 { return 0, 0, false }
-func (workstation) StoredSettings() (map[string]host.Setting, error) { return nil, nil }
-
 // inventory returns where Ansible would connect for each name, according to a voter.
 func inventory(s *sim.Sim, voter *sim.Machine, selector ...string) map[string]string {
 	var out strings.Builder
-	env := cli.Env{Host: workstation{}, Node: voter.API().AsAdmin, Stdout: &out, Stderr: io.Discard}
+	env := cli.Env{Host: sim.Workstation{}, Node: voter.API().AsAdmin, Stdout: &out, Stderr: io.Discard}
 	args := append([]string{"machines", "--format=ansible", "--state-dir=" + s.TempDir()}, selector...)
 	if cli.Run(s.Context(), env, args) != 0 {
 		return nil
@@ -68,5 +59,24 @@ func TestLearnerCannotSendAnsibleToAnotherMachine(t *testing.T) {
 		s.Soon(func() bool { return len(inventory(s, voter)) == 2 })
 		s.Must(voter.Connect(lab.PrivateKey(), db.Addr).Call(wire.VerbAnnounce, sim.JSON(announcement)))
 		s.Equal(inventory(s, voter), want)
+	})
+}
+
+func TestFormerLeaderDoesNotListAnOldAddress(t *testing.T) {
+	sim.Run(t, func(s *sim.Sim) {
+		first := s.Founder()
+		second, laptop := first.AddVoter(), first.AddLearner()
+		first.HandOver(second)
+
+		laptop.Stop()
+		laptop.Addr = sim.Addr(100)
+		s.Soon(laptop.Start().Follows(second), func() bool {
+			return inventory(s, first)[laptop.Name] == laptop.Addr.String()
+		})
+
+		laptop.Stop()
+		second.HandOver(first)
+		s.Soon(func() bool { return inventory(s, first)[second.Name] != "" })
+		s.Equal(inventory(s, first)[laptop.Name], "")
 	})
 }

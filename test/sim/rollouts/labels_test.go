@@ -376,7 +376,7 @@ func TestApprovalLabelsOnlyTheMachineWhoseKeyWasCompared(t *testing.T) {
 				answer, err := leader.API().AsAdmin(ctx, request)
 				return bytes.ReplaceAll(answer, []byte(newcomer.ID()), []byte(id)), err
 			}
-			cli.Run(s.Context(), cli.Env{Host: workstation{}, Node: voter, Stdout: io.Discard, Stderr: io.Discard},
+			cli.Run(s.Context(), cli.Env{Host: sim.Workstation{}, Node: voter, Stdout: io.Discard, Stderr: io.Discard},
 				[]string{"approve", "--key=" + newcomer.Key().String(), "--label=role=lab",
 					"--signing-key=" + s.key.File, "--state-dir=" + s.TempDir()})
 			return gotSignature

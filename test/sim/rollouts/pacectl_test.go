@@ -9,8 +9,8 @@ import (
 
 	"pace-node/internal/api"
 	"pace-node/internal/cli"
-	system "pace-node/internal/host"
 	"pace-node/test/bundletest"
+	"pace-node/test/sim"
 )
 
 // command is the real pacectl, running in the background. Its node answers one request per tick.
@@ -26,18 +26,10 @@ type command struct {
 	stdout, stderr strings.Builder
 }
 
-// workstation is a computer on which pace-node is not installed.
-type workstation struct{ system.Host }
-
-func (workstation) StateDir(bool) string                               { return "" }
-func (workstation) Unprivileged() bool                                 { return false }
-func (workstation) Account() (uid, gid int, ok bool)                   { return 0, 0, false }
-func (workstation) StoredSettings() (map[string]system.Setting, error) { return nil, nil }
-
 // startCommand starts pacectl, which talks to the node of via.
 func (s *site) startCommand(via *host, env cli.Env, args ...string) *command {
 	c := &command{via: via, attempt: make(chan api.Caller), exited: make(chan struct{})}
-	env.Host = workstation{}
+	env.Host = sim.Workstation{}
 	env.Node = c.send
 	env.Stdout = &c.stdout
 	env.Stderr = &c.stderr
