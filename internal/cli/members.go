@@ -182,7 +182,8 @@ func (a *app) handOver(f *fleet, m member) error {
 		return err
 	}
 	for began := time.Now(); time.Since(began) < timeout; {
-		if now, err := a.fleet(); err == nil && now.Leader != nil && now.Leader.ID == m.ID {
+		// The winner must confirm it. If its promotion is not complete, it only hands leadership back.
+		if now, err := a.fleet(); err == nil && now.LeaderClockMS != 0 && now.Leader != nil && now.Leader.ID == m.ID {
 			return a.done(done, nil)
 		}
 		if !limit.Sleep(a.ctx, watchPoll) {

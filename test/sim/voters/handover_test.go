@@ -1,0 +1,41 @@
+package voters
+
+import (
+	"io"
+	"testing"
+	"time"
+
+	"pace-node/internal/cli"
+	"pace-node/internal/config"
+	"pace-node/internal/fleet"
+	"pace-node/test/sim"
+)
+
+func TestPromoteLeaderFailsUnlessTheVoterLeads(t *testing.T) {
+	for name, fault := range map[string]sim.DiskFault{
+		"it loses the election":              {"vote"},
+		"it wins before its promotion ended": sim.DiskFull,
+	} {
+		sim.Sub(t, name, func(s *sim.Sim) {
+			a, b, c := s.ThreeVoters()
+			voter := a.AddLearner()
+			handOver := func() int {
+				via := s.Leader(a, b, c).API().AsAdmin
+				env := cli.Env{Host: sim.Workstation{}, Node: via, Stdout: io.Discard, Stderr: io.Discard}
+				args := []string{"promote", voter.Name, "--leader", "--state-dir=" + s.TempDir()}
+				return cli.Run(s.Context(), env, args)
+			}
+
+			voter.BreakDisk(fault)
+			s.Must(a.Promote(voter))
+			s.Soon(func() bool { return a.Entry(voter).Role == fleet.RoleVoter })
+			s.Equal(handOver(), config.ExitFailed)
+			s.Now(sim.Not(voter.Leads))
+
+			voter.FixDisk()
+			s.Within(2*time.Minute, voter.VotesWith(a))
+			s.Equal(handOver(), config.ExitOK)
+			s.Now(voter.Leads)
+		})
+	}
+}
