@@ -183,15 +183,5 @@ func (h Handlers) Serve(ctx context.Context, from Sender, verb wire.Verb, payloa
 	if err != nil {
 		return nil, err
 	}
-	return encodeDocument(answer)
-}
-
-// encodeDocument returns JSON without HTML escapes. They take six bytes per character, so a full waiting list or a
-// large configuration would not fit into a frame.
-func encodeDocument(document any) ([]byte, error) {
-	var out bytes.Buffer
-	encoder := json.NewEncoder(&out)
-	encoder.SetEscapeHTML(false)
-	err := encoder.Encode(document)
-	return bytes.TrimSpace(out.Bytes()), err
+	return wire.EncodeDocument(answer)
 }

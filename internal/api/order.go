@@ -93,7 +93,7 @@ type Link interface {
 func (o Order[In, Out]) Send(ctx context.Context, link Link, id string, in In) (Out, error) {
 	var none, out Out
 	v := link.View()
-	payload, err := encodeDocument(orderEnvelope[In]{
+	payload, err := wire.EncodeDocument(orderEnvelope[In]{
 		Name: o.name, Fleet: v.FleetID(), Epoch: v.Epoch(), Signers: len(v.Signers()), Request: in,
 	})
 	if err != nil {
@@ -136,7 +136,7 @@ func (h OrderHandlers) Serve(ctx context.Context, from identity.PublicKey, paylo
 	if err != nil {
 		return nil, err
 	}
-	return encodeDocument(answer)
+	return wire.EncodeDocument(answer)
 }
 
 // authorize is the one check of an order's sender, fleet and recovery epoch.

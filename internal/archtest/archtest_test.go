@@ -20,7 +20,7 @@ var layers = []string{
 	"formation", "formation/discovery", "formation/enroll",
 	"fleet", "fleet/follow", "fleet/consensus",
 	"schedule/queue", "schedule/tracker", "schedule/plan",
-	"statedir", "invite", "transport", "config", "host",
+	"config", "host", "statedir", "invite", "transport",
 	"api/socket", "api", "api/conditions", "api/metrics", "api/client", "api/server",
 	"store", // It knows files only by their digests, so it comes before what uses them.
 	"signers", "provision/agent", "provision", "rollout/pack", "rollout", "command",
@@ -41,7 +41,7 @@ var (
 		`net/netip|reflect|regexp|slices|sort|strconv|strings|time|unicode|` +
 		`google\.golang\.org/protobuf/encoding/protowire)(/|$)`)
 	impureCode = regexp.MustCompile(`time\.(Now|Since|Until|After|Sleep|NewTimer|NewTicker|Tick)|\tgo |` +
-		`limit\.(Majority|NewLog|Sleep|Signal|KeyedLock)`)
+		`limit\.(Majority|Parallel|NewLog|Sleep|Signal|KeyedLock)`)
 )
 
 // owners names the only package that may import a library.

@@ -2,11 +2,11 @@ package command
 
 import (
 	"context"
-	"sync"
 	"time"
 
 	"pace-node/internal/api"
 	"pace-node/internal/fleet"
+	"pace-node/internal/limit"
 	"pace-node/internal/schedule/plan"
 	"pace-node/internal/store"
 	"pace-node/internal/wire"
@@ -53,24 +53,16 @@ func (s *Service) DeliverFolder(ctx context.Context, _ api.Sender, r api.FolderR
 	replies := make([]api.FolderReply, len(r.Machines))
 	deadline := time.Now().Add(deliveryRound)
 	staleEpoch := s.node.StaleEpoch()
-	slots := make(chan struct{}, parallelDeliveries)
-
-	var deliveries sync.WaitGroup
-	for i, id := range r.Machines {
-		slots <- struct{}{}
-		deliveries.Go(func() {
-			switch {
-			case staleEpoch[id]:
-				replies[i].Refusal = plan.StaleEpochCause
-			case !s.node.Connected(id):
-				replies[i].Offline = true
-			case time.Now().Before(deadline):
-				replies[i] = s.deliver(ctx, source, r.Folder, id, deadline)
-			}
-			<-slots
-		})
-	}
-	deliveries.Wait()
+	limit.Parallel(r.Machines, parallelDeliveries, func(i int, id string) {
+		switch {
+		case staleEpoch[id]:
+			replies[i].Refusal = plan.StaleEpochCause
+		case !s.node.Connected(id):
+			replies[i].Offline = true
+		case time.Now().Before(deadline):
+			replies[i] = s.deliver(ctx, source, r.Folder, id, deadline)
+		}
+	})
 	return api.FolderAnswer{Replies: replies}, nil
 }
 

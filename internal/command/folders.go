@@ -88,7 +88,7 @@ func (f *folder) receive(request api.PushRequest) (err error) {
 	case len(request.Index) == 0:
 		return api.Busy("the transfer of the folder was interrupted", "Run the command again.")
 	default:
-		f.transfer, err = f.store.BeginUpload(f.file, request.Index)
+		f.transfer, err = f.store.BeginUpload("", f.file, request.Index)
 	}
 
 	if err == nil && f.transfer.Left() == 0 {

@@ -4,6 +4,8 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"io/fs"
+	"os"
 )
 
 // ErrNewerFormat means that only a later version of pace-node can read a file.
@@ -27,4 +29,25 @@ func DecodeJSON(data []byte, v any) error {
 			ErrNewerFormat, document.Format, jsonFormat)
 	}
 	return json.Unmarshal(data, v)
+}
+
+// ReadJSON decodes a file with DecodeJSON. A missing file is no error, and leaves v as it is.
+func ReadJSON(path string, v any) error {
+	data, err := os.ReadFile(path)
+	if errors.Is(err, fs.ErrNotExist) {
+		return nil
+	}
+	if err != nil {
+		return err
+	}
+	return DecodeJSON(data, v)
+}
+
+// WriteJSON replaces a file with v, as WriteFileAtomic does.
+func WriteJSON(path string, v any, mode fs.FileMode) error {
+	data, err := json.Marshal(v)
+	if err != nil {
+		return err
+	}
+	return WriteFileAtomic(path, append(data, '\n'), mode, nil)
 }

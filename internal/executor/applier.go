@@ -3,11 +3,9 @@ package executor
 import (
 	"cmp"
 	"context"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"io"
-	"io/fs"
 	"log/slog"
 	"os"
 	"path/filepath"
@@ -176,27 +174,20 @@ func (a *applier) current() (state, <-chan struct{}, error) {
 func (a *applier) load() (state, error) {
 	var s state
 	path := filepath.Join(a.home.Dir, stateFile)
-	data, err := os.ReadFile(path)
-	if err == nil {
-		err = durable.DecodeJSON(data, &s)
-	}
+	err := durable.ReadJSON(path, &s)
 	if err == nil && (s.Status.Phase.Running() || s.Status.Phase == Deferred) && s.Trying == nil {
 		err = errors.New("the running bundle is missing")
 	}
 
 	// Starting empty would accept old bundles again, so only the administrator may delete the file.
-	if err != nil && !errors.Is(err, fs.ErrNotExist) {
+	if err != nil {
 		return state{}, fmt.Errorf("cannot read %s: %w; to forget earlier bundles, delete it", path, err)
 	}
 	return s, nil
 }
 
 func (a *applier) save(s state) error {
-	data, err := json.Marshal(s)
-	if err != nil {
-		return err
-	}
-	return durable.WriteFileAtomic(filepath.Join(a.home.Dir, stateFile), data, 0o600, nil)
+	return durable.WriteJSON(filepath.Join(a.home.Dir, stateFile), s, 0o600)
 }
 
 // saveOrLog reports whether s was saved. The attempt continues anyway, to revert a bundle that filled the disk.
@@ -272,7 +263,7 @@ func (a *applier) check(context.Context) (Status, error) {
 	unhealthy := ""
 	_, checkErr := a.runScript(s.LastGood, signed.CheckScript, 0)
 	if checkErr != nil && !errors.Is(checkErr, ErrNotSelected) {
-		unhealthy = head(signed.OneLine(checkErr.Error()), maxError)
+		unhealthy = errorLine(checkErr.Error())
 	}
 
 	// Only the first failure is kept. A last line with a time in it would otherwise cost a commit at each check.

@@ -144,7 +144,7 @@ func (noPower) Reboot(context.Context) error { return power.ErrNotService }
 func (noPower) Flush() error                 { return nil }
 func (noPower) Network() []string            { return nil }
 
-// job is a Request with the content of its provisioned folder. Root never opens a path that the service controls.
+// Job is a Request with the content of its provisioned folder. Root never opens a path that the service controls.
 type Job struct {
 	Request
 	Files map[string][]byte `json:"files"`

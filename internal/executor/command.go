@@ -2,8 +2,6 @@ package executor
 
 import (
 	"time"
-
-	"pace-node/internal/signed"
 )
 
 const (
@@ -58,5 +56,5 @@ type CommandResult struct {
 
 // RefuseCommand returns the result of a Command that does not start.
 func RefuseCommand(reason string) CommandResult {
-	return CommandResult{State: CommandRefused, Reason: head(signed.OneLine(reason), maxError)}
+	return CommandResult{State: CommandRefused, Reason: errorLine(reason)}
 }

@@ -33,7 +33,7 @@ func (a *applier) facts(context.Context) (FactsResult, error) {
 	case errors.Is(err, ErrNotSelected):
 		return FactsResult{}, nil
 	case err != nil:
-		return FactsResult{Error: head(signed.OneLine(err.Error()), maxError)}, a.ctx.Err()
+		return FactsResult{Error: errorLine(err.Error())}, a.ctx.Err()
 	case len(output) > maxOutput/2: // The start of a long output is lost, and half a line could be a wrong fact.
 		return FactsResult{Error: "facts printed more than 2 KiB"}, nil
 	}

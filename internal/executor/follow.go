@@ -2,11 +2,8 @@ package executor
 
 import (
 	"context"
-	"encoding/json"
 	"errors"
 	"fmt"
-	"io/fs"
-	"os"
 	"path/filepath"
 	"slices"
 
@@ -34,22 +31,14 @@ func (h Home) startOver() string { return "to start over, delete " + h.following
 
 // Following returns the zero value if this machine follows no list.
 func (h Home) Following() (following Following, err error) {
-	data, err := os.ReadFile(h.followingFile())
-	if err == nil {
-		err = durable.DecodeJSON(data, &following)
-	}
-	if err != nil && !errors.Is(err, fs.ErrNotExist) {
+	if err := durable.ReadJSON(h.followingFile(), &following); err != nil {
 		return Following{}, fmt.Errorf("cannot read which signer list this machine follows: %w; %s", err, h.startOver())
 	}
 	return following, nil
 }
 
 func (h Home) saveFollowing(following Following) error {
-	data, err := json.Marshal(following)
-	if err != nil {
-		return err
-	}
-	return durable.WriteFileAtomic(h.followingFile(), append(data, '\n'), 0o644, nil)
+	return durable.WriteJSON(h.followingFile(), following, 0o644)
 }
 
 // ExpectSigners obeys an invite: this machine will accept the fleet's signer list from the version with this ID on.

@@ -1,11 +1,9 @@
 package executor
 
 import (
-	"encoding/json"
 	"errors"
 	"fmt"
 	"io/fs"
-	"os"
 	"path/filepath"
 
 	"pace-node/internal/durable"
@@ -32,30 +30,18 @@ func (h Home) keepsIdentity() bool  { return h.Socket != "" }
 func (h Home) identityPath() string { return filepath.Join(h.Dir, identityFile) }
 
 func (h Home) readIdentity() (recorded Identity, err error) {
-	data, err := os.ReadFile(h.identityPath())
-	if err == nil {
-		err = durable.DecodeJSON(data, &recorded)
-	}
-	if err != nil && !errors.Is(err, fs.ErrNotExist) {
+	if err := durable.ReadJSON(h.identityPath(), &recorded); err != nil {
 		return Identity{}, fmt.Errorf("cannot read %s: %w; to record it again, delete it", h.identityPath(), err)
 	}
 	return recorded, nil
 }
 
-func (h Home) writeIdentity(identity Identity) error {
-	return h.writeJSON(identityFile, identity)
-}
-
 // writeJSON durably replaces a file in Home.Dir.
 func (h Home) writeJSON(name string, content any) error {
-	data, err := json.Marshal(content)
-	if err != nil {
-		return err
-	}
 	if err := durable.MakeFolder(h.Dir); err != nil {
 		return err
 	}
-	return durable.WriteFileAtomic(filepath.Join(h.Dir, name), data, 0o600, nil)
+	return durable.WriteJSON(filepath.Join(h.Dir, name), content, 0o600)
 }
 
 // ExpectFleet records the fleet that the administrator has told this machine to join.
@@ -66,7 +52,7 @@ func (h Home) ExpectFleet(fleet string) error {
 	if recorded, err := h.readIdentity(); err == nil && recorded.Fleet == fleet {
 		return nil
 	}
-	return h.writeIdentity(Identity{Fleet: fleet})
+	return h.writeJSON(identityFile, Identity{Fleet: fleet})
 }
 
 // ForgetIdentity deletes root's record, after the administrator has changed this machine's fleet or id.
@@ -75,7 +61,12 @@ func (h Home) ForgetIdentity() error {
 	if !h.keepsIdentity() {
 		return nil
 	}
-	err := durable.Remove(h.identityPath())
+	return removeIfAllowed(h.identityPath())
+}
+
+// removeIfAllowed deletes one of root's records, unless it is missing or this account may not.
+func removeIfAllowed(path string) error {
+	err := durable.Remove(path)
 	if errors.Is(err, fs.ErrNotExist) || errors.Is(err, fs.ErrPermission) {
 		return nil
 	}
@@ -102,5 +93,5 @@ func (a *applier) checkIdentity(claimed Identity) error {
 		return fmt.Errorf("%w; if you expect that, as after a merge, run on it: sudo rm %s",
 			ErrIdentity, a.home.identityPath())
 	}
-	return a.home.writeIdentity(claimed)
+	return a.home.writeJSON(identityFile, claimed)
 }

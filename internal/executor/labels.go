@@ -5,7 +5,6 @@ import (
 	"fmt"
 	"io/fs"
 	"maps"
-	"os"
 	"path/filepath"
 
 	"pace-node/internal/durable"
@@ -43,16 +42,13 @@ func (h Home) labelsPath() string { return filepath.Join(h.Dir, labelsFile) }
 
 func (h Home) readLabels() (labelRecord, error) {
 	r := labelRecord{Signed: map[string]string{}, Serials: map[string]map[string]int64{}}
-	data, err := os.ReadFile(h.labelsPath())
-	if err == nil {
-		err = durable.DecodeJSON(data, &r)
-	}
+	err := durable.ReadJSON(h.labelsPath(), &r)
 	if err == nil && (r.Signed == nil || r.Serials == nil) {
 		err = errors.New("it is incomplete")
 	}
 
 	// Starting empty would turn a database into a machine without a role, so a person has to decide that.
-	if err != nil && !errors.Is(err, fs.ErrNotExist) {
+	if err != nil {
 		return labelRecord{}, fmt.Errorf("cannot read %s: %w; delete it, then assign the labels again",
 			h.labelsPath(), err)
 	}
@@ -92,13 +88,7 @@ func (h Home) ClearLabels() error {
 
 // ForgetLabels deletes the whole record, after the administrator has given this machine another id.
 // If the caller may not access root's record, it does nothing.
-func (h Home) ForgetLabels() error {
-	err := durable.Remove(h.labelsPath())
-	if errors.Is(err, fs.ErrNotExist) || errors.Is(err, fs.ErrPermission) {
-		return nil
-	}
-	return err
-}
+func (h Home) ForgetLabels() error { return removeIfAllowed(h.labelsPath()) }
 
 // Labels describes root's record, so that the leader can compare it with the fleet's copy.
 type Labels struct {
@@ -135,7 +125,7 @@ func (a *applier) acceptLabels(request Request) (result Labels, err error) {
 		}
 
 		if refusal != nil {
-			result.Refusal = head(signed.OneLine(refusal.Error()), maxError)
+			result.Refusal = errorLine(refusal.Error())
 			a.Log.Warn("Refused a label change", "event", "labels-refused", "error", result.Refusal)
 			continue
 		}

@@ -7,7 +7,6 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"io/fs"
 	"os"
 	"path/filepath"
 	"runtime"
@@ -68,11 +67,7 @@ func (l *ledger) add(c signed.Command, number int64, now time.Time) {
 
 func (a *applier) readLedger() (l ledger, err error) {
 	path := filepath.Join(a.home.Dir, ledgerFile)
-	data, err := os.ReadFile(path)
-	if err == nil {
-		err = durable.DecodeJSON(data, &l)
-	}
-	if err != nil && !errors.Is(err, fs.ErrNotExist) {
+	if err := durable.ReadJSON(path, &l); err != nil {
 		return ledger{}, fmt.Errorf("cannot read %s: %w; to forget earlier runs, delete it", path, err)
 	}
 	return l, nil
@@ -310,7 +305,7 @@ func (a *applier) executeCommand(ctx context.Context, c signed.Command, w *works
 	}
 	switch exit, exited := errors.AsType[exitError](ended.Exit); {
 	case err != nil:
-		result.Reason = head(signed.OneLine(err.Error()), maxError)
+		result.Reason = errorLine(err.Error())
 	case ended.End == process.TimedOut:
 		result.Reason = fmt.Sprint("timed out after ", c.Timeout)
 	case ended.End != process.Exited && errors.Is(context.Cause(ctx), errStopped):
@@ -323,7 +318,7 @@ func (a *applier) executeCommand(ctx context.Context, c signed.Command, w *works
 	case ended.Exit == nil:
 		result.ExitCode = new(0)
 		if err := a.flush(); err != nil {
-			result.Reason = head(signed.OneLine("it ran, but "+err.Error()), maxError)
+			result.Reason = errorLine("it ran, but " + err.Error())
 		} else {
 			result.State = CommandSucceeded
 		}

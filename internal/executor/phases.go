@@ -114,7 +114,7 @@ func (a *applier) runPhase(s *state) (Phase, error) {
 func (s *state) enter(phase Phase) {
 	s.Status.Phase = phase
 	s.RebootOrdered = false
-	s.Status.Error = head(signed.OneLine(s.Status.Error), maxError)
+	s.Status.Error = errorLine(s.Status.Error)
 
 	if phase == Rebooting || phase == RebootingToRevert {
 		s.RebootDue = true
@@ -338,7 +338,7 @@ func (a *applier) revert(s *state) (Phase, error) {
 
 // failToRevert records that the machine has neither bundle. The first cause is kept.
 func (s *Status) failToRevert(cause error) {
-	s.RevertError = cmp.Or(s.RevertError, head(signed.OneLine(cause.Error()), maxError))
+	s.RevertError = cmp.Or(s.RevertError, errorLine(cause.Error()))
 	s.Reverted = false
 	s.Current = 0
 }

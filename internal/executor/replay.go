@@ -16,6 +16,9 @@ import (
 // maxFloors limits the selectors that root remembers for one key.
 const maxFloors = 32
 
+var errHadLater = fmt.Errorf("%w: this machine already had a later one; to sign it again, run: pacectl push FOLDER",
+	ErrOlder)
+
 // floors holds the newest bundle of each selector, oldest first, by the floorOf the signing key.
 type floors map[string][]signed.Header
 
@@ -65,8 +68,7 @@ func (a *applier) checkAge(f floors, h signed.Header, keys []signed.Key, id stri
 	if minimum, err := a.home.minimumSerial(newestOf); err != nil {
 		return err
 	} else if h.Serial < minimum {
-		return fmt.Errorf("%w: this machine already had a later one; to sign it again, run: pacectl push FOLDER",
-			ErrOlder)
+		return errHadLater
 	}
 
 	// Beyond that, removed keys don't count, so a stolen key cannot block its successor with a high serial.
@@ -78,8 +80,7 @@ func (a *applier) checkAge(f floors, h signed.Header, keys []signed.Key, id stri
 		newest := f.newest(floor, id, labels)
 		same := newest.Fleet == h.Fleet && newest.Serial == h.Serial && newest.SHA256 == h.SHA256
 		if h.Serial <= newest.Serial && !same {
-			return fmt.Errorf("%w: this machine already had a later one; to sign it again, run: pacectl push FOLDER",
-				ErrOlder)
+			return errHadLater
 		}
 	}
 	return nil

@@ -46,8 +46,7 @@ func (a *applier) scriptPath(b *unpacked, name string) string {
 // The other files get none, because a script may change its own folder.
 func (a *applier) scriptDigests(b *unpacked) map[string]string {
 	digests := map[string]string{}
-	names := []string{signed.ReadyScript, signed.ApplyScript, signed.CheckScript, signed.UndoScript, signed.FactsScript}
-	for _, name := range names {
+	for _, name := range signed.ScriptNames {
 		if script := a.scriptPath(b, name); script != "" {
 			digests[name] = fileDigest(script)
 		}
@@ -132,6 +131,9 @@ func (a *applier) runScript(b *unpacked, name string, attempt int64) (string, er
 	output := tail(process.Redact(string(out.end.data)), maxOutput)
 	return output, withLastLine(err, output, status)
 }
+
+// errorLine makes a text fit for a Status or a CommandResult.
+func errorLine(text string) string { return head(signed.OneLine(text), maxError) }
 
 func head(s string, size int) string { return strings.ToValidUTF8(s[:min(len(s), size)], "") }
 func tail(s string, size int) string { return strings.ToValidUTF8(s[max(0, len(s)-size):], "") }

@@ -52,7 +52,7 @@ type (
 	}
 )
 
-// method says what a Call asks for.
+// Method says what a Call asks for.
 type Method string
 
 // The methods.
@@ -200,7 +200,7 @@ func (a *applier) handle(ctx context.Context, conn net.Conn) {
 	}
 
 	if err != nil {
-		answer.Error = head(signed.OneLine(err.Error()), maxError)
+		answer.Error = errorLine(err.Error())
 	}
 	for name, refusal := range Refusals {
 		if errors.Is(err, refusal) {

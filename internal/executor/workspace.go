@@ -76,7 +76,7 @@ func (a *applier) fillWorkspace(
 		return err
 	}
 	for _, err := range given.refused { // apply would not start.
-		w.notices += fmt.Sprintf("[a secret was left out: %s]\n", head(signed.OneLine(err.Error()), maxError))
+		w.notices += fmt.Sprintf("[a secret was left out: %s]\n", errorLine(err.Error()))
 	}
 	l.Secrets = l.Secrets.mergedWith(given.serials)
 

@@ -256,13 +256,9 @@ func ForLearners(cmd []byte) (others []byte, subject string) {
 	return EmptyCommand(c.V), subject
 }
 
-// encodeJSON does not escape HTML, which could make a text six times as long.
 func encodeJSON(v any) []byte {
-	var buf bytes.Buffer
-	e := json.NewEncoder(&buf)
-	e.SetEscapeHTML(false)
-	e.Encode(v) // It cannot fail for the types of this package.
-	return bytes.TrimSuffix(buf.Bytes(), []byte("\n"))
+	data, _ := wire.EncodeDocument(v) // It cannot fail for the types of this package.
+	return data
 }
 
 // decodeJSON refuses unknown fields, because ignoring one could make the replicas differ.

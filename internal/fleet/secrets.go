@@ -6,6 +6,7 @@ import (
 	"strings"
 
 	"pace-node/internal/selector"
+	"pace-node/internal/terms"
 )
 
 const (
@@ -70,7 +71,7 @@ func (s *Secret) check() *refusal {
 	}
 
 	// The digest becomes a file's name.
-	if !s.Removed() && (len(s.Digest) != maxDigest || strings.Trim(s.Digest, "0123456789abcdef") != "") {
+	if !s.Removed() && !terms.ValidDigest(s.Digest) {
 		return refuse(hintBug, "the secret's digest is invalid")
 	}
 	return r

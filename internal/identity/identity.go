@@ -10,9 +10,6 @@ import (
 	"pace-node/internal/wire"
 )
 
-// NewID returns a fleet id that has no secret. See NewFleet for an id that has one.
-func NewID(random [16]byte) string { return hex.EncodeToString(random[:]) }
-
 // MachineID returns the id of the machine with this key.
 // The id is a hash of the key. Provisioning scripts hand out secrets by id, so a machine must not choose its own.
 func (k PublicKey) MachineID() string {

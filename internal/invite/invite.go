@@ -130,7 +130,7 @@ func decode(body cryptobyte.String) (*Invite, error) {
 	if !complete || count < 1 || count > MaxVoters {
 		return nil, ErrInvalid
 	}
-	invite.Fleet = identity.NewID(fleetID)
+	invite.Fleet = hex.EncodeToString(fleetID[:])
 
 	for range count {
 		var key identity.PublicKey

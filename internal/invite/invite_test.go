@@ -5,6 +5,7 @@ import (
 	"errors"
 	"reflect"
 	"slices"
+	"strings"
 	"testing"
 
 	"pace-node/internal/identity"
@@ -12,7 +13,7 @@ import (
 
 func sample() *Invite {
 	key := identity.NewPrivateKey([32]byte{1}).Public()
-	return &Invite{Fleet: identity.NewID([16]byte{2}), Secret: [16]byte{3}, Trust: []byte("key"),
+	return &Invite{Fleet: strings.Repeat("02", 16), Secret: [16]byte{3}, Trust: []byte("key"),
 		Voters: []Voter{{key, "10.0.0.1:6674"}, {key, "[fd00::1]:6674"}}}
 }
 

@@ -3,8 +3,6 @@ package provision
 import (
 	"bytes"
 	"context"
-	"crypto/sha256"
-	"encoding/hex"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -17,6 +15,7 @@ import (
 	"pace-node/internal/fleet"
 	"pace-node/internal/limit"
 	"pace-node/internal/schedule/queue"
+	"pace-node/internal/terms"
 	"pace-node/internal/wire"
 )
 
@@ -25,7 +24,6 @@ const (
 	stepTimeout      = 10 * time.Second
 	configureTimeout = 30 * time.Second
 	maxErrorText     = 4096 // characters; a machine writes its own errors
-	bootIDSize       = 16   // bytes
 )
 
 var queryBackoff = limit.Backoff{First: 5 * time.Millisecond, Max: 200 * time.Millisecond}
@@ -140,7 +138,7 @@ func (r *run) configure(body wire.ConfigureBody) (queue.Result, error) {
 	if err != nil {
 		return queue.Result{}, err
 	}
-	if !isHex(configured.Digest, sha256.Size) {
+	if !terms.ValidDigest(configured.Digest) {
 		return queue.Result{}, errors.New("it reported an invalid digest")
 	}
 
@@ -225,7 +223,7 @@ func (s *Service) query(ctx context.Context, id string) (wire.QueryAnswer, error
 	defer cancel()
 	for failures := 1; ; failures++ {
 		status, err := send(ctx, s, api.OrderQuery, id, api.None{})
-		if err == nil && !isHex(status.BootID, bootIDSize) {
+		if err == nil && !terms.ValidGeneratedID(status.BootID) {
 			err = errors.New("it reported an invalid boot id")
 		}
 		if err == nil {
@@ -266,18 +264,7 @@ func send[In, Out any](ctx context.Context, s *Service, order api.Order[In, Out]
 	return out, unreachable{err}
 }
 
-// isHex reports whether s is exactly size bytes in lower-case hex.
-func isHex(s string, size int) bool {
-	b, err := hex.DecodeString(s)
-	return err == nil && len(b) == size && s == strings.ToLower(s)
-}
-
-// encode returns JSON without HTML escapes, which could make a configuration six times as large.
-// It cannot fail for this package's documents.
 func encode(v any) []byte {
-	var b bytes.Buffer
-	encoder := json.NewEncoder(&b)
-	encoder.SetEscapeHTML(false)
-	_ = encoder.Encode(v)
-	return bytes.TrimSpace(b.Bytes())
+	data, _ := wire.EncodeDocument(v) // It cannot fail for the documents of this package.
+	return data
 }

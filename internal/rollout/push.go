@@ -155,7 +155,7 @@ func (s *Service) continueUpload(u *upload, request api.PushRequest) (_ *store.T
 	file := u.file
 	switch {
 	case len(request.Index) > 0:
-		file, err = s.store.BeginUploadFrom(u.key, fileOf(request.Bundle), request.Index)
+		file, err = s.store.BeginUpload(u.key, fileOf(request.Bundle), request.Index)
 	case file == nil || file.File != fileOf(request.Bundle):
 		err = store.ErrInterrupted
 	default:

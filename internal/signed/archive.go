@@ -30,6 +30,9 @@ const (
 	FactsScript = "facts"
 )
 
+// ScriptNames lists them all.
+var ScriptNames = []string{ReadyScript, ApplyScript, CheckScript, UndoScript, FactsScript}
+
 // CheckEntry returns why an archive may not hold an entry, or nil. The error does not repeat the entry's name.
 func CheckEntry(entry *tar.Header) error {
 	if !ValidPath(entry.Name) {
@@ -96,9 +99,7 @@ func (s *Scripts) Add(entry *tar.Header) {
 }
 
 // IsScript reports whether Linux and macOS run the entry with this name.
-func IsScript(name string) bool {
-	return slices.Contains([]string{ReadyScript, ApplyScript, CheckScript, UndoScript, FactsScript}, name)
-}
+func IsScript(name string) bool { return slices.Contains(ScriptNames, name) }
 
 // FindScripts validates a tar.gz, and returns its apply scripts.
 func FindScripts(archive io.Reader) (scripts Scripts, err error) {

@@ -138,9 +138,7 @@ func validSelector(words []string) bool {
 }
 
 func (h Header) valid() bool {
-	sum, _ := hex.DecodeString(h.SHA256)
-	digest := len(sum) == sha256.Size && hex.EncodeToString(sum) == h.SHA256
-	return digest && h.Fleet != "" && h.Serial > 0 && h.Size > 0 && h.Size <= MaxArchive
+	return terms.ValidDigest(h.SHA256) && h.Fleet != "" && h.Serial > 0 && h.Size > 0 && h.Size <= MaxArchive
 }
 
 // CopyArchive copies h.Size bytes from r to w. The error wraps ErrDamaged if they are not the signed archive.

@@ -109,24 +109,17 @@ func (s *Service) askAboutRemoval(ctx context.Context, r *removal, ids []string)
 		return !s.node.Connected(id) || time.Now().Before(r.answers[id].retryAt)
 	})
 
-	var asking sync.WaitGroup
-	slots := make(chan struct{}, parallelOrders)
-	for _, id := range due {
-		slots <- struct{}{}
-		asking.Go(func() {
-			ctx, cancel := context.WithTimeout(ctx, 2*signersTimeout)
-			defer cancel()
-			_, err := api.OrderRemoved.Send(ctx, s.node, id, api.None{})
-			<-slots
+	limit.Parallel(due, parallelOrders, func(_ int, id string) {
+		ctx, cancel := context.WithTimeout(ctx, 2*signersTimeout)
+		defer cancel()
+		_, err := api.OrderRemoved.Send(ctx, s.node, id, api.None{})
 
-			r.mu.Lock()
-			defer r.mu.Unlock()
-			asked := r.answers[id].asked + 1
-			retryAt := time.Now().Add(orderRetry.Delay(asked, 0))
-			r.answers[id] = removalAnswer{safe: err == nil, asked: asked, retryAt: retryAt}
-		})
-	}
-	asking.Wait()
+		r.mu.Lock()
+		defer r.mu.Unlock()
+		asked := r.answers[id].asked + 1
+		retryAt := time.Now().Add(orderRetry.Delay(asked, 0))
+		r.answers[id] = removalAnswer{safe: err == nil, asked: asked, retryAt: retryAt}
+	})
 }
 
 // CheckRemoved fails if this machine trusts a key that the fleet has removed.

@@ -172,22 +172,15 @@ func (s *Service) anyMachineTrusts(ctx context.Context, signer string) bool {
 	defer found()
 
 	var trusted atomic.Bool
-	var asking sync.WaitGroup
-	slots := make(chan struct{}, parallelOrders)
-	for m := range s.node.View().Members() {
-		slots <- struct{}{}
-		asking.Go(func() {
-			ctx, cancel := context.WithTimeout(ctx, trustsTimeout)
-			defer cancel()
+	limit.Parallel(slices.Collect(s.node.View().Members()), parallelOrders, func(_ int, m fleet.Member) {
+		ctx, cancel := context.WithTimeout(ctx, trustsTimeout)
+		defer cancel()
 
-			if _, err := api.OrderTrusts.Send(ctx, s.node, m.ID, api.SignerRef{Fingerprint: signer}); err == nil {
-				trusted.Store(true)
-				found()
-			}
-			<-slots
-		})
-	}
-	asking.Wait()
+		if _, err := api.OrderTrusts.Send(ctx, s.node, m.ID, api.SignerRef{Fingerprint: signer}); err == nil {
+			trusted.Store(true)
+			found()
+		}
+	})
 	return trusted.Load()
 }
 
@@ -403,30 +396,27 @@ func (s *Service) SurveySigners(ctx context.Context, _ api.Sender, _ api.None) (
 	}
 	survey.ReviewLabels = labelsOfRemoved(v, latest)
 
-	var mu sync.Mutex
-	var asking sync.WaitGroup
-	slots := make(chan struct{}, parallelOrders)
+	var online []string
 	for m := range v.Members() {
-		if !s.node.Connected(m.ID) {
+		if s.node.Connected(m.ID) {
+			online = append(online, m.ID)
+		} else {
 			survey.Offline = append(survey.Offline, api.Word(v.NameOf(m.ID)))
-			continue
 		}
-
-		slots <- struct{}{}
-		asking.Go(func() {
-			why := s.askSigners(ctx, m.ID, latest.ID)
-			<-slots
-
-			mu.Lock()
-			defer mu.Unlock()
-			if why == "" {
-				survey.Following++
-			} else if len(survey.Behind) < maxBehind {
-				survey.Behind = append(survey.Behind, api.MachineBehind{Name: api.Word(v.NameOf(m.ID)), Why: why})
-			}
-		})
 	}
-	asking.Wait()
+
+	var mu sync.Mutex
+	limit.Parallel(online, parallelOrders, func(_ int, id string) {
+		why := s.askSigners(ctx, id, latest.ID)
+
+		mu.Lock()
+		defer mu.Unlock()
+		if why == "" {
+			survey.Following++
+		} else if len(survey.Behind) < maxBehind {
+			survey.Behind = append(survey.Behind, api.MachineBehind{Name: api.Word(v.NameOf(id)), Why: why})
+		}
+	})
 
 	slices.Sort(survey.Offline)
 	slices.SortFunc(survey.Behind, func(a, b api.MachineBehind) int { return cmp.Compare(a.Name, b.Name) })
@@ -453,7 +443,7 @@ func askPatiently[In any](ctx context.Context, node Node, order api.Order[In, ap
 	const retries = 5
 	for failures := 0; ; failures++ {
 		_, err := order.Send(ctx, node, id, in)
-		tooEarly := api.HasCode(err, wire.CodeNotMember) || api.HasCode(err, wire.CodeRosterNotApplied)
+		tooEarly := api.HasCode(err, wire.CodeNotMember, wire.CodeRosterNotApplied)
 		if !tooEarly || failures == retries || !limit.Sleep(ctx, orderRetry.Delay(failures+1, 0)) {
 			return err
 		}

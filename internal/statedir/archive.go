@@ -11,6 +11,7 @@ import (
 	"strings"
 
 	"pace-node/internal/durable"
+	"pace-node/internal/host"
 	"pace-node/internal/terms"
 )
 
@@ -224,7 +225,7 @@ func (d *Dir) CheckArchive() error {
 	archive := d.file(ArchiveDir)
 	if used := diskUsage(archive); used > limit {
 		what := fmt.Sprintf("the archive of earlier fleets uses %d KiB, but may use only %d KiB", used>>10, limit>>10)
-		return refuse(ErrArchiveFull, what, "To join another fleet, move or delete old folders in "+archive)
+		return host.WithFix(ErrArchiveFull, what, "To join another fleet, move or delete old folders in "+archive)
 	}
 	return nil
 }

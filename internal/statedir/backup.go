@@ -17,6 +17,7 @@ import (
 	"filippo.io/age"
 
 	"pace-node/internal/durable"
+	"pace-node/internal/host"
 	"pace-node/internal/identity"
 	"pace-node/internal/wire"
 )
@@ -87,10 +88,10 @@ func validBackupFile(path string) bool {
 func CheckPassphrase(passphrase []byte) error {
 	switch {
 	case len(passphrase) < MinPassphrase:
-		return refuse(ErrPassphrase, fmt.Sprintf("the passphrase is too short: %d bytes", len(passphrase)),
+		return host.WithFix(ErrPassphrase, fmt.Sprintf("the passphrase is too short: %d bytes", len(passphrase)),
 			fmt.Sprintf("Use at least %d bytes, for example five words.", MinPassphrase))
 	case len(passphrase) > MaxPassphrase || bytes.ContainsAny(passphrase, "\x00\r\n"):
-		return refuse(ErrPassphrase, "the passphrase is too long or contains a line break",
+		return host.WithFix(ErrPassphrase, "the passphrase is too long or contains a line break",
 			fmt.Sprintf("Use one line of at most %d bytes.", MaxPassphrase))
 	}
 	return nil
@@ -127,12 +128,12 @@ func OpenBackup(data, passphrase []byte) (*Backup, error) {
 	backup, err := decodeBackup(data, passphrase)
 	switch {
 	case errors.Is(err, age.ErrIncorrectIdentity):
-		return nil, refuse(ErrPassphrase, "wrong passphrase for this backup",
+		return nil, host.WithFix(ErrPassphrase, "wrong passphrase for this backup",
 			"Use the passphrase that the backup was made with. It cannot be recovered.")
 	case errors.Is(err, ErrNewerFormat):
-		return nil, refuse(err, err.Error(), "Install the version that wrote the backup, or a later one.")
+		return nil, host.WithFix(err, err.Error(), "Install the version that wrote the backup, or a later one.")
 	case err != nil:
-		return nil, refuse(ErrBackup, "the file is damaged or not a pace-node backup: "+err.Error(),
+		return nil, host.WithFix(ErrBackup, "the file is damaged or not a pace-node backup: "+err.Error(),
 			"Use another copy of the backup.")
 	}
 	return backup, nil
@@ -187,10 +188,10 @@ func ReadBackup(path string) ([]byte, error) {
 	const fix = "Check the path of the backup file."
 	data, err := readFile(path, maxBackupBytes)
 	if errors.Is(err, fs.ErrNotExist) {
-		return nil, refuse(ErrBackup, path+" does not exist", fix)
+		return nil, host.WithFix(ErrBackup, path+" does not exist", fix)
 	}
 	if err != nil {
-		return nil, refuse(ErrBackup, fmt.Sprintf("%s cannot be read: %v", path, err), fix)
+		return nil, host.WithFix(ErrBackup, fmt.Sprintf("%s cannot be read: %v", path, err), fix)
 	}
 	return data, nil
 }
@@ -198,10 +199,10 @@ func ReadBackup(path string) ([]byte, error) {
 // CheckBackupPath checks that path is an unused name in an existing folder.
 func CheckBackupPath(path string) error {
 	if exists(path) {
-		return refuse(ErrBackup, path+" already exists", "Use another name, or move that file away.")
+		return host.WithFix(ErrBackup, path+" already exists", "Use another name, or move that file away.")
 	}
 	if info, err := os.Stat(filepath.Dir(path)); err != nil || !info.IsDir() {
-		return refuse(ErrBackup, filepath.Dir(path)+" is not a folder", "Create the folder, or use another path.")
+		return host.WithFix(ErrBackup, filepath.Dir(path)+" is not a folder", "Create the folder, or use another path.")
 	}
 	return nil
 }
@@ -229,9 +230,9 @@ func Restorable(r Record) error {
 	const fix = "Run this on a voter. To find one, run: pacectl machines"
 	switch {
 	case r.Mode == "learner":
-		return refuse(ErrBackup, "this machine is a learner, and only a voter can be backed up", fix)
+		return host.WithFix(ErrBackup, "this machine is a learner, and only a voter can be backed up", fix)
 	case r.Mode != "voter" && !r.Established:
-		return refuse(ErrBackup, "this machine is alone, and only a voter can be backed up", fix)
+		return host.WithFix(ErrBackup, "this machine is alone, and only a voter can be backed up", fix)
 	}
 	return nil
 }
@@ -254,7 +255,7 @@ func Restore(path string, opt Options, backup *Backup, build func(dir string) er
 		return "", err
 	}
 	if old.Established || old.Mode == "learner" || old.Mode == "voter" {
-		return "", refuse(ErrEstablished, "this machine is in the fleet "+old.FleetID,
+		return "", host.WithFix(ErrEstablished, "this machine is in the fleet "+old.FleetID,
 			"First run pacectl leave, or archive this identity with pace-node --reset-identity. Then restore again.")
 	}
 

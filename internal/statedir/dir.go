@@ -17,6 +17,7 @@ import (
 
 	"pace-node/internal/durable"
 	"pace-node/internal/formation"
+	"pace-node/internal/host"
 	"pace-node/internal/identity"
 	"pace-node/internal/terms"
 )
@@ -87,7 +88,7 @@ func Open(path string, opt Options) (*Dir, error) { return open(path, opt, kindS
 // open is Open with a choice of how strictly to check the key file.
 func open(path string, opt Options, keyKind kind) (*Dir, error) {
 	if path == "" {
-		return nil, refuse(ErrUnsafe, "the state directory has no name", "Set --state-dir to a folder.")
+		return nil, host.WithFix(ErrUnsafe, "the state directory has no name", "Set --state-dir to a folder.")
 	}
 	path, err := filepath.Abs(path)
 	if err != nil {
@@ -147,7 +148,7 @@ func (d *Dir) inUse() error {
 	if pid, err := strconv.Atoi(strings.TrimSpace(string(text))); err == nil {
 		what += fmt.Sprintf(" (pid %d)", pid)
 	}
-	return refuse(ErrInUse, what, "Stop that process, or use another --state-dir.")
+	return host.WithFix(ErrInUse, what, "Stop that process, or use another --state-dir.")
 }
 
 // Path returns the directory's absolute path.

@@ -3,10 +3,9 @@ package statedir
 import (
 	"errors"
 	"fmt"
-	"regexp"
-	"strings"
 
 	"pace-node/internal/durable"
+	"pace-node/internal/host"
 )
 
 // Errors to test for with errors.Is. The returned errors also name the path and the fix.
@@ -23,29 +22,13 @@ var (
 	ErrPassphrase  = errors.New("invalid passphrase")
 )
 
-// fixableError tells the operator what is wrong, and how to fix it.
-type fixableError struct {
-	cause     error
-	what, fix string
-}
-
-func (e *fixableError) Error() string  { return e.what + ". " + e.fix }
-func (e *fixableError) Unwrap() error  { return e.cause }
-func (e *fixableError) What() string   { return e.what }
-func (e *fixableError) Remedy() string { return e.fix }
-
-// refuse returns an error that matches cause, and prints as "what. fix".
-func refuse(cause error, what, fix string) error {
-	return &fixableError{cause: cause, what: what, fix: fix}
-}
-
 // unreadable returns the ErrNewerFormat or ErrDamaged for a file that cannot be read. fix applies to ErrDamaged.
 func unreadable(path string, err error, fix string) error {
 	if errors.Is(err, ErrNewerFormat) {
-		return refuse(ErrNewerFormat, fmt.Sprintf("%s was written by a later version: %v", path, err),
+		return host.WithFix(ErrNewerFormat, fmt.Sprintf("%s was written by a later version: %v", path, err),
 			"Install that version again, or restore a copy of the state directory from before the upgrade.")
 	}
-	return refuse(ErrDamaged, fmt.Sprintf("%s cannot be read: %v; nothing was changed", path, err), fix)
+	return host.WithFix(ErrDamaged, fmt.Sprintf("%s cannot be read: %v; nothing was changed", path, err), fix)
 }
 
 func damaged(path string, err error) error {
@@ -54,12 +37,12 @@ func damaged(path string, err error) error {
 }
 
 func unusable(path string, err error) error {
-	return refuse(err, fmt.Sprintf("the state directory %s cannot be used: %v", path, err),
+	return host.WithFix(err, fmt.Sprintf("the state directory %s cannot be used: %v", path, err),
 		"Make the node's account its owner, with write access, or use another --state-dir.")
 }
 
 func empty(path string) error {
-	return refuse(ErrEmpty, "no node has run in "+path+" yet",
+	return host.WithFix(ErrEmpty, "no node has run in "+path+" yet",
 		"Start the node, or create its identity: pace-node --print-identity")
 }
 
@@ -67,21 +50,11 @@ func empty(path string) error {
 func Explain(err error, path string) error {
 	switch {
 	case isFull(err):
-		return refuse(err, err.Error(),
-			"No data was lost. Free some disk space (df -h "+shellQuote(path)+"), then start again.")
+		return host.WithFix(err, err.Error(),
+			"No data was lost. Free some disk space (df -h "+host.ShellQuote(path)+"), then start again.")
 	case isReadOnly(err):
-		return refuse(err, err.Error(),
+		return host.WithFix(err, err.Error(),
 			"Nothing was changed. Mount that file system read-write, or use another --state-dir.")
 	}
 	return err
-}
-
-var plainPath = regexp.MustCompile(`^[\w./][\w./:@%+=,-]*$`)
-
-// shellQuote makes a path safe to paste into sh.
-func shellQuote(path string) string {
-	if plainPath.MatchString(path) {
-		return path
-	}
-	return "'" + strings.ReplaceAll(path, "'", `'\''`) + "'"
 }

@@ -8,6 +8,7 @@ import (
 	"io/fs"
 	"path/filepath"
 
+	"pace-node/internal/host"
 	"pace-node/internal/identity"
 )
 
@@ -94,8 +95,8 @@ func PeekKey(path string) (Record, identity.PrivateKey, error) {
 	}
 
 	if j, err := readJournal(path); err == nil && j.replacesIdentity() {
-		return Record{}, identity.PrivateKey{}, refuse(ErrDamaged, "a reset or restore of "+path+" was interrupted",
-			"Start the node to finish it.")
+		return Record{}, identity.PrivateKey{}, host.WithFix(ErrDamaged,
+			"a reset or restore of "+path+" was interrupted", "Start the node to finish it.")
 	}
 	return readIdentity(path)
 }

@@ -7,6 +7,8 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
+
+	"pace-node/internal/host"
 )
 
 // kind says which permissions a path must have.
@@ -52,23 +54,23 @@ func checkPermissions(dir string, keyKind kind) error {
 }
 
 func unsafeLink(path string) error {
-	return refuse(ErrUnsafe, path+" is a link, which is not safe here",
+	return host.WithFix(ErrUnsafe, path+" is a link, which is not safe here",
 		"Set --state-dir to the real path, or replace the link with its target.")
 }
 
 // foreign returns the error for a path that another account controls. fix must not suggest chown, which would adopt any
 // files that the account has planted.
 func foreign(what, fix string) error {
-	return refuse(ErrUnsafe, what+", who may have planted keys or scripts in it", fix)
+	return host.WithFix(ErrUnsafe, what+", who may have planted keys or scripts in it", fix)
 }
 
 func wrongType(path string) error {
-	return refuse(ErrUnsafe, path+" has the wrong file type", "Move it away and start again.")
+	return host.WithFix(ErrUnsafe, path+" has the wrong file type", "Move it away and start again.")
 }
 
 func readableByOthers(path, detail, command string) error {
 	what := fmt.Sprintf("%s can be read by others (%s), who could impersonate this machine", path, detail)
-	return refuse(ErrUnsafe, what,
+	return host.WithFix(ErrUnsafe, what,
 		"If the key may have leaked, run pace-node --reset-identity. Otherwise run: "+command)
 }
 

@@ -9,6 +9,8 @@ import (
 	"os"
 	"syscall"
 
+	"pace-node/internal/host"
+
 	"golang.org/x/sys/unix"
 )
 
@@ -22,7 +24,7 @@ func checkPath(path string, want kind) error {
 	mode := info.Mode()
 	owner := int(info.Sys().(*syscall.Stat_t).Uid)
 	self := os.Geteuid()
-	quoted := shellQuote(path)
+	quoted := host.ShellQuote(path)
 	detail := fmt.Sprintf("mode %04o", mode.Perm())
 
 	switch {
@@ -33,7 +35,7 @@ func checkPath(path string, want kind) error {
 		}
 	case owner != self && owner != 0:
 		return foreign(fmt.Sprintf("%s belongs to user %d", path, owner),
-			fmt.Sprintf("sudo mv %s %s # or run this as that user", quoted, shellQuote(path+".foreign")))
+			fmt.Sprintf("sudo mv %s %s # or run this as that user", quoted, host.ShellQuote(path+".foreign")))
 	case want == kindOwned:
 		return nil
 	case mode&fs.ModeSymlink != 0:
@@ -41,7 +43,7 @@ func checkPath(path string, want kind) error {
 	case want == kindDir && !mode.IsDir(), want != kindDir && !mode.IsRegular():
 		return wrongType(path)
 	case owner != self:
-		return refuse(ErrUnsafe, fmt.Sprintf("%s belongs to root, but the node runs as user %d", path, self),
+		return host.WithFix(ErrUnsafe, fmt.Sprintf("%s belongs to root, but the node runs as user %d", path, self),
 			fmt.Sprintf("sudo chown -R %d %s # or use another --state-dir", self, quoted))
 	case mode&0o022 != 0:
 		return writableByOthers(path, detail, "chmod go-w "+quoted)
@@ -85,6 +87,6 @@ func isFull(err error) bool { return errors.Is(err, unix.ENOSPC) || errors.Is(er
 func isReadOnly(err error) bool { return errors.Is(err, unix.EROFS) }
 
 func writableByOthers(path, detail, command string) error {
-	return refuse(ErrUnsafe, fmt.Sprintf("%s can be written by others (%s)", path, detail),
+	return host.WithFix(ErrUnsafe, fmt.Sprintf("%s can be written by others (%s)", path, detail),
 		"Check that nobody changed it, then run: "+command)
 }

@@ -22,7 +22,7 @@ func TestSharedStoreRevealsNothingOfAPrivateOne(t *testing.T) {
 	// An upload would be shorter if the store had any of its chunks.
 	chunks, err := ListChunks(secret)
 	check(t, err)
-	upload, err := shared.BeginUpload(f, chunks)
+	upload, err := shared.BeginUpload("", f, chunks)
 	check(t, err)
 	if upload.Left() != f.Size {
 		t.Errorf("the upload needs only %d of %d bytes", upload.Left(), f.Size)
@@ -44,7 +44,7 @@ func TestSharedStoreRevealsNothingOfAPrivateOne(t *testing.T) {
 		_, err := shared.Serve(part)
 		check(t, err)
 	}
-	upload, err = shared.BeginUpload(f, chunks)
+	upload, err = shared.BeginUpload("", f, chunks)
 	if err != nil || upload.Left() != 0 {
 		t.Errorf("control: the upload does not use the store's chunks: %v", err)
 	}

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"pace-node/internal/api"
+	"pace-node/internal/terms"
 )
 
 // PartSize is the most bytes of a file that travel in one request or answer.
@@ -51,7 +52,7 @@ func NewShared(cfg Config, maxSize int64, ask AskPart) *Shared {
 
 // validate checks a File that comes from another machine.
 func (s *Shared) validate(f File) error {
-	if !isDigest(f.Digest) || f.Size <= 0 || f.Size > s.maxSize {
+	if !terms.ValidDigest(f.Digest) || f.Size <= 0 || f.Size > s.maxSize {
 		return errors.New("the bundle's digest or size is invalid")
 	}
 	return nil
@@ -97,7 +98,7 @@ func (s *Shared) index(name string) (index, error) {
 	defer file.Close()
 
 	r.chunks, err = buildIndex(io.LimitReader(file, s.maxSize))
-	if err == nil && isDigest(name) {
+	if err == nil && terms.ValidDigest(name) {
 		s.records[name] = r
 	}
 	return r.chunks, err

@@ -13,6 +13,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"pace-node/internal/terms"
 	"pace-node/test/bundletest"
 )
 
@@ -218,7 +219,7 @@ func TestTransferThatFillsTheDiskFreesItAgain(t *testing.T) {
 	data := noise(1, minChunk)
 	chunks, err := buildIndex(bytes.NewReader(data))
 	check(t, err)
-	file, err := newLink(t).machine.BeginUpload(Identify(data), chunks.encode())
+	file, err := newLink(t).machine.BeginUpload("", Identify(data), chunks.encode())
 	check(t, err)
 
 	check(t, os.Remove(file.path))
@@ -233,7 +234,7 @@ func TestTransferThatFillsTheDiskFreesItAgain(t *testing.T) {
 
 func TestDigestHasOneSpelling(t *testing.T) {
 	digest := Identify(nil).Digest
-	if !isDigest(digest) || isDigest(strings.ToUpper(digest)) {
+	if !terms.ValidDigest(digest) || terms.ValidDigest(strings.ToUpper(digest)) {
 		t.Error("only the lowercase digest must be valid")
 	}
 }

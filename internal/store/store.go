@@ -20,6 +20,7 @@ import (
 	"time"
 
 	"pace-node/internal/limit"
+	"pace-node/internal/terms"
 )
 
 // A disk can damage a file at any time. But a file may have 64 MiB, and thousands of machines may ask for it.
@@ -40,12 +41,6 @@ type File struct {
 func Identify(data []byte) File {
 	sum := sha256.Sum256(data)
 	return File{Digest: hex.EncodeToString(sum[:]), Size: int64(len(data))}
-}
-
-// isDigest accepts only lowercase. Where file names ignore case, each other spelling would get a record in memory.
-func isDigest(name string) bool {
-	sum, err := hex.DecodeString(name)
-	return err == nil && len(sum) == sha256.Size && hex.EncodeToString(sum) == name
 }
 
 // Config configures either kind of store.
@@ -104,7 +99,7 @@ func (s *folder) Has(f File) bool { return s.verify(f, verifyAtRest) }
 
 // Lists is like Has, but never reads the file. So it misses damage that no verification has found yet.
 func (s *folder) Lists(f File) bool {
-	if !isDigest(f.Digest) {
+	if !terms.ValidDigest(f.Digest) {
 		return false
 	}
 	s.mu.Lock()
@@ -117,7 +112,7 @@ func (s *folder) Lists(f File) bool {
 // verify reports whether the store has an undamaged copy of f. It reads the file unless it has done so within maxAge.
 // A damaged file stays until it is replaced, because most of its chunks are still good.
 func (s *folder) verify(f File, maxAge time.Duration) bool {
-	if !isDigest(f.Digest) { // It may come from another machine, and must not lead out of the folder.
+	if !terms.ValidDigest(f.Digest) { // It may come from another machine, and must not lead out of the folder.
 		return false
 	}
 	s.mu.Lock()

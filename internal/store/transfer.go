@@ -40,18 +40,9 @@ type Transfer struct {
 	head    []byte // the start of the first missing chunk, if a part has ended inside it
 }
 
-// BeginUpload starts a transfer whose sender brings the parts. chunks is from ListChunks.
-// The caller must not use an earlier upload afterwards.
-func (s *Shared) BeginUpload(f File, chunks []byte) (*Transfer, error) {
-	return s.begin(partialUpload, "", f, chunks)
-}
-
-// BeginUploadFrom is BeginUpload for one of several senders, whose uploads never disturb each other.
-// The number of senders must be small, because each may leave two files behind.
-func (s *Shared) BeginUploadFrom(sender string, f File, chunks []byte) (*Transfer, error) {
-	if sender == "" {
-		return s.BeginUpload(f, chunks)
-	}
+// BeginUpload starts a transfer whose sender brings the parts. chunks is from ListChunks. It ends that sender's earlier
+// upload, but no other. The number of senders must be small, because each may leave two files behind.
+func (s *Shared) BeginUpload(sender string, f File, chunks []byte) (*Transfer, error) {
 	name := fmt.Sprintf("%.16s-%s", Identify([]byte(sender)).Digest, partialUpload)
 	return s.begin(partialName(name), sender, f, chunks)
 }

@@ -90,7 +90,12 @@ func CheckSecretName(name string) error {
 	return nil
 }
 
-// ValidGeneratedID reports whether s has the form of a generated machine id: 32 lowercase hex digits.
-func ValidGeneratedID(s string) bool {
-	return len(s) == 32 && strings.Trim(s, "0123456789abcdef") == ""
+// ValidGeneratedID reports whether s has the form of a generated id, such as a machine's: 32 lowercase hex digits.
+func ValidGeneratedID(s string) bool { return isHex(s, 32) }
+
+// ValidDigest reports whether s is a SHA-256 in hex. It accepts only lowercase, so each digest has one spelling.
+func ValidDigest(s string) bool { return isHex(s, 64) }
+
+func isHex(s string, digits int) bool {
+	return len(s) == digits && strings.Trim(s, "0123456789abcdef") == ""
 }

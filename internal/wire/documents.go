@@ -1,6 +1,7 @@
 package wire
 
 import (
+	"bytes"
 	"encoding/json"
 	"fmt"
 )
@@ -110,4 +111,14 @@ func DecodeDocument[T any](b []byte) (T, error) {
 		return zero, fmt.Errorf("wire: %T document: %w", zero, err)
 	}
 	return v, nil
+}
+
+// EncodeDocument returns JSON without HTML escapes. They take six bytes per character, so a full waiting list or a
+// large configuration would not fit into a frame.
+func EncodeDocument(document any) ([]byte, error) {
+	var out bytes.Buffer
+	encoder := json.NewEncoder(&out)
+	encoder.SetEscapeHTML(false)
+	err := encoder.Encode(document)
+	return bytes.TrimSpace(out.Bytes()), err
 }

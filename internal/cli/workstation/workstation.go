@@ -94,11 +94,7 @@ func (d *State) read(path string) error {
 		return nil
 	}
 
-	data, err := os.ReadFile(path)
-	if err != nil {
-		return err
-	}
-	return durable.DecodeJSON(data, d)
+	return durable.ReadJSON(path, d)
 }
 
 // Update loads the State, lets edit change it, and saves it. If edit fails, nothing is saved.

@@ -59,11 +59,7 @@ func (r *Runner) Start(ctx context.Context, request executor.Request, file io.Re
 func newJob(request executor.Request) (executor.Job, error) {
 	j := executor.Job{Request: request, Files: map[string][]byte{}}
 	if _, err := os.Stat(request.Provisioned); err == nil {
-		err := readFolder(request.Provisioned, func(name string, _ fs.FileMode, data []byte) error {
-			j.Files[name] = data
-			return nil
-		})
-		if err != nil {
+		if err := readFolder(request.Provisioned, j.Files); err != nil {
 			return executor.Job{}, fmt.Errorf("cannot read %s: %w", request.Provisioned, err)
 		}
 	}
@@ -209,8 +205,8 @@ func (r *Runner) FollowSigners(ctx context.Context, self executor.Identity, vers
 	return err
 }
 
-// readFolder calls visit for each file below folder, in sorted order. Names use forward slashes.
-func readFolder(folder string, visit func(name string, mode fs.FileMode, data []byte) error) error {
+// readFolder adds the content of each file below folder to contents. Names use forward slashes.
+func readFolder(folder string, contents map[string][]byte) error {
 	var q executor.Quota
 	files := os.DirFS(folder)
 	return fs.WalkDir(files, ".", func(name string, entry fs.DirEntry, err error) error {
@@ -226,10 +222,7 @@ func readFolder(folder string, visit func(name string, mode fs.FileMode, data []
 			return err
 		}
 
-		data, err := fs.ReadFile(files, name)
-		if err != nil {
-			return err
-		}
-		return visit(name, info.Mode(), data)
+		contents[name], err = fs.ReadFile(files, name)
+		return err
 	})
 }

@@ -267,11 +267,7 @@ func (b *Backend) saveFacts() {
 		}
 	}
 
-	data, err := json.Marshal(file)
-	if err == nil {
-		err = durable.WriteFileAtomic(b.factsPath(), data, 0o600, nil)
-	}
-	if err != nil {
+	if err := durable.WriteJSON(b.factsPath(), file, 0o600); err != nil {
 		b.Limited.Warn("facts", "Cannot save the machines' facts. A restart loses those of offline machines",
 			"error", err)
 	}
