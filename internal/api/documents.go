@@ -309,10 +309,7 @@ type ConditionStatus struct {
 
 // RecoverPreview says what a recovery on this machine would do. It answers PreviewRecovery.
 type RecoverPreview struct {
-	V       int            `json:"v"`
 	FleetID string         `json:"cluster"`
-	Epoch   uint64         `json:"epoch"` // how often the fleet has been recovered, including this recovery
-	View    View           `json:"view"`
 	Voters  []RecoverVoter `json:"voters"`  // without this machine
 	Members int            `json:"members"` // including this machine
 	Lost    []string       `json:"lost"`    // what may be lost, in sentences
@@ -320,11 +317,7 @@ type RecoverPreview struct {
 
 // BackupPart is one part of the fleet's state. It answers GetBackupPart.
 type BackupPart struct {
-	V        int    `json:"v"`
-	FleetID  string `json:"cluster"`
-	Epoch    uint64 `json:"epoch"`
 	Revision uint64 `json:"revision"`
-	Members  int    `json:"members"`
 	Total    uint64 `json:"total"` // size of all parts, in bytes
 	Offset   uint64 `json:"offset"`
 	Bytes    []byte `json:"bytes"` // base64
@@ -381,7 +374,6 @@ type NodeStatus struct {
 
 // NodeFacts is what the node has seen of its network. It answers GetFacts.
 type NodeFacts struct {
-	V            int            `json:"v"`
 	BeaconsSent  uint64         `json:"beacons_sent"`
 	BeaconsHeard uint64         `json:"beacons_heard"`
 	Heard        []BeaconSource `json:"heard"`    // sorted by address
@@ -391,15 +383,12 @@ type NodeFacts struct {
 // BeaconSource is an address that sends beacons.
 type BeaconSource struct {
 	Address string `json:"address"`
-	HeardMS int64  `json:"heard_ms"` // since the latest beacon
-	Proven  bool   `json:"proven"`   // it sent a valid proof in the last 90 seconds
+	Proven  bool   `json:"proven"` // it sent a valid proof in the last 90 seconds
 }
 
 // SessionFacts is a session as this node sees it.
 type SessionFacts struct {
-	ID           string `json:"id"` // as claimed in Hello
 	Address      string `json:"address"`
-	Inbound      bool   `json:"inbound"`
 	ClockAheadMS int64  `json:"clock_ahead_ms"` // the other clock minus this one
 	Seen         string `json:"seen,omitempty"` // outbound only: this machine's address as the other end sees it
 }
@@ -512,8 +501,7 @@ type QueueList struct {
 type QueuePause struct {
 	By     string `json:"by"` // the machine's key
 	ByName string `json:"by_name,omitempty"`
-	At     int64  `json:"at"`               // Unix seconds, the leader's clock
-	Reason string `json:"reason,omitempty"` // as it was typed
+	At     int64  `json:"at"` // Unix seconds, the leader's clock
 }
 
 // QueueOutcome is one past run of a machine.
@@ -554,22 +542,8 @@ type MemberShow struct {
 
 // StaleList lists machines that have been offline for a while. It answers ListStale.
 type StaleList struct {
-	V          int           `json:"v"`
-	View       View          `json:"view"`
-	FleetID    string        `json:"cluster"`
-	ForMS      int64         `json:"for_ms"`      // the minimum offline time
-	ListenedMS int64         `json:"listened_ms"` // the longest offline time that this leader can know
-	Members    []StaleMember `json:"members"`     // sorted by id
-}
-
-// StaleMember is an offline machine.
-type StaleMember struct {
-	ID           string     `json:"id"`
-	Name         string     `json:"name,omitempty"`
-	Role         fleet.Role `json:"role"` // voter, learner, voter-pending, leaving
-	Key          string     `json:"key"`
-	SilentMS     int64      `json:"silent_ms"`               // offline for at least this long
-	NeverArrived bool       `json:"never_arrived,omitempty"` // it has not connected since its approval
+	ListenedMS int64    `json:"listened_ms"` // the longest offline time that this leader can know
+	IDs        []string `json:"ids"`         // sorted
 }
 
 // MemberList is what pacectl machines prints.

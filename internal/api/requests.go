@@ -120,8 +120,7 @@ type PromoteRequest struct {
 	Endpoint string `json:"endpoint,omitempty"` // of its consensus port; the leader knows a learner's
 }
 
-// PauseRequest says why an operator pauses.
+// PauseRequest says who pauses the rollout.
 type PauseRequest struct {
-	Login  string `json:"login,omitempty"` // for the log; not verified
-	Reason string `json:"reason,omitempty"`
+	Login string `json:"login,omitempty"` // for the log; not verified
 }

@@ -303,13 +303,11 @@ func (a *app) offlineFor(members []member, typed string) ([]member, error) {
 	if err != nil {
 		return nil, err
 	}
-	if stale.ListenedMS < stale.ForMS {
+	if stale.ListenedMS < absence.Milliseconds() {
 		a.note("the leader started %s and counts absences only from then", ago(stale.ListenedMS))
 	}
 
-	return filter(members, func(m member) bool {
-		return slices.ContainsFunc(stale.Members, func(s api.StaleMember) bool { return s.ID == m.ID })
-	}), nil
+	return filter(members, func(m member) bool { return slices.Contains(stale.IDs, m.ID) }), nil
 }
 
 func (a *app) removeSeveral(f *fleet, members []member, yes bool) error {

@@ -110,18 +110,11 @@ func applySet(ch *change, c *Command) *refusal {
 	case c.Name != SettingProvisionPaused:
 		ch.audit("set", "", c.Name+"="+value)
 	case ch.Bool(SettingProvisionPaused):
-		ch.audit("queue-pause", "", c.Why)
+		ch.audit("queue-pause", "", "")
 	default:
 		ch.audit("queue-resume", "", "")
 	}
 	return nil
-}
-
-// Pause pauses rollouts and provisioning. reason is for the audit log.
-func Pause(reason, by string, at int64) Command {
-	c := Set(SettingProvisionPaused, "true", by, at)
-	c.Why = fit(reason, maxDetail)
-	return c
 }
 
 // Setting returns a setting's value or default. ok is false for an unknown name.

@@ -92,11 +92,7 @@ func (f *Finder) Facts(out *api.NodeFacts) {
 	out.BeaconsSent = f.exchange.Count(discovery.CountBeaconsSent)
 	out.BeaconsHeard = f.exchange.Count(discovery.CountBeaconsHeard)
 	for _, heard := range f.exchange.Heard(time.Now()) {
-		out.Heard = append(out.Heard, api.BeaconSource{
-			Address: heard.From.String(),
-			HeardMS: time.Since(heard.LastBeacon).Milliseconds(),
-			Proven:  heard.Proven,
-		})
+		out.Heard = append(out.Heard, api.BeaconSource{Address: heard.From.String(), Proven: heard.Proven})
 	}
 }
 

@@ -176,12 +176,10 @@ func TestPause(t *testing.T) {
 		f.announce("queued")
 		commit := func(c fleet.Command) { equal(t, f.cfg.Node.Propose(t.Context(), c), nil) }
 		commit(fleet.Set(fleet.SettingProvisionPaused, "true", "", 1))
-		commit(fleet.Audit("queue-pause", "", "lunch", "", 1))
 		f.announce("late")
 		f.fail("busy", "", nil)
 		time.Sleep(time.Hour)
 		f.metrics("paused 1", "discover_cycles_total 1", `refused_total{reason="paused"} 1`, "provisioned_total 0")
-		equal(t, do(f, f.ListQueue, api.None{}).By.Reason, "lunch")
 		commit(fleet.Set(fleet.SettingProvisionPaused, "false", "", 1))
 		f.metrics("paused 0", "provisioned_total 3")
 	})

@@ -179,11 +179,7 @@ func (s *Service) updateHealth() {
 	leadsOthers := s.leader.Load() != nil && view.Len() > 1
 	switch {
 	case leadsOthers && view.Bool(fleet.SettingProvisionPaused):
-		detail := "The rollout is paused"
-		if by := pausedBy(view); by != nil && by.Reason != "" {
-			detail += ": " + by.Reason
-		}
-		board.RaiseWith(paused, detail, "pacectl rollout resume")
+		board.RaiseWith(paused, "The rollout is paused", "pacectl rollout resume")
 	case leadsOthers && problem != nil:
 		board.Raise(paused, fmt.Sprint("Provisioning has stopped: ", problem))
 	default:

@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"context"
 	"errors"
-	"strings"
 
 	"pace-node/internal/api"
 	"pace-node/internal/fleet"
@@ -56,8 +55,7 @@ func (s *Service) list(view api.View) api.QueueList {
 		out.Why = problem.Error()
 	}
 	if by := out.By; by != nil {
-		who := api.Word(cmp.Or(by.ByName, by.By))
-		out.Why += " (" + strings.TrimSuffix(who+": "+api.Sentence(by.Reason), ": ") + ")"
+		out.Why += " (" + api.Word(cmp.Or(by.ByName, by.By)) + ")"
 	}
 
 	if view.Mode == "learner" {
@@ -114,7 +112,7 @@ func pausedBy(state *fleet.View) *api.QueuePause {
 		if entry.What == "queue-pause" {
 			key, _ := identity.ParsePublicKey(entry.By)
 			member, _ := state.ByKey(key)
-			return &api.QueuePause{By: entry.By, ByName: member.Name, At: entry.At, Reason: entry.Detail}
+			return &api.QueuePause{By: entry.By, ByName: member.Name, At: entry.At}
 		}
 	}
 	return nil

@@ -22,7 +22,8 @@ func (s *Service) Pause(ctx context.Context, from api.Sender, request api.PauseR
 		return api.Done{}, api.Refuse("the rollout is already paused", progressHint)
 	}
 
-	pause := fleet.Pause(request.Reason, from.Key.String(), time.Now().Unix()).WithLogin(request.Login)
+	pause := fleet.Set(fleet.SettingProvisionPaused, "true", from.Key.String(), time.Now().Unix())
+	pause = pause.WithLogin(request.Login)
 	return s.change(ctx, "The rollout is paused. Running steps will finish.", pause)
 }
 

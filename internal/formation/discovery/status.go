@@ -70,9 +70,8 @@ func (x *Exchange) Foreign(now time.Time) (ids []string) {
 
 // Heard is an address that sends beacons.
 type Heard struct {
-	From       netip.Addr
-	LastBeacon time.Time
-	Proven     bool
+	From   netip.Addr
+	Proven bool
 }
 
 // Heard returns the sorted addresses that were recently challenged. An address without a proof suggests a firewall.
@@ -82,9 +81,6 @@ func (x *Exchange) Heard(now time.Time) []Heard {
 		heard := byHost[p.from.Addr()]
 		heard.From = p.from.Addr()
 		heard.Proven = heard.Proven || p.proven(now)
-		if p.lastBeacon.After(heard.LastBeacon) {
-			heard.LastBeacon = p.lastBeacon
-		}
 		byHost[heard.From] = heard
 	}
 	return slices.SortedFunc(maps.Values(byHost), func(a, b Heard) int { return a.From.Compare(b.From) })

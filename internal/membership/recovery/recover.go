@@ -125,10 +125,7 @@ func Preview(ctx context.Context, m *membership.Manager) (*api.RecoverPreview, e
 		return nil, err
 	}
 
-	out := &api.RecoverPreview{
-		V: api.DocumentVersion, View: m.Describe(),
-		FleetID: place.FleetID, Epoch: place.Fleet.Epoch() + 1, Members: place.Fleet.Len(),
-	}
+	out := &api.RecoverPreview{FleetID: place.FleetID, Members: place.Fleet.Len()}
 	for _, voter := range place.OtherVoters() {
 		out.Voters = append(out.Voters, api.RecoverVoter{
 			Machine: api.Machine{ID: voter.ID, Name: voter.Name, Endpoint: voter.Endpoints.Fleet},

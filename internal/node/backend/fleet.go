@@ -231,10 +231,7 @@ func (b *Backend) ListInvites(context.Context, api.Sender, api.None) (api.Invite
 // ListStale returns the members that have been offline for a while, as far as this leader can tell.
 func (b *Backend) ListStale(_ context.Context, _ api.Sender, r api.StaleRequest) (api.StaleList, error) {
 	p := b.Now()
-	out := api.StaleList{
-		V: api.DocumentVersion, View: b.Describe(), FleetID: p.FleetID, ForMS: r.ForMS,
-		ListenedMS: time.Since(p.Replica.Opened).Milliseconds(), Members: []api.StaleMember{},
-	}
+	out := api.StaleList{ListenedMS: time.Since(p.Replica.Opened).Milliseconds()}
 
 	for member := range p.Fleet.Members() {
 		silent := out.ListenedMS
@@ -246,10 +243,7 @@ func (b *Backend) ListStale(_ context.Context, _ api.Sender, r api.StaleRequest)
 		}
 
 		if member.ID != b.ID && silent >= r.ForMS {
-			out.Members = append(out.Members, api.StaleMember{
-				ID: member.ID, Name: member.Name, Role: member.Role, Key: member.Key.String(),
-				SilentMS: silent, NeverArrived: member.Awaited,
-			})
+			out.IDs = append(out.IDs, member.ID)
 		}
 	}
 	return out, nil

@@ -90,17 +90,14 @@ func (b *Backend) nodeStatus() api.NodeStatus {
 
 // GetFacts returns what this node has seen of its network, for pacectl doctor.
 func (b *Backend) GetFacts(context.Context, api.Sender, api.None) (api.NodeFacts, error) {
-	out := api.NodeFacts{V: api.DocumentVersion, Heard: []api.BeaconSource{}, Sessions: []api.SessionFacts{}}
+	out := api.NodeFacts{Heard: []api.BeaconSource{}, Sessions: []api.SessionFacts{}}
 	for _, s := range b.Hub.Sessions() {
 		hello, offset, ok := s.Hello()
 		if !ok {
 			continue
 		}
 
-		facts := api.SessionFacts{
-			ID: hello.ID, Address: s.RemoteAddr().Addr().Unmap().String(), Inbound: s.Inbound(),
-			ClockAheadMS: offset.Milliseconds(),
-		}
+		facts := api.SessionFacts{Address: s.RemoteAddr().Addr().Unmap().String(), ClockAheadMS: offset.Milliseconds()}
 		if !s.Inbound() {
 			facts.Seen = hello.Seen
 		}
@@ -139,8 +136,8 @@ func (b *Backend) GetBackupPart(ctx context.Context, _ api.Sender, r api.BackupR
 	snapshot := v.Snapshot()
 	rest := snapshot[min(r.Offset, uint64(len(snapshot))):]
 	return api.BackupPart{
-		V: api.DocumentVersion, FleetID: v.FleetID(), Epoch: v.Epoch(), Revision: v.Revision(), Members: v.Len(),
-		Total: uint64(len(snapshot)), Offset: r.Offset, Bytes: rest[:min(len(rest), backupPartSize)],
+		Revision: v.Revision(), Total: uint64(len(snapshot)), Offset: r.Offset,
+		Bytes: rest[:min(len(rest), backupPartSize)],
 	}, nil
 }
 

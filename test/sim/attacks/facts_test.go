@@ -59,7 +59,7 @@ func TestVotersRememberAnOfflineMachine(t *testing.T) {
 		leader := s.Leader(a, b.Start(), c.Start())
 
 		// The voters were away too, so the laptop may have been on all the time.
-		s.Equal(len(sim.Ask(leader, api.ListStale, api.StaleRequest{ForMS: time.Hour.Milliseconds()}).Members), 0)
+		s.Equal(len(sim.Ask(leader, api.ListStale, api.StaleRequest{ForMS: time.Hour.Milliseconds()}).IDs), 0)
 
 		late := leader.AddLearner()
 		s.Now(sim.Not(hasFact(s, late, laptop, "model", "T14")))

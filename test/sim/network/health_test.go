@@ -2,6 +2,7 @@ package network
 
 import (
 	"fmt"
+	"slices"
 	"syscall"
 	"testing"
 	"time"
@@ -195,19 +196,14 @@ func TestOfflineMembersAreListed(t *testing.T) {
 		s.Must(a.Approve(neverArrived))
 		time.Sleep(10 * time.Minute)
 
-		offlineFor := func(d time.Duration) map[string]bool {
-			names := map[string]bool{}
-			request := api.StaleRequest{ForMS: d.Milliseconds()}
-			for _, m := range sim.Ask(a, api.ListStale, request).Members {
-				names[m.Name] = m.NeverArrived
-			}
-			return names
+		offlineFor := func(d time.Duration) []string {
+			return sim.Ask(a, api.ListStale, api.StaleRequest{ForMS: d.Milliseconds()}).IDs
 		}
-		s.Equal(offlineFor(5*time.Minute), map[string]bool{stopped.Name: false, neverArrived.Name: true})
+		s.Equal(offlineFor(5*time.Minute), slices.Sorted(slices.Values([]string{stopped.ID(), neverArrived.ID()})))
 		s.Equal(len(offlineFor(time.Hour)), 0)
 
 		a.Restart() // A new leader knows only the time of each approval.
 		time.Sleep(time.Minute)
-		s.Equal(offlineFor(5*time.Minute), map[string]bool{neverArrived.Name: true})
+		s.Equal(offlineFor(5*time.Minute), []string{neverArrived.ID()})
 	})
 }

@@ -99,24 +99,23 @@ func TestPauseSurvivesARestart(t *testing.T) {
 	})
 }
 
-func TestPauseShowsWhoAndWhy(t *testing.T) {
+func TestPauseShowsWho(t *testing.T) {
 	sim.Run(t, func(s *sim.Sim) {
-		const reason = "new disks"
 		a := s.Founder(sim.Provisioner)
 		b := a.AddVoter(sim.Provisioner)
-		_, err := a.API().AsAdmin(s.Context(), api.Pause.With(api.PauseRequest{Reason: reason}))
+		_, err := a.API().AsAdmin(s.Context(), api.Pause.With(api.PauseRequest{}))
 		s.Must(err)
 		a.HandOver(b)
-		s.Soon(b.Reports(paused, reason))
+		s.Soon(b.Reports(paused))
 		for _, m := range s.Machines {
-			s.Contains(fmt.Sprint(m.QueueList().By), a.Name, reason)
+			s.Contains(fmt.Sprint(m.QueueList().By), a.Name)
 		}
 
 		s.Must(b.Do(api.Resume.With(api.ResumeRequest{})))
 		s.Soon(b.Clears(paused))
 		s.Equal(b.QueueList().By, nil)
 		s.Must(b.Do(api.Set.With(api.SetRequest{Name: fleet.SettingProvisionPaused, Value: "true"})))
-		s.Soon(b.Reports(paused), sim.Not(b.Reports(paused, reason)))
+		s.Soon(b.Reports(paused))
 	})
 }
 

@@ -20,7 +20,7 @@ func backUp(s *sim.Sim, m *sim.Machine) *statedir.Backup {
 	s.Equal(len(part.Bytes), part.Total)
 	record, key, err := statedir.PeekKey(m.Dir)
 	s.Must(err)
-	return &statedir.Backup{Record: record, Seed: key.Seed(), State: part.Bytes, Epoch: part.Epoch}
+	return &statedir.Backup{Record: record, Seed: key.Seed(), State: part.Bytes, Epoch: m.View().Epoch()}
 }
 
 // restore is pacectl restore.

@@ -66,7 +66,7 @@ func TestRecoverOnALearner(t *testing.T) {
 		time.Sleep(20 * time.Second)
 		s.Refused(b.Do(api.Recover.With(api.RecoverRequest{FleetID: removed.FleetID()})), a.FleetID())
 		preview := sim.Ask(b, api.PreviewRecovery, api.None{})
-		if preview.Epoch != 1 || preview.Members != 2 || len(preview.Voters) != 1 || len(preview.Lost) == 0 {
+		if preview.Members != 2 || len(preview.Voters) != 1 || len(preview.Lost) == 0 {
 			s.Errorf("preview: %+v", preview)
 		}
 
