@@ -260,7 +260,7 @@ func (a *app) pushNumber(f *fleet, typed string, only []string) (int, error) {
 	for _, push := range targets {
 		earlier := f.predecessors(push)
 		isClear := len(targets) == 1 && len(earlier) == 1 && push.Number == f.pushes()[0].Number &&
-			!f.wasStagedSince(push, earlier[0])
+			!f.wentAheadSince(push, earlier[0])
 		if isClear && (len(earlier[0].Only) == 0 || slices.Equal(earlier[0].Only, push.Only)) {
 			return earlier[0].Number, nil
 		}
@@ -298,9 +298,9 @@ func (f *fleet) predecessors(push api.Pushed) []api.Pushed {
 	})
 }
 
-// wasStagedSince reports whether some machines got the files of a push on their own, after the push before.
+// wentAheadSince reports whether some machines got the files of a push on their own, after the push before.
 // Going back to that one would undo their push too.
-func (f *fleet) wasStagedSince(push, before api.Pushed) bool {
+func (f *fleet) wentAheadSince(push, before api.Pushed) bool {
 	return slices.ContainsFunc(f.pushes(), func(other api.Pushed) bool {
 		return other.Archive == push.Archive && other.Number > before.Number && !slices.Equal(other.Only, push.Only)
 	})

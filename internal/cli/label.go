@@ -175,7 +175,7 @@ func (a *app) label(args []string, options labelOptions) error {
 func (f *fleet) movedMachines(members []member, edit fleetstate.LabelEdit) (lines []string) {
 	names := map[string][]string{} // by move
 	for _, m := range filter(members, func(m member) bool { return m.Target != 0 }) {
-		m.Labels = edited(m.Labels, edit)
+		m.Labels = edit.AppliedTo(m.Labels)
 
 		to := "no push"
 		if pushes := filter(f.pushes(), func(push api.Pushed) bool { return selects(push.Only, m) }); len(pushes) > 0 {
@@ -194,15 +194,6 @@ func (f *fleet) movedMachines(members []member, edit fleetstate.LabelEdit) (line
 		lines = append(lines, "This moves "+list(names[move])+" "+move+".")
 	}
 	return lines
-}
-
-// edited returns a machine's labels after an edit.
-func edited(before map[string]string, edit fleetstate.LabelEdit) map[string]string {
-	labels := map[string]string{}
-	maps.Copy(labels, before)
-	maps.Copy(labels, edit.Assign)
-	maps.DeleteFunc(labels, func(key, _ string) bool { return slices.Contains(edit.Remove, key) })
-	return labels
 }
 
 // sendLabels returns a sentence for each of the members, by id, and the revision of the last change.

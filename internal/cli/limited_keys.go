@@ -46,7 +46,7 @@ func (a *app) secretsInReach(f *fleet, only signed.Limit) []string {
 func (a *app) noteLeftLimits(f *fleet, members []member, edit fleetstate.LabelEdit) {
 	for _, key := range a.limitedSigners() {
 		leaving := filter(members, func(m member) bool {
-			return key.Only.Includes(m.Labels) && !key.Only.Includes(edited(m.Labels, edit))
+			return key.Only.Includes(m.Labels) && !key.Only.Includes(edit.AppliedTo(m.Labels))
 		})
 		if len(leaving) > 0 {
 			a.note("the limited key %s has been root on %s, and may have left something behind. "+

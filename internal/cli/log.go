@@ -41,7 +41,6 @@ var logSentences = map[string]string{
 	"recover":               "{name} recovered the fleet",
 	"signers":               "The signers changed{signed}: {detail}",
 	"push":                  "A push{signed}: {detail}",
-	"extend":                "The rollout was extended: push {detail}",
 	"stop":                  "A change stopped: {detail}",
 	"resume":                "The change {detail} was resumed",
 	"apply-failed":          "{name} failed: {detail}",

@@ -322,7 +322,6 @@ func (a *app) reapply(f *fleet, members []member, name string, now, noWait bool)
 	var results, skipped []string
 
 	// Ask the voters last, or one of them could become the canary before any learner has the request.
-	isLearner := func(m member) bool { return m.Role == fleetstate.RoleLearner }
 	voters := slices.DeleteFunc(slices.Clone(members), isLearner)
 	for _, m := range append(filter(members, isLearner), voters...) {
 		done, err := call(a, api.Reapply, api.ApplyRequest{ID: m.ID, Command: question.Apply, Name: name, Now: now})

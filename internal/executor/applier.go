@@ -44,18 +44,20 @@ const (
 // unpacked is a verified bundle on disk.
 type unpacked struct {
 	signed.Header
-	Signer   string   `json:"signer"`          // Header.Key, which JSON leaves out
-	Floor    string   `json:"floor,omitempty"` // see floorOf; empty stands for Signer
-	Attempt  int64    `json:"attempt"`
-	Machine  string   `json:"machine"`        // id
-	Env      []string `json:"env"`            // without the labels
-	Push     int      `json:"push,omitempty"` // see Request.Push
-	HasCheck bool     `json:"has_check"`
-	Inputs   string   `json:"inputs,omitempty"` // see inputsOf
+	Signer  string   `json:"signer"` // Header.Key, which JSON leaves out
+	Floor   string   `json:"floor"`  // see floorOf
+	Attempt int64    `json:"attempt"`
+	Machine string   `json:"machine"`          // id
+	Env     []string `json:"env"`              // without the labels
+	Push    int      `json:"push,omitempty"`   // see Request.Push
+	Inputs  string   `json:"inputs,omitempty"` // see inputsOf
 
 	Secrets       map[string]secretTerms `json:"secrets,omitempty"`        // by name
 	ScriptDigests map[string]string      `json:"script_digests,omitempty"` // as unpacked, by the script's name
 }
+
+// has reports whether the bundle had a script when it was unpacked.
+func (b *unpacked) has(script string) bool { return b.ScriptDigests[script] != "" }
 
 // state is saved before each phase begins, so that the phase can start over after a reboot.
 type state struct {
@@ -370,7 +372,7 @@ func (a *applier) adopt(s state, header signed.Header, floor string, request Req
 	s.Entry = Entry{}
 	s.Status = Status{
 		Phase: Applied, GrantID: request.GrantID, Baseline: request.Baseline,
-		Fleet: header.Fleet, Serial: header.Serial, Current: header.Serial, HasCheck: good.HasCheck,
+		Fleet: header.Fleet, Serial: header.Serial, Current: header.Serial, HasCheck: good.has(signed.CheckScript),
 		Attempt: last.Attempt, Output: last.Output, Labels: last.Labels, Push: request.Push,
 		Unhealthy: last.Unhealthy, UnhealthyLine: last.UnhealthyLine,
 	}
@@ -420,7 +422,6 @@ func (a *applier) newAttempt(old state, attempt int64, header signed.Header, flo
 	s.Trying.Env = request.unsignedVariables()
 	s.Trying.ScriptDigests = a.scriptDigests(s.Trying)
 	s.Trying.Push = request.Push
-	s.Trying.HasCheck = a.scriptPath(s.Trying, signed.CheckScript) != ""
 
 	s.RebootDue = old.RebootDue && old.Boot == s.Boot
 	if s.LastGood != nil && s.LastGood.Fleet == header.Fleet {

@@ -43,5 +43,5 @@ func (a *applier) facts(context.Context) (FactsResult, error) {
 // hasFacts reports whether the last bundle that succeeded in this fleet has a facts script.
 func (s *state) hasFacts() bool {
 	good := s.LastGood
-	return good != nil && good.Fleet == s.Status.Fleet && good.ScriptDigests[signed.FactsScript] != ""
+	return good != nil && good.Fleet == s.Status.Fleet && good.has(signed.FactsScript)
 }

@@ -130,7 +130,8 @@ func (s *state) enter(phase Phase) {
 	}
 	if phase == Applied || phase == Failed || phase == Deferred {
 		// While a reboot is due, the machine has parts of a later bundle, which the old check would take for a fault.
-		s.Status.HasCheck = s.Status.Current != 0 && s.LastGood != nil && s.LastGood.HasCheck && !s.RebootDue
+		s.Status.HasCheck = s.Status.Current != 0 && s.LastGood != nil && s.LastGood.has(signed.CheckScript) &&
+			!s.RebootDue
 	}
 	s.Status.HasFacts = s.hasFacts()
 }

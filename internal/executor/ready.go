@@ -39,7 +39,7 @@ func (s *state) beginApply() {
 	if s.LastGood != nil && s.LastGood.Fleet == s.Trying.Fleet { // A revert may succeed even if the last one failed.
 		s.Status.Current = s.LastGood.Serial
 	}
-	s.Floors = s.Floors.with(cmp.Or(s.Trying.Floor, s.Trying.Signer), s.Trying.Header)
+	s.Floors = s.Floors.with(s.Trying.Floor, s.Trying.Header)
 }
 
 func (a *applier) deferral(context.Context) (string, error) {

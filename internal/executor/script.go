@@ -71,14 +71,12 @@ func (a *applier) runScript(b *unpacked, name string, attempt int64) (string, er
 	}
 
 	script := a.scriptPath(b, name)
-	unpackedDigest := b.ScriptDigests[name]
-	required := name == signed.ApplyScript || (name == signed.CheckScript && b.HasCheck) || unpackedDigest != ""
 	switch {
-	case script == "" && required:
+	case script == "" && (name == signed.ApplyScript || b.has(name)):
 		return "", fmt.Errorf("%s is missing from %s", name, a.path(b.Attempt, filesDir))
 	case script == "":
 		return "", nil
-	case unpackedDigest != "" && fileDigest(script) != unpackedDigest: // A truncated script would exit with 0.
+	case b.has(name) && fileDigest(script) != b.ScriptDigests[name]: // A truncated script would exit with 0.
 		return "", fmt.Errorf("%s was not run, because %s has changed since it was unpacked", name, script)
 	}
 	if _, err := a.checkTrust(b.Signer); err != nil {

@@ -95,7 +95,7 @@ func (ch *change) dropOldPushes(r *Rollout, owner string) {
 		}
 	}
 
-	older := without(r.Pushes[1:], func(push Release) bool { return push.owner() != owner })
+	older := without(r.Pushes[1:], func(push Release) bool { return push.LimitedSigner() != owner })
 	slices.SortFunc(older, func(a, b Release) int {
 		return cmp.Or(
 			cmp.Compare(needs[a.Number], needs[b.Number]),

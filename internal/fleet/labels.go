@@ -57,12 +57,7 @@ func applyLabel(ch *change, c *Command) *refusal {
 
 // relabel gives m the labels of a command, and reports whether that has changed any.
 func (ch *change) relabel(m *Member, c *Command) bool {
-	labels := map[string]string{}
-	maps.Copy(labels, m.Labels)
-	maps.Copy(labels, c.Labels)
-	for _, key := range c.Unassign {
-		delete(labels, key)
-	}
+	labels := LabelEdit{Assign: c.Labels, Remove: c.Unassign}.AppliedTo(m.Labels)
 	if maps.Equal(labels, m.Labels) {
 		return false
 	}

@@ -54,9 +54,9 @@ func (s Selector) String() string { return cmp.Or(strings.Join(s, " "), selector
 func (s Selector) covers(other Selector) bool { return len(s) == 0 || slices.Equal(s, other) }
 
 func (s Selector) check() *refusal {
-	if len(s) > maxSelectorWords || len(strings.Join(s, "")) > maxSelectorBytes {
+	if !selector.Fits(s) {
 		return refuse("Assign a label to the machines, and select that.",
-			"a push's selector has at most %d parts and %d bytes", maxSelectorWords, maxSelectorBytes)
+			"a push's selector has at most %d parts and %d bytes", selector.MaxWords, selector.MaxBytes)
 	}
 
 	var r *refusal
@@ -64,7 +64,7 @@ func (s Selector) check() *refusal {
 		if selector.KindOf(word) == selector.State || selector.IsFact(word) {
 			return refuse("Use labels or machines.", "a state or fact such as %q cannot select a push", word)
 		}
-		r = cmp.Or(r, checkText("selector", word, maxSelectorBytes))
+		r = cmp.Or(r, checkText("selector", word, selector.MaxBytes))
 	}
 	return r
 }
@@ -90,15 +90,8 @@ type Release struct {
 	Revision uint64 `json:"revision"` // of its command
 }
 
-// owner returns the same text for pushes that share their serials and their room in the history.
-func (r *Release) owner() string {
-	if r.Limited {
-		return r.Signer
-	}
-	return ""
-}
-
 // LimitedSigner returns Signer if that key is limited, and otherwise "". r may be nil.
+// Pushes with the same result share their room in the history.
 func (r *Release) LimitedSigner() string {
 	if r == nil || !r.Limited {
 		return ""
@@ -236,7 +229,7 @@ func applyPush(ch *change, c *Command) *refusal {
 	r.Pushes = append([]Release{push}, r.Pushes...)
 	ch.data.Rollout = r
 	ch.result.Changed |= ChangedProvision
-	ch.dropOldPushes(r, push.owner())
+	ch.dropOldPushes(r, push.LimitedSigner())
 	ch.dropOldFailures(r)
 	for m := range ch.Members() {
 		if ch.noteTimes(&m) {

@@ -13,9 +13,6 @@ const (
 	// MaxSecrets is how many secrets are stored. Entries of removed secrets are deleted only to make room for new ones.
 	MaxSecrets = 256
 
-	// Limits of one secret's selector.
-	maxSelectorWords = 32
-	maxSelectorBytes = 1024
 	// maxRecipients limits Secret.Recipients, in JSON. It leaves room for the largest signature.
 	maxRecipients = 6 << 10
 
@@ -50,10 +47,9 @@ func (s *Secret) Selects(id string, labels map[string]string) bool {
 }
 
 func (s *Secret) check() *refusal {
-	if len(s.To) > maxSelectorWords || len(strings.Join(s.To, "")) > maxSelectorBytes ||
-		len(encodeJSON(s.Recipients)) > maxRecipients {
+	if !selector.Fits(s.To) || len(encodeJSON(s.Recipients)) > maxRecipients {
 		return refuse("Assign a label to the machines, and select that.",
-			"a secret's selector has at most %d parts and %d bytes", maxSelectorWords, maxSelectorBytes)
+			"a secret's selector has at most %d parts and %d bytes", selector.MaxWords, selector.MaxBytes)
 	}
 
 	r := cmp.Or(checkSecretName(s.Name), checkText("signing key", s.Signer, maxDigest))

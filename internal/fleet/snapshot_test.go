@@ -12,6 +12,7 @@ import (
 
 	"google.golang.org/protobuf/encoding/protowire"
 
+	"pace-node/internal/selector"
 	"pace-node/internal/terms"
 	"pace-node/internal/wire"
 )
@@ -118,7 +119,7 @@ func TestLargestSnapshotFits(t *testing.T) {
 	size := func(v any) int { return len(encodeJSON(v)) + 1 }
 	name, m := escaped(wire.MaxID), largestMember()
 	line := escaped(maxLastLine)
-	selector := []string{escaped(maxSelectorBytes + 2*maxSelectorWords)}
+	selector := []string{escaped(selector.MaxBytes + 2*selector.MaxWords)}
 	digest, origin := escaped(maxDigest), escaped(terms.MaxOrigin)
 	push := Release{
 		Bundle{math.MinInt64, digest, math.MinInt64},

@@ -62,6 +62,17 @@ func IsFact(word string) bool { return KindOf(word) == Fact }
 // IsFilter reports whether a word is a label, a fact, a state or "all", and so can select more than one machine.
 func IsFilter(word string) bool { return KindOf(word) != Name }
 
+// Limits of a selector that is signed or stored.
+const (
+	MaxWords = 32
+	MaxBytes = 1024
+)
+
+// Fits reports whether the words are within MaxWords and MaxBytes.
+func Fits(words []string) bool {
+	return len(words) <= MaxWords && len(strings.Join(words, "")) <= MaxBytes
+}
+
 // MinPrefix is the shortest id prefix that names a machine. A shorter one could be a mistyped name, such as "fee".
 const MinPrefix = 6
 

@@ -8,7 +8,6 @@ import (
 	"fmt"
 	"io"
 	"slices"
-	"strings"
 	"time"
 
 	"golang.org/x/crypto/ssh"
@@ -25,12 +24,6 @@ const (
 	MaxHead    = 16 << 10 // the JSON line and its signature
 	MaxArchive = 64 << 20 // the tar.gz
 	MaxSize    = MaxHead + MaxArchive
-)
-
-// Limits of Header.Only.
-const (
-	maxOnlyWords = 32
-	maxOnlyBytes = 1024
 )
 
 // ErrDamaged means that a bundle file is malformed, or is not what was signed.
@@ -123,7 +116,7 @@ func ReadHeader(r io.Reader) (Header, error) {
 	}
 	if !validSelector(h.Only) {
 		return Header{}, fmt.Errorf("%w: its selector may only have ids and labels, up to %d words and %d bytes",
-			ErrDamaged, maxOnlyWords, maxOnlyBytes)
+			ErrDamaged, selector.MaxWords, selector.MaxBytes)
 	}
 	return h, nil
 }
@@ -133,8 +126,7 @@ func validSelector(words []string) bool {
 	invalid := func(word string) bool {
 		return word == "" || selector.KindOf(word) == selector.State || selector.IsFact(word)
 	}
-	return len(words) <= maxOnlyWords && len(strings.Join(words, "")) <= maxOnlyBytes &&
-		!slices.ContainsFunc(words, invalid)
+	return selector.Fits(words) && !slices.ContainsFunc(words, invalid)
 }
 
 func (h Header) valid() bool {

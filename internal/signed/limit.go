@@ -27,7 +27,7 @@ func (l Limit) Check() error {
 		}
 	}
 	if !validSelector(l) {
-		return fmt.Errorf("a key's limit has at most %d labels and %d bytes", maxOnlyWords, maxOnlyBytes)
+		return fmt.Errorf("a key's limit has at most %d labels and %d bytes", selector.MaxWords, selector.MaxBytes)
 	}
 	return nil
 }

@@ -64,6 +64,17 @@ type LabelEdit struct {
 // Keys returns the keys of the labels that e assigns or removes.
 func (e LabelEdit) Keys() []string { return append(slices.Sorted(maps.Keys(e.Assign)), e.Remove...) }
 
+// AppliedTo returns a machine's labels after the edit. It does not change before.
+func (e LabelEdit) AppliedTo(before map[string]string) map[string]string {
+	labels := map[string]string{}
+	maps.Copy(labels, before)
+	maps.Copy(labels, e.Assign)
+	for _, key := range e.Remove {
+		delete(labels, key)
+	}
+	return labels
+}
+
 var (
 	secretName    = limit.Pattern(`^[a-z0-9]([a-z0-9._-]{0,62}[a-z0-9])?$`)
 	windowsDevice = regexp.MustCompile(`^(con|prn|aux|nul|com\d|lpt\d)(\.|$)`)
