@@ -54,7 +54,7 @@ func (a *app) backupCmd() *cobra.Command {
 		if err != nil {
 			return err
 		}
-		done, err := a.machine.Backup(a.ctx, args[0], passphrase, state)
+		done, err := a.machine.Backup(args[0], passphrase, state)
 		return a.done(&done, err)
 	}
 	return cmd
@@ -124,7 +124,7 @@ func (a *app) restoreCmd() *cobra.Command {
 			return err
 		}
 
-		done, err := a.machine.Restore(a.ctx, args[0], passphrase, func(backup api.RestorePreview) error {
+		done, err := a.machine.Restore(args[0], passphrase, func(backup api.RestorePreview) error {
 			return a.confirmRestore(backup, *yes)
 		})
 		if err != nil {

@@ -63,7 +63,7 @@ func (a *app) runFlag(name, arg string) error {
 	case "print-surfaces":
 		return a.printSurfaces()
 	case "reset-identity":
-		done, err := a.machine.Reset(a.ctx)
+		done, err := a.machine.Reset()
 		return a.done(&done, err)
 	case "install-service":
 		return a.printServiceChange(a.machine.Install(a.ctx))
@@ -134,7 +134,7 @@ func (a *app) flagCommand(flag, value string) string {
 }
 
 func (a *app) printIdentity() error {
-	identity, err := a.machine.Identity(a.ctx)
+	identity, err := a.machine.Identity()
 	if err != nil {
 		return err
 	}
@@ -152,7 +152,7 @@ func (a *app) printIdentity() error {
 }
 
 func (a *app) printSurfaces() error {
-	report, err := a.machine.Surfaces(a.ctx)
+	report, err := a.machine.Surfaces()
 	if err != nil {
 		return err
 	}

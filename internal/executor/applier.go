@@ -242,7 +242,7 @@ func (a *applier) wait(ctx context.Context, attempt int64, phase Phase) (Status,
 	}
 }
 
-func (a *applier) confirm(_ context.Context, c confirmation) error {
+func (a *applier) confirm(c confirmation) error {
 	select {
 	case a.confirmations <- c:
 		return nil
@@ -251,7 +251,7 @@ func (a *applier) confirm(_ context.Context, c confirmation) error {
 	}
 }
 
-func (a *applier) check(context.Context) (Status, error) {
+func (a *applier) check() (Status, error) {
 	if !a.betweenAttempts.TryLock() {
 		return Status{}, ErrBusy
 	}
@@ -279,7 +279,7 @@ func (a *applier) check(context.Context) (Status, error) {
 	return s.Status, nil
 }
 
-func (a *applier) start(_ context.Context, j Job, file io.Reader) error {
+func (a *applier) start(j Job, file io.Reader) error {
 	if !a.betweenAttempts.TryLock() {
 		return ErrBusy
 	}

@@ -1,7 +1,6 @@
 package executor
 
 import (
-	"context"
 	"errors"
 	"time"
 
@@ -17,7 +16,7 @@ type FactsResult struct {
 	Error  string `json:"error,omitempty"`
 }
 
-func (a *applier) facts(context.Context) (FactsResult, error) {
+func (a *applier) facts() (FactsResult, error) {
 	if !a.betweenAttempts.TryLock() {
 		return FactsResult{}, ErrBusy
 	}

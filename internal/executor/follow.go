@@ -1,7 +1,6 @@
 package executor
 
 import (
-	"context"
 	"errors"
 	"fmt"
 	"path/filepath"
@@ -148,7 +147,7 @@ func (h Home) PreviewSigners(chain signed.Chain) (accepts string, changes bool, 
 	return next.following.ID, !next.same(old), err
 }
 
-func (a *applier) followSigners(_ context.Context, self Identity, versions []string) error {
+func (a *applier) followSigners(self Identity, versions []string) error {
 	chain, err := signed.ParseChain(self.Fleet, versions)
 	if err != nil {
 		return err

@@ -3,7 +3,6 @@ package executor
 import (
 	"bytes"
 	"cmp"
-	"context"
 	"errors"
 	"fmt"
 	"io"
@@ -47,7 +46,7 @@ type Chunk struct {
 	Entries []Entry `json:"entries,omitempty"` // newest first; there are no more once it is empty
 }
 
-func (a *applier) output(_ context.Context, query OutputQuery) (Chunk, error) {
+func (a *applier) output(query OutputQuery) (Chunk, error) {
 	// The phase is read first. So if the attempt has ended, the log is complete.
 	s, _, err := a.current()
 	switch {

@@ -2,7 +2,6 @@ package executor
 
 import (
 	"cmp"
-	"context"
 	"errors"
 
 	"pace-node/internal/signed"
@@ -42,7 +41,7 @@ func (s *state) beginApply() {
 	s.Floors = s.Floors.with(s.Trying.Floor, s.Trying.Header)
 }
 
-func (a *applier) deferral(context.Context) (string, error) {
+func (a *applier) deferral() (string, error) {
 	if !a.betweenAttempts.TryLock() {
 		return "", ErrBusy
 	}

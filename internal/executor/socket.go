@@ -233,21 +233,21 @@ func (a *applier) receiveCall(ctx context.Context, conn net.Conn, hungUp func())
 func (a *applier) dispatch(ctx context.Context, request Call, file io.Reader) (answer Reply, err error) {
 	switch request.Method {
 	case MethodStart:
-		err = a.start(ctx, request.Job, file)
+		err = a.start(request.Job, file)
 	case MethodConfirm:
-		err = a.confirm(ctx, confirmation{Attempt: request.Attempt, Phase: request.Phase, Problem: request.Problem})
+		err = a.confirm(confirmation{Attempt: request.Attempt, Phase: request.Phase, Problem: request.Problem})
 	case MethodCheck:
-		answer.Status, err = a.check(ctx)
+		answer.Status, err = a.check()
 	case MethodFacts:
-		answer.Facts, err = a.facts(ctx)
+		answer.Facts, err = a.facts()
 	case MethodDeferral:
-		answer.Deferral, err = a.deferral(ctx)
+		answer.Deferral, err = a.deferral()
 	case MethodOutput:
-		answer.Chunk, err = a.output(ctx, request.Output)
+		answer.Chunk, err = a.output(request.Output)
 	case MethodCommand:
 		answer.Command, err = a.command(ctx, request.Command, file)
 	case MethodSigners:
-		err = a.followSigners(ctx, request.Self, request.Signers)
+		err = a.followSigners(request.Self, request.Signers)
 	case MethodWait:
 		answer.Status, err = a.wait(ctx, request.Attempt, request.Phase)
 	default:

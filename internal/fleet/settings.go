@@ -117,12 +117,12 @@ func applySet(ch *change, c *Command) *refusal {
 	return nil
 }
 
-// Setting returns a setting's value or default. ok is false for an unknown name.
-func (v *View) Setting(name string) (value string, ok bool) {
+// Setting returns a setting's value or default. It returns "" for an unknown name.
+func (v *View) Setting(name string) string {
 	if s := lookupSetting(name); s != nil {
-		return cmp.Or(v.data.Settings[name], s.Default), true
+		return cmp.Or(v.data.Settings[name], s.Default)
 	}
-	return "", false
+	return ""
 }
 
 // SettingSet reports whether a setting differs from its default.
@@ -130,13 +130,9 @@ func (v *View) SettingSet(name string) bool { return v.data.Settings[name] != ""
 
 // Number returns a numeric setting.
 func (v *View) Number(name string) int {
-	text, _ := v.Setting(name)
-	n, _ := strconv.Atoi(text)
+	n, _ := strconv.Atoi(v.Setting(name))
 	return n
 }
 
 // Bool returns a boolean setting.
-func (v *View) Bool(name string) bool {
-	text, _ := v.Setting(name)
-	return text == "true"
-}
+func (v *View) Bool(name string) bool { return v.Setting(name) == "true" }

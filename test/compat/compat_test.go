@@ -120,7 +120,7 @@ func (s thawed) checkAppliedBundles() {
 func (s thawed) checkBackup() {
 	s.Must(os.RemoveAll(s.voter.Dir))
 	confirm := func(api.RestorePreview) error { return nil }
-	_, err := pacectl(s.voter).Restore(s.Context(), s.path(backupFile), []byte(passphrase), confirm)
+	_, err := pacectl(s.voter).Restore(s.path(backupFile), []byte(passphrase), confirm)
 	s.Must(err)
 	s.trust(s.voter).Start()
 	s.learner.Start()

@@ -164,7 +164,7 @@ func (s *site) writeInvite(chain signed.Chain) {
 func (s *site) writeBackup() {
 	part := sim.Ask(s.voter, api.GetBackupPart, api.BackupRequest{})
 	state := api.BackupState{Revision: part.Revision, State: part.Bytes}
-	_, err := pacectl(s.voter).Backup(s.Context(), s.path(backupFile), []byte(passphrase), state)
+	_, err := pacectl(s.voter).Backup(s.path(backupFile), []byte(passphrase), state)
 	s.Must(err)
 }
 

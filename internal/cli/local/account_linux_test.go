@@ -38,14 +38,14 @@ func TestRootUsesStateAsServiceAccount(t *testing.T) {
 	}
 	founder, state := founded(t)
 	backup := filepath.Join(t.TempDir(), "backup")
-	_, err := founder.Backup(t.Context(), backup, []byte(words), state)
+	_, err := founder.Backup(backup, []byte(words), state)
 	must(t, err)
 	restore := func(m *Machine) error {
-		_, err := m.Restore(t.Context(), backup, []byte(words), func(api.RestorePreview) error { return nil })
+		_, err := m.Restore(backup, []byte(words), func(api.RestorePreview) error { return nil })
 		return err
 	}
-	reset := func(m *Machine) error { _, err := m.Reset(t.Context()); return err }
-	identify := func(m *Machine) error { _, err := m.Identity(t.Context()); return err }
+	reset := func(m *Machine) error { _, err := m.Reset(); return err }
+	identify := func(m *Machine) error { _, err := m.Identity(); return err }
 
 	for _, c := range []struct {
 		name, failpoint, swapped string
@@ -75,7 +75,7 @@ func TestRootUsesStateAsServiceAccount(t *testing.T) {
 	t.Run("control", func(t *testing.T) {
 		m, dir := installed(t)
 		must(t, restore(m))
-		_, err := m.Backup(t.Context(), backup+"2", []byte(words), state) // Only root may write there.
+		_, err := m.Backup(backup+"2", []byte(words), state) // Only root may write there.
 		must(t, err, reset(m), identify(m))
 		must(t, identify(New(hostWithAccount{}, settings(t, "--state-dir="+filepath.Join(dir, "custom")))))
 		if health, err := m.ExamineState(); err != nil || health.Absent || health.Denied || health.Err != nil {

@@ -3,7 +3,6 @@ package local
 import (
 	"bytes"
 	"cmp"
-	"context"
 	"errors"
 	"fmt"
 	"io"
@@ -35,7 +34,7 @@ func CheckBackupFile(file string, create bool) error {
 }
 
 // Backup writes an encrypted file with this machine's identity from disk, and the fleet's state from its node.
-func (m *Machine) Backup(_ context.Context, file string, passphrase []byte, running api.BackupState) (api.Done, error) {
+func (m *Machine) Backup(file string, passphrase []byte, running api.BackupState) (api.Done, error) {
 	record, key, err := m.readKey()
 	if err != nil {
 		return api.Done{}, err
@@ -142,7 +141,7 @@ func (m *Machine) addSecrets(backup *statedir.Backup, secrets []fleet.Secret) (m
 }
 
 // Restore replaces this machine's identity with a backup, if confirm returns nil.
-func (m *Machine) Restore(_ context.Context, file string, passphrase []byte,
+func (m *Machine) Restore(file string, passphrase []byte,
 	confirm func(api.RestorePreview) error) (api.Done, error) {
 	if err := m.checkStateDir(); err != nil {
 		return api.Done{}, err

@@ -47,7 +47,7 @@ func founded(t *testing.T) (m *Machine, f api.BackupState) {
 func TestBackupAndRestore(t *testing.T) {
 	m, f := founded(t)
 	file := filepath.Join(t.TempDir(), "founder.backup")
-	done, err := m.Backup(t.Context(), file, []byte(words), f)
+	done, err := m.Backup(file, []byte(words), f)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -58,17 +58,17 @@ func TestBackupAndRestore(t *testing.T) {
 	if b, err := os.ReadFile(file); err != nil || bytes.Contains(b, []byte(record.NodeID)) {
 		t.Errorf("%v, or the file shows the id", err)
 	}
-	if _, err := m.Backup(t.Context(), file, []byte(words), f); !errors.Is(err, statedir.ErrBackup) {
+	if _, err := m.Backup(file, []byte(words), f); !errors.Is(err, statedir.ErrBackup) {
 		t.Errorf("written over: %v", err)
 	}
 
 	other := New(fake{}, settings(t, "--state-dir="+filepath.Join(t.TempDir(), "state")))
 	never := func(api.RestorePreview) error { t.Error("asked"); return nil }
-	if _, err := other.Restore(t.Context(), file, []byte("another passphrase"), never); !errors.Is(err,
+	if _, err := other.Restore(file, []byte("another passphrase"), never); !errors.Is(err,
 		statedir.ErrPassphrase) {
 		t.Errorf("a wrong passphrase: %v", err)
 	}
-	if _, err := other.Restore(t.Context(), file, []byte(words),
+	if _, err := other.Restore(file, []byte(words),
 		func(api.RestorePreview) error { return errors.ErrUnsupported }); !errors.Is(err, errors.ErrUnsupported) {
 		t.Errorf("not confirmed: %v", err)
 	}
@@ -76,7 +76,7 @@ func TestBackupAndRestore(t *testing.T) {
 		t.Error("something was made before it was confirmed")
 	}
 	var shown api.RestorePreview
-	done, err = other.Restore(t.Context(), file, []byte(words),
+	done, err = other.Restore(file, []byte(words),
 		func(s api.RestorePreview) error { shown = s; return nil })
 	if err != nil {
 		t.Fatal(err)
@@ -95,7 +95,7 @@ func TestBackupAndRestore(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer d.Close()
-	if _, err := other.Restore(t.Context(), file, []byte(words),
+	if _, err := other.Restore(file, []byte(words),
 		func(api.RestorePreview) error { return nil }); !errors.Is(err, statedir.ErrInUse) ||
 		!strings.Contains(err.Error(), "Stop") {
 		t.Errorf("%v", err)
@@ -131,21 +131,21 @@ func TestBackupRefuses(t *testing.T) {
 	m, f := founded(t)
 	_, g := founded(t)
 	file := func() string { return filepath.Join(t.TempDir(), "b") }
-	if _, err := m.Backup(t.Context(), file(), []byte("short"), f); !errors.Is(err, statedir.ErrPassphrase) {
+	if _, err := m.Backup(file(), []byte("short"), f); !errors.Is(err, statedir.ErrPassphrase) {
 		t.Errorf("a weak passphrase: %v", err)
 	}
-	if _, err := m.Backup(t.Context(), file(), []byte(words), g); err == nil ||
+	if _, err := m.Backup(file(), []byte(words), g); err == nil ||
 		!strings.Contains(err.Error(), "--state-dir") {
 		t.Errorf("another machine's state: %v", err)
 	}
 	fresh := New(fake{}, settings(t, "--state-dir="+filepath.Join(t.TempDir(), "state")))
-	if _, err := fresh.Backup(t.Context(), file(), []byte(words), f); !errors.Is(err, statedir.ErrEmpty) {
+	if _, err := fresh.Backup(file(), []byte(words), f); !errors.Is(err, statedir.ErrEmpty) {
 		t.Errorf("nothing there: %v", err)
 	}
-	if _, err := fresh.Identity(t.Context()); err != nil {
+	if _, err := fresh.Identity(); err != nil {
 		t.Fatal(err)
 	}
-	if _, err := fresh.Backup(t.Context(), file(), []byte(words), f); !errors.Is(err, statedir.ErrBackup) {
+	if _, err := fresh.Backup(file(), []byte(words), f); !errors.Is(err, statedir.ErrBackup) {
 		t.Errorf("a solitary machine: %v", err)
 	}
 }

@@ -4,7 +4,6 @@ package local
 
 import (
 	"cmp"
-	"context"
 	"crypto/rand"
 	"errors"
 	"io/fs"
@@ -105,7 +104,7 @@ func (m *Machine) AdminPaths() []string {
 }
 
 // Identity reads this machine's id and key, and creates them if no node has run yet.
-func (m *Machine) Identity(context.Context) (api.Identity, error) {
+func (m *Machine) Identity() (api.Identity, error) {
 	if err := m.createServiceDir(); err != nil {
 		return api.Identity{}, err
 	}
@@ -144,7 +143,7 @@ func (m *Machine) address() string {
 }
 
 // Reset archives this machine's identity. It fails while a node is running.
-func (m *Machine) Reset(context.Context) (api.Done, error) {
+func (m *Machine) Reset() (api.Done, error) {
 	var archive string
 	err := m.withState(func(opt statedir.Options) (err error) {
 		archive, err = statedir.Reset(m.Config.StateDir, opt)

@@ -16,7 +16,7 @@ import (
 )
 
 // Surfaces lists the ports and sockets that the node opens.
-func (m *Machine) Surfaces(context.Context) (api.Surfaces, error) {
+func (m *Machine) Surfaces() (api.Surfaces, error) {
 	if m.Config.StateDir == "" {
 		return api.Surfaces{}, ErrNoStateDir
 	}

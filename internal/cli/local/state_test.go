@@ -12,7 +12,7 @@ import (
 
 func TestOrdinaryUserBesideRootsNode(t *testing.T) {
 	h := fake{ordinary: true, service: t.TempDir(), own: filepath.Join(t.TempDir(), "own")}
-	if _, err := New(h, settings(t)).Identity(t.Context()); !errors.Is(err, ErrSudo) {
+	if _, err := New(h, settings(t)).Identity(); !errors.Is(err, ErrSudo) {
 		t.Errorf("got %v, want ErrSudo", err)
 	}
 	if _, _, err := statedir.Peek(h.own); !errors.Is(err, statedir.ErrEmpty) {
@@ -23,11 +23,11 @@ func TestOrdinaryUserBesideRootsNode(t *testing.T) {
 	}
 
 	// A user who has a node gets that node's identity.
-	own, err := New(h, settings(t, "--state-dir="+h.own)).Identity(t.Context())
+	own, err := New(h, settings(t, "--state-dir="+h.own)).Identity()
 	if err != nil {
 		t.Fatal(err)
 	}
-	if got, err := New(h, settings(t)).Identity(t.Context()); err != nil || got.NodeID != own.NodeID {
+	if got, err := New(h, settings(t)).Identity(); err != nil || got.NodeID != own.NodeID {
 		t.Errorf("got %+v, %v, want %+v", got, err, own)
 	}
 }

@@ -42,7 +42,7 @@ func (b *Backend) fleetStatus() api.FleetStatus {
 		out.PreApprove = append(out.PreApprove, api.PreApproved{ID: a.ID, Key: a.Key.String(), Voter: a.Promote})
 	}
 	for _, s := range fleet.Settings {
-		value, _ := view.Setting(s.Name)
+		value := view.Setting(s.Name)
 		out.Settings = append(out.Settings, api.Setting{Name: s.Name, Value: value, Default: !view.SettingSet(s.Name)})
 	}
 	return out
