@@ -3,6 +3,7 @@ package process
 import (
 	"context"
 	"io"
+	"sync"
 	"sync/atomic"
 	"time"
 
@@ -47,6 +48,16 @@ type pipes struct {
 	size   atomic.Int64
 	open   atomic.Int32
 	closed limit.Signal // one of them was closed
+
+	mu      sync.Mutex
+	stopped bool
+}
+
+// stop discards all further output, so that the caller may read what it has collected.
+func (p *pipes) stop() {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	p.stopped = true
 }
 
 func (p *pipes) progress() (size int64, open bool) { return p.size.Load(), p.open.Load() > 0 }
@@ -63,6 +74,11 @@ type pipe struct {
 }
 
 func (p *pipe) Write(data []byte) (int, error) {
+	p.all.mu.Lock()
+	defer p.all.mu.Unlock()
+	if p.all.stopped {
+		return len(data), nil
+	}
 	p.all.size.Add(int64(len(data)))
 	return p.to.Write(data)
 }

@@ -116,6 +116,7 @@ func Run(ctx context.Context, c Command) (Result, error) {
 	}
 
 	exit := program.finish()
+	output.stop()
 	if stdout.full {
 		result.End = OutputTooLarge
 	} else if result.End == Exited && !errors.Is(exit, exec.ErrWaitDelay) {
@@ -148,11 +149,20 @@ func start(cmd *exec.Cmd, lock *os.File) (*child, error) {
 	return &child{cmd: cmd, group: group, exited: exited}, nil
 }
 
+// killTimeout is how long a killed program may take to end.
+const killTimeout = 10 * time.Second
+
 // finish kills what is left of the group, and returns the program's exit status.
+// A program that waits for a dead disk ends only when the disk answers, so finish leaves it behind.
 func (c *child) finish() error {
 	c.group.kill() // This must come before Wait, which frees the process id for reuse.
-	<-c.exited
-	return c.cmd.Wait()
+	select {
+	case <-c.exited:
+		return c.cmd.Wait()
+	case <-time.After(killTimeout):
+		go func() { _ = c.cmd.Wait() }() // This frees the process once it has ended.
+		return errors.New("it could not be killed")
+	}
 }
 
 // head keeps the first bytes written to it.

@@ -4,12 +4,15 @@ package process
 
 import (
 	"context"
+	"math"
 	"os"
+	"os/exec"
 	"path/filepath"
 	"strconv"
 	"strings"
 	"syscall"
 	"testing"
+	"testing/synctest"
 	"time"
 )
 
@@ -105,4 +108,16 @@ func running(pid int) bool {
 	}
 	_, rest, _ := strings.Cut(string(stat), ") ")
 	return !strings.HasPrefix(rest, "Z")
+}
+
+// A program that waits for a dead disk ignores even SIGKILL.
+func TestProgramThatDoesNotDieIsLeftBehind(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		const noSuchGroup = math.MaxInt32
+		program := &child{cmd: &exec.Cmd{}, group: noSuchGroup, exited: make(chan struct{})}
+		defer close(program.exited)
+		if program.finish() == nil {
+			t.Error("it counts as a success")
+		}
+	})
 }
