@@ -23,6 +23,9 @@ type RunRequest struct {
 	Machines []string              `json:"machines"` // ids
 	// Proof is the signed command, if Order lacks it. A limited login gets no result without it.
 	Proof string `json:"proof,omitempty"`
+	// Token shows that a limited login has made the command, and has not copied it from one of its machines.
+	// Its signed.StopDigest is the token that stops the command. No machine gets it.
+	Token string `json:"token,omitempty"`
 }
 
 // RunAnswer has one reply for each machine of a RunRequest, in the same order.

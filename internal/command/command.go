@@ -127,10 +127,12 @@ func (s *Service) RunCommand(ctx context.Context, from api.Sender, request api.R
 
 // limitOf returns the limit of a run's key. A machine answers by the run's id alone, which a sender can copy from
 // another run. So only this limit keeps a limited login from reading the output of other machines.
+// The login must have made the run, because its machines also see those of other limited keys.
 func (s *Service) limitOf(from api.Sender, request api.RunRequest) (signed.Limit, error) {
 	c, signer, err := signed.ReadCommand(cmp.Or(request.Order.Signed, request.Proof))
 	only := s.cfg.Signers.LimitOf(signer)
-	if from.Limited && (err != nil || len(only) == 0 || c.ID != request.Order.ID) {
+	isOwn := c.ID == request.Order.ID && c.StopDigest == signed.StopDigest(signed.StopDigest(request.Token))
+	if from.Limited && (err != nil || len(only) == 0 || !isOwn) {
 		return nil, api.ErrNeedsLimitedKey
 	}
 	return only, nil

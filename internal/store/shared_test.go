@@ -305,3 +305,29 @@ func TestNeighbourCannotReplaceTheListOfChunks(t *testing.T) {
 		check(t, machine.FetchFromNeighbour(t.Context(), b, honest))
 	}
 }
+
+func TestUploadsOfTwoSendersDoNotDisturbEachOther(t *testing.T) {
+	for rival, survives := range map[string]bool{"thief": true, "": false} { // The same sender is the control.
+		cfg := config(t.TempDir())
+		cfg.Needs = func() *Needs { return &Needs{} }
+		s := NewShared(cfg, 64<<20, nil)
+		begin := func(sender string, file []byte) *Transfer {
+			chunks, err := ListChunks(file)
+			check(t, err)
+			transfer, err := s.BeginUploadFrom(sender, Identify(file), chunks)
+			check(t, err)
+			return transfer
+		}
+
+		// The rival begins once during the upload, and once before the fleet's state names the file.
+		file := noise(1, PartSize/2)
+		transfer := begin("", file)
+		check(t, transfer.Add(0, file))
+		begin(rival, noise(2, PartSize))
+		err := transfer.Complete()
+		begin(rival, noise(3, PartSize))
+		if got := err == nil && s.Has(transfer.File); got != survives {
+			t.Errorf("beside the sender %q, the upload survives: %v", rival, got)
+		}
+	}
+}

@@ -86,6 +86,27 @@ func TestRequestEndsWithTheClientOrTheServer(t *testing.T) {
 	}
 }
 
+// Otherwise the login could hang up to get its slot back, while the leader still works for it.
+func TestRequestOfALimitedLoginEndsOnlyWithTheServer(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var ended atomic.Bool
+		node := fakeNode{status: func(ctx context.Context) (json.RawMessage, error) {
+			<-ctx.Done()
+			ended.Store(true)
+			return nil, ctx.Err()
+		}}
+		s := send(t, node, Peer{Local: true, Limited: true}, frame(wire.VerbMemberOp, "{}"))
+		synctest.Wait()
+		s.Close()
+		synctest.Wait()
+		if ended.Load() {
+			t.Error("the request has ended with its client")
+		}
+		s.server.Close()
+		<-s.done
+	})
+}
+
 func TestBackendErrorsAndLargeAnswers(t *testing.T) {
 	answer := func(doc any, err error) stream {
 		raw, _ := json.Marshal(doc)

@@ -207,6 +207,7 @@ type run struct {
 
 	archive   fleet.Bundle // identifies Folder
 	uploads   int          // since a machine last completed the folder
+	token     string       // see api.RunRequest.Token
 	stopToken string       // kept secret until Stopped is closed
 	stoppedAt time.Time    // zero until then
 }
@@ -216,7 +217,8 @@ func (job Job) Run(ctx context.Context) ([]api.RunMachine, error) {
 	r := &run{Job: job, command: signed.Command{
 		ID: rand.Text(), Fleet: job.Fleet, Argv: job.Argv, Timeout: job.Timeout, Began: time.Now().Unix(),
 	}}
-	r.stopToken = rand.Text()
+	r.token = rand.Text()
+	r.stopToken = signed.StopDigest(r.token)
 	r.command.StopDigest = signed.StopDigest(r.stopToken)
 
 	firstStep := needsStart
@@ -375,7 +377,7 @@ func (r *run) ask(ctx context.Context, s step, targets []*target) error {
 		return errInterrupted
 	}
 
-	request := api.RunRequest{Order: order, Machines: ids(targets)}
+	request := api.RunRequest{Order: order, Machines: ids(targets), Token: r.token}
 	if order.Signed == "" {
 		request.Proof = r.document
 	}

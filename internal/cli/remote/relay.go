@@ -55,10 +55,12 @@ type Node interface {
 // ServeRelay is the host's end of the relay. It passes requests to node until its input ends.
 func ServeRelay(ctx context.Context, node Node, stdin io.Reader, stdout io.Writer) error {
 	fmt.Fprintln(stdout, "\n"+relayGreeting)
-	requests := json.NewDecoder(stdin)
+	input := &io.LimitedReader{R: stdin}
+	requests := json.NewDecoder(input)
 	replies := json.NewEncoder(stdout)
 
 	for {
+		input.N = maxRelayLine // An endless request from a limited login must not use up the host's memory.
 		var request relayRequest
 		if err := requests.Decode(&request); errors.Is(err, io.EOF) || errors.Is(err, io.ErrUnexpectedEOF) {
 			return nil // If the link broke within a request, the workstation connects again.

@@ -45,9 +45,9 @@ func runWithPipeline(t *testing.T, f func(*pipeline)) {
 	})
 }
 
-func (s *pipeline) addLimitedKey(only string) bundletest.Key {
+func (s *pipeline) addLimitedKey(only ...string) bundletest.Key {
 	key := bundletest.NewKey(s.T)
-	key.Public.Only = signed.Limit{only}
+	key.Public.Only = only
 	s.chain = s.nextSigners(s.chain, s.key, key, false)
 	s.Must(s.publish(s.chain))
 	s.survey()
@@ -93,7 +93,7 @@ func (s *pipeline) signRun(key bundletest.Key, id string, on *host) executor.Com
 	now := time.Now().Unix()
 	document, err := signed.SignDocument(signed.CommandNamespace, signed.Command{
 		ID: id, Fleet: on.FleetID(), Machines: []string{on.ID()}, Argv: []string{"id"}, Timeout: time.Minute,
-		Began: now, Signed: now,
+		Began: now, Signed: now, StopDigest: signed.StopDigest(signed.StopDigest(key.File)), // That is its token.
 	}, key.Signer)
 	s.Must(err)
 	return executor.CommandOrder{ID: id, Signed: string(document), Wait: time.Second}
@@ -159,7 +159,7 @@ func TestLimitedLoginReadsOnlyItsOwnOutput(t *testing.T) {
 	runWithPipeline(t, func(s *pipeline) {
 		id := rand.Text()
 		ask := func(send api.Caller, h *host, o executor.CommandOrder, proof string) (executor.CommandState, error) {
-			request := api.RunRequest{Order: o, Machines: []string{h.ID()}, Proof: proof}
+			request := api.RunRequest{Order: o, Machines: []string{h.ID()}, Proof: proof, Token: s.ci.File}
 			answer, err := api.RunCommand.Call(s.Context(), send, request)
 			if err != nil {
 				return "", err
@@ -186,6 +186,14 @@ func TestLimitedLoginReadsOnlyItsOwnOutput(t *testing.T) {
 		s.Refused(err)
 		want(executor.CommandRefused)(ask(login, victim, s.signRun(s.ci, id, victim), ""))
 		want(executor.CommandRefused)(ask(login, victim, poll, s.signRun(s.ci, id, victim).Signed))
+
+		// A staging machine also sees the runs of another limited key whose limit includes it.
+		wider := s.signRun(s.addLimitedKey(staging, production), rand.Text(), victim)
+		want(executor.CommandSucceeded)(ask(s.voter.API().AsAdmin, victim, wider, ""))
+		_, err = ask(login, victim, wider, "")
+		s.Refused(err)
+		_, err = ask(login, victim, executor.CommandOrder{ID: wider.ID}, wider.Signed)
+		s.Refused(err)
 
 		own := s.signRun(s.ci, id, s.staged[0]) // controls
 		want(executor.CommandSucceeded)(ask(login, s.staged[0], own, ""))
@@ -308,6 +316,16 @@ func TestLimitHoldsOnAMachineThatWasOff(t *testing.T) {
 		file := s.signAhead(s.ci, 0, stolen)
 		s.Contains(s.force(s.prod[0], file), executor.ErrNotSelected.Error())
 		s.Equal(s.force(s.staged[0], file), "") // control
+	})
+}
+
+func TestLimitHoldsOnAnInvitedMachine(t *testing.T) {
+	runWithPipeline(t, func(s *pipeline) {
+		file := s.signAhead(s.ci, 0, stolen)
+		inside, outside := s.addWith("env", "staging"), s.addWith("env", "prod")
+		s.wantState(plan.UpToDate, inside, outside)
+		s.Contains(s.force(outside, file), executor.ErrNotSelected.Error())
+		s.Equal(s.force(inside, file), "") // control
 	})
 }
 

@@ -4,6 +4,8 @@ import (
 	"context"
 	"encoding/json"
 	"fmt"
+	"net/netip"
+	"os"
 	"strings"
 	"sync/atomic"
 	"testing"
@@ -15,6 +17,8 @@ import (
 	"pace-node/internal/fleet"
 	"pace-node/internal/limit"
 	"pace-node/internal/schedule/plan"
+	"pace-node/internal/statedir"
+	"pace-node/test/netsim"
 	"pace-node/test/sim"
 )
 
@@ -208,5 +212,51 @@ func TestLimitedLoginCannotUseUpTheRequestsOfAVoter(t *testing.T) {
 		}
 		s.wait(time.Second)
 		s.wantHotfix()
+	})
+}
+
+// A list of files can take seconds, and much memory.
+func TestLimitedLoginsListFilesInAQueueOfTheirOwn(t *testing.T) {
+	runWithThreeVoters(t, func(s *pipeline) {
+		s.steal(large)
+		s.wantInstalled("large", s.staged...)
+
+		// Virtual time ignores work, so this list is slow because only a distant voter still has the file.
+		uplinks := map[netip.Addr]*netsim.Link{s.hosts[2].Addr: {BytesPerSecond: largeSize / 20}}
+		s.TCP.Route(func(from, _ netip.Addr) *netsim.Link { return uplinks[from] })
+		for _, h := range s.hosts[:2] {
+			s.Must(os.Remove(h.Path(statedir.RolloutDir + "/" + s.voter.View().Rollout().Newest().Digest)))
+		}
+
+		list := func(send api.Caller, number int) (done *atomic.Bool) {
+			done = new(atomic.Bool)
+			go func() {
+				_, err := api.ListFiles.Call(s.Context(), send, api.FilesRequest{Number: number})
+				done.Store(err == nil)
+			}()
+			s.wait(time.Second)
+			return done
+		}
+		list(s.voter.limitedLogin, 2)
+		next := list(s.voter.limitedLogin, 1)
+		s.Equal(next.Load(), false)
+		s.Equal(list(s.voter.API().AsAdmin, 1).Load(), true)
+		s.until(patience, next.Load) // control
+	})
+}
+
+// Under an operator's push, nothing tells a hacked staging machine from any other learner.
+func TestOperatorGetsASecretPastALyingCanary(t *testing.T) {
+	runWithPipeline(t, func(s *pipeline) {
+		s.staged[0].slowDown(time.Hour)
+		s.startSecret(first, "--all")
+		s.wantState(plan.Applying, s.staged[0])
+		s.hang(s.staged[0])
+		s.wantRuns("v1", len(s.hosts)+1) // Control: everybody waits.
+
+		s.Must(s.voter.Do(api.Remove.With(api.MachineRef{ID: s.staged[0].ID()})))
+		s.wantProgress(plan.Stopped)
+		s.resume()
+		s.wantState(plan.UpToDate, append(s.prod, s.voter)...)
 	})
 }
