@@ -30,8 +30,8 @@ const aboutMachine = {
 const withNames = (detail) => detail.replace(/\b[0-9a-f]{32}\b/g, (id) => describeSelector({ only: [id] }));
 
 // describe returns an audit entry in words, or null if another entry says the same.
-function describe({ did, detail = '', subject = '', count = 1, machines = [] }) {
-  const machine = store.fleet.byID.get(subject);
+function describe({ did, detail = '', subject = '', name, count = 1, machines = [] }) {
+  const machine = name && { id: subject, name }; // the node names only members
   const formerName = machines[0]?.name || (['approve', 'approve-auto'].includes(did) && detail);
   const one = machine ? <MachineLink machine={machine} /> : <b>{formerName || subject.slice(0, 8)}</b>;
   const who = count > 1 ? <>Each of <b>{count} machines</b></> : one;

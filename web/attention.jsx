@@ -1,49 +1,50 @@
 // The section "Needs attention". Each item describes one problem, and offers one action.
 import { ago, capital, count, duration, nameOf, names, sentence } from './format.js';
 import { Action, Copy, Icon, Section } from './parts.jsx';
-import { canChange, inState, isTroubled, joinLink, machineLink, showMachines, store, troubledStates } from './store.js';
+import { canChange, joinLink, machineLink, showMachines, store, troubledStates } from './store.js';
 
-const show = (machine) => <a class="button" href={machineLink(machine)}><span>Show {machine.name}</span></a>;
+const show = (machine) => <a class="button" href={machineLink(machine)}><span>Show {nameOf(machine)}</span></a>;
 
-function failures() {
-  const failed = inState('failed');
-  if (failed.length > 3) {
+function failures({ summary }) {
+  const failed = summary.troubled?.failed;
+  if (failed?.count > 3) {
     return [{
       id: 'provisioning-failing',
       icon: 'bad',
-      title: `${count(failed.length, 'machine')} could not apply their configuration`,
+      title: `${count(failed.count, 'machine')} could not apply their configuration`,
       text: sentence(names(failed)),
       action: <button onClick={() => showMachines('failed')}>Show them</button>,
     }];
   }
-  return failed.map((machine) => ({
+  return failed?.first.map((machine) => ({
     id: 'provisioning-failing',
     key: machine.id,
     icon: 'bad',
-    title: `${machine.name} could not apply its configuration`,
+    title: `${nameOf(machine)} could not apply its configuration`,
     text: sentence(machine.configuration_error ?? 'No reason is known'),
     action: show(machine),
   }));
 }
 
-const troubles = () => troubledStates.filter((state) => inState(state).some(isTroubled)).map((state) => {
-  const machines = inState(state).filter(isTroubled);
+const troubles = ({ summary }) => troubledStates.filter((state) => summary.troubled?.[state]).map((state) => {
+  const group = summary.troubled[state];
+  const [first] = group.first;
   return {
     id: 'configuration-failing',
     key: state,
     icon: 'bad',
-    title: `${capital(state)}: ${names(machines)}`,
-    text: `On ${machines[0].name}: ${sentence(machines[0].configuration_error ?? state)}`,
-    action: machines.length > 1 ? <button onClick={() => showMachines(state)}>Show them</button> : show(machines[0]),
+    title: `${capital(state)}: ${names(group)}`,
+    text: `On ${nameOf(first)}: ${sentence(first.configuration_error ?? state)}`,
+    action: group.count > 1 ? <button onClick={() => showMachines(state)}>Show them</button> : show(first),
   };
 });
 
 // An offline learner is normal: it may be a laptop.
-const offlineVoters = () => inState('offline').filter((m) => m.role === 'voter').map((machine) => ({
+const offlineVoters = ({ summary }) => summary.offline_voters?.first.map((machine) => ({
   id: 'voter-offline',
   key: machine.id,
   icon: 'warn',
-  title: `The voter ${machine.name} is offline`,
+  title: `The voter ${nameOf(machine)} is offline`,
   text: 'The fleet needs more than half of its voters to make changes.',
   action: show(machine),
 }));

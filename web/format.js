@@ -40,9 +40,9 @@ export const describeHold = ({ login, reason }) => `${reason ?? 'no reason given
 export const platform = (text = '') =>
   text.replace(/^(linux|windows|darwin)\//, (_, system) => `${system === 'darwin' ? 'macOS' : capital(system)}, `);
 
-// names lists up to three machines: "a, b, c, and 4 more".
-export function names(machines) {
-  const shown = machines.slice(0, 3).map(nameOf);
-  if (machines.length > 3) shown.push(`${number(machines.length - 3)} more`);
+// names lists up to three machines of a group: "a, b, c, and 4 more".
+export function names(group) {
+  const shown = group.first.slice(0, 3).map(nameOf);
+  if (group.count > 3) shown.push(`${number(group.count - 3)} more`);
   return new Intl.ListFormat('en').format(shown);
 }

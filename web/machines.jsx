@@ -1,15 +1,11 @@
 // Machines: the searchable list.
-import { useMemo, useState } from 'preact/hooks';
+import { useMemo } from 'preact/hooks';
 import { capital, duration, number, withWait } from './format.js';
 import { Icon, MachineLink } from './parts.jsx';
-import { hasState, isTroubled, showMachines, store, troubledStates, update } from './store.js';
+import { behindStates, isTroubled, pageSize, setFilter, showMachines, store } from './store.js';
 
-const pageSize = 30; // drawing more rows makes typing slow
-const maxLabels = 200; // in the label menu; the search box still finds the other labels
-const states = [
-  'online', 'offline', 'up to date', 'behind', 'outdated', 'applying', 'failed', ...troubledStates,
-  'deferred', 'held', 'skipped',
-];
+const maxRows = 400; // the node lists no more at once
+const states = ['online', 'offline', 'up to date', 'behind', ...behindStates];
 const columns = ['Name', 'Role', 'Status', 'Push', 'Configuration', 'System', 'Version', 'Labels'];
 const icons = {
   failed: 'bad', outdated: 'clock', deferred: 'clock', 'needs reboot': 'clock', applying: 'half', held: 'pause',
@@ -45,31 +41,18 @@ function Row({ machine }) {
   ), [machine]);
 }
 
-function matching(machines, { text, state, label }) {
-  const words = text.toLowerCase().split(/\s+/);
-  const hasWord = (m, word) => m.search.includes(word) || (word.length >= 6 && m.id.startsWith(word));
-  return machines.filter((m) =>
-    (!state || hasState(m, state)) && (!label || m.labels.includes(label)) && words.every((word) => hasWord(m, word)));
-}
-
 export function Machines() {
-  const { fleet: { machines, labels }, filter } = store;
-  const [expanded, setExpanded] = useState({}); // applies until the filter changes
-  const limit = expanded.filter === filter ? expanded.limit : pageSize;
-  const found = useMemo(() => matching(machines, filter), [machines, filter]);
+  const { fleet: { summary, labels }, list: { machines, total }, filter } = store;
   const labelOptions = useMemo(
-    () => labels.slice(0, maxLabels).map((label) => <option key={label} value={label}>{label}</option>), [labels]);
-  const bind = (field) => ({
-    value: filter[field],
-    onInput: (event) => update({ filter: { ...filter, [field]: event.target.value } }),
-  });
+    () => labels.map((label) => <option key={label} value={label}>{label}</option>), [labels]);
+  const bind = (field) => ({ value: filter[field], onInput: (event) => setFilter({ [field]: event.target.value }) });
   return (
     <section id="machines" aria-labelledby="h-machines">
       <div class="bar" role="search">
         <h2 id="h-machines" tabindex="-1">
           Machines{' '}
           <span class="muted" role="status">
-            {found.length < machines.length && `${number(found.length)} of `}{number(machines.length)}
+            {total < summary.machines && `${number(total)} of `}{number(summary.machines)}
           </span>
         </h2>
         <input id="find" type="search" aria-label="Search machines" aria-keyshortcuts="/" autocomplete="off"
@@ -84,19 +67,21 @@ export function Machines() {
         </select>
       </div>
       <div class="card">
-        <table hidden={found.length === 0}>
+        <table hidden={total === 0}>
           <thead><tr>{columns.map((column) => <th scope="col">{column}</th>)}</tr></thead>
-          <tbody>{found.slice(0, limit).map((machine) => <Row key={machine.id} machine={machine} />)}</tbody>
+          <tbody>{machines.map((machine) => <Row key={machine.id} machine={machine} />)}</tbody>
         </table>
-        {found.length === 0 && (
+        {total === 0 && (
           <p class="nothing">
             No machine matches. <button class="quiet" onClick={() => showMachines('')}>Clear the search</button>
           </p>
         )}
-        {found.length > limit && (
+        {total > machines.length && (
           <p class="nothing more muted">
-            Showing {number(limit)} of {number(found.length)}.
-            <button name="more" onClick={() => setExpanded({ filter, limit: limit + 4 * pageSize })}>Show more</button>
+            Showing {number(machines.length)} of {number(total)}.
+            {filter.rows >= maxRows
+              ? ' To find the others, search.'
+              : <button name="more" onClick={() => setFilter({ rows: filter.rows + 4 * pageSize })}>Show more</button>}
           </p>
         )}
       </div>

@@ -10,10 +10,10 @@ import { Machines } from './machines.jsx';
 import { Panel } from './panel.jsx';
 import { Message } from './parts.jsx';
 import { Rollout } from './rollout.jsx';
-import { followAddress, inState, refresh, signOut, store } from './store.js';
+import { followAddress, machineWith, refresh, signOut, store } from './store.js';
 
 function Verdict({ items }) {
-  const { node, leader, verdict } = store.fleet;
+  const { node, leader, verdict, summary } = store.fleet;
   if (store.lost) {
     return (
       <p id="lost" class="bad">
@@ -27,8 +27,10 @@ function Verdict({ items }) {
   if (verdict.level === 'critical') return <p class="bad">There is a problem. <strong>{needs}</strong></p>;
   if (verdict.level === 'warning') return <p class="warn">Working, but with a warning. <strong>{needs}</strong></p>;
   if (needs) return <p>Working normally. <strong>{needs}</strong></p>;
-  const state = ['behind', 'offline'].find((name) => inState(name).length);
-  if (state) return <p>Working normally. {count(inState(state).length, 'machine is', 'machines are')} {state}.</p>;
+  const { 'up to date': _, ...others } = summary.configuration ?? {};
+  const behind = Object.values(others).reduce((sum, machines) => sum + machines, 0);
+  const [machines, state] = behind ? [behind, 'behind'] : [summary.offline?.count, 'offline'];
+  if (machines) return <p>Working normally. {count(machines, 'machine is', 'machines are')} {state}.</p>;
   return <p>Everything is working.</p>;
 }
 
@@ -65,10 +67,10 @@ function Page() {
   const urgent = items.filter((item) => item.icon !== 'info');
   const badge = lost ? 'no connection' : urgent.length;
   document.title = badge ? `(${badge}) The fleet` : 'The fleet';
-  const machine = fleet.byID.get(route.get('machine'));
+  const machine = machineWith(route.get('machine'));
   // The key is part of the URL, so an attacker cannot swap the request while the user compares the key.
   const join = fleet.joins.find((j) => j.id === route.get('approve') && j.key === route.get('key'));
-  const unknown = inState('unknown').length;
+  const unknown = fleet.summary.unknown?.count;
   return (
     <>
       <a class="skip" href="#h-machines">Skip to the machines</a>
@@ -77,7 +79,7 @@ function Page() {
           <h1>The fleet</h1>
           <Verdict items={urgent} />
           <p class="muted small">
-            {count(fleet.machines.length, 'machine')}, {number(inState('online').length)} online
+            {count(fleet.summary.machines, 'machine')}, {number(fleet.summary.online)} online
             {unknown > 0 && `, ${number(unknown)} unknown`}. {count(fleet.node.voters, 'voter')}
             {fleet.leader && `, led by ${nameOf(fleet.leader)}`}.
           </p>

@@ -1,7 +1,7 @@
 // Rollout: how many machines have their target, and which changes are on their way.
 import { count, describeHold, names, number, sentence } from './format.js';
 import { Action, Command, Icon, Reason, Section } from './parts.jsx';
-import { describeSelector, inState, showMachines, store, troubledStates } from './store.js';
+import { describeSelector, showMachines, store, troubledStates } from './store.js';
 
 const colours = {
   'up to date': 'good',
@@ -14,25 +14,20 @@ const colours = {
   outdated: '',
 };
 
-const maxReasons = 5;
 const maxSites = 3;
 const maxChanges = 5;
 
 // Reasons says why machines wait, with the most common reason first.
-function Reasons({ title, machines, reasonOf = (m) => m.deferral ?? m.configuration_error }) {
-  const byReason = new Map();
-  for (const machine of machines) {
-    const reason = reasonOf(machine) ?? 'No reason is known';
-    if (!byReason.has(reason)) byReason.set(reason, []);
-    byReason.get(reason).push(machine);
-  }
-  const shown = [...byReason].sort(([, a], [, b]) => b.length - a.length).slice(0, maxReasons);
-  const others = shown.reduce((left, [, waiting]) => left - waiting.length, machines.length);
-  return machines.length > 0 && (
+function Reasons({ title, waits, reasonOf = (m) => m.deferral ?? m.configuration_error }) {
+  if (!waits) return null;
+  const others = waits.reasons.reduce((left, group) => left - group.count, waits.count);
+  return (
     <div class="waits">
       <h4 class="small">{title}</h4>
-      {shown.map(([reason, waiting]) => (
-        <Reason key={reason}><span class="name">{names(waiting)}</span>: {sentence(reason)}</Reason>
+      {waits.reasons.map((group) => (
+        <Reason key={reasonOf(group.first[0])}>
+          <span class="name">{names(group)}</span>: {sentence(reasonOf(group.first[0]) ?? 'No reason is known')}
+        </Reason>
       ))}
       {others > 0 && <p class="small muted">{count(others, 'machine waits', 'machines wait')} for other reasons.</p>}
     </div>
@@ -91,13 +86,13 @@ function Changes() {
 }
 
 function Progress() {
-  const { rollout, paused } = store.fleet;
-  const sizeOf = (state) => inState(state).filter((m) => m.configuration === state).length;
+  const { rollout, paused, summary } = store.fleet;
+  const sizeOf = (state) => summary.configuration?.[state] ?? 0;
   const parts = [];
   let total = 0;
   for (const [state, colour] of Object.entries(colours)) {
     const size = sizeOf(state);
-    const machines = state === 'held' ? inState(state).length : size; // a held machine may also be unhealthy
+    const machines = state === 'held' ? summary.held?.count : size; // a held machine may also be unhealthy
     if (machines) parts.push({ state, colour, size, machines, start: total });
     total += size;
   }
@@ -112,7 +107,7 @@ function Progress() {
     );
   }
   if (!paused && !rollout?.why && total > 0 && current === total) {
-    const who = total === store.fleet.machines.length ? 'All machines' : 'All configured machines';
+    const who = total === summary.machines ? 'All machines' : 'All configured machines';
     return (
       <div class="card rollout">
         <p id="done" class="row"><Icon name="good" /> {who} are up to date.</p>
@@ -143,9 +138,9 @@ function Progress() {
         : <p><Action name="pause" done="The rollout is paused.">Pause</Action></p>}
       {rollout && <Targets />}
       <Changes />
-      <Reasons title="Deferred" machines={inState('deferred')} />
-      <Reasons title="Waiting to reboot" machines={inState('needs reboot').filter((m) => m.reboot_deferred)} />
-      <Reasons title="Held" machines={inState('held')}
+      <Reasons title="Deferred" waits={summary.deferred} />
+      <Reasons title="Waiting to reboot" waits={summary.waiting_to_reboot} />
+      <Reasons title="Held" waits={summary.held}
         reasonOf={(m) => (m.hold ? describeHold(m.hold) : m.configuration_error)} />
       {rollout?.sites && <Sites sites={rollout.sites} />}
     </div>

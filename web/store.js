@@ -1,6 +1,8 @@
 // The page's state, and every request to the node.
 import { capital, nameOf, sentence } from './format.js';
 
+export const pageSize = 30; // rows of the list
+
 export const store = {
   fleet: null, // see toFleet
   updated: 0, // when the node last answered, by the browser's clock
@@ -12,7 +14,8 @@ export const store = {
   journal: null, // see loadJournal
   signInError: '',
   route: new URLSearchParams(), // the URL's fragment, which names the open dialog
-  filter: { text: '', state: '', label: '' },
+  filter: { text: '', state: '', label: '', rows: pageSize },
+  list: null, // see fetchList
   message: null, // { text, failed }
   busy: false,
   render() {},
@@ -51,24 +54,42 @@ async function request(method, path, { body, token } = {}) {
   return { data, headers: response.headers };
 }
 
-const compare = new Intl.Collator('en', { numeric: true }).compare;
-
-// toFleet sorts and indexes once per refresh, so a key press only has to filter.
-function toFleet({ now, node, fleet, audit }) {
-  const machines = fleet.members.map((member) => {
+// The node filters and counts, because a large fleet is too much to send. The page holds only what it shows.
+async function fetchMachines(query) {
+  const { data } = await request('GET', `machines?${new URLSearchParams(query)}`);
+  const machines = data.members.map((member) => {
     const labels = Object.entries(member.labels ?? {}).map((pair) => pair.join('='));
     const role = member.role === 'voter-pending' ? 'Becoming a voter' : capital(member.role);
-    const title = member.id === fleet.leader?.id ? `${role}, leader` : role;
-    const push = member.push ? `#${member.push}` : '';
-    const search = [member.name, member.endpoints.fc, member.version, member.system, title, push, ...labels]
-      .join(' ').toLowerCase();
-    return { ...member, name: nameOf(member), labels, title, search };
+    return { ...member, name: nameOf(member), labels, title: member.id === data.leader?.id ? `${role}, leader` : role };
   });
-  machines.sort((a, b) => compare(a.name, b.name));
+  return { machines, total: data.summary?.machines, labels: data.labels ?? [] };
+}
+
+// fetchList returns the first machines that pass a filter, and their total.
+function fetchList({ text, state, label, rows }, ...more) {
+  const words = [...(state === 'behind' ? behindStates : [state]), label].filter(Boolean);
+  return fetchMachines([['first', rows], ['search', text], ...words.map((word) => ['filter', word]), ...more]);
+}
+
+const maxNamed = 200;
+
+// fetchNamed returns the machine in the side panel, and those whose ids are in signed selectors.
+async function fetchNamed({ fleet, audit }) {
+  const ids = new Set([
+    store.route.get('machine'),
+    ...(fleet.rollout?.history ?? []).flatMap((push) => push.only ?? []).filter((word) => !word.includes('=')),
+    ...(audit.entries ?? []).toReversed().flatMap((entry) => entry.detail?.match(/\b[0-9a-f]{32}\b/g) ?? []),
+  ].filter(Boolean));
+  return ids.size ? (await fetchMachines([...ids].slice(0, maxNamed).map((id) => ['id', id]))).machines : [];
+}
+
+function toFleet({ now, node, fleet, audit }, named, labels) {
   return {
     now,
     node,
-    machines,
+    named,
+    labels,
+    summary: fleet.summary,
     leader: fleet.leader,
     verdict: fleet.verdict,
     rollout: fleet.rollout,
@@ -80,26 +101,28 @@ function toFleet({ now, node, fleet, audit }) {
     unconfigured: fleet.view.mode === 'learner' && !fleet.leader_clock_ms ? 'unknown' : 'not configured',
     joins: fleet.waiting ?? [],
     audit: audit.entries ?? [],
-    byState: {}, // filled by inState
-    byID: new Map(machines.map((m) => [m.id, m])),
-    labels: [...new Set(machines.flatMap((m) => m.labels))].sort(compare),
   };
 }
 
+// machineWith returns the machine with an id, if the page has it.
+export const machineWith = (id) => [...store.fleet.named, ...store.list.machines].find((m) => m.id === id);
+
 // describeSelector says which machines a push is for. A signed selector has ids, and people know names.
 export const describeSelector = ({ only }) =>
-  only?.map((word) => store.fleet.byID.get(word)?.name ?? word).join(' ') ?? 'all machines';
+  only?.map((word) => machineWith(word)?.name ?? word).join(' ') ?? 'all machines';
 
-export function hasState(machine, state) {
-  if (state === 'behind') return Boolean(machine.configuration) && machine.configuration !== 'up to date';
-  if (state === 'deferred' && machine.deferral) return true; // it is also unhealthy
-  if (state === 'held' && machine.hold) return true;
-  return machine.status === state || machine.configuration === state;
-}
+let searching = false;
 
-export function inState(state) {
-  store.fleet.byState[state] ??= store.fleet.machines.filter((m) => hasState(m, state));
-  return store.fleet.byState[state];
+// setFilter changes the filter, and fetches its list. It waits for one answer before it asks again.
+export async function setFilter(changes) {
+  update({ filter: { ...store.filter, rows: pageSize, ...changes } });
+  if (searching) return;
+  searching = true;
+  for (let asked; asked !== store.filter;) {
+    asked = store.filter;
+    update({ list: await fetchList(asked).catch(() => store.list) }); // the page header shows errors
+  }
+  searching = false;
 }
 
 let refreshTimer;
@@ -115,7 +138,10 @@ export async function refresh() {
   try {
     const { data, headers } = await request('GET', 'state');
     wait = Number(headers.get('Pace-Refresh-Ms')) + 50;
-    changes = { fleet: toFleet(data), updated: Date.now(), lost: false };
+    const { filter } = store;
+    const [list, named] = await Promise.all([fetchList(filter, ['labels', '']), fetchNamed(data)]);
+    changes = { fleet: toFleet(data, named, list.labels), updated: Date.now(), lost: false };
+    if (filter === store.filter) changes.list = list;
   } catch {
     forgetSession();
     changes = { lost: true };
@@ -141,9 +167,11 @@ async function loadJournal(route) {
 
 // loadFacts fetches what a machine reports about itself.
 async function loadFacts(route) {
-  const path = `facts?id=${encodeURIComponent(route.get('machine'))}`;
+  const id = route.get('machine');
+  const path = `facts?id=${encodeURIComponent(id)}`;
   const answer = await request('GET', path, { token: sessionToken() }).catch(() => {}); // the page header shows errors
-  if (route === store.route && store.sessionEnds) update({ facts: answer?.data?.machines?.[0]?.facts });
+  const facts = answer?.data?.members?.find((m) => m.id === id)?.facts;
+  if (route === store.route && store.sessionEnds) update({ facts });
 }
 
 // loadMachineDetails fetches the provisioning history and script output of the machine in the side panel.
@@ -198,6 +226,7 @@ export function go(link = '') {
   history.replaceState(null, '', location.pathname + link);
   const message = store.message?.failed ? null : store.message;
   update({ route: new URLSearchParams(link.slice(2)), facts: null, runs: null, output: null, journal: null, message });
+  if (store.fleet && store.route.has('machine') && !machineWith(store.route.get('machine'))) refresh();
   loadMachineDetails();
 }
 
@@ -218,12 +247,14 @@ export async function followAddress() {
 }
 
 export function showMachines(state) {
-  update({ filter: { text: '', state, label: '' } });
+  setFilter({ text: '', state, label: '' });
   document.getElementById('h-machines').focus();
 }
 
 // The states of a machine's configuration, other than 'failed', that need attention.
 export const troubledStates = ['unhealthy', 'missing', 'needs reboot', 'blocked'];
+
+export const behindStates = ['outdated', 'applying', 'failed', ...troubledStates, 'deferred', 'held', 'skipped'];
 
 // A machine that will reboot by itself needs nobody.
 export const isTroubled = (machine) => troubledStates.includes(machine.configuration) && !machine.reboot_deferred;

@@ -36,6 +36,7 @@ func signedByRollback(t *testing.T, key bundletest.Key, fleetID string, offered 
 
 	answers := map[string]any{
 		api.GetOverview.Name():  api.FleetStatus{V: api.DocumentVersion, FleetID: fleetID},
+		api.ListMachines.Name(): api.Listing{},
 		api.GetSignature.Name(): api.Signature{Header: offered},
 	}
 	signatures := make(chan struct{}, 1)

@@ -105,6 +105,11 @@ var options = &jsonschema.ForOptions{TypeSchemas: map[reflect.Type]*jsonschema.S
 	reflect.TypeFor[plan.State]():      {Type: "string"},
 	reflect.TypeFor[plan.Progress]():   {Type: "string"},
 	reflect.TypeFor[duration]():        {Types: []string{"number", "string"}},
+
+	// A summary has many groups. Their machines are as in "members".
+	reflect.TypeFor[api.Group](): {Type: "object", Properties: map[string]*jsonschema.Schema{
+		"count": {Type: "integer"}, "first": {Type: "array", Items: &jsonschema.Schema{Type: "object"}},
+	}},
 }}
 
 // comments holds Go comments by "package.Type" and "package.Type.Field".

@@ -195,6 +195,8 @@ type MemberStatus struct {
 	Version      string            `json:"version,omitempty"`
 	Provisioning string            `json:"provisioning,omitempty"` // provisioned, failing or -
 
+	// SharedName is set if another machine has the same name, in upper or lower case.
+	SharedName bool `json:"shared_name,omitempty"`
 	// ProvisioningError says why the helper's data has not reached the machine.
 	ProvisioningError string `json:"provisioning_error,omitempty"`
 
@@ -211,7 +213,7 @@ type MemberStatus struct {
 	ConnectsFrom string `json:"connects_from,omitempty"`
 	// System is the operating system that the machine reports, such as "Debian 12".
 	System string `json:"system,omitempty"`
-	// Facts are what the machine reports about itself. Nodes leave them out. pacectl machines and show add them.
+	// Facts are what the machine reports about itself. Only administrators get them.
 	Facts wire.Facts `json:"facts,omitempty"`
 	// PromoteCommand is the command that promotes a learner. Only --cluster-status sets it.
 	PromoteCommand string `json:"admit,omitempty"`
@@ -234,8 +236,7 @@ type MemberStatus struct {
 	Deferral string `json:"deferral,omitempty"`
 	// BundleFailed is set if the bundle, and not the helper, is why the machine is failed or unhealthy.
 	BundleFailed bool `json:"bundle_failed,omitempty"`
-	// LastLine is the last line that the failed script printed. Nodes leave it empty. pacectl adds it for
-	// administrators.
+	// LastLine is the last line that the failed script printed. Only administrators get it.
 	LastLine string `json:"last_line,omitempty"`
 	// Activity says what an applying machine does now, such as "soaking, 20s left".
 	Activity string `json:"activity,omitempty"`
@@ -249,6 +250,12 @@ type MemberStatus struct {
 func (m *MemberStatus) NeedsAttention() bool {
 	return m.Configuration.NeedsAttention() && !m.RebootDeferred
 }
+
+// IsDeferred includes a deferred machine whose state is "unhealthy".
+func (m *MemberStatus) IsDeferred() bool { return m.Configuration == plan.Deferred || m.Deferral != "" }
+
+// IsHeld includes a held machine with another state, such as "unhealthy".
+func (m *MemberStatus) IsHeld() bool { return m.Configuration == plan.Held || m.Hold != nil }
 
 // RaftEndpoint returns a voter's consensus endpoint, or where a learner would open one. It is "" if unknown.
 func (m *MemberStatus) RaftEndpoint() string {
@@ -273,12 +280,18 @@ type FleetStatus struct {
 	AgeMS      int64             `json:"age_ms"`  // by this node's clock; never negative
 	Leader     *Machine          `json:"leader"`  // null during an election
 	View       View              `json:"view"`
-	Members    []MemberStatus    `json:"members"` // sorted by id
-	PreApprove []PreApproved     `json:"pre_approved"`
 	Settings   []Setting         `json:"settings"`
 	Conditions []ConditionStatus `json:"conditions"`        // worst first
 	Waiting    []JoinRequest     `json:"waiting,omitempty"` // join requests; from GetOverview on voters
 	Joining    *PendingJoin      `json:"asks,omitempty"`    // this machine's own join request; from GetOverview
+	// Self is the node that answers, without its configuration.
+	Self MemberStatus `json:"self"`
+	// Summary counts all machines. Only GetOverview sets it.
+	Summary Summary `json:"summary,omitzero"`
+	// Members has all machines, or is absent. --cluster-status always lists them, and pacectl status up to ten.
+	Members []MemberStatus `json:"members,omitempty"`
+	// PreApprove comes only from GetFleet and --cluster-status.
+	PreApprove []PreApproved `json:"pre_approved,omitempty"`
 	// LeaderClockMS is the leader's clock in Unix milliseconds. It is absent unless the leader has answered.
 	LeaderClockMS int64 `json:"leader_clock_ms,omitempty"`
 	// Rollout is absent if no bundle was pushed.
@@ -544,13 +557,6 @@ type MemberShow struct {
 type StaleList struct {
 	ListenedMS int64    `json:"listened_ms"` // the longest offline time that this leader can know
 	IDs        []string `json:"ids"`         // sorted
-}
-
-// MemberList is what pacectl machines prints.
-type MemberList struct {
-	V       int            `json:"v"`
-	View    View           `json:"view"`
-	Members []MemberStatus `json:"members"`
 }
 
 // Health is the answer of /healthz and /readyz.

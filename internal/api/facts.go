@@ -9,16 +9,13 @@ import (
 	"pace-node/internal/wire"
 )
 
-// FactsQuery asks for one part of a FactsList. An empty field does not narrow the answer down.
+// FactsQuery asks another voter for one part of the facts that have changed.
 type FactsQuery struct {
-	IDs    []string `json:"ids,omitempty"`
-	Select []string `json:"select,omitempty"` // words of the form facts.NAME=VALUE
-	Names  []string `json:"names,omitempty"`  // the facts to return
-	Since  uint64   `json:"since,omitempty"`  // a FactsList.Version from the same process
-	After  string   `json:"after,omitempty"`  // FactsList.Next of the previous part
+	Since uint64 `json:"since,omitempty"` // a FactsList.Version from the same process; 0 asks for all
+	After string `json:"after,omitempty"` // FactsList.Next of the previous part
 }
 
-// FactsList has machines' facts, sorted by id. It answers ListFacts.
+// FactsList has machines' facts, sorted by id. It answers CopyFacts.
 type FactsList struct {
 	Machines []MachineFacts `json:"machines"`
 	Version  uint64         `json:"version"`        // rises with each report
@@ -37,7 +34,7 @@ type MachineFacts struct {
 func ReadFacts(ctx context.Context, send Caller, query FactsQuery) (all FactsList, err error) {
 	invalid := func(m MachineFacts) bool { return !wire.ValidID(m.ID) || !m.Facts.Valid() }
 	for {
-		part, err := ListFacts.Call(ctx, send, query)
+		part, err := CopyFacts.Call(ctx, send, query)
 		if err != nil {
 			return FactsList{}, err
 		}

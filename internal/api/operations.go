@@ -34,6 +34,7 @@ var (
 	GetNode       = declare("node", Member, Here, Handlers.GetNode)
 	GetFleet      = declare("fleet", Member, Here, Handlers.GetFleet)
 	GetOverview   = declare("overview", Member, Here, Handlers.GetOverview)
+	ListMachines  = declare("machines", Member, Here, Handlers.ListMachines)
 	GetConditions = declare("conditions", Member, Here, Handlers.GetConditions)
 	GetAudit      = declare("audit", Member, Here, Handlers.GetAudit)
 	GetPromotion  = declare("promotion", Member, Here, Handlers.GetPromotion)
@@ -45,9 +46,9 @@ var (
 
 	// The next operations need Admin, because they return the output of scripts. Member operations must never include
 	// it.
-	GetLastLines = declare("last-lines", Admin, Here, Handlers.GetLastLines)
-	GetFullAudit = declare("full-audit", Admin, Here, Handlers.GetFullAudit)
-	ListFacts    = declare("list-facts", Admin, Here, Handlers.ListFacts)
+	ListFullMachines = declare("full-machines", Admin, Here, Handlers.ListFullMachines)
+	GetFullAudit     = declare("full-audit", Admin, Here, Handlers.GetFullAudit)
+	CopyFacts        = declare("copy-facts", Admin, Here, Handlers.CopyFacts)
 )
 
 // StatusHandlers answers the operations above. Package node/backend implements it.
@@ -61,10 +62,11 @@ type StatusHandlers interface {
 	GetRoster(context.Context, Sender, None) (wire.Roster, error)
 	ListInvites(context.Context, Sender, None) (InviteList, error)
 	ListStale(context.Context, Sender, StaleRequest) (StaleList, error)
-	GetLastLines(context.Context, Sender, None) (LastLines, error)
+	ListMachines(context.Context, Sender, MachineQuery) (Listing, error)
+	ListFullMachines(context.Context, Sender, MachineQuery) (Listing, error)
 	GetFullAudit(context.Context, Sender, None) (AuditList, error)
 	ReportFacts(context.Context, Sender, wire.Facts) (None, error)
-	ListFacts(context.Context, Sender, FactsQuery) (FactsList, error)
+	CopyFacts(context.Context, Sender, FactsQuery) (FactsList, error)
 }
 
 // Operations that act on this machine alone.

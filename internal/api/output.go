@@ -47,11 +47,6 @@ type OutputPart struct {
 	Text string        `json:"text"`      // may contain control characters
 }
 
-// LastLines has the last line that the script printed on each failed or unhealthy machine.
-type LastLines struct {
-	Machines map[string]string `json:"machines"` // by id
-}
-
 // maxOutput is more bytes than the log of an attempt holds. It stops a hacked machine from sending without end.
 const maxOutput = 48 << 20
 

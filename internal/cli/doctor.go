@@ -31,7 +31,7 @@ func (a *app) doctorCmd() *cobra.Command {
 				host.ShellQuote(d.Host))
 		}
 		if len(args) > 0 {
-			if _, m, err := a.member(args[0]); err == nil { // A member's name may not be in DNS, so use its address.
+			if m, err := a.find(args[0]); err == nil { // A member's name may not be in DNS, so use its address.
 				args[0] = cmp.Or(m.Endpoints.Fleet, args[0])
 			}
 		}

@@ -27,34 +27,28 @@ func refuseFacts(words ...string) error {
 	return nil
 }
 
-// allowFacts lets the words select by facts. It fetches the named facts of the machines that match.
-func (a *app) allowFacts(f *fleet, words []string) error {
-	query := api.FactsQuery{Select: filter(words, selector.IsFact)}
-	if len(query.Select) == 0 {
-		return nil
-	}
-	names, err := f.factNames(each(query.Select, func(word string) string {
+// matchingFacts is matching for the commands that may select by facts. It returns the facts with these names.
+func (a *app) matchingFacts(f *fleet, words, names []string, mustMatch bool) ([]member, error) {
+	_, err := f.factNames(each(filter(words, selector.IsFact), func(word string) string {
 		name, _, _ := strings.Cut(word, "=")
 		return name
 	}))
 	if err != nil {
-		return err
+		return nil, err
 	}
 
-	query.Names = names
-	f.factsAllowed = true
-	return a.addFacts(f.Members, query)
+	return a.matching(words, func(query api.MachineQuery) (api.Listing, error) {
+		query.Facts = names
+		return a.listFully(query)
+	}, mustMatch)
 }
 
-// noteUnknownFact says if no machine reports the fact of a selector's word, because that is often a typo.
+// noteUnknownFact says that no machine reports the fact of a selector's word, which is often a typo.
 func (a *app) noteUnknownFact(word string) {
 	name, _, _ := strings.Cut(strings.TrimPrefix(word, selector.FactPrefix), "=")
-	found, err := call(a, api.ListFacts, api.FactsQuery{Select: []string{word}, Names: []string{name}})
-	switch {
-	case err != nil || len(found.Machines) > 0:
-	case slices.Contains(wire.BuiltInFacts, name):
+	if slices.Contains(wire.BuiltInFacts, name) {
 		a.note("no machine reports %s. To see the values, run: pacectl machines --columns=%s", word, name)
-	default:
+	} else {
 		a.note("no machine reports %s. %s", word, builtInFactsHelp)
 	}
 }
@@ -71,7 +65,7 @@ func (a *app) noteEmptyColumns(members []member, names []string) {
 
 // factNames validates typed names of facts, and returns them without their prefix.
 func (f *fleet) factNames(typed []string) ([]string, error) {
-	if len(typed) > 0 && isLearner(f.self) {
+	if len(typed) > 0 && isLearner(f.Self) {
 		return nil, refusal("not-a-voter", "Run the command on a voter. To list them, run: pacectl machines voter",
 			"only voters hold the facts of other machines")
 	}
@@ -83,35 +77,6 @@ func (f *fleet) factNames(typed []string) ([]string, error) {
 		}
 	}
 	return names, nil
-}
-
-// addFacts sets the facts of the members to the answer of a query.
-func (a *app) addFacts(members []member, query api.FactsQuery) error {
-	list, err := api.ReadFacts(a.ctx, a.send, query)
-	if err != nil {
-		return err
-	}
-
-	byID := map[string]wire.Facts{}
-	for _, m := range list.Machines {
-		byID[m.ID] = m.Facts
-	}
-	for i, m := range members {
-		members[i].Facts = byID[m.ID]
-	}
-	return nil
-}
-
-// fetchFacts fills in the named facts of the members. No names mean all facts.
-func (a *app) fetchFacts(members []member, names []string) error {
-	const idsPerRequest = 2000
-	for batch := range slices.Chunk(members, idsPerRequest) {
-		ids := each(batch, func(m member) string { return m.ID })
-		if err := a.addFacts(batch, api.FactsQuery{IDs: ids, Names: names}); err != nil {
-			return err
-		}
-	}
-	return nil
 }
 
 // factsTable lists members with one column for each named fact. It keeps them all, even in a narrow terminal.

@@ -12,19 +12,17 @@ import (
 	"pace-node/internal/config"
 	fleetstate "pace-node/internal/fleet"
 	"pace-node/internal/selector"
+	"pace-node/internal/wire"
 )
 
 type member = api.MemberStatus
 
-// fleet is the fleet's status, with its members sorted by name.
+// fleet is the fleet's status. It lists no members, because a large fleet has too many. Its methods ask for them.
 type fleet struct {
 	*api.FleetStatus
-	self    member         // the machine whose node sent this status
-	nameUse map[string]int // how many members have each name, in lower case
+	app *app
 
 	leaderAhead time.Duration // the leader's clock minus this computer's; 0 if the leader has not answered
-
-	factsAllowed bool // see allowFacts
 }
 
 func (a *app) fleet() (*fleet, error) {
@@ -33,38 +31,50 @@ func (a *app) fleet() (*fleet, error) {
 		return nil, err
 	}
 
-	f := &fleet{FleetStatus: status, nameUse: map[string]int{}}
+	f := &fleet{FleetStatus: status, app: a}
 	if status.LeaderClockMS != 0 {
 		f.leaderAhead = time.UnixMilli(status.LeaderClockMS).Sub(a.now())
 	}
-
-	slices.SortStableFunc(f.Members, func(x, y member) int { return cmp.Compare(x.Name, y.Name) })
-	for _, m := range f.Members {
-		f.nameUse[strings.ToLower(m.Name)]++
-		if m.Self {
-			f.self = m
-		}
-	}
-	a.addLastLines(f)
 	return f, nil
 }
 
-// addLastLines adds what the failed scripts printed last. Only administrators may read that, so an error is ignored.
-func (a *app) addLastLines(f *fleet) {
-	bundleFailed := func(m member) bool { return m.BundleFailed }
-	if isLearner(f.self) || !slices.ContainsFunc(f.Members, bundleFailed) {
-		return
-	}
-	lines, err := fetch(a, api.GetLastLines)
-	if err != nil {
-		return
+// list returns the machines that a query selects, sorted by name.
+func (a *app) list(query api.MachineQuery) (api.Listing, error) {
+	return a.listWith(api.ListMachines, query)
+}
+
+// listFully adds what only administrators may read. If that is refused, it does without, unless the query needs it.
+func (a *app) listFully(query api.MachineQuery) (api.Listing, error) {
+	list, err := a.listWith(api.ListFullMachines, query)
+	wantsAll := slices.Contains(query.Facts, api.AllFacts)
+	needsFacts := slices.ContainsFunc(query.Filters, selector.IsFact) || (len(query.Facts) > 0 && !wantsAll)
+	if !api.HasCode(err, wire.CodeRefusedByRule) || needsFacts {
+		return list, err
 	}
 
-	for i, m := range f.Members {
-		if m.BundleFailed {
-			f.Members[i].LastLine = lines.Machines[m.ID]
-		}
+	if wantsAll {
+		a.note("only administrators can read the facts")
 	}
+	return a.list(query)
+}
+
+func (a *app) listWith(op api.Op[api.MachineQuery, api.Listing], query api.MachineQuery) (api.Listing, error) {
+	list, err := api.ReadMachines(a.ctx, a.send, op, query)
+	slices.SortStableFunc(list.Members, func(x, y member) int { return api.CompareNames(x.Name, y.Name) })
+	return list, err
+}
+
+// allMembers lists every machine. That is slow in a large fleet, so use a query or the summary if they will do.
+func (a *app) allMembers() ([]member, error) {
+	list, err := a.list(api.MachineQuery{})
+	return list.Members, err
+}
+
+// summarize counts the machines that a query selects.
+func (a *app) summarize(query api.MachineQuery) (api.Summary, error) {
+	query.First = 1
+	list, err := a.list(query)
+	return *cmp.Or(list.Summary, &api.Summary{}), err
 }
 
 // cause says why m is not up to date, for example with the error of its apply script. It may return "".
@@ -84,20 +94,37 @@ func withLastLine(failure, line string) string {
 	return failure + ". Last line: “" + line + "”"
 }
 
-// member fetches the fleet and finds one machine in it.
-func (a *app) member(word string) (*fleet, member, error) {
-	f, err := a.fleet()
+// find returns the one member that word refers to.
+func (a *app) find(word string) (member, error) {
+	list, err := a.list(api.MachineQuery{Names: []string{word}})
+	if err != nil {
+		return member{}, err
+	}
+	return a.pick(word, list.Members)
+}
+
+// findOrSelf returns the machine that a command's only argument names, or else the machine whose node answers.
+// It asks for nothing else, so the fleet that it returns has only the id, the leader and the view.
+func (a *app) findOrSelf(args []string, facts ...string) (*fleet, member, error) {
+	args = filter(args, func(word string) bool { return word != "" })
+	list, err := a.listFully(api.MachineQuery{Names: args, Self: len(args) == 0, Facts: facts})
 	if err != nil {
 		return nil, member{}, err
 	}
-	m, err := f.find(word)
+
+	f := &fleet{FleetStatus: &api.FleetStatus{FleetID: list.FleetID, Leader: list.Leader, View: list.View}, app: a}
+	if len(args) == 0 && len(list.Members) == 1 {
+		f.Self = list.Members[0]
+		return f, f.Self, nil
+	}
+	m, err := a.pick(strings.Join(args, ""), list.Members)
 	return f, m, err
 }
 
-// find returns the one member that word refers to. Machines choose their own names, so it is an error if several match.
+// pick returns the one member that word refers to. Machines choose their own names, so it is an error if several match.
 // The exception is an exact id of 32 or more characters, which nobody would mean as a name.
-func (f *fleet) find(word string) (member, error) {
-	found := filter(f.Members, func(m member) bool { return selector.RefersTo(word, m.ID, m.Name) })
+func (a *app) pick(word string, members []member) (member, error) {
+	found := filter(members, func(m member) bool { return selector.RefersTo(word, m.ID, m.Name) })
 	const usualID = 32
 	exact := slices.IndexFunc(found, func(m member) bool { return m.ID == word })
 	if exact >= 0 && len(word) >= usualID {
@@ -108,46 +135,41 @@ func (f *fleet) find(word string) (member, error) {
 	}
 
 	if len(found) > 1 {
-		return member{}, f.ambiguous(word, found)
+		return member{}, ambiguous(word, found)
 	}
 
 	hint := "To list the machines, run: pacectl machines"
-	if similar := f.similar(word); len(similar) > 0 {
+	if similar := a.similar(word); len(similar) > 0 {
 		hint = "Did you mean " + strings.Join(similar[:min(len(similar), 3)], " or ") + "?"
 	}
 	return member{}, refusal("unknown-machine", hint, "there is no machine %q", word)
 }
 
 // ambiguous is the error for a word that refers to several members.
-func (f *fleet) ambiguous(word string, found []member) error {
+func ambiguous(word string, found []member) error {
 	hint := "Use one of their ids: " + list(each(found, func(m member) string {
 		if m.Status == api.Offline {
 			return api.Word(m.ID) + " (offline, last seen: " + lastSeen(m) + ")"
 		}
 		return api.Word(m.ID) + " (" + m.Status.String() + ")"
 	}))
-	if old := f.replaced(found); len(old) > 0 {
-		hint += ". If the machine was reinstalled, remove its old id: pacectl remove " + f.arg(old[0])
+	if old := api.Summarize(each(found, func(m member) *member { return &m })).Replaced.First; len(old) > 0 {
+		hint += ". If the machine was reinstalled, remove its old id: pacectl remove " + argOf(old[0])
 	}
 	return &api.Failure{Code: "ambiguous", Exit: config.ExitUsage,
 		Reason: word + " matches " + count(len(found), "machine"), Remedy: hint}
 }
 
-// replaced returns the offline members whose name an online member has too, as after a reinstall.
-// A machine can take any name, so only the operator can decide to remove one.
-func (f *fleet) replaced(members []member) []member {
-	online := map[string]bool{}
-	for _, m := range f.inState(api.Online) {
-		online[strings.ToLower(m.Name)] = m.Name != ""
-	}
-	return filter(members, func(m member) bool { return m.Status == api.Offline && online[strings.ToLower(m.Name)] })
-}
-
 // similar returns the names closest to a mistyped word. It borrows cobra's suggestions for commands.
-func (f *fleet) similar(word string) []string {
+func (a *app) similar(word string) []string {
+	list, _ := a.list(api.MachineQuery{First: api.PartSize})
+	if len(list.Members) == api.PartSize { // In a large fleet, assume that the word starts well.
+		list, _ = a.list(api.MachineQuery{First: api.PartSize, Search: word[:len(word)/2]})
+	}
+
 	names := &cobra.Command{SuggestionsMinimumDistance: 1}
-	for _, m := range f.Members {
-		names.AddCommand(&cobra.Command{Use: f.arg(m), Run: func(*cobra.Command, []string) {}})
+	for _, m := range list.Members {
+		names.AddCommand(&cobra.Command{Use: argOf(m), Run: func(*cobra.Command, []string) {}})
 	}
 
 	if closest := names.SuggestionsFor(word); len(closest) > 0 {
@@ -157,22 +179,24 @@ func (f *fleet) similar(word string) []string {
 	return names.SuggestionsFor(word)
 }
 
-func (f *fleet) uniqueName(m member) bool {
+func uniqueName(m member) bool {
 	readsAsName := m.Name != "" && !selector.IsFilter(m.Name) && !selector.LooksLikeID(m.Name)
-	return readsAsName && f.nameUse[strings.ToLower(m.Name)] == 1
+	return readsAsName && !m.SharedName
 }
 
 // name returns a machine's name for display. If the name is ambiguous, the start of the id follows it.
 func (f *fleet) name(m member) string {
-	if f.uniqueName(m) {
+	if uniqueName(m) {
 		return m.Name
 	}
 	return strings.TrimSpace(m.Name + " (" + m.ID[:min(len(m.ID), selector.MinPrefix)] + ")")
 }
 
 // arg returns a machine's name or id as an argument for a suggested command. It is safe in a shell.
-func (f *fleet) arg(m member) string {
-	if f.uniqueName(m) && api.Pasteable(m.Name) {
+func (f *fleet) arg(m member) string { return argOf(m) }
+
+func argOf(m member) string {
+	if uniqueName(m) && api.Pasteable(m.Name) {
 		return m.Name
 	}
 	return api.Word(m.ID)
@@ -202,17 +226,16 @@ func lastSeen(m member) string {
 	return ago(*m.HeardMS)
 }
 
-func (a *app) completeMachine(cmd *cobra.Command, _ []string, _ string) ([]string, cobra.ShellCompDirective) {
+func (a *app) completeMachine(cmd *cobra.Command, _ []string, typed string) ([]string, cobra.ShellCompDirective) {
 	if a.via.Host != "" || a.prepare(cmd, nil) != nil {
 		return nil, cobra.ShellCompDirectiveNoFileComp
 	}
-	f, err := a.fleet()
-	if err != nil {
-		return nil, cobra.ShellCompDirectiveNoFileComp
-	}
 
-	names := each(f.Members, f.arg)
-	if cmd.GroupID == "Join" {
+	var names []string
+	if cmd.GroupID != "Join" {
+		list, _ := a.list(api.MachineQuery{Search: typed})
+		names = each(list.Members, argOf)
+	} else if f, err := a.fleet(); err == nil {
 		names = each(f.Waiting, requestName)
 	}
 	return filter(names, api.Pasteable), cobra.ShellCompDirectiveNoFileComp

@@ -19,7 +19,7 @@ import (
 )
 
 // resolveOnly turns the words of --only into the selector to sign. Labels stay, and names become ids.
-func (a *app) resolveOnly(f *fleet, words []string) (only fleetstate.Selector, err error) {
+func (a *app) resolveOnly(words []string) (only fleetstate.Selector, err error) {
 	hasLabel := false
 	for _, word := range words {
 		switch selector.KindOf(word) {
@@ -28,7 +28,7 @@ func (a *app) resolveOnly(f *fleet, words []string) (only fleetstate.Selector, e
 		case selector.Fact:
 			return nil, refuseFacts(word)
 		case selector.Name:
-			m, err := f.find(word)
+			m, err := a.find(word)
 			if err != nil {
 				return nil, err
 			}
@@ -47,7 +47,9 @@ func (a *app) resolveOnly(f *fleet, words []string) (only fleetstate.Selector, e
 	}
 
 	slices.Sort(only)
-	_, err = a.selectIn(f, only)
+	if _, err = a.countSelected(filter(only, selector.IsFilter)); err == nil {
+		a.noteUnmatched(only, nil)
+	}
 	return slices.Compact(only), err
 }
 
@@ -55,19 +57,19 @@ func selects(only fleetstate.Selector, m member) bool {
 	return only.Selects(&fleetstate.Member{ID: m.ID, Labels: m.Labels})
 }
 
-// selectedBy returns the machines that a push with this selector is for.
-func (f *fleet) selectedBy(only fleetstate.Selector) []member {
-	return filter(f.Members, func(m member) bool { return selects(only, m) })
-}
-
 // selectorWords returns a push's selector as one would type it, with names for ids.
 func (f *fleet) selectorWords(only fleetstate.Selector) []string {
 	if len(only) == 0 {
 		return []string{selector.AllWord}
 	}
+
+	var named api.Listing
+	if ids := filter(only, isName); len(ids) > 0 {
+		named, _ = f.app.list(api.MachineQuery{Names: ids}) // An id will do.
+	}
 	return each(only, func(word string) string {
-		if at := slices.IndexFunc(f.Members, func(m member) bool { return m.ID == word }); at >= 0 {
-			return f.arg(f.Members[at])
+		if m := withID(named.Members, word); m.ID != "" {
+			return f.arg(m)
 		}
 		return api.Word(word)
 	})
@@ -87,23 +89,42 @@ func describePush(push api.Pushed) string {
 type proposal struct {
 	archive  string // the SHA-256 of its files
 	only     fleetstate.Selector
-	restores bool // it is a rollback
+	restores bool        // it is a rollback
+	selected api.Summary // the machines that it is for
+}
+
+// propose returns the proposal to give an archive to the machines that a selector means.
+func (a *app) propose(archive string, only fleetstate.Selector) (proposal, error) {
+	selected, err := a.summarize(api.MachineQuery{Filters: only})
+	return proposal{archive: archive, only: only, selected: selected}, err
+}
+
+// count returns how many of the proposal's machines have a push and a target that match.
+func (p proposal) count(matches func(api.PushCount) bool) (machines int) {
+	for _, c := range filter(p.selected.Pushes, matches) {
+		machines += c.Machines
+	}
+	return machines
+}
+
+// replaces returns for how many machines the proposal would replace a push as their target.
+func (p proposal) replaces(push api.Pushed) int {
+	return p.count(func(c api.PushCount) bool { return c.Target == push.Number })
 }
 
 // objections returns a sentence for each reason to ask before a proposal is signed.
 func (f *fleet) objections(p proposal) (lines []string) {
-	members := f.selectedBy(p.only)
 	for _, push := range f.pushes() {
-		replaced := filter(members, func(m member) bool { return m.Target == push.Number })
+		replaced := p.replaces(push)
 		isForOthers := len(push.Only) > 0 && !slices.Equal(push.Only, p.only)
 
 		switch sameFiles := push.Archive == p.archive; {
 		case sameFiles && push.Failed > 0:
 			lines = append(lines, fmt.Sprintf("These are the files of #%d, which has failed or is unhealthy on %s.",
 				push.Number, count(push.Failed, "machine")))
-		case !sameFiles && isForOthers && len(replaced) > 0:
+		case !sameFiles && isForOthers && replaced > 0:
 			lines = append(lines, fmt.Sprintf("This replaces %s on %s. That push is for %s, and has other files.",
-				describePush(push), count(len(replaced), "machine"), f.describeSelector(push.Only)))
+				describePush(push), count(replaced, "machine"), f.describeSelector(push.Only)))
 		}
 	}
 	return lines
@@ -111,13 +132,12 @@ func (f *fleet) objections(p proposal) (lines []string) {
 
 // lackedPush returns a push that the proposal's machines run or are about to, if the checkout lacks its commit.
 func (a *app) lackedPush(f *fleet, p proposal, folder string, packed *pack.Packed) *api.Pushed {
-	members := f.selectedBy(p.only)
 	for _, push := range f.pushes() {
 		isComing := push.Failed == 0 && push.Outcome != api.PushStopped
-		runs := slices.ContainsFunc(members, func(m member) bool {
-			return m.Push == push.Number || (isComing && m.Target == push.Number)
+		running := p.count(func(c api.PushCount) bool {
+			return c.Push == push.Number || (isComing && c.Target == push.Number)
 		})
-		if !runs || push.Archive == p.archive || push.Commit == "" || packed.Origin.Commit == "" {
+		if running == 0 || push.Archive == p.archive || push.Commit == "" || packed.Origin.Commit == "" {
 			continue
 		}
 
@@ -172,19 +192,20 @@ func (f *fleet) describeRecord(p proposal) string {
 }
 
 // noteUnusedCanary says if --canary has no effect. That is no error, because pace.yaml serves all selectors.
-func (a *app) noteUnusedCanary(f *fleet, p proposal, policy fleetstate.Policy) {
-	matches := func(m member) bool { return selects(fleetstate.Selector{policy.Canary}, m) }
-	if policy.Canary != "" && !slices.ContainsFunc(f.selectedBy(p.only), matches) {
+func (a *app) noteUnusedCanary(p proposal, policy fleetstate.Policy) {
+	if policy.Canary == "" || len(p.only) == 0 {
+		return
+	}
+	canaries, err := a.list(api.MachineQuery{Filters: []string{policy.Canary}})
+	if err == nil && !slices.ContainsFunc(canaries.Members, func(m member) bool { return selects(p.only, m) }) {
 		a.note("the canary is not among this push's machines, so any of them may go first")
 	}
 }
 
 // noteUnfinished says if the proposal takes over from a push that is still rolling out.
 func (a *app) noteUnfinished(f *fleet, p proposal) {
-	members := f.selectedBy(p.only)
 	for _, push := range f.pushes() {
-		replaced := slices.ContainsFunc(members, func(m member) bool { return m.Target == push.Number })
-		if replaced && push.Outcome == api.PushRollingOut {
+		if p.replaces(push) > 0 && push.Outcome == api.PushRollingOut {
 			a.note("push #%d by %s was still rolling out, and this push replaces it. "+
 				"Machines that are applying it finish that first",
 				push.Number, a.signerNames(f).show(push.Signer, push.Author))
@@ -213,13 +234,13 @@ func (a *app) awaitPush(before *fleet, p proposal, serial int64, key ssh.PublicK
 
 // undoCommand returns the command that gives a proposal's machines back what they have now, or "" if they have nothing.
 func (f *fleet) undoCommand(p proposal) string {
-	members := filter(f.selectedBy(p.only), func(m member) bool { return m.Push != 0 })
-	if len(members) == 0 {
+	had := filter(p.selected.Pushes, func(c api.PushCount) bool { return c.Push != 0 })
+	if len(had) == 0 {
 		return ""
 	}
 
-	current := f.push(members[0].Push)
-	if current.Number == 0 || slices.ContainsFunc(members, func(m member) bool { return m.Push != current.Number }) {
+	current := f.push(had[0].Push)
+	if current.Number == 0 || slices.ContainsFunc(had, func(c api.PushCount) bool { return c.Push != current.Number }) {
 		return "pacectl rollback" // It lists the choices.
 	}
 	return f.rollbackCommand(api.Pushed{Only: p.only}, current)
@@ -234,6 +255,7 @@ func (a *app) mayGoToAll(p proposal) bool {
 	if err != nil {
 		return false
 	}
-	lacksFiles := func(m member) bool { return f.push(m.Target).Archive != p.archive }
-	return slices.ContainsFunc(f.Members, lacksFiles) && len(f.objections(proposal{archive: p.archive})) == 0
+	toAll := proposal{archive: p.archive, selected: f.Summary}
+	lacking := toAll.count(func(c api.PushCount) bool { return f.push(c.Target).Archive != p.archive })
+	return lacking > 0 && len(f.objections(toAll)) == 0
 }

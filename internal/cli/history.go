@@ -182,11 +182,11 @@ func (a *app) rollback(typed string, options rollbackOptions) error {
 	if err != nil {
 		return err
 	}
-	policy, err := f.resolveCanary(options.policy)
+	policy, err := a.resolveCanary(options.policy)
 	if err != nil {
 		return err
 	}
-	only, err := a.resolveOnly(f, options.only)
+	only, err := a.resolveOnly(options.only)
 	if err != nil {
 		return err
 	}
@@ -214,9 +214,13 @@ func (a *app) rollback(typed string, options rollbackOptions) error {
 			"nothing was signed, because the files of #%d come from a key that signs only for %s",
 			number, header.Within)
 	}
-	proposed := proposal{archive: header.SHA256, only: header.Only, restores: true}
-	a.noteUnusedCanary(f, proposed, policy)
-	if err := a.confirmRollback(f, number, header, options.yes); err != nil {
+	proposed, err := a.propose(header.SHA256, header.Only)
+	if err != nil {
+		return err
+	}
+	proposed.restores = true
+	a.noteUnusedCanary(proposed, policy)
+	if err := a.confirmRollback(f, number, header, proposed, options.yes); err != nil {
 		return err
 	}
 
@@ -309,9 +313,14 @@ func (f *fleet) wentAheadSince(push, before api.Pushed) bool {
 // rollbackCommand returns the command that replaces a push with an earlier one. It uses the narrower selector.
 func (f *fleet) rollbackCommand(push, before api.Pushed) string {
 	command := fmt.Sprint("pacectl rollback ", before.Number)
-	widens := slices.ContainsFunc(f.selectedBy(push.Only), func(m member) bool { return !selects(before.Only, m) })
-	if len(push.Only) == 0 || widens || slices.Equal(push.Only, before.Only) {
+	if len(push.Only) == 0 || slices.Equal(push.Only, before.Only) {
 		return command
+	}
+	if len(before.Only) > 0 {
+		list, err := f.app.list(api.MachineQuery{Filters: push.Only})
+		if err != nil || slices.ContainsFunc(list.Members, func(m member) bool { return !selects(before.Only, m) }) {
+			return command // The selector of the push would add machines.
+		}
 	}
 	return command + " --only=" + strings.Join(f.selectorWords(push.Only), " --only=")
 }
@@ -351,7 +360,7 @@ func (a *app) verifiedPush(f *fleet, number int, own ssh.PublicKey) (signed.Head
 
 // confirmRollback describes an earlier push and asks for confirmation. It shows only signed facts, because a hacked
 // voter could return any signed push for that number.
-func (a *app) confirmRollback(f *fleet, number int, header signed.Header, yes bool) error {
+func (a *app) confirmRollback(f *fleet, number int, header signed.Header, p proposal, yes bool) error {
 	known, err := a.knownSigners(f.FleetID)
 	if err != nil {
 		return err
@@ -372,10 +381,9 @@ func (a *app) confirmRollback(f *fleet, number int, header signed.Header, yes bo
 		lines = append(lines, "It is "+origin+".")
 	}
 
-	only := fleetstate.Selector(header.Only)
 	lines = append(lines, fmt.Sprintf("This rolls its files out to %s (%s) in the fleet of %s.",
-		count(len(f.selectedBy(only)), "machine"), f.describeSelector(only), a.hostName(f)))
-	lines = append(lines, f.objections(proposal{archive: header.SHA256, only: only})...)
+		count(p.selected.Machines, "machine"), f.describeSelector(p.only), a.hostName(f)))
+	lines = append(lines, f.objections(p)...)
 	if f.pausedByOperator() {
 		lines = append(lines, "This also ends the pause.")
 	}

@@ -39,23 +39,37 @@ type listedMachine struct {
 	labels  map[string]string
 }
 
-// printList prints the members in one of listFormats.
-func (a *app) printList(f *fleet, members []member, format, metricsPort string) error {
+// printList prints the selected machines in one of listFormats.
+func (a *app) printList(f *fleet, words []string, format, metricsPort string) error {
+	if err := refuseFacts(words...); err != nil { // Other tools act on their lists.
+		return err
+	}
+	// With an empty inventory, Ansible would skip every play and succeed.
+	members, err := a.matching(words, a.list, format == "ansible")
+	all := members
+	if err == nil && len(words) > 0 {
+		all, err = a.allMembers()
+	}
+	if err != nil {
+		return err
+	}
+
+	a.noteUnmatched(words, members)
 	if f.leaderless() {
 		a.note("there is no contact with the leader, so this list may be out of date")
 	}
 
 	var taken map[string]bool
 	if format == "ansible" {
-		taken = ansibleNames(f.Members)
+		taken = ansibleNames(all)
 	}
 
 	var machines []listedMachine
-	for _, m := range a.withOwnAddress(f, members) {
+	for _, m := range a.withOwnAddress(f, members, all) {
 		address := m.ConnectsFrom
 		name := m.Name
 		lower := strings.ToLower(name)
-		if !plainWord.MatchString(name) || !f.uniqueName(m) || taken[lower] || strings.HasPrefix(lower, idPrefix) {
+		if !plainWord.MatchString(name) || !uniqueName(m) || taken[lower] || strings.HasPrefix(lower, idPrefix) {
 			name = idPrefix + m.ID
 			a.note("%s is listed as %s, because its name is not a plain word, or is taken", f.name(m), name)
 		}
@@ -76,9 +90,9 @@ func (a *app) printList(f *fleet, members []member, format, metricsPort string) 
 
 // withOwnAddress keeps the members that other tools can safely connect to. It never uses an address that a machine
 // claims, because that could send the machine's play to another machine. The same can happen behind a shared address.
-func (a *app) withOwnAddress(f *fleet, members []member) []member {
+func (a *app) withOwnAddress(f *fleet, members, all []member) []member {
 	users := map[string]int{}
-	for _, m := range f.Members {
+	for _, m := range all {
 		users[cmp.Or(m.ConnectsFrom, hostOf(m.Endpoints.Fleet))]++ // A claim can only take a machine off the list.
 	}
 

@@ -112,7 +112,7 @@ func (a *app) label(args []string, options labelOptions) error {
 	if err != nil {
 		return err
 	}
-	members, err := a.selectIn(f, selectors)
+	members, err := a.selectChecked(selectors)
 	if err != nil {
 		return err
 	}

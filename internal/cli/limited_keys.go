@@ -30,7 +30,12 @@ func (a *app) limitedSigners() []signed.Key {
 
 // secretsInReach names the secrets on the machines within a limit. A voter stores every secret.
 func (a *app) secretsInReach(f *fleet, only signed.Limit) []string {
-	members := filter(f.Members, func(m member) bool { return only.Includes(m.Labels) })
+	members, err := a.allMembers()
+	if err != nil {
+		a.note("cannot list the machines within the limit: %s", api.FailureOf(err).Reason)
+		return nil
+	}
+	members = filter(members, func(m member) bool { return only.Includes(m.Labels) })
 	if len(members) == 0 {
 		a.note("no machine has %s yet", only)
 	}

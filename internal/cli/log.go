@@ -71,7 +71,15 @@ func (a *app) logCmd() *cobra.Command {
 		if err != nil {
 			return err
 		}
-		log, err := a.auditLog(f)
+		query := api.MachineQuery{Names: args}
+		if len(args) == 0 {
+			query.Filters = []string{api.Offline.String()}
+		}
+		machines, err := a.list(query)
+		if err != nil {
+			return err
+		}
+		log, err := a.auditLog(f, machines.Members)
 		if err != nil {
 			return err
 		}
@@ -79,7 +87,7 @@ func (a *app) logCmd() *cobra.Command {
 		if len(args) > 0 {
 			log.Entries = filter(log.Entries, func(e api.AuditEntry) bool { return isAbout(e, args[0]) })
 			// A removed machine is no member, but it still has entries.
-			if _, err := f.find(args[0]); err != nil && len(log.Entries) == 0 {
+			if _, err := a.pick(args[0], machines.Members); err != nil && len(log.Entries) == 0 {
 				return err
 			}
 		}
@@ -97,7 +105,7 @@ func (a *app) logCmd() *cobra.Command {
 }
 
 // auditLog fetches as much of the log as this machine's administrator may read.
-func (a *app) auditLog(f *fleet) (*api.AuditList, error) {
+func (a *app) auditLog(f *fleet, members []member) (*api.AuditList, error) {
 	log, err := fetch(a, api.GetFullAudit)
 	if api.HasCode(err, wire.CodeRefusedByRule) { // With --scheduler, a learner may ask another machine.
 		log, err = fetch(a, api.GetAudit)
@@ -109,7 +117,7 @@ func (a *app) auditLog(f *fleet) (*api.AuditList, error) {
 	if log.Note != "" {
 		a.note("%s", log.Note)
 	}
-	log.Entries = f.events(log.Entries)
+	log.Entries = f.events(log.Entries, members)
 	return log, nil
 }
 
@@ -127,13 +135,10 @@ func printLog(t *text, entries []api.AuditEntry, signers signerNames, when func(
 	}), 3, "WHEN", "FROM", "WHAT")
 }
 
-// events returns the audit log with extra entries for current join requests and offline machines.
-// It also fills in the names of the machines, even of those that are no longer members.
-func (f *fleet) events(log []api.AuditEntry) []api.AuditEntry {
+// events returns the audit log with extra entries for current join requests, and for the members that are offline.
+// It also fills in the names of the machines that are no longer members.
+func (f *fleet) events(log []api.AuditEntry, members []member) []api.AuditEntry {
 	names := map[string]string{}
-	for _, m := range f.Members {
-		names[m.ID] = m.Name
-	}
 	for i, entry := range slices.Backward(log) {
 		for j, m := range entry.Machines {
 			names[m.ID] = cmp.Or(names[m.ID], m.Name)
@@ -151,8 +156,8 @@ func (f *fleet) events(log []api.AuditEntry) []api.AuditEntry {
 	for _, request := range f.Waiting {
 		add("ask", request.ID, request.Name, request.AgeMS)
 	}
-	for _, m := range f.inState(api.Offline) {
-		if m.HeardMS != nil {
+	for _, m := range members {
+		if m.Status == api.Offline && m.HeardMS != nil {
 			add("offline", m.ID, m.Name, *m.HeardMS)
 		}
 	}

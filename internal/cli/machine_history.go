@@ -16,7 +16,7 @@ import (
 
 // machineHistory prints a machine's attempts and runs since a time, in Unix seconds.
 func (a *app) machineHistory(f *fleet, word string, start int64) error {
-	m, err := f.find(word)
+	m, err := a.find(word)
 	if err != nil {
 		return err
 	}
@@ -85,7 +85,7 @@ func entryRow(e executor.Entry, signers signerNames) []styled {
 
 // logAbout returns the log's entries about a machine, newest first. Without them, a history is still of use.
 func (a *app) logAbout(f *fleet, m member, start int64) []api.AuditEntry {
-	log, err := a.auditLog(f)
+	log, err := a.auditLog(f, []member{m})
 	if err != nil {
 		a.note("cannot read the fleet's log: %v", err)
 		return nil

@@ -44,38 +44,30 @@ func (a *app) machinesCmd() *cobra.Command {
 			return usageError("Use a number from 1 to 65535.", "invalid --metrics-port %q", *metricsPort)
 		}
 
-		f, err := a.fleet()
+		f, _, err := a.findOrSelf(nil)
 		if err != nil {
 			return err
 		}
+		if *format != "" {
+			return a.printList(f, args, *format, *metricsPort)
+		}
+
 		names, err := f.factNames(*columns)
-		if err == nil && *format == "" { // Other tools act on their lists, so facts must not select for them.
-			err = a.allowFacts(f, args)
-		}
 		if err != nil {
 			return err
 		}
-		choose := f.matching
-		if *format == "ansible" { // With an empty inventory, Ansible would skip every play and succeed.
-			choose = f.selected
+		facts := names
+		if len(names) == 0 && a.json {
+			facts = []string{api.AllFacts}
 		}
-		members, err := choose(args)
+		members, err := a.matchingFacts(f, args, facts, false)
 		if err != nil {
 			return err
 		}
 
-		a.noteUnmatched(f, args)
-		if *format != "" {
-			return a.printList(f, members, *format, *metricsPort)
-		}
-		if len(names) > 0 || a.json {
-			if err := a.fetchFacts(members, names); err != nil && len(names) > 0 {
-				return err
-			} else if err != nil {
-				a.note("cannot read the facts: %v", err)
-			}
-		}
+		a.noteUnmatched(args, members)
 		a.noteEmptyColumns(members, names)
+
 		return a.print(&api.MemberList{View: f.View, Members: members}, func(t *text) {
 			f.warnIfStale(t)
 			switch {
@@ -135,21 +127,12 @@ func (a *app) showCmd() *cobra.Command {
 		Short: "Show the state and the facts of one machine, or of this one",
 		Args:  takes(0, 1),
 		RunE: func(_ *cobra.Command, args []string) error {
-			f, err := a.fleet()
-			if err != nil {
-				return err
-			}
-			m, err := f.find(cmp.Or(strings.Join(args, ""), f.self.ID))
+			f, m, err := a.findOrSelf(args, api.AllFacts)
 			if err != nil {
 				return err
 			}
 
-			shown := []member{m}
-			if err := a.fetchFacts(shown, nil); err != nil {
-				a.note("cannot read the facts: %v", err)
-			}
-
-			details := &api.MemberShow{View: f.View, Member: shown[0]}
+			details := &api.MemberShow{View: f.View, Member: m}
 			details.Queue, _ = call(a, api.ShowQueue, api.MachineRef{ID: m.ID}) // A learner fails for other machines.
 			return a.print(details, func(t *text) { a.printMachine(t, f, details) })
 		},
@@ -174,7 +157,7 @@ func (a *app) printMachine(t *text, f *fleet, details *api.MemberShow) {
 	}
 	if m.Hold != nil { // No command would start an attempt.
 		t.line("  It applies nothing until its hold ends.")
-	} else if isDeferred(m) {
+	} else if m.IsDeferred() {
 		t.line("  %s", f.onVoter(a, "To skip the wait", "pacectl apply --now "+f.arg(m)))
 	} else if m.Configuration == plan.Failed || m.Configuration == plan.Unhealthy {
 		if due := history.Entry.DueMS; due != nil && *due > 0 {
@@ -231,7 +214,7 @@ func printHistory(t *text, history *api.QueueShow) {
 
 // onVoter suggests a command that only voters may run. On a learner, it says where to run it.
 func (f *fleet) onVoter(a *app, purpose, command string) string {
-	if f.self.Role == "learner" && f.Leader != nil {
+	if f.View.Mode == "learner" && f.Leader != nil {
 		return purpose + ", run on " + api.Word(f.Leader.Name) + ": " + command
 	}
 	return purpose + ": " + a.hint(command)

@@ -138,8 +138,7 @@ func (a *app) promote(f *fleet, members []member, address string, handOver bool)
 	}
 
 	added := len(filter(members, isLearner))
-	votes := func(m member) bool { return m.Role == fleetstate.RoleVoter || m.Role == fleetstate.RoleVoterPending }
-	switch voters := len(filter(f.Members, votes)) + added; {
+	switch voters := f.View.VotersTotal + len(filter(members, isNoVoter)); {
 	case added == 0:
 	case voters == 2:
 		a.note("with 2 voters, the fleet stops if either fails. Promote one more")
@@ -153,8 +152,9 @@ func (a *app) promote(f *fleet, members []member, address string, handOver bool)
 func (a *app) awaitVoters(f *fleet, members []member, revision uint64) error {
 	const timeout = time.Minute
 
+	voters := api.MachineQuery{Filters: []string{string(fleetstate.RoleVoter)}}
 	for began := time.Now(); time.Since(began) < timeout; {
-		if now, err := a.fleet(); err == nil && now.View.Revision >= revision {
+		if now, err := a.list(voters); err == nil && now.View.Revision >= revision {
 			members = filter(members, func(m member) bool {
 				votes := func(other member) bool { return other.ID == m.ID && other.Role == fleetstate.RoleVoter }
 				return !slices.ContainsFunc(now.Members, votes)
@@ -163,7 +163,7 @@ func (a *app) awaitVoters(f *fleet, members []member, revision uint64) error {
 		if len(members) == 0 {
 			return nil
 		}
-		if !limit.Sleep(a.ctx, watchPoll+time.Duration(len(f.Members))*time.Millisecond) {
+		if !limit.Sleep(a.ctx, watchPoll+time.Duration(f.Summary.Machines)*time.Millisecond) {
 			break
 		}
 	}
@@ -195,6 +195,8 @@ func (a *app) handOver(f *fleet, m member) error {
 		Remedy: "A new voter needs a few seconds to catch up. Run the command again."}
 }
 
+func isNoVoter(m member) bool { return m.Role != fleetstate.RoleVoter }
+
 func isLearner(m member) bool { return m.Role == fleetstate.RoleLearner }
 
 func hostOf(endpoint string) string {
@@ -206,13 +208,17 @@ func hostOf(endpoint string) string {
 func (f *fleet) checkVoterAddress(id, address string) error {
 	const hint = "Use the machine's own address and its --listen-raft port, such as 192.0.2.7:6680."
 	reach := wire.ReachOf(address)
-	sameMachine := reach == wire.ReachLoopback && wire.ReachOf(f.self.Endpoints.Fleet) == wire.ReachLoopback
+	sameMachine := reach == wire.ReachLoopback && wire.ReachOf(f.Self.Endpoints.Fleet) == wire.ReachLoopback
 	reachable := reach == wire.ReachOthers || sameMachine
 	if !wire.ValidEndpoint(address) || !reachable {
 		return usageError(hint, "other voters cannot connect to %q", address)
 	}
 
-	for _, m := range f.Members {
+	members, err := f.app.allMembers()
+	if err != nil {
+		return err
+	}
+	for _, m := range members {
 		otherVoter := m.Role != fleetstate.RoleLearner && m.ID != id
 		if m.Endpoints.Fleet == address || (otherVoter && m.Endpoints.Raft == address) {
 			return usageError(hint, "%s already uses %s", f.name(m), address)
@@ -256,14 +262,14 @@ func (a *app) removeCmd() *cobra.Command {
 		case err != nil:
 			return err
 		case *offlineFor != "":
-			return a.removeOffline(f, *offlineFor, *yes)
+			return a.removeOffline(f, members, *offlineFor, *yes)
 		case len(members) == 1:
 			return a.removeOne(f, members[0], *yes)
 		}
 
 		// A machine can name itself "learner". An operator who means that machine must not remove all learners.
 		for _, word := range filter(args, selector.IsFilter) {
-			if m, err := f.find(word); err == nil {
+			if m, err := a.find(word); err == nil {
 				return usageError("To remove that machine, use its id: "+api.Word(m.ID),
 					"nothing was removed, because %q is also the name of a machine", word)
 			}
@@ -281,8 +287,8 @@ func (a *app) removeOne(f *fleet, m member, yes bool) error {
 	return a.remove(f, []member{m})
 }
 
-func (a *app) removeOffline(f *fleet, offlineFor string, yes bool) error {
-	learners, err := a.offlineFor(filter(f.Members, isLearner), offlineFor)
+func (a *app) removeOffline(f *fleet, all []member, offlineFor string, yes bool) error {
+	learners, err := a.offlineFor(filter(all, isLearner), offlineFor)
 	if err != nil {
 		return err
 	}

@@ -30,9 +30,10 @@ func (a *app) checkStatus(words []string) error {
 	if err != nil {
 		return err
 	}
-	var required []member
+	a.addLastLines(f)
+	var required api.Summary
 	if len(words) > 0 {
-		if required, err = f.selected(words); err != nil {
+		if required, err = a.countSelected(words); err != nil {
 			return err
 		}
 	}
@@ -48,21 +49,22 @@ func (a *app) checkStatus(words []string) error {
 var checkStates = map[api.Level]checkState{api.OK: checkOK, api.Warning: checkWarning, api.Critical: checkCritical}
 
 // check returns the fleet's verdict, and a sentence about its worst problem.
-func (f *fleet) check(required []member) (checkState, string) {
+func (f *fleet) check(required api.Summary) (checkState, string) {
 	state, known := checkStates[f.Verdict.Level]
 	if !known {
 		return checkUnknown, "the node gave no verdict"
 	}
 
 	all := each(f.Verdict.Problems, f.describeProblem)
-	if away := filter(required, func(m member) bool { return m.Status != api.Online }); len(away) > 0 {
+	if away := required.Machines - required.Online; away > 0 {
 		state = checkCritical
-		all = slices.Insert(all, 0, "Not online: "+list(each(away, f.name)))
+		names := each(slices.Concat(required.Offline.First, required.Unknown.First), f.name)
+		all = slices.Insert(all, 0, "Not online: "+listOf(names, away))
 	}
 
 	switch len(all) {
 	case 0:
-		return state, fmt.Sprintf("%s, %d online", count(len(f.Members), "machine"), len(f.inState(api.Online)))
+		return state, fmt.Sprintf("%s, %d online", count(f.Summary.Machines, "machine"), f.Summary.Online)
 	case 1:
 		return state, all[0]
 	}

@@ -24,17 +24,17 @@ func (a *app) previewPush(folder string, packed *pack.Packed, options pushOption
 	if err != nil {
 		return err
 	}
-	if _, err := f.resolveCanary(options.policy); err != nil {
+	if _, err := a.resolveCanary(options.policy); err != nil {
 		return err
 	}
-	proposed, err := a.propose(f, packed, options.only)
+	proposed, err := a.proposePacked(packed, options.only)
 	if err != nil {
 		return err
 	}
 	var target api.Pushed
-	for _, m := range f.selectedBy(proposed.only) {
-		if m.Target > target.Number {
-			target = f.push(m.Target)
+	for _, c := range proposed.selected.Pushes {
+		if c.Target > target.Number {
+			target = f.push(c.Target)
 		}
 	}
 	current, err := a.filesOf(target)

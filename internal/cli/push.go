@@ -116,12 +116,12 @@ func checkPolicy(policy fleetstate.Policy) error {
 // resolveCanary turns --canary, which selects the machine that gets a bundle first, into what the leader stores: an id,
 // a label, or "" for any machine. A state such as "failed" changes during the rollout, so it is resolved now to one
 // machine in that state, if possible an online one.
-func (f *fleet) resolveCanary(policy fleetstate.Policy) (fleetstate.Policy, error) {
+func (a *app) resolveCanary(policy fleetstate.Policy) (fleetstate.Policy, error) {
 	if policy.Canary == "" || policy.Canary == selector.AllWord {
 		policy.Canary = ""
 		return policy, nil
 	}
-	members, err := f.selected([]string{policy.Canary})
+	members, err := a.selected([]string{policy.Canary})
 	if err != nil || selector.KindOf(policy.Canary) == selector.Label {
 		return policy, err
 	}
@@ -151,15 +151,15 @@ func (a *app) push(folder string, options pushOptions) error {
 	if err != nil {
 		return err
 	}
-	policy, err := f.resolveCanary(options.policy)
+	policy, err := a.resolveCanary(options.policy)
 	if err != nil {
 		return err
 	}
-	proposed, err := a.propose(f, packed, options.only)
+	proposed, err := a.proposePacked(packed, options.only)
 	if err != nil {
 		return err
 	}
-	a.noteUnusedCanary(f, proposed, policy)
+	a.noteUnusedCanary(proposed, policy)
 	if record := f.describeRecord(proposed); record != "" {
 		a.progress("%s", record)
 	}
@@ -196,10 +196,13 @@ func (a *app) push(folder string, options pushOptions) error {
 	return a.awaitPush(f, proposed, serial, key.PublicKey())
 }
 
-// propose returns the proposal to push a packed folder, given the words of --only.
-func (a *app) propose(f *fleet, packed *pack.Packed, words []string) (proposal, error) {
-	only, err := a.resolveOnly(f, words)
-	return proposal{archive: fmt.Sprintf("%x", sha256.Sum256(packed.Archive)), only: only}, err
+// proposePacked returns the proposal to push a packed folder, given the words of --only.
+func (a *app) proposePacked(packed *pack.Packed, words []string) (proposal, error) {
+	only, err := a.resolveOnly(words)
+	if err != nil {
+		return proposal{}, err
+	}
+	return a.propose(fmt.Sprintf("%x", sha256.Sum256(packed.Archive)), only)
 }
 
 // explainNoAnswer adds advice to the error of an interrupted upload. The leader may still have received all of it.
@@ -272,7 +275,7 @@ func (a *app) printSigned(f *fleet, header signed.Header, key ssh.PublicKey) {
 }
 
 // hostName names the machine that a command's requests go to.
-func (a *app) hostName(f *fleet) string { return cmp.Or(a.via.Host, f.name(f.self)) }
+func (a *app) hostName(f *fleet) string { return cmp.Or(a.via.Host, f.name(f.Self)) }
 
 // uploadProgress returns a function that says every few seconds how much is left.
 func (a *app) uploadProgress() func(left int64) {

@@ -61,6 +61,12 @@ func (a *app) rollout() error {
 		return err
 	}
 
+	list, err := a.listFully(api.MachineQuery{})
+	if err != nil {
+		return err
+	}
+	f.Members = list.Members
+
 	status := &api.RolloutStatus{
 		View:    f.View,
 		Rollout: f.Rollout,
@@ -101,7 +107,7 @@ func (f *fleet) pausedByOperator() bool {
 	return slices.Contains(f.Settings, api.Setting{Name: fleetstate.SettingProvisionPaused, Value: "true"})
 }
 
-// configured returns the members whose configuration is in a state.
+// configured returns those of f.Members whose configuration is in a state.
 func (f *fleet) configured(state plan.State) []member {
 	return filter(f.Members, func(m member) bool { return m.Configuration == state })
 }
@@ -109,9 +115,6 @@ func (f *fleet) configured(state plan.State) []member {
 func (f *fleet) needingAttention() []member {
 	return filter(f.Members, func(m member) bool { return m.NeedsAttention() })
 }
-
-// isDeferred includes the deferred machines whose state is "unhealthy".
-func isDeferred(m member) bool { return m.Configuration == plan.Deferred || m.Deferral != "" }
 
 func (f *fleet) nameWithActivity(m member) string {
 	switch {

@@ -109,13 +109,11 @@ func (a *app) runCommand(words, argv []string, options runOptions) error {
 	if err != nil {
 		return err
 	}
-	if err := a.allowFacts(f, words); err != nil {
-		return err
-	}
-	members, err := a.selectIn(f, words)
+	members, err := a.matchingFacts(f, words, nil, true)
 	if err != nil {
 		return err
 	}
+	a.noteUnmatched(words, members)
 	key, err := a.loadSigningKey(options.keyFile)
 	if err != nil {
 		return err

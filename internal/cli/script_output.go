@@ -31,11 +31,7 @@ func (a *app) outputCmd() *cobra.Command {
 	attempt := cmd.Flags().Uint32("attempt", 0, "show the attempt or run with this `NUMBER` in the history")
 
 	cmd.RunE = func(_ *cobra.Command, args []string) error {
-		f, err := a.fleet()
-		if err != nil {
-			return err
-		}
-		m, err := f.find(cmp.Or(strings.Join(args, ""), f.self.ID))
+		f, m, err := a.findOrSelf(args)
 		if err != nil {
 			return err
 		}

@@ -292,6 +292,15 @@ func (a *app) printFleetStatus() error {
 		return err
 	}
 
+	list, err := api.ReadMachines(a.ctx, a.send, api.ListMachines, api.MachineQuery{Own: true})
+	if err != nil {
+		return err
+	}
+	if list.FleetID != status.FleetID {
+		return api.ErrListChanged
+	}
+
+	status.Members = list.Members
 	for i, m := range status.Members {
 		status.Members[i].PromoteCommand = "" // Build the command here: the leader could send any text.
 		if m.Role == fleetstate.RoleLearner && m.RaftEndpoint() != "" {

@@ -93,7 +93,7 @@ func (a *app) setSecret(name string, options secretOptions) error {
 	if err != nil {
 		return err
 	}
-	if err := f.checkRecipients(options.to); err != nil {
+	if err := a.checkRecipients(options.to); err != nil {
 		return err
 	}
 	known, err := fetch(a, api.ListSecrets)
@@ -131,7 +131,8 @@ func (a *app) setSecret(name string, options secretOptions) error {
 	}
 
 	headline := func(_ *api.Verdict, reach string) []string {
-		if len(f.selectedBy(recipients.To)) == 0 {
+		selected, err := a.summarize(api.MachineQuery{Filters: recipients.To})
+		if err == nil && selected.Machines == 0 {
 			return []string{"The secret is set, but selects no machine yet. To assign labels: pacectl label --help"}
 		}
 		path := "$PACE_PROVISIONED/secrets/" + name
@@ -191,16 +192,16 @@ func (a *app) readSecretValue() ([]byte, error) {
 }
 
 // checkRecipients validates --to. It refuses names and states, because a machine could fake them to get the secret.
-func (f *fleet) checkRecipients(words []string) error {
+func (a *app) checkRecipients(words []string) error {
 	for _, word := range words {
-		if err := f.checkRecipient(word); err != nil {
+		if err := a.checkRecipient(word); err != nil {
 			return err
 		}
 	}
 	return nil
 }
 
-func (f *fleet) checkRecipient(word string) error {
+func (a *app) checkRecipient(word string) error {
 	switch kind := selector.KindOf(word); {
 	case kind == selector.All:
 		return nil
@@ -213,7 +214,7 @@ func (f *fleet) checkRecipient(word string) error {
 		return usageError(secretHint, "only labels, machine ids and all can select a secret, not %q", word)
 	}
 
-	m, err := f.find(word)
+	m, err := a.find(word)
 	if err != nil || m.ID == word {
 		return err
 	}

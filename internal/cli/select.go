@@ -7,7 +7,7 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"pace-node/internal/schedule/plan"
+	"pace-node/internal/api"
 	"pace-node/internal/selector"
 	"pace-node/internal/wire"
 )
@@ -16,7 +16,7 @@ import (
 const selectorHelp = "MACHINES are names, ids, LABEL=VALUE, states such as failed, offline or voter, or all.\n" +
 	"Names add up. Labels and states narrow each other down, and two values of one kind mean either."
 
-// takesMachines makes a command take a selector: at least one word, or else --all. Pass the words to fleet.selected.
+// takesMachines makes a command take a selector: at least one word, or else --all. Pass the words to app.selected.
 // A command with further arguments replaces cmd.Args, and calls checkSelector itself.
 func takesMachines(cmd *cobra.Command) {
 	cmd.Flags().Bool("all", false, "select every machine")
@@ -51,38 +51,46 @@ func checkNotAll(cmd *cobra.Command, words []string) error {
 	return takes(1, math.MaxInt)(cmd, words)
 }
 
-// passing returns the members that match the labels and states in words. It ignores names and ids.
-func (f *fleet) passing(words []string) []member {
-	filters := append(filter(words, selector.IsFilter), selector.AllWord)
-	return filter(f.Members, func(m member) bool {
-		states := []string{m.Status.String(), string(m.Role), m.Configuration.String()}
-		if m.Deferral != "" {
-			states = append(states, plan.Deferred.String())
-		}
-		if m.Hold != nil {
-			states = append(states, plan.Held.String())
-		}
-		return selector.Matches(filters, selector.Machine{ID: m.ID, Labels: m.Labels, Facts: m.Facts, States: states})
-	})
-}
+// lister is app.list or app.listFully.
+type lister func(api.MachineQuery) (api.Listing, error)
 
-// matching returns the members that a selector means, each once: the named ones as typed, then the others by name.
-// No words mean all members. An unknown name is an error.
-func (f *fleet) matching(words []string) ([]member, error) {
-	if err := refuseFacts(words...); err != nil && !f.factsAllowed {
-		return nil, err
-	}
-
-	var members []member
-	for _, word := range filter(words, func(word string) bool { return !selector.IsFilter(word) }) {
-		m, err := f.find(word)
+// named returns the members that the names and ids among the words refer to, as typed. An unknown name is an error.
+func (a *app) named(words []string, list lister) (members []member, err error) {
+	for names := range slices.Chunk(filter(words, isName), api.MaxNames) {
+		found, err := list(api.MachineQuery{Names: names})
 		if err != nil {
 			return nil, err
 		}
-		members = append(members, m)
+		for _, word := range names {
+			m, err := a.pick(word, found.Members)
+			if err != nil {
+				return nil, err
+			}
+			members = append(members, m)
+		}
 	}
-	if len(words) == 0 || slices.ContainsFunc(words, selector.IsFilter) {
-		members = append(members, f.passing(words)...)
+	return members, nil
+}
+
+func isName(word string) bool { return !selector.IsFilter(word) }
+
+// matching returns the members that a selector means, each once: the named ones as typed, then the others by name.
+// No words mean all members. With mustMatch, it fails if labels and states match nothing.
+func (a *app) matching(words []string, list lister, mustMatch bool) ([]member, error) {
+	members, err := a.named(words, list)
+	if err != nil {
+		return nil, err
+	}
+
+	if !onlyNames(words) {
+		passing, err := list(api.MachineQuery{Filters: filter(words, selector.IsFilter)})
+		if err != nil {
+			return nil, err
+		}
+		if mustMatch && len(passing.Members) == 0 {
+			return nil, noMatch(words)
+		}
+		members = append(members, passing.Members...)
 	}
 
 	seen := map[string]bool{}
@@ -93,14 +101,42 @@ func (f *fleet) matching(words []string) ([]member, error) {
 	}), nil
 }
 
-// selected is like matching, but for a command that changes machines: it also fails if labels and states match nothing.
-func (f *fleet) selected(words []string) ([]member, error) {
-	members, err := f.matching(words)
-	if err == nil && len(f.passing(words)) == 0 {
-		return nil, refusal("unknown-machine", "To list them, run: pacectl machines",
-			"no machine matches %q", strings.Join(filter(words, selector.IsFilter), " "))
+func noMatch(words []string) error {
+	return refusal("unknown-machine", "To list them, run: pacectl machines",
+		"no machine matches %q", strings.Join(filter(words, selector.IsFilter), " "))
+}
+
+// selected is matching for a command that changes machines. Facts must not select those.
+func (a *app) selected(words []string) ([]member, error) {
+	if err := refuseFacts(words...); err != nil {
+		return nil, err
 	}
-	return members, err
+	return a.matching(words, a.list, true)
+}
+
+// countSelected is like selected, but only counts the machines.
+func (a *app) countSelected(words []string) (api.Summary, error) {
+	if err := refuseFacts(words...); err != nil {
+		return api.Summary{}, err
+	}
+	named, err := a.named(words, a.list)
+	if err != nil {
+		return api.Summary{}, err
+	}
+
+	query := api.MachineQuery{Filters: filter(words, selector.IsFilter)}
+	if len(query.Filters) == 0 {
+		return api.Summarize(each(named, func(m member) *member { return &m })), nil
+	}
+	summary, err := a.summarize(query)
+	switch {
+	case err == nil && summary.Machines == 0:
+		return summary, noMatch(words)
+	case err != nil || len(named) == 0:
+		return summary, err
+	}
+	query.Filters = append(query.Filters, each(named, func(m member) string { return m.ID })...)
+	return a.summarize(query)
 }
 
 // selectMachines fetches the fleet and returns the selected members.
@@ -109,26 +145,31 @@ func (a *app) selectMachines(words []string) (*fleet, []member, error) {
 	if err != nil {
 		return nil, nil, err
 	}
-	members, err := a.selectIn(f, words)
+	members, err := a.selectChecked(words)
 	return f, members, err
 }
 
-// selectIn calls f.selected and noteUnmatched.
-func (a *app) selectIn(f *fleet, words []string) ([]member, error) {
-	members, err := f.selected(words)
+// selectChecked calls selected and noteUnmatched.
+func (a *app) selectChecked(words []string) ([]member, error) {
+	members, err := a.selected(words)
 	if err == nil {
-		a.noteUnmatched(f, words)
+		a.noteUnmatched(words, members)
 	}
 	return members, err
 }
 
-// noteUnmatched warns about each label or fact that no machine has.
+// noteUnmatched warns about each label or fact that no machine has. It need not ask about the labels of found.
 // Otherwise the typo in "role=web role=bd" would go unnoticed, because role=web matches.
-func (a *app) noteUnmatched(f *fleet, words []string) {
+func (a *app) noteUnmatched(words []string, found []member) {
 	for _, word := range words {
 		key, _, hasValue := strings.Cut(word, "=")
-		switch {
-		case !hasValue || len(f.passing([]string{word})) > 0:
+		hasIt := func(m member) bool { return selects([]string{word}, m) }
+		if !hasValue || slices.ContainsFunc(found, hasIt) {
+			continue
+		}
+
+		switch list, err := a.listFully(api.MachineQuery{Filters: []string{word}, First: 1}); {
+		case err != nil || len(list.Members) > 0:
 		case selector.IsFact(word):
 			a.noteUnknownFact(word)
 		case slices.Contains(wire.BuiltInFacts, key):

@@ -79,7 +79,30 @@ func (a *app) status() error {
 	if err != nil {
 		return err
 	}
+	a.addLastLines(f)
+	if f.Summary.Machines <= smallFleet {
+		list, err := a.listFully(api.MachineQuery{})
+		if err != nil {
+			return err
+		}
+		f.Members = list.Members
+	}
 	return a.print(f.FleetStatus, func(t *text) { a.printStatus(t, f) })
+}
+
+// addLastLines adds what the failed scripts printed last. Only administrators may read that, so an error is ignored.
+func (a *app) addLastLines(f *fleet) {
+	failed := filter(f.Summary.NeedingAttention().First, func(m member) bool { return m.BundleFailed })
+	if len(failed) == 0 {
+		return
+	}
+
+	list, _ := a.listFully(api.MachineQuery{Names: each(failed, func(m member) string { return m.ID })})
+	for _, group := range f.Summary.Troubled {
+		for i, m := range group.First {
+			group.First[i].LastLine = withID(list.Members, m.ID).LastLine
+		}
+	}
 }
 
 func (a *app) printStatus(t *text, f *fleet) {
@@ -94,38 +117,32 @@ func (a *app) printStatus(t *text, f *fleet) {
 		a.printProblems(t, notes)
 	}
 
-	if current := len(f.configured(plan.UpToDate)); f.Rollout != nil && current < len(f.Members) {
+	if current := f.Summary.Configuration[plan.UpToDate]; f.Rollout != nil && current < f.Summary.Machines {
 		t.section("ROLLOUT (" + f.Rollout.Progress.String() + ")")
-		t.line("  %d of %d machines are up to date: %s", current, len(f.Members), a.hint("pacectl rollout"))
-		f.printFirstReason(t, "deferred", filter(f.Members, isDeferred))
-		f.printFirstReason(t, "waiting to reboot", filter(f.Members, func(m member) bool { return m.RebootDeferred }))
+		t.line("  %d of %d machines are up to date: %s", current, f.Summary.Machines, a.hint("pacectl rollout"))
+		f.printFirstReason(t, "deferred", f.Summary.Deferred)
+		f.printFirstReason(t, "waiting to reboot", f.Summary.Rebooting)
 		explained := conditions.RolloutStopped.In(f.Conditions) || conditions.CanaryWaiting.In(f.Conditions)
 		if f.Rollout.Why != "" && !explained {
 			t.line("  Waiting: %s.\n  What may help: %s", f.Rollout.Why, a.hint(f.Rollout.Remedy))
 		}
 	}
 
-	offline := f.inState(api.Offline)
-	switch {
-	case len(f.Members) > 1 && len(f.Members) <= smallFleet:
+	switch offline := f.Summary.Offline; {
+	case len(f.Members) > 1:
 		t.line("")
 		f.table(t, f.Members)
-	case len(offline) > 0:
+	case offline.Count > 0:
 		t.section("OFFLINE")
-		t.line("  %s", list(each(offline, f.name)))
+		t.line("  %s", listOf(each(offline.First, f.name), offline.Count))
 	}
 }
 
-// inState returns the members with a status, such as offline.
-func (f *fleet) inState(state api.Presence) []member {
-	return filter(f.Members, func(m member) bool { return m.Status == state })
-}
-
-// printFirstReason counts the machines that wait on purpose, and says why the first one does.
-func (f *fleet) printFirstReason(t *text, what string, waiting []member) {
-	if len(waiting) > 0 {
-		first := waiting[0]
-		t.line("  %d %s, such as %s: %s", len(waiting), what, f.name(first), cmp.Or(first.Deferral, cause(first)))
+// printFirstReason counts the machines that wait on purpose, and gives the most common reason.
+func (f *fleet) printFirstReason(t *text, what string, waiting api.Waits) {
+	if len(waiting.Reasons) > 0 && len(waiting.Reasons[0].First) > 0 {
+		first := waiting.Reasons[0].First[0]
+		t.line("  %d %s, such as %s: %s", waiting.Count, what, f.name(first), first.WaitReason())
 	}
 }
 
@@ -135,7 +152,7 @@ func joinFails(raised []api.ConditionStatus) bool { return conditions.JoinFailin
 
 // summary adds the first lines of the status, which say whether the fleet is working.
 func (f *fleet) summary(t *text, problems int) {
-	self := f.name(f.self)
+	self := f.name(f.Self)
 	attention := ""
 	if problems > 0 {
 		attention = api.Plural(problems, "thing needs", "things need") + " your attention."
@@ -148,7 +165,7 @@ func (f *fleet) summary(t *text, problems int) {
 		t.line("%s", bold(self+" found a fleet at "+f.Joining.Endpoint+" and is asking to join."))
 	case f.Joining != nil:
 		t.line("%s It asked %s. Its key is:", bold(self+" is waiting for approval."), ago(f.Joining.AskedMS))
-		t.key(f.self.Key)
+		t.key(f.Self.Key)
 		t.line("%s", approvalHint(f.Joining))
 
 	case f.leaderless():
@@ -161,7 +178,7 @@ func (f *fleet) summary(t *text, problems int) {
 			t.line("It reaches %d of %s. A leader needs %d.", heard, count(total, "voter"), majority)
 		}
 
-	case len(f.Members) == 1:
+	case f.Summary.Machines == 1:
 		t.line("%s It is the only machine in its fleet.", bold(self+" "+verdicts[f.Verdict.Level]))
 		if len(f.Waiting) == 0 {
 			t.line("To add a machine, install pace-node on it. It finds this fleet and asks to join.")
@@ -169,7 +186,7 @@ func (f *fleet) summary(t *text, problems int) {
 
 	default:
 		t.line("%s %s", bold("The fleet "+verdicts[f.Verdict.Level]), attention)
-		t.line("%s, %d online. %s, led by %s.", count(len(f.Members), "machine"), len(f.inState(api.Online)),
+		t.line("%s, %d online. %s, led by %s.", count(f.Summary.Machines, "machine"), f.Summary.Online,
 			count(f.View.VotersTotal, "voter"), cmp.Or(f.Leader.Name, f.Leader.ID))
 	}
 }
@@ -189,7 +206,7 @@ func (f *fleet) problems() (problems, notes []problem) {
 		case p.ID == conditions.EnrollmentRequestsWaiting.ID:
 			item.label = bold("JOIN")
 		case p.ID == conditions.VoterOffline:
-			item.otherwise = f.lostVoterAdvice(f.byID(p.Machine))
+			item.otherwise = f.lostVoterAdvice(withID(f.Summary.OfflineVoters.First, p.Machine))
 		case p.Level == api.Critical:
 			item.label = red("FAILED")
 		}
@@ -202,7 +219,7 @@ func (f *fleet) problems() (problems, notes []problem) {
 				problem{label: severityLabels["notice"], what: check.Detail, toFix: check.Remedy, runOn: check.RunOn})
 		}
 	}
-	replaced := f.replaced(f.Members)
+	replaced := f.Summary.Replaced.First
 	for _, m := range replaced[:min(len(replaced), maxFailures)] {
 		notes = append(notes, problem{label: severityLabels["notice"], toFix: "pacectl remove " + f.arg(m),
 			what: f.name(m) + " is offline, and an online machine has its name. If it was reinstalled, remove it:"})
@@ -214,7 +231,7 @@ func (f *fleet) problems() (problems, notes []problem) {
 func (f *fleet) describeProblem(p api.Problem) string {
 	text := p.Detail
 	if p.ID == conditions.ConfigurationFailing.ID {
-		m := f.byID(p.Machine)
+		m := withID(f.Summary.NeedingAttention().First, p.Machine)
 		text += strings.TrimPrefix(cause(m), m.ConfigurationError)
 	}
 	if p.SinceMS >= time.Minute.Milliseconds() {
@@ -223,10 +240,10 @@ func (f *fleet) describeProblem(p api.Problem) string {
 	return text
 }
 
-// byID returns the member with an id, or the zero value.
-func (f *fleet) byID(id string) member {
-	if at := slices.IndexFunc(f.Members, func(m member) bool { return m.ID == id }); at >= 0 {
-		return f.Members[at]
+// withID returns the member with an id, or the zero value.
+func withID(members []member, id string) member {
+	if at := slices.IndexFunc(members, func(m member) bool { return m.ID == id }); at >= 0 {
+		return members[at]
 	}
 	return member{}
 }

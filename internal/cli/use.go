@@ -219,7 +219,7 @@ func (a *app) fleetOnVoter() (*fleet, error) {
 
 	voter := api.Word(cmp.Or(f.Leader, &api.Machine{Name: "VOTER"}).Name)
 	return nil, refusal("refused-by-rule", "Run it on "+voter+", or add --via="+voter,
-		"only a voter can do this, and %s is a learner", f.self.Name)
+		"only a voter can do this, and %s is a learner", f.Self.Name)
 }
 
 // fleetToSignFor fetches the fleet for a command that signs a timestamp, and compares the clocks.

@@ -111,7 +111,7 @@ func (r *record) encodePrivate() string {
 // id.
 type alias struct {
 	key      identity.PublicKey
-	name, id string
+	name, id string // the name is in lower case
 }
 
 // alias decodes only the first three shared fields.
@@ -119,7 +119,7 @@ func (r *record) alias() (a alias) {
 	d := decoder{data: r.shared}
 	a.id = d.textField(fieldID)
 	copy(a.key[:], d.textField(fieldKey))
-	a.name = d.textField(fieldName)
+	a.name = strings.ToLower(d.textField(fieldName))
 	return a
 }
 

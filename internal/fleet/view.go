@@ -93,12 +93,60 @@ func (v *View) IsMember(id string, key identity.PublicKey) bool {
 // Members returns all members, sorted by id.
 func (v *View) Members() iter.Seq[Member] { return membersOf(v.members.byID.all()) }
 
+// MembersAfter returns the members with a greater id, sorted by id.
+func (v *View) MembersAfter(id string) iter.Seq[Member] {
+	return membersOf(v.members.byID.matches(func(r *record) int {
+		if r.id <= id {
+			return -1
+		}
+		return 0
+	}))
+}
+
 // Named returns the members with this name, sorted by id.
 func (v *View) Named(name string) iter.Seq[Member] {
-	aliases := v.members.byName.matches(func(a *alias) int { return strings.Compare(a.name, name) })
 	return func(yield func(Member) bool) {
-		aliases(func(a *alias) bool { return yield(*v.members.resolve(a).member()) })
+		for a := range v.namesakes(name) {
+			if m := v.members.resolve(a).member(); m.Name == name && !yield(*m) {
+				return
+			}
+		}
 	}
+}
+
+// namesakes returns the members with this name, in upper or lower case.
+func (v *View) namesakes(name string) iter.Seq[*alias] {
+	name = strings.ToLower(name)
+	return v.members.byName.matches(func(a *alias) int { return strings.Compare(a.name, name) })
+}
+
+// IsSharedName reports whether several members have this name, in upper or lower case.
+func (v *View) IsSharedName(name string) bool {
+	count := 0
+	for range v.namesakes(name) {
+		if count++; count > 1 {
+			return name != ""
+		}
+	}
+	return false
+}
+
+// IDsFor returns the ids of the members that have a typed word as their name, or as the start of their id.
+// It may return an id twice. selector.RefersTo has the exact rule.
+func (v *View) IDsFor(word string) (ids []string) {
+	withPrefix := func(r *record) int {
+		if len(word) >= selector.MinPrefix && strings.HasPrefix(r.id, word) {
+			return 0
+		}
+		return strings.Compare(r.id, word)
+	}
+	for r := range v.members.byID.matches(withPrefix) {
+		ids = append(ids, r.id)
+	}
+	for a := range v.namesakes(word) {
+		ids = append(ids, a.id)
+	}
+	return ids
 }
 
 func membersOf(records iter.Seq[*record]) iter.Seq[Member] {

@@ -142,7 +142,7 @@ func (r *Replica) watchLeader(ctx context.Context) {
 func (r *Replica) askOtherVoters(ctx context.Context, p *Place) (leader string) {
 	var asked, known, unknown, revoked int
 	for _, voter := range p.OtherVoters() {
-		roster, err := AskStatus(ctx, r.manager, voter, api.GetRoster)
+		roster, err := AskStatus(ctx, r.manager, voter, api.GetRoster, api.None{})
 		r.noteRefusal(err)
 		switch {
 		case err == nil && roster.FleetID == r.fleetID && len(roster.Voters) <= maxRoster:
@@ -178,14 +178,14 @@ func (r *Replica) askOtherVoters(ctx context.Context, p *Place) (leader string) 
 }
 
 // AskStatus fetches a status document from a member, within StatusTimeout.
-func AskStatus[T any](ctx context.Context, m *Manager, member fleet.Member, op api.Op[api.None, T]) (T, error) {
+func AskStatus[In, T any](ctx context.Context, m *Manager, member fleet.Member, op api.Op[In, T], in In) (T, error) {
 	ctx, cancel := context.WithTimeout(ctx, StatusTimeout)
 	defer cancel()
 	s, err := m.Connect(ctx, member)
 	if err != nil {
 		return *new(T), err
 	}
-	return op.Call(ctx, api.Over(s), api.None{})
+	return op.Call(ctx, api.Over(s), in)
 }
 
 // takeRoster keeps a roster unless this machine knows something newer.

@@ -229,6 +229,23 @@ func (l *leader) facts(v *fleet.View) (facts plan.Facts, complete bool) {
 	return facts, complete
 }
 
+// addFactsOf adds what the leader knows about one machine's state.
+func (l *leader) addFactsOf(v *fleet.View, id string, facts *plan.Facts) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+
+	now := time.Now()
+	c := l.contacts[id]
+	facts.Leader = l.node.ID()
+	facts.Age = now.Sub(l.pushed)
+	if v.RecoveredSincePush() {
+		facts.Unheard = map[string]bool{id: c == nil || !c.heard}
+	}
+	if c != nil && l.node.Connected(id) {
+		facts.Contacts = map[string]plan.Contact{id: c.describe(now, l.tracker.Status(now, id, c.site))}
+	}
+}
+
 // unheardLocked returns the machines that have not answered this leader, if the fleet was recovered since the push.
 func (l *leader) unheardLocked(v *fleet.View) map[string]bool {
 	if !v.RecoveredSincePush() {

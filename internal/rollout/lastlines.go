@@ -36,24 +36,18 @@ func (l *lastLines) explaining(v *fleet.View, m *fleet.Member) string {
 	return ""
 }
 
-// LastLines returns the last line of each failed or unhealthy machine's script, by id. Only the leader has them.
-// Only administrators may read them.
-func (s *Service) LastLines() map[string]string {
-	lines := map[string]string{}
+// LastLine returns the last line of a failed or unhealthy machine's script, or "". Only the leader has it.
+// Only administrators may read it.
+func (s *Service) LastLine(v *fleet.View, m *fleet.Member) string {
 	l := s.leader.Load()
 	if l == nil {
-		return lines
+		return ""
 	}
 
-	v := s.node.View()
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	for m := range v.Members() {
-		if c := l.contacts[m.ID]; c != nil {
-			if line := c.lines.explaining(v, &m); line != "" {
-				lines[m.ID] = line
-			}
-		}
+	if c := l.contacts[m.ID]; c != nil {
+		return c.lines.explaining(v, m)
 	}
-	return lines
+	return ""
 }

@@ -113,6 +113,7 @@ func (l *leader) step(ctx context.Context) (busy bool, err error) {
 	}
 
 	next := plan.New(v, facts)
+	l.basis.Store(next.Basis())
 	l.mu.Lock()
 	l.spreading = next.Spreading
 	l.mu.Unlock()

@@ -23,6 +23,7 @@ import (
 	"pace-node/internal/executor/runner"
 	"pace-node/internal/fleet"
 	"pace-node/internal/limit"
+	"pace-node/internal/schedule/plan"
 	"pace-node/internal/signers"
 	"pace-node/internal/store"
 	"pace-node/internal/transport"
@@ -93,7 +94,8 @@ type Service struct {
 	uploads uploads
 	// listing is held while a push's files are listed, which unpacks the archive. Limited logins queue separately.
 	listing limit.KeyedLock[bool]
-	leader  atomic.Pointer[leader] // nil unless this node leads
+	leader  atomic.Pointer[leader]     // nil unless this node leads
+	basis   atomic.Pointer[plan.Basis] // of the latest plan
 
 	localHold  atomic.Pointer[fleet.Hold]
 	savingHold sync.Mutex

@@ -22,6 +22,11 @@ func (s *Service) Facts(v *fleet.View) plan.Facts {
 		facts, _ := l.facts(v)
 		return facts
 	}
+	return s.commonFacts()
+}
+
+// commonFacts returns the facts that every voter knows.
+func (s *Service) commonFacts() plan.Facts {
 	return plan.Facts{
 		Helper: s.node.UsesHelper(), Settling: true, StaleEpoch: s.node.StaleEpoch(), Clones: s.node.Clones(),
 		Now: time.Now().Unix(),
@@ -29,7 +34,11 @@ func (s *Service) Facts(v *fleet.View) plan.Facts {
 }
 
 // Plan returns what the leader would do next in v. All status comes from that, so it cannot differ from what happens.
-func (s *Service) Plan(v *fleet.View) *plan.Plan { return plan.New(v, s.Facts(v)) }
+func (s *Service) Plan(v *fleet.View) *plan.Plan {
+	p := plan.New(v, s.Facts(v))
+	s.basis.Store(p.Basis())
+	return p
+}
 
 // maxChanges limits api.Rollout.Changes.
 const maxChanges = 20
@@ -72,8 +81,26 @@ func worstOf(v *fleet.View, changes []plan.Verdict) plan.Verdict {
 	return plan.Verdict{Progress: plan.Done}
 }
 
-// DescribeMachine fills in the fields of out that are about m's bundle.
-func DescribeMachine(p *plan.Plan, m *fleet.Member, out *api.MemberStatus) {
+// Describer returns a function that fills in the fields of a status that are about a machine's bundle.
+// It does no work for the other machines, unless v is newer than the latest plan.
+func (s *Service) Describer(v *fleet.View) func(*fleet.Member, *api.MemberStatus) {
+	basis := s.basis.Load()
+	if basis == nil || basis.View != v {
+		basis = s.Plan(v).Basis()
+	}
+
+	common := s.commonFacts()
+	return func(m *fleet.Member, out *api.MemberStatus) {
+		facts := common
+		if l := s.leader.Load(); l != nil && v.Rollout() != nil {
+			l.addFactsOf(v, m.ID, &facts)
+		}
+		describeMachine(basis.For(m, facts), m, out)
+		out.LabelMismatch = s.LabelMismatch(m)
+	}
+}
+
+func describeMachine(p *plan.Plan, m *fleet.Member, out *api.MemberStatus) {
 	out.Configuration, out.ConfigurationError = p.StateOf(m)
 	if since := plan.Since(out.Configuration, m); since > 0 {
 		out.ConfigurationMS = max(p.Facts().Now-since, 0) * 1000
@@ -139,10 +166,9 @@ func (s *Service) verdict(v *fleet.View, from api.Sender, question plan.Question
 	}
 
 	verdict := s.Plan(v).Verdict(question)
-	lines := s.LastLines()
 	for i, m := range verdict.Machines {
-		if m.Outcome == plan.OutcomeFailed && !from.Limited {
-			verdict.Machines[i].LastLine = lines[m.ID]
+		if member, _ := v.Member(m.ID); m.Outcome == plan.OutcomeFailed && !from.Limited {
+			verdict.Machines[i].LastLine = s.LastLine(v, &member)
 		}
 	}
 	return verdict

@@ -90,23 +90,21 @@ func LooksLikeID(word string) bool { return terms.ValidGeneratedID(strings.ToLow
 // Matches reports whether the words select m. No words select no machine.
 // A name counts only if it is m's whole id. The caller resolves other names, which may be ambiguous.
 func Matches(words []string, m Machine) bool {
-	hasFilter := false
-	passesFilters := true
+	passed := make([]string, 0, 8) // the groups in which m passes a filter
 	for _, word := range words {
-		kind, group := classify(word)
-		if kind == Name {
-			if word == m.ID {
-				return true
-			}
-			continue
+		switch kind, group := classify(word); {
+		case kind == Name && word == m.ID:
+			return true
+		case kind != Name && !slices.Contains(passed, group) && m.passes(word, kind):
+			passed = append(passed, group)
 		}
-
-		hasFilter = true
-		passesFilters = passesFilters && slices.ContainsFunc(words, func(other string) bool {
-			return m.passes(other, group)
-		})
 	}
-	return hasFilter && passesFilters
+
+	fails := func(word string) bool {
+		kind, group := classify(word)
+		return kind != Name && !slices.Contains(passed, group)
+	}
+	return len(passed) > 0 && !slices.ContainsFunc(words, fails)
 }
 
 // classify returns a word's kind and, for a filter, its group. Filters of one group are alternatives.
@@ -129,20 +127,18 @@ func classify(word string) (kind Kind, group string) {
 // stateName turns a typed state, such as "needs-reboot", into the form that pacectl shows.
 func stateName(word string) string { return strings.ReplaceAll(word, "-", " ") }
 
-// passes reports whether word is a filter of the given group, and m passes it.
-func (m Machine) passes(word, group string) bool {
-	switch kind, wordGroup := classify(word); {
-	case wordGroup != group:
-		return false
-	case kind == Label:
+// passes reports whether m passes a filter of this kind.
+func (m Machine) passes(word string, kind Kind) bool {
+	switch kind {
+	case Label:
 		key, want, _ := strings.Cut(word, "=")
 		value, present := m.Labels[key]
 		return present && value == want
-	case kind == Fact:
+	case Fact:
 		name, want, _ := strings.Cut(strings.TrimPrefix(word, FactPrefix), "=")
 		value, present := m.Facts[name]
 		return present && value == want
-	case kind == State:
+	case State:
 		return slices.Contains(m.States, stateName(word))
 	default:
 		return kind == All

@@ -70,6 +70,9 @@ func (h *Hub) detectClone(older, newer *Session) {
 	h.mu.Lock()
 	older.cloned = true
 	newer.cloned = true
+	if !slices.Contains(h.cloned, newer.peer) {
+		h.cloned = append(h.cloned, newer.peer)
+	}
 	h.mu.Unlock()
 
 	h.log.Warn("duplicate", "Two machines use the same key, so the identity may be cloned. Run: pacectl doctor",
@@ -118,7 +121,8 @@ func (s *Session) Duplicate() bool {
 func (h *Hub) Duplicates() (pairs [][2]*Session) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	for _, p := range h.peers {
+	h.cloned = slices.DeleteFunc(h.cloned, func(p *peer) bool { return len(p.clones()) == 0 })
+	for _, p := range h.cloned {
 		if clones := p.clones(); len(clones) > 1 {
 			pairs = append(pairs, [2]*Session(clones))
 		}

@@ -38,6 +38,7 @@ type Hub struct {
 	mu      sync.Mutex
 	peers   map[identity.PublicKey]*peer
 	dialing map[identity.PublicKey]chan struct{} // closed when Connect is done
+	cloned  []*peer                              // those that may have clones
 	lastID  uint64
 }
 

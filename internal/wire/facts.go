@@ -42,6 +42,19 @@ func (f Facts) Set(name, value string) {
 	}
 }
 
+// Pick returns the facts with these names, or nil.
+func (f Facts) Pick(names []string) (picked Facts) {
+	for _, name := range names {
+		if value, has := f[name]; has {
+			if picked == nil {
+				picked = Facts{}
+			}
+			picked[name] = value
+		}
+	}
+	return picked
+}
+
 // Size returns the bytes of all names and values.
 func (f Facts) Size() (size int) {
 	for name, value := range f {

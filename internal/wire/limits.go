@@ -8,7 +8,7 @@ const (
 	MaxSnapshot     = 64 << 20  // a learner's copy of the state
 	MaxState        = 288 << 20 // a voter's copy of the state
 	MaxAnswer       = 1 << 20   // one answer or push
-	MaxStatusAnswer = 8 << 20   // replaces MaxAnswer for MemberOp, which can list every machine
+	MaxStatusAnswer = 8 << 20   // replaces MaxAnswer for operations, which can list many machines
 
 	// SnapshotChunkSize and MaxCommand leave room for the other fields of a push.
 	SnapshotChunkSize = MaxAnswer - 128

@@ -26,9 +26,11 @@ func (m *Machine) Status() api.NodeStatus {
 	return Ask(m, api.GetNode, api.None{})
 }
 
-// Fleet returns what pacectl status shows.
+// Fleet returns what --cluster-status shows.
 func (m *Machine) Fleet() api.FleetStatus {
-	return Ask(m, api.GetFleet, api.None{})
+	status := Ask(m, api.GetFleet, api.None{})
+	status.Members = Ask(m, api.ListMachines, api.MachineQuery{Own: true}).Members
+	return status
 }
 
 // FleetID returns the id of m's fleet.

@@ -7,7 +7,6 @@ import (
 	"strings"
 
 	"pace-node/internal/api"
-	"pace-node/internal/fleet"
 	"pace-node/internal/schedule/plan"
 )
 
@@ -15,6 +14,7 @@ import (
 const (
 	NotJoined       = "not-joined"
 	NoLeader        = "no-leader"
+	NoResults       = "no-results"
 	VoterOffline    = "voter-offline"
 	Unselected      = "unselected"
 	NeverConfigured = "never-configured"
@@ -46,6 +46,9 @@ func Assess(status *api.FleetStatus, nameOf func(id string) string) api.Assessme
 		a.add(api.Problem{ID: NotJoined, Level: api.Warning, Detail: "This machine has not joined its fleet yet"})
 	} else if a.Leaderless() {
 		a.add(api.Problem{ID: NoLeader, Level: api.Critical, Detail: "This machine cannot reach a leader"})
+	} else if a.View.Mode == "learner" && a.LeaderClockMS == 0 { // A learner holds no results.
+		a.add(api.Problem{ID: NoResults, Level: api.Warning, Remedy: "pacectl status",
+			Detail: "The leader has not answered in time, so the state of the machines is unknown"})
 	}
 	troubled := a.addTroubledMachines()
 	a.addHealthChecks(troubled)
@@ -64,23 +67,13 @@ func (a *assessment) add(p api.Problem) { a.problems = append(a.problems, p) }
 
 func (a *assessment) name(id string) string { return api.Word(a.nameOf(id)) }
 
-// members returns the members that match.
-func (a *assessment) members(matches func(*api.MemberStatus) bool) (found []*api.MemberStatus) {
-	for i := range a.Members {
-		if matches(&a.Members[i]) {
-			found = append(found, &a.Members[i])
-		}
-	}
-	return found
-}
-
-// list names the first few things.
-func list[T any](things []T, name func(T) string) string {
+// list names the first few of so many things.
+func list[T any](first []T, total int, name func(T) string) string {
 	var names []string
-	for _, thing := range things[:min(len(things), maxNamed)] {
+	for _, thing := range first[:min(len(first), maxNamed)] {
 		names = append(names, name(thing))
 	}
-	if more := len(things) - maxNamed; more > 0 {
+	if more := total - len(names); more > 0 {
 		names = append(names, fmt.Sprint(more, " more"))
 	}
 
@@ -89,8 +82,8 @@ func list[T any](things []T, name func(T) string) string {
 }
 
 func (a *assessment) addTroubledMachines() (found bool) {
-	troubled := a.members((*api.MemberStatus).NeedsAttention)
-	for _, m := range troubled[:min(len(troubled), maxNamed)] {
+	troubled := a.Summary.NeedingAttention()
+	for _, m := range troubled.First[:min(len(troubled.First), maxNamed)] {
 		remedy := "pacectl show "
 		if m.BundleFailed && m.Status == api.Online {
 			remedy = "pacectl output "
@@ -102,11 +95,11 @@ func (a *assessment) addTroubledMachines() (found bool) {
 		})
 	}
 
-	if more := len(troubled) - maxNamed; more > 0 {
+	if more := troubled.Count - maxNamed; more > 0 {
 		a.add(api.Problem{ID: ConfigurationFailing.ID, Level: api.Critical, Remedy: "pacectl rollout",
 			Detail: api.Plural(more, "more machine needs", "more machines need") + " attention"})
 	}
-	return len(troubled) > 0
+	return troubled.Count > 0
 }
 
 func (a *assessment) addHealthChecks(troubled bool) {
@@ -135,29 +128,26 @@ func (a *assessment) addHealthChecks(troubled bool) {
 }
 
 func (a *assessment) addWarnings() {
-	name := func(m *api.MemberStatus) string { return a.name(m.ID) }
+	name := func(m api.MemberStatus) string { return a.name(m.ID) }
 	warn := func(id, detail, remedy string) {
 		a.add(api.Problem{ID: id, Level: api.Warning, Detail: detail, Remedy: remedy})
 	}
 
 	// An offline learner is normal: it may be a laptop.
-	for _, m := range a.members(func(m *api.MemberStatus) bool { return m.Role == fleet.RoleVoter }) {
-		if m.Status == api.Offline {
-			a.add(api.Problem{ID: VoterOffline, Level: api.Warning, Detail: "The voter " + name(m) + " is offline",
-				Remedy: "sudo pacectl doctor", RunOn: name(m), Machine: m.ID})
-		}
+	for _, m := range a.Summary.OfflineVoters.First {
+		a.add(api.Problem{ID: VoterOffline, Level: api.Warning, Detail: "The voter " + name(m) + " is offline",
+			Remedy: "sudo pacectl doctor", RunOn: name(m), Machine: m.ID})
 	}
 
-	unselected := a.members(func(m *api.MemberStatus) bool { return m.Target == 0 })
-	if a.Rollout != nil && a.Rollout.Unselected > 0 && len(unselected) > 0 {
-		warn(Unselected, "No push selects "+list(unselected, name)+". Assign a label, or push for more machines",
-			"pacectl history")
+	if left := a.Summary.Unselected; a.Rollout != nil && a.Rollout.Unselected > 0 && left.Count > 0 {
+		names := list(left.First, left.Count, name)
+		warn(Unselected, "No push selects "+names+". Assign a label, or push for more machines", "pacectl history")
 	}
 
 	// A deferral is harmless only on a machine that already has a configuration.
-	bare := a.members(func(m *api.MemberStatus) bool { return m.Configuration == plan.Deferred && m.Push == 0 })
-	if len(bare) > 0 {
-		warn(NeverConfigured, "Deferred and never configured: "+list(bare, name), "pacectl apply --now "+name(bare[0]))
+	if bare := a.Summary.NeverConfigured; len(bare.First) > 0 {
+		warn(NeverConfigured, "Deferred and never configured: "+list(bare.First, bare.Count, name),
+			"pacectl apply --now "+name(bare.First[0]))
 	}
 
 	if len(a.Waiting) > 0 {
@@ -166,6 +156,6 @@ func (a *assessment) addWarnings() {
 			verb = " wants to join"
 		}
 		asker := func(r api.JoinRequest) string { return api.Word(cmp.Or(r.Name, r.ID)) }
-		warn(EnrollmentRequestsWaiting.ID, list(a.Waiting, asker)+verb, "pacectl approve")
+		warn(EnrollmentRequestsWaiting.ID, list(a.Waiting, len(a.Waiting), asker)+verb, "pacectl approve")
 	}
 }

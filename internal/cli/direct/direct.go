@@ -112,7 +112,7 @@ func (l *Link) dial(ctx context.Context, endpoint string) (api.Caller, error) {
 	l.connections = append(l.connections, connection)
 
 	// Anybody can answer at an address. Only this machine's own node can say whose key that is.
-	own, _ := api.GetFleet.Call(ctx, l.sendLocal, api.None{})
+	own, _ := api.ListMachines.Call(ctx, l.sendLocal, api.MachineQuery{Key: connection.Peer().String(), Own: true})
 	send := client.Node(connection, name)
 	for _, member := range own.Members {
 		if member.Key != connection.Peer().String() {

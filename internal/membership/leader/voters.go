@@ -84,7 +84,7 @@ func (t *Term) askProgress(ctx context.Context, in fleet.ReconcileInput,
 			current.began = old.began
 		}
 		learner, _ := in.View.Member(id)
-		if report, err := membership.AskStatus(ctx, t.manager, learner, api.GetPromotion); err == nil {
+		if report, err := membership.AskStatus(ctx, t.manager, learner, api.GetPromotion, api.None{}); err == nil {
 			current.report = &report
 		}
 		promotions[id] = current

@@ -17,7 +17,6 @@ import (
 	"pace-node/internal/fleet"
 	"pace-node/internal/identity"
 	"pace-node/internal/membership"
-	"pace-node/internal/selector"
 	"pace-node/internal/statedir"
 	"pace-node/internal/transport"
 	"pace-node/internal/wire"
@@ -99,66 +98,30 @@ func (b *Backend) ReportFacts(_ context.Context, from api.Sender, facts wire.Fac
 	return api.None{}, nil
 }
 
-// ListFacts returns one part of the facts. A learner knows only its own.
-// For its administrator, a voter asks the leader, whose facts are up to a minute newer.
-func (b *Backend) ListFacts(ctx context.Context, from api.Sender, query api.FactsQuery) (api.FactsList, error) {
-	p := b.Now()
-	if !holdsFacts(p) {
-		own := []api.MachineFacts{}
-		if facts, ok := pickFacts(b.ownFacts(), query); ok && (query.IDs == nil || slices.Contains(query.IDs, b.ID)) {
-			own = append(own, api.MachineFacts{ID: b.ID, Facts: facts})
-		}
-		return api.FactsList{Machines: own}, nil
-	}
-
-	if from.Local && !p.Leads() {
-		brief, cancel := context.WithTimeout(ctx, membership.StatusTimeout)
-		defer cancel()
-		if list, err := api.ListFacts.Call(brief, b.callLeader, query); err == nil {
-			return list, nil
-		}
-	}
-	return b.listFacts(p.Fleet, query), nil
+// CopyFacts gives another voter one part of the facts.
+func (b *Backend) CopyFacts(_ context.Context, _ api.Sender, query api.FactsQuery) (api.FactsList, error) {
+	return b.listFacts(b.View(), query), nil
 }
 
 func (b *Backend) listFacts(v *fleet.View, query api.FactsQuery) api.FactsList {
 	list := api.FactsList{Machines: []api.MachineFacts{}, Version: b.facts.latestVersion()}
-	slices.Sort(query.IDs)
-
 	size := 0
-	for m := range v.Members() {
-		if _, named := slices.BinarySearch(query.IDs, m.ID); m.ID <= query.After || (!named && query.IDs != nil) {
-			continue
-		}
+	for m := range v.MembersAfter(query.After) {
 		entry := b.facts.of(m.Key)
-		facts, passes := pickFacts(entry.facts, query)
-		if !passes || (query.Since > 0 && entry.version <= query.Since) {
+		if query.Since > 0 && entry.version <= query.Since {
 			continue
 		}
 
 		list.Machines = append(list.Machines, api.MachineFacts{
-			ID: m.ID, Facts: facts,
+			ID: m.ID, Facts: entry.facts,
 			ReportedMS: api.MillisecondsSince(entry.reported), HeardMS: api.MillisecondsSince(b.LastSeen(m)),
 		})
-		if size += entrySize + facts.Size(); size >= factsPartSize {
+		if size += entrySize + entry.facts.Size(); size >= factsPartSize {
 			list.Next = m.ID
 			break
 		}
 	}
 	return list
-}
-
-// pickFacts returns the facts that a query asks for, and whether its selector matches.
-func pickFacts(all wire.Facts, query api.FactsQuery) (picked wire.Facts, passes bool) {
-	if len(query.Select) > 0 && !selector.Matches(query.Select, selector.Machine{Facts: all}) {
-		return nil, false
-	}
-	if len(query.Names) == 0 {
-		return all, true
-	}
-	picked = maps.Clone(all)
-	maps.DeleteFunc(picked, func(name, _ string) bool { return !slices.Contains(query.Names, name) })
-	return picked, true
 }
 
 // mergeFacts adds what another voter or the file says. Its times count back from asOf.

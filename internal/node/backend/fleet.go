@@ -13,33 +13,31 @@ import (
 	"pace-node/internal/identity"
 	"pace-node/internal/membership"
 	"pace-node/internal/rollout"
-	"pace-node/internal/schedule/plan"
 	"pace-node/internal/wire"
 )
 
 // This file has the status documents about the whole fleet.
 
-// GetFleet describes the fleet as this machine knows it.
+// GetFleet describes the fleet as this machine knows it, without its members.
 func (b *Backend) GetFleet(context.Context, api.Sender, api.None) (api.FleetStatus, error) {
-	return b.fleetStatus(), nil
+	place := b.Now()
+	out := b.fleetStatus(place)
+	out.Rollout = rollout.Describe(b.Rollout.Plan(place.Fleet))
+	for _, a := range place.Fleet.PreApprovals() {
+		out.PreApprove = append(out.PreApprove, api.PreApproved{ID: a.ID, Key: a.Key.String(), Voter: a.Promote})
+	}
+	return out, nil
 }
 
-func (b *Backend) fleetStatus() api.FleetStatus {
-	place := b.Now()
+// fleetStatus returns the parts of the status that need no look at all machines.
+func (b *Backend) fleetStatus(place *membership.Place) api.FleetStatus {
 	view := place.Fleet
-	rolloutPlan := b.Rollout.Plan(view)
 	out := api.FleetStatus{
 		V: api.DocumentVersion, FleetID: view.FleetID(), Created: view.Created(),
-		Leader: leaderOf(place), View: b.Describe(),
-		AgeMS: ageMS(int64(view.Created())), Conditions: b.conditions(), Rollout: rollout.Describe(rolloutPlan),
-		Members: make([]api.MemberStatus, 0, view.Len()), PreApprove: []api.PreApproved{},
+		Leader: leaderOf(place), View: b.Describe(), AgeMS: ageMS(int64(view.Created())), Conditions: b.conditions(),
 	}
-
-	for member := range view.Members() {
-		out.Members = append(out.Members, b.memberStatus(place, member, rolloutPlan))
-	}
-	for _, a := range view.PreApprovals() {
-		out.PreApprove = append(out.PreApprove, api.PreApproved{ID: a.ID, Key: a.Key.String(), Voter: a.Promote})
+	if self, isMember := view.Member(b.ID); isMember {
+		out.Self = b.memberStatus(place, &self)
 	}
 	for _, s := range fleet.Settings {
 		value := view.Setting(s.Name)
@@ -56,59 +54,27 @@ func ageMS(unix int64) int64 {
 	return max(time.Now().Unix()-unix, 0) * 1000
 }
 
-func (b *Backend) memberStatus(p *membership.Place, m fleet.Member, rolloutPlan *plan.Plan) api.MemberStatus {
-	arrived := !m.Awaited || p.Replica.Learner != nil // Only voters know.
-	status := api.MemberStatus{
-		ID: m.ID, Key: m.Key.String(), Name: m.Name, Labels: m.Labels, Role: m.Role, Self: m.ID == b.ID,
-		Platform: m.Platform, Version: m.Version, Endpoints: m.Endpoints, Provisioning: provisioningText(m.Provision),
-		ProvisioningError: m.Provision.LastError,
-		Arrived:           arrived, ApprovedAt: m.ApprovedAt, ApprovedMS: ageMS(m.ApprovedAt), ApprovedBy: m.ApprovedBy,
-		Status: api.Offline, HeardMS: api.MillisecondsSince(b.LastSeen(m)),
-		System: b.facts.of(m.Key).facts.System(), ConnectsFrom: connectsFrom(p, b.sources.of(m.ID)),
-	}
-	if m.Role == fleet.RoleLearner {
-		status.Endpoints.Raft = b.PromotionEndpoint(m)
-	}
-
-	// A learner has sessions only with voters, and holds no results of other machines.
-	if b.Online(m) {
-		status.Status = api.Online
-	} else if p.Mode == formation.Learner && m.Role != fleet.RoleVoter {
-		status.Status = api.Unknown
-	}
-	if p.Mode != formation.Learner {
-		rollout.DescribeMachine(rolloutPlan, &m, &status)
-		status.LabelMismatch = b.Rollout.LabelMismatch(&m)
-	}
-	return status
-}
-
-func provisioningText(p fleet.Provision) string {
-	switch {
-	case p.LastError != "":
-		return "failing"
-	case p.LastSuccess != 0:
-		return "provisioned"
-	}
-	return "-"
-}
-
 // GetOverview returns the fleet's status for people. Only the leader knows every machine's state and the join requests,
 // so other machines fetch those parts from it. They also add the leader's health checks that block a push.
 func (b *Backend) GetOverview(ctx context.Context, from api.Sender, _ api.None) (api.FleetStatus, error) {
-	out := b.fleetStatus()
+	place := b.Now()
+	out := b.fleetStatus(place)
 	if out.View.Leads {
 		out.LeaderClockMS = time.Now().UnixMilli()
 	}
-	if leader, ok := fromLeader(ctx, b, from, api.GetOverview); ok {
+	if leader, ok := fromLeader(ctx, b, from, api.GetOverview, api.None{}); ok {
 		out.LeaderClockMS = leader.LeaderClockMS
-		out.Members = leader.Members
+		out.Summary = leader.Summary
 		out.Rollout = leader.Rollout
 		out.Waiting = leader.Waiting
 		out.Conditions = append(out.Conditions, fleetWideConditions(leader)...)
-		for i, member := range out.Members {
-			out.Members[i].Self = member.ID == b.ID
-		}
+	} else {
+		out.Rollout = rollout.Describe(b.Rollout.Plan(place.Fleet))
+		out.Summary = api.Summarize(slices.Collect(b.describeAll(place, place.Fleet.Members(), false)))
+	}
+
+	if out.Rollout == nil {
+		out.Summary.Unselected = api.Group{}
 	}
 
 	sender, _ := b.View().ByKey(from.Key)
@@ -119,13 +85,6 @@ func (b *Backend) GetOverview(ctx context.Context, from api.Sender, _ api.None) 
 	}
 	if from.Limited {
 		out.Waiting = out.Waiting[:0]
-	}
-
-	// The leader may be out of reach, or may not have heard of this machine's own hold yet.
-	for i, member := range out.Members {
-		if member.Self && member.Hold == nil {
-			out.Members[i].Hold = rollout.DescribeHold(b.Rollout.LocalHold(), true)
-		}
 	}
 
 	var node api.NodeStatus
@@ -160,24 +119,16 @@ func fleetWideConditions(leader api.FleetStatus) (shared []api.ConditionStatus) 
 }
 
 // fromLeader fetches a status for this machine's administrator, if another machine leads and answers quickly.
-func fromLeader[T any](ctx context.Context, b *Backend, from api.Sender, op api.Op[api.None, T]) (status T, ok bool) {
+func fromLeader[In, T any](
+	ctx context.Context, b *Backend, from api.Sender, op api.Op[In, T], in In,
+) (status T, ok bool) {
 	p := b.Now()
 	leader, known := p.Fleet.Member(p.Leader.ID)
 	if !from.Local || p.Leads() || !known || !b.Online(leader) {
 		return status, false
 	}
-	status, err := membership.AskStatus(ctx, b.Manager, leader, op)
+	status, err := membership.AskStatus(ctx, b.Manager, leader, op, in)
 	return status, err == nil
-}
-
-// GetLastLines returns what the failed scripts printed last. A voter asks the leader. A learner gets nothing.
-func (b *Backend) GetLastLines(ctx context.Context, from api.Sender, _ api.None) (api.LastLines, error) {
-	if b.Now().Mode != formation.Learner {
-		if lines, ok := fromLeader(ctx, b, from, api.GetLastLines); ok {
-			return lines, nil
-		}
-	}
-	return api.LastLines{Machines: b.Rollout.LastLines()}, nil
 }
 
 // GetAudit returns the fleet's history, without what scripts have printed, and with long commands shortened.
@@ -195,7 +146,7 @@ func (b *Backend) GetFullAudit(ctx context.Context, from api.Sender, _ api.None)
 	place := b.Now()
 	out := api.AuditList{V: api.DocumentVersion, View: b.Describe(), Entries: []api.AuditEntry{}}
 	if place.Mode == formation.Learner {
-		if list, ok := fromLeader(ctx, b, from, api.GetAudit); ok {
+		if list, ok := fromLeader(ctx, b, from, api.GetAudit, api.None{}); ok {
 			return list, nil
 		}
 		out.Note = "Only voters keep the fleet's history. Run sudo pacectl log on a voter"
@@ -205,6 +156,13 @@ func (b *Backend) GetFullAudit(ctx context.Context, from api.Sender, _ api.None)
 		key, _ := identity.ParsePublicKey(e.By)
 		actor, _ := place.Fleet.ByKey(key)
 		subject, _ := place.Fleet.Member(e.Subject)
+		e.Machines = slices.Clone(e.Machines)
+		for i, m := range e.Machines {
+			if member, found := place.Fleet.Member(m.ID); found {
+				e.Machines[i].Name = member.Name
+			}
+		}
+
 		out.Entries = append(out.Entries, api.AuditEntry{
 			At: e.At, Revision: e.Revision, By: e.By, ByName: actor.Name, Subject: e.Subject, Name: subject.Name,
 			Did: e.What, What: strings.TrimSpace(e.Subject + " " + e.Detail), Detail: e.Detail, LastLine: e.LastLine,

@@ -12,6 +12,7 @@ import (
 	"errors"
 	"log/slog"
 	"net/http"
+	"sync"
 	"time"
 
 	"pace-node/internal/api"
@@ -44,6 +45,7 @@ type Page struct {
 	tickets  secrets
 	sessions secrets
 	cache    stateCache
+	listing  sync.Mutex // one list at a time, however many pages are open
 }
 
 // New returns a Page. It does no work between requests.
@@ -61,6 +63,7 @@ func New(cfg Config) *Page {
 	p.mux.Handle("GET /icon.svg", asset("icon.svg", "image/svg+xml"))
 
 	p.mux.HandleFunc("GET /api/state", p.serveState)
+	p.mux.HandleFunc("GET /api/machines", p.serveMachines)
 	p.mux.HandleFunc("GET /api/machine", p.signedIn(p.serveMachine))
 	p.mux.HandleFunc("GET /api/facts", p.signedIn(p.serveFacts))
 	p.mux.HandleFunc("GET /api/output", p.signedIn(p.serveOutput))

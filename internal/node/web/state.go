@@ -2,6 +2,7 @@ package web
 
 import (
 	"context"
+	"encoding/json"
 	"fmt"
 	"net/http"
 	"sync"
@@ -12,24 +13,25 @@ import (
 
 const (
 	readTimeout = 10 * time.Second
-	// stateRate is how many bytes of state the node builds per second at most, however many pages are open.
-	// A small fleet refreshes every second, and 5,000 machines about every 20 seconds.
-	stateRate = 125_000
+	// The state lasts at least a second, however many pages are open. It lasts longer if it is costly to build.
+	stateRate   = 125_000 // bytes per second
+	machineRate = 2000    // machines per second
 )
 
-// stateCache holds the backend's documents as encoded JSON. Decoding them would cost more than building them.
+// stateCache holds the backend's documents as encoded JSON.
 type stateCache struct {
 	mu      sync.Mutex
 	state   []byte
 	expires time.Time
 }
 
-func (c *stateCache) get(build func() ([]byte, error)) (state []byte, expires time.Time, err error) {
+func (c *stateCache) get(build func() ([]byte, time.Duration, error)) (state []byte, expires time.Time, err error) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if !time.Now().Before(c.expires) {
-		if c.state, err = build(); err == nil {
-			c.expires = time.Now().Add(max(time.Second, time.Duration(len(c.state))*time.Second/stateRate))
+		var life time.Duration
+		if c.state, life, err = build(); err == nil {
+			c.expires = time.Now().Add(life)
 		}
 	}
 	return c.state, c.expires, err
@@ -41,9 +43,9 @@ func (c *stateCache) invalidate() {
 	c.expires = time.Time{}
 }
 
-// serveState answers with everything on the main page. A header says when to ask again.
+// serveState answers with everything on the main page but the list of machines. A header says when to ask again.
 func (p *Page) serveState(w http.ResponseWriter, r *http.Request) {
-	state, expires, err := p.cache.get(func() ([]byte, error) { return p.buildState(r.Context()) })
+	state, expires, err := p.cache.get(func() ([]byte, time.Duration, error) { return p.buildState(r.Context()) })
 	if err != nil {
 		fail(w, http.StatusServiceUnavailable, err)
 		return
@@ -54,25 +56,30 @@ func (p *Page) serveState(w http.ResponseWriter, r *http.Request) {
 
 // buildState returns a JSON object: now (Unix milliseconds), node (NodeStatus), fleet (FleetStatus)
 // and audit (AuditList). Every local account may read it, so it uses only operations that every member may request.
-func (p *Page) buildState(ctx context.Context) ([]byte, error) {
+func (p *Page) buildState(ctx context.Context) (state []byte, life time.Duration, err error) {
 	// Other pages share the result, so a closed tab must not cut it short.
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), readTimeout)
 	defer cancel()
 
 	node, err := p.cfg.Node(ctx, api.GetNode.With(api.None{}))
 	if err != nil {
-		return nil, err
+		return nil, 0, err
 	}
 	audit, err := p.cfg.Node(ctx, api.GetAudit.With(api.None{}))
 	if err != nil {
-		return nil, err
+		return nil, 0, err
 	}
 
 	// The verdict is this node's own, as for pacectl status. The node fetches the rest from the leader.
 	fleet, err := p.cfg.Node(ctx, api.GetOverview.With(api.None{}))
 
 	const layout = `{"now":%d,"node":%s,"audit":%s,"fleet":%s}`
-	return fmt.Appendf(nil, layout, time.Now().UnixMilli(), node, audit, fleet), err
+	state = fmt.Appendf(nil, layout, time.Now().UnixMilli(), node, audit, fleet)
+
+	var size struct{ Summary struct{ Machines int } }
+	_ = json.Unmarshal(fleet, &size)
+	seconds := max(1, float64(len(state))/stateRate, float64(size.Summary.Machines)/machineRate)
+	return state, time.Duration(seconds * float64(time.Second)), err
 }
 
 // serveMachine answers with the QueueShow of ?id=, or null if the machine's history is not available.

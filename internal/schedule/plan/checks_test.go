@@ -33,6 +33,18 @@ func (w *world) checkRootAccepts(h *host, p *push, adopts bool) {
 	}
 }
 
+// checkBasis compares the plan with those for single machines, from which the status comes.
+func (w *world) checkBasis() {
+	basis := w.plan.Basis()
+	for m := range basis.View.Members() {
+		single := basis.For(&m, w.plan.Facts())
+		state, cause := single.StateOf(&m)
+		wantState, wantCause := w.plan.StateOf(&m)
+		same := state == wantState && cause == wantCause && single.DeferralOf(m.ID) == w.plan.DeferralOf(m.ID)
+		require(same, "a machine's status differs from the plan", m.ID, cause, wantCause)
+	}
+}
+
 func (w *world) checkGrant(h *host, attempt fleet.Attempt) {
 	require(!h.held && !w.paused && !h.away, "(c) a held, paused or offline machine starts", h.id)
 	if !h.voter || attempt.Adopts {

@@ -172,13 +172,52 @@ func (p *Plan) survey() {
 			p.pool(group, newest.Number).online++
 		}
 
-		if !isOnTarget(&member, newest) || member.Role != fleet.RoleLearner {
-			m := &machine{Member: member, Contact: contact, group: group, newest: newest}
-			m.pending = p.view.Pending(&m.Member)
-			p.machines = append(p.machines, m)
-			p.byID[m.ID] = m
-		}
+		p.include(&member, newest)
 	}
+}
+
+// include adds a member to p.machines, unless it is a learner that needs nothing.
+func (p *Plan) include(member *fleet.Member, newest *fleet.Release) {
+	if !isOnTarget(member, newest) || member.Role != fleet.RoleLearner {
+		m := &machine{Member: *member, Contact: p.facts.Contacts[member.ID], group: member.Group(), newest: newest}
+		m.pending = p.view.Pending(&m.Member)
+		p.machines = append(p.machines, m)
+		p.byID[m.ID] = m
+	}
+}
+
+// Basis is all that one machine's state needs to know of the other machines. It depends only on the view.
+// It is safe for concurrent use.
+type Basis struct {
+	View *fleet.View
+
+	evidence          evidence
+	failedRepairs     map[poolKey]int
+	voterRepairFailed bool
+}
+
+// Basis returns the basis for p's view.
+func (p *Plan) Basis() *Basis {
+	p.countFailedRepairs()
+	return &Basis{
+		View: p.view, evidence: p.evidence, failedRepairs: p.failedRepairs, voterRepairFailed: p.voterRepairFailed,
+	}
+}
+
+// For returns a plan that can only describe one member, without a look at the others.
+// facts need only cover that member.
+func (b *Basis) For(member *fleet.Member, facts Facts) *Plan {
+	p := &Plan{view: b.View, rollout: b.View.Rollout(), facts: facts, byID: map[string]*machine{}, evidence: b.evidence}
+	p.failedRepairs = b.failedRepairs
+	p.voterRepairFailed = b.voterRepairFailed
+
+	if p.rollout != nil {
+		p.include(member, p.rollout.NewestFor(member))
+	}
+	for _, m := range p.machines {
+		p.classify(m)
+	}
+	return p
 }
 
 // isOnTarget reports whether m is healthy, and has all that it should. newest may be nil.

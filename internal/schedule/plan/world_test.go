@@ -287,6 +287,7 @@ func (w *world) tick(prompt bool) (moves bool) {
 	moves = len(reports) > 0
 
 	w.plan = plan.New(w.state.View(), w.facts())
+	w.checkBasis()
 	w.spreading = w.plan.Spreading
 	for _, download := range w.plan.Download {
 		w.host(download.ID).stored = download.Bundle

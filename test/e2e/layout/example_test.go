@@ -69,6 +69,23 @@ func (f *exampleFleet) answer(_ context.Context, r api.Request) ([]byte, error) 
 	if r.Name == api.GetOutput.Name() && bytes.Contains(r.Payload, []byte(`"list":true`)) {
 		return json.Marshal(exampleHistory(bytes.Contains(r.Payload, []byte(`"attempt":0`))))
 	}
+
+	var members []*api.MemberStatus
+	for _, m := range f.fleet.Members {
+		m.Facts = f.facts
+		members = append(members, &m)
+	}
+	if r.Name == api.ListMachines.Name() || r.Name == api.ListFullMachines.Name() {
+		var asked struct{ Request api.MachineQuery }
+		if err := json.Unmarshal(r.Payload, &asked); err != nil {
+			return nil, err
+		}
+		list := api.Listing{Leader: f.fleet.Leader}
+		list.Fill(asked.Request, slices.Values(members))
+		return json.Marshal(list)
+	}
+
+	f.fleet.Summary = api.Summarize(members)
 	f.fleet.Verdict = conditions.Assess(&f.fleet, f.nameOf)
 	return json.Marshal(map[string]any{
 		api.GetNode.Name():     f.node,
@@ -76,7 +93,6 @@ func (f *exampleFleet) answer(_ context.Context, r api.Request) ([]byte, error) 
 		api.GetAudit.Name():    f.audit,
 		api.ShowQueue.Name():   api.QueueShow{},
 		api.GetOutput.Name():   exampleOutput,
-		api.ListFacts.Name():   api.FactsList{Machines: []api.MachineFacts{{Facts: f.facts}}},
 	}[r.Name])
 }
 
@@ -197,6 +213,9 @@ func newExampleFleet() *exampleFleet {
 		api.AuditEntry{At: minutesAgo(12), Did: "apply-failed", Subject: failed, Detail: exampleError},
 		api.AuditEntry{At: minutesAgo(14), Did: "push", Detail: "#42, only for env=staging"},
 		api.AuditEntry{At: minutesAgo(6), Did: "push", Detail: "#43, only for env=prod"})
+	for i, entry := range f.audit.Entries {
+		f.audit.Entries[i].Name = f.nameOf(entry.Subject)
+	}
 	return f
 }
 

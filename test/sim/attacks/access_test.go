@@ -14,8 +14,8 @@ import (
 // So a new operation fails this test until it is listed here, unless only the administrator may use it.
 const (
 	learnerMay = `node fleet overview conditions audit promotion roster invites stale witness withdraw signers
-		report-facts`
-	voterMay = `output own-output last-lines full-audit list-facts
+		machines report-facts`
+	voterMay = `output own-output full-machines full-audit copy-facts
 		joins approve reject clear-joins start-auto-approve stop-auto-approve
 		create-invite use-invite revoke-invite admit-learner promote demote remove hand-over set
 		label label-signing set-secret remove-secret secrets store-secret-file secret-file

@@ -15,17 +15,17 @@ import (
 )
 
 // remembered returns what a machine itself holds about a member. It does not ask the leader.
-func remembered(s *sim.Sim, holder, member *sim.Machine) api.MachineFacts {
-	list, err := holder.API().ListFacts(s.Context(), api.Sender{}, api.FactsQuery{IDs: []string{member.ID()}})
-	s.Must(err)
-	if len(list.Machines) == 0 {
-		return api.MachineFacts{}
+func remembered(holder, member *sim.Machine) api.MemberStatus {
+	query := api.MachineQuery{Names: []string{member.ID()}, Facts: []string{api.AllFacts}, Own: true}
+	list := sim.Ask(holder, api.ListFullMachines, query)
+	if len(list.Members) == 0 {
+		return api.MemberStatus{}
 	}
-	return list.Machines[0]
+	return list.Members[0]
 }
 
-func hasFact(s *sim.Sim, holder, member *sim.Machine, name, value string) sim.Check {
-	return func() bool { return remembered(s, holder, member).Facts[name] == value }
+func hasFact(holder, member *sim.Machine, name, value string) sim.Check {
+	return func() bool { return remembered(holder, member).Facts[name] == value }
 }
 
 // report sends facts with a member's key.
@@ -46,7 +46,7 @@ func TestVotersRememberAnOfflineMachine(t *testing.T) {
 			return func() bool {
 				heard := voter.StatusOf(laptop).HeardMS
 				exact := heard != nil && (time.Since(left)-time.Duration(*heard)*time.Millisecond).Abs() < 5*time.Second
-				return exact && hasFact(s, voter, laptop, "model", "T14")()
+				return exact && hasFact(voter, laptop, "model", "T14")()
 			}
 		}
 		s.Within(2*time.Minute, knows(a), knows(b), knows(c))
@@ -62,7 +62,7 @@ func TestVotersRememberAnOfflineMachine(t *testing.T) {
 		s.Equal(len(sim.Ask(leader, api.ListStale, api.StaleRequest{ForMS: time.Hour.Milliseconds()}).IDs), 0)
 
 		late := leader.AddLearner()
-		s.Now(sim.Not(hasFact(s, late, laptop, "model", "T14")))
+		s.Now(sim.Not(hasFact(late, laptop, "model", "T14")))
 		leader.MakeVoter(late)
 		s.Within(2*time.Minute, knows(late))
 
@@ -88,11 +88,11 @@ func TestFactsSurviveAPowerCut(t *testing.T) {
 		s.Must(err)
 		voter.Crash()
 		s.WriteFile(voter.Path(statedir.FactsFile), string(saved))
-		s.Now(hasFact(s, voter.Start(), laptop, "model", "T14"))
+		s.Now(hasFact(voter.Start(), laptop, "model", "T14"))
 
 		voter.Stop()
 		s.WriteFile(voter.Path(statedir.FactsFile), string(saved[:len(saved)/2]))
-		s.Now(hasFact(s, voter.Start(), laptop, "model", "")) // A damaged file does not stop the node.
+		s.Now(hasFact(voter.Start(), laptop, "model", "")) // A damaged file does not stop the node.
 	})
 }
 
@@ -117,8 +117,8 @@ func TestHostileFactsAreRefusedAndCauseNoCommit(t *testing.T) {
 		} {
 			s.Equal(s.Refused(report(leader, hacked, facts)), wire.CodeMalformed)
 		}
-		s.Now(hasFact(s, leader, hacked, "load", "49"))
-		s.Equal(len(remembered(s, leader, hacked).Facts), 2) // Reports do not add up.
+		s.Now(hasFact(leader, hacked, "load", "49"))
+		s.Equal(len(remembered(leader, hacked).Facts), 2) // Reports do not add up.
 		if _, err := os.Stat(leader.Path(statedir.FactsFile)); err == nil {
 			s.Errorf("a report was written to the disk")
 		}
@@ -172,18 +172,18 @@ func TestFactThatKeepsChangingIsReportedOnceAnHour(t *testing.T) {
 	sim.Run(t, func(s *sim.Sim) {
 		s.Allow("state-dir-nearly-full")
 		leader, learner := s.Pair()
-		s.Soon(sim.Not(hasFact(s, leader, learner, "disk-free", "")))
+		s.Soon(sim.Not(hasFact(leader, learner, "disk-free", "")))
 
 		reports := 0
 		for i := range 36 { // three hours
-			before := remembered(s, leader, learner).Facts["disk-free"]
+			before := remembered(leader, learner).Facts["disk-free"]
 			if i%2 == 0 {
 				learner.BreakDisk(sim.DiskFault{"space"})
 			} else {
 				learner.FixDisk()
 			}
 			time.Sleep(5 * time.Minute)
-			if remembered(s, leader, learner).Facts["disk-free"] != before {
+			if remembered(leader, learner).Facts["disk-free"] != before {
 				reports++
 			}
 		}

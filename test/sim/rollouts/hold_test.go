@@ -34,7 +34,9 @@ func TestLocalHoldNeedsNoVoterAndEndsByItself(t *testing.T) {
 	run(t, 1, 1, func(s *site) {
 		leader, held := s.hosts[0], s.hosts[1]
 		s.rollOut(v1)
+		s.wantVerdict(held, api.OK, "")
 		leader.Stop()
+		s.Equal(sim.Ask(held.Machine, api.GetOverview, api.None{}).Verdict.Level, api.Warning) // It knows no results.
 		s.typeOn(held, 2, "hold")
 		s.typeOn(held, 4, "hold", "--for=31d")
 		s.typeOn(held, 0, "hold", "--for=1h", "--reason=debugging TLS")

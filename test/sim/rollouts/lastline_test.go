@@ -11,23 +11,27 @@ import (
 
 const privateLine = `token ”hunter2” is "invalid"`
 
+// lastLineOf returns h's last line, as the administrator of asked gets it.
+func lastLineOf(h, asked *host) string {
+	return sim.Ask(asked.Machine, api.ListFullMachines, api.MachineQuery{Names: []string{h.ID()}}).Members[0].LastLine
+}
+
 // wantLastLine waits until each running voter's administrator gets h's last line. No member's document may have it.
 func (s *site) wantLastLine(h *host, voters ...*host) {
 	s.Helper()
 	for _, voter := range voters {
-		s.until(patience, func() bool {
-			return sim.Ask(voter.Machine, api.GetLastLines, api.None{}).Machines[h.ID()] == privateLine
-		})
+		s.until(patience, func() bool { return lastLineOf(h, voter) == privateLine })
 	}
 
 	for _, asked := range append(voters, h) {
 		public := sim.JSON([]any{
 			sim.Ask(asked.Machine, api.GetNode, api.None{}), sim.Ask(asked.Machine, api.GetOverview, api.None{}),
 			sim.Ask(asked.Machine, api.GetConditions, api.None{}), sim.Ask(asked.Machine, api.GetAudit, api.None{}),
+			sim.Ask(asked.Machine, api.ListMachines, api.MachineQuery{Facts: []string{api.AllFacts}}),
 		})
 		s.Equal(strings.Contains(string(public), "hunter2"), false)
 	}
-	s.Equal(len(sim.Ask(h.Machine, api.GetLastLines, api.None{}).Machines), 0)
+	s.Equal(lastLineOf(h, h), "")
 }
 
 func TestOnlyVotersReadTheLastLineOfAFailedApply(t *testing.T) {
@@ -63,6 +67,6 @@ func TestOnlyVotersReadTheLastLineOfAFailingCheck(t *testing.T) {
 
 		s.locked(func() { broken = false })
 		s.wantState(plan.UpToDate, learner)
-		s.Equal(len(sim.Ask(leader.Machine, api.GetLastLines, api.None{}).Machines), 0)
+		s.Equal(lastLineOf(learner, leader), "")
 	})
 }

@@ -213,7 +213,8 @@ func TestLimitedLoginReadsOnlyItsOwnOutput(t *testing.T) {
 }
 
 func TestEveryOperationAsALimitedLogin(t *testing.T) {
-	const allowed = "node fleet overview conditions audit promotion roster invites stale signers push verdict files run"
+	const allowed = `node fleet overview machines conditions audit promotion roster invites stale signers
+		push verdict files run`
 
 	run(t, 2, 0, func(s *site) {
 		for _, name := range api.Names() {
@@ -395,5 +396,29 @@ func TestLeaderRefusesASoakThatNoMachineObeys(t *testing.T) {
 		}
 		s.policy.Soak = executor.MaxSoak // control
 		s.Must(s.send(s.signAhead(s.ci, 5, stolen, staging)))
+	})
+}
+
+func TestLimitedLoginLooksWithoutFacts(t *testing.T) {
+	runWithPipeline(t, func(s *pipeline) {
+		look := func(status int, args ...string) string {
+			c := s.pacectl(args...)
+			c.limited = true
+			return s.wantExit(c, status)
+		}
+		name := s.prod[0].Name
+		s.Contains(s.wantExit(s.pacectl("show", name), 0), "disk-free") // control
+
+		for _, args := range [][]string{{"show", name}, {"machines", "--json"}, {"status"}} {
+			output := look(0, args...)
+			s.Contains(output, name)
+			s.Equal(strings.Contains(output, "disk-free"), false)
+		}
+		look(config.ExitRefused, "machines", "facts.os=linux")
+		look(config.ExitRefused, "machines", "--columns=os")
+
+		query := api.MachineQuery{Filters: []string{"facts.os=linux"}}
+		_, err := api.ListMachines.Call(s.Context(), s.voter.limitedLogin, query)
+		s.Refused(err, "facts")
 	})
 }

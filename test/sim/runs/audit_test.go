@@ -19,7 +19,7 @@ func logged(voter *sim.Machine, did string) []api.AuditEntry {
 
 func listed(machines ...*sim.Machine) (list []fleet.AuditMachine) {
 	for _, m := range machines {
-		list = append(list, fleet.AuditMachine{ID: m.ID()})
+		list = append(list, fleet.AuditMachine{ID: m.ID(), Name: m.Name})
 	}
 	return list
 }

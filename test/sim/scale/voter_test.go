@@ -33,9 +33,10 @@ type voter struct {
 	revisions io.Reader // a line for each revision that all learners have
 }
 
-// startVoter starts a node and admits the learners. It skips fsync, which would measure the disk.
-func startVoter(tb testing.TB, learners int) *voter {
-	flags := []string{"--state-dir=" + tb.TempDir() + "/state", "--name=voter", "--provision-mode=never",
+// startVoter starts a node with a --provision-mode, and admits the learners.
+// It skips fsync, which would measure the disk.
+func startVoter(tb testing.TB, learners int, mode string) *voter {
+	flags := []string{"--state-dir=" + tb.TempDir() + "/state", "--name=voter", "--provision-mode=" + mode,
 		"--discovery=", "--discovery-loopback", "--admin-listen="}
 	settings, _, err := config.Parse(flags, func(string) (string, bool) { return "", false }, nil, nil)
 	check(tb, err)
@@ -115,7 +116,7 @@ func (v *voter) commit() time.Duration {
 }
 
 func TestEveryLearnerGetsEveryCommit(t *testing.T) {
-	v := startVoter(t, 300)
+	v := startVoter(t, 300, "never")
 	learners := v.connect()
 	for range 3 {
 		v.commit()
@@ -137,7 +138,7 @@ func BenchmarkLearners(b *testing.B) {
 			if testing.Short() {
 				count, period = count/50, time.Second
 			}
-			v := startVoter(b, count)
+			v := startVoter(b, count, "never")
 			memoryBefore := liveMemory()
 			v.connect()
 			memory := liveMemory() - memoryBefore

@@ -1,0 +1,192 @@
+package api
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"iter"
+	"maps"
+	"slices"
+	"strconv"
+	"strings"
+
+	"pace-node/internal/fleet"
+	"pace-node/internal/schedule/plan"
+	"pace-node/internal/selector"
+	"pace-node/internal/wire"
+)
+
+// A large fleet does not fit into one answer. So the node that is asked selects and counts, and a list comes in parts.
+
+const (
+	// PartSize is how many machines one answer lists. They fit even if all their texts are at the limits.
+	PartSize = 400
+	// MaxNames is how many names one request can hold.
+	MaxNames = 200
+	// AllFacts stands for every fact in MachineQuery.Facts.
+	AllFacts = "*"
+
+	maxListedLabels = 200
+)
+
+// MachineQuery selects machines: those that Names, Key or Self refer to, and those that pass the Filters.
+// Without any of the four, it selects all machines.
+type MachineQuery struct {
+	Names   []string `json:"names,omitempty"`   // names, ids or starts of ids; each may refer to any number of machines
+	Key     string   `json:"key,omitempty"`     // base64url
+	Self    bool     `json:"self,omitempty"`    // the node that is asked
+	Filters []string `json:"filters,omitempty"` // a selector; it names machines only by whole ids
+
+	// Search keeps the machines that have each of its words in their name, address, labels and so on.
+	Search string `json:"search,omitempty"`
+	// Facts names the facts to return. Only ListFullMachines returns facts, or selects by them.
+	Facts []string `json:"facts,omitempty"`
+	// Own asks for the node's own view. Otherwise it asks the leader for its administrator, if the leader answers.
+	Own bool `json:"own,omitempty"`
+
+	// After is the Listing.Next of the previous part.
+	After string `json:"after,omitempty"`
+	// First asks for a Summary and only so many machines, the first by name, instead of all parts.
+	First int `json:"first,omitempty"`
+	// Labels asks for Listing.Labels. It needs First.
+	Labels bool `json:"labels,omitempty"`
+}
+
+// Listing is one part of a list of machines, sorted by id. It answers a MachineQuery.
+type Listing struct {
+	FleetID string         `json:"cluster"`
+	Leader  *Machine       `json:"leader"` // null during an election
+	View    View           `json:"view"`
+	Members []MemberStatus `json:"members"`
+
+	Source  string   `json:"source,omitempty"`  // the id of the machine that has made this part
+	Next    string   `json:"next,omitempty"`    // set if another part follows
+	Summary *Summary `json:"summary,omitempty"` // of all selected machines, if only the first were requested
+	Labels  []string `json:"labels,omitempty"`  // the first 200 labels in the fleet, if they were requested
+}
+
+// MemberList is what pacectl machines prints.
+type MemberList struct {
+	V       int            `json:"v"`
+	View    View           `json:"view"`
+	Members []MemberStatus `json:"members"`
+}
+
+// OnlyNames reports whether q selects no machine but those that it names.
+func (q *MachineQuery) OnlyNames() bool {
+	return len(q.Filters) == 0 && (len(q.Names) > 0 || q.Key != "" || q.Self)
+}
+
+func (q *MachineQuery) selects(m *MemberStatus, leader *Machine) bool {
+	refers := func(word string) bool { return selector.RefersTo(word, m.ID, m.Name) }
+	switch {
+	case q.Search != "" && !m.mentions(q.Search, leader):
+		return false
+	case (q.Self && m.Self) || (q.Key != "" && q.Key == m.Key) || slices.ContainsFunc(q.Names, refers):
+		return true
+	case len(q.Filters) == 0:
+		return !q.OnlyNames()
+	}
+
+	states := []string{m.Status.String(), string(m.Role), m.Configuration.String()}
+	if m.Deferral != "" {
+		states = append(states, plan.Deferred.String())
+	}
+	if m.Hold != nil {
+		states = append(states, plan.Held.String())
+	}
+	return selector.Matches(q.Filters, selector.Machine{ID: m.ID, Labels: m.Labels, Facts: m.Facts, States: states})
+}
+
+// mentions reports whether each word of a search occurs in what a list shows of m, or starts its id.
+func (m *MemberStatus) mentions(search string, leader *Machine) bool {
+	shown := []string{m.Name, m.Endpoints.Fleet, m.Version, m.System, string(m.Role), "#" + strconv.Itoa(m.Push)}
+	if leader != nil && leader.ID == m.ID {
+		shown = append(shown, "leader")
+	}
+	for key, value := range m.Labels {
+		shown = append(shown, key+"="+value)
+	}
+
+	text := strings.ToLower(strings.Join(shown, " "))
+	for word := range strings.FieldsSeq(strings.ToLower(search)) {
+		if !strings.Contains(text, word) && !selector.RefersTo(word, m.ID, "") {
+			return false
+		}
+	}
+	return true
+}
+
+// Fill answers a query. candidates has at least the selected machines after q.After, sorted by id.
+func (l *Listing) Fill(q MachineQuery, candidates iter.Seq[*MemberStatus]) {
+	var found []*MemberStatus
+	labels := map[string]bool{}
+	for m := range candidates {
+		if q.Labels {
+			for key, value := range m.Labels {
+				labels[key+"="+value] = true
+			}
+		}
+		if !q.selects(m, l.Leader) {
+			continue
+		}
+		if q.First <= 0 && len(found) == PartSize {
+			l.Next = found[PartSize-1].ID
+			break
+		}
+		found = append(found, m)
+	}
+
+	if q.First > 0 {
+		l.Summary = new(Summarize(found))
+		found = found[:min(len(found), q.First, PartSize)]
+		l.Labels = slices.SortedFunc(maps.Keys(labels), CompareNames)[:min(len(labels), maxListedLabels)]
+	}
+
+	l.Members = make([]MemberStatus, len(found))
+	for i, m := range found {
+		l.Members[i] = *m
+		if !slices.Contains(q.Facts, AllFacts) {
+			l.Members[i].Facts = m.Facts.Pick(q.Facts)
+		}
+	}
+}
+
+// CompareNames orders names for people: web-2 comes before web-10.
+func CompareNames(a, b string) int {
+	stem := func(name string) string {
+		return strings.TrimRightFunc(name, func(r rune) bool { return r >= '0' && r <= '9' })
+	}
+	return cmp.Or(strings.Compare(stem(a), stem(b)), cmp.Compare(len(a), len(b)), strings.Compare(a, b))
+}
+
+// ErrListChanged refuses to join parts that may describe different fleets, or that know different things.
+var ErrListChanged = Busy("the fleet or its leader changed while the machines were listed", "Run the command again.")
+
+// ReadMachines requests all parts of a list, and joins them. op is ListMachines or ListFullMachines.
+func ReadMachines(
+	ctx context.Context, send Caller, op Op[MachineQuery, Listing], query MachineQuery,
+) (Listing, error) {
+	all, err := op.Call(ctx, send, query)
+	for err == nil && all.Next != "" {
+		var part Listing
+		query.After = all.Next
+		switch part, err = op.Call(ctx, send, query); {
+		case err != nil:
+		case part.FleetID != all.FleetID || part.Source != all.Source:
+			err = ErrListChanged
+		case part.Next != "" && (len(part.Members) == 0 || len(all.Members) > fleet.MaxMembers):
+			err = errInvalidList
+		}
+		all.Members = append(all.Members, part.Members...)
+		all.Next = part.Next
+	}
+
+	invalid := func(m MemberStatus) bool { return !wire.ValidID(m.ID) || !m.Facts.Valid() }
+	if err == nil && slices.ContainsFunc(all.Members, invalid) {
+		err = errInvalidList
+	}
+	return all, err
+}
+
+var errInvalidList = errors.New("the node's list of machines is invalid")

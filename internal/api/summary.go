@@ -1,0 +1,161 @@
+package api
+
+import (
+	"cmp"
+	"slices"
+	"strings"
+
+	"pace-node/internal/fleet"
+	"pace-node/internal/schedule/plan"
+)
+
+const (
+	maxFirst   = 6 // machines that a Group names
+	maxReasons = 5
+)
+
+// Summary counts machines, and names a few of each kind. Its size does not grow with the fleet.
+type Summary struct {
+	Machines int `json:"machines"`
+	Online   int `json:"online"`
+	// Configuration counts the machines by their MemberStatus.Configuration.
+	Configuration map[plan.State]int `json:"configuration,omitempty"`
+	// Pushes counts them by the push that they have, and their target.
+	Pushes []PushCount `json:"pushes,omitempty"`
+
+	Offline       Group `json:"offline,omitzero"`
+	OfflineVoters Group `json:"offline_voters,omitzero"`
+	Unknown       Group `json:"unknown,omitzero"`
+	// Replaced has the offline machines whose name an online machine has too, as after a reinstall.
+	Replaced Group `json:"replaced,omitzero"`
+
+	// Troubled has the machines that need attention, by their configuration.
+	Troubled map[plan.State]Group `json:"troubled,omitempty"`
+	// Unselected has the machines that no push selects.
+	Unselected Group `json:"unselected,omitzero"`
+	// NeverConfigured has the deferred machines that have no push yet.
+	NeverConfigured Group `json:"never_configured,omitzero"`
+
+	Deferred  Waits `json:"deferred,omitzero"`
+	Held      Waits `json:"held,omitzero"`
+	Rebooting Waits `json:"waiting_to_reboot,omitzero"`
+}
+
+// PushCount counts the machines with one MemberStatus.Push and Target.
+type PushCount struct {
+	Push     int `json:"push"`
+	Target   int `json:"target"`
+	Machines int `json:"machines"`
+}
+
+// Group counts machines of one kind.
+type Group struct {
+	Count int            `json:"count"`
+	First []MemberStatus `json:"first,omitempty"` // the first six by name, without their labels and facts
+}
+
+// Waits counts machines that wait on purpose.
+type Waits struct {
+	Count int `json:"count"`
+	// Reasons has a group for each of the five most common reasons, the most common first.
+	Reasons []Group `json:"reasons,omitempty"`
+}
+
+// WaitReason says why a machine is deferred, or waits to reboot.
+func (m *MemberStatus) WaitReason() string { return cmp.Or(m.Deferral, m.ConfigurationError) }
+
+func (m *MemberStatus) holdReason() string {
+	if m.Hold == nil {
+		return m.ConfigurationError
+	}
+	return m.Hold.Login + ": " + m.Hold.Reason
+}
+
+func (g *Group) addIf(belongs bool, m *MemberStatus) {
+	if !belongs {
+		return
+	}
+	if g.Count++; len(g.First) < maxFirst {
+		brief := *m
+		brief.Labels, brief.LabelMismatch, brief.Facts, brief.Self = nil, nil, nil, false
+		g.First = append(g.First, brief)
+	}
+}
+
+// Summarize sorts the members by name, and counts them.
+func Summarize(members []*MemberStatus) Summary {
+	slices.SortFunc(members, func(a, b *MemberStatus) int {
+		return cmp.Or(CompareNames(a.Name, b.Name), strings.Compare(a.ID, b.ID))
+	})
+
+	s := Summary{Machines: len(members), Configuration: map[plan.State]int{}, Troubled: map[plan.State]Group{}}
+	sharedOnline := map[string]bool{}
+	for _, m := range members {
+		if m.Status == Online && m.SharedName {
+			sharedOnline[strings.ToLower(m.Name)] = true
+		}
+	}
+
+	for _, m := range members {
+		offline := m.Status == Offline
+		s.Offline.addIf(offline, m)
+		s.OfflineVoters.addIf(offline && m.Role == fleet.RoleVoter, m)
+		s.Unknown.addIf(m.Status == Unknown, m)
+		s.Replaced.addIf(offline && m.SharedName && sharedOnline[strings.ToLower(m.Name)], m)
+		s.Unselected.addIf(m.Target == 0, m)
+		s.NeverConfigured.addIf(m.Configuration == plan.Deferred && m.Push == 0, m)
+
+		if m.Configuration != plan.Unconfigured {
+			s.Configuration[m.Configuration]++
+		}
+		if m.NeedsAttention() {
+			group := s.Troubled[m.Configuration]
+			group.addIf(true, m)
+			s.Troubled[m.Configuration] = group
+		}
+		s.countPush(m)
+	}
+
+	s.Online = s.Machines - s.Offline.Count - s.Unknown.Count
+	s.Deferred = waitsOf(members, (*MemberStatus).IsDeferred, (*MemberStatus).WaitReason)
+	s.Held = waitsOf(members, (*MemberStatus).IsHeld, (*MemberStatus).holdReason)
+	s.Rebooting = waitsOf(members, func(m *MemberStatus) bool { return m.RebootDeferred }, (*MemberStatus).WaitReason)
+	return s
+}
+
+func (s *Summary) countPush(m *MemberStatus) {
+	at := slices.IndexFunc(s.Pushes, func(c PushCount) bool { return c.Push == m.Push && c.Target == m.Target })
+	if at < 0 {
+		at = len(s.Pushes)
+		s.Pushes = append(s.Pushes, PushCount{Push: m.Push, Target: m.Target})
+	}
+	s.Pushes[at].Machines++
+}
+
+func waitsOf(members []*MemberStatus, waits func(*MemberStatus) bool, why func(*MemberStatus) string) (w Waits) {
+	positions := map[string]int{}
+	for _, m := range members {
+		if !waits(m) {
+			continue
+		}
+		w.Count++
+		if _, known := positions[why(m)]; !known {
+			positions[why(m)] = len(w.Reasons)
+			w.Reasons = append(w.Reasons, Group{})
+		}
+		w.Reasons[positions[why(m)]].addIf(true, m)
+	}
+
+	slices.SortStableFunc(w.Reasons, func(a, b Group) int { return cmp.Compare(b.Count, a.Count) })
+	w.Reasons = w.Reasons[:min(len(w.Reasons), maxReasons)]
+	return w
+}
+
+// NeedingAttention joins the groups of Troubled, the failed machines first.
+func (s *Summary) NeedingAttention() (all Group) {
+	for state := range plan.State(len(plan.StateNames)) {
+		all.Count += s.Troubled[state].Count
+		all.First = append(all.First, s.Troubled[state].First...)
+	}
+	return all
+}

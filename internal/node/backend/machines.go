@@ -1,0 +1,173 @@
+package backend
+
+import (
+	"context"
+	"errors"
+	"iter"
+	"slices"
+	"strings"
+
+	"pace-node/internal/api"
+	"pace-node/internal/fleet"
+	"pace-node/internal/formation"
+	"pace-node/internal/identity"
+	"pace-node/internal/membership"
+	"pace-node/internal/rollout"
+	"pace-node/internal/selector"
+)
+
+// maxQueryWords limits the work for each machine, because every member may ask.
+const maxQueryWords = api.MaxNames
+
+// ListMachines returns one part of a list of machines, with what every member may know.
+func (b *Backend) ListMachines(ctx context.Context, from api.Sender, query api.MachineQuery) (api.Listing, error) {
+	return b.listMachines(ctx, from, query, false)
+}
+
+// ListFullMachines adds the facts, and what failed scripts printed last. A learner knows only its own facts.
+func (b *Backend) ListFullMachines(
+	ctx context.Context, from api.Sender, query api.MachineQuery,
+) (api.Listing, error) {
+	if holdsFacts(b.Now()) {
+		return b.listMachines(ctx, from, query, true)
+	}
+
+	list, err := b.listMachines(ctx, from, query, false)
+	for i, m := range list.Members {
+		if m.Self && slices.Contains(query.Facts, api.AllFacts) {
+			list.Members[i].Facts = b.ownFacts()
+		}
+	}
+	return list, err
+}
+
+func (b *Backend) listMachines(
+	ctx context.Context, from api.Sender, query api.MachineQuery, full bool,
+) (api.Listing, error) {
+	switch {
+	case max(len(query.Names), len(query.Filters), len(query.Facts), len(strings.Fields(query.Search))) > maxQueryWords:
+		return api.Listing{}, api.Malformed("machines", errors.New("the query has too many words"))
+	case !full && slices.ContainsFunc(query.Filters, selector.IsFact):
+		return api.Listing{}, api.Refuse("only a voter's administrator can select by facts", "Use names or labels.")
+	case query.Self: // The leader would mean itself.
+		query.Self = false
+		query.Key = b.Key.Public().String()
+	}
+	op := api.ListMachines
+	if full {
+		op = api.ListFullMachines
+	}
+
+	place := b.Now()
+	list := api.Listing{FleetID: place.Fleet.FleetID(), Leader: leaderOf(place)}
+	list.View = b.Describe()
+	from.Local = from.Local && !query.Own
+	if leader, ok := fromLeader(ctx, b, from, op, query); ok {
+		leader.FleetID = list.FleetID
+		leader.Leader = list.Leader
+		leader.View = list.View
+		for i := range leader.Members {
+			b.addOwn(&leader.Members[i])
+		}
+		return leader, nil
+	}
+
+	list.Source = b.ID
+	list.Fill(query, b.describeAll(place, candidates(place.Fleet, query), full))
+	return list, nil
+}
+
+// candidates returns the members that a query may select, sorted by id. Names need no look at the other members.
+func candidates(v *fleet.View, query api.MachineQuery) iter.Seq[fleet.Member] {
+	if !query.OnlyNames() {
+		return v.MembersAfter(query.After)
+	}
+
+	var ids []string
+	key, _ := identity.ParsePublicKey(query.Key)
+	if m, found := v.ByKey(key); found {
+		ids = append(ids, m.ID)
+	}
+	for _, word := range query.Names {
+		ids = append(ids, v.IDsFor(word)...)
+		slices.Sort(ids)
+		ids = slices.Compact(ids)
+	}
+
+	return func(yield func(fleet.Member) bool) {
+		for _, id := range ids {
+			if m, _ := v.Member(id); id > query.After && !yield(m) {
+				return
+			}
+		}
+	}
+}
+
+// describeAll returns the status of each member. With full, it adds what only administrators may read.
+func (b *Backend) describeAll(
+	p *membership.Place, members iter.Seq[fleet.Member], full bool,
+) iter.Seq[*api.MemberStatus] {
+	describeRollout := b.Rollout.Describer(p.Fleet)
+	return func(yield func(*api.MemberStatus) bool) {
+		for m := range members {
+			status := b.memberStatus(p, &m)
+			if p.Mode != formation.Learner { // A learner holds no results.
+				describeRollout(&m, &status)
+			}
+			if full {
+				status.Facts = b.facts.of(m.Key).facts
+			}
+			if full && status.BundleFailed {
+				status.LastLine = b.Rollout.LastLine(p.Fleet, &m)
+			}
+
+			b.addOwn(&status)
+			if !yield(&status) {
+				return
+			}
+		}
+	}
+}
+
+// addOwn marks this machine, and adds its local hold. The leader may not have heard of that yet.
+func (b *Backend) addOwn(m *api.MemberStatus) {
+	m.Self = m.ID == b.ID
+	if m.Self && m.Hold == nil {
+		m.Hold = rollout.DescribeHold(b.Rollout.LocalHold(), true)
+	}
+}
+
+// memberStatus describes a member, apart from its configuration.
+func (b *Backend) memberStatus(p *membership.Place, m *fleet.Member) api.MemberStatus {
+	arrived := !m.Awaited || p.Replica.Learner != nil // Only voters know.
+	status := api.MemberStatus{
+		ID: m.ID, Key: m.Key.String(), Name: m.Name, SharedName: p.Fleet.IsSharedName(m.Name),
+		Labels: m.Labels, Role: m.Role, Self: m.ID == b.ID,
+		Platform: m.Platform, Version: m.Version, Endpoints: m.Endpoints, Provisioning: provisioningText(m.Provision),
+		ProvisioningError: m.Provision.LastError,
+		Arrived:           arrived, ApprovedAt: m.ApprovedAt, ApprovedMS: ageMS(m.ApprovedAt), ApprovedBy: m.ApprovedBy,
+		Status: api.Offline, HeardMS: api.MillisecondsSince(b.LastSeen(*m)),
+		System: b.facts.of(m.Key).facts.System(), ConnectsFrom: connectsFrom(p, b.sources.of(m.ID)),
+	}
+	if m.Role == fleet.RoleLearner {
+		status.Endpoints.Raft = b.PromotionEndpoint(*m)
+	}
+
+	// A learner has sessions only with voters.
+	if b.Online(*m) {
+		status.Status = api.Online
+	} else if p.Mode == formation.Learner && m.Role != fleet.RoleVoter {
+		status.Status = api.Unknown
+	}
+	return status
+}
+
+func provisioningText(p fleet.Provision) string {
+	switch {
+	case p.LastError != "":
+		return "failing"
+	case p.LastSuccess != 0:
+		return "provisioned"
+	}
+	return "-"
+}
