@@ -127,22 +127,51 @@ func learners(count int) measurement {
 		stagger.Lock()
 		time.AfterFunc(3*time.Second, stagger.Unlock)
 
-		out := lab.NewHost(r).Run(program, "-test.run=^$", fmt.Sprintf("-test.bench=^BenchmarkLearners$/^%d$", count),
-			"-test.benchtime=1x", fmt.Sprint("-test.short=", r.quick))
-		fields := strings.Fields(out)
-		metric := func(unit string) float64 {
-			at := slices.Index(fields, unit)
-			if at < 1 {
-				r.Fatalf("the benchmark did not report %s:\n%s", unit, out)
-			}
-			value, err := strconv.ParseFloat(fields[at-1], 64)
-			lab.Check(r, err)
-			return value
-		}
+		metric := r.benchmark(program, fmt.Sprintf("^BenchmarkLearners$/^%d$", count))
 		r.add(name+"-cpu", metric("core-%")/100)
 		r.add(name+"-memory", metric("heap-B/learner"))
 		r.add(name+"-commit", metric("ns/commit"))
 	}}
+}
+
+// benchmark runs one benchmark of test/sim/scale. The result returns the value that it has reported in a unit.
+func (r *run) benchmark(program, pattern string) func(unit string) float64 {
+	out := lab.NewHost(r).Run(program, "-test.run=^$", "-test.bench="+pattern,
+		"-test.benchtime=1x", fmt.Sprint("-test.short=", r.quick))
+	fields := strings.Fields(out)
+	return func(unit string) float64 {
+		at := slices.Index(fields, unit)
+		if at < 1 {
+			r.Fatalf("the benchmark did not report %s:\n%s", unit, out)
+		}
+		value, err := strconv.ParseFloat(fields[at-1], 64)
+		lab.Check(r, err)
+		return value
+	}
+}
+
+// commands runs BenchmarkCommands, and compares what status and show cost at 500 and at 10,000 members.
+var commands = measurement{
+	rows: []row{
+		{"status-500-cpu", milliseconds, 0}, {"status-10000-cpu", milliseconds, 0},
+		{"status-500-bytes", kilobytes, 0}, {"status-10000-bytes", kilobytes, 0}, {"status-bytes-growth", times, 2},
+		{"show-500-cpu", microseconds, 0}, {"show-10000-cpu", microseconds, 0}, {"show-cpu-growth", times, 2},
+		{"show-500-bytes", kilobytes, 0}, {"show-10000-bytes", kilobytes, 0},
+	},
+	rounds: 1,
+	measure: func(r *run) {
+		program := r.compileBenchmark()
+		small := r.benchmark(program, "^BenchmarkCommands$/^500$")
+		large := r.benchmark(program, "^BenchmarkCommands$/^10000$")
+		for _, command := range []string{"status", "show"} {
+			r.add(command+"-500-cpu", small(command+"-ns"))
+			r.add(command+"-10000-cpu", large(command+"-ns"))
+			r.add(command+"-500-bytes", small(command+"-B"))
+			r.add(command+"-10000-bytes", large(command+"-B"))
+		}
+		r.add("status-bytes-growth", large("status-B")/small("status-B"))
+		r.add("show-cpu-growth", large("show-ns")/small("show-ns"))
+	},
 }
 
 // smallChange pushes 20 MB to 50 machines on one disk, and then again with one changed line.

@@ -29,6 +29,7 @@ var (
 	ratio        = unit{"of ssh's time", 1}
 	perSecond    = unit{"a second", 1}
 
+	times      = unit{"times", 1}
 	copies     = unit{"copies", 1}
 	machines   = unit{"machines", 1}
 	ofCopyTime = unit{"of the time for one copy each", 1}
@@ -53,6 +54,7 @@ func measurements() []measurement {
 		starting, joining, powerOn(30, 1), powerOn(100, 3), startOnly(100), failover, idle, rollout, smallChange,
 		runAgainstSSH, runOnMany, watchTraffic, idleTraffic, thinLink, isolatedSite, offline,
 		crowd(100), crowd(400), crowd(1000), learners(1000), learners(5000), learners(10000),
+		commands,
 	}
 }
 

@@ -26,7 +26,7 @@ var idleTraffic = measurement{
 			"quiet-learner":        r.countLearner(),
 			"quiet-learner-helper": r.countLearner(r.helperFlag(lab.NewHost(r))),
 		}
-		r.sleep(30 * time.Second) // Let the joins finish.
+		r.sleep(90 * time.Second) // Let the joins finish. The next reading of facts then falls into the measurement.
 
 		before := map[string]int{}
 		for name, count := range counters {
@@ -60,8 +60,14 @@ func (r *run) votersOnLAN(flags ...string) (voters []*lab.Node, join func(name s
 
 // countLearner starts three voters and a learner. count returns the learner's TCP traffic so far, in both directions.
 func (r *run) countLearner(voterFlags ...string) (count func() int) {
-	_, join := r.votersOnLAN(voterFlags...)
+	voters, join := r.votersOnLAN(voterFlags...)
 	learner := join("dogwood")
+	r.poll("the learner has reported its facts", 100*time.Millisecond, func() bool {
+		shown, _ := lab.Query[struct {
+			Member struct{ Facts map[string]string }
+		}](voters[0], "show", "dogwood")
+		return shown.Member.Facts["disk-free"] != ""
+	})
 
 	received := learner.Host.Count("input", "iifname eth0 meta l4proto tcp")
 	sent := learner.Host.Count("output", "oifname eth0 meta l4proto tcp")
