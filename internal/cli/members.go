@@ -182,8 +182,9 @@ func (a *app) handOver(f *fleet, m member) error {
 		return err
 	}
 	for began := time.Now(); time.Since(began) < timeout; {
-		// The winner must confirm it. If its promotion is not complete, it only hands leadership back.
-		if now, err := a.fleet(); err == nil && now.LeaderClockMS != 0 && now.Leader != nil && now.Leader.ID == m.ID {
+		// A voter whose promotion is not complete may win, but it answers nothing as the leader, and hands over again.
+		_, noLeader := fetch(a, api.ListJoins)
+		if now, err := a.fleet(); noLeader == nil && err == nil && now.Leader != nil && now.Leader.ID == m.ID {
 			return a.done(done, nil)
 		}
 		if !limit.Sleep(a.ctx, watchPoll) {

@@ -1,10 +1,12 @@
 package voters
 
 import (
+	"context"
 	"io"
 	"testing"
 	"time"
 
+	"pace-node/internal/api"
 	"pace-node/internal/cli"
 	"pace-node/internal/config"
 	"pace-node/internal/fleet"
@@ -20,7 +22,13 @@ func TestPromoteLeaderFailsUnlessTheVoterLeads(t *testing.T) {
 			a, b, c := s.ThreeVoters()
 			voter := a.AddLearner()
 			handOver := func() int {
-				via := s.Leader(a, b, c).API().AsAdmin
+				node := s.Leader(a, b, c).API()
+				via := func(ctx context.Context, r api.Request) ([]byte, error) {
+					if r.Route == api.Here { // As with --scheduler, the node describes only what it knows itself.
+						return node.Operate(ctx, c.Peer(), r.Verb, r.Payload)
+					}
+					return node.AsAdmin(ctx, r)
+				}
 				env := cli.Env{Host: sim.Workstation{}, Node: via, Stdout: io.Discard, Stderr: io.Discard}
 				args := []string{"promote", voter.Name, "--leader", "--state-dir=" + s.TempDir()}
 				return cli.Run(s.Context(), env, args)
