@@ -10,7 +10,8 @@ import (
 const (
 	// MaxRecordedFailures limits the failures that are recorded for one change, and so Policy.MaxFailures.
 	MaxRecordedFailures = 100
-	// maxFailures limits Rollout.Failures. Beyond it, the oldest are forgotten.
+	// maxFailures limits Rollout.Failures. Beyond it, the oldest are forgotten. Those with a Within go first, so that
+	// a stolen key cannot end another change's stop.
 	maxFailures = 2048
 )
 
@@ -89,7 +90,11 @@ func (r *Rollout) record(failure Failure) {
 	}
 
 	if count < MaxRecordedFailures || failure.Stops != StopsNobody {
-		r.Failures = append(r.Failures[max(len(r.Failures)+1-maxFailures, 0):], failure)
+		r.Failures = append(r.Failures, failure)
+	}
+	if len(r.Failures) > maxFailures {
+		oldest := max(slices.IndexFunc(r.Failures, func(f Failure) bool { return f.Within != "" }), 0)
+		r.Failures = slices.Delete(r.Failures, oldest, oldest+1)
 	}
 }
 

@@ -4,6 +4,8 @@ import (
 	"fmt"
 	"slices"
 	"testing"
+
+	"pace-node/internal/wire"
 )
 
 // pushFor pushes new files for a selector.
@@ -113,6 +115,27 @@ func TestOnlyOneOfTwoPlansIsGranted(t *testing.T) {
 	planned := s.View().Revision()
 	must(t, s, Grant([]Attempt{{ID: id(1), Push: 1}}, planned))
 	refused(t, s, Grant([]Attempt{{ID: id(2), Push: 1}}, planned))
+}
+
+// A hacked machine can claim a new group for each push of a stolen key. Each group gets its own failure.
+func TestFailuresUnderALimitedKeyEndNoOtherStop(t *testing.T) {
+	s := newFleet(t, RoleLearner, RoleLearner)
+	pushFor(t, s)
+	try(t, s, 1, AttemptFailed)
+	edit := LabelEdit{Machines: []string{id(2)}, Assign: labels(maxLabels, 1)}
+	must(t, s, Label(edit, nil, nil, by, 1))
+
+	for i := range maxFailures/maxLabels + 1 {
+		must(t, s, Announce(id(2), wire.Announce{Distribution: fmt.Sprint(i), Format: Format}))
+		stolen := release(Bundle{Serial: int64(s.View().Revision())})
+		stolen.Only, stolen.Limited, stolen.Signer = Selector{id(2)}, true, "ci"
+		must(t, s, Push(stolen, by, 1))
+		try(t, s, 2, AttemptNeedsReboot)
+	}
+
+	failures := s.View().Rollout().Failures
+	equal(t, len(failures), maxFailures) // control
+	equal(t, failures[0].ID, id(1))
 }
 
 // A machine refuses a push that is older than one which it has begun. The leader must still know that one.
