@@ -7,7 +7,7 @@ import (
 	"strings"
 	"time"
 
-	"pace-node/internal/fleet"
+	"pace-node/internal/terms"
 	"pace-node/internal/wire"
 )
 
@@ -35,7 +35,7 @@ func Malformed(name string, err error) *wire.Error {
 // what names the document, such as "bundle".
 func RefuseFuture(what string, serial int64) error {
 	reason := fmt.Sprintf("the %s was signed at %s, but the leader's clock shows %s",
-		what, fleet.FormatTime(time.Unix(serial, 0)), fleet.FormatTime(time.Now()))
+		what, terms.FormatTime(time.Unix(serial, 0)), terms.FormatTime(time.Now()))
 	return Refuse(reason, "Correct the wrong clock, and try again.")
 }
 

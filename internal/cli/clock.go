@@ -14,9 +14,9 @@ import (
 
 	"pace-node/internal/api"
 	"pace-node/internal/cli/workstation"
-	fleetstate "pace-node/internal/fleet"
 	"pace-node/internal/limit"
 	"pace-node/internal/signed"
+	"pace-node/internal/terms"
 )
 
 func (a *app) now() time.Time { return time.Now().Add(a.ClockError) }
@@ -25,12 +25,12 @@ func (a *app) now() time.Time { return time.Now().Add(a.ClockError) }
 func (a *app) describeClocks(leaderAhead time.Duration) string {
 	now := a.now()
 	return fmt.Sprintf("this computer's clock shows %s, and the leader's shows %s",
-		fleetstate.FormatTime(now), fleetstate.FormatTime(now.Add(leaderAhead)))
+		terms.FormatTime(now), terms.FormatTime(now.Add(leaderAhead)))
 }
 
 // checkClocks fails if this computer and the leader disagree about the time. Call it before signing a timestamp.
 func (a *app) checkClocks(f *fleet) error {
-	if f.leaderAhead.Abs() <= fleetstate.MaxClockSkew {
+	if f.leaderAhead.Abs() <= terms.MaxClockSkew {
 		return nil
 	}
 
@@ -62,7 +62,7 @@ func (a *app) nextSerial(f *fleet, own ssh.PublicKey) (int64, error) {
 	// The highest serial is in the future, because the signer's and the leader's clocks were both wrong. Machines
 	// refuse any lower serial, so the new one must exceed it. But a hacked leader could invent that serial, so require
 	// a trusted signature on it.
-	signedAt := fleetstate.FormatTime(time.Unix(last, 0))
+	signedAt := terms.FormatTime(time.Unix(last, 0))
 	if header, err := a.verifiedPush(f, latest.Number, own); err == nil && header.Serial == last {
 		a.note("push #%d is dated %s, which is in the future. This one is dated a second later",
 			latest.Number, signedAt)
@@ -98,7 +98,7 @@ func (a *app) serialAfter(f *fleet, earlier ...int64) (serial int64, err error) 
 func (a *app) awaitSerial(f *fleet, serial int64) error {
 	const noticeable = 3 * time.Second
 
-	latestAccepted := a.now().Add(f.leaderAhead + fleetstate.MaxClockSkew)
+	latestAccepted := a.now().Add(f.leaderAhead + terms.MaxClockSkew)
 	wait := time.Unix(serial, 0).Sub(latestAccepted)
 	if wait > noticeable {
 		a.progress("waiting %s, because an earlier signature is ahead of the leader's clock", api.Span(wait))

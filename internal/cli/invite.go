@@ -19,6 +19,7 @@ import (
 	"pace-node/internal/invite"
 	"pace-node/internal/limit"
 	"pace-node/internal/signed"
+	"pace-node/internal/terms"
 )
 
 func (a *app) inviteCmd() *cobra.Command {
@@ -98,11 +99,11 @@ func (a *app) invite(lasts string, uses int, keyFile string, assign []string) er
 		return err
 	}
 	doc.Expires = created.Expires
-	if ahead := time.Unix(doc.Expires-request.Seconds, 0).Sub(a.now()); ahead.Abs() > fleetstate.MaxClockSkew {
+	if ahead := time.Unix(doc.Expires-request.Seconds, 0).Sub(a.now()); ahead.Abs() > terms.MaxClockSkew {
 		a.note("%s. If you correct the leader's clock, the invite's lifetime changes", a.describeClocks(ahead))
 	}
 
-	doc.Secrets = filter(created.Secrets, func(name string) bool { return fleetstate.CheckSecretName(name) == nil })
+	doc.Secrets = filter(created.Secrets, func(name string) bool { return terms.CheckSecretName(name) == nil })
 	if trust, doc.List, err = a.inviteSigners(inv.Fleet, trust); err != nil {
 		return err
 	}

@@ -10,10 +10,11 @@ import (
 	fleetstate "pace-node/internal/fleet"
 	"pace-node/internal/selector"
 	"pace-node/internal/signed"
+	"pace-node/internal/terms"
 )
 
 // maxBatchBytes limits the ids and names in one signed change. The rest is for the labels and the signature.
-const maxBatchBytes = fleetstate.MaxSignedLabels - 5<<10
+const maxBatchBytes = terms.MaxSignedLabels - 5<<10
 
 // labelRequests returns the requests that make a change on members. change has the labels and the typed selector.
 // It signs them, unless neither keyFile nor the fleet has a key. It loads the key once.

@@ -14,6 +14,7 @@ import (
 	"pace-node/internal/schedule/plan"
 	"pace-node/internal/selector"
 	"pace-node/internal/signed"
+	"pace-node/internal/terms"
 )
 
 // secretOptions are the flags of secret set.
@@ -74,7 +75,7 @@ func (a *app) setSecretCmd() *cobra.Command {
 }
 
 func (a *app) setSecret(name string, options secretOptions) error {
-	if err := fleetstate.CheckSecretName(name); err != nil {
+	if err := terms.CheckSecretName(name); err != nil {
 		return usageError(secretHint, "%v", err)
 	}
 	if options.all {

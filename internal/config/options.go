@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"pace-node/internal/formation"
+	"pace-node/internal/wire"
 )
 
 // Config is the validated configuration of a node or a command.
@@ -78,7 +79,7 @@ func declare() (*Config, *options) {
 		Provision: ProvisionConfig{
 			Interval:      time.Minute,
 			HelperTimeout: 10 * time.Second,
-			Component:     "provision_mode_server",
+			Component:     wire.ComponentProvision,
 			Mode:          ProvisionAuto,
 		},
 	}

@@ -2,6 +2,8 @@ package fleet
 
 import (
 	"slices"
+
+	"pace-node/internal/terms"
 )
 
 // Voters keep the signed label changes, and pass them on with each attempt. So a machine that was off, or has lost
@@ -38,7 +40,7 @@ func (c *LabelChange) isFor(id string) bool {
 
 // fits reports whether a snapshot with c can be read again.
 func (c *LabelChange) fits() bool {
-	return c != nil && len(c.Signed) <= MaxSignedLabels && len(c.Machines) <= MaxLabeled &&
+	return c != nil && len(c.Signed) <= terms.MaxSignedLabels && len(c.Machines) <= MaxLabeled &&
 		len(c.Writes) < otherListLimit && len(c.Reads) < otherListLimit
 }
 

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"pace-node/internal/selector"
+	"pace-node/internal/terms"
 )
 
 // This file records the pushes. changes.go has the other changes, deployment.go each machine's part, and failures.go
@@ -211,7 +212,7 @@ func applyPush(ch *change, c *Command) *refusal {
 	r.Failures = slices.Clone(r.Failures)
 	newest := cmp.Or(r.find(func(*Release) bool { return true }), &Release{})
 	// A bundle from the future, pushed under a wrong clock, must not block all later pushes.
-	if last := r.NewestBinding(push.Signer); push.Serial <= last.Serial && !InFuture(last.Serial, c.At) {
+	if last := r.NewestBinding(push.Signer); push.Serial <= last.Serial && !terms.InFuture(last.Serial, c.At) {
 		return refuse("Another push came first. To see it, run: pacectl history",
 			"the bundle is not newer than the fleet's")
 	}

@@ -120,7 +120,7 @@ func applySetSecret(ch *change, c *Command) *refusal {
 		return r
 	case len(secret.To) == 0:
 		return refuse("Say which machines get it, such as --to=role=db.", "the secret selects no machine")
-	case secret.Serial <= old.Serial && !InFuture(old.Serial, c.At):
+	case secret.Serial <= old.Serial && !terms.InFuture(old.Serial, c.At):
 		return refuse("Somebody else has just set it. "+hintSecrets,
 			"the value is not newer than the fleet's")
 	case !known && len(ch.data.Secrets) >= MaxSecrets && !ch.forgetRemovedSecret():

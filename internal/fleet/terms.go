@@ -1,8 +1,6 @@
 package fleet
 
 import (
-	"time"
-
 	"pace-node/internal/terms"
 )
 
@@ -13,21 +11,6 @@ type Origin = terms.Origin
 
 // LabelEdit assigns labels to machines, and removes others.
 type LabelEdit = terms.LabelEdit
-
-// Limits of signed documents.
-const (
-	MaxClockSkew    = terms.MaxClockSkew
-	MaxSignedLabels = terms.MaxSignedLabels
-)
-
-// InFuture is terms.InFuture.
-func InFuture(serial, now int64) bool { return terms.InFuture(serial, now) }
-
-// FormatTime is terms.FormatTime.
-func FormatTime(t time.Time) string { return terms.FormatTime(t) }
-
-// CheckSecretName is terms.CheckSecretName.
-func CheckSecretName(name string) error { return terms.CheckSecretName(name) }
 
 func checkSecretName(name string) *refusal {
 	if problem, hint := terms.SecretNameProblem(name); problem != "" {

@@ -217,7 +217,7 @@ func (i *Invite) Save(stateDir string) error {
 	stored.Trust = nil
 	stored.Signers = ""
 	stored.Labels = nil
-	return durable.WriteFileAtomic(filepath.Join(stateDir, File), []byte(stored.Encode()), 0o600, func(string) {})
+	return durable.WriteFileAtomic(filepath.Join(stateDir, File), []byte(stored.Encode()), 0o600, nil)
 }
 
 // Load returns the stored invite, or nil if no invite is stored.

@@ -12,6 +12,7 @@ import (
 	"pace-node/internal/fleet"
 	"pace-node/internal/schedule/queue"
 	"pace-node/internal/signed"
+	"pace-node/internal/terms"
 	"pace-node/internal/wire"
 )
 
@@ -77,9 +78,9 @@ func (s *Service) InspectLabels(ctx context.Context, r api.LabelRequest) (fleet.
 		err = api.Refuse(err.Error(), "Check that pacectl and the node have the same version.")
 	case change.Fleet != view.FleetID():
 		err = api.Refuse("the labels are signed for another fleet", "Assign them again in this fleet.")
-	case fleet.InFuture(change.Serial, now):
+	case terms.InFuture(change.Serial, now):
 		err = api.RefuseFuture("label change", change.Serial)
-	case change.Serial <= last && !fleet.InFuture(last, now):
+	case change.Serial <= last && !terms.InFuture(last, now):
 		err = api.Refuse("somebody else has just changed these machines' labels", "Run the command again.")
 	case view.HasSignatures(): // Otherwise, the machines may get the key later.
 		err = s.cfg.Signers.Check(ctx, change.Signer)

@@ -29,13 +29,13 @@ type leader struct {
 	workers        semaphore
 	wakeDispatcher limit.Signal
 	wakeRound      limit.Signal
+	commits        limit.KeyedLock[string] // orders each machine's commits
 
 	mu        sync.Mutex
 	queue     *queue.Queue
-	running   map[string]*run      // by id, until the result is committed
-	commits   map[string]semaphore // by id; orders each machine's commits
-	members   int                  // at the last followState
-	wasPaused bool                 // at the last followState
+	running   map[string]*run // by id, until the result is committed
+	members   int             // at the last followState
+	wasPaused bool            // at the last followState
 }
 
 // Lead provisions machines until term ends. The node must have applied all that earlier leaders committed.
@@ -75,7 +75,6 @@ func (s *Service) newLeader(term context.Context) *leader {
 		wakeRound:      make(limit.Signal, 1),
 		queue:          queue.New(time.Now(), rules, s.node.View()),
 		running:        map[string]*run{},
-		commits:        map[string]semaphore{},
 	}
 }
 

@@ -106,7 +106,7 @@ func (s *Service) show(ctx context.Context, view api.View, id string) (api.Queue
 	return out, nil
 }
 
-// pausedBy returns who paused the rollout and why, or nil if the audit log no longer has it.
+// pausedBy returns who paused the rollout, or nil if the audit log no longer has it.
 func pausedBy(state *fleet.View) *api.QueuePause {
 	for entry := range state.AuditBackward() {
 		if entry.What == "queue-pause" {

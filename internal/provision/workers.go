@@ -134,18 +134,11 @@ func (l *leader) start(job queue.Job, r *run) bool {
 // commit writes a machine's record to the fleet's state.
 // It reads the record only after the previous commit has ended, so an older record never overwrites a newer one.
 func (l *leader) commit(id string) error {
-	l.mu.Lock()
-	if l.commits[id] == nil {
-		l.commits[id] = make(semaphore, 1)
-	}
-	lock := l.commits[id]
-	l.mu.Unlock()
-
-	release, ok := lock.acquire(l.term)
-	if !ok {
+	unlock, err := l.commits.Take(l.term, id)
+	if err != nil {
 		return l.node.NotLeader()
 	}
-	defer release()
+	defer unlock()
 	return l.node.Propose(l.term, fleet.ProvisionUpdate(id, l.record(id)))
 }
 

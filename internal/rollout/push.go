@@ -18,6 +18,7 @@ import (
 	"pace-node/internal/limit"
 	"pace-node/internal/signed"
 	"pace-node/internal/store"
+	"pace-node/internal/terms"
 )
 
 const (
@@ -116,7 +117,7 @@ func (s *Service) limitedKeyOf(request api.PushRequest) (string, error) {
 
 	// Every learner can read the headers of earlier pushes, so they prove nothing.
 	last := s.node.View().Rollout().NewestBinding(header.Key).Serial
-	if header.Serial <= last && !fleet.InFuture(last, time.Now().Unix()) {
+	if header.Serial <= last && !terms.InFuture(last, time.Now().Unix()) {
 		return "", api.Refuse("the bundle is not newer than the fleet's",
 			"Another push came first. To see it, run: pacectl history")
 	}
@@ -234,7 +235,7 @@ func (s *Service) inspect(ctx context.Context, b fleet.Bundle) (release fleet.Re
 		return release, err
 	case header.Fleet != s.node.View().FleetID():
 		return release, api.Refuse("the bundle is signed for another fleet", "Push its folder to this fleet.")
-	case fleet.InFuture(header.Serial, time.Now().Unix()) && !s.followsEarlierPush(header.Serial):
+	case terms.InFuture(header.Serial, time.Now().Unix()) && !s.followsEarlierPush(header.Serial):
 		return release, api.RefuseFuture("bundle", header.Serial)
 	}
 	if err := header.CopyArchive(io.Discard, content); err != nil {

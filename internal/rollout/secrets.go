@@ -10,6 +10,7 @@ import (
 	"pace-node/internal/fleet"
 	"pace-node/internal/signed"
 	"pace-node/internal/store"
+	"pace-node/internal/terms"
 )
 
 // A secret's value travels in the orders that start scripts, as labels do. So only root and the voters keep values.
@@ -55,7 +56,7 @@ func (s *Service) checkReplaces(ctx context.Context, secret fleet.Secret) error 
 	}
 
 	reason := fmt.Sprintf("an earlier value is dated %s, in the future, so machines refuse a new one until then",
-		fleet.FormatTime(time.Unix(old.Serial, 0)))
+		terms.FormatTime(time.Unix(old.Serial, 0)))
 	return api.Refuse(reason, "Nothing was changed. Set it again after that time, or give the secret another name.")
 }
 
@@ -67,7 +68,7 @@ func (s *Service) inspectSecret(r api.SecretRequest) (fleet.Secret, error) {
 		return fleet.Secret{}, api.Refuse(err.Error(), "")
 	case document.Fleet != s.node.View().FleetID():
 		return fleet.Secret{}, api.Refuse("the secret is signed for another fleet", "Set it again in this fleet.")
-	case fleet.InFuture(document.Serial, time.Now().Unix()):
+	case terms.InFuture(document.Serial, time.Now().Unix()):
 		return fleet.Secret{}, api.RefuseFuture("secret", document.Serial)
 	}
 

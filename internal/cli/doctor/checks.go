@@ -9,7 +9,7 @@ import (
 
 	"pace-node/internal/api"
 	"pace-node/internal/api/conditions"
-	"pace-node/internal/fleet"
+	"pace-node/internal/terms"
 	"pace-node/internal/wire"
 )
 
@@ -146,7 +146,7 @@ func checkClock(f *facts) findings {
 	differing := 0
 	for _, session := range f.network.Sessions {
 		ahead := time.Duration(session.ClockAheadMS) * time.Millisecond
-		if ahead.Abs() <= fleet.MaxClockSkew {
+		if ahead.Abs() <= terms.MaxClockSkew {
 			continue
 		}
 		differing++
@@ -158,7 +158,7 @@ func checkClock(f *facts) findings {
 }
 
 func compareClock(other string, ahead time.Duration) findings {
-	if ahead.Abs() <= fleet.MaxClockSkew {
+	if ahead.Abs() <= terms.MaxClockSkew {
 		return passed("The clocks agree")
 	}
 	detail := fmt.Sprintf("The clocks of this machine and %s differ by %s", other, ahead.Abs().Round(time.Second))

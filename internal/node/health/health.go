@@ -21,6 +21,7 @@ import (
 	"pace-node/internal/join"
 	"pace-node/internal/limit"
 	"pace-node/internal/membership"
+	"pace-node/internal/terms"
 )
 
 const (
@@ -171,7 +172,7 @@ func (h *Monitor) checkClock(p *membership.Place) {
 		direction = "behind"
 	}
 
-	h.board.Set(known && offset.Abs() > fleet.MaxClockSkew, conditions.ClockSkewed,
+	h.board.Set(known && offset.Abs() > terms.MaxClockSkew, conditions.ClockSkewed,
 		"The leader's clock is "+distance+" "+direction+" this machine's")
 }
 

@@ -186,11 +186,7 @@ func create(name string, f file) error {
 		return err
 	}
 
-	_, err = out.WriteString(f.text)
-	if err == nil && hasModes {
-		err = out.Chmod(f.mode)
-	}
-	return errors.Join(err, out.Sync(), out.Close())
+	return durable.WriteAndClose(out, []byte(f.text), f.mode)
 }
 
 // rename moves a folder durably.
