@@ -19,7 +19,7 @@ const ReasonNoRequest = "no-request"
 var adminRefusals = []string{"connections", "host", "origin", "not-served", "token", "session"}
 
 // rpcs are the calls that the leader makes to provision a machine.
-var rpcs = []string{"query", "secrets", "inventory", "csr", "shutdown", "configure"}
+var rpcs = []string{"query", "inventory", "csr", "shutdown", "configure"}
 
 // Discovery and joining.
 var (
