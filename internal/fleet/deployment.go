@@ -73,7 +73,7 @@ func (p Part) check() *refusal {
 type Deployment struct {
 	// Its last success.
 	Push     int // 0 if it never had one, or has lost its bundle
-	Files    int // that push's Release.Files
+	Files    int // the Files of that push
 	Previous int // its push before that, with other files
 
 	// What that success proves to other machines.
@@ -417,7 +417,7 @@ func (d *Deployment) noteBegun(r *Rollout) {
 
 // succeed records that the machine has all that its latest attempt carried.
 func (d *Deployment) succeed(r *Rollout) {
-	push := cmp.Or(r.Push(d.Tried), &Release{}) // It is missing only after very many pushes during one attempt.
+	push := cmp.Or(r.Push(d.Tried), &Push{}) // It is missing only after very many pushes during one attempt.
 	if push.Files != d.Files {
 		d.Previous = d.Push
 	}

@@ -32,7 +32,7 @@ func TestChangesKeepUnknownFields(t *testing.T) {
 	m := member(s, 2)
 	m.Unknown = UnknownFields{Shared: encodeText(2000, "for all"), Private: encodeText(2000, "for voters")}
 	s.view.members.put(newRecord(m))
-	must(t, s, Push(release(Bundle{Serial: 1, Digest: "secret"}), by, 1))
+	must(t, s, AddPush(release(Bundle{Serial: 1, Digest: "secret"}), by, 1))
 
 	for _, c := range commandsFor(2, 2, 0) {
 		leader, learner := restore(t, s.Snapshot()), restore(t, s.View().SnapshotFor(id(1)))

@@ -42,7 +42,7 @@ func (v *View) NeededPushes() map[int]Need {
 
 	raise(r.Newest().Number, NeededTarget)
 	for i, push := range r.Pushes {
-		if !slices.ContainsFunc(r.Pushes[:i], func(newer Release) bool { return newer.Only.covers(push.Only) }) {
+		if !slices.ContainsFunc(r.Pushes[:i], func(newer Push) bool { return newer.Only.covers(push.Only) }) {
 			raise(push.Number, NeededLater)
 		}
 	}
@@ -61,9 +61,9 @@ func (v *View) NeededPushes() map[int]Need {
 }
 
 // CurrentPushes returns the pushes that some machine has or should have, newest first. v must have a rollout.
-func (v *View) CurrentPushes() []Release {
+func (v *View) CurrentPushes() []Push {
 	needs := v.NeededPushes()
-	return without(v.Rollout().Pushes, func(push Release) bool { return needs[push.Number] < NeededNow })
+	return without(v.Rollout().Pushes, func(push Push) bool { return needs[push.Number] < NeededNow })
 }
 
 // dropOldPushes keeps the history within its limits, so that no push is ever refused for lack of room.
@@ -81,7 +81,7 @@ func (ch *change) dropOldPushes(r *Rollout, owner string) {
 		}
 	}
 	drop := func(number int) {
-		r.Pushes = without(r.Pushes, func(push Release) bool { return push.Number == number })
+		r.Pushes = without(r.Pushes, func(push Push) bool { return push.Number == number })
 		r.forget(func(f Failure) bool { return f.Change == PushChange(number) })
 	}
 
@@ -95,8 +95,8 @@ func (ch *change) dropOldPushes(r *Rollout, owner string) {
 		}
 	}
 
-	older := without(r.Pushes[1:], func(push Release) bool { return push.LimitedSigner() != owner })
-	slices.SortFunc(older, func(a, b Release) int {
+	older := without(r.Pushes[1:], func(push Push) bool { return push.LimitedSigner() != owner })
+	slices.SortFunc(older, func(a, b Push) int {
 		return cmp.Or(
 			cmp.Compare(needs[a.Number], needs[b.Number]),
 			cmp.Compare(targets[a.Number], targets[b.Number]),

@@ -13,7 +13,7 @@ func pushFor(t *testing.T, s *State, only ...string) {
 	t.Helper()
 	next := release(Bundle{Serial: int64(s.View().Revision())})
 	next.Only = only
-	must(t, s, Push(next, by, 1))
+	must(t, s, AddPush(next, by, 1))
 }
 
 // try gives machine n an attempt with the newest push that selects it, and ends that attempt.

@@ -30,7 +30,7 @@ func commandsFor(n, variant int, attempt uint64) []Command {
 		Set(SettingPerSource, fmt.Sprint(variant), by, 1), ProvisionUpdate(id(n), provision),
 		preApprove(id(n), k, true, "secret", 1), {Kind: KindUnapprove, ID: id(n)}, Audit("secret", "", "", by, 1),
 		invite(0, 1), useInvite(0, n, 1), RevokeInvite(invite(0, 1).Invite.ID(), by, 1),
-		Push(release(bundle), by, 1), Push(limited, by, 1),
+		AddPush(release(bundle), by, 1), AddPush(limited, by, 1),
 		Grant([]Attempt{{ID: id(n), Push: 1, Carried: carried}, {ID: id(variant), Push: 1}}, attempt),
 		Reported([]Report{{ID: id(n), Attempt: attempt, State: AttemptState(variant)}}, 1),
 		Announce(id(n), wire.Announce{Distribution: text(50 * variant)}),
@@ -108,7 +108,7 @@ func FuzzApply(f *testing.F) {
 		f.Add(c.Encode())
 	}
 	start := newFleet(f, RoleLearner)
-	must(f, start, invite(0, 1), Push(release(Bundle{Serial: 1, Digest: "secret"}), by, 1))
+	must(f, start, invite(0, 1), AddPush(release(Bundle{Serial: 1, Digest: "secret"}), by, 1))
 	f.Fuzz(func(t *testing.T, command []byte) {
 		applyEverywhere(t, new(*start), restore(t, start.View().SnapshotFor(id(1))), command)
 	})
@@ -170,6 +170,6 @@ func BenchmarkRestore(b *testing.B) {
 	}
 }
 
-func release(b Bundle) Release {
-	return Release{Bundle: b, Policy: Policy{MaxFailures: 3}, Archive: fmt.Sprint(b.Serial), Unix: true}
+func release(b Bundle) Push {
+	return Push{Bundle: b, Policy: Policy{MaxFailures: 3}, Archive: fmt.Sprint(b.Serial), Unix: true}
 }

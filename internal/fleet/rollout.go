@@ -70,8 +70,8 @@ func (s Selector) check() *refusal {
 	return r
 }
 
-// Release is a push: a bundle, and the machines that it is for.
-type Release struct {
+// Push is a bundle, and the machines that it is for.
+type Push struct {
 	Bundle
 	Policy
 	Only    Selector `json:"only,omitempty"` // from the signed header
@@ -93,7 +93,7 @@ type Release struct {
 
 // LimitedSigner returns Signer if that key is limited, and otherwise "". r may be nil.
 // Pushes with the same result share their room in the history.
-func (r *Release) LimitedSigner() string {
+func (r *Push) LimitedSigner() string {
 	if r == nil || !r.Limited {
 		return ""
 	}
@@ -101,14 +101,14 @@ func (r *Release) LimitedSigner() string {
 }
 
 // RunsOn reports whether the bundle has a script for m's operating system.
-func (r *Release) RunsOn(m *Member) bool {
+func (r *Push) RunsOn(m *Member) bool {
 	if m.System() == "windows" {
 		return r.Windows
 	}
 	return r.Unix
 }
 
-func (r *Release) check() *refusal {
+func (r *Push) check() *refusal {
 	if r.MaxFailures < 1 || r.MaxFailures > MaxRecordedFailures {
 		return refuse("Push again with another --max-failures.",
 			"the limit of failures must be 1 to %d", MaxRecordedFailures)
@@ -134,31 +134,31 @@ func (r *Release) check() *refusal {
 
 // Rollout is the pushes, and the failures of all changes. Only voters hold it.
 type Rollout struct {
-	Pushes   []Release `json:"pushes"`             // newest first; never empty
+	Pushes   []Push    `json:"pushes"`             // newest first; never empty
 	Failures []Failure `json:"failures,omitempty"` // oldest first
 	Revision uint64    `json:"revision"`           // of the latest command that outdates every plan; see Grant
 }
 
 // Newest returns the latest push, whichever machines it is for. Like all results of Rollout, it is read-only.
-func (r *Rollout) Newest() *Release { return &r.Pushes[0] }
+func (r *Rollout) Newest() *Push { return &r.Pushes[0] }
 
 // Push returns the push with this number, or nil if it is not kept.
-func (r *Rollout) Push(number int) *Release {
-	return r.find(func(push *Release) bool { return push.Number == number })
+func (r *Rollout) Push(number int) *Push {
+	return r.find(func(push *Push) bool { return push.Number == number })
 }
 
 // PushOf returns the push with this serial, or nil if it is not kept.
 // A limited key may use the same serial as another key. signer tells such pushes apart, and is empty for any.
-func (r *Rollout) PushOf(serial int64, signer string) *Release {
-	return r.find(func(push *Release) bool { return push.Serial == serial && (signer == "" || push.Signer == signer) })
+func (r *Rollout) PushOf(serial int64, signer string) *Push {
+	return r.find(func(push *Push) bool { return push.Serial == serial && (signer == "" || push.Signer == signer) })
 }
 
 // NewestBinding returns the newest push whose serial a key must exceed, or an empty one.
 // The serials of a limited key bind only that key. They still do after a push with a lower one, or anybody could
 // send that key's last push again.
-func (r *Rollout) NewestBinding(signer string) *Release {
-	newest := cmp.Or(r.find(func(push *Release) bool { return !push.Limited || push.Signer == signer }), &Release{})
-	own := r.find(func(push *Release) bool { return push.Limited && push.Signer == signer })
+func (r *Rollout) NewestBinding(signer string) *Push {
+	newest := cmp.Or(r.find(func(push *Push) bool { return !push.Limited || push.Signer == signer }), &Push{})
+	own := r.find(func(push *Push) bool { return push.Limited && push.Signer == signer })
 	if own != nil && own.Serial > newest.Serial {
 		return own
 	}
@@ -166,12 +166,12 @@ func (r *Rollout) NewestBinding(signer string) *Release {
 }
 
 // NewestFor returns the newest push that selects m, or nil if there is none.
-func (r *Rollout) NewestFor(m *Member) *Release {
-	return r.find(func(push *Release) bool { return push.Only.Selects(m) })
+func (r *Rollout) NewestFor(m *Member) *Push {
+	return r.find(func(push *Push) bool { return push.Only.Selects(m) })
 }
 
 // find returns the newest push that matches. r may be nil.
-func (r *Rollout) find(matches func(*Release) bool) *Release {
+func (r *Rollout) find(matches func(*Push) bool) *Push {
 	for i := 0; r != nil && i < len(r.Pushes); i++ {
 		if matches(&r.Pushes[i]) {
 			return &r.Pushes[i]
@@ -197,20 +197,20 @@ func (ch *change) editRollout() *Rollout {
 	return ch.data.Rollout
 }
 
-// Push adds a push.
-func Push(release Release, by string, at int64) Command {
-	return Command{Kind: KindPush, Release: release, By: by, At: at}.SignedBy(release.Signer)
+// AddPush adds a push.
+func AddPush(push Push, by string, at int64) Command {
+	return Command{Kind: KindPush, Push: push, By: by, At: at}.SignedBy(push.Signer)
 }
 
 func applyPush(ch *change, c *Command) *refusal {
-	push := c.Release
+	push := c.Push
 	if r := push.check(); r != nil {
 		return r
 	}
 
 	r := new(*cmp.Or(ch.Rollout(), &Rollout{})) // Unlike editRollout, keep the Revision.
 	r.Failures = slices.Clone(r.Failures)
-	newest := cmp.Or(r.find(func(*Release) bool { return true }), &Release{})
+	newest := cmp.Or(r.find(func(*Push) bool { return true }), &Push{})
 	// A bundle from the future, pushed under a wrong clock, must not block all later pushes.
 	if last := r.NewestBinding(push.Signer); push.Serial <= last.Serial && !terms.InFuture(last.Serial, c.At) {
 		return refuse("Another push came first. To see it, run: pacectl history",
@@ -220,14 +220,14 @@ func applyPush(ch *change, c *Command) *refusal {
 	push.Number = newest.Number + 1
 	push.Revision = ch.Revision()
 	push.Files = push.Number
-	if same := r.find(func(old *Release) bool { return old.Archive == push.Archive }); same != nil {
+	if same := r.find(func(old *Push) bool { return old.Archive == push.Archive }); same != nil {
 		push.Files = same.Files
 	}
 	if refused := ch.aimAt(&push); refused != nil {
 		return refused
 	}
 
-	r.Pushes = append([]Release{push}, r.Pushes...)
+	r.Pushes = append([]Push{push}, r.Pushes...)
 	ch.data.Rollout = r
 	ch.result.Changed |= ChangedProvision
 	ch.dropOldPushes(r, push.LimitedSigner())
@@ -252,7 +252,7 @@ func applyPush(ch *change, c *Command) *refusal {
 
 // aimAt drops the requests and refusals that the machines of a new push have for their earlier one.
 // It refuses a push that no machine could run.
-func (ch *change) aimAt(push *Release) *refusal {
+func (ch *change) aimAt(push *Push) *refusal {
 	selects, runs := false, false
 	for m := range ch.Members() {
 		if !push.Only.Selects(&m) {

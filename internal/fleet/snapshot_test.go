@@ -121,7 +121,7 @@ func TestLargestSnapshotFits(t *testing.T) {
 	line := escaped(maxLastLine)
 	selector := []string{escaped(selector.MaxBytes + 2*selector.MaxWords)}
 	digest, origin := escaped(maxDigest), escaped(terms.MaxOrigin)
-	push := Release{
+	push := Push{
 		Bundle{math.MinInt64, digest, math.MinInt64},
 		Policy{escaped(maxDetail), math.MinInt64, MaxRecordedFailures, math.MaxInt, true},
 		selector, digest,

@@ -72,7 +72,7 @@ func (l *leader) followAttemptLocked(ctx context.Context, v *fleet.View, m fleet
 		rebooted:      deployment.Rebooted,
 		heard:         time.Now(),
 	}
-	push := cmp.Or(v.Rollout().Push(deployment.Tried), &fleet.Release{})
+	push := cmp.Or(v.Rollout().Push(deployment.Tried), &fleet.Push{})
 	t.order.Bundle = push.Bundle
 	t.order.Push = deployment.Tried
 	t.order.Causes = causesOf(v, deployment.Carried)

@@ -381,7 +381,7 @@ func explainProbeError(err error) string {
 func newestUnlimited(v *fleet.View) fleet.Bundle { return v.Rollout().NewestBinding("").Bundle }
 
 // nextRelease returns the newest push that selects m, or else the newest of all.
-func nextRelease(v *fleet.View, m *fleet.Member) *fleet.Release {
+func nextRelease(v *fleet.View, m *fleet.Member) *fleet.Push {
 	return cmp.Or(v.Rollout().NewestFor(m), v.Rollout().Newest())
 }
 

@@ -36,7 +36,7 @@ func describeHistory(p *plan.Plan, changes []plan.Verdict) []api.Pushed {
 
 	for m := range v.Members() {
 		deployment := &m.Deployment
-		signer := cmp.Or(r.Push(deployment.Push), &fleet.Release{}).Signer
+		signer := cmp.Or(r.Push(deployment.Push), &fleet.Push{}).Signer
 		if has := cmp.Or(r.PushOf(deployment.Serial, signer), r.PushOf(deployment.Serial, "")); has != nil {
 			byNumber[has.Number].Machines++
 			if deployment.Unhealthy != "" {

@@ -197,7 +197,7 @@ func (s *Service) commit(ctx context.Context, request api.PushRequest, from api.
 		return err
 	}
 
-	push := fleet.Push(release, from.Key.String(), time.Now().Unix())
+	push := fleet.AddPush(release, from.Key.String(), time.Now().Unix())
 	if trial := s.node.View().Try(push); trial.Err != "" {
 		return api.Refuse(trial.Err, trial.Hint)
 	}
@@ -221,7 +221,7 @@ func (s *Service) commit(ctx context.Context, request api.PushRequest, from api.
 }
 
 // inspect catches an operator's mistakes early. Security does not depend on it: each machine verifies for itself.
-func (s *Service) inspect(ctx context.Context, b fleet.Bundle) (release fleet.Release, err error) {
+func (s *Service) inspect(ctx context.Context, b fleet.Bundle) (release fleet.Push, err error) {
 	file, err := s.store.Open(ctx, fileOf(b))
 	if err != nil {
 		return release, err
@@ -244,7 +244,7 @@ func (s *Service) inspect(ctx context.Context, b fleet.Bundle) (release fleet.Re
 
 	b.Serial = header.Serial
 	scripts, err := signed.FindScripts(io.NewSectionReader(file, int64(len(header.Raw)), header.Size))
-	return fleet.Release{
+	return fleet.Push{
 		Bundle: b, Origin: header.Origin.Shortened(), Signer: header.Key, Unix: scripts.Unix, Windows: scripts.Windows,
 		Only: header.Only, Archive: header.SHA256, Timeout: cmp.Or(header.Timeout, signed.DefaultTimeout),
 	}, err

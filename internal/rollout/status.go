@@ -138,7 +138,7 @@ func (s *Service) GetVerdict(ctx context.Context, from api.Sender, request api.V
 		}
 
 		v := s.node.View()
-		isAsNew := func(push fleet.Release) bool { return push.Serial >= request.Push }
+		isAsNew := func(push fleet.Push) bool { return push.Serial >= request.Push }
 		lacksPush := request.Push != 0 && (v.Rollout() == nil || !slices.ContainsFunc(v.Rollout().Pushes, isAsNew))
 		if v.Revision() < request.Revision || lacksPush {
 			return api.Verdict{}, api.Busy("this leader has not seen the change yet", progressHint)

@@ -385,7 +385,7 @@ func (s *Service) SurveySigners(ctx context.Context, _ api.Sender, _ api.None) (
 	survey := api.SignersSurvey{Machines: v.Len(), Offline: []string{}, Behind: []api.MachineBehind{}}
 	if r := v.Rollout(); r != nil {
 		needs := v.NeededPushes()
-		survey.PushAgain = slices.ContainsFunc(r.Pushes, func(push fleet.Release) bool {
+		survey.PushAgain = slices.ContainsFunc(r.Pushes, func(push fleet.Push) bool {
 			return needs[push.Number] == fleet.NeededTarget && latest.Removes(push.Signer)
 		})
 	}

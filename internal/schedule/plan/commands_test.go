@@ -203,7 +203,7 @@ func (w *world) push(p *push, flaw string, options []string) {
 		p.files = p.number
 	}
 
-	release := fleet.Release{Bundle: p.bundle(), Archive: fmt.Sprint(p.files), Unix: true}
+	release := fleet.Push{Bundle: p.bundle(), Archive: fmt.Sprint(p.files), Unix: true}
 	release.Policy = fleet.Policy{MaxFailures: limit, Repair: slices.Contains(options, "repair")}
 	for _, option := range options {
 		if id, found := strings.CutPrefix(option, "canary="); found {
@@ -217,7 +217,7 @@ func (w *world) push(p *push, flaw string, options []string) {
 		return
 	}
 
-	w.commit(fleet.Push(release, "", w.now))
+	w.commit(fleet.AddPush(release, "", w.now))
 	w.pushes = append(w.pushes, p)
 	w.flaws[p.change] = flaw
 	for _, h := range w.choose(p.only) {

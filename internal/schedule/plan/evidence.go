@@ -12,7 +12,7 @@ import (
 // groupWithFiles is the machines that one success vouches for.
 type groupWithFiles struct {
 	group string
-	files int // fleet.Release.Files
+	files int // fleet.Push.Files
 }
 
 // cohort is the machines of one group that get one fleet.Change.Family. Its successes let more of them start.
@@ -128,7 +128,7 @@ func (e *evidence) isBlamed(m *machine) bool {
 }
 
 // works reports whether a machine of a group runs a change successfully, with the files of push.
-func (e *evidence) works(c fleet.Change, group string, push *fleet.Release) bool {
+func (e *evidence) works(c fleet.Change, group string, push *fleet.Push) bool {
 	return e.proofs[c][groupWithFiles{group, push.Files}] > 0
 }
 

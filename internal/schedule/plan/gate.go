@@ -66,7 +66,7 @@ type flightKey struct {
 func (g *gate) pool(group string, push int) *pool { return entry(g.pools, poolKey{group, push}) }
 
 // flight returns the flight of a change, for the machines that apply it with push.
-func (g *gate) flight(c fleet.Change, push *fleet.Release) *flight {
+func (g *gate) flight(c fleet.Change, push *fleet.Push) *flight {
 	return entry(g.flights, flightKey{c, push.LimitedSigner()})
 }
 
@@ -79,7 +79,7 @@ func entry[K comparable, V any](table map[K]*V, key K) *V {
 }
 
 // Batch returns the most learners that apply a push at once, in all groups together.
-func Batch(v *fleet.View, push *fleet.Release) int {
+func Batch(v *fleet.View, push *fleet.Push) int {
 	tenth := (v.Len() + 9) / 10 // rounded up
 	return cmp.Or(min(push.Batch, v.Len()), tenth)
 }

@@ -114,10 +114,10 @@ type machine struct {
 	fleet.Member
 	Contact
 	group   string
-	newest  *fleet.Release // the newest push that selects it; nil if there is none
+	newest  *fleet.Push    // the newest push that selects it; nil if there is none
 	pending []fleet.Change // see fleet.View.Pending
 
-	push    *fleet.Release                  // for its open or next attempt; nil if it can have none
+	push    *fleet.Push                     // for its open or next attempt; nil if it can have none
 	attempt fleet.Attempt                   // its open or next attempt
 	leftOut map[fleet.Change]*fleet.Failure // the stopped changes that it lacks, each with a cause
 	status  status
@@ -177,7 +177,7 @@ func (p *Plan) survey() {
 }
 
 // include adds a member to p.machines, unless it is a learner that needs nothing.
-func (p *Plan) include(member *fleet.Member, newest *fleet.Release) {
+func (p *Plan) include(member *fleet.Member, newest *fleet.Push) {
 	if !isOnTarget(member, newest) || member.Role != fleet.RoleLearner {
 		m := &machine{Member: *member, Contact: p.facts.Contacts[member.ID], group: member.Group(), newest: newest}
 		m.pending = p.view.Pending(&m.Member)
@@ -221,7 +221,7 @@ func (b *Basis) For(member *fleet.Member, facts Facts) *Plan {
 }
 
 // isOnTarget reports whether m is healthy, and has all that it should. newest may be nil.
-func isOnTarget(m *fleet.Member, newest *fleet.Release) bool {
+func isOnTarget(m *fleet.Member, newest *fleet.Push) bool {
 	deployment := &m.Deployment
 	healthy := deployment.State == fleet.AttemptApplied && deployment.Unhealthy == ""
 	return healthy && newest != nil && deployment.Push == newest.Number && len(deployment.Pending) == 0

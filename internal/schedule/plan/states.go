@@ -283,7 +283,7 @@ func (p *Plan) DeferralOf(id string) string {
 }
 
 // Target returns the push of a machine's open or next attempt. It is nil if the machine must wait, or has no push.
-func (p *Plan) Target(member *fleet.Member) *fleet.Release {
+func (p *Plan) Target(member *fleet.Member) *fleet.Push {
 	if m := p.byID[member.ID]; m != nil {
 		return m.push
 	}

@@ -109,7 +109,7 @@ func (m *machine) awaitsFirstReboot() bool {
 
 // choosePush returns m's newest push. If that is left out, m keeps the push that it tried last.
 // A machine that is new, or whose labels have moved it off that push, gets the newest one that is safe for it.
-func (p *Plan) choosePush(m *machine) *fleet.Release {
+func (p *Plan) choosePush(m *machine) *fleet.Push {
 	if c := fleet.PushChange(m.newest.Number); m.hasTried(c) || !p.leaveOutIfStopped(m, c) {
 		return m.newest
 	}
@@ -118,7 +118,7 @@ func (p *Plan) choosePush(m *machine) *fleet.Release {
 	}
 
 	begun := m.Deployment.Begun
-	var proven *fleet.Release
+	var proven *fleet.Push
 	for i := range p.rollout.Pushes {
 		push := &p.rollout.Pushes[i]
 		c := fleet.PushChange(push.Number)
@@ -140,7 +140,7 @@ func (p *Plan) choosePush(m *machine) *fleet.Release {
 
 // pushToProve returns the number of the first of m's pushes in a row that have the files of push.
 // A machine proves, and needs proof of, only that one. So staging cannot prove a later push for production.
-func (p *Plan) pushToProve(m *machine, push *fleet.Release) int {
+func (p *Plan) pushToProve(m *machine, push *fleet.Push) int {
 	first := push
 	for i := range p.rollout.Pushes {
 		older := &p.rollout.Pushes[i]

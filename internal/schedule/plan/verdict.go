@@ -190,7 +190,7 @@ func (p *Plan) Verdict(q Question) Verdict {
 func (p *Plan) changesOf(q Question) (changes []fleet.Change) {
 	switch {
 	case q.Push != 0:
-		return []fleet.Change{fleet.PushChange(cmp.Or(p.rollout.PushOf(q.Push, q.Signer), &fleet.Release{}).Number)}
+		return []fleet.Change{fleet.PushChange(cmp.Or(p.rollout.PushOf(q.Push, q.Signer), &fleet.Push{}).Number)}
 	case q.Secret != "":
 		secret, _ := p.view.Secret(q.Secret)
 		removal := fleet.Change{Kind: fleet.OfSecretRemoval, Number: secret.Revision}
@@ -241,7 +241,7 @@ func (p *Plan) concerns(q Question, changes []fleet.Change, m *machine) (concern
 }
 
 // had reports whether m has a push, or had it before its present one.
-func (m *machine) had(push *fleet.Release) bool {
+func (m *machine) had(push *fleet.Push) bool {
 	return m.Deployment.Push == push.Number || m.Deployment.Previous == push.Number
 }
 

@@ -141,10 +141,10 @@ func TestFleetRefusesFactsInPlaceOfLabels(t *testing.T) {
 				return fleet.Label(edit, nil, nil, "", 1)
 			},
 			"push": func(key string) fleet.Command {
-				return fleet.Push(release(digest, fleet.Selector{leader.ID(), key + "=linux"}, ""), "", 1)
+				return fleet.AddPush(release(digest, fleet.Selector{leader.ID(), key + "=linux"}, ""), "", 1)
 			},
 			"canary": func(key string) fleet.Command {
-				return fleet.Push(release(digest, nil, key+"=linux"), "", 1)
+				return fleet.AddPush(release(digest, nil, key+"=linux"), "", 1)
 			},
 			"secret": func(key string) fleet.Command {
 				secret := fleet.Secret{Name: "token", To: []string{key + "=linux"}, Serial: 1, Digest: digest}
@@ -161,8 +161,8 @@ func TestFleetRefusesFactsInPlaceOfLabels(t *testing.T) {
 	})
 }
 
-func release(digest string, only fleet.Selector, canary string) fleet.Release {
-	return fleet.Release{
+func release(digest string, only fleet.Selector, canary string) fleet.Push {
+	return fleet.Push{
 		Bundle: fleet.Bundle{Serial: 1, Digest: digest, Size: 1},
 		Policy: fleet.Policy{Canary: canary, MaxFailures: 1}, Only: only, Unix: true, Windows: true,
 	}

@@ -149,7 +149,7 @@ func (s *storm) pushLast() {
 	const recovery = 2 * time.Minute
 	last := s.goodChange()
 	arrived := func() bool {
-		isLast := func(push fleet.Release) bool { return push.Origin.Message == last.name }
+		isLast := func(push fleet.Push) bool { return push.Origin.Message == last.name }
 		return slices.ContainsFunc(slices.Collect(maps.Values(s.releases)), isLast)
 	}
 

@@ -25,7 +25,7 @@ type storm struct {
 	victims map[*host]int // how many faults each host has had
 
 	view       *fleet.View               // the newest that any voter has had
-	releases   map[int]fleet.Release     // all pushes that have arrived, by number
+	releases   map[int]fleet.Push        // all pushes that have arrived, by number
 	values     map[string]string         // of secrets, by digest
 	attempts   map[*host]executor.Status // root's record on each host, at the last tick
 	troubled   map[*host]time.Time       // when each host last had a reason to be offline
@@ -85,7 +85,7 @@ func newStorm(base *sim.Sim, seed uint64) *storm {
 	s := &storm{
 		site: newSite(base, voters, 0), random: rand.New(rand.NewPCG(seed, 0)),
 		faults: map[*host]fault{}, victims: map[*host]int{},
-		releases: map[int]fleet.Release{}, troubled: map[*host]time.Time{}, relabelled: map[*host]time.Time{},
+		releases: map[int]fleet.Push{}, troubled: map[*host]time.Time{}, relabelled: map[*host]time.Time{},
 		values: map[string]string{}, attempts: map[*host]executor.Status{},
 		freeAt: map[*host]time.Time{}, ungranted: map[*host]string{},
 		records: map[*host]*record{}, breaks: map[string]string{},

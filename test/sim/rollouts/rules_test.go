@@ -275,7 +275,7 @@ func (s *storm) checkStatus() {
 		deployment := &m.Deployment
 		halfReverted := deployment.Serial == 0 && deployment.Attempt != 0
 		between := deployment.State.Open() || deployment.RebootDue || halfReverted
-		shown := cmp.Or(r.PushOf(deployment.Serial, ""), &fleet.Release{}).Origin.Message
+		shown := cmp.Or(r.PushOf(deployment.Serial, ""), &fleet.Push{}).Origin.Message
 		if !between && shown != h.installed() {
 			s.Fatalf("%s has %q, and is shown with %+v", h.Name, h.installed(), m.Deployment)
 		}

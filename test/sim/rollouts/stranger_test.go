@@ -45,7 +45,7 @@ func TestFormerLeaderGivesNoOrdersForAStrangersFleet(t *testing.T) {
 			// As a voter, the stranger can forge any history. Beacons have told it the victim's key.
 			s.WriteFile(defector.Path(statedir.RolloutDir+"/"+release.Digest), string(file))
 			claim := fleet.Command{Kind: fleet.KindApprove, ID: victim.ID(), Key: victim.Key(), Format: fleet.Format}
-			for _, command := range []fleet.Command{claim, fleet.Push(release, "", 1)} {
+			for _, command := range []fleet.Command{claim, fleet.AddPush(release, "", 1)} {
 				_, err := defector.Propose(s.Context(), command)
 				s.Must(err)
 			}
