@@ -314,7 +314,7 @@ func TestUploadsOfTwoSendersDoNotDisturbEachOther(t *testing.T) {
 		begin := func(sender string, file []byte) *Transfer {
 			chunks, err := ListChunks(file)
 			check(t, err)
-			transfer, err := s.BeginUploadFrom(sender, Identify(file), chunks)
+			transfer, err := s.BeginUpload(sender, Identify(file), chunks)
 			check(t, err)
 			return transfer
 		}
