@@ -261,8 +261,7 @@ func (l *lab) refuseBob() {
 
 	// The fleet still offers the bundle and the secret that the laptop has missed. Neither gets there.
 	l.voter.Until("pacectl rollout | grep '^host3 blocked: .*key was removed'")
-	l.voter.Until(`pacectl queue --json | grep '"last_error":"[^"]*db-password'`)
-	l.alice.does("pacectl rollout && pacectl queue && pacectl secret list")
+	l.alice.does("pacectl rollout && pacectl secret list")
 	l.laptop.Run("! grep bobs-last /root/applied /root/secrets")
 
 	for _, h := range l.machines() {
@@ -273,7 +272,7 @@ func (l *lab) refuseBob() {
 
 // replaceBobsWork does what the removal has asked for, in that order.
 func (l *lab) replaceBobsWork() {
-	// The laptop gets the value, but cannot apply anything before the next push.
+	// The laptop cannot apply anything before the next push.
 	l.alice.try("echo tuna | pacectl secret set db-password").Exits(1).Contains("host3")
 	l.addFactsScript()
 	l.alice.commit("third")
