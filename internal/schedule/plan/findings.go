@@ -50,9 +50,10 @@ func (p *Plan) name(id string) string { return p.view.NameOf(id) }
 // find returns what has become of one command's changes on m.
 func (p *Plan) find(m *machine, changes []fleet.Change) finding {
 	deployment := &m.Deployment
-	lacking := slices.DeleteFunc(slices.Clone(changes), func(c fleet.Change) bool {
-		return !slices.Contains(m.lacks(), c)
-	})
+	lacking := changes // Changes asks about each change of each machine, so copy only if necessary.
+	if slices.ContainsFunc(changes, m.has) {
+		lacking = slices.DeleteFunc(slices.Clone(changes), m.has)
+	}
 	runs := m.newest != nil && m.newest.RunsOn(&m.Member)
 	held := deployment.Hold.On || deployment.Unable == fleet.OptedOut
 	kind := changes[0].Kind

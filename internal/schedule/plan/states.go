@@ -85,6 +85,12 @@ func (m *machine) lacks() []fleet.Change {
 	return m.pending
 }
 
+// has reports whether c is not among m.lacks(). It builds no list.
+func (m *machine) has(c fleet.Change) bool {
+	lacksPush := m.newest != nil && m.newest.Number != m.Deployment.Push && c == fleet.PushChange(m.newest.Number)
+	return !lacksPush && !slices.Contains(m.pending, c)
+}
+
 // StateOf returns the state of a machine's configuration, and the cause if it has one.
 func (p *Plan) StateOf(member *fleet.Member) (state State, cause string) {
 	return p.stateOf(p.machineOf(member))
