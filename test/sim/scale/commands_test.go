@@ -10,9 +10,12 @@ import (
 	"net/http"
 	"net/http/httptest"
 	"os"
+	"runtime"
 	"strings"
 	"testing"
 	"time"
+
+	"golang.org/x/sys/unix"
 
 	"pace-node/internal/api"
 	"pace-node/internal/cli"
@@ -196,32 +199,30 @@ func BenchmarkCommands(b *testing.B) {
 			v.fill()
 			v.connect()
 			v.push()
-			v.awaitCalm()
+
+			// Count only this thread. Meanwhile the leader keeps probing the learners, which answer no orders.
+			runtime.LockOSThread()
+			defer runtime.UnlockOSThread()
 
 			for _, args := range [][]string{{"status"}, {"show", "pc-8"}} {
 				typed := v.pacectl(args...)
 				runs := 0
-				before := cpuTime(b)
+				before := threadTime(b)
 				for began := time.Now(); time.Since(began) < period; runs++ {
 					for _, request := range typed.requests { // The work of pacectl itself must not count.
 						_, err := v.API().AsAdmin(b.Context(), request)
 						check(b, err)
 					}
 				}
-				b.ReportMetric(float64(cpuTime(b)-before)/float64(runs), args[0]+"-ns")
+				b.ReportMetric(float64(threadTime(b)-before)/float64(runs), args[0]+"-ns")
 				b.ReportMetric(float64(typed.bytes), args[0]+"-B")
 			}
 		})
 	}
 }
 
-// awaitCalm waits a while for the work that follows a push.
-func (v *voter) awaitCalm() {
-	const period = 500 * time.Millisecond
-	for range 40 {
-		before := cpuTime(v.tb)
-		if time.Sleep(period); cpuTime(v.tb)-before < period/10 {
-			return
-		}
-	}
+func threadTime(tb testing.TB) time.Duration {
+	var now unix.Timespec
+	check(tb, unix.ClockGettime(unix.CLOCK_THREAD_CPUTIME_ID, &now))
+	return time.Duration(now.Nano())
 }
