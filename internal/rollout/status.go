@@ -18,11 +18,25 @@ import (
 
 // Facts returns the planner's input that is not in v. Only the leader knows which machines answer.
 func (s *Service) Facts(v *fleet.View) plan.Facts {
-	if l := s.leader.Load(); l != nil && v.Rollout() != nil {
+	l := s.leader.Load()
+	if l != nil && v.Rollout() != nil {
 		facts, _ := l.facts(v)
 		return facts
 	}
-	return s.commonFacts()
+	facts := s.commonFacts()
+	if l == nil {
+		return facts
+	}
+
+	// Before the first push, no machine is probed. A command that waits for the helper must still know who is online.
+	facts.Settling = time.Since(l.since) < settleTime
+	facts.Contacts = map[string]plan.Contact{}
+	for m := range v.Members() {
+		if s.node.Connected(m.ID) {
+			facts.Contacts[m.ID] = plan.Contact{}
+		}
+	}
+	return facts
 }
 
 // commonFacts returns the facts that every voter knows.
