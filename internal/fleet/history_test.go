@@ -89,7 +89,7 @@ func TestChangesOfOneMachineStayWithinTheirLimit(t *testing.T) {
 	pushFor(t, s)
 	try(t, s, 1, AttemptApplied)
 
-	for n := range MaxSecrets + 10 {
+	for n := range MaxSecrets {
 		name := fmt.Sprint("s", n)
 		must(t, s, setSecret(name, 1, "all"), setSecret(name, 2, "all"), RemoveSecret(name, by, 1))
 	}

@@ -124,7 +124,8 @@ func applySetSecret(ch *change, c *Command) *refusal {
 		return refuse("Somebody else has just set it. "+hintSecrets,
 			"the value is not newer than the fleet's")
 	case !known && len(ch.data.Secrets) >= MaxSecrets && !ch.forgetRemovedSecret():
-		return refuse("Remove some. "+hintSecrets, "the fleet has reached its limit of %d secrets", MaxSecrets)
+		return refuse("Remove some, and let their machines apply that. "+hintSecrets,
+			"the fleet has reached its limit of %d secrets", MaxSecrets)
 	}
 
 	ch.putSecret(old, secret, c.Now)
@@ -134,8 +135,14 @@ func applySetSecret(ch *change, c *Command) *refusal {
 }
 
 // forgetRemovedSecret drops the entry that was removed first, and reports whether there was one.
+// An entry stays while a machine has yet to apply the removal. Without the entry, it would keep the value for ever.
 func (ch *change) forgetRemovedSecret() bool {
-	removed := slices.DeleteFunc(slices.Clone(ch.data.Secrets), func(s Secret) bool { return !s.Removed() })
+	removed := without(ch.data.Secrets, func(s Secret) bool { return !s.Removed() })
+	for m := range ch.Members() {
+		removed = slices.DeleteFunc(removed, func(s Secret) bool {
+			return slices.ContainsFunc(m.Deployment.Pending, s.isAbout)
+		})
+	}
 	if len(removed) == 0 {
 		return false
 	}
@@ -143,12 +150,6 @@ func (ch *change) forgetRemovedSecret() bool {
 	oldest := slices.MinFunc(removed, func(a, b Secret) int { return cmp.Compare(a.Revision, b.Revision) })
 	at, _ := ch.secretIndex(oldest.Name)
 	ch.data.Secrets = slices.Delete(slices.Clone(ch.data.Secrets), at, at+1)
-	for m := range ch.Members() {
-		if slices.ContainsFunc(m.Deployment.Pending, oldest.isAbout) { // Its next attempt still deletes the value.
-			m.withdraw(oldest.isAbout)
-			ch.put(m)
-		}
-	}
 	return true
 }
 

@@ -79,3 +79,19 @@ func TestRemovedSecretsMakeRoom(t *testing.T) {
 	_, second := restored.Secret("s3")
 	equal(t, []bool{first, second}, []bool{false, true})
 }
+
+// A machine deletes only the secrets that its fleet knows.
+func TestRemovedSecretStaysUntilItsMachinesHaveDeletedIt(t *testing.T) {
+	s := newFleet(t, RoleLearner)
+	pushFor(t, s)
+	must(t, s, setSecret("leaked", 1, id(1)))
+	try(t, s, 1, AttemptApplied)
+	for n := range MaxSecrets - 1 {
+		must(t, s, setSecret(fmt.Sprint("s", n), 1, "x=y"))
+	}
+
+	must(t, s, RemoveSecret("leaked", by, 1))
+	refused(t, s, setSecret("new", 1, "x=y"))
+	try(t, s, 1, AttemptApplied)
+	must(t, s, setSecret("new", 1, "x=y"))
+}
