@@ -70,6 +70,8 @@ type Status struct {
 	CutOff      bool   `json:"cut_off"`      // it failed because the network was not confirmed
 	Reverted    bool   `json:"reverted"`     // undo or the previous bundle's apply ran, and neither failed
 	RevertError string `json:"revert_error"` // why reverting failed
+	// ReplacesSecret is set if the attempt has a new value of a secret. A revert uses the previous value.
+	ReplacesSecret bool `json:"replaces_secret,omitempty"`
 
 	Current   int64  `json:"current"`   // serial of the last bundle that succeeded; 0 if it could not revert to that
 	HasCheck  bool   `json:"has_check"` // Runner.Check has a script to run

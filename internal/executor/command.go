@@ -20,7 +20,7 @@ type CommandOrder struct {
 	Batched bool `json:"batched,omitempty"`
 	// Stop kills the command, if this is the token of its signed StopDigest.
 	Stop string `json:"stop,omitempty"`
-	// These are the Request's. The leader sets them for each machine, together with Signed.
+	// LabelChanges and Secrets are as in Request. The leader sets them for each machine, together with Signed.
 	LabelChanges []string     `json:"label_changes,omitempty"`
 	Secrets      SecretUpdate `json:"secrets,omitzero"`
 }

@@ -38,6 +38,8 @@ func (s *Status) Failure() string {
 		return s.Error + " (during a repair, so nothing was reverted)"
 	case s.RevertError != "":
 		return s.Error + " (reverting failed: " + s.RevertError + ")"
+	case s.Reverted && s.Current == s.Serial && s.ReplacesSecret:
+		return s.Error + " (reverted to the previous secrets)"
 	case s.Reverted && s.Current == s.Serial:
 		return s.Error + " (the same bundle was applied again)"
 	case s.Reverted && s.Current != 0 && s.PreviousPush > 0:

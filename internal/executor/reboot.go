@@ -151,13 +151,16 @@ func inputsOf(header signed.Header, j Job, good *unpacked) string {
 	j.Soak = 0
 	j.Baseline = 0
 	j.Causes = nil
+
+	// Delete also names the secrets of all other machines. A new one of those must not make apply run again.
 	names := j.Secrets.Delete
 	j.Secrets.Delete = nil
 	for _, name := range names {
-		if good != nil && good.Secrets[name].Signer != "" { // The others are secrets of other machines.
+		if good != nil && good.Secrets[name].Signer != "" {
 			j.Secrets.Delete = append(j.Secrets.Delete, name)
 		}
 	}
+
 	encoded, _ := json.Marshal(j)
 	return fmt.Sprintf("%x", sha256.Sum256(append(encoded, header.Raw...)))
 }

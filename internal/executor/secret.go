@@ -11,6 +11,7 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
+	"time"
 
 	"pace-node/internal/durable"
 	"pace-node/internal/selector"
@@ -24,6 +25,18 @@ const secretsDir = "secrets" // in provisionedDir
 type SecretUpdate struct {
 	Signed []string `json:"signed,omitempty"` // signed files
 	Delete []string `json:"delete,omitempty"` // names
+}
+
+// TravelTime returns how much longer an order may take because it carries u. The link may be slow, or shared with
+// other orders. The limit keeps the leader's answer about a run within the timeout of pacectl.
+func (u SecretUpdate) TravelTime() time.Duration {
+	const perByte, longest = time.Second / 2000, 20 * time.Second
+
+	var total time.Duration
+	for _, document := range u.Signed {
+		total += time.Duration(len(document)) * perByte
+	}
+	return min(total, longest)
 }
 
 // secretSerials holds the highest serial that apply has seen, by fleet, name and key. It outlives a removed secret.
@@ -43,11 +56,12 @@ func serialKey(s signed.Secret, fingerprint string) string {
 	return s.Fleet + " " + s.Name + " " + fingerprint
 }
 
-// givenSecrets describes a folder of secrets.
+// givenSecrets describes the folder that giveSecrets has filled.
 type givenSecrets struct {
-	terms   map[string]secretTerms // by name
-	serials secretSerials          // of the signed files
-	refused []error                // about the signed files that are not in the folder
+	terms    map[string]secretTerms // of each value in the folder, by name
+	serials  secretSerials          // of the signed files that were accepted
+	refused  []error                // why the other signed files were not
+	replaces bool                   // a value differs from one that the last good attempt still has
 }
 
 // receiveSecrets fills the provisioned folder of the attempt in s, and records its secrets.
@@ -61,11 +75,13 @@ func (a *applier) receiveSecrets(s *state, request Request) error {
 
 	s.Secrets = s.Secrets.mergedWith(given.serials)
 	s.Trying.Secrets = given.terms
+	s.Status.ReplacesSecret = given.replaces
 	return syncFolders(provisioned)
 }
 
 // giveSecrets writes a request's secrets to a provisioned folder that already has its other files.
-// good is the last good attempt, or nil. A value that is older than those in seen is not used.
+// assigned has the labels that root has verified. good is the last good attempt, or nil.
+// It refuses a value that is older than one in seen, which prevents replays.
 func (a *applier) giveSecrets(
 	provisioned string, request Request, assigned map[string]string, good *unpacked, seen secretSerials,
 ) (given givenSecrets, err error) {
@@ -83,14 +99,18 @@ func (a *applier) giveSecrets(
 	given = givenSecrets{terms: terms, serials: secretSerials{}}
 	for _, document := range request.Secrets.Signed {
 		secret, err := a.verifySecret(document, request, keys, assigned, seen)
-		switch _, kept := values[secret.Name]; {
+		switch old, kept := given.terms[secret.Name]; {
 		case err == nil:
 			values[secret.Name] = secret.Value
-			given.terms[secret.Name] = secretTerms{Signer: secret.Signer, To: secret.To}
+			given.terms[secret.Name] = secretTerms{Signer: secret.Signer, To: secret.To, Serial: secret.Serial}
 			given.serials[serialKey(secret, secret.Signer)] = secret.Serial
-		case !kept || !errors.Is(err, errOlderSecret): // After a restore, the fleet may have the older value.
+			given.replaces = given.replaces || (kept && old.Serial != secret.Serial)
+		case errors.Is(err, errOlderSecret) && kept && old.Serial >= secret.Serial:
+			// The fleet was restored from a backup. The last good value is at least as new as the fleet's, so it stays.
+		default:
 			given.refused = append(given.refused, err)
 			delete(values, secret.Name)
+			delete(given.terms, secret.Name)
 		}
 	}
 
@@ -149,10 +169,11 @@ func (a *applier) verifySecret(
 	return secret, err
 }
 
-// secretTerms says under which conditions scripts may see a secret.
+// secretTerms is what was signed with a value. It says under which conditions scripts may see that value.
 type secretTerms struct {
 	Signer string   `json:"signer"` // fingerprint
 	To     []string `json:"to"`
+	Serial int64    `json:"serial"`
 }
 
 // selects reports whether a secret's selector matches this machine.

@@ -189,3 +189,26 @@ func TestOutputMasksSecrets(t *testing.T) {
 		}
 	})
 }
+
+// After a restore, the fleet may offer a value that lies between the last good one and one that has failed.
+func TestOutdatedValueIsNotReplacedByAnOlderOne(t *testing.T) {
+	m := newMachine(t, "")
+	picky := m.bundle(1, "apply", `grep -q good "$PACE_PROVISIONED/secrets/password"`)
+	give := func(serial int64, value string) {
+		m.request.Secrets.Signed = []string{signSecret(t, m.key, fleet, "password", serial, value)}
+	}
+	give(1, "good")
+	m.applies(picky)
+	give(3, "bad")
+	check(t, m.start(picky))
+	if status := m.ends(online, executor.Failed, 1); !strings.Contains(status.Failure(), "previous secrets") {
+		t.Errorf("the failure hides that the previous value is back: %s", status.Failure())
+	}
+
+	give(2, "good too")
+	if m.start(picky) == nil {
+		t.Fatal("apply runs with an older value than the fleet's")
+	}
+	give(1, "good")
+	m.applies(picky) // control
+}
