@@ -88,7 +88,7 @@ var (
 		"Provisioning steps that this machine refused, because their lease had expired.")
 )
 
-// Provisioning: delivering secrets and the helper's answer to each machine. Bundle rollouts are separate.
+// Provisioning: delivering the helper's answer to each machine. Bundles and secrets are separate.
 var (
 	ProvisionDiscoverCycles = counter("pace_provision_discover_cycles_total",
 		"Rounds of broadcast discovery, not counting paused ones.")
