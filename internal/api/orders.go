@@ -99,13 +99,6 @@ type ProbeAnswer struct {
 	Subnet netip.Prefix `json:"subnet,omitzero"`  // from which the machine reaches the leader
 }
 
-// Lacks reports whether the machine certainly does not have the bundle with this serial.
-func (a *ProbeAnswer) Lacks(serial int64) bool {
-	// An attempt that was just accepted, or that never started, leaves Serial empty.
-	knowsSerial := !a.Unsure && a.State != fleet.AttemptRunning && a.State != fleet.AttemptNotStarted
-	return knowsSerial && a.Serial != serial
-}
-
 // PrepareRequest asks a machine to download a bundle, and to make sure that it could start an attempt.
 type PrepareRequest struct {
 	Bundle fleet.Bundle `json:"bundle"`
@@ -143,7 +136,7 @@ type AttemptRequest struct {
 	Push   int            `json:"push,omitempty"`
 	Causes []terms.Change `json:"causes,omitempty"`
 
-	// Root verifies these. LabelChanges are signed documents, oldest first.
+	// Root verifies the labels and secrets. LabelChanges are signed documents, oldest first.
 	LabelChanges []string              `json:"label_changes,omitempty"`
 	Secrets      executor.SecretUpdate `json:"secrets,omitzero"`
 

@@ -37,7 +37,7 @@ type SecretStatus struct {
 	Serial    int64    `json:"serial"`    // about when it was signed, in Unix seconds
 	Signer    string   `json:"signer"`    // the key's fingerprint
 	Machines  int      `json:"machines"`  // how many it selects
-	Delivered int      `json:"delivered"` // how many of those machines have received it
+	Delivered int      `json:"delivered"` // how many of those machines have applied it
 	// Missing means that the leader does not have the value. If that lasts, set the secret again.
 	Missing bool `json:"missing,omitempty"`
 	// Recipients is the signed form of To. pacectl verifies it before it signs a new value for the same machines.

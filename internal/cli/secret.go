@@ -161,8 +161,8 @@ func (a *app) removeSecret(name string) error {
 
 	headline := func(verdict *api.Verdict, reach string) []string {
 		lines := []string{"The secret " + name + " is removed, and deleted on " + reach + "."}
-		if verdict.Counts[plan.OutcomeHeld] > 0 {
-			lines = append(lines, "A held machine keeps its copy until you release it.")
+		if verdict.Counts[plan.OutcomeHeld]+verdict.Counts[plan.OutcomeSkipped] > 0 {
+			lines = append(lines, "If a held or skipped machine has a copy, it keeps that until apply runs again.")
 		}
 		return lines
 	}

@@ -104,9 +104,6 @@ func (s *Service) RunCommand(ctx context.Context, from api.Sender, request api.R
 		}
 	}
 
-	ctx, cancel := context.WithTimeout(ctx, executor.MaxCommandWait+answerTimeout)
-	defer cancel()
-
 	var calls sync.WaitGroup
 	for i, id := range request.Machines {
 		if !slices.Contains(recipients, id) {
@@ -178,15 +175,21 @@ func describe(c signed.Command) string {
 
 // passOn asks one machine. It limits the reply, so that a hacked machine cannot spoil the answer for the others.
 func (s *Service) passOn(ctx context.Context, id string, command executor.CommandOrder) api.RunReply {
+	deadline := time.Now().Add(executor.MaxCommandWait + answerTimeout)
+
 	command.LabelChanges = nil
 	command.Secrets = executor.SecretUpdate{}
 	if command.Signed != "" {
-		command.Secrets = s.cfg.Secrets(ctx, id)
+		loading, cancel := context.WithTimeout(ctx, answerTimeout) // It may ask other voters for a value.
+		defer cancel()
+		command.Secrets = s.cfg.Secrets(loading, id)
 		for _, change := range s.node.View().LabelChanges(id) {
 			command.LabelChanges = append(command.LabelChanges, change.Signed)
 		}
 	}
 
+	ctx, cancel := context.WithDeadline(ctx, deadline.Add(command.Secrets.TravelTime()))
+	defer cancel()
 	result, err := api.OrderRun.Send(ctx, s.node, id, command)
 	if err != nil {
 		return api.RunReply{NoAnswer: api.ClipReason(err.Error())}

@@ -5,6 +5,8 @@ import (
 	"context"
 	"fmt"
 	"slices"
+	"strconv"
+	"strings"
 	"time"
 
 	"pace-node/internal/api"
@@ -40,7 +42,7 @@ type attempt struct {
 	state      fleet.AttemptState // as last reported
 	started    bool               // the machine has said that its scripts run
 	withdrawn  bool               // it must no longer start, which is not the machine's problem
-	obstacle   string             // why the leader has not sent the order to apply
+	obstacle   string             // why its secrets cannot reach it; the leader then only watches
 	rebooted   bool
 	heard      time.Time // when the machine last reported progress
 	phaseBegan time.Time // when the phase order.Seen began
@@ -49,6 +51,18 @@ type attempt struct {
 // attemptID makes the number of an attempt unique across fleets and recoveries.
 func attemptID(v *fleet.View, number uint64) string {
 	return fmt.Sprintf("%s-%d-%d", v.FleetID(), v.Epoch(), number)
+}
+
+// hasLost reports whether a machine certainly lacks its last success, as after a reinstall or a restored snapshot.
+func hasLost(known *fleet.Deployment, answer api.ProbeAnswer) bool {
+	// An attempt that was just accepted, or that never started, says nothing about the machine's record.
+	hasRecord := !answer.Unsure && answer.State != fleet.AttemptRunning && answer.State != fleet.AttemptNotStarted
+
+	// An earlier attempt with the same bundle had other secrets or labels. See attemptID for the format.
+	number, err := strconv.ParseUint(answer.Attempt[strings.LastIndex(answer.Attempt, "-")+1:], 10, 64)
+	isEarlier := err == nil && known.State == fleet.AttemptApplied && number < known.Attempt
+
+	return known.AtRest() && hasRecord && (answer.Serial != known.Serial || isEarlier)
 }
 
 // followAttemptLocked makes sure that a goroutine follows m's attempt while it is open.
@@ -133,7 +147,7 @@ func (l *leader) follow(ctx context.Context, t *attempt) {
 		}
 
 		order, request := api.OrderWatch, t.order
-		if t.withdrawn = !mayStart(v, &m); !t.started && !t.withdrawn {
+		if t.withdrawn = !mayStart(v, &m); !t.started && !t.withdrawn && t.obstacle == "" {
 			if complete, err := l.withInputs(ctx, t.order, v, &m); err != nil {
 				t.obstacle = err.Error()
 			} else {
@@ -142,8 +156,12 @@ func (l *leader) follow(ctx context.Context, t *attempt) {
 		}
 
 		// After a timeout, the session pings the machine. So a frozen machine is marked as offline.
-		call, cancel := context.WithTimeout(ctx, heartbeat+probeTimeout)
+		travel := request.Secrets.TravelTime()
+		call, cancel := context.WithTimeout(ctx, heartbeat+probeTimeout+travel)
 		answer, err := order.Send(call, l.node, t.id, request)
+		if err != nil && call.Err() != nil && travel > probeTimeout { // Sending them again at once would fill the link.
+			t.obstacle = "its secrets did not reach it in time; check its link, or give it smaller secrets"
+		}
 		cancel()
 
 		if ctx.Err() != nil || l.noteProgress(t, answer, err) || !limit.Sleep(ctx, retry.Delay(asked, 0)) {
@@ -187,7 +205,11 @@ func (l *leader) noteProgress(t *attempt, news api.Progress, err error) (ended b
 	case fleet.AttemptNotStarted:
 		news.Error = cmp.Or(t.obstacle, news.Error)
 		v := l.node.View()
-		if m, _ := v.Member(t.id); !t.withdrawn && mayStart(v, &m) { // Otherwise a command may have fixed the problem.
+		m, _ := v.Member(t.id)
+
+		// A command since the grant may have fixed the problem. The machine then needs no backoff.
+		obstacleRemains := t.obstacle != "" && m.Deployment.Secrets < t.number
+		if obstacleRemains || (!t.withdrawn && mayStart(v, &m)) {
 			c.fail(news.Error)
 		}
 	case fleet.AttemptApplied, fleet.AttemptFailed, fleet.AttemptCutOff, fleet.AttemptNeedsReboot,

@@ -298,7 +298,7 @@ func (s *Service) start(ctx context.Context, o api.AttemptRequest) error {
 
 	if o.HelperFiles != "" { // The provisioning queue notices the damage too.
 		if err := s.cfg.VerifyHelperFiles(o.HelperFiles); err != nil {
-			return fmt.Errorf("the helper's files are damaged, and it waits for a new copy: %w", err)
+			return fmt.Errorf("the helper's files are damaged or outdated, and it waits for a new copy: %w", err)
 		}
 	}
 

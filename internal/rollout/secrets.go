@@ -15,8 +15,9 @@ import (
 
 // A secret's value travels in the orders that start scripts, as labels do. So only root and the voters keep values.
 
-// maxSecrets is how many secrets one machine may get. They fit into one order.
-const maxSecrets = 64
+// maxSecretBytes limits the signed files of one machine. Each of its attempts and runs carries them all, and the leader
+// holds those of up to api.MaxRunMachines in memory.
+const maxSecretBytes = 512 << 10
 
 // SetSecret stores a value on the voters, and commits it.
 func (s *Service) SetSecret(ctx context.Context, from api.Sender, r api.SecretRequest) (api.Done, error) {
@@ -88,7 +89,8 @@ func (s *Service) RemoveSecret(ctx context.Context, from api.Sender, r api.Secre
 		"The secret "+r.Name+" is removed. Its machines delete their copies, and run apply again.")
 }
 
-// changeSecrets commits a command. It may have fixed the problem of each machine that it concerns.
+// changeSecrets commits a command, and ends the backoff of the machines that it concerns.
+// They may be blocked by the value that it replaces or removes.
 func (s *Service) changeSecrets(ctx context.Context, command fleet.Command, text string) (api.Done, error) {
 	before := s.node.View().Revision()
 	done, err := s.change(ctx, text, command)
@@ -133,31 +135,41 @@ func (s *Service) ListSecrets(context.Context, api.Sender, api.None) (api.Secret
 func (s *Service) SecretsForRun(ctx context.Context, id string) executor.SecretUpdate {
 	v := s.node.View()
 	m, _ := v.Member(id)
-	update, _ := s.secretsFor(ctx, v, &m, func(fleet.Change) bool { return false }) // A command may be the repair.
+
+	// A missing value must not block a command, which may be the way to repair the fleet.
+	update, _ := s.secretsFor(ctx, v, &m, func(fleet.Change) bool { return false })
 	return update
 }
 
-// secretsFor returns m's secrets, apart from the values that are left out. If m needs a value that cannot be sent, it
-// returns the others and an error.
+// secretsFor returns m's secrets. leftOut names the stopped values, for which m keeps its last good ones.
+// If m needs a value that cannot be sent, it returns the others and an error.
 func (s *Service) secretsFor(
 	ctx context.Context, v *fleet.View, m *fleet.Member, leftOut func(fleet.Change) bool,
 ) (update executor.SecretUpdate, missing error) {
+	size := 0
 	for _, secret := range v.Secrets() {
 		switch {
-		case !secret.Selects(m.ID, m.Labels):
+		case !secret.Selects(m.ID, m.Labels): // That includes the removed ones.
 			update.Delete = append(update.Delete, secret.Name)
+			continue
 		case leftOut(secret.Change()):
-		case len(update.Signed) == maxSecrets:
-			missing = fmt.Errorf("a machine gets at most %d secrets; to see them, run: pacectl secret list", maxSecrets)
+			continue
 		case s.cfg.Signers.Removed(secret.Signer):
 			missing = fmt.Errorf("the fleet has removed the signer of the secret %s; "+
 				"choose a new value, and run: pacectl secret set %[1]s", secret.Name)
+			continue
+		}
+
+		switch document, err := s.signedFile(ctx, secret); {
+		case document == "" && v.Has(m, secret.Change()): // The voters have lost the value, but root keeps it.
+		case document == "":
+			missing = err
+		case size+len(document) > maxSecretBytes:
+			missing = fmt.Errorf("its signed secrets are larger than %d KiB together; "+
+				"remove some. To see them, run: pacectl secret list", maxSecretBytes>>10)
 		default:
-			if document, err := s.signedFile(ctx, secret); document != "" {
-				update.Signed = append(update.Signed, document)
-			} else if !v.Has(m, secret.Change()) {
-				missing = err
-			}
+			size += len(document)
+			update.Signed = append(update.Signed, document)
 		}
 	}
 	return update, missing

@@ -1,13 +1,16 @@
 package rollouts
 
 import (
+	"fmt"
 	"os"
+	"strings"
 	"testing"
 	"time"
 
 	"pace-node/internal/api"
 	"pace-node/internal/executor"
 	"pace-node/internal/schedule/plan"
+	"pace-node/internal/signed"
 	"pace-node/test/bundletest"
 	"pace-node/test/sim"
 )
@@ -33,7 +36,7 @@ func TestRevertingGetsNoRemovedSecret(t *testing.T) {
 	})
 }
 
-// A machine that was off may still trust the removed key when its secrets are delivered.
+// A machine that was off may still trust the removed key when it gets its secrets.
 func TestRemovedSignersSecretIsNotDelivered(t *testing.T) {
 	runWithSecrets(t, 1, 1, func(s *safe) {
 		leader, birch, bob := s.hosts[0], s.hosts[1], bundletest.NewKey(t)
@@ -72,5 +75,61 @@ func TestApplyWaitsUntilTheHelpersFilesAreRepaired(t *testing.T) {
 		s.push(change{name: "reader", apply: failsIf(damaged)})
 		s.wantState(plan.UpToDate, h)
 		s.wantRuns("reader", 1)
+	})
+}
+
+func TestMachineFromASnapshotGetsTheNewestSecret(t *testing.T) {
+	runWithSecrets(t, 1, 1, func(s *safe) {
+		birch := s.hosts[1]
+		s.set(first, birch.ID())
+		s.wantSeen(birch, first)
+		birch.Stop()
+		snapshot := birch.Disk()
+		birch.Start()
+		s.set(second)
+		s.wantSeen(birch, second)
+
+		birch.Stop()
+		birch.SetDisk(snapshot).Start()
+		s.wait(time.Minute)
+		s.wantSeen(birch, second)
+		s.wantHolders(birch, first)
+	})
+}
+
+// setLarge sets secrets of the largest size, with the names 0, 1 and so on.
+func (s *safe) setLarge(count int, to string) {
+	for i := range count {
+		document := s.signSecret(s.key, fmt.Sprint(i), strings.Repeat("x", signed.MaxSecret), to)
+		s.Must(s.leader().Do(api.SetSecret.With(api.SecretRequest{Signed: document})))
+	}
+}
+
+func TestLargeSecretsCrossAThinLink(t *testing.T) {
+	runWithSecrets(t, 1, 0, func(s *safe) {
+		far := s.addBranch(1).learners[0]
+		s.wantState(plan.UpToDate, far)
+		s.setLarge(11, far.ID())
+		s.wantState(plan.UpToDate, far)
+		s.wantExit(s.pacectl("run", far.ID(), "--key="+s.key.File, "--", "true"), 0)
+
+		s.setLarge(12, far.ID())
+		s.Contains(s.wantState(plan.Blocked, far), "secret list")
+		s.Must(s.leader().Do(api.RemoveSecret.With(api.SecretRef{Name: "0"})))
+		s.wantState(plan.UpToDate, far)
+	})
+}
+
+func TestLinkThatIsTooThinForTheSecretsBlocksItsMachine(t *testing.T) {
+	runWithSecrets(t, 1, 0, func(s *safe) {
+		b := s.addBranch(1)
+		far := b.learners[0]
+		s.wantState(plan.UpToDate, far)
+		b.link.BytesPerSecond = 4000
+		s.setLarge(5, far.ID())
+		s.Contains(s.wantState(plan.Blocked, far), "secrets")
+
+		b.link.BytesPerSecond = 40_000
+		s.wantState(plan.UpToDate, far)
 	})
 }
