@@ -129,7 +129,7 @@ func TestFailuresUnderALimitedKeyEndNoOtherStop(t *testing.T) {
 		must(t, s, Announce(id(2), wire.Announce{Distribution: fmt.Sprint(i), Format: Format}))
 		stolen := release(Bundle{Serial: int64(s.View().Revision())})
 		stolen.Only, stolen.Limited, stolen.Signer = Selector{id(2)}, true, "ci"
-		must(t, s, Push(stolen, by, 1))
+		must(t, s, AddPush(stolen, by, 1))
 		try(t, s, 2, AttemptNeedsReboot)
 	}
 
