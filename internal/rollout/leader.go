@@ -124,10 +124,7 @@ func (l *leader) step(ctx context.Context) (busy bool, err error) {
 		l.askDeferred(ctx, id)
 	}
 
-	switch {
-	case l.hasBadNews():
-		return true, nil
-	case len(next.Grant) > 0:
+	if len(next.Grant) > 0 {
 		if !l.heldCanariesAnswer(ctx, v, facts) {
 			return true, nil
 		}
@@ -160,9 +157,9 @@ func (l *leader) grant(ctx context.Context, v *fleet.View, attempts []fleet.Atte
 
 	attempts = slices.DeleteFunc(attempts, func(attempt fleet.Attempt) bool {
 		_, found := doubtful.Load(attempt.ID)
-		return found
+		return found || l.hasBadNews(v, attempt)
 	})
-	if len(attempts) == 0 || l.hasBadNews() {
+	if len(attempts) == 0 {
 		return nil
 	}
 	command := fleet.Grant(attempts, v.Revision())
@@ -188,12 +185,14 @@ func (l *leader) heldCanariesAnswer(ctx context.Context, v *fleet.View, facts pl
 	return true
 }
 
-// hasBadNews reports whether an uncommitted report may stop the rollout. The plan does not know such a report.
-func (l *leader) hasBadNews() bool {
+// hasBadNews reports whether an uncommitted failure may stop an attempt. The plan does not know such a failure.
+// Other failures must not count, or a few machines that fail in turn could keep all others from starting.
+func (l *leader) hasBadNews(v *fleet.View, attempt fleet.Attempt) bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	return slices.ContainsFunc(l.reports, func(r fleet.Report) bool {
-		return r.State.Failed() || r.State == fleet.AttemptMissing
+		m, _ := v.Member(r.ID)
+		return (r.State.Failed() || r.State == fleet.AttemptMissing) && plan.MayStop(v, &m, attempt)
 	})
 }
 

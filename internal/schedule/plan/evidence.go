@@ -176,3 +176,14 @@ func (e *evidence) stopper(c fleet.Change, m *machine, group string) *fleet.Fail
 func (m *machine) heeds(limitedSigner string) bool {
 	return limitedSigner == "" || limitedSigner == m.newest.LimitedSigner()
 }
+
+// MayStop reports whether a failure of m's latest attempt could stop another machine's attempt.
+func MayStop(v *fleet.View, m *fleet.Member, attempt fleet.Attempt) bool {
+	failed := &m.Deployment
+	within := v.Rollout().Push(failed.Tried).LimitedSigner()
+	sharesFamily := slices.ContainsFunc(attempt.Carried, func(part fleet.Part) bool {
+		return slices.ContainsFunc(failed.Carried, func(other fleet.Part) bool { return other.Family() == part.Family() })
+	})
+	heeds := within == "" || within == v.Rollout().Push(attempt.Push).LimitedSigner()
+	return heeds && (sharesFamily || (failed.Repair && attempt.Repair))
+}

@@ -260,3 +260,48 @@ func TestOperatorGetsASecretPastALyingCanary(t *testing.T) {
 		s.wantState(plan.UpToDate, append(s.prod, s.voter)...)
 	})
 }
+
+func TestMachinesThatGoMissingInTurnCancelNoOtherGrant(t *testing.T) {
+	const liars, turn = 16, 4 * time.Second // Each is silent for just over a minute.
+
+	runWithPipeline(t, func(s *pipeline) {
+		hosts := make([]*host, liars+1)
+		for i := range hosts {
+			hosts[i] = s.addWith("env", "staging")
+		}
+		s.wantState(plan.UpToDate, hosts...)
+		for _, h := range s.staged {
+			s.do(api.Hold, h)
+		}
+		slow := hosts[liars]
+		s.do(api.Hold, slow)
+
+		upToDate := fmt.Sprintf(`{"serial":%d}`, s.voter.View().Rollout().Newest().Serial)
+		began := time.Now()
+		for i, h := range hosts[:liars] {
+			s.impersonate(h, func(_ context.Context, payload string) string {
+				var order struct{ Request api.AttemptRequest }
+				isMyTurn := int(time.Since(began)/turn)%liars == i && time.Since(began)%turn < 2*time.Second
+				if json.Unmarshal([]byte(payload), &order) != nil || order.Request.Attempt == "" || !isMyTurn {
+					return upToDate
+				}
+				return string(sim.JSON(api.Progress{Attempt: order.Request.Attempt, State: fleet.AttemptRunning}))
+			})
+		}
+		for i := range liars { // Each push gets another canary.
+			s.steal(change{name: fmt.Sprint(i)})
+			s.wait(2 * time.Second)
+		}
+
+		// Each grant includes this machine, and waits for its answer.
+		s.impersonate(slow, func(ctx context.Context, _ string) string {
+			limit.Sleep(ctx, turn+turn/8)
+			return upToDate
+		})
+		s.wait(3 * time.Minute)
+		s.do(api.Release, slow)
+		s.steal(stolen)
+		s.wait(20 * time.Second)
+		s.wantHotfix()
+	})
+}
