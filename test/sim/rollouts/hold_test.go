@@ -36,7 +36,7 @@ func TestLocalHoldNeedsNoVoterAndEndsByItself(t *testing.T) {
 		s.rollOut(v1)
 		s.wantVerdict(held, api.OK, "")
 		leader.Stop()
-		s.Equal(sim.Ask(held.Machine, api.GetOverview, api.None{}).Verdict.Level, api.Warning) // It knows no results.
+		s.wantVerdict(held, api.Warning, conditions.NoResults)
 		s.typeOn(held, 2, "hold")
 		s.typeOn(held, 4, "hold", "--for=31d")
 		s.typeOn(held, 0, "hold", "--for=1h", "--reason=debugging TLS")
