@@ -85,32 +85,45 @@ func (s *site) useHelper() (file string) {
 }
 
 func TestCommandDoesNotReportTheErrorThatItFixes(t *testing.T) {
-	run(t, 1, 1, func(s *site) {
-		birch := s.hosts[1]
-		answer := s.useHelper()
-		s.rollOut(v1)
+	// Each case has its own fleet. After a minute, the leader would notice an invalid answer and stop provisioning.
+	onSlowLink := func(name string, test func(s *site, birch *host, answer string)) {
+		t.Run(name, func(t *testing.T) {
+			run(t, 1, 1, func(s *site) {
+				birch := s.hosts[1]
+				answer := s.useHelper()
+				s.rollOut(v1)
 
-		// The link is slow, so the command asks before the next delivery has a result.
-		link := &netsim.Link{BytesPerSecond: 1000}
-		s.TCP.Route(func(_, to netip.Addr) *netsim.Link { return map[netip.Addr]*netsim.Link{birch.Addr: link}[to] })
-		commands := []func(value string) *command{
-			func(string) *command { return s.pacectl("apply", birch.Name) },
-			func(value string) *command {
-				return s.pacectl("label", "--yes", "--key="+s.key.File, birch.Name, "room="+value)
-			},
-		}
-		for _, start := range commands {
-			for _, obstacle := range []struct {
-				answer string
-				status int
-			}{{"{", 1}, {`{"defer":true}`, 75}} {
-				s.WriteFile(answer, obstacle.answer)
-				s.wantExit(start("a"), obstacle.status)
+				// The link is slow, so the command asks before the next delivery has a result.
+				links := map[netip.Addr]*netsim.Link{birch.Addr: {BytesPerSecond: 1000}}
+				s.TCP.Route(func(_, to netip.Addr) *netsim.Link { return links[to] })
+				test(s, birch, answer)
+			})
+		})
+	}
+
+	for name, start := range map[string]func(s *site, birch *host, value string) *command{
+		"apply": func(s *site, birch *host, _ string) *command { return s.pacectl("apply", birch.Name) },
+		"label": func(s *site, birch *host, value string) *command {
+			return s.pacectl("label", "--yes", "--key="+s.key.File, birch.Name, "room="+value)
+		},
+	} {
+		for obstacle, status := range map[string]int{"{": 1, `{"defer":true}`: 75} {
+			onSlowLink(name+obstacle, func(s *site, birch *host, answer string) {
+				s.WriteFile(answer, obstacle)
+				s.wantExit(start(s, birch, "a"), status)
+
+				// No retry may come before the command. It would fill the link, and the next query would time out.
+				s.until(patience, func() bool {
+					due := s.leader().QueueEntry(birch.Machine).DueMS
+					return due != nil && *due > (8*time.Second).Milliseconds()
+				})
 				s.WriteFile(answer, helperAnswer)
-				s.wantExit(start("b"), 0)
-			}
+				s.wantExit(start(s, birch, "b"), 0)
+			})
 		}
+	}
 
+	onSlowLink("secret", func(s *site, birch *host, _ string) {
 		alice := s.key
 		s.key = bundletest.NewKey(t)
 		s.trust(s.leader())
