@@ -225,6 +225,8 @@ type MemberStatus struct {
 	ConfigurationError string `json:"configuration_error,omitempty"`
 	// ConfigurationMS is how long that state has lasted, if known. A wait counts from the oldest change that it lacks.
 	ConfigurationMS int64 `json:"configuration_ms,omitempty"`
+	// BehindMS is how long it has lacked a change, whatever its state.
+	BehindMS int64 `json:"behind_ms,omitempty"`
 	// Hold and Unhealthy, which says why check fails, are set whatever Configuration shows.
 	Hold      *HoldStatus `json:"hold,omitempty"`
 	Unhealthy string      `json:"unhealthy,omitempty"`

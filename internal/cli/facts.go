@@ -15,6 +15,7 @@ var builtInFactsHelp = "Built in: " + strings.Join(wire.BuiltInFacts, ", ") + ".
 
 // factsHelp ends the help of the commands that may select by facts.
 var factsHelp = "\n\nfacts.NAME=VALUE selects by what machines report: facts.os=linux, windows or darwin.\n" +
+	"The whole value must match. To compare values, list them with machines --columns.\n" +
 	builtInFactsHelp + "\n" +
 	"To add your own, give the bundle a script named facts that prints NAME=VALUE lines."
 

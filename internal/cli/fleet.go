@@ -142,6 +142,9 @@ func (a *app) pick(word string, members []member) (member, error) {
 	if similar := a.similar(word); len(similar) > 0 {
 		hint = "Did you mean " + strings.Join(similar[:min(len(similar), 3)], " or ") + "?"
 	}
+	if strings.HasPrefix(word, selector.FactPrefix) {
+		hint = "A fact selects only as facts.NAME=VALUE. To compare values, run: pacectl machines --columns=NAME"
+	}
 	return member{}, refusal("unknown-machine", hint, "there is no machine %q", word)
 }
 

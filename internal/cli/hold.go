@@ -106,6 +106,9 @@ func describeState(m member) styled {
 	if ends {
 		state.text += " for " + strings.Replace(duration(m.Hold.LeftMS), " ", " more ", 1)
 	}
+	if m.Configuration == plan.Held && m.BehindMS >= time.Minute.Milliseconds() {
+		state.text = "outdated for " + duration(m.BehindMS) + "; " + state.text
+	}
 	return state
 }
 

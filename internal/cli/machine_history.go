@@ -2,6 +2,7 @@ package cli
 
 import (
 	"cmp"
+	"errors"
 	"slices"
 	"strconv"
 	"strings"
@@ -12,6 +13,7 @@ import (
 	"pace-node/internal/api"
 	"pace-node/internal/config"
 	"pace-node/internal/executor"
+	"pace-node/internal/limit"
 )
 
 // machineHistory prints a machine's attempts and runs since a time, in Unix seconds.
@@ -74,7 +76,9 @@ func entryRow(e executor.Entry, signers signerNames) []styled {
 		what = append(what[:whatWidth-3], []rune("...")...)
 	}
 
-	by := each(e.Signers, func(s executor.Signer) string { return signers.show(s.Fingerprint, s.Name) })
+	by := each(e.Signers, func(s executor.Signer) string { // Each machine may have its own name for a key.
+		return signers.show(s.Fingerprint, cmp.Or(signers.authorOf(s.Fingerprint), s.Name))
+	})
 	result := plain(e.Result)
 	if e.Outcome == executor.OutcomeFailed {
 		result = red(e.Result)
@@ -148,12 +152,40 @@ func dayAndTime(unix int64) string {
 
 // addSinceFlag declares --since. The result returns the earliest time to show, in Unix seconds.
 func addSinceFlag(cmd *cobra.Command) (start func() int64) {
-	var span time.Duration
-	addDurationFlag(cmd.Flags(), &span, "since", 0, "show only what happened in the last `DURATION`, such as 2h or 7d")
-	return func() int64 {
-		if !cmd.Flags().Changed("since") {
-			return 0
+	var value sinceValue
+	cmd.Flags().Var(&value, "since",
+		"show only what happened since `WHEN`: a duration such as 2h or 7d, a date or a weekday")
+	return func() int64 { return value.unix }
+}
+
+// sinceValue implements pflag.Value.
+type sinceValue struct {
+	typed string
+	unix  int64
+}
+
+func (s *sinceValue) Type() string   { return "time" }
+func (s *sinceValue) String() string { return s.typed }
+
+func (s *sinceValue) Set(text string) error {
+	at, err := parseSince(text, time.Now())
+	*s = sinceValue{typed: text, unix: at.Unix()}
+	return err
+}
+
+// parseSince reads a duration before now, a date, or the latest weekday of that name. Days begin at local midnight.
+func parseSince(text string, now time.Time) (time.Time, error) {
+	for back := range 7 {
+		day := time.Date(now.Year(), now.Month(), now.Day()-back, 0, 0, 0, 0, now.Location())
+		if strings.EqualFold(text, day.Format("Monday")) || strings.EqualFold(text, day.Format("Mon")) {
+			return day, nil
 		}
-		return time.Now().Add(-span).Unix()
 	}
+	if day, err := time.ParseInLocation(time.DateOnly, text, now.Location()); err == nil {
+		return day, nil
+	}
+	if span, err := limit.ParseDuration(text); err == nil && span >= 0 {
+		return now.Add(-span), nil
+	}
+	return now, errors.New("expected a duration such as 2h or 7d, a date such as 2026-03-31, or a weekday")
 }

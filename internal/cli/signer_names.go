@@ -47,9 +47,13 @@ func (a *app) signerNames(f *fleet) signerNames {
 
 // show describes a signer. author is the name in the signed document, if it has one.
 func (n signerNames) show(fingerprint, author string) string {
-	signedIt := func(push api.Pushed) bool { return push.Signer == fingerprint }
-	if at := slices.IndexFunc(n.pushes, signedIt); at >= 0 {
-		author = cmp.Or(author, n.pushes[at].Author)
+	return showSigner(cmp.Or(n.listed[fingerprint], author, n.authorOf(fingerprint)), fingerprint)
+}
+
+// authorOf returns the name in a key's newest push, or "".
+func (n signerNames) authorOf(fingerprint string) string {
+	if at := slices.IndexFunc(n.pushes, func(push api.Pushed) bool { return push.Signer == fingerprint }); at >= 0 {
+		return n.pushes[at].Author
 	}
-	return showSigner(cmp.Or(n.listed[fingerprint], author), fingerprint)
+	return ""
 }

@@ -233,7 +233,7 @@ func (n *Node) openConfiguration(cfg Config) (err error) {
 		Node: self, Dir: filepath.Join(dir, statedir.RolloutDir), Runner: root, Signers: b.Signers,
 		Board: b.Board, Logger: b.Log, Power: cfg.Bundles.Power, HoldFile: filepath.Join(dir, statedir.HoldFile),
 		VerifyHelperFiles: func(digest string) error { return b.Agent.Verify(digest) },
-		FactsChanged:      b.Refresh,
+		Announce:          b.Refresh,
 		Machine:           machine,
 		SecretsDir:        filepath.Join(dir, statedir.SecretsDir),
 	})

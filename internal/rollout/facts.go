@@ -33,5 +33,5 @@ func (s *Service) collectFacts(ctx context.Context, status executor.Status) {
 	s.own.mu.Lock()
 	s.own.facts = facts
 	s.own.mu.Unlock()
-	s.cfg.FactsChanged()
+	s.cfg.Announce()
 }

@@ -118,6 +118,7 @@ func (s *Service) LocalHold() fleet.Hold { return s.localHold.Load().At(time.Now
 func (s *Service) saveHold(hold fleet.Hold) error {
 	s.savingHold.Lock()
 	defer s.savingHold.Unlock()
+	defer s.cfg.Announce()
 
 	encoded, _ := json.Marshal(hold)
 	if err := durable.WriteFileAtomic(s.cfg.HoldFile, encoded, 0o600, nil); err != nil {

@@ -79,8 +79,8 @@ type Config struct {
 	Power      executor.Power // may be nil
 	// VerifyHelperFiles returns an error unless the files from the provisioning helper are intact, and have this digest.
 	VerifyHelperFiles func(digest string) error
-	// FactsChanged is called when the result of ScriptFacts has changed.
-	FactsChanged func()
+	// Announce is called when the result of ScriptFacts or LocalHold has changed.
+	Announce func()
 }
 
 // Service is one node's part in rollouts. It is safe for concurrent use.

@@ -119,6 +119,9 @@ func describeMachine(p *plan.Plan, m *fleet.Member, out *api.MemberStatus) {
 	if since := plan.Since(out.Configuration, m); since > 0 {
 		out.ConfigurationMS = max(p.Facts().Now-since, 0) * 1000
 	}
+	if since := m.Deployment.BehindSince; since > 0 {
+		out.BehindMS = max(p.Facts().Now-since, 0) * 1000
+	}
 	out.Hold = DescribeHold(m.Deployment.ShownHold())
 	out.Unhealthy = m.Deployment.Unhealthy
 

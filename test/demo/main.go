@@ -64,7 +64,8 @@ func run(ctx context.Context, binary string, check bool) error {
 	fmt.Printf("\nAll %d steps passed in %.1f seconds.\n", len(steps), time.Since(began).Seconds())
 	if !check {
 		d.printHints()
-		<-ctx.Done()
+		<-d.ctx.Done()
+		return context.Cause(d.ctx)
 	}
 	return nil
 }

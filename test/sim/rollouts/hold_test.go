@@ -52,6 +52,7 @@ func TestLocalHoldNeedsNoVoterAndEndsByItself(t *testing.T) {
 		s.Contains(s.wantExit(s.pacectl("machines", "held"), 0), "more minutes")
 		s.wait(45 * time.Minute)
 		s.wantRuns(v2.name, 1)
+		s.Equal(s.status(held).BehindMS >= (45*time.Minute).Milliseconds(), true)
 
 		s.wait(10 * time.Minute)
 		s.wantState(plan.UpToDate, held)
@@ -62,8 +63,10 @@ func TestLocalHoldStopsAnOrderThatIsOnItsWay(t *testing.T) {
 	run(t, 1, 1, func(s *site) {
 		held := s.hosts[1]
 		s.rollOut(v1)
+		s.wait(time.Minute)
 		s.typeOn(held, 0, "hold", "--for=1h")
-		s.wantState(plan.Held, held)
+		s.wait(time.Second) // The voters hear of it at once.
+		s.Equal(s.status(held).Configuration, plan.Held)
 		s.push(v2)
 		s.wantState(plan.UpToDate, s.hosts[0])
 
