@@ -250,7 +250,8 @@ func withID(members []member, id string) member {
 
 // lostVoterAdvice says how to go on without an offline voter. It returns "" for other machines, and without a leader.
 func (f *fleet) lostVoterAdvice(m member) string {
-	if m.Role != fleetstate.RoleVoter || m.Status != api.Offline || f.leaderless() || f.Leader == nil || f.Leader.ID == m.ID {
+	anotherLeads := !f.leaderless() && f.Leader != nil && f.Leader.ID != m.ID
+	if m.Role != fleetstate.RoleVoter || m.Status != api.Offline || !anotherLeads {
 		return ""
 	}
 	return "To go on without it: pacectl demote " + f.arg(m) + ". If it is gone for good: pacectl remove " + f.arg(m)

@@ -77,7 +77,7 @@ type Config struct {
 	SecretsDir string         // where a voter keeps the values; created on first use
 	HoldFile   string         // where the local hold is kept
 	Power      executor.Power // may be nil
-	// VerifyHelperFiles returns an error unless the files from the provisioning helper are intact, and have this digest.
+	// VerifyHelperFiles returns an error unless the helper's files are intact, and have this digest.
 	VerifyHelperFiles func(digest string) error
 	// Announce is called when the result of ScriptFacts or LocalHold has changed.
 	Announce func()

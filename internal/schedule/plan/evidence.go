@@ -182,7 +182,7 @@ func MayStop(v *fleet.View, m *fleet.Member, attempt fleet.Attempt) bool {
 	failed := &m.Deployment
 	within := v.Rollout().Push(failed.Tried).LimitedSigner()
 	sharesFamily := slices.ContainsFunc(attempt.Carried, func(part fleet.Part) bool {
-		return slices.ContainsFunc(failed.Carried, func(other fleet.Part) bool { return other.Family() == part.Family() })
+		return slices.ContainsFunc(failed.Carried, func(own fleet.Part) bool { return own.Family() == part.Family() })
 	})
 	heeds := within == "" || within == v.Rollout().Push(attempt.Push).LimitedSigner()
 	return heeds && (sharesFamily || (failed.Repair && attempt.Repair))

@@ -42,7 +42,8 @@ func (l *lab) attackRoot() {
 	}
 	push := func(key bundletest.Key, secrets ...string) kit.Result {
 		file := key.Bundle(l.t, self.Fleet, serial, map[string]string{"apply": "#!/bin/sh\ntouch /root/by-bob\n"})
-		job := executor.Request{Fleet: self.Fleet, Machine: self.Machine, Secrets: executor.SecretUpdate{Signed: secrets}}
+		job := executor.Request{Fleet: self.Fleet, Machine: self.Machine}
+		job.Secrets.Signed = secrets
 		return l.callRoot(object{"method": "start", "job": job}, file)
 	}
 	secret := bob.Secret(l.t, self.Fleet, "db-password", serial, "bobs-revenge", "all")
