@@ -37,7 +37,8 @@ func (s *storm) isRepairing(h *host) bool {
 	return status.Repair && status.Phase.Running()
 }
 
-// checkRepairs checks that no repair reverts or counts against a change, and that each group has one at a time.
+// checkRepairs checks that no repair reverts or counts against a change.
+// Each group has one at a time for each push.
 func (s *storm) checkRepairs() {
 	const sinceFault = 6 * time.Minute // A host that was missing has given up its position.
 
@@ -61,9 +62,10 @@ func (s *storm) checkRepairs() {
 		if !status.Phase.Running() || !undisturbed {
 			continue
 		}
-		if other := repairing[m.Labels["role"]]; other != nil {
+		pool := m.Labels["role"] + " " + executor.PushName(status.Push)
+		if other := repairing[pool]; other != nil {
 			s.Fatalf("%s and %s are repaired at once", h.Name, other.Name)
 		}
-		repairing[m.Labels["role"]] = h
+		repairing[pool] = h
 	}
 }
