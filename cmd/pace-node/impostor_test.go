@@ -78,7 +78,7 @@ func impostor(ts *testscript.TestScript, args []string) {
 	agree := func(_ context.Context, _ *transport.Session, stream net.Conn) {
 		defer stream.Close()
 		request, payload, _ := netsim.ReadRequest(stream)
-		isOperation := request.Verb == wire.VerbAdminOp || request.Verb == wire.VerbMemberOp
+		isOperation := request.Method == wire.MethodAdminOp || request.Method == wire.MethodMemberOp
 		if isOperation && !bytes.Equal(payload, api.GetNode.With(api.None{}).Payload) {
 			os.WriteFile(trace, nil, 0o600)
 		}

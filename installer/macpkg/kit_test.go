@@ -132,11 +132,11 @@ func built(t testing.TB) []byte {
 }
 
 // tool finds an external program, or skips the test.
-func tool(t *testing.T, name, pkg, unseen string) string {
+func tool(t *testing.T, name, pkg, untested string) string {
 	t.Helper()
 	path, err := exec.LookPath(name)
 	if err != nil {
-		t.Skipf("%s is missing (Debian: %s), cannot test %s", name, pkg, unseen)
+		t.Skipf("%s is missing (Debian: %s), cannot test %s", name, pkg, untested)
 	}
 	return path
 }

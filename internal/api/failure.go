@@ -111,7 +111,7 @@ func refusalOf(e *wire.Error) Failure {
 	}
 
 	switch e.Code {
-	case wire.CodeUnsupportedVersion, wire.CodeUnknownVerb, wire.CodeMalformed, wire.CodeTooLarge:
+	case wire.CodeUnsupportedVersion, wire.CodeUnknownMethod, wire.CodeMalformed, wire.CodeTooLarge:
 		failure.Exit = config.ExitFailed
 		failure.Remedy = "Check that pacectl and the node have the same version."
 	case wire.CodeRosterNotApplied, wire.CodeBusy, wire.CodeBehind:

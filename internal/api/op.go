@@ -13,15 +13,15 @@ import (
 	"pace-node/internal/wire"
 )
 
-// Access says who may request an operation. Each level has its own verb, the request type in a frame's header. So a
+// Access says who may request an operation. Each level has its own method, the request type in a frame's header. So a
 // node checks access before it reads the body.
-type Access wire.Verb
+type Access wire.Method
 
 // The access levels. A machine's own administrator has all three.
 const (
-	Member = Access(wire.VerbMemberOp) // every machine in the fleet, so the answer must hold nothing private
-	Admin  = Access(wire.VerbAdminOp)  // voters
-	Local  = Access(wire.VerbLocalOp)  // no other machine
+	Member = Access(wire.MethodMemberOp) // every machine in the fleet, so the answer must hold nothing private
+	Admin  = Access(wire.MethodAdminOp)  // voters
+	Local  = Access(wire.MethodLocalOp)  // no other machine
 )
 
 // Route says which machine answers an operation. Any other machine redirects to the leader.
@@ -91,7 +91,7 @@ func (op *operation) Name() string { return op.name }
 type Request struct {
 	Name    string
 	Route   Route
-	Verb    wire.Verb
+	Method  wire.Method `json:"Verb"` // the key in a request over the ssh relay
 	Payload []byte
 }
 
@@ -108,7 +108,7 @@ func (op Op[In, Out]) With(in In) Request {
 	if err != nil {
 		panic(err) // Requests hold only text, numbers and bytes, which always encode.
 	}
-	return Request{Name: op.name, Route: op.route, Verb: wire.Verb(op.access), Payload: payload}
+	return Request{Name: op.name, Route: op.route, Method: wire.Method(op.access), Payload: payload}
 }
 
 // forwardPrefix starts the payload of a request that is marked with ForLeader.
@@ -146,7 +146,7 @@ type Caller func(context.Context, Request) ([]byte, error)
 // Over returns a Caller that uses one session and follows no redirect.
 func Over(session transport.Opener) Caller {
 	return func(ctx context.Context, r Request) ([]byte, error) {
-		return transport.Call(ctx, session, r.Verb, r.Payload)
+		return transport.Call(ctx, session, r.Method, r.Payload)
 	}
 }
 
@@ -162,16 +162,16 @@ func (op Op[In, Out]) Call(ctx context.Context, send Caller, in In) (out Out, er
 	return out, nil
 }
 
-// Serve runs the operation in payload and returns the encoded answer. The sender must be allowed to send the verb.
-func (h Handlers) Serve(ctx context.Context, from Sender, verb wire.Verb, payload []byte) ([]byte, error) {
+// Serve runs the operation in payload and returns the encoded answer. The sender must be allowed to send the method.
+func (h Handlers) Serve(ctx context.Context, from Sender, method wire.Method, payload []byte) ([]byte, error) {
 	request := envelope[json.RawMessage]{Request: []byte("{}")}
 	if err := json.Unmarshal(payload, &request); err != nil {
-		return nil, Malformed(verb.String(), err)
+		return nil, Malformed(method.String(), err)
 	}
 
-	// Only the verb was authorized, so it must not carry an operation of another level.
+	// Only the method was authorized, so it must not carry an operation of another level.
 	op := declared[request.Op]
-	if op == nil || op.access != Access(verb) {
+	if op == nil || op.access != Access(method) {
 		return nil, Unsupported(request.Op)
 	}
 

@@ -236,7 +236,7 @@ var (
 	Release     = declare("release", Admin, Change, Handlers.Release)
 	HoldHere    = declare("hold-here", Local, Here, Handlers.HoldHere)
 	ReleaseHere = declare("release-here", Local, Here, Handlers.ReleaseHere)
-	Witness     = declare("witness", Member, Here, Handlers.Witness)
+	DialBack    = declare("witness", Member, Here, Handlers.DialBack)
 
 	GetVerdict   = declare("verdict", Admin, OnLeader, Handlers.GetVerdict)
 	GetSignature = declare("signature", Admin, OnLeader, Handlers.GetSignature)
@@ -254,7 +254,7 @@ type RolloutHandlers interface {
 	Release(context.Context, Sender, HoldRequest) (Done, error)
 	HoldHere(context.Context, Sender, HoldRequest) (Done, error)
 	ReleaseHere(context.Context, Sender, None) (Done, error)
-	Witness(context.Context, Sender, None) (Witnessed, error)
+	DialBack(context.Context, Sender, None) (DialBackResult, error)
 
 	GetSignature(context.Context, Sender, PushRef) (Signature, error)
 	ListFiles(context.Context, Sender, FilesRequest) (FileList, error)

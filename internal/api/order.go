@@ -72,7 +72,7 @@ var ErrInvalidAnswer = errors.New("its answer is invalid")
 // Name returns the order's name in the protocol.
 func (o *order) Name() string { return o.name }
 
-// orderEnvelope is the payload of wire.VerbOrder.
+// orderEnvelope is the payload of wire.MethodOrder.
 type orderEnvelope[In any] struct {
 	Name    string `json:"order"`
 	Fleet   string `json:"fleet"`             // the sender's fleet id
@@ -85,7 +85,7 @@ type orderEnvelope[In any] struct {
 type Link interface {
 	View() *fleet.View
 	// Call sends one request to the machine with this id. An order may also go to the node's own machine.
-	Call(ctx context.Context, id string, verb wire.Verb, payload []byte) ([]byte, error)
+	Call(ctx context.Context, id string, method wire.Method, payload []byte) ([]byte, error)
 }
 
 // Send sends the order to the machine with this id, and decodes its answer.
@@ -100,7 +100,7 @@ func (o Order[In, Out]) Send(ctx context.Context, link Link, id string, in In) (
 		return none, err
 	}
 
-	answer, err := link.Call(ctx, id, wire.VerbOrder, payload)
+	answer, err := link.Call(ctx, id, wire.MethodOrder, payload)
 	if err != nil {
 		return none, err
 	}
@@ -115,7 +115,7 @@ func (o Order[In, Out]) Send(ctx context.Context, link Link, id string, in In) (
 func (h OrderHandlers) Serve(ctx context.Context, from identity.PublicKey, payload []byte) ([]byte, error) {
 	received := orderEnvelope[json.RawMessage]{Request: []byte("{}")}
 	if json.Unmarshal(payload, &received) != nil {
-		return nil, Malformed(wire.VerbOrder.String(), errUndecodable)
+		return nil, Malformed(wire.MethodOrder.String(), errUndecodable)
 	}
 	o := declaredOrders[received.Name]
 	if o == nil {

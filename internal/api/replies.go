@@ -26,7 +26,7 @@ func Unsupported(op string) *wire.Error {
 		"Check that pacectl and the node have the same version.")
 }
 
-// Malformed refuses a request that cannot be decoded. name is its verb or operation.
+// Malformed refuses a request that cannot be decoded. name is its method or operation.
 func Malformed(name string, err error) *wire.Error {
 	return wire.NewError(wire.CodeMalformed, fmt.Sprintf("invalid %s request: %v", name, err), "")
 }

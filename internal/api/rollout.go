@@ -124,9 +124,9 @@ type RolloutMachine struct {
 	Target   int        `json:"target,omitempty"`
 }
 
-// Witnessed says which of a voter's ports another machine has just reached over new connections.
-type Witnessed struct {
+// DialBackResult says which of a voter's ports another machine has just reached over new connections.
+type DialBackResult struct {
 	FleetPort bool   `json:"fleet_port"`
 	RaftPort  bool   `json:"raft_port"`
-	Revision  uint64 `json:"revision"` // of the witness's state
+	Revision  uint64 `json:"revision"` // of that machine's state
 }

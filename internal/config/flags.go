@@ -79,8 +79,8 @@ func (o *options) add(spec string, v value, usage string, traits ...trait) {
 	}
 }
 
-// verb declares a one-shot flag, which runs a command instead of the node. check is nil if the flag takes no value.
-func (o *options) verb(spec string, check func(string) error, usage string) {
+// oneShot declares a one-shot flag, which runs a command instead of the node. check is nil if the flag takes no value.
+func (o *options) oneShot(spec string, check func(string) error, usage string) {
 	if check == nil {
 		check = func(s string) error { return expect(s == "true", "no value") }
 	}

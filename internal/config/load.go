@@ -37,10 +37,10 @@ func (s setting) refuse(value string, err error) error {
 }
 
 // load applies every source, and then checks the result. The functions are those of Parse.
-func (l *loader) load(verb string, env func(string) (string, bool), stored func() (map[string]Stored, error),
+func (l *loader) load(command string, env func(string) (string, bool), stored func() (map[string]Stored, error),
 	readFile func(string) ([]byte, error)) error {
 	// The service will not see this shell's environment, and the flags will replace its stored settings.
-	forService := verb == flagInstall || verb == flagUninstall
+	forService := command == flagInstall || command == flagUninstall
 
 	if err := l.loadFlagsAndEnv(env, forService); err != nil {
 		return err

@@ -141,28 +141,28 @@ func (o *options) declareProvisioning(p *ProvisionConfig) {
 
 func (o *options) declareCommands(c *Config) {
 	o.group("Service")
-	o.verb("install-service", nil, "install and start the service; store the other flags")
-	o.verb("uninstall-service", nil, "remove the service; keep its state and settings")
+	o.oneShot("install-service", nil, "install and start the service; store the other flags")
+	o.oneShot("uninstall-service", nil, "remove the service; keep its state and settings")
 	o.add("service-name=NAME", text(&c.ServiceName, checkServiceName), "use another name for the service", notInFile)
 	o.add("firewall-allow=NETWORK", list(&c.FirewallAllow, parseNetwork),
 		"open the firewall to these (default: Windows all, Linux none)", notInFile)
 
 	o.group("For scripts")
-	o.verb("print-identity", nil,
+	o.oneShot("print-identity", nil,
 		"print this machine's id and key, creating them if needed; its cluster-admit line makes the machine a voter")
-	o.verb("print-surfaces", nil, "print the ports and sockets that the node opens")
-	o.verb("check-arguments", nil, "only validate flags and PACE_NAME=VALUE arguments")
-	o.verb("reset-identity", nil, "archive the identity; the next start creates one")
-	o.verb("enroll-list", nil, "list join requests")
-	o.verb("enroll-approve=ID@KEY", checkIDAndKey, "approve a join request; compare the key first")
-	o.verb("enroll-auto-approve=TIME|off", checkAutoApprove, "approve every join request, for up to 24h")
-	o.verb("cluster-status", nil, "print the fleet's machines, settings and warnings")
-	o.verb("cluster-admit=ID=HOST:PORT[@KEY]", checkVoter, "make a machine a voter")
-	o.verb("cluster-admit-learner=ID[@KEY]", checkIDMaybeKey, "approve a machine in advance, or demote a voter")
-	o.verb("cluster-forget=ID", checkID, "remove a machine and revoke its key permanently")
+	o.oneShot("print-surfaces", nil, "print the ports and sockets that the node opens")
+	o.oneShot("check-arguments", nil, "only validate flags and PACE_NAME=VALUE arguments")
+	o.oneShot("reset-identity", nil, "archive the identity; the next start creates one")
+	o.oneShot("enroll-list", nil, "list join requests")
+	o.oneShot("enroll-approve=ID@KEY", checkIDAndKey, "approve a join request; compare the key first")
+	o.oneShot("enroll-auto-approve=TIME|off", checkAutoApprove, "approve every join request, for up to 24h")
+	o.oneShot("cluster-status", nil, "print the fleet's machines, settings and warnings")
+	o.oneShot("cluster-admit=ID=HOST:PORT[@KEY]", checkVoter, "make a machine a voter")
+	o.oneShot("cluster-admit-learner=ID[@KEY]", checkIDMaybeKey, "approve a machine in advance, or demote a voter")
+	o.oneShot("cluster-forget=ID", checkID, "remove a machine and revoke its key permanently")
 	o.add("scheduler=HOST[:PORT]", typed(&c.Scheduler, formation.ParseSeed),
 		"send the command to another machine", perCommand)
 	o.add("json", boolean(&c.JSON), "print the result or error as one JSON value", perCommand)
-	o.verb("version", nil, "print the version")
-	o.verb("help", nil, "print this help")
+	o.oneShot("version", nil, "print the version")
+	o.oneShot("help", nil, "print this help")
 }

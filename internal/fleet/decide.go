@@ -9,15 +9,15 @@ import (
 	"pace-node/internal/wire"
 )
 
-// MembershipVerb is an operator's request about one machine.
-type MembershipVerb uint8
+// MembershipRequest is an operator's request about one machine.
+type MembershipRequest uint8
 
 // Requests.
 const (
-	VerbMakeLearner MembershipVerb = iota + 1 // make it a learner
-	VerbMakeVoter                             // make it a voter
-	VerbRemove                                // remove it, and revoke its key
-	VerbLeave                                 // remove it at its own request
+	RequestMakeLearner MembershipRequest = iota + 1 // make it a learner
+	RequestMakeVoter                                // make it a voter
+	RequestRemove                                   // remove it, and revoke its key
+	RequestLeave                                    // remove it at its own request
 )
 
 // MembershipAction tells the leader which decisions need more than a commit.
@@ -31,7 +31,7 @@ const (
 	DoDemoteAndRemove // Reconcile removes the machine after it has lost its vote
 )
 
-// Decision is the answer to a MembershipVerb.
+// Decision is the answer to a MembershipRequest.
 type Decision struct {
 	Do      MembershipAction
 	Commit  bool // Command must be proposed
@@ -46,7 +46,9 @@ func (d *Decision) Refused() bool { return d.Do == DoRefuse }
 func (r *refusal) decision() Decision { return Decision{Do: DoRefuse, Text: r.text, Hint: r.hint} }
 
 // Decide turns an operator's request into a command. key and the consensus endpoint raft are optional.
-func (v *View) Decide(verb MembershipVerb, id string, key *identity.PublicKey, raft, by string, at int64) Decision {
+func (v *View) Decide(
+	request MembershipRequest, id string, key *identity.PublicKey, raft, by string, at int64,
+) Decision {
 	if r := cmp.Or(checkID(id), checkEndpoints(wire.Endpoints{Raft: raft})); r != nil {
 		return r.decision()
 	}
@@ -55,15 +57,15 @@ func (v *View) Decide(verb MembershipVerb, id string, key *identity.PublicKey, r
 	member, known := v.Member(id)
 	switch {
 	case !known:
-		d = v.decideNonMember(verb, id, key, raft)
-	case verb == VerbRemove || verb == VerbLeave:
-		d = decideRemoval(&member, verb == VerbLeave)
+		d = v.decideNonMember(request, id, key, raft)
+	case request == RequestRemove || request == RequestLeave:
+		d = decideRemoval(&member, request == RequestLeave)
 	case member.Role == RoleLeaving:
 		d = v.checkNotLeaving(&member).decision()
 	case key != nil && *key != member.Key:
 		d = v.idTaken(id).decision()
 	default:
-		d = decideRole(&member, verb == VerbMakeVoter, raft)
+		d = decideRole(&member, request == RequestMakeVoter, raft)
 	}
 	if d.Refused() {
 		return d
@@ -82,14 +84,14 @@ func (v *View) Decide(verb MembershipVerb, id string, key *identity.PublicKey, r
 	return d
 }
 
-func (v *View) decideNonMember(verb MembershipVerb, id string, key *identity.PublicKey, raft string) Decision {
+func (v *View) decideNonMember(request MembershipRequest, id string, key *identity.PublicKey, raft string) Decision {
 	preApproved := slices.ContainsFunc(v.data.PreApproved, forID(id))
 	switch {
-	case verb == VerbRemove && preApproved:
+	case request == RequestRemove && preApproved:
 		return Decision{Command: Command{Kind: KindUnapprove}, Text: "is no longer approved in advance."}
-	case verb == VerbRemove, verb == VerbLeave:
+	case request == RequestRemove, request == RequestLeave:
 		return unknownMachine(id).decision()
-	case key == nil && preApproved && verb == VerbMakeLearner:
+	case key == nil && preApproved && request == RequestMakeLearner:
 		return Decision{Text: "is already approved in advance."}
 	case key == nil:
 		return refuse("Use ID@KEY. To see both, run on that machine: pace-node --print-identity",
@@ -97,7 +99,7 @@ func (v *View) decideNonMember(verb MembershipVerb, id string, key *identity.Pub
 	}
 
 	c := Command{Kind: KindPreApprove, Key: *key}
-	if verb == VerbMakeLearner {
+	if request == RequestMakeLearner {
 		return Decision{Command: c, Text: "is approved in advance. It joins as soon as it asks."}
 	}
 	c.Promote = true

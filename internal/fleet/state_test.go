@@ -134,12 +134,12 @@ func TestDecide(t *testing.T) {
 	const learner, pending, voter, leaving, preApproved, unknown = 1, 2, 3, 4, 5, 6
 	s := newFleet(t, RoleLearner, RoleVoterPending, RoleVoter, RoleLeaving)
 	must(t, s, preApprove(id(preApproved), key(preApproved), false, by, 1), admit(7), Remove(id(7), by, 1))
-	verbs := []MembershipVerb{VerbMakeLearner, VerbMakeVoter, VerbRemove, VerbLeave}
+	requests := []MembershipRequest{RequestMakeLearner, RequestMakeVoter, RequestRemove, RequestLeave}
 	for _, c := range []struct {
 		s       *State
 		machine int
 		key     *identity.PublicKey
-		want    string // for each verb: the new role or the command, "-" for no change, or "refused"
+		want    string // for each request: the new role or the command, "-" for no change, or "refused"
 	}{
 		{s, learner, nil, "- voter-pending forget leave"},
 		{s, learner, new(key(learner)), "- voter-pending"},
@@ -157,7 +157,7 @@ func TestDecide(t *testing.T) {
 		{newFleet(t), 0, new(key(9)), "refused refused"},
 	} {
 		for i, want := range strings.Fields(c.want) {
-			d := c.s.View().Decide(verbs[i], id(c.machine), c.key, "b:3", by, 1)
+			d := c.s.View().Decide(requests[i], id(c.machine), c.key, "b:3", by, 1)
 			got := string(d.Command.Kind)
 			switch {
 			case d.Refused():
@@ -168,18 +168,18 @@ func TestDecide(t *testing.T) {
 				got = string(d.Command.Role)
 			}
 			if got != want {
-				t.Errorf("machine %d, verb %d: got %s (%s), want %s", c.machine, i, got, d.Text, want)
+				t.Errorf("machine %d, request %d: got %s (%s), want %s", c.machine, i, got, d.Text, want)
 			}
 		}
 	}
-	must(t, s, s.View().Decide(VerbMakeVoter, id(learner), nil, "b:3", by, 1).Command)
+	must(t, s, s.View().Decide(RequestMakeVoter, id(learner), nil, "b:3", by, 1).Command)
 	equal(t, member(s, learner).Endpoints, endpoints("b:1", "b:3"))
 }
 
 func TestLeavingDoesNotEscapeRevocation(t *testing.T) {
 	s := newFleet(t, RoleVoter)
-	for i, verb := range []MembershipVerb{VerbLeave, VerbRemove, VerbLeave} {
-		if d := s.View().Decide(verb, id(1), nil, "", by, 1); d.Commit {
+	for i, request := range []MembershipRequest{RequestLeave, RequestRemove, RequestLeave} {
+		if d := s.View().Decide(request, id(1), nil, "", by, 1); d.Commit {
 			must(t, s, d.Command)
 		}
 		equal(t, member(s, 1).Voluntary, i == 0)

@@ -103,15 +103,15 @@ func (f *Finder) sendBeacon(beacon []byte) {
 
 // discovered acts on a discovery event. Discovery limits their rate, and passes on only claims that were signed.
 func (f *Finder) discovered(event discovery.Event) {
-	place := f.manager.Now()
+	status := f.manager.Now()
 	log := f.manager.Log
 	switch event.Kind {
 	case discovery.EventForeignProven:
 		other := formation.FleetOf(&event.Summary, event.Key, formation.OriginBeacon, event.From)
-		other.Evidence = place.SplitEvidence(other.Sender, event.Key)
+		other.Evidence = status.SplitEvidence(other.Sender, event.Key)
 		f.step(formation.Event{Kind: formation.EvProven, Fleet: other})
 	case discovery.EventPeerProven:
-		if event.Summary.Leader.ID == event.ID && event.ID != place.Leader.ID {
+		if event.Summary.Leader.ID == event.ID && event.ID != status.Leader.ID {
 			f.manager.NoteClaim(membership.VoterClaim{Key: event.Key, Endpoint: event.Summary.OwnEndpoint})
 		}
 	case discovery.EventUnknownKey:
@@ -124,7 +124,7 @@ func (f *Finder) discovered(event discovery.Event) {
 			"id", api.Word(event.ID), "from", event.From.String(), "key", event.Key.String(), "count", event.Count)
 	case discovery.EventSelfCloned, discovery.EventPeerCloned:
 		f.manager.Board.RaiseBriefly(conditions.IdentityCloned,
-			"Two machines use the key of "+place.NameOf(event.ID)+": one is at "+event.From.Addr().String())
+			"Two machines use the key of "+status.NameOf(event.ID)+": one is at "+event.From.Addr().String())
 	case discovery.EventSummaryWithheld:
 		log.Warn("Cannot announce this machine. Other machines will not discover it", "reason", event.Reason)
 	default:
@@ -156,8 +156,8 @@ func (f *Finder) logUnknownKey(event discovery.Event) {
 }
 
 // advertise updates the summary in this machine's beacons.
-func (f *Finder) advertise(place *membership.Place) {
-	summary := summarize(place)
+func (f *Finder) advertise(status *membership.Status) {
+	summary := summarize(status)
 	if reflect.DeepEqual(summary, f.summary) {
 		return
 	}
@@ -168,31 +168,31 @@ func (f *Finder) advertise(place *membership.Place) {
 	if f.manager.Pin != nil {
 		retained = append(retained, f.manager.Pin.FleetID)
 	}
-	if place.Target != nil {
-		retained = append(retained, place.Target.FleetID)
+	if status.Target != nil {
+		retained = append(retained, status.Target.FleetID)
 	}
 	f.exchange.SetPriorityFleets(retained)
 }
 
 // summarize returns the public description of this machine's fleet. While the machine waits to join another fleet, the
 // summary names that fleet's leader.
-func summarize(place *membership.Place) wire.Summary {
+func summarize(status *membership.Status) wire.Summary {
 	summary := wire.Summary{
-		FleetID:     place.FleetID,
-		State:       place.State(),
-		Created:     place.Created,
-		Node:        place.NodeID,
-		OwnEndpoint: place.Endpoints.Fleet,
-		Members:     listedMembers(place),
-		Total:       uint64(max(place.Fleet.Len(), 1)),
+		FleetID:     status.FleetID,
+		State:       status.State(),
+		Created:     status.Created,
+		Node:        status.NodeID,
+		OwnEndpoint: status.Endpoints.Fleet,
+		Members:     listedMembers(status),
+		Total:       uint64(max(status.Fleet.Len(), 1)),
 	}
-	if place.Mode != formation.Learner {
-		summary.RaftEndpoint = place.Endpoints.Raft
+	if status.Mode != formation.Learner {
+		summary.RaftEndpoint = status.Endpoints.Raft
 	}
 
-	if target := place.Target; target != nil {
+	if target := status.Target; target != nil {
 		summary.Asked = leaderAt(target.LeaderID, target.Endpoint, cmp.Or(target.Keys...))
-	} else if leader := place.Leader; leader.ID != "" {
+	} else if leader := status.Leader; leader.ID != "" {
 		summary.Leader = leaderAt(leader.ID, leader.Endpoint, leader.Key)
 	}
 	return summary
@@ -203,15 +203,15 @@ func leaderAt(id, endpoint string, key identity.PublicKey) wire.Leader {
 }
 
 // listedMembers returns the ids for a summary, voters first.
-func listedMembers(place *membership.Place) (ids []string) {
-	if place.Fleet.Len() == 0 {
-		return []string{place.NodeID}
+func listedMembers(status *membership.Status) (ids []string) {
+	if status.Fleet.Len() == 0 {
+		return []string{status.NodeID}
 	}
 
-	for _, voter := range place.Fleet.Voters() {
+	for _, voter := range status.Fleet.Voters() {
 		ids = append(ids, voter.ID)
 	}
-	for member := range place.Fleet.Members() {
+	for member := range status.Fleet.Members() {
 		if len(ids) >= maxListed {
 			return ids[:maxListed]
 		}
@@ -249,12 +249,12 @@ func (f *Finder) SignedSummary(nonce [32]byte) (wire.FleetSummaryAnswer, error) 
 
 // checkMember tells discovery what the fleet knows of an id and a key.
 func (f *Finder) checkMember(id string, key identity.PublicKey) discovery.RosterVerdict {
-	place := f.manager.Now()
-	if _, revoked := place.Fleet.Revoked(key); revoked {
+	status := f.manager.Now()
+	if _, revoked := status.Fleet.Revoked(key); revoked {
 		return discovery.RosterRevoked
 	}
 
-	member, ok := place.Replica.Member(id)
+	member, ok := status.Replica.Member(id)
 	switch {
 	case !ok:
 		return discovery.RosterUnknown

@@ -40,7 +40,7 @@ type Finder struct {
 	mu         sync.Mutex
 	exchange   *discovery.Exchange
 	formation  *formation.FSM
-	synced     *membership.Place   // the last membership that discovery and formation were given
+	synced     *membership.Status  // the last membership that discovery and formation were given
 	moving     bool                // a move, which is a change of mode, is being saved
 	replacing  *membership.Replica // the replica that this move replaces, if any
 	summary    wire.Summary
@@ -130,7 +130,7 @@ func (f *Finder) Run(ctx context.Context) {
 	timer := time.NewTimer(0)
 	defer timer.Stop()
 	for {
-		place := f.manager.Now() // before advance, so that no change is missed
+		status := f.manager.Now() // before advance, so that no change is missed
 		timer.Reset(time.Until(f.advance()))
 		select {
 		case datagram, ok := <-datagrams:
@@ -141,7 +141,7 @@ func (f *Finder) Run(ctx context.Context) {
 			f.receive(datagram)
 		case <-timer.C:
 		case <-f.wake:
-		case <-place.Changed():
+		case <-status.Changed():
 		case <-ctx.Done():
 			return
 		}
@@ -195,27 +195,27 @@ func (f *Finder) report(e formation.Event) { f.update(func() { f.step(e) }) }
 
 // sync passes this machine's current fleet, role and leader to discovery and formation.
 func (f *Finder) sync() {
-	place := f.manager.Now()
-	if place == f.synced || f.moving {
+	status := f.manager.Now()
+	if status == f.synced || f.moving {
 		return
 	}
-	f.synced = place
-	f.advertise(place)
+	f.synced = status
+	f.advertise(status)
 
-	if place.Fleet.Established() && !f.formation.Own().Established {
+	if status.Fleet.Established() && !f.formation.Own().Established {
 		f.step(formation.Event{Kind: formation.EvEstablished})
 	}
-	if place.Established {
+	if status.Established {
 		f.dropInvite()
 	}
-	if !place.InFleet() && place.Fleet.Len() > 1 {
+	if !status.InFleet() && status.Fleet.Len() > 1 {
 		f.step(formation.Event{Kind: formation.EvTrigger, Trigger: formation.ApprovedAnother})
 	}
 
 	// The leader learns a waiting machine's new name only from a new request.
 	waiting := f.request != nil && f.request.outcome == wire.OutcomePending
-	if waiting && f.request.ownName != place.Name {
-		f.request.ownName = place.Name
+	if waiting && f.request.ownName != status.Name {
+		f.request.ownName = status.Name
 		f.request.cancel()
 		f.step(formation.Event{Kind: formation.EvRequestEnded, Request: f.request.serial})
 	}

@@ -50,22 +50,22 @@ type foreignFleet struct {
 }
 
 // CheckHealth updates the health checks about finding and joining a fleet. asked says that other machines ask to join.
-func (f *Finder) CheckHealth(place *membership.Place, asked bool) {
+func (f *Finder) CheckHealth(status *membership.Status, asked bool) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 
 	// A machine that has a seed or a fleet needs no beacons.
-	searching := place.Mode == formation.Solitary && len(f.manager.Settings.FleetSeeds) == 0 && !asked
-	f.checkInterfaces(place, searching)
+	searching := status.Mode == formation.Solitary && len(f.manager.Settings.FleetSeeds) == 0 && !asked
+	f.checkInterfaces(status, searching)
 	f.checkHeard(searching)
 	f.checkProofs()
 	f.checkSeeds()
-	f.checkJoin(place)
-	f.checkRejections(place)
+	f.checkJoin(status)
+	f.checkRejections(status)
 }
 
 // checkRejections explains why this machine does not ask a fleet. The time is left out: it would change every minute.
-func (f *Finder) checkRejections(place *membership.Place) {
+func (f *Finder) checkRejections(status *membership.Status) {
 	var fleets []string
 	for _, rejection := range f.formation.Rejections(time.Now()) {
 		if rejection.ByFleet {
@@ -73,25 +73,25 @@ func (f *Finder) checkRejections(place *membership.Place) {
 		}
 	}
 
-	f.manager.Board.Set(len(fleets) > 0 && !place.Established, conditions.JoinRejected,
+	f.manager.Board.Set(len(fleets) > 0 && !status.Established, conditions.JoinRejected,
 		"The fleet "+strings.Join(fleets, " and the fleet ")+" rejected this machine. "+
 			"It asks again an hour after that. To join sooner, give it an invite")
 }
 
 // checkJoin clears old join failures. It also explains why a machine that may only rejoin its former fleet is still
 // alone.
-func (f *Finder) checkJoin(place *membership.Place) {
+func (f *Finder) checkJoin(status *membership.Status) {
 	switch {
-	case place.BoundTo != nil && place.State() == wire.StateSolitary:
-		detail := "This machine waits for the fleet " + api.Word(place.BoundTo.FleetID) +
+	case status.BoundTo != nil && status.State() == wire.StateSolitary:
+		detail := "This machine waits for the fleet " + api.Word(status.BoundTo.FleetID) +
 			", and joins no other. Give it an invite, or let it choose again"
 		f.manager.Board.RaiseWith(conditions.JoinFailing, detail, "pacectl leave")
-	case place.InFleet() || time.Since(f.health.lastFailure) > joinFailureExpiry:
+	case status.InFleet() || time.Since(f.health.lastFailure) > joinFailureExpiry:
 		f.clearJoinFailures()
 	}
 }
 
-func (f *Finder) checkInterfaces(place *membership.Place, searching bool) {
+func (f *Finder) checkInterfaces(status *membership.Status, searching bool) {
 	id := conditions.DiscoveryNoInterface
 	unusable := f.port != nil && f.usedInterfaces() == 0
 	hasAddress := slices.ContainsFunc(f.interfaces, func(c transport.InterfaceChoice) bool {
@@ -103,7 +103,7 @@ func (f *Finder) checkInterfaces(place *membership.Place, searching bool) {
 		f.manager.Board.Raise(id, "Discovery could not start: "+f.portErr.Error())
 	case searching && unusable:
 		f.manager.Board.Raise(id, "Discovery needs a network interface with IPv4 broadcast ("+f.explainSkipped()+")")
-	case unusable && place.Endpoints.Fleet == "" && !hasAddress:
+	case unusable && status.Endpoints.Fleet == "" && !hasAddress:
 		f.manager.Board.RaiseWith(id, "This machine has no network address", "")
 	default:
 		f.manager.Board.Clear(id)
@@ -232,8 +232,8 @@ func (f *Finder) showForeign() {
 const separateAdvice = "To keep the fleets apart, give new machines an invite or --fleet-id. " +
 	"To make them one, let each machine of one fleet leave, voters last, and approve it in the other"
 
-func describeForeign(warning formation.Action, place *membership.Place) foreignFleet {
-	detail := "Fleet " + api.Word(warning.Fleet.FleetID) + " " + explainForeign(warning, place)
+func describeForeign(warning formation.Action, status *membership.Status) foreignFleet {
+	detail := "Fleet " + api.Word(warning.Fleet.FleetID) + " " + explainForeign(warning, status)
 	if warning.Fleet.SenderEndpoint != "" {
 		detail += " (seen at " + api.Word(warning.Fleet.SenderEndpoint) + ")"
 	}
@@ -249,14 +249,14 @@ func describeForeign(warning formation.Action, place *membership.Place) foreignF
 }
 
 // explainForeign completes a sentence that starts with the other fleet.
-func explainForeign(warning formation.Action, place *membership.Place) string {
+func explainForeign(warning formation.Action, status *membership.Status) string {
 	key := warning.PinKey.String() + ", which --fleet-id does not name. Add the key only if it belongs to your voter"
 	switch warning.Why {
 	case formation.WhySplitYields:
-		return "is older and has the voter " + place.NameOf(warning.Fleet.Sender) + ". This fleet merges into it " +
+		return "is older and has the voter " + status.NameOf(warning.Fleet.Sender) + ". This fleet merges into it " +
 			"only if that voter founded it, or joined it by pin or invite. Otherwise remove the voter"
 	case formation.WhySplitStays:
-		return "is newer and has the voter " + place.NameOf(warning.Fleet.Sender)
+		return "is newer and has the voter " + status.NameOf(warning.Fleet.Sender)
 	case formation.WhySplitByHand:
 		return "may have split from this fleet, and will not merge by itself"
 	case formation.WhyNeitherYields:

@@ -217,7 +217,7 @@ func (f *Finder) redeem(ctx context.Context, inv *invite.Invite, endpoint string
 		return nil, errUnconfirmed
 	}
 
-	answer, err := membership.CallJSON[wire.RedeemAnswer](ctx, session, wire.VerbRedeem,
+	answer, err := membership.CallJSON[wire.RedeemAnswer](ctx, session, wire.MethodRedeem,
 		wire.RedeemRequest{Fleet: inv.Fleet, ID: f.manager.ID, Secret: inv.Secret[:]})
 	if err != nil {
 		return nil, err
@@ -312,7 +312,7 @@ func (f *Finder) awaitLeader(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, membership.CallTimeout)
 	defer cancel()
 
-	_, err := f.manager.Wait(ctx, func(p *membership.Place) bool {
+	_, err := f.manager.Wait(ctx, func(p *membership.Status) bool {
 		_, listed := p.Self()
 		return listed && p.HasLeader()
 	})
@@ -335,11 +335,11 @@ func (f *Finder) awaitJoin(ctx context.Context, first <-chan error) error {
 	case <-ctx.Done():
 	}
 
-	place, err := f.manager.Wait(ctx, func(p *membership.Place) bool { return p.Established || f.refusedAsCopy() })
+	status, err := f.manager.Wait(ctx, func(p *membership.Status) bool { return p.Established || f.refusedAsCopy() })
 	if err != nil {
 		return api.Busy("this machine has not joined yet and keeps trying", "To see why, run: pacectl status")
 	}
-	if !place.Established {
+	if !status.Established {
 		return errCopy
 	}
 	return nil

@@ -23,7 +23,7 @@ import (
 // voterCheckTimeout limits how long a machine that does not answer can delay a join.
 const voterCheckTimeout = 5 * time.Second
 
-// maxAskedKeys is how many keys fit into one request of wire.VerbRedeem.
+// maxAskedKeys is how many keys fit into one request of wire.MethodRedeem.
 const maxAskedKeys = 15
 
 var errUnconfirmed = errors.New("the invite's voters have not confirmed that this machine is still a voter")
@@ -92,9 +92,9 @@ func (f *Finder) checkVoters(ctx context.Context, inv *invite.Invite) (voterChec
 // checkOwnVoters fails if a machine of the invite denies one of the voters that this member follows.
 // A machine that ran before it got the invite may have joined an old disk, which has the same fleet id.
 func (f *Finder) checkOwnVoters(ctx context.Context, inv *invite.Invite) error {
-	place := f.manager.Now()
+	status := f.manager.Now()
 	var keys []identity.PublicKey
-	for _, voter := range place.Replica.KnownVoters() {
+	for _, voter := range status.Replica.KnownVoters() {
 		keys = append(keys, voter.Key)
 	}
 
@@ -103,10 +103,10 @@ func (f *Finder) checkOwnVoters(ctx context.Context, inv *invite.Invite) error {
 			if len(reply.notVoters) == 0 {
 				continue
 			}
-			denied, _ := place.Fleet.ByKey(reply.notVoters[0])
+			denied, _ := status.Fleet.ByKey(reply.notVoters[0])
 			return api.Refuse(
 				fmt.Sprintf("this machine had already joined, and counts %s as a voter, but the machine at %s "+
-					"denies that. One of them may run from an old disk", place.NameOf(denied.ID), reply.endpoint),
+					"denies that. One of them may run from an old disk", status.NameOf(denied.ID), reply.endpoint),
 				"Switch the old disk off. If this machine has joined it, run: pacectl leave --force. Then join again.")
 		}
 	}
@@ -140,7 +140,7 @@ func (f *Finder) askWhoVotes(ctx context.Context, inv *invite.Invite, endpoint s
 	for _, key := range keys {
 		request.Voters = append(request.Voters, key.String())
 	}
-	answer, err := membership.CallJSON[wire.RedeemAnswer](ctx, session, wire.VerbRedeem, request)
+	answer, err := membership.CallJSON[wire.RedeemAnswer](ctx, session, wire.MethodRedeem, request)
 
 	stillVotes := func(key identity.PublicKey) bool { return !slices.Contains(answer.NotVoters, key.String()) }
 	notVoters := slices.DeleteFunc(slices.Clone(keys), stillVotes)

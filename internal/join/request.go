@@ -43,12 +43,12 @@ func (f *Finder) startRequest(action formation.Action) {
 		f.request.cancel()
 	}
 
-	place := f.manager.Now()
+	status := f.manager.Now()
 	ctx, cancel := context.WithCancel(f.ctx)
-	f.request = f.requestTo(action.Target.FleetID, place)
+	f.request = f.requestTo(action.Target.FleetID, status)
 	f.request.serial = action.Request
 	f.request.cancel = cancel
-	f.request.ownName = place.Name
+	f.request.ownName = status.Name
 	f.request.leaderName = ""
 
 	try := attempt{finder: f, request: f.request, serial: action.Request, target: action.Target, pin: f.formation.Pin()}
@@ -64,15 +64,15 @@ func (f *Finder) startRequest(action formation.Action) {
 }
 
 // requestTo returns the request to a fleet, with a new nonce. A retry keeps the leader's latest challenge.
-func (f *Finder) requestTo(fleetID string, place *membership.Place) *request {
+func (f *Finder) requestTo(fleetID string, status *membership.Status) *request {
 	var nonce [32]byte
 	f.manager.Entropy(nonce[:])
 
 	if last := f.request; last != nil && last.fleetID == fleetID {
-		last.joiner = last.joiner.Again(nonce, place.Endpoints.Fleet)
+		last.joiner = last.joiner.Again(nonce, status.Endpoints.Fleet)
 		return last
 	}
-	joiner := enroll.NewJoiner(fleetID, place.NodeID, place.Key, place.Endpoints.Fleet, nonce)
+	joiner := enroll.NewJoiner(fleetID, status.NodeID, status.Key, status.Endpoints.Fleet, nonce)
 	return &request{fleetID: fleetID, began: time.Now(), joiner: joiner}
 }
 
@@ -117,7 +117,7 @@ func (a attempt) run(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	answer, next, done, err := transport.Subscribe(ctx, session, wire.VerbEnroll, payload)
+	answer, next, done, err := transport.Subscribe(ctx, session, wire.MethodEnroll, payload)
 	if err != nil {
 		return err
 	}

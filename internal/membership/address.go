@@ -94,7 +94,7 @@ func (a *ownAddress) alternatives() []netip.Addr {
 }
 
 // OwnEndpoints returns up to n endpoints at which a new machine might reach this leader, best first.
-func (m *Manager) OwnEndpoints(p *Place, n int) []string {
+func (m *Manager) OwnEndpoints(p *Status, n int) []string {
 	all := []string{p.Leader.Endpoint, p.Endpoints.Fleet}
 	for _, addr := range m.address.alternatives() {
 		all = append(all, endpoint(addr.String(), m.address.port))
@@ -104,7 +104,7 @@ func (m *Manager) OwnEndpoints(p *Place, n int) []string {
 
 // AnnouncedEndpoints returns the endpoints that the fleet's state should hold for this machine.
 // A voter with several addresses announces an address at which its fleet reaches it, such as its VPN address.
-func (m *Manager) AnnouncedEndpoints(p *Place) wire.Endpoints {
+func (m *Manager) AnnouncedEndpoints(p *Status) wire.Endpoints {
 	self, ok := p.Self()
 	alternatives := m.address.alternatives()
 	if !ok || !p.InFleet() || self.Role == fleet.RoleLearner || len(alternatives) == 0 {
@@ -131,7 +131,7 @@ func (m *Manager) AnnouncedEndpoints(p *Place) wire.Endpoints {
 
 // addressesInUse returns the local addresses of the sessions with other voters.
 // If there is no other voter, it samples the sessions with learners.
-func (m *Manager) addressesInUse(p *Place) (used []netip.Addr) {
+func (m *Manager) addressesInUse(p *Status) (used []netip.Addr) {
 	const sample = 32
 	members := p.Fleet.Members()
 	if voters := p.OtherVoters(); len(voters) > 0 {
@@ -150,7 +150,7 @@ func (m *Manager) addressesInUse(p *Place) (used []netip.Addr) {
 }
 
 // leaderEndpoint returns the endpoint that this machine gives to others while it is the leader.
-func (a *ownAddress) leaderEndpoint(p *Place) string {
+func (a *ownAddress) leaderEndpoint(p *Status) string {
 	self, _ := p.Self()
 	recorded, _ := netip.ParseAddr(hostOf(self.Endpoints.Fleet))
 	if slices.Contains(a.alternatives(), recorded) {

@@ -23,8 +23,8 @@ var diskProblems = []*conditions.Condition{
 
 // avoidFullDisk hands over leadership while this machine's disk is nearly full.
 func (m *Manager) avoidFullDisk(ctx context.Context) {
-	for place := range m.Watch(ctx) {
-		if place.Leads() && m.Board.Raised(conditions.StateDirNearlyFull) {
+	for status := range m.Watch(ctx) {
+		if status.Leads() && m.Board.Raised(conditions.StateDirNearlyFull) {
 			m.handOverToGoodDisk(ctx)
 			limit.Sleep(ctx, resyncPeriod)
 		}

@@ -14,11 +14,11 @@ import (
 // A voter closes the session of a silent member after 110 seconds at most: 90 of silence, up to 10 until this runs,
 // and 10 for a ping. The member then shows as offline.
 func (m *Manager) checkSessions(keepAliveDue bool) {
-	place := m.Now()
-	isLearner := place.Mode == formation.Learner
+	status := m.Now()
+	isLearner := status.Mode == formation.Learner
 
 	for _, session := range m.Hub.Sessions() {
-		peer, isMember := place.Fleet.ByKey(session.Peer())
+		peer, isMember := status.Fleet.ByKey(session.Peer())
 		peerIsLearner := peer.Role == fleet.RoleLearner
 		learnerAndVoter := isMember && isLearner != peerIsLearner
 		session.SetQuiet(learnerAndVoter)

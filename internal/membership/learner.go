@@ -59,7 +59,7 @@ func (r *Replica) subscribe(
 		return nil, err
 	}
 
-	_, next, stop, err := transport.Subscribe(ctx, session, wire.VerbFollow, payload)
+	_, next, stop, err := transport.Subscribe(ctx, session, wire.MethodFollow, payload)
 	if api.HasCode(err, wire.CodeRevoked) && !r.stillInFleet(ctx, voter) {
 		return nil, ErrOtherFleet // Any fleet can revoke any key.
 	}
@@ -76,7 +76,7 @@ func (r *Replica) subscribe(
 // awaitPromotion keeps the consensus port open while the fleet's state says that this learner is to be a voter.
 // Raft then fills its log. Until the promotion is complete, the machine still uses its learner's copy of the state.
 func (r *Replica) awaitPromotion(ctx context.Context) {
-	promoted := func(p *Place) bool {
+	promoted := func(p *Status) bool {
 		self, ok := p.Self()
 		// After a demotion, the state may be older than the saved list of voters, and still name this machine as a
 		// voter.
@@ -99,7 +99,7 @@ func (r *Replica) awaitPromotion(ctx context.Context) {
 }
 
 // advancePromotion takes one step: it opens the port, or makes this machine a voter once raft has caught up.
-func (r *Replica) advancePromotion(ctx context.Context, p *Place) error {
+func (r *Replica) advancePromotion(ctx context.Context, p *Status) error {
 	port := r.port.Load()
 	if port == nil {
 		listener, err := r.manager.Listen(r.manager.Settings.ListenRaft, "--listen-raft")
@@ -129,7 +129,7 @@ func (r *Replica) advancePromotion(ctx context.Context, p *Place) error {
 }
 
 // PromotionReport tells the leader how far this machine's promotion has come.
-func (p *Place) PromotionReport() fleet.PromotionReport {
+func (p *Status) PromotionReport() fleet.PromotionReport {
 	report := fleet.PromotionReport{LearnerRevision: p.Fleet.Revision(), Endpoint: p.Endpoints.Raft}
 	if port := p.Replica.port.Load(); port != nil {
 		report.Open = true

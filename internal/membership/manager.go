@@ -27,7 +27,7 @@ import (
 	"pace-node/internal/wire"
 )
 
-// resyncPeriod is the longest time until the Manager publishes a new Place, even if nothing has changed.
+// resyncPeriod is the longest time until the Manager publishes a new Status, even if nothing has changed.
 // Callers of Watch use that for their periodic work, so an idle node needs only one timer.
 const resyncPeriod = 10 * time.Second
 
@@ -66,7 +66,7 @@ type Finder interface {
 }
 
 // Manager owns this machine's record (its membership, as saved in formation.json) and its replica of the fleet's state.
-// It publishes both as a Place. It is safe for concurrent use.
+// It publishes both as a Status. It is safe for concurrent use.
 type Manager struct {
 	Env
 	Hub *transport.Hub
@@ -76,12 +76,12 @@ type Manager struct {
 	address  ownAddress
 	peers    peerBook
 
-	place      atomic.Pointer[Place]
+	status     atomic.Pointer[Status]
 	publishing sync.Mutex
 	saving     chan struct{} // held while the record is changed
 }
 
-// New returns a Manager for the record in env.Dir. Until Open, its Place has no Fleet and no Replica.
+// New returns a Manager for the record in env.Dir. Until Open, its Status has no Fleet and no Replica.
 // listen is the address of the fleet port.
 func New(env Env, listen net.Addr) (*Manager, error) {
 	rec := env.Dir.Record()
@@ -93,7 +93,7 @@ func New(env Env, listen net.Addr) (*Manager, error) {
 	m := &Manager{Env: env, instance: rand.Text(), saving: make(chan struct{}, 1)}
 	m.address.init(env.Settings, listen)
 	m.peers.init(rec.Remembered)
-	m.place.Store(&Place{Own: own, RevokedIn: rec.RevokedIn, Name: m.name(), changed: make(chan struct{})})
+	m.status.Store(&Status{Own: own, RevokedIn: rec.RevokedIn, Name: m.name(), changed: make(chan struct{})})
 	return m, nil
 }
 
@@ -106,7 +106,7 @@ func (m *Manager) Open(ctx context.Context, hub *transport.Hub, finder Finder) e
 	if err != nil {
 		return err
 	}
-	m.publish(func(p *Place) { p.Replica = replica })
+	m.publish(func(p *Status) { p.Replica = replica })
 	replica.start()
 	return nil
 }
@@ -118,7 +118,7 @@ func (m *Manager) Close() {
 	}
 }
 
-// Run keeps the Place, the record and the sessions up to date until ctx ends.
+// Run keeps the Status, the record and the sessions up to date until ctx ends.
 func (m *Manager) Run(ctx context.Context) {
 	var tasks sync.WaitGroup
 	tasks.Go(func() { m.keepRecord(ctx) })
@@ -128,7 +128,7 @@ func (m *Manager) Run(ctx context.Context) {
 	const ticksPerKeepAlive = int(transport.KeepAliveEvery / resyncPeriod)
 	for tick := 1; limit.Sleep(ctx, limit.UntilNext(m.Started, resyncPeriod)); tick++ {
 		name := m.name()
-		m.publish(func(p *Place) { p.Name = name })
+		m.publish(func(p *Status) { p.Name = name })
 		m.checkSessions(tick%ticksPerKeepAlive == 0)
 	}
 	tasks.Wait()
@@ -142,7 +142,7 @@ func (m *Manager) name() string {
 	return cmp.Or(m.Settings.Name, m.ID)
 }
 
-// View returns the fleet's state in the newest Place.
+// View returns the fleet's state in the newest Status.
 func (m *Manager) View() *fleet.View { return m.Now().Fleet }
 
 // PinDisagrees reports whether --fleet-id rejects this machine's fleet, or the key that approved this machine.
@@ -178,24 +178,24 @@ func (m *Manager) RefusesWork() string {
 
 // Describe says how current this machine's state is, for status documents.
 func (m *Manager) Describe() api.View {
-	place := m.Now()
+	status := m.Now()
 	view := api.View{
-		Mode:        place.Mode.String(),
-		Leads:       place.Leads(),
-		Epoch:       place.Fleet.Epoch(),
-		Revision:    place.Fleet.Revision(),
-		VotersTotal: len(place.Fleet.Voters()),
+		Mode:        status.Mode.String(),
+		Leads:       status.Leads(),
+		Epoch:       status.Fleet.Epoch(),
+		Revision:    status.Fleet.Revision(),
+		VotersTotal: len(status.Fleet.Voters()),
 		VotersHeard: m.VotersOnline(),
-		Behind:      place.Replica.Behind(),
-		AsOfMS:      place.Replica.Age().Milliseconds(),
+		Behind:      status.Replica.Behind(),
+		AsOfMS:      status.Replica.Age().Milliseconds(),
 		CutOff:      m.CutOff(),
 	}
 
 	normalSilence := ElectionTime
-	if place.Mode == formation.Learner {
+	if status.Mode == formation.Learner {
 		normalSilence = follow.SilenceLimit
 	}
-	if silence := place.Replica.LeaderSilence(); silence > normalSilence {
+	if silence := status.Replica.LeaderSilence(); silence > normalSilence {
 		view.LeaderSilentMS = silence.Milliseconds()
 	}
 	return view

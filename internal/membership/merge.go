@@ -26,7 +26,7 @@ const AfterMerge = "Under systemd, each machine that moves in a merge is blocked
 
 // SplitEvidence classifies a machine that says it is in another fleet.
 // If it is also a voter or a learner of this fleet, that is evidence that this fleet has split.
-func (p *Place) SplitEvidence(id string, key identity.PublicKey) formation.Evidence {
+func (p *Status) SplitEvidence(id string, key identity.PublicKey) formation.Evidence {
 	member, ok := p.Fleet.Member(id)
 	switch {
 	case !ok || member.Key != key:

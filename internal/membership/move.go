@@ -41,11 +41,11 @@ func (m *Manager) Move(ctx context.Context, move Move) error {
 		return nil
 	}
 
-	m.publish(func(p *Place) { p.Moving = move.Transition.Rebuild })
+	m.publish(func(p *Status) { p.Moving = move.Transition.Rebuild })
 	m.Failpoint("node.move.record.before")
 	err := m.save(func(rec *statedir.Record) error { return m.applyMove(rec, move, from) })
 	if err != nil {
-		m.publish(func(p *Place) { p.Moving = false })
+		m.publish(func(p *Status) { p.Moving = false })
 		// The warning expires by itself, because retries stop if the move is no longer needed. Each retry renews it.
 		m.Board.RaiseBriefly(conditions.FormationMoveRefused,
 			"Cannot write to the state directory: "+err.Error(), m.Dir.Path())
@@ -81,7 +81,7 @@ func (m *Manager) replaceReplica(ctx context.Context, old *Replica, reason forma
 		replica, err := m.openReplica(ctx)
 		if err == nil {
 			m.Failpoint("node.move.opened.after")
-			m.publish(func(p *Place) {
+			m.publish(func(p *Status) {
 				p.Own = own
 				p.RevokedIn = rec.RevokedIn
 				p.Replica = replica
@@ -101,7 +101,7 @@ func (m *Manager) replaceReplica(ctx context.Context, old *Replica, reason forma
 }
 
 // applyMove changes rec to the record after the move.
-func (m *Manager) applyMove(rec *statedir.Record, move Move, from *Place) error {
+func (m *Manager) applyMove(rec *statedir.Record, move Move, from *Status) error {
 	setMode(rec, move)
 
 	switch move.Transition.On {
@@ -165,7 +165,7 @@ func setMode(rec *statedir.Record, move Move) {
 }
 
 // becomeLearner gives a demoted voter what a learner starts from: a cached state, and a list of the voters.
-func (m *Manager) becomeLearner(rec *statedir.Record, from *Place) error {
+func (m *Manager) becomeLearner(rec *statedir.Record, from *Status) error {
 	if err := m.keepState(from.Replica); err != nil {
 		return err
 	}
@@ -218,19 +218,19 @@ func (m *Manager) createFleet(rec *statedir.Record) {
 	rec.Recovery = nil
 }
 
-func (m *Manager) logMove(move Move, from *Place) {
-	place := m.Now()
+func (m *Manager) logMove(move Move, from *Status) {
+	status := m.Now()
 	reason := move.Transition.On
 	level := slog.LevelInfo
-	msg := fmt.Sprintf("%s is now a %s of the fleet %s", place.Name, place.Mode, api.ShortID(place.FleetID))
+	msg := fmt.Sprintf("%s is now a %s of the fleet %s", status.Name, status.Mode, api.ShortID(status.FleetID))
 
 	switch {
 	case reason == formation.MergedInto:
 		level = slog.LevelWarn
-		msg = "The fleet has merged into " + api.ShortID(place.Target.FleetID) + ". Asking to join it. " + AfterMerge
-	case place.Mode == formation.Pending:
+		msg = "The fleet has merged into " + api.ShortID(status.Target.FleetID) + ". Asking to join it. " + AfterMerge
+	case status.Mode == formation.Pending:
 		msg = fmt.Sprintf("Found the fleet %s at %s and asked to join",
-			api.ShortID(place.Target.FleetID), api.Word(hostOf(place.Target.Endpoint)))
+			api.ShortID(status.Target.FleetID), api.Word(hostOf(status.Target.Endpoint)))
 	case reason == formation.Approved:
 		msg = "Approved: " + msg
 	case reason == formation.Rejected:
@@ -241,22 +241,22 @@ func (m *Manager) logMove(move Move, from *Place) {
 		msg = "This machine was removed from the fleet " + api.ShortID(from.FleetID)
 	case reason == formation.Left, reason == formation.Disowned:
 		msg = "This machine has left the fleet " + api.ShortID(from.FleetID)
-	case place.Mode == formation.Solitary:
+	case status.Mode == formation.Solitary:
 		msg = "Gave up the join request. This machine keeps looking for a fleet"
 	}
 
 	m.Log.Log(context.Background(), level, msg, "event", "moved",
-		"from", from.Mode.String(), "mode", place.Mode.String(), "because", reason.String(), "fleet", place.FleetID)
+		"from", from.Mode.String(), "mode", status.Mode.String(), "because", reason.String(), "fleet", status.FleetID)
 }
 
 // Request makes the move that an operator has asked for, and waits until it is done.
-// from is the Place against which the caller validated the request.
-func (m *Manager) Request(ctx context.Context, from *Place, event formation.Event) (*Place, error) {
+// from is the Status against which the caller validated the request.
+func (m *Manager) Request(ctx context.Context, from *Status, event formation.Event) (*Status, error) {
 	event.Kind = formation.EvTrigger
 	m.finder.Trigger(from.Replica, event)
 
 	transition, _ := formation.Next(from.Mode, event.Trigger)
-	place, err := m.Wait(ctx, func(p *Place) bool {
+	status, err := m.Wait(ctx, func(p *Status) bool {
 		return p.Replica != from.Replica || (!transition.Rebuild && p.Mode != from.Mode)
 	})
 	if err != nil {
@@ -265,9 +265,9 @@ func (m *Manager) Request(ctx context.Context, from *Place, event formation.Even
 	}
 
 	// A machine that has left may already be asking to join another fleet.
-	hasLeft := transition.To == formation.Solitary && !place.InFleet()
-	if place.Mode != transition.To && !hasLeft {
-		return nil, api.Busy("this machine became a "+place.Mode.String()+" in the meantime", "Run the command again.")
+	hasLeft := transition.To == formation.Solitary && !status.InFleet()
+	if status.Mode != transition.To && !hasLeft {
+		return nil, api.Busy("this machine became a "+status.Mode.String()+" in the meantime", "Run the command again.")
 	}
-	return place, nil
+	return status, nil
 }

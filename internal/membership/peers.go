@@ -147,23 +147,23 @@ func (m *Manager) NoteClaim(claim VoterClaim) {
 
 // Claims returns the claims that still contradict this machine's state.
 func (m *Manager) Claims() []VoterClaim {
-	place := m.Now()
+	status := m.Now()
 	book := &m.peers
 	book.mu.Lock()
 	defer book.mu.Unlock()
 
 	book.claims = slices.DeleteFunc(book.claims, func(r VoterClaim) bool {
-		member, known := place.Fleet.ByKey(r.Key)
-		_, revoked := place.Fleet.Revoked(r.Key)
+		member, known := status.Fleet.ByKey(r.Key)
+		_, revoked := status.Fleet.Revoked(r.Key)
 		expired := time.Since(r.seen) > claimExpiry
-		if revoked || expired || !place.InFleet() {
+		if revoked || expired || !status.InFleet() {
 			return true
 		}
 
 		if r.Epoch == 0 {
 			return member.Role == fleet.RoleVoter
 		}
-		return !known || r.Epoch <= place.Replica.Epoch()
+		return !known || r.Epoch <= status.Replica.Epoch()
 	})
 	return slices.Clone(book.claims)
 }
@@ -191,7 +191,7 @@ func (m *Manager) EndpointsOf(member fleet.Member) []string {
 }
 
 // RouteToLeader returns where this machine reaches the leader. That may not be where other machines reach it.
-func (m *Manager) RouteToLeader(p *Place) string {
+func (m *Manager) RouteToLeader(p *Status) string {
 	session := m.Hub.ByKey(p.Leader.Key)
 	if session == nil {
 		return p.Leader.Endpoint
@@ -257,11 +257,11 @@ const removalGrace = 400 * time.Millisecond
 // dropRemoved closes the sessions of revoked keys, and applies the limits for non-members to removed machines.
 func (m *Manager) dropRemoved(ctx context.Context) {
 	var checked *fleet.View
-	for place := range m.Watch(ctx) {
-		if place.Fleet == checked {
+	for status := range m.Watch(ctx) {
+		if status.Fleet == checked {
 			continue
 		}
-		checked = place.Fleet
+		checked = status.Fleet
 
 		// Spare the sessions that open during the wait. They must get the answer that their key is revoked.
 		sessions := m.Hub.Sessions()
@@ -269,7 +269,7 @@ func (m *Manager) dropRemoved(ctx context.Context) {
 			return
 		}
 		for _, session := range sessions {
-			if _, revoked := place.Fleet.Revoked(session.Peer()); revoked && place.Replica == m.Now().Replica {
+			if _, revoked := status.Fleet.Revoked(session.Peer()); revoked && status.Replica == m.Now().Replica {
 				session.Close(nil)
 			}
 		}

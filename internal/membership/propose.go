@@ -24,8 +24,8 @@ const (
 // Propose commits a command, which only the leader can do. After success, Now includes the change.
 // An error that an operator can fix is a *wire.Error with a hint.
 func (m *Manager) Propose(ctx context.Context, command fleet.Command) (fleet.Result, error) {
-	place := m.Now()
-	if !place.Leads() {
+	status := m.Now()
+	if !status.Leads() {
 		return fleet.Result{}, m.NotLeader()
 	}
 	if err := ctx.Err(); err != nil { // The term of the caller may be over.
@@ -34,13 +34,13 @@ func (m *Manager) Propose(ctx context.Context, command fleet.Command) (fleet.Res
 
 	ctx, cancel := context.WithTimeout(ctx, ProposeTimeout)
 	defer cancel()
-	result, err := place.Replica.Raft.Apply(ctx, command)
-	if m.View() != place.Replica.View() || errors.Is(err, consensus.ErrNotLeader) {
+	result, err := status.Replica.Raft.Apply(ctx, command)
+	if m.View() != status.Replica.View() || errors.Is(err, consensus.ErrNotLeader) {
 		m.Refresh()
 	}
 
 	if err != nil {
-		return result, m.explainFailure(place, err)
+		return result, m.explainFailure(status, err)
 	}
 	if result.Err != "" {
 		return result, api.Refuse(result.Err, result.Hint)
@@ -49,7 +49,7 @@ func (m *Manager) Propose(ctx context.Context, command fleet.Command) (fleet.Res
 }
 
 // explainFailure turns the error of a proposal into advice for the operator, if there is any.
-func (m *Manager) explainFailure(p *Place, err error) error {
+func (m *Manager) explainFailure(p *Status, err error) error {
 	mayCommit := errors.Is(err, consensus.ErrLeadershipLost) || errors.Is(err, consensus.ErrTimeout)
 	switch {
 	case p.Replica.WriteErr() != nil && (!mayCommit || len(p.OtherVoters()) == 0):
@@ -73,16 +73,16 @@ func (m *Manager) explainFailure(p *Place, err error) error {
 // NotLeader returns the refusal of a request that only the leader can serve.
 // Its text is the leader's endpoint, which clients follow. Without a leader, its hint says why there is none.
 func (m *Manager) NotLeader() *wire.Error {
-	place := m.Now()
-	silence := place.Replica.LeaderSilence()
-	voters := len(place.Fleet.Voters())
+	status := m.Now()
+	silence := status.Replica.LeaderSilence()
+	voters := len(status.Fleet.Voters())
 
 	var hint string
 	switch cutOff := m.CutOff(); {
-	case place.Leader.ID != "":
+	case status.Leader.ID != "":
 		hint = "Only the leader can do this. Run it on a voter."
-	case place.Replica.WriteErr() != nil:
-		return m.cannotWrite(place.Replica.WriteErr())
+	case status.Replica.WriteErr() != nil:
+		return m.cannotWrite(status.Replica.WriteErr())
 	case cutOff != "":
 		hint = cutOff + "."
 	case silence < 2*ElectionTime:
@@ -91,7 +91,7 @@ func (m *Manager) NotLeader() *wire.Error {
 		hint = fmt.Sprintf("No leader for %s. An election needs %d of %d voters, and this machine reaches %d. %s",
 			silence.Truncate(time.Second), voters/2+1, voters, m.VotersOnline(), QuorumHint)
 	}
-	return wire.NewError(wire.CodeNotLeader, m.RouteToLeader(place), hint)
+	return wire.NewError(wire.CodeNotLeader, m.RouteToLeader(status), hint)
 }
 
 // cannotWrite refuses a change that was not made. If another voter can lead, the client waits for that election.
@@ -117,8 +117,8 @@ func (m *Manager) VotersOnline() (count int) {
 // HandOver makes another voter the leader: the one with the id, or any if id is empty.
 // It returns consensus.ErrNoSuccessor if no voter took over, and consensus.ErrNotLeader if this machine does not lead.
 func (m *Manager) HandOver(ctx context.Context, id string) error {
-	place := m.Now()
-	if !place.Leads() {
+	status := m.Now()
+	if !status.Leads() {
 		return consensus.ErrNotLeader
 	}
 
@@ -127,8 +127,8 @@ func (m *Manager) HandOver(ctx context.Context, id string) error {
 	defer m.Refresh()
 
 	var online, offline []string
-	for _, voter := range place.OtherVoters() {
-		hasVote := place.Replica.Raft.Configuration()[voter.ID] == fleet.RaftVoter
+	for _, voter := range status.OtherVoters() {
+		hasVote := status.Replica.Raft.Configuration()[voter.ID] == fleet.RaftVoter
 		wanted := id == "" || id == voter.ID
 		switch {
 		case !hasVote || !wanted:
@@ -143,7 +143,7 @@ func (m *Manager) HandOver(ctx context.Context, id string) error {
 	err := consensus.ErrNoSuccessor
 	// A first attempt fails if raft still holds a stream from before that voter's restart.
 	for _, voter := range slices.Concat(online, online, offline) {
-		if err = place.Replica.Raft.Transfer(ctx, voter); !errors.Is(err, consensus.ErrNoSuccessor) {
+		if err = status.Replica.Raft.Transfer(ctx, voter); !errors.Is(err, consensus.ErrNoSuccessor) {
 			break
 		}
 	}
@@ -152,7 +152,7 @@ func (m *Manager) HandOver(ctx context.Context, id string) error {
 
 // RefuseIfPending refuses a change to the fleet of a machine that waits to join another one.
 // The change would make this machine's own fleet permanent, which cancels its join request.
-func (p *Place) RefuseIfPending() error {
+func (p *Status) RefuseIfPending() error {
 	if p.Target == nil {
 		return nil
 	}

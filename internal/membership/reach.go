@@ -20,9 +20,9 @@ func (m *Manager) ReachesFleetPort(ctx context.Context, id string) bool {
 
 // ReachesRaftPort reports whether another voter accepts a new connection from this voter's consensus layer.
 func (m *Manager) ReachesRaftPort(ctx context.Context, id string) bool {
-	place := m.Now()
-	port := place.Replica.port.Load()
-	if self, _ := place.Self(); port == nil || self.Role != fleet.RoleVoter {
+	status := m.Now()
+	port := status.Replica.port.Load()
+	if self, _ := status.Self(); port == nil || self.Role != fleet.RoleVoter {
 		return false
 	}
 

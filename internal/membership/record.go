@@ -14,7 +14,7 @@ import (
 	"pace-node/internal/wire"
 )
 
-// save changes the record: this machine's membership, as saved in formation.json. Then it publishes a new Place.
+// save changes the record: this machine's membership, as saved in formation.json. Then it publishes a new Status.
 // During a move (a change of role or fleet), Move publishes it later, together with the new replica.
 func (m *Manager) save(edit func(*statedir.Record) error) error {
 	m.saving <- struct{}{}
@@ -37,7 +37,7 @@ func (m *Manager) save(edit func(*statedir.Record) error) error {
 	}
 
 	if p := m.Now(); p.Replica != nil && !p.Moving {
-		m.publish(func(p *Place) {
+		m.publish(func(p *Status) {
 			p.Own = own
 			p.RevokedIn = rec.RevokedIn
 		})
@@ -46,7 +46,7 @@ func (m *Manager) save(edit func(*statedir.Record) error) error {
 }
 
 // saveOrWarn saves a change that nothing waits for. It does nothing during a move.
-func (m *Manager) saveOrWarn(edit func(*statedir.Record, *Place)) {
+func (m *Manager) saveOrWarn(edit func(*statedir.Record, *Status)) {
 	err := m.save(func(rec *statedir.Record) error {
 		if p := m.Now(); !p.Moving {
 			edit(rec, p)
@@ -61,7 +61,7 @@ func (m *Manager) saveOrWarn(edit func(*statedir.Record, *Place)) {
 // keepRecord copies to the record what the next start must know before it opens the replica.
 func (m *Manager) keepRecord(ctx context.Context) {
 	for range m.Watch(ctx) {
-		m.saveOrWarn(func(rec *statedir.Record, p *Place) {
+		m.saveOrWarn(func(rec *statedir.Record, p *Status) {
 			rec.Established = rec.Established || p.Fleet.Established()
 			if rec.Recovery != nil && p.Fleet.Epoch() >= rec.Recovery.Epoch {
 				rec.Recovery = nil
@@ -82,7 +82,7 @@ func (m *Manager) keepRecord(ctx context.Context) {
 
 // updateRoster keeps the voters in a learner's record current. A learner that loses its copy of the state trusts
 // those voters. Without updates, it would trust the voters from when it joined, even if they were removed since.
-func updateRoster(joined *statedir.Joined, p *Place) {
+func updateRoster(joined *statedir.Joined, p *Status) {
 	var saved wire.Roster
 	if json.Unmarshal(joined.Roster, &saved) != nil {
 		return
@@ -97,7 +97,7 @@ func updateRoster(joined *statedir.Joined, p *Place) {
 
 // Redirect records that the pending join request now goes to another machine of the same fleet.
 func (m *Manager) Redirect(target *formation.Target) {
-	m.saveOrWarn(func(rec *statedir.Record, _ *Place) {
+	m.saveOrWarn(func(rec *statedir.Record, _ *Status) {
 		if rec.Target != nil && rec.Target.FleetID == target.FleetID {
 			rec.Target = target
 		}

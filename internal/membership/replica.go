@@ -64,7 +64,7 @@ func (m *Manager) openReplica(ctx context.Context) (*Replica, error) {
 	return replica, nil
 }
 
-// start runs the replica's tasks. The Place must hold the replica already.
+// start runs the replica's tasks. The Status must hold the replica already.
 func (r *Replica) start() {
 	tasks := []func(context.Context){r.publishUpdates, r.connectVoters, r.keepSearching, r.obeyMergeOrders}
 	if r.Learner != nil {

@@ -85,7 +85,7 @@ func (m *Manager) Clones() map[string]bool {
 }
 
 // CallJSON sends request as JSON and decodes the reply, within CallTimeout. A refusal is a *wire.Error.
-func CallJSON[Reply any](ctx context.Context, s *transport.Session, verb wire.Verb, request any) (Reply, error) {
+func CallJSON[Reply any](ctx context.Context, s *transport.Session, method wire.Method, request any) (Reply, error) {
 	ctx, cancel := context.WithTimeout(ctx, CallTimeout)
 	defer cancel()
 
@@ -94,7 +94,7 @@ func CallJSON[Reply any](ctx context.Context, s *transport.Session, verb wire.Ve
 	if err != nil {
 		return reply, err
 	}
-	payload, err = transport.Call(ctx, s, verb, payload)
+	payload, err = transport.Call(ctx, s, method, payload)
 	if err != nil {
 		return reply, err
 	}
@@ -161,7 +161,7 @@ func (m *Manager) Hello(ctx context.Context, session *transport.Session) error {
 	replica := m.Now().Replica
 	sent := time.Now()
 
-	hello, err := CallJSON[wire.Hello](ctx, session, wire.VerbHello, m.OwnHello(session.Peer()))
+	hello, err := CallJSON[wire.Hello](ctx, session, wire.MethodHello, m.OwnHello(session.Peer()))
 	if err == nil {
 		m.NoteHello(session, hello, sent)
 	} else if replica.isVoter(session.Peer()) {
@@ -172,13 +172,13 @@ func (m *Manager) Hello(ctx context.Context, session *transport.Session) error {
 
 // OwnHello returns the Hello that this machine sends to the machine with the key to. Only members learn the revision.
 func (m *Manager) OwnHello(to identity.PublicKey) wire.Hello {
-	place := m.Now()
+	status := m.Now()
 	hello := wire.Hello{
 		ID:        m.ID,
-		Name:      place.Name,
-		Endpoints: place.Endpoints,
-		FleetID:   place.FleetID,
-		Epoch:     place.Replica.Epoch(),
+		Name:      status.Name,
+		Endpoints: status.Endpoints,
+		FleetID:   status.FleetID,
+		Epoch:     status.Replica.Epoch(),
 		Platform:  version.Platform(),
 		Version:   version.Version,
 		Wire:      []int{wire.ProtocolVersion},
@@ -186,11 +186,11 @@ func (m *Manager) OwnHello(to identity.PublicKey) wire.Hello {
 		ClockMS:   time.Now().UnixMilli(),
 		Instance:  m.instance,
 	}
-	if place.Mode == formation.Pending { // When it joins, the consensus port of its fleet of one closes.
+	if status.Mode == formation.Pending { // When it joins, the consensus port of its fleet of one closes.
 		hello.Endpoints = m.address.endpoints("")
 	}
 	if m.IsMember(to) {
-		hello.Revision = place.Fleet.Revision()
+		hello.Revision = status.Fleet.Revision()
 	}
 	return hello
 }
@@ -229,7 +229,7 @@ func (m *Manager) SummaryOf(ctx context.Context, s *transport.Session,
 	var nonce [32]byte
 	m.Entropy(nonce[:])
 	request := wire.FleetSummaryRequest{Nonce: nonce}
-	reply, err := transport.Call(ctx, s, wire.VerbFleetSummary, request.Append(nil))
+	reply, err := transport.Call(ctx, s, wire.MethodFleetSummary, request.Append(nil))
 	if err != nil {
 		return formation.Fleet{}, err
 	}
@@ -262,7 +262,7 @@ func (m *Manager) closeSessions(match func(identity.PublicKey) bool) {
 // connectVoters keeps a session with every voter, so that a new leader reaches this machine at once.
 func (r *Replica) connectVoters(ctx context.Context) {
 	running := map[identity.PublicKey]context.CancelFunc{}
-	for place := range r.manager.Watch(ctx) {
+	for status := range r.manager.Watch(ctx) {
 		for key, stop := range running {
 			if !r.isVoter(key) {
 				stop()
@@ -270,7 +270,7 @@ func (r *Replica) connectVoters(ctx context.Context) {
 			}
 		}
 
-		for _, voter := range place.OtherVoters() {
+		for _, voter := range status.OtherVoters() {
 			if running[voter.Key] == nil {
 				ctx, stop := context.WithCancel(ctx)
 				running[voter.Key] = stop

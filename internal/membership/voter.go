@@ -84,21 +84,21 @@ func (m *Manager) asFounder(raftAddr string) fleet.Member {
 
 // watchOwnRole makes this voter become a learner or leave, when the fleet's state says it was demoted or removed.
 func (r *Replica) watchOwnRole(ctx context.Context) {
-	for place := range r.manager.Watch(ctx) {
-		if leader, _ := place.Fleet.Member(place.Leader.ID); leader.Role == fleet.RoleVoter && place.HasLeader() {
+	for status := range r.manager.Watch(ctx) {
+		if leader, _ := status.Fleet.Member(status.Leader.ID); leader.Role == fleet.RoleVoter && status.HasLeader() {
 			r.roster.Store(nil) // The state is current now. A roster with a forged revision must not stay.
 		}
 		r.port.Load().layer.Recheck()
 
-		if place.Mode != formation.Voter || place.Fleet.FleetID() == "" {
+		if status.Mode != formation.Voter || status.Fleet.FleetID() == "" {
 			continue
 		}
-		self, isMember := place.Self()
+		self, isMember := status.Self()
 		switch {
 		case !isMember:
-			_, revoked := place.Fleet.Revoked(place.Key)
+			_, revoked := status.Fleet.Revoked(status.Key)
 			r.removed(revoked)
-		case self.Role == fleet.RoleLearner && !place.Leads():
+		case self.Role == fleet.RoleLearner && !status.Leads():
 			// Until raft's list of servers drops this machine, the next leader may need its vote.
 			if servers := r.Raft.Configuration(); servers != nil && servers[self.ID] == fleet.RaftAbsent {
 				r.trigger(formation.Demoted)
@@ -120,7 +120,7 @@ func (r *Replica) removed(revoked bool) {
 func (r *Replica) watchLeader(ctx context.Context) {
 	var clockCompared time.Time
 	for {
-		p, err := r.manager.Wait(ctx, func(p *Place) bool { return !p.Leads() })
+		p, err := r.manager.Wait(ctx, func(p *Status) bool { return !p.Leads() })
 		if err != nil {
 			return
 		}
@@ -139,7 +139,7 @@ func (r *Replica) watchLeader(ctx context.Context) {
 
 // askOtherVoters learns of new voters, and of this machine's demotion or removal.
 // It returns the id of the leader that any of them hears, or "".
-func (r *Replica) askOtherVoters(ctx context.Context, p *Place) (leader string) {
+func (r *Replica) askOtherVoters(ctx context.Context, p *Status) (leader string) {
 	var asked, known, unknown, revoked int
 	for _, voter := range p.OtherVoters() {
 		roster, err := AskStatus(ctx, r.manager, voter, api.GetRoster, api.None{})

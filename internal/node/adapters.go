@@ -62,8 +62,8 @@ func (a fleetAdapter) Dial(ctx context.Context, id string) (*transport.Session, 
 	return a.Hub.Dial(ctx, member.Endpoints.Fleet, &member.Key)
 }
 
-func (a fleetAdapter) Call(ctx context.Context, id string, verb wire.Verb, payload []byte) ([]byte, error) {
-	if id == a.ID() && verb == wire.VerbOrder {
+func (a fleetAdapter) Call(ctx context.Context, id string, method wire.Method, payload []byte) ([]byte, error) {
+	if id == a.ID() && method == wire.MethodOrder {
 		return a.Order(ctx, server.Peer{Key: a.Key.Public()}, payload)
 	}
 
@@ -74,7 +74,7 @@ func (a fleetAdapter) Call(ctx context.Context, id string, verb wire.Verb, paylo
 
 	// Replace the hint of a member that refuses us. It says to reset this machine, which would discard a restored
 	// fleet.
-	answer, err := transport.Call(ctx, s, verb, payload)
+	answer, err := transport.Call(ctx, s, method, payload)
 	if api.HasCode(err, wire.CodeRevoked) && a.Now().Leads() && a.View().Epoch() > 0 {
 		return nil, wire.NewError(wire.CodeRosterNotApplied,
 			"it has not followed the recovery, and knows this leader as a removed machine",

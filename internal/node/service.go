@@ -89,7 +89,7 @@ func (s Service) run(ctx context.Context, h host.Host, logger *slog.Logger) erro
 // useAllProcessorsAsVoter lifts the limit of one processor, for good. Only a voter serves other machines.
 // Any other node has little to do, and Go's scheduler costs it less with one processor.
 func (n *Node) useAllProcessorsAsVoter() {
-	isVoter := func(p *membership.Place) bool { return p.Mode == formation.Voter }
+	isVoter := func(p *membership.Status) bool { return p.Mode == formation.Voter }
 	if _, err := n.backend.Wait(n.ctx, isVoter); err == nil {
 		runtime.SetDefaultGOMAXPROCS()
 	}

@@ -95,7 +95,7 @@ func (f *testFleet) Propose(_ context.Context, c fleet.Command) error {
 	return nil
 }
 
-func (f *testFleet) Call(ctx context.Context, id string, _ wire.Verb, payload []byte) ([]byte, error) {
+func (f *testFleet) Call(ctx context.Context, id string, _ wire.Method, payload []byte) ([]byte, error) {
 	answer, err := f.serve(id, must(wire.DecodeDocument[order](payload)))
 	if errors.Is(err, errHang) {
 		<-ctx.Done()

@@ -38,7 +38,7 @@ func (s *Service) askLeader(ctx context.Context, r api.Request) ([]byte, error) 
 
 	ctx, cancel := context.WithTimeout(ctx, leaderTimeout)
 	defer cancel()
-	return s.node.Call(ctx, leader, r.Verb, r.Payload)
+	return s.node.Call(ctx, leader, r.Method, r.Payload)
 }
 
 func (s *Service) list(view api.View) api.QueueList {

@@ -49,7 +49,7 @@ func (l *leader) stepDownloads(ctx context.Context, next *plan.Plan) {
 	for _, d := range step.Start {
 		l.startDownloadLocked(ctx, d)
 	}
-	for _, id := range step.Yield {
+	for _, id := range step.Preempt {
 		l.downloads[id].cancel(errRequeued)
 	}
 	for _, id := range step.Stuck {

@@ -88,13 +88,13 @@ func (s *Service) downloadFromNeighbour(ctx context.Context, request api.Prepare
 	defer session.Close(nil)
 
 	ask := func(ctx context.Context, part store.Part) ([]byte, error) {
-		return transport.Call(ctx, session, wire.VerbBundlePart, encodePart(part))
+		return transport.Call(ctx, session, wire.MethodBundlePart, encodePart(part))
 	}
 	neighbour := store.Neighbour{Ask: ask, IndexDigest: request.Index, Compare: request.Compare}
 	return s.store.FetchFromNeighbour(ctx, fileOf(request.Bundle), neighbour)
 }
 
-// partRequest is the request of wire.VerbBundlePart. The answer is the part's bytes, or for the size 0 the index.
+// partRequest is the request of wire.MethodBundlePart. The answer is the part's bytes, or for the size 0 the index.
 type partRequest struct {
 	Bundle fleet.Bundle `json:"bundle"`
 	Offset int64        `json:"offset"`
@@ -110,10 +110,10 @@ func encodePart(part store.Part) []byte {
 func (s *Service) askPart(ctx context.Context, source string, part store.Part) ([]byte, error) {
 	ctx, cancel := context.WithTimeout(ctx, partTimeout)
 	defer cancel()
-	return s.node.Call(ctx, source, wire.VerbBundlePart, encodePart(part))
+	return s.node.Call(ctx, source, wire.MethodBundlePart, encodePart(part))
 }
 
-// ServePart answers wire.VerbBundlePart.
+// ServePart answers wire.MethodBundlePart.
 func (s *Service) ServePart(payload []byte) ([]byte, error) {
 	r, err := wire.DecodeDocument[partRequest](payload)
 	if err != nil {

@@ -14,27 +14,27 @@ import (
 )
 
 // A new firewall rule usually spares open connections, so its harm would show only at the next restart. A machine
-// therefore tests new connections with another machine, called its witness. Each kind of connection that worked
+// therefore tests new connections with another machine, which dials back. Each kind of connection that worked
 // before the apply script must also work after it.
 
 const (
-	// witnessTimeout covers a witness that tries several addresses, and times out on each.
-	witnessTimeout = 30 * time.Second
-	// maxLearnerWitnesses is how many learners a fleet's only voter asks in one test.
-	maxLearnerWitnesses = 3
+	// dialBackTimeout covers a machine that tries several addresses, and times out on each.
+	dialBackTimeout = 30 * time.Second
+	// maxLearnersAsked is how many learners a fleet's only voter asks in one test.
+	maxLearnersAsked = 3
 )
 
-// paths is a set of ways in which this machine and its witnesses reach each other. The runner stores the value, so
+// paths is a set of ways in which this machine and the others reach each other. The runner stores the value, so
 // the bits must keep their meaning across upgrades.
 type paths uint8
 
 const (
-	pathSession  paths = 1 << iota // a witness answers, on any connection
-	pathFleetOut                   // this machine can connect to a witness's fleet port
-	pathFleetIn                    // a witness can connect to this machine's fleet port
+	pathSession  paths = 1 << iota // another machine answers, on any connection
+	pathFleetOut                   // this machine can connect to another's fleet port
+	pathFleetIn                    // another machine can connect to this machine's fleet port
 	pathRaftOut                    // the same for the consensus port
 	pathRaftIn
-	pathCaughtUp // this voter receives the commits that the witness has
+	pathCaughtUp // this voter receives the commits that the other machine has
 
 	learnerPaths   = pathSession | pathFleetOut
 	onlyVoterPaths = pathSession | pathFleetIn
@@ -81,12 +81,12 @@ func (s *Service) baseline(ctx context.Context) (paths, error) {
 
 // measureNetwork returns the paths that work now.
 func (s *Service) measureNetwork(ctx context.Context) (paths, error) {
-	witnesses, wanted := s.witnesses()
-	working := s.tryPaths(ctx, witnesses, wanted)
+	testers, wanted := s.testers()
+	working := s.tryPaths(ctx, testers, wanted)
 
 	// A path that fails here is not tested after apply. To rule out a short outage, retry until no new path works.
 	for working != wanted {
-		found := s.tryPaths(ctx, witnesses, wanted)
+		found := s.tryPaths(ctx, testers, wanted)
 		if found&pathSession == 0 && wanted&pathFleetOut != 0 {
 			return 0, errors.New("no voter answers")
 		}
@@ -100,13 +100,13 @@ func (s *Service) measureNetwork(ctx context.Context) (paths, error) {
 
 // testNetwork implements runner.NetworkTest.
 func (s *Service) testNetwork(ctx context.Context, baseline uint8) error {
-	witnesses, wanted := s.witnesses()
+	testers, wanted := s.testers()
 	wanted &= paths(baseline)
-	return (wanted &^ s.tryPaths(ctx, witnesses, wanted)).problem()
+	return (wanted &^ s.tryPaths(ctx, testers, wanted)).problem()
 }
 
-// witnesses returns the machines that can test this one, and the paths that its role needs.
-func (s *Service) witnesses() (ids []string, wanted paths) {
+// testers returns the machines that can test this one, and the paths that its role needs.
+func (s *Service) testers() (ids []string, wanted paths) {
 	v := s.node.View()
 	switch self, _ := v.Member(s.node.ID()); {
 	case self.Role != fleet.RoleVoter:
@@ -123,20 +123,20 @@ func (s *Service) witnesses() (ids []string, wanted paths) {
 		}
 	}
 	rand.Shuffle(len(ids), func(i, j int) { ids[i], ids[j] = ids[j], ids[i] })
-	return ids[:min(len(ids), maxLearnerWitnesses)], onlyVoterPaths
+	return ids[:min(len(ids), maxLearnersAsked)], onlyVoterPaths
 }
 
-// tryPaths returns the wanted paths that work with at least one witness.
-func (s *Service) tryPaths(ctx context.Context, witnesses []string, wanted paths) (working paths) {
-	for _, id := range witnesses {
+// tryPaths returns the wanted paths that work with at least one of the testers.
+func (s *Service) tryPaths(ctx context.Context, testers []string, wanted paths) (working paths) {
+	for _, id := range testers {
 		if working != wanted {
-			working |= s.tryWitness(ctx, id, wanted&^working)
+			working |= s.tryPathsWith(ctx, id, wanted&^working)
 		}
 	}
 	return working
 }
 
-func (s *Service) tryWitness(ctx context.Context, id string, wanted paths) (working paths) {
+func (s *Service) tryPathsWith(ctx context.Context, id string, wanted paths) (working paths) {
 	note := func(path paths, works bool) {
 		if works {
 			working |= path
@@ -145,9 +145,9 @@ func (s *Service) tryWitness(ctx context.Context, id string, wanted paths) (work
 	note(pathFleetOut, wanted&pathFleetOut != 0 && s.node.ReachesFleetPort(ctx, id))
 	note(pathRaftOut, wanted&pathRaftOut != 0 && s.node.ReachesRaftPort(ctx, id))
 
-	ctx, cancel := context.WithTimeout(ctx, witnessTimeout)
+	ctx, cancel := context.WithTimeout(ctx, dialBackTimeout)
 	defer cancel()
-	if seen, err := api.Witness.Call(ctx, s.caller(id), api.None{}); err == nil {
+	if seen, err := api.DialBack.Call(ctx, s.caller(id), api.None{}); err == nil {
 		note(pathSession, true)
 		note(pathFleetIn, seen.FleetPort)
 		note(pathRaftIn, seen.RaftPort)
@@ -169,10 +169,10 @@ func (s *Service) catchUp(ctx context.Context, revision uint64) bool {
 	return true
 }
 
-// Witness tries new connections to the sender, if that is a voter. A learner cannot make others dial anywhere.
-func (s *Service) Witness(ctx context.Context, from api.Sender, _ api.None) (api.Witnessed, error) {
+// DialBack tries new connections to the sender, if that is a voter. A learner cannot make others dial anywhere.
+func (s *Service) DialBack(ctx context.Context, from api.Sender, _ api.None) (api.DialBackResult, error) {
 	v := s.node.View()
-	seen := api.Witnessed{Revision: v.Revision()}
+	seen := api.DialBackResult{Revision: v.Revision()}
 
 	if sender, _ := v.ByKey(from.Key); sender.Role == fleet.RoleVoter && !from.Local {
 		seen.FleetPort = s.node.ReachesFleetPort(ctx, sender.ID)

@@ -145,7 +145,7 @@ func (s *Service) name(id string) string { return api.Word(s.node.View().NameOf(
 // caller sends operations to another machine.
 func (s *Service) caller(id string) api.Caller {
 	return func(ctx context.Context, request api.Request) ([]byte, error) {
-		return s.node.Call(ctx, id, request.Verb, request.Payload)
+		return s.node.Call(ctx, id, request.Method, request.Payload)
 	}
 }
 

@@ -15,7 +15,7 @@ func TestSharedStoreRevealsNothingOfAPrivateOne(t *testing.T) {
 	private, err := OpenPrivate(config(filepath.Join(dir, "private")), nil)
 	check(t, err)
 
-	secret := noise(1, 3*minChunk)
+	secret := randomBytes(1, 3*minChunk)
 	f := Identify(secret)
 	check(t, private.Put(secret))
 

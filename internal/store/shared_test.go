@@ -92,7 +92,7 @@ func (l *link) download(t *testing.T, file []byte) int {
 	return l.received
 }
 
-func noise(seed byte, size int) []byte {
+func randomBytes(seed byte, size int) []byte {
 	data := make([]byte, size)
 	_, _ = rand.NewChaCha8([32]byte{seed}).Read(data)
 	return data
@@ -102,7 +102,7 @@ func TestOnlyChangedFilesAreDownloaded(t *testing.T) {
 	const large = 1 << 20
 	l := newLink(t)
 	key := bundletest.NewKey(t)
-	folder := map[string]string{"apply": "one", "b": string(noise(1, large)), "d": string(noise(2, large))}
+	folder := map[string]string{"apply": "one", "b": string(randomBytes(1, large)), "d": string(randomBytes(2, large))}
 	l.download(t, key.Bundle(t, "fleet", 1, folder))
 
 	folder["apply"] = "one\ntwo"
@@ -116,7 +116,7 @@ func TestOnlyChangedFilesAreDownloaded(t *testing.T) {
 	l.download(t, file)
 	_, err := l.machine.index(Identify(file).Digest)
 	check(t, err)
-	check(t, os.WriteFile(l.machine.path(Identify(file).Digest), noise(3, len(file)), 0o600))
+	check(t, os.WriteFile(l.machine.path(Identify(file).Digest), randomBytes(3, len(file)), 0o600))
 	if got := l.download(t, key.Bundle(t, "fleet", 4, folder)); got < 2*large {
 		t.Errorf("after the damage, the download took only %d bytes", got)
 	}
@@ -125,7 +125,7 @@ func TestOnlyChangedFilesAreDownloaded(t *testing.T) {
 func TestDownloadResumesAfterEachDropAndRestart(t *testing.T) {
 	const between = 3 * PartSize // bytes between two drops
 	l := newLink(t)
-	b := l.offer(t, noise(1, 10*PartSize))
+	b := l.offer(t, randomBytes(1, 10*PartSize))
 
 	for tries := 1; ; tries++ {
 		l.dropAt = l.received + between
@@ -146,7 +146,7 @@ func TestDownloadResumesAfterEachDropAndRestart(t *testing.T) {
 func TestWrongFileIsNeverStored(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		l := newLink(t)
-		file := noise(1, PartSize)
+		file := randomBytes(1, PartSize)
 		b := l.offer(t, file)
 		_, err := l.voter.Serve(Part{File: b})
 		check(t, err)
@@ -171,7 +171,7 @@ func TestWrongFileIsNeverStored(t *testing.T) {
 
 func TestOnlyTheDamagedChunkIsFetchedAgain(t *testing.T) {
 	l := newLink(t)
-	file := noise(1, 4*PartSize)
+	file := randomBytes(1, 4*PartSize)
 	b := l.offer(t, file)
 
 	l.dropAt = 3 * PartSize
@@ -196,7 +196,10 @@ func TestOnlyTheDamagedChunkIsFetchedAgain(t *testing.T) {
 func TestDamageIsFoundInAFileThatNobodyReads(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		l := newLink(t)
-		needs := &Needs{Required: []File{l.offer(t, noise(1, 100))}, Optional: []File{l.offer(t, noise(2, 100))}}
+		needs := &Needs{
+			Required: []File{l.offer(t, randomBytes(1, 100))},
+			Optional: []File{l.offer(t, randomBytes(2, 100))},
+		}
 		l.machine.cfg.Needs = func() *Needs { return needs }
 		go l.machine.Run(t.Context())
 		synctest.Wait()
@@ -216,7 +219,7 @@ func TestTransferThatFillsTheDiskFreesItAgain(t *testing.T) {
 	if runtime.GOOS != "linux" {
 		t.Skip("needs /dev/full")
 	}
-	data := noise(1, minChunk)
+	data := randomBytes(1, minChunk)
 	chunks, err := buildIndex(bytes.NewReader(data))
 	check(t, err)
 	file, err := newLink(t).machine.BeginUpload("", Identify(data), chunks.encode())
@@ -262,7 +265,7 @@ func TestForgedStateCannotFillTheDisk(t *testing.T) {
 
 // An index comes from another machine. One that passes must cover the file exactly, in parts that fit a request.
 func FuzzIndex(f *testing.F) {
-	chunks, _ := buildIndex(bytes.NewReader(noise(1, PartSize+1)))
+	chunks, _ := buildIndex(bytes.NewReader(randomBytes(1, PartSize+1)))
 	f.Add(chunks.encode(), int64(PartSize+1))
 	f.Add(index{{size: 1 << 31}}.encode(), int64(1<<31))
 
@@ -280,8 +283,8 @@ func FuzzIndex(f *testing.F) {
 
 func TestNeighbourCannotReplaceTheListOfChunks(t *testing.T) {
 	l := newLink(t)
-	b := l.offer(t, noise(1, PartSize))
-	forged, err := ListChunks(noise(2, PartSize))
+	b := l.offer(t, randomBytes(1, PartSize))
+	forged, err := ListChunks(randomBytes(2, PartSize))
 	check(t, err)
 
 	for _, digest := range []string{l.voter.IndexDigest(b), ""} {
@@ -290,7 +293,7 @@ func TestNeighbourCannotReplaceTheListOfChunks(t *testing.T) {
 			if part.Size == 0 {
 				return forged, nil
 			}
-			return noise(2, PartSize)[part.Offset:][:part.Size], nil
+			return randomBytes(2, PartSize)[part.Offset:][:part.Size], nil
 		}}
 		if err := machine.FetchFromNeighbour(t.Context(), b, liar); !errors.Is(err, ErrNeighbour) {
 			t.Errorf("the neighbour is not blamed: %v", err)
@@ -320,12 +323,12 @@ func TestUploadsOfTwoSendersDoNotDisturbEachOther(t *testing.T) {
 		}
 
 		// The rival begins once during the upload, and once before the fleet's state names the file.
-		file := noise(1, PartSize/2)
+		file := randomBytes(1, PartSize/2)
 		transfer := begin("", file)
 		check(t, transfer.Add(0, file))
-		begin(rival, noise(2, PartSize))
+		begin(rival, randomBytes(2, PartSize))
 		err := transfer.Complete()
-		begin(rival, noise(3, PartSize))
+		begin(rival, randomBytes(3, PartSize))
 		if got := err == nil && s.Has(transfer.File); got != survives {
 			t.Errorf("beside the sender %q, the upload survives: %v", rival, got)
 		}

@@ -12,8 +12,8 @@ import (
 // Admission tells the hub which limits apply to a key that dials in. There are three levels:
 //   - A member gets the full quota.
 //   - A known non-member, whose join request is approved or still waiting, gets a small quota.
-//   - Any other key is a stranger. It gets the small quota too.
-//     Its session also needs one of maxStrangers slots, and is closed when idle.
+//   - Any other key is unknown. It gets the small quota too.
+//     Its session also needs one of maxUnknown slots, and is closed when idle.
 //
 // The functions must be fast, and must not call the hub.
 type Admission struct {
@@ -21,22 +21,22 @@ type Admission struct {
 	Member func(identity.PublicKey) bool // nil means the same as Known
 }
 
-// handleInbound starts an inbound session. A stranger waits for a free slot instead of being refused, because many new
-// machines may connect at once.
+// handleInbound starts an inbound session. An unknown key waits for a free slot instead of being refused, because
+// many new machines may connect at once.
 func (h *Hub) handleInbound(ctx context.Context, conn keyConn) error {
 	session := h.newSession(conn, "")
 	session.slot = slot{
 		source: limit.Source(session.remote.Addr()),
-		evict:  func() { session.Close(refuseStrangersFull) },
-		exempt: func() bool { return !session.stranger() },
+		evict:  func() { session.Close(refuseUnknownFull) },
+		exempt: func() bool { return !session.isUnknown() },
 	}
 
-	for tries := 1; session.stranger() && !h.strangers.add(&session.slot); tries++ {
+	for tries := 1; session.isUnknown() && !h.unknown.add(&session.slot); tries++ {
 		if !limit.Sleep(ctx, slotBackoff.Delay(tries, rand.Float64())) {
-			session.mux.send(frame{kind: frameRefuse, data: refuseStrangersFull.payload()})
+			session.mux.send(frame{kind: frameRefuse, data: refuseUnknownFull.payload()})
 			session.Close(nil)
 			session.mux.finish()
-			return refuseStrangersFull
+			return refuseUnknownFull
 		}
 	}
 	return h.start(session)
@@ -56,33 +56,33 @@ func (h *Hub) Recheck() {
 // scheduleIdleCheckLocked schedules checkIdle, if the peer is not a member. A member's session has no timer.
 func (s *Session) scheduleIdleCheckLocked() {
 	if s.idleCheck == nil && s.Err() == nil && s.nonMember() {
-		s.idleCheck = time.AfterFunc(strangerIdleTimeout, s.checkIdle)
+		s.idleCheck = time.AfterFunc(unknownIdleTimeout, s.checkIdle)
 	}
 }
 
-// checkIdle closes the session of an idle stranger. It repeats until the peer is a member.
+// checkIdle closes the session of an unknown key if it is idle. It repeats until the peer is a member.
 func (s *Session) checkIdle() {
 	s.hub.mu.Lock()
 	defer s.hub.mu.Unlock()
 
-	timeout := strangerIdleTimeout
+	timeout := unknownIdleTimeout
 	if s.serving > 0 {
-		timeout = strangerReplyTimeout
+		timeout = unknownReplyTimeout
 	}
 	left := timeout - time.Since(s.lastActive)
 
 	switch {
-	case s.Err() != nil || !s.stranger():
-		s.hub.strangers.remove(&s.slot)
+	case s.Err() != nil || !s.isUnknown():
+		s.hub.unknown.remove(&s.slot)
 		s.idleCheck = nil
 		s.scheduleIdleCheckLocked()
 	case s.lastActive.IsZero():
 		s.Close(refuseFirstRequestLate)
 	case left <= 0:
 		s.Close(errIdle)
-	case !s.hub.strangers.add(&s.slot): // A key that has only now become a stranger has no slot yet.
-		s.Close(refuseStrangersFull)
+	case !s.hub.unknown.add(&s.slot): // A key that has only now become unknown has no slot yet.
+		s.Close(refuseUnknownFull)
 	default:
-		s.idleCheck.Reset(min(left, strangerIdleTimeout))
+		s.idleCheck.Reset(min(left, unknownIdleTimeout))
 	}
 }

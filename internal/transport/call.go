@@ -20,16 +20,16 @@ type Opener interface {
 	Open(ctx context.Context) (net.Conn, error)
 }
 
-// Call sends a request of the type verb, and returns its answer. If the peer refuses, the error wraps a *wire.Error.
-func Call(ctx context.Context, to Opener, verb wire.Verb, payload []byte) ([]byte, error) {
-	answer, _, stop, err := Subscribe(ctx, to, verb, payload)
+// Call sends a request of the type method, and returns its answer. If the peer refuses, the error wraps a *wire.Error.
+func Call(ctx context.Context, to Opener, method wire.Method, payload []byte) ([]byte, error) {
+	answer, _, stop, err := Subscribe(ctx, to, method, payload)
 	if err != nil {
 		return nil, err
 	}
 	stop()
-	if verb == wire.VerbMemberOp || verb == wire.VerbAdminOp {
+	if method == wire.MethodMemberOp || method == wire.MethodAdminOp {
 		if err := wire.CheckLists(answer, nil, maxStatusList); err != nil {
-			return nil, fmt.Errorf("%s: %w", verb, err)
+			return nil, fmt.Errorf("%s: %w", method, err)
 		}
 	}
 	return answer, nil
@@ -39,17 +39,17 @@ func Call(ctx context.Context, to Opener, verb wire.Verb, payload []byte) ([]byt
 // After the last one, its error wraps io.EOF.
 // The caller must call stop, which also interrupts next.
 func Subscribe(
-	ctx context.Context, to Opener, verb wire.Verb, payload []byte,
+	ctx context.Context, to Opener, method wire.Method, payload []byte,
 ) (answer []byte, next func() ([]byte, error), stop func(), err error) {
-	info, _ := wire.LookupVerb(verb)
+	info, _ := wire.LookupMethod(method)
 	if len(payload) > int(info.MaxRequest) {
-		err := fmt.Errorf("%s has %d bytes, at most %d: %w", verb, len(payload), info.MaxRequest, ErrFrameTooLarge)
+		err := fmt.Errorf("%s has %d bytes, at most %d: %w", method, len(payload), info.MaxRequest, ErrFrameTooLarge)
 		return nil, nil, nil, err
 	}
 
 	stream, err := to.Open(ctx)
 	if err != nil {
-		return nil, nil, nil, fmt.Errorf("%s: %w", verb, err)
+		return nil, nil, nil, fmt.Errorf("%s: %w", method, err)
 	}
 	unwatch := context.AfterFunc(ctx, func() { stream.SetDeadline(longAgo) })
 	stop = func() {
@@ -65,7 +65,7 @@ func Subscribe(
 		if _, refused := errors.AsType[*wire.Error](err); !refused {
 			err = cmp.Or(ctx.Err(), err) // Report the cancellation, and not the deadline that it has set.
 		}
-		return nil, fmt.Errorf("%s: %w", verb, err)
+		return nil, fmt.Errorf("%s: %w", method, err)
 	}
 
 	session, _ := to.(*Session) // nil on the admin socket
@@ -74,7 +74,7 @@ func Subscribe(
 	}
 
 	// If the write fails, the read fails too, or returns the peer's reason for closing the stream.
-	_, _ = stream.Write(wire.AppendRequest(nil, verb, payload))
+	_, _ = stream.Write(wire.AppendRequest(nil, method, payload))
 	if answer, err = read(wire.StatusOK); err != nil {
 		stop()
 		if session != nil && ctx.Err() != nil {
@@ -136,7 +136,7 @@ func readGrowing(r io.Reader, length, firstSize int) ([]byte, error) {
 }
 
 // HeaderError builds the error reply for a request header that wire.ParseRequestHeader rejected with code.
-func HeaderError(code wire.ErrorCode, info wire.VerbInfo, header [wire.RequestHeaderSize]byte) *wire.Error {
+func HeaderError(code wire.ErrorCode, info wire.MethodInfo, header [wire.RequestHeaderSize]byte) *wire.Error {
 	switch code {
 	case wire.CodeTooLarge:
 		return wire.NewError(code, fmt.Sprintf("%s takes at most %d bytes, this request has %d",
@@ -144,7 +144,7 @@ func HeaderError(code wire.ErrorCode, info wire.VerbInfo, header [wire.RequestHe
 	case wire.CodeUnsupportedVersion:
 		return wire.NewError(code, fmt.Sprintf("this node speaks protocol versions %d to %d, the request has %d",
 			wire.OldestProtocolVersion, wire.ProtocolVersion, header[1]), "upgrade the older machine")
-	case wire.CodeUnknownVerb:
+	case wire.CodeUnknownMethod:
 		return wire.NewError(code, fmt.Sprintf("verb %#02x is unknown to this node", header[2]), "upgrade this node")
 	}
 	return wire.NewError(code, "", "")

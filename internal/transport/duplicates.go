@@ -8,14 +8,15 @@ import (
 
 // classify notes whether a request, sent or received, shows that the peer is a node and not a tool such as pacectl.
 // A second node that connects with a member's key is either that machine after a restart, or a clone of it.
-func (s *Session) classify(verb wire.VerbInfo) {
+func (s *Session) classify(method wire.MethodInfo) {
 	kind := kindNode
 	const unknown = 0
-	toolVerbs := []wire.Verb{
-		unknown, wire.VerbFleetSummary, wire.VerbRedeem, wire.VerbMemberOp, wire.VerbAdminOp, wire.VerbLocalOp,
-		wire.VerbBundlePart, // A learner opens a short session for each download from another learner.
+	toolMethods := []wire.Method{
+		unknown, wire.MethodFleetSummary, wire.MethodRedeem,
+		wire.MethodMemberOp, wire.MethodAdminOp, wire.MethodLocalOp,
+		wire.MethodBundlePart, // A learner opens a short session for each download from another learner.
 	}
-	if slices.Contains(toolVerbs, verb.Verb) {
+	if slices.Contains(toolMethods, method.Method) {
 		kind = kindTool
 	}
 

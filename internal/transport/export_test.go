@@ -3,7 +3,7 @@ package transport
 const (
 	FrameOpen, FrameData, FramePing = frameOpen, frameData, framePing
 	MaxHandshakes                   = maxHandshakes
-	MaxStrangers                    = maxStrangers
+	MaxUnknown                      = maxUnknown
 )
 
 // Frame encodes a frame for a hostile peer.

@@ -29,7 +29,7 @@ const (
 	member
 	otherMember
 	waiting // has a join request, but is not a member
-	stranger
+	unknownKey
 	endpoint = "10.0.0.1:6674"
 )
 
@@ -113,28 +113,28 @@ func (l *lab) handle(ctx context.Context, _ *transport.Session, stream net.Conn)
 		l.serve(ctx, stream)
 		return
 	}
-	verb, payload, err := netsim.ReadRequest(stream)
+	method, payload, err := netsim.ReadRequest(stream)
 	if err != nil {
 		return
 	}
-	if verb.Verb == wire.VerbMemberOp {
+	if method.Method == wire.MethodMemberOp {
 		payload = make([]byte, wire.MaxAnswer)
 	}
 	netsim.WriteReply(stream, wire.StatusOK, payload)
-	if verb.Verb == wire.VerbFollow {
+	if method.Method == wire.MethodFollow {
 		netsim.WriteReply(stream, wire.StatusPush, payload)
 		<-ctx.Done()
 	}
 }
 
-func (l *lab) call(s *transport.Session, verb wire.Verb) error {
-	_, err := transport.Call(l.Context(), s, verb, nil)
+func (l *lab) call(s *transport.Session, method wire.Method) error {
+	_, err := transport.Call(l.Context(), s, method, nil)
 	return err
 }
 
 func (l *lab) hello(s *transport.Session) *transport.Session {
 	l.Helper()
-	l.must(l.call(s, wire.VerbHello))
+	l.must(l.call(s, wire.MethodHello))
 	synctest.Wait()
 	return s
 }

@@ -32,8 +32,8 @@ type HubConfig struct {
 // Hub holds the sessions of a node.
 type Hub struct {
 	*port
-	cfg       HubConfig
-	strangers *pool
+	cfg     HubConfig
+	unknown *pool
 
 	mu      sync.Mutex
 	peers   map[identity.PublicKey]*peer
@@ -74,11 +74,11 @@ func NewHub(cfg HubConfig) *Hub {
 
 	config := TLSConfig(cfg.Key, ProtocolSession, nil)
 	return &Hub{
-		port:      newPort(config, cfg.Dialer, cfg.Logger, cfg.Refused, maxHandshakes),
-		cfg:       cfg,
-		strangers: newPool(maxStrangers),
-		peers:     map[identity.PublicKey]*peer{},
-		dialing:   map[identity.PublicKey]chan struct{}{},
+		port:    newPort(config, cfg.Dialer, cfg.Logger, cfg.Refused, maxHandshakes),
+		cfg:     cfg,
+		unknown: newPool(maxUnknown),
+		peers:   map[identity.PublicKey]*peer{},
+		dialing: map[identity.PublicKey]chan struct{}{},
 	}
 }
 
@@ -197,7 +197,7 @@ func (h *Hub) Sessions() []*Session {
 }
 
 // SessionKinds are the labels of the metric pace_sessions{kind}.
-// A stranger is a peer that dialed in, and is neither a member nor has a join request.
+// The kind "stranger" is an unknown key: it dialed in, and is neither a member nor has a join request.
 var SessionKinds = []string{"inbound", "outbound", "stranger"}
 
 // Count returns the number of open sessions for each of SessionKinds.
@@ -205,7 +205,7 @@ func (h *Hub) Count() map[string]int {
 	count := map[string]int{"inbound": 0, "outbound": 0, "stranger": 0}
 	for _, s := range h.Sessions() {
 		switch {
-		case s.stranger():
+		case s.isUnknown():
 			count["stranger"]++
 		case s.Inbound():
 			count["inbound"]++
@@ -276,7 +276,7 @@ func (h *Hub) unregister(session *Session) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 
-	h.strangers.remove(&session.slot)
+	h.unknown.remove(&session.slot)
 	if session.idleCheck != nil {
 		session.idleCheck.Stop()
 	}

@@ -11,13 +11,13 @@ const (
 	maxHandshakes     = 1024 // a whole site may connect at once, from one address
 	maxRaftHandshakes = 256
 	maxHandshakeBytes = 16 << 10 // an honest peer sends 2 KiB; crypto/tls would buffer 256 KiB
-	// maxStrangers limits the sessions of strangers: keys that are neither members nor have a join request.
-	maxStrangers = 128
+	// maxUnknown limits the sessions of unknown keys, which are neither members nor have a join request.
+	maxUnknown = 128
 
-	evictionGrace        = 3 * time.Second // enough for a join request on a poor link
-	handshakeTimeout     = 5 * time.Second // includes a stranger's wait for a slot, and the header of a raft connection
-	strangerIdleTimeout  = 10 * time.Second
-	strangerReplyTimeout = 30 * time.Second // replaces strangerIdleTimeout while a request is being served
+	evictionGrace       = 3 * time.Second // enough for a join request on a poor link
+	handshakeTimeout    = 5 * time.Second // includes the wait for a slot, and the header of a raft connection
+	unknownIdleTimeout  = 10 * time.Second
+	unknownReplyTimeout = 30 * time.Second // replaces unknownIdleTimeout while a request is being served
 )
 
 const (
@@ -53,6 +53,6 @@ var (
 
 	// socketBackoff keeps a repeating socket error from using a whole core.
 	socketBackoff = limit.Backoff{First: 5 * time.Millisecond, Max: time.Second}
-	// slotBackoff is how often a waiting stranger checks for a free slot.
+	// slotBackoff is how often a waiting session checks for a free slot.
 	slotBackoff = limit.Backoff{First: 20 * time.Millisecond, Max: 500 * time.Millisecond, Jitter: 0.5}
 )

@@ -98,29 +98,29 @@ func TestSilentConnectionsDoNotBlockOtherAddresses(t *testing.T) {
 	})
 }
 
-func TestStrangersDoNotBlockOthers(t *testing.T) {
-	for addresses, maxWait := range map[int]time.Duration{1: 0, transport.MaxStrangers: 4 * time.Second} {
+func TestUnknownKeysDoNotBlockOthers(t *testing.T) {
+	for addresses, maxWait := range map[int]time.Duration{1: 0, transport.MaxUnknown: 4 * time.Second} {
 		simulate(t, func(l *lab) {
-			for i := range transport.MaxStrangers {
+			for i := range transport.MaxUnknown {
 				l.hello(l.dialFrom(100+i, 100+i%addresses))
 			}
 			start := time.Now()
 			l.hello(l.dialFrom(member, 100))
-			l.hello(l.dial(stranger))
+			l.hello(l.dial(unknownKey))
 			l.wantRefused("strangers-full", 1)
-			if count := l.hub.Count(); count["stranger"] != transport.MaxStrangers || time.Since(start) > maxWait {
+			if count := l.hub.Count(); count["stranger"] != transport.MaxUnknown || time.Since(start) > maxWait {
 				l.Errorf("%d addresses: %v after %v", addresses, count, time.Since(start))
 			}
 		})
 	}
 }
 
-func TestStrangerIsToldThatThereIsNoRoom(t *testing.T) {
+func TestUnknownKeyIsToldThatThereIsNoRoom(t *testing.T) {
 	simulate(t, func(l *lab) {
-		for i := range 2 * transport.MaxStrangers {
-			l.dialFrom(100+i, stranger)
+		for i := range 2 * transport.MaxUnknown {
+			l.dialFrom(100+i, unknownKey)
 		}
-		last := tls.Client(l.tcp(stranger, endpoint), transport.TLSConfig(key(99), transport.ProtocolSession, nil))
+		last := tls.Client(l.tcp(unknownKey, endpoint), transport.TLSConfig(key(99), transport.ProtocolSession, nil))
 		time.Sleep(4 * time.Second) // The second half has just evicted the first.
 		told, _ := io.ReadAll(last)
 		if !bytes.Contains(told, []byte("too many")) {
@@ -136,8 +136,8 @@ func TestThousandMachinesJoinFromOneAddress(t *testing.T) {
 		var crowd sync.WaitGroup
 		for i := range count {
 			crowd.Go(func() {
-				s, err := l.newHub(100+i, stranger).Dial(l.Context(), endpoint, nil)
-				if err == nil && l.call(s, wire.VerbEnroll) == nil {
+				s, err := l.newHub(100+i, unknownKey).Dial(l.Context(), endpoint, nil)
+				if err == nil && l.call(s, wire.MethodEnroll) == nil {
 					time.Sleep(200 * time.Millisecond)
 					l.roles.Store(key(100+i).Public(), member)
 				}
@@ -154,16 +154,16 @@ func TestThousandMachinesJoinFromOneAddress(t *testing.T) {
 	})
 }
 
-func TestStrangerTimeouts(t *testing.T) {
+func TestUnknownKeyTimeouts(t *testing.T) {
 	simulate(t, func(l *lab) {
-		l.wantClosedAfter(l.dial(stranger), 10*time.Second)
-		s := l.dial(stranger)
+		l.wantClosedAfter(l.dial(unknownKey), 10*time.Second)
+		s := l.dial(unknownKey)
 		time.Sleep(9 * time.Second)
 		l.wantClosedAfter(l.hello(s), 10*time.Second)
 		l.wantRefused("first-request-late", 1)
 
-		s = l.dial(stranger)
-		transport.Subscribe(l.Context(), s, wire.VerbFollow, nil)
+		s = l.dial(unknownKey)
+		transport.Subscribe(l.Context(), s, wire.MethodFollow, nil)
 		l.wantClosedAfter(s, 30*time.Second)
 	})
 }
@@ -181,9 +181,9 @@ func TestSessionEndsWhenItsKeyIsNoLongerKnown(t *testing.T) {
 
 func TestFleetSummaryOncePerConnection(t *testing.T) {
 	simulate(t, func(l *lab) {
-		s := l.dial(stranger)
-		l.must(l.call(s, wire.VerbFleetSummary))
-		l.wantCode(l.call(s, wire.VerbFleetSummary), wire.CodeRefusedByRule)
+		s := l.dial(unknownKey)
+		l.must(l.call(s, wire.MethodFleetSummary))
+		l.wantCode(l.call(s, wire.MethodFleetSummary), wire.CodeRefusedByRule)
 		l.hello(s)
 	})
 }
@@ -215,7 +215,7 @@ func TestReconnectingDoesNotResetTheRequestQuota(t *testing.T) {
 			}
 			s.Close(nil)
 			s = l.dial(n)
-			l.wantCode(l.call(s, wire.VerbHello), wire.CodeBusy)
+			l.wantCode(l.call(s, wire.MethodHello), wire.CodeBusy)
 			time.Sleep(2 * time.Second)
 			l.hello(s)
 		})
@@ -225,7 +225,7 @@ func TestReconnectingDoesNotResetTheRequestQuota(t *testing.T) {
 func TestNonMembersMaySendLessThanMembers(t *testing.T) {
 	for _, attack := range []func(net.Conn){
 		func(conn net.Conn) { conn.Write(slices.Repeat(transport.Frame(transport.FramePing, 1, nil), 200)) },
-		func(conn net.Conn) { send(conn, 1, wire.AppendRequest(nil, wire.VerbOrder, make([]byte, 99<<10))) },
+		func(conn net.Conn) { send(conn, 1, wire.AppendRequest(nil, wire.MethodOrder, make([]byte, 99<<10))) },
 	} {
 		simulate(t, func(l *lab) {
 			attack(l.raw(member))
@@ -237,7 +237,7 @@ func TestNonMembersMaySendLessThanMembers(t *testing.T) {
 }
 
 func TestProtocolViolationsEndTheSession(t *testing.T) {
-	follow := wire.AppendRequest(nil, wire.VerbFollow, nil)
+	follow := wire.AppendRequest(nil, wire.MethodFollow, nil)
 	ping := transport.Frame(transport.FramePing, 1, nil)
 	large := transport.Frame(transport.FrameData, 1, make([]byte, 17<<10))
 	for name, attack := range map[string]func(net.Conn){
@@ -260,12 +260,12 @@ func TestProtocolViolationsEndTheSession(t *testing.T) {
 }
 
 func TestOneKeyCannotFillMemory(t *testing.T) {
-	work := wire.AppendRequest(nil, wire.VerbOrder, make([]byte, 4<<20))
+	work := wire.AppendRequest(nil, wire.MethodOrder, make([]byte, 4<<20))
 	for name, request := range map[string][]byte{
 		"claimed length":    work[:wire.RequestHeaderSize],
 		"unfinished bodies": work[:1<<20],
-		"extra bytes":       append(wire.AppendRequest(nil, wire.VerbFollow, nil), make([]byte, 200<<10)...),
-		"unread answers":    wire.AppendRequest(nil, wire.VerbMemberOp, nil),
+		"extra bytes":       append(wire.AppendRequest(nil, wire.MethodFollow, nil), make([]byte, 200<<10)...),
+		"unread answers":    wire.AppendRequest(nil, wire.MethodMemberOp, nil),
 	} {
 		simulate(t, func(l *lab) {
 			before := liveKiB()
@@ -279,18 +279,18 @@ func TestOneKeyCannotFillMemory(t *testing.T) {
 			if grown := (liveKiB() - before) >> 10; grown > 32 {
 				l.Errorf("%s: memory grew by %d MiB", name, grown)
 			}
-			l.must(l.call(l.dial(otherMember), wire.VerbMemberOp))
+			l.must(l.call(l.dial(otherMember), wire.MethodMemberOp))
 		})
 	}
 }
 
 func FuzzSession(f *testing.F) {
-	f.Add(transport.Frame(transport.FrameOpen, 1, wire.AppendRequest(nil, wire.VerbFollow, []byte("x"))))
+	f.Add(transport.Frame(transport.FrameOpen, 1, wire.AppendRequest(nil, wire.MethodFollow, []byte("x"))))
 	f.Add(transport.Frame(transport.FrameData, 2, wire.AppendReply(nil, wire.StatusOK, []byte("[]"))))
 	f.Fuzz(func(t *testing.T, input []byte) {
 		simulate(t, func(l *lab) {
 			conn := l.raw(member)
-			go l.call(l.hub.Sessions()[0], wire.VerbMemberOp)
+			go l.call(l.hub.Sessions()[0], wire.MethodMemberOp)
 			synctest.Wait()
 			conn.Write(input)
 			synctest.Wait()

@@ -14,7 +14,7 @@ const (
 	refuseHandshakesFull    refusal = "handshakes-full"
 	refuseHandshakeLate     refusal = "handshake-late"
 	refuseHandshake         refusal = "handshake"
-	refuseStrangersFull     refusal = "strangers-full"
+	refuseUnknownFull       refusal = "strangers-full"
 	refuseKeyFull           refusal = "key-full"
 	refuseFirstRequestLate  refusal = "first-request-late"
 	refuseOncePerConnection refusal = "once-per-connection"
@@ -32,7 +32,7 @@ var refusalTexts = map[refusal]string{
 	refuseHandshakesFull:    "too many handshakes are in progress",
 	refuseHandshakeLate:     "the handshake timed out",
 	refuseHandshake:         "the handshake failed",
-	refuseStrangersFull:     "too many unapproved machines are connected",
+	refuseUnknownFull:       "too many unapproved machines are connected",
 	refuseKeyFull:           "this key has too many connections; the oldest was closed",
 	refuseFirstRequestLate:  "no request came in time",
 	refuseOncePerConnection: "this request is allowed once per connection",

@@ -27,7 +27,7 @@ type Session struct {
 	key    identity.PublicKey
 	remote netip.AddrPort
 	dialed string
-	slot   slot // in the hub's pool of strangers
+	slot   slot // in the hub's pool for unknown keys
 
 	handlers sync.WaitGroup
 	pinging  atomic.Bool
@@ -144,8 +144,8 @@ func (s *Session) SuspectMoved() { s.hub.spawn(func() { s.ping(duplicatePingTime
 // nonMember reports whether the peer dialed and is not a member.
 func (s *Session) nonMember() bool { return s.Inbound() && !s.hub.cfg.Admission.Member(s.key) }
 
-// stranger reports whether the peer dialed and is neither a member nor has a waiting or approved join request.
-func (s *Session) stranger() bool { return s.Inbound() && !s.hub.cfg.Admission.Known(s.key) }
+// isUnknown reports whether the peer dialed and is neither a member nor has a waiting or approved join request.
+func (s *Session) isUnknown() bool { return s.Inbound() && !s.hub.cfg.Admission.Known(s.key) }
 
 func (s *Session) quota() quota {
 	if s.nonMember() {
@@ -194,15 +194,15 @@ func (s *Session) startRequest(f frame) error {
 		return errProtocol
 	}
 
-	verb, _, _ := wire.ParseRequestHeader([wire.RequestHeaderSize]byte(f.data)) // The handler reports errors.
+	method, _, _ := wire.ParseRequestHeader([wire.RequestHeaderSize]byte(f.data)) // The handler reports errors.
 	switch {
 	case s.peer.requests.Load() >= s.quota().requests:
 		s.refuseRequest(f.stream, refuseStreamsFull)
 		return nil
-	case verb.OncePerConnection && s.usedOnce:
+	case method.OncePerConnection && s.usedOnce:
 		s.refuseRequest(f.stream, refuseOncePerConnection)
 		return nil
-	case verb.OncePerConnection:
+	case method.OncePerConnection:
 		s.usedOnce = true
 	}
 
@@ -213,7 +213,7 @@ func (s *Session) startRequest(f frame) error {
 		return err
 	}
 
-	s.classify(verb)
+	s.classify(method)
 	s.countRequest(+1)
 	s.handlers.Go(func() {
 		s.hub.cfg.Serve(ctx, s, replyStream{stream: stream, session: s})

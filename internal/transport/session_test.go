@@ -31,7 +31,7 @@ func TestConcurrentLargeCallsInBothDirections(t *testing.T) {
 					random := make([]byte, i*5_001)
 					rand.Read(random)
 					sent := hex.AppendEncode(nil, random) // Raw bytes could look like a JSON list that is too long.
-					got, err := transport.Call(l.Context(), ends[i%2], wire.VerbAdminOp, sent)
+					got, err := transport.Call(l.Context(), ends[i%2], wire.MethodAdminOp, sent)
 					if err != nil || !bytes.Equal(got, sent) {
 						l.Errorf("sent %d bytes, got %d: %v", len(sent), len(got), err)
 					}
@@ -47,9 +47,9 @@ func TestUnreadStreamDoesNotBlockOthers(t *testing.T) {
 		s := l.dial(member)
 		stream, err := s.Open(l.Context())
 		l.must(err)
-		stream.Write(wire.AppendRequest(nil, wire.VerbMemberOp, nil))
+		stream.Write(wire.AppendRequest(nil, wire.MethodMemberOp, nil))
 		synctest.Wait()
-		l.must(l.call(s, wire.VerbMemberOp))
+		l.must(l.call(s, wire.MethodMemberOp))
 	})
 }
 
@@ -73,7 +73,7 @@ func TestRefusalArrivesDespiteUnsentBodyAndClosedSession(t *testing.T) {
 			netsim.WriteError(stream, wire.NewError(wire.CodeRevoked, "", ""))
 			l.hub.ByKey(key(member).Public()).Close(nil)
 		}
-		_, err := transport.Call(l.Context(), l.dial(member), wire.VerbOrder, make([]byte, 1<<20))
+		_, err := transport.Call(l.Context(), l.dial(member), wire.MethodOrder, make([]byte, 1<<20))
 		l.wantCode(err, wire.CodeRevoked)
 	})
 }
@@ -82,7 +82,7 @@ func TestStoppingASubscriptionEndsReaderAndHandler(t *testing.T) {
 	simulate(t, func(l *lab) {
 		s := l.dial(member)
 		for range 100 { // Handlers that kept running would exhaust the quota.
-			_, next, stop, err := transport.Subscribe(l.Context(), s, wire.VerbFollow, []byte("x"))
+			_, next, stop, err := transport.Subscribe(l.Context(), s, wire.MethodFollow, []byte("x"))
 			l.must(err)
 			if push, err := next(); string(push) != "x" {
 				l.Fatal(push, err)
@@ -107,7 +107,7 @@ func TestInvalidAnswers(t *testing.T) {
 			"too large":       wire.AppendReply(nil, wire.StatusOK, make([]byte, 4<<10+1)),
 		} {
 			l.serve = func(_ context.Context, stream net.Conn) { stream.Write(reply) }
-			if err := l.call(l.dial(member), wire.VerbRedeem); (err == nil) != (name == "valid") {
+			if err := l.call(l.dial(member), wire.MethodRedeem); (err == nil) != (name == "valid") {
 				l.Errorf("%s: %v", name, err)
 			}
 		}
@@ -134,7 +134,7 @@ func TestTimeoutClosesAFrozenSessionButNotASlowOne(t *testing.T) {
 		for _, s := range []*transport.Session{slow, frozen} {
 			ctx, cancel := context.WithTimeout(l.Context(), time.Second)
 			defer cancel()
-			if _, err := transport.Call(ctx, s, wire.VerbHello, nil); !errors.Is(err, context.DeadlineExceeded) {
+			if _, err := transport.Call(ctx, s, wire.MethodHello, nil); !errors.Is(err, context.DeadlineExceeded) {
 				l.Error(err)
 			}
 		}
@@ -154,8 +154,8 @@ func TestClonedKeyIsReported(t *testing.T) {
 				l.Errorf("%s: duplicate %v", when, first.Duplicate())
 			}
 		}
-		l.must(l.call(second, wire.VerbMemberOp))
-		l.must(l.call(second, wire.VerbAdminOp))
+		l.must(l.call(second, wire.MethodMemberOp))
+		l.must(l.call(second, wire.MethodAdminOp))
 		want("pacectl with the same key", false)
 		l.hello(l.hello(second))
 		want("a second node", true)
@@ -179,7 +179,7 @@ func TestRestartedMachineReplacesItsDeadSession(t *testing.T) {
 func TestConnect(t *testing.T) {
 	simulate(t, func(l *lab) {
 		hub, want := l.newHub(member, member), key(server).Public()
-		_, err := hub.Connect(l.Context(), endpoint, key(stranger).Public(), nil)
+		_, err := hub.Connect(l.Context(), endpoint, key(unknownKey).Public(), nil)
 		if e, ok := errors.AsType[*transport.PeerKeyError](err); !ok || e.Got != want {
 			l.Errorf("wrong key: %v", err)
 		}
@@ -217,7 +217,7 @@ func TestCloseEndsDialsAndWaitsForHandlers(t *testing.T) {
 			time.Sleep(time.Minute)
 			ended.Store(true)
 		}
-		send(l.raw(member), 1, wire.AppendRequest(nil, wire.VerbHello, nil))
+		send(l.raw(member), 1, wire.AppendRequest(nil, wire.MethodHello, nil))
 		l.listen("10.0.0.9:1")
 		time.AfterFunc(time.Second, l.hub.Close)
 		_, err := l.hub.Dial(l.Context(), "10.0.0.9:1", nil)

@@ -12,7 +12,7 @@ type Endpoints struct {
 	Raft  string `json:"raft,omitempty"` // voters only
 }
 
-// Hello is how two nodes introduce themselves on a session. It is both the request and the answer of VerbHello.
+// Hello is how two nodes introduce themselves on a session. It is both the request and the answer of MethodHello.
 type Hello struct {
 	ID        string    `json:"id"`
 	FleetID   string    `json:"cluster"`

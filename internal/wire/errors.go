@@ -13,7 +13,7 @@ type ErrorCode uint8
 // The error codes.
 const (
 	CodeUnsupportedVersion ErrorCode = iota + 1
-	CodeUnknownVerb
+	CodeUnknownMethod
 	CodeMalformed
 	CodeTooLarge
 	CodeNotLeader // text is the leader's endpoint, empty during an election
@@ -49,7 +49,7 @@ var Codes = []CodeInfo{
 		Hint: "Install the same version on both sides.",
 	},
 	{
-		Code: CodeUnknownVerb, Name: "unknown-verb",
+		Code: CodeUnknownMethod, Name: "unknown-verb",
 		Text: "this node does not know that type of request",
 		Hint: "Install the same version on both sides.",
 	},

@@ -8,18 +8,18 @@ import (
 )
 
 // ReadRequest reads a request on behalf of a fake node.
-func ReadRequest(stream io.Reader) (wire.VerbInfo, []byte, *wire.Error) {
+func ReadRequest(stream io.Reader) (wire.MethodInfo, []byte, *wire.Error) {
 	var header [wire.RequestHeaderSize]byte
 	io.ReadFull(stream, header[:]) // A missing header is reported as malformed.
-	verb, length, code := wire.ParseRequestHeader(header)
+	method, length, code := wire.ParseRequestHeader(header)
 	if code != 0 {
-		return verb, nil, wire.NewError(code, "", "")
+		return method, nil, wire.NewError(code, "", "")
 	}
 	payload, err := transport.ReadBody(stream, int(length))
 	if err != nil {
-		return verb, nil, wire.NewError(wire.CodeMalformed, err.Error(), "")
+		return method, nil, wire.NewError(wire.CodeMalformed, err.Error(), "")
 	}
-	return verb, payload, nil
+	return method, payload, nil
 }
 
 // WriteReply sends an answer or a push on behalf of a fake node.

@@ -49,13 +49,13 @@ func (c *Client) Close() { c.hub.Close() }
 func (c *Client) Closed() bool { return c.Err() != nil }
 
 // Call sends a request and discards the answer.
-func (c *Client) Call(verb wire.Verb, payload []byte) error {
-	_, err := transport.Call(c.sim.Context(), c.Session, verb, payload)
+func (c *Client) Call(method wire.Method, payload []byte) error {
+	_, err := transport.Call(c.sim.Context(), c.Session, method, payload)
 	return err
 }
 
 // Do requests an operation and discards the answer.
-func (c *Client) Do(r api.Request) error { return c.Call(r.Verb, r.Payload) }
+func (c *Client) Do(r api.Request) error { return c.Call(r.Method, r.Payload) }
 
 // JSON encodes a payload.
 func JSON(v any) []byte {
@@ -79,11 +79,11 @@ func (m *Machine) SendJoinRequest(id string, key identity.PrivateKey, from netip
 	m.sim.Helper()
 	c := m.Connect(key, from)
 	defer c.Close()
-	m.sim.Must(c.Call(wire.VerbHello, Hello(id, "")))
+	m.sim.Must(c.Call(wire.MethodHello, Hello(id, "")))
 
 	r := wire.EnrollRequest{ID: id, Endpoint: Endpoints(from).Fleet, Role: wire.RoleLearner, Key: key.Public()}
 	r.Signature = key.Sign(r.Message())
-	encoded, err := transport.Call(m.sim.Context(), c.Session, wire.VerbEnroll, r.Append(nil))
+	encoded, err := transport.Call(m.sim.Context(), c.Session, wire.MethodEnroll, r.Append(nil))
 	if err != nil {
 		return m.sim.Refused(err)
 	}
@@ -100,7 +100,7 @@ type orderLink struct{ from, target *Machine }
 
 func (l orderLink) View() *fleet.View { return l.from.View() }
 
-func (l orderLink) Call(ctx context.Context, _ string, _ wire.Verb, payload []byte) ([]byte, error) {
+func (l orderLink) Call(ctx context.Context, _ string, _ wire.Method, payload []byte) ([]byte, error) {
 	return l.target.API().Order(ctx, l.from.Peer(), payload)
 }
 
@@ -124,12 +124,12 @@ func (m *Machine) TakesWorkFrom(leader *Machine) Check {
 }
 
 // Impersonate serves sessions at the address and under the key of the stopped machine m, for a while.
-func (m *Machine) Impersonate(d time.Duration, serve func(wire.Verb, net.Conn)) {
+func (m *Machine) Impersonate(d time.Duration, serve func(wire.Method, net.Conn)) {
 	listener, err := m.sim.TCP.Listen(netip.MustParseAddrPort(m.Endpoint()))
 	m.sim.Must(err)
 	handle := func(_ context.Context, _ *transport.Session, stream net.Conn) {
 		request, _, _ := netsim.ReadRequest(stream)
-		serve(request.Verb, stream)
+		serve(request.Method, stream)
 	}
 	hub := transport.NewHub(transport.HubConfig{Key: m.PrivateKey(), Serve: handle})
 	defer hub.Close()

@@ -31,7 +31,7 @@ func Node(streams transport.Opener, name string) api.Caller {
 			defer cancel()
 		}
 
-		answer, err := transport.Call(ctx, streams, request.Verb, request.Payload)
+		answer, err := transport.Call(ctx, streams, request.Method, request.Payload)
 		if refused, ok := errors.AsType[*wire.Error](err); ok {
 			return nil, refused
 		}

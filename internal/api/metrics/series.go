@@ -53,7 +53,7 @@ var (
 		by("reason", transport.RefusalReasons())
 	Requests = counter("pace_requests_total",
 		"Requests received in full.").
-		by("verb", names(wire.Verbs, func(r wire.VerbInfo) string { return r.Name }))
+		by("verb", names(wire.Methods, func(r wire.MethodInfo) string { return r.Name }))
 	RequestsRefused = counter("pace_requests_refused_total",
 		"Requests that got an error, or did not arrive in time (no-request).").
 		by("reason", []string{ReasonNoRequest}, names(wire.Codes, func(r wire.CodeInfo) string { return r.Name }))

@@ -24,12 +24,12 @@ type Peer struct {
 type peerKind string
 
 const (
-	kindStranger peerKind = "a stranger" // also a machine that waits for approval
-	kindRevoked  peerKind = "a removed machine"
-	kindLearner  peerKind = "a learner"
-	kindVoter    peerKind = "a voter"
-	kindLocal    peerKind = "the admin socket"
-	kindLimited  peerKind = "a limited login"
+	kindNonMember peerKind = "a stranger" // also a machine that waits for approval
+	kindRevoked   peerKind = "a removed machine"
+	kindLearner   peerKind = "a learner"
+	kindVoter     peerKind = "a voter"
+	kindLocal     peerKind = "the admin socket"
+	kindLimited   peerKind = "a limited login"
 )
 
 // classify returns the peer's kind, and the backend's reason if it gave one for denying access.
@@ -45,29 +45,29 @@ func (s *Server) classify(p Peer) (peerKind, *wire.Error) {
 	case denied != nil && denied.Code == wire.CodeRevoked:
 		return kindRevoked, denied
 	case denied != nil:
-		return kindStranger, denied
+		return kindNonMember, denied
 	case role == wire.AccessMember:
 		return kindLearner, nil
 	case role == wire.AccessVoter:
 		return kindVoter, nil
 	}
-	return kindStranger, nil
+	return kindNonMember, nil
 }
 
-// allowed reports whether this kind of peer may send the verb.
-func allowed(verb wire.VerbInfo, kind peerKind) bool {
+// allowed reports whether this kind of peer may send the method.
+func allowed(method wire.MethodInfo, kind peerKind) bool {
 	if kind == kindLimited { // Package api decides which of these operations it may request.
-		return verb.Verb == wire.VerbMemberOp || verb.Verb == wire.VerbAdminOp
+		return method.Method == wire.MethodMemberOp || method.Method == wire.MethodAdminOp
 	}
 	local := kind == kindLocal
 	voter := kind == kindVoter
 
 	// The admin socket has no key, so it cannot join, follow or announce.
-	switch verb.Access {
+	switch method.Access {
 	case wire.AccessAnybody:
-		return !local || verb.Verb != wire.VerbEnroll
+		return !local || method.Method != wire.MethodEnroll
 	case wire.AccessMember:
-		return voter || kind == kindLearner || (local && verb.Verb == wire.VerbMemberOp)
+		return voter || kind == kindLearner || (local && method.Method == wire.MethodMemberOp)
 	case wire.AccessAdministrator:
 		return voter || local
 	case wire.AccessVoter:
@@ -78,12 +78,12 @@ func allowed(verb wire.VerbInfo, kind peerKind) bool {
 	return false
 }
 
-// authorize returns why p may not send the verb now, or nil.
-func (s *Server) authorize(p Peer, verb wire.VerbInfo) error {
+// authorize returns why p may not send the method now, or nil.
+func (s *Server) authorize(p Peer, method wire.MethodInfo) error {
 	const approve = "to add the machine, run sudo pacectl approve on a voter"
 	kind, denied := s.classify(p)
 	switch {
-	case allowed(verb, kind):
+	case allowed(method, kind):
 		return nil
 	case kind == kindLimited:
 		return api.ErrLimitedLogin
@@ -94,14 +94,14 @@ func (s *Server) authorize(p Peer, verb wire.VerbInfo) error {
 		return denied // The error tells a former member which fleet this one merged into.
 	case denied != nil && denied.Code == wire.CodeNotMember:
 		return wire.NewError(denied.Code, denied.Text, cmp.Or(denied.Hint, approve))
-	case kind == kindStranger:
+	case kind == kindNonMember:
 		return wire.NewError(wire.CodeNotMember, "this machine is not in the fleet", approve)
-	case verb.Access == wire.AccessLocal:
+	case method.Access == wire.AccessLocal:
 		return api.Refuse("other machines may not make this request", "Run the command on that machine.")
-	case kind != kindLocal && verb.Access == wire.AccessVoter:
+	case kind != kindLocal && method.Access == wire.AccessVoter:
 		// The sender may have been promoted, and this node has not heard of that yet.
 		return wire.NewError(wire.CodeRosterNotApplied,
-			"only voters may send "+verb.Name+", and the sender is not known as one", "try again in a few seconds")
+			"only voters may send "+method.Name+", and the sender is not known as one", "try again in a few seconds")
 	default:
 		return wire.NewError(wire.CodeRefusedByRule,
 			string(kind)+" may not make this request", "run it on a voter; pacectl machines lists them")

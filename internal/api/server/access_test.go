@@ -10,7 +10,7 @@ import (
 )
 
 // Each request has an invalid body, so only a peer that is allowed to send it gets the error "malformed".
-func TestEveryVerbByEveryPeer(t *testing.T) {
+func TestEveryMethodByEveryPeer(t *testing.T) {
 	const (
 		yes, no              = wire.CodeMalformed, wire.CodeRefusedByRule
 		join, revoked, retry = wire.CodeNotMember, wire.CodeRevoked, wire.CodeRosterNotApplied
@@ -19,14 +19,14 @@ func TestEveryVerbByEveryPeer(t *testing.T) {
 		name string
 		node fakeNode
 	}{
-		{"stranger", fakeNode{}},
+		{"non-member", fakeNode{}},
 		{"removed", fakeNode{denied: wire.NewError(revoked, "17", "")}},
 		{"learner", fakeNode{access: wire.AccessMember}},
 		{"voter", fakeNode{access: wire.AccessVoter}},
 		{"socket", fakeNode{}},
 	}
 	want := map[string][5]wire.ErrorCode{}
-	for verbs, codes := range map[string][5]wire.ErrorCode{
+	for methods, codes := range map[string][5]wire.ErrorCode{
 		"Hello Redeem FleetSummary":  {yes, yes, yes, yes, yes},
 		"Enroll":                     {yes, yes, yes, yes, no},
 		"MemberOp":                   {join, revoked, yes, yes, yes},
@@ -35,15 +35,15 @@ func TestEveryVerbByEveryPeer(t *testing.T) {
 		"AdminOp":                    {join, revoked, no, yes, yes},
 		"Order":                      {join, revoked, retry, yes, no},
 	} {
-		for verb := range strings.FieldsSeq(verbs) {
-			want[verb] = codes
+		for method := range strings.FieldsSeq(methods) {
+			want[method] = codes
 		}
 	}
-	for _, verb := range wire.Verbs {
+	for _, method := range wire.Methods {
 		for i, p := range peers {
-			t.Run(verb.Name+" by "+p.name, func(t *testing.T) {
-				s := send(t, p.node, Peer{Local: p.name == "socket"}, frame(verb.Verb, "{"))
-				e := s.expectError(want[verb.Name][i])
+			t.Run(method.Name+" by "+p.name, func(t *testing.T) {
+				s := send(t, p.node, Peer{Local: p.name == "socket"}, frame(method.Method, "{"))
+				e := s.expectError(want[method.Name][i])
 				if e.Code != yes && e.Hint == "" || e.Code == revoked && e.Text != "17" {
 					t.Errorf("incomplete error: %+v", e)
 				}

@@ -11,7 +11,7 @@ import (
 // A *wire.Error is sent unchanged, a context error as "busy", and any other error as "refused-by-rule".
 // Documents may hold raw text from other machines, so escape it before printing.
 type Backend interface {
-	// Access returns the current role of p's key: AccessAnybody for a stranger, AccessMember for a learner,
+	// Access returns the current role of p's key: AccessAnybody for a non-member, AccessMember for a learner,
 	// or AccessVoter. A removed machine gets CodeRevoked. p is never local.
 	Access(p Peer) (wire.Access, *wire.Error)
 
@@ -25,10 +25,10 @@ type Backend interface {
 	// A voter runs one serve for each learner, so keep its stack small.
 	Follow(ctx context.Context, p Peer, r wire.FollowRequest) (serve func(push func(...[]byte) error) error, err error)
 	Announce(ctx context.Context, p Peer, a wire.Announce) error
-	// Order answers the verb that carries the orders of package api. It must check that the peer may send the order.
+	// Order answers the method that carries the orders of package api. It must check that the peer may send the order.
 	Order(ctx context.Context, p Peer, payload []byte) ([]byte, error)
 	// Operate answers MemberOp, AdminOp and LocalOp, which carry the operations of package api.
-	Operate(ctx context.Context, p Peer, verb wire.Verb, payload []byte) ([]byte, error)
+	Operate(ctx context.Context, p Peer, method wire.Method, payload []byte) ([]byte, error)
 	// BundlePart returns a part of a bundle file. Package rollout defines the payloads.
 	BundlePart(ctx context.Context, p Peer, payload []byte) ([]byte, error)
 	FleetSummary(ctx context.Context, p Peer, nonce [32]byte) (wire.FleetSummaryAnswer, error)

@@ -34,9 +34,9 @@ func (fakeNode) BundlePart(context.Context, Peer, []byte) ([]byte, error) {
 	return nil, wire.NewError(wire.CodeMalformed, "", "")
 }
 
-func (f fakeNode) Operate(ctx context.Context, _ Peer, verb wire.Verb, payload []byte) ([]byte, error) {
+func (f fakeNode) Operate(ctx context.Context, _ Peer, method wire.Method, payload []byte) ([]byte, error) {
 	if f.status == nil {
-		return api.Handlers{}.Serve(ctx, api.Sender{}, verb, payload)
+		return api.Handlers{}.Serve(ctx, api.Sender{}, method, payload)
 	}
 	return f.status(ctx)
 }
@@ -73,8 +73,8 @@ func send(t *testing.T, node Backend, p Peer, data []byte) stream {
 	return s
 }
 
-func frame(verb wire.Verb, payload string) []byte {
-	return wire.AppendRequest(nil, verb, []byte(payload))
+func frame(method wire.Method, payload string) []byte {
+	return wire.AppendRequest(nil, method, []byte(payload))
 }
 
 // expect reads one reply and returns its payload.

@@ -25,7 +25,7 @@ var frameBuffers = sync.Pool{New: func() any { return new([]byte) }}
 type request struct {
 	ctx      context.Context
 	peer     Peer
-	verb     wire.VerbInfo
+	method   wire.MethodInfo
 	stream   net.Conn
 	writing  sync.Mutex
 	follow   func(push func(...[]byte) error) error // the rest of an accepted Follow
@@ -37,7 +37,7 @@ func (r *request) write(status wire.Status, payloads ...[]byte) error {
 	buffer := frameBuffers.Get().(*[]byte)
 	*buffer = (*buffer)[:0]
 	for _, payload := range payloads {
-		if status != wire.StatusError && len(payload) > int(r.verb.MaxReply) {
+		if status != wire.StatusError && len(payload) > int(r.method.MaxReply) {
 			return wire.NewError(wire.CodeTooLarge, "the answer is too large to send", "request fewer items")
 		}
 		*buffer = wire.AppendReply(*buffer, status, payload)
@@ -72,21 +72,21 @@ func (r *request) pushToFollower(payloads ...[]byte) error {
 // handler decodes an authorized request, calls the backend and writes the answer.
 type handler func(ctx context.Context, b Backend, r *request, body []byte) error
 
-// handlers has an entry for every row of wire.Verbs.
-var handlers = map[wire.Verb]handler{
-	wire.VerbEnroll:     handleEnroll,
-	wire.VerbFollow:     handleFollow,
-	wire.VerbBundlePart: unary(undecoded, Backend.BundlePart),
-	wire.VerbRedeem:     document(Backend.Redeem),
-	wire.VerbHello:      document(Backend.Hello),
-	wire.VerbOrder:      unary(undecoded, Backend.Order),
-	wire.VerbMemberOp:   raw(Backend.Operate),
-	wire.VerbAdminOp:    raw(Backend.Operate),
-	wire.VerbLocalOp:    raw(Backend.Operate),
-	wire.VerbAnnounce: document(func(b Backend, ctx context.Context, p Peer, a wire.Announce) ([]byte, error) {
+// handlers has an entry for every row of wire.Methods.
+var handlers = map[wire.Method]handler{
+	wire.MethodEnroll:     handleEnroll,
+	wire.MethodFollow:     handleFollow,
+	wire.MethodBundlePart: unary(undecoded, Backend.BundlePart),
+	wire.MethodRedeem:     document(Backend.Redeem),
+	wire.MethodHello:      document(Backend.Hello),
+	wire.MethodOrder:      unary(undecoded, Backend.Order),
+	wire.MethodMemberOp:   raw(Backend.Operate),
+	wire.MethodAdminOp:    raw(Backend.Operate),
+	wire.MethodLocalOp:    raw(Backend.Operate),
+	wire.MethodAnnounce: document(func(b Backend, ctx context.Context, p Peer, a wire.Announce) ([]byte, error) {
 		return nil, b.Announce(ctx, p, a)
 	}),
-	wire.VerbFleetSummary: unary(wire.DecodeFleetSummaryRequest,
+	wire.MethodFleetSummary: unary(wire.DecodeFleetSummaryRequest,
 		func(b Backend, ctx context.Context, p Peer, r wire.FleetSummaryRequest) ([]byte, error) {
 			answer, err := b.FleetSummary(ctx, p, r.Nonce)
 			if err != nil {
@@ -98,12 +98,12 @@ var handlers = map[wire.Verb]handler{
 
 type backendCall[In, Out any] = func(Backend, context.Context, Peer, In) (Out, error)
 
-// unary handles a verb with one answer. A []byte is sent unchanged, and any other type as JSON.
+// unary handles a method with one answer. A []byte is sent unchanged, and any other type as JSON.
 func unary[In, Out any](decode func([]byte) (In, error), call backendCall[In, Out]) handler {
 	return func(ctx context.Context, b Backend, r *request, body []byte) error {
 		in, err := decode(body)
 		if err != nil {
-			return api.Malformed(r.verb.Name, err)
+			return api.Malformed(r.method.Name, err)
 		}
 
 		out, err := call(b, ctx, r.peer, in)
@@ -134,10 +134,10 @@ func document[In, Out any](call backendCall[In, Out]) handler {
 	}, call)
 }
 
-// raw handles a verb whose payloads the backend decodes and encodes itself.
-func raw(call func(Backend, context.Context, Peer, wire.Verb, []byte) ([]byte, error)) handler {
+// raw handles a method whose payloads the backend decodes and encodes itself.
+func raw(call func(Backend, context.Context, Peer, wire.Method, []byte) ([]byte, error)) handler {
 	return func(ctx context.Context, b Backend, r *request, body []byte) error {
-		answer, err := call(b, ctx, r.peer, r.verb.Verb, body)
+		answer, err := call(b, ctx, r.peer, r.method.Method, body)
 		if err != nil {
 			return err
 		}
@@ -148,7 +148,7 @@ func raw(call func(Backend, context.Context, Peer, wire.Verb, []byte) ([]byte, e
 func handleEnroll(ctx context.Context, b Backend, r *request, body []byte) error {
 	in, err := wire.DecodeEnrollRequest(body)
 	if err != nil {
-		return api.Malformed(r.verb.Name, err)
+		return api.Malformed(r.method.Name, err)
 	}
 
 	status := wire.StatusOK
@@ -167,7 +167,7 @@ func handleEnroll(ctx context.Context, b Backend, r *request, body []byte) error
 func handleFollow(ctx context.Context, b Backend, r *request, body []byte) error {
 	in, err := wire.DecodeDocument[wire.FollowRequest](body)
 	if err != nil {
-		return api.Malformed(r.verb.Name, err)
+		return api.Malformed(r.method.Name, err)
 	}
 
 	follow, err := b.Follow(ctx, r.peer, in)

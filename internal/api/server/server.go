@@ -23,9 +23,9 @@ import (
 )
 
 const (
-	requestTimeout       = 5 * time.Second  // to receive a request from a stranger or on the admin socket
+	requestTimeout       = 5 * time.Second  // to receive a request from a non-member or on the admin socket
 	memberRequestTimeout = 60 * time.Second // enough for 4 MiB on a slow link
-	maxStrangerRequest   = 4 << 10          // bytes
+	maxNonMemberRequest  = 4 << 10          // bytes
 	maxAdminConns        = 256              // further connections wait in the socket's backlog
 	acceptBackoff        = 100 * time.Millisecond
 )
@@ -159,11 +159,11 @@ func (s *Server) handle(r *request) error {
 	if err != nil {
 		return err
 	}
-	s.cfg.Metrics.Add(metrics.Requests.With(r.verb.Name), 1)
+	s.cfg.Metrics.Add(metrics.Requests.With(r.method.Name), 1)
 	r.stream.SetReadDeadline(time.Time{})
 
 	// A tiny request can cost megabytes to answer. So a learner must read each answer before the next is built.
-	if kind, _ := s.classify(r.peer); kind == kindLearner && r.verb.Verb == wire.VerbMemberOp {
+	if kind, _ := s.classify(r.peer); kind == kindLearner && r.method.Method == wire.MethodMemberOp {
 		unlock, err := s.learnerLocks.Take(r.ctx, r.peer.Key)
 		if err != nil {
 			return err
@@ -172,7 +172,7 @@ func (s *Server) handle(r *request) error {
 	}
 
 	// Check again: the role may have changed since the header arrived.
-	if err := s.authorize(r.peer, r.verb); err != nil {
+	if err := s.authorize(r.peer, r.method); err != nil {
 		return err
 	}
 
@@ -184,15 +184,15 @@ func (s *Server) handle(r *request) error {
 		ctx, stop = transport.WatchClose(ctx, r.stream)
 		defer stop()
 	}
-	return handlers[r.verb.Verb](ctx, s.cfg.Backend, r, body)
+	return handlers[r.method.Method](ctx, s.cfg.Backend, r, body)
 }
 
-// read sets r.verb and returns the body. It checks length and access from the header, before it reads the body.
+// read sets r.method and returns the body. It checks length and access from the header, before it reads the body.
 func (s *Server) read(r *request) ([]byte, error) {
 	kind, _ := s.classify(r.peer)
-	stranger := kind == kindStranger || kind == kindRevoked
+	nonMember := kind == kindNonMember || kind == kindRevoked
 	timeout := memberRequestTimeout
-	if stranger || r.peer.Local {
+	if nonMember || r.peer.Local {
 		timeout = requestTimeout
 	}
 	r.stream.SetReadDeadline(time.Now().Add(timeout))
@@ -205,16 +205,16 @@ func (s *Server) read(r *request) ([]byte, error) {
 		return nil, errGone
 	}
 
-	verb, length, code := wire.ParseRequestHeader(header)
-	if stranger {
-		verb.MaxRequest = min(verb.MaxRequest, maxStrangerRequest)
+	method, length, code := wire.ParseRequestHeader(header)
+	if nonMember {
+		method.MaxRequest = min(method.MaxRequest, maxNonMemberRequest)
 	}
-	r.verb = verb
+	r.method = method
 
-	if code != 0 || length > verb.MaxRequest {
-		return nil, transport.HeaderError(cmp.Or(code, wire.CodeTooLarge), verb, header)
+	if code != 0 || length > method.MaxRequest {
+		return nil, transport.HeaderError(cmp.Or(code, wire.CodeTooLarge), method, header)
 	}
-	if err := s.authorize(r.peer, verb); err != nil {
+	if err := s.authorize(r.peer, method); err != nil {
 		return nil, err
 	}
 
@@ -246,7 +246,7 @@ func (s *Server) refuse(r *request, err error) {
 	}
 	s.cfg.Metrics.Add(metrics.RequestsRefused.With(refusal.Code.String()), 1)
 	s.cfg.Logger.Debug("Request refused",
-		"verb", r.verb.Name, "peer", from, "reason", refusal.Code.String(), "text", api.Sentence(refusal.Reason()))
+		"verb", r.method.Name, "peer", from, "reason", refusal.Code.String(), "text", api.Sentence(refusal.Reason()))
 
 	_ = r.write(wire.StatusError, refusal.Append(nil)) // There is nobody left to tell about a failure.
 }

@@ -29,15 +29,15 @@ func TestInvalidHeaders(t *testing.T) {
 	for header, want := range map[string]wire.ErrorCode{
 		"\xfd\x09\x77": wire.CodeMalformed,
 		"\xfc\x09\x77": wire.CodeUnsupportedVersion,
-		"\xfc\x01\x77": wire.CodeUnknownVerb,
+		"\xfc\x01\x77": wire.CodeUnknownMethod,
 		"\xfc\x01\x10": wire.CodeTooLarge,
 	} {
 		send(t, learner, Peer{}, []byte(header+"\xff\xff\xff\xff")).expectError(want)
 	}
 }
 
-func TestStrangersHaveASmallerSizeLimit(t *testing.T) {
-	large := frame(wire.VerbAnnounce, strings.Repeat("x", maxStrangerRequest+1))
+func TestNonMembersHaveASmallerSizeLimit(t *testing.T) {
+	large := frame(wire.MethodAnnounce, strings.Repeat("x", maxNonMemberRequest+1))
 	send(t, fakeNode{}, Peer{}, large).expectError(wire.CodeTooLarge)
 	send(t, learner, Peer{}, large).expectError(wire.CodeMalformed)
 }
@@ -49,7 +49,7 @@ func TestEnrollAnswersBeforeItPushes(t *testing.T) {
 				send(wire.EnrollAnswer{Outcome: wire.OutcomeRejected}), wire.NewError(wire.CodeNotLeader, "", ""))
 		}}
 		request := wire.EnrollRequest{ID: "joiner", Endpoint: "10.1.0.2:6674", Role: wire.RoleLearner}
-		s := send(t, node, Peer{}, frame(wire.VerbEnroll, string(request.Append(nil))))
+		s := send(t, node, Peer{}, frame(wire.MethodEnroll, string(request.Append(nil))))
 		s.expect(wire.StatusOK)
 		s.expect(wire.StatusPush)
 		s.expectError(wire.CodeNotLeader)
@@ -61,7 +61,7 @@ func TestFollowAnswersBeforeItPushes(t *testing.T) {
 	node.follow = func(push func(...[]byte) error) error {
 		return errors.Join(push([]byte("a"), []byte("b")), push([]byte("c")), wire.NewError(wire.CodeRevoked, "9", ""))
 	}
-	s := send(t, node, Peer{}, frame(wire.VerbFollow, "{}"))
+	s := send(t, node, Peer{}, frame(wire.MethodFollow, "{}"))
 	s.expect(wire.StatusOK)
 	for _, want := range []string{"a", "b", "c"} {
 		if got := s.expect(wire.StatusPush); string(got) != want {
@@ -78,7 +78,7 @@ func TestRequestEndsWithTheClientOrTheServer(t *testing.T) {
 	}}
 	for _, end := range []func(stream){func(s stream) { s.Close() }, func(s stream) { s.server.Close() }} {
 		synctest.Test(t, func(t *testing.T) {
-			s := send(t, node, local, frame(wire.VerbMemberOp, "{}"))
+			s := send(t, node, local, frame(wire.MethodMemberOp, "{}"))
 			synctest.Wait()
 			end(s)
 			<-s.done
@@ -95,7 +95,7 @@ func TestRequestOfALimitedLoginEndsOnlyWithTheServer(t *testing.T) {
 			ended.Store(true)
 			return nil, ctx.Err()
 		}}
-		s := send(t, node, Peer{Local: true, Limited: true}, frame(wire.VerbMemberOp, "{}"))
+		s := send(t, node, Peer{Local: true, Limited: true}, frame(wire.MethodMemberOp, "{}"))
 		synctest.Wait()
 		s.Close()
 		synctest.Wait()
@@ -111,7 +111,7 @@ func TestBackendErrorsAndLargeAnswers(t *testing.T) {
 	answer := func(doc any, err error) stream {
 		raw, _ := json.Marshal(doc)
 		node := fakeNode{status: func(context.Context) (json.RawMessage, error) { return raw, err }}
-		return send(t, node, local, frame(wire.VerbMemberOp, "{}"))
+		return send(t, node, local, frame(wire.MethodMemberOp, "{}"))
 	}
 	answer(nil, context.DeadlineExceeded).expectError(wire.CodeBusy)
 	answer(nil, context.Canceled).expectError(wire.CodeBusy)
@@ -122,7 +122,7 @@ func TestBackendErrorsAndLargeAnswers(t *testing.T) {
 }
 
 func TestSlowClientsTimeOut(t *testing.T) {
-	hello := frame(wire.VerbHello, "{}")
+	hello := frame(wire.MethodHello, "{}")
 	for sent, want := range map[int]time.Duration{2: requestTimeout, 8: requestTimeout, len(hello): answerTimeout} {
 		synctest.Test(t, func(t *testing.T) {
 			start := time.Now()
@@ -175,7 +175,7 @@ func TestAdminSocketLimitsConnectionsAndSurvivesErrors(t *testing.T) {
 				l.Open(t.Context())
 			}
 			start := time.Now()
-			_, err := transport.Call(t.Context(), l, wire.VerbHello, nil)
+			_, err := transport.Call(t.Context(), l, wire.MethodHello, nil)
 			if err != nil || time.Since(start) != want {
 				t.Errorf("with %d idle connections: %v after %s", idle, err, time.Since(start))
 			}
@@ -197,7 +197,7 @@ func TestLearnerGetsOneAnswerBuiltAtATime(t *testing.T) {
 		ask := func(key byte) net.Conn {
 			client, conn := net.Pipe()
 			go server.ServeStream(t.Context(), Peer{Key: identity.PublicKey{key}}, conn)
-			client.Write(frame(wire.VerbMemberOp, "{}"))
+			client.Write(frame(wire.MethodMemberOp, "{}"))
 			return client
 		}
 		wantBuilt := func(want int32) {

@@ -92,7 +92,7 @@ func (l *Link) refuseLearner(ctx context.Context, request api.Request) error {
 	node, err := api.GetNode.Call(ctx, l.Send, api.None{})
 	isLocal := l.Machine.Config.Scheduler == ""
 	localLearner := err == nil && isLocal && node.Mode == formation.Learner.String()
-	if !localLearner || request.Verb == wire.VerbMemberOp || node.Leader == nil {
+	if !localLearner || request.Method == wire.MethodMemberOp || node.Leader == nil {
 		return nil
 	}
 	return refusal(wire.CodeRefusedByRule, "Run it on "+node.Leader.Name+".",

@@ -104,7 +104,7 @@ func (r *remote) checkIdentity(ctx context.Context) findings {
 // query fetches the machine's version, clock and fleet summary. It does not verify the summary's signature, because
 // the TLS session already proves the machine's key.
 func (r *remote) query(ctx context.Context, session *transport.Session) error {
-	reply, err := transport.Call(ctx, session, wire.VerbFleetSummary, wire.AppendField(nil, make([]byte, 32)))
+	reply, err := transport.Call(ctx, session, wire.MethodFleetSummary, wire.AppendField(nil, make([]byte, 32)))
 	if err != nil {
 		return err
 	}
@@ -114,7 +114,7 @@ func (r *remote) query(ctx context.Context, session *transport.Session) error {
 	}
 
 	hello, _ := json.Marshal(wire.Hello{Wire: []int{wire.ProtocolVersion}, Format: 1, ClockMS: time.Now().UnixMilli()})
-	if reply, err = transport.Call(ctx, session, wire.VerbHello, hello); err != nil {
+	if reply, err = transport.Call(ctx, session, wire.MethodHello, hello); err != nil {
 		return err
 	}
 

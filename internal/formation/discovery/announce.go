@@ -68,7 +68,7 @@ func (x *Exchange) SetSelf(now time.Time, summary wire.Summary) {
 
 	switch {
 	case newFleet && summary.State == wire.StateSolitary:
-		x.peers.strangers = nil // Formation has discarded its candidates, so it needs every proof again.
+		x.peers.nonMembers = nil // Formation has discarded its candidates, so it needs every proof again.
 		x.Search(now)
 	case old.OwnEndpoint != summary.OwnEndpoint && summary.OwnEndpoint != "":
 		x.Search(now)

@@ -82,9 +82,9 @@ func TestImpostorDoesNotStopChallenges(t *testing.T) {
 func TestUnknownKeysAreReportedOnceAMinute(t *testing.T) {
 	n := newNode(t, voter(1))
 	for i := range 20 {
-		stranger := learner(10 + i)
-		stranger.Node = keyOf(10 + i).Public().MachineID()
-		n.meet(stranger)
+		nonMember := learner(10 + i)
+		nonMember.Node = keyOf(10 + i).Public().MachineID()
+		n.meet(nonMember)
 	}
 	hostile := voter(66)
 	hostile.Node = "vault.corp.example"
@@ -128,14 +128,14 @@ func TestFloodIsBoundedAndEvictsNoMember(t *testing.T) {
 		}
 		n.wait(time.Millisecond)
 	}
-	equal(t, "entries", n.heard(), 1+maxStrangers+maxUnproven)
+	equal(t, "entries", n.heard(), 1+maxNonMembers+maxUnproven)
 	equal(t, "proven sources", len(n.limits.proven), maxProvenSources)
 	equal(t, "buckets are bounded", len(n.limits.challenge.sources) <= sweepSourcesAt, true)
 	equal(t, "evictions are counted", n.Count(CountBeaconsOverBound) > 0, true)
 	n.meet(voter(3))
 	equal(t, "members", n.verified(), 2)
 	n.wait(2 * time.Minute)
-	equal(t, "left over", len(n.peers.strangers)+len(n.limits.proven)+len(n.cookies.spent), 0)
+	equal(t, "left over", len(n.peers.nonMembers)+len(n.limits.proven)+len(n.cookies.spent), 0)
 }
 
 func TestJunkIsCountedAndAllocatesNothing(t *testing.T) {

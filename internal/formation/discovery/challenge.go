@@ -105,7 +105,7 @@ func (x *Exchange) isBestCandidate() bool {
 
 // countBetter counts the proven machines that outrank a solitary one.
 func (x *Exchange) countBetter(solitary *wire.Summary) (n int) {
-	for _, p := range x.peers.strangers {
+	for _, p := range x.peers.nonMembers {
 		if p.proven(x.now) && outranks(&p.summary, solitary) {
 			n++
 		}

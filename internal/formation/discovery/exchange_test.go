@@ -127,7 +127,7 @@ func TestChangedEndpointNeedsANewProof(t *testing.T) {
 func TestAuthenticationFollowsTheRoster(t *testing.T) {
 	n, r := newNode(t, voter(1)), voter(9)
 	n.meet(r)
-	equal(t, "stranger", n.endpointOf("n-9"), "")
+	equal(t, "non-member", n.endpointOf("n-9"), "")
 	n.members["n-9"] = r.key.Public()
 	equal(t, "member", n.endpointOf("n-9"), r.OwnEndpoint)
 	n.meet(r)

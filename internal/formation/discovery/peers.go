@@ -16,8 +16,8 @@ const (
 	// reproveAfter is the age at which a proof is renewed. Two more beacons arrive before it expires.
 	reproveAfter = 60 * time.Second
 
-	maxStrangers = 256
-	maxUnproven  = 64
+	maxNonMembers = 256
+	maxUnproven   = 64
 	// maxMoves is how many former endpoints of a member are kept.
 	maxMoves = 4
 )
@@ -25,9 +25,9 @@ const (
 // peers holds the machines that were heard. The tables are separate, so a less trusted entry never evicts a better one.
 // Eviction hides nobody, because a machine without an entry is challenged again.
 type peers struct {
-	members   map[string]*peer // proved the key that the fleet has for their id
-	strangers []*peer          // proved any other key; oldest proof first
-	unproven  []*peer          // were challenged and have not answered; oldest first
+	members    map[string]*peer // proved the key that the fleet has for their id
+	nonMembers []*peer          // proved any other key; oldest proof first
+	unproven   []*peer          // were challenged and have not answered; oldest first
 }
 
 // peer is one machine at one address.
@@ -98,13 +98,13 @@ func (x *Exchange) refreshPeer(claim *wire.Summary, host netip.Addr) bool {
 		return member.refresh(x.now, claim, host)
 	}
 
-	for _, stranger := range x.peers.strangers {
-		if stranger.sent(claim, host) {
-			x.greetAgain(stranger)
+	for _, nonMember := range x.peers.nonMembers {
+		if nonMember.sent(claim, host) {
+			x.greetAgain(nonMember)
 
 			// An impostor's proof must not stop the challenges to the real member.
 			claimsMember := ownFleet && x.cfg.Roster(claim.Node, identity.PublicKey{}) != RosterUnknown
-			return stranger.refresh(x.now, claim, host) && !claimsMember
+			return nonMember.refresh(x.now, claim, host) && !claimsMember
 		}
 	}
 	return false
@@ -119,7 +119,7 @@ func (t *peers) knows(now time.Time, p *peer) bool {
 		unchanged := old.summary.State == p.summary.State && old.summary.FleetID == p.summary.FleetID
 		return unchanged || p.summary.State != wire.StateSolitary
 	}
-	return same(t.members[p.summary.Node]) || slices.ContainsFunc(t.strangers, same)
+	return same(t.members[p.summary.Node]) || slices.ContainsFunc(t.nonMembers, same)
 }
 
 // insert appends p to a table, and evicts the oldest entry if the table is full.
@@ -136,10 +136,10 @@ func (x *Exchange) addUnproven(s *wire.Summary, from netip.AddrPort) {
 	x.peers.unproven = x.insert(x.peers.unproven, newPeer(x.now, s, from), maxUnproven)
 }
 
-func (x *Exchange) addStranger(p *peer) {
+func (x *Exchange) addNonMember(p *peer) {
 	x.peers.unproven = slices.DeleteFunc(x.peers.unproven, p.replaces)
-	x.peers.strangers = x.insert(x.peers.strangers, p, maxStrangers)
-	if len(x.peers.strangers) == maxStrangers {
+	x.peers.nonMembers = x.insert(x.peers.nonMembers, p, maxNonMembers)
+	if len(x.peers.nonMembers) == maxNonMembers {
 		x.crowdedAt = x.now // An evicted machine looks new on every beacon.
 	}
 }
@@ -149,7 +149,7 @@ func (x *Exchange) addMember(member *peer) {
 	old := x.peers.members[member.summary.Node]
 	x.peers.members[member.summary.Node] = member
 	x.peers.unproven = slices.DeleteFunc(x.peers.unproven, member.replaces)
-	x.peers.strangers = slices.DeleteFunc(x.peers.strangers, member.replaces)
+	x.peers.nonMembers = slices.DeleteFunc(x.peers.nonMembers, member.replaces)
 
 	if old != nil && old.key == member.key {
 		x.trackMoves(old, member)
@@ -180,13 +180,13 @@ func (x *Exchange) trackMoves(old, member *peer) {
 // dropFleet drops the machines of a fleet that this node has left.
 func (t *peers) dropFleet(id string) {
 	clear(t.members)
-	t.strangers = slices.DeleteFunc(t.strangers, func(p *peer) bool { return p.summary.FleetID == id })
+	t.nonMembers = slices.DeleteFunc(t.nonMembers, func(p *peer) bool { return p.summary.FleetID == id })
 }
 
 func (x *Exchange) expirePeers() {
 	silent := func(p *peer) bool { return !within(x.now, p.lastBeacon, peerLife) }
 	x.peers.unproven = slices.DeleteFunc(x.peers.unproven, silent)
-	x.peers.strangers = slices.DeleteFunc(x.peers.strangers, silent)
+	x.peers.nonMembers = slices.DeleteFunc(x.peers.nonMembers, silent)
 	maps.DeleteFunc(x.peers.members, func(id string, p *peer) bool {
 		return silent(p) || x.cfg.Roster(id, p.key) != RosterMember
 	})

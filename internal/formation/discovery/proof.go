@@ -108,10 +108,10 @@ func (x *Exchange) accept(event Event) {
 
 	newcomer := !x.peers.knows(x.now, sender)
 	if event.Summary.FleetID != x.self.FleetID {
-		x.addStranger(sender)
+		x.addNonMember(sender)
 		x.report(EventForeignProven, event)
 	} else if verdict := x.cfg.Roster(event.ID, event.Key); verdict != RosterMember {
-		x.addStranger(sender)
+		x.addNonMember(sender)
 		x.warnAboutKey(event, verdict)
 	} else {
 		x.report(EventPeerProven, event)

@@ -12,7 +12,7 @@ import (
 
 // current returns the machines with a valid proof, followed by those with an open challenge.
 func (t *peers) current(now time.Time) []*peer {
-	all := slices.Concat(slices.Collect(maps.Values(t.members)), t.strangers, t.unproven)
+	all := slices.Concat(slices.Collect(maps.Values(t.members)), t.nonMembers, t.unproven)
 	return slices.DeleteFunc(all, func(p *peer) bool {
 		return !within(now, cmp.Or(p.lastProof, p.lastBeacon), peerLife)
 	})
@@ -41,7 +41,7 @@ func (x *Exchange) Peers(now time.Time) (heard, authenticated int) {
 
 // Lookup returns the endpoints of an authenticated member and the source of its proof, or zero values.
 func (x *Exchange) Lookup(now time.Time, id string) (session, raft string, source netip.Addr) {
-	candidates := x.peers.strangers // Its proof may be older than its membership.
+	candidates := x.peers.nonMembers // Its proof may be older than its membership.
 	if member := x.peers.members[id]; member != nil {
 		candidates = []*peer{member}
 	}
@@ -56,10 +56,10 @@ func (x *Exchange) Lookup(now time.Time, id string) (session, raft string, sourc
 
 // Foreign returns the sorted ids of other proven fleets. It omits fleets of one whose machine has joined this fleet.
 func (x *Exchange) Foreign(now time.Time) (ids []string) {
-	for _, stranger := range x.peers.strangers {
-		summary := &stranger.summary
-		joined := summary.State != wire.StateEstablished && x.cfg.Roster(summary.Node, stranger.key) == RosterMember
-		if summary.FleetID != x.self.FleetID && stranger.proven(now) && !joined {
+	for _, nonMember := range x.peers.nonMembers {
+		summary := &nonMember.summary
+		joined := summary.State != wire.StateEstablished && x.cfg.Roster(summary.Node, nonMember.key) == RosterMember
+		if summary.FleetID != x.self.FleetID && nonMember.proven(now) && !joined {
 			ids = append(ids, summary.FleetID)
 		}
 	}

@@ -164,15 +164,15 @@ func (s *Service) changeJoins(ctx context.Context, do func(*Joins) (string, erro
 
 // refusal returns why this machine cannot decide on join requests, or nil.
 func (j *Joins) refusal() error {
-	place := j.manager.Now()
-	if merge := place.Fleet.Merging(); merge != nil {
+	status := j.manager.Now()
+	if merge := status.Fleet.Merging(); merge != nil {
 		return api.Refuse("this fleet is merging into "+api.ShortID(merge.Survivor)+", so it cannot approve machines",
 			"Run this on that fleet's leader, at "+api.Word(merge.LeaderEndpoint))
 	}
 	if j.term.ctx.Err() != nil {
 		return j.manager.NotLeader()
 	}
-	return place.RefuseIfPending()
+	return status.RefuseIfPending()
 }
 
 // decide runs change on the list of join requests, and returns the requests whose ids change returns.
@@ -223,7 +223,7 @@ func (j *Joins) awaitArrival(ctx context.Context, id string) bool {
 	ctx, cancel := context.WithTimeout(ctx, arrivalWait)
 	defer cancel()
 
-	_, err := j.manager.Wait(ctx, func(p *membership.Place) bool {
+	_, err := j.manager.Wait(ctx, func(p *membership.Status) bool {
 		member, ok := p.Fleet.Member(id)
 		return ok && !member.Awaited
 	})

@@ -54,7 +54,7 @@ func (s *Service) Set(ctx context.Context, from api.Sender, r api.SetRequest) (a
 // MakeLearner approves a machine in advance. If the machine is a voter, it demotes it.
 func (s *Service) MakeLearner(ctx context.Context, from api.Sender, r api.LearnerRequest) (api.Done, error) {
 	return s.change(ctx, func(ctx context.Context, t *Term) (string, error) {
-		return t.changeMember(ctx, fleet.VerbMakeLearner, subject{ID: r.ID, Key: r.Key}, from.Key)
+		return t.changeMember(ctx, fleet.RequestMakeLearner, subject{ID: r.ID, Key: r.Key}, from.Key)
 	})
 }
 
@@ -64,7 +64,7 @@ func (s *Service) Promote(ctx context.Context, from api.Sender, r api.PromoteReq
 		if member, _ := t.manager.View().Member(r.ID); member.Role == fleet.RoleLearner && r.Endpoint == "" {
 			r.Endpoint = t.manager.PromotionEndpoint(member)
 		}
-		return t.changeMember(ctx, fleet.VerbMakeVoter, subject(r), from.Key)
+		return t.changeMember(ctx, fleet.RequestMakeVoter, subject(r), from.Key)
 	})
 }
 
@@ -76,7 +76,7 @@ func (s *Service) Demote(ctx context.Context, from api.Sender, r api.MachineRef)
 // Remove removes a member and revokes its key.
 func (s *Service) Remove(ctx context.Context, from api.Sender, r api.MachineRef) (api.Done, error) {
 	return s.change(ctx, func(ctx context.Context, t *Term) (string, error) {
-		return t.changeMember(ctx, fleet.VerbRemove, subject{ID: r.ID}, from.Key)
+		return t.changeMember(ctx, fleet.RequestRemove, subject{ID: r.ID}, from.Key)
 	})
 }
 
@@ -87,7 +87,7 @@ func (s *Service) Withdraw(ctx context.Context, from api.Sender, _ api.None) (ap
 		if !ok {
 			return "", wire.NewError(wire.CodeNotMember, "", "")
 		}
-		return t.changeMember(ctx, fleet.VerbLeave, subject{ID: member.ID}, from.Key)
+		return t.changeMember(ctx, fleet.RequestLeave, subject{ID: member.ID}, from.Key)
 	})
 }
 
@@ -102,7 +102,7 @@ func (s *Service) HandOver(ctx context.Context, _ api.Sender, r api.MachineRef) 
 type subject struct{ ID, Key, Endpoint string }
 
 // changeMember adds, promotes, demotes or removes a machine, by the rules in package fleet.
-func (t *Term) changeMember(ctx context.Context, verb fleet.MembershipVerb, r subject,
+func (t *Term) changeMember(ctx context.Context, request fleet.MembershipRequest, r subject,
 	by identity.PublicKey) (string, error) {
 	var key *identity.PublicKey
 	if r.Key != "" {
@@ -113,8 +113,8 @@ func (t *Term) changeMember(ctx context.Context, verb fleet.MembershipVerb, r su
 		key = &parsed
 	}
 
-	place := t.manager.Now()
-	decision := place.Fleet.Decide(verb, r.ID, key, r.Endpoint, by.String(), time.Now().Unix())
+	status := t.manager.Now()
+	decision := status.Fleet.Decide(request, r.ID, key, r.Endpoint, by.String(), time.Now().Unix())
 	losesVote := decision.Do == fleet.DoDemote || decision.Do == fleet.DoDemoteAndRemove
 	switch {
 	case decision.Refused():
@@ -131,16 +131,16 @@ func (t *Term) changeMember(ctx context.Context, verb fleet.MembershipVerb, r su
 	}
 
 	warning := ""
-	if losesVote && verb != fleet.VerbLeave { // A machine that leaves would show the warning to the wrong person.
-		warning = inviteWarning(place.Fleet, r.ID)
+	if losesVote && request != fleet.RequestLeave { // A machine that leaves would show the warning to the wrong person.
+		warning = inviteWarning(status.Fleet, r.ID)
 	}
 	if decision.Do != fleet.DoDemoteAndRemove {
 		return decision.Text + warning, nil
 	}
 
-	text := place.NameOf(r.ID) + " is removed, and its key is revoked."
-	if verb == fleet.VerbLeave {
-		text = place.NameOf(r.ID) + " has left. Its key is not revoked."
+	text := status.NameOf(r.ID) + " is removed, and its key is revoked."
+	if request == fleet.RequestLeave {
+		text = status.NameOf(r.ID) + " has left. Its key is not revoked."
 	}
 	return text + warning, t.awaitRemoval(ctx, r.ID)
 }
@@ -176,7 +176,7 @@ func (t *Term) stepDown(ctx context.Context) error {
 
 	ctx, cancel := context.WithTimeout(ctx, 2*membership.ElectionTime)
 	defer cancel()
-	_, _ = t.manager.Wait(ctx, func(p *membership.Place) bool { return p.Leader.ID != "" && !p.Leads() })
+	_, _ = t.manager.Wait(ctx, func(p *membership.Status) bool { return p.Leader.ID != "" && !p.Leads() })
 	return t.manager.NotLeader()
 }
 

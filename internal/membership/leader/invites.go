@@ -43,7 +43,7 @@ func (s *Service) CreateInvite(ctx context.Context, from api.Sender, r api.Invit
 
 // inviteVoters lists the leader, then the other voters. The leader is listed at several addresses if it has them,
 // because nobody knows which network the new machine is in.
-func (s *Service) inviteVoters(p *membership.Place) (voters []invite.Voter) {
+func (s *Service) inviteVoters(p *membership.Status) (voters []invite.Voter) {
 	const maxOwnAddresses = 3
 	for _, endpoint := range s.manager.OwnEndpoints(p, maxOwnAddresses) {
 		voters = append(voters, invite.Voter{Key: p.Key, Endpoint: endpoint})
@@ -59,25 +59,25 @@ func (s *Service) inviteVoters(p *membership.Place) (voters []invite.Voter) {
 // Redeem approves a key in advance, in exchange for an invite's secret. Any voter can do that, through the leader.
 // An error means that a retry may succeed.
 func (s *Service) Redeem(ctx context.Context, key identity.PublicKey, r wire.RedeemRequest) (wire.RedeemAnswer, error) {
-	place := s.manager.Now()
-	answer := wire.RedeemAnswer{LeaderKey: place.Leader.Key.String()}
+	status := s.manager.Now()
+	answer := wire.RedeemAnswer{LeaderKey: status.Leader.Key.String()}
 	switch {
-	case r.Fleet != place.FleetID:
+	case r.Fleet != status.FleetID:
 		return answer, api.Refuse("that machine has left the fleet", "")
 	case len(r.Voters) > 0:
-		return listNotVoters(place, r.Voters)
-	case place.Leader.Key.IsZero():
+		return listNotVoters(status, r.Voters)
+	case status.Leader.Key.IsZero():
 		return answer, api.Busy("the fleet has no leader", "")
-	case place.Mode == formation.Learner:
+	case status.Mode == formation.Learner:
 		answer.Refused = "the invite names a machine that is no longer a voter"
 		return answer, nil
 	}
 
 	// Anybody can send this request. So try the invite locally, and forward only a valid one to the leader.
 	hash := fleet.InviteHash(r.Secret)
-	leaderAhead, _ := place.Replica.ClockOffset()
+	leaderAhead, _ := status.Replica.ClockOffset()
 	leaderNow := time.Now().Add(leaderAhead).Unix()
-	if trial := place.Fleet.Try(fleet.UseInvite(hash, r.ID, key, "", leaderNow)); trial.Changed == 0 {
+	if trial := status.Fleet.Try(fleet.UseInvite(hash, r.ID, key, "", leaderNow)); trial.Changed == 0 {
 		answer.Refused = trial.Err
 		return answer, nil
 	}
@@ -97,13 +97,13 @@ func (s *Service) Redeem(ctx context.Context, key identity.PublicKey, r wire.Red
 }
 
 // listNotVoters tells a new machine which keys in its invite no longer belong to voters.
-func listNotVoters(place *membership.Place, keys []string) (answer wire.RedeemAnswer, err error) {
-	if _, listed := place.Self(); !listed {
+func listNotVoters(status *membership.Status, keys []string) (answer wire.RedeemAnswer, err error) {
+	if _, listed := status.Self(); !listed {
 		return answer, api.Busy("that machine does not have the fleet's state yet", "")
 	}
 
 	for _, text := range keys {
-		if key, err := identity.ParsePublicKey(text); err != nil || !place.Fleet.IsVoterKey(key) {
+		if key, err := identity.ParsePublicKey(text); err != nil || !status.Fleet.IsVoterKey(key) {
 			answer.NotVoters = append(answer.NotVoters, text)
 		}
 	}

@@ -103,7 +103,7 @@ func (j *Joins) showConditions(now time.Time) {
 }
 
 // Redirect returns where join requests must go instead of this machine, or nil if it accepts them.
-func Redirect(p *membership.Place) *wire.Error {
+func Redirect(p *membership.Status) *wire.Error {
 	const hint = "This machine does not accept join requests."
 	merge := p.Fleet.Merging()
 	switch {
@@ -123,15 +123,15 @@ func (j *Joins) run(ctx context.Context) {
 	defer j.update(func(time.Time) {}) // This redirects the open streams.
 
 	before := j.manager.View()
-	for place := range j.manager.Watch(ctx) {
+	for status := range j.manager.Watch(ctx) {
 		var approved []enroll.Row
 		j.update(func(now time.Time) {
 			j.tick(now)
 			j.list.DropApprovals(func(r enroll.RowID) bool {
-				return !place.Fleet.IsMember(r.ID, r.Key) && before.IsMember(r.ID, r.Key)
+				return !status.Fleet.IsMember(r.ID, r.Key) && before.IsMember(r.ID, r.Key)
 			})
-			before = place.Fleet
-			approved = j.review(now, place.Fleet)
+			before = status.Fleet
+			approved = j.review(now, status.Fleet)
 		})
 
 		if err := j.addMembers(ctx, approved, false); err != nil {

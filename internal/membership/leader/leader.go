@@ -72,7 +72,7 @@ func New(m *membership.Manager, finder Finder, duties ...func(term context.Conte
 // Run serves each term until ctx ends.
 func (s *Service) Run(ctx context.Context) { s.manager.WhileLeading(ctx, s.lead) }
 
-func (s *Service) lead(ctx context.Context, p *membership.Place) {
+func (s *Service) lead(ctx context.Context, p *membership.Status) {
 	if p.Fleet.Len() > 1 {
 		s.manager.Log.Info(p.Name+" is now the leader", "event", "leading", "fleet", p.FleetID, "term", p.Term)
 	}
@@ -162,9 +162,9 @@ func (s *Service) Ask(ctx context.Context, r api.Request) error {
 	}
 }
 
-func (s *Service) askOnce(ctx context.Context, p *membership.Place, r api.Request) error {
+func (s *Service) askOnce(ctx context.Context, p *membership.Status, r api.Request) error {
 	self := api.Handlers{JoinHandlers: s, FleetHandlers: s, CheckRoute: s.CheckRoute}
-	_, err := self.Serve(ctx, api.Sender{Key: p.Key}, r.Verb, r.Payload)
+	_, err := self.Serve(ctx, api.Sender{Key: p.Key}, r.Method, r.Payload)
 
 	for _, voter := range p.OtherVoters() {
 		if isFinal(err) {

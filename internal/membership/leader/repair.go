@@ -24,7 +24,7 @@ const (
 // mergeSplits orders this fleet to merge into an older one, if one of its voters says that it is in that fleet.
 // That voter's administrator must have chosen the older fleet.
 func (t *Term) mergeSplits(ctx context.Context) {
-	for place := range t.manager.Watch(ctx) {
+	for status := range t.manager.Watch(ctx) {
 		voters := t.finder.SplitVoters()
 		if len(voters) == 0 {
 			continue
@@ -36,7 +36,7 @@ func (t *Term) mergeSplits(ctx context.Context) {
 				break
 			}
 			t.manager.Limited.Warn("merge", "A voter is in another fleet. Not merging into that fleet",
-				"voter", place.NameOf(voter.Sender), "error", api.Sentence(err.Error()))
+				"voter", status.NameOf(voter.Sender), "error", api.Sentence(err.Error()))
 		}
 		limit.Sleep(ctx, mergeRetry)
 	}
@@ -92,7 +92,7 @@ func (t *Term) askSplitVoter(ctx context.Context, voter formation.Fleet) (format
 // dialAbsent connects to the members that cannot find this leader by themselves. They dial only the voters and
 // addresses that they know, so they would never hear of a recovery, or of this machine's new address.
 func (t *Term) dialAbsent(ctx context.Context) {
-	needed := func(p *membership.Place) bool {
+	needed := func(p *membership.Status) bool {
 		self, _ := p.Self()
 		return p.Fleet.Epoch() > 0 || (p.InFleet() && self.Endpoints.Fleet != t.firstEndpoint)
 	}

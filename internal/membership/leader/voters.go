@@ -138,10 +138,10 @@ func (t *Term) takeStep(ctx context.Context, step fleet.ReconcileStep, id string
 
 func (t *Term) showStalled(promotions map[string]*promotion) {
 	var details, names []string
-	place := t.manager.Now()
+	status := t.manager.Now()
 	for _, id := range slices.Sorted(maps.Keys(promotions)) {
 		p := promotions[id]
-		name := place.NameOf(id)
+		name := status.NameOf(id)
 		if time.Since(p.began) < stalledAfter {
 			continue
 		}
@@ -150,7 +150,7 @@ func (t *Term) showStalled(promotions map[string]*promotion) {
 		if p.timedOut {
 			detail = "The promotion timed out, so " + name + " stays a learner: "
 		}
-		learner, _ := place.Fleet.Member(id)
+		learner, _ := status.Fleet.Member(id)
 		details = append(details, detail+whyStalled(learner, p.report))
 		names = append(names, name)
 	}

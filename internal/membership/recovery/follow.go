@@ -28,9 +28,9 @@ func Follow(ctx context.Context, m *membership.Manager, keyText, endpoint string
 			"To get the key, run on the machine that recovered the fleet: sudo pacectl key")
 	}
 
-	place := m.Now()
-	fleets := allowedFleets(m, place)
-	if err := checkKey(m, place, key, fleets); err != nil {
+	status := m.Now()
+	fleets := allowedFleets(m, status)
+	if err := checkKey(m, status, key, fleets); err != nil {
 		return "", err
 	}
 
@@ -40,7 +40,8 @@ func Follow(ctx context.Context, m *membership.Manager, keyText, endpoint string
 	}
 	hello, _, _ := session.Hello()
 	if !slices.Contains(fleets, hello.FleetID) || !m.Pin.Allows(hello.FleetID, key) {
-		return "", api.Refuse("that machine is in fleet "+api.Word(hello.FleetID)+", but this one is in "+place.FleetID,
+		return "", api.Refuse(
+			"that machine is in fleet "+api.Word(hello.FleetID)+", but this one is in "+status.FleetID,
 			"To join that fleet with this machine, run: pacectl leave")
 	}
 
@@ -48,20 +49,20 @@ func Follow(ctx context.Context, m *membership.Manager, keyText, endpoint string
 	if err != nil {
 		return "", err
 	}
-	roster, err := enroll.CheckRoster(raw, hello.FleetID, m.ID, place.Key)
+	roster, err := enroll.CheckRoster(raw, hello.FleetID, m.ID, status.Key)
 	if err != nil {
 		return "", err
 	}
-	if err := checkNewer(place, key, roster); err != nil {
+	if err := checkNewer(status, key, roster); err != nil {
 		return "", err
 	}
 
 	m.Log.Warn("Following the recovered fleet. Its state will replace this machine's copy",
 		"event", "recovery-accepted", "key", key.String(), "epoch", roster.Epoch, "revision", roster.Revision)
-	place, err = m.Request(ctx, place, formation.Event{
+	status, err = m.Request(ctx, status, formation.Event{
 		Trigger: formation.RecoveryFollowed, Roster: raw, From: key, Target: &formation.Target{FleetID: roster.FleetID},
 	})
-	if err == nil && (place.ApprovedBy != key || place.Replica.Epoch() != roster.Epoch) {
+	if err == nil && (status.ApprovedBy != key || status.Replica.Epoch() != roster.Epoch) {
 		err = errMoving
 	}
 	return fmt.Sprintf("This machine now follows %s, in recovery epoch %d of fleet %s. Its old data is in the archive.",
@@ -69,7 +70,7 @@ func Follow(ctx context.Context, m *membership.Manager, keyText, endpoint string
 }
 
 // allowedFleets returns this machine's fleet. If it has none, it returns the fleets that it left or was removed from.
-func allowedFleets(m *membership.Manager, p *membership.Place) []string {
+func allowedFleets(m *membership.Manager, p *membership.Status) []string {
 	if p.InFleet() {
 		return []string{p.FleetID}
 	}
@@ -82,7 +83,7 @@ func allowedFleets(m *membership.Manager, p *membership.Place) []string {
 	return fleets
 }
 
-func checkKey(m *membership.Manager, p *membership.Place, key identity.PublicKey, fleets []string) error {
+func checkKey(m *membership.Manager, p *membership.Status, key identity.PublicKey, fleets []string) error {
 	_, revoked := p.Fleet.Revoked(key)
 	switch {
 	case p.Moving:
@@ -145,7 +146,7 @@ func fetchRoster(ctx context.Context, m *membership.Manager, s *transport.Sessio
 	joiner := enroll.NewJoiner(fleetID, m.ID, m.Key.Public(), m.Now().Endpoints.Fleet, nonce)
 	request := joiner.Request(m.Key)
 
-	reply, _, done, err := transport.Subscribe(ctx, s, wire.VerbEnroll, request.Append(nil))
+	reply, _, done, err := transport.Subscribe(ctx, s, wire.MethodEnroll, request.Append(nil))
 	if api.HasCode(err, wire.CodeNotLeader) {
 		return nil, api.Refuse("that machine does not lead the recovered fleet",
 			"Use the leader's key. To find the leader, run on that machine: sudo pacectl status")
@@ -175,7 +176,7 @@ func fetchRoster(ctx context.Context, m *membership.Manager, s *transport.Sessio
 // checkNewer protects this machine's state from an older one.
 // The epoch counts the fleet's recoveries. Within one epoch, a learner may always fetch the state again.
 // Its copy may be forged, and it has no vote to lose.
-func checkNewer(p *membership.Place, key identity.PublicKey, roster wire.Roster) error {
+func checkNewer(p *membership.Status, key identity.PublicKey, roster wire.Roster) error {
 	const discard = "To discard this machine's state, run pacectl leave --force, then repeat this with --address."
 	epoch := p.Replica.Epoch()
 	revision := p.Fleet.Revision()

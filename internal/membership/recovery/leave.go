@@ -19,37 +19,37 @@ func Leave(ctx context.Context, m *membership.Manager, lead *leader.Service, for
 	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
 
-	place := m.Now()
-	ownFleet := place.Mode == formation.Solitary && (place.Established || place.Fleet.Established())
-	if !place.InFleet() && !ownFleet {
-		return stopJoining(ctx, m, place)
+	status := m.Now()
+	ownFleet := status.Mode == formation.Solitary && (status.Established || status.Fleet.Established())
+	if !status.InFleet() && !ownFleet {
+		return stopJoining(ctx, m, status)
 	}
 
-	voters := len(place.Fleet.Voters())
-	others := place.Fleet.Len() - 1
-	text := "This machine has left the fleet " + place.FleetID + ". "
+	voters := len(status.Fleet.Voters())
+	others := status.Fleet.Len() - 1
+	text := "This machine has left the fleet " + status.FleetID + ". "
 	switch {
-	case ownFleet || (place.Mode == formation.Voter && others == 0):
+	case ownFleet || (status.Mode == formation.Voter && others == 0):
 		text += "It was the only machine, and now looks for another fleet."
-	case place.Mode == formation.Voter && voters == 1 && !force:
+	case status.Mode == formation.Voter && voters == 1 && !force:
 		return "", api.Refuse("this machine is the last voter of its fleet, and "+
 			api.Plural(others, "machine depends", "machines depend")+" on it",
 			fleet.PromoteHint+" (or leave the fleet without a voter: pacectl leave --force)")
-	case place.Mode == formation.Voter && voters == 1:
+	case status.Mode == formation.Voter && voters == 1:
 		text += api.Plural(others, "machine is", "machines are") +
 			" left without a voter. On one of them, run: sudo pacectl recover"
 	case force:
 		text += fmt.Sprintf("The fleet still lists it as a %s. On a voter, run: sudo pacectl remove %s",
-			place.Mode, place.NameOf(m.ID))
+			status.Mode, status.NameOf(m.ID))
 	default:
 		text += "Its key is not revoked. It will not ask to join that fleet for an hour."
-		if err := askToLeave(ctx, lead); err != nil && m.Now().FleetID == place.FleetID {
+		if err := askToLeave(ctx, lead); err != nil && m.Now().FleetID == status.FleetID {
 			return "", err
 		}
 	}
 
 	now := m.Now()
-	if now.FleetID != place.FleetID { // The replica has already seen the removal.
+	if now.FleetID != status.FleetID { // The replica has already seen the removal.
 		return text, nil
 	}
 	_, err := m.Request(ctx, now, formation.Event{Trigger: formation.Left})
@@ -57,7 +57,7 @@ func Leave(ctx context.Context, m *membership.Manager, lead *leader.Service, for
 }
 
 // stopJoining is Leave for a machine that waits for approval, or that is alone in a fleet that was never used.
-func stopJoining(ctx context.Context, m *membership.Manager, p *membership.Place) (string, error) {
+func stopJoining(ctx context.Context, m *membership.Manager, p *membership.Status) (string, error) {
 	if p.Mode == formation.Solitary && p.BoundTo == nil {
 		return "", api.Refuse("this machine is alone, so there is no fleet to leave",
 			"For details, run: pacectl status")

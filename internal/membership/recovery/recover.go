@@ -33,59 +33,59 @@ func Recover(ctx context.Context, m *membership.Manager, confirm string) (string
 	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
 
-	place, err := checkRecovery(ctx, m)
+	status, err := checkRecovery(ctx, m)
 	if err != nil {
 		return "", err
 	}
-	if place.Fleet.Revision() > maxRevision {
+	if status.Fleet.Revision() > maxRevision {
 		return "", api.Refuse("a voter has forged this machine's copy of the fleet's state",
 			"Recover on another machine, or restore a backup.")
 	}
-	if confirm != place.FleetID {
+	if confirm != status.FleetID {
 		return "", api.Refuse("confirmation did not match; nothing was changed",
-			"Confirm with the fleet's id: "+place.FleetID)
+			"Confirm with the fleet's id: "+status.FleetID)
 	}
 
 	m.Log.Warn("Recovering the fleet. This machine will be its only voter", "event", "recovering",
-		"fleet", place.FleetID, "epoch", place.Fleet.Epoch()+1, "revision", place.Fleet.Revision())
-	if place, err = m.Request(ctx, place, formation.Event{Trigger: formation.Recovered}); err != nil {
+		"fleet", status.FleetID, "epoch", status.Fleet.Epoch()+1, "revision", status.Fleet.Revision())
+	if status, err = m.Request(ctx, status, formation.Event{Trigger: formation.Recovered}); err != nil {
 		return "", err
 	}
 	return fmt.Sprintf("This machine is now the only voter of fleet %s, in recovery epoch %d. "+
 		"On every other machine, run: sudo pacectl recover --follow=%s",
-		place.FleetID, place.Fleet.Epoch(), place.Key), nil
+		status.FleetID, status.Fleet.Epoch(), status.Key), nil
 }
 
 // checkRecovery refuses a recovery that is impossible, or that would split a working fleet.
-func checkRecovery(ctx context.Context, m *membership.Manager) (*membership.Place, error) {
+func checkRecovery(ctx context.Context, m *membership.Manager) (*membership.Status, error) {
 	listening, cancel := context.WithDeadline(ctx, m.Started.Add(startGrace))
 	defer cancel()
-	_, _ = m.Wait(listening, func(p *membership.Place) bool { return !p.InFleet() || p.HasLeader() })
+	_, _ = m.Wait(listening, func(p *membership.Status) bool { return !p.InFleet() || p.HasLeader() })
 
 	online := countVoters(ctx, m)
-	place := m.Now()
-	_, member := place.Self()
-	silence := place.Replica.LeaderSilence()
-	voters := len(place.Fleet.Voters())
+	status := m.Now()
+	_, member := status.Self()
+	silence := status.Replica.LeaderSilence()
+	voters := len(status.Fleet.Voters())
 
 	switch {
-	case place.Moving:
+	case status.Moving:
 		return nil, errMoving
-	case !place.InFleet():
+	case !status.InFleet():
 		return nil, api.Refuse("this machine is alone, so there is nothing to recover",
 			"For details, run: pacectl status")
 	case !member:
 		return nil, api.Refuse("this machine has no copy of the fleet's state in which it is a member",
 			"Run this on another machine of the fleet.")
-	case place.Replica.NeedsUpgrade():
+	case status.Replica.NeedsUpgrade():
 		return nil, api.Refuse("the fleet uses a newer data format, so this machine's copy is incomplete",
 			"Upgrade this machine first.")
-	case place.Leads():
+	case status.Leads():
 		return nil, api.Refuse("this machine leads the fleet: there is nothing to recover",
 			"To remove a lost machine, run: pacectl remove MACHINE")
-	case place.HasLeader():
+	case status.HasLeader():
 		text := fmt.Sprintf("the fleet has a leader, %s, last seen %s ago; recovering would split the fleet",
-			place.NameOf(place.Leader.ID), silence.Truncate(time.Second))
+			status.NameOf(status.Leader.ID), silence.Truncate(time.Second))
 		return nil, api.Refuse(text, "If the leader is lost, try again in "+follow.SilenceLimit.String())
 	case online > voters/2:
 		text := fmt.Sprintf("%d of the fleet's %d voters are online, enough to elect a leader; "+
@@ -93,7 +93,7 @@ func checkRecovery(ctx context.Context, m *membership.Manager) (*membership.Plac
 		const wait = "Wait a few seconds. To see which voters are online, run: pacectl machines"
 		return nil, api.Refuse(text, cmp.Or(m.CutOff(), wait))
 	}
-	return place, nil
+	return status, nil
 }
 
 var errMoving = api.Busy("this machine is changing its role or fleet", "Try again in a few seconds.")
@@ -120,13 +120,13 @@ func countVoters(ctx context.Context, m *membership.Manager) (count int) {
 
 // Preview returns what Recover would do, and what may be lost.
 func Preview(ctx context.Context, m *membership.Manager) (*api.RecoverPreview, error) {
-	place, err := checkRecovery(ctx, m)
+	status, err := checkRecovery(ctx, m)
 	if err != nil {
 		return nil, err
 	}
 
-	out := &api.RecoverPreview{FleetID: place.FleetID, Members: place.Fleet.Len()}
-	for _, voter := range place.OtherVoters() {
+	out := &api.RecoverPreview{FleetID: status.FleetID, Members: status.Fleet.Len()}
+	for _, voter := range status.OtherVoters() {
 		out.Voters = append(out.Voters, api.RecoverVoter{
 			Machine: api.Machine{ID: voter.ID, Name: voter.Name, Endpoint: voter.Endpoints.Fleet},
 			HeardMS: api.MillisecondsSince(m.LastSeen(voter)),
@@ -134,18 +134,18 @@ func Preview(ctx context.Context, m *membership.Manager) (*api.RecoverPreview, e
 	}
 
 	for _, claim := range m.Claims() { // only a warning, because a member may lie
-		if member, _ := place.Fleet.ByKey(claim.Key); claim.Epoch > 0 {
-			out.Lost = append(out.Lost, "a single fleet: "+place.NameOf(member.ID)+" claims to have recovered it. "+
+		if member, _ := status.Fleet.ByKey(claim.Key); claim.Epoch > 0 {
+			out.Lost = append(out.Lost, "a single fleet: "+status.NameOf(member.ID)+" claims to have recovered it. "+
 				"If you ran that recovery, follow the key that it printed instead")
 		}
 	}
 
 	data := "none of this voter's data; changes that a majority never confirmed are kept too"
-	if place.Mode == formation.Learner {
+	if status.Mode == formation.Learner {
 		data = "data that only voters keep: the history, advance approvals and each machine's configuration status"
 	}
 	changes := fmt.Sprintf("any change after revision %d, the last one that this machine received",
-		place.Fleet.Revision())
+		status.Fleet.Revision())
 	out.Lost = append(out.Lost, changes, data,
 		"the other voters: they become learners, after you run pacectl recover --follow=KEY on each")
 	return out, nil

@@ -55,29 +55,29 @@ func (b *Backend) KeepAnnouncing(ctx context.Context) {
 	var lastLeader membership.Leader
 	failures := 0
 
-	for place := range b.Watch(ctx) {
+	for status := range b.Watch(ctx) {
 		announcement := wire.Announce{
-			Name: place.Name, Endpoints: b.AnnouncedEndpoints(place),
+			Name: status.Name, Endpoints: b.AnnouncedEndpoints(status),
 			Platform: version.Platform(), Version: version.Version, Format: fleet.Format,
 			Provisions: b.Provisioner.HasHelper(), Details: fleet.OwnDetails().Encode(),
 		}
 
-		if b.Rollout.HasNews() || place.Leader != lastLeader || !reflect.DeepEqual(announcement, last) {
+		if b.Rollout.HasNews() || status.Leader != lastLeader || !reflect.DeepEqual(announcement, last) {
 			clear(delivered)
 		}
-		if place.Leader.ID != lastLeader.ID { // An offline machine may have told another leader a newer address.
+		if status.Leader.ID != lastLeader.ID { // An offline machine may have told another leader a newer address.
 			b.sources.keepOnly(func(id string) bool {
-				member, _ := place.Fleet.Member(id)
+				member, _ := status.Fleet.Member(id)
 				return b.Online(member)
 			})
 		}
 		last = announcement
-		lastLeader = place.Leader
+		lastLeader = status.Leader
 		maps.DeleteFunc(delivered, func(s *transport.Session, _ bool) bool { return s != nil && s.Err() != nil })
 
 		failed := false
-		for _, s := range b.audience(place) {
-			delivered[s] = delivered[s] || b.announceTo(ctx, place, s, announcement)
+		for _, s := range b.audience(status) {
+			delivered[s] = delivered[s] || b.announceTo(ctx, status, s, announcement)
 			failed = failed || !delivered[s]
 		}
 		if !failed {
@@ -88,7 +88,7 @@ func (b *Backend) KeepAnnouncing(ctx context.Context) {
 		// Retry after a while, or as soon as there is a new leader.
 		failures++
 		backoff, cancel := context.WithTimeout(ctx, announceRetry.Delay(failures, b.Random()))
-		_, _ = b.Wait(backoff, func(now *membership.Place) bool { return now.Leader != place.Leader })
+		_, _ = b.Wait(backoff, func(now *membership.Status) bool { return now.Leader != status.Leader })
 		cancel()
 		b.Refresh()
 	}
@@ -96,7 +96,7 @@ func (b *Backend) KeepAnnouncing(ctx context.Context) {
 
 // audience returns the sessions to announce on. It waits until this machine knows the leader's key, because it would
 // refuse the leader's provisioning requests before that.
-func (b *Backend) audience(p *membership.Place) (sessions []*transport.Session) {
+func (b *Backend) audience(p *membership.Status) (sessions []*transport.Session) {
 	if p.Leader.Key.IsZero() {
 		return nil
 	}
@@ -114,7 +114,7 @@ func (b *Backend) audience(p *membership.Place) (sessions []*transport.Session) 
 
 // announceTo sends the announcement on one session. It returns false if it must be retried, which only applies to the
 // leader's session.
-func (b *Backend) announceTo(ctx context.Context, p *membership.Place, s *transport.Session, a wire.Announce) bool {
+func (b *Backend) announceTo(ctx context.Context, p *membership.Status, s *transport.Session, a wire.Announce) bool {
 	ctx, cancel := context.WithTimeout(ctx, membership.CallTimeout)
 	defer cancel()
 
@@ -124,7 +124,7 @@ func (b *Backend) announceTo(ctx context.Context, p *membership.Place, s *transp
 	if s == nil {
 		err = b.Announce(ctx, server.Peer{Key: p.Key}, a)
 	} else if err == nil {
-		_, err = transport.Call(ctx, s, wire.VerbAnnounce, payload)
+		_, err = transport.Call(ctx, s, wire.MethodAnnounce, payload)
 	}
 	if api.HasCode(err, wire.CodeRefusedByRule) {
 		b.Limited.Warn("announce", "The leader did not record this machine's name and address. Retrying",

@@ -56,12 +56,12 @@ type Backend struct {
 
 // Access implements server.Backend.
 func (b *Backend) Access(peer server.Peer) (wire.Access, *wire.Error) {
-	place := b.Now()
-	if revision, revoked := place.Fleet.Revoked(peer.Key); revoked {
+	status := b.Now()
+	if revision, revoked := status.Fleet.Revoked(peer.Key); revoked {
 		return wire.AccessAnybody, wire.NewError(wire.CodeRevoked, fmt.Sprint(revision), api.ResetHint)
 	}
 
-	member, ok := place.Fleet.ByKey(peer.Key)
+	member, ok := status.Fleet.ByKey(peer.Key)
 	switch {
 	case !ok:
 		return wire.AccessAnybody, b.MergedError(helloOf(peer).FleetID)
@@ -161,15 +161,15 @@ func (b *Backend) Follow(ctx context.Context, peer server.Peer, r wire.FollowReq
 
 // Order implements server.Backend.
 func (b *Backend) Order(ctx context.Context, peer server.Peer, payload []byte) ([]byte, error) {
-	place := b.Now()
+	status := b.Now()
 	handlers := api.OrderHandlers{
 		ProvisionOrders: b.Agent,
 		RolloutOrders:   b.Rollout,
 		SignerOrders:    b.Signers,
 		CommandOrders:   b.Commands,
-		State:           place.Fleet,
-		Leader:          place.Leader.Key,
-		LeaderlessVoter: place.Mode == formation.Voter && !place.HasLeader(),
+		State:           status.Fleet,
+		Leader:          status.Leader.Key,
+		LeaderlessVoter: status.Mode == formation.Voter && !status.HasLeader(),
 	}
 	return handlers.Serve(ctx, peer.Key, payload)
 }
@@ -182,7 +182,7 @@ var errLoginBusy = api.Busy("this account has too many unfinished requests", "Tr
 
 // Operate implements server.Backend.
 func (b *Backend) Operate(
-	ctx context.Context, peer server.Peer, verb wire.Verb, payload []byte,
+	ctx context.Context, peer server.Peer, method wire.Method, payload []byte,
 ) (_ []byte, err error) {
 	if peer.Limited {
 		counter, _ := b.loginRequests.LoadOrStore(peer.Account, new(atomic.Int32))
@@ -196,7 +196,7 @@ func (b *Backend) Operate(
 		}
 	}
 	if peer.Local && api.IsForLeader(payload) {
-		return b.forward(ctx, api.Request{Verb: verb, Payload: payload})
+		return b.forward(ctx, api.Request{Method: method, Payload: payload})
 	}
 
 	from := api.Sender{Key: peer.Key, Local: peer.Local}
@@ -218,7 +218,7 @@ func (b *Backend) Operate(
 		SignerHandlers:  b.Signers,
 		CheckRoute:      b.Leader.CheckRoute,
 	}
-	return handlers.Serve(ctx, from, verb, payload)
+	return handlers.Serve(ctx, from, method, payload)
 }
 
 // forward asks the leader for an administrator who cannot read this machine's key.
@@ -232,5 +232,5 @@ func (b *Backend) forward(ctx context.Context, r api.Request) ([]byte, error) {
 
 // AsAdmin is an api.Caller that asks this node as its own administrator.
 func (b *Backend) AsAdmin(ctx context.Context, r api.Request) ([]byte, error) {
-	return b.Operate(ctx, server.Peer{Local: true}, r.Verb, r.Payload)
+	return b.Operate(ctx, server.Peer{Local: true}, r.Method, r.Payload)
 }

@@ -81,7 +81,7 @@ func (f *factBook) keepOnly(keep func(identity.PublicKey) bool) {
 	maps.DeleteFunc(f.byKey, func(key identity.PublicKey, _ factEntry) bool { return !keep(key) })
 }
 
-func holdsFacts(p *membership.Place) bool {
+func holdsFacts(p *membership.Status) bool {
 	self, isMember := p.Self()
 	return isMember && self.Role != fleet.RoleLearner
 }
@@ -145,7 +145,7 @@ func (b *Backend) mergeFacts(machines []api.MachineFacts, asOf time.Time) {
 
 // KeepFacts loads, copies and saves the facts while this machine is a voter. It returns when ctx ends.
 func (b *Backend) KeepFacts(ctx context.Context) {
-	hasOthers := func(p *membership.Place) bool { return holdsFacts(p) && p.Fleet.Len() > 1 }
+	hasOthers := func(p *membership.Status) bool { return holdsFacts(p) && p.Fleet.Len() > 1 }
 	b.loadFacts()
 	for {
 		if _, err := b.Wait(ctx, hasOthers); err != nil {
@@ -159,7 +159,7 @@ func (b *Backend) KeepFacts(ctx context.Context) {
 			copied = b.copyFacts(ctx, voters, copied)
 
 			waiting, cancel := context.WithTimeout(ctx, copyFactsEvery)
-			_, _ = b.Wait(waiting, func(p *membership.Place) bool {
+			_, _ = b.Wait(waiting, func(p *membership.Status) bool {
 				return !hasOthers(p) || !slices.Equal(b.VoterSessions(), voters)
 			})
 			cancel()

@@ -46,7 +46,7 @@ type leaderLink struct {
 	session *transport.Session
 }
 
-func (b *Backend) leaderLink(p *membership.Place) leaderLink {
+func (b *Backend) leaderLink(p *membership.Status) leaderLink {
 	return leaderLink{leader: p.Leader, session: b.Hub.ByKey(p.Leader.Key)}
 }
 
@@ -76,7 +76,7 @@ func (b *Backend) KeepReportingFacts(ctx context.Context) {
 		}
 
 		waiting, cancel := context.WithTimeout(ctx, pause)
-		_, _ = b.Wait(waiting, func(p *membership.Place) bool {
+		_, _ = b.Wait(waiting, func(p *membership.Status) bool {
 			return b.leaderLink(p) != link || !maps.Equal(b.Rollout.ScriptFacts(), fromScript)
 		})
 		cancel()

@@ -20,24 +20,24 @@ import (
 
 // GetFleet describes the fleet as this machine knows it, without its members.
 func (b *Backend) GetFleet(context.Context, api.Sender, api.None) (api.FleetStatus, error) {
-	place := b.Now()
-	out := b.fleetStatus(place)
-	out.Rollout = rollout.Describe(b.Rollout.Plan(place.Fleet))
-	for _, a := range place.Fleet.PreApprovals() {
+	status := b.Now()
+	out := b.fleetStatus(status)
+	out.Rollout = rollout.Describe(b.Rollout.Plan(status.Fleet))
+	for _, a := range status.Fleet.PreApprovals() {
 		out.PreApprove = append(out.PreApprove, api.PreApproved{ID: a.ID, Key: a.Key.String(), Voter: a.Promote})
 	}
 	return out, nil
 }
 
 // fleetStatus returns the parts of the status that need no look at all machines.
-func (b *Backend) fleetStatus(place *membership.Place) api.FleetStatus {
-	view := place.Fleet
+func (b *Backend) fleetStatus(status *membership.Status) api.FleetStatus {
+	view := status.Fleet
 	out := api.FleetStatus{
 		V: api.DocumentVersion, FleetID: view.FleetID(), Created: view.Created(),
-		Leader: leaderOf(place), View: b.Describe(), AgeMS: ageMS(int64(view.Created())), Conditions: b.conditions(),
+		Leader: leaderOf(status), View: b.Describe(), AgeMS: ageMS(int64(view.Created())), Conditions: b.conditions(),
 	}
 	if self, isMember := view.Member(b.ID); isMember {
-		out.Self = b.memberStatus(place, &self)
+		out.Self = b.memberStatus(status, &self)
 	}
 	for _, s := range fleet.Settings {
 		value := view.Setting(s.Name)
@@ -57,8 +57,8 @@ func ageMS(unix int64) int64 {
 // GetOverview returns the fleet's status for people. Only the leader knows every machine's state and the join requests,
 // so other machines fetch those parts from it. They also add the leader's health checks that block a push.
 func (b *Backend) GetOverview(ctx context.Context, from api.Sender, _ api.None) (api.FleetStatus, error) {
-	place := b.Now()
-	out := b.fleetStatus(place)
+	status := b.Now()
+	out := b.fleetStatus(status)
 	if out.View.Leads {
 		out.LeaderClockMS = time.Now().UnixMilli()
 	}
@@ -69,8 +69,8 @@ func (b *Backend) GetOverview(ctx context.Context, from api.Sender, _ api.None) 
 		out.Waiting = leader.Waiting
 		out.Conditions = append(out.Conditions, fleetWideConditions(leader)...)
 	} else {
-		out.Rollout = rollout.Describe(b.Rollout.Plan(place.Fleet))
-		out.Summary = api.Summarize(slices.Collect(b.describeAll(place, place.Fleet.Members(), false)))
+		out.Rollout = rollout.Describe(b.Rollout.Plan(status.Fleet))
+		out.Summary = api.Summarize(slices.Collect(b.describeAll(status, status.Fleet.Members(), false)))
 	}
 
 	if out.Rollout == nil {
@@ -143,22 +143,22 @@ func (b *Backend) GetAudit(ctx context.Context, from api.Sender, _ api.None) (ap
 
 // GetFullAudit returns the fleet's history, with the last lines of failed scripts. A learner does not get those.
 func (b *Backend) GetFullAudit(ctx context.Context, from api.Sender, _ api.None) (api.AuditList, error) {
-	place := b.Now()
+	status := b.Now()
 	out := api.AuditList{V: api.DocumentVersion, View: b.Describe(), Entries: []api.AuditEntry{}}
-	if place.Mode == formation.Learner {
+	if status.Mode == formation.Learner {
 		if list, ok := fromLeader(ctx, b, from, api.GetAudit, api.None{}); ok {
 			return list, nil
 		}
 		out.Note = "Only voters keep the fleet's history. Run sudo pacectl log on a voter"
 	}
 
-	for _, e := range place.Fleet.Audit() {
+	for _, e := range status.Fleet.Audit() {
 		key, _ := identity.ParsePublicKey(e.By)
-		actor, _ := place.Fleet.ByKey(key)
-		subject, _ := place.Fleet.Member(e.Subject)
+		actor, _ := status.Fleet.ByKey(key)
+		subject, _ := status.Fleet.Member(e.Subject)
 		e.Machines = slices.Clone(e.Machines)
 		for i, m := range e.Machines {
-			if member, found := place.Fleet.Member(m.ID); found {
+			if member, found := status.Fleet.Member(m.ID); found {
 				e.Machines[i].Name = member.Name
 			}
 		}

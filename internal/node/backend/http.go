@@ -115,26 +115,26 @@ func (b *Backend) measure(s *metrics.Snapshot) {
 	b.Provisioner.Measure(s)
 	b.Rollout.Measure(s)
 
-	place := b.Now()
-	s.Set(metrics.FormationMode.With(place.Mode.String()), 1)
-	s.Set(metrics.FleetRevision, float64(place.Fleet.Revision()))
+	status := b.Now()
+	s.Set(metrics.FormationMode.With(status.Mode.String()), 1)
+	s.Set(metrics.FleetRevision, float64(status.Fleet.Revision()))
 	for _, role := range fleet.Roles {
-		s.Set(metrics.FleetMembers.With(string(role)), float64(place.Fleet.CountRole(role)))
+		s.Set(metrics.FleetMembers.With(string(role)), float64(status.Fleet.CountRole(role)))
 	}
 	for kind, count := range b.Hub.Count() {
 		s.Set(metrics.Sessions.With(kind), float64(count))
 	}
-	if place.Leads() {
+	if status.Leads() {
 		s.Set(metrics.ConsensusIsLeader, 1)
 	}
 
-	if raft := place.Replica.Raft; raft != nil {
+	if raft := status.Replica.Raft; raft != nil {
 		s.Set(metrics.ConsensusTerm, float64(raft.Term()))
 		s.SetTotal(metrics.ConsensusCommits, float64(raft.Commits()))
 		return
 	}
 
-	stats := place.Replica.Learner.Stats()
+	stats := status.Replica.Learner.Stats()
 	s.Set(metrics.FollowLag, float64(stats.Lag))
 	s.SetTotal(metrics.FollowSwitches, float64(stats.Switches))
 	s.SetTotal(metrics.FollowSnapshots, float64(stats.Snapshots))

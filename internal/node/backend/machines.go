@@ -58,8 +58,8 @@ func (b *Backend) listMachines(
 		op = api.ListFullMachines
 	}
 
-	place := b.Now()
-	list := api.Listing{FleetID: place.Fleet.FleetID(), Leader: leaderOf(place)}
+	status := b.Now()
+	list := api.Listing{FleetID: status.Fleet.FleetID(), Leader: leaderOf(status)}
 	list.View = b.Describe()
 	from.Local = from.Local && !query.Own
 	if leader, ok := fromLeader(ctx, b, from, op, query); ok {
@@ -73,7 +73,7 @@ func (b *Backend) listMachines(
 	}
 
 	list.Source = b.ID
-	list.Fill(query, b.describeAll(place, candidates(place.Fleet, query), full))
+	list.Fill(query, b.describeAll(status, candidates(status.Fleet, query), full))
 	return list, nil
 }
 
@@ -105,7 +105,7 @@ func candidates(v *fleet.View, query api.MachineQuery) iter.Seq[fleet.Member] {
 
 // describeAll returns the status of each member. With full, it adds what only administrators may read.
 func (b *Backend) describeAll(
-	p *membership.Place, members iter.Seq[fleet.Member], full bool,
+	p *membership.Status, members iter.Seq[fleet.Member], full bool,
 ) iter.Seq[*api.MemberStatus] {
 	describeRollout := b.Rollout.Describer(p.Fleet)
 	return func(yield func(*api.MemberStatus) bool) {
@@ -138,7 +138,7 @@ func (b *Backend) addOwn(m *api.MemberStatus) {
 }
 
 // memberStatus describes a member, apart from its configuration.
-func (b *Backend) memberStatus(p *membership.Place, m *fleet.Member) api.MemberStatus {
+func (b *Backend) memberStatus(p *membership.Status, m *fleet.Member) api.MemberStatus {
 	arrived := !m.Awaited || p.Replica.Learner != nil // Only voters know.
 	status := api.MemberStatus{
 		ID: m.ID, Key: m.Key.String(), Name: m.Name, SharedName: p.Fleet.IsSharedName(m.Name),

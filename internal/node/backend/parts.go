@@ -54,10 +54,10 @@ func (u *uploads) admit(session *transport.Session) bool {
 
 // BundlePart implements server.Backend.
 func (b *Backend) BundlePart(_ context.Context, peer server.Peer, payload []byte) ([]byte, error) {
-	place := b.Now()
-	switch self, _ := place.Self(); {
+	status := b.Now()
+	switch self, _ := status.Self(); {
 	case self.Role == fleet.RoleVoter:
-	case !place.HasLeader(): // The sender may have been removed from the fleet meanwhile.
+	case !status.HasLeader(): // The sender may have been removed from the fleet meanwhile.
 		return nil, api.Busy("this machine has no contact with its leader", "Ask a voter.")
 	case !b.uploads.admit(peer.Session):
 		return nil, api.Busy("this machine already serves enough others", "Ask a voter.")

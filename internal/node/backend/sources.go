@@ -28,7 +28,7 @@ func sourceOf(s *transport.Session) netip.Addr {
 }
 
 // connectsFrom returns api.MemberStatus.ConnectsFrom. A loopback address would lead a workstation to itself.
-func connectsFrom(p *membership.Place, source netip.Addr) string {
+func connectsFrom(p *membership.Status, source netip.Addr) string {
 	switch {
 	case !source.IsValid():
 		return ""

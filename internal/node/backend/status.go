@@ -31,11 +31,11 @@ func (b *Backend) GetPromotion(context.Context, api.Sender, api.None) (fleet.Pro
 
 // GetRoster returns the voters, and the sender's own entry.
 func (b *Backend) GetRoster(_ context.Context, from api.Sender, _ api.None) (wire.Roster, error) {
-	place := b.Now()
-	member, _ := place.Fleet.ByKey(from.Key)
-	roster := place.Fleet.Roster(member.ID)
-	if place.HasLeader() {
-		roster.Leader = place.Leader.ID
+	status := b.Now()
+	member, _ := status.Fleet.ByKey(from.Key)
+	roster := status.Fleet.Roster(member.ID)
+	if status.HasLeader() {
+		roster.Leader = status.Leader.ID
 	}
 	return roster, nil
 }
@@ -45,7 +45,7 @@ func (b *Backend) conditions() []api.ConditionStatus {
 	return b.Board.List()
 }
 
-func leaderOf(p *membership.Place) *api.Machine {
+func leaderOf(p *membership.Status) *api.Machine {
 	if p.Leader.ID == "" {
 		return nil
 	}
@@ -54,7 +54,7 @@ func leaderOf(p *membership.Place) *api.Machine {
 }
 
 // pinOf returns the --fleet-id with which another machine joins only this fleet.
-func pinOf(p *membership.Place) *formation.Pin {
+func pinOf(p *membership.Status) *formation.Pin {
 	pin := &formation.Pin{FleetID: p.FleetID}
 	for _, voter := range p.Replica.KnownVoters() {
 		if len(pin.Keys) < formation.MaxPinKeys {
@@ -65,24 +65,25 @@ func pinOf(p *membership.Place) *formation.Pin {
 }
 
 func (b *Backend) nodeStatus() api.NodeStatus {
-	place := b.Now()
+	status := b.Now()
 	out := api.NodeStatus{
-		V: api.DocumentVersion, Version: version.Version, NodeID: b.ID, Name: place.Name, PublicKey: place.Key.String(),
-		Mode: place.Mode.String(), FleetID: pinOf(place).String(), FleetPin: b.Settings.FleetID,
-		Leader: leaderOf(place),
-		Voters: len(place.Fleet.Voters()), Learners: place.Fleet.CountRole(fleet.RoleLearner), View: b.Describe(),
+		V: api.DocumentVersion, Version: version.Version, NodeID: b.ID,
+		Name: status.Name, PublicKey: status.Key.String(),
+		Mode: status.Mode.String(), FleetID: pinOf(status).String(), FleetPin: b.Settings.FleetID,
+		Leader: leaderOf(status),
+		Voters: len(status.Fleet.Voters()), Learners: status.Fleet.CountRole(fleet.RoleLearner), View: b.Describe(),
 		StateDir: b.Dir.Path(), UptimeMS: time.Since(b.Started).Milliseconds(), Conditions: b.conditions(),
-		Endpoints: api.Endpoints{Advertised: place.Endpoints.Fleet, Listen: b.ListenAddr, Admin: b.httpAddr()},
+		Endpoints: api.Endpoints{Advertised: status.Endpoints.Fleet, Listen: b.ListenAddr, Admin: b.httpAddr()},
 		Peers:     api.PeersStatus{Sessions: len(b.Hub.Sessions())},
 	}
 
-	if addr := place.Replica.RaftAddr(); addr != "" {
-		out.Endpoints.Raft = cmp.Or(place.Endpoints.Raft, addr)
+	if addr := status.Replica.RaftAddr(); addr != "" {
+		out.Endpoints.Raft = cmp.Or(status.Endpoints.Raft, addr)
 	}
 	if term := b.Leader.Current(); term != nil {
 		out.Window = term.Joins.List().Window
-	} else if place.InFleet() && !place.Leads() {
-		out.Window.AskOn = cmp.Or(place.Fleet.NameOf(place.Leader.ID), "the leader")
+	} else if status.InFleet() && !status.Leads() {
+		out.Window.AskOn = cmp.Or(status.Fleet.NameOf(status.Leader.ID), "the leader")
 	}
 	b.Finder.Status(&out)
 	return out

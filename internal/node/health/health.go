@@ -111,7 +111,7 @@ func (h *Monitor) checkDisk() {
 	h.board.Set(space.Low(wasLow), conditions.StateDirNearlyFull, detail, dir.Path())
 }
 
-func (h *Monitor) checkIdentity(p *membership.Place) {
+func (h *Monitor) checkIdentity(p *membership.Status) {
 	h.board.Set(len(p.RevokedIn) > 0, conditions.OwnKeyRevoked, "This machine was removed from fleet "+
 		strings.Join(p.RevokedIn, ", ")+" and needs a new identity to join it again")
 	h.board.Set(h.manager.PinDisagrees(), conditions.PinDisagrees,
@@ -124,7 +124,7 @@ func (h *Monitor) checkIdentity(p *membership.Place) {
 	}
 }
 
-func (h *Monitor) checkReplica(p *membership.Place) {
+func (h *Monitor) checkReplica(p *membership.Status) {
 	replica := p.Replica
 	detail := "No contact with a leader for " + replica.LeaderSilence().Truncate(time.Second).String()
 	if replica.Learner != nil && replica.Learner.Status().LastError != "" {
@@ -159,7 +159,7 @@ func (h *Monitor) checkBacklog(replica *membership.Replica) {
 	}
 }
 
-func (h *Monitor) checkClock(p *membership.Place) {
+func (h *Monitor) checkClock(p *membership.Status) {
 	const year = 365 * 24 * time.Hour
 	offset, known := p.Replica.ClockOffset()
 
@@ -179,7 +179,7 @@ func (h *Monitor) checkClock(p *membership.Place) {
 // checkReach reports a fleet that is unreachable, or that was recovered under a leader that this machine does not know.
 // It never shows that leader's key: the claim is unverified, and following a false leader gives it control of this
 // machine.
-func (h *Monitor) checkReach(p *membership.Place) {
+func (h *Monitor) checkReach(p *membership.Status) {
 	var recovered, unknown []string
 	for _, claim := range h.manager.Claims() {
 		if member, _ := p.Fleet.ByKey(claim.Key); claim.Epoch > 0 {
@@ -214,7 +214,7 @@ func (h *Monitor) checkReach(p *membership.Place) {
 }
 
 // checkVoters reports a fleet that cannot survive the loss of a voter. One voter is the best that two machines can do.
-func (h *Monitor) checkVoters(p *membership.Place) {
+func (h *Monitor) checkVoters(p *membership.Status) {
 	voters := p.Fleet.Voters()
 	settled := p.Fleet.CountRole(fleet.RoleVoterPending) == 0
 	if settled && len(voters) == 1 && p.Fleet.CountRole(fleet.RoleLearner) >= 2 {
@@ -232,7 +232,7 @@ func (h *Monitor) checkVoters(p *membership.Place) {
 }
 
 // raiseVoterCount raises a health check about too few voters, with advice on how to get more.
-func (h *Monitor) raiseVoterCount(p *membership.Place, condition *conditions.Condition, detail string) {
+func (h *Monitor) raiseVoterCount(p *membership.Status, condition *conditions.Condition, detail string) {
 	if p.Mode == formation.Voter {
 		h.board.RaiseWith(condition, detail, h.voterAdvice(p))
 		return
@@ -244,7 +244,7 @@ func (h *Monitor) raiseVoterCount(p *membership.Place, condition *conditions.Con
 }
 
 // voterAdvice returns a command that leads from one or two voters to three or one, or "". It never leads to two.
-func (h *Monitor) voterAdvice(p *membership.Place) string {
+func (h *Monitor) voterAdvice(p *membership.Status) string {
 	voters := p.Fleet.Voters()
 	command := "pacectl promote"
 	missing := 3 - len(voters)

@@ -21,7 +21,7 @@ import (
 type follower struct {
 	answer    string
 	overviews int
-	forwarded map[wire.Verb]int
+	forwarded map[wire.Method]int
 }
 
 func (f *follower) node(_ context.Context, r api.Request) ([]byte, error) {
@@ -36,12 +36,12 @@ func (f *follower) node(_ context.Context, r api.Request) ([]byte, error) {
 }
 
 func (f *follower) leader(_ context.Context, r api.Request) ([]byte, error) {
-	f.forwarded[r.Verb]++
+	f.forwarded[r.Method]++
 	return []byte(f.answer), nil
 }
 
 func newPage(answer string) (*Page, *follower) {
-	f := &follower{answer: answer, forwarded: map[wire.Verb]int{}}
+	f := &follower{answer: answer, forwarded: map[wire.Method]int{}}
 	return New(Config{
 		Node: f.node, Leader: f.leader, Metrics: metrics.New(nil, nil),
 		Logger: slog.New(slog.DiscardHandler), Entropy: func(b []byte) { rand.Read(b) },
@@ -87,7 +87,7 @@ func TestChangesNeedALiveSession(t *testing.T) {
 		call(t, p, "POST /api/actions/run-helper", session, http.StatusConflict)
 		time.Sleep(8 * time.Hour)
 		call(t, p, pause, session, http.StatusUnauthorized)
-		if got := node.forwarded[wire.VerbAdminOp]; got != 1 {
+		if got := node.forwarded[wire.MethodAdminOp]; got != 1 {
 			t.Errorf("%d changes reached the leader, want 1", got)
 		}
 	})

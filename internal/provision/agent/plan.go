@@ -16,7 +16,7 @@ import (
 	"pace-node/internal/wire"
 )
 
-// Limits of a configuration, which is the helper's answer for one machine. The size limit of wire.VerbOrder bounds
+// Limits of a configuration, which is the helper's answer for one machine. The size limit of wire.MethodOrder bounds
 // the contents.
 const (
 	maxSettings    = 4096

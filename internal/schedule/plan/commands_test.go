@@ -54,8 +54,8 @@ func (w *world) play(script string) {
 	}
 }
 
-func (w *world) do(verb string, args []string) {
-	switch verb {
+func (w *world) do(command string, args []string) {
+	switch command {
 	case "push":
 		w.push(&push{only: args[0], reboots: slices.Contains(args, "reboot")}, args[1], args[2:])
 	case "repush":
@@ -77,12 +77,12 @@ func (w *world) do(verb string, args []string) {
 		}
 		w.resume(args[:min(len(args), 1)]...)
 	case "pause", "unpause":
-		w.paused = verb == "pause"
+		w.paused = command == "pause"
 		w.commit(fleet.Set(fleet.SettingProvisionPaused, fmt.Sprint(w.paused), "", w.now))
 	case "join":
 		w.join(args[0], args[1:])
 	case "tick", "grant":
-		w.tick(verb == "tick")
+		w.tick(command == "tick")
 	case "run":
 		w.settle()
 		w.checkVerdicts()
@@ -90,12 +90,12 @@ func (w *world) do(verb string, args []string) {
 		w.waitADay()
 		w.checkVerdicts()
 	case "elect", "restart":
-		w.elect(verb == "restart")
+		w.elect(command == "restart")
 	case "check":
 		endings[args[0]](w)
 	default:
 		for _, h := range w.choose(args[0]) {
-			w.befall(h, verb)
+			w.befall(h, command)
 		}
 	}
 }
@@ -107,8 +107,8 @@ func (w *world) choose(who string) []*host {
 	})
 }
 
-func (w *world) befall(h *host, verb string) {
-	switch verb {
+func (w *world) befall(h *host, command string) {
+	switch command {
 	case "away":
 		h.away = h.id != w.leader
 	case "slow":
@@ -128,10 +128,10 @@ func (w *world) befall(h *host, verb string) {
 		}
 	case "promote", "demote":
 		if h.id != w.leader {
-			if h.voter && verb == "demote" && (h.attempt != 0 || h.rebootDue) {
+			if h.voter && command == "demote" && (h.attempt != 0 || h.rebootDue) {
 				w.suspect(h)
 			}
-			h.voter = verb == "promote"
+			h.voter = command == "promote"
 			role := map[bool]fleet.Role{true: fleet.RoleVoter, false: fleet.RoleLearner}[h.voter]
 			w.commit(fleet.SetRole(h.id, role, "", w.now))
 		}
@@ -148,7 +148,7 @@ func (w *world) befall(h *host, verb string) {
 			h.lose()
 		}
 	case "hold", "release":
-		h.held = verb == "hold"
+		h.held = command == "hold"
 		w.commit(fleet.SetHold(h.id, fleet.Hold{On: h.held}, "", w.now))
 		if h.held && (h.attempt != 0 || h.rebootDue) { // The operator lets another machine take over.
 			w.pardon(h, nil)
@@ -162,7 +162,7 @@ func (w *world) befall(h *host, verb string) {
 			w.hosts = slices.DeleteFunc(w.hosts, func(other *host) bool { return other == h })
 		}
 	default:
-		panic("unknown command " + verb)
+		panic("unknown command " + command)
 	}
 }
 

@@ -29,7 +29,7 @@ func delayBy(report liar, startup time.Duration) (elapsed time.Duration) {
 	for ; left["honest"] > 0 && elapsed < 24*time.Hour; elapsed += time.Second {
 		now := time.Unix(1, 0).Add(elapsed)
 		step := tracker.Next(now, machines, requests)
-		for _, id := range append(step.Yield, step.Stuck...) {
+		for _, id := range append(step.Preempt, step.Stuck...) {
 			if tracker.downloads[id] != nil {
 				tracker.End(now, id, Aborted)
 			}

@@ -33,7 +33,7 @@ type download struct {
 	Download
 	site        string
 	crossesLink bool
-	yielded     bool      // it was cancelled, and has not ended yet
+	preempted   bool      // it was cancelled, and has not ended yet
 	trial       bool      // it runs only to be compared with the older download on its link
 	nextTrial   time.Time // when a trial may start beside it
 
@@ -125,25 +125,25 @@ func (d *download) needsTrial(now time.Time) bool {
 	return !now.Before(d.nextTrial)
 }
 
-// yield marks d as cancelled, and postpones the next trial of the download that stays.
+// preempt marks d as cancelled, and postpones the next trial of the download that stays.
 // Only measureTime of a trial counts for that, so a machine that reports late cannot postpone the next one further.
-func (s *site) yield(d *download) {
-	d.yielded = true
+func (s *site) preempt(d *download) {
+	d.preempted = true
 	compared := s.link[len(s.link)-1].began.Add(measureTime)
 	for _, other := range s.link {
 		other.nextTrial = other.began.Add(trialBackoff * compared.Sub(other.began))
 	}
 }
 
-// yielder returns the download that must give up its place on the link, or nil.
-func (s *site) yielder(now time.Time) *download {
+// toPreempt returns the download that must give up its place on the link, or nil.
+func (s *site) toPreempt(now time.Time) *download {
 	if len(s.link) < maxOnLink {
 		return nil
 	}
 	older, newer := s.link[0], s.link[1]
 
 	switch {
-	case older.yielded || newer.yielded || now.Sub(newer.began) < measureTime:
+	case older.preempted || newer.preempted || now.Sub(newer.began) < measureTime:
 		return nil
 	case !newer.trial && len(s.queue) == 0:
 		return nil

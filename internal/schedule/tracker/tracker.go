@@ -37,9 +37,9 @@ type Download struct {
 
 // Step is what the leader does next. It must call End for each download that it starts, also after a cancellation.
 type Step struct {
-	Start []Download
-	Yield []string // the ids of machines whose download is cancelled to make room; that is no failure
-	Stuck []string // the ids of machines whose download is cancelled because no bytes arrive
+	Start   []Download
+	Preempt []string // the ids of machines whose download is cancelled to make room; that is no failure
+	Stuck   []string // the ids of machines whose download is cancelled because no bytes arrive
 }
 
 // Tracker is the leader's memory of downloads. The zero value is ready to use.
@@ -97,9 +97,9 @@ func (t *Tracker) Next(now time.Time, machines map[string]Machine, requests []Re
 		if len(s.queue) > 0 {
 			s.queuedSince = s.queueStart(now, before[s.name])
 		}
-		if d := s.yielder(now); d != nil {
-			s.yield(d)
-			step.Yield = append(step.Yield, d.ID)
+		if d := s.toPreempt(now); d != nil {
+			s.preempt(d)
+			step.Preempt = append(step.Preempt, d.ID)
 		}
 	}
 	for id, d := range t.downloads {

@@ -54,11 +54,11 @@ func addMember(t *testing.T, leader *lab.Node, i int) {
 		Name: name, Platform: "linux/amd64", Version: "1.4.2", Format: 1, Endpoints: wire.Endpoints{Fleet: endpoint},
 	})
 
-	_, err = transport.Call(t.Context(), session, wire.VerbHello, hello)
+	_, err = transport.Call(t.Context(), session, wire.MethodHello, hello)
 	lab.Check(t, err)
 	lab.Until(t, name+" joins", func() (bool, any) {
-		_, joinErr := transport.Call(t.Context(), session, wire.VerbEnroll, join.Append(nil))
-		_, err := transport.Call(t.Context(), session, wire.VerbAnnounce, announce)
+		_, joinErr := transport.Call(t.Context(), session, wire.MethodEnroll, join.Append(nil))
+		_, err := transport.Call(t.Context(), session, wire.MethodAnnounce, announce)
 		return err == nil, errors.Join(joinErr, err)
 	})
 }

@@ -152,7 +152,7 @@ func (s *site) pushFirewalls() {
 	configureVoters()
 }
 
-// useKernelExample makes docs/examples/kernel the folder that is pushed, with a trace of when each turn began.
+// useKernelExample makes docs/examples/kernel the folder that is pushed, with a trace of when each attempt began.
 //
 // A container has no kernel of its own. So the package is a stand-in, and uname names what /boot had at the boot.
 func (s *site) useKernelExample(hosts ...*kit.Host) {

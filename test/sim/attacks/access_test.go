@@ -24,13 +24,13 @@ const (
 		signature files rollback`
 )
 
-// reaches reports whether any verb takes a sender as far as the operation's decoder, which comes after all access
+// reaches reports whether any method takes a sender as far as the operation's decoder, which comes after all access
 // checks. The request is invalid, so that no operation changes the roles for the next one.
 func reaches(s *sim.Sim, send api.Caller, operation string) bool {
 	payload := sim.JSON(map[string]any{"op": operation, "request": 0})
-	return slices.ContainsFunc([]wire.Verb{wire.VerbMemberOp, wire.VerbAdminOp, wire.VerbLocalOp},
-		func(verb wire.Verb) bool {
-			_, err := send(s.Context(), api.Request{Verb: verb, Payload: payload})
+	return slices.ContainsFunc([]wire.Method{wire.MethodMemberOp, wire.MethodAdminOp, wire.MethodLocalOp},
+		func(method wire.Method) bool {
+			_, err := send(s.Context(), api.Request{Method: method, Payload: payload})
 			return s.Refused(err) == wire.CodeMalformed
 		})
 }

@@ -20,7 +20,7 @@ func TestClaimedRecoveryOffersNoKeyToFollow(t *testing.T) {
 			ID: hacked.ID(), FleetID: leader.FleetID(), Epoch: 1,
 			Wire: []int{wire.ProtocolVersion}, Format: fleet.Format,
 		}
-		s.Must(leader.Connect(hacked.PrivateKey(), hacked.Addr).Call(wire.VerbHello, sim.JSON(claim)))
+		s.Must(leader.Connect(hacked.PrivateKey(), hacked.Addr).Call(wire.MethodHello, sim.JSON(claim)))
 
 		s.Soon(leader.Reports(alert, hacked.Name))
 		s.Now(sim.Not(leader.Reports(alert, hacked.Key().String())))
@@ -29,7 +29,7 @@ func TestClaimedRecoveryOffersNoKeyToFollow(t *testing.T) {
 
 func TestVoterCannotFlushItsTracesFromOtherVotersLogs(t *testing.T) {
 	sim.Run(t, func(s *sim.Sim) {
-		hacked, witness, late := s.ThreeVoters()
+		hacked, honest, late := s.ThreeVoters()
 		late.Stop()
 		accomplice := sim.Key(0).Public()
 		s.Must(hacked.PreApprove(sim.ID(0), accomplice))
@@ -38,9 +38,9 @@ func TestVoterCannotFlushItsTracesFromOtherVotersLogs(t *testing.T) {
 		}
 		s.Equal(hacked.View().Audit()[0].What, "set")
 
-		witness.Restart() // This must not repeat the line.
-		s.Soon(sim.Agree(hacked, witness, late.Start()))
-		for _, voter := range []*sim.Machine{witness, late} {
+		honest.Restart() // This must not repeat the line.
+		s.Soon(sim.Agree(hacked, honest, late.Start()))
+		for _, voter := range []*sim.Machine{honest, late} {
 			s.Equal(len(s.Log.Lines("on="+voter.Name, accomplice.String(), hacked.Key().String())), 1)
 		}
 	})

@@ -48,7 +48,7 @@ func TestLearnerCannotSendAnsibleToAnotherMachine(t *testing.T) {
 		db.Stop()
 		lab.Stop()
 		announcement := wire.Announce{Name: "lab", Format: leader.Entry(lab).Format, Endpoints: sim.Endpoints(lab.Addr)}
-		s.Must(leader.Connect(lab.PrivateKey(), db.Addr).Call(wire.VerbAnnounce, sim.JSON(announcement)))
+		s.Must(leader.Connect(lab.PrivateKey(), db.Addr).Call(wire.MethodAnnounce, sim.JSON(announcement)))
 		delete(want, "db")
 		delete(want, "lab")
 		s.Equal(inventory(s, voter), want)
@@ -57,7 +57,7 @@ func TestLearnerCannotSendAnsibleToAnotherMachine(t *testing.T) {
 		// A new leader has not heard from the database, and knows only the address that it claims.
 		leader.HandOver(voter)
 		s.Soon(func() bool { return len(inventory(s, voter)) == 2 })
-		s.Must(voter.Connect(lab.PrivateKey(), db.Addr).Call(wire.VerbAnnounce, sim.JSON(announcement)))
+		s.Must(voter.Connect(lab.PrivateKey(), db.Addr).Call(wire.MethodAnnounce, sim.JSON(announcement)))
 		s.Equal(inventory(s, voter), want)
 	})
 }

@@ -95,10 +95,10 @@ func TestStolenKeyIsUselessOnceRevoked(t *testing.T) {
 
 			s.Must(a.Remove(victim))
 			s.Within(2*time.Second, atLeader.Closed, atFollower.Closed)
-			for _, verb := range wire.Verbs {
-				if verb.Access != wire.AccessAnybody {
+			for _, method := range wire.Methods {
+				if method.Access != wire.AccessAnybody {
 					client := b.Connect(stolen, attackerAddr)
-					s.Equal(s.Refused(client.Call(verb.Verb, []byte("{}"))), wire.CodeRevoked)
+					s.Equal(s.Refused(client.Call(method.Method, []byte("{}"))), wire.CodeRevoked)
 					client.Close()
 				}
 			}
@@ -119,11 +119,11 @@ func liveMiB() uint64 {
 }
 
 func TestLearnerCannotFillAVotersMemory(t *testing.T) {
-	work := wire.AppendRequest(nil, wire.VerbOrder, make([]byte, 4<<20))
-	status := wire.AppendRequest(nil, wire.VerbMemberOp, make([]byte, 64<<10))
+	work := wire.AppendRequest(nil, wire.MethodOrder, make([]byte, 4<<20))
+	status := wire.AppendRequest(nil, wire.MethodMemberOp, make([]byte, 64<<10))
 	for name, request := range map[string][]byte{
-		"forbidden verb, header only":   work[:wire.RequestHeaderSize],
-		"allowed verb, nearly complete": status[:len(status)-1],
+		"forbidden method, header only":   work[:wire.RequestHeaderSize],
+		"allowed method, nearly complete": status[:len(status)-1],
 	} {
 		sim.Sub(t, name, func(s *sim.Sim) {
 			s.Allow("identity-cloned")
@@ -143,7 +143,7 @@ func TestLearnerCannotFillAVotersMemory(t *testing.T) {
 	}
 }
 
-func TestForbiddenVerbIsRefusedFromItsHeader(t *testing.T) {
+func TestForbiddenMethodIsRefusedFromItsHeader(t *testing.T) {
 	sim.Run(t, func(s *sim.Sim) {
 		voter, learner := s.Pair()
 		learner.Stop()
@@ -151,7 +151,7 @@ func TestForbiddenVerbIsRefusedFromItsHeader(t *testing.T) {
 		stream, err := client.Open(s.Context())
 		s.Must(err)
 		defer stream.Close()
-		stream.Write(wire.AppendRequest(nil, wire.VerbOrder, body)[:wire.RequestHeaderSize])
+		stream.Write(wire.AppendRequest(nil, wire.MethodOrder, body)[:wire.RequestHeaderSize])
 		stream.SetReadDeadline(time.Now().Add(time.Second))
 		var status [1]byte
 		_, err = stream.Read(status[:])
@@ -161,7 +161,7 @@ func TestForbiddenVerbIsRefusedFromItsHeader(t *testing.T) {
 		// Five bodies exceed the memory limit, unless finished requests stop counting.
 		// The code asks for a retry, because the sender may have become the leader by now.
 		for range 5 {
-			s.Equal(s.Refused(client.Call(wire.VerbOrder, body)), wire.CodeRosterNotApplied)
+			s.Equal(s.Refused(client.Call(wire.MethodOrder, body)), wire.CodeRosterNotApplied)
 		}
 	})
 }
@@ -173,7 +173,7 @@ func TestLearnerCannotFloodTheFleetsLog(t *testing.T) {
 		client := voter.Connect(learner.PrivateKey(), learner.Addr)
 		before := voter.View().Revision()
 		for start := time.Now(); time.Since(start) < 10*time.Second; time.Sleep(20 * time.Millisecond) {
-			client.Call(wire.VerbAnnounce, sim.JSON(wire.Announce{Name: fmt.Sprint("n", time.Now().UnixMilli())}))
+			client.Call(wire.MethodAnnounce, sim.JSON(wire.Announce{Name: fmt.Sprint("n", time.Now().UnixMilli())}))
 		}
 		if commits := voter.View().Revision() - before; commits < 2 || commits > 30 {
 			s.Errorf("%d commits in ten seconds", commits)

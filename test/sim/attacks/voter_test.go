@@ -22,13 +22,13 @@ import (
 func lie(s *sim.Sim, voter *sim.Machine, d time.Duration, pushes [][]byte) {
 	s.Allow("own-key-revoked")
 	voter.Stop()
-	voter.Impersonate(d, func(verb wire.Verb, stream net.Conn) {
+	voter.Impersonate(d, func(method wire.Method, stream net.Conn) {
 		switch {
-		case verb == wire.VerbHello:
+		case method == wire.MethodHello:
 			netsim.WriteReply(stream, wire.StatusOK, sim.Hello(voter.ID(), voter.FleetID()))
 		case pushes == nil:
 			netsim.WriteError(stream, wire.NewError(wire.CodeRevoked, "7", ""))
-		case verb == wire.VerbFollow:
+		case method == wire.MethodFollow:
 			netsim.WriteReply(stream, wire.StatusOK, nil)
 			for _, push := range pushes {
 				netsim.WriteReply(stream, wire.StatusPush, push)
@@ -139,9 +139,9 @@ func TestFalseRosterIsBoundedAndEndsWithTheNextLeader(t *testing.T) {
 			}
 			liar.Stop()
 			leader.Stop()
-			liar.Impersonate(30*time.Second, func(verb wire.Verb, stream net.Conn) {
+			liar.Impersonate(30*time.Second, func(method wire.Method, stream net.Conn) {
 				reply := sim.JSON(roster)
-				if verb == wire.VerbHello {
+				if method == wire.MethodHello {
 					reply = sim.Hello(liar.ID(), liar.FleetID())
 				}
 				netsim.WriteReply(stream, wire.StatusOK, reply)

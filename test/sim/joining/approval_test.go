@@ -47,14 +47,14 @@ func TestOnlyVotersNoteAnArrival(t *testing.T) {
 		a, b := waiting(s)
 		b.Stop()
 		s.Must(a.Approve(b))
-		witness := a.AddLearner()
+		learner := a.AddLearner()
 		s.Equal(a.StatusOf(b).Arrived, false)
-		shared := witness.View().Digest()
+		shared := learner.View().Digest()
 
 		b.Start()
-		s.Soon(b.Follows(a), sim.Agree(witness, a))
+		s.Soon(b.Follows(a), sim.Agree(learner, a))
 		s.Equal(a.StatusOf(b).Arrived, true)
-		s.Equal(witness.View().Digest(), shared)
+		s.Equal(learner.View().Digest(), shared)
 	})
 }
 

@@ -51,7 +51,7 @@ func TestMachineThatConnectsRightAfterItsRemovalIsToldWhy(t *testing.T) {
 		time.Sleep(100 * time.Millisecond)
 		client := a.Connect(b.PrivateKey(), b.Addr)
 		time.Sleep(time.Second) // Meanwhile, the leader closes the removed machine's older sessions.
-		s.Equal(s.Refused(client.Call(wire.VerbFollow, sim.JSON(wire.FollowRequest{}))), wire.CodeRevoked)
+		s.Equal(s.Refused(client.Call(wire.MethodFollow, sim.JSON(wire.FollowRequest{}))), wire.CodeRevoked)
 	})
 }
 
@@ -109,7 +109,7 @@ func TestLearnerCannotMakeAnotherLeave(t *testing.T) {
 		c := a.AddLearner()
 		b.Stop()
 		client := a.Connect(b.PrivateKey(), b.Addr)
-		s.Must(client.Call(wire.VerbMemberOp, []byte(`{"op":"withdraw","request":{"id":"`+c.ID()+`"}}`)))
+		s.Must(client.Call(wire.MethodMemberOp, []byte(`{"op":"withdraw","request":{"id":"`+c.ID()+`"}}`)))
 		s.Equal(a.Lists(b)(), false)
 		s.Now(a.Lists(c))
 	})

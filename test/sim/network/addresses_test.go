@@ -285,7 +285,7 @@ func TestVoterCannotAnnounceAnotherHostsConsensusPort(t *testing.T) {
 
 		announce := func(raft string) string {
 			own := wire.Announce{Name: b.Name, Endpoints: wire.Endpoints{Fleet: b.Endpoint(), Raft: raft}}
-			s.Must(a.Connect(b.PrivateKey(), b.Addr).Call(wire.VerbAnnounce, sim.JSON(own)))
+			s.Must(a.Connect(b.PrivateKey(), b.Addr).Call(wire.MethodAnnounce, sim.JSON(own)))
 			s.TCP.Cut(a.Addr, b.Addr)
 			time.Sleep(2 * time.Second)
 			return a.Entry(b).Endpoints.Raft

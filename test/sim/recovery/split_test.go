@@ -185,7 +185,7 @@ func TestInvalidOrdersAreRefused(t *testing.T) {
 		x.voter.Stop()
 		x.leader.Stop()
 		send := func(order wire.MergeOrder) {
-			x.leader.Impersonate(time.Minute, func(_ wire.Verb, stream net.Conn) {
+			x.leader.Impersonate(time.Minute, func(_ wire.Method, stream net.Conn) {
 				netsim.WriteError(stream, wire.NewMergedError(&order))
 			})
 		}

@@ -83,7 +83,7 @@ func TestLeaderCannotForgeABundle(t *testing.T) {
 	})
 }
 
-func TestLearnersOnlyReadBundlesAndStrangersGetNothing(t *testing.T) {
+func TestLearnersOnlyReadBundlesAndNonMembersGetNothing(t *testing.T) {
 	run(t, 1, 1, func(s *site) {
 		leader := s.hosts[0]
 		learner := s.hosts[1]
@@ -95,12 +95,12 @@ func TestLearnersOnlyReadBundlesAndStrangersGetNothing(t *testing.T) {
 		key := fleet.Bundle{Digest: "../" + statedir.KeyFile, Size: int64(len(learner.Disk()[statedir.KeyFile]))}
 
 		member := leader.Connect(learner.PrivateKey(), learner.Addr)
-		s.Must(member.Call(wire.VerbBundlePart, pushed))
-		s.Refused(member.Call(wire.VerbBundlePart, part(key)))
-		s.Refused(member.Call(push.Verb, push.Payload))
+		s.Must(member.Call(wire.MethodBundlePart, pushed))
+		s.Refused(member.Call(wire.MethodBundlePart, part(key)))
+		s.Refused(member.Call(push.Method, push.Payload))
 
-		for i, verb := range []wire.Verb{wire.VerbBundlePart, wire.VerbOrder, push.Verb} {
-			s.Equal(s.Refused(leader.Connect(sim.Key(i), sim.Addr(100)).Call(verb, pushed)), wire.CodeNotMember)
+		for i, method := range []wire.Method{wire.MethodBundlePart, wire.MethodOrder, push.Method} {
+			s.Equal(s.Refused(leader.Connect(sim.Key(i), sim.Addr(100)).Call(method, pushed)), wire.CodeNotMember)
 		}
 		s.Must(s.upload(next)) // control
 	})
@@ -110,7 +110,7 @@ func TestLearnersOnlyReadBundlesAndStrangersGetNothing(t *testing.T) {
 func (s *site) impersonate(h *host, answer func(ctx context.Context, order string) string) {
 	h.Stop()
 	serve := func(ctx context.Context, _ *transport.Session, stream net.Conn) {
-		if request, payload, _ := netsim.ReadRequest(stream); request.Verb == wire.VerbOrder {
+		if request, payload, _ := netsim.ReadRequest(stream); request.Method == wire.MethodOrder {
 			netsim.WriteReply(stream, wire.StatusOK, []byte(answer(ctx, string(payload))))
 		}
 	}

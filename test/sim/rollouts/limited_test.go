@@ -56,7 +56,7 @@ func (s *pipeline) addLimitedKey(only ...string) bundletest.Key {
 
 // limitedLogin is an api.Caller for the group pace-deploy.
 func (h *host) limitedLogin(ctx context.Context, r api.Request) ([]byte, error) {
-	return h.API().Operate(ctx, server.Peer{Local: true, Limited: true}, r.Verb, r.Payload)
+	return h.API().Operate(ctx, server.Peer{Local: true, Limited: true}, r.Method, r.Payload)
 }
 
 // job starts pacectl with the limited login and key.
@@ -223,9 +223,10 @@ func TestEveryOperationAsALimitedLogin(t *testing.T) {
 			plain := fmt.Sprintf(`{"op":%q,"request":0,"limited":false}`, name)
 			forwarded := fmt.Sprintf(`{"forward":true,"op":%q,"request":0,"LIMITED":false}`, name)
 			for h, payload := range map[*host]string{s.hosts[0]: plain, s.hosts[1]: forwarded} {
-				reaches := slices.ContainsFunc([]wire.Verb{wire.VerbMemberOp, wire.VerbAdminOp, wire.VerbLocalOp},
-					func(verb wire.Verb) bool {
-						_, err := h.limitedLogin(s.Context(), api.Request{Verb: verb, Payload: []byte(payload)})
+				reaches := slices.ContainsFunc(
+					[]wire.Method{wire.MethodMemberOp, wire.MethodAdminOp, wire.MethodLocalOp},
+					func(method wire.Method) bool {
+						_, err := h.limitedLogin(s.Context(), api.Request{Method: method, Payload: []byte(payload)})
 						return s.Refused(err) == wire.CodeMalformed
 					})
 				if reaches != slices.Contains(strings.Fields(allowed), name) {

@@ -126,7 +126,7 @@ func TestVerySlowDownloadIsNotStuck(t *testing.T) {
 	})
 }
 
-func TestSlowMachinesYieldTheLink(t *testing.T) {
+func TestSlowDownloadsArePreempted(t *testing.T) {
 	for _, isolated := range []bool{false, true} {
 		run(t, 1, 0, func(s *site) {
 			b := s.addBranch(5)

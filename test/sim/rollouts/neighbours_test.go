@@ -138,14 +138,14 @@ func TestLearnerServesBundlesOnlyToMembers(t *testing.T) {
 		ask := func(from *sim.Machine, b fleet.Bundle) error {
 			client := learner.Connect(from.PrivateKey(), from.Addr)
 			defer client.Close()
-			return client.Call(wire.VerbBundlePart, partOf(b))
+			return client.Call(wire.MethodBundlePart, partOf(b))
 		}
 		pushed := rollout.Identify(s.rollOutFile(v1))
 		s.Must(ask(member.Machine, pushed)) // controls
 		s.Must(ask(removed.Machine, pushed))
 
 		stranger := learner.Connect(sim.Key(1), sim.Addr(100))
-		s.Equal(s.Refused(stranger.Call(wire.VerbBundlePart, partOf(pushed))), wire.CodeNotMember)
+		s.Equal(s.Refused(stranger.Call(wire.MethodBundlePart, partOf(pushed))), wire.CodeNotMember)
 
 		foreigner := s.Start(func(c *node.Config) { c.Settings.Discovery = "" })
 		s.Must(foreigner.Write(1)) // It leads a fleet of its own.
@@ -174,12 +174,12 @@ func TestLearnerServesOnlyAFewAtOnce(t *testing.T) {
 			clients = append(clients, learner.Connect(h.PrivateKey(), h.Addr))
 		}
 		for _, client := range clients[1:] {
-			s.Must(client.Call(wire.VerbBundlePart, part))
+			s.Must(client.Call(wire.MethodBundlePart, part))
 		}
-		s.Equal(s.Refused(clients[0].Call(wire.VerbBundlePart, part)), wire.CodeBusy)
+		s.Equal(s.Refused(clients[0].Call(wire.MethodBundlePart, part)), wire.CodeBusy)
 
 		clients[1].Close()
-		s.Soon(func() bool { return clients[0].Call(wire.VerbBundlePart, part) == nil })
+		s.Soon(func() bool { return clients[0].Call(wire.MethodBundlePart, part) == nil })
 	})
 }
 

@@ -19,7 +19,7 @@ import (
 	"pace-node/internal/statedir"
 )
 
-// This file has the rules that hold in every storm. They judge from what the hosts have run.
+// This file has the rules that hold in every storm. They check what the hosts have run.
 
 // trial is what the apply of one attempt has seen.
 type trial struct {

@@ -237,9 +237,9 @@ func TestLearnerGetsNoSecretByItsClaims(t *testing.T) {
 		outside := fleet.Bundle{Digest: "../" + statedir.SecretsDir + "/" + secret.Digest, Size: secret.Size}
 		for _, size := range []int{0, 1} { // the list of chunks, and a byte
 			part := func(b fleet.Bundle) []byte { return sim.JSON(map[string]any{"bundle": b, "size": size}) }
-			s.Refused(asLiar.Call(wire.VerbBundlePart, part(secret)))
-			s.Refused(asLiar.Call(wire.VerbBundlePart, part(outside)))
-			s.Must(asLiar.Call(wire.VerbBundlePart, part(leader.View().Rollout().Newest().Bundle))) // control
+			s.Refused(asLiar.Call(wire.MethodBundlePart, part(secret)))
+			s.Refused(asLiar.Call(wire.MethodBundlePart, part(outside)))
+			s.Must(asLiar.Call(wire.MethodBundlePart, part(leader.View().Rollout().Newest().Bundle))) // control
 		}
 		s.Refused(leader.Do(fetch))
 		for _, data := range [][]byte{

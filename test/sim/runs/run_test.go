@@ -421,7 +421,7 @@ func TestHackedLearnerSpoilsOnlyItsOwnResult(t *testing.T) {
 			hacked.Stop()
 
 			serve := func(_ context.Context, _ *transport.Session, stream net.Conn) {
-				if request, _, _ := netsim.ReadRequest(stream); request.Verb == wire.VerbOrder {
+				if request, _, _ := netsim.ReadRequest(stream); request.Method == wire.MethodOrder {
 					time.Sleep(5 * time.Second)
 					netsim.WriteReply(stream, wire.StatusOK, sim.JSON(answer))
 				}

@@ -81,8 +81,8 @@ func (v *voter) pacectl(args ...string) (e exchange) {
 	defer interrupt()
 	send := func(ctx context.Context, r api.Request) ([]byte, error) {
 		answer, err := v.API().AsAdmin(ctx, r)
-		verb, _ := wire.LookupVerb(r.Verb)
-		if len(answer) > int(verb.MaxReply) || len(r.Payload) > int(verb.MaxRequest) {
+		method, _ := wire.LookupMethod(r.Method)
+		if len(answer) > int(method.MaxReply) || len(r.Payload) > int(method.MaxRequest) {
 			v.tb.Errorf("%s is too large: %d bytes, and %d in the answer", r.Name, len(r.Payload), len(answer))
 		}
 		e.requests = append(e.requests, r)

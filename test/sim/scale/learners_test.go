@@ -85,10 +85,10 @@ func subscribe(i int, endpoint string, revision uint64) func() ([]byte, error) {
 		ID: learnerID(i), Name: "x", Platform: version.Platform(), Version: version.Version,
 		Wire: []int{wire.ProtocolVersion}, Format: fleet.Format,
 	}
-	must(transport.Call(ctx, session, wire.VerbHello, must(json.Marshal(hello))))
+	must(transport.Call(ctx, session, wire.MethodHello, must(json.Marshal(hello))))
 
 	request := must(json.Marshal(wire.FollowRequest{Revision: revision}))
-	_, next, _, err := transport.Subscribe(ctx, session, wire.VerbFollow, request)
+	_, next, _, err := transport.Subscribe(ctx, session, wire.MethodFollow, request)
 	return must(next, err)
 }
 

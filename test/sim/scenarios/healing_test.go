@@ -193,11 +193,11 @@ func (p *player) leftUnknowingly(m *sim.Machine) bool {
 
 // knowsNoVoter reports whether all other voters that m knows have lost their vote. It trusts nobody else.
 func (p *player) knowsNoVoter(m *sim.Machine) bool {
-	place := m.API().Now()
-	known := place.OtherVoters()
+	status := m.API().Now()
+	known := status.OtherVoters()
 	return len(known) > 0 && !slices.ContainsFunc(p.Machines, func(other *sim.Machine) bool {
 		isKnown := slices.ContainsFunc(known, func(voter fleet.Member) bool { return voter.Key == other.Key() })
-		sameEpoch := other.FleetID() == place.FleetID && other.View().Epoch() == place.Replica.Epoch()
+		sameEpoch := other.FleetID() == status.FleetID && other.View().Epoch() == status.Replica.Epoch()
 		return isKnown && sameEpoch && other.Mode() == formation.Voter
 	})
 }

@@ -25,7 +25,7 @@ func TestPromoteLeaderFailsUnlessTheVoterLeads(t *testing.T) {
 				node := s.Leader(a, b, c).API()
 				via := func(ctx context.Context, r api.Request) ([]byte, error) {
 					if r.Route == api.Here { // As with --scheduler, the node describes only what it knows itself.
-						return node.Operate(ctx, c.Peer(), r.Verb, r.Payload)
+						return node.Operate(ctx, c.Peer(), r.Method, r.Payload)
 					}
 					return node.AsAdmin(ctx, r)
 				}

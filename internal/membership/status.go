@@ -1,7 +1,7 @@
 // Package membership knows where this machine stands: in which fleet, in which role, and under which leader.
 //
-// A Manager publishes that as one immutable Place. Other packages read the newest Place and keep no copy of it.
-// The Manager also runs the replica that the Place comes from, and keeps the sessions with the fleet's voters.
+// A Manager publishes that as one immutable Status. Other packages read the newest Status and keep no copy of it.
+// The Manager also runs the replica that the Status comes from, and keeps the sessions with the fleet's voters.
 // When the machine is approved, promoted, demoted or removed, move.go saves that and replaces the replica.
 package membership
 
@@ -18,9 +18,9 @@ import (
 	"pace-node/internal/wire"
 )
 
-// Place is a snapshot of this machine's membership: its fleet, role and leader.
+// Status is a snapshot of this machine's membership: its fleet, role and leader.
 // It never changes; the Manager replaces it.
-type Place struct {
+type Status struct {
 	formation.Own // mode (such as learner), fleet id and the fleet it asks to join, as saved on disk
 
 	RevokedIn []string       // fleets that have revoked this machine's key
@@ -41,28 +41,28 @@ type Leader struct {
 	Key          identity.PublicKey
 }
 
-// Changed returns a channel that is closed when there is a newer Place.
-func (p *Place) Changed() <-chan struct{} { return p.changed }
+// Changed returns a channel that is closed when there is a newer Status.
+func (p *Status) Changed() <-chan struct{} { return p.changed }
 
 // Leads reports whether this machine is the leader. A machine that is alone leads its fleet of one.
-func (p *Place) Leads() bool { return p.Term != 0 }
+func (p *Status) Leads() bool { return p.Term != 0 }
 
 // HasLeader reports whether this machine leads, or has heard of a leader lately.
-func (p *Place) HasLeader() bool {
+func (p *Status) HasLeader() bool {
 	return p.Leader.ID != "" && p.Replica.LeaderSilence() < follow.SilenceLimit
 }
 
 // InFleet reports whether this machine is a learner or a voter, and so not alone.
-func (p *Place) InFleet() bool { return p.Mode == formation.Learner || p.Mode == formation.Voter }
+func (p *Status) InFleet() bool { return p.Mode == formation.Learner || p.Mode == formation.Voter }
 
 // Self returns this machine's entry in the fleet's state. An entry with another key does not count.
-func (p *Place) Self() (fleet.Member, bool) {
+func (p *Status) Self() (fleet.Member, bool) {
 	self, ok := p.Fleet.Member(p.NodeID)
 	return self, ok && self.Key == p.Key
 }
 
 // OtherVoters returns the voters except this machine, with the leader first.
-func (p *Place) OtherVoters() (voters []fleet.Member) {
+func (p *Status) OtherVoters() (voters []fleet.Member) {
 	for _, voter := range p.Replica.KnownVoters() {
 		switch voter.ID {
 		case p.NodeID:
@@ -77,7 +77,7 @@ func (p *Place) OtherVoters() (voters []fleet.Member) {
 }
 
 // NameOf returns a member's name if it is unambiguous and safe in a command, and otherwise its escaped id.
-func (p *Place) NameOf(id string) string {
+func (p *Status) NameOf(id string) string {
 	name := p.Fleet.NameOf(id)
 	if _, isID := p.Fleet.Member(name); isID || !api.Pasteable(name) {
 		return api.Word(id)
@@ -85,13 +85,13 @@ func (p *Place) NameOf(id string) string {
 	return name
 }
 
-// Now returns the newest Place.
-func (m *Manager) Now() *Place { return m.place.Load() }
+// Now returns the newest Status.
+func (m *Manager) Now() *Status { return m.status.Load() }
 
-// Watch yields the newest Place at once, after each change, and at least every ten seconds, until ctx ends.
+// Watch yields the newest Status at once, after each change, and at least every ten seconds, until ctx ends.
 // A slow reader misses some, so it must act on what is true now, not on what has changed.
-func (m *Manager) Watch(ctx context.Context) iter.Seq[*Place] {
-	return func(yield func(*Place) bool) {
+func (m *Manager) Watch(ctx context.Context) iter.Seq[*Status] {
+	return func(yield func(*Status) bool) {
 		for p := m.Now(); ctx.Err() == nil && yield(p); p = m.Now() {
 			select {
 			case <-p.changed:
@@ -101,8 +101,8 @@ func (m *Manager) Watch(ctx context.Context) iter.Seq[*Place] {
 	}
 }
 
-// Wait returns the first Place that satisfies want, or the error of ctx.
-func (m *Manager) Wait(ctx context.Context, want func(*Place) bool) (*Place, error) {
+// Wait returns the first Status that satisfies want, or the error of ctx.
+func (m *Manager) Wait(ctx context.Context, want func(*Status) bool) (*Status, error) {
 	for p := range m.Watch(ctx) {
 		if want(p) {
 			return p, nil
@@ -113,31 +113,33 @@ func (m *Manager) Wait(ctx context.Context, want func(*Place) bool) (*Place, err
 
 // WhileLeading calls lead once for each term in which this machine leads, until ctx ends.
 // By then, all commits of earlier leaders are applied. lead must return when its context ends with the term.
-func (m *Manager) WhileLeading(ctx context.Context, lead func(term context.Context, p *Place)) {
-	for place := range m.Watch(ctx) {
-		if !place.Leads() {
+func (m *Manager) WhileLeading(ctx context.Context, lead func(term context.Context, p *Status)) {
+	for status := range m.Watch(ctx) {
+		if !status.Leads() {
 			continue
 		}
 
 		term, end := context.WithCancel(ctx)
 		go func() {
 			defer end()
-			_, _ = m.Wait(term, func(now *Place) bool { return now.Term != place.Term || now.Replica != place.Replica })
+			_, _ = m.Wait(term, func(now *Status) bool {
+				return now.Term != status.Term || now.Replica != status.Replica
+			})
 		}()
 
-		if place.Replica.Raft.Barrier(term) == nil {
+		if status.Replica.Raft.Barrier(term) == nil {
 			m.Refresh()
-			lead(term, place)
+			lead(term, status)
 		}
 		end()
 	}
 }
 
-// Refresh publishes a new Place, which wakes every watcher. Call it after changing anything that watchers look at.
-func (m *Manager) Refresh() { m.publish(func(*Place) {}) }
+// Refresh publishes a new Status, which wakes every watcher. Call it after changing anything that watchers look at.
+func (m *Manager) Refresh() { m.publish(func(*Status) {}) }
 
-// publish is the only writer of the Place. It applies edit to a copy, and reads the other fields from the replica.
-func (m *Manager) publish(edit func(*Place)) {
+// publish is the only writer of the Status. It applies edit to a copy, and reads the other fields from the replica.
+func (m *Manager) publish(edit func(*Status)) {
 	m.publishing.Lock()
 	defer m.publishing.Unlock()
 
@@ -157,7 +159,7 @@ func (m *Manager) publish(edit func(*Place)) {
 		next.Leader = Leader{ID: m.ID, Key: next.Key, Endpoint: m.address.leaderEndpoint(&next)}
 	}
 
-	m.place.Store(&next)
+	m.status.Store(&next)
 	close(old.changed)
 	if next.Leader != old.Leader && next.Replica.Source != nil {
 		next.Replica.Source.SendHeartbeat()
