@@ -121,8 +121,11 @@ func condition(name string) (bool, error) {
 }
 
 func commands(t *testing.T) map[string]func(*testscript.TestScript, bool, []string) {
-	sshKey := func(ts *testscript.TestScript, args []string) { // writes FILE and FILE.pub
+	sshKey := func(ts *testscript.TestScript, args []string) { // FILE [PASSPHRASE]: writes FILE and FILE.pub
 		key := bundletest.NewKey(t)
+		if len(args) > 1 {
+			key.Lock(t, args[1])
+		}
 		for _, suffix := range []string{"", ".pub"} {
 			ts.Check(os.WriteFile(ts.MkAbs(args[0]+suffix), []byte(ts.ReadFile(key.File+suffix)), 0o600))
 		}

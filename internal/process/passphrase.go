@@ -5,16 +5,27 @@ import (
 	"fmt"
 	"os"
 	"os/signal"
+	"runtime"
 	"syscall"
 
 	"golang.org/x/term"
 )
 
-// AskPassphrase prints prompt to stderr and reads a line from the terminal on stdin, without echo.
-// On Ctrl-C it restores the terminal and fails. Stdin is unusable after that.
+// AskPassphrase prints prompt to stderr and reads a line from the terminal, without echo.
+// Like ssh, it finds the terminal even if stdin carries data, such as a secret's value.
+// On Ctrl-C it restores the terminal and fails. The terminal's input is unusable after that.
 func AskPassphrase(prompt string) ([]byte, error) {
-	stdin := int(os.Stdin.Fd())
-	before, err := term.GetState(stdin)
+	terminal := os.Stdin
+	if !term.IsTerminal(int(terminal.Fd())) {
+		var err error
+		if terminal, err = openTerminal(); err != nil {
+			return nil, errors.New("there is no terminal to ask for the passphrase")
+		}
+		defer terminal.Close()
+	}
+
+	input := int(terminal.Fd())
+	before, err := term.GetState(input)
 	if err != nil {
 		return nil, err
 	}
@@ -30,7 +41,7 @@ func AskPassphrase(prompt string) ([]byte, error) {
 	var passphrase []byte
 	done := make(chan struct{})
 	go func() {
-		passphrase, err = term.ReadPassword(stdin)
+		passphrase, err = term.ReadPassword(input)
 		close(done)
 	}()
 
@@ -38,6 +49,14 @@ func AskPassphrase(prompt string) ([]byte, error) {
 	case <-done:
 		return passphrase, err
 	case <-interrupted:
-		return nil, errors.Join(errors.New("interrupted"), term.Restore(stdin, before))
+		return nil, errors.Join(errors.New("interrupted"), term.Restore(input, before))
 	}
+}
+
+// openTerminal opens the input of the terminal that controls this process.
+func openTerminal() (*os.File, error) {
+	if runtime.GOOS == "windows" {
+		return os.OpenFile("CONIN$", os.O_RDWR, 0)
+	}
+	return os.OpenFile("/dev/tty", os.O_RDWR, 0)
 }

@@ -35,6 +35,18 @@ func NewKey(t testing.TB) Key {
 	return Key{signer, public, filepath.Join(folder, "ops")}
 }
 
+// Lock encrypts the key's file with a passphrase.
+func (k Key) Lock(t testing.TB, passphrase string) {
+	t.Helper()
+	file, err := os.ReadFile(k.File)
+	check(t, err)
+	private, err := ssh.ParseRawPrivateKey(file)
+	check(t, err)
+	block, err := ssh.MarshalPrivateKeyWithPassphrase(private, "ops", []byte(passphrase))
+	check(t, err)
+	check(t, os.WriteFile(k.File, pem.EncodeToMemory(block), 0o600))
+}
+
 // Folder returns a temporary folder with files, given as content by relative path.
 func Folder(t testing.TB, files map[string]string) string {
 	t.Helper()

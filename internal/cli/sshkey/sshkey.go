@@ -16,7 +16,6 @@ import (
 
 	"golang.org/x/crypto/ssh"
 	"golang.org/x/crypto/ssh/agent"
-	"golang.org/x/term"
 
 	"pace-node/internal/process"
 	"pace-node/internal/signed"
@@ -168,8 +167,5 @@ func dialAgent() (io.ReadWriteCloser, error) {
 }
 
 func askPassphrase(file string) ([]byte, error) {
-	if !term.IsTerminal(int(os.Stdin.Fd())) {
-		return nil, errors.New("the key needs a passphrase, and there is no terminal")
-	}
 	return process.AskPassphrase("Passphrase for " + file + ": ")
 }
