@@ -118,7 +118,7 @@ func (a *app) rememberHosts(names []string, keyFile, typedID string) (err error)
 // commonFleet returns the id of the fleet that the hosts are voters of. Some may be down, but not all.
 func (a *app) commonFleet(names []string) (fleetID string, err error) {
 	a.via.FromUse = true
-	var silent []string
+	var silent []string // each host that does not answer, with the reason
 	var firstFailure error
 
 	for _, name := range names {
@@ -128,7 +128,7 @@ func (a *app) commonFleet(names []string) (fleetID string, err error) {
 
 		switch {
 		case err != nil && api.FailureOf(err).Code == api.CodeNoAnswer:
-			silent = append(silent, name)
+			silent = append(silent, name+": "+api.FailureOf(err).Reason)
 			firstFailure = cmp.Or(firstFailure, err)
 		case err != nil:
 			return "", err
@@ -143,8 +143,8 @@ func (a *app) commonFleet(names []string) (fleetID string, err error) {
 	if len(silent) == len(names) {
 		return "", firstFailure
 	}
-	for _, name := range silent {
-		a.note("%s does not answer. Commands will use it only if it is a voter of fleet %s", name, fleetID)
+	for _, problem := range silent {
+		a.note("%s. Commands will use that host only if it is a voter of fleet %s", problem, fleetID)
 	}
 	return fleetID, nil
 }

@@ -3,10 +3,13 @@
 package direct
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"io/fs"
+	"os"
+	"runtime"
 	"strings"
 	"time"
 
@@ -58,11 +61,28 @@ func (l *Link) sendLocal(ctx context.Context, request api.Request) ([]byte, erro
 		return nil, &api.UnsentError{Err: l.Machine.NoAnswer(ctx)}
 	}
 	if errors.Is(err, fs.ErrPermission) {
-		return nil, &api.Failure{Code: api.CodeNoAnswer, Exit: config.ExitFailed,
-			Reason: "permission denied: only administrators may talk to pace-node",
-			Remedy: "Run it with sudo, or as a member of the group pace-admin. On Windows, run it as administrator."}
+		return nil, permissionDenied()
 	}
 	return answer, err
+}
+
+// permissionDenied names the machine, because the user may have typed the command on another one.
+func permissionDenied() *api.Failure {
+	machine, _ := os.Hostname()
+	machine = cmp.Or(machine, "this machine")
+
+	failure := &api.Failure{Code: "permission", Exit: config.ExitFailed,
+		Reason: "permission denied: your account on " + machine + " may not manage pace-node"}
+	switch runtime.GOOS {
+	case "windows":
+		failure.Remedy = "Run it as an administrator."
+	case "darwin":
+		failure.Remedy = "Run it there with sudo, or add your account to the group pace-admin."
+	default:
+		failure.Remedy = "Run it there with sudo. Or run this there, and log in again: " +
+			`sudo usermod -aG pace-admin "$USER"`
+	}
+	return failure
 }
 
 func (l *Link) dialLeader(ctx context.Context, request api.Request, endpoint string) (api.Caller, error) {
