@@ -71,6 +71,9 @@ func (t *text) table(rows [][]styled, keep int, headings ...string) {
 		}
 		t.WriteString(strings.TrimRight(line, " ") + "\n")
 	}
+	if len(widths) < len(headings) {
+		t.line("%s", dim("Some columns do not fit. To see all, add: | less -S"))
+	}
 }
 
 const columnGap = 2
