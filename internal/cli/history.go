@@ -156,7 +156,7 @@ func (a *app) rollbackCmd() *cobra.Command {
 		Short: "Sign an earlier push again, and roll it out",
 		Long: "Sign the files of an earlier push again, and roll them out like a new push.\n" +
 			"They go to the machines that the earlier push was for, unless you add --only.\n" +
-			"Without a number, undo the newest push on its machines. If that is ambiguous, list the choices.\n" +
+			"Without a number, give the newest push's machines what they had. If that is unclear, list the choices.\n" +
 			"Your key, or another of the fleet's signers, must have signed that push for this fleet.",
 		Example:     "  pacectl rollback\n  pacectl rollback 41 --only=env=prod --soak=5s",
 		SuggestFor:  []string{"revert", "undo"},
@@ -269,9 +269,8 @@ func (a *app) pushNumber(f *fleet, typed string, only []string) (int, error) {
 			return earlier[0].Number, nil
 		}
 		for _, before := range earlier {
-			choices = append(choices, fmt.Sprintf("To go back from %s to %s, which is for %s, run: %s",
-				describePush(push), describePush(before), f.describeSelector(before.Only),
-				f.rollbackCommand(push, before)))
+			choices = append(choices, fmt.Sprintf("To replace %s with %s, run: %s",
+				describePush(push), describePush(before), f.rollbackCommand(push, before)))
 		}
 	}
 

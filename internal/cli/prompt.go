@@ -53,7 +53,7 @@ func (a *app) confirm(yes bool, word string, explanation ...string) error {
 		return usageError(hint, "this needs confirmation; nothing was changed")
 	}
 	if answer, ok := a.ask("Type " + word + " to confirm: "); !ok || answer != word {
-		return usageError("Run it again and type "+word+".", "confirmation did not match; nothing was changed")
+		return usageError("To go ahead, run it again and type "+word+".", "not confirmed; nothing was changed")
 	}
 	return nil
 }

@@ -27,6 +27,7 @@ const (
 	encodedPrefix = "--encoded="
 
 	connectTimeout = "-oConnectTimeout=10" // seconds
+	onlyErrors     = "-oLogLevel=ERROR"    // With a terminal, ssh would end each command with "Connection closed".
 
 	// Both turn off agent forwarding, because the host could sign bundles with the agent.
 	// Both end ssh once the host has been silent for a minute.
@@ -163,6 +164,9 @@ func (l *Link) sshCommand(ctx context.Context, options, command string) *exec.Cm
 	args := []string{options, "--", l.Host, command}
 	if l.needsConnectTimeout(ctx) {
 		args = slices.Insert(args, 1, connectTimeout)
+	}
+	if options == withTerminal {
+		args = slices.Insert(args, 1, onlyErrors)
 	}
 	ssh := exec.CommandContext(ctx, "ssh", args...)
 	ssh.Stderr = l.Stderr
