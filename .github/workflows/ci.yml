@@ -21,7 +21,8 @@ jobs:
       - uses: actions/checkout@v5
       - uses: actions/setup-go@v6
         with:
-          go-version-file: go.mod
+          go-version: 1.26.x
+          check-latest: true
       - run: make lint
 
   # These are three jobs instead of a matrix, because the release needs the result of each.
@@ -50,7 +51,8 @@ jobs:
           persist-credentials: false
       - uses: actions/setup-go@v6
         with:
-          go-version: stable # A release needs the latest security fixes.
+          go-version: 1.26.x # All jobs use one version, so that the release is what they tested.
+          check-latest: true # It needs the latest security fixes.
           cache: false # A release must not contain what another job compiled.
       - run: sudo apt-get update && sudo apt-get install -y wixl msitools
       - run: make vuln

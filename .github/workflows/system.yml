@@ -24,7 +24,8 @@ jobs:
       - uses: actions/checkout@v5
       - uses: actions/setup-go@v6
         with:
-          go-version-file: go.mod
+          go-version: 1.26.x
+          check-latest: true
       - if: runner.os == 'Windows'
         run: choco install make --no-progress
       # With CI set, a skipped test fails. That is for .ci/run, which is root and has every tool.
@@ -38,7 +39,8 @@ jobs:
       - uses: actions/checkout@v5
       - uses: actions/setup-go@v6
         with:
-          go-version-file: go.mod
+          go-version: 1.26.x
+          check-latest: true
       - if: inputs.format == 'msi'
         run: sudo apt-get update && sudo apt-get install -y wixl msitools
       - run: make acceptance FORMAT="$FORMAT" ARCH=${{ inputs.arch }}
