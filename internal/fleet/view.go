@@ -106,7 +106,7 @@ func (v *View) MembersAfter(id string) iter.Seq[Member] {
 // Named returns the members with this name, sorted by id.
 func (v *View) Named(name string) iter.Seq[Member] {
 	return func(yield func(Member) bool) {
-		for a := range v.namesakes(name) {
+		for a := range v.membersNamed(name) {
 			if m := v.members.resolve(a).member(); m.Name == name && !yield(*m) {
 				return
 			}
@@ -114,8 +114,8 @@ func (v *View) Named(name string) iter.Seq[Member] {
 	}
 }
 
-// namesakes returns the members with this name, in upper or lower case.
-func (v *View) namesakes(name string) iter.Seq[*alias] {
+// membersNamed returns the members with this name, in upper or lower case.
+func (v *View) membersNamed(name string) iter.Seq[*alias] {
 	name = strings.ToLower(name)
 	return v.members.byName.matches(func(a *alias) int { return strings.Compare(a.name, name) })
 }
@@ -123,7 +123,7 @@ func (v *View) namesakes(name string) iter.Seq[*alias] {
 // IsSharedName reports whether several members have this name, in upper or lower case.
 func (v *View) IsSharedName(name string) bool {
 	count := 0
-	for range v.namesakes(name) {
+	for range v.membersNamed(name) {
 		if count++; count > 1 {
 			return name != ""
 		}
@@ -143,7 +143,7 @@ func (v *View) IDsFor(word string) (ids []string) {
 	for r := range v.members.byID.matches(withPrefix) {
 		ids = append(ids, r.id)
 	}
-	for a := range v.namesakes(word) {
+	for a := range v.membersNamed(word) {
 		ids = append(ids, a.id)
 	}
 	return ids

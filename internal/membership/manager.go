@@ -74,7 +74,7 @@ type Manager struct {
 	instance string // see wire.Hello
 	finder   Finder
 	address  ownAddress
-	peers    peerBook
+	peers    peerCache
 
 	status     atomic.Pointer[Status]
 	publishing sync.Mutex

@@ -25,8 +25,8 @@ const (
 	claimExpiry = 5 * time.Minute
 )
 
-// peerBook is what this process has learned about other machines, outside of the fleet's state.
-type peerBook struct {
+// peerCache is what this process has learned about other machines, outside of the fleet's state.
+type peerCache struct {
 	remembered []string // the voters' endpoints that were saved on disk when the node started
 
 	mu         sync.Mutex
@@ -45,11 +45,11 @@ type VoterClaim struct {
 	seen     time.Time
 }
 
-func (b *peerBook) init(remembered []string) {
-	b.remembered = remembered
-	b.dialed = map[identity.PublicKey]string{}
-	b.lastSeen = map[identity.PublicKey]time.Time{}
-	b.staleEpoch = map[identity.PublicKey]bool{}
+func (c *peerCache) init(remembered []string) {
+	c.remembered = remembered
+	c.dialed = map[identity.PublicKey]string{}
+	c.lastSeen = map[identity.PublicKey]time.Time{}
+	c.staleEpoch = map[identity.PublicKey]bool{}
 }
 
 // NoteDialed remembers the endpoint at which a session with a member was opened.
@@ -59,10 +59,10 @@ func (m *Manager) NoteDialed(s *transport.Session) {
 	}
 }
 
-func (b *peerBook) noteWorking(key identity.PublicKey, endpoint string) {
-	b.mu.Lock()
-	defer b.mu.Unlock()
-	b.dialed[key] = endpoint
+func (c *peerCache) noteWorking(key identity.PublicKey, endpoint string) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.dialed[key] = endpoint
 }
 
 // NoteClosed remembers when a member's session ended. If its path is dead, raft must not wait for that path either.
@@ -100,13 +100,13 @@ func (m *Manager) LastSeen(member fleet.Member) time.Time {
 	return m.peers.lastSeen[member.Key]
 }
 
-func (b *peerBook) noteStaleEpoch(key identity.PublicKey, staleEpoch bool) {
-	b.mu.Lock()
-	defer b.mu.Unlock()
+func (c *peerCache) noteStaleEpoch(key identity.PublicKey, staleEpoch bool) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
 	if staleEpoch {
-		b.staleEpoch[key] = true
+		c.staleEpoch[key] = true
 	} else {
-		delete(b.staleEpoch, key)
+		delete(c.staleEpoch, key)
 	}
 }
 
@@ -128,31 +128,31 @@ func (m *Manager) StaleEpoch() map[string]bool {
 
 // NoteClaim remembers a claim for five minutes.
 func (m *Manager) NoteClaim(claim VoterClaim) {
-	book := &m.peers
-	book.mu.Lock()
-	defer book.mu.Unlock()
+	cache := &m.peers
+	cache.mu.Lock()
+	defer cache.mu.Unlock()
 
 	claim.seen = time.Now()
-	if i := slices.IndexFunc(book.claims, func(r VoterClaim) bool { return r.Key == claim.Key }); i >= 0 {
-		claim.Epoch = max(claim.Epoch, book.claims[i].Epoch)
-		book.claims[i] = claim
+	if i := slices.IndexFunc(cache.claims, func(r VoterClaim) bool { return r.Key == claim.Key }); i >= 0 {
+		claim.Epoch = max(claim.Epoch, cache.claims[i].Epoch)
+		cache.claims[i] = claim
 		return
 	}
 
 	// The highest epochs come first, so non-members cannot crowd out a member that has recovered the fleet.
-	book.claims = append(book.claims, claim)
-	slices.SortStableFunc(book.claims, func(x, y VoterClaim) int { return cmp.Compare(y.Epoch, x.Epoch) })
-	book.claims = book.claims[:min(len(book.claims), maxClaims)]
+	cache.claims = append(cache.claims, claim)
+	slices.SortStableFunc(cache.claims, func(x, y VoterClaim) int { return cmp.Compare(y.Epoch, x.Epoch) })
+	cache.claims = cache.claims[:min(len(cache.claims), maxClaims)]
 }
 
 // Claims returns the claims that still contradict this machine's state.
 func (m *Manager) Claims() []VoterClaim {
 	status := m.Now()
-	book := &m.peers
-	book.mu.Lock()
-	defer book.mu.Unlock()
+	cache := &m.peers
+	cache.mu.Lock()
+	defer cache.mu.Unlock()
 
-	book.claims = slices.DeleteFunc(book.claims, func(r VoterClaim) bool {
+	cache.claims = slices.DeleteFunc(cache.claims, func(r VoterClaim) bool {
 		member, known := status.Fleet.ByKey(r.Key)
 		_, revoked := status.Fleet.Revoked(r.Key)
 		expired := time.Since(r.seen) > claimExpiry
@@ -165,24 +165,24 @@ func (m *Manager) Claims() []VoterClaim {
 		}
 		return !known || r.Epoch <= status.Replica.Epoch()
 	})
-	return slices.Clone(book.claims)
+	return slices.Clone(cache.claims)
 }
 
 // EndpointsOf returns where to try a member's fleet port, best first. The key decides whether it is the right machine.
 func (m *Manager) EndpointsOf(member fleet.Member) []string {
 	proven, source := m.finder.Lookup(member.ID)
-	book := &m.peers
-	book.mu.Lock()
-	defer book.mu.Unlock()
+	cache := &m.peers
+	cache.mu.Lock()
+	defer cache.mu.Unlock()
 
-	all := []string{cmp.Or(proven.Fleet, member.Endpoints.Fleet), book.dialed[member.Key], member.Endpoints.Fleet}
+	all := []string{cmp.Or(proven.Fleet, member.Endpoints.Fleet), cache.dialed[member.Key], member.Endpoints.Fleet}
 	if source.IsValid() {
 		all = append(all, formation.AtSource(proven.Fleet, source))
 	}
 
 	// The saved endpoints do not say which voter each belongs to. Try those at which no machine has answered yet.
-	taken := slices.Collect(maps.Values(book.dialed))
-	for _, known := range book.remembered {
+	taken := slices.Collect(maps.Values(cache.dialed))
+	for _, known := range cache.remembered {
 		if !slices.Contains(taken, known) {
 			all = append(all, known)
 		}
@@ -227,15 +227,15 @@ func (m *Manager) raftEndpointsOf(voter fleet.Member) []string {
 }
 
 // toRemember returns the endpoints at which the next start should look for these voters.
-func (b *peerBook) toRemember(voters []fleet.Member) []string {
-	b.mu.Lock()
-	defer b.mu.Unlock()
+func (c *peerCache) toRemember(voters []fleet.Member) []string {
+	c.mu.Lock()
+	defer c.mu.Unlock()
 
 	var all, older []string
 	for _, voter := range voters {
-		all = append(all, b.dialed[voter.Key], voter.Endpoints.Fleet)
-		if b.dialed[voter.Key] == "" { // Not reached yet, so keep the older endpoints: one may still work.
-			older = b.remembered
+		all = append(all, c.dialed[voter.Key], voter.Endpoints.Fleet)
+		if c.dialed[voter.Key] == "" { // Not reached yet, so keep the older endpoints: one may still work.
+			older = c.remembered
 		}
 	}
 	return firstEndpoints(append(all, older...), formation.MaxRemembered)

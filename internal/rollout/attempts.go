@@ -216,7 +216,7 @@ func (l *leader) noteProgress(t *attempt, news api.Progress, err error) (ended b
 		fleet.AttemptDeferred:
 		c.forgetProblem()
 	default: // An invalid answer counts as none.
-		if t.state != fleet.AttemptMissing && time.Since(t.heard) > t.patience() {
+		if t.state != fleet.AttemptMissing && time.Since(t.heard) > t.silenceTimeout() {
 			l.advanceLocked(t, api.Progress{State: fleet.AttemptMissing})
 		}
 		return false
@@ -262,8 +262,8 @@ func (l *leader) advanceLocked(t *attempt, news api.Progress) {
 	})
 }
 
-// patience returns how long the machine may stay silent before it counts as missing.
-func (t *attempt) patience() time.Duration {
+// silenceTimeout returns how long the machine may stay silent before it counts as missing.
+func (t *attempt) silenceTimeout() time.Duration {
 	if t.rebooted {
 		return missingAfterReboot
 	}

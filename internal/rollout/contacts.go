@@ -212,7 +212,7 @@ func (l *leader) facts(v *fleet.View) (facts plan.Facts, complete bool) {
 	for id, c := range l.contacts {
 		connected := l.node.Connected(id)
 		if t := c.attempt; t != nil && (!connected || now.Sub(t.heard) > heartbeat+probeTimeout) {
-			facts.Silent[id] = max(t.patience()-now.Sub(t.heard), time.Second)
+			facts.Silent[id] = max(t.silenceTimeout()-now.Sub(t.heard), time.Second)
 		}
 		if !connected {
 			continue

@@ -189,7 +189,7 @@ func (s *Service) RefusalOn(ctx context.Context, id, signer string) string {
 	ctx, cancel := context.WithTimeout(ctx, trustsTimeout)
 	defer cancel()
 
-	err := askPatiently(ctx, s.node, api.OrderTrusts, id, api.SignerRef{Fingerprint: signer})
+	err := sendWithRetries(ctx, s.node, api.OrderTrusts, id, api.SignerRef{Fingerprint: signer})
 	if !api.HasCode(err, wire.CodeRefusedByRule) {
 		return ""
 	}
@@ -428,7 +428,7 @@ func (s *Service) askSigners(ctx context.Context, id, version string) (why strin
 	ctx, cancel := context.WithTimeout(ctx, 2*signersTimeout)
 	defer cancel()
 
-	err := askPatiently(ctx, s.node, api.OrderSigners, id, api.SignerListRef{ID: version})
+	err := sendWithRetries(ctx, s.node, api.OrderSigners, id, api.SignerListRef{ID: version})
 	s.cfg.KeysChanged(id)
 
 	if err == nil {
@@ -437,9 +437,9 @@ func (s *Service) askSigners(ctx context.Context, id, version string) (why strin
 	return api.ClipReason(api.ReasonOf(err))
 }
 
-// askPatiently sends an order, with retries for a machine that has just joined, or missed an election.
+// sendWithRetries sends an order, with retries for a machine that has just joined, or missed an election.
 // Such a machine needs a moment to learn who leads.
-func askPatiently[In any](ctx context.Context, node Node, order api.Order[In, api.None], id string, in In) error {
+func sendWithRetries[In any](ctx context.Context, node Node, order api.Order[In, api.None], id string, in In) error {
 	const retries = 5
 	for failures := 0; ; failures++ {
 		_, err := order.Send(ctx, node, id, in)

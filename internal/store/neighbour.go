@@ -10,9 +10,9 @@ import (
 
 // A neighbour is any other member of the fleet, usually on the same network. It is not trusted to be honest or fast.
 const (
-	// neighbourPatience is the longest wait for a neighbour's answer.
-	neighbourPatience = 5 * time.Second
-	// minNeighbourSpeed is in bytes per second. A slower neighbour uses up the patience, and a faster one restores it.
+	// neighbourTimeout is the longest wait for a neighbour's answer.
+	neighbourTimeout = 5 * time.Second
+	// minNeighbourSpeed is in bytes per second. A slower neighbour uses up the timeout, and a faster one restores it.
 	minNeighbourSpeed = 50_000
 	// compareAfter is the time over which a neighbour's speed is measured, before it is compared with a voter's.
 	compareAfter = 2 * time.Second
@@ -42,7 +42,7 @@ func (s *Shared) IndexDigest(f File) string {
 
 // FetchFromNeighbour is like Fetch, but asks only n for the content. After an error, it keeps the verified chunks.
 func (s *Shared) FetchFromNeighbour(ctx context.Context, f File, n Neighbour) error {
-	ask := n.impatient()
+	ask := n.withTimeout()
 	if n.Compare {
 		ask = s.compared(ask)
 	}
@@ -75,11 +75,11 @@ func (s *Shared) trustedIndex(ctx context.Context, f File, digest string, ask as
 	return chunks, err
 }
 
-// impatient returns an Ask that gives up on a slow neighbour, and whose errors wrap ErrNeighbour.
-func (n Neighbour) impatient() askSource {
-	patience := neighbourPatience
+// withTimeout returns an Ask that gives up on a slow neighbour, and whose errors wrap ErrNeighbour.
+func (n Neighbour) withTimeout() askSource {
+	timeout := neighbourTimeout
 	return func(ctx context.Context, part Part) ([]byte, error) {
-		ctx, cancel := context.WithTimeout(ctx, patience)
+		ctx, cancel := context.WithTimeout(ctx, timeout)
 		defer cancel()
 
 		asked := time.Now()
@@ -89,7 +89,7 @@ func (n Neighbour) impatient() askSource {
 		}
 
 		earned := time.Duration(len(data)) * time.Second / minNeighbourSpeed
-		patience = min(patience-time.Since(asked)+earned, neighbourPatience)
+		timeout = min(timeout-time.Since(asked)+earned, neighbourTimeout)
 		return data, nil
 	}
 }

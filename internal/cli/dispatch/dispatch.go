@@ -114,13 +114,13 @@ func (r *run) missed(t *target, reason string) {
 	switch {
 	case !t.rebootSince.IsZero():
 		r.awaitReboot(t)
-	case time.Since(t.silentSince) >= r.patience(t):
+	case time.Since(t.silentSince) >= r.silenceTimeout(t):
 		t.giveUp(reason)
 	}
 }
 
-// patience returns the timeout for a machine that does not answer.
-func (r *run) patience(t *target) time.Duration {
+// silenceTimeout returns the timeout for a machine that does not answer.
+func (r *run) silenceTimeout(t *target) time.Duration {
 	switch {
 	case t.maybeSent && r.Batch > 0: // A reboot can be faster than the answer that announces it.
 		return r.rebootLimit()

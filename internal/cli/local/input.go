@@ -8,9 +8,9 @@ import (
 	"golang.org/x/term"
 )
 
-// HasData reports whether a file or a pipe has unread data. It waits for a pipe's writer for up to patience.
+// HasData reports whether a file or a pipe has unread data. It waits for a pipe's writer for up to timeout.
 // It reads nothing, because the data may be meant for the caller's next command.
-func HasData(input io.Reader, patience time.Duration) bool {
+func HasData(input io.Reader, timeout time.Duration) bool {
 	file, ok := input.(*os.File)
 	if !ok || term.IsTerminal(int(file.Fd())) {
 		return false
@@ -20,5 +20,5 @@ func HasData(input io.Reader, patience time.Duration) bool {
 		position, err := file.Seek(0, io.SeekCurrent)
 		return err == nil && position < info.Size()
 	}
-	return pipeHasData(file, patience)
+	return pipeHasData(file, timeout)
 }

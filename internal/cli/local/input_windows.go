@@ -10,10 +10,10 @@ import (
 
 var peekNamedPipe = windows.NewLazySystemDLL("kernel32.dll").NewProc("PeekNamedPipe")
 
-func pipeHasData(pipe *os.File, patience time.Duration) bool {
+func pipeHasData(pipe *os.File, timeout time.Duration) bool {
 	const poll = 10 * time.Millisecond
 
-	for end := time.Now().Add(patience); ; time.Sleep(poll) {
+	for end := time.Now().Add(timeout); ; time.Sleep(poll) {
 		var unread uint32
 		isOpen, _, _ := peekNamedPipe.Call(pipe.Fd(), 0, 0, 0, uintptr(unsafe.Pointer(&unread)), 0)
 		if isOpen == 0 || unread > 0 || time.Now().After(end) {

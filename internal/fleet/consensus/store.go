@@ -108,7 +108,7 @@ func (s *store) StoreLogs(entries []*raft.Log) error {
 		return s.BoltStore.StoreLogs(entries)
 	}
 	if s.truncated.Swap(false) {
-		return s.insist(writeLog, commit)
+		return s.retry(writeLog, commit)
 	}
 	return s.write(writeLog, commit)
 }
@@ -136,12 +136,12 @@ func (s *store) SetUint64(key []byte, value uint64) error {
 		return s.write(writeVote, commit)
 	}
 
-	_ = s.insist(writeTerm, commit) // After Close, this is safe, because write refuses every vote and entry.
+	_ = s.retry(writeTerm, commit) // After Close, this is safe, because write refuses every vote and entry.
 	return nil
 }
 
-// insist repeats write until it succeeds. It fails only after Close.
-func (s *store) insist(kind writeKind, commit func() error) error {
+// retry repeats write until it succeeds. It fails only after Close.
+func (s *store) retry(kind writeKind, commit func() error) error {
 	for s.write(kind, commit) != nil {
 		select {
 		case <-s.stop:

@@ -50,7 +50,7 @@ type Backend struct {
 	loginRequests sync.Map // from a limited login's user id to an *atomic.Int32; see maxLoginRequests
 
 	sources sources
-	facts   factBook
+	facts   factCache
 	uploads uploads
 }
 

@@ -34,8 +34,8 @@ const (
 	entrySize     = 128       // roughly what a machine adds to a part, besides its facts
 )
 
-// factBook holds the latest facts of each member.
-type factBook struct {
+// factCache holds the latest facts of each member.
+type factCache struct {
 	mu      sync.Mutex
 	byKey   map[identity.PublicKey]factEntry
 	version uint64
@@ -47,8 +47,8 @@ type factEntry struct {
 	version  uint64
 }
 
-// put stores facts, unless the book has a later report.
-func (f *factBook) put(key identity.PublicKey, facts wire.Facts, reported time.Time, isCopy bool) {
+// put stores facts, unless the cache has a later report.
+func (f *factCache) put(key identity.PublicKey, facts wire.Facts, reported time.Time, isCopy bool) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 
@@ -63,19 +63,19 @@ func (f *factBook) put(key identity.PublicKey, facts wire.Facts, reported time.T
 	f.byKey[key] = factEntry{facts: facts, reported: reported, version: f.version}
 }
 
-func (f *factBook) of(key identity.PublicKey) factEntry {
+func (f *factCache) of(key identity.PublicKey) factEntry {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	return f.byKey[key]
 }
 
-func (f *factBook) latestVersion() uint64 {
+func (f *factCache) latestVersion() uint64 {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	return f.version
 }
 
-func (f *factBook) keepOnly(keep func(identity.PublicKey) bool) {
+func (f *factCache) keepOnly(keep func(identity.PublicKey) bool) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	maps.DeleteFunc(f.byKey, func(key identity.PublicKey, _ factEntry) bool { return !keep(key) })
