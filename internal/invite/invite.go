@@ -212,11 +212,11 @@ func (i *Invite) Check(rec statedir.Record, fleetID string) error {
 
 // Save stores the invite in a state directory, with mode 0600.
 // It leaves out the key to trust: the service can write this file, so trust must never come from it.
+// The labels stay only to show that there are some. Root has its own record of them.
 func (i *Invite) Save(stateDir string) error {
 	stored := *i
 	stored.Trust = nil
 	stored.Signers = ""
-	stored.Labels = nil
 	return durable.WriteFileAtomic(filepath.Join(stateDir, File), []byte(stored.Encode()), 0o600, nil)
 }
 

@@ -30,6 +30,8 @@ func explainFailure(endpoint, name string, err error) (why, runOn, remedy string
 		network net.Error
 	)
 	switch {
+	case errors.Is(err, errNeedsInvite):
+		return err.Error(), "", api.Command("sudo pacectl join NEW-INVITE")
 	case errors.As(err, &refusal):
 		return explainRefusal(refusal, there)
 	case errors.As(err, &lookup) && lookup.IsNotFound:

@@ -51,6 +51,8 @@ type Finder struct {
 
 	// unconfirmed has the invite's keys that get no join request, because they may belong to former voters.
 	unconfirmed []identity.PublicKey
+	// needsInvite holds back all join requests, because the fleet has not accepted an invite that has labels.
+	needsInvite bool
 }
 
 // New opens the discovery sockets and reads a stored invite. The Finder's tasks end with ctx. Call Close after that.

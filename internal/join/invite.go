@@ -20,6 +20,9 @@ import (
 
 // An invite restricts this machine to one fleet. The machine redeems the invite's secret for a pre-approval, and then
 // sends a normal join request. If the invite is refused, that request waits for an operator.
+//
+// An invite with labels must be accepted. Root has already recorded them, and an operator's approval would not carry
+// them. Scripts would then see labels that the fleet does not know.
 
 // joinTimeout is how long pacectl join waits. The node keeps trying after that.
 const joinTimeout = 25 * time.Second
@@ -67,6 +70,7 @@ func (f *Finder) storeInvite() error {
 	}
 
 	f.unconfirmed = keysToConfirm(inv)
+	f.needsInvite = len(inv.Labels) > 0
 	f.formation.Invite(inv.Pin(), "", false) // Otherwise the first step could resume a request to another fleet.
 	return nil
 }
@@ -95,6 +99,7 @@ func (f *Finder) useInvite(inv *invite.Invite) <-chan error {
 		}
 
 		f.unconfirmed = keysToConfirm(inv)
+		f.needsInvite = len(inv.Labels) > 0
 		f.formation.Invite(inv.Pin(), "", false)
 		f.step(formation.Event{Kind: formation.EvTick})
 		f.tasks.Go(func() { f.keepRedeeming(ctx, inv, first) })
@@ -134,6 +139,7 @@ func (f *Finder) dropInvite() {
 	f.stopInvite()
 	f.stopInvite = nil
 	f.unconfirmed = nil
+	f.needsInvite = false
 	f.formation.Invite(nil, "", false)
 	f.manager.Board.Clear(conditions.InviteFailed)
 	f.tasks.Go(func() {
@@ -169,11 +175,18 @@ func (f *Finder) tryInvite(ctx context.Context, inv *invite.Invite) (problem err
 			f.manager.Board.RaiseWith(conditions.InviteFailed, "Cannot use the invite yet: "+err.Error(),
 				api.Command("pacectl doctor {host}", inv.Voters[0].Endpoint))
 			return
+		case answer.refused != "" && len(inv.Labels) > 0:
+			f.needsInvite = true
+			why := answer.refused + ", and its labels come only with a valid invite"
+			problem = api.Refuse(why, "create a new one with: pacectl invite")
+			f.manager.Board.Raise(conditions.InviteFailed, "The invite was refused: "+why)
+			return
 		case answer.refused != "":
 			why := answer.refused + ", so this machine needs approval to join"
 			problem = api.Refuse(why, "on a voter, run sudo pacectl approve, or create a new one: sudo pacectl invite")
 			f.manager.Board.Raise(conditions.InviteFailed, "The invite was refused: "+why)
 		default:
+			f.needsInvite = false
 			f.manager.Board.Clear(conditions.InviteFailed)
 		}
 

@@ -26,7 +26,10 @@ const voterCheckTimeout = 5 * time.Second
 // maxAskedKeys is how many keys fit into one request of wire.MethodRedeem.
 const maxAskedKeys = 15
 
-var errUnconfirmed = errors.New("the invite's voters have not confirmed that this machine is still a voter")
+var (
+	errUnconfirmed = errors.New("the invite's voters have not confirmed that this machine is still a voter")
+	errNeedsInvite = errors.New("the fleet has not accepted this machine's invite")
+)
 
 // voterCheck is what the machines at an invite's addresses say about each other.
 type voterCheck struct {
@@ -209,12 +212,16 @@ func (f *Finder) dialInviteVoter(ctx context.Context, inv *invite.Invite, endpoi
 
 // checkConfirmed fails if key is one of the invite's that may no longer belong to a voter. Without this check, an old
 // disk that discovery finds could approve this machine even without the invite's secret.
+// It also fails for any key while the machine may not join without its invite.
 func (f *Finder) checkConfirmed(key identity.PublicKey) error {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	if slices.Contains(f.unconfirmed, key) {
 		f.retryInvite.Send() // Discovery may have found this voter at a new address.
 		return errUnconfirmed
+	}
+	if f.needsInvite {
+		return errNeedsInvite
 	}
 	return nil
 }

@@ -98,14 +98,29 @@ func (s *Service) LabelMismatch(m *fleet.Member) *api.LabelMismatch {
 // showLabelMismatches raises or clears conditions.LabelsDiffer.
 func (s *Service) showLabelMismatches(v *fleet.View) {
 	count := 0
-	example := ""
+	var example, fix string
 	for m := range v.Members() {
 		if mismatch := s.LabelMismatch(&m); mismatch != nil {
 			count++
 			example = fmt.Sprintf("Scripts on %s see %s", s.name(m.ID), mismatch)
+			fix = labelCommand(s.name(m.ID), mismatch.Keys[0], m.Labels)
 		}
+	}
+	if count == 0 {
+		s.cfg.Board.Clear(conditions.LabelsDiffer)
+		return
 	}
 
 	detail := "The labels of " + api.Plural(count, "machine", "machines") + " differ from the fleet's copy. " + example
-	s.cfg.Board.Set(count > 0, conditions.LabelsDiffer, detail)
+	s.cfg.Board.RaiseWith(conditions.LabelsDiffer, detail, fix)
+}
+
+// labelCommand returns the command that gives a machine the fleet's value of one label, or removes that label.
+// It never suggests the machine's own value, with which a hacked machine could ask for secrets.
+func labelCommand(machine, key string, labels map[string]string) string {
+	word := key + "-"
+	if value, has := labels[key]; has {
+		word = key + "=" + value
+	}
+	return "pacectl label " + api.Word(machine) + " " + api.Word(word)
 }

@@ -190,6 +190,30 @@ func TestSavedApprovalEndsWithItsInvite(t *testing.T) {
 	}
 }
 
+// Root has recorded the invite's labels. After a plain approval, scripts would see labels that the fleet lacks.
+func TestRefusedInviteWithLabelsIsNoJoinRequest(t *testing.T) {
+	sim.Run(t, func(s *sim.Sim) {
+		a := s.Founder()
+		labelled := func() *invite.Invite {
+			request := api.InviteRequest{Seconds: 3600, Uses: 1, Labels: map[string]string{"env": "prod"}}
+			inv, err := invite.Parse(sim.Ask(a, api.CreateInvite, request).Invite)
+			s.Must(err)
+			inv.Labels = request.Labels
+			return inv
+		}
+		usedUp := labelled()
+		s.Soon(s.Start(invited(usedUp)).Follows(a))
+
+		b := s.Start(invited(usedUp))
+		s.Soon(b.Reports(inviteFailed))
+		s.During(2*time.Minute, sim.Not(b.WaitsAt(a)))
+
+		s.Must(join(b, labelled()))
+		member, _ := a.View().Member(b.ID())
+		s.Equal(member.Labels["env"], "prod")
+	})
+}
+
 func TestInviteAndLeave(t *testing.T) {
 	sim.Run(t, func(s *sim.Sim) {
 		a := s.Founder()
