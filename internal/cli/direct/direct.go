@@ -57,13 +57,21 @@ func (l *Link) sendLocal(ctx context.Context, request api.Request) ([]byte, erro
 	}
 
 	answer, err := client.Local(l.Machine.AdminPaths()...)(ctx, request)
-	if errors.Is(err, client.ErrNotRunning) {
+	denied := errors.Is(err, fs.ErrPermission)
+	switch {
+	case errors.Is(err, client.ErrNotRunning), denied && l.serviceIsStopped(ctx):
 		return nil, &api.UnsentError{Err: l.Machine.NoAnswer(ctx)}
-	}
-	if errors.Is(err, fs.ErrPermission) {
-		return nil, permissionDenied()
+	case denied:
+		return nil, &api.UnsentError{Err: permissionDenied()}
 	}
 	return answer, err
+}
+
+// serviceIsStopped explains a denied permission. A stopped service has no socket of its own, so pacectl has looked in
+// the state directory, which only root may enter.
+func (l *Link) serviceIsStopped(ctx context.Context) bool {
+	service := l.Machine.Service(ctx)
+	return service.Installed && !service.Running
 }
 
 // permissionDenied names the machine, because the user may have typed the command on another one.

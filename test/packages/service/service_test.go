@@ -67,6 +67,9 @@ func TestInstall(t *testing.T) {
 
 	h.Crash("KILL")
 	h.Try("systemctl stop pace-node", "pacectl node").Exits(5).Contains("sudo systemctl start pace-node")
+
+	// An account that cannot enter the state directory gets the same answer, and not a denied permission.
+	h.Try("runuser -u nobody -- pacectl node").Exits(5).Contains("sudo systemctl start pace-node")
 }
 
 func TestErrors(t *testing.T) {
