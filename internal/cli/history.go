@@ -280,7 +280,7 @@ func (a *app) pushNumber(f *fleet, typed string, only []string) (int, error) {
 	hint := strings.Join(choices, "\n")
 	if !a.json {
 		fmt.Fprintln(a.Stderr, strings.Join(each(each(choices, a.hint), api.Sentence), "\n"))
-		hint = "Choose one of the commands above. " + historyHint
+		hint = "Choose one of the commands above. None of them restores a secret or a label. " + historyHint
 	}
 	return 0, refusal("ambiguous", hint, "nothing was signed, because the machines have, or had, different pushes")
 }
@@ -382,6 +382,7 @@ func (a *app) confirmRollback(f *fleet, number int, header signed.Header, p prop
 
 	lines = append(lines, fmt.Sprintf("This rolls its files out to %s (%s) in the fleet of %s.",
 		count(p.selected.Machines, "machine"), f.describeSelector(p.only), a.hostName(f)))
+	lines = append(lines, "It restores no secrets or labels, and does not change your folder.")
 	lines = append(lines, f.objections(p)...)
 	if f.pausedByOperator() {
 		lines = append(lines, "This also ends the pause.")

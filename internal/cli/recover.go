@@ -77,7 +77,7 @@ func (a *app) refuseBackupOnWorkstation(cmd *cobra.Command) error {
 	}
 	return refusal("refused-by-rule",
 		"To make a file that you can copy from there, run: ssh -t "+host.ShellQuote(d.Host)+
-			" sudo pacectl backup fleet.backup",
+			` 'sudo pacectl backup fleet.backup && sudo chown "$USER" fleet.backup'`,
 		"nothing was saved, because a backup is made on the voter itself, and you use %s", d.Host)
 }
 

@@ -143,7 +143,7 @@ func (p *outputPrinter) render(t *text, output api.Output, final bool) {
 	case output.Running:
 		p.remark(t, "--- still %s; to see more, add --follow ---", string(output.Phase))
 	case output.Phase != executor.Idle:
-		p.remark(t, "--- %s ---", phase(output.Phase))
+		p.remark(t, "--- result of the attempt: %s ---", phase(output.Phase))
 	}
 }
 

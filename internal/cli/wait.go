@@ -27,7 +27,7 @@ const (
 	maxAskedMachines = 256 // in one plan.Question
 )
 
-const undoPurpose = "Push a fix, or undo this push"
+const undoPurpose = "Push a fix, or roll back"
 
 // change is what a command waits for, and how it words the result.
 type change struct {
@@ -302,7 +302,10 @@ func printDelay(t *text, indent string, verdict plan.Verdict, suggest func(purpo
 		if verdict.Remedy != resume {
 			t.line(indent+"%s", suggest("To see why", verdict.Remedy))
 		}
-		t.line(indent+"%s", suggest("To retry and continue", resume))
+		if name, isSecret := strings.CutPrefix(verdict.Resume, "secret:"); isSecret && !strings.HasSuffix(name, "-") {
+			t.line(indent+"If the value is wrong, set the right one: pacectl secret set %s", api.Word(name))
+		}
+		t.line(indent+"%s", suggest("If the change is good, retry it now, also on other machines", resume))
 	case verdict.Progress == plan.Paused:
 		t.line(indent+"An operator paused the rollout. %s", suggest("To resume", verdict.Remedy))
 	default:
