@@ -50,7 +50,8 @@ func (a *app) previewPush(folder string, packed *pack.Packed, options pushOption
 	if lacked != nil {
 		preview.LacksCommit = lacked.Commit
 	}
-	warning := append(f.objections(proposed), a.explainLacked(f, lacked)...)
+	_, repeated := a.reviewFiles(f, proposed, next)
+	warning := slices.Concat(f.objections(proposed), repeated, a.explainLacked(f, lacked))
 
 	return a.print(preview, func(t *text) {
 		printNames := func(kind string, names []string) {
@@ -115,6 +116,14 @@ func compareFiles(current, next []signed.File) *api.PushPreview {
 
 	preview.Removed = append(preview.Removed, slices.Sorted(maps.Keys(unmatched))...)
 	return preview
+}
+
+// differingFiles returns the sorted names of the files that were added, changed or removed.
+func differingFiles(current, next []signed.File) []string {
+	preview := compareFiles(current, next)
+	names := withoutFullFolders(slices.Concat(preview.Added, preview.Changed, preview.Removed))
+	slices.Sort(names)
+	return names
 }
 
 // withoutFullFolders drops each folder that has an entry in names, so that only files and empty folders remain.

@@ -1,6 +1,7 @@
 package cli
 
 import (
+	"bytes"
 	"cmp"
 	"crypto/sha256"
 	"errors"
@@ -160,14 +161,8 @@ func (a *app) push(folder string, options pushOptions) error {
 		return err
 	}
 	a.noteUnusedCanary(proposed, policy)
-	if record := f.describeRecord(proposed); record != "" {
-		a.progress("%s", record)
-	}
-	lacked := a.lackedPush(f, proposed, folder, packed)
-	if objections := append(f.objections(proposed), a.explainLacked(f, lacked)...); len(objections) > 0 {
-		if err := a.confirm(options.yes, "yes", objections...); err != nil {
-			return err
-		}
+	if err := a.confirmPush(f, proposed, folder, packed, options.yes); err != nil {
+		return err
 	}
 
 	serial, err := a.nextSerial(f, key.PublicKey())
@@ -194,6 +189,27 @@ func (a *app) push(folder string, options pushOptions) error {
 		a.progress("Each canary and voter must stay healthy for %s. To shorten that, push with --soak=5s.", policy.Soak)
 	}
 	return a.awaitPush(f, proposed, serial, key.PublicKey())
+}
+
+// confirmPush says what a push changes, and asks first if it may undo something.
+func (a *app) confirmPush(f *fleet, p proposal, folder string, packed *pack.Packed, yes bool) error {
+	files, err := signed.List(bytes.NewReader(packed.Archive))
+	if err != nil {
+		return err
+	}
+	if record := f.describeRecord(p); record != "" {
+		a.progress("%s", record)
+	}
+	changes, repeated := a.reviewFiles(f, p, files)
+	for _, line := range changes {
+		a.progress("%s", line)
+	}
+
+	objections := slices.Concat(f.objections(p), repeated, a.explainLacked(f, a.lackedPush(f, p, folder, packed)))
+	if len(objections) == 0 {
+		return nil
+	}
+	return a.confirm(yes, "yes", objections...)
 }
 
 // proposePacked returns the proposal to push a packed folder, given the words of --only.
