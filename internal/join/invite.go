@@ -175,8 +175,7 @@ func (f *Finder) tryInvite(ctx context.Context, inv *invite.Invite) (problem err
 			f.manager.Board.RaiseWith(conditions.InviteFailed, "Cannot use the invite yet: "+err.Error(),
 				api.Command("pacectl doctor {host}", inv.Voters[0].Endpoint))
 			return
-		case answer.refused != "" && len(inv.Labels) > 0:
-			f.needsInvite = true
+		case answer.refused != "" && f.needsInvite:
 			why := answer.refused + ", and its labels come only with a valid invite"
 			problem = api.Refuse(why, "create a new one with: pacectl invite")
 			f.manager.Board.Raise(conditions.InviteFailed, "The invite was refused: "+why)
