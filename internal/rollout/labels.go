@@ -115,12 +115,12 @@ func (s *Service) showLabelMismatches(v *fleet.View) {
 	s.cfg.Board.RaiseWith(conditions.LabelsDiffer, detail, fix)
 }
 
-// labelCommand returns the command that gives a machine the fleet's value of one label, or removes that label.
-// It never suggests the machine's own value, with which a hacked machine could ask for secrets.
+// labelCommand returns the command that gives a machine the fleet's value of one label. If the fleet has none, the
+// operator fills it in. It never uses what the machine reports, with which a hacked one could ask for secrets.
 func labelCommand(machine, key string, labels map[string]string) string {
-	word := key + "-"
+	label := "KEY=VALUE"
 	if value, has := labels[key]; has {
-		word = key + "=" + value
+		label = api.Word(key + "=" + value)
 	}
-	return "pacectl label " + api.Word(machine) + " " + api.Word(word)
+	return "pacectl label " + api.Word(machine) + " " + label
 }
