@@ -16,7 +16,6 @@ import (
 	"pace-node/internal/rollout/pack"
 	"pace-node/internal/schedule/plan"
 	"pace-node/internal/selector"
-	"pace-node/internal/signed"
 )
 
 // resolveOnly turns the words of --only into the selector to sign. Labels stay, and names become ids.
@@ -126,7 +125,7 @@ func (f *fleet) objections(p proposal) (lines []string) {
 		case !sameFiles && isLimited && !slices.Equal(push.Only, p.only):
 			lines = append(lines, fmt.Sprintf("This replaces %s on %s. That push is for %s, and has other files.",
 				describePush(push), count(replaced, "machine"), f.describeSelector(push.Only)))
-		case isLimited && push.Failed == 0 && !p.restores && f.isOlder(p.archive, push.Archive):
+		case isLimited && push.Outcome != api.PushStopped && !p.restores && f.isOlder(p.archive, push.Archive):
 			lines = append(lines, fmt.Sprintf("These files are older than those of %s, so they may lack its changes.",
 				describePush(push)))
 		}
@@ -141,57 +140,6 @@ func (f *fleet) isOlder(archive, than string) bool {
 		first[push.Archive] = push.Number
 	}
 	return first[archive] != 0 && first[archive] < first[than]
-}
-
-// reviewFiles says what a folder changes in each push that it replaces. It returns an objection for each rollback
-// whose effect the folder would undo: a rollback does not change the folder, so the bad files are usually still there.
-func (a *app) reviewFiles(f *fleet, p proposal, next []signed.File) (changes, objections []string) {
-	for _, push := range f.pushes() {
-		replaced := p.replaces(push)
-		if replaced == 0 || push.Archive == p.archive {
-			continue
-		}
-		current, err := a.filesOf(push)
-		if err != nil { // A push must stay possible if the leader has lost a bundle.
-			a.note("cannot compare the folder with #%d: %s", push.Number, api.FailureOf(err).Reason)
-			continue
-		}
-
-		differing := differingFiles(current, next)
-		changes = append(changes, fmt.Sprintf("Files that differ from %s, on %s: %s",
-			describePush(push), count(replaced, "machine"), cmp.Or(list(differing), "none")))
-
-		if back := a.rolledBackFiles(f, push, differing, next); len(back) > 0 {
-			objections = append(objections,
-				fmt.Sprintf("This repeats a change to %s that #%d has rolled back.", list(back), push.Number))
-		}
-	}
-	return changes, objections
-}
-
-// rolledBackFiles returns those of the names that next has as they were before a rollback. Other pushes have none.
-func (a *app) rolledBackFiles(f *fleet, rollback api.Pushed, names []string, next []signed.File) []string {
-	if rollback.Restores == 0 {
-		return nil
-	}
-
-	for _, before := range f.pushes() {
-		if !slices.Contains(rollback.Before, before.Number) || before.Archive == rollback.Archive {
-			continue
-		}
-		bad, err := a.filesOf(before)
-		if err != nil {
-			a.note("cannot compare the folder with #%d: %s", before.Number, api.FailureOf(err).Reason)
-			continue
-		}
-
-		fixed := differingFiles(bad, next)
-		isAsBefore := func(name string) bool { _, found := slices.BinarySearch(fixed, name); return !found }
-		if back := filter(names, isAsBefore); len(back) > 0 {
-			return back
-		}
-	}
-	return nil
 }
 
 // lackedPush returns a push that the proposal's machines run or are about to, if the checkout lacks its commit.

@@ -50,7 +50,7 @@ func (a *app) previewPush(folder string, packed *pack.Packed, options pushOption
 	if lacked != nil {
 		preview.LacksCommit = lacked.Commit
 	}
-	_, repeated := a.reviewFiles(f, proposed, next)
+	_, repeated := f.reviewFiles(proposed, next)
 	warning := slices.Concat(f.objections(proposed), repeated, a.explainLacked(f, lacked))
 
 	return a.print(preview, func(t *text) {
@@ -116,14 +116,6 @@ func compareFiles(current, next []signed.File) *api.PushPreview {
 
 	preview.Removed = append(preview.Removed, slices.Sorted(maps.Keys(unmatched))...)
 	return preview
-}
-
-// differingFiles returns the sorted names of the files that were added, changed or removed.
-func differingFiles(current, next []signed.File) []string {
-	preview := compareFiles(current, next)
-	names := withoutFullFolders(slices.Concat(preview.Added, preview.Changed, preview.Removed))
-	slices.Sort(names)
-	return names
 }
 
 // withoutFullFolders drops each folder that has an entry in names, so that only files and empty folders remain.

@@ -200,7 +200,7 @@ func (a *app) confirmPush(f *fleet, p proposal, folder string, packed *pack.Pack
 	if record := f.describeRecord(p); record != "" {
 		a.progress("%s", record)
 	}
-	changes, repeated := a.reviewFiles(f, p, files)
+	changes, repeated := f.reviewFiles(p, files)
 	for _, line := range changes {
 		a.progress("%s", line)
 	}
