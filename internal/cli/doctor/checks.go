@@ -55,10 +55,11 @@ var checks = []struct {
 
 func checkNode(f *facts) findings {
 	service := f.service
+	stopped := service.Installed && !service.Running // pacectl then looks into the state directory, and is denied.
 	switch {
 	case f.running():
 		return passed("The node is running version " + f.node.Version)
-	case errors.Is(f.nodeErr, fs.ErrPermission):
+	case errors.Is(f.nodeErr, fs.ErrPermission) && !stopped:
 		return found(unknown, "This account is not allowed to talk to the node", runDoctor)
 	case !service.Installed:
 		return found(problem, "The node is not running, and no service is installed", install)

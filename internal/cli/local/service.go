@@ -130,6 +130,9 @@ func (m *Machine) CheckServiceSettings() error {
 // NoAnswer returns the error to show when nothing listens on the admin socket.
 func (m *Machine) NoAnswer(ctx context.Context) error {
 	failure := api.Failure{Reason: client.ErrNotRunning.Error()}
+	if name, err := os.Hostname(); err == nil { // The user may have typed the command on another machine.
+		failure.Reason += " (" + name + ")"
+	}
 	service := m.Service(ctx)
 	err := m.besideSystemNode()
 
