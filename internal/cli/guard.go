@@ -90,6 +90,7 @@ type proposal struct {
 	archive  string // the SHA-256 of its files
 	only     fleetstate.Selector
 	restores bool        // it is a rollback
+	inGit    bool        // its folder is a git checkout
 	selected api.Summary // the machines that it is for
 }
 
@@ -116,30 +117,18 @@ func (p proposal) replaces(push api.Pushed) int {
 func (f *fleet) objections(p proposal) (lines []string) {
 	for _, push := range f.pushes() {
 		replaced := p.replaces(push)
-		isLimited := len(push.Only) > 0 && replaced > 0
+		isForOthers := len(push.Only) > 0 && !slices.Equal(push.Only, p.only)
 
 		switch sameFiles := push.Archive == p.archive; {
 		case sameFiles && push.Failed > 0:
 			lines = append(lines, fmt.Sprintf("These are the files of #%d, which has failed or is unhealthy on %s.",
 				push.Number, count(push.Failed, "machine")))
-		case !sameFiles && isLimited && !slices.Equal(push.Only, p.only):
+		case !sameFiles && isForOthers && replaced > 0:
 			lines = append(lines, fmt.Sprintf("This replaces %s on %s. That push is for %s, and has other files.",
 				describePush(push), count(replaced, "machine"), f.describeSelector(push.Only)))
-		case isLimited && push.Outcome != api.PushStopped && !p.restores && f.isOlder(p.archive, push.Archive):
-			lines = append(lines, fmt.Sprintf("These files are older than those of %s, so they may lack its changes.",
-				describePush(push)))
 		}
 	}
 	return lines
-}
-
-// isOlder reports whether both archives were pushed, and the first push of one came before that of the other.
-func (f *fleet) isOlder(archive, than string) bool {
-	first := map[string]int{}
-	for _, push := range f.pushes() { // newest first
-		first[push.Archive] = push.Number
-	}
-	return first[archive] != 0 && first[archive] < first[than]
 }
 
 // lackedPush returns a push that the proposal's machines run or are about to, if the checkout lacks its commit.
@@ -176,7 +165,7 @@ func (a *app) explainLacked(f *fleet, lacked *api.Pushed) []string {
 	return []string{
 		fmt.Sprintf("#%d %s. It is commit %.7s by %s, which your checkout lacks.",
 			lacked.Number, where, lacked.Commit, signer),
-		"This push would undo that change. To keep it, first run: git pull",
+		"This push would undo that change. To keep it, first merge it, or run: git pull",
 	}
 }
 

@@ -218,7 +218,9 @@ func (a *app) proposePacked(packed *pack.Packed, words []string) (proposal, erro
 	if err != nil {
 		return proposal{}, err
 	}
-	return a.propose(fmt.Sprintf("%x", sha256.Sum256(packed.Archive)), only)
+	proposed, err := a.propose(fmt.Sprintf("%x", sha256.Sum256(packed.Archive)), only)
+	proposed.inGit = packed.Origin.Commit != ""
+	return proposed, err
 }
 
 // explainNoAnswer adds advice to the error of an interrupted upload. The leader may still have received all of it.

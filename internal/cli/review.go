@@ -16,8 +16,8 @@ type fileReview struct {
 	known map[int][]string // the results of differing, by the number of the push
 }
 
-// reviewFiles says which of a folder's files differ from each push that it replaces. It objects to those that repeat
-// what a rollback has taken away: a rollback does not change the folder, so the bad files are usually still there.
+// reviewFiles says which of a folder's files differ from each push that it replaces.
+// It objects to those that would undo a hotfix or a rollback.
 func (f *fleet) reviewFiles(p proposal, files []signed.File) (changes, objections []string) {
 	review := fileReview{fleet: f, files: files, known: map[int][]string{}}
 
@@ -27,17 +27,30 @@ func (f *fleet) reviewFiles(p proposal, files []signed.File) (changes, objection
 		if replaced == 0 || push.Archive == p.archive {
 			continue
 		}
-		if names, ok := review.differing(push); ok {
-			changed = append(changed, names...)
-			changes = append(changes, fmt.Sprintf("Files that differ from %s, on %s: %s",
-				describePush(push), count(replaced, "machine"), cmp.Or(list(names), "none")))
+		names, ok := review.differing(push)
+		if !ok {
+			continue
+		}
+		changed = append(changed, names...)
+		changes = append(changes, fmt.Sprintf("Files that differ from %s, on %s: %s",
+			describePush(push), count(replaced, "machine"), cmp.Or(list(names), "none")))
+
+		if older := review.asIn(f.beforeHotfix(push, p), names); len(older) > 0 {
+			objections = append(objections, fmt.Sprintf("Your folder has %s as before %s, so this undoes that change.",
+				list(older), describePush(push)))
 		}
 	}
 	slices.Sort(changed)
-	changed = slices.Compact(changed)
 
+	// A rollback does not change the folder, so the bad files are usually still there.
 	for _, push := range f.pushes() {
-		if repeated := review.rolledBackBy(push, changed); len(repeated) > 0 {
+		bad := f.rolledBackBy(push)
+		if len(bad) == 0 || len(changed) == 0 {
+			continue
+		}
+		names, _ := review.differing(push)
+		names = filter(names, func(name string) bool { return has(changed, name) })
+		if repeated := review.asIn(bad, names); len(repeated) > 0 {
 			objections = append(objections,
 				fmt.Sprintf("This repeats a change to %s that #%d has rolled back.", list(repeated), push.Number))
 		}
@@ -45,22 +58,40 @@ func (f *fleet) reviewFiles(p proposal, files []signed.File) (changes, objection
 	return changes, objections
 }
 
-// rolledBackBy returns those of the names that a rollback has changed, and that the folder has as they were before it.
-// It returns nothing for another kind of push, and for a rollback that is no machine's target any more.
-func (r fileReview) rolledBackBy(rollback api.Pushed, names []string) []string {
-	if rollback.Restores == 0 || len(names) == 0 {
+// beforeHotfix returns the pushes whose files are older than those of a push with --only: what its machines had
+// before, and what other machines still have. It returns nothing if git can tell better, as lackedPush does.
+func (f *fleet) beforeHotfix(hotfix api.Pushed, p proposal) []api.Pushed {
+	gitDecides := p.inGit && hotfix.Commit != "" && !hotfix.Uncommitted
+	if len(hotfix.Only) == 0 || hotfix.Outcome == api.PushStopped || gitDecides {
 		return nil
 	}
 
-	for _, bad := range r.fleet.pushes() {
-		if !slices.Contains(rollback.Before, bad.Number) || bad.Number <= rollback.Restores {
-			continue
+	first := hotfix.Number // the first push of its files
+	for _, push := range f.pushes() {
+		if push.Archive == hotfix.Archive {
+			first = min(first, push.Number)
 		}
-		unlikeGood, _ := r.differing(rollback)
-		unlikeBad, ok := r.differing(bad)
-		repeated := filter(names, func(name string) bool { return has(unlikeGood, name) && !has(unlikeBad, name) })
-		if ok && len(repeated) > 0 {
-			return repeated
+	}
+	return filter(f.pushes(), func(push api.Pushed) bool {
+		return push.Number < first && (push.Targets > 0 || slices.Contains(hotfix.Before, push.Number))
+	})
+}
+
+// rolledBackBy returns the pushes that a rollback has taken from its machines.
+// It returns nothing for another kind of push, and for a rollback that is no online machine's target.
+func (f *fleet) rolledBackBy(rollback api.Pushed) []api.Pushed {
+	return filter(f.pushes(), func(push api.Pushed) bool {
+		isLater := rollback.Restores != 0 && push.Number > rollback.Restores
+		return isLater && slices.Contains(rollback.Before, push.Number)
+	})
+}
+
+// asIn returns those of the names that the folder has, or lacks, exactly as one of the pushes does.
+func (r fileReview) asIn(pushes []api.Pushed, names []string) []string {
+	for _, push := range pushes {
+		unlike, ok := r.differing(push)
+		if same := filter(names, func(name string) bool { return !has(unlike, name) }); ok && len(same) > 0 {
+			return same
 		}
 	}
 	return nil

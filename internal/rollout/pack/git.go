@@ -197,7 +197,7 @@ const (
 var fullHash = regexp.MustCompile(`^[0-9a-f]{40,64}$`)
 
 // FindCommit reports whether the checkout around folder has all changes to that folder up to commit.
-// Changes that were rebased count, and so do the operator's own, which may have been amended.
+// Changes that were rebased count, and so do the operator's own that are on no branch any more, as after an amend.
 func FindCommit(folder, commit string) Ancestry {
 	r, ok := checkoutAround(folder)
 	if !ok || !fullHash.MatchString(commit) {
@@ -210,8 +210,10 @@ func FindCommit(folder, commit string) Ancestry {
 	// This fails if the repository does not know the commit.
 	authors, err := r.git("log", "--format=<%ae>", "--cherry-pick", "--right-only", "HEAD..."+commit, "--", ".")
 	own, _ := r.git("config", "user.email")
-	others := strings.ReplaceAll(authors, "<"+strings.TrimSpace(own)+">\n", "")
-	if err == nil && others == "" {
+	if branch, _ := r.git("for-each-ref", "--count=1", "--contains="+commit, "refs/heads"); branch == "" {
+		authors = strings.ReplaceAll(authors, "<"+strings.TrimSpace(own)+">\n", "")
+	}
+	if err == nil && authors == "" {
 		return HasCommit
 	}
 

@@ -182,7 +182,8 @@ func TestPlainRollbackUndoesTheNewestPush(t *testing.T) {
 		s.wantInstalled("v1", s.hosts...)
 		s.wantRuns("v1", 5+5)
 
-		s.wantExit(s.startPush(v2, "--only="+staging), 0)
+		s.wantExit(s.startPush(v2, "--only="+staging), 2) // It repeats what was rolled back.
+		s.wantExit(s.startPush(v2, "--only="+staging, "--yes"), 0)
 		s.wantExit(s.startRollback("1", "--only="+staging), 0)
 		s.wantRuns("v1", 5+5+2)
 	})
