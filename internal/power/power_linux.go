@@ -30,6 +30,15 @@ func pendingShutdown() string {
 	if _, err := os.Stat("/run/systemd/system"); err != nil {
 		return ""
 	}
+	return shutdownStage("/run/systemd/shutdown/scheduled")
+}
+
+// shutdownStage returns "now" for a shutdown that has begun, or else the content of logind's schedule file.
+//
+// A shutdown is first scheduled, then prepared, then carried out, and logind deletes the file after the first stage.
+// Look at the stages in that order. Otherwise a shutdown that moves on between two looks seems to be cancelled.
+func shutdownStage(scheduleFile string) string {
+	scheduled := readFile(scheduleFile)
 
 	// While a program delays the shutdown, only logind knows of it.
 	preparing := outputOf("busctl", "get-property", "org.freedesktop.login1", "/org/freedesktop/login1",
@@ -37,9 +46,7 @@ func pendingShutdown() string {
 	if preparing || outputOf("systemctl", "is-system-running") == "stopping" {
 		return "now"
 	}
-
-	// Read this last. A shutdown that is scheduled for tonight must not hide one that has begun.
-	return readFile("/run/systemd/shutdown/scheduled")
+	return scheduled
 }
 
 // readFile returns "" for a file that it cannot read.

@@ -279,7 +279,6 @@ func (s *site) pushBrokenBoot() {
 	canary.Try("shutdown -r now") // The rollout waits for the reboot, so the test need not wait for the minute.
 	s.wantDeadCanary(canary)
 	s.wantUntouched("boot", s.hosts[0])
-
 }
 
 // wantDeadCanary checks that a host went down without having passed. Minutes later, the leader calls it missing.
@@ -289,7 +288,7 @@ func (s *site) wantDeadCanary(canary *kit.Host) {
 
 	member := s.await(canary, func(m api.MemberStatus) bool { return m.Status == api.Offline })
 	if state := member.Configuration; state != plan.Applying && state != plan.Missing {
-		s.t.Fatalf("the dead canary is shown as %q", state)
+		s.t.Fatalf("the dead canary is shown as %q: %s", state, member.ConfigurationError)
 	}
 }
 
