@@ -99,9 +99,7 @@ func editedExample(t *testing.T, example, edit string) string {
 func zoneAt(t *testing.T, hour time.Duration) string {
 	now := time.Now()
 	offset := (hour*time.Hour + 30*time.Minute - now.Sub(now.Truncate(24*time.Hour))).Round(time.Minute)
-	if offset < -12*time.Hour {
-		offset += 24 * time.Hour
-	}
+	offset = (offset+36*time.Hour)%(24*time.Hour) - 12*time.Hour // .NET refuses more than 14 hours in either direction.
 
 	// .NET reads a zone only from a file. This is the smallest one: a header, six counts, one offset and its name.
 	zone := append([]byte("TZif"), make([]byte, 16+4*4)...)
