@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"os"
 	"os/exec"
+	"regexp"
 	"strings"
 	"testing"
 )
@@ -114,10 +115,20 @@ func (w *Wine) linux(args ...string) Result {
 	return result
 }
 
-// Try runs a Windows program. Wine keeps only the low byte of its exit status.
+// wineDiagnostic matches what Wine itself prints when a thread loses its server, as it can while a process exits.
+// WINEDEBUG does not turn that off.
+var wineDiagnostic = regexp.MustCompile(`wine client error:[0-9a-f]+:.*\n?`)
+
+// Try runs a Windows program, and returns only the program's own output.
+// Wine keeps only the low byte of its exit status.
 func (w *Wine) Try(args ...string) Result {
 	w.t.Helper()
-	return w.linux(append([]string{wineLoader}, args...)...)
+	result := w.linux(append([]string{wineLoader}, args...)...)
+	for _, line := range wineDiagnostic.FindAllString(result.Output, -1) {
+		w.t.Logf("%s: %s", result.command, line)
+	}
+	result.Output = strings.TrimSpace(wineDiagnostic.ReplaceAllString(result.Output, ""))
+	return result
 }
 
 // Run runs a Windows program that must succeed.
