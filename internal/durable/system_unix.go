@@ -3,9 +3,12 @@
 package durable
 
 import (
+	"errors"
 	"io/fs"
 	"os"
 	"path/filepath"
+
+	"golang.org/x/sys/unix"
 )
 
 // SyncFolder flushes a folder's entries to disk, so that a new, renamed or deleted name survives a power cut.
@@ -44,3 +47,13 @@ func makePrivateDir(path string) error {
 	}
 	return os.Chmod(path, 0o700) // The umask may have removed the owner's rights.
 }
+
+func diskSpace(path string) (DiskSpace, error) {
+	var stat unix.Statfs_t
+	err := unix.Statfs(path, &stat)
+	unit := uint64(stat.Bsize)
+	return DiskSpace{Free: uint64(stat.Bavail) * unit, Size: uint64(stat.Blocks) * unit}, err
+}
+
+// IsDiskFull reports whether err says that the disk, or the account's quota on it, is full.
+func IsDiskFull(err error) bool { return errors.Is(err, unix.ENOSPC) || errors.Is(err, unix.EDQUOT) }

@@ -106,3 +106,16 @@ func CurrentSID() (string, error) {
 	}
 	return user.User.Sid.String(), nil
 }
+
+func diskSpace(path string) (space DiskSpace, err error) {
+	name, err := windows.UTF16PtrFromString(path)
+	if err == nil {
+		err = windows.GetDiskFreeSpaceEx(name, &space.Free, &space.Size, nil)
+	}
+	return space, err
+}
+
+// IsDiskFull reports whether err says that the disk is full.
+func IsDiskFull(err error) bool {
+	return errors.Is(err, windows.ERROR_DISK_FULL) || errors.Is(err, windows.ERROR_HANDLE_DISK_FULL)
+}

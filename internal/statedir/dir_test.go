@@ -17,6 +17,7 @@ import (
 
 	"github.com/google/go-cmp/cmp"
 
+	"pace-node/internal/durable"
 	"pace-node/internal/wire"
 
 	"pace-node/internal/formation"
@@ -235,11 +236,11 @@ func TestExamineAndResetCreateNothing(t *testing.T) {
 }
 
 func TestLowDiskSpace(t *testing.T) {
-	equal(t, DiskSpace{63 << 20, 1 << 40}.Low(false), true)
-	equal(t, DiskSpace{80 << 20, 1 << 40}.Low(false), false)
-	equal(t, DiskSpace{80 << 20, 1 << 40}.Low(true), true)
-	equal(t, DiskSpace{2 << 20, 10 << 20}.Low(true), false)
-	equal(t, DiskSpace{}.Low(true), false)
+	equal(t, durable.DiskSpace{Free: 63 << 20, Size: 1 << 40}.Low(false), true)
+	equal(t, durable.DiskSpace{Free: 80 << 20, Size: 1 << 40}.Low(false), false)
+	equal(t, durable.DiskSpace{Free: 80 << 20, Size: 1 << 40}.Low(true), true)
+	equal(t, durable.DiskSpace{Free: 2 << 20, Size: 10 << 20}.Low(true), false)
+	equal(t, durable.DiskSpace{}.Low(true), false)
 }
 
 func TestSocketPathIsShortAndUnique(t *testing.T) {

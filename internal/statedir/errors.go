@@ -57,7 +57,7 @@ func empty(path string) error {
 // path is any path on that disk, for the suggested df command.
 func Explain(err error, path string) error {
 	switch {
-	case isFull(err):
+	case durable.IsDiskFull(err):
 		return host.WithFix(err, err.Error(),
 			"No data was lost. Free some disk space (df -h "+host.ShellQuote(path)+"), then start again.")
 	case isReadOnly(err):

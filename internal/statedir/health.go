@@ -6,24 +6,13 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
+
+	"pace-node/internal/durable"
 )
 
-// DiskSpace is the disk space of a file system, in bytes. It is zero if unknown.
-type DiskSpace struct{ Free, Size uint64 }
-
-// Low reports whether the free space is below a threshold: 64 MiB or a tenth of the disk, whichever is less.
-// If space was low before, the threshold is 50% higher, so that the warning does not flap.
-func (s DiskSpace) Low(wasLow bool) bool {
-	threshold := min(64<<20, s.Size/10)
-	if wasLow {
-		threshold += threshold / 2
-	}
-	return s.Free < threshold
-}
-
 // DiskSpace returns the disk space of the directory's file system.
-func (d *Dir) DiskSpace() (DiskSpace, error) {
-	space, err := diskSpace(d.path)
+func (d *Dir) DiskSpace() (durable.DiskSpace, error) {
+	space, err := durable.SpaceOf(d.path)
 	if d.diskError("space") != nil { // A test simulates a full disk.
 		space.Free = 0
 	}
@@ -64,10 +53,10 @@ func (d *Dir) Lost() error {
 
 // Health is the result of Examine.
 type Health struct {
-	Absent    bool      // no node has run there yet
-	Denied    bool      // this account may not look
-	Err       error     // why a node would refuse to start
-	DiskSpace DiskSpace // of the nearest folder that exists
+	Absent    bool              // no node has run there yet
+	Denied    bool              // this account may not look
+	Err       error             // why a node would refuse to start
+	DiskSpace durable.DiskSpace // of the nearest folder that exists
 }
 
 // Examine checks a state directory as a node would, but does not lock or change it.
@@ -78,10 +67,6 @@ func Examine(path string) Health {
 		health.Err = err
 	}
 
-	// The directory may not exist yet. Measure the disk space at its nearest parent that does.
-	for !exists(path) && filepath.Dir(path) != path {
-		path = filepath.Dir(path)
-	}
-	health.DiskSpace, _ = diskSpace(path)
+	health.DiskSpace, _ = durable.SpaceOf(path)
 	return health
 }

@@ -85,15 +85,6 @@ func openLock(path string) (*os.File, error) {
 	return nil, fmt.Errorf("lock %s: %w", path, err)
 }
 
-func diskSpace(path string) (DiskSpace, error) {
-	var stat unix.Statfs_t
-	err := unix.Statfs(path, &stat)
-	unit := uint64(stat.Bsize)
-	return DiskSpace{Free: uint64(stat.Bavail) * unit, Size: uint64(stat.Blocks) * unit}, err
-}
-
-func isFull(err error) bool { return errors.Is(err, unix.ENOSPC) || errors.Is(err, unix.EDQUOT) }
-
 func isReadOnly(err error) bool { return errors.Is(err, unix.EROFS) }
 
 func writableByOthers(path, detail, command string) error {

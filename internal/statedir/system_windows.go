@@ -153,16 +153,4 @@ func openLock(path string) (*os.File, error) {
 	return nil, fmt.Errorf("lock %s: %w", path, err)
 }
 
-func diskSpace(path string) (room DiskSpace, err error) {
-	name, err := windows.UTF16PtrFromString(path)
-	if err == nil {
-		err = windows.GetDiskFreeSpaceEx(name, &room.Free, &room.Size, nil)
-	}
-	return room, err
-}
-
-func isFull(err error) bool {
-	return errors.Is(err, windows.ERROR_DISK_FULL) || errors.Is(err, windows.ERROR_HANDLE_DISK_FULL)
-}
-
 func isReadOnly(err error) bool { return errors.Is(err, windows.ERROR_WRITE_PROTECT) }

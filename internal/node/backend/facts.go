@@ -8,10 +8,10 @@ import (
 	"time"
 
 	"pace-node/internal/api"
+	"pace-node/internal/durable"
 	"pace-node/internal/limit"
 	"pace-node/internal/membership"
 	"pace-node/internal/provision/agent"
-	"pace-node/internal/statedir"
 	"pace-node/internal/transport"
 	"pace-node/internal/wire"
 )
@@ -43,7 +43,7 @@ func (b *Backend) ownFacts() wire.Facts {
 }
 
 // diskFree formats the fact disk-free. The size must not be 0.
-func diskFree(space statedir.DiskSpace) string {
+func diskFree(space durable.DiskSpace) string {
 	percent := int(float64(space.Free) * 100 / float64(space.Size)) // Integers would overflow on a huge disk.
 	return fmt.Sprintf("%d%% (%d GiB)", percent, space.Free>>30)
 }

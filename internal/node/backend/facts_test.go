@@ -3,11 +3,11 @@ package backend
 import (
 	"testing"
 
-	"pace-node/internal/statedir"
+	"pace-node/internal/durable"
 )
 
 func TestDiskFreeFact(t *testing.T) {
-	for want, space := range map[string]statedir.DiskSpace{
+	for want, space := range map[string]durable.DiskSpace{
 		"29% (29 GiB)":          {Free: 29 << 30, Size: 100 << 30},
 		"0% (0 GiB)":            {Free: 0, Size: 1 << 30},
 		"100% (8589934592 GiB)": {Free: 8 << 60, Size: 8 << 60}, // Some network file systems claim 8 EiB.
