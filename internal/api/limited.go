@@ -23,6 +23,8 @@ func (op *operation) openToLimited() bool {
 	switch op.name {
 	case "push", "verdict", "files", "run": // "verdict" reports a push's progress, and "files" lists a push's files.
 		return true
+	case "next-pieces", "put-piece": // These upload the large files of a push.
+		return true
 	case "dial-back", "report-facts": // Only a node itself sends these.
 		return false
 	}

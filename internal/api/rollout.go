@@ -22,11 +22,36 @@ type PushRequest struct {
 	fleet.Policy
 }
 
-// WantedPart is what the leader needs next of a bundle file, in bytes. The size 0 means that the rollout has started.
+// WantedPart is what the leader needs next of a bundle file, in bytes. The size 0 means that it has the whole file.
+// The rollout has then started, unless AwaitsPieces is set.
 type WantedPart struct {
 	Offset int64 `json:"offset"`
 	Size   int64 `json:"size"`
 	Left   int64 `json:"left"` // how many bytes the leader still needs in all
+
+	// AwaitsPieces means that the leader accepts the bundle, but a majority of the voters lacks pieces of its large
+	// files. The sender continues with NextPieces. Once the answer to that is Complete, it sends the bundle file again.
+	AwaitsPieces bool `json:"awaits_pieces,omitempty"`
+}
+
+// UploadRef names a bundle whose push was answered with WantedPart.AwaitsPieces.
+type UploadRef struct {
+	Bundle string `json:"bundle"` // the digest of the bundle's file
+}
+
+// WantedPieces says how far the upload of a bundle's large files is.
+// While the leader has all pieces and the other voters still copy them, it delays this answer by up to a few seconds.
+type WantedPieces struct {
+	Pieces   []byte `json:"pieces,omitempty"` // the next pieces to send, as signed.Pieces.Encode writes them
+	Left     int64  `json:"left"`             // the bytes of all pieces that the leader lacks
+	Uncopied int64  `json:"uncopied"`         // the bytes that the slowest voter of the fastest majority lacks
+	Complete bool   `json:"complete"`         // a majority of the voters has every piece
+}
+
+// PieceRequest carries one piece of the latest WantedPieces to the leader.
+type PieceRequest struct {
+	UploadRef
+	Data []byte `json:"data"` // the piece, as store.Compress encodes it
 }
 
 // Rollout describes the pushes, and the changes that are on their way.

@@ -29,7 +29,13 @@ type Bundle struct {
 	Serial int64  `json:"serial"` // the signed version number, which rises with each push; 0 means no bundle
 	Digest string `json:"digest"` // SHA-256 of the whole file, in hex
 	Size   int64  `json:"size"`   // of the whole file, in bytes
+
+	// LargeSize is the bytes of the bundle's large files. The bundle's file only lists their pieces; see signed.Piece.
+	LargeSize int64 `json:"large_size,omitempty"`
 }
+
+// TotalSize returns the bytes that a machine downloads if it has no part of the bundle yet.
+func (b Bundle) TotalSize() int64 { return b.Size + b.LargeSize }
 
 // Policy is an operator's choice of how changes reach the machines of one push.
 type Policy struct {

@@ -40,7 +40,7 @@ func CheckEntry(entry *tar.Header) error {
 	}
 
 	switch entry.Typeflag {
-	case tar.TypeReg, tar.TypeDir:
+	case tar.TypeReg, tar.TypeDir, TypeLarge:
 		return nil
 	case tar.TypeSymlink:
 		if !staysInside(entry.Name, entry.Linkname) {

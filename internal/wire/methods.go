@@ -62,7 +62,7 @@ var Methods = []MethodInfo{
 	{Method: MethodAnnounce, Name: "Announce", Access: AccessMember, MaxRequest: 16 << 10, MaxReply: MaxAnswer},
 	{Method: MethodOrder, Name: "Order", Access: AccessVoter, MaxRequest: 4 << 20, MaxReply: 128 << 10},
 	{Method: MethodMemberOp, Name: "MemberOp", Access: AccessMember, MaxRequest: 64 << 10, MaxReply: MaxStatusAnswer},
-	{Method: MethodAdminOp, Name: "AdminOp", Access: AccessAdministrator, MaxRequest: 512 << 10,
+	{Method: MethodAdminOp, Name: "AdminOp", Access: AccessAdministrator, MaxRequest: 1 << 20,
 		MaxReply: MaxStatusAnswer},
 	{Method: MethodLocalOp, Name: "LocalOp", Access: AccessLocal, MaxRequest: 64 << 10, MaxReply: MaxAnswer},
 	{Method: MethodRedeem, Name: "Redeem", Access: AccessAnybody, MaxRequest: 1 << 10, MaxReply: 4 << 10,

@@ -1,0 +1,72 @@
+package store
+
+import (
+	"bytes"
+	"compress/flate"
+	"errors"
+	"io"
+	"sync"
+)
+
+// Pieces are cut from a file's plain content, so that a small edit changes only one of them. They are stored like
+// that too. To spare slow links, their bytes are compressed on the way if that helps.
+
+// The first byte of the result of Compress says how the rest is encoded.
+const (
+	encodedPlain   = 0
+	encodedDeflate = 1
+)
+
+// sampleSize is how many bytes are compressed on trial. Most large files, such as videos and packages, are compressed
+// already. To compress all of their bytes again would slow a fast link down.
+const sampleSize = 8 << 10
+
+// compressors saves allocations, because each compressor has about a megabyte of tables.
+var compressors = sync.Pool{New: func() any {
+	w, _ := flate.NewWriter(nil, flate.BestSpeed) // It fails only for an invalid level.
+	return w
+}}
+
+// Compress encodes bytes of a piece for the network. The result is at most one byte longer than data.
+func Compress(data []byte) []byte {
+	sample := data[len(data)/2:] // A file's start is often a header, which says little about the rest.
+	sample = sample[:min(len(sample), sampleSize)]
+	if worthTrying := len(deflate(sample)) < len(sample)*9/10; worthTrying {
+		if encoded := deflate(data); len(encoded) <= len(data) {
+			return encoded
+		}
+	}
+	return append([]byte{encodedPlain}, data...)
+}
+
+func deflate(data []byte) []byte {
+	w := compressors.Get().(*flate.Writer)
+	defer compressors.Put(w)
+
+	encoded := bytes.NewBuffer([]byte{encodedDeflate})
+	w.Reset(encoded)
+	_, _ = w.Write(data) // Writing to memory cannot fail.
+	_ = w.Close()
+	return encoded.Bytes()
+}
+
+var errInvalidEncoding = errors.New("a piece of a large file has an invalid encoding, or is too long")
+
+// Decompress decodes the result of Compress. It fails if there are more than maxSize bytes, and unpacks no further.
+func Decompress(encoded []byte, maxSize int64) (data []byte, err error) {
+	switch {
+	case len(encoded) == 0:
+		return nil, errInvalidEncoding
+	case encoded[0] == encodedPlain:
+		data = encoded[1:]
+	case encoded[0] == encodedDeflate:
+		data, err = io.ReadAll(io.LimitReader(flate.NewReader(bytes.NewReader(encoded[1:])), maxSize+1))
+	default:
+		return nil, errInvalidEncoding
+	}
+
+	if err != nil || int64(len(data)) > maxSize {
+		return nil, errInvalidEncoding
+	}
+	return data, nil
+}
