@@ -3,6 +3,7 @@ package cli
 import (
 	"bytes"
 	"cmp"
+	"context"
 	"crypto/sha256"
 	"errors"
 	"fmt"
@@ -139,7 +140,7 @@ func pushFolder(s *session.Session, folder string, options pushOptions) error {
 	if err := checkPolicy(options.policy); err != nil {
 		return err
 	}
-	packed, err := packFolder(s.UI, folder, options.filter)
+	packed, err := packFolder(s.Ctx, s.UI, folder, options.filter)
 	if err != nil {
 		return err
 	}
@@ -185,7 +186,8 @@ func pushFolder(s *session.Session, folder string, options pushOptions) error {
 
 	printPacked(s.UI, packed)
 	printSigned(s, f, header, key.PublicKey())
-	if err := upload.Bundle(s.Ctx, s.Send, file, policy, uploadProgress(s.UI)); err != nil {
+	push := upload.Push{File: file, ReadPiece: packed.ReadPiece, Policy: policy, Progress: pushProgress(s.UI)}
+	if err := push.Send(s.Ctx, s.Send); err != nil {
 		return explainNoAnswer(s, err)
 	}
 	noteUnfinished(s, f, proposed)
@@ -255,8 +257,16 @@ func explainNoAnswer(s *session.Session, err error) error {
 }
 
 // packFolder packs a folder. If some files cannot be packed, it lists them all.
-func packFolder(out *ui.Console, folder string, filter pack.Filter) (*pack.Packed, error) {
-	packed, err := pack.Folder(folder, filter)
+func packFolder(ctx context.Context, out *ui.Console, folder string, filter pack.Filter) (*pack.Packed, error) {
+	say := everyFewSeconds(out)
+	packed, err := pack.FolderWithProgress(ctx, folder, filter, func(left int64) {
+		say("packing, %.1f MB left", megabytes(left))
+	})
+	if ctx.Err() != nil {
+		return nil, &api.Failure{
+			Code: "interrupted", Exit: config.ExitFailed, Reason: "interrupted", Remedy: "Nothing was pushed.",
+		}
+	}
 	// NoInterpreter is an error that lists the scripts without a #! line. A push must refuse those.
 	if err == nil && len(packed.NoInterpreter) > 0 {
 		err = packed.NoInterpreter
@@ -315,13 +325,36 @@ func hostName(s *session.Session, f *session.Fleet) string { return cmp.Or(s.Via
 
 // uploadProgress returns a function that says every few seconds how much is left.
 func uploadProgress(out *ui.Console) func(left int64) {
-	const interval = 3 * time.Second
+	report := pushProgress(out)
+	return func(left int64) { report(upload.Progress{Left: left}) }
+}
 
-	last := time.Now()
-	return func(left int64) {
-		if time.Since(last) >= interval {
-			last = time.Now()
-			out.Progress("uploading, %.1f MB left", float64(left)/1e6)
+// pushProgress is uploadProgress for a bundle, whose large files the voters must copy too.
+func pushProgress(out *ui.Console) func(upload.Progress) {
+	say := everyFewSeconds(out)
+	return func(progress upload.Progress) {
+		if progress.Uncopied > 0 {
+			say("uploaded, waiting for the other voters to copy %.1f MB", megabytes(progress.Uncopied))
+		} else {
+			say("uploading, %.1f MB left", megabytes(progress.Left))
 		}
 	}
 }
+
+// everyFewSeconds returns a function that prints a line of progress, unless the last one is recent.
+// It prints nothing in the first seconds, and less often in a step that has taken long, to keep a pipeline's log short.
+func everyFewSeconds(out *ui.Console) func(format string, args ...any) {
+	const shortestInterval, longestInterval = 3 * time.Second, 30 * time.Second
+
+	began := time.Now()
+	last := began
+	return func(format string, args ...any) {
+		interval := min(max(time.Since(began)/10, shortestInterval), longestInterval)
+		if time.Since(last) >= interval {
+			last = time.Now()
+			out.Progress(format, args...)
+		}
+	}
+}
+
+func megabytes(bytes int64) float64 { return float64(bytes) / 1e6 }

@@ -4,13 +4,17 @@ package bundletest
 import (
 	"crypto/ed25519"
 	"encoding/pem"
+	"fmt"
+	"math/rand/v2"
 	"os"
 	"path/filepath"
+	"strings"
 	"testing"
 
 	"golang.org/x/crypto/ssh"
 
 	"pace-node/internal/rollout/pack"
+	"pace-node/internal/rollout/upload"
 	"pace-node/internal/signed"
 )
 
@@ -68,11 +72,34 @@ func (k Key) Bundle(t testing.TB, fleet string, serial int64, files map[string]s
 // BundleFor is Bundle for the machines that only selects.
 func (k Key) BundleFor(t testing.TB, fleet string, serial int64, only []string, files map[string]string) []byte {
 	t.Helper()
+	return k.Push(t, fleet, serial, only, files).File
+}
+
+// Push is BundleFor for files that may be large. Set the result's Policy, and call its Send.
+func (k Key) Push(t testing.TB, fleet string, serial int64, only []string, files map[string]string) upload.Push {
+	t.Helper()
 	packed, err := pack.Folder(Folder(t, files), pack.Filter{})
 	check(t, err)
 	file, err := signed.Sign(packed.Archive, signed.Header{Fleet: fleet, Serial: serial, Only: only}, k.Signer)
 	check(t, err)
-	return file
+	return upload.Push{File: file, ReadPiece: packed.ReadPiece}
+}
+
+// Random returns content that cannot be compressed. With the same seed, a longer result starts with a shorter one.
+func Random(seed byte, size int) string {
+	data := make([]byte, size)
+	_, _ = rand.NewChaCha8([32]byte{seed}).Read(data) // It never fails.
+	return string(data)
+}
+
+// Pad adds content to files as several small files, so that it makes the bundle's own file larger.
+// They are called name, name-1, name-2 and so on.
+func Pad(files map[string]string, name, content string) {
+	for i := 0; i == 0 || content != ""; i++ {
+		size := min(len(content), signed.MaxSmallFile)
+		files[strings.TrimSuffix(fmt.Sprint(name, "-", i), "-0")] = content[:size]
+		content = content[size:]
+	}
 }
 
 func check(t testing.TB, err error) {

@@ -5,7 +5,9 @@ package pack
 import (
 	"archive/tar"
 	"bytes"
+	"cmp"
 	"compress/gzip"
+	"context"
 	"errors"
 	"fmt"
 	"io/fs"
@@ -31,6 +33,9 @@ type Packed struct {
 
 	// NoInterpreter lists the Unix scripts without a #! line. Folder packs them anyway, so the caller must refuse.
 	NoInterpreter Obstacles
+
+	folder string
+	places map[signed.Piece]place // for ReadPiece
 }
 
 // Obstacles is an error that lists everything that keeps a folder from being packed, as "NAME: reason".
@@ -41,13 +46,22 @@ func (o Obstacles) Error() string { return strings.Join(o, "\n") }
 // Folder packs a folder, without .git and without what git ignores. The filter can exclude or include further paths.
 // The error is Obstacles if files of the folder are the cause.
 func Folder(folder string, filter Filter) (*Packed, error) {
-	p := &packer{folder: folder, filter: filter, knowsModes: runtime.GOOS != "windows"}
+	return FolderWithProgress(context.Background(), folder, filter, nil)
+}
+
+// FolderWithProgress is Folder for a caller that a person waits for. Large files can take minutes, so it ends with ctx,
+// and often calls progress with their bytes that are left.
+func FolderWithProgress(ctx context.Context, folder string, filter Filter, progress func(left int64)) (*Packed, error) {
+	p := newPacker(ctx, folder, filter)
+	p.progress = progress
 	return p.pack()
 }
 
-// ForRun packs a folder for "pacectl run --folder". Unlike Folder, it accepts a folder without an apply script.
+// ForRun packs a folder for "pacectl run --folder". Unlike Folder, it accepts a folder without an apply script,
+// and the archive holds the content of every file, however large.
 func ForRun(folder string, filter Filter) (*Packed, error) {
-	p := &packer{folder: folder, filter: filter, knowsModes: runtime.GOOS != "windows", applyOptional: true}
+	p := newPacker(context.Background(), folder, filter)
+	p.forRun = true
 	return p.pack()
 }
 
@@ -56,10 +70,11 @@ type packer struct {
 	Packed // the result
 	review // the findings about the files' content; see review.go
 
-	folder        string
-	filter        Filter
-	knowsModes    bool // this system has Unix file modes
-	applyOptional bool
+	ctx        context.Context
+	filter     Filter
+	knowsModes bool             // this system has Unix file modes
+	forRun     bool             // see ForRun
+	progress   func(left int64) // may be nil
 
 	typed     string          // the folder as the operator named it, with forward slashes
 	matched   map[string]bool // the patterns of Exclude that have matched
@@ -69,6 +84,15 @@ type packer struct {
 	entries   []*tar.Header
 	scripts   signed.Scripts // the systems for which the folder has an apply script
 	obstacles Obstacles
+	uncut     int64 // the bytes of large files that are not read yet
+	unpacked  int64 // the bytes of content in the archive so far
+}
+
+func newPacker(ctx context.Context, folder string, filter Filter) *packer {
+	return &packer{
+		Packed: Packed{folder: folder, places: map[signed.Piece]place{}},
+		ctx:    ctx, filter: filter, knowsModes: runtime.GOOS != "windows",
+	}
 }
 
 func (p *packer) pack() (*Packed, error) {
@@ -93,12 +117,12 @@ func (p *packer) pack() (*Packed, error) {
 		slices.Sort(p.obstacles)
 		return nil, p.obstacles
 	}
-	if len(p.Archive) > signed.MaxArchive {
-		return nil, p.tooLarge(fmt.Sprintf("packs to more than %d MiB", signed.MaxArchive>>20))
+	if len(p.Archive) > signed.MaxArchive || p.unpacked > signed.MaxUnpacked {
+		return nil, p.archiveTooLarge(fmt.Sprintf("packs to more than %d MiB", signed.MaxArchive>>20))
 	}
 	p.reviewUnwatched()
 	p.noteSurprises()
-	return &p.Packed, nil
+	return new(p.Packed), nil // A copy, so that the packer's memory is freed during a long upload.
 }
 
 func (p *packer) prepare() (err error) {
@@ -365,15 +389,26 @@ func (p *packer) link(name, target string) *tar.Header {
 func (p *packer) checkWhole() error {
 	var size int64
 	for _, entry := range p.entries {
-		size += entry.Size
+		if p.isLarge(entry) {
+			p.uncut += entry.Size
+		} else {
+			size += entry.Size
+		}
 	}
 	if len(p.entries) > signed.MaxEntries || size > signed.MaxUnpacked {
-		return p.tooLarge(fmt.Sprintf("has more than %d files or %d MiB", signed.MaxEntries, signed.MaxUnpacked>>20))
+		return p.archiveTooLarge(
+			fmt.Sprintf("has more than %d files or %d MiB", signed.MaxEntries, signed.MaxUnpacked>>20))
+	}
+	// Within these limits, the large files cannot have more than signed.MaxPieces.
+	if p.uncut > signed.MaxLarge {
+		return fmt.Errorf("%s has more than %d GiB, and its largest part is %s; "+
+			"leave that out with --exclude, or let apply download it",
+			p.folder, signed.MaxLarge>>30, largestPart(p.entries))
 	}
 
 	hasApply := p.scripts.Unix || p.scripts.Windows
 	switch {
-	case !hasApply && p.applyOptional:
+	case !hasApply && p.forRun:
 		p.scripts.Unix = true // The folder may be for any system, so shell scripts must have Unix line endings.
 	case !hasApply:
 		reason := "the folder needs this script, or for Windows apply.ps1 or apply.cmd"
@@ -407,21 +442,30 @@ func (p *packer) checkNames() {
 	}
 }
 
-// tooLarge returns an error that names the largest part of the folder.
-func (p *packer) tooLarge(problem string) error {
+// archiveTooLarge returns an error for a folder whose small files exceed a limit. It names their largest part.
+func (p *packer) archiveTooLarge(problem string) error {
+	largest := largestPart(slices.DeleteFunc(slices.Clone(p.entries), p.isLarge))
+	if p.forRun {
+		return fmt.Errorf("%s %s, and its largest part is %s; leave that out, or send it with pacectl push",
+			p.folder, problem, largest)
+	}
+	return fmt.Errorf("%s %s in small files, and their largest part is %s; "+
+		"leave that out with --exclude, or put it into one tar file that apply unpacks", p.folder, problem, largest)
+}
+
+// largestPart returns the file or subfolder at the top of the folder that takes the most space.
+func largestPart(entries []*tar.Header) (largest string) {
 	const blockSize = 4096 // so that many small files count too
 
 	sizes := map[string]int64{}
-	largest := ""
-	for _, entry := range p.entries {
+	for _, entry := range entries {
 		top, _, _ := strings.Cut(entry.Name, "/")
 		sizes[top] += entry.Size + blockSize
 		if sizes[top] > sizes[largest] {
 			largest = top
 		}
 	}
-	return fmt.Errorf("%s %s, and its largest part is %s; leave that out with --exclude, or let apply download it",
-		p.folder, problem, largest)
+	return largest
 }
 
 // writeArchive compresses each entry by itself. A file that has not changed then gives the same bytes in the next
@@ -433,12 +477,21 @@ func (p *packer) writeArchive() error {
 
 	for _, entry := range p.entries {
 		content, err := p.read(entry)
+		if p.ctx.Err() != nil {
+			return p.ctx.Err()
+		}
 		if err != nil {
 			p.refuse(entry.Name, err)
 			continue
 		}
 
-		if err := files.WriteHeader(entry); err != nil {
+		header := *entry
+		header.Size = int64(len(content))
+		if p.isLarge(entry) {
+			header.Typeflag = signed.TypeLarge
+		}
+		p.unpacked += header.Size
+		if err := files.WriteHeader(&header); err != nil {
 			return err
 		}
 		_, err = files.Write(content)
@@ -453,18 +506,25 @@ func (p *packer) writeArchive() error {
 	return err
 }
 
-// read returns an entry's content, and updates the entry's size and mode. It fails if the file must not be in a bundle,
-// such as a private key, or would not work on the machines, such as a shell script with Windows line endings.
+// read returns what the archive holds for an entry: its content, or the list of its pieces. See inspect for its errors.
 func (p *packer) read(entry *tar.Header) ([]byte, error) {
 	if entry.Typeflag != tar.TypeReg {
 		return nil, nil
 	}
+	if p.isLarge(entry) {
+		return p.cut(entry)
+	}
+
 	content, err := p.root.ReadFile(entry.Name)
 	if err != nil {
 		return nil, err
 	}
+	return content, p.inspect(entry, content)
+}
 
-	entry.Size = int64(len(content))
+// inspect checks a file's content, or the start of it, and updates the entry's mode. It fails if the file must not be
+// in a bundle, such as a private key, or would not work on the machines, such as a script with Windows line endings.
+func (p *packer) inspect(entry *tar.Header, content []byte) error {
 	// Make every program executable. Windows has no mode that could say so, and all systems must pack the same bytes.
 	if isProgram(content) {
 		entry.Mode = 0o755
@@ -473,10 +533,7 @@ func (p *packer) read(entry *tar.Header) ([]byte, error) {
 	// Run both checks even if the first fails, because each records what it finds.
 	contentErr := p.checkContent(entry.Name, content)
 	reviewErr := p.reviewFile(entry.Name, content)
-	if contentErr != nil {
-		return content, contentErr
-	}
-	return content, reviewErr
+	return cmp.Or(contentErr, reviewErr)
 }
 
 func exists(file string) bool {

@@ -18,6 +18,7 @@ import (
 	"github.com/google/go-cmp/cmp"
 
 	"pace-node/internal/rollout/pack"
+	"pace-node/internal/signed"
 	"pace-node/test/bundletest"
 )
 
@@ -303,8 +304,13 @@ func TestPrivateKeysAreFoundAnywhereInAFile(t *testing.T) {
 func TestTooLargeFolderNamesItsLargestPart(t *testing.T) {
 	folder := bundletest.Folder(t, files{"apply": "", "images/disk": ""})
 	check(t, os.Truncate(filepath.Join(folder, "images/disk"), 1<<30))
+	if _, err := pack.ForRun(folder, pack.Filter{}); !strings.Contains(fmt.Sprint(err), "images") {
+		t.Errorf("for a run: got %v", err)
+	}
+
+	check(t, os.Truncate(filepath.Join(folder, "images/disk"), signed.MaxLarge+1))
 	if _, err := pack.Folder(folder, pack.Filter{}); !strings.Contains(fmt.Sprint(err), "images") {
-		t.Errorf("got %v", err)
+		t.Errorf("for a push: got %v", err)
 	}
 }
 

@@ -3,6 +3,7 @@
 //
 // The first request has the index, which lists the file's chunks. Each answer names the part that the leader wants
 // next. An answer with the size 0 means that the leader has the whole file.
+// A bundle's large files are not in that file. See large.go for how they follow it.
 package upload
 
 import (
@@ -26,8 +27,17 @@ const Timeout = 10 * time.Minute
 // uploadRetries is how often in a row an upload may fail without making progress. The pauses add up to 36 seconds.
 const uploadRetries = 8
 
-// Bundle pushes a bundle file, and returns once its rollout has started. It sends only the parts that the leader
-// lacks, and continues after a lost connection or with a new leader.
+// maxSends is how often the same bytes may be sent. An honest leader asks again only for what it has lost, or for what
+// only its predecessor had. Without a limit, a hacked leader could keep an upload going for ever.
+const maxSends = 5
+
+var (
+	errEndless = api.Refuse("the leader asks for the same data again and again, so the upload was ended",
+		"Its disk may be faulty. To look for the cause, run: pacectl doctor")
+	errAwaitsPieces = api.Refuse("a majority of the voters lacks the bundle's large files", "Push its folder again.")
+)
+
+// Bundle pushes a bundle file without large files, as Push.Send does.
 // Before each part, it calls progress with the bytes that are left.
 func Bundle(ctx context.Context, send api.Caller, file []byte, policy fleet.Policy, progress func(left int64)) error {
 	return Send(ctx, pushOver(api.Push, send, progress), file, policy)
@@ -44,10 +54,7 @@ type uploadOp = api.Op[api.PushRequest, api.WantedPart]
 // pushOver returns a Receiver that sends each request as the operation op, with a timeout, and reports the progress.
 func pushOver(op uploadOp, send api.Caller, progress func(left int64)) Receiver {
 	return func(ctx context.Context, request api.PushRequest) (api.WantedPart, error) {
-		ctx, cancel := context.WithTimeout(ctx, Timeout)
-		defer cancel()
-
-		wanted, err := op.Call(ctx, send, request)
+		wanted, err := callWithTimeout(ctx, op, send, request)
 		if wanted.Size > 0 && progress != nil {
 			progress(wanted.Left)
 		}
@@ -60,7 +67,7 @@ type Receiver func(context.Context, api.PushRequest) (api.WantedPart, error)
 
 // Send uploads a file part by part, with one call of push for each request. It retries after transient errors.
 // policy has the rollout's options, such as the canary and the soak time.
-// A caller on the leader itself uses Send directly, instead of Bundle.
+// A caller on the leader itself uses Send directly, instead of Bundle. The voters must have the large files already.
 func Send(ctx context.Context, push Receiver, file []byte, policy fleet.Policy) error {
 	chunks, err := store.ListChunks(file)
 	if err != nil {
@@ -75,6 +82,7 @@ func Send(ctx context.Context, push Receiver, file []byte, policy fleet.Policy) 
 
 	request := first
 	var previousErr error
+	var accepted int // bytes
 	for failures := 0; ; {
 		wanted, err := push(ctx, request)
 		if previousErr != nil && api.HasCode(err, wire.CodeNotLeader) {
@@ -86,17 +94,19 @@ func Send(ctx context.Context, push Receiver, file []byte, policy fleet.Policy) 
 
 		if err != nil {
 			failures++
-			transient := api.FailureOf(err).Code == api.CodeNoAnswer || api.HasCode(err, wire.CodeBusy)
-			if !transient || failures > uploadRetries {
+			if !isTransient(err) {
 				return err
 			}
-			if !async.Sleep(ctx, time.Duration(failures)*time.Second) {
+			if mayRetry := pauseAfter(ctx, failures); !mayRetry {
 				return err
 			}
 			request = first // Send the index again. The leader, which may be a new one, then names the part it lacks.
 			continue
 		}
 
+		if wanted.AwaitsPieces {
+			return errAwaitsPieces
+		}
 		if wanted.Size == 0 {
 			return nil
 		}
@@ -109,8 +119,21 @@ func Send(ctx context.Context, push Receiver, file []byte, policy fleet.Policy) 
 		if sentPart := request.Index == nil; sentPart {
 			failures = 0
 		}
+		accepted += len(request.Part)
+		if accepted/maxSends > len(file) {
+			return errEndless
+		}
 
 		part := file[wanted.Offset : wanted.Offset+wanted.Size]
 		request = api.PushRequest{Bundle: first.Bundle, Offset: wanted.Offset, Part: part, Policy: policy}
 	}
+}
+
+func isTransient(err error) bool {
+	return api.FailureOf(err).Code == api.CodeNoAnswer || api.HasCode(err, wire.CodeBusy)
+}
+
+// pauseAfter waits before a retry. failures is how many there have been since the last progress.
+func pauseAfter(ctx context.Context, failures int) (mayRetry bool) {
+	return failures <= uploadRetries && async.Sleep(ctx, time.Duration(failures)*time.Second)
 }

@@ -2,7 +2,6 @@
 package rollouts
 
 import (
-	"math/rand/v2"
 	"slices"
 	"sync"
 	"testing"
@@ -99,10 +98,9 @@ func (s *site) leader() *host {
 
 func (s *site) files(c change) map[string]string {
 	s.locked(func() { s.changes[c.name] = c })
-	data := make([]byte, c.padding)
-	_, _ = rand.NewChaCha8([32]byte{}).Read(data)
+	files := map[string]string{}
+	bundletest.Pad(files, "data", bundletest.Random(0, c.padding))
 
-	files := map[string]string{"data": string(data)}
 	scripts := map[string]bool{"ready": c.ready != nil, "apply": true, "undo": true, "check": c.check != nil}
 	scripts["facts"] = c.facts != nil
 	for name, present := range scripts {

@@ -1,0 +1,109 @@
+package pack
+
+// This file cuts large files into pieces. The archive only lists them, and the upload reads them from the folder again.
+// So packing needs little memory and no disk space, however large the files are.
+
+import (
+	"archive/tar"
+	"bytes"
+	"errors"
+	"fmt"
+	"io"
+	"os"
+	"regexp"
+
+	"pace-node/internal/api"
+	"pace-node/internal/config"
+	"pace-node/internal/signed"
+	"pace-node/internal/store"
+)
+
+// checkedSize is how many bytes at the start of a large file are checked, such as for private keys.
+const checkedSize = 1 << 20
+
+// powerShellFile matches the files to which a Windows machine may add a byte order mark.
+var powerShellFile = regexp.MustCompile(`(?i)\.(ps1|psm1|psd1)$`)
+
+var errChangedWhilePacking = errors.New("it has changed while it was packed; wait until it is written completely")
+
+// place is where a piece was found.
+type place struct {
+	name   string // of the file, in the folder
+	offset int64
+}
+
+// isLarge reports whether the archive gets the list of an entry's pieces, instead of its content.
+// A PowerShell script is never a large file, because a machine stores those exactly as they were signed.
+func (p *packer) isLarge(entry *tar.Header) bool {
+	if p.forRun || powerShellFile.MatchString(entry.Name) {
+		return false
+	}
+	return entry.Size > signed.MaxSmallFile
+}
+
+// cut checks the start of a large file, and returns the encoded list of its pieces. It reads the file once.
+func (p *packer) cut(entry *tar.Header) ([]byte, error) {
+	file, err := p.root.Open(entry.Name)
+	if err != nil {
+		return nil, err
+	}
+	defer file.Close()
+
+	start := make([]byte, min(entry.Size, checkedSize))
+	if _, err := io.ReadFull(file, start); errors.Is(err, io.EOF) || errors.Is(err, io.ErrUnexpectedEOF) {
+		return nil, errChangedWhilePacking
+	} else if err != nil {
+		return nil, err
+	}
+	if err := p.inspect(entry, start); err != nil {
+		return nil, err
+	}
+
+	var pieces signed.Pieces
+	var offset int64
+	content := io.LimitReader(io.MultiReader(bytes.NewReader(start), file), entry.Size+1) // One more shows growth.
+	err = store.CutPieces(content, func(piece signed.Piece) error {
+		pieces = append(pieces, piece)
+		p.places[piece] = place{name: entry.Name, offset: offset}
+		offset += int64(piece.Size)
+
+		p.uncut -= int64(piece.Size)
+		if p.progress != nil {
+			p.progress(p.uncut)
+		}
+		return p.ctx.Err()
+	})
+	if err == nil && offset != entry.Size {
+		err = errChangedWhilePacking
+	}
+	return pieces.Encode(), err
+}
+
+// ReadPiece reads a piece of one of the large files from the folder again, and verifies it.
+// It is safe for concurrent use.
+func (p *Packed) ReadPiece(piece signed.Piece) ([]byte, error) {
+	at, known := p.places[piece]
+	if !known {
+		return nil, fmt.Errorf("the folder has no piece %s", piece.Name())
+	}
+
+	file, err := os.OpenInRoot(p.folder, at.name)
+	if err != nil {
+		return nil, fmt.Errorf("cannot read %s again, to upload it: %w", at.name, err)
+	}
+	defer file.Close()
+
+	data := make([]byte, piece.Size)
+	read, err := file.ReadAt(data, at.offset)
+	if err != nil && !errors.Is(err, io.EOF) {
+		return nil, fmt.Errorf("cannot read %s again, to upload it: %w", at.name, err)
+	}
+	if signed.PieceOf(data[:read]) != piece {
+		return nil, &api.Failure{
+			Code: "failed", Exit: config.ExitFailed,
+			Reason: at.name + " has changed since it was packed, so nothing was pushed",
+			Remedy: "Push again, and leave the file alone until the upload ends. A retry sends only what is missing.",
+		}
+	}
+	return data, nil
+}
