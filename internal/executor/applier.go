@@ -61,8 +61,9 @@ type unpacked struct {
 	Push    int      `json:"push,omitempty"`   // see Request.Push
 	Inputs  string   `json:"inputs,omitempty"` // a digest of all that apply gets; see inputsOf
 
-	Secrets       map[string]secretTerms `json:"secrets,omitempty"`        // by name
-	ScriptDigests map[string]string      `json:"script_digests,omitempty"` // as unpacked, by the script's name
+	Secrets       map[string]secretTerms `json:"secrets,omitempty"`         // by name
+	ScriptDigests map[string]string      `json:"script_digests,omitempty"`  // as unpacked, by the script's name
+	HasLargeFiles bool                   `json:"has_large_files,omitempty"` // its folder has largeListFile
 }
 
 // has reports whether the bundle had a script when it was unpacked.
@@ -115,6 +116,9 @@ type applier struct {
 	labeling        sync.Mutex  // held during acceptLabels
 	unsaved         atomic.Bool // saving state has failed; the root unit must not exit until a retry succeeds
 
+	staging   chan struct{} // has an element during stage
+	inventory *inventory
+
 	mu      sync.Mutex
 	loaded  bool
 	state   state
@@ -134,7 +138,12 @@ func newApplier(home Home, options Options) *applier {
 		home:          home,
 		confirmations: make(chan confirmation, 1),
 		commands:      commands{byID: map[string]*execution{}},
+		staging:       make(chan struct{}, 1),
+		inventory:     loadInventory(home.Dir),
 		changed:       make(chan struct{}),
+	}
+	if a.SpaceOf == nil {
+		a.SpaceOf = durable.SpaceOf
 	}
 	if a.RunProcess == nil {
 		a.RunProcess = process.Run
@@ -144,6 +153,7 @@ func newApplier(home Home, options Options) *applier {
 	}
 	a.ctx, a.cancel = context.WithCancel(context.Background())
 	a.removeWorkspaces() // Commands of "pacectl run" in an earlier process may have left secrets in their folders.
+	a.removeOldStaged()
 	return a
 }
 
@@ -368,18 +378,23 @@ func (a *applier) start(j Job, file io.Reader) error {
 	}
 
 	attempt := a.reserveEntry(old.Status.Attempt)
-	if err := a.receive(attempt, header, file, j.Files); err != nil {
+	large, err := a.receive(attempt, header, file, j.Files)
+	if err != nil {
 		a.removeEntry(attempt)
-		return errors.Join(err, os.RemoveAll(a.path(attempt, "")))
+		a.inventory.removeAll(a.path(attempt, ""))
+		return err
 	}
 
 	s := a.newAttempt(old, attempt, header, floor, j.Request)
 	s.Status.Labels = labels
 	s.Trying.Inputs = inputs
+	s.Trying.HasLargeFiles = len(large) > 0
 	if err := a.receiveSecrets(&s, j.Request); err != nil {
 		a.removeEntry(attempt)
-		return errors.Join(err, os.RemoveAll(a.path(attempt, "")))
+		a.inventory.removeAll(a.path(attempt, ""))
+		return err
 	}
+	a.inventory.dropStaged() // The attempt's folder has them now. Those of another bundle are outdated.
 
 	s.Entry = a.describeAttempt(s, j.Carried)
 	// Write the previous attempt's result to the journal, and add the entry of this attempt.
@@ -430,6 +445,7 @@ func (a *applier) adopt(s state, header signed.Header, floor string, request Req
 		return err
 	}
 	a.removeUnusedFolders(s)
+	a.inventory.dropStaged()
 	return nil
 }
 
@@ -559,46 +575,68 @@ func checkSelector(h signed.Header, id string, labels map[string]string) error {
 		"to change them, run: pacectl label", ErrNotSelected, strings.Join(h.Only, " "))
 }
 
-// receive fills the folder of an attempt.
+// receive fills the folder of an attempt, and returns the bundle's large files.
 // It copies the archive to a file, verifies it while copying, and only then unpacks that file.
 // So it never parses bytes that the signature does not cover.
-func (a *applier) receive(attempt int64, h signed.Header, file io.Reader, provisioned map[string][]byte) error {
+func (a *applier) receive(
+	attempt int64, h signed.Header, file io.Reader, provisioned map[string][]byte,
+) ([]largeFile, error) {
 	if err := durable.MakeFolder(a.home.Dir); err != nil {
-		return err
+		return nil, err
 	}
 	if err := os.RemoveAll(a.path(attempt, "")); err != nil {
-		return err
+		return nil, err
 	}
 	if err := os.MkdirAll(a.path(attempt, provisionedDir), 0o700); err != nil {
-		return err
+		return nil, err
 	}
 
-	archive, err := os.Create(a.path(attempt, archiveFile))
+	var large []largeFile
+	err := withArchive(a.path(attempt, archiveFile), h, file, func(archive io.ReaderAt) (err error) {
+		if large, err = largeFilesOf(io.NewSectionReader(archive, 0, h.Size)); err != nil {
+			return err
+		}
+		if err := a.placeLargeFiles(attempt, large); err != nil {
+			return err
+		}
+		return unpack(io.NewSectionReader(archive, 0, h.Size), a.path(attempt, filesDir), largeFilesArePlaced)
+	})
+	if err != nil {
+		return nil, err
+	}
+	if findScript(a.path(attempt, filesDir), signed.ApplyScript, runtime.GOOS) == "" {
+		return nil, fmt.Errorf("the bundle has no script for %s; add apply, or for Windows apply.ps1", runtime.GOOS)
+	}
+
+	if err := writeProvisioned(a.path(attempt, provisionedDir), provisioned); err != nil {
+		return nil, err
+	}
+	alreadySynced := map[string]bool{}
+	for _, file := range large {
+		alreadySynced[filepath.Join(a.home.Dir, file.pathIn(attempt))] = true
+	}
+	return large, syncFolders(a.path(attempt, ""), alreadySynced)
+}
+
+// withArchive copies the archive that follows header h in file to a temporary file at path.
+// It calls use only if the copy is what was signed, and then deletes the copy.
+func withArchive(path string, h signed.Header, file io.Reader, use func(archive io.ReaderAt) error) error {
+	archive, err := os.Create(path)
 	if err != nil {
 		return err
 	}
-	defer os.Remove(archive.Name())
+	defer os.Remove(path)
 	defer archive.Close()
 	if err := h.CopyArchive(archive, file); err != nil {
 		return err
 	}
-
-	if err := unpack(io.NewSectionReader(archive, 0, h.Size), a.path(attempt, filesDir)); err != nil {
-		return err
-	}
-	if findScript(a.path(attempt, filesDir), signed.ApplyScript, runtime.GOOS) == "" {
-		return fmt.Errorf("the bundle has no script for %s; add apply, or for Windows apply.ps1", runtime.GOOS)
-	}
-
-	if err := writeProvisioned(a.path(attempt, provisionedDir), provisioned); err != nil {
-		return err
-	}
-	return syncFolders(a.path(attempt, ""))
+	return use(archive)
 }
 
 // removeUnusedFolders deletes the folders of all attempts that s no longer needs.
 // It ignores errors, because the next attempt calls it again.
 func (a *applier) removeUnusedFolders(s state) {
+	var unused []string
 	entries, _ := os.ReadDir(a.home.Dir)
 	for _, entry := range entries {
 		attempt, err := strconv.ParseInt(entry.Name(), 10, 64)
@@ -608,7 +646,8 @@ func (a *applier) removeUnusedFolders(s state) {
 
 		holds := func(b *unpacked) bool { return b != nil && b.Attempt == attempt }
 		if !holds(s.LastGood) && !holds(s.Trying) {
-			os.RemoveAll(filepath.Join(a.home.Dir, entry.Name()))
+			unused = append(unused, filepath.Join(a.home.Dir, entry.Name()))
 		}
 	}
+	a.inventory.removeAll(unused...)
 }

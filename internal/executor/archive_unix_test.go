@@ -60,7 +60,7 @@ func FuzzUnpackStaysInside(f *testing.F) {
 		}
 		before := describeOutside(top)
 
-		if err := unpack(archiveOf(lines), folder); err != nil && lines == honest {
+		if err := unpack(archiveOf(lines), folder, noLargeFiles); err != nil && lines == honest {
 			t.Fatal("control:", err)
 		}
 		if after := describeOutside(top); after != before {

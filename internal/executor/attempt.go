@@ -6,6 +6,7 @@ import (
 	"log/slog"
 	"time"
 
+	"pace-node/internal/durable"
 	"pace-node/internal/power"
 	"pace-node/internal/process"
 	"pace-node/internal/terms"
@@ -183,6 +184,8 @@ type Options struct {
 	Exec func(ctx context.Context, script string, env []string, out io.Writer) error
 	// RunProcess runs the program of a Command. Nil starts a real process.
 	RunProcess func(context.Context, process.Command) (process.Result, error)
+	// SpaceOf measures the disk that holds a path. Nil means durable.SpaceOf.
+	SpaceOf func(path string) (durable.DiskSpace, error)
 
 	// ownCgroup means that no other program shares this process's cgroup. Any other process in the cgroup was
 	// therefore started by a script, and can be reported as that script's daemon.

@@ -153,7 +153,12 @@ func commandLine(script string) ([]string, error) {
 
 // checkInterpreter refuses a text file that names no existing interpreter. The shell would guess, and run it itself.
 func checkInterpreter(script string) error {
-	content, err := os.ReadFile(script)
+	file, err := os.Open(script)
+	if err != nil {
+		return err
+	}
+	defer file.Close()
+	content, err := io.ReadAll(io.LimitReader(file, signed.MaxSmallFile)) // A script may be a program of any size.
 	if err != nil {
 		return err
 	}

@@ -5,3 +5,6 @@ var Serve = serve
 
 // NoPower is the Power of a machine that never reboots.
 type NoPower = noPower
+
+// HardLink creates the links to large files.
+var HardLink = &hardLink

@@ -6,6 +6,7 @@ import (
 	"crypto/sha256"
 	"errors"
 	"fmt"
+	"io"
 	"os"
 	"path/filepath"
 	"runtime"
@@ -60,11 +61,17 @@ func (a *applier) scriptDigests(b *unpacked) map[string]string {
 
 // fileDigest returns a file's SHA-256 in hex, or "" if the file cannot be read.
 func fileDigest(path string) string {
-	content, err := os.ReadFile(path)
+	file, err := os.Open(path)
 	if err != nil {
 		return ""
 	}
-	return fmt.Sprintf("%x", sha256.Sum256(content))
+	defer file.Close()
+
+	sum := sha256.New()
+	if _, err := io.Copy(sum, file); err != nil {
+		return ""
+	}
+	return fmt.Sprintf("%x", sum.Sum(nil))
 }
 
 // runScript runs a script of a bundle, if the bundle has it. It returns the end of the output. The error starts with
@@ -93,6 +100,22 @@ func (a *applier) runScript(bundle *unpacked, name string, rebootAttempt int64) 
 		return "", fmt.Errorf("%s was not run: %w", name, err)
 	}
 
+	env, err := a.environment(bundle)
+	if err != nil {
+		return "", fmt.Errorf("%s was not run: %w", name, err)
+	}
+	if rebootAttempt != noReboot {
+		env = append(env, "PACE_REBOOT="+a.path(rebootAttempt, rebootFile))
+	}
+
+	// Only a revert runs apply for another attempt. A script that has survived a restart already has its files.
+	isRevert := name == signed.ApplyScript && rebootAttempt != bundle.Attempt
+	if !a.isPending(bundle, name) {
+		if err := a.claimLargeFiles(bundle, isRevert); err != nil {
+			return "", fmt.Errorf("%s was not run: %w", name, err)
+		}
+	}
+
 	timeout := cmp.Or(bundle.Timeout, a.ApplyTimeout)
 	if onlyLooks(name) {
 		timeout = cmp.Or(bundle.CheckTimeout, signed.DefaultCheckTimeout)
@@ -104,14 +127,6 @@ func (a *applier) runScript(bundle *unpacked, name string, rebootAttempt int64) 
 	// A script may keep running while the node restarts. The time that it has already run counts towards its timeout.
 	ctx, cancel := context.WithTimeout(a.ctx, timeout-a.slot().Spent(script))
 	defer cancel()
-
-	env, err := a.environment(bundle)
-	if err != nil {
-		return "", fmt.Errorf("%s was not run: %w", name, err)
-	}
-	if rebootAttempt != noReboot {
-		env = append(env, "PACE_REBOOT="+a.path(rebootAttempt, rebootFile))
-	}
 
 	out := a.record(bundle, name)
 	defer out.section.close()

@@ -15,6 +15,7 @@ import (
 	"syscall"
 	"time"
 
+	"pace-node/internal/durable"
 	"pace-node/internal/durations"
 	"pace-node/internal/power"
 	"pace-node/internal/process"
@@ -24,6 +25,7 @@ import (
 // Under systemd, the node is a service without privileges, and a second unit, the root unit, runs scripts for it.
 // The two share only a socket. Each connection carries one call and one reply, both in JSON.
 // The bundle file directly follows a "start" call, and the archive of a folder follows a "command" call.
+// A "stage" call is followed by the bundle file, and then by the content of the large files that the call offers.
 // During an upgrade the two sides run different versions, so fields may be added but never changed.
 type (
 	// Call is a request from the node to the root unit. Each method reads only some of the fields; see dispatch.
@@ -38,6 +40,7 @@ type (
 		Command CommandJob  `json:"command,omitzero"`
 		Self    Identity    `json:"self,omitzero"`
 		Signers []string    `json:"signers,omitempty"`
+		Offered []int       `json:"offered,omitempty"` // large files, by their index in signed.LargeFiles
 	}
 	// Reply is the answer to a Call. Error and Refusal describe a failure. Each method fills at most one other field.
 	Reply struct {
@@ -51,6 +54,9 @@ type (
 		Holdings Holdings    `json:"holdings,omitzero"`
 
 		Command CommandResult `json:"command,omitzero"`
+
+		Lacking []int                `json:"lacking,omitempty"` // large files, as in Call.Offered
+		NoRoom  *durable.NoRoomError `json:"no_room,omitempty"` // the cause of Error, if it is of this type
 	}
 )
 
@@ -59,6 +65,7 @@ type Method string
 
 // The methods.
 const (
+	MethodStage    Method = "stage"    // verify a bundle, and list or copy the large files that the machine lacks
 	MethodStart    Method = "start"    // verify a bundle, and begin an attempt
 	MethodOutput   Method = "output"   // read what scripts and commands have printed
 	MethodWait     Method = "wait"     // wait until an attempt has left a phase
@@ -76,7 +83,7 @@ const (
 var Refusals = map[string]error{
 	"no-keys": ErrNoKeys, "untrusted": ErrUntrusted, "fleet": ErrFleet,
 	"older": ErrOlder, "damaged": signed.ErrDamaged, "busy": ErrBusy, "identity": ErrIdentity,
-	"not-selected": ErrNotSelected, "cannot-adopt": ErrCannotAdopt,
+	"not-selected": ErrNotSelected, "cannot-adopt": ErrCannotAdopt, "not-staged": ErrNotStaged,
 }
 
 const (
@@ -218,6 +225,7 @@ func (a *applier) handle(ctx context.Context, conn net.Conn) {
 
 	if err != nil {
 		answer.Error = errorLine(err.Error())
+		answer.NoRoom, _ = errors.AsType[*durable.NoRoomError](err)
 	}
 	for name, refusal := range Refusals {
 		if errors.Is(err, refusal) {
@@ -244,18 +252,34 @@ func (a *applier) receiveCall(ctx context.Context, conn net.Conn, hungUp func())
 			hungUp()
 		}()
 	}
-	return a.dispatch(ctx, request, io.MultiReader(decoder.Buffered(), conn))
+
+	var rest io.Reader = conn
+	if request.Method == MethodStage {
+		rest = patientReader{conn: conn}
+	}
+	return a.dispatch(ctx, request, io.MultiReader(decoder.Buffered(), rest))
+}
+
+// patientReader times out only after receiveTimeout without progress, because large files can take any time.
+type patientReader struct{ conn net.Conn }
+
+func (r patientReader) Read(p []byte) (int, error) {
+	r.conn.SetReadDeadline(time.Now().Add(receiveTimeout))
+	return r.conn.Read(p)
 }
 
 // dispatch runs a call's method. file is the bundle or the archive that follows the call.
 func (a *applier) dispatch(ctx context.Context, request Call, file io.Reader) (answer Reply, err error) {
 	switch request.Method {
+	case MethodStage:
+		answer.Lacking, err = a.stage(ctx, request.Self.Fleet, request.Offered, file)
 	case MethodStart:
 		err = a.start(request.Job, file)
 	case MethodConfirm:
 		err = a.confirm(confirmation{Attempt: request.Attempt, Phase: request.Phase, Problem: request.Problem})
 	case MethodCheck:
 		a.removeUnusedStdout() // Checks come regularly, so they also delete the old output of commands.
+		a.removeOldStaged()
 		answer.Status, err = a.check()
 	case MethodFacts:
 		answer.Facts, err = a.facts()
@@ -270,6 +294,7 @@ func (a *applier) dispatch(ctx context.Context, request Call, file io.Reader) (a
 	case MethodSigners:
 		err = a.followSigners(request.Self, request.Signers)
 	case MethodLeave:
+		a.inventory.dropStaged()
 		err = a.home.DeleteSecrets()
 	case MethodWait:
 		answer.Status, err = a.wait(ctx, request.Attempt, request.Phase)

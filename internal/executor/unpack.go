@@ -15,19 +15,30 @@ import (
 	"pace-node/internal/signed"
 )
 
+// Values for unpack's parameter allowLarge.
+const (
+	largeFilesArePlaced = true  // the folder already has them
+	noLargeFiles        = false // a command's folder cannot have any
+)
+
 // unpack extracts a tar.gz into a new folder. Links come last, so that nothing is ever written through one.
 // signed.ReadArchive refuses paths and links that leave the folder, and any entry but a file, a folder or a link.
-func unpack(archive io.Reader, folder string) error {
+func unpack(archive io.Reader, folder string, allowLarge bool) error {
 	var links []*tar.Header
 	err := signed.ReadArchive(archive, func(entry *tar.Header, content io.Reader) error {
-		if err := signed.CheckWindowsNames(entry); err != nil && runtime.GOOS == "windows" {
-			return fmt.Errorf("%w: %w", signed.ErrDamaged, err)
+		if err := checkName(entry); err != nil {
+			return err
 		}
 
 		target := filepath.Join(folder, entry.Name)
 		switch entry.Typeflag {
 		case tar.TypeDir:
 			return createFolder(target, unpackedMode(entry))
+		case signed.TypeLarge:
+			if !allowLarge {
+				return fmt.Errorf("%w: the content of %.100q is not in the archive", signed.ErrDamaged, entry.Name)
+			}
+			return nil
 		case tar.TypeSymlink:
 			links = append(links, entry)
 			return os.MkdirAll(filepath.Dir(target), 0o755)
@@ -51,6 +62,14 @@ func unpack(archive io.Reader, folder string) error {
 		if err := os.Symlink(filepath.FromSlash(link.Linkname), filepath.Join(folder, link.Name)); err != nil {
 			return fmt.Errorf("cannot unpack the bundle: %w", err)
 		}
+	}
+	return nil
+}
+
+// checkName returns an error if this operating system cannot hold an entry.
+func checkName(entry *tar.Header) error {
+	if err := signed.CheckWindowsNames(entry); err != nil && runtime.GOOS == "windows" {
+		return fmt.Errorf("%w: %w", signed.ErrDamaged, err)
 	}
 	return nil
 }
@@ -88,14 +107,14 @@ func createFile(path string, mode fs.FileMode, content io.Reader) error {
 
 // syncFolders syncs all files and folders below root, so that they survive a power cut.
 // One pass at the end is faster than syncing each file as it is written.
-func syncFolders(root string) error {
+func syncFolders(root string, alreadySynced map[string]bool) error {
 	return filepath.WalkDir(root, func(path string, entry fs.DirEntry, err error) error {
 		switch {
 		case err != nil:
 			return err
 		case entry.IsDir():
 			return durable.SyncFolder(path)
-		case entry.Type().IsRegular():
+		case entry.Type().IsRegular() && !alreadySynced[path]:
 			return syncFile(path)
 		}
 		return nil

@@ -119,7 +119,7 @@ func (w *workspace) unpackFolder() (string, error) {
 	}
 	defer os.Remove(archive.Name())
 	defer archive.Close()
-	if err := unpack(archive, w.path(filesDir)); err != nil {
+	if err := unpack(archive, w.path(filesDir), noLargeFiles); err != nil {
 		return "", err
 	}
 

@@ -21,7 +21,13 @@ var errNoReply = errors.New("the bundle service did not reply; run: journalctl -
 type remoteError struct{ reply executor.Reply }
 
 func (e remoteError) Error() string { return e.reply.Error }
-func (e remoteError) Unwrap() error { return executor.Refusals[e.reply.Refusal] }
+
+func (e remoteError) Unwrap() error {
+	if e.reply.NoRoom != nil {
+		return e.reply.NoRoom
+	}
+	return executor.Refusals[e.reply.Refusal]
+}
 
 // client calls the root unit.
 type client struct{ home executor.Home }

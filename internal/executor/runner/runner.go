@@ -55,8 +55,10 @@ func (r *Runner) Close() { r.backend.Close() }
 // A bundle may run again until a newer bundle for this machine has begun to apply. For example, birch can repeat #42
 // until it begins #43. From then on, it refuses #42.
 //
-// A refusal wraps one of these errors of package executor:
-// ErrNoKeys, ErrUntrusted, ErrFleet, ErrIdentity, ErrNotSelected, ErrOlder, ErrCannotAdopt, ErrDamaged or ErrBusy.
+// Call Stage first, unless the request is an adoption.
+//
+// A refusal wraps one of these errors of package executor: ErrNoKeys, ErrUntrusted, ErrFleet, ErrIdentity,
+// ErrNotSelected, ErrOlder, ErrCannotAdopt, ErrNotStaged, ErrDamaged or ErrBusy.
 func (r *Runner) Start(ctx context.Context, request executor.Request, file io.Reader) error {
 	job, err := newJob(request)
 	if err != nil {

@@ -1,0 +1,179 @@
+package executor
+
+import (
+	"cmp"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"os"
+	"path/filepath"
+	"syscall"
+	"time"
+
+	"pace-node/internal/async"
+	"pace-node/internal/durable"
+	"pace-node/internal/signed"
+)
+
+// Two attempts may share a large file, so a script of one can touch the file of the other. Say #41 and #42 both have
+// the program "setup", and the apply of #42 gives it to the user bob and then fails. The scripts of #41 must not run
+// bob's file. So before they run, #41 gets a new file with the signed bytes. If bob has changed them, no script runs.
+
+// These files are in the folder of an attempt that has large files.
+const (
+	largeListFile = "large.json" // a largeList
+	renewingFile  = "renewing"   // a large file, until it is complete
+)
+
+type largeList struct {
+	Files []largeFile `json:"files"`
+}
+
+// placeLargeFiles puts a bundle's large files into the new folder of an attempt, and keeps their list for renew.
+func (a *applier) placeLargeFiles(attempt int64, files []largeFile) error {
+	if len(files) == 0 {
+		return nil
+	}
+	if err := a.inventory.place(attempt, files); err != nil {
+		return err
+	}
+	list, err := json.Marshal(largeList{Files: files})
+	if err != nil {
+		return err
+	}
+	return os.WriteFile(a.path(attempt, largeListFile), list, 0o600) // receive syncs it.
+}
+
+// claimLargeFiles makes sure that a script of b finds no large file that a script of another attempt has touched.
+// A revert asks for all files as they were signed, so it also undoes what the scripts of b have done to them.
+func (a *applier) claimLargeFiles(b *unpacked, isRevert bool) error {
+	if !b.HasLargeFiles {
+		return nil
+	}
+	records := a.inventory.activate(b.Attempt)
+
+	var list largeList
+	if err := durable.ReadJSON(a.path(b.Attempt, largeListFile), &list); err != nil || len(list.Files) == 0 {
+		return fmt.Errorf("cannot read %s", a.path(b.Attempt, largeListFile))
+	}
+
+	updated := map[string]record{}
+	var err error
+	for _, file := range list.Files {
+		path := file.pathIn(b.Attempt)
+		r, isRecorded := records[path]
+		if mustRenew := r.Spoiled || (isRevert && !isRecorded); !mustRenew {
+			continue
+		}
+		if r.Failure != "" && !isRevert {
+			err = errors.New(r.Failure)
+			break
+		}
+
+		var renewed stamp
+		if renewed, err = a.renew(b.Attempt, file); err != nil {
+			if r.Spoiled && a.ctx.Err() == nil {
+				r.Failure = err.Error()
+				updated[path] = r
+			}
+			break
+		}
+		updated[path] = record{ID: file.ID, Attempt: b.Attempt, Stamp: renewed}
+	}
+	return cmp.Or(a.updateRecords(updated), err, a.awaitTick())
+}
+
+// renew replaces a large file in the folder of an attempt with a new file, which it verifies while it copies.
+func (a *applier) renew(attempt int64, file largeFile) (stamp, error) {
+	// A script may have given the file's folder to another user too. So follow no link out of the attempt's folder,
+	// and do not wait for a named pipe.
+	folder, err := os.OpenRoot(a.path(attempt, ""))
+	if err != nil {
+		return stamp{}, err
+	}
+	defer folder.Close()
+	name := filepath.Join(filesDir, file.Name)
+	touched, err := folder.OpenFile(name, os.O_RDONLY|syscall.O_NONBLOCK, 0)
+	if err != nil {
+		return stamp{}, errNotAsSigned(file, "moved or deleted")
+	}
+	defer touched.Close()
+	if info, err := touched.Stat(); err != nil || !info.Mode().IsRegular() || info.Size() != file.Size {
+		return stamp{}, errNotAsSigned(file, "changed")
+	}
+
+	temporary := a.path(attempt, renewingFile)
+	_ = os.Remove(temporary) // A crash may have left it.
+	defer os.Remove(temporary)
+	written, err := writeVerified(a.ctx, temporary, file, touched)
+	if errors.Is(err, signed.ErrDamaged) {
+		return stamp{}, errNotAsSigned(file, "changed")
+	}
+	if err == nil {
+		touched.Close() // Windows does not replace an open file.
+		err = folder.Rename(renewingFile, name)
+	}
+	if err != nil {
+		return stamp{}, fmt.Errorf("its large file %.100q was touched, and cannot be copied: %w", file.Name, err)
+	}
+
+	now, err := stampOf(a.path(attempt, name))
+	if err != nil || !now.equalButForLinks(written) {
+		return stamp{}, errNotAsSigned(file, "changed")
+	}
+	return now, nil
+}
+
+func errNotAsSigned(file largeFile, how string) error {
+	return fmt.Errorf("its large file %.100q was %s after it was verified; scripts should copy such a file first",
+		file.Name, how)
+}
+
+// updateRecords saves what renew has done. It flushes first, or a power cut could bring a replaced file back.
+func (a *applier) updateRecords(updated map[string]record) error {
+	if len(updated) == 0 {
+		return nil
+	}
+	if err := a.flush(); err != nil {
+		return err
+	}
+	for path, r := range updated {
+		a.inventory.add(path, r)
+	}
+	_ = a.inventory.save()
+	return nil
+}
+
+// awaitTick waits until the file system's clock has moved on from the newest stamps. That clock may tick only every few
+// milliseconds, or once a second. Within the same tick, a script could touch a file and leave its change time as it is.
+func (a *applier) awaitTick() error {
+	const gap, maxTries = time.Millisecond, 5000
+	if !a.inventory.takeRestamped() {
+		return nil
+	}
+
+	first, err := fileSystemTime(a.home.Dir)
+	for tries := 0; err == nil && tries < maxTries; tries++ {
+		var now int64
+		if now, err = fileSystemTime(a.home.Dir); err == nil && now != first {
+			return nil
+		}
+		if !async.Sleep(a.ctx, gap) {
+			return a.ctx.Err()
+		}
+	}
+	// The clock is unreadable, as on a full disk, or it stands still. Wait for the longest tick of any file system.
+	async.Sleep(a.ctx, 2*time.Second)
+	return a.ctx.Err()
+}
+
+// fileSystemTime returns the change time that a file in dir gets now.
+func fileSystemTime(dir string) (int64, error) {
+	path := filepath.Join(dir, "clock")
+	defer os.Remove(path)
+	if err := os.WriteFile(path, nil, 0o600); err != nil {
+		return 0, err
+	}
+	now, err := stampOf(path)
+	return now.Changed, err
+}

@@ -1,0 +1,383 @@
+//go:build unix
+
+package executor_test
+
+import (
+	"bytes"
+	"context"
+	"crypto/rand"
+	"errors"
+	"io"
+	"maps"
+	"os"
+	"path/filepath"
+	"runtime"
+	"strconv"
+	"strings"
+	"sync"
+	"syscall"
+	"testing"
+	"time"
+
+	"pace-node/internal/durable"
+	"pace-node/internal/executor"
+	"pace-node/internal/executor/runner"
+	"pace-node/internal/rollout/upload"
+	"pace-node/internal/signed"
+	"pace-node/test/bundletest"
+)
+
+var (
+	video = bundletest.Random(1, signed.MaxPiece+1) // at least two pieces
+	music = bundletest.Random(2, signed.MaxSmallFile+1)
+)
+
+const videoPath = "media/video"
+
+// videoPush returns a bundle with the video, and with more files. Its apply traces name and runs lines.
+// It fails first unless the video has the signed bytes, mode and owner.
+func (m *machine) videoPush(serial int64, name string, more files, lines ...string) upload.Push {
+	original := filepath.Join(bundletest.Folder(m.t, files{"video": video}), "video")
+	verify := "cmp " + videoPath + " '" + original + "'\n" +
+		`test -n "$(find ` + videoPath + ` -perm 644 -user "$(id -u)")"`
+	all := files{
+		videoPath: video, "undo": m.script("undo-" + name),
+		"apply": m.script(name, append([]string{verify}, lines...)...),
+	}
+	maps.Copy(all, more)
+	return m.key.Push(m.t, fleet, serial, nil, all)
+}
+
+func honest(p upload.Push) runner.ReadPiece {
+	return func(_ context.Context, piece signed.Piece) ([]byte, error) { return p.ReadPiece(piece) }
+}
+
+func (m *machine) stage(p upload.Push, read runner.ReadPiece) error {
+	return m.Stage(m.t.Context(), fleet, bytes.NewReader(p.File), int64(len(p.File)), read, nil)
+}
+
+func (m *machine) lacks(p upload.Push, want int) {
+	m.t.Helper()
+	got, err := m.Lacks(m.t.Context(), fleet, bytes.NewReader(p.File), int64(len(p.File)))
+	if err != nil || got != int64(want) {
+		m.t.Fatalf("the machine lacks %d bytes, %v; want %d", got, err, want)
+	}
+}
+
+// stages checks how many bytes staging copies, and returns the bundle file.
+func (m *machine) stages(p upload.Push, want int) []byte {
+	m.t.Helper()
+	m.lacks(p, want)
+	copied := 0
+	check(m.t, m.stage(p, func(_ context.Context, piece signed.Piece) ([]byte, error) {
+		copied += int(piece.Size)
+		return p.ReadPiece(piece)
+	}))
+	if copied != want {
+		m.t.Fatalf("copied %d bytes, want %d", copied, want)
+	}
+	return p.File
+}
+
+func (m *machine) stagedFiles() []string {
+	paths, _ := filepath.Glob(filepath.Join(m.home.Dir, "staged", "*"))
+	return paths
+}
+
+func (m *machine) hasStaged(want int) {
+	m.t.Helper()
+	if got := m.stagedFiles(); len(got) != want {
+		m.t.Fatalf("staged are %q, want %d files", got, want)
+	}
+}
+
+func (m *machine) pathIn(status executor.Status, name string) string {
+	return filepath.Join(m.home.Dir, strconv.FormatInt(status.Attempt, 10), "bundle", name)
+}
+
+func TestUntouchedLargeFilesAreCopiedOnce(t *testing.T) {
+	bothWays(t, func(t *testing.T, m *machine) {
+		first := m.videoPush(1, "one", nil)
+		m.refuses("a bundle that is not staged", first.File, executor.ErrNotStaged)
+		m.applies(m.stages(first, len(video)))
+		m.applies(m.stages(first, 0))
+
+		m.reboot()
+		m.applies(m.stages(m.videoPush(2, "two", files{"music": music}), len(music)))
+
+		failing := m.videoPush(3, "three", files{"renamed": music}, "false")
+		check(t, m.start(m.stages(failing, 0)))
+		m.ends(online, executor.Failed, 2)
+
+		// Two names never share a file, so the script's edit leaves the other one as it is.
+		twins := m.videoPush(4, "four", files{"a": music, "b": music}, "echo >>a", "! cmp -s a b")
+		m.applies(m.stages(twins, len(music)))
+		m.ran("one one two three undo-three two four")
+		m.hasStaged(0)
+	})
+}
+
+func TestWrongContentIsNeverStaged(t *testing.T) {
+	bothWays(t, func(t *testing.T, m *machine) {
+		push := m.videoPush(1, "one", nil)
+		for name, change := range map[string]func([]byte) []byte{
+			"wrong": func(data []byte) []byte { return make([]byte, len(data)) },
+			"short": func(data []byte) []byte { return data[:len(data)-1] },
+			"long":  func(data []byte) []byte { return append(data, 0) },
+			"empty": func([]byte) []byte { return nil },
+		} {
+			err := m.stage(push, func(_ context.Context, piece signed.Piece) ([]byte, error) {
+				data, err := push.ReadPiece(piece)
+				return change(data), err
+			})
+			if !errors.Is(err, signed.ErrDamaged) {
+				t.Errorf("%s content: got %v", name, err)
+			}
+			m.hasStaged(0)
+			m.refuses(name+" content", push.File, executor.ErrNotStaged)
+		}
+
+		m.applies(m.stages(push, len(video)))
+		m.ran("one")
+	})
+}
+
+func TestStagingStopsAtTheSignedSize(t *testing.T) {
+	m := newMachine(t, "")
+	push := m.videoPush(1, "one", nil)
+	m.stop()
+
+	root := executor.NewInProcess(m.home, m.options)
+	call := executor.Call{Method: executor.MethodStage, Self: executor.Identity{Fleet: fleet}, Offered: []int{0}}
+	endless := io.MultiReader(bytes.NewReader(push.File), strings.NewReader(video), rand.Reader)
+	_, err := root.Do(t.Context(), call, endless)
+	check(t, err)
+	root.Close()
+
+	m.reboot()
+	m.applies(m.stages(push, 0))
+}
+
+func TestOnlyTrustedBundlesAreStaged(t *testing.T) {
+	m := newMachine(t, socketPath(t))
+	content := files{"apply": m.script("one"), "music": music}
+	altered := m.key.Push(t, fleet, 1, nil, content)
+	altered.File[len(altered.File)-1] ^= 1 // in the checksum of gzip, which the node does not read
+
+	for want, push := range map[error]upload.Push{
+		executor.ErrUntrusted: bundletest.NewKey(t).Push(t, fleet, 1, nil, content),
+		executor.ErrFleet:     m.key.Push(t, "0ther000", 1, nil, content),
+		signed.ErrDamaged:     altered,
+	} {
+		if err := m.stage(push, honest(push)); !errors.Is(err, want) {
+			t.Errorf("got %v, want %v", err, want)
+		}
+	}
+	m.hasStaged(0)
+	m.applies(m.stages(m.key.Push(t, fleet, 1, nil, content), len(music)))
+}
+
+func TestATouchedStagedFileIsNotUsed(t *testing.T) {
+	m := newMachine(t, "")
+	push := m.videoPush(1, "one", nil)
+	m.stages(push, len(video))
+	check(t, os.Chmod(m.stagedFiles()[0], 0o666))
+	m.refuses("a touched file", push.File, executor.ErrNotStaged)
+
+	m.applies(m.stages(push, len(video)))
+	m.ran("one")
+}
+
+func TestStagingContinuesAndKeepsOneBundle(t *testing.T) {
+	bothWays(t, func(t *testing.T, m *machine) {
+		push := m.videoPush(1, "one", files{"z-music": music})
+		errCut := errors.New("the piece is gone")
+		err := m.stage(push, func(_ context.Context, piece signed.Piece) ([]byte, error) {
+			if piece == signed.PieceOf([]byte(music)) {
+				return nil, errCut
+			}
+			return push.ReadPiece(piece)
+		})
+		if !errors.Is(err, errCut) {
+			t.Fatalf("got %v", err)
+		}
+		m.reboot()
+		m.stages(push, len(music))
+		m.hasStaged(2)
+
+		m.stages(m.videoPush(2, "two", nil), 0)
+		m.hasStaged(1)
+		m.applies(m.bundle(3, "three"))
+		m.hasStaged(0)
+
+		m.stages(push, len(video)+len(music))
+		longAgo := time.Now().AddDate(0, -1, 0)
+		check(t, os.Chtimes(filepath.Join(m.home.Dir, "staged"), longAgo, longAgo))
+		m.reboot()
+		m.lacks(push, len(video)+len(music))
+	})
+}
+
+func TestALackOfRoomLeavesNothingStaged(t *testing.T) {
+	bothWays(t, func(t *testing.T, m *machine) {
+		m.stages(m.videoPush(1, "one", nil), len(video))
+		disk := durable.DiskSpace{Size: 10_000_000, Free: 1_000_000}
+		m.options.SpaceOf = func(string) (durable.DiskSpace, error) { return disk, nil }
+		m.reboot()
+
+		push := m.videoPush(2, "two", files{"music": music})
+		err := m.stage(push, honest(push))
+		noRoom, _ := errors.AsType[*durable.NoRoomError](err)
+		if noRoom == nil || noRoom.Needed != disk.Reserve()+int64(len(video)+len(music)) {
+			t.Fatalf("got %#v", err)
+		}
+		m.hasStaged(0)
+	})
+}
+
+func TestStalledStagingBlocksNoRevertAndNoCheck(t *testing.T) {
+	bothWays(t, func(t *testing.T, m *machine) {
+		m.applies(m.stages(m.videoPush(1, "one", files{"check": m.script("check")}), len(video)))
+		failing := m.stages(m.videoPush(2, "two", nil, "chmod 600 "+videoPath, "false"), 0)
+
+		stalled, release := make(chan struct{}), make(chan struct{})
+		var staging sync.WaitGroup
+		defer staging.Wait()
+		defer close(release)
+		slow := m.videoPush(3, "three", files{"music": music})
+		staging.Go(func() {
+			_ = m.stage(slow, func(context.Context, signed.Piece) ([]byte, error) {
+				close(stalled)
+				<-release
+				return nil, io.ErrClosedPipe
+			})
+		})
+		<-stalled
+
+		check(t, m.start(failing))
+		m.ends(online, executor.Failed, 1)
+		_, err := m.Check(t.Context())
+		check(t, err)
+		m.ran("one check two undo-two one check")
+	})
+}
+
+// touches lists what a script may do to the video. keepsBytes says whether another link still has the signed bytes.
+// $OUT is a folder outside the bundle.
+var touches = []struct {
+	name, line string
+	keepsBytes bool
+}{
+	{"edit", "printf x | dd of=media/video conv=notrunc", false},
+	{"append", "echo >>media/video", false},
+	{"hidden edit", `touch -r media/video "$OUT/t"; printf x | dd of=media/video conv=notrunc; ` +
+		`touch -r "$OUT/t" media/video`, false},
+	{"chmod", "chmod 666 media/video", true},
+	{"chmod and back", "chmod 666 media/video; chmod 644 media/video", true},
+	{"link", `ln media/video "$OUT"`, true},
+	{"move", `mv media/video "$OUT"`, true},
+	{"move its folder", `mv media "$OUT"`, true},
+}
+
+func TestTheNextPushReusesNoTouchedFile(t *testing.T) {
+	for _, touch := range touches {
+		t.Run(touch.name, func(t *testing.T) {
+			t.Parallel()
+			m := newMachine(t, "")
+			m.applies(m.stages(m.videoPush(1, "one", nil, "OUT='"+t.TempDir()+"'", touch.line), len(video)))
+			m.applies(m.stages(m.videoPush(2, "two", nil), len(video)))
+		})
+	}
+}
+
+func TestARevertGetsTheSignedBytesOrSkipsApply(t *testing.T) {
+	for _, touch := range touches {
+		t.Run(touch.name, func(t *testing.T) {
+			t.Parallel()
+			m := newMachine(t, "")
+			first := m.applies(m.stages(m.videoPush(1, "one", files{"facts": m.script("facts")}), len(video)))
+			shared, err := os.Open(m.pathIn(first, videoPath)) // An open file keeps its inode's number in use.
+			check(t, err)
+			defer shared.Close()
+
+			second := m.videoPush(2, "two", nil, "OUT='"+t.TempDir()+"'", touch.line, "false")
+			check(t, m.start(m.stages(second, 0)))
+			if !touch.keepsBytes {
+				status := m.ends(online, executor.Failed, 0)
+				facts, err := m.Facts(t.Context())
+				check(t, err)
+				if !strings.Contains(status.RevertError, videoPath) || !strings.Contains(facts.Error, videoPath) {
+					t.Errorf("the errors do not name the file: %q, %q", status.RevertError, facts.Error)
+				}
+				m.ran("one two undo-two")
+				m.applies(m.stages(m.videoPush(3, "three", nil), len(video)))
+				return
+			}
+
+			m.ends(online, executor.Failed, 1)
+			m.ran("one two undo-two one")
+			before, err := shared.Stat()
+			check(t, err)
+			after, err := os.Stat(m.pathIn(first, videoPath))
+			check(t, err)
+			if os.SameFile(before, after) {
+				t.Error("the revert has used the touched file")
+			}
+			m.applies(m.stages(m.videoPush(3, "three", nil), 0))
+		})
+	}
+}
+
+func TestARevertSkipsAnApplyThatHasMovedItsFile(t *testing.T) {
+	m := newMachine(t, "")
+	m.applies(m.stages(m.videoPush(1, "one", nil, "mv media/video '"+t.TempDir()+"'"), len(video)))
+	check(t, m.start(m.bundle(2, "two", "false")))
+	if status := m.ends(online, executor.Failed, 0); !strings.Contains(status.RevertError, videoPath) {
+		t.Errorf("the error does not name the file: %q", status.RevertError)
+	}
+	m.ran("one two undo-two")
+}
+
+func TestScriptsSeeTheirOwnChangesButNotThoseOfAnotherPush(t *testing.T) {
+	m := newMachine(t, "")
+	const isPrivate, isPublic = `test -n "$(find media/video -perm 600)"`, `test -n "$(find media/video -perm 644)"`
+	m.applies(m.stages(m.videoPush(1, "one", files{"check": m.script("check-one", isPublic)}), len(video)))
+
+	// No revert follows a deferral, but the check of the first push runs again.
+	deferring := files{"ready": m.script("ready", "chmod 600 media/video", "exit 75")}
+	check(t, m.start(m.stages(m.videoPush(2, "two", deferring), 0)))
+	m.ends(online, executor.Deferred, 1)
+	if status, err := m.Check(t.Context()); err != nil || status.Unhealthy != "" {
+		t.Fatalf("got %+v, %v", status, err)
+	}
+
+	own := files{"check": m.script("check-three", isPrivate)}
+	m.applies(m.stages(m.videoPush(3, "three", own, "chmod 600 media/video"), 0))
+	m.ran("one check-one ready check-one three check-three")
+}
+
+func TestAFileThatIsOpenForWritingIsNotReused(t *testing.T) {
+	if runtime.GOOS != "linux" {
+		t.Skip("macOS cannot tell")
+	}
+	m := newMachine(t, "")
+	first := m.applies(m.stages(m.videoPush(1, "one", nil), len(video)))
+	second := m.videoPush(2, "two", nil)
+	m.lacks(second, 0)
+
+	held, err := os.OpenFile(m.pathIn(first, videoPath), os.O_WRONLY, 0)
+	check(t, err)
+	defer held.Close()
+	m.applies(m.stages(second, len(video)))
+}
+
+func TestWithoutHardLinksEachAttemptGetsACopy(t *testing.T) {
+	*executor.HardLink = func(string, string) error { return syscall.EPERM }
+	t.Cleanup(func() { *executor.HardLink = os.Link })
+
+	m := newMachine(t, "")
+	m.applies(m.stages(m.videoPush(1, "one", nil), len(video)))
+	check(t, m.start(m.stages(m.videoPush(2, "two", nil, "echo >>media/video", "false"), len(video))))
+	m.ends(online, executor.Failed, 1)
+	m.ran("one two undo-two one")
+}
