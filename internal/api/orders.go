@@ -92,6 +92,9 @@ var (
 	OrderDeferral = declareOrder("deferral", fromLeader|afterSigners, OrderHandlers.Deferral)
 	OrderHoldings = declareOrder("holdings", fromLeader, OrderHandlers.Holdings)
 	OrderOutput   = declareOrder("output", forRepair, OrderHandlers.ReadOutput)
+
+	OrderCopyPieces = declareOrder("copy-pieces", fromLeader, OrderHandlers.CopyPieces)
+	OrderPiecesLeft = declareOrder("pieces-left", fromLeader, OrderHandlers.PiecesLeft)
 )
 
 // RolloutOrders is implemented in rollout/machine.
@@ -106,6 +109,12 @@ type RolloutOrders interface {
 	// Holdings returns the push, secrets and labels that the machine has accepted, without the secrets' values.
 	Holdings(context.Context, None) (executor.Holdings, error)
 	ReadOutput(context.Context, executor.OutputQuery) (executor.Chunk, error)
+
+	// CopyPieces makes a voter start to fetch a bundle's large files, and says how much of them it lacks.
+	// A refusal means that the voter has no room for them. After "busy", a retry may help.
+	CopyPieces(context.Context, CopyRequest) (DownloadProgress, error)
+	// PiecesLeft only says how much of a bundle's large files the machine lacks.
+	PiecesLeft(context.Context, fleet.Bundle) (DownloadProgress, error)
 }
 
 // ProbeRequest asks a machine for its state, before the leader plans a rollout's next step.
@@ -124,7 +133,7 @@ type ProbeAnswer struct {
 	Unsure    bool   `json:"unsure,omitempty"` // the machine cannot read its latest attempt, so Progress may be wrong
 
 	Hold   fleet.Hold   `json:"hold,omitzero"`    // from the machine's own administrator
-	Stored bool         `json:"stored,omitempty"` // the machine has the bundle's file
+	Stored bool         `json:"stored,omitempty"` // the machine has the bundle's file and its pieces
 	Subnet netip.Prefix `json:"subnet,omitzero"`  // from which the machine reaches the leader
 }
 
@@ -151,6 +160,9 @@ type PrepareRequest struct {
 type PrepareAnswer struct {
 	// NeighbourFailed says why the neighbour did not deliver. The leader then names another source.
 	NeighbourFailed string `json:"neighbour_failed,omitempty"`
+	// MustCopy means that the download is complete, but that root must still copy the bundle's large files.
+	// The leader then repeats its request. So the machine gives up its site's link first, and serves its neighbours.
+	MustCopy bool `json:"must_copy,omitempty"`
 }
 
 // DownloadProgress says how far a machine's download of a bundle is.

@@ -264,7 +264,10 @@ func (n *Node) openConfiguration(cfg Config) (err error) {
 	describeMachine := func() executor.Request {
 		return executor.Request{Name: self.Name(), Provisioned: filepath.Join(provisioned, "current")}
 	}
-	b.Bundles = bundles.NewStore(self, filepath.Join(dir, statedir.RolloutDir), b.Log)
+	b.Bundles = bundles.NewStore(bundles.Config{
+		Node: self, Dir: filepath.Join(dir, statedir.RolloutDir), PiecesDir: filepath.Join(dir, statedir.PiecesDir),
+		Space: b.Dir.DiskSpace, Logger: b.Log,
+	})
 	b.Machine = machine.New(machine.Config{
 		Node: self, Bundles: b.Bundles, Runner: scriptRunner, Signers: b.Signers, Logger: b.Log,
 		HoldFile: filepath.Join(dir, statedir.HoldFile), Power: cfg.Bundles.Power,

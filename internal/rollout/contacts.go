@@ -53,10 +53,11 @@ type contact struct {
 	hold      fleet.Hold // its local hold, as of the latest probe
 
 	// A site is the machines that share one link to the voters.
-	network string       // its site according to its addresses, as of the latest probe
-	site    string       // network, unless an operator's label overrides that
-	stored  string       // the digest of a bundle file on its disk, which may not be verified yet
-	has     fleet.Bundle // the bundle that it is ready to apply
+	network  string       // its site according to its addresses, as of the latest probe
+	site     string       // network, unless an operator's label overrides that
+	stored   string       // the digest of a bundle file on its disk, which may not be verified yet
+	has      fleet.Bundle // the bundle that it is ready to apply
+	mustCopy fleet.Bundle // its latest download has ended with api.PrepareAnswer.MustCopy for this bundle
 
 	problem    string
 	failures   int // in a row

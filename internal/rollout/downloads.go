@@ -126,10 +126,18 @@ func (l *leader) endDownload(d tracker.Download, answer api.PrepareAnswer, err e
 	case errors.Is(err, errRequeued): // The leader has cancelled it, so the machine gets no backoff.
 	case err != nil:
 		c.fail(api.ReasonOf(err))
+	case answer.MustCopy && c.mustCopy == d.Bundle: // Without a backoff, a machine could keep the leader busy.
+		c.fail("it had to download the bundle twice in a row")
+		c.mustCopy = fleet.Bundle{}
+	case answer.MustCopy: // The plan asks for another download, in which the machine only copies.
+		outcome = tracker.Complete
+		c.stored = d.Bundle.Digest
+		c.mustCopy = d.Bundle
 	case answer.NeighbourFailed == "": // The download has succeeded.
 		outcome = tracker.Complete
-		c.has = d.Bundle
 		c.stored = d.Bundle.Digest
+		c.has = d.Bundle
+		c.mustCopy = fleet.Bundle{}
 	case d.Neighbour == "":
 		c.fail("it blames a neighbour, but was told to download from a voter")
 	default:

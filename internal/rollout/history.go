@@ -17,7 +17,10 @@ import (
 	"pace-node/internal/signed"
 )
 
-const historyHint = "To list the pushes that are kept, run: pacectl history"
+const (
+	historyHint = "To list the pushes that are kept, run: pacectl history"
+	goneHint    = "Check out its commit, and push that."
+)
 
 // describeHistory lists the pushes that the voters keep, newest first.
 // changes has the planner's verdict on each change that some machine still lacks.
@@ -122,7 +125,7 @@ type storedPush struct {
 	io.Closer
 	header  signed.Header
 	archive io.Reader
-	repair  bool
+	*fleet.Push
 }
 
 // keptPush returns a push of the history.
@@ -148,10 +151,10 @@ func (s *Service) openPush(ctx context.Context, number int) (*storedPush, error)
 	file, err := s.store.Open(ctx, bundles.FileOf(past.Bundle))
 	if err != nil {
 		return nil, api.Refuse(fmt.Sprintf("the file of push #%d is gone: %s", past.Number, api.ReasonOf(err)),
-			"Check out its commit, and push that.")
+			goneHint)
 	}
 
-	push := &storedPush{Closer: file, archive: bufio.NewReader(file), repair: past.Repair}
+	push := &storedPush{Closer: file, archive: bufio.NewReader(file), Push: past}
 	if push.header, err = signed.ReadHeader(push.archive); err != nil {
 		file.Close()
 		return nil, err
@@ -159,13 +162,13 @@ func (s *Service) openPush(ctx context.Context, number int) (*storedPush, error)
 	return push, nil
 }
 
-// GetSignature returns the signed header of a push.
+// GetSignature returns the signed header of a push, and says whether its large files are gone.
 func (s *Service) GetSignature(ctx context.Context, _ api.Sender, ref api.PushRef) (api.Signature, error) {
 	push, err := s.openPush(ctx, ref.Number)
 	if err != nil {
 		return api.Signature{}, err
 	}
-	return api.Signature{Header: push.header.Raw}, push.Close()
+	return api.Signature{Header: push.header.Raw, Gone: s.whyGone(ctx, push.Push)}, push.Close()
 }
 
 // Rollback pushes the archive of an earlier push under a new signed header. It also ends a pause.
@@ -179,12 +182,15 @@ func (s *Service) Rollback(ctx context.Context, from api.Sender, request api.Rol
 	if err != nil {
 		return api.None{}, err
 	}
+	if err := s.restorePieces(ctx, push.Push); err != nil {
+		return api.None{}, err
+	}
 
 	// Handle it like any other push, which also verifies that the header matches the archive.
 	pushToSelf := func(ctx context.Context, part api.PushRequest) (api.WantedPart, error) {
 		return s.Push(ctx, from, part)
 	}
-	request.Policy.Repair = push.repair // Keep the --repair setting of the earlier push.
+	request.Policy.Repair = push.Repair // Keep the --repair setting of the earlier push.
 	if err := upload.Send(ctx, pushToSelf, file, request.Policy); err != nil {
 		return api.None{}, err
 	}

@@ -15,6 +15,7 @@ import (
 	"pace-node/internal/api"
 	"pace-node/internal/api/conditions"
 	"pace-node/internal/async"
+	"pace-node/internal/durable"
 	"pace-node/internal/fleet"
 	"pace-node/internal/rollout/bundles"
 	"pace-node/internal/rollout/upload"
@@ -89,6 +90,7 @@ func (all *uploads) announce(u *uploadSlot, file store.File) {
 
 // Push receives the index or a part of a bundle. Once the file is complete, it starts the rollout.
 // It returns the part to send next. An empty WantedPart without an error means that the push is committed.
+// If the bundle's large files are still missing, the answer has AwaitsPieces instead; see pieces.go.
 func (s *Service) Push(ctx context.Context, from api.Sender, request api.PushRequest) (api.WantedPart, error) {
 	if r := s.node.View().Rollout(); r != nil && r.Newest().Digest == request.Bundle.Digest {
 		// This push is already committed. The workstation has missed the answer, and repeats its last request.
@@ -114,13 +116,13 @@ func (s *Service) Push(ctx context.Context, from api.Sender, request api.PushReq
 	}
 
 	// The file is complete. Commit the push, and free the slot even if that fails.
-	err = s.commit(ctx, request, from)
+	awaitsPieces, err := s.commit(ctx, request, from)
 
 	u.Lock()
 	defer u.Unlock()
 	u.file = nil
 	u.committing = false
-	return api.WantedPart{}, err
+	return api.WantedPart{AwaitsPieces: awaitsPieces}, err
 }
 
 // limitedKeyOf returns the key's fingerprint if a request starts the upload of a limited key, and otherwise "".
@@ -194,47 +196,47 @@ func (s *Service) continueUpload(u *uploadSlot, request api.PushRequest) (_ *sto
 // After a disk error, this node tries to hand leadership to another voter, and redirects the command to that voter.
 // If that fails, the returned error names this machine, because the operator may be on another one.
 func (s *Service) explainDisk(ctx context.Context, err error, what, dir string) error {
-	failure, ok := errors.AsType[syscall.Errno](err)
-	if !ok {
+	var cause string
+	name := s.name(s.node.ID())
+	if failure, ok := errors.AsType[syscall.Errno](err); ok {
+		cause = fmt.Sprintf("%s cannot write the %s to its disk, in %s: %v", name, what, dir, failure)
+	} else if noRoom, ok := errors.AsType[*durable.NoRoomError](err); ok {
+		cause = fmt.Sprintf("%s has %v", name, noRoom)
+	} else {
 		return err
 	}
-
-	name := s.name(s.node.ID())
-	cause := fmt.Sprintf("%s cannot write the %s to its disk, in %s: %v", name, what, dir, failure)
 	return s.node.DiskFailed(ctx, cause, "Nothing was changed. On "+name+": "+suggest.Command(suggest.ShowDisk, dir))
 }
 
 // commit validates the complete file, copies it to the voters, and starts its rollout.
-func (s *Service) commit(ctx context.Context, request api.PushRequest, from api.Sender) error {
+// If a majority of the voters lacks pieces of the bundle's large files, it starts nothing, and returns awaitsPieces.
+func (s *Service) commit(ctx context.Context, request api.PushRequest, from api.Sender) (awaitsPieces bool, _ error) {
 	push, err := s.inspect(ctx, request.Bundle)
 	if err != nil {
-		return err
+		return false, err
 	}
 	push.Policy = request.Policy
 	push.Limited = len(s.cfg.Signers.LimitOf(push.Signer)) > 0
-	if from.Limited && !push.Limited {
-		return api.ErrNeedsLimitedKey
-	}
-	if err := s.cfg.Signers.CheckSelector(push.Signer, push.Only); err != nil {
-		return err
-	}
-
 	command := fleet.AddPush(push, from.Key.String(), time.Now().Unix())
-	// Try the command on a copy of the state first, so that a refused push is not copied to the voters.
-	if trial := s.node.View().Try(command); trial.Err != "" {
-		return api.Refuse(trial.Err, trial.Hint)
-	}
-	// Refuse the push if no online machine trusts its key.
-	if err := s.cfg.Signers.CheckAccepted(ctx, push.Signer); err != nil {
-		return err
+	if err := s.checkAllowed(ctx, push, command, from); err != nil {
+		return false, err
 	}
 
 	if err := s.replicate(ctx, push); err != nil {
-		return api.Refuse("cannot copy the bundle to a majority of the voters: "+err.Error(), "pacectl status")
+		return false, api.Refuse("cannot copy the bundle to a majority of the voters: "+err.Error(), "pacectl status")
+	}
+	if push.LargeSize > 0 {
+		complete, err := s.expectPieces(ctx, push)
+		if err != nil {
+			return false, err
+		}
+		if !complete {
+			return true, nil
+		}
 	}
 
 	if err := s.node.Propose(ctx, command); err != nil {
-		return err
+		return false, err
 	}
 	// The push may fix a problem of the selected machines, so end their backoff.
 	for m := range s.node.View().Members() {
@@ -242,7 +244,22 @@ func (s *Service) commit(ctx context.Context, request api.PushRequest, from api.
 			s.ForgetProblem(m.ID)
 		}
 	}
-	return nil
+	return false, nil
+}
+
+// checkAllowed returns why the fleet refuses a push, or nil. command would commit the push.
+// It runs before anything is copied to the other voters, and before the upload of any large file.
+func (s *Service) checkAllowed(ctx context.Context, push fleet.Push, command fleet.Command, from api.Sender) error {
+	if from.Limited && !push.Limited {
+		return api.ErrNeedsLimitedKey
+	}
+	if err := s.cfg.Signers.CheckSelector(push.Signer, push.Only); err != nil {
+		return err
+	}
+	if trial := s.node.View().Try(command); trial.Err != "" { // This applies the command to a copy of the state.
+		return api.Refuse(trial.Err, trial.Hint)
+	}
+	return s.cfg.Signers.CheckAccepted(ctx, push.Signer) // Some online machine must trust the key.
 }
 
 // inspect catches an operator's mistakes early. Security does not depend on it: each machine verifies for itself.
@@ -273,8 +290,18 @@ func (s *Service) inspect(ctx context.Context, b fleet.Bundle) (push fleet.Push,
 		header.Origin.Restores = 0
 	}
 
-	b.Serial = header.Serial
-	scripts, err := signed.FindScripts(io.NewSectionReader(file, int64(len(header.Raw)), header.Size))
+	archive := func() io.Reader { return io.NewSectionReader(file, int64(len(header.Raw)), header.Size) }
+	scripts, err := signed.FindScripts(archive())
+	if err != nil {
+		return push, err
+	}
+	largeFiles, err := signed.LargeFiles(archive())
+
+	// The workstation's request is not signed, so take only the file's digest and size from it.
+	b = fleet.Bundle{Serial: header.Serial, Digest: b.Digest, Size: b.Size}
+	for _, large := range largeFiles {
+		b.LargeSize += large.Pieces.Size()
+	}
 	return fleet.Push{
 		Bundle: b, Origin: header.Origin.Shortened(), Signer: header.Key, Unix: scripts.Unix, Windows: scripts.Windows,
 		Only: header.Only, Archive: header.SHA256, Timeout: cmp.Or(header.Timeout, signed.DefaultTimeout),

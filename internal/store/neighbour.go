@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"math"
+	"sync"
 	"time"
 )
 
@@ -49,11 +50,7 @@ func (s *Shared) IndexDigest(f File) string {
 // FetchFromNeighbour makes sure that the store has f, and asks only n for the content.
 // After an error, the verified chunks stay on disk for the next download.
 func (s *Shared) FetchFromNeighbour(ctx context.Context, f File, n Neighbour) error {
-	ask := n.withTimeout()
-	if n.Compare {
-		ask = s.withSpeedComparison(ask)
-	}
-
+	ask := s.askNeighbour(n)
 	owner := s.ownerOf(f)
 	return s.downloadWith(ctx, owner, f, verifyInUse, func() error {
 		chunks, err := s.trustedIndex(ctx, f, n.IndexDigest, ask)
@@ -65,6 +62,14 @@ func (s *Shared) FetchFromNeighbour(ctx context.Context, f File, n Neighbour) er
 		}
 		return err
 	})
+}
+
+// askNeighbour returns the function that one download uses to ask n. It is safe for concurrent use.
+func (s *Shared) askNeighbour(n Neighbour) askSource {
+	if n.Compare {
+		return s.withSpeedComparison(n.withTimeout())
+	}
+	return n.withTimeout()
 }
 
 // trustedIndex returns a list of f's chunks that a voter vouches for. If a voter has named the list's digest, the list
@@ -88,9 +93,13 @@ func (s *Shared) trustedIndex(ctx context.Context, f File, digest string, ask as
 
 // withTimeout returns an Ask that gives up on a slow neighbour, and whose errors wrap ErrNeighbour.
 func (n Neighbour) withTimeout() askSource {
+	var mu sync.Mutex
 	timeout := neighbourTimeout
+
 	return func(ctx context.Context, part Part) ([]byte, error) {
+		mu.Lock()
 		ctx, cancel := context.WithTimeout(ctx, timeout)
+		mu.Unlock()
 		defer cancel()
 
 		asked := time.Now()
@@ -102,6 +111,8 @@ func (n Neighbour) withTimeout() askSource {
 
 		// The timeout is a budget: waiting uses it up, and each byte that arrives earns some of it back.
 		earned := time.Duration(len(data)) * time.Second / minNeighbourSpeed
+		mu.Lock()
+		defer mu.Unlock()
 		timeout = min(timeout-time.Since(asked)+earned, neighbourTimeout)
 		return data, nil
 	}
@@ -111,34 +122,70 @@ func (n Neighbour) withTimeout() askSource {
 // Learners should apply a push before the voters do, but the voters do not wait for every slow download. Without the
 // comparison, a hacked neighbour could send slowly, so that the voters get the push before the learners of its site.
 func (s *Shared) withSpeedComparison(ask askSource) askSource {
-	since := time.Now()
-	received := 0
-	compareBelow := math.Inf(1) // Compare only below this speed. It starts infinite, so one comparison always happens.
-
+	meter := &speedMeter{since: time.Now(), compareBelow: math.Inf(1)}
 	return func(ctx context.Context, part Part) ([]byte, error) {
-		if took := time.Since(since); took >= compareAfter {
-			// Count at least minNeighbourSpeed, because the timeout deals with a slower neighbour. A speed near 0 would
-			// give the voter almost unlimited time in testVoterSpeed.
-			speed := max(float64(received)/took.Seconds(), minNeighbourSpeed)
-			if speed < compareBelow {
-				if s.testVoterSpeed(ctx, part.File, 2*speed) {
-					return nil, fmt.Errorf("%w: a voter is far faster", ErrNeighbour)
-				}
-				compareBelow = speed / 2 // Compare again only if the neighbour slows to half of this speed.
+		if speed, isDue := meter.takeComparison(); isDue {
+			if s.testVoterSpeed(ctx, part, 2*speed) {
+				return nil, fmt.Errorf("%w: a voter is far faster", ErrNeighbour)
 			}
-			since = time.Now()
-			received = 0
+			meter.restart()
 		}
 
 		data, err := ask(ctx, part)
-		received += len(data)
+		meter.add(len(data))
 		return data, err
 	}
 }
 
-// testVoterSpeed downloads a few parts of f from a voter, and reports whether that reaches speed, in bytes per second.
+// speedMeter measures a neighbour's speed, and says when to compare it with a voter's. It is safe for concurrent use.
+type speedMeter struct {
+	mu       sync.Mutex
+	since    time.Time
+	received int // bytes since then
+	// compareBelow is the speed below which a comparison is due. It starts infinite, so that one always happens.
+	compareBelow float64
+}
+
+func (m *speedMeter) add(bytes int) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	m.received += bytes
+}
+
+// restart begins a new measurement. The time of a comparison must not count against the neighbour.
+func (m *speedMeter) restart() {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	m.since = time.Now()
+	m.received = 0
+}
+
+// takeComparison ends a measurement that has lasted for compareAfter, and returns its result in bytes per second.
+// isDue means that the caller must compare that speed with a voter's.
+func (m *speedMeter) takeComparison() (speed float64, isDue bool) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	took := time.Since(m.since)
+	if took < compareAfter {
+		return 0, false
+	}
+
+	// Count at least minNeighbourSpeed, because the timeout deals with a slower neighbour. A speed near 0 would give
+	// the voter almost unlimited time in testVoterSpeed.
+	speed = max(float64(m.received)/took.Seconds(), minNeighbourSpeed)
+	m.since = time.Now()
+	m.received = 0
+	if speed >= m.compareBelow {
+		return speed, false
+	}
+	m.compareBelow = speed / 2 // Compare again only if the neighbour slows to half of this speed.
+	return speed, true
+}
+
+// testVoterSpeed downloads a few parts of the file of sample from a voter. It reports whether that reaches speed, in
+// bytes per second.
 // The parts begin small, and the first late part ends the test. So the test costs a slow link only a few bytes.
-func (s *Shared) testVoterSpeed(ctx context.Context, f File, speed float64) bool {
+func (s *Shared) testVoterSpeed(ctx context.Context, sample Part, speed float64) bool {
 	const roundTrip = 300 * time.Millisecond
 
 	voters := s.cfg.Sources()
@@ -148,7 +195,7 @@ func (s *Shared) testVoterSpeed(ctx context.Context, f File, speed float64) bool
 
 	due := time.Now() // when the parts so far would have arrived at exactly that speed
 	for size := int64(PartSize / 16); size <= PartSize; size *= 4 {
-		part := Part{File: f, Size: min(size, f.Size)}
+		part := Part{File: sample.File, Size: min(size, sample.File.Size), OfPiece: sample.OfPiece}
 		due = due.Add(time.Duration(float64(part.Size) / speed * float64(time.Second)))
 
 		// Each part may be late by one round trip, because the delay of a request outweighs a small part's transfer.

@@ -1,6 +1,7 @@
 package store
 
 import (
+	"cmp"
 	"context"
 	"sync"
 	"time"
@@ -55,13 +56,10 @@ func (w *Window) Observe(size int64, took time.Duration) {
 
 // Pipeline calls move for each piece, in order, and with as many calls at once as fit into the window.
 // At least one call runs, even if its piece is larger than the window. move must report its requests to Observe.
-// After the first error, Pipeline cancels the other calls, waits for them, and returns that error.
+// After the first error, Pipeline starts no more calls, waits for the running ones, and returns that error.
 func (w *Window) Pipeline(
 	ctx context.Context, pieces signed.Pieces, move func(context.Context, signed.Piece) error,
 ) error {
-	ctx, cancel := context.WithCancel(ctx)
-	defer cancel()
-
 	type result struct {
 		size int64
 		err  error
@@ -75,10 +73,7 @@ func (w *Window) Pipeline(
 		ended := <-results
 		running--
 		inFlight -= ended.size
-		if ended.err != nil && failure == nil {
-			failure = ended.err
-			cancel()
-		}
+		failure = cmp.Or(failure, ended.err)
 	}
 	hasRoom := func(size int64) bool {
 		return running == 0 || (running < maxInFlight && inFlight+size <= w.Size())

@@ -49,6 +49,16 @@ type Shared struct {
 type Part struct {
 	File         File
 	Offset, Size int64
+	OfPiece      bool // File is a piece of a large file, which a Pieces store serves
+}
+
+var errInvalidPart = errors.New("the part is too large, or outside the bundle")
+
+// isValid checks a Part with a size, which comes from another machine.
+func (p Part) isValid() bool {
+	validSize := p.Size > 0 && p.Size <= PartSize
+	insideFile := p.Offset >= 0 && p.Offset <= p.File.Size-p.Size // Offset+Size could overflow.
+	return validSize && insideFile
 }
 
 // AskPart requests a part from another machine, which answers with Serve.
@@ -86,13 +96,14 @@ func (s *Shared) Serve(part Part) ([]byte, error) {
 		return chunks.encode(), err
 	}
 
-	validSize := part.Size > 0 && part.Size <= PartSize
-	insideFile := part.Offset >= 0 && part.Offset <= part.File.Size-part.Size // Offset+Size could overflow.
-	if !validSize || !insideFile {
-		return nil, errors.New("the part is too large, or outside the bundle")
+	if !part.isValid() {
+		return nil, errInvalidPart
 	}
+	return readPart(s.path(part.File.Digest), part)
+}
 
-	file, err := os.Open(s.path(part.File.Digest))
+func readPart(path string, part Part) ([]byte, error) {
+	file, err := os.Open(path)
 	if err != nil {
 		return nil, err
 	}
@@ -181,11 +192,15 @@ func (s *Shared) DownloadLeft() int64 { return s.downloadLeft.Load() }
 // askSource is an AskPart for one source.
 type askSource func(context.Context, Part) ([]byte, error)
 
+func (s *Shared) askVoter(source string) askSource {
+	return func(ctx context.Context, part Part) ([]byte, error) { return s.ask(ctx, source, part) }
+}
+
 // download fetches f from the first source that delivers it, unless a copy of f was verified within maxAge.
 // The sources in preferred are tried first.
 func (s *Shared) download(ctx context.Context, owner string, f File, maxAge time.Duration, preferred []string) error {
 	downloadFrom := func(source string) error {
-		ask := func(ctx context.Context, part Part) ([]byte, error) { return s.ask(ctx, source, part) }
+		ask := s.askVoter(source)
 		chunks, err := ask(ctx, Part{File: f}) // A Part without a size asks for the list of chunks.
 		if err != nil {
 			return err

@@ -1,8 +1,8 @@
 // Package store keeps files under their SHA-256 digests. It verifies them, fetches those that are missing or damaged
 // from other machines, and deletes those that the fleet no longer needs.
 //
-// There are two kinds of store, which differ in who may read a file. A Shared store holds bundles: it serves any part
-// of a file to any member. A Private store holds secrets: it has no method that serves parts or lists chunks.
+// A Shared store holds bundle files: it serves any part of a file to any member. A Pieces store holds the large files
+// of those bundles, in pieces. A Private store holds secrets: it has no method that serves parts or lists chunks.
 // Each store has its own folder. Only a Shared store may read another Shared one: see Config.Seed.
 package store
 
@@ -44,7 +44,7 @@ func Identify(data []byte) File {
 	return File{Digest: hex.EncodeToString(sum[:]), Size: int64(len(data))}
 }
 
-// Config configures either kind of store.
+// Config configures a Shared or a Private store.
 type Config struct {
 	Dir string // created on first use
 
@@ -66,7 +66,7 @@ type Config struct {
 	Logger *slog.Logger
 }
 
-// folder is the part that both kinds of store have in common. It is safe for concurrent use.
+// folder is the part that Shared and Private have in common. It is safe for concurrent use.
 type folder struct {
 	cfg Config
 	// fetch gets a file from a source, unless a copy was verified within maxAge.

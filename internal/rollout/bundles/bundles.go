@@ -1,4 +1,5 @@
-// Package bundles keeps a machine's bundle files, and carries their parts between machines.
+// Package bundles keeps a machine's bundle files and the pieces of their large files, and
+// carries their parts between machines.
 //
 // Package store knows files only by their digests. This package tells it which files the fleet's pushes still need.
 // A machine downloads a bundle from a voter, or from a neighbour: a learner at the same site that already has it.
@@ -12,6 +13,7 @@ import (
 	"time"
 
 	"pace-node/internal/api"
+	"pace-node/internal/durable"
 	"pace-node/internal/fleet"
 	"pace-node/internal/signed"
 	"pace-node/internal/store"
@@ -34,25 +36,42 @@ type Node interface {
 	Dial(ctx context.Context, id string) (*transport.Session, error)
 }
 
-// Store holds this machine's bundle files. It is safe for concurrent use.
-type Store struct {
-	*store.Shared
-	Dir string // where the files are kept
-
-	node Node
+// Config configures a Store.
+type Config struct {
+	Node      Node
+	Dir       string // for the bundle files; created on first use
+	PiecesDir string // for the pieces of their large files; created on first use
+	// Space returns the disk space of PiecesDir.
+	Space  func() (durable.DiskSpace, error)
+	Logger *slog.Logger
 }
 
-// NewStore returns a Store that keeps its files in dir, which it creates on first use.
-func NewStore(node Node, dir string, logger *slog.Logger) *Store {
+// Store holds this machine's bundle files, and their large files. It is safe for concurrent use.
+type Store struct {
+	*store.Shared // the bundle files
+	Pieces        *store.Pieces
+	Dir           string // see Config
+	PiecesDir     string
+
+	node   Node
+	logger *slog.Logger
+	copier *copier
+}
+
+// NewStore returns a Store that deletes and fetches nothing by itself until Run is called.
+func NewStore(cfg Config) *Store {
 	// The voters keep up to MaxPushes pushes, and up to MaxHistory more for each limited signing key.
 	const mostPushes = fleet.MaxPushes + signed.MaxSigners*fleet.MaxHistory
 
-	s := &Store{Dir: dir, node: node}
+	s := &Store{Dir: cfg.Dir, PiecesDir: cfg.PiecesDir, node: cfg.Node, logger: cfg.Logger, copier: newCopier()}
 	s.Shared = store.NewShared(store.Config{
-		Dir: dir, Needs: s.neededFiles, MaxNeeded: mostPushes, Logger: logger,
-		Sources: func() []string { return store.OtherVoters(node) },
+		Dir: cfg.Dir, Needs: s.neededFiles, MaxNeeded: mostPushes, Logger: cfg.Logger,
+		Sources: func() []string { return store.OtherVoters(cfg.Node) },
 		Owner:   s.limitedSignerOf, // Downloads of a limited key's bundles then never delay other downloads.
 	}, signed.MaxSize, s.askPart)
+	s.Pieces = store.OpenPieces(store.PiecesConfig{
+		Dir: cfg.PiecesDir, Files: s.Shared, Kept: s.keptBundles, Space: cfg.Space, Logger: cfg.Logger,
+	})
 	return s
 }
 
@@ -103,12 +122,14 @@ func (s *Store) neededFiles() *store.Needs {
 	return &needs
 }
 
-// Download makes sure that this machine has a bundle.
+// Download makes sure that this machine has a bundle's file. DownloadPieces then brings its large files.
 func (s *Store) Download(ctx context.Context, request api.PrepareRequest) (err error) {
 	if request.Neighbour == "" {
 		err = s.Fetch(ctx, FileOf(request.Bundle), request.Voters...)
 	} else {
-		err = s.downloadFromNeighbour(ctx, request)
+		err = s.withNeighbour(ctx, request, func(n store.Neighbour) error {
+			return s.FetchFromNeighbour(ctx, FileOf(request.Bundle), n)
+		})
 	}
 
 	if err != nil {
@@ -117,8 +138,11 @@ func (s *Store) Download(ctx context.Context, request api.PrepareRequest) (err e
 	return nil
 }
 
-// downloadFromNeighbour opens a new session for the download, because learners keep no sessions with each other.
-func (s *Store) downloadFromNeighbour(ctx context.Context, request api.PrepareRequest) error {
+// withNeighbour calls download with the request's neighbour.
+// It opens a new session for that, because learners keep no sessions with each other.
+func (s *Store) withNeighbour(
+	ctx context.Context, request api.PrepareRequest, download func(store.Neighbour) error,
+) error {
 	dialing, cancel := context.WithTimeout(ctx, neighbourDialTimeout)
 	defer cancel()
 	session, err := s.node.Dial(dialing, request.Neighbour)
@@ -130,10 +154,13 @@ func (s *Store) downloadFromNeighbour(ctx context.Context, request api.PrepareRe
 	defer session.Close(nil)
 
 	ask := func(ctx context.Context, part store.Part) ([]byte, error) {
-		return transport.Call(ctx, session, wire.MethodBundlePart, encodePart(part))
+		answer, err := transport.Call(ctx, session, wire.MethodBundlePart, encodePart(part))
+		if err != nil {
+			return nil, err
+		}
+		return decodeAnswer(part, answer)
 	}
-	neighbour := store.Neighbour{Ask: ask, IndexDigest: request.Index, Compare: request.Compare}
-	return s.FetchFromNeighbour(ctx, FileOf(request.Bundle), neighbour)
+	return download(store.Neighbour{Ask: ask, IndexDigest: request.Index, Compare: request.Compare})
 }
 
 // partRequest is the request of wire.MethodBundlePart. The answer is the part's bytes.
@@ -142,18 +169,33 @@ type partRequest struct {
 	Bundle fleet.Bundle `json:"bundle"`
 	Offset int64        `json:"offset"`
 	Size   int64        `json:"size"`
+	// Piece means that Bundle has the digest and size of a piece. The answer is then encoded by store.Compress.
+	Piece bool `json:"piece,omitempty"`
 }
 
 func encodePart(part store.Part) []byte {
-	payload, _ := json.Marshal(partRequest{Bundle: bundleOf(part.File), Offset: part.Offset, Size: part.Size})
+	request := partRequest{Bundle: bundleOf(part.File), Offset: part.Offset, Size: part.Size, Piece: part.OfPiece}
+	payload, _ := json.Marshal(request)
 	return payload
+}
+
+// decodeAnswer returns the bytes of a part, from the answer of ServePart.
+func decodeAnswer(part store.Part, answer []byte) ([]byte, error) {
+	if part.OfPiece {
+		return store.Decompress(answer, part.Size)
+	}
+	return answer, nil // A bundle's file is compressed already.
 }
 
 // askPart requests one part of a file from the voter whose id is source.
 func (s *Store) askPart(ctx context.Context, source string, part store.Part) ([]byte, error) {
 	ctx, cancel := context.WithTimeout(ctx, partTimeout)
 	defer cancel()
-	return s.node.Call(ctx, source, wire.MethodBundlePart, encodePart(part))
+	answer, err := s.node.Call(ctx, source, wire.MethodBundlePart, encodePart(part))
+	if err != nil {
+		return nil, err
+	}
+	return decodeAnswer(part, answer)
 }
 
 // ServePart answers wire.MethodBundlePart.
@@ -162,5 +204,15 @@ func (s *Store) ServePart(payload []byte) ([]byte, error) {
 	if err != nil {
 		return nil, err
 	}
-	return s.Serve(store.Part{File: FileOf(r.Bundle), Offset: r.Offset, Size: r.Size})
+	part := store.Part{File: FileOf(r.Bundle), Offset: r.Offset, Size: r.Size, OfPiece: r.Piece}
+	if !part.OfPiece {
+		return s.Serve(part)
+	}
+
+	data, err := s.Pieces.Serve(part)
+	if err != nil {
+		s.copier.wake.Send() // The piece may have been damaged. A voter then fetches it again.
+		return nil, err
+	}
+	return store.Compress(data), nil
 }

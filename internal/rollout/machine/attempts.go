@@ -181,9 +181,14 @@ func (s *Service) runAttempt(ctx context.Context, order api.AttemptRequest) exec
 
 // start hands an attempt and its bundle to the runner.
 func (s *Service) start(ctx context.Context, order api.AttemptRequest) error {
-	if err := s.prepare(ctx, api.PrepareRequest{Bundle: order.Bundle}); err != nil {
+	// Prepare has normally left nothing to do for these two. But a file may have been damaged or changed since.
+	if _, err := s.download(ctx, api.PrepareRequest{Bundle: order.Bundle}); err != nil {
 		return err
 	}
+	if err := s.stage(ctx, order.Bundle); err != nil {
+		return err
+	}
+
 	baseline, err := s.baseline(ctx) // the kinds of connection that must still work after apply
 	if err != nil {
 		return err

@@ -72,6 +72,8 @@ type Service struct {
 	boot        int64                // a checksum of the boot id, or 0 if unknown; set before loaded is closed
 	factsResult executor.FactsResult // the latest; only for the goroutine of Run
 
+	preparing atomic.Pointer[func() int64] // says how many bytes the latest download or copy still needs
+
 	localHold  atomic.Pointer[fleet.Hold]
 	savingHold sync.Mutex // held while HoldFile and localHold are written, so that both get the same hold
 

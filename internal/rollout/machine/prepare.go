@@ -4,10 +4,13 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"sync/atomic"
 	"time"
 
 	"pace-node/internal/executor"
+	"pace-node/internal/fleet"
 	"pace-node/internal/rollout/bundles"
+	"pace-node/internal/signed"
 	"pace-node/internal/store"
 
 	"pace-node/internal/api"
@@ -29,7 +32,7 @@ func (s *Service) Probe(ctx context.Context, request api.ProbeRequest) (api.Prob
 		return api.ProbeAnswer{}, errors.New("it is behind the other voters")
 	}
 	unable := s.cfg.Signers.Refusal(request.Signer)
-	stored := s.store.HasUnverified(bundles.FileOf(request.Bundle)) // This does not check the file's hash.
+	stored := s.store.HasAll(request.Bundle)
 	subnet := s.node.Subnet()
 	inUse := s.inUse()
 
@@ -87,52 +90,131 @@ func (s *Service) HasNews() bool {
 // Able reports whether this machine accepts bundles. It reads a file.
 func (s *Service) Able() bool { return s.cfg.Signers.Refusal(anySigner) == "" }
 
-// CopyBundle downloads a bundle, so that this voter can serve it.
+// CopyBundle downloads a bundle's file, so that this voter can serve it.
 func (s *Service) CopyBundle(ctx context.Context, request api.CopyRequest) (api.None, error) {
-	// The store gives each owner its own download, so that one key's bundle does not delay another's.
-	// A limited key, which may sign only for some machines, is an owner by itself. All other keys share the owner "".
-	owner := request.LimitedSigner
-	if isLimitedKey := len(s.cfg.Signers.LimitOf(owner)) > 0; !isLimitedKey {
-		owner = "" // A hacked leader must not fill the disk with the files of made-up owners.
-	}
-
-	if err := s.store.FetchOf(ctx, owner, bundles.FileOf(request.Bundle)); err != nil {
+	if err := s.store.FetchOf(ctx, s.ownerOf(request), bundles.FileOf(request.Bundle)); err != nil {
 		return api.None{}, fmt.Errorf("cannot download the bundle: %w", err)
 	}
 	return api.None{}, nil
 }
 
-// DownloadLeft says how much of the running download is still missing.
-func (s *Service) DownloadLeft(context.Context, api.None) (api.DownloadProgress, error) {
-	return api.DownloadProgress{Left: s.store.DownloadLeft()}, nil
+// ownerOf returns the owner of a new bundle in the store. Each owner has its own download, so that one key's bundle
+// does not delay another's. A limited key, which may sign only for some machines, is an owner by itself.
+// All other keys share the owner "".
+func (s *Service) ownerOf(request api.CopyRequest) string {
+	if isLimitedKey := len(s.cfg.Signers.LimitOf(request.LimitedSigner)) > 0; !isLimitedKey {
+		return "" // A hacked leader must not fill the disk with the files of made-up owners.
+	}
+	return request.LimitedSigner
 }
+
+// CopyPieces starts to download a bundle's large files, so that this voter can serve them.
+func (s *Service) CopyPieces(ctx context.Context, request api.CopyRequest) (api.DownloadProgress, error) {
+	left, err := s.store.ExpectPieces(ctx, request.Bundle, s.ownerOf(request))
+	if err != nil && !bundles.LacksRoom(err) {
+		err = api.Busy(api.ReasonOf(err), "")
+	}
+	return api.DownloadProgress{Left: left}, err
+}
+
+// PiecesLeft says how much of a bundle's large files this machine lacks.
+func (s *Service) PiecesLeft(_ context.Context, b fleet.Bundle) (api.DownloadProgress, error) {
+	missing, err := s.store.Pieces.Missing(b.Digest)
+	return api.DownloadProgress{Left: missing.Size()}, err
+}
+
+// DownloadLeft says how many bytes the latest Prepare must still download, or else let root copy.
+func (s *Service) DownloadLeft(context.Context, api.None) (api.DownloadProgress, error) {
+	if left := s.preparing.Load(); left != nil {
+		return api.DownloadProgress{Left: (*left)()}, nil
+	}
+	return api.DownloadProgress{}, nil
+}
+
+// reportLeft makes DownloadLeft answer with the result of left.
+func (s *Service) reportLeft(left func() int64) { s.preparing.Store(&left) }
 
 // Prepare downloads a bundle, and fails if an attempt could not start now.
+//
+// Root must then copy the bundle's large files, which takes minutes on a slow disk. That must not count as a part of
+// the download, because the site's other machines wait for the download. Nor must it count as a part of the attempt,
+// which has a time limit. So it is a step of its own, for which the leader calls Prepare again.
 func (s *Service) Prepare(ctx context.Context, request api.PrepareRequest) (api.PrepareAnswer, error) {
-	err := s.prepare(ctx, request)
-	if errors.Is(err, store.ErrNeighbour) { // The source, another learner, has failed. The leader picks a new source.
+	wasStored := s.store.HasAll(request.Bundle)
+	toCopy, err := s.download(ctx, request)
+	switch {
+	case errors.Is(err, store.ErrNeighbour): // The source, another learner, has failed. The leader picks a new source.
 		return api.PrepareAnswer{NeighbourFailed: err.Error()}, nil
+	case err != nil:
+		return api.PrepareAnswer{}, err
+	case toCopy > 0 && !wasStored:
+		return api.PrepareAnswer{MustCopy: true}, nil
 	}
-	return api.PrepareAnswer{}, err
+	return api.PrepareAnswer{}, s.stage(ctx, request.Bundle)
 }
 
-// prepare finds this machine's own problems before an attempt, so that they do not count as failures of the bundle.
-func (s *Service) prepare(ctx context.Context, request api.PrepareRequest) error {
+// download makes sure that this machine has a bundle. It returns the bytes of large files that root must still copy.
+// It also finds this machine's own problems before an attempt, so that they do not count as failures of the bundle.
+func (s *Service) download(ctx context.Context, request api.PrepareRequest) (toCopy int64, _ error) {
 	if why := s.cfg.Signers.Refusal(anySigner); why != "" {
-		return errors.New(why)
+		return 0, errors.New(why)
 	}
 
 	status, err := s.runner.Status(ctx)
 	if err != nil {
-		return err
+		return 0, err
 	}
 	if status.Phase.Running() {
-		return executor.ErrBusy
+		return 0, executor.ErrBusy
 	}
 
+	s.reportLeft(func() int64 { return s.store.Left(request.Bundle) })
 	err = s.store.Download(ctx, request)
-	if errors.Is(err, store.ErrNoCopy) {
-		return fmt.Errorf("%w. Start any offline voters, or run: pacectl push FOLDER", err)
+	if err == nil && request.Bundle.LargeSize > 0 {
+		toCopy, err = s.downloadLargeFiles(ctx, request)
 	}
-	return err
+	if errors.Is(err, store.ErrNoCopy) {
+		return 0, fmt.Errorf("%w. Start any offline voters, or run: pacectl push FOLDER", err)
+	}
+	if err != nil {
+		return 0, err
+	}
+
+	if err := s.store.Pieces.KeepOnly(request.Bundle.Digest); err != nil { // The next download tries again.
+		s.cfg.Logger.Debug("Cannot delete the pieces of old pushes", "error", err.Error())
+	}
+	return toCopy, nil
+}
+
+// downloadLargeFiles downloads a bundle's pieces, and returns the bytes that root must copy from them.
+// It asks root first. So it downloads nothing that root would refuse, and it can check the room for both copies.
+func (s *Service) downloadLargeFiles(ctx context.Context, request api.PrepareRequest) (toCopy int64, _ error) {
+	file, err := s.store.Open(ctx, bundles.FileOf(request.Bundle))
+	if err != nil {
+		return 0, err
+	}
+	defer file.Close()
+
+	toCopy, err = s.runner.Lacks(ctx, s.node.View().FleetID(), file, request.Bundle.Size)
+	if err != nil {
+		return 0, err
+	}
+	return toCopy, s.store.DownloadPieces(ctx, request, toCopy)
+}
+
+// stage lets root make its own copy of each of a bundle's large files, if it has none yet.
+func (s *Service) stage(ctx context.Context, b fleet.Bundle) error {
+	if b.LargeSize == 0 {
+		return nil
+	}
+	file, err := s.store.Open(ctx, bundles.FileOf(b))
+	if err != nil {
+		return err
+	}
+	defer file.Close()
+
+	var left atomic.Int64
+	s.reportLeft(left.Load)
+	read := func(ctx context.Context, piece signed.Piece) ([]byte, error) { return s.store.ReadPiece(ctx, b, piece) }
+	return s.runner.Stage(ctx, s.node.View().FleetID(), file, b.Size, read, left.Store)
 }

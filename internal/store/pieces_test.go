@@ -1,0 +1,347 @@
+package store
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"fmt"
+	"io/fs"
+	"log/slog"
+	"maps"
+	"math/rand/v2"
+	"os"
+	"slices"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"pace-node/internal/api"
+	"pace-node/internal/durable"
+	"pace-node/internal/signed"
+	"pace-node/internal/wire"
+)
+
+// The tests use small pieces, and a disk that has room for 18 of them beside its reserve.
+const (
+	pieceSize = 1000
+	diskSize  = 20 * pieceSize
+)
+
+// contentOf returns the content of the piece with a number.
+func contentOf(number int) []byte { return randomBytes(byte(number), pieceSize) }
+
+// bundle is a bundle with one large file, which consists of the pieces with these numbers.
+type bundle struct {
+	name    string
+	owner   string
+	numbers []int
+}
+
+// newBundle returns a bundle with the pieces from first to last.
+func newBundle(first, last int) bundle {
+	b := bundle{name: Identify(fmt.Append(nil, first, last)).Digest}
+	for number := first; number <= last; number++ {
+		b.numbers = append(b.numbers, number)
+	}
+	return b
+}
+
+func (b bundle) by(owner string) bundle {
+	b.owner = owner
+	return b
+}
+
+func (b bundle) pieces() (pieces signed.Pieces) {
+	for _, number := range b.numbers {
+		pieces = append(pieces, signed.PieceOf(contentOf(number)))
+	}
+	return pieces
+}
+
+// machine is a Pieces store on a small disk.
+type machine struct {
+	*Pieces
+	t       *testing.T
+	dir     string
+	isVoter bool
+	kept    []Kept // the newest first
+	sources map[string]func(Part) ([]byte, error)
+}
+
+func newVoter(t *testing.T) *machine {
+	m := &machine{t: t, dir: t.TempDir(), isVoter: true}
+	m.restart()
+	return m
+}
+
+func newLearner(t *testing.T) *machine {
+	m := newVoter(t)
+	m.isVoter = false
+	return m
+}
+
+func (m *machine) restart() {
+	files := config("")
+	files.Sources = func() []string { return slices.Sorted(maps.Keys(m.sources)) }
+	ask := func(_ context.Context, source string, part Part) ([]byte, error) { return m.sources[source](part) }
+
+	m.Pieces = OpenPieces(PiecesConfig{
+		Dir: m.dir, Files: NewShared(files, 0, ask), Logger: slog.New(slog.DiscardHandler),
+		Kept: func() ([]Kept, bool) { return m.kept, m.isVoter },
+		Space: func() (durable.DiskSpace, error) {
+			return durable.DiskSpace{Size: diskSize, Free: uint64(diskSize - m.count()*pieceSize)}, nil
+		},
+	})
+}
+
+// count returns how many pieces are on the disk.
+func (m *machine) count() int {
+	names, err := fs.Glob(os.DirFS(m.dir), "??????*")
+	check(m.t, err)
+	return len(names)
+}
+
+func (m *machine) wantCount(want int) {
+	m.t.Helper()
+	if got := m.count(); got != want {
+		m.t.Fatalf("the disk has %d pieces, want %d", got, want)
+	}
+}
+
+// hasAll reports whether all pieces of b can be read.
+func (m *machine) hasAll(b bundle) bool {
+	return !slices.ContainsFunc(b.pieces(), func(piece signed.Piece) bool {
+		_, err := m.Read(piece)
+		return err != nil
+	})
+}
+
+// expect announces a bundle, as before an upload or a download.
+func (m *machine) expect(b bundle) error {
+	check(m.t, m.AddList(b.name, b.owner, []signed.LargeFile{{Pieces: b.pieces()}}))
+	if err := m.Use(b.name, b.owner); err != nil {
+		return err
+	}
+	return m.MakeRoom(b.name, 0)
+}
+
+// upload sends the first count pieces of a bundle.
+func (m *machine) upload(b bundle, count int) error {
+	if err := m.expect(b); err != nil {
+		return err
+	}
+	for _, number := range b.numbers[:count] {
+		if err := m.Put(b.name, signed.PieceOf(contentOf(number)), contentOf(number)); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// push uploads a bundle, and makes it the only one of its owner that machines need.
+func (m *machine) push(b bundle) error {
+	if err := m.upload(b, len(b.numbers)); err != nil {
+		return err
+	}
+	m.kept = slices.DeleteFunc(m.kept, func(k Kept) bool { return k.Bundle == b.name })
+	for i := range m.kept {
+		if m.kept[i].Owner == b.owner {
+			m.kept[i].Required = false
+		}
+	}
+	m.kept = slices.Insert(m.kept, 0, Kept{Bundle: b.name, Owner: b.owner, Required: true})
+	return m.Prune()
+}
+
+func wantNoRoom(t *testing.T, err error) {
+	t.Helper()
+	if _, noRoom := errors.AsType[*durable.NoRoomError](err); !noRoom {
+		t.Fatalf("got the error %v, want a lack of room", err)
+	}
+}
+
+func TestOldestSparePiecesMakeRoom(t *testing.T) {
+	voter := newVoter(t)
+	oldest, older, current := newBundle(1, 5), newBundle(6, 10), newBundle(11, 15)
+	for _, b := range []bundle{oldest, older, current} {
+		check(t, voter.push(b))
+	}
+
+	// A push that cannot fit in any case costs no other push its pieces.
+	wantNoRoom(t, voter.push(newBundle(21, 34)))
+	voter.wantCount(15)
+
+	check(t, voter.push(newBundle(21, 25)))
+	if voter.hasAll(oldest) || !voter.hasAll(older) || !voter.hasAll(current) {
+		t.Error("only the oldest push should have lost its pieces")
+	}
+}
+
+func TestRunningUploadKeepsItsRoom(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		voter := newVoter(t)
+		check(t, voter.upload(newBundle(1, 12), 10))
+		wantNoRoom(t, voter.push(newBundle(21, 30)))
+		voter.wantCount(10)
+
+		time.Sleep(uploadIdleAfter)
+		check(t, voter.push(newBundle(21, 30)))
+	})
+}
+
+func TestAbandonedUploadIsDeletedAfterADay(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		voter := newVoter(t)
+		check(t, voter.upload(newBundle(1, 9), 5))
+		voter.restart()
+		check(t, voter.push(newBundle(5, 6)))
+		voter.wantCount(6)
+
+		time.Sleep(uploadLifetime)
+		check(t, voter.Prune())
+		voter.wantCount(2)
+	})
+}
+
+func TestLimitedKeysTogetherGetHalfOfTheRoom(t *testing.T) {
+	voter := newVoter(t)
+	check(t, voter.push(newBundle(1, 3)))
+	check(t, voter.push(newBundle(11, 16).by("staging")))
+	if err := voter.push(newBundle(21, 24).by("lab")); !api.HasCode(err, wire.CodeRefusedByRule) {
+		t.Fatalf("got the error %v, want a refusal", err)
+	}
+
+	check(t, voter.push(newBundle(1, 6).by("lab"))) // The operator needs three of these pieces anyway.
+	check(t, voter.push(newBundle(21, 24)))
+}
+
+func TestLimitedKeyCannotCollectRoomWithIdleUploads(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		voter := newVoter(t)
+		first, second := newBundle(1, 9).by("staging"), newBundle(11, 19).by("staging")
+		check(t, voter.upload(first, 9))
+		time.Sleep(uploadIdleAfter)
+		check(t, voter.upload(second, 9))
+
+		if err := voter.Use(first.name, first.owner); err == nil {
+			t.Error("both uploads are running")
+		}
+		check(t, voter.push(newBundle(21, 29)))
+	})
+}
+
+func TestRestoredPiecesStayUntilTheirListIsBack(t *testing.T) {
+	voter := newVoter(t)
+	current := newBundle(1, 5)
+	check(t, voter.push(current))
+	check(t, os.RemoveAll(voter.listsDir()))
+	voter.restart()
+
+	_ = voter.Prune()
+	voter.wantCount(5)
+}
+
+func TestEachVoterMayLackOtherPieces(t *testing.T) {
+	b := newBundle(1, 6)
+	alder, birch, learner := newVoter(t), newVoter(t), newLearner(t)
+	for i, voter := range []*machine{alder, birch} {
+		check(t, voter.push(b))
+		for number := 1 + i; number <= 6; number += 2 {
+			damage(t, voter.path(signed.PieceOf(contentOf(number))))
+		}
+	}
+
+	learner.sources = map[string]func(Part) ([]byte, error){"alder": alder.Serve}
+	check(t, learner.expect(b))
+	if err := learner.Fetch(t.Context(), b.name); !errors.Is(err, ErrNoCopy) {
+		t.Fatalf("got the error %v from one voter", err)
+	}
+	learner.sources["birch"] = birch.Serve
+	check(t, learner.Fetch(t.Context(), b.name))
+	if !learner.hasAll(b) {
+		t.Error("pieces are missing")
+	}
+}
+
+func TestNeighbourCannotPlantAPiece(t *testing.T) {
+	b := newBundle(1, 1)
+	honest := contentOf(1)
+	for name, answer := range map[string][]byte{
+		"honest": honest, "wrong": contentOf(2), "short": honest[1:], "long": append(slices.Clone(honest), 0),
+	} {
+		learner := newLearner(t)
+		check(t, learner.expect(b))
+		ask := func(context.Context, Part) ([]byte, error) { return answer, nil }
+		err := learner.FetchFromNeighbour(t.Context(), b.name, Neighbour{Ask: ask})
+
+		isHonest := name == "honest"
+		if errors.Is(err, ErrNeighbour) == isHonest || (learner.count() == 1) != isHonest {
+			t.Errorf("%s: got the error %v, and %d pieces", name, err, learner.count())
+		}
+	}
+}
+
+func TestDecompressStopsAtTheSizeThatWasAskedFor(t *testing.T) {
+	for _, data := range [][]byte{make([]byte, signed.MaxPiece), contentOf(1)} {
+		encoded := Compress(data)
+		if got, err := Decompress(encoded, int64(len(data))); err != nil || !bytes.Equal(got, data) {
+			t.Errorf("%d bytes do not come back: %v", len(data), err)
+		}
+		if _, err := Decompress(encoded, int64(len(data))-1); err == nil {
+			t.Errorf("%d bytes were accepted in place of fewer", len(data))
+		}
+	}
+}
+
+// Whatever a voter is sent, it keeps the pieces that machines need, and it leaves the disk's reserve free.
+// In the end, it has no pieces but those of its kept pushes.
+func TestRandomUploadsKeepWhatIsNeeded(t *testing.T) {
+	for seed := range uint64(8) {
+		t.Run(fmt.Sprint(seed), func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) { playUploads(t, rand.New(rand.NewPCG(seed, 0))) })
+		})
+	}
+}
+
+func playUploads(t *testing.T, random *rand.Rand) {
+	const history = 4
+	voter := newVoter(t)
+	bundles := map[string]bundle{}
+
+	for range 40 {
+		first := 1 + random.IntN(30)
+		b := newBundle(first, first+random.IntN(8)).by([]string{"", "", "staging"}[random.IntN(3)])
+		bundles[b.name] = b
+
+		switch random.IntN(6) { // Any upload may be refused for lack of room.
+		case 0, 1:
+			_ = voter.push(b)
+			voter.kept = voter.kept[:min(len(voter.kept), history)]
+		case 2, 3:
+			_ = voter.upload(b, random.IntN(len(b.numbers)))
+		case 4:
+			voter.restart()
+		default:
+			time.Sleep(uploadIdleAfter)
+		}
+
+		check(t, voter.Prune())
+		for _, k := range voter.kept {
+			if k.Required && !voter.hasAll(bundles[k.Bundle]) {
+				t.Fatalf("the voter has lost pieces of %v", bundles[k.Bundle].numbers)
+			}
+		}
+		if voter.count() > 18 {
+			t.Fatalf("%d pieces reach into the reserve", voter.count())
+		}
+	}
+
+	time.Sleep(uploadLifetime)
+	check(t, voter.Prune())
+	for _, k := range voter.kept {
+		for _, piece := range bundles[k.Bundle].pieces() {
+			_ = os.Remove(voter.path(piece)) // It may have made room, or belong to two pushes.
+		}
+	}
+	voter.wantCount(0)
+}
