@@ -25,9 +25,12 @@ import (
 // Once a majority of the voters has them all, the workstation sends the bundle's file again, and that commits the push.
 
 const (
-	// batchSize is how many pieces the leader asks for at once, which is about 64 MB.
-	// After each batch, the other voters copy it. So a new leader lacks little more than the latest batch.
-	batchSize = 256
+	// The leader asks for pieces in batches, and the other voters copy each batch when the next one begins. A batch
+	// takes about batchTime. So if the leader fails, little more than that much of the upload is lost.
+	batchTime = 5 * time.Second
+	minBatch  = 4   // pieces; also the size of the first batch
+	maxBatch  = 256 // about 64 MB
+
 	// copyOrderTimeout is how long a voter may take to count its pieces, and to make room for the others.
 	copyOrderTimeout = 10 * time.Second
 	// copyWait is the longest that NextPieces waits for the other voters, and copyPoll how often it asks them meanwhile.
@@ -41,6 +44,14 @@ const (
 type pieceUpload struct {
 	api.CopyRequest
 	asked signed.Pieces // the latest batch; the leader accepts no other pieces
+	askedAt time.Time
+}
+
+// nextBatchSize returns how many pieces fit into batchTime, at the speed of the latest batch.
+func (u pieceUpload) nextBatchSize(now time.Time) int {
+	took := max(now.Sub(u.askedAt), time.Millisecond)
+	fits := int(time.Duration(len(u.asked)) * batchTime / took)
+	return min(max(fits, minBatch), maxBatch)
 }
 
 // pieceUploads has the pushes that wait for their pieces, by the bundle's digest. It is safe for concurrent use.
@@ -140,6 +151,7 @@ func (s *Service) NextPieces(ctx context.Context, from api.Sender, ref api.Uploa
 	if err != nil {
 		return api.WantedPieces{}, err
 	}
+	batchSize := u.nextBatchSize(time.Now())
 	missing, err := s.store.Pieces.Missing(u.Digest)
 	if errors.Is(err, store.ErrNoList) {
 		return api.WantedPieces{}, store.ErrInterrupted
@@ -167,6 +179,7 @@ func (s *Service) NextPieces(ctx context.Context, from api.Sender, ref api.Uploa
 	}
 
 	u.asked = slices.Clone(missing[:min(len(missing), batchSize)])
+	u.askedAt = time.Now()
 	s.pieceUploads.save(u, s.store.Pieces)
 	return api.WantedPieces{Pieces: u.asked.Encode(), Left: missing.Size(), Uncopied: uncopied}, nil
 }
