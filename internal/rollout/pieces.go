@@ -43,7 +43,7 @@ const (
 // pieceUpload is a push that waits for its pieces.
 type pieceUpload struct {
 	api.CopyRequest
-	asked signed.Pieces // the latest batch; the leader accepts no other pieces
+	asked   signed.Pieces // the latest batch; the leader accepts no other pieces
 	askedAt time.Time
 }
 

@@ -38,6 +38,7 @@ type change struct {
 	prints             string           // the output of each script
 	facts              func() string    // returns the output of that script
 	padding            int              // bytes
+	video              string           // the content of a large file; the test fails if apply finds other content
 }
 
 // A script runs with site.mu held.
@@ -161,6 +162,9 @@ func (h *host) exec(ctx context.Context, path string, env []string, out io.Write
 		return c.undo.run(h)
 	}
 
+	if video, _ := os.ReadFile(filepath.Join(filepath.Dir(path), "video")); string(video) != c.video {
+		h.site.Errorf("%s has started %s with a wrong video", h.Name, c.name)
+	}
 	h.site.runs = append(h.site.runs, scriptRun{change: c.name, host: h, env: env, at: time.Now()})
 	if c.ready != nil && !slices.Contains(h.agreedTo, c.name) {
 		h.rudeness = "applied " + c.name + " without a yes from ready"

@@ -101,6 +101,9 @@ func (s *site) files(c change) map[string]string {
 	files := map[string]string{}
 	bundletest.Pad(files, "data", bundletest.Random(0, c.padding))
 
+	if c.video != "" {
+		files["video"] = c.video
+	}
 	scripts := map[string]bool{"ready": c.ready != nil, "apply": true, "undo": true, "check": c.check != nil}
 	scripts["facts"] = c.facts != nil
 	for name, present := range scripts {
