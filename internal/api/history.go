@@ -57,6 +57,8 @@ type PushRef struct {
 // Signature is the signed header of a bundle file, without the archive. signed.ReadHeader reads it.
 type Signature struct {
 	Header []byte `json:"header"`
+	// Gone says why the push cannot be rolled out again: no voter has its large files. It is empty if one has them.
+	Gone string `json:"gone,omitempty"`
 }
 
 // RollbackRequest asks the leader to roll out the files of an earlier push again, as a new push.

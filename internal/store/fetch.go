@@ -65,7 +65,13 @@ func (s *Pieces) fetchMissing(ctx context.Context, bundle string, ask askSource)
 		if s.has(piece) { // An upload, or the download of another bundle, has brought it meanwhile.
 			return nil
 		}
-		data, err := askForPiece(ctx, piece, &window, ask)
+
+		var received int64
+		defer s.editList(bundle, func(l *list) { l.arriving -= received })
+		data, err := askForPiece(ctx, piece, &window, ask, func(size int64) {
+			received += size
+			s.editList(bundle, func(l *list) { l.arriving += size })
+		})
 		if err != nil {
 			return err
 		}
@@ -78,7 +84,10 @@ func (s *Pieces) fetchMissing(ctx context.Context, bundle string, ask askSource)
 }
 
 // askForPiece returns the verified content of a piece. On a slow link, it asks for one small part after another.
-func askForPiece(ctx context.Context, piece signed.Piece, window *Window, ask askSource) ([]byte, error) {
+// It calls progress with the size of each part that has arrived.
+func askForPiece(
+	ctx context.Context, piece signed.Piece, window *Window, ask askSource, progress func(size int64),
+) ([]byte, error) {
 	file := File{Digest: piece.Name(), Size: int64(piece.Size)}
 	data := make([]byte, 0, file.Size)
 	for offset := int64(0); offset < file.Size; offset = int64(len(data)) {
@@ -95,6 +104,7 @@ func askForPiece(ctx context.Context, piece signed.Piece, window *Window, ask as
 			return nil, errMismatch
 		}
 		data = append(data, part...)
+		progress(size)
 	}
 
 	if signed.PieceOf(data) != piece {

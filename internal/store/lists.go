@@ -44,8 +44,9 @@ type list struct {
 	uploaded  bool      // Use has been called in this process
 	committed bool      // the fleet's state has named the bundle
 
-	counted bool  // left is known
-	left    int64 // the bytes of the missing pieces
+	counted  bool  // left is known
+	left     int64 // the bytes of the missing pieces
+	arriving int64 // the bytes of missing pieces that a download has received so far
 }
 
 // isUploading reports whether the bundle's upload is running.

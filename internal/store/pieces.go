@@ -112,6 +112,13 @@ func (s *Pieces) Left(bundle string) (left int64, known bool) {
 	return missing.Size(), err == nil
 }
 
+// Arriving returns the part of Left that a running download has received, but not stored yet.
+// On a slow link, a piece takes minutes, so only this number shows that the download makes progress.
+func (s *Pieces) Arriving(bundle string) int64 {
+	l, _ := s.listOf(bundle)
+	return l.arriving
+}
+
 // Read returns a piece's verified content. It deletes a damaged piece, so that it is fetched again.
 func (s *Pieces) Read(piece signed.Piece) ([]byte, error) {
 	data, err := os.ReadFile(s.path(piece))

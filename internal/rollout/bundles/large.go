@@ -78,7 +78,7 @@ func (s *Store) Left(b fleet.Bundle) int64 {
 	if !known {
 		return s.DownloadLeft() + b.LargeSize
 	}
-	return left
+	return max(left-s.Pieces.Arriving(b.Digest), 0)
 }
 
 // addList makes sure that s.Pieces has a bundle's list.

@@ -185,8 +185,10 @@ func (s *Service) start(ctx context.Context, order api.AttemptRequest) error {
 	if _, err := s.download(ctx, api.PrepareRequest{Bundle: order.Bundle}); err != nil {
 		return err
 	}
-	if err := s.stage(ctx, order.Bundle); err != nil {
-		return err
+	if runsScripts := !order.Adopt; runsScripts {
+		if err := s.stage(ctx, order.Bundle); err != nil {
+			return err
+		}
 	}
 
 	baseline, err := s.baseline(ctx) // the kinds of connection that must still work after apply

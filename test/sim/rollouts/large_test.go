@@ -238,10 +238,10 @@ func TestPushIsCommittedOnlyWhenMostVotersHaveTheVideo(t *testing.T) {
 			links[voter.Addr] = &netsim.Link{BytesPerSecond: 100_000}
 		}
 		s.TCP.Route(func(_, to netip.Addr) *netsim.Link { return links[to] })
-		term := leader.Fleet().Term
+		s.always = func() { s.Equal(leader.Leads(), true) }
 
 		s.pushVideo(withVideo("video", 1))
-		s.Equal(leader.Fleet().Term, term)
+		s.always = func() {}
 		leader.Crash()
 		s.wantState(plan.UpToDate, s.hosts[1:]...)
 	})
