@@ -1,6 +1,7 @@
 package statedir
 
 import (
+	"os"
 	"path/filepath"
 	"strings"
 	"testing"
@@ -60,6 +61,16 @@ func TestResetKeepsOnlySettings(t *testing.T) {
 			t.Errorf("%s is in the wrong place", name)
 		}
 	}
+}
+
+func TestResetDeletesLargeFiles(t *testing.T) {
+	d := stopped(t)
+	piece := d.file(PiecesDir, "piece") // One sparse file stands for a video's pieces.
+	must(t, write(piece, ""), os.Truncate(piece, 2*MaxArchive))
+	_, err := Reset(d.path, Options{})
+	must(t, err)
+	equal(t, exists(piece), false)
+	must(t, start(t, d.path).CheckArchive()) // The machine can join a fleet again.
 }
 
 // afterCrashes copies the directory at each failpoint that run reaches, starts from the copy, and calls check.
