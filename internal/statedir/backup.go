@@ -18,6 +18,7 @@ import (
 	"pace-node/internal/durable"
 	"pace-node/internal/host"
 	"pace-node/internal/identity"
+	"pace-node/internal/signed"
 	"pace-node/internal/wire"
 )
 
@@ -28,7 +29,7 @@ const (
 
 	backupMagic    = "pace-node-backup"
 	backupFormat   = 1
-	maxBackupFiles = 160 << 20                            // bytes of Backup.Files
+	maxBackupFiles = 160 << 20                            // bytes of Backup.Files and the compressed pieces
 	maxBackupBytes = 2 * (wire.MaxState + maxBackupFiles) // leaves room for base64 and the record
 
 	// scrypt needs 2^workFactor KiB of memory. age's default of 256 MiB is too much for small boards.
@@ -47,6 +48,13 @@ type Backup struct {
 
 	// Files holds what State refers to, by a name such as "rollout/DIGEST". See backupFolders.
 	Files map[string][]byte `json:"files,omitempty"`
+	// Gaps tells the operator what the backup lacks, and what to do about each such thing after a restore.
+	Gaps []string `json:"gaps,omitempty"`
+
+	// pieces holds the bundles' large files; see backup_pieces.go. In the backup's file, it follows the JSON after a
+	// line break. As a part of the JSON, it would take several times its size in memory.
+	pieces     []byte
+	heldPieces map[signed.Piece]bool // what AddLargeFiles has added to pieces
 }
 
 // backupFolders are the folders of the state directory whose files a backup may hold.
@@ -60,11 +68,7 @@ func (b *Backup) AddFile(dir, folder, name string) error {
 		return fmt.Errorf("%w: it cannot hold the file %.100q", ErrBackup, name)
 	}
 
-	room := int64(maxBackupFiles)
-	for _, data := range b.Files {
-		room -= int64(len(data))
-	}
-	data, err := readFile(filepath.Join(dir, folder, name), room)
+	data, err := readFile(filepath.Join(dir, folder, name), b.room())
 	if err != nil {
 		return err
 	}
@@ -77,6 +81,15 @@ func (b *Backup) AddFile(dir, folder, name string) error {
 	}
 	b.Files[folder+"/"+name] = data
 	return nil
+}
+
+// room returns how many more bytes of files and pieces the backup can hold.
+func (b *Backup) room() int64 {
+	room := int64(maxBackupFiles - len(b.pieces))
+	for _, data := range b.Files {
+		room -= int64(len(data))
+	}
+	return room
 }
 
 func validBackupFile(path string) bool {
@@ -117,11 +130,20 @@ func (b *Backup) Seal(passphrase []byte) ([]byte, error) {
 	recipient.SetWorkFactor(workFactor)
 
 	withHeader := Seal(backupMagic, backupFormat, body) // Unlike this method, Seal only adds a checksum header.
-	encrypted, err := age.EncryptReader(bytes.NewReader(withHeader), recipient)
+	plain := io.MultiReader(bytes.NewReader(withHeader), strings.NewReader("\n"), bytes.NewReader(b.pieces))
+	encrypted, err := age.EncryptReader(plain, recipient)
 	if err != nil {
 		return nil, err
 	}
-	return io.ReadAll(encrypted)
+	return readAbout(encrypted, len(withHeader)+len(b.pieces))
+}
+
+// readAbout is io.ReadAll for about size bytes. It needs half of the memory, which counts on a small board.
+func readAbout(r io.Reader, size int) ([]byte, error) {
+	overhead := size/1000 + 4096 // more than age adds
+	all := bytes.NewBuffer(make([]byte, 0, size+overhead))
+	_, err := all.ReadFrom(r)
+	return all.Bytes(), err
 }
 
 // OpenBackup decrypts and validates a backup. The error is ErrPassphrase, ErrNewerFormat or ErrBackup.
@@ -146,9 +168,17 @@ func decodeBackup(data, passphrase []byte) (*Backup, error) {
 		return nil, err
 	}
 
+	// The first line is the checksum header, the second is the JSON, and the rest are the pieces.
+	header, rest, _ := bytes.Cut(plain, []byte("\n"))
+	body, pieces, _ := bytes.Cut(rest, []byte("\n"))
+	withHeader := plain[:min(len(header)+1+len(body), len(plain))]
+
 	var backup Backup
-	if err := unsealJSON(backupMagic, backupFormat, plain, &backup); err != nil {
+	if err := unsealJSON(backupMagic, backupFormat, withHeader, &backup); err != nil {
 		return nil, err
+	}
+	if len(pieces) > 0 {
+		backup.pieces = pieces
 	}
 	return &backup, backup.validate()
 }
@@ -169,7 +199,7 @@ func decrypt(data, passphrase []byte) ([]byte, error) {
 	if err != nil {
 		return nil, err
 	}
-	return io.ReadAll(plain)
+	return readAbout(plain, len(data))
 }
 
 func (b *Backup) validate() error {
@@ -272,7 +302,7 @@ func Restore(
 	}
 	d.failpoint("restore.built.after")
 	// Archive the old identity, and move the staged entries into place. After a crash, the next Open finishes both.
-	return d.replaceIdentity(slices.Concat(backupFolders, []string{RecoveredDir, KeyFile, RecordFile})...)
+	return d.replaceIdentity(slices.Concat(backupFolders, []string{PiecesDir, RecoveredDir, KeyFile, RecordFile})...)
 }
 
 // stage fills stagingDir with all that a restore installs: the store, the backup's files, the key and the record.
@@ -306,6 +336,9 @@ func (d *Dir) stage(backup *Backup, key identity.PrivateKey, build func(dir stri
 		return err
 	}
 	if err := d.stageFiles(backup.Files); err != nil {
+		return err
+	}
+	if err := d.stagePieces(backup.pieces); err != nil {
 		return err
 	}
 	if err := build(d.file(stagingDir, RecoveredDir)); err != nil {

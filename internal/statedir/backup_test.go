@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"io"
 	"io/fs"
+	"reflect"
 	"strings"
 	"testing"
 
@@ -40,7 +41,7 @@ func TestBackupEncryption(t *testing.T) {
 	equal(t, bytes.Contains(sealed, []byte(exampleBackup().Record.NodeID)), false)
 	opened, err := OpenBackup(sealed, passphrase)
 	must(t, err)
-	equal(t, opened, exampleBackup())
+	equal(t, reflect.DeepEqual(opened, exampleBackup()), true)
 
 	_, err = OpenBackup(sealed, []byte("another passphrase"))
 	wantErr(t, err, ErrPassphrase)

@@ -16,16 +16,9 @@ func (m *Machine) Backup() *statedir.Backup {
 	view := m.View()
 	backup := &statedir.Backup{Record: record, State: view.Snapshot(), Epoch: view.Epoch(), At: time.Now().Unix()}
 
-	if view.Rollout() != nil {
-		for _, push := range view.CurrentPushes() {
-			m.sim.Must(backup.AddFile(m.Dir, statedir.RolloutDir, push.Digest))
-		}
-	}
-	for _, secret := range view.Secrets() {
-		if !secret.Removed() {
-			m.sim.Must(backup.AddFile(m.Dir, statedir.SecretsDir, secret.Digest))
-		}
-	}
+	complete, err := local.FillBackup(backup, m.Dir, view)
+	m.sim.Must(err)
+	m.sim.Equal(complete, true)
 	return backup
 }
 

@@ -5,9 +5,9 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"io/fs"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"time"
 
@@ -21,7 +21,6 @@ import (
 	"pace-node/internal/version"
 )
 
-// A limited key is a signing key that works only for some machines, such as a CI pipeline's key.
 // m.withState runs a function that uses the state directory. If root uses the service's directory, the function runs as
 // the service's account, so that root follows no link which that account has placed there.
 
@@ -38,8 +37,8 @@ func CheckBackupFile(file string, create bool) error {
 // The rest comes from the state directory: the bundles, the secrets, and the record, which holds this machine's id,
 // role and fleet.
 //
-// If a bundle or a secret is missing, Backup still writes the file, but returns an error.
-// A missing bundle of a limited key is only mentioned in the result; see addLimitedBundles.
+// If this voter lacks a file that belongs into the backup, Backup still writes the backup, but returns an error.
+// What is left out on purpose is only mentioned in the result; see FillBackup.
 func (m *Machine) Backup(file string, passphrase []byte, running api.BackupState) (api.Done, error) {
 	record, key, err := m.readKey()
 	if err != nil {
@@ -66,15 +65,14 @@ func (m *Machine) Backup(file string, passphrase []byte, running api.BackupState
 		At:      time.Now().Unix(),
 		Version: version.Version,
 	}
-	lacksBundle, err := m.addBundles(&backup, view)
+	var complete bool
+	err = m.withState(func(statedir.Options) (err error) {
+		complete, err = FillBackup(&backup, m.Config.StateDir, view)
+		return err
+	})
 	if err != nil {
 		return api.Done{}, err
 	}
-	missingSecrets, err := m.addSecrets(&backup, view.Secrets())
-	if err != nil {
-		return api.Done{}, err
-	}
-	leftOut := m.addLimitedBundles(&backup, view)
 	sealed, err := backup.Seal(passphrase)
 	if err != nil {
 		return api.Done{}, err
@@ -88,93 +86,14 @@ func (m *Machine) Backup(file string, passphrase []byte, running api.BackupState
 		return api.Done{}, err
 	}
 
-	message := fmt.Sprintf("Saved fleet %s (%d machines) to %s. ",
-		view.FleetID(), view.Len(), quotePath(path))
-	if lacksBundle {
-		message += "This voter has no undamaged copy of the current bundle, so push again after a restore. "
-	}
-	if len(missingSecrets) > 0 {
-		message += "This voter lacks these secrets, so set them again after a restore: " +
-			strings.Join(missingSecrets, ", ") + ". "
-	}
-	if len(leftOut) > 0 {
-		message += "It lacks these pushes of limited keys, so repeat them after a restore: " +
-			strings.Join(leftOut, ", ") + ". "
-	}
-	message += "The file contains the fleet's secrets. " +
-		"Store it on another machine, apart from its passphrase."
-	if lacksBundle || len(missingSecrets) > 0 { // Fail, because a nightly job looks only at the exit status.
+	saved := fmt.Sprintf("Saved fleet %s (%d machines) to %s.", view.FleetID(), view.Len(), quotePath(path))
+	const keepSafe = "The file contains the fleet's secrets. Store it on another machine, apart from its passphrase."
+	message := strings.Join(slices.Concat([]string{saved}, backup.Gaps, []string{keepSafe}), " ")
+	if !complete { // Fail, because a nightly job looks only at the exit status.
 		return api.Done{}, host.WithFix(nil, "the backup is incomplete. "+message,
 			"Keep your earlier backup, and make another one on the leader.")
 	}
 	return api.Done{Revision: view.Revision(), Text: message}, nil
-}
-
-// addBundles adds the bundles that machines have or should have, except those of limited keys.
-// It reports whether this machine lacks any.
-func (m *Machine) addBundles(backup *statedir.Backup, view *fleet.View) (missing bool, err error) {
-	if view.Rollout() == nil {
-		return false, nil
-	}
-
-	err = m.withState(func(statedir.Options) error {
-		for _, push := range view.CurrentPushes() {
-			if push.Limited {
-				continue
-			}
-
-			err := backup.AddFile(m.Config.StateDir, statedir.RolloutDir, push.Digest)
-			if errors.Is(err, fs.ErrNotExist) {
-				missing = true
-			} else if err != nil {
-				return fmt.Errorf("cannot add the bundle to the backup: %w", err)
-			}
-		}
-		return nil
-	})
-	return missing, err
-}
-
-// addLimitedBundles adds the bundles of limited keys, as far as they fit in the backup's size limit.
-// It returns the pushes that it has left out, such as "#43". Call it last, so that all other files get room first.
-// It never fails. Otherwise a thief with a limited key could prevent all backups, by pushing a few large bundles.
-func (m *Machine) addLimitedBundles(backup *statedir.Backup, view *fleet.View) (leftOut []string) {
-	if view.Rollout() == nil {
-		return nil
-	}
-
-	for _, push := range view.CurrentPushes() {
-		if !push.Limited {
-			continue
-		}
-		add := func(statedir.Options) error {
-			return backup.AddFile(m.Config.StateDir, statedir.RolloutDir, push.Digest)
-		}
-		if err := m.withState(add); err != nil {
-			leftOut = append(leftOut, fmt.Sprint("#", push.Number))
-		}
-	}
-	return leftOut
-}
-
-// addSecrets adds each secret's signed file. It returns the names of the secrets that this machine lacks.
-func (m *Machine) addSecrets(backup *statedir.Backup, secrets []fleet.Secret) (missing []string, err error) {
-	err = m.withState(func(statedir.Options) error {
-		for _, secret := range secrets {
-			if secret.Removed() {
-				continue
-			}
-
-			err := backup.AddFile(m.Config.StateDir, statedir.SecretsDir, secret.Digest)
-			if errors.Is(err, fs.ErrNotExist) {
-				missing = append(missing, secret.Name)
-			} else if err != nil {
-				return fmt.Errorf("cannot add the secret %s to the backup: %w", secret.Name, err)
-			}
-		}
-		return nil
-	})
-	return missing, err
 }
 
 // Passphrase reads one line from file, from standard input if file is "-", or from the terminal if file is "".

@@ -61,7 +61,7 @@ func (m *Machine) Restore(file string, passphrase []byte,
 		return api.Done{}, err
 	}
 
-	lines := restoration.nextSteps()
+	lines := slices.Concat(restoration.nextSteps(), backup.Gaps)
 	if archive != "" {
 		lines = append([]string{"The previous identity is archived in " + quotePath(archive) + "."}, lines...)
 	}

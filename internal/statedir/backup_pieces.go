@@ -1,0 +1,113 @@
+package statedir
+
+import (
+	"bytes"
+	"compress/gzip"
+	"errors"
+	"fmt"
+	"io"
+	"io/fs"
+	"maps"
+	"path/filepath"
+
+	"pace-node/internal/durable"
+	"pace-node/internal/signed"
+)
+
+// This file puts the pieces of large files into a backup, and takes them out again.
+//
+// A backup holds all large files of a bundle, or none of them, because no machine can run a part of a bundle.
+// Each piece is a gzip member of its own. It needs no name there, because its name is the digest of its content.
+
+// ErrNoRoom means that a bundle's large files do not fit into a backup.
+var ErrNoRoom = errors.New("the large files do not fit into the backup")
+
+// AddLargeFiles reads the pieces of one bundle's large files into the backup. dir is the state directory.
+// The error is ErrNoRoom if they do not fit. It wraps fs.ErrNotExist if a piece is missing or damaged.
+// After any error, the backup holds what it held before.
+func (b *Backup) AddLargeFiles(dir string, files []signed.LargeFile) error {
+	var size int64
+	for _, file := range files {
+		size += file.Pieces.Size()
+	}
+	if size > signed.MaxUnpacked { // Do not read gigabytes only to find that they do not fit.
+		return ErrNoRoom
+	}
+
+	room := b.room()
+	grown := bytes.NewBuffer(b.pieces)
+	grown.Grow(int(min(size, room) + 2*signed.MaxPiece)) // Growing in steps would take twice the memory.
+	zipper := gzip.NewWriter(grown)
+	held := map[signed.Piece]bool{}
+	maps.Copy(held, b.heldPieces)
+
+	for _, file := range files {
+		for _, piece := range file.Pieces {
+			if held[piece] {
+				continue
+			}
+			data, err := readPiece(dir, piece)
+			if err != nil {
+				return err
+			}
+
+			zipper.Reset(grown)
+			_, _ = zipper.Write(data) // Writing to memory cannot fail.
+			_ = zipper.Close()
+			held[piece] = true
+			if added := int64(grown.Len() - len(b.pieces)); added > room {
+				return ErrNoRoom
+			}
+		}
+	}
+
+	b.pieces = grown.Bytes()
+	b.heldPieces = held
+	return nil
+}
+
+func readPiece(dir string, piece signed.Piece) ([]byte, error) {
+	data, err := readFile(filepath.Join(dir, PiecesDir, piece.Name()), signed.MaxPiece)
+	if err == nil && signed.PieceOf(data) != piece {
+		return nil, fmt.Errorf("%s/%s is damaged: %w", PiecesDir, piece.Name(), fs.ErrNotExist)
+	}
+	return data, err
+}
+
+// stagePieces writes the backup's pieces into stagingDir. At its next start, the node finds out from the bundles'
+// files which pieces belong to which bundle.
+func (d *Dir) stagePieces(pieces []byte) error {
+	if len(pieces) == 0 {
+		return nil
+	}
+	if err := durable.MakeFolder(d.file(stagingDir, PiecesDir)); err != nil {
+		return err
+	}
+
+	var unzipper gzip.Reader
+	for rest := bytes.NewReader(pieces); rest.Len() > 0; {
+		data, err := nextPiece(&unzipper, rest)
+		if err != nil {
+			return fmt.Errorf("%w: a piece of a large file is invalid: %w", ErrBackup, err)
+		}
+		path := d.file(stagingDir, PiecesDir, signed.PieceOf(data).Name())
+		if err := durable.WriteFileAtomic(path, data, fileMode, nil); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// nextPiece unpacks one gzip member of rest.
+func nextPiece(unzipper *gzip.Reader, rest *bytes.Reader) ([]byte, error) {
+	if err := unzipper.Reset(rest); err != nil {
+		return nil, err
+	}
+	unzipper.Multistream(false)
+
+	data, err := io.ReadAll(io.LimitReader(unzipper, signed.MaxPiece+1))
+	if len(data) > signed.MaxPiece {
+		return nil, errors.New("it is too long")
+	}
+	return data, err
+}
