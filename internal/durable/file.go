@@ -65,6 +65,20 @@ func Remove(path string) error {
 	return SyncFolder(filepath.Dir(path))
 }
 
+// Lock creates the file at path if needed, and waits until no other process holds a lock on it.
+// The lock also ends with the process.
+func Lock(path string) (unlock func(), err error) {
+	f, err := os.OpenFile(path, os.O_RDWR|os.O_CREATE, 0o600)
+	if err != nil {
+		return nil, err
+	}
+	if err := lockFile(f); err != nil {
+		f.Close()
+		return nil, err
+	}
+	return func() { f.Close() }, nil
+}
+
 // SweepTemp removes the temporary files that a crash left in dir.
 // Call it only if nobody else writes to dir, because it would also remove a file that is still being written.
 func SweepTemp(dir string) error {

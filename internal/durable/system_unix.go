@@ -41,6 +41,8 @@ func Rename(from, to string) error {
 // setMode exists so that Windows, which has no such modes, can do nothing instead.
 func setMode(f *os.File, mode fs.FileMode) error { return f.Chmod(mode) }
 
+func lockFile(f *os.File) error { return unix.Flock(int(f.Fd()), unix.LOCK_EX) }
+
 func makePrivateDir(path string) error {
 	if err := os.Mkdir(path, 0o700); err != nil {
 		return err

@@ -107,6 +107,10 @@ func CurrentSID() (string, error) {
 	return user.User.Sid.String(), nil
 }
 
+func lockFile(f *os.File) error {
+	return windows.LockFileEx(windows.Handle(f.Fd()), windows.LOCKFILE_EXCLUSIVE_LOCK, 0, 1, 0, &windows.Overlapped{})
+}
+
 func diskSpace(path string) (space DiskSpace, err error) {
 	name, err := windows.UTF16PtrFromString(path)
 	if err == nil {

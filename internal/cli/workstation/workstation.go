@@ -101,7 +101,11 @@ func (s *State) read(path string) error {
 }
 
 // Update loads the State, lets edit change it, and saves it. If edit fails, nothing is saved.
+// Other commands wait meanwhile, so edit must not wait for the user or the network.
 func Update(edit func(*State) error) error {
+	unlock := lock()
+	defer unlock()
+
 	state, err := Load()
 	if err != nil {
 		return err
@@ -114,6 +118,23 @@ func Update(edit func(*State) error) error {
 		return fmt.Errorf("cannot remember the fleet on this computer: %w; set HOME to a writable folder", err)
 	}
 	return nil
+}
+
+// lock waits until no other command updates the State. Without that, two pushes could sign the same serial.
+// It ignores errors: some network file systems have no locks, and save reports a folder that cannot be written.
+func lock() (unlock func()) {
+	unlock = func() {}
+	path, err := file()
+	if err != nil {
+		return unlock
+	}
+	_ = os.MkdirAll(filepath.Dir(path), 0o700)
+
+	// The State's own file cannot hold the lock, because each update replaces that file.
+	if release, err := durable.Lock(path + ".lock"); err == nil {
+		return release
+	}
+	return unlock
 }
 
 func (s *State) save() error {
