@@ -77,6 +77,7 @@ func TestInstallNamesTheFirewallCommand(t *testing.T) {
 		{"ufw", "echo Status: inactive", ""},
 		{"ufw", "echo Status: active", "sudo ufw allow pace-node"},
 		{"ufw", "echo Status: active; echo pace-node ALLOW", ""},
+		{"ufw", "echo Status: active; echo pace-node DENY", "sudo ufw allow pace-node"},
 		{"firewall-cmd", `[ "$1" = --state ]`, "--add-service=pace-node"},
 		{"iptables", "echo -P INPUT DROP", "sudo iptables -I INPUT"},
 	} {

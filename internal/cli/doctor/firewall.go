@@ -56,14 +56,13 @@ func detectFirewall(ctx context.Context, goos, program string, ports []port, run
 	succeeds := func(command ...string) bool { return prints("", command...) }
 
 	// The packaged rules do not have the port of --listen-public, so that port needs a rule of its own.
-	// opensPublic reports whether the command listRules prints such a rule. Without that option, it is always true.
-	opensPublic := func(listRules ...string) bool {
-		at := slices.IndexFunc(ports, func(p port) bool { return p.Name == config.SurfacePublic })
-		if at < 0 {
-			return true
-		}
-		return prints(`(?i)\b(`+ports[at].PortText()+`|https)\b`, listRules...)
+	// publicPattern matches such a rule. Without that option, it is empty.
+	publicPattern := ""
+	if at := slices.IndexFunc(ports, func(p port) bool { return p.Name == config.SurfacePublic }); at >= 0 {
+		publicPattern = `(?i)\b(` + ports[at].PortText() + `|https)\b`
 	}
+	// opensPublic reports whether the command listRules prints such a rule.
+	opensPublic := func(listRules ...string) bool { return publicPattern == "" || prints(publicPattern, listRules...) }
 
 	if goos == "windows" { // Only the rules are checked here, and not whether the firewall is on.
 		rules := readWindowsRules(ctx, run)
@@ -93,17 +92,22 @@ func detectFirewall(ctx context.Context, goos, program string, ports []port, run
 		return firewall{kind: firewalld, allows: allows}
 	}
 
+	if prints("Status: active", "ufw", "status") {
+		status, _ := run(ctx, "ufw", "status")
+		// Look for the packaged rules by their name, or for a rule with the beacon port.
+		allows := ufwAllows(status, "pace-node|6681")
+		if allows && publicPattern != "" {
+			allows = ufwAllows(status, publicPattern)
+		}
+		return firewall{kind: ufw, allows: allows}
+	}
+
 	// opensPorts reports whether the listed rules match a pattern, and also open the port of --listen-public.
 	opensPorts := func(pattern string, listRules ...string) bool {
 		if !prints(pattern, listRules...) {
 			return false
 		}
 		return opensPublic(listRules...)
-	}
-
-	if prints("Status: active", "ufw", "status") {
-		// Look for the packaged rules by their name, or for a rule with the beacon port.
-		return firewall{kind: ufw, allows: opensPorts("pace-node|6681", "ufw", "status")}
 	}
 
 	ruleset, _ := run(ctx, "nft", "-j", "list", "ruleset")
@@ -121,6 +125,32 @@ func detectFirewall(ctx context.Context, goos, program string, ports []port, run
 		return firewall{kind: iptables, allows: opensPorts(`\b6674\b.* -j ACCEPT`, "iptables", "-S", "INPUT")}
 	}
 	return firewall{}
+}
+
+// ufwAllows reports whether a rule that matches the pattern lets traffic in. status is the output of "ufw status",
+// with rules such as "6681/udp ALLOW 10.0.0.0/8". ufw obeys the first rule that matches a packet. So a rule that blocks
+// every source hides all later rules, but one that blocks a single address does not.
+func ufwAllows(status, pattern string) bool {
+	matches := regexp.MustCompile(pattern).MatchString
+	for rule := range strings.Lines(status) {
+		words := strings.Fields(rule)
+		action := slices.IndexFunc(words, func(word string) bool {
+			return slices.Contains([]string{"ALLOW", "LIMIT", "DENY", "REJECT"}, word)
+		})
+		if action < 0 || !matches(rule) {
+			continue
+		}
+
+		rest := words[action+1:]
+		switch {
+		case slices.Contains(rest, "OUT"), slices.Contains(rest, "FWD"): // The rule is not for incoming traffic.
+		case words[action] == "ALLOW", words[action] == "LIMIT":
+			return true
+		case slices.Contains(rest, "Anywhere"):
+			return false
+		}
+	}
+	return false
 }
 
 // The registry keys with the rules of Windows Defender Firewall. Unlike netsh's output, they are not translated.

@@ -28,6 +28,9 @@ func TestDetectFirewall(t *testing.T) {
 	const local, policy = "reg query " + localRulesKey, "reg query " + policyRulesKey
 	const rule = "  {1}  REG_SZ  v2.30|Action=Allow|Active=TRUE|Dir=In|Protocol=6|LPort=6674|App=/Pace-Node|Name=x|"
 	changed := func(from, to string) string { return strings.Replace(rule, from, to, 1) }
+	ufwWith := func(rules ...string) outputs {
+		return outputs{"ufw status": "Status: active\n" + strings.Join(rules, "\n")}
+	}
 	ports := []port{{Surface: config.Surface{Proto: "tcp", Port: 6674, Scope: config.ScopeNetwork}}}
 
 	for _, c := range []struct {
@@ -38,6 +41,12 @@ func TestDetectFirewall(t *testing.T) {
 		{"linux", "{firewalld true []}", outputs{firewalld: "", "firewall-cmd --query-service=pace-node": ""}},
 		{"linux", "{ufw false []}", outputs{"ufw status": "Status: active\n22/tcp ALLOW"}},
 		{"linux", "{ufw true []}", outputs{"ufw status": "Status: active\npace-node ALLOW"}},
+		{"linux", "{ufw true []}", ufwWith("6681/udp ALLOW 10.0.0.0/8 # pace-node")},
+		{"linux", "{ufw false []}", ufwWith("pace-node DENY Anywhere")},
+		{"linux", "{ufw false []}", ufwWith("6681/udp ALLOW OUT Anywhere")},
+		{"linux", "{ufw false []}", ufwWith("6681/udp REJECT Anywhere", "pace-node ALLOW Anywhere")},
+		{"linux", "{ufw true []}", ufwWith("pace-node DENY 10.0.0.9", "pace-node ALLOW Anywhere")},
+		{"linux", "{ufw true []}", ufwWith("pace-node ALLOW 10.0.0.0/8", "pace-node DENY Anywhere")},
 		{"linux", "{nft false [inet fw in]}", outputs{"ufw status": "Status: inactive", nft: nftDrops}},
 		{"linux", "{nft false [ip filter INPUT]}", outputs{nft: nftPolicy}},
 		{"linux", "{ false []}", outputs{nft: nftCounts, "iptables -S INPUT": "-P INPUT ACCEPT"}},
