@@ -315,7 +315,7 @@ func Load(stateDir string) (*Invite, error) {
 
 // Remove deletes the stored invite, if there is one.
 func Remove(stateDir string) error {
-	if err := os.Remove(filepath.Join(stateDir, File)); !errors.Is(err, fs.ErrNotExist) {
+	if err := durable.Remove(filepath.Join(stateDir, File)); !errors.Is(err, fs.ErrNotExist) {
 		return err
 	}
 	return nil

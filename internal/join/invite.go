@@ -153,17 +153,39 @@ func (f *Finder) keepRedeeming(ctx context.Context, inv *invite.Invite, first ch
 	}
 }
 
-// DropInvite deletes the invite, and reports whether there was one.
-func (f *Finder) DropInvite() (had bool) {
-	f.update(func() {
-		had = f.stopInvite != nil
-		f.dropInvite()
-	})
-	return had
+// DropInvite deletes the invite, and reports whether there was one. After an error, the invite is still in use.
+func (f *Finder) DropInvite() (had bool, err error) {
+	f.update(func() { had = f.stopInvite != nil })
+	if !had {
+		return false, nil
+	}
+
+	// Delete the file first. While it exists, the next start would join with it.
+	if err := invite.Remove(f.manager.Dir.Path()); err != nil {
+		return true, api.Refuse("cannot delete the stored invite: "+err.Error(),
+			"Check the disk, and then run pacectl leave again.")
+	}
+	f.update(f.stopRedeeming)
+	return true, nil
 }
 
 // dropInvite stops redeeming the invite, and deletes it. The caller holds f.mu.
 func (f *Finder) dropInvite() {
+	if f.stopInvite == nil {
+		return
+	}
+
+	f.stopRedeeming()
+	// Delete the file in the background, so that f.mu is not held while the disk works. Close waits for this task.
+	f.tasks.Go(func() {
+		if err := invite.Remove(f.manager.Dir.Path()); err != nil {
+			f.manager.Log.Warn("Cannot delete the invite", "error", err.Error())
+		}
+	})
+}
+
+// stopRedeeming forgets the invite, if there is one. The caller holds f.mu.
+func (f *Finder) stopRedeeming() {
 	if f.stopInvite == nil {
 		return
 	}
@@ -174,12 +196,6 @@ func (f *Finder) dropInvite() {
 	f.needsInvite = false
 	f.formation.Invite(nil, noSeed, notApproved) // A nil pin ends the invite.
 	f.manager.Board.Clear(conditions.InviteFailed)
-	// Delete the file in the background, so that f.mu is not held while the disk works. Close waits for this task.
-	f.tasks.Go(func() {
-		if err := invite.Remove(f.manager.Dir.Path()); err != nil {
-			f.manager.Log.Warn("Cannot delete the invite", "error", err.Error())
-		}
-	})
 }
 
 // tryInvite redeems the invite once, and tells formation. It returns nil if approved, or if the invite was dropped.

@@ -22,7 +22,10 @@ func (b *Backend) Join(ctx context.Context, _ api.Sender, r api.JoinOptions) (ap
 func (b *Backend) Leave(ctx context.Context, _ api.Sender, r api.LeaveOptions) (api.Done, error) {
 	// Always drop a stored invite, so that the machine does not join with it afterwards.
 	// If the machine is still alone, that is all there is to undo: its own fleet of one stays.
-	hadInvite := b.Finder.DropInvite()
+	hadInvite, err := b.Finder.DropInvite()
+	if err != nil {
+		return api.Done{}, err
+	}
 	if hadInvite && b.Status().Mode == formation.Solitary {
 		return b.done("This machine has discarded its invite.", nil)
 	}

@@ -234,6 +234,28 @@ func TestInviteAndLeave(t *testing.T) {
 	})
 }
 
+// A stored invite would make the machine join after its next start.
+func TestLeaveFailsUnlessTheInviteIsDeleted(t *testing.T) {
+	sim.Run(t, func(s *sim.Sim) {
+		s.Allow("") // The invite's voter does not answer.
+		voter := s.Founder()
+		inv := newInvite(s, voter, 1)
+		voter.Stop()
+		newcomer := s.Start(invited(inv))
+		s.During(time.Second, sim.Not(hasNoInvite(newcomer))) // The node begins to use the invite.
+
+		// Not even root can delete a folder that is not empty.
+		obstacle := newcomer.Path(invite.File + "/obstacle")
+		s.Must(os.Remove(newcomer.Path(invite.File)))
+		s.WriteFile(obstacle, "")
+		s.Contains(fmt.Sprint(newcomer.Leave()), "invite")
+
+		s.Must(os.Remove(obstacle))
+		s.Must(newcomer.Leave())
+		s.Now(hasNoInvite(newcomer))
+	})
+}
+
 func TestMemberStartsAlthoughItCannotStoreItsInvite(t *testing.T) {
 	sim.Run(t, func(s *sim.Sim) {
 		leader := s.Founder()
