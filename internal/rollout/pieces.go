@@ -192,7 +192,7 @@ func (s *Service) PutPiece(ctx context.Context, from api.Sender, request api.Pie
 	}
 	data, err := store.Decompress(request.Data, signed.MaxPiece)
 	if err != nil {
-		return api.None{}, err
+		return api.None{}, api.Refuse(err.Error(), "Push again.")
 	}
 	piece := signed.PieceOf(data)
 	if !slices.Contains(u.asked, piece) || !s.store.Pieces.HasList(u.Digest) {

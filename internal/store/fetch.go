@@ -60,7 +60,7 @@ func (s *Pieces) fetchMissing(ctx context.Context, bundle string, ask askSource)
 	// Put keeps count of the bytes that are left, but it cannot see the pieces that arrive for another bundle.
 	defer s.editList(bundle, func(l *list) { l.counted = false })
 
-	var window Window
+	window := s.cfg.Files.newWindow()
 	err = window.Pipeline(ctx, missing, func(ctx context.Context, piece signed.Piece) error {
 		if s.has(piece) { // An upload, or the download of another bundle, has brought it meanwhile.
 			return nil
@@ -68,7 +68,7 @@ func (s *Pieces) fetchMissing(ctx context.Context, bundle string, ask askSource)
 
 		var received int64
 		defer s.editList(bundle, func(l *list) { l.arriving -= received })
-		data, err := askForPiece(ctx, piece, &window, ask, func(size int64) {
+		data, err := askForPiece(ctx, piece, window, ask, func(size int64) {
 			received += size
 			s.editList(bundle, func(l *list) { l.arriving += size })
 		})
@@ -91,7 +91,7 @@ func askForPiece(
 	file := File{Digest: piece.Name(), Size: int64(piece.Size)}
 	data := make([]byte, 0, file.Size)
 	for offset := int64(0); offset < file.Size; offset = int64(len(data)) {
-		size := min(file.Size-offset, window.Size(), PartSize)
+		size := min(file.Size-offset, window.partSize())
 
 		asked := time.Now()
 		part, err := ask(ctx, Part{File: file, Offset: offset, Size: size, OfPiece: true})

@@ -9,25 +9,30 @@ import (
 	"pace-node/internal/signed"
 )
 
-// This file keeps several pieces on their way at once. With one request at a time, a link with 50 ms of delay would
-// carry only 5 MB/s. But on a slow link, many requests would wait in a long queue, and so would the heartbeats of
-// every machine behind that link. So the bytes in flight are limited by a window, which follows the link's speed.
+// This file decides how many bytes of a transfer are on their way at once. With one part at a time, a link with 50 ms
+// of delay would carry only 5 MB/s. But on a slow link, many parts would wait in a long queue, and so would the
+// heartbeats of every machine behind that link. So the bytes in flight are limited by a window, which grows until the
+// requests begin to take longer.
 
 const (
 	// maxInFlight is how many pieces travel at once at most. It bounds the memory of a transfer to a few megabytes.
 	maxInFlight = 16
 	maxWindow   = maxInFlight * signed.MaxPiece
+	minWindow   = 8 << 10
 
-	// maxQueueDelay is how much longer than the fastest request a request may take, before the window shrinks.
-	// It is half of the time after which voters elect a new leader.
-	maxQueueDelay = 400 * time.Millisecond
+	// A transfer lets the queue on its link delay a request by about this much.
+	// A leader gives up its role after 400 ms without an answer from the other voters, so a voter must be more careful.
+	queueDelay      = time.Second
+	voterQueueDelay = 150 * time.Millisecond
 )
 
 // Window is how many bytes of one transfer may be in flight. The zero value is ready, and starts small.
 // It is safe for concurrent use.
 type Window struct {
+	ofVoter bool // the transfer shares its link with the consensus of the voters
+
 	mu      sync.Mutex
-	extra   int64         // the bytes above minPartSize
+	extra   int64         // the bytes above minWindow
 	fastest time.Duration // the shortest request so far, which is mostly the link's own delay; 0 before the first
 }
 
@@ -35,11 +40,12 @@ type Window struct {
 func (w *Window) Size() int64 {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	return minPartSize + w.extra
+	return minWindow + w.extra
 }
 
 // Observe adjusts the window after a request has carried size bytes.
-// While requests are fast, the window doubles with each round trip. While they are slow, it halves.
+// The window doubles with each round trip, as long as twice the present delay would still be acceptable.
+// If the delay is too long, the window halves with each round trip.
 func (w *Window) Observe(size int64, took time.Duration) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -47,12 +53,21 @@ func (w *Window) Observe(size int64, took time.Duration) {
 	if w.fastest == 0 || took < w.fastest {
 		w.fastest = took
 	}
-	if took <= w.fastest+maxQueueDelay {
+	acceptable := queueDelay
+	if w.ofVoter {
+		acceptable = voterQueueDelay
+	}
+
+	switch delay := took - w.fastest; {
+	case 2*delay <= acceptable:
 		w.extra = min(w.extra+size, maxWindow)
-	} else {
+	case delay > acceptable:
 		w.extra = max(w.extra-size/2, 0)
 	}
 }
+
+// partSize returns the most bytes that the next request of a download may ask for.
+func (w *Window) partSize() int64 { return min(w.Size(), PartSize) }
 
 // Pipeline calls move for each piece, in order, and with as many calls at once as fit into the window.
 // At least one call runs, even if its piece is larger than the window. move must report its requests to Observe.

@@ -17,14 +17,6 @@ import (
 // PartSize is the most bytes of a file that travel in one request or answer.
 const PartSize = 256 << 10
 
-// A download sizes its parts so that each takes about partTime. While a part travels, it delays the leader's requests
-// on the same connection, and other machines on the same network link. Also, an interrupted part must be sent again.
-const (
-	partTime    = 1500 * time.Millisecond
-	minPartSize = 8 << 10 // also the size of the first part
-	partGrowth  = 4       // the largest factor from one part to the next
-)
-
 // Shared is a store of large files that every member may read, such as bundles.
 // Its files travel in parts, and a receiver asks only for the chunks that it lacks. A chunk is a piece of a file that
 // is identified by its hash; see chunks.go. A part is the range of bytes that one request asks for.
@@ -247,16 +239,17 @@ func (s *Shared) downloadChunks(ctx context.Context, owner string, f File, chunk
 	}
 	defer reportLeft(0)
 
-	for maxSize := int64(minPartSize); transfer.Left() > 0; {
+	window := s.newWindow()
+	for transfer.Left() > 0 {
 		reportLeft(transfer.Left())
-		offset, size := transfer.wanted(maxSize)
+		offset, size := transfer.wanted(window.partSize())
 
 		asked := time.Now()
 		data, err := ask(ctx, Part{File: f, Offset: offset, Size: size})
 		if err != nil {
 			return err
 		}
-		maxSize = nextPartSize(maxSize, size, time.Since(asked))
+		window.Observe(size, time.Since(asked))
 
 		if int64(len(data)) != size {
 			return errMismatch
@@ -268,16 +261,9 @@ func (s *Shared) downloadChunks(ctx context.Context, owner string, f File, chunk
 	return transfer.Complete()
 }
 
-// nextPartSize returns the new limit for a part, after one with size bytes has arrived under the limit maxSize.
-func nextPartSize(maxSize, size int64, took time.Duration) int64 {
-	fits := size * int64(partTime) / int64(max(took, time.Millisecond)) // bytes in partTime, at that part's speed
-
-	// Never lower the limit after a part that arrived in time. A part can be far below the limit, because it ends with
-	// a chunk. The time for such a small part is mostly latency, so the link seems slower than it is.
-	if took < partTime {
-		fits = max(fits, maxSize)
-	}
-	return max(min(fits, partGrowth*maxSize, PartSize), minPartSize)
+// newWindow returns the window for one download.
+func (s *Shared) newWindow() *Window {
+	return &Window{ofVoter: s.cfg.IsVoter != nil && s.cfg.IsVoter()}
 }
 
 // expect protects a new file from deletion until the fleet's state names it. The owner's previous new file loses that

@@ -8,13 +8,13 @@ import (
 	"math/rand/v2"
 	"os"
 	"runtime"
+	"slices"
 	"strings"
 	"testing"
 	"testing/synctest"
 	"time"
 
 	"pace-node/internal/terms"
-	"pace-node/test/bundletest"
 )
 
 const maxNeeded = 5
@@ -98,26 +98,24 @@ func randomBytes(seed byte, size int) []byte {
 	return data
 }
 
-func TestOnlyChangedFilesAreDownloaded(t *testing.T) {
+func TestOnlyChangedChunksAreDownloaded(t *testing.T) {
 	const large = 1 << 20
 	l := newLink(t)
-	key := bundletest.NewKey(t)
-	folder := map[string]string{"apply": "one", "b": string(randomBytes(1, large)), "d": string(randomBytes(2, large))}
-	l.download(t, key.Bundle(t, "fleet", 1, folder))
-
-	folder["apply"] = "one\ntwo"
-	folder["c"] = "between the large files"
-	if got := l.download(t, key.Bundle(t, "fleet", 2, folder)); got > large/3 {
+	version := func(start, middle string) []byte {
+		return slices.Concat([]byte(start), randomBytes(1, large), []byte(middle), randomBytes(2, large))
+	}
+	l.download(t, version("one", ""))
+	if got := l.download(t, version("one, two", "new")); got > large/3 {
 		t.Errorf("two small changes took %d bytes", got)
 	}
 
 	// What the disk has damaged since is fetched again.
-	file := key.Bundle(t, "fleet", 3, folder)
+	file := version("three", "new")
 	l.download(t, file)
 	_, err := l.machine.index(Identify(file).Digest)
 	check(t, err)
 	check(t, os.WriteFile(l.machine.path(Identify(file).Digest), randomBytes(3, len(file)), 0o600))
-	if got := l.download(t, key.Bundle(t, "fleet", 4, folder)); got < 2*large {
+	if got := l.download(t, version("four", "new")); got < 2*large {
 		t.Errorf("after the damage, the download took only %d bytes", got)
 	}
 }

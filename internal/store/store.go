@@ -55,6 +55,9 @@ type Config struct {
 	MaxNeeded int
 	// Sources returns the ids of the machines to ask for a file, in order. They need not be trusted.
 	Sources func() []string
+	// IsVoter reports whether this machine is a voter, whose downloads must not delay the leader's heartbeats.
+	// It may be nil.
+	IsVoter func() bool
 	// Owner says who has made a needed file, such as the key that pushed it. Downloads for different owners do not
 	// wait for each other. If Owner is nil, all files have the owner "".
 	Owner func(File) string

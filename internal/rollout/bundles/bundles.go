@@ -67,12 +67,23 @@ func NewStore(cfg Config) *Store {
 	s.Shared = store.NewShared(store.Config{
 		Dir: cfg.Dir, Needs: s.neededFiles, MaxNeeded: mostPushes, Logger: cfg.Logger,
 		Sources: func() []string { return store.OtherVoters(cfg.Node) },
+		IsVoter: s.isVoter,
 		Owner:   s.limitedSignerOf, // Downloads of a limited key's bundles then never delay other downloads.
 	}, signed.MaxSize, s.askPart)
 	s.Pieces = store.OpenPieces(store.PiecesConfig{
 		Dir: cfg.PiecesDir, Files: s.Shared, Kept: s.keptBundles, Space: cfg.Space, Logger: cfg.Logger,
 	})
 	return s
+}
+
+// isVoter reports whether this machine holds the whole state of its fleet, with the pushes.
+func (s *Store) isVoter() bool {
+	v := s.node.View()
+	if v == nil {
+		return false
+	}
+	self, _ := v.Member(s.node.ID())
+	return self.Role == fleet.RoleVoter || v.Rollout() != nil // A machine that is being promoted has the pushes too.
 }
 
 // limitedSignerOf returns the fingerprint of the key that has pushed a file, if that key is limited to some machines.

@@ -22,19 +22,10 @@ import (
 
 // keptBundles implements store.PiecesConfig.Kept.
 func (s *Store) keptBundles() (kept []store.Kept, known bool) {
-	v := s.node.View()
-	if v == nil {
-		return nil, false
-	}
-	if v.Rollout() == nil { // This machine is a learner, or there has been no push yet.
-		self, _ := v.Member(s.node.ID())
-		return nil, self.Role == fleet.RoleVoter
-	}
-
-	for _, push := range largePushes(v) {
+	for _, push := range largePushes(s.node.View()) {
 		kept = append(kept, store.Kept{Bundle: push.Digest, Owner: push.LimitedSigner(), Required: push.required})
 	}
-	return kept, true
+	return kept, s.isVoter()
 }
 
 // largePush is a push with large files.

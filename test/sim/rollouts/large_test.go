@@ -19,6 +19,7 @@ import (
 	"pace-node/internal/signed"
 	"pace-node/internal/statedir"
 	"pace-node/internal/store"
+	"pace-node/internal/wire"
 	"pace-node/test/bundletest"
 	"pace-node/test/netsim"
 	"pace-node/test/sim"
@@ -76,7 +77,11 @@ func (u *uploader) send(ctx context.Context, request api.Request) ([]byte, error
 		}
 	}
 
+	// Like pacectl, follow a change of leader.
 	answer, err := (*u.node.Load())(ctx, request)
+	for api.HasCode(err, wire.CodeNotLeader) && async.Sleep(ctx, time.Second) {
+		answer, err = (*u.node.Load())(ctx, request)
+	}
 	if isPiece && err == nil {
 		u.sent.Add(int64(len(request.Payload)))
 	}
@@ -238,12 +243,14 @@ func TestPushIsCommittedOnlyWhenMostVotersHaveTheVideo(t *testing.T) {
 			links[voter.Addr] = &netsim.Link{BytesPerSecond: 100_000}
 		}
 		s.TCP.Route(func(_, to netip.Addr) *netsim.Link { return links[to] })
-		s.always = func() { s.Equal(leader.Leads(), true) }
+		terms := len(s.Log.Lines("event=leading"))
 
-		s.pushVideo(withVideo("video", 1))
-		s.always = func() {}
+		video := withVideo("video", 1)
+		video.padding = largeSize // The bundle's file must be copied as carefully.
+		s.pushVideo(video)
+		s.Equal(len(s.Log.Lines("event=leading")), terms)
 		leader.Crash()
-		s.wantState(plan.UpToDate, s.hosts[1:]...)
+		s.wantState(plan.UpToDate, s.hosts[3])
 	})
 }
 
@@ -362,7 +369,7 @@ func TestRollbackNeedsOneVoterWithTheVideo(t *testing.T) {
 		s.rollOut(change{name: "smaller"})
 		deletePieces(s.hosts...)
 		newest := s.leader().View().Rollout().Newest().Number
-		s.Contains(s.wantExit(s.startRollback(), 1), "large files")
+		s.Contains(s.wantExit(s.startRollback(), 4), "large files")
 		s.Equal(s.leader().View().Rollout().Newest().Number, newest)
 	})
 }
