@@ -1,0 +1,61 @@
+package rollouts
+
+import (
+	"os"
+	"testing"
+
+	"pace-node/internal/schedule/plan"
+	"pace-node/internal/statedir"
+)
+
+// restoreWithLateMachine pushes a video while one learner is off, and then replaces the voter from a backup.
+// That learner returns afterwards, and can get the video only from the restored voter.
+func (s *site) restoreWithLateMachine(video change, backupHoldsVideo bool) (voter, late *host) {
+	s.Allow("") // A fleet that has lost its voter has reason to warn.
+	voter, late = s.hosts[0], s.hosts[1]
+	late.Stop()
+	s.pushVideo(video)
+	s.wantState(plan.UpToDate, voter)
+
+	backup := voter.Backup()
+	voter.Stop()
+	s.Must(os.RemoveAll(voter.Dir))
+	s.Must(voter.Restore(backup))
+	if !backupHoldsVideo {
+		s.Must(os.RemoveAll(voter.Path(statedir.PiecesDir)))
+	}
+
+	s.Soon(s.trust(voter).Start().Leads)
+	s.Must(late.Start().Follow(voter.Machine, voter.Endpoint()))
+	s.until(patience, late.Follows(voter.Machine))
+	s.Must(voter.Resume())
+	return voter, late
+}
+
+func TestRestoredVoterServesTheVideoOfItsBackup(t *testing.T) {
+	run(t, 1, 1, func(s *site) {
+		const backupHoldsVideo = true
+		voter, late := s.restoreWithLateMachine(withVideo("video", 1), backupHoldsVideo)
+		s.wantState(plan.UpToDate, voter, late)
+		s.wantInstalled("video", late)
+	})
+}
+
+func TestPushBringsBackTheVideoThatABackupLacks(t *testing.T) {
+	run(t, 1, 1, func(s *site) {
+		const backupHoldsVideo = false
+		video := withVideo("video", 1)
+		voter, late := s.restoreWithLateMachine(video, backupHoldsVideo)
+		cause := s.wantState(plan.Blocked, late)
+		s.Contains(cause, "large files", "pacectl push")
+
+		// The voter works as usual meanwhile.
+		voter.Restart()
+		s.Soon(voter.Leads)
+		s.push(change{name: "hotfix"}, voter.ID())
+		s.wantState(plan.UpToDate, voter)
+
+		s.rollOutVideo(video)
+		s.wantInstalled("video", voter, late)
+	})
+}
