@@ -182,10 +182,11 @@ func (s *Service) runAttempt(ctx context.Context, order api.AttemptRequest) exec
 // start hands an attempt and its bundle to the runner.
 func (s *Service) start(ctx context.Context, order api.AttemptRequest) error {
 	// Prepare has normally left nothing to do for these two. But a file may have been damaged or changed since.
-	if _, err := s.download(ctx, api.PrepareRequest{Bundle: order.Bundle}); err != nil {
+	toCopy, err := s.download(ctx, api.PrepareRequest{Bundle: order.Bundle})
+	if err != nil {
 		return err
 	}
-	if runsScripts := !order.Adopt; runsScripts {
+	if runsScripts := !order.Adopt; runsScripts && toCopy > 0 {
 		if err := s.stage(ctx, order.Bundle); err != nil {
 			return err
 		}

@@ -145,9 +145,9 @@ func (s *Service) Prepare(ctx context.Context, request api.PrepareRequest) (api.
 	switch {
 	case errors.Is(err, store.ErrNeighbour): // The source, another learner, has failed. The leader picks a new source.
 		return api.PrepareAnswer{NeighbourFailed: err.Error()}, nil
-	case err != nil:
+	case err != nil || toCopy == 0:
 		return api.PrepareAnswer{}, err
-	case toCopy > 0 && !wasStored:
+	case !wasStored:
 		return api.PrepareAnswer{MustCopy: true}, nil
 	}
 	return api.PrepareAnswer{}, s.stage(ctx, request.Bundle)
@@ -204,9 +204,6 @@ func (s *Service) downloadLargeFiles(ctx context.Context, request api.PrepareReq
 
 // stage lets root make its own copy of each of a bundle's large files, if it has none yet.
 func (s *Service) stage(ctx context.Context, b fleet.Bundle) error {
-	if b.LargeSize == 0 {
-		return nil
-	}
 	file, err := s.store.Open(ctx, bundles.FileOf(b))
 	if err != nil {
 		return err
