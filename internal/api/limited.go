@@ -38,8 +38,9 @@ func (op *operation) openToLimited() bool {
 // login. Because the mark is in the payload, the leader also sees it if the node forwards the request.
 // The payload is decoded and encoded again, so that no trick of its sender can hide the mark.
 func Limit(payload []byte) ([]byte, error) {
+	document, attachment := SplitPayload(payload)
 	request := envelope[json.RawMessage]{Request: []byte("{}")} // The default, if the payload has no "request".
-	if err := json.Unmarshal(payload, &request); err != nil {
+	if err := json.Unmarshal(document, &request); err != nil {
 		return nil, Malformed("operation", err)
 	}
 	// An unknown operation passes here. The node refuses it later, as unsupported.
@@ -55,5 +56,5 @@ func Limit(payload []byte) ([]byte, error) {
 	if IsForLeader(payload) { // Encoding the request again has dropped its "forward" mark, so put that back.
 		marked = Request{Payload: marked}.ForLeader().Payload
 	}
-	return marked, nil
+	return JoinPayload(marked, attachment), nil
 }

@@ -59,7 +59,7 @@ type operation struct {
 	name   string
 	access Access
 	route  Route
-	serve  func(context.Context, Handlers, Sender, json.RawMessage) (any, error)
+	serve  func(ctx context.Context, h Handlers, from Sender, body json.RawMessage, attachment []byte) (any, error)
 }
 
 // declared holds every operation by name.
@@ -76,10 +76,15 @@ func declare[In, Out any](
 		panic("two operations are named " + name)
 	}
 
-	serve := func(ctx context.Context, handlers Handlers, from Sender, body json.RawMessage) (any, error) {
+	serve := func(
+		ctx context.Context, handlers Handlers, from Sender, body json.RawMessage, attachment []byte,
+	) (any, error) {
 		in, err := wire.DecodeDocument[In](body)
 		if err != nil {
 			return nil, Malformed(name, err)
+		}
+		if carrier, ok := any(&in).(attacher); ok {
+			*carrier.attachment() = attachment
 		}
 		if err := handlers.CheckRoute(ctx, route); err != nil {
 			return nil, err
@@ -101,7 +106,25 @@ type Request struct {
 	Payload []byte
 }
 
-// envelope is the payload of a Request.
+// attacher is a request with a field of bulk data. That field travels as the payload's attachment: after the JSON and
+// a NUL byte, which JSON never contains. In the JSON, it would be a third larger, and each node would parse it.
+type attacher interface{ attachment() *[]byte }
+
+// SplitPayload returns the JSON of a payload, and its attachment. The attachment is empty if there is none.
+func SplitPayload(payload []byte) (document, attachment []byte) {
+	document, attachment, _ = bytes.Cut(payload, []byte{0})
+	return document, attachment
+}
+
+// JoinPayload undoes SplitPayload.
+func JoinPayload(document, attachment []byte) []byte {
+	if len(attachment) == 0 {
+		return document
+	}
+	return slices.Concat(document, []byte{0}, attachment)
+}
+
+// envelope is the JSON in the payload of a Request.
 type envelope[In any] struct {
 	Op      string `json:"op"`
 	Request In     `json:"request"`
@@ -113,6 +136,9 @@ func (op Op[In, Out]) With(in In) Request {
 	payload, err := json.Marshal(envelope[In]{Op: op.name, Request: in})
 	if err != nil {
 		panic(err) // Requests hold only text, numbers and bytes, which always encode.
+	}
+	if carrier, ok := any(&in).(attacher); ok {
+		payload = JoinPayload(payload, *carrier.attachment())
 	}
 	return Request{Name: op.name, Route: op.route, Method: wire.Method(op.access), Payload: payload}
 }
@@ -132,8 +158,9 @@ func IsForLeader(payload []byte) bool {
 	if !bytes.HasPrefix(payload, []byte(forwardPrefix)) {
 		return false
 	}
+	document, _ := SplitPayload(payload)
 	var request envelope[json.RawMessage]
-	if err := json.Unmarshal(payload, &request); err != nil {
+	if err := json.Unmarshal(document, &request); err != nil {
 		return false
 	}
 	op := declared[request.Op]
@@ -177,8 +204,9 @@ func (op Op[In, Out]) Call(ctx context.Context, send Caller, in In) (out Out, er
 
 // Serve runs the operation in payload and returns the encoded answer. The sender must be allowed to send the method.
 func (h Handlers) Serve(ctx context.Context, from Sender, method wire.Method, payload []byte) ([]byte, error) {
+	document, attachment := SplitPayload(payload)
 	request := envelope[json.RawMessage]{Request: []byte("{}")} // A payload may omit "request".
-	if err := json.Unmarshal(payload, &request); err != nil {
+	if err := json.Unmarshal(document, &request); err != nil {
 		return nil, Malformed(method.String(), err)
 	}
 
@@ -194,7 +222,7 @@ func (h Handlers) Serve(ctx context.Context, from Sender, method wire.Method, pa
 		return nil, ErrLimitedLogin
 	}
 
-	answer, err := op.serve(ctx, h, from, request.Request)
+	answer, err := op.serve(ctx, h, from, request.Request, attachment)
 	if err != nil {
 		return nil, err
 	}

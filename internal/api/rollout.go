@@ -51,8 +51,10 @@ type WantedPieces struct {
 // PieceRequest carries one piece of the latest WantedPieces to the leader.
 type PieceRequest struct {
 	UploadRef
-	Data []byte `json:"data"` // the piece, as store.Compress encodes it
+	Data []byte `json:"-"` // the piece, as store.Compress encodes it; it travels as the attachment
 }
+
+func (r *PieceRequest) attachment() *[]byte { return &r.Data }
 
 // Rollout describes the pushes, and the changes that are on their way.
 // Each machine's state is in MemberStatus.Configuration.

@@ -4,6 +4,7 @@ package client
 import (
 	"context"
 	"errors"
+	"sync/atomic"
 	"time"
 
 	"pace-node/internal/api"
@@ -16,14 +17,15 @@ const (
 	electionPoll    = 500 * time.Millisecond
 )
 
-// Client sends requests to a node, or to its leader. It is not safe for concurrent use.
+// Client sends requests to a node, or to its leader. It is safe for concurrent use, if Node is.
 type Client struct {
 	// Node is asked first.
 	Node api.Caller
 	// DialLeader connects to the leader, after Node has redirected a request to endpoint.
 	DialLeader func(ctx context.Context, redirected api.Request, endpoint string) (api.Caller, error)
 
-	leader api.Caller // kept until a request fails
+	leader  atomic.Pointer[api.Caller] // kept until a request fails
+	dialing async.KeyedLock[struct{}]  // makes concurrent requests share one connection
 }
 
 // Send is an api.Caller. It asks Node, and follows a redirect to the leader if Node may not answer the request.
@@ -47,7 +49,8 @@ func (c *Client) Send(ctx context.Context, request api.Request) ([]byte, error) 
 
 // tryLeader makes one attempt. It sets retry if no leader was reached, which means that nothing was changed.
 func (c *Client) tryLeader(ctx context.Context, request api.Request) (answer []byte, retry bool, err error) {
-	if c.leader == nil {
+	leader := c.leader.Load()
+	if leader == nil {
 		answer, err = c.Node(ctx, request)
 		redirect, isWireError := errors.AsType[*wire.Error](err)
 		isRedirect := isWireError && redirect.Code == wire.CodeNotLeader
@@ -59,7 +62,7 @@ func (c *Client) tryLeader(ctx context.Context, request api.Request) (answer []b
 			return nil, true, err // The voters are electing a leader.
 		}
 
-		c.leader, err = c.DialLeader(ctx, request, redirect.Text)
+		leader, err = c.connect(ctx, request, redirect.Text)
 		if err != nil {
 			// If the leader does not answer, the voters may soon elect another one.
 			retry = api.FailureOf(err).Code == api.CodeNoAnswer
@@ -67,11 +70,30 @@ func (c *Client) tryLeader(ctx context.Context, request api.Request) (answer []b
 		}
 	}
 
-	answer, err = c.leader(ctx, request)
+	answer, err = (*leader)(ctx, request)
 	if err != nil {
-		c.leader = nil
+		c.leader.CompareAndSwap(leader, nil) // Keep a newer connection, which a concurrent request may have made.
 	}
 	// Retry only if that machine is no longer the leader. After another error, the request may have taken effect.
 	retry = api.HasCode(err, wire.CodeNotLeader)
 	return answer, retry, err
+}
+
+// connect dials the leader, unless a concurrent request has just done that.
+func (c *Client) connect(ctx context.Context, redirected api.Request, endpoint string) (*api.Caller, error) {
+	unlock, err := c.dialing.Take(ctx, struct{}{})
+	if err != nil {
+		return nil, err
+	}
+	defer unlock()
+
+	if leader := c.leader.Load(); leader != nil {
+		return leader, nil
+	}
+	leader, err := c.DialLeader(ctx, redirected, endpoint)
+	if err != nil {
+		return nil, err
+	}
+	c.leader.Store(&leader)
+	return &leader, nil
 }

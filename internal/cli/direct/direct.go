@@ -15,6 +15,7 @@ import (
 	"os"
 	"runtime"
 	"strings"
+	"sync"
 	"time"
 
 	"pace-node/internal/api"
@@ -28,7 +29,11 @@ import (
 
 const dialTimeout = 5 * time.Second
 
-// Link sends one command's requests. It connects at the first request.
+// maxLocalRequests is how many requests one command has open at this machine's node. An upload sends many at once.
+// The node allows a limited login only eight, and two pipelines may share that login.
+const maxLocalRequests = 4
+
+// Link sends one command's requests. It connects at the first request, and is safe for concurrent use.
 type Link struct {
 	Machine *local.Machine
 	Node    api.Caller // replaces the admin socket in a simulation; may be nil
@@ -36,26 +41,59 @@ type Link struct {
 	// pacectl leaves it nil, which also turns on refuseLearner: a request that needs a voter then fails on a learner.
 	Redirected func(endpoint string)
 
+	mu          sync.Mutex          // guards the fields below, and is never held during a request
+	localSlots  chan struct{}       // has an element for each open request to this machine's node
 	client      *client.Client      // nil until the first request
 	connections []*local.Connection // to other machines
 }
 
 // Send sends a request, and returns the answer. It follows a redirect to the leader. Send is an api.Caller.
 func (l *Link) Send(ctx context.Context, request api.Request) (answer []byte, err error) {
-	if l.client == nil {
+	l.mu.Lock()
+	current := l.client
+	l.mu.Unlock()
+
+	if current == nil {
 		node := l.sendLocal
 		if endpoint := l.Machine.Config.Scheduler; endpoint != "" {
 			if node, err = l.dial(ctx, endpoint); err != nil {
 				return nil, &api.UnsentError{Err: err}
 			}
 		}
-		l.client = &client.Client{Node: node, DialLeader: l.dialLeader}
+		current = &client.Client{Node: node, DialLeader: l.dialLeader}
+
+		l.mu.Lock()
+		l.client = current
+		l.mu.Unlock()
 	}
-	return l.client.Send(ctx, request)
+	return current.Send(ctx, request)
+}
+
+// takeLocalSlot waits until fewer than maxLocalRequests are open.
+func (l *Link) takeLocalSlot(ctx context.Context) (release func(), err error) {
+	l.mu.Lock()
+	if l.localSlots == nil {
+		l.localSlots = make(chan struct{}, maxLocalRequests)
+	}
+	slots := l.localSlots
+	l.mu.Unlock()
+
+	select {
+	case slots <- struct{}{}:
+		return func() { <-slots }, nil
+	case <-ctx.Done():
+		return nil, &api.NoAnswerError{Where: "this machine's node", Err: ctx.Err()}
+	}
 }
 
 // sendLocal asks this machine's node, and explains why it does not answer.
 func (l *Link) sendLocal(ctx context.Context, request api.Request) ([]byte, error) {
+	release, err := l.takeLocalSlot(ctx)
+	if err != nil {
+		return nil, err
+	}
+	defer release()
+
 	if l.Node != nil {
 		return l.Node(ctx, request)
 	}
@@ -161,7 +199,9 @@ func (l *Link) dial(ctx context.Context, endpoint string) (api.Caller, error) {
 	if err != nil {
 		return nil, &api.NoAnswerError{Where: name, Err: err}
 	}
+	l.mu.Lock()
 	l.connections = append(l.connections, connection)
+	l.mu.Unlock()
 
 	// Anybody can answer at an address. So ask this machine's own node which member has the key that answered.
 	// Own keeps the node from passing the question on to the leader.
@@ -202,11 +242,15 @@ func checkFleet(ctx context.Context, send api.Caller, name, fleetID string) erro
 
 // Close drops all connections. The next request connects again.
 func (l *Link) Close() {
-	for _, connection := range l.connections {
-		connection.Close()
-	}
+	l.mu.Lock()
+	connections := l.connections
 	l.connections = nil
 	l.client = nil
+	l.mu.Unlock()
+
+	for _, connection := range connections {
+		connection.Close()
+	}
 }
 
 func refusal(code wire.ErrorCode, hint, format string, args ...any) error {

@@ -69,7 +69,7 @@ func (l *Link) probeHost(ctx context.Context) (hasLeader bool, err error) {
 
 	ctx, cancel := context.WithTimeout(ctx, probeTimeout)
 	defer cancel()
-	node, err := api.GetNode.Call(ctx, l.sendToRelay, api.None{})
+	node, err := api.GetNode.Call(ctx, l.relay.send, api.None{})
 	if err != nil {
 		return false, err
 	}

@@ -8,8 +8,9 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"os/exec"
 	"strings"
+	"sync"
+	"sync/atomic"
 	"time"
 
 	"pace-node/internal/api"
@@ -19,13 +20,20 @@ import (
 
 // A command that signs must run on the workstation, where the key is. It sends its requests through "pacectl relay"
 // on the host, over one ssh connection. The host is the machine that --via or "pacectl use" names.
-// Each request and each reply is one line of JSON.
+// Each request and each reply is one line of JSON. If a request has an attachment, its bytes follow that line.
+//
+// The workstation need not wait for a reply before it sends the next request, so an upload can fill a link with a long
+// delay. The relay works on several requests at once, and replies in the order of the requests.
 
 const (
 	// relayGreeting is the relay's first line. Whatever the host's shell prints before it is skipped.
 	relayGreeting = "pacectl relay 1"
 	// maxRelayLine leaves room for the largest answer in base64.
 	maxRelayLine = 2 * wire.MaxStatusAnswer
+	// maxAttachment is more than any node accepts.
+	maxAttachment = 4 << 20
+	// maxRelayed is how many requests the relay holds at once. Further ones wait in the buffers of ssh.
+	maxRelayed = 8
 	// relayExitTimeout is how long to wait for the last messages of ssh.
 	relayExitTimeout = time.Second
 )
@@ -36,8 +44,9 @@ const (
 var relayTimeout = 3 * time.Minute
 
 type relayRequest struct {
-	Request api.Request   `json:"request"`
-	Timeout time.Duration `json:"timeout_ns,omitempty"` // 0 means the operation's default timeout
+	Request  api.Request   `json:"request"`              // without its attachment
+	Attached uint32        `json:"attached,omitempty"`   // the size of the attachment, in bytes
+	Timeout  time.Duration `json:"timeout_ns,omitempty"` // 0 means the operation's default timeout
 }
 
 // relayReply has one of three results: the node's answer, the node's refusal, or a failure to reach the node.
@@ -48,7 +57,7 @@ type relayReply struct {
 	Unsent  bool         `json:"unsent,omitempty"` // the request never left the host, so it had no effect
 }
 
-// Node is the relay's way to the node on its own host.
+// Node is the relay's way to the node on its own host. It must be safe for concurrent use.
 type Node interface {
 	Send(context.Context, api.Request) ([]byte, error)
 	// Close drops all connections. The next Send connects again.
@@ -58,27 +67,64 @@ type Node interface {
 // ServeRelay is the host's end of the relay. It passes requests to node until its input ends.
 func ServeRelay(ctx context.Context, node Node, stdin io.Reader, stdout io.Writer) error {
 	fmt.Fprintln(stdout, "\n"+relayGreeting) // The newline ends any unfinished line from the host's shell.
-	input := &io.LimitedReader{R: stdin}
-	requests := json.NewDecoder(input)
-	replies := json.NewEncoder(stdout)
 
+	// Each element of pending will deliver one reply. The loop below holds one more.
+	pending := make(chan chan relayReply, maxRelayed-1)
+	var readErr error
+	go func() {
+		defer close(pending)
+		readErr = readRequests(stdin, func(request relayRequest) {
+			reply := make(chan relayReply, 1)
+			pending <- reply
+			go func() { reply <- relayOne(ctx, node, request) }()
+		})
+	}()
+
+	replies := json.NewEncoder(stdout)
+	for reply := range pending {
+		if err := replies.Encode(<-reply); err != nil {
+			return err
+		}
+	}
+	return readErr
+}
+
+// readRequests calls handle for each complete request, until the input ends.
+// An incomplete request is no error: if the link broke within a request, the workstation connects again.
+func readRequests(stdin io.Reader, handle func(relayRequest)) error {
+	limited := &io.LimitedReader{R: stdin}
+	input := bufio.NewReader(limited)
 	for {
 		// Limit the size of each request. An ssh key may be restricted to running the relay, as for CI, and such a
 		// client must not be able to fill the host's memory.
-		input.N = maxRelayLine
-		var request relayRequest
-		err := requests.Decode(&request)
+		limited.N = maxRelayLine
+		request, err := readRequest(input)
 		if errors.Is(err, io.EOF) || errors.Is(err, io.ErrUnexpectedEOF) {
-			return nil // If the link broke within a request, the workstation connects again.
+			return nil
 		}
 		if err != nil {
 			return err
 		}
-
-		if err := replies.Encode(relayOne(ctx, node, request)); err != nil {
-			return err
-		}
+		handle(request)
 	}
+}
+
+func readRequest(input *bufio.Reader) (request relayRequest, err error) {
+	line, err := input.ReadBytes('\n')
+	if err != nil {
+		return request, err
+	}
+	if err := json.Unmarshal(line, &request); err != nil {
+		return request, err
+	}
+	if request.Attached > maxAttachment {
+		return request, errors.New("the request is too large")
+	}
+
+	attachment := make([]byte, request.Attached)
+	_, err = io.ReadFull(input, attachment)
+	request.Request.Payload = api.JoinPayload(request.Request.Payload, attachment)
+	return request, err
 }
 
 func relayOne(ctx context.Context, node Node, request relayRequest) relayReply {
@@ -99,32 +145,53 @@ func relayOne(ctx context.Context, node Node, request relayRequest) relayReply {
 	return relayReply{Failure: new(api.FailureOf(err)), Unsent: api.Unsent(err)}
 }
 
-// relay is the workstation's end of the ssh connection.
+// relay is the workstation's end of the ssh connection. It is safe for concurrent use.
 type relay struct {
-	ssh     *exec.Cmd
+	host    string
 	input   io.WriteCloser
 	replies *bufio.Scanner
 	output  io.ReadCloser
+	close   func() error // ends ssh, and returns how it ended; it may be called again
+	hungUp  atomic.Bool
+
+	writing  sync.Mutex    // keeps each request together, and guards lastRead
+	lastRead chan struct{} // is closed once the reply to the latest request has been read; nil before the first
 }
 
 // Caller returns an api.Caller for the host. It connects at the first request, and again after an error.
 // The connection lasts until Close, or until session ends.
 func (l *Link) Caller(session context.Context) api.Caller {
 	return func(ctx context.Context, request api.Request) ([]byte, error) {
-		if l.relay != nil {
-			answer, err := l.sendToRelay(ctx, request)
-			mayTryOtherHost := api.Unsent(err) && l.hasSeveralHosts()
-			if !mayTryOtherHost {
-				return answer, err
-			}
-			l.Close() // The request has certainly had no effect, so another host may get it.
-		}
-
-		if err := l.connect(session); err != nil {
+		r, hasFallback, err := l.currentRelay(session)
+		if err != nil {
 			return nil, &api.UnsentError{Err: err}
 		}
-		return l.sendToRelay(ctx, request)
+		answer, err := r.send(ctx, request)
+		if !api.Unsent(err) || !hasFallback {
+			return answer, err
+		}
+
+		// The request has certainly had no effect, so another host may get it.
+		r.hangUp()
+		if r, _, err = l.currentRelay(session); err != nil {
+			return nil, &api.UnsentError{Err: err}
+		}
+		return r.send(ctx, request)
 	}
+}
+
+// currentRelay returns the connection, and connects first if there is none or it has ended.
+// hasFallback means that the connection was open already, and that a new one could choose another host.
+func (l *Link) currentRelay(session context.Context) (_ *relay, hasFallback bool, err error) {
+	l.connecting.Lock()
+	defer l.connecting.Unlock()
+
+	if l.relay != nil && !l.relay.hungUp.Load() {
+		return l.relay, l.hasSeveralHosts(), nil
+	}
+	l.Close()
+	err = l.connect(session)
+	return l.relay, false, err
 }
 
 // Close ends the connection, if there is one. The next request connects again.
@@ -135,13 +202,13 @@ func (l *Link) Close() {
 	}
 }
 
-// sendToRelay sends one request through l.relay, which must have started. If the connection fails, it closes the link.
-func (l *Link) sendToRelay(ctx context.Context, request api.Request) ([]byte, error) {
-	reply, err := l.relay.exchange(ctx, request)
+// send sends one request. If the connection fails, send closes it, so all other open requests fail too.
+func (r *relay) send(ctx context.Context, request api.Request) ([]byte, error) {
+	reply, err := r.exchange(ctx, request)
 	switch {
 	case err != nil:
-		l.Close()
-		return nil, &api.NoAnswerError{Where: l.Host, Err: cmp.Or(ctx.Err(), err)}
+		_ = r.close() // err says more than the exit status of ssh.
+		return nil, &api.NoAnswerError{Where: r.host, Err: cmp.Or(ctx.Err(), err)}
 	case reply.Refusal != nil:
 		return nil, reply.Refusal
 	case reply.Failure != nil:
@@ -175,7 +242,13 @@ func (l *Link) startRelay(ctx context.Context, command string) (status int, err 
 		return 0, err
 	}
 
-	r := &relay{ssh: ssh, input: input, output: output, replies: bufio.NewScanner(output)}
+	r := &relay{host: l.Host, input: input, output: output, replies: bufio.NewScanner(output)}
+	r.close = sync.OnceValue(func() error {
+		r.hangUp()
+		killTimer := time.AfterFunc(relayExitTimeout, func() { _ = ssh.Process.Kill() })
+		defer killTimer.Stop()
+		return ssh.Wait()
+	})
 	r.replies.Buffer(nil, maxRelayLine)
 	timeout := time.AfterFunc(relayTimeout, r.hangUp)
 	defer timeout.Stop()
@@ -199,7 +272,9 @@ func (l *Link) startRelay(ctx context.Context, command string) (status int, err 
 
 // exchange writes one request, and reads its reply. If that takes too long, it hangs up.
 func (r *relay) exchange(ctx context.Context, request api.Request) (reply relayReply, err error) {
-	message := relayRequest{Request: request}
+	document, attachment := api.SplitPayload(request.Payload)
+	request.Payload = document
+	message := relayRequest{Request: request, Attached: uint32(len(attachment))}
 	if deadline, limited := ctx.Deadline(); limited {
 		message.Timeout = time.Until(deadline)
 	}
@@ -212,13 +287,15 @@ func (r *relay) exchange(ctx context.Context, request api.Request) (reply relayR
 	if err != nil {
 		return reply, &api.UnsentError{Err: err}
 	}
-	written, err := r.input.Write(append(line, '\n'))
-	// The relay drops a partial request, so that request has had no effect. But the relay does not need the newline.
-	// If only the newline was not written, the request may still run, so it must not count as unsent.
-	if written < len(line) {
-		return reply, &api.UnsentError{Err: err}
+	previousRead, read, err := r.write(append(line, '\n'), attachment)
+	if err != nil {
+		return reply, &api.UnsentError{Err: err} // The relay drops a partial request, so that has had no effect.
 	}
 
+	defer close(read)
+	if previousRead != nil {
+		<-previousRead // If that takes too long, hanging up ends it.
+	}
 	if !r.replies.Scan() {
 		return reply, cmp.Or(ctx.Err(), r.replies.Err(), errors.New("the ssh connection has ended"))
 	}
@@ -226,15 +303,28 @@ func (r *relay) exchange(ctx context.Context, request api.Request) (reply relayR
 	return reply, err
 }
 
-func (r *relay) hangUp() {
-	r.input.Close()
-	r.output.Close()
+// write sends a request, and gives it the next place in the order of the replies.
+// The caller must wait for previousRead unless that is nil, then read one reply, and then close read.
+func (r *relay) write(line, attachment []byte) (previousRead, read chan struct{}, err error) {
+	r.writing.Lock()
+	defer r.writing.Unlock()
+
+	_, err = r.input.Write(line)
+	if err == nil && len(attachment) > 0 {
+		_, err = r.input.Write(attachment)
+	}
+	if err != nil {
+		r.hangUp() // The relay would take the next request for the rest of this one.
+		return nil, nil, err
+	}
+
+	previousRead = r.lastRead
+	r.lastRead = make(chan struct{})
+	return previousRead, r.lastRead, nil
 }
 
-// close ends ssh, and returns how it ended.
-func (r *relay) close() error {
-	r.hangUp()
-	killTimer := time.AfterFunc(relayExitTimeout, func() { _ = r.ssh.Process.Kill() })
-	defer killTimer.Stop()
-	return r.ssh.Wait()
+func (r *relay) hangUp() {
+	r.hungUp.Store(true)
+	r.input.Close()
+	r.output.Close()
 }

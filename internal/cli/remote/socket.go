@@ -8,7 +8,6 @@ import (
 	"context"
 	"fmt"
 	"io"
-	"sync"
 )
 
 // ServeSocket runs on the voter, as "pacectl relay --socket". node is its connection to the admin socket.
@@ -44,7 +43,7 @@ func (l *Link) OpenSocket(ctx context.Context) (io.ReadWriteCloser, error) {
 	// startRelay has stored the connection in l.relay. It now belongs to the caller, so l must not use or close it.
 	opened := l.relay
 	l.relay = nil
-	return socket{Reader: opened.output, Writer: opened.input, close: sync.OnceValue(opened.close)}, nil
+	return socket{Reader: opened.output, Writer: opened.input, close: opened.close}, nil
 }
 
 type socket struct {

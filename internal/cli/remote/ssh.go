@@ -14,6 +14,7 @@ import (
 	"regexp"
 	"slices"
 	"strings"
+	"sync"
 	"syscall"
 
 	"pace-node/internal/api"
@@ -43,6 +44,7 @@ const (
 )
 
 // Link is the workstation's way to a host. It connects when it is first used.
+// Several requests of its Caller may run at once, but nothing else may run beside them.
 type Link struct {
 	Host    string   // empty if the command does not use ssh; with several Hosts, connecting may change it
 	Hosts   []string // the voters that "pacectl use" has saved; Host is one of them
@@ -51,7 +53,8 @@ type Link struct {
 	Flags   []string // flags that name the node on the host
 	Stderr  io.Writer
 
-	relay *relay // nil until the first request
+	connecting sync.Mutex // lets one of several concurrent requests connect
+	relay      *relay     // nil until the first request
 }
 
 // ExitStatus is the error of a pacectl that has already printed its result.

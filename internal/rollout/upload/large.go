@@ -108,9 +108,11 @@ type pieceUpload struct {
 
 	copyStepsLeft int
 
+	reporting async.KeyedLock[struct{}] // guards left, and is held while Progress runs, which may take long
+	left      int64                     // the bytes that the leader lacks
+
 	mu       sync.Mutex             // guards the fields below while pieces are in flight
 	sends    map[signed.Piece]uint8 // for each piece of the bundle: how often a leader has accepted it
-	left     int64                  // the bytes that the leader lacks
 	failures int                    // since the last progress
 }
 
@@ -212,10 +214,21 @@ func (u *pieceUpload) sendPiece(ctx context.Context, piece signed.Piece) error {
 	}
 	u.window.Observe(int64(piece.Size), time.Since(began))
 
+	return u.noteAccepted(ctx, piece)
+}
+
+// noteAccepted records and reports that the leader has a piece.
+func (u *pieceUpload) noteAccepted(ctx context.Context, piece signed.Piece) error {
 	u.mu.Lock()
-	defer u.mu.Unlock()
 	u.sends[piece]++
 	u.failures = 0
+	u.mu.Unlock()
+
+	unlock, err := u.reporting.Take(ctx, struct{}{})
+	if err != nil {
+		return err
+	}
+	defer unlock()
 	u.left = max(u.left-int64(piece.Size), 0)
 	u.push.Progress(Progress{Left: u.left})
 	return nil
