@@ -18,7 +18,6 @@ import (
 	"pace-node/internal/cli/ui"
 	"pace-node/internal/display"
 	"pace-node/internal/fleet"
-	"pace-node/internal/rollout/upload"
 	"pace-node/internal/signed"
 	"pace-node/internal/wire"
 )
@@ -258,13 +257,35 @@ func rollback(s *session.Session, typed string, options rollbackOptions) error {
 	}
 	printSigned(s, f, header, key.PublicKey())
 
-	ctx, cancel := context.WithTimeout(s.Ctx, upload.Timeout)
-	defer cancel()
 	request := api.RollbackRequest{Number: number, Header: document, Policy: policy}
-	if _, err := api.Rollback.Call(ctx, s.Send, request); err != nil {
+	if err := sendRollback(s, request); err != nil {
 		return explainNoAnswer(s, err)
 	}
 	return awaitPush(s, f, proposed, header.Serial, key.PublicKey())
+}
+
+// rollbackTimeout allows voters that have deleted a push's large files to copy them again, even over a slow link.
+// The leader itself gives up once that copy makes no progress, and a lost connection ends the request too.
+const rollbackTimeout = 12 * time.Hour
+
+// sendRollback returns once the rollback's rollout has started. If that takes long, it says why.
+func sendRollback(s *session.Session, request api.RollbackRequest) error {
+	ctx, cancel := context.WithTimeout(s.Ctx, rollbackTimeout)
+	defer cancel()
+
+	result := make(chan error, 1)
+	go func() {
+		_, err := api.Rollback.Call(ctx, s.Send, request)
+		result <- err
+	}()
+
+	select {
+	case err := <-result:
+		return err
+	case <-time.After(quietTimeout):
+		s.UI.Progress("waiting for the voters to copy the files of #%d", request.Number)
+		return <-result
+	}
 }
 
 const historyHint = "To list the pushes, run: pacectl history"

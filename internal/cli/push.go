@@ -53,6 +53,8 @@ func pushCmd(s *session.Session) *cobra.Command {
 			"A machine runs the newest push that selects it. Scripts run only where the files change.\n" +
 			"If the folder also has a check script, that must pass after apply, or the machine reverts.\n" +
 			"Files that git ignores are left out. A pace.yaml in the folder can hold options, such as soak: 5m.\n" +
+			fmt.Sprintf("The folder may hold %d GiB. ", signed.MaxLarge>>30) +
+			"A push sends only what the voters lack, also after an interruption.\n" +
 			"The exit status is 0 only if all of its online machines have it, apart from held and skipped ones.\n" +
 			"It is 75 if nothing failed, but machines are deferred, hold themselves, or wait to reboot.",
 		Example:     "  pacectl push site --dry-run\n  pacectl push site --via=alder --only=env=staging --soak=5m",
@@ -169,25 +171,23 @@ func pushFolder(s *session.Session, folder string, options pushOptions) error {
 		return err
 	}
 
-	// The serial is a signed timestamp. Machines refuse a bundle with a lower serial than they have seen.
-	serial, err := signing.NextSerial(s, f, key.PublicKey())
-	if err != nil {
-		return err
-	}
 	packed.Origin.Author = authorName(options.keyFile)
 	packed.Origin.Message = cmp.Or(options.message, packed.Origin.Message)
-	header := signed.Header{
-		Fleet: f.FleetID, Serial: serial, Only: proposed.only, Limits: options.limits, Origin: packed.Origin,
+	push := &signedPush{
+		session: s, proposal: proposed, key: key, reviewed: newestNumber(f), archive: packed.Archive,
+		header: signed.Header{Fleet: f.FleetID, Only: proposed.only, Limits: options.limits, Origin: packed.Origin},
 	}
-	file, err := signed.Sign(packed.Archive, header, key)
-	if err != nil {
+	packed.Archive = nil // push holds it now, and frees it once it is a part of the signed file.
+	if err := push.sign(f); err != nil {
 		return err
 	}
 
 	printPacked(s.UI, packed)
-	printSigned(s, f, header, key.PublicKey())
-	push := upload.Push{File: file, ReadPiece: packed.ReadPiece, Policy: policy, Progress: pushProgress(s.UI)}
-	if err := push.Send(s.Ctx, s.Send); err != nil {
+	printSigned(s, f, push.header, key.PublicKey())
+	transfer := upload.Push{
+		File: push.file, Policy: policy, ReadPiece: packed.ReadPiece, Renew: push.renew, Progress: pushProgress(s.UI),
+	}
+	if err := transfer.Send(s.Ctx, s.Send); err != nil {
 		return explainNoAnswer(s, err)
 	}
 	noteUnfinished(s, f, proposed)
@@ -195,7 +195,7 @@ func pushFolder(s *session.Session, folder string, options pushOptions) error {
 		s.UI.Progress("Each canary and voter must stay healthy for %s. To shorten that, push with --soak=5s.",
 			policy.Soak)
 	}
-	return awaitPush(s, f, proposed, serial, key.PublicKey())
+	return awaitPush(s, f, proposed, push.header.Serial, key.PublicKey())
 }
 
 // confirmPush says what the proposed push p changes. If the push looks like a mistake, it asks for confirmation.

@@ -80,7 +80,7 @@ func NextSerial(s *session.Session, f *session.Fleet, own ssh.PublicKey) (int64,
 	// refuse any lower serial, so the new one must exceed it. But a hacked leader could invent that serial, so require
 	// a trusted signature on it.
 	signedAt := terms.FormatTime(time.Unix(highest.At, 0))
-	if header, err := VerifiedPush(s, f, highest.Number, own); err == nil && header.Serial == highest.At {
+	if verified, err := verifiedSerial(s, f, highest.Number, own); err == nil && verified == highest.At {
 		s.UI.Note("push #%d is dated %s, which is in the future. This one is dated a second later",
 			highest.Number, signedAt)
 		// The workstation does not save this serial. SerialAfter would ignore it anyway, while it is far in the future.

@@ -29,16 +29,39 @@ import (
 // VerifiedPush returns the header of an earlier push, if a key that this workstation trusts signed it for this fleet.
 // A rollback signs the files of an earlier push again. Without this check, a hacked voter could offer its own files as
 // that push, and the operator would sign them. own is the operator's signing key.
+// If the voters no longer have the push's large files, VerifiedPush fails too.
 func VerifiedPush(s *session.Session, f *session.Fleet, number int, own ssh.PublicKey) (signed.Header, error) {
+	signature, err := session.Call(s, api.GetSignature, api.PushRef{Number: number})
+	if err != nil {
+		return signed.Header{}, err
+	}
+	header, err := verifySignature(s, f, number, signature, own)
+	if err == nil && signature.Gone != "" {
+		err = ui.Refusal("refused-by-rule",
+			"If a voter is offline, start it. Otherwise, check out the commit of that push, and push that.",
+			"nothing was signed, because %s", signature.Gone)
+	}
+	return header, err
+}
+
+// verifiedSerial returns the serial of an earlier push, if a key that this workstation trusts signed it for this fleet.
+func verifiedSerial(s *session.Session, f *session.Fleet, number int, own ssh.PublicKey) (int64, error) {
+	signature, err := session.Call(s, api.GetSignature, api.PushRef{Number: number})
+	if err != nil {
+		return 0, err
+	}
+	header, err := verifySignature(s, f, number, signature, own)
+	return header.Serial, err
+}
+
+func verifySignature(
+	s *session.Session, f *session.Fleet, number int, signature *api.Signature, own ssh.PublicKey,
+) (signed.Header, error) {
 	trusted, err := trustedSigners(s, f, own)
 	if err != nil {
 		return signed.Header{}, err
 	}
 
-	signature, err := session.Call(s, api.GetSignature, api.PushRef{Number: number})
-	if err != nil {
-		return signed.Header{}, err
-	}
 	header, err := signed.ReadHeader(bytes.NewReader(signature.Header))
 	isSigner := func(key signed.Key) bool { return key.Fingerprint() == header.Key }
 

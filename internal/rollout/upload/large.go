@@ -44,6 +44,9 @@ type Push struct {
 	Policy fleet.Policy
 	// ReadPiece returns a piece of the bundle's large files. It must be safe for concurrent use.
 	ReadPiece func(signed.Piece) ([]byte, error)
+	// Renew is called before the bundle file is sent again, which may be hours after it was signed. It returns the file
+	// to go on with: the same archive, perhaps with a newer signature. It may be nil.
+	Renew func() ([]byte, error)
 	// Progress is called often, but never twice at once. It may be nil.
 	Progress func(Progress)
 }
@@ -82,14 +85,7 @@ func (p Push) Send(ctx context.Context, send api.Caller) error {
 			}
 		}
 
-		err = Send(ctx, receiver, p.File, p.Policy)
-		for api.HasCode(err, wire.CodeNotLeader) { // An upload of hours should outlast a slow election.
-			u.failures++
-			if mayRetry := u.pauseAfter(ctx, err); !mayRetry {
-				return err
-			}
-			err = Send(ctx, receiver, p.File, p.Policy)
-		}
+		err = u.sendFileAgain(ctx, receiver)
 		if !errors.Is(err, errAwaitsPieces) {
 			return err
 		}
@@ -136,6 +132,37 @@ func newPieceUpload(p Push, send api.Caller) (*pieceUpload, error) {
 		push: p, send: send, ref: api.UploadRef{Bundle: bundles.Identify(p.File).Digest},
 		sends: sends, copyStepsLeft: len(sends) * copyStepsPerPiece,
 	}, nil
+}
+
+// sendFileAgain renews the bundle file and sends it. If a majority of the voters has all pieces, the rollout starts.
+func (u *pieceUpload) sendFileAgain(ctx context.Context, receiver Receiver) error {
+	for {
+		err := u.renew()
+		if err == nil {
+			// Send has retried other errors already. But an upload of hours should also outlast a slow election.
+			if err = Send(ctx, receiver, u.push.File, u.push.Policy); !api.HasCode(err, wire.CodeNotLeader) {
+				return err
+			}
+		}
+
+		u.failures++
+		if mayRetry := u.pauseAfter(ctx, err); !mayRetry {
+			return err
+		}
+	}
+}
+
+func (u *pieceUpload) renew() error {
+	if u.push.Renew == nil {
+		return nil
+	}
+	file, err := u.push.Renew()
+	if err != nil {
+		return err
+	}
+	u.push.File = file
+	u.ref = api.UploadRef{Bundle: bundles.Identify(file).Digest}
+	return nil
 }
 
 // pauseAfter waits before a retry, if err is worth one.
