@@ -1,0 +1,139 @@
+//go:build unix
+
+package pack_test
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"fmt"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"testing"
+
+	"pace-node/internal/rollout/pack"
+	"pace-node/internal/signed"
+	"pace-node/test/bundletest"
+)
+
+var video = bundletest.Random(1, 4_000_000)
+
+// packLarge packs a folder, and returns its large files by name.
+func packLarge(t *testing.T, folder string) (*pack.Packed, map[string]signed.LargeFile) {
+	t.Helper()
+	packed, err := pack.Folder(folder, pack.Filter{})
+	check(t, err)
+	list, err := signed.LargeFiles(bytes.NewReader(packed.Archive))
+	check(t, err)
+
+	byName := map[string]signed.LargeFile{}
+	for _, file := range list {
+		byName[file.Name] = file
+	}
+	return packed, byName
+}
+
+func TestPiecesMakeUpTheLargeFiles(t *testing.T) {
+	large := files{
+		"media/video": video, "zeros": string(make([]byte, 2*signed.MaxPiece)),
+		"just-large": video[:signed.MaxSmallFile+1], "program": "\x7fELF" + video,
+	}
+	content := files{"apply": "#!/bin/sh\n", "small": video[:signed.MaxSmallFile], "Module.PSM1": video[:100_000]}
+	for name, data := range large {
+		content[name] = data
+	}
+	packed, found := packLarge(t, bundletest.Folder(t, content))
+
+	equal(t, len(found), len(large))
+	for name, data := range large {
+		var joined []byte
+		for i, piece := range found[name].Pieces {
+			if isLast := i == len(found[name].Pieces)-1; !isLast && piece.Size < signed.MinPiece {
+				t.Errorf("piece %d of %s has only %d bytes", i, name, piece.Size)
+			}
+			read, err := packed.ReadPiece(piece)
+			check(t, err)
+			joined = append(joined, read...)
+		}
+		equal(t, string(joined) == data, true)
+	}
+	equal(t, found["program"].Mode, 0o755)
+	equal(t, found["media/video"].Mode, 0o644)
+
+	onWindows, err := pack.FolderOnWindows(bundletest.Folder(t, content))
+	check(t, err)
+	equal(t, bytes.Equal(onWindows.Archive, packed.Archive), true)
+
+	forRun, err := signed.LargeFiles(bytes.NewReader(bundletest.Archive(t, files{"video": video[:100_000]})))
+	check(t, err)
+	equal(t, len(forRun), 0)
+}
+
+// Other cuts would make every fleet receive all of its large files again, and run its scripts again.
+func TestCutsNeverChange(t *testing.T) {
+	_, found := packLarge(t, bundletest.Folder(t, withApply("video", video)))
+	equal(t, signed.PieceOf(found["video"].Pieces.Encode()).Name()[:16], "f7683c0ec794b471")
+}
+
+func TestInsertionChangesFewPieces(t *testing.T) {
+	_, before := packLarge(t, bundletest.Folder(t, withApply("video", video)))
+	_, after := packLarge(t, bundletest.Folder(t, withApply("video", video[:1000]+"thirteen more"+video[1000:])))
+
+	isKnown := func(piece signed.Piece) bool { return slices.Contains(before["video"].Pieces, piece) }
+	equal(t, len(slices.DeleteFunc(after["video"].Pieces, isKnown)), 1)
+}
+
+func TestFileThatChangesAfterPackingIsNotRead(t *testing.T) {
+	outside := filepath.Join(bundletest.Folder(t, files{"video": video}), "video")
+	for name, change := range map[string]func(path string) error{
+		"edited":    func(path string) error { return os.WriteFile(path, []byte("x"+video), 0o600) },
+		"truncated": func(path string) error { return os.Truncate(path, 10) },
+		"deleted":   os.Remove,
+		"a link out of the folder": func(path string) error {
+			return errors.Join(os.Remove(path), os.Symlink(outside, path))
+		},
+	} {
+		folder := bundletest.Folder(t, withApply("intro.mp4", video))
+		packed, found := packLarge(t, folder)
+		piece := found["intro.mp4"].Pieces[0]
+		_, err := packed.ReadPiece(piece) // control
+		check(t, err)
+
+		check(t, change(filepath.Join(folder, "intro.mp4")))
+		if _, err := packed.ReadPiece(piece); !strings.Contains(fmt.Sprint(err), "intro.mp4") {
+			t.Errorf("%s: got %v", name, err)
+		}
+	}
+}
+
+func TestFileThatGrowsWhilePackingIsRefused(t *testing.T) {
+	folder := bundletest.Folder(t, withApply("video", video))
+	grow := func(int64) { check(t, os.Truncate(filepath.Join(folder, "video"), int64(len(video))+1)) }
+	_, err := pack.FolderWithProgress(t.Context(), folder, pack.Filter{}, grow)
+	if _, refused := errors.AsType[pack.Obstacles](err); !refused {
+		t.Errorf("got %v", err)
+	}
+}
+
+func TestPackingCanBeInterrupted(t *testing.T) {
+	ctx, interrupt := context.WithCancel(t.Context())
+	folder := bundletest.Folder(t, withApply("video", video))
+	_, err := pack.FolderWithProgress(ctx, folder, pack.Filter{}, func(int64) { interrupt() })
+	equal(t, errors.Is(err, context.Canceled), true)
+}
+
+func TestLargeFilesAreCheckedToo(t *testing.T) {
+	key, err := os.ReadFile(bundletest.NewKey(t).File)
+	check(t, err)
+	filler := strings.Repeat("a line of text\n", 60_000) // 900 kB
+
+	for name, content := range (files{
+		"key-at-the-end": filler + string(key), "key-at-the-start": string(key) + filler + filler,
+		"script": "#!/bin/sh\r\n" + filler + filler, ".vault-pass": filler,
+	}) {
+		equal(t, obstacles(t, bundletest.Folder(t, withApply(name, content))), []string{name})
+	}
+	equal(t, obstacles(t, bundletest.Folder(t, withApply("harmless", filler+filler))), nil)
+}

@@ -1,0 +1,81 @@
+package rollouts
+
+import (
+	"context"
+	"sync/atomic"
+	"testing"
+
+	"pace-node/internal/api"
+	"pace-node/internal/config"
+	"pace-node/internal/store"
+)
+
+// heldPush is "pacectl push" with a video, whose upload hangs until the test lets it go on.
+type heldPush struct {
+	*command
+	pieces  atomic.Int32 // how many it has begun to send
+	release chan error   // the result of the piece that hangs; nil sends it
+}
+
+// hold makes a push hang at its second piece, and waits for that.
+func (s *site) hold(push *command) *heldPush {
+	held := &heldPush{command: push, release: make(chan error, 1)}
+	push.intercept = func(node api.Caller) api.Caller {
+		return func(ctx context.Context, request api.Request) ([]byte, error) {
+			if request.Name != api.PutPiece.Name() {
+				return node(ctx, request)
+			}
+			if number := held.pieces.Add(1); number == 2 {
+				if err := <-held.release; err != nil {
+					return nil, err
+				}
+			}
+			return node(ctx, request)
+		}
+	}
+	s.Cleanup(func() { close(held.release) })
+	s.until(patience, func() bool { return held.pieces.Load() >= 2 || push.hasExited() })
+	return held
+}
+
+func TestLongUploadDoesNotUndoAHotfixForItsMachines(t *testing.T) {
+	video := withVideo("video", 1)
+	hotfix := change{name: "hotfix"}
+
+	// The leader would accept the older serial after a limited key's push, so the workstation must notice that itself.
+	for name, startHotfix := range map[string]func(*pipeline) *command{
+		"of a colleague": func(s *pipeline) *command { return s.startPush(hotfix, "--only="+s.staged[0].Name) },
+		"of a pipeline":  func(s *pipeline) *command { return s.pushJob(hotfix, "--only="+staging) },
+	} {
+		t.Run(name, func(t *testing.T) {
+			runWithPipeline(t, func(s *pipeline) {
+				push := s.hold(s.startPush(video, "--only="+staging, "--yes"))
+				s.wantExit(startHotfix(s), 0)
+				push.release <- nil
+				s.Contains(s.wantExit(push.command, config.ExitRefused), "#2")
+				s.Equal(s.voter.View().Rollout().Newest().Number, 2)
+				s.wantInstalled("hotfix", s.staged[0])
+
+				again := s.hold(s.startPush(video, "--only="+staging, "--yes"))
+				s.wantExit(again.command, 0)
+				s.Equal(again.pieces.Load(), 0)
+				s.wantInstalled("video", s.staged...)
+			})
+		})
+	}
+}
+
+func TestLongUploadGoesOnAfterAHotfixForOtherMachines(t *testing.T) {
+	for name, interruption := range map[string]error{"at its end": nil, "after an interruption": store.ErrInterrupted} {
+		t.Run(name, func(t *testing.T) {
+			runWithPipeline(t, func(s *pipeline) {
+				push := s.hold(s.pushJob(withVideo("video", 1), "--only="+staging))
+				s.wantExit(s.startPush(change{name: "hotfix"}, "--only="+production), 0)
+				push.release <- interruption
+				s.wantExit(push.command, 0)
+				s.wantInstalled("video", s.staged...)
+				s.wantInstalled("hotfix", s.prod...)
+			})
+		})
+	}
+}
