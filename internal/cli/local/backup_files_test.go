@@ -99,6 +99,21 @@ func TestRestoreBringsLargeFilesBack(t *testing.T) {
 	}
 }
 
+func TestRestoreNamesWhatTheBackupLacks(t *testing.T) {
+	v := newVoterWithPush(t, bundletest.Random(1, 1<<20), false)
+	v.must(os.RemoveAll(filepath.Join(v.Config.StateDir, statedir.PiecesDir)))
+	file := filepath.Join(t.TempDir(), "backup")
+	if _, err := v.Backup(file, []byte(words), v.running); !strings.Contains(fmt.Sprint(err), "video.mp4") {
+		t.Errorf("the result of the backup is: %v", err)
+	}
+
+	spare := New(fake{}, settings(t, "--state-dir="+filepath.Join(t.TempDir(), "state")))
+	done, err := spare.Restore(file, []byte(words), func(api.RestorePreview) error { return nil })
+	if err != nil || !strings.Contains(done.Text, "video.mp4") {
+		t.Errorf("the result of the restore is: %q, %v", done.Text, err)
+	}
+}
+
 func TestBackupNamesTheLargeFilesThatItLacks(t *testing.T) {
 	const small, ample = 1 << 20, 4 << 20 // bytes of room in the backup
 	video := bundletest.Random(1, 2<<20)
