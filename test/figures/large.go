@@ -178,13 +178,17 @@ var commands = measurement{
 var smallChange = measurement{
 	rows: []row{
 		{"change-first-time", seconds, 0}, {"change-first-traffic", megabytes, 0}, {"change-voter-sends", copies, 5},
-		{"change-small-time", seconds, 0}, {"change-small-traffic", megabytes, 10}, {"change-disk-limit", seconds, 0},
+		{"change-small-time", seconds, 0}, {"change-small-traffic", megabytes, 10},
+		{"change-small-sends", megabytes, 5}, {"change-small-writes", megabytes, 5},
+		{"change-small-voter-writes", megabytes, 5}, {"change-disk-limit", seconds, 0},
 	},
 	rounds: 1,
 	measure: func(r *run) {
 		const files = 20
 		count := r.size(50, 3)
-		leader, key := r.trustingFleet(count)
+		host := lab.NewHost(r)
+		leader := r.node(host, "alder").Start()
+		key, crowdPID := r.addTrustingCrowd(leader, host, host.Dir, count-1)
 
 		site := lab.TempDir(r)
 		data := make([]byte, r.size(20e6, files))
@@ -196,12 +200,20 @@ var smallChange = measurement{
 		_, port, _ := net.SplitHostPort(leader.Endpoint)
 		sent := leader.Host.Count("output", "tcp sport "+port)
 
-		for _, name := range []string{"change-first", "change-small"} {
-			lab.Script(r, site+"/apply", "echo "+name)
+		pushAs := func(name string) {
+			lab.Script(r, site+"/apply", checkSize("data0", len(data)/files)+" # "+name)
 			before := r.loopbackBytes(leader)
 			r.time(name+"-time", func() { leader.Run("push", site, "--key="+key, "--soak=0") })
 			r.add(name+"-traffic", r.loopbackBytes(leader)-before)
 		}
+		pushAs("change-first")
+
+		voterWrote, learnersWrote := r.written(leader.PID()), r.written(crowdPID)
+		pushAs("change-small")
+		r.add("change-small-sends", r.last("change-small-traffic")/float64(count))
+		r.add("change-small-writes", (r.written(crowdPID)-learnersWrote)/float64(count-1))
+		r.add("change-small-voter-writes", r.written(leader.PID())-voterWrote)
+
 		r.add("change-voter-sends", float64(sent())/float64(len(data)))
 		r.timeDisk("change-disk-limit", data, count)
 	},
@@ -226,12 +238,14 @@ func (r *run) trustingFleet(count int) (leader *lab.Node, key string) {
 // trustingFleetIn is trustingFleet with the learners' state in dir.
 func (r *run) trustingFleetIn(host *lab.Host, dir string, count int) (leader *lab.Node, key string) {
 	leader = r.node(host, "alder").Start()
-	return leader, r.addTrustingCrowd(leader, host, dir, count-1)
+	key, _ = r.addTrustingCrowd(leader, host, dir, count-1)
+	return leader, key
 }
 
 // addTrustingCrowd adds learners on host, and makes the whole fleet trust a new key.
-func (r *run) addTrustingCrowd(leader *lab.Node, host *lab.Host, dir string, learners int) (key string) {
-	pid := r.joinCrowd(r.compileCrowd(), leader, host, dir, learners)
+// pid is the learners' process.
+func (r *run) addTrustingCrowd(leader *lab.Node, host *lab.Host, dir string, learners int) (key string, pid int) {
+	pid = r.joinCrowd(r.compileCrowd(), leader, host, dir, learners)
 
 	key = host.Dir + "/key"
 	host.Run("ssh-keygen", "-q", "-t", "ed25519", "-N", "", "-f", key)
@@ -241,7 +255,7 @@ func (r *run) addTrustingCrowd(leader *lab.Node, host *lab.Host, dir string, lea
 	}
 
 	r.awaitCalm(pid)
-	return key
+	return key, pid
 }
 
 // timeDisk measures how long the disk needs for count durable copies of data.

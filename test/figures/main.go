@@ -32,6 +32,9 @@ type measurement struct {
 	measure func(*run)
 	// sideBySide measures both checkouts at the same time. That suits procedures that mostly wait.
 	sideBySide bool
+	// background starts the procedure first, and lets the measurements above it in the table run meanwhile.
+	// That suits procedures that wait for minutes. It implies sideBySide.
+	background bool
 }
 
 // options are the command's flags.
@@ -73,19 +76,36 @@ func measureAll(o options, out io.Writer) error {
 
 	began := time.Now()
 	printHeader(out, checkouts)
-	for _, m := range slices.Concat([]measurement{limits}, wanted, []measurement{limits}) {
-		runs := m.compare(o, checkouts)
-		for _, row := range m.rows {
-			if !o.wants(row) && !strings.HasPrefix(row.name, "limit-") {
-				continue
-			}
-			row.print(out, runs)
-			if slices.ContainsFunc(runs, func(r *run) bool { return r.failed || len(r.values[row.name]) == 0 }) {
-				err = errors.Join(err, fmt.Errorf("%s failed", row.name))
-			}
+	err = limits.print(out, o, limits.compare(o, checkouts))
+
+	// Each of these measures at its first call. A later call waits for that result.
+	results := make([]func() []*run, len(wanted))
+	for i, m := range wanted {
+		results[i] = sync.OnceValue(func() []*run { return m.compare(o, checkouts) })
+		if m.background {
+			go results[i]()
 		}
 	}
+	for i, m := range wanted {
+		err = errors.Join(err, m.print(out, o, results[i]()))
+	}
+
+	err = errors.Join(err, limits.print(out, o, limits.compare(o, checkouts)))
 	fmt.Fprintf(out, "\nThe run took %s.\n", time.Since(began).Round(time.Second))
+	return err
+}
+
+// print prints the measurement's wanted rows. The error names those that have failed.
+func (m measurement) print(out io.Writer, o options, runs []*run) (err error) {
+	for _, row := range m.rows {
+		if !o.wants(row) && !strings.HasPrefix(row.name, "limit-") {
+			continue
+		}
+		row.print(out, runs)
+		if slices.ContainsFunc(runs, func(r *run) bool { return r.failed || len(r.values[row.name]) == 0 }) {
+			err = errors.Join(err, fmt.Errorf("%s failed", row.name))
+		}
+	}
 	return err
 }
 
@@ -93,6 +113,12 @@ func (o options) wants(r row) bool { return o.only.MatchString(r.name) }
 
 // compare alternates between the checkouts, so that a noisy machine affects both alike.
 func (m measurement) compare(o options, checkouts []*checkout) (runs []*run) {
+	began := time.Now()
+	defer func() {
+		took := time.Since(began).Round(time.Second)
+		fmt.Fprintf(os.Stderr, "figures: the rows from %s took %s\n", m.rows[0].name, took)
+	}()
+
 	for _, c := range checkouts {
 		runs = append(runs, &run{options: o, checkout: c, values: map[string][]float64{}})
 	}
@@ -103,7 +129,7 @@ func (m measurement) compare(o options, checkouts []*checkout) (runs []*run) {
 				defer r.cleanUp()
 				m.measure(r)
 			})
-			if !m.sideBySide {
+			if !m.sideBySide && !m.background {
 				running.Wait()
 			}
 		}
@@ -149,6 +175,9 @@ func (r *run) cleanUp() {
 // add records a value in nanoseconds, bytes, cores or a plain count.
 func (r *run) add(name string, value float64) { r.values[name] = append(r.values[name], value) }
 
+// last returns the latest value of a row.
+func (r *run) last(name string) float64 { return r.values[name][len(r.values[name])-1] }
+
 // time records how long f takes.
 func (r *run) time(name string, f func()) {
 	began := time.Now()
@@ -179,6 +208,13 @@ func (r *run) poll(what string, interval time.Duration, done func() bool) {
 // node prepares a node of this checkout.
 func (r *run) node(host *lab.Host, name string, flags ...string) *lab.Node {
 	n := host.LoopbackNode(name, flags...)
+	n.Binary = r.binary()
+	return n
+}
+
+// networkNode prepares a node of this checkout that has a host to itself, and is reached at that host's address.
+func (r *run) networkNode(host *lab.Host, name string, flags ...string) *lab.Node {
+	n := host.Node(name, flags...)
 	n.Binary = r.binary()
 	return n
 }

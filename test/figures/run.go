@@ -15,18 +15,19 @@ import (
 	"pace-node/test/lab"
 )
 
-// startSSH lets "ssh voter" on the host reach a real sshd, whose pacectl talks to leader.
-func (r *run) startSSH(host *lab.Host, leader *lab.Node, key string) {
+// startSSH lets "ssh voter" on the workstation reach a real sshd on the leader's host. The two may be the same host.
+func (r *run) startSSH(workstation *lab.Host, leader *lab.Node, key string) {
+	host := leader.Host
 	host.Mount("tmpfs", "/run", "mode=0755")
 	host.Run("mkdir", "/run/sshd")
-	host.ReplaceFile("/etc/ssh/ssh_config", fmt.Sprintf(`HostName 127.0.0.1
+	workstation.ReplaceFile("/etc/ssh/ssh_config", fmt.Sprintf(`HostName %s
 IdentityFile %s
 IdentityAgent none
 StrictHostKeyChecking no
 UserKnownHostsFile %s/known_hosts
 LogLevel error
-`, key, host.Dir))
-	config := lab.WriteFile(r, host.Dir+"/sshd_config", fmt.Sprintf(`ListenAddress 127.0.0.1
+`, host.Addr, key, workstation.Dir))
+	config := lab.WriteFile(r, host.Dir+"/sshd_config", fmt.Sprintf(`ListenAddress %[4]s
 HostKey %[1]s
 AuthorizedKeysFile %[1]s.pub
 StrictModes no
@@ -35,11 +36,11 @@ MaxStartups 200
 Subsystem sftp internal-sftp
 # Another HOME keeps root's shell profile out of the measurement.
 SetEnv HOME=/run PATH=%[2]s:/usr/bin:/bin PACE_STATE_DIR=%[3]s
-`, key, filepath.Dir(r.binary()), leader.Dir))
+`, key, filepath.Dir(r.binary()), leader.Dir, host.Addr))
 
 	host.Background(lab.Command("/usr/sbin/sshd", "-D", "-f", config))
 	lab.Until(r, "sshd accepts the key", func() (bool, any) {
-		_, err := host.Output(lab.Command("ssh", "voter", "true"))
+		_, err := workstation.Output(lab.Command("ssh", "voter", "true"))
 		return err == nil, err
 	})
 }

@@ -30,7 +30,7 @@ var isolatedSite = measurement{
 		{"site-isolated-traffic", copies, 0},
 		{"site-isolated-offline", machines, mustBeZero}, {"site-isolated-run", seconds, 10},
 	},
-	rounds:  1,
+	rounds: 1, background: true,
 	measure: func(r *run) { r.pushToSite("site-isolated", true) },
 }
 
@@ -38,13 +38,12 @@ var isolatedSite = measurement{
 func (r *run) pushToSite(name string, isolated bool) {
 	count, size := r.size(80, 2), r.size(1_000_000, 20_000)
 	near, far, router := lab.RoutedHosts(r)
-	leader := near.Node("alder", "--discovery=")
-	leader.Binary = r.binary()
-	leader.Start().Retry("set", "enrollment.per-source=64")
+	leader := r.networkNode(near, "alder", "--discovery=").Start()
+	leader.Retry("set", "enrollment.per-source=64")
 
 	dir := lab.TempDir(r)
 	far.Mount("tmpfs", dir, "mode=0700") // Real machines do not share one disk.
-	key := r.addTrustingCrowd(leader, far, dir, count)
+	key, _ := r.addTrustingCrowd(leader, far, dir, count)
 	if isolated {
 		far.Filter("input", "iifname lo drop")
 	}

@@ -33,6 +33,8 @@ var (
 	copies     = unit{"copies", 1}
 	machines   = unit{"machines", 1}
 	ofCopyTime = unit{"of the time for one copy each", 1}
+	ofSCPTime  = unit{"of scp's time", 1}
+	ofTCPTime  = unit{"of the TCP copy's time", 1}
 
 	megabytesAMinute = unit{"MB a minute", 1e6}
 	megabytesAMonth  = unit{"MB a month", 1e6}
@@ -48,13 +50,16 @@ type row struct {
 // mustBeZero is the goal of a row that counts faults.
 const mustBeZero = -1
 
-// measurements returns everything that can be measured, the quick ones first.
+// measurements returns everything that can be measured, in the table's order.
+// The measurements in the background take six minutes. Those above them run meanwhile, so a little other work must not
+// change their values. Those below them have the machine to themselves.
 func measurements() []measurement {
 	return []measurement{
-		starting, joining, powerOn(30, 1), powerOn(100, 3), startOnly(100), failover, idle, rollout, smallChange,
-		runAgainstSSH, loginAgainstJump, runOnMany, watchTraffic, idleTraffic, thinLink, isolatedSite, offline,
-		crowd(100), crowd(400), crowd(1000), learners(1000), learners(5000), learners(10000),
-		commands,
+		largeChange, failover, idle, watchTraffic, thinLink,
+		isolatedSite, idleTraffic, offline, // in the background
+		largeSite, fastLink, starting, joining, powerOn(30, 1), powerOn(100, 3), startOnly(100),
+		rollout, smallChange, runAgainstSSH, loginAgainstJump, runOnMany,
+		crowd(100), crowd(400), crowd(1000), learners(1000), learners(5000), learners(10000), commands,
 	}
 }
 

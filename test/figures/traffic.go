@@ -20,7 +20,7 @@ const month = 30 * 24 * time.Hour
 // Its beacons do not count, because they stay on its own network.
 var idleTraffic = measurement{
 	rows:   []row{{"quiet-learner", megabytesAMonth, 60}, {"quiet-learner-helper", megabytesAMonth, 0}},
-	rounds: 1, sideBySide: true,
+	rounds: 1, background: true,
 	measure: func(r *run) {
 		counters := map[string]func() int{
 			"quiet-learner":        r.countLearner(),
@@ -46,9 +46,7 @@ var idleTraffic = measurement{
 func (r *run) votersOnLAN(flags ...string) (voters []*lab.Node, join func(name string) *lab.Node) {
 	lan := lab.NewLAN(r)
 	node := func(name string, flags ...string) *lab.Node {
-		n := lan.Host().Node(name, flags...)
-		n.Binary = r.binary()
-		return n
+		return r.networkNode(lan.Host(), name, flags...)
 	}
 
 	voters = lab.Voters(node("alder", flags...), node("birch", flags...), node("cedar", flags...))
@@ -77,7 +75,7 @@ func (r *run) countLearner(voterFlags ...string) (count func() int) {
 // offline measures the price of little traffic: the time until all three voters miss a learner that fell silent.
 var offline = measurement{
 	rows:   []row{{"offline-unplugged", seconds, 120}, {"offline-frozen", seconds, 120}},
-	rounds: 1, sideBySide: true,
+	rounds: 1, background: true,
 	measure: func(r *run) {
 		voters, join := r.votersOnLAN()
 		unplugged := join("unplugged")

@@ -30,8 +30,9 @@ func (h *Host) Masquerade(name string) {
 // Throttle limits what each of the interfaces sends. Their queues hold half a second of traffic.
 func (h *Host) Throttle(bitsPerSecond int, names ...string) {
 	h.t.Helper()
+	burst := max(8<<10, bitsPerSecond/8/250) // in bytes; a fast link needs 4 ms of traffic to reach its rate
 	for _, name := range names {
 		h.Run("tc", "qdisc", "add", "dev", name, "root", "tbf",
-			"rate", strconv.Itoa(bitsPerSecond), "burst", "8k", "latency", "500ms")
+			"rate", strconv.Itoa(bitsPerSecond), "burst", strconv.Itoa(burst), "latency", "500ms")
 	}
 }

@@ -19,6 +19,7 @@ type Usage struct {
 	Memory, PeakMemory int           // resident bytes
 	PrivateMemory      int           // the part of Memory that is not a mapped file, such as the program
 	Files              int
+	Written            int // bytes for a disk, with those of ended children, but without the file system's journal
 }
 
 // UsageOf reads the usage of a running process.
@@ -34,8 +35,9 @@ func UsageOf(t T, pid int) Usage {
 	Check(t, err)
 	usage := Usage{
 		CPU: time.Duration(cpu.Nano()), Files: len(files),
-		Memory: statusField(proc, "VmRSS") << 10, PeakMemory: statusField(proc, "VmHWM") << 10,
+		Memory: statusField(proc, "VmRSS") << 10, PeakMemory: PeakMemoryOf(pid),
 		PrivateMemory: statusField(proc, "RssAnon") << 10,
+		Written:       numberIn(proc+"/io", "write_bytes"),
 	}
 
 	threads, _ := filepath.Glob(proc + "/task/*")
@@ -45,10 +47,16 @@ func UsageOf(t T, pid int) Usage {
 	return usage
 }
 
+// PeakMemoryOf returns the most resident bytes that a process has had, or 0 if it has ended.
+func PeakMemoryOf(pid int) int { return statusField(fmt.Sprint("/proc/", pid), "VmHWM") << 10 }
+
 // statusField returns a number from the status file in dir, or 0 if the thread has just ended.
-func statusField(dir, name string) (value int) {
-	status, _ := os.ReadFile(dir + "/status")
-	_, rest, _ := strings.Cut(string(status), "\n"+name+":")
+func statusField(dir, name string) int { return numberIn(dir+"/status", name) }
+
+// numberIn returns the number of a line "name: number" in a file, or 0 if there is none.
+func numberIn(path, name string) (value int) {
+	text, _ := os.ReadFile(path)
+	_, rest, _ := strings.Cut(string(text), "\n"+name+":")
 	fmt.Sscan(rest, &value)
 	return value
 }
