@@ -28,6 +28,7 @@ func TestRemote(t *testing.T) {
 	w.step("reach", w.reachAllSites)
 	w.step("proxy", w.changeProxyPassword)
 	w.step("ssh", w.logInThroughVoter)
+	w.step("large", w.pushLargeFile)
 	w.step("restore", w.restoreVoter)
 	w.step("recover", w.recoverOnLearner) // This must be the last, because the first voter stays off.
 }
