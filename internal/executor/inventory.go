@@ -137,7 +137,8 @@ func (v *inventory) relinkLocked(change func()) {
 
 	for path, r := range v.Records {
 		now, err := stampOf(filepath.Join(v.dir, path))
-		if wasRelinked := now != r.Stamp && now.equalButForLinks(r.Stamp); err == nil && wasRelinked {
+		wasRelinked := now.Links != r.Stamp.Links && now.equalButForLinks(r.Stamp)
+		if err == nil && wasRelinked {
 			r.Stamp = now
 			v.Records[path] = r
 			v.unsaved, v.restamped = true, true

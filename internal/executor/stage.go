@@ -31,6 +31,9 @@ const (
 	stagingPatience = 10 * time.Second
 	// stagingSaveGap is the least time between two saves of the inventory, which may list thousands of files.
 	stagingSaveGap = 5 * time.Second
+	// syncGap is the bytes between two syncs of a large file. On a slow disk, one sync of gigabytes would show no
+	// progress for many minutes, and would delay the syncs of all other programs.
+	syncGap = 32 << 20
 )
 
 // ErrNotStaged means that a bundle cannot start, because one of its large files is missing or was touched.
@@ -198,6 +201,7 @@ func writeVerified(ctx context.Context, path string, file largeFile, content io.
 	}()
 
 	buffer := make([]byte, min(file.Size, signed.MaxPiece))
+	unsynced := 0
 	for _, piece := range pieces {
 		if err := ctx.Err(); err != nil {
 			return stamp{}, err
@@ -213,6 +217,13 @@ func writeVerified(ctx context.Context, path string, file largeFile, content io.
 		}
 		if _, err := out.Write(data); err != nil {
 			return stamp{}, err
+		}
+
+		if unsynced += len(data); unsynced >= syncGap {
+			if err := out.Sync(); err != nil {
+				return stamp{}, err
+			}
+			unsynced = 0
 		}
 	}
 
