@@ -38,6 +38,9 @@ func Rename(from, to string) error {
 	return SyncFolder(filepath.Dir(from))
 }
 
+// Replace moves a file whose move need not survive a power cut.
+func Replace(from, to string) error { return os.Rename(from, to) }
+
 // setMode exists so that Windows, which has no such modes, can do nothing instead.
 func setMode(f *os.File, mode fs.FileMode) error { return f.Chmod(mode) }
 

@@ -44,6 +44,9 @@ func Rename(from, to string) error {
 	}
 }
 
+// Replace moves a file whose move need not survive a power cut. It retries as Rename does.
+func Replace(from, to string) error { return Rename(from, to) }
+
 func moveFile(from, to string) error {
 	source, err := windows.UTF16PtrFromString(from)
 	if err != nil {

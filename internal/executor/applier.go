@@ -69,7 +69,7 @@ type unpacked struct {
 // has reports whether the bundle had a script when it was unpacked.
 func (b *unpacked) has(script string) bool { return b.ScriptDigests[script] != "" }
 
-// state is saved before each phase begins, so that the phase can start over after a reboot.
+// state is saved before each phase that would start over after a reboot.
 type state struct {
 	Status   Status    `json:"status"`
 	Floors   floors    `json:"floors"` // what the machine has begun to apply
@@ -389,7 +389,11 @@ func (a *applier) start(j Job, file io.Reader) error {
 	s.Status.Labels = labels
 	s.Trying.Inputs = inputs
 	s.Trying.HasLargeFiles = len(large) > 0
-	if err := a.receiveSecrets(&s, j.Request); err != nil {
+	err = a.receiveSecrets(&s, j.Request)
+	if err == nil {
+		err = a.syncAttempt(attempt, large)
+	}
+	if err != nil {
 		a.removeEntry(attempt)
 		a.inventory.removeAll(a.path(attempt, ""))
 		return err
@@ -397,8 +401,10 @@ func (a *applier) start(j Job, file io.Reader) error {
 	a.inventory.dropStaged() // The attempt's folder has them now. Those of another bundle are outdated.
 
 	s.Entry = a.describeAttempt(s, j.Carried)
-	// Write the previous attempt's result to the journal, and add the entry of this attempt.
-	a.replaceLatest(old, storedEntry{Entry: s.Entry, Fleet: j.Fleet}, attempt)
+	entry := storedEntry{Entry: s.Entry, Fleet: j.Fleet}
+	a.closeLatest(old)
+	a.makeRoomFor(entry, attempt)
+	a.writePlaceholder(entry)
 	if err := a.launch(s); err != nil {
 		a.removeEntry(attempt)
 		return err
@@ -439,7 +445,8 @@ func (a *applier) adopt(s state, header signed.Header, floor string, request Req
 	// The adoption gets a journal entry with a number of its own, although Status.Attempt keeps the old number.
 	number := a.reserveEntry(last.Attempt)
 	entryToKeep := last.Attempt // The journal may drop old entries to make room, but not the last attempt's.
-	a.replaceLatest(old, a.describeAdoption(number, &good), entryToKeep)
+	a.closeLatest(old)
+	a.openEntry(a.describeAdoption(number, &good), entryToKeep)
 	if err := a.launch(s); err != nil {
 		a.removeEntry(number)
 		return err
@@ -608,14 +615,16 @@ func (a *applier) receive(
 		return nil, fmt.Errorf("the bundle has no script for %s; add apply, or for Windows apply.ps1", runtime.GOOS)
 	}
 
-	if err := writeProvisioned(a.path(attempt, provisionedDir), provisioned); err != nil {
-		return nil, err
-	}
+	return large, writeProvisioned(a.path(attempt, provisionedDir), provisioned)
+}
+
+// syncAttempt makes the folder of a new attempt survive a power cut. Its large files were synced when they were staged.
+func (a *applier) syncAttempt(attempt int64, large []largeFile) error {
 	alreadySynced := map[string]bool{}
 	for _, file := range large {
 		alreadySynced[filepath.Join(a.home.Dir, file.pathIn(attempt))] = true
 	}
-	return large, syncFolders(a.path(attempt, ""), alreadySynced)
+	return syncFolders(a.path(attempt, ""), alreadySynced)
 }
 
 // withArchive copies the archive that follows header h in file to a temporary file at path.

@@ -78,14 +78,12 @@ func (s *state) latestEntry() (entry storedEntry, found bool) {
 	return entry, s.Entry.Attempt != 0
 }
 
-// replaceLatest adds a new entry to the journal. It first copies the previous attempt's result from old to the journal,
-// because the latest attempt's result is kept only in the state, which the caller is about to replace.
-// Adding an entry may drop the oldest ones to make room, but never the one with the number latestAttempt.
-func (a *applier) replaceLatest(old state, entry storedEntry, latestAttempt int64) {
+// closeLatest copies the previous attempt's result from old to the journal.
+// The latest attempt's result is kept only in the state, which the caller is about to replace.
+func (a *applier) closeLatest(old state) {
 	if ended, found := old.latestEntry(); found {
 		a.writeEntry(ended)
 	}
-	a.openEntry(entry, latestAttempt)
 }
 
 // describeAttempt returns the entry of a new attempt. The entry's result is a placeholder: it shows only if the state,

@@ -117,7 +117,7 @@ func (a *applier) entryNumbers() (numbers []int64) {
 
 // reserveEntry returns the next number. Creating its folder keeps a run and an attempt from sharing a number.
 // The number is above latestAttempt, even if that attempt has no folder. If the folder cannot be created, as on a full
-// disk, the number is still returned. Call openEntry or removeEntry next.
+// disk, the number is still returned. Write or remove the entry next.
 func (a *applier) reserveEntry(latestAttempt int64) int64 {
 	_ = durable.MakeFolder(a.home.Dir) // Errors are ignored, because nothing may fail for the journal's sake.
 	_ = durable.MakeFolder(filepath.Join(a.home.Dir, journalDir))
@@ -130,12 +130,18 @@ func (a *applier) reserveEntry(latestAttempt int64) int64 {
 	}
 }
 
-// removeEntry ignores errors, because the next openEntry tries again.
+// removeEntry ignores errors, because the next makeRoomFor tries again.
 func (a *applier) removeEntry(number int64) { _ = os.RemoveAll(a.entryPath(number, "")) }
 
-// openEntry writes a new entry. It first removes the entries of other fleets, and the oldest ones beyond the limits.
-// The latest attempt stays, because its output explains the machine's state.
+// openEntry makes room for a new entry, and writes it.
 func (a *applier) openEntry(entry storedEntry, latestAttempt int64) {
+	a.makeRoomFor(entry, latestAttempt)
+	a.writeEntry(entry)
+}
+
+// makeRoomFor removes the entries of other fleets than that of a new entry, and the oldest ones beyond the limits.
+// The latest attempt stays, because its output explains the machine's state.
+func (a *applier) makeRoomFor(entry storedEntry, latestAttempt int64) {
 	var size int64
 	for newerEntries, number := range a.entryNumbers() {
 		size += a.entrySize(number)
@@ -153,7 +159,6 @@ func (a *applier) openEntry(entry storedEntry, latestAttempt int64) {
 			a.removeEntry(number)
 		}
 	}
-	a.writeEntry(entry)
 }
 
 // droppedEntry is the content of droppedFile. With it, "pacectl history" can say that older entries are missing.
@@ -192,6 +197,16 @@ func (a *applier) writeEntry(entry storedEntry) {
 	entry.Entry = entry.Clean()
 	name := filepath.Join(journalDir, strconv.FormatInt(entry.Attempt, 10), entryFile)
 	if err := a.home.writeJSON(name, entry); err != nil {
+		a.Log.Warn("Cannot add to this machine's history", "error", err)
+	}
+}
+
+// writePlaceholder writes the entry of an attempt that starts. It does not wait for the disk, because the state has
+// that entry too, and is saved next.
+func (a *applier) writePlaceholder(entry storedEntry) {
+	entry.Entry = entry.Clean()
+	data, _ := json.Marshal(entry)
+	if err := os.WriteFile(a.entryPath(entry.Attempt, entryFile), data, 0o600); err != nil {
 		a.Log.Warn("Cannot add to this machine's history", "error", err)
 	}
 }

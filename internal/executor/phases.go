@@ -11,7 +11,7 @@ import (
 	"pace-node/internal/signed"
 )
 
-// This file takes an attempt through its phases, which attempt.go lists. Each phase is saved before it begins, so that
+// This file takes an attempt through its phases, which attempt.go lists. The state is saved between phases, so that
 // the attempt can continue after a restart. In a state, Trying is the attempt's bundle, and LastGood is the last bundle
 // that succeeded.
 //
@@ -62,8 +62,10 @@ func (a *applier) runPhases(s state) {
 		}
 		s.enter(next)
 
-		saved := true // saveSuccess has already saved the phase Applied.
-		if next != Applied {
+		// After a restart, these phases start over with Confirming. So the disk needs to have only that phase.
+		followsConfirming := next == Checking || next == Soaking || next == Reconfirming
+		saved := next == Applied || (followsConfirming && !a.unsaved.Load()) // saveSuccess has saved Applied.
+		if !saved {
 			saved = a.saveOrLog(s)
 		}
 		if !next.Running() { // Clean up even if saving failed: the failed bundle's folder may have filled the disk.

@@ -97,7 +97,7 @@ func (a *applier) receiveSecrets(s *state, request Request) error {
 	s.Secrets = s.Secrets.mergedWith(given.serials)
 	s.Trying.Secrets = given.terms
 	s.Status.ReplacesSecret = given.replaces
-	return syncFolders(provisioned, nil)
+	return nil
 }
 
 // giveSecrets writes a request's secrets to a provisioned folder that already has its other files.

@@ -90,7 +90,7 @@ func (s *Shared) begin(kind partialName, owner string, f File, encodedIndex []by
 		_ = os.Remove(next) // It may have filled the disk.
 		return nil, err
 	}
-	return t, durable.Rename(next, t.path)
+	return t, durable.Replace(next, t.path) // After a power cut, the next transfer verifies whichever file is there.
 }
 
 // fill creates a file at path, and copies t's chunks to it from the store's other files.
