@@ -111,22 +111,35 @@ func (v *inventory) reviewLocked() {
 	}
 
 	for path, r := range v.Records {
-		// A script may have moved a whole folder elsewhere, which changes no stamp of the files inside.
-		isAsRecorded := stamps[path] == r.Stamp && r.Stamp.Links == ownLinks[r.Stamp.Inode]
-		// A process that a script has left behind could write later. No script is told about staged files.
-		isUntouched := isAsRecorded && (r.Attempt == 0 || !isOpenForWriting(filepath.Join(v.dir, path)))
-		if isUntouched || r.Spoiled {
-			continue
+		// Count the links too. A script may have moved a whole folder elsewhere, which changes no stamp inside it.
+		if stamps[path] != r.Stamp || r.Stamp.Links != ownLinks[r.Stamp.Inode] {
+			v.markTouchedLocked(path)
 		}
-
-		if wasLentOut := r.Stamp.Links > 1 && r.Attempt != v.Active; wasLentOut {
-			r.Spoiled = true
-			v.Records[path] = r
-		} else {
-			delete(v.Records, path)
-		}
-		v.unsaved = true
 	}
+}
+
+// reviewOpenLocked counts a file as touched if a process that a script has left behind could still write to it.
+// It skips the staged files, because no script is told about them.
+func (v *inventory) reviewOpenLocked() {
+	for path, r := range v.Records {
+		if r.Attempt != 0 && isOpenForWriting(filepath.Join(v.dir, path)) {
+			v.markTouchedLocked(path)
+		}
+	}
+}
+
+func (v *inventory) markTouchedLocked(path string) {
+	r := v.Records[path]
+	if r.Spoiled {
+		return
+	}
+	if wasLentOut := r.Stamp.Links > 1 && r.Attempt != v.Active; wasLentOut {
+		r.Spoiled = true
+		v.Records[path] = r
+	} else {
+		delete(v.Records, path)
+	}
+	v.unsaved = true
 }
 
 // relinkLocked runs change, which adds or removes links to large files. That alters the stamps of their other links.
@@ -182,6 +195,7 @@ func (v *inventory) keepStagedFor(files []largeFile) (lacking []int) {
 		needed[file.ID] = true
 	}
 
+	v.reviewOpenLocked()
 	v.relinkLocked(func() {
 		entries, _ := os.ReadDir(filepath.Join(v.dir, stagedDir))
 		for _, entry := range entries {
@@ -213,6 +227,7 @@ func (v *inventory) place(attempt int64, files []largeFile) (err error) {
 	defer v.mu.Unlock()
 
 	var linked []largeFile
+	v.reviewOpenLocked()
 	v.relinkLocked(func() {
 		sources := v.untouchedLocked()
 		for _, file := range files {
@@ -276,6 +291,7 @@ func (v *inventory) activate(attempt int64) map[string]record {
 	defer v.mu.Unlock()
 	v.reviewLocked()
 	if v.Active != attempt {
+		v.reviewOpenLocked()
 		v.Active = attempt
 		v.unsaved = true
 	}

@@ -6,7 +6,9 @@ import (
 	"bytes"
 	"context"
 	"crypto/rand"
+	"crypto/sha256"
 	"errors"
+	"fmt"
 	"io"
 	"maps"
 	"os"
@@ -380,4 +382,34 @@ func TestWithoutHardLinksEachAttemptGetsACopy(t *testing.T) {
 	check(t, m.start(m.stages(m.videoPush(2, "two", nil, "echo >>media/video", "false"), len(video))))
 	m.ends(online, executor.Failed, 1)
 	m.ran("one two undo-two one")
+}
+
+func TestAnAdoptionNeedsNoLargeFile(t *testing.T) {
+	m := newMachine(t, "")
+	content := files{"apply": m.script("one", "rm music"), "music": music}
+	m.applies(m.stages(m.key.Push(t, fleet, 1, nil, content), len(music)))
+
+	m.request.Adopt = true
+	m.applies(m.key.Push(t, fleet, 2, nil, content).File)
+	m.ran("one")
+}
+
+func TestACommandsFolderHasNoLargeFiles(t *testing.T) {
+	m := newMachine(t, "")
+	content := files{"apply": m.script("unused"), "music": music}
+	runWith := func(archive []byte, want executor.CommandState) {
+		c := m.command("run", "test -s music")
+		c.Folder = &signed.Folder{SHA256: fmt.Sprintf("%x", sha256.Sum256(archive)), Size: int64(len(archive))}
+		m.archive = archive
+		m.obeys(m.order(c), birch, want)
+	}
+
+	bundle := m.stages(m.key.Push(t, fleet, 1, nil, content), len(music))
+	header, err := signed.ReadHeader(bytes.NewReader(bundle))
+	check(t, err)
+	runWith(bundle[len(header.Raw):], executor.CommandRefused)
+	m.ran("")
+
+	runWith(bundletest.Archive(t, content), executor.CommandSucceeded) // control
+	m.ran("run")
 }

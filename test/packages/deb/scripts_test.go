@@ -35,4 +35,7 @@ func TestScriptsInTheRootUnit(t *testing.T) {
 		"while (($unit, $restart) = each %{$nrconf{override_rc}}) { print $restart if $ARGV[0] =~ $unit }")
 	h.Run("perl /root/needrestart.pl pace-node-bundle.service").Prints("0")
 	h.Run(`test -z "$(perl /root/needrestart.pl pace-node.service)"`)
+
+	touchLargeFiles(t, h)
+	attackLargeFiles(t, h)
 }

@@ -1,0 +1,77 @@
+package executor_test
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"io"
+	"os"
+	"path/filepath"
+	"testing"
+
+	"pace-node/internal/executor"
+	"pace-node/internal/executor/runner"
+	"pace-node/internal/signed"
+	"pace-node/test/bundletest"
+)
+
+func TestWindowsSharesOnlyUntouchedLargeFiles(t *testing.T) {
+	const fleet = "7ca9a882"
+	must := func(err error) {
+		t.Helper()
+		if err != nil {
+			t.Fatal(err)
+		}
+	}
+	key, home, video := bundletest.NewKey(t), executor.Locate(t.TempDir()), bundletest.Random(1, signed.MaxPiece+1)
+	must(home.Trust(t.Context(), key.Public))
+
+	// Each apply verifies the video. Only the first one of an attempt then runs touch, so a revert does not.
+	var touch func(path string) error
+	exec := func(_ context.Context, script string, _ []string, _ io.Writer) error {
+		path := filepath.Join(filepath.Dir(script), "video")
+		if content, err := os.ReadFile(path); err != nil || string(content) != video {
+			t.Errorf("%s is not the signed file: %v", path, err)
+		}
+		if once := touch; once != nil {
+			touch = nil
+			return once(path)
+		}
+		return nil
+	}
+	machine := runner.New(home, executor.Options{Exec: exec})
+	defer machine.Close()
+
+	errFails := errors.New("apply fails")
+	edit := func(path string) error { return os.WriteFile(path, make([]byte, len(video)), 0o600) }
+	move := func(path string) error { return os.Rename(path, filepath.Join(t.TempDir(), "video")) }
+	for i, step := range []struct {
+		touch      func(path string) error
+		wantCopied bool
+		wantSerial int64 // of the machine's bundle afterwards
+	}{
+		{nil, true, 1},
+		{edit, false, 2},
+		{nil, true, 3},
+		{func(path string) error { return errors.Join(move(path), errFails) }, false, 3},
+		{func(path string) error { return errors.Join(edit(path), errFails) }, false, 0},
+		{nil, true, 6},
+	} {
+		push := key.Push(t, fleet, int64(i+1), nil, map[string]string{"apply.cmd": "exit 0", "video": video})
+		copied := false
+		read := func(_ context.Context, piece signed.Piece) ([]byte, error) {
+			copied = true
+			return push.ReadPiece(piece)
+		}
+		must(machine.Stage(t.Context(), fleet, bytes.NewReader(push.File), int64(len(push.File)), read, nil))
+
+		touch = step.touch
+		must(machine.Start(t.Context(), executor.Request{Fleet: fleet}, bytes.NewReader(push.File)))
+		online := func(context.Context, uint8) error { return nil }
+		status, err := machine.Finish(t.Context(), online, func(executor.Status) {})
+		must(err)
+		if copied != step.wantCopied || status.Current != step.wantSerial {
+			t.Fatalf("push %d: copied is %v, and the status is %+v", i+1, copied, status)
+		}
+	}
+}
