@@ -36,6 +36,9 @@ type Window struct {
 	fastest time.Duration // the shortest request so far, which is mostly the link's own delay; 0 before the first
 }
 
+// UploadWindow returns a Window for an upload to the leader. The other voters' answers may use the same link.
+func UploadWindow() *Window { return &Window{ofVoter: true} }
+
 // Size returns the window, in bytes.
 func (w *Window) Size() int64 {
 	w.mu.Lock()

@@ -100,7 +100,7 @@ type pieceUpload struct {
 	push   Push
 	send   api.Caller
 	ref    api.UploadRef
-	window store.Window
+	window *store.Window
 
 	copyStepsLeft int
 
@@ -130,7 +130,7 @@ func newPieceUpload(p Push, send api.Caller) (*pieceUpload, error) {
 	}
 	return &pieceUpload{
 		push: p, send: send, ref: api.UploadRef{Bundle: bundles.Identify(p.File).Digest},
-		sends: sends, copyStepsLeft: len(sends) * copyStepsPerPiece,
+		window: store.UploadWindow(), sends: sends, copyStepsLeft: len(sends) * copyStepsPerPiece,
 	}, nil
 }
 

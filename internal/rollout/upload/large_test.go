@@ -105,7 +105,8 @@ func uploadTo(t *testing.T, prepare func(*leader, *upload.Push)) (l *leader, err
 
 func TestUploadOutlastsAnyNumberOfFailuresWithProgress(t *testing.T) {
 	failures := []error{
-		&api.NoAnswerError{Where: "alder", Err: io.EOF}, store.ErrInterrupted, wire.NewError(wire.CodeNotLeader, "", ""),
+		&api.NoAnswerError{Where: "alder", Err: io.EOF}, store.ErrInterrupted,
+		wire.NewError(wire.CodeNotLeader, "", ""),
 	}
 	l, err := uploadTo(t, func(l *leader, _ *upload.Push) {
 		calls := 0
