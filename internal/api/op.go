@@ -54,12 +54,15 @@ type Sender struct {
 // Op is an operation that takes an In and answers with an Out.
 type Op[In, Out any] struct{ *operation }
 
-// operation is an Op without its types.
+// operation is an Op without its types. It does all the work, because the compiler copies generic code for each of
+// the many operations, which would make the program much larger.
 type operation struct {
 	name   string
 	access Access
 	route  Route
-	serve  func(ctx context.Context, h Handlers, from Sender, body json.RawMessage, attachment []byte) (any, error)
+
+	newRequest func() any                                                                              // returns a pointer to an empty In
+	serve      func(ctx context.Context, handlers *Handlers, from Sender, in any) (out any, err error) // in is that pointer
 }
 
 // declared holds every operation by name.
@@ -72,27 +75,21 @@ func Names() []string { return slices.Sorted(maps.Keys(declared)) }
 func declare[In, Out any](
 	name string, access Access, route Route, handler func(Handlers, context.Context, Sender, In) (Out, error),
 ) Op[In, Out] {
+	op := register(name, access, route)
+	op.newRequest = func() any { return new(In) }
+	op.serve = func(ctx context.Context, handlers *Handlers, from Sender, in any) (any, error) {
+		return handler(*handlers, ctx, from, *in.(*In))
+	}
+	return Op[In, Out]{op}
+}
+
+// register adds an operation to declared.
+func register(name string, access Access, route Route) *operation {
 	if declared[name] != nil {
 		panic("two operations are named " + name)
 	}
-
-	serve := func(
-		ctx context.Context, handlers Handlers, from Sender, body json.RawMessage, attachment []byte,
-	) (any, error) {
-		in, err := wire.DecodeDocument[In](body)
-		if err != nil {
-			return nil, Malformed(name, err)
-		}
-		if carrier, ok := any(&in).(attacher); ok {
-			*carrier.attachment() = attachment
-		}
-		if err := handlers.CheckRoute(ctx, route); err != nil {
-			return nil, err
-		}
-		return handler(handlers, ctx, from, in)
-	}
-	declared[name] = &operation{name: name, access: access, route: route, serve: serve}
-	return Op[In, Out]{declared[name]}
+	declared[name] = &operation{name: name, access: access, route: route}
+	return declared[name]
 }
 
 // Name returns the operation's name in the protocol.
@@ -132,15 +129,30 @@ type envelope[In any] struct {
 }
 
 // With encodes a request. Use Call instead if you need the decoded answer.
-func (op Op[In, Out]) With(in In) Request {
-	payload, err := json.Marshal(envelope[In]{Op: op.name, Request: in})
+func (op Op[In, Out]) With(in In) Request { return op.encode(&in) }
+
+// encode implements With. in is a pointer to the request.
+func (op *operation) encode(in any) Request {
+	payload, err := json.Marshal(envelope[any]{Op: op.name, Request: in})
 	if err != nil {
 		panic(err) // Requests hold only text, numbers and bytes, which always encode.
 	}
-	if carrier, ok := any(&in).(attacher); ok {
+	if carrier, ok := in.(attacher); ok {
 		payload = JoinPayload(payload, *carrier.attachment())
 	}
 	return Request{Name: op.name, Route: op.route, Method: wire.Method(op.access), Payload: payload}
+}
+
+// decode undoes encode, and returns a pointer to the request.
+func (op *operation) decode(body json.RawMessage, attachment []byte) (in any, _ error) {
+	in = op.newRequest()
+	if err := wire.DecodeInto(body, in); err != nil {
+		return nil, Malformed(op.name, err)
+	}
+	if carrier, ok := in.(attacher); ok {
+		*carrier.attachment() = attachment
+	}
+	return in, nil
 }
 
 // forwardPrefix starts the payload of a request that is marked with ForLeader. It replaces the opening brace of the
@@ -191,15 +203,20 @@ func Over(session transport.Opener) Caller {
 
 // Call requests the operation and decodes its answer.
 func (op Op[In, Out]) Call(ctx context.Context, send Caller, in In) (out Out, err error) {
-	answer, err := send(ctx, op.With(in))
+	err = op.call(ctx, send, &in, &out)
+	return out, err
+}
+
+// call implements Call. in and out are pointers.
+func (op *operation) call(ctx context.Context, send Caller, in, out any) error {
+	answer, err := send(ctx, op.encode(in))
 	if err != nil {
-		return out, err
+		return err
 	}
-	out, err = wire.DecodeDocument[Out](answer)
-	if err != nil {
-		return out, fmt.Errorf("cannot read the node's answer: %w", err)
+	if err := wire.DecodeInto(answer, out); err != nil {
+		return fmt.Errorf("cannot read the node's answer: %w", err)
 	}
-	return out, nil
+	return nil
 }
 
 // Serve runs the operation in payload and returns the encoded answer. The sender must be allowed to send the method.
@@ -222,7 +239,14 @@ func (h Handlers) Serve(ctx context.Context, from Sender, method wire.Method, pa
 		return nil, ErrLimitedLogin
 	}
 
-	answer, err := op.serve(ctx, h, from, request.Request, attachment)
+	in, err := op.decode(request.Request, attachment)
+	if err != nil {
+		return nil, err
+	}
+	if err := h.CheckRoute(ctx, op.route); err != nil {
+		return nil, err
+	}
+	answer, err := op.serve(ctx, &h, from, in)
 	if err != nil {
 		return nil, err
 	}

@@ -96,24 +96,29 @@ type Link interface {
 
 // Send sends the order to the machine with this id, and decodes its answer.
 // The machine may be hacked, so validate the answer before you use it.
-func (o Order[In, Out]) Send(ctx context.Context, link Link, id string, in In) (Out, error) {
-	var none, out Out // Errors return none, because a failed decoding can leave out partly filled.
+func (o Order[In, Out]) Send(ctx context.Context, link Link, id string, in In) (out Out, err error) {
+	err = o.send(ctx, link, id, &in, &out)
+	return out, err
+}
+
+// send implements Send for all types; see operation for the reason. in and out are pointers.
+func (o *order) send(ctx context.Context, link Link, id string, in, out any) error {
 	v := link.View()
-	payload, err := wire.EncodeDocument(orderEnvelope[In]{
+	payload, err := wire.EncodeDocument(orderEnvelope[any]{
 		Name: o.name, Fleet: v.FleetID(), Epoch: v.Epoch(), Signers: len(v.Signers()), Request: in,
 	})
 	if err != nil {
-		return none, err
+		return err
 	}
 
 	answer, err := link.Call(ctx, id, wire.MethodOrder, payload)
 	if err != nil {
-		return none, err
+		return err
 	}
-	if json.Unmarshal(answer, &out) != nil {
-		return none, ErrInvalidAnswer
+	if wire.DecodeInto(answer, out) != nil {
+		return ErrInvalidAnswer
 	}
-	return out, nil
+	return nil
 }
 
 // Serve checks the order in payload, carries it out, and returns the encoded answer.
