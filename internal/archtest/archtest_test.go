@@ -34,7 +34,7 @@ var layers = []string{
 
 // pure are the packages that decide. They use no I/O, clock, randomness, log, lock or goroutine.
 var pure = []string{
-	"durations", "terms", "wire", "identity", "selector", "fleet",
+	"durations", "display", "terms", "wire", "identity", "selector", "fleet",
 	"formation", "formation/discovery", "formation/enroll",
 	"schedule/queue", "schedule/tracker", "schedule/plan",
 }

@@ -267,9 +267,8 @@ func printByReason(f *session.Fleet, t *ui.Text, members []member) {
 func printSites(t *ui.Text, sites []api.RolloutSite) {
 	const maxSites = 5
 	for _, site := range sites[:min(len(sites), maxSites)] {
-		megabytesLeft := max(float64(site.Left)/1e6, 0.1) // Never print "0.0 MB left".
-		t.Line("\nThe site %s waits for its link: %.1f MB left for %s.",
-			site.Name, megabytesLeft, ui.Count(site.Machines, "machine"))
+		t.Line("\nThe site %s waits for its link: %s left for %s.",
+			site.Name, display.Size(site.Left), ui.Count(site.Machines, "machine"))
 		if site.Isolated {
 			t.Line("Its machines cannot reach each other, so each needs a copy. To share one, open their fleet port.")
 		}

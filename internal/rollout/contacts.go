@@ -231,11 +231,13 @@ func (l *leader) facts(v *fleet.View) (facts plan.Facts, complete bool) {
 		Age:        now.Sub(l.pushed),
 		Contacts:   make(map[string]plan.Contact, len(l.contacts)),
 		Spreading:  l.spreading,
+		Usual:      l.usual,
+		Inherited:  l.inherited,
 		Silent:     map[string]time.Duration{},
 		StaleEpoch: l.node.StaleEpoch(),
 		Clones:     l.node.Clones(),
 		Unheard:    l.unheardLocked(v),
-		Sites:      l.tracker.Waits(now, plan.SlowDownload),
+		Sites:      l.tracker.Waits(now, plan.LongDownload),
 	}
 	complete = l.newest == newestUnlimited(v)
 

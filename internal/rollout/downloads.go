@@ -154,8 +154,13 @@ func (l *leader) endDownload(d tracker.Download, answer api.PrepareAnswer, err e
 func (l *leader) watchDownload(ctx context.Context, id string) {
 	for async.Sleep(ctx, tracker.ProgressInterval) {
 		if answer, err := api.OrderLeft.Send(ctx, l.node, id, api.None{}); err == nil {
-			// No contact changes here. editContact locks l.mu, which also guards the tracker, and wakes the leader.
-			l.editContact(id, func(*contact) { l.tracker.Progress(time.Now(), id, answer.Left) })
+			// editContact locks l.mu, which also guards the tracker, and wakes the leader.
+			l.editContact(id, func(c *contact) {
+				// A download may go on for hours after one error. Its machine must not count as blocked meanwhile.
+				if advanced := l.tracker.Progress(time.Now(), id, answer.Left); advanced && c.answers {
+					c.problem = ""
+				}
+			})
 		}
 	}
 }

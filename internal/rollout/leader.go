@@ -29,9 +29,10 @@ const (
 // "Facts" here are plan.Facts: what the leader has heard from the machines, and keeps only in memory.
 type leader struct {
 	*Service
-	since   time.Time // when the term began
-	workers sync.WaitGroup
-	probing chan struct{} // limits the probes that run at once
+	since     time.Time // when the term began
+	inherited int       // the number of the newest push at that time
+	workers   sync.WaitGroup
+	probing   chan struct{} // limits the probes that run at once
 
 	mu       sync.Mutex
 	newest   fleet.Bundle        // of the newest push whose key may sign for all machines
@@ -42,6 +43,8 @@ type leader struct {
 	// spreading has the changes that machines are applying or are queued for, with the revision at which each began.
 	// Each plan passes it on to the next plan. Replace the map, and never write to it.
 	spreading map[fleet.Change]uint64
+	// usual has the times with which the planner compares downloads. It is passed on in the same way.
+	usual map[plan.Peers]time.Duration
 
 	// A recovery can take the fleet back to an older state. survey records what the machines have that is newer.
 	survey survey
@@ -60,6 +63,9 @@ func (s *Service) Lead(ctx context.Context) {
 		contacts:  map[string]*contact{},
 		downloads: map[string]download{},
 		survey:    survey{wake: make(async.Signal, 1), answers: map[string]surveyAnswer{}},
+	}
+	if rollout := s.node.View().Rollout(); rollout != nil {
+		l.inherited = rollout.Newest().Number
 	}
 	s.leader.Store(l)
 	// When the term ends, wait for the workers first. Clear the rollout's warnings and problems last.
@@ -136,6 +142,7 @@ func (l *leader) step(ctx context.Context) (busy bool, err error) {
 	l.basis.Store(next.Basis()) // Describer reuses this part of the plan to show each machine's state.
 	l.mu.Lock()
 	l.spreading = next.Spreading
+	l.usual = next.Usual
 	l.mu.Unlock()
 	changes := next.Changes()
 	l.showHealth(next, changes)

@@ -23,6 +23,7 @@ import (
 //	(j) Machines get what docs/rollouts.md says, in its order; see documented_test.go.
 //	(k) apply gets a current answer from the helper, and an upgrade ends when the helper no longer asks for it.
 //	(l) No machine waits for itself, however long the chain.
+//	(m) Long downloads do not change the order, and an endless one holds up nobody for ever; see downloads_test.go.
 
 // limit is how many failed machines stop a change.
 const limit = 3
@@ -168,6 +169,7 @@ func (w *world) checkAtRest() {
 	w.checkVerdicts()
 	w.checkAdvice()
 	w.checkUpgradesEnd()
+	w.checkEndlessDownloads()
 
 	for _, h := range w.hosts {
 		_, cause := w.plan.StateOf(new(w.member(h)))

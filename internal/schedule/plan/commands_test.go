@@ -11,6 +11,7 @@ import (
 
 	"pace-node/internal/fleet"
 	"pace-node/internal/schedule/plan"
+	"pace-node/internal/schedule/tracker"
 	"pace-node/internal/wire"
 )
 
@@ -28,15 +29,18 @@ import (
 //	helper all    helper some                      all voters get a helper, or all but v2
 //	upgrade WHO FLAW    noupgrade                  the helper asks for a new version, or no longer does
 //	tick    grant    run    wait                   one tick; one with late orders; until rest; the same for a day
+//	ticks N                                        several ticks
 //	elect    restart    recover                    a new leader; one that also reads a snapshot; after a recovery
 //
-// The options of a push are reboot, repair, limited, canary=WHO, batch=N, failures=N, soak=MINUTES and timeout=MINUTES.
+// The options of a push are large, reboot, repair, limited, canary=WHO, batch=N, failures=N, soak=MINUTES and
+// timeout=MINUTES.
 //
 // These troubles take WHO, and last until "back WHO":
 //
 //	away, clone, stale, deaf       it is offline; shares its key; has not followed a recovery; refuses this leader
 //	fulldisk, untrusting, optout   it cannot start, or takes no bundles on purpose
-//	slow, hang, thinlink           apply and the helper take long; apply never ends; downloads take long
+//	slow, hang                     apply and the helper take long; apply never ends
+//	thinlink, trickle              downloads take far longer than usual; they report progress, and never end
 //	sick, cutoff, drift            apply fails; apply cuts it off the network; check fails
 //	notready, inuse, noreboot      ready says "not now"; a person blocks the reboot; it cannot reboot by itself
 //	localhold                      its own administrator holds it
@@ -74,11 +78,13 @@ func (w *world) play(script string) {
 func (w *world) do(command string, args []string) {
 	switch command {
 	case "push":
-		w.push(&push{only: args[0], reboots: slices.Contains(args, "reboot")}, args[1], args[2:])
+		p := &push{only: args[0], reboots: slices.Contains(args, "reboot"), large: slices.Contains(args, "large")}
+		w.push(p, args[1], args[2:])
 	case "repush":
 		back, _ := strconv.Atoi(args[1])
 		old := w.pushes[max(len(w.pushes)-back, 0)]
-		w.push(&push{only: args[0], files: old.files, reboots: old.reboots}, w.flaws[old.change], args[2:])
+		p := &push{only: args[0], files: old.files, reboots: old.reboots, large: old.large}
+		w.push(p, w.flaws[old.change], args[2:])
 	case "secret":
 		w.setSecret(args[0], args[1], args[2], len(args) > 3)
 	case "unsecret":
@@ -100,6 +106,11 @@ func (w *world) do(command string, args []string) {
 		w.join(args[0], args[1:])
 	case "tick", "grant":
 		w.tick(command == "tick")
+	case "ticks":
+		count, _ := strconv.Atoi(args[0])
+		for range count {
+			w.tick(true)
+		}
 	case "run":
 		w.settle()
 		w.checkAtRest()
@@ -154,6 +165,8 @@ func (w *world) happenTo(h *host, command string) {
 		h.hangs = true
 	case "thinlink":
 		h.thinLink = true
+	case "trickle":
+		h.trickles = true
 	case "slow":
 		h.slow = true
 	case "sick", "cutoff":
@@ -188,7 +201,7 @@ func (w *world) happenTo(h *host, command string) {
 	case "back":
 		h.away, h.slow, h.sick, h.notReady, h.inUse, h.drifted = false, false, false, false, false, false
 		h.absence, h.problem, h.helperTrouble = "", "", ""
-		h.heldLocally, h.hangs, h.thinLink, h.losesNetwork = false, false, false, false
+		h.heldLocally, h.hangs, h.thinLink, h.trickles, h.losesNetwork = false, false, false, false, false
 		if h.cannotReboot {
 			h.cannotReboot = false
 			w.happenTo(h, "reboot")
@@ -318,7 +331,8 @@ func (w *world) push(p *push, flaw string, options []string) {
 	}
 	for _, h := range w.choose(p.only) {
 		h.urgent = change{}
-		if !h.slow && !h.thinLink && h.problem == "" { // The others download it when they are told to.
+		isQuick := !p.large && !h.slow && h.hasGoodLink()
+		if isQuick && h.problem == "" { // The others download it when they are told to.
 			h.stored = p.bundle()
 		}
 	}
@@ -532,8 +546,11 @@ func (w *world) waitADay() {
 
 // elect makes the next voter the leader, which knows only the replicated state.
 func (w *world) elect(restart bool) {
-	w.spreading = nil
-	w.electedAt = w.now
+	w.spreading, w.usual = nil, nil
+	w.electedAt, w.inherited = w.now, len(w.pushes)
+	for _, h := range w.hosts {
+		h.spent = tracker.Spent{}
+	}
 	for _, h := range w.hosts {
 		if h.voter && !h.away && h.id != w.leader {
 			w.leader = h.id

@@ -48,7 +48,7 @@ func (w *world) isWorking(h *host) bool {
 
 // isSound reports whether nothing has ever kept h from applying at once.
 func (h *host) isSound() bool {
-	waits := h.away || h.held || h.heldLocally || h.notReady || h.rebootDue || h.thinLink || h.slow
+	waits := h.away || h.held || h.heldLocally || h.notReady || h.rebootDue || h.slow || h.wasDelayed()
 	return !waits && !h.isBlocked() && !h.wasTroubled && !h.failed && h.helperTrouble == "" && h.good != nil
 }
 

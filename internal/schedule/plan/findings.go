@@ -7,6 +7,7 @@ import (
 	"strings"
 	"time"
 
+	"pace-node/internal/display"
 	"pace-node/internal/fleet"
 	"pace-node/internal/schedule/queue"
 	"pace-node/internal/schedule/tracker"
@@ -242,9 +243,9 @@ func (p *Plan) findQueued(m *machine) finding {
 }
 
 // cannotDownload reports whether a problem keeps m, which is queued, from downloading its bundle.
-// A download that has been running for SlowDownload counts as slow instead, even if m has a problem.
+// A download that has been running for LongDownload counts as long instead, even if m has a problem.
 func (m *machine) cannotDownload() bool {
-	return m.Problem != "" && m.Has != m.push.Bundle && m.Downloading < SlowDownload
+	return m.Problem != "" && !m.hasBundle() && m.Downloading < LongDownload
 }
 
 // WaitingCanary explains a canary that keeps other machines waiting for a person. It returns "" if there is none.
@@ -270,18 +271,32 @@ func (p *Plan) explainAbsentVoter(found finding, voter *machine) finding {
 		"does not. To go on without it, run pacectl demote %[1]s. If it is gone for good, use pacectl remove")
 }
 
-// explainDownload names m, or its site, if its download is slow.
+// explainDownload names m, or its site, if its download is long.
 func (p *Plan) explainDownload(found finding, m *machine) finding {
 	holdsUpSeveral := func(w tracker.Wait) bool { return w.Site == m.Site && w.Machines > 1 }
+	at := slices.IndexFunc(p.facts.Sites, holdsUpSeveral)
+
 	switch {
-	case m.Has == m.push.Bundle: // The download has finished, so there is nothing to explain.
-	case slices.ContainsFunc(p.facts.Sites, holdsUpSeveral):
+	case m.hasBundle(): // The download has finished, so there is nothing to explain.
+	case at >= 0 && !m.Copies:
 		return found.because(forDelay, "pacectl show", p.name(m.ID),
-			"%s needs the bundle, which is still crossing the link to the site %s", m.Site)
-	case m.Downloading >= SlowDownload:
+			"%s needs the bundle, which is still crossing the link to the site %s, %s left",
+			m.Site, display.Size(p.facts.Sites[at].Left))
+	case m.Downloading >= LongDownload:
 		return found.because(forDelay, "pacectl hold", p.name(m.ID), "%s is %s", m.describeDownload())
 	}
 	return found
+}
+
+func (c Contact) describeDownload() string {
+	activity := "still downloading the bundle"
+	if c.Copies {
+		activity = "still copying the bundle's large files"
+	}
+	if c.Left <= 0 {
+		return activity
+	}
+	return activity + ", " + display.Size(c.Left) + " left"
 }
 
 // stoppedBy returns found with the failure that has stopped c for m.

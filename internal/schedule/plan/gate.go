@@ -67,7 +67,7 @@ type canary struct {
 
 // flight tracks the learners that apply one change, or will soon. Voters wait for them, and waves count them.
 type flight struct {
-	learner  *machine // one that applies, or can start in a moment
+	learner  *machine // one that applies, or has its place in the order
 	expected *machine // one that can start later, such as after a slow download
 
 	// busy counts, by group, the machines that apply or are about to. It is set only in the flight of a family.
@@ -238,15 +238,13 @@ func (p *Plan) sinceFor(m *machine, part fleet.Part) uint64 {
 
 // consider starts m's attempt, or its download, or leaves it waiting.
 func (p *Plan) consider(m *machine) {
-	hasBundle := m.Has == m.push.Bundle
-	prepared := hasBundle && !p.needsHelper(m) // m has the bundle, and any files that it needs from the helper.
+	prepared := m.hasBundle() && !p.needsHelper(m) // m has the bundle, and any files that it needs from the helper.
 	p.Busy = p.Busy || m.Downloading > 0
 
-	// A machine that cannot start in a moment reserves nothing, so that it delays no other machine.
+	// A machine with a problem or a slow download reserves nothing, so that it delays no other machine.
 	// An attempt with Adopt reserves nothing either, because it runs no script.
 	needsOperator := !prepared && m.Problem != ""
-	downloadsSlowly := !hasBundle && max(m.Downloading, m.Queued) >= SlowDownload
-	if needsOperator || downloadsSlowly || m.attempt.Adopt {
+	if needsOperator || p.isSlow(m) || m.attempt.Adopt {
 		p.startWhenPrepared(m, prepared)
 		if !needsOperator {
 			p.noteLearner(m, func(f *flight) { f.expected = m })
@@ -278,7 +276,13 @@ func (p *Plan) startWhenPrepared(m *machine, prepared bool) {
 
 // downloadAhead lets the next wave download while it waits. Any voter may download, and one Batch of learners.
 // No machine downloads ahead until the push has passed its first canary.
+// Those limits are for short downloads. Long ones all go on, or each wave would wait for its own.
 func (p *Plan) downloadAhead(m *machine) {
+	if m.downloadsLong() {
+		p.download(m)
+		return
+	}
+
 	push := fleet.PushChange(m.push.Number)
 	if m.carries(push) && !p.worksSomewhere(m.proofOf(push)) {
 		return
@@ -355,7 +359,7 @@ func (p *Plan) grant(m *machine) {
 }
 
 func (p *Plan) download(m *machine) {
-	if m.Has != m.push.Bundle && m.Downloading == 0 {
+	if !m.hasBundle() && m.Downloading == 0 {
 		p.Download = append(p.Download, tracker.Request{ID: m.ID, Bundle: m.push.Bundle})
 	}
 }

@@ -15,7 +15,7 @@ import (
 )
 
 // This file has what the world's leader does besides the plan, as the packages rollout and provision would:
-// it gathers the facts, runs downloads, watches the time of attempts, and asks the helper.
+// it gathers the facts, watches the time of attempts, and asks the helper.
 
 func (w *world) since(at int64) time.Duration { return time.Duration(w.now-at) * time.Second }
 
@@ -24,12 +24,12 @@ func (w *world) facts() plan.Facts {
 		Leader: w.leader, Now: w.now, Helper: w.leaderHasHelper(), Age: w.since(max(w.pushedAt, w.electedAt)),
 		Spreading: w.spreading, Contacts: make(map[string]plan.Contact, len(w.hosts)),
 		Silent: map[string]time.Duration{}, StaleEpoch: map[string]bool{}, Clones: map[string]bool{},
-		Unheard: map[string]bool{},
+		Unheard: map[string]bool{}, Usual: w.usual, Inherited: w.inherited,
 	}
 
 	link := tracker.Wait{Site: "branch"}
 	for _, h := range w.hosts {
-		if h.downloadTime() >= plan.SlowDownload {
+		if h.thinLink && h.downloadTime() >= plan.LongDownload {
 			link.Machines++
 			facts.Sites = []tracker.Wait{link}
 		}
@@ -86,11 +86,7 @@ func (w *world) contactWith(h *host) plan.Contact {
 	if h.thinLink {
 		contact.Site = "branch"
 	}
-	if h.queuesForLink {
-		contact.Queued = h.downloadTime()
-	} else if contact.Downloading = h.downloadTime(); contact.Downloading > 0 {
-		contact.Left = 1e6
-	}
+	contact.Status = h.status()
 	return contact
 }
 
@@ -134,49 +130,6 @@ func fieldsOf(input any) iter.Seq2[string, bool] {
 			}
 		}
 	}
-}
-
-// download is a host's way to its next bundle.
-type download struct {
-	thinLink      bool
-	fetching      fleet.Bundle // over the thin link
-	fetchTicks    int
-	queuesForLink bool // two others are using it
-}
-
-func (d *download) downloadTime() time.Duration {
-	return time.Duration(d.fetchTicks) * tickSeconds * time.Second
-}
-
-// stepDownloads starts and advances the downloads, and reports whether there are any.
-func (w *world) stepDownloads() (moves bool) {
-	for _, request := range w.plan.Download {
-		if h := w.host(request.ID); h.problem != "fulldisk" {
-			h.fetching = request.Bundle
-		}
-	}
-
-	const thinTicks, roomOnLink = 4, 2
-	onLink := 0
-	for _, h := range w.hosts {
-		if h.fetching.Serial == 0 {
-			continue
-		}
-		moves = true
-		h.fetchTicks++
-		h.queuesForLink = onLink >= roomOnLink
-
-		switch {
-		case h.away:
-			h.download = download{thinLink: h.thinLink}
-		case !h.thinLink || h.fetchTicks > thinTicks:
-			h.stored = h.fetching
-			h.download = download{thinLink: h.thinLink}
-		default:
-			onLink++
-		}
-	}
-	return moves
 }
 
 // overdue returns a report for each attempt that now takes too long.

@@ -15,7 +15,7 @@
 //  1. A push is for all machines, or for those that its selector matches.
 //  2. A machine's target is the newest push that selects it, with its labels and secrets (target.go).
 //  3. Every change passes one gate: canaries, then more and more learners, then the voters one at a time (gate.go).
-//     rank.go has the order, and evidence.go reads where a change works.
+//     rank.go has the order, slow.go says who loses its place in it, and evidence.go reads where a change works.
 //  4. A failed canary or voter stops that change, and so do a few other machines (stops.go).
 //  5. A stopped change is left out, and other changes go on (target.go).
 //  6. A machine that is off its target retries by itself, if the change works in its group (retry.go).
@@ -25,7 +25,6 @@
 package plan
 
 import (
-	"fmt"
 	"slices"
 	"time"
 
@@ -35,8 +34,6 @@ import (
 )
 
 const (
-	// SlowDownload is how long other machines wait for one machine's download.
-	SlowDownload = 10 * time.Second
 	// helperWait is how long after a push other machines wait for one machine's files from the helper.
 	helperWait = 30 * time.Second
 )
@@ -52,6 +49,11 @@ type Facts struct {
 	Contacts map[string]Contact // the connected machines, by id
 	// Spreading is Step.Spreading of this leader's previous plan.
 	Spreading map[fleet.Change]uint64
+	// Usual is Step.Usual of this leader's previous plan.
+	Usual map[Peers]time.Duration
+	// Inherited is the number of the newest push when this leader's term began.
+	// The downloads of the pushes up to that number may have begun under another leader.
+	Inherited int
 	// Silent has the ids of the machines that have stopped answering during an attempt.
 	// The value is the time left until the machine counts as missing.
 	Silent map[string]time.Duration
@@ -61,7 +63,7 @@ type Facts struct {
 	Clones map[string]bool
 	// Unheard has the ids of the machines that have not answered since a recovery. Their results may be outdated.
 	Unheard map[string]bool
-	// Sites lists the sites whose downloads have waited for SlowDownload or longer.
+	// Sites lists the sites whose downloads have waited for LongDownload or longer.
 	// A site is the machines that share one network link to the voters, such as a branch office.
 	Sites []tracker.Wait
 }
@@ -88,13 +90,6 @@ type Contact struct {
 	DeferralEnded bool   // it no longer says "not now"
 }
 
-func (c Contact) describeDownload() string {
-	if c.Left <= 0 {
-		return "still downloading the bundle"
-	}
-	return fmt.Sprintf("still downloading the bundle, %.1f MB left", float64(c.Left)/1e6)
-}
-
 // Step is what the leader does next.
 type Step struct {
 	Download []tracker.Request // machines fetch a bundle before their attempt is granted
@@ -106,6 +101,8 @@ type Step struct {
 	// Only successes since that revision let more machines apply at once. For example, if ten machines were off during
 	// a push and return a week later, the push starts slowly again.
 	Spreading map[fleet.Change]uint64
+	// Usual says how long the first of some peers needed to get ready for their push. slow.go explains it.
+	Usual map[Peers]time.Duration
 }
 
 // Plan is the next step, and the reason for each machine that it leaves waiting.
@@ -171,6 +168,7 @@ func New(v *fleet.View, facts Facts) *Plan {
 	for _, m := range p.machines {
 		p.classify(m)
 	}
+	p.timeDownloads()
 	p.admit()
 	return p
 }

@@ -178,6 +178,29 @@ func TestSequences(t *testing.T) {
 			{"thinlink role=web; thinlink role=db; sick all; push all ok; run",
 				"fails; #1: v1 v2 v3 w1 w2 w3 w4 d1! d2 d3"},
 		},
+		"a large push keeps its canary, although other machines are ready first": {
+			{"repush all 1; run; sick all; push role=db ok large; run", "fails; #2: v1 v2 v3 w1 w2 w3 w4 d1! d2 d3"},
+		},
+		"a large push keeps its canary under a new leader": {
+			{"repush all 1; run; sick all; push role=db ok large; ticks 6; elect; run",
+				"fails; #2: v1 v2 v3 w1 w2 w3 w4 d1! d2 d3"},
+		},
+		"a download that never ends delays a large push only for a while": {
+			{"trickle d1; push all ok large; ticks 15", "waits; #1: " + all},
+			{"run", "waits; #1: d1; #2: v1 v2 v3 w1 w2 w3 w4 d2 d3"},
+		},
+		"a new leader does not wait for ever for the last learner's download": {
+			{"trickle w4; hold role=ctl; push all ok large; run; elect; release role=ctl; run",
+				"waits; #1: w4; #2: v1 v2 v3 w1 w2 w3 d1 d2 d3"},
+		},
+		"a slow download delays a small push by seconds": {
+			{"trickle d1; push all ok; ticks 4", "waits; #1: v1 v2 v3 w1 w2 w3 w4 d1 d3; #2: d2"},
+		},
+		"a hotfix does not wait for the downloads of a large push": {
+			{"push all ok large; ticks 4; push all ok; ticks 2", "waits; #1: v1 v2 v3 w1 w2 w3 w4 d2 d3; #3: d1"},
+			{"run; push env=prod ok large; ticks 2; push env=staging ok; ticks 3",
+				"succeeds; #3: " + production + "; #5: w1 d3"},
+		},
 		"a voter that fails as a canary stops only the changes that it tried first": {
 			{"notready role=ctl; back v3; push all ok; run", "later; #1: v1 v2; #2: v3 w1 w2 w3 w4 d1 d2 d3"},
 			{"back v2; sick v2; secret a v2 ok; run", "fails; #1: v1 v2!; #2: v3 w1 w2 w3 w4 d1 d2 d3"},

@@ -215,7 +215,7 @@ func (p *Plan) stateBeforeAttempt(m *machine) (State, string) {
 		return NeedsReboot, m.deferralReason()
 	case isDeferred:
 		return Deferred, m.deferralReason()
-	case m.Downloading >= SlowDownload:
+	case m.Downloading >= LongDownload:
 		return Outdated, "it is " + m.describeDownload()
 	case p.view.Bool(fleet.SettingProvisionPaused):
 		return Outdated, "the rollout is paused"

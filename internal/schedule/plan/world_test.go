@@ -7,6 +7,7 @@ import (
 	"runtime/debug"
 	"slices"
 	"strings"
+	"time"
 
 	"pace-node/internal/fleet"
 	"pace-node/internal/schedule/plan"
@@ -15,7 +16,7 @@ import (
 // This file is a small world around the real state machine and planner: a leader, and machines that run scripts.
 // The world keeps its own records of what ran, and the checks read only those. Time passes in ticks.
 // commands_test.go has what can happen in it, leader_test.go what the leader knows and does besides the plan,
-// and checks_test.go what must hold.
+// downloads_test.go how bundles arrive, and checks_test.go what must hold.
 
 // change is something that scripts get. name is how pacectl shows it.
 type change struct {
@@ -53,11 +54,18 @@ type push struct {
 	only    string // a selector of one word
 	files   int    // the number of the first push of them
 	reboots bool
+	large   bool // it has large files, so every download is long
 	limited bool // the key "ci" has signed it, which is limited to staging
 	policy  fleet.Policy
 }
 
-func (p *push) bundle() fleet.Bundle { return fleet.Bundle{Serial: int64(p.number)} }
+func (p *push) bundle() fleet.Bundle {
+	bundle := fleet.Bundle{Serial: int64(p.number)}
+	if p.large {
+		bundle.LargeSize = largeSize
+	}
+	return bundle
+}
 
 type secret struct {
 	change
@@ -156,15 +164,18 @@ type victim struct {
 }
 
 type world struct {
-	state     fleet.State
-	now       int64
-	leader    string
-	spreading map[fleet.Change]uint64
-	paused    bool
-	pushedAt  int64
-	electedAt int64
-	helper    string     // which voters have one: "", "all", or "some", which is all but v2
-	plan      *plan.Plan // the latest
+	state           fleet.State
+	now             int64
+	leader          string
+	spreading       map[fleet.Change]uint64
+	usual           map[plan.Peers]time.Duration
+	inherited       int // the number of the newest push at the last election
+	longestDownload int // in ticks, of all that have ended
+	paused          bool
+	pushedAt        int64
+	electedAt       int64
+	helper          string     // which voters have one: "", "all", or "some", which is all but v2
+	plan            *plan.Plan // the latest
 
 	hosts      []*host
 	pushes     []*push // oldest first
@@ -327,7 +338,8 @@ func (w *world) tick(prompt bool) (moves bool) {
 	if facts := w.plan.Facts(); len(facts.Sites)+len(facts.Silent) > 0 { // These delays are over by the time of rest.
 		w.checkAdvice()
 	}
-	w.spreading = w.plan.Spreading
+	w.checkPlaces()
+	w.spreading, w.usual = w.plan.Spreading, w.plan.Usual
 	downloads := w.stepDownloads()
 	moves = len(reports)+len(overdue) > 0 || downloads || w.plan.Facts().Settling
 	if len(w.plan.Grant) > 0 {
@@ -368,7 +380,7 @@ const silentTicks = 2
 // settle ticks until nothing moves, and returns the number of ticks.
 func (w *world) settle() (ticks int) {
 	for ; w.tick(true); ticks++ {
-		require(ticks < 300, "(d) the fleet never comes to rest")
+		require(ticks < 1000, "(d) the fleet never comes to rest")
 	}
 	return ticks
 }

@@ -1,6 +1,11 @@
 package tracker
 
-import "time"
+import (
+	"slices"
+	"time"
+
+	"pace-node/internal/fleet"
+)
 
 // This file shares a site's link between downloads. A site is a group of machines, such as an office, and its link is
 // their shared connection to the voters. A neighbour is a learner of the same site that can pass a bundle on.
@@ -38,7 +43,10 @@ type download struct {
 	Download
 	site        string
 	crossesLink bool
+	copies      bool      // its machine has the bundle already
 	preempted   bool      // it was cancelled, and has not ended yet
+	overtaken   bool      // it was cancelled to make room for a newer push
+	needless    bool      // it is a trial, and the download beside it is complete
 	trial       bool      // it runs only to be compared with the older download on its link
 	nextTrial   time.Time // when a trial may start beside it
 
@@ -60,26 +68,40 @@ type sample struct {
 	left int64
 }
 
-// Progress records how many bytes a machine's download still needs. 0 means that the machine does not know yet.
+// Progress records how many bytes a machine's download still needs, and reports whether any have arrived.
+// 0 means that the machine does not know yet.
 // Only a new minimum counts. Otherwise a machine could keep the link for ever, by reporting more and less in turn.
-func (t *Tracker) Progress(now time.Time, id string, left int64) {
+func (t *Tracker) Progress(now time.Time, id string, left int64) (advanced bool) {
 	d := t.downloads[id]
 	if d == nil {
-		return
+		return false
 	}
-	if left <= 0 || left > d.Bundle.Size { // The number is unknown, or cannot be true.
-		return
+	if left <= 0 || left > d.Bundle.TotalSize() { // The number is unknown, or cannot be true.
+		return false
 	}
 
 	report := sample{at: now, left: left}
-	switch {
-	case d.first.left == 0:
+	if d.first.left == 0 {
 		d.first = report
 		d.latest = report
-	case left < d.latest.left:
-		d.latest = report
-		d.progressed = now
+		return false
 	}
+	if left >= d.latest.left {
+		return false
+	}
+
+	// Until a machine has the bundle's file, it counts all large files as missing. It then finds the pieces that it has
+	// already. That drop says nothing about its speed, so measure from here. A trial waits for that measurement.
+	if foundPieces := d.latest.left > d.Bundle.LargeSize && left <= d.Bundle.LargeSize; foundPieces {
+		d.earlier = d.effort(now)
+		d.first = report
+		if measured := now.Add(measureTime); measured.After(d.nextTrial) {
+			d.nextTrial = measured
+		}
+	}
+	d.latest = report
+	d.progressed = now
+	return true
 }
 
 // isMeasured reports whether the download has shown progress. On a slow link, that takes a while, because the
@@ -91,7 +113,7 @@ func (d *download) effort(now time.Time) effort {
 	total := d.earlier
 	if d.first.left > 0 {
 		received := d.first.left - d.latest.left
-		total.bytes = min(total.bytes+received, d.Bundle.Size) // A machine that lies gets credit for one copy at most.
+		total.bytes = min(total.bytes+received, d.Bundle.TotalSize()) // A liar gets credit for one copy at most.
 		total.took += now.Sub(d.first.at)
 	}
 	return total
@@ -147,6 +169,7 @@ func (d *download) needsTrial(now time.Time) bool {
 // postpone the next trial further.
 func (s *site) preempt(d *download) {
 	d.preempted = true
+	d.overtaken = s.overtaken && !d.trial
 	newer := s.link[len(s.link)-1]
 	compared := newer.began.Add(measureTime)
 	for _, other := range s.link { // This includes d, which does no harm, because d is leaving.
@@ -155,8 +178,20 @@ func (s *site) preempt(d *download) {
 	}
 }
 
+// mayOvertake reports whether the link is full of pushes that are older than a bundle.
+// Such a bundle gets one of the two places at once, so that a hotfix does not wait for a video.
+func (s *site) mayOvertake(bundle fleet.Bundle) bool {
+	isAsNew := func(d *download) bool { return d.Bundle.Serial >= bundle.Serial }
+	return len(s.link) >= maxOnLink && !slices.ContainsFunc(s.link, isAsNew)
+}
+
 // toPreempt returns the download that must give up its place on the link, or nil.
 func (s *site) toPreempt(now time.Time) *download {
+	for _, d := range s.link {
+		if d.needless && !d.preempted {
+			return d
+		}
+	}
 	if len(s.link) < maxOnLink {
 		return nil
 	}
@@ -166,6 +201,8 @@ func (s *site) toPreempt(now time.Time) *download {
 	switch {
 	case older.preempted || newer.preempted: // One of the two is already leaving.
 		return nil
+	case s.overtaken:
+		return newer
 	case now.Sub(newer.began) < measureTime:
 		return nil
 	case !newer.trial && len(s.queue) == 0: // Both downloads are needed, and no machine waits for a place.

@@ -50,15 +50,44 @@ type Tracker struct {
 	leftLink  map[string]time.Time // when each machine's latest download over a link ended
 	tried     map[string][]string  // by machine id: the neighbours that have failed it since its last complete download
 	records   map[string]record    // by the neighbour's id: whether downloads from it have worked or failed
+	spent     map[string]Spent     // by machine id; without the time of its running download
 	sites     map[string]*site     // as of the last call of Next; only those with downloads or requests
+	stepped   time.Time            // when Next was last called
+}
+
+// Spent is the time that a machine has spent on one bundle, in all its tries together.
+// A machine cannot reset that time by reconnecting, or by ending its download.
+type Spent struct {
+	On     fleet.Bundle
+	Waited time.Duration // in queues and in downloads
+	// Needed is what it would have taken without queues: the time of the machine's downloads, and of the downloads that
+	// brought the bundle to its neighbour.
+	Needed time.Duration
+}
+
+// plus adds more time. The time that was spent on another bundle is dropped.
+func (s Spent) plus(more Spent) Spent {
+	if s.On != more.On {
+		return more
+	}
+	return Spent{On: s.On, Waited: s.Waited + more.Waited, Needed: s.Needed + more.Needed}
+}
+
+// spent returns the time of d so far.
+func (d *download) spent(now time.Time) Spent {
+	return Spent{On: d.Bundle, Waited: now.Sub(d.began), Needed: now.Sub(d.began)}
 }
 
 // site is the state of one site. Each call of Next, which is one step, builds it again.
 type site struct {
-	name        string
-	link        []*download // those that cross the link, oldest first
-	queue       []Request   // those that cannot start yet
-	queuedSince time.Time   // since when it has had no room
+	name  string
+	link  []*download // those that cross the link, oldest first
+	queue []Request   // those that cannot start yet
+
+	// queuedFor says for how long the site has had no room for each bundle in its queue.
+	queuedFor map[fleet.Bundle]time.Duration
+	// overtaken is set if a request of the queue may take a place on the link from an older push; see mayOvertake.
+	overtaken bool
 
 	voters     []string               // the ids of the voters that are at this site
 	neighbours map[string]*neighbours // by the bundle's digest
@@ -66,21 +95,32 @@ type site struct {
 }
 
 // Next starts as many of the requests as there is room for. The other requests form the sites' queues.
-// Requests keep their order, except that machines which have recently used a link go last.
+// The requests for one bundle keep their order, except that machines which have recently used a link go last.
 // machines is by id, and may be empty if there are no requests.
 // The caller repeats a request at each step, until it starts or is no longer wanted.
 func (t *Tracker) Next(now time.Time, machines map[string]Machine, requests []Request) (step Step) {
 	if t.downloads == nil {
 		t.downloads = map[string]*download{}
+		t.spent = map[string]Spent{}
 		t.ForgetMachines() // This creates the other maps.
 	}
+
 	before := t.sites
+	elapsed := now.Sub(t.stepped)
+	t.stepped = now
+	for _, s := range before {
+		for _, request := range s.queue {
+			t.spent[request.ID] = t.spent[request.ID].plus(Spent{On: request.Bundle, Waited: elapsed})
+		}
+	}
 	t.survey(machines, requests)
 
 	// The machine that has not used a link for the longest time goes first. Otherwise machines that keep getting new
-	// bundles could keep the link to themselves.
+	// bundles could keep the link to themselves. Among equals, the newest push goes first.
 	requests = slices.Clone(requests)
-	slices.SortStableFunc(requests, func(a, b Request) int { return t.leftLink[a.ID].Compare(t.leftLink[b.ID]) })
+	slices.SortStableFunc(requests, func(a, b Request) int {
+		return cmp.Or(t.leftLink[a.ID].Compare(t.leftLink[b.ID]), cmp.Compare(b.Bundle.Serial, a.Bundle.Serial))
+	})
 	for _, request := range requests {
 		m, answers := machines[request.ID]
 		if !answers || t.downloads[m.ID] != nil {
@@ -98,9 +138,7 @@ func (t *Tracker) Next(now time.Time, machines map[string]Machine, requests []Re
 
 	// Cancel the downloads that have lost their place on a link, and those that receive nothing.
 	for _, s := range t.sites {
-		if len(s.queue) > 0 {
-			s.queuedSince = s.queueStart(now, before[s.name])
-		}
+		s.timeQueue(now, before[s.name], elapsed)
 		if d := s.toPreempt(now); d != nil {
 			s.preempt(d)
 			step.Preempt = append(step.Preempt, d.ID)
@@ -114,16 +152,25 @@ func (t *Tracker) Next(now time.Time, machines map[string]Machine, requests []Re
 	return step
 }
 
-// queueStart returns since when the site has had no room. earlier is the site at the previous step, or nil.
-// If the queue is new, the time counts from the start of the oldest download that occupies the link.
-func (s *site) queueStart(now time.Time, earlier *site) time.Time {
-	switch {
-	case earlier != nil && len(earlier.queue) > 0:
-		return earlier.queuedSince
-	case len(s.link) > 0:
-		return s.link[0].began
+// timeQueue fills s.queuedFor. earlier is the site at the previous step, or nil, and elapsed is the time since then.
+// If a bundle is new in the queue, its time counts from the start of its oldest download on the link.
+func (s *site) timeQueue(now time.Time, earlier *site, elapsed time.Duration) {
+	s.queuedFor = map[fleet.Bundle]time.Duration{}
+	for _, request := range s.queue {
+		s.queuedFor[request.Bundle] = 0
 	}
-	return now
+
+	for bundle := range s.queuedFor {
+		if at := slices.IndexFunc(s.link, func(d *download) bool { return d.Bundle == bundle }); at >= 0 {
+			s.queuedFor[bundle] = now.Sub(s.link[at].began)
+		}
+		if earlier == nil {
+			continue
+		}
+		if lasted, wasQueued := earlier.queuedFor[bundle]; wasQueued {
+			s.queuedFor[bundle] = lasted + elapsed
+		}
+	}
 }
 
 // survey builds the sites that have downloads or requests.
@@ -160,9 +207,10 @@ func (t *Tracker) admit(now time.Time, s *site, m Machine, request Request) *dow
 	d := &download{Download: Download{Request: request}, site: s.name, began: now, progressed: now}
 	d.earlier = t.efforts[request]
 
-	// Two kinds of machine start at once, and take no place on the link or at a neighbour. One has the bundle already.
-	// The other is a voter, which fetches each bundle right after the push anyway.
-	if m.Voter || m.Stored == request.Bundle.Digest {
+	// Two kinds of machine start at once, and take no place on the link or at a neighbour. One has the bundle already,
+	// and only copies its large files for root. The other is a voter, which fetches each bundle at the push anyway.
+	d.copies = m.Stored == request.Bundle.Digest
+	if m.Voter || d.copies {
 		return d
 	}
 
@@ -177,6 +225,10 @@ func (t *Tracker) admit(now time.Time, s *site, m Machine, request Request) *dow
 		if entered := s.enterLink(now, d, needsOwnCopy); entered {
 			d.Voters = s.voters
 			return d
+		}
+		hasUsedLink := !t.leftLink[m.ID].IsZero()
+		if !hasUsedLink && s.mayOvertake(request.Bundle) {
+			s.overtaken = true
 		}
 	}
 
@@ -205,8 +257,12 @@ func (t *Tracker) End(now time.Time, id string, ending Ending) {
 	d := t.downloads[id]
 	neighbour := d.Neighbour
 	delete(t.downloads, id)
+	t.spent[id] = t.spent[id].plus(d.spent(now))
 	if d.crossesLink {
 		t.efforts[d.Request] = d.effort(now)
+	}
+	// A machine that was overtaken stays first in line. Any other machine would have to download from the start.
+	if d.crossesLink && !d.overtaken {
 		t.leftLink[id] = now
 	}
 
@@ -216,12 +272,27 @@ func (t *Tracker) End(now time.Time, id string, ending Ending) {
 		if neighbour != "" {
 			t.records[neighbour] = record{worked: true}
 		}
+		if source := t.spent[neighbour]; source.On == d.Bundle {
+			t.spent[id] = t.spent[id].plus(Spent{On: d.Bundle, Needed: source.Needed})
+		}
+		if d.crossesLink {
+			t.endTrialBeside(d)
+		}
 	case NeighbourFailed:
 		t.tried[id] = append(t.tried[id], neighbour)
 		blamed := t.records[neighbour]
 		blamed.failures++
 		t.records[neighbour] = blamed
 	default:
+	}
+}
+
+// endTrialBeside marks the trial that ran beside a complete download. Its machine now has a neighbour to ask.
+func (t *Tracker) endTrialBeside(complete *download) {
+	for _, d := range t.downloads {
+		if d.trial && d.site == complete.site && d.Bundle == complete.Bundle {
+			d.needless = true
+		}
 	}
 }
 
@@ -236,20 +307,28 @@ func (t *Tracker) ForgetMachines() {
 // Status is what the tracker knows about one machine.
 type Status struct {
 	Downloading time.Duration // for how long; 0 if it is not downloading
+	Copies      bool          // it has the bundle already, so its download only copies the large files for root
 	Left        int64         // bytes that its download still needs; 0 if unknown
-	Queued      time.Duration // for how long its site has had a queue; 0 if it is downloading
+	Spent       Spent         // on the bundle that it was last asked to get
+
+	// Queued says for how long its site has had a queue for each bundle. It is nil if the machine is downloading.
+	// Do not change the map.
+	Queued map[fleet.Bundle]time.Duration
 }
 
 // Status describes the machine with this id, which is at the named site.
 func (t *Tracker) Status(now time.Time, id, site string) Status {
+	status := Status{Spent: t.spent[id]}
 	if d := t.downloads[id]; d != nil {
 		// Report at least a nanosecond, because 0 would mean that the machine is not downloading.
-		return Status{Downloading: max(now.Sub(d.began), time.Nanosecond), Left: d.latest.left}
+		status.Downloading = max(now.Sub(d.began), time.Nanosecond)
+		status.Copies = d.copies
+		status.Left = d.latest.left
+		status.Spent = status.Spent.plus(d.spent(now))
+	} else if s := t.sites[site]; s != nil {
+		status.Queued = s.queuedFor
 	}
-	if s := t.sites[site]; s != nil && len(s.queue) > 0 {
-		return Status{Queued: now.Sub(s.queuedSince)}
-	}
-	return Status{}
+	return status
 }
 
 // Wait describes a site whose machines wait for its link.
@@ -267,7 +346,7 @@ func (t *Tracker) Waits(now time.Time, minimum time.Duration) (waits []Wait) {
 			continue
 		}
 		longDownload := now.Sub(s.link[0].began) >= minimum
-		longQueue := len(s.queue) > 0 && now.Sub(s.queuedSince) >= minimum
+		longQueue := slices.ContainsFunc(s.queue, func(r Request) bool { return s.queuedFor[r.Bundle] >= minimum })
 		if longDownload || longQueue {
 			waits = append(waits, s.wait())
 		}
@@ -285,14 +364,14 @@ func (s *site) wait() Wait {
 		// A trial is a second download of the same bundle, which only tests whether the first download is slow.
 		// Only one of the two continues, so the bundle counts once.
 		if i == 0 || !d.trial {
-			wait.Left += cmp.Or(d.latest.left, d.Bundle.Size)
+			wait.Left += cmp.Or(d.latest.left, d.Bundle.TotalSize())
 		}
 	}
 
 	for _, request := range s.queue {
 		if sources := s.neighbours[request.Bundle.Digest]; sources != nil && sources.isolated() {
 			wait.Isolated = true
-			wait.Left += request.Bundle.Size
+			wait.Left += request.Bundle.TotalSize()
 		}
 	}
 	return wait

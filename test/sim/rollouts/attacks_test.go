@@ -179,7 +179,10 @@ func TestFalseProgressDoesNotStallASite(t *testing.T) {
 		s.until(time.Minute, func() bool { return polls.Load() > 0 })
 		b.link.BytesPerSecond = 1000
 		s.do(api.Release, honest)
-		s.until(10*time.Minute, func() bool { return honest.installed() != "" })
+		s.until(10*time.Minute, func() bool { return b.link.Carried() >= largeSize })
+
+		// The liar stays the canary until it has taken four times as long as the honest machine.
+		s.until(25*time.Minute, func() bool { return honest.installed() != "" })
 	})
 }
 

@@ -11,6 +11,8 @@ import (
 	"pace-node/internal/node"
 	"pace-node/internal/process"
 	"pace-node/internal/schedule/plan"
+	"pace-node/internal/schedule/tracker"
+	"pace-node/test/bundletest"
 	"pace-node/test/netsim"
 	"pace-node/test/sim"
 )
@@ -143,4 +145,32 @@ func TestSlowDownloadsArePreempted(t *testing.T) {
 			s.until(4*time.Minute, func() bool { return b.learners[4].installed() != "" })
 		})
 	}
+}
+
+// Each learner is a site of its own. The canary's link is the slower one, but not far slower.
+func TestLongDownloadsKeepTheirOrder(t *testing.T) {
+	const size = 600_000
+	run(t, 1, 2, func(s *site) {
+		voter, canary, other := s.hosts[0], s.hosts[1], s.hosts[2]
+		links := map[netip.Addr]*netsim.Link{
+			canary.Addr: {BytesPerSecond: size / 150},
+			other.Addr:  {BytesPerSecond: size / 60},
+		}
+		s.TCP.Route(func(_, to netip.Addr) *netsim.Link { return links[to] })
+		for _, h := range s.hosts[1:] {
+			label := api.LabelRequest{Signed: s.signLabels(s.key, h, tracker.SiteLabel+"="+h.Name)}
+			s.Must(s.leader().Do(api.Label.With(label)))
+		}
+
+		push := s.startPush(change{name: "video", video: bundletest.Random(1, size)})
+		s.Contains(s.wantExit(push, 0), canary.Name+" is still downloading the bundle")
+
+		var order []string
+		s.locked(func() {
+			for _, run := range s.runs {
+				order = append(order, run.host.Name)
+			}
+		})
+		s.Equal(order, []string{canary.Name, other.Name, voter.Name})
+	})
 }
