@@ -61,8 +61,10 @@ type operation struct {
 	access Access
 	route  Route
 
-	newRequest func() any                                                                              // returns a pointer to an empty In
-	serve      func(ctx context.Context, handlers *Handlers, from Sender, in any) (out any, err error) // in is that pointer
+	// newRequest returns a pointer to an empty In.
+	newRequest func() any
+	// serve calls the operation's handler. in is a pointer to an In.
+	serve func(ctx context.Context, handlers *Handlers, from Sender, in any) (out any, err error)
 }
 
 // declared holds every operation by name.

@@ -101,7 +101,7 @@ func (o Order[In, Out]) Send(ctx context.Context, link Link, id string, in In) (
 	return out, err
 }
 
-// send implements Send for all types; see operation for the reason. in and out are pointers.
+// send implements Send without generics, which keeps the program small. in and out are pointers.
 func (o *order) send(ctx context.Context, link Link, id string, in, out any) error {
 	v := link.View()
 	payload, err := wire.EncodeDocument(orderEnvelope[any]{

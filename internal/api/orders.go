@@ -161,7 +161,8 @@ type PrepareAnswer struct {
 	// NeighbourFailed says why the neighbour did not deliver. The leader then names another source.
 	NeighbourFailed string `json:"neighbour_failed,omitempty"`
 	// MustCopy means that the download is complete, but that root must still copy the bundle's large files.
-	// The leader then repeats its request. So the machine gives up its site's link first, and serves its neighbours.
+	// The leader then repeats its request, which starts that copy. Meanwhile, other machines at the site can download,
+	// also from this machine.
 	MustCopy bool `json:"must_copy,omitempty"`
 }
 

@@ -9,7 +9,7 @@ package cli
 //     the workstation signs the same files, selector and limits again with a new serial.
 //
 // A hacked leader could hide a hotfix, and so have the video signed later than it. It can do the same to a push that
-// the operator types at that moment. It gets nothing else signed, and only a few times.
+// the operator types at that moment. It gets nothing else signed, and at most maxSignatures signatures.
 
 import (
 	"slices"
@@ -71,12 +71,12 @@ func (p *signedPush) renew() ([]byte, error) {
 		return p.file, nil
 	}
 
-	now, err := proposePush(s, p.proposal.archive, p.proposal.only)
+	current, err := proposePush(s, p.proposal.archive, p.proposal.only)
 	if err != nil {
 		return nil, err
 	}
 	for _, push := range newer {
-		if replaced := now.replaces(push); replaced > 0 {
+		if replaced := current.replaces(push); replaced > 0 {
 			return nil, ui.Refusal("overtaken", pushAgainHint,
 				"nothing was changed, because %s was pushed to %s of this push during the upload",
 				describePush(push), ui.Count(replaced, "machine"))

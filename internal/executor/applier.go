@@ -116,7 +116,7 @@ type applier struct {
 	labeling        sync.Mutex  // held during acceptLabels
 	unsaved         atomic.Bool // saving state has failed; the root unit must not exit until a retry succeeds
 
-	staging   chan struct{} // has an element during stage
+	staging   chan struct{} // a lock with a timeout: it has an element while stage runs
 	inventory *inventory
 
 	mu      sync.Mutex

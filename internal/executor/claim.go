@@ -22,9 +22,10 @@ import (
 // These files are in the folder of an attempt that has large files.
 const (
 	largeListFile = "large.json" // a largeList
-	renewingFile  = "renewing"   // a large file, until it is complete
+	renewingFile  = "renewing"   // the copy that renew writes, until it is complete
 )
 
+// largeList lists the large files of an attempt's bundle, so that renew can verify them later.
 type largeList struct {
 	Files []largeFile `json:"files"`
 }
@@ -41,11 +42,12 @@ func (a *applier) placeLargeFiles(attempt int64, files []largeFile) error {
 	if err != nil {
 		return err
 	}
-	return os.WriteFile(a.path(attempt, largeListFile), list, 0o600) // receive syncs it.
+	return os.WriteFile(a.path(attempt, largeListFile), list, 0o600) // syncAttempt syncs it.
 }
 
 // claimLargeFiles makes sure that a script of b finds no large file that a script of another attempt has touched.
-// A revert asks for all files as they were signed, so it also undoes what the scripts of b have done to them.
+// It replaces each such file with a verified copy; see renew. For a revert, it also replaces the files that b's own
+// scripts have touched. That restores a file's owner and mode, but not its content: a changed or missing file fails.
 func (a *applier) claimLargeFiles(b *unpacked, isRevert bool) error {
 	if !b.HasLargeFiles {
 		return nil
@@ -83,7 +85,8 @@ func (a *applier) claimLargeFiles(b *unpacked, isRevert bool) error {
 	return cmp.Or(a.updateRecords(updated), err, a.awaitTick())
 }
 
-// renew replaces a large file in the folder of an attempt with a new file, which it verifies while it copies.
+// renew replaces a large file in the folder of an attempt with a copy of that same file.
+// It verifies the content while it copies. The copy has the signed mode, and no other user can have it open.
 func (a *applier) renew(attempt int64, file largeFile) (stamp, error) {
 	// A script may have given the file's folder to another user too. So follow no link out of the attempt's folder,
 	// and do not wait for a named pipe.

@@ -17,6 +17,10 @@ import (
 // So a push that changes one line writes almost nothing. But scripts may change the files in their folder, and a file
 // is reused only if nothing has touched it since it was verified. To hash it again would not be enough: a script may
 // have given it to another user, who can change it at any time. The inventory knows which files are untouched.
+//
+// To touch a file is to change its content, owner, mode or links, or to keep it open for writing.
+// Say #41 and #42 share a file, and a script of #42 touches it. For #42, the file only loses its record.
+// For #41, it is spoiled: it must be replaced before a script of #41 runs again; see claim.go.
 
 // inventoryFile, in Home.Dir, holds the inventory.
 const inventoryFile = "large-files.json"
@@ -96,7 +100,7 @@ func (v *inventory) add(path string, r record) {
 	v.unsaved, v.restamped = true, true
 }
 
-// reviewLocked finds the files that were touched.
+// reviewLocked compares each file with its stamp, and marks those that were touched. It forgets deleted files.
 func (v *inventory) reviewLocked() {
 	stamps := map[string]stamp{}
 	ownLinks := map[uint64]uint64{} // by inode
@@ -128,12 +132,14 @@ func (v *inventory) reviewOpenLocked() {
 	}
 }
 
+// markTouchedLocked marks a file as spoiled if the scripts of another attempt may have touched it through a hard link.
+// Otherwise it deletes the file's record, so that no later attempt reuses the file.
 func (v *inventory) markTouchedLocked(path string) {
 	r := v.Records[path]
 	if r.Spoiled {
 		return
 	}
-	if wasLentOut := r.Stamp.Links > 1 && r.Attempt != v.Active; wasLentOut {
+	if touchedByOthers := r.Stamp.Links > 1 && r.Attempt != v.Active; touchedByOthers {
 		r.Spoiled = true
 		v.Records[path] = r
 	} else {
@@ -185,7 +191,7 @@ func (v *inventory) untouchedLocked() map[string]string {
 	return paths
 }
 
-// keepStagedFor deletes all staged files but the untouched ones among files.
+// keepStagedFor deletes each staged file that is not among files, or that was touched.
 // It returns the indexes of the files that have no untouched copy, neither staged nor in an attempt's folder.
 func (v *inventory) keepStagedFor(files []largeFile) (lacking []int) {
 	v.mu.Lock()

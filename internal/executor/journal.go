@@ -139,7 +139,7 @@ func (a *applier) openEntry(entry storedEntry, latestAttempt int64) {
 	a.writeEntry(entry)
 }
 
-// makeRoomFor removes the entries of other fleets than that of a new entry, and the oldest ones beyond the limits.
+// makeRoomFor removes the entries whose fleet is not the new entry's, and the oldest ones beyond the limits.
 // The latest attempt stays, because its output explains the machine's state.
 func (a *applier) makeRoomFor(entry storedEntry, latestAttempt int64) {
 	var size int64

@@ -108,9 +108,9 @@ func (a *applier) runScript(bundle *unpacked, name string, rebootAttempt int64) 
 		env = append(env, "PACE_REBOOT="+a.path(rebootAttempt, rebootFile))
 	}
 
-	// Only a revert runs apply for another attempt. A script that has survived a restart already has its files.
+	// In a revert, apply belongs to the last good bundle, but rebootAttempt is the attempt that has failed.
 	isRevert := name == signed.ApplyScript && rebootAttempt != bundle.Attempt
-	if !a.isPending(bundle, name) {
+	if !a.isPending(bundle, name) { // A script that has survived a restart already uses its files.
 		if err := a.claimLargeFiles(bundle, isRevert); err != nil {
 			return "", fmt.Errorf("%s was not run: %w", name, err)
 		}

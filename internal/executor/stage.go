@@ -27,7 +27,7 @@ const (
 	stagedDir = "staged"
 	// stagedLifetime is how long staged files wait for their attempt, which never comes if their push was stopped.
 	stagedLifetime = 7 * 24 * time.Hour
-	// stagingPatience is how long a call waits for an earlier one, which may still be ending after a hang-up.
+	// stagingPatience is how long stage waits for an earlier call, which may still be ending after the node hung up.
 	stagingPatience = 10 * time.Second
 	// stagingSaveGap is the least time between two saves of the inventory, which may list thousands of files.
 	stagingSaveGap = 5 * time.Second
@@ -101,7 +101,8 @@ func (a *applier) stage(ctx context.Context, fleet string, offered []int, input 
 		err = a.writeStaged(ctx, wanted, input)
 	}
 
-	// Leave nothing behind on a disk that is too full. More files may be lacking then, so measure again.
+	// Leave nothing behind on a disk that is too full. The deleted files are then lacking too, so check the room
+	// again, to report how much space the bundle needs in all.
 	if _, lacksRoom := errors.AsType[*durable.NoRoomError](err); lacksRoom || durable.IsDiskFull(err) {
 		a.inventory.dropStaged()
 		return nil, cmp.Or(a.checkRoom(pick(files, a.inventory.keepStagedFor(files))), err)

@@ -33,7 +33,7 @@ const (
 
 	// copyOrderTimeout is how long a voter may take to count its pieces, and to make room for the others.
 	copyOrderTimeout = 10 * time.Second
-	// copyWait is the longest that NextPieces waits for the other voters, and copyPoll how often it asks them meanwhile.
+	// copyWait is the longest that NextPieces waits for the other voters. It asks them every copyPoll meanwhile.
 	copyWait = 2 * time.Second
 	copyPoll = 200 * time.Millisecond
 	// restoreTimeout is how long a rollback waits while the voters make no progress in copying its pieces.
@@ -60,7 +60,7 @@ type pieceUploads struct {
 	byBundle map[string]pieceUpload
 }
 
-// save records an upload. It forgets those whose lists pieces has deleted, which limits their number.
+// save records an upload. It forgets the uploads whose list the store has deleted, which limits their number.
 func (all *pieceUploads) save(u pieceUpload, pieces *store.Pieces) {
 	all.mu.Lock()
 	defer all.mu.Unlock()
@@ -93,7 +93,7 @@ func (s *Service) expectPieces(ctx context.Context, push fleet.Push) (complete b
 		return false, err
 	case uncopied == 0:
 		return true, nil
-	case ownErr != nil: // Most voters have room, but this one does not. So another one should lead.
+	case ownErr != nil: // Most voters are ready, but not this one. If its disk is the cause, another one should lead.
 		return false, s.explainDisk(ctx, ownErr, "bundle", s.store.PiecesDir)
 	}
 
@@ -102,7 +102,8 @@ func (s *Service) expectPieces(ctx context.Context, push fleet.Push) (complete b
 }
 
 // copyPieces tells all voters to fetch the pieces that they lack, and returns without waiting for that.
-// uncopied is how many bytes the best majority still lacks. Say three voters lack 0, 5 and 70 MB. It is then 5 MB.
+// uncopied is the bytes that the slowest voter of the fastest majority lacks.
+// If three voters lack 0, 5 and 70 MB, it is 5 MB.
 func (s *Service) copyPieces(ctx context.Context, request api.CopyRequest) (uncopied int64, _ error) {
 	ctx, cancel := context.WithTimeout(ctx, copyOrderTimeout)
 	defer cancel()
@@ -112,7 +113,8 @@ func (s *Service) copyPieces(ctx context.Context, request api.CopyRequest) (unco
 	var failure, refusal error
 	errStillMissing := errors.New("pieces are missing")
 
-	// Majority returns early once most voters have everything. Its error adds nothing to the results above.
+	// Majority returns early once most voters have everything. Otherwise it waits for every voter, or for the timeout.
+	// Ignore its error, because lefts, failure and refusal say more.
 	voters := s.node.View().Voters()
 	const tries = 1
 	_ = async.Majority(ctx, voters, tries, func(ctx context.Context, voter fleet.Member) error {

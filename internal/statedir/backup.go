@@ -138,7 +138,7 @@ func (b *Backup) Seal(passphrase []byte) ([]byte, error) {
 	return readAbout(encrypted, len(withHeader)+len(b.pieces))
 }
 
-// readAbout is io.ReadAll for about size bytes. It needs half of the memory, which counts on a small board.
+// readAbout is io.ReadAll for about size bytes. It allocates once, which halves the memory on a small board.
 func readAbout(r io.Reader, size int) ([]byte, error) {
 	overhead := size/1000 + 4096 // more than age adds
 	all := bytes.NewBuffer(make([]byte, 0, size+overhead))

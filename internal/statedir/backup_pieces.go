@@ -17,7 +17,7 @@ import (
 // This file puts the pieces of large files into a backup, and takes them out again.
 //
 // A backup holds all large files of a bundle, or none of them, because no machine can run a part of a bundle.
-// Each piece is a gzip member of its own. It needs no name there, because its name is the digest of its content.
+// Each piece is a gzip stream of its own. It needs no name there, because its name is the digest of its content.
 
 // ErrNoRoom means that a bundle's large files do not fit into a backup.
 var ErrNoRoom = errors.New("the large files do not fit into the backup")
@@ -98,7 +98,7 @@ func (d *Dir) stagePieces(pieces []byte) error {
 	return nil
 }
 
-// nextPiece unpacks one gzip member of rest.
+// nextPiece unpacks the next gzip stream in rest.
 func nextPiece(unzipper *gzip.Reader, rest *bytes.Reader) ([]byte, error) {
 	if err := unzipper.Reset(rest); err != nil {
 		return nil, err

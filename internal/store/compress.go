@@ -8,8 +8,8 @@ import (
 	"sync"
 )
 
-// Pieces are cut from a file's plain content, so that a small edit changes only one of them. They are stored like
-// that too. To spare slow links, their bytes are compressed on the way if that helps.
+// Pieces are cut from a file's plain content, so that a small edit changes only one of them. They are also stored
+// uncompressed. To spare slow links, their bytes are compressed for the network if that helps.
 
 // The first byte of the result of Compress says how the rest is encoded.
 const (

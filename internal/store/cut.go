@@ -14,7 +14,7 @@ import (
 // of 1 in 2^pieceBits. Another value would move the cuts, so the next push would send all large files again.
 const pieceBits = 17
 
-// cutBuffers saves allocations, because a folder may have thousands of files that are only just large.
+// cutBuffers saves allocations, because a folder may have thousands of files just above signed.MaxSmallFile.
 var cutBuffers = sync.Pool{New: func() any { return new([signed.MaxPiece]byte) }}
 
 // CutPieces reads a large file to its end, and calls found for each of its pieces, in order. It stops at an error.

@@ -12,8 +12,8 @@ import (
 // This file downloads the pieces of a bundle, from the voters or from a neighbour. After an error, the pieces that
 // have arrived stay for the next download.
 
-// Fetch downloads a bundle's missing pieces from the voters, beginning with those that are also in preferred.
-// The error is ErrNoCopy if none of them has some piece. The caller has called MakeRoom.
+// Fetch downloads a bundle's missing pieces from the voters, and asks the voters in preferred first.
+// The error is ErrNoCopy if there is a piece that no voter has. The caller has called MakeRoom.
 func (s *Pieces) Fetch(ctx context.Context, bundle string, preferred ...string) error {
 	missing, err := s.Missing(bundle)
 	for err == nil && len(missing) > 0 {

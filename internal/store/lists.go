@@ -21,8 +21,8 @@ import (
 
 // This file keeps the lists of a Pieces store, and deletes the pieces that no list names.
 //
-// On a voter, a list stays as long as the fleet's state names its bundle. A new bundle's list comes before that, while
-// its pieces are uploaded. Such a list stays for a day after its last use, so that an interrupted push can continue.
+// On a voter, a list stays as long as the fleet's state names its bundle. During an upload, the state does not name the
+// bundle yet. Such a list stays for a day after its last use, so that an interrupted push can continue.
 // A learner's state names no bundles. It keeps its lists until its next download is complete; see KeepOnly.
 
 const (
@@ -30,7 +30,8 @@ const (
 	uploadLifetime = 24 * time.Hour
 	// uploadIdleAfter is how long after its last use an upload still counts as running.
 	uploadIdleAfter = 10 * time.Minute
-	// maxUploads is how many such lists each owner may have. A further one replaces the list that was used longest ago.
+	// maxUploads is how many lists each owner may have whose bundles the fleet's state does not name.
+	// A further list replaces the one that was used longest ago.
 	maxUploads = 8
 )
 
@@ -41,7 +42,7 @@ var ErrNoList = errors.New("the list of the bundle's pieces is missing")
 type list struct {
 	owner     string    // the limited signing key that has pushed the bundle, or ""
 	used      time.Time // when the list was added, or Use was called
-	uploaded  bool      // Use has been called in this process
+	uploaded  bool      // Use has been called in this process, so an upload has begun; it may be incomplete
 	committed bool      // the fleet's state has named the bundle
 
 	counted  bool  // left is known
@@ -164,7 +165,8 @@ func (s *Pieces) AddList(bundle, owner string, files []signed.LargeFile) error {
 	return nil
 }
 
-// writeList stores a list after its SHA-256. Without that, a damaged list would make the store delete good pieces.
+// writeList writes a list's file, which starts with the SHA-256 of the rest.
+// Without that checksum, a damaged list would make the store delete good pieces.
 func (s *Pieces) writeList(bundle string, pieces signed.Pieces) error {
 	if err := errors.Join(durable.MakeFolder(s.cfg.Dir), durable.MakeFolder(s.listsDir())); err != nil {
 		return err
@@ -322,7 +324,7 @@ func (s *Pieces) sweep(bundles []string) error {
 }
 
 // pieceSet has the sizes of pieces, by the first bytes of their digests. Whole digests would take four times the
-// memory. If two pieces ever have the same first bytes, the store only keeps one of them for too long.
+// memory. If two pieces ever have the same first bytes, the only harm is that one of them is kept too long.
 type pieceSet map[uint64]uint32
 
 func (set pieceSet) add(piece signed.Piece) {

@@ -182,8 +182,8 @@ func (m *speedMeter) takeComparison() (speed float64, isDue bool) {
 	return speed, true
 }
 
-// testVoterSpeed downloads a few parts of the file of sample from a voter. It reports whether that reaches speed, in
-// bytes per second.
+// testVoterSpeed downloads a few parts of sample.File from a voter.
+// It reports whether that reaches speed, in bytes per second.
 // The parts begin small, and the first late part ends the test. So the test costs a slow link only a few bytes.
 func (s *Shared) testVoterSpeed(ctx context.Context, sample Part, speed float64) bool {
 	const roundTrip = 300 * time.Millisecond

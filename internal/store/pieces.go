@@ -56,14 +56,14 @@ type PiecesConfig struct {
 	Logger *slog.Logger
 }
 
-// Kept is a bundle that the fleet's state names.
+// Kept is a bundle that the fleet's state names. A limited signing key may sign only for some machines.
 type Kept struct {
 	Bundle   string // the digest of its file
 	Owner    string // the limited signing key that has pushed it, or ""
 	Required bool   // some machine has it, or should get it; any other bundle is kept only for a rollback
 }
 
-// errNoPiece has the code that trySources takes for a missing or damaged copy.
+// errNoPiece is a refusal, so that trySources on the asking machine knows that this copy is missing or damaged.
 var errNoPiece = api.Refuse("the machine has no undamaged copy of a large file", "")
 
 // OpenPieces returns the store in cfg.Dir. It continues with the lists and pieces that an earlier process has left.
@@ -82,6 +82,7 @@ func (s *Pieces) has(piece signed.Piece) bool {
 }
 
 // Missing returns the pieces of a bundle that the store lacks, in the order of the bundle's files.
+// It looks for each piece on disk, and remembers the total for Left.
 // The error wraps ErrNoList if the store has no list for the bundle.
 func (s *Pieces) Missing(bundle string) (missing signed.Pieces, err error) {
 	all, err := s.readList(bundle)
@@ -101,7 +102,7 @@ func (s *Pieces) Missing(bundle string) (missing signed.Pieces, err error) {
 	return missing, nil
 }
 
-// Left returns the bytes of a bundle's pieces that the store lacks. It rarely looks at the disk.
+// Left returns the bytes of a bundle's pieces that the store lacks. It uses the remembered total, if there is one.
 // known is false if the store has no list for the bundle.
 func (s *Pieces) Left(bundle string) (left int64, known bool) {
 	l, known := s.listOf(bundle)
@@ -165,7 +166,7 @@ func (s *Pieces) Put(bundle string, piece signed.Piece, data []byte) error {
 }
 
 func (s *Pieces) write(piece signed.Piece, data []byte) error {
-	// The temporary file is in the folder of the lists, which is short, and so is quick to clean up after a crash.
+	// The temporary file goes into the folder of the lists. That has few entries, so cleanup after a crash is quick.
 	temp, err := os.CreateTemp(s.listsDir(), durable.TempMark)
 	if err != nil {
 		return err

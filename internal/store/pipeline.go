@@ -29,7 +29,7 @@ const (
 // Window is how many bytes of one transfer may be in flight. The zero value is ready, and starts small.
 // It is safe for concurrent use.
 type Window struct {
-	ofVoter bool // the transfer shares its link with the consensus of the voters
+	ofVoter bool // the voters' heartbeats use the same link, so voterQueueDelay applies
 
 	mu      sync.Mutex
 	extra   int64         // the bytes above minWindow

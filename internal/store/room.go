@@ -9,7 +9,7 @@ import (
 	"pace-node/internal/signed"
 )
 
-// This file decides whether a bundle's pieces fit on the disk, and which pieces make room for them.
+// This file decides whether a bundle's pieces fit on the disk, and which other pieces are deleted to make room.
 //
 // Pieces are in use if a machine needs their bundle, or if their upload is running. All other pieces are spare: those
 // of idle uploads, and those that only a rollback would need. Say a voter keeps three versions of a video, in #41, #42
@@ -76,8 +76,9 @@ func (s *Pieces) deleteSpare(bundle string, size int64) {
 
 	// The lists stay, so that the pieces can come back from another voter when there is room again.
 	defer s.forgetCounts()
-	for given := range len(spare) + 1 { // Begin with none, because there may be pieces that no list names.
-		if err := s.sweep(slices.Concat(inUse, spare[given:])); err != nil {
+	// Give up one more spare bundle in each round. Begin with none, because there may be pieces that no list names.
+	for givenUp := range len(spare) + 1 {
+		if err := s.sweep(slices.Concat(inUse, spare[givenUp:])); err != nil {
 			return
 		}
 		if s.space().CheckRoom(s.cfg.Dir, size) == nil {

@@ -17,8 +17,8 @@ import (
 // PartSize is the most bytes of a file that travel in one request or answer.
 const PartSize = 256 << 10
 
-// Shared is a store of large files that every member may read, such as bundles.
-// Its files travel in parts, and a receiver asks only for the chunks that it lacks. A chunk is a piece of a file that
+// Shared is a store of files that every member may read, such as bundle files.
+// Its files travel in parts, and a receiver asks only for the chunks that it lacks. A chunk is a section of a file that
 // is identified by its hash; see chunks.go. A part is the range of bytes that one request asks for.
 // A source is a machine that may have the file.
 //
@@ -46,7 +46,7 @@ type Part struct {
 
 var errInvalidPart = errors.New("the part is too large, or outside the bundle")
 
-// isValid checks a Part with a size, which comes from another machine.
+// isValid reports whether p lies inside its file, and has 1 to PartSize bytes. p may come from another machine.
 func (p Part) isValid() bool {
 	validSize := p.Size > 0 && p.Size <= PartSize
 	insideFile := p.Offset >= 0 && p.Offset <= p.File.Size-p.Size // Offset+Size could overflow.

@@ -83,7 +83,7 @@ func (f *filling) noteGap(format string, args ...any) {
 	f.backup.Gaps = append(f.backup.Gaps, fmt.Sprintf(format, args...))
 }
 
-// pushAgain is the fix for all that a backup lacks of a push.
+// pushAgain tells the operator what to do if a backup lacks a push, or its large files.
 const pushAgain = "After a restore, push the same folder to the same machines again: pacectl push FOLDER."
 
 // addBundle adds the bundle's file of an operator's push, or notes that this voter lacks it.

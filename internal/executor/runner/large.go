@@ -12,7 +12,8 @@ import (
 // ReadPiece returns the content of one piece of a large file.
 type ReadPiece func(context.Context, signed.Piece) ([]byte, error)
 
-// maxOffers limits how often Stage offers files. One offer is enough, unless a script touches a file meanwhile.
+// maxOffers limits how often Stage offers files, which means that it sends their content to the executor.
+// One offer is enough, unless a script touches a file meanwhile.
 const maxOffers = 3
 
 // Lacks returns the bytes of large files that Stage would write for a bundle file. It needs no piece.

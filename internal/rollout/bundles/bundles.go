@@ -1,5 +1,5 @@
-// Package bundles keeps a machine's bundle files and the pieces of their large files, and
-// carries their parts between machines.
+// Package bundles keeps a machine's bundle files and the pieces of their large files.
+// It also carries both between machines.
 //
 // Package store knows files only by their digests. This package tells it which files the fleet's pushes still need.
 // A machine downloads a bundle from a voter, or from a neighbour: a learner at the same site that already has it.

@@ -13,12 +13,12 @@ import (
 
 // This file is how a voter keeps its pieces in line with the fleet's state. It deletes those of pushes that are no
 // longer kept, and fetches the missing ones from the other voters. Each bundle has a download of its own, so that a
-// hotfix does not wait for a video.
+// hotfix does not wait for a video. A pass is one such comparison of the pieces with the state; see updatePieces.
 
 const (
 	// passGap is the least time between two passes. Many changes of the fleet's state then cause only one pass.
 	passGap = 250 * time.Millisecond
-	// copyRetry is how long after a download a kept push gets its next one. Its pieces may be gone from every voter.
+	// copyRetry is the wait before a failed download is retried. The push's pieces may be gone from every voter.
 	copyRetry = 30 * time.Second
 	// idlePassGap is the time between two passes while nothing is missing. Such a pass deletes abandoned uploads.
 	idlePassGap = time.Hour
@@ -33,7 +33,7 @@ type copier struct {
 	mu        sync.Mutex
 	requested map[string]bool      // the uploads that the leader has more pieces of, by the bundle's digest
 	running   map[string]bool      // by the bundle's digest
-	failed    map[string]time.Time // when a bundle's latest download failed, for copyRetry after that
+	failed    map[string]time.Time // when a bundle's latest download failed; forgotten after copyRetry
 }
 
 func newCopier() *copier {

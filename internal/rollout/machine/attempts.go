@@ -181,7 +181,7 @@ func (s *Service) runAttempt(ctx context.Context, order api.AttemptRequest) exec
 
 // start hands an attempt and its bundle to the runner.
 func (s *Service) start(ctx context.Context, order api.AttemptRequest) error {
-	// Prepare has normally left nothing to do for these two. But a file may have been damaged or changed since.
+	// Prepare has normally downloaded and staged everything. But a file may have been damaged or changed since.
 	toCopy, err := s.download(ctx, api.PrepareRequest{Bundle: order.Bundle})
 	if err != nil {
 		return err

@@ -123,7 +123,8 @@ func (s *Service) PiecesLeft(_ context.Context, b fleet.Bundle) (api.DownloadPro
 	return api.DownloadProgress{Left: missing.Size()}, err
 }
 
-// DownloadLeft says how many bytes the latest Prepare must still download, or else let root copy.
+// DownloadLeft says how many bytes the latest Prepare must still download.
+// While root copies the large files, it says how many bytes of that copy are left.
 func (s *Service) DownloadLeft(context.Context, api.None) (api.DownloadProgress, error) {
 	if left := s.preparing.Load(); left != nil {
 		return api.DownloadProgress{Left: (*left)()}, nil
@@ -136,9 +137,10 @@ func (s *Service) reportLeft(left func() int64) { s.preparing.Store(&left) }
 
 // Prepare downloads a bundle, and fails if an attempt could not start now.
 //
-// Root must then copy the bundle's large files, which takes minutes on a slow disk. That must not count as a part of
-// the download, because the site's other machines wait for the download. Nor must it count as a part of the attempt,
-// which has a time limit. So it is a step of its own, for which the leader calls Prepare again.
+// Root, which is package executor, must then stage the bundle's large files: it writes its own verified copy of each.
+// That takes minutes on a slow disk. It must not count as a part of the download, because the site's other machines
+// wait for the download. Nor must it count as a part of the attempt, which has a time limit.
+// So it is a step of its own, for which the leader calls Prepare again.
 func (s *Service) Prepare(ctx context.Context, request api.PrepareRequest) (api.PrepareAnswer, error) {
 	wasStored := s.store.HasAll(request.Bundle)
 	toCopy, err := s.download(ctx, request)

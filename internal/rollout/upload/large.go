@@ -102,7 +102,7 @@ type pieceUpload struct {
 	ref    api.UploadRef
 	window *store.Window
 
-	copyStepsLeft int
+	copyStepsLeft int // how many more reports of the voters' copy count as progress; see copyStepsPerPiece
 
 	reporting async.KeyedLock[struct{}] // guards left, and is held while Progress runs, which may take long
 	left      int64                     // the bytes that the leader lacks
@@ -184,8 +184,8 @@ func (u *pieceUpload) sendPieces(ctx context.Context) error {
 		if err != nil || wanted.Complete {
 			return err
 		}
-		// This small request shows the link's own delay. If the window had only pieces to compare, it would take the
-		// many seconds that each of them needs on a slow link for that delay, and grow.
+		// Let the window learn the link's own delay from this small request. On a slow link, each piece takes many
+		// seconds. With only pieces to measure, the window would mistake that time for the link's delay, and grow.
 		u.window.Observe(0, time.Since(asked))
 
 		if len(wanted.Pieces) > 0 {

@@ -67,7 +67,8 @@ type Receiver func(context.Context, api.PushRequest) (api.WantedPart, error)
 
 // Send uploads a file part by part, with one call of push for each request. It retries after transient errors.
 // policy has the rollout's options, such as the canary and the soak time.
-// A caller on the leader itself uses Send directly, instead of Bundle. The voters must have the large files already.
+// A caller on the leader itself uses Send directly, instead of Push.Send.
+// Send uploads no large files. It returns errAwaitsPieces unless a majority of the voters has them.
 func Send(ctx context.Context, push Receiver, file []byte, policy fleet.Policy) error {
 	chunks, err := store.ListChunks(file)
 	if err != nil {
