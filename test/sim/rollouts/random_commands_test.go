@@ -91,7 +91,16 @@ func (s *scenario) goodChange() change {
 	return change{
 		name: s.name("bundle"), reboots: s.random.IntN(3) == 0,
 		ready: oneOf(s, nil, whenIdle), apply: downloads, check: failsIf(unhealthy),
+		video: s.randomVideo(),
 	}
+}
+
+// randomVideo returns the content of a large file, or "". There are only two, so later pushes often share pieces.
+func (s *scenario) randomVideo() string {
+	if s.random.IntN(2) == 0 {
+		return ""
+	}
+	return bundletest.Random(oneOf[byte](s, 1, 2), randomVideoSize)
 }
 
 func (s *scenario) pushRandom() {

@@ -111,6 +111,7 @@ func newScenario(base *sim.Sim, seed uint64) *scenario {
 	}
 	s.wait(5 * time.Second)
 	s.obeyFirewalls()
+	s.slowDownLinks()
 
 	s.policy.Soak = 10 * time.Second
 	s.always = func() {
@@ -123,6 +124,18 @@ func newScenario(base *sim.Sim, seed uint64) *scenario {
 		s.checkStatus()
 	}
 	return s
+}
+
+// randomVideoSize is the size of a scenario's large files.
+const randomVideoSize = 300_000
+
+// slowDownLinks makes the download of a video take up to a minute on each learner that has joined so far.
+func (s *scenario) slowDownLinks() {
+	links := map[netip.Addr]*netsim.Link{}
+	for _, h := range s.hosts[len(s.voters):] {
+		links[h.Addr] = &netsim.Link{BytesPerSecond: randomVideoSize / oneOf(s, 4, 15, 20, 30, 60)}
+	}
+	s.TCP.Route(func(_, to netip.Addr) *netsim.Link { return links[to] })
 }
 
 // obeyFirewalls drops new connections to a voter, and from a learner, that has a change with a firewall rule.
