@@ -210,7 +210,7 @@ func requestInvite(s *session.Session, request api.InviteRequest) (*api.NewInvit
 
 	// Capture the host's output instead of printing it. A hacked host could print an invite that trusts its own key.
 	var out, messages bytes.Buffer
-	link := s.Via
+	link := s.Via.Copy()
 	link.Stderr = &messages
 	args := []string{"invite", "--json", fmt.Sprintf("--for=%ds", request.Seconds), fmt.Sprint("--uses=", request.Uses)}
 	for _, label := range fleet.LabelWords(request.Labels) {

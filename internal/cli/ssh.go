@@ -182,7 +182,7 @@ func connectThroughAnyVoter(s *session.Session, machine string) (io.ReadWriteClo
 			return nil, ui.UsageError("Name a voter that ssh reaches directly.", "%s cannot be a jump host", host)
 		}
 
-		link := s.Via
+		link := s.Via.Copy()
 		link.Host = host
 		link.Hosts = nil // This copy of the link is for one host only.
 		voter, err := requestLogin(s.Ctx, link.OpenSocket, machine)

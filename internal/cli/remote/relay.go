@@ -141,7 +141,9 @@ func relayOne(ctx context.Context, node Node, request relayRequest) relayReply {
 	if refused, ok := errors.AsType[*wire.Error](err); ok {
 		return relayReply{Refusal: refused}
 	}
-	node.Close() // The next request may find another leader.
+	// Disconnect, so that the next request may find another leader. That also ends the concurrent requests, which does
+	// no harm: only an upload has any, and it begins again after this failure anyway.
+	node.Close()
 	return relayReply{Failure: new(api.FailureOf(err)), Unsent: api.Unsent(err)}
 }
 

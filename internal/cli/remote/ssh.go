@@ -57,6 +57,11 @@ type Link struct {
 	relay      *relay     // nil until the first request
 }
 
+// Copy returns a link with the same settings, which is not connected yet.
+func (l *Link) Copy() *Link {
+	return &Link{Host: l.Host, Hosts: l.Hosts, FleetID: l.FleetID, FromUse: l.FromUse, Flags: l.Flags, Stderr: l.Stderr}
+}
+
 // ExitStatus is the error of a pacectl that has already printed its result.
 type ExitStatus int
 
