@@ -327,8 +327,12 @@ func (s *Pieces) sweep(bundles []string) error {
 // memory. If two pieces ever have the same first bytes, the only harm is that one of them is kept too long.
 type pieceSet map[uint64]uint32
 
+// add counts a piece with at least one block of the disk, and with the largest size that any list gives it.
+// A limited key chooses the sizes in its lists, and must not make its share look smaller than it is.
 func (set pieceSet) add(piece signed.Piece) {
-	set[binary.BigEndian.Uint64(piece.Digest[:])] = piece.Size
+	const blockSize = 4096
+	key := binary.BigEndian.Uint64(piece.Digest[:])
+	set[key] = max(set[key], piece.Size, blockSize)
 }
 
 func (set pieceSet) has(piece signed.Piece) bool {

@@ -23,7 +23,7 @@ import (
 
 // The tests use small pieces, and a disk that has room for 18 of them beside its reserve.
 const (
-	pieceSize = 1000
+	pieceSize = 4096
 	diskSize  = 20 * pieceSize
 )
 
@@ -213,6 +213,28 @@ func TestLimitedKeysTogetherGetHalfOfTheRoom(t *testing.T) {
 
 	check(t, voter.push(newBundle(1, 6).by("lab"))) // The operator needs three of these pieces anyway.
 	check(t, voter.push(newBundle(21, 24)))
+}
+
+func TestLimitedKeyCannotUnderstateItsPieces(t *testing.T) {
+	tooMany := newBundle(1, 10).pieces()
+	tiny := slices.Clone(tooMany)
+	for i := range tiny {
+		tiny[i].Size = 1
+	}
+	announce := func(pieces signed.Pieces) error {
+		voter, name := newVoter(t), newBundle(1, 10).name
+		check(t, voter.AddList(name, "staging", []signed.LargeFile{{Pieces: pieces}}))
+		return voter.Use(name, "staging")
+	}
+	check(t, announce(tooMany[:9])) // control
+
+	if announce(tiny) == nil {
+		t.Error("pieces of one byte do not count with the blocks that they take")
+	}
+	huge := signed.Piece{Digest: tiny[0].Digest, Size: 10 * pieceSize}
+	if announce(signed.Pieces{huge, tiny[0]}) == nil {
+		t.Error("a second, smaller size for the same digest hides a piece")
+	}
 }
 
 func TestLimitedKeyCannotCollectRoomWithIdleUploads(t *testing.T) {
