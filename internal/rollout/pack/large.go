@@ -11,6 +11,7 @@ import (
 	"io"
 	"os"
 	"regexp"
+	"syscall"
 
 	"pace-node/internal/api"
 	"pace-node/internal/config"
@@ -41,9 +42,23 @@ func (p *packer) isLarge(entry *tar.Header) bool {
 	return entry.Size > signed.MaxSmallFile
 }
 
+// openRegular opens a file that was a regular one when the folder was listed. That may be hours ago, and a named pipe
+// in its place would make a plain Open wait for ever.
+func openRegular(root *os.Root, name string) (*os.File, error) {
+	file, err := root.OpenFile(name, os.O_RDONLY|syscall.O_NONBLOCK, 0)
+	if err != nil {
+		return nil, err
+	}
+	if info, err := file.Stat(); err != nil || !info.Mode().IsRegular() {
+		file.Close()
+		return nil, errChangedWhilePacking
+	}
+	return file, nil
+}
+
 // cut checks the start of a large file, and returns the encoded list of its pieces. It reads the file once.
 func (p *packer) cut(entry *tar.Header) ([]byte, error) {
-	file, err := p.root.Open(entry.Name)
+	file, err := openRegular(p.root, entry.Name)
 	if err != nil {
 		return nil, err
 	}
@@ -87,7 +102,12 @@ func (p *Packed) ReadPiece(piece signed.Piece) ([]byte, error) {
 		return nil, fmt.Errorf("the folder has no piece %s", piece.Name())
 	}
 
-	file, err := os.OpenInRoot(p.folder, at.name)
+	root, err := os.OpenRoot(p.folder)
+	if err != nil {
+		return nil, fmt.Errorf("cannot read %s again, to upload it: %w", at.name, err)
+	}
+	defer root.Close()
+	file, err := openRegular(root, at.name)
 	if err != nil {
 		return nil, fmt.Errorf("cannot read %s again, to upload it: %w", at.name, err)
 	}

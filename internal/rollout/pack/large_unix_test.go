@@ -11,6 +11,7 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
+	"syscall"
 	"testing"
 
 	"pace-node/internal/rollout/pack"
@@ -85,12 +86,17 @@ func TestInsertionChangesFewPieces(t *testing.T) {
 	equal(t, len(slices.DeleteFunc(after["video"].Pieces, isKnown)), 1)
 }
 
+func replaceWithPipe(path string) error {
+	return errors.Join(os.Remove(path), syscall.Mkfifo(path, 0o600))
+}
+
 func TestFileThatChangesAfterPackingIsNotRead(t *testing.T) {
 	outside := filepath.Join(bundletest.Folder(t, files{"video": video}), "video")
 	for name, change := range map[string]func(path string) error{
 		"edited":    func(path string) error { return os.WriteFile(path, []byte("x"+video), 0o600) },
 		"truncated": func(path string) error { return os.Truncate(path, 10) },
 		"deleted":   os.Remove,
+		"a pipe":    replaceWithPipe,
 		"a link out of the folder": func(path string) error {
 			return errors.Join(os.Remove(path), os.Symlink(outside, path))
 		},
@@ -114,6 +120,21 @@ func TestFileThatGrowsWhilePackingIsRefused(t *testing.T) {
 	_, err := pack.FolderWithProgress(t.Context(), folder, pack.Filter{}, grow)
 	if _, refused := errors.AsType[pack.Obstacles](err); !refused {
 		t.Errorf("got %v", err)
+	}
+}
+
+// Cutting a video takes minutes, so a later file may no longer be what the packer has listed.
+func TestFileThatChangesBeforeItsTurnIsRefused(t *testing.T) {
+	grow := func(path string) error { return os.Truncate(path, signed.MaxPiece) }
+	for _, change := range []func(path string) error{grow, replaceWithPipe} {
+		content := files{"apply": "#!/bin/sh\n", "a-video": video[:100_000], "large": video[:100_000], "small": ""}
+		folder := bundletest.Folder(t, content)
+		changeBoth := func(int64) {
+			check(t, errors.Join(change(filepath.Join(folder, "large")), change(filepath.Join(folder, "small"))))
+		}
+		_, err := pack.FolderWithProgress(t.Context(), folder, pack.Filter{}, changeBoth)
+		refused, _ := errors.AsType[pack.Obstacles](err)
+		equal(t, len(refused), 2)
 	}
 }
 

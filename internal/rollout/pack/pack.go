@@ -10,6 +10,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"io"
 	"io/fs"
 	"os"
 	"path"
@@ -515,10 +516,21 @@ func (p *packer) read(entry *tar.Header) ([]byte, error) {
 		return p.cut(entry)
 	}
 
-	content, err := p.root.ReadFile(entry.Name)
+	file, err := openRegular(p.root, entry.Name)
 	if err != nil {
 		return nil, err
 	}
+	defer file.Close()
+
+	content := make([]byte, entry.Size+1) // One more shows growth.
+	size, err := file.ReadAt(content, 0)
+	if err != nil && !errors.Is(err, io.EOF) {
+		return nil, err
+	}
+	if int64(size) != entry.Size {
+		return nil, errChangedWhilePacking
+	}
+	content = content[:size]
 	return content, p.inspect(entry, content)
 }
 
