@@ -1,7 +1,6 @@
 package executor
 
 import (
-	"cmp"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -55,8 +54,12 @@ func (a *applier) claimLargeFiles(b *unpacked, isRevert bool) error {
 	records := a.inventory.activate(b.Attempt)
 
 	var list largeList
-	if err := durable.ReadJSON(a.path(b.Attempt, largeListFile), &list); err != nil || len(list.Files) == 0 {
-		return fmt.Errorf("cannot read %s", a.path(b.Attempt, largeListFile))
+	listPath := a.path(b.Attempt, largeListFile)
+	if err := durable.ReadJSON(listPath, &list); err != nil {
+		return fmt.Errorf("cannot read %s: %w", listPath, err)
+	}
+	if len(list.Files) == 0 {
+		return fmt.Errorf("%s is missing or empty", listPath)
 	}
 
 	updated := map[string]record{}
@@ -74,7 +77,7 @@ func (a *applier) claimLargeFiles(b *unpacked, isRevert bool) error {
 
 		var renewed stamp
 		if renewed, err = a.renew(b.Attempt, file); err != nil {
-			if r.Spoiled && a.ctx.Err() == nil {
+			if r.Spoiled && errors.Is(err, errChanged) { // Any other cause may pass, such as a full disk.
 				r.Failure = err.Error()
 				updated[path] = r
 			}
@@ -82,7 +85,15 @@ func (a *applier) claimLargeFiles(b *unpacked, isRevert bool) error {
 		}
 		updated[path] = record{ID: file.ID, Attempt: b.Attempt, Stamp: renewed}
 	}
-	return cmp.Or(a.updateRecords(updated), err, a.awaitTick())
+
+	// Even after an error, some files may be new.
+	if err := a.updateRecords(updated); err != nil {
+		return err
+	}
+	if err != nil {
+		return err
+	}
+	return a.awaitTick()
 }
 
 // renew replaces a large file in the folder of an attempt with a copy of that same file.
@@ -98,37 +109,54 @@ func (a *applier) renew(attempt int64, file largeFile) (stamp, error) {
 	name := filepath.Join(filesDir, file.Name)
 	touched, err := folder.OpenFile(name, os.O_RDONLY|syscall.O_NONBLOCK, 0)
 	if err != nil {
-		return stamp{}, errNotAsSigned(file, "moved or deleted")
+		return stamp{}, errNotAsSigned(file, errMoved)
 	}
 	defer touched.Close()
 	if info, err := touched.Stat(); err != nil || !info.Mode().IsRegular() || info.Size() != file.Size {
-		return stamp{}, errNotAsSigned(file, "changed")
+		return stamp{}, errNotAsSigned(file, errChanged)
 	}
 
 	temporary := a.path(attempt, renewingFile)
 	_ = os.Remove(temporary) // A crash may have left it.
 	defer os.Remove(temporary)
+
+	// A revert may use up the disk's reserve. But each check would fill the disk again with a file that cannot fit.
+	if space, err := a.SpaceOf(a.home.Dir); err == nil && space.Size > 0 && int64(space.Free) < file.Size {
+		noRoom := &durable.NoRoomError{Dir: a.home.Dir, Needed: file.Size, Free: int64(space.Free)}
+		return stamp{}, errNotCopied(file, noRoom)
+	}
+
 	written, err := writeVerified(a.ctx, temporary, file, touched)
 	if errors.Is(err, signed.ErrDamaged) {
-		return stamp{}, errNotAsSigned(file, "changed")
+		return stamp{}, errNotAsSigned(file, errChanged)
 	}
 	if err == nil {
 		touched.Close() // Windows does not replace an open file.
 		err = folder.Rename(renewingFile, name)
 	}
 	if err != nil {
-		return stamp{}, fmt.Errorf("its large file %.100q was touched, and cannot be copied: %w", file.Name, err)
+		return stamp{}, errNotCopied(file, err)
 	}
 
 	now, err := stampOf(a.path(attempt, name))
 	if err != nil || !now.equalButForLinks(written) {
-		return stamp{}, errNotAsSigned(file, "changed")
+		return stamp{}, errNotAsSigned(file, errChanged)
 	}
 	return now, nil
 }
 
-func errNotAsSigned(file largeFile, how string) error {
-	return fmt.Errorf("its large file %.100q was %s after it was verified; scripts should copy such a file first",
+// What a script may have done to a large file, for errNotAsSigned.
+var (
+	errMoved   = errors.New("moved or deleted")
+	errChanged = errors.New("changed")
+)
+
+func errNotCopied(file largeFile, cause error) error {
+	return fmt.Errorf("its large file %.100q was touched, and cannot be copied: %w", file.Name, cause)
+}
+
+func errNotAsSigned(file largeFile, how error) error {
+	return fmt.Errorf("its large file %.100q was %w after it was verified; scripts should copy such a file first",
 		file.Name, how)
 }
 

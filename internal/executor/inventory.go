@@ -48,7 +48,7 @@ type record struct {
 	Stamp   stamp  `json:"stamp"`
 	// Spoiled means that the file was touched through the folder of another attempt. See claimLargeFiles.
 	Spoiled bool `json:"spoiled,omitempty"`
-	// Failure says why a spoiled file could not be renewed. It keeps each later check from copying gigabytes in vain.
+	// Failure is set if a spoiled file has lost its signed bytes. So no later check copies gigabytes in vain.
 	Failure string `json:"failure,omitempty"`
 }
 
