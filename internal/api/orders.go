@@ -154,6 +154,9 @@ type PrepareRequest struct {
 	Index     string   `json:"index,omitempty"`   // with Neighbour: the SHA-256 of the file's list of chunks, if known
 	Compare   bool     `json:"compare,omitempty"` // with Neighbour: also time a voter; stop if it is far faster
 	Voters    []string `json:"voters,omitempty"`  // without Neighbour: the ids of the voters to try first
+
+	// LabelChanges is as in AttemptRequest. Root copies large files only for a bundle that these labels let it run.
+	LabelChanges []string `json:"label_changes,omitempty"`
 }
 
 // PrepareAnswer is empty if the machine is ready.

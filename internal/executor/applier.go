@@ -347,7 +347,7 @@ func (a *applier) start(j Job, file io.Reader) error {
 	if err != nil {
 		return err
 	}
-	labels, floor, err := a.authorize(old, header, j.Request)
+	labels, floor, err := a.authorize(old, header, j.Request, a.acceptLabels)
 	if err != nil {
 		return err
 	}
@@ -529,8 +529,11 @@ func (a *applier) checkTrust(fingerprint string) ([]signed.Key, error) {
 }
 
 // authorize decides whether this machine may run the bundle with header h, and returns the machine's labels.
-// The labels decide that, so it first accepts the request's label changes. They stay even if the bundle is refused.
-func (a *applier) authorize(s state, h signed.Header, request Request) (_ Labels, floor string, _ error) {
+// The labels decide that, so it first calls labelsAfter, which is acceptLabels or previewLabels.
+// Accepted changes stay even if the bundle is refused.
+func (a *applier) authorize(
+	s state, h signed.Header, request Request, labelsAfter func(Request) (Labels, error),
+) (_ Labels, floor string, _ error) {
 	keys, err := a.checkTrust(h.Key)
 	if err != nil {
 		return Labels{}, "", err
@@ -542,7 +545,7 @@ func (a *applier) authorize(s state, h signed.Header, request Request) (_ Labels
 		return Labels{}, "", err
 	}
 
-	labels, err := a.acceptLabels(request)
+	labels, err := labelsAfter(request)
 	if err != nil {
 		return Labels{}, "", err
 	}

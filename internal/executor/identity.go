@@ -79,15 +79,6 @@ func removeIfAllowed(path string) error {
 	return err
 }
 
-// checkFleet is checkIdentity for a request that names no machine.
-func (a *applier) checkFleet(claimed string) error {
-	recorded, err := a.home.readIdentity()
-	if err != nil || recorded.Fleet == "" {
-		return err
-	}
-	return a.checkIdentity(Identity{Fleet: claimed, Machine: recorded.Machine})
-}
-
 // checkIdentity returns an error unless the service's claim agrees with root's record. If the record lacks the fleet or
 // the machine, it saves the claim. So call it only after verifying that a trusted key has signed the request for the
 // claimed fleet.

@@ -114,27 +114,44 @@ type Labels struct {
 // acceptLabels records the request's signed changes, in order. It believes the fleet and the machine that the request
 // names, so first verify both with checkIdentity.
 // A refused change is no error: the machine goes on with the labels that it has.
-func (a *applier) acceptLabels(request Request) (result Labels, err error) {
+func (a *applier) acceptLabels(request Request) (Labels, error) {
 	a.labeling.Lock()
 	defer a.labeling.Unlock()
 
+	result, changed, err := a.applyLabelChanges(request)
+	if err != nil || changed == nil {
+		return result, err
+	}
+	a.Log.Info("Accepted a label change", "event", "labels-changed", "labels", result.Assigned)
+	return result, a.home.writeJSON(labelsFile, changed)
+}
+
+// previewLabels returns what acceptLabels would, but records nothing.
+// Large files are staged long before a machine's turn, and its scripts must not see new labels until then.
+func (a *applier) previewLabels(request Request) (Labels, error) {
+	result, _, err := a.applyLabelChanges(request)
+	return result, err
+}
+
+// applyLabelChanges applies the request's changes to a copy of root's record. changed is that copy, or nil if the
+// changes have no effect.
+func (a *applier) applyLabelChanges(request Request) (result Labels, changed *labelRecord, err error) {
 	record, err := a.home.readLabels()
 	if err != nil {
-		return Labels{}, err
+		return Labels{}, nil, err
 	}
 	signingKeys, err := a.home.Keys()
 	if err != nil {
-		return Labels{}, err
+		return Labels{}, nil, err
 	}
 
 	self := signed.LabeledMachine{Fleet: request.Fleet, ID: request.Machine, Name: request.Name}
-	changed := false
 	for _, document := range request.LabelChanges {
 		change, refusal := signed.ReadLabelChange(document)
 		// If the document is damaged or forged, change is empty. It then has no new labels, and refusal stays set.
 		newLabels, err := a.newLabelKeys(&record, change, signingKeys)
 		if err != nil {
-			return Labels{}, err
+			return Labels{}, nil, err
 		}
 
 		// A change that is new for no label has no effect, so it needs no authorization.
@@ -150,16 +167,12 @@ func (a *applier) acceptLabels(request Request) (result Labels, err error) {
 		}
 		for _, key := range newLabels {
 			record.set(key, change)
-			changed = true
+			changed = &record
 		}
 	}
 
 	result.Assigned = record.assigned()
-	if !changed {
-		return result, nil
-	}
-	a.Log.Info("Accepted a label change", "event", "labels-changed", "labels", result.Assigned)
-	return result, a.home.writeJSON(labelsFile, record)
+	return result, changed, nil
 }
 
 // newLabelKeys returns the keys of the labels for which change is newer than all that root has accepted.

@@ -3,7 +3,9 @@
 package executor_test
 
 import (
+	"archive/tar"
 	"bytes"
+	"compress/gzip"
 	"context"
 	"crypto/rand"
 	"crypto/sha256"
@@ -55,12 +57,12 @@ func honest(p upload.Push) runner.ReadPiece {
 }
 
 func (m *machine) stage(p upload.Push, read runner.ReadPiece) error {
-	return m.Stage(m.t.Context(), fleet, bytes.NewReader(p.File), int64(len(p.File)), read, nil)
+	return m.Stage(m.t.Context(), m.request, bytes.NewReader(p.File), int64(len(p.File)), read, nil)
 }
 
 func (m *machine) lacks(p upload.Push, want int) {
 	m.t.Helper()
-	got, err := m.Lacks(m.t.Context(), fleet, bytes.NewReader(p.File), int64(len(p.File)))
+	got, err := m.Lacks(m.t.Context(), m.request, bytes.NewReader(p.File), int64(len(p.File)))
 	if err != nil || got != int64(want) {
 		m.t.Fatalf("the machine lacks %d bytes, %v; want %d", got, err, want)
 	}
@@ -150,7 +152,7 @@ func TestStagingStopsAtTheSignedSize(t *testing.T) {
 	m.stop()
 
 	root := executor.NewInProcess(m.home, m.options)
-	call := executor.Call{Method: executor.MethodStage, Self: executor.Identity{Fleet: fleet}, Offered: []int{0}}
+	call := executor.Call{Method: executor.MethodStage, Job: executor.Job{Request: m.request}, Offered: []int{0}}
 	endless := io.MultiReader(bytes.NewReader(push.File), strings.NewReader(video), rand.Reader)
 	_, err := root.Do(t.Context(), call, endless)
 	check(t, err)
@@ -177,6 +179,96 @@ func TestOnlyTrustedBundlesAreStaged(t *testing.T) {
 	}
 	m.hasStaged(0)
 	m.applies(m.stages(m.key.Push(t, fleet, 1, nil, content), len(music)))
+}
+
+func TestOnlyABundleThatMayRunHereIsStaged(t *testing.T) {
+	withLimitedKey(t, func(t *testing.T, m labeled, ci key, _ signed.Chain) {
+		content := files{"apply": m.script("large"), "music": music}
+		staging := []string{"role=staging"}
+		m.getsRole(20, "prod")
+		m.applies(m.push(10, "", "small"))
+
+		for _, attack := range []struct {
+			name string
+			push upload.Push
+			want error
+		}{
+			{"a staging key", ci.Push(t, fleet, 11, nil, content), executor.ErrNotSelected},
+			{"a push for staging", m.key.Push(t, fleet, 11, staging, content), executor.ErrNotSelected},
+			{"an old push", m.key.Push(t, fleet, 9, nil, content), executor.ErrOlder},
+		} {
+			if err := m.stage(attack.push, honest(attack.push)); !errors.Is(err, attack.want) {
+				t.Errorf("%s: got %v, want %v", attack.name, err, attack.want)
+			}
+		}
+		m.hasStaged(0)
+
+		// Control: a signed label lets the staging key in. But the machine keeps that label only once it starts.
+		push := ci.Push(t, fleet, 11, nil, content)
+		m.offersRole(21, "staging")
+		m.stages(push, len(music))
+		m.request.LabelChanges = nil
+		m.refuses("a bundle without its label", push.File, executor.ErrNotSelected)
+		m.offersRole(21, "staging")
+		m.applies(push.File)
+	})
+}
+
+// A signer need not use the packer, and so can sign any entries.
+func TestOddLargeEntriesStartNothing(t *testing.T) {
+	m := newMachine(t, "")
+	type entry struct {
+		kind          byte
+		name, content string // A link's content is its target.
+	}
+	listOf := func(pieces ...signed.Piece) string { return string(signed.Pieces(pieces).Encode()) }
+	large := func(name, list string) entry { return entry{signed.TypeLarge, name, list} }
+	valid := listOf(signed.PieceOf([]byte("data")))
+	read := func(context.Context, signed.Piece) ([]byte, error) { return []byte("data"), nil }
+
+	start := func(entries ...entry) error {
+		var archive bytes.Buffer
+		zipped := gzip.NewWriter(&archive)
+		writer := tar.NewWriter(zipped)
+		for _, e := range append(entries, entry{tar.TypeReg, "apply", m.script("one")}) {
+			header := &tar.Header{Typeflag: e.kind, Name: e.name, Mode: 0o755, Size: int64(len(e.content))}
+			if e.kind == tar.TypeSymlink {
+				header.Linkname, header.Size = e.content, 0
+			}
+			check(t, writer.WriteHeader(header))
+			_, err := writer.Write([]byte(e.content[:header.Size]))
+			check(t, err)
+		}
+		check(t, errors.Join(writer.Close(), zipped.Close()))
+
+		file, err := signed.Sign(archive.Bytes(), signed.Header{Fleet: fleet, Serial: 1}, m.key.Signer)
+		check(t, err)
+		if err := m.stage(upload.Push{File: file}, read); err != nil {
+			return err
+		}
+		return m.start(file)
+	}
+
+	fullPiece := listOf(signed.Piece{Size: signed.MaxPiece})
+	for name, entries := range map[string][]entry{
+		"outside the folder": {large("../a", valid)},
+		"below a link":       {{tar.TypeSymlink, "a", "."}, large("a/b", valid)},
+		"twice":              {large("a", valid), large("a", valid)},
+		"also a small file":  {large("a", valid), {tar.TypeReg, "a", "other"}},
+		"also a folder":      {large("a", valid), {tar.TypeDir, "a", ""}},
+		"half a piece":       {large("a", valid[1:])},
+		"an empty piece":     {large("a", listOf(signed.Piece{}))},
+		"a huge piece":       {large("a", listOf(signed.Piece{Size: signed.MaxPiece + 1}))},
+		"a huge file":        {large("a", strings.Repeat(fullPiece, signed.MaxLarge/signed.MaxPiece+1))},
+	} {
+		if err := start(entries...); err == nil {
+			t.Fatalf("%s: it has started", name)
+		}
+	}
+
+	check(t, start(large("a/b", valid))) // control
+	m.ends(online, executor.Applied, 1)
+	m.ran("one")
 }
 
 func TestATouchedStagedFileIsNotUsed(t *testing.T) {
@@ -212,6 +304,7 @@ func TestStagingContinuesAndKeepsOneBundle(t *testing.T) {
 		m.applies(m.bundle(3, "three"))
 		m.hasStaged(0)
 
+		push = m.videoPush(4, "four", files{"z-music": music})
 		m.stages(push, len(video)+len(music))
 		longAgo := time.Now().AddDate(0, -1, 0)
 		check(t, os.Chtimes(filepath.Join(m.home.Dir, "staged"), longAgo, longAgo))
@@ -356,6 +449,27 @@ func TestScriptsSeeTheirOwnChangesButNotThoseOfAnotherPush(t *testing.T) {
 	own := files{"check": m.script("check-three", isPrivate)}
 	m.applies(m.stages(m.videoPush(3, "three", own, "chmod 600 media/video"), 0))
 	m.ran("one check-one ready check-one three check-three")
+}
+
+func TestCheckGetsItsFileOnceThereIsRoomAgain(t *testing.T) {
+	m := newMachine(t, "")
+	m.applies(m.stages(m.videoPush(1, "one", files{"check": m.script("check-one")}), len(video)))
+	deferring := files{"ready": m.script("ready", "chmod 600 media/video", "exit 75")}
+	check(t, m.start(m.stages(m.videoPush(2, "two", deferring), 0)))
+	m.ends(online, executor.Deferred, 1)
+
+	disk := durable.DiskSpace{Size: 1 << 30, Free: uint64(len(video)) - 1}
+	m.options.SpaceOf = func(string) (durable.DiskSpace, error) { return disk, nil }
+	m.reboot()
+	if status := m.checks(); !strings.Contains(status.Unhealthy, videoPath) {
+		t.Fatalf("without room, got %+v", status)
+	}
+
+	disk.Free++
+	if status := m.checks(); status.Unhealthy != "" {
+		t.Fatalf("with room, got %+v", status)
+	}
+	m.ran("one check-one ready check-one")
 }
 
 func TestAFileThatIsOpenForWritingIsNotReused(t *testing.T) {

@@ -63,10 +63,11 @@ func TestWindowsSharesOnlyUntouchedLargeFiles(t *testing.T) {
 			copied = true
 			return push.ReadPiece(piece)
 		}
-		must(machine.Stage(t.Context(), fleet, bytes.NewReader(push.File), int64(len(push.File)), read, nil))
+		request := executor.Request{Fleet: fleet}
+		must(machine.Stage(t.Context(), request, bytes.NewReader(push.File), int64(len(push.File)), read, nil))
 
 		touch = step.touch
-		must(machine.Start(t.Context(), executor.Request{Fleet: fleet}, bytes.NewReader(push.File)))
+		must(machine.Start(t.Context(), request, bytes.NewReader(push.File)))
 		online := func(context.Context, uint8) error { return nil }
 		status, err := machine.Finish(t.Context(), online, func(executor.Status) {})
 		must(err)

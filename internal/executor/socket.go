@@ -272,7 +272,7 @@ func (r patientReader) Read(p []byte) (int, error) {
 func (a *applier) dispatch(ctx context.Context, request Call, file io.Reader) (answer Reply, err error) {
 	switch request.Method {
 	case MethodStage:
-		answer.Lacking, err = a.stage(ctx, request.Self.Fleet, request.Offered, file)
+		answer.Lacking, err = a.stage(ctx, request.Job.Request, request.Offered, file)
 	case MethodStart:
 		err = a.start(request.Job, file)
 	case MethodConfirm:

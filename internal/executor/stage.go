@@ -76,7 +76,7 @@ func largeFilesOf(archive io.Reader) ([]largeFile, error) {
 // stage returns the large files of a bundle that this machine lacks, by their index in signed.LargeFiles.
 // input starts with the bundle file. If offered names exactly the lacking files, stage first reads their content from
 // the rest of input, and stages them. In any case it deletes the staged files that this bundle does not need.
-func (a *applier) stage(ctx context.Context, fleet string, offered []int, input io.Reader) ([]int, error) {
+func (a *applier) stage(ctx context.Context, request Request, offered []int, input io.Reader) ([]int, error) {
 	select {
 	case a.staging <- struct{}{}:
 		defer func() { <-a.staging }()
@@ -86,7 +86,7 @@ func (a *applier) stage(ctx context.Context, fleet string, offered []int, input 
 		return nil, ctx.Err()
 	}
 
-	files, err := a.receiveList(fleet, input)
+	files, err := a.receiveList(request, input)
 	if err != nil {
 		return nil, err
 	}
@@ -117,19 +117,18 @@ func pick(files []largeFile, indexes []int) (picked []largeFile) {
 	return picked
 }
 
-// receiveList verifies a bundle file, and returns its large files. Whether the bundle may run here is decided by start.
-func (a *applier) receiveList(fleet string, file io.Reader) (files []largeFile, err error) {
+// receiveList verifies a bundle file, and returns its large files. It refuses the same signatures as start.
+// Otherwise a key that signs only for staging could make root parse and store its files on a production machine.
+func (a *applier) receiveList(request Request, file io.Reader) (files []largeFile, err error) {
+	s, _, err := a.current()
+	if err != nil {
+		return nil, err
+	}
 	header, err := signed.ReadHeader(file)
 	if err != nil {
 		return nil, err
 	}
-	if _, err := a.checkTrust(header.Key); err != nil {
-		return nil, err
-	}
-	if header.Fleet != fleet {
-		return nil, ErrFleet
-	}
-	if err := a.checkFleet(fleet); err != nil {
+	if _, _, err := a.authorize(s, header, request, a.previewLabels); err != nil {
 		return nil, err
 	}
 

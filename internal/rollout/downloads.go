@@ -104,6 +104,9 @@ func (l *leader) startDownloadLocked(ctx context.Context, d tracker.Download) {
 		if d.Neighbour != "" { // A neighbour may lie, so send the digest of the list of chunks to verify against.
 			request.Index = l.store.IndexDigest(bundles.FileOf(d.Bundle))
 		}
+		if d.Bundle.LargeSize > 0 {
+			request.LabelChanges = labelChanges(l.node.View(), d.ID)
+		}
 
 		answer, err := api.OrderPrepare.Send(ctx, l.node, d.ID, request)
 		if err != nil {

@@ -19,24 +19,28 @@ const maxOffers = 3
 // Lacks returns the bytes of large files that Stage would write for a bundle file. It needs no piece.
 // It deletes what was staged only for other bundles, so that their room counts as free.
 //
-// It fails like Stage if the machine does not trust the bundle, but only if the bundle has large files.
-func (r *Runner) Lacks(ctx context.Context, fleetID string, bundle io.ReaderAt, size int64) (bytes int64, err error) {
+// It fails like Stage if the machine may not run the bundle, but only if the bundle has large files.
+func (r *Runner) Lacks(
+	ctx context.Context, request executor.Request, bundle io.ReaderAt, size int64,
+) (bytes int64, err error) {
 	files, err := largeFilesOf(bundle, size)
 	if err != nil || len(files) == 0 {
 		return 0, err
 	}
-	lacking, err := r.offer(ctx, fleetID, nil, io.NewSectionReader(bundle, 0, size))
+	lacking, err := r.offer(ctx, request, nil, io.NewSectionReader(bundle, 0, size))
 	return piecesOf(files, lacking).Size(), err
 }
 
 // Stage lets the executor write its own verified copy of each large file that it lacks. Start needs those copies.
 // Stage is cheap if nothing is lacking. After an error, the next call continues with the first incomplete file.
+// request needs only the machine's fleet, id, name and label changes.
 // progress gets the bytes that are left to copy, and may be nil.
 //
 // The error is that of read, a *durable.NoRoomError, or a refusal as from Start.
 // It is executor.ErrBusy if another call of Stage goes on for long, and Lacks then fails in the same way.
 func (r *Runner) Stage(
-	ctx context.Context, fleetID string, bundle io.ReaderAt, size int64, read ReadPiece, progress func(left int64),
+	ctx context.Context, request executor.Request, bundle io.ReaderAt, size int64,
+	read ReadPiece, progress func(left int64),
 ) error {
 	files, err := largeFilesOf(bundle, size)
 	if err != nil || len(files) == 0 {
@@ -47,7 +51,7 @@ func (r *Runner) Stage(
 	for range 1 + maxOffers {
 		pieces := piecesOf(files, lacking)
 		content := &pieceReader{ctx: ctx, read: read, progress: progress, pieces: pieces, left: pieces.Size()}
-		lacking, err = r.offer(ctx, fleetID, lacking, io.MultiReader(io.NewSectionReader(bundle, 0, size), content))
+		lacking, err = r.offer(ctx, request, lacking, io.MultiReader(io.NewSectionReader(bundle, 0, size), content))
 		if content.err != nil { // The executor has only seen that the content ends early.
 			return content.err
 		}
@@ -59,8 +63,8 @@ func (r *Runner) Stage(
 }
 
 // offer sends input, which is a bundle file and the content of the offered files. It returns the lacking files.
-func (r *Runner) offer(ctx context.Context, fleetID string, offered []int, input io.Reader) ([]int, error) {
-	call := executor.Call{Method: executor.MethodStage, Self: executor.Identity{Fleet: fleetID}, Offered: offered}
+func (r *Runner) offer(ctx context.Context, request executor.Request, offered []int, input io.Reader) ([]int, error) {
+	call := executor.Call{Method: executor.MethodStage, Job: executor.Job{Request: request}, Offered: offered}
 	answer, err := r.backend.Do(ctx, call, input)
 	return answer.Lacking, err
 }

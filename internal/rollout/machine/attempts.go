@@ -182,12 +182,13 @@ func (s *Service) runAttempt(ctx context.Context, order api.AttemptRequest) exec
 // start hands an attempt and its bundle to the runner.
 func (s *Service) start(ctx context.Context, order api.AttemptRequest) error {
 	// Prepare has normally downloaded and staged everything. But a file may have been damaged or changed since.
-	toCopy, err := s.download(ctx, api.PrepareRequest{Bundle: order.Bundle})
+	prepare := api.PrepareRequest{Bundle: order.Bundle, LabelChanges: order.LabelChanges}
+	toCopy, err := s.download(ctx, prepare)
 	if err != nil {
 		return err
 	}
 	if runsScripts := !order.Adopt; runsScripts && toCopy > 0 {
-		if err := s.stage(ctx, order.Bundle); err != nil {
+		if err := s.stage(ctx, prepare); err != nil {
 			return err
 		}
 	}
@@ -211,11 +212,8 @@ func (s *Service) start(ctx context.Context, order api.AttemptRequest) error {
 		}
 	}
 
-	request := s.cfg.Machine()
-	request.Fleet = s.node.View().FleetID()
-	request.LabelChanges = order.LabelChanges
+	request := s.newRequest(order.LabelChanges)
 	request.Secrets = order.Secrets
-	request.Machine = s.node.ID()
 	request.AttemptID = order.AttemptID
 	request.Push = order.Push
 	request.Carried = order.Carried
@@ -231,6 +229,15 @@ func (s *Service) start(ctx context.Context, order api.AttemptRequest) error {
 		return errors.New(hold.String())
 	}
 	return s.runner.Start(ctx, request, file)
+}
+
+// newRequest returns a request with all that root needs to decide whether a bundle is for this machine.
+func (s *Service) newRequest(labelChanges []string) executor.Request {
+	request := s.cfg.Machine()
+	request.Fleet = s.node.View().FleetID()
+	request.Machine = s.node.ID()
+	request.LabelChanges = labelChanges
+	return request
 }
 
 // finish waits until the latest attempt has ended, and logs its result.

@@ -152,7 +152,7 @@ func (s *Service) Prepare(ctx context.Context, request api.PrepareRequest) (api.
 	case !wasStored:
 		return api.PrepareAnswer{MustCopy: true}, nil
 	}
-	return api.PrepareAnswer{}, s.stage(ctx, request.Bundle)
+	return api.PrepareAnswer{}, s.stage(ctx, request)
 }
 
 // download makes sure that this machine has a bundle. It returns the bytes of large files that root must still copy.
@@ -197,7 +197,7 @@ func (s *Service) downloadLargeFiles(ctx context.Context, request api.PrepareReq
 	}
 	defer file.Close()
 
-	toCopy, err = s.runner.Lacks(ctx, s.node.View().FleetID(), file, request.Bundle.Size)
+	toCopy, err = s.runner.Lacks(ctx, s.newRequest(request.LabelChanges), file, request.Bundle.Size)
 	if err != nil {
 		return 0, err
 	}
@@ -205,7 +205,8 @@ func (s *Service) downloadLargeFiles(ctx context.Context, request api.PrepareReq
 }
 
 // stage lets root make its own copy of each of a bundle's large files, if it has none yet.
-func (s *Service) stage(ctx context.Context, b fleet.Bundle) error {
+func (s *Service) stage(ctx context.Context, request api.PrepareRequest) error {
+	b := request.Bundle
 	file, err := s.store.Open(ctx, bundles.FileOf(b))
 	if err != nil {
 		return err
@@ -215,5 +216,5 @@ func (s *Service) stage(ctx context.Context, b fleet.Bundle) error {
 	var left atomic.Int64
 	s.reportLeft(left.Load)
 	read := func(ctx context.Context, piece signed.Piece) ([]byte, error) { return s.store.ReadPiece(ctx, b, piece) }
-	return s.runner.Stage(ctx, s.node.View().FleetID(), file, b.Size, read, left.Store)
+	return s.runner.Stage(ctx, s.newRequest(request.LabelChanges), file, b.Size, read, left.Store)
 }

@@ -168,6 +168,19 @@ func TestVideoCrossesALinkOnceAndAChangeCostsLittle(t *testing.T) {
 	})
 }
 
+// Root copies the video before the attempt, which is what brings the label that selects the machine.
+func TestNewLabelBringsAVideo(t *testing.T) {
+	run(t, 1, 0, func(s *site) {
+		kiosk, birch := s.addWith("role", "kiosk"), s.addWith("role", "web")
+		s.pushVideo(change{name: "video", video: bundletest.Random(1, signed.MaxPiece)}, "role=kiosk")
+		s.wantRole(kiosk, "kiosk")
+
+		s.assign(birch, "kiosk")
+		s.wantRuns("video", 2)
+		s.wantRole(birch, "kiosk")
+	})
+}
+
 func TestHotfixGoesOutDuringALongUpload(t *testing.T) {
 	run(t, 3, 1, func(s *site) {
 		video := withVideo("video", 1)
