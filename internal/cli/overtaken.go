@@ -28,7 +28,8 @@ import (
 const maxSignatures = 5
 
 const pushAgainHint = "To see what has changed, run: pacectl history. " +
-	"Then push again. The voters keep the large files for a day, so that sends nothing twice."
+	"Take that change into your folder, and push again. " +
+	"The voters keep the large files for a day, so that sends nothing twice."
 
 // signedPush is a confirmed push during its upload.
 type signedPush struct {

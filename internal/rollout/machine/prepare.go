@@ -7,6 +7,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"pace-node/internal/durable"
 	"pace-node/internal/executor"
 	"pace-node/internal/fleet"
 	"pace-node/internal/rollout/bundles"
@@ -111,10 +112,13 @@ func (s *Service) ownerOf(request api.CopyRequest) string {
 // CopyPieces starts to download a bundle's large files, so that this voter can serve them.
 func (s *Service) CopyPieces(ctx context.Context, request api.CopyRequest) (api.DownloadProgress, error) {
 	left, err := s.store.ExpectPieces(ctx, request.Bundle, s.ownerOf(request))
-	if err != nil && !bundles.LacksRoom(err) {
-		err = api.Busy(api.ReasonOf(err), "")
+	switch {
+	case err == nil:
+		return api.DownloadProgress{Left: left}, nil
+	case bundles.LacksRoom(err):
+		return api.DownloadProgress{}, api.Refuse(api.ReasonOf(err), "")
 	}
-	return api.DownloadProgress{Left: left}, err
+	return api.DownloadProgress{}, api.Busy(api.ReasonOf(err), "")
 }
 
 // PiecesLeft says how much of a bundle's large files this machine lacks.
@@ -177,6 +181,9 @@ func (s *Service) download(ctx context.Context, request api.PrepareRequest) (toC
 	}
 	if errors.Is(err, store.ErrNoCopy) {
 		return 0, fmt.Errorf("%w. Start any offline voters, or run: pacectl push FOLDER", err)
+	}
+	if _, lacksRoom := errors.AsType[*durable.NoRoomError](err); lacksRoom {
+		return 0, fmt.Errorf("%w. Free some space there, and it continues by itself", err)
 	}
 	if err != nil {
 		return 0, err

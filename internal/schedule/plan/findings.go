@@ -283,7 +283,11 @@ func (p *Plan) explainDownload(found finding, m *machine) finding {
 			"%s needs the bundle, which is still crossing the link to the site %s, %s left",
 			m.Site, display.Size(p.facts.Sites[at].Left))
 	case m.Downloading >= LongDownload:
-		return found.because(forDelay, "pacectl hold", p.name(m.ID), "%s is %s", m.describeDownload())
+		remedy := "pacectl show" // A large push takes long on every machine, so holding one would not help.
+		if slowerThanOthers := p.isSlow(m) && p.usualTime(m) > 0; slowerThanOthers {
+			remedy = "pacectl hold"
+		}
+		return found.because(forDelay, remedy, p.name(m.ID), "%s is %s", m.describeDownload())
 	}
 	return found
 }

@@ -333,6 +333,13 @@ func TestVotersWithoutRoom(t *testing.T) {
 	})
 }
 
+func TestOnlyVoterWithoutRoomRefusesThePush(t *testing.T) {
+	run(t, 1, 0, func(s *site) {
+		s.leader().BreakDisk(sim.DiskFault{"space"})
+		s.Equal(s.Refused(s.startUpload(withVideo("video", 1)).awaitEnd(), " MB "), wire.CodeRefusedByRule)
+	})
+}
+
 func TestPiecesThatNoKeptPushNeedsAreDeleted(t *testing.T) {
 	run(t, 2, 1, func(s *site) {
 		voters, learner := s.hosts[:2], s.hosts[2]
