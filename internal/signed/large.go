@@ -119,6 +119,13 @@ func LargeFiles(archive io.Reader) (files []LargeFile, err error) {
 			return err
 		}
 
+		// Each piece is a file on every voter. Tiny ones would take far more of its disk than their sizes say.
+		for i, piece := range pieces {
+			if isLast := i == len(pieces)-1; !isLast && piece.Size < MinPiece {
+				return errInvalidPieces
+			}
+		}
+
 		size += pieces.Size()
 		if size > MaxLarge {
 			return fmt.Errorf("%w: its large files have more than %d GiB", ErrDamaged, MaxLarge>>30)
