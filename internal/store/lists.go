@@ -4,9 +4,9 @@ import (
 	"bytes"
 	"cmp"
 	"crypto/sha256"
-	"encoding/binary"
 	"errors"
 	"fmt"
+	"hash/maphash"
 	"io/fs"
 	"maps"
 	"os"
@@ -28,6 +28,8 @@ import (
 const (
 	// uploadLifetime is how long an unused list stays although the fleet's state has never named its bundle.
 	uploadLifetime = 24 * time.Hour
+	// startGrace is how long a list stays after a restart in any case. The fleet's state may still be catching up.
+	startGrace = time.Hour
 	// uploadIdleAfter is how long after its last use an upload still counts as running.
 	uploadIdleAfter = 10 * time.Minute
 	// maxUploads is how many lists each owner may have whose bundles the fleet's state does not name.
@@ -41,9 +43,10 @@ var ErrNoList = errors.New("the list of the bundle's pieces is missing")
 // list is what the store remembers about a bundle's list. The pieces themselves are only in the list's file.
 type list struct {
 	owner     string    // the limited signing key that has pushed the bundle, or ""
-	used      time.Time // when the list was added, or Use was called
+	used      time.Time // when the list was added, or Use was called; also its file's modification time
 	uploaded  bool      // Use has been called in this process, so an upload has begun; it may be incomplete
 	committed bool      // the fleet's state has named the bundle
+	evicted   bool      // its pieces have made room for another bundle
 
 	counted  bool  // left is known
 	left     int64 // the bytes of the missing pieces
@@ -64,9 +67,12 @@ func (s *Pieces) loadLists() {
 	_ = durable.SweepTemp(s.listsDir())
 	entries, _ := os.ReadDir(s.listsDir())
 	for _, entry := range entries {
-		if terms.ValidDigest(entry.Name()) {
-			s.lists[entry.Name()] = &list{used: time.Now()}
+		info, err := entry.Info()
+		if err != nil || !terms.ValidDigest(entry.Name()) {
+			continue
 		}
+		unusedFor := min(max(time.Since(info.ModTime()), 0), uploadLifetime-startGrace)
+		s.lists[entry.Name()] = &list{used: time.Now().Add(-unusedFor)}
 	}
 	s.hasOrphans = true // That process may have ended between deleting a list and deleting its pieces.
 }
@@ -126,6 +132,9 @@ func (s *Pieces) Use(bundle, owner string) error {
 		l.used = time.Now()
 		l.uploaded = true
 	})
+	// Without this record, a voter that is switched off every night would keep an abandoned upload for ever.
+	_ = os.Chtimes(s.listPath(bundle), time.Time{}, time.Now()) // If that fails, the list only expires earlier.
+
 	if wasRunning || owner == "" {
 		return nil
 	}
@@ -201,15 +210,13 @@ func (s *Pieces) readList(bundle string) (signed.Pieces, error) {
 func (s *Pieces) dropList(bundle string) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if s.lists[bundle] != nil {
-		delete(s.lists, bundle)
-		_ = os.Remove(s.listPath(bundle)) // If the file stays, the next process takes it for an idle upload.
-		s.hasOrphans = true
-	}
+	delete(s.lists, bundle)
+	_ = os.Remove(s.listPath(bundle)) // If the file stays, the next process takes it for an idle upload.
+	s.hasOrphans = true
 }
 
-// keptBundles returns the result of PiecesConfig.Kept by bundle, and marks those lists as committed.
-func (s *Pieces) keptBundles() (_ map[string]Kept, known bool) {
+// markCommitted marks the lists of the bundles in PiecesConfig.Kept as committed. It returns those bundles.
+func (s *Pieces) markCommitted() (_ map[string]Kept, known bool) {
 	bundles, known := s.cfg.Kept()
 	kept := make(map[string]Kept, len(bundles))
 	for _, k := range bundles {
@@ -224,7 +231,7 @@ func (s *Pieces) keptBundles() (_ map[string]Kept, known bool) {
 
 // limitUploads drops the oldest of owner's lists that the fleet's state does not name, if there are too many.
 func (s *Pieces) limitUploads(owner string) {
-	kept, _ := s.keptBundles()
+	kept, _ := s.markCommitted()
 	uploads := s.allLists()
 	maps.DeleteFunc(uploads, func(bundle string, l list) bool {
 		_, isKept := kept[bundle]
@@ -247,7 +254,7 @@ func (s *Pieces) Prune() error {
 	s.sweeping.Lock()
 	defer s.sweeping.Unlock()
 
-	kept, known := s.keptBundles()
+	kept, known := s.markCommitted()
 	if !known {
 		return nil
 	}
@@ -315,29 +322,33 @@ func (s *Pieces) sweep(bundles []string) error {
 
 	var failure error
 	err = s.eachStored(func(piece signed.Piece) error {
-		if !keep.has(piece) {
-			failure = cmp.Or(failure, os.Remove(s.path(piece))) // On Windows, it fails while the piece is being read.
+		if keep.has(piece) {
+			return nil
+		}
+		if err := os.Remove(s.path(piece)); err != nil { // On Windows, it fails while the piece is being read.
+			failure = err
 		}
 		return nil
 	})
 	return cmp.Or(err, failure)
 }
 
-// pieceSet has the sizes of pieces, by the first bytes of their digests. Whole digests would take four times the
-// memory. If two pieces ever have the same first bytes, the only harm is that one of them is kept too long.
+// pieceSet has the sizes of pieces, by keyOf. Whole digests would take four times the memory.
 type pieceSet map[uint64]uint32
 
-// add counts a piece with at least one block of the disk, and with the largest size that any list gives it.
-// A limited key chooses the sizes in its lists, and must not make its share look smaller than it is.
+var keySeed = maphash.MakeSeed()
+
+// keyOf returns a key that no sender can make equal for two pieces. A list may name any digest with any size, so with
+// a predictable key, a limited key could have all of its pieces counted as one.
+func keyOf(piece signed.Piece) uint64 { return maphash.Comparable(keySeed, piece) }
+
+// add counts a piece with at least one block of the disk, because even a piece of one byte takes that much.
 func (set pieceSet) add(piece signed.Piece) {
 	const blockSize = 4096
-	key := binary.BigEndian.Uint64(piece.Digest[:])
-	set[key] = max(set[key], piece.Size, blockSize)
+	set[keyOf(piece)] = max(piece.Size, blockSize)
 }
 
-func (set pieceSet) has(piece signed.Piece) bool {
-	return set[binary.BigEndian.Uint64(piece.Digest[:])] != 0
-}
+func (set pieceSet) has(piece signed.Piece) bool { return set[keyOf(piece)] != 0 }
 
 func (set pieceSet) size() (total int64) {
 	for _, size := range set {

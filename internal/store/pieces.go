@@ -31,6 +31,7 @@ import (
 type Pieces struct {
 	cfg      PiecesConfig
 	fetching async.KeyedLock[string] // held while a bundle's pieces are downloaded
+	asking   async.KeyedLock[string] // held while one piece is downloaded, by its name
 
 	// sweeping is held while pieces are deleted, and while a list is added. So a piece that a new list names is either
 	// gone before that list counts its missing pieces, or it stays. Take it before mu.
@@ -142,6 +143,7 @@ func (s *Pieces) Read(piece signed.Piece) ([]byte, error) {
 
 // Put stores a piece of a bundle. The caller has verified that data is the piece's content, and that the bundle's list
 // names it. If the disk is short of space, the error is a *durable.NoRoomError; see MakeRoom.
+// If the store has given up the bundle meanwhile, the error is ErrNoList.
 //
 // After a power cut, a piece is either complete or missing. Call Sync to make sure that it is not missing.
 func (s *Pieces) Put(bundle string, piece signed.Piece, data []byte) error {
@@ -160,6 +162,10 @@ func (s *Pieces) Put(bundle string, piece signed.Piece, data []byte) error {
 			s.abandon(bundle)
 		}
 		return err
+	}
+	if !s.HasList(bundle) { // The sweep for that list may have missed this piece.
+		s.abandon(bundle)
+		return ErrNoList
 	}
 	s.editList(bundle, func(l *list) { l.left = max(l.left-int64(piece.Size), 0) })
 	return nil

@@ -11,11 +11,13 @@ import (
 	"math/rand/v2"
 	"os"
 	"slices"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
 
 	"pace-node/internal/api"
+	"pace-node/internal/async"
 	"pace-node/internal/durable"
 	"pace-node/internal/signed"
 	"pace-node/internal/wire"
@@ -249,6 +251,109 @@ func TestLimitedKeyCannotCollectRoomWithIdleUploads(t *testing.T) {
 			t.Error("both uploads are running")
 		}
 		check(t, voter.push(newBundle(21, 29)))
+	})
+}
+
+func TestLimitedKeyCannotHideTheSizeOfItsPieces(t *testing.T) {
+	b := newBundle(1, 16).by("staging")
+	var shrunk, alike signed.Pieces
+	for i, piece := range b.pieces() {
+		shrunk = append(shrunk, piece, signed.Piece{Digest: piece.Digest, Size: 1})
+		alike = append(alike, signed.Piece{Digest: [32]byte{31: byte(i)}, Size: pieceSize})
+	}
+
+	for name, pieces := range map[string]signed.Pieces{"a second size": shrunk, "similar digests": alike} {
+		voter := newVoter(t)
+		check(t, voter.AddList(b.name, b.owner, []signed.LargeFile{{Pieces: pieces}}))
+		if err := voter.Use(b.name, b.owner); !api.HasCode(err, wire.CodeRefusedByRule) {
+			t.Errorf("%s: got the error %v, want a refusal", name, err)
+		}
+		check(t, voter.push(newBundle(1, 8).by("staging")))
+	}
+}
+
+func TestLimitedKeyCannotCrowdOutAnOperatorsRollback(t *testing.T) {
+	voter := newVoter(t)
+	previous := newBundle(1, 4)
+	check(t, voter.push(previous))
+	check(t, voter.push(newBundle(5, 8)))
+	for first := 11; first < 30; first += 4 {
+		check(t, voter.push(newBundle(first, first+3).by("staging")))
+	}
+	if !voter.hasAll(previous) {
+		t.Error("the operator's previous push has lost its pieces")
+	}
+}
+
+func TestSparePiecesStayAwayFromTheRoomForRootsCopy(t *testing.T) {
+	voter := newVoter(t)
+	previous, current := newBundle(1, 7), newBundle(11, 17)
+	check(t, voter.push(previous))
+	check(t, voter.push(current))
+	if !voter.Fits(previous.name) {
+		t.Error("the previous push does not fit, although it is there")
+	}
+
+	check(t, voter.MakeRoom(current.name, current.pieces().Size()))
+	if voter.Fits(previous.name) {
+		t.Error("the voter would fetch the previous push again, while root copies the current one")
+	}
+}
+
+func TestRestartsDoNotProlongAnAbandonedUpload(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		voter := newVoter(t)
+		check(t, voter.upload(newBundle(1, 9), 5))
+		for _, want := range []int{5, 0} {
+			voter.restart()
+			time.Sleep(uploadLifetime * 2 / 3)
+			check(t, voter.Prune())
+			voter.wantCount(want)
+		}
+	})
+}
+
+func TestDownloadWithoutRoomLeavesNothingBehind(t *testing.T) {
+	b := newBundle(1, 8)
+	voter, learner := newVoter(t), newLearner(t)
+	check(t, voter.push(b))
+	learner.sources = map[string]func(Part) ([]byte, error){"alder": voter.Serve, "birch": voter.Serve}
+	check(t, learner.expect(b))
+
+	learner.cfg.Space = func() (durable.DiskSpace, error) { return durable.DiskSpace{Size: diskSize}, nil }
+	wantNoRoom(t, learner.Fetch(t.Context(), b.name))
+
+	// A piece was still on its way, and now it fits.
+	learner.cfg.Space = voter.cfg.Space
+	_ = learner.Put(b.name, b.pieces()[0], contentOf(1))
+	learner.wantCount(0)
+}
+
+// A new voter fetches several pushes at once, and they may all have the same video.
+func TestCommonPiecesTravelOnce(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		oldVoter, voter := newVoter(t), newVoter(t)
+		check(t, oldVoter.push(newBundle(1, 6)))
+		var requests atomic.Int32
+		voter.sources = map[string]func(Part) ([]byte, error){"alder": func(part Part) ([]byte, error) {
+			requests.Add(1)
+			time.Sleep(time.Second)
+			return oldVoter.Serve(part)
+		}}
+
+		bundles := []bundle{newBundle(1, 5), newBundle(1, 6)}
+		for _, b := range bundles {
+			check(t, voter.expect(b))
+		}
+		async.Parallel(bundles, len(bundles), func(_ int, b bundle) {
+			err := voter.Fetch(t.Context(), b.name)
+			if left, _ := voter.Left(b.name); err != nil || left != 0 {
+				t.Errorf("got the error %v, and %d bytes are left", err, left)
+			}
+		})
+		if requests.Load() != 6 {
+			t.Errorf("6 pieces took %d requests", requests.Load())
+		}
 	})
 }
 

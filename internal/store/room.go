@@ -2,6 +2,7 @@ package store
 
 import (
 	"fmt"
+	"maps"
 	"slices"
 
 	"pace-node/internal/api"
@@ -15,6 +16,8 @@ import (
 // of idle uploads, and those that only a rollback would need. Say a voter keeps three versions of a video, in #41, #42
 // and #43, and all machines have #43. If #44 does not fit, the voter deletes the video of #41, and then that of #42.
 // If #44 would not fit even then, the voter deletes nothing.
+// The spare pieces of limited keys go before all others. So a stolen key cannot crowd out an operator's rollback by
+// pushing again and again.
 
 // space returns the disk space, or the zero value if it is unknown. A write then finds out whether there is room.
 func (s *Pieces) space() durable.DiskSpace {
@@ -35,6 +38,8 @@ func (s *Pieces) MakeRoom(bundle string, extra int64) error {
 	if err != nil {
 		return err
 	}
+	s.editList(bundle, func(l *list) { l.evicted = false })
+
 	checkRoom := func() error { return s.space().CheckRoom(s.cfg.Dir, missing.Size()+extra) }
 	if checkRoom() == nil {
 		return nil
@@ -50,7 +55,14 @@ func (s *Pieces) MakeRoom(bundle string, extra int64) error {
 
 // Fits reports whether a bundle's missing pieces fit on the disk without deleting any others, and still leave room for
 // the missing pieces of the bundles in use.
+//
+// A bundle that has made room does not fit until MakeRoom is called for it. That room may look free, although root is
+// about to fill it with its copy of a large file.
 func (s *Pieces) Fits(bundle string) bool {
+	if l, _ := s.listOf(bundle); l.evicted {
+		return false
+	}
+
 	var needed int64
 	inUse, _ := s.sortByUse(bundle)
 	for _, other := range inUse {
@@ -74,10 +86,13 @@ func (s *Pieces) deleteSpare(bundle string, size int64) {
 		return
 	}
 
-	// The lists stay, so that the pieces can come back from another voter when there is room again.
+	// The lists stay, so that the pieces can come back from another voter for a rollback.
 	defer s.forgetCounts()
 	// Give up one more spare bundle in each round. Begin with none, because there may be pieces that no list names.
 	for givenUp := range len(spare) + 1 {
+		for _, other := range spare[:givenUp] {
+			s.editList(other, func(l *list) { l.evicted = true })
+		}
 		if err := s.sweep(slices.Concat(inUse, spare[givenUp:])); err != nil {
 			return
 		}
@@ -88,11 +103,13 @@ func (s *Pieces) deleteSpare(bundle string, size int64) {
 }
 
 // sortByUse divides the bundles of all lists into those in use, and the spare ones. current counts as in use.
-// The spare bundles are in the order in which they give up their room: idle uploads, and then the oldest pushes.
+// The spare bundles are in the order in which they give up their room: those of limited keys before the others.
+// In each of these groups, idle uploads come first, and then the oldest pushes.
 func (s *Pieces) sortByUse(current string) (inUse, spare []string) {
-	kept, _ := s.keptBundles()
-	lists := s.allLists()
-	for bundle, l := range lists {
+	kept, _ := s.markCommitted()
+	all := s.allLists()
+	lists := maps.Clone(all)
+	for bundle, l := range all {
 		if bundle == current || kept[bundle].Required || l.isUploading() {
 			inUse = append(inUse, bundle)
 			delete(lists, bundle)
@@ -107,7 +124,16 @@ func (s *Pieces) sortByUse(current string) (inUse, spare []string) {
 			delete(lists, k.Bundle)
 		}
 	}
-	return inUse, slices.Concat(byLastUse(lists), pushes)
+
+	var ofLimitedKeys, ofOperators []string
+	for _, bundle := range slices.Concat(byLastUse(lists), pushes) {
+		if all[bundle].owner != "" {
+			ofLimitedKeys = append(ofLimitedKeys, bundle)
+		} else {
+			ofOperators = append(ofOperators, bundle)
+		}
+	}
+	return inUse, slices.Concat(ofLimitedKeys, ofOperators)
 }
 
 // measure returns the bytes of all stored pieces, and of those among them that none of these bundles has.
@@ -169,7 +195,7 @@ func (s *Pieces) abandon(bundle string) {
 	s.sweeping.Lock()
 	defer s.sweeping.Unlock()
 
-	kept, _ := s.keptBundles()
+	kept, _ := s.markCommitted()
 	if _, isKept := kept[bundle]; !isKept {
 		s.dropList(bundle)
 		_ = s.sweepOrphans() // After a failure, the next sweep tries again.
