@@ -33,6 +33,8 @@ const (
 
 	// copyOrderTimeout is how long a voter may take to count its pieces, and to make room for the others.
 	copyOrderTimeout = 10 * time.Second
+	// stragglerWait is how long a batch waits for the other voters, once a majority has answered.
+	stragglerWait = 500 * time.Millisecond
 	// copyWait is the longest that NextPieces waits for the other voters. It asks them every copyPoll meanwhile.
 	copyWait = 2 * time.Second
 	copyPoll = 200 * time.Millisecond
@@ -87,7 +89,7 @@ func (all *pieceUploads) find(ref api.UploadRef, from api.Sender) (pieceUpload, 
 func (s *Service) expectPieces(ctx context.Context, push fleet.Push) (complete bool, err error) {
 	request := api.CopyRequest{Bundle: push.Bundle, LimitedSigner: push.LimitedSigner()}
 	_, ownErr := s.store.ExpectPieces(ctx, push.Bundle, request.LimitedSigner)
-	uncopied, err := s.copyPieces(ctx, request)
+	uncopied, err := s.copyPieces(ctx, request, copyOrderTimeout)
 	switch {
 	case err != nil:
 		return false, err
@@ -104,7 +106,10 @@ func (s *Service) expectPieces(ctx context.Context, push fleet.Push) (complete b
 // copyPieces tells all voters to fetch the pieces that they lack, and returns without waiting for that.
 // uncopied is the bytes that the slowest voter of the fastest majority lacks.
 // If three voters lack 0, 5 and 70 MB, it is 5 MB.
-func (s *Service) copyPieces(ctx context.Context, request api.CopyRequest) (uncopied int64, _ error) {
+// Once a majority has answered, copyPieces waits for the other voters only for patience.
+func (s *Service) copyPieces(
+	ctx context.Context, request api.CopyRequest, patience time.Duration,
+) (uncopied int64, _ error) {
 	ctx, cancel := context.WithTimeout(ctx, copyOrderTimeout)
 	defer cancel()
 
@@ -116,6 +121,7 @@ func (s *Service) copyPieces(ctx context.Context, request api.CopyRequest) (unco
 	// Majority returns early once most voters have everything. Otherwise it waits for every voter, or for the timeout.
 	// Ignore its error, because lefts, failure and refusal say more.
 	voters := s.node.View().Voters()
+	majority := len(voters)/2 + 1
 	const tries = 1
 	_ = async.Majority(ctx, voters, tries, func(ctx context.Context, voter fleet.Member) error {
 		answer, err := api.OrderCopyPieces.Send(ctx, s.node, voter.ID, request)
@@ -130,6 +136,9 @@ func (s *Service) copyPieces(ctx context.Context, request api.CopyRequest) (unco
 			return err
 		}
 		lefts = append(lefts, max(answer.Left, 0))
+		if len(lefts) == majority {
+			time.AfterFunc(patience, cancel)
+		}
 		if answer.Left > 0 {
 			return errStillMissing
 		}
@@ -137,7 +146,7 @@ func (s *Service) copyPieces(ctx context.Context, request api.CopyRequest) (unco
 	})
 
 	const cannotCopy = "cannot copy the bundle to a majority of the voters: "
-	switch majority := len(voters)/2 + 1; {
+	switch {
 	case len(lefts) >= majority:
 		slices.Sort(lefts)
 		return lefts[majority-1], nil
@@ -162,8 +171,14 @@ func (s *Service) NextPieces(ctx context.Context, from api.Sender, ref api.Uploa
 		return api.WantedPieces{}, err
 	}
 
+	// A voter that hangs must not slow the workstation down. But at the end, its answer may complete the majority.
+	patience := stragglerWait
+	if len(missing) == 0 {
+		patience = copyOrderTimeout
+	}
+	uncopied, err := s.copyPieces(ctx, u.CopyRequest, patience)
+
 	// If the workstation has nothing to send, it would only ask again. So wait a moment for the other voters.
-	uncopied, err := s.copyPieces(ctx, u.CopyRequest)
 	for began := time.Now(); len(missing) == 0 && time.Since(began) < copyWait; {
 		if err != nil || uncopied == 0 {
 			break
@@ -171,7 +186,7 @@ func (s *Service) NextPieces(ctx context.Context, from api.Sender, ref api.Uploa
 		if !async.Sleep(ctx, copyPoll) {
 			return api.WantedPieces{}, ctx.Err()
 		}
-		uncopied, err = s.copyPieces(ctx, u.CopyRequest)
+		uncopied, err = s.copyPieces(ctx, u.CopyRequest, patience)
 	}
 	if err != nil {
 		return api.WantedPieces{}, err
@@ -205,6 +220,9 @@ func (s *Service) PutPiece(ctx context.Context, from api.Sender, request api.Pie
 		return api.None{}, err
 	}
 	err = s.store.Pieces.Put(u.Digest, piece, data)
+	if errors.Is(err, store.ErrNoList) {
+		return api.None{}, store.ErrInterrupted
+	}
 	return api.None{}, s.explainDisk(ctx, err, "bundle", s.store.PiecesDir)
 }
 
@@ -236,7 +254,7 @@ func (s *Service) whyGone(ctx context.Context, push *fleet.Push) string {
 func (s *Service) restorePieces(ctx context.Context, push *fleet.Push) error {
 	least := push.LargeSize
 	for progressed := time.Now(); least > 0; {
-		uncopied, err := s.copyPieces(ctx, api.CopyRequest{Bundle: push.Bundle})
+		uncopied, err := s.copyPieces(ctx, api.CopyRequest{Bundle: push.Bundle}, copyOrderTimeout)
 		switch {
 		case err != nil || uncopied == 0:
 			return err

@@ -20,6 +20,8 @@ const (
 	passGap = 250 * time.Millisecond
 	// copyRetry is the wait before a failed download is retried. The push's pieces may be gone from every voter.
 	copyRetry = 30 * time.Second
+	// spareRetry replaces copyRetry for a push that no machine needs. Each try looks for all of its pieces on disk.
+	spareRetry = 10 * time.Minute
 	// idlePassGap is the time between two passes while nothing is missing. Such a pass deletes abandoned uploads.
 	idlePassGap = time.Hour
 	// verifyGap is how often a voter reads all of its pieces, to find those that the disk has damaged.
@@ -33,7 +35,7 @@ type copier struct {
 	mu        sync.Mutex
 	requested map[string]bool      // the uploads that the leader has more pieces of, by the bundle's digest
 	running   map[string]bool      // by the bundle's digest
-	failed    map[string]time.Time // when a bundle's latest download failed; forgotten after copyRetry
+	failed    map[string]time.Time // when a bundle's latest download failed; forgotten after spareRetry
 }
 
 func newCopier() *copier {
@@ -66,15 +68,23 @@ func (c *copier) takeRequests() (bundles []string) {
 }
 
 // begin marks a kept push's download as running. It refuses if one is running already, or has failed a moment ago.
-func (c *copier) begin(bundle string) (begun bool) {
+//
+// A push that no machine needs waits until no other download runs. Otherwise a new voter would fetch its whole history
+// at once, with the memory of ten downloads.
+func (c *copier) begin(push largePush) (begun bool) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	maps.DeleteFunc(c.failed, func(_ string, at time.Time) bool { return time.Since(at) >= copyRetry })
+	maps.DeleteFunc(c.failed, func(_ string, at time.Time) bool { return time.Since(at) >= spareRetry })
 
-	if _, hasFailed := c.failed[bundle]; hasFailed || c.running[bundle] {
+	failedAt, hasFailed := c.failed[push.Digest]
+	mustWait := hasFailed || len(c.running) > 0
+	if push.required {
+		mustWait = time.Since(failedAt) < copyRetry || c.running[push.Digest]
+	}
+	if mustWait {
 		return false
 	}
-	c.running[bundle] = true
+	c.running[push.Digest] = true
 	return true
 }
 
@@ -133,7 +143,7 @@ func (s *Store) updatePieces(ctx context.Context, tasks *sync.WaitGroup) (done b
 			continue
 		}
 		done = false
-		if begun := s.copier.begin(push.Digest); begun {
+		if begun := s.copier.begin(push); begun {
 			tasks.Go(func() { s.copier.end(push.Digest, s.copyPush(ctx, push) != nil) })
 		}
 	}

@@ -104,25 +104,35 @@ func (s *Store) addList(ctx context.Context, b fleet.Bundle, owner string) error
 //
 // If there is no room, the error is a *durable.NoRoomError, or a refusal for a limited key that exceeds its share.
 func (s *Store) ExpectPieces(ctx context.Context, b fleet.Bundle, owner string) (left int64, err error) {
+	if !s.isVoter() { // A hacked leader must not fill the disks of learners with files that nobody has signed.
+		return 0, errors.New("it is not a voter")
+	}
 	if err := s.addList(ctx, b, owner); err != nil {
 		return 0, err
 	}
 	if err := s.Pieces.Use(b.Digest, owner); err != nil {
 		return 0, err
 	}
-	if err := s.Pieces.MakeRoom(b.Digest, 0); err != nil {
-		return 0, err
-	}
 
-	missing, err := s.Pieces.Missing(b.Digest)
-	if err != nil {
-		return 0, err
+	// The leader asks before each batch, so look for all pieces on disk only when the count says that none is left.
+	if left, _ = s.Pieces.Left(b.Digest); left == 0 {
+		missing, err := s.Pieces.Missing(b.Digest)
+		if err != nil {
+			return 0, err
+		}
+		left = missing.Size()
 	}
-	if len(missing) == 0 {
+	if left == 0 {
 		return 0, s.Pieces.Sync() // The leader may commit the push after this answer.
 	}
+
+	if !s.Pieces.Fits(b.Digest) {
+		if err := s.Pieces.MakeRoom(b.Digest, 0); err != nil {
+			return 0, err
+		}
+	}
 	s.copier.request(b.Digest)
-	return missing.Size(), nil
+	return left, nil
 }
 
 // LacksRoom reports whether an error of ExpectPieces says that the bundle does not fit. A retry would not help then.
