@@ -161,15 +161,21 @@ func (s *site) upToDate(machines ...*sim.Machine) sim.Check {
 	}
 }
 
+// largeFile is just too large for a bundle's archive, so it is stored as one piece.
+var largeFile = strings.Repeat("x", signed.MaxSmallFile+1)
+
 func bundleFiles(name string) map[string]string {
-	return map[string]string{"apply": "#!/bin/sh\n", "apply.ps1": "exit 0\n", "files/name": name}
+	return map[string]string{
+		"apply": "#!/bin/sh\n", "apply.ps1": "exit 0\n", "files/name": name, "files/large": largeFile,
+	}
 }
 
 // push uploads a bundle file to the first voter. The learner goes first.
 func (s *site) push(file []byte) {
 	s.Helper()
 	policy := fleet.Policy{Canary: s.learner.ID(), Soak: time.Second, MaxFailures: 2}
-	s.Must(upload.Bundle(s.Context(), s.voter.API().AsAdmin, file, policy, func(int64) {}))
+	readPiece := func(signed.Piece) ([]byte, error) { return []byte(largeFile), nil }
+	s.Must(upload.Push{File: file, Policy: policy, ReadPiece: readPiece}.Send(s.Context(), s.voter.API().AsAdmin))
 }
 
 // lead makes the first voter the leader.
