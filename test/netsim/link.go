@@ -25,6 +25,13 @@ func (n *Net) Route(f func(from, to netip.Addr) *Link) {
 	n.route = f
 }
 
+// SetSpeed changes the BytesPerSecond of a link that is in use.
+func (n *Net) SetSpeed(l *Link, bytesPerSecond int) {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	l.BytesPerSecond = bytesPerSecond
+}
+
 // crossLink delays the size bytes that were just written, if their path has a link. The caller holds net.mu.
 func (c *streamConn) crossLink(size int) {
 	if c.net.route == nil {

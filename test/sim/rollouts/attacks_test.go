@@ -177,7 +177,7 @@ func TestFalseProgressDoesNotStallASite(t *testing.T) {
 		s.do(api.Hold, honest)
 		s.push(large)
 		s.until(time.Minute, func() bool { return polls.Load() > 0 })
-		b.link.BytesPerSecond = 1000
+		b.setSpeed(1000)
 		s.do(api.Release, honest)
 		s.until(10*time.Minute, func() bool { return b.link.Carried() >= largeSize })
 
@@ -213,7 +213,7 @@ func TestFalseClaimsDoNotStallASite(t *testing.T) {
 func TestSlowNeighbourCannotPushLearnersBehindTheVoter(t *testing.T) {
 	run(t, 1, 0, func(s *site) {
 		b := s.addBranch(2)
-		b.link.BytesPerSecond = 0
+		b.setSpeed(0)
 		liar, honest := b.learners[0], b.learners[1]
 		uplinks := map[netip.Addr]*netsim.Link{liar.Addr: {BytesPerSecond: 55_000}}
 		b.route(func(from, _ netip.Addr) *netsim.Link { return uplinks[from] })

@@ -125,11 +125,11 @@ func TestLinkThatIsTooThinForTheSecretsBlocksItsMachine(t *testing.T) {
 		b := s.addBranch(1)
 		far := b.learners[0]
 		s.wantState(plan.UpToDate, far)
-		b.link.BytesPerSecond = 4000
+		b.setSpeed(4000)
 		s.setLarge(5, far.ID())
 		s.Contains(s.wantState(plan.Blocked, far), "secrets")
 
-		b.link.BytesPerSecond = 40_000
+		b.setSpeed(40_000)
 		s.wantState(plan.UpToDate, far)
 	})
 }

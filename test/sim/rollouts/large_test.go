@@ -152,7 +152,7 @@ func (b *branch) copiesCarried() float64 { return float64(b.link.Carried()) / vi
 func TestVideoCrossesALinkOnceAndAChangeCostsLittle(t *testing.T) {
 	run(t, 1, 0, func(s *site) {
 		b := s.addBranch(4)
-		b.link.BytesPerSecond = videoSize / 30
+		b.setSpeed(videoSize / 30)
 		first := withVideo("first", 1)
 		s.rollOutVideo(first)
 		s.wantAtMost("the link", b.copiesCarried(), 1.3)
@@ -270,7 +270,7 @@ func TestPushIsCommittedOnlyWhenMostVotersHaveTheVideo(t *testing.T) {
 func TestDownloadContinuesAfterAPowerCut(t *testing.T) {
 	run(t, 1, 0, func(s *site) {
 		b := s.addBranch(1)
-		b.link.BytesPerSecond = videoSize / 30
+		b.setSpeed(videoSize / 30)
 		learner := b.learners[0]
 		s.pushVideo(withVideo("video", 1))
 		s.until(patience, func() bool { return learner.storedCopies() > 0.6 })
@@ -292,7 +292,7 @@ func TestDownloadContinuesAfterAPowerCut(t *testing.T) {
 func TestFullDiskBlocksOnlyItsMachine(t *testing.T) {
 	run(t, 1, 0, func(s *site) {
 		b := s.addBranch(3)
-		b.link.BytesPerSecond = videoSize / 10
+		b.setSpeed(videoSize / 10)
 		s.pushVideo(withVideo("video", 1))
 
 		// The disk fills up during the download.

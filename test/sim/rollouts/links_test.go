@@ -65,6 +65,8 @@ func (b *branch) route(slower func(from, to netip.Addr) *netsim.Link) {
 	})
 }
 
+func (b *branch) setSpeed(bytesPerSecond int) { b.TCP.SetSpeed(&b.link, bytesPerSecond) }
+
 // isolate keeps the branch's machines from reaching each other.
 func (b *branch) isolate() {
 	b.TCP.Firewall(func(from netip.Addr, to netip.AddrPort) bool {
@@ -119,7 +121,7 @@ func TestThinLinkStaysUsableAndDelaysNoOtherSite(t *testing.T) {
 func TestVerySlowDownloadIsNotStuck(t *testing.T) {
 	run(t, 1, 0, func(s *site) {
 		b := s.addBranch(1)
-		b.link.BytesPerSecond = 2000
+		b.setSpeed(2000)
 		s.push(change{name: "huge", padding: 12 * 60 * b.link.BytesPerSecond})
 
 		s.wait(11 * time.Minute)

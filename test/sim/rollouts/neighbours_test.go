@@ -43,7 +43,7 @@ func TestLabelOverridesTheSite(t *testing.T) {
 func TestVoterServesItsOwnSite(t *testing.T) {
 	run(t, 2, 0, func(s *site) {
 		b := s.addBranch(3)
-		b.link.BytesPerSecond = 0
+		b.setSpeed(0)
 		s.leader().MakeVoter(b.learners[0].Machine)
 		_, release := b.seed()
 		release()
