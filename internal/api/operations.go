@@ -152,6 +152,8 @@ var (
 	Withdraw    = declare("withdraw", Member, Change, Handlers.Withdraw)
 	HandOver    = declare("hand-over", Admin, Change, Handlers.HandOver)
 	Set         = declare("set", Admin, Change, Handlers.Set)
+
+	CheckVoter = declare("check-voter", Admin, OnLeader, Handlers.CheckVoter)
 )
 
 // FleetHandlers answers the operations above. Package membership/leader implements it.
@@ -167,6 +169,8 @@ type FleetHandlers interface {
 	HandOver(context.Context, Sender, MachineRef) (Done, error)
 	// Set changes a setting of the fleet.
 	Set(context.Context, Sender, SetRequest) (Done, error)
+	// CheckVoter fails until a machine's promotion is complete, in the fleet's state and on that machine.
+	CheckVoter(context.Context, Sender, MachineRef) (Done, error)
 }
 
 // Operations that show and control provisioning: the work queue that runs the helper for each machine.

@@ -138,7 +138,7 @@ func promote(s *session.Session, f *session.Fleet, members []member, address str
 		}
 		revision = done.Revision
 	}
-	if err := awaitVoters(s, f, members, revision); err != nil {
+	if err := awaitVoters(s, f, members); err != nil {
 		return err
 	}
 
@@ -167,30 +167,27 @@ func promote(s *session.Session, f *session.Fleet, members []member, address str
 }
 
 // awaitVoters waits until the promoted members vote. Until then, the fleet does not survive the loss of another voter.
-// revision is the version of the fleet's state that has the promotions. Answers from an older state are ignored.
-func awaitVoters(s *session.Session, f *session.Fleet, members []member, revision uint64) error {
+func awaitVoters(s *session.Session, f *session.Fleet, members []member) error {
 	const timeout = time.Minute
 
-	voters := api.MachineQuery{Filters: []string{string(fleet.RoleVoter)}}
 	for began := time.Now(); time.Since(began) < timeout; {
-		if now, err := s.List(voters); err == nil && now.View.Revision >= revision {
-			// Keep only the members that do not vote yet.
-			members = slicesx.Filter(members, func(m member) bool {
-				votes := func(other member) bool { return other.ID == m.ID && other.Role == fleet.RoleVoter }
-				return !slices.ContainsFunc(now.Members, votes)
-			})
+		var waiting []member
+		for _, m := range members {
+			if _, err := session.Call(s, api.CheckVoter, api.MachineRef{ID: m.ID}); err != nil {
+				waiting = append(waiting, m)
+			}
 		}
+		members = waiting
 		if len(members) == 0 {
 			return nil
 		}
-		pause := watchPoll + time.Duration(f.Summary.Machines)*time.Millisecond // A larger fleet is asked less often.
-		if !async.Sleep(s.Ctx, pause) {
+		if !async.Sleep(s.Ctx, watchPoll) {
 			break
 		}
 	}
 
 	return &api.Failure{Code: "promotion-stalled", Exit: config.ExitFailed,
-		Reason: "not a voter yet: " + ui.List(slicesx.Map(members, f.Name)) + ". The leader keeps trying",
+		Reason: "not working as a voter yet: " + ui.List(slicesx.Map(members, f.Name)) + ". The leader keeps trying",
 		Remedy: "Check that the machine is online and that TCP port 6680 is open. For details, run: pacectl status"}
 }
 

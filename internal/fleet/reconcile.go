@@ -32,6 +32,7 @@ type PromotionReport struct {
 	Endpoint        string `json:"endpoint"`        // of that port
 	RaftRevision    uint64 `json:"counted"`         // its revision in raft's log
 	LearnerRevision uint64 `json:"followed"`        // its revision as a learner
+	Complete        bool   `json:"complete"`        // it runs as a voter, and knows the leader
 }
 
 // Progress is how far a promotion has come.

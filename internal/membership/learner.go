@@ -157,6 +157,7 @@ func (r *Replica) advancePromotion(ctx context.Context, status *Status) error {
 // PromotionReport tells the leader how far this machine's promotion has come.
 func (status *Status) PromotionReport() fleet.PromotionReport {
 	report := fleet.PromotionReport{LearnerRevision: status.Fleet.Revision(), Endpoint: status.Endpoints.Raft}
+	report.Complete = status.Mode == formation.Voter && status.HasLeader()
 	if port := status.Replica.port.Load(); port != nil {
 		report.Open = true
 		report.RaftRevision = port.raft.Revision()

@@ -57,6 +57,33 @@ func (t *Term) promoteLearner(ctx context.Context, learner fleet.Member, request
 	return "", refuse(problem)
 }
 
+// CheckVoter fails until a machine's promotion is complete.
+//
+// The fleet's state is not enough evidence. Say it calls birch a voter. birch takes a moment to learn that, and until
+// then it refuses "pacectl push --via=birch" as a learner does. So the leader asks birch itself.
+func (s *Service) CheckVoter(ctx context.Context, _ api.Sender, r api.MachineRef) (api.Done, error) {
+	return s.change(ctx, func(ctx context.Context, t *Term) (string, error) {
+		name := t.manager.Status().NameOf(r.ID)
+		if !t.runsAsVoter(ctx, r.ID) {
+			return "", api.Refuse(name+" is not a voter yet", "")
+		}
+		return name + " is a voter.", nil
+	})
+}
+
+// runsAsVoter reports whether both the fleet's state and the member itself say that it is a voter.
+func (t *Term) runsAsVoter(ctx context.Context, id string) bool {
+	member, _ := t.manager.View().Member(id)
+	if member.Role != fleet.RoleVoter {
+		return false
+	}
+	if id == t.manager.ID {
+		return true
+	}
+	report, err := membership.AskStatus(ctx, t.manager, member, api.GetPromotion, api.None{})
+	return err == nil && report.Complete
+}
+
 // fleetEndpointAt returns the learner's fleet port on the host of consensusEndpoint.
 // For example, 10.0.0.2:6680 becomes 10.0.0.2:6674.
 // If either endpoint is invalid, it returns the fleet endpoint that the learner has announced.

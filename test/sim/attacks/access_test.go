@@ -17,7 +17,7 @@ const (
 		machines report-facts`
 	voterMay = `output own-output full-machines full-audit copy-facts
 		joins approve reject clear-joins start-auto-approve stop-auto-approve
-		create-invite use-invite revoke-invite admit-learner promote demote remove hand-over set
+		create-invite use-invite revoke-invite admit-learner promote demote remove hand-over set check-voter
 		label label-signing set-secret remove-secret secrets store-secret-file secret-file
 		run upload-folder deliver-folder add-signers survey-signers
 		queue queue-entry try-helper reapply push next-pieces put-piece pause resume verdict hold release

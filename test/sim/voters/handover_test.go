@@ -10,8 +10,31 @@ import (
 	"pace-node/internal/cli"
 	"pace-node/internal/config"
 	"pace-node/internal/fleet"
+	"pace-node/internal/formation"
 	"pace-node/test/sim"
 )
+
+func TestPromoteEndsOnlyOnceTheMachineRunsAsAVoter(t *testing.T) {
+	sim.Run(t, func(s *sim.Sim) {
+		a, b, c := s.ThreeVoters()
+		promote := func(m *sim.Machine) int {
+			node := s.Leader(a, b, c).API()
+			env := cli.Env{Host: sim.Workstation{}, Node: node.AsAdmin, Stdout: io.Discard, Stderr: io.Discard}
+			return cli.Run(s.Context(), env, []string{"promote", m.Name, "--state-dir=" + s.TempDir()})
+		}
+
+		healthy := a.AddLearner()
+		s.Equal(promote(healthy), config.ExitOK)
+		s.Now(healthy.Is(formation.Voter))
+
+		// The fleet records this machine as a voter, but the machine cannot save its new role.
+		stuck := a.AddLearner()
+		stuck.BreakDisk(sim.DiskFull)
+		s.Equal(promote(stuck), config.ExitFailed)
+		s.Equal(a.Entry(stuck).Role, fleet.RoleVoter)
+		s.Now(stuck.Is(formation.Learner))
+	})
+}
 
 func TestPromoteLeaderFailsUnlessTheVoterLeads(t *testing.T) {
 	for name, fault := range map[string]sim.DiskFault{
