@@ -48,7 +48,7 @@ type record struct {
 	Stamp   stamp  `json:"stamp"`
 	// Spoiled means that the file was touched through the folder of another attempt. See claimLargeFiles.
 	Spoiled bool `json:"spoiled,omitempty"`
-	// Failure is set if a spoiled file has lost its signed bytes. So no later check copies gigabytes in vain.
+	// Failure is set if a spoiled file has lost its signed bytes. A later check then fails without copying it.
 	Failure string `json:"failure,omitempty"`
 }
 
