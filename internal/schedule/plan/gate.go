@@ -191,7 +191,10 @@ func (p *Plan) noteAwaitedCanary(m *machine) {
 		limitedSigner := p.rollout.Push(deployment.AttemptPush).LimitedSigner()
 		waiting := canary{machine: m, limitedSigner: limitedSigner, waitsToReboot: true}
 		for _, part := range deployment.Carried {
-			if part.IsCanary() {
+			// A canary does not reboot for a stopped change, so nobody waits for that. Say birch took over from alder,
+			// and failed. alder now waits for birch's retry to end the stop, so birch must not wait for alder.
+			isStopped := m.leftOut[part.Change] != nil
+			if part.IsCanary() && !isStopped {
 				p.canaries[part.Change] = append(p.canaries[part.Change], waiting)
 			}
 		}

@@ -108,6 +108,11 @@ func TestSequences(t *testing.T) {
 			{"inuse all; push all ok reboot; run; hold d1; run", "later; #1: " + all},
 			{"release d1; back all; run", "succeeds; #2: " + all},
 		},
+		"a retry does not wait for a canary whose reboot is stopped": {
+			{"inuse all; push all ok reboot; run; push all ok; run; hold d1", "later; #1: " + all},
+			{"secret b all all; run", "fails; #1: v1 v2 v3 w1 w2 w3 w4 d1 d2! d3"},
+			{"release d1; secret b all ok; run", "later; #1: d1; #3: v1 v2 v3 w1 w2 w3 w4 d2 d3"},
+		},
 		"a voter that is ready to reboot does not wait for the learners behind it": {
 			{"away all; back role=ctl; inuse all; push all ok reboot; run", "later; #1: " + all},
 			{"back all; run", "succeeds; #2: " + all},
