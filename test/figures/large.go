@@ -115,6 +115,28 @@ var rollout = measurement{
 	},
 }
 
+// smallPush pushes a script and five configuration files to 50 machines, five times over.
+var smallPush = measurement{
+	rows:   []row{{"small-push-time", seconds, 0}},
+	rounds: 1,
+	measure: func(r *run) {
+		leader, key := r.trustingFleet(r.size(50, 3))
+		site := lab.TempDir(r)
+		lab.Script(r, site+"/apply", "test -s 0.conf")
+
+		for push := range r.size(5, 1) {
+			for file := range 5 {
+				line := fmt.Sprintf("setting-%d = %d\n", file, push)
+				lab.WriteFile(r, fmt.Sprintf("%s/%d.conf", site, file), strings.Repeat(line, 100))
+			}
+			r.time("small-push-time", func() {
+				leader.Run("push", site, "--key="+key, "--soak=0")
+				leader.AwaitFleet("has rolled out the bundle", lab.Fleet.AllHaveBundle)
+			})
+		}
+	},
+}
+
 // stagger keeps the busy phases of two side-by-side benchmarks apart.
 var stagger sync.Mutex
 

@@ -13,7 +13,7 @@ import (
 func TestEveryMeasurementRuns(t *testing.T) {
 	for _, only := range []string{
 		"^start", "^join", "^power-on-30", "^failover", "^idle", "^rollout", "^(provision|leader-of)-1000",
-		"^learners-1000-", "^change", "^run-", "^watch", "^quiet", "^site", "^ssh", "^large", "^link",
+		"^learners-1000-", "^change", "^run-", "^watch", "^quiet", "^site", "^ssh", "^large", "^link", "^small-push",
 	} {
 		t.Run(only, func(t *testing.T) {
 			t.Parallel()

@@ -58,7 +58,7 @@ func measurements() []measurement {
 		largeChange, failover, idle, watchTraffic, thinLink,
 		isolatedSite, idleTraffic, offline, // in the background
 		largeSite, fastLink, starting, joining, powerOn(30, 1), powerOn(100, 3), startOnly(100),
-		rollout, smallChange, runAgainstSSH, loginAgainstJump, runOnMany,
+		smallPush, rollout, smallChange, runAgainstSSH, loginAgainstJump, runOnMany,
 		crowd(100), crowd(400), crowd(1000), learners(1000), learners(5000), learners(10000), commands,
 	}
 }
