@@ -12,8 +12,6 @@ export GOFLAGS += -trimpath
 VERSION      ?= $(shell git describe --tags --always --dirty 2>/dev/null | sed 's/^v//' || echo 0.0.0)
 LDFLAGS      := -s -w -X pace-node/internal/version.Version=$(VERSION)
 PLATFORMS    := linux-amd64 linux-arm64 linux-arm windows-amd64 windows-arm64 darwin-amd64 darwin-arm64
-# These packages start no goroutines, so the race detector has nothing to find in them.
-SEQUENTIAL   := wire|identity|discovery|formation|enroll|fleet|queue|doctor|archtest|local|statedir|pack|plan|tracker
 LINT         := $(CURDIR)/build/tools/golangci-lint
 
 .PHONY: help build $(PLATFORMS) test race race-all cover lint vet e2e test-arm page bench-page screenshots demo demo-check bench sim fuzz figures freeze docs clean vuln packages deb rpm msi pkg pacectl release rename-module acceptance lint-packages test-packages
@@ -57,16 +55,22 @@ RACE = PACE_SIM_SEEDS=1 CGO_ENABLED=1 test/run.sh -vet=off -race -gcflags='crypt
 	-cpu 1 -timeout 30m
 packages_except = $$(go list ./... | sed "s|^$$(go list -m)|.|" | grep -vE '/($(1))$$')
 
-# These packages take the same code through many variations. "make race" runs only a sample of four of them.
-REPETITIVE  := cmd/pace-node|compat|sim/(attacks|joining|network|recovery|rollouts|runs|scale|voters)
+# These packages start no goroutines, so the race detector has nothing to find in them.
+SEQUENTIAL  := wire|identity|discovery|formation|enroll|fleet|queue|doctor|archtest|local|statedir|pack|plan|tracker
+SEQUENTIAL  := $(SEQUENTIAL)|api|config|durations|invite|succession|selector|signed|suggest|checksettings
+SEQUENTIAL  := $(SEQUENTIAL)|docs/.*|packaging/.*|test/packages
+# These packages take the same code through many variations. "make race" runs only a sample of their tests.
+REPETITIVE  := cmd/pace-node|compat|sim/.*
+SAMPLED     := ./cmd/pace-node $(addprefix ./test/sim/,provisioning rollouts runs scenarios voters)
 RACE_SAMPLE := Random|NewLeader|CrossesALink|ServesOnlyAFew|DeferredMachinesDelay|EachMachineHasAResult
-RACE_SAMPLE := $(RACE_SAMPLE)|NextLeader|HandsOver|TestScripts/^(fleet|output|push|run|use)$$
-# These tests check limits with large amounts of data. Smaller tests in their packages start the same goroutines.
-BULKY       := ThousandMachinesJoin|OneKeyCannotFillMemory|HostileSnapshots
+RACE_SAMPLE := $(RACE_SAMPLE)|NextLeader|HandsOver|FormsDespiteFaults|Overload|TestScripts/^(fleet|push|run|use)$$
+# These tests are slow with the race detector. Faster tests in their packages start the same goroutines.
+SLOW        := ThousandMachinesJoin|OneKeyCannotFillMemory|HostileSnapshots|LongLogKeeps
+SLOW        := $(SLOW)|KeyWithPassphrase|Commands.*Exist
 
 race: ## run the unit tests and a sample of the others with the race detector (needs a C compiler)
-	$(RACE) -skip '$(BULKY)' $(call packages_except,$(SEQUENTIAL)|$(REPETITIVE))
-	$(RACE) -run '$(RACE_SAMPLE)' ./cmd/pace-node ./test/sim/rollouts ./test/sim/runs ./test/sim/voters
+	$(RACE) -skip '$(SLOW)' $(call packages_except,$(SEQUENTIAL)|$(REPETITIVE))
+	$(RACE) -run '$(RACE_SAMPLE)' $(SAMPLED)
 
 race-all: ## run all tests with the race detector; takes about ten minutes
 	$(RACE) $(call packages_except,$(SEQUENTIAL))
