@@ -39,17 +39,23 @@ for file in /etc/apt/sources.list /etc/apt/sources.list.d/debian.sources; do
 done
 # Install Debian in the background while the packages build.
 bootstrap=
+windows=
+trap 'kill $bootstrap $windows 2>/dev/null || :' EXIT
 if [ "$(cat "$cache/rootfs.of" 2>/dev/null)" != "$suite $include" ] || [ ! -d "$cache/rootfs" ]; then
 	rm -rf "$cache/rootfs" "$cache/rootfs.tmp" "$cache/rootfs.of"
 	mmdebstrap --variant=minbase --include="$include" --aptopt='Apt::Install-Recommends false' \
 		"$suite" "$cache/rootfs.tmp" ${sources:+"$sources"} &
 	bootstrap=$!
-	trap 'kill $bootstrap 2>/dev/null || :' EXIT
 fi
 
 cd "$root/installer"
 go build -o ../build/tools/ ./cmd/mkpackages ./cmd/mkmsi
 cd ..
+
+# Compression uses one processor, so the Windows packages build meanwhile.
+test/packages/wine/prepare.sh "$cache/wineprefix" &
+windows=$!
+
 make_packages() { build/tools/mkpackages -root . -arch amd64 "$@"; }
 make_packages -version 0.0.1 -out "$work/0.0.1"
 make_packages -version 0.0.2 -out "$work/0.0.2"
@@ -61,11 +67,12 @@ dpkg-deb -R "$work"/0.0.2/*.deb "$work/unpacked"
 dpkg-deb -Znone -b "$work/unpacked" "$work"/0.0.2/*.deb
 
 go test -c -tags packages -o "$work/acceptance" ./test/acceptance
-test/packages/wine/prepare.sh "$cache/wineprefix"
 
+wait $windows
+windows=
 if [ -n "$bootstrap" ]; then
 	wait $bootstrap
-	trap - EXIT
+	bootstrap=
 	mv "$cache/rootfs.tmp" "$cache/rootfs"
 	echo "$suite $include" >"$cache/rootfs.of"
 fi
