@@ -28,8 +28,10 @@ const (
 	// The leader asks for pieces in batches, and the other voters copy each batch when the next one begins. A batch
 	// takes about batchTime. So if the leader fails, little more than that much of the upload is lost.
 	batchTime = 5 * time.Second
-	minBatch  = 4   // pieces; also the size of the first batch
-	maxBatch  = 256 // about 64 MB
+	minBatch  = 4 // pieces; also the size of the first batch
+	// maxBatch keeps the leader's answer far below wire.MaxAnswer. It must not make batches short on a fast link,
+	// because before each batch the leader looks for all pieces on disk. For 16 GiB, that takes about a second.
+	maxBatch = 4096
 
 	// copyOrderTimeout is how long a voter may take to count its pieces, and to make room for the others.
 	copyOrderTimeout = 10 * time.Second
