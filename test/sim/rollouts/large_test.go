@@ -289,6 +289,21 @@ func TestDownloadContinuesAfterAPowerCut(t *testing.T) {
 	})
 }
 
+func TestDownloadOfAVideoContinuesUnderANewLeader(t *testing.T) {
+	run(t, 3, 0, func(s *site) {
+		b := s.addBranch(1)
+		b.setSpeed(videoSize / 30)
+		learner, first := b.learners[0], s.leader()
+		s.pushVideo(withVideo("video", 1))
+		s.until(patience, func() bool { return learner.storedCopies() > 0.6 })
+
+		first.Crash()
+		s.Equal(learner.storedCopies() < 1, true)
+		s.wantState(plan.UpToDate, learner)
+		s.wantAtMost("the link", b.copiesCarried(), 1.3)
+	})
+}
+
 func TestFullDiskBlocksOnlyItsMachine(t *testing.T) {
 	run(t, 1, 0, func(s *site) {
 		b := s.addBranch(3)
