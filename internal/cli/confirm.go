@@ -26,6 +26,7 @@ import (
 	"pace-node/internal/cli/workstation"
 	"pace-node/internal/config"
 	"pace-node/internal/display"
+	"pace-node/internal/fleet/follow"
 	"pace-node/internal/identity"
 	"pace-node/internal/membership/succession"
 	"pace-node/internal/schedule/plan"
@@ -39,6 +40,9 @@ const (
 	// followTime is how long the command waits for machines that are connected, but do not follow yet.
 	followTime  = 30 * time.Second
 	surveyPause = time.Second
+	// forgetTime is how long a machine may still believe in a leader that is lost. A learner that follows another voter
+	// hears of the leader's silence up to one heartbeat late.
+	forgetTime = follow.SilenceLimit + follow.HeartbeatEvery
 )
 
 // confirmOptions are the flags of recover --confirm.
@@ -75,8 +79,10 @@ func confirmRecovery(s *session.Session, options confirmOptions) error {
 	if err := checkConfirmedFleet(s, survey.FleetID, options.fleetID); err != nil {
 		return err
 	}
-	if err := checkRivals(survey, options.force); err != nil {
-		return err
+	if !options.force {
+		if survey, err = c.ruleOutRivals(survey); err != nil {
+			return err
+		}
 	}
 	// restored is nil unless the voter was restored from a backup. Its methods accept nil.
 	restored, err := findRestoredVoter(s, voter.MachineID())
@@ -129,17 +135,30 @@ func checkConfirmedFleet(s *session.Session, claimed, typedID string) error {
 	})
 }
 
-// checkRivals refuses to confirm while there is a rival, unless force is set. A rival is a machine outside the
-// recovered fleet that still has a leader, or is a voter with a newer state. Its fleet may be the better one to keep.
-func checkRivals(survey *api.RecoverySurvey, force bool) error {
-	if len(survey.Rivals) == 0 || force {
-		return nil
+// ruleOutRivals returns a survey without rivals, or refuses to confirm. A rival is a machine outside the recovered
+// fleet that still has a leader, or is a voter with a newer state. Its fleet may be the better one to keep.
+//
+// Say the voter alder is lost, and a script recovers the fleet on birch within ten seconds. cedar then still names
+// alder as its leader. So a rival counts only in a second survey, after it has had time to notice such a loss.
+func (c *confirmer) ruleOutRivals(first *api.RecoverySurvey) (*api.RecoverySurvey, error) {
+	if len(first.Rivals) == 0 {
+		return first, nil
 	}
 
-	first := survey.Rivals[0]
-	return ui.Refusal("refused-by-rule",
+	c.session.UI.Progress("%s is outside the recovered fleet, and %s. That may be out of date. Asking again in %s.",
+		display.Word(first.Rivals[0].Name), first.Rivals[0].Why, forgetTime)
+	if !async.Sleep(c.session.Ctx, forgetTime) {
+		return nil, c.session.Ctx.Err()
+	}
+
+	second, err := c.survey()
+	if err != nil || len(second.Rivals) == 0 {
+		return second, err
+	}
+	rival := second.Rivals[0]
+	return nil, ui.Refusal("refused-by-rule",
 		"If that is your working fleet, keep using it. To give it up, or if you do not know it, add --force.",
-		"nothing was signed, because %s is outside the recovered fleet, and %s", display.Word(first.Name), first.Why)
+		"nothing was signed, because %s is outside the recovered fleet, and %s", display.Word(rival.Name), rival.Why)
 }
 
 func confirmationQuestion(survey *api.RecoverySurvey) []string {

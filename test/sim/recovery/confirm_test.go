@@ -87,7 +87,6 @@ func TestALearnerTakesOver(t *testing.T) {
 
 			takeOver(s, heir, x.voter)
 			s.Within(searchTime, func() bool { return heir.Recover() == nil })
-			s.Soon(func() bool { return !kiosk.API().Status().HasLeader() }) // Until then, it counts as a rival.
 			x.mustConfirm(config.ExitDeferred, heir)
 			s.Now(kiosk.Follows(heir))
 

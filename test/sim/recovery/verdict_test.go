@@ -33,6 +33,36 @@ func TestAVoterWithoutALeaderCannotBeConfirmed(t *testing.T) {
 	})
 }
 
+// A learner believes in a lost leader for some seconds. That must not stop an operator or a script that is quick.
+func TestConfirmWorksRightAfterTheLeaderIsLost(t *testing.T) {
+	for name, lose := range map[string]func(x *shops) (heir *sim.Machine){
+		"a learner restarts and recovers": func(x *shops) *sim.Machine {
+			heir := x.addLearner(x.voter)
+			x.voter.Crash()
+			heir.Restart()
+			x.Must(heir.Recover())
+			return heir
+		},
+		"the voter is switched off long after a restore": func(x *shops) *sim.Machine {
+			heir := x.restoreAt(sim.Addr(150), x.voter.Backup())
+			time.Sleep(searchTime)
+			x.voter.Crash()
+			return heir
+		},
+	} {
+		sim.Sub(t, name, func(s *sim.Sim) {
+			x := newShops(s)
+			learner := x.addLearner(x.voter)
+			heir := lose(x)
+			s.Now(func() bool { return learner.API().Status().HasLeader() })
+
+			_, output := x.confirm(heir, heir)
+			s.Contains(output, "follow "+heir.Name)
+			s.Now(learner.Follows(heir))
+		})
+	}
+}
+
 func TestConfirmIsUnfinishedWhileAMachineWaitsForApproval(t *testing.T) {
 	sim.Run(t, func(s *sim.Sim) {
 		x := newShops(s)
@@ -42,7 +72,6 @@ func TestConfirmIsUnfinishedWhileAMachineWaitsForApproval(t *testing.T) {
 		x.voter.Crash()
 
 		voter := x.restoreAt(x.voter.Addr, backup)
-		time.Sleep(time.Minute) // Until then, the machines believe that they have a leader.
 		s.Must(voter.Confirm(x.ops))
 		s.Within(searchTime, late.WaitsAt(voter))
 		s.Contains(x.mustConfirm(config.ExitDeferred, voter), "approve")

@@ -179,7 +179,6 @@ func TestConfirmSignsTheRestoredVotersLabelsAndNamesNewerData(t *testing.T) {
 		s.rollOut(v2)
 
 		s.restore(backup)
-		s.wait(time.Minute) // Until then, the learner believes that it has a leader.
 		output := s.wantExit(s.pacectl("recover", "--yes", "--key="+s.key.File,
 			"--confirm="+alder.Key().String(), "--fleet-id="+alder.FleetID()), 0)
 		s.Contains(output, "role=server", "secret set password --to="+alder.ID(), "push #2", "rollout resume")
