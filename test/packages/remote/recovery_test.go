@@ -6,6 +6,8 @@ package remote
 // disk. The test only reads files there.
 
 import (
+	"os"
+
 	"pace-node/test/packages/kit"
 )
 
@@ -103,6 +105,13 @@ func (w *world) reinstall(h *kit.Host) (oldID string) {
 func (w *world) confirm(key, fleetID string) (wait func() kit.Result) {
 	command := "pacectl recover --yes --confirm=" + key + " --via=voter --fleet-id=" + fleetID
 	w.does("rm -f confirm.*; (" + command + "; echo $? >confirm.status) >confirm.log 2>&1 </dev/null &")
+	t := w.t
+	t.Cleanup(func() { // If the command has refused, the test times out elsewhere. So show what it has said.
+		if t.Failed() {
+			output, _ := os.ReadFile(w.workstation.Path("/home/alice/confirm.log"))
+			t.Logf("the output of recover --confirm:\n%s", output)
+		}
+	})
 
 	return func() kit.Result {
 		w.workstation.Until("test -s /home/alice/confirm.status")
