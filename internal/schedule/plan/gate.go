@@ -61,6 +61,7 @@ const allGroups = "all" // No group has this name.
 // canary is a machine that tries a change first in its group, and has no result yet.
 type canary struct {
 	*machine
+	triesIn       string // the group of the attempt with which it tries the change
 	limitedSigner string // of the push with which it tries the change
 	waitsToReboot bool   // otherwise it applies, or is about to
 }
@@ -189,7 +190,7 @@ func (p *Plan) noteAwaitedCanary(m *machine) {
 	replaced := deployment.Hold.On && m.Answers
 	if deployment.IsWaitingCanary() && !replaced {
 		limitedSigner := p.rollout.Push(deployment.AttemptPush).LimitedSigner()
-		waiting := canary{machine: m, limitedSigner: limitedSigner, waitsToReboot: true}
+		waiting := canary{machine: m, triesIn: deployment.Group, limitedSigner: limitedSigner, waitsToReboot: true}
 		for _, part := range deployment.Carried {
 			// A canary does not reboot for a stopped change, so nobody waits for that. Say birch took over from alder,
 			// and failed. alder now waits for birch's retry to end the stop, so birch must not wait for alder.
@@ -307,10 +308,10 @@ func (p *Plan) noteLearner(m *machine, note func(*flight)) {
 	}
 }
 
-// attemptGroup returns the group that m's open, deferred or next attempt counts for.
-// An attempt that has begun keeps the group that m had at the grant, even if m's role label has changed since.
+// attemptGroup returns the group that m's open or next attempt counts for.
+// An open attempt keeps the group that m had at the grant, even if m's role label has changed since.
 func (m *machine) attemptGroup() string {
-	if m.status == applying || m.Deployment.RebootDue {
+	if m.status == applying {
 		return m.Deployment.Group
 	}
 	return m.group
@@ -338,7 +339,7 @@ func (p *Plan) reserve(m *machine) {
 		}
 		family.busy[group]++
 		if part.IsCanary() {
-			running := canary{machine: m, limitedSigner: m.push.LimitedSigner()}
+			running := canary{machine: m, triesIn: group, limitedSigner: m.push.LimitedSigner()}
 			p.canaries[part.Change] = append(p.canaries[part.Change], running)
 		}
 	}

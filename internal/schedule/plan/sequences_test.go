@@ -170,6 +170,11 @@ func TestSequences(t *testing.T) {
 		"a canary that waits to reboot leaves its push before another machine takes over": {
 			{"push env=staging ok reboot; inuse all; run; label d3 env=prod; run", "later; #1: " + all},
 		},
+		"a canary that waits to reboot counts towards the half of its new group": {
+			{"join n1 env=staging role=db; run; inuse all; push d3 ok reboot; run", "later; #1: " + all + " n1"},
+			{"back all; label all role=web; push env=staging ok canary=w1; run",
+				"succeeds; #1: " + production + "; #3: w1 d3 n1"},
+		},
 		"a chosen canary that cannot download is named": {
 			{"sick d1; push all ok; run; fulldisk d1; push all ok canary=d1; run",
 				"waits; #1: v1 v2 v3 w1 w2 w3 w4 d1! d2 d3"},

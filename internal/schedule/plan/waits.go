@@ -110,7 +110,7 @@ func (c canary) delays(m *machine, part fleet.Part, worksNowhere bool) bool {
 	case worksNowhere: // The first canary goes alone.
 		return true
 	case part.IsCanary(): // After the first canary, each group has its own canary. These run at the same time.
-		return c.attemptGroup() == m.group
+		return c.triesIn == m.group
 	}
 	// The change works in m's group. Another group's canary can still stop the change, so m waits for that canary.
 	// The exception is a canary that waits to reboot, because that can take many hours.
