@@ -253,6 +253,9 @@ func (p *Plan) consider(m *machine) {
 		if !needsOperator {
 			p.noteLearner(m, func(f *flight) { f.expected = m })
 		}
+		if !needsOperator && p.mayBeOnTime(m) { // Other learners may overtake m, but voters may not.
+			p.noteLearner(m, func(f *flight) { f.learner = m })
+		}
 		return
 	}
 

@@ -195,6 +195,14 @@ func TestSequences(t *testing.T) {
 			{"repush all 1; run; sick all; push role=db ok large; ticks 6; elect; run",
 				"fails; #2: v1 v2 v3 w1 w2 w3 w4 d1! d2 d3"},
 		},
+		"a voter whose group has the files waits for the learners' first downloads": {
+			{"hold v1; push env=prod ok large; run", "succeeds; #1: v1 w1 d3; #2: v2 v3 w2 w3 w4 d1 d2"},
+			{"repush all 1; release v1; run", "succeeds; #3: " + all},
+		},
+		"a voter whose group has the files does not wait for ever for those downloads": {
+			{"hold v1; push env=prod ok large; run; trickle env=staging; repush all 1; release v1; run",
+				"waits; #1: w1 d3; #3: " + production},
+		},
 		"a download that never ends delays a large push only for a while": {
 			{"trickle d1; push all ok large; ticks 15", "waits; #1: " + all},
 			{"run", "waits; #1: d1; #2: v1 v2 v3 w1 w2 w3 w4 d2 d3"},

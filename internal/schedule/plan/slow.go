@@ -66,6 +66,16 @@ func (p *Plan) isSlow(m *machine) bool {
 	return m.downloadsLong() && m.downloadTime() >= slowFactor*p.usualTime(m)
 }
 
+// mayBeOnTime reports whether m's download could still turn out to be no slower than usual. That is so while none of
+// its peers is ready, up to slowFactor times the estimate.
+//
+// Say production has a video, apart from the voter oak, and the next push gives the same files to all machines.
+// oak is no canary, and has the video at once. It still waits for the learners in staging, which race to be ready.
+func (p *Plan) mayBeOnTime(m *machine) bool {
+	_, measured := p.Usual[m.peers()]
+	return !measured && m.downloadTime() < slowFactor*estimatedTime(m.push)
+}
+
 // usualTime returns how long m's download should take. It is 0 while the peers still race to be the first one ready.
 func (p *Plan) usualTime(m *machine) time.Duration {
 	if usual, measured := p.Usual[m.peers()]; measured {
