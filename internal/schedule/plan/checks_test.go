@@ -103,7 +103,9 @@ func (w *world) checkRun(h *host, r *run) {
 	// h may overtake a canary that is back at the gate, and has not rebooted yet.
 	for _, other := range w.hosts {
 		ranksBefore := h.rebootDue || h.matches(r.push.policy.Canary) || (other.voter && !h.voter)
-		if other != h && other.rebootDue && other.attempt == 0 && ranksBefore {
+		isGrantedAnotherPush := !other.started && w.member(other).Deployment.AttemptPush != r.push.number
+		isAtGate := other.attempt == 0 || isGrantedAnotherPush
+		if other != h && other.rebootDue && isAtGate && ranksBefore {
 			w.excuse(other, nil)
 		}
 	}
