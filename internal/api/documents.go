@@ -159,7 +159,7 @@ type RecoverySurvey struct {
 	Behind     []MachineBehind `json:"behind"`     // members that are connected, but do not follow
 	// Rivals are machines outside the recovered fleet that still have a leader, or that are voters with a newer state.
 	// Their fleet may be the better one to keep.
-	Rivals []MachineBehind `json:"rivals"`
+	Rivals []Rival `json:"rivals"`
 
 	// pacectl adds Paused and Recovery when the machines have followed.
 	Paused   bool            `json:"paused,omitempty"` // whether the rollout is paused
@@ -168,6 +168,13 @@ type RecoverySurvey struct {
 	// Confirmations has the confirmations that the machines have saved, beginning with that of the answering machine.
 	// The node passes them on without verifying their signatures.
 	Confirmations []string `json:"confirmations,omitempty"`
+}
+
+// Rival is a machine outside the recovered fleet, whose own fleet may be the better one to keep.
+type Rival struct {
+	Name  string `json:"name"`
+	Why   string `json:"why"`
+	Votes bool   `json:"votes,omitempty"` // it is a voter in its own fleet
 }
 
 // Done is the result of a change. Revision is set if the fleet's state changed.

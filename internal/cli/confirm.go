@@ -138,15 +138,19 @@ func checkConfirmedFleet(s *session.Session, claimed, typedID string) error {
 // ruleOutRivals returns a survey without rivals, or refuses to confirm. A rival is a machine outside the recovered
 // fleet that still has a leader, or is a voter with a newer state. Its fleet may be the better one to keep.
 //
-// Say the voter alder is lost, and a script recovers the fleet on birch within ten seconds. cedar then still names
-// alder as its leader. So a rival counts only in a second survey, after it has had time to notice such a loss.
+// Say the voter alder is lost, and a script recovers the fleet on birch within ten seconds. The learner cedar then
+// still names alder as its leader. So a learner counts only in a second survey, after it has had time to notice such a
+// loss. A voter counts at once: it has a state to lose, and might be out of reach for the second survey.
 func (c *confirmer) ruleOutRivals(first *api.RecoverySurvey) (*api.RecoverySurvey, error) {
 	if len(first.Rivals) == 0 {
 		return first, nil
 	}
+	if at := slices.IndexFunc(first.Rivals, func(r api.Rival) bool { return r.Votes }); at >= 0 {
+		return nil, refuseBecauseOf(first.Rivals[at])
+	}
 
-	c.session.UI.Progress("%s is outside the recovered fleet, and %s. That may be out of date. Asking again in %s.",
-		display.Word(first.Rivals[0].Name), first.Rivals[0].Why, forgetTime)
+	c.session.UI.Progress("%s still names a leader outside the recovered fleet. That may be out of date. "+
+		"Asking again in %s.", display.Word(first.Rivals[0].Name), forgetTime)
 	if !async.Sleep(c.session.Ctx, forgetTime) {
 		return nil, c.session.Ctx.Err()
 	}
@@ -155,8 +159,11 @@ func (c *confirmer) ruleOutRivals(first *api.RecoverySurvey) (*api.RecoverySurve
 	if err != nil || len(second.Rivals) == 0 {
 		return second, err
 	}
-	rival := second.Rivals[0]
-	return nil, ui.Refusal("refused-by-rule",
+	return nil, refuseBecauseOf(second.Rivals[0])
+}
+
+func refuseBecauseOf(rival api.Rival) error {
+	return ui.Refusal("refused-by-rule",
 		"If that is your working fleet, keep using it. To give it up, or if you do not know it, add --force.",
 		"nothing was signed, because %s is outside the recovered fleet, and %s", display.Word(rival.Name), rival.Why)
 }

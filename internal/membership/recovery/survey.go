@@ -130,7 +130,7 @@ func (s *Service) Survey(ctx context.Context, key identity.PublicKey) (api.Recov
 		Machines:   status.Fleet.Len(),
 		LeadsForMS: time.Since(status.Replica.Opened).Milliseconds(),
 		Behind:     []api.MachineBehind{},
-		Rivals:     []api.MachineBehind{},
+		Rivals:     []api.Rival{},
 	}
 	if named, ok := status.Fleet.ByKey(key); ok {
 		survey.Name = status.NameOf(named.ID)
@@ -162,7 +162,7 @@ func (s *Service) Survey(ctx context.Context, key identity.PublicKey) (api.Recov
 		}
 		survey.Confirmations = appendNew(survey.Confirmations, answer.Confirmation)
 		if why := rivalry(status, key, answer); why != "" && len(survey.Rivals) < maxListed {
-			survey.Rivals = append(survey.Rivals, api.MachineBehind{Name: answer.name, Why: why})
+			survey.Rivals = append(survey.Rivals, api.Rival{Name: answer.name, Why: why, Votes: answer.hello.Votes})
 		}
 		if answer.isBehind && len(survey.Behind) < maxListed {
 			why := api.ClipReason(answer.Problem)

@@ -174,7 +174,11 @@ func TestConfirmIsRefusedWhileAVoterHasANewerState(t *testing.T) {
 
 		voter := x.restoreAt(x.voter.Addr, backup)
 		time.Sleep(searchTime)
+		// One answer of that voter is enough, so a command that waited would lose it in this outage.
+		outage := time.AfterFunc(10*time.Second, func() { s.TCP.Partition(sim.Around(survivor)) })
 		s.Contains(x.mustConfirm(config.ExitRefused, voter), survivor.Name)
+		outage.Stop()
+
 		x.mustConfirm(config.ExitDeferred, voter, "--force")
 		s.Within(searchTime, survivor.WaitsAt(voter))
 	})

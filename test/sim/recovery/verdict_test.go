@@ -4,6 +4,7 @@ package recovery
 
 import (
 	"net"
+	"net/netip"
 	"sync"
 	"testing"
 	"time"
@@ -61,6 +62,20 @@ func TestConfirmWorksRightAfterTheLeaderIsLost(t *testing.T) {
 			s.Now(learner.Follows(heir))
 		})
 	}
+}
+
+func TestConfirmIsRefusedWhileALearnerKeepsItsLeader(t *testing.T) {
+	sim.Run(t, func(s *sim.Sim) {
+		x := newShops(s)
+		learner := x.addLearner(x.voter)
+		voter := x.restoreAt(sim.Addr(150), x.voter.Backup())
+		s.TCP.Firewall(func(from netip.Addr, to netip.AddrPort) bool {
+			return from == voter.Addr && to.Addr() == x.voter.Addr
+		})
+
+		s.Contains(x.mustConfirm(config.ExitRefused, voter), "because "+learner.Name)
+		s.Now(unmoved(learner))
+	})
 }
 
 func TestConfirmIsUnfinishedWhileAMachineWaitsForApproval(t *testing.T) {
