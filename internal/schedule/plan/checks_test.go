@@ -101,11 +101,16 @@ func (w *world) checkRun(h *host, r *run) {
 	w.checkTarget(h, r)
 
 	// h may overtake a canary that is back at the gate, and has not rebooted yet.
+	// The step that lets h start may also give that canary a newer push than the one for which it waits to reboot.
 	for _, other := range w.hosts {
+		if other == h || !other.rebootDue {
+			continue
+		}
+
 		ranksBefore := h.rebootDue || h.matches(r.push.policy.Canary) || (other.voter && !h.voter)
-		isGrantedAnotherPush := !other.started && w.member(other).Deployment.AttemptPush != r.push.number
-		isAtGate := other.attempt == 0 || isGrantedAnotherPush
-		if other != h && other.rebootDue && isAtGate && ranksBefore {
+		hasNewerPush := other.last != nil && w.member(other).Deployment.AttemptPush > other.last.push.number
+		passedGateWithH := !other.started && other.grantedAt == h.grantedAt && hasNewerPush
+		if (other.attempt == 0 || passedGateWithH) && ranksBefore {
 			w.excuse(other, nil)
 		}
 	}

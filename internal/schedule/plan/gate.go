@@ -68,7 +68,7 @@ type canary struct {
 
 // flight tracks the learners that apply one change, or will soon. Voters wait for them, and waves count them.
 type flight struct {
-	learner  *machine // one that applies, or has its place in the order
+	learner  *machine // one that applies, has its place in the order, or may yet get it back
 	expected *machine // one that can start later, such as after a slow download
 
 	// busy counts, by group, the machines that apply or are about to. It is set only in the flight of a family.
@@ -245,7 +245,7 @@ func (p *Plan) consider(m *machine) {
 	prepared := m.hasBundle() && !p.needsHelper(m) // m has the bundle, and any files that it needs from the helper.
 	p.Busy = p.Busy || m.Downloading > 0
 
-	// A machine with a problem or a slow download reserves nothing, so that it delays no other machine.
+	// A machine with a problem or a slow download reserves nothing, so that it delays no other learner.
 	// An attempt with Adopt reserves nothing either, because it runs no script.
 	needsOperator := !prepared && m.Problem != ""
 	if needsOperator || p.isSlow(m) || m.attempt.Adopt {

@@ -67,10 +67,11 @@ func (p *Plan) isSlow(m *machine) bool {
 }
 
 // mayBeOnTime reports whether m's download could still turn out to be no slower than usual. That is so while none of
-// its peers is ready, up to slowFactor times the estimate.
+// its peers is ready, and it has taken less than slowFactor times what timePerMegabyte allows.
 //
-// Say production has a video, apart from the voter oak, and the next push gives the same files to all machines.
-// oak is no canary, and has the video at once. It still waits for the learners in staging, which race to be ready.
+// Say a video works in production, but the voter oak was held and lacks it. The next push gives the same files to all
+// machines. oak needs no canary, because the files work on the other voters. It gets the video first, but still waits
+// for the learners in staging.
 func (p *Plan) mayBeOnTime(m *machine) bool {
 	_, measured := p.Usual[m.peers()]
 	return !measured && m.downloadTime() < slowFactor*estimatedTime(m.push)

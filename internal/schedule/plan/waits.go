@@ -90,7 +90,7 @@ func (p *Plan) waitForOrder(m *machine, part fleet.Part) wait {
 		return wait{}
 	}
 
-	// m is a voter, so it waits for flight.learner: any learner that applies this change, or keeps its place.
+	// m is a voter, so it waits for flight.learner: any learner that applies this change, or is to do so first.
 	// flight.expected is a learner that can only start later, such as after a slow download.
 	flight := p.flight(part.Change, m.push)
 	learner := flight.learner
