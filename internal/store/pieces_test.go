@@ -329,6 +329,22 @@ func TestDownloadWithoutRoomLeavesNothingBehind(t *testing.T) {
 	learner.wantCount(0)
 }
 
+func TestPipelineReportsWhyTheListIsGone(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		errFull := errors.New("the disk is full")
+		errs := []error{ErrNoList, nil, errFull, ErrNoList} // in the order in which the calls end
+		pieces := signed.Pieces{{Size: 1}, {Size: 2}, {Size: 3}, {Size: 4}}
+
+		err := new(Window).Pipeline(t.Context(), pieces, func(_ context.Context, piece signed.Piece) error {
+			time.Sleep(time.Duration(piece.Size) * time.Second)
+			return errs[piece.Size-1]
+		})
+		if !errors.Is(err, errFull) {
+			t.Errorf("got the error %v, want %v", err, errFull)
+		}
+	})
+}
+
 // A new voter fetches several pushes at once, and they may all have the same video.
 func TestCommonPiecesTravelOnce(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {

@@ -3,6 +3,7 @@ package store
 import (
 	"cmp"
 	"context"
+	"errors"
 	"sync"
 	"time"
 
@@ -75,6 +76,9 @@ func (w *Window) partSize() int64 { return min(w.Size(), PartSize) }
 // Pipeline calls move for each piece, in order, and with as many calls at once as fit into the window.
 // At least one call runs, even if its piece is larger than the window. move must report its requests to Observe.
 // After the first error, Pipeline starts no more calls, waits for the running ones, and returns that error.
+//
+// Any other error replaces ErrNoList, because it may be the cause. Say one call finds the disk full, and gives up the
+// bundle's list. A second call then misses that list, and may return first.
 func (w *Window) Pipeline(
 	ctx context.Context, pieces signed.Pieces, move func(context.Context, signed.Piece) error,
 ) error {
@@ -91,7 +95,11 @@ func (w *Window) Pipeline(
 		ended := <-results
 		running--
 		inFlight -= ended.size
-		failure = cmp.Or(failure, ended.err)
+		if errors.Is(failure, ErrNoList) {
+			failure = cmp.Or(ended.err, failure)
+		} else {
+			failure = cmp.Or(failure, ended.err)
+		}
 	}
 	hasRoom := func(size int64) bool {
 		return running == 0 || (running < maxInFlight && inFlight+size <= w.Size())
