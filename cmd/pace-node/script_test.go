@@ -136,7 +136,7 @@ func commands(t *testing.T) map[string]func(*testscript.TestScript, bool, []stri
 	for name, command := range map[string]func(*testscript.TestScript, []string){
 		"start": start, "again": again, "term": term, "at": at, "exits": exits, "answers": answers, "await": await,
 		"capture": capture, "prints": prints, "onejson": oneJSON, "mode": mode, "conforms": conforms, "sshkey": sshKey,
-		"relay": relay, "divert": divert, "impostor": impostor, "unzip": unzip,
+		"relay": relay, "divert": divert, "impostor": impostor, "unzip": unzip, "paste": paste,
 		"forgesigners": forgeSigners, "losesigners": loseSigners,
 	} {
 		all[name] = func(ts *testscript.TestScript, negated bool, args []string) {
@@ -359,6 +359,21 @@ func capture(ts *testscript.TestScript, args []string) {
 		ts.Fatalf("%s finds nothing in\n%s", args[1], ts.ReadFile("stdout"))
 	}
 	ts.Setenv(args[0], found[1])
+}
+
+// paste FILE PATTERN [WORDS] runs a command that the program has suggested in a shell, and expects status 0.
+// The command is the pattern's first group in FILE, which may be stdout or stderr. WORDS are added to its end.
+func paste(ts *testscript.TestScript, args []string) {
+	re, err := regexp.Compile("(?m)" + args[1])
+	ts.Check(err)
+	found := re.FindStringSubmatch(ts.ReadFile(args[0]))
+	if len(found) < 2 {
+		ts.Fatalf("%s finds nothing in\n%s", args[1], ts.ReadFile(args[0]))
+	}
+
+	command := found[1] + " " + strings.Join(args[2:], " ")
+	ts.Logf("$ %s", command)
+	ts.Check(ts.Exec("sh", "-c", command))
 }
 
 // kinds are the placeholders of prints.

@@ -23,6 +23,8 @@ func TestSuggestedCommandsWorkFromAWorkstation(t *testing.T) {
 		{afterUse, "sudo timedatectl set-ntp true", "On alder: sudo timedatectl set-ntp true"},
 		{typed, "pacectl rollout", "pacectl --via=alder rollout"},
 		{typed, "Run: pacectl use HOST", "Run: pacectl use HOST"},
+		{typed, "pacectl recover --confirm=K --via=THIS-HOST", "pacectl recover --confirm=K --via=alder"},
+		{own, "pacectl recover --confirm=K --via=birch", "pacectl recover --confirm=K --via=birch"},
 		{own, "If there is none: pacectl push FOLDER", "If there is none: pacectl --state-dir=/n push FOLDER"},
 		{own, "On birch: sudo pacectl key", "On birch: sudo pacectl key"},
 		{own, `pacectl was told "pacectl key"`, `pacectl was told "pacectl key"`},

@@ -9,7 +9,6 @@ import (
 	"errors"
 	"fmt"
 	"slices"
-	"strings"
 
 	"github.com/spf13/cobra"
 
@@ -148,14 +147,7 @@ func restoreCmd(s *session.Session) *cobra.Command {
 		done, err := s.Machine.Restore(args[0], passphrase, func(backup api.RestorePreview) error {
 			return confirmRestore(s.UI, backup, *yes)
 		})
-		if err != nil {
-			return err
-		}
-		return s.UI.Print(&done, func(t *ui.Text) {
-			for line := range strings.SplitSeq(done.Text, "\n") {
-				t.Line("%s", s.Hint(line))
-			}
-		})
+		return s.UI.Done(&done, err)
 	}
 	return cmd
 }

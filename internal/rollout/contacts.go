@@ -367,7 +367,8 @@ func (l *leader) probe(ctx context.Context, v *fleet.View, m fleet.Member) bool 
 			c.stale = true
 		case m.Role == fleet.RoleLearner && doesNotKnowLeader(err):
 			c.answers = false
-			c.fail("it does not follow this leader. After a recovery, run: pacectl recover --confirm=KEY")
+			c.fail("it does not follow this leader. After a recovery, run on your workstation: " +
+				"pacectl recover --confirm=KEY --via=VOTER")
 			c.staleEpoch = true
 			if c.stale { // It has announced itself since this probe began.
 				c.retryAt = time.Time{}

@@ -170,7 +170,7 @@ func (r *Restoration) nextSteps() []string {
 		"This machine replaces " + cmp.Or(old.Name, old.ID) + " with a new key, and is the fleet's only voter. Next:",
 		"  1. Machines behind NAT look for a voter at " + address + ", and at the names in their invites.",
 		"     Give this machine that address, or point such a name to it.",
-		"  2. A backup has no trusted keys. Add yours: sudo pacectl trust FILE.pub",
+		"  2. A backup has no trusted keys. Add yours: pacectl trust FILE.pub",
 		"  3. Start pace-node.",
 		"  4. On your workstation, run: pacectl recover --confirm=" + key +
 			" --via=THIS-HOST --fleet-id=" + r.saved.FleetID(),

@@ -19,7 +19,9 @@ import (
 //   - "pacectl status" is for the user's own shell, and gets the flags.
 //   - "sudo pacectl status" inside a sentence is for the machine that the sentence names, and stays as it is.
 //   - A command in quotes is only mentioned, and stays as it is too.
-var suggestedCommand = regexp.MustCompile(`(sudo |")?pacectl ([a-z]+)( --fleet)?`)
+//   - A command with a --via of its own is for a workstation. It gets neither flags nor sudo.
+//     If it says --via=THIS-HOST, it gets the name of the node's machine there.
+var suggestedCommand = regexp.MustCompile(`(sudo |")?pacectl ([a-z]+)((?: --[^\s"]+)*)`)
 
 // Scope is what a command acts on. It decides which flags a suggestion of that command needs.
 type Scope int
@@ -39,12 +41,22 @@ func (s *Session) Hint(advice string) string {
 
 	return suggestedCommand.ReplaceAllStringFunc(advice, func(command string) string {
 		parts := suggestedCommand.FindStringSubmatch(command)
-		sudoOrQuote, name, fleetFlag := parts[1], parts[2], parts[3]
-		if sudoOrQuote != "" {
+		sudoOrQuote, name, flags := parts[1], parts[2], parts[3]
+		switch {
+		case sudoOrQuote != "":
 			return command
+		case strings.Contains(flags, " --via="):
+			return strings.Replace(command, "--via=THIS-HOST", "--via="+s.nodeHost(), 1)
 		}
-		return s.invocation(name, fleetFlag != "") + " " + name + fleetFlag
+		return s.invocation(name, strings.HasPrefix(flags, " --fleet")) + " " + name + flags
 	})
+}
+
+// nodeHost returns the name by which ssh reaches the node's machine. If the user has not reached it with --via, the
+// best guess is its host name.
+func (s *Session) nodeHost() string {
+	hostname, _ := os.Hostname()
+	return host.ShellQuote(cmp.Or(s.Via.Host, s.ReachedVia, hostname, "THIS-HOST"))
 }
 
 // Remedy returns a command that fixes a problem, and says where to run it if the user's own shell will not do.

@@ -7,6 +7,7 @@ import (
 	"context"
 	"fmt"
 	"io"
+	"strings"
 
 	"pace-node/internal/api"
 	"pace-node/internal/cli/local"
@@ -72,7 +73,9 @@ func (c *Console) Done(result *api.Done, err error) error {
 	}
 	return c.Print(result, func(t *Text) {
 		if !c.Script {
-			t.Line("%s", c.hint(result.Text))
+			for line := range strings.SplitSeq(result.Text, "\n") { // Line would escape the line breaks.
+				t.Line("%s", c.hint(line))
+			}
 			return
 		}
 		t.Line("done: %s", result.Text)

@@ -66,7 +66,7 @@ func parse[T ~uint8](value *T, names []string, text []byte) error {
 
 // StaleEpochCause explains a machine in Facts.StaleEpoch.
 const StaleEpochCause = "it has not followed the recovery. " +
-	"On your workstation, run: pacectl recover --confirm=KEY. " +
+	"On your workstation, run: pacectl recover --confirm=KEY --via=VOTER. " +
 	"If the machine trusts no key, run on it: sudo pacectl recover --follow=KEY"
 
 const cloneCause = "several machines use its key. On each copy, stop the node and run: pace-node --reset-identity"
