@@ -70,6 +70,11 @@ type exitStatus = remote.ExitStatus
 func Run(ctx context.Context, env Env, args []string) int {
 	s := newSession(ctx, env)
 	args = remote.DecodeArguments(args) // A workstation encodes the arguments that it sends to the host over ssh.
+	marker, args := remote.CutMarker(args)
+	if marker != "" {
+		fmt.Fprint(env.Stdout, marker)
+		defer fmt.Fprint(env.Stdout, marker)
+	}
 	root := rootCmd(s)
 	refuseUnknownShells(root)
 	root.SetArgs(append([]string{}, args...)) // cobra reads os.Args if given nil

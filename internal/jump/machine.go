@@ -1,23 +1,31 @@
 package jump
 
 import (
+	"bytes"
 	"context"
 	"errors"
 	"fmt"
 	"io"
+	"math/rand/v2"
 	"net"
 	"slices"
 	"sync"
+	"time"
 
 	"pace-node/internal/api"
+	"pace-node/internal/async"
 	"pace-node/internal/fleet"
 	"pace-node/internal/identity"
+	"pace-node/internal/limit"
 	"pace-node/internal/transport"
 )
 
 // This file is the target machine's end of an ssh login. A voter sends the machine an order with a ticket, which is a
 // random value that works once. The machine dials the voter, shows the ticket, and connects that new connection, the
 // tunnel, to its own sshd.
+
+// greetingTimeout limits the wait for sshd's first line. A port multiplexer in front of sshd waits for the client.
+const greetingTimeout = 2 * time.Second
 
 var errOff = errors.New("ssh is turned off on that machine")
 
@@ -67,8 +75,7 @@ func (s *Service) dialVoter(ctx context.Context, voter fleet.Member, ticket tran
 // accept connects this machine's sshd to the tunnel that dial opens, and carries the login in the background.
 // dial is a parameter because a login to the voter itself uses a pipe as its tunnel.
 func (s *Service) accept(ctx context.Context, voter fleet.Member, dial func() (net.Conn, error)) (err error) {
-	port := s.node.Settings.SSHPort
-	if port == 0 {
+	if s.node.Settings.SSHPort == 0 {
 		return errOff
 	}
 
@@ -81,7 +88,7 @@ func (s *Service) accept(ctx context.Context, voter fleet.Member, dial func() (n
 		}
 	}()
 
-	sshd, err := s.node.Network.Dial(ctx, "tcp", fmt.Sprint("127.0.0.1:", port))
+	sshd, greeting, err := s.dialSSHD(ctx)
 	if err != nil {
 		return api.Refuse("its sshd does not answer: "+err.Error(), "")
 	}
@@ -97,20 +104,51 @@ func (s *Service) accept(ctx context.Context, voter fleet.Member, dial func() (n
 		"event", "ssh-accepted", "id", voter.ID)
 	s.spawn(func(ctx context.Context) {
 		defer s.incoming.release(voter.Key)
-		s.serve(ctx, voter.Key, tunnel, sshd)
+		s.serve(ctx, voter.Key, tunnel, sshd, greeting)
 	})
 	return nil
 }
 
+// dialSSHD connects to this machine's sshd, and returns what sshd has sent so far.
+//
+// By default, sshd starts to drop new connections once ten have not logged in yet. dialSSHD then retries, because the
+// user's ssh would give up, although the machine is only busy with the user's other logins.
+func (s *Service) dialSSHD(ctx context.Context) (sshd net.Conn, greeting []byte, err error) {
+	backoff := limit.Backoff{First: 100 * time.Millisecond, Max: 2 * time.Second, Jitter: 0.5}
+	giveUp := time.Now().Add(connectTimeout / 2)
+	for tries := 1; ; tries++ {
+		sshd, err = s.node.Network.Dial(ctx, "tcp", fmt.Sprint("127.0.0.1:", s.node.Settings.SSHPort))
+		if err != nil {
+			return nil, nil, err
+		}
+
+		greeting = make([]byte, 256)
+		sshd.SetReadDeadline(time.Now().Add(greetingTimeout))
+		size, err := sshd.Read(greeting)
+		sshd.SetReadDeadline(time.Time{})
+		greeting = greeting[:size]
+		// An older sshd closes without a word.
+		if !errors.Is(err, io.EOF) && !bytes.HasPrefix(greeting, []byte("Exceeded MaxStartups")) &&
+			!bytes.HasPrefix(greeting, []byte("Not allowed at this time")) {
+			return sshd, greeting, nil
+		}
+
+		sshd.Close()
+		if time.Now().After(giveUp) || !async.Sleep(ctx, backoff.Delay(tries, rand.Float64())) {
+			return nil, nil, errors.New("it drops new connections; see MaxStartups in its sshd_config")
+		}
+	}
+}
+
 // serve carries one login until the voter closes the tunnel, or is no longer a voter.
-func (s *Service) serve(ctx context.Context, voter identity.PublicKey, tunnel, sshd net.Conn) {
+func (s *Service) serve(ctx context.Context, voter identity.PublicKey, tunnel, sshd net.Conn, greeting []byte) {
 	ctx, end := context.WithCancel(ctx)
 	defer end()
 	var copies sync.WaitGroup
 
 	// Send copies from sshd to the tunnel, and Receive copies the other way. Each returns nil at the end of its data.
 	copies.Go(func() {
-		if err := Send(tunnel, sshd); err != nil {
+		if err := Send(tunnel, io.MultiReader(bytes.NewReader(greeting), sshd)); err != nil {
 			end()
 		}
 	})

@@ -8,6 +8,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"slices"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -34,8 +35,6 @@ const (
 	maxAttachment = 4 << 20
 	// maxRelayed is how many requests the relay holds at once. Further ones wait in the buffers of ssh.
 	maxRelayed = 8
-	// relayExitTimeout is how long to wait for the last messages of ssh.
-	relayExitTimeout = time.Second
 )
 
 // relayTimeout limits the wait for the greeting, and for a reply to a request without a deadline. Without it, pacectl
@@ -225,16 +224,19 @@ func (r *relay) send(ctx context.Context, request api.Request) ([]byte, error) {
 	return reply.Answer, nil
 }
 
-// openRelay starts "pacectl relay" on l.Host. tryPacectl may call startRelay twice, to try another path of pacectl.
-func (l *Link) openRelay(ctx context.Context) error {
-	return l.tryPacectl(ctx, []string{"relay"}, func(command string) (int, error) { return l.startRelay(ctx, command) })
+// openRelay starts "pacectl relay" with flags on l.Host, and sets l.relay.
+func (l *Link) openRelay(ctx context.Context, flags ...string) error {
+	args := slices.Concat(l.Flags, []string{"relay"}, flags)
+	return l.tryPacectl(ctx, args, func(command string, stderr io.Writer) (int, error) {
+		return l.startRelay(ctx, command, stderr)
+	})
 }
 
 // startRelay sets l.relay. If the relay's greeting never arrives, it returns ssh's exit status and error.
 // The status is 0 if ssh could not start, or was ended because of relayTimeout.
-func (l *Link) startRelay(ctx context.Context, command string) (status int, err error) {
-	ssh := l.sshCommand(ctx, withoutTerminal, command)
-	ssh.WaitDelay = relayExitTimeout
+func (l *Link) startRelay(ctx context.Context, command string, stderr io.Writer) (status int, err error) {
+	ssh := Command(ctx, l.Host, command)
+	ssh.Stderr = stderr
 	input, inputErr := ssh.StdinPipe()
 	output, outputErr := ssh.StdoutPipe()
 	if err := errors.Join(inputErr, outputErr); err != nil {
@@ -247,7 +249,7 @@ func (l *Link) startRelay(ctx context.Context, command string) (status int, err 
 	r := &relay{host: l.Host, input: input, output: output, replies: bufio.NewScanner(output)}
 	r.close = sync.OnceValue(func() error {
 		r.hangUp()
-		killTimer := time.AfterFunc(relayExitTimeout, func() { _ = ssh.Process.Kill() })
+		killTimer := time.AfterFunc(sshExitTimeout, func() { _ = ssh.Process.Kill() })
 		defer killTimer.Stop()
 		return ssh.Wait()
 	})

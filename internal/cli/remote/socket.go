@@ -35,8 +35,7 @@ func ServeSocket(ctx context.Context, node io.ReadWriteCloser, stdin io.Reader, 
 // startRelay reads the greeting through a buffer, but the returned connection reads ssh's output directly.
 // No bytes stay behind in that buffer, because the node sends nothing until the caller has written a request.
 func (l *Link) OpenSocket(ctx context.Context) (io.ReadWriteCloser, error) {
-	start := func(command string) (int, error) { return l.startRelay(ctx, command) }
-	if err := l.tryPacectl(ctx, []string{"relay", "--socket"}, start); err != nil {
+	if err := l.openRelay(ctx, "--socket"); err != nil {
 		return nil, err
 	}
 

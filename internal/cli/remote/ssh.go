@@ -4,7 +4,9 @@
 package remote
 
 import (
+	"cmp"
 	"context"
+	"crypto/rand"
 	"encoding/base64"
 	"errors"
 	"fmt"
@@ -15,7 +17,6 @@ import (
 	"slices"
 	"strings"
 	"sync"
-	"syscall"
 
 	"pace-node/internal/api"
 	"pace-node/internal/config"
@@ -25,22 +26,13 @@ import (
 const (
 	shellErrors     = 126 // an exit status of 126 or more comes from the shell or from ssh, and not from pacectl
 	commandNotFound = 127
+	sshFailed       = 255
 
 	// macPacectl needs its full path, because macOS gives a command over ssh only the system's own folders.
 	macPacectl = "/opt/pace-node/bin/pacectl"
 
 	// encodedPrefix marks an argument that travels in base64. See encodeArguments.
 	encodedPrefix = "--encoded="
-
-	connectTimeout = "-oConnectTimeout=10" // seconds
-	onlyErrors     = "-oLogLevel=ERROR"    // With a terminal, ssh would end each command with "Connection closed".
-
-	// Each of these is three options of ssh in one word:
-	//   - -a turns off agent forwarding, because the host could sign bundles with the agent.
-	//   - -t asks for a terminal, and -T for none.
-	//   - -oServerAliveInterval=15 probes a silent host every 15 seconds. ssh gives up after about a minute.
-	withTerminal    = "-atoServerAliveInterval=15"
-	withoutTerminal = "-aToServerAliveInterval=15"
 )
 
 // Link is the workstation's way to a host. It connects when it is first used.
@@ -66,12 +58,6 @@ func (l *Link) Copy() *Link {
 type ExitStatus int
 
 func (s ExitStatus) Error() string { return fmt.Sprintf("exit status %d", int(s)) }
-
-// These match lines of "ssh -G", which prints the user's ssh settings for a host.
-var (
-	noConnectTimeout = regexp.MustCompile(`(?m)^connecttimeout none\b`)
-	sshProxy         = regexp.MustCompile(`(?m)^proxy(jump|command) `)
-)
 
 // plainArgument matches the words that mean the same to sh, cmd.exe and PowerShell.
 // Such a word is a lone "-", or starts with "--", a letter, a digit, "_" or "/". The rest has no special character.
@@ -115,47 +101,106 @@ func CameOverSSH(args []string) bool {
 	return len(args) > 0 && strings.HasPrefix(args[0], "--reached-via=")
 }
 
-// Run runs pacectl with args on the host, without a terminal. If that pacectl fails, the error is its ExitStatus.
+// runner starts ssh with a command line for the host. It returns ssh's exit status and error.
+type runner func(command string, stderr io.Writer) (status int, err error)
+
+// Run runs pacectl with args on the host, without a terminal. stdout gets only what that pacectl prints.
+// If that pacectl fails, the error is its ExitStatus.
 func (l *Link) Run(ctx context.Context, input string, stdout io.Writer, args ...string) error {
-	return l.runOnce(ctx, args, func(command string) (int, error) {
-		return l.runOverSSH(ctx, withoutTerminal, command, strings.NewReader(input), stdout)
+	if err := l.chooseHost(ctx); err != nil {
+		return err
+	}
+
+	marker := rand.Text()
+	args = slices.Concat([]string{markerFlag + marker}, l.Flags, args)
+	return l.tryPacectl(ctx, args, func(command string, stderr io.Writer) (int, error) {
+		ssh := Command(ctx, l.Host, command)
+		ssh.Stdin = strings.NewReader(input)
+		ssh.Stderr = stderr
+		output := &markedOutput{to: stdout, marker: []byte(marker)}
+		status, err := runInto(ctx, ssh, output)
+		err = cmp.Or(err, output.flush())
+		if output.markersSeen > 0 || status == sshFailed || status < 0 {
+			return status, err
+		}
+
+		// The exit status is not pacectl's. csh reports a missing program with 1, and a forced command may exit with 0.
+		if printed := strings.TrimSpace(string(output.before)); printed != "" {
+			return commandNotFound, fmt.Errorf("the login did not start it, and printed %q", printed)
+		}
+		return commandNotFound, errors.New("the login did not start it")
 	})
 }
 
 // RunInTerminal runs pacectl with args on the host, and gives it a terminal there, so that it can ask questions.
+// A person reads the output, so the login shell's own output stays in it.
 // If that pacectl fails, the error is its ExitStatus.
 func (l *Link) RunInTerminal(ctx context.Context, terminal io.Reader, stdout io.Writer, args ...string) error {
-	return l.runOnce(ctx, args, func(command string) (int, error) {
-		return l.runOverSSH(ctx, withTerminal, command, terminal, stdout)
+	if err := l.chooseHost(ctx); err != nil {
+		return err
+	}
+
+	return l.tryPacectl(ctx, slices.Concat(l.Flags, args), func(command string, stderr io.Writer) (int, error) {
+		// With a terminal, ssh would end each command with "Connection closed", unless it logs only errors.
+		ssh := login(ctx, withTerminal, l.Host, command, "-oLogLevel=ERROR")
+		ssh.Stdin = terminal
+		ssh.Stderr = stderr
+		return runInto(ctx, ssh, stdout)
 	})
 }
 
-func (l *Link) runOnce(ctx context.Context, args []string, run func(command string) (status int, err error)) error {
-	// When ssh fails, nobody knows whether the command has run. So the command cannot be retried on the next host.
-	// Choose a host first: connect sets l.Host to one that works. The command then opens an ssh connection of its own.
-	if l.hasSeveralHosts() {
-		if err := l.connect(ctx); err != nil {
-			return err
-		}
-		l.Close()
+// runInto runs ssh, and copies all of its output. Cmd.Run would cut off a slow reader, such as a pager, at WaitDelay.
+// The status is -1 if ssh could not start, or if a signal has ended it.
+func runInto(ctx context.Context, ssh *exec.Cmd, stdout io.Writer) (status int, err error) {
+	output, err := ssh.StdoutPipe()
+	if err == nil {
+		err = ssh.Start()
+	}
+	if err != nil {
+		return -1, err
 	}
 
-	return l.tryPacectl(ctx, args, run)
+	stopWatching := context.AfterFunc(ctx, func() { output.Close() })
+	defer stopWatching()
+	_, copyErr := io.Copy(stdout, output)
+	output.Close()
+
+	if err = ssh.Wait(); errors.Is(err, exec.ErrWaitDelay) {
+		err = nil
+	}
+	return ssh.ProcessState.ExitCode(), cmp.Or(err, copyErr)
+}
+
+// chooseHost sets l.Host to a host that works. A whole command needs that first: when ssh fails, nobody knows whether
+// the command has run, so it cannot be retried on the next host. The command then opens an ssh connection of its own.
+func (l *Link) chooseHost(ctx context.Context) error {
+	if !l.hasSeveralHosts() {
+		return nil
+	}
+	defer l.Close()
+	return l.connect(ctx)
 }
 
 // tryPacectl builds the command line for pacectl on the --via host, and passes it to run. If pacectl is not in
 // the host's PATH, it retries with the path on macOS. It turns a failure of ssh into an error with advice.
-func (l *Link) tryPacectl(ctx context.Context, args []string, run func(command string) (status int, err error)) error {
+func (l *Link) tryPacectl(ctx context.Context, args []string, run runner) error {
 	// These flags tell the host how the user has reached it, so that the commands that it suggests work for the user.
 	origin := []string{"--reached-via=" + l.Host}
 	if l.FromUse {
 		origin = append(origin, "--via-from-use")
 	}
+	arguments := encodeArguments(slices.Concat(origin, args))
 
-	arguments := encodeArguments(slices.Concat(origin, l.Flags, args))
-	status, err := run("pacectl " + arguments)
-	if status == commandNotFound {
-		status, err = run(macPacectl + " " + arguments)
+	var status int
+	var err error
+	for _, program := range []string{"pacectl", macPacectl} {
+		err = RetryWhileBusy(ctx, l.Stderr, func(stderr io.Writer) (err error) {
+			status, err = run(program+" "+arguments, stderr)
+			return err
+		})
+		if status != commandNotFound {
+			break
+		}
 	}
 
 	if err == nil {
@@ -174,8 +219,12 @@ func (l *Link) tryPacectl(ctx context.Context, args []string, run func(command s
 		return ExitStatus(status)
 	}
 
-	remedy := "Check that pace-node is installed there, and that this works: ssh " + host.ShellQuote(l.Host)
-	if l.hasSeveralHosts() {
+	remedy := "Check that this works: ssh " + host.ShellQuote(l.Host)
+	if status != sshFailed {
+		remedy = "Check that pace-node is installed there, and that this works: ssh " + host.ShellQuote(l.Host) +
+			" pacectl --version"
+	}
+	if l.hasSeveralHosts() && status != commandNotFound {
 		remedy = "The command may have run. Before you repeat it, run: pacectl log"
 	} else if len(l.Hosts) == 1 {
 		remedy = "If that voter is down, name others with \"pacectl use HOST...\". " + remedy
@@ -185,46 +234,4 @@ func (l *Link) tryPacectl(ctx context.Context, args []string, run func(command s
 		Reason: fmt.Sprintf("cannot run pacectl on %s over ssh: %v", l.Host, err),
 		Remedy: remedy,
 	}
-}
-
-// sshCommand returns the ssh that runs command on the --via host.
-func (l *Link) sshCommand(ctx context.Context, options, command string) *exec.Cmd {
-	args := []string{options, "--", l.Host, command}
-	if l.needsConnectTimeout(ctx) {
-		args = slices.Insert(args, 1, connectTimeout)
-	}
-	if options == withTerminal {
-		args = slices.Insert(args, 1, onlyErrors)
-	}
-	ssh := SSH(ctx, args...)
-	ssh.Stderr = l.Stderr
-	return ssh
-}
-
-// SSH returns an ssh that ends with ctx.
-func SSH(ctx context.Context, args ...string) *exec.Cmd {
-	ssh := exec.CommandContext(ctx, "ssh", args...)
-	// Try SIGTERM first, because SIGKILL would leave the terminal without echo. Windows can only kill.
-	ssh.Cancel = func() error {
-		if ssh.Process.Signal(syscall.SIGTERM) == nil {
-			return nil
-		}
-		return ssh.Process.Kill()
-	}
-	return ssh
-}
-
-// needsConnectTimeout reports whether ssh would wait for a dead host as long as the system does, which takes minutes.
-// It is false if the user has set ConnectTimeout. It is also false with a proxy, whose password prompt could time out.
-func (l *Link) needsConnectTimeout(ctx context.Context) bool {
-	settings, err := exec.CommandContext(ctx, "ssh", "-G", "-T", "--", l.Host).Output()
-	return err == nil && noConnectTimeout.Match(settings) && !sshProxy.Match(settings)
-}
-
-func (l *Link) runOverSSH(ctx context.Context, options, command string, in io.Reader, out io.Writer) (int, error) {
-	ssh := l.sshCommand(ctx, options, command)
-	ssh.Stdin = in
-	ssh.Stdout = out
-	err := ssh.Run()
-	return ssh.ProcessState.ExitCode(), err
 }

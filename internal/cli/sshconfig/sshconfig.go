@@ -127,6 +127,9 @@ func (s Settings) Command(ctx context.Context, target Target, options, command [
 	for _, setting := range s {
 		args = append(args, "-o", setting)
 	}
+	if len(command) > 0 { // ssh refuses a command if the user's configuration has one for every host.
+		args = append(args, "-o", "RemoteCommand none")
+	}
 
 	args = append(args, "--", target.Machine+Suffix)
 	return remote.SSH(ctx, append(args, command...)...)

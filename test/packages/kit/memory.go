@@ -44,7 +44,7 @@ func nameOfCommand(commandLine string) (name string, isOurs bool) {
 	}
 
 	for _, word := range words[1:] {
-		isForSSH := strings.HasPrefix(word, "--reached-via=") || word == "--via-from-use"
+		isForSSH := strings.HasPrefix(word, "--reached-via=") || strings.HasPrefix(word, "--via-")
 		if !isForSSH {
 			return program + " " + word, true
 		}

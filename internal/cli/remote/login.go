@@ -1,0 +1,182 @@
+package remote
+
+// This file starts the system's ssh. The user's ~/.ssh/config says how to reach a host and how to log in.
+// It must not change what runs there.
+
+import (
+	"context"
+	"io"
+	"math/rand/v2"
+	"os/exec"
+	"regexp"
+	"slices"
+	"strings"
+	"sync"
+	"syscall"
+	"time"
+
+	"pace-node/internal/async"
+	"pace-node/internal/limit"
+)
+
+const (
+	// Each of these is four options of ssh in one word:
+	//   - -a turns off agent forwarding, because the host could sign bundles with the agent.
+	//   - -x keeps the host away from the display.
+	//   - -t asks for a terminal, and -T for none.
+	//   - -oServerAliveInterval=15 probes a silent host every 15 seconds. ssh gives up after about a minute.
+	withTerminal    = "-axtoServerAliveInterval=15"
+	withoutTerminal = "-axToServerAliveInterval=15"
+
+	// sshExitTimeout is how long to wait for the last messages of ssh. A shared connection may keep the pipe open.
+	sshExitTimeout = time.Second
+)
+
+// commandOnly has the values with which ssh runs our command, and does nothing else.
+var commandOnly = [][2]string{
+	{"remotecommand", "none"},
+	{"sessiontype", "default"},
+	{"stdinnull", "no"},
+	{"forkafterauthentication", "no"},
+	{"permitlocalcommand", "no"},
+	{"clearallforwardings", "yes"},
+}
+
+// Command returns the ssh that runs command on host, without a terminal. options win over all other settings.
+func Command(ctx context.Context, host, command string, options ...string) *exec.Cmd {
+	return login(ctx, withoutTerminal, host, command, options...)
+}
+
+// login is Command for either mode, withTerminal or withoutTerminal.
+func login(ctx context.Context, mode, host, command string, options ...string) *exec.Cmd {
+	args := slices.Concat(options, []string{mode}, overrides(userSettings(ctx, host)), []string{"--", host, command})
+	ssh := SSH(ctx, args...)
+	ssh.WaitDelay = sshExitTimeout
+	return ssh
+}
+
+// userSettings returns the settings that ssh would use for host, by their names in lower case.
+// If ssh fails, there are none, and the login itself reports why.
+func userSettings(ctx context.Context, host string) map[string]string {
+	output, _ := exec.CommandContext(ctx, "ssh", "-G", "-T", "--", host).Output()
+	settings := map[string]string{}
+	for line := range strings.Lines(string(output)) {
+		name, value, _ := strings.Cut(strings.TrimSpace(line), " ")
+		settings[name] = value
+	}
+	return settings
+}
+
+// overrides returns the options that correct the user's settings. It names only settings that ssh has printed,
+// because an older ssh refuses an option that it does not know.
+func overrides(settings map[string]string) (options []string) {
+	for _, setting := range commandOnly {
+		name, wanted := setting[0], setting[1]
+		if value, known := settings[name]; known && value != wanted {
+			options = append(options, "-o"+name+"="+wanted)
+		}
+	}
+
+	// Without ControlPersist, a shared connection ends with the ssh that has opened it. pacectl ends its ssh when its
+	// own work is done, which would break all other sessions. This option still uses a connection that exists.
+	if settings["controlpersist"] == "no" {
+		options = append(options, "-oControlMaster=no")
+	}
+
+	if settings["proxyjump"] != "" || settings["proxycommand"] != "" {
+		// A time limit could end the proxy's password prompt. And a quiet proxy that refuses the login would look busy.
+		return options
+	}
+
+	// The user needs ssh's reason for a failure, and so does RetryWhileBusy.
+	if slices.Contains([]string{"SILENT", "QUIET", "FATAL"}, settings["loglevel"]) {
+		options = append(options, "-oLogLevel=ERROR")
+	}
+	if settings["connecttimeout"] == "none" { // The system would wait minutes for a dead host.
+		options = append(options, "-oConnectTimeout=10")
+	}
+	return options
+}
+
+// SSH returns an ssh that ends with ctx.
+func SSH(ctx context.Context, args ...string) *exec.Cmd {
+	ssh := exec.CommandContext(ctx, "ssh", args...)
+	// Try SIGTERM first, because SIGKILL would leave the terminal without echo. Windows can only kill.
+	ssh.Cancel = func() error {
+		if ssh.Process.Signal(syscall.SIGTERM) == nil {
+			return nil
+		}
+		return ssh.Process.Kill()
+	}
+	return ssh
+}
+
+// maxBusyTries and busyBackoff give a busy sshd about 20 seconds.
+const maxBusyTries = 10
+
+var busyBackoff = limit.Backoff{First: 250 * time.Millisecond, Max: 4 * time.Second, Jitter: 0.5}
+
+// RetryWhileBusy calls run, and calls it again if the host's sshd has dropped the connection before the login.
+// By default, sshd starts to do that once ten connections have not logged in yet (MaxStartups).
+//
+// run must give its stderr to ssh, and must wait for ssh before it returns an error.
+// No other failure is retried: a command must not run twice, and wrong passwords could lock the account.
+func RetryWhileBusy(ctx context.Context, stderr io.Writer, run func(stderr io.Writer) error) error {
+	for tries := 1; ; tries++ {
+		messages := &loginMessages{to: stderr}
+		err := run(messages)
+		if err != nil && messages.wasDropped() && tries < maxBusyTries {
+			if async.Sleep(ctx, busyBackoff.Delay(tries, rand.Float64())) {
+				continue
+			}
+		}
+		messages.release()
+		return err
+	}
+}
+
+var (
+	// droppedLine is how ssh says that a connection has ended before any command could start.
+	droppedLine = regexp.MustCompile(`(?m)^(\w+_exchange_identification: |Connection closed by )`)
+	// aroundDrop matches that line, and the lines that may come with it.
+	aroundDrop = regexp.MustCompile(`\A((\w+_exchange_identification: |Connection (closed|reset) by |` +
+		`banner exchange: |mux_client_request_session: |Control socket connect).*\n)+\z`)
+)
+
+// loginMessages is the standard error of ssh. It holds back the report of a dropped connection, which a retry may make
+// pointless. Any other text shows that the login has got further, and from then on all text passes at once.
+type loginMessages struct {
+	to io.Writer
+
+	mu       sync.Mutex // An ssh that has logged in goes on writing while RetryWhileBusy returns.
+	held     []byte
+	released bool
+}
+
+func (m *loginMessages) Write(text []byte) (int, error) {
+	m.mu.Lock()
+	m.held = append(m.held, text...)
+	passes := m.released || !aroundDrop.Match(m.held)
+	m.mu.Unlock()
+
+	if passes {
+		m.release()
+	}
+	return len(text), nil
+}
+
+func (m *loginMessages) wasDropped() bool {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	return droppedLine.Match(m.held)
+}
+
+func (m *loginMessages) release() {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	if m.to != nil && len(m.held) > 0 {
+		_, _ = m.to.Write(m.held) // If standard error is broken, nobody is left to tell.
+	}
+	m.held = nil
+	m.released = true
+}
