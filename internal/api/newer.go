@@ -12,6 +12,8 @@ import (
 
 // Values of NewerData.Kind.
 const (
+	NewerRemovedSigner = "removed-signer"
+
 	NewerPush   = "push"
 	NewerSecret = "secret"
 	NewerLabel  = "label"
@@ -30,11 +32,11 @@ type RecoveryStatus struct {
 	Takeover fleet.Takeover `json:"takeover,omitzero"`
 }
 
-// NewerData is a push, secret or label that was changed after the state from which the fleet was recovered.
+// NewerData is a push, secret, label or removal of a signer from after the state from which the fleet was recovered.
 // It is what the machines say, and a hacked one may lie.
 type NewerData struct {
-	Kind string `json:"kind"` // push, secret or label
-	Name string `json:"name"` // the push's number as in "#44", the secret's name, or the label's key
+	Kind string `json:"kind"` // push, secret, label or removed-signer
+	Name string `json:"name"` // a push's number as in "#44", a secret's name, a label's key, or a fingerprint
 	// Machines counts the machines that have reported this data to the current leader. It can be 0 for a secret:
 	// once a machine has reported a newer value, the fleet's state remembers that, also for later leaders.
 	Machines int `json:"machines"`

@@ -50,6 +50,7 @@ type confirmOptions struct {
 	typedKey string
 	fleetID  string
 	keyFile  string
+	maxDate  string
 	force    bool
 	yes      bool
 }
@@ -62,6 +63,8 @@ type confirmer struct {
 	key     ssh.Signer
 	chain   signed.Chain // the versions of the fleet's list of signers that this workstation knows
 	serial  int64        // of the confirmation that was sent last
+	ceiling int64        // the highest serial that a new confirmation may be raised above
+	noted   bool         // the operator has been told of a serial above the ceiling
 }
 
 func confirmRecovery(s *session.Session, options confirmOptions) error {
@@ -69,7 +72,14 @@ func confirmRecovery(s *session.Session, options confirmOptions) error {
 	if err != nil {
 		return err
 	}
-	c := confirmer{session: s, voter: voter}
+	c := confirmer{session: s, voter: voter, ceiling: s.Now().Unix() + succession.MaxAhead}
+	if options.maxDate != "" {
+		date, err := time.Parse(time.DateOnly, options.maxDate)
+		if err != nil {
+			return ui.UsageError("Use a date such as --max-date=2037-01-31", "invalid date %q", options.maxDate)
+		}
+		c.ceiling = max(c.ceiling, date.Unix())
+	}
 
 	survey, err := c.survey()
 	if err != nil {
@@ -94,11 +104,15 @@ func confirmRecovery(s *session.Session, options confirmOptions) error {
 		return err
 	}
 
+	if !survey.TakesBack { // Otherwise the host is still a learner, and its leader's state is about to be given up.
+		c.syncSigners()
+	}
 	if err := c.loadKeys(options.keyFile); err != nil {
 		return err
 	}
+	c.noteFarFuture(survey)
 	// Use the time as the serial, unless an earlier confirmation already has that serial or a higher one.
-	serial := max(time.Now().Unix(), c.highestSerial(survey)+1)
+	serial := max(s.Now().Unix(), c.highestSerial(survey)+1)
 	if err := c.send(serial); err != nil {
 		return err
 	}
@@ -182,6 +196,18 @@ func confirmationQuestion(survey *api.RecoverySurvey) []string {
 	return append(lines, "All machines will follow it. Continue only if you took the key from that machine yourself.")
 }
 
+// syncSigners gives the recovered fleet the versions of the signer list that it has lost, because one of them may
+// remove a key. A failure must not keep the machines from following, so it is only a note.
+func (c *confirmer) syncSigners() {
+	state, err := workstation.Load()
+	if err != nil || len(state.Fleets[c.fleetID].Signers) == 0 { // loadKeys reports the error.
+		return
+	}
+	if _, err := signing.SyncSigners(c.session, c.fleetID, "", signing.RestoreSigners); err != nil {
+		c.session.UI.Note("%s. Before you resume, run: pacectl trust --fleet", api.FailureOf(err).Reason)
+	}
+}
+
 // loadKeys loads the signing key and the signer list. Without --key, it uses the key that is saved for the fleet, and
 // ignores keyFile. The host may be a new machine, for which "pacectl use" has not chosen a key yet.
 func (c *confirmer) loadKeys(keyFile string) error {
@@ -216,31 +242,51 @@ func (c *confirmer) trust() succession.Trust {
 	return succession.Trust{Keys: append(slices.Clone(latest.Keys), own), Removed: latest.Removed}
 }
 
-// highestSerial returns the highest serial of the confirmations in a survey, which a new confirmation must exceed.
-// A serial is normally the signing time, so it can be in the future if a signer's clock was ahead.
+// highestOther returns the confirmation in a survey that has the highest serial. Its Serial is the one that counts.
 // Forged confirmations do not count, and neither does the one that c has sent last.
-func (c *confirmer) highestSerial(survey *api.RecoverySurvey) (highest int64) {
+func (c *confirmer) highestOther(survey *api.RecoverySurvey) (highest signed.Confirmation) {
 	for _, document := range survey.Confirmations {
 		other, err := signed.ReadConfirmation(document)
-		if err != nil || other.Fleet != c.fleetID {
+		isOwn := other.Key == c.voter.String() && other.Serial == c.serial
+		if err != nil || other.Fleet != c.fleetID || isOwn {
 			continue
 		}
 
-		isOwn := other.Key == c.voter.String() && other.Serial == c.serial
-		if !isOwn {
-			highest = max(highest, c.trust().Serial(other))
+		other.Serial = c.trust().Serial(other)
+		if other.Serial > highest.Serial {
+			highest = other
 		}
 	}
 	return highest
 }
 
-func (c *confirmer) send(serial int64) error {
-	if serial > signed.MaxConfirmationSerial {
-		return ui.Refusal("refused-by-rule",
-			"Find the key in a machine's log, at confirmation-accepted. Then run: pacectl trust --fleet --remove KEY",
-			"an earlier confirmation has the highest possible serial, so somebody has misused a signing key")
-	}
+// highestSerial returns the serial that a new confirmation must exceed.
+// A serial is normally the signing time, so it can be in the future if a signer's clock was ahead.
+//
+// The result is at most c.ceiling. Say this workstation has missed the removal of mallory's key, and her machine shows
+// a confirmation with almost the highest possible serial. If the operator signed above that, no later one could win.
+func (c *confirmer) highestSerial(survey *api.RecoverySurvey) int64 {
+	return min(c.highestOther(survey).Serial, c.ceiling)
+}
 
+// noteFarFuture tells the operator, once, about a confirmation that this command will not outrank.
+func (c *confirmer) noteFarFuture(survey *api.RecoverySurvey) {
+	other := c.highestOther(survey)
+	if other.Serial <= c.ceiling || c.noted {
+		return
+	}
+	c.noted = true
+
+	c.session.UI.Note("%s has signed a confirmation that is dated over a year ahead. Yours does not outrank it "+
+		"on machines that have saved it, and still trust that key. If the key was stolen, remove it from the fleet",
+		other.Signer)
+	if nextDay := time.Unix(other.Serial, 0).UTC().AddDate(0, 0, 1); nextDay.Year() <= 9999 {
+		c.session.UI.Note("if only that signer's clock was wrong, run this command again with --max-date=%s",
+			nextDay.Format(time.DateOnly))
+	}
+}
+
+func (c *confirmer) send(serial int64) error {
 	document, err := signed.Confirmation{Fleet: c.fleetID, Key: c.voter.String(), Serial: serial}.Sign(c.key)
 	if err != nil {
 		return err
@@ -268,6 +314,7 @@ func (c *confirmer) awaitMachines() (*api.RecoverySurvey, error) {
 		}
 
 		// A machine that was not connected at first may have a confirmation with a higher serial. Sign a newer one.
+		c.noteFarFuture(survey)
 		if highest := c.highestSerial(survey); highest >= c.serial && !overdue {
 			if err := c.send(highest + 1); err != nil {
 				return nil, err

@@ -64,6 +64,8 @@ func printNewerData(s *session.Session, t *ui.Text, recovery *api.RecoveryStatus
 // The command never has a label's value. A hacked machine could report env=prod, to get production's secrets.
 func fixForNewer(newer api.NewerData) string {
 	switch newer.Kind {
+	case api.NewerRemovedSigner: // Never suggest --remove, because a hacked machine could name any key.
+		return "on the workstation that removed it, run: pacectl trust --fleet"
 	case api.NewerSecret:
 		return "pacectl secret set " + display.Word(newer.Name)
 	case api.NewerLabel:

@@ -181,6 +181,8 @@ func recoverCmd(s *session.Session) *cobra.Command {
 	flags.StringVar(&options.typedKey, "confirm", "", "sign that all machines follow the voter that has this `KEY`")
 	flags.StringVar(&options.fleetID, "fleet-id", "", "with --confirm: the `ID` of the fleet, for a new host")
 	flags.BoolVar(&options.force, "force", false, "with --confirm: overrule a voter that leads, or has a newer state")
+	flags.StringVar(&options.maxDate, "max-date", "",
+		"with --confirm: outrank confirmations that are dated up to `YYYY-MM-DD` (default: a year ahead)")
 	addKeyFlag(flags, &options.keyFile)
 	follow := flags.String("follow", "", "make only this machine follow the voter that has this `KEY`")
 	address := flags.String("address", "", "with --follow: that machine's `HOST:PORT`")
@@ -192,9 +194,9 @@ func recoverCmd(s *session.Session) *cobra.Command {
 		case flags.Changed("confirm"):
 			options.yes = *yes
 			return confirmRecovery(s, options)
-		case slices.ContainsFunc([]string{"fleet-id", "force", "key"}, flags.Changed):
+		case slices.ContainsFunc([]string{"fleet-id", "force", "key", "max-date"}, flags.Changed):
 			return ui.UsageError("For example: pacectl recover --confirm=KEY --via=birch --fleet-id=ID",
-				"--fleet-id, --force and --key need --confirm")
+				"--fleet-id, --force, --key and --max-date need --confirm")
 		case flags.Changed("follow") || flags.Changed("address"):
 			return followRecovered(s, *follow, *address, *yes)
 		}

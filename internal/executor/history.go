@@ -45,6 +45,29 @@ func (h Home) TrustOnce(ctx context.Context, key signed.Key) (trusted bool, err 
 	return true, h.addToHistory(fingerprint)
 }
 
+// ForgetFleetKeys drops the keys that an invite or a signer list has named. Unlike removed keys, they can come back.
+//
+// A restore calls it. Say this machine left the fleet in May, and the fleet removed mallory's key in June. The machine
+// still trusts that key, and is about to get all of the fleet's secrets.
+func (h Home) ForgetFleetKeys() error {
+	old, err := h.trustState()
+	if err != nil {
+		return err
+	}
+
+	isInHistory := func(key signed.Key) bool { return slices.Contains(old.history, key.Fingerprint()) }
+	keys := slices.DeleteFunc(slices.Clone(old.keys), isInHistory)
+	if len(keys) == len(old.keys) {
+		return nil
+	}
+	if err := h.writeKeys(keys); err != nil {
+		return err
+	}
+
+	wasTrusted := func(fingerprint string) bool { return signed.IndexKey(old.keys, fingerprint) >= 0 }
+	return h.writeHistory(slices.DeleteFunc(old.history, wasTrusted))
+}
+
 func (h Home) historyFile() string {
 	return filepath.Join(filepath.Dir(h.KeysFile), terms.KeyHistoryFile)
 }

@@ -1,5 +1,10 @@
 package executor
 
+import (
+	"maps"
+	"slices"
+)
+
 // Holdings is what a machine has accepted from its fleet. It has no value of a secret, but only serials: the rising
 // version numbers in signed documents.
 //
@@ -12,6 +17,8 @@ type Holdings struct {
 
 	Secrets map[string]int64     `json:"secrets,omitempty"` // the serial of each value that this bundle has, by name
 	Labels  map[string]HeldLabel `json:"labels,omitempty"`  // by key
+
+	RemovedSigners []string `json:"removed_signers,omitempty"` // the fingerprints that its signer list has removed
 }
 
 // HeldLabel is the last change of one label that the machine has accepted.
@@ -38,6 +45,11 @@ func (a *applier) holdings(fleet string) (Holdings, error) {
 		for name, secret := range good.Secrets {
 			held.Secrets[name] = secret.Serial
 		}
+	}
+
+	// A damaged file must not hide the rest of the answer. "pacectl trust --fleet" reports it.
+	if following, err := a.home.Following(); err == nil && following.Fleet == fleet {
+		held.RemovedSigners = slices.Sorted(maps.Keys(following.Removed))
 	}
 
 	if labels.Fleet != "" && labels.Fleet != fleet {

@@ -125,6 +125,9 @@ func applyTakeOver(ch *change, c *Command) *refusal {
 	ch.put(successor)
 	ch.dropMember(old, KindRemove)
 	ch.data.Takeover = Takeover{OldID: old.ID, NewID: successor.ID, SavedAt: int64(c.Created)}
+
+	// Recover follows, and pauses too. But the successor must never see a state that looks as if it had been resumed.
+	ch.putSetting(SettingProvisionPaused, "true")
 	return ch.revoke(old.Key) // If revoke refuses, the changes above are discarded too.
 }
 

@@ -52,6 +52,17 @@ func (m *Manager) SaveSuccession(edit func(*statedir.Succession) error) error {
 	})
 }
 
+// Restored reports whether this machine was restored from a backup, and EndRestore has not been called since.
+func (m *Manager) Restored() bool { return m.Status().RestoredAt != 0 }
+
+// EndRestore records that an operator has checked the restored fleet, and has resumed its rollout.
+func (m *Manager) EndRestore() error {
+	return m.SaveSuccession(func(saved *statedir.Succession) error {
+		saved.RestoredAt = 0
+		return nil
+	})
+}
+
 // AddFormerAddresses saves where other machines knew voters before a recovery. Known addresses are never displaced.
 func (m *Manager) AddFormerAddresses(endpoints []string) {
 	m.saveOrWarn(func(rec *statedir.Record, _ *Status) {

@@ -14,6 +14,8 @@ import (
 	"pace-node/internal/display"
 	"pace-node/internal/executor"
 	"pace-node/internal/fleet"
+	"pace-node/internal/signed"
+	"pace-node/internal/signers"
 )
 
 // A recovered fleet may have an older state than its machines. Say the backup is from Monday, the operator changed
@@ -51,7 +53,7 @@ type surveyAnswer struct {
 	ended int64              // the machine's Deployment.Ended when it was asked; a later attempt changes that
 }
 
-// newerItem is a push, secret or label. See api.NewerData.
+// newerItem is a push, secret, label or removed signer. See api.NewerData.
 type newerItem struct{ kind, name string }
 
 // surveyMachines asks the machines of a recovered fleet what they have, until ctx ends.
@@ -135,7 +137,7 @@ func (s *survey) isDue(m *fleet.Member) bool {
 // An implausible answer counts as "nothing is newer", so m is not asked again.
 func (s *survey) note(v *fleet.View, m *fleet.Member, held executor.Holdings) {
 	answer := surveyAnswer{ended: m.Deployment.Ended}
-	if isPlausible(&held) && len(newerOn(v, m, &held)) > 0 {
+	if isPlausible(&held) && len(newerOn(v, signers.Latest(v), m, &held)) > 0 {
 		answer.held = &held
 	}
 
@@ -147,10 +149,17 @@ func (s *survey) note(v *fleet.View, m *fleet.Member, held executor.Holdings) {
 // isPlausible reports whether an honest machine could have sent this answer. Its names are then safe to show.
 func isPlausible(held *executor.Holdings) bool {
 	const maxLabels = 1024 // A machine also remembers the labels that were removed.
-	if len(held.Secrets) > 2*fleet.MaxSecrets || len(held.Labels) > maxLabels {
+	const maxRemovedSigners = 1024
+	if len(held.Secrets) > 2*fleet.MaxSecrets || len(held.Labels) > maxLabels ||
+		len(held.RemovedSigners) > maxRemovedSigners {
 		return false
 	}
 
+	for _, fingerprint := range held.RemovedSigners {
+		if !signed.ValidFingerprint(fingerprint) {
+			return false
+		}
+	}
 	for name := range held.Secrets {
 		if !fleet.ValidSecretName(name) {
 			return false
@@ -171,12 +180,13 @@ func (s *survey) holders(v *fleet.View) (ids map[newerItem][]string, unreported 
 	defer s.mu.Unlock()
 
 	ids = map[newerItem][]string{}
+	list := signers.Latest(v)
 	for m := range v.Members() {
 		switch answer, answered := s.answers[m.ID]; {
 		case !answered:
 			unreported++
 		case answer.held != nil:
-			for _, item := range newerOn(v, &m, answer.held) {
+			for _, item := range newerOn(v, list, &m, answer.held) {
 				ids[item] = append(ids[item], m.ID)
 			}
 		}
@@ -184,8 +194,14 @@ func (s *survey) holders(v *fleet.View) (ids map[newerItem][]string, unreported 
 	return ids, unreported
 }
 
-// newerOn returns what m has that is newer than the fleet's state.
-func newerOn(v *fleet.View, m *fleet.Member, held *executor.Holdings) (items []newerItem) {
+// newerOn returns what m has that is newer than the fleet's state. list is that state's signer list.
+func newerOn(v *fleet.View, list signed.SignerList, m *fleet.Member, held *executor.Holdings) (items []newerItem) {
+	for _, fingerprint := range held.RemovedSigners {
+		if !list.Removes(fingerprint) {
+			items = append(items, newerItem{api.NewerRemovedSigner, fingerprint})
+		}
+	}
+
 	if hasNewerPush(v, m, held.Serial) {
 		items = append(items, newerItem{api.NewerPush, fmt.Sprint("#", held.Push)})
 	}
@@ -282,7 +298,7 @@ func (s *Service) DescribeRecovery(v *fleet.View) *api.RecoveryStatus {
 	}
 
 	// The items that most machines have come first.
-	kinds := []string{api.NewerPush, api.NewerSecret, api.NewerLabel}
+	kinds := []string{api.NewerRemovedSigner, api.NewerPush, api.NewerSecret, api.NewerLabel}
 	items := slices.SortedFunc(maps.Keys(holders), func(a, b newerItem) int {
 		return cmp.Or(
 			cmp.Compare(len(holders[b]), len(holders[a])),
@@ -302,6 +318,26 @@ func (s *Service) DescribeRecovery(v *fleet.View) *api.RecoveryStatus {
 		status.Newer = append(status.Newer, newer)
 	}
 	return status
+}
+
+// checkRemovals fails while a machine says that a signer was removed, and v lacks that removal. The pause must not end
+// then, because a restored voter would take the old signer list, and trust that key again.
+func (s *Service) checkRemovals(v *fleet.View) error {
+	l := s.leader.Load()
+	if l == nil || !v.Recovered() {
+		return nil
+	}
+
+	holders, _ := l.survey.holders(v)
+	for item, ids := range holders {
+		if item.kind == api.NewerRemovedSigner {
+			return api.Refuse(
+				"the recovered fleet lacks the removal of the signer "+item.name+", which "+v.NameOf(ids[0])+" reports",
+				"If that key was never removed, the machine may be hacked, so remove the machine. "+
+					"Otherwise run on the workstation that removed the key: pacectl trust --fleet")
+		}
+	}
+	return nil
 }
 
 // recoveryWarning warns that machines have, or may have, newer data than the recovered fleet. Otherwise it returns "".

@@ -37,6 +37,9 @@ func (s *Service) Resume(ctx context.Context, from api.Sender, request api.Resum
 	stopped := stoppedChanges(s.Plan(v))
 
 	if v.Bool(fleet.SettingProvisionPaused) && request.Change == "" {
+		if err := s.checkRemovals(v); err != nil {
+			return api.Done{}, err
+		}
 		text := "The rollout is resumed."
 		if len(stopped) > 0 {
 			text = "The pause has ended, but failures still stop " + strings.Join(stopped, ", ") + ". " + progressHint

@@ -18,7 +18,7 @@ import (
 // LimitOf returns the limit that the fleet's signer list gives the key whose fingerprint is signer.
 // The limit is empty if that key is not limited, or is not in the list.
 func (s *Service) LimitOf(signer string) signed.Limit {
-	return signed.LimitOf(latestSigners(s.node.View()).Keys, signer)
+	return signed.LimitOf(Latest(s.node.View()).Keys, signer)
 }
 
 // RefuseLimited is the error for labels, secrets and signer lists that a limited key would sign.

@@ -53,7 +53,7 @@ type removalAnswer struct {
 }
 
 func newRemoval(v *fleet.View) *removal {
-	list := latestSigners(v)
+	list := Latest(v)
 	r := &removal{version: latestOf(v), keys: list.Keys, answers: map[string]removalAnswer{}}
 	if times := slices.Collect(maps.Values(list.Removed)); len(times) > 0 {
 		r.at = time.Unix(slices.Max(times), 0)
@@ -142,7 +142,7 @@ func (s *Service) askAboutRemoval(ctx context.Context, r *removal, ids []string)
 // CheckRemoved fails if this machine trusts a key that the fleet has removed. It answers api.OrderRemoved.
 // It also fails if it cannot read the trusted keys, so that the leader does not count this machine as safe.
 func (s *Service) CheckRemoved(context.Context, api.None) (api.None, error) {
-	latest := latestSigners(s.node.View())
+	latest := Latest(s.node.View())
 	keys, err := s.cfg.Home.Keys()
 	for _, key := range keys {
 		if latest.Removes(key.Fingerprint()) {

@@ -63,6 +63,9 @@ type Node interface {
 	Connected(id string) bool
 	// RefusesWork returns why this machine takes no work from its fleet, or "".
 	RefusesWork() string
+	// Restored reports whether this machine was restored from a backup, and EndRestore has not been called since.
+	Restored() bool
+	EndRestore() error
 }
 
 // Config configures a Service. No field may be nil.
@@ -95,9 +98,9 @@ func New(cfg Config) *Service {
 }
 
 // Changed tells the Service that the fleet's state has changed. It never blocks.
-// A fleet without a signer list has nothing to follow or to warn of.
+// A fleet without a signer list has nothing to follow or to warn of, but a restored voter must notice the resume.
 func (s *Service) Changed() {
-	if latestOf(s.node.View()) != "" {
+	if latestOf(s.node.View()) != "" || s.node.Restored() {
 		s.wakeSigners.Send()
 		s.wakeRemovals.Send()
 	}
@@ -138,14 +141,14 @@ func latestOf(v *fleet.View) string {
 	return ""
 }
 
-// latestSigners returns the newest signer list in v, or the zero value. It is not verified, so use it only to refuse.
-func latestSigners(v *fleet.View) signed.SignerList {
+// Latest returns the newest signer list in v, or the zero value. It is not verified, so use it only to refuse.
+func Latest(v *fleet.View) signed.SignerList {
 	list, _ := signed.ParseSignerList(latestOf(v))
 	return list
 }
 
 // Removed reports whether the fleet has removed the key with this fingerprint.
-func (s *Service) Removed(signer string) bool { return latestSigners(s.node.View()).Removes(signer) }
+func (s *Service) Removed(signer string) bool { return Latest(s.node.View()).Removes(signer) }
 
 // RefuseRemoved is the error for a document that a removed key has signed.
 func RefuseRemoved(signer string) error {
@@ -270,9 +273,15 @@ func (s *Service) Run(ctx context.Context) {
 
 // followSigners has this machine accept v's signer list. It returns why the machine lacks that list, or nil.
 func (s *Service) followSigners(ctx context.Context, v *fleet.View, when whenToTry) error {
+	if err := s.endRestoreIfResumed(v); err != nil {
+		return err
+	}
 	latest := latestOf(v)
 	if latest == "" {
 		return nil
+	}
+	if s.node.Restored() {
+		return errRestored
 	}
 
 	own := &s.own
@@ -300,75 +309,6 @@ func (s *Service) followSigners(ctx context.Context, v *fleet.View, when whenToT
 	return err
 }
 
-// Trusted returns the keys that this machine trusts, and the Unix time at which each former signer was removed.
-//
-// It may change those keys first. versions is the signer list that came with a "pacectl recover --confirm", if any.
-// Trusted applies these versions, as far as the executor accepts them.
-func (s *Service) Trusted(
-	ctx context.Context, fleetID string, versions []string,
-) ([]signed.Key, map[string]int64, error) {
-	if len(versions) > 0 {
-		if err := s.applyOffered(ctx, fleetID, versions); err != nil {
-			return nil, nil, err
-		}
-	}
-
-	keys, err := s.cfg.Home.Keys()
-	if err != nil {
-		return nil, nil, err
-	}
-	following, err := s.cfg.Home.Following()
-	return keys, following.Removed, err
-}
-
-// Accepted returns the versions of a signer list up to the one that this machine follows.
-// It returns none if this machine follows none of them, or if they are too large for a fleet's list.
-// A recovery saves and passes on only these versions, so that a hacked sender cannot plant a list of its own.
-func (s *Service) Accepted(fleetID string, versions []string) []string {
-	chain, invalid := signed.ParseChain(fleetID, versions)
-	following, err := s.cfg.Home.Following()
-	if invalid != nil || err != nil {
-		return nil
-	}
-
-	followed := chain.Index(following.ID) // -1 if this machine follows none of the versions
-	accepted := chain[:followed+1].Signed()
-	if !fleet.SignersFit(accepted) {
-		return nil
-	}
-	return accepted
-}
-
-// applyOffered has this machine accept versions of a signer list that came from another machine.
-// It fails only if this machine should accept a version and has not, because that version may remove a signer.
-// A list that is invalid, older or from a stranger changes nothing, and is no error.
-func (s *Service) applyOffered(ctx context.Context, fleetID string, versions []string) error {
-	wouldChangeKeys := func() bool {
-		chain, err := signed.ParseChain(fleetID, versions)
-		if err != nil {
-			return false
-		}
-		_, changes, err := s.cfg.Home.PreviewSigners(chain)
-		return err == nil && changes
-	}
-	if !wouldChangeKeys() {
-		return nil
-	}
-
-	ctx, cancel := context.WithTimeout(ctx, signersTimeout)
-	defer cancel()
-	err := s.cfg.Runner.FollowSigners(ctx, executor.Identity{Fleet: fleetID, Machine: s.node.ID()}, versions)
-	if err == nil {
-		return nil
-	}
-
-	// The error matters only if this machine still lacks a version that it should accept.
-	if wouldChangeKeys() {
-		return fmt.Errorf("it cannot apply the signer list: %w", err)
-	}
-	return nil
-}
-
 // AwaitSigners lets this machine catch up with the leader's signer list before it serves an order that needs the list.
 // versions is how many versions the leader has. An error fails the order.
 // A machine that cannot accept the list serves the order with the keys that it has.
@@ -389,7 +329,7 @@ func (s *Service) AwaitSigners(ctx context.Context, versions int) error {
 
 // RetrySigners tries again to accept a version of the signer list. The error says why this machine lacks it.
 func (s *Service) RetrySigners(ctx context.Context, list api.SignerListRef) (api.None, error) {
-	v, err := s.awaitView(ctx, func(v *fleet.View) bool { return latestSigners(v).ID == list.ID })
+	v, err := s.awaitView(ctx, func(v *fleet.View) bool { return Latest(v).ID == list.ID })
 	if err != nil {
 		return api.None{}, err
 	}
@@ -480,7 +420,7 @@ func (s *Service) SurveySigners(ctx context.Context, _ api.Sender, _ api.None) (
 	defer cancel()
 
 	v := s.node.View()
-	latest := latestSigners(v)
+	latest := Latest(v)
 	survey := api.SignersSurvey{Machines: v.Len(), Offline: []string{}, Behind: []api.MachineBehind{}}
 	if r := v.Rollout(); r != nil {
 		needs := v.NeededPushes()

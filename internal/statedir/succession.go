@@ -27,6 +27,10 @@ type Succession struct {
 	FormerVoter *FormerVoter `json:"former_voter,omitempty"`
 	// FormerAddresses are where the voters were before the latest recoveries. A voter may return there.
 	FormerAddresses []string `json:"former_addresses,omitempty"`
+
+	// RestoredAt is when this machine was restored from a backup, in Unix seconds. It is 0 again once an operator has
+	// resumed the rollout. Until then, the machine distrusts what the backup says about signers and confirmations.
+	RestoredAt int64 `json:"restored_at,omitempty"`
 }
 
 // Goal names the voter that this machine must follow, by that voter's machine key.

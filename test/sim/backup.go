@@ -6,6 +6,7 @@ import (
 	"pace-node/internal/api"
 	"pace-node/internal/api/conditions"
 	"pace-node/internal/cli/local"
+	"pace-node/internal/executor"
 	"pace-node/internal/statedir"
 )
 
@@ -30,8 +31,10 @@ func (m *Machine) Restore(backup *statedir.Backup) error {
 	if err != nil {
 		return err
 	}
-	_, err = restoration.Install(m.Dir, statedir.Options{})
-	return err
+	if _, err := restoration.Install(m.Dir, statedir.Options{}); err != nil {
+		return err
+	}
+	return executor.Locate(m.Dir).ForgetFleetKeys()
 }
 
 // Resume is pacectl rollout resume. It ends the pause that follows a restore or a recovery.

@@ -8,6 +8,7 @@ import (
 	"strings"
 
 	"pace-node/internal/api"
+	"pace-node/internal/executor"
 	"pace-node/internal/fleet"
 	"pace-node/internal/fleet/consensus"
 	"pace-node/internal/host"
@@ -58,6 +59,9 @@ func (m *Machine) Restore(file string, passphrase []byte,
 	// The new key gives this machine a new id. The part of pace-node that runs bundles as root has saved the old id,
 	// and would refuse any other. So delete what it has saved.
 	if err := m.forgetIdentity(); err != nil {
+		return api.Done{}, err
+	}
+	if err := m.withHome(executor.Home.ForgetFleetKeys); err != nil {
 		return api.Done{}, err
 	}
 
@@ -116,6 +120,9 @@ func NewRestoration(backup *statedir.Backup, start statedir.FirstStart) (*Restor
 	// The new voter keeps dialing the addresses of the backup's voters. Say one of them, birch, comes back later.
 	// The new voter then shows birch what the operator has signed with "pacectl recover --confirm", and birch follows.
 	r.backup.Record.FormerAddresses = slices.Concat(voterAddresses(saved), backup.Record.FormerAddresses)
+
+	// A new machine's clock may not be set yet, but a restore always comes after its backup.
+	r.backup.Record.RestoredAt = max(start.Now.Unix(), backup.At)
 	return r, nil
 }
 

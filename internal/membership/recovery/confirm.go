@@ -48,7 +48,7 @@ const (
 
 // Signers is what a Service needs from package signers.
 type Signers interface {
-	// Trusted first applies the versions of a signer list, as far as this machine accepts them.
+	// Trusted first applies this machine's own signer list and then these versions, as far as it accepts them.
 	// It returns the keys that this machine then trusts, and the serial at which each former signer was removed.
 	Trusted(ctx context.Context, fleetID string, versions []string) ([]signed.Key, map[string]int64, error)
 	// Accepted returns those of the versions that this machine has accepted.
@@ -264,7 +264,8 @@ func (s *Service) accept(ctx context.Context, document string, signers, hints []
 	}
 
 	// The signer list goes first. While this machine was off, the signer may have been added or removed.
-	fleetID := s.manager.Status().FleetID
+	status := s.manager.Status()
+	fleetID := status.FleetID
 	trust, err := s.trust(ctx, fleetID, signers)
 	if err != nil {
 		return err
@@ -273,7 +274,10 @@ func (s *Service) accept(ctx context.Context, document string, signers, hints []
 	// Save, and later pass on, only the versions of the signer list that this machine has accepted. A hacked sender
 	// could otherwise fill this machine's formation.json with a list of its own.
 	return s.save(offered, s.signers.Accepted(fleetID, signers), hints, func(saved signed.Confirmation) error {
-		return trust.Accept(fleetID, offered.Confirmation, saved)
+		if err := trust.Accept(fleetID, offered.Confirmation, saved); err != nil || status.RestoredAt == 0 {
+			return err
+		}
+		return succession.CheckAfterRestore(offered.Confirmation, status.RestoredAt, time.Now())
 	})
 }
 

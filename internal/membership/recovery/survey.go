@@ -80,8 +80,8 @@ func explainRefusal(status *membership.Status, err error) error {
 	case errors.Is(err, succession.ErrNotNewer):
 		saved, _ := signed.ReadConfirmation(status.Confirmation)
 		return api.Refuse(status.Name+" has a newer confirmation, from "+saved.Signer,
-			"Check your clock. If it is right, sign with that --key, or with the signer list on this workstation: "+
-				"pacectl trust --fleet")
+			"Check your clock, and any note above. Otherwise sign with that --key, or get the signer list on this "+
+				"workstation: pacectl trust --fleet")
 	}
 	return api.Refuse(status.Name+" refuses the confirmation: "+err.Error(),
 		"Sign with a --key that it trusts, and that has no limit. To see its keys, run there: sudo pacectl trust")

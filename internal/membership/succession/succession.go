@@ -17,10 +17,17 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"time"
 
 	"pace-node/internal/identity"
 	"pace-node/internal/signed"
+	"pace-node/internal/terms"
 )
+
+// MaxAhead is how far a serial may plausibly be ahead of the time, in seconds. It is a year.
+// A removed signer's serial counts up to that long after the removal, and a workstation signs at most a second more
+// than that above its clock. So a workstation can always outrank a removed signer.
+const MaxAhead = 365 * 24 * 60 * 60
 
 // Trust holds the signing keys that a machine or a workstation accepts.
 type Trust struct {
@@ -58,6 +65,18 @@ func (t Trust) Accept(fleetID string, offered, saved signed.Confirmation) error 
 	return nil
 }
 
+// CheckAfterRestore returns an error unless a confirmation is dated between this machine's restore and now.
+//
+// A restored voter lacks the confirmations that were signed after its backup, so each of them looks new. Say one names
+// birch, whose disk was stolen since. A date in the future proves nothing, because the signer's clock may have been
+// ahead.
+func CheckAfterRestore(offered signed.Confirmation, restoredAt int64, now time.Time) error {
+	if offered.Serial <= restoredAt || offered.Serial > now.Add(terms.MaxClockSkew).Unix() {
+		return errors.New("the confirmation is not dated between this machine's restore and now")
+	}
+	return nil
+}
+
 // CheckSigner returns an error unless the confirmation's signer may choose the fleet's voter.
 // A limited key may not, because it signs only for some machines.
 func (t Trust) CheckSigner(c signed.Confirmation) error {
@@ -75,14 +94,16 @@ func (t Trust) CheckSigner(c signed.Confirmation) error {
 
 // Serial returns the serial that a new confirmation must exceed, to replace c.
 //
-// If c's signer was removed, the result is at most the time of that removal. So a stolen key cannot block later
-// recoveries with a serial from the far future. The result is not 0, or older confirmations would work again.
+// If c's signer was removed, the result is at most MaxAhead after that removal. So a stolen key cannot block later
+// recoveries with a serial from the far future. Up to there, the serial still counts, or older confirmations would work
+// again. Say ops confirms birch with a clock that is a day ahead, so bob must sign above that to confirm cedar.
+// If the fleet removes bob's key on that day, his confirmation must still outrank the one for birch.
 //
 // If c's signer is unknown or limited, the result is 0, because c may be forged. A new machine saves the confirmation
 // that its leader sends without verifying it.
 func (t Trust) Serial(c signed.Confirmation) int64 {
 	if removedAt, removed := t.Removed[c.Signer]; removed {
-		return min(c.Serial, removedAt)
+		return min(c.Serial-MaxAhead, removedAt) + MaxAhead // In this order, no time of removal can overflow.
 	}
 	if t.CheckSigner(c) != nil {
 		return 0

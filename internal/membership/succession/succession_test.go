@@ -22,17 +22,18 @@ func TestAccept(t *testing.T) {
 		offered, saved signed.Confirmation
 		accepted       bool
 	}{
-		"the first":                         {offered: by(own, 1), accepted: true},
-		"newer":                             {by(own, 2), by(own, 1), true},
-		"the same serial":                   {by(own, 1), by(own, 1), false},
-		"for another fleet":                 {offered: foreign},
-		"after another fleet's":             {by(own, 1), foreign, true},
-		"by a stranger":                     {offered: by("stranger", 1)},
-		"by a limited key":                  {offered: by(limited.Fingerprint(), 1)},
-		"by a removed key":                  {offered: by("removed", 1)},
-		"after the removal of the last key": {by(own, 51), by("removed", 900), true},
-		"from before that removal":          {by(own, 49), by("removed", 900), false},
-		"after a stranger's":                {by(own, 1), by("stranger", 900), true},
+		"the first":                     {offered: by(own, 1), accepted: true},
+		"newer":                         {by(own, 2), by(own, 1), true},
+		"the same serial":               {by(own, 1), by(own, 1), false},
+		"for another fleet":             {offered: foreign},
+		"after another fleet's":         {by(own, 1), foreign, true},
+		"by a stranger":                 {offered: by("stranger", 1)},
+		"by a limited key":              {offered: by(limited.Fingerprint(), 1)},
+		"by a removed key":              {offered: by("removed", 1)},
+		"over a year after a removal":   {by(own, 51+MaxAhead), by("removed", 2*MaxAhead), true},
+		"within a year of that removal": {by(own, 50+MaxAhead), by("removed", 2*MaxAhead), false},
+		"after a removed key's":         {by(own, 901), by("removed", 900), true},
+		"after a stranger's":            {by(own, 1), by("stranger", 900), true},
 	} {
 		if err := trust.Accept("office", c.offered, c.saved); (err == nil) != c.accepted {
 			t.Errorf("%s: got %v", name, err)

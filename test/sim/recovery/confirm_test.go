@@ -1,6 +1,7 @@
 package recovery
 
 import (
+	"regexp"
 	"strings"
 	"testing"
 	"time"
@@ -220,7 +221,10 @@ func TestAWrongClockBlocksNoLaterRecovery(t *testing.T) {
 		s.Must(voter.Restore(backup))
 		s.Cut(sim.Around(kiosk))
 		time.AfterFunc(10*time.Second, func() { s.TCP.Partition(nil) })
-		x.mustConfirm(config.ExitOK, voter.Start())
+		output := x.mustConfirm(config.ExitFailed, voter.Start(), "--force") // That is not enough for ten years.
+		s.Now(saved(kiosk, future))
+
+		x.mustConfirm(config.ExitOK, voter, regexp.MustCompile(`--max-date=[0-9-]+`).FindString(output))
 		s.Soon(kiosk.Follows(voter))
 	})
 }

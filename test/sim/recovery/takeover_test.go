@@ -10,6 +10,7 @@ import (
 	"pace-node/internal/api"
 	"pace-node/internal/config"
 	"pace-node/internal/executor"
+	"pace-node/internal/membership/succession"
 	"pace-node/internal/signed"
 	"pace-node/internal/wire"
 	"pace-node/test/bundletest"
@@ -153,7 +154,9 @@ func TestARemovedSignerTakesNobody(t *testing.T) {
 		s.Within(searchTime, x.refuses(off.Start(), hacked, "removed"))
 		s.Now(unmoved(victim), unmoved(off), inEpoch(victim, 0), inEpoch(off, 0))
 
-		s.Must(hacked.Confirm(colleague)) // control, with today's serial
+		// Control: a year's serials are enough.
+		nextYear := hacked.Confirmation(colleague, time.Now().Unix()+succession.MaxAhead+1)
+		s.Must(hacked.Do(api.ConfirmRecovery.With(api.ConfirmRequest{Signed: nextYear})))
 		s.Within(searchTime, hacked.LeadsAll)
 	})
 }

@@ -173,7 +173,7 @@ func TestTheHighestSerialBlocksOnlyUntilItsSignerIsRemoved(t *testing.T) {
 		s.Contains(x.mustConfirm(config.ExitRefused, x.voter), stolen.Public.Fingerprint())
 
 		x.publish(x.signers(before, nil, stolen.Public))
-		time.Sleep(time.Second)
+		x.useWorkstation(before) // It gets the removal from the voter.
 		x.mustConfirm(config.ExitOK, x.voter)
 	})
 }

@@ -1,0 +1,105 @@
+package signers
+
+// This file decides which keys count when a fleet is recovered.
+//
+// A restored voter follows no signer list until an operator resumes the rollout. It trusts only the keys that its own
+// administrator has given it. Say the fleet removed mallory's key after the backup. The backup's list still has that
+// key, and she could offer the same list herself. With it, she could confirm a machine of her own, and the restored
+// voter would bring her all secrets. The operator has until the resume to give the fleet the removal again.
+
+import (
+	"context"
+	"errors"
+	"fmt"
+
+	"pace-node/internal/executor"
+	"pace-node/internal/fleet"
+	"pace-node/internal/signed"
+)
+
+var errRestored = errors.New("it was restored from a backup, and takes the signer list after: pacectl rollout resume")
+
+// endRestoreIfResumed lets a restored voter follow the signer list from now on, if v shows that the pause has ended.
+func (s *Service) endRestoreIfResumed(v *fleet.View) error {
+	if v == nil || !s.node.Restored() {
+		return nil
+	}
+
+	// A machine that waits for approval has an empty state, which is not paused either.
+	if _, isMember := v.Member(s.node.ID()); !isMember || v.Bool(fleet.SettingProvisionPaused) {
+		return nil
+	}
+	return s.node.EndRestore()
+}
+
+// Trusted returns the keys that this machine trusts, and the Unix time at which each former signer was removed.
+//
+// It may change those keys first. offered is the signer list that came with a "pacectl recover --confirm", if any.
+// Trusted applies the list in this machine's own state, and then the offered one, as far as the executor accepts them.
+// In the other order, a key that the state has removed could get in first, with a version of its own.
+func (s *Service) Trusted(
+	ctx context.Context, fleetID string, offered []string,
+) ([]signed.Key, map[string]int64, error) {
+	if !s.node.Restored() {
+		for _, versions := range [][]string{versionsOf(s.node.View()), offered} {
+			if err := s.apply(ctx, fleetID, versions); err != nil {
+				return nil, nil, err
+			}
+		}
+	}
+
+	keys, err := s.cfg.Home.Keys()
+	if err != nil {
+		return nil, nil, err
+	}
+	following, err := s.cfg.Home.Following()
+	return keys, following.Removed, err
+}
+
+// Accepted returns the versions of a signer list up to the one that this machine follows.
+// It returns none if this machine follows none of them, or if they are too large for a fleet's list.
+// A recovery saves and passes on only these versions, so that a hacked sender cannot plant a list of its own.
+func (s *Service) Accepted(fleetID string, versions []string) []string {
+	chain, invalid := signed.ParseChain(fleetID, versions)
+	following, err := s.cfg.Home.Following()
+	if invalid != nil || err != nil {
+		return nil
+	}
+
+	followed := chain.Index(following.ID) // -1 if this machine follows none of the versions
+	accepted := chain[:followed+1].Signed()
+	if !fleet.SignersFit(accepted) {
+		return nil
+	}
+	return accepted
+}
+
+// apply has this machine accept versions of a signer list.
+// It fails only if this machine should accept a version and has not, because that version may remove a signer.
+// A list that is invalid, older or from a stranger changes nothing, and is no error.
+func (s *Service) apply(ctx context.Context, fleetID string, versions []string) error {
+	wouldChangeKeys := func() bool {
+		chain, err := signed.ParseChain(fleetID, versions)
+		if err != nil || len(chain) == 0 {
+			return false
+		}
+		_, changes, err := s.cfg.Home.PreviewSigners(chain)
+		return err == nil && changes
+	}
+	if !wouldChangeKeys() {
+		return nil
+	}
+
+	ctx, cancel := context.WithTimeout(ctx, signersTimeout)
+	defer cancel()
+	err := s.cfg.Runner.FollowSigners(ctx, executor.Identity{Fleet: fleetID, Machine: s.node.ID()}, versions)
+	if err == nil {
+		return nil
+	}
+
+	// The error matters only if this machine still lacks a version that it should accept.
+	if wouldChangeKeys() {
+		return fmt.Errorf("it cannot apply the signer list: %w", err)
+	}
+	return nil
+}
