@@ -69,6 +69,13 @@ func run(h host.Host, argv []string, stdout, stderr io.Writer) int {
 		}
 		return config.ExitOK
 	}
+	if len(argv) == 2 && argv[1] == local.DescribeFlag {
+		if err := local.Describe(context.Background(), h, os.Stdin, stdout); err != nil {
+			const asJSON = false
+			return cli.Fail(env, asJSON, err)
+		}
+		return config.ExitOK
+	}
 
 	// Parse only the command line here. The service must read no file before serve has answered the service manager.
 	// Errors are ignored, because both paths below parse the arguments again.

@@ -28,15 +28,16 @@ var layers = []string{
 	"rollout/pack", "rollout/bundles", "rollout/upload", "rollout/machine", "rollout", "labels", "runs",
 	"membership", "membership/leader", "membership/succession", "membership/recovery", "join", "jump",
 	"node/web", "node/health", "node/backend", "node",
+	"cli/hostplan",
 	"cli/slicesx", "cli/sshkey", "cli/local", "cli/ui", "cli/workstation", "cli/direct", "cli/remote", "cli/sshconfig",
-	"cli/session", "cli/signing", "cli/dispatch", "cli/doctor", "cli",
+	"cli/rootshell", "cli/session", "cli/signing", "cli/dispatch", "cli/doctor", "cli/setup", "cli",
 }
 
 // pure are the packages that decide. They use no I/O, clock, randomness, log, lock or goroutine.
 var pure = []string{
 	"durations", "display", "terms", "wire", "identity", "selector", "fleet",
 	"formation", "formation/discovery", "formation/enroll",
-	"schedule/queue", "schedule/tracker", "schedule/plan",
+	"schedule/queue", "schedule/tracker", "schedule/plan", "cli/hostplan",
 }
 
 var (

@@ -34,6 +34,11 @@ func VouchMessage(nonce [32]byte, summary []byte, key [32]byte) Message {
 	return Message{bytes: appendFields(labeled("pace-vouch-v1"), nonce, summary, key)}
 }
 
+// HostProofMessage is what a machine signs to prove its key to an administrator who has logged in over ssh.
+func HostProofMessage(nonce [32]byte, key [32]byte) Message {
+	return Message{bytes: appendFields(labeled("pace-host-proof-v1"), nonce, key)}
+}
+
 // Message is what the joining machine signs.
 func (r *EnrollRequest) Message() Message {
 	return Message{bytes: r.appendSigned(labeled("fastcache-enroll-request-v1"))}

@@ -1,0 +1,141 @@
+// Package hostplan decides what "pacectl init" and "pacectl add" do with each host, and what they refuse.
+// A host is a machine that the operator can log in to over ssh. It may be hacked, so its answers are only claims.
+package hostplan
+
+import (
+	"cmp"
+	"encoding/json"
+	"errors"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+
+	"pace-node/internal/identity"
+	"pace-node/internal/lazy"
+	"pace-node/internal/wire"
+)
+
+// The operating systems, by Go's names.
+const (
+	Linux   = "linux"
+	MacOS   = "darwin"
+	Windows = "windows"
+)
+
+// Facts is what a host says about itself, before anything is changed.
+type Facts struct {
+	OS         string // Linux, MacOS, Windows, or "" for any other
+	System     string // such as "Debian 12"
+	Processor  string // as uname prints it, such as aarch64
+	Hostname   string
+	MachineID  string        // of /etc/machine-id
+	ClockAhead time.Duration // the host's clock minus the workstation's
+	Systemd    bool          // systemd is running
+	RootLogin  bool          // the ssh login is root's own
+	HasProgram bool          // pace-node is installed
+	HasState   bool          // a node has run here
+	Node       Node          // zero without the program
+}
+
+// Node is what "pace-node --describe" prints, whether or not the node is running.
+type Node struct {
+	HasService bool     `json:"has_service"`
+	Running    bool     `json:"running"`
+	Trusted    []string `json:"trusted"`     // the fingerprints of the signing keys
+	SignerList bool     `json:"signer_list"` // it follows a fleet's signer list
+
+	// The other fields are zero until the node has started once.
+	Key         identity.PublicKey `json:"key,omitzero"`
+	Proof       []byte             `json:"proof"` // Key's signature of wire.HostProofMessage
+	FleetID     string             `json:"fleet"`
+	Established bool               `json:"established"` // it stays in that fleet
+	Learner     bool               `json:"learner"`
+}
+
+// Arch returns Go's name for the host's processor, or "" if there is no build for it.
+func (f Facts) Arch() string {
+	return map[string]string{
+		"x86_64": "amd64", "aarch64": "arm64", "armv6l": "arm", "armv7l": "arm", "armv8l": "arm",
+	}[f.Processor]
+}
+
+// Platform describes the host for people, as in "Debian 12, arm64".
+func (f Facts) Platform() string {
+	return strings.Trim(f.System+", "+cmp.Or(f.Arch(), f.Processor), ", ")
+}
+
+// maxFact is the length of the longest valid host name.
+const maxFact = 64
+
+// ParseFacts reads lines of the form "NAME VALUE". now is the workstation's time.
+// It keeps only printable ASCII, and shortens each value.
+func ParseFacts(lines string, now time.Time) Facts {
+	values := map[string]string{}
+	for line := range strings.Lines(lines) {
+		name, value, _ := strings.Cut(strings.TrimSpace(line), " ")
+		value = strings.Map(func(char rune) rune {
+			if char < ' ' || char > '~' {
+				return '?'
+			}
+			return char
+		}, value)
+		values[name] = value[:min(len(value), maxFact)]
+	}
+
+	facts := Facts{
+		System:    cmp.Or(strings.Replace(values["system"], " GNU/Linux", "", 1), values["kernel"]),
+		Processor: values["processor"], Hostname: values["hostname"], MachineID: values["machine-id"],
+		Systemd: values["systemd"] == "yes", RootLogin: values["uid"] == "0",
+		HasProgram: values["program"] == "yes", HasState: values["state"] == "yes",
+	}
+	switch kernel := values["kernel"]; {
+	case kernel == "Linux":
+		facts.OS = Linux
+	case kernel == "Darwin":
+		facts.OS = MacOS
+		facts.System = "macOS"
+	case strings.Contains(kernel, "_NT-"): // Git for Windows and Cygwin bring an sh.
+		facts.OS = Windows
+		facts.System = "Windows"
+	}
+	if seconds, err := strconv.ParseUint(values["clock"], 10, 33); err == nil {
+		facts.ClockAhead = time.Unix(int64(seconds), 0).Sub(now)
+	}
+	return facts
+}
+
+var (
+	fleetID     = lazy.Regexp(`^[0-9a-f]{32}$`)
+	fingerprint = lazy.Regexp(`^SHA256:[A-Za-z0-9+/]{43}$`)
+)
+
+// maxTrusted is far more signing keys than a machine needs.
+const maxTrusted = 256
+
+// ParseNode reads the output of "pace-node --describe", which has got nonce as its input.
+//
+// The host must prove its machine key. Otherwise a hacked birch could claim cedar's key, and cedar would be promoted or
+// reported as online in birch's place.
+func ParseNode(output []byte, nonce [32]byte) (Node, error) {
+	var node Node
+	err := json.Unmarshal(output, &node)
+	isInvalid := func(text string) bool { return !fingerprint().MatchString(text) }
+	if err != nil || len(node.Trusted) > maxTrusted || slices.ContainsFunc(node.Trusted, isInvalid) {
+		return Node{}, errInvalidNode
+	}
+	if node.Key.IsZero() && node.FleetID == "" && !node.Established {
+		return node, nil
+	}
+
+	if !fleetID().MatchString(node.FleetID) {
+		return Node{}, errInvalidNode
+	}
+	message := wire.HostProofMessage(nonce, node.Key)
+	if len(node.Proof) != 64 || !identity.Verify(node.Key, message, [64]byte(node.Proof)) {
+		return Node{}, errors.New("it claims a machine key that it does not have")
+	}
+	return node, nil
+}
+
+var errInvalidNode = errors.New("its description of its node is invalid")

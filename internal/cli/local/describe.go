@@ -1,0 +1,65 @@
+package local
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"io"
+	"os"
+
+	"pace-node/internal/cli/hostplan"
+	"pace-node/internal/config"
+	"pace-node/internal/executor"
+	"pace-node/internal/formation"
+	"pace-node/internal/host"
+	"pace-node/internal/statedir"
+	"pace-node/internal/wire"
+)
+
+// DescribeFlag is only for a pacectl that has logged in over ssh, as in "pacectl init". See Describe.
+const DescribeFlag = "--describe"
+
+// Describe prints this machine's hostplan.Node as JSON. It changes nothing, and needs no running node.
+// stdin has a nonce, which it signs to prove the machine's key.
+func Describe(ctx context.Context, h host.Host, stdin io.Reader, stdout io.Writer) error {
+	var nonce [32]byte
+	if _, err := io.ReadFull(stdin, nonce[:]); err != nil {
+		return err
+	}
+	cfg, _, err := config.Parse(nil, os.LookupEnv, h.StoredSettings, os.ReadFile)
+	if err != nil {
+		return err
+	}
+	m := New(h, cfg)
+
+	service, err := h.State(ctx)
+	if err != nil {
+		return err
+	}
+	node := hostplan.Node{HasService: service.Installed, Running: service.Running}
+
+	home := executor.Locate(m.Config.StateDir)
+	keys, keysErr := home.Keys()
+	following, followingErr := home.Following()
+	if err := errors.Join(keysErr, followingErr); err != nil {
+		return err
+	}
+	for _, key := range keys {
+		node.Trusted = append(node.Trusted, key.Fingerprint())
+	}
+	node.SignerList = following.ID != ""
+
+	record, key, err := m.readKey()
+	if err != nil && !errors.Is(err, statedir.ErrEmpty) {
+		return statedir.Explain(err, m.Config.StateDir)
+	}
+	if err == nil {
+		proof := key.Sign(wire.HostProofMessage(nonce, key.Public()))
+		node.Key = key.Public()
+		node.Proof = proof[:]
+		node.FleetID = record.FleetID
+		node.Established = record.Established
+		node.Learner = record.Mode == formation.Learner.String()
+	}
+	return json.NewEncoder(stdout).Encode(node)
+}

@@ -1,0 +1,150 @@
+package setup
+
+import (
+	"crypto/rand"
+	"crypto/sha256"
+	"errors"
+	"fmt"
+	"io"
+	"os"
+	"path/filepath"
+	"strings"
+	"time"
+
+	"pace-node/internal/cli/hostplan"
+	"pace-node/internal/cli/local"
+	"pace-node/internal/cli/rootshell"
+	"pace-node/internal/host"
+	"pace-node/internal/version"
+)
+
+// lookScript prints what hostplan.ParseFacts reads. It needs no root.
+const lookScript = `set +e
+echo "kernel $(uname -s)"
+echo "processor $(uname -m)"
+echo "hostname $(uname -n)"
+echo "uid $(id -u)"
+echo "clock $(date +%s)"
+echo "machine-id $(cat /etc/machine-id)"
+[ ! -r /etc/os-release ] || (. /etc/os-release; echo "system ${NAME% Linux} $VERSION_ID")
+[ ! -d /run/systemd/system ] || echo "systemd yes"
+[ ! -d /var/lib/pace-node ] || echo "state yes"
+! command -v pace-node >/dev/null || echo "program yes"`
+
+// Look returns a host's facts, except for Facts.Node. It changes nothing.
+// Facts.RootLogin is right only if the shell has not become root yet.
+func Look(shell *rootshell.Shell) (hostplan.Facts, error) {
+	lines, err := shell.Run(lookScript, "")
+	return hostplan.ParseFacts(string(lines), time.Now()), err
+}
+
+// Describe returns the node of a host that has the program. The host has proved the machine key in it, if there is one.
+// It changes nothing, and needs root.
+func Describe(shell *rootshell.Shell) (hostplan.Node, error) {
+	var nonce [32]byte
+	rand.Read(nonce[:])
+	output, err := shell.Run("pace-node "+local.DescribeFlag, string(nonce[:]))
+	if _, failed := errors.AsType[*rootshell.ScriptError](err); failed {
+		return hostplan.Node{}, host.WithFix(err, "its pace-node does not work: "+err.Error(),
+			"Upgrade pace-node there. If that does not help, run there: sudo pacectl doctor")
+	}
+	if err != nil {
+		return hostplan.Node{}, err
+	}
+
+	node, err := hostplan.ParseNode(output, nonce)
+	if err != nil {
+		return node, host.WithFix(err, err.Error(), "It may be hacked. Check it before you add it.")
+	}
+	return node, nil
+}
+
+// FindProgram returns the file of pace-node for a Linux host. arch is hostplan.Facts.Arch, and from is --from or "".
+// The program always comes from this computer. It never comes from another host, which may be hacked.
+func FindProgram(from, arch string) (string, error) {
+	self, err := os.Executable()
+	if err == nil {
+		self, err = filepath.EvalSymlinks(self)
+	}
+	if err != nil {
+		return "", err
+	}
+
+	folder := from
+	if from == "" { // "make install" and a release's archive put the programs here.
+		folder = filepath.Join(filepath.Dir(self), "..", "lib", "pace-node")
+	}
+	program := filepath.Join(folder, "linux-"+arch, "pace-node")
+	if info, err := os.Stat(program); err == nil && info.Mode().IsRegular() {
+		return program, nil
+	}
+	if from == "" && version.Platform() == "linux/"+arch {
+		return self, nil
+	}
+	return "", host.WithFix(nil, "it needs the program for linux-"+arch+", and there is no "+program,
+		"In pace-node's sources, run make install. Or run make linux-"+arch+", and add --from=build.")
+}
+
+// uploadScript stores its input as the program. %x is the SHA-256 of that input.
+// The file gets its name only when it is complete, and has run once. It avoids /tmp, which may not allow programs.
+const uploadScript = `rm -f /usr/bin/.pace-node.*
+new=/usr/bin/.pace-node.$$
+trap 'rm -f $new' EXIT
+cat >$new
+[ "$(sha256sum <$new)" = "%x  -" ] || { echo "the upload is incomplete or damaged" >&2; exit 1; }
+chmod 755 $new
+$new --version >/dev/null
+sync $new
+mv $new /usr/bin/pace-node`
+
+// Upload copies a file of this computer to /usr/bin/pace-node on the host. It needs root.
+func Upload(shell *rootshell.Shell, program string) error {
+	file, err := os.Open(program)
+	if err != nil {
+		return err
+	}
+	defer file.Close()
+
+	sum := sha256.New()
+	size, err := io.Copy(sum, file)
+	if err != nil {
+		return err
+	}
+	script := fmt.Sprintf(uploadScript, sum.Sum(nil))
+	if err := shell.Stream(script, io.NewSectionReader(file, 0, size), size, io.Discard); err != nil {
+		return fmt.Errorf("cannot upload the program: %w", err)
+	}
+	return nil
+}
+
+// linkScript provides pacectl, which is the same program under another name.
+const linkScript = `command -v pacectl >/dev/null || ln -sf "$(command -v pace-node)" /usr/bin/pacectl
+`
+
+// Register creates the service with the packages' reply port, but does not start it. It needs root, and the program.
+// flags are further settings for the service. To start it, call Start.
+func Register(shell *rootshell.Shell, flags ...string) error {
+	// With SYSTEMD_OFFLINE, systemctl changes files but starts nothing, as while an image is built.
+	script := linkScript + "SYSTEMD_OFFLINE=1 pace-node --install-service --discovery-reply-port=6682 " +
+		quoteAll(flags) + "\nsystemctl daemon-reload"
+	if _, err := shell.Run(script, ""); err != nil {
+		return fmt.Errorf("cannot install the service: %w", err)
+	}
+	return nil
+}
+
+// Start stores flags as settings of the service, and starts it. A running service restarts only if they are new.
+func Start(shell *rootshell.Shell, flags ...string) error {
+	if _, err := shell.Run("pace-node --install-service "+quoteAll(flags), ""); err != nil {
+		return fmt.Errorf("cannot start the service: %w", err)
+	}
+	return nil
+}
+
+func quoteAll(words []string) string {
+	quoted := make([]string, len(words))
+	for i, word := range words {
+		quoted[i] = host.ShellQuote(word)
+	}
+	return strings.Join(quoted, " ")
+}
