@@ -5,6 +5,7 @@ package proxy
 
 import (
 	"errors"
+	"net"
 	"net/url"
 	"strings"
 
@@ -69,6 +70,15 @@ func (p Proxy) String() string {
 		return "http://" + p.Endpoint
 	}
 	return "http://" + p.user + "@" + p.Endpoint
+}
+
+// Account returns USER@HOST, to which a password belongs, or "" if the proxy wants no login.
+func (p Proxy) Account() string {
+	if p.user == "" {
+		return ""
+	}
+	host, _, _ := net.SplitHostPort(p.Endpoint)
+	return p.user + "@" + strings.ToLower(host)
 }
 
 // Password returns the password, or "".

@@ -1,7 +1,8 @@
 package local
 
 // Every account can read the service's settings. So the settings hold the HTTP proxy's URL without the password, and
-// the state directory holds the password.
+// the state directory holds the password. The file's first line says whose password it is, as in bob@proxy.example.net.
+// So the password never goes to another host or user, even if somebody edits the settings by hand.
 
 import (
 	"errors"
@@ -23,37 +24,42 @@ const (
 	StoreProxyPasswordFlag = "--store-proxy-password"
 )
 
-// Proxy returns the configured proxy. If its URL has a user but no password, Proxy adds the stored password.
+// Proxy returns the configured proxy. If its URL has a user but no password, Proxy adds that user's stored password.
 // If this account cannot read the password, that is no error here. The proxy refuses the connection later.
 func (m *Machine) Proxy() proxy.Proxy {
-	if !m.Config.Proxy.LacksPassword() {
-		return m.Config.Proxy
+	configured := m.Config.Proxy
+	if !configured.LacksPassword() {
+		return configured
 	}
-	return m.Config.Proxy.WithPassword(m.storedProxyPassword())
+	if account, password := m.storedProxyLogin(); account == configured.Account() {
+		return configured.WithPassword(password)
+	}
+	return configured
 }
 
 func (m *Machine) proxyFile() string { return filepath.Join(m.Config.StateDir, statedir.ProxyFile) }
 
-// storedProxyPassword returns "" if no password is stored, or if this account cannot read it.
-func (m *Machine) storedProxyPassword() string {
+// storedProxyLogin returns empty values if no password is stored, or if this account cannot read it.
+func (m *Machine) storedProxyLogin() (account, password string) {
 	var content []byte
 	_ = m.withState(func(statedir.Options) (err error) {
 		content, err = os.ReadFile(m.proxyFile())
 		return err
 	})
-	return strings.TrimRight(string(content), "\r\n")
+	account, password, _ = strings.Cut(string(content), "\n")
+	return strings.TrimSpace(account), strings.TrimRight(password, "\r\n")
 }
 
 // storeProxyPassword updates the stored password from a proxy's URL:
-//   - http://bob:pw@proxy stores pw.
-//   - http://bob@proxy keeps the stored password.
+//   - http://bob:pw@proxy stores pw, for bob at that host.
+//   - http://bob@proxy keeps what is stored.
 //   - http://proxy deletes the stored password.
 func (m *Machine) storeProxyPassword(typed proxy.Proxy) (changed bool, err error) {
 	password := typed.Password()
 	if typed.LacksPassword() {
 		return false, nil
 	}
-	if stored := m.storedProxyPassword(); password == stored {
+	if account, stored := m.storedProxyLogin(); account == typed.Account() && stored == password {
 		return false, nil
 	}
 	if err := m.createServiceDir(); err != nil {
@@ -75,7 +81,7 @@ func (m *Machine) storeProxyPassword(typed proxy.Proxy) (changed bool, err error
 		if err != nil {
 			return err
 		}
-		return durable.WriteFileAtomic(m.proxyFile(), []byte(password+"\n"), 0o600, nil)
+		return durable.WriteFileAtomic(m.proxyFile(), []byte(typed.Account()+"\n"+password+"\n"), 0o600, nil)
 	})
 	changed = err == nil
 	return changed, statedir.Explain(err, m.Config.StateDir)
@@ -108,6 +114,10 @@ func (m *Machine) addProxy(r *host.Registration) (err error) {
 		changed, err := m.storeProxyPassword(typed)
 		if changed {
 			outcome.Changef("updated the proxy's password in %s", m.proxyFile())
+		}
+		if account, _ := m.storedProxyLogin(); typed.LacksPassword() && account != typed.Account() {
+			outcome.Notef("no password is stored for %s. To store one, run this again with "+
+				"--proxy=http://USER:PASSWORD@%s", typed.Account(), typed.Endpoint)
 		}
 		return err
 	})

@@ -128,7 +128,8 @@ func (m *Machine) readKey() (record statedir.Record, key identity.PrivateKey, er
 // Secrets returns the values that "doctor --report" must mask: this machine's private key, its proxy's password, the
 // secrets that its scripts get, and on a voter all secrets of the fleet. It leaves out what this account cannot read.
 func (m *Machine) Secrets() [][]byte {
-	values := append(m.scriptSecrets(), []byte(m.Proxy().Password()))
+	_, storedPassword := m.storedProxyLogin() // It may belong to a proxy that is no longer set.
+	values := append(m.scriptSecrets(), []byte(m.Config.Proxy.Password()), []byte(storedPassword))
 	_ = m.withState(func(statedir.Options) error {
 		values = append(values, statedir.KeyText(m.Config.StateDir))
 		values = append(values, fleetSecrets(m.Config.StateDir)...)

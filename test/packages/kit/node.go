@@ -101,7 +101,8 @@ func (h *Host) HasRemoteSettings() {
 	const passwordFile = "/var/lib/pace-node/proxy-password"
 	h.Await("proxy", "http://kiosk@10.79.0.99:3128")
 	h.Run("grep ^PACE_SSH_PORT /etc/default/pace-node").Prints(`PACE_SSH_PORT="2222"`)
-	h.Run("cat "+passwordFile, "stat -c '%a %U' "+passwordFile).Prints("sesame$%", "600 pace-node")
+	h.Run("cat "+passwordFile, "stat -c '%a %U' "+passwordFile).
+		Prints("kiosk@10.79.0.99", "sesame$%", "600 pace-node")
 	h.Run("grep -rls sesame /etc/default /etc/pace-node /var/log /var/cache/debconf /var/lib/pace-node").
 		Prints(passwordFile)
 }

@@ -23,7 +23,7 @@ func TestValuesAreStoredAsTyped(t *testing.T) {
 		"PACE_PROXY=http://kiosk@[::1]:3128", "PACE_SSH_PORT=2222").Omits("sesame")
 	w.AwaitHealthy()
 	w.Run(kit.ProgramDir+`\pacectl.exe`, "node").Contains("kiosk@[::1]:3128").Omits("sesame")
-	w.Read(passwordFile).Prints("sesame$")
+	w.Read(passwordFile).Prints("kiosk@::1", "sesame$")
 
 	// Wine ignores MsiHiddenProperties, and lists each property at the end of its log. No action may log the password.
 	log := w.Read(`C:\msi.log`)
@@ -48,7 +48,7 @@ func TestUpgradeReplacesClearsAndKeepsValues(t *testing.T) {
 			w.Runs(kit.New)
 			w.HasSettings("PACE_FLEET_SEED="+stored, "PACE_FIREWALL_ALLOW="+networks, "PACE_DISCOVERY_REPLY_PORT=6682",
 				"PACE_PROXY=http://kiosk@proxy:3128", "PACE_SSH_PORT=22")
-			w.Read(passwordFile).Prints("sesame")
+			w.Read(passwordFile).Prints("kiosk@proxy", "sesame")
 		})
 	}
 }
