@@ -110,7 +110,7 @@ build/axe/axe.min.js: test/axe/package.json test/axe/package-lock.json
 	cp build/axe/node_modules/axe-core/axe.min.js $@
 
 e2e: build/pace-node-next build/pace-node-crash build/pace-node-clock build/tools/helper-go
-e2e: build/pace-node build/axe/axe.min.js ## run the network, browser and crash tests (needs root, dnsmasq, chromium and npm)
+e2e: build/pace-node build/axe/axe.min.js ## run the network, browser and crash tests (needs root, dnsmasq, tinyproxy, chromium and npm)
 	test/run.sh -tags formatnext -run TestNextFormat ./internal/fleet
 	test/run.sh -vet=off -tags formatnext -run 'TestEarlierVersions/./^(state|backup)$$' ./test/compat
 	test/run.sh -vet=off -count=1 -tags e2e -p 1 -parallel 32 ./test/e2e/... ./test/crash ./test/figures

@@ -94,6 +94,7 @@ func (f *Finder) watchInterfaces(ctx context.Context) {
 // useNewAddress announces this machine, and retries at once what may have failed without the address.
 // The caller holds f.mu.
 func (f *Finder) useNewAddress() {
+	f.manager.Hub.NetworkChanged()
 	f.exchange.Search(time.Now())
 	f.step(formation.Event{Kind: formation.EvNewAddress})
 	f.retryInvite.Send()

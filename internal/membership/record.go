@@ -4,6 +4,8 @@ import (
 	"context"
 	"encoding/json"
 	"fmt"
+	"maps"
+	"net/netip"
 	"reflect"
 	"slices"
 
@@ -84,12 +86,37 @@ func (m *Manager) keepRecord(ctx context.Context) {
 			if len(others) > 0 {
 				rec.Remembered = m.peers.toRemember(others)
 			}
+			rec.Resolved = m.resolvedNames(rec)
 			if status.Mode == formation.Learner {
 				updateRoster(rec.Joined, status)
 			}
 		})
 	}
 }
+
+// resolvedNames returns the new value of rec.Resolved. An address comes only from a session with a voter, so whoever
+// answers DNS queries cannot replace it.
+func (m *Manager) resolvedNames(rec *statedir.Record) map[string]netip.AddrPort {
+	resolved := map[string]netip.AddrPort{}
+	maps.Copy(resolved, rec.Resolved)
+	for _, session := range m.VoterSessions() {
+		_, err := netip.ParseAddrPort(session.Dialed())
+		if err != nil && !session.Inbound() && !session.Proxied() { // This machine has looked up a name.
+			resolved[session.Dialed()] = session.RemoteAddr()
+		}
+	}
+
+	maps.DeleteFunc(resolved, func(endpoint string, _ netip.AddrPort) bool {
+		return !slices.Contains(rec.Remembered, endpoint)
+	})
+	if len(resolved) == 0 {
+		return nil // An empty map would count as a change of the record.
+	}
+	return resolved
+}
+
+// LastAddress returns the address at which a voter's endpoint with a DNS name last worked, or the zero value.
+func (m *Manager) LastAddress(endpoint string) netip.AddrPort { return m.Status().resolved[endpoint] }
 
 // updateRoster updates the roster, which is the list of voters in a learner's record. A learner that loses its copy of
 // the state trusts those voters. Without updates, it would trust voters that were removed after it joined.

@@ -9,6 +9,7 @@ package membership
 import (
 	"context"
 	"iter"
+	"net/netip"
 	"slices"
 
 	"pace-node/internal/display"
@@ -41,7 +42,9 @@ type Status struct {
 
 	fleetSecret  string // every member gets it when it joins, and proves with it that it is or was a member
 	confirmedKey string // the key of the voter that an operator last confirmed, with "pacectl recover --confirm"
-	changed      chan struct{}
+
+	resolved map[string]netip.AddrPort // see Manager.LastAddress
+	changed  chan struct{}
 }
 
 // adopt copies the fields that are saved on disk, in formation.json. own is rec in the form that package formation
@@ -58,6 +61,7 @@ func (status *Status) adopt(rec statedir.Record, own formation.Own) {
 	status.Succession = rec.Succession
 	status.RevokedIn = rec.RevokedIn
 	status.fleetSecret = rec.FleetSecret
+	status.resolved = rec.Resolved
 }
 
 // Leader identifies the fleet's leader.

@@ -229,7 +229,7 @@ func (n *Node) openComponents(cfg Config, env membership.Env, advertised net.Add
 
 	n.server = server.New(server.Config{Backend: b, Logger: b.Log, Metrics: b.Metrics})
 	hub := transport.NewHub(transport.HubConfig{
-		Key: b.Key, Logger: b.Log, Dialer: cfg.Network.Dial, Proxy: cfg.Settings.Proxy,
+		Key: b.Key, Logger: b.Log, Dialer: cfg.Network.Dial, Proxy: cfg.Settings.Proxy, LastAddress: b.LastAddress,
 		Admission: transport.Admission{Known: b.Knows, Member: b.IsMember},
 		Serve:     n.serveStream, Closed: b.NoteClosed, Refused: b.CountRefusal,
 	})

@@ -9,6 +9,7 @@ import (
 	"io"
 	"net"
 	"net/url"
+	"slices"
 	"strconv"
 	"strings"
 	"time"
@@ -17,7 +18,11 @@ import (
 // maxAnswer limits the status line and the headers of a proxy's answer.
 const maxAnswer = 16 << 10
 
-var errNotHTTP = errors.New("its answer is not HTTP")
+var (
+	// ErrHungUp means that the proxy has accepted the connection, and closed it without an answer.
+	ErrHungUp  = errors.New("it closed the connection")
+	errNotHTTP = errors.New("its answer is not HTTP")
+)
 
 // statusTexts has the usual answers of proxies. It replaces http.StatusText, because importing net/http would double
 // the size of checksettings.exe, which the Windows installer runs.
@@ -35,7 +40,13 @@ type Error struct {
 	Reached bool  // the proxy accepted the TCP connection
 	Status  int   // of the proxy's answer, or 0 if it gave none
 	Err     error // why the proxy gave no answer
+
+	Offered []string      // the kinds of login that the answer offers, such as Basic or NTLM
+	Wait    time.Duration // between two logins; set if this is an earlier refusal, and nothing was sent now
 }
+
+// Is lets errors.Is find ErrHungUp. With Unwrap, a caller could mistake the proxy's failure for the target's.
+func (e *Error) Is(target error) bool { return target == ErrHungUp && e.Err == ErrHungUp }
 
 // Error describes the failure. It never quotes the proxy's own text, because a proxy may repeat the request, which has
 // the password. The words after the status code come from statusTexts.
@@ -56,8 +67,19 @@ func (e *Error) Error() string {
 // RefusesLogin reports whether the proxy has refused a missing or wrong user or password.
 func (e *Error) RefusesLogin() bool { return e.Status == 407 || e.Status == 401 }
 
+// LacksBasic reports whether the proxy wants a kind of login that this package does not support.
+func (e *Error) LacksBasic() bool {
+	return e.RefusesLogin() && len(e.Offered) > 0 && !slices.Contains(e.Offered, "Basic")
+}
+
 func (e *Error) meaning() string {
 	switch {
+	case e.LacksBasic():
+		return "and offers only " + strings.Join(e.Offered, " and ") + " logins, which pace-node does not support. " +
+			"Ask the network's administrator to allow Basic authentication, or to exempt this machine"
+	case e.RefusesLogin() && e.Wait > 0:
+		return fmt.Sprintf("so the user or the password of --proxy is wrong or missing. "+
+			"To keep the account from being locked, this machine waits %.0f min between tries", e.Wait.Minutes())
 	case e.RefusesLogin():
 		return "so the user or the password of --proxy is wrong or missing"
 	case e.Status >= 500:
@@ -77,58 +99,59 @@ func withoutAddresses(err error) error {
 	return err
 }
 
-// Dialer is like net.Dialer.DialContext.
-type Dialer = func(ctx context.Context, network, addr string) (net.Conn, error)
-
-// Dial returns a connection to target, which is host:port. Only the proxy resolves that host's name, because a site
-// with a proxy may have no DNS. Without a proxy, Dial connects directly. A proxy's failure is an *Error.
-func (p Proxy) Dial(ctx context.Context, dial Dialer, target string) (net.Conn, error) {
-	if !p.IsSet() {
-		return dial(ctx, "tcp", target)
-	}
-
-	conn, err := dial(ctx, "tcp", p.Endpoint)
-	if err != nil {
-		return nil, &Error{Proxy: p.Endpoint, Target: target, Err: err}
-	}
-
-	// If ctx ends, a deadline in the past interrupts the reads and writes of connect.
-	stopWatching := context.AfterFunc(ctx, func() { conn.SetDeadline(time.Unix(1, 0)) })
-	status, err := p.connect(conn, target)
-	if interrupted := !stopWatching(); interrupted {
-		err = ctx.Err()
-	}
-
-	succeeded := status >= 200 && status <= 299
-	if err != nil || !succeeded {
-		conn.Close()
-		return nil, &Error{Proxy: p.Endpoint, Target: target, Reached: true, Status: status, Err: err}
-	}
-	return conn, nil
-}
-
-// connect sends the request, and returns the status of the answer.
-func (p Proxy) connect(conn net.Conn, target string) (status int, err error) {
+// connect asks the proxy at the other end of conn for a connection to target. It returns nil if the proxy agrees.
+func (p Proxy) connect(ctx context.Context, conn net.Conn, target string) *Error {
 	request := "CONNECT " + target + " HTTP/1.1\r\nHost: " + target + "\r\nUser-Agent: pace-node\r\n"
-	if p.user != "" {
+	if p.password != "" { // A user without a password would only count as a wrong login.
 		// Parse has decoded the password. It has validated the user, but keeps the user percent-encoded.
 		user, _ := url.PathUnescape(p.user)
 		login := base64.StdEncoding.EncodeToString([]byte(user + ":" + p.password))
 		request += "Proxy-Authorization: Basic " + login + "\r\n"
 	}
-	if _, err := io.WriteString(conn, request+"\r\n"); err != nil {
-		return 0, err
+
+	// If ctx ends, a deadline in the past interrupts the write and the reads.
+	stopWatching := context.AfterFunc(ctx, func() { conn.SetDeadline(time.Unix(1, 0)) })
+	_, _ = io.WriteString(conn, request+"\r\n") // After a failure, the read fails too.
+	head, err := readHead(conn)
+	if interrupted := !stopWatching(); interrupted {
+		err = ctx.Err()
 	}
 
-	head, err := readHead(conn)
+	failure := &Error{Proxy: p.Endpoint, Target: target, Reached: true, Err: err}
 	if err != nil {
-		return 0, err
+		return failure
 	}
-	var minorVersion int
+	var minorVersion, status int
 	if _, err := fmt.Sscanf(head, "HTTP/1.%d %3d", &minorVersion, &status); err != nil {
-		return 0, errNotHTTP
+		failure.Err = errNotHTTP
+		return failure
 	}
-	return status, nil
+	if status >= 200 && status <= 299 {
+		return nil
+	}
+
+	failure.Status = status
+	failure.Offered = offeredSchemes(head)
+	return failure
+}
+
+// offeredSchemes returns the kinds of login that the head of an answer offers. It knows only the usual ones, so that
+// no text of the proxy gets into an error.
+func offeredSchemes(head string) (offered []string) {
+	var words []string
+	for line := range strings.Lines(strings.ToLower(head)) {
+		name, value, _ := strings.Cut(line, ":")
+		if name == "proxy-authenticate" || name == "www-authenticate" {
+			words = append(words, strings.Fields(strings.ReplaceAll(value, ",", " "))...)
+		}
+	}
+
+	for _, scheme := range []string{"Basic", "Bearer", "Digest", "Kerberos", "Negotiate", "NTLM"} {
+		if slices.Contains(words, strings.ToLower(scheme)) {
+			offered = append(offered, scheme)
+		}
+	}
+	return offered
 }
 
 // readHead reads up to the first empty line. It reads single bytes, because all that follows belongs to the target.
@@ -136,10 +159,8 @@ func readHead(conn net.Conn) (string, error) {
 	var head []byte
 	next := make([]byte, 1)
 	for len(head) < maxAnswer {
-		if _, err := io.ReadFull(conn, next); errors.Is(err, io.EOF) {
-			return "", errors.New("it closed the connection")
-		} else if err != nil {
-			return "", err
+		if _, err := io.ReadFull(conn, next); err != nil {
+			return "", ErrHungUp
 		}
 
 		head = append(head, next[0])

@@ -70,7 +70,7 @@ func TestDial(t *testing.T) {
 		dial := func(answer string) (net.Conn, error) {
 			ctx, cancel := context.WithTimeout(t.Context(), time.Second)
 			defer cancel()
-			return p.Dial(ctx, answering(answer), "alder:443")
+			return NewClient(p, answering(answer)).Dial(ctx, "alder:443")
 		}
 
 		// The connection outlasts the context, and starts right after the answer.

@@ -5,6 +5,7 @@ import (
 	"context"
 	"log/slog"
 	"net"
+	"net/netip"
 	"slices"
 	"sync"
 	"sync/atomic"
@@ -22,6 +23,8 @@ type HubConfig struct {
 	Dialer    Dialer
 	// Proxy carries every connection that the hub opens, except those of DialNeighbour.
 	Proxy proxy.Proxy
+	// LastAddress returns the address at which an endpoint with a DNS name last worked, or the zero value.
+	LastAddress func(endpoint string) netip.AddrPort
 
 	// Serve handles one request on its own goroutine. ctx ends when the peer closes the stream, or with the session.
 	// The hub closes the stream afterwards.
@@ -41,6 +44,9 @@ type Hub struct {
 	*port
 	cfg     HubConfig
 	unknown *pool // limits the sessions of keys that are neither members nor have a join request
+
+	proxy    *proxy.Client // nil without a proxy
+	troubles troubles
 
 	mu      sync.Mutex
 	peers   map[identity.PublicKey]*peer
@@ -90,7 +96,9 @@ func NewHub(cfg HubConfig) *Hub {
 		dialing: map[identity.PublicKey]chan struct{}{},
 		tunnels: map[expectedTunnel]chan net.Conn{},
 	}
-	hub.proxy = cfg.Proxy
+	if cfg.Proxy.IsSet() {
+		hub.proxy = proxy.NewClient(cfg.Proxy, hub.dialer)
+	}
 	return hub
 }
 
@@ -102,7 +110,7 @@ func (h *Hub) Close() { h.stop() }
 
 // Dial opens a new session within 10 seconds. The peer must have the key want, unless that is nil.
 func (h *Hub) Dial(ctx context.Context, endpoint string, want *identity.PublicKey) (*Session, error) {
-	conn, err := h.dial(ctx, endpoint, want)
+	conn, err := h.dialOut(ctx, ProtocolSession, endpoint, want)
 	if err != nil {
 		return nil, err
 	}
@@ -112,7 +120,7 @@ func (h *Hub) Dial(ctx context.Context, endpoint string, want *identity.PublicKe
 // DialNeighbour opens a new session with the peer that has key, and never uses the proxy.
 // It is for a machine on the same local network.
 func (h *Hub) DialNeighbour(ctx context.Context, endpoint string, key identity.PublicKey) (*Session, error) {
-	conn, err := h.dialVia(ctx, proxy.Proxy{}, ProtocolSession, endpoint, &key)
+	conn, err := h.dialWith(ctx, h.openDirectly, ProtocolSession, endpoint, &key)
 	if err != nil {
 		return nil, err
 	}
@@ -130,7 +138,7 @@ func (h *Hub) startOutbound(conn keyConn, endpoint string) (*Session, error) {
 
 // TryConnect opens a connection to the peer with key, and closes it after the handshake.
 func (h *Hub) TryConnect(ctx context.Context, endpoint string, key identity.PublicKey) error {
-	conn, err := h.dial(ctx, endpoint, &key)
+	conn, err := h.dialOut(ctx, ProtocolSession, endpoint, &key)
 	if err == nil {
 		conn.Close()
 	}

@@ -10,11 +10,11 @@ import (
 	"net"
 	"net/netip"
 	"sync"
+	"time"
 
 	"pace-node/internal/async"
 	"pace-node/internal/identity"
 	"pace-node/internal/limit"
-	"pace-node/internal/proxy"
 	"pace-node/internal/wire"
 )
 
@@ -25,7 +25,6 @@ type Dialer func(ctx context.Context, network, addr string) (net.Conn, error)
 type port struct {
 	tls        *tls.Config
 	dialer     Dialer
-	proxy      proxy.Proxy // the zero value in a RaftLayer, which never uses a proxy
 	log        *limit.Log
 	handshakes *pool               // limits the inbound handshakes in progress
 	refused    func(reason string) // optional: counts refusals
@@ -139,21 +138,16 @@ func (p *port) authenticate(raw net.Conn, handleInbound inboundHandler) error {
 	return handleInbound(ctx, conn)
 }
 
-// dial connects to endpoint. The peer must have the key want, unless that is nil.
-// It asks for the port's main protocol, which is the first in the TLS configuration.
-func (p *port) dial(ctx context.Context, endpoint string, want *identity.PublicKey) (keyConn, error) {
-	mainProtocol := p.tls.NextProtos[0]
-	return p.dialProtocol(ctx, mainProtocol, endpoint, want)
+// opener opens the TCP connection for an endpoint.
+type opener func(ctx context.Context, endpoint string) (net.Conn, error)
+
+func (p *port) openDirectly(ctx context.Context, endpoint string) (net.Conn, error) {
+	return p.dialer(ctx, "tcp", endpoint)
 }
 
-// dialProtocol connects to endpoint through the port's proxy, and asks for the application protocol alpn.
-func (p *port) dialProtocol(ctx context.Context, alpn, endpoint string, want *identity.PublicKey) (keyConn, error) {
-	return p.dialVia(ctx, p.proxy, alpn, endpoint, want)
-}
-
-// dialVia connects to endpoint through the proxy via, or directly if via is the zero value. It then runs the TLS
-// handshake for the application protocol alpn. The peer must have the key want, unless that is nil.
-func (p *port) dialVia(ctx context.Context, via proxy.Proxy, alpn, endpoint string,
+// dialWith connects to endpoint with open. It then runs the TLS handshake for the application protocol alpn.
+// The peer must have the key want, unless that is nil.
+func (p *port) dialWith(ctx context.Context, open opener, alpn, endpoint string,
 	want *identity.PublicKey) (keyConn, error) {
 	if !wire.ValidEndpoint(endpoint) {
 		return keyConn{}, fmt.Errorf("dial %q: not a host:port", endpoint)
@@ -164,7 +158,7 @@ func (p *port) dialVia(ctx context.Context, via proxy.Proxy, alpn, endpoint stri
 	unwatch := context.AfterFunc(p.ctx, cancel)
 	defer unwatch()
 
-	raw, err := via.Dial(ctx, p.dialer, endpoint)
+	raw, err := open(ctx, endpoint)
 	if err != nil {
 		// If the port has stopped, report ErrClosed instead of the cancelled dial.
 		return keyConn{}, fmt.Errorf("dial %s: %w", endpoint, causeOr(p.ctx, err))
@@ -177,16 +171,16 @@ func (p *port) dialVia(ctx context.Context, via proxy.Proxy, alpn, endpoint stri
 	config.NextProtos = []string{alpn}
 	config.VerifyConnection = verifyServer(want)
 	config.ServerName, _, _ = net.SplitHostPort(endpoint) // Firewalls and port forwards may choose by that name.
+	began := time.Now()
 	conn, err := handshake(ctx, raw, tls.Client, config)
 	if err != nil {
 		if _, wrongKey := errors.AsType[*PeerKeyError](err); wrongKey {
 			p.recordRefusal(addrPort(raw.RemoteAddr()), refusePeerKey)
 		}
 		raw.Close()
-		return keyConn{}, fmt.Errorf("dial %s: handshake: %w", endpoint, causeOr(p.ctx, explainHandshake(err)))
+		err = explainHandshake(err, time.Since(began))
+		return keyConn{}, fmt.Errorf("dial %s: handshake: %w", endpoint, causeOr(p.ctx, err))
 	}
-
-	conn.proxied = via.IsSet()
 	return conn, nil
 }
 

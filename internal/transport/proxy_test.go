@@ -1,6 +1,7 @@
 package transport_test
 
 import (
+	"context"
 	"crypto/ecdsa"
 	"crypto/elliptic"
 	"crypto/rand"
@@ -11,6 +12,7 @@ import (
 	"math/big"
 	"strings"
 	"testing"
+	"time"
 
 	"pace-node/internal/proxy"
 	"pace-node/internal/transport"
@@ -105,4 +107,24 @@ func TestOtherFailuresDoNotBlameTLSInspection(t *testing.T) {
 			}
 		}
 	})
+}
+
+// If large packets are lost, the other node never gets the whole handshake. It closes the connection at its timeout.
+func TestLateCloseIsAStall(t *testing.T) {
+	for after, wantStall := range map[time.Duration]bool{0: false, 4990 * time.Millisecond: true} {
+		simulate(t, func(l *lab) {
+			listener := l.listen("10.0.0.9:443")
+			defer listener.Close()
+			go func() {
+				conn, _ := listener.Accept()
+				time.Sleep(after)
+				conn.Close()
+			}()
+
+			_, err := l.newHub(member, member).Dial(l.Context(), "10.0.0.9:443", nil)
+			if err == nil || errors.Is(err, context.DeadlineExceeded) != wantStall {
+				l.Errorf("closed after %s: got %v", after, err)
+			}
+		})
+	}
 }

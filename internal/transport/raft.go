@@ -178,7 +178,7 @@ func (l *RaftLayer) Dial(ctx context.Context, id string) (net.Conn, error) {
 
 		attempt, cancel := context.WithTimeout(ctx, timeout)
 		var conn keyConn
-		conn, err = l.dial(attempt, endpoint, &key)
+		conn, err = l.dialWith(attempt, l.openDirectly, ProtocolRaft, endpoint, &key)
 		cancel()
 		if err == nil {
 			return l.introduce(conn, id, endpoint)

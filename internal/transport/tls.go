@@ -44,9 +44,12 @@ func (e *ForeignTLSError) Error() string {
 		"TLS inspection", e.Err)
 }
 
-// explainHandshake wraps the error of an outbound handshake in a ForeignTLSError.
-// It returns the error unchanged if a real node or a bad link could have caused it.
-func explainHandshake(err error) error {
+// errHungUp means that the other end has closed the connection during the handshake, well before any timeout.
+var errHungUp = errors.New("something accepts the connection, and closes it at once. " +
+	"That may be a firewall, a captive portal, or a port forward to a node that is not running")
+
+// explainHandshake returns the likely cause of an outbound handshake's error. took is how long the handshake ran.
+func explainHandshake(err error, took time.Duration) error {
 	_, wrongKey := errors.AsType[*PeerKeyError](err)
 	socketErr, ok := errors.AsType[*net.OpError](err)
 	// A net.OpError normally means a bad link. The exception has the Op "remote error": the link works, and the other
@@ -56,8 +59,13 @@ func explainHandshake(err error) error {
 	gaveUp := errors.Is(err, context.DeadlineExceeded) || errors.Is(err, context.Canceled)
 
 	switch {
-	case wrongKey, linkFailed, ended, gaveUp:
+	case wrongKey, gaveUp:
 		return err
+	case (linkFailed || ended) && took > handshakeTimeout-time.Second:
+		// The other node has the same timeout, and was first. That happens if large packets to it are lost.
+		return context.DeadlineExceeded
+	case linkFailed, ended:
+		return errHungUp
 	}
 	return &ForeignTLSError{Err: err}
 }

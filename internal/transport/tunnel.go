@@ -63,7 +63,7 @@ func (h *Hub) AwaitTunnel(ctx context.Context, key identity.PublicKey, send func
 
 // DialTunnel opens a tunnel to the voter with the given key, which waits for it in AwaitTunnel.
 func (h *Hub) DialTunnel(ctx context.Context, endpoint string, key identity.PublicKey, t Ticket) (net.Conn, error) {
-	conn, err := h.dialProtocol(ctx, ProtocolTunnel, endpoint, &key)
+	conn, err := h.dialOut(ctx, ProtocolTunnel, endpoint, &key)
 	if err != nil {
 		return nil, err
 	}

@@ -56,6 +56,13 @@ func (n *Net) Name(name string, addr netip.Addr) {
 	n.names[name] = addr
 }
 
+// Unname makes a host name unknown again.
+func (n *Net) Unname(name string) {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	delete(n.names, name)
+}
+
 // Partition separates the addresses for which f is true; nil ends the partition. f must be symmetric.
 // A separated connection delays its data, and fails after transport.DeadPeerTimeout, or later if it is quiet.
 func (n *Net) Partition(f func(a, b netip.Addr) bool) {

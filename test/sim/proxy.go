@@ -9,6 +9,8 @@ import (
 	"net/http"
 	"net/netip"
 	"sync"
+	"sync/atomic"
+	"time"
 
 	"pace-node/internal/node"
 	"pace-node/internal/proxy"
@@ -21,6 +23,9 @@ const ProxyPassword = "sesame-4711"
 // Like a real one, it does not probe idle connections.
 type Proxy struct {
 	Addr netip.Addr
+
+	Expired atomic.Bool  // the proxy refuses ProxyPassword too
+	Refused atomic.Int32 // counts the wrong logins
 
 	sim *Sim
 }
@@ -73,7 +78,9 @@ func (p *Proxy) serve(client net.Conn) {
 
 func (p *Proxy) connect(request *http.Request) (target net.Conn, status int) {
 	login := "Basic " + base64.StdEncoding.EncodeToString([]byte("kiosk:"+ProxyPassword))
-	if request.Header.Get("Proxy-Authorization") != login {
+	if request.Header.Get("Proxy-Authorization") != login || p.Expired.Load() {
+		p.Refused.Add(1)
+		time.Sleep(300 * time.Millisecond) // A real proxy asks a directory server, so logins can overlap.
 		return nil, http.StatusProxyAuthRequired
 	}
 	if request.URL.Port() != "443" {

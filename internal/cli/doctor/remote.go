@@ -8,6 +8,7 @@ import (
 	"errors"
 	"fmt"
 	"net"
+	"os"
 	"slices"
 	"strings"
 	"time"
@@ -133,18 +134,23 @@ func (r *remote) waysOutOfSite() findings {
 
 func (r *remote) checkProxy(ctx context.Context) findings {
 	endpoint := net.JoinHostPort(r.host, r.port)
-	conn, err := r.proxy.Dial(ctx, new(net.Dialer).DialContext, endpoint)
+	conn, err := proxy.NewClient(r.proxy, new(net.Dialer).DialContext).Dial(ctx, endpoint)
 	if err == nil {
 		conn.Close()
 		return passed("The proxy " + r.proxy.Endpoint + " connects to " + endpoint)
 	}
 
 	detail := "No connection: " + err.Error()
-	refusal, _ := errors.AsType[*proxy.Error](err) // never nil: with a proxy set, Dial returns no other type of error
+	refusal, _ := errors.AsType[*proxy.Error](err) // never nil, because Dial returns no other type of error
 	switch {
+	case refusal.LacksBasic(): // No password would help.
+		return found(problem, detail, "")
 	case refusal.RefusesLogin() && r.proxy.LacksPassword():
-		return found(problem, detail+". Only an administrator can read a stored password",
-			doctorCommand+" {host}", endpoint)
+		detail += ". No password is stored for " + r.proxy.Account() + ", or this account cannot read it"
+		if os.Geteuid() == 0 {
+			return found(problem, detail, setProxy)
+		}
+		return found(problem, detail, doctorCommand+" {host}", endpoint)
 	case refusal.RefusesLogin():
 		return found(problem, detail, setProxy)
 	}
