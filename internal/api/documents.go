@@ -93,15 +93,6 @@ type BackupState struct {
 	State    []byte
 }
 
-// RestorePreview describes a backup before it is restored.
-type RestorePreview struct {
-	FleetID  string
-	Name, ID string
-	Epoch    uint64 // how often the fleet has been recovered, including this restore
-	Members  int
-	At       int64 // Unix seconds; when it was written
-}
-
 // EnrollList lists the join requests.
 type EnrollList struct {
 	V       int           `json:"v"`

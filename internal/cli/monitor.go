@@ -33,7 +33,7 @@ func (s checkState) String() string { return [...]string{"OK", "WARNING", "CRITI
 // isMonitoringCheck reports whether cmd is "status --check", whose exit statuses differ from all others.
 func isMonitoringCheck(cmd *cobra.Command) bool {
 	check, _ := cmd.Flags().GetBool("check") // false for a command without that flag
-	return check
+	return check && cmd.Name() == "status"
 }
 
 // checkStatus prints the line of status --check. words are the command's arguments: names of machines, or filters such

@@ -9,15 +9,19 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"strings"
 
 	"github.com/spf13/cobra"
 
 	"pace-node/internal/api"
 	"pace-node/internal/cli/local"
 	"pace-node/internal/cli/session"
+	"pace-node/internal/cli/slicesx"
 	"pace-node/internal/cli/ui"
 	"pace-node/internal/cli/workstation"
+	"pace-node/internal/config"
 	"pace-node/internal/host"
+	"pace-node/internal/statedir"
 	"pace-node/internal/wire"
 )
 
@@ -43,6 +47,7 @@ func backupCmd(s *session.Session) *cobra.Command {
 		Annotations: asksForPassphrase,
 	}
 	passphraseFile := passphraseFlag(cmd)
+	replace := cmd.Flags().Bool("replace", false, "replace an earlier backup in FILE, once the new one is complete")
 
 	cmd.RunE = func(_ *cobra.Command, args []string) error {
 		if err := refuseBackupOnWorkstation(s, cmd); err != nil {
@@ -51,17 +56,13 @@ func backupCmd(s *session.Session) *cobra.Command {
 		if args[0] == "-" { // That would leave the fleet's secrets in a file named "-".
 			return ui.UsageError("Name a file, and copy that.", "a backup cannot go to standard output")
 		}
-		const create = true
-		if err := local.CheckBackupFile(args[0], create); err != nil {
+		file := local.BackupFile{Path: args[0], Replace: *replace}
+		if err := file.Check(); err != nil {
 			return err
 		}
-		state, err := fetchState(s)
+		backup, err := collectBackup(s)
 		if err != nil {
 			return err
-		}
-
-		if f, err := s.Fleet(); err == nil && f.Leaderless() {
-			s.UI.Note("this voter cannot reach a leader, so the backup may lack the fleet's latest changes")
 		}
 
 		const askTwice = true // A typo would make the backup useless.
@@ -69,7 +70,7 @@ func backupCmd(s *session.Session) *cobra.Command {
 		if err != nil {
 			return err
 		}
-		done, err := s.Machine.Backup(args[0], passphrase, state)
+		done, err := file.Save(backup, passphrase)
 		return s.UI.Done(&done, err)
 	}
 	return cmd
@@ -96,6 +97,23 @@ func refuseBackupOnWorkstation(s *session.Session, cmd *cobra.Command) error {
 		"To make a file that you can copy from there, run: ssh -t "+host.ShellQuote(state.Host)+
 			` 'sudo pacectl backup fleet.backup && sudo chown "$USER" fleet.backup'`,
 		"nothing was saved, because a backup is made on the voter itself, and you use %s", state.Host)
+}
+
+// collectBackup returns a backup of the voter on this machine.
+func collectBackup(s *session.Session) (*statedir.Backup, error) {
+	state, err := fetchState(s)
+	if err != nil {
+		return nil, err
+	}
+	backup, err := s.Machine.CollectBackup(state)
+	if err != nil {
+		return nil, err
+	}
+
+	if f, err := s.Fleet(); err == nil && f.Leaderless() {
+		backup.Gaps = append(backup.Gaps, "The backup may lack the latest changes, because its voter had no leader.")
+	}
+	return backup, nil
 }
 
 // fetchState downloads the fleet's state from this machine's node, in parts.
@@ -133,15 +151,19 @@ func restoreCmd(s *session.Session) *cobra.Command {
 	}
 	yes := yesFlag(cmd)
 	passphraseFile := passphraseFlag(cmd)
+	check := cmd.Flags().Bool("check", false, "only say what the backup holds and lacks")
 
 	cmd.RunE = func(_ *cobra.Command, args []string) error {
-		const create, askTwice = false, false
-		if err := local.CheckBackupFile(args[0], create); err != nil {
+		const askTwice = false
+		if _, err := statedir.ReadBackup(args[0]); err != nil { // Fail before asking for the passphrase.
 			return err
 		}
 		passphrase, err := s.Machine.Passphrase(*passphraseFile, passphrasePrompt, askTwice)
 		if err != nil {
 			return err
+		}
+		if *check {
+			return checkBackup(s, args[0], passphrase)
 		}
 
 		done, err := s.Machine.Restore(args[0], passphrase, func(backup api.RestorePreview) error {
@@ -150,6 +172,38 @@ func restoreCmd(s *session.Session) *cobra.Command {
 		return s.UI.Done(&done, err)
 	}
 	return cmd
+}
+
+// checkBackup goes through a restore in memory, and prints what the backup holds and lacks.
+func checkBackup(s *session.Session, file string, passphrase []byte) error {
+	backup, err := local.OpenBackup(file, passphrase)
+	if err != nil {
+		return err
+	}
+	restoration, err := local.NewRestoration(backup, s.Machine.FirstStart())
+	if err != nil {
+		return err
+	}
+
+	doc := restoration.Preview()
+	err = s.UI.Print(&doc, func(t *ui.Text) {
+		pushes := slicesx.Map(doc.Pushes, func(number int) string { return fmt.Sprint("#", number) })
+		t.Line("This backup of fleet %s can be restored.", doc.FleetID)
+		t.Line("  Made      %s, on %s, by version %s", ui.Since(doc.At), cmp.Or(doc.Name, doc.ID), doc.Version)
+		t.Line("  Machines  %d", doc.Members)
+		t.Line("  Pushes    %s", cmp.Or(strings.Join(pushes, " "), "none"))
+		t.Line("  Secrets   %s", cmp.Or(strings.Join(doc.Secrets, " "), "none"))
+		t.Line("  Voters    %s", cmp.Or(strings.Join(doc.VoterAddresses, " "), "no address"))
+		t.Line("  Settings  %s", cmp.Or(strings.Join(doc.Settings, " "), "none"))
+		for _, gap := range doc.Gaps {
+			t.Line("%s", gap)
+		}
+		t.Line("No backup holds your signing key, which a restore needs too.")
+	})
+	if err == nil && doc.Incomplete {
+		return exitStatus(config.ExitFailed)
+	}
+	return err
 }
 
 func confirmRestore(out *ui.Console, backup api.RestorePreview, yes bool) error {

@@ -29,6 +29,7 @@ const (
 
 	backupMagic    = "pace-node-backup"
 	backupFormat   = 1
+	ageMagic       = "age-encryption.org/"
 	maxBackupFiles = 160 << 20                            // bytes of Backup.Files and the compressed pieces
 	maxBackupBytes = 2 * (wire.MaxState + maxBackupFiles) // leaves room for base64 and the record
 
@@ -50,6 +51,13 @@ type Backup struct {
 	Files map[string][]byte `json:"files,omitempty"`
 	// Gaps tells the operator what the backup lacks, and what to do about each such thing after a restore.
 	Gaps []string `json:"gaps,omitempty"`
+	// Incomplete means that the voter lacked a file that belongs into the backup. Gaps names it.
+	Incomplete bool `json:"incomplete,omitempty"`
+
+	// These are the voter's settings of the same names. They say where machines look for it.
+	Advertise    string `json:"advertise,omitempty"`
+	Listen       string `json:"listen,omitempty"` // "" if it is the default
+	ListenPublic string `json:"listen_public,omitempty"`
 
 	// pieces holds the bundles' large files; see backup_pieces.go. In the backup's file, it follows the JSON after a
 	// line break. As a part of the JSON, it would take several times its size in memory.
@@ -185,7 +193,7 @@ func decodeBackup(data, passphrase []byte) (*Backup, error) {
 
 func decrypt(data, passphrase []byte) ([]byte, error) {
 	// age would quote the first line in its error, and a wrong file may hold a secret.
-	if !bytes.HasPrefix(data, []byte("age-encryption.org/")) {
+	if !bytes.HasPrefix(data, []byte(ageMagic)) {
 		return nil, errors.New("its header is invalid")
 	}
 
@@ -211,6 +219,11 @@ func (b *Backup) validate() error {
 	return b.Record.validate()
 }
 
+// CheckPieces unpacks the backup's large files as a restore would, but writes nothing.
+func (b *Backup) CheckPieces() error {
+	return eachPiece(b.pieces, func([]byte) error { return nil })
+}
+
 // ReadBackup reads a backup file without decrypting it.
 func ReadBackup(path string) ([]byte, error) {
 	const fix = "Check the path of the backup file."
@@ -227,12 +240,44 @@ func ReadBackup(path string) ([]byte, error) {
 // CheckBackupPath checks that path is an unused name in an existing folder.
 func CheckBackupPath(path string) error {
 	if exists(path) {
-		return host.WithFix(ErrBackup, path+" already exists", "Use another name, or move that file away.")
+		return host.WithFix(ErrBackup, path+" already exists", "Use another name, or add --replace.")
 	}
 	if info, err := os.Stat(filepath.Dir(path)); err != nil || !info.IsDir() {
 		return host.WithFix(ErrBackup, filepath.Dir(path)+" is not a folder", "Create the folder, or use another path.")
 	}
 	return nil
+}
+
+// CheckReplaceable checks that path is an earlier backup, an empty file, or an unused name in an existing folder.
+// A mistyped name must not destroy another file.
+func CheckReplaceable(path string) error {
+	info, err := os.Lstat(path)
+	if err != nil {
+		return CheckBackupPath(path)
+	}
+	notBackup := host.WithFix(ErrBackup, path+" is not a backup, so it is not replaced", "Use another name.")
+	if !info.Mode().IsRegular() {
+		return notBackup
+	}
+
+	f, err := os.Open(path)
+	if err != nil {
+		return err
+	}
+	defer f.Close()
+	start, err := io.ReadAll(io.LimitReader(f, int64(len(ageMagic))))
+	if err == nil && len(start) > 0 && string(start) != ageMagic {
+		return notBackup
+	}
+	return err
+}
+
+// ReplaceBackup is like WriteBackup, but path may hold an earlier backup. After a crash, it holds one of the two.
+func ReplaceBackup(path string, data []byte) error {
+	if err := CheckReplaceable(path); err != nil {
+		return err
+	}
+	return durable.WriteFileAtomic(path, data, fileMode, nil)
 }
 
 // WriteBackup durably writes a new file that only this account can read. It never replaces a file.

@@ -84,14 +84,20 @@ func (d *Dir) stagePieces(pieces []byte) error {
 		return err
 	}
 
+	return eachPiece(pieces, func(data []byte) error {
+		path := d.file(stagingDir, PiecesDir, signed.PieceOf(data).Name())
+		return durable.WriteFileAtomic(path, data, fileMode, nil)
+	})
+}
+
+func eachPiece(pieces []byte, use func(data []byte) error) error {
 	var unzipper gzip.Reader
 	for rest := bytes.NewReader(pieces); rest.Len() > 0; {
 		data, err := nextPiece(&unzipper, rest)
 		if err != nil {
 			return fmt.Errorf("%w: a piece of a large file is invalid: %w", ErrBackup, err)
 		}
-		path := d.file(stagingDir, PiecesDir, signed.PieceOf(data).Name())
-		if err := durable.WriteFileAtomic(path, data, fileMode, nil); err != nil {
+		if err := use(data); err != nil {
 			return err
 		}
 	}

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"pace-node/internal/api"
+	"pace-node/internal/cli/local"
 	"pace-node/internal/cli/workstation"
 	"pace-node/internal/executor"
 	"pace-node/internal/executor/runner"
@@ -164,7 +165,10 @@ func (s *site) writeInvite(chain signed.Chain) {
 func (s *site) writeBackup() {
 	part := sim.Ask(s.voter, api.GetBackupPart, api.BackupRequest{})
 	state := api.BackupState{Revision: part.Revision, State: part.Bytes}
-	_, err := pacectl(s.voter).Backup(s.path(backupFile), []byte(passphrase), state)
+	backup, err := pacectl(s.voter).CollectBackup(state)
+	if err == nil {
+		_, err = local.BackupFile{Path: s.path(backupFile)}.Save(backup, []byte(passphrase))
+	}
 	s.Must(err)
 }
 

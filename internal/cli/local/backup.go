@@ -14,6 +14,7 @@ import (
 	"golang.org/x/term"
 
 	"pace-node/internal/api"
+	"pace-node/internal/config"
 	"pace-node/internal/fleet"
 	"pace-node/internal/host"
 	"pace-node/internal/process"
@@ -24,52 +25,26 @@ import (
 // m.withState runs a function that uses the state directory. If root uses the service's directory, the function runs as
 // the service's account, so that root follows no link which that account has placed there.
 
-// CheckBackupFile checks that a backup can be created (with create) or read. Call it before asking for a passphrase.
-func CheckBackupFile(file string, create bool) error {
-	if create {
-		return statedir.CheckBackupPath(file)
-	}
-	_, err := statedir.ReadBackup(file)
-	return err
+// BackupFile is where a new backup goes.
+type BackupFile struct {
+	Path    string
+	Replace bool // it may hold an earlier backup
 }
 
-// Backup writes an encrypted backup of this voter. running is the fleet's state, as the running node has sent it.
-// The rest comes from the state directory: the bundles, the secrets, and the record, which holds this machine's id,
-// role and fleet.
+// Check fails if the backup could not be saved there. Call it before asking for a passphrase.
+func (f BackupFile) Check() error {
+	if f.Replace {
+		return statedir.CheckReplaceable(f.Path)
+	}
+	return statedir.CheckBackupPath(f.Path)
+}
+
+// Save encrypts and writes a backup. What is left out on purpose is only mentioned in the result; see FillBackup.
 //
-// If this voter lacks a file that belongs into the backup, Backup still writes the backup, but returns an error.
-// What is left out on purpose is only mentioned in the result; see FillBackup.
-func (m *Machine) Backup(file string, passphrase []byte, running api.BackupState) (api.Done, error) {
-	record, key, err := m.readKey()
-	if err != nil {
-		return api.Done{}, err
-	}
-	if err := statedir.Restorable(record); err != nil { // A learner, for example, has no state to back up.
-		return api.Done{}, err
-	}
-
-	state, err := fleet.Restore(running.State) // This only decodes the state.
-	if err != nil {
-		return api.Done{}, err
-	}
-	view := state.View()
-	if view.FleetID() != record.FleetID || !view.IsMember(record.NodeID, key.Public()) {
-		return api.Done{}, host.WithFix(nil, "the running node does not use the state directory "+m.Config.StateDir,
-			"Use the same --state-dir as the node.")
-	}
-
-	backup := statedir.Backup{
-		Record:  record,
-		State:   running.State,
-		Epoch:   view.Epoch(),
-		At:      time.Now().Unix(),
-		Version: version.Version,
-	}
-	var complete bool
-	err = m.withState(func(statedir.Options) (err error) {
-		complete, err = FillBackup(&backup, m.Config.StateDir, view)
-		return err
-	})
+// An incomplete backup is an error, because a nightly job looks only at the exit status.
+// Save still writes such a backup, but never over an earlier one.
+func (f BackupFile) Save(backup *statedir.Backup, passphrase []byte) (api.Done, error) {
+	view, err := checkBackup(backup)
 	if err != nil {
 		return api.Done{}, err
 	}
@@ -77,23 +52,95 @@ func (m *Machine) Backup(file string, passphrase []byte, running api.BackupState
 	if err != nil {
 		return api.Done{}, err
 	}
-
-	path, err := filepath.Abs(file)
+	path, err := filepath.Abs(f.Path)
 	if err != nil {
 		return api.Done{}, err
 	}
-	if err := statedir.WriteBackup(path, sealed); err != nil {
+
+	if _, err := os.Lstat(path); err == nil && backup.Incomplete {
+		return api.Done{}, host.WithFix(nil,
+			"the backup is incomplete, so "+quotePath(path)+" was not replaced. "+strings.Join(backup.Gaps, " "),
+			"Make the backup on the leader, or use another name.")
+	}
+	write := statedir.WriteBackup
+	if f.Replace {
+		write = statedir.ReplaceBackup
+	}
+	if err := write(path, sealed); err != nil {
 		return api.Done{}, err
 	}
 
 	saved := fmt.Sprintf("Saved fleet %s (%d machines) to %s.", view.FleetID(), view.Len(), quotePath(path))
-	const keepSafe = "The file contains the fleet's secrets. Store it on another machine, apart from its passphrase."
+	const keepSafe = "The file contains the fleet's secrets. Store it apart from the voters, and from its passphrase."
 	message := strings.Join(slices.Concat([]string{saved}, backup.Gaps, []string{keepSafe}), " ")
-	if !complete { // Fail, because a nightly job looks only at the exit status.
+	if backup.Incomplete {
 		return api.Done{}, host.WithFix(nil, "the backup is incomplete. "+message,
 			"Keep your earlier backup, and make another one on the leader.")
 	}
 	return api.Done{Revision: view.Revision(), Text: message}, nil
+}
+
+// checkBackup returns the state in a backup. It fails if a restore could not use the backup.
+func checkBackup(backup *statedir.Backup) (*fleet.View, error) {
+	if err := errors.Join(statedir.Restorable(backup.Record), backup.CheckPieces()); err != nil {
+		return nil, err
+	}
+	state, err := fleet.Restore(backup.State) // This only decodes the state.
+	if err != nil {
+		return nil, err
+	}
+
+	// backup.Record holds the id, the key and the fleet of the machine on which the backup was made.
+	view := state.View()
+	voter, isMember := view.Member(backup.Record.NodeID)
+	if view.FleetID() != backup.Record.FleetID || !isMember || voter.Key.String() != backup.Record.PublicKey {
+		return nil, host.WithFix(statedir.ErrBackup, "the backup's machine is not in the backup's fleet", useAnother)
+	}
+	return view, nil
+}
+
+const useAnother = "Use another copy of the backup."
+
+// CollectBackup returns a backup of this voter. running is the fleet's state, as the running node has sent it.
+// The rest comes from the state directory: the bundles, the secrets, and the record, which holds this machine's id,
+// role and fleet.
+func (m *Machine) CollectBackup(running api.BackupState) (*statedir.Backup, error) {
+	record, key, err := m.readKey()
+	if err != nil {
+		return nil, err
+	}
+	if err := statedir.Restorable(record); err != nil { // A learner, for example, has no state to back up.
+		return nil, err
+	}
+
+	state, err := fleet.Restore(running.State) // This only decodes the state.
+	if err != nil {
+		return nil, err
+	}
+	view := state.View()
+	if view.FleetID() != record.FleetID || !view.IsMember(record.NodeID, key.Public()) {
+		return nil, host.WithFix(nil, "the running node does not use the state directory "+m.Config.StateDir,
+			"Use the same --state-dir as the node.")
+	}
+
+	backup := &statedir.Backup{
+		Record:       record,
+		State:        running.State,
+		Epoch:        view.Epoch(),
+		At:           time.Now().Unix(),
+		Version:      version.Version,
+		Advertise:    m.Config.Advertise,
+		ListenPublic: m.Config.ListenPublic,
+	}
+	if m.Config.Origins["listen"] != config.OriginDefault {
+		backup.Listen = m.Config.Listen
+	}
+	err = m.withState(func(statedir.Options) error {
+		complete, err := FillBackup(backup, m.Config.StateDir, view)
+		backup.Incomplete = !complete
+		return err
+	})
+	return backup, err
 }
 
 // Passphrase reads one line from file, from standard input if file is "-", or from the terminal if file is "".

@@ -44,6 +44,15 @@ func founded(t *testing.T) (m *Machine, f api.BackupState) {
 	return m, api.BackupState{Revision: v.Revision(), State: v.Snapshot()}
 }
 
+// Backup is pacectl backup.
+func (m *Machine) Backup(file string, passphrase []byte, running api.BackupState) (api.Done, error) {
+	backup, err := m.CollectBackup(running)
+	if err != nil {
+		return api.Done{}, err
+	}
+	return BackupFile{Path: file}.Save(backup, passphrase)
+}
+
 func TestBackupAndRestore(t *testing.T) {
 	m, f := founded(t)
 	file := filepath.Join(t.TempDir(), "founder.backup")
@@ -120,7 +129,10 @@ func TestBackupFileIsCheckedWithoutAPassphrase(t *testing.T) {
 		{filepath.Join(none, "b"), true, "not a folder"}, {filepath.Join(there, "b"), true, "not a folder"},
 		{dir, true, "already exists"}, {dir, false, "cannot be read"},
 	} {
-		err := CheckBackupFile(c.file, c.made)
+		_, err := statedir.ReadBackup(c.file)
+		if c.made {
+			err = BackupFile{Path: c.file}.Check()
+		}
 		if c.want == "" && err != nil || c.want != "" && !strings.Contains(fmt.Sprint(err), c.want) {
 			t.Errorf("%s, to be made %v: %v, want %q", c.file, c.made, err, c.want)
 		}

@@ -4,6 +4,8 @@ import (
 	"cmp"
 	"errors"
 	"log/slog"
+	"net"
+	"net/netip"
 	"slices"
 	"strings"
 
@@ -11,6 +13,7 @@ import (
 	"pace-node/internal/executor"
 	"pace-node/internal/fleet"
 	"pace-node/internal/fleet/consensus"
+	"pace-node/internal/formation"
 	"pace-node/internal/host"
 	"pace-node/internal/identity"
 	"pace-node/internal/statedir"
@@ -23,12 +26,7 @@ func (m *Machine) Restore(file string, passphrase []byte,
 	if err := m.checkStateDir(); err != nil {
 		return api.Done{}, err
 	}
-
-	encrypted, err := statedir.ReadBackup(file)
-	if err != nil {
-		return api.Done{}, err
-	}
-	backup, err := statedir.OpenBackup(encrypted, passphrase)
+	backup, err := OpenBackup(file, passphrase)
 	if err != nil {
 		return api.Done{}, err
 	}
@@ -37,7 +35,7 @@ func (m *Machine) Restore(file string, passphrase []byte,
 	if err != nil {
 		return api.Done{}, err
 	}
-	if err := confirm(restoration.preview()); err != nil {
+	if err := confirm(restoration.Preview()); err != nil {
 		return api.Done{}, err
 	}
 
@@ -72,6 +70,15 @@ func (m *Machine) Restore(file string, passphrase []byte,
 	return api.Done{Text: strings.Join(lines, "\n")}, nil
 }
 
+// OpenBackup reads and decrypts a backup's file.
+func OpenBackup(file string, passphrase []byte) (*statedir.Backup, error) {
+	encrypted, err := statedir.ReadBackup(file)
+	if err != nil {
+		return nil, err
+	}
+	return statedir.OpenBackup(encrypted, passphrase)
+}
+
 // Restoration is a valid backup, and the new voter that replaces the voter on which the backup was made.
 //
 // Each restore or recovery raises the fleet's epoch by one. So the epoch tells the restored fleet from the old one.
@@ -85,25 +92,20 @@ type Restoration struct {
 // NewRestoration validates a backup, and creates the new voter's key. It writes nothing.
 // start supplies the random bytes for that key, and the current time.
 func NewRestoration(backup *statedir.Backup, start statedir.FirstStart) (*Restoration, error) {
-	const useAnother = "Use another copy of the backup."
-
-	state, err := fleet.Restore(backup.State)
+	saved, err := checkBackup(backup)
 	if err != nil {
 		return nil, err
 	}
-	saved := state.View()
-	// backup.Record holds the id, the key and the fleet of the machine on which the backup was made.
-	old, isMember := saved.Member(backup.Record.NodeID)
-	listsOldVoter := isMember && old.Key.String() == backup.Record.PublicKey
-	if saved.FleetID() != backup.Record.FleetID || !listsOldVoter {
-		return nil, host.WithFix(statedir.ErrBackup, "the backup's machine is not in the backup's fleet", useAnother)
+	state, err := fleet.Restore(backup.State)
+	if err != nil {
+		return nil, err
 	}
 
 	var seed [32]byte
 	start.Entropy(seed[:])
 	key := identity.NewPrivateKey(seed)
 	// TakeOver gives the old voter's place to the new key, and revokes the old key. backup.At is the backup's time.
-	result, err := state.Apply(fleet.TakeOver(old.ID, key.Public(), backup.At, start.Now.Unix()).Encode())
+	result, err := state.Apply(fleet.TakeOver(backup.Record.NodeID, key.Public(), backup.At, start.Now.Unix()).Encode())
 	if err != nil {
 		return nil, err
 	}
@@ -141,16 +143,55 @@ func (r *Restoration) oldVoter() fleet.Member {
 	return old
 }
 
-func (r *Restoration) preview() api.RestorePreview {
+// Preview says what the backup holds and lacks.
+func (r *Restoration) Preview() api.RestorePreview {
 	old := r.oldVoter()
-	return api.RestorePreview{
-		FleetID: r.saved.FleetID(),
-		Name:    old.Name,
-		ID:      old.ID,
-		Epoch:   r.saved.Epoch() + 1,
-		Members: r.saved.Len(),
-		At:      r.backup.At,
+	preview := api.RestorePreview{
+		V: api.DocumentVersion, FleetID: r.saved.FleetID(), At: r.backup.At, Version: r.backup.Version,
+		Epoch: r.saved.Epoch() + 1, Members: r.saved.Len(),
+		Name: old.Name, ID: old.ID, Labels: old.Labels, Settings: r.settings(),
+		VoterAddresses: append([]string{}, voterAddresses(r.saved)...),
+		Pushes:         []int{}, Secrets: []string{},
+		Gaps: append([]string{}, r.backup.Gaps...), Incomplete: r.backup.Incomplete,
 	}
+
+	ofOperators, ofLimitedKeys := currentPushes(r.saved)
+	for _, push := range slices.Concat(ofOperators, ofLimitedKeys) {
+		if r.backup.Files[statedir.RolloutDir+"/"+push.Digest] != nil {
+			preview.Pushes = append(preview.Pushes, push.Number)
+		}
+	}
+	slices.Sort(preview.Pushes)
+
+	for _, secret := range r.saved.Secrets() {
+		if r.backup.Files[statedir.SecretsDir+"/"+secret.Digest] != nil {
+			preview.Secrets = append(preview.Secrets, secret.Name)
+		}
+	}
+	return preview
+}
+
+// settings returns the flags of pace-node that give the new voter the old voter's name and public address.
+// They leave out what belongs to the old machine's own interfaces: a private address, and where a port is bound.
+func (r *Restoration) settings() []string {
+	flags := []string{}
+	if name := r.oldVoter().Name; name != "" {
+		flags = append(flags, "--name="+name)
+	}
+
+	endpoint, invalid := formation.ParseSeed(r.backup.Advertise)
+	address, _ := netip.ParseAddrPort(endpoint) // zero for a DNS name
+	if invalid == nil && !address.Addr().IsPrivate() {
+		flags = append(flags, "--advertise="+r.backup.Advertise)
+	}
+
+	if _, port, err := net.SplitHostPort(r.backup.Listen); err == nil {
+		flags = append(flags, "--listen=:"+port)
+	}
+	if _, port, err := net.SplitHostPort(r.backup.ListenPublic); err == nil {
+		flags = append(flags, "--listen-public=:"+port)
+	}
+	return flags
 }
 
 // Install writes a state directory. It returns where the previous identity went, or "" if there was none.
@@ -177,6 +218,7 @@ func (r *Restoration) nextSteps() []string {
 		"This machine replaces " + cmp.Or(old.Name, old.ID) + " with a new key, and is the fleet's only voter. Next:",
 		"  1. Machines behind NAT look for a voter at " + address + ", and at the names in their invites.",
 		"     Give this machine that address, or point such a name to it.",
+		"     The old voter's service had these settings: " + cmp.Or(strings.Join(r.settings(), " "), "none"),
 		"  2. A backup has no trusted keys. Add yours: pacectl trust FILE.pub",
 		"  3. Start pace-node.",
 		"  4. On your workstation, run: pacectl recover --confirm=" + key +
