@@ -350,28 +350,29 @@ func await(ts *testscript.TestScript, args []string) {
 	})
 }
 
-// capture NAME PATTERN sets $NAME to the pattern's first group in stdout.
+// capture NAME [FILE] PATTERN sets $NAME to the pattern's first group in FILE, which is stdout by default.
 func capture(ts *testscript.TestScript, args []string) {
-	re, err := regexp.Compile("(?m)" + args[1])
-	ts.Check(err)
-	found := re.FindStringSubmatch(ts.ReadFile("stdout"))
-	if len(found) < 2 {
-		ts.Fatalf("%s finds nothing in\n%s", args[1], ts.ReadFile("stdout"))
+	file := "stdout"
+	if len(args) == 3 {
+		file = args[1]
 	}
-	ts.Setenv(args[0], found[1])
+	ts.Setenv(args[0], firstGroup(ts, file, args[len(args)-1]))
+}
+
+func firstGroup(ts *testscript.TestScript, file, pattern string) string {
+	re, err := regexp.Compile("(?m)" + pattern)
+	ts.Check(err)
+	found := re.FindStringSubmatch(ts.ReadFile(file))
+	if len(found) < 2 {
+		ts.Fatalf("%s finds nothing in\n%s", pattern, ts.ReadFile(file))
+	}
+	return found[1]
 }
 
 // paste FILE PATTERN [WORDS] runs a command that the program has suggested in a shell, and expects status 0.
 // The command is the pattern's first group in FILE, which may be stdout or stderr. WORDS are added to its end.
 func paste(ts *testscript.TestScript, args []string) {
-	re, err := regexp.Compile("(?m)" + args[1])
-	ts.Check(err)
-	found := re.FindStringSubmatch(ts.ReadFile(args[0]))
-	if len(found) < 2 {
-		ts.Fatalf("%s finds nothing in\n%s", args[1], ts.ReadFile(args[0]))
-	}
-
-	command := found[1] + " " + strings.Join(args[2:], " ")
+	command := firstGroup(ts, args[0], args[1]) + " " + strings.Join(args[2:], " ")
 	ts.Logf("$ %s", command)
 	ts.Check(ts.Exec("sh", "-c", command))
 }

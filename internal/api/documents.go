@@ -290,7 +290,8 @@ type MemberStatus struct {
 	Deferral string `json:"deferral,omitempty"`
 	// BundleFailed is set if the bundle, and not the helper, is why the machine is failed or unhealthy.
 	BundleFailed bool `json:"bundle_failed,omitempty"`
-	// LastLine is the last line that the failed script printed. Only administrators get it.
+	// LastLine is the last line of the failed script, or of a check that has not passed yet.
+	// Only administrators get it.
 	LastLine string `json:"last_line,omitempty"`
 	// Activity says what an applying machine does now, such as "soaking, 20s left".
 	Activity string `json:"activity,omitempty"`
@@ -354,10 +355,18 @@ type FleetStatus struct {
 	Rollout *Rollout `json:"rollout,omitempty"`
 	// UnusedSecrets names the secrets that select no machine. Only GetOverview on a voter sets it.
 	UnusedSecrets []string `json:"unused_secrets,omitempty"`
+	// OrphanedSecrets has the secrets that a removed key has signed. Only GetOverview on a voter sets it.
+	OrphanedSecrets []OrphanedSecret `json:"orphaned_secrets,omitempty"`
 	// Recovery is absent unless the fleet was recovered, and the leader has answered. Only GetOverview sets it.
 	Recovery *RecoveryStatus `json:"recovery,omitempty"`
 	// Verdict is what pacectl status, its --check and the web page show. Only GetOverview sets it.
 	Verdict Assessment `json:"verdict,omitzero"`
+}
+
+// OrphanedSecret is a secret that a removed key has signed. apply cannot start on its machines until it is set again.
+type OrphanedSecret struct {
+	Name string   `json:"name"`
+	To   []string `json:"to"` // its machines, which the removed key may have chosen
 }
 
 // Leaderless reports whether the node that answers has no contact with a leader.

@@ -224,6 +224,7 @@ type Progress struct {
 	Interrupted bool `json:"interrupted,omitempty"`
 
 	// The last lines of the scripts that caused Error and Unhealthy. They are only for administrators.
+	// While the machine waits for check to pass, ErrorLine is from the latest run of check.
 	ErrorLine     string `json:"error_line,omitempty"`
 	UnhealthyLine string `json:"unhealthy_line,omitempty"`
 }

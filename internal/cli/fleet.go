@@ -21,12 +21,15 @@ func cause(m member) string {
 	return why
 }
 
-// withLastLine adds to a failure's text what the script printed last, if that is known.
-func withLastLine(failure, line string) string {
-	if line == "" {
-		return failure
+// activityOf says what m does now, or returns "". If m waits for check to pass, it adds what check printed last.
+func activityOf(m member) string { return withLastLine(m.Activity, m.LastLine) }
+
+// withLastLine adds what a script printed last to the text about that script, if both are known.
+func withLastLine(text, line string) string {
+	if text == "" || line == "" {
+		return text
 	}
-	return failure + ". Last line: “" + line + "”"
+	return text + ". Last line: “" + line + "”"
 }
 
 func labels(m member) []string {

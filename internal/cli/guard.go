@@ -274,13 +274,19 @@ func awaitPush(s *session.Session, before *session.Fleet, p proposal, serial int
 	}
 
 	question := plan.Question{Push: serial, Signer: ssh.FingerprintSHA256(key)}
-	return awaitChange(s, change{Question: question, headline: headline, undo: undoCommand(before, p)})
+	c := change{Question: question, headline: headline, undo: undoCommand(before, p)}
+	if p.restores || c.undo == "" {
+		c.cause = blameLeftovers(before, p.archive)
+	}
+	return awaitChange(s, c)
 }
 
-// undoCommand returns the command that gives a proposal's machines back what they have now, or "" if they have nothing.
+// undoCommand returns the command that gives a proposal's machines back what they have now.
+// It returns "" if they have nothing, or only the proposal's own files.
 func undoCommand(f *session.Fleet, p proposal) string {
 	had := slicesx.Filter(p.selected.Pushes, func(c api.PushCount) bool { return c.Push != 0 })
-	if len(had) == 0 {
+	hasOtherFiles := func(c api.PushCount) bool { return pushWithNumber(f, c.Push).Archive != p.archive }
+	if !slices.ContainsFunc(had, hasOtherFiles) {
 		return ""
 	}
 

@@ -361,6 +361,21 @@ func predecessorsOf(f *session.Fleet, push api.Pushed) []api.Pushed {
 	})
 }
 
+// blameLeftovers explains why files fail that an earlier push had too. It returns "" if no other files came between.
+// Say #3 works, #4 fails halfway, and a rollback to #3 fails too. The likely cause is what #4 has done to the machine.
+func blameLeftovers(f *session.Fleet, archive string) string {
+	between := 0
+	for _, push := range f.Pushes() { // newest first
+		if push.Archive != archive {
+			between = cmp.Or(between, push.Number)
+		} else if between != 0 && push.Outcome != api.PushStopped {
+			return fmt.Sprintf("These are the files of #%d, so the likely cause is what #%d has left behind. "+
+				"Clean that up and retry, or push files that clean it up.", push.Number, between)
+		}
+	}
+	return ""
+}
+
 // wentAheadSince reports whether the files of push were also pushed with another selector.
 // Only the pushes that are newer than the push named before count.
 //

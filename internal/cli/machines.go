@@ -220,7 +220,7 @@ func printRecord(f *session.Fleet, t *ui.Text, m member) {
 		{ui.Dim("Configuration"), describeState(m)},
 		{ui.Dim("Held"), ui.Plain(describeHold(m))},
 		{ui.Dim("Unhealthy"), ui.Plain(m.Unhealthy)},
-		{ui.Dim("Now"), ui.Plain(m.Activity)},
+		{ui.Dim("Now"), ui.Plain(activityOf(m))},
 		{ui.Dim("Push"), ui.Plain(pushName(m.Push))},
 		{ui.Dim("Target"), ui.Plain(pushName(m.Target))},
 		{ui.Dim("Last seen"), ui.Plain(session.LastSeen(m))},

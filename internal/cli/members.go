@@ -365,6 +365,11 @@ func offlineMachines(s *session.Session, members []member, typed string) ([]memb
 func confirmRemovals(s *session.Session, f *session.Fleet, members []member, yes bool) error {
 	explanation := "This removes " + ui.Count(len(members), "machine") + " and revokes each key for good."
 	warnOfConfirmedKey(s, f, members)
+	for _, m := range members {
+		for _, stop := range stopsLeftBy(f, m) {
+			s.UI.Note("%s", stop)
+		}
+	}
 	return s.UI.Confirm(yes, "remove", append(slicesx.Map(members, f.Name), explanation)...)
 }
 

@@ -256,6 +256,8 @@ func explainNoAnswer(s *session.Session, err error) error {
 	return &failure
 }
 
+const excludeHint = "Fix that. To leave out a file that you do not need, add --exclude=PATTERN."
+
 // packFolder packs a folder. If some files cannot be packed, it lists them all.
 func packFolder(ctx context.Context, out *ui.Console, folder string, filter pack.Filter) (*pack.Packed, error) {
 	say := everyFewSeconds(out)
@@ -277,7 +279,7 @@ func packFolder(ctx context.Context, out *ui.Console, folder string, filter pack
 	}
 
 	if hasObstacles {
-		const hint = "Nothing was pushed. Fix that. To leave out a file that you do not need, add --exclude=PATTERN."
+		const hint = "Nothing was pushed. " + excludeHint
 		if out.JSON || len(obstacles) == 1 {
 			return nil, ui.UsageError(hint, "cannot pack %s: %s", folder, strings.Join(obstacles, "; "))
 		}

@@ -23,6 +23,7 @@ import (
 	"pace-node/internal/cli/ui"
 	"pace-node/internal/display"
 	"pace-node/internal/fleet"
+	"pace-node/internal/schedule/plan"
 	"pace-node/internal/selector"
 )
 
@@ -140,7 +141,8 @@ func confirmReplacement(
 	after := before.withEdited([]member{r.new}, func(m *member) { m.Labels = r.old.Labels })
 
 	targetChanges := movedMachines(f, []member{r.new}, r.labelEdit())
-	lines := slices.Concat(description, targetChanges, gainQuestions(s.UI, before, after, yes))
+	stops := slicesx.Map(stopsLeftBy(f, r.old), s.Hint)
+	lines := slices.Concat(stops, description, targetChanges, gainQuestions(s.UI, before, after, yes))
 	if yes {
 		for _, line := range lines {
 			s.UI.Note("%s", line)
@@ -148,6 +150,22 @@ func confirmReplacement(
 	}
 	warnOfConfirmedKey(s, f, []member{r.old})
 	return s.UI.Confirm(yes, "replace", lines...)
+}
+
+// stopsLeftBy names the changes that stay stopped after m is removed. A failure outlives its machine, because the
+// change may have broken that machine.
+func stopsLeftBy(f *session.Fleet, m member) (lines []string) {
+	if m.Configuration == plan.Applying {
+		lines = append(lines, f.Name(m)+" is in the middle of a change. Its removal counts as a failure, "+
+			"which may stop that change. To check afterwards, run: pacectl rollout")
+	}
+	for _, c := range changesOf(f) {
+		if c.StoppedBy == m.ID && c.Resume == c.Change {
+			lines = append(lines, c.Change+" stays stopped, because "+f.Name(m)+" has not succeeded with it. "+
+				"If the change is good, run afterwards: "+plan.ResumeCommand(c.Resume))
+		}
+	}
+	return lines
 }
 
 // checkUnchanged checks both machines again after the confirmation, because the operator may have taken minutes.

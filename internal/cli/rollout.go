@@ -81,7 +81,7 @@ func showRollout(s *session.Session) error {
 		Paused:   pausedByOperator(f),
 		Machines: slicesx.Map(f.Members, func(m member) api.RolloutMachine {
 			return api.RolloutMachine{ID: m.ID, Name: m.Name, State: m.Configuration,
-				Why: cause(m), Activity: m.Activity, Push: m.Push, Target: m.Target}
+				Why: cause(m), Activity: activityOf(m), Push: m.Push, Target: m.Target}
 		}),
 	}
 	return s.UI.Print(status, func(t *ui.Text) {
@@ -129,7 +129,7 @@ func needingAttention(f *session.Fleet) []member {
 func nameWithActivity(f *session.Fleet, m member) string {
 	switch {
 	case m.Activity != "":
-		return f.Name(m) + " (" + m.Activity + ")"
+		return f.Name(m) + " (" + activityOf(m) + ")"
 	case followsLater(m):
 		return f.Name(m) + " (offline)"
 	}
@@ -212,10 +212,18 @@ func printChanges(s *session.Session, t *ui.Text, f *session.Fleet, changes []pl
 		if c.Progress != plan.Paused { // printNextStep reports a pause once, for all changes.
 			printDelay(t, "    ", c, suggest)
 		}
-		// Suggest a rollback only if c is a push, whose name is like "#42", and c itself has failed.
-		// c.Resume names the change that has failed. If c only waits for that change, the two names differ.
-		isStoppedPush := c.Resume == c.Change && strings.HasPrefix(c.Change, "#")
-		if isStoppedPush && c.Change != "#1" { // The first push has nothing to roll back to.
+
+		// The rest is for a push that has failed itself. If c only waits for another change, c.Resume names that one.
+		at := slices.IndexFunc(f.Pushes(), func(push api.Pushed) bool { return pushName(push.Number) == c.Change })
+		if at < 0 || c.Resume != c.Change {
+			continue
+		}
+		push := f.Pushes()[at]
+		canRollBack := len(predecessorsOf(f, push)) > 0
+		if cause := blameLeftovers(f, push.Archive); cause != "" && (push.Restores != 0 || !canRollBack) {
+			t.Line("    %s", cause)
+		}
+		if canRollBack {
 			t.Line("    %s", suggest(undoPurpose, "pacectl rollback"))
 		}
 	}
@@ -293,7 +301,7 @@ func printNextStep(s *session.Session, t *ui.Text, f *session.Fleet) {
 		t.Line("\nDeferred machines follow when they are ready. %s",
 			adviseOnVoter(f, s, "To skip the wait", "pacectl apply --now deferred"))
 	case len(machinesInState(f, plan.NeedsReboot)) > 0:
-		t.Line("\nEach machine reboots by itself once that disturbs nobody. You can also reboot it yourself.")
+		t.Line("\n%s", rebootAdvice)
 	}
 }
 

@@ -39,6 +39,7 @@ const inputPatience = 500 * time.Millisecond
 type runOptions struct {
 	keyFile string
 	folder  string
+	exclude []string
 	batch   int
 	timeout time.Duration
 }
@@ -70,6 +71,8 @@ func runCmd(s *session.Session) *cobra.Command {
 	flags := cmd.Flags()
 	addKeyFlag(flags, &options.keyFile)
 	flags.StringVar(&options.folder, "folder", "", "run the command in a temporary copy of `DIR`; nothing is pushed")
+	flags.StringArrayVar(&options.exclude, "exclude", nil,
+		"with --folder: leave out the paths that match `PATTERN`; may be repeated")
 	flags.IntVar(&options.batch, "batch", 0, "run on `N` machines at a time, and stop after a failure (default: all)")
 	addDurationFlag(flags, &options.timeout, "timeout", 10*time.Minute,
 		"kill the command after `DURATION`, at most "+display.Span(signed.MaxCommandTimeout))
@@ -103,6 +106,8 @@ const runHint = "Nothing was run. For help, run: pacectl run --help"
 func (o runOptions) validate(argv []string) error {
 	line := strings.Join(argv, " ")
 	switch {
+	case len(o.exclude) > 0 && o.folder == "":
+		return ui.UsageError(runHint, "--exclude leaves out files, and needs --folder")
 	case o.batch < 0:
 		return ui.UsageError(runHint, "--batch cannot be negative")
 	case o.timeout <= 0 || o.timeout > signed.MaxCommandTimeout:
@@ -119,7 +124,7 @@ func (o runOptions) validate(argv []string) error {
 
 // runCommand signs argv, and runs it on the machines that words select.
 func runCommand(s *session.Session, words, argv []string, options runOptions) error {
-	archive, err := packForRun(s, options.folder)
+	archive, err := packForRun(s, options.folder, options.exclude)
 	if err != nil {
 		return err
 	}
@@ -228,7 +233,7 @@ func noteMissingShell(out *ui.Console, argv []string, results []api.RunMachine) 
 }
 
 // packForRun returns the archive of --folder, or nil without one. It has the same files that a push would have.
-func packForRun(s *session.Session, folder string) ([]byte, error) {
+func packForRun(s *session.Session, folder string, exclude []string) ([]byte, error) {
 	if folder == "" {
 		return nil, nil
 	}
@@ -242,11 +247,12 @@ func packForRun(s *session.Session, folder string) ([]byte, error) {
 	}
 	var files pack.Filter
 	files.Exclude, _ = pushFlags.GetStringArray("exclude")
+	files.Exclude = append(files.Exclude, exclude...)
 	files.Include, _ = pushFlags.GetStringArray("include")
 
 	packed, err := pack.ForRun(folder, files)
 	if obstacles, listed := errors.AsType[pack.Obstacles](err); listed {
-		return nil, ui.UsageError("Nothing was run. Fix that, or list the files under exclude in "+optionsFile+".",
+		return nil, ui.UsageError("Nothing was run. "+excludeHint,
 			"cannot pack %s: %s", folder, strings.Join(obstacles, "; "))
 	}
 	if err != nil {

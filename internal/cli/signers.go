@@ -20,6 +20,7 @@ import (
 	"pace-node/internal/config"
 	"pace-node/internal/signed"
 	"pace-node/internal/signers"
+	"pace-node/internal/suggest"
 )
 
 // trustOptions are the flags of trust.
@@ -220,6 +221,23 @@ func explainSurvey(t *ui.Text, survey api.SignersSurvey, outcome string) {
 	}
 }
 
+// commandsToSetAgain returns the command that gives each of the named secrets a new value, for the same machines.
+func commandsToSetAgain(s *session.Session, names []string) []string {
+	recipients := map[string][]string{}
+	if list, err := session.Fetch(s, api.ListSecrets); err == nil {
+		for _, secret := range list.Secrets {
+			recipients[secret.Name] = secret.To
+		}
+	}
+
+	return slicesx.Map(names, func(name string) string {
+		if len(recipients[name]) == 0 { // The fleet has not answered.
+			return suggest.SetSecret(name, []string{"MACHINES"})
+		}
+		return suggest.SetSecret(name, recipients[name])
+	})
+}
+
 // explainCleanUp lists what the operator must do after removing a signer. The order matters: a machine that joins with
 // an open invite would get the new secrets, and a push cannot finish until the secrets are set again.
 func explainCleanUp(s *session.Session, t *ui.Text, doc api.FleetSigners) {
@@ -231,7 +249,10 @@ func explainCleanUp(s *session.Session, t *ui.Text, doc api.FleetSigners) {
 	if len(doc.SetAgain) > 0 {
 		t.Line("A removed key signed these secrets, so apply cannot start on their machines: %s.",
 			strings.Join(doc.SetAgain, ", "))
-		t.Line("%s", s.Hint("Choose a new value for each, then run: pacectl secret set NAME"))
+		t.Line("Choose a new value for each. Check --to, because that key may have chosen it. Then run:")
+		for _, command := range commandsToSetAgain(s, doc.SetAgain) {
+			t.Line("  %s", s.Hint(command))
+		}
 	}
 	if len(doc.ReviewLabels) > 0 {
 		t.Line("A removed key signed these labels. Machines keep them:")

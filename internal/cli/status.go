@@ -266,11 +266,18 @@ func withID(members []member, id string) member {
 	return member{}
 }
 
-// lostVoterAdvice says how to go on without an offline voter. It returns "" for other machines, and without a leader.
+// voterPatience is how long a voter may be silent before pacectl suggests going on without it.
+// A shorter silence is usually a restart, or a busy machine.
+const voterPatience = time.Minute
+
+// lostVoterAdvice says how to go on without a lost voter. It returns "" for other machines, and without a leader.
 func lostVoterAdvice(f *session.Fleet, m member) string {
 	anotherLeads := !f.Leaderless() && f.Leader != nil && f.Leader.ID != m.ID
 	isOfflineVoter := m.Role == fleet.RoleVoter && m.Status == api.Offline
 	if !isOfflineVoter || !anotherLeads {
+		return ""
+	}
+	if silence, err := silenceOf(f.Session, m); err != nil || silence < voterPatience {
 		return ""
 	}
 	return "To go on without it: pacectl demote " + f.Arg(m) + ". If it is gone for good: pacectl remove " + f.Arg(m)

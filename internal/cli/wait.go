@@ -32,7 +32,10 @@ const (
 	maxAskedMachines = 256 // in one plan.Question
 )
 
-const undoPurpose = "Push a fix, or roll back"
+const (
+	undoPurpose  = "Push a fix, or roll back"
+	rebootAdvice = "Each machine reboots by itself once that disturbs nobody. You can also reboot it yourself."
+)
 
 // change is what a command waits for, and how it words the result.
 type change struct {
@@ -40,6 +43,7 @@ type change struct {
 	// headline returns the first lines of the result. reach is a phrase such as "3 of 4 machines".
 	headline func(verdict *api.Verdict, reach string) []string
 	undo     string // the command that undoes the change; may be empty
+	cause    string // a sentence about the likely cause of a failure; may be empty
 }
 
 // askAbout returns the ids for plan.Question.Machines. If there are too many, the leader finds the machines itself.
@@ -165,8 +169,8 @@ func (w *watcher) printProgress(verdict *api.Verdict) {
 		attemptHasEnded := hasEnded && m.Attempt != 0 // Attempt is 0 unless m's latest attempt has this change.
 		getsOwnLine := m.Canary || m.Voter
 		if m.State == plan.Applying && m.Outcome == plan.OutcomePending {
-			withActivity := strings.TrimSuffix(m.Name+" ("+m.Why+")", " ()") // Why may be empty.
-			applying = append(applying, withActivity)
+			activity := withLastLine(m.Why, m.LastLine) // It may be empty.
+			applying = append(applying, strings.TrimSuffix(m.Name+" ("+activity+")", " ()"))
 		} else if attemptHasEnded && getsOwnLine {
 			w.say(m.ID, attemptLine(m))
 		}
@@ -269,23 +273,32 @@ func printVerdict(s *session.Session, t *ui.Text, c change, verdict *api.Verdict
 
 	suggest := func(purpose, command string) string { return purpose + ": " + s.Hint(command) }
 	deferred := listed(verdict, plan.OutcomeDeferred)
-	notHeld := func(m plan.MachineVerdict) bool { return m.State != plan.Held }
-	allDeferredAreHeld := len(deferred) > 0 && !slices.ContainsFunc(deferred, notHeld)
+	// --now skips only the ready script. It ends no local hold, and hurries no reboot.
+	waitsForReady := func(m plan.MachineVerdict) bool { return m.State == plan.Deferred || m.State == plan.Unhealthy }
 	switch {
 	case verdict.Why != "":
 		t.Line("")
 		printDelay(t, "", verdict.Verdict, suggest)
 	case len(failed) > 0:
 		t.Line("\n%s", suggest("To see why", commandToExplain(failed[0])))
-	case allDeferredAreHeld:
-		t.Line("\nDeferred machines follow when their holds end.")
-	case verdict.Counts[plan.OutcomeDeferred] > 0:
+	case slices.ContainsFunc(deferred, waitsForReady):
 		t.Line("\nDeferred machines follow when they are ready. %s",
 			suggest("To skip the wait", "pacectl apply --now deferred"))
+	case len(deferred) > 0 && deferred[0].State == plan.Held:
+		t.Line("\nDeferred machines follow when their holds end. To end one now, run on %s: sudo pacectl release",
+			display.Word(deferred[0].Name))
+	case len(deferred) > 0 && deferred[0].State == plan.NeedsReboot:
+		t.Line("\n%s", rebootAdvice)
 	case verdict.Result() != plan.Success:
 		t.Line("\n%s", suggest("To see more", "pacectl rollout"))
 	}
-	if c.undo != "" && slices.ContainsFunc(failed, failedInAttempt) {
+	if !slices.ContainsFunc(failed, failedInAttempt) {
+		return
+	}
+	if c.cause != "" {
+		t.Line("%s", c.cause)
+	}
+	if c.undo != "" {
 		t.Line("%s", suggest(undoPurpose, c.undo))
 	}
 }

@@ -259,15 +259,17 @@ func (a *applier) launchLocked(s state) {
 	}
 }
 
-// wait returns the status once attempt has left phase. For a phase that is not Running, it returns at once.
-func (a *applier) wait(ctx context.Context, attempt int64, phase Phase) (Status, error) {
+// wait returns the status once attempt has left phase, or a failing check has printed another last line than seenLine.
+// For a phase that is not Running, it returns at once.
+func (a *applier) wait(ctx context.Context, attempt int64, phase Phase, seenLine string) (Status, error) {
 	for {
 		s, changed, err := a.current()
 		if err != nil {
 			return s.Status, err
 		}
 		stillInPhase := s.Status.Attempt == attempt && s.Status.Phase == phase
-		if !stillInPhase || !phase.Running() {
+		hasNewLine := phase == Checking && s.Status.ErrorLine != seenLine
+		if !stillInPhase || !phase.Running() || hasNewLine {
 			return s.Status, nil
 		}
 

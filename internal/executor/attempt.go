@@ -94,6 +94,7 @@ type Status struct {
 	Name   string `json:"name,omitempty"`  // from the Request of the attempt that ran the scripts
 
 	// The last lines of the scripts that caused Error and Unhealthy. Like Output, they are only for administrators.
+	// In the phase Checking, ErrorLine is from the latest run of check that has failed.
 	ErrorLine     string `json:"error_line,omitempty"`
 	UnhealthyLine string `json:"unhealthy_line,omitempty"`
 }

@@ -315,11 +315,21 @@ func (a *applier) awaitHealthy(s *state) error {
 			s.Status.addOutput(signed.CheckScript, output)
 			return err
 		}
+		a.publishCheckLine(lastLineOf(err))
 		if !async.Sleep(a.ctx, checkGap) {
 			s.Status.addOutput(signed.CheckScript, output)
 			return err
 		}
 	}
+}
+
+// publishCheckLine shows what a failing check has printed last, until the next phase is published.
+func (a *applier) publishCheckLine(line string) {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	a.state.Status.ErrorLine = line
+	close(a.changed)
+	a.changed = make(chan struct{})
 }
 
 // soak repeats check until the soak time is over. One failure is enough, because a crashing service comes and goes.

@@ -35,6 +35,7 @@ type (
 		Attempt int64  `json:"attempt"`
 		Phase   Phase  `json:"phase"`
 		Problem string `json:"problem,omitempty"`
+		Line    string `json:"line,omitempty"` // for MethodWait: the Status.ErrorLine that the caller knows
 
 		Output  OutputQuery `json:"output,omitzero"`
 		Command CommandJob  `json:"command,omitzero"`
@@ -208,7 +209,7 @@ func (a *applier) awaitScriptAtShutdown() {
 
 	ctx, cancel := context.WithTimeout(a.ctx, shutdownGrace)
 	defer cancel()
-	_, _ = a.wait(ctx, s.Status.Attempt, s.Status.Phase)
+	_, _ = a.wait(ctx, s.Status.Attempt, s.Status.Phase, s.Status.ErrorLine)
 }
 
 // handle answers the one call on conn.
@@ -297,7 +298,7 @@ func (a *applier) dispatch(ctx context.Context, request Call, file io.Reader) (a
 		a.inventory.dropStaged()
 		err = a.home.DeleteSecrets()
 	case MethodWait:
-		answer.Status, err = a.wait(ctx, request.Attempt, request.Phase)
+		answer.Status, err = a.wait(ctx, request.Attempt, request.Phase, request.Line)
 	default:
 		err = errors.New("unknown request to the bundle service")
 	}

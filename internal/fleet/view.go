@@ -2,6 +2,7 @@ package fleet
 
 import (
 	"bytes"
+	"fmt"
 	"iter"
 	"slices"
 	"strings"
@@ -177,17 +178,25 @@ func (v *View) NameOf(id string) string {
 	return m.Name
 }
 
-// LastNameOf returns a name for a message, as NameOf does. It finds the name of a removed machine in the audit log.
+// LastNameOf returns a machine's name for a message, and not for a command. It finds a removed machine's name in the
+// audit log. If another machine has that name too, as after a reinstall, the result is like "birch (3f9a1c)".
 func (v *View) LastNameOf(id string) string {
-	if v.members.get(id) != nil {
-		return v.NameOf(id)
-	}
+	m, isMember := v.Member(id)
+	name := m.Name
 	for entry := range v.auditLog.backward() {
-		for _, m := range entry.Machines {
-			if m.ID == id && v.meansOnly(m.Name, id) {
-				return m.Name
-			}
+		if isMember || name != "" {
+			break
 		}
+		if at := slices.IndexFunc(entry.Machines, func(m AuditMachine) bool { return m.ID == id }); at >= 0 {
+			name = entry.Machines[at].Name
+		}
+	}
+
+	switch {
+	case v.meansOnly(name, id):
+		return name
+	case wire.ValidID(name):
+		return fmt.Sprintf("%s (%.*s)", name, selector.MinPrefix, id)
 	}
 	return id
 }

@@ -52,6 +52,7 @@ type attempt struct {
 	rebooted   bool
 	heard      time.Time // when the machine last reported progress
 	phaseBegan time.Time // when the phase order.Seen began
+	checkLine  string    // what check has printed last while it keeps failing; only for administrators
 }
 
 // attemptID makes the number of an attempt unique across fleets and recoveries.
@@ -260,6 +261,7 @@ func (l *leader) noteProgress(t *attempt, news api.Progress, err error) (ended b
 // fleet's state: a reboot, the return of a missing machine, and the start of the scripts on a canary or voter.
 func (l *leader) noteRunningLocked(t *attempt, news api.Progress) {
 	t.heard = time.Now()
+	t.checkLine = executor.CleanLastLine(news.ErrorLine)
 	justStarted := !t.started && news.Phase != executor.Idle
 	t.started = t.started || justStarted
 	if news.Phase != t.order.Seen {

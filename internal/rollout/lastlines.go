@@ -43,7 +43,8 @@ func (l *lastLines) explaining(v *fleet.View, m *fleet.Member) string {
 	return ""
 }
 
-// LastLine returns the last line of a failed or unhealthy machine's script, or "". Only the leader has it.
+// LastLine returns the last line of a failed or unhealthy machine's script, or of the check script that a machine
+// waits for. Otherwise it returns "". Only the leader has it.
 // The line may contain a secret, so the caller must show it only to administrators.
 func (s *Service) LastLine(v *fleet.View, m *fleet.Member) string {
 	l := s.leader.Load()
@@ -53,8 +54,12 @@ func (s *Service) LastLine(v *fleet.View, m *fleet.Member) string {
 
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	if c := l.contacts[m.ID]; c != nil { // A contact is what the leader remembers about one machine.
-		return c.lines.explaining(v, m)
+	c := l.contacts[m.ID] // A contact is what the leader remembers about one machine.
+	switch {
+	case c == nil:
+		return ""
+	case c.attempt != nil && m.Deployment.State == fleet.AttemptRunning:
+		return c.attempt.checkLine
 	}
-	return ""
+	return c.lines.explaining(v, m)
 }

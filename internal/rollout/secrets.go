@@ -10,6 +10,7 @@ import (
 	"pace-node/internal/fleet"
 	"pace-node/internal/signed"
 	"pace-node/internal/store"
+	"pace-node/internal/suggest"
 	"pace-node/internal/terms"
 )
 
@@ -173,7 +174,7 @@ func (s *Service) secretsFor(
 			continue
 		case s.cfg.Signers.Removed(secret.Signer):
 			missing = fmt.Errorf("the fleet has removed the signer of the secret %s; "+
-				"choose a new value, and run: pacectl secret set %[1]s", secret.Name)
+				"choose a new value, check --to, and run: %s", secret.Name, suggest.SetSecret(secret.Name, secret.To))
 			continue
 		}
 

@@ -213,7 +213,8 @@ func (s *Service) verdict(v *fleet.View, from api.Sender, question plan.Question
 
 	// Add the last line of each failed script. A limited login, such as a CI pipeline's, may not read scripts' output.
 	for i, m := range verdict.Machines {
-		if member, _ := v.Member(m.ID); m.Outcome == plan.OutcomeFailed && !from.Limited {
+		mayHaveLine := m.Outcome == plan.OutcomeFailed || m.State == plan.Applying
+		if member, _ := v.Member(m.ID); mayHaveLine && !from.Limited {
 			verdict.Machines[i].LastLine = s.LastLine(v, &member)
 		}
 	}

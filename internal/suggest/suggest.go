@@ -72,6 +72,15 @@ func pasteableInQuotes(path string) bool {
 	return display.Pasteable(rest)
 }
 
+// SetSecret returns the command that gives a secret a new value, for the machines that the words in to select.
+func SetSecret(name string, to []string) string {
+	command := "pacectl secret set " + display.Word(name)
+	for _, word := range to {
+		command += " --to=" + display.Word(word)
+	}
+	return command
+}
+
 // OnMachine returns a command with the machine to run it on, for display. machine may be empty.
 func OnMachine(machine, command string) string {
 	if machine == "" || command == "" {

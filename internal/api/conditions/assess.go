@@ -9,6 +9,8 @@ import (
 	"pace-node/internal/api"
 	"pace-node/internal/display"
 	"pace-node/internal/schedule/plan"
+	"pace-node/internal/selector"
+	"pace-node/internal/suggest"
 )
 
 // The kinds of problem that are not health checks.
@@ -20,6 +22,7 @@ const (
 	Unselected      = "unselected"
 	NeverConfigured = "never-configured"
 	UnusedSecret    = "unused-secret"
+	OrphanedSecret  = "orphaned-secret"
 	NewerData       = "newer-data"
 )
 
@@ -73,6 +76,14 @@ func (a *assessment) add(p api.Problem) { a.problems = append(a.problems, p) }
 
 func (a *assessment) name(id string) string { return display.Word(a.nameOf(id)) }
 
+// title names a machine in a sentence. If its name is ambiguous, as after a reinstall, it adds the start of the id.
+func (a *assessment) title(m api.MemberStatus) string {
+	if m.SharedName && display.Pasteable(m.Name) {
+		return fmt.Sprintf("%s (%.*s)", display.Word(m.Name), selector.MinPrefix, display.Word(m.ID))
+	}
+	return a.name(m.ID)
+}
+
 // list returns a text such as "alder, birch and 7 more". first holds some of the things, and total counts all.
 // total must be at least 1.
 func list[T any](first []T, total int, name func(T) string) string {
@@ -99,7 +110,7 @@ func (a *assessment) addTroubledMachines() (found bool) {
 		}
 		a.add(api.Problem{
 			ID: ConfigurationFailing.ID, Level: api.Critical, Machine: m.ID, SinceMS: m.ConfigurationMS,
-			Detail: a.name(m.ID) + " " + troubles[m.Configuration] + ": " + m.ConfigurationError,
+			Detail: a.title(m) + " " + troubles[m.Configuration] + ": " + m.ConfigurationError,
 			Remedy: remedy + a.name(m.ID),
 		})
 	}
@@ -173,6 +184,13 @@ func (a *assessment) addWarnings() {
 		names := list(unused, len(unused), display.Word)
 		warn(UnusedSecret, "No machine gets these secrets: "+names+". Assign a label, or remove them",
 			"pacectl secret list")
+	}
+
+	// Without --to, the command would refuse, because the removed key may have chosen the secret's machines.
+	for _, secret := range a.OrphanedSecrets[:min(len(a.OrphanedSecrets), maxNamed)] {
+		warn(OrphanedSecret, "A removed key signed the secret "+display.Word(secret.Name)+
+			", so apply cannot start on its machines. Choose a new value, and check --to",
+			suggest.SetSecret(secret.Name, secret.To))
 	}
 
 	// "pacectl recover" can take the fleet back to an older state than the one that the machines have applied.

@@ -5,8 +5,6 @@ package signing
 // only from a document that a trusted key has signed.
 
 import (
-	"strings"
-
 	"golang.org/x/crypto/ssh"
 
 	"pace-node/internal/api"
@@ -14,8 +12,8 @@ import (
 	"pace-node/internal/cli/slicesx"
 	"pace-node/internal/cli/ui"
 	"pace-node/internal/cli/workstation"
-	"pace-node/internal/display"
 	"pace-node/internal/signed"
+	"pace-node/internal/suggest"
 )
 
 // SignedRecipients returns the selector that an operator last typed for a secret. "Recipients" is another word for that
@@ -51,9 +49,8 @@ func SignedRecipients(
 	}
 
 	// Show the voter's unverified selector only as a suggestion, which the operator must check and type again.
-	flags := slicesx.Map(stored[0].To, func(word string) string { return "--to=" + display.Word(word) })
 	return nil, ui.Refusal("unverified-recipients",
-		"Say which machines get it. Check this against what you know: "+strings.Join(flags, " "),
+		"Say which machines get it. Check --to against what you know, and run: "+suggest.SetSecret(name, stored[0].To),
 		"nothing was set, because the secret's selector is outdated, or signed with a key that you do not trust")
 }
 

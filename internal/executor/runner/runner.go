@@ -102,16 +102,20 @@ func (r *Runner) Facts(ctx context.Context) (executor.FactsResult, error) {
 	return answer.Facts, err
 }
 
-// wait returns the status once attempt has left phase. For a phase that is not Running, it returns at once.
-func (r *Runner) wait(ctx context.Context, attempt int64, phase executor.Phase) (executor.Status, error) {
-	answer, err := r.backend.Do(ctx, executor.Call{Method: executor.MethodWait, Attempt: attempt, Phase: phase}, nil)
+// wait returns the status once the known attempt has left its phase, or a failing check has printed a new last line.
+// For a phase that is not Running, it returns at once.
+func (r *Runner) wait(ctx context.Context, known executor.Status) (executor.Status, error) {
+	call := executor.Call{Method: executor.MethodWait, Attempt: known.Attempt, Phase: known.Phase}
+	if known.Phase == executor.Checking {
+		call.Line = known.ErrorLine
+	}
+	answer, err := r.backend.Do(ctx, call, nil)
 	return answer.Status, err
 }
 
 // statusNow returns the current status. Idle is not a running phase, so wait returns at once.
 func (r *Runner) statusNow(ctx context.Context) (executor.Status, error) {
-	const noAttempt = 0
-	return r.wait(ctx, noAttempt, executor.Idle)
+	return r.wait(ctx, executor.Status{Phase: executor.Idle})
 }
 
 // NetworkTest returns nil if the network works as well as before an attempt.
@@ -151,7 +155,7 @@ func (r *Runner) nextPhase(ctx context.Context, status executor.Status, test Net
 	case executor.Confirming, executor.Reconfirming, executor.Reconnecting:
 		confirming.Go(func() { r.keepConfirming(ctx, status, test) })
 	}
-	return r.wait(ctx, status.Attempt, status.Phase)
+	return r.wait(ctx, status)
 }
 
 // keepConfirming repeats test, and sends each result to the executor. The caller cancels ctx when the phase ends.

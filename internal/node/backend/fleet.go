@@ -98,6 +98,11 @@ func (b *Backend) GetOverview(ctx context.Context, from api.Sender, _ api.None) 
 	}
 	if from.Local && !from.Limited {
 		out.UnusedSecrets = status.Fleet.UnusedSecrets()
+		for _, secret := range status.Fleet.Secrets() {
+			if !secret.Removed() && b.Signers.Removed(secret.Signer) {
+				out.OrphanedSecrets = append(out.OrphanedSecrets, api.OrphanedSecret{Name: secret.Name, To: secret.To})
+			}
+		}
 	}
 	if from.Limited { // A limited login may not see the join requests, also not those fetched from the leader.
 		out.Waiting = out.Waiting[:0]

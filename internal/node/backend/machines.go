@@ -137,7 +137,7 @@ func (b *Backend) describeAll(
 			if full {
 				out.Facts = b.facts.of(m.Key).facts
 			}
-			if full && out.BundleFailed {
+			if full && (out.BundleFailed || out.Activity != "") {
 				out.LastLine = b.Rollout.LastLine(status.Fleet, &m)
 			}
 

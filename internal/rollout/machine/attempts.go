@@ -361,6 +361,8 @@ func (s *Service) progressOf(status executor.Status) api.Progress {
 	}
 	if status.Phase == executor.Failed {
 		progress.Error = status.Failure()
+	}
+	if status.Phase == executor.Failed || status.Phase == executor.Checking {
 		progress.ErrorLine = status.ErrorLine
 	}
 	return progress

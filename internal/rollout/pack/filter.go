@@ -1,12 +1,13 @@
 package pack
 
 import (
-	"errors"
 	"fmt"
 	"io/fs"
 	"path"
 	"path/filepath"
 	"strings"
+
+	"pace-node/internal/host"
 )
 
 // Filter changes which files are packed. Its patterns are those of path.Match. If both lists match, Exclude wins.
@@ -115,12 +116,27 @@ func (p *packer) matchInclude(name string) includeMatch {
 
 // checkIncluded refuses each pattern of Include that has matched nothing. Include is for files that git ignores,
 // such as downloaded Ansible roles. A fresh clone lacks those files, so its bundle would be incomplete.
+// Exclude wins here too, so an operator can go on without those files.
 func (p *packer) checkIncluded() {
 	for _, pattern := range p.filter.Include {
-		if !p.included[pattern] {
-			p.refuse(pattern, errors.New("it is to be included, but the folder has no such path; download it first"))
+		switch {
+		case p.included[pattern]:
+		case !p.matchExcludeWithParents(pattern):
+			p.refuse(pattern, fmt.Errorf("it is to be included, but the folder has no such path; "+
+				"download it first, or go on without it by adding %s", excludeFlag(pattern)))
+		case !p.forRun:
+			p.note("machines that get this push will lose %s, because it is excluded", pattern)
 		}
 	}
+}
+
+// patternEscaper makes a path into a pattern that matches it. A backslash would be taken for a separator on Windows.
+var patternEscaper = strings.NewReplacer("[", "[[]", "*", "[*]", "?", "[?]")
+
+// excludeFlag returns the flag that leaves out one path, and no file of that name in another folder.
+// The path may come from somebody else's commit, so the flag is quoted for a shell.
+func excludeFlag(name string) string {
+	return host.ShellQuote("--exclude=/" + patternEscaper.Replace(name))
 }
 
 // matchExclude compares a path with all patterns of Exclude, and records those that match.

@@ -402,9 +402,10 @@ func (p *packer) checkWhole() error {
 	}
 	// Within these limits, the large files cannot have more than signed.MaxPieces.
 	if p.uncut > signed.MaxLarge {
+		largest := largestPart(p.entries)
 		return fmt.Errorf("%s has more than %d GiB, and its largest part is %s; "+
-			"leave that out with --exclude, or let apply download it",
-			p.folder, signed.MaxLarge>>30, largestPart(p.entries))
+			"leave that out with %s, or let apply download it",
+			p.folder, signed.MaxLarge>>30, largest, excludeFlag(largest))
 	}
 
 	hasApply := p.scripts.Unix || p.scripts.Windows
@@ -447,11 +448,12 @@ func (p *packer) checkNames() {
 func (p *packer) archiveTooLarge(problem string) error {
 	largest := largestPart(slices.DeleteFunc(slices.Clone(p.entries), p.isLarge))
 	if p.forRun {
-		return fmt.Errorf("%s %s, and its largest part is %s; leave that out, or send it with pacectl push",
-			p.folder, problem, largest)
+		return fmt.Errorf("%s %s, and its largest part is %s; leave that out with %s, or send it with pacectl push",
+			p.folder, problem, largest, excludeFlag(largest))
 	}
 	return fmt.Errorf("%s %s in small files, and their largest part is %s; "+
-		"leave that out with --exclude, or put it into one tar file that apply unpacks", p.folder, problem, largest)
+		"leave that out with %s, or put it into one tar file that apply unpacks",
+		p.folder, problem, largest, excludeFlag(largest))
 }
 
 // largestPart returns the file or subfolder at the top of the folder that takes the most space.

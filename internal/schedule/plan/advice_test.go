@@ -59,7 +59,8 @@ func (w *world) checkAdvice() {
 			require(!a.machine.held, "(i) the status suggests a hold on a held machine", verdict.Remedy, verdict.Why)
 		case a.verb == "rollout resume" && len(a.args) > 0:
 			isRequest := strings.HasPrefix(a.args[0], "apply:") || strings.HasPrefix(a.args[0], "upgrade:")
-			require(isRequest, "(i) the first advice is to restart a change that may be bad", verdict.Remedy)
+			hasLeft := w.host(verdict.StoppedBy) == nil
+			require(isRequest || hasLeft, "(i) the first advice is to restart a change that may be bad", verdict.Remedy)
 		}
 	}
 }

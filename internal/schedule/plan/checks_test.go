@@ -137,9 +137,14 @@ func (w *world) checkRun(h *host, r *run) {
 		})
 		for _, earlier := range w.victims[c] {
 			protects := !earlier.limited || w.isWithinLimit(h)
-			require(!protects || hasFailedWithIt, "(b) a bad change reaches two machines", c.name, earlier.id, h.id)
+			// Machines need not start in the order of their grants. If h got its grant first, with the limited key's
+			// push, a machine outside of that key's limit did not have to wait for h.
+			other := w.host(earlier.id)
+			overtookH := r.push.limited && earlier.grantedAt >= h.grantedAt && other != nil && !w.isWithinLimit(other)
+			require(!protects || overtookH || hasFailedWithIt,
+				"(b) a bad change reaches two machines", c.name, earlier.id, h.id)
 		}
-		w.victims[c] = append(slices.Clip(w.victims[c]), victim{h.id, r.push.limited})
+		w.victims[c] = append(slices.Clip(w.victims[c]), victim{h.id, r.push.limited, h.grantedAt})
 	}
 }
 

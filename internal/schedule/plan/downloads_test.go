@@ -176,6 +176,7 @@ func (w *world) checkPlaces() {
 
 // checkEndlessDownloads is called at rest. By then, it must make no difference whether a download is endless or has
 // failed. Only a voter that would be a canary still waits, because even a slow learner is a better one.
+// A canary that waits to reboot keeps its place until a person holds it, so the status must suggest that hold.
 func (w *world) checkEndlessDownloads() {
 	if !slices.ContainsFunc(w.hosts, func(h *host) bool { return h.trickles }) {
 		return
@@ -184,7 +185,10 @@ func (w *world) checkEndlessDownloads() {
 	facts := w.plan.Facts()
 	facts.Contacts = maps.Clone(facts.Contacts)
 	for _, h := range w.hosts {
-		if h.trickles && h.fetching.Serial != 0 {
+		suggestsHold := func(verdict plan.Verdict) bool { return verdict.Remedy == "pacectl hold "+h.id }
+		deployment := w.member(h).Deployment
+		waitsForHold := deployment.IsWaitingCanary() && slices.ContainsFunc(w.plan.Changes(), suggestsHold)
+		if h.trickles && h.fetching.Serial != 0 && !waitsForHold {
 			contact := facts.Contacts[h.id]
 			contact.Problem = "its download has failed"
 			facts.Contacts[h.id] = contact

@@ -32,6 +32,7 @@ type finding struct {
 // explanation is a reason for a delay. Verdict describes its fields.
 type explanation struct {
 	why, remedy, resume string
+	stoppedBy           string
 	replaces            bool
 }
 
@@ -264,11 +265,12 @@ func (p *Plan) WaitingCanary() (why, remedy string) {
 
 func (p *Plan) explainAbsentVoter(found finding, voter *machine) finding {
 	name := p.name(voter.ID)
-	if voter.Problem != "" { // It is online, so do not suggest removing it.
+	if voter.Problem != "" {
 		return found.because(forAbsence, "pacectl show", name, "the voter %s needs a repair: %s", voter.Problem)
 	}
-	return found.because(forAbsence, "pacectl show", name, "voters change only while all of them answer, and %[1]s "+
-		"does not. To go on without it, run pacectl demote %[1]s. If it is gone for good, use pacectl remove")
+	// The voter may only be busy. Once it has been away for a while, "pacectl show" says how to go on without it.
+	return found.because(forAbsence, "pacectl show", name,
+		"voters change only while all of them answer, and %s does not")
 }
 
 // explainDownload names m, or its site, if its download is long.
@@ -284,7 +286,8 @@ func (p *Plan) explainDownload(found finding, m *machine) finding {
 			m.Site, display.Size(p.facts.Sites[at].Left))
 	case m.Downloading >= LongDownload:
 		remedy := "pacectl show" // A large push takes long on every machine, so holding one would not help.
-		if slowerThanOthers := p.isSlow(m) && p.usualTime(m) > 0; slowerThanOthers {
+		// But a canary that waits to reboot keeps its place however slow it is, so only a hold lets others go first.
+		if p.isSlow(m) && (p.usualTime(m) > 0 || m.Deployment.IsWaitingCanary()) {
 			remedy = "pacectl hold"
 		}
 		return found.because(forDelay, remedy, p.name(m.ID), "%s is %s", m.describeDownload())
@@ -322,6 +325,7 @@ func (p *Plan) explainStop(m *machine, failure *fleet.Failure) explanation {
 	what, remedy := p.describeFailure(failure)
 	e := explanation{
 		why: p.view.LastNameOf(failure.ID) + " " + what, remedy: remedy, resume: p.view.NameOfChange(failure.Change),
+		stoppedBy: failure.ID,
 	}
 
 	switch failure.Stops {
@@ -333,13 +337,19 @@ func (p *Plan) explainStop(m *machine, failure *fleet.Failure) explanation {
 	}
 
 	// The helper's files reach the machines without a canary. So they, and not the change, may have made apply fail.
-	failed, _ := p.view.Member(failure.ID)
+	failed, isMember := p.view.Member(failure.ID)
 	if p.facts.Helper && failed.Deployment.State.Failed() {
 		e.why += ". The cause may also be the helper's answer, which passes no gate. " +
 			"After you fix the helper, run pacectl apply " + p.name(failure.ID)
 	}
 
-	// The remedy is empty if fixing the failed machine cannot lift the stop, as when that machine has left the fleet.
+	// An operator who has removed the machine knows what was wrong with it, and that is rarely the change.
+	if !isMember {
+		e.why += ". Resume the change, unless it has broken that machine"
+		e.remedy = ResumeCommand(e.resume)
+	}
+
+	// The remedy is empty if fixing the failed machine cannot lift the stop, as when that machine has another role now.
 	// Then prefer to suggest replacing the change, because resuming would send the same change to another machine.
 	if e.remedy == "" {
 		e.remedy = p.replaceCommand(m, failure.Change)

@@ -22,6 +22,10 @@ const tenMachines = `
 	;join d1 env=prod role=db disk=ssd; join d2 env=prod role=db; join d3 env=staging role=db
 	;push all ok; run`
 
+// rareSequences have cases that the first sequences lack. In the first two, machines inside and outside of a key's
+// limit get a bad change in one step. In the third, a canary that waits to reboot has an endless download.
+var rareSequences = []int{19057, 22245, 24472}
+
 // TestRandomSequences checks the promises in checks_test.go.
 // PACE_SEQUENCES sets how many sequences it plays, and PACE_FIRST_SEQUENCE the number of the first.
 func TestRandomSequences(t *testing.T) {
@@ -35,7 +39,15 @@ func TestRandomSequences(t *testing.T) {
 	start.seen = map[string]bool{}
 	var reported []string
 	first, _ := strconv.Atoi(os.Getenv("PACE_FIRST_SEQUENCE"))
+	var seeds []int
 	for seed := first; seed < first+count; seed++ {
+		seeds = append(seeds, seed)
+	}
+	if first == 0 {
+		seeds = append(seeds, rareSequences...)
+	}
+
+	for _, seed := range seeds {
 		commands := randomSequence(uint64(seed))
 		broken := attempt(start.clone(), commands)
 		if broken.promise == "" || slices.Contains(reported, broken.promise) {

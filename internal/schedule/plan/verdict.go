@@ -69,6 +69,8 @@ type Verdict struct {
 	// Resume is the argument with which "pacectl rollout resume" ends the stop. It names the change that has failed,
 	// which may be another change than this one.
 	Resume string `json:"resume,omitempty"`
+	// StoppedBy goes with Resume. It is the id of a machine whose failure has stopped that change.
+	StoppedBy string `json:"stopped_by,omitempty"`
 	// Busy is set while work for a pending machine is in progress, such as a script or a download.
 	Busy   bool            `json:"busy,omitempty"`
 	Counts map[Outcome]int `json:"counts"` // of machines
@@ -85,7 +87,7 @@ type MachineVerdict struct {
 	Outcome  Outcome `json:"outcome"`
 	State    State   `json:"state,omitempty"`
 	Why      string  `json:"why,omitempty"`       // the cause of State, or what the machine is doing
-	LastLine string  `json:"last_line,omitempty"` // of the script that has failed
+	LastLine string  `json:"last_line,omitempty"` // of the script that has failed, or of a failing check
 	Voter    bool    `json:"voter,omitempty"`
 
 	// These describe its latest attempt, if that carries the change.
@@ -280,6 +282,9 @@ func (p *Plan) describe(m *machine, changes []fleet.Change, outcome Outcome) Mac
 	}
 	if outcome == OutcomeDeferred && m.status == deferred {
 		line.Why = m.deferralReason()
+		if deployment.LocalHold.On { // stateOf shows an earlier failure instead, but the hold is what delays the change.
+			line.State = Held
+		}
 	}
 
 	for _, part := range deployment.Carried {
@@ -326,5 +331,6 @@ func (v *Verdict) add(found finding) {
 		v.weight = found.weight
 		e := found.explain()
 		v.Why, v.Remedy, v.Replaces, v.Resume = e.why, e.remedy, e.replaces, e.resume
+		v.StoppedBy = e.stoppedBy
 	}
 }

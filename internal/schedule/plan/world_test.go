@@ -161,6 +161,8 @@ type failedRun struct {
 type victim struct {
 	id      string
 	limited bool // it ran the limited key's scripts, so its failure does not protect the other machines
+
+	grantedAt int64 // of the attempt with the bad change
 }
 
 type world struct {

@@ -54,7 +54,7 @@ func TestVotersGoOnAfterAnAbsentOneIsDemoted(t *testing.T) {
 		absent := s.hosts[2]
 		absent.Stop()
 		s.push(v1)
-		s.Contains(s.wantProgress(plan.Waiting), "pacectl demote")
+		s.Contains(s.wantProgress(plan.Waiting), absent.Name)
 		s.Must(s.leader().Demote(absent.Machine))
 		s.wantState(plan.UpToDate, s.hosts[:2]...)
 	})
