@@ -446,5 +446,6 @@ func warnOfConfirmedKey(s *session.Session, f *session.Fleet, removed []member) 
 		who = ui.List(slicesx.Map(absent, f.Name))
 	}
 	s.UI.Note("%s may still need the key of %s to find the recovered fleet. "+
-		"Confirm a voter that stays, with that voter's key: pacectl recover --confirm=KEY", who, f.Name(removed[at]))
+		"Confirm a voter that stays, with that voter's key: pacectl recover --confirm=KEY --via=VOTER",
+		who, f.Name(removed[at]))
 }

@@ -480,7 +480,7 @@ func leaveCmd(s *session.Session) *cobra.Command {
 // fleet by mistake. The next leave only withdraws that request. birch still has its secrets, so its labels must stay.
 func clearUnusedLabels(s *session.Session) error {
 	if s.Machine.HoldsSecrets() {
-		s.UI.Note("the secrets and labels of its earlier fleet stay. To delete them, run: sudo pacectl leave")
+		s.UI.Note("the secrets and labels of its earlier fleet stay. To delete them, run: pacectl leave")
 		return nil
 	}
 	return s.Machine.ClearLabels()

@@ -268,7 +268,7 @@ func printVerdict(s *session.Session, t *ui.Text, c change, verdict *api.Verdict
 
 	failed := listed(verdict, plan.OutcomeFailed)
 	for _, m := range failed[:min(len(failed), maxFailures)] {
-		t.Line("\n%s %s", ui.Bold(m.Name), describeTrouble(m))
+		t.Line("\n%s %s", ui.Bold(m.Name), s.Hint(describeTrouble(m)))
 	}
 
 	suggest := func(purpose, command string) string { return purpose + ": " + s.Hint(command) }
@@ -345,7 +345,8 @@ func printDelay(t *ui.Text, indent string, verdict plan.Verdict, suggest func(pu
 			t.Line(indent+"%s", suggest("To see why", verdict.Remedy))
 		}
 		if setsSecret && !verdict.Replaces {
-			t.Line(indent+"If the value is wrong, set the right one: pacectl secret set %s", display.Word(name))
+			command := "pacectl secret set " + display.Word(name)
+			t.Line(indent+"%s", suggest("If the value is wrong, set the right one", command))
 		}
 		t.Line(indent+"%s", suggest("If the change is good, retry it now, also on other machines", resume))
 	case verdict.Progress == plan.Paused:

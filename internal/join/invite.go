@@ -226,7 +226,7 @@ func (f *Finder) tryInvite(ctx context.Context, inv *invite.Invite) (problem err
 			return
 		case answer.refused != "" && f.needsInvite:
 			why := answer.refused + ", and its labels come only with a valid invite"
-			problem = api.Refuse(why, "create a new one with: pacectl invite")
+			problem = api.Refuse(why, "create a new one on a voter: sudo pacectl invite")
 			f.manager.Board.Raise(conditions.InviteFailed, "The invite was refused: "+why)
 			return
 		case answer.refused != "":

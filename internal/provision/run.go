@@ -196,7 +196,7 @@ func (r *run) helperFailed(err error) error {
 
 	r.stderr = failure.stderr
 	if r.stderr != "" {
-		err = fmt.Errorf("%w; pacectl apply --dry-run on the leader shows its output", err)
+		err = fmt.Errorf("%w; to see its output, run: pacectl apply MACHINE --dry-run", err)
 	}
 	return err
 }

@@ -46,17 +46,18 @@ func (s *Session) Hint(advice string) string {
 		case sudoOrQuote != "":
 			return command
 		case strings.Contains(flags, " --via="):
-			return strings.Replace(command, "--via=THIS-HOST", "--via="+s.nodeHost(), 1)
+			return s.withNodeHost(command)
 		}
 		return s.invocation(name, strings.HasPrefix(flags, " --fleet")) + " " + name + flags
 	})
 }
 
-// nodeHost returns the name by which ssh reaches the node's machine. If the user has not reached it with --via, the
-// best guess is its host name.
-func (s *Session) nodeHost() string {
+// withNodeHost replaces --via=THIS-HOST with the name by which ssh reaches the node's machine.
+// If the user has not reached that machine with --via, the best guess is its host name.
+func (s *Session) withNodeHost(command string) string {
 	hostname, _ := os.Hostname()
-	return host.ShellQuote(cmp.Or(s.Via.Host, s.ReachedVia, hostname, "THIS-HOST"))
+	name := cmp.Or(s.Via.Host, s.ReachedVia, hostname, "THIS-HOST")
+	return strings.Replace(command, "--via=THIS-HOST", "--via="+host.ShellQuote(name), 1)
 }
 
 // Remedy returns a command that fixes a problem, and says where to run it if the user's own shell will not do.
@@ -73,7 +74,7 @@ func (s *Session) Remedy(runOn, command string) string {
 
 	switch {
 	case runOn != "" || command == "":
-		return suggest.OnMachine(runOn, command)
+		return suggest.OnMachine(runOn, s.withNodeHost(command))
 	case viaHost != "" && !worksWithVia:
 		return suggest.OnMachine(viaHost, command)
 	case !isPacectl:

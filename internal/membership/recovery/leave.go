@@ -42,7 +42,7 @@ func Leave(ctx context.Context, m *membership.Manager, lead *leader.Service, for
 	}
 
 	if force {
-		return text + "\nAny secrets and labels stay, for a recovery. To delete them, run: sudo pacectl leave", nil
+		return text + "\nAny secrets and labels stay, for a recovery. To delete them, run: pacectl leave", nil
 	}
 	if err := m.DeleteSecrets(ctx); err != nil {
 		return "", api.Busy("this machine is in no fleet now, but cannot delete its secrets: "+err.Error(),

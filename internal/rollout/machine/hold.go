@@ -52,7 +52,7 @@ func (s *Service) HoldHere(_ context.Context, _ api.Sender, request api.HoldRequ
 // ReleaseHere ends the local hold. It does not end a hold that was set on a voter.
 func (s *Service) ReleaseHere(context.Context, api.Sender, api.None) (api.Done, error) {
 	if !s.LocalHold().On {
-		text := "This machine has no local hold. To end the fleet's hold, run on a voter: pacectl release " +
+		text := "This machine has no local hold. To end the fleet's hold, run on a voter: sudo pacectl release " +
 			display.Word(s.node.View().NameOf(s.node.ID()))
 		return api.Done{V: api.DocumentVersion, Text: text}, nil
 	}
@@ -76,7 +76,7 @@ func (s *Service) saveHold(hold fleet.Hold) error {
 
 	encoded, _ := json.Marshal(hold)
 	if err := durable.WriteFileAtomic(s.cfg.HoldFile, encoded, 0o600, nil); err != nil {
-		return api.Refuse("cannot save the hold: "+err.Error(), "To check the disk, run: sudo pacectl doctor")
+		return api.Refuse("cannot save the hold: "+err.Error(), "To check the disk, run: pacectl doctor")
 	}
 	s.localHold.Store(&hold)
 	return nil
