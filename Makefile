@@ -14,7 +14,7 @@ LDFLAGS      := -s -w -X pace-node/internal/version.Version=$(VERSION)
 PLATFORMS    := linux-amd64 linux-arm64 linux-arm windows-amd64 windows-arm64 darwin-amd64 darwin-arm64
 LINT         := $(CURDIR)/build/tools/golangci-lint
 
-.PHONY: help build $(PLATFORMS) test race race-all cover lint vet e2e test-arm page bench-page screenshots demo demo-check bench sim fuzz figures freeze docs clean vuln packages deb rpm msi pkg pacectl release rename-module acceptance lint-packages test-packages
+.PHONY: help build $(PLATFORMS) test repeat race race-all cover lint vet e2e test-arm page bench-page screenshots demo demo-check bench sim fuzz figures figures-check freeze docs clean vuln packages reproducible deb rpm msi pkg pacectl release rename-module acceptance lint-packages test-packages
 
 help: ## list the targets
 	@grep -hE '^[a-z][a-z0-9-]*:.*## ' $(MAKEFILE_LIST) | sort | awk 'BEGIN {FS = ":.*## "}; {printf "  make %-15s %s\n", $$1, $$2}'
@@ -47,6 +47,11 @@ $(PLATFORMS):
 
 test: ## run the tests that need no root
 	test/run.sh -vet=off ./...
+
+# Twice as many packages as processors run at once, because most flaky tests fail only under load.
+TIMES ?= 20
+repeat: ## run the tests of "make test" TIMES times under load, to find flaky ones
+	test/run.sh -vet=off -count=$(TIMES) -p $$((2 * $$(getconf _NPROCESSORS_ONLN))) -timeout 0 ./...
 
 # With more than one processor, the race detector itself can crash in testing/synctest (golang/go#78156).
 # It finds races on one processor too. Each random scenario runs one seed here, and its other seeds in "make test".
@@ -113,7 +118,7 @@ e2e: build/pace-node-next build/pace-node-crash build/pace-node-clock build/tool
 e2e: build/pace-node build/axe/axe.min.js ## run the network, browser and crash tests (needs root, dnsmasq, tinyproxy, chromium and npm)
 	test/run.sh -tags formatnext -run TestNextFormat ./internal/fleet
 	test/run.sh -vet=off -tags formatnext -run 'TestEarlierVersions/./^(state|backup)$$' ./test/compat
-	test/run.sh -vet=off -count=1 -tags e2e -p 1 -parallel 32 ./test/e2e/... ./test/crash ./test/figures
+	test/run.sh -vet=off -count=1 -tags e2e -p 1 -parallel 32 ./test/e2e/... ./test/crash
 
 test-arm: build/pace-node linux-arm64 linux-arm ## let the ARM builds join a fleet and apply a bundle (needs root and qemu-user-static)
 	test/run.sh -vet=off -count=1 -tags e2e ./test/arm
@@ -155,6 +160,9 @@ fuzz: ## run each fuzz target for FUZZTIME
 figures: build/pace-node ## measure speed and size; BEFORE=DIR compares with a checkout, ONLY=REGEXP selects rows (needs root)
 	@go run ./test/figures -before '$(BEFORE)' -only '$(value ONLY)' -rounds $(or $(ROUNDS),0) | tee build/figures.md
 
+figures-check: build/pace-node ## run each kind of measurement once, at a tiny size (needs root)
+	test/run.sh -vet=off -count=1 -tags e2e -parallel 32 ./test/figures
+
 freeze: ## write test data that all later versions must read; set VERSION=1.2.3
 	go test -count=1 -vet=off -run '^TestThisVersion$$' ./test/compat -freeze='$(VERSION)'
 
@@ -167,11 +175,14 @@ DIST          ?= dist
 PACKAGE_FLAGS  = -out '$(abspath $(DIST))' -version '$(VERSION)' $(if $(ARCH),-arch $(ARCH))
 CHECKSUMS      = cd installer && go run ./cmd/mkmacpkg sums '$(abspath $(DIST))'
 
-packages: ## build all packages into dist/, and check that they are reproducible
+packages: ## build all packages into dist/
 	cd installer && go vet ./... && ../test/run.sh ./...
-	cd installer && go run ./cmd/mkpackages $(PACKAGE_FLAGS) -twice
-	$(MAKE) msi TWICE=-twice
+	cd installer && go run ./cmd/mkpackages $(PACKAGE_FLAGS) $(TWICE)
+	$(MAKE) msi
 	$(MAKE) pkg
+
+reproducible: ## build all packages twice, and check that the bytes are the same
+	$(MAKE) packages TWICE=-twice
 
 deb: ## build the packages for Debian and Ubuntu into dist/
 rpm: ## build the packages for Fedora, RHEL and SUSE into dist/
@@ -190,9 +201,9 @@ pkg: darwin-amd64 darwin-arm64 ## build the macOS package into dist/
 	cd installer && go build -o ../build/tools/mkmacpkg ./cmd/mkmacpkg
 	build/tools/mkmacpkg universal -o build/darwin-universal/pace-node build/darwin-amd64/pace-node build/darwin-arm64/pace-node
 	rm -f $(DIST)/pace-node-*.pkg $(DIST)/pace-node_*_darwin_*.cdx.json
-	for out in build/again.pkg '$(DIST)/pace-node-$(VERSION).pkg'; do \
+	for out in $(if $(TWICE),build/again.pkg) '$(DIST)/pace-node-$(VERSION).pkg'; do \
 		build/tools/mkmacpkg package -o "$$out" -version '$(VERSION)' -binary '$(or $(MACOS_PROGRAM),build/darwin-universal/pace-node)'; done
-	cmp build/again.pkg '$(DIST)/pace-node-$(VERSION).pkg' && rm build/again.pkg
+	$(if $(TWICE),cmp build/again.pkg '$(DIST)/pace-node-$(VERSION).pkg' && rm build/again.pkg)
 	for arch in amd64 arm64; do build/tools/mkmacpkg sbom -o '$(DIST)/pace-node_$(VERSION)_darwin_'$$arch.cdx.json -version '$(VERSION)' build/darwin-$$arch/pace-node; done
 	build/tools/mkmacpkg check '$(DIST)/pace-node-$(VERSION).pkg'
 	$(CHECKSUMS)

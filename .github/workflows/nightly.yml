@@ -13,11 +13,11 @@ jobs:
   search:
     name: ${{ matrix.target }}
     runs-on: ubuntu-latest
-    timeout-minutes: 120
+    timeout-minutes: 180
     strategy:
       fail-fast: false
       matrix:
-        target: [sim, fuzz, race-all, vuln]
+        target: [sim, fuzz, race-all, repeat, vuln]
     steps:
       - uses: actions/checkout@v5
       - uses: actions/setup-go@v6
@@ -27,8 +27,13 @@ jobs:
       # Each night, the simulator tries seeds that no earlier night has tried.
       - run: make ${{ matrix.target }} SEEDS=200 FIRST_SEED=$((GITHUB_RUN_NUMBER * 1000))
 
-  e2e:
+  system:
+    name: ${{ matrix.target }}
     runs-on: ubuntu-latest
+    strategy:
+      fail-fast: false
+      matrix:
+        target: [e2e, figures-check, screenshots, reproducible]
     container:
       image: golang:1.26-bookworm
       options: --privileged # The tests make network namespaces.
@@ -37,6 +42,6 @@ jobs:
       - uses: actions/checkout@v5
       - run: >-
           apt-get update && apt-get install -y --no-install-recommends
-          iproute2 nftables dnsmasq-base chromium npm procps openssh-server rsync
+          iproute2 nftables dnsmasq-base chromium npm procps openssh-server rsync fonts-inter wixl msitools
       - run: git config --global --add safe.directory "$PWD"
-      - run: make e2e
+      - run: make ${{ matrix.target }}

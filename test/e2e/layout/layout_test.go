@@ -27,21 +27,22 @@ const (
 	compareKeys = `#attention [href^="#/approve="]`
 )
 
-// inspect checks a state at three widths, light and dark. To save time, axe sees all six only in `make screenshots`.
+// inspect checks a state on a light desktop and a dark phone. `make screenshots` checks three widths, light and dark.
 func inspect(b *browser.Tab, state string, pictures bool) {
 	widths := map[string]int64{"desktop": browser.Desktop, "tablet": browser.Tablet, "phone": browser.Phone}
-	for size, width := range widths {
-		for _, scheme := range []string{"light", "dark"} {
-			view := size + "-" + scheme
-			name := strings.TrimSuffix(strings.TrimPrefix(state+"-"+view, "-"), "-light")
-			b.Look(width, scheme)
-			b.Fits(name)
-			if view == "desktop-light" || view == "phone-dark" || os.Getenv("PACE_SCREENSHOTS") != "" {
-				b.Axe(name)
-			}
-			if pictures {
-				b.Screenshot(name)
-			}
+	views := []string{"desktop-light", "phone-dark"}
+	if os.Getenv("PACE_SCREENSHOTS") != "" {
+		views = append(views, "desktop-dark", "phone-light", "tablet-light", "tablet-dark")
+	}
+
+	for _, view := range views {
+		size, scheme, _ := strings.Cut(view, "-")
+		name := strings.TrimSuffix(strings.TrimPrefix(state+"-"+view, "-"), "-light")
+		b.Look(widths[size], scheme)
+		b.Fits(name)
+		b.Axe(name)
+		if pictures {
+			b.Screenshot(name)
 		}
 	}
 	b.Look(browser.Desktop, "light")
