@@ -74,10 +74,12 @@ func (b *branch) isolate() {
 	})
 }
 
-// wantCopies checks how many copies of the large change have crossed the link, with all other traffic.
+// copies returns how many copies of the large change have crossed the link, with all other traffic.
+func (b *branch) copies() float64 { return float64(b.link.Carried()) / largeSize }
+
 func (b *branch) wantCopies(least, most float64) {
 	b.Helper()
-	copies := float64(b.link.Carried()) / largeSize
+	copies := b.copies()
 	b.Logf("%.2f copies crossed the link", copies)
 	if copies < least || copies > most {
 		b.Errorf("want %.1f to %.1f copies", least, most)

@@ -117,16 +117,22 @@ func TestDownloadsContinueUnderANewLeader(t *testing.T) {
 		first := s.leader()
 		s.push(large)
 		s.wait(14 * time.Second)
-		first.Crash() // The next leader may choose another machine, which starts over.
+		first.Crash()
 
+		// 0.7 copies have crossed. The next leader may choose another machine, which starts over: 1 copy.
+		// That machine may first ask the crashed voter, and stall until the session times out. The tracker then starts
+		// a trial beside it, which has half of the link for up to 20 seconds: 0.5 copies. Other traffic adds 0.4.
 		s.waitForStart(large.name, 1)
+		b.wantCopies(1, 0.7+1+0.5+0.4)
+		soFar := b.copies()
+
+		// This leader must find the neighbour that has the file, so no further copy crosses.
 		first.Start()
 		s.Soon(first.LedBy(s.leader().Machine))
-		s.leader().HandOver(first.Machine) // This leader must find the neighbour that has the file.
-
+		s.leader().HandOver(first.Machine)
 		s.wantProgress(plan.Done)
 		s.wantState(plan.UpToDate, s.hosts...)
-		b.wantCopies(1, 2.4)
+		b.wantCopies(soFar, soFar+0.5)
 	})
 }
 
