@@ -54,45 +54,47 @@ func loginPath() (folders []string) {
 }
 
 // othersMayWrite reports whether another user could put a program into a folder, which scripts would then run as root.
-// That includes a user who can replace the folder: alice can swap /home/alice/bin, even if root owns it.
+// That includes a user who can replace a folder or link on the way: alice can swap /home/alice/bin even if root owns
+// it, and she can point her link /tmp/bin elsewhere. A missing or relative folder counts as unsafe.
 func othersMayWrite(folder string) bool {
-	target, err := filepath.EvalSymlinks(folder)
-	if err != nil || !filepath.IsAbs(folder) {
-		return true // A missing or relative folder cannot be checked, so it counts as unsafe.
+	if !filepath.IsAbs(folder) {
+		return true
 	}
+	const maxLinks = 40 // as in Linux; more means a loop
 
-	// folder may be a symbolic link. Nobody else may be able to replace the link, or the folder that it points to.
-	staysInPlace := parentsAreProtected(folder) && parentsAreProtected(target)
-	return !staysInPlace || !isProtected(target)
-}
-
-// isProtected reports whether only root and this process's account can write to a folder.
-func isProtected(folder string) bool {
-	var info syscall.Stat_t
-	if err := syscall.Stat(folder, &info); err != nil {
-		return false
-	}
-	trustedOwner := info.Uid == 0 || int(info.Uid) == os.Geteuid()
-	const groupOrOthersWrite = 0o022
-	return trustedOwner && info.Mode&groupOrOthersWrite == 0
-}
-
-// parentsAreProtected reports whether no other user can replace any of the folders on the way to path.
-func parentsAreProtected(path string) bool {
-	for path != filepath.Dir(path) {
-		path = filepath.Dir(path)
-		if !isProtected(path) && !isLikeTmp(path) {
-			return false
+	// Walk the path as the kernel does. The first name is "", which checks the root folder.
+	reached, names := "/", strings.Split(folder, "/")
+	shared := false // others can add entries to reached
+	for links := 0; len(names) > 0; {
+		entry := filepath.Join(reached, names[0])
+		names = names[1:]
+		info, err := os.Lstat(entry)
+		if err != nil || links > maxLinks {
+			return true
 		}
-	}
-	return true
-}
+		if owner := int(info.Sys().(*syscall.Stat_t).Uid); owner != 0 && owner != os.Geteuid() {
+			return true
+		}
 
-// isLikeTmp reports whether a folder is root's and sticky. Then only an entry's owner can replace that entry.
-func isLikeTmp(folder string) bool {
-	var info syscall.Stat_t
-	if err := syscall.Stat(folder, &info); err != nil {
-		return false
+		if info.Mode()&os.ModeSymlink != 0 {
+			target, err := os.Readlink(entry)
+			if err != nil {
+				return true
+			}
+			if filepath.IsAbs(target) {
+				reached = "/"
+			}
+			names = append(strings.Split(target, "/"), names...)
+			links++
+			continue
+		}
+
+		// In a sticky folder such as /tmp, others can add entries, but cannot replace ours.
+		shared = info.Mode()&0o022 != 0
+		if shared && info.Mode()&os.ModeSticky == 0 {
+			return true
+		}
+		reached = entry
 	}
-	return info.Uid == 0 && info.Mode&syscall.S_ISVTX != 0
+	return shared
 }

@@ -49,3 +49,32 @@ func TestPathHasTheFoldersOfALogin(t *testing.T) {
 		t.Errorf("another user can add programs to %q", path)
 	}
 }
+
+// The owner of a link in /tmp can point it elsewhere at any time.
+func TestPathLacksTheLinksOfStrangers(t *testing.T) {
+	if os.Geteuid() != 0 {
+		t.Skip("needs root, to give a link to another user")
+	}
+	tmp, bin := t.TempDir(), t.TempDir()
+	own, strangers, chain := filepath.Join(tmp, "own"), filepath.Join(tmp, "strangers"), filepath.Join(tmp, "chain")
+	err := errors.Join(os.Chmod(tmp, 0o777|os.ModeSticky), os.Chmod(bin, 0o755), os.Mkdir(bin+"/sub", 0o755),
+		os.Symlink(bin, own), os.Symlink(bin, strangers), os.Lchown(strangers, 12345, 12345),
+		os.Symlink("strangers", chain))
+	if err != nil {
+		t.Fatal(err)
+	}
+
+	variables := loginVariables
+	defer func() { loginVariables = variables }()
+	loginVariables = filepath.Join(bin, "environment")
+	unsafe := []string{strangers, strangers + "/sub", chain, tmp}
+	if err := os.WriteFile(loginVariables, []byte("PATH="+own+":"+strings.Join(unsafe, ":")), 0o600); err != nil {
+		t.Fatal(err)
+	}
+
+	path := searchPath()
+	isUnsafe := func(folder string) bool { return slices.Contains(unsafe, folder) }
+	if !slices.Contains(path, own) || slices.ContainsFunc(path, isUnsafe) {
+		t.Errorf("got %q", path)
+	}
+}
