@@ -160,9 +160,18 @@ func (a *applier) runScript(bundle *unpacked, name string, rebootAttempt int64) 
 // errorLine makes a text fit for a Status or a CommandResult.
 func errorLine(text string) string { return head(signed.OneLine(text), maxError) }
 
-// head and tail return at most size bytes from the start or the end of s. They drop a character that the cut splits.
-func head(s string, size int) string { return strings.ToValidUTF8(s[:min(len(s), size)], "") }
-func tail(s string, size int) string { return strings.ToValidUTF8(s[max(0, len(s)-size):], "") }
+// head returns at most size bytes from the start of s, as valid UTF-8. Invalid bytes, such as the ü of Latin-1, become
+// a replacement character, so that a reader sees the loss. A character that the cut splits is dropped.
+func head(s string, size int) string {
+	s = strings.ToValidUTF8(s, "\uFFFD")
+	return strings.ToValidUTF8(s[:min(len(s), size)], "")
+}
+
+// tail is like head, for the end of s.
+func tail(s string, size int) string {
+	s = strings.ToValidUTF8(s, "\uFFFD")
+	return strings.ToValidUTF8(s[max(0, len(s)-size):], "")
+}
 
 // firstFile returns the path of the first name that is a file in folder, or "".
 func firstFile(folder string, names ...string) string {

@@ -1,7 +1,11 @@
 package agent
 
 import (
+	"io/fs"
+	"math"
 	"os"
+	"path"
+	"strconv"
 	"strings"
 	"time"
 
@@ -22,7 +26,7 @@ func systemFacts() map[string]any {
 	}
 	var info unix.Sysinfo_t
 	if err := unix.Sysinfo(&info); err == nil {
-		facts["memory"] = uint64(info.Totalram) * uint64(info.Unit) // bytes
+		facts["memory"] = min(uint64(info.Totalram)*uint64(info.Unit), memoryLimit(os.DirFS("/"))) // bytes
 	}
 
 	// Compute the time of the boot from two clocks, because the service's sandbox hides /proc/stat.
@@ -44,4 +48,35 @@ func systemFacts() map[string]any {
 		}
 	}
 	return facts
+}
+
+// memoryLimit returns the smallest memory limit of the control groups around this process, such as a container's.
+// Without one, it returns the largest number. root is the root of the file system.
+func memoryLimit(root fs.FS) uint64 {
+	smallest := uint64(math.MaxUint64)
+	groups, _ := fs.ReadFile(root, "proc/self/cgroup")
+	for line := range strings.Lines(string(groups)) {
+		// A line is "0::/GROUP" in version 2 of control groups, and "4:memory:/GROUP" in version 1.
+		_, rest, _ := strings.Cut(strings.TrimSpace(line), ":")
+		controller, group, _ := strings.Cut(rest, ":")
+		file, limitsMemory := map[string]string{"": "memory.max", "memory": "memory.limit_in_bytes"}[controller]
+		if !limitsMemory {
+			continue
+		}
+
+		group = path.Clean("/" + group)
+		if strings.HasSuffix(group, ".service") { // A limit of the node's own service says nothing about the machine.
+			group = path.Dir(group)
+		}
+		for ; ; group = path.Dir(group) {
+			text, _ := fs.ReadFile(root, path.Join("sys/fs/cgroup", controller, group, file))
+			if limit, err := strconv.ParseUint(strings.TrimSpace(string(text)), 10, 64); err == nil {
+				smallest = min(smallest, limit)
+			}
+			if group == "/" {
+				break
+			}
+		}
+	}
+	return smallest
 }

@@ -69,7 +69,9 @@ func Facts() wire.Facts {
 	facts.Set("release", cmp.Or(text("release"), text("distribution_version")))
 	facts.Set("kernel", text("kernel"))
 	facts.Set("booted", text("booted"))
-	if memory, known := system["memory"].(uint64); known {
+	if memory, known := system["memory"].(uint64); known && memory < 1<<30 {
+		facts.Set("memory", fmt.Sprintf("%d MiB", memory>>20))
+	} else if known {
 		facts.Set("memory", fmt.Sprintf("%.1f GiB", float64(memory)/(1<<30)))
 	}
 	return facts
