@@ -46,8 +46,11 @@ func TestLocalChecks(t *testing.T) {
 		{"", func() { f.node.Discovery.Interfaces, f.node.Mode = nil, "learner" }},
 		{"discovery problem", func() { f.network.Heard = []api.BeaconSource{{Address: "10.2.0.1"}} }},
 		{"discovery notice", func() { raise("nobody-heard", "notice") }},
-		{"firewall warning, discovery notice", func() { f.firewall.kind = "ufw"; raise("nobody-heard", "notice") }},
-		{"", func() { f.firewall = firewall{kind: "ufw", allows: true} }},
+		{"firewall warning, discovery notice", func() {
+			f.firewall = firewall{kind: "ufw", closed: []port{{}}}
+			raise("nobody-heard", "notice")
+		}},
+		{"", func() { f.firewall = firewall{kind: "ufw"} }},
 		{"firewall unknown", func() { f.firewallHidden = true }},
 		{"clock problem", func() { f.now = time.Unix(0, 0) }},
 		{"clock warning", func() { f.network.Sessions = sessions{{ClockAheadMS: -61_000}} }},

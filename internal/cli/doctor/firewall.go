@@ -10,11 +10,15 @@ import (
 	"maps"
 	"regexp"
 	"slices"
+	"strconv"
 	"strings"
 	"time"
 
+	"pace-node/internal/api"
 	"pace-node/internal/api/conditions"
+	"pace-node/internal/cli/slicesx"
 	"pace-node/internal/config"
+	"pace-node/internal/formation"
 	"pace-node/internal/host"
 	"pace-node/internal/suggest"
 )
@@ -37,13 +41,12 @@ const (
 // firewall is this machine's active input firewall.
 type firewall struct {
 	kind   firewallKind
-	allows bool     // it has a rule for the node
+	closed []port   // the node's ports for which no rule was found
 	args   []string // for the fix: nft's family, table and chain, or the program on macOS
 }
 
 // detectFirewall finds the active firewall. It tries firewalld and ufw first, because they are front ends to nftables
-// and iptables. Only on Windows does it check every port; elsewhere it looks for one typical rule.
-// program is the path of the node's executable.
+// and iptables. program is the path of the node's executable.
 func detectFirewall(ctx context.Context, goos, program string, ports []port, run host.Runner) firewall {
 	ctx, cancel := context.WithTimeout(ctx, 10*time.Second)
 	defer cancel()
@@ -55,89 +58,104 @@ func detectFirewall(ctx context.Context, goos, program string, ports []port, run
 	}
 	succeeds := func(command ...string) bool { return prints("", command...) }
 
-	// The packaged rules do not have the port of --listen-public, so that port needs a rule of its own.
-	// publicPattern matches such a rule. Without that option, it is empty.
-	publicPattern := ""
-	if at := slices.IndexFunc(ports, func(p port) bool { return p.Name == config.SurfacePublic }); at >= 0 {
-		publicPattern = `(?i)\b(` + ports[at].PortText() + `|https)\b`
+	// result returns a firewall whose rules open the ports for which opens is true.
+	result := func(kind firewallKind, opens func(port) bool, args ...string) firewall {
+		needsNoRule := func(p port) bool { return !p.ReachableByOthers() || p.Name == config.SurfaceAdmin || opens(p) }
+		return firewall{kind: kind, closed: slices.DeleteFunc(slices.Clone(ports), needsNoRule), args: args}
 	}
-	// opensPublic reports whether the command listRules prints such a rule.
-	opensPublic := func(listRules ...string) bool { return publicPattern == "" || prints(publicPattern, listRules...) }
 
 	if goos == "windows" { // Only the rules are checked here, and not whether the firewall is on.
 		rules := readWindowsRules(ctx, run)
-		closed := func(p port) bool { return p.ReachableByOthers() && !rules.allow(program, p.Surface) }
-		return firewall{kind: windowsDefender, allows: !slices.ContainsFunc(ports, closed)}
+		return result(windowsDefender, func(p port) bool { return rules.allow(program, p.Surface) })
 	}
 
-	if goos == "darwin" {
-		if prints("enabled", macFirewall, "--getglobalstate") {
-			listed := prints("/pace-node", macFirewall, "--listapps")
-			return firewall{kind: macApplication, allows: listed, args: []string{program}}
-		}
+	if goos == "darwin" && prints("enabled", macFirewall, "--getglobalstate") {
+		listed := prints("/pace-node", macFirewall, "--listapps")
+		return result(macApplication, func(port) bool { return listed }, program)
 	}
 
 	if succeeds("firewall-cmd", "--state") {
-		// The rule may be for the port, a rich rule, or for the packaged service.
-		allows := succeeds("firewall-cmd", "--query-port=6674/tcp")
-		if !allows {
-			allows = prints(`port="6674".* accept`, "firewall-cmd", "--list-rich-rules")
-		}
-		if !allows {
-			allows = succeeds("firewall-cmd", "--query-service=pace-node")
-		}
-		if allows {
-			allows = opensPublic("firewall-cmd", "--list-all")
-		}
-		return firewall{kind: firewalld, allows: allows}
+		packaged := succeeds("firewall-cmd", "--query-service=pace-node")
+		richRules, _ := run(ctx, "firewall-cmd", "--list-rich-rules")
+		return result(firewalld, func(p port) bool {
+			switch {
+			case packaged && p.in(packagedPorts[p.Proto]):
+				return true
+			case p.inRule(richRules, `port="([\d-]+)" protocol="`+p.Proto+`".* accept`):
+				return true
+			case p.Port == 443 && succeeds("firewall-cmd", "--query-service=https"):
+				return true
+			}
+			return succeeds("firewall-cmd", "--query-port="+p.String())
+		})
 	}
 
-	if prints("Status: active", "ufw", "status") {
-		status, _ := run(ctx, "ufw", "status")
-		// Look for the packaged rules by their name, or for a rule with the beacon port.
-		allows := ufwAllows(status, "pace-node|6681")
-		if allows && publicPattern != "" {
-			allows = ufwAllows(status, publicPattern)
-		}
-		return firewall{kind: ufw, allows: allows}
-	}
-
-	// opensPorts reports whether the listed rules match a pattern, and also open the port of --listen-public.
-	opensPorts := func(pattern string, listRules ...string) bool {
-		if !prints(pattern, listRules...) {
-			return false
-		}
-		return opensPublic(listRules...)
+	if status, _ := run(ctx, "ufw", "status"); strings.Contains(status, "Status: active") {
+		return result(ufw, func(p port) bool { return ufwAllows(status, p) })
 	}
 
 	ruleset, _ := run(ctx, "nft", "-j", "list", "ruleset")
 	if chain := droppingChain(ruleset); chain != nil {
-		list := append([]string{"nft", "list", "chain"}, chain...)
-		allows := opensPorts(`\b6674\b.* accept`, list...)
-		if !allows {
-			// The packaged pace-node.nft accepts all traffic to the service, so --listen-public needs no other rule.
-			allows = prints(`\bpace-node\b.* accept`, list...)
-		}
-		return firewall{kind: nftables, allows: allows, args: chain}
+		rules, _ := run(ctx, "nft", append([]string{"list", "chain"}, chain...)...)
+		// The packaged pace-node.nft accepts all traffic to the service, on any port.
+		acceptsService := regexp.MustCompile(`/pace-node\.service.* accept`).MatchString(rules)
+		return result(nftables, func(p port) bool {
+			return acceptsService || p.inRule(rules, `(?:`+p.Proto+`|th) dport (\{.*?\}|\S+).* accept`)
+		}, chain...)
 	}
 
 	if prints("DROP|REJECT", "iptables", "-S", "INPUT") {
-		return firewall{kind: iptables, allows: opensPorts(`\b6674\b.* -j ACCEPT`, "iptables", "-S", "INPUT")}
+		rules, _ := run(ctx, "iptables", "-S", "INPUT")
+		return result(iptables, func(p port) bool {
+			return p.inRule(rules, `-p `+p.Proto+` .*--dports? (\S+).* -j ACCEPT`)
+		})
 	}
 	return firewall{}
 }
 
-// ufwAllows reports whether a rule that matches the pattern lets traffic in. status is the output of "ufw status",
+// packagedPorts has the ports that the packaged rules open, by protocol.
+var packagedPorts = map[string]string{"tcp": "6674,6680", "udp": "6681,6682"}
+
+// String returns the port as firewalls write it, such as 6674/tcp.
+func (p port) String() string { return p.PortText() + "/" + p.Proto }
+
+// in reports whether a list of ports has this one. The list may have ranges, as in "22,6674:6682" or "{ 22, 80-90 }".
+func (p port) in(list string) bool {
+	for item := range strings.SplitSeq(strings.ReplaceAll(list, ":", "-"), ",") {
+		bounds := strings.Split(strings.Trim(item, "{ }"), "-")
+		low, lowErr := strconv.Atoi(bounds[0])
+		high, highErr := strconv.Atoi(bounds[len(bounds)-1])
+		if lowErr == nil && highErr == nil && low <= int(p.Port) && int(p.Port) <= high {
+			return true
+		}
+	}
+	return false
+}
+
+// inRule reports whether one of the rules matches the pattern, and has this port in the pattern's first group.
+func (p port) inRule(rules, pattern string) bool {
+	matches := regexp.MustCompile(pattern).FindAllStringSubmatch(rules, -1)
+	return slices.ContainsFunc(matches, func(match []string) bool { return p.in(match[1]) })
+}
+
+// ufwAllows reports whether a rule lets traffic in at a port. status is the output of "ufw status",
 // with rules such as "6681/udp ALLOW 10.0.0.0/8". ufw obeys the first rule that matches a packet. So a rule that blocks
 // every source hides all later rules, but one that blocks a single address does not.
-func ufwAllows(status, pattern string) bool {
-	matches := regexp.MustCompile(pattern).MatchString
+func ufwAllows(status string, p port) bool {
+	namesPort := func(word string) bool {
+		if word == "pace-node" {
+			return p.in(packagedPorts[p.Proto])
+		}
+		list, proto, hasProto := strings.Cut(word, "/")
+		return p.in(list) && (!hasProto || proto == p.Proto)
+	}
+
 	for rule := range strings.Lines(status) {
 		words := strings.Fields(rule)
 		action := slices.IndexFunc(words, func(word string) bool {
 			return slices.Contains([]string{"ALLOW", "LIMIT", "DENY", "REJECT"}, word)
 		})
-		if action < 0 || !matches(rule) {
+		if action < 0 || !slices.ContainsFunc(words[:action], namesPort) {
 			continue
 		}
 
@@ -239,22 +257,35 @@ func checkFirewall(f *facts) findings {
 	kind := f.firewall.kind
 	// If the node hears beacons, but no machine ever proves its key, something probably drops the replies.
 	blocked := f.raised(conditions.PeersNeverAuthenticated)
+	// Only voters use the consensus port, and only among themselves.
+	isVoter := f.node.Mode == formation.Voter.String()
+	closed := slices.DeleteFunc(slices.Clone(f.firewall.closed), func(p port) bool {
+		return p.Name == config.SurfaceRaft && (!isVoter || f.node.Voters < 2)
+	})
 	switch {
 	case kind == noFirewall && f.firewallHidden:
 		return found(unknown, "Only root can check the firewall", doctorCommand)
 	case kind == noFirewall:
 		return passed("No active firewall was found")
-	case f.firewall.allows && !blocked:
-		return passed("The firewall (" + string(kind) + ") has a rule for the node")
+	case len(closed) == 0 && !blocked:
+		return passed("The firewall (" + string(kind) + ") has a rule for each port that this machine needs")
 	}
 
-	// If discovery works, the firewall probably has a rule that this check does not recognize. So it is only a notice.
+	// The firewall may have a rule that this check does not recognize. So it takes a sign of trouble to get a warning.
+	// One sign is that other machines must connect to this one, and none has.
+	takesConnections := isVoter || f.alone()
+	blocksTCP := slices.ContainsFunc(closed, func(p port) bool { return p.Proto == "tcp" })
+	hasInbound := slices.ContainsFunc(f.network.Sessions, func(s api.SessionFacts) bool { return s.Seen == "" })
+	unreached := takesConnections && blocksTCP && !hasInbound
 	verdict := notice
-	if blocked || f.raised(conditions.NobodyHeard) {
+	if blocked || unreached || f.raised(conditions.NobodyHeard) {
 		verdict = warning
 	}
 
 	detail := "The firewall (" + string(kind) + ") is active and may block the node's ports"
+	if len(closed) > 0 {
+		detail += ". No rule was found for " + strings.Join(slicesx.Map(closed, port.String), ", ")
+	}
 	switch kind {
 	case windowsDefender:
 		detail += ". Look for disabled or blocking rules in wf.msc, or add missing ones"
@@ -277,7 +308,7 @@ func (w firewall) openCommand(ports []port) string {
 	if w.kind == firewalld {
 		command := "sudo firewall-cmd --permanent"
 		for _, p := range ports {
-			command += " --add-port=" + p.PortText() + "/" + p.Proto
+			command += " --add-port=" + p.String()
 		}
 		return command + " && sudo firewall-cmd --reload"
 	}

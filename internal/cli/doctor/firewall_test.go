@@ -4,10 +4,12 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"regexp"
 	"strings"
 	"testing"
 
 	"pace-node/internal/config"
+	"pace-node/internal/host"
 )
 
 const (
@@ -41,10 +43,10 @@ func TestDetectFirewall(t *testing.T) {
 		{"linux", "{firewalld true []}", outputs{firewalld: "", "firewall-cmd --query-service=pace-node": ""}},
 		{"linux", "{ufw false []}", outputs{"ufw status": "Status: active\n22/tcp ALLOW"}},
 		{"linux", "{ufw true []}", outputs{"ufw status": "Status: active\npace-node ALLOW"}},
-		{"linux", "{ufw true []}", ufwWith("6681/udp ALLOW 10.0.0.0/8 # pace-node")},
+		{"linux", "{ufw true []}", ufwWith("6674/tcp ALLOW 10.0.0.0/8 # pace-node")},
 		{"linux", "{ufw false []}", ufwWith("pace-node DENY Anywhere")},
-		{"linux", "{ufw false []}", ufwWith("6681/udp ALLOW OUT Anywhere")},
-		{"linux", "{ufw false []}", ufwWith("6681/udp REJECT Anywhere", "pace-node ALLOW Anywhere")},
+		{"linux", "{ufw false []}", ufwWith("6674/tcp ALLOW OUT Anywhere")},
+		{"linux", "{ufw false []}", ufwWith("6674/tcp REJECT Anywhere", "pace-node ALLOW Anywhere")},
 		{"linux", "{ufw true []}", ufwWith("pace-node DENY 10.0.0.9", "pace-node ALLOW Anywhere")},
 		{"linux", "{ufw true []}", ufwWith("pace-node ALLOW 10.0.0.0/8", "pace-node DENY Anywhere")},
 		{"linux", "{nft false [inet fw in]}", outputs{"ufw status": "Status: inactive", nft: nftDrops}},
@@ -62,14 +64,65 @@ func TestDetectFirewall(t *testing.T) {
 		{"darwin", "{ false []}", outputs{mac: "Firewall is disabled."}},
 		{"darwin", "{macos true [/pace-node]}", outputs{mac: "enabled", macFirewall + " --listapps": "1 : /pace-node"}},
 	} {
-		run := func(_ context.Context, program string, args ...string) (string, error) {
-			if out, known := c.outputs[program+" "+strings.Join(args, " ")]; known {
-				return out, nil
-			}
-			return "", errors.New("no such program")
-		}
-		if got := fmt.Sprint(detectFirewall(t.Context(), c.goos, "/pace-node", ports, run)); got != c.want {
+		found := detectFirewall(t.Context(), c.goos, "/pace-node", ports, printing(c.outputs))
+		allows := found.kind != noFirewall && len(found.closed) == 0
+		if got := fmt.Sprintf("{%s %v %v}", found.kind, allows, found.args); got != c.want {
 			t.Errorf("%v: got %s, want %s", c.outputs, got, c.want)
 		}
+	}
+}
+
+func TestFirewallMustOpenEachPortThatTheMachineNeeds(t *testing.T) {
+	type outputs = map[string]string
+	ufwWith := func(rules string) outputs { return outputs{"ufw status": "Status: active\n" + rules} }
+	nftWith := func(rules string) outputs {
+		return outputs{"nft -j list ruleset": nftPolicy, "nft list chain ip filter INPUT": rules}
+	}
+	iptablesWith := func(rules string) outputs { return outputs{"iptables -S INPUT": "-P INPUT DROP\n" + rules} }
+	const ufwUDP = "6681:6682/udp ALLOW Anywhere\n"
+
+	for _, c := range []struct {
+		outputs outputs
+		voters  int    // 0 makes the machine a learner
+		want    string // the verdict, and the ports that it names
+	}{
+		{ufwWith("6681/udp ALLOW Anywhere # pace-node"), 1, "warning 6674/tcp 6682/udp"},
+		{ufwWith("6681/udp ALLOW Anywhere"), 0, "notice 6674/tcp 6682/udp"},
+		{ufwWith("pace-node ALLOW Anywhere"), 3, "ok"},
+		{ufwWith(ufwUDP + "6674 ALLOW Anywhere"), 1, "ok"},
+		{ufwWith(ufwUDP + "6674 ALLOW Anywhere"), 3, "warning 6680/tcp"},
+		{ufwWith(ufwUDP + "6674,6680/udp ALLOW Anywhere"), 1, "warning 6674/tcp"},
+		{ufwWith(ufwUDP + "6674,6680/tcp ALLOW Anywhere"), 3, "ok"},
+		{nftWith("tcp dport { 6674, 6680 } accept\nudp dport 6681-6682 accept"), 3, "ok"},
+		{nftWith("tcp dport 6674 accept\ntcp dport 6680 drop"), 3, "warning 6680/tcp 6681/udp 6682/udp"},
+		{nftWith(`socket cgroupv2 level 2 "system.slice/pace-node.service" accept`), 3, "ok"},
+		{iptablesWith("-A INPUT -p tcp -m multiport --dports 6674,6680 -j ACCEPT"), 3, "notice 6681/udp 6682/udp"},
+		{outputs{"firewall-cmd --state": "", "firewall-cmd --query-port=6674/tcp": "",
+			"firewall-cmd --list-rich-rules": `rule port port="6681" protocol="udp" accept`}, 1, "notice 6682/udp"},
+	} {
+		var f facts
+		f.node.Mode, f.node.Voters = "voter", c.voters
+		if c.voters == 0 {
+			f.node.Mode = "learner"
+		}
+		settings := config.Config{Listen: ":6674", ListenRaft: ":6680", Discovery: ":6681", DiscoveryReplyPort: 6682}
+		f.collectPorts(t.Context(), settings.Surfaces())
+		f.firewall = detectFirewall(t.Context(), "linux", "/pace-node", f.ports, printing(c.outputs))
+
+		finding := checkFirewall(&f)[0]
+		named := regexp.MustCompile(`\d+/(tcp|udp)`).FindAllString(finding.Detail, -1)
+		if got := strings.Join(append([]string{finding.Verdict}, named...), " "); got != c.want {
+			t.Errorf("%v: got %s, want %s", c.outputs, got, c.want)
+		}
+	}
+}
+
+// printing runs only the commands that have an output.
+func printing(outputs map[string]string) host.Runner {
+	return func(_ context.Context, program string, args ...string) (string, error) {
+		if out, known := outputs[program+" "+strings.Join(args, " ")]; known {
+			return out, nil
+		}
+		return "", errors.New("no such program")
 	}
 }
