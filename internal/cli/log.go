@@ -22,7 +22,6 @@ import (
 // for its detail. {signed} names the entry's signer, if it has one. {was} is "was", or "were" for several machines.
 var logSentences = map[string]string{
 	"found":                 "{name} founded the fleet",
-	"established":           "The fleet is established and no longer joins other fleets",
 	"ask":                   "{name} asked to join",
 	"approve":               "{name} {was} approved",
 	"approve-auto":          "{name} {was} auto-approved",

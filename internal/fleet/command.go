@@ -42,7 +42,6 @@ const (
 	KindRemoveSecret Kind = "remove-secret"
 	KindSupersede    Kind = "supersede-secret"
 	KindProvision    Kind = "provision"
-	KindEstablished  Kind = "established"
 	KindSetRole      Kind = "set-role"
 	KindMoveEndpoint Kind = "move-endpoint"
 	KindRecover      Kind = "recover"
@@ -89,7 +88,6 @@ var kinds = map[Kind]struct {
 	KindRemove:       {toAll, applyRemove},
 	KindLeave:        {toAll, applyRemove},
 	KindSet:          {toAll, applySet},
-	KindEstablished:  {toAll, applyEstablished},
 	KindMergeInto:    {toAll, applyMergeInto},
 	KindSigners:      {toAll, applySigners},
 	KindProvision:    {toSubject, editMember(applyProvision)},

@@ -141,15 +141,3 @@ func (ch *change) establish() {
 		ch.result.Changed |= ChangedOther
 	}
 }
-
-// MarkEstablished records permanently that somebody uses this fleet, so that it never joins another one by itself.
-// why goes to the audit log.
-func MarkEstablished(why, by string, at int64) Command {
-	return Command{Kind: KindEstablished, Why: fit(why, maxDetail), By: by, At: at}
-}
-
-func applyEstablished(ch *change, c *Command) *refusal {
-	ch.establish()
-	ch.audit("established", "", c.Why)
-	return nil
-}

@@ -189,7 +189,7 @@ func TestLeavingDoesNotEscapeRevocation(t *testing.T) {
 func TestWhatEstablishesAFleet(t *testing.T) {
 	for _, c := range []Command{
 		admit(1), preApprove(id(1), key(1), false, by, 1), Set(SettingPerSource, "9", by, 1),
-		MarkEstablished("auto-approve", by, 1), invite(1, 1), AddPush(release(Bundle{Serial: 1}), by, 1),
+		invite(1, 1), AddPush(release(Bundle{Serial: 1}), by, 1),
 	} {
 		s := newFleet(t)
 		must(t, s, Announce(id(0), wire.Announce{}), Audit("retry", "", "", by, 1))

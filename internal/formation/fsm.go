@@ -156,6 +156,10 @@ func (m *FSM) handle(event Event) {
 	case EvEstablished:
 		m.own.Established = true
 		m.updatePin()
+	case EvAutoApprove:
+		m.own.AutoApproving = event.Own.AutoApproving
+		m.updatePin()
+		m.dropWarnings(m.mayJoinNow)
 	case EvMoved:
 		m.finishMove(event.Own)
 	case EvMoveFailed:

@@ -46,6 +46,9 @@ type Own struct {
 	Target      *Target            // set while pending
 	OldFleetID  string             // the fleet that this machine left in a merge
 
+	// AutoApproving is set while this machine approves every join request. It is never saved: a restart ends it.
+	AutoApproving bool
+
 	// Chosen says that this machine founded its fleet, or joined it by --fleet-id or an invite. Otherwise the fleet may
 	// be a stranger's.
 	//
@@ -59,12 +62,12 @@ type Own struct {
 }
 
 // State returns the state that this machine announces. A fleet of one counts as established once somebody has changed
-// it. Such a machine no longer asks to join other fleets.
+// it, and while it auto-approves. Such a machine does not ask to join other fleets, so that new machines can ask it.
 func (o *Own) State() wire.SummaryState {
 	switch {
 	case o.Mode == Pending:
 		return wire.StatePending
-	case o.Mode == Solitary && !o.Established:
+	case o.Mode == Solitary && !o.Established && !o.AutoApproving:
 		return wire.StateSolitary
 	}
 	return wire.StateEstablished

@@ -179,12 +179,15 @@ func (m *FSM) finishMove(own Own) {
 	delete(m.avoid.revoked, own.FleetID) // Never avoid the fleet that this machine is now in.
 	m.dropWarnings(func(f *VisibleFleet) bool {
 		joined := f.FleetID == own.FleetID
-		// This machine is alone again, so it can now ask to join the fleet that it warned about.
-		mayJoinNow := f.Why == WhyNeitherYields && own.State() != wire.StateEstablished
 		// A warning that the fleet has split was based on the members in the closed copy of the state.
 		staleSplit := rebuilt && f.Why.Split()
-		return joined || mayJoinNow || staleSplit
+		return joined || m.mayJoinNow(f) || staleSplit
 	})
+}
+
+// mayJoinNow reports whether this machine is solitary again, and so can ask to join a fleet that it has warned about.
+func (m *FSM) mayJoinNow(f *VisibleFleet) bool {
+	return f.Why == WhyNeitherYields && m.own.State() != wire.StateEstablished
 }
 
 // failMove plans a retry. Only the caller's triggers are queued, because the FSM repeats its own decisions.

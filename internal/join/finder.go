@@ -223,6 +223,9 @@ func (f *Finder) sync() {
 	if status.Fleet.Established() && !f.formation.Own().Established {
 		f.step(formation.Event{Kind: formation.EvEstablished})
 	}
+	if status.AutoApproving != f.formation.Own().AutoApproving {
+		f.step(formation.Event{Kind: formation.EvAutoApprove, Own: status.Own})
+	}
 	// status.Established is the same flag, as saved on disk. This machine now stays in its fleet, and needs no invite.
 	if status.Established {
 		f.dropInvite()

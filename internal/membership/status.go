@@ -57,6 +57,7 @@ func (status *Status) adopt(rec statedir.Record, own formation.Own) {
 		status.confirmedKey = confirmation.Key
 	}
 
+	own.AutoApproving = status.AutoApproving // The record does not hold it.
 	status.Own = own
 	status.Succession = rec.Succession
 	status.RevokedIn = rec.RevokedIn
@@ -179,6 +180,13 @@ func (m *Manager) WhileLeading(ctx context.Context, lead func(termCtx context.Co
 
 // Refresh publishes a new Status, which wakes every watcher. Call it after changing anything that watchers look at.
 func (m *Manager) Refresh() { m.publish(func(*Status) {}) }
+
+// SetAutoApproving publishes whether this machine approves every join request.
+func (m *Manager) SetAutoApproving(on bool) {
+	if m.Status().AutoApproving != on {
+		m.publish(func(status *Status) { status.AutoApproving = on })
+	}
+}
 
 // publish is the only writer of the Status. It applies edit to a copy, and reads the other fields from the replica.
 func (m *Manager) publish(edit func(*Status)) {

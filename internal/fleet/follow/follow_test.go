@@ -312,7 +312,7 @@ func hostilePushes() [][]byte {
 	records := func(edit func([]byte) []byte, c fleet.Command) []byte {
 		state := fleet.New()
 		_, _ = state.Apply(fleet.Create("office", 1, fleet.Member{ID: "x", Key: key("x")}).Encode())
-		_, _ = state.Apply(fleet.MarkEstablished("", "", 1).Encode())
+		_, _ = state.Apply(fleet.Set(fleet.SettingPerSource, "7", "", 1).Encode())
 		previous := state.View()
 		_, _ = state.Apply(c.Encode())
 		_, record := state.View().LearnerRecord(previous, c.Encode())

@@ -282,15 +282,15 @@ func (j *Joins) reject(ctx context.Context, id string, only, by identity.PublicK
 }
 
 // startAutoApprove turns auto-approve on, and approves the machines that already wait.
-// It first marks the fleet as established, so that this machine never asks to join another fleet.
 func (j *Joins) startAutoApprove(ctx context.Context, seconds uint64, by identity.PublicKey) (string, error) {
 	duration, err := enroll.AutoApproveDuration(seconds)
 	if err != nil {
 		return "", api.Refuse(err.Error(), "For example: pacectl approve --all-for=15m")
 	}
 
-	establish := fleet.MarkEstablished("window of "+duration.String(), by.String(), time.Now().Unix())
-	if _, err := j.manager.Propose(ctx, establish); err != nil {
+	// Auto-approve lets strangers in, so it does not start without an entry in the audit log.
+	entry := fleet.Audit("window", "", display.Span(duration), by.String(), time.Now().Unix())
+	if _, err := j.manager.Propose(ctx, entry); err != nil {
 		return "", err
 	}
 
@@ -298,7 +298,7 @@ func (j *Joins) startAutoApprove(ctx context.Context, seconds uint64, by identit
 	if err != nil {
 		return "", err
 	}
-	time.AfterFunc(duration, j.manager.Refresh) // Clear the health check about auto-approve as soon as it ends.
+	time.AfterFunc(duration, j.manager.Refresh) // Notice the end at once, for the health check and the beacons.
 
 	j.manager.Log.Warn(
 		"Auto-approving joins for "+display.Span(duration)+". To stop, run: pacectl approve --all-for=off",

@@ -107,6 +107,9 @@ func (j *Joins) update(change func(now time.Time)) {
 	}
 	j.publishWaiting(now)
 	j.showConditions(now)
+
+	_, _, autoApproving := j.list.AutoApprove(now)
+	j.manager.SetAutoApproving(autoApproving)
 }
 
 func (j *Joins) publishWaiting(now time.Time) {

@@ -206,6 +206,29 @@ func TestEstablishedFleetsDoNotYield(t *testing.T) {
 	})
 }
 
+func TestAutoApproveEstablishesOnlyWhileItIsOpen(t *testing.T) {
+	for name, end := range map[string]func(*sim.Sim, *sim.Machine){
+		"stopped":   func(s *sim.Sim, m *sim.Machine) { s.Must(m.Do(api.StopAutoApprove.With(api.None{}))) },
+		"expired":   func(*sim.Sim, *sim.Machine) { time.Sleep(time.Minute) },
+		"restarted": func(_ *sim.Sim, m *sim.Machine) { m.Restart() },
+	} {
+		sim.Sub(t, name, func(s *sim.Sim) {
+			leader, _ := s.Pair()
+			lone := s.New()
+			s.Cut(sim.Around(lone))
+			s.Must(lone.Start().AutoApprove(2 * time.Minute))
+			s.Heal()
+			s.During(time.Minute, lone.Is(formation.Solitary))
+			s.Now(lone.Reports("foreign-fleet-visible"))
+
+			end(s, lone)
+			s.Within(30*time.Second, lone.WaitsAt(leader), lone.Clears("foreign-fleet-visible"))
+			leader.Enroll(lone)
+			s.Within(5*time.Minute, leader.Clears("foreign-fleet-visible"))
+		})
+	}
+}
+
 func TestFleetOfOneStaysEstablished(t *testing.T) {
 	for name, change := range map[string]func(*sim.Machine) error{
 		"setting that was reset": func(m *sim.Machine) error {
@@ -214,7 +237,6 @@ func TestFleetOfOneStaysEstablished(t *testing.T) {
 		"withdrawn pre-approval": func(m *sim.Machine) error {
 			return errors.Join(m.PreApprove("x", sim.Key(0).Public()), m.Do(api.Remove.With(api.MachineRef{ID: "x"})))
 		},
-		"expired auto-approve": func(m *sim.Machine) error { return m.AutoApprove(time.Second) },
 	} {
 		sim.Sub(t, name, func(s *sim.Sim) {
 			s.Cut(sim.Everywhere)
