@@ -115,7 +115,13 @@ func (p *player) doOnMachine(st step, m, other *sim.Machine) {
 	case "back-up":
 		p.backUp(m)
 	case "confirm":
-		p.confirm(m)
+		p.confirm(m, st.number)
+	case "steal":
+		p.steal(m, st.number)
+	case "replace-colleague":
+		if leader := p.leaderOf(m); leader != nil && leader.Mode() == formation.Voter {
+			p.replaceColleague(leader)
+		}
 	case "follow":
 		p.operator.confirmed[m.FleetID()] = true
 		p.Must(m.Follow(other, ""))

@@ -21,7 +21,8 @@ import (
 // This file has lost voters, restores, recoveries and confirmations, and these rules:
 //
 //   - A machine enters another recovery only if it ran that recovery, or if an operator has confirmed one.
-//   - A machine never replaces its confirmation with an older one.
+//   - A machine never replaces its confirmation with an older one, even after its signer was removed.
+//   - A removed key gains no machine that knows of its removal, and no restored voter that was not resumed.
 //   - Once all faults end, every machine that can be reached ends with the newest confirmed voter.
 
 // recoveryWeights are like weights. A crashed voter returns with the next "start".
@@ -29,11 +30,13 @@ var recoveryWeights = map[string]int{
 	"start": 24, "crash": 6, "cut": 6, "heal": 10, "approve": 12, "promote": 12, "demote": 3, "remove": 3, "leave": 2,
 	"write": 4, "break-disk": 2, "fix-disks": 4, "route": 1,
 	"back-up": 8, "crash-voters": 6, "destroy-voters": 4, "restore": 6, "try-recover": 20, "confirm": 20,
+	"replace-colleague": 10, "steal": 8, "resume": 4,
 }
 
 // operator is the person who has the signing key and the backups.
 type operator struct {
 	key     bundletest.Key
+	signers signers
 	backups []backup
 	serial  int64
 
@@ -50,13 +53,24 @@ type operator struct {
 type standing struct {
 	fleetID  string
 	recovery string
-	serial   int64 // of its saved confirmation, or 0
+	document string // its saved confirmation
+	versions int    // of the signer list, in the longest list that its state has ever had
+	restored bool   // it was restored from a backup, and has not seen the pause end
 }
 
-func standingOf(m *sim.Machine) standing {
+func (p *player) standingOf(m *sim.Machine) standing {
 	status := m.API().Status()
-	saved, _ := signed.ReadConfirmation(status.Confirmation)
-	return standing{status.FleetID, status.Replica.RecoveryID(), saved.Serial}
+	before := p.operator.last[m.Key()]
+	_, member := status.Self()
+	resumed := member && !status.Fleet.Bool(fleet.SettingProvisionPaused)
+
+	return standing{
+		fleetID:  status.FleetID,
+		recovery: status.Replica.RecoveryID(),
+		document: status.Confirmation,
+		versions: max(before.versions, len(status.Fleet.Signers())),
+		restored: before.restored && !resumed,
+	}
 }
 
 type backup struct {
@@ -94,7 +108,7 @@ func drawRecoveries(seed uint64) scenario {
 	for i := 1; i < machines-1; i++ { // The last one joins later, or not at all.
 		sc = append(sc, step{2 * time.Second, "start", i, 0})
 	}
-	sc = append(sc, step{15 * time.Second, "back-up", 0, 0})
+	sc = append(sc, step{14 * time.Second, "replace-colleague", 0, 0}, step{15 * time.Second, "back-up", 0, 0})
 
 	gap := 5*time.Second + upTo(random, 15*time.Second)
 	for at := 16 * time.Second; at < 6*time.Minute; at += upTo(random, gap) {
@@ -160,6 +174,9 @@ func (p *player) restore(m *sim.Machine, choice int) {
 
 	p.Must(m.SetDisk(nil).Restore(backup.Backup))
 	p.start(m)
+	p.operator.last[m.Key()] = standing{
+		fleetID: m.FleetID(), recovery: m.View().Recovery().ID, document: backup.Record.Confirmation, restored: true,
+	}
 	p.approved[membership{m.FleetID(), m.Key()}] = true
 	p.recovered(backup.view, m.View())
 	p.operator.troubled[m.FleetID()] = true
@@ -177,31 +194,40 @@ func (p *player) recover(m *sim.Machine) error {
 		return err
 	}
 	p.recovered(before, m.View())
-	p.operator.last[m.Key()] = standingOf(m)
+	p.operator.last[m.Key()] = p.standingOf(m)
 	p.operator.troubled[m.FleetID()] = true
 	delete(p.operator.newest, m.FleetID())
 	return nil
 }
 
 // confirm confirms m's key, which works on a voter and on a former voter.
-func (p *player) confirm(m *sim.Machine) {
+// choice picks the workstation: the operator's or the colleague's, and the error of its clock.
+func (p *player) confirm(m *sim.Machine, choice int) {
+	const day = 24 * time.Hour
+	clockErrors := []time.Duration{0, 0, day, 0, -day, 30 * day}
+
 	operator := p.operator
 	fleetID := m.API().Status().FleetID
-	operator.serial = max(operator.serial+1, time.Now().Unix())
-	document := m.Confirmation(operator.key, operator.serial)
+	versions := operator.signers.of(fleetID)
+	key := operator.key
+	if choice%2 == 1 && len(versions) > 0 {
+		key = operator.signers.colleagues[len(versions)-1]
+	}
+	operator.serial = max(operator.serial+1, time.Now().Add(clockErrors[choice%len(clockErrors)]).Unix())
+	document := m.Confirmation(key, operator.serial)
 
-	if m.Do(api.ConfirmRecovery.With(api.ConfirmRequest{Signed: document})) == nil {
+	if m.Do(api.ConfirmRecovery.With(api.ConfirmRequest{Signed: document, Signers: versions})) == nil {
 		operator.newest[fleetID] = confirmation{m, m.Key(), document}
 		operator.confirmed[fleetID] = true
 		operator.troubled[fleetID] = true
 	}
 }
 
-// checkStandings applies the first two rules.
+// checkStandings applies the first three rules.
 func (p *player) checkStandings() {
 	for _, m := range p.Running() {
 		before := p.operator.last[m.Key()]
-		now := standingOf(m)
+		now := p.standingOf(m)
 		p.operator.last[m.Key()] = now
 		if before.fleetID != now.fleetID {
 			continue
@@ -209,7 +235,30 @@ func (p *player) checkStandings() {
 
 		stays := before.recovery == now.recovery
 		p.require(stays || p.operator.confirmed[now.fleetID], m, "follows a recovery that nobody has confirmed")
-		p.require(now.serial >= before.serial, m, "has gone back to an older confirmation")
+		if now.document != before.document {
+			p.checkNewConfirmation(m, before, now)
+		}
+	}
+}
+
+func (p *player) checkNewConfirmation(m *sim.Machine, before, now standing) {
+	signers := &p.operator.signers
+	old, _ := signed.ReadConfirmation(before.document)
+	saved, _ := signed.ReadConfirmation(now.document)
+
+	// A restored voter knows only the operator's key, whatever its state says.
+	known := before.versions
+	if before.restored {
+		known = 0
+	}
+	if signers.addedIn(old.Signer) <= known {
+		p.require(saved.Serial >= signers.rank(old), m, "has gone back to an older confirmation")
+	}
+
+	if signers.chain.Latest().Removes(saved.Signer) {
+		removedIn := signers.addedIn(saved.Signer) + 1
+		p.require(before.versions < removedIn, m, "obeys a key although it knows of the removal")
+		p.require(!now.restored, m, "was restored, and obeys a removed key")
 	}
 }
 
@@ -244,15 +293,16 @@ func (p *player) confirmedVoter(fleetID string) *sim.Machine {
 		return nil
 	}
 
-	p.confirm(members[at])
+	p.confirm(members[at], 0)
 	p.require(p.operator.newest[fleetID].voter == members[at], members[at], "refuses the newest confirmation")
 	return members[at]
 }
 
 // awaitFollowers approves join requests, until all reachable machines are with the confirmed voter.
 func (p *player) awaitFollowers(voter *sim.Machine) {
-	reachable := p.reachableFrom(p.leaderOf(voter))
 	document := p.operator.newest[voter.FleetID()].document
+	p.stopOtherRestores(voter, document)
+	reachable := p.reachableFrom(p.leaderOf(voter))
 	p.Logf("%d machines must end with %s. So far, %d have followed and %d have recovered", len(reachable), voter.Name,
 		len(p.Log.Lines("because=epoch-accepted")), len(p.Log.Lines("event=audit", "Audit: recover")))
 
@@ -274,6 +324,24 @@ func (p *player) awaitFollowers(voter *sim.Machine) {
 		}
 		p.require(!overdue, reachable[at], "does not end with the confirmed voter "+voter.Name)
 	}
+}
+
+// stopOtherRestores switches off the restored voters that may not obey a confirmation, as the operator is told to.
+func (p *player) stopOtherRestores(voter *sim.Machine, document string) {
+	for _, m := range p.membersOf(voter.FleetID()) {
+		if p.mayRefuse(m, document) && m.API().Status().Replica.RecoveryID() != voter.View().Recovery().ID {
+			m.Crash()
+		}
+	}
+}
+
+// mayRefuse reports whether m is a restored voter, and the confirmation is a colleague's, or has a doubtful date.
+func (p *player) mayRefuse(m *sim.Machine, document string) bool {
+	c, _ := signed.ReadConfirmation(document)
+	status := m.API().Status()
+	mustObey := c.Signer == p.operator.key.Public.Fingerprint() &&
+		c.Serial > status.RestoredAt && c.Serial <= time.Now().Unix()
+	return status.RestoredAt != 0 && !mustObey && status.Confirmation != document
 }
 
 // makeRoom raises the limit of the waiting list, if m has given up its voters and asks for that.
@@ -321,7 +389,7 @@ func (p *player) isWith(leader, m *sim.Machine, document string) bool {
 	switch {
 	case !status.InFleet() || status.FleetID != leader.FleetID(): // It has heard of its removal meanwhile.
 		return true
-	case status.Confirmation != document:
+	case status.Confirmation != document && !p.mayRefuse(m, document):
 		return false
 	case leader.Revokes(m)():
 		return status.Unapproved

@@ -35,7 +35,7 @@ func (sc scenario) String() (text string) {
 
 // hasRecoveries reports whether the operator may have to confirm a voter in the end. See recovery_test.go.
 func (sc scenario) hasRecoveries() bool {
-	actions := []string{"crash-voters", "destroy-voters", "restore", "try-recover", "confirm"}
+	actions := []string{"crash-voters", "destroy-voters", "restore", "try-recover", "confirm", "steal"}
 	return slices.ContainsFunc(sc, func(st step) bool { return slices.Contains(actions, st.action) })
 }
 
