@@ -27,6 +27,7 @@ func useCmd(s *session.Session) *cobra.Command {
 		Short: "Send this account's commands to a voter, over ssh",
 		Long: "Remember voters and their fleet, so that commands need no --via. Without a host, show those in use.\n" +
 			"If one host does not work, a command tries the next.\n" +
+			"If the fleet has signers that this workstation does not know, ask for the id of their list.\n" +
 			"Commands about this machine itself, such as key, trust and leave, still run here.",
 		Example:     "  pacectl use alder birch cedar --key=ops\n  pacectl use --none",
 		Args:        takes(0, math.MaxInt),
@@ -95,7 +96,7 @@ func rememberHosts(s *session.Session, names []string, keyFile, typedID string) 
 		}
 	}
 
-	fleetID, err := commonFleet(s, names)
+	fleetID, hostWithSigners, err := commonFleet(s, names)
 	if err != nil {
 		return err
 	}
@@ -119,12 +120,44 @@ func rememberHosts(s *session.Session, names []string, keyFile, typedID string) 
 	if err != nil {
 		return err
 	}
+
+	if hostWithSigners != "" {
+		s.Via.Host = hostWithSigners
+		if err := learnSigners(s, fleetID); err != nil {
+			return err
+		}
+	}
 	return showHost(s.UI)
 }
 
+// learnSigners asks for the id of the fleet's signer list, unless this workstation has that list.
+//
+// Say bob only ever pushes, and then alice's laptop is stolen. To remove her key, he needs the list. But he must not
+// take its id from a host, which may be hacked, and only her laptop knew it. So he is asked while she can still answer.
+func learnSigners(s *session.Session, fleetID string) error {
+	state, err := workstation.Load()
+	if err != nil || len(state.Fleets[fleetID].Signers) > 0 {
+		return err
+	}
+
+	s.UI.Note("this workstation does not know the fleet's signers, so it cannot remove a lost key, or invite machines")
+	var id string
+	if s.UI.Interactive() {
+		id, _ = s.UI.Ask(`Ask a colleague for the id that "pacectl trust --fleet" prints. Paste it, or press Enter: `)
+	}
+	if id == "" {
+		s.UI.Note("%s", signing.ListIDHint)
+		return nil
+	}
+
+	id = id[strings.LastIndex(id, "=")+1:] // The colleague may have sent the whole line, with --list=ID.
+	_, err = signing.SyncSigners(s, fleetID, id, signing.RestoreSigners)
+	return err
+}
+
 // commonFleet returns the id of the fleet that the hosts are voters of. Some may be down, but not all.
-// It points s.Via at each host in turn.
-func commonFleet(s *session.Session, names []string) (fleetID string, err error) {
+// hostWithSigners is one that has a signer list, or "". commonFleet points s.Via at each host in turn.
+func commonFleet(s *session.Session, names []string) (fleetID, hostWithSigners string, err error) {
 	s.Via.FromUse = true // So suggested commands get no --via.
 	var silent []string  // each host that does not answer, with the reason
 	var firstFailure error
@@ -132,6 +165,11 @@ func commonFleet(s *session.Session, names []string) (fleetID string, err error)
 	for _, name := range names {
 		s.Via.Host = name
 		f, err := s.FleetOnVoter()
+		if err == nil && hostWithSigners == "" {
+			if stored, err := session.Fetch(s, api.GetSigners); err == nil && len(stored.Versions) > 0 {
+				hostWithSigners = name
+			}
+		}
 		s.Via.Close()
 
 		switch {
@@ -141,9 +179,9 @@ func commonFleet(s *session.Session, names []string) (fleetID string, err error)
 				firstFailure = err
 			}
 		case err != nil:
-			return "", err
+			return "", "", err
 		case fleetID != "" && f.FleetID != fleetID:
-			return "", ui.Refusal("other-fleet", "Name voters of one fleet.",
+			return "", "", ui.Refusal("other-fleet", "Name voters of one fleet.",
 				"nothing was changed, because %s is in fleet %s, and not in %s", name, f.FleetID, fleetID)
 		default:
 			fleetID = f.FleetID
@@ -151,12 +189,12 @@ func commonFleet(s *session.Session, names []string) (fleetID string, err error)
 	}
 
 	if len(silent) == len(names) {
-		return "", firstFailure
+		return "", "", firstFailure
 	}
 	for _, problem := range silent {
 		s.UI.Note("%s. Commands will use that host only if it is a voter of fleet %s", problem, fleetID)
 	}
-	return fleetID, nil
+	return fleetID, hostWithSigners, nil
 }
 
 // useRememberedHost sets s.Via.Host to the host that "pacectl use" has saved. It does nothing if the command is about
