@@ -79,7 +79,11 @@ func runFlag(s *session.Session, name, arg string) error {
 	case "print-surfaces":
 		return printSurfaces(s)
 	case "reset-identity":
-		done, err := s.Machine.Reset()
+		done, err := s.Machine.Reset(func() error {
+			return s.UI.Confirm(s.Machine.Config.Yes, "reset",
+				"This machine is or was a voter. A reset deletes its secrets, and gives up its state.",
+				"If it has followed a recovery by mistake, start it again, and run: pacectl status")
+		})
 		return s.UI.Done(&done, err)
 	case "install-service":
 		change, err := s.Machine.Install(s.Ctx)

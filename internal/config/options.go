@@ -44,6 +44,7 @@ type Config struct {
 	Scheduler string
 
 	JSON bool
+	Yes  bool   // --reset-identity does not ask
 	File string // --config; "" = none
 
 	Origins map[string]Origin   // where each option was set, by name; absent = OriginDefault
@@ -175,6 +176,7 @@ func (o *options) declareCommands(c *Config) {
 	o.oneShot("print-surfaces", nil, "print the ports and sockets that the node opens")
 	o.oneShot("check-arguments", nil, "only validate flags and PACE_NAME=VALUE arguments")
 	o.oneShot("reset-identity", nil, "archive the identity; the next start creates one")
+	o.add("yes", boolean(&c.Yes), "with --reset-identity: do not ask before deleting a voter's secrets", perCommand)
 	o.oneShot("enroll-list", nil, "list join requests")
 	o.oneShot("enroll-approve=ID@KEY", checkIDAndKey, "approve a join request; compare the key first")
 	o.oneShot("enroll-auto-approve=TIME|off", checkAutoApprove, "approve every join request, for up to 24h")

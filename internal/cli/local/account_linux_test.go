@@ -45,7 +45,7 @@ func TestRootUsesStateAsServiceAccount(t *testing.T) {
 		_, err := m.Restore(backup, []byte(words), func(api.RestorePreview) error { return nil })
 		return err
 	}
-	reset := func(m *Machine) error { _, err := m.Reset(); return err }
+	reset := func(m *Machine) error { _, err := m.Reset(nil); return err }
 	identify := func(m *Machine) error { _, err := m.Identity(); return err }
 
 	for _, c := range []struct {

@@ -148,9 +148,22 @@ func (m *Machine) address() string {
 }
 
 // Reset archives this machine's identity, and deletes its secrets. It fails while a node is running.
-func (m *Machine) Reset() (api.Done, error) {
+// If this may be the last copy of a voter's secrets or state, Reset goes on only if confirm returns nil.
+func (m *Machine) Reset(confirm func() error) (api.Done, error) {
+	var holdsVoterData bool
+	err := m.withState(func(statedir.Options) error {
+		holdsVoterData = statedir.HoldsVoterData(m.Config.StateDir)
+		return nil
+	})
+	if err == nil && holdsVoterData {
+		err = confirm()
+	}
+	if err != nil {
+		return api.Done{}, err
+	}
+
 	var archive string
-	err := m.withState(func(opt statedir.Options) (err error) {
+	err = m.withState(func(opt statedir.Options) (err error) {
 		archive, err = statedir.Reset(m.Config.StateDir, opt)
 		return err
 	})

@@ -72,7 +72,7 @@ func TestAnOrdinaryUserCreatesNoSecondIdentity(t *testing.T) {
 	m := New(fake{ordinary: true, installed: true, service: filepath.Join(t.TempDir(), "s"), own: own}, settings(t))
 	for name, ask := range map[string]func() error{
 		"print-identity": func() error { _, err := m.Identity(); return err },
-		"reset-identity": func() error { _, err := m.Reset(); return err },
+		"reset-identity": func() error { _, err := m.Reset(nil); return err },
 	} {
 		if err := ask(); !errors.Is(err, ErrSudo) {
 			t.Errorf("%s: %v, want ErrSudo", name, err)
@@ -94,7 +94,7 @@ func TestResetBesideARunningNode(t *testing.T) {
 	if _, _, err := d.Load(m.FirstStart()); err != nil {
 		t.Fatal(err)
 	}
-	_, err = m.Reset()
+	_, err = m.Reset(nil)
 	if !errors.Is(err, statedir.ErrInUse) || !strings.Contains(err.Error(), "Stop it") {
 		t.Errorf("%v, want how to stop the node first", err)
 	}

@@ -219,14 +219,25 @@ func (s *Service) pursue(ctx context.Context, goal statedir.Goal) {
 func (s *Service) showProblem(goal statedir.Goal, err error) {
 	s.noteProblem(err)
 	detail := "This machine cannot follow " + goal.Key.String() + " yet: " + display.Sentence(api.ReasonOf(err))
-	remedy := "sudo pacectl doctor"
-	if errors.Is(err, errRevoked) {
-		remedy = suggest.ResetService
-	} else if errors.Is(err, errUnapproved) {
-		detail += ". Approve it on the leader"
-		remedy = ""
+	board := s.manager.Board
+	status := s.manager.Status()
+
+	switch {
+	case errors.Is(err, errRevoked) && status.FormerVoter != nil:
+		// Say an operator has tried this voter's backup on a spare, and has confirmed the spare. This machine then has
+		// the only copy of the newer secrets, and a reset would delete them.
+		detail += ". If that recovery was intended, reset this machine, which deletes the secrets that it had as a " +
+			"voter. If it was a mistake, such as a test of a backup, undo it"
+		undo := "pacectl recover --confirm=" + status.Key.String() + " --via=THIS-HOST --fleet-id=" + status.FleetID +
+			" --force"
+		board.RaiseOn(conditions.RecoveryUnfinished, detail, "your workstation", undo)
+	case errors.Is(err, errRevoked):
+		board.RaiseWith(conditions.RecoveryUnfinished, detail, suggest.ResetService)
+	case errors.Is(err, errUnapproved):
+		board.RaiseWith(conditions.RecoveryUnfinished, detail+". Approve it on the leader", "")
+	default:
+		board.RaiseWith(conditions.RecoveryUnfinished, detail, "sudo pacectl doctor")
 	}
-	s.manager.Board.RaiseWith(conditions.RecoveryUnfinished, detail, remedy)
 }
 
 // attempt tries once to reach the goal. It blocks while this machine waits for approval.
