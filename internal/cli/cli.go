@@ -271,7 +271,7 @@ func actsOnThisMachine(cmd *cobra.Command) bool {
 func scopeOf(name string) session.Scope {
 	cmd, _, _ := Commands().Find([]string{name})
 	switch {
-	case !cmd.HasParent() || name == "use": // For an unknown name, Find returns the root.
+	case !cmd.HasParent() || name == "use" || name == "init": // For an unknown name, Find returns the root.
 		return session.NoNode
 	case actsOnThisMachine(cmd):
 		return session.ThisMachine

@@ -104,6 +104,14 @@ func checkText(what, text string, limit int) *refusal {
 	return nil
 }
 
+// WhyInvalidLabels returns why the fleet would refuse these labels, and a hint. Both are "" for valid labels.
+func WhyInvalidLabels(labels map[string]string) (reason, hint string) {
+	if r := checkLabels(labels); r != nil {
+		return r.text, r.hint
+	}
+	return "", ""
+}
+
 func checkLabels(labels map[string]string) *refusal {
 	if len(labels) > maxLabels {
 		return refuse("Remove some labels.", "there are %d labels, but the limit is %d", len(labels), maxLabels)

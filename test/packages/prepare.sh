@@ -66,6 +66,9 @@ rm -rf "$work/unpacked"
 dpkg-deb -R "$work"/0.0.2/*.deb "$work/unpacked"
 dpkg-deb -Znone -b "$work/unpacked" "$work"/0.0.2/*.deb
 
+make -s linux-arm64 # for an ARM host of pacectl add
+ln -sfn ../linux-arm64 "$work/linux-arm64"
+
 go test -c -tags packages -o "$work/acceptance" ./test/acceptance
 
 wait $windows

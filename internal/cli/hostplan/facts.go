@@ -51,6 +51,7 @@ type Node struct {
 	FleetID     string             `json:"fleet"`
 	Established bool               `json:"established"` // it stays in that fleet
 	Learner     bool               `json:"learner"`
+	Pending     bool               `json:"pending"` // it has asked to join another fleet
 }
 
 // Arch returns Go's name for the host's processor, or "" if there is no build for it.

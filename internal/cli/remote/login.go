@@ -67,6 +67,9 @@ func userSettings(ctx context.Context, host string) map[string]string {
 	return settings
 }
 
+// HostName returns the name or address that ssh connects to for host, which may be an alias. It is "" if ssh fails.
+func HostName(ctx context.Context, host string) string { return userSettings(ctx, host)["hostname"] }
+
 // overrides returns the options that correct the user's settings. It names only settings that ssh has printed,
 // because an older ssh refuses an option that it does not know.
 func overrides(settings map[string]string) (options []string) {

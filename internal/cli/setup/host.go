@@ -112,7 +112,8 @@ func Upload(shell *rootshell.Shell, program string) error {
 	}
 	script := fmt.Sprintf(uploadScript, sum.Sum(nil))
 	if err := shell.Stream(script, io.NewSectionReader(file, 0, size), size, io.Discard); err != nil {
-		return fmt.Errorf("cannot upload the program: %w", err)
+		return host.WithFix(err, "cannot upload the program: "+err.Error(),
+			"Check that /usr/bin is writable there, and has room.")
 	}
 	return nil
 }

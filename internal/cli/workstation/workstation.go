@@ -68,9 +68,15 @@ func (s *State) HostsOf(fleetID string) (hosts []string) {
 // Machine returns a host in lower case and without its account. So root@alder and alder share one entry in State.Hosts.
 func Machine(host string) string { return strings.ToLower(host[strings.LastIndex(host, "@")+1:]) }
 
-func file() (string, error) {
+// Folder returns the folder that holds the State, and the signing keys that "pacectl init" has created.
+func Folder() (string, error) {
 	folder, err := os.UserConfigDir()
-	return filepath.Join(folder, "pace-node", "workstation.json"), err
+	return filepath.Join(folder, "pace-node"), err
+}
+
+func file() (string, error) {
+	folder, err := Folder()
+	return filepath.Join(folder, "workstation.json"), err
 }
 
 // Load reads this account's State. It is empty if there is no file yet, or no home folder.

@@ -1,0 +1,214 @@
+package hostplan
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+
+	"pace-node/internal/display"
+	"pace-node/internal/terms"
+)
+
+// Host is one argument of the command, with what was found there.
+type Host struct {
+	Name string // as typed for ssh
+	Facts
+	Problem error // why nothing can be done there, such as a failed login; Facts may then be incomplete
+}
+
+// Request is all that Decide needs.
+type Request struct {
+	Hosts []Host
+	// Voters is how many hosts shall vote, counted from the first. It is 0 for add.
+	Voters int
+	// FleetID is the fleet in use, for add. For init, the first host decides the fleet.
+	FleetID string
+	// Key is the fingerprint of the signing key, or "" if init will create one.
+	Key string
+}
+
+// Action is what happens to a host.
+type Action int
+
+const (
+	Skip    Action = iota // Step.Problem says why
+	Install               // upload the program, and join
+	Join                  // it has the program already
+	Keep                  // it is in the fleet; check it, and add what it lacks
+	ByHand                // print what to type there, because it runs Windows or macOS
+)
+
+// Step is the plan for one host.
+type Step struct {
+	Host
+	Action   Action
+	Votes    bool
+	NeedsKey bool // it does not trust the signing key yet
+}
+
+// Plan has one step for each host, in the same order. For init, the first step is neither Skip nor ByHand.
+type Plan struct {
+	Steps []Step
+	// FleetID is "" if the first host founds a new fleet.
+	FleetID string
+}
+
+// Refusal is a rule that forbids the whole command, or the work on one host.
+type Refusal struct{ Reason, Advice string }
+
+func (r *Refusal) Error() string { return r.Reason }
+
+// What and Remedy let api.FailureOf show the advice.
+func (r *Refusal) What() string   { return r.Reason }
+func (r *Refusal) Remedy() string { return r.Advice }
+
+// Decide returns the plan. A host that cannot take part is skipped, and the others go on.
+// Decide fails only if the list of hosts is wrong, or if init cannot use its first host.
+func Decide(r Request) (Plan, error) {
+	if err := checkDistinct(r.Hosts); err != nil {
+		return Plan{}, err
+	}
+
+	plan := Plan{FleetID: r.FleetID}
+	if r.Voters > 0 {
+		first := r.Hosts[0]
+		if err := checkFirst(first, r.Key); err != nil {
+			return Plan{}, err
+		}
+		if first.Node.Established {
+			plan.FleetID = first.Node.FleetID
+		}
+	}
+
+	for i, host := range r.Hosts {
+		step := Step{Host: host, Votes: i < r.Voters, NeedsKey: !slices.Contains(host.Node.Trusted, r.Key)}
+		step.Action, step.Problem = decideAction(host, plan.FleetID)
+		if step.Votes && step.Action == ByHand {
+			return Plan{}, notLinux(host)
+		}
+		plan.Steps = append(plan.Steps, step)
+	}
+	return plan, nil
+}
+
+// checkDistinct refuses two hosts that are one machine, or copies of one disk.
+func checkDistinct(hosts []Host) error {
+	for i, host := range hosts {
+		for _, earlier := range hosts[:i] {
+			both := earlier.Name + " and " + host.Name + " are one machine, or clones: they have the same "
+			const nameOnce = "Name each machine once. On a clone, run: "
+			switch {
+			case host.Name == earlier.Name:
+				return &Refusal{host.Name + " is named twice", "Name each machine once."}
+			case host.MachineID != "" && host.MachineID == earlier.MachineID:
+				return &Refusal{both + "/etc/machine-id",
+					nameOnce + "sudo sh -c 'systemd-id128 new >/etc/machine-id' && sudo reboot"}
+			case !host.Node.Key.IsZero() && host.Node.Key == earlier.Node.Key:
+				return &Refusal{both + "machine key",
+					nameOnce + "sudo systemctl stop pace-node && sudo pace-node --reset-identity"}
+			}
+		}
+	}
+	return nil
+}
+
+// checkFirst fails unless init can make a host the fleet's voter, or it is one already.
+func checkFirst(first Host, key string) error {
+	action, problem := decideAction(first, first.Node.FleetID)
+	switch {
+	case action == Skip:
+		return problem
+	case action == ByHand:
+		return notLinux(first)
+	case first.Node.Learner:
+		return &Refusal{first.Name + " is in a fleet, but is not one of its voters", "Name a voter first."}
+	case first.Node.Established && first.Node.SignerList && !slices.Contains(first.Node.Trusted, key):
+		// A key that only some machines trust directly would bypass the list, and the colleagues who keep it.
+		return &Refusal{first.Name + "'s fleet has a signer list, so init adds no key to it",
+			`Name your key with --key. If it is lost, see "A lost laptop" in docs/install/ssh.md.`}
+	}
+	return nil
+}
+
+func notLinux(host Host) error {
+	return &Refusal{host.Name + " runs " + host.System + ", and init makes only Linux hosts voters",
+		"Name the Linux hosts first."}
+}
+
+// decideAction returns what to do with one host. The error is set exactly for Skip.
+func decideAction(host Host, fleetID string) (Action, error) {
+	const installByHand = "Install pace-node there by hand, and join it with: pacectl invite"
+	switch {
+	case host.Problem != nil:
+		return Skip, host.Problem
+	case host.OS == Windows || host.OS == MacOS:
+		return ByHand, nil
+	case host.OS != Linux:
+		return Skip, &Refusal{host.Name + " runs neither Linux, Windows nor macOS", "Leave it out."}
+	case !host.Systemd:
+		return Skip, &Refusal{host.Name + " does not run systemd", installByHand}
+
+	case host.Node.Established && host.Node.FleetID != fleetID:
+		return Skip, &Refusal{host.Name + " is in another fleet, " + display.ShortID(host.Node.FleetID),
+			"To take it out of that fleet, run there: sudo pacectl leave"}
+	case host.Node.Established:
+		return Keep, nil
+	case host.HasProgram:
+		return Join, nil
+
+	case host.HasState: // Without the program, nobody can tell which fleet that state belongs to.
+		return Skip, &Refusal{host.Name + " has no pace-node, but has the state of an earlier one",
+			"Install its package again. If that state is of no use, run there: sudo rm -r /var/lib/pace-node"}
+	case host.Arch() == "":
+		return Skip, &Refusal{"there is no build for the processor of " + host.Name + ", " + host.Processor,
+			installByHand}
+	}
+	return Install, nil
+}
+
+// Summary says in a few words what happens to the host.
+func (s Step) Summary() string {
+	parts := []string{map[Action]string{
+		Skip: "skip", Install: "install", Join: "has pace-node; join", Keep: "is in the fleet",
+		ByHand: "print the installer's command",
+	}[s.Action]}
+	if s.Action == Skip {
+		return "skip: " + s.Problem.Error()
+	}
+
+	if s.Action == Keep && s.NeedsKey {
+		parts = append(parts, "trust the key")
+	}
+	if s.Votes {
+		parts = append(parts, "a voter, which will hold all secrets")
+	}
+	return strings.Join(parts, "; ")
+}
+
+// Warnings returns what the operator should know before agreeing, in sentences.
+func (p Plan) Warnings() (warnings []string) {
+	named := map[string]string{} // the first host with each host name
+	for _, step := range p.Steps {
+		if step.Action == Skip || step.Action == ByHand {
+			continue
+		}
+
+		if step.ClockAhead.Abs() > terms.MaxClockSkew {
+			warnings = append(warnings, fmt.Sprintf("The clocks of %s and this computer differ by %s. "+
+				"Correct that before you push.", step.Name, display.Span(step.ClockAhead.Abs())))
+		}
+		if step.Votes && step.RootLogin {
+			warnings = append(warnings, "You log in to "+step.Name+" as root. "+
+				"If one of your scripts turned off root's login, you could no longer reach the fleet.")
+		}
+
+		hostname := strings.ToLower(step.Hostname)
+		if other, taken := named[hostname]; taken {
+			warnings = append(warnings, fmt.Sprintf("%s and %s both call themselves %q, so commands will need "+
+				"their ids. To avoid that, first rename one with hostnamectl.", other, step.Name, step.Hostname))
+		} else {
+			named[hostname] = step.Name
+		}
+	}
+	return warnings
+}

@@ -1,0 +1,134 @@
+package cli
+
+import (
+	"io"
+	"math"
+	"slices"
+
+	"github.com/spf13/cobra"
+
+	"pace-node/internal/cli/session"
+	"pace-node/internal/cli/setup"
+	"pace-node/internal/cli/ui"
+	"pace-node/internal/config"
+	"pace-node/internal/fleet"
+)
+
+const setupHelp = "Each HOST is a Linux machine that you can log in to with ssh, as root or with sudo.\n" +
+	"The command shows its plan, and asks. If a host fails, the same command finishes the job later.\n" +
+	"The exit status is 0 only if every host is online."
+
+func initCmd(s *session.Session) *cobra.Command {
+	cmd := &cobra.Command{
+		Use:   "init HOST...",
+		Short: "Install pace-node over ssh, and make the hosts a fleet",
+		Long: "Install pace-node over ssh, and make the hosts a fleet. The first host is the voter.\n" +
+			"Create a signing key, and send further commands to that fleet.\n\n" + setupHelp,
+		Example:     "  pacectl init alder birch cedar\n  pacectl init admin@192.0.2.1 birch cedar --voters=3",
+		Annotations: thisMachineOrVia, // So the command ignores the host that "pacectl use" has saved.
+	}
+	options, run := setupFlags(s, cmd)
+	cmd.Flags().IntVar(&options.Voters, "voters", 1, "make the first `N` hosts voters: 1, 3 or 5")
+	cmd.Flags().StringVar(&options.KeyFile, "key", "", "sign with the ssh key in `FILE` (default: create one)")
+
+	cmd.RunE = func(_ *cobra.Command, hosts []string) error {
+		switch {
+		case s.Via.Host != "" || len(s.NodeFlags) > 0:
+			return ui.UsageError("Name the voter as the first host.", "init takes neither --via nor --state-dir")
+		case !slices.Contains([]int{1, 3, 5}, options.Voters):
+			return ui.UsageError("Three voters survive the loss of one.", "--voters must be 1, 3 or 5")
+		case options.Voters > len(hosts):
+			return ui.UsageError("Name each voter.", "--voters=%d needs at least that many hosts", options.Voters)
+		}
+		return run(hosts)
+	}
+	return cmd
+}
+
+func addCmd(s *session.Session) *cobra.Command {
+	cmd := &cobra.Command{
+		Use:         "add HOST...",
+		Short:       "Install pace-node over ssh, and add the hosts to the fleet",
+		Long:        "Install pace-node over ssh, and add the hosts to the fleet.\n\n" + setupHelp,
+		Example:     "  pacectl add --label=role=db elm fir",
+		Annotations: handlesVia,
+	}
+	options, run := setupFlags(s, cmd)
+	addKeyFlag(cmd.Flags(), &options.KeyFile)
+	cmd.Flags().Lookup("key").Usage = "make the hosts trust the ssh key in `FILE` (default: from pacectl init or use)"
+
+	cmd.RunE = func(_ *cobra.Command, hosts []string) error {
+		if s.Via.Host == "" && s.Machine.NeverRanNode() {
+			return ui.UsageError("To create one, run: pacectl init HOST... To choose one, run: pacectl use HOST",
+				"this computer uses no fleet yet")
+		}
+		return run(hosts)
+	}
+	return cmd
+}
+
+// setupFlags declares the flags that init and add share. run checks them, and does the work.
+func setupFlags(s *session.Session, cmd *cobra.Command) (options *setup.Options, run func(hosts []string) error) {
+	cmd.Args = takes(1, math.MaxInt)
+	options = &setup.Options{}
+	flags := cmd.Flags()
+	labels := flags.StringArray("label", nil, "assign the label `KEY=VALUE` to the hosts; may be repeated")
+	addresses := flags.StringArray("address", nil, "also let the hosts try a voter at `HOST[:PORT]`; may be repeated")
+	networks := flags.StringArray("firewall-allow", nil,
+		"open the hosts' ports to `NETWORK` in ufw or firewalld; may be repeated")
+	flags.StringVar(&options.From, "from", "", "upload `FOLDER`/linux-ARCH/pace-node (default: from make install)")
+	flags.BoolVar(&options.DryRun, "dry-run", false, "show the plan, and change nothing")
+	flags.BoolVar(&options.Yes, "yes", false, "do not ask for confirmation")
+
+	return options, func(hosts []string) (err error) {
+		options.Hosts = hosts
+		if options.Labels, err = parseLabels(*labels); err != nil {
+			return err
+		}
+		if reason, hint := fleet.WhyInvalidLabels(options.Labels); reason != "" {
+			return ui.UsageError(hint, "%s", reason)
+		}
+		if options.Addresses, err = parseAddresses(*addresses); err != nil {
+			return err
+		}
+		for _, network := range *networks {
+			options.Settings = append(options.Settings, "--firewall-allow="+network)
+		}
+		// Parse the settings as each host will, so that a mistake stops the command before any change.
+		install := append([]string{"--install-service"}, options.Settings...)
+		if _, _, err := config.Parse(install, nil, nil, nil); err != nil {
+			return err
+		}
+		return setup.Run(s, *options, setupCommands(s, options))
+	}
+}
+
+// setupCommands returns the commands that init and add run as steps.
+func setupCommands(s *session.Session, options *setup.Options) setup.Commands {
+	// quietly drops a command's result, because init and add print one line for each host. Questions and notes remain.
+	quietly := func(command func() error) error {
+		console := s.UI
+		s.UI = console.PrintingTo(io.Discard)
+		defer func() { s.UI = console }()
+		return command()
+	}
+
+	return setup.Commands{
+		ConfirmJoin: func() error { return confirmJoin(s, "each new host", options.Labels, options.Yes) },
+		Label: func(ids []string, keyFile string) error {
+			args := slices.Concat(ids, fleet.LabelWords(options.Labels))
+			signing := labelOptions{keyFile: keyFile, yes: options.Yes}
+			return quietly(func() error { return labelMachines(s, args, signing) })
+		},
+		Promote: func(ids []string) error {
+			f, members, err := s.SelectMachines(ids)
+			if err != nil {
+				return err
+			}
+			if err := confirmPromotion(s, members, options.Yes); err != nil {
+				return err
+			}
+			return quietly(func() error { return promote(s, f, members, "", false) })
+		},
+	}
+}

@@ -1,0 +1,197 @@
+package setup
+
+// This file has all that happens before the operator agrees. It changes no host.
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"slices"
+	"strings"
+
+	"pace-node/internal/api"
+	"pace-node/internal/cli/hostplan"
+	"pace-node/internal/cli/remote"
+	"pace-node/internal/cli/rootshell"
+	"pace-node/internal/cli/session"
+	"pace-node/internal/cli/signing"
+	"pace-node/internal/cli/slicesx"
+	"pace-node/internal/cli/ui"
+	"pace-node/internal/cli/workstation"
+	"pace-node/internal/display"
+	"pace-node/internal/fleet"
+	"pace-node/internal/wire"
+)
+
+// prepare looks at the fleet and the hosts, decides what to do, and returns the plan for the operator to read.
+func (j *job) prepare() (plan text, err error) {
+	if err := j.loadNamedKey(); err != nil {
+		return plan, err
+	}
+
+	var status *session.Fleet // nil if the fleet is new, or does not answer
+	if !j.isInit() {
+		if status, err = signing.KnownFleet(j.s); err != nil {
+			return plan, err
+		}
+		j.fleetID = status.FleetID
+		if err := j.chooseSigners(); err != nil {
+			return plan, err
+		}
+	}
+
+	if err := j.lookAtHosts(); err != nil {
+		return plan, err
+	}
+	if first := j.targets[0]; j.isInit() && first.Node.FleetID != "" {
+		if err := j.loadFleetKey(first); err != nil {
+			return plan, err
+		}
+		status = statusOn(first.shell)
+	}
+
+	request := hostplan.Request{Voters: j.Voters, FleetID: j.fleetID}
+	request.Hosts = slicesx.Map(j.targets, func(t *target) hostplan.Host { return t.Host })
+	if j.key != nil {
+		request.Key = j.key.Fingerprint()
+	}
+	decided, err := hostplan.Decide(request)
+	if refusal, refused := errors.AsType[*hostplan.Refusal](err); refused {
+		return plan, ui.Refusal("refused-by-rule", refusal.Advice, "nothing was changed, because %s", refusal.Reason)
+	}
+	if err != nil {
+		return plan, notFinished(j.Hosts[0], err)
+	}
+
+	j.fleetID = decided.FleetID
+	for i, step := range decided.Steps {
+		j.targets[i].Step = step
+		row := []ui.Styled{ui.Bold(step.Name), ui.Plain(step.Platform()), ui.Plain(step.Summary())}
+		plan.rows = append(plan.rows, row)
+	}
+	plan.sentences = slices.Concat(j.consequences(status), decided.Warnings())
+	return plan, nil
+}
+
+// lookAtHosts logs in to each host, becomes root, and collects its facts.
+func (j *job) lookAtHosts() error {
+	// Log in to one host at a time, because ssh may ask about a host key, or for a password.
+	for i, name := range j.Hosts {
+		t := &target{}
+		t.Name = name
+		j.targets = append(j.targets, t)
+
+		t.shell, t.Problem = rootshell.Open(j.s.Ctx, name, j.s.UI.Stderr)
+		if t.Problem != nil && api.FailureOf(t.Problem).Code == rootshell.CodeNoShell && runsWindows(j.s.Ctx, name) {
+			t.Facts = hostplan.Facts{OS: hostplan.Windows, System: "Windows"}
+			t.Problem = nil
+		}
+		if t.Problem != nil && (j.s.Ctx.Err() != nil || (i == 0 && j.isInit())) {
+			return t.Problem
+		}
+	}
+
+	each(j.working(func(t *target) bool { return t.shell != nil }), func(t *target) (err error) {
+		t.Facts, err = Look(t.shell)
+		if err == nil && t.OS == hostplan.Linux && !t.HasProgram && t.Arch() != "" {
+			t.program, err = FindProgram(j.From, t.Arch())
+		}
+		return err
+	})
+
+	if first := j.targets[0]; j.isInit() && first.Problem != nil { // Do not ask for passwords in vain.
+		return notFinished(first.Name, first.Problem)
+	}
+
+	linux := j.working(func(t *target) bool { return t.OS == hostplan.Linux && t.Systemd })
+	shells := slicesx.Map(linux, func(t *target) *rootshell.Shell { return t.shell })
+	for i, err := range rootshell.BecomeRoot(j.s.UI, shells) {
+		linux[i].Problem = err
+	}
+
+	each(slicesx.Filter(linux, func(t *target) bool { return t.Problem == nil && t.HasProgram }), (*target).describe)
+	if j.s.Ctx.Err() != nil {
+		return ui.UsageError("To go ahead, run it again.", "interrupted; nothing was changed")
+	}
+	return nil
+}
+
+// describe updates t.Node.
+func (t *target) describe() error {
+	node, err := Describe(t.shell)
+	if err == nil {
+		t.Node = node
+	}
+	return err
+}
+
+// runsWindows is for a host whose login has no sh.
+func runsWindows(ctx context.Context, name string) bool {
+	ctx, cancel := context.WithTimeout(ctx, waitTimeout)
+	ssh := remote.Command(ctx, name, "cmd /c ver")
+	output, err := ssh.StdoutPipe()
+	if err != nil || ssh.Start() != nil {
+		cancel()
+		return false
+	}
+
+	version, _ := io.ReadAll(io.LimitReader(output, 1024))
+	cancel()
+	_ = ssh.Wait() // Only the output counts.
+	return bytes.Contains(version, []byte("Microsoft Windows"))
+}
+
+// statusOn returns the fleet's status as a host's node reports it, or nil if that node does not answer.
+func statusOn(shell *rootshell.Shell) *session.Fleet {
+	output, _ := shell.Run("pacectl status --json", "") // The exit status also reports the fleet's health.
+	status, err := wire.DecodeDocument[api.FleetStatus](output)
+	if err != nil || status.FleetID == "" {
+		return nil
+	}
+	return &session.Fleet{FleetStatus: &status}
+}
+
+// consequences returns what the plan does besides installing, in sentences. status may be nil.
+func (j *job) consequences(status *session.Fleet) (sentences []string) {
+	say := func(format string, args ...any) { sentences = append(sentences, fmt.Sprintf(format, args...)) }
+
+	switch {
+	case j.fleetID == "":
+		say("This creates a new fleet.")
+	case status == nil:
+		say("The fleet %s exists. New machines apply its newest push at once.", display.ShortID(j.fleetID))
+	default:
+		size := ui.Count(status.Summary.Machines, "machine")
+		say("The fleet %s exists, and has %s.", display.ShortID(j.fleetID), size)
+		pushes := status.PushesFor(session.Member{Labels: j.Labels})
+		if at := slices.IndexFunc(pushes, func(p api.Pushed) bool { return p.Outcome != api.PushStopped }); at >= 0 {
+			say("New machines apply push #%d at once.", pushes[at].Number)
+		}
+	}
+	if len(j.Labels) > 0 {
+		say("The hosts get the labels %s.", strings.Join(fleet.LabelWords(j.Labels), " "))
+	}
+
+	switch {
+	case j.key != nil:
+		say("The hosts will run as root what you sign with %s.", j.key.Fingerprint())
+	case j.fleetID != "":
+		say("This computer lacks that fleet's signing key. It creates a new one, which only these hosts will trust.")
+	default:
+		say("This computer creates a signing key. The hosts will run as root what you sign with it.")
+	}
+	if !j.isInit() {
+		return sentences
+	}
+
+	if voters := j.working(func(t *target) bool { return t.Votes && !t.RootLogin }); len(voters) > 0 {
+		say("Your account on %s joins the group pace-admin, which manages the fleet.", ui.List(namesOf(voters)))
+	}
+	state, err := workstation.Load()
+	if err == nil && state.Host != "" && state.Hosts[workstation.Machine(state.Host)] != j.targets[0].Node.FleetID {
+		say("Your commands will go to this fleet, and no longer to the fleet of %s.", state.Host)
+	}
+	return sentences
+}

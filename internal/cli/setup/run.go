@@ -1,0 +1,269 @@
+package setup
+
+import (
+	"fmt"
+	"net/netip"
+	"slices"
+	"strings"
+	"time"
+
+	"pace-node/internal/api"
+	"pace-node/internal/async"
+	"pace-node/internal/cli/hostplan"
+	"pace-node/internal/cli/rootshell"
+	"pace-node/internal/cli/session"
+	"pace-node/internal/cli/slicesx"
+	"pace-node/internal/cli/ui"
+	"pace-node/internal/config"
+	"pace-node/internal/display"
+	"pace-node/internal/signed"
+)
+
+// Options are the arguments and flags of "pacectl init" and "pacectl add".
+type Options struct {
+	Hosts     []string
+	Voters    int // how many of the first hosts shall vote; 0 for add
+	KeyFile   string
+	Labels    map[string]string
+	Addresses []string // further ways to a voter, as host:port
+	From      string   // a folder with the programs, or ""
+	Settings  []string // flags for each host's service
+	Yes       bool
+	DryRun    bool
+}
+
+// Commands are other commands of pacectl, which keep their own checks and questions. ids are machines' ids.
+type Commands struct {
+	ConfirmJoin func() error // asks if the labels give a limited key more
+	Label       func(ids []string, keyFile string) error
+	Promote     func(ids []string) error
+}
+
+// job is one run of init or add.
+type job struct {
+	s *session.Session
+	Options
+	commands Commands
+	targets  []*target
+
+	fleetID string      // "" until the first host has founded its fleet
+	key     *signed.Key // nil until init has created it
+	listID  string      // this workstation's version of the signer list, or ""
+
+	sshAddress netip.Addr // at which ssh reaches the voter; may be zero
+}
+
+// target is one host. Step.Problem is also set if the work on it fails later.
+type target struct {
+	hostplan.Step
+	shell   *rootshell.Shell // nil if the login has failed
+	program string           // the file to upload
+
+	member       session.Member // as the voter lists it, once it is online
+	instructions string         // what to type on a host that is installed by hand
+}
+
+// id returns the machine's id. It derives from the key that the host has proved, so no host or voter can choose it.
+func (t *target) id() string { return t.Node.Key.MachineID() }
+
+// Run looks at the hosts, shows a plan, and carries it out. Each step first checks what a host has already, so the same
+// command finishes the job after any interruption.
+func Run(s *session.Session, options Options, commands Commands) error {
+	j := &job{s: s, Options: options, commands: commands}
+	defer j.logOut()
+	s.Via.Stderr = rootshell.Messages("ssh", s.UI.Stderr)
+
+	summary, err := j.prepare()
+	if err != nil {
+		return err
+	}
+	if j.DryRun || len(j.working(func(*target) bool { return true })) == 0 {
+		return j.report(summary)
+	}
+	if err := j.confirm(summary); err != nil {
+		return err
+	}
+	passphrase, err := j.askPassphrase()
+	if err != nil {
+		return err
+	}
+
+	if uploads := j.working(func(t *target) bool { return t.Action == hostplan.Install }); len(uploads) > 0 {
+		s.UI.Progress("Copying the program to %s.", ui.List(namesOf(uploads)))
+		each(uploads, func(t *target) error { return Upload(t.shell, t.program) })
+	}
+
+	var first *target
+	if j.isInit() {
+		first = j.targets[0]
+		if err := j.setUpFirst(first, passphrase); err != nil {
+			return notFinished(first.Name, err)
+		}
+	}
+
+	if err := commands.ConfirmJoin(); err != nil {
+		return err
+	}
+	j.sshAddress = sshAddressOf(s.Ctx, s.Via.Host)
+	joining := j.working(func(t *target) bool { return t != first && t.Action != hostplan.ByHand })
+	if len(joining) > 0 {
+		s.UI.Progress("Joining %s.", ui.List(namesOf(joining)))
+		each(joining, j.join)
+	}
+	each(j.working(func(t *target) bool { return t.Action == hostplan.ByHand }), j.inviteByHand)
+
+	j.labelMembers()
+	j.promoteVoters()
+	j.offerToRemoveOldKeys()
+	return j.report(j.outcome())
+}
+
+func (j *job) isInit() bool { return j.Voters > 0 }
+
+func (j *job) logOut() {
+	async.Parallel(j.targets, rootshell.AtOnce, func(_ int, t *target) {
+		if t.shell != nil {
+			t.shell.Close()
+		}
+	})
+}
+
+// working returns the targets that match, and that have had no problem so far.
+func (j *job) working(match func(*target) bool) []*target {
+	return slicesx.Filter(j.targets, func(t *target) bool { return t.Problem == nil && match(t) })
+}
+
+// each works on several targets at once. A failure ends the work only for that target.
+func each(targets []*target, do func(*target) error) {
+	async.Parallel(targets, rootshell.AtOnce, func(_ int, t *target) { t.Problem = do(t) })
+}
+
+func namesOf(targets []*target) []string {
+	return slicesx.Map(targets, func(t *target) string { return t.Name })
+}
+
+func notFinished(name string, err error) error {
+	failure := api.FailureOf(err)
+	failure.Reason = "cannot set up " + name + ": " + failure.Reason
+	return &failure
+}
+
+// retryWhileBusy repeats a request while the fleet has no leader, as after a voter's start.
+// It does not repeat a failed login, which could lock the account.
+func (j *job) retryWhileBusy(request func() error) error {
+	for began := time.Now(); ; {
+		err := request()
+		if err == nil {
+			return nil
+		}
+		failure := api.FailureOf(err)
+		isBusy := failure.Exit == config.ExitNoAnswer && failure.Code != api.CodeNoAnswer
+		if !isBusy || time.Since(began) > waitTimeout || !async.Sleep(j.s.Ctx, pollInterval) {
+			return err
+		}
+	}
+}
+
+const (
+	waitTimeout  = time.Minute
+	pollInterval = 250 * time.Millisecond
+)
+
+// text is a table with one row for each host, and sentences below it.
+type text struct {
+	rows      [][]ui.Styled
+	sentences []string
+}
+
+func (x text) render(t *ui.Text) {
+	const keepAllColumns = 3
+	t.Table(x.rows, keepAllColumns)
+	for _, sentence := range x.sentences {
+		t.Line("%s", sentence)
+	}
+}
+
+func (j *job) confirm(plan text) error {
+	if !j.s.UI.JSON {
+		_ = j.s.UI.Print(nil, plan.render) // A failed write is reported when the command ends.
+	}
+	switch {
+	case j.Yes:
+		return nil
+	case !j.s.UI.Interactive():
+		return ui.UsageError("Run it in a terminal, or add --yes.", "this needs confirmation; nothing was changed")
+	case !j.agrees("Continue?"):
+		return ui.UsageError("To go ahead, run it again and type yes.", "not confirmed; nothing was changed")
+	}
+	return nil
+}
+
+func (j *job) agrees(question string) bool {
+	answer, _ := j.s.UI.Ask(question + " (yes, no) ")
+	return answer == "yes" || answer == "y"
+}
+
+// outcome describes what has become of each host.
+func (j *job) outcome() (result text) {
+	online := 0
+	for _, t := range j.targets {
+		state := ui.Plain("online")
+		switch {
+		case t.instructions != "":
+			state = ui.Yellow(t.instructions)
+		case t.Problem != nil && t.Action == hostplan.Skip:
+			state = ui.Red("skipped: " + api.FailureOf(t.Problem).Reason)
+		case t.Problem != nil:
+			state = ui.Red("failed: " + api.FailureOf(t.Problem).Reason)
+		default:
+			online++
+			if !strings.EqualFold(t.member.Name, t.Name) { // Other commands know it only by that name.
+				state.Text += fmt.Sprintf(" as %.64s", t.member.Name)
+			}
+			if t.Votes {
+				state.Text += ", voter"
+			}
+		}
+		result.rows = append(result.rows, []ui.Styled{ui.Bold(t.Name), state})
+	}
+
+	sentence := display.Plural(online, "machine is", "machines are") + " online."
+	if j.isInit() {
+		sentence += " Back up " + j.KeyFile + ", which is your signing key."
+	}
+	result.sentences = []string{sentence}
+	return result
+}
+
+// report prints the result, with advice for each host that has a problem. It fails if there is such a host.
+func (j *job) report(result text) error {
+	var names, reasons, remedies []string
+	hostsWith := map[string][]string{} // by remedy
+	for _, t := range slicesx.Filter(j.targets, func(t *target) bool { return t.Problem != nil }) {
+		failure := api.FailureOf(t.Problem)
+		names = append(names, t.Name)
+		reasons = append(reasons, t.Name+": "+failure.Reason)
+		if !slices.Contains(remedies, failure.Remedy) {
+			remedies = append(remedies, failure.Remedy)
+		}
+		hostsWith[failure.Remedy] = append(hostsWith[failure.Remedy], t.Name)
+	}
+	remedies = slicesx.Map(remedies, func(remedy string) string {
+		return ui.List(hostsWith[remedy]) + ": " + j.s.Hint(remedy)
+	})
+
+	if len(names) > 0 && j.s.UI.JSON { // Standard output gets only one document.
+		return &api.Failure{Code: "failed", Exit: config.ExitFailed,
+			Reason: strings.Join(reasons, "\n"), Remedy: strings.Join(remedies, "\n")}
+	}
+
+	result.sentences = append(result.sentences, remedies...)
+	var plain ui.Text
+	result.render(&plain)
+	err := j.s.UI.Print(&api.Done{Text: strings.TrimSpace(plain.String())}, result.render)
+	if len(names) == 0 {
+		return err
+	}
+	return &api.Failure{Code: "failed", Exit: config.ExitFailed, Reason: "not set up: " + ui.List(names),
+		Remedy: "Follow the advice above. Then the same command finishes the job."}
+}

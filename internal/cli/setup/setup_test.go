@@ -1,0 +1,59 @@
+package setup
+
+import (
+	"os"
+	"path/filepath"
+	"runtime"
+	"testing"
+
+	"pace-node/internal/cli/hostplan"
+	"pace-node/internal/cli/workstation"
+)
+
+func TestTheFirstHostCannotClaimAKnownFleet(t *testing.T) {
+	tests := map[string]struct {
+		host     string
+		node     hostplan.Node
+		believed bool
+	}{
+		"a new fleet":               {"birch", hostplan.Node{FleetID: "new"}, true},
+		"after a lost laptop":       {"birch", hostplan.Node{FleetID: "new", Established: true}, true},
+		"production's own voter":    {"me@alder", hostplan.Node{FleetID: "production", Established: true}, true},
+		"that voter, reinstalled":   {"alder", hostplan.Node{FleetID: "new"}, true},
+		"an interrupted first run":  {"cedar", hostplan.Node{FleetID: "unfinished"}, true},
+		"a stranger in production":  {"birch", hostplan.Node{FleetID: "production", Established: true}, false},
+		"production as a new fleet": {"alder", hostplan.Node{FleetID: "production"}, false},
+		"the voter in another":      {"alder", hostplan.Node{FleetID: "new", Established: true}, false},
+	}
+	for name, test := range tests {
+		state := &workstation.State{
+			Hosts:  map[string]string{"alder": "production", "cedar": "unfinished"},
+			Fleets: map[string]workstation.Fleet{"production": {Key: "ops"}},
+		}
+		first := &target{}
+		first.Name, first.Node = test.host, test.node
+		if err := checkFleetClaim(state, first); (err == nil) != test.believed {
+			t.Errorf("%s: got %v", name, err)
+		}
+	}
+}
+
+func TestAHostNeverGetsAnotherProcessorsProgram(t *testing.T) {
+	from := t.TempDir()
+	arm := filepath.Join(from, "linux-arm", "pace-node")
+	os.Mkdir(filepath.Dir(arm), 0o755)
+	os.WriteFile(arm, nil, 0o755)
+
+	if program, err := FindProgram(from, "arm"); program != arm {
+		t.Errorf("got %q and %v", program, err)
+	}
+	if program, err := FindProgram(from, "amd64"); err == nil {
+		t.Errorf("--from has no such program, but got %q", program)
+	}
+	for _, arch := range []string{"amd64", "arm64"} {
+		isOwn := runtime.GOOS == "linux" && runtime.GOARCH == arch
+		if program, err := FindProgram("", arch); (err == nil) != isOwn {
+			t.Errorf("%s: got %q and %v", arch, program, err)
+		}
+	}
+}

@@ -1,0 +1,249 @@
+package setup
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"time"
+
+	"pace-node/internal/async"
+	"pace-node/internal/cli/remote"
+	"pace-node/internal/cli/rootshell"
+	"pace-node/internal/cli/session"
+	"pace-node/internal/cli/slicesx"
+	"pace-node/internal/cli/ui"
+	"pace-node/internal/cli/workstation"
+	"pace-node/internal/fleet"
+	"pace-node/internal/host"
+)
+
+// A new node that hears an older fleet asks to join it within seconds. So the first host runs without discovery until
+// its own fleet is established. That setting has a file of its own, which a second run can find and remove. The
+// administrator's own settings stay as they are.
+const (
+	foundingDropIn = "/etc/systemd/system/pace-node.service.d/founding.conf"
+
+	pauseDiscovery = `mkdir -p "$(dirname ` + foundingDropIn + `)"
+printf '%s\n' '# pacectl init removes this file when the fleet is established.' \
+	'[Service]' 'Environment=PACE_DISCOVERY=' >` + foundingDropIn + `
+systemctl daemon-reload
+! systemctl -q is-active pace-node || systemctl restart pace-node`
+
+	resumeDiscovery = `[ -e ` + foundingDropIn + ` ] || exit 0
+rm ` + foundingDropIn + `
+rmdir "$(dirname ` + foundingDropIn + `)" 2>/dev/null || true
+systemctl daemon-reload
+systemctl restart pace-node`
+
+	// Any change establishes a fleet. An invite that nobody sees, and that expires at once, has no other effect.
+	establishFleet = "pacectl invite --for=1s >/dev/null"
+)
+
+// setUpFirst makes init's first host the voter of an established fleet, and points the session at it.
+// passphrase is for the signing key, if one must be created.
+func (j *job) setUpFirst(first *target, passphrase []byte) error {
+	if first.Problem != nil {
+		return first.Problem
+	}
+	j.s.UI.Progress("Setting up the voter %s.", first.Name)
+
+	if !first.Node.Established {
+		if _, err := first.shell.Run(pauseDiscovery, ""); err != nil {
+			return err
+		}
+	}
+	if err := j.register(first); err != nil {
+		return err
+	}
+	if err := j.start(first); err != nil {
+		return err
+	}
+	if first.Node.Pending { // Without --yes, leave only withdraws the join request.
+		if _, err := first.shell.Run("pacectl leave", ""); err != nil {
+			return fmt.Errorf("cannot withdraw its request to join another fleet: %w", err)
+		}
+		if err := first.describe(); err != nil {
+			return err
+		}
+	}
+	isNewFleet := j.fleetID == "" && first.Node.FleetID != "" && !first.Node.Established
+	isSameFleet := j.fleetID != "" && first.Node.FleetID == j.fleetID
+	if !isNewFleet && !isSameFleet {
+		return host.WithFix(nil, "its fleet has changed since the plan was made", "Run the command again.")
+	}
+
+	// Remember the fleet before it is established. A second run would refuse a host that has changed its fleet.
+	j.fleetID = first.Node.FleetID
+	err := workstation.Update(func(state *workstation.State) error {
+		if err := checkFleetClaim(state, first); err != nil {
+			return err
+		}
+		state.Hosts[workstation.Machine(first.Name)] = j.fleetID
+		return nil
+	})
+	if err != nil {
+		return err
+	}
+	if j.key == nil {
+		if err := j.createKey(passphrase); err != nil {
+			return err
+		}
+	}
+	if err := j.trust(first); err != nil {
+		return err
+	}
+
+	if err := j.establish(first); err != nil {
+		return err
+	}
+	if _, err := first.shell.Run(resumeDiscovery, ""); err != nil {
+		return err
+	}
+	if err := GrantAdmin(j.s.Ctx, first.shell); err != nil {
+		return err
+	}
+
+	// From here on, requests go the way of all later commands: over a new login, and without sudo.
+	if err := j.use([]string{first.Name}); err != nil {
+		return err
+	}
+	if err := j.chooseSigners(); err != nil {
+		return err
+	}
+	return j.awaitOnline(first)
+}
+
+// establish waits until the first host has saved that it stays in its own fleet.
+func (j *job) establish(first *target) error {
+	var refusal error
+	for began := time.Now(); !first.Node.Established; {
+		if time.Since(began) > waitTimeout {
+			return host.WithFix(refusal, fmt.Sprintf("it has not established its fleet: %v", refusal),
+				"To look for the cause, run there: sudo pacectl doctor")
+		}
+
+		_, refusal = first.shell.Run(establishFleet, "") // This fails until the new node has elected itself.
+		if err := first.describe(); err != nil {
+			return err
+		}
+		if !first.Node.Established {
+			async.Sleep(j.s.Ctx, pollInterval) // After an interrupt, the next script fails.
+		}
+	}
+	return nil
+}
+
+// GrantAdmin lets the login account manage the fleet, as a member of pace-admin. The shell must be root's.
+func GrantAdmin(ctx context.Context, shell *rootshell.Shell) error {
+	// Unlike usermod, gpasswd also accepts an account from LDAP.
+	const script = `[ "${SUDO_USER:-root}" = root ] || gpasswd --add "$SUDO_USER" pace-admin`
+	if _, err := shell.Run(script, ""); err != nil {
+		return fmt.Errorf("cannot add your account to the group pace-admin: %w", err)
+	}
+
+	// A shared ssh connection keeps the groups of its login. This makes the next ssh log in again, and ends no session.
+	_ = remote.SSH(ctx, "-O", "stop", "--", shell.Host).Run() // It fails if no connection is shared.
+	return nil
+}
+
+// use checks that the login account can manage the fleet on each voter. It then sends this and all later commands to
+// them, and saves the fleet's key. The voters of that fleet that were in use before stay in use.
+func (j *job) use(voters []string) error {
+	j.s.Via.FromUse = true                         // So suggested commands get no --via.
+	for _, name := range slices.Backward(voters) { // The session stays with the first voter.
+		j.s.Disconnect()
+		j.s.Via.Host = name
+		status, err := j.s.FleetOnVoter()
+		if err != nil {
+			return err
+		}
+		if status.FleetID != j.fleetID {
+			return host.WithFix(nil, name+" now claims to be in another fleet", "It may be hacked. Check it.")
+		}
+	}
+
+	return workstation.Update(func(state *workstation.State) error {
+		hosts := slices.Clone(voters)
+		for _, name := range voters {
+			state.Hosts[workstation.Machine(name)] = j.fleetID
+		}
+		for _, old := range state.InUse() {
+			sameMachine := func(name string) bool { return workstation.Machine(name) == workstation.Machine(old) }
+			if state.Hosts[workstation.Machine(old)] == j.fleetID && !slices.ContainsFunc(hosts, sameMachine) {
+				hosts = append(hosts, old)
+			}
+		}
+		state.Use(hosts...)
+
+		known := state.Fleets[j.fleetID]
+		known.Key = j.KeyFile
+		state.Fleets[j.fleetID] = known
+		return nil
+	})
+}
+
+// promoteVoters promotes the hosts after the first that shall vote. It promotes none unless all of them are online,
+// because a fleet with two voters stops if either fails.
+func (j *job) promoteVoters() {
+	if j.Voters < 2 {
+		return
+	}
+	voters := j.targets[:j.Voters]
+	others := j.working(func(t *target) bool { return slices.Contains(voters[1:], t) })
+
+	err := j.promote(voters)
+	for _, t := range others {
+		t.Problem = err
+	}
+}
+
+func (j *job) promote(voters []*target) error {
+	if missing := slicesx.Filter(voters, func(t *target) bool { return t.Problem != nil }); len(missing) > 0 {
+		return host.WithFix(nil, "it is online, but becomes a voter only together with "+ui.List(namesOf(missing)),
+			"Fix the other voters first.")
+	}
+
+	learners := slicesx.Filter(voters, func(t *target) bool { return t.member.Role != fleet.RoleVoter })
+	if len(learners) > 0 {
+		j.s.UI.Progress("Promoting %s.", ui.List(namesOf(learners)))
+		err := j.retryWhileBusy(func() error { return j.commands.Promote(slicesx.Map(learners, (*target).id)) })
+		if err != nil {
+			return err
+		}
+	}
+
+	for _, t := range voters[1:] {
+		if err := GrantAdmin(j.s.Ctx, t.shell); err != nil {
+			return notFinished(t.Name, err)
+		}
+	}
+	return j.use(namesOf(voters))
+}
+
+// labelMembers signs the labels for the hosts that have not got them from an invite: the first host of a new fleet,
+// and those that were members already.
+func (j *job) labelMembers() {
+	unlabeled := j.working(func(t *target) bool { return !hasLabels(t.member, j.Labels) })
+	if len(unlabeled) == 0 {
+		return
+	}
+
+	j.s.UI.Progress("Labeling %s.", ui.List(namesOf(unlabeled)))
+	err := j.commands.Label(slicesx.Map(unlabeled, (*target).id), j.KeyFile)
+	if _, printed := errors.AsType[remote.ExitStatus](err); printed {
+		err = host.WithFix(err, "it has not applied its new labels", "To see why, run: pacectl status")
+	}
+	for _, t := range unlabeled {
+		t.Problem = err
+	}
+}
+
+func hasLabels(m session.Member, labels map[string]string) bool {
+	for key, value := range labels {
+		if m.Labels[key] != value || (m.LabelMismatch != nil && slices.Contains(m.LabelMismatch.Keys, key)) {
+			return false
+		}
+	}
+	return true
+}
