@@ -62,10 +62,41 @@ func applyProvision(ch *change, c *Command, m *Member) *refusal {
 	if c.Provision == nil {
 		return refuse(hintBug, "the provisioning record is missing")
 	}
+	if m.hasMissed(c.Provision) {
+		ch.applyWithLateAnswer(m)
+	}
 	m.Provision = *c.Provision
 	ch.result.Changed |= ChangedProvision
 	// It is safe to validate after the assignment, because a refusal discards all of the command's changes.
 	return m.Provision.check()
+}
+
+// lateAnswer asks a machine to apply again, because its last attempt ran before the helper's answer arrived.
+// It is one change for all machines, so that they share a canary and a limit of failures.
+var lateAnswer = Change{Kind: OfApply, Name: "helper"}
+
+// hasMissed reports whether m's latest attempt should have had the answer that next records, and ran with other files.
+//
+// An attempt normally waits for the helper's first answer, and for its answer to new labels. But say birch gets role=db
+// while a voter without the helper leads. birch applies at once, and the next leader delivers the files for role=db.
+func (m *Member) hasMissed(next *Provision) bool {
+	last := &m.Provision
+	wasAwaited := last.ConfigDigest == "" || next.HelperRevision > last.HelperRevision
+	grantedMeanwhile := m.Deployment.Attempt > next.HelperRevision
+	return next.ConfigDigest != last.ConfigDigest && wasAwaited && grantedMeanwhile
+}
+
+// applyWithLateAnswer makes sure that m has a request to apply, which only a later attempt fulfils.
+func (ch *change) applyWithLateAnswer(m *Member) {
+	deployment := &m.Deployment
+	if ch.editRollout() == nil {
+		return
+	}
+
+	deployment.Carried = without(deployment.Carried, func(part Part) bool { return part.Kind == OfApply })
+	if !deployment.Lacks(OfApply) { // An operator's command does as well, and somebody may wait for its result.
+		ch.request(m, lateAnswer)
+	}
 }
 
 func (p *Provision) check() *refusal {

@@ -400,3 +400,27 @@ func TestApprovalLabelsOnlyTheMachineWhoseKeyWasCompared(t *testing.T) {
 		s.Equal(s.seenBy(newcomer, "PACE_LABEL_role"), []string{"lab"})
 	})
 }
+
+func TestLabelIsAppliedAgainWhenTheHelpersAnswerArrivesLate(t *testing.T) {
+	run(t, 1, 1, func(s *site) {
+		alder, birch := s.hosts[0], s.hosts[1]
+		answer := s.useHelper()
+		s.rollOut(v1)
+		labelWithoutHelper := func(role string) {
+			alder.Restart(alder.configure)
+			s.until(patience, alder.Leads)
+			s.assign(birch, role)
+			s.wantRole(birch, role)
+			alder.Restart(alder.configure, sim.DefaultAnswer(answer))
+			s.wait(3 * time.Minute)
+			s.wantState(plan.UpToDate, s.hosts...)
+		}
+
+		labelWithoutHelper("web") // control: the answer stays the same
+		s.Equal(s.seenBy(birch, "PACE_LABEL_role"), []string{"web"})
+
+		s.WriteFile(answer, `{"configuration":{"port":"5432"}}`)
+		labelWithoutHelper("db")
+		s.Equal(s.seenBy(birch, "PACE_LABEL_role"), []string{"web", "db", "db"})
+	})
+}
