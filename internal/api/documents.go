@@ -547,6 +547,8 @@ type AuditEntry struct {
 	Count int `json:"count,omitempty"`
 	// Machines lists those machines. It may be missing from an old entry.
 	Machines []fleet.AuditMachine `json:"machines,omitempty"`
+	// Run is only set for a run. The run's entry in a machine's history has the same value.
+	Run string `json:"run,omitempty"`
 }
 
 // AuditList is the answer of GetAudit and GetFullAudit, oldest first.

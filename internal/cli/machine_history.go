@@ -22,6 +22,7 @@ import (
 
 // machineHistory prints the attempts, runs and holds of the machine that word names, since start in Unix seconds.
 // The machine itself reports its attempts and its runs of "pacectl run". The holds come from the fleet's log.
+// That log also shows the gaps in the machine's own record, as after its disk has returned to a snapshot.
 func machineHistory(s *session.Session, f *session.Fleet, word string, start int64) error {
 	m, err := s.Find(word)
 	if err != nil {
@@ -44,8 +45,13 @@ func machineHistory(s *session.Session, f *session.Fleet, word string, start int
 			f.Name(m), time.Unix(history.DroppedUntil, 0).Format(time.DateTime))
 	}
 
+	recorded := map[string]bool{}
+	for _, entry := range history.Entries {
+		recorded[entry.Run] = true
+	}
 	history.Log = slicesx.Filter(logAbout(s, f, m, start), func(e api.AuditEntry) bool {
-		return holdEvents[e.Did] != ""
+		lacksRun := e.Did == "run" && !recorded[e.Run] && e.At > history.DroppedUntil
+		return lacksRun || e.Did == "bundle-lost" || holdEvents[e.Did] != ""
 	})
 	signers := signing.FetchNames(s, f)
 	return s.UI.Print(&history, func(t *ui.Text) {
@@ -62,31 +68,41 @@ func machineHistory(s *session.Session, f *session.Fleet, word string, start int
 // holdEvents has the words for the log's entries about holds.
 var holdEvents = map[string]string{"hold": "held", "local-hold": "held on the machine itself", "release": "released"}
 
-// historyRows merges a machine's own entries with its holds, newest first.
-// history.Entries and history.Log, which has the holds, must both be sorted newest first.
+// historyRows merges a machine's own entries with those of the fleet's log, newest first.
+// history.Entries and history.Log must both be sorted newest first.
 func historyRows(m member, history api.MachineHistory, signers signing.Names) (rows [][]ui.Styled) {
 	entries := history.Entries
-	for _, hold := range history.Log {
-		for len(entries) > 0 && entries[0].At > hold.At {
+	for _, event := range history.Log {
+		for len(entries) > 0 && entries[0].At >= event.At {
 			rows = append(rows, entryRow(entries[0], signers))
 			entries = entries[1:]
 		}
-
-		what := strings.TrimSuffix(holdEvents[hold.Did]+": "+hold.Detail, ": ")
-		result := "-"
-		// The log has no entry for the end of a local hold. But if the machine has no hold now, that hold has ended.
-		if hold.Did == "local-hold" && m.Hold == nil {
-			result = "ended"
-		}
-		rows = append(rows, []ui.Styled{
-			ui.Plain("-"), ui.Dim(dayAndTime(hold.At)), ui.Plain(what), ui.Plain(cmp.Or(hold.Login, "-")),
-			ui.Plain(result),
-		})
+		rows = append(rows, eventRow(m, event, signers))
 	}
 	for _, entry := range entries {
 		rows = append(rows, entryRow(entry, signers))
 	}
 	return rows
+}
+
+// eventRow shows a hold, or a gap in the machine's own record.
+func eventRow(m member, event api.AuditEntry, signers signing.Names) []ui.Styled {
+	what := strings.TrimSuffix(holdEvents[event.Did]+": "+event.Detail, ": ")
+	by := cmp.Or(event.Login, "-")
+	result := ui.Plain("-")
+
+	switch {
+	case event.Did == "run":
+		what = "run: see pacectl log"
+		by = signers.Show(event.Signer, signers.AuthorOf(event.Signer))
+		result = ui.Yellow("no record on the machine: lost, or never started")
+	case event.Did == "bundle-lost":
+		what = "its disk was reset, or returned to a snapshot"
+		result = ui.Yellow("earlier attempts are missing here")
+	case event.Did == "local-hold" && m.Hold == nil: // The log has no entry for the end of a local hold.
+		result = ui.Plain("ended")
+	}
+	return []ui.Styled{ui.Plain("-"), ui.Dim(dayAndTime(event.At)), ui.Plain(what), ui.Plain(by), result}
 }
 
 func entryRow(e executor.Entry, signers signing.Names) []ui.Styled {
@@ -118,13 +134,6 @@ func logAbout(s *session.Session, f *session.Fleet, m member, start int64) []api
 	}
 
 	entries := slicesx.Filter(log.Entries, func(e api.AuditEntry) bool { return e.At >= start && isAbout(e, m.ID) })
-	slices.Reverse(entries)
-	return entries
-}
-
-// historyFromVoters prints what the voters know of a machine that cannot be asked.
-func historyFromVoters(s *session.Session, f *session.Fleet, m member, start int64, why string) error {
-	entries := logAbout(s, f, m, start)
 	for i := range entries {
 		// Hide the command line of a run. It may contain secrets, which only the machine's own history masks.
 		if e := &entries[i]; e.Did == "run" {
@@ -133,6 +142,13 @@ func historyFromVoters(s *session.Session, f *session.Fleet, m member, start int
 			e.Full = ""
 		}
 	}
+	slices.Reverse(entries)
+	return entries
+}
+
+// historyFromVoters prints what the voters know of a machine that cannot be asked.
+func historyFromVoters(s *session.Session, f *session.Fleet, m member, start int64, why string) error {
+	entries := logAbout(s, f, m, start)
 	for _, change := range changesFor(s, f, m) {
 		if change.At >= start {
 			entries = append(entries, change)

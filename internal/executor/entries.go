@@ -203,7 +203,7 @@ func (a *applier) describeCommand(number int64, c signed.Command, signer string)
 
 	return storedEntry{Fleet: c.Fleet, RunID: c.ID, Entry: Entry{
 		Attempt: number, At: time.Now().Unix(), What: "run: " + strings.Join(words, " "),
-		Signers: a.nameSigners(signer),
+		Signers: a.nameSigners(signer), Run: c.Digest(signer),
 	}}
 }
 

@@ -34,7 +34,7 @@ const (
 const (
 	maxWhat    = 300 // bytes
 	maxSigners = 8
-	maxName    = 64 // bytes, of a signer's name or fingerprint, and of an Outcome
+	maxName    = 64 // bytes, of a signer's name or fingerprint, of an Outcome, and of Entry.Run
 )
 
 // Entry describes one attempt or run.
@@ -46,6 +46,8 @@ type Entry struct {
 	Signers []Signer `json:"signers,omitempty"`
 	Outcome Outcome  `json:"outcome"` // "running", "succeeded", "failed", "deferred" or "unknown"
 	Result  string   `json:"result"`  // such as "applied in 41s, rebooted" or "exit status 0"
+	// Run is only set for a run. The run's entry in the fleet's log has the same value.
+	Run string `json:"run,omitempty"`
 }
 
 // Signer is a key that has signed a cause of an Entry.
@@ -69,6 +71,7 @@ const (
 // Clean returns e with short, printable texts. Also use it on entries from another machine, because that may be hacked.
 func (e Entry) Clean() Entry {
 	e.What = CleanWhat(e.What)
+	e.Run = shorten(e.Run, maxName)
 	e.Outcome = Outcome(shorten(string(e.Outcome), maxName))
 	e.Result = shorten(e.Result, 2*maxError) // maxError limits one script's error, and a result has more text.
 	e.Signers = slices.Clone(e.Signers[:min(len(e.Signers), maxSigners)])

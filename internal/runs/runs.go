@@ -10,7 +10,6 @@ package runs
 import (
 	"cmp"
 	"context"
-	"crypto/sha256"
 	"fmt"
 	"log/slog"
 	"slices"
@@ -211,9 +210,7 @@ func (s *Service) record(ctx context.Context, from api.Sender, run signedRun, re
 		machines[i] = recipient.ID
 	}
 
-	// All requests of one run have the same group, so they share one entry. The group includes the run's start, because
-	// a machine forgets an id after a day. The same id with a later start is then a new run.
-	group := fmt.Sprintf("%x", sha256.Sum256(fmt.Append(nil, run.ID, " ", run.Began, " ", run.signer)))
+	group := run.Digest(run.signer) // All requests of one run have the same group, so they share one entry.
 	entry := fleet.AuditMany("run", group, text, machines, from.Key.String(), time.Now().Unix()).SignedBy(run.signer)
 	if len(machines) == 0 || s.node.View().Audited(entry) {
 		return nil

@@ -83,6 +83,12 @@ func ReadCommand(signed string) (c Command, signer string, err error) {
 	return c, signer, nil
 }
 
+// Digest identifies one run, in the fleet's log and in a machine's history. signer is the key's fingerprint.
+// It covers the run's start, because a machine forgets an id after a day. The same id with a later start is a new run.
+func (c Command) Digest(signer string) string {
+	return fmt.Sprintf("%x", sha256.Sum256(fmt.Append(nil, c.ID, " ", c.Began, " ", signer)))
+}
+
 // Allows returns an error unless c is meant for this fleet and this machine, and may still start at the time now.
 // proof must show that machineID is among the ids that c.Machines was computed from.
 func (c Command) Allows(fleetID, machineID string, proof MachineProof, now time.Time) error {

@@ -201,7 +201,7 @@ func (b *Backend) GetFullAudit(ctx context.Context, from api.Sender, _ api.None)
 		out.Entries = append(out.Entries, api.AuditEntry{
 			At: e.At, Revision: e.Revision, By: e.By, ByName: actor.Name, Subject: e.Subject, Name: subject.Name,
 			Did: e.What, What: strings.TrimSpace(e.Subject + " " + e.Detail), Detail: e.Detail, LastLine: e.LastLine,
-			Signer: e.Signer, Login: e.Login, Full: e.Full, Count: e.Count, Machines: e.Machines,
+			Signer: e.Signer, Login: e.Login, Full: e.Full, Count: e.Count, Machines: e.Machines, Run: e.Group,
 		})
 	}
 	return out, nil

@@ -2,6 +2,7 @@ package rollouts
 
 import (
 	"os"
+	"strings"
 	"testing"
 	"time"
 
@@ -126,5 +127,40 @@ func TestRolloutExplainsItsWaitForADeadLearner(t *testing.T) {
 		s.do(api.Hold, dead)
 		s.waitForStart("v1", 3)
 		s.Equal(s.status(dead).Configuration, plan.Held)
+	})
+}
+
+func TestHistoryMarksWhatASnapshotHasLost(t *testing.T) {
+	run(t, 1, 1, func(s *site) {
+		birch := s.hosts[1]
+		runOnBirch := func(word string) {
+			s.wantExit(s.pacectl("run", birch.Name, "--key="+s.key.File, "--", "echo", word), 0)
+		}
+		history := func(flags ...string) string {
+			return s.wantExit(s.pacectl(append([]string{"history", birch.Name}, flags...)...), 0)
+		}
+		s.rollOut(v1)
+		runOnBirch("kept")
+		snapshot := birch.Image()
+		s.wantState(plan.UpToDate, birch)
+		returnToSnapshot := func() {
+			birch.Stop()
+			birch.SetDisk(snapshot).Start()
+			s.wait(30 * time.Second)
+		}
+
+		s.wait(10 * time.Second)
+		runOnBirch("hunter2")
+		s.omits(history(), "no record") // control
+		returnToSnapshot()
+		runOnBirch("later") // It gets the number of the lost run.
+		s.Equal(strings.Count(history(), "no record"), 1)
+		s.Contains(history(), "kept", "later")
+		s.omits(history()+history("--json"), "hunter2") // Only the machine can mask the secrets in a command line.
+
+		s.rollOut(v2)
+		s.omits(history(), "attempts") // control
+		returnToSnapshot()
+		s.Contains(history(), "attempts")
 	})
 }
