@@ -118,8 +118,12 @@ func confirmRecovery(s *session.Session, options confirmOptions) error {
 	}
 	// A restored voter has a new id, so its labels must be signed again. The machines follow even if this fails.
 	labelErr := restored.signLabels(s, c.key)
+	takesBack := survey.TakesBack
 	if survey, err = c.awaitMachines(); err != nil {
 		return err
+	}
+	if takesBack { // The voter has only now opened its own state, which says whether it was restored.
+		labelErr = signLabelsAfterUndo(s, voter.MachineID(), c.key, options.yes)
 	}
 	return cmp.Or(labelErr, c.report(survey))
 }

@@ -61,6 +61,21 @@ func findRestoredVoter(s *session.Session, id string) (*restoredVoter, error) {
 	}, nil
 }
 
+// signLabelsAfterUndo signs the labels of a restored voter that had followed another voter, and now leads again.
+// The operator has not seen those labels before the confirmation, so it asks.
+func signLabelsAfterUndo(s *session.Session, id string, key ssh.Signer, yes bool) error {
+	restored, err := findRestoredVoter(s, id)
+	if err != nil || restored == nil {
+		return err
+	}
+	if restored.unsigned {
+		if err := s.UI.Confirm(yes, "yes", restored.describe()...); err != nil {
+			return err
+		}
+	}
+	return restored.signLabels(s, key)
+}
+
 // describe returns the lines that the operator must see before signing.
 func (r *restoredVoter) describe() []string {
 	if r == nil {
