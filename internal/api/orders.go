@@ -220,6 +220,9 @@ type Progress struct {
 	Labels    executor.Labels    `json:"labels,omitzero"`      // the labels that its scripts see
 	Name      string             `json:"name,omitempty"`       // the name that its scripts see
 
+	// LatestID is only set if the attempt has not started. It is the id of the latest attempt that has.
+	LatestID string `json:"latest_id,omitempty"`
+
 	// Interrupted is only set with RebootDue. A boot has cut apply short, and the machine waits to run apply again.
 	Interrupted bool `json:"interrupted,omitempty"`
 
@@ -227,6 +230,14 @@ type Progress struct {
 	// While the machine waits for check to pass, ErrorLine is from the latest run of check.
 	ErrorLine     string `json:"error_line,omitempty"`
 	UnhealthyLine string `json:"unhealthy_line,omitempty"`
+}
+
+// LatestAttempt returns the id of the latest attempt that the machine has started, or "".
+func (p Progress) LatestAttempt() string {
+	if p.State == fleet.AttemptNotStarted {
+		return p.LatestID
+	}
+	return p.AttemptID
 }
 
 // Orders about the signing keys that a machine trusts. Their answers are empty, so the result is the error, or nil.

@@ -50,6 +50,7 @@ var logSentences = map[string]string{
 	"repair":                "{name} was repaired",
 	"repair-failed":         "The repair of {name} failed: {detail}",
 	"bundle-lost":           "{name} does not have the bundle that it had applied",
+	"attempts-lost":         "{name} has had attempts that the recovered fleet does not know",
 	"run":                   "A run on {name}{signed}: {detail}",
 	"hold":                  "{name} {was} held: {detail}",
 	"local-hold":            "{name} was held on the machine itself: {detail}",

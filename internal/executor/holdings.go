@@ -1,6 +1,7 @@
 package executor
 
 import (
+	"cmp"
 	"maps"
 	"slices"
 )
@@ -11,11 +12,15 @@ import (
 // A fleet that was recovered after losing its voters may have an older state than its machines.
 // The leader finds that out by comparing each machine's Holdings with the state.
 type Holdings struct {
-	// Push and Serial describe the last bundle that succeeded. They are 0 if there is none.
+	// Push and Serial describe the bundle of the latest attempt, or are 0. That attempt may still run, or have failed.
+	// Its bundle counts all the same, because a machine that has begun a bundle refuses older ones.
 	Push   int   `json:"push,omitempty"`
 	Serial int64 `json:"serial,omitempty"`
 
-	Secrets map[string]int64     `json:"secrets,omitempty"` // the serial of each value that this bundle has, by name
+	// HasBundle says that an attempt is unfinished, or else that one has succeeded. Secrets describes that attempt.
+	HasBundle bool `json:"has_bundle,omitempty"`
+
+	Secrets map[string]int64     `json:"secrets,omitempty"` // the serial of each value, by name
 	Labels  map[string]HeldLabel `json:"labels,omitempty"`  // by key
 
 	RemovedSigners []string `json:"removed_signers,omitempty"` // the fingerprints that its signer list has removed
@@ -39,10 +44,13 @@ func (a *applier) holdings(fleet string) (Holdings, error) {
 	}
 
 	held := Holdings{Secrets: map[string]int64{}, Labels: map[string]HeldLabel{}}
-	if good := s.LastGood; good != nil && good.Fleet == fleet {
-		held.Push = good.Push
-		held.Serial = good.Serial
-		for name, secret := range good.Secrets {
+	if s.Status.Fleet == fleet {
+		held.Push = s.Status.Push
+		held.Serial = s.Status.Serial
+	}
+	if bundle := cmp.Or(s.Trying, s.LastGood); bundle != nil && bundle.Fleet == fleet {
+		held.HasBundle = true
+		for name, secret := range bundle.Secrets {
 			held.Secrets[name] = secret.Serial
 		}
 	}

@@ -101,6 +101,7 @@ type Deployment struct {
 
 	// Its latest attempt. Attempt describes the fields that the two types share.
 	Attempt     uint64 // the revision that granted it
+	GrantedIn   string // the Recovery.ID at that revision
 	AttemptPush int
 	PushToProve int
 	Carried     []Part
@@ -141,7 +142,8 @@ func (d *Deployment) Clean() bool { return d.SucceededIn != "" }
 // AtRest reports whether the machine should have the bundle of its last success, and runs no script.
 func (d *Deployment) AtRest() bool { return d.Clean() && !d.State.Open() }
 
-// Lost reports whether the machine has lost its bundle, and has had no attempt since.
+// Lost reports whether the fleet has forgotten the machine's bundle, and has granted no attempt since.
+// Either the machine has lost that bundle, or a recovery has lost the machine's latest attempts.
 func (d *Deployment) Lost() bool { return d.State == NoAttempt && d.Attempt != 0 }
 
 // Carries reports whether the latest attempt carries c.
@@ -260,6 +262,7 @@ func applyGrant(ch *change, c *Command) *refusal {
 		}
 
 		deployment.begin(attempt, ch.Revision(), m.Group())
+		deployment.GrantedIn = ch.Recovery().ID
 		deployment.StateSince = c.At
 		if refused := deployment.check(); refused != nil {
 			return refused
@@ -306,6 +309,9 @@ type Report struct {
 	Boot        int64        `json:"boot,omitempty"` // differs after each boot of the machine; 0 if unknown
 	Interrupted bool         `json:"interrupted,omitempty"`
 	LastLine    string       `json:"last_line,omitempty"` // of the script that caused Error; only for the audit log
+
+	// Overtaken is only set with NoAttempt. The machine has had a later attempt, which a recovery has lost.
+	Overtaken bool `json:"overtaken,omitempty"`
 }
 
 // Shortened returns the report with its texts as the state stores them.
@@ -344,8 +350,12 @@ func applyReport(ch *change, c *Command) *refusal {
 		case report.Attempt == 0:
 			ch.recordHealth(r, &m, report)
 		case report.Attempt != deployment.Attempt: // The report is about an earlier attempt.
-		case report.State == NoAttempt && deployment.AtRest(): // The machine has lost its bundle.
-			ch.forgetBundle(&m, report.Boot)
+		case report.Overtaken && !deployment.State.Open() && !deployment.Lost():
+			deployment.forgetBundle()
+			deployment.Retry = true // The machine is not the cause, so it need not wait for the retry schedule.
+			ch.audit("attempts-lost", m.ID, "")
+		case report.State == NoAttempt && deployment.AtRest():
+			ch.recordLoss(&m, report.Boot)
 		case report.State != NoAttempt && unfinished:
 			ch.advanceAttempt(r, &m, report)
 		}
@@ -485,16 +495,20 @@ func (d *Deployment) succeed(r *Rollout) {
 	}
 }
 
-// forgetBundle makes m a machine that has no bundle. Its hold, requests, retries and recorded failures stay.
-// boot is the Report.Boot with which it has reported the loss.
-func (ch *change) forgetBundle(m *Member, boot int64) {
-	old := m.Deployment
-	m.Deployment = Deployment{
-		Unable: old.Unable, Pending: old.Pending, Begun: old.Begun,
-		Attempt: old.Attempt, AttemptPush: old.AttemptPush, Retries: old.Retries, Ended: old.Ended,
-		Urgent: old.Urgent, Upgrade: old.Upgrade, Secrets: old.Secrets, AnswerExpired: old.AnswerExpired,
-		Hold: old.Hold, LocalHold: old.LocalHold,
+// forgetBundle makes the machine one that has no bundle. Its hold, requests, retries and recorded failures stay.
+func (d *Deployment) forgetBundle() {
+	*d = Deployment{
+		Unable: d.Unable, Pending: d.Pending, Begun: d.Begun,
+		Attempt: d.Attempt, GrantedIn: d.GrantedIn, AttemptPush: d.AttemptPush, Retries: d.Retries, Ended: d.Ended,
+		Urgent: d.Urgent, Upgrade: d.Upgrade, Secrets: d.Secrets, AnswerExpired: d.AnswerExpired,
+		Hold: d.Hold, LocalHold: d.LocalHold,
 	}
+}
+
+// recordLoss records that m has lost its bundle. boot is the Report.Boot with which it has reported that.
+func (ch *change) recordLoss(m *Member, boot int64) {
+	old := m.Deployment
+	m.Deployment.forgetBundle()
 
 	// Some disks return to an image at each boot, as on a lab PC. Such a machine may apply again at once.
 	// But if it rebooted during the attempt, apply itself may cause the loss, and retrying at once would loop.

@@ -107,6 +107,7 @@ func (m *Member) privateFields() []field {
 		{93, &m.Deployment.AnswerExpired},
 		{94, &m.Deployment.Boot},
 		{95, &m.Deployment.Interrupted},
+		{96, &m.Deployment.GrantedIn},
 	}
 }
 

@@ -55,29 +55,46 @@ type attempt struct {
 	checkLine  string    // what check has printed last while it keeps failing; only for administrators
 }
 
-// attemptID makes the number of an attempt unique across fleets and recoveries.
-// It includes the recovery's random id, because counting recoveries is not enough. Two restores of one backup have the
-// same count, and reuse the same numbers. A machine would then mistake a new attempt for one that it has finished.
-func attemptID(v *fleet.View, number uint64) string {
-	return fmt.Sprintf("%s-%s-%d", v.FleetID(), cmp.Or(v.Recovery().ID, "0"), number)
+// attemptID returns the id of a machine's latest attempt, which is unique across fleets and recoveries.
+//
+// It includes the random id of the recovery under which the attempt was granted. Two restores of one backup reuse the
+// same numbers, and a machine would otherwise mistake a new attempt for one that it has finished.
+// A later recovery does not change the id, so the new leader can follow an open attempt to its result.
+func attemptID(v *fleet.View, known *fleet.Deployment) string {
+	return fmt.Sprintf("%s-%s-%d", v.FleetID(), cmp.Or(known.GrantedIn, "0"), known.Attempt)
 }
 
-// hasLost reports whether a machine certainly lacks its last success, as after a reinstall or a restored snapshot.
-// known is what the fleet's state says, and answer is what the machine says. A serial identifies a signed bundle.
-func hasLost(known *fleet.Deployment, answer api.ProbeAnswer) bool {
-	// The machine's record is what it has saved about its latest attempt. The answer does not show that record if the
-	// machine cannot read it (Unsure), or if the attempt is still running or has never started.
-	hasRecord := !answer.Unsure && answer.State != fleet.AttemptRunning && answer.State != fleet.AttemptNotStarted
+// isOvertaken reports whether a machine has had an attempt that a recovery has lost. known is the number of the
+// machine's latest attempt in the fleet's state, and answer is what the machine says.
+//
+// Say the backup has birch's attempt 40, which has applied #43. birch now reports the attempt 57. That may still run,
+// wait to reboot, or have failed. In each case, the success of the attempt 40 says nothing about birch any more.
+func isOvertaken(v *fleet.View, known uint64, answer api.Progress) bool {
+	id := answer.LatestAttempt()
+	number, err := strconv.ParseUint(id[strings.LastIndex(id, "-")+1:], 10, 64)
+	isLater := err == nil && strings.HasPrefix(id, v.FleetID()+"-") && number > known
+	return isLater && known != 0 && v.Recovery().Predates(known)
+}
 
-	// A matching serial is not enough. The machine may have gone back to an earlier attempt with the same bundle, but
-	// with other secrets or labels. So compare the attempts' numbers too, which end their ids: see attemptID.
-	numberText := answer.AttemptID[strings.LastIndex(answer.AttemptID, "-")+1:]
-	number, err := strconv.ParseUint(numberText, 10, 64)
-	isEarlier := err == nil && known.State == fleet.AttemptApplied && number < known.Attempt
+// findLoss compares a machine's answer with what the fleet's state knows about it. If the state is wrong, findLoss
+// returns the report that makes the fleet forget the machine's bundle. The machine then applies its target again.
+func findLoss(v *fleet.View, m *fleet.Member, answer api.ProbeAnswer) (loss fleet.Report, found bool) {
+	known := &m.Deployment
+	loss = fleet.Report{ID: m.ID, Attempt: known.Attempt, State: fleet.NoAttempt, Boot: answer.Boot}
+	if answer.Unsure || known.State.Open() || known.Lost() { // leader.follow finds out about an open attempt.
+		return loss, false
+	}
+	if isOvertaken(v, known.Attempt, answer.Progress) {
+		loss.Overtaken = true
+		return loss, true
+	}
 
-	recordDiffers := answer.Serial != known.Serial || isEarlier
-	shouldHaveLastSuccess := known.AtRest() // No attempt is open, and apply has not run since that success.
-	return shouldHaveLastSuccess && hasRecord && recordDiffers
+	// The machine lacks its last success after a reinstall, or if its disk has returned to a snapshot.
+	// A matching serial is not enough. An earlier attempt may have had the same bundle, but other secrets or labels.
+	hasResult := answer.State != fleet.AttemptRunning && answer.State != fleet.AttemptNotStarted
+	otherBundle := hasResult && answer.Serial != known.Serial
+	otherAttempt := known.State == fleet.AttemptApplied && answer.LatestAttempt() != attemptID(v, known)
+	return loss, known.Clean() && (otherBundle || otherAttempt)
 }
 
 // followAttemptLocked makes sure that a goroutine follows m's attempt while it is open.
@@ -105,7 +122,7 @@ func (l *leader) followAttemptLocked(ctx context.Context, v *fleet.View, m fleet
 	t.order.Bundle = push.Bundle
 	t.order.Push = deployment.AttemptPush
 	t.order.Carried = describeCarried(v, deployment.Carried)
-	t.order.AttemptID = attemptID(v, deployment.Attempt)
+	t.order.AttemptID = attemptID(v, deployment)
 	t.order.Adopt = deployment.Adopt
 	t.order.Now = deployment.SkipsReady()
 	t.order.Repair = deployment.Repair
@@ -215,7 +232,13 @@ func (l *leader) noteProgress(t *attempt, news api.Progress, err error) (ended b
 	if err != nil || news.AttemptID != t.order.AttemptID {
 		news.State = fleet.NoAttempt // The switch below treats this as silence.
 	}
-	// A machine that has started and now denies it has failed.
+	// A machine remembers only its latest attempt. If that is a later one, a recovery has lost this attempt's result.
+	if news.State == fleet.AttemptNotStarted && isOvertaken(l.node.View(), t.number, news) {
+		l.advanceLocked(t, api.Progress{State: fleet.AttemptNotStarted})
+		l.reportLocked(fleet.Report{ID: t.id, Attempt: t.number, State: fleet.NoAttempt, Overtaken: true})
+		return true
+	}
+	// Any other machine that has started and now denies it has failed.
 	// Its script may have deleted the machine's record of the attempt, or the trusted keys.
 	if news.State == fleet.AttemptNotStarted && t.started {
 		news.State = fleet.AttemptFailed

@@ -47,7 +47,7 @@ type contact struct {
 	probed    time.Time // when the latest probe began; zero if none has since the push
 	asked     int       // the number of the push that the latest probe has asked about
 	answers   bool      // its latest probe succeeded
-	heard     bool      // it has answered this leader at least once
+	agrees    bool      // its latest answer to this leader has fitted what the fleet's state knows about it
 	canReboot bool
 	inUse     bool       // somebody's work would keep it from rebooting
 	hold      fleet.Hold // its local hold, as of the latest probe
@@ -236,10 +236,17 @@ func (l *leader) facts(v *fleet.View) (facts plan.Facts, complete bool) {
 		Silent:     map[string]time.Duration{},
 		StaleEpoch: l.node.StaleEpoch(),
 		Clones:     l.node.Clones(),
-		Unheard:    l.unheardLocked(v),
+		Unheard:    map[string]bool{},
 		Sites:      l.tracker.Waits(now, plan.LongDownload),
 	}
 	complete = l.newest == newestUnlimited(v)
+	if v.Recovered() {
+		for m := range v.Members() {
+			if l.isUnheardLocked(v, &m) {
+				facts.Unheard[m.ID] = true
+			}
+		}
+	}
 
 	answering := 0
 	for id, c := range l.contacts {
@@ -273,36 +280,28 @@ func (l *leader) facts(v *fleet.View) (facts plan.Facts, complete bool) {
 
 // addFactsOf adds what the leader knows about one machine's state.
 // It is a cheap replacement for facts, where only that machine's status is needed.
-func (l *leader) addFactsOf(v *fleet.View, id string, facts *plan.Facts) {
+func (l *leader) addFactsOf(v *fleet.View, m *fleet.Member, facts *plan.Facts) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 
 	now := time.Now()
+	id := m.ID
 	c := l.contacts[id]
 	facts.Leader = l.node.ID()
 	facts.Age = now.Sub(l.pushed)
-	if v.RecoveredSincePush() {
-		facts.Unheard = map[string]bool{id: c == nil || !c.heard}
+	if l.isUnheardLocked(v, m) {
+		facts.Unheard = map[string]bool{id: true}
 	}
 	if c != nil && l.node.Connected(id) {
 		facts.Contacts = map[string]plan.Contact{id: c.describe(now, l.tracker.Status(now, id, c.site))}
 	}
 }
 
-// unheardLocked returns the machines that have not answered this leader, if the fleet was recovered since the push.
-// The recovered state may be old, so the results that it has for those machines may be outdated.
-func (l *leader) unheardLocked(v *fleet.View) map[string]bool {
-	if !v.RecoveredSincePush() {
-		return nil
-	}
-
-	ids := map[string]bool{}
-	for m := range v.Members() {
-		if c := l.contacts[m.ID]; c == nil || !c.heard {
-			ids[m.ID] = true
-		}
-	}
-	return ids
+// isUnheardLocked reports whether m's recorded result is from before a recovery, and m has not confirmed it to this
+// leader. The recovered state may be old, so m may have had other attempts since.
+func (l *leader) isUnheardLocked(v *fleet.View, m *fleet.Member) bool {
+	c := l.contacts[m.ID]
+	return v.Recovery().Predates(m.Deployment.Attempt) && (c == nil || !c.agrees)
 }
 
 func (c *contact) describe(now time.Time, download tracker.Status) plan.Contact {
@@ -395,7 +394,6 @@ func (l *leader) probe(ctx context.Context, v *fleet.View, m fleet.Member) bool 
 				c.problem = ""
 			}
 			c.answers = true
-			c.heard = true
 			c.canReboot = answer.CanReboot
 			c.inUse = answer.InUse
 			c.hold = answer.Hold.Shortened()
@@ -410,11 +408,10 @@ func (l *leader) probe(ctx context.Context, v *fleet.View, m fleet.Member) bool 
 			c.noteLabels(answer.Progress)
 			l.noteAnswerLocked(m.ID, answer)
 
-			// After a restore or a reinstall, the fleet's state still says that the machine has the bundle.
-			// Report that loss, so that the machine applies its target again.
-			// m was read before the probe, so an attempt that has ended since then cannot look like a loss.
-			if known := &m.Deployment; hasLost(known, answer) {
-				loss := fleet.Report{ID: m.ID, Attempt: known.Attempt, State: fleet.NoAttempt, Boot: answer.Boot}
+			// m was read before the probe. If it has had another attempt since, the state ignores this report.
+			loss, lost := findLoss(v, &m, answer)
+			c.agrees = !lost && !answer.Unsure
+			if lost {
 				l.reportLocked(loss)
 			}
 		}
@@ -475,7 +472,7 @@ func (l *leader) noteAnswerLocked(id string, answer api.ProbeAnswer) {
 
 	// If the attempt waited for a reboot and now has another state, somebody has rebooted the machine by hand.
 	// Report the attempt as running again. Clearing contact.attempt makes followAttemptLocked follow it again.
-	movedOn := answer.AttemptID == attemptID(v, known.Attempt) && answer.State != known.State
+	movedOn := answer.AttemptID == attemptID(v, known) && answer.State != known.State
 	if known.AwaitsReboot() && movedOn {
 		l.contactLocked(id).attempt = nil
 		l.reportLocked(fleet.Report{ID: id, Attempt: known.Attempt, State: fleet.AttemptRunning, Rebooted: true})

@@ -35,7 +35,7 @@ func (l *lastLines) explaining(v *fleet.View, m *fleet.Member) string {
 	mayBeRunning := deployment.State.Open()
 
 	switch {
-	case failed && l.attempt == attemptID(v, deployment.Attempt):
+	case failed && l.attempt == attemptID(v, deployment):
 		return l.failure
 	case deployment.Unhealthy != "" && !failed && !mayBeRunning:
 		return l.unhealthy

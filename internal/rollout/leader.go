@@ -174,6 +174,9 @@ func (l *leader) grant(ctx context.Context, v *fleet.View, attempts []fleet.Atte
 			needed = append(needed, v.Voters()...)
 		}
 
+		if v.Recovered() && l.survey.isDue(&m) {
+			probes.Go(func() { l.askMachine(ctx, v, &m) })
+		}
 		for _, machine := range needed {
 			probes.Go(func() {
 				if answered := l.probe(ctx, v, machine); !answered {
@@ -188,6 +191,12 @@ func (l *leader) grant(ctx context.Context, v *fleet.View, attempts []fleet.Atte
 		}
 	}
 	probes.Wait()
+
+	// Say birch returns long after a recovery, and shows that a secret was removed. Its attempt must not bring that
+	// secret back.
+	if err := l.markSupersededSecrets(ctx); err != nil {
+		return err
+	}
 
 	attempts = slices.DeleteFunc(attempts, func(attempt fleet.Attempt) bool {
 		_, found := doubtful.Load(attempt.ID)
@@ -228,13 +237,15 @@ func (l *leader) heldCanariesAnswer(ctx context.Context, v *fleet.View, facts pl
 // The plan could not know that failure. Say the canary birch fails push #43 while the leader probes cedar for #43.
 // Then cedar must not start. A failure of an unrelated change does not count, or a few machines that fail in turn
 // could keep all others from starting.
+// It is also bad news if the attempt's own machine has lost its bundle, because the plan has counted on that bundle.
 func (l *leader) hasBadNews(v *fleet.View, attempt fleet.Attempt) bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	return slices.ContainsFunc(l.reports, func(r fleet.Report) bool {
 		m, _ := v.Member(r.ID)
 		isFailure := r.State.Failed() || r.State == fleet.AttemptMissing
-		return isFailure && plan.CouldStop(v, &m, attempt)
+		isOwnLoss := r.ID == attempt.ID && r.Attempt != 0 && r.State == fleet.NoAttempt
+		return isOwnLoss || (isFailure && plan.CouldStop(v, &m, attempt))
 	})
 }
 

@@ -108,16 +108,21 @@ func (l *leader) askMachines(ctx context.Context) (answered bool) {
 		l.probing <- struct{}{}
 		questions.Go(func() {
 			defer func() { <-l.probing }()
-			ctx, cancel := context.WithTimeout(ctx, probeTimeout)
-			defer cancel()
-			if held, err := api.OrderHoldings.Send(ctx, l.node, m.ID, api.None{}); err == nil {
-				l.survey.note(v, &m, held)
-			}
+			l.askMachine(ctx, v, &m)
 		})
 	}
 	questions.Wait()
 
 	return !slices.ContainsFunc(due, func(m fleet.Member) bool { return l.survey.isDue(&m) })
+}
+
+// askMachine asks m what it has. If m does not answer, it stays due.
+func (l *leader) askMachine(ctx context.Context, v *fleet.View, m *fleet.Member) {
+	ctx, cancel := context.WithTimeout(ctx, probeTimeout)
+	defer cancel()
+	if held, err := api.OrderHoldings.Send(ctx, l.node, m.ID, api.None{}); err == nil {
+		l.survey.note(v, m, held)
+	}
 }
 
 // isDue reports whether m has not answered yet, or had newer data and has ended an attempt since.
@@ -226,7 +231,7 @@ func newerOn(v *fleet.View, list signed.SignerList, m *fleet.Member, held *execu
 	return items
 }
 
-// hasNewerPush reports whether a machine's bundle is unknown to the fleet, and newer than the one that it should get.
+// hasNewerPush reports whether a machine's latest bundle is unknown to the fleet, and newer than its target.
 func hasNewerPush(v *fleet.View, m *fleet.Member, serial int64) bool {
 	if v.Rollout() == nil { // The fleet knows no push: it had none, or was recovered from a learner's state.
 		return serial != 0
@@ -243,7 +248,7 @@ func hasNewerPush(v *fleet.View, m *fleet.Member, serial int64) bool {
 // Say Monday's backup says that birch has db-password, which is for role=db. birch now reports that it has role=db, but
 // no db-password. Its labels do not explain the loss, so an operator must have removed the secret after Monday.
 func wasRemovedLater(v *fleet.View, m *fleet.Member, held *executor.Holdings, secret *fleet.Secret) bool {
-	if _, has := held.Secrets[secret.Name]; has || held.Serial == 0 { // Without a bundle, m reports no secrets.
+	if _, has := held.Secrets[secret.Name]; has || !held.HasBundle {
 		return false
 	}
 
@@ -251,8 +256,10 @@ func wasRemovedLater(v *fleet.View, m *fleet.Member, held *executor.Holdings, se
 	for key, label := range held.Labels {
 		labels[key] = label.Value
 	}
-	noAttemptSinceRecovery := v.Recovery().Predates(m.Deployment.Attempt) // Attempt is a revision.
-	hadSecret := noAttemptSinceRecovery && v.Has(m, secret.Change())
+	// The attempt that has removed the secret is lost too. So the fleet may have forgotten m's bundle already.
+	deployment := &m.Deployment
+	hadBundle := v.Recovery().Predates(deployment.Attempt) && (deployment.Push != 0 || deployment.Lost())
+	hadSecret := hadBundle && secret.Selects(m.ID, m.Labels) && !slices.Contains(deployment.Pending, secret.Change())
 	return hadSecret && secret.Selects(m.ID, labels)
 }
 
@@ -267,6 +274,9 @@ func hasLaterChange(v *fleet.View, m *fleet.Member, key string, serial int64) bo
 // The fleet then gives its own, older value to no machine.
 func (l *leader) markSupersededSecrets(ctx context.Context) error {
 	v := l.node.View()
+	if !v.Recovered() {
+		return nil
+	}
 	holders, _ := l.survey.holders(v)
 
 	for _, secret := range v.Secrets() {

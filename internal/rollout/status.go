@@ -119,7 +119,7 @@ func (s *Service) Describer(v *fleet.View) func(*fleet.Member, *api.MemberStatus
 	return func(m *fleet.Member, out *api.MemberStatus) {
 		facts := common
 		if l := s.leader.Load(); l != nil && v.Rollout() != nil {
-			l.addFactsOf(v, m.ID, &facts)
+			l.addFactsOf(v, m, &facts)
 		}
 		describeMachine(basis.For(m, facts), m, out)
 		out.LabelMismatch = s.LabelMismatch(m)

@@ -12,15 +12,21 @@ import (
 
 // Backup is pacectl backup, without the encryption.
 func (m *Machine) Backup() *statedir.Backup {
+	backup, complete := m.TryBackup()
+	m.sim.Equal(complete, true)
+	return backup
+}
+
+// TryBackup is Backup on a voter that may lack a bundle or a secret.
+func (m *Machine) TryBackup() (_ *statedir.Backup, complete bool) {
 	record, _, err := statedir.Peek(m.Dir)
 	m.sim.Must(err)
 	view := m.View()
 	backup := &statedir.Backup{Record: record, State: view.Snapshot(), Epoch: view.Epoch(), At: time.Now().Unix()}
 
-	complete, err := local.FillBackup(backup, m.Dir, view)
+	complete, err = local.FillBackup(backup, m.Dir, view)
 	m.sim.Must(err)
-	m.sim.Equal(complete, true)
-	return backup
+	return backup, complete
 }
 
 // Restore is pacectl restore on a stopped machine. The machine then has a new key and id.

@@ -96,6 +96,7 @@ func (s *Service) accept(order api.AttemptRequest, mayStart bool) (api.Progress,
 
 	next := api.Progress{AttemptID: order.AttemptID, State: fleet.AttemptNotStarted, Unhealthy: s.progress.Unhealthy}
 	next.UnhealthyLine = s.progress.UnhealthyLine
+	next.LatestID = s.progress.LatestAttempt()
 	switch {
 	case s.runnerErr != nil: // Start nothing: the attempt may have started already, and the runner cannot be asked.
 	case s.progress.AttemptID == order.AttemptID: // The leader asks again, and gets the current progress.
@@ -107,6 +108,7 @@ func (s *Service) accept(order api.AttemptRequest, mayStart bool) (api.Progress,
 		s.setLocked(next) // A delayed order to apply now gets the same answer.
 	default:
 		next.State = fleet.AttemptRunning
+		next.LatestID = ""
 		s.setLocked(next)
 		s.attempts <- order // This cannot block: the channel has room for one order, and was empty above.
 	}
@@ -173,7 +175,7 @@ func (s *Service) runAttempt(ctx context.Context, order api.AttemptRequest) exec
 	defer s.mu.Unlock()
 	s.runnerErr = nil // The runner has answered above, so accept may report this result.
 	s.setLocked(api.Progress{
-		AttemptID: order.AttemptID, State: fleet.AttemptNotStarted, Error: cause,
+		AttemptID: order.AttemptID, State: fleet.AttemptNotStarted, Error: cause, LatestID: status.AttemptID,
 		Unhealthy: status.Unhealthy, UnhealthyLine: status.UnhealthyLine,
 	})
 	return status

@@ -107,6 +107,12 @@ func New(cfg Config) *Service {
 // Holdings returns the push, secrets and labels that this machine has accepted from its fleet, without the secrets'
 // values. After a recovery, the leader compares them with the fleet's state, which may be older.
 func (s *Service) Holdings(ctx context.Context, _ api.None) (executor.Holdings, error) {
+	s.mu.Lock()
+	starting := s.progress.State == fleet.AttemptRunning && s.progress.Phase == executor.Idle
+	s.mu.Unlock()
+	if starting { // Root does not have that attempt's bundle yet. The leader asks again.
+		return executor.Holdings{}, api.Busy("it is starting an attempt", "")
+	}
 	return s.runner.Holdings(ctx, s.node.View().FleetID())
 }
 

@@ -61,7 +61,7 @@ type Facts struct {
 	StaleEpoch map[string]bool
 	// Clones has the ids whose key several running machines use. Those machines get no attempts.
 	Clones map[string]bool
-	// Unheard has the ids of the machines that have not answered since a recovery. Their results may be outdated.
+	// Unheard has the ids of the machines whose results are from before a recovery, and not confirmed since.
 	Unheard map[string]bool
 	// Sites lists the sites whose downloads have waited for LongDownload or longer.
 	// A site is the machines that share one network link to the voters, such as a branch office.

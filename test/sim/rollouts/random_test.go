@@ -40,6 +40,8 @@ type scenario struct {
 	lacksHelper *host           // a voter that was started without it; may be nil
 	answerUntil time.Time       // when an unusual answer ends; zero if there is none
 
+	recoveries recoveries
+
 	named      int      // counts the changes, to name them
 	apply      *command // the latest "pacectl apply"
 	noCommands bool     // any change would also undo drift, and so hide a missing repair
@@ -101,6 +103,9 @@ func newScenario(base *sim.Sim, seed uint64) *scenario {
 	}
 	if seed%3 != 0 {
 		s.installHelper()
+	}
+	if seed%5 >= 2 {
+		s.recoveries = recoveries{left: 2, lostPushes: map[int64]bool{}}
 	}
 	s.view = s.leader().View()
 	s.onScript = s.watchScript
@@ -176,6 +181,7 @@ func (s *scenario) invite() {
 	if err != nil {
 		return
 	}
+	s.recoveries.backup = nil // It lacks the new host.
 	h := s.boot(joinWith(invite.Invite))
 	s.Must(executor.Locate(h.Dir).ExpectLabels(s.leader().FleetID(), labels))
 	s.trust(h).slowDown(oneOf(s, applyTime, applyTime, applyTime, time.Minute))
@@ -186,6 +192,7 @@ func (s *scenario) invite() {
 func (s *scenario) runRandomSteps() {
 	for range 2 + s.random.IntN(6) {
 		s.wait(time.Duration(s.random.Int64N(int64(oneOf(s, time.Second, 20*time.Second)))))
+		s.backUpOrLoseVoters()
 
 		h := oneOf(s, s.hosts...)
 		s.locked(func() {

@@ -96,7 +96,7 @@ func TestRestoreOfACurrentBackupNamesNothing(t *testing.T) {
 	})
 }
 
-// Every machine is up to date here, and yet two of them have different values.
+// alder is up to date here, and yet birch has another value.
 func TestTwoValuesOfASecretAreNeverOK(t *testing.T) {
 	runWithSecrets(t, 1, 1, func(s *safe) {
 		alder, birch := s.hosts[0], s.hosts[1]
@@ -113,9 +113,10 @@ func TestTwoValuesOfASecretAreNeverOK(t *testing.T) {
 
 		s.Must(birch.Follow(alder.Machine, alder.Endpoint()))
 		s.wantNewer(0, "secret password ("+birch.Name+")")
-		s.wantState(plan.UpToDate, s.hosts...)
-		s.wantVerdict(alder, api.Warning, "secret password")
-		s.wantVerdict(birch, api.Warning, "secret password")
+		s.wantState(plan.UpToDate, alder)
+		s.Contains(s.wantState(plan.Blocked, birch), "secret set password")
+		s.wantVerdict(alder, api.Critical, "secret password")
+		s.wantVerdict(birch, api.Critical, "secret password")
 	})
 }
 

@@ -199,7 +199,11 @@ func (s *scenario) checkScripts() {
 }
 
 // checkRefusals checks that root has never had to refuse a bundle or a secret.
+// After a recovery, it must refuse what is older than the data that the fleet has lost.
 func (s *scenario) checkRefusals() {
+	if s.view.Recovered() {
+		return
+	}
 	for _, reason := range []string{
 		executor.ErrNotSelected.Error(), executor.ErrOlder.Error(), executor.ErrCannotAdopt.Error(),
 		"has accepted other labels", "already had a newer value",
@@ -260,6 +264,9 @@ func (s *scenario) observe() {
 
 		old, _ := before.Member(h.ID())
 		m, _ := s.view.Member(h.ID())
+		if m.Deployment.State.Failed() && !old.Deployment.State.Failed() && state.Status.Phase != executor.Failed {
+			s.Fatalf("%s has not failed, but is shown with %q", h.Name, m.Deployment.Error)
+		}
 		gotFirstPush := before.Rollout().NewestFor(&old) == nil && s.view.Rollout().NewestFor(&m) != nil
 		if gotFirstPush || !maps.Equal(m.Labels, old.Labels) { // A verdict from just before says nothing about it.
 			s.relabelled[h] = time.Now()
@@ -317,6 +324,7 @@ func (s *scenario) checkStatus() {
 		return
 	}
 	current := leader.API().Rollout.Plan(s.view)
+	s.checkLostPushes()
 
 	for _, h := range s.hosts {
 		m := leader.Entry(h.Machine)
@@ -326,7 +334,8 @@ func (s *scenario) checkStatus() {
 
 		deployment := &m.Deployment
 		halfReverted := deployment.Serial == 0 && deployment.Attempt != 0
-		between := deployment.State.Open() || deployment.RebootDue || halfReverted
+		mayBeOutdated := s.view.Recovery().Predates(deployment.Attempt) // checkTarget still holds.
+		between := deployment.State.Open() || deployment.RebootDue || halfReverted || mayBeOutdated
 		push := r.Push(deployment.Push) // A limited key may use the same serial as another key.
 		if push == nil || push.Serial != deployment.Serial {
 			push = cmp.Or(r.PushOf(deployment.Serial, ""), &fleet.Push{})
@@ -369,8 +378,14 @@ func (s *scenario) checkTarget(h *host, m *fleet.Member) {
 	s.locked(func() { r = *s.record(h) })
 	bundle, secrets := s.view.Rollout().NewestFor(m).Origin.Message, s.secretsFor(m)
 
+	// A host keeps the labels and secrets that a recovery has lost. The status must then name newer data.
+	newer, complete := s.newerData()
+	keepsNewer := !complete || slices.ContainsFunc(newer, func(n api.NewerData) bool { return n.Kind != api.NewerPush })
+	hasInputs := func(t *trial) bool {
+		return keepsNewer || (maps.Equal(t.labels, m.Labels) && maps.Equal(t.secrets, secrets))
+	}
+
 	// A repair runs the same again, and check may pass although it has failed.
-	hasInputs := func(t *trial) bool { return maps.Equal(t.labels, m.Labels) && maps.Equal(t.secrets, secrets) }
 	if r.failing || r.good.bundle != bundle || h.installed() != bundle || !hasInputs(r.good) || !hasInputs(r.last) {
 		s.Fatalf("%s is shown as up to date with %s, %v and %v. It has %s, has succeeded with %v, and has tried %v",
 			h.Name, bundle, m.Labels, secrets, h.installed(), r.good.changes, r.last.changes)
@@ -393,6 +408,9 @@ func (s *scenario) settle() {
 			return false
 		}
 		if fix = s.replaceBadChange(); fix != nil {
+			return false
+		}
+		if fix = s.giveNewerData(); fix != nil {
 			return false
 		}
 

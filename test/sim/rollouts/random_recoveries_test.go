@@ -1,0 +1,214 @@
+package rollouts
+
+import (
+	"maps"
+	"os"
+	"slices"
+	"time"
+
+	"pace-node/internal/api"
+	"pace-node/internal/config"
+	"pace-node/internal/executor"
+	"pace-node/internal/fleet"
+	"pace-node/internal/statedir"
+)
+
+// This file lets a scenario lose its voters, at any moment of an attempt. It also has the rules for what follows.
+
+// recoveries is what a scenario remembers about backups and lost voters.
+type recoveries struct {
+	left       int              // how often the voters may still be lost
+	backup     *statedir.Backup // nil if there is none, or a host has been invited since
+	backupOf   *host
+	lostPushes map[int64]bool // the serials of the pushes that a recovery has lost
+}
+
+// backUpOrLoseVoters does one of the two, both, or nothing.
+func (s *scenario) backUpOrLoseVoters() {
+	if s.recoveries.left == 0 || s.view.Len() < len(s.hosts) { // A recovery would end the invites of the others.
+		return
+	}
+
+	if s.recoveries.backup == nil || s.random.IntN(5) == 0 {
+		s.backUp()
+	}
+	// Prefer the moments at which an attempt is under way.
+	isBusy := func(h *host) bool { return s.attempts[h].Phase.Running() }
+	odds := 12
+	if slices.ContainsFunc(s.hosts, isBusy) {
+		odds = 3
+	}
+	if s.random.IntN(odds) == 0 {
+		s.loseVoters()
+	}
+}
+
+func (s *scenario) backUp() {
+	leader := s.leader()
+	if _, faulty := s.faults[leader]; faulty || !leader.Running() || leader.View().Len() < len(s.hosts) {
+		return
+	}
+	if backup, complete := leader.TryBackup(); complete {
+		s.note("back up", leader.Name, "at the revision", leader.View().Revision())
+		s.recoveries.backup = backup
+		s.recoveries.backupOf = leader
+	}
+}
+
+// loseVoters cuts the voters' power. A person then restores the backup, or recovers on a voter that has survived.
+// The person confirms that voter, and resumes the rollout, perhaps without a look at the newer data.
+// The other voters return later, and become learners.
+func (s *scenario) loseVoters() {
+	voter := oneOf(s, s.voters...)
+	_, faulty := s.faults[voter]
+	survives := len(s.voters) > 1 && !faulty && voter.Running() && s.random.IntN(2) == 0
+	if !survives {
+		voter = s.recoveries.backupOf
+	}
+	if !survives && s.recoveries.backup == nil {
+		return
+	}
+	s.note("the voters are lost;", voter.Name, "survives:", survives)
+	s.checkRefusals()
+	s.recoveries.left--
+
+	// The commands lose their logins, and never get an answer.
+	s.commands = nil
+	s.apply = nil
+
+	lost := slices.DeleteFunc(slices.Clone(s.voters), func(h *host) bool { return h == voter })
+	for _, h := range lost {
+		s.switchOff(h)
+	}
+	s.voters = []*host{voter}
+	at := slices.Index(s.hosts, voter)
+	s.hosts[0], s.hosts[at] = s.hosts[at], s.hosts[0] // The voters come first.
+
+	if survives {
+		s.until(2*patience, func() bool { return voter.Running() && voter.Recover() == nil })
+	} else {
+		s.switchOff(voter)
+		s.wait(oneOf[time.Duration](s, 0, 0, 5, 40) * time.Second)
+		s.restoreOn(voter)
+	}
+	s.adoptStateOf(voter)
+	s.confirm(voter)
+
+	for i, h := range lost { // One at a time, because two of them would elect a leader.
+		away := time.Duration(i)*time.Minute + oneOf[time.Duration](s, 1, 30)*time.Second
+		s.faults[h] = fault{until: time.Now().Add(away), end: func() { h.bootAt = time.Now() }}
+	}
+	if s.random.IntN(2) == 0 {
+		if fix := s.giveNewerData(); fix != nil {
+			s.until(patience, fix.hasExited)
+		}
+	}
+
+	// The fleet may have lost a canary's failure. So a bad change may break one more host.
+	s.locked(func() { clear(s.broken) })
+	s.until(2*patience, func() bool { return voter.Running() && voter.Resume() == nil })
+}
+
+// switchOff replaces any fault of a host with a power cut that does not end by itself.
+func (s *scenario) switchOff(h *host) {
+	if f, faulty := s.faults[h]; faulty {
+		delete(s.faults, h)
+		f.end()
+	}
+	if h.Running() {
+		s.cutPower(h)
+	}
+	s.locked(func() { h.bootAt = time.Time{} })
+	s.victims[h]++
+}
+
+// restoreOn gives a host a new disk, and restores the backup there.
+func (s *scenario) restoreOn(h *host) {
+	s.Must(os.RemoveAll(h.Dir))
+	s.locked(func() {
+		h.has = change{}
+		h.flushed = change{}
+		h.drifted = false
+		delete(s.records, h)
+		delete(s.heldUntil, h)
+	})
+	s.Must(h.Restore(s.recoveries.backup))
+	s.trust(h).powerOn()
+}
+
+// adoptStateOf makes the rules go back to the state of a recovered voter.
+func (s *scenario) adoptStateOf(voter *host) {
+	s.Soon(voter.Leads)
+	s.view = voter.View()
+	maps.DeleteFunc(s.releases, func(number int, push fleet.Push) bool {
+		isLost := s.view.Rollout() == nil || number > s.view.Rollout().Newest().Number
+		if isLost {
+			s.recoveries.lostPushes[push.Serial] = true
+		}
+		return isLost
+	})
+	for _, h := range s.hosts {
+		s.troubled[h] = time.Now()
+	}
+	if s.recoveries.backupOf != voter { // Keep it only to restore it on the same host again.
+		s.recoveries.backup = nil
+	}
+}
+
+// confirm repeats "pacectl recover --confirm" until all connected hosts follow. The voter may reboot meanwhile.
+func (s *scenario) confirm(voter *host) {
+	s.until(2*patience, func() bool {
+		c := s.startConfirm(voter)
+		s.until(patience, c.hasExited)
+		s.note("the confirmation exits with", c.status, c.stdout.String(), c.stderr.String())
+		return c.status == 0 || c.status == config.ExitDeferred
+	})
+}
+
+// newerData returns what the leader names as newer than the fleet's state, and whether all hosts have reported.
+func (s *scenario) newerData() (newer []api.NewerData, complete bool) {
+	status := s.leader().API().Rollout.DescribeRecovery(s.view)
+	if status == nil {
+		return nil, !s.view.Recovered()
+	}
+	return status.Newer, status.Unreported == 0 && status.More == 0
+}
+
+// giveNewerData runs the command that the status suggests for the first newer data. It returns nil if there is none.
+func (s *scenario) giveNewerData() *command {
+	newer, _ := s.newerData()
+	if len(newer) == 0 {
+		return nil
+	}
+
+	s.note("a person gives the fleet", newer[0])
+	switch item := newer[0]; item.Kind {
+	case api.NewerSecret:
+		return s.setSecret(item.Name, s.name("value"), s.selector())
+	case api.NewerLabel:
+		h := s.hosts[slices.IndexFunc(s.hosts, func(h *host) bool { return s.view.NameOf(h.ID()) == item.Example })]
+		m, _ := s.view.Member(h.ID())
+		return s.setLabel(item.Name, m.Labels[item.Name], m.ID)
+	}
+	return s.pushWith(s.goodChange(), nil, 0)
+}
+
+// checkLostPushes checks that the leader names a lost push while a host has it, or is applying it.
+func (s *scenario) checkLostPushes() {
+	newer, complete := s.newerData()
+	if !complete || slices.ContainsFunc(newer, func(n api.NewerData) bool { return n.Kind == api.NewerPush }) {
+		return
+	}
+
+	for _, h := range s.hosts {
+		status := s.attempts[h]
+		if !s.recoveries.lostPushes[status.Serial] || status.BeforeApply || status.Phase == executor.Failed {
+			continue
+		}
+		m, _ := s.view.Member(h.ID())
+		target := s.view.Rollout().NewestFor(&m)
+		if target != nil && target.Serial < status.Serial && s.view.Recovery().Predates(target.Revision) {
+			s.Fatalf("%s has the lost push #%d, which is not named as newer data", h.Name, status.Push)
+		}
+	}
+}

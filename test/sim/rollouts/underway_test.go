@@ -1,0 +1,138 @@
+package rollouts
+
+import (
+	"testing"
+	"time"
+
+	"pace-node/internal/api"
+	"pace-node/internal/cli"
+	"pace-node/internal/config"
+	"pace-node/internal/schedule/plan"
+	"pace-node/test/sim"
+)
+
+// These tests lose the voter while an attempt is under way.
+
+// startConfirm starts "pacectl recover --confirm" with the key of a voter, on that voter.
+func (s *site) startConfirm(voter *host) *command {
+	return s.startCommand(voter, cli.Env{}, "recover", "--yes", "--force", "--key="+s.key.File,
+		"--confirm="+voter.Key().String(), "--fleet-id="+s.hosts[0].FleetID())
+}
+
+func TestLostPushThatIsUnderWayIsNamed(t *testing.T) {
+	for name, lost := range map[string]change{
+		"it succeeds":        {name: "lost"},
+		"it fails":           {name: "lost", apply: fails},
+		"it waits to reboot": {name: "lost", reboots: true},
+	} {
+		sim.Sub(t, name, func(base *sim.Sim) {
+			s := newSite(base, 1, 1)
+			alder, birch := s.hosts[0], s.hosts[1]
+			s.rollOut(v1)
+			backup := alder.Backup()
+
+			birch.slowDown(time.Minute)
+			s.setBlocker(atTheScreen, birch)
+			s.push(lost)
+			s.waitForStart("lost", 1)
+			s.restore(backup, birch)
+			s.always = func() {
+				if s.status(birch).Configuration == plan.UpToDate {
+					s.Fatal("birch is shown as up to date with the old push")
+				}
+			}
+			s.resume()
+			s.wait(3 * time.Minute)
+			s.wantNewer(0, "push #2 ("+birch.Name+")")
+
+			s.always = func() {}
+			s.setBlocker("", birch)
+			s.rollOut(v2)
+			s.wantNewer(0, "")
+		})
+	}
+}
+
+func TestAttemptThatIsOpenDuringARecoveryCounts(t *testing.T) {
+	run(t, 1, 1, func(s *site) {
+		alder, birch := s.hosts[0], s.hosts[1]
+		birch.slowDown(time.Minute)
+		s.push(v1)
+		s.waitForStart("v1", 1)
+		s.wait(5 * time.Second)
+		backup := alder.Backup()
+
+		s.restore(backup, birch)
+		s.wantState(plan.UpToDate, birch)
+		s.resume()
+		s.wantProgress(plan.Done)
+		s.wantRuns("v1", 2)
+	})
+}
+
+// The backup has birch's attempt as open. But birch has finished it, and remembers only a later one.
+func TestAttemptWhoseResultARecoveryHasLostIsNoFailure(t *testing.T) {
+	run(t, 1, 1, func(s *site) {
+		alder, birch := s.hosts[0], s.hosts[1]
+		birch.slowDown(10 * time.Second)
+		s.push(v1)
+		s.waitForStart("v1", 1)
+		s.wait(5 * time.Second)
+		backup := alder.Backup()
+		s.wantState(plan.UpToDate, s.hosts...)
+		s.reapply(birch)
+		s.wantRuns("v1", 3)
+
+		s.restore(backup, birch)
+		s.wait(time.Minute)
+		s.Equal(s.status(birch).Configuration, plan.Outdated)
+		s.resume()
+		s.wantState(plan.UpToDate, s.hosts...)
+	})
+}
+
+// birch returns only after the rollout was resumed. It must not get the removed secret back.
+func TestRestoreNamesARemovedSecretBesideALostPush(t *testing.T) {
+	runWithSecrets(t, 1, 1, func(s *safe) {
+		alder, birch := s.hosts[0], s.hosts[1]
+		s.set(first, "all")
+		s.wantState(plan.UpToDate, s.hosts...)
+		backup := alder.Backup()
+		s.Must(alder.Do(api.RemoveSecret.With(api.SecretRef{Name: "password"})))
+		s.rollOut(v2)
+
+		s.restore(backup)
+		s.resume()
+		s.wantState(plan.UpToDate, alder)
+		s.Must(birch.Follow(alder.Machine, alder.Endpoint()))
+		s.wantState(plan.Blocked, birch)
+		s.wantNewer(0, "push #2 ("+birch.Name+"), secret password")
+	})
+}
+
+// Both copies are restored before the first is confirmed. So the second follows the first, and then takes over.
+func TestSecondVoterFromOneBackupGetsItsLabels(t *testing.T) {
+	runWithSecrets(t, 1, 1, func(s *safe) {
+		alder := s.hosts[0]
+		s.assign(alder, "server")
+		s.wantState(plan.UpToDate, s.hosts...)
+		backup := alder.Backup()
+		s.restore(backup)
+
+		spare := s.boot()
+		spare.Stop()
+		s.Must(spare.Restore(backup))
+		s.Soon(s.trust(spare).Start().Leads)
+		s.wait(5 * time.Second)
+
+		s.until(patience, s.startConfirm(alder).hasExited)
+		s.until(patience, func() bool { return !spare.Leads() })
+		s.Contains(s.wantExit(s.startConfirm(spare), config.ExitDeferred), "role=server") // alder asks to join.
+
+		s.hosts[0], s.hosts[2] = spare, alder // The voter comes first.
+		s.resume()
+		s.push(change{name: "again", apply: s.read})
+		s.wantState(plan.UpToDate, spare)
+		s.wantRole(spare, "server")
+	})
+}
