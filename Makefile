@@ -9,12 +9,13 @@ export CGO_ENABLED ?= 0
 export GOARM ?= 6
 # With the same flags everywhere, build, vet, lint and test share their compiled packages.
 export GOFLAGS += -trimpath
-VERSION      ?= $(shell git describe --tags --always --dirty 2>/dev/null | sed 's/^v//' || echo 0.0.0)
+VERSION      ?= $(or $(shell git describe --tags --always --dirty 2>/dev/null | sed 's/^v//'),0.0.0)
 LDFLAGS      := -s -w -X pace-node/internal/version.Version=$(VERSION)
-PLATFORMS    := linux-amd64 linux-arm64 linux-arm windows-amd64 windows-arm64 darwin-amd64 darwin-arm64
+LINUX        := linux-amd64 linux-arm64 linux-arm
+PLATFORMS    := $(LINUX) windows-amd64 windows-arm64 darwin-amd64 darwin-arm64
 LINT         := $(CURDIR)/build/tools/golangci-lint
 
-.PHONY: help build $(PLATFORMS) test repeat race race-all cover lint vet e2e test-arm page bench-page screenshots demo demo-check bench sim fuzz figures figures-check freeze docs clean vuln packages reproducible deb rpm msi pkg pacectl release rename-module acceptance lint-packages test-packages
+.PHONY: help install uninstall build $(PLATFORMS) test repeat race race-all cover lint vet e2e test-arm page bench-page screenshots demo demo-check bench sim fuzz figures figures-check freeze docs clean vuln packages reproducible deb rpm msi pkg pacectl release rename-module acceptance lint-packages test-packages
 
 help: ## list the targets
 	@grep -hE '^[a-z][a-z0-9-]*:.*## ' $(MAKEFILE_LIST) | sort | awk 'BEGIN {FS = ":.*## "}; {printf "  make %-15s %s\n", $$1, $$2}'
@@ -23,6 +24,24 @@ build/pace-node: $(shell find cmd internal platform -name '*.go' ! -name '*_test
 	@mkdir -p build
 	go build -ldflags '$(LDFLAGS)' -o $@ ./cmd/pace-node
 	@ln -sf pace-node build/pacectl
+
+# "pacectl init" finds the Linux programs in ../lib/pace-node, seen from pacectl's own folder.
+# Use only what macOS has too: GNU make 3.81, and an install without -D.
+PREFIX ?= $(HOME)/.local
+# zsh leaves the ~ in PREFIX=~/tools as it is.
+prefix  = $(PREFIX:~/%=$(HOME)/%)
+install: build/pace-node $(LINUX) ## install pacectl, and the Linux programs that it sends to machines, into PREFIX (~/.local)
+	@mkdir -p "$(prefix)/bin" $(foreach platform,$(LINUX),"$(prefix)/lib/pace-node/$(platform)")
+	@for platform in $(LINUX); do \
+		install -m 755 build/$$platform/pace-node "$(prefix)/lib/pace-node/$$platform/" || exit; done
+	@install -m 755 build/pace-node "$(prefix)/bin/pacectl"
+	@echo "Installed $(prefix)/bin/pacectl. To set up a fleet, run: pacectl init HOST..."
+	@[ "$$(command -v pacectl)" -ef "$(prefix)/bin/pacectl" ] || { \
+		echo "But your PATH does not lead to that pacectl. First run this line, and add it to your shell's profile:"; \
+		echo "  export PATH=\"$$(cd "$(prefix)/bin" && pwd):\$$PATH\""; }
+
+uninstall: ## remove what make install has installed; your keys and fleets stay
+	rm -rf "$(prefix)/bin/pacectl" "$(prefix)/lib/pace-node"
 
 # A simulated next version with one more state change and one more field, for testing rolling upgrades.
 build/pace-node-next: build/pace-node
@@ -209,7 +228,7 @@ pkg: darwin-amd64 darwin-arm64 ## build the macOS package into dist/
 	$(CHECKSUMS)
 
 PACECTL_PLATFORMS := $(filter $(SYSTEM)%,$(PLATFORMS))
-pacectl: $(PACECTL_PLATFORMS) ## build archives with only pacectl into dist/; SYSTEM=linux selects one system
+pacectl: $(PACECTL_PLATFORMS) $(LINUX) ## build archives for workstations into dist/; SYSTEM=linux selects one system
 	cd installer && go run ./cmd/mkpacectl -out '$(abspath $(DIST))' -version '$(VERSION)' $(PACECTL_PLATFORMS)
 	$(CHECKSUMS)
 

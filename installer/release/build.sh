@@ -58,7 +58,7 @@ cat >"$out/notes.md" <<NOTES
 $table
 
 A package installs and starts the service. For your workstation, unpack a \`pacectl_*\` archive instead.
-Keep the name \`pacectl\`: under any other name, the program starts a node.
+Keep its folders \`bin\` and \`lib\` together, and keep the name \`pacectl\`: under any other name, the program starts a node.
 To verify a download, run \`sha256sum --check --ignore-missing SHA256SUMS\`.
 
 ## Changes

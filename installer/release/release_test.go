@@ -1,6 +1,7 @@
 //go:build linux
 
-// Package release tests the scripts in this folder. To stay fast, the tests never compile the program.
+// Package release tests the scripts in this folder, and "make install".
+// To stay fast, the tests never compile the program.
 package release
 
 import (
@@ -94,6 +95,34 @@ func TestOnlyAPreviewMayFailToBuild(t *testing.T) {
 			t.Errorf("%s succeeded:\n%s", command, output)
 		}
 	}
+}
+
+// stubGo stands in for "go build". The program that it writes holds the platform that it was built for.
+const stubGo = `#!/bin/sh
+while [ "$1" != -o ]; do shift; done
+echo "${GOOS:-this}-${GOARCH:-machine}" >"$2"
+`
+
+func TestMakeInstall(t *testing.T) {
+	f := folder{t, t.TempDir()}
+	f.write("go", stubGo)
+	f.run(`chmod +x go && touch go.mod go.sum && cp "$SCRIPTS/../../Makefile" .`)
+	const (
+		user      = `unset GOOS GOARCH PREFIX; export HOME="$PWD/my home" PATH="$PWD:$PATH"; `
+		installed = `cd "my home" && find . -type f -perm 755 -exec grep -H . {} + | LC_ALL=C sort`
+	)
+
+	// It prints a line that puts pacectl into PATH. After that line, it no longer does.
+	f.run(user + `eval "$(make install | grep 'export PATH')"; command -v pacectl | grep "^$HOME"`)
+	f.expect(user+`PATH=$HOME/.local/bin:$PATH make install | sed -n /PATH/p`, "")
+	f.expect(installed, `./.local/bin/pacectl:this-machine
+./.local/lib/pace-node/linux-amd64/pace-node:linux-amd64
+./.local/lib/pace-node/linux-arm/pace-node:linux-arm
+./.local/lib/pace-node/linux-arm64/pace-node:linux-arm64`)
+
+	f.run(user + `make install 'PREFIX=~/tools' && test -x "$HOME/tools/bin/pacectl"`)
+	f.run(user + `make uninstall && make uninstall 'PREFIX=~/tools'`)
+	f.expect(installed, "")
 }
 
 func TestRenameModule(t *testing.T) {

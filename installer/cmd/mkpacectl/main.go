@@ -2,6 +2,7 @@
 //
 // The program acts as pacectl only under that name, and starts a node under any other.
 // So it is published in an archive, which keeps the name and also holds the licenses.
+// An archive has the layout of "make install": bin/pacectl, and in lib/pace-node the programs for "pacectl init".
 package main
 
 import (
@@ -51,11 +52,7 @@ func run(root, out, version, platform string) error {
 		suffix, format, pack = ".exe", "zip", packZip
 	}
 
-	program, err := os.ReadFile(filepath.Join(root, "build", platform, "pace-node"+suffix))
-	if err != nil {
-		return err
-	}
-	licenses, err := source.Licenses(root, goos)
+	files, err := contents(root, platform, suffix)
 	if err != nil {
 		return err
 	}
@@ -64,7 +61,7 @@ func run(root, out, version, platform string) error {
 		return err
 	}
 
-	archive, err := pack(when, file{"pacectl" + suffix, 0o755, program}, file{"LICENSE.txt", 0o644, licenses})
+	archive, err := pack(when, files...)
 	if err != nil {
 		return err
 	}
@@ -74,6 +71,30 @@ func run(root, out, version, platform string) error {
 	name := fmt.Sprintf("pacectl_%s_%s_%s.%s", version, goos, arch, format)
 	fmt.Printf("%9d %s\n", len(archive), name)
 	return os.WriteFile(filepath.Join(out, name), archive, 0o644)
+}
+
+// contents returns the files of one platform's archive. suffix ends the name of a program there.
+func contents(root, platform, suffix string) ([]file, error) {
+	program, err := os.ReadFile(filepath.Join(root, "build", platform, "pace-node"+suffix))
+	if err != nil {
+		return nil, err
+	}
+	goos, _, _ := strings.Cut(platform, "-")
+	licenses, err := source.Licenses(root, goos)
+	if err != nil {
+		return nil, err
+	}
+	files := []file{{"bin/pacectl" + suffix, 0o755, program}, {"LICENSE.txt", 0o644, licenses}}
+
+	for _, linux := range []string{"linux-amd64", "linux-arm64", "linux-arm"} {
+		program, err := os.ReadFile(filepath.Join(root, "build", linux, "pace-node"))
+		if err != nil {
+			return nil, err
+		}
+		files = append(files, file{"lib/pace-node/" + linux + "/pace-node", 0o755, program})
+	}
+	linuxLicenses, err := source.Licenses(root, "linux")
+	return append(files, file{"lib/pace-node/LICENSE.txt", 0o644, linuxLicenses}), err
 }
 
 func packTar(when time.Time, files ...file) ([]byte, error) {
