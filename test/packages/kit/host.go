@@ -202,6 +202,21 @@ func (h *Host) Install(version string, settings ...string) {
 	h.Run(strings.Join(settings, " ") + " dpkg -i " + h.Package(version, "deb"))
 }
 
+// Program copies the bare program of a version to the host, and returns its path there.
+func (h *Host) Program(version string) string {
+	h.t.Helper()
+	folder := "/root/unpacked-" + version
+	h.Run("dpkg-deb -x " + h.Package(version, "deb") + " " + folder)
+	return folder + "/usr/bin/pace-node"
+}
+
+// InstallBare installs a version without a package, as pacectl init does, with settings in the environment.
+func (h *Host) InstallBare(version string, settings ...string) {
+	h.t.Helper()
+	h.Run("install "+h.Program(version)+" /usr/bin/", "ln -s pace-node /usr/bin/pacectl",
+		strings.Join(settings, " ")+" pace-node --install-service --discovery-reply-port=6682")
+}
+
 // ServiceIs checks the output of systemctl's is-enabled and is-active.
 func (h *Host) ServiceIs(enabled, active string) {
 	h.t.Helper()

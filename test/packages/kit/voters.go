@@ -15,13 +15,10 @@ func BootVoters(t *testing.T) []*Host { return BootFleet(t, Old, 3, 0) }
 // BootFleet starts a fleet whose voters come first. The first one can push /root/site to all machines.
 func BootFleet(t *testing.T, version string, voters, learners int) []*Host {
 	hosts := BootLAN(t, voters+learners)
-	first, key := hosts[0], bundletest.NewKey(t).File
-	first.Found(version)
-	first.Trust(key)
-	first.Copy(key, "/root/ops")
-	first.Run("mkdir /root/site")
+	first := hosts[0]
+	first.FoundFleet(version)
 	for _, h := range hosts[1:] {
-		h.Install(version, first.Run("pacectl invite --key=/srv/ops.pub 2>/dev/null").Output)
+		h.Install(version, first.Invite())
 		h.Await("mode", "learner")
 	}
 	for _, h := range hosts[1:voters] {
@@ -32,6 +29,18 @@ func BootFleet(t *testing.T, version string, voters, learners int) []*Host {
 	}
 	return hosts
 }
+
+// FoundFleet makes the host a fleet of one that can push /root/site.
+func (h *Host) FoundFleet(version string) {
+	key := bundletest.NewKey(h.t).File
+	h.Found(version)
+	h.Trust(key)
+	h.Copy(key, "/root/ops")
+	h.Run("mkdir /root/site")
+}
+
+// Invite returns the setting PACE_JOIN for the fleet of FoundFleet.
+func (h *Host) Invite() string { return h.Run("pacectl invite --key=/srv/ops.pub 2>/dev/null").Output }
 
 // AwaitMachines waits until a host lists count machines whose field has a value.
 func (h *Host) AwaitMachines(count int, field, value string) {

@@ -8,14 +8,22 @@ import (
 	"pace-node/test/packages/kit"
 )
 
-const rollback = "pacectl rollback --key=/root/ops --soak=0 --yes"
+const (
+	rollback    = "pacectl rollback --key=/root/ops --soak=0 --yes"
+	bareProgram = "/root/site/linux-amd64/pace-node"
+)
 
 // site is a voter and its canary. The voter pushes docs/examples/upgrade.
 type site struct{ voter, canary *kit.Host }
 
-func newSite(t *testing.T) site {
-	hosts := kit.BootFleet(t, kit.Old, 1, 1)
+// newSite gives the voter the deb, and sets up the canary with install.
+func newSite(t *testing.T, install func(h *kit.Host, version string, settings ...string)) site {
+	hosts := kit.BootLAN(t, 2)
 	s := site{voter: hosts[0], canary: hosts[1]}
+	s.voter.FoundFleet(kit.Old)
+	install(s.canary, kit.Old, s.voter.Invite())
+	s.canary.Await("mode", "learner")
+
 	s.voter.WriteScript("apply", "true") // The fleet's bundle has no package to go back to.
 	s.voter.Run(kit.PushSite, "rm -r /root/site")
 	s.voter.Copy(kit.Root+"docs/examples/upgrade", "/root/site")
@@ -25,6 +33,12 @@ func newSite(t *testing.T) site {
 func (s site) push(deb, flags string) kit.Result {
 	s.voter.Run("cp " + deb + " /root/site/pace-node_1_amd64.deb")
 	return s.voter.Try(kit.PushSite + " " + flags)
+}
+
+// pushBothForms pushes a version as a deb and as a bare program.
+func (s site) pushBothForms(version string) kit.Result {
+	s.voter.Run("install -D " + s.voter.Program(version) + " " + bareProgram)
+	return s.push(s.voter.Package(version, "deb"), "")
 }
 
 // faultyPackage returns a deb whose program is this shell script. The working program is in $good.
@@ -45,7 +59,7 @@ func (s site) wantVersion(version string) {
 }
 
 func TestExampleUndoesABadVersionOnItsCanary(t *testing.T) {
-	s := newSite(t)
+	s := newSite(t, (*kit.Host).Install)
 	const crashesLater = `[ $# != 0 ] || (sleep 4; kill -KILL $$) &
 exec $good "$@"`
 	for _, script := range []string{"exit 1", "exit 78", crashesLater} {
@@ -58,14 +72,16 @@ exec $good "$@"`
 	s.wantVersion(kit.New)
 }
 
+// The canary is a bare install, and the voter has the deb.
 func TestExampleRollsBack(t *testing.T) {
-	s := newSite(t)
+	s := newSite(t, (*kit.Host).InstallBare)
 	const started = "systemctl show -p InvocationID pace-node"
-	before := s.canary.Run(started).Output
-	s.push(s.voter.Package(kit.Old, "deb"), "").Exits(0)
-	s.canary.Run(started).Prints(before)
+	canaryBefore, voterBefore := s.canary.Run(started).Output, s.voter.Run(started).Output
+	s.pushBothForms(kit.Old).Exits(0)
+	s.canary.Run(started).Prints(canaryBefore)
+	s.voter.Run(started).Prints(voterBefore)
 
-	s.push(s.voter.Package(kit.Next, "deb"), "").Exits(0)
+	s.pushBothForms(kit.Next).Exits(0)
 	s.wantVersion(kit.Next)
 	s.voter.Run(rollback)
 	s.wantVersion(kit.Old)
@@ -77,4 +93,12 @@ func TestExampleRollsBack(t *testing.T) {
 	s.canary.Until(`pacectl status --json | grep -q '"format.next","value":"true"'`)
 	s.voter.Try(rollback).Exits(1)
 	s.wantVersion(kit.Next)
+
+	// A bad version may also write a bad unit.
+	s.voter.Write(bareProgram, "#!/bin/sh", "echo '[Service]' >/etc/systemd/system/pace-node.service",
+		"touch /root/bad-version-ran", "systemctl daemon-reload", "systemctl restart pace-node")
+	s.push(s.voter.Package(kit.Next, "deb"), "--yes").Exits(1)
+	s.wantVersion(kit.Next)
+	s.canary.Run("test -e /root/bad-version-ran", "! dpkg -s pace-node")
+	s.canary.IsConfined()
 }
