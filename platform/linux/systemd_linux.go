@@ -20,6 +20,7 @@ const (
 	bootedDir = "/run/systemd/system" // exists while systemd runs; see sd_booted(3)
 
 	// unitMark is the first line of each unit that --install-service writes. No other unit is changed or removed.
+	// packaging/linux/take-over looks for it too.
 	unitMark = "# Written by pace-node --install-service. To change it, use: systemctl edit\n"
 
 	// moveProgram is the advice for a program file that the service cannot or must not run.

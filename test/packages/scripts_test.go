@@ -47,7 +47,7 @@ esac
 // moved lists the paths that are redirected to the temporary folder.
 var moved = []string{"/etc/default", "/etc/pace-node", "/run/systemd/system", "/var/lib/", "/usr/libexec/pace-node",
 	"/usr/share/debconf", "/usr/bin/pace-node", "/usr/bin/.pace-node", "/etc/systemd/system", "/proc/self/mountinfo",
-	"/usr/bin/pacectl"}
+	"/usr/bin/pacectl", "/usr/share/pace-node"}
 
 // scratch simulates a machine in a temporary folder.
 type scratch struct {
@@ -64,6 +64,8 @@ func newScratch(t *testing.T) *scratch {
 	s.write("usr/share/debconf/confmodule", debconf)
 	s.write("usr/bin/pace-node", program)
 	s.write("usr/libexec/pace-node/store-settings", s.moved(packaged(t, "store-settings")))
+	s.write("usr/libexec/pace-node/take-over", s.moved(packaged(t, "take-over")))
+	s.write("usr/share/pace-node/pace-node.default", packaged(t, "pace-node.default"))
 	s.write("usr/libexec/pace-node/firewall-hint", packaged(t, "firewall-hint"))
 	for _, name := range []string{"firewall-cmd", "ufw", "nft", "iptables"} {
 		s.write("fake/"+name, "#!/bin/sh\nexit 1\n")
@@ -151,7 +153,7 @@ const (
 	enabled      = queried + "; deb-systemd-helper enable pace-node.service"
 	keptDisabled = queried + "; deb-systemd-helper update-state pace-node.service"
 	reload       = "; systemctl --system daemon-reload"
-	start        = "; deb-systemd-invoke start pace-node.service"
+	start        = "; deb-systemd-invoke restart pace-node.service"
 	restart      = "; deb-systemd-invoke try-restart pace-node.service"
 	gone         = "deb-systemd-helper purge pace-node.service; deb-systemd-helper unmask pace-node.service; db_purge"
 )
@@ -227,9 +229,9 @@ func TestScriptsWithEveryArgument(t *testing.T) {
 			"db_set pace-node/fleet-seed a.example b.example:7000; db_input low pace-node/fleet-seed", ""},
 		{"deb/config", "configure", "environment", 0, "", ""},
 
-		{"rpm/post", "1", sysd, 0, preset + "; systemctl start pace-node.service", ""},
+		{"rpm/post", "1", sysd, 0, preset + "; systemctl restart pace-node.service", ""},
 		{"rpm/post", "1", sysd + " preset-disabled", 0, preset, ""},
-		{"rpm/post", "1", sysd + " unstartable", 0, preset + "; systemctl start pace-node.service", "did not start"},
+		{"rpm/post", "1", sysd + " unstartable", 0, preset + "; systemctl restart pace-node.service", "did not start"},
 		{"rpm/post", "1", image, 0, sysusers + "; systemctl --no-reload preset pace-node.service", ""},
 		{"rpm/post", "1", sysd + " refused", 1, "systemd-sysusers pace-node.conf", "PACE_FLEET_SEED is refused"},
 		{"rpm/post", "2", sysd, 0, sysusers + "; systemctl --system daemon-reload", ""},
@@ -265,8 +267,8 @@ func TestScriptsWithEveryArgument(t *testing.T) {
 				case "preset-disabled":
 					s.write("fail/systemctl-is-enabled", "")
 				case "unstartable":
-					for _, f := range []string{"deb-systemd-invoke-start", "deb-systemd-invoke-try-restart",
-						"systemctl-start", "systemctl-try-restart"} {
+					for _, f := range []string{"deb-systemd-invoke-restart", "deb-systemd-invoke-try-restart",
+						"systemctl-restart", "systemctl-try-restart"} {
 						s.write("fail/"+f, "")
 					}
 				case "unstoppable":
@@ -317,6 +319,25 @@ func TestScriptsWithEveryArgument(t *testing.T) {
 				t.Error("state was deleted through a link")
 			}
 		})
+	}
+}
+
+// The package's unit cannot replace a unit that an administrator wrote, or one with another state directory.
+func TestTakeOverRemovesOnlyUnitsThatThePackageReplaces(t *testing.T) {
+	const (
+		unit = "etc/systemd/system/pace-node.service"
+		mark = "# Written by pace-node --install-service. To change it, use: systemctl edit\n"
+	)
+	for before, after := range map[string]string{
+		mark + "[Service]\n":                "",
+		"[Service]\n":                       "[Service]\n",
+		mark + "ReadWritePaths=/srv/pace\n": mark + "ReadWritePaths=/srv/pace\n",
+	} {
+		s := newScratch(t)
+		s.write(unit, before)
+		if status, _, output := s.run("take-over", nil); status != 0 || s.read(unit) != after {
+			t.Errorf("%q became %q; status %d, output %q", before, s.read(unit), status, output)
+		}
 	}
 }
 

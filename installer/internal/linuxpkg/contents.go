@@ -55,7 +55,10 @@ var contents = []row{
 	{packaging, "pace-node.sysusers", "/usr/lib/sysusers.d/pace-node.conf", kindFile, 0o644, ""},
 	{packaging, "firewall-hint", "/usr/libexec/pace-node/firewall-hint", kindFile, 0o755, ""},
 	{packaging, "store-settings", "/usr/libexec/pace-node/store-settings", kindFile, 0o755, ""},
-	{packaging, "pace-node.default", "/etc/default/pace-node", kindConfig, 0o644, ""},
+	{packaging, "take-over", "/usr/libexec/pace-node/take-over", kindFile, 0o755, ""},
+	{packaging, "pace-node.default", "/etc/default/pace-node", kindConfig, 0o644, "rpm"},
+	// The deb's postinst copies this file to /etc/default. dpkg would ask about a settings file that exists already.
+	{packaging, "pace-node.default", "/usr/share/pace-node/pace-node.default", kindFile, 0o644, "deb"},
 	{text, "", "/etc/pace-node", kindDir, 0o755, ""},
 	{packaging, "pace-node.yaml", "/etc/pace-node/pace-node.yaml", kindConfig, 0o644, ""},
 	{packaging, "firewalld/pace-node.xml", "/usr/lib/firewalld/services/pace-node.xml", kindFile, 0o644, ""},

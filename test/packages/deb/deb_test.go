@@ -187,7 +187,7 @@ func TestSettingsAndHelperWrittenBeforeInstall(t *testing.T) {
 	lines := []string{"PACE_FLEET_SEED=10.79.0.44", "PACE_PROVISION_HELPER=/usr/local/bin/helper"}
 	h.Write(settings, lines...)
 	h.Copy(kit.Root+"docs/examples/helper.sh", "/usr/local/bin/helper")
-	h.Run("chmod 755 /usr/local/bin/helper", "dpkg --force-confdef --force-confold -i "+h.Package(kit.New, "deb"))
+	h.Run("chmod 755 /usr/local/bin/helper", "dpkg -i "+h.Package(kit.New, "deb"))
 	h.Run("cat " + settings).Prints(lines...)
 	h.HasSeeds("10.79.0.44:6674")
 

@@ -118,6 +118,14 @@ func (h *Host) IsConfined() {
 		Contains("CapEff:\t0000000000000000", "NoNewPrivs:\t1", "Seccomp:\t2")
 }
 
+// RunsPackagedUnits checks that the package's units are in effect, and that systemd will start the service at boot.
+func (h *Host) RunsPackagedUnits() {
+	h.t.Helper()
+	h.Run("find /etc/systemd/system -name 'pace-node*' '(' -type f -o -xtype l ')' -not -name '*.conf'").Prints()
+	h.Run("systemctl show -p FragmentPath pace-node pace-node-bundle.service pace-node-bundle.socket").Omits("/etc/")
+	h.ServiceIs("enabled", "active")
+}
+
 // Trust makes the host trust a key, and checks that only root can do that.
 func (h *Host) Trust(keyFile string) {
 	h.t.Helper()

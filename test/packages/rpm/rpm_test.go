@@ -49,6 +49,17 @@ func TestRPM(t *testing.T) {
 	h.ServiceIs("disabled", "inactive")
 	h.Run("rpm -e pace-node", "rm -r /etc/systemd/system-preset", "systemctl mask pace-node", "rpm -i "+newer)
 	h.ServiceIs("masked", "inactive")
+
+	t.Log("the package takes over a bare install")
+	h.Run("rpm -e pace-node", "systemctl unmask pace-node", "rm /etc/default/pace-node* "+yaml+"*")
+	h.InstallBare(kit.Old)
+	h.Run("pace-node --install-service --name=bare", "rpm -i "+newer)
+	h.RunsPackagedUnits()
+	h.AwaitNode(node)
+	h.Await("name", "bare")
+	h.Run("rpm -e pace-node")
+	h.Try("find /etc/systemd /etc/default /usr/bin -name 'pace*'; pidof pace-node").
+		Prints("/etc/default/pace-node.rpmsave")
 }
 
 const baseSpec = `Name: base

@@ -116,28 +116,46 @@ func TestCustomNameAndStateDirectory(t *testing.T) {
 		Changes("stopped corp-pace", "stopped pace-node-bundle.socket", "disabled corp-pace", "removed "+unit)
 }
 
-func TestPackagedUnitIsPreferred(t *testing.T) {
-	const unitPath = "systemctl show -p FragmentPath --value pace-node"
-	h := boot(t)
-	h.Run(install + " --name=early")
-	before := h.Node()
-	h.Run("dpkg --force-confold -i " + h.Package(kit.New, "deb"))
-	h.Run(unitPath).Prints(unit)
-	h.Run(install).Changes("removed "+unit, "restarted pace-node")
-	h.AwaitNode(before)
+func TestPackageTakesOverABareInstall(t *testing.T) {
+	const (
+		install   = "pace-node --install-service"
+		uninstall = "pace-node --uninstall-service"
+		// This prints the units in effect, without their comments and the quotes around the program's path.
+		units = `systemctl cat pace-node pace-node-bundle.service pace-node-bundle.socket | grep -v '^#' | tr -d '"'`
+	)
+	h := kit.Boot(t)
+	h.InstallBare(kit.Old)
+	h.Run(install + " --name=early --listen-public=:443")
+	h.Trust(bundletest.NewKey(t).File)
+	node, bareUnits := h.Node(), h.Run(units).Output
+
+	// Without input, a question makes apt fail.
+	h.Run("apt-get install -qy " + h.Package(kit.New, "deb"))
+	h.RunsPackagedUnits()
+	h.Run(units).Prints(bareUnits)
+	node.Version = kit.New
+	h.AwaitNode(node)
+	h.Await("name", "early")
+	h.Run("ss -Hltn | grep :443", "systemctl is-active pace-node-bundle.socket", "dpkg --verify pace-node")
 	h.Run(install).Changes("nothing")
+	h.Run("echo 'fleet_seed: [10.79.0.77]' >>/etc/pace-node/pace-node.yaml", "systemctl restart pace-node")
+	h.HasSeeds("10.79.0.77:6674")
 
 	h.Run("systemctl disable --now pace-node", install+" --name=late").
 		Changes("stored PACE_NAME in "+settings, "enabled pace-node", "started pace-node")
-	h.Run(unitPath).Contains("/lib/systemd/system/pace-node.service")
-	h.ServiceIs("enabled", "active")
+	h.RunsPackagedUnits()
 	h.Try(install + " --service-name=other").Exits(1).Contains("package")
 	h.Try(install + " --state-dir=/srv/x").Exits(1).Contains("package")
 
-	h.Run(uninstall).Changes("stopped pace-node", "disabled pace-node")
+	lowPorts := unit + ".d/low-ports.conf"
+	h.Run(uninstall).
+		Changes("stopped pace-node", "removed "+lowPorts, "stopped pace-node-bundle.socket", "disabled pace-node")
 	h.ServiceIs("disabled", "inactive")
 	h.Run("dpkg -s pace-node", "test -s /var/lib/pace-node/node-key").Contains("Status: install ok installed")
 	h.Try("systemctl mask pace-node", install).Exits(1).Contains("systemctl unmask pace-node.service")
+
+	h.Run("systemctl unmask pace-node", install, "test -e "+lowPorts, "apt-get purge -qy pace-node")
+	h.Try("find /etc /usr /run /var/lib -name '*pace-node*' -o -name pacectl; pidof pace-node").Prints()
 }
 
 // withoutSystemd runs a script in namespaces that hide the running systemd.
