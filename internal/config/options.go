@@ -100,6 +100,7 @@ func declare() (*Config, *options) {
 
 	o := &options{}
 	o.declareNode(c)
+	o.declareEnrollment(c)
 	o.declareProvisioning(&c.Provision)
 	o.declareCommands(c)
 	// The help shows the value that a field had when its option was added.
@@ -128,8 +129,7 @@ func (o *options) declareNode(c *Config) {
 	o.add("proxy=URL", typed(&c.Proxy, proxy.Parse),
 		"reach voters and seeds through http://[USER:PASSWORD@]HOST:PORT", secret, notStored, emptyIsOff)
 
-	o.group("Finding the fleet")
-	o.add("join=INVITE", text(&c.Join, nil), "join with an invite from pacectl invite", secret, notStored)
+	o.group("Discovery and formation")
 	o.add("fleet-seed=HOST[:PORT]", list(&c.FleetSeeds, formation.ParseSeed), "machines to contact first")
 	o.add("fleet-id=ID@KEY,...", text(&c.FleetID, checkPin), "join only this fleet; see pacectl node on a voter")
 	o.add("discovery=[IP]:PORT", text(&c.Discovery, checkDiscovery), `UDP address for beacons; "" is off`, emptyIsOff)
@@ -140,8 +140,23 @@ func (o *options) declareNode(c *Config) {
 	o.add("discovery-loopback", boolean(&c.DiscoveryLoopback), "find only nodes on this machine, for tests")
 }
 
+func (o *options) declareEnrollment(c *Config) {
+	o.group("Enrollment")
+	o.add("join=INVITE", text(&c.Join, nil), "join with an invite from pacectl invite", secret, notStored)
+	// --print-identity also prints the line "cluster-admit ID=HOST:PORT@KEY". That is the value for --cluster-admit,
+	// with which an operator makes this machine a voter.
+	o.oneShot("print-identity", nil,
+		"print this machine's id and key, creating them if needed; its cluster-admit line makes the machine a voter")
+	o.oneShot("enroll-list", nil, "list join requests")
+	o.oneShot("enroll-approve=ID@KEY", checkIDAndKey, "approve a join request; compare the key first")
+	o.oneShot("enroll-auto-approve=TIME|off", checkAutoApprove, "approve every join request, for up to 24h")
+	o.oneShot("cluster-admit=ID=HOST:PORT[@KEY]", checkVoter, "make a machine a voter")
+	o.oneShot("cluster-admit-learner=ID[@KEY]", checkIDMaybeKey, "approve a machine in advance, or demote a voter")
+	o.oneShot("cluster-forget=ID", checkID, "remove a machine and revoke its key permanently")
+}
+
 func (o *options) declareProvisioning(p *ProvisionConfig) {
-	o.group("Provisioning with a helper")
+	o.group("Work queue")
 	o.add("provision-helper=COMMAND", text(&p.Helper, checkCommand),
 		"prints a machine's configuration; runs without a shell", secret)
 	o.add("provision-helper-timeout=TIME", duration(&p.HelperTimeout, 100*time.Millisecond, 10*time.Minute),
@@ -169,21 +184,11 @@ func (o *options) declareCommands(c *Config) {
 		"open the firewall to these (default: Windows all, Linux none)", notInFile)
 
 	o.group("For scripts")
-	// --print-identity also prints the line "cluster-admit ID=HOST:PORT@KEY". That is the value for --cluster-admit,
-	// with which an operator makes this machine a voter.
-	o.oneShot("print-identity", nil,
-		"print this machine's id and key, creating them if needed; its cluster-admit line makes the machine a voter")
 	o.oneShot("print-surfaces", nil, "print the ports and sockets that the node opens")
 	o.oneShot("check-arguments", nil, "only validate flags and PACE_NAME=VALUE arguments")
 	o.oneShot("reset-identity", nil, "archive the identity; the next start creates one")
 	o.add("yes", boolean(&c.Yes), "with --reset-identity: do not ask before deleting a voter's secrets", perCommand)
-	o.oneShot("enroll-list", nil, "list join requests")
-	o.oneShot("enroll-approve=ID@KEY", checkIDAndKey, "approve a join request; compare the key first")
-	o.oneShot("enroll-auto-approve=TIME|off", checkAutoApprove, "approve every join request, for up to 24h")
 	o.oneShot("cluster-status", nil, "print the fleet's machines, settings and warnings")
-	o.oneShot("cluster-admit=ID=HOST:PORT[@KEY]", checkVoter, "make a machine a voter")
-	o.oneShot("cluster-admit-learner=ID[@KEY]", checkIDMaybeKey, "approve a machine in advance, or demote a voter")
-	o.oneShot("cluster-forget=ID", checkID, "remove a machine and revoke its key permanently")
 	// The specification fixes the name --scheduler. The flag only chooses the machine that gets the command.
 	o.add("scheduler=HOST[:PORT]", typed(&c.Scheduler, formation.ParseSeed),
 		"send the command to another machine", perCommand)
