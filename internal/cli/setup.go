@@ -59,7 +59,7 @@ func addCmd(s *session.Session) *cobra.Command {
 
 	cmd.RunE = func(_ *cobra.Command, hosts []string) error {
 		if s.Via.Host == "" && s.Machine.NeverRanNode() {
-			return ui.UsageError("To create one, run: pacectl init HOST... To choose one, run: pacectl use HOST",
+			return ui.UsageError(`Create one with "pacectl init HOST", or choose one with "pacectl use HOST".`,
 				"this computer uses no fleet yet")
 		}
 		return run(hosts)

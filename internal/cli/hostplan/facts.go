@@ -51,7 +51,8 @@ type Node struct {
 	FleetID     string             `json:"fleet"`
 	Established bool               `json:"established"` // it stays in that fleet
 	Learner     bool               `json:"learner"`
-	Pending     bool               `json:"pending"` // it has asked to join another fleet
+	Pending     bool               `json:"pending"`    // it has asked to join another fleet
+	RevokedIn   []string           `json:"revoked_in"` // the fleets that have removed this machine
 }
 
 // Arch returns Go's name for the host's processor, or "" if there is no build for it.

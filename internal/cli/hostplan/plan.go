@@ -91,6 +91,8 @@ func Decide(r Request) (Plan, error) {
 	return plan, nil
 }
 
+const resetIdentity = "sudo systemctl stop pace-node && sudo pace-node --reset-identity"
+
 // checkDistinct refuses two hosts that are one machine, or copies of one disk.
 func checkDistinct(hosts []Host) error {
 	for i, host := range hosts {
@@ -104,8 +106,7 @@ func checkDistinct(hosts []Host) error {
 				return &Refusal{both + "/etc/machine-id",
 					nameOnce + "sudo sh -c 'systemd-id128 new >/etc/machine-id' && sudo reboot"}
 			case !host.Node.Key.IsZero() && host.Node.Key == earlier.Node.Key:
-				return &Refusal{both + "machine key",
-					nameOnce + "sudo systemctl stop pace-node && sudo pace-node --reset-identity"}
+				return &Refusal{both + "machine key", nameOnce + resetIdentity}
 			}
 		}
 	}
@@ -125,7 +126,7 @@ func checkFirst(first Host, key string) error {
 	case first.Node.Established && first.Node.SignerList && !slices.Contains(first.Node.Trusted, key):
 		// A key that only some machines trust directly would bypass the list, and the colleagues who keep it.
 		return &Refusal{first.Name + "'s fleet has a signer list, so init adds no key to it",
-			`Name your key with --key. If it is lost, see "A lost laptop" in docs/install/ssh.md.`}
+			"Name your key with --key. If it is lost, see docs/lost-workstation.md"}
 	}
 	return nil
 }
@@ -148,6 +149,9 @@ func decideAction(host Host, fleetID string) (Action, error) {
 	case !host.Systemd:
 		return Skip, &Refusal{host.Name + " does not run systemd", installByHand}
 
+	case slices.Contains(host.Node.RevokedIn, fleetID):
+		return Skip, &Refusal{host.Name + " was removed from this fleet, and needs a new identity to join again",
+			"Run there: " + resetIdentity}
 	case host.Node.Established && host.Node.FleetID != fleetID:
 		return Skip, &Refusal{host.Name + " is in another fleet, " + display.ShortID(host.Node.FleetID),
 			"To take it out of that fleet, run there: sudo pacectl leave"}

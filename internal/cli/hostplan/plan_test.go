@@ -62,6 +62,7 @@ func TestEachHostGetsItsAction(t *testing.T) {
 		"a member":            {empty("birch", in(ourFleet), learner), Keep},
 		"a Mac":               {empty("birch", mac), ByHand},
 		"in another fleet":    {empty("birch", in(otherFleet)), Skip},
+		"removed":             {empty("birch", alone, func(h *Host) { h.Node.RevokedIn = []string{ourFleet} }), Skip},
 		"unreachable":         {empty("birch", unreachable), Skip},
 		"without systemd":     {empty("birch", func(h *Host) { h.Systemd = false }), Skip},
 		"BSD":                 {empty("birch", func(h *Host) { h.OS = "" }), Skip},

@@ -60,6 +60,7 @@ func Describe(ctx context.Context, h host.Host, stdin io.Reader, stdout io.Write
 		node.FleetID = record.FleetID
 		node.Established = record.Established
 		node.Learner = record.Mode == formation.Learner.String()
+		node.RevokedIn = record.RevokedIn
 		node.Pending = record.Mode == formation.Pending.String()
 	}
 	return json.NewEncoder(stdout).Encode(node)

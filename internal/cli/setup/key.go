@@ -15,6 +15,8 @@ import (
 
 	"golang.org/x/crypto/ssh"
 
+	"pace-node/internal/api"
+	"pace-node/internal/cli/session"
 	"pace-node/internal/cli/signing"
 	"pace-node/internal/cli/sshkey"
 	"pace-node/internal/cli/ui"
@@ -42,10 +44,21 @@ func (j *job) loadNamedKey() error {
 // chooseSigners decides which keys the invites make machines trust, by the rules of "pacectl invite".
 func (j *job) chooseSigners() (err error) {
 	j.key, j.listID, err = signing.InviteSigners(j.s, j.fleetID, j.key)
-	if err == nil && j.key == nil {
+	if err != nil || j.listID != "" {
+		return err
+	}
+
+	// Without the list, a new machine would not trust the colleagues' keys, and could trust a removed one.
+	stored, err := session.Fetch(j.s, api.GetSigners)
+	switch {
+	case err != nil:
+		return err
+	case len(stored.Versions) > 0:
+		return ui.Refusal("unknown-signers", signing.ListIDHint, "this computer does not know the fleet's signers")
+	case j.key == nil:
 		return ui.UsageError("Name it with --key=FILE.", "this computer does not know the fleet's signing key")
 	}
-	return err
+	return nil
 }
 
 // checkFleetClaim fails unless the workstation may believe that the first host is in the fleet that it names.
@@ -85,9 +98,10 @@ func (j *job) loadFleetKey(first *target) error {
 }
 
 // createdKeyFile returns where init stores the key that it creates for a fleet.
+// A signer is named after its file, but after the key's comment if the file's name starts with "id_".
 func createdKeyFile(fleetID string) (string, error) {
 	folder, err := workstation.Folder()
-	return filepath.Join(folder, "signing-key-"+fleetID), err
+	return filepath.Join(folder, "id_signing_"+fleetID), err
 }
 
 // askPassphrase asks for the new key's passphrase, before the long work starts. It returns nil if none is needed.

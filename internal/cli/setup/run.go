@@ -223,15 +223,25 @@ func (j *job) outcome() (result text) {
 			if t.Votes {
 				state.Text += ", voter"
 			}
+			if t.member.SharedName {
+				result.sentences = append(result.sentences, "Another machine has the same name as "+t.Name+
+					". If "+t.Name+" was reinstalled, run: pacectl replace OLD-ID "+t.id())
+			}
 		}
 		result.rows = append(result.rows, []ui.Styled{ui.Bold(t.Name), state})
 	}
 
 	sentence := display.Plural(online, "machine is", "machines are") + " online."
-	if j.isInit() {
-		sentence += " Back up " + j.KeyFile + ", which is your signing key."
+	if online < len(j.targets) {
+		sentence = fmt.Sprintf("Online: %d of %s.", online, ui.Count(len(j.targets), "host"))
 	}
-	result.sentences = []string{sentence}
+	result.sentences = slices.Insert(result.sentences, 0, sentence)
+	if j.isInit() {
+		result.sentences = append(result.sentences, "Back up your signing key: "+j.KeyFile)
+	}
+	if j.isInit() && online == len(j.targets) && j.targets[0].Action != hostplan.Keep {
+		result.sentences = append(result.sentences, "For a first change, run: pacectl new site")
+	}
 	return result
 }
 

@@ -8,6 +8,7 @@ import (
 	"encoding/hex"
 	"os"
 	"path/filepath"
+	"regexp"
 	"strings"
 	"testing"
 	"time"
@@ -69,6 +70,16 @@ func TestFourCommands(t *testing.T) {
 	fir.Until("cat /root/applied").Prints("role=")
 	fir.Run("rpm -V --nodeps --noconfig pace-node", "test ! -e /etc/systemd/system/pace-node.service")
 	fir.Run("id -nG alice").Omits("pace-admin")
+
+	// elm gives its invite to a second machine. Then a firewall blocks it. In the end, it joins with its label.
+	elm.Write("/usr/local/bin/pacectl", `[ "$2" = - ] || exit 0`, `export PACE_JOIN="$(cat)"`,
+		"pace-node --state-dir=/srv/second --name=second --listen=:0 --listen-raft=:0 "+
+			"--admin-listen= --discovery= >/srv/log 2>&1 &",
+		"until grep -qs learner /srv/second/formation.json; do sleep 0.1; done; kill $!")
+	elm.Run("chmod +x /usr/local/bin/pacectl")
+	advice := w.try("pacectl add elm --yes").Exits(1).Output
+	w.does(regexp.MustCompile(`pacectl remove \w+`).FindString(advice) + " --yes").Contains("second")
+	elm.Run("rm /usr/local/bin/pacectl")
 
 	elm.Run("nft 'table ip wall { chain out { type filter hook output priority 0; tcp dport 6674 reject; }; }'")
 	w.try("pacectl add elm --label=role=db --yes").Exits(1).Contains("6674", "doctor")

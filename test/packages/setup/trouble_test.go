@@ -44,7 +44,7 @@ func TestTheSameCommandFinishesTheJob(t *testing.T) {
 
 	const bothAreSetUp = `pacectl machines site=lab online | grep -c '^host'`
 	w.does(bothAreSetUp).Prints("2")
-	oldKey := w.does("ssh-keygen -lf .config/pace-node/signing-key-*.pub | cut -d' ' -f2").Output
+	oldKey := w.does("ssh-keygen -lf .config/pace-node/id_signing_*.pub | cut -d' ' -f2").Output
 	for _, h := range hosts[1:] {
 		h.Run("pacectl trust --json | grep -o 'SHA256:[^\"]*'").Prints(oldKey)
 		h.Run("cat /etc/default/pace-node").Contains("PACE_FIREWALL_ALLOW=10.0.0.0/8", "REPLY_PORT=6682")
