@@ -27,7 +27,7 @@ import (
 type joinRequest = api.JoinRequest
 
 func joinCommands(s *session.Session) []*cobra.Command {
-	return []*cobra.Command{initCmd(s), addCmd(s), keyCmd(s), approveCmd(s), rejectCmd(s), inviteCmd(s), joinCmd(s)}
+	return []*cobra.Command{keyCmd(s), approveCmd(s), rejectCmd(s), inviteCmd(s), joinCmd(s)}
 }
 
 func requestName(r joinRequest) string { return cmp.Or(r.Name, r.ID) }

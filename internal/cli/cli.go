@@ -119,6 +119,13 @@ func Run(ctx context.Context, env Env, args []string) int {
 // The help lists the commands in the order of rootCmd, and not alphabetically.
 func init() { cobra.EnableCommandSorting = false }
 
+const rootHelp = `pacectl manages a fleet of machines. Without a command, it shows the status.
+If you have no fleet yet, these commands set one up and make a first change:
+
+  pacectl init alder birch cedar
+  pacectl new site
+  pacectl push site`
+
 const everydayQuestions = `  pacectl status                         # Is all well? Has anything waited too long?
   pacectl history birch --since=7d       # What has changed on birch, and who did it?
   pacectl output birch --attempt=57      # What did that attempt or run print?
@@ -130,7 +137,7 @@ const everydayQuestions = `  pacectl status                         # Is all wel
 func rootCmd(s *session.Session) *cobra.Command {
 	root := &cobra.Command{
 		Use:     "pacectl",
-		Long:    "pacectl manages a fleet of machines. Without a command, it shows the status.",
+		Long:    rootHelp,
 		Args:    unknownCommand,
 		Example: everydayQuestions,
 
@@ -161,7 +168,11 @@ func rootCmd(s *session.Session) *cobra.Command {
 			root.AddCommand(cmd)
 		}
 	}
-	group("Look", lookCommands(s))
+	group("Every day", []*cobra.Command{
+		statusCmd(s), machinesCmd(s), pushCmd(s), rolloutCmd(s), outputCmd(s), rollbackCmd(s), historyCmd(s), runCmd(s),
+	})
+	group("Set up", []*cobra.Command{initCmd(s), addCmd(s), newCmd(s), useCmd(s)})
+	group("Look closer", lookCommands(s))
 	group("Join", joinCommands(s))
 	group("Machines", machineCommands(s))
 	group("Configuration", configurationCommands(s))

@@ -26,7 +26,7 @@ import (
 
 func machineCommands(s *session.Session) []*cobra.Command {
 	return []*cobra.Command{
-		runCmd(s), sshCmd(s), labelCmd(s), promoteCmd(s), demoteCmd(s), replaceCmd(s), removeCmd(s), leaveCmd(s),
+		sshCmd(s), labelCmd(s), promoteCmd(s), demoteCmd(s), replaceCmd(s), removeCmd(s), leaveCmd(s),
 	}
 }
 

@@ -23,10 +23,7 @@ import (
 )
 
 func configurationCommands(s *session.Session) []*cobra.Command {
-	return []*cobra.Command{
-		useCmd(s), trustCmd(s), newCmd(s), pushCmd(s), rolloutCmd(s), historyCmd(s), rollbackCmd(s),
-		applyCmd(s), holdCmd(s), releaseCmd(s), secretCmd(s), setCmd(s),
-	}
+	return []*cobra.Command{trustCmd(s), applyCmd(s), holdCmd(s), releaseCmd(s), secretCmd(s), setCmd(s)}
 }
 
 func rolloutCmd(s *session.Session) *cobra.Command {
