@@ -17,10 +17,10 @@ import (
 
 const passphrase = "correct horse battery"
 
-// TestReadme types the README's commands on a workstation and on two machines. Both must end up configured.
-func TestReadme(t *testing.T) {
+// TestSetupByHand types that page's commands on a workstation and on two machines. Both must end up configured.
+func TestSetupByHand(t *testing.T) {
 	t.Parallel()
-	readme, err := os.ReadFile(lab.Source("README.md"))
+	page, err := os.ReadFile(lab.Source("docs/install/by-hand.md"))
 	lab.Check(t, err)
 
 	lan := lab.NewLAN(t)
@@ -33,7 +33,7 @@ func TestReadme(t *testing.T) {
 	tools := sshTools(t, homes, alder, birch)
 
 	typed := regexp.MustCompile(`(?m)^(alder|birch|laptop)\$ (.*)`)
-	for _, line := range typed.FindAllStringSubmatch(string(readme), -1) {
+	for _, line := range typed.FindAllStringSubmatch(string(page), -1) {
 		node := nodes[line[1]]
 		command := strings.ReplaceAll(line[2], "/etc/motd", motds+"/$PACE_NAME")
 		cmd := node.Shell("PATH=" + tools + ":$PATH; " + command)
