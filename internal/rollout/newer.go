@@ -154,9 +154,8 @@ func (s *survey) note(v *fleet.View, m *fleet.Member, held executor.Holdings) {
 // isPlausible reports whether an honest machine could have sent this answer. Its names are then safe to show.
 func isPlausible(held *executor.Holdings) bool {
 	const maxLabels = 1024 // A machine also remembers the labels that were removed.
-	const maxRemovedSigners = 1024
-	if len(held.Secrets) > 2*fleet.MaxSecrets || len(held.Labels) > maxLabels ||
-		len(held.RemovedSigners) > maxRemovedSigners {
+	const maxRemoved = 1024
+	if len(held.Secrets) > 2*fleet.MaxSecrets || len(held.Labels) > maxLabels || len(held.RemovedSigners) > maxRemoved {
 		return false
 	}
 
@@ -256,7 +255,7 @@ func wasRemovedLater(v *fleet.View, m *fleet.Member, held *executor.Holdings, se
 	for key, label := range held.Labels {
 		labels[key] = label.Value
 	}
-	// The attempt that has removed the secret is lost too. So the fleet may have forgotten m's bundle already.
+	// The recovery has also lost the attempt that removed the secret. If the leader has noticed that, m is Lost.
 	deployment := &m.Deployment
 	hadBundle := v.Recovery().Predates(deployment.Attempt) && (deployment.Push != 0 || deployment.Lost())
 	hadSecret := hadBundle && secret.Selects(m.ID, m.Labels) && !slices.Contains(deployment.Pending, secret.Change())
@@ -330,9 +329,9 @@ func (s *Service) DescribeRecovery(v *fleet.View) *api.RecoveryStatus {
 	return status
 }
 
-// checkRemovals fails while a machine says that a signer was removed, and v lacks that removal. The pause must not end
+// CheckRemovals fails while a machine says that a signer was removed, and v lacks that removal. The pause must not end
 // then, because a restored voter would take the old signer list, and trust that key again.
-func (s *Service) checkRemovals(v *fleet.View) error {
+func (s *Service) CheckRemovals(v *fleet.View) error {
 	l := s.leader.Load()
 	if l == nil || !v.Recovered() {
 		return nil

@@ -50,6 +50,15 @@ func (s *Service) Set(ctx context.Context, from api.Sender, r api.SetRequest) (a
 	if err := fleet.CheckSetting(r.Name, r.Value); err != nil {
 		return api.Done{}, err
 	}
+
+	v := s.manager.View()
+	endsPause := r.Name == fleet.SettingProvisionPaused && r.Value != "true" && v.Bool(r.Name)
+	if endsPause && s.BeforeResume != nil {
+		if err := s.BeforeResume(v); err != nil {
+			return api.Done{}, err
+		}
+	}
+
 	text := fmt.Sprintf("%s is now %s.", r.Name, cmp.Or(r.Value, "at its default"))
 	return s.commit(ctx, fleet.Set(r.Name, r.Value, from.Key.String(), time.Now().Unix()), text)
 }

@@ -38,6 +38,8 @@ type Service struct {
 	// BeforeDemotion copies to this machine the secrets that only other voters hold, so that a demotion loses none.
 	// Set it before Run.
 	BeforeDemotion func(context.Context) error
+	// BeforeResume fails if the rollout's pause must not end yet. Set it before Run.
+	BeforeResume func(*fleet.View) error
 	// InspectLabels validates the labels of an approval. Set it before Run.
 	InspectLabels func(context.Context, api.LabelRequest) (fleet.LabelEdit, *fleet.LabelChange, error)
 	// RefusalOn returns why the machine with this id accepts nothing that signer has signed, or "" if it does accept

@@ -11,6 +11,7 @@ import (
 	"pace-node/internal/cli/workstation"
 	"pace-node/internal/config"
 	"pace-node/internal/executor"
+	"pace-node/internal/fleet"
 	"pace-node/internal/signed"
 	"pace-node/internal/statedir"
 	"pace-node/internal/terms"
@@ -222,6 +223,8 @@ func TestALostRemovalIsNamedAndKeepsThePause(t *testing.T) {
 		voter := x.restoreAt(x.voter.Addr, x.backup)
 		s.Contains(x.mustConfirm(config.ExitDeferred, voter), x.mallory.Public.Fingerprint(), "trust --fleet")
 		s.Refused(voter.Resume(), x.mallory.Public.Fingerprint())
+		endPause := api.SetRequest{Name: fleet.SettingProvisionPaused, Value: "false"}
+		s.Refused(voter.Do(api.Set.With(endPause)), x.mallory.Public.Fingerprint())
 
 		x.thief.Start()
 		x.attack(time.Now().Unix())
