@@ -198,10 +198,14 @@ func (b *Backend) GetFullAudit(ctx context.Context, from api.Sender, _ api.None)
 		}
 
 		// The two types use What differently. e.What is the action, such as approve, and the API calls that Did.
+		var run string
+		if e.What == "run" { // Other entries have a group too, such as a stop.
+			run = e.Group
+		}
 		out.Entries = append(out.Entries, api.AuditEntry{
 			At: e.At, Revision: e.Revision, By: e.By, ByName: actor.Name, Subject: e.Subject, Name: subject.Name,
 			Did: e.What, What: strings.TrimSpace(e.Subject + " " + e.Detail), Detail: e.Detail, LastLine: e.LastLine,
-			Signer: e.Signer, Login: e.Login, Full: e.Full, Count: e.Count, Machines: e.Machines, Run: e.Group,
+			Signer: e.Signer, Login: e.Login, Full: e.Full, Count: e.Count, Machines: e.Machines, Run: run,
 		})
 	}
 	return out, nil
