@@ -62,19 +62,17 @@ func run(h host.Host, argv []string, stdout, stderr io.Writer) int {
 			return config.ExitOK
 		}
 	}
-	if len(argv) == 2 && argv[1] == local.StoreProxyPasswordFlag {
-		if err := local.StorePackagedProxyPassword(h); err != nil {
-			const asJSON = false
-			return cli.Fail(env, asJSON, err)
+	exitAfter := func(err error) int {
+		if err != nil {
+			return cli.Fail(env, false, err) // as text, because these flags have no --json
 		}
 		return config.ExitOK
 	}
+	if len(argv) == 2 && argv[1] == local.StoreProxyPasswordFlag {
+		return exitAfter(local.StorePackagedProxyPassword(h))
+	}
 	if len(argv) == 2 && argv[1] == local.DescribeFlag {
-		if err := local.Describe(context.Background(), h, os.Stdin, stdout); err != nil {
-			const asJSON = false
-			return cli.Fail(env, asJSON, err)
-		}
-		return config.ExitOK
+		return exitAfter(local.Describe(context.Background(), h, os.Stdin, stdout))
 	}
 
 	// Parse only the command line here. The service must read no file before serve has answered the service manager.

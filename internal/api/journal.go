@@ -18,8 +18,8 @@ type MachineHistory struct {
 	DroppedUntil int64 `json:"dropped_until,omitempty"`
 	// Unavailable says why the machine could not be asked. Entries is then empty.
 	Unavailable string `json:"unavailable,omitempty"`
-	// Log has entries of the fleet's audit log, newest first. Normally these are the machine's holds, and what marks a
-	// gap in Entries: the runs that the machine has no record of, and the losses of its bundle.
+	// Log has entries of the fleet's audit log, newest first. Normally these are the machine's holds, the losses of its
+	// bundle, and the runs that Entries lacks.
 	// If Unavailable is set, they are all entries about the machine, without the command lines of runs.
 	Log []AuditEntry `json:"log,omitempty"`
 }

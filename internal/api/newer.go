@@ -32,7 +32,7 @@ type RecoveryStatus struct {
 	Takeover fleet.Takeover `json:"takeover,omitzero"`
 }
 
-// NewerData is a push, secret, label or removal of a signer from after the state from which the fleet was recovered.
+// NewerData is a push, secret, label or removal of a signer that machines have, and the recovered fleet lacks.
 // It is what the machines say, and a hacked one may lie.
 type NewerData struct {
 	Kind string `json:"kind"` // push, secret, label or removed-signer

@@ -361,10 +361,11 @@ func predecessorsOf(f *session.Fleet, push api.Pushed) []api.Pushed {
 	})
 }
 
-// blameLeftovers explains why files fail that an earlier push had too. It returns "" if no other files came between.
+// blameLeftovers names the likely cause if a push fails, although an earlier push of the same files did not.
+// It returns "" unless a push of other files came between the two.
 // Say #3 works, #4 fails halfway, and a rollback to #3 fails too. The likely cause is what #4 has done to the machine.
 func blameLeftovers(f *session.Fleet, archive string) string {
-	between := 0
+	between := 0                      // the number of the newest push with other files
 	for _, push := range f.Pushes() { // newest first
 		if push.Archive != archive {
 			between = cmp.Or(between, push.Number)

@@ -48,7 +48,7 @@ Get-Content "$env:ProgramFiles\pace-hello.txt"
 # For real services, choose a time in which a bad change would show, such as 5m.
 soak: 5s
 `},
-	{".gitattributes", 0o644, `# Linux cannot run a script with Windows line endings. So git must not add them on a Windows workstation.
+	{".gitattributes", 0o644, `# Linux cannot run a script with Windows line endings, so git must not add them.
 * text=auto eol=lf
 `},
 }

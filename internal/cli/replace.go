@@ -152,8 +152,8 @@ func confirmReplacement(
 	return s.UI.Confirm(yes, "replace", lines...)
 }
 
-// stopsLeftBy names the changes that stay stopped after m is removed. A failure outlives its machine, because the
-// change may have broken that machine.
+// stopsLeftBy returns a sentence for each change that stays stopped after m is removed.
+// A failure still counts after the removal, because the change may be what broke that machine.
 func stopsLeftBy(f *session.Fleet, m member) (lines []string) {
 	if m.Configuration == plan.Applying {
 		lines = append(lines, f.Name(m)+" is in the middle of a change. Its removal counts as a failure, "+

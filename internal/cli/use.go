@@ -132,8 +132,8 @@ func rememberHosts(s *session.Session, names []string, keyFile, typedID string) 
 
 // learnSigners asks for the id of the fleet's signer list, unless this workstation has that list.
 //
-// Say bob only ever pushes, and then alice's laptop is stolen. To remove her key, he needs the list. But he must not
-// take its id from a host, which may be hacked, and only her laptop knew it. So he is asked while she can still answer.
+// Say alice's laptop is stolen, and bob must remove her key. He needs the list's id, which only her laptop knew.
+// He must not take it from a host, because that may be hacked. So ask him now, while alice can still give it to him.
 func learnSigners(s *session.Session, fleetID string) error {
 	state, err := workstation.Load()
 	if err != nil || len(state.Fleets[fleetID].Signers) > 0 {

@@ -259,7 +259,7 @@ func (a *applier) launchLocked(s state) {
 	}
 }
 
-// wait returns the status once attempt has left phase, or a failing check has printed another last line than seenLine.
+// wait returns the status once attempt has left phase, or the last line of a failing check differs from seenLine.
 // For a phase that is not Running, it returns at once.
 func (a *applier) wait(ctx context.Context, attempt int64, phase Phase, seenLine string) (Status, error) {
 	for {

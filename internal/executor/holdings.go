@@ -17,7 +17,8 @@ type Holdings struct {
 	Push   int   `json:"push,omitempty"`
 	Serial int64 `json:"serial,omitempty"`
 
-	// HasBundle says that an attempt is unfinished, or else that one has succeeded. Secrets describes that attempt.
+	// HasBundle is set if the machine has an unfinished attempt, or one that has succeeded.
+	// Secrets describes the unfinished attempt if there is one, and otherwise the last success.
 	HasBundle bool `json:"has_bundle,omitempty"`
 
 	Secrets map[string]int64     `json:"secrets,omitempty"` // the serial of each value, by name

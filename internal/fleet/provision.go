@@ -75,7 +75,8 @@ func applyProvision(ch *change, c *Command, m *Member) *refusal {
 // It is one change for all machines, so that they share a canary and a limit of failures.
 var lateAnswer = Change{Kind: OfApply, Name: "helper"}
 
-// hasMissed reports whether m's latest attempt should have had the answer that next records, and ran with other files.
+// hasMissed reports whether m's latest attempt ran without a helper's answer that it should have waited for.
+// next is the provisioning record that has this answer.
 //
 // An attempt normally waits for the helper's first answer, and for its answer to new labels. But say birch gets role=db
 // while a voter without the helper leads. birch applies at once, and the next leader delivers the files for role=db.
@@ -86,7 +87,7 @@ func (m *Member) hasMissed(next *Provision) bool {
 	return next.ConfigDigest != last.ConfigDigest && wasAwaited && grantedMeanwhile
 }
 
-// applyWithLateAnswer makes sure that m has a request to apply, which only a later attempt fulfils.
+// applyWithLateAnswer asks m to apply again. An attempt that is running now lacks the answer, and does not count.
 func (ch *change) applyWithLateAnswer(m *Member) {
 	deployment := &m.Deployment
 	if ch.editRollout() == nil {
@@ -94,7 +95,8 @@ func (ch *change) applyWithLateAnswer(m *Member) {
 	}
 
 	deployment.Carried = without(deployment.Carried, func(part Part) bool { return part.Kind == OfApply })
-	if !deployment.Lacks(OfApply) { // An operator's command does as well, and somebody may wait for its result.
+	// If an operator's "pacectl apply" is pending, keep that request, because the operator may wait for its result.
+	if !deployment.Lacks(OfApply) {
 		ch.request(m, lateAnswer)
 	}
 }

@@ -126,7 +126,8 @@ func applyTakeOver(ch *change, c *Command) *refusal {
 	ch.dropMember(old, KindRemove)
 	ch.data.Takeover = Takeover{OldID: old.ID, NewID: successor.ID, SavedAt: int64(c.Created)}
 
-	// Recover follows, and pauses too. But the successor must never see a state that looks as if it had been resumed.
+	// Pause now, although the Recover command that follows pauses too.
+	// A restored voter takes a state without a pause as the operator's resume, and then trusts the old signer list.
 	ch.putSetting(SettingProvisionPaused, "true")
 	return ch.revoke(old.Key) // If revoke refuses, the changes above are discarded too.
 }

@@ -183,12 +183,13 @@ func (v *View) NameOf(id string) string {
 func (v *View) LastNameOf(id string) string {
 	m, isMember := v.Member(id)
 	name := m.Name
-	for entry := range v.auditLog.backward() {
-		if isMember || name != "" {
-			break
-		}
-		if at := slices.IndexFunc(entry.Machines, func(m AuditMachine) bool { return m.ID == id }); at >= 0 {
-			name = entry.Machines[at].Name
+	if !isMember {
+		for entry := range v.auditLog.backward() {
+			at := slices.IndexFunc(entry.Machines, func(m AuditMachine) bool { return m.ID == id && m.Name != "" })
+			if at >= 0 {
+				name = entry.Machines[at].Name
+				break
+			}
 		}
 	}
 

@@ -35,7 +35,7 @@ const (
 	EvRequestEnded  // Request failed or ended: Err, Full
 
 	EvEstablished // somebody has changed this fleet of one, for example with an approval or a setting
-	EvAutoApprove // this machine has started or stopped to approve every request: Own
+	EvAutoApprove // this machine has started or stopped approving every request: Own
 	EvTrigger     // the caller wants a move: Trigger; for MergedInto and RecoveryFollowed, Target, From, Roster
 	EvMoved       // the move is done, and Own is the new record
 	EvMoveFailed  // the record could not be saved, and nothing changed: Err

@@ -24,7 +24,8 @@ import (
 // random value that works once. The machine dials the voter, shows the ticket, and connects that new connection, the
 // tunnel, to its own sshd.
 
-// greetingTimeout limits the wait for sshd's first line. A port multiplexer in front of sshd waits for the client.
+// greetingTimeout limits the wait for sshd's first line. The login goes on without that line, because a port
+// multiplexer in front of sshd sends nothing until the client has.
 const greetingTimeout = 2 * time.Second
 
 var errOff = errors.New("ssh is turned off on that machine")
@@ -127,9 +128,11 @@ func (s *Service) dialSSHD(ctx context.Context) (sshd net.Conn, greeting []byte,
 		size, err := sshd.Read(greeting)
 		sshd.SetReadDeadline(time.Time{})
 		greeting = greeting[:size]
-		// An older sshd closes without a word.
-		if !errors.Is(err, io.EOF) && !bytes.HasPrefix(greeting, []byte("Exceeded MaxStartups")) &&
-			!bytes.HasPrefix(greeting, []byte("Not allowed at this time")) {
+
+		// A busy sshd sends one of these lines before it closes the connection. An older one sends nothing.
+		saysBusy := bytes.HasPrefix(greeting, []byte("Exceeded MaxStartups")) ||
+			bytes.HasPrefix(greeting, []byte("Not allowed at this time"))
+		if !saysBusy && !errors.Is(err, io.EOF) {
 			return sshd, greeting, nil
 		}
 

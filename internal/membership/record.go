@@ -100,8 +100,10 @@ func (m *Manager) resolvedNames(rec *statedir.Record) map[string]netip.AddrPort 
 	resolved := map[string]netip.AddrPort{}
 	maps.Copy(resolved, rec.Resolved)
 	for _, session := range m.VoterSessions() {
-		_, err := netip.ParseAddrPort(session.Dialed())
-		if err != nil && !session.Inbound() && !session.Proxied() { // This machine has looked up a name.
+		if session.Inbound() || session.Proxied() { // This machine has looked up no name for it.
+			continue
+		}
+		if _, err := netip.ParseAddrPort(session.Dialed()); err != nil { // The endpoint has a DNS name.
 			resolved[session.Dialed()] = session.RemoteAddr()
 		}
 	}

@@ -16,7 +16,7 @@ const (
 	// longestTurn limits how long one login holds up the next. A proxy refuses a login quickly. If it is silent for
 	// longer, it is probably waiting for a target that is off.
 	longestTurn = time.Second
-	// acceptedFor is how long after an accepted login the next ones need not take turns.
+	// acceptedFor is how long an accepted login proves the password. During that time, logins run in parallel.
 	acceptedFor = 10 * time.Second
 )
 

@@ -42,10 +42,11 @@ type Error struct {
 	Err     error // why the proxy gave no answer
 
 	Offered []string      // the kinds of login that the answer offers, such as Basic or NTLM
-	Wait    time.Duration // between two logins; set if this is an earlier refusal, and nothing was sent now
+	Wait    time.Duration // the wait between two logins; only set if Client repeats an earlier refusal
 }
 
-// Is lets errors.Is find ErrHungUp. With Unwrap, a caller could mistake the proxy's failure for the target's.
+// Is lets errors.Is find ErrHungUp. Error has no Unwrap,
+// because a caller could then mistake the proxy's failure for the target's.
 func (e *Error) Is(target error) bool { return target == ErrHungUp && e.Err == ErrHungUp }
 
 // Error describes the failure. It never quotes the proxy's own text, because a proxy may repeat the request, which has

@@ -47,7 +47,7 @@ type contact struct {
 	probed    time.Time // when the latest probe began; zero if none has since the push
 	asked     int       // the number of the push that the latest probe has asked about
 	answers   bool      // its latest probe succeeded
-	agrees    bool      // its latest answer to this leader has fitted what the fleet's state knows about it
+	agrees    bool      // its latest answer to this leader matched the fleet's state
 	canReboot bool
 	inUse     bool       // somebody's work would keep it from rebooting
 	hold      fleet.Hold // its local hold, as of the latest probe

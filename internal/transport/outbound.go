@@ -104,8 +104,9 @@ func isIntercepted(err error) bool {
 
 // dialByBestRoute connects through the proxy, by the endpoint's name, or at the last address that worked.
 //
-// The last two take turns while they fail. Say DNS is down when a kiosk starts. The name alder.example.net fails, so
-// the kiosk uses alder's last address, for as long as that works. If alder moves, the next try uses the name again.
+// While they fail, the name and the last address alternate. Say DNS is down when a kiosk starts.
+// The name alder.example.net fails, so the kiosk uses alder's last address, for as long as that works.
+// If alder moves, the next try uses the name again.
 func (h *Hub) dialByBestRoute(ctx context.Context, alpn, endpoint string, want *identity.PublicKey) (keyConn, error) {
 	if h.proxy != nil {
 		conn, err := h.dialWith(ctx, h.proxy.Dial, alpn, endpoint, want)
@@ -114,7 +115,8 @@ func (h *Hub) dialByBestRoute(ctx context.Context, alpn, endpoint string, want *
 	}
 
 	var last netip.AddrPort
-	if want != nil && h.cfg.LastAddress != nil { // By now, a stranger may have that address. Only the key can tell.
+	// A stranger may have the last address by now. So use it only if the handshake checks the peer's key.
+	if want != nil && h.cfg.LastAddress != nil {
 		last = h.cfg.LastAddress(endpoint)
 	}
 	if !last.IsValid() {
@@ -124,8 +126,8 @@ func (h *Hub) dialByBestRoute(ctx context.Context, alpn, endpoint string, want *
 	if !h.troubles.of(endpoint).avoidName {
 		conn, err := h.dialWith(ctx, h.openDirectly, alpn, endpoint, want)
 		socketErr, ok := errors.AsType[*net.OpError](err)
-		nameLedThere := ok && addrPort(socketErr.Addr) == last
-		if err == nil || nameLedThere {
+		triedLastAddress := ok && addrPort(socketErr.Addr) == last
+		if err == nil || triedLastAddress {
 			return conn, err
 		}
 

@@ -271,8 +271,8 @@ func checkFirewall(f *facts) findings {
 		return passed("The firewall (" + string(kind) + ") has a rule for each port that this machine needs")
 	}
 
-	// The firewall may have a rule that this check does not recognize. So it takes a sign of trouble to get a warning.
-	// One sign is that other machines must connect to this one, and none has.
+	// The firewall may have a rule that this check does not recognize. So warn only if there is a sign of trouble.
+	// One sign is that other machines must connect to this one, and none has. Only an outbound session has Seen.
 	takesConnections := isVoter || f.alone()
 	blocksTCP := slices.ContainsFunc(closed, func(p port) bool { return p.Proto == "tcp" })
 	hasInbound := slices.ContainsFunc(f.network.Sessions, func(s api.SessionFacts) bool { return s.Seen == "" })

@@ -19,7 +19,7 @@ const (
 // CutMarker runs on the host. It returns the marker that the workstation has sent, or "", and the other arguments.
 func CutMarker(args []string) (marker string, rest []string) {
 	at := slices.IndexFunc(args, func(arg string) bool { return strings.HasPrefix(arg, markerFlag) })
-	// A later argument is the user's own, such as a value after "--".
+	// The marker follows --reached-via and the optional --via-from-use. Any later argument is the user's own.
 	if !CameOverSSH(args) || at < 0 || at > 2 {
 		return "", args
 	}

@@ -274,10 +274,13 @@ func (s *Service) accept(ctx context.Context, document string, signers, hints []
 	// Save, and later pass on, only the versions of the signer list that this machine has accepted. A hacked sender
 	// could otherwise fill this machine's formation.json with a list of its own.
 	return s.save(offered, s.signers.Accepted(fleetID, signers), hints, func(saved signed.Confirmation) error {
-		if err := trust.Accept(fleetID, offered.Confirmation, saved); err != nil || status.RestoredAt == 0 {
+		if err := trust.Accept(fleetID, offered.Confirmation, saved); err != nil {
 			return err
 		}
-		return succession.CheckAfterRestore(offered.Confirmation, status.RestoredAt, time.Now())
+		if status.RestoredAt != 0 {
+			return succession.CheckAfterRestore(offered.Confirmation, status.RestoredAt, time.Now())
+		}
+		return nil
 	})
 }
 

@@ -25,8 +25,9 @@ import (
 )
 
 // MaxAhead is how far a serial may plausibly be ahead of the time, in seconds. It is a year.
-// A removed signer's serial counts up to that long after the removal, and a workstation signs at most a second more
-// than that above its clock. So a workstation can always outrank a removed signer.
+//
+// A removed signer's serial counts as at most the time of the removal plus MaxAhead.
+// A workstation signs serials up to its own time plus MaxAhead plus 1. So it can always outrank a removed signer.
 const MaxAhead = 365 * 24 * 60 * 60
 
 // Trust holds the signing keys that a machine or a workstation accepts.
@@ -68,8 +69,8 @@ func (t Trust) Accept(fleetID string, offered, saved signed.Confirmation) error 
 // CheckAfterRestore returns an error unless a confirmation is dated between this machine's restore and now.
 //
 // A restored voter lacks the confirmations that were signed after its backup, so each of them looks new. Say one names
-// birch, whose disk was stolen since. A date in the future proves nothing, because the signer's clock may have been
-// ahead.
+// birch, whose disk was stolen since. The thief could replay it, and the restored voter would follow birch.
+// A date in the future is refused too, because an old confirmation may come from a clock that was ahead.
 func CheckAfterRestore(offered signed.Confirmation, restoredAt int64, now time.Time) error {
 	if offered.Serial <= restoredAt || offered.Serial > now.Add(terms.MaxClockSkew).Unix() {
 		return errors.New("the confirmation is not dated between this machine's restore and now")
@@ -103,7 +104,7 @@ func (t Trust) CheckSigner(c signed.Confirmation) error {
 // that its leader sends without verifying it.
 func (t Trust) Serial(c signed.Confirmation) int64 {
 	if removedAt, removed := t.Removed[c.Signer]; removed {
-		return min(c.Serial-MaxAhead, removedAt) + MaxAhead // In this order, no time of removal can overflow.
+		return min(c.Serial-MaxAhead, removedAt) + MaxAhead // removedAt+MaxAhead could overflow.
 	}
 	if t.CheckSigner(c) != nil {
 		return 0

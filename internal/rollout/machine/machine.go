@@ -110,7 +110,7 @@ func (s *Service) Holdings(ctx context.Context, _ api.None) (executor.Holdings, 
 	s.mu.Lock()
 	starting := s.progress.State == fleet.AttemptRunning && s.progress.Phase == executor.Idle
 	s.mu.Unlock()
-	if starting { // Root does not have that attempt's bundle yet. The leader asks again.
+	if starting { // The runner does not know this attempt yet, so its answer would be outdated. The leader retries.
 		return executor.Holdings{}, api.Busy("it is starting an attempt", "")
 	}
 	return s.runner.Holdings(ctx, s.node.View().FleetID())

@@ -343,7 +343,7 @@ func (p *Plan) explainStop(m *machine, failure *fleet.Failure) explanation {
 			"After you fix the helper, run pacectl apply " + p.name(failure.ID)
 	}
 
-	// An operator who has removed the machine knows what was wrong with it, and that is rarely the change.
+	// Suggest resuming if the failed machine was removed. Usually the machine was at fault, and not the change.
 	if !isMember {
 		e.why += ". Resume the change, unless it has broken that machine"
 		e.remedy = ResumeCommand(e.resume)

@@ -282,7 +282,8 @@ func (p *Plan) describe(m *machine, changes []fleet.Change, outcome Outcome) Mac
 	}
 	if outcome == OutcomeDeferred && m.status == deferred {
 		line.Why = m.deferralReason()
-		if deployment.LocalHold.On { // stateOf shows an earlier failure instead, but the hold is what delays the change.
+		// stateOf may have returned an earlier failure, but the hold is what delays this change.
+		if deployment.LocalHold.On {
 			line.State = Held
 		}
 	}
