@@ -70,19 +70,15 @@ func (f Facts) Platform() string {
 // maxFact is the length of the longest valid host name.
 const maxFact = 64
 
+var unusual = lazy.Regexp(`[^\w ./!+-]`)
+
 // ParseFacts reads lines of the form "NAME VALUE". now is the workstation's time.
-// It keeps only printable ASCII, and shortens each value.
+// It shortens each value, and replaces the characters that could control a terminal or form a shell command.
 func ParseFacts(lines string, now time.Time) Facts {
 	values := map[string]string{}
 	for line := range strings.Lines(lines) {
 		name, value, _ := strings.Cut(strings.TrimSpace(line), " ")
-		value = strings.Map(func(char rune) rune {
-			if char < ' ' || char > '~' {
-				return '?'
-			}
-			return char
-		}, value)
-		values[name] = value[:min(len(value), maxFact)]
+		values[name] = unusual().ReplaceAllString(value[:min(len(value), maxFact)], "?")
 	}
 
 	facts := Facts{

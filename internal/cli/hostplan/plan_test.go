@@ -192,8 +192,9 @@ func TestFactsAreShortAndPrintable(t *testing.T) {
 		t.Errorf("got %+v", facts)
 	}
 
-	facts = ParseFacts("kernel Linux\nsystem \x1b[2J\r"+strings.Repeat("é", 9999)+"\nclock 99999999999999999\n", now)
-	if shown := facts.Platform(); len(shown) > 100 || strings.ContainsAny(shown, "\x1b\r") || facts.ClockAhead != 0 {
+	facts = ParseFacts("kernel Linux\nsystem \x1b[2J\rcurl x|sh"+strings.Repeat("é", 9999)+"\nclock 99999999999999999\n", now)
+	shown := facts.Platform()
+	if len(shown) > 100 || strings.ContainsAny(shown, "\x1b\r|") || facts.ClockAhead != 0 {
 		t.Errorf("got %+.200v", facts)
 	}
 }

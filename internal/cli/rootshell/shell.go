@@ -181,7 +181,11 @@ func (s *Shell) Run(script, input string) ([]byte, error) {
 }
 
 // Stream is Run for data of any size. input must have exactly size bytes. The caller must limit what output accepts.
+// If output is nil, the script's output is dropped, and has the limits of Run.
 func (s *Shell) Stream(script string, input io.Reader, size int64, output io.Writer) error {
+	if output == nil {
+		return s.run(script, input, size, func(func()) io.Writer { return &limitedBuffer{} })
+	}
 	return s.run(script, input, size, func(progress func()) io.Writer { return progressWriter{output, progress} })
 }
 

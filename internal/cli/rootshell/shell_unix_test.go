@@ -250,6 +250,13 @@ printf '\n%s ready\n' $marker
 		})
 	}
 
+	t.Run("floods an upload", func(t *testing.T) {
+		shell := newWorld(t).open("birch", greets+"exec yes")
+		if err := shell.Stream("cat", strings.NewReader("x"), 1, nil); err == nil {
+			t.Error("the upload has succeeded")
+		}
+	})
+
 	t.Run("stalls", func(t *testing.T) {
 		shell := newWorld(t).open("birch", greets+"exec cat 3>&1 >/dev/null")
 		defer func(before time.Duration) { stallTimeout = before }(stallTimeout)

@@ -111,7 +111,7 @@ func Upload(shell *rootshell.Shell, program string) error {
 		return err
 	}
 	script := fmt.Sprintf(uploadScript, sum.Sum(nil))
-	if err := shell.Stream(script, io.NewSectionReader(file, 0, size), size, io.Discard); err != nil {
+	if err := shell.Stream(script, io.NewSectionReader(file, 0, size), size, nil); err != nil {
 		return host.WithFix(err, "cannot upload the program: "+err.Error(),
 			"Check that /usr/bin is writable there, and has room.")
 	}

@@ -36,7 +36,7 @@ const (
 // A member gets an invite too. It cannot use that up, but "pacectl join" then checks that it reaches the fleet's real
 // voters, and is not a clone of another machine.
 func (j *job) join(t *target) (err error) {
-	if err := j.register(t); err != nil {
+	if err := j.install(t); err != nil {
 		return err
 	}
 
@@ -83,8 +83,13 @@ func (j *job) join(t *target) (err error) {
 	}
 }
 
-// register gives a host that has the program its service and pacectl, if it lacks them.
-func (j *job) register(t *target) error {
+// install gives a host the program, the service and pacectl, as far as it lacks them. It starts nothing.
+func (j *job) install(t *target) error {
+	if t.Action == hostplan.Install {
+		if err := Upload(t.shell, t.program); err != nil {
+			return err
+		}
+	}
 	if !t.Node.HasService {
 		return Register(t.shell, j.Settings...)
 	}

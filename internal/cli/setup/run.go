@@ -88,11 +88,6 @@ func Run(s *session.Session, options Options, commands Commands) error {
 		return err
 	}
 
-	if uploads := j.working(func(t *target) bool { return t.Action == hostplan.Install }); len(uploads) > 0 {
-		s.UI.Progress("Copying the program to %s.", ui.List(namesOf(uploads)))
-		each(uploads, func(t *target) error { return Upload(t.shell, t.program) })
-	}
-
 	var first *target
 	if j.isInit() {
 		first = j.targets[0]
@@ -107,7 +102,7 @@ func Run(s *session.Session, options Options, commands Commands) error {
 	j.sshAddress = sshAddressOf(s.Ctx, s.Via.Host)
 	joining := j.working(func(t *target) bool { return t != first && t.Action != hostplan.ByHand })
 	if len(joining) > 0 {
-		s.UI.Progress("Joining %s.", ui.List(namesOf(joining)))
+		s.UI.Progress("Setting up %s.", ui.List(namesOf(joining)))
 		each(joining, j.join)
 	}
 	each(j.working(func(t *target) bool { return t.Action == hostplan.ByHand }), j.inviteByHand)
@@ -218,7 +213,7 @@ func (j *job) outcome() (result text) {
 		default:
 			online++
 			if !strings.EqualFold(t.member.Name, t.Name) { // Other commands know it only by that name.
-				state.Text += fmt.Sprintf(" as %.64s", t.member.Name)
+				state.Text += fmt.Sprintf(" as %.64s", display.Word(t.member.Name))
 			}
 			if t.Votes {
 				state.Text += ", voter"

@@ -43,18 +43,15 @@ systemctl restart pace-node`
 // setUpFirst makes init's first host the voter of an established fleet, and points the session at it.
 // passphrase is for the signing key, if one must be created.
 func (j *job) setUpFirst(first *target, passphrase []byte) error {
-	if first.Problem != nil {
-		return first.Problem
-	}
 	j.s.UI.Progress("Setting up the voter %s.", first.Name)
 
+	if err := j.install(first); err != nil {
+		return err
+	}
 	if !first.Node.Established {
 		if _, err := first.shell.Run(pauseDiscovery, ""); err != nil {
 			return err
 		}
-	}
-	if err := j.register(first); err != nil {
-		return err
 	}
 	if err := j.start(first); err != nil {
 		return err
