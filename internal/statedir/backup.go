@@ -51,7 +51,7 @@ type Backup struct {
 	Files map[string][]byte `json:"files,omitempty"`
 	// Gaps tells the operator what the backup lacks, and what to do about each such thing after a restore.
 	Gaps []string `json:"gaps,omitempty"`
-	// Incomplete means that the voter lacked a file that belongs into the backup. Gaps names it.
+	// Incomplete means that the voter lacked a file that belongs in the backup. Gaps names it.
 	Incomplete bool `json:"incomplete,omitempty"`
 
 	// These are the voter's settings of the same names. They say where machines look for it.
@@ -248,8 +248,8 @@ func CheckBackupPath(path string) error {
 	return nil
 }
 
-// CheckReplaceable checks that path is an earlier backup, an empty file, or an unused name in an existing folder.
-// A mistyped name must not destroy another file.
+// CheckReplaceable checks that path is an age file, an empty file, or an unused name in an existing folder.
+// So a mistyped name destroys no other kind of file. Without the passphrase, any age file looks like a backup.
 func CheckReplaceable(path string) error {
 	info, err := os.Lstat(path)
 	if err != nil {

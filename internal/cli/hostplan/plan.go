@@ -51,6 +51,9 @@ type Plan struct {
 	Steps []Step
 	// FleetID is "" if the first host founds a new fleet.
 	FleetID string
+	// Adopts says that init would take over an existing fleet whose first host does not trust the signing key.
+	// That is normal after a lost key. But a stranger's fleet may also have approved that host, and made it a voter.
+	Adopts bool
 }
 
 // Refusal is a rule that forbids the whole command, or the work on one host.
@@ -77,6 +80,7 @@ func Decide(r Request) (Plan, error) {
 		}
 		if first.Node.Established {
 			plan.FleetID = first.Node.FleetID
+			plan.Adopts = !slices.Contains(first.Node.Trusted, r.Key)
 		}
 	}
 
@@ -91,26 +95,31 @@ func Decide(r Request) (Plan, error) {
 	return plan, nil
 }
 
-const resetIdentity = "sudo systemctl stop pace-node && sudo pace-node --reset-identity"
+const (
+	resetIdentity = "sudo systemctl stop pace-node && sudo pace-node --reset-identity"
+	newMachineID  = "sudo sh -c 'systemd-id128 new >/etc/machine-id' && sudo reboot"
+)
 
 // checkDistinct refuses two hosts that are one machine, or copies of one disk.
 func checkDistinct(hosts []Host) error {
 	for i, host := range hosts {
 		for _, earlier := range hosts[:i] {
-			both := earlier.Name + " and " + host.Name + " are one machine, or clones: they have the same "
-			const nameOnce = "Name each machine once. On a clone, run: "
 			switch {
 			case host.Name == earlier.Name:
 				return &Refusal{host.Name + " is named twice", "Name each machine once."}
 			case host.MachineID != "" && host.MachineID == earlier.MachineID:
-				return &Refusal{both + "/etc/machine-id",
-					nameOnce + "sudo sh -c 'systemd-id128 new >/etc/machine-id' && sudo reboot"}
+				return clones(earlier, host, "/etc/machine-id", newMachineID)
 			case !host.Node.Key.IsZero() && host.Node.Key == earlier.Node.Key:
-				return &Refusal{both + "machine key", nameOnce + resetIdentity}
+				return clones(earlier, host, "machine key", resetIdentity)
 			}
 		}
 	}
 	return nil
+}
+
+func clones(a, b Host, shared, command string) error {
+	return &Refusal{fmt.Sprintf("%s and %s are one machine, or clones: they have the same %s", a.Name, b.Name, shared),
+		"Name each machine once. On a clone, run: " + command}
 }
 
 // checkFirst fails unless init can make a host the fleet's voter, or it is one already.
@@ -122,7 +131,8 @@ func checkFirst(first Host, key string) error {
 	case action == ByHand:
 		return notLinux(first)
 	case first.Node.Learner:
-		return &Refusal{first.Name + " is in a fleet, but is not one of its voters", "Name a voter first."}
+		return &Refusal{first.Name + " is in a fleet, but is not one of its voters",
+			"If that fleet is yours, name one of its voters first. Otherwise run there: sudo pacectl leave"}
 	case first.Node.Established && first.Node.SignerList && !slices.Contains(first.Node.Trusted, key):
 		// A key that only some machines trust directly would bypass the list, and the colleagues who keep it.
 		return &Refusal{first.Name + "'s fleet has a signer list, so init adds no key to it",
@@ -172,14 +182,14 @@ func decideAction(host Host, fleetID string) (Action, error) {
 
 // Summary says in a few words what happens to the host.
 func (s Step) Summary() string {
-	parts := []string{map[Action]string{
-		Skip: "skip", Install: "install", Join: "has pace-node; join", Keep: "is in the fleet",
-		ByHand: "print the installer's command",
-	}[s.Action]}
 	if s.Action == Skip {
 		return "skip: " + s.Problem.Error()
 	}
 
+	parts := []string{map[Action]string{
+		Install: "install", Join: "has pace-node; join", Keep: "is in the fleet",
+		ByHand: "print the installer's command",
+	}[s.Action]}
 	if s.Action == Keep && s.NeedsKey {
 		parts = append(parts, "trust the key")
 	}
@@ -191,6 +201,11 @@ func (s Step) Summary() string {
 
 // Warnings returns what the operator should know before agreeing, in sentences.
 func (p Plan) Warnings() (warnings []string) {
+	if p.Adopts {
+		warnings = append(warnings, "Go on only if that fleet is yours, because all its voters will get your secrets. "+
+			"Otherwise run on "+p.Steps[0].Name+": sudo pacectl leave")
+	}
+
 	named := map[string]string{} // the first host with each host name
 	for _, step := range p.Steps {
 		if step.Action == Skip || step.Action == ByHand {

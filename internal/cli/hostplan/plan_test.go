@@ -51,6 +51,25 @@ func mac(h *Host)         { h.OS = MacOS }
 func learner(h *Host)     { h.Node.Learner = true }
 func signerList(h *Host)  { h.Node.SignerList = true }
 
+func TestOnlyAFleetThatDoesNotTrustTheKeyIsAdopted(t *testing.T) {
+	tests := map[string]struct {
+		first Host
+		key   string
+		want  bool
+	}{
+		"a new fleet":           {empty("alder", alone), "", false},
+		"the same command":      {empty("alder", in(ourFleet)), ourKey, false},
+		"without a key":         {empty("alder", in(otherFleet)), "", true},
+		"with an untrusted key": {empty("alder", in(otherFleet)), "SHA256:new", true},
+	}
+	for name, test := range tests {
+		plan, err := Decide(Request{Voters: 1, Key: test.key, Hosts: []Host{test.first}})
+		if err != nil || plan.Adopts != test.want {
+			t.Errorf("%s: got %v and %v", name, plan.Adopts, err)
+		}
+	}
+}
+
 func TestEachHostGetsItsAction(t *testing.T) {
 	tests := map[string]struct {
 		host Host
@@ -192,7 +211,8 @@ func TestFactsAreShortAndPrintable(t *testing.T) {
 		t.Errorf("got %+v", facts)
 	}
 
-	facts = ParseFacts("kernel Linux\nsystem \x1b[2J\rcurl x|sh"+strings.Repeat("é", 9999)+"\nclock 99999999999999999\n", now)
+	system := "\x1b[2J\rcurl x|sh" + strings.Repeat("é", 9999)
+	facts = ParseFacts("kernel Linux\nsystem "+system+"\nclock 99999999999999999\n", now)
 	shown := facts.Platform()
 	if len(shown) > 100 || strings.ContainsAny(shown, "\x1b\r|") || facts.ClockAhead != 0 {
 		t.Errorf("got %+.200v", facts)

@@ -30,6 +30,9 @@ const (
 
 	// sshExitTimeout is how long to wait for the last messages of ssh. A shared connection may keep the pipe open.
 	sshExitTimeout = time.Second
+
+	// hostPrompts is the login method with which a host asks its own questions, such as for a one-time code.
+	hostPrompts = "keyboard-interactive"
 )
 
 // commandOnly has the values with which ssh runs our command, and does nothing else.
@@ -80,6 +83,15 @@ func overrides(settings map[string]string) (options []string) {
 		}
 	}
 
+	// With keyboard-interactive, the host words the prompt, and can overwrite the name that ssh puts in front.
+	// So a hacked birch could ask for the "Password for sudo on alder", or for the signing key's passphrase.
+	// Before OpenSSH 8.7, either of two settings turns that method on.
+	for _, name := range []string{"kbdinteractiveauthentication", "challengeresponseauthentication"} {
+		if settings[name] == "yes" && !strings.Contains(settings["preferredauthentications"], hostPrompts) {
+			options = append(options, "-o"+name+"=no")
+		}
+	}
+
 	// Without ControlPersist, a shared connection ends with the ssh that has opened it. pacectl ends its ssh when its
 	// own work is done, which would break all other sessions. This option still uses a connection that exists.
 	if settings["controlpersist"] == "no" {
@@ -114,8 +126,14 @@ func SSH(ctx context.Context, args ...string) *exec.Cmd {
 	return ssh
 }
 
-// maxBusyTries and busyBackoff give a busy sshd about 20 seconds.
-const maxBusyTries = 10
+const (
+	// maxBusyTries and busyBackoff give a busy sshd about 20 seconds.
+	maxBusyTries = 10
+	// maxBusyTime ends the retries for a host that only poses as busy, and lets each try hang.
+	maxBusyTime = time.Minute
+	// maxHeld is far more bytes than ssh prints about one dropped connection.
+	maxHeld = 4 << 10
+)
 
 var busyBackoff = limit.Backoff{First: 250 * time.Millisecond, Max: 4 * time.Second, Jitter: 0.5}
 
@@ -125,10 +143,11 @@ var busyBackoff = limit.Backoff{First: 250 * time.Millisecond, Max: 4 * time.Sec
 // run must give its stderr to ssh, and must wait for ssh before it returns an error.
 // No other failure is retried: a command must not run twice, and wrong passwords could lock the account.
 func RetryWhileBusy(ctx context.Context, stderr io.Writer, run func(stderr io.Writer) error) error {
+	began := time.Now()
 	for tries := 1; ; tries++ {
 		messages := &loginMessages{to: stderr}
 		err := run(messages)
-		if err != nil && messages.wasDropped() && tries < maxBusyTries {
+		if err != nil && messages.wasDropped() && tries < maxBusyTries && time.Since(began) < maxBusyTime {
 			if async.Sleep(ctx, busyBackoff.Delay(tries, rand.Float64())) {
 				continue
 			}
@@ -144,6 +163,8 @@ var (
 	// aroundDrop matches that line, and the lines that may come with it.
 	aroundDrop = regexp.MustCompile(`\A((\w+_exchange_identification: |Connection (closed|reset) by |` +
 		`banner exchange: |mux_client_request_session: |Control socket connect).*\n)+\z`)
+	// deniedWithHostPrompts is how ssh reports a failed login to a host that offers hostPrompts.
+	deniedWithHostPrompts = regexp.MustCompile(`Permission denied \(.*` + hostPrompts + `.*\n\z`)
 )
 
 // loginMessages is the standard error of ssh. It holds back the report of a dropped connection, which a retry may make
@@ -159,7 +180,7 @@ type loginMessages struct {
 func (m *loginMessages) Write(text []byte) (int, error) {
 	m.mu.Lock()
 	m.held = append(m.held, text...)
-	passes := m.released || !aroundDrop.Match(m.held)
+	passes := m.released || len(m.held) > maxHeld || !aroundDrop.Match(m.held)
 	m.mu.Unlock()
 
 	if passes {
@@ -177,6 +198,10 @@ func (m *loginMessages) wasDropped() bool {
 func (m *loginMessages) release() {
 	m.mu.Lock()
 	defer m.mu.Unlock()
+	if deniedWithHostPrompts.Match(m.held) {
+		m.held = append(m.held, "For a login with a one-time code, set this for the host in ~/.ssh/config: "+
+			"PreferredAuthentications publickey,"+hostPrompts+"\n"...)
+	}
 	if m.to != nil && len(m.held) > 0 {
 		_, _ = m.to.Write(m.held) // If standard error is broken, nobody is left to tell.
 	}

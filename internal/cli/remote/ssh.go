@@ -194,8 +194,11 @@ func (l *Link) tryPacectl(ctx context.Context, args []string, run runner) error 
 	var status int
 	var err error
 	for _, program := range []string{"pacectl", macPacectl} {
-		err = RetryWhileBusy(ctx, l.Stderr, func(stderr io.Writer) (err error) {
+		_ = RetryWhileBusy(ctx, l.Stderr, func(stderr io.Writer) error { // The result is in status and err.
 			status, err = run(program+" "+arguments, stderr)
+			if status != sshFailed { // The command may have run, whatever it has printed.
+				return nil
+			}
 			return err
 		})
 		if status != commandNotFound {

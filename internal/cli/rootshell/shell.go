@@ -8,7 +8,6 @@ package rootshell
 import (
 	"bufio"
 	"bytes"
-	"cmp"
 	"context"
 	"crypto/rand"
 	"errors"
@@ -132,7 +131,10 @@ func (s *Shell) start(stderr io.Writer) error {
 	var inputErr, outputErr error
 	s.input, inputErr = s.ssh.StdinPipe()
 	s.output, outputErr = s.ssh.StdoutPipe()
-	if err := cmp.Or(inputErr, outputErr, s.ssh.Start()); err != nil {
+	if err := errors.Join(inputErr, outputErr); err != nil {
+		return err
+	}
+	if err := s.ssh.Start(); err != nil {
 		return host.WithFix(err, "cannot start ssh: "+err.Error(), "Install the OpenSSH client.")
 	}
 	s.answers = bufio.NewReaderSize(s.output, 64<<10)
@@ -160,8 +162,8 @@ func (s *Shell) start(stderr io.Writer) error {
 		failure.Code = CodeNoShell
 		failure.Reason = "the login on " + s.Host + " does not start sh"
 	}
-	if printed.Len() > 0 {
-		failure.Reason += ". It printed " + Quote(printed.String())
+	if len(printed.data) > 0 {
+		failure.Reason += ". It printed " + Quote(string(printed.data))
 	}
 	return failure
 }
@@ -177,7 +179,7 @@ func (s *Shell) Run(script, input string) ([]byte, error) {
 	var output limitedBuffer
 	// Output does not count as progress here, or a host could send one byte a minute for ever.
 	err := s.run(script, strings.NewReader(input), int64(len(input)), func(func()) io.Writer { return &output })
-	return output.Bytes(), err
+	return output.data, err
 }
 
 // Stream is Run for data of any size. input must have exactly size bytes. The caller must limit what output accepts.
@@ -314,5 +316,5 @@ func (s *Shell) readResult(statusWord string) (failure *ScriptError, err error) 
 	if _, err := s.readToMarker(&messages); err != nil || status == 0 {
 		return nil, err
 	}
-	return &ScriptError{Host: s.Host, Status: status, Messages: messages.String()}, nil
+	return &ScriptError{Host: s.Host, Status: status, Messages: string(messages.data)}, nil
 }

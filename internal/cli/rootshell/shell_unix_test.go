@@ -224,12 +224,14 @@ func TestAHackedHost(t *testing.T) {
 	const greets = `read -r brace; read -r line; marker=${line%% *}; marker=${marker#marker=}
 printf '\n%s ready\n' $marker
 `
+	const stays = "; exec cat 3>&1 >/dev/null"
 	attacks := map[string]string{
 		"floods the login":      "exec yes",
 		"floods an answer":      greets + "exec yes",
 		"floods its messages":   greets + `printf '\n%s 1\n' $marker; exec yes`,
-		"invents a status":      greets + `printf '\n%s \033[2J\n' $marker; exec cat 3>&1 >/dev/null`,
-		"sends escapes":         greets + `printf '\n%s 1\n\033[2J\n%s end\n' $marker $marker; exec cat 3>&1 >/dev/null`,
+		"invents a status":      greets + `printf '\n%s \033[2J\n' $marker` + stays,
+		"sends escapes":         greets + `printf '\n%s 1\n\033[2J\n%s end\n' $marker $marker` + stays,
+		"pads its banner":       `printf 'a%200s\n' 'Password:' >&2; exit 1`,
 		"sends escapes to ssh":  `printf '\033[2J\n' >&2; printf '\033[2J'; exit 1`,
 		"floods ssh's messages": "yes | head -n 50000 >&2; exit 1",
 		"hangs up":              greets + "exit 255",
@@ -244,7 +246,8 @@ printf '\n%s ready\n' $marker
 			if err == nil {
 				t.Fatal("the script has succeeded")
 			}
-			if shown := err.Error() + w.stderr.String(); len(shown) > 2000 || strings.Contains(shown, "\x1b") {
+			shown := err.Error() + w.stderr.String()
+			if len(shown) > 2000 || strings.Contains(shown, "\x1b") || strings.Contains(shown, "  ") {
 				t.Errorf("the user sees %.300q", shown)
 			}
 		})

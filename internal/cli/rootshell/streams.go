@@ -1,7 +1,6 @@
 package rootshell
 
 import (
-	"bytes"
 	"fmt"
 	"io"
 	"strings"
@@ -11,13 +10,14 @@ import (
 )
 
 // limitedBuffer is a buffer that refuses to grow beyond maxAnswer.
-type limitedBuffer struct{ bytes.Buffer }
+type limitedBuffer struct{ data []byte }
 
 func (b *limitedBuffer) Write(data []byte) (int, error) {
-	if b.Len()+len(data) > maxAnswer {
+	if len(b.data)+len(data) > maxAnswer {
 		return 0, errInvalidAnswer
 	}
-	return b.Buffer.Write(data)
+	b.data = append(b.data, data...)
+	return len(data), nil
 }
 
 // progressWriter calls progress after each write.
@@ -76,7 +76,8 @@ func (m *sshMessages) Write(text []byte) (int, error) {
 			continue
 		}
 
-		line := strings.TrimSpace(string(m.line))
+		// With a run of spaces, a host could push its text to the start of the terminal's next line.
+		line := strings.Join(strings.Fields(string(m.line)), " ")
 		m.line = m.line[:0]
 		if line == "" {
 			continue
@@ -90,7 +91,7 @@ func (m *sshMessages) Write(text []byte) (int, error) {
 	return len(text), nil
 }
 
-// stopShowing is for the end of the login. Later text could pose as a question about another host's password.
+// stopShowing hides all further lines. After the login, they could pose as a question about another host's password.
 func (m *sshMessages) stopShowing() {
 	m.mu.Lock()
 	defer m.mu.Unlock()

@@ -62,17 +62,18 @@ func BecomeRoot(out *ui.Console, shells []*Shell) []error {
 
 	shared := "" // the password that all hosts may get
 	for position, i := range waiting {
-		if shared != "" && shells[i].rootWithPassword(shared) == nil {
-			errs[i] = nil
-			continue
+		if shared != "" {
+			errs[i] = shells[i].rootWithPassword(shared)
+			if _, refused := errors.AsType[*ScriptError](errs[i]); !refused {
+				continue
+			}
 		}
 
 		var password string
 		password, errs[i] = shells[i].askUntilRoot(out)
 		if position == 0 && errs[i] == nil && len(waiting) > 1 && out.Interactive() {
-			answer, _ := out.Ask("Send the same password to " + strings.Join(names[1:], ", ") + "? " +
-				"A hacked host could keep it. (yes, no) ")
-			if answer == "yes" || answer == "y" {
+			others := strings.Join(names[1:], ", ")
+			if out.Agrees("Send the same password to " + others + "? A hacked host could keep it.") {
 				shared = password
 			}
 		}

@@ -33,8 +33,8 @@ const (
 
 // join makes a host an online member that trusts the key.
 //
-// A member gets an invite too. It cannot use that up, but "pacectl join" then checks that it reaches the fleet's real
-// voters, and is not a clone of another machine.
+// A host that is a member already gets an invite too, which stays unused. With that invite, "pacectl join" checks that
+// the host reaches the fleet's real voters, and is not a clone of another machine.
 func (j *job) join(t *target) (err error) {
 	if err := j.install(t); err != nil {
 		return err
@@ -52,7 +52,12 @@ func (j *job) join(t *target) (err error) {
 	if err != nil {
 		return err
 	}
-	defer func() { err = cmp.Or(j.endInvite(t, inv), err) }()
+	defer func() {
+		// The reason for a failed join says more than a failure to revoke, but less than a stolen invite.
+		if endErr := j.endInvite(t, inv); err == nil || errors.Is(endErr, errStolenInvite) {
+			err = endErr
+		}
+	}()
 
 	// Store the invite before the first start, so that the node asks no other fleet.
 	if !t.Node.Running {
@@ -72,6 +77,10 @@ func (j *job) join(t *target) (err error) {
 		}
 		switch {
 		case err == nil:
+			// An interrupted init may have had this host as its first.
+			if _, err := t.shell.Run(resumeDiscovery, ""); err != nil {
+				return err
+			}
 			return j.awaitOnline(t)
 		case refusal.Status != config.ExitNoAnswer:
 			return host.WithFix(err, "cannot join: "+err.Error(),
@@ -176,7 +185,9 @@ func sshAddressOf(ctx context.Context, name string) netip.Addr {
 	return netip.Addr{}
 }
 
-// endInvite revokes a host's invite. It fails if another machine has used it, to which a hacked host may have given it.
+var errStolenInvite = errors.New("another machine has used its invite")
+
+// endInvite revokes a host's invite. It fails if another machine has used it, because a hacked host can pass it on.
 // After an interrupt, the invite just expires.
 func (j *job) endInvite(t *target, inv *invite.Invite) error {
 	if j.s.Ctx.Err() != nil {
@@ -196,7 +207,7 @@ func (j *job) endInvite(t *target, inv *invite.Invite) error {
 	}
 	for _, entry := range history.Entries {
 		if entry.Did == "use-invite" && entry.Detail == inv.ID() && entry.Subject != t.id() {
-			return host.WithFix(nil, "its invite was used by a machine whose key it has not proved",
+			return host.WithFix(errStolenInvite, errStolenInvite.Error(),
 				"It may be hacked. Unless you know that machine, run: pacectl remove "+display.Word(entry.Subject))
 		}
 	}

@@ -69,8 +69,7 @@ func checkFleetClaim(state *workstation.State, first *target) error {
 	if !first.Node.Established {
 		delete(state.Hosts, workstation.Machine(first.Name))
 	}
-	const noTypedID = ""
-	return signing.CheckHostsToUse(state, []string{first.Name}, first.Node.FleetID, noTypedID)
+	return signing.CheckHostsToUse(state, []string{first.Name}, first.Node.FleetID, "")
 }
 
 // loadFleetKey loads the key that this workstation has for the first host's fleet, unless --key has named one.
@@ -110,7 +109,7 @@ func (j *job) askPassphrase() ([]byte, error) {
 		return nil, nil
 	}
 	for {
-		passphrase, err := process.AskPassphrase("Passphrase for the new signing key: ")
+		passphrase, err := process.AskPassphrase("Passphrase for the new signing key (Enter for none): ")
 		if err != nil || len(passphrase) == 0 {
 			return nil, err
 		}
@@ -184,7 +183,7 @@ func (j *job) trust(t *target) error {
 	return nil
 }
 
-// offerToRemoveOldKeys is for a lost key. It lists the other keys that the hosts trust, and removes one only if the
+// offerToRemoveOldKeys lists the other keys that the hosts trust, such as a lost one. It removes a key only if the
 // operator says so. --yes is not enough, because the key may be a colleague's.
 // With a signer list, other keys are normal, and "pacectl trust --fleet" manages them.
 func (j *job) offerToRemoveOldKeys() {
@@ -208,7 +207,7 @@ func (j *job) offerToRemoveOldKeys() {
 			j.s.UI.Note("%s. To remove it, run this command in a terminal, without --yes", fact)
 			continue
 		}
-		if !j.agrees(fact + ". Remove it?") {
+		if !j.s.UI.Agrees(fact + ". Remove it?") {
 			continue
 		}
 		for _, t := range trustedBy[fingerprint] {

@@ -26,7 +26,7 @@ import (
 )
 
 // prepare looks at the fleet and the hosts, decides what to do, and returns the plan for the operator to read.
-func (j *job) prepare() (plan text, err error) {
+func (j *job) prepare() (plan overview, err error) {
 	if err := j.loadNamedKey(); err != nil {
 		return plan, err
 	}
@@ -66,6 +66,7 @@ func (j *job) prepare() (plan text, err error) {
 	}
 
 	j.fleetID = decided.FleetID
+	j.adopts = decided.Adopts
 	for i, step := range decided.Steps {
 		j.targets[i].Step = step
 		row := []ui.Styled{ui.Bold(step.Name), ui.Plain(step.Platform()), ui.Plain(step.Summary())}
@@ -95,7 +96,8 @@ func (j *job) lookAtHosts() error {
 
 	each(j.working(func(t *target) bool { return t.shell != nil }), func(t *target) (err error) {
 		t.Facts, err = Look(t.shell)
-		if err == nil && t.OS == hostplan.Linux && !t.HasProgram && t.Arch() != "" {
+		isEmpty := !t.HasProgram && !t.HasState
+		if err == nil && t.OS == hostplan.Linux && t.Systemd && isEmpty && t.Arch() != "" {
 			t.program, err = FindProgram(j.From, t.Arch())
 		}
 		return err
@@ -127,7 +129,7 @@ func (t *target) describe() error {
 	return err
 }
 
-// runsWindows is for a host whose login has no sh.
+// runsWindows reports whether a host whose login has no sh answers as Windows does.
 func runsWindows(ctx context.Context, name string) bool {
 	ctx, cancel := context.WithTimeout(ctx, waitTimeout)
 	ssh := remote.Command(ctx, name, "cmd /c ver")
@@ -164,7 +166,8 @@ func (j *job) consequences(status *session.Fleet) (sentences []string) {
 		say("The fleet %s exists. New machines apply its newest push at once.", display.ShortID(j.fleetID))
 	default:
 		size := ui.Count(status.Summary.Machines, "machine")
-		say("The fleet %s exists, and has %s.", display.ShortID(j.fleetID), size)
+		voters := ui.Count(status.View.VotersTotal, "voter")
+		say("The fleet %s exists, and has %s, with %s.", display.ShortID(j.fleetID), size, voters)
 		pushes := status.PushesFor(session.Member{Labels: j.Labels})
 		if at := slices.IndexFunc(pushes, func(p api.Pushed) bool { return p.Outcome != api.PushStopped }); at >= 0 {
 			say("New machines apply push #%d at once.", pushes[at].Number)

@@ -2,6 +2,7 @@ package setup
 
 import (
 	"fmt"
+	"math"
 	"net/netip"
 	"slices"
 	"strings"
@@ -49,6 +50,7 @@ type job struct {
 	fleetID string      // "" until the first host has founded its fleet
 	key     *signed.Key // nil until init has created it
 	listID  string      // this workstation's version of the signer list, or ""
+	adopts  bool        // see hostplan.Plan.Adopts
 
 	sshAddress netip.Addr // at which ssh reaches the voter; may be zero
 }
@@ -77,7 +79,7 @@ func Run(s *session.Session, options Options, commands Commands) error {
 	if err != nil {
 		return err
 	}
-	if j.DryRun || len(j.working(func(*target) bool { return true })) == 0 {
+	if j.DryRun || !slices.ContainsFunc(j.targets, func(t *target) bool { return t.Problem == nil }) {
 		return j.report(summary)
 	}
 	if err := j.confirm(summary); err != nil {
@@ -164,42 +166,39 @@ const (
 	pollInterval = 250 * time.Millisecond
 )
 
-// text is a table with one row for each host, and sentences below it.
-type text struct {
+// overview is a table with one row for each host, and sentences below it.
+type overview struct {
 	rows      [][]ui.Styled
 	sentences []string
 }
 
-func (x text) render(t *ui.Text) {
-	const keepAllColumns = 3
-	t.Table(x.rows, keepAllColumns)
-	for _, sentence := range x.sentences {
+func (o overview) render(t *ui.Text) {
+	t.Table(o.rows, math.MaxInt) // Keep all columns.
+	for _, sentence := range o.sentences {
 		t.Line("%s", sentence)
 	}
 }
 
-func (j *job) confirm(plan text) error {
+func (j *job) confirm(plan overview) error {
 	if !j.s.UI.JSON {
 		_ = j.s.UI.Print(nil, plan.render) // A failed write is reported when the command ends.
 	}
 	switch {
-	case j.Yes:
+	case j.Yes && !j.adopts:
 		return nil
+	case j.adopts && !j.s.UI.Interactive():
+		return ui.UsageError("If that fleet is yours, name its key with --key, or run this in a terminal.",
+			"nothing was changed, because %s is in a fleet, and does not trust your signing key", j.Hosts[0])
 	case !j.s.UI.Interactive():
 		return ui.UsageError("Run it in a terminal, or add --yes.", "this needs confirmation; nothing was changed")
-	case !j.agrees("Continue?"):
+	case !j.s.UI.Agrees("Continue?"):
 		return ui.UsageError("To go ahead, run it again and type yes.", "not confirmed; nothing was changed")
 	}
 	return nil
 }
 
-func (j *job) agrees(question string) bool {
-	answer, _ := j.s.UI.Ask(question + " (yes, no) ")
-	return answer == "yes" || answer == "y"
-}
-
 // outcome describes what has become of each host.
-func (j *job) outcome() (result text) {
+func (j *job) outcome() (result overview) {
 	online := 0
 	for _, t := range j.targets {
 		state := ui.Plain("online")
@@ -241,7 +240,7 @@ func (j *job) outcome() (result text) {
 }
 
 // report prints the result, with advice for each host that has a problem. It fails if there is such a host.
-func (j *job) report(result text) error {
+func (j *job) report(result overview) error {
 	var names, reasons, remedies []string
 	hostsWith := map[string][]string{} // by remedy
 	for _, t := range slicesx.Filter(j.targets, func(t *target) bool { return t.Problem != nil }) {

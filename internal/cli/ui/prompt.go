@@ -36,6 +36,12 @@ func (c *Console) Ask(question string) (answer string, ok bool) {
 	return answer, ok
 }
 
+// Agrees asks a question, and reports whether the answer is yes.
+func (c *Console) Agrees(question string) bool {
+	answer, _ := c.Ask(question + " (yes, no) ")
+	return answer == "yes" || answer == "y"
+}
+
 // AskOnKeyboard makes Ask read its answers from the terminal, even if standard input is a file or a pipe.
 // That lasts until restore is called. If there is no terminal, AskOnKeyboard changes nothing.
 func (c *Console) AskOnKeyboard() (restore func()) {

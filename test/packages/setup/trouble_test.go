@@ -54,6 +54,7 @@ func TestTheSameCommandFinishesTheJob(t *testing.T) {
 	// Alice loses her computer. The same command gives the same fleet a new key.
 	fleetID := alder.Node().Fleet()
 	w.does("rm -r .config/pace-node")
+	w.try(initFleet + " --yes").Exits(2) // That could be a stranger's fleet, so a person must look at the plan.
 	w.types(initFleet, map[string]string{`\(yes, no\)`: "yes", `[Pp]assphrase .*:`: ""}).Exits(0).Contains(fleetID[:8])
 	w.does("pacectl run --all -- true")
 	for _, h := range hosts[1:] {
