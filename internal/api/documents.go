@@ -357,6 +357,9 @@ type FleetStatus struct {
 	UnusedSecrets []string `json:"unused_secrets,omitempty"`
 	// OrphanedSecrets has the secrets that a removed key has signed. Only GetOverview on a voter sets it.
 	OrphanedSecrets []OrphanedSecret `json:"orphaned_secrets,omitempty"`
+	// OrphanedPushes has the numbers of the current pushes that a removed key has signed.
+	// Only GetOverview on a voter sets it.
+	OrphanedPushes []int `json:"orphaned_pushes,omitempty"`
 	// Recovery is absent unless the fleet was recovered, and the leader has answered. Only GetOverview sets it.
 	Recovery *RecoveryStatus `json:"recovery,omitempty"`
 	// Verdict is what pacectl status, its --check and the web page show. Only GetOverview sets it.

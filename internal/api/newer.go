@@ -42,6 +42,8 @@ type NewerData struct {
 	Machines int `json:"machines"`
 	// Example is the name of one of those machines, or its id if the name is ambiguous.
 	Example string `json:"example,omitempty"`
+	// NeedsSelector is set for a secret that the fleet's state lacks. To set it, an operator must give --to.
+	NeedsSelector bool `json:"needs_selector,omitempty"`
 }
 
 // Summary returns a list such as "push #44 (37 machines), secret db-password (birch)". It is "" if nothing is newer.

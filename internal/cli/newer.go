@@ -9,6 +9,7 @@ import (
 	"pace-node/internal/cli/session"
 	"pace-node/internal/cli/ui"
 	"pace-node/internal/display"
+	"pace-node/internal/suggest"
 )
 
 // A fleet that has lost most of its voters is recovered from one machine's state, which may be old. The other machines
@@ -67,7 +68,10 @@ func fixForNewer(newer api.NewerData) string {
 	case api.NewerRemovedSigner: // Never suggest --remove, because a hacked machine could name any key.
 		return "on the workstation that removed it, run: pacectl trust --fleet"
 	case api.NewerSecret:
-		return "pacectl secret set " + display.Word(newer.Name)
+		if newer.NeedsSelector {
+			return suggest.SetSecret(newer.Name, []string{"MACHINES"})
+		}
+		return suggest.SetSecret(newer.Name, nil)
 	case api.NewerLabel:
 		return "pacectl label " + display.Word(newer.Example) + " " + display.Word(newer.Name+"=VALUE")
 	}

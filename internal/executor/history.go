@@ -45,6 +45,15 @@ func (h Home) TrustOnce(ctx context.Context, key signed.Key) (trusted bool, err 
 	return true, h.addToHistory(fingerprint)
 }
 
+// HasRemoved reports whether this machine's administrator, or its signer list, has removed a key that is not trusted
+// now. It is only for choosing advice, so a file that cannot be read counts as empty.
+func (h Home) HasRemoved(fingerprint string) bool {
+	history, _ := h.history()
+	following, _ := h.Following()
+	_, removedByList := following.Removed[fingerprint]
+	return removedByList || slices.Contains(history, fingerprint)
+}
+
 // ForgetFleetKeys drops the keys that an invite or a signer list has named. Unlike removed keys, they can come back.
 //
 // A restore calls it. Say this machine left the fleet in May, and the fleet removed mallory's key in June. The machine

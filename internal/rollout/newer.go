@@ -324,6 +324,10 @@ func (s *Service) DescribeRecovery(v *fleet.View) *api.RecoveryStatus {
 		if newer.Machines > 0 {
 			newer.Example = v.NameOf(holders[item][0])
 		}
+		if item.kind == api.NewerSecret {
+			secret, known := v.Secret(item.name)
+			newer.NeedsSelector = !known || secret.Removed()
+		}
 		status.Newer = append(status.Newer, newer)
 	}
 	return status

@@ -139,6 +139,23 @@ func (s *Service) askAboutRemoval(ctx context.Context, r *removal, ids []string)
 	})
 }
 
+// OrphanedPushes returns the numbers of the pushes that a removed key has signed, and that machines should still run.
+func OrphanedPushes(v *fleet.View) (numbers []int) {
+	list := Latest(v)
+	if len(list.Removed) == 0 || v.Rollout() == nil {
+		return nil
+	}
+
+	needs := v.NeededPushes()
+	for _, push := range v.Rollout().Pushes {
+		isTarget := needs[push.Number] == fleet.NeededTarget // It is the newest push that selects some machine.
+		if isTarget && list.Removes(push.Signer) {
+			numbers = append(numbers, push.Number)
+		}
+	}
+	return numbers
+}
+
 // CheckRemoved fails if this machine trusts a key that the fleet has removed. It answers api.OrderRemoved.
 // It also fails if it cannot read the trusted keys, so that the leader does not count this machine as safe.
 func (s *Service) CheckRemoved(context.Context, api.None) (api.None, error) {

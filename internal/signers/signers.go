@@ -230,15 +230,21 @@ func (s *Service) Refusal(signer string) string {
 		return why
 	}
 
+	// Never advise to trust a key that may have been removed. A recovered fleet may not know of the removal.
 	keys, err := s.cfg.Home.Keys()
+	trusted := slices.ContainsFunc(keys, isSigner)
 	switch {
 	case err != nil:
 		return err.Error()
 	case signer != "" && s.Removed(signer):
 		return "the bundle's key was removed from the fleet. To sign with another, run: pacectl push FOLDER"
+	case !trusted && s.cfg.Home.HasRemoved(signer):
+		return "it has removed the bundle's key. To sign with another, run: pacectl push FOLDER"
 	case len(keys) == 0:
 		return "it trusts no key" + remedy
-	case !slices.ContainsFunc(keys, isSigner):
+	case !trusted && s.node.Restored():
+		return errRestored.Error()
+	case !trusted:
 		return "it does not trust the bundle's key" + remedy
 	case len(signed.LimitOf(keys, signer)) > 0 && len(s.LimitOf(signer)) == 0:
 		// This machine knows the key as limited, but the fleet does not. That happens after restoring an old backup.
@@ -422,13 +428,7 @@ func (s *Service) SurveySigners(ctx context.Context, _ api.Sender, _ api.None) (
 	v := s.node.View()
 	latest := Latest(v)
 	survey := api.SignersSurvey{Machines: v.Len(), Offline: []string{}, Behind: []api.MachineBehind{}}
-	if r := v.Rollout(); r != nil {
-		needs := v.NeededPushes()
-		survey.PushAgain = slices.ContainsFunc(r.Pushes, func(push fleet.Push) bool {
-			isTarget := needs[push.Number] == fleet.NeededTarget // It is the newest push that selects some machine.
-			return isTarget && latest.Removes(push.Signer)
-		})
-	}
+	survey.PushAgain = len(OrphanedPushes(v)) > 0
 	for _, secret := range v.Secrets() {
 		if !secret.Removed() && latest.Removes(secret.Signer) {
 			survey.SetAgain = append(survey.SetAgain, secret.Name)

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"fmt"
 	"slices"
+	"strconv"
 	"strings"
 
 	"pace-node/internal/api"
@@ -23,6 +24,7 @@ const (
 	NeverConfigured = "never-configured"
 	UnusedSecret    = "unused-secret"
 	OrphanedSecret  = "orphaned-secret"
+	OrphanedPush    = "orphaned-push"
 	NewerData       = "newer-data"
 )
 
@@ -191,6 +193,12 @@ func (a *assessment) addWarnings() {
 		warn(OrphanedSecret, "A removed key signed the secret "+display.Word(secret.Name)+
 			", so apply cannot start on its machines. Choose a new value, and check --to",
 			suggest.SetSecret(secret.Name, secret.To))
+	}
+
+	if orphaned := a.OrphanedPushes; len(orphaned) > 0 {
+		pushes := list(orphaned, len(orphaned), func(number int) string { return "push #" + strconv.Itoa(number) })
+		warn(OrphanedPush, "A removed key signed "+pushes+". Machines no longer run those scripts. "+
+			"Review the folder, and push it to the same machines", "pacectl push FOLDER")
 	}
 
 	// "pacectl recover" can take the fleet back to an older state than the one that the machines have applied.

@@ -14,6 +14,7 @@ import (
 	"pace-node/internal/identity"
 	"pace-node/internal/membership"
 	"pace-node/internal/rollout"
+	"pace-node/internal/signers"
 	"pace-node/internal/wire"
 )
 
@@ -98,6 +99,7 @@ func (b *Backend) GetOverview(ctx context.Context, from api.Sender, _ api.None) 
 	}
 	if from.Local && !from.Limited {
 		out.UnusedSecrets = status.Fleet.UnusedSecrets()
+		out.OrphanedPushes = signers.OrphanedPushes(status.Fleet)
 		for _, secret := range status.Fleet.Secrets() {
 			if !secret.Removed() && b.Signers.Removed(secret.Signer) {
 				out.OrphanedSecrets = append(out.OrphanedSecrets, api.OrphanedSecret{Name: secret.Name, To: secret.To})

@@ -128,6 +128,73 @@ func TestSecretOfARemovedSignerWarnsUntilItIsSetAgain(t *testing.T) {
 	})
 }
 
+func TestPushOfARemovedSignerWarnsUntilItIsReplaced(t *testing.T) {
+	run(t, 1, 1, func(s *site) {
+		leader, bob := s.hosts[0], bundletest.NewKey(t)
+		s.rollOut(v1)
+		chain := s.nextSigners(nil, s.key, bob, false)
+		s.Must(s.publish(chain))
+		s.survey()
+		s.wantVerdict(leader, api.OK, "")
+
+		removed := map[string]int64{s.key.Public.Fingerprint(): time.Now().Unix()}
+		chain, err := chain.Sign(leader.FleetID(), nil, removed, bob.Signer)
+		s.Must(err)
+		s.Must(s.publish(chain))
+		s.wait(time.Hour)
+		s.Contains(s.wantExit(s.pacectl("status"), 0), "push #1", "push FOLDER")
+
+		s.key = bob
+		s.rollOut(v2)
+		s.wantVerdict(leader, api.OK, "")
+	})
+}
+
+// The backup's push is bob's, and his key was removed later. Only birch knows that.
+func TestARestoredFleetNeverAdvisesToTrustARemovedKey(t *testing.T) {
+	run(t, 1, 1, func(s *site) {
+		alder, birch := s.hosts[0], s.hosts[1]
+		ops, bob := s.key, bundletest.NewKey(t)
+		chain := s.nextSigners(nil, ops, bob, false)
+		s.Must(s.publish(chain))
+		s.survey()
+		s.key = bob
+		s.rollOut(v1)
+		s.key = ops
+		backup := alder.Backup()
+		s.Must(s.publish(s.nextSigners(chain, ops, bob, true)))
+		s.survey()
+		s.rollOut(v2)
+
+		s.restore(backup, birch)
+		for _, h := range s.hosts {
+			if why := s.wantState(plan.Blocked, h); strings.Contains(why, "pacectl trust") {
+				t.Errorf("%s: %s", h.Name, why)
+			}
+		}
+	})
+}
+
+func TestSecretThatARestoreHasLostIsSetAgain(t *testing.T) {
+	runWithSecrets(t, 1, 1, func(s *safe) {
+		alder, birch := s.hosts[0], s.hosts[1]
+		backup := alder.Backup()
+		s.set(first, "all")
+		s.wantState(plan.UpToDate, s.hosts...)
+		s.restore(backup, birch)
+		s.wantNewer(0, "secret password ("+birch.Name+")")
+
+		command := s.suggested(s.wantExit(s.pacectl("rollout"), 0), "secret")
+		for i := range command {
+			command[i] = strings.Replace(command[i], "MACHINES", "all", 1)
+		}
+		s.resume()
+		value := cli.Env{Stdin: strings.NewReader(first)}
+		s.wantExit(s.startCommand(alder, value, append(command, "--key="+s.key.File)...), 0)
+		s.wantNewer(0, "")
+	})
+}
+
 func TestMachineThatDiesDuringAChangeIsReplaced(t *testing.T) {
 	run(t, 1, 1, func(s *site) {
 		old := s.hosts[1]
