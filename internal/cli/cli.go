@@ -177,7 +177,7 @@ func rootCmd(s *session.Session) *cobra.Command {
 	group("Machines", machineCommands(s))
 	group("Configuration", configurationCommands(s))
 	group("Emergencies", emergencyCommands(s))
-	root.AddCommand(relayCmd(s))
+	root.AddCommand(relayCmd(s), exportBackupCmd(s), importBackupCmd(s))
 
 	addGlobalFlags(s, root.PersistentFlags())
 	return root
@@ -333,23 +333,13 @@ func forwardToHost(s *session.Session, cmd *cobra.Command, words []string) error
 	})
 
 	// ssh reads all input that it is given, whether or not the command wants it. That would take the next lines of a
-	// "while read" loop, or what the user types ahead. So ssh gets input in only two cases: a command that may ask a
-	// question gets the terminal, and a command with a flag whose value is "-" gets one line.
+	// "while read" loop, or what the user types ahead. So ssh gets no input, unless the command may ask a question.
 	if s.UI.Interactive() && mayAsk(cmd) {
 		args = slices.Concat(args, []string{"--"}, words)
 		if err := s.Via.RunInTerminal(s.Ctx, s.UI.Stdin, s.UI.Stdout, args...); err != nil {
 			return err
 		}
 		return exitStatus(config.ExitOK)
-	}
-
-	input := ""
-	if namesStdin(cmd) {
-		line, err := local.ReadLine(s.UI.Stdin)
-		if err != nil && !errors.Is(err, io.EOF) {
-			return err
-		}
-		input = line
 	}
 
 	if s.UI.Terminal.Width > 0 { // Without a terminal of its own, the host cannot see where its output goes.
@@ -359,7 +349,7 @@ func forwardToHost(s *session.Session, cmd *cobra.Command, words []string) error
 		args = append(args, "--via-colour")
 	}
 	args = slices.Concat(args, []string{"--"}, words)
-	if err := s.Via.Run(s.Ctx, input, s.UI.Stdout, args...); err != nil {
+	if err := s.Via.Run(s.Ctx, "", s.UI.Stdout, args...); err != nil {
 		return err
 	}
 	return exitStatus(config.ExitOK)
@@ -370,16 +360,6 @@ func mayAsk(cmd *cobra.Command) bool {
 	yes := cmd.Flags().Lookup("yes")
 	mayConfirm := yes != nil && yes.Value.String() == "false"
 	return mayConfirm || cmd.Annotations[annotationAsks] != ""
-}
-
-// namesStdin reports whether a flag has the value "-", which stands for one line of standard input.
-func namesStdin(cmd *cobra.Command) (found bool) {
-	cmd.Flags().Visit(func(flag *pflag.Flag) {
-		if slices.Contains(valuesOf(flag), "-") {
-			found = true
-		}
-	})
-	return found
 }
 
 // Commands returns pacectl's command tree, for generating documentation.

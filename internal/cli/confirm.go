@@ -65,6 +65,14 @@ type confirmer struct {
 	serial  int64        // of the confirmation that was sent last
 	ceiling int64        // the highest serial that a new confirmation may be raised above
 	noted   bool         // the operator has been told of a serial above the ceiling
+
+	// confirm sets these for finish.
+	restored  *restoredVoter // nil unless the voter was restored from a backup; its methods accept nil
+	takesBack bool           // the confirmation undoes an earlier recovery
+}
+
+func newConfirmer(s *session.Session) *confirmer {
+	return &confirmer{session: s, ceiling: s.Now().Unix() + succession.MaxAhead}
 }
 
 func confirmRecovery(s *session.Session, options confirmOptions) error {
@@ -72,7 +80,8 @@ func confirmRecovery(s *session.Session, options confirmOptions) error {
 	if err != nil {
 		return err
 	}
-	c := confirmer{session: s, voter: voter, ceiling: s.Now().Unix() + succession.MaxAhead}
+	c := newConfirmer(s)
+	c.voter = voter
 	if options.maxDate != "" {
 		date, err := time.Parse(time.DateOnly, options.maxDate)
 		if err != nil {
@@ -81,6 +90,15 @@ func confirmRecovery(s *session.Session, options confirmOptions) error {
 		c.ceiling = max(c.ceiling, date.Unix())
 	}
 
+	if err := c.confirm(options); err != nil {
+		return err
+	}
+	return c.finish(options)
+}
+
+// confirm checks the fleet, asks the operator, and sends the confirmation. Call finish afterwards.
+func (c *confirmer) confirm(options confirmOptions) error {
+	s := c.session
 	survey, err := c.survey()
 	if err != nil {
 		return err
@@ -94,12 +112,10 @@ func confirmRecovery(s *session.Session, options confirmOptions) error {
 			return err
 		}
 	}
-	// restored is nil unless the voter was restored from a backup. Its methods accept nil.
-	restored, err := findRestoredVoter(s, voter.MachineID())
-	if err != nil {
+	if c.restored, err = findRestoredVoter(s, c.voter.MachineID()); err != nil {
 		return err
 	}
-	question := append(restored.describe(), confirmationQuestion(survey)...)
+	question := append(c.restored.describe(), confirmationQuestion(survey)...)
 	if err := s.UI.Confirm(options.yes, "yes", question...); err != nil {
 		return err
 	}
@@ -110,20 +126,23 @@ func confirmRecovery(s *session.Session, options confirmOptions) error {
 	if err := c.loadKeys(options.keyFile); err != nil {
 		return err
 	}
+	c.takesBack = survey.TakesBack
 	c.noteFarFuture(survey)
 	// Use the time as the serial, unless an earlier confirmation already has that serial or a higher one.
 	serial := max(s.Now().Unix(), c.highestSerial(survey)+1)
-	if err := c.send(serial); err != nil {
-		return err
-	}
+	return c.send(serial)
+}
+
+// finish waits for the machines, and prints the result.
+func (c *confirmer) finish(options confirmOptions) error {
 	// A restored voter has a new id, so its labels must be signed again. The machines follow even if this fails.
-	labelErr := restored.signLabels(s, c.key)
-	takesBack := survey.TakesBack
-	if survey, err = c.awaitMachines(); err != nil {
+	labelErr := c.restored.signLabels(c.session, c.key)
+	survey, err := c.awaitMachines()
+	if err != nil {
 		return err
 	}
-	if takesBack { // The voter has only now opened its own state, which says whether it was restored.
-		labelErr = signLabelsAfterUndo(s, voter.MachineID(), c.key, options.yes)
+	if c.takesBack { // The voter has only now opened its own state, which says whether it was restored.
+		labelErr = signLabelsAfterUndo(c.session, c.voter.MachineID(), c.key, options.yes)
 	}
 	return cmp.Or(labelErr, c.report(survey))
 }
@@ -228,8 +247,10 @@ func (c *confirmer) loadKeys(keyFile string) error {
 	if !c.session.KeyTyped {
 		keyFile = known.Key
 	}
-	if c.key, err = signing.LoadKey(c.session.UI, keyFile); err != nil {
-		return err
+	if c.key == nil { // "restore --to" has loaded it before its first change.
+		if c.key, err = signing.LoadKey(c.session.UI, keyFile); err != nil {
+			return err
+		}
 	}
 
 	own := signed.Confirmation{Signer: ssh.FingerprintSHA256(c.key.PublicKey())}

@@ -1,218 +1,23 @@
 package cli
 
-// These commands prepare for the loss of the voters, and bring the fleet back afterwards. "restore" (from a backup) and
+// These commands bring a fleet back after the loss of its voters. "restore" (from a backup, in restore.go) and
 // "recover" (from a surviving machine's state) each make one machine the only voter. The other machines accept that
 // voter after "recover --confirm" on a workstation, or after "recover --follow" on each machine.
 
 import (
 	"cmp"
-	"errors"
-	"fmt"
 	"slices"
-	"strings"
 
 	"github.com/spf13/cobra"
 
 	"pace-node/internal/api"
-	"pace-node/internal/cli/local"
 	"pace-node/internal/cli/session"
-	"pace-node/internal/cli/slicesx"
 	"pace-node/internal/cli/ui"
-	"pace-node/internal/cli/workstation"
-	"pace-node/internal/config"
-	"pace-node/internal/host"
-	"pace-node/internal/statedir"
 	"pace-node/internal/wire"
 )
 
-const passphrasePrompt = "Passphrase of the backup: "
-
 func emergencyCommands(s *session.Session) []*cobra.Command {
 	return []*cobra.Command{backupCmd(s), restoreCmd(s), recoverCmd(s)}
-}
-
-// asksForPassphrase marks a command that acts only on the machine where it runs, and that may ask for a backup's
-// passphrase even with --yes.
-var asksForPassphrase = map[string]string{annotationLocal: "yes", annotationAsks: "yes"}
-
-func passphraseFlag(cmd *cobra.Command) *string {
-	return cmd.Flags().String("passphrase-file", "", "read the passphrase from `FILE`, or - for stdin")
-}
-
-func backupCmd(s *session.Session) *cobra.Command {
-	cmd := &cobra.Command{
-		Use:         "backup FILE",
-		Short:       "Save the fleet's state, bundles and secrets, encrypted",
-		Args:        takes(1, 1),
-		Annotations: asksForPassphrase,
-	}
-	passphraseFile := passphraseFlag(cmd)
-	replace := cmd.Flags().Bool("replace", false, "replace an earlier backup in FILE, once the new one is complete")
-
-	cmd.RunE = func(_ *cobra.Command, args []string) error {
-		if err := refuseBackupOnWorkstation(s, cmd); err != nil {
-			return err
-		}
-		if args[0] == "-" { // That would leave the fleet's secrets in a file named "-".
-			return ui.UsageError("Name a file, and copy that.", "a backup cannot go to standard output")
-		}
-		file := local.BackupFile{Path: args[0], Replace: *replace}
-		if err := file.Check(); err != nil {
-			return err
-		}
-		backup, err := collectBackup(s)
-		if err != nil {
-			return err
-		}
-
-		const askTwice = true // A typo would make the backup useless.
-		passphrase, err := s.Machine.Passphrase(*passphraseFile, passphrasePrompt, askTwice)
-		if err != nil {
-			return err
-		}
-		done, err := file.Save(backup, passphrase)
-		return s.UI.Done(&done, err)
-	}
-	return cmd
-}
-
-// refuseBackupOnWorkstation fails if "pacectl use" points at a fleet, and this machine is not one of its voters.
-// A backup holds the values of the secrets, which no request can fetch. So it must be made on the voter itself.
-func refuseBackupOnWorkstation(s *session.Session, cmd *cobra.Command) error {
-	if namesNode(cmd) { // A flag such as --state-dir overrides "pacectl use".
-		return nil
-	}
-	state, err := workstation.Load()
-	if err != nil || state.Host == "" {
-		return err
-	}
-
-	usedFleetID := state.Hosts[workstation.Machine(state.Host)]
-	ownFleet, err := s.Fleet() // This asks the node on this machine, if there is one.
-	isInUsedFleet := err == nil && ownFleet.FleetID == usedFleetID
-	if isInUsedFleet && ownFleet.View.Mode != "learner" {
-		return nil
-	}
-	return ui.Refusal("refused-by-rule",
-		"To make a file that you can copy from there, run: ssh -t "+host.ShellQuote(state.Host)+
-			` 'sudo pacectl backup fleet.backup && sudo chown "$USER" fleet.backup'`,
-		"nothing was saved, because a backup is made on the voter itself, and you use %s", state.Host)
-}
-
-// collectBackup returns a backup of the voter on this machine.
-func collectBackup(s *session.Session) (*statedir.Backup, error) {
-	state, err := fetchState(s)
-	if err != nil {
-		return nil, err
-	}
-	backup, err := s.Machine.CollectBackup(state)
-	if err != nil {
-		return nil, err
-	}
-
-	if f, err := s.Fleet(); err == nil && f.Leaderless() {
-		backup.Gaps = append(backup.Gaps, "The backup may lack the latest changes, because its voter had no leader.")
-	}
-	return backup, nil
-}
-
-// fetchState downloads the fleet's state from this machine's node, in parts.
-func fetchState(s *session.Session) (backup api.BackupState, err error) {
-	for {
-		request := api.BackupRequest{Offset: uint64(len(backup.State)), Revision: backup.Revision}
-		part, err := session.Call(s, api.GetBackupPart, request)
-		if err != nil {
-			return backup, err
-		}
-		backup.Revision = part.Revision
-		backup.State = append(backup.State, part.Bytes...)
-
-		size := uint64(len(backup.State))
-		continues := part.Offset == request.Offset && len(part.Bytes) > 0
-		fits := size <= part.Total && part.Total <= wire.MaxState
-		if !continues || !fits {
-			return backup, errors.New("the node sent an invalid part of the fleet's state")
-		}
-		if size == part.Total {
-			return backup, nil
-		}
-	}
-}
-
-func restoreCmd(s *session.Session) *cobra.Command {
-	cmd := &cobra.Command{
-		Use:   "restore FILE",
-		Short: "Make this machine the fleet's only voter, from a backup",
-		Long: "Make this machine the fleet's only voter, from a backup. Stop pace-node first.\n" +
-			"The machine gets a new key and id, and the key of the backup's voter is revoked.\n" +
-			"Nothing rolls out until you run: pacectl rollout resume",
-		Args:        takes(1, 1),
-		Annotations: asksForPassphrase,
-	}
-	yes := yesFlag(cmd)
-	passphraseFile := passphraseFlag(cmd)
-	check := cmd.Flags().Bool("check", false, "only say what the backup holds and lacks")
-
-	cmd.RunE = func(_ *cobra.Command, args []string) error {
-		const askTwice = false
-		if _, err := statedir.ReadBackup(args[0]); err != nil { // Fail before asking for the passphrase.
-			return err
-		}
-		passphrase, err := s.Machine.Passphrase(*passphraseFile, passphrasePrompt, askTwice)
-		if err != nil {
-			return err
-		}
-		if *check {
-			return checkBackup(s, args[0], passphrase)
-		}
-
-		done, err := s.Machine.Restore(args[0], passphrase, func(backup api.RestorePreview) error {
-			return confirmRestore(s.UI, backup, *yes)
-		})
-		return s.UI.Done(&done, err)
-	}
-	return cmd
-}
-
-// checkBackup goes through a restore in memory, and prints what the backup holds and lacks.
-func checkBackup(s *session.Session, file string, passphrase []byte) error {
-	backup, err := local.OpenBackup(file, passphrase)
-	if err != nil {
-		return err
-	}
-	restoration, err := local.NewRestoration(backup, s.Machine.FirstStart())
-	if err != nil {
-		return err
-	}
-
-	doc := restoration.Preview()
-	err = s.UI.Print(&doc, func(t *ui.Text) {
-		pushes := slicesx.Map(doc.Pushes, func(number int) string { return fmt.Sprint("#", number) })
-		t.Line("This backup of fleet %s can be restored.", doc.FleetID)
-		t.Line("  Made      %s, on %s, by version %s", ui.Since(doc.At), cmp.Or(doc.Name, doc.ID), doc.Version)
-		t.Line("  Machines  %d", doc.Members)
-		t.Line("  Pushes    %s", cmp.Or(strings.Join(pushes, " "), "none"))
-		t.Line("  Secrets   %s", cmp.Or(strings.Join(doc.Secrets, " "), "none"))
-		t.Line("  Voters    %s", cmp.Or(strings.Join(doc.VoterAddresses, " "), "no address"))
-		t.Line("  Settings  %s", cmp.Or(strings.Join(doc.Settings, " "), "none"))
-		for _, gap := range doc.Gaps {
-			t.Line("%s", gap)
-		}
-		t.Line("No backup holds your signing key, which a restore needs too.")
-	})
-	if err == nil && doc.Incomplete {
-		return exitStatus(config.ExitFailed)
-	}
-	return err
-}
-
-func confirmRestore(out *ui.Console, backup api.RestorePreview, yes bool) error {
-	name := cmp.Or(backup.Name, backup.ID)
-	machines := ui.Count(backup.Members, "machine")
-	return out.Confirm(yes, name,
-		fmt.Sprintf("This backup of %s was made %s, with %s.", name, ui.Since(backup.At), machines),
-		"This machine replaces it with a new key, and becomes the fleet's only voter. Later changes are lost.",
-		"If the original machine still runs, stop it first.")
 }
 
 func recoverCmd(s *session.Session) *cobra.Command {

@@ -77,6 +77,17 @@ func (h Home) ForgetFleetKeys() error {
 	return h.writeHistory(slices.DeleteFunc(old.history, wasTrusted))
 }
 
+// TrustOnly is Trust, but first drops all other keys. Unlike removed keys, they can come back with a signer list.
+func (h Home) TrustOnly(ctx context.Context, key signed.Key) error {
+	if err := h.ForgetFleetKeys(); err != nil {
+		return err
+	}
+	if err := h.writeKeys(nil); err != nil && !errors.Is(err, fs.ErrNotExist) {
+		return err
+	}
+	return h.Trust(ctx, key)
+}
+
 func (h Home) historyFile() string {
 	return filepath.Join(filepath.Dir(h.KeysFile), terms.KeyHistoryFile)
 }

@@ -30,8 +30,10 @@ const (
 	backupMagic    = "pace-node-backup"
 	backupFormat   = 1
 	ageMagic       = "age-encryption.org/"
-	maxBackupFiles = 160 << 20                            // bytes of Backup.Files and the compressed pieces
-	maxBackupBytes = 2 * (wire.MaxState + maxBackupFiles) // leaves room for base64 and the record
+	maxBackupFiles = 160 << 20 // bytes of Backup.Files and the compressed pieces
+
+	// MaxBackupBytes limits a whole backup. It leaves room for base64 and the record.
+	MaxBackupBytes = 2 * (wire.MaxState + maxBackupFiles)
 
 	// scrypt needs 2^workFactor KiB of memory. age's default of 256 MiB is too much for small boards.
 	workFactor    = 17
@@ -123,10 +125,7 @@ func (b *Backup) Seal(passphrase []byte) ([]byte, error) {
 	if err := CheckPassphrase(passphrase); err != nil {
 		return nil, err
 	}
-	if err := b.validate(); err != nil {
-		return nil, err
-	}
-	body, err := json.Marshal(b)
+	plain, size, err := b.Encode()
 	if err != nil {
 		return nil, err
 	}
@@ -137,13 +136,26 @@ func (b *Backup) Seal(passphrase []byte) ([]byte, error) {
 	}
 	recipient.SetWorkFactor(workFactor)
 
-	withHeader := Seal(backupMagic, backupFormat, body) // Unlike this method, Seal only adds a checksum header.
-	plain := io.MultiReader(bytes.NewReader(withHeader), strings.NewReader("\n"), bytes.NewReader(b.pieces))
 	encrypted, err := age.EncryptReader(plain, recipient)
 	if err != nil {
 		return nil, err
 	}
-	return readAbout(encrypted, len(withHeader)+len(b.pieces))
+	return readAbout(encrypted, int(size))
+}
+
+// Encode returns the backup without encryption, and its size. That is only for its way through ssh.
+func (b *Backup) Encode() (plain io.Reader, size int64, err error) {
+	if err := b.validate(); err != nil {
+		return nil, 0, err
+	}
+	body, err := json.Marshal(b)
+	if err != nil {
+		return nil, 0, err
+	}
+
+	withHeader := Seal(backupMagic, backupFormat, body) // Seal only adds a checksum header.
+	plain = io.MultiReader(bytes.NewReader(withHeader), strings.NewReader("\n"), bytes.NewReader(b.pieces))
+	return plain, int64(len(withHeader) + 1 + len(b.pieces)), nil
 }
 
 // readAbout is io.ReadAll for about size bytes. It allocates once, which halves the memory on a small board.
@@ -156,7 +168,12 @@ func readAbout(r io.Reader, size int) ([]byte, error) {
 
 // OpenBackup decrypts and validates a backup. The error is ErrPassphrase, ErrNewerFormat or ErrBackup.
 func OpenBackup(data, passphrase []byte) (*Backup, error) {
-	backup, err := decodeBackup(data, passphrase)
+	var backup *Backup
+	plain, err := decrypt(data, passphrase)
+	if err == nil {
+		backup, err = DecodeBackup(plain)
+	}
+
 	switch {
 	case errors.Is(err, age.ErrIncorrectIdentity):
 		return nil, host.WithFix(ErrPassphrase, "wrong passphrase for this backup",
@@ -170,12 +187,8 @@ func OpenBackup(data, passphrase []byte) (*Backup, error) {
 	return backup, nil
 }
 
-func decodeBackup(data, passphrase []byte) (*Backup, error) {
-	plain, err := decrypt(data, passphrase)
-	if err != nil {
-		return nil, err
-	}
-
+// DecodeBackup undoes Encode, and validates the backup.
+func DecodeBackup(plain []byte) (*Backup, error) {
 	// The first line is the checksum header, the second is the JSON, and the rest are the pieces.
 	header, rest, _ := bytes.Cut(plain, []byte("\n"))
 	body, pieces, _ := bytes.Cut(rest, []byte("\n"))
@@ -227,7 +240,7 @@ func (b *Backup) CheckPieces() error {
 // ReadBackup reads a backup file without decrypting it.
 func ReadBackup(path string) ([]byte, error) {
 	const fix = "Check the path of the backup file."
-	data, err := readFile(path, maxBackupBytes)
+	data, err := readFile(path, MaxBackupBytes)
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil, host.WithFix(ErrBackup, path+" does not exist", fix)
 	}
@@ -315,6 +328,15 @@ func Restorable(r Record) error {
 	return nil
 }
 
+// CheckNotInFleet fails with ErrEstablished if a restore would take the machine with this record out of a fleet.
+func CheckNotInFleet(r Record) error {
+	if r.Established || r.Mode == "learner" || r.Mode == "voter" {
+		return host.WithFix(ErrEstablished, "this machine is in the fleet "+r.FleetID,
+			"First run pacectl leave, or archive this identity with pace-node --reset-identity. Then restore again.")
+	}
+	return nil
+}
+
 // Restore makes this machine a voter of the backup's fleet, with key as its new machine key. It returns the folder in
 // which it has archived the old key and record, or "". It refuses with ErrEstablished if the machine is in a fleet.
 //
@@ -336,10 +358,8 @@ func Restore(
 	if err != nil && !errors.Is(err, ErrEmpty) {
 		return "", err
 	}
-	inFleet := old.Established || old.Mode == "learner" || old.Mode == "voter"
-	if inFleet {
-		return "", host.WithFix(ErrEstablished, "this machine is in the fleet "+old.FleetID,
-			"First run pacectl leave, or archive this identity with pace-node --reset-identity. Then restore again.")
+	if err := CheckNotInFleet(old); err != nil {
+		return "", err
 	}
 
 	if err := d.stage(backup, key, build); err != nil {

@@ -39,24 +39,8 @@ func (m *Machine) Restore(file string, passphrase []byte,
 		return api.Done{}, err
 	}
 
-	if err := m.createServiceDir(); err != nil {
-		return api.Done{}, err
-	}
-	var archive string
-	err = m.withState(func(opt statedir.Options) (err error) {
-		archive, err = restoration.Install(m.Config.StateDir, opt)
-		return err
-	})
-	if errors.Is(err, statedir.ErrInUse) {
-		return api.Done{}, host.WithFix(err, "the node is still running", m.stopHint())
-	}
+	archive, err := m.install(restoration)
 	if err != nil {
-		return api.Done{}, err
-	}
-
-	// The new key gives this machine a new id. The part of pace-node that runs bundles as root has saved the old id,
-	// and would refuse any other. So delete what it has saved.
-	if err := m.forgetIdentity(); err != nil {
 		return api.Done{}, err
 	}
 	if err := m.withHome(executor.Home.ForgetFleetKeys); err != nil {
@@ -68,6 +52,27 @@ func (m *Machine) Restore(file string, passphrase []byte,
 		lines = append([]string{"The previous identity is archived in " + quotePath(archive) + "."}, lines...)
 	}
 	return api.Done{Text: strings.Join(lines, "\n")}, nil
+}
+
+// install gives this machine the new voter's identity. It returns where the previous one went, or "".
+func (m *Machine) install(restoration *Restoration) (archive string, err error) {
+	if err := m.createServiceDir(); err != nil {
+		return "", err
+	}
+	err = m.withState(func(opt statedir.Options) (err error) {
+		archive, err = restoration.Install(m.Config.StateDir, opt)
+		return err
+	})
+	if errors.Is(err, statedir.ErrInUse) {
+		return "", host.WithFix(err, "the node is still running", m.stopHint())
+	}
+	if err != nil {
+		return "", err
+	}
+
+	// The new key gives this machine a new id. The part of pace-node that runs bundles as root has saved the old id,
+	// and would refuse any other. So delete what it has saved.
+	return archive, m.forgetIdentity()
 }
 
 // OpenBackup reads and decrypts a backup's file.

@@ -107,7 +107,7 @@ type runner func(command string, stderr io.Writer) (status int, err error)
 // Run runs pacectl with args on the host, without a terminal. stdout gets only what that pacectl prints.
 // If that pacectl fails, the error is its ExitStatus.
 func (l *Link) Run(ctx context.Context, input string, stdout io.Writer, args ...string) error {
-	if err := l.chooseHost(ctx); err != nil {
+	if err := l.ChooseHost(ctx); err != nil {
 		return err
 	}
 
@@ -136,7 +136,7 @@ func (l *Link) Run(ctx context.Context, input string, stdout io.Writer, args ...
 // A person reads the output, so the login shell's own output stays in it.
 // If that pacectl fails, the error is its ExitStatus.
 func (l *Link) RunInTerminal(ctx context.Context, terminal io.Reader, stdout io.Writer, args ...string) error {
-	if err := l.chooseHost(ctx); err != nil {
+	if err := l.ChooseHost(ctx); err != nil {
 		return err
 	}
 
@@ -171,9 +171,9 @@ func runInto(ctx context.Context, ssh *exec.Cmd, stdout io.Writer) (status int, 
 	return ssh.ProcessState.ExitCode(), cmp.Or(err, copyErr)
 }
 
-// chooseHost sets l.Host to a host that works. A whole command needs that first: when ssh fails, nobody knows whether
+// ChooseHost sets l.Host to a host that works. A whole command needs that first: when ssh fails, nobody knows whether
 // the command has run, so it cannot be retried on the next host. The command then opens an ssh connection of its own.
-func (l *Link) chooseHost(ctx context.Context) error {
+func (l *Link) ChooseHost(ctx context.Context) error {
 	if !l.hasSeveralHosts() {
 		return nil
 	}

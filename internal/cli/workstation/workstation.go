@@ -35,6 +35,8 @@ type Fleet struct {
 	// SelectorSerials has a serial for each secret, by name. The serial belongs to the last selector (which machines
 	// get the secret) that this workstation signed. With it, the workstation notices if a voter offers an older one.
 	SelectorSerials map[string]int64 `json:"recipients,omitempty"`
+	// Restored has the machine keys that "pacectl restore --to" has made, each with the Unix time of its backup.
+	Restored map[string]int64 `json:"restored,omitempty"`
 }
 
 // InUse returns the hosts that commands go to, in the order in which to try them.

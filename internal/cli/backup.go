@@ -1,0 +1,173 @@
+package cli
+
+// A backup is collected on a voter, and is encrypted and saved on the computer where the operator types the command.
+// If that is a workstation, the backup travels through ssh. So its passphrase never reaches a voter.
+
+import (
+	"bytes"
+	"errors"
+	"fmt"
+	"io"
+
+	"github.com/spf13/cobra"
+
+	"pace-node/internal/api"
+	"pace-node/internal/cli/local"
+	"pace-node/internal/cli/rootshell"
+	"pace-node/internal/cli/session"
+	"pace-node/internal/cli/signing"
+	"pace-node/internal/cli/ui"
+	"pace-node/internal/host"
+	"pace-node/internal/statedir"
+	"pace-node/internal/wire"
+)
+
+const passphrasePrompt = "Passphrase of the backup: "
+
+func passphraseFlag(cmd *cobra.Command) *string {
+	return cmd.Flags().String("passphrase-file", "", "read the passphrase from `FILE`, or - for stdin")
+}
+
+func backupCmd(s *session.Session) *cobra.Command {
+	cmd := &cobra.Command{
+		Use:   "backup FILE",
+		Short: "Save the fleet's state, bundles and secrets, encrypted",
+		Long: "Save the fleet's state, bundles and secrets in an encrypted file on this computer.\n" +
+			"On a workstation, this logs in to a voter over ssh, and uses sudo there. On a voter, run it with sudo.",
+		Example: "  pacectl backup fleet.backup\n" +
+			"  pacectl backup fleet.backup --replace --passphrase-file=passphrase",
+		Args:        takes(1, 1),
+		Annotations: handlesVia,
+	}
+	passphraseFile := passphraseFlag(cmd)
+	replace := cmd.Flags().Bool("replace", false, "replace an earlier backup in FILE, once the new one is complete")
+
+	cmd.RunE = func(_ *cobra.Command, args []string) error {
+		if args[0] == "-" { // That would leave the fleet's secrets in a file named "-".
+			return ui.UsageError("Name a file, and copy that.", "a backup cannot go to standard output")
+		}
+		if s.Machine.Config.Scheduler != "" {
+			return ui.UsageError("To choose a voter, use --via.", "backup takes no --scheduler or PACE_SCHEDULER")
+		}
+		file := local.BackupFile{Path: args[0], Replace: *replace}
+		if err := file.Check(); err != nil {
+			return err
+		}
+
+		collect := collectBackup
+		if s.Via.Host != "" {
+			collect = downloadBackup
+		}
+		backup, err := collect(s)
+		if err != nil {
+			return err
+		}
+
+		const askTwice = true // A typo would make the backup useless.
+		passphrase, err := s.Machine.Passphrase(*passphraseFile, passphrasePrompt, askTwice)
+		if err != nil {
+			return err
+		}
+		done, err := file.Save(backup, passphrase)
+		return s.UI.Done(&done, err)
+	}
+	return cmd
+}
+
+// downloadBackup returns a backup of the --via host. That needs root there: no request can fetch the secrets' values.
+func downloadBackup(s *session.Session) (*statedir.Backup, error) {
+	if err := s.Via.ChooseHost(s.Ctx); err != nil {
+		return nil, err
+	}
+	shell, err := rootshell.OpenAsRoot(s.Ctx, s.UI, s.Via.Host)
+	if err != nil {
+		return nil, err
+	}
+	defer shell.Close()
+
+	script := `PATH="$PATH:/opt/pace-node/bin" pacectl export-backup` // macOS has the program there.
+	for _, flag := range s.NodeFlags {
+		script += " " + host.ShellQuote(flag)
+	}
+	var plain backupBuffer
+	if err := shell.Stream(script, bytes.NewReader(nil), 0, &plain); err != nil {
+		return nil, fmt.Errorf("nothing was saved: %w", err)
+	}
+	backup, err := statedir.DecodeBackup(plain.data)
+	if err != nil {
+		return nil, fmt.Errorf("nothing was saved, because %s has sent an invalid backup: %w", s.Via.Host, err)
+	}
+
+	// A host that was reinstalled must not replace the last backup of the real fleet with one of its own.
+	return backup, signing.CheckViaHost(s, backup.Record.FleetID)
+}
+
+// backupBuffer is a buffer that a hacked host cannot fill beyond the size of a backup.
+type backupBuffer struct{ data []byte }
+
+func (b *backupBuffer) Write(data []byte) (int, error) {
+	if len(b.data)+len(data) > statedir.MaxBackupBytes {
+		return 0, errors.New("the backup is too large")
+	}
+	b.data = append(b.data, data...)
+	return len(data), nil
+}
+
+// exportBackupCmd is what downloadBackup runs on the voter. It prints a backup that is not encrypted.
+func exportBackupCmd(s *session.Session) *cobra.Command {
+	return &cobra.Command{
+		Use: "export-backup", Hidden: true, Args: takes(0, 0), Annotations: thisMachineOnly,
+		RunE: func(*cobra.Command, []string) error {
+			s.UI.JSON = false // Despite PACE_JSON, an error must reach the workstation as standard error.
+			backup, err := collectBackup(s)
+			if err != nil {
+				return err
+			}
+			plain, _, err := backup.Encode()
+			if err == nil {
+				_, err = io.Copy(s.UI.Stdout, plain)
+			}
+			return err
+		},
+	}
+}
+
+// collectBackup returns a backup of the voter on this machine.
+func collectBackup(s *session.Session) (*statedir.Backup, error) {
+	state, err := fetchState(s)
+	if err != nil {
+		return nil, err
+	}
+	backup, err := s.Machine.CollectBackup(state)
+	if err != nil {
+		return nil, err
+	}
+
+	if f, err := s.Fleet(); err == nil && f.Leaderless() {
+		backup.Gaps = append(backup.Gaps, "The backup may lack the latest changes, because its voter had no leader.")
+	}
+	return backup, nil
+}
+
+// fetchState downloads the fleet's state from this machine's node, in parts.
+func fetchState(s *session.Session) (backup api.BackupState, err error) {
+	for {
+		request := api.BackupRequest{Offset: uint64(len(backup.State)), Revision: backup.Revision}
+		part, err := session.Call(s, api.GetBackupPart, request)
+		if err != nil {
+			return backup, err
+		}
+		backup.Revision = part.Revision
+		backup.State = append(backup.State, part.Bytes...)
+
+		size := uint64(len(backup.State))
+		continues := part.Offset == request.Offset && len(part.Bytes) > 0
+		fits := size <= part.Total && part.Total <= wire.MaxState
+		if !continues || !fits {
+			return backup, errors.New("the node sent an invalid part of the fleet's state")
+		}
+		if size == part.Total {
+			return backup, nil
+		}
+	}
+}

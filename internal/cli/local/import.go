@@ -1,0 +1,116 @@
+package local
+
+// "pacectl restore --to" sends a backup through ssh to the machine that becomes the new voter.
+// The input there is one line of JSON, an importHeader. The backup follows it, without encryption.
+
+import (
+	"bufio"
+	"bytes"
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"time"
+
+	"pace-node/internal/executor"
+	"pace-node/internal/identity"
+	"pace-node/internal/signed"
+	"pace-node/internal/statedir"
+)
+
+// Import is what the workstation decides about the new voter.
+type Import struct {
+	// Seed becomes the machine key. So the workstation knows which key to confirm, and need not believe any answer.
+	Seed [32]byte `json:"seed"`
+	// At is the time of the restore. It comes from the clock that will date the confirmation, which must be later.
+	At time.Time `json:"at"`
+	// Signer is the operator's public key, as in authorized_keys. The new voter trusts no other.
+	Signer string `json:"signer"`
+	// SignerList is the id of the workstation's version of the signer list, or "". The backup's may be older.
+	SignerList string `json:"signer_list"`
+}
+
+type importHeader struct {
+	Import
+	Size int64 `json:"size"` // of the backup
+}
+
+// Key returns the new voter's machine key.
+func (i Import) Key() identity.PublicKey { return identity.NewPrivateKey(i.Seed).Public() }
+
+// Encode returns the input for ImportBackup, and its size.
+func (i Import) Encode(backup *statedir.Backup) (input io.Reader, size int64, err error) {
+	plain, size, err := backup.Encode()
+	if err != nil {
+		return nil, 0, err
+	}
+	header, err := json.Marshal(importHeader{Import: i, Size: size})
+	header = append(header, '\n')
+	return io.MultiReader(bytes.NewReader(header), plain), int64(len(header)) + size, err
+}
+
+// ImportBackup makes this machine the only voter of the backup's fleet. It changes nothing if input ends early.
+func (m *Machine) ImportBackup(ctx context.Context, input io.Reader) error {
+	header, backup, err := readImport(bufio.NewReader(input))
+	if err != nil {
+		return fmt.Errorf("cannot read the backup from the workstation: %w", err)
+	}
+	signer, err := signed.ParseKey([]byte(header.Signer))
+	if err != nil {
+		return err
+	}
+	start := statedir.FirstStart{Entropy: func(seed []byte) { copy(seed, header.Seed[:]) }, Now: header.At}
+	restoration, err := NewRestoration(backup, start)
+	if err != nil {
+		return err
+	}
+
+	// A member of a fleet must keep its trusted keys.
+	if err := m.createServiceDir(); err != nil {
+		return err
+	}
+	err = m.withState(func(opt statedir.Options) error {
+		record, _, err := statedir.Peek(m.Config.StateDir)
+		if errors.Is(err, statedir.ErrEmpty) {
+			return createStateDir(m.Config.StateDir, opt)
+		}
+		return errors.Join(err, statedir.CheckNotInFleet(record))
+	})
+	if err != nil {
+		return err
+	}
+
+	// The keys come first. So even after a power cut, the fleet's secrets are never here while another key is trusted.
+	err = m.withHome(func(home executor.Home) error {
+		if err := home.TrustOnly(ctx, signer); err != nil {
+			return err
+		}
+		return home.ExpectSigners(backup.Record.FleetID, header.SignerList)
+	})
+	if err != nil {
+		return err
+	}
+	_, err = m.install(restoration)
+	return err
+}
+
+func readImport(input *bufio.Reader) (header importHeader, backup *statedir.Backup, err error) {
+	line, err := input.ReadBytes('\n')
+	if err != nil {
+		return header, nil, err
+	}
+	if err := json.Unmarshal(line, &header); err != nil {
+		return header, nil, err
+	}
+	if header.Size < 0 || header.Size > statedir.MaxBackupBytes {
+		return header, nil, errors.New("its size is invalid")
+	}
+
+	plain := make([]byte, header.Size)
+	if _, err := io.ReadFull(input, plain); err != nil {
+		return header, nil, err
+	}
+	backup, err = statedir.DecodeBackup(plain)
+	return header, backup, err
+}

@@ -1,0 +1,138 @@
+package cli
+
+import (
+	"cmp"
+	"fmt"
+	"slices"
+	"strings"
+
+	"github.com/spf13/cobra"
+
+	"pace-node/internal/api"
+	"pace-node/internal/cli/local"
+	"pace-node/internal/cli/session"
+	"pace-node/internal/cli/slicesx"
+	"pace-node/internal/cli/ui"
+	"pace-node/internal/config"
+	"pace-node/internal/statedir"
+)
+
+const restoreHelp = `Bring back a fleet that lost all voters, from a backup.
+With --to, log in to a Linux host over ssh, install pace-node, and make the host the only voter.
+Then confirm it with your signing key, so that all machines follow it, and use it from now on.
+If that is interrupted, run the same command again. The exit status is 75 if some machines are offline.
+Without --to, only make this machine the voter, and print the other steps. Stop pace-node first.
+The new voter gets a new key and id, and the key of the backup's voter is revoked.
+Nothing rolls out until you run: pacectl rollout resume`
+
+func restoreCmd(s *session.Session) *cobra.Command {
+	cmd := &cobra.Command{
+		Use:         "restore FILE",
+		Short:       "Bring back a fleet from a backup, or check a backup",
+		Long:        restoreHelp,
+		Example:     "  pacectl restore --check fleet.backup\n  pacectl restore fleet.backup --to=dogwood",
+		Args:        takes(1, 1),
+		Annotations: thisMachineOrVia,
+	}
+	yes := yesFlag(cmd)
+	passphraseFile := passphraseFlag(cmd)
+	flags := cmd.Flags()
+	check := flags.Bool("check", false, "only say what the backup holds and lacks")
+	var options restoreOptions
+	flags.StringVar(&options.host, "to", "", "make `HOST` the new voter, over ssh and sudo")
+	flags.StringVar(&options.address, "address", "",
+		"with --to: machines reach the new voter at `HOST[:PORT]` (default: the old voter's public address)")
+	flags.StringArrayVar(&options.firewallAllow, "firewall-allow", nil,
+		"with --to: open the host's firewall to `NETWORK`; may be repeated")
+	flags.StringVar(&options.from, "from", "", "with --to: take the program from `FOLDER`/linux-ARCH")
+	flags.BoolVar(&options.force, "force", false, "with --to: overrule a voter that leads, or has a newer state")
+	addKeyFlag(flags, &options.keyFile)
+	cmd.MarkFlagsMutuallyExclusive("check", "to")
+
+	cmd.RunE = func(_ *cobra.Command, args []string) error {
+		needTo := []string{"address", "firewall-allow", "from", "force", "key"}
+		switch {
+		case s.Via.Host != "":
+			return ui.UsageError("To restore on another machine, use --to=HOST.", "restore takes no --via")
+		case options.host == "" && slices.ContainsFunc(needTo, flags.Changed):
+			return ui.UsageError("For example: pacectl restore fleet.backup --to=dogwood",
+				"--%s need --to", strings.Join(needTo, ", --"))
+		case options.host != "" && len(s.NodeFlags) > 0:
+			return ui.UsageError("Leave it out.", "--to restores the host's service, so it takes no %s", s.NodeFlags[0])
+		}
+
+		if _, err := statedir.ReadBackup(args[0]); err != nil { // Fail before asking for the passphrase.
+			return err
+		}
+		const askTwice = false
+		passphrase, err := s.Machine.Passphrase(*passphraseFile, passphrasePrompt, askTwice)
+		if err != nil {
+			return err
+		}
+
+		switch {
+		case *check:
+			return checkBackup(s, args[0], passphrase)
+		case options.host != "":
+			options.yes = *yes
+			return restoreTo(s, args[0], passphrase, options)
+		}
+		done, err := s.Machine.Restore(args[0], passphrase, func(backup api.RestorePreview) error {
+			return confirmRestore(s.UI, backup, *yes)
+		})
+		return s.UI.Done(&done, err)
+	}
+	return cmd
+}
+
+// importBackupCmd is what "restore --to" runs on the host.
+func importBackupCmd(s *session.Session) *cobra.Command {
+	return &cobra.Command{
+		Use: "import-backup", Hidden: true, Args: takes(0, 0), Annotations: thisMachineOnly,
+		RunE: func(*cobra.Command, []string) error {
+			s.UI.JSON = false // Despite PACE_JSON, an error must reach the workstation as standard error.
+			return s.Machine.ImportBackup(s.Ctx, s.UI.Stdin)
+		},
+	}
+}
+
+// checkBackup goes through a restore in memory, and prints what the backup holds and lacks.
+func checkBackup(s *session.Session, file string, passphrase []byte) error {
+	backup, err := local.OpenBackup(file, passphrase)
+	if err != nil {
+		return err
+	}
+	restoration, err := local.NewRestoration(backup, s.Machine.FirstStart())
+	if err != nil {
+		return err
+	}
+
+	doc := restoration.Preview()
+	err = s.UI.Print(&doc, func(t *ui.Text) {
+		pushes := slicesx.Map(doc.Pushes, func(number int) string { return fmt.Sprint("#", number) })
+		t.Line("This backup of fleet %s can be restored.", doc.FleetID)
+		t.Line("  Made      %s, on %s, by version %s", ui.Since(doc.At), cmp.Or(doc.Name, doc.ID), doc.Version)
+		t.Line("  Machines  %d", doc.Members)
+		t.Line("  Pushes    %s", cmp.Or(strings.Join(pushes, " "), "none"))
+		t.Line("  Secrets   %s", cmp.Or(strings.Join(doc.Secrets, " "), "none"))
+		t.Line("  Voters    %s", cmp.Or(strings.Join(doc.VoterAddresses, " "), "no address"))
+		t.Line("  Settings  %s", cmp.Or(strings.Join(doc.Settings, " "), "none"))
+		for _, gap := range doc.Gaps {
+			t.Line("%s", gap)
+		}
+		t.Line("No backup holds your signing key, which a restore needs too.")
+	})
+	if err == nil && doc.Incomplete {
+		return exitStatus(config.ExitFailed)
+	}
+	return err
+}
+
+func confirmRestore(out *ui.Console, backup api.RestorePreview, yes bool) error {
+	name := cmp.Or(backup.Name, backup.ID)
+	machines := ui.Count(backup.Members, "machine")
+	return out.Confirm(yes, name,
+		fmt.Sprintf("This backup of %s was made %s, with %s.", name, ui.Since(backup.At), machines),
+		"This machine replaces it with a new key, and becomes the fleet's only voter. Later changes are lost.",
+		"If the original machine still runs, stop it first.")
+}

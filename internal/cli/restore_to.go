@@ -1,0 +1,393 @@
+package cli
+
+// "pacectl restore --to" does from the workstation what an administrator would type on the worst day:
+// install, restore, trust, confirm and use. The host is the machine that becomes the new voter.
+//
+// The workstation chooses the new voter's machine key, and saves its public half before the host gets it.
+// If the command runs again and the host proves that key, the restore is done, and only the later steps are repeated.
+
+import (
+	"cmp"
+	"context"
+	"crypto/rand"
+	"fmt"
+	"io"
+	"path/filepath"
+	"slices"
+	"strings"
+	"time"
+
+	"golang.org/x/crypto/ssh"
+
+	"pace-node/internal/api"
+	"pace-node/internal/async"
+	"pace-node/internal/cli/hostplan"
+	"pace-node/internal/cli/local"
+	"pace-node/internal/cli/remote"
+	"pace-node/internal/cli/rootshell"
+	"pace-node/internal/cli/session"
+	"pace-node/internal/cli/setup"
+	"pace-node/internal/cli/ui"
+	"pace-node/internal/cli/workstation"
+	"pace-node/internal/config"
+	"pace-node/internal/display"
+	"pace-node/internal/fleet"
+	"pace-node/internal/formation"
+	"pace-node/internal/host"
+	"pace-node/internal/signed"
+	"pace-node/internal/statedir"
+	"pace-node/internal/terms"
+	"pace-node/internal/wire"
+)
+
+const (
+	// oldVoterTimeout limits the question to one old voter. Behind a jump host, ssh has no limit of its own.
+	oldVoterTimeout = 30 * time.Second
+	// newVoterTimeout limits the wait until the new voter leads.
+	newVoterTimeout = 2 * time.Minute
+)
+
+// restoreOptions are the flags of restore --to.
+type restoreOptions struct {
+	host          string
+	address       string
+	firewallAllow []string
+	from          string
+	keyFile       string
+	force         bool
+	yes           bool
+}
+
+// remoteRestore is one run of restore --to.
+type remoteRestore struct {
+	restoreOptions
+	session   *session.Session
+	known     *workstation.State // as it was at the start
+	backup    *statedir.Backup
+	contents  api.RestorePreview
+	settings  []string // flags for the host's service
+	confirmer *confirmer
+
+	shell    *rootshell.Shell
+	facts    hostplan.Facts
+	program  string // the file to upload, or "" if the host has pace-node
+	restored bool   // an earlier run has restored this backup on the host
+}
+
+func restoreTo(s *session.Session, file string, passphrase []byte, options restoreOptions) error {
+	// Check all that can be checked before anything changes.
+	r := remoteRestore{restoreOptions: options, session: s}
+	if err := r.prepare(file, passphrase); err != nil {
+		return err
+	}
+	survivors, err := r.askOldVoters()
+	if err != nil {
+		return err
+	}
+	if r.shell, err = rootshell.Open(s.Ctx, r.host, s.UI.Stderr); err != nil {
+		return err
+	}
+	defer r.shell.Close()
+	if err := r.examineHost(); err != nil {
+		return err
+	}
+	if err := s.UI.Confirm(r.yes, "restore", r.plan(survivors)...); err != nil {
+		return err
+	}
+
+	if err := r.makeVoter(); err != nil {
+		return err
+	}
+	r.shell.Close()
+	s.Via.Host = r.host
+	if err := r.awaitLeader(); err != nil {
+		return err
+	}
+
+	// The workstation keeps using the old voters until the confirmation is signed. It may still be refused, if the new
+	// voter finds that the fleet works.
+	s.UI.Progress("Confirming %s.", r.host)
+	agreed := confirmOptions{fleetID: r.contents.FleetID, force: r.force, yes: true} // The plan has asked.
+	if err := r.confirmer.confirm(agreed); err != nil {
+		s.UI.Note("%s runs with the backup, but is not confirmed. To continue, repeat this command", r.host)
+		return err
+	}
+	if err := r.useHost(); err != nil {
+		return err
+	}
+	return r.confirmer.finish(agreed)
+}
+
+// prepare reads the backup, the flags and the signing key.
+func (r *remoteRestore) prepare(file string, passphrase []byte) (err error) {
+	if r.backup, err = local.OpenBackup(file, passphrase); err != nil {
+		return err
+	}
+	trial, err := local.NewRestoration(r.backup, r.session.Machine.FirstStart())
+	if err != nil {
+		return err
+	}
+	r.contents = trial.Preview()
+
+	r.settings = slices.Clone(r.contents.Settings)
+	if r.address != "" {
+		r.settings = slices.DeleteFunc(r.settings, isAdvertiseFlag)
+		r.settings = append(r.settings, "--advertise="+r.address)
+	}
+	for _, network := range r.firewallAllow {
+		r.settings = append(r.settings, "--firewall-allow="+network)
+	}
+	if _, _, err := config.Parse(append([]string{"--install-service"}, r.settings...), nil, nil, nil); err != nil {
+		return err
+	}
+
+	if r.known, err = workstation.Load(); err != nil {
+		return err
+	}
+	r.confirmer = newConfirmer(r.session)
+	r.confirmer.fleetID = r.contents.FleetID
+	return r.confirmer.loadKeys(r.keyFile)
+}
+
+func isAdvertiseFlag(flag string) bool { return strings.HasPrefix(flag, "--advertise=") }
+
+// askOldVoters refuses if one of the voters that this workstation knows has a leader, unless --force is set.
+// It returns the voters that still answer.
+func (r *remoteRestore) askOldVoters() (survivors []string, err error) {
+	asked := map[string]bool{workstation.Machine(r.host): true} // examineHost looks at that one.
+	// The hosts in use come first, because only they have their account, as in admin@alder.
+	for _, name := range slices.Concat(r.known.InUse(), r.known.HostsOf(r.contents.FleetID)) {
+		machine := workstation.Machine(name)
+		if asked[machine] || r.known.Hosts[machine] != r.contents.FleetID {
+			continue
+		}
+		asked[machine] = true
+
+		r.session.UI.Progress("Asking whether %s still leads the fleet.", name)
+		ctx, cancel := context.WithTimeout(r.session.Ctx, oldVoterTimeout)
+		link := remote.Link{Host: name, Stderr: rootshell.Messages(name, r.session.UI.Stderr)}
+		node, err := api.GetNode.Call(ctx, link.Caller(ctx), api.None{})
+		link.Close()
+		cancel()
+
+		fleetID, _, _ := strings.Cut(node.FleetID, "@") // node.FleetID has the form of --fleet-id: ID@KEYS.
+		if err != nil || fleetID != r.contents.FleetID || node.Mode == formation.Learner.String() {
+			continue
+		}
+		if node.Leader != nil && node.View.LeaderSilentMS == 0 && !r.force {
+			return nil, ui.Refusal("refused-by-rule",
+				"If that is your working fleet, keep using it. To give it up, and all changes since the backup, "+
+					"add --force.",
+				"nothing was changed, because %s is a voter of this fleet, and has a leader", name)
+		}
+		survivors = append(survivors, name)
+	}
+	return survivors, r.session.Ctx.Err()
+}
+
+// examineHost becomes root on the host, and fails unless the host can become the voter. It changes nothing.
+func (r *remoteRestore) examineHost() (err error) {
+	if r.facts, err = setup.Look(r.shell); err != nil {
+		return err
+	}
+	if r.facts.OS != hostplan.Linux || !r.facts.Systemd {
+		return ui.Refusal("refused-by-rule", "Copy the backup there, and restore it there without --to.",
+			"nothing was changed, because %s does not run Linux with systemd", r.host)
+	}
+	if r.facts.ClockAhead.Abs() > terms.MaxClockSkew { // The new voter would refuse the confirmation's date.
+		return ui.Refusal("refused-by-rule", "Correct the wrong one, for example with: sudo timedatectl set-ntp true",
+			"nothing was changed, because the clocks of %s and this computer differ by %s",
+			r.host, display.Span(r.facts.ClockAhead.Abs()))
+	}
+
+	if err := rootshell.BecomeRoot(r.session.UI, []*rootshell.Shell{r.shell})[0]; err != nil {
+		return err
+	}
+	if r.facts.HasProgram {
+		if r.facts.Node, err = setup.Describe(r.shell); err != nil {
+			return err
+		}
+	}
+
+	plan, err := hostplan.Decide(hostplan.Request{
+		Hosts: []hostplan.Host{{Name: r.host, Facts: r.facts}}, FleetID: r.contents.FleetID,
+	})
+	if err != nil {
+		return err
+	}
+	switch step := plan.Steps[0]; step.Action {
+	case hostplan.Skip:
+		return step.Problem
+	case hostplan.Install:
+		r.program, err = setup.FindProgram(r.from, r.facts.Arch())
+		return err
+	case hostplan.Keep:
+		backupAt, isOurs := r.known.Fleets[r.contents.FleetID].Restored[r.facts.Node.Key.String()]
+		if !isOurs || backupAt != r.backup.At || r.facts.Node.Learner {
+			return ui.Refusal("refused-by-rule",
+				"Name an empty machine. Or give up its state: stop pace-node there, and run: "+
+					"sudo pace-node --reset-identity",
+				"nothing was changed, because %s is already a machine of this fleet", r.host)
+		}
+		r.restored = true
+		r.confirmer.voter = r.facts.Node.Key
+	}
+	return nil
+}
+
+// plan says what the command will do. survivors are the old voters that still answer.
+func (r *remoteRestore) plan(survivors []string) []string {
+	oldVoter := cmp.Or(r.contents.Name, r.contents.ID)
+	lines := []string{fmt.Sprintf("This backup of %s was made %s, with %s. Later changes are lost.",
+		oldVoter, ui.Since(r.contents.At), ui.Count(r.contents.Members, "machine"))}
+	lines = append(lines, r.contents.Gaps...)
+
+	lines = append(lines, fmt.Sprintf("%s (%s) becomes the only voter, and will hold all secrets.",
+		r.host, r.facts.Platform()))
+	if r.program != "" {
+		lines = append(lines, "  It gets pace-node from this computer.")
+	}
+	if r.restored {
+		lines = append(lines, "  It has this backup already, so its state stays as it is.")
+	} else {
+		fingerprint := ssh.FingerprintSHA256(r.confirmer.key.PublicKey())
+		lines = append(lines, "  Until you resume the rollout, it trusts only your key "+fingerprint)
+	}
+	lines = append(lines, "  Its settings: "+cmp.Or(strings.Join(r.settings, " "), "none"))
+	if len(r.contents.Labels) > 0 {
+		lines = append(lines, "  Its labels: "+strings.Join(fleet.LabelWords(r.contents.Labels), " "))
+	}
+	if !r.facts.RootLogin {
+		lines = append(lines, "  Your account there joins the group pace-admin.")
+	}
+
+	lines = append(lines, r.addressAdvice())
+	if len(survivors) > 0 {
+		lines = append(lines, "These voters still run, and may have a newer state than the backup: "+ui.List(survivors)+
+			". To keep that state, run on one of them instead: sudo pacectl recover")
+	}
+	return append(lines, "You sign that all machines follow "+r.host+". Your commands then go there.")
+}
+
+// addressAdvice says which address must lead to the host.
+func (r *remoteRestore) addressAdvice() string {
+	if at := slices.IndexFunc(r.settings, isAdvertiseFlag); at >= 0 {
+		_, address, _ := strings.Cut(r.settings[at], "=")
+		return "Machines will dial " + address + ". Make that lead to " + r.host + ", or name another --address."
+	}
+	return "Machines behind NAT look for a voter at " + cmp.Or(ui.List(r.contents.VoterAddresses), "its old address") +
+		", and at the names in their invites. Make one of those lead to " + r.host + "."
+}
+
+// makeVoter installs pace-node, restores the backup, and starts the service. It skips what an earlier run has done.
+func (r *remoteRestore) makeVoter() error {
+	out := r.session.UI
+	if r.yes { // Confirm has not shown the plan.
+		for _, line := range append(slices.Clone(r.contents.Gaps), r.addressAdvice()) {
+			out.Note("%s", line)
+		}
+	}
+	if r.program != "" {
+		out.Progress("Installing pace-node on %s.", r.host)
+		if err := setup.Upload(r.shell, r.program); err != nil {
+			return err
+		}
+	}
+	if !r.facts.Node.HasService {
+		if err := setup.Register(r.shell, r.settings...); err != nil {
+			return err
+		}
+	}
+
+	signer := signed.Key{PublicKey: r.confirmer.key.PublicKey(), Comment: "from a restore"}
+	if !r.restored {
+		out.Progress("Restoring the backup on %s.", r.host)
+		if err := r.sendBackup(signer); err != nil {
+			return err
+		}
+	} else {
+		out.Progress("%s has this backup already. Continuing.", r.host)
+	}
+	if r.restored && !slices.Contains(r.facts.Node.Trusted, signer.Fingerprint()) { // The operator tries another --key.
+		if _, err := r.shell.Run("pacectl trust -", signer.String()); err != nil {
+			return fmt.Errorf("cannot trust your key: %w", err)
+		}
+		out.Note("%s also trusts the key of the earlier run. To list its keys, run there: sudo pacectl trust", r.host)
+	}
+
+	if err := setup.Start(r.shell, r.settings...); err != nil {
+		return err
+	}
+	return setup.GrantAdmin(r.session.Ctx, r.shell)
+}
+
+// sendBackup stops the host's node, and replaces its identity with that of a new voter.
+func (r *remoteRestore) sendBackup(signer signed.Key) error {
+	voter := local.Import{At: r.session.Now(), Signer: signer.String(), SignerList: r.confirmer.chain.Latest().ID}
+	rand.Read(voter.Seed[:])
+	r.confirmer.voter = voter.Key()
+
+	err := workstation.Update(func(state *workstation.State) error {
+		known := state.Fleets[r.contents.FleetID]
+		if known.Restored == nil {
+			known.Restored = map[string]int64{}
+		}
+		known.Restored[voter.Key().String()] = r.backup.At
+		state.Fleets[r.contents.FleetID] = known
+		return nil
+	})
+	if err != nil {
+		return err
+	}
+
+	input, size, err := voter.Encode(r.backup)
+	if err != nil {
+		return err
+	}
+	const script = "systemctl stop pace-node </dev/null\npacectl import-backup"
+	if err := r.shell.Stream(script, input, size, io.Discard); err != nil {
+		return fmt.Errorf("cannot restore the backup: %w", err)
+	}
+
+	// The new voter accepts only a confirmation that is dated after its restore, in whole seconds.
+	async.Sleep(r.session.Ctx, time.Second-r.session.Now().Sub(voter.At))
+	return nil
+}
+
+// awaitLeader waits until the new voter leads. That also shows that the login account may manage the fleet.
+func (r *remoteRestore) awaitLeader() error {
+	s := r.session
+	for giveUp := time.Now().Add(newVoterTimeout); time.Now().Before(giveUp); {
+		f, err := s.Fleet()
+		if err == nil && f.View.Leads {
+			return nil
+		}
+		if err != nil && !api.HasCode(err, wire.CodeBusy) {
+			return err
+		}
+		if !async.Sleep(s.Ctx, surveyPause) {
+			return s.Ctx.Err()
+		}
+	}
+	return host.WithFix(nil, r.host+" has the backup, but does not lead after "+display.Span(newVoterTimeout),
+		"To see why, run there: sudo pacectl doctor. Then run this command again.")
+}
+
+// useHost does what "pacectl use" does.
+func (r *remoteRestore) useHost() error {
+	keyFile, err := filepath.Abs(r.keyFile)
+	if err != nil {
+		return err
+	}
+
+	r.session.Via.FromUse = true // So suggested commands get no --via.
+	return workstation.Update(func(state *workstation.State) error {
+		state.Use(r.host)
+		if r.session.KeyTyped {
+			known := state.Fleets[r.contents.FleetID]
+			known.Key = keyFile
+			state.Fleets[r.contents.FleetID] = known
+		}
+		return nil
+	})
+}
