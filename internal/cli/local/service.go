@@ -167,8 +167,9 @@ func (m *Machine) NoAnswer(ctx context.Context) error {
 	case needsRootErr != nil:
 		failure = api.FailureOf(needsRootErr)
 	case !service.Installed:
-		failure.Remedy = "Install and start the service with: " + suggest.Command("sudo pace-node --install-service") +
-			" (if a node is running, check --state-dir). To manage a fleet from here instead, run: pacectl use HOST"
+		failure.Remedy = "To set up a fleet from here, run: pacectl init HOSTS. " +
+			"To manage one from here, run: pacectl use HOST. If a node is running, check --state-dir. " +
+			"To make this machine a node, run: " + suggest.Command("sudo pace-node --install-service")
 	case service.Running:
 		failure.Remedy = "The service is running but does not answer. Check its log: " + service.Log
 	default:

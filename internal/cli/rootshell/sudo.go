@@ -73,7 +73,8 @@ func BecomeRoot(out *ui.Console, shells []*Shell) []error {
 		password, errs[i] = shells[i].askUntilRoot(out)
 		if position == 0 && errs[i] == nil && len(waiting) > 1 && out.Interactive() {
 			others := strings.Join(names[1:], ", ")
-			if out.Agrees("Send the same password to " + others + "? A hacked host could keep it.") {
+			out.Note("a hacked host could keep a password that it gets. To type one for each host, answer no")
+			if out.Agrees("Send the same password to " + others + "?") {
 				shared = password
 			}
 		}
@@ -128,7 +129,7 @@ func (s *Shell) askUntilRoot(out *ui.Console) (password string, err error) {
 			return "", s.noRoot("sudo has refused: "+err.Error(),
 				"Check that this works: ssh -t "+host.ShellQuote(s.Host)+" sudo sh -c id")
 		}
-		out.Note("sudo has refused: %v. To skip this host, press Enter", err)
+		out.Note("the password is wrong, or your account may not use sudo. To skip this host, press Enter")
 	}
 }
 

@@ -168,9 +168,15 @@ func (j *job) consequences(status *session.Fleet) (sentences []string) {
 		size := ui.Count(status.Summary.Machines, "machine")
 		voters := ui.Count(status.View.VotersTotal, "voter")
 		say("The fleet %s exists, and has %s, with %s.", display.ShortID(j.fleetID), size, voters)
-		pushes := status.PushesFor(session.Member{Labels: j.Labels})
-		if at := slices.IndexFunc(pushes, func(p api.Pushed) bool { return p.Outcome != api.PushStopped }); at >= 0 {
-			say("New machines apply push #%d at once.", pushes[at].Number)
+
+		// A machine gets only the newest push that selects it, even if that push is stopped.
+		switch pushes := status.PushesFor(session.Member{Labels: j.Labels}); {
+		case len(pushes) == 0:
+		case pushes[0].Outcome == api.PushStopped:
+			say("Push #%d is stopped, so new machines apply nothing yet. To see why, run: pacectl rollout",
+				pushes[0].Number)
+		default:
+			say("New machines apply push #%d at once.", pushes[0].Number)
 		}
 	}
 	if len(j.Labels) > 0 {
