@@ -72,7 +72,7 @@ func restoreCmd(s *session.Session) *cobra.Command {
 
 		switch {
 		case *check:
-			return checkBackup(s, args[0], passphrase)
+			return showBackup(s, args[0], passphrase)
 		case options.host != "":
 			options.yes = *yes
 			return restoreTo(s, args[0], passphrase, options)
@@ -96,8 +96,8 @@ func importBackupCmd(s *session.Session) *cobra.Command {
 	}
 }
 
-// checkBackup goes through a restore in memory, and prints what the backup holds and lacks.
-func checkBackup(s *session.Session, file string, passphrase []byte) error {
+// showBackup goes through a restore in memory, and prints what the backup holds and lacks.
+func showBackup(s *session.Session, file string, passphrase []byte) error {
 	backup, err := local.OpenBackup(file, passphrase)
 	if err != nil {
 		return err

@@ -11,7 +11,6 @@ import (
 	"context"
 	"crypto/rand"
 	"fmt"
-	"io"
 	"path/filepath"
 	"slices"
 	"strings"
@@ -345,7 +344,7 @@ func (r *remoteRestore) sendBackup(signer signed.Key) error {
 		return err
 	}
 	const script = "systemctl stop pace-node </dev/null\npacectl import-backup"
-	if err := r.shell.Stream(script, input, size, io.Discard); err != nil {
+	if err := r.shell.Stream(script, input, size, nil); err != nil {
 		return fmt.Errorf("cannot restore the backup: %w", err)
 	}
 

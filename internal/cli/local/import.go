@@ -66,32 +66,12 @@ func (m *Machine) ImportBackup(ctx context.Context, input io.Reader) error {
 		return err
 	}
 
-	// A member of a fleet must keep its trusted keys.
-	if err := m.createServiceDir(); err != nil {
-		return err
-	}
-	err = m.withState(func(opt statedir.Options) error {
-		record, _, err := statedir.Peek(m.Config.StateDir)
-		if errors.Is(err, statedir.ErrEmpty) {
-			return createStateDir(m.Config.StateDir, opt)
-		}
-		return errors.Join(err, statedir.CheckNotInFleet(record))
-	})
-	if err != nil {
-		return err
-	}
-
-	// The keys come first. So even after a power cut, the fleet's secrets are never here while another key is trusted.
-	err = m.withHome(func(home executor.Home) error {
+	_, err = m.install(restoration, func(home executor.Home) error {
 		if err := home.TrustOnly(ctx, signer); err != nil {
 			return err
 		}
 		return home.ExpectSigners(backup.Record.FleetID, header.SignerList)
 	})
-	if err != nil {
-		return err
-	}
-	_, err = m.install(restoration)
 	return err
 }
 

@@ -39,11 +39,8 @@ func (m *Machine) Restore(file string, passphrase []byte,
 		return api.Done{}, err
 	}
 
-	archive, err := m.install(restoration)
+	archive, err := m.install(restoration, executor.Home.ForgetFleetKeys)
 	if err != nil {
-		return api.Done{}, err
-	}
-	if err := m.withHome(executor.Home.ForgetFleetKeys); err != nil {
 		return api.Done{}, err
 	}
 
@@ -55,14 +52,22 @@ func (m *Machine) Restore(file string, passphrase []byte,
 }
 
 // install gives this machine the new voter's identity. It returns where the previous one went, or "".
-func (m *Machine) install(restoration *Restoration) (archive string, err error) {
+//
+// setKeys runs first. So even after a power cut, the fleet's secrets are never here while an old key is trusted.
+func (m *Machine) install(restoration *Restoration, setKeys func(executor.Home) error) (archive string, err error) {
 	if err := m.createServiceDir(); err != nil {
 		return "", err
 	}
-	err = m.withState(func(opt statedir.Options) (err error) {
-		archive, err = restoration.Install(m.Config.StateDir, opt)
-		return err
-	})
+	err = m.withState(m.checkUnused) // A refused restore must leave the keys alone.
+	if err == nil {
+		err = m.withHome(setKeys)
+	}
+	if err == nil {
+		err = m.withState(func(opt statedir.Options) (err error) {
+			archive, err = restoration.Install(m.Config.StateDir, opt)
+			return err
+		})
+	}
 	if errors.Is(err, statedir.ErrInUse) {
 		return "", host.WithFix(err, "the node is still running", m.stopHint())
 	}
@@ -73,6 +78,21 @@ func (m *Machine) install(restoration *Restoration) (archive string, err error) 
 	// The new key gives this machine a new id. The part of pace-node that runs bundles as root has saved the old id,
 	// and would refuse any other. So delete what it has saved.
 	return archive, m.forgetIdentity()
+}
+
+// checkUnused fails if the node runs, or is in a fleet. It creates the state directory if that is missing.
+func (m *Machine) checkUnused(opt statedir.Options) error {
+	dir, err := statedir.Open(m.Config.StateDir, opt)
+	if err != nil {
+		return err
+	}
+	defer dir.Close()
+
+	record, _, err := statedir.Peek(m.Config.StateDir)
+	if err != nil && !errors.Is(err, statedir.ErrEmpty) {
+		return err
+	}
+	return statedir.CheckNotInFleet(record)
 }
 
 // OpenBackup reads and decrypts a backup's file.
