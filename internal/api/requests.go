@@ -28,6 +28,9 @@ type BackupRequest struct {
 // JoinOptions says how a machine uses its stored invite.
 type JoinOptions struct {
 	NoWait bool `json:"no_wait,omitempty"` // answer before the machine has joined
+
+	// Invite is the text of the invite that was just stored. A machine that joins meanwhile deletes the stored one.
+	Invite string `json:"invite,omitempty"`
 }
 
 // LeaveOptions says how a machine leaves its fleet.

@@ -312,7 +312,7 @@ func joinFleet(s *session.Session, typed string, noWait bool) error {
 		fmt.Fprintln(s.UI.Stdout, notice)
 	}
 
-	done, err := session.Call(s, api.Join, api.JoinOptions{NoWait: noWait})
+	done, err := session.Call(s, api.Join, api.JoinOptions{NoWait: noWait, Invite: inv.Encode()})
 	if err != nil && api.FailureOf(err).Code == api.CodeNoAnswer {
 		const stored = "The invite is stored. This machine tries to join when pace-node starts."
 		if noWait {

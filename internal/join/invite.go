@@ -321,9 +321,16 @@ func (f *Finder) probeForCopyAt(ctx context.Context, endpoint string) bool {
 }
 
 // Join uses the invite that pacectl join has stored, and returns a sentence for the operator.
-func (f *Finder) Join(ctx context.Context, wait bool) (string, error) {
+//
+// sent is the text of that invite. Say birch joins with an earlier invite just after pacectl has stored this one.
+// birch then deletes the file, so it checks its fleet against sent. Only a stored invite can make a machine join.
+func (f *Finder) Join(ctx context.Context, sent string, wait bool) (string, error) {
 	dir := f.manager.Dir.Path()
 	inv, err := invite.Load(dir)
+	joinedBefore := f.manager.Status().Established
+	if inv == nil && joinedBefore {
+		inv, err = invite.Parse(sent)
+	}
 	if inv == nil {
 		if err == nil {
 			err = errors.New("no invite is stored in " + dir)
@@ -331,7 +338,6 @@ func (f *Finder) Join(ctx context.Context, wait bool) (string, error) {
 		return "", err
 	}
 
-	joinedBefore := f.manager.Status().Established
 	if usable := f.checkInvite(inv) == nil; usable && !joinedBefore {
 		first := f.useInvite(inv)
 		if !wait {

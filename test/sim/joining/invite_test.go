@@ -56,6 +56,24 @@ func redeems(voter *sim.Machine, inv *invite.Invite, id string, key identity.Pub
 	return err == nil && answer.Refused == ""
 }
 
+// A machine deletes its stored invite when it joins. That may happen after pacectl join has stored one, and before it
+// has called the node.
+func TestJoinSucceedsIfTheMachineHasJustJoined(t *testing.T) {
+	sim.Run(t, func(s *sim.Sim) {
+		s.UDP.Partition(sim.Everywhere)
+		a := s.Founder()
+		inv := newInvite(s, a, 1)
+		request := api.Join.With(api.JoinOptions{Invite: inv.Encode()})
+
+		b := s.Start()
+		s.Equal(b.Do(request) != nil, true) // An invite that is not stored makes no machine join.
+
+		s.Must(join(b, inv))
+		s.Soon(hasNoInvite(b))
+		s.Must(b.Do(request))
+	})
+}
+
 func TestInviteSurvivesRestartsAndLeavesNoSecret(t *testing.T) {
 	sim.Run(t, func(s *sim.Sim) {
 		s.UDP.Partition(sim.Everywhere)
