@@ -103,7 +103,8 @@ func (j *job) lookAtHosts() error {
 		return err
 	})
 
-	if first := j.targets[0]; j.isInit() && first.Problem != nil { // Do not ask for passwords in vain.
+	// Do not ask for passwords that nothing will use.
+	if first := j.targets[0]; j.isInit() && first.Problem != nil {
 		return notFinished(first.Name, first.Problem)
 	}
 
