@@ -53,6 +53,8 @@ type store struct {
 	resumed atomic.Pointer[chan struct{}] // closed when raft's latest pause ends; nil before the first
 	// truncated means that raft has deleted the end of the log, and has yet to write the entries that replace it.
 	truncated atomic.Bool
+	// newest is the last entry of the log, or nil. Even an idle leader reads it many times a second for each voter.
+	newest atomic.Pointer[raft.Log]
 
 	writingSince atomic.Pointer[time.Time] // nil between writes; only raft's main loop writes
 
@@ -87,8 +89,18 @@ func (s *store) FirstIndex() (uint64, error) {
 	return s.BoltStore.FirstIndex()
 }
 
+// GetLog implements raft.LogStore. Raft's own LogCache would turn the errors of StoreLogs into plain text.
+func (s *store) GetLog(index uint64, entry *raft.Log) error {
+	if newest := s.newest.Load(); newest != nil && newest.Index == index {
+		*entry = *newest
+		return nil
+	}
+	return s.BoltStore.GetLog(index, entry)
+}
+
 // DeleteRange implements raft.LogStore.
 func (s *store) DeleteRange(from, to uint64) error {
+	s.newest.Store(nil)
 	last, err := s.LastIndex()
 	if err != nil {
 		return err
@@ -110,7 +122,12 @@ func (s *store) StoreLogs(entries []*raft.Log) error {
 
 	commit := func() error {
 		s.cfg.failpoint("log.before")
-		return s.BoltStore.StoreLogs(entries)
+		s.newest.Store(nil)
+		err := s.BoltStore.StoreLogs(entries)
+		if err == nil && len(entries) > 0 {
+			s.newest.Store(new(*entries[len(entries)-1]))
+		}
+		return err
 	}
 	if s.truncated.Swap(false) {
 		return s.retry(writeLog, commit)
