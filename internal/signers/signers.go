@@ -141,9 +141,19 @@ func latestOf(v *fleet.View) string {
 	return ""
 }
 
+// lastParsed is the last result of Latest. The list rarely changes, and parsing it checks a signature.
+var lastParsed atomic.Pointer[signed.SignerList]
+
 // Latest returns the newest signer list in v, or the zero value. It is not verified, so use it only to refuse.
+// Do not modify the result.
 func Latest(v *fleet.View) signed.SignerList {
-	list, _ := signed.ParseSignerList(latestOf(v))
+	version := latestOf(v)
+	if last := lastParsed.Load(); last != nil && last.Signed == version {
+		return *last
+	}
+
+	list, _ := signed.ParseSignerList(version)
+	lastParsed.Store(&list)
 	return list
 }
 
