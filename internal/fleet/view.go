@@ -220,6 +220,7 @@ func (v *View) meansOnly(name, id string) bool {
 
 // Voters returns the members with RoleVoter, sorted by id.
 func (v *View) Voters() (voters []Member) {
+	voters = slices.Grow(voters, v.members.nonLearners.size)
 	for r := range v.members.nonLearners.all() {
 		if r.member().Role == RoleVoter {
 			voters = append(voters, *r.member())
