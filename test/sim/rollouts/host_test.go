@@ -1,6 +1,7 @@
 package rollouts
 
 import (
+	"bytes"
 	"cmp"
 	"context"
 	"encoding/json"
@@ -11,6 +12,7 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+	"sync/atomic"
 	"time"
 
 	"pace-node/internal/async"
@@ -85,7 +87,8 @@ func (s script) run(h *host) error {
 // host is the operating system below a node: it runs scripts, and implements bundle.Power. site.mu guards it.
 type host struct {
 	*sim.Machine
-	site *site
+	site     *site
+	lastRead atomic.Pointer[stateFile]
 
 	has       change // what the last apply installed
 	flushed   change // what a power cut would leave of that
@@ -327,10 +330,23 @@ type rootState struct {
 	Trying struct{ Signer string }
 }
 
+// stateFile is root's state as it was last read. A scenario reads it at each tick, and it rarely changes.
+type stateFile struct {
+	data  []byte
+	state rootState
+}
+
 func (h *host) rootState() (state rootState) {
-	if data, err := os.ReadFile(h.Path("bundle/state.json")); err == nil {
-		h.site.Must(json.Unmarshal(data, &state))
+	data, err := os.ReadFile(h.Path("bundle/state.json"))
+	if err != nil {
+		return state
 	}
+	if last := h.lastRead.Load(); last != nil && bytes.Equal(last.data, data) {
+		return last.state
+	}
+
+	h.site.Must(json.Unmarshal(data, &state))
+	h.lastRead.Store(&stateFile{data, state})
 	return state
 }
 
