@@ -117,8 +117,17 @@ func (m *Manager) resolvedNames(rec *statedir.Record) map[string]netip.AddrPort 
 	return resolved
 }
 
-// LastAddress returns the address at which a voter's endpoint with a DNS name last worked, or the zero value.
-func (m *Manager) LastAddress(endpoint string) netip.AddrPort { return m.Status().resolved[endpoint] }
+// LastAddress returns the address at which a voter's endpoint with a DNS name last worked. It returns the zero value
+// for a key that is no known voter's. Say birch was restored, and has taken over alder's name. birch was never at
+// alder's last address, so a kiosk must not look for it there.
+func (m *Manager) LastAddress(key identity.PublicKey, endpoint string) netip.AddrPort {
+	status := m.Status()
+	last := status.resolved[endpoint]
+	if !last.IsValid() || !status.Replica.isVoter(key) {
+		return netip.AddrPort{}
+	}
+	return last
+}
 
 // updateRoster updates the roster, which is the list of voters in a learner's record. A learner that loses its copy of
 // the state trusts those voters. Without updates, it would trust voters that were removed after it joined.

@@ -23,8 +23,8 @@ type HubConfig struct {
 	Dialer    Dialer
 	// Proxy carries every connection that the hub opens, except those of DialNeighbour.
 	Proxy proxy.Proxy
-	// LastAddress returns the address at which an endpoint with a DNS name last worked, or the zero value.
-	LastAddress func(endpoint string) netip.AddrPort
+	// LastAddress returns the address at which key's endpoint with a DNS name last worked, or the zero value.
+	LastAddress func(key identity.PublicKey, endpoint string) netip.AddrPort
 
 	// Serve handles one request on its own goroutine. ctx ends when the peer closes the stream, or with the session.
 	// The hub closes the stream afterwards.

@@ -117,7 +117,7 @@ func (h *Hub) dialByBestRoute(ctx context.Context, alpn, endpoint string, want *
 	var last netip.AddrPort
 	// A stranger may have the last address by now. So use it only if the handshake checks the peer's key.
 	if want != nil && h.cfg.LastAddress != nil {
-		last = h.cfg.LastAddress(endpoint)
+		last = h.cfg.LastAddress(*want, endpoint)
 	}
 	if !last.IsValid() {
 		return h.dialWith(ctx, h.openDirectly, alpn, endpoint, want)

@@ -10,6 +10,7 @@ import (
 	"pace-node/internal/config"
 	"pace-node/internal/executor"
 	"pace-node/internal/formation"
+	"pace-node/internal/node"
 	"pace-node/test/sim"
 )
 
@@ -96,6 +97,33 @@ func TestALearnerTakesOver(t *testing.T) {
 			s.Soon(kiosk.Follows(heir))
 		})
 	}
+}
+
+// A kiosk also remembers the address to which the name has led before. The restored voter is not there.
+func TestKiosksFindARestoredVoterByTheOldVotersName(t *testing.T) {
+	const name = "fleet.test"
+	sim.Run(t, func(s *sim.Sim) {
+		x := newShops(s)
+		s.TCP.Name(name, x.voter.Addr)
+		advertise := func(c *node.Config) { c.Settings.Advertise = name }
+		x.voter.Restart(advertise)
+		s.Soon(x.voter.Leads)
+		var kiosks []*sim.Machine
+		for range 4 { // Each retries at other moments.
+			kiosks = append(kiosks, x.addKiosk(x.voter))
+		}
+		for _, kiosk := range kiosks {
+			kiosk.Restart() // From now on, it dials the name.
+		}
+		s.Soon(allFollow(x.voter, kiosks...))
+		s.During(15*time.Second, x.voter.Leads)
+		backup := x.voter.Backup()
+		x.voter.Crash()
+
+		s.TCP.Name(name, sim.Addr(150))
+		s.During(2*time.Minute, unmoved(kiosks[0])) // The kiosks alternate between the name and the old address.
+		x.mustConfirm(0, x.restoreAt(sim.Addr(150), backup, advertise))
+	})
 }
 
 func TestAReturningVoterGivesUpItsMachines(t *testing.T) {

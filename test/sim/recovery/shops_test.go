@@ -55,9 +55,9 @@ func (x *shops) addKiosk(leader *sim.Machine, options ...sim.Option) *sim.Machin
 }
 
 // restoreAt restores a backup on a new machine with this address.
-func (x *shops) restoreAt(addr netip.Addr, backup *statedir.Backup) *sim.Machine {
+func (x *shops) restoreAt(addr netip.Addr, backup *statedir.Backup, options ...sim.Option) *sim.Machine {
 	x.Helper()
-	m := x.New()
+	m := x.New(options...)
 	m.Addr = addr
 	x.Must(m.Restore(backup))
 	x.Soon(m.Start().Trust(x.ops.Public).Leads)
