@@ -32,6 +32,9 @@ const (
 	// excusedProbes is how many probes in a row a machine may fail before that counts as a lasting problem.
 	// A few failures are normal after an election.
 	excusedProbes = 2
+	// excusedRefusals is how many probes in a row a learner may refuse because it does not know this leader yet. With
+	// problemBackoff they take 31 seconds. A learner whose voter has vanished needs follow.SilenceLimit to notice that.
+	excusedRefusals = 5
 	// probeGap limits how often a machine's announcements make the leader probe it, and commit its answer.
 	probeGap = time.Second
 )
@@ -315,7 +318,7 @@ func (c *contact) describe(now time.Time, download tracker.Status) plan.Contact 
 		Site:       c.site,
 		Problem:    c.problem,
 		BackingOff: now.Before(c.retryAt),
-		StaleEpoch: c.staleEpoch && c.failures > excusedProbes,
+		StaleEpoch: c.staleEpoch && c.problem != "",
 
 		Deferral:      c.deferral.reason,
 		DeferralEnded: c.deferral.ended,
@@ -366,8 +369,12 @@ func (l *leader) probe(ctx context.Context, v *fleet.View, m fleet.Member) bool 
 			c.stale = true
 		case m.Role == fleet.RoleLearner && doesNotKnowLeader(err):
 			c.answers = false
-			c.fail("it does not follow this leader. After a recovery, run on your workstation: " +
-				"pacectl recover --confirm=KEY --via=VOTER")
+			problem := ""
+			if c.failures >= excusedRefusals {
+				problem = "it does not follow this leader. After a recovery, run on your workstation: " +
+					"pacectl recover --confirm=KEY --via=VOTER"
+			}
+			c.fail(problem)
 			c.staleEpoch = true
 			if c.stale { // It has announced itself since this probe began.
 				c.retryAt = time.Time{}

@@ -74,6 +74,19 @@ func TestNextLeaderContinuesTheRollout(t *testing.T) {
 	})
 }
 
+// A learner needs longer to notice the loss of its voter than the other voters need for an election.
+func TestPushRightAfterTheLeaderVanishesWaitsForTheLearner(t *testing.T) {
+	run(t, 3, 1, func(s *site) {
+		s.rollOut(v1)
+		learner := s.hosts[3]
+		s.Soon(learner.Follows(s.leader().Machine))
+		s.leader().Crash()
+		s.until(time.Minute, func() bool { return s.leader().Running() })
+
+		s.wantExit(s.startPush(v2, "--only="+learner.ID(), "--yes"), 0)
+	})
+}
+
 func TestBundleMayRestartEveryNode(t *testing.T) {
 	for _, voters := range []int{1, 3} {
 		run(t, voters, 1, func(s *site) {
