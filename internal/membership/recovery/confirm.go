@@ -107,6 +107,7 @@ func New(m *membership.Manager, lead *leader.Service, signers Signers) *Service 
 func (s *Service) Run(ctx context.Context) {
 	var tasks sync.WaitGroup
 	tasks.Go(func() { s.fetchOffers(ctx) })
+	tasks.Go(func() { s.reconsiderOffers(ctx) })
 	tasks.Go(func() { s.showChanges(ctx) })
 	tasks.Go(func() { s.offerToFormerVoters(ctx) })
 	s.pursueGoals(ctx)
@@ -244,8 +245,25 @@ func (s *Service) fetchOffer(ctx context.Context, session *transport.Session) (t
 	return !final
 }
 
-// refusedError says that the confirmation itself is unacceptable, so a retry cannot help. Other errors come from this
-// machine, such as a full disk, or a failure of the privileged process that keeps the trusted keys.
+// reconsiderOffers looks at all offers again when this machine gets another signer list, or its restore ends.
+//
+// Say the restored voter dogwood refuses bob's confirmation, because it does not trust bob yet. It trusts him after the
+// resume, but the session may never carry another Hello. dogwood would keep its older confirmation.
+func (s *Service) reconsiderOffers(ctx context.Context) {
+	last := s.manager.Status()
+	for status := range s.manager.Watch(ctx) {
+		if status.RestoredAt != last.RestoredAt || !slices.Equal(status.Fleet.Signers(), last.Fleet.Signers()) {
+			for _, session := range s.insiders() {
+				s.Greeted(session)
+			}
+		}
+		last = status
+	}
+}
+
+// refusedError says that the confirmation is unacceptable with the keys that this machine trusts now, so a retry cannot
+// help. Other errors come from this machine, such as a full disk, or a failure of the privileged process that keeps
+// the trusted keys.
 type refusedError struct{ error }
 
 func (e refusedError) Unwrap() error { return e.error }
