@@ -37,8 +37,9 @@ type RecoveryStatus struct {
 type NewerData struct {
 	Kind string `json:"kind"` // push, secret, label or removed-signer
 	Name string `json:"name"` // a push's number as in "#44", a secret's name, a label's key, or a fingerprint
-	// Machines counts the machines that have reported this data to the current leader. It can be 0 for a secret:
-	// once a machine has reported a newer value, the fleet's state remembers that, also for later leaders.
+	// Machines counts the machines that have reported this data to the current leader, or a removal to any leader.
+	// It can be 0 for a secret: once a machine has reported a newer value, the fleet's state remembers that, also for
+	// later leaders.
 	Machines int `json:"machines"`
 	// Example is the name of one of those machines, or its id if the name is ambiguous.
 	Example string `json:"example,omitempty"`

@@ -41,6 +41,7 @@ const (
 	KindSetSecret    Kind = "set-secret"
 	KindRemoveSecret Kind = "remove-secret"
 	KindSupersede    Kind = "supersede-secret"
+	KindLostRemovals Kind = "lost-removals"
 	KindProvision    Kind = "provision"
 	KindSetRole      Kind = "set-role"
 	KindMoveEndpoint Kind = "move-endpoint"
@@ -100,6 +101,7 @@ var kinds = map[Kind]struct {
 	KindSetSecret:    {toVoters, applySetSecret},
 	KindRemoveSecret: {toVoters, applyRemoveSecret},
 	KindSupersede:    {toVoters, applySupersede},
+	KindLostRemovals: {toVoters, editMember(applyLostRemovals)},
 	KindPush:         {toVoters, applyPush},
 	KindGrant:        {toVoters, applyGrant},
 	KindReport:       {toVoters, applyReport},

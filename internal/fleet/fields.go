@@ -108,6 +108,7 @@ func (m *Member) privateFields() []field {
 		{94, &m.Deployment.Boot},
 		{95, &m.Deployment.Interrupted},
 		{96, &m.Deployment.GrantedIn},
+		{97, &m.LostRemovals},
 	}
 }
 

@@ -22,6 +22,8 @@ const (
 	maxRevoked     = 50000
 	maxPreApproved = 4000
 	maxAudit       = 1000
+
+	MaxLostRemovals = 8 // per member
 )
 
 // Limits in bytes.
@@ -74,6 +76,7 @@ func (m *Member) check() *refusal {
 		checkText("distribution", m.Distribution, maxWord),
 		checkText("version", m.Version, MaxVersion),
 		checkText("approving key", m.ApprovedBy, maxDigest),
+		checkText("list of lost removals", m.LostRemovals, MaxLostRemovals*maxDigest),
 		checkLabels(m.Labels),
 		checkEndpoints(m.Endpoints),
 	)

@@ -52,6 +52,8 @@ type Member struct {
 	Awaited    bool       // it has not connected since its approval; reliable only on voters
 	// Distribution is "windows", "macos", or the ID in Linux's os-release file. It is reliable only on voters.
 	Distribution string
+	// LostRemovals has the fingerprints of signers, separated by spaces. See SetLostRemovals. It is held by voters.
+	LostRemovals string
 
 	Unknown UnknownFields
 }

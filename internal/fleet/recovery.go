@@ -3,6 +3,7 @@ package fleet
 import (
 	"cmp"
 	"slices"
+	"strings"
 
 	"pace-node/internal/identity"
 )
@@ -146,4 +147,18 @@ func applySupersede(ch *change, c *Command) *refusal {
 	ch.data.Secrets[at].Superseded = true
 	ch.result.Changed |= ChangedOther
 	return nil
+}
+
+// SetLostRemovals records which signers the member id knows as removed, although the recovered signer list does not.
+//
+// The member may lie. So each member has its own MaxLostRemovals places, and its report ends with its membership.
+// An entry stays after the signer list has got that removal, so compare it with the list.
+func SetLostRemovals(id string, fingerprints []string) Command {
+	return Command{Kind: KindLostRemovals, ID: id, Value: strings.Join(fingerprints, " ")}
+}
+
+func applyLostRemovals(ch *change, c *Command, m *Member) *refusal {
+	m.LostRemovals = c.Value
+	ch.result.Changed |= ChangedOther
+	return m.check()
 }

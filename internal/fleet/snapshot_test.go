@@ -101,7 +101,7 @@ func largestMember() Member {
 			Hold{true, text(MaxHoldReason), text(maxLogin), -10, -11},
 			Hold{true, text(MaxHoldReason), text(maxLogin), -12, -13}, -14, -15, -16,
 		},
-		true, word,
+		true, word, text(MaxLostRemovals * maxDigest),
 		UnknownFields{laterField(maxUnknownBytes), laterField(maxUnknownBytes)},
 	}
 }

@@ -21,6 +21,8 @@ import (
 	"errors"
 	"slices"
 
+	"pace-node/internal/api"
+	"pace-node/internal/fleet"
 	"pace-node/internal/formation"
 	"pace-node/internal/identity"
 	"pace-node/internal/statedir"
@@ -54,6 +56,22 @@ func (m *Manager) SaveSuccession(edit func(*statedir.Succession) error) error {
 
 // Restored reports whether this machine was restored from a backup, and EndRestore has not been called since.
 func (m *Manager) Restored() bool { return m.Status().RestoredAt != 0 }
+
+// CheckRestoreConfirmed fails while this machine has the state that it has restored, and an operator has confirmed none
+// of that state's voters. Until then, no machine follows, so none can report a signer's removal that the backup lacks.
+func (m *Manager) CheckRestoreConfirmed() error {
+	status := m.Status()
+	hasRestoredState := status.RestoredAt != 0 && status.Fleet.Takeover().NewID == status.NodeID
+	isConfirmed := func(voter fleet.Member) bool { return voter.Key.String() == status.confirmedKey }
+	if !hasRestoredState || slices.ContainsFunc(status.Fleet.Voters(), isConfirmed) {
+		return nil
+	}
+
+	return api.Refuse(
+		status.Name+" was restored from a backup and is not confirmed yet, so it may lack the removal of a signer",
+		"If you have restored it, run on your workstation: pacectl recover --confirm="+status.Key.String()+
+			" --via=THIS-HOST --fleet-id="+status.FleetID)
+}
 
 // EndRestore records that an operator has checked the restored fleet, and has resumed its rollout.
 func (m *Manager) EndRestore() error {

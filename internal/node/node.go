@@ -220,7 +220,7 @@ func (n *Node) openComponents(cfg Config, env membership.Env, advertised net.Add
 	b.Manager.DeleteSecrets = b.Rollout.DeleteSecrets
 	b.Leader = leader.New(b.Manager, b.Finder, b.Provisioner.Lead, b.Rollout.Lead, b.Signers.Lead)
 	b.Leader.BeforeDemotion = b.Rollout.CollectSecrets
-	b.Leader.BeforeResume = b.Rollout.CheckRemovals
+	b.Leader.BeforeResume = b.Rollout.CheckResume
 	b.Leader.InspectLabels = b.Labels.InspectLabels
 	b.Leader.RefusalOn = b.Signers.RefusalOn
 	b.Recovery = recovery.New(b.Manager, b.Leader, b.Signers)

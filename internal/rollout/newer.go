@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"maps"
 	"slices"
+	"strings"
 	"sync"
 	"time"
 
@@ -23,7 +24,8 @@ import (
 // would give Monday's to a new machine.
 //
 // So the leader of a recovered fleet asks each machine what it has, and names what is newer. The answers stay in
-// memory. Only the fact that a secret is superseded is committed, because that must hold while birch is switched off.
+// memory. Only two facts are committed, because they must hold while birch is switched off: that a secret is
+// superseded, and that birch knows of a signer's removal that the fleet has lost.
 //
 // A machine may lie. So its claim ends when an operator changes that push or secret, or removes the machine.
 //
@@ -64,7 +66,7 @@ func (l *leader) surveyMachines(ctx context.Context) {
 
 	for failures := 0; ; {
 		answered := l.askMachines(ctx)
-		err := l.markSupersededSecrets(ctx)
+		err := cmp.Or(l.markSupersededSecrets(ctx), l.saveLostRemovals(ctx))
 
 		var retry <-chan time.Time
 		if answered && err == nil {
@@ -186,24 +188,25 @@ func (s *survey) holders(v *fleet.View) (ids map[newerItem][]string, unreported 
 	ids = map[newerItem][]string{}
 	list := signers.Latest(v)
 	for m := range v.Members() {
-		switch answer, answered := s.answers[m.ID]; {
-		case !answered:
+		answer, answered := s.answers[m.ID]
+		if !answered {
 			unreported++
-		case answer.held != nil:
-			for _, item := range newerOn(v, list, &m, answer.held) {
-				ids[item] = append(ids[item], m.ID)
-			}
+		}
+		for _, item := range newerOn(v, list, &m, answer.held) {
+			ids[item] = append(ids[item], m.ID)
 		}
 	}
 	return ids, unreported
 }
 
 // newerOn returns what m has that is newer than the fleet's state. list is that state's signer list.
+// If held is nil, the result has only the removals that the state has saved for m.
 func newerOn(v *fleet.View, list signed.SignerList, m *fleet.Member, held *executor.Holdings) (items []newerItem) {
-	for _, fingerprint := range held.RemovedSigners {
-		if !list.Removes(fingerprint) {
-			items = append(items, newerItem{api.NewerRemovedSigner, fingerprint})
-		}
+	for _, fingerprint := range lostRemovals(list, m, held) {
+		items = append(items, newerItem{api.NewerRemovedSigner, fingerprint})
+	}
+	if held == nil {
+		return items
 	}
 
 	if hasNewerPush(v, m, held.Serial) {
@@ -228,6 +231,24 @@ func newerOn(v *fleet.View, list signed.SignerList, m *fleet.Member, held *execu
 		}
 	}
 	return items
+}
+
+// lostRemovals returns the signers that m has ever reported as removed, and that list does not remove. held may be nil.
+// Those from the state come first, so a later answer never displaces or withdraws one.
+func lostRemovals(list signed.SignerList, m *fleet.Member, held *executor.Holdings) (lost []string) {
+	reported := strings.Fields(m.LostRemovals)
+	if held != nil {
+		reported = append(reported, held.RemovedSigners...)
+	}
+
+	seen := map[string]bool{}
+	for _, fingerprint := range reported {
+		if !seen[fingerprint] && !list.Removes(fingerprint) {
+			lost = append(lost, fingerprint)
+		}
+		seen[fingerprint] = true
+	}
+	return lost
 }
 
 // hasNewerPush reports whether a machine's latest bundle is unknown to the fleet, and newer than its target.
@@ -290,6 +311,28 @@ func (l *leader) markSupersededSecrets(ctx context.Context) error {
 	return nil
 }
 
+// saveLostRemovals commits the removals that machines have reported and the fleet lacks, so that later leaders know.
+func (l *leader) saveLostRemovals(ctx context.Context) error {
+	v := l.node.View()
+	list := signers.Latest(v)
+
+	for m := range v.Members() {
+		l.survey.mu.Lock()
+		held := l.survey.answers[m.ID].held
+		l.survey.mu.Unlock()
+
+		lost := lostRemovals(list, &m, held)
+		lost = lost[:min(len(lost), fleet.MaxLostRemovals)]
+		if alreadySaved := lostRemovals(list, &m, nil); len(lost) == len(alreadySaved) {
+			continue
+		}
+		if err := l.node.Propose(ctx, fleet.SetLostRemovals(m.ID, lost)); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
 // DescribeRecovery says what machines have that is newer than v. It is nil unless this node leads a recovered fleet.
 func (s *Service) DescribeRecovery(v *fleet.View) *api.RecoveryStatus {
 	l := s.leader.Load()
@@ -333,15 +376,22 @@ func (s *Service) DescribeRecovery(v *fleet.View) *api.RecoveryStatus {
 	return status
 }
 
-// CheckRemovals fails while a machine says that a signer was removed, and v lacks that removal. The pause must not end
-// then, because a restored voter would take the old signer list, and trust that key again.
-func (s *Service) CheckRemovals(v *fleet.View) error {
-	l := s.leader.Load()
-	if l == nil || !v.Recovered() {
+// CheckResume fails while v may lack the removal of a signer: a restore is not confirmed yet, or a machine has reported
+// such a removal. The pause must not end then, because a restored voter would take the old signer list, and trust that
+// key again.
+func (s *Service) CheckResume(v *fleet.View) error {
+	if !v.Recovered() {
 		return nil
 	}
+	if err := s.cfg.Signers.CheckRestoreConfirmed(); err != nil {
+		return err
+	}
 
-	holders, _ := l.survey.holders(v)
+	answers := new(survey) // A new leader takes commands before it has a survey. The state's reports count anyway.
+	if l := s.leader.Load(); l != nil {
+		answers = &l.survey
+	}
+	holders, _ := answers.holders(v)
 	for item, ids := range holders {
 		if item.kind == api.NewerRemovedSigner {
 			return api.Refuse(

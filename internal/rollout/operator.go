@@ -37,7 +37,7 @@ func (s *Service) Resume(ctx context.Context, from api.Sender, request api.Resum
 	stopped := stoppedChanges(s.Plan(v))
 
 	if v.Bool(fleet.SettingProvisionPaused) && request.Change == "" {
-		if err := s.CheckRemovals(v); err != nil {
+		if err := s.CheckResume(v); err != nil {
 			return api.Done{}, err
 		}
 		text := "The rollout is resumed."

@@ -2,10 +2,11 @@ package signers
 
 // This file decides which keys count when a fleet is recovered.
 //
-// A restored voter follows no signer list until an operator resumes the rollout. It trusts only the keys that its own
-// administrator has given it. Say the fleet removed mallory's key after the backup. The backup's list still has that
-// key, and she could offer the same list herself. With it, she could confirm a machine of her own, and the restored
-// voter would bring her all secrets. The operator has until the resume to give the fleet the removal again.
+// A restored voter follows no signer list until an operator has confirmed it, and has resumed the rollout. It trusts
+// only the keys that its own administrator has given it. Say the fleet removed mallory's key after the backup. The
+// backup's list still has that key, and she could offer the same list herself. With it, she could confirm a machine of
+// her own, and the restored voter would bring her all secrets. The confirmation brings the removals that the
+// workstation knows, and makes the machines report theirs.
 
 import (
 	"context"
@@ -17,7 +18,8 @@ import (
 	"pace-node/internal/signed"
 )
 
-var errRestored = errors.New("it was restored from a backup, and takes the signer list after: pacectl rollout resume")
+var errRestored = errors.New(
+	"it was restored from a backup. Once it is confirmed, it takes the signer list after: pacectl rollout resume")
 
 // endRestoreIfResumed lets a restored voter follow the signer list from now on, if v shows that the pause has ended.
 func (s *Service) endRestoreIfResumed(v *fleet.View) error {
@@ -29,8 +31,15 @@ func (s *Service) endRestoreIfResumed(v *fleet.View) error {
 	if _, isMember := v.Member(s.node.ID()); !isMember || v.Bool(fleet.SettingProvisionPaused) {
 		return nil
 	}
+	// This machine refuses to resume before it is confirmed, but another voter may lead by now.
+	if err := s.CheckRestoreConfirmed(); err != nil {
+		return errRestored
+	}
 	return s.node.EndRestore()
 }
+
+// CheckRestoreConfirmed fails while this machine has restored a backup that no operator has confirmed.
+func (s *Service) CheckRestoreConfirmed() error { return s.node.CheckRestoreConfirmed() }
 
 // Trusted returns the keys that this machine trusts, and the Unix time at which each former signer was removed.
 //

@@ -65,6 +65,8 @@ type Node interface {
 	RefusesWork() string
 	// Restored reports whether this machine was restored from a backup, and EndRestore has not been called since.
 	Restored() bool
+	// CheckRestoreConfirmed fails while this machine has restored a backup that no operator has confirmed.
+	CheckRestoreConfirmed() error
 	EndRestore() error
 }
 

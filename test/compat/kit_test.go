@@ -191,6 +191,7 @@ func (s *site) followRecovery() {
 	s.Helper()
 	s.Allow("fleet-recovered-elsewhere", "provisioning-paused")
 	s.Must(s.learner.Follow(s.voter, s.voter.Endpoint()))
+	s.Must(s.voter.Confirm(s.key))
 	s.Must(s.voter.Resume())
 	s.Within(patience, s.learner.Follows(s.voter))
 }

@@ -248,7 +248,7 @@ func (r *Restoration) nextSteps() []string {
 		"  3. Start pace-node.",
 		"  4. On your workstation, run: pacectl recover --confirm=" + key +
 			" --via=THIS-HOST --fleet-id=" + r.saved.FleetID(),
-		"     On a machine that trusts no key, run instead: sudo pacectl recover --follow=" + key,
+		"     On a machine that trusts no key, also run: sudo pacectl recover --follow=" + key,
 		"  5. Remove the machines that are gone. Nothing rolls out until you run: pacectl rollout resume",
 		"  6. Replace your unused invites, and the pins in your images. They name the old key.",
 		"  7. Promote two other machines, and take a new backup.",

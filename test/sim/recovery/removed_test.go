@@ -4,6 +4,7 @@ package recovery
 
 import (
 	"os"
+	"strings"
 	"testing"
 	"time"
 
@@ -117,7 +118,8 @@ func TestARestoreForgetsTheKeysOfAnEarlierList(t *testing.T) {
 		s.Soon(spare.Trust(x.ops.Public).Start().Leads)
 		s.During(time.Minute, sim.Not(trusts(spare, mallory)))
 
-		s.Must(spare.Resume()) // control
+		s.Must(spare.Confirm(x.ops)) // control
+		s.Must(spare.Resume())
 		s.Soon(trusts(spare, mallory))
 	})
 }
@@ -234,5 +236,84 @@ func TestALostRemovalIsNamedAndKeepsThePause(t *testing.T) {
 		s.Must(voter.Do(api.AddSigners.With(request)))
 		s.Must(voter.Resume())
 		s.Soon(trusts(voter, x.bob), sim.Not(trusts(voter, x.mallory)))
+	})
+}
+
+// Before the confirmation, neither a workstation nor a machine can have told the voter of mallory's removal.
+func TestARestoredVoterResumesOnlyOnceItIsConfirmed(t *testing.T) {
+	sim.Run(t, func(s *sim.Sim) {
+		x := newRemoval(s)
+		x.thief.Stop()
+		voter := x.restoreAt(x.voter.Addr, x.backup)
+		s.Refused(voter.Resume(), "--confirm="+voter.Key().String())
+		endPause := api.SetRequest{Name: fleet.SettingProvisionPaused, Value: "false"}
+		s.Refused(voter.Do(api.Set.With(endPause)), "--confirm")
+
+		// Another leader cannot end the restore either.
+		other := x.addLearner(voter)
+		s.Must(voter.Promote(other))
+		s.Soon(other.VotesWith(voter))
+		voter.HandOver(other)
+		s.Must(other.Resume())
+		s.During(time.Minute, sim.Not(trusts(voter, x.mallory)), sim.Not(trusts(voter, x.bob)))
+
+		x.useWorkstation(x.after) // control
+		x.mustConfirm(config.ExitDeferred, other)
+		s.Within(searchTime, trusts(voter, x.bob), sim.Not(trusts(voter, x.mallory)))
+	})
+}
+
+// Only one machine knows of mallory's removal. It is off when the leader restarts.
+func TestAReportedRemovalOutlastsTheLeader(t *testing.T) {
+	sim.Run(t, func(s *sim.Sim) {
+		x := newRemoval(s)
+		x.thief.Stop()
+		x.useWorkstation(x.before)
+		voter := x.restoreAt(x.voter.Addr, x.backup)
+		x.mustConfirm(config.ExitDeferred, voter)
+
+		x.honest.Stop()
+		voter.Restart()
+		s.Soon(voter.Leads)
+		s.Refused(voter.Resume(), x.mallory.Public.Fingerprint(), x.honest.Name)
+		s.Contains(sim.Ask(voter, api.GetOverview, api.None{}).Recovery.Summary(), x.mallory.Public.Fingerprint())
+
+		request := api.SignersRequest{Signed: x.after.Latest().Signed, Restore: true} // as pacectl trust --fleet does
+		s.Must(voter.Do(api.AddSigners.With(request)))
+		s.Must(voter.Resume())
+		s.Soon(trusts(voter, x.bob), sim.Not(trusts(voter, x.mallory)))
+	})
+}
+
+func TestInventedRemovalsAreLimitedAndEndWithTheirMachine(t *testing.T) {
+	sim.Run(t, func(s *sim.Sim) {
+		s.Allow("")
+		x := newShops(s)
+		liar := x.addLearner(x.voter)
+		backup := x.voter.Backup()
+
+		// The liar follows a signer list that the restored fleet will never get.
+		var keys []signed.Key
+		for range 3 * fleet.MaxLostRemovals {
+			keys = append(keys, bundletest.NewKey(s.T).Public)
+		}
+		added := x.signers(nil, append([]signed.Key{x.ops.Public}, keys...))
+		x.publish(added)
+		x.publish(x.signers(added, nil, keys...))
+		x.voter.Crash()
+
+		voter := x.restoreAt(x.voter.Addr, backup)
+		s.Must(voter.Confirm(x.ops))
+		saved := func() int { return len(strings.Fields(voter.Entry(liar).LostRemovals)) }
+		s.Within(searchTime, func() bool { return saved() == fleet.MaxLostRemovals })
+		revision := voter.View().Revision()
+		s.During(time.Minute, func() bool { return voter.View().Revision() < revision+5 })
+
+		liar.Stop()
+		voter.Restart()
+		s.Soon(voter.Leads)
+		s.Refused(voter.Resume(), liar.Name)
+		s.Must(voter.Remove(liar))
+		s.Must(voter.Resume())
 	})
 }

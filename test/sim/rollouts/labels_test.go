@@ -274,6 +274,7 @@ func TestLabelsAfterARestore(t *testing.T) {
 		s.Must(leader.Restore(backup))
 		s.trust(leader).Start()
 		s.Must(birch.Follow(leader.Machine, leader.Endpoint()))
+		s.Must(leader.Confirm(s.key))
 		s.Must(leader.Resume())
 		s.label(s.key, 0, "--no-wait", leader.Name, "role=mail")
 		s.rollOut(v2)

@@ -28,6 +28,7 @@ func (s *site) restoreWithLateMachine(video change, backupHoldsVideo bool) (vote
 	s.Soon(s.trust(voter).Start().Leads)
 	s.Must(late.Start().Follow(voter.Machine, voter.Endpoint()))
 	s.until(patience, late.Follows(voter.Machine))
+	s.Must(voter.Confirm(s.key))
 	s.Must(voter.Resume())
 	return voter, late
 }

@@ -345,10 +345,10 @@ func TestLimitHoldsAfterARestoreFromBeforeTheKey(t *testing.T) {
 		s.voter.Stop()
 		s.Must(os.RemoveAll(s.voter.Dir))
 		s.Must(s.voter.Restore(backup))
-		s.trust(s.voter).Start()
+		s.Soon(s.trust(s.voter).Start().Leads)
+		s.Must(s.voter.Confirm(s.key))
 		s.Must(s.voter.Resume())
 		for _, h := range s.hosts[1:] {
-			s.Must(h.Follow(s.voter.Machine, s.voter.Endpoint()))
 			s.until(patience, h.Follows(s.voter.Machine))
 		}
 

@@ -55,6 +55,7 @@ func TestRestoreNamesNewerDataAndRollsOutNothingOld(t *testing.T) {
 		s.locked(func() { s.Equal(len(s.seen), 0) })
 
 		// The restored voter is a new machine. It gets no old value, although the operator resumes too early.
+		s.Must(alder.Confirm(s.key))
 		s.Contains(s.wantExit(s.pacectl("rollout", "resume"), 0), "secret password")
 		s.push(change{name: "again", apply: s.read})
 		s.Contains(s.wantState(plan.Blocked, alder), "secret set password")
@@ -107,11 +108,13 @@ func TestTwoValuesOfASecretAreNeverOK(t *testing.T) {
 		s.wantState(plan.UpToDate, s.hosts...)
 		s.locked(func() { clear(s.seen) })
 
+		birch.Stop()
 		s.restore(backup)
+		s.Must(alder.Confirm(s.key))
 		s.Contains(s.wantExit(s.pacectl("rollout", "resume"), 0), "1 machine has not reported")
 		s.wantSeen(alder, first)
 
-		s.Must(birch.Follow(alder.Machine, alder.Endpoint()))
+		birch.Start()
 		s.wantNewer(0, "secret password ("+birch.Name+")")
 		s.wantState(plan.UpToDate, alder)
 		s.Contains(s.wantState(plan.Blocked, birch), "secret set password")

@@ -157,8 +157,12 @@ func (s *site) reapply(h *host) {
 }
 
 // resume ends the pause, or resumes the only stopped change.
+// After a restore, it first confirms the voter, unless the test has done that.
 func (s *site) resume() {
 	s.Helper()
+	if leader := s.leader(); leader.API().CheckRestoreConfirmed() != nil {
+		s.Must(leader.Confirm(s.key))
+	}
 	s.Must(s.leader().Do(api.Resume.With(api.ResumeRequest{})))
 }
 

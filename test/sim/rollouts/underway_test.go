@@ -101,10 +101,11 @@ func TestRestoreNamesARemovedSecretBesideALostPush(t *testing.T) {
 		s.Must(alder.Do(api.RemoveSecret.With(api.SecretRef{Name: "password"})))
 		s.rollOut(v2)
 
+		birch.Stop()
 		s.restore(backup)
 		s.resume()
 		s.wantState(plan.UpToDate, alder)
-		s.Must(birch.Follow(alder.Machine, alder.Endpoint()))
+		birch.Start()
 		s.wantState(plan.Blocked, birch)
 		s.wantNewer(0, "push #2 ("+birch.Name+"), secret password")
 	})

@@ -165,7 +165,7 @@ func (p *player) doOnLeader(st step, leader, m *sim.Machine) {
 	case "pause":
 		p.background(func() { leader.Do(api.Pause.With(api.PauseRequest{})) })
 	case "resume":
-		p.background(func() { leader.Do(api.Resume.With(api.ResumeRequest{})) })
+		p.resume(leader)
 	case "reprovision":
 		p.background(func() { leader.Do(api.Reapply.With(api.ApplyRequest{ID: id})) })
 	default:

@@ -5,6 +5,7 @@ import (
 	"math/rand/v2"
 	"net/netip"
 	"slices"
+	"sync"
 	"testing"
 	"time"
 
@@ -22,7 +23,8 @@ import (
 //
 //   - A machine enters another recovery only if it ran that recovery, or if an operator has confirmed one.
 //   - A machine never replaces its confirmation with an older one, even after its signer was removed.
-//   - A removed key gains no machine that knows of its removal, and no restored voter that was not resumed.
+//   - A removed key gains no machine that knows of its removal, and no restored voter that was not both
+//     confirmed and resumed.
 //   - Once all faults end, every machine that can be reached ends with the newest confirmed voter.
 
 // recoveryWeights are like weights. A crashed voter returns with the next "start".
@@ -46,7 +48,8 @@ type operator struct {
 	// newest lacks a confirmation from before the latest restore or recovery. That machine may have saved it already.
 	newest map[string]confirmation
 
-	last map[identity.PublicKey]standing // of each machine, at the previous check
+	last    map[identity.PublicKey]standing // of each machine, at the previous check
+	resumed sync.Map                        // has the key of each leader that has accepted a resume
 }
 
 // standing is whom a machine follows.
@@ -55,21 +58,30 @@ type standing struct {
 	recovery string
 	document string // its saved confirmation
 	versions int    // of the signer list, in the longest list that its state has ever had
-	restored bool   // it was restored from a backup, and has not seen the pause end
+
+	restored  bool   // it was restored from a backup, and still waits for a confirmation or for the pause to end
+	inherited string // the confirmation that was in that backup
 }
 
 func (p *player) standingOf(m *sim.Machine) standing {
 	status := m.API().Status()
 	before := p.operator.last[m.Key()]
 	_, member := status.Self()
-	resumed := member && !status.Fleet.Bool(fleet.SettingProvisionPaused)
+	unpaused := member && !status.Fleet.Bool(fleet.SettingProvisionPaused)
+
+	// A voter may be resumed, and give up its state, between two checks. So its state alone does not tell.
+	_, resumed := p.operator.resumed.Load(m.Key())
+	confirmed := before.document != before.inherited
+	released := confirmed && (resumed || unpaused)
 
 	return standing{
 		fleetID:  status.FleetID,
 		recovery: status.Replica.RecoveryID(),
 		document: status.Confirmation,
 		versions: max(before.versions, len(status.Fleet.Signers())),
-		restored: before.restored && !resumed,
+
+		restored:  before.restored && !released,
+		inherited: before.inherited,
 	}
 }
 
@@ -175,7 +187,8 @@ func (p *player) restore(m *sim.Machine, choice int) {
 	p.Must(m.SetDisk(nil).Restore(backup.Backup))
 	p.start(m)
 	p.operator.last[m.Key()] = standing{
-		fleetID: m.FleetID(), recovery: m.View().Recovery().ID, document: backup.Record.Confirmation, restored: true,
+		fleetID: m.FleetID(), recovery: m.View().Recovery().ID, document: backup.Record.Confirmation,
+		restored: true, inherited: backup.Record.Confirmation,
 	}
 	p.approved[membership{m.FleetID(), m.Key()}] = true
 	p.recovered(backup.view, m.View())
@@ -221,6 +234,12 @@ func (p *player) confirm(m *sim.Machine, choice int) {
 		operator.confirmed[fleetID] = true
 		operator.troubled[fleetID] = true
 	}
+}
+
+// resume runs pacectl rollout resume.
+func (p *player) resume(leader *sim.Machine) {
+	key := leader.Key()
+	p.send(leader, api.Resume.With(api.ResumeRequest{}), func(uint64) { p.operator.resumed.Store(key, true) })
 }
 
 // checkStandings applies the first three rules.
