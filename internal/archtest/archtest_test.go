@@ -17,7 +17,7 @@ import (
 var layers = []string{
 	"version", "lazy", "durations", "limit", "async", "display", "suggest",
 	"terms", "wire", "identity", "selector", "durable", "process", "power",
-	"signed", "executor", "executor/runner", // Root's code comes before the network.
+	"signed", "files/list", "files/ledger", "files/disk", "files", "executor", "executor/runner", // root's code
 	"formation", "formation/discovery", "formation/enroll",
 	"fleet", "fleet/follow", "fleet/consensus",
 	"schedule/queue", "schedule/tracker", "schedule/plan",
@@ -37,12 +37,12 @@ var layers = []string{
 var pure = []string{
 	"durations", "display", "terms", "wire", "identity", "selector", "fleet",
 	"formation", "formation/discovery", "formation/enroll",
-	"schedule/queue", "schedule/tracker", "schedule/plan", "cli/hostplan",
+	"schedule/queue", "schedule/tracker", "schedule/plan", "cli/hostplan", "files/list", "files/ledger",
 }
 
 var (
 	pureImport = regexp.MustCompile(`^(pace-node|bytes|cmp|container|crypto|encoding|errors|fmt|hash|iter|maps|math|` +
-		`net/netip|reflect|regexp|slices|sort|strconv|strings|time|unicode|` +
+		`net/netip|path$|reflect|regexp|slices|sort|strconv|strings|text/template|time|unicode|` +
 		`google\.golang\.org/protobuf/encoding/protowire)(/|$)`)
 	impureCode = regexp.MustCompile(`time\.(Now|Since|Until|After|Sleep|NewTimer|NewTicker|Tick)|\tgo |` +
 		`limit\.NewLog`)

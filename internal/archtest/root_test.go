@@ -10,8 +10,8 @@ import (
 // usedByRoot lists every package of ours that executor may import, directly or not. An audit of root covers them.
 // So never add the fleet's state, the rules of joining, or executor/runner, which is the node's side.
 var usedByRoot = []string{
-	"signed", "power", "process", "durable", "async", "durations", "lazy", "limit",
-	"selector", "terms", // pure types and rules
+	"signed", "power", "process", "durable", "async", "durations", "lazy", "limit", "files", "files/disk",
+	"selector", "terms", "files/list", "files/ledger", // pure types and rules
 }
 
 // forbiddenForRoot matches the libraries for HTTP, TLS, consensus and the ssh agent.

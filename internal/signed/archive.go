@@ -28,10 +28,16 @@ const (
 	CheckScript = "check"
 	UndoScript  = "undo"
 	FactsScript = "facts"
+
+	BeforeFilesScript = "before-files"
 )
 
+// FileList is the name of the list of files that a bundle places; see package files/list.
+// "pacectl push" writes it as the archive's first entry.
+const FileList = ".pace-files.json"
+
 // ScriptNames lists the scripts of a bundle, with their names on Linux and macOS.
-var ScriptNames = []string{ReadyScript, ApplyScript, CheckScript, UndoScript, FactsScript}
+var ScriptNames = []string{ReadyScript, BeforeFilesScript, ApplyScript, CheckScript, UndoScript, FactsScript}
 
 // CheckEntry returns why an archive may not hold an entry, or nil. The error does not repeat the entry's name.
 func CheckEntry(entry *tar.Header) error {
@@ -92,14 +98,18 @@ func CheckWindowsNames(entry *tar.Header) error {
 	return nil
 }
 
-// Scripts says which kinds of operating system have an apply script.
+// Scripts says for which kinds of operating system a bundle has work.
 type Scripts struct{ Unix, Windows bool }
 
 // Add sets Unix or Windows if an entry of an archive is the apply script for that system.
 // Windows ignores case in file names, so Apply.PS1 counts too.
+// A list of files is for every system: a machine without entries may have the files of an older list to take back.
 func (s *Scripts) Add(entry *tar.Header) {
 	if entry.Typeflag == tar.TypeDir {
 		return
+	}
+	if entry.Name == FileList {
+		s.Unix, s.Windows = true, true
 	}
 	if entry.Name == ApplyScript {
 		s.Unix = true
@@ -119,6 +129,15 @@ func FindScripts(archive io.Reader) (scripts Scripts, err error) {
 		return nil
 	})
 	return scripts, err
+}
+
+// HasFileList reports whether a tar.gz starts with FileList.
+func HasFileList(archive io.Reader) (found bool) {
+	_ = ReadArchive(archive, func(entry *tar.Header, _ io.Reader) error {
+		found = entry.Name == FileList
+		return io.EOF // Only the first entry matters.
+	})
+	return found
 }
 
 // File is a file, folder or link in an archive.

@@ -1,0 +1,205 @@
+package files
+
+// This file compares a machine with a target, for "pacectl diff" and for drift. It takes the same decisions as Place,
+// and carries none of them out.
+
+import (
+	"bytes"
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"path/filepath"
+	"slices"
+	"strings"
+	"unicode/utf8"
+
+	"github.com/rogpeppe/go-internal/diff"
+
+	"pace-node/internal/files/disk"
+	"pace-node/internal/files/ledger"
+)
+
+// maxCompared is the size of the largest file whose lines are compared, in bytes.
+const maxCompared = 256 << 10
+
+// Change is what a push would do to one path.
+type Change struct {
+	Path   string        `json:"path"`
+	Action ledger.Action `json:"action"`          // "add", "replace", "remove", "restore" or "leave"
+	Notes  []string      `json:"notes,omitempty"` // such as "mode 644 becomes 600", or why Lines is missing
+	Lines  string        `json:"lines,omitempty"` // the hunks of a unified diff
+}
+
+// Drift returns the paths of target that Place would change. It saves the ledger only if it had to read a large file.
+func (p *Placer) Drift(ctx context.Context, target Target) (paths []string) {
+	w := p.newWork(ctx, target, ledger.Origin{}, io.Discard)
+	hasRead := false
+	for _, want := range target.Wants {
+		found, err := w.look(want)
+		var step ledger.Step
+		if err == nil {
+			step, err = w.decidePlace(want, found)
+		}
+		if err != nil || step.Changes() {
+			paths = append(paths, want.Path)
+		}
+
+		if record, known := p.ledger.Records[want.Path]; known && err == nil && record.Seen != found.Seen {
+			record.Seen = found.Seen
+			p.ledger.Records[want.Path] = record
+			hasRead = true
+		}
+	}
+
+	if hasRead {
+		_ = p.save() // At worst, the next call reads the file again.
+	}
+	return paths
+}
+
+// Compare returns what Place would do, and the commands that would run then. It changes nothing on disk, and p must not
+// be used afterwards. mask hides the secrets in a text.
+func (p *Placer) Compare(
+	ctx context.Context, target Target, mask func([]byte) []byte,
+) (changes []Change, commands []string, err error) {
+	w := p.newWork(ctx, target, ledger.Origin{}, io.Discard)
+	removed := map[string]bool{}
+	add := func(c change) {
+		p.ledger.Records[c.want.Path] = c.Record
+		removed[c.want.Path] = c.Action == ledger.Remove
+		if c.Action != ledger.None {
+			changes = append(changes, w.explain(c, mask))
+		}
+	}
+
+	for _, path := range p.ledger.Unlisted(target.Wants) {
+		c := change{want: ledger.Want{Path: path}}
+		if c.found, err = w.look(c.want); err != nil {
+			return nil, nil, fmt.Errorf("cannot read %s: %w", path, err)
+		}
+		c.Step, _ = w.decideTakeBack(c.want, c.found)
+		add(c)
+	}
+
+	for _, want := range target.Wants {
+		c := change{want: want}
+		if c.found, err = w.look(want); err != nil {
+			return nil, nil, fmt.Errorf("cannot read %s: %w", want.Path, err)
+		}
+		if c.found.Blocked != nil && w.wouldBeCleared(want.Path, removed) {
+			c.found = disk.Sight{Hidden: true}
+		}
+
+		// before-files may still create the owner.
+		if _, err := w.lookUpOwner(want.Owner); err != nil {
+			w.owners[want.Owner] = ledger.Owner{UID: unknownID, GID: unknownID}
+		}
+		if c.Step, err = w.decidePlace(want, c.found); err != nil {
+			return nil, nil, fmt.Errorf("cannot change %s: %w", want.Path, err)
+		}
+		add(c)
+	}
+
+	for _, command := range p.ledger.DueCommands(target.Wants, ledger.Origin{}) {
+		commands = append(commands, command.Text)
+	}
+	return changes, commands, nil
+}
+
+// unknownID stands for a user or a group that does not exist yet.
+const unknownID = -2
+
+// wouldBeCleared reports whether what blocks path is ours to remove: a file in the place of one of its folders, or a
+// folder in its own place.
+func (w *work) wouldBeCleared(path string, removed map[string]bool) bool {
+	for folder := filepath.Dir(path); folder != filepath.Dir(folder); folder = filepath.Dir(folder) {
+		if removed[folder] {
+			return true
+		}
+	}
+	return slices.Contains(w.ledger.Folders, path)
+}
+
+// explain describes a change for people.
+func (w *work) explain(c change, mask func([]byte) []byte) Change {
+	var notes []string
+	old, next := c.found.Access, c.Access
+	note := func(format string, args ...any) { notes = append(notes, fmt.Sprintf(format, args...)) }
+	if c.Action == ledger.Leave {
+		return Change{Path: c.want.Path, Action: c.Action, Notes: []string{c.Why}}
+	}
+
+	if c.Edited {
+		note("somebody has changed it on the machine")
+	}
+	if next.UID == unknownID {
+		note("its owner %s does not exist yet", c.want.Owner)
+	}
+	if c.Content.Kind == ledger.Link {
+		note("becomes a link to %s", c.Content.Target)
+	}
+	if c.found.Kind == ledger.File && c.Content.Kind == ledger.File {
+		if old.Mode != next.Mode {
+			note("mode %o becomes %o", old.Mode, next.Mode)
+		}
+		if (old.UID != next.UID || old.GID != next.GID) && next.UID != unknownID {
+			note("its owner becomes %s", cmp.Or(c.want.Owner, fmt.Sprint(next.UID, ":", next.GID)))
+		}
+	}
+
+	var lines string
+	hasFile := c.found.Kind == ledger.File || c.Content.Kind == ledger.File
+	if hasFile && c.found.Content != c.Content {
+		var err error
+		if lines, err = w.compareLines(c, mask); err != nil {
+			note("%v, not shown", err)
+		}
+	}
+	return Change{Path: c.want.Path, Action: c.Action, Notes: notes, Lines: lines}
+}
+
+var errPrivate = errors.New("private")
+
+// compareLines returns the hunks of a unified diff. The error says in a few words why there are none.
+func (w *work) compareLines(c change, mask func([]byte) []byte) (string, error) {
+	wasPublic := c.found.Kind != ledger.File || disk.MayEverybodyRead(c.found.Access)
+	staysPublic := c.Content.Kind != ledger.File || disk.MayEverybodyRead(c.Access)
+	if c.Record.UsedSecret || c.found.Hidden || !wasPublic || !staysPublic {
+		return "", errPrivate
+	}
+	errLarge := errors.New("large")
+	if max(c.found.Size, c.Content.Size) > maxCompared {
+		return "", errLarge
+	}
+
+	var old, next bytes.Buffer
+	if c.found.Kind == ledger.File {
+		if err := w.Tree.Read(w.ctx, c.want.Path, c.found.Content, &old); err != nil {
+			return "", errors.New("unreadable")
+		}
+	}
+	if c.Content.Kind == ledger.File {
+		source, err := w.openSource(c)
+		if err != nil { // Only the digest of a large file was sent.
+			return "", errLarge
+		}
+		defer source.Close()
+		if err := disk.Copy(w.ctx, &next, source, c.Content); err != nil {
+			return "", errors.New("unreadable")
+		}
+	}
+
+	for _, text := range [][]byte{old.Bytes(), next.Bytes()} {
+		if !utf8.Valid(text) || bytes.IndexByte(text, 0) >= 0 {
+			return "", errors.New("binary")
+		}
+		// A script may have written a secret to a public file. The line that it replaces may be a former secret.
+		if !bytes.Equal(mask(bytes.Clone(text)), text) {
+			return "", errPrivate
+		}
+	}
+	unified := string(diff.Diff("old", old.Bytes(), "new", next.Bytes()))
+	return unified[max(strings.Index(unified, "@@"), 0):], nil
+}

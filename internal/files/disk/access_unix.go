@@ -1,0 +1,128 @@
+//go:build unix
+
+package disk
+
+import (
+	"context"
+	"encoding/base64"
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+	"runtime"
+	"syscall"
+
+	"golang.org/x/sys/unix"
+
+	"pace-node/internal/files/ledger"
+)
+
+// The extended attributes in which Linux keeps the strings of a ledger.Access. The strings are their values in base64.
+const (
+	aclAttribute          = "system.posix_acl_access"
+	labelAttribute        = "security.selinux"
+	capabilitiesAttribute = "security.capability"
+)
+
+// ownedByRoot also accepts this process's own account, because a node that was started by hand is not root.
+func ownedByRoot(info fs.FileInfo) bool {
+	owner := ownerOf(info).UID
+	return owner == 0 || owner == os.Geteuid()
+}
+
+func ownerOf(info fs.FileInfo) ledger.Access {
+	stat := info.Sys().(*syscall.Stat_t)
+	return ledger.Access{UID: int(stat.Uid), GID: int(stat.Gid)}
+}
+
+func mayEverybodyEnter(_ *os.Root, info fs.FileInfo) bool { return info.Mode()&0o111 == 0o111 }
+
+// MayEverybodyRead reports whether a file with this access is open to all users. An ACL may exclude some of them.
+func MayEverybodyRead(access ledger.Access) bool {
+	return access.Mode&0o044 == 0o044 && access.ACL == ""
+}
+
+func accessOf(file *os.File) (ledger.Access, error) {
+	var stat unix.Stat_t
+	if err := unix.Fstat(int(file.Fd()), &stat); err != nil {
+		return ledger.Access{}, err
+	}
+	return ledger.Access{
+		UID: int(stat.Uid), GID: int(stat.Gid), Mode: uint32(stat.Mode & 0o7777), //nolint:unconvert // 16 bits on macOS
+		ACL:          attribute(file, aclAttribute),
+		Label:        attribute(file, labelAttribute),
+		Capabilities: attribute(file, capabilitiesAttribute),
+	}, nil
+}
+
+// attribute returns "" if the file, or its file system, has no such attribute.
+func attribute(file *os.File, name string) string {
+	size, err := unix.Fgetxattr(int(file.Fd()), name, nil)
+	if err != nil || size == 0 {
+		return ""
+	}
+	value := make([]byte, size)
+	if size, err = unix.Fgetxattr(int(file.Fd()), name, value); err != nil {
+		return ""
+	}
+	return base64.StdEncoding.EncodeToString(value[:size])
+}
+
+func createTemporary(parent *os.Root, _ ledger.Access) (*os.File, error) {
+	return parent.OpenFile(temporary, os.O_WRONLY|os.O_CREATE|os.O_EXCL, 0o600)
+}
+
+// setAccess opens a temporary file to others. The mode comes last, so the file is never more open than in the end.
+func setAccess(file *os.File, access ledger.Access) error {
+	handle := int(file.Fd())
+	if err := file.Chown(access.UID, access.GID); err != nil {
+		return fmt.Errorf("cannot give it to the owner %d:%d: %s", access.UID, access.GID, plain(err).Error())
+	}
+
+	if runtime.GOOS == "linux" && !access.Inherits && attribute(file, aclAttribute) != "" { // from the folder
+		if err := unix.Fremovexattr(handle, aclAttribute); err != nil {
+			return err
+		}
+	}
+	attributes := map[string]string{
+		aclAttribute: access.ACL, labelAttribute: access.Label, capabilitiesAttribute: access.Capabilities,
+	}
+	for name, encoded := range attributes {
+		if encoded == "" || encoded == attribute(file, name) {
+			continue
+		}
+		value, err := base64.StdEncoding.DecodeString(encoded)
+		if err = errors.Join(err, unix.Fsetxattr(handle, name, value, 0)); err != nil {
+			return fmt.Errorf("cannot keep its attribute %s: %w", name, err)
+		}
+	}
+	return unix.Fchmod(handle, access.Mode)
+}
+
+// setFolderMode is for a new folder, which must still be this process's own.
+func setFolderMode(handle *os.File, mode fs.FileMode) error {
+	info, err := handle.Stat()
+	if err != nil {
+		return err
+	}
+	if ownerOf(info).UID != os.Geteuid() {
+		return errSwapped
+	}
+	return handle.Chmod(mode | info.Mode()&fs.ModeSetgid)
+}
+
+func setLinkOwner(private *os.Root, access ledger.Access) error {
+	return private.Lchown(temporary, access.UID, access.GID)
+}
+
+// stampOf returns a text that changes with whatever is done to the file, or "".
+func stampOf(file *os.File) string {
+	var stat unix.Stat_t
+	if err := unix.Fstat(int(file.Fd()), &stat); err != nil {
+		return ""
+	}
+	return fmt.Sprint(stat.Ino, stat.Size, stat.Mtim.Nano(), stat.Ctim.Nano())
+}
+
+// whileBusy only matters on Windows. Here, an open file can be read, replaced and deleted.
+func whileBusy(_ context.Context, do func() error) error { return do() }

@@ -1,0 +1,338 @@
+// Package disk reads and replaces files as root, also in folders that other users control.
+//
+// Such a user can replace any name in her folder at any moment. So this package follows none of her links, works
+// through open folders, and never changes a file in place: it may be her hard link to /etc/shadow.
+// It writes a new file, gives that its owner and mode through the open handle, and renames it.
+package disk
+
+import (
+	"context"
+	"crypto/sha256"
+	"encoding/hex"
+	"errors"
+	"io"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"syscall"
+
+	"pace-node/internal/files/ledger"
+)
+
+const (
+	// temporary is the name of a file until it is complete. Patterns such as conf.d/* and *.conf do not match it, and
+	// cron, sudo and logrotate ignore it. One name is enough, because a machine writes one file at a time.
+	temporary = ".pace-node.tmp~"
+	// largeSize is the size in bytes above which an unchanged stamp saves reading a file.
+	// Smaller files are always read, because a stamp misses an edit within one tick of the file system's clock.
+	largeSize = 64 << 10
+)
+
+// ErrOtherContent means that a file does not have the expected content.
+var ErrOtherContent = errors.New("its content has changed")
+
+// Tree is a machine's file system. Its paths are absolute and clean.
+type Tree struct {
+	Root string // the folder that stands for "/"; empty except in tests
+	// Allows returns why a path must not be changed, or nil. It gets each path as named, and without its links.
+	Allows func(path string) error
+	// Failpoint is called before each change. A test may crash there.
+	Failpoint func(name string)
+}
+
+// Sight is what Look has found at a path.
+type Sight struct {
+	ledger.Found
+	Blocked error       // why Kind is ledger.Other
+	Missing []string    // the folders of the path that do not exist, outermost first
+	Hidden  bool        // a folder of the path is closed to some users
+	Seen    ledger.Seen // for the next Look; only set for a large file
+}
+
+// Look describes what a path holds. seen is from an earlier Look or Write, or the zero value.
+// A file with more than most bytes is not read, and gets no digest.
+func (t Tree) Look(ctx context.Context, path string, seen ledger.Seen, most int64) (Sight, error) {
+	sight, err := t.look(ctx, path, seen, most)
+	if missing, isMissing := errors.AsType[missingError](err); isMissing {
+		// The new folders will be as shared and as hidden as the one that gets them.
+		above, err := t.look(ctx, missing[0], ledger.Seen{}, 0)
+		return Sight{Found: ledger.Found{Shared: above.Shared}, Hidden: above.Hidden, Missing: missing}, plain(err)
+	}
+	if _, isBlocked := errors.AsType[BlockedError](err); isBlocked {
+		return Sight{Found: ledger.Found{Content: ledger.Content{Kind: ledger.Other}}, Blocked: err}, nil
+	}
+	return sight, plain(err)
+}
+
+func (t Tree) look(ctx context.Context, path string, seen ledger.Seen, most int64) (Sight, error) {
+	parent, err := t.parentOf(path, false)
+	if err != nil {
+		return Sight{}, err
+	}
+	defer parent.Close()
+	name := filepath.Base(path)
+	sight := Sight{Found: ledger.Found{Shared: parent.shared()}, Hidden: parent.hidden}
+
+	info, err := parent.Lstat(name)
+	switch {
+	case errors.Is(err, fs.ErrNotExist):
+		return sight, nil
+	case err != nil:
+		return Sight{}, err
+	case info.Mode().Type() == fs.ModeSymlink:
+		sight.Kind = ledger.Link
+		sight.Access = ownerOf(info)
+		sight.Target, err = parent.Readlink(name)
+		return sight, err
+	case info.IsDir():
+		return Sight{}, blocked("it is a folder; to place a file in it, end the path with the file's name")
+	case !info.Mode().IsRegular():
+		return Sight{}, blocked("it is a device, a socket or a named pipe")
+	}
+
+	file, info, err := parent.openFile(ctx, name, info)
+	if err != nil {
+		return Sight{}, err
+	}
+	defer file.Close()
+	if sight.Access, err = accessOf(file); err != nil {
+		return Sight{}, err
+	}
+
+	sight.Content = ledger.Content{Kind: ledger.File, Size: info.Size()}
+	stamp := stampOf(file)
+	switch {
+	case info.Size() > most:
+		return sight, nil
+	case info.Size() > largeSize && stamp != "" && stamp == seen.Stamp:
+		sight.Content = seen.Content
+	default:
+		sight.Content, err = copyFile(ctx, io.Discard, io.LimitReader(file, info.Size()))
+	}
+	if info.Size() > largeSize {
+		sight.Seen = ledger.Seen{Stamp: stamp, Content: sight.Content}
+	}
+	return sight, err
+}
+
+// openFile opens the regular file that Lstat has described with info, and describes it again.
+func (f *folder) openFile(ctx context.Context, name string, info fs.FileInfo) (*os.File, fs.FileInfo, error) {
+	var file *os.File
+	err := whileBusy(ctx, func() (err error) {
+		file, err = f.OpenFile(name, os.O_RDONLY|syscall.O_NONBLOCK, 0) // It may be a named pipe by now.
+		return err
+	})
+	if err != nil {
+		return nil, nil, err
+	}
+
+	opened, err := file.Stat()
+	if err != nil || !opened.Mode().IsRegular() || !os.SameFile(info, opened) {
+		file.Close()
+		return nil, nil, errors.Join(err, ErrOtherContent)
+	}
+	return file, opened, nil
+}
+
+// Read copies the file that Look has found at path. After an error such as ErrOtherContent, discard what was written.
+func (t Tree) Read(ctx context.Context, path string, content ledger.Content, to io.Writer) error {
+	parent, err := t.parentOf(path, false)
+	if err != nil {
+		return plain(err)
+	}
+	defer parent.Close()
+
+	info, err := parent.Lstat(filepath.Base(path))
+	if err != nil || !info.Mode().IsRegular() {
+		return ErrOtherContent
+	}
+	file, _, err := parent.openFile(ctx, filepath.Base(path), info)
+	if err != nil {
+		return plain(err)
+	}
+	defer file.Close()
+	return plain(Copy(ctx, to, file, content))
+}
+
+// Copy copies a file that must have this content. After an error such as ErrOtherContent, discard what was written.
+func Copy(ctx context.Context, to io.Writer, from io.Reader, content ledger.Content) error {
+	copied, err := copyFile(ctx, to, io.LimitReader(from, content.Size))
+	if err == nil && copied != content {
+		return ErrOtherContent
+	}
+	return err
+}
+
+func copyFile(ctx context.Context, to io.Writer, from io.Reader) (ledger.Content, error) {
+	sum := sha256.New()
+	size, err := io.Copy(io.MultiWriter(to, sum, contextWriter{ctx}), from)
+	return ledger.Content{Kind: ledger.File, SHA256: hex.EncodeToString(sum.Sum(nil)), Size: size}, err
+}
+
+// contextWriter fails once its context has ended. That stops the copy of a large file.
+type contextWriter struct{ ctx context.Context }
+
+func (w contextWriter) Write(p []byte) (int, error) { return len(p), w.ctx.Err() }
+
+// WriteFile atomically puts a file at path, and makes the missing folders. from must have this content.
+// The new name survives a power cut only once the disk was flushed.
+func (t Tree) WriteFile(
+	ctx context.Context, path string, from io.Reader, content ledger.Content, access ledger.Access,
+) (ledger.Seen, error) {
+	parent, err := t.parentOf(path, true)
+	if err != nil {
+		return ledger.Seen{}, plain(err)
+	}
+	defer parent.Close()
+	parent.removeTemporary()
+
+	t.Failpoint("create")
+	file, err := createTemporary(parent.Root, access)
+	if err != nil {
+		return ledger.Seen{}, plain(err)
+	}
+	err = Copy(ctx, file, from, content)
+	if err == nil {
+		err = setAccess(file, access)
+	}
+	if err == nil {
+		err = file.Sync()
+	}
+	if err = errors.Join(err, file.Close()); err == nil {
+		err = t.rename(ctx, parent, temporary, path)
+	}
+	if err != nil {
+		parent.removeTemporary()
+		return ledger.Seen{}, plain(err)
+	}
+
+	if content.Size <= largeSize {
+		return ledger.Seen{}, nil
+	}
+	return ledger.Seen{Stamp: parent.stamp(ctx, filepath.Base(path)), Content: content}, nil
+}
+
+// stamp returns the stamp of a file, or "" if that fails. The next Look then reads the file.
+func (f *folder) stamp(ctx context.Context, name string) string {
+	info, err := f.Lstat(name)
+	if err != nil {
+		return ""
+	}
+	file, _, err := f.openFile(ctx, name, info)
+	if err != nil {
+		return ""
+	}
+	defer file.Close()
+	return stampOf(file)
+}
+
+// WriteLink atomically puts a symbolic link at path, and makes the missing folders. It uses only the owner of access.
+func (t Tree) WriteLink(ctx context.Context, path, target string, access ledger.Access) error {
+	parent, err := t.parentOf(path, true)
+	if err != nil {
+		return plain(err)
+	}
+	defer parent.Close()
+	parent.removeTemporary()
+
+	// A link has no handle, so its owner is set by name. Do that in a private folder, where nobody can swap it.
+	t.Failpoint("create")
+	err = parent.makePrivateLink(target, access)
+	if err == nil {
+		err = t.rename(ctx, parent, filepath.Join(temporary, temporary), path)
+	}
+	parent.removeTemporary()
+	return plain(err)
+}
+
+func (f *folder) makePrivateLink(target string, access ledger.Access) error {
+	info, err := f.makeFolder(temporary, 0o700)
+	if err != nil {
+		return err
+	}
+	private, err := f.enter(temporary, info)
+	if err != nil {
+		return err
+	}
+	defer private.Close()
+
+	if err := private.Symlink(target, temporary); err != nil {
+		return err
+	}
+	return setLinkOwner(private.Root, access)
+}
+
+func (t Tree) rename(ctx context.Context, parent *folder, from, path string) error {
+	t.Failpoint("rename")
+	return explainMount(whileBusy(ctx, func() error { return parent.Rename(from, filepath.Base(path)) }))
+}
+
+func explainMount(err error) error {
+	if errors.Is(err, syscall.EBUSY) {
+		return errors.New("it is a mount point, so it cannot be replaced")
+	}
+	return err
+}
+
+// Remove deletes a file or a link. It is no error if the path holds nothing.
+func (t Tree) Remove(ctx context.Context, path string) error {
+	parent, err := t.parentOf(path, false)
+	if _, isMissing := errors.AsType[missingError](err); isMissing {
+		return nil
+	} else if err != nil {
+		return plain(err)
+	}
+	defer parent.Close()
+
+	t.Failpoint("remove")
+	err = whileBusy(ctx, func() error { return parent.Remove(filepath.Base(path)) })
+	if errors.Is(err, fs.ErrNotExist) {
+		return nil
+	}
+	return plain(explainMount(err))
+}
+
+// RemoveEmptyFolder deletes a folder if it is empty. It reports whether the path holds no folder afterwards.
+func (t Tree) RemoveEmptyFolder(path string) (gone bool) {
+	parent, err := t.parentOf(path, false)
+	if err != nil {
+		_, isMissing := errors.AsType[missingError](err)
+		return isMissing
+	}
+	defer parent.Close()
+
+	info, err := parent.Lstat(filepath.Base(path))
+	if err != nil {
+		return errors.Is(err, fs.ErrNotExist)
+	}
+	t.Failpoint("remove folder")
+	return !info.IsDir() || parent.Remove(filepath.Base(path)) == nil
+}
+
+// RemoveTemporary deletes what a crash may have left beside path.
+func (t Tree) RemoveTemporary(path string) {
+	if parent, err := t.parentOf(path, false); err == nil {
+		parent.removeTemporary()
+		parent.Close()
+	}
+}
+
+// removeTemporary ignores errors, because creating the next temporary file reports them.
+// It is not recursive: alice could give that name to a folder that she may not delete.
+func (f *folder) removeTemporary() {
+	if err := f.Remove(temporary); err != nil && !errors.Is(err, fs.ErrNotExist) {
+		_ = f.Remove(filepath.Join(temporary, temporary))
+		_ = f.Remove(temporary)
+	}
+}
+
+// plain drops the system call and the temporary name from an error. The caller names the destination.
+func plain(err error) error {
+	if failure, ok := errors.AsType[*fs.PathError](err); ok {
+		return failure.Err
+	}
+	if failure, ok := errors.AsType[*os.LinkError](err); ok {
+		return failure.Err
+	}
+	return err
+}

@@ -1,0 +1,415 @@
+// Package files places the files that a bundle lists, and takes them back. It runs as root, for package executor.
+//
+// Package list has the signed list and the templates. Package ledger decides what happens to each path, and package
+// disk changes a path safely. This package does the steps in an order that survives a crash.
+package files
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"os"
+	"os/user"
+	"path/filepath"
+	"slices"
+	"strconv"
+	"strings"
+	"syscall"
+	"time"
+
+	"pace-node/internal/durable"
+	"pace-node/internal/files/disk"
+	"pace-node/internal/files/ledger"
+)
+
+// ledgerFile is in Machine.Dir.
+const ledgerFile = "files.json"
+
+// Machine is where files are placed.
+type Machine struct {
+	Dir   string // root's own folder, for the ledger and the saved copies
+	Tree  disk.Tree
+	Flush func() error // writes all cached data to the disks
+}
+
+// Placer is a machine with its ledger. Only one Placer may change a machine at a time.
+type Placer struct {
+	Machine
+	ledger ledger.Ledger
+}
+
+// Open reads the ledger. lastGood is the number of the machine's last successful attempt, or 0.
+func (m Machine) Open(lastGood int64) (*Placer, error) {
+	p := &Placer{Machine: m}
+	path := filepath.Join(m.Dir, ledgerFile)
+	err := durable.ReadJSON(path, &p.ledger)
+	if p.ledger.Records == nil {
+		p.ledger.Records = map[string]ledger.Record{}
+	}
+	for _, record := range p.ledger.Records {
+		if len(record.Versions) == 0 {
+			err = errors.New("it is incomplete")
+		}
+		if record.Original != nil && !p.hasCopy(*record.Original) {
+			record.Original.Lost = true
+		}
+	}
+	if err != nil {
+		return nil, fmt.Errorf("cannot read %s: %w; to forget which files were placed, delete it", path, err)
+	}
+
+	p.ledger.Settle(lastGood)
+	return p, nil
+}
+
+// IsEmpty reports whether the machine has no files or folders of ours.
+func (p *Placer) IsEmpty() bool { return len(p.ledger.Records) == 0 && len(p.ledger.Folders) == 0 }
+
+func (p *Placer) save() error {
+	p.Tree.Failpoint("save ledger")
+	if err := durable.WriteJSON(filepath.Join(p.Dir, ledgerFile), p.ledger, 0o600); err != nil {
+		return fmt.Errorf("cannot save the list of placed files: %w", err)
+	}
+	return nil
+}
+
+// work is one call of Place or Revert.
+type work struct {
+	*Placer
+	ctx    context.Context
+	target Target
+	pass   ledger.Pass
+	out    io.Writer
+	owners map[string]ledger.Owner // by their names in the list
+	failed error                   // the first failure
+}
+
+func (p *Placer) newWork(ctx context.Context, target Target, origin ledger.Origin, out io.Writer) *work {
+	pass := ledger.Pass{Origin: origin, Now: time.Now(), Self: ledger.Owner{UID: os.Geteuid(), GID: os.Getegid()}}
+	return &work{Placer: p, ctx: ctx, target: target, pass: pass, out: out, owners: map[string]ledger.Owner{}}
+}
+
+// Place gives the machine the files of target, and takes back all others. It prints what it does to out, and stops at
+// the first failure. origin describes the attempt. Run DueCommands next.
+func (p *Placer) Place(ctx context.Context, target Target, origin ledger.Origin, out io.Writer) error {
+	if p.ledger.Attempt != origin.Attempt { // The copies that this attempt saves stay until the next one.
+		p.pruneCopies()
+	}
+	p.ledger.Attempt = origin.Attempt
+	return p.newWork(ctx, target, origin, out).run()
+}
+
+// Revert is Place for the last successful attempt, after a later one has failed. It does as much as it can, even on a
+// full disk, and returns the first failure. Run DueCommands next, and after a success call EndRevert.
+//
+// With an empty target, it takes back only the files that no successful attempt has listed.
+func (p *Placer) Revert(ctx context.Context, target Target, origin ledger.Origin, out io.Writer) error {
+	p.ledger.Attempt = 0
+	w := p.newWork(ctx, target, origin, out)
+	w.pass.Revert = true
+	return w.run()
+}
+
+// EndRevert forgets the failed attempt. It returns the paths that stay as that attempt has left them.
+func (p *Placer) EndRevert(target Target) (unreverted []string) {
+	p.ledger.EndRevert(target.Wants)
+	_ = p.save() // An outdated ledger only makes the next attempt look at more paths.
+	return p.ledger.Unreverted(target.Wants)
+}
+
+// DueCommands returns the commands that must run now, in order. Call Ran for each that need not run again.
+func (p *Placer) DueCommands(target Target, origin ledger.Origin) []ledger.DueCommand {
+	return p.ledger.DueCommands(target.Wants, origin)
+}
+
+// Ran records that a command is no longer due.
+func (p *Placer) Ran(command ledger.DueCommand) {
+	p.ledger.Ran(command.Text)
+	_ = p.save() // At worst, the command runs again.
+}
+
+// run takes old files back first, and only then looks at the new ones. An old file may be where a new folder belongs,
+// or may be the same file under another path, as /lib/shop.service and /usr/lib/shop.service are.
+func (w *work) run() error {
+	if w.ledger.Writing {
+		for path := range w.ledger.Records {
+			w.Tree.RemoveTemporary(path)
+		}
+	}
+
+	var changes []change
+	for _, path := range w.ledger.Unlisted(w.target.Wants) {
+		changes = w.prepare(changes, ledger.Want{Path: path}, w.decideTakeBack)
+	}
+	w.carryOut(changes)
+	w.removeFolders()
+
+	changes = nil
+	for _, want := range w.target.Wants {
+		changes = w.prepare(changes, want, w.decidePlace)
+	}
+	w.carryOut(changes)
+	w.removeFolders() // An entry with "absent" may have emptied one.
+
+	if w.ctx.Err() != nil {
+		return w.ctx.Err()
+	}
+	w.ledger.Writing = false
+	if err := w.save(); err != nil && !w.pass.Revert {
+		w.fail(err)
+	}
+	return w.failed
+}
+
+func (w *work) fail(err error) {
+	fmt.Fprintln(w.out, err)
+	if w.failed == nil {
+		w.failed = err
+	}
+}
+
+// stopped reports whether no further path may change.
+func (w *work) stopped() bool { return w.ctx.Err() != nil || (w.failed != nil && !w.pass.Revert) }
+
+// change is the decision about one path.
+type change struct {
+	ledger.Step
+	want  ledger.Want // has only the path if the list lacks it
+	found disk.Sight
+}
+
+func (w *work) look(want ledger.Want) (disk.Sight, error) {
+	record := w.ledger.Records[want.Path]
+	most := max(ledger.MaxCopy, want.Size)
+	for _, version := range record.Versions {
+		most = max(most, version.Size)
+	}
+	return w.Tree.Look(w.ctx, want.Path, record.Seen, most)
+}
+
+func (w *work) decideTakeBack(want ledger.Want, found disk.Sight) (ledger.Step, error) {
+	return w.pass.TakeBack(w.ledger.Records[want.Path], found.Found), nil
+}
+
+func (w *work) decidePlace(want ledger.Want, found disk.Sight) (ledger.Step, error) {
+	if found.Blocked != nil {
+		return ledger.Step{}, found.Blocked
+	}
+	owner, err := w.lookUpOwner(want.Owner)
+	if err != nil {
+		return ledger.Step{}, err
+	}
+	return w.pass.Place(w.ledger.Records[want.Path], want, owner, found.Found), nil
+}
+
+type decider func(ledger.Want, disk.Sight) (ledger.Step, error)
+
+// prepare decides about one path, saves its foreign content, and puts the decision into the ledger in memory.
+// If the path must change, prepare adds it to changes.
+func (w *work) prepare(changes []change, want ledger.Want, decide decider) []change {
+	if w.stopped() {
+		return changes
+	}
+
+	// A daemon may rewrite the file while we read it, which is no reason to fail.
+	const tries = 5
+	c := change{want: want}
+	err := disk.ErrOtherContent
+	for try := 0; try < tries && errors.Is(err, disk.ErrOtherContent); try++ {
+		if c.found, err = w.look(want); err == nil {
+			c.Step, err = decide(want, c.found)
+		}
+		if err == nil && c.Save != nil {
+			err = w.saveCopy(want.Path, *c.Save)
+		}
+	}
+	if err != nil {
+		w.fail(fmt.Errorf("cannot change %s: %w", want.Path, err))
+		return changes
+	}
+
+	c.Record.Seen = c.found.Seen
+	w.ledger.Records[want.Path] = c.Record
+	if c.Action == ledger.Leave {
+		fmt.Fprintf(w.out, "left %s as it is, because %s%s\n", want.Path, c.Why, w.describeOriginal(c.Record))
+	}
+	if !c.Changes() {
+		return changes
+	}
+
+	for _, folder := range c.found.Missing {
+		if !slices.Contains(w.ledger.Folders, folder) {
+			w.ledger.Folders = append(w.ledger.Folders, folder)
+		}
+	}
+	return append(changes, c)
+}
+
+// carryOut saves the ledger, changes the paths, and waits for the disk.
+func (w *work) carryOut(changes []change) {
+	if len(changes) == 0 || w.stopped() {
+		return
+	}
+
+	// A revert goes on without the ledger. The saved one has the previous files too, and the failed attempt's files
+	// may be what fills the disk.
+	w.ledger.Writing = true
+	if err := w.save(); err != nil && !w.pass.Revert {
+		w.fail(err)
+		return
+	}
+
+	done := map[string]ledger.Record{}
+	for _, c := range changes {
+		if w.stopped() {
+			break
+		}
+		record := c.Done()
+		var err error
+		if record.Seen, err = w.write(c); err != nil {
+			w.fail(fmt.Errorf("cannot change %s: %w", c.want.Path, err))
+			continue
+		}
+		done[c.want.Path] = record
+		fmt.Fprintln(w.out, w.describe(c))
+	}
+
+	// The ledger may say that a file is placed only once a power cut cannot undo that.
+	w.Tree.Failpoint("flush")
+	if err := w.Flush(); err != nil {
+		w.fail(err)
+		return
+	}
+	for path, record := range done {
+		w.ledger.Records[path] = record
+	}
+}
+
+func (w *work) write(c change) (ledger.Seen, error) {
+	switch c.Content.Kind {
+	case ledger.Link:
+		return ledger.Seen{}, w.Tree.WriteLink(w.ctx, c.want.Path, c.Content.Target, c.Access)
+	case ledger.File:
+	default:
+		return ledger.Seen{}, w.Tree.Remove(w.ctx, c.want.Path)
+	}
+
+	source, err := w.openSource(c)
+	if err != nil {
+		return ledger.Seen{}, err
+	}
+	defer source.Close()
+	seen, err := w.Tree.WriteFile(w.ctx, c.want.Path, source, c.Content, c.Access)
+	if errors.Is(err, disk.ErrOtherContent) {
+		err = fmt.Errorf("its source %s has changed; scripts must leave listed files alone", source.Name())
+	}
+	return seen, err
+}
+
+// openSource opens the file that has the new content of a change. The caller must verify that content, because a
+// script may have changed its bundle's folder, or given it to another user.
+func (w *work) openSource(c change) (*os.File, error) {
+	dir, name := w.target.Dir, c.want.Source
+	if c.Action == ledger.Restore {
+		dir, name = filepath.Split(w.copyPath(*c.Record.Original))
+	}
+
+	root, err := os.OpenRoot(dir)
+	if err != nil {
+		return nil, err
+	}
+	defer root.Close()
+	file, err := root.OpenFile(name, os.O_RDONLY|syscall.O_NONBLOCK, 0)
+	if errors.Is(err, os.ErrNotExist) {
+		return nil, fmt.Errorf("its source %s is gone", filepath.Join(dir, name))
+	}
+	return file, err
+}
+
+// describe returns the line of output for a change that was made.
+func (w *work) describe(c change) string {
+	verbs := map[ledger.Action]string{
+		ledger.Add: "added", ledger.Replace: "replaced", ledger.Remove: "removed", ledger.Restore: "restored",
+	}
+	line := verbs[c.Action] + " " + c.want.Path
+	switch {
+	case c.Save != nil && c.Edited:
+		return line + "; somebody had changed it, and " + w.describeCopy(*c.Save)
+	case c.Save != nil:
+		return line + "; " + w.describeCopy(*c.Save)
+	}
+	return line
+}
+
+func (w *work) describeOriginal(record ledger.Record) string {
+	if record.Original == nil || record.Original.Lost {
+		return ""
+	}
+	return "; " + w.describeCopy(*record.Original)
+}
+
+// removeFolders deletes the folders that we have made, once they are empty and no file of the target belongs there.
+func (w *work) removeFolders() {
+	needed := map[string]bool{}
+	for _, want := range w.target.Wants {
+		for folder := filepath.Dir(want.Path); want.Kind != ledger.Nothing && !needed[folder]; {
+			needed[folder] = true
+			folder = filepath.Dir(folder)
+		}
+	}
+
+	var kept []string
+	for _, folder := range slices.Backward(slices.Sorted(slices.Values(w.ledger.Folders))) { // subfolders first
+		if needed[folder] || w.stopped() || !w.Tree.RemoveEmptyFolder(folder) {
+			kept = append(kept, folder)
+		}
+	}
+	w.ledger.Folders = kept
+}
+
+// lookUpOwner turns an entry's owner into numbers.
+func (w *work) lookUpOwner(names string) (ledger.Owner, error) {
+	if owner, known := w.owners[names]; known {
+		return owner, nil
+	}
+
+	userName, groupName, _ := strings.Cut(names, ":")
+	uid, userErr := lookUp(userName, func() (string, error) {
+		account, err := user.Lookup(userName)
+		if err != nil {
+			return "", fmt.Errorf("the user %s does not exist", userName)
+		}
+		return account.Uid, nil
+	})
+	gid, groupErr := lookUp(groupName, func() (string, error) {
+		group, err := user.LookupGroup(groupName)
+		if err != nil {
+			return "", fmt.Errorf("the group %s does not exist", groupName)
+		}
+		return group.Gid, nil
+	})
+	for _, err := range []error{userErr, groupErr} {
+		if err != nil {
+			return ledger.Owner{}, fmt.Errorf("%w; create it in the script before-files, or name its number", err)
+		}
+	}
+
+	w.owners[names] = ledger.Owner{UID: uid, GID: gid}
+	return w.owners[names], nil
+}
+
+// lookUp returns the id of a user or a group. name may be that id, or empty.
+func lookUp(name string, find func() (id string, err error)) (int, error) {
+	if name == "" {
+		return ledger.NotNamed, nil
+	}
+	if id, err := strconv.Atoi(name); err == nil && id >= 0 {
+		return id, nil
+	}
+	id, err := find()
+	if err != nil {
+		return 0, err
+	}
+	return strconv.Atoi(id)
+}

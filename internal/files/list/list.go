@@ -1,0 +1,207 @@
+// Package list is the signed list of the files that a bundle places, and the templates that the list may name.
+//
+// People write the list under "files" in pace.yaml. "pacectl push" expands it to one Entry for each destination, and
+// puts it into the bundle as JSON. So root reads no YAML, and a rollback has the list of its own push.
+package list
+
+import (
+	"bytes"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"path"
+	"slices"
+	"strconv"
+	"strings"
+	"unicode"
+
+	"pace-node/internal/lazy"
+	"pace-node/internal/selector"
+)
+
+// TemplateSuffix ends the name of a template.
+const TemplateSuffix = ".tmpl"
+
+// maxPath limits a destination and a link's target, in bytes.
+const maxPath = 1024
+
+// List has the entries for all machines, in the order of pace.yaml.
+type List struct {
+	Entries []Entry `json:"entries"`
+}
+
+// Entry says what belongs at one path. It has exactly one of From, Link and Absent.
+type Entry struct {
+	To string `json:"to"` // an absolute path, as CleanPath returns it
+
+	From   string `json:"from,omitempty"` // a regular file of the bundle, with forward slashes
+	Link   string `json:"link,omitempty"` // the target of a symbolic link
+	Absent bool   `json:"absent,omitempty"`
+
+	Template   bool            `json:"template,omitempty"`   // From is a template
+	Values     json.RawMessage `json:"values,omitempty"`     // an object, for the template
+	Executable bool            `json:"executable,omitempty"` // a new file gets mode 755, and not 644
+	Large      Large           `json:"large,omitzero"`       // set if the archive does not hold the content of From
+
+	Only  []string `json:"only,omitempty"`  // machine ids and KEY=VALUE; without it, the entry is for all machines
+	Owner string   `json:"owner,omitempty"` // USER, USER:GROUP or :GROUP, as names or numbers
+	Mode  string   `json:"mode,omitempty"`  // in octal
+	Keep  bool     `json:"keep,omitempty"`  // the file stays when the entry leaves the list
+	Then  string   `json:"then,omitempty"`  // a command to run after the file has changed
+}
+
+// Large identifies a large file, so that a machine can compare it with a destination without reading it.
+type Large struct {
+	SHA256 string `json:"sha256"` // in hex
+	Size   int64  `json:"size"`   // in bytes
+}
+
+// Machine is what selects entries, and what a template is told.
+type Machine struct {
+	ID     string
+	Name   string
+	Labels map[string]string
+	OS     string // as runtime.GOOS
+	Arch   string // as runtime.GOARCH
+}
+
+// Decode reads and validates a list in JSON. An unknown field is an error, because it may be a restriction.
+func Decode(data []byte) (List, error) {
+	var l List
+	decoder := json.NewDecoder(bytes.NewReader(data))
+	decoder.DisallowUnknownFields()
+	if err := decoder.Decode(&l); err != nil {
+		return List{}, fmt.Errorf("cannot read the list of files: %w; if a newer pacectl pushed it, upgrade pace-node", err)
+	}
+
+	for _, entry := range l.Entries {
+		if err := entry.Check(); err != nil {
+			return List{}, fmt.Errorf("the entry for %.100q is invalid: %w", entry.To, err)
+		}
+	}
+	return l, nil
+}
+
+// For returns a machine's entries, in the list's order. Of two entries for the same path, the later one wins.
+func (l List) For(m Machine) (entries []Entry) {
+	taken := map[string]bool{}
+	for _, entry := range slices.Backward(l.Entries) {
+		destination := entry.To
+		if IsWindowsPath(destination) {
+			destination = strings.ToLower(destination)
+		}
+		if entry.selects(m) && !taken[destination] {
+			taken[destination] = true
+			entries = append(entries, entry)
+		}
+	}
+	slices.Reverse(entries)
+	return entries
+}
+
+func (e Entry) selects(m Machine) bool {
+	if IsWindowsPath(e.To) != (m.OS == "windows") {
+		return false
+	}
+	return len(e.Only) == 0 || selector.Matches(e.Only, selector.Machine{ID: m.ID, Labels: m.Labels})
+}
+
+var (
+	validOwner = lazy.Regexp(`^([^\s:]+|[^\s:]*:[^\s:]+)$`)
+	validMode  = lazy.Regexp(`^0?[0-7]{3,4}$`)
+)
+
+// Check returns why no machine could place the entry, or nil.
+func (e Entry) Check() error {
+	if clean, err := CleanPath(e.To); err != nil {
+		return err
+	} else if clean != e.To {
+		return errors.New("its path is not in its shortest form")
+	}
+
+	kinds := 0
+	for _, isSet := range []bool{e.From != "", e.Link != "", e.Absent} {
+		if isSet {
+			kinds++
+		}
+	}
+	namesAccess := e.Owner != "" || e.Mode != ""
+	switch {
+	case kinds != 1:
+		return errors.New("it needs exactly one of from, link and absent")
+	case len(e.Link) > maxPath || strings.ContainsFunc(e.Link, unicode.IsControl):
+		return errors.New("its link is too long, or has a control character")
+	case namesAccess && e.From == "":
+		return errors.New("owner and mode are only for an entry with from")
+	case namesAccess && IsWindowsPath(e.To):
+		return errors.New("owner and mode do not work on Windows; set permissions with icacls, in then")
+	case e.Owner != "" && !validOwner().MatchString(e.Owner):
+		return fmt.Errorf("invalid owner %.100q; write USER or USER:GROUP", e.Owner)
+	case e.Mode != "" && !validMode().MatchString(e.Mode):
+		return fmt.Errorf(`invalid mode %.20q; write an octal number, such as "0640"`, e.Mode)
+	case strings.Contains(e.Then, "\x00"):
+		return errors.New("its command has a NUL character")
+	}
+	return CheckNotOurs(e.To)
+}
+
+// NamedMode returns the permission bits that a valid entry names, or nil.
+func (e Entry) NamedMode() *uint32 {
+	mode, err := strconv.ParseUint(e.Mode, 8, 32)
+	if err != nil {
+		return nil
+	}
+	return new(uint32(mode))
+}
+
+var (
+	windowsPath = lazy.Regexp(`^[A-Za-z]:[\\/]`)
+	// notOnWindows matches a forbidden character, a name that ends with a dot or a space, or a device such as NUL.
+	notOnWindows = lazy.Regexp(`(?i)[:*?"<>|]|[. ](/|$)|/(con|prn|aux|nul|com[0-9]|lpt[0-9])(\.|/|$)`)
+)
+
+// IsWindowsPath reports whether a destination has a drive letter. All other destinations are for Linux and macOS.
+func IsWindowsPath(destination string) bool { return windowsPath().MatchString(destination) }
+
+// CleanPath validates a destination, and returns its shortest form. For Windows, that has backslashes.
+func CleanPath(destination string) (string, error) {
+	drive, rest := "", destination
+	if IsWindowsPath(destination) {
+		drive = strings.ToUpper(destination[:2])
+		rest = strings.ReplaceAll(destination[2:], `\`, "/")
+	}
+	clean := path.Clean(rest)
+
+	switch {
+	case !path.IsAbs(rest):
+		return "", errors.New(`to must be an absolute path, such as /etc/motd or C:\ProgramData\Shop\shop.ini`)
+	case clean == "/" || slices.Contains(strings.Split(rest, "/"), ".."):
+		return "", errors.New("to must name a file, without ..")
+	case len(clean) > maxPath || strings.ContainsFunc(clean, unicode.IsControl):
+		return "", errors.New("to is too long, or has a control character")
+	case drive == "":
+		return clean, nil
+	case notOnWindows().MatchString(clean):
+		return "", errors.New("to has a name that Windows does not allow")
+	}
+	return drive + strings.ReplaceAll(clean, "/", `\`), nil
+}
+
+// ownPath matches where the installers put pace-node's program, units, settings, state and keys.
+var ownPath = lazy.Regexp(`(?i)^(` +
+	`((/usr(/local)?)?/(s?bin|lib)|(/private)?/(etc|var/lib)|/etc/(default|init|init\.d)|/opt|/run)/|` +
+	`(/usr/lib|/lib|/etc|/run)/systemd/system/([^/]+\.wants/)?|` +
+	`/Library/(LaunchDaemons|Application Support)/|` +
+	`.:\\(Program Files|ProgramData)\\` +
+	`)(pace-node|pacectl)`)
+
+// ErrOurs refuses a destination that belongs to pace-node. A bad file there could keep the machine from reverting it.
+var ErrOurs = errors.New("it belongs to pace-node itself; to change or upgrade pace-node, use the script apply")
+
+// CheckNotOurs returns ErrOurs if an installer of pace-node owns the path.
+func CheckNotOurs(destination string) error {
+	if ownPath().MatchString(destination) {
+		return ErrOurs
+	}
+	return nil
+}

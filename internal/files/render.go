@@ -1,0 +1,130 @@
+package files
+
+import (
+	"crypto/sha256"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+	"path"
+	"path/filepath"
+
+	"pace-node/internal/durable"
+	"pace-node/internal/files/ledger"
+	"pace-node/internal/files/list"
+	"pace-node/internal/signed"
+)
+
+// These are in the folder of an attempt. They let a revert place that attempt's files again, exactly as they were.
+const (
+	// BundleDir has the unpacked bundle.
+	BundleDir = "bundle"
+
+	wantsFile   = "files.json"
+	renderedDir = "rendered"         // the results of templates, named by their digests
+	secretsDir  = "rendered-secrets" // the same for templates that have used a secret
+)
+
+// Target is the files of one attempt.
+type Target struct {
+	Dir   string        `json:"-"` // the attempt's folder
+	Wants []ledger.Want `json:"wants"`
+}
+
+// Render reads the list of the bundle in dir, selects a machine's entries, and runs their templates.
+// It writes only to dir, and does not wait for the disk.
+func Render(dir string, machine list.Machine, secrets list.Secrets) (Target, error) {
+	bundle, err := os.OpenRoot(filepath.Join(dir, BundleDir))
+	if err != nil {
+		return Target{}, err
+	}
+	defer bundle.Close()
+	encoded, err := bundle.ReadFile(signed.FileList)
+	if err != nil {
+		return Target{}, err
+	}
+	all, err := list.Decode(encoded)
+	if err != nil {
+		return Target{}, err
+	}
+
+	target := Target{Dir: dir}
+	for _, entry := range all.For(machine) {
+		want := ledger.Want{
+			Path: entry.To, Executable: entry.Executable, Owner: entry.Owner, Mode: entry.NamedMode(),
+			Keep: entry.Keep, Then: entry.Then,
+		}
+		switch {
+		case entry.Link != "":
+			want.Content = ledger.Content{Kind: ledger.Link, Target: entry.Link}
+		case entry.Large.SHA256 != "":
+			want.Content = ledger.Content{Kind: ledger.File, SHA256: entry.Large.SHA256, Size: entry.Large.Size}
+			want.Source = path.Join(BundleDir, entry.From)
+		case entry.From != "":
+			text, err := bundle.ReadFile(entry.From)
+			if err != nil {
+				return Target{}, err
+			}
+			want.Content = contentOf(text)
+			want.Source = path.Join(BundleDir, entry.From)
+			if entry.Template {
+				rendered, err := entry.Render(text, machine, secrets)
+				if err != nil {
+					return Target{}, err
+				}
+				if want.Version, want.Source, err = keepRendered(dir, rendered); err != nil {
+					return Target{}, err
+				}
+			}
+		}
+		target.Wants = append(target.Wants, want)
+	}
+
+	encoded, _ = json.Marshal(target) // It holds only strings and numbers.
+	return target, os.WriteFile(filepath.Join(dir, wantsFile), encoded, 0o600)
+}
+
+func contentOf(data []byte) ledger.Content {
+	return ledger.Content{Kind: ledger.File, SHA256: fmt.Sprintf("%x", sha256.Sum256(data)), Size: int64(len(data))}
+}
+
+// keepRendered writes the result of a template to the folder of an attempt. source is its path in that folder.
+func keepRendered(dir string, rendered list.Rendered) (version ledger.Version, source string, err error) {
+	version = ledger.Version{Content: contentOf(rendered.Content), Secret: rendered.UsesSecret}
+	folder := renderedDir
+	if version.Secret {
+		folder = secretsDir
+	}
+	if err := os.MkdirAll(filepath.Join(dir, folder), 0o700); err != nil {
+		return version, "", err
+	}
+
+	source = path.Join(folder, version.SHA256)
+	return version, source, os.WriteFile(filepath.Join(dir, source), rendered.Content, 0o600)
+}
+
+// Load returns what Render has returned for dir.
+func Load(dir string) (Target, error) {
+	target := Target{Dir: dir}
+	encoded, err := os.ReadFile(filepath.Join(dir, wantsFile))
+	if err == nil {
+		err = json.Unmarshal(encoded, &target)
+	}
+	if err != nil {
+		return Target{}, fmt.Errorf("cannot read the attempt's list of files: %w", err)
+	}
+	return target, nil
+}
+
+// DeleteRenderedSecrets deletes the results of those templates in dir that have used a secret.
+func DeleteRenderedSecrets(dir string) error {
+	folder := filepath.Join(dir, secretsDir)
+	if info, err := os.Lstat(dir); err != nil || !info.IsDir() {
+		return nil
+	}
+	if _, err := os.Lstat(folder); errors.Is(err, fs.ErrNotExist) {
+		return nil
+	}
+	return errors.Join(os.RemoveAll(folder), durable.SyncFolder(dir))
+}
