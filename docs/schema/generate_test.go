@@ -56,6 +56,7 @@ var documents = []document{
 	doc[api.History]("history", "History", "`pacectl history`"),
 	doc[api.MachineHistory]("machine-history", "History of a machine", "`pacectl history MACHINE`"),
 	doc[api.PushPreview]("push-preview", "Dry run of a push", "`pacectl push --dry-run`"),
+	doc[api.DiffReport]("diff-report", "Differences on the machines", "`pacectl diff`"),
 	doc[api.RunReport]("run-report", "Results of a run", "`pacectl run`"),
 	doc[api.QueueList]("queue-list", "Provisioning queue", "`pacectl queue`"),
 	doc[api.HelperRun]("helper-run", "Dry run of the helper", "`pacectl apply MACHINE --dry-run`"),

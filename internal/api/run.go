@@ -113,6 +113,32 @@ type RunReport struct {
 	Machines []RunMachine `json:"machines"` // all that were selected
 }
 
+// DiffReport is the output of "pacectl diff".
+type DiffReport struct {
+	V        int           `json:"v"`
+	Machines []DiffMachine `json:"machines"` // all that were selected
+}
+
+// DiffOutcome says how the comparison ended on one machine.
+type DiffOutcome string
+
+// The outcomes.
+const (
+	DiffSame    DiffOutcome = "same"
+	DiffDiffers DiffOutcome = "differs"
+	DiffOffline DiffOutcome = "offline"
+	DiffFailed  DiffOutcome = "failed"
+)
+
+// DiffMachine is what a push would change on one machine.
+type DiffMachine struct {
+	ID      string         `json:"id"`
+	Name    string         `json:"name"`
+	Outcome DiffOutcome    `json:"outcome"`          // "same", "differs", "offline" or "failed"
+	Reason  string         `json:"reason,omitempty"` // why there is no comparison
+	Diff    *executor.Diff `json:"diff,omitempty"`   // only if it differs
+}
+
 // RunMachine is the result of a run on one machine.
 type RunMachine struct {
 	ID        string     `json:"id"`

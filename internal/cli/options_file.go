@@ -15,9 +15,6 @@ import (
 	"pace-node/internal/rollout/pack"
 )
 
-// optionsFile is the optional file in a bundle's folder that holds flags of push.
-const optionsFile = "pace.yaml"
-
 // commandLineOnly lists the flags of push that the options file cannot set. Whoever can commit to the folder must not
 // choose the operator's key (--key) or answer a question (--yes). The other flags describe a single push, and would be
 // a surprise in the next push.
@@ -28,10 +25,10 @@ var commandLineOnly = []string{"key", "yes", "dry-run", "only", "message", "help
 func loadOptionsFile(out *ui.Console, folder string, flags *pflag.FlagSet) error {
 	// Do not use filepath.Join. It shortens "link/.." to ".", but the system goes to the parent of the link's target.
 	folder = strings.TrimSuffix(filepath.ToSlash(folder), "/") + "/"
-	file := folder + optionsFile
+	file := folder + pack.OptionsFile
 	if !isPresent(file) {
 		if isPresent(folder + "pace.yml") {
-			out.Note("pace.yml is not read; for options, name it %s", optionsFile)
+			out.Note("pace.yml is not read; for options, name it %s", pack.OptionsFile)
 		}
 		return nil
 	}
@@ -65,14 +62,14 @@ func loadOptionsFile(out *ui.Console, folder string, flags *pflag.FlagSet) error
 
 		arguments, err := setFromFile(flags, name, entry.Values)
 		if err != nil {
-			return ui.UsageError("The file can set: "+strings.Join(fileOptions(flags), ", "),
+			return ui.UsageError("The file can set: files, "+strings.Join(fileOptions(flags), ", "),
 				"%s line %d: %v", file, entry.Line, err)
 		}
 		used = append(used, arguments...)
 	}
 
 	if len(used) > 0 {
-		out.Progress("%s sets %s", optionsFile, strings.Join(used, " "))
+		out.Progress("%s sets %s", pack.OptionsFile, strings.Join(used, " "))
 	}
 	return nil
 }

@@ -93,6 +93,9 @@ func compareFiles(current, next []signed.File) *api.PushPreview {
 
 	preview := &api.PushPreview{Added: []string{}, Changed: []string{}, Removed: []string{}}
 	for _, file := range next {
+		if file.Name == signed.FileList { // push has made it from the other files.
+			continue
+		}
 		if digest, existed := unmatched[file.Name]; !existed {
 			preview.Added = append(preview.Added, file.Name)
 		} else if digest != file.Digest {
@@ -101,6 +104,7 @@ func compareFiles(current, next []signed.File) *api.PushPreview {
 		delete(unmatched, file.Name)
 	}
 
+	delete(unmatched, signed.FileList)
 	preview.Removed = append(preview.Removed, slices.Sorted(maps.Keys(unmatched))...)
 	return preview
 }

@@ -3,7 +3,6 @@ package cli
 import (
 	"bytes"
 	"cmp"
-	"context"
 	"crypto/sha256"
 	"errors"
 	"fmt"
@@ -49,7 +48,8 @@ func pushCmd(s *session.Session) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "push FOLDER",
 		Short: "Sign a configuration and roll it out",
-		Long: "Sign a folder that has an apply script. Try it on one machine per system and role, then on the rest.\n" +
+		Long: "Sign a folder whose pace.yaml lists files, or that has an apply script.\n" +
+			"Try it on one machine per system and role, then on the rest. To see the changes first, use pacectl diff.\n" +
 			"A machine runs the newest push that selects it. Scripts run only where the files change.\n" +
 			"If the folder also has a check script, that must pass after apply, or the machine reverts.\n" +
 			"Files that git ignores are left out. A pace.yaml in the folder can hold options, such as soak: 5m.\n" +
@@ -75,15 +75,18 @@ func pushCmd(s *session.Session) *cobra.Command {
 	flags.BoolVar(&options.dryRun, "dry-run", false, "list what differs from the machines' push, and push nothing")
 	flags.BoolVar(&options.yes, "yes", false, "push even if that undoes another push, or these files have failed")
 	flags.StringArrayVar(&options.only, "only", nil, "push only to `MACHINES`: a name or LABEL=VALUE; may be repeated")
-	flags.StringArrayVar(&options.filter.Exclude, "exclude", nil,
-		"leave out the paths that match `PATTERN`; may be repeated")
-	flags.StringArrayVar(&options.filter.Include, "include", nil,
-		"pack `PATH` in the folder even if git ignores it; may be repeated")
+	addFilterFlags(flags, &options.filter)
 	flags.StringVarP(&options.message, "message", "m", "", "describe the push with `TEXT` (default: the commit's)")
 	addDurationFlag(flags, &options.limits.Timeout, "timeout", 0, "give apply `DURATION` to finish (default 30m)")
 	addDurationFlag(flags, &options.limits.CheckTimeout, "check-timeout", 0,
 		"give check `DURATION` to pass, and ready as long to answer (default 1m)")
 	return cmd
+}
+
+func addFilterFlags(flags *pflag.FlagSet, filter *pack.Filter) {
+	flags.StringArrayVar(&filter.Exclude, "exclude", nil, "leave out the paths that match `PATTERN`; may be repeated")
+	flags.StringArrayVar(&filter.Include, "include", nil,
+		"pack `PATH` in the folder even if git ignores it; may be repeated")
 }
 
 // signingKeyFlag names the flag for the signing key in a command whose --key already means a machine key.
@@ -142,7 +145,7 @@ func pushFolder(s *session.Session, folder string, options pushOptions) error {
 	if err := checkPolicy(options.policy); err != nil {
 		return err
 	}
-	packed, err := packFolder(s.Ctx, s.UI, folder, options.filter)
+	packed, err := packFolder(s, folder, options.filter)
 	if err != nil {
 		return err
 	}
@@ -259,12 +262,20 @@ func explainNoAnswer(s *session.Session, err error) error {
 const excludeHint = "Fix that. To leave out a file that you do not need, add --exclude=PATTERN."
 
 // packFolder packs a folder. If some files cannot be packed, it lists them all.
-func packFolder(ctx context.Context, out *ui.Console, folder string, filter pack.Filter) (*pack.Packed, error) {
+func packFolder(s *session.Session, folder string, filter pack.Filter) (*pack.Packed, error) {
+	out := s.UI
 	say := everyFewSeconds(out)
-	packed, err := pack.FolderWithProgress(ctx, folder, filter, func(left int64) {
-		say("packing, %.1f MB left", megabytes(left))
+	packed, err := pack.ForOperator(s.Ctx, folder, filter, pack.Operator{
+		Progress: func(left int64) { say("packing, %.1f MB left", megabytes(left)) },
+		FindID: func(name string) (string, error) {
+			m, err := s.Find(name)
+			if err != nil {
+				return "", errors.New(api.ReasonOf(err))
+			}
+			return m.ID, session.CheckSelectableID(m.ID)
+		},
 	})
-	if ctx.Err() != nil {
+	if s.Ctx.Err() != nil {
 		return nil, &api.Failure{
 			Code: "interrupted", Exit: config.ExitFailed, Reason: "interrupted", Remedy: "Nothing was pushed.",
 		}

@@ -238,19 +238,11 @@ func packForRun(s *session.Session, folder string, exclude []string) ([]byte, er
 		return nil, nil
 	}
 
-	quiet := s.UI.PrintingTo(io.Discard) // Most options in the file do not apply to a run, so do not list them.
-
-	// The folder's pace.yaml holds options of push. So read it into the flags of a push command that never runs.
-	pushFlags := pushCmd(s).Flags()
-	if err := loadOptionsFile(quiet, folder, pushFlags); err != nil {
+	filter, err := withFilterOfFolder(s, folder, pack.Filter{Exclude: exclude})
+	if err != nil {
 		return nil, err
 	}
-	var files pack.Filter
-	files.Exclude, _ = pushFlags.GetStringArray("exclude")
-	files.Exclude = append(files.Exclude, exclude...)
-	files.Include, _ = pushFlags.GetStringArray("include")
-
-	packed, err := pack.ForRun(folder, files)
+	packed, err := pack.ForRun(folder, filter)
 	if obstacles, listed := errors.AsType[pack.Obstacles](err); listed {
 		return nil, ui.UsageError("Nothing was run. "+excludeHint,
 			"cannot pack %s: %s", folder, strings.Join(obstacles, "; "))

@@ -141,6 +141,7 @@ func (p *outputPrinter) next() (api.Output, error) {
 }
 
 var stepTitles = map[executor.Step]string{
+	executor.StepPreviousFiles: "reverting the files",
 	executor.StepPreviousApply: "apply of the previous bundle",
 	executor.StepLatestCheck:   "the latest check",
 }

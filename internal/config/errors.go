@@ -10,6 +10,7 @@ const (
 	ExitOK       = 0
 	ExitFailed   = 1
 	ExitUsage    = 2  // invalid usage
+	ExitDiffers  = 3  // pacectl diff has found differences
 	ExitRefused  = 4  // the fleet refused the request
 	ExitNoAnswer = 5  // no node answered, or the fleet has no leader
 	ExitAltered  = 65 // a script's output was cut, or a secret in it was masked (EX_DATAERR)

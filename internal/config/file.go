@@ -107,6 +107,7 @@ type Entry struct {
 
 // ReadEntries parses a YAML mapping whose values are plain, or lists of plain values.
 // It knows no option names. pacectl uses it for the options file in a pushed folder.
+// It skips the list of files, which ReadFileEntries reads.
 func ReadEntries(data []byte) ([]Entry, error) {
 	pairs, err := readMapping(data)
 	if err != nil {
@@ -116,6 +117,9 @@ func ReadEntries(data []byte) ([]Entry, error) {
 	var entries []Entry
 	for pair := range slices.Chunk(pairs, 2) {
 		key, valueNode := pair[0], pair[1]
+		if key.Value == filesKey {
+			continue
+		}
 		entry := Entry{Line: key.Line, Key: key.Value}
 		items := []*yaml.Node{valueNode}
 		if valueNode.Kind == yaml.SequenceNode {

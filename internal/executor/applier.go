@@ -6,17 +6,17 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"io/fs"
 	"log/slog"
 	"os"
 	"path/filepath"
-	"runtime"
 	"strconv"
-	"strings"
 	"sync"
 	"sync/atomic"
 	"time"
 
 	"pace-node/internal/durable"
+	"pace-node/internal/files"
 	"pace-node/internal/process"
 	"pace-node/internal/signed"
 )
@@ -44,7 +44,7 @@ var (
 // Home.Dir holds stateFile and one folder per attempt, named by its number. The other names are inside that folder.
 const (
 	stateFile      = "state.json"
-	filesDir       = "bundle"
+	filesDir       = files.BundleDir
 	provisionedDir = "provisioned"
 	rebootFile     = "reboot" // $PACE_REBOOT
 )
@@ -104,6 +104,7 @@ type state struct {
 type applier struct {
 	Options
 	home    Home
+	program string          // the path of this process's program
 	ctx     context.Context // ends with close
 	cancel  context.CancelFunc
 	running sync.WaitGroup
@@ -150,6 +151,13 @@ func newApplier(home Home, options Options) *applier {
 	}
 	if a.Exec == nil {
 		a.Exec = a.execute
+	}
+	if a.Failpoint == nil {
+		a.Failpoint = func(string) {}
+	}
+	a.program, _ = os.Executable()
+	if a.program == "" {
+		a.program = home.Dir
 	}
 	a.ctx, a.cancel = context.WithCancel(context.Background())
 	a.removeWorkspaces() // Commands of "pacectl run" in an earlier process may have left secrets in their folders.
@@ -294,6 +302,7 @@ func (a *applier) confirm(c confirmation) error {
 }
 
 // check runs the check script of the last good bundle once, and records whether the machine is healthy.
+// It also records which of that bundle's files have drifted.
 // It does not wait for a running call of start or check, but returns ErrBusy.
 func (a *applier) check() (Status, error) {
 	if !a.betweenAttempts.TryLock() {
@@ -302,7 +311,7 @@ func (a *applier) check() (Status, error) {
 	defer a.betweenAttempts.Unlock()
 
 	s, _, err := a.current()
-	if err != nil || !s.Status.HasCheck || s.LastGood == nil {
+	if err != nil || (!s.Status.HasCheck && !s.Status.HasFiles) || s.LastGood == nil {
 		return s.Status, err
 	}
 
@@ -318,12 +327,19 @@ func (a *applier) check() (Status, error) {
 	// the time would change the status at each check, and the leader would commit each change to the fleet's state.
 	isHealthy := unhealthy == ""
 	wasHealthy := s.Status.Unhealthy == ""
-	if isHealthy != wasHealthy && a.ctx.Err() == nil { // A check that close has interrupted proves nothing.
+	drift := a.findDrift(&s)
+	isNews := isHealthy != wasHealthy || drift != s.Status.Drift
+	if !isNews || a.ctx.Err() != nil { // A check that close has interrupted proves nothing.
+		return s.Status, nil
+	}
+
+	if isHealthy != wasHealthy {
 		s.Status.Unhealthy = unhealthy
 		s.Status.UnhealthyLine = lastLineOf(checkErr)
-		a.saveOrLog(s)
-		a.publish(s)
 	}
+	s.Status.Drift = drift
+	a.saveOrLog(s)
+	a.publish(s)
 	return s.Status, nil
 }
 
@@ -393,6 +409,9 @@ func (a *applier) start(j Job, file io.Reader) error {
 	s.Trying.HasLargeFiles = len(large) > 0
 	err = a.receiveSecrets(&s, j.Request)
 	if err == nil {
+		err = a.enterFirstPhase(&s, j.Request)
+	}
+	if err == nil {
 		err = a.syncAttempt(attempt, large)
 	}
 	if err != nil {
@@ -403,6 +422,9 @@ func (a *applier) start(j Job, file io.Reader) error {
 	a.inventory.dropStaged() // The attempt's folder has them now. Those of another bundle are outdated.
 
 	s.Entry = a.describeAttempt(s, j.Carried)
+	if s.Status.Error != "" {
+		s.enter(Failed)
+	}
 	entry := storedEntry{Entry: s.Entry, Fleet: j.Fleet}
 	a.closeLatest(old)
 	a.makeRoomFor(entry, attempt)
@@ -410,6 +432,9 @@ func (a *applier) start(j Job, file io.Reader) error {
 	if err := a.launch(s); err != nil {
 		a.removeEntry(attempt)
 		return err
+	}
+	if s.Status.Phase == Failed {
+		a.removeUnusedFolders(s)
 	}
 	return nil
 }
@@ -440,7 +465,7 @@ func (a *applier) adopt(s state, header signed.Header, floor string, request Req
 		Phase: Applied, AttemptID: request.AttemptID, Baseline: request.Baseline,
 		Fleet: header.Fleet, Serial: header.Serial, Current: header.Serial, HasCheck: good.has(signed.CheckScript),
 		Attempt: last.Attempt, Output: last.Output, Labels: last.Labels, Name: good.Name, Push: request.Push,
-		Unhealthy: last.Unhealthy, UnhealthyLine: last.UnhealthyLine,
+		Unhealthy: last.Unhealthy, UnhealthyLine: last.UnhealthyLine, HasFiles: good.Files, Drift: last.Drift,
 	}
 	s.Status.HasFacts = s.hasFacts()
 
@@ -505,163 +530,29 @@ func (a *applier) newAttempt(old state, attempt int64, header signed.Header, flo
 		s.Status.PreviousPush = s.LastGood.Push
 		s.Status.Unhealthy = old.Status.Unhealthy
 		s.Status.UnhealthyLine = old.Status.UnhealthyLine
+		s.Status.Drift = old.Status.Drift
 		s.Status.Repair = request.Repair && s.LastGood.SHA256 == header.SHA256
+	}
+	return s
+}
+
+// enterFirstPhase renders the templates of a new attempt, and skips the phase Asking if there is nothing to ask.
+// A template's failure is the bundle's fault, so it goes into Status.Error. An error of the disk is returned.
+func (a *applier) enterFirstPhase(s *state, request Request) error {
+	if s.Trying.Files {
+		_, err := renderFiles(a.path(s.Trying.Attempt, ""), request, s.Status.Labels.Assigned)
+		if _, isDiskError := errors.AsType[*fs.PathError](err); isDiskError {
+			return err
+		}
+		if err != nil {
+			s.Status.Error = err.Error()
+			return nil
+		}
 	}
 
 	if request.Now || a.scriptPath(s.Trying, signed.ReadyScript) == "" {
 		s.beginApply()
 		s.enter(Applying)
 	}
-	return s
-}
-
-// checkTrust returns all trusted keys, or an error if fingerprint is not one of them.
-func (a *applier) checkTrust(fingerprint string) ([]signed.Key, error) {
-	keys, err := a.home.Keys()
-	switch {
-	case err != nil:
-		return nil, err
-	case len(keys) == 0:
-		return nil, ErrNoKeys
-	case signed.IndexKey(keys, fingerprint) < 0:
-		return nil, fmt.Errorf("%w: %s; to list this machine's keys, run on it: sudo pacectl trust",
-			ErrUntrusted, fingerprint)
-	}
-	return keys, nil
-}
-
-// authorize decides whether this machine may run the bundle with header h, and returns the machine's labels.
-// The labels decide that, so it first calls labelsAfter, which is acceptLabels or previewLabels.
-// Accepted changes stay even if the bundle is refused.
-func (a *applier) authorize(
-	s state, h signed.Header, request Request, labelsAfter func(Request) (Labels, error),
-) (_ Labels, floor string, _ error) {
-	keys, err := a.checkTrust(h.Key)
-	if err != nil {
-		return Labels{}, "", err
-	}
-	if h.Fleet != request.Fleet {
-		return Labels{}, "", ErrFleet
-	}
-	if err := a.checkIdentity(Identity{Fleet: request.Fleet, Machine: request.Machine}); err != nil {
-		return Labels{}, "", err
-	}
-
-	labels, err := labelsAfter(request)
-	if err != nil {
-		return Labels{}, "", err
-	}
-	err = a.checkLimit(h.Key, labels.Assigned)
-	if err == nil {
-		err = checkSelector(h, request.Machine, labels.Assigned)
-	}
-	if err != nil {
-		if labels.Refusal != "" {
-			err = fmt.Errorf("%w; %s", err, labels.Refusal)
-		}
-		return Labels{}, "", err
-	}
-	return labels, floorOf(keys, h.Key), a.checkAge(s.Floors, h, keys, request.Machine, labels.Assigned)
-}
-
-// checkLimit returns an error unless a key is trusted, and may sign for a machine with these labels.
-// Pass only the labels that this package has verified itself, and never labels that the node claims.
-func (a *applier) checkLimit(fingerprint string, labels map[string]string) error {
-	keys, err := a.checkTrust(fingerprint)
-	if err != nil {
-		return err
-	}
-	if only := signed.LimitOf(keys, fingerprint); !only.Includes(labels) {
-		return fmt.Errorf("%w: its key signs only for %.80q, and this machine has accepted other labels",
-			ErrNotSelected, only)
-	}
 	return nil
-}
-
-// checkSelector returns an error unless the bundle with header h is for this machine.
-func checkSelector(h signed.Header, id string, labels map[string]string) error {
-	if h.Selects(id, labels) {
-		return nil
-	}
-	return fmt.Errorf("%w: %.80q does not match the labels that this machine has accepted; "+
-		"to change them, run: pacectl label", ErrNotSelected, strings.Join(h.Only, " "))
-}
-
-// receive fills the folder of an attempt, and returns the bundle's large files.
-// It copies the archive to a file, verifies it while copying, and only then unpacks that file.
-// So it never parses bytes that the signature does not cover.
-func (a *applier) receive(
-	attempt int64, h signed.Header, file io.Reader, provisioned map[string][]byte,
-) ([]largeFile, error) {
-	if err := durable.MakeFolder(a.home.Dir); err != nil {
-		return nil, err
-	}
-	if err := os.RemoveAll(a.path(attempt, "")); err != nil {
-		return nil, err
-	}
-	if err := os.MkdirAll(a.path(attempt, provisionedDir), 0o700); err != nil {
-		return nil, err
-	}
-
-	var large []largeFile
-	err := withArchive(a.path(attempt, archiveFile), h, file, func(archive io.ReaderAt) (err error) {
-		if large, err = largeFilesOf(io.NewSectionReader(archive, 0, h.Size)); err != nil {
-			return err
-		}
-		if err := a.placeLargeFiles(attempt, large); err != nil {
-			return err
-		}
-		return unpack(io.NewSectionReader(archive, 0, h.Size), a.path(attempt, filesDir), largeFilesArePlaced)
-	})
-	if err != nil {
-		return nil, err
-	}
-	if findScript(a.path(attempt, filesDir), signed.ApplyScript, runtime.GOOS) == "" {
-		return nil, fmt.Errorf("the bundle has no script for %s; add apply, or for Windows apply.ps1", runtime.GOOS)
-	}
-
-	return large, writeProvisioned(a.path(attempt, provisionedDir), provisioned)
-}
-
-// syncAttempt makes the folder of a new attempt survive a power cut. Its large files were synced when they were staged.
-func (a *applier) syncAttempt(attempt int64, large []largeFile) error {
-	alreadySynced := map[string]bool{}
-	for _, file := range large {
-		alreadySynced[filepath.Join(a.home.Dir, file.pathIn(attempt))] = true
-	}
-	return syncFolders(a.path(attempt, ""), alreadySynced)
-}
-
-// withArchive copies the archive that follows header h in file to a temporary file at path.
-// It calls use only if the copy is what was signed, and then deletes the copy.
-func withArchive(path string, h signed.Header, file io.Reader, use func(archive io.ReaderAt) error) error {
-	archive, err := os.Create(path)
-	if err != nil {
-		return err
-	}
-	defer os.Remove(path)
-	defer archive.Close()
-	if err := h.CopyArchive(archive, file); err != nil {
-		return err
-	}
-	return use(archive)
-}
-
-// removeUnusedFolders deletes the folders of all attempts that s no longer needs.
-// It ignores errors, because the next attempt calls it again.
-func (a *applier) removeUnusedFolders(s state) {
-	var unused []string
-	entries, _ := os.ReadDir(a.home.Dir)
-	for _, entry := range entries {
-		attempt, err := strconv.ParseInt(entry.Name(), 10, 64)
-		if err != nil {
-			continue // It is not the folder of an attempt.
-		}
-
-		holds := func(b *unpacked) bool { return b != nil && b.Attempt == attempt }
-		if !holds(s.LastGood) && !holds(s.Trying) {
-			unused = append(unused, filepath.Join(a.home.Dir, entry.Name()))
-		}
-	}
-	a.inventory.removeAll(unused...)
 }

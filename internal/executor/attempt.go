@@ -76,7 +76,7 @@ type Status struct {
 	BeforeApply bool   `json:"before_apply"` // apply has not started, so nothing was changed
 	Repair      bool   `json:"repair"`       // the attempt applies the current bundle again, and never reverts
 	CutOff      bool   `json:"cut_off"`      // the attempt failed because the node's network test did not pass
-	Reverted    bool   `json:"reverted"`     // undo or the previous bundle's apply ran, and neither failed
+	Reverted    bool   `json:"reverted"`     // files were put back, or undo or the previous apply ran; none failed
 	RevertError string `json:"revert_error"` // why reverting failed
 	// Interrupted means that the machine may have half of a bundle. A reboot has cut apply short, and the ready script
 	// has then said "not now" to running apply again. Interrupted stays set in later attempts, until apply runs again.
@@ -87,6 +87,13 @@ type Status struct {
 	Current   int64  `json:"current"`   // serial of the last bundle that succeeded; 0 if reverting to it failed
 	HasCheck  bool   `json:"has_check"` // Runner.Check has a script to run
 	Unhealthy string `json:"unhealthy"` // why that script fails
+
+	HasFiles bool `json:"has_files,omitempty"` // Runner.Check has placed files to compare
+	// Drift names the files that differ from what the last successful attempt has placed. That is only a warning.
+	Drift string `json:"drift,omitempty"`
+	// Unreverted names the files that stay as the failed attempt has left them, because the previous bundle may no
+	// longer run here.
+	Unreverted string `json:"unreverted,omitempty"`
 
 	HasFacts bool `json:"has_facts,omitempty"` // Runner.Facts has a script to run
 
@@ -187,6 +194,10 @@ type Options struct {
 	RunProcess func(context.Context, process.Command) (process.Result, error)
 	// SpaceOf measures the disk that holds a path. Nil means durable.SpaceOf.
 	SpaceOf func(path string) (durable.DiskSpace, error)
+	// FilesRoot is the folder that stands for "/" in the paths of a list of files. It is empty except in tests.
+	FilesRoot string
+	// Failpoint is called before each step of placing files, where a test may crash. It may be nil.
+	Failpoint func(name string)
 
 	// ownCgroup means that no other program shares this process's cgroup. Any other process in the cgroup was
 	// therefore started by a script, and can be reported as that script's daemon.

@@ -14,16 +14,18 @@
 //
 //   - socket.go: the root unit's entry point, and every request that it accepts
 //   - trust.go, follow.go and identity.go: the trusted keys, the signer list, and this machine's fleet and id
-//   - applier.go, replay.go, secret.go and unpack.go: what is verified before a bundle starts
+//   - applier.go, authorize.go, replay.go, secret.go, receive.go and unpack.go: what is verified before a bundle starts
 //   - stage.go, inventory.go, claim.go and stamp_*.go: copying large files, and sharing them between attempts
 //   - labels.go and environment.go: the labels, and what a script is told
 //   - phases.go, ready.go, reboot.go, script.go and execute.go: running the scripts, rebooting and reverting
-//   - ledger.go and workspace.go: signed commands, and their folders
+//   - files.go, and package files: placing the files that a bundle lists
+//   - ledger.go, workspace.go and diff.go: signed commands, and their folders
 //
 // The other files keep the journal, and wait for the network. Package runner is the node's side, and no part of an
 // audit.
 //
-// This package acts through three others: process starts programs, power reboots, and durable writes files.
+// This package acts through four others: process starts programs, power reboots, files places the listed files, and
+// durable writes its own.
 // Its other imports are pure types and rules. internal/archtest/root_test.go lists them all.
 //
 // Root also runs the package's install scripts, and what the machine's own administrator types with sudo, such as

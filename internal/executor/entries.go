@@ -32,12 +32,19 @@ func PushName(number int) string {
 
 // Failure says why an attempt failed, and which push the machine has now.
 func (s *Status) Failure() string {
+	if s.Unreverted != "" {
+		return s.describeRevert() + "; these files stay as it has left them: " + s.Unreverted
+	}
+	return s.describeRevert()
+}
+
+func (s *Status) describeRevert() string {
 	// Serial is the version number of the failed bundle. Current is that of the last bundle that succeeded.
 	revertedToSameBundle := s.Reverted && s.Current == s.Serial
 
 	switch {
 	case s.BeforeApply:
-		return s.Error + " (apply did not run)"
+		return s.Error + " (nothing was changed)"
 	case s.Repair:
 		return s.Error + " (during a repair, so nothing was reverted)"
 	case s.RevertError != "":

@@ -73,7 +73,10 @@ func (r Request) unsignedVariables() []string {
 	return []string{variable("PACE_NAME", r.Name), variable("PACE_UPGRADE", upgrade)}
 }
 
-// variable returns NAME=VALUE. The value becomes a plain word: never a path, an option, or shell or template syntax.
+// variable returns NAME=VALUE, with the value as a plainWord.
 func variable(name, value string) string {
-	return unsafeInName().ReplaceAllString(name, "_") + "=" + unsafeInValue().ReplaceAllString(value, "_")
+	return unsafeInName().ReplaceAllString(name, "_") + "=" + plainWord(value)
 }
+
+// plainWord cleans a value, so that it is never a path, an option, or shell or template syntax.
+func plainWord(value string) string { return unsafeInValue().ReplaceAllString(value, "_") }

@@ -39,8 +39,8 @@ const (
 	maskMargin = 2 * signed.MaxSecret
 )
 
-// ledger lists the commands that have started. It is saved before each start, so nothing runs twice.
-type ledger struct {
+// commandLedger lists the commands that have started. It is saved before each start, so nothing runs twice.
+type commandLedger struct {
 	Started []ledgerEntry `json:"started"` // oldest first
 	// Forgotten is the latest Began of all dropped entries. A command that began at or before that time may have run
 	// already, so it is refused, whatever the clock says.
@@ -55,12 +55,12 @@ type ledgerEntry struct {
 	Number int64  `json:"number"` // in the journal
 }
 
-func (l *ledger) index(id string) int {
+func (l *commandLedger) index(id string) int {
 	return slices.IndexFunc(l.Started, func(entry ledgerEntry) bool { return entry.ID == id })
 }
 
 // add records that a command starts, and drops the entries that are older than ledgerMemory.
-func (l *ledger) add(c signed.Command, number int64, now time.Time) {
+func (l *commandLedger) add(c signed.Command, number int64, now time.Time) {
 	l.Started = slices.DeleteFunc(l.Started, func(entry ledgerEntry) bool {
 		isOld := entry.Began < now.Add(-ledgerMemory).Unix()
 		if isOld {
@@ -71,10 +71,10 @@ func (l *ledger) add(c signed.Command, number int64, now time.Time) {
 	l.Started = append(l.Started, ledgerEntry{ID: c.ID, Began: c.Began, Number: number})
 }
 
-func (a *applier) readLedger() (l ledger, err error) {
+func (a *applier) readLedger() (l commandLedger, err error) {
 	path := filepath.Join(a.home.Dir, ledgerFile)
 	if err := durable.ReadJSON(path, &l); err != nil {
-		return ledger{}, fmt.Errorf("cannot read %s: %w; to forget earlier runs, delete it", path, err)
+		return commandLedger{}, fmt.Errorf("cannot read %s: %w; to forget earlier runs, delete it", path, err)
 	}
 	return l, nil
 }
@@ -204,7 +204,11 @@ func (a *applier) findOrStart(job CommandJob, archive io.Reader) (*execution, Co
 	if err != nil {
 		return nil, RefuseCommand(err.Error())
 	}
-	labels, err := a.acceptLabels(job.Inputs.Request)
+	labelsAfter := a.acceptLabels
+	if cmd.Diff {
+		labelsAfter = a.previewLabels
+	}
+	labels, err := labelsAfter(job.Inputs.Request)
 	if err != nil {
 		return nil, RefuseCommand(err.Error())
 	}
@@ -230,7 +234,7 @@ func (a *applier) findOrStart(job CommandJob, archive io.Reader) (*execution, Co
 }
 
 // authorizeCommand returns the job's command, if this machine may run it now.
-func (a *applier) authorizeCommand(job CommandJob, record ledger) (cmd signed.Command, signer string, err error) {
+func (a *applier) authorizeCommand(job CommandJob, record commandLedger) (cmd signed.Command, signer string, err error) {
 	cmd, signer, err = signed.ReadCommand(job.Order.Signed)
 	if err != nil {
 		return cmd, signer, err
@@ -253,7 +257,7 @@ func (a *applier) authorizeCommand(job CommandJob, record ledger) (cmd signed.Co
 
 // startCommand records cmd, and then runs it in the background. The caller holds a.commands.mu.
 func (a *applier) startCommand(
-	cmd signed.Command, signer string, w *workspace, record ledger, order CommandOrder,
+	cmd signed.Command, signer string, w *workspace, record commandLedger, order CommandOrder,
 ) (*execution, error) {
 	s, _, _ := a.current() // A damaged state must not block a command.
 	// Commands and attempts share the journal's numbers, so the new number must be above the latest attempt's.
@@ -283,9 +287,12 @@ func (a *applier) startCommand(
 		defer allowSleep()
 
 		output := a.recordCommand(number, order)
-		if order.Batched {
+		switch {
+		case cmd.Diff:
+			started.result = a.executeDiff(ctx, cmd, w)
+		case order.Batched:
 			started.result = a.executeBatched(ctx, cmd, w, output)
-		} else {
+		default:
 			started.result = a.executeCommand(ctx, cmd, w, output)
 		}
 		started.result.Stdout = output.close(started.result.Reason)
@@ -360,7 +367,7 @@ func (a *applier) executeCommand(
 	}
 	if cmd.Folder != nil {
 		var err error
-		command.Dir, err = w.unpackFolder()
+		command.Dir, err = w.unpackFolder(noLargeFiles)
 		if err != nil {
 			return RefuseCommand("cannot unpack the folder: " + err.Error())
 		}

@@ -31,6 +31,9 @@ const (
 	StepFacts         Step = signed.FactsScript // only the latest is kept
 	StepReady         Step = signed.ReadyScript // only the latest is kept
 	StepApply         Step = signed.ApplyScript
+	StepFiles         Step = "files"            // placing the listed files
+	StepThen          Step = "then"             // a command of the list
+	StepPreviousFiles Step = "previous-files"   // putting the files back, during a revert
 	StepCheck         Step = signed.CheckScript // all tries in a row are one section
 	StepUndo          Step = signed.UndoScript
 	StepPreviousApply Step = "previous-apply" // the previous bundle's apply, during a revert

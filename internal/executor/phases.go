@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"os"
+	"path/filepath"
 	"time"
 
 	"pace-node/internal/async"
@@ -15,8 +16,9 @@ import (
 // the attempt can continue after a restart. In a state, Trying is the attempt's bundle, and LastGood is the last bundle
 // that succeeded.
 //
-// A bundle's scripts are apply, and optionally ready (may apply run now?), check (is the machine healthy?), undo (clean
-// up after a failed apply) and facts (describe the machine).
+// A bundle has a list of files, or the script apply, or both. Its optional scripts are ready (may the machine change
+// now?), before-files (install what the files need), check (is the machine healthy?), undo (clean up after a failed
+// apply) and facts (describe the machine).
 
 const (
 	// maxRestarts is how many unplanned restarts fail an attempt. It ends the loop of a script that always reboots.
@@ -125,7 +127,7 @@ func (a *applier) runPhase(s *state) (Phase, error) {
 		return a.apply(s)
 	case phase == Rebooting:
 		return a.rebootForward(s)
-	case phase == Confirming && s.Restarts > 0 && a.scriptPath(s.Trying, signed.ApplyScript) == "":
+	case phase == Confirming && s.Restarts > 0 && a.isDeleted(s.Trying):
 		// The saved phase may be out of date: the machine may have reverted, and deleted the bundle's folder, while a
 		// full disk kept it from saving that.
 		return Idle, errors.New("its files are gone")
@@ -144,6 +146,15 @@ func (a *applier) runPhase(s *state) (Phase, error) {
 	}
 }
 
+// isDeleted reports whether the folder of a bundle has lost its list of files, or else its apply.
+func (a *applier) isDeleted(b *unpacked) bool {
+	if b.Files {
+		_, err := a.targetOf(b)
+		return err != nil
+	}
+	return a.scriptPath(b, signed.ApplyScript) == ""
+}
+
 // enter moves s to a phase.
 func (s *state) enter(phase Phase) {
 	s.Status.Phase = phase
@@ -157,6 +168,7 @@ func (s *state) enter(phase Phase) {
 		// Status.Interrupted says that a reboot has left a bundle half applied. The scripts now finish or undo it.
 		// That flag is not s.Interrupted, which is the phase to resume after Reconnecting.
 		s.Status.Interrupted = false
+		s.Status.Drift = "" // The files are placed again.
 	}
 	if phase == Applied {
 		s.LastGood = s.Trying
@@ -171,6 +183,7 @@ func (s *state) enter(phase Phase) {
 		// Run the last good bundle's check only if no later bundle is partly applied. That check would report the later
 		// bundle's changes as a fault.
 		s.Status.HasCheck = s.hasOnlyLastGood() && s.LastGood != nil && s.LastGood.has(signed.CheckScript)
+		s.Status.HasFiles = s.hasOnlyLastGood() && s.LastGood != nil && s.LastGood.Files
 	}
 	s.Status.HasFacts = s.hasFacts()
 }
@@ -256,8 +269,14 @@ func (s *state) resume(boot string, scriptSurvived bool) {
 }
 
 // apply is the work of the phase Applying.
-func (a *applier) apply(s *state) (next Phase, err error) {
-	s.Status.Output, err = a.runAndFlush(s.Trying, signed.ApplyScript, s.Trying.Attempt)
+func (a *applier) apply(s *state) (Phase, error) {
+	began := time.Now()
+	s.Status.Output = ""
+	if err := a.applyFiles(s, began); err != nil {
+		return Idle, err
+	}
+	output, err := a.runAndFlush(s.Trying, signed.ApplyScript, s.Trying.Attempt, began)
+	s.Status.appendOutput(output)
 	if err != nil {
 		return Idle, err
 	}
@@ -271,8 +290,9 @@ func (a *applier) apply(s *state) (next Phase, err error) {
 
 // runAndFlush runs a script that changes the machine. It returns once the changes are on disk, so that a
 // power cut cannot lose the work of a saved phase. It flushes after a failed script too, because undo needs its work.
-func (a *applier) runAndFlush(b *unpacked, name string, attempt int64) (string, error) {
-	output, err := a.runScript(b, name, attempt)
+// The script's timeout counts from began.
+func (a *applier) runAndFlush(b *unpacked, name string, attempt int64, began time.Time) (string, error) {
+	output, err := a.runScriptSince(began, b, name, attempt)
 
 	interrupted := err != nil && a.ctx.Err() != nil
 	if interrupted || a.scriptPath(b, name) == "" { // Without such a script, nothing has run that needs a flush.
@@ -364,7 +384,7 @@ func (a *applier) beginRevert(s *state, cause error) Phase {
 	return Reverting
 }
 
-// revert runs the failed bundle's undo, and then the previous bundle's apply.
+// revert puts the files back, runs the failed bundle's undo, and then the previous bundle's scripts.
 func (a *applier) revert(s *state) (Phase, error) {
 	status := &s.Status
 	if s.Restarts >= maxRestarts {
@@ -375,14 +395,18 @@ func (a *applier) revert(s *state) (Phase, error) {
 	// Never revert to a bundle of a fleet that this machine has left.
 	hasPrevious := s.LastGood != nil && s.LastGood.Fleet == s.Trying.Fleet
 	hasUndo := a.scriptPath(s.Trying, signed.UndoScript) != ""
-	canRevert := hasPrevious || hasUndo
+	hasFiles := a.revertFiles(s, hasPrevious)
+	if a.ctx.Err() != nil {
+		return Failed, a.ctx.Err()
+	}
+	canRevert := hasPrevious || hasUndo || hasFiles
 	status.Reverted = canRevert && status.RevertError == "" // This revert may already have failed before a restart.
 
-	// undo runs before the previous bundle's apply. So if that apply has survived a restart of the node, skip undo.
+	// undo runs before the previous bundle's scripts. So if one of those has survived a restart of the node, skip undo.
 	pending := a.slot().Pending() // the script that still runs, or whose result is not collected yet
-	undone := hasPrevious && pending != "" && pending == a.scriptPath(s.LastGood, signed.ApplyScript)
+	undone := hasPrevious && pending != "" && filepath.Dir(pending) == a.path(s.LastGood.Attempt, filesDir)
 	if !undone {
-		output, err := a.runAndFlush(s.Trying, signed.UndoScript, status.Attempt)
+		output, err := a.runAndFlush(s.Trying, signed.UndoScript, status.Attempt, time.Now())
 		if a.ctx.Err() != nil {
 			return Failed, a.ctx.Err()
 		}
@@ -399,9 +423,9 @@ func (a *applier) revert(s *state) (Phase, error) {
 	}
 
 	if hasPrevious {
-		output, err := a.runAndFlush(s.LastGood, signed.ApplyScript, status.Attempt)
+		output, err := a.runPrevious(s)
 		if errors.Is(err, ErrNotSelected) { // With its new labels, the machine has no previous bundle.
-			status.Reverted = status.Reverted && hasUndo
+			status.Reverted = status.Reverted && (hasUndo || hasFiles)
 			status.Current = 0
 			status.Unhealthy = ""
 			status.UnhealthyLine = ""
@@ -423,12 +447,33 @@ func (a *applier) revert(s *state) (Phase, error) {
 	return Failed, nil
 }
 
+// runPrevious runs before-files and apply of the last good bundle. It fails if that bundle may no longer run here, even
+// if it has no scripts, because the machine has not got that bundle's files back either.
+func (a *applier) runPrevious(s *state) (string, error) {
+	previous := s.LastGood
+	if _, err := a.mayRun(previous); err != nil {
+		return "", fmt.Errorf("bundle was not applied: %w", err)
+	}
+
+	began := time.Now()
+	applySurvived := previous.has(signed.ApplyScript) && a.isPending(previous, signed.ApplyScript)
+	if !applySurvived {
+		if output, err := a.runAndFlush(previous, signed.BeforeFilesScript, s.Status.Attempt, began); err != nil {
+			return output, err
+		}
+	}
+	return a.runAndFlush(previous, signed.ApplyScript, s.Status.Attempt, began)
+}
+
 // failToRevert records that the machine has neither bundle. The first cause is kept.
 func (s *Status) failToRevert(cause error) {
 	s.RevertError = cmp.Or(s.RevertError, errorLine(cause.Error()))
 	s.Reverted = false
 	s.Current = 0
 }
+
+// appendOutput appends the output of a step of the phase Applying.
+func (s *Status) appendOutput(output string) { s.Output = tail(s.Output+output, maxOutput) }
 
 // addOutput appends the output of a script other than the attempt's own apply.
 func (s *Status) addOutput(script, output string) {

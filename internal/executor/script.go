@@ -11,6 +11,7 @@ import (
 	"path/filepath"
 	"runtime"
 	"strings"
+	"time"
 
 	"pace-node/internal/process"
 	"pace-node/internal/signed"
@@ -74,11 +75,28 @@ func fileDigest(path string) string {
 	return fmt.Sprintf("%x", sum.Sum(nil))
 }
 
+// mayRun returns the variables for a script of a bundle. It fails if the bundle's signer is no longer trusted, or if
+// the bundle is no longer for this machine.
+func (a *applier) mayRun(bundle *unpacked) (env []string, err error) {
+	if _, err := a.checkTrust(bundle.Signer); err != nil {
+		return nil, err
+	}
+	return a.environment(bundle)
+}
+
+// timeoutOf returns how long a bundle may take to change the machine.
+func (a *applier) timeoutOf(bundle *unpacked) time.Duration {
+	return cmp.Or(bundle.Timeout, a.ApplyTimeout)
+}
+
 // runScript runs a script of a bundle, if the bundle has it. It returns the end of the output. The error starts with
 // the script's name. rebootAttempt is the attempt for which the script may request a reboot, or noReboot.
-//
-// Two contexts can end the script: a.ctx ends when this process stops, and ctx also ends at the script's timeout.
 func (a *applier) runScript(bundle *unpacked, name string, rebootAttempt int64) (string, error) {
+	return a.runScriptSince(time.Now(), bundle, name, rebootAttempt)
+}
+
+// runScriptSince is runScript for a script that shares its timeout with the steps before it, which have begun at began.
+func (a *applier) runScriptSince(began time.Time, bundle *unpacked, name string, rebootAttempt int64) (string, error) {
 	if err := a.ctx.Err(); err != nil {
 		return "", err
 	}
@@ -86,7 +104,7 @@ func (a *applier) runScript(bundle *unpacked, name string, rebootAttempt int64) 
 	// Verify that the script is the one that was unpacked, and that its signer is still trusted.
 	script := a.scriptPath(bundle, name)
 	wasUnpacked := bundle.has(name)
-	mustExist := name == signed.ApplyScript || wasUnpacked // All scripts but apply are optional.
+	mustExist := wasUnpacked || (name == signed.ApplyScript && !bundle.Files) // All other scripts are optional.
 	switch {
 	case script == "" && mustExist:
 		return "", fmt.Errorf("%s is missing from %s", name, a.path(bundle.Attempt, filesDir))
@@ -96,27 +114,21 @@ func (a *applier) runScript(bundle *unpacked, name string, rebootAttempt int64) 
 		// A damaged script must not run. One that was cut short could exit with 0, and so look like a success.
 		return "", fmt.Errorf("%s was not run, because %s has changed since it was unpacked", name, script)
 	}
-	if _, err := a.checkTrust(bundle.Signer); err != nil {
-		return "", fmt.Errorf("%s was not run: %w", name, err)
-	}
-
-	env, err := a.environment(bundle)
+	env, err := a.mayRun(bundle)
 	if err != nil {
 		return "", fmt.Errorf("%s was not run: %w", name, err)
 	}
-	if rebootAttempt != noReboot {
-		env = append(env, "PACE_REBOOT="+a.path(rebootAttempt, rebootFile))
-	}
 
-	// In a revert, apply belongs to the last good bundle, but rebootAttempt is the attempt that has failed.
-	isRevert := name == signed.ApplyScript && rebootAttempt != bundle.Attempt
+	// In a revert, the script belongs to the last good bundle, but rebootAttempt is the attempt that has failed.
+	isRevert := rebootAttempt != noReboot && rebootAttempt != bundle.Attempt
+	spent := time.Since(began)      // Copying a large file again does not count towards the timeout.
 	if !a.isPending(bundle, name) { // A script that has survived a restart already uses its files.
 		if err := a.claimLargeFiles(bundle, isRevert); err != nil {
 			return "", fmt.Errorf("%s was not run: %w", name, err)
 		}
 	}
 
-	timeout := cmp.Or(bundle.Timeout, a.ApplyTimeout)
+	timeout := a.timeoutOf(bundle)
 	if onlyLooks(name) {
 		timeout = cmp.Or(bundle.CheckTimeout, signed.DefaultCheckTimeout)
 	}
@@ -124,14 +136,38 @@ func (a *applier) runScript(bundle *unpacked, name string, rebootAttempt int64) 
 		timeout = factsTimeout
 	}
 
-	// A script may keep running while the node restarts. The time that it has already run counts towards its timeout.
-	ctx, cancel := context.WithTimeout(a.ctx, timeout-a.slot().Spent(script))
-	defer cancel()
-
 	out := a.record(bundle, name)
 	defer out.section.close()
-	err = a.Exec(ctx, script, env, out) // Exec is a.execute, except in tests.
-	if a.ctx.Err() != nil && a.isPending(bundle, name) {
+	return a.invoke(invocation{
+		name: name, script: script, env: env, out: out, timeout: timeout, spent: spent, rebootAttempt: rebootAttempt,
+	})
+}
+
+// invocation is one start of a verified script.
+type invocation struct {
+	name          string // for errors
+	script        string // its path
+	env           []string
+	out           *recorder
+	timeout       time.Duration
+	spent         time.Duration // of timeout, by the steps before the script
+	rebootAttempt int64         // see runScript
+}
+
+// invoke runs a script, and returns what runScript returns.
+// Two contexts can end the script: a.ctx ends when this process stops, and ctx also ends at the script's timeout.
+func (a *applier) invoke(call invocation) (string, error) {
+	name, out, timeout, rebootAttempt := call.name, call.out, call.timeout, call.rebootAttempt
+	if rebootAttempt != noReboot {
+		call.env = append(call.env, "PACE_REBOOT="+a.path(rebootAttempt, rebootFile))
+	}
+
+	// A script may keep running while the node restarts. The time that it has already run counts towards its timeout.
+	ctx, cancel := context.WithTimeout(a.ctx, timeout-call.spent-a.slot().Spent(call.script))
+	defer cancel()
+
+	err := a.Exec(ctx, call.script, call.env, out) // Exec is a.execute, except in tests.
+	if a.ctx.Err() != nil && a.slot().Pending() == call.script {
 		return "", a.ctx.Err() // The node is stopping, but the script runs on. After the restart, its log continues.
 	}
 	out.Flush()

@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"pace-node/internal/durable"
+	"pace-node/internal/files"
 	"pace-node/internal/selector"
 	"pace-node/internal/signed"
 )
@@ -254,6 +255,7 @@ func (a *applier) deleteSecrets(bundle *unpacked, mustGo func(name string, terms
 }
 
 // DeleteSecrets deletes the secrets of all attempts and commands, after this machine has left its fleet.
+// That includes root's own copies of files with secrets, but not the files that were placed.
 // The executor does this at the node's request, without an operator's signature. That gives the node no new power,
 // because SecretUpdate.Delete is not signed either.
 func (h Home) DeleteSecrets() error {
@@ -262,7 +264,9 @@ func (h Home) DeleteSecrets() error {
 		return nil
 	}
 
+	err = errors.Join(err, files.DeleteSecretCopies(h.Dir))
 	for _, entry := range entries {
+		err = errors.Join(err, files.DeleteRenderedSecrets(filepath.Join(h.Dir, entry.Name())))
 		provisioned := filepath.Join(h.Dir, entry.Name(), provisionedDir)
 		folder := filepath.Join(provisioned, secretsDir)
 		if _, statErr := os.Lstat(folder); statErr == nil {
@@ -286,8 +290,8 @@ func (h Home) HeldSecrets() (values [][]byte) {
 
 // readSecret reads a value below dir. A script may have moved it, or put something else in its place.
 func readSecret(dir, name string) (value []byte, ok bool) {
-	files := os.DirFS(dir)
-	info, err := fs.Stat(files, name)
+	folder := os.DirFS(dir)
+	info, err := fs.Stat(folder, name)
 	if err != nil {
 		return nil, false
 	}
@@ -295,6 +299,6 @@ func readSecret(dir, name string) (value []byte, ok bool) {
 		return nil, false
 	}
 
-	value, err = fs.ReadFile(files, name)
+	value, err = fs.ReadFile(folder, name)
 	return value, err == nil
 }

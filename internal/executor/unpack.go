@@ -17,7 +17,7 @@ import (
 
 // Values for unpack's parameter allowLarge.
 const (
-	largeFilesArePlaced = true  // the folder already has them
+	largeFilesArePlaced = true  // the folder already has them, or needs none
 	noLargeFiles        = false // a command's folder cannot have any
 )
 

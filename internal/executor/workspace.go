@@ -27,6 +27,11 @@ type workspace struct {
 	dir     string
 	env     []string
 	notices string // lines for the command's output
+
+	// These are for a diff, which renders templates as an attempt would.
+	request       Request
+	labels        map[string]string
+	refusedSecret error
 }
 
 func (w *workspace) path(name string) string { return filepath.Join(w.dir, name) }
@@ -47,7 +52,7 @@ func (a *applier) removeWorkspaces() {
 // record is the ledger, the machine's list of started commands. fillWorkspace adds the secrets' version numbers
 // (serials) to it, so that later commands refuse older values.
 func (a *applier) fillWorkspace(
-	w *workspace, cmd signed.Command, job Job, labels Labels, archive io.Reader, record *ledger,
+	w *workspace, cmd signed.Command, job Job, labels Labels, archive io.Reader, record *commandLedger,
 ) error {
 	if err := durable.MakeFolder(a.home.Dir); err != nil {
 		return err
@@ -86,8 +91,13 @@ func (a *applier) fillWorkspace(
 	// A refused secret would keep apply from starting. A command runs without that secret, and its output says so.
 	for _, err := range given.refused {
 		w.notices += fmt.Sprintf("[a secret was left out: %s]\n", errorLine(err.Error()))
+		w.refusedSecret = err
 	}
-	record.Secrets = record.Secrets.mergedWith(given.serials)
+	if !cmd.Diff { // No script gets the secrets of a diff.
+		record.Secrets = record.Secrets.mergedWith(given.serials)
+	}
+	w.request = job.Request
+	w.labels = labels.Assigned
 
 	var serial int64 // of the machine's current bundle in this fleet, for $PACE_BUNDLE; 0 if it has none
 	if bundleState.Status.Fleet == job.Fleet {
@@ -112,14 +122,14 @@ func (a *applier) receiveFolder(w *workspace, folder signed.Folder, archive io.R
 }
 
 // unpackFolder unpacks the archive that receiveFolder has verified, and returns the folder.
-func (w *workspace) unpackFolder() (string, error) {
+func (w *workspace) unpackFolder(allowLarge bool) (string, error) {
 	archive, err := os.Open(w.path(archiveFile))
 	if err != nil {
 		return "", err
 	}
 	defer os.Remove(archive.Name())
 	defer archive.Close()
-	if err := unpack(archive, w.path(filesDir), noLargeFiles); err != nil {
+	if err := unpack(archive, w.path(filesDir), allowLarge); err != nil {
 		return "", err
 	}
 

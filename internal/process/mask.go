@@ -2,6 +2,7 @@ package process
 
 import (
 	"bytes"
+	"encoding/json"
 	"io"
 	"slices"
 	"strings"
@@ -50,7 +51,8 @@ func printedForms(value string) []string {
 		trimmed,
 		strings.ReplaceAll(trimmed, "\n", "\r\n"),  // on Windows
 		strings.Join(strings.Fields(trimmed), " "), // as an unquoted shell variable
-		strings.ReplaceAll(trimmed, "'", `'\''`),   // in the trace of bash -x
+		strings.ReplaceAll(trimmed, "'", `'\''`),   // in the trace of bash -x, and from a template's function shell
+		escapeForJSON(trimmed),
 	}
 
 	// Mask each line of the value by itself too.
@@ -65,6 +67,15 @@ func printedForms(value string) []string {
 	}
 	slices.Sort(forms)
 	return slices.Compact(forms)
+}
+
+// escapeForJSON returns what a template's function json puts between the quotes.
+func escapeForJSON(value string) string {
+	var out strings.Builder
+	encoder := json.NewEncoder(&out)
+	encoder.SetEscapeHTML(false)
+	_ = encoder.Encode(value) // A string always encodes.
+	return strings.TrimSuffix(strings.TrimPrefix(out.String(), `"`), "\"\n")
 }
 
 // Write implements io.Writer.

@@ -16,8 +16,9 @@ import (
 	"pace-node/internal/terms"
 )
 
-// A bundle is a folder with an apply script. Its file has three parts: one line of JSON, the OpenSSH signature of that
-// line including its newline, and a tar.gz. The line holds the digest of the tar.gz, so the signature covers it too.
+// A bundle is a folder with a list of files, or an apply script. Its file has three parts: one line of JSON,
+// the OpenSSH signature of that line including its newline, and a tar.gz.
+// The line holds the digest of the tar.gz, so the signature covers it too.
 
 // Size limits of a bundle file, in bytes.
 const (
@@ -58,6 +59,9 @@ type Header struct {
 	// Say a key for env=staging signs #5, and an administrator rolls back to #5 with an unlimited key. The new push has
 	// Within env=staging. So pacectl refuses a later rollback that would send those files to production.
 	Within Limit `json:"within,omitempty"`
+	// Files says that the archive has a FileList. A machine that is too old to place files does not know this field.
+	// So it refuses the bundle, and does not run apply without the files.
+	Files bool `json:"files,omitempty"`
 }
 
 // Selects reports whether the bundle is for the machine with this id and these labels.
@@ -86,11 +90,12 @@ func NextSerial(now time.Time, earlier ...int64) int64 {
 // Version formats a serial for $PACE_BUNDLE, in UTC: "20261224-140205". People see the push's number instead.
 func Version(serial int64) string { return time.Unix(serial, 0).UTC().Format("20060102-150405") }
 
-// Sign returns the bundle file for an archive made by package pack. It fills in the header's SHA256 and Size.
+// Sign returns the bundle file for an archive made by package pack. It fills in the header's SHA256, Size and Files.
 func Sign(archive []byte, header Header, key ssh.Signer) ([]byte, error) {
 	sum := sha256.Sum256(archive)
 	header.SHA256 = hex.EncodeToString(sum[:])
 	header.Size = int64(len(archive))
+	header.Files = HasFileList(bytes.NewReader(archive))
 	header.Origin = header.Origin.Shortened()
 
 	signed, err := SignDocument(BundleNamespace, header, key)

@@ -35,6 +35,9 @@ type Command struct {
 	Signed   int64         `json:"signed"` // Unix seconds of this one
 
 	Folder *Folder `json:"folder,omitempty"` // in which the command runs
+	// Diff is set for "pacectl diff". The machine runs nothing, but compares Folder with its own files.
+	// Argv is then only for the history.
+	Diff bool `json:"diff,omitempty"`
 	// StopDigest is the SHA-256 of a secret token. Only the holder of that token can stop the command early.
 	StopDigest string `json:"stop_digest,omitempty"`
 }
@@ -77,7 +80,7 @@ func ReadCommand(signed string) (c Command, signer string, err error) {
 	if !ValidCommandID(c.ID) || len(c.Argv) == 0 || !validTimeout {
 		return Command{}, "", errors.New("the run is invalid: it needs an id, a command and a time limit")
 	}
-	if c.Folder != nil && !c.Folder.valid() {
+	if (c.Folder != nil && !c.Folder.valid()) || (c.Folder == nil && c.Diff) {
 		return Command{}, "", errors.New("the run is invalid: its folder needs a digest, and a size up to 64 MiB")
 	}
 	return c, signer, nil

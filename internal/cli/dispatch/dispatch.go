@@ -33,6 +33,7 @@ type Job struct {
 	Fleet    string // the fleet's id
 	Machines []api.MemberStatus
 	Argv     []string
+	Diff     bool // see signed.Command
 	Timeout  time.Duration
 	// Batch is how many machines run the command at once, or 0 for all. A failure ends the job after its batch.
 	// If the command reboots a machine, its batch lasts until that machine is back, for up to Timeout.
@@ -80,7 +81,7 @@ type run struct {
 // Run returns one result for each machine, also when ctx ends. After an error, the command has run nowhere.
 func (job Job) Run(ctx context.Context) ([]api.RunMachine, error) {
 	r := &run{Job: job, byID: map[string]*target{}, command: signed.Command{
-		ID: rand.Text(), Fleet: job.Fleet, Argv: job.Argv, Timeout: job.Timeout, Began: time.Now().Unix(),
+		ID: rand.Text(), Fleet: job.Fleet, Argv: job.Argv, Diff: job.Diff, Timeout: job.Timeout, Began: time.Now().Unix(),
 	}}
 
 	// Each of three values is the SHA-256 of the one before: token, stopToken, and the signed command's StopDigest.

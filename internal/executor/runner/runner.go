@@ -91,6 +91,7 @@ func (r *Runner) Status(ctx context.Context) (executor.Status, error) {
 }
 
 // Check runs the current bundle's check once, unless an attempt is unfinished. The result is Status.Unhealthy.
+// It also compares the placed files, for Status.Drift.
 func (r *Runner) Check(ctx context.Context) (executor.Status, error) {
 	answer, err := r.backend.Do(ctx, executor.Call{Method: executor.MethodCheck}, nil)
 	return answer.Status, err

@@ -148,7 +148,7 @@ func (s *Service) Run(ctx context.Context) {
 		case answer := <-s.questions:
 			answer <- s.deferralReason(ctx)
 		case <-checks.C:
-			if status.HasCheck {
+			if status.HasCheck || status.HasFiles {
 				status = s.check(ctx, status)
 			}
 			s.collectFacts(ctx, status)

@@ -6,15 +6,18 @@ package pack
 import (
 	"archive/tar"
 	"bytes"
+	"crypto/sha256"
 	"errors"
 	"fmt"
 	"io"
 	"os"
 	"regexp"
+	"strings"
 	"syscall"
 
 	"pace-node/internal/api"
 	"pace-node/internal/config"
+	"pace-node/internal/files/list"
 	"pace-node/internal/signed"
 	"pace-node/internal/store"
 )
@@ -35,8 +38,10 @@ type place struct {
 
 // isLarge reports whether the archive gets the list of an entry's pieces, instead of its content.
 // A PowerShell script is never a large file, because a machine stores those exactly as they were signed.
+// Nor is a template, because "pacectl diff" needs its content.
 func (p *packer) isLarge(entry *tar.Header) bool {
-	if p.forRun || powerShellFile.MatchString(entry.Name) {
+	isTemplate := p.hasList && strings.HasSuffix(entry.Name, list.TemplateSuffix)
+	if p.forRun || isTemplate || powerShellFile.MatchString(entry.Name) {
 		return false
 	}
 	return entry.Size > signed.MaxSmallFile
@@ -77,6 +82,10 @@ func (p *packer) cut(entry *tar.Header) ([]byte, error) {
 	var pieces signed.Pieces
 	var offset int64
 	content := io.LimitReader(io.MultiReader(bytes.NewReader(start), file), entry.Size+1) // One more shows growth.
+	sum := sha256.New()
+	if p.hasList {
+		content = io.TeeReader(content, sum)
+	}
 	err = store.CutPieces(content, func(piece signed.Piece) error {
 		pieces = append(pieces, piece)
 		p.places[piece] = place{name: entry.Name, offset: offset}
@@ -91,6 +100,7 @@ func (p *packer) cut(entry *tar.Header) ([]byte, error) {
 	if err == nil && offset != entry.Size {
 		err = errChangedWhilePacking
 	}
+	p.large[entry.Name] = list.Large{SHA256: fmt.Sprintf("%x", sum.Sum(nil)), Size: entry.Size}
 	return pieces.Encode(), err
 }
 

@@ -117,7 +117,7 @@ func TestFileThatChangesAfterPackingIsNotRead(t *testing.T) {
 func TestFileThatGrowsWhilePackingIsRefused(t *testing.T) {
 	folder := bundletest.Folder(t, withApply("video", video))
 	grow := func(int64) { check(t, os.Truncate(filepath.Join(folder, "video"), int64(len(video))+1)) }
-	_, err := pack.FolderWithProgress(t.Context(), folder, pack.Filter{}, grow)
+	_, err := pack.ForOperator(t.Context(), folder, pack.Filter{}, pack.Operator{Progress: grow})
 	if _, refused := errors.AsType[pack.Obstacles](err); !refused {
 		t.Errorf("got %v", err)
 	}
@@ -132,7 +132,7 @@ func TestFileThatChangesBeforeItsTurnIsRefused(t *testing.T) {
 		changeBoth := func(int64) {
 			check(t, errors.Join(change(filepath.Join(folder, "large")), change(filepath.Join(folder, "small"))))
 		}
-		_, err := pack.FolderWithProgress(t.Context(), folder, pack.Filter{}, changeBoth)
+		_, err := pack.ForOperator(t.Context(), folder, pack.Filter{}, pack.Operator{Progress: changeBoth})
 		refused, _ := errors.AsType[pack.Obstacles](err)
 		equal(t, len(refused), 2)
 	}
@@ -141,7 +141,7 @@ func TestFileThatChangesBeforeItsTurnIsRefused(t *testing.T) {
 func TestPackingCanBeInterrupted(t *testing.T) {
 	ctx, interrupt := context.WithCancel(t.Context())
 	folder := bundletest.Folder(t, withApply("video", video))
-	_, err := pack.FolderWithProgress(ctx, folder, pack.Filter{}, func(int64) { interrupt() })
+	_, err := pack.ForOperator(ctx, folder, pack.Filter{}, pack.Operator{Progress: func(int64) { interrupt() }})
 	equal(t, errors.Is(err, context.Canceled), true)
 }
 

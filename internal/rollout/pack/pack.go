@@ -8,6 +8,7 @@ import (
 	"cmp"
 	"compress/gzip"
 	"context"
+	"encoding/json"
 	"errors"
 	"fmt"
 	"io"
@@ -19,6 +20,8 @@ import (
 	"slices"
 	"strings"
 
+	"pace-node/internal/config"
+	"pace-node/internal/files/list"
 	"pace-node/internal/fleet"
 	"pace-node/internal/signed"
 )
@@ -31,6 +34,7 @@ type Packed struct {
 	Forced  []string     // paths that git ignores, but that Filter.Include has packed anyway
 	Absent  []string     // tracked files that are missing unnoticed by git status, as in a sparse checkout
 	Notes   []string     // messages about things that the operator may not expect
+	List    *list.List   // the files that the bundle places; nil if pace.yaml has no list
 
 	// NoInterpreter lists the Unix scripts without a #! line. Folder packs them anyway, so the caller must refuse.
 	NoInterpreter Obstacles
@@ -47,14 +51,22 @@ func (o Obstacles) Error() string { return strings.Join(o, "\n") }
 // Folder packs a folder, without .git and without what git ignores. The filter can exclude or include further paths.
 // The error is Obstacles if files of the folder are the cause.
 func Folder(folder string, filter Filter) (*Packed, error) {
-	return FolderWithProgress(context.Background(), folder, filter, nil)
+	return ForOperator(context.Background(), folder, filter, Operator{})
 }
 
-// FolderWithProgress is Folder for a caller that a person waits for. Large files can take minutes, so it ends with ctx,
-// and often calls progress with their bytes that are left.
-func FolderWithProgress(ctx context.Context, folder string, filter Filter, progress func(left int64)) (*Packed, error) {
+// Operator connects packing to a person and a fleet. Each function may be nil.
+type Operator struct {
+	// Progress is called often, with the bytes of large files that are left.
+	Progress func(left int64)
+	// FindID returns the id of a machine that an entry's "only" names. Without it, the name must be an id.
+	FindID func(name string) (string, error)
+}
+
+// ForOperator is Folder for a caller that a person waits for. Large files can take minutes, so it ends with ctx.
+func ForOperator(ctx context.Context, folder string, filter Filter, operator Operator) (*Packed, error) {
 	p := newPacker(ctx, folder, filter)
-	p.progress = progress
+	p.progress = operator.Progress
+	p.findID = operator.FindID
 	return p.pack()
 }
 
@@ -73,9 +85,15 @@ type packer struct {
 
 	ctx        context.Context
 	filter     Filter
-	knowsModes bool             // this system has Unix file modes
-	forRun     bool             // see ForRun
-	progress   func(left int64) // may be nil
+	knowsModes bool                              // this system has Unix file modes
+	forRun     bool                              // see ForRun
+	progress   func(left int64)                  // may be nil
+	findID     func(name string) (string, error) // may be nil
+
+	hasList   bool
+	listed    []config.FileEntry
+	templates map[string][]byte     // the content of each template, by name
+	large     map[string]list.Large // by name; only filled if there is a list
 
 	typed     string          // the folder as the operator named it, with forward slashes
 	matched   map[string]bool // the patterns of Exclude that have matched
@@ -83,7 +101,7 @@ type packer struct {
 	root      *os.Root        // reads files, and follows no link out of the folder
 	git       checkout
 	entries   []*tar.Header
-	scripts   signed.Scripts // the systems for which the folder has an apply script
+	scripts   signed.Scripts // the systems for which the folder has an apply script, or listed files
 	obstacles Obstacles
 	uncut     int64 // the bytes of large files that are not read yet
 	unpacked  int64 // the bytes of content in the archive so far
@@ -93,6 +111,7 @@ func newPacker(ctx context.Context, folder string, filter Filter) *packer {
 	return &packer{
 		Packed: Packed{folder: folder, places: map[signed.Piece]place{}},
 		ctx:    ctx, filter: filter, knowsModes: runtime.GOOS != "windows",
+		templates: map[string][]byte{}, large: map[string]list.Large{},
 	}
 }
 
@@ -105,6 +124,7 @@ func (p *packer) pack() (*Packed, error) {
 	if err := fs.WalkDir(os.DirFS(p.folder), ".", p.visit); err != nil {
 		return nil, fmt.Errorf("cannot pack %s: %w", p.folder, err)
 	}
+	p.readList()
 	if err := p.checkWhole(); err != nil {
 		return nil, err
 	}
@@ -228,6 +248,9 @@ func (p *packer) validEntry(name string, found fs.DirEntry) (*tar.Header, error)
 	}
 	if err := signed.CheckEntry(entry); err != nil {
 		return nil, err
+	}
+	if strings.EqualFold(name, signed.FileList) {
+		return nil, errors.New("pacectl writes this file itself; delete it")
 	}
 	if p.git.unmerged[name] {
 		return nil, errors.New("it has a merge conflict; resolve that, and add the file to git")
@@ -412,8 +435,8 @@ func (p *packer) checkWhole() error {
 	switch {
 	case !hasApply && p.forRun:
 		p.scripts.Unix = true // The folder may be for any system, so shell scripts must have Unix line endings.
-	case !hasApply:
-		reason := "the folder needs this script, or for Windows apply.ps1 or apply.cmd"
+	case !hasApply && !p.hasList:
+		reason := "the folder needs a list of files in pace.yaml, or this script, or for Windows apply.ps1 or apply.cmd"
 		if slices.Contains(p.Ignored, "apply") {
 			reason = "this script is needed, but it is ignored"
 		}
@@ -471,13 +494,10 @@ func largestPart(entries []*tar.Header) (largest string) {
 	return largest
 }
 
-// writeArchive compresses each entry by itself. A file that has not changed then gives the same bytes in the next
-// archive, and machines need not download them again. Any gzip program reads the result as one stream.
+// writeArchive reads the files, and puts the list of files before them.
 func (p *packer) writeArchive() error {
 	var archive bytes.Buffer
 	zipped := gzip.NewWriter(&archive)
-	files := tar.NewWriter(zipped)
-
 	for _, entry := range p.entries {
 		content, err := p.read(entry)
 		if p.ctx.Err() != nil {
@@ -489,24 +509,46 @@ func (p *packer) writeArchive() error {
 		}
 
 		header := *entry
-		header.Size = int64(len(content))
 		if p.isLarge(entry) {
 			header.Typeflag = signed.TypeLarge
 		}
-		p.unpacked += header.Size
-		if err := files.WriteHeader(&header); err != nil {
+		if err := p.writeEntry(zipped, &archive, header, content); err != nil {
 			return err
 		}
-		_, err = files.Write(content)
-		if err := errors.Join(err, files.Flush(), zipped.Close()); err != nil {
-			return err
-		}
-		zipped.Reset(&archive)
+	}
+	zipped.Reset(&archive)
+	if err := errors.Join(tar.NewWriter(zipped).Close(), zipped.Close()); err != nil {
+		return err
+	}
+	p.Archive = archive.Bytes()
+	if !p.hasList {
+		return nil
 	}
 
-	err := errors.Join(files.Close(), zipped.Close())
-	p.Archive = archive.Bytes()
+	p.List = new(p.expandList())
+	encoded, err := json.Marshal(p.List)
+	if err != nil {
+		return err
+	}
+	var first bytes.Buffer
+	err = p.writeEntry(zipped, &first, tar.Header{Typeflag: tar.TypeReg, Name: signed.FileList, Mode: 0o644}, encoded)
+	p.Archive = append(first.Bytes(), p.Archive...)
 	return err
+}
+
+// writeEntry compresses one entry by itself. A file that has not changed then gives the same bytes in the next archive,
+// and machines need not download them again. Any gzip program reads the result as one stream.
+func (p *packer) writeEntry(zipped *gzip.Writer, archive io.Writer, header tar.Header, content []byte) error {
+	header.Size = int64(len(content))
+	p.unpacked += header.Size
+
+	zipped.Reset(archive)
+	files := tar.NewWriter(zipped)
+	if err := files.WriteHeader(&header); err != nil {
+		return err
+	}
+	_, err := files.Write(content)
+	return errors.Join(err, files.Flush(), zipped.Close())
 }
 
 // read returns what the archive holds for an entry: its content, or the list of its pieces. See inspect for its errors.
@@ -533,6 +575,9 @@ func (p *packer) read(entry *tar.Header) ([]byte, error) {
 		return nil, errChangedWhilePacking
 	}
 	content = content[:size]
+	if p.hasList && strings.HasSuffix(entry.Name, list.TemplateSuffix) {
+		p.templates[entry.Name] = content
+	}
 	return content, p.inspect(entry, content)
 }
 

@@ -27,7 +27,7 @@ const (
 var (
 	// windowsFile matches the files that only Windows reads, so they may have its line endings.
 	windowsFile = regexp.MustCompile(`(?i)\.(ps1|psm1|psd1|cmd|bat|reg|vbs|inf)$`)
-	batchScript = regexp.MustCompile(`(?i)^(apply|check|undo)\.cmd$`)
+	batchScript = regexp.MustCompile(`(?i)^(before-files|apply|check|undo)\.cmd$`)
 	// scriptLookalike matches the names that people give to check and undo by mistake.
 	scriptLookalike = regexp.MustCompile(`(?i)^(check|undo)(\.sh|\.bash|\.py|\.bat)?$`)
 
@@ -107,10 +107,7 @@ func (p *packer) reviewEntries() {
 
 	p.checkVaultPasswords()
 
-	byName := map[string]*tar.Header{".": {Typeflag: tar.TypeDir, Name: "."}}
-	for _, entry := range p.entries {
-		byName[entry.Name] = entry
-	}
+	byName := p.entriesByName()
 	for _, entry := range p.entries {
 		target := resolve(byName, entry.Name)
 		looksLikeScript := entry.Typeflag == tar.TypeReg && scriptLookalike.MatchString(entry.Name)
@@ -139,6 +136,14 @@ func (p *packer) reviewScript(name string, target *tar.Header) {
 
 // mentioned reports whether one of the bundle's scripts, such as apply, contains a file's name.
 func (p *packer) mentioned(name string) bool { return bytes.Contains(p.scriptText, []byte(name)) }
+
+func (p *packer) entriesByName() map[string]*tar.Header {
+	byName := map[string]*tar.Header{".": {Typeflag: tar.TypeDir, Name: "."}}
+	for _, entry := range p.entries {
+		byName[entry.Name] = entry
+	}
+	return byName
+}
 
 // resolve follows the links in a path, and returns the entry that it leads to, or nil.
 func resolve(byName map[string]*tar.Header, name string) *tar.Header {

@@ -1,0 +1,186 @@
+package config
+
+// This file reads the key "files" of a bundle's pace.yaml. Package pack gives the entries their meaning.
+
+import (
+	"encoding/json"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+
+	"go.yaml.in/yaml/v3"
+
+	"pace-node/internal/lazy"
+)
+
+// filesKey is the one key of pace.yaml that is no flag of push.
+const filesKey = "files"
+
+// FileEntry is an entry of the list, as it was written.
+type FileEntry struct {
+	Line int
+
+	From, To, Link    string
+	Owner, Mode, Then string
+	Absent, Keep      bool
+	Only              []string
+	Values            json.RawMessage // an object, or nil
+}
+
+// ReadFileEntries returns the list of files in a pace.yaml, and whether it has such a list. The list may be empty.
+func ReadFileEntries(data []byte) (entries []FileEntry, found bool, err error) {
+	pairs, err := readMapping(data)
+	if err != nil {
+		return nil, false, err
+	}
+
+	for pair := range slices.Chunk(pairs, 2) {
+		key, items := pair[0], pair[1]
+		if key.Value != filesKey {
+			continue
+		}
+		if found {
+			return nil, true, fmt.Errorf("line %d: %s is given twice", key.Line, filesKey)
+		}
+		found = true
+		if items.Kind != yaml.SequenceNode && items.Tag != "!!null" {
+			return nil, true, fmt.Errorf("line %d: %s must be a list, such as: - {from: motd, to: /etc/motd}",
+				key.Line, filesKey)
+		}
+
+		for _, item := range items.Content {
+			entry, err := readFileEntry(item)
+			if err != nil {
+				return nil, true, err
+			}
+			entries = append(entries, entry)
+		}
+	}
+	return entries, found, nil
+}
+
+func readFileEntry(item *yaml.Node) (FileEntry, error) {
+	entry := FileEntry{Line: item.Line}
+	if item.Kind != yaml.MappingNode {
+		return entry, fmt.Errorf("line %d: expected an entry, such as: {from: motd, to: /etc/motd}", item.Line)
+	}
+	texts := map[string]*string{
+		"from": &entry.From, "to": &entry.To, "link": &entry.Link,
+		"owner": &entry.Owner, "mode": &entry.Mode, "then": &entry.Then,
+	}
+	switches := map[string]*bool{"absent": &entry.Absent, "keep": &entry.Keep}
+
+	var seen []string
+	for pair := range slices.Chunk(item.Content, 2) {
+		key, value := pair[0].Value, withoutAlias(pair[1])
+		var err error
+		switch {
+		case slices.Contains(seen, key):
+			err = errors.New("it is given twice")
+		case texts[key] != nil:
+			*texts[key], err = value.Value, checkPlain(value)
+		case switches[key] != nil:
+			if value.Tag == "!!null" || value.Decode(switches[key]) != nil {
+				err = errors.New("expected true or false")
+			}
+		case key == "only":
+			entry.Only, err = readWords(value)
+		case key == "values":
+			entry.Values, err = readValues(value)
+		default:
+			err = errors.New("an entry has from, to, link, absent, only, values, owner, mode, keep and then")
+		}
+		if err != nil {
+			return entry, fmt.Errorf("line %d: invalid %s: %w", pair[0].Line, quote(key), err)
+		}
+		seen = append(seen, key)
+	}
+	return entry, nil
+}
+
+func withoutAlias(node *yaml.Node) *yaml.Node {
+	if node.Kind == yaml.AliasNode {
+		return node.Alias
+	}
+	return node
+}
+
+// readWords accepts "role=web env=prod", and a list of such texts. An empty selector is an error, because it would
+// select all machines.
+func readWords(node *yaml.Node) (words []string, err error) {
+	items := []*yaml.Node{node}
+	if node.Kind == yaml.SequenceNode {
+		items = node.Content
+	}
+	for _, item := range items {
+		if err := checkPlain(item); err != nil {
+			return nil, err
+		}
+		words = append(words, strings.Fields(item.Value)...)
+	}
+
+	if len(words) == 0 {
+		return nil, errors.New("it is empty; for all machines, leave it out")
+	}
+	if slices.ContainsFunc(words, func(word string) bool { return strings.Contains(word, ",") }) {
+		return nil, errors.New("separate its words with spaces, or write a list: [role=web, role=db]")
+	}
+	return words, nil
+}
+
+func readValues(node *yaml.Node) (json.RawMessage, error) {
+	if node.Kind != yaml.MappingNode {
+		return nil, errors.New("expected names with values, such as: {port: 8080}")
+	}
+	room := maxValues
+	values, err := plainValue(node, &room)
+	if err != nil {
+		return nil, err
+	}
+	return json.Marshal(values)
+}
+
+// maxValues limits the values of one entry. Aliases could otherwise multiply them without end.
+const maxValues = 10_000
+
+var decimalNumber = lazy.Regexp(`^(0|-?[1-9][0-9]*)(\.[0-9]+)?$`)
+
+// plainValue converts YAML so that a template prints each value as it was written. YAML itself would turn the mode 0640
+// into 416, and the version 1.10 into 1.1.
+func plainValue(node *yaml.Node, room *int) (_ any, err error) {
+	if *room--; *room < 0 {
+		return nil, fmt.Errorf("it has more than %d values", maxValues)
+	}
+
+	switch node = withoutAlias(node); node.Kind {
+	case yaml.SequenceNode:
+		items := make([]any, len(node.Content))
+		for i, item := range node.Content {
+			if items[i], err = plainValue(item, room); err != nil {
+				return nil, err
+			}
+		}
+		return items, nil
+	case yaml.MappingNode:
+		fields := map[string]any{}
+		for pair := range slices.Chunk(node.Content, 2) {
+			key := pair[0].Value
+			if _, isRepeat := fields[key]; isRepeat || key == "<<" {
+				return nil, fmt.Errorf("%s is given twice, or is a merge key", quote(key))
+			}
+			if fields[key], err = plainValue(pair[1], room); err != nil {
+				return nil, err
+			}
+		}
+		return fields, nil
+	}
+
+	switch isNumber := node.Tag == "!!int" || node.Tag == "!!float"; {
+	case node.Tag == "!!bool":
+		return strings.EqualFold(node.Value, "true"), nil
+	case isNumber && decimalNumber().MatchString(node.Value):
+		return json.Number(node.Value), nil
+	}
+	return node.Value, checkPlain(node)
+}

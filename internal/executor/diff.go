@@ -1,0 +1,144 @@
+package executor
+
+// This file answers "pacectl diff". That is a signed command whose folder is the archive of a push. The machine renders
+// the list in a workspace and compares it with its own files. It runs no script, and records no labels or secrets.
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"runtime"
+
+	"pace-node/internal/files"
+	"pace-node/internal/process"
+	"pace-node/internal/signed"
+)
+
+// Diff is what a push would change on one machine. It is the output of the command, in JSON.
+type Diff struct {
+	Changes  []files.Change `json:"changes"`
+	More     int            `json:"more,omitempty"`     // how many changes are left out, because the answer is full
+	Commands []string       `json:"commands,omitempty"` // the list's commands that would run
+
+	Scripts     []string `json:"scripts,omitempty"`      // the scripts that differ from those of the machine's bundle
+	RunsScripts bool     `json:"runs_scripts,omitempty"` // the push would run before-files or apply
+
+	// Current means that the machine has this bundle already. Changes is then its drift, which a push does not repair.
+	Current bool `json:"current,omitempty"`
+}
+
+// Differs reports whether the machine is not as the push would leave it.
+func (d Diff) Differs() bool {
+	return len(d.Changes)+d.More+len(d.Commands)+len(d.Scripts) > 0 || d.RunsScripts
+}
+
+func (a *applier) executeDiff(ctx context.Context, cmd signed.Command, w *workspace) CommandResult {
+	ctx, cancel := context.WithTimeout(ctx, cmd.Timeout)
+	defer cancel()
+
+	diff, err := a.compare(ctx, cmd, w)
+	if err != nil {
+		return CommandResult{State: CommandFailed, Reason: errorLine(err.Error())}
+	}
+	return CommandResult{State: CommandSucceeded, ExitCode: new(0), Output: diff.encode()}
+}
+
+func (a *applier) compare(ctx context.Context, cmd signed.Command, w *workspace) (Diff, error) {
+	s, _, err := a.current()
+	switch {
+	case err != nil:
+		return Diff{}, err
+	case s.Status.Phase.Running():
+		return Diff{}, errors.New("it is applying a bundle; try again afterwards")
+	case w.refusedSecret != nil: // An attempt would not start either.
+		return Diff{}, w.refusedSecret
+	}
+
+	folder, err := w.unpackFolder(largeFilesArePlaced)
+	if err != nil {
+		return Diff{}, err
+	}
+	hasList := firstFile(folder, signed.FileList) != ""
+	hasApply := findScript(folder, signed.ApplyScript, runtime.GOOS) != ""
+	diff := Diff{Changes: []files.Change{}}
+	if !hasList && !hasApply { // The push would skip this machine.
+		return diff, nil
+	}
+
+	var target files.Target
+	if hasList {
+		if target, err = renderFiles(w.dir, w.request, w.labels); err != nil {
+			return Diff{}, err
+		}
+	}
+	placer, err := a.openFiles(&s)
+	if err != nil {
+		return Diff{}, err
+	}
+	secrets := a.home.HeldSecrets()
+	mask := func(text []byte) []byte { return process.MaskFrom([]byte(process.Redact(string(text))), 0, secrets) }
+	changes, commands, err := placer.Compare(ctx, target, mask)
+	if err != nil {
+		return Diff{}, err
+	}
+	diff.Changes = append(diff.Changes, changes...)
+	diff.Commands = commands
+
+	var current unpacked
+	if s.LastGood != nil && s.LastGood.Fleet == cmd.Fleet {
+		current = *s.LastGood
+	}
+	diff.Current = current.SHA256 == cmd.Folder.SHA256 && s.hasOnlyLastGood()
+	if diff.Current {
+		return diff, nil
+	}
+	for _, name := range signed.ScriptNames {
+		// A script that is a large file was not sent, so it counts as different.
+		if fileDigest(findScript(folder, name, runtime.GOOS)) != current.ScriptDigests[name] {
+			diff.Scripts = append(diff.Scripts, name)
+		}
+	}
+	diff.RunsScripts = hasApply || findScript(folder, signed.BeforeFilesScript, runtime.GOOS) != ""
+	return diff, nil
+}
+
+// encode returns JSON that fits into the output of a command. It drops the lines of changes first, and then changes.
+func (d Diff) encode() []byte {
+	const maxLines = 16 << 10 // bytes for one file, so that one new file does not hide the lines of all others
+	size := func(value any) int {
+		encoded, _ := json.Marshal(value)
+		return len(encoded) + 1
+	}
+
+	all := d.Changes
+	d.Changes = []files.Change{}
+	for i, command := range d.Commands {
+		d.Commands[i] = head(command, maxError)
+	}
+	d.Commands = d.Commands[:min(len(d.Commands), 32)]
+	room := MaxCommandOutput - size(d) - size(`"more":1000000`)
+
+	var lines []string
+	for _, change := range all {
+		lines = append(lines, change.Lines)
+		if change.Lines != "" {
+			change.Lines = ""
+			change.Notes = append(change.Notes, "long, not shown")
+		}
+		if room -= size(change); room < 0 {
+			break
+		}
+		d.Changes = append(d.Changes, change)
+	}
+	d.More = len(all) - len(d.Changes)
+
+	for i := range d.Changes {
+		if needed := size(lines[i]); lines[i] != "" && needed <= min(room, maxLines) {
+			room -= needed
+			d.Changes[i].Lines = lines[i]
+			d.Changes[i].Notes = all[i].Notes
+		}
+	}
+	encoded, _ := json.Marshal(d)
+	return encoded
+}

@@ -1,0 +1,298 @@
+package executor
+
+// This file connects package files to an attempt.
+//
+// The phase Applying runs before-files, places the listed files, runs the commands that are due, and runs apply.
+// A revert puts the files back and runs their commands, before undo and the previous bundle's scripts.
+// The templates were rendered when the attempt started, so a missing value fails before anything has changed.
+
+import (
+	"cmp"
+	"context"
+	"crypto/sha256"
+	"errors"
+	"fmt"
+	"os"
+	"path/filepath"
+	"runtime"
+	"strings"
+	"time"
+
+	"pace-node/internal/files"
+	"pace-node/internal/files/disk"
+	"pace-node/internal/files/ledger"
+	"pace-node/internal/files/list"
+	"pace-node/internal/signed"
+)
+
+// thenDir, in Home.Dir, holds the running command of a list as a script.
+const thenDir = "then"
+
+// openFiles reads which files this machine has placed.
+func (a *applier) openFiles(s *state) (*files.Placer, error) {
+	tree := disk.Tree{Root: a.FilesRoot, Allows: a.checkDestination, Failpoint: a.Failpoint}
+	var lastGood int64
+	if s.LastGood != nil {
+		lastGood = s.LastGood.Attempt
+	}
+	return files.Machine{Dir: a.home.Dir, Tree: tree, Flush: a.flush}.Open(lastGood)
+}
+
+// checkDestination refuses pace-node's own files, also where no installer would put them.
+func (a *applier) checkDestination(path string) error {
+	own := []string{a.program, a.home.Dir, a.home.KeysFile}
+	if !a.home.RootUnit {
+		own = append(own, filepath.Dir(a.home.Dir)) // the node's state directory
+	}
+	for _, ownPath := range own {
+		if path == ownPath || strings.HasPrefix(path, ownPath+string(filepath.Separator)) {
+			return list.ErrOurs
+		}
+	}
+	return list.CheckNotOurs(path)
+}
+
+// renderFiles renders the list of the bundle in dir, which is the folder of an attempt or a workspace.
+// labels must be those that this package has verified, and the folder's secrets too.
+func renderFiles(dir string, request Request, labels map[string]string) (files.Target, error) {
+	machine := list.Machine{
+		ID: request.Machine, Name: plainWord(request.Name), Labels: labels, OS: runtime.GOOS, Arch: runtime.GOARCH,
+	}
+	secrets := filepath.Join(dir, provisionedDir, secretsDir)
+	return files.Render(dir, machine, func(name string) ([]byte, bool) { return readSecret(secrets, name) })
+}
+
+// targetOf returns the files of a bundle, as its attempt has rendered them.
+func (a *applier) targetOf(b *unpacked) (files.Target, error) {
+	if !b.Files {
+		return files.Target{}, nil
+	}
+	return files.Load(a.path(b.Attempt, ""))
+}
+
+func (b *unpacked) origin() ledger.Origin {
+	return ledger.Origin{Attempt: b.Attempt, Signer: b.Signer, Only: b.Only}
+}
+
+// applyFiles does all of the phase Applying that comes before apply. began is when the phase began.
+func (a *applier) applyFiles(s *state, began time.Time) error {
+	b := s.Trying
+	// A script may have restarted this process, and has survived that. Do not repeat the steps before that script.
+	pending := a.slot().Pending()
+	if pending != "" && pending == a.scriptPath(b, signed.ApplyScript) {
+		return nil
+	}
+	if !a.isCommandScript(pending) {
+		output, err := a.runAndFlush(b, signed.BeforeFilesScript, b.Attempt, began)
+		s.Status.appendOutput(output)
+		if err != nil {
+			return err
+		}
+	}
+
+	placer, err := a.openFiles(s)
+	if err != nil || (!b.Files && placer.IsEmpty()) {
+		return err
+	}
+	target, err := a.targetOf(b)
+	if err != nil {
+		return err
+	}
+	if _, err := a.mayRun(b); err != nil {
+		return fmt.Errorf("its files were not placed: %w", err)
+	}
+
+	timeout := a.timeoutOf(b)
+	ctx, cancel := context.WithDeadline(a.ctx, began.Add(timeout))
+	defer cancel()
+	output, err := a.recordFiles(s, StepFiles, func(out *recorder) error {
+		return placer.Place(ctx, target, b.origin(), out)
+	})
+	s.Status.appendOutput(output)
+	if errors.Is(err, context.DeadlineExceeded) {
+		return fmt.Errorf("placing its files timed out after %s", timeout)
+	}
+	if err != nil {
+		return err
+	}
+
+	for _, command := range placer.DueCommands(target, b.origin()) {
+		output, err := a.runDue(s, placer, command, b, began)
+		s.Status.appendOutput(output)
+		if err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// revertFiles gives the machine the files of the last good bundle, and runs their commands. It records a failure in the
+// status, and goes on as far as it can. It reports whether there were any files to think about.
+func (a *applier) revertFiles(s *state, hasPrevious bool) (hasFiles bool) {
+	status := &s.Status
+	placer, err := a.openFiles(s)
+	if err != nil {
+		status.failToRevert(err)
+		return true
+	}
+	if placer.IsEmpty() {
+		return false
+	}
+	if pending := a.slot().Pending(); pending != "" && !a.isCommandScript(pending) { // A later step has survived a restart.
+		return true
+	}
+
+	// If the previous bundle may not run here any more, its files may not be placed either.
+	scriptsOf := s.Trying
+	var target files.Target
+	if hasPrevious {
+		if _, refusal := a.mayRun(s.LastGood); refusal == nil {
+			scriptsOf = s.LastGood
+			target, err = a.targetOf(s.LastGood)
+		}
+	}
+
+	began := time.Now()
+	output, placeErr := a.recordFiles(s, StepPreviousFiles, func(out *recorder) error {
+		return placer.Revert(a.ctx, target, scriptsOf.origin(), out)
+	})
+	err = cmp.Or(err, placeErr)
+	for _, command := range placer.DueCommands(target, scriptsOf.origin()) {
+		printed, commandErr := a.runDue(s, placer, command, scriptsOf, began)
+		output += printed
+		err = cmp.Or(err, commandErr)
+	}
+	if a.ctx.Err() != nil {
+		return true
+	}
+
+	if output != "" {
+		status.addOutput("reverting the files", output)
+	}
+	if err != nil {
+		status.failToRevert(err)
+		return true
+	}
+	status.Unreverted = namePaths(placer.EndRevert(target))
+	return true
+}
+
+// recordFiles calls place with the attempt's log, and returns the end of what it has printed.
+func (a *applier) recordFiles(s *state, step Step, place func(out *recorder) error) (string, error) {
+	out := newRecorder(a.logOf(s.Status.Attempt).open(step, false), nil)
+	defer out.section.close()
+	err := place(out)
+	out.Flush()
+	return string(out.end.data), err
+}
+
+// runDue runs a command of a list with the variables of b. It fails only if the command must succeed.
+func (a *applier) runDue(
+	s *state, placer *files.Placer, command ledger.DueCommand, b *unpacked, began time.Time,
+) (string, error) {
+	output, err := a.runCommand(s, command.Command, b, began)
+	if a.ctx.Err() != nil && err != nil {
+		return "", a.ctx.Err()
+	}
+	if flushErr := a.flush(); err == nil {
+		err = flushErr
+	}
+	if err != nil && command.Listed {
+		return output, err
+	}
+
+	placer.Ran(command)
+	if err != nil {
+		output += fmt.Sprintf("[%s; its entry is gone, so that is no failure]\n", err)
+	}
+	return output, nil
+}
+
+// runCommand runs a command as a script, so that it has the same limits, and may restart this process too.
+func (a *applier) runCommand(s *state, command ledger.Command, b *unpacked, began time.Time) (string, error) {
+	name := fmt.Sprintf("the command %q", shorten(command.Text, maxMessage))
+	out := newRecorder(a.logOf(s.Status.Attempt).open(StepThen, false), a.home.HeldSecrets())
+	defer out.section.close()
+	fmt.Fprintf(out, "$ %s\n", strings.TrimSpace(command.Text))
+
+	// The bundle that has named the command may be gone. Verify its signer and selector as if it were still here.
+	author := *b
+	author.Signer, author.Only = command.Signer, command.Only
+	if s.LastGood != nil && s.LastGood.Attempt == command.Attempt { // Another key may have signed the same files since.
+		author.Signer, author.Only = s.LastGood.Signer, s.LastGood.Only
+	}
+	env, err := a.mayRun(&author)
+	var script string
+	if err == nil {
+		script, err = a.writeCommandScript(command.Text)
+	}
+	if err != nil {
+		err = fmt.Errorf("%s was not run: %w", name, err)
+		out.Flush()
+		out.section.finish(err)
+		return "", err
+	}
+
+	output, err := a.invoke(invocation{
+		name: name, script: script, env: env, out: out,
+		timeout: a.timeoutOf(b), spent: time.Since(began), rebootAttempt: s.Status.Attempt,
+	})
+	if a.slot().Pending() != script {
+		_ = os.RemoveAll(filepath.Join(a.home.Dir, thenDir)) // The next command replaces what stays.
+	}
+	return output, err
+}
+
+// writeCommandScript returns the path of a script that runs text. The path depends on the text, because that path
+// identifies a running script after a restart of this process.
+func (a *applier) writeCommandScript(text string) (string, error) {
+	folder := filepath.Join(a.home.Dir, thenDir, fmt.Sprintf("%.8x", sha256.Sum256([]byte(text))))
+	script := filepath.Join(folder, "then")
+	content := []byte("#!/bin/sh -e\n" + text + "\n")
+	if runtime.GOOS == "windows" {
+		script += ".ps1"
+		content = markAsUTF8([]byte(text + "\n"))
+	}
+	if a.slot().Pending() == script {
+		return script, nil
+	}
+
+	if err := errors.Join(os.RemoveAll(folder), os.MkdirAll(folder, 0o700)); err != nil {
+		return "", err
+	}
+	return script, os.WriteFile(script, content, 0o700)
+}
+
+func (a *applier) isCommandScript(path string) bool {
+	return strings.HasPrefix(path, filepath.Join(a.home.Dir, thenDir)+string(filepath.Separator))
+}
+
+// findDrift names the files that differ from what the last good attempt has placed, or returns "".
+func (a *applier) findDrift(s *state) string {
+	if !s.Status.HasFiles {
+		return ""
+	}
+	if _, err := a.mayRun(s.LastGood); err != nil { // The bundle is no longer for this machine.
+		return ""
+	}
+
+	target, err := a.targetOf(s.LastGood)
+	if err != nil {
+		return errorLine(err.Error())
+	}
+	placer, err := a.openFiles(s)
+	if err != nil {
+		return errorLine(err.Error())
+	}
+	return namePaths(placer.Drift(a.ctx, target))
+}
+
+// namePaths names the first few paths, and counts the others.
+func namePaths(paths []string) string {
+	const most = 3
+	text := shorten(strings.Join(paths[:min(len(paths), most)], ", "), maxError/2)
+	if len(paths) > most {
+		text += fmt.Sprintf(" and %d more", len(paths)-most)
+	}
+	return text
+}

@@ -1,0 +1,184 @@
+package pack
+
+// This file turns the key "files" of pace.yaml into the signed list. It expands each folder to its files, and checks
+// all that can be checked without a machine.
+
+import (
+	"archive/tar"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io/fs"
+	"path"
+	"slices"
+	"strings"
+
+	"pace-node/internal/config"
+	"pace-node/internal/files/list"
+	"pace-node/internal/selector"
+	"pace-node/internal/signed"
+)
+
+// OptionsFile is the optional file in a bundle's folder that holds the list of files, and flags of push.
+const OptionsFile = "pace.yaml"
+
+// readList reads the entries of OptionsFile, as people have written them. p.hasList says whether it has the key.
+func (p *packer) readList() {
+	if p.forRun {
+		return
+	}
+	data, err := p.root.ReadFile(OptionsFile)
+	if errors.Is(err, fs.ErrNotExist) {
+		return
+	}
+	if err == nil {
+		p.listed, p.hasList, err = config.ReadFileEntries(data)
+	}
+	if err != nil {
+		p.refuse(OptionsFile, err)
+		p.hasList = true // Do not also complain that there is no apply.
+	}
+
+	// These decide which systems the files must suit.
+	for _, entry := range p.listed {
+		p.scripts.Windows = p.scripts.Windows || list.IsWindowsPath(entry.To)
+		p.scripts.Unix = p.scripts.Unix || !list.IsWindowsPath(entry.To)
+	}
+}
+
+// expandList returns the list with one entry for each destination. Call it after all files were read.
+func (p *packer) expandList() list.List {
+	byName := p.entriesByName()
+	expanded := list.List{Entries: []list.Entry{}}
+	for _, written := range p.listed {
+		entries, err := p.expandEntry(written, byName)
+		if err != nil {
+			p.refuse(fmt.Sprint(OptionsFile, " line ", written.Line), err)
+		}
+		expanded.Entries = append(expanded.Entries, entries...)
+	}
+	return expanded
+}
+
+func (p *packer) expandEntry(written config.FileEntry, byName map[string]*tar.Header) ([]list.Entry, error) {
+	only, err := p.resolveOnly(written.Only)
+	if err != nil {
+		return nil, fmt.Errorf("invalid only: %w", err)
+	}
+	base := list.Entry{
+		To: written.To, From: written.From, Link: written.Link, Absent: written.Absent,
+		Only: only, Owner: written.Owner, Mode: written.Mode, Keep: written.Keep, Then: written.Then,
+	}
+	endsWithSlash := strings.HasSuffix(written.To, "/") || strings.HasSuffix(written.To, `\`)
+	if written.From == "" {
+		if base.To, err = list.CleanPath(written.To); err != nil {
+			return nil, err
+		}
+		if endsWithSlash && written.Absent {
+			return nil, errors.New("absent removes one file, and no folder")
+		}
+		return []list.Entry{base}, base.Check()
+	}
+
+	from := path.Clean(strings.ReplaceAll(written.From, `\`, "/"))
+	if !signed.ValidPath(from) {
+		return nil, errors.New("from must name a file or a subfolder in the bundle's folder")
+	}
+	source := resolve(byName, from)
+	if source == nil {
+		return nil, fmt.Errorf("%s is not in the bundle; is it missing, excluded, or ignored by git?", written.From)
+	}
+
+	// Each name is a file of the bundle, and each destination is where it goes.
+	var names, destinations []string
+	if source.Typeflag == tar.TypeDir {
+		for _, entry := range p.entries {
+			if inside, isInside := strings.CutPrefix(entry.Name, source.Name+"/"); isInside && entry.Typeflag != tar.TypeDir {
+				names = append(names, entry.Name)
+				destinations = append(destinations, written.To+"/"+strings.TrimSuffix(inside, list.TemplateSuffix))
+			}
+		}
+	} else if endsWithSlash {
+		names = []string{from}
+		destinations = []string{written.To + strings.TrimSuffix(path.Base(from), list.TemplateSuffix)}
+	} else {
+		names, destinations = []string{from}, []string{written.To}
+	}
+
+	var entries []list.Entry
+	for i, name := range names {
+		entry := base
+		if entry.To, err = list.CleanPath(destinations[i]); err != nil {
+			return nil, err
+		}
+		if at := slices.Index(destinations[:i], destinations[i]); at >= 0 {
+			return nil, fmt.Errorf("%s and %s both go to %s", names[at], name, entry.To)
+		}
+		if err := p.describeSource(&entry, name, written.Values, byName); err != nil {
+			return nil, err
+		}
+		entries = append(entries, entry)
+	}
+
+	hasTemplate := slices.ContainsFunc(entries, func(entry list.Entry) bool { return entry.Template })
+	if written.Values != nil && !hasTemplate {
+		p.note("%s line %d has values, but no template; a template's name ends in %s",
+			OptionsFile, written.Line, list.TemplateSuffix)
+	}
+	return entries, nil
+}
+
+// describeSource completes an entry for the bundle's file name, and checks both.
+func (p *packer) describeSource(
+	entry *list.Entry, name string, values json.RawMessage, byName map[string]*tar.Header,
+) error {
+	file := resolve(byName, name)
+	if file == nil || file.Typeflag != tar.TypeReg {
+		return fmt.Errorf("%s does not link to a file of the bundle; to place a link, use an entry with link", name)
+	}
+	entry.From = file.Name
+	entry.Executable = file.Mode&0o100 != 0
+	entry.Large = p.large[file.Name]
+	entry.Template = strings.HasSuffix(name, list.TemplateSuffix)
+	if err := entry.Check(); err != nil {
+		return fmt.Errorf("cannot place %s: %w", entry.To, err)
+	}
+	if !entry.Template {
+		return nil
+	}
+
+	entry.Values = values
+	text, isRead := p.templates[file.Name]
+	if !isRead {
+		return fmt.Errorf("%s must be a readable file whose own name ends in %s", file.Name, list.TemplateSuffix)
+	}
+	return entry.CheckTemplate(text)
+}
+
+// resolveOnly returns a selector that a machine can evaluate with its id and its signed labels.
+func (p *packer) resolveOnly(words []string) (only []string, err error) {
+	hasLabel := false
+	for _, word := range words {
+		switch selector.KindOf(word) {
+		case selector.Label:
+			hasLabel = true
+			only = append(only, word)
+		case selector.Name:
+			id := word
+			if p.findID != nil {
+				if id, err = p.findID(word); err != nil {
+					return nil, err
+				}
+			}
+			only = append(only, id)
+		case selector.All:
+		default:
+			return nil, fmt.Errorf("%s is a state or a fact, which a machine could lie about; use a label", word)
+		}
+	}
+
+	if slices.Contains(words, selector.AllWord) && !hasLabel {
+		return nil, nil
+	}
+	return only, nil
+}
