@@ -55,7 +55,7 @@ func (f *fleet) pushExample() {
 	f.second.Trust(key)
 	f.first.Copy(key, "/root/ops")
 	f.first.Run("mkdir /root/site")
-	for _, name := range []string{"apply", "undo", "journald.conf"} {
+	for _, name := range []string{"pace.yaml", "journald.conf"} {
 		f.first.Copy(kit.Root+"docs/examples/config-file/"+name, "/root/site/"+name)
 	}
 
