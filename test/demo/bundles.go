@@ -12,11 +12,9 @@ import (
 	"pace-node/internal/schedule/queue"
 )
 
-// The bundle's scripts, given the demo's folder.
+// The parts of the bundle, given their paths in the demo's folder.
 const (
-	applyScript = `#!/bin/sh -e
-cp page %s/machines/$PACE_NAME/page
-`
+	listEntry   = "  - {from: page, to: %q, only: %s}\n"
 	checkScript = `#!/bin/sh -e
 cd %s
 ./greeter get "$(cat machines/$PACE_NAME/address)"
@@ -60,10 +58,14 @@ func (d *demo) startServices() {
 
 func (d *demo) push() {
 	d.startServices()
-	d.write("site/apply", fmt.Sprintf(applyScript, host.ShellQuote(d.dir)), 0o755)
+	list := "files: # These machines share one disk, so each has its own path.\n"
+	for _, name := range names {
+		list += fmt.Sprintf(listEntry, d.path("machines/"+name+"/page"), name)
+	}
+	d.write("site/pace.yaml", list, 0o644)
 	d.write("site/check", fmt.Sprintf(checkScript, host.ShellQuote(d.dir)), 0o755)
-	prompt("alder", "cat site/apply site/check")
-	fmt.Print(d.read("site/apply"), d.read("site/check"))
+	prompt("alder", "cat site/pace.yaml site/check")
+	fmt.Print(d.read("site/pace.yaml"), d.read("site/check"))
 
 	d.pushPage(goodPage, 0)
 	for _, m := range query[api.FleetStatus](d, "alder", "status").Members {

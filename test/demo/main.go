@@ -50,7 +50,7 @@ func run(ctx context.Context, binary string, check bool) error {
 		{"The queue: the leader runs your helper, and gives each machine its own values", d.provision},
 		{"Bundles: the machines trust your SSH key, and dogwood gets it with an invite", d.trust},
 		{"Bundles: one signed push configures a web service on all four, and check tests it", d.push},
-		{"Bundles: apply exits with 0, but a typo breaks the service on the canary, which reverts", d.pushBroken},
+		{"Bundles: a typo breaks the service on the canary, which gets its last good file back", d.pushBroken},
 	}
 	for i, step := range steps {
 		fmt.Printf("\n== %d. %s\n", i+1, step.title)
