@@ -18,6 +18,7 @@ import (
 const exitStatuses = `0   success
 1   failure
 2   invalid usage
+3   diff has found differences
 4   the fleet refused
 5   no answer, or no leader
 65  a script's output was cut, or run has masked a secret in it

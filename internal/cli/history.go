@@ -370,8 +370,9 @@ func blameLeftovers(f *session.Fleet, archive string) string {
 		if push.Archive != archive {
 			between = cmp.Or(between, push.Number)
 		} else if between != 0 && push.Outcome != api.PushStopped {
-			return fmt.Sprintf("These are the files of #%d, so the likely cause is what #%d has left behind. "+
-				"Clean that up and retry, or push files that clean it up.", push.Number, between)
+			return fmt.Sprintf("These are the files of #%d, so the likely cause is what #%d has left behind "+
+				"with its scripts. Clean that up and retry, or push files that clean it up.",
+				push.Number, between)
 		}
 	}
 	return ""

@@ -16,37 +16,49 @@ import (
 )
 
 // starterFiles are the files that "pacectl new" writes.
-// Any fleet may get a Windows machine, so there are always scripts for all systems.
+// Any fleet may get a Windows machine, so the list has a path for each kind of system.
 // The texts are literals and not embedded files, because Go keeps their line endings LF in a checkout on Windows.
 var starterFiles = []struct {
 	name string
 	mode fs.FileMode
 	text string
 }{
+	{"pace.yaml", 0o644, `# One machine gets a push first. It must stay healthy for this long before the others follow.
+# For real services, choose a time in which a bad change would show, such as 5m.
+# For more options, run: pacectl push --help
+soak: 5s
+
+# The files that the machines get. If you delete an entry, they take its file back.
+# To see what a push would change, run: pacectl diff FOLDER
+files:
+  - {from: hello.tmpl, to: /etc/pace-hello}                   # Linux and macOS
+  - {from: hello.tmpl, to: 'C:\ProgramData\pace-hello.txt'}   # Windows
+
+  # - from: nginx/                # a file of this folder, or each file in a subfolder
+  #   to: /etc/nginx/conf.d/
+  #   only: role=web              # the machines with this label
+  #   values: {port: 8080}        # a file whose name ends in .tmpl can use {{ .Values.port }}
+  #   then: nginx -t && systemctl reload nginx    # runs after one of these files has changed
+`},
+	{"hello.tmpl", 0o644, "Hello from {{ .Name }}\n"},
+	{"before-files", 0o755, `#!/bin/sh -e
+# Optional. Runs as root before the files are placed, and must be safe to run again. Windows runs before-files.ps1.
+# Install the packages and create the accounts that your files need. For example:
+#
+# apt-get update -q
+# DEBIAN_FRONTEND=noninteractive apt-get install -qy -o Dpkg::Options::=--force-confold nginx
+`},
 	{"apply", 0o755, `#!/bin/sh -e
-# Runs as root on each Linux and macOS machine, in a copy of this folder. It must be safe to run again.
-# Replace these lines with your own: install packages, copy files from this folder, restart services.
-echo "Hello from $PACE_NAME" >/etc/pace-hello
-echo "wrote /etc/pace-hello"
+# Optional. Runs as root after the files are placed, and must be safe to run again. Windows runs apply.ps1.
+# Do here what a file cannot do. A revert does not take that back. For example:
+#
+# systemctl enable --now nginx
 `},
 	{"check", 0o755, `#!/bin/sh -e
-# Runs after apply, and then every five minutes. If it fails after apply, the push stops.
-# Replace this line with a test of what your apply does, such as: systemctl is-active nginx
-grep Hello /etc/pace-hello
-`},
-	{"apply.ps1", 0o644, `# Windows machines run this script in place of apply.
-# If you have no Windows machines, you can delete it and check.ps1.
-Set-Content "$env:ProgramFiles\pace-hello.txt" "Hello from $env:PACE_NAME"
-"wrote $env:ProgramFiles\pace-hello.txt"
-`},
-	{"check.ps1", 0o644, `# Windows machines run this script in place of check.
-Get-Content "$env:ProgramFiles\pace-hello.txt"
-`},
-	{"pace.yaml", 0o644, `# Options for pushing this folder. For all of them, run: pacectl push --help
-
-# One machine gets a push first. Its check must keep passing for this long before the others follow.
-# For real services, choose a time in which a bad change would show, such as 5m.
-soak: 5s
+# Optional. Runs after apply, and then every five minutes. Windows runs check.ps1.
+# Test that your service works. If this fails after a push, the machine reverts, and the push stops. For example:
+#
+# curl -fsS http://localhost:8080/ >/dev/null
 `},
 	{".gitattributes", 0o644, `# Linux cannot run a script with Windows line endings, so git must not add them.
 * text=auto eol=lf
@@ -57,9 +69,9 @@ func newCmd(s *session.Session) *cobra.Command {
 	return &cobra.Command{
 		Use:   "new FOLDER",
 		Short: "Create a folder that you can push",
-		Long: "Create a folder with a small apply script, a check script and pace.yaml. You can push it as it is.\n" +
-			"It writes a greeting to /etc/pace-hello on each machine. The folder must be new or empty.",
-		Example:     "  pacectl new site\n  pacectl push site",
+		Long: "Create a folder with a pace.yaml that lists one template, and scripts that do nothing yet.\n" +
+			"You can push it as it is. It puts a greeting into /etc/pace-hello. The folder must be new or empty.",
+		Example:     "  pacectl new site\n  pacectl diff site\n  pacectl push site",
 		Args:        takes(1, 1),
 		Annotations: thisMachineOrVia, // The folder belongs on the workstation, and not on a host.
 		RunE: func(_ *cobra.Command, args []string) error {
@@ -69,7 +81,7 @@ func newCmd(s *session.Session) *cobra.Command {
 			}
 
 			push := suggest.Command("pacectl push {folder}", folder)
-			result := fmt.Sprintf("Created %s. To run its script apply on your machines, run: %s", folder, push)
+			result := fmt.Sprintf("Created %s. To place its file on your machines, run: %s", folder, push)
 			return s.UI.Done(&api.Done{Text: result}, nil)
 		},
 	}

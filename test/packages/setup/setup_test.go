@@ -53,6 +53,7 @@ func TestFourCommands(t *testing.T) {
 	w.types("pacectl push site --soak=0", answers).Exits(0).Contains("Passphrase")
 	for _, h := range []*kit.Host{alder, birch, cedar} {
 		h.Run("cat /root/applied").Prints("role=")
+		h.Run("cat /etc/pace-hello").Contains("Hello from host")
 	}
 	birch.IsConfined()
 	alder.Run("test ! -e /etc/systemd/system/pace-node.service.d", "journalctl -u pace-node").Omits("Found the fleet")
