@@ -280,13 +280,16 @@ type MemberStatus struct {
 	Hold *HoldStatus `json:"hold,omitempty"`
 	// Unhealthy says why the bundle's check script fails. It is set even if Configuration shows another state.
 	Unhealthy string `json:"unhealthy,omitempty"`
+	// Drift names up to three files of the machine's bundle that somebody has changed there, and counts the others.
+	// It is only a warning, so Configuration may still be "up to date".
+	Drift string `json:"drift,omitempty"`
 	// LabelMismatch says how the labels that the machine's scripts see differ from the fleet's copy.
 	LabelMismatch *LabelMismatch `json:"label_mismatch,omitempty"`
 	// AppliedName is the $PACE_NAME that apply saw last. It is only set if the machine has been renamed since.
 	AppliedName string `json:"applied_name,omitempty"`
 	// RebootDeferred is set if the machine "needs reboot", and will reboot by itself once that disturbs nobody.
 	RebootDeferred bool `json:"reboot_deferred,omitempty"`
-	// Deferral is set if an "unhealthy" machine is also deferred. It is the reason that the machine gives.
+	// Deferral is set if an unhealthy or drifted machine is also deferred. It is the reason that the machine gives.
 	Deferral string `json:"deferral,omitempty"`
 	// BundleFailed is set if the bundle, and not the helper, is why the machine is failed or unhealthy.
 	BundleFailed bool `json:"bundle_failed,omitempty"`

@@ -95,14 +95,17 @@ func (q *MachineQuery) selects(m *MemberStatus, leader *Machine) bool {
 		return !q.OnlyNames() // A query without names and without filters selects all machines.
 	}
 
-	// m.Configuration is a single state, such as "unhealthy", although m may be deferred or held at the same time.
-	// Add those two states, so that the filters "deferred" and "held" find m too.
+	// m.Configuration is a single state, such as "unhealthy", although m may also be deferred, held or drifted.
+	// Add those states, so that their filters find m too.
 	states := []string{m.Status.String(), string(m.Role), m.Configuration.String()}
 	if m.Deferral != "" {
 		states = append(states, plan.Deferred.String())
 	}
 	if m.Hold != nil {
 		states = append(states, plan.Held.String())
+	}
+	if m.Drift != "" {
+		states = append(states, selector.DriftedWord)
 	}
 	return selector.Matches(q.Filters, selector.Machine{ID: m.ID, Labels: m.Labels, Facts: m.Facts, States: states})
 }

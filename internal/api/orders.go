@@ -217,6 +217,7 @@ type Progress struct {
 	Boot      int64              `json:"boot,omitempty"`       // differs after each boot of the machine; 0 if unknown
 	Seconds   int64              `json:"seconds,omitempty"`    // how long it has worked on the attempt
 	Unhealthy string             `json:"unhealthy,omitempty"`  // why check fails
+	Drift     string             `json:"drift,omitempty"`      // names the placed files that somebody has changed
 	Labels    executor.Labels    `json:"labels,omitzero"`      // the labels that its scripts see
 	Name      string             `json:"name,omitempty"`       // the name that its scripts see
 

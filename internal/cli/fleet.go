@@ -15,7 +15,7 @@ type member = api.MemberStatus
 // cause says why m is not up to date, for example with the error of its apply script. It may return "".
 func cause(m member) string {
 	why := withLastLine(m.ConfigurationError, m.LastLine)
-	if m.Deferral != "" { // Deferral is set only for a machine that is both unhealthy and deferred.
+	if m.Deferral != "" { // Deferral is set only for a deferred machine that shows another state.
 		why += ". It is also deferred: " + m.Deferral
 	}
 	return why

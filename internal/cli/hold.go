@@ -124,10 +124,16 @@ func describeState(m member) ui.Styled {
 	if m.Configuration == plan.Held && m.BehindMS >= time.Minute.Milliseconds() {
 		state.Text = "outdated for " + ui.Duration(m.BehindMS) + "; " + state.Text
 	}
+
+	if m.Drift != "" && m.Configuration == plan.UpToDate {
+		state = ui.Yellow(state.Text + ", but drifted")
+	} else if m.Drift != "" {
+		state.Text = "drifted; " + state.Text
+	}
 	return state
 }
 
-// stateWithReason returns a machine's state for a table. For a held or deferred machine, it adds the shortened reason.
+// stateWithReason returns a machine's state for a table. It adds why the machine waits, or its drifted files.
 func stateWithReason(m member) ui.Styled {
 	const most = 32 // characters
 	state := describeState(m)
@@ -137,6 +143,8 @@ func stateWithReason(m member) ui.Styled {
 		reason = []rune(m.Hold.Reason)
 	} else if m.Configuration == plan.Deferred {
 		reason = []rune(m.ConfigurationError)
+	} else if m.Configuration == plan.UpToDate {
+		reason = []rune(m.Drift)
 	}
 	if len(reason) > most {
 		reason = append(reason[:most-1], '…')

@@ -194,6 +194,13 @@ func printMachine(s *session.Session, t *ui.Text, f *session.Fleet, details *api
 		}
 		t.Line("  %s", adviseOnVoter(f, s, "To try again now", "pacectl apply "+f.Arg(m)))
 	}
+	if m.Drift != "" {
+		t.Line("\n  %s %s", ui.Yellow("Files have drifted:"), m.Drift)
+		t.Line("  To see the changes: %s", s.Hint("pacectl diff FOLDER --only="+f.Arg(m)))
+		if m.Hold == nil {
+			t.Line("  %s", adviseOnVoter(f, s, "To overwrite them", "pacectl apply "+f.Arg(m)))
+		}
+	}
 	if wasRenamed := m.AppliedName != ""; wasRenamed {
 		t.Line("\n  %s Its scripts last ran with the name %s.", ui.Yellow("It was renamed."), m.AppliedName)
 		t.Line("  %s", adviseOnVoter(f, s, "To run them with the new name", "pacectl apply "+f.Arg(m)))

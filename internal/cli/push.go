@@ -71,7 +71,7 @@ func pushCmd(s *session.Session) *cobra.Command {
 	flags := cmd.Flags()
 	addKeyFlag(flags, &options.keyFile)
 	addPolicyFlags(flags, &options.policy)
-	flags.BoolVar(&options.policy.Repair, "repair", false, "apply it again where check keeps failing")
+	flags.BoolVar(&options.policy.Repair, "repair", false, "apply it again where check keeps failing, or files drift")
 	flags.BoolVar(&options.dryRun, "dry-run", false, "list what differs from the machines' push, and push nothing")
 	flags.BoolVar(&options.yes, "yes", false, "push even if that undoes another push, or these files have failed")
 	flags.StringArrayVar(&options.only, "only", nil, "push only to `MACHINES`: a name or LABEL=VALUE; may be repeated")

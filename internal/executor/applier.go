@@ -323,6 +323,10 @@ func (a *applier) check() (Status, error) {
 		unhealthy = errorLine(checkErr.Error())
 	}
 
+	if !s.Status.HasCheck { // Only check can show that a failed repair has done no harm.
+		unhealthy = s.Status.Unhealthy
+	}
+
 	// Update the status only when the health changes, so only the first failure is kept. Otherwise a script that prints
 	// the time would change the status at each check, and the leader would commit each change to the fleet's state.
 	isHealthy := unhealthy == ""

@@ -32,7 +32,8 @@ type Change struct {
 	Lines  string        `json:"lines,omitempty"` // the hunks of a unified diff
 }
 
-// Drift returns the paths of target that Place would change. It saves the ledger only if it had to read a large file.
+// Drift returns the paths of target that Place would change, or whose command is still due after a failed repair.
+// It saves the ledger only if it had to read a large file.
 func (p *Placer) Drift(ctx context.Context, target Target) (paths []string) {
 	w := p.newWork(ctx, target, ledger.Origin{}, io.Discard)
 	hasRead := false
@@ -42,7 +43,7 @@ func (p *Placer) Drift(ctx context.Context, target Target) (paths []string) {
 		if err == nil {
 			step, err = w.decidePlace(want, found)
 		}
-		if err != nil || step.Changes() {
+		if err != nil || step.Changes() || p.ledger.Records[want.Path].Due {
 			paths = append(paths, want.Path)
 		}
 

@@ -25,6 +25,9 @@ const (
 // maxLastLine limits the last line of a failed script, in bytes.
 const maxLastLine = 200
 
+// maxDrift limits the names of a machine's drifted files, in bytes.
+const maxDrift = 256
+
 // maxGroup limits a group's name, in bytes. Names are cut there, so two long ones may become one group.
 const maxGroup = 80
 
@@ -92,6 +95,7 @@ type Deployment struct {
 	// What it reports.
 	Serial    int64  // the signed version number of its bundle; 0 if it has none, or reverting failed
 	Unhealthy string // why that bundle's check script fails
+	Drift     string // names that bundle's files that somebody has changed; it never counts against a change
 	Unable    string // why the machine does not accept its next bundle, such as not trusting its key
 
 	// What it lacks, and has tried.
@@ -135,6 +139,9 @@ type Deployment struct {
 }
 
 func (d *Deployment) succeeded() bool { return d.State == AttemptApplied && d.Unhealthy == "" }
+
+// Repairable reports whether the machine's check script fails, or its files have drifted.
+func (d *Deployment) Repairable() bool { return d.Unhealthy != "" || d.Drift != "" }
 
 // Clean reports whether apply has succeeded, and has not run since.
 func (d *Deployment) Clean() bool { return d.SucceededIn != "" }
@@ -196,6 +203,7 @@ func (d *Deployment) check() *refusal {
 		checkText("version", d.Upgrade, MaxVersion),
 		checkText("reason", d.Unable, MaxOutcomeError),
 		checkText("reason", d.Unhealthy, maxDetail),
+		checkText("drift", d.Drift, maxDrift),
 	)
 }
 
@@ -226,7 +234,7 @@ type Attempt struct {
 	PushToProve int    `json:"push_to_prove,omitempty"`
 	Carried     []Part `json:"carried,omitempty"`
 	Adopt       bool   `json:"adopt,omitempty"`   // the machine has these files, so it only records the new signature
-	Repair      bool   `json:"repair,omitempty"`  // its check keeps failing; a failure reverts nothing
+	Repair      bool   `json:"repair,omitempty"`  // it stays Repairable; a failure reverts nothing
 	Retries     int    `json:"retries,omitempty"` // its position in the retry schedule; 0 if it is no retry
 }
 
@@ -295,6 +303,7 @@ type Report struct {
 	ID        string `json:"id"`
 	Unable    string `json:"unable,omitempty"` // ignored unless Attempt is 0
 	Unhealthy string `json:"unhealthy,omitempty"`
+	Drift     string `json:"drift,omitempty"` // ignored unless Attempt is 0, or the attempt has succeeded
 	// Spreading says that a change of the machine's latest attempt is still on its way to other machines.
 	// Only during that time does a check script that starts to fail count as a failure of the attempt.
 	Spreading bool `json:"spreading,omitempty"`
@@ -316,8 +325,11 @@ type Report struct {
 
 // Shortened returns the report with its texts as the state stores them.
 func (r Report) Shortened() Report {
+	// These three share one limit, so that MaxReports fit in a command.
 	r.LastLine = fit(r.LastLine, maxLastLine)
-	r.Error = fit(r.Error, MaxLastError-len(r.LastLine)) // They share one limit, so that MaxReports fit in a command.
+	r.Drift = fit(r.Drift, maxDrift)
+	r.Error = fit(r.Error, MaxLastError-len(r.LastLine)-len(r.Drift))
+
 	r.Unable = fit(r.Unable, MaxOutcomeError)
 	r.Unhealthy = fit(r.Unhealthy, maxDetail)
 	return r
@@ -374,6 +386,7 @@ func (ch *change) recordHealth(r *Rollout, m *Member, report Report) {
 	hadSucceeded := deployment.succeeded()
 	deployment.Unable = report.Unable
 	deployment.Unhealthy = report.Unhealthy
+	deployment.Drift = report.Drift
 
 	// A failed repair no longer matters once check passes again, as when a database is back.
 	// A repair that has cut the machine off stays a failure, because check does not test the network.
@@ -424,6 +437,7 @@ func (ch *change) advanceAttempt(r *Rollout, m *Member, report Report) {
 	}
 	if report.State == AttemptApplied {
 		deployment.Unhealthy = report.Unhealthy
+		deployment.Drift = report.Drift
 		deployment.Boot = report.Boot
 		deployment.succeed(r)
 	} else if hasResult || waitsToReboot {

@@ -109,6 +109,7 @@ func (m *Member) privateFields() []field {
 		{95, &m.Deployment.Interrupted},
 		{96, &m.Deployment.GrantedIn},
 		{97, &m.LostRemovals},
+		{98, &m.Deployment.Drift},
 	}
 }
 

@@ -93,7 +93,7 @@ func largestMember() Member {
 		},
 		Deployment{
 			-1, -2, -3, text(maxGroup), -4, -17,
-			-5, text(maxDetail), text(MaxOutcomeError),
+			-5, text(maxDetail), text(maxDrift), text(MaxOutcomeError),
 			changes[1:], changes, slices.Repeat(changes[:1], MaxPushes+1),
 			math.MaxUint64, digest, -6, -7, carried, true, true, math.MaxInt, text(maxGroup),
 			AttemptCutOff, text(MaxLastError), true, true, true, -8, -9,

@@ -311,11 +311,15 @@ func (l *leader) advanceLocked(t *attempt, news api.Progress) {
 	if t.started || !t.state.Open() {
 		seconds = min(max(news.Seconds, 1), maxSeconds)
 	}
-	l.reportLocked(fleet.Report{
+	report := fleet.Report{
 		ID: t.id, Attempt: t.number, State: news.State, Error: news.Error, Serial: news.Serial,
 		Unhealthy: news.Unhealthy, Rebooted: t.rebooted, Seconds: seconds, LastLine: news.ErrorLine,
 		RebootDue: news.RebootDue, Interrupted: news.Interrupted, Boot: news.Boot,
-	})
+	}
+	if news.State == fleet.AttemptApplied { // In any other report, it would only take room from the error.
+		report.Drift = news.Drift
+	}
+	l.reportLocked(report)
 }
 
 // silenceTimeout returns how long the machine may stay silent before it counts as missing.

@@ -73,7 +73,7 @@ type contact struct {
 	labels   *executor.Labels // as the machine last reported them; nil if it has not
 	name     string           // the name that its scripts see; reported with the labels
 
-	unhealthySince time.Time // zero while it is healthy or offline
+	repairableSince time.Time // zero while it is offline, or has nothing to repair
 }
 
 // contactLocked returns a machine's contact, and creates it if there is none.
@@ -111,13 +111,13 @@ func (c *contact) probeIsDue() bool {
 	return c.stale || !c.answers
 }
 
-// noteHealth records since when a machine is unhealthy, which means that its bundle's check script fails.
+// noteHealth records since when a machine's check script fails, or its files have drifted.
 // The time starts over when the machine reconnects, because a machine that was switched off has not run check.
 func (c *contact) noteHealth(m *fleet.Member, connected bool) {
-	if m.Deployment.Unhealthy == "" || !connected {
-		c.unhealthySince = time.Time{}
-	} else if c.unhealthySince.IsZero() {
-		c.unhealthySince = time.Now()
+	if !m.Deployment.Repairable() || !connected {
+		c.repairableSince = time.Time{}
+	} else if c.repairableSince.IsZero() {
+		c.repairableSince = time.Now()
 	}
 }
 
@@ -323,8 +323,8 @@ func (c *contact) describe(now time.Time, download tracker.Status) plan.Contact 
 		Deferral:      c.deferral.reason,
 		DeferralEnded: c.deferral.ended,
 	}
-	if !c.unhealthySince.IsZero() {
-		out.UnhealthyFor = now.Sub(c.unhealthySince)
+	if !c.repairableSince.IsZero() {
+		out.RepairableFor = now.Sub(c.repairableSince)
 	}
 	if c.attempt != nil {
 		out.Activity = c.attempt.activity(now)
@@ -466,9 +466,10 @@ func (l *leader) noteAnswerLocked(id string, answer api.ProbeAnswer) {
 	bundleIsFromThisFleet := known.Serial != 0 || known.State.Open()
 	if bundleIsFromThisFleet {
 		news.Unhealthy = answer.Unhealthy
+		news.Drift = answer.Drift
 	}
 	news = news.Shortened()
-	if news.Unable != known.Unable || news.Unhealthy != known.Unhealthy {
+	if news.Unable != known.Unable || news.Unhealthy != known.Unhealthy || news.Drift != known.Drift {
 		// Note whether a change of the machine's last attempt is still on its way to other machines.
 		// If so, turning unhealthy counts as a failure of that attempt.
 		news.Spreading = news.Unhealthy != "" && slices.ContainsFunc(known.Carried, func(part fleet.Part) bool {

@@ -137,12 +137,13 @@ func describeMachine(p *plan.Plan, m *fleet.Member, out *api.MemberStatus) {
 	}
 	out.Hold = DescribeHold(m.Deployment.ShownHold())
 	out.Unhealthy = m.Deployment.Unhealthy
+	out.Drift = m.Deployment.Drift
 
 	// A machine is also Failed if the provisioning helper has failed for it. That is not the bundle's failure.
 	attemptFailed := out.Configuration == plan.Failed && m.Deployment.State.Failed()
 	out.BundleFailed = attemptFailed || out.Configuration == plan.Unhealthy
 	out.RebootDeferred = plan.RebootsLater(out.Configuration, m)
-	if out.Configuration == plan.Unhealthy { // The machine may be deferred too, which this state would hide.
+	if out.Configuration == plan.Unhealthy || out.Configuration == plan.UpToDate { // These hide a deferred repair.
 		out.Deferral = p.DeferralOf(m.ID)
 	}
 	if out.Configuration == plan.Applying {
@@ -267,7 +268,33 @@ func (s *Service) showHealth(p *plan.Plan, changes []plan.Verdict) {
 	detail := "The configuration needs attention on " + display.Plural(count, "machine", "machines")
 	s.cfg.Board.Set(count > 0, conditions.ConfigurationFailing, detail+", such as "+example)
 	s.showLabelMismatches(v)
+	s.showDrift(v)
 	s.showWaits(p)
+}
+
+// showDrift warns about the machines on which somebody has changed a placed file.
+func (s *Service) showDrift(v *fleet.View) {
+	count := 0
+	var name, files string
+	for m := range v.Members() {
+		if m.Deployment.Drift != "" {
+			count++
+			name = s.name(m.ID)
+			files = m.Deployment.Drift
+		}
+	}
+
+	const advice = ". To see the changes, run: pacectl diff FOLDER. To overwrite them, apply the bundle again"
+	switch count {
+	case 0:
+		s.cfg.Board.Clear(conditions.FilesDrifted)
+	case 1:
+		detail := fmt.Sprintf("Files have drifted on %s: %s", name, files)
+		s.cfg.Board.RaiseWith(conditions.FilesDrifted, detail+advice, "pacectl apply "+name)
+	default:
+		detail := fmt.Sprintf("Files have drifted on %d machines, such as %s: %s", count, name, files)
+		s.cfg.Board.RaiseWith(conditions.FilesDrifted, detail+advice, conditions.FilesDrifted.Remedy)
+	}
 }
 
 // showWaits warns about the waits that may not end without a person.
@@ -306,6 +333,7 @@ func (s *Service) clearHealth() {
 	s.cfg.Board.Clear(conditions.RolloutStopped)
 	s.cfg.Board.Clear(conditions.ConfigurationFailing)
 	s.cfg.Board.Clear(conditions.LabelsDiffer)
+	s.cfg.Board.Clear(conditions.FilesDrifted)
 	s.cfg.Board.Clear(conditions.WaitTooLong)
 	s.cfg.Board.Clear(conditions.CanaryWaiting)
 }

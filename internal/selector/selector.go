@@ -50,6 +50,9 @@ type Machine struct {
 	States []string          // as pacectl shows them, such as "online", "voter" and "up to date"
 }
 
+// DriftedWord selects the machines on which somebody has changed a file of their bundle.
+const DriftedWord = "drifted"
+
 // stateGroups maps each state to its group. The states of one group are alternatives.
 var stateGroups = map[string]string{
 	"online": "status", "offline": "status",
@@ -59,7 +62,7 @@ var stateGroups = map[string]string{
 	"up to date": "configuration", "failed": "configuration", "unhealthy": "configuration",
 	"missing": "configuration", "needs reboot": "configuration", "blocked": "configuration",
 	"applying": "configuration", "outdated": "configuration", "held": "configuration", "skipped": "configuration",
-	"deferred": "configuration",
+	"deferred": "configuration", DriftedWord: "configuration",
 }
 
 // KindOf returns the meaning of a word.

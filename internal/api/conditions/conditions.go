@@ -48,6 +48,7 @@ var (
 	AdminEndpointOff          = declare("admin-endpoint-off", Warning, suggest.ShowPort)
 	RolloutStopped            = declare("rollout-stopped", Warning, "pacectl rollout")
 	ConfigurationFailing      = declare("configuration-failing", Warning, "pacectl rollout")
+	FilesDrifted              = declare("files-drifted", Warning, "pacectl apply drifted")
 	WaitTooLong               = declare("wait-too-long", Warning, "pacectl rollout")
 	CanaryWaiting             = declare("canary-waiting", Warning, "pacectl rollout")
 	LabelsDiffer              = declare("labels-differ", Warning, "pacectl label MACHINE KEY=VALUE")

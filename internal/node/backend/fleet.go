@@ -128,6 +128,9 @@ func fleetWideConditions(leader api.FleetStatus) (shared []api.ConditionStatus) 
 			conditions.CanaryWaiting.ID:
 			condition.Remedy = "pacectl rollout"
 			condition.RunOn = ""
+		case conditions.FilesDrifted.ID:
+			condition.Remedy = conditions.FilesDrifted.Remedy
+			condition.RunOn = ""
 		case conditions.VoterWithinLimit.ID:
 			condition.Remedy = "pacectl demote MACHINE"
 			condition.RunOn = ""

@@ -32,6 +32,10 @@ const (
 // runnerBackoff spaces the questions to a runner that does not answer.
 var runnerBackoff = limit.Backoff{First: 250 * time.Millisecond, Max: 30 * time.Second}
 
+// driftRate limits how often a machine reports that its drift has ended, or is about other files. Each report costs the
+// fleet a commit, and a daemon may rewrite a file all day. The start of a drift is always reported.
+var driftRate = limit.Rate{Burst: 5, Every: 3 * time.Hour}
+
 // setLocked replaces s.progress, and wakes the requests that wait for a change. The caller holds s.mu.
 func (s *Service) setLocked(progress api.Progress) {
 	s.progress = progress
@@ -96,6 +100,7 @@ func (s *Service) accept(order api.AttemptRequest, mayStart bool) (api.Progress,
 
 	next := api.Progress{AttemptID: order.AttemptID, State: fleet.AttemptNotStarted, Unhealthy: s.progress.Unhealthy}
 	next.UnhealthyLine = s.progress.UnhealthyLine
+	next.Drift = s.progress.Drift
 	next.LatestID = s.progress.LatestAttempt()
 	switch {
 	case s.runnerErr != nil: // Start nothing: the attempt may have started already, and the runner cannot be asked.
@@ -111,6 +116,11 @@ func (s *Service) accept(order api.AttemptRequest, mayStart bool) (api.Progress,
 		next.LatestID = ""
 		s.setLocked(next)
 		s.attempts <- order // This cannot block: the channel has room for one order, and was empty above.
+	}
+
+	// The leader records the drift of a success. If the same file drifts again, that is news.
+	if s.progress.State == fleet.AttemptApplied {
+		s.told.Drift = s.progress.Drift
 	}
 	return s.progress, s.changed, s.runnerErr
 }
@@ -176,7 +186,7 @@ func (s *Service) runAttempt(ctx context.Context, order api.AttemptRequest) exec
 	s.runnerErr = nil // The runner has answered above, so accept may report this result.
 	s.setLocked(api.Progress{
 		AttemptID: order.AttemptID, State: fleet.AttemptNotStarted, Error: cause, LatestID: status.AttemptID,
-		Unhealthy: status.Unhealthy, UnhealthyLine: status.UnhealthyLine,
+		Unhealthy: status.Unhealthy, UnhealthyLine: status.UnhealthyLine, Drift: status.Drift,
 	})
 	return status
 }
@@ -315,9 +325,30 @@ func (s *Service) check(ctx context.Context, last executor.Status) executor.Stat
 		defer s.mu.Unlock()
 		s.recordReplaced = true // What this machine last told the leader is now outdated.
 	default:
+		s.setDrift(status.Drift)
 		s.setHealth(status.Unhealthy, status.UnhealthyLine)
 	}
 	return last
+}
+
+// setDrift records which placed files somebody has changed, or "".
+func (s *Service) setDrift(drift string) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+
+	if drift == s.progress.Drift {
+		return
+	}
+	if s.progress.Drift != "" && !s.driftUpdates.Take(time.Now(), driftRate) { // A later check tries again.
+		return
+	}
+
+	if drift == "" {
+		s.cfg.Logger.Info("The files are as the bundle has placed them again", "event", "drift-ended")
+	} else {
+		s.cfg.Logger.Warn("Files have drifted: "+drift, "event", "drift")
+	}
+	s.progress.Drift = drift
 }
 
 // setHealth records why this machine is unhealthy, or "". lastLine is what check printed last.
@@ -349,6 +380,7 @@ func (s *Service) progressOf(status executor.Status) api.Progress {
 		Labels:    status.Labels,
 		Name:      status.Name,
 		Unhealthy: status.Unhealthy,
+		Drift:     status.Drift,
 		Rebooted:  status.Rebooted || (rebooting && s.runner.CanReboot()), // A coming reboot counts too.
 
 		RebootDue:   deferredAfterApply,

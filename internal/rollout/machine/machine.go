@@ -16,6 +16,7 @@ import (
 	"pace-node/internal/executor"
 	"pace-node/internal/executor/runner"
 	"pace-node/internal/fleet"
+	"pace-node/internal/limit"
 	"pace-node/internal/rollout/bundles"
 	"pace-node/internal/signers"
 	"pace-node/internal/store"
@@ -85,6 +86,7 @@ type Service struct {
 	probed         *api.ProbeRequest // the latest probe; nil before the first
 	told           api.ProbeAnswer   // the answer to that probe
 	recordReplaced bool              // the runner's state file was deleted or replaced since that probe
+	driftUpdates   limit.Bucket      // see driftRate
 	facts          ScriptFacts
 }
 

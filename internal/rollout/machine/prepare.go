@@ -82,7 +82,7 @@ func (s *Service) HasNews() bool {
 	told := &s.told
 	becameAble := told.Unable != "" && s.cfg.Signers.Refusal(s.probed.Signer) == ""
 	becameSure := told.Unsure && s.runnerErr == nil
-	changedHealth := told.Unhealthy != s.progress.Unhealthy
+	changedHealth := told.Unhealthy != s.progress.Unhealthy || told.Drift != s.progress.Drift
 	changedHold := told.Hold != s.LocalHold()
 	runnerStateReplaced := s.recordReplaced // The runner's state file was deleted or replaced since the probe.
 	return becameAble || becameSure || changedHealth || changedHold || runnerStateReplaced

@@ -42,6 +42,7 @@ import (
 //	slow, hang                     apply and the helper take long; apply never ends
 //	thinlink, trickle              downloads take far longer than usual; they report progress, and never end
 //	sick, cutoff, drift            apply fails; apply cuts it off the network; check fails
+//	edit                           somebody changes a placed file
 //	notready, inuse, noreboot      ready says "not now"; a person blocks the reboot; it cannot reboot by itself
 //	localhold                      its own administrator holds it
 //	helperfails, helperdefers      the helper has no answer for it
@@ -198,7 +199,10 @@ func (w *world) happenTo(h *host, command string) {
 		}
 	case "drift":
 		h.drifted = h.good != nil
+	case "edit":
+		h.edited = h.good != nil
 	case "back":
+		h.edited = false
 		h.away, h.slow, h.sick, h.notReady, h.inUse, h.drifted = false, false, false, false, false, false
 		h.absence, h.problem, h.helperTrouble = "", "", ""
 		h.heldLocally, h.hangs, h.thinLink, h.trickles, h.losesNetwork = false, false, false, false, false
@@ -278,7 +282,7 @@ func (h *host) lose() {
 	if h.good.has(h.request) {
 		h.request = change{}
 	}
-	h.good, h.drifted = nil, false
+	h.good, h.drifted, h.edited = nil, false, false
 }
 
 func (w *world) join(id string, labels []string) {
@@ -535,7 +539,7 @@ func (w *world) resume(names ...string) {
 func (w *world) waitADay() {
 	w.settle()
 	for range 6 {
-		needsTime := func(h *host) bool { return h.failed || h.drifted || h.good == nil || h.hangs }
+		needsTime := func(h *host) bool { return h.failed || h.drifted || h.edited || h.good == nil || h.hangs }
 		if !slices.ContainsFunc(w.hosts, needsTime) {
 			return
 		}

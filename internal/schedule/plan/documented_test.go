@@ -15,7 +15,8 @@ import (
 func (w *world) checkTarget(h *host, r *run) {
 	wanted := w.wanted(h)
 	for _, c := range wanted.changes() {
-		require(r.has(c) || w.isSuspect(h, c),
+		cameAfterGrant := c.isUpgrade() && h.grantedAt < w.now // The next attempt carries it.
+		require(r.has(c) || w.isSuspect(h, c) || cameAfterGrant,
 			"(j) a machine applies its newest push, with all the changes that it lacks", h.id, c.name)
 	}
 

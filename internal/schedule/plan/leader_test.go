@@ -68,8 +68,8 @@ func (w *world) contactWith(h *host) plan.Contact {
 	if h.boots == 0 {
 		contact.Connected = time.Hour
 	}
-	if h.drifted {
-		contact.UnhealthyFor = time.Hour
+	if h.drifted || h.edited {
+		contact.RepairableFor = time.Hour
 	}
 	if h.notReady {
 		contact.Deferral = "a job is running"

@@ -84,7 +84,7 @@ type Contact struct {
 	Activity   string        // what its open attempt is doing
 	InApply    bool          // its open attempt was running the apply script when it last answered
 
-	UnhealthyFor time.Duration // as far as this leader has seen
+	RepairableFor time.Duration // how long it has been unhealthy or drifted, as far as this leader has seen
 
 	Deferral      string // its latest reason to say "not now"; empty if it was not asked since its attempt
 	DeferralEnded bool   // it no longer says "not now"
@@ -245,11 +245,12 @@ func (b *Basis) For(member *fleet.Member, facts Facts) *Plan {
 	return p
 }
 
-// isOnTarget reports whether m is healthy, and has all that it should. newest may be nil.
+// isOnTarget reports whether m is healthy, has all that it should, and needs no repair. newest may be nil.
 func isOnTarget(m *fleet.Member, newest *fleet.Push) bool {
 	deployment := &m.Deployment
 	healthy := deployment.State == fleet.AttemptApplied && deployment.Unhealthy == ""
-	return healthy && newest != nil && deployment.Push == newest.Number && len(deployment.Pending) == 0
+	hasAll := newest != nil && deployment.Push == newest.Number && len(deployment.Pending) == 0
+	return healthy && hasAll && !needsRepair(deployment, newest)
 }
 
 func (m *machine) isOffTarget() bool { return !isOnTarget(&m.Member, m.newest) }

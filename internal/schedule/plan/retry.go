@@ -8,7 +8,7 @@ import (
 )
 
 // This file decides whether a machine is due for an attempt. A new change is due at once. A machine that has failed,
-// lost its bundle or turned unhealthy follows the schedule in retryDelays. The fleet's state holds each machine's
+// lost its bundle or needs a repair follows the schedule in retryDelays. The fleet's state holds each machine's
 // position in that schedule, so that a script which restarts the leader does not reset the position.
 //
 // m.attempt is the machine's next attempt, and m.Deployment describes its latest one. A group is the machines with the
@@ -22,23 +22,28 @@ var retryDelays = []time.Duration{0, 2 * time.Minute, 10 * time.Minute, time.Hou
 const (
 	// scheduleReset is how long after a successful retry the schedule starts over.
 	scheduleReset = 24 * time.Hour
-	// repairAfter is how long a machine must be unhealthy before its repair.
-	// The check script runs every five minutes, so by then it has failed twice.
+	// repairAfter is how long a machine must be unhealthy or drifted before its repair.
+	// The machine checks itself every five minutes, so by then it has seen the problem twice.
 	repairAfter = 6 * time.Minute
 )
 
 // timing says whether a machine's next attempt should start now, and which kind of attempt it is.
 type timing struct {
 	due     bool
-	repair  bool // the attempt runs because the check script keeps failing
+	repair  bool // the attempt runs because the check script keeps failing, or files have drifted
 	retries int  // the attempt's position in retryDelays, from 1; 0 if it is no retry. Also set if it is not due yet.
+}
+
+// needsRepair reports whether a machine that runs push should apply it again, although nothing is new.
+func needsRepair(deployment *fleet.Deployment, push *fleet.Push) bool {
+	return push.Repair && deployment.Repairable()
 }
 
 // timingOf decides when m starts m.attempt.
 func (p *Plan) timingOf(m *machine) timing {
 	deployment := &m.Deployment
 	hasTarget := deployment.Clean() && len(m.attempt.Carried) == 0 // Its last apply succeeded, and nothing is new.
-	needsRepair := m.push.Repair && deployment.Unhealthy != ""
+	needsRepair := needsRepair(deployment, m.push)
 	// hasNothingNew means that m has already tried this push, and that no other change, such as a label, waits for it.
 	hasNothingNew := m.attempt.Push == deployment.AttemptPush && len(deployment.Pending) == 0
 
@@ -54,7 +59,7 @@ func (p *Plan) timingOf(m *machine) timing {
 		return timing{due: true, repair: deployment.Repair && needsRepair, retries: deployment.Retries}
 
 	case hasTarget: // It needs a repair.
-		if m.UnhealthyFor < repairAfter || !p.mayRepair(m) {
+		if m.RepairableFor < repairAfter || !p.mayRepair(m) {
 			return timing{repair: true}
 		}
 		const repair = true
@@ -112,7 +117,7 @@ func (m *machine) willRetry() bool {
 	return m.attempt.Retries > 0 && m.attempt.Retries <= len(retryDelays) && m.Deployment.State.Failed()
 }
 
-// mayRepair reports whether m may apply again because it is unhealthy.
+// mayRepair reports whether m may apply again because it is unhealthy or drifted.
 // There is no repair while m's health counts against a change, because repairing a canary would hide a bad change.
 // There is none either once repairs have failed on too many other machines. The cause is then probably elsewhere,
 // such as in a database.

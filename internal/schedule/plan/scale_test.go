@@ -183,6 +183,9 @@ func TestFailuresAndRepairsShareOneSchedule(t *testing.T) {
 		"drift without repair": {1, "", "", "drift m000", nil},
 		"drift that returns":   {1, "repair", "", "drift m000", schedule},
 		"a repair that fails":  {1, "repair", "sick m000", "drift m000", schedule},
+		"edits without repair": {1, "", "", "edit m000", nil},
+		"edits all day":        {1, "repair", "", "edit m000", schedule},
+		"an edit and a hold":   {1, "repair", "hold m000", "edit m000", nil},
 	} {
 		t.Run(name, func(t *testing.T) {
 			w := fleetOf(c.learners, c.options)
@@ -207,6 +210,16 @@ func TestUnhealthyCanaryStopsItsPushAndIsNotRepaired(t *testing.T) {
 
 	w.play("back m000; run")
 	want(t, len(w.behind()), 0)
+}
+
+func TestEditsChangeNothingAboutARollout(t *testing.T) {
+	waves := func(commands string) []int {
+		w := fleetOf(20, "")
+		w.play("push all ok; tick; tick;" + commands)
+		defer func() { want(t, w, "succeeds; #2: "+strings.Join(idsOf(w.hosts), " ")) }()
+		return w.wavesOf(t, "run")
+	}
+	want(t, waves("edit all"), waves(""))
 }
 
 // BenchmarkStep measures what the leader computes for one step and its status.

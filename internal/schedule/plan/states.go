@@ -298,7 +298,7 @@ func (m *machine) deferralReason() string {
 }
 
 // DeferralOf returns why a machine says "not now" to its next attempt, or "".
-// StateOf does not show that reason for a machine that is also Unhealthy.
+// StateOf does not show that reason for a machine that is Unhealthy, or that waits to repair its drift.
 func (p *Plan) DeferralOf(id string) string {
 	if m := p.byID[id]; m != nil && m.status == deferred && !m.Deployment.LocalHold.On {
 		return m.deferralReason()

@@ -105,6 +105,7 @@ type host struct {
 	urgent  change            // its latest change, if that came with --now
 
 	away, slow, sick, drifted bool
+	edited                    bool // somebody has changed a placed file, which check does not notice
 	notReady, inUse, held     bool // inUse defers a reboot
 	heldLocally               bool
 	cannotReboot              bool
@@ -440,11 +441,11 @@ func (w *world) hear(h *host) []fleet.Report {
 		return []fleet.Report{{ID: h.id, Attempt: known.Attempt, Boot: h.boot()}}
 	case h.refusal() != known.Unable:
 		h.noteHealth(known, known.Unhealthy)
-		return []fleet.Report{{ID: h.id, Unable: h.refusal(), Unhealthy: known.Unhealthy}}
-	case h.health() != known.Unhealthy && known.Serial != 0:
+		return []fleet.Report{{ID: h.id, Unable: h.refusal(), Unhealthy: known.Unhealthy, Drift: known.Drift}}
+	case (h.health() != known.Unhealthy || h.drift() != known.Drift) && known.Serial != 0:
 		h.noteHealth(known, h.health())
 		spreads := func(part fleet.Part) bool { return w.spreading[part.Family()] != 0 }
-		news := fleet.Report{ID: h.id, Unable: h.refusal(), Unhealthy: h.health()}
+		news := fleet.Report{ID: h.id, Unable: h.refusal(), Unhealthy: h.health(), Drift: h.drift()}
 		if news.Spreading = h.drifted && slices.ContainsFunc(known.Carried, spreads); news.Spreading {
 			w.suspect(h)
 		}
@@ -464,6 +465,13 @@ func (h *host) noteHealth(known *fleet.Deployment, unhealthy string) {
 func (h *host) health() string {
 	if h.drifted {
 		return "check fails"
+	}
+	return ""
+}
+
+func (h *host) drift() string {
+	if h.edited {
+		return "/etc/motd"
 	}
 	return ""
 }
@@ -498,7 +506,7 @@ func (w *world) suspect(h *host) {
 // end closes h's attempt with a report.
 func (h *host) end(report fleet.Report) []fleet.Report {
 	report.ID, report.Attempt, report.Unhealthy = h.id, h.attempt, h.health()
-	report.Boot = h.boot()
+	report.Boot, report.Drift = h.boot(), h.drift()
 	h.attempt = 0
 	return []fleet.Report{report}
 }
@@ -557,6 +565,7 @@ func (w *world) start(h *host) []fleet.Report {
 	h.rebootDue = h.rebootDue || (r.push.reboots && (h.good == nil || h.good.push.files != r.push.files))
 	h.last, h.started, h.ticksLeft = r, true, 1
 	h.failure = fleet.Report{}
+	h.edited = false // Each attempt places the files, and so does its revert.
 	if h.slow {
 		h.ticksLeft = 3
 	}
@@ -595,7 +604,8 @@ func (w *world) finish(h *host) []fleet.Report {
 		report.State = fleet.AttemptCutOff
 	}
 	h.failure = report
-	if h.good != nil && h.matches(h.good.push.only) { // Otherwise root cannot revert.
+	h.drifted = h.drifted || w.member(h).Deployment.Repair // Root counts it as unhealthy until check passes.
+	if h.good != nil && h.matches(h.good.push.only) {      // Otherwise root cannot revert.
 		report.Serial = h.good.push.bundle().Serial
 	}
 	return h.end(report)

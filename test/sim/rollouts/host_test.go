@@ -41,6 +41,10 @@ type change struct {
 	facts              func() string    // returns the output of that script
 	padding            int              // bytes
 	video              string           // the content of a large file; the test fails if apply finds other content
+
+	list       []entry // the files that it places; nil if it has no list
+	reload     script  // the command of those files; may be nil
+	lacksApply bool    // before-files does the work of apply
 }
 
 // A script runs with site.mu held.
@@ -88,6 +92,7 @@ func (s script) run(h *host) error {
 type host struct {
 	*sim.Machine
 	site     *site
+	root     string // the folder that stands for "/" in a list of files
 	lastRead atomic.Pointer[stateFile]
 
 	has       change // what the last apply installed
@@ -125,23 +130,32 @@ type scriptRun struct {
 func (h *host) configure(c *node.Config) {
 	c.Bundles.Exec = h.exec
 	c.Bundles.Power = h
+	c.Bundles.FilesRoot = h.root
 	c.Bundles.RunProcess = h.runProcess
 }
 
 func (h *host) exec(ctx context.Context, path string, env []string, out io.Writer) error {
-	name, err := os.ReadFile(path)
+	text, err := os.ReadFile(path)
 	if err != nil {
 		return err
 	}
+	name := strings.TrimPrefix(string(text), "#!")
+	if _, reloaded, isCommand := strings.Cut(name, "\nreload "); isCommand {
+		name = strings.TrimSpace(reloaded)
+	}
+
 	h.site.mu.Lock()
 	defer h.site.mu.Unlock()
-	c := h.site.changes[strings.TrimPrefix(string(name), "#!")]
+	c := h.site.changes[name]
 	h.env = env
 	if c.prints != "" {
 		_, _ = io.WriteString(out, c.prints)
 	}
 
 	script := strings.TrimSuffix(filepath.Base(path), ".ps1")
+	if script == "before-files" { // See change.lacksApply.
+		script = "apply"
+	}
 	if h.site.onScript != nil {
 		h.site.onScript(h, script, c)
 	}
@@ -157,6 +171,8 @@ func (h *host) exec(ctx context.Context, path string, env []string, out io.Write
 		return err
 	case "check":
 		return c.check.run(h)
+	case "then":
+		return c.reload.run(h)
 	case "facts":
 		_, _ = io.WriteString(out, c.facts())
 		return nil

@@ -70,7 +70,7 @@ func (s *site) locked(f func()) {
 }
 
 func (s *site) boot(options ...sim.Option) *host {
-	h := &host{site: s}
+	h := &host{site: s, root: s.TempDir()}
 	h.Machine = s.New(append(options, h.configure)...)
 	s.hosts = append(s.hosts, h)
 	h.Start()
@@ -104,8 +104,13 @@ func (s *site) files(c change) map[string]string {
 	if c.video != "" {
 		files["video"] = c.video
 	}
-	scripts := map[string]bool{"ready": c.ready != nil, "apply": true, "undo": true, "check": c.check != nil}
-	scripts["facts"] = c.facts != nil
+	if c.list != nil {
+		addList(files, c)
+	}
+	scripts := map[string]bool{
+		"ready": c.ready != nil, "before-files": c.lacksApply, "apply": !c.lacksApply, "undo": true,
+		"check": c.check != nil, "facts": c.facts != nil,
+	}
 	for name, present := range scripts {
 		if present {
 			files[name] = "#!" + c.name
