@@ -88,11 +88,13 @@ func (s *scenario) startWithEnvironments() {
 func (s *scenario) goodChange() change {
 	unhealthy := func(h *host) bool { return time.Since(h.since) < 4*time.Second || h.drifted }
 	downloads := failsIf(func(h *host) bool { return h.since.Before(h.uplinkAt) }) // as its first step
-	return change{
+	c := change{
 		name: s.name("bundle"), reboots: s.random.IntN(3) == 0,
 		ready: oneOf(s, nil, whenIdle), apply: downloads, check: failsIf(unhealthy),
 		video: s.randomVideo(),
 	}
+	s.addRandomList(&c)
+	return c
 }
 
 // randomVideo returns the content of a large file, or "". There are only two, so later pushes often share pieces.
@@ -114,7 +116,7 @@ func (s *scenario) randomChange() change {
 	c := s.goodChange()
 	hit := func(h *host) bool { return s.breaksRole(c.name, s.record(h).role) }
 
-	switch s.random.IntN(6) {
+	switch s.random.IntN(7) {
 	case 0:
 		s.makeBad(c.name, "web", "db", "", anyRole)
 		c.apply = failsIf(hit)
@@ -134,6 +136,11 @@ func (s *scenario) randomChange() change {
 			s.makeBad(c.name, "web", "db", "")
 		}
 		c.firewall = hit
+	case 4:
+		if c.list != nil {
+			s.makeBad(c.name, "web", "db", "", anyRole)
+			s.breakReload(&c)
+		}
 	}
 	return c
 }
@@ -207,7 +214,8 @@ func (s *scenario) rollBackRandom() {
 
 func (s *scenario) setRandomSecret() {
 	name := oneOf(s, "password", "token", "key")
-	if s.random.IntN(6) == 0 {
+	isInTemplates := name == "password" // Every host needs it.
+	if s.random.IntN(4) == 0 && !isInTemplates {
 		s.start(cli.Env{}, promise{
 			isFor: func(*fleet.Member, *api.Verdict) bool { return true },
 			isIn:  func(t *trial, _ *api.Verdict) bool { return t.secrets[name] == "" },
@@ -219,7 +227,11 @@ func (s *scenario) setRandomSecret() {
 	if s.random.IntN(3) == 0 {
 		s.makeBad(value, anyRole, anyRole, "web", "db")
 	}
-	s.setSecret(name, value, s.selector())
+	to := s.selector()
+	if isInTemplates {
+		to = nil
+	}
+	s.setSecret(name, value, to)
 }
 
 func (s *scenario) setSecret(name, value string, to fleet.Selector) *command {

@@ -13,13 +13,20 @@ import (
 
 // driftAndRepair edits files on some hosts, and causes faults during their repairs. All files must come back.
 func (s *scenario) driftAndRepair() {
-	drifted := slices.DeleteFunc(slices.Clone(s.hosts), func(*host) bool { return s.random.IntN(3) == 0 })
+	drifted := slices.DeleteFunc(slices.Clone(s.hosts), func(h *host) bool {
+		m, _ := s.view.Member(h.ID())
+		return s.random.IntN(3) == 0 || repairsLate(&m.Deployment)
+	})
 	if len(drifted) == 0 {
 		return
 	}
 	s.note("drift on", len(drifted), "hosts")
 	s.noCommands = true
-	s.drift(drifted...)
+	for _, h := range drifted { // Either the machine sees that its file differs, or its check fails.
+		if s.random.IntN(3) == 0 || !s.editByHand(h) {
+			s.drift(h)
+		}
+	}
 	otherRules := s.always
 	s.always = func() {
 		otherRules()
@@ -31,6 +38,11 @@ func (s *scenario) driftAndRepair() {
 	s.occupy()
 	s.runRandomSteps()
 	s.settle()
+}
+
+// repairsLate reports whether the schedule of retries keeps a host's next repair waiting for an hour or more.
+func repairsLate(deployment *fleet.Deployment) bool {
+	return deployment.Retries > 2 || (deployment.Retries > 0 && deployment.Rebooted)
 }
 
 func (s *scenario) isRepairing(h *host) bool {

@@ -35,6 +35,9 @@ type scenario struct {
 	freeAt    map[*host]time.Time // when each occupied host's job ends, and its person leaves
 	ungranted map[*host]string    // see cutPower
 
+	edited       map[*host]time.Time // when somebody last edited a file on each host
+	filesChecked map[*host]string    // the id of the last attempt that checkFiles has seen
+
 	ci          *bundletest.Key // is limited to staging; nil if the fleet has none
 	answerFile  string          // the helper's answer; empty if the fleet has no helper
 	lacksHelper *host           // a voter that was started without it; may be nil
@@ -67,6 +70,7 @@ func TestRandomRollouts(t *testing.T) {
 			base.Seed = seed
 			base.Allow("") // any alert
 			s := newScenario(base, seed)
+			s.wantExit(s.setSecret("password", s.name("value"), nil), 0)
 			if seed%4 != 0 {
 				s.startWithEnvironments()
 			}
@@ -97,6 +101,7 @@ func newScenario(base *sim.Sim, seed uint64) *scenario {
 		releases: map[int]fleet.Push{}, troubled: map[*host]time.Time{}, relabelled: map[*host]time.Time{},
 		values: map[string]string{}, attempts: map[*host]executor.Status{},
 		freeAt: map[*host]time.Time{}, ungranted: map[*host]string{},
+		edited: map[*host]time.Time{}, filesChecked: map[*host]string{},
 		records: map[*host]*record{}, breaks: map[string]string{},
 		meantFor: map[string][]fleet.Selector{}, broken: map[string][]victim{},
 		heldUntil: map[*host]time.Time{},
@@ -127,6 +132,7 @@ func newScenario(base *sim.Sim, seed uint64) *scenario {
 		s.checkVoters()
 		s.checkScripts()
 		s.checkStatus()
+		s.checkFiles()
 	}
 	return s
 }
@@ -203,6 +209,9 @@ func (s *scenario) runRandomSteps() {
 		if _, faulty := s.faults[h]; !faulty && h.Running() && s.leader().Running() {
 			s.injectFault(h, oneOf(s, "power cut", "late address", "freeze", "partition", "full disk", "slow apply",
 				"leader change", "leader change", "invite"))
+		}
+		if !s.noCommands && s.random.IntN(4) == 0 {
+			s.editByHand(oneOf(s, h, oneOf(s, s.hosts...)))
 		}
 		if !s.noCommands && s.random.IntN(2) == 0 {
 			oneOf(s, s.setRandomSecret, s.setRandomSecret, s.setRandomLabel, s.setRandomLabel,

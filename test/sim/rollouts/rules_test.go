@@ -41,6 +41,7 @@ type record struct {
 	failing    bool             // an attempt has failed since good
 	agreed     int64            // the last attempt to which ready has said yes
 	beforeHold int64            // the last attempt that may have begun before its latest local hold
+	placedAt   time.Time        // no later than when its files were last placed or reverted
 	seen       map[string]bool  // the changes that any script has seen
 }
 
@@ -96,6 +97,10 @@ func (s *scenario) watchScript(h *host, script string, c change) {
 		s.note(h.Name, "runs", script, "of", t.changes, "in the phase", state.Status.Phase)
 	}
 	s.checkSelectors(h, script, t)
+
+	if script == "undo" || (script == "apply" && state.Status.Phase == executor.Applying) {
+		r.placedAt = time.Now()
+	}
 
 	switch {
 	case script == "ready" && c.ready.run(h) == nil:
@@ -328,9 +333,11 @@ func (s *scenario) checkStatus() {
 
 	for _, h := range s.hosts {
 		m := leader.Entry(h.Machine)
-		if state, _ := current.StateOf(&m); state == plan.UpToDate && m.ID != "" {
+		state, _ := current.StateOf(&m)
+		if state == plan.UpToDate && m.ID != "" {
 			s.checkTarget(h, &m)
 		}
+		s.checkDrift(h, state, m.Deployment.Drift)
 
 		deployment := &m.Deployment
 		halfReverted := deployment.Serial == 0 && deployment.Attempt != 0
@@ -415,9 +422,13 @@ func (s *scenario) settle() {
 		}
 
 		status := leader.Fleet()
-		behind := func(m api.MemberStatus) bool { return m.Configuration != plan.UpToDate }
+		awaitsRepairs := s.noCommands
+		behind := func(m api.MemberStatus) bool {
+			return m.Configuration != plan.UpToDate || (awaitsRepairs && m.Drift != "")
+		}
 		if len(status.Members) == len(s.hosts) && !slices.ContainsFunc(status.Members, behind) {
-			return len(s.commands) == 0 && !slices.ContainsFunc(s.hosts, (*host).hasDrifted)
+			needsRepair := func(h *host) bool { return h.hasDrifted() || (awaitsRepairs && s.hasEditedFile(h)) }
+			return len(s.commands) == 0 && !slices.ContainsFunc(s.hosts, needsRepair)
 		}
 
 		works := func(h *host) bool { return !h.Running() || s.attempts[h].Phase.Running() }
@@ -485,7 +496,7 @@ func (s *scenario) remedyIn(status api.FleetStatus) []string {
 	for m := range s.view.Members() {
 		deployment := &m.Deployment
 		risky := deployment.Rebooted || (deployment.State == fleet.AttemptCutOff && m.Role == fleet.RoleVoter)
-		if deployment.State.Failed() && risky {
+		if (deployment.State.Failed() && risky) || (deployment.Drift != "" && repairsLate(deployment)) {
 			return []string{"apply", m.ID}
 		}
 	}
