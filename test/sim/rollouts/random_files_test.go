@@ -100,7 +100,7 @@ func (s *scenario) checkFiles() {
 			delete(want, motd)
 		}
 
-		if status.Current == 0 { // Its previous bundle is no longer for it, so the revert has only taken new files back.
+		if status.Current == 0 { // It has no previous bundle to return to, so the revert has only taken new files back.
 			maps.DeleteFunc(got, func(path, _ string) bool { return want[path] != "" })
 			clear(want)
 		}
