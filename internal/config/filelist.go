@@ -141,19 +141,23 @@ func readValues(node *yaml.Node) (json.RawMessage, error) {
 	return json.Marshal(values)
 }
 
-// maxValues limits the values of one entry. Aliases could otherwise multiply them without end.
-const maxValues = 10_000
+// These limit the values of one entry. Aliases could otherwise multiply them without end.
+const (
+	maxValues     = 1 << 20 // bytes
+	bytesPerValue = 100     // counted for each value, beside its text
+)
 
 var decimalNumber = lazy.Regexp(`^(0|-?[1-9][0-9]*)(\.[0-9]+)?$`)
 
 // plainValue converts YAML so that a template prints each value as it was written. YAML itself would turn the mode 0640
 // into 416, and the version 1.10 into 1.1.
 func plainValue(node *yaml.Node, room *int) (_ any, err error) {
-	if *room--; *room < 0 {
-		return nil, fmt.Errorf("it has more than %d values", maxValues)
+	node = withoutAlias(node)
+	if *room -= bytesPerValue + len(node.Value); *room < 0 {
+		return nil, errors.New("they are too many or too long; put such data into a file")
 	}
 
-	switch node = withoutAlias(node); node.Kind {
+	switch node.Kind {
 	case yaml.SequenceNode:
 		items := make([]any, len(node.Content))
 		for i, item := range node.Content {
@@ -166,6 +170,7 @@ func plainValue(node *yaml.Node, room *int) (_ any, err error) {
 		fields := map[string]any{}
 		for pair := range slices.Chunk(node.Content, 2) {
 			key := pair[0].Value
+			*room -= len(key)
 			if _, isRepeat := fields[key]; isRepeat || key == "<<" {
 				return nil, fmt.Errorf("%s is given twice, or is a merge key", quote(key))
 			}

@@ -10,7 +10,7 @@ func TestMaskerHidesValuesInAnySplit(t *testing.T) {
 	var values [][]byte
 	for _, value := range []string{
 		"correct-horse\n", "horse-battery", "correct-horse-staple", "7-bytes", "it's a secret",
-		"user=admin\npin=1\npassword=hunter2\n", "one\ntwo\nthree\n",
+		"user=admin\npin=1\npassword=hunter2\n", "one\ntwo\nthree\n", `a&b"c\d$e'f`,
 	} {
 		values = append(values, []byte(value))
 	}
@@ -24,6 +24,9 @@ func TestMaskerHidesValuesInAnySplit(t *testing.T) {
 		`+ echo 'it'\''s a secret'`:               "+ echo '[secret]'",
 		"<user=admin\npin=1\npassword=hunter2\n>": "<[secret]\n>",
 		"line 3: password=hunter2: not found":     "line 3: [secret]: not found",
+		`PASSWORD='a&b"c\d$e'\''f'`:               "PASSWORD='[secret]'",
+		`{"password": "a&b\"c\\d$e'f"}`:           `{"password": "[secret]"}`,
+		`{"key": "one\ntwo\nthree\n"}`:            `{"key": "[secret]\n"}`,
 		"one\r\ntwo\r\nthree, one two three, one": "[secret], [secret], one",
 	} {
 		for size := 1; size <= len(text); size++ {

@@ -2,6 +2,7 @@ package signed
 
 import (
 	"archive/tar"
+	"cmp"
 	"compress/gzip"
 	"crypto/sha256"
 	"errors"
@@ -138,6 +139,26 @@ func HasFileList(archive io.Reader) (found bool) {
 		return io.EOF // Only the first entry matters.
 	})
 	return found
+}
+
+// ReadFileList returns the content of the FileList at the start of a tar.gz, or nil if there is none.
+// It fails if that content has more than most bytes.
+func ReadFileList(archive io.Reader, most int64) (encoded []byte, err error) {
+	errDone := errors.New("only the first entry matters")
+	err = ReadArchive(archive, func(entry *tar.Header, content io.Reader) (err error) {
+		if entry.Name != FileList {
+			return errDone
+		}
+		if entry.Size > most {
+			return fmt.Errorf("its list of files has more than %d MiB", most>>20)
+		}
+		encoded, err = io.ReadAll(content)
+		return cmp.Or(err, errDone)
+	})
+	if errors.Is(err, errDone) {
+		return encoded, nil
+	}
+	return nil, err
 }
 
 // File is a file, folder or link in an archive.

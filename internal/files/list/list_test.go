@@ -2,6 +2,7 @@ package list_test
 
 import (
 	"encoding/json"
+	"path"
 	"strings"
 	"testing"
 
@@ -76,5 +77,19 @@ func FuzzTemplate(f *testing.F) {
 	f.Add(`{{ define "x" }}{{ . | default 1 }}{{ end }}{{ template "x" }}{{ (.Labels.a) | default (index . 1) }}`)
 	f.Fuzz(func(_ *testing.T, text string) {
 		_ = list.Entry{From: "t.tmpl"}.CheckTemplate([]byte(text))
+	})
+}
+
+func FuzzDecode(f *testing.F) {
+	f.Add(`{"entries":[{"to":"/etc/a","from":"a.tmpl","template":true,"values":{"a":1},"only":["role=web"],` +
+		`"mode":"0640","owner":"a:b"},{"to":"C:\\a","link":"b"},{"to":"/b","absent":true}]}`)
+	f.Fuzz(func(t *testing.T, text string) {
+		decoded, _ := list.Decode([]byte(text))
+		for _, entry := range decoded.For(web1) {
+			isClean := path.IsAbs(entry.To) && path.Clean(entry.To) == entry.To
+			if mode := entry.NamedMode(); !isClean || (mode != nil && *mode > 0o7777) {
+				t.Errorf("accepted %+v", entry)
+			}
+		}
 	})
 }

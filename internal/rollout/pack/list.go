@@ -61,6 +61,9 @@ func (p *packer) expandList() list.List {
 }
 
 func (p *packer) expandEntry(written config.FileEntry, byName map[string]*tar.Header) ([]list.Entry, error) {
+	if written.To == "" { // The files of a folder would otherwise go to /.
+		return nil, errors.New("it needs to, such as: {from: motd, to: /etc/motd}")
+	}
 	only, err := p.resolveOnly(written.Only)
 	if err != nil {
 		return nil, fmt.Errorf("invalid only: %w", err)
@@ -74,8 +77,8 @@ func (p *packer) expandEntry(written config.FileEntry, byName map[string]*tar.He
 		if base.To, err = list.CleanPath(written.To); err != nil {
 			return nil, err
 		}
-		if endsWithSlash && written.Absent {
-			return nil, errors.New("absent removes one file, and no folder")
+		if endsWithSlash {
+			return nil, errors.New("without from, to must name one file or link, and no folder")
 		}
 		return []list.Entry{base}, base.Check()
 	}
@@ -106,14 +109,16 @@ func (p *packer) expandEntry(written config.FileEntry, byName map[string]*tar.He
 	}
 
 	var entries []list.Entry
+	sources := map[string]string{} // by destination
 	for i, name := range names {
 		entry := base
 		if entry.To, err = list.CleanPath(destinations[i]); err != nil {
 			return nil, err
 		}
-		if at := slices.Index(destinations[:i], destinations[i]); at >= 0 {
-			return nil, fmt.Errorf("%s and %s both go to %s", names[at], name, entry.To)
+		if other := sources[entry.To]; other != "" {
+			return nil, fmt.Errorf("%s and %s both go to %s", other, name, entry.To)
 		}
+		sources[entry.To] = name
 		if err := p.describeSource(&entry, name, written.Values, byName); err != nil {
 			return nil, err
 		}
@@ -161,6 +166,9 @@ func (p *packer) resolveOnly(words []string) (only []string, err error) {
 	for _, word := range words {
 		switch selector.KindOf(word) {
 		case selector.Label:
+			if key, value, _ := strings.Cut(word, "="); key == "" || value == "" {
+				return nil, fmt.Errorf("the label %s is incomplete; write KEY=VALUE", word)
+			}
 			hasLabel = true
 			only = append(only, word)
 		case selector.Name:

@@ -28,8 +28,8 @@ var (
 	// windowsFile matches the files that only Windows reads, so they may have its line endings.
 	windowsFile = regexp.MustCompile(`(?i)\.(ps1|psm1|psd1|cmd|bat|reg|vbs|inf)$`)
 	batchScript = regexp.MustCompile(`(?i)^(before-files|apply|check|undo)\.cmd$`)
-	// scriptLookalike matches the names that people give to check and undo by mistake.
-	scriptLookalike = regexp.MustCompile(`(?i)^(check|undo)(\.sh|\.bash|\.py|\.bat)?$`)
+	// scriptLookalike matches the names that people give to a script by mistake.
+	scriptLookalike = regexp.MustCompile(`(?i)^(before[-_]files|apply|check|undo)(\.sh|\.bash|\.py|\.bat)?$`)
 
 	errByteOrderMark = errors.New("it starts with a byte order mark; save it as UTF-8 without one")
 	errCRLF          = errors.New("it has Windows line endings (CRLF); save it with Unix line endings (LF)")
@@ -117,7 +117,8 @@ func (p *packer) reviewEntries() {
 		case target == nil:
 			p.note("%s links to %s, which is not in the bundle", entry.Name, entry.Linkname)
 		case looksLikeScript && !p.mentioned(entry.Name): // A script that mentions the file probably calls it.
-			p.note("%s never runs; name it check or undo, with .ps1 or .cmd for Windows", entry.Name)
+			p.note("%s never runs; name it before-files, apply, check or undo, with .ps1 or .cmd for Windows",
+				entry.Name)
 		}
 	}
 }

@@ -1,0 +1,157 @@
+//go:build unix
+
+package pack_test
+
+import (
+	"bytes"
+	"crypto/sha256"
+	"fmt"
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+
+	"pace-node/internal/files/list"
+	"pace-node/internal/rollout/pack"
+	"pace-node/internal/signed"
+)
+
+// listFolder returns a folder with some sources, and a pace.yaml whose list has these entries from line 2 on.
+func listFolder(t *testing.T, entries ...string) string {
+	folder := t.TempDir()
+	shell(t, folder, `mkdir -p conf/sub twice linked; touch motd conf/a twice/a twice/a.tmpl
+		echo '{{ .Values.port }}' >port.tmpl; echo '{{ .Name' >broken.tmpl; echo '{{ .Name }}' >conf/sub/b.tmpl
+		printf '#!/bin/sh\n' >conf/run; ln -s motd alias; ln -s conf folder; ln -s ../conf linked/folder`)
+	text := "files:\n  - " + strings.Join(entries, "\n  - ") + "\n"
+	check(t, os.WriteFile(filepath.Join(folder, pack.OptionsFile), []byte(text), 0o644))
+	return folder
+}
+
+// packList returns the entries of a folder's list. It also checks that a machine accepts them.
+func packList(t *testing.T, folder string) []list.Entry {
+	t.Helper()
+	packed, err := pack.Folder(folder, pack.Filter{})
+	check(t, err)
+	encoded, err := signed.ReadFileList(bytes.NewReader(packed.Archive), 1<<20)
+	check(t, err)
+	decoded, err := list.Decode(encoded)
+	check(t, err)
+	equal(t, decoded, *packed.List)
+	return decoded.Entries
+}
+
+func TestAWrongEntryIsRefusedWithItsLine(t *testing.T) {
+	const good = "{from: motd, to: /etc/motd}"
+	folder := listFolder(t, good)
+	packList(t, folder) // control
+
+	large := strings.Repeat("x", 10_000)
+	for _, wrong := range []string{
+		`motd`, `{}`, `{to: /a}`, `{from: motd}`, `{from: conf/}`, `{link: /a}`,
+		`{form: motd, to: /a}`, `{from: motd, to: /a, to: /b}`, `{from: [motd], to: /a}`,
+		`{from: motd, to: /a, then: }`,
+		`{from: motd, link: /b, to: /a}`, `{from: motd, absent: true, to: /a}`, `{absent: false, to: /a}`,
+		`{absent: true, to: /a/}`, `{link: /b, to: /a/}`, `{from: motd, to: /a, keep: maybe}`,
+
+		`{from: nosuch, to: /a}`, `{from: ../motd, to: /a}`, `{from: /etc/motd, to: /a}`, `{from: ., to: /a/}`,
+		`{from: twice, to: /a}`, `{from: linked, to: /a}`,
+
+		`{from: motd, to: etc/motd}`, `{from: motd, to: ~/motd}`, `{from: motd, to: /etc/../a}`,
+		`{from: motd, to: "/a\nb"}`, `{from: motd, to: /etc/pace-node/trusted-keys}`,
+		`{from: motd, to: /usr/bin/pacectl}`, `{from: conf, to: /var/lib/pace-node}`,
+
+		`{from: motd, to: 'C:motd'}`, `{from: motd, to: '\\host\share\a'}`, `{from: motd, to: 'C:\a\nul'}`,
+		`{from: motd, to: 'C:\a:stream'}`, `{from: motd, to: 'C:\a.'}`, `{from: motd, to: 'C:\a\..\b'}`,
+		`{from: motd, to: 'C:\a', mode: "0644"}`, `{from: motd, to: 'C:\a', owner: alice}`,
+
+		`{from: motd, to: /a, mode: "0648"}`, `{from: motd, to: /a, mode: u+x}`, `{from: motd, to: /a, owner: "a:b:c"}`,
+		`{link: /b, to: /a, owner: alice}`,
+
+		`{from: motd, to: /a, only: ""}`, `{from: motd, to: /a, only: []}`, `{from: motd, to: /a, only: "a=b,c=d"}`,
+		`{from: motd, to: /a, only: failed}`, `{from: motd, to: /a, only: facts.os=linux}`,
+		`{from: motd, to: /a, only: role=}`, `{from: motd, to: /a, only: {role: web}}`,
+
+		`{from: broken.tmpl, to: /a}`, `{from: port.tmpl, to: /a}`, `{from: port.tmpl, to: /a, values: [80]}`,
+		`{from: port.tmpl, to: /a, values: {port: }}`, `{from: port.tmpl, to: /a, values: {port: 1, port: 2}}`,
+		`{from: port.tmpl, to: /a, values: &loop {port: *loop}}`,
+		`{from: port.tmpl, to: /a, values: {x: &x ` + large + `, port: [` + strings.Repeat("*x, ", 1000) + `]}}`,
+	} {
+		text := fmt.Sprintf("files:\n  - %s\n  - %s\n", good, wrong)
+		check(t, os.WriteFile(filepath.Join(folder, pack.OptionsFile), []byte(text), 0o644))
+		if _, err := pack.Folder(folder, pack.Filter{}); err == nil || !strings.Contains(err.Error(), "line 3:") {
+			t.Errorf("%.80s: got %v", wrong, err)
+		}
+	}
+}
+
+func TestFoldersAndLinksAreExpanded(t *testing.T) {
+	web := []string{"role=web"}
+	equal(t, packList(t, listFolder(t,
+		"{from: conf/, to: /etc/shop, only: role=web, mode: 0640}",
+		"{from: folder/sub, to: /srv//}",
+		"{from: alias, to: /etc/}",
+		"{from: ./port.tmpl, to: /etc/, values: {port: 0640, version: 1.10, debug: true}}",
+		"{link: ../b, to: /etc/a, only: all, keep: true}",
+		`{from: 'conf\a', to: 'c:/ProgramData\Shop\'}`,
+	)), []list.Entry{
+		{From: "conf/a", To: "/etc/shop/a", Only: web, Mode: "0640"},
+		{From: "conf/run", To: "/etc/shop/run", Only: web, Mode: "0640", Executable: true},
+		{From: "conf/sub/b.tmpl", To: "/etc/shop/sub/b", Only: web, Mode: "0640", Template: true},
+		{From: "conf/sub/b.tmpl", To: "/srv/b", Template: true},
+		{From: "motd", To: "/etc/alias"},
+		{
+			From: "port.tmpl", To: "/etc/port", Template: true,
+			Values: []byte(`{"debug":true,"port":"0640","version":1.10}`),
+		},
+		{Link: "../b", To: "/etc/a", Keep: true},
+		{From: "conf/a", To: `C:\ProgramData\Shop\a`},
+	})
+}
+
+func TestALargeFileIsListedByItsDigest(t *testing.T) {
+	folder := listFolder(t, "{from: video, to: /a}", "{from: long.tmpl, to: /b}")
+	content := bytes.Repeat([]byte("{{ .Name }}\n"), signed.MaxSmallFile)
+	for _, name := range []string{"video", "long.tmpl"} {
+		check(t, os.WriteFile(filepath.Join(folder, name), content, 0o644))
+	}
+
+	large := list.Large{SHA256: fmt.Sprintf("%x", sha256.Sum256(content)), Size: int64(len(content))}
+	equal(t, packList(t, folder), []list.Entry{
+		{From: "video", To: "/a", Large: large}, {From: "long.tmpl", To: "/b", Template: true},
+	})
+
+	// The whole of a large template is checked.
+	shell(t, folder, `echo '{{ .Nmae }}' >>long.tmpl`)
+	equal(t, obstacles(t, folder), []string{"pace.yaml line 3"})
+}
+
+func TestAnIgnoredFileIsNeverPlaced(t *testing.T) {
+	folder := listFolder(t, "{from: motd, to: /a}", "{from: conf, to: /b}")
+	equal(t, obstacles(t, folder, "motd"), []string{"pace.yaml line 2"})
+
+	shell(t, folder, `git init -q; printf 'run\nsub\n' >.gitignore`)
+	equal(t, packList(t, folder), []list.Entry{{From: "motd", To: "/a"}, {From: "conf/a", To: "/b/a"}})
+	shell(t, folder, `echo conf >.gitignore`)
+	equal(t, obstacles(t, folder), []string{"pace.yaml line 3"})
+}
+
+func TestAFolderCannotBringItsOwnSignedList(t *testing.T) {
+	for _, name := range []string{signed.FileList, strings.ToUpper(signed.FileList)} {
+		folder := t.TempDir()
+		shell(t, folder, "touch apply "+name)
+		equal(t, obstacles(t, folder), []string{name})
+	}
+}
+
+// A bundle with a list needs no apply, so nothing else would show that these scripts never run.
+func TestAMisnamedScriptBesideAListGetsANote(t *testing.T) {
+	for name, notes := range map[string]int{"apply.sh": 1, "before_files": 1, "before-files.sh": 1, "before-files": 0} {
+		folder := listFolder(t, "{from: motd, to: /a}")
+		shell(t, folder, `printf '#!/bin/sh\n' >`+name)
+		packed, err := pack.Folder(folder, pack.Filter{})
+		check(t, err)
+		if len(packed.Notes) != notes {
+			t.Errorf("%s: got the notes %q", name, packed.Notes)
+		}
+	}
+}
