@@ -1,6 +1,7 @@
 package api
 
 import (
+	"pace-node/internal/files/list"
 	"pace-node/internal/fleet"
 	"pace-node/internal/signed"
 )
@@ -68,7 +69,7 @@ type RollbackRequest struct {
 	fleet.Policy        // the new push's options, such as --canary and --soak
 }
 
-// FilesRequest selects a page of a FileList.
+// FilesRequest selects a page of a FileList or an EntryList.
 type FilesRequest struct {
 	Number int `json:"number"` // of the push
 	Skip   int `json:"skip"`   // how many files the earlier pages had
@@ -79,6 +80,13 @@ type FileList struct {
 	Serial int64         `json:"serial"` // the push's signed version number; normally the signing time
 	Total  int           `json:"total"`  // how many files all pages have
 	Files  []signed.File `json:"files"`
+}
+
+// EntryList is one page of the list in a push's pace.yaml. Each entry has only To, Only and Keep.
+type EntryList struct {
+	Serial  int64        `json:"serial"` // as in FileList
+	Total   int          `json:"total"`  // how many entries all pages have; 0 for a push without a list
+	Entries []list.Entry `json:"entries"`
 }
 
 // PushPreview is the output of "pacectl push --dry-run". It compares a local folder with the push that the selected

@@ -21,7 +21,9 @@ var ErrNeedsLimitedKey = Refuse("a limited login may only send what one of the f
 // It may push and run. It may also request the operations that are open to every machine and that change nothing.
 func (op *operation) openToLimited() bool {
 	switch op.name {
-	case "push", "verdict", "files", "run": // "verdict" reports a push's progress, and "files" lists a push's files.
+	case "push", "verdict", "run": // "verdict" reports a push's progress.
+		return true
+	case "files", "entries": // These list a push's files, and where it places them.
 		return true
 	case "next-pieces", "put-piece": // These upload the large files of a push.
 		return true

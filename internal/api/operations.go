@@ -263,6 +263,7 @@ var (
 	GetVerdict   = declare("verdict", Admin, OnLeader, Handlers.GetVerdict)
 	GetSignature = declare("signature", Admin, OnLeader, Handlers.GetSignature)
 	ListFiles    = declare("files", Admin, OnLeader, Handlers.ListFiles)
+	ListEntries  = declare("entries", Admin, OnLeader, Handlers.ListEntries)
 	GetOutput    = declare("output", Admin, OnLeader, Handlers.GetOutput)
 	Rollback     = declare("rollback", Admin, Change, Handlers.Rollback)
 )
@@ -282,6 +283,7 @@ type RolloutHandlers interface {
 
 	GetSignature(context.Context, Sender, PushRef) (Signature, error)
 	ListFiles(context.Context, Sender, FilesRequest) (FileList, error)
+	ListEntries(context.Context, Sender, FilesRequest) (EntryList, error)
 	GetOutput(context.Context, Sender, OutputRequest) (executor.Chunk, error)
 	Rollback(context.Context, Sender, RollbackRequest) (None, error)
 }

@@ -437,6 +437,7 @@ func confirmRollback(
 
 	lines = append(lines, fmt.Sprintf("This rolls its files out to %s (%s) in the fleet of %s.",
 		ui.Count(p.selected.Machines, "machine"), describeSelector(f, p.only), hostName(s, f)))
+	lines = append(lines, lossesByRollback(f, p, number)...)
 	lines = append(lines, "It restores no secrets or labels, and does not change your folder.")
 	lines = append(lines, objectionsTo(f, p)...)
 	if pausedByOperator(f) {

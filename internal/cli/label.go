@@ -138,6 +138,9 @@ func labelMachines(s *session.Session, args []string, options labelOptions) erro
 	if len(overwritten) > 0 && !session.OnlyNames(selectors) {
 		questions = append(overwritten, "Only the first argument selects by label. Every later KEY=VALUE is assigned.")
 	}
+	for _, line := range lossesByLabels(f, members, edit) {
+		s.UI.Progress("%s", line)
+	}
 	moves := movedMachines(f, members, edit)
 	questions = slices.Concat(questions, moves, gainQuestions(s.UI, before, after, options.yes))
 	if len(questions) > 0 {

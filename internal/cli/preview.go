@@ -58,8 +58,9 @@ func previewPush(s *session.Session, folder string, packed *pack.Packed, options
 	if lacked != nil {
 		preview.LacksCommit = lacked.Commit
 	}
-	warning := slices.Concat(objectionsTo(f, proposed), review.objections(), explainLacked(s, f, lacked),
-		explainAbsent(packed))
+	lost, wrongFolder := review.lossesByFolder(packed)
+	warning := slices.Concat(lost, objectionsTo(f, proposed), review.objections(), explainLacked(s, f, lacked),
+		explainAbsent(packed), wrongFolder)
 
 	return s.UI.Print(preview, func(t *ui.Text) {
 		printNames := func(kind string, names []string) {

@@ -213,7 +213,9 @@ func confirmPush(s *session.Session, f *session.Fleet, p proposal, folder string
 	}
 	review := newFileReview(f, p, files)
 	review.confirmed = yes
-	for _, line := range review.changes() {
+	changes := review.changes()
+	lost, wrongFolder := review.lossesByFolder(packed)
+	for _, line := range slices.Concat(changes, lost) {
 		s.UI.Progress("%s", line)
 	}
 	if yes {
@@ -226,6 +228,7 @@ func confirmPush(s *session.Session, f *session.Fleet, p proposal, folder string
 		review.objections(),                // The push may undo a hotfix or a rollback.
 		explainLacked(s, f, pushNotPulled), // The push would undo a colleague's commit.
 		explainAbsent(packed),              // Files of the commit are missing, as in a sparse checkout.
+		wrongFolder,                        // The machines have listed files, and this folder has no list.
 	)
 	if len(objections) == 0 {
 		return nil

@@ -43,6 +43,7 @@ type fileReview struct {
 	timeLeft         time.Duration
 	optionalTimeLeft time.Duration
 	results          map[int]comparison // by the number of the push
+	lists            map[int]pushedList // by the number of the push
 	timedOut         []string           // the pushes for which timeLeft was too short, such as "#43"
 }
 
@@ -55,7 +56,8 @@ type comparison struct {
 func newFileReview(f *session.Fleet, p proposal, files []signed.File) *fileReview {
 	return &fileReview{
 		fleet: f, proposal: p, files: files,
-		timeLeft: reviewTimeout, optionalTimeLeft: optionalReviewTimeout, results: map[int]comparison{},
+		timeLeft: reviewTimeout, optionalTimeLeft: optionalReviewTimeout,
+		results: map[int]comparison{}, lists: map[int]pushedList{},
 	}
 }
 
@@ -229,9 +231,7 @@ func (r *fileReview) compare(push api.Pushed) (*api.PushPreview, error) {
 
 // filesOf returns the files of a push. The preview of a push passes the zero value if the machines have no push yet.
 // filesOf then returns no files, so that all of the folder's files count as added.
-//
-// filesOf subtracts the time that the leader takes from r.timeLeft, or from r.optionalTimeLeft.
-func (r *fileReview) filesOf(push api.Pushed) ([]signed.File, error) {
+func (r *fileReview) filesOf(push api.Pushed) (files []signed.File, err error) {
 	switch {
 	case push.Number == 0:
 		return nil, nil
@@ -239,6 +239,15 @@ func (r *fileReview) filesOf(push api.Pushed) ([]signed.File, error) {
 		return r.files, nil
 	}
 
+	err = r.askLeader(push, func(ctx context.Context) (err error) {
+		files, err = listFiles(ctx, r.fleet.Session.Send, push)
+		return err
+	})
+	return files, err
+}
+
+// askLeader runs a request about a push, and subtracts its time from r.timeLeft, or from r.optionalTimeLeft.
+func (r *fileReview) askLeader(push api.Pushed, request func(context.Context) error) error {
 	timeLeft := &r.timeLeft
 	if r.isOptional(push) {
 		timeLeft = &r.optionalTimeLeft
@@ -247,17 +256,17 @@ func (r *fileReview) filesOf(push api.Pushed) ([]signed.File, error) {
 	defer cancel()
 
 	began := time.Now()
-	files, err := listFiles(ctx, r.fleet.Session.Send, push)
+	err := request(ctx)
 	*timeLeft -= time.Since(began)
 	if err == nil || *timeLeft > 0 {
-		return files, err
+		return err
 	}
 
 	// The time is up. That is a reason to ask the operator, unless the push is optional.
-	if !r.isOptional(push) {
+	if !r.isOptional(push) && !slices.Contains(r.timedOut, pushName(push.Number)) {
 		r.timedOut = append(r.timedOut, pushName(push.Number))
 	}
-	return nil, errSlowList
+	return errSlowList
 }
 
 // listFiles fetches all pages of a push's files.

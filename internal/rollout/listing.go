@@ -9,6 +9,7 @@ import (
 
 	"pace-node/internal/api"
 	"pace-node/internal/async"
+	"pace-node/internal/files/list"
 	"pace-node/internal/fleet"
 	"pace-node/internal/signed"
 	"pace-node/internal/wire"
@@ -50,18 +51,55 @@ func (s *Service) ListFiles(ctx context.Context, from api.Sender, request api.Fi
 		return api.FileList{}, err
 	}
 
-	list := api.FileList{Serial: push.Serial, Total: len(files)}
-	room := wire.MaxAnswer / 2 // in bytes; it counts only the entries, and not the JSON around them
-	skip := min(max(request.Skip, 0), len(files))
-	for _, file := range files[skip:] {
-		encoded, _ := json.Marshal(file)
-		room -= len(encoded)
-		if room < 0 {
-			break
-		}
-		list.Files = append(list.Files, file)
+	return api.FileList{Serial: push.Serial, Total: len(files), Files: pageOf(files, request.Skip)}, nil
+}
+
+// ListEntries returns one page of the places to which a push sends its files, after the first request.Skip.
+// It needs no cache, because the list is at the start of the archive.
+func (s *Service) ListEntries(ctx context.Context, from api.Sender, request api.FilesRequest) (api.EntryList, error) {
+	const maxList = 2 << 20 // bytes, for about 20,000 entries; a stolen key could otherwise fill the leader's memory
+
+	push, err := s.openPush(ctx, request.Number)
+	if err != nil {
+		return api.EntryList{}, err
 	}
-	return list, nil
+	defer push.Close()
+	if !push.header.Files {
+		return api.EntryList{Serial: push.Serial}, nil
+	}
+
+	queue := listQueue{limitedLogin: from.Limited, limitedSigner: push.LimitedSigner()}
+	unlock, err := s.listings.unpacking.Take(ctx, queue)
+	if err != nil {
+		return api.EntryList{}, err
+	}
+	defer unlock()
+	encoded, err := signed.ReadFileList(interruptible{ctx, push.archive}, maxList)
+	if err != nil {
+		return api.EntryList{}, err
+	}
+	all, err := list.Decode(encoded)
+	if err != nil {
+		return api.EntryList{}, err
+	}
+
+	for i, entry := range all.Entries {
+		all.Entries[i] = list.Entry{To: entry.To, Only: entry.Only, Keep: entry.Keep}
+	}
+	return api.EntryList{Serial: push.Serial, Total: len(all.Entries), Entries: pageOf(all.Entries, request.Skip)}, nil
+}
+
+// pageOf returns as many items as fit into one answer, after the first skip.
+func pageOf[T any](items []T, skip int) []T {
+	items = items[min(max(skip, 0), len(items)):]
+	room := wire.MaxAnswer / 2 // in bytes; it counts only the items, and not the JSON around them
+	for i, item := range items {
+		encoded, _ := json.Marshal(item)
+		if room -= len(encoded); room < 0 {
+			return items[:i]
+		}
+	}
+	return items
 }
 
 // filesOf returns all files of a push. The result is read-only.

@@ -86,17 +86,35 @@ func Decode(data []byte) (List, error) {
 func (l List) For(m Machine) (entries []Entry) {
 	taken := map[string]bool{}
 	for _, entry := range slices.Backward(l.Entries) {
-		destination := entry.To
-		if IsWindowsPath(destination) {
-			destination = strings.ToLower(destination)
-		}
-		if entry.selects(m) && !taken[destination] {
-			taken[destination] = true
+		if entry.selects(m) && !taken[entry.destination()] {
+			taken[entry.destination()] = true
 			entries = append(entries, entry)
 		}
 	}
 	slices.Reverse(entries)
 	return entries
+}
+
+// Lost returns the paths that a machine takes back if its entries change from before to after.
+func Lost(before, after []Entry) (paths []string) {
+	stays := map[string]bool{}
+	for _, entry := range after {
+		stays[entry.destination()] = true
+	}
+	for _, entry := range before {
+		if !entry.Keep && !stays[entry.destination()] {
+			paths = append(paths, entry.To)
+		}
+	}
+	return paths
+}
+
+// destination returns To in a form for comparing. Windows ignores case.
+func (e Entry) destination() string {
+	if IsWindowsPath(e.To) {
+		return strings.ToLower(e.To)
+	}
+	return e.To
 }
 
 func (e Entry) selects(m Machine) bool {

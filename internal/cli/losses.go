@@ -1,0 +1,191 @@
+package cli
+
+// This file names the listed files that machines lose with a push, a rollback or a label.
+//
+// The earlier lists come from the leader, and are not verified. So this protects against an operator's slip, and not
+// against a hacked voter. Only "pacectl diff" knows whether a machine then deletes, restores or leaves a file.
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"strings"
+
+	"pace-node/internal/api"
+	"pace-node/internal/cli/session"
+	"pace-node/internal/cli/ui"
+	"pace-node/internal/files/list"
+	"pace-node/internal/fleet"
+	"pace-node/internal/rollout/pack"
+	"pace-node/internal/signed"
+)
+
+// losses collects the machines that lose the same paths.
+type losses struct {
+	paths []string            // one phrase for each group of machines, such as "/etc/motd and /etc/issue"
+	names map[string][]string // of the machines, by that phrase
+}
+
+func (l *losses) add(name string, before, after []list.Entry) {
+	lost := list.Lost(before, after)
+	if len(lost) == 0 {
+		return
+	}
+
+	slices.Sort(lost)
+	paths := ui.List(lost)
+	if l.names == nil {
+		l.names = map[string][]string{}
+	}
+	if l.names[paths] == nil {
+		l.paths = append(l.paths, paths)
+	}
+	l.names[paths] = append(l.names[paths], name)
+}
+
+// lines returns a sentence for each of the first few groups.
+func (l *losses) lines() (lines []string) {
+	const most = 5
+	others := 0
+	for i, paths := range l.paths {
+		if i < most {
+			lines = append(lines, fmt.Sprintf("No longer listed for %s: %s", ui.List(l.names[paths]), paths))
+		} else {
+			others += len(l.names[paths])
+		}
+	}
+	if others > 0 {
+		lines = append(lines, "Other files are no longer listed for "+ui.Count(others, "more machine")+".")
+	}
+	return lines
+}
+
+// losses names the paths that the proposal's machines lose. next returns the proposal's list, and whether that is
+// known. It is called only if a machine has listed files now.
+func (r *fileReview) losses(next func() (list.List, bool)) []string {
+	hasEntries := func(c api.PushCount) bool {
+		if pushWithNumber(r.fleet, c.Push).Archive == r.proposal.archive {
+			return false
+		}
+		current, _ := r.listOf(c.Push)
+		return len(current.Entries) > 0
+	}
+	if r.proposal.count(hasEntries) == 0 {
+		return nil
+	}
+	after, isKnown := next()
+	if !isKnown {
+		return nil
+	}
+	selected, err := r.fleet.Session.List(api.MachineQuery{Filters: r.proposal.only})
+	if err != nil {
+		r.fleet.Session.UI.Note("cannot tell which files the machines lose: %s", api.FailureOf(err).Reason)
+		return nil
+	}
+
+	var lost losses
+	for _, m := range selected.Members {
+		before := r.lists[m.Push].list
+		lost.add(r.fleet.Name(m), before.For(listMachine(m)), after.For(listMachine(m)))
+	}
+	return lost.lines()
+}
+
+// lossesByFolder is losses for the push of a folder. A folder without any list is probably the wrong one, so there is
+// an objection if it takes files back.
+func (r *fileReview) lossesByFolder(packed *pack.Packed) (lines, objections []string) {
+	if packed.List != nil {
+		return r.losses(func() (list.List, bool) { return *packed.List, true }), nil
+	}
+
+	lines = r.losses(func() (list.List, bool) { return list.List{}, true })
+	if len(lines) == 0 {
+		return nil, nil
+	}
+	return lines, []string{"This folder has no list of files, so machines lose theirs. Is it the right folder?"}
+}
+
+// lossesByRollback names the paths that machines lose with a rollback to the push with this number.
+func lossesByRollback(f *session.Fleet, p proposal, number int) []string {
+	review := newFileReview(f, p, nil)
+	review.confirmed = true // A slow answer leads to no further question.
+	return review.losses(func() (list.List, bool) { return review.listOf(number) })
+}
+
+// lossesByLabels names the paths that members lose with an edit of their labels. The edit may also move a machine to
+// another push. A machine that no push selects any more applies nothing, and so loses nothing.
+func lossesByLabels(f *session.Fleet, members []member, edit fleet.LabelEdit) []string {
+	review := newFileReview(f, proposal{}, nil)
+	var lost losses
+	for _, m := range members {
+		edited := m
+		edited.Labels = edit.AppliedTo(m.Labels)
+		pushes := f.PushesFor(edited)
+		before, _ := review.listOf(m.Push)
+		if len(before.Entries) == 0 || len(pushes) == 0 {
+			continue
+		}
+		if after, isKnown := review.listOf(pushes[0].Number); isKnown {
+			lost.add(f.Name(m), before.For(listMachine(m)), after.For(listMachine(edited)))
+		}
+	}
+	return lost.lines()
+}
+
+func listMachine(m member) list.Machine {
+	system, _, _ := strings.Cut(m.Platform, "/")
+	return list.Machine{ID: m.ID, Labels: m.Labels, OS: system}
+}
+
+// pushedList is the list of an earlier push.
+type pushedList struct {
+	list    list.List
+	isKnown bool
+}
+
+// listOf returns the list of a push, which is empty if the push has none. If it cannot tell, it says so once and
+// returns false. It also returns false for a push that the history lacks.
+func (r *fileReview) listOf(number int) (_ list.List, isKnown bool) {
+	result, wasAsked := r.lists[number]
+	push := pushWithNumber(r.fleet, number)
+	if wasAsked || push.Number == 0 {
+		return result.list, result.isKnown
+	}
+
+	err := r.askLeader(push, func(ctx context.Context) (err error) {
+		result.list, err = listEntries(ctx, r.fleet.Session.Send, push)
+		return err
+	})
+	if err != nil {
+		r.fleet.Session.UI.Note("cannot tell which files #%d places: %s", number, api.FailureOf(err).Reason)
+	}
+	result.isKnown = err == nil
+	r.lists[number] = result
+	return result.list, result.isKnown
+}
+
+// listEntries fetches all pages of a push's list. It accepts only valid paths, which bounds their length.
+func listEntries(ctx context.Context, send api.Caller, push api.Pushed) (list.List, error) {
+	hasInvalidPath := func(entry list.Entry) bool {
+		clean, err := list.CleanPath(entry.To)
+		return err != nil || clean != entry.To
+	}
+
+	var entries []list.Entry
+	for ctx.Err() == nil {
+		page, err := api.ListEntries.Call(ctx, send, api.FilesRequest{Number: push.Number, Skip: len(entries)})
+		if err != nil {
+			return list.List{}, err
+		}
+		entries = append(entries, page.Entries...)
+		isStuck := len(page.Entries) == 0 && len(entries) < page.Total
+		isTooLong := len(entries) > page.Total || page.Total > signed.MaxEntries
+		if page.Serial != push.At || isStuck || isTooLong || slices.ContainsFunc(page.Entries, hasInvalidPath) {
+			return list.List{}, fmt.Errorf("the leader sent an invalid list for #%d", push.Number)
+		}
+		if len(entries) == page.Total {
+			return list.List{Entries: entries}, nil
+		}
+	}
+	return list.List{}, ctx.Err()
+}

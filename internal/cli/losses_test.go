@@ -1,0 +1,59 @@
+package cli
+
+import (
+	"context"
+	"encoding/json"
+	"fmt"
+	"strings"
+	"testing"
+
+	"pace-node/internal/api"
+	"pace-node/internal/files/list"
+)
+
+func TestAHackedLeadersListIsRefused(t *testing.T) {
+	// fetch gets the same page for each request.
+	fetch := func(serial int64, total int, paths ...string) (list.List, error) {
+		page := api.EntryList{Serial: serial, Total: total}
+		for _, path := range paths {
+			page.Entries = append(page.Entries, list.Entry{To: path})
+		}
+		send := func(context.Context, api.Request) ([]byte, error) { return json.Marshal(page) }
+		return listEntries(t.Context(), send, api.Pushed{Number: 1, At: 7})
+	}
+
+	if got, err := fetch(7, 4, "/a", `C:\b`); len(got.Entries) != 4 || err != nil {
+		t.Errorf("control: got %v, %v", got, err)
+	}
+	for name, attack := range map[string]func() (list.List, error){
+		"another push":    func() (list.List, error) { return fetch(8, 1, "/a") },
+		"an escape":       func() (list.List, error) { return fetch(7, 1, "/a\x1b[2J") },
+		"a long path":     func() (list.List, error) { return fetch(7, 1, strings.Repeat("/", 5000)+"a") },
+		"no end":          func() (list.List, error) { return fetch(7, 1<<30, "/a") },
+		"no progress":     func() (list.List, error) { return fetch(7, 1) },
+		"more than total": func() (list.List, error) { return fetch(7, 1, "/a", "/b") },
+	} {
+		if got, err := attack(); err == nil {
+			t.Errorf("%s: got %d entries", name, len(got.Entries))
+		}
+	}
+}
+
+func TestLossesAreGroupedAndBrief(t *testing.T) {
+	var shared []list.Entry
+	for i := range 100 {
+		shared = append(shared, list.Entry{To: fmt.Sprint("/etc/", i)})
+	}
+	var same, different losses
+	for i := range 100 {
+		same.add(fmt.Sprint("web", i), shared, nil)
+		different.add(fmt.Sprint("web", i), shared[i:i+1], nil)
+	}
+
+	if lines := same.lines(); len(lines) != 1 || len(lines[0]) > 200 {
+		t.Errorf("equal losses: %q", lines)
+	}
+	if lines := different.lines(); len(lines) > 10 {
+		t.Errorf("different losses take %d lines", len(lines))
+	}
+}
