@@ -71,7 +71,7 @@ func Decode(data []byte) (List, error) {
 	decoder := json.NewDecoder(bytes.NewReader(data))
 	decoder.DisallowUnknownFields()
 	if err := decoder.Decode(&l); err != nil {
-		return List{}, fmt.Errorf("cannot read the list of files: %w; if a newer pacectl pushed it, upgrade pace-node", err)
+		return List{}, fmt.Errorf("cannot read the list of files: %w; if a newer version pushed it, upgrade pace-node", err)
 	}
 
 	for _, entry := range l.Entries {

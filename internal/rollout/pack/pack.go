@@ -250,7 +250,7 @@ func (p *packer) validEntry(name string, found fs.DirEntry) (*tar.Header, error)
 		return nil, err
 	}
 	if strings.EqualFold(name, signed.FileList) {
-		return nil, errors.New("pacectl writes this file itself; delete it")
+		return nil, errors.New("this name is reserved for the signed list; delete the file")
 	}
 	if p.git.unmerged[name] {
 		return nil, errors.New("it has a merge conflict; resolve that, and add the file to git")
