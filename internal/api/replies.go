@@ -72,3 +72,9 @@ func MillisecondsSince(t time.Time) *int64 {
 	}
 	return new(time.Since(t).Milliseconds())
 }
+
+// RefuseAsTooOld refuses a bundle or a command that a later version has signed. name is that of the refusing machine.
+func RefuseAsTooOld(name, what string) error {
+	return Refuse("pace-node on "+name+" is too old for this "+what,
+		"Nothing was changed. Upgrade pace-node on "+name+", and try again.")
+}

@@ -1,9 +1,12 @@
 package cli
 
 import (
+	"cmp"
 	"encoding/json"
+	"fmt"
 	"io"
 	"slices"
+	"strconv"
 	"strings"
 	"time"
 
@@ -39,7 +42,8 @@ func diffCmd(s *session.Session) *cobra.Command {
 		Use:   "diff FOLDER",
 		Short: "Show what a push would change on each machine",
 		Long: "Render the files that a folder's pace.yaml lists on each machine, and compare them with its own.\n" +
-			"Nothing changes, and no script runs. For the folder that was pushed last, it shows files that were edited.\n" +
+			"Nothing changes, and no script runs. " +
+			"For the folder that was pushed last, it shows files that were edited.\n" +
 			"It shows the lines of a file only if all users of the machine may read it, and it has no secret.\n" +
 			"The exit status is 0 without differences, and 3 with differences. It is 1 if a comparison failed.\n" +
 			"It is 75 if the machines that answered have no differences, but others are offline.",
@@ -96,14 +100,16 @@ func diffFolder(s *session.Session, folder string, options diffOptions) error {
 	}
 
 	report := &api.DiffReport{Machines: slicesx.Map(results, readDiff)}
-	if err := s.UI.Print(report, func(t *ui.Text) { printDiff(t, f, report) }); err != nil {
+	if err := s.UI.Print(report, func(t *ui.Text) { printDiff(t, f, members, report) }); err != nil {
 		return err
 	}
 	for _, worst := range []struct {
 		outcome api.DiffOutcome
 		status  int
 	}{
-		{api.DiffFailed, config.ExitFailed}, {api.DiffDiffers, config.ExitDiffers}, {api.DiffOffline, config.ExitDeferred},
+		{api.DiffFailed, config.ExitFailed},
+		{api.DiffDiffers, config.ExitDiffers},
+		{api.DiffOffline, config.ExitDeferred},
 	} {
 		if slices.ContainsFunc(report.Machines, func(m api.DiffMachine) bool { return m.Outcome == worst.outcome }) {
 			return exitStatus(worst.status)
@@ -144,71 +150,113 @@ func readDiff(result api.RunMachine) api.DiffMachine {
 	return m
 }
 
-// diffGroups collects the names of the machines for which the same text is printed, in the order of first appearance.
+// diffGroups collects the machines for which the same text is printed.
 type diffGroups struct {
-	texts []string
-	names map[string][]string
+	texts    []string            // in the order of first appearance
+	machines map[string][]string // by text
 }
 
-func (g *diffGroups) add(name string, print func(*ui.Text)) {
-	var t ui.Text
-	print(&t)
-	text := t.String()
-	if g.names[text] == nil {
+func (g *diffGroups) add(name, text string) {
+	names := g.machines[text]
+	if names == nil {
 		g.texts = append(g.texts, text)
 	}
-	g.names[text] = append(g.names[text], name)
+	if len(names) == 0 || names[len(names)-1] != name { // A hacked machine must not count twice.
+		g.machines[text] = append(names, name)
+	}
 }
 
-// printDiff prints each equal change once, below the names of its machines.
+// printDiff prints each equal result once, below the names of its machines. members are the machines of report.
 // A machine's own text is indented, so that it cannot pose as another machine's result.
-func printDiff(t *ui.Text, f *session.Fleet, report *api.DiffReport) {
-	// The changes of all machines come first, then their commands, and then the rest.
-	changes := diffGroups{names: map[string][]string{}}
-	commands := diffGroups{names: map[string][]string{}}
-	rest := diffGroups{names: map[string][]string{}}
+func printDiff(t *ui.Text, f *session.Fleet, members []member, report *api.DiffReport) {
+	// Collect the changes of all machines first, then their commands, and then the rest.
+	groups := diffGroups{machines: map[string][]string{}}
+	for _, describe := range []func(api.DiffMachine) []string{describeChanges, describeCommands, describeRest} {
+		for i, m := range report.Machines {
+			name := f.Name(members[i])
+			if strings.ContainsAny(m.Name, " ,") { // A hacked machine could call itself "alder and birch".
+				name = strconv.Quote(name)
+			}
+			for _, text := range describe(m) {
+				groups.add(name, text)
+			}
+		}
+	}
+
+	// All texts for the same machines share one heading.
+	var headings []string
+	textsBelow := map[string][]string{}
+	for _, text := range groups.texts {
+		heading := strings.Join(groups.machines[text], "\n")
+		if textsBelow[heading] == nil {
+			headings = append(headings, heading)
+		}
+		textsBelow[heading] = append(textsBelow[heading], text)
+	}
+	for _, heading := range headings {
+		texts := textsBelow[heading]
+		t.Line("%s", ui.Bold(ui.List(groups.machines[texts[0]])))
+		t.WriteString(strings.Join(texts, ""))
+	}
+
+	counts := map[api.DiffOutcome]int{}
 	for _, m := range report.Machines {
-		name := f.Name(member{ID: m.ID, Name: m.Name})
-		note := func(format string, args ...any) { rest.add(name, func(t *ui.Text) { t.Line(format, args...) }) }
+		counts[m.Outcome]++
+	}
+	summary := fmt.Sprintf("Differences on %d of %s.", counts[api.DiffDiffers], ui.Count(len(members), "machine"))
+	if unknown := counts[api.DiffOffline] + counts[api.DiffFailed]; unknown > 0 {
+		summary += fmt.Sprintf(" %d could not be compared.", unknown)
+	}
+	t.Line("\n%s", summary)
+}
 
-		switch m.Outcome {
-		case api.DiffOffline:
-			note("  offline")
-		case api.DiffFailed:
-			note("  failed: %s", m.Reason)
-		case api.DiffSame:
-			note("  no difference")
-		case api.DiffDiffers:
-			for _, change := range m.Diff.Changes {
-				changes.add(name, func(t *ui.Text) { printChange(t, change) })
-			}
-			for _, command := range m.Diff.Commands {
-				commands.add(name, func(t *ui.Text) { t.Line("  then: %s", strings.TrimSpace(command)) })
-			}
-			if m.Diff.More > 0 {
-				note("  %s would change too", ui.Count(m.Diff.More, "more file"))
-			}
-			if len(m.Diff.Scripts) > 0 {
-				note("  the scripts differ: %s", strings.Join(m.Diff.Scripts, ", "))
-			} else if m.Diff.RunsScripts {
-				note("  the bundle differs, so its scripts run again")
-			}
-			if m.Diff.Current {
-				note("  has this bundle already, so a push changes nothing; to repair that, run: pacectl apply MACHINE")
-			}
-		}
+// describeChanges returns the lines for each file that would change. Like the next two functions, it escapes them.
+func describeChanges(m api.DiffMachine) (texts []string) {
+	for _, change := range cmp.Or(m.Diff, &executor.Diff{}).Changes {
+		var t ui.Text
+		printChange(&t, change)
+		texts = append(texts, t.String())
+	}
+	return texts
+}
+
+func describeCommands(m api.DiffMachine) (texts []string) {
+	for _, command := range cmp.Or(m.Diff, &executor.Diff{}).Commands {
+		var t ui.Text
+		t.Line("  then: %s", strings.TrimSpace(command))
+		texts = append(texts, t.String())
+	}
+	return texts
+}
+
+func describeRest(m api.DiffMachine) (texts []string) {
+	note := func(format string, args ...any) {
+		var t ui.Text
+		t.Line(format, args...)
+		texts = append(texts, t.String())
 	}
 
-	var heading string
-	for _, groups := range []diffGroups{changes, commands, rest} {
-		for _, text := range groups.texts {
-			if names := ui.List(groups.names[text]); names != heading {
-				heading = names
-				t.Line("%s", ui.Bold(heading))
-			}
-			t.WriteString(text)
+	switch m.Outcome {
+	case api.DiffOffline:
+		note("  offline")
+	case api.DiffFailed:
+		note("  failed: %s", m.Reason)
+	case api.DiffSame:
+		note("  no difference")
+	case api.DiffDiffers:
+		if m.Diff.More > 0 {
+			note("  %s would change too", ui.Count(m.Diff.More, "more file"))
+		}
+		if len(m.Diff.Scripts) > 0 {
+			note("  the scripts differ: %s", strings.Join(m.Diff.Scripts, ", "))
+		} else if m.Diff.RunsScripts {
+			note("  the bundle differs, so its scripts run again")
+		}
+		if m.Diff.Current {
+			note("  has this bundle already, so a push changes nothing; to repair that, run: pacectl apply MACHINE")
 		}
 	}
+	return texts
 }
 
 func printChange(t *ui.Text, change files.Change) {

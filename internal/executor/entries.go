@@ -208,8 +208,13 @@ func (a *applier) describeCommand(number int64, c signed.Command, signer string)
 		}
 	}
 
-	return storedEntry{Fleet: c.Fleet, RunID: c.ID, Entry: Entry{
-		Attempt: number, At: time.Now().Unix(), What: "run: " + strings.Join(words, " "),
+	what := "run: " + strings.Join(words, " ")
+	if c.Diff {
+		what = fmt.Sprintf("diff with the folder %.12s", c.Folder.SHA256)
+	}
+
+	return storedEntry{Fleet: c.Fleet, RunID: c.ID, IsDiff: c.Diff, Entry: Entry{
+		Attempt: number, At: time.Now().Unix(), What: what,
 		Signers: a.nameSigners(signer), Run: c.Digest(signer),
 	}}
 }

@@ -99,6 +99,8 @@ type storedEntry struct {
 	Entry
 	Fleet string `json:"fleet"`
 	RunID string `json:"run_id,omitempty"` // only for a run, whose result is in a file of its own (resultFile)
+
+	IsDiff bool `json:"is_diff,omitempty"` // the run is from "pacectl diff"
 }
 
 func (a *applier) entryPath(number int64, name string) string {
@@ -250,6 +252,9 @@ func (a *applier) listEntries(s state, query OutputQuery) (entries []Entry) {
 
 		if stored.RunID != "" {
 			stored.Outcome, stored.Result = describeRun(a.resultOf(stored))
+		}
+		if stored.IsDiff && stored.Outcome == OutcomeSucceeded {
+			stored.Result = "compared; nothing was changed"
 		}
 		entry := stored.Clean()
 		encoded, _ := json.Marshal(entry)

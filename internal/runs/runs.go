@@ -10,6 +10,7 @@ package runs
 import (
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"log/slog"
 	"slices"
@@ -20,6 +21,7 @@ import (
 
 	"pace-node/internal/api"
 	"pace-node/internal/async"
+	"pace-node/internal/display"
 	"pace-node/internal/executor"
 	"pace-node/internal/executor/runner"
 	"pace-node/internal/fleet"
@@ -157,6 +159,8 @@ func (s *Service) readRun(from api.Sender, request api.RunRequest) (signedRun, e
 	isOwn := c.ID == request.Order.ID && c.StopDigest == signed.StopDigest(stopToken)
 	mayUseLimitedLogin := hasLimitedKey && isOwn
 	switch {
+	case errors.Is(err, signed.ErrTooOld):
+		return signedRun{}, api.RefuseAsTooOld(display.Word(s.node.View().NameOf(s.node.ID())), "command")
 	case from.Limited && !mayUseLimitedLogin:
 		return signedRun{}, api.ErrNeedsLimitedKey
 	case err != nil && request.Order.Signed != "":
@@ -220,6 +224,10 @@ func (s *Service) record(ctx context.Context, from api.Sender, run signedRun, re
 
 // describe returns the whole command as one line. Control characters are escaped.
 func describe(c signed.Command) string {
+	if c.Diff { // A command cannot pose as this, because its brackets would be quoted.
+		return fmt.Sprintf("(only a diff with the folder %.12s)", wire.Printable(c.Folder.SHA256))
+	}
+
 	words := make([]string, len(c.Argv))
 	for i, word := range c.Argv {
 		words[i] = wire.Printable(host.ShellQuote(word))

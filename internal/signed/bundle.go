@@ -12,6 +12,7 @@ import (
 
 	"golang.org/x/crypto/ssh"
 
+	"pace-node/internal/durable"
 	"pace-node/internal/selector"
 	"pace-node/internal/terms"
 )
@@ -29,6 +30,9 @@ const (
 
 // ErrDamaged means that a bundle file is malformed, or is not what was signed.
 var ErrDamaged = errors.New("the bundle is invalid")
+
+// ErrTooOld means that a later version has signed a bundle or a command, with a field that this version does not know.
+var ErrTooOld = errors.New("pace-node is too old")
 
 // The time limits of a bundle that has none of its own. See Limits.
 const (
@@ -103,7 +107,7 @@ func Sign(archive []byte, header Header, key ssh.Signer) ([]byte, error) {
 }
 
 // ReadHeader reads the start of a bundle file and leaves r at the tar.gz. It verifies that Header.Key signed the
-// header, but not that anybody trusts that key. Errors wrap ErrDamaged.
+// header, but not that anybody trusts that key. Errors wrap ErrDamaged or ErrTooOld.
 func ReadHeader(r io.Reader) (Header, error) {
 	var h Header
 
@@ -117,6 +121,9 @@ func ReadHeader(r io.Reader) (Header, error) {
 	}
 
 	key, err := VerifyDocument(BundleNamespace, h.Raw, &h)
+	if errors.Is(err, durable.ErrNewerFormat) {
+		return Header{}, fmt.Errorf("%w for this bundle; upgrade it", ErrTooOld)
+	}
 	if err != nil {
 		return Header{}, fmt.Errorf("%w: %w", ErrDamaged, err)
 	}

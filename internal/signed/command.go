@@ -7,6 +7,7 @@ import (
 	"io"
 	"time"
 
+	"pace-node/internal/durable"
 	"pace-node/internal/lazy"
 	"pace-node/internal/terms"
 )
@@ -72,7 +73,11 @@ func ValidCommandID(id string) bool { return commandID().MatchString(id) }
 
 // ReadCommand verifies that signer signed a Command, but not that anybody trusts that key.
 func ReadCommand(signed string) (c Command, signer string, err error) {
-	if signer, err = VerifyDocument(CommandNamespace, []byte(signed), &c); err != nil {
+	signer, err = VerifyDocument(CommandNamespace, []byte(signed), &c)
+	if errors.Is(err, durable.ErrNewerFormat) {
+		return Command{}, "", fmt.Errorf("%w for this command; upgrade it", ErrTooOld)
+	}
+	if err != nil {
 		return Command{}, "", fmt.Errorf("the run is invalid: %w", err)
 	}
 

@@ -114,7 +114,6 @@ func TestDriftIsAWarningThatStopsNothing(t *testing.T) {
 			edited.edit(motd, "Hacked")
 			s.wantDrift(edited, motd)
 			status := s.wantExit(s.startCommand(voter, cli.Env{}, "status"), 0)
-			s.Log.Write([]byte(status))
 			s.wantExit(s.pacectl(s.suggested(status, "apply")...), 0)
 			s.Equal(s.status(edited).Drift, "")
 			s.Equal(edited.read(motd), "Hello\n")
