@@ -155,7 +155,7 @@ func (s *Service) openPush(ctx context.Context, number int) (*storedPush, error)
 	}
 
 	push := &storedPush{Closer: file, archive: bufio.NewReader(file), Push: past}
-	if push.header, err = signed.ReadHeader(push.archive); err != nil {
+	if push.header, err = s.readHeader(push.archive); err != nil {
 		file.Close()
 		return nil, err
 	}

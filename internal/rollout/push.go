@@ -271,7 +271,7 @@ func (s *Service) inspect(ctx context.Context, b fleet.Bundle) (push fleet.Push,
 	defer file.Close()
 
 	content := bufio.NewReader(file)
-	header, err := signed.ReadHeader(content)
+	header, err := s.readHeader(content)
 	switch {
 	case err != nil:
 		return push, err
@@ -306,6 +306,16 @@ func (s *Service) inspect(ctx context.Context, b fleet.Bundle) (push fleet.Push,
 		Bundle: b, Origin: header.Origin.Shortened(), Signer: header.Key, Unix: scripts.Unix, Windows: scripts.Windows,
 		Only: header.Only, Archive: header.SHA256, Timeout: cmp.Or(header.Timeout, signed.DefaultTimeout),
 	}, err
+}
+
+// readHeader is signed.ReadHeader. If this version is too old, the error names this machine, because the operator may
+// be on another one.
+func (s *Service) readHeader(content io.Reader) (signed.Header, error) {
+	header, err := signed.ReadHeader(content)
+	if errors.Is(err, signed.ErrTooOld) {
+		return header, api.RefuseAsTooOld(s.name(s.node.ID()), "bundle")
+	}
+	return header, err
 }
 
 // followsEarlierPush reports whether serial is that of an earlier push plus 1. A serial is normally the signing time.
