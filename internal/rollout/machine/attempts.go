@@ -161,6 +161,9 @@ func (s *Service) Run(ctx context.Context) {
 			if status.HasCheck || status.HasFiles {
 				status = s.check(ctx, status)
 			}
+			if s.HasNews() {
+				s.cfg.Announce()
+			}
 			s.collectFacts(ctx, status)
 		}
 	}

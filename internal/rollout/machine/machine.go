@@ -52,7 +52,7 @@ type Config struct {
 	Machine func() executor.Request
 	// VerifyHelperFiles returns an error unless the helper's files are intact, and have this digest.
 	VerifyHelperFiles func(digest string) error
-	// Announce tells the rest of the node to call Service.ScriptFacts and Service.LocalHold again, after a change.
+	// Announce tells the rest of the node to call Service.ScriptFacts and Service.HasNews again, after a change.
 	Announce func()
 }
 
