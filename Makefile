@@ -245,9 +245,12 @@ acceptance: ## build the acceptance test for a disposable machine; set FORMAT=de
 lint-packages: ## check the built packages with lintian, rpmlint, shellcheck and systemd-analyze
 	test/packages/lint.sh dist
 
+# The slowest folders start first, so that none runs alone at the end. They mostly wait, so three run at once.
+SLOW_TOPICS := remote setup upgrade
+TOPICS       = $(or $(TOPIC),$(SLOW_TOPICS) ...)
 test-packages: ## test the packages under systemd and Wine; TOPIC=deb runs one folder of test/packages (needs root)
-	test/packages/prepare.sh
-	test/run.sh -vet=off -count=1 -tags packages -p 2 -parallel 4 -timeout 30m ./test/packages/$(or $(TOPIC),...)
+	$(if $(PREPARED),,test/packages/prepare.sh)
+	test/run.sh -vet=off -count=1 -tags packages -p 3 -parallel 4 -timeout 30m $(addprefix ./test/packages/,$(TOPICS))
 
 VULNDB ?= v0.0.0-20261105234957-e22db6528018
 vuln: ## check for known vulnerabilities, also in the installed Go; GOVERSION=go1.X.Y checks that version instead
