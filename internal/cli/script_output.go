@@ -141,9 +141,10 @@ func (p *outputPrinter) next() (api.Output, error) {
 }
 
 var stepTitles = map[executor.Step]string{
-	executor.StepPreviousFiles: "reverting the files",
-	executor.StepPreviousApply: "apply of the previous bundle",
-	executor.StepLatestCheck:   "the latest check",
+	executor.StepPreviousFiles:       "reverting the files",
+	executor.StepPreviousBeforeFiles: "before-files of the previous bundle",
+	executor.StepPreviousApply:       "apply of the previous bundle",
+	executor.StepLatestCheck:         "the latest check",
 }
 
 // render adds one piece of the output to t. final says that no further piece will be printed.

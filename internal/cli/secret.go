@@ -59,7 +59,8 @@ func setSecretCmd(s *session.Session) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "set NAME",
 		Short: "Sign a value from standard input, and deliver it",
-		Long: "Sign a value from standard input, and deliver it. apply finds it in $PACE_PROVISIONED/secrets/NAME.\n" +
+		Long: "Sign a value from standard input, and deliver it.\n" +
+			"A template gets it with {{ secret \"NAME\" }}, and scripts find it in $PACE_PROVISIONED/secrets/NAME.\n" +
 			"--to takes labels, whole machine ids or all, because a machine can claim anything else.\n" +
 			"With all, every machine that joins later gets the secret too.\n" +
 			"Ids add up. Labels narrow each other down, and two values of one label mean either.\n" +
@@ -156,11 +157,11 @@ func setSecret(s *session.Session, name string, options secretOptions) error {
 		if err == nil && selected.Machines == 0 {
 			return []string{"The secret is set, but selects no machine yet. To assign labels: pacectl label --help"}
 		}
-		path := "$PACE_PROVISIONED/secrets/" + name
+		usage := `Use it in a template as {{ secret "` + name + `" }}, or read $PACE_PROVISIONED/secrets/` + name
 		if f.Rollout == nil { // Nothing was pushed yet.
-			return []string{"The secret is set. Machines get it with the first push, and apply finds it in " + path}
+			return []string{"The secret is set. Machines get it with the first push. " + usage}
 		}
-		return []string{"The secret is set, and applied on " + reach + ". apply finds it in " + path}
+		return []string{"The secret is set, and applied on " + reach + ". " + usage}
 	}
 	return awaitChange(s, change{Question: plan.Question{Secret: name, Revision: done.Revision}, headline: headline})
 }

@@ -213,7 +213,7 @@ func (a *applier) runCommand(s *state, command ledger.Command, b *unpacked, bega
 	name := fmt.Sprintf("the command %q", shorten(command.Text, maxMessage))
 	out := newRecorder(a.logOf(s.Status.Attempt).open(StepThen, false), a.home.HeldSecrets())
 	defer out.section.close()
-	fmt.Fprintf(out, "$ %s\n", strings.TrimSpace(command.Text))
+	fmt.Fprintf(out.section, "$ %s\n", strings.TrimSpace(command.Text)) // Past the recorder, so it is no "last line".
 
 	// The bundle that has named the command may be gone. Verify its signer and selector as if it were still here.
 	author := *b
@@ -228,7 +228,6 @@ func (a *applier) runCommand(s *state, command ledger.Command, b *unpacked, bega
 	}
 	if err != nil {
 		err = fmt.Errorf("%s was not run: %w", name, err)
-		out.Flush()
 		out.section.finish(err)
 		return "", err
 	}

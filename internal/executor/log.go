@@ -39,6 +39,8 @@ const (
 	StepPreviousApply Step = "previous-apply" // the previous bundle's apply, during a revert
 	StepLatestCheck   Step = "latest-check"   // the periodic check after the attempt; only the latest is kept
 
+	StepPreviousBeforeFiles Step = "previous-before-files" // the previous bundle's before-files, during a revert
+
 	StepRun Step = "run" // the only step of a run
 )
 

@@ -186,6 +186,8 @@ func (a *applier) record(b *unpacked, name string) *recorder {
 	switch {
 	case name == signed.ApplyScript && b.Attempt != s.Status.Attempt: // A revert runs an earlier attempt's bundle.
 		step = StepPreviousApply
+	case name == signed.BeforeFilesScript && b.Attempt != s.Status.Attempt:
+		step = StepPreviousBeforeFiles
 	case name == signed.CheckScript && !s.Status.Phase.Running(): // This is the periodic check, between attempts.
 		step = StepLatestCheck
 	}
