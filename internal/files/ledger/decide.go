@@ -76,11 +76,12 @@ func (p Pass) Place(r Record, want Want, owner Owner, found Found) Step {
 	switch {
 	case isForeign && !r.Placed:
 		// A file that already has our content is an original too: it must stay when the entry goes.
-		r.Original = copyOf(found, want.Secret && found.Content == want.Content)
+		r.Original = copyOf(found, want.Secret)
+		r.OriginalIsSecret = want.Secret && found.Content == want.Content
 		r.Since = p.Now.Unix()
 		step.Save = r.Original
 	case isForeign:
-		step.Save = copyOf(found, r.holdsSecret())
+		step.Save = copyOf(found, want.Secret || r.holdsSecret())
 	}
 
 	if want.Kind == File {
@@ -205,7 +206,7 @@ func (p Pass) whyNotRestore(r Record) string {
 		return "there is no copy of its original"
 	case p.Revert:
 		return ""
-	case r.Original.Secret:
+	case r.OriginalIsSecret:
 		return "its original has a secret"
 	case p.Now.Sub(time.Unix(r.Since, 0)) > OriginalLifetime:
 		return "its original was replaced more than 30 days ago"
@@ -238,12 +239,13 @@ func actionFor(found Found, step Step) Action {
 }
 
 // copyOf describes the copy of foreign content. It returns nil if there is no content.
-func copyOf(found Found, hasSecret bool) *Copy {
+// A path that gets a secret from us may have had it before, from a script or a person.
+func copyOf(found Found, mayHaveSecret bool) *Copy {
 	if found.Kind == Nothing {
 		return nil
 	}
 	return &Copy{
-		Version: Version{Content: found.Content, Secret: hasSecret},
+		Version: Version{Content: found.Content, Secret: mayHaveSecret},
 		Access:  found.safeAccess(),
 		Lost:    found.Size > MaxCopy,
 	}

@@ -102,6 +102,8 @@ type Record struct {
 
 	Original *Copy `json:"original,omitempty"` // nil if the path held nothing
 	Since    int64 `json:"since"`              // when we replaced the original, in Unix seconds
+	// OriginalIsSecret means that the original is exactly what a template with a secret has rendered.
+	OriginalIsSecret bool `json:"original_is_secret,omitempty"`
 
 	Established bool `json:"established,omitempty"` // an attempt that lists the path has succeeded
 	Keep        bool `json:"keep,omitempty"`        // from that attempt's entry
