@@ -15,6 +15,7 @@ import (
 	"os"
 	"path/filepath"
 	"runtime"
+	"slices"
 	"strings"
 	"time"
 
@@ -138,7 +139,8 @@ func (a *applier) revertFiles(s *state, hasPrevious bool) (hasFiles bool) {
 	if placer.IsEmpty() {
 		return false
 	}
-	if pending := a.slot().Pending(); pending != "" && !a.isCommandScript(pending) { // A later step has survived a restart.
+	pending := a.slot().Pending()
+	if pending != "" && !a.isCommandScript(pending) { // A later step has survived a restart.
 		return true
 	}
 
@@ -157,7 +159,16 @@ func (a *applier) revertFiles(s *state, hasPrevious bool) (hasFiles bool) {
 		return placer.Revert(a.ctx, target, scriptsOf.origin(), out)
 	})
 	err = cmp.Or(err, placeErr)
-	for _, command := range placer.DueCommands(target, scriptsOf.origin()) {
+
+	// If a command has restarted this process, the due commands before it have failed. Running them again would make
+	// that command start over, and restart this process for ever.
+	commands := placer.DueCommands(target, scriptsOf.origin())
+	isPending := func(command ledger.DueCommand) bool { return a.commandScriptPath(command.Text) == pending }
+	if survivor := slices.IndexFunc(commands, isPending); survivor > 0 {
+		err = cmp.Or(err, fmt.Errorf("the command %q has failed", shorten(commands[0].Text, maxMessage)))
+		commands = commands[survivor:]
+	}
+	for _, command := range commands {
 		printed, commandErr := a.runDue(s, placer, command, scriptsOf, began)
 		output += printed
 		err = cmp.Or(err, commandErr)
@@ -190,6 +201,9 @@ func (a *applier) recordFiles(s *state, step Step, place func(out *recorder) err
 func (a *applier) runDue(
 	s *state, placer *files.Placer, command ledger.DueCommand, b *unpacked, began time.Time,
 ) (string, error) {
+	if err := a.ctx.Err(); err != nil { // The previous command may still run, and may have stopped this process.
+		return "", err
+	}
 	output, err := a.runCommand(s, command.Command, b, began)
 	if a.ctx.Err() != nil && err != nil {
 		return "", a.ctx.Err()
@@ -242,14 +256,21 @@ func (a *applier) runCommand(s *state, command ledger.Command, b *unpacked, bega
 	return output, err
 }
 
-// writeCommandScript returns the path of a script that runs text. The path depends on the text, because that path
-// identifies a running script after a restart of this process.
-func (a *applier) writeCommandScript(text string) (string, error) {
-	folder := filepath.Join(a.home.Dir, thenDir, fmt.Sprintf("%.8x", sha256.Sum256([]byte(text))))
-	script := filepath.Join(folder, "then")
-	content := []byte("#!/bin/sh -e\n" + text + "\n")
+// commandScriptPath depends on a command's text, because the path identifies a running script after a restart.
+func (a *applier) commandScriptPath(text string) string {
+	script := filepath.Join(a.home.Dir, thenDir, fmt.Sprintf("%.8x", sha256.Sum256([]byte(text))), "then")
 	if runtime.GOOS == "windows" {
 		script += ".ps1"
+	}
+	return script
+}
+
+// writeCommandScript returns the path of a script that runs text.
+func (a *applier) writeCommandScript(text string) (string, error) {
+	script := a.commandScriptPath(text)
+	folder := filepath.Dir(script)
+	content := []byte("#!/bin/sh -e\n" + text + "\n")
+	if runtime.GOOS == "windows" {
 		content = markAsUTF8([]byte(text + "\n"))
 	}
 	if a.slot().Pending() == script {
