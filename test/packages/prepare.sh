@@ -5,7 +5,7 @@
 set -eu
 
 include=systemd,systemd-sysv,dbus,iproute2,iputils-ping,nftables,procps,rpm,ufw,firewalld,libnss-myhostname
-include=$include,openssh-server,openssh-client,git,python3,cloud-init,curl,rsync,tinyproxy-bin,sudo
+include=$include,openssh-server,openssh-client,git,python3,cloud-init,curl,rsync,tinyproxy-bin,sudo,nginx-light
 suite=bookworm
 
 root=$(cd "$(dirname "$0")/../.." && pwd)

@@ -4,10 +4,6 @@ package daily
 
 import (
 	"crypto/rand"
-	"encoding/json"
-	"os"
-	"path/filepath"
-	"strings"
 	"time"
 
 	"golang.org/x/crypto/ssh"
@@ -38,13 +34,13 @@ func (l *lab) attackRoot() {
 		kit.Must(l.t, err)
 
 		order := executor.CommandOrder{ID: command.ID, Signed: string(document)}
-		return l.callRoot(object{"method": "command", "command": object{"order": order, "identity": self}}, nil)
+		return l.laptop.CallRoot(object{"method": "command", "command": object{"order": order, "identity": self}}, nil)
 	}
 	push := func(key bundletest.Key, secrets ...string) kit.Result {
 		file := key.Bundle(l.t, self.Fleet, serial, map[string]string{"apply": "#!/bin/sh\ntouch /root/by-bob\n"})
 		job := executor.Request{Fleet: self.Fleet, Machine: self.Machine}
 		job.Secrets.Signed = secrets
-		return l.callRoot(object{"method": "start", "job": job}, file)
+		return l.laptop.CallRoot(object{"method": "start", "job": job}, file)
 	}
 	secret := bob.Secret(l.t, self.Fleet, "db-password", serial, "bobs-revenge", "all")
 
@@ -81,7 +77,7 @@ func (l *lab) attackLabels() {
 			Fleet: node.Fleet(), Machine: node.ID, Name: "host3", LabelChanges: changes,
 			Secrets: executor.SecretUpdate{Signed: secrets},
 		}
-		return l.callRoot(object{"method": "start", "job": job}, file)
+		return l.laptop.CallRoot(object{"method": "start", "job": job}, file)
 	}
 	labSecret := alice.Secret(l.t, node.Fleet(), "lab-key", serial, "for-the-lab", "role=lab")
 
@@ -95,7 +91,7 @@ func (l *lab) attackLabels() {
 	})
 	l.laptop.Until("grep . /root/attacked").Prints("db tuna") // It keeps its own role and its own secret.
 
-	l.awaitFailure() // The control follows.
+	l.laptop.AwaitFailedAttempt() // The control follows.
 	start("/root/control", []string{label(alice, serial, "host3", "role=lab")}, labSecret)
 	l.laptop.Until("grep . /root/control").Prints("lab for-the-lab")
 }
@@ -108,12 +104,12 @@ func (l *lab) attackTargets() {
 
 	// Each script fails, because after a success root would wait for the node's network test.
 	start := func(name string, serial int64, only string, job executor.Request) kit.Result {
-		l.awaitFailure()
+		l.laptop.AwaitFailedAttempt()
 		script := "#!/bin/sh\necho " + name + ` $PACE_LABEL_env $(cat "$PACE_PROVISIONED"/secrets/*) >>/root/targets` +
 			"\nfalse"
 		file := alice.BundleFor(l.t, node.Fleet(), serial, []string{only}, map[string]string{"apply": script})
 		job.Fleet, job.Machine, job.Name = node.Fleet(), node.ID, "host3"
-		return l.callRoot(object{"method": "start", "job": job}, file)
+		return l.laptop.CallRoot(object{"method": "start", "job": job}, file)
 	}
 	relabel := bundletest.LabelChange(node.Fleet(), node.ID, serial, "host3", "env=prod")
 	inProduction := executor.Request{
@@ -129,37 +125,11 @@ func (l *lab) attackTargets() {
 	start("thief", serial+3, "env=staging", inProduction).Contains(executor.ErrNotSelected.Error())
 	start("production", serial+1, "env=prod", inProduction) // control: other labels allow an older push
 
-	l.awaitFailure()
+	l.laptop.AwaitFailedAttempt()
 	l.laptop.Run("cat /root/targets").Prints("staging staging", "production prod for-production")
 }
 
-// awaitFailure waits until root is idle after a failed attempt. Until then, it refuses the method "check".
-func (l *lab) awaitFailure() {
-	kit.Poll(l.t, "root to be idle", func() (string, bool) {
-		reply := l.callRoot(object{"method": "check"}, nil).Output
-		return reply, strings.Contains(reply, `"phase":"failed"`)
-	})
-}
-
 type object = map[string]any
-
-// callRoot sends a call and a file to the laptop's root unit, and returns the reply.
-func (l *lab) callRoot(call object, file []byte) kit.Result {
-	l.t.Helper()
-	request, err := json.Marshal(call)
-	kit.Must(l.t, err)
-	path := filepath.Join(l.t.TempDir(), "call")
-	kit.Must(l.t, os.WriteFile(path, append(request, file...), 0o600))
-	l.laptop.Copy(path, "/root/call")
-
-	l.laptop.Write("/srv/call.py", "import socket, sys",
-		"root = socket.socket(socket.AF_UNIX)",
-		"root.connect(sys.argv[1])",
-		"root.sendall(sys.stdin.buffer.read())",
-		"root.shutdown(socket.SHUT_WR)",
-		"print(root.makefile().readline())")
-	return l.laptop.Run("runuser -u pace-node -- python3 /srv/call.py " + kit.RootSocket + " </root/call")
-}
 
 func (p person) key() bundletest.Key {
 	p.t.Helper()

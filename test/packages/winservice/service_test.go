@@ -146,6 +146,7 @@ func TestUnitTests(t *testing.T) {
 		},
 		"statedir.test.exe": {"TestWriteWaitsForAVirusScanner"},
 		"local.test.exe":    {"TestBackupAndRestore", "TestAnOrdinaryUserCreatesNoSecondIdentity"},
+		"executor.test.exe": {"TestWindowsPlacesAndRevertsFiles"},
 		"windows.test.exe":  {"TestNextStartLogsACrash"},
 	} {
 		w.Copy(kit.Prepared(t, "wine/"+program), `C:\`+program)

@@ -1,0 +1,109 @@
+package executor_test
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"golang.org/x/sys/windows"
+
+	"pace-node/internal/executor"
+	"pace-node/internal/executor/runner"
+	"pace-node/test/bundletest"
+)
+
+func TestWindowsPlacesAndRevertsFiles(t *testing.T) { synctest.Test(t, placeAndRevertOnWindows) }
+
+func placeAndRevertOnWindows(t *testing.T) {
+	const fleet = "7ca9a882"
+	must := func(err error) {
+		t.Helper()
+		if err != nil {
+			t.Fatal(err)
+		}
+	}
+	key, home, shop := bundletest.NewKey(t), executor.Locate(t.TempDir()), t.TempDir()
+	must(home.Trust(t.Context(), key.Public))
+	var applyErr error
+	machine := runner.New(home, executor.Options{Exec: func(context.Context, string, []string, io.Writer) error {
+		defer func() { applyErr = nil }() // The previous apply succeeds.
+		return applyErr
+	}})
+	defer machine.Close()
+
+	var serial int64
+	push := func(want executor.Phase, sources map[string]string) executor.Status {
+		t.Helper()
+		list := fmt.Sprintf("files: [{from: shop/, to: '%s\\'}]", shop)
+		folder := map[string]string{"pace.yaml": list, "apply.cmd": "exit 0"}
+		for name, content := range sources {
+			folder["shop/"+name] = content
+		}
+		request := executor.Request{Fleet: fleet}
+		request.Secrets.Signed = []string{key.Secret(t, fleet, "password", 1, `a&b"c\d$e`, "all")}
+		serial++
+		must(machine.Start(t.Context(), request, bytes.NewReader(key.Bundle(t, fleet, serial, folder))))
+
+		online := func(context.Context, uint8) error { return nil }
+		status, err := machine.Finish(t.Context(), online, func(executor.Status) {})
+		if err != nil || status.Phase != want || status.RevertError != "" {
+			t.Fatalf("push %d: got %+v, %v", serial, status, err)
+		}
+		return status
+	}
+	has := func(name, want string) {
+		t.Helper()
+		if got, _ := os.ReadFile(filepath.Join(shop, name)); string(got) != want {
+			t.Fatalf("after push %d, %s has %q, want %q", serial, name, got, want)
+		}
+	}
+
+	must(os.WriteFile(shop+`\shop.ini`, []byte("original"), 0o644))
+	good := map[string]string{"shop.ini": "good", "db/login.tmpl": `{{ secret "password" }}`}
+	push(executor.Applied, good)
+	has("shop.ini", "good")
+	has(`db\login`, `a&b"c\d$e`)
+
+	// Wine does not store access lists. So a private file looks as if it had lost its own, and is written again.
+	output := push(executor.Applied, good).Output
+	if windows.NewLazySystemDLL("ntdll.dll").NewProc("wine_get_version").Find() == nil {
+		output = strings.TrimPrefix(output, "replaced "+shop+`\db\login`+"\n")
+	}
+	if output != "" {
+		t.Errorf("the second attempt has changed files:\n%s", output)
+	}
+
+	applyErr = errors.New("apply fails")
+	push(executor.Failed, map[string]string{"shop.ini": "bad", "new/extra.ini": "bad"})
+	has("shop.ini", "good")
+	has(`db\login`, `a&b"c\d$e`)
+	if _, err := os.Stat(shop + `\new`); err == nil {
+		t.Error("the revert has left a new folder")
+	}
+
+	// A program has the file open: first for good, and then for a moment.
+	busy, err := os.Open(shop + `\shop.ini`)
+	must(err)
+	defer busy.Close()
+	next := map[string]string{"shop.ini": "next"}
+	if failure := push(executor.Failed, next).Error; !strings.Contains(failure, "shop.ini: another program") {
+		t.Errorf("the error does not name the busy file: %s", failure)
+	}
+	has("shop.ini", "good")
+	has(".pace-node.tmp~", "")
+	time.AfterFunc(3*time.Second, func() { busy.Close() })
+	push(executor.Applied, next)
+	has("shop.ini", "next")
+
+	push(executor.Applied, map[string]string{"other.ini": "other"})
+	has("shop.ini", "original")
+	has(`db\login`, "")
+}
