@@ -36,6 +36,8 @@ type Machine struct {
 	Upload func(path string) (pathThere string) // copies a file or a folder
 
 	Download func(pathThere string) ([]byte, error) // only the target needs it
+	// ExecWithInput is Exec with a line on standard input. Only the leader needs it.
+	ExecWithInput func(input string, args ...string) (output string, ok bool)
 }
 
 // Test describes the two machines.
@@ -79,6 +81,7 @@ func (test Test) Run(t *testing.T) {
 	step("a failing bundle", s.applyFailingBundle)
 	step("signed commands", s.runCommands)
 	step("a bundle installs a program, which its check and a command find", s.installTool)
+	step("listed files, their command, a private secret, and a revert", s.placeFiles)
 	if !test.Wine {
 		step("the machine stays awake, but only during an attempt or a run", s.stayAwake)
 		step("a command cleans up after its timeout", s.timeOut)

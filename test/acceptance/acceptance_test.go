@@ -8,6 +8,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"strings"
 	"testing"
 	"time"
 )
@@ -49,17 +50,22 @@ func TestThisMachine(t *testing.T) {
 }
 
 func thisMachine(command func(args []string) *exec.Cmd) Machine {
+	run := func(cmd *exec.Cmd) (string, bool) {
+		cmd.WaitDelay = time.Second // A service that the command starts may keep its output open.
+		output, err := cmd.CombinedOutput()
+		if err != nil && !errors.Is(err, exec.ErrWaitDelay) {
+			return string(output) + err.Error(), false
+		}
+		return string(output), true
+	}
 	return Machine{
 		Download: os.ReadFile,
 		Upload:   func(path string) string { return path },
-		Exec: func(args ...string) (string, bool) {
+		Exec:     func(args ...string) (string, bool) { return run(command(args)) },
+		ExecWithInput: func(input string, args ...string) (string, bool) {
 			cmd := command(args)
-			cmd.WaitDelay = time.Second // A service that the command starts may keep its output open.
-			output, err := cmd.CombinedOutput()
-			if err != nil && !errors.Is(err, exec.ErrWaitDelay) {
-				return string(output) + err.Error(), false
-			}
-			return string(output), true
+			cmd.Stdin = strings.NewReader(input + "\n")
+			return run(cmd)
 		},
 	}
 }

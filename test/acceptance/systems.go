@@ -28,6 +28,11 @@ type shell struct {
 	leaveRunning   []string // exits with 0, and leaves the program leftover in the background
 	leftover       string
 	cleanUp        []string // hangs, and prints "cleaned-up" if it is asked to end
+
+	shop     string   // the folder for listed files, with a separator at its end
+	reload   string   // a command for "then", which appends the listed file shop.conf to the file loaded
+	listFile []string // prints the permissions of the file that follows
+	private  string   // a pattern for that output, if only administrators may read the file
 }
 
 var posix = shell{
@@ -44,6 +49,11 @@ echo good >>/etc/pace-trace
 	leaveRunning: []string{"sh", "-c", "sleep 600 &"},
 	leftover:     "sleep",
 	cleanUp:      []string{"sh", "-c", `trap "echo cleaned-$0; exit 0" TERM; sleep 600`, "up"},
+
+	shop:     "/etc/shop/", // On macOS, /etc is a link.
+	reload:   "cat /etc/shop/shop.conf >>/etc/shop/loaded",
+	listFile: []string{"ls", "-l"},
+	private:  `^-rw-------[.@]? +1 root `,
 }
 
 var batch = shell{
@@ -63,6 +73,11 @@ echo good >>C:\pace-trace
 		"powershell", "-NoProfile", "-Command",
 		"try { Start-Sleep 600 } finally { [Console]::WriteLine('cleaned-' + 'up') }",
 	},
+
+	shop:     `C:\ProgramData\Shop\`,
+	reload:   `Get-Content C:\ProgramData\Shop\shop.conf | Add-Content C:\ProgramData\Shop\loaded`,
+	listFile: []string{"icacls"},
+	private:  `^\S+ [^:]+\\SYSTEM:\(F\)\s+[^:]+\\Administrators:\(F\)\s+Successfully`,
 }
 
 const posixTool = `mkdir -p /opt/pace-tool

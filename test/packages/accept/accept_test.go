@@ -33,6 +33,11 @@ func TestWindowsWithALinuxLeader(t *testing.T) {
 			result := linux.Try("pacectl '" + strings.Join(args, "' '") + "'")
 			return result.Output, result.Status == 0
 		},
+		ExecWithInput: func(input string, args ...string) (string, bool) {
+			linux.Write("/root/input", input)
+			result := linux.Try("pacectl '" + strings.Join(args, "' '") + "' </root/input")
+			return result.Output, result.Status == 0
+		},
 		Upload: func(path string) string {
 			linux.Copy(path, "/root/")
 			return "/root/" + filepath.Base(path)
