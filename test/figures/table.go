@@ -31,6 +31,7 @@ var (
 
 	times      = unit{"times", 1}
 	copies     = unit{"copies", 1}
+	fileCount  = unit{"files", 1}
 	machines   = unit{"machines", 1}
 	ofCopyTime = unit{"of the time for one copy each", 1}
 	ofSCPTime  = unit{"of scp's time", 1}
@@ -56,9 +57,10 @@ const mustBeZero = -1
 func measurements() []measurement {
 	return []measurement{
 		largeChange, failover, idle, watchTraffic, thinLink,
-		isolatedSite, idleTraffic, offline, // in the background
+		isolatedSite, idleTraffic, offline, idleWithFiles, // in the background
 		largeSite, fastLink, starting, joining, powerOn(30, 1), powerOn(100, 3), startOnly(100),
-		smallPush, rollout, smallChange, runAgainstSSH, loginAgainstJump, runOnMany,
+		smallPush, rollout, smallChange, listedFiles(50, 5), listedFiles(1000, 50),
+		runAgainstSSH, loginAgainstJump, runOnMany,
 		crowd(100), crowd(400), crowd(1000), learners(1000), learners(5000), learners(10000), commands,
 	}
 }

@@ -12,6 +12,7 @@ import (
 	"path/filepath"
 
 	"pace-node/internal/config"
+	"pace-node/internal/executor"
 	"pace-node/internal/node"
 	"pace-node/internal/transport"
 )
@@ -47,11 +48,17 @@ func start(dir, name, seed, host string) error {
 	}
 	settings.Listen, settings.ListenRaft = host+":0", host+":0"
 
+	filesRoot := filepath.Join(dir, name+"-root") // stands for this machine's "/" in a list of files
+	if err := os.MkdirAll(filesRoot, 0o755); err != nil {
+		return err
+	}
+
 	_, err = node.Start(node.Config{
 		Settings: settings,
 		Network:  transport.SystemNetwork{Loopback: host == loopback},
 		Entropy:  func(b []byte) { rand.Read(b) },
 		Random:   mathrand.Float64,
+		Bundles:  executor.Options{FilesRoot: filesRoot},
 	})
 	return err
 }
