@@ -82,6 +82,8 @@ type state struct {
 	// RebootDue is set if a script has asked for a reboot, and the machine has not rebooted since.
 	// The next attempt inherits RebootDue, because its apply may find nothing left to do, and so not ask again.
 	RebootDue bool `json:"reboot_due,omitempty"`
+	// DriftStamps is a digest of the stamps that the placed files had when Status.Drift was found. Each attempt clears it.
+	DriftStamps string `json:"drift_stamps,omitempty"`
 
 	// The rest is about the unfinished attempt.
 	Trying          *unpacked     `json:"trying"`
@@ -331,8 +333,8 @@ func (a *applier) check() (Status, error) {
 	// the time would change the status at each check, and the leader would commit each change to the fleet's state.
 	isHealthy := unhealthy == ""
 	wasHealthy := s.Status.Unhealthy == ""
-	drift := a.findDrift(&s)
-	isNews := isHealthy != wasHealthy || drift != s.Status.Drift
+	drift, stamps := a.findDrift(&s)
+	isNews := isHealthy != wasHealthy || drift != s.Status.Drift || stamps != s.DriftStamps
 	if !isNews || a.ctx.Err() != nil { // A check that close has interrupted proves nothing.
 		return s.Status, nil
 	}
@@ -341,9 +343,17 @@ func (a *applier) check() (Status, error) {
 		s.Status.Unhealthy = unhealthy
 		s.Status.UnhealthyLine = lastLineOf(checkErr)
 	}
+	hasNewStatus := isHealthy != wasHealthy || drift != s.Status.Drift
 	s.Status.Drift = drift
+	s.DriftStamps = stamps
 	a.saveOrLog(s)
-	a.publish(s)
+	if hasNewStatus {
+		a.publish(s)
+	} else {
+		a.mu.Lock()
+		a.state = s
+		a.mu.Unlock()
+	}
 	return s.Status, nil
 }
 

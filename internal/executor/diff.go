@@ -54,7 +54,7 @@ func (a *applier) compare(ctx context.Context, cmd signed.Command, w *workspace)
 		return Diff{}, w.refusedSecret
 	}
 
-	folder, err := w.unpackFolder(largeFilesArePlaced)
+	folder, err := w.unpackFolder(skipLargeFiles)
 	if err != nil {
 		return Diff{}, err
 	}
@@ -71,7 +71,7 @@ func (a *applier) compare(ctx context.Context, cmd signed.Command, w *workspace)
 			return Diff{}, err
 		}
 	}
-	placer, err := a.openFiles(&s)
+	placer, err := a.openFiles(&s, cmd.Fleet)
 	if err != nil {
 		return Diff{}, err
 	}

@@ -29,14 +29,14 @@ import (
 // thenDir, in Home.Dir, holds the running command of a list as a script.
 const thenDir = "then"
 
-// openFiles reads which files this machine has placed.
-func (a *applier) openFiles(s *state) (*files.Placer, error) {
+// openFiles reads which files this machine has placed for a fleet.
+func (a *applier) openFiles(s *state, fleet string) (*files.Placer, error) {
 	tree := disk.Tree{Root: a.FilesRoot, Allows: a.checkDestination, Failpoint: a.Failpoint}
 	var lastGood int64
 	if s.LastGood != nil {
 		lastGood = s.LastGood.Attempt
 	}
-	return files.Machine{Dir: a.home.Dir, Tree: tree, Flush: a.flush}.Open(lastGood)
+	return files.Machine{Dir: a.home.Dir, Tree: tree, Flush: a.flush}.Open(fleet, lastGood)
 }
 
 // checkDestination refuses pace-node's own files, also where no installer would put them.
@@ -91,8 +91,8 @@ func (a *applier) applyFiles(s *state, began time.Time) error {
 		}
 	}
 
-	placer, err := a.openFiles(s)
-	if err != nil || (!b.Files && placer.IsEmpty()) {
+	placer, err := a.openFiles(s, b.Fleet)
+	if err != nil || (!b.Files && placer.IsUnused()) {
 		return err
 	}
 	target, err := a.targetOf(b)
@@ -127,65 +127,53 @@ func (a *applier) applyFiles(s *state, began time.Time) error {
 	return nil
 }
 
-// revertFiles gives the machine the files of the last good bundle, and runs their commands. It records a failure in the
-// status, and goes on as far as it can. It reports whether there were any files to think about.
-func (a *applier) revertFiles(s *state, hasPrevious bool) (hasFiles bool) {
+// revertFiles gives the machine the files of the last good bundle, and runs their commands. It goes on after a failure
+// as far as it can, and returns the first one. It is safe to repeat.
+func (a *applier) revertFiles(s *state, hasPrevious bool) error {
 	status := &s.Status
-	placer, err := a.openFiles(s)
-	if err != nil {
-		status.failToRevert(err)
-		return true
-	}
-	if placer.IsEmpty() {
-		return false
+	placer, err := a.openFiles(s, s.Trying.Fleet)
+	if err != nil || placer.IsUnused() {
+		return err
 	}
 	pending := a.slot().Pending()
-	if pending != "" && !a.isCommandScript(pending) { // A later step has survived a restart.
-		return true
-	}
 
 	// If the previous bundle may not run here any more, its files may not be placed either.
-	scriptsOf := s.Trying
+	bundle := s.Trying
 	var target files.Target
 	if hasPrevious {
 		if _, refusal := a.mayRun(s.LastGood); refusal == nil {
-			scriptsOf = s.LastGood
+			bundle = s.LastGood
 			target, err = a.targetOf(s.LastGood)
 		}
 	}
 
 	began := time.Now()
 	output, placeErr := a.recordFiles(s, StepPreviousFiles, func(out *recorder) error {
-		return placer.Revert(a.ctx, target, scriptsOf.origin(), out)
+		return placer.Revert(a.ctx, target, bundle.origin(), out)
 	})
 	err = cmp.Or(err, placeErr)
 
 	// If a command has restarted this process, the due commands before it have failed. Running them again would make
 	// that command start over, and restart this process for ever.
-	commands := placer.DueCommands(target, scriptsOf.origin())
+	commands := placer.DueCommands(target, bundle.origin())
 	isPending := func(command ledger.DueCommand) bool { return a.commandScriptPath(command.Text) == pending }
 	if survivor := slices.IndexFunc(commands, isPending); survivor > 0 {
 		err = cmp.Or(err, fmt.Errorf("the command %q has failed", shorten(commands[0].Text, maxMessage)))
 		commands = commands[survivor:]
 	}
 	for _, command := range commands {
-		printed, commandErr := a.runDue(s, placer, command, scriptsOf, began)
+		printed, commandErr := a.runDue(s, placer, command, bundle, began)
 		output += printed
 		err = cmp.Or(err, commandErr)
 	}
-	if a.ctx.Err() != nil {
-		return true
-	}
-
 	if output != "" {
 		status.addOutput("reverting the files", output)
 	}
-	if err != nil {
-		status.failToRevert(err)
-		return true
+	if err = cmp.Or(a.ctx.Err(), err); err != nil {
+		return err
 	}
 	status.Unreverted = namePaths(placer.EndRevert(target))
-	return true
+	return nil
 }
 
 // recordFiles calls place with the attempt's log, and returns the end of what it has printed.
@@ -217,7 +205,7 @@ func (a *applier) runDue(
 
 	placer.Ran(command)
 	if err != nil {
-		output += fmt.Sprintf("[%s; its entry is gone, so that is no failure]\n", err)
+		output += fmt.Sprintf("[%s; the list no longer has this command, so that is no failure]\n", err)
 	}
 	return output, nil
 }
@@ -288,23 +276,35 @@ func (a *applier) isCommandScript(path string) bool {
 }
 
 // findDrift names the files that differ from what the last good attempt has placed, or returns "".
-func (a *applier) findDrift(s *state) string {
+// stamps is the next value of s.DriftStamps. While that stays the same, no file is read.
+func (a *applier) findDrift(s *state) (drift, stamps string) {
 	if !s.Status.HasFiles {
-		return ""
+		return "", ""
 	}
 	if _, err := a.mayRun(s.LastGood); err != nil { // The bundle is no longer for this machine.
-		return ""
+		return "", ""
 	}
-
 	target, err := a.targetOf(s.LastGood)
 	if err != nil {
-		return errorLine(err.Error())
+		return errorLine(err.Error()), ""
 	}
-	placer, err := a.openFiles(s)
+
+	// These paths may lead through another user's links. That is harmless, because a stamp only saves work.
+	sum := sha256.New()
+	for _, want := range target.Wants {
+		stamp, _ := stampOf(a.FilesRoot + want.Path)
+		fmt.Fprintln(sum, stamp)
+	}
+	stamps = fmt.Sprintf("%x", sum.Sum(nil))
+	if stamps == s.DriftStamps {
+		return s.Status.Drift, stamps
+	}
+
+	placer, err := a.openFiles(s, s.LastGood.Fleet)
 	if err != nil {
-		return errorLine(err.Error())
+		return errorLine(err.Error()), ""
 	}
-	return namePaths(placer.Drift(a.ctx, target))
+	return namePaths(placer.Drift(a.ctx, target)), stamps
 }
 
 // namePaths names the first few paths, and counts the others.

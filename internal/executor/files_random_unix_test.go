@@ -90,6 +90,8 @@ type history struct {
 	serial int64
 	log    []string
 
+	lastAttempt int64
+
 	role, password string
 	boots          int
 	blocker        string
@@ -321,10 +323,12 @@ func (h *history) edit() {
 	} else {
 		h.writeForeign(path)
 	}
-	if !h.intact {
-		return
+	if h.intact {
+		h.checkDrift()
 	}
+}
 
+func (h *history) checkDrift() {
 	status, err := h.Check(h.t.Context())
 	check(h.t, err)
 	var drifted []string
@@ -469,8 +473,12 @@ func (h *history) attempt(r *release) {
 	}
 
 	h.checkNothingIsLost()
-	h.intact = false
+	onlyRebooted := status.Attempt == h.lastAttempt // It has continued a deferred attempt, which had placed its files.
+	h.lastAttempt = status.Attempt
 	switch {
+	case status.Phase == executor.Applied && onlyRebooted: // An edit since then is drift.
+		h.succeed(r)
+		h.checkDrift()
 	case status.Phase == executor.Applied:
 		h.checkTarget(before)
 		if predicted != nil && r.install == "" && crashes == 0 {
@@ -481,6 +489,7 @@ func (h *history) attempt(r *release) {
 		h.checkRevert()
 		h.intact = h.good != nil
 	default:
+		h.intact = false
 		for _, e := range h.episodes {
 			e.unsure = true
 		}

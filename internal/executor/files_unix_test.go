@@ -312,7 +312,7 @@ func TestCommandThatRestartsTheNodeRunsOnce(t *testing.T) {
 	if status := s.ends(online, executor.Failed, 0); !strings.Contains(status.RevertError, "echo first") {
 		t.Errorf("got %+v", status)
 	}
-	s.ran("before first first restart last before apply")
+	s.ran("before first first restart last before first apply")
 }
 
 func TestStepsOfApplyingShareOneTimeout(t *testing.T) {

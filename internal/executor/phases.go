@@ -130,7 +130,7 @@ func (a *applier) runPhase(s *state) (Phase, error) {
 	case phase == Confirming && s.Restarts > 0 && a.isDeleted(s.Trying):
 		// The saved phase may be out of date: the machine may have reverted, and deleted the bundle's folder, while a
 		// full disk kept it from saving that.
-		return Idle, errors.New("its files are gone")
+		return Idle, errors.New("the folder of its bundle is gone")
 	case phase == Confirming && s.RebootDue: // apply needs a reboot that is not allowed yet. Stop here for now.
 		return Deferred, a.confirmNetwork(s)
 	case phase == Confirming:
@@ -395,15 +395,30 @@ func (a *applier) revert(s *state) (Phase, error) {
 	// Never revert to a bundle of a fleet that this machine has left.
 	hasPrevious := s.LastGood != nil && s.LastGood.Fleet == s.Trying.Fleet
 	hasUndo := a.scriptPath(s.Trying, signed.UndoScript) != ""
-	hasFiles := a.revertFiles(s, hasPrevious)
+	canRevert := hasPrevious || hasUndo || s.Trying.Files
+	status.Reverted = canRevert && status.RevertError == "" // This revert may already have failed before a restart.
+
+	// The files come first. If that fails, they get a second try after the scripts that may remove the cause: on
+	// Windows, before-files may stop the service that has a file open.
+	// If a later script has survived a restart of the node, the first try is over, and only the second is left.
+	pending := a.slot().Pending() // the script that still runs, or whose result is not collected yet
+	var filesErr error
+	mustRetry := pending != "" && !a.isCommandScript(pending)
+	if !mustRetry {
+		filesErr = a.revertFiles(s, hasPrevious)
+		mustRetry = filesErr != nil && (hasUndo || (hasPrevious && s.LastGood.has(signed.BeforeFilesScript)))
+	}
 	if a.ctx.Err() != nil {
 		return Failed, a.ctx.Err()
 	}
-	canRevert := hasPrevious || hasUndo || hasFiles
-	status.Reverted = canRevert && status.RevertError == "" // This revert may already have failed before a restart.
+	retryFiles := func() {
+		if mustRetry {
+			filesErr = a.revertFiles(s, hasPrevious)
+			mustRetry = false
+		}
+	}
 
 	// undo runs before the previous bundle's scripts. So if one of those has survived a restart of the node, skip undo.
-	pending := a.slot().Pending() // the script that still runs, or whose result is not collected yet
 	undone := hasPrevious && pending != "" && filepath.Dir(pending) == a.path(s.LastGood.Attempt, filesDir)
 	if !undone {
 		output, err := a.runAndFlush(s.Trying, signed.UndoScript, status.Attempt, time.Now())
@@ -423,16 +438,19 @@ func (a *applier) revert(s *state) (Phase, error) {
 	}
 
 	if hasPrevious {
-		output, err := a.runPrevious(s)
+		output, err := a.runPrevious(s, retryFiles)
 		if errors.Is(err, ErrNotSelected) { // With its new labels, the machine has no previous bundle.
-			status.Reverted = status.Reverted && (hasUndo || hasFiles)
+			status.Reverted = status.Reverted && (hasUndo || s.Trying.Files)
 			status.Current = 0
 			status.Unhealthy = ""
 			status.UnhealthyLine = ""
 		} else if err != nil {
 			status.addOutput("the previous apply", output)
-			status.failToRevert(fmt.Errorf("the previous %w", err))
+			status.failToRevert(cmp.Or(filesErr, fmt.Errorf("the previous %w", err)))
 		}
+	}
+	if retryFiles(); filesErr != nil {
+		status.failToRevert(filesErr)
 	}
 
 	// If applying needed a reboot, so does reverting. But never reboot after a revert that has failed, because a
@@ -449,7 +467,8 @@ func (a *applier) revert(s *state) (Phase, error) {
 
 // runPrevious runs before-files and apply of the last good bundle. It fails if that bundle may no longer run here, even
 // if it has no scripts, because the machine has not got that bundle's files back either.
-func (a *applier) runPrevious(s *state) (string, error) {
+// It calls between after before-files.
+func (a *applier) runPrevious(s *state, between func()) (string, error) {
 	previous := s.LastGood
 	if _, err := a.mayRun(previous); err != nil {
 		return "", fmt.Errorf("bundle was not applied: %w", err)
@@ -461,6 +480,7 @@ func (a *applier) runPrevious(s *state) (string, error) {
 		if output, err := a.runAndFlush(previous, signed.BeforeFilesScript, s.Status.Attempt, began); err != nil {
 			return output, err
 		}
+		between()
 	}
 	return a.runAndFlush(previous, signed.ApplyScript, s.Status.Attempt, began)
 }

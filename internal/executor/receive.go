@@ -38,7 +38,7 @@ func (a *applier) receive(
 		if err := a.placeLargeFiles(attempt, large); err != nil {
 			return err
 		}
-		return unpack(io.NewSectionReader(archive, 0, h.Size), a.path(attempt, filesDir), largeFilesArePlaced)
+		return unpack(io.NewSectionReader(archive, 0, h.Size), a.path(attempt, filesDir), skipLargeFiles)
 	})
 	if err != nil {
 		return nil, err

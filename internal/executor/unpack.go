@@ -17,8 +17,8 @@ import (
 
 // Values for unpack's parameter allowLarge.
 const (
-	largeFilesArePlaced = true  // the folder already has them, or needs none
-	noLargeFiles        = false // a command's folder cannot have any
+	skipLargeFiles = true  // the folder already has them, or needs none
+	noLargeFiles   = false // a command's folder cannot have any
 )
 
 // unpack extracts a tar.gz into a new folder. Links come last, so that nothing is ever written through one.

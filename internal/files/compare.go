@@ -11,6 +11,7 @@ import (
 	"fmt"
 	"io"
 	"path/filepath"
+	"runtime"
 	"slices"
 	"strings"
 	"unicode/utf8"
@@ -19,6 +20,7 @@ import (
 
 	"pace-node/internal/files/disk"
 	"pace-node/internal/files/ledger"
+	"pace-node/internal/signed"
 )
 
 // maxCompared is the size of the largest file whose lines are compared, in bytes.
@@ -43,7 +45,7 @@ func (p *Placer) Drift(ctx context.Context, target Target) (paths []string) {
 		if err == nil {
 			step, err = w.decidePlace(want, found)
 		}
-		if err != nil || step.Changes() || p.ledger.Records[want.Path].Due {
+		if err != nil || isDrift(found, step) || p.ledger.Records[want.Path].Due {
 			paths = append(paths, want.Path)
 		}
 
@@ -58,6 +60,16 @@ func (p *Placer) Drift(ctx context.Context, target Target) (paths []string) {
 		_ = p.save() // At worst, the next call reads the file again.
 	}
 	return paths
+}
+
+// isDrift ignores ACLs and capabilities, because the entry's own command may set them after each change.
+func isDrift(found disk.Sight, step ledger.Step) bool {
+	if found.Content != step.Content {
+		return true
+	}
+	old, next := found.Access, step.Access
+	hasOtherAccess := old.UID != next.UID || old.GID != next.GID || old.Mode != next.Mode
+	return found.Kind == ledger.File && hasOtherAccess && runtime.GOOS != "windows"
 }
 
 // Compare returns what Place would do, and the commands that would run then. It changes nothing on disk, and p must not
@@ -183,8 +195,10 @@ func (w *work) compareLines(c change, mask func([]byte) []byte) (string, error) 
 	}
 	if c.Content.Kind == ledger.File {
 		source, err := w.openSource(c)
-		if err != nil { // Only the digest of a large file was sent.
+		if err != nil && c.Content.Size > signed.MaxSmallFile { // Only its digest was sent.
 			return "", errLarge
+		} else if err != nil {
+			return "", errors.New("unreadable")
 		}
 		defer source.Close()
 		if err := disk.Copy(w.ctx, &next, source, c.Content); err != nil {

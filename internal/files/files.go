@@ -5,10 +5,12 @@
 package files
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"io"
+	"maps"
 	"os"
 	"os/user"
 	"path/filepath"
@@ -24,7 +26,7 @@ import (
 )
 
 // ledgerFile is in Machine.Dir.
-const ledgerFile = "files.json"
+const ledgerFile = "placed-files.json"
 
 // Machine is where files are placed.
 type Machine struct {
@@ -36,16 +38,19 @@ type Machine struct {
 // Placer is a machine with its ledger. Only one Placer may change a machine at a time.
 type Placer struct {
 	Machine
-	ledger ledger.Ledger
+	ledger   ledger.Ledger
+	isUnused bool // the saved ledger has no path
 }
 
 // Open reads the ledger. lastGood is the number of the machine's last successful attempt, or 0.
-func (m Machine) Open(lastGood int64) (*Placer, error) {
+// Files that were placed for another fleet are forgotten, so they stay.
+func (m Machine) Open(fleet string, lastGood int64) (*Placer, error) {
 	p := &Placer{Machine: m}
 	path := filepath.Join(m.Dir, ledgerFile)
 	err := durable.ReadJSON(path, &p.ledger)
-	if p.ledger.Records == nil {
-		p.ledger.Records = map[string]ledger.Record{}
+	p.isUnused = len(p.ledger.Records) == 0 && len(p.ledger.Folders) == 0
+	if p.ledger.Records == nil || p.ledger.Fleet != fleet {
+		p.ledger = ledger.Ledger{Fleet: fleet, Records: map[string]ledger.Record{}}
 	}
 	for _, record := range p.ledger.Records {
 		if len(record.Versions) == 0 {
@@ -63,8 +68,9 @@ func (m Machine) Open(lastGood int64) (*Placer, error) {
 	return p, nil
 }
 
-// IsEmpty reports whether the machine has no files or folders of ours.
-func (p *Placer) IsEmpty() bool { return len(p.ledger.Records) == 0 && len(p.ledger.Folders) == 0 }
+// IsUnused reports whether a bundle without a list need not call Place or Revert.
+// It describes the saved ledger, because what Open has settled must be saved before the next attempt succeeds.
+func (p *Placer) IsUnused() bool { return p.isUnused }
 
 func (p *Placer) save() error {
 	p.Tree.Failpoint("save ledger")
@@ -113,9 +119,9 @@ func (p *Placer) Revert(ctx context.Context, target Target, origin ledger.Origin
 
 // EndRevert forgets the failed attempt. It returns the paths that stay as that attempt has left them.
 func (p *Placer) EndRevert(target Target) (unreverted []string) {
-	p.ledger.EndRevert(target.Wants)
+	unreverted = p.ledger.EndRevert(target.Wants)
 	_ = p.save() // An outdated ledger only makes the next attempt look at more paths.
-	return p.ledger.Unreverted(target.Wants)
+	return unreverted
 }
 
 // DueCommands returns the commands that must run now, in order. Call Ran for each that need not run again.
@@ -152,14 +158,11 @@ func (w *work) run() error {
 	w.carryOut(changes)
 	w.removeFolders() // An entry with "absent" may have emptied one.
 
-	if w.ctx.Err() != nil {
-		return w.ctx.Err()
-	}
 	w.ledger.Writing = false
 	if err := w.save(); err != nil && !w.pass.Revert {
 		w.fail(err)
 	}
-	return w.failed
+	return cmp.Or(w.ctx.Err(), w.failed)
 }
 
 func (w *work) fail(err error) {
@@ -177,6 +180,9 @@ type change struct {
 	ledger.Step
 	want  ledger.Want // has only the path if the list lacks it
 	found disk.Sight
+
+	decide decider
+	before ledger.Record // from before the decision; it has no versions if the ledger lacked the path
 }
 
 func (w *work) look(want ledger.Want) (disk.Sight, error) {
@@ -214,7 +220,7 @@ func (w *work) prepare(changes []change, want ledger.Want, decide decider) []cha
 
 	// A daemon may rewrite the file while we read it, which is no reason to fail.
 	const tries = 5
-	c := change{want: want}
+	c := change{want: want, decide: decide, before: w.ledger.Records[want.Path]}
 	err := disk.ErrOtherContent
 	for try := 0; try < tries && errors.Is(err, disk.ErrOtherContent); try++ {
 		if c.found, err = w.look(want); err == nil {
@@ -248,51 +254,78 @@ func (w *work) prepare(changes []change, want ledger.Want, decide decider) []cha
 
 // carryOut saves the ledger, changes the paths, and waits for the disk.
 func (w *work) carryOut(changes []change) {
-	if len(changes) == 0 || w.stopped() {
+	if len(changes) == 0 {
 		return
 	}
-
-	// A revert goes on without the ledger. The saved one has the previous files too, and the failed attempt's files
-	// may be what fills the disk.
-	w.ledger.Writing = true
-	if err := w.save(); err != nil && !w.pass.Revert {
-		w.fail(err)
-		return
-	}
+	w.saveDecisions()
 
 	done := map[string]ledger.Record{}
 	for _, c := range changes {
 		if w.stopped() {
-			break
+			w.withdraw(c)
+			continue
 		}
+
+		// Copying large files may have taken minutes. If somebody has edited this file since, save that edit too.
+		if now, err := w.look(c.want); err == nil && now.Content != c.found.Content {
+			w.withdraw(c)
+			again := w.prepare(nil, c.want, c.decide)
+			if len(again) == 0 {
+				continue
+			}
+			c = again[0]
+			if w.saveDecisions(); w.stopped() {
+				w.withdraw(c)
+				continue
+			}
+		}
+
 		record := c.Done()
 		var err error
 		if record.Seen, err = w.write(c); err != nil {
 			w.fail(fmt.Errorf("cannot change %s: %w", c.want.Path, err))
+			w.withdraw(c)
 			continue
 		}
 		done[c.want.Path] = record
 		fmt.Fprintln(w.out, w.describe(c))
 	}
 
-	// The ledger may say that a file is placed only once a power cut cannot undo that.
+	// The ledger may say that a file is taken back only once a power cut cannot undo that.
 	w.Tree.Failpoint("flush")
 	if err := w.Flush(); err != nil {
 		w.fail(err)
 		return
 	}
-	for path, record := range done {
-		w.ledger.Records[path] = record
+	maps.Copy(w.ledger.Records, done)
+}
+
+// saveDecisions saves the ledger before files change. A revert goes on if that fails. The saved ledger has the previous
+// files too, and the failed attempt's files may be what fills the disk.
+func (w *work) saveDecisions() {
+	if w.stopped() {
+		return
+	}
+	w.ledger.Writing = true
+	if err := w.save(); err != nil && !w.pass.Revert {
+		w.fail(err)
+	}
+}
+
+// withdraw forgets a change that was not made. So its command is not due, and restarts no service without a reason.
+func (w *work) withdraw(c change) {
+	w.ledger.Records[c.want.Path] = c.before
+	if len(c.before.Versions) == 0 {
+		delete(w.ledger.Records, c.want.Path)
 	}
 }
 
 func (w *work) write(c change) (ledger.Seen, error) {
-	switch c.Content.Kind {
-	case ledger.Link:
-		return ledger.Seen{}, w.Tree.WriteLink(w.ctx, c.want.Path, c.Content.Target, c.Access)
-	case ledger.File:
-	default:
+	if c.Content.Kind == ledger.Nothing {
 		return ledger.Seen{}, w.Tree.Remove(w.ctx, c.want.Path)
+	}
+	if c.Content.Kind == ledger.Link {
+		return ledger.Seen{}, w.Tree.WriteLink(w.ctx, c.want.Path, c.Content.Target, c.Access)
 	}
 
 	source, err := w.openSource(c)
@@ -374,42 +407,35 @@ func (w *work) lookUpOwner(names string) (ledger.Owner, error) {
 		return owner, nil
 	}
 
-	userName, groupName, _ := strings.Cut(names, ":")
-	uid, userErr := lookUp(userName, func() (string, error) {
-		account, err := user.Lookup(userName)
+	const advice = "create it in the script before-files, or name its number"
+	userID, groupID, _ := strings.Cut(names, ":")
+	if _, isNumber := parseID(userID); !isNumber {
+		account, err := user.Lookup(userID)
 		if err != nil {
-			return "", fmt.Errorf("the user %s does not exist", userName)
+			return ledger.Owner{}, fmt.Errorf("the user %s does not exist; %s", userID, advice)
 		}
-		return account.Uid, nil
-	})
-	gid, groupErr := lookUp(groupName, func() (string, error) {
-		group, err := user.LookupGroup(groupName)
+		userID = account.Uid
+	}
+	if _, isNumber := parseID(groupID); !isNumber {
+		group, err := user.LookupGroup(groupID)
 		if err != nil {
-			return "", fmt.Errorf("the group %s does not exist", groupName)
+			return ledger.Owner{}, fmt.Errorf("the group %s does not exist; %s", groupID, advice)
 		}
-		return group.Gid, nil
-	})
-	for _, err := range []error{userErr, groupErr} {
-		if err != nil {
-			return ledger.Owner{}, fmt.Errorf("%w; create it in the script before-files, or name its number", err)
-		}
+		groupID = group.Gid
 	}
 
-	w.owners[names] = ledger.Owner{UID: uid, GID: gid}
-	return w.owners[names], nil
+	var owner ledger.Owner
+	owner.UID, _ = parseID(userID)
+	owner.GID, _ = parseID(groupID)
+	w.owners[names] = owner
+	return owner, nil
 }
 
-// lookUp returns the id of a user or a group. name may be that id, or empty.
-func lookUp(name string, find func() (id string, err error)) (int, error) {
-	if name == "" {
-		return ledger.NotNamed, nil
+// parseID reads the number of a user or a group. An empty text is ledger.NotNamed.
+func parseID(text string) (id int, ok bool) {
+	if text == "" {
+		return ledger.NotNamed, true
 	}
-	if id, err := strconv.Atoi(name); err == nil && id >= 0 {
-		return id, nil
-	}
-	id, err := find()
-	if err != nil {
-		return 0, err
-	}
-	return strconv.Atoi(id)
+	id, err := strconv.Atoi(text)
+	return id, err == nil && id >= 0
 }

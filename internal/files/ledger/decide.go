@@ -60,8 +60,8 @@ func (s Step) Changes() bool { return s.Action != None && s.Action != Leave }
 // Done returns the record for the time after the step.
 func (s Step) Done() Record {
 	r := s.Record
-	if s.Changes() {
-		r.Placed = !r.Dropped
+	if s.Changes() && r.Dropped {
+		r.Placed = false
 	}
 	return r
 }
@@ -78,7 +78,7 @@ func (p Pass) Place(r Record, want Want, owner Owner, found Found) Step {
 		// A file that already has our content is an original too: it must stay when the entry goes.
 		r.Original = copyOf(found, want.Secret)
 		r.OriginalIsSecret = want.Secret && found.Content == want.Content
-		r.Since = p.Now.Unix()
+		r.ReplacedAt = p.Now.Unix()
 		step.Save = r.Original
 	case isForeign:
 		step.Save = copyOf(found, want.Secret || r.holdsSecret())
@@ -94,11 +94,9 @@ func (p Pass) Place(r Record, want Want, owner Owner, found Found) Step {
 	others := slices.DeleteFunc(slices.Clone(r.Versions), func(v Version) bool { return v == want.Version })
 	r.Versions = append(others, want.Version)
 	r.UsedSecret = r.UsedSecret || want.Secret
-	r.WillKeep = want.Keep
+	r.PendingKeep = want.Keep
 	r.Dropped = false
-	if !step.Changes() {
-		r.Placed = true
-	}
+	r.Placed = true // Already now: after a crash, an edit of our file must not count as the original.
 
 	// If the previous bundle has no command for the path, a revert runs that of the failed one.
 	// The service has loaded the bad file, and must load the good one.
@@ -123,8 +121,8 @@ func (p Pass) accessFor(r Record, want Want, owner Owner, found Found) Access {
 	switch {
 	case want.Secret && found.Shared: // alice must not get the secret by creating the file first.
 		access.Label = found.Access.Label
-	case p.Revert && r.Before != nil:
-		access = *r.Before
+	case p.Revert && r.AccessBefore != nil:
+		access = *r.AccessBefore
 	case found.Kind == File:
 		access = found.safeAccess()
 	}
@@ -161,7 +159,7 @@ func (p Pass) TakeBack(r Record, found Found) Step {
 	r.Dropped = true
 
 	isOurs := r.isOurs(found.Content)
-	leave := func(why string) Step { return Step{Record: r, Action: Leave, Why: why, Edited: !isOurs} }
+	leave := func(why string) Step { return Step{Record: r, Action: Leave, Why: why} }
 	if !isOurs && (!r.Placed || found.Content == r.originalContent()) { // Nothing of ours is there.
 		r.Placed = false
 		return Step{Record: r}
@@ -208,7 +206,7 @@ func (p Pass) whyNotRestore(r Record) string {
 		return ""
 	case r.OriginalIsSecret:
 		return "its original has a secret"
-	case p.Now.Sub(time.Unix(r.Since, 0)) > OriginalLifetime:
+	case p.Now.Sub(time.Unix(r.ReplacedAt, 0)) > OriginalLifetime:
 		return "its original was replaced more than 30 days ago"
 	}
 	return ""
@@ -218,8 +216,8 @@ func (p Pass) whyNotRestore(r Record) string {
 func (p Pass) finish(step Step, r Record, found Found) Step {
 	if step.Changes() {
 		r.Due = r.Then.Text != ""
-		if !p.Revert && r.Established && r.Before == nil && found.Kind == File {
-			r.Before = new(found.safeAccess())
+		if !p.Revert && r.Established && r.AccessBefore == nil && found.Kind == File {
+			r.AccessBefore = new(found.safeAccess())
 		}
 	}
 	step.Record = r

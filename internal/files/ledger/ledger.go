@@ -1,11 +1,6 @@
 // Package ledger decides what to do with each path that a bundle lists, or has listed. Package files carries that out.
 //
-// The ledger is a machine's memory of those paths. docs/design/files.md has the rules. In short:
-//
-//   - A machine has the files of its target. A file that leaves the list goes, or gets its original back.
-//   - Nobody's work is lost. Content that we did not write is saved before we replace it.
-//   - A revert places the files of the last successful attempt, and takes back all others.
-//   - A command runs after its file has changed, and stays due until it succeeds.
+// The ledger is a machine's memory of those paths. docs/design/files.md has the rules.
 //
 // The ledger is saved before any file changes, with both the old and the new content of that file. So after a crash, it
 // is clear which files are ours, and the next attempt finishes the job.
@@ -92,27 +87,35 @@ type Command struct {
 	Origin
 }
 
-// Record is the ledger's memory of one path.
+// Record is the ledger's memory of one path. Say #41 adds /etc/motd, and #42 drops it but fails:
+//
+//	                       Placed  Established  Dropped
+//	#41 places the file    yes     no           no
+//	#41 succeeds           yes     yes          no
+//	#42 deletes the file   no      yes          yes
+//	#42 is reverted        yes     yes          no
+//
+// If #42 had succeeded, or if #41 had been reverted, the ledger would forget the path.
 type Record struct {
 	// Versions has all that we may have put there since the last attempt ended. The newest is last.
 	Versions []Version `json:"versions"`
-	// Placed means that the path has got one of Versions, and that we have not taken it back.
+	// Placed means that the path may have got one of Versions, and that we have not taken it back.
 	// So foreign content there is an edit, and no original.
 	Placed bool `json:"placed,omitempty"`
 
-	Original *Copy `json:"original,omitempty"` // nil if the path held nothing
-	Since    int64 `json:"since"`              // when we replaced the original, in Unix seconds
+	Original   *Copy `json:"original,omitempty"` // nil if the path held nothing
+	ReplacedAt int64 `json:"replaced_at"`        // when we replaced the original, in Unix seconds
 	// OriginalIsSecret means that the original is exactly what a template with a secret has rendered.
 	OriginalIsSecret bool `json:"original_is_secret,omitempty"`
 
-	Established bool `json:"established,omitempty"` // an attempt that lists the path has succeeded
-	Keep        bool `json:"keep,omitempty"`        // from that attempt's entry
-	WillKeep    bool `json:"will_keep,omitempty"`   // from the latest attempt's entry
-	Dropped     bool `json:"dropped,omitempty"`     // the latest attempt does not list the path
-	UsedSecret  bool `json:"used_secret,omitempty"` // any version ever has
+	Established bool `json:"established,omitempty"`  // an attempt that lists the path has succeeded
+	Keep        bool `json:"keep,omitempty"`         // from that attempt's entry
+	PendingKeep bool `json:"pending_keep,omitempty"` // from the latest attempt's entry
+	Dropped     bool `json:"dropped,omitempty"`      // the latest attempt does not list the path
+	UsedSecret  bool `json:"used_secret,omitempty"`  // any version ever has
 
-	// Before is the access that the last successful attempt's file had before a later attempt changed it.
-	Before *Access `json:"before,omitempty"`
+	// AccessBefore is the access that the last successful attempt's file had before a later attempt changed it.
+	AccessBefore *Access `json:"access_before,omitempty"`
 
 	Then Command `json:"then,omitzero"`
 	Due  bool    `json:"due,omitempty"` // Then must still run
@@ -129,6 +132,7 @@ type Seen struct {
 
 // Ledger is all that a machine remembers about placed files.
 type Ledger struct {
+	Fleet   string            `json:"fleet"`             // the id of the fleet whose bundles have listed the paths
 	Records map[string]Record `json:"records"`           // by path
 	Folders []string          `json:"folders,omitempty"` // that we have made
 	// Attempt has changed the records last, and is not known to have succeeded. It is 0 if there is no such attempt.
@@ -138,7 +142,7 @@ type Ledger struct {
 }
 
 // Settle records the success of lastGood, the machine's last successful attempt, unless the ledger knows of it.
-// Call it after each load. An attempt succeeds in another file than the ledger, so no crash can separate the two.
+// A success is saved only in the machine's state. The ledger catches up each time that it is loaded.
 func (l *Ledger) Settle(lastGood int64) {
 	if l.Attempt == 0 || l.Attempt != lastGood {
 		return
@@ -151,15 +155,24 @@ func (l *Ledger) Settle(lastGood int64) {
 			continue
 		}
 		r.Established = true
-		r.Keep = r.WillKeep
+		r.Keep = r.PendingKeep
 		l.Records[path] = r.settled()
 	}
 }
 
-// EndRevert forgets the failed attempt, once all files are back and their commands have run.
-// wants are the files of the last successful attempt.
-func (l *Ledger) EndRevert(wants []Want) {
-	maps.DeleteFunc(l.Records, func(_ string, r Record) bool { return r.Dropped && !r.Due })
+// EndRevert forgets the failed attempt, once the files are back and their commands have run.
+// wants are the files of the last successful attempt. It returns the paths that stay as the failed attempt left them.
+func (l *Ledger) EndRevert(wants []Want) (unreverted []string) {
+	for _, path := range l.Unlisted(wants) {
+		r := l.Records[path]
+		isUntouched := len(r.Versions) == 1 && r.AccessBefore == nil && r.Placed
+		if (r.Established && !isUntouched) || (!r.Established && r.Placed) {
+			unreverted = append(unreverted, path)
+		}
+		if r.Dropped && !r.Due {
+			delete(l.Records, path)
+		}
+	}
 
 	for _, want := range wants {
 		r := l.Records[want.Path].settled()
@@ -168,11 +181,12 @@ func (l *Ledger) EndRevert(wants []Want) {
 		}
 		l.Records[want.Path] = r
 	}
+	return unreverted
 }
 
 func (r Record) settled() Record {
 	r.Versions = r.Versions[len(r.Versions)-1:]
-	r.Before = nil
+	r.AccessBefore = nil
 	return r
 }
 
@@ -183,15 +197,6 @@ func (l *Ledger) Unlisted(wants []Want) []string {
 		delete(unlisted, want.Path)
 	}
 	return slices.Sorted(maps.Keys(unlisted))
-}
-
-// Unreverted returns the paths that a failed attempt has changed, and that a revert to wants does not put back.
-func (l *Ledger) Unreverted(wants []Want) []string {
-	return slices.DeleteFunc(l.Unlisted(wants), func(path string) bool {
-		r := l.Records[path]
-		isUntouched := len(r.Versions) == 1 && r.Before == nil && r.Placed
-		return !r.Established || isUntouched
-	})
 }
 
 // DueCommand is a command that must run now.

@@ -117,6 +117,25 @@ func (e Entry) destination() string {
 	return e.To
 }
 
+// CheckNesting fails if one of a machine's entries is below another. Placing the upper one, such as a link, would change
+// where the lower one leads.
+func CheckNesting(entries []Entry) error {
+	listed := map[string]bool{}
+	for _, entry := range entries {
+		listed[entry.destination()] = true
+	}
+	for _, entry := range entries {
+		above := entry.destination()
+		for end := len(above); end > 0; {
+			end = strings.LastIndexAny(above[:end], `/\`)
+			if end > 0 && listed[above[:end]] {
+				return fmt.Errorf("%s is below %s, which is listed too; name its real folder", entry.To, above[:end])
+			}
+		}
+	}
+	return nil
+}
+
 func (e Entry) selects(m Machine) bool {
 	if IsWindowsPath(e.To) != (m.OS == "windows") {
 		return false
@@ -211,7 +230,7 @@ var ownPath = lazy.Regexp(`(?i)^(` +
 	`(/usr/lib|/lib|/etc|/run)/systemd/system/([^/]+\.wants/)?|` +
 	`/Library/(LaunchDaemons|Application Support)/|` +
 	`.:\\(Program Files|ProgramData)\\` +
-	`)(pace-node|pacectl)`)
+	`)(pace-node(-bundle)?|pacectl)([./\\]|$)`)
 
 // ErrOurs refuses a destination that belongs to pace-node. A bad file there could keep the machine from reverting it.
 var ErrOurs = errors.New("it belongs to pace-node itself; to change or upgrade pace-node, use the script apply")
