@@ -84,11 +84,21 @@ func (r *fileReview) losses(next func() (list.List, bool)) []string {
 	}
 
 	var lost losses
+	var edited []string
 	for _, m := range selected.Members {
 		before := r.lists[m.Push].list
 		lost.add(r.fleet.Name(m), before.For(listMachine(m)), after.For(listMachine(m)))
+		if m.Drift != "" {
+			edited = append(edited, r.fleet.Name(m))
+		}
 	}
-	return lost.lines()
+
+	lines := lost.lines()
+	if len(edited) > 0 {
+		lines = append(lines, "Somebody has edited files on "+ui.List(edited)+". A listed file is saved and "+
+			"overwritten, even if the push fails. A file that is no longer listed stays.")
+	}
+	return lines
 }
 
 // lossesByFolder is losses for the push of a folder. A folder without any list is probably the wrong one, so there is

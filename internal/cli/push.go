@@ -49,7 +49,7 @@ func pushCmd(s *session.Session) *cobra.Command {
 		Use:   "push FOLDER",
 		Short: "Sign a configuration and roll it out",
 		Long: "Sign a folder whose pace.yaml lists files, or that has an apply script.\n" +
-			"Try it on one machine per system and role, then on the rest. To see the changes first, use pacectl diff.\n" +
+			"Try it on one machine per system and role, then on the rest. For a preview, use pacectl diff.\n" +
 			"A machine runs the newest push that selects it. Scripts run only where the files change.\n" +
 			"If the folder also has a check script, that must pass after apply, or the machine reverts.\n" +
 			"Files that git ignores are left out. A pace.yaml in the folder can hold options, such as soak: 5m.\n" +
@@ -293,7 +293,10 @@ func packFolder(s *session.Session, folder string, filter pack.Filter) (*pack.Pa
 	}
 
 	if hasObstacles {
-		const hint = "Nothing was pushed. " + excludeHint
+		hint := "Nothing was pushed. " + excludeHint
+		if !slices.ContainsFunc(obstacles, func(o string) bool { return !strings.HasPrefix(o, pack.OptionsFile) }) {
+			hint = "Nothing was pushed. Fix the list of files, or its template."
+		}
 		if out.JSON || len(obstacles) == 1 {
 			return nil, ui.UsageError(hint, "cannot pack %s: %s", folder, strings.Join(obstacles, "; "))
 		}
@@ -303,6 +306,14 @@ func packFolder(s *session.Session, folder string, filter pack.Filter) (*pack.Pa
 
 	for _, note := range packed.Notes {
 		out.Note("%s", note)
+	}
+	if packed.List != nil { // An entry with a mistyped label would silently go nowhere.
+		var labels []string
+		for _, entry := range packed.List.Entries {
+			labels = append(labels, slicesx.Filter(entry.Only, selector.IsFilter)...)
+		}
+		slices.Sort(labels)
+		s.NoteUnmatched(slices.Compact(labels), nil)
 	}
 	return packed, nil
 }

@@ -6,6 +6,7 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"maps"
 	"slices"
 	"strings"
 
@@ -167,18 +168,7 @@ func plainValue(node *yaml.Node, room *int) (_ any, err error) {
 		}
 		return items, nil
 	case yaml.MappingNode:
-		fields := map[string]any{}
-		for pair := range slices.Chunk(node.Content, 2) {
-			key := pair[0].Value
-			*room -= len(key)
-			if _, isRepeat := fields[key]; isRepeat || key == "<<" {
-				return nil, fmt.Errorf("%s is given twice, or is a merge key", quote(key))
-			}
-			if fields[key], err = plainValue(pair[1], room); err != nil {
-				return nil, err
-			}
-		}
-		return fields, nil
+		return plainMapping(node, room)
 	}
 
 	switch isNumber := node.Tag == "!!int" || node.Tag == "!!float"; {
@@ -188,4 +178,36 @@ func plainValue(node *yaml.Node, room *int) (_ any, err error) {
 		return json.Number(node.Value), nil
 	}
 	return node.Value, checkPlain(node)
+}
+
+// plainMapping supports YAML's merge key, so that {<<: *defaults, port: 81} overrides one of the defaults.
+func plainMapping(node *yaml.Node, room *int) (map[string]any, error) {
+	const mergeKey = "<<"
+	fields := map[string]any{}
+	for pair := range slices.Chunk(node.Content, 2) {
+		key := pair[0].Value
+		*room -= len(key)
+		if _, isRepeat := fields[key]; isRepeat {
+			return nil, fmt.Errorf("%s is given twice", quote(key))
+		}
+		value, err := plainValue(pair[1], room)
+		if err != nil && pair[1].Kind == yaml.ScalarNode {
+			return nil, fmt.Errorf("%s: %w", quote(key), err)
+		} else if err != nil {
+			return nil, err
+		}
+		fields[key] = value
+	}
+
+	merged, hasMerge := fields[mergeKey]
+	if !hasMerge {
+		return fields, nil
+	}
+	defaults, isMapping := merged.(map[string]any)
+	if !isMapping {
+		return nil, errors.New("<< takes one mapping, as in: {<<: *defaults, port: 81}")
+	}
+	delete(fields, mergeKey)
+	maps.Copy(defaults, fields)
+	return defaults, nil
 }

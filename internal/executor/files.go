@@ -241,6 +241,13 @@ func (a *applier) runCommand(s *state, command ledger.Command, b *unpacked, bega
 	if a.slot().Pending() != script {
 		_ = os.RemoveAll(filepath.Join(a.home.Dir, thenDir)) // The next command replaces what stays.
 	}
+
+	// Show two lines. A test such as nginx -t names the mistake, and then ends with a line that only says "failed".
+	if failure, hasRun := errors.AsType[scriptError](err); hasRun {
+		lines := strings.Split(strings.TrimSpace(output), "\n")
+		failure.lastLine = CleanLastLine(strings.Join(lines[max(len(lines)-2, 0):], " "))
+		err = failure
+	}
 	return output, err
 }
 

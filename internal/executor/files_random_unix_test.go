@@ -215,7 +215,7 @@ func (h *history) nextList() (entries []listed) {
 }
 
 func (h *history) sign(entries []listed, apply string) *release {
-	r := &release{entries: entries, apply: apply, install: h.pick(append([]string{"", "", "", ""}, listedPaths[:3]...)...)}
+	r := &release{entries: entries, apply: apply, install: h.pick("", "", "", "", "/etc/a", "/etc/b", "/etc/c")}
 	folder := files{"ready": "#!ready", "before-files": "#!install " + r.install, "apply": "#!" + apply}
 
 	list := []map[string]any{}
@@ -291,7 +291,8 @@ func (h *history) look() {
 			h.changed[path] = true
 			h.unloaded[path] = true
 		}
-		h.expect(content == nothing || h.ours[content] || strings.HasPrefix(content, "foreign-"), "%s is not whole", path)
+		isWhole := content == nothing || h.ours[content] || strings.HasPrefix(content, "foreign-")
+		h.expect(isWhole, "%s is not whole", path)
 	}
 }
 
@@ -525,7 +526,7 @@ func (h *history) predict(r *release) *executor.Diff {
 func (h *history) checkPrediction(diff *executor.Diff) {
 	predicted := map[string]bool{}
 	for _, change := range diff.Changes {
-		changesOnlyAccess := slices.ContainsFunc(change.Notes, func(n string) bool { return strings.HasPrefix(n, "mode") })
+		changesOnlyAccess := strings.Contains(strings.Join(change.Notes, " "), "mode ")
 		if change.Action != ledger.Leave && (h.changed[change.Path] || !changesOnlyAccess) {
 			predicted[change.Path] = true
 		}

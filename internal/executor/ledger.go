@@ -234,7 +234,9 @@ func (a *applier) findOrStart(job CommandJob, archive io.Reader) (*execution, Co
 }
 
 // authorizeCommand returns the job's command, if this machine may run it now.
-func (a *applier) authorizeCommand(job CommandJob, record commandLedger) (cmd signed.Command, signer string, err error) {
+func (a *applier) authorizeCommand(
+	job CommandJob, record commandLedger,
+) (cmd signed.Command, signer string, err error) {
 	cmd, signer, err = signed.ReadCommand(job.Order.Signed)
 	if err != nil {
 		return cmd, signer, err

@@ -81,7 +81,8 @@ type run struct {
 // Run returns one result for each machine, also when ctx ends. After an error, the command has run nowhere.
 func (job Job) Run(ctx context.Context) ([]api.RunMachine, error) {
 	r := &run{Job: job, byID: map[string]*target{}, command: signed.Command{
-		ID: rand.Text(), Fleet: job.Fleet, Argv: job.Argv, Diff: job.Diff, Timeout: job.Timeout, Began: time.Now().Unix(),
+		ID: rand.Text(), Fleet: job.Fleet, Argv: job.Argv, Diff: job.Diff, Timeout: job.Timeout,
+		Began: time.Now().Unix(),
 	}}
 
 	// Each of three values is the SHA-256 of the one before: token, stopToken, and the signed command's StopDigest.

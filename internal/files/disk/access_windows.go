@@ -150,7 +150,8 @@ func allowAnyOwner() (undo func()) {
 	if windows.OpenThreadToken(windows.CurrentThread(), windows.TOKEN_ADJUST_PRIVILEGES, false, &token) == nil {
 		wanted := windows.Tokenprivileges{PrivilegeCount: 1}
 		wanted.Privileges[0].Attributes = windows.SE_PRIVILEGE_ENABLED
-		_ = windows.LookupPrivilegeValue(nil, windows.StringToUTF16Ptr("SeRestorePrivilege"), &wanted.Privileges[0].Luid)
+		name := windows.StringToUTF16Ptr("SeRestorePrivilege")
+		_ = windows.LookupPrivilegeValue(nil, name, &wanted.Privileges[0].Luid)
 		_ = windows.AdjustTokenPrivileges(token, false, &wanted, 0, nil, nil)
 		token.Close()
 	}

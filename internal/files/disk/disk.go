@@ -58,7 +58,7 @@ func (t Tree) Look(ctx context.Context, path string, seen ledger.Seen, most int6
 		above, err := t.look(ctx, missing[0], ledger.Seen{}, 0)
 		return Sight{Found: ledger.Found{Shared: above.Shared}, Hidden: above.Hidden, Missing: missing}, plain(err)
 	}
-	if _, isBlocked := errors.AsType[blockedError](err); isBlocked {
+	if _, isBlocked := errors.AsType[BlockedError](err); isBlocked {
 		return Sight{Found: ledger.Found{Content: ledger.Content{Kind: ledger.Other}}, Blocked: err}, nil
 	}
 	return sight, plain(err)

@@ -121,7 +121,7 @@ func (m *machine) isBlocked(path string) {
 		"WriteLink": m.WriteLink(ctx, path, "target", ownAccess(0)),
 		"Read":      m.Read(ctx, path, contentOf(shadow), new(bytes.Buffer)),
 	} {
-		if _, isBlocked := errors.AsType[disk.blockedError](err); !isBlocked {
+		if _, isBlocked := errors.AsType[disk.BlockedError](err); !isBlocked {
 			m.t.Errorf("%s of %s: got %v, want a refusal", what, path, err)
 		}
 	}

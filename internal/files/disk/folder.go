@@ -28,12 +28,12 @@ type folder struct {
 // shared reports whether a user other than root may have made what is in the folder.
 func (f *folder) shared() bool { return f.foreign || f.open }
 
-// blockedError says that a path must not be changed. Any other error of this package is a failure of the system.
-type blockedError struct{ error }
+// BlockedError says that a path must not be changed. Any other error of this package is a failure of the system.
+type BlockedError struct{ error }
 
-func blocked(format string, args ...any) error { return blockedError{fmt.Errorf(format, args...)} }
+func blocked(format string, args ...any) error { return BlockedError{fmt.Errorf(format, args...)} }
 
-func (e blockedError) Unwrap() error { return e.error }
+func (e BlockedError) Unwrap() error { return e.error }
 
 // missingError lists the folders of a path that do not exist, outermost first.
 type missingError []string
@@ -46,7 +46,7 @@ func (e missingError) Error() string { return "the folder " + e[0] + " does not 
 // So /lib may lead to /usr/lib, but alice cannot lead us from her ~/.ssh to /etc.
 func (t Tree) parentOf(path string, create bool) (parent *folder, err error) {
 	if err := t.Allows(path); err != nil {
-		return nil, blockedError{err}
+		return nil, BlockedError{err}
 	}
 	top, err := t.openTop(path)
 	if err != nil {
@@ -117,7 +117,7 @@ func (t Tree) parentOf(path string, create bool) (parent *folder, err error) {
 
 	last := stack[len(stack)-1]
 	if err := t.Allows(filepath.Join(last.path, filepath.Base(path))); err != nil {
-		return nil, blockedError{err}
+		return nil, BlockedError{err}
 	}
 	return last, nil
 }
@@ -125,7 +125,7 @@ func (t Tree) parentOf(path string, create bool) (parent *folder, err error) {
 // missing returns the error for a path whose last count folders do not exist. They would be made at resolved.
 func (t Tree) missing(path string, count int, resolved string) error {
 	if err := t.Allows(filepath.Join(resolved, filepath.Base(path))); err != nil {
-		return blockedError{err}
+		return BlockedError{err}
 	}
 
 	var folders missingError

@@ -71,7 +71,7 @@ func Decode(data []byte) (List, error) {
 	decoder := json.NewDecoder(bytes.NewReader(data))
 	decoder.DisallowUnknownFields()
 	if err := decoder.Decode(&l); err != nil {
-		return List{}, fmt.Errorf("cannot read the list of files: %w; if a newer version pushed it, upgrade pace-node", err)
+		return List{}, fmt.Errorf("cannot read the list of files: %w; if it is newer, upgrade pace-node", err)
 	}
 
 	for _, entry := range l.Entries {
@@ -117,8 +117,8 @@ func (e Entry) destination() string {
 	return e.To
 }
 
-// CheckNesting fails if one of a machine's entries is below another. Placing the upper one, such as a link, would change
-// where the lower one leads.
+// CheckNesting fails if one of a machine's entries is below another.
+// Placing the upper one, such as a link, would change where the lower one leads.
 func CheckNesting(entries []Entry) error {
 	listed := map[string]bool{}
 	for _, entry := range entries {

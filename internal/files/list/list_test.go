@@ -26,7 +26,8 @@ func TestTemplates(t *testing.T) {
 	for text, want := range map[string]string{
 		`{{ .Name }} {{ .Labels.role }} {{ .OS }}/{{ .Arch }} {{ index .Labels "rack-id" }}`: "web1 web linux/arm64 7",
 
-		`{{ .Values.port }} {{ .Values.v }} {{ eq .Values.port 8080 }} {{ json .Values.hosts }}`: `8080 1.10 true ["a","b"]`,
+		`{{ .Values.port }} {{ .Values.v }} {{ eq .Values.port 8080 }}`: "8080 1.10 true",
+		`{{ json .Values.hosts }}`:                                      `["a","b"]`,
 
 		`{{ secret "password" }}`:         `a&b"c\d$e'f`,
 		`{{ secret "password" | json }}`:  `"a&b\"c\\d$e'f"`,

@@ -35,7 +35,7 @@ func (e Entry) Render(text []byte, m Machine, secrets Secrets) (Rendered, error)
 	secret := func(name string) (string, error) {
 		value, found := secrets(name)
 		if !found {
-			return "", fmt.Errorf("this machine has no secret %.64q; to see who gets it, run: pacectl secret list", name)
+			return "", fmt.Errorf("it has no secret %.64q; to see who gets that, run: pacectl secret list", name)
 		}
 		used = append(used, withoutLineEnd(string(value)))
 		return used[len(used)-1], nil
@@ -179,9 +179,12 @@ func explain(err error, secrets ...string) error {
 	if _, action, hasAction := strings.Cut(rest, `" at <`); found && hasAction {
 		action, cause, _ := strings.Cut(action, ">: ")
 		if strings.HasPrefix(cause, "map has no entry") {
-			return fmt.Errorf("%s %s is not set", location, action)
+			return fmt.Errorf("%s %s is not set; set it, or use default", location, action)
 		}
 		return fmt.Errorf("%s %s: %s", location, action, cause)
+	}
+	if strings.HasSuffix(text, "not defined") { // Ansible's users write {{ port }}.
+		text += "; to use a value, write .Values.NAME"
 	}
 	return errors.New(text)
 }

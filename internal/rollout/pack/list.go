@@ -15,12 +15,15 @@ import (
 
 	"pace-node/internal/config"
 	"pace-node/internal/files/list"
+	"pace-node/internal/lazy"
 	"pace-node/internal/selector"
 	"pace-node/internal/signed"
 )
 
 // OptionsFile is the optional file in a bundle's folder that holds the list of files, and flags of push.
 const OptionsFile = "pace.yaml"
+
+var jinjaTag = lazy.Regexp(`\{%[-+]? *(if|for|set|block|include) `)
 
 // readList reads the entries of OptionsFile, as people have written them. p.hasList says whether it has the key.
 func (p *packer) readList() {
@@ -96,7 +99,8 @@ func (p *packer) expandEntry(written config.FileEntry, byName map[string]*tar.He
 	var names, destinations []string
 	if source.Typeflag == tar.TypeDir {
 		for _, entry := range p.entries {
-			if inside, isInside := strings.CutPrefix(entry.Name, source.Name+"/"); isInside && entry.Typeflag != tar.TypeDir {
+			inside, isInside := strings.CutPrefix(entry.Name, source.Name+"/")
+			if isInside && entry.Typeflag != tar.TypeDir {
 				names = append(names, entry.Name)
 				destinations = append(destinations, written.To+"/"+strings.TrimSuffix(inside, list.TemplateSuffix))
 			}
@@ -156,6 +160,10 @@ func (p *packer) describeSource(
 	text, isRead := p.templates[file.Name]
 	if !isRead {
 		return fmt.Errorf("%s must be a readable file whose own name ends in %s", file.Name, list.TemplateSuffix)
+	}
+	note := file.Name + " has a tag of Jinja, such as {% if %}, which is placed as it is"
+	if jinjaTag().Match(text) && !slices.Contains(p.Notes, note) {
+		p.note("%s", note)
 	}
 	return entry.CheckTemplate(text)
 }
