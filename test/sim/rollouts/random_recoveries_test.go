@@ -1,6 +1,7 @@
 package rollouts
 
 import (
+	"errors"
 	"maps"
 	"os"
 	"slices"
@@ -124,7 +125,8 @@ func (s *scenario) switchOff(h *host) {
 
 // restoreOn gives a host a new disk, and restores the backup there.
 func (s *scenario) restoreOn(h *host) {
-	s.Must(os.RemoveAll(h.Dir))
+	s.Must(errors.Join(os.RemoveAll(h.Dir), os.RemoveAll(h.root), os.Mkdir(h.root, 0o755)))
+	delete(s.edited, h)
 	s.locked(func() {
 		h.has = change{}
 		h.flushed = change{}
