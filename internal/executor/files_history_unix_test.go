@@ -78,15 +78,6 @@ func TestEditWhileEarlierFilesAreWrittenIsSaved(t *testing.T) {
 	s.hasSaved("late")
 }
 
-func TestEntryBelowAListedLinkIsRefused(t *testing.T) {
-	s := newServer(t)
-	check(t, os.Mkdir(s.root+"/etc/v2", 0o755))
-	s.create("/etc/v2/conf", "theirs", os.Geteuid(), 0o644)
-	check(t, s.start(s.list(s.key, nil, "link: v2, to: /etc/current", "from: one, to: /etc/current/conf")))
-	s.ends(online, executor.Failed, 0)
-	s.has("/etc/v2/conf", "theirs")
-}
-
 func TestRevertNamesAFileWhoseOriginalWasTooLargeToSave(t *testing.T) {
 	s := newServer(t)
 	s.create("/etc/image", "", os.Geteuid(), 0o644)

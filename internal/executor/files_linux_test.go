@@ -114,4 +114,13 @@ func TestUnchangedLargeFileIsNeitherReadNorWritten(t *testing.T) {
 	if status.Drift == "" || !wasUsed() {
 		t.Error("the edited file was not read")
 	}
+
+	// A longer file cannot be ours. Reading it would let any user keep root busy with sparse files.
+	check(t, os.Truncate(s.root+"/etc/video", info.Size()+1))
+	wasUsed()
+	status, err = s.Check(t.Context())
+	check(t, err)
+	if status.Drift == "" || wasUsed() {
+		t.Errorf("the longer file was read; the drift is %q", status.Drift)
+	}
 }

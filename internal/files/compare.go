@@ -40,7 +40,8 @@ func (p *Placer) Drift(ctx context.Context, target Target) (paths []string) {
 	w := p.newWork(ctx, target, ledger.Origin{}, io.Discard)
 	hasRead := false
 	for _, want := range target.Wants {
-		found, err := w.look(want)
+		// A longer file differs anyway. Reading it would let any user keep root busy with huge sparse files.
+		found, err := w.Tree.Look(ctx, want.Path, p.ledger.Records[want.Path].Seen, want.Size)
 		var step ledger.Step
 		if err == nil {
 			step, err = w.decidePlace(want, found)
@@ -101,7 +102,7 @@ func (p *Placer) Compare(
 		if c.found, err = w.look(want); err != nil {
 			return nil, nil, fmt.Errorf("cannot read %s: %w", want.Path, err)
 		}
-		if c.found.Blocked != nil && w.wouldBeCleared(want.Path, removed) {
+		if w.wouldBeCleared(want.Path, removed) {
 			c.found = disk.Sight{Hidden: true}
 		}
 
@@ -124,8 +125,8 @@ func (p *Placer) Compare(
 // unknownID stands for a user or a group that does not exist yet.
 const unknownID = -2
 
-// wouldBeCleared reports whether what blocks path is ours to remove: a file in the place of one of its folders, or a
-// folder in its own place.
+// wouldBeCleared reports whether path is empty once we have taken back what is ours: a file or a link in the place of
+// one of its folders, or a folder in its own place.
 func (w *work) wouldBeCleared(path string, removed map[string]bool) bool {
 	for folder := filepath.Dir(path); folder != filepath.Dir(folder); folder = filepath.Dir(folder) {
 		if removed[folder] {

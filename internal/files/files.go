@@ -89,11 +89,17 @@ type work struct {
 	out    io.Writer
 	owners map[string]ledger.Owner // by their names in the list
 	failed error                   // the first failure
+
+	// These map a path without links to the listed path that ends there, or that has it anywhere on its route.
+	endsAt, passes map[string]string
 }
 
 func (p *Placer) newWork(ctx context.Context, target Target, origin ledger.Origin, out io.Writer) *work {
 	pass := ledger.Pass{Origin: origin, Now: time.Now(), Self: ledger.Owner{UID: os.Geteuid(), GID: os.Getegid()}}
-	return &work{Placer: p, ctx: ctx, target: target, pass: pass, out: out, owners: map[string]ledger.Owner{}}
+	return &work{
+		Placer: p, ctx: ctx, target: target, pass: pass, out: out, owners: map[string]ledger.Owner{},
+		endsAt: map[string]string{}, passes: map[string]string{},
+	}
 }
 
 // Place gives the machine the files of target, and takes back all others. It prints what it does to out, and stops at
@@ -202,11 +208,47 @@ func (w *work) decidePlace(want ledger.Want, found disk.Sight) (ledger.Step, err
 	if found.Blocked != nil {
 		return ledger.Step{}, found.Blocked
 	}
+	if other := w.claimRoute(want.Path, found.Route); other != "" {
+		return ledger.Step{}, fmt.Errorf("the list also has %s, and one of them is the other, or leads through it; "+
+			"list each file once, by a path without links", other)
+	}
 	owner, err := w.lookUpOwner(want.Owner)
 	if err != nil {
 		return ledger.Step{}, err
 	}
-	return w.pass.Place(w.ledger.Records[want.Path], want, owner, found.Found), nil
+
+	// "to: /bin" lacks its final slash. Replacing that link would leave the machine without /bin/sh.
+	step := w.pass.Place(w.ledger.Records[want.Path], want, owner, found.Found)
+	isForeign := step.Save != nil
+	if want.Kind == ledger.File && found.LeadsToFolder && isForeign {
+		return ledger.Step{}, errors.New("it is a link to a folder; to place a file in it, end the path with a slash")
+	}
+	return step, nil
+}
+
+// claimRoute records the route of a listed path. If that path is the same file as an earlier one, or if one of the two
+// leads through the other, it returns the earlier path.
+//
+// All paths are looked at before any changes, so no entry may change what another one finds. With a new target for the
+// link /srv/current, /srv/current/conf would overwrite a file that was never looked at, and so never saved.
+func (w *work) claimRoute(path string, route []string) (other string) {
+	for i, name := range route {
+		earlier := w.endsAt[name]
+		if i == len(route)-1 {
+			earlier = w.passes[name]
+		}
+		if earlier != "" && earlier != path {
+			return earlier
+		}
+	}
+
+	for i, name := range route {
+		w.passes[name] = path
+		if i == len(route)-1 {
+			w.endsAt[name] = path
+		}
+	}
+	return ""
 }
 
 type decider func(ledger.Want, disk.Sight) (ledger.Step, error)

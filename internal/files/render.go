@@ -49,13 +49,8 @@ func Render(dir string, machine list.Machine, secrets list.Secrets) (Target, err
 		return Target{}, err
 	}
 
-	entries := all.For(machine)
-	if err := list.CheckNesting(entries); err != nil {
-		return Target{}, err
-	}
-
 	target := Target{Dir: dir}
-	for _, entry := range entries {
+	for _, entry := range all.For(machine) {
 		want := ledger.Want{
 			Path: entry.To, Executable: entry.Executable, Owner: entry.Owner, Mode: entry.NamedMode(),
 			Keep: entry.Keep, Then: entry.Then,

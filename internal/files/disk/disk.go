@@ -14,6 +14,7 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
+	"slices"
 	"syscall"
 
 	"pace-node/internal/files/ledger"
@@ -47,6 +48,12 @@ type Sight struct {
 	Missing []string    // the folders of the path that do not exist, outermost first
 	Hidden  bool        // a folder of the path is closed to some users
 	Seen    ledger.Seen // for the next Look; only set for a large file
+
+	// Route has each folder and link on the way, and then the path itself, all without links.
+	// For /lib/shop, that may be /lib, /usr, /usr/lib and /usr/lib/shop. It is empty if the path is blocked.
+	Route []string
+	// LeadsToFolder means that the path is a link of root's to a folder, as /bin is on most systems.
+	LeadsToFolder bool
 }
 
 // Look describes what a path holds. seen is from an earlier Look or Write, or the zero value.
@@ -56,7 +63,15 @@ func (t Tree) Look(ctx context.Context, path string, seen ledger.Seen, most int6
 	if missing, isMissing := errors.AsType[missingError](err); isMissing {
 		// The new folders will be as shared and as hidden as the one that gets them.
 		above, err := t.look(ctx, missing[0], ledger.Seen{}, 0)
-		return Sight{Found: ledger.Found{Shared: above.Shared}, Hidden: above.Hidden, Missing: missing}, plain(err)
+		if err != nil {
+			return Sight{}, plain(err)
+		}
+		sight = Sight{Found: ledger.Found{Shared: above.Shared}, Hidden: above.Hidden, Missing: missing}
+		sight.Route = above.Route
+		for _, below := range slices.Concat(missing[1:], []string{path}) {
+			sight.Route = append(sight.Route, filepath.Join(sight.Route[len(sight.Route)-1], filepath.Base(below)))
+		}
+		return sight, nil
 	}
 	if _, isBlocked := errors.AsType[BlockedError](err); isBlocked {
 		return Sight{Found: ledger.Found{Content: ledger.Content{Kind: ledger.Other}}, Blocked: err}, nil
@@ -71,7 +86,11 @@ func (t Tree) look(ctx context.Context, path string, seen ledger.Seen, most int6
 	}
 	defer parent.Close()
 	name := filepath.Base(path)
-	sight := Sight{Found: ledger.Found{Shared: parent.shared()}, Hidden: parent.hidden}
+	sight := Sight{
+		Found:  ledger.Found{Shared: parent.shared(), Public: parent.public},
+		Hidden: parent.hidden,
+		Route:  append(parent.route, filepath.Join(parent.path, name)),
+	}
 
 	info, err := parent.Lstat(name)
 	switch {
@@ -82,6 +101,10 @@ func (t Tree) look(ctx context.Context, path string, seen ledger.Seen, most int6
 	case info.Mode().Type() == fs.ModeSymlink:
 		sight.Kind = ledger.Link
 		sight.Access = ownerOf(info)
+		if target, err := t.parentOf(filepath.Join(path, temporary), false); err == nil {
+			target.Close()
+			sight.LeadsToFolder = true
+		}
 		sight.Target, err = parent.Readlink(name)
 		return sight, err
 	case info.IsDir():
@@ -155,7 +178,15 @@ func (t Tree) Read(ctx context.Context, path string, content ledger.Content, to 
 }
 
 // Copy copies a file that must have this content. After an error such as ErrOtherContent, discard what was written.
+// If to is a file, it must be empty, and becomes sparse.
 func Copy(ctx context.Context, to io.Writer, from io.Reader, content ledger.Content) error {
+	if file, isFile := to.(*os.File); isFile {
+		if err := Copy(ctx, &sparseWriter{file: file}, from, content); err != nil {
+			return err
+		}
+		return file.Truncate(content.Size)
+	}
+
 	copied, err := copyFile(ctx, to, io.LimitReader(from, content.Size))
 	if err == nil && copied != content {
 		return ErrOtherContent

@@ -17,11 +17,13 @@ const maxLinks = 40
 // folder is an open folder. Whatever happens to its path afterwards, it stays the same folder.
 type folder struct {
 	*os.Root
-	path string // without links
+	path  string   // without links
+	route []string // the folders and links that parentOf has passed to get here
 
 	foreign bool // a user other than root owns the folder, or could have moved it or a parent here
 	open    bool // users other than the owner may create files in it
 	sticky  bool // those users may not rename the files of others, as in /tmp
+	public  bool // it is sticky, and open to everybody
 	hidden  bool // some users cannot enter it, or a parent
 }
 
@@ -64,6 +66,7 @@ func (t Tree) parentOf(path string, create bool) (parent *folder, err error) {
 	defer shrink(0)
 
 	names := split(filepath.Dir(path))
+	var route []string
 	var linked []string // the names from the targets of links, which come before the next of names
 	for links := 0; len(names)+len(linked) > 0; {
 		var name string
@@ -79,6 +82,7 @@ func (t Tree) parentOf(path string, create bool) (parent *folder, err error) {
 		}
 
 		here := stack[len(stack)-1]
+		route = append(route, filepath.Join(here.path, name))
 		info, err := here.Lstat(name)
 		switch {
 		case errors.Is(err, fs.ErrNotExist) && isLinked:
@@ -119,6 +123,7 @@ func (t Tree) parentOf(path string, create bool) (parent *folder, err error) {
 	if err := t.Allows(filepath.Join(last.path, filepath.Base(path))); err != nil {
 		return nil, BlockedError{err}
 	}
+	last.route = route
 	return last, nil
 }
 
@@ -184,6 +189,7 @@ func (f *folder) enter(name string, info fs.FileInfo) (*folder, error) {
 	child.foreign = f.foreign || (f.open && !f.sticky) || !ownedByRoot(opened)
 	child.open = opened.Mode()&0o022 != 0
 	child.sticky = opened.Mode()&fs.ModeSticky != 0
+	child.public = child.sticky && opened.Mode()&0o002 != 0
 	child.hidden = f.hidden || !mayEverybodyEnter(root, opened)
 	return child, nil
 }

@@ -127,12 +127,17 @@ func (p Pass) accessFor(r Record, want Want, owner Owner, found Found) Access {
 		access = found.safeAccess()
 	}
 
-	if owner.UID != NotNamed {
-		access.UID = owner.UID
+	// A user chooses the group, mode and ACL of her own file, so those must not outlast her ownership. alice could
+	// otherwise prepare mode 4777, and get a setuid program from "owner: root". In /tmp, anybody may have made the file.
+	changesHands := access.UID != p.Self.UID && access.ownedBy(owner) != access
+	if changesHands || found.Public {
+		user := access.UID
+		if found.Public {
+			user = p.Self.UID
+		}
+		access = Access{UID: user, GID: p.Self.GID, Mode: access.Mode & 0o755, Label: access.Label}
 	}
-	if owner.GID != NotNamed {
-		access.GID = owner.GID
-	}
+	access = access.ownedBy(owner)
 
 	mode := access.Mode
 	if want.Secret {
@@ -147,6 +152,17 @@ func (p Pass) accessFor(r Record, want Want, owner Owner, found Found) Access {
 		access.ACL = ""
 	}
 	return access
+}
+
+// ownedBy returns a with the parts of an owner that an entry names.
+func (a Access) ownedBy(owner Owner) Access {
+	if owner.UID != NotNamed {
+		a.UID = owner.UID
+	}
+	if owner.GID != NotNamed {
+		a.GID = owner.GID
+	}
+	return a
 }
 
 // TakeBack decides what happens to a path that the list lacks.

@@ -47,6 +47,7 @@ type Found struct {
 	Content
 	Access Access
 	Shared bool // a user other than root can change the folder, or one above it
+	Public bool // the folder is like /tmp: any user can create a file there, but cannot replace that of another
 }
 
 // Want is an entry of the list, rendered for this machine.

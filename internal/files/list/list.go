@@ -117,25 +117,6 @@ func (e Entry) destination() string {
 	return e.To
 }
 
-// CheckNesting fails if one of a machine's entries is below another.
-// Placing the upper one, such as a link, would change where the lower one leads.
-func CheckNesting(entries []Entry) error {
-	listed := map[string]bool{}
-	for _, entry := range entries {
-		listed[entry.destination()] = true
-	}
-	for _, entry := range entries {
-		above := entry.destination()
-		for end := len(above); end > 0; {
-			end = strings.LastIndexAny(above[:end], `/\`)
-			if end > 0 && listed[above[:end]] {
-				return fmt.Errorf("%s is below %s, which is listed too; name its real folder", entry.To, above[:end])
-			}
-		}
-	}
-	return nil
-}
-
 func (e Entry) selects(m Machine) bool {
 	if IsWindowsPath(e.To) != (m.OS == "windows") {
 		return false
