@@ -169,6 +169,8 @@ SEEDS ?= 50
 FIRST_SEED ?= 0
 sim: ## simulate SEEDS random scenarios in virtual time, from FIRST_SEED on
 	PACE_SIM_SEEDS=$(SEEDS) PACE_SIM_FIRST_SEED=$(FIRST_SEED) go test -count=1 -timeout 0 ./test/sim/scenarios ./test/sim/rollouts
+	PACE_SEQUENCES=$$((20 * $(SEEDS))) PACE_FIRST_SEQUENCE=$$((20 * $(FIRST_SEED))) \
+		go test -count=1 -timeout 0 ./internal/executor -run TestRandomFileHistories
 
 FUZZTIME ?= 30s
 fuzz: ## run each fuzz target for FUZZTIME
