@@ -128,7 +128,8 @@ func (p Pass) accessFor(r Record, want Want, owner Owner, found Found) Access {
 	}
 
 	// A user chooses the group, mode and ACL of her own file, so those must not outlast her ownership. alice could
-	// otherwise prepare mode 4777, and get a setuid program from "owner: root". In /tmp, anybody may have made the file.
+	// otherwise prepare mode 4777, and get a setuid program from "owner: root".
+	// In /tmp, anybody may have made the file.
 	changesHands := access.UID != p.Self.UID && access.ownedBy(owner) != access
 	if changesHands || found.Public {
 		user := access.UID

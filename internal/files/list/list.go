@@ -194,7 +194,7 @@ func CleanPath(destination string) (string, error) {
 	case !path.IsAbs(rest):
 		return "", errors.New(`to must be an absolute path, such as /etc/motd or C:\ProgramData\Shop\shop.ini`)
 	case clean == "/" || slices.Contains(strings.Split(rest, "/"), ".."):
-		return "", errors.New("to must name a file, without ..")
+		return "", errors.New("to must name a file, and must not have .. in it")
 	case len(clean) > maxPath || strings.ContainsFunc(clean, unicode.IsControl):
 		return "", errors.New("to is too long, or has a control character")
 	case drive == "":
