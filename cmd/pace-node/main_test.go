@@ -45,7 +45,7 @@ func TestExitStatusAndStreams(t *testing.T) {
 		{"pace-node --install-service", 1, "the first step"},
 		{"pace-node --uninstall-service", 0, "changed nothing\n"},
 		{"/usr/bin/pacectl nonsense", 2, "unknown command"},
-		{"pacectl diff site", 2, "--dry-run"},
+		{"pacectl plan site", 2, "pacectl diff"},
 		{"PACECTL.EXE status", 5, "not running"},
 	} {
 		var stdout, stderr, document bytes.Buffer

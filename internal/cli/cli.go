@@ -223,8 +223,8 @@ func unknownCommand(cmd *cobra.Command, args []string) error {
 		hint = "Did you mean " + strings.Join(similar, " or ") + "?"
 	}
 	// Cobra's SuggestFor cannot suggest a flag.
-	if !cmd.HasParent() && slices.Contains([]string{"preview", "diff", "plan"}, args[0]) {
-		hint = "To list what a push would change, run: pacectl push FOLDER --dry-run"
+	if !cmd.HasParent() && slices.Contains([]string{"preview", "plan"}, args[0]) {
+		hint = "To list what a push would change, run: pacectl diff FOLDER"
 	}
 	return ui.UsageError(hint, "unknown command %q", args[0])
 }

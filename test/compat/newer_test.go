@@ -35,7 +35,7 @@ func TestLaterFormatsAreRefused(t *testing.T) {
 			return err
 		}
 		s.Must(read(1))
-		s.Equal(errors.Is(read(laterFormat), statedir.ErrNewerFormat), true)
+		s.Equal(errors.Is(read(laterFormat), signed.ErrTooOld), true)
 	})
 
 	// A signer may rely on any field, so ignoring one could run what the signer has ruled out.

@@ -21,7 +21,7 @@ const (
 		label label-signing set-secret remove-secret secrets store-secret-file secret-file
 		run upload-folder deliver-folder add-signers survey-signers
 		queue queue-entry try-helper reapply push next-pieces put-piece pause resume verdict hold release
-		signature files rollback`
+		signature files entries rollback`
 )
 
 // reaches reports whether any method takes a sender as far as the operation's decoder, which comes after all access

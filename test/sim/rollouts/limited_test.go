@@ -218,7 +218,7 @@ func TestLimitedLoginReadsOnlyItsOwnOutput(t *testing.T) {
 
 func TestEveryOperationAsALimitedLogin(t *testing.T) {
 	const allowed = `node fleet overview machines conditions audit promotion roster invites stale signers
-		push next-pieces put-piece verdict files run`
+		push next-pieces put-piece verdict files entries run`
 
 	run(t, 2, 0, func(s *site) {
 		for _, name := range api.Names() {
