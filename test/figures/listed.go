@@ -122,9 +122,10 @@ func (r *run) statAll(patterns ...string) map[string]fs.FileInfo {
 }
 
 // idleWithFiles watches a learner with 1,000 placed files, and one without any. A machine looks for drift every five
-// minutes, so the measurement has exactly one look.
+// minutes, so each period has exactly one look. The first look after a push reads all files, and later ones do not.
 var idleWithFiles = measurement{
-	rows:   slices.Concat(idleRows("files-idle", 0.05, 5, 25), idleRows("files-idle-none", 0.05, 5, 25)),
+	rows: slices.Concat(idleRows("files-idle-first", 0.05, 5, 25), idleRows("files-idle", 0.05, 5, 25),
+		idleRows("files-idle-none", 0.05, 5, 25)),
 	rounds: 1, background: true,
 	measure: func(r *run) {
 		host, site := lab.NewHost(r), lab.TempDir(r)
@@ -138,6 +139,7 @@ var idleWithFiles = measurement{
 		r.writeList(site)
 		r.writeSettings(site, r.size(1000, 3), "first")
 		leader.Run("push", site, "--key="+key, "--soak=0", "--only=birch")
+		r.watch(5*time.Minute, map[string]*lab.Node{"files-idle-first": with})
 		r.watch(5*time.Minute, map[string]*lab.Node{"files-idle": with, "files-idle-none": without})
 	},
 }

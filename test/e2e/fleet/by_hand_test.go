@@ -32,10 +32,15 @@ func TestSetupByHand(t *testing.T) {
 	motds := t.TempDir()
 	tools := sshTools(t, homes, alder, birch)
 
+	// The machines share one disk, so each gets its own file in place of /etc/motd.
+	ownMotd := strings.NewReplacer(
+		"to: /etc/motd}", "to: "+motds+"/alder, only: alder}, {from: motd.tmpl, to: "+motds+"/birch, only: birch}",
+		"/etc/motd", motds+"/$PACE_NAME")
+
 	typed := regexp.MustCompile(`(?m)^(alder|birch|laptop)\$ (.*)`)
 	for _, line := range typed.FindAllStringSubmatch(string(page), -1) {
 		node := nodes[line[1]]
-		command := strings.ReplaceAll(line[2], "/etc/motd", motds+"/$PACE_NAME")
+		command := ownMotd.Replace(line[2])
 		cmd := node.Shell("PATH=" + tools + ":$PATH; " + command)
 		cmd.Dir = homes[node.Name]
 		cmd.Env = append(cmd.Env, "HOME="+cmd.Dir, "SSH_ASKPASS="+tools+"/askpass", "SSH_ASKPASS_REQUIRE=force")
