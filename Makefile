@@ -81,7 +81,7 @@ packages_except = $$(go list ./... | sed "s|^$$(go list -m)|.|" | grep -vE '/($(
 
 # These packages start no goroutines, so the race detector has nothing to find in them.
 SEQUENTIAL  := wire|identity|discovery|formation|enroll|fleet|queue|doctor|archtest|local|statedir|pack|plan|tracker
-SEQUENTIAL  := $(SEQUENTIAL)|api|config|durations|invite|succession|selector|signed|suggest|checksettings
+SEQUENTIAL  := $(SEQUENTIAL)|api|config|durations|invite|succession|selector|signed|suggest|checksettings|list|ledger
 SEQUENTIAL  := $(SEQUENTIAL)|docs/.*|packaging/.*|test/packages
 # These packages take the same code through many variations. "make race" runs only a sample of their tests.
 REPETITIVE  := cmd/pace-node|compat|sim/.*
@@ -90,7 +90,7 @@ RACE_SAMPLE := Random|NewLeader|CrossesALink|ServesOnlyAFew|DeferredMachinesDela
 RACE_SAMPLE := $(RACE_SAMPLE)|NextLeader|HandsOver|FormsDespiteFaults|Overload|TestScripts/^(fleet|push|run|use)$$
 # These tests are slow with the race detector. Faster tests in their packages start the same goroutines.
 SLOW        := ThousandMachinesJoin|OneKeyCannotFillMemory|HostileSnapshots|LongLogKeeps
-SLOW        := $(SLOW)|KeyWithPassphrase|Commands.*Exist
+SLOW        := $(SLOW)|RandomFileHistories|KeyWithPassphrase|Commands.*Exist
 
 race: ## run the unit tests and a sample of the others with the race detector (needs a C compiler)
 	$(RACE) -skip '$(SLOW)' $(call packages_except,$(SEQUENTIAL)|$(REPETITIVE))

@@ -97,7 +97,7 @@ func TestWorstDay(t *testing.T) {
 		t.Errorf("the workstation has the fleet's secret in: %s", found)
 	}
 	argumentLists = watchArguments(t)
-	dogwood.Run("head -1 /srv/secrets >/tmp/leak", `sudo sh -c 'sleep 1; :' "$(tail -1 /srv/secrets)"`)
+	dogwood.Run("head -1 /srv/secrets >/tmp/leak", leakAsArgument+`"$(tail -1 /srv/secrets)"`)
 	if found := search(t, running[1:2], argumentLists(), secrets); found != "arguments journal /tmp/leak" {
 		t.Errorf("the control was found in: %s", found)
 	}

@@ -95,7 +95,7 @@ func TestFourCommands(t *testing.T) {
 		t.Errorf("secrets are in: %s", found)
 	}
 	argumentLists = watchArguments(t)
-	alder.Run("pacectl invite >/tmp/invite", `sudo sh -c 'sleep 1; :' "$(cat /tmp/invite)"`)
+	alder.Run("pacectl invite >/tmp/invite", leakAsArgument+`"$(cat /tmp/invite)"`)
 	if found := search(t, hosts[1:2], argumentLists(), secrets); found != "arguments journal /tmp/invite" {
 		t.Errorf("the control was found in: %s", found)
 	}
@@ -106,6 +106,9 @@ func TestFourCommands(t *testing.T) {
 	w.types("pacectl push site --soak=0 --only=role=db --yes", answers).Exits(0) // Voters would wait for alder.
 	elm.Run("cat /root/applied").Prints("again")
 }
+
+// leakAsArgument starts a command that keeps its last argument visible, however slowly watchArguments looks.
+const leakAsArgument = "sudo -b >/dev/null 2>&1 </dev/null sh -c 'sleep 600; :' "
 
 // startOfInvites returns the text with which each of a fleet's invites starts.
 func startOfInvites(t *testing.T, fleetID string) string {
@@ -121,7 +124,7 @@ func watchArguments(t *testing.T) (stop func() string) {
 	go func() {
 		var lists strings.Builder
 		seen := map[string]bool{}
-		for {
+		look := func() {
 			files, _ := filepath.Glob("/proc/[0-9]*/cmdline")
 			for _, file := range files {
 				if list, _ := os.ReadFile(file); !seen[string(list)] {
@@ -129,12 +132,16 @@ func watchArguments(t *testing.T) (stop func() string) {
 					lists.Write(list)
 				}
 			}
+		}
 
+		for {
+			look()
 			select {
 			case <-time.After(100 * time.Millisecond):
 			case <-t.Context().Done():
 				return
 			case <-done:
+				look()
 				result <- lists.String()
 				return
 			}
