@@ -348,7 +348,9 @@ func (s *scenario) checkStatus() {
 			push = cmp.Or(r.PushOf(deployment.Serial, ""), &fleet.Push{})
 		}
 		shown := push.Origin.Message
-		if !between && shown != h.installed() {
+		// A host can revert to a push that the recovery has lost. The fleet has that push's serial, but not its name.
+		revertedToLostPush := deployment.State.Failed() && shown == "" && s.recoveries.lostPushes[deployment.Serial]
+		if !between && !revertedToLostPush && shown != h.installed() {
 			s.Fatalf("%s has %q, and is shown with %+v", h.Name, h.installed(), m.Deployment)
 		}
 	}
