@@ -10,7 +10,7 @@ export GOARM ?= 6
 # With the same flags everywhere, build, vet, lint and test share their compiled packages.
 export GOFLAGS += -trimpath
 VERSION      ?= $(or $(shell git describe --tags --always --dirty 2>/dev/null | sed 's/^v//'),0.0.0)
-LDFLAGS      := -s -w -X pace-node/internal/version.Version=$(VERSION)
+LDFLAGS      := -s -w -X pace-node/internal/util/version.Version=$(VERSION)
 LINUX        := linux-amd64 linux-arm64 linux-arm
 PLATFORMS    := $(LINUX) windows-amd64 windows-arm64 darwin-amd64 darwin-arm64
 LINT         := $(CURDIR)/build/tools/golangci-lint

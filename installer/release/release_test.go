@@ -145,7 +145,7 @@ func TestRenameModule(t *testing.T) {
 
 	// The linker ignores a -X flag with a wrong path, and the build would have no version.
 	f.expect(`git grep -ohE '[^ (]+/version\.Version=' ':!installer/release' | sort -u`,
-		module+"/internal/version.Version=")
+		module+"/internal/util/version.Version=")
 
 	// Packaging uses the name of the program in many ways, and none of them may change.
 	f.expect(`git diff --name-only packaging ':!*.go'`, "")

@@ -7,7 +7,7 @@ import (
 	"unicode"
 	"unicode/utf8"
 
-	"pace-node/internal/display"
+	"pace-node/internal/util/display"
 )
 
 func FuzzEscaping(f *testing.F) {

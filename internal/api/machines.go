@@ -9,10 +9,10 @@ import (
 	"strconv"
 	"strings"
 
-	"pace-node/internal/display"
 	"pace-node/internal/fleet"
 	"pace-node/internal/schedule/plan"
 	"pace-node/internal/selector"
+	"pace-node/internal/util/display"
 	"pace-node/internal/wire"
 )
 

@@ -7,9 +7,9 @@ import (
 	"maps"
 	"slices"
 
-	"pace-node/internal/display"
 	"pace-node/internal/fleet"
 	"pace-node/internal/identity"
+	"pace-node/internal/util/display"
 	"pace-node/internal/wire"
 )
 

@@ -7,8 +7,8 @@ import (
 	"strings"
 	"time"
 
-	"pace-node/internal/display"
 	"pace-node/internal/terms"
+	"pace-node/internal/util/display"
 	"pace-node/internal/wire"
 )
 

@@ -4,9 +4,9 @@ import (
 	"fmt"
 	"time"
 
-	"pace-node/internal/display"
 	"pace-node/internal/fleet"
 	"pace-node/internal/schedule/plan"
+	"pace-node/internal/util/display"
 )
 
 // PushRequest is one step in the upload of a bundle file. The first request has Index and Header. The leader answers

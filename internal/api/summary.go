@@ -5,9 +5,9 @@ import (
 	"slices"
 	"strings"
 
-	"pace-node/internal/display"
 	"pace-node/internal/fleet"
 	"pace-node/internal/schedule/plan"
+	"pace-node/internal/util/display"
 )
 
 const (

@@ -15,27 +15,32 @@ import (
 // layers lists the product's packages from the bottom up. Each may import only those before it.
 // The packages of one folder stay together, so that folders cannot import each other either.
 var layers = []string{
-	"version", "lazy", "durations", "limit", "async", "display", "suggest",
-	"terms", "wire", "identity", "selector", "durable", "process", "power",
-	"signed", "files/list", "files/ledger", "files/disk", "files", "executor", "executor/runner", // root's code
+	"util/version", "util/lazy", "util/durations", "util/limit", "util/async",
+	"util/display", "util/suggest", "util/slicesx",
+	"durable", "process", "power",
+	"terms", "wire", "identity", "selector", "signed",
+	"files/list", "files/ledger", "files/disk", "files", "executor", "executor/runner", // root's code
 	"formation", "formation/discovery", "formation/enroll",
 	"fleet", "fleet/follow", "fleet/consensus",
 	"schedule/queue", "schedule/tracker", "schedule/plan",
-	"proxy", "config", "host", "statedir", "invite", "transport",
+	"proxy", "transport",
+	"config", "host", "statedir",
 	"api/socket", "api", "api/conditions", "api/metrics", "api/client", "api/server",
 	"store", // It knows files only by their digests, so it comes before what uses them.
 	"signers", "provision/agent", "provision",
-	"rollout/pack", "rollout/bundles", "rollout/upload", "rollout/machine", "rollout", "labels", "runs",
-	"membership", "membership/leader", "membership/succession", "membership/recovery", "join", "jump",
+	"rollout/pack", "rollout/bundles", "rollout/upload", "rollout/machine", "rollout", "labels",
+	"invite", "membership", "membership/leader", "membership/succession", "membership/recovery",
+	"join",
+	"runs", "jump",
 	"node/web", "node/health", "node/backend", "node",
 	"cli/hostplan",
-	"cli/slicesx", "cli/sshkey", "cli/local", "cli/ui", "cli/workstation", "cli/direct", "cli/remote", "cli/sshconfig",
+	"cli/sshkey", "cli/local", "cli/ui", "cli/workstation", "cli/direct", "cli/remote", "cli/sshconfig",
 	"cli/rootshell", "cli/session", "cli/signing", "cli/dispatch", "cli/doctor", "cli/setup", "cli",
 }
 
 // pure are the packages that decide. They use no I/O, clock, randomness, log, lock or goroutine.
 var pure = []string{
-	"durations", "display", "terms", "wire", "identity", "selector", "fleet",
+	"util/durations", "util/display", "terms", "wire", "identity", "selector", "fleet",
 	"formation", "formation/discovery", "formation/enroll",
 	"schedule/queue", "schedule/tracker", "schedule/plan", "cli/hostplan", "files/list", "files/ledger",
 }
@@ -133,7 +138,7 @@ func TestPurePackagesStayPure(t *testing.T) {
 		for _, path := range pkg.Imports {
 			cachesDecoding := name == "fleet" && path == "sync/atomic" // No result depends on that cache.
 			ours, isOurs := strings.CutPrefix(path, "pace-node/internal/")
-			mayUse := slices.Contains(pure, ours) || ours == "limit" || ours == "lazy"
+			mayUse := slices.Contains(pure, ours) || ours == "util/limit" || ours == "util/lazy"
 			acts := path == "crypto/rand" || (isOurs && !mayUse)
 			if acts || (!pureImport.MatchString(path) && !cachesDecoding) {
 				t.Errorf("the pure package %s imports %s", name, path)

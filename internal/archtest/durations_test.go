@@ -18,7 +18,7 @@ func TestDurationsHaveOneSyntax(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
-			if code := otherDurationSyntax.Find(source); code != nil && name != "durations" {
+			if code := otherDurationSyntax.Find(source); code != nil && name != "util/durations" {
 				t.Errorf("%s/%s uses %q: use durations.Parse or addDurationFlag", name, file, code)
 			}
 		}

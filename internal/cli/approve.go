@@ -12,15 +12,15 @@ import (
 	"pace-node/internal/api"
 	"pace-node/internal/cli/session"
 	"pace-node/internal/cli/signing"
-	"pace-node/internal/cli/slicesx"
 	"pace-node/internal/cli/ui"
 	"pace-node/internal/config"
-	"pace-node/internal/display"
-	"pace-node/internal/durations"
 	"pace-node/internal/fleet"
 	"pace-node/internal/identity"
 	"pace-node/internal/selector"
 	"pace-node/internal/signed"
+	"pace-node/internal/util/display"
+	"pace-node/internal/util/durations"
+	"pace-node/internal/util/slicesx"
 	"pace-node/internal/wire"
 )
 

@@ -31,11 +31,11 @@ import (
 	"pace-node/internal/cli/local"
 	"pace-node/internal/cli/remote"
 	"pace-node/internal/cli/session"
-	"pace-node/internal/cli/slicesx"
 	"pace-node/internal/cli/ui"
 	"pace-node/internal/config"
 	"pace-node/internal/host"
-	"pace-node/internal/version"
+	"pace-node/internal/util/slicesx"
+	"pace-node/internal/util/version"
 )
 
 // Env holds a command's surroundings: the operating system, the standard streams and hooks for tests.

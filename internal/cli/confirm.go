@@ -18,19 +18,19 @@ import (
 	"golang.org/x/crypto/ssh"
 
 	"pace-node/internal/api"
-	"pace-node/internal/async"
 	"pace-node/internal/cli/session"
 	"pace-node/internal/cli/signing"
-	"pace-node/internal/cli/slicesx"
 	"pace-node/internal/cli/ui"
 	"pace-node/internal/cli/workstation"
 	"pace-node/internal/config"
-	"pace-node/internal/display"
 	"pace-node/internal/fleet/follow"
 	"pace-node/internal/identity"
 	"pace-node/internal/membership/succession"
 	"pace-node/internal/schedule/plan"
 	"pace-node/internal/signed"
+	"pace-node/internal/util/async"
+	"pace-node/internal/util/display"
+	"pace-node/internal/util/slicesx"
 	"pace-node/internal/wire"
 )
 

@@ -16,7 +16,6 @@ import (
 	"pace-node/internal/cli/dispatch"
 	"pace-node/internal/cli/session"
 	"pace-node/internal/cli/signing"
-	"pace-node/internal/cli/slicesx"
 	"pace-node/internal/cli/ui"
 	"pace-node/internal/config"
 	"pace-node/internal/executor"
@@ -24,6 +23,7 @@ import (
 	"pace-node/internal/files/ledger"
 	"pace-node/internal/rollout/pack"
 	"pace-node/internal/selector"
+	"pace-node/internal/util/slicesx"
 )
 
 // diffTimeout limits the comparison on one machine, which may have to read large files.

@@ -6,8 +6,8 @@ import (
 
 	"github.com/spf13/pflag"
 
-	"pace-node/internal/display"
-	"pace-node/internal/durations"
+	"pace-node/internal/util/display"
+	"pace-node/internal/util/durations"
 )
 
 // addDurationFlag declares a flag that takes a duration. pflag's own type does not know days.

@@ -8,8 +8,8 @@ import (
 	"time"
 
 	"pace-node/internal/cli/session"
-	"pace-node/internal/cli/slicesx"
 	"pace-node/internal/cli/ui"
+	"pace-node/internal/util/slicesx"
 	"pace-node/internal/wire"
 )
 

@@ -5,9 +5,9 @@ import (
 
 	"pace-node/internal/api"
 	"pace-node/internal/cli/session"
-	"pace-node/internal/cli/slicesx"
-	"pace-node/internal/display"
 	"pace-node/internal/fleet"
+	"pace-node/internal/util/display"
+	"pace-node/internal/util/slicesx"
 )
 
 type member = api.MemberStatus

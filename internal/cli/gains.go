@@ -16,10 +16,10 @@ import (
 	"pace-node/internal/api"
 	"pace-node/internal/cli/session"
 	"pace-node/internal/cli/signing"
-	"pace-node/internal/cli/slicesx"
 	"pace-node/internal/cli/ui"
 	"pace-node/internal/fleet"
 	"pace-node/internal/signed"
+	"pace-node/internal/util/slicesx"
 )
 
 // yesToGainsUsage is the help for --yes in the commands that give labels to a joining machine.

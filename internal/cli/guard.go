@@ -14,13 +14,13 @@ import (
 	"pace-node/internal/api"
 	"pace-node/internal/cli/session"
 	"pace-node/internal/cli/signing"
-	"pace-node/internal/cli/slicesx"
 	"pace-node/internal/cli/ui"
-	"pace-node/internal/display"
 	"pace-node/internal/fleet"
 	"pace-node/internal/rollout/pack"
 	"pace-node/internal/schedule/plan"
 	"pace-node/internal/selector"
+	"pace-node/internal/util/display"
+	"pace-node/internal/util/slicesx"
 )
 
 // resolveOnly turns the words of --only into the selector to sign. Labels stay, and names become ids.

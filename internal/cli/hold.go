@@ -11,11 +11,11 @@ import (
 
 	"pace-node/internal/api"
 	"pace-node/internal/cli/session"
-	"pace-node/internal/cli/slicesx"
 	"pace-node/internal/cli/ui"
-	"pace-node/internal/display"
 	"pace-node/internal/rollout/machine"
 	"pace-node/internal/schedule/plan"
+	"pace-node/internal/util/display"
+	"pace-node/internal/util/slicesx"
 )
 
 func holdCmd(s *session.Session) *cobra.Command {

@@ -16,9 +16,9 @@ import (
 	"strings"
 
 	"pace-node/internal/cli/session"
-	"pace-node/internal/cli/slicesx"
 	"pace-node/internal/cli/sshconfig"
 	"pace-node/internal/cli/ui"
+	"pace-node/internal/util/slicesx"
 )
 
 // listFormats has the values of "machines --format". Each function returns a value to print as JSON.

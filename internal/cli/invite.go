@@ -16,15 +16,15 @@ import (
 	"pace-node/internal/api"
 	"pace-node/internal/cli/session"
 	"pace-node/internal/cli/signing"
-	"pace-node/internal/cli/slicesx"
 	"pace-node/internal/cli/sshkey"
 	"pace-node/internal/cli/ui"
-	"pace-node/internal/durations"
 	"pace-node/internal/fleet"
 	"pace-node/internal/formation"
 	"pace-node/internal/invite"
 	"pace-node/internal/signed"
 	"pace-node/internal/terms"
+	"pace-node/internal/util/durations"
+	"pace-node/internal/util/slicesx"
 )
 
 // inviteOptions are the flags of invite.

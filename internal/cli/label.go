@@ -11,12 +11,12 @@ import (
 	"pace-node/internal/api"
 	"pace-node/internal/cli/session"
 	"pace-node/internal/cli/signing"
-	"pace-node/internal/cli/slicesx"
 	"pace-node/internal/cli/ui"
 	"pace-node/internal/fleet"
 	"pace-node/internal/schedule/plan"
 	"pace-node/internal/selector"
 	"pace-node/internal/signed"
+	"pace-node/internal/util/slicesx"
 )
 
 // labelOptions are the flags of label.

@@ -3,8 +3,8 @@ package cli
 import (
 	"pace-node/internal/api"
 	"pace-node/internal/cli/session"
-	"pace-node/internal/cli/slicesx"
 	"pace-node/internal/signed"
+	"pace-node/internal/util/slicesx"
 )
 
 // This file tells the operator what a limited key can reach. Such a key signs only for the machines that have certain

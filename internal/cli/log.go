@@ -11,10 +11,10 @@ import (
 	"pace-node/internal/api"
 	"pace-node/internal/cli/session"
 	"pace-node/internal/cli/signing"
-	"pace-node/internal/cli/slicesx"
 	"pace-node/internal/cli/ui"
 	"pace-node/internal/fleet"
 	"pace-node/internal/selector"
+	"pace-node/internal/util/slicesx"
 	"pace-node/internal/wire"
 )
 

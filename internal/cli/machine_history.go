@@ -13,11 +13,11 @@ import (
 	"pace-node/internal/api"
 	"pace-node/internal/cli/session"
 	"pace-node/internal/cli/signing"
-	"pace-node/internal/cli/slicesx"
 	"pace-node/internal/cli/ui"
 	"pace-node/internal/config"
-	"pace-node/internal/durations"
 	"pace-node/internal/executor"
+	"pace-node/internal/util/durations"
+	"pace-node/internal/util/slicesx"
 )
 
 // machineHistory prints the attempts, runs and holds of the machine that word names, since start in Unix seconds.

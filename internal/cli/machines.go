@@ -13,11 +13,11 @@ import (
 	"pace-node/internal/api"
 	"pace-node/internal/api/conditions"
 	"pace-node/internal/cli/session"
-	"pace-node/internal/cli/slicesx"
 	"pace-node/internal/cli/ui"
 	"pace-node/internal/config"
-	"pace-node/internal/display"
 	"pace-node/internal/schedule/plan"
+	"pace-node/internal/util/display"
+	"pace-node/internal/util/slicesx"
 	"pace-node/internal/wire"
 )
 

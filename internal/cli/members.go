@@ -11,16 +11,16 @@ import (
 	"github.com/spf13/cobra"
 
 	"pace-node/internal/api"
-	"pace-node/internal/async"
 	"pace-node/internal/cli/session"
-	"pace-node/internal/cli/slicesx"
 	"pace-node/internal/cli/ui"
 	"pace-node/internal/config"
-	"pace-node/internal/display"
-	"pace-node/internal/durations"
 	"pace-node/internal/fleet"
 	"pace-node/internal/formation"
 	"pace-node/internal/selector"
+	"pace-node/internal/util/async"
+	"pace-node/internal/util/display"
+	"pace-node/internal/util/durations"
+	"pace-node/internal/util/slicesx"
 	"pace-node/internal/wire"
 )
 

@@ -12,10 +12,10 @@ import (
 
 	"pace-node/internal/api"
 	"pace-node/internal/cli/session"
-	"pace-node/internal/cli/slicesx"
 	"pace-node/internal/cli/ui"
-	"pace-node/internal/display"
 	"pace-node/internal/invite"
+	"pace-node/internal/util/display"
+	"pace-node/internal/util/slicesx"
 )
 
 // checkState is the exit status of status --check.

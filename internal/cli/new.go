@@ -12,7 +12,7 @@ import (
 	"pace-node/internal/api"
 	"pace-node/internal/cli/session"
 	"pace-node/internal/cli/ui"
-	"pace-node/internal/suggest"
+	"pace-node/internal/util/suggest"
 )
 
 // starterFiles are the files that "pacectl new" writes.

@@ -5,11 +5,11 @@ import (
 	"time"
 
 	"pace-node/internal/api"
-	"pace-node/internal/async"
 	"pace-node/internal/cli/session"
 	"pace-node/internal/cli/ui"
-	"pace-node/internal/display"
-	"pace-node/internal/suggest"
+	"pace-node/internal/util/async"
+	"pace-node/internal/util/display"
+	"pace-node/internal/util/suggest"
 )
 
 // A fleet that has lost most of its voters is recovered from one machine's state, which may be old. The other machines

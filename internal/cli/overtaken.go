@@ -19,9 +19,9 @@ import (
 	"pace-node/internal/api"
 	"pace-node/internal/cli/session"
 	"pace-node/internal/cli/signing"
-	"pace-node/internal/cli/slicesx"
 	"pace-node/internal/cli/ui"
 	"pace-node/internal/signed"
+	"pace-node/internal/util/slicesx"
 )
 
 // maxSignatures is how often one command signs its bundle at most.

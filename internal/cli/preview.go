@@ -10,10 +10,10 @@ import (
 
 	"pace-node/internal/api"
 	"pace-node/internal/cli/session"
-	"pace-node/internal/cli/slicesx"
 	"pace-node/internal/cli/ui"
 	"pace-node/internal/rollout/pack"
 	"pace-node/internal/signed"
+	"pace-node/internal/util/slicesx"
 )
 
 // previewPush runs "push --dry-run". It prints how a packed folder differs from the push that the selected machines

@@ -18,17 +18,17 @@ import (
 	"pace-node/internal/api"
 	"pace-node/internal/cli/session"
 	"pace-node/internal/cli/signing"
-	"pace-node/internal/cli/slicesx"
 	"pace-node/internal/cli/sshkey"
 	"pace-node/internal/cli/ui"
 	"pace-node/internal/config"
-	"pace-node/internal/display"
 	"pace-node/internal/executor"
 	"pace-node/internal/fleet"
 	"pace-node/internal/rollout/pack"
 	"pace-node/internal/rollout/upload"
 	"pace-node/internal/selector"
 	"pace-node/internal/signed"
+	"pace-node/internal/util/display"
+	"pace-node/internal/util/slicesx"
 )
 
 // pushOptions are the flags of push.

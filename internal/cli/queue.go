@@ -13,9 +13,9 @@ import (
 
 	"pace-node/internal/api"
 	"pace-node/internal/cli/session"
-	"pace-node/internal/cli/slicesx"
 	"pace-node/internal/cli/ui"
 	workqueue "pace-node/internal/schedule/queue"
+	"pace-node/internal/util/slicesx"
 )
 
 // queueStates lists the states in the order in which they are shown, with the words that people read.

@@ -16,7 +16,7 @@ import (
 	"pace-node/internal/cli/ui"
 	"pace-node/internal/config"
 	"pace-node/internal/host"
-	"pace-node/internal/suggest"
+	"pace-node/internal/util/suggest"
 )
 
 const (

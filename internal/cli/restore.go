@@ -11,10 +11,10 @@ import (
 	"pace-node/internal/api"
 	"pace-node/internal/cli/local"
 	"pace-node/internal/cli/session"
-	"pace-node/internal/cli/slicesx"
 	"pace-node/internal/cli/ui"
 	"pace-node/internal/config"
 	"pace-node/internal/statedir"
+	"pace-node/internal/util/slicesx"
 )
 
 const restoreHelp = `Bring back a fleet that lost all voters, from a backup.

@@ -19,7 +19,6 @@ import (
 	"golang.org/x/crypto/ssh"
 
 	"pace-node/internal/api"
-	"pace-node/internal/async"
 	"pace-node/internal/cli/hostplan"
 	"pace-node/internal/cli/local"
 	"pace-node/internal/cli/remote"
@@ -29,13 +28,14 @@ import (
 	"pace-node/internal/cli/ui"
 	"pace-node/internal/cli/workstation"
 	"pace-node/internal/config"
-	"pace-node/internal/display"
 	"pace-node/internal/fleet"
 	"pace-node/internal/formation"
 	"pace-node/internal/host"
 	"pace-node/internal/signed"
 	"pace-node/internal/statedir"
 	"pace-node/internal/terms"
+	"pace-node/internal/util/async"
+	"pace-node/internal/util/display"
 	"pace-node/internal/wire"
 )
 

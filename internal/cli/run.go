@@ -21,12 +21,12 @@ import (
 	"pace-node/internal/cli/local"
 	"pace-node/internal/cli/session"
 	"pace-node/internal/cli/signing"
-	"pace-node/internal/cli/slicesx"
 	"pace-node/internal/cli/ui"
-	"pace-node/internal/display"
 	"pace-node/internal/host"
 	"pace-node/internal/rollout/pack"
 	"pace-node/internal/signed"
+	"pace-node/internal/util/display"
+	"pace-node/internal/util/slicesx"
 )
 
 // maxCommandLine keeps a command short enough for the fleet's log, in bytes.

@@ -10,10 +10,10 @@ import (
 	"pace-node/internal/api"
 	"pace-node/internal/cli/dispatch"
 	"pace-node/internal/cli/session"
-	"pace-node/internal/cli/slicesx"
 	"pace-node/internal/cli/ui"
 	"pace-node/internal/config"
 	"pace-node/internal/executor"
+	"pace-node/internal/util/slicesx"
 )
 
 // This file prints the results of "pacectl run", in one of two ways.

@@ -8,12 +8,12 @@ import (
 	"github.com/spf13/cobra"
 
 	"pace-node/internal/api"
-	"pace-node/internal/async"
 	"pace-node/internal/cli/session"
 	"pace-node/internal/cli/ui"
 	"pace-node/internal/config"
-	"pace-node/internal/display"
 	"pace-node/internal/executor"
+	"pace-node/internal/util/async"
+	"pace-node/internal/util/display"
 	"pace-node/internal/wire"
 )
 

@@ -16,12 +16,12 @@ import (
 
 	"pace-node/internal/api"
 	"pace-node/internal/cli/session"
-	"pace-node/internal/cli/slicesx"
 	"pace-node/internal/cli/ui"
 	"pace-node/internal/config"
-	"pace-node/internal/display"
 	"pace-node/internal/fleet"
-	"pace-node/internal/version"
+	"pace-node/internal/util/display"
+	"pace-node/internal/util/slicesx"
+	"pace-node/internal/util/version"
 )
 
 // RunFlag runs a one-shot flag of pace-node, such as --enroll-list, and returns the exit status.

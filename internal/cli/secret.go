@@ -16,14 +16,14 @@ import (
 	"pace-node/internal/cli/local"
 	"pace-node/internal/cli/session"
 	"pace-node/internal/cli/signing"
-	"pace-node/internal/cli/slicesx"
 	"pace-node/internal/cli/ui"
-	"pace-node/internal/display"
 	"pace-node/internal/fleet"
 	"pace-node/internal/schedule/plan"
 	"pace-node/internal/selector"
 	"pace-node/internal/signed"
 	"pace-node/internal/terms"
+	"pace-node/internal/util/display"
+	"pace-node/internal/util/slicesx"
 )
 
 // secretOptions are the flags of secret set.

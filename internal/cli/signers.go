@@ -15,12 +15,12 @@ import (
 	"pace-node/internal/api"
 	"pace-node/internal/cli/session"
 	"pace-node/internal/cli/signing"
-	"pace-node/internal/cli/slicesx"
 	"pace-node/internal/cli/ui"
 	"pace-node/internal/config"
 	"pace-node/internal/signed"
 	"pace-node/internal/signers"
-	"pace-node/internal/suggest"
+	"pace-node/internal/util/slicesx"
+	"pace-node/internal/util/suggest"
 )
 
 // trustOptions are the flags of trust.

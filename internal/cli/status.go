@@ -12,12 +12,12 @@ import (
 	"pace-node/internal/api"
 	"pace-node/internal/api/conditions"
 	"pace-node/internal/cli/session"
-	"pace-node/internal/cli/slicesx"
 	"pace-node/internal/cli/ui"
-	"pace-node/internal/display"
 	"pace-node/internal/fleet"
 	"pace-node/internal/host"
 	"pace-node/internal/schedule/plan"
+	"pace-node/internal/util/display"
+	"pace-node/internal/util/slicesx"
 )
 
 const (

@@ -11,8 +11,8 @@ import (
 	"pace-node/internal/cli/session"
 	"pace-node/internal/cli/ui"
 	"pace-node/internal/config"
-	"pace-node/internal/display"
 	"pace-node/internal/invite"
+	"pace-node/internal/util/display"
 )
 
 // exitBrokenPipe is the status that a shell shows for a program that SIGPIPE has ended.

@@ -12,12 +12,12 @@ import (
 	"pace-node/internal/api"
 	"pace-node/internal/cli/session"
 	"pace-node/internal/cli/signing"
-	"pace-node/internal/cli/slicesx"
 	"pace-node/internal/cli/sshkey"
 	"pace-node/internal/cli/ui"
 	"pace-node/internal/cli/workstation"
 	"pace-node/internal/executor"
 	"pace-node/internal/signed"
+	"pace-node/internal/util/slicesx"
 )
 
 func trustCmd(s *session.Session) *cobra.Command {

@@ -11,10 +11,10 @@ import (
 	"strconv"
 	"strings"
 
-	"pace-node/internal/durations"
 	"pace-node/internal/formation"
 	"pace-node/internal/identity"
 	"pace-node/internal/process"
+	"pace-node/internal/util/durations"
 	"pace-node/internal/wire"
 )
 

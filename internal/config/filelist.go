@@ -12,7 +12,7 @@ import (
 
 	"go.yaml.in/yaml/v3"
 
-	"pace-node/internal/lazy"
+	"pace-node/internal/util/lazy"
 )
 
 // filesKey is the one key of pace.yaml that is no flag of push.

@@ -8,7 +8,7 @@ import (
 	"strings"
 	"time"
 
-	"pace-node/internal/durations"
+	"pace-node/internal/util/durations"
 	"pace-node/internal/wire"
 )
 

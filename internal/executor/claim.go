@@ -9,9 +9,9 @@ import (
 	"syscall"
 	"time"
 
-	"pace-node/internal/async"
 	"pace-node/internal/durable"
 	"pace-node/internal/signed"
+	"pace-node/internal/util/async"
 )
 
 // Two attempts may share a large file, so a script of one can touch the file of the other. Say #41 and #42 both have

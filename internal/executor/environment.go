@@ -6,8 +6,8 @@ import (
 	"path/filepath"
 	"slices"
 
-	"pace-node/internal/lazy"
 	"pace-node/internal/signed"
+	"pace-node/internal/util/lazy"
 )
 
 // This file decides what a script is told about its machine. Scripts and commands get that from scriptVariables.

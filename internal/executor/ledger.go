@@ -14,11 +14,11 @@ import (
 	"sync"
 	"time"
 
-	"pace-node/internal/async"
 	"pace-node/internal/durable"
-	"pace-node/internal/lazy"
 	"pace-node/internal/process"
 	"pace-node/internal/signed"
+	"pace-node/internal/util/async"
+	"pace-node/internal/util/lazy"
 )
 
 // This file runs the signed commands of "pacectl run". They are independent of bundles, and may run beside one.

@@ -6,7 +6,7 @@ import (
 	"slices"
 	"time"
 
-	"pace-node/internal/async"
+	"pace-node/internal/util/async"
 )
 
 // pace-node does not wait for the network at boot, and a script that downloads something fails at once without it.

@@ -8,8 +8,8 @@ import (
 	"path/filepath"
 	"time"
 
-	"pace-node/internal/async"
 	"pace-node/internal/signed"
+	"pace-node/internal/util/async"
 )
 
 // This file takes an attempt through its phases, which attempt.go lists. The state is saved between phases, so that

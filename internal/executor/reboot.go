@@ -10,8 +10,8 @@ import (
 	"slices"
 	"time"
 
-	"pace-node/internal/async"
 	"pace-node/internal/signed"
+	"pace-node/internal/util/async"
 )
 
 // A script asks for a reboot by creating the file $PACE_REBOOT. If the reboot would interrupt somebody's work, the

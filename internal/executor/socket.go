@@ -16,10 +16,10 @@ import (
 	"time"
 
 	"pace-node/internal/durable"
-	"pace-node/internal/durations"
 	"pace-node/internal/power"
 	"pace-node/internal/process"
 	"pace-node/internal/signed"
+	"pace-node/internal/util/durations"
 )
 
 // Under systemd, the node is a service without privileges, and a second unit, the root unit, runs scripts for it.

@@ -16,7 +16,7 @@ import (
 
 	"golang.org/x/term"
 
-	"pace-node/internal/lazy"
+	"pace-node/internal/util/lazy"
 )
 
 // Line is one log record as text. Nothing in it can end a line or control a terminal.

@@ -14,14 +14,14 @@ import (
 
 	"pace-node/internal/api"
 	"pace-node/internal/api/conditions"
-	"pace-node/internal/async"
-	"pace-node/internal/display"
 	"pace-node/internal/fleet"
 	"pace-node/internal/formation"
 	"pace-node/internal/formation/discovery"
 	"pace-node/internal/identity"
 	"pace-node/internal/membership"
 	"pace-node/internal/transport"
+	"pace-node/internal/util/async"
+	"pace-node/internal/util/display"
 	"pace-node/internal/wire"
 )
 

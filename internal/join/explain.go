@@ -5,10 +5,10 @@ import (
 	"fmt"
 	"net"
 
-	"pace-node/internal/display"
 	"pace-node/internal/proxy"
-	"pace-node/internal/suggest"
 	"pace-node/internal/transport"
+	"pace-node/internal/util/display"
+	"pace-node/internal/util/suggest"
 	"pace-node/internal/wire"
 )
 

@@ -14,13 +14,13 @@ import (
 	"time"
 
 	"pace-node/internal/api"
-	"pace-node/internal/async"
-	"pace-node/internal/display"
 	"pace-node/internal/formation"
 	"pace-node/internal/formation/discovery"
 	"pace-node/internal/identity"
 	"pace-node/internal/membership"
 	"pace-node/internal/transport"
+	"pace-node/internal/util/async"
+	"pace-node/internal/util/display"
 	"pace-node/internal/wire"
 )
 

@@ -9,11 +9,11 @@ import (
 
 	"pace-node/internal/api"
 	"pace-node/internal/api/conditions"
-	"pace-node/internal/display"
 	"pace-node/internal/formation"
 	"pace-node/internal/formation/discovery"
 	"pace-node/internal/membership"
 	"pace-node/internal/transport"
+	"pace-node/internal/util/display"
 	"pace-node/internal/wire"
 )
 

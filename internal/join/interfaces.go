@@ -9,10 +9,10 @@ import (
 	"slices"
 	"time"
 
-	"pace-node/internal/async"
 	"pace-node/internal/config"
 	"pace-node/internal/formation"
 	"pace-node/internal/transport"
+	"pace-node/internal/util/async"
 )
 
 const (

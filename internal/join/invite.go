@@ -8,14 +8,14 @@ import (
 
 	"pace-node/internal/api"
 	"pace-node/internal/api/conditions"
-	"pace-node/internal/display"
 	"pace-node/internal/formation"
 	"pace-node/internal/identity"
 	"pace-node/internal/invite"
-	"pace-node/internal/limit"
 	"pace-node/internal/membership"
-	"pace-node/internal/suggest"
 	"pace-node/internal/transport"
+	"pace-node/internal/util/display"
+	"pace-node/internal/util/limit"
+	"pace-node/internal/util/suggest"
 	"pace-node/internal/wire"
 )
 

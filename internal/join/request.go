@@ -8,12 +8,12 @@ import (
 	"time"
 
 	"pace-node/internal/api"
-	"pace-node/internal/display"
 	"pace-node/internal/formation"
 	"pace-node/internal/formation/enroll"
 	"pace-node/internal/identity"
 	"pace-node/internal/membership"
 	"pace-node/internal/transport"
+	"pace-node/internal/util/display"
 	"pace-node/internal/wire"
 )
 

@@ -13,11 +13,11 @@ import (
 	"time"
 
 	"pace-node/internal/api"
-	"pace-node/internal/async"
 	"pace-node/internal/fleet"
 	"pace-node/internal/identity"
-	"pace-node/internal/limit"
 	"pace-node/internal/transport"
+	"pace-node/internal/util/async"
+	"pace-node/internal/util/limit"
 )
 
 // This file is the target machine's end of an ssh login. A voter sends the machine an order with a ticket, which is a

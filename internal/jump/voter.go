@@ -11,11 +11,11 @@ import (
 	"time"
 
 	"pace-node/internal/api"
-	"pace-node/internal/display"
 	"pace-node/internal/fleet"
 	"pace-node/internal/membership"
 	"pace-node/internal/selector"
 	"pace-node/internal/transport"
+	"pace-node/internal/util/display"
 	"pace-node/internal/wire"
 )
 

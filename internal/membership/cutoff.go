@@ -4,7 +4,7 @@ import (
 	"fmt"
 
 	"pace-node/internal/formation"
-	"pace-node/internal/suggest"
+	"pace-node/internal/util/suggest"
 )
 
 // CutOff explains why this voter hears no leader, although enough voters are running. It returns "" in all other cases.

@@ -6,8 +6,8 @@ import (
 
 	"pace-node/internal/api"
 	"pace-node/internal/api/conditions"
-	"pace-node/internal/async"
 	"pace-node/internal/fleet"
+	"pace-node/internal/util/async"
 )
 
 // This file moves leadership away from a machine with a bad disk. The leader is the first to store each bundle and

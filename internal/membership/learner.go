@@ -7,14 +7,14 @@ import (
 	"time"
 
 	"pace-node/internal/api"
-	"pace-node/internal/async"
-	"pace-node/internal/display"
 	"pace-node/internal/fleet"
 	"pace-node/internal/fleet/consensus"
 	"pace-node/internal/fleet/follow"
 	"pace-node/internal/formation"
 	"pace-node/internal/statedir"
 	"pace-node/internal/transport"
+	"pace-node/internal/util/async"
+	"pace-node/internal/util/display"
 	"pace-node/internal/wire"
 )
 

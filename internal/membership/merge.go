@@ -6,10 +6,10 @@ import (
 	"time"
 
 	"pace-node/internal/api/metrics"
-	"pace-node/internal/async"
 	"pace-node/internal/fleet"
 	"pace-node/internal/formation"
 	"pace-node/internal/identity"
+	"pace-node/internal/util/async"
 	"pace-node/internal/wire"
 )
 

@@ -12,14 +12,14 @@ import (
 
 	"pace-node/internal/api"
 	"pace-node/internal/api/conditions"
-	"pace-node/internal/async"
-	"pace-node/internal/display"
 	"pace-node/internal/fleet"
 	"pace-node/internal/formation"
 	"pace-node/internal/formation/enroll"
 	"pace-node/internal/identity"
 	"pace-node/internal/signed"
 	"pace-node/internal/statedir"
+	"pace-node/internal/util/async"
+	"pace-node/internal/util/display"
 )
 
 // Terms in this file:

@@ -10,11 +10,11 @@ import (
 	"sync/atomic"
 	"time"
 
-	"pace-node/internal/async"
 	"pace-node/internal/fleet"
 	"pace-node/internal/formation"
 	"pace-node/internal/identity"
 	"pace-node/internal/transport"
+	"pace-node/internal/util/async"
 	"pace-node/internal/wire"
 )
 

@@ -8,9 +8,9 @@ import (
 	"time"
 
 	"pace-node/internal/api"
-	"pace-node/internal/display"
 	"pace-node/internal/fleet"
 	"pace-node/internal/fleet/consensus"
+	"pace-node/internal/util/display"
 	"pace-node/internal/wire"
 )
 

@@ -4,10 +4,10 @@ import (
 	"context"
 	"time"
 
-	"pace-node/internal/async"
 	"pace-node/internal/formation"
-	"pace-node/internal/limit"
 	"pace-node/internal/transport"
+	"pace-node/internal/util/async"
+	"pace-node/internal/util/limit"
 )
 
 // This file finds voters that have a new address, on networks that their UDP beacons do not reach. It asks seeds, which

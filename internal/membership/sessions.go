@@ -8,13 +8,13 @@ import (
 	"fmt"
 	"time"
 
-	"pace-node/internal/async"
 	"pace-node/internal/fleet"
 	"pace-node/internal/formation"
 	"pace-node/internal/identity"
-	"pace-node/internal/limit"
 	"pace-node/internal/transport"
-	"pace-node/internal/version"
+	"pace-node/internal/util/async"
+	"pace-node/internal/util/limit"
+	"pace-node/internal/util/version"
 	"pace-node/internal/wire"
 )
 

@@ -12,13 +12,13 @@ import (
 	"net/netip"
 	"slices"
 
-	"pace-node/internal/display"
 	"pace-node/internal/fleet"
 	"pace-node/internal/fleet/follow"
 	"pace-node/internal/formation"
 	"pace-node/internal/identity"
 	"pace-node/internal/signed"
 	"pace-node/internal/statedir"
+	"pace-node/internal/util/display"
 	"pace-node/internal/wire"
 )
 

@@ -8,13 +8,13 @@ import (
 	"time"
 
 	"pace-node/internal/api"
-	"pace-node/internal/async"
 	"pace-node/internal/fleet"
 	"pace-node/internal/fleet/consensus"
 	"pace-node/internal/fleet/follow"
 	"pace-node/internal/formation"
 	"pace-node/internal/statedir"
-	"pace-node/internal/version"
+	"pace-node/internal/util/async"
+	"pace-node/internal/util/version"
 	"pace-node/internal/wire"
 )
 

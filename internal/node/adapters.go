@@ -11,8 +11,8 @@ import (
 	"pace-node/internal/api/server"
 	"pace-node/internal/fleet"
 	"pace-node/internal/node/backend"
-	"pace-node/internal/suggest"
 	"pace-node/internal/transport"
+	"pace-node/internal/util/suggest"
 	"pace-node/internal/wire"
 )
 

@@ -18,7 +18,6 @@ import (
 	"pace-node/internal/api/server"
 	"pace-node/internal/api/socket"
 	"pace-node/internal/config"
-	"pace-node/internal/display"
 	"pace-node/internal/executor"
 	"pace-node/internal/executor/runner"
 	"pace-node/internal/fleet"
@@ -26,7 +25,6 @@ import (
 	"pace-node/internal/join"
 	"pace-node/internal/jump"
 	"pace-node/internal/labels"
-	"pace-node/internal/limit"
 	"pace-node/internal/membership"
 	"pace-node/internal/membership/leader"
 	"pace-node/internal/membership/recovery"
@@ -41,6 +39,8 @@ import (
 	"pace-node/internal/signers"
 	"pace-node/internal/statedir"
 	"pace-node/internal/transport"
+	"pace-node/internal/util/display"
+	"pace-node/internal/util/limit"
 )
 
 // Config is what a node is started with. Only Settings, Network, Entropy and Random are required.

@@ -4,7 +4,7 @@ import (
 	"slices"
 	"strings"
 
-	"pace-node/internal/lazy"
+	"pace-node/internal/util/lazy"
 )
 
 // findBlocker describes the work that a reboot would interrupt, or returns "". It asks systemd-logind for a person at

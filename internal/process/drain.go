@@ -7,7 +7,7 @@ import (
 	"sync/atomic"
 	"time"
 
-	"pace-node/internal/async"
+	"pace-node/internal/util/async"
 )
 
 // When a program exits, its children may not have written all of its output yet. For example, after

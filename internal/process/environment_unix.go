@@ -10,7 +10,7 @@ import (
 	"strings"
 	"syscall"
 
-	"pace-node/internal/lazy"
+	"pace-node/internal/util/lazy"
 )
 
 // macPathFiles matches the files in which installers on macOS list their folders, one on each line.

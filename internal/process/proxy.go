@@ -5,7 +5,7 @@ import (
 	"runtime"
 	"strings"
 
-	"pace-node/internal/lazy"
+	"pace-node/internal/util/lazy"
 )
 
 // loginVariables is the path of the file in which Linux keeps the environment variables for every login.

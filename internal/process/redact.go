@@ -4,7 +4,7 @@ import (
 	"bytes"
 	"io"
 
-	"pace-node/internal/lazy"
+	"pace-node/internal/util/lazy"
 )
 
 const withheld = "[a key, withheld]"

@@ -15,7 +15,7 @@ import (
 	"slices"
 	"time"
 
-	"pace-node/internal/async"
+	"pace-node/internal/util/async"
 )
 
 // Command is a program to run.

@@ -10,9 +10,9 @@ import (
 	"time"
 	"unicode/utf8"
 
-	"pace-node/internal/durations"
-	"pace-node/internal/lazy"
 	"pace-node/internal/schedule/queue"
+	"pace-node/internal/util/durations"
+	"pace-node/internal/util/lazy"
 	"pace-node/internal/wire"
 )
 

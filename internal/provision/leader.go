@@ -9,9 +9,9 @@ import (
 
 	"pace-node/internal/api/conditions"
 	"pace-node/internal/api/metrics"
-	"pace-node/internal/async"
-	"pace-node/internal/limit"
 	"pace-node/internal/schedule/queue"
+	"pace-node/internal/util/async"
+	"pace-node/internal/util/limit"
 )
 
 const (

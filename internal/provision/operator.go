@@ -6,9 +6,9 @@ import (
 	"time"
 
 	"pace-node/internal/api"
-	"pace-node/internal/async"
 	"pace-node/internal/fleet"
 	"pace-node/internal/schedule/queue"
+	"pace-node/internal/util/async"
 	"pace-node/internal/wire"
 )
 

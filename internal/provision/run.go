@@ -12,11 +12,11 @@ import (
 
 	"pace-node/internal/api"
 	"pace-node/internal/api/metrics"
-	"pace-node/internal/async"
 	"pace-node/internal/fleet"
-	"pace-node/internal/limit"
 	"pace-node/internal/schedule/queue"
 	"pace-node/internal/terms"
+	"pace-node/internal/util/async"
+	"pace-node/internal/util/limit"
 	"pace-node/internal/wire"
 )
 

@@ -21,12 +21,12 @@ import (
 	"pace-node/internal/api"
 	"pace-node/internal/api/conditions"
 	"pace-node/internal/api/metrics"
-	"pace-node/internal/async"
 	"pace-node/internal/config"
-	"pace-node/internal/display"
 	"pace-node/internal/fleet"
-	"pace-node/internal/limit"
 	"pace-node/internal/schedule/queue"
+	"pace-node/internal/util/async"
+	"pace-node/internal/util/display"
+	"pace-node/internal/util/limit"
 	"pace-node/internal/wire"
 )
 

@@ -6,10 +6,10 @@ import (
 	"errors"
 
 	"pace-node/internal/api"
-	"pace-node/internal/display"
 	"pace-node/internal/fleet"
 	"pace-node/internal/identity"
 	"pace-node/internal/schedule/queue"
+	"pace-node/internal/util/display"
 )
 
 const learnerNote = "a learner knows only its own configuration status"

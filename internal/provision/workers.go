@@ -6,10 +6,10 @@ import (
 	"time"
 
 	"pace-node/internal/api/metrics"
-	"pace-node/internal/async"
-	"pace-node/internal/display"
 	"pace-node/internal/fleet"
 	"pace-node/internal/schedule/queue"
+	"pace-node/internal/util/async"
+	"pace-node/internal/util/display"
 )
 
 // This file empties the work queue. A job is one machine's turn, and passes two limits.

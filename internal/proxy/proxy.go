@@ -9,7 +9,7 @@ import (
 	"net/url"
 	"strings"
 
-	"pace-node/internal/lazy"
+	"pace-node/internal/util/lazy"
 	"pace-node/internal/wire"
 )
 

@@ -10,13 +10,13 @@ import (
 	"time"
 
 	"pace-node/internal/api"
-	"pace-node/internal/async"
 	"pace-node/internal/executor"
 	"pace-node/internal/fleet"
-	"pace-node/internal/limit"
 	"pace-node/internal/rollout/machine"
 	"pace-node/internal/schedule/plan"
 	"pace-node/internal/terms"
+	"pace-node/internal/util/async"
+	"pace-node/internal/util/limit"
 	"pace-node/internal/wire"
 )
 

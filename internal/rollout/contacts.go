@@ -8,14 +8,14 @@ import (
 	"time"
 
 	"pace-node/internal/api"
-	"pace-node/internal/async"
-	"pace-node/internal/display"
 	"pace-node/internal/executor"
 	"pace-node/internal/fleet"
-	"pace-node/internal/limit"
 	"pace-node/internal/rollout/machine"
 	"pace-node/internal/schedule/plan"
 	"pace-node/internal/schedule/tracker"
+	"pace-node/internal/util/async"
+	"pace-node/internal/util/display"
+	"pace-node/internal/util/limit"
 	"pace-node/internal/wire"
 )
 

@@ -8,12 +8,12 @@ import (
 	"time"
 
 	"pace-node/internal/api"
-	"pace-node/internal/async"
-	"pace-node/internal/display"
 	"pace-node/internal/fleet"
 	"pace-node/internal/rollout/bundles"
 	"pace-node/internal/schedule/plan"
 	"pace-node/internal/schedule/tracker"
+	"pace-node/internal/util/async"
+	"pace-node/internal/util/display"
 )
 
 // This file is how the leader directs the machines' downloads of a bundle. Package plan says which machines need a

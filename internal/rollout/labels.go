@@ -7,9 +7,9 @@ import (
 
 	"pace-node/internal/api"
 	"pace-node/internal/api/conditions"
-	"pace-node/internal/display"
 	"pace-node/internal/executor"
 	"pace-node/internal/fleet"
+	"pace-node/internal/util/display"
 )
 
 // A machine's labels exist twice. The fleet's state has one copy, which selects machines for pushes and secrets.

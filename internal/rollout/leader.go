@@ -6,10 +6,10 @@ import (
 	"sync"
 	"time"
 
-	"pace-node/internal/async"
 	"pace-node/internal/fleet"
 	"pace-node/internal/schedule/plan"
 	"pace-node/internal/schedule/tracker"
+	"pace-node/internal/util/async"
 )
 
 const (

@@ -8,10 +8,10 @@ import (
 	"time"
 
 	"pace-node/internal/api"
-	"pace-node/internal/async"
 	"pace-node/internal/files/list"
 	"pace-node/internal/fleet"
 	"pace-node/internal/signed"
+	"pace-node/internal/util/async"
 	"pace-node/internal/wire"
 )
 

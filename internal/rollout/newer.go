@@ -11,12 +11,12 @@ import (
 	"time"
 
 	"pace-node/internal/api"
-	"pace-node/internal/async"
-	"pace-node/internal/display"
 	"pace-node/internal/executor"
 	"pace-node/internal/fleet"
 	"pace-node/internal/signed"
 	"pace-node/internal/signers"
+	"pace-node/internal/util/async"
+	"pace-node/internal/util/display"
 )
 
 // A recovered fleet may have an older state than its machines. Say the backup is from Monday, the operator changed

@@ -10,9 +10,9 @@ import (
 	"time"
 
 	"pace-node/internal/api"
-	"pace-node/internal/display"
 	"pace-node/internal/fleet"
 	"pace-node/internal/schedule/plan"
+	"pace-node/internal/util/display"
 )
 
 const progressHint = "To see the progress, run: pacectl rollout"

@@ -6,8 +6,8 @@ import (
 	"time"
 
 	"pace-node/internal/api"
-	"pace-node/internal/display"
 	"pace-node/internal/executor"
+	"pace-node/internal/util/display"
 )
 
 const (

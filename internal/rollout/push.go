@@ -14,15 +14,15 @@ import (
 
 	"pace-node/internal/api"
 	"pace-node/internal/api/conditions"
-	"pace-node/internal/async"
 	"pace-node/internal/durable"
 	"pace-node/internal/fleet"
 	"pace-node/internal/rollout/bundles"
 	"pace-node/internal/rollout/upload"
 	"pace-node/internal/signed"
 	"pace-node/internal/store"
-	"pace-node/internal/suggest"
 	"pace-node/internal/terms"
+	"pace-node/internal/util/async"
+	"pace-node/internal/util/suggest"
 )
 
 // The workstation uploads a bundle in several requests. The first has the index, which lists the chunks of the bundle's

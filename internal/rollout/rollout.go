@@ -22,15 +22,15 @@ import (
 
 	"pace-node/internal/api"
 	"pace-node/internal/api/conditions"
-	"pace-node/internal/async"
-	"pace-node/internal/display"
 	"pace-node/internal/fleet"
-	"pace-node/internal/limit"
 	"pace-node/internal/rollout/bundles"
 	"pace-node/internal/rollout/machine"
 	"pace-node/internal/schedule/plan"
 	"pace-node/internal/signers"
 	"pace-node/internal/store"
+	"pace-node/internal/util/async"
+	"pace-node/internal/util/display"
+	"pace-node/internal/util/limit"
 )
 
 // probeTimeout limits a request that a machine can answer at once.

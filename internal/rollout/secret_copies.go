@@ -8,11 +8,11 @@ import (
 	"time"
 
 	"pace-node/internal/api"
-	"pace-node/internal/async"
 	"pace-node/internal/fleet"
 	"pace-node/internal/formation"
 	"pace-node/internal/signed"
 	"pace-node/internal/store"
+	"pace-node/internal/util/async"
 )
 
 // This file copies the values of all secrets to every voter. No other machine gets them all.

@@ -10,8 +10,8 @@ import (
 	"pace-node/internal/fleet"
 	"pace-node/internal/signed"
 	"pace-node/internal/store"
-	"pace-node/internal/suggest"
 	"pace-node/internal/terms"
+	"pace-node/internal/util/suggest"
 )
 
 // The leader sends a secret's value with each request that starts a script, as it does with labels.

@@ -11,10 +11,10 @@ import (
 	"pace-node/internal/api"
 	"pace-node/internal/api/conditions"
 	"pace-node/internal/api/metrics"
-	"pace-node/internal/async"
-	"pace-node/internal/display"
 	"pace-node/internal/fleet"
 	"pace-node/internal/schedule/plan"
+	"pace-node/internal/util/async"
+	"pace-node/internal/util/display"
 )
 
 // This file reports the rollout's status. All of it comes from package plan, the planner, which decides what the leader

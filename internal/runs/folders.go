@@ -13,11 +13,11 @@ import (
 	"golang.org/x/sync/semaphore"
 
 	"pace-node/internal/api"
-	"pace-node/internal/async"
 	"pace-node/internal/durable"
 	"pace-node/internal/fleet"
 	"pace-node/internal/signed"
 	"pace-node/internal/store"
+	"pace-node/internal/util/async"
 )
 
 // This file keeps the folders of "pacectl run --folder" on one machine, as archives, until their commands have started.

@@ -20,8 +20,6 @@ import (
 	"golang.org/x/sync/semaphore"
 
 	"pace-node/internal/api"
-	"pace-node/internal/async"
-	"pace-node/internal/display"
 	"pace-node/internal/executor"
 	"pace-node/internal/executor/runner"
 	"pace-node/internal/fleet"
@@ -30,6 +28,8 @@ import (
 	"pace-node/internal/signed"
 	"pace-node/internal/signers"
 	"pace-node/internal/store"
+	"pace-node/internal/util/async"
+	"pace-node/internal/util/display"
 	"pace-node/internal/wire"
 )
 

@@ -8,8 +8,8 @@ import (
 	"time"
 
 	"pace-node/internal/durable"
-	"pace-node/internal/lazy"
 	"pace-node/internal/terms"
+	"pace-node/internal/util/lazy"
 )
 
 // CommandNamespace is for a Command.

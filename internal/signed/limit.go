@@ -5,8 +5,8 @@ import (
 	"slices"
 	"strings"
 
-	"pace-node/internal/lazy"
 	"pace-node/internal/selector"
+	"pace-node/internal/util/lazy"
 )
 
 // A limited key signs only bundles and commands for "pacectl run", and only for machines with certain labels.

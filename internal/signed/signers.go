@@ -11,7 +11,7 @@ import (
 
 	"golang.org/x/crypto/ssh"
 
-	"pace-node/internal/lazy"
+	"pace-node/internal/util/lazy"
 )
 
 // SignersNamespace is for a SignerList.

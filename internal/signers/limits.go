@@ -7,9 +7,9 @@ import (
 
 	"pace-node/internal/api"
 	"pace-node/internal/api/conditions"
-	"pace-node/internal/display"
 	"pace-node/internal/fleet"
 	"pace-node/internal/signed"
+	"pace-node/internal/util/display"
 )
 
 // A limited key signs only for the machines that have certain labels. Each machine enforces that limit itself.

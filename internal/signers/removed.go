@@ -10,10 +10,10 @@ import (
 
 	"pace-node/internal/api"
 	"pace-node/internal/api/conditions"
-	"pace-node/internal/async"
-	"pace-node/internal/display"
 	"pace-node/internal/fleet"
 	"pace-node/internal/signed"
+	"pace-node/internal/util/async"
+	"pace-node/internal/util/display"
 )
 
 // This file is how the leader warns of machines that may still trust a removed signer. It stores nothing.

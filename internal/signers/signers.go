@@ -24,13 +24,13 @@ import (
 
 	"pace-node/internal/api"
 	"pace-node/internal/api/conditions"
-	"pace-node/internal/async"
-	"pace-node/internal/display"
 	"pace-node/internal/executor"
 	"pace-node/internal/executor/runner"
 	"pace-node/internal/fleet"
-	"pace-node/internal/limit"
 	"pace-node/internal/signed"
+	"pace-node/internal/util/async"
+	"pace-node/internal/util/display"
+	"pace-node/internal/util/limit"
 	"pace-node/internal/wire"
 )
 

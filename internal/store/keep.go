@@ -12,9 +12,9 @@ import (
 	"time"
 
 	"pace-node/internal/api"
-	"pace-node/internal/async"
 	"pace-node/internal/fleet"
-	"pace-node/internal/limit"
+	"pace-node/internal/util/async"
+	"pace-node/internal/util/limit"
 	"pace-node/internal/wire"
 )
 

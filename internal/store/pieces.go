@@ -13,10 +13,10 @@ import (
 	"sync"
 
 	"pace-node/internal/api"
-	"pace-node/internal/async"
 	"pace-node/internal/durable"
 	"pace-node/internal/signed"
 	"pace-node/internal/terms"
+	"pace-node/internal/util/async"
 )
 
 // Pieces is the store of the large files of bundles. It is safe for concurrent use.

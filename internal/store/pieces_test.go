@@ -17,9 +17,9 @@ import (
 	"time"
 
 	"pace-node/internal/api"
-	"pace-node/internal/async"
 	"pace-node/internal/durable"
 	"pace-node/internal/signed"
+	"pace-node/internal/util/async"
 	"pace-node/internal/wire"
 )
 

@@ -10,8 +10,8 @@ import (
 	"time"
 
 	"pace-node/internal/api"
-	"pace-node/internal/async"
 	"pace-node/internal/terms"
+	"pace-node/internal/util/async"
 )
 
 // PartSize is the most bytes of a file that travel in one request or answer.

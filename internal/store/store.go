@@ -19,8 +19,8 @@ import (
 	"sync/atomic"
 	"time"
 
-	"pace-node/internal/async"
 	"pace-node/internal/terms"
+	"pace-node/internal/util/async"
 )
 
 // A disk can damage a file at any time. But a file may have 64 MiB, and thousands of machines may ask for it.

@@ -11,7 +11,7 @@ import (
 	"strings"
 	"time"
 
-	"pace-node/internal/lazy"
+	"pace-node/internal/util/lazy"
 )
 
 // Names of the executor's files. Under systemd, the executor runs in a unit of its own, the root unit, which has its

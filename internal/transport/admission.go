@@ -5,9 +5,9 @@ import (
 	"math/rand/v2"
 	"time"
 
-	"pace-node/internal/async"
 	"pace-node/internal/identity"
-	"pace-node/internal/limit"
+	"pace-node/internal/util/async"
+	"pace-node/internal/util/limit"
 )
 
 // Admission tells the hub which limits apply to a key that dials in. There are three levels:

@@ -16,8 +16,8 @@ import (
 
 	"golang.org/x/net/ipv4"
 
-	"pace-node/internal/async"
-	"pace-node/internal/limit"
+	"pace-node/internal/util/async"
+	"pace-node/internal/util/limit"
 	"pace-node/internal/wire"
 )
 

@@ -3,7 +3,7 @@ package transport
 import (
 	"time"
 
-	"pace-node/internal/limit"
+	"pace-node/internal/util/limit"
 )
 
 // These limits apply to connections whose key is unproven or unknown. Each such connection takes a slot in a pool.

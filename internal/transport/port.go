@@ -12,9 +12,9 @@ import (
 	"sync"
 	"time"
 
-	"pace-node/internal/async"
 	"pace-node/internal/identity"
-	"pace-node/internal/limit"
+	"pace-node/internal/util/async"
+	"pace-node/internal/util/limit"
 	"pace-node/internal/wire"
 )
 

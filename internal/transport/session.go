@@ -12,7 +12,7 @@ import (
 	"time"
 
 	"pace-node/internal/identity"
-	"pace-node/internal/limit"
+	"pace-node/internal/util/limit"
 	"pace-node/internal/wire"
 )
 

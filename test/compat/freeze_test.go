@@ -21,7 +21,7 @@ import (
 	"pace-node/internal/rollout/pack"
 	"pace-node/internal/schedule/plan"
 	"pace-node/internal/signed"
-	"pace-node/internal/version"
+	"pace-node/internal/util/version"
 	"pace-node/test/bundletest"
 	"pace-node/test/sim"
 )

@@ -11,7 +11,7 @@ import (
 	"slices"
 	"strings"
 
-	"pace-node/internal/async"
+	"pace-node/internal/util/async"
 	"pace-node/test/lab"
 )
 

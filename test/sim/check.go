@@ -9,7 +9,7 @@ import (
 	"pace-node/internal/api"
 	"pace-node/internal/fleet"
 	"pace-node/internal/formation"
-	"pace-node/internal/suggest"
+	"pace-node/internal/util/suggest"
 )
 
 // A Check reports whether something is true at the moment of the call.

@@ -11,12 +11,12 @@ import (
 	"sync/atomic"
 	"time"
 
-	"pace-node/internal/async"
 	"pace-node/internal/config"
 	"pace-node/internal/formation"
 	"pace-node/internal/identity"
 	"pace-node/internal/node"
 	"pace-node/internal/statedir"
+	"pace-node/internal/util/async"
 	"pace-node/internal/wire"
 	"pace-node/test/netsim"
 )

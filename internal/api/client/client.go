@@ -8,7 +8,7 @@ import (
 	"time"
 
 	"pace-node/internal/api"
-	"pace-node/internal/async"
+	"pace-node/internal/util/async"
 	"pace-node/internal/wire"
 )
 

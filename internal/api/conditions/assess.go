@@ -8,10 +8,10 @@ import (
 	"strings"
 
 	"pace-node/internal/api"
-	"pace-node/internal/display"
 	"pace-node/internal/schedule/plan"
 	"pace-node/internal/selector"
-	"pace-node/internal/suggest"
+	"pace-node/internal/util/display"
+	"pace-node/internal/util/suggest"
 )
 
 // The kinds of problem that are not health checks.

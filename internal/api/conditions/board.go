@@ -9,8 +9,8 @@ import (
 	"time"
 
 	"pace-node/internal/api"
-	"pace-node/internal/display"
-	"pace-node/internal/suggest"
+	"pace-node/internal/util/display"
+	"pace-node/internal/util/suggest"
 )
 
 // logInterval limits how often the log reports that one condition was raised, changed or cleared.

@@ -6,7 +6,7 @@ import (
 	"slices"
 
 	"pace-node/internal/api"
-	"pace-node/internal/suggest"
+	"pace-node/internal/util/suggest"
 )
 
 // The conditions that a node can raise, each with its id, its severity and the command that usually helps.

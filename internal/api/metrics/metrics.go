@@ -11,7 +11,7 @@ import (
 	"time"
 
 	"pace-node/internal/api/conditions"
-	"pace-node/internal/limit"
+	"pace-node/internal/util/limit"
 
 	"github.com/prometheus/client_golang/prometheus"
 	"github.com/prometheus/client_golang/prometheus/collectors"

@@ -15,8 +15,8 @@ import (
 	"pace-node/internal/api"
 	"pace-node/internal/api/conditions"
 	"pace-node/internal/api/metrics"
-	"pace-node/internal/async"
 	"pace-node/internal/formation"
+	"pace-node/internal/util/async"
 )
 
 const (

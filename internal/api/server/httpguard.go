@@ -10,7 +10,7 @@ import (
 	"sync"
 
 	"pace-node/internal/api/metrics"
-	"pace-node/internal/limit"
+	"pace-node/internal/util/limit"
 )
 
 func (h *HTTP) countRefusal(reason string) {

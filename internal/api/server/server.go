@@ -16,10 +16,10 @@ import (
 	"pace-node/internal/api"
 	"pace-node/internal/api/metrics"
 	"pace-node/internal/api/socket"
-	"pace-node/internal/async"
-	"pace-node/internal/display"
 	"pace-node/internal/identity"
 	"pace-node/internal/transport"
+	"pace-node/internal/util/async"
+	"pace-node/internal/util/display"
 	"pace-node/internal/wire"
 )
 

@@ -7,8 +7,8 @@ import (
 	"time"
 
 	"pace-node/internal/api"
-	"pace-node/internal/async"
 	"pace-node/internal/executor"
+	"pace-node/internal/util/async"
 	"pace-node/internal/wire"
 )
 

@@ -7,8 +7,8 @@ import (
 	"time"
 
 	"pace-node/internal/api"
-	"pace-node/internal/display"
 	"pace-node/internal/executor"
+	"pace-node/internal/util/display"
 )
 
 // This file follows one machine through a run: what each reply means for it, and when to give up on it.

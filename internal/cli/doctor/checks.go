@@ -9,9 +9,9 @@ import (
 
 	"pace-node/internal/api"
 	"pace-node/internal/api/conditions"
-	"pace-node/internal/display"
-	"pace-node/internal/suggest"
 	"pace-node/internal/terms"
+	"pace-node/internal/util/display"
+	"pace-node/internal/util/suggest"
 	"pace-node/internal/wire"
 )
 

@@ -10,7 +10,7 @@ import (
 	"pace-node/internal/api"
 	"pace-node/internal/api/conditions"
 	"pace-node/internal/cli/local"
-	"pace-node/internal/suggest"
+	"pace-node/internal/util/suggest"
 )
 
 // Each check returns findings, and each finding has one of these verdicts (api.DoctorFinding.Verdict).

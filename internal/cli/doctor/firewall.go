@@ -16,11 +16,11 @@ import (
 
 	"pace-node/internal/api"
 	"pace-node/internal/api/conditions"
-	"pace-node/internal/cli/slicesx"
 	"pace-node/internal/config"
 	"pace-node/internal/formation"
 	"pace-node/internal/host"
-	"pace-node/internal/suggest"
+	"pace-node/internal/util/slicesx"
+	"pace-node/internal/util/suggest"
 )
 
 const macFirewall = "/usr/libexec/ApplicationFirewall/socketfilterfw"

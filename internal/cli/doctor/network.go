@@ -6,8 +6,8 @@ import (
 	"slices"
 	"strings"
 
-	"pace-node/internal/suggest"
 	"pace-node/internal/transport"
+	"pace-node/internal/util/suggest"
 )
 
 // checkInterfaces warns if a machine that is still alone hears no other machine, and sends its beacons only on the

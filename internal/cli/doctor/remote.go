@@ -20,8 +20,8 @@ import (
 	"pace-node/internal/host"
 	"pace-node/internal/identity"
 	"pace-node/internal/proxy"
-	"pace-node/internal/suggest"
 	"pace-node/internal/transport"
+	"pace-node/internal/util/suggest"
 	"pace-node/internal/wire"
 )
 

@@ -21,7 +21,7 @@ import (
 	"pace-node/internal/invite"
 	"pace-node/internal/process"
 	"pace-node/internal/proxy"
-	"pace-node/internal/version"
+	"pace-node/internal/util/version"
 )
 
 // A report is an archive for a bug tracker, so it must hold no key, invite or secret. Two rules ensure that:

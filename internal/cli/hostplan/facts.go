@@ -12,7 +12,7 @@ import (
 	"time"
 
 	"pace-node/internal/identity"
-	"pace-node/internal/lazy"
+	"pace-node/internal/util/lazy"
 	"pace-node/internal/wire"
 )
 

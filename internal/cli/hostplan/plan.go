@@ -5,8 +5,8 @@ import (
 	"slices"
 	"strings"
 
-	"pace-node/internal/display"
 	"pace-node/internal/terms"
+	"pace-node/internal/util/display"
 )
 
 // Host is one argument of the command, with what was found there.

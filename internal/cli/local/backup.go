@@ -19,7 +19,7 @@ import (
 	"pace-node/internal/host"
 	"pace-node/internal/process"
 	"pace-node/internal/statedir"
-	"pace-node/internal/version"
+	"pace-node/internal/util/version"
 )
 
 // m.withState runs a function that uses the state directory. If root uses the service's directory, the function runs as

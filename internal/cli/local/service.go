@@ -15,7 +15,7 @@ import (
 	"pace-node/internal/host"
 	"pace-node/internal/invite"
 	"pace-node/internal/proxy"
-	"pace-node/internal/suggest"
+	"pace-node/internal/util/suggest"
 )
 
 // Surfaces lists the ports and sockets that the node opens, and the settings with which it finds its fleet.

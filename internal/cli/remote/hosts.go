@@ -13,8 +13,8 @@ import (
 	"pace-node/internal/api"
 	"pace-node/internal/cli/workstation"
 	"pace-node/internal/config"
-	"pace-node/internal/display"
 	"pace-node/internal/formation"
+	"pace-node/internal/util/display"
 )
 
 // probeTimeout is how long a host's node may take to describe itself.

@@ -15,8 +15,8 @@ import (
 	"syscall"
 	"time"
 
-	"pace-node/internal/async"
-	"pace-node/internal/limit"
+	"pace-node/internal/util/async"
+	"pace-node/internal/util/limit"
 )
 
 const (

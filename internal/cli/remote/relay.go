@@ -15,7 +15,7 @@ import (
 	"time"
 
 	"pace-node/internal/api"
-	"pace-node/internal/display"
+	"pace-node/internal/util/display"
 	"pace-node/internal/wire"
 )
 

@@ -23,8 +23,8 @@ import (
 	"pace-node/internal/api"
 	"pace-node/internal/cli/remote"
 	"pace-node/internal/config"
-	"pace-node/internal/display"
 	"pace-node/internal/host"
+	"pace-node/internal/util/display"
 )
 
 // commandLoop runs on the host: first in the account's sh, and then in root's. %s is the marker, a random word.

@@ -6,7 +6,7 @@ import (
 	"strings"
 	"sync"
 
-	"pace-node/internal/display"
+	"pace-node/internal/util/display"
 )
 
 // limitedBuffer is a buffer that refuses to grow beyond maxAnswer.

@@ -7,12 +7,12 @@ import (
 	"strings"
 
 	"pace-node/internal/api"
-	"pace-node/internal/async"
 	"pace-node/internal/cli/ui"
 	"pace-node/internal/config"
-	"pace-node/internal/display"
 	"pace-node/internal/host"
 	"pace-node/internal/process"
+	"pace-node/internal/util/async"
+	"pace-node/internal/util/display"
 )
 
 const (

@@ -6,11 +6,11 @@ import (
 	"time"
 
 	"pace-node/internal/api"
-	"pace-node/internal/cli/slicesx"
 	"pace-node/internal/cli/ui"
-	"pace-node/internal/display"
 	"pace-node/internal/fleet"
 	"pace-node/internal/selector"
+	"pace-node/internal/util/display"
+	"pace-node/internal/util/slicesx"
 )
 
 // Member is the status of one machine of the fleet.

@@ -6,9 +6,9 @@ import (
 	"regexp"
 	"strings"
 
-	"pace-node/internal/cli/slicesx"
 	"pace-node/internal/host"
-	"pace-node/internal/suggest"
+	"pace-node/internal/util/slicesx"
+	"pace-node/internal/util/suggest"
 )
 
 // suggestedCommand finds the pacectl commands in a piece of advice.

@@ -8,11 +8,11 @@ import (
 	"github.com/spf13/cobra"
 
 	"pace-node/internal/api"
-	"pace-node/internal/cli/slicesx"
 	"pace-node/internal/cli/ui"
 	"pace-node/internal/config"
-	"pace-node/internal/display"
 	"pace-node/internal/selector"
+	"pace-node/internal/util/display"
+	"pace-node/internal/util/slicesx"
 	"pace-node/internal/wire"
 )
 

@@ -15,7 +15,7 @@ import (
 	"pace-node/internal/cli/local"
 	"pace-node/internal/cli/rootshell"
 	"pace-node/internal/host"
-	"pace-node/internal/version"
+	"pace-node/internal/util/version"
 )
 
 // lookScript prints what hostplan.ParseFacts reads. It needs no root.

@@ -12,15 +12,15 @@ import (
 	"time"
 
 	"pace-node/internal/api"
-	"pace-node/internal/async"
 	"pace-node/internal/cli/hostplan"
 	"pace-node/internal/cli/remote"
 	"pace-node/internal/cli/rootshell"
 	"pace-node/internal/cli/session"
 	"pace-node/internal/config"
-	"pace-node/internal/display"
 	"pace-node/internal/host"
 	"pace-node/internal/invite"
+	"pace-node/internal/util/async"
+	"pace-node/internal/util/display"
 )
 
 const (

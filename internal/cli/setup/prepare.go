@@ -17,11 +17,11 @@ import (
 	"pace-node/internal/cli/rootshell"
 	"pace-node/internal/cli/session"
 	"pace-node/internal/cli/signing"
-	"pace-node/internal/cli/slicesx"
 	"pace-node/internal/cli/ui"
 	"pace-node/internal/cli/workstation"
-	"pace-node/internal/display"
 	"pace-node/internal/fleet"
+	"pace-node/internal/util/display"
+	"pace-node/internal/util/slicesx"
 	"pace-node/internal/wire"
 )
 

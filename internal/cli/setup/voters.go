@@ -7,15 +7,15 @@ import (
 	"slices"
 	"time"
 
-	"pace-node/internal/async"
 	"pace-node/internal/cli/remote"
 	"pace-node/internal/cli/rootshell"
 	"pace-node/internal/cli/session"
-	"pace-node/internal/cli/slicesx"
 	"pace-node/internal/cli/ui"
 	"pace-node/internal/cli/workstation"
 	"pace-node/internal/fleet"
 	"pace-node/internal/host"
+	"pace-node/internal/util/async"
+	"pace-node/internal/util/slicesx"
 )
 
 // A new node that hears an older fleet asks to join it within seconds. So the first host runs without discovery until

@@ -13,15 +13,15 @@ import (
 	"golang.org/x/crypto/ssh"
 
 	"pace-node/internal/api"
-	"pace-node/internal/async"
 	"pace-node/internal/cli/session"
-	"pace-node/internal/cli/slicesx"
 	"pace-node/internal/cli/ui"
 	"pace-node/internal/cli/workstation"
-	"pace-node/internal/display"
 	"pace-node/internal/signed"
-	"pace-node/internal/suggest"
 	"pace-node/internal/terms"
+	"pace-node/internal/util/async"
+	"pace-node/internal/util/display"
+	"pace-node/internal/util/slicesx"
+	"pace-node/internal/util/suggest"
 )
 
 // DescribeClocks returns a phrase with this computer's time and the leader's time.

@@ -10,11 +10,11 @@ import (
 
 	"pace-node/internal/api"
 	"pace-node/internal/cli/session"
-	"pace-node/internal/cli/slicesx"
 	"pace-node/internal/fleet"
 	"pace-node/internal/selector"
 	"pace-node/internal/signed"
 	"pace-node/internal/terms"
+	"pace-node/internal/util/slicesx"
 )
 
 // maxBatchBytes limits the ids and names in one signed change. That leaves 5 KiB for labels and signature.

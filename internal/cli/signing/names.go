@@ -9,8 +9,8 @@ import (
 
 	"pace-node/internal/api"
 	"pace-node/internal/cli/session"
-	"pace-node/internal/cli/slicesx"
 	"pace-node/internal/signed"
+	"pace-node/internal/util/slicesx"
 )
 
 // DescribeLimit returns what follows a key's name: ", only for env=staging", or "" for a key without a limit.

@@ -9,11 +9,11 @@ import (
 
 	"pace-node/internal/api"
 	"pace-node/internal/cli/session"
-	"pace-node/internal/cli/slicesx"
 	"pace-node/internal/cli/ui"
 	"pace-node/internal/cli/workstation"
 	"pace-node/internal/signed"
-	"pace-node/internal/suggest"
+	"pace-node/internal/util/slicesx"
+	"pace-node/internal/util/suggest"
 )
 
 // SignedRecipients returns the selector that an operator last typed for a secret. "Recipients" is another word for that

@@ -18,12 +18,12 @@ import (
 
 	"pace-node/internal/api"
 	"pace-node/internal/cli/session"
-	"pace-node/internal/cli/slicesx"
 	"pace-node/internal/cli/sshkey"
 	"pace-node/internal/cli/ui"
 	"pace-node/internal/cli/workstation"
 	"pace-node/internal/signed"
 	"pace-node/internal/signers"
+	"pace-node/internal/util/slicesx"
 )
 
 // VerifiedPush returns the header of an earlier push, if a key that this workstation trusts signed it for this fleet.

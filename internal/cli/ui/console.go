@@ -11,7 +11,7 @@ import (
 
 	"pace-node/internal/api"
 	"pace-node/internal/cli/local"
-	"pace-node/internal/display"
+	"pace-node/internal/util/display"
 )
 
 // Streams are a command's standard streams, and what is known about their terminal.

@@ -6,7 +6,7 @@ import (
 	"strings"
 	"time"
 
-	"pace-node/internal/display"
+	"pace-node/internal/util/display"
 )
 
 // Duration rounds milliseconds down to one unit: "3 days". Below two days, it uses hours: "47 hours".

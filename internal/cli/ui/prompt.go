@@ -5,9 +5,9 @@ import (
 	"strings"
 
 	"pace-node/internal/cli/local"
-	"pace-node/internal/cli/slicesx"
-	"pace-node/internal/display"
 	"pace-node/internal/process"
+	"pace-node/internal/util/display"
+	"pace-node/internal/util/slicesx"
 )
 
 // Interactive reports whether a person can answer questions.

@@ -8,8 +8,8 @@ import (
 	"unicode/utf8"
 
 	"pace-node/internal/cli/local"
-	"pace-node/internal/cli/slicesx"
-	"pace-node/internal/display"
+	"pace-node/internal/util/display"
+	"pace-node/internal/util/slicesx"
 )
 
 // Text collects output for people. It escapes every argument, so other machines cannot control the terminal.

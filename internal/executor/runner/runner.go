@@ -15,10 +15,10 @@ import (
 	"sync"
 	"time"
 
-	"pace-node/internal/async"
 	"pace-node/internal/executor"
-	"pace-node/internal/limit"
 	"pace-node/internal/signed"
+	"pace-node/internal/util/async"
+	"pace-node/internal/util/limit"
 )
 
 // backend is an executor in this process, or a client of the root unit.

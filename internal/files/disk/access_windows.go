@@ -19,8 +19,8 @@ import (
 
 	"golang.org/x/sys/windows"
 
-	"pace-node/internal/async"
 	"pace-node/internal/files/ledger"
+	"pace-node/internal/util/async"
 )
 
 const (

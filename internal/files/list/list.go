@@ -15,8 +15,8 @@ import (
 	"strings"
 	"unicode"
 
-	"pace-node/internal/lazy"
 	"pace-node/internal/selector"
+	"pace-node/internal/util/lazy"
 )
 
 // TemplateSuffix ends the name of a template.

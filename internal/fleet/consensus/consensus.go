@@ -14,8 +14,8 @@ import (
 
 	"github.com/hashicorp/raft"
 
-	"pace-node/internal/async"
 	"pace-node/internal/fleet"
+	"pace-node/internal/util/async"
 )
 
 // Errors that callers can test for. After ErrLeadershipLost and ErrTimeout, the command may still be committed.

@@ -12,8 +12,8 @@ import (
 
 	"github.com/hashicorp/raft"
 
-	"pace-node/internal/async"
 	"pace-node/internal/fleet"
+	"pace-node/internal/util/async"
 )
 
 // fsm is raft's state machine. It applies commands to a fleet.State, and publishes a read-only view after each.

@@ -9,7 +9,7 @@ import (
 	"github.com/hashicorp/go-hclog"
 	"github.com/hashicorp/raft"
 
-	"pace-node/internal/limit"
+	"pace-node/internal/util/limit"
 )
 
 // raftLogger passes raft's warnings and errors to slog, rate-limited. It discards the other levels.

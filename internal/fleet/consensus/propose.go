@@ -9,8 +9,8 @@ import (
 
 	"github.com/hashicorp/raft"
 
-	"pace-node/internal/async"
 	"pace-node/internal/fleet"
+	"pace-node/internal/util/async"
 )
 
 // transferPoll is the pause between two checks while waiting for a successor, or for a leadership transfer to end.

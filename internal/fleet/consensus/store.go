@@ -12,7 +12,7 @@ import (
 	"github.com/hashicorp/raft"
 	raftboltdb "github.com/hashicorp/raft-boltdb/v2"
 
-	"pace-node/internal/async"
+	"pace-node/internal/util/async"
 )
 
 // Keys that raft uses in its stable store, which holds the term and the vote.

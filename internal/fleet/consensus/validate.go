@@ -11,7 +11,7 @@ import (
 	"github.com/hashicorp/raft"
 
 	"pace-node/internal/fleet"
-	"pace-node/internal/limit"
+	"pace-node/internal/util/limit"
 	"pace-node/internal/wire"
 )
 

@@ -9,7 +9,7 @@ import (
 
 	"pace-node/internal/durable"
 	"pace-node/internal/fleet"
-	"pace-node/internal/limit"
+	"pace-node/internal/util/limit"
 )
 
 const (

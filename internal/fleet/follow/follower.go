@@ -7,9 +7,9 @@ import (
 	"sync/atomic"
 	"time"
 
-	"pace-node/internal/async"
 	"pace-node/internal/fleet"
 	"pace-node/internal/identity"
+	"pace-node/internal/util/async"
 	"pace-node/internal/wire"
 )
 

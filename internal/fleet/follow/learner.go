@@ -9,10 +9,10 @@ import (
 	"sync/atomic"
 	"time"
 
-	"pace-node/internal/async"
 	"pace-node/internal/fleet"
 	"pace-node/internal/identity"
-	"pace-node/internal/limit"
+	"pace-node/internal/util/async"
+	"pace-node/internal/util/limit"
 	"pace-node/internal/wire"
 )
 

@@ -7,9 +7,9 @@ import (
 	"slices"
 	"time"
 
-	"pace-node/internal/async"
 	"pace-node/internal/fleet"
-	"pace-node/internal/limit"
+	"pace-node/internal/util/async"
+	"pace-node/internal/util/limit"
 	"pace-node/internal/wire"
 )
 

@@ -3,7 +3,7 @@ package discovery
 import (
 	"time"
 
-	"pace-node/internal/limit"
+	"pace-node/internal/util/limit"
 	"pace-node/internal/wire"
 )
 

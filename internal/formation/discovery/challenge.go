@@ -4,7 +4,7 @@ import (
 	"slices"
 	"time"
 
-	"pace-node/internal/limit"
+	"pace-node/internal/util/limit"
 	"pace-node/internal/wire"
 )
 

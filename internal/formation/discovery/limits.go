@@ -6,7 +6,7 @@ import (
 	"slices"
 	"time"
 
-	"pace-node/internal/limit"
+	"pace-node/internal/util/limit"
 )
 
 // Each node broadcasts a beacon. Anybody can forge a beacon, so the receiver sends a challenge, and trusts only the

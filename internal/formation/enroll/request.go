@@ -6,7 +6,7 @@ import (
 	"time"
 
 	"pace-node/internal/identity"
-	"pace-node/internal/limit"
+	"pace-node/internal/util/limit"
 	"pace-node/internal/wire"
 )
 

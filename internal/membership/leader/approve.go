@@ -9,12 +9,12 @@ import (
 	"time"
 
 	"pace-node/internal/api"
-	"pace-node/internal/async"
-	"pace-node/internal/display"
 	"pace-node/internal/fleet"
 	"pace-node/internal/formation/enroll"
 	"pace-node/internal/identity"
 	"pace-node/internal/membership"
+	"pace-node/internal/util/async"
+	"pace-node/internal/util/display"
 	"pace-node/internal/wire"
 )
 

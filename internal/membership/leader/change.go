@@ -12,8 +12,8 @@ import (
 	"pace-node/internal/fleet"
 	"pace-node/internal/fleet/consensus"
 	"pace-node/internal/identity"
-	"pace-node/internal/limit"
 	"pace-node/internal/membership"
+	"pace-node/internal/util/limit"
 	"pace-node/internal/wire"
 )
 

@@ -13,14 +13,14 @@ import (
 	"time"
 
 	"pace-node/internal/api"
-	"pace-node/internal/async"
 	"pace-node/internal/fleet"
 	"pace-node/internal/fleet/consensus"
 	"pace-node/internal/formation"
 	"pace-node/internal/identity"
-	"pace-node/internal/limit"
 	"pace-node/internal/membership"
 	"pace-node/internal/transport"
+	"pace-node/internal/util/async"
+	"pace-node/internal/util/limit"
 	"pace-node/internal/wire"
 )
 

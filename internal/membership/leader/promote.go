@@ -6,11 +6,11 @@ import (
 	"time"
 
 	"pace-node/internal/api"
-	"pace-node/internal/async"
-	"pace-node/internal/display"
 	"pace-node/internal/fleet"
 	"pace-node/internal/identity"
 	"pace-node/internal/membership"
+	"pace-node/internal/util/async"
+	"pace-node/internal/util/display"
 )
 
 // A learner only dials out, so it works behind NAT or a firewall. A voter must accept connections on two ports: the

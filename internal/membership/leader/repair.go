@@ -7,12 +7,12 @@ import (
 	"sync"
 	"time"
 
-	"pace-node/internal/async"
-	"pace-node/internal/display"
 	"pace-node/internal/fleet"
 	"pace-node/internal/formation"
 	"pace-node/internal/identity"
 	"pace-node/internal/membership"
+	"pace-node/internal/util/async"
+	"pace-node/internal/util/display"
 )
 
 // This file brings machines back together. It merges the two parts of a fleet that has split, and it dials the members

@@ -11,11 +11,11 @@ import (
 
 	"pace-node/internal/api"
 	"pace-node/internal/api/conditions"
-	"pace-node/internal/async"
-	"pace-node/internal/display"
 	"pace-node/internal/fleet"
 	"pace-node/internal/membership"
-	"pace-node/internal/suggest"
+	"pace-node/internal/util/async"
+	"pace-node/internal/util/display"
+	"pace-node/internal/util/suggest"
 )
 
 // An operator's command changes only a machine's role in the fleet's state. This file then changes raft to match.

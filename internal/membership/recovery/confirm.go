@@ -21,17 +21,17 @@ import (
 	"time"
 
 	"pace-node/internal/api"
-	"pace-node/internal/async"
-	"pace-node/internal/display"
 	"pace-node/internal/formation"
 	"pace-node/internal/identity"
-	"pace-node/internal/limit"
 	"pace-node/internal/membership"
 	"pace-node/internal/membership/leader"
 	"pace-node/internal/membership/succession"
 	"pace-node/internal/signed"
 	"pace-node/internal/statedir"
 	"pace-node/internal/transport"
+	"pace-node/internal/util/async"
+	"pace-node/internal/util/display"
+	"pace-node/internal/util/limit"
 	"pace-node/internal/wire"
 )
 

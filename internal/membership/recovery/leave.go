@@ -8,12 +8,12 @@ import (
 	"path/filepath"
 
 	"pace-node/internal/api"
-	"pace-node/internal/display"
 	"pace-node/internal/fleet"
 	"pace-node/internal/formation"
 	"pace-node/internal/membership"
 	"pace-node/internal/membership/leader"
 	"pace-node/internal/statedir"
+	"pace-node/internal/util/display"
 	"pace-node/internal/wire"
 )
 

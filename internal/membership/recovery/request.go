@@ -10,7 +10,6 @@ import (
 	"time"
 
 	"pace-node/internal/api"
-	"pace-node/internal/display"
 	"pace-node/internal/fleet"
 	"pace-node/internal/formation/enroll"
 	"pace-node/internal/identity"
@@ -18,6 +17,7 @@ import (
 	"pace-node/internal/membership/succession"
 	"pace-node/internal/statedir"
 	"pace-node/internal/transport"
+	"pace-node/internal/util/display"
 	"pace-node/internal/wire"
 )
 

@@ -19,8 +19,6 @@ import (
 	"time"
 
 	"pace-node/internal/api"
-	"pace-node/internal/async"
-	"pace-node/internal/display"
 	"pace-node/internal/fleet"
 	"pace-node/internal/formation"
 	"pace-node/internal/identity"
@@ -28,6 +26,8 @@ import (
 	"pace-node/internal/membership/succession"
 	"pace-node/internal/signed"
 	"pace-node/internal/transport"
+	"pace-node/internal/util/async"
+	"pace-node/internal/util/display"
 	"pace-node/internal/wire"
 )
 

@@ -9,14 +9,14 @@ import (
 
 	"pace-node/internal/api"
 	"pace-node/internal/api/server"
-	"pace-node/internal/display"
 	"pace-node/internal/fleet"
 	"pace-node/internal/formation"
-	"pace-node/internal/limit"
 	"pace-node/internal/membership"
 	"pace-node/internal/provision/agent"
 	"pace-node/internal/transport"
-	"pace-node/internal/version"
+	"pace-node/internal/util/display"
+	"pace-node/internal/util/limit"
+	"pace-node/internal/util/version"
 	"pace-node/internal/wire"
 )
 

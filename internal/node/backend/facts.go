@@ -9,10 +9,10 @@ import (
 
 	"pace-node/internal/api"
 	"pace-node/internal/durable"
-	"pace-node/internal/limit"
 	"pace-node/internal/membership"
 	"pace-node/internal/provision/agent"
 	"pace-node/internal/transport"
+	"pace-node/internal/util/limit"
 	"pace-node/internal/wire"
 )
 

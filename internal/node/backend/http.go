@@ -12,7 +12,7 @@ import (
 	"pace-node/internal/api/server"
 	"pace-node/internal/fleet"
 	"pace-node/internal/node/web"
-	"pace-node/internal/suggest"
+	"pace-node/internal/util/suggest"
 )
 
 // StartHTTP serves the web page, metrics and health endpoints on --admin-listen. It returns how to stop that.

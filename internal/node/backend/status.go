@@ -12,7 +12,7 @@ import (
 	"pace-node/internal/fleet"
 	"pace-node/internal/formation"
 	"pace-node/internal/membership"
-	"pace-node/internal/version"
+	"pace-node/internal/util/version"
 	"pace-node/internal/wire"
 )
 

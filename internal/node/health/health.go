@@ -17,14 +17,14 @@ import (
 
 	"pace-node/internal/api/conditions"
 	"pace-node/internal/api/server"
-	"pace-node/internal/async"
-	"pace-node/internal/display"
 	"pace-node/internal/fleet"
 	"pace-node/internal/formation"
 	"pace-node/internal/join"
 	"pace-node/internal/membership"
-	"pace-node/internal/suggest"
 	"pace-node/internal/terms"
+	"pace-node/internal/util/async"
+	"pace-node/internal/util/display"
+	"pace-node/internal/util/suggest"
 )
 
 const (

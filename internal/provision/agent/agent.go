@@ -24,7 +24,7 @@ import (
 	"pace-node/internal/api"
 	"pace-node/internal/api/metrics"
 	"pace-node/internal/fleet"
-	"pace-node/internal/limit"
+	"pace-node/internal/util/limit"
 	"pace-node/internal/wire"
 )
 

@@ -11,7 +11,7 @@ import (
 	"strconv"
 	"time"
 
-	"pace-node/internal/version"
+	"pace-node/internal/util/version"
 	"pace-node/internal/wire"
 )
 

@@ -8,7 +8,7 @@ import (
 	"sync"
 	"time"
 
-	"pace-node/internal/async"
+	"pace-node/internal/util/async"
 )
 
 // This file is how a voter keeps its pieces in line with the fleet's state. It deletes those of pushes that are no

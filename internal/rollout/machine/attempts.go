@@ -8,11 +8,11 @@ import (
 	"time"
 
 	"pace-node/internal/api"
-	"pace-node/internal/async"
 	"pace-node/internal/executor"
 	"pace-node/internal/fleet"
-	"pace-node/internal/limit"
 	"pace-node/internal/rollout/bundles"
+	"pace-node/internal/util/async"
+	"pace-node/internal/util/limit"
 )
 
 // This file runs the attempts that the leader orders. The runner is the part of pace-node that runs scripts as root,

@@ -9,8 +9,8 @@ import (
 	"time"
 
 	"pace-node/internal/api"
-	"pace-node/internal/display"
 	"pace-node/internal/durable"
+	"pace-node/internal/util/display"
 
 	"pace-node/internal/fleet"
 )

@@ -16,10 +16,10 @@ import (
 	"pace-node/internal/executor"
 	"pace-node/internal/executor/runner"
 	"pace-node/internal/fleet"
-	"pace-node/internal/limit"
 	"pace-node/internal/rollout/bundles"
 	"pace-node/internal/signers"
 	"pace-node/internal/store"
+	"pace-node/internal/util/limit"
 	"pace-node/internal/wire"
 
 	"pace-node/internal/api"

@@ -7,10 +7,10 @@ import (
 	"time"
 
 	"pace-node/internal/api"
-	"pace-node/internal/async"
 	"pace-node/internal/executor"
 	"pace-node/internal/fleet"
 	"pace-node/internal/store"
+	"pace-node/internal/util/async"
 )
 
 // A new firewall rule usually spares open connections, so its harm would show only at the next restart. A machine

@@ -10,7 +10,7 @@ import (
 	"slices"
 	"strings"
 
-	"pace-node/internal/lazy"
+	"pace-node/internal/util/lazy"
 )
 
 // This file keeps private keys and the passwords of Ansible vaults out of a bundle, because every machine can read it.

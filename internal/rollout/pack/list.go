@@ -15,9 +15,9 @@ import (
 
 	"pace-node/internal/config"
 	"pace-node/internal/files/list"
-	"pace-node/internal/lazy"
 	"pace-node/internal/selector"
 	"pace-node/internal/signed"
+	"pace-node/internal/util/lazy"
 )
 
 // OptionsFile is the optional file in a bundle's folder that holds the list of files, and flags of push.

@@ -16,12 +16,12 @@ import (
 	"time"
 
 	"pace-node/internal/api"
-	"pace-node/internal/async"
-	"pace-node/internal/display"
 	"pace-node/internal/fleet"
 	"pace-node/internal/rollout/bundles"
 	"pace-node/internal/signed"
 	"pace-node/internal/store"
+	"pace-node/internal/util/async"
+	"pace-node/internal/util/display"
 	"pace-node/internal/wire"
 )
 

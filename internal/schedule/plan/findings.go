@@ -7,10 +7,10 @@ import (
 	"strings"
 	"time"
 
-	"pace-node/internal/display"
 	"pace-node/internal/fleet"
 	"pace-node/internal/schedule/queue"
 	"pace-node/internal/schedule/tracker"
+	"pace-node/internal/util/display"
 )
 
 // This file finds what has become of a change on one machine, and explains why the machine still lacks it.

@@ -6,7 +6,7 @@ import (
 	"time"
 
 	"pace-node/internal/fleet"
-	"pace-node/internal/limit"
+	"pace-node/internal/util/limit"
 )
 
 // This file records how a run has ended, and plans the next one. A run is one attempt to deliver the answer of the

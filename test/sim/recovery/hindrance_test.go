@@ -11,10 +11,10 @@ import (
 	"testing"
 	"time"
 
-	"pace-node/internal/async"
 	"pace-node/internal/identity"
 	"pace-node/internal/signed"
 	"pace-node/internal/transport"
+	"pace-node/internal/util/async"
 	"pace-node/internal/wire"
 	"pace-node/test/bundletest"
 	"pace-node/test/netsim"

@@ -15,11 +15,11 @@ import (
 	"sync/atomic"
 	"time"
 
-	"pace-node/internal/async"
 	"pace-node/internal/executor"
 	"pace-node/internal/node"
 	"pace-node/internal/process"
 	"pace-node/internal/statedir"
+	"pace-node/internal/util/async"
 	"pace-node/test/sim"
 )
 

@@ -13,12 +13,12 @@ import (
 	"time"
 
 	"pace-node/internal/api"
-	"pace-node/internal/async"
 	"pace-node/internal/fleet"
 	"pace-node/internal/schedule/plan"
 	"pace-node/internal/signed"
 	"pace-node/internal/statedir"
 	"pace-node/internal/store"
+	"pace-node/internal/util/async"
 	"pace-node/internal/wire"
 	"pace-node/test/bundletest"
 	"pace-node/test/netsim"

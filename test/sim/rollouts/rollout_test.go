@@ -9,7 +9,7 @@ import (
 	"pace-node/internal/api/conditions"
 	"pace-node/internal/schedule/plan"
 	"pace-node/internal/store"
-	"pace-node/internal/version"
+	"pace-node/internal/util/version"
 	"pace-node/test/sim"
 )
 

@@ -12,12 +12,12 @@ import (
 	"time"
 
 	"pace-node/internal/api"
-	"pace-node/internal/async"
 	"pace-node/internal/config"
 	"pace-node/internal/executor"
 	"pace-node/internal/fleet"
 	"pace-node/internal/schedule/plan"
 	"pace-node/internal/statedir"
+	"pace-node/internal/util/async"
 	"pace-node/test/netsim"
 	"pace-node/test/sim"
 )

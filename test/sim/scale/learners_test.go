@@ -14,7 +14,7 @@ import (
 	"pace-node/internal/fleet"
 	"pace-node/internal/identity"
 	"pace-node/internal/transport"
-	"pace-node/internal/version"
+	"pace-node/internal/util/version"
 	"pace-node/internal/wire"
 )
 

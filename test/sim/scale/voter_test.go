@@ -20,7 +20,7 @@ import (
 	"pace-node/internal/fleet"
 	"pace-node/internal/node"
 	"pace-node/internal/transport"
-	"pace-node/internal/version"
+	"pace-node/internal/util/version"
 	"pace-node/internal/wire"
 	"pace-node/test/sim"
 )

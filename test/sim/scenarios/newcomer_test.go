@@ -8,8 +8,8 @@ import (
 	"testing"
 	"time"
 
-	"pace-node/internal/display"
 	"pace-node/internal/formation"
+	"pace-node/internal/util/display"
 	"pace-node/internal/wire"
 	"pace-node/test/netsim"
 	"pace-node/test/sim"

@@ -3,7 +3,7 @@ package version
 
 import "runtime"
 
-// Version is the release, set at link time from git (-X pace-node/internal/version.Version=…).
+// Version is the release, set at link time from git (-X pace-node/internal/util/version.Version=…).
 var Version = "0.0.0-dev"
 
 // Platform is this build's GOOS/GOARCH.

@@ -7,7 +7,7 @@ import (
 	"runtime"
 	"strings"
 
-	"pace-node/internal/display"
+	"pace-node/internal/util/display"
 )
 
 // Templates for Command, as typed on Linux.

@@ -6,7 +6,7 @@ import (
 	"strconv"
 	"time"
 
-	"pace-node/internal/lazy"
+	"pace-node/internal/util/lazy"
 )
 
 var (

@@ -6,7 +6,7 @@ import (
 	"sync"
 	"time"
 
-	"pace-node/internal/limit"
+	"pace-node/internal/util/limit"
 )
 
 var majorityBackoff = limit.Backoff{First: 250 * time.Millisecond, Max: 30 * time.Second}
