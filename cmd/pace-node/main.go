@@ -21,7 +21,7 @@ import (
 	"pace-node/internal/executor"
 	"pace-node/internal/host"
 	"pace-node/internal/node"
-	"pace-node/internal/process"
+	"pace-node/internal/system/process"
 )
 
 func main() {

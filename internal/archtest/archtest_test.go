@@ -17,7 +17,7 @@ import (
 var layers = []string{
 	"util/version", "util/lazy", "util/durations", "util/limit", "util/async",
 	"util/display", "util/suggest", "util/slicesx",
-	"durable", "process", "power",
+	"system/durable", "system/process", "system/power",
 	"terms", "wire", "identity", "selector", "signed",
 	"files/list", "files/ledger", "files/disk", "files", "executor", "executor/runner", // root's code
 	"formation", "formation/discovery", "formation/enroll",

@@ -10,7 +10,7 @@ import (
 // usedByRoot lists every package of ours that executor may import, directly or not. An audit of root covers them.
 // So never add the fleet's state, the rules of joining, or executor/runner, which is the node's side.
 var usedByRoot = []string{
-	"signed", "power", "process", "durable", "files", "files/disk",
+	"signed", "system/power", "system/process", "system/durable", "files", "files/disk",
 	"util/async", "util/durations", "util/lazy", "util/limit",
 	"selector", "terms", "files/list", "files/ledger", // pure types and rules
 }

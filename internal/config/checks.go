@@ -13,7 +13,7 @@ import (
 
 	"pace-node/internal/formation"
 	"pace-node/internal/identity"
-	"pace-node/internal/process"
+	"pace-node/internal/system/process"
 	"pace-node/internal/util/durations"
 	"pace-node/internal/wire"
 )

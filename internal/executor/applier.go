@@ -15,10 +15,10 @@ import (
 	"sync/atomic"
 	"time"
 
-	"pace-node/internal/durable"
 	"pace-node/internal/files"
-	"pace-node/internal/process"
 	"pace-node/internal/signed"
+	"pace-node/internal/system/durable"
+	"pace-node/internal/system/process"
 )
 
 // This file verifies a bundle, starts its attempt, and keeps the attempt's state on disk. phases.go runs the scripts.

@@ -6,9 +6,9 @@ import (
 	"log/slog"
 	"time"
 
-	"pace-node/internal/durable"
-	"pace-node/internal/power"
-	"pace-node/internal/process"
+	"pace-node/internal/system/durable"
+	"pace-node/internal/system/power"
+	"pace-node/internal/system/process"
 	"pace-node/internal/terms"
 )
 

@@ -9,8 +9,8 @@ import (
 	"syscall"
 	"time"
 
-	"pace-node/internal/durable"
 	"pace-node/internal/signed"
+	"pace-node/internal/system/durable"
 	"pace-node/internal/util/async"
 )
 

@@ -10,8 +10,8 @@ import (
 	"runtime"
 
 	"pace-node/internal/files"
-	"pace-node/internal/process"
 	"pace-node/internal/signed"
+	"pace-node/internal/system/process"
 )
 
 // Diff is what a push would change on one machine. It is the output of the command, in JSON.

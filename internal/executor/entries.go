@@ -8,8 +8,8 @@ import (
 	"strings"
 	"time"
 
-	"pace-node/internal/process"
 	"pace-node/internal/signed"
+	"pace-node/internal/system/process"
 	"pace-node/internal/terms"
 )
 

@@ -12,8 +12,8 @@ import (
 	"strings"
 	"syscall"
 
-	"pace-node/internal/process"
 	"pace-node/internal/signed"
+	"pace-node/internal/system/process"
 )
 
 // slotDir, in Home.Dir, holds the files of the script that is running. See process.Slot.

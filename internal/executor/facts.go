@@ -6,8 +6,8 @@ import (
 	"path/filepath"
 	"time"
 
-	"pace-node/internal/durable"
 	"pace-node/internal/signed"
+	"pace-node/internal/system/durable"
 )
 
 const (

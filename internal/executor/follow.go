@@ -6,8 +6,8 @@ import (
 	"path/filepath"
 	"slices"
 
-	"pace-node/internal/durable"
 	"pace-node/internal/signed"
+	"pace-node/internal/system/durable"
 	"pace-node/internal/terms"
 )
 

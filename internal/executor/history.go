@@ -10,8 +10,8 @@ import (
 	"slices"
 	"strings"
 
-	"pace-node/internal/durable"
 	"pace-node/internal/signed"
+	"pace-node/internal/system/durable"
 	"pace-node/internal/terms"
 )
 

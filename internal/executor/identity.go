@@ -6,7 +6,7 @@ import (
 	"io/fs"
 	"path/filepath"
 
-	"pace-node/internal/durable"
+	"pace-node/internal/system/durable"
 )
 
 // Under systemd, the node is a service without privileges. A second service, the root unit, runs scripts for it.

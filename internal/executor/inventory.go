@@ -10,7 +10,7 @@ import (
 	"strconv"
 	"sync"
 
-	"pace-node/internal/durable"
+	"pace-node/internal/system/durable"
 )
 
 // An attempt gets each large file as a hard link, to a staged file or to the same file of an earlier attempt.

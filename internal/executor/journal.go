@@ -9,8 +9,8 @@ import (
 	"slices"
 	"strconv"
 
-	"pace-node/internal/durable"
 	"pace-node/internal/signed"
+	"pace-node/internal/system/durable"
 )
 
 // The journal is this machine's history of attempts and runs. A run is one command from "pacectl run".

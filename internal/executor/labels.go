@@ -7,8 +7,8 @@ import (
 	"maps"
 	"path/filepath"
 
-	"pace-node/internal/durable"
 	"pace-node/internal/signed"
+	"pace-node/internal/system/durable"
 )
 
 // Scripts choose what to do by this machine's labels. This package runs the scripts, so the comments call it "root".

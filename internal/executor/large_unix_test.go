@@ -23,11 +23,11 @@ import (
 	"testing"
 	"time"
 
-	"pace-node/internal/durable"
 	"pace-node/internal/executor"
 	"pace-node/internal/executor/runner"
 	"pace-node/internal/rollout/upload"
 	"pace-node/internal/signed"
+	"pace-node/internal/system/durable"
 	"pace-node/test/bundletest"
 )
 

@@ -14,9 +14,9 @@ import (
 	"sync"
 	"time"
 
-	"pace-node/internal/durable"
-	"pace-node/internal/process"
 	"pace-node/internal/signed"
+	"pace-node/internal/system/durable"
+	"pace-node/internal/system/process"
 	"pace-node/internal/util/async"
 	"pace-node/internal/util/lazy"
 )

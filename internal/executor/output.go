@@ -11,8 +11,8 @@ import (
 	"slices"
 	"unicode/utf8"
 
-	"pace-node/internal/process"
 	"pace-node/internal/signed"
+	"pace-node/internal/system/process"
 )
 
 // This file records what scripts and commands print, and reads it back for "pacectl output".

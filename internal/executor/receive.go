@@ -10,8 +10,8 @@ import (
 	"runtime"
 	"strconv"
 
-	"pace-node/internal/durable"
 	"pace-node/internal/signed"
+	"pace-node/internal/system/durable"
 )
 
 // receive fills the folder of an attempt, and returns the bundle's large files.

@@ -13,8 +13,8 @@ import (
 	"strings"
 	"time"
 
-	"pace-node/internal/process"
 	"pace-node/internal/signed"
+	"pace-node/internal/system/process"
 )
 
 // The most bytes that are kept of a script's output, and of an error's text.

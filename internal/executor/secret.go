@@ -12,10 +12,10 @@ import (
 	"strings"
 	"time"
 
-	"pace-node/internal/durable"
 	"pace-node/internal/files"
 	"pace-node/internal/selector"
 	"pace-node/internal/signed"
+	"pace-node/internal/system/durable"
 )
 
 // This file verifies signed secrets, and writes their values to disk. Each attempt, and each command of "pacectl run",

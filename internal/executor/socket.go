@@ -15,10 +15,10 @@ import (
 	"syscall"
 	"time"
 
-	"pace-node/internal/durable"
-	"pace-node/internal/power"
-	"pace-node/internal/process"
 	"pace-node/internal/signed"
+	"pace-node/internal/system/durable"
+	"pace-node/internal/system/power"
+	"pace-node/internal/system/process"
 	"pace-node/internal/util/durations"
 )
 

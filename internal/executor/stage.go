@@ -14,8 +14,8 @@ import (
 	"slices"
 	"time"
 
-	"pace-node/internal/durable"
 	"pace-node/internal/signed"
+	"pace-node/internal/system/durable"
 )
 
 // A bundle's archive has only a signed list of pieces for each large file. To stage such a file is to write a copy

@@ -7,7 +7,7 @@ import (
 	"strings"
 	"time"
 
-	"pace-node/internal/process"
+	"pace-node/internal/system/process"
 )
 
 // This file serves "pacectl run birch -- cat FILE >copy", which needs a command's standard output byte for byte.

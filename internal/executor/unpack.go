@@ -11,8 +11,8 @@ import (
 	"path/filepath"
 	"runtime"
 
-	"pace-node/internal/durable"
 	"pace-node/internal/signed"
+	"pace-node/internal/system/durable"
 )
 
 // Values for unpack's parameter allowLarge.

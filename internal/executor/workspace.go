@@ -9,8 +9,8 @@ import (
 	"path/filepath"
 	"syscall"
 
-	"pace-node/internal/durable"
 	"pace-node/internal/signed"
+	"pace-node/internal/system/durable"
 )
 
 // This file gives a signed command what a bundle's apply gets: the same variables, provisioned files and secrets.

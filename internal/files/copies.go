@@ -12,9 +12,9 @@ import (
 	"slices"
 	"strings"
 
-	"pace-node/internal/durable"
 	"pace-node/internal/files/disk"
 	"pace-node/internal/files/ledger"
+	"pace-node/internal/system/durable"
 )
 
 const (

@@ -20,9 +20,9 @@ import (
 	"syscall"
 	"time"
 
-	"pace-node/internal/durable"
 	"pace-node/internal/files/disk"
 	"pace-node/internal/files/ledger"
+	"pace-node/internal/system/durable"
 )
 
 // ledgerFile is in Machine.Dir.

@@ -10,10 +10,10 @@ import (
 	"path"
 	"path/filepath"
 
-	"pace-node/internal/durable"
 	"pace-node/internal/files/ledger"
 	"pace-node/internal/files/list"
 	"pace-node/internal/signed"
+	"pace-node/internal/system/durable"
 )
 
 // These are in the folder of an attempt. They let a revert place that attempt's files again, exactly as they were.

@@ -12,7 +12,7 @@ import (
 	"strings"
 	"time"
 
-	"pace-node/internal/durable"
+	"pace-node/internal/system/durable"
 )
 
 // Runner is a function like Run. Code that takes a Runner can be tested without the system's tools.

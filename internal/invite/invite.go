@@ -27,11 +27,11 @@ import (
 
 	"golang.org/x/crypto/cryptobyte"
 
-	"pace-node/internal/durable"
 	"pace-node/internal/fleet"
 	"pace-node/internal/formation"
 	"pace-node/internal/identity"
 	"pace-node/internal/statedir"
+	"pace-node/internal/system/durable"
 	"pace-node/internal/wire"
 )
 

@@ -7,10 +7,10 @@ import (
 	"io/fs"
 	"os"
 
-	"pace-node/internal/durable"
 	"pace-node/internal/fleet/consensus"
 	"pace-node/internal/fleet/follow"
 	"pace-node/internal/statedir"
+	"pace-node/internal/system/durable"
 )
 
 // A store is a folder with this machine's copy of the fleet's state. A voter has raft's store (ConsensusDir), and a

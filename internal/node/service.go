@@ -16,8 +16,8 @@ import (
 	"pace-node/internal/formation"
 	"pace-node/internal/host"
 	"pace-node/internal/membership"
-	"pace-node/internal/power"
 	"pace-node/internal/statedir"
+	"pace-node/internal/system/power"
 	"pace-node/internal/transport"
 )
 

@@ -13,7 +13,7 @@ import (
 	"time"
 
 	"pace-node/internal/config"
-	"pace-node/internal/process"
+	"pace-node/internal/system/process"
 )
 
 const (

@@ -14,12 +14,12 @@ import (
 
 	"pace-node/internal/api"
 	"pace-node/internal/api/conditions"
-	"pace-node/internal/durable"
 	"pace-node/internal/fleet"
 	"pace-node/internal/rollout/bundles"
 	"pace-node/internal/rollout/upload"
 	"pace-node/internal/signed"
 	"pace-node/internal/store"
+	"pace-node/internal/system/durable"
 	"pace-node/internal/terms"
 	"pace-node/internal/util/async"
 	"pace-node/internal/util/suggest"

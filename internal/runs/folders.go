@@ -13,10 +13,10 @@ import (
 	"golang.org/x/sync/semaphore"
 
 	"pace-node/internal/api"
-	"pace-node/internal/durable"
 	"pace-node/internal/fleet"
 	"pace-node/internal/signed"
 	"pace-node/internal/store"
+	"pace-node/internal/system/durable"
 	"pace-node/internal/util/async"
 )
 

@@ -12,8 +12,8 @@ import (
 
 	"golang.org/x/crypto/ssh"
 
-	"pace-node/internal/durable"
 	"pace-node/internal/selector"
+	"pace-node/internal/system/durable"
 	"pace-node/internal/terms"
 )
 

@@ -7,7 +7,7 @@ import (
 	"io"
 	"time"
 
-	"pace-node/internal/durable"
+	"pace-node/internal/system/durable"
 	"pace-node/internal/terms"
 	"pace-node/internal/util/lazy"
 )

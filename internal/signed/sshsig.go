@@ -11,7 +11,7 @@ import (
 
 	"golang.org/x/crypto/ssh"
 
-	"pace-node/internal/durable"
+	"pace-node/internal/system/durable"
 )
 
 // Namespace says what a signature is for. It is part of the signed bytes. So a signature that the same key made for a

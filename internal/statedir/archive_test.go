@@ -6,7 +6,7 @@ import (
 	"strings"
 	"testing"
 
-	"pace-node/internal/durable"
+	"pace-node/internal/system/durable"
 )
 
 func buildStore(dir string) error { return write(filepath.Join(dir, "log"), "store") }

@@ -15,10 +15,10 @@ import (
 
 	"filippo.io/age"
 
-	"pace-node/internal/durable"
 	"pace-node/internal/host"
 	"pace-node/internal/identity"
 	"pace-node/internal/signed"
+	"pace-node/internal/system/durable"
 	"pace-node/internal/wire"
 )
 

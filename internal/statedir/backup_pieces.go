@@ -10,8 +10,8 @@ import (
 	"maps"
 	"path/filepath"
 
-	"pace-node/internal/durable"
 	"pace-node/internal/signed"
+	"pace-node/internal/system/durable"
 )
 
 // This file puts the pieces of large files into a backup, and takes them out again.

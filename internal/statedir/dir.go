@@ -16,10 +16,10 @@ import (
 	"sync"
 	"time"
 
-	"pace-node/internal/durable"
 	"pace-node/internal/formation"
 	"pace-node/internal/host"
 	"pace-node/internal/identity"
+	"pace-node/internal/system/durable"
 	"pace-node/internal/terms"
 )
 

@@ -17,7 +17,7 @@ import (
 
 	"github.com/google/go-cmp/cmp"
 
-	"pace-node/internal/durable"
+	"pace-node/internal/system/durable"
 	"pace-node/internal/wire"
 
 	"pace-node/internal/formation"

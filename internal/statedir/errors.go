@@ -4,8 +4,8 @@ import (
 	"errors"
 	"fmt"
 
-	"pace-node/internal/durable"
 	"pace-node/internal/host"
+	"pace-node/internal/system/durable"
 )
 
 // Errors to test for with errors.Is. The returned errors also name the path and the fix.

@@ -10,7 +10,7 @@ import (
 	"os"
 	"path/filepath"
 
-	"pace-node/internal/durable"
+	"pace-node/internal/system/durable"
 )
 
 // makeParents is a durable os.MkdirAll that ignores the umask.

@@ -5,7 +5,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"pace-node/internal/durable"
+	"pace-node/internal/system/durable"
 	"pace-node/test/baddisk"
 )
 

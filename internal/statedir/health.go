@@ -6,7 +6,7 @@ import (
 	"io/fs"
 	"os"
 
-	"pace-node/internal/durable"
+	"pace-node/internal/system/durable"
 )
 
 // DiskSpace returns the disk space of the directory's file system.

@@ -11,7 +11,7 @@ import (
 	"syscall"
 	"testing"
 
-	"pace-node/internal/durable"
+	"pace-node/internal/system/durable"
 )
 
 func TestModesIgnoreTheUmask(t *testing.T) {

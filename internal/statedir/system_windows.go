@@ -9,7 +9,7 @@ import (
 
 	"golang.org/x/sys/windows"
 
-	"pace-node/internal/durable"
+	"pace-node/internal/system/durable"
 )
 
 // sidInstaller is the id (SID) of the account TrustedInstaller, which owns the system's folders.

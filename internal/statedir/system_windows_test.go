@@ -7,7 +7,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"pace-node/internal/durable"
+	"pace-node/internal/system/durable"
 )
 
 func TestWriteWaitsForAVirusScanner(t *testing.T) {

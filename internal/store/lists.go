@@ -14,8 +14,8 @@ import (
 	"slices"
 	"time"
 
-	"pace-node/internal/durable"
 	"pace-node/internal/signed"
+	"pace-node/internal/system/durable"
 	"pace-node/internal/terms"
 )
 

@@ -13,8 +13,8 @@ import (
 	"sync"
 
 	"pace-node/internal/api"
-	"pace-node/internal/durable"
 	"pace-node/internal/signed"
+	"pace-node/internal/system/durable"
 	"pace-node/internal/terms"
 	"pace-node/internal/util/async"
 )

@@ -17,8 +17,8 @@ import (
 	"time"
 
 	"pace-node/internal/api"
-	"pace-node/internal/durable"
 	"pace-node/internal/signed"
+	"pace-node/internal/system/durable"
 	"pace-node/internal/util/async"
 	"pace-node/internal/wire"
 )

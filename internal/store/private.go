@@ -8,7 +8,7 @@ import (
 	"os"
 	"time"
 
-	"pace-node/internal/durable"
+	"pace-node/internal/system/durable"
 )
 
 // Private is a store of small files that only voters may read, such as secrets.

@@ -6,8 +6,8 @@ import (
 	"slices"
 
 	"pace-node/internal/api"
-	"pace-node/internal/durable"
 	"pace-node/internal/signed"
+	"pace-node/internal/system/durable"
 )
 
 // This file decides whether a bundle's pieces fit on the disk, and which other pieces are deleted to make room.

@@ -10,7 +10,7 @@ import (
 	"time"
 
 	"pace-node/internal/api"
-	"pace-node/internal/durable"
+	"pace-node/internal/system/durable"
 )
 
 // A transfer builds a file from chunks: pieces that are identified by their hashes. It first copies the chunks that

@@ -17,8 +17,8 @@ import (
 	"pace-node/internal/config"
 	"pace-node/internal/fleet"
 	"pace-node/internal/host"
-	"pace-node/internal/process"
 	"pace-node/internal/statedir"
+	"pace-node/internal/system/process"
 	"pace-node/internal/util/version"
 )
 

@@ -11,10 +11,10 @@ import (
 	"strings"
 
 	"pace-node/internal/config"
-	"pace-node/internal/durable"
 	"pace-node/internal/host"
 	"pace-node/internal/proxy"
 	"pace-node/internal/statedir"
+	"pace-node/internal/system/durable"
 )
 
 const (

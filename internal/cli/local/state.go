@@ -10,12 +10,12 @@ import (
 	"os"
 	"path/filepath"
 
-	"pace-node/internal/durable"
 	"pace-node/internal/executor"
 	"pace-node/internal/host"
 	"pace-node/internal/identity"
 	"pace-node/internal/signed"
 	"pace-node/internal/statedir"
+	"pace-node/internal/system/durable"
 )
 
 // checkStateDir requires a state directory. If the service is installed, it refuses an ordinary user who gave no

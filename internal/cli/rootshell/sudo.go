@@ -10,7 +10,7 @@ import (
 	"pace-node/internal/cli/ui"
 	"pace-node/internal/config"
 	"pace-node/internal/host"
-	"pace-node/internal/process"
+	"pace-node/internal/system/process"
 	"pace-node/internal/util/async"
 	"pace-node/internal/util/display"
 )

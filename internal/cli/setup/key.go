@@ -21,9 +21,9 @@ import (
 	"pace-node/internal/cli/sshkey"
 	"pace-node/internal/cli/ui"
 	"pace-node/internal/cli/workstation"
-	"pace-node/internal/durable"
 	"pace-node/internal/host"
-	"pace-node/internal/process"
+	"pace-node/internal/system/durable"
+	"pace-node/internal/system/process"
 )
 
 // loadNamedKey loads the public key of --key. For add, that flag defaults to the key of "pacectl use".

@@ -17,8 +17,8 @@ import (
 	"golang.org/x/crypto/ssh"
 	"golang.org/x/crypto/ssh/agent"
 
-	"pace-node/internal/process"
 	"pace-node/internal/signed"
+	"pace-node/internal/system/process"
 )
 
 // LoadKey returns the public key of a public or private key file. It never asks for a passphrase.

@@ -5,7 +5,7 @@ import (
 	"strings"
 
 	"pace-node/internal/cli/local"
-	"pace-node/internal/process"
+	"pace-node/internal/system/process"
 	"pace-node/internal/util/display"
 	"pace-node/internal/util/slicesx"
 )

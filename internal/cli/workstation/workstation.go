@@ -13,7 +13,7 @@ import (
 	"slices"
 	"strings"
 
-	"pace-node/internal/durable"
+	"pace-node/internal/system/durable"
 )
 
 // State is the content of the file pace-node/workstation.json in the account's configuration folder.

@@ -15,7 +15,7 @@ import (
 	raftboltdb "github.com/hashicorp/raft-boltdb/v2"
 	"go.etcd.io/bbolt"
 
-	"pace-node/internal/durable"
+	"pace-node/internal/system/durable"
 )
 
 // The store is the folder in which a voter keeps raft's data. These are its files. Raft adds the folder "snapshots".

@@ -7,8 +7,8 @@ import (
 	"path/filepath"
 	"time"
 
-	"pace-node/internal/durable"
 	"pace-node/internal/fleet"
+	"pace-node/internal/system/durable"
 	"pace-node/internal/util/limit"
 )
 

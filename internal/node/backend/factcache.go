@@ -13,11 +13,11 @@ import (
 
 	"pace-node/internal/api"
 	"pace-node/internal/api/client"
-	"pace-node/internal/durable"
 	"pace-node/internal/fleet"
 	"pace-node/internal/identity"
 	"pace-node/internal/membership"
 	"pace-node/internal/statedir"
+	"pace-node/internal/system/durable"
 	"pace-node/internal/transport"
 	"pace-node/internal/wire"
 )

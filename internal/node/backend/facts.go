@@ -8,9 +8,9 @@ import (
 	"time"
 
 	"pace-node/internal/api"
-	"pace-node/internal/durable"
 	"pace-node/internal/membership"
 	"pace-node/internal/provision/agent"
+	"pace-node/internal/system/durable"
 	"pace-node/internal/transport"
 	"pace-node/internal/util/limit"
 	"pace-node/internal/wire"

@@ -3,7 +3,7 @@ package backend
 import (
 	"testing"
 
-	"pace-node/internal/durable"
+	"pace-node/internal/system/durable"
 )
 
 func TestDiskFreeFact(t *testing.T) {

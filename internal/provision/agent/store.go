@@ -12,7 +12,7 @@ import (
 	"path/filepath"
 	"runtime"
 
-	"pace-node/internal/durable"
+	"pace-node/internal/system/durable"
 )
 
 // Names in the agent's folder. A configuration is the files that the leader's helper program has returned for this

@@ -13,7 +13,7 @@ import (
 	"os"
 	"strings"
 
-	"pace-node/internal/durable"
+	"pace-node/internal/system/durable"
 	"pace-node/internal/wire"
 )
 

@@ -13,10 +13,10 @@ import (
 	"time"
 
 	"pace-node/internal/api"
-	"pace-node/internal/durable"
 	"pace-node/internal/fleet"
 	"pace-node/internal/signed"
 	"pace-node/internal/store"
+	"pace-node/internal/system/durable"
 	"pace-node/internal/transport"
 	"pace-node/internal/wire"
 )

@@ -10,10 +10,10 @@ import (
 	"slices"
 
 	"pace-node/internal/api"
-	"pace-node/internal/durable"
 	"pace-node/internal/fleet"
 	"pace-node/internal/signed"
 	"pace-node/internal/store"
+	"pace-node/internal/system/durable"
 	"pace-node/internal/wire"
 )
 

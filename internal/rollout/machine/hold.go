@@ -9,7 +9,7 @@ import (
 	"time"
 
 	"pace-node/internal/api"
-	"pace-node/internal/durable"
+	"pace-node/internal/system/durable"
 	"pace-node/internal/util/display"
 
 	"pace-node/internal/fleet"

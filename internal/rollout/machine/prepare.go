@@ -7,12 +7,12 @@ import (
 	"sync/atomic"
 	"time"
 
-	"pace-node/internal/durable"
 	"pace-node/internal/executor"
 	"pace-node/internal/fleet"
 	"pace-node/internal/rollout/bundles"
 	"pace-node/internal/signed"
 	"pace-node/internal/store"
+	"pace-node/internal/system/durable"
 
 	"pace-node/internal/api"
 )

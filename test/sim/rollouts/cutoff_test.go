@@ -11,8 +11,8 @@ import (
 	"pace-node/internal/api"
 	"pace-node/internal/cli"
 	"pace-node/internal/executor"
-	"pace-node/internal/process"
 	"pace-node/internal/schedule/plan"
+	"pace-node/internal/system/process"
 	"pace-node/internal/wire"
 	"pace-node/test/sim"
 )

@@ -17,8 +17,8 @@ import (
 
 	"pace-node/internal/executor"
 	"pace-node/internal/node"
-	"pace-node/internal/process"
 	"pace-node/internal/statedir"
+	"pace-node/internal/system/process"
 	"pace-node/internal/util/async"
 	"pace-node/test/sim"
 )

@@ -9,9 +9,9 @@ import (
 
 	"pace-node/internal/api"
 	"pace-node/internal/node"
-	"pace-node/internal/process"
 	"pace-node/internal/schedule/plan"
 	"pace-node/internal/schedule/tracker"
+	"pace-node/internal/system/process"
 	"pace-node/test/bundletest"
 	"pace-node/test/netsim"
 	"pace-node/test/sim"
