@@ -12,10 +12,10 @@ import (
 	"github.com/rogpeppe/go-internal/testscript"
 
 	"pace-node/internal/api"
-	"pace-node/internal/identity"
+	"pace-node/internal/format/identity"
+	"pace-node/internal/format/wire"
 	"pace-node/internal/statedir"
 	"pace-node/internal/transport"
-	"pace-node/internal/wire"
 	"pace-node/test/netsim"
 )
 

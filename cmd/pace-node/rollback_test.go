@@ -14,8 +14,8 @@ import (
 	"pace-node/internal/api"
 	"pace-node/internal/api/socket"
 	"pace-node/internal/cli"
+	"pace-node/internal/format/wire"
 	"pace-node/internal/statedir"
-	"pace-node/internal/wire"
 	"pace-node/test/bundletest"
 	"pace-node/test/netsim"
 )

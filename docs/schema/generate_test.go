@@ -16,10 +16,10 @@ import (
 	"github.com/google/jsonschema-go/jsonschema"
 
 	"pace-node/internal/api"
+	"pace-node/internal/format/wire"
 	"pace-node/internal/provision"
 	"pace-node/internal/schedule/plan"
 	"pace-node/internal/schedule/queue"
-	"pace-node/internal/wire"
 )
 
 // document is one file of docs/schema, its Go type, and where it is used.
@@ -174,7 +174,7 @@ func must(t *testing.T, err error) {
 // generate returns the content of this folder by file name.
 func generate(t *testing.T) map[string]string {
 	c := comments{}
-	for _, dir := range []string{"wire", "api", "provision", "schedule/plan", "../docs/schema"} {
+	for _, dir := range []string{"format/wire", "api", "provision", "schedule/plan", "../docs/schema"} {
 		paths, _ := filepath.Glob("../../internal/" + dir + "/*.go")
 		for _, path := range paths {
 			file, err := parser.ParseFile(token.NewFileSet(), path, nil, parser.ParseComments)

@@ -7,9 +7,9 @@ import (
 	"strings"
 
 	"pace-node/internal/fleet"
+	"pace-node/internal/format/wire"
 	"pace-node/internal/schedule/plan"
 	"pace-node/internal/schedule/queue"
-	"pace-node/internal/wire"
 )
 
 // This file has the documents: the JSON values that a node answers with, and that commands print with --json.

@@ -6,7 +6,7 @@ import (
 	"slices"
 
 	"pace-node/internal/fleet"
-	"pace-node/internal/wire"
+	"pace-node/internal/format/wire"
 )
 
 // FactsQuery asks another voter for the facts that have changed. Facts are not in the fleet's state, so the voters

@@ -8,7 +8,7 @@ import (
 
 	"pace-node/internal/api/socket"
 	"pace-node/internal/config"
-	"pace-node/internal/wire"
+	"pace-node/internal/format/wire"
 )
 
 // Failure says why a command failed and what to do next.

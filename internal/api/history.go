@@ -3,7 +3,7 @@ package api
 import (
 	"pace-node/internal/files/list"
 	"pace-node/internal/fleet"
-	"pace-node/internal/signed"
+	"pace-node/internal/format/signed"
 )
 
 // History is the output of "pacectl history".

@@ -10,10 +10,10 @@ import (
 	"strings"
 
 	"pace-node/internal/fleet"
+	"pace-node/internal/format/selector"
+	"pace-node/internal/format/wire"
 	"pace-node/internal/schedule/plan"
-	"pace-node/internal/selector"
 	"pace-node/internal/util/display"
-	"pace-node/internal/wire"
 )
 
 // A large fleet does not fit into one answer. So the node that is asked selects and counts, and a list comes in parts.

@@ -8,9 +8,9 @@ import (
 	"maps"
 	"slices"
 
-	"pace-node/internal/identity"
+	"pace-node/internal/format/identity"
+	"pace-node/internal/format/wire"
 	"pace-node/internal/transport"
-	"pace-node/internal/wire"
 )
 
 // An operation is a named request that a node answers, such as "approve". operations.go declares them all.

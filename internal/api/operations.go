@@ -5,7 +5,7 @@ import (
 
 	"pace-node/internal/executor"
 	"pace-node/internal/fleet"
-	"pace-node/internal/wire"
+	"pace-node/internal/format/wire"
 )
 
 // Handlers are the components that answer operations. The node does not compile if one of them lacks a method.

@@ -8,9 +8,9 @@ import (
 	"slices"
 
 	"pace-node/internal/fleet"
-	"pace-node/internal/identity"
+	"pace-node/internal/format/identity"
+	"pace-node/internal/format/wire"
 	"pace-node/internal/util/display"
-	"pace-node/internal/wire"
 )
 
 // Order is a request from the leader to one machine. It takes an In and answers with an Out.

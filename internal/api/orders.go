@@ -8,9 +8,9 @@ import (
 
 	"pace-node/internal/executor"
 	"pace-node/internal/fleet"
-	"pace-node/internal/identity"
-	"pace-node/internal/terms"
-	"pace-node/internal/wire"
+	"pace-node/internal/format/identity"
+	"pace-node/internal/format/terms"
+	"pace-node/internal/format/wire"
 )
 
 // OrderHandlers are the components that carry out orders, which are the leader's requests to one machine.

@@ -7,9 +7,9 @@ import (
 	"strings"
 	"time"
 
-	"pace-node/internal/terms"
+	"pace-node/internal/format/terms"
+	"pace-node/internal/format/wire"
 	"pace-node/internal/util/display"
-	"pace-node/internal/wire"
 )
 
 // ResetHint is the advice for a machine whose key is revoked.

@@ -2,7 +2,7 @@ package api
 
 import (
 	"pace-node/internal/fleet"
-	"pace-node/internal/identity"
+	"pace-node/internal/format/identity"
 )
 
 // None is a request or an answer without content.

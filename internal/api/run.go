@@ -5,7 +5,7 @@ import (
 
 	"pace-node/internal/executor"
 	"pace-node/internal/fleet"
-	"pace-node/internal/signed"
+	"pace-node/internal/format/signed"
 )
 
 const (

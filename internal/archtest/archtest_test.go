@@ -18,7 +18,7 @@ var layers = []string{
 	"util/version", "util/lazy", "util/durations", "util/limit", "util/async",
 	"util/display", "util/suggest", "util/slicesx",
 	"system/durable", "system/process", "system/power",
-	"terms", "wire", "identity", "selector", "signed",
+	"format/terms", "format/wire", "format/identity", "format/selector", "format/signed",
 	"files/list", "files/ledger", "files/disk", "files", "executor", "executor/runner", // root's code
 	"formation", "formation/discovery", "formation/enroll",
 	"fleet", "fleet/follow", "fleet/consensus",
@@ -40,7 +40,7 @@ var layers = []string{
 
 // pure are the packages that decide. They use no I/O, clock, randomness, log, lock or goroutine.
 var pure = []string{
-	"util/durations", "util/display", "terms", "wire", "identity", "selector", "fleet",
+	"util/durations", "util/display", "format/terms", "format/wire", "format/identity", "format/selector", "fleet",
 	"formation", "formation/discovery", "formation/enroll",
 	"schedule/queue", "schedule/tracker", "schedule/plan", "cli/hostplan", "files/list", "files/ledger",
 }
@@ -66,9 +66,9 @@ var owners = map[string][]string{
 // outOfReach names packages that another package must not import, although they come before it in layers.
 var outOfReach = map[string][]string{
 	// Printing and asking need no node.
-	"cli/ui": {"api/client", "api/socket", "transport", "cli/sshkey", "signed"},
+	"cli/ui": {"api/client", "api/socket", "transport", "cli/sshkey", "format/signed"},
 	// A session talks to a host that may be hacked. So it cannot sign, or change what the workstation remembers.
-	"cli/session": {"cli/sshkey", "cli/workstation", "signed"},
+	"cli/session": {"cli/sshkey", "cli/workstation", "format/signed"},
 }
 
 // load reads a package's files for all operating systems, without its tests.

@@ -10,9 +10,9 @@ import (
 // usedByRoot lists every package of ours that executor may import, directly or not. An audit of root covers them.
 // So never add the fleet's state, the rules of joining, or executor/runner, which is the node's side.
 var usedByRoot = []string{
-	"signed", "system/power", "system/process", "system/durable", "files", "files/disk",
+	"format/signed", "system/power", "system/process", "system/durable", "files", "files/disk",
 	"util/async", "util/durations", "util/lazy", "util/limit",
-	"selector", "terms", "files/list", "files/ledger", // pure types and rules
+	"format/selector", "format/terms", "files/list", "files/ledger", // pure types and rules
 }
 
 // forbiddenForRoot matches the libraries for HTTP, TLS, consensus and the ssh agent.

@@ -15,13 +15,13 @@ import (
 	"pace-node/internal/cli/ui"
 	"pace-node/internal/config"
 	"pace-node/internal/fleet"
-	"pace-node/internal/identity"
-	"pace-node/internal/selector"
-	"pace-node/internal/signed"
+	"pace-node/internal/format/identity"
+	"pace-node/internal/format/selector"
+	"pace-node/internal/format/signed"
+	"pace-node/internal/format/wire"
 	"pace-node/internal/util/display"
 	"pace-node/internal/util/durations"
 	"pace-node/internal/util/slicesx"
-	"pace-node/internal/wire"
 )
 
 type joinRequest = api.JoinRequest

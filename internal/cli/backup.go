@@ -17,9 +17,9 @@ import (
 	"pace-node/internal/cli/session"
 	"pace-node/internal/cli/signing"
 	"pace-node/internal/cli/ui"
+	"pace-node/internal/format/wire"
 	"pace-node/internal/host"
 	"pace-node/internal/statedir"
-	"pace-node/internal/wire"
 )
 
 const passphrasePrompt = "Passphrase of the backup: "

@@ -24,14 +24,14 @@ import (
 	"pace-node/internal/cli/workstation"
 	"pace-node/internal/config"
 	"pace-node/internal/fleet/follow"
-	"pace-node/internal/identity"
+	"pace-node/internal/format/identity"
+	"pace-node/internal/format/signed"
+	"pace-node/internal/format/wire"
 	"pace-node/internal/membership/succession"
 	"pace-node/internal/schedule/plan"
-	"pace-node/internal/signed"
 	"pace-node/internal/util/async"
 	"pace-node/internal/util/display"
 	"pace-node/internal/util/slicesx"
-	"pace-node/internal/wire"
 )
 
 const (

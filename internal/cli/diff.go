@@ -21,8 +21,8 @@ import (
 	"pace-node/internal/executor"
 	"pace-node/internal/files"
 	"pace-node/internal/files/ledger"
+	"pace-node/internal/format/selector"
 	"pace-node/internal/rollout/pack"
-	"pace-node/internal/selector"
 	"pace-node/internal/util/slicesx"
 )
 

@@ -9,8 +9,8 @@ import (
 
 	"pace-node/internal/cli/session"
 	"pace-node/internal/cli/ui"
+	"pace-node/internal/format/wire"
 	"pace-node/internal/util/slicesx"
-	"pace-node/internal/wire"
 )
 
 // factsHelp ends the help of the commands that may select by facts.

@@ -18,7 +18,7 @@ import (
 	"pace-node/internal/cli/signing"
 	"pace-node/internal/cli/ui"
 	"pace-node/internal/fleet"
-	"pace-node/internal/signed"
+	"pace-node/internal/format/signed"
 	"pace-node/internal/util/slicesx"
 )
 

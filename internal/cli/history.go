@@ -16,10 +16,10 @@ import (
 	"pace-node/internal/cli/signing"
 	"pace-node/internal/cli/ui"
 	"pace-node/internal/fleet"
-	"pace-node/internal/signed"
+	"pace-node/internal/format/signed"
+	"pace-node/internal/format/wire"
 	"pace-node/internal/util/display"
 	"pace-node/internal/util/slicesx"
-	"pace-node/internal/wire"
 )
 
 func historyCmd(s *session.Session) *cobra.Command {

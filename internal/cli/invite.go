@@ -19,10 +19,10 @@ import (
 	"pace-node/internal/cli/sshkey"
 	"pace-node/internal/cli/ui"
 	"pace-node/internal/fleet"
+	"pace-node/internal/format/signed"
+	"pace-node/internal/format/terms"
 	"pace-node/internal/formation"
 	"pace-node/internal/invite"
-	"pace-node/internal/signed"
-	"pace-node/internal/terms"
 	"pace-node/internal/util/durations"
 	"pace-node/internal/util/slicesx"
 )

@@ -13,9 +13,9 @@ import (
 	"pace-node/internal/cli/signing"
 	"pace-node/internal/cli/ui"
 	"pace-node/internal/fleet"
+	"pace-node/internal/format/selector"
+	"pace-node/internal/format/signed"
 	"pace-node/internal/schedule/plan"
-	"pace-node/internal/selector"
-	"pace-node/internal/signed"
 	"pace-node/internal/util/slicesx"
 )
 

@@ -3,7 +3,7 @@ package cli
 import (
 	"pace-node/internal/api"
 	"pace-node/internal/cli/session"
-	"pace-node/internal/signed"
+	"pace-node/internal/format/signed"
 	"pace-node/internal/util/slicesx"
 )
 

@@ -13,9 +13,9 @@ import (
 	"pace-node/internal/cli/signing"
 	"pace-node/internal/cli/ui"
 	"pace-node/internal/fleet"
-	"pace-node/internal/selector"
+	"pace-node/internal/format/selector"
+	"pace-node/internal/format/wire"
 	"pace-node/internal/util/slicesx"
-	"pace-node/internal/wire"
 )
 
 // logSentences has a sentence for each action in the audit log. {name} stands for the entry's machines, and {detail}

@@ -16,8 +16,8 @@ import (
 	"pace-node/internal/cli/ui"
 	"pace-node/internal/files/list"
 	"pace-node/internal/fleet"
+	"pace-node/internal/format/signed"
 	"pace-node/internal/rollout/pack"
-	"pace-node/internal/signed"
 )
 
 // losses collects the machines that lose the same paths.

@@ -15,10 +15,10 @@ import (
 	"pace-node/internal/cli/session"
 	"pace-node/internal/cli/ui"
 	"pace-node/internal/config"
+	"pace-node/internal/format/wire"
 	"pace-node/internal/schedule/plan"
 	"pace-node/internal/util/display"
 	"pace-node/internal/util/slicesx"
-	"pace-node/internal/wire"
 )
 
 func machinesCmd(s *session.Session) *cobra.Command {

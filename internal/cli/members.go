@@ -15,13 +15,13 @@ import (
 	"pace-node/internal/cli/ui"
 	"pace-node/internal/config"
 	"pace-node/internal/fleet"
+	"pace-node/internal/format/selector"
+	"pace-node/internal/format/wire"
 	"pace-node/internal/formation"
-	"pace-node/internal/selector"
 	"pace-node/internal/util/async"
 	"pace-node/internal/util/display"
 	"pace-node/internal/util/durations"
 	"pace-node/internal/util/slicesx"
-	"pace-node/internal/wire"
 )
 
 func machineCommands(s *session.Session) []*cobra.Command {

@@ -11,8 +11,8 @@ import (
 	"pace-node/internal/api"
 	"pace-node/internal/cli/session"
 	"pace-node/internal/cli/ui"
+	"pace-node/internal/format/signed"
 	"pace-node/internal/rollout/pack"
-	"pace-node/internal/signed"
 	"pace-node/internal/util/slicesx"
 )
 

@@ -23,10 +23,10 @@ import (
 	"pace-node/internal/config"
 	"pace-node/internal/executor"
 	"pace-node/internal/fleet"
+	"pace-node/internal/format/selector"
+	"pace-node/internal/format/signed"
 	"pace-node/internal/rollout/pack"
 	"pace-node/internal/rollout/upload"
-	"pace-node/internal/selector"
-	"pace-node/internal/signed"
 	"pace-node/internal/util/display"
 	"pace-node/internal/util/slicesx"
 )

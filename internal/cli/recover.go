@@ -13,7 +13,7 @@ import (
 	"pace-node/internal/api"
 	"pace-node/internal/cli/session"
 	"pace-node/internal/cli/ui"
-	"pace-node/internal/wire"
+	"pace-node/internal/format/wire"
 )
 
 func emergencyCommands(s *session.Session) []*cobra.Command {

@@ -7,7 +7,7 @@ import (
 
 	"pace-node/internal/cli/remote"
 	"pace-node/internal/cli/session"
-	"pace-node/internal/wire"
+	"pace-node/internal/format/wire"
 )
 
 // relayCmd is what a workstation runs on its --via host, to send requests over ssh. The relay reads each request from

@@ -29,14 +29,14 @@ import (
 	"pace-node/internal/cli/workstation"
 	"pace-node/internal/config"
 	"pace-node/internal/fleet"
+	"pace-node/internal/format/signed"
+	"pace-node/internal/format/terms"
+	"pace-node/internal/format/wire"
 	"pace-node/internal/formation"
 	"pace-node/internal/host"
-	"pace-node/internal/signed"
 	"pace-node/internal/statedir"
-	"pace-node/internal/terms"
 	"pace-node/internal/util/async"
 	"pace-node/internal/util/display"
-	"pace-node/internal/wire"
 )
 
 const (

@@ -17,7 +17,7 @@ import (
 	"pace-node/internal/api"
 	"pace-node/internal/cli/session"
 	"pace-node/internal/cli/ui"
-	"pace-node/internal/signed"
+	"pace-node/internal/format/signed"
 	"pace-node/internal/util/display"
 	"pace-node/internal/util/slicesx"
 )

@@ -16,8 +16,8 @@ import (
 	"pace-node/internal/cli/ui"
 	"pace-node/internal/config"
 	"pace-node/internal/fleet"
+	"pace-node/internal/format/selector"
 	"pace-node/internal/schedule/plan"
-	"pace-node/internal/selector"
 	"pace-node/internal/util/display"
 	"pace-node/internal/util/slicesx"
 )

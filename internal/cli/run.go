@@ -22,9 +22,9 @@ import (
 	"pace-node/internal/cli/session"
 	"pace-node/internal/cli/signing"
 	"pace-node/internal/cli/ui"
+	"pace-node/internal/format/signed"
 	"pace-node/internal/host"
 	"pace-node/internal/rollout/pack"
-	"pace-node/internal/signed"
 	"pace-node/internal/util/display"
 	"pace-node/internal/util/slicesx"
 )

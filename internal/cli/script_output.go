@@ -12,9 +12,9 @@ import (
 	"pace-node/internal/cli/ui"
 	"pace-node/internal/config"
 	"pace-node/internal/executor"
+	"pace-node/internal/format/wire"
 	"pace-node/internal/util/async"
 	"pace-node/internal/util/display"
-	"pace-node/internal/wire"
 )
 
 // followPoll is the time between two requests of "pacectl output --follow".

@@ -10,7 +10,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"pace-node/internal/cli/ui"
-	"pace-node/internal/selector"
+	"pace-node/internal/format/selector"
 )
 
 // selectorHelp ends the help of every command that takes machines.

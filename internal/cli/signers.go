@@ -17,7 +17,7 @@ import (
 	"pace-node/internal/cli/signing"
 	"pace-node/internal/cli/ui"
 	"pace-node/internal/config"
-	"pace-node/internal/signed"
+	"pace-node/internal/format/signed"
 	"pace-node/internal/signers"
 	"pace-node/internal/util/slicesx"
 	"pace-node/internal/util/suggest"

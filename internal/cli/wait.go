@@ -15,11 +15,11 @@ import (
 	"pace-node/internal/cli/session"
 	"pace-node/internal/cli/ui"
 	"pace-node/internal/config"
+	"pace-node/internal/format/wire"
 	"pace-node/internal/schedule/plan"
 	"pace-node/internal/util/async"
 	"pace-node/internal/util/display"
 	"pace-node/internal/util/slicesx"
-	"pace-node/internal/wire"
 )
 
 const (

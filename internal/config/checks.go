@@ -11,11 +11,11 @@ import (
 	"strconv"
 	"strings"
 
+	"pace-node/internal/format/identity"
+	"pace-node/internal/format/wire"
 	"pace-node/internal/formation"
-	"pace-node/internal/identity"
 	"pace-node/internal/system/process"
 	"pace-node/internal/util/durations"
-	"pace-node/internal/wire"
 )
 
 // This file validates the values of options. A check function only validates a value, and a parse function also returns

@@ -4,9 +4,9 @@ import (
 	"runtime"
 	"time"
 
+	"pace-node/internal/format/wire"
 	"pace-node/internal/formation"
 	"pace-node/internal/proxy"
-	"pace-node/internal/wire"
 )
 
 // Config is the validated configuration of a node or a command.

@@ -8,8 +8,8 @@ import (
 	"strings"
 	"time"
 
+	"pace-node/internal/format/wire"
 	"pace-node/internal/util/durations"
-	"pace-node/internal/wire"
 )
 
 // value binds an option to a field of Config.

@@ -16,7 +16,7 @@ import (
 	"time"
 
 	"pace-node/internal/files"
-	"pace-node/internal/signed"
+	"pace-node/internal/format/signed"
 	"pace-node/internal/system/durable"
 	"pace-node/internal/system/process"
 )

@@ -6,10 +6,10 @@ import (
 	"log/slog"
 	"time"
 
+	"pace-node/internal/format/terms"
 	"pace-node/internal/system/durable"
 	"pace-node/internal/system/power"
 	"pace-node/internal/system/process"
-	"pace-node/internal/terms"
 )
 
 // Phase is how far an attempt has come on this machine. An attempt is one try of one bundle.

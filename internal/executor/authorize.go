@@ -6,7 +6,7 @@ import (
 	"fmt"
 	"strings"
 
-	"pace-node/internal/signed"
+	"pace-node/internal/format/signed"
 )
 
 // checkTrust returns all trusted keys, or an error if fingerprint is not one of them.

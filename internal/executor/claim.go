@@ -9,7 +9,7 @@ import (
 	"syscall"
 	"time"
 
-	"pace-node/internal/signed"
+	"pace-node/internal/format/signed"
 	"pace-node/internal/system/durable"
 	"pace-node/internal/util/async"
 )

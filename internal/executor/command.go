@@ -3,7 +3,7 @@ package executor
 import (
 	"time"
 
-	"pace-node/internal/signed"
+	"pace-node/internal/format/signed"
 )
 
 const (

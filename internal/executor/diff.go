@@ -10,7 +10,7 @@ import (
 	"runtime"
 
 	"pace-node/internal/files"
-	"pace-node/internal/signed"
+	"pace-node/internal/format/signed"
 	"pace-node/internal/system/process"
 )
 

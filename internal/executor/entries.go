@@ -8,9 +8,9 @@ import (
 	"strings"
 	"time"
 
-	"pace-node/internal/signed"
+	"pace-node/internal/format/signed"
+	"pace-node/internal/format/terms"
 	"pace-node/internal/system/process"
-	"pace-node/internal/terms"
 )
 
 // This file writes the texts of the journal, which is the history that "pacectl history" shows. The journal has one

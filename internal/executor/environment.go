@@ -6,7 +6,7 @@ import (
 	"path/filepath"
 	"slices"
 
-	"pace-node/internal/signed"
+	"pace-node/internal/format/signed"
 	"pace-node/internal/util/lazy"
 )
 

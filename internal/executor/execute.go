@@ -12,7 +12,7 @@ import (
 	"strings"
 	"syscall"
 
-	"pace-node/internal/signed"
+	"pace-node/internal/format/signed"
 	"pace-node/internal/system/process"
 )
 

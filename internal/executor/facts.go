@@ -6,7 +6,7 @@ import (
 	"path/filepath"
 	"time"
 
-	"pace-node/internal/signed"
+	"pace-node/internal/format/signed"
 	"pace-node/internal/system/durable"
 )
 

@@ -23,7 +23,7 @@ import (
 	"pace-node/internal/files/disk"
 	"pace-node/internal/files/ledger"
 	"pace-node/internal/files/list"
-	"pace-node/internal/signed"
+	"pace-node/internal/format/signed"
 )
 
 // thenDir, in Home.Dir, holds the running command of a list as a script.

@@ -17,7 +17,7 @@ import (
 
 	"pace-node/internal/executor"
 	"pace-node/internal/files/ledger"
-	"pace-node/internal/signed"
+	"pace-node/internal/format/signed"
 )
 
 // refuses pushes a list that must fail and be reverted, with an error that names path.

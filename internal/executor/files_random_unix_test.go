@@ -28,7 +28,7 @@ import (
 
 	"pace-node/internal/executor"
 	"pace-node/internal/files/ledger"
-	"pace-node/internal/signed"
+	"pace-node/internal/format/signed"
 )
 
 // TestRandomFileHistories plays PACE_SEQUENCES histories, from PACE_FIRST_SEQUENCE on.

@@ -6,9 +6,9 @@ import (
 	"path/filepath"
 	"slices"
 
-	"pace-node/internal/signed"
+	"pace-node/internal/format/signed"
+	"pace-node/internal/format/terms"
 	"pace-node/internal/system/durable"
-	"pace-node/internal/terms"
 )
 
 // This file is how a machine follows its fleet's signer list: a chain of signed versions that name the trusted keys.

@@ -10,9 +10,9 @@ import (
 	"slices"
 	"strings"
 
-	"pace-node/internal/signed"
+	"pace-node/internal/format/signed"
+	"pace-node/internal/format/terms"
 	"pace-node/internal/system/durable"
-	"pace-node/internal/terms"
 )
 
 // The key history is a file with fingerprints of signing keys, beside the file of trusted keys. It has nothing to do

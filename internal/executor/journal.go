@@ -9,7 +9,7 @@ import (
 	"slices"
 	"strconv"
 
-	"pace-node/internal/signed"
+	"pace-node/internal/format/signed"
 	"pace-node/internal/system/durable"
 )
 

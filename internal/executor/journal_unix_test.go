@@ -13,7 +13,7 @@ import (
 	"time"
 
 	"pace-node/internal/executor"
-	"pace-node/internal/terms"
+	"pace-node/internal/format/terms"
 	"pace-node/test/bundletest"
 )
 

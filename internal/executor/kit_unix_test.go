@@ -16,7 +16,7 @@ import (
 
 	"pace-node/internal/executor"
 	"pace-node/internal/executor/runner"
-	"pace-node/internal/signed"
+	"pace-node/internal/format/signed"
 	"pace-node/test/bundletest"
 )
 

@@ -7,7 +7,7 @@ import (
 	"maps"
 	"path/filepath"
 
-	"pace-node/internal/signed"
+	"pace-node/internal/format/signed"
 	"pace-node/internal/system/durable"
 )
 

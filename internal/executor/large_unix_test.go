@@ -25,8 +25,8 @@ import (
 
 	"pace-node/internal/executor"
 	"pace-node/internal/executor/runner"
+	"pace-node/internal/format/signed"
 	"pace-node/internal/rollout/upload"
-	"pace-node/internal/signed"
 	"pace-node/internal/system/durable"
 	"pace-node/test/bundletest"
 )

@@ -4,7 +4,7 @@ import (
 	"errors"
 	"strings"
 
-	"pace-node/internal/signed"
+	"pace-node/internal/format/signed"
 )
 
 // maxLastLine limits the last line of a script's output, in bytes.

@@ -14,7 +14,7 @@ import (
 	"sync"
 	"time"
 
-	"pace-node/internal/signed"
+	"pace-node/internal/format/signed"
 	"pace-node/internal/system/durable"
 	"pace-node/internal/system/process"
 	"pace-node/internal/util/async"

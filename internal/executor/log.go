@@ -8,7 +8,7 @@ import (
 	"path/filepath"
 	"slices"
 
-	"pace-node/internal/signed"
+	"pace-node/internal/format/signed"
 )
 
 // An attempt's log holds what its scripts have printed. It is in the attempt's folder of the journal, which is the

@@ -11,7 +11,7 @@ import (
 	"slices"
 	"unicode/utf8"
 
-	"pace-node/internal/signed"
+	"pace-node/internal/format/signed"
 	"pace-node/internal/system/process"
 )
 

@@ -8,7 +8,7 @@ import (
 	"path/filepath"
 	"time"
 
-	"pace-node/internal/signed"
+	"pace-node/internal/format/signed"
 	"pace-node/internal/util/async"
 )
 

@@ -6,7 +6,7 @@ import (
 	"path/filepath"
 	"strings"
 
-	"pace-node/internal/signed"
+	"pace-node/internal/format/signed"
 )
 
 // Quota validates and counts the provisioned files: the files that the leader's helper has returned for this machine.

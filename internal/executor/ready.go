@@ -5,7 +5,7 @@ import (
 	"errors"
 	"time"
 
-	"pace-node/internal/signed"
+	"pace-node/internal/format/signed"
 )
 
 // A bundle's optional script "ready" runs before apply, and again before a reboot that apply asks for. It may say

@@ -10,7 +10,7 @@ import (
 	"slices"
 	"time"
 
-	"pace-node/internal/signed"
+	"pace-node/internal/format/signed"
 	"pace-node/internal/util/async"
 )
 

@@ -10,7 +10,7 @@ import (
 	"runtime"
 	"strconv"
 
-	"pace-node/internal/signed"
+	"pace-node/internal/format/signed"
 	"pace-node/internal/system/durable"
 )
 

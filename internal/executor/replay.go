@@ -8,7 +8,7 @@ import (
 	"strings"
 	"time"
 
-	"pace-node/internal/signed"
+	"pace-node/internal/format/signed"
 )
 
 // This file prevents replays of old bundles. A machine refuses a bundle if it has begun to apply a newer one, and that

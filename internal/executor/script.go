@@ -13,7 +13,7 @@ import (
 	"strings"
 	"time"
 
-	"pace-node/internal/signed"
+	"pace-node/internal/format/signed"
 	"pace-node/internal/system/process"
 )
 

@@ -13,8 +13,8 @@ import (
 	"time"
 
 	"pace-node/internal/files"
-	"pace-node/internal/selector"
-	"pace-node/internal/signed"
+	"pace-node/internal/format/selector"
+	"pace-node/internal/format/signed"
 	"pace-node/internal/system/durable"
 )
 

@@ -20,7 +20,7 @@ import (
 	"golang.org/x/crypto/ssh/agent"
 
 	"pace-node/internal/cli/sshkey"
-	"pace-node/internal/signed"
+	"pace-node/internal/format/signed"
 	"pace-node/test/bundletest"
 )
 

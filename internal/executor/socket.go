@@ -15,7 +15,7 @@ import (
 	"syscall"
 	"time"
 
-	"pace-node/internal/signed"
+	"pace-node/internal/format/signed"
 	"pace-node/internal/system/durable"
 	"pace-node/internal/system/power"
 	"pace-node/internal/system/process"

@@ -14,7 +14,7 @@ import (
 	"slices"
 	"time"
 
-	"pace-node/internal/signed"
+	"pace-node/internal/format/signed"
 	"pace-node/internal/system/durable"
 )
 

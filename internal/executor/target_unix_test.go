@@ -12,7 +12,7 @@ import (
 	"testing"
 
 	"pace-node/internal/executor"
-	"pace-node/internal/signed"
+	"pace-node/internal/format/signed"
 	"pace-node/test/bundletest"
 )
 

@@ -11,9 +11,9 @@ import (
 	"slices"
 	"strings"
 
-	"pace-node/internal/signed"
+	"pace-node/internal/format/signed"
+	"pace-node/internal/format/terms"
 	"pace-node/internal/system/durable"
-	"pace-node/internal/terms"
 )
 
 // Under systemd, the node has no privileges. A second service, the root unit, verifies and runs bundles as root.

@@ -11,7 +11,7 @@ import (
 	"path/filepath"
 	"runtime"
 
-	"pace-node/internal/signed"
+	"pace-node/internal/format/signed"
 	"pace-node/internal/system/durable"
 )
 

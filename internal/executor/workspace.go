@@ -9,7 +9,7 @@ import (
 	"path/filepath"
 	"syscall"
 
-	"pace-node/internal/signed"
+	"pace-node/internal/format/signed"
 	"pace-node/internal/system/durable"
 )
 

@@ -13,7 +13,7 @@ import (
 	"time"
 
 	"pace-node/internal/executor"
-	"pace-node/internal/signed"
+	"pace-node/internal/format/signed"
 	"pace-node/test/bundletest"
 )
 

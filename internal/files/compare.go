@@ -20,7 +20,7 @@ import (
 
 	"pace-node/internal/files/disk"
 	"pace-node/internal/files/ledger"
-	"pace-node/internal/signed"
+	"pace-node/internal/format/signed"
 )
 
 // maxCompared is the size of the largest file whose lines are compared, in bytes.

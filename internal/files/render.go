@@ -12,7 +12,7 @@ import (
 
 	"pace-node/internal/files/ledger"
 	"pace-node/internal/files/list"
-	"pace-node/internal/signed"
+	"pace-node/internal/format/signed"
 	"pace-node/internal/system/durable"
 )
 

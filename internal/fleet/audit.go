@@ -6,7 +6,7 @@ import (
 	"slices"
 	"strings"
 
-	"pace-node/internal/wire"
+	"pace-node/internal/format/wire"
 )
 
 // This file keeps the audit log, which "pacectl log" shows. It holds only the newest maxAudit entries.

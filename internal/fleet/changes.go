@@ -6,7 +6,7 @@ import (
 	"slices"
 	"strconv"
 
-	"pace-node/internal/terms"
+	"pace-node/internal/format/terms"
 )
 
 // This file defines the changes that roll out, and records which changes each machine has yet to apply.

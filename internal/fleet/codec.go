@@ -6,7 +6,7 @@ import (
 
 	"google.golang.org/protobuf/encoding/protowire"
 
-	"pace-node/internal/identity"
+	"pace-node/internal/format/identity"
 )
 
 // A Member is one machine's entry in the fleet's state. Members are stored as numbered fields, in the wire format of

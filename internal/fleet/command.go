@@ -6,8 +6,8 @@ import (
 	"errors"
 	"fmt"
 
-	"pace-node/internal/identity"
-	"pace-node/internal/wire"
+	"pace-node/internal/format/identity"
+	"pace-node/internal/format/wire"
 )
 
 // The fleet's state changes only through commands. The leader commits each command, and every machine applies it to its

@@ -5,8 +5,8 @@ import (
 	"slices"
 	"strings"
 
-	"pace-node/internal/identity"
-	"pace-node/internal/wire"
+	"pace-node/internal/format/identity"
+	"pace-node/internal/format/wire"
 )
 
 // MembershipRequest is an operator's request about one machine.

@@ -3,7 +3,7 @@ package fleet
 import (
 	"google.golang.org/protobuf/encoding/protowire"
 
-	"pace-node/internal/wire"
+	"pace-node/internal/format/wire"
 )
 
 // Details are texts that a machine announces about itself, for information only. The code that applies commands to

@@ -4,7 +4,7 @@ import (
 	"bytes"
 	"testing"
 
-	"pace-node/internal/wire"
+	"pace-node/internal/format/wire"
 )
 
 // A field may be added anywhere, because a branch may have reserved a lower number.

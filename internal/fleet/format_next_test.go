@@ -6,7 +6,7 @@ import (
 	"errors"
 	"testing"
 
-	"pace-node/internal/wire"
+	"pace-node/internal/format/wire"
 )
 
 func TestNextFormatWaitsForEveryMember(t *testing.T) {

@@ -4,7 +4,7 @@ import (
 	"cmp"
 	"slices"
 
-	"pace-node/internal/terms"
+	"pace-node/internal/format/terms"
 )
 
 // This file decides which old pushes the voters keep.

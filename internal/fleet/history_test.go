@@ -5,7 +5,7 @@ import (
 	"slices"
 	"testing"
 
-	"pace-node/internal/wire"
+	"pace-node/internal/format/wire"
 )
 
 // pushFor pushes new files for a selector.

@@ -6,7 +6,7 @@ import (
 	"encoding/hex"
 	"slices"
 
-	"pace-node/internal/identity"
+	"pace-node/internal/format/identity"
 )
 
 // An invite does not add a member directly. Using it creates a pre-approval: a note that the machine with this id and

@@ -4,8 +4,8 @@ import (
 	"cmp"
 	"slices"
 
-	"pace-node/internal/identity"
-	"pace-node/internal/wire"
+	"pace-node/internal/format/identity"
+	"pace-node/internal/format/wire"
 )
 
 // This file has the commands that create a fleet and add machines to it.

@@ -3,7 +3,7 @@ package fleet
 import (
 	"slices"
 
-	"pace-node/internal/terms"
+	"pace-node/internal/format/terms"
 )
 
 // A machine's labels are stored twice. The fleet's state has them in Member.Labels. The machine also keeps its own file

@@ -5,7 +5,7 @@ import (
 	"slices"
 	"strings"
 
-	"pace-node/internal/identity"
+	"pace-node/internal/format/identity"
 )
 
 // MaxLabeled is how many machines one command can label.

@@ -6,9 +6,9 @@ import (
 	"slices"
 	"strings"
 
-	"pace-node/internal/identity"
-	"pace-node/internal/selector"
-	"pace-node/internal/wire"
+	"pace-node/internal/format/identity"
+	"pace-node/internal/format/selector"
+	"pace-node/internal/format/wire"
 )
 
 // The limits in this file are rules of the fleet's state, and all machines must enforce the same rules.

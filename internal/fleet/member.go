@@ -7,8 +7,8 @@ import (
 	"strings"
 	"sync/atomic"
 
-	"pace-node/internal/identity"
-	"pace-node/internal/wire"
+	"pace-node/internal/format/identity"
+	"pace-node/internal/format/wire"
 )
 
 // A member's fields are encoded in two parts. Every machine holds the "shared" fields of all members, such as the name

@@ -1,8 +1,8 @@
 package fleet
 
 import (
-	"pace-node/internal/identity"
-	"pace-node/internal/wire"
+	"pace-node/internal/format/identity"
+	"pace-node/internal/format/wire"
 )
 
 // A merge moves all members of this fleet into another fleet, the survivor. A voter signs the order, and the leader

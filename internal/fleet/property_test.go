@@ -8,7 +8,7 @@ import (
 
 	"pgregory.net/rapid"
 
-	"pace-node/internal/wire"
+	"pace-node/internal/format/wire"
 )
 
 // commandsFor returns commands about machine n. Texts that learner 1 must never see contain "secret".

@@ -5,7 +5,7 @@ import (
 	"slices"
 	"strings"
 
-	"pace-node/internal/identity"
+	"pace-node/internal/format/identity"
 )
 
 // If most voters are lost, "pacectl recover" makes one member the only voter. "pacectl restore" does the same from a

@@ -7,8 +7,8 @@ import (
 	"strings"
 	"time"
 
-	"pace-node/internal/selector"
-	"pace-node/internal/terms"
+	"pace-node/internal/format/selector"
+	"pace-node/internal/format/terms"
 )
 
 // This file records the pushes. changes.go has the other changes, deployment.go each machine's part, and failures.go

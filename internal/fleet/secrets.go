@@ -5,8 +5,8 @@ import (
 	"slices"
 	"strings"
 
-	"pace-node/internal/selector"
-	"pace-node/internal/terms"
+	"pace-node/internal/format/selector"
+	"pace-node/internal/format/terms"
 )
 
 const (

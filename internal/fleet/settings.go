@@ -7,7 +7,7 @@ import (
 	"strconv"
 	"strings"
 
-	"pace-node/internal/wire"
+	"pace-node/internal/format/wire"
 )
 
 // Names of the settings.

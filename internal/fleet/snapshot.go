@@ -11,7 +11,7 @@ import (
 
 	"google.golang.org/protobuf/encoding/protowire"
 
-	"pace-node/internal/wire"
+	"pace-node/internal/format/wire"
 )
 
 // A snapshot is the encoded state: a header, one line of JSON, and the members. docs/protocol.md has the details.

@@ -12,9 +12,9 @@ import (
 
 	"google.golang.org/protobuf/encoding/protowire"
 
-	"pace-node/internal/selector"
-	"pace-node/internal/terms"
-	"pace-node/internal/wire"
+	"pace-node/internal/format/selector"
+	"pace-node/internal/format/terms"
+	"pace-node/internal/format/wire"
 )
 
 func text(n int) string { return strings.Repeat("x", n) }

@@ -12,7 +12,7 @@ import (
 	"cmp"
 	"slices"
 
-	"pace-node/internal/identity"
+	"pace-node/internal/format/identity"
 )
 
 // State is the state machine. It is not safe for concurrent use, but its views are. A copy is independent.

@@ -1,7 +1,7 @@
 package fleet
 
 import (
-	"pace-node/internal/terms"
+	"pace-node/internal/format/terms"
 )
 
 // The state shares these names with the signed documents. Package terms explains them.

@@ -7,9 +7,9 @@ import (
 	"slices"
 	"strings"
 
-	"pace-node/internal/identity"
-	"pace-node/internal/selector"
-	"pace-node/internal/wire"
+	"pace-node/internal/format/identity"
+	"pace-node/internal/format/selector"
+	"pace-node/internal/format/wire"
 )
 
 // View is the fleet's state at one revision, which is the number of commands applied so far.

@@ -9,7 +9,7 @@ import (
 	"strconv"
 	"strings"
 
-	"pace-node/internal/wire"
+	"pace-node/internal/format/wire"
 )
 
 const (

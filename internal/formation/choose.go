@@ -5,7 +5,7 @@ import (
 	"slices"
 	"time"
 
-	"pace-node/internal/wire"
+	"pace-node/internal/format/wire"
 )
 
 // This file chooses the fleet that a solitary machine, which is alone in its own new fleet, asks to join.

@@ -7,7 +7,7 @@ import (
 	"testing"
 	"time"
 
-	"pace-node/internal/wire"
+	"pace-node/internal/format/wire"
 )
 
 func TestSolitaryMachineAsksTheBestFleet(t *testing.T) {

@@ -4,8 +4,8 @@ import (
 	"cmp"
 	"net/netip"
 
-	"pace-node/internal/identity"
-	"pace-node/internal/wire"
+	"pace-node/internal/format/identity"
+	"pace-node/internal/format/wire"
 )
 
 // This file decides what a machine does when it hears of another fleet. To yield is to ask to join the other fleet.

@@ -1,8 +1,8 @@
 package formation
 
 import (
-	"pace-node/internal/identity"
-	"pace-node/internal/wire"
+	"pace-node/internal/format/identity"
+	"pace-node/internal/format/wire"
 )
 
 // The FSM, the state machine that decides which fleet this machine joins, does no I/O. Its caller passes in each Event,

@@ -4,7 +4,7 @@ import (
 	"slices"
 	"time"
 
-	"pace-node/internal/identity"
+	"pace-node/internal/format/identity"
 )
 
 // This file keeps the warnings about foreign fleets: other fleets that this machine hears, but does not ask to join.

@@ -4,7 +4,7 @@ import (
 	"testing"
 	"time"
 
-	"pace-node/internal/wire"
+	"pace-node/internal/format/wire"
 )
 
 func withEvidence(n int, evidence Evidence) Fleet {

@@ -18,8 +18,8 @@ import (
 	"slices"
 	"time"
 
+	"pace-node/internal/format/wire"
 	"pace-node/internal/util/limit"
-	"pace-node/internal/wire"
 )
 
 // idleWait is how far away Next is when nothing is planned.

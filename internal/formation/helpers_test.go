@@ -7,8 +7,8 @@ import (
 	"testing"
 	"time"
 
-	"pace-node/internal/identity"
-	"pace-node/internal/wire"
+	"pace-node/internal/format/identity"
+	"pace-node/internal/format/wire"
 )
 
 // Tests number their machines, and a lower number is older. A fleet has the number of its founder.

@@ -3,8 +3,8 @@ package formation
 import (
 	"slices"
 
-	"pace-node/internal/identity"
-	"pace-node/internal/wire"
+	"pace-node/internal/format/identity"
+	"pace-node/internal/format/wire"
 )
 
 // Mode is a machine's relation to its fleet.

@@ -5,7 +5,7 @@ import (
 	"slices"
 	"time"
 
-	"pace-node/internal/wire"
+	"pace-node/internal/format/wire"
 )
 
 // A move is a change of this machine's mode, such as from pending to learner. A trigger is the reason for a move.

@@ -7,9 +7,9 @@ import (
 	"slices"
 	"strings"
 
-	"pace-node/internal/identity"
-	"pace-node/internal/terms"
-	"pace-node/internal/wire"
+	"pace-node/internal/format/identity"
+	"pace-node/internal/format/terms"
+	"pace-node/internal/format/wire"
 )
 
 // Terms in this file:

@@ -3,9 +3,9 @@ package formation
 import (
 	"time"
 
-	"pace-node/internal/identity"
+	"pace-node/internal/format/identity"
+	"pace-node/internal/format/wire"
 	"pace-node/internal/util/limit"
-	"pace-node/internal/wire"
 )
 
 // This file keeps a join request open while this machine is pending, which means that it waits for approval.

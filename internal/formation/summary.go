@@ -4,8 +4,8 @@ import (
 	"slices"
 	"time"
 
-	"pace-node/internal/identity"
-	"pace-node/internal/wire"
+	"pace-node/internal/format/identity"
+	"pace-node/internal/format/wire"
 )
 
 // This file fetches and handles summaries. A summary is a machine's signed description of its fleet, and is proven once

@@ -5,9 +5,9 @@ import (
 	"slices"
 	"time"
 
-	"pace-node/internal/identity"
+	"pace-node/internal/format/identity"
+	"pace-node/internal/format/wire"
 	"pace-node/internal/util/limit"
-	"pace-node/internal/wire"
 )
 
 // This file keeps a join request aimed at the right machine. The target is the fleet that this machine has asked to

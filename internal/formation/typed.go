@@ -4,8 +4,8 @@ import (
 	"slices"
 	"time"
 
-	"pace-node/internal/identity"
-	"pace-node/internal/wire"
+	"pace-node/internal/format/identity"
+	"pace-node/internal/format/wire"
 )
 
 // A seed is an address at which this machine asks for a summary, a signed description of a fleet. A typed seed is one

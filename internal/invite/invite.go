@@ -28,11 +28,11 @@ import (
 	"golang.org/x/crypto/cryptobyte"
 
 	"pace-node/internal/fleet"
+	"pace-node/internal/format/identity"
+	"pace-node/internal/format/wire"
 	"pace-node/internal/formation"
-	"pace-node/internal/identity"
 	"pace-node/internal/statedir"
 	"pace-node/internal/system/durable"
-	"pace-node/internal/wire"
 )
 
 const (

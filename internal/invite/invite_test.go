@@ -8,7 +8,7 @@ import (
 	"strings"
 	"testing"
 
-	"pace-node/internal/identity"
+	"pace-node/internal/format/identity"
 )
 
 func sample() *Invite {

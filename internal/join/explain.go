@@ -5,11 +5,11 @@ import (
 	"fmt"
 	"net"
 
+	"pace-node/internal/format/wire"
 	"pace-node/internal/proxy"
 	"pace-node/internal/transport"
 	"pace-node/internal/util/display"
 	"pace-node/internal/util/suggest"
-	"pace-node/internal/wire"
 )
 
 // errCopy means that another running machine has this machine's key. Usually one of the two is a copy of the other's

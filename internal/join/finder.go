@@ -14,14 +14,14 @@ import (
 	"time"
 
 	"pace-node/internal/api"
+	"pace-node/internal/format/identity"
+	"pace-node/internal/format/wire"
 	"pace-node/internal/formation"
 	"pace-node/internal/formation/discovery"
-	"pace-node/internal/identity"
 	"pace-node/internal/membership"
 	"pace-node/internal/transport"
 	"pace-node/internal/util/async"
 	"pace-node/internal/util/display"
-	"pace-node/internal/wire"
 )
 
 // Terms in this file:

@@ -9,12 +9,12 @@ import (
 
 	"pace-node/internal/api"
 	"pace-node/internal/api/conditions"
+	"pace-node/internal/format/wire"
 	"pace-node/internal/formation"
 	"pace-node/internal/formation/discovery"
 	"pace-node/internal/membership"
 	"pace-node/internal/transport"
 	"pace-node/internal/util/display"
-	"pace-node/internal/wire"
 )
 
 // This file has the health checks about finding and joining a fleet. CheckHealth takes f.mu. All other methods expect

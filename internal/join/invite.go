@@ -8,15 +8,15 @@ import (
 
 	"pace-node/internal/api"
 	"pace-node/internal/api/conditions"
+	"pace-node/internal/format/identity"
+	"pace-node/internal/format/wire"
 	"pace-node/internal/formation"
-	"pace-node/internal/identity"
 	"pace-node/internal/invite"
 	"pace-node/internal/membership"
 	"pace-node/internal/transport"
 	"pace-node/internal/util/display"
 	"pace-node/internal/util/limit"
 	"pace-node/internal/util/suggest"
-	"pace-node/internal/wire"
 )
 
 // An invite pins this machine to one fleet: package formation, which sends the join requests, then accepts only that

@@ -10,11 +10,11 @@ import (
 	"time"
 
 	"pace-node/internal/api"
-	"pace-node/internal/identity"
+	"pace-node/internal/format/identity"
+	"pace-node/internal/format/wire"
 	"pace-node/internal/invite"
 	"pace-node/internal/membership"
 	"pace-node/internal/transport"
-	"pace-node/internal/wire"
 )
 
 // An invite names the fleet's voters at the time of its creation, say alder and birch. birch may have been removed or

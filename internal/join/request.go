@@ -8,13 +8,13 @@ import (
 	"time"
 
 	"pace-node/internal/api"
+	"pace-node/internal/format/identity"
+	"pace-node/internal/format/wire"
 	"pace-node/internal/formation"
 	"pace-node/internal/formation/enroll"
-	"pace-node/internal/identity"
 	"pace-node/internal/membership"
 	"pace-node/internal/transport"
 	"pace-node/internal/util/display"
-	"pace-node/internal/wire"
 )
 
 // Package formation is the state machine that decides which fleet this machine asks to join, and when. This file sends

@@ -5,8 +5,8 @@ import (
 	"encoding/json"
 	"io"
 
+	"pace-node/internal/format/wire"
 	"pace-node/internal/transport"
-	"pace-node/internal/wire"
 )
 
 // Request asks a voter to connect to the sshd of machine, which is a name or an id. voter is a connection to the

@@ -14,7 +14,7 @@ import (
 
 	"pace-node/internal/api"
 	"pace-node/internal/fleet"
-	"pace-node/internal/identity"
+	"pace-node/internal/format/identity"
 	"pace-node/internal/transport"
 	"pace-node/internal/util/async"
 	"pace-node/internal/util/limit"

@@ -12,11 +12,11 @@ import (
 
 	"pace-node/internal/api"
 	"pace-node/internal/fleet"
+	"pace-node/internal/format/selector"
+	"pace-node/internal/format/wire"
 	"pace-node/internal/membership"
-	"pace-node/internal/selector"
 	"pace-node/internal/transport"
 	"pace-node/internal/util/display"
-	"pace-node/internal/wire"
 )
 
 // This file is the voter's end of an ssh login. The voter sends the target machine an order to dial back. The

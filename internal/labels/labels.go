@@ -11,11 +11,11 @@ import (
 	"time"
 
 	"pace-node/internal/api"
+	"pace-node/internal/format/signed"
+	"pace-node/internal/format/terms"
 	"pace-node/internal/provision"
 	"pace-node/internal/rollout"
-	"pace-node/internal/signed"
 	"pace-node/internal/signers"
-	"pace-node/internal/terms"
 	"pace-node/internal/util/display"
 
 	"pace-node/internal/fleet"

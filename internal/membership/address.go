@@ -12,7 +12,7 @@ import (
 	"pace-node/internal/api"
 	"pace-node/internal/config"
 	"pace-node/internal/fleet"
-	"pace-node/internal/wire"
+	"pace-node/internal/format/wire"
 )
 
 // ownAddress is where this machine tells others to reach it. A node has two TCP ports. The fleet port takes sessions

@@ -23,11 +23,11 @@ import (
 
 	"pace-node/internal/api"
 	"pace-node/internal/fleet"
+	"pace-node/internal/format/identity"
+	"pace-node/internal/format/wire"
 	"pace-node/internal/formation"
-	"pace-node/internal/identity"
 	"pace-node/internal/statedir"
 	"pace-node/internal/transport"
-	"pace-node/internal/wire"
 )
 
 const (

@@ -21,14 +21,14 @@ import (
 	"pace-node/internal/config"
 	"pace-node/internal/fleet"
 	"pace-node/internal/fleet/follow"
+	"pace-node/internal/format/identity"
+	"pace-node/internal/format/wire"
 	"pace-node/internal/formation"
-	"pace-node/internal/identity"
 	"pace-node/internal/statedir"
 	"pace-node/internal/transport"
 	"pace-node/internal/util/async"
 	"pace-node/internal/util/limit"
 	"pace-node/internal/util/suggest"
-	"pace-node/internal/wire"
 )
 
 // resyncPeriod is the longest time until the Manager publishes a new Status, even if nothing has changed.

@@ -7,10 +7,10 @@ import (
 
 	"pace-node/internal/api/metrics"
 	"pace-node/internal/fleet"
+	"pace-node/internal/format/identity"
+	"pace-node/internal/format/wire"
 	"pace-node/internal/formation"
-	"pace-node/internal/identity"
 	"pace-node/internal/util/async"
-	"pace-node/internal/wire"
 )
 
 // When a fleet has split, the leader of one part signs a merge order, which tells its members to join the other part,

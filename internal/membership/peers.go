@@ -11,11 +11,11 @@ import (
 	"time"
 
 	"pace-node/internal/fleet"
+	"pace-node/internal/format/identity"
+	"pace-node/internal/format/wire"
 	"pace-node/internal/formation"
-	"pace-node/internal/identity"
 	"pace-node/internal/transport"
 	"pace-node/internal/util/async"
-	"pace-node/internal/wire"
 )
 
 // This file keeps what this machine has observed about other machines, such as the addresses that work.

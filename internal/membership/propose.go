@@ -10,8 +10,8 @@ import (
 	"pace-node/internal/api"
 	"pace-node/internal/fleet"
 	"pace-node/internal/fleet/consensus"
+	"pace-node/internal/format/wire"
 	"pace-node/internal/util/display"
-	"pace-node/internal/wire"
 )
 
 const (

@@ -8,10 +8,10 @@ import (
 	"pace-node/internal/api/metrics"
 	"pace-node/internal/fleet"
 	"pace-node/internal/fleet/consensus"
-	"pace-node/internal/identity"
+	"pace-node/internal/format/identity"
+	"pace-node/internal/format/wire"
 	"pace-node/internal/statedir"
 	"pace-node/internal/transport"
-	"pace-node/internal/wire"
 )
 
 // The consensus port is the TCP port that carries raft between voters. It accepts connections before the Replica, this

@@ -10,10 +10,10 @@ import (
 	"slices"
 
 	"pace-node/internal/fleet"
+	"pace-node/internal/format/identity"
+	"pace-node/internal/format/wire"
 	"pace-node/internal/formation"
-	"pace-node/internal/identity"
 	"pace-node/internal/statedir"
-	"pace-node/internal/wire"
 )
 
 // The record is this machine's membership, as saved in formation.json: its fleet, its role, and where its voters are.

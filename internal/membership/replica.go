@@ -12,9 +12,9 @@ import (
 	"pace-node/internal/fleet"
 	"pace-node/internal/fleet/consensus"
 	"pace-node/internal/fleet/follow"
+	"pace-node/internal/format/identity"
+	"pace-node/internal/format/wire"
 	"pace-node/internal/formation"
-	"pace-node/internal/identity"
-	"pace-node/internal/wire"
 )
 
 // A roster is a list of the fleet's voters that one voter has sent. It tells a machine that is behind about voters that

@@ -9,13 +9,13 @@ import (
 	"time"
 
 	"pace-node/internal/fleet"
+	"pace-node/internal/format/identity"
+	"pace-node/internal/format/wire"
 	"pace-node/internal/formation"
-	"pace-node/internal/identity"
 	"pace-node/internal/transport"
 	"pace-node/internal/util/async"
 	"pace-node/internal/util/limit"
 	"pace-node/internal/util/version"
-	"pace-node/internal/wire"
 )
 
 // A session is an authenticated connection between two nodes. Each node introduces itself on it with a Hello, which

@@ -14,12 +14,12 @@ import (
 
 	"pace-node/internal/fleet"
 	"pace-node/internal/fleet/follow"
+	"pace-node/internal/format/identity"
+	"pace-node/internal/format/signed"
+	"pace-node/internal/format/wire"
 	"pace-node/internal/formation"
-	"pace-node/internal/identity"
-	"pace-node/internal/signed"
 	"pace-node/internal/statedir"
 	"pace-node/internal/util/display"
-	"pace-node/internal/wire"
 )
 
 // Status is a snapshot of this machine's membership: its fleet, role and leader.

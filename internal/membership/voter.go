@@ -11,11 +11,11 @@ import (
 	"pace-node/internal/fleet"
 	"pace-node/internal/fleet/consensus"
 	"pace-node/internal/fleet/follow"
+	"pace-node/internal/format/wire"
 	"pace-node/internal/formation"
 	"pace-node/internal/statedir"
 	"pace-node/internal/util/async"
 	"pace-node/internal/util/version"
-	"pace-node/internal/wire"
 )
 
 // This file runs a voter's Replica, which is its copy of the fleet's state, and notices when the voter loses its role.

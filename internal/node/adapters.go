@@ -10,10 +10,10 @@ import (
 	"pace-node/internal/api"
 	"pace-node/internal/api/server"
 	"pace-node/internal/fleet"
+	"pace-node/internal/format/wire"
 	"pace-node/internal/node/backend"
 	"pace-node/internal/transport"
 	"pace-node/internal/util/suggest"
-	"pace-node/internal/wire"
 )
 
 // serveStream answers the request that another machine sends on one stream of its session.

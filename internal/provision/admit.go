@@ -5,8 +5,8 @@ import (
 	"time"
 
 	"pace-node/internal/api/metrics"
+	"pace-node/internal/format/wire"
 	"pace-node/internal/schedule/queue"
-	"pace-node/internal/wire"
 )
 
 // This file fills the work queue. The leader asks each machine for its status, and queues the machines that need

@@ -10,10 +10,10 @@ import (
 	"time"
 	"unicode/utf8"
 
+	"pace-node/internal/format/wire"
 	"pace-node/internal/schedule/queue"
 	"pace-node/internal/util/durations"
 	"pace-node/internal/util/lazy"
-	"pace-node/internal/wire"
 )
 
 // HelperInput is what the helper, the administrator's provisioning program, reads on stdin.

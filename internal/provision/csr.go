@@ -11,7 +11,7 @@ import (
 	"slices"
 	"strings"
 
-	"pace-node/internal/wire"
+	"pace-node/internal/format/wire"
 )
 
 const maxCSR = 64 << 10 // bytes; a request with a 16,384-bit key has 6 KiB

@@ -12,8 +12,8 @@ import (
 	"testing"
 
 	"pace-node/internal/config"
+	"pace-node/internal/format/wire"
 	"pace-node/internal/schedule/queue"
-	"pace-node/internal/wire"
 )
 
 func toPEM(kind string, der []byte) string {

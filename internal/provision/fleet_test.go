@@ -18,9 +18,9 @@ import (
 	"pace-node/internal/api/metrics"
 	"pace-node/internal/config"
 	"pace-node/internal/fleet"
-	"pace-node/internal/identity"
+	"pace-node/internal/format/identity"
+	"pace-node/internal/format/wire"
 	"pace-node/internal/schedule/queue"
-	"pace-node/internal/wire"
 )
 
 const goodAnswer = `{"configuration":{"password":"SECRET"}}`

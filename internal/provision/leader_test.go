@@ -13,8 +13,8 @@ import (
 	"pace-node/internal/api/conditions"
 	"pace-node/internal/config"
 	"pace-node/internal/fleet"
+	"pace-node/internal/format/wire"
 	"pace-node/internal/schedule/queue"
-	"pace-node/internal/wire"
 )
 
 var withDefault = config.ProvisionConfig{Default: goodAnswer}

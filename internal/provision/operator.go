@@ -7,9 +7,9 @@ import (
 
 	"pace-node/internal/api"
 	"pace-node/internal/fleet"
+	"pace-node/internal/format/wire"
 	"pace-node/internal/schedule/queue"
 	"pace-node/internal/util/async"
-	"pace-node/internal/wire"
 )
 
 // This file answers the operator's "pacectl apply". The helper is an optional program on the leader, which returns one

@@ -23,11 +23,11 @@ import (
 	"pace-node/internal/api/metrics"
 	"pace-node/internal/config"
 	"pace-node/internal/fleet"
+	"pace-node/internal/format/wire"
 	"pace-node/internal/schedule/queue"
 	"pace-node/internal/util/async"
 	"pace-node/internal/util/display"
 	"pace-node/internal/util/limit"
-	"pace-node/internal/wire"
 )
 
 // Node is what a Service needs from its node. Any goroutine may call the methods.

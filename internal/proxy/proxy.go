@@ -9,8 +9,8 @@ import (
 	"net/url"
 	"strings"
 
+	"pace-node/internal/format/wire"
 	"pace-node/internal/util/lazy"
-	"pace-node/internal/wire"
 )
 
 // Proxy is an HTTP proxy. The zero value means that there is none.

@@ -12,12 +12,12 @@ import (
 	"pace-node/internal/api"
 	"pace-node/internal/executor"
 	"pace-node/internal/fleet"
+	"pace-node/internal/format/terms"
+	"pace-node/internal/format/wire"
 	"pace-node/internal/rollout/machine"
 	"pace-node/internal/schedule/plan"
-	"pace-node/internal/terms"
 	"pace-node/internal/util/async"
 	"pace-node/internal/util/limit"
-	"pace-node/internal/wire"
 )
 
 // This file is how the leader follows an attempt to its result. An attempt is one try of one bundle on one machine.

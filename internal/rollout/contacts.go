@@ -10,13 +10,13 @@ import (
 	"pace-node/internal/api"
 	"pace-node/internal/executor"
 	"pace-node/internal/fleet"
+	"pace-node/internal/format/wire"
 	"pace-node/internal/rollout/machine"
 	"pace-node/internal/schedule/plan"
 	"pace-node/internal/schedule/tracker"
 	"pace-node/internal/util/async"
 	"pace-node/internal/util/display"
 	"pace-node/internal/util/limit"
-	"pace-node/internal/wire"
 )
 
 // This file is how the leader gets machines ready for an attempt, which is one try of one bundle on one machine.

@@ -10,9 +10,9 @@ import (
 	"pace-node/internal/api"
 	"pace-node/internal/files/list"
 	"pace-node/internal/fleet"
-	"pace-node/internal/signed"
+	"pace-node/internal/format/signed"
+	"pace-node/internal/format/wire"
 	"pace-node/internal/util/async"
-	"pace-node/internal/wire"
 )
 
 // This file lists the files of a push. That unpacks its archive, which can take seconds and much memory.

@@ -12,10 +12,10 @@ import (
 
 	"pace-node/internal/api"
 	"pace-node/internal/fleet"
-	"pace-node/internal/signed"
+	"pace-node/internal/format/signed"
+	"pace-node/internal/format/wire"
 	"pace-node/internal/store"
 	"pace-node/internal/util/async"
-	"pace-node/internal/wire"
 )
 
 // This file is how the leader receives a bundle's large files. They come in pieces, after the bundle's file, which

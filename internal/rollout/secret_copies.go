@@ -9,8 +9,8 @@ import (
 
 	"pace-node/internal/api"
 	"pace-node/internal/fleet"
+	"pace-node/internal/format/signed"
 	"pace-node/internal/formation"
-	"pace-node/internal/signed"
 	"pace-node/internal/store"
 	"pace-node/internal/util/async"
 )

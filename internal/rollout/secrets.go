@@ -8,9 +8,9 @@ import (
 	"pace-node/internal/api"
 	"pace-node/internal/executor"
 	"pace-node/internal/fleet"
-	"pace-node/internal/signed"
+	"pace-node/internal/format/signed"
+	"pace-node/internal/format/terms"
 	"pace-node/internal/store"
-	"pace-node/internal/terms"
 	"pace-node/internal/util/suggest"
 )
 

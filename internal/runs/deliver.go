@@ -6,9 +6,9 @@ import (
 
 	"pace-node/internal/api"
 	"pace-node/internal/fleet"
+	"pace-node/internal/format/wire"
 	"pace-node/internal/schedule/plan"
 	"pace-node/internal/store"
-	"pace-node/internal/wire"
 )
 
 // This file carries the folder of "pacectl run --folder" from the workstation to the leader, and on to the machines.

@@ -14,7 +14,7 @@ import (
 
 	"pace-node/internal/api"
 	"pace-node/internal/fleet"
-	"pace-node/internal/signed"
+	"pace-node/internal/format/signed"
 	"pace-node/internal/store"
 	"pace-node/internal/system/durable"
 	"pace-node/internal/util/async"

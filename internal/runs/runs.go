@@ -23,14 +23,14 @@ import (
 	"pace-node/internal/executor"
 	"pace-node/internal/executor/runner"
 	"pace-node/internal/fleet"
+	"pace-node/internal/format/signed"
+	"pace-node/internal/format/wire"
 	"pace-node/internal/host"
 	"pace-node/internal/schedule/plan"
-	"pace-node/internal/signed"
 	"pace-node/internal/signers"
 	"pace-node/internal/store"
 	"pace-node/internal/util/async"
 	"pace-node/internal/util/display"
-	"pace-node/internal/wire"
 )
 
 const (

@@ -15,7 +15,7 @@ import (
 
 	"pace-node/internal/executor"
 	"pace-node/internal/fleet"
-	"pace-node/internal/signed"
+	"pace-node/internal/format/signed"
 )
 
 var errRestored = errors.New(

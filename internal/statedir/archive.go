@@ -10,9 +10,9 @@ import (
 	"slices"
 	"strings"
 
+	"pace-node/internal/format/terms"
 	"pace-node/internal/host"
 	"pace-node/internal/system/durable"
-	"pace-node/internal/terms"
 )
 
 // This file moves data that a node no longer uses into ArchiveDir, instead of deleting it. That data is one of these:

@@ -15,11 +15,11 @@ import (
 
 	"filippo.io/age"
 
+	"pace-node/internal/format/identity"
+	"pace-node/internal/format/signed"
+	"pace-node/internal/format/wire"
 	"pace-node/internal/host"
-	"pace-node/internal/identity"
-	"pace-node/internal/signed"
 	"pace-node/internal/system/durable"
-	"pace-node/internal/wire"
 )
 
 const (

@@ -10,7 +10,7 @@ import (
 
 	"filippo.io/age"
 
-	"pace-node/internal/identity"
+	"pace-node/internal/format/identity"
 )
 
 var restoredKey = identity.NewPrivateKey([32]byte{2})

@@ -16,11 +16,11 @@ import (
 	"sync"
 	"time"
 
+	"pace-node/internal/format/identity"
+	"pace-node/internal/format/terms"
 	"pace-node/internal/formation"
 	"pace-node/internal/host"
-	"pace-node/internal/identity"
 	"pace-node/internal/system/durable"
-	"pace-node/internal/terms"
 )
 
 // Names inside the state directory. A store is a folder that holds the fleet's state.

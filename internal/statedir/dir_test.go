@@ -17,11 +17,11 @@ import (
 
 	"github.com/google/go-cmp/cmp"
 
+	"pace-node/internal/format/wire"
 	"pace-node/internal/system/durable"
-	"pace-node/internal/wire"
 
+	"pace-node/internal/format/identity"
 	"pace-node/internal/formation"
-	"pace-node/internal/identity"
 )
 
 var mint = FirstStart{Entropy: func(b []byte) { rand.Read(b) }, Now: time.Unix(1790000000, 0)}

@@ -8,8 +8,8 @@ import (
 	"io/fs"
 	"path/filepath"
 
+	"pace-node/internal/format/identity"
 	"pace-node/internal/host"
-	"pace-node/internal/identity"
 )
 
 // A machine's identity is two files: KeyFile has its private key. RecordFile has the Record: the machine's id, its

@@ -8,10 +8,10 @@ import (
 	"path/filepath"
 	"slices"
 
+	"pace-node/internal/format/identity"
+	"pace-node/internal/format/terms"
+	"pace-node/internal/format/wire"
 	"pace-node/internal/formation"
-	"pace-node/internal/identity"
-	"pace-node/internal/terms"
-	"pace-node/internal/wire"
 )
 
 const (

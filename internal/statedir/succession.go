@@ -3,7 +3,7 @@ package statedir
 import (
 	"slices"
 
-	"pace-node/internal/identity"
+	"pace-node/internal/format/identity"
 )
 
 // Succession says which voter this machine follows after a recovery. It is part of the Record, the machine's saved

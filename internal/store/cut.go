@@ -7,7 +7,7 @@ import (
 
 	"github.com/restic/chunker"
 
-	"pace-node/internal/signed"
+	"pace-node/internal/format/signed"
 )
 
 // pieceBits gives pieces about 250 KiB on average. After signed.MinPiece bytes, each byte ends the piece with a chance

@@ -6,7 +6,7 @@ import (
 	"fmt"
 	"time"
 
-	"pace-node/internal/signed"
+	"pace-node/internal/format/signed"
 )
 
 // This file downloads the pieces of a bundle, from the voters or from a neighbour. After an error, the pieces that

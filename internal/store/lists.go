@@ -14,9 +14,9 @@ import (
 	"slices"
 	"time"
 
-	"pace-node/internal/signed"
+	"pace-node/internal/format/signed"
+	"pace-node/internal/format/terms"
 	"pace-node/internal/system/durable"
-	"pace-node/internal/terms"
 )
 
 // This file keeps the lists of a Pieces store, and deletes the pieces that no list names.

@@ -13,9 +13,9 @@ import (
 	"sync"
 
 	"pace-node/internal/api"
-	"pace-node/internal/signed"
+	"pace-node/internal/format/signed"
+	"pace-node/internal/format/terms"
 	"pace-node/internal/system/durable"
-	"pace-node/internal/terms"
 	"pace-node/internal/util/async"
 )
 

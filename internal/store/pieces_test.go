@@ -17,10 +17,10 @@ import (
 	"time"
 
 	"pace-node/internal/api"
-	"pace-node/internal/signed"
+	"pace-node/internal/format/signed"
+	"pace-node/internal/format/wire"
 	"pace-node/internal/system/durable"
 	"pace-node/internal/util/async"
-	"pace-node/internal/wire"
 )
 
 // The tests use small pieces, and a disk that has room for 18 of them beside its reserve.

@@ -7,7 +7,7 @@ import (
 	"sync"
 	"time"
 
-	"pace-node/internal/signed"
+	"pace-node/internal/format/signed"
 )
 
 // This file decides how many bytes of a transfer are on their way at once. With one part at a time, a link with 50 ms

@@ -6,7 +6,7 @@ import (
 	"slices"
 
 	"pace-node/internal/api"
-	"pace-node/internal/signed"
+	"pace-node/internal/format/signed"
 	"pace-node/internal/system/durable"
 )
 

@@ -10,7 +10,7 @@ import (
 	"time"
 
 	"pace-node/internal/api"
-	"pace-node/internal/terms"
+	"pace-node/internal/format/terms"
 	"pace-node/internal/util/async"
 )
 

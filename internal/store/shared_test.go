@@ -14,7 +14,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"pace-node/internal/terms"
+	"pace-node/internal/format/terms"
 )
 
 const maxNeeded = 5

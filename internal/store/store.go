@@ -19,7 +19,7 @@ import (
 	"sync/atomic"
 	"time"
 
-	"pace-node/internal/terms"
+	"pace-node/internal/format/terms"
 	"pace-node/internal/util/async"
 )
 

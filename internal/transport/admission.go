@@ -5,7 +5,7 @@ import (
 	"math/rand/v2"
 	"time"
 
-	"pace-node/internal/identity"
+	"pace-node/internal/format/identity"
 	"pace-node/internal/util/async"
 	"pace-node/internal/util/limit"
 )

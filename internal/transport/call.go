@@ -9,7 +9,7 @@ import (
 	"io"
 	"net"
 
-	"pace-node/internal/wire"
+	"pace-node/internal/format/wire"
 )
 
 // maxStatusList is the most elements that a JSON list may have in the answer to any pacectl operation.

@@ -16,9 +16,9 @@ import (
 
 	"golang.org/x/net/ipv4"
 
+	"pace-node/internal/format/wire"
 	"pace-node/internal/util/async"
 	"pace-node/internal/util/limit"
-	"pace-node/internal/wire"
 )
 
 const (

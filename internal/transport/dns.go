@@ -6,7 +6,7 @@ import (
 	"net"
 	"strings"
 
-	"pace-node/internal/wire"
+	"pace-node/internal/format/wire"
 )
 
 // SRV is a DNS service record.

@@ -3,7 +3,7 @@ package transport
 import (
 	"slices"
 
-	"pace-node/internal/wire"
+	"pace-node/internal/format/wire"
 )
 
 // This file detects clones. A clone is a second running machine with the same key, such as a copy of a disk image.

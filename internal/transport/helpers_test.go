@@ -15,9 +15,9 @@ import (
 
 	"go.uber.org/goleak"
 
-	"pace-node/internal/identity"
+	"pace-node/internal/format/identity"
+	"pace-node/internal/format/wire"
 	"pace-node/internal/transport"
-	"pace-node/internal/wire"
 	"pace-node/test/netsim"
 )
 

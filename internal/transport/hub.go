@@ -11,7 +11,7 @@ import (
 	"sync/atomic"
 	"time"
 
-	"pace-node/internal/identity"
+	"pace-node/internal/format/identity"
 	"pace-node/internal/proxy"
 )
 

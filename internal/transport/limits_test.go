@@ -18,8 +18,8 @@ import (
 	"testing/synctest"
 	"time"
 
+	"pace-node/internal/format/wire"
 	"pace-node/internal/transport"
-	"pace-node/internal/wire"
 	"pace-node/test/netsim"
 )
 

@@ -11,7 +11,7 @@ import (
 	"sync"
 	"time"
 
-	"pace-node/internal/identity"
+	"pace-node/internal/format/identity"
 	"pace-node/internal/proxy"
 )
 

@@ -12,10 +12,10 @@ import (
 	"sync"
 	"time"
 
-	"pace-node/internal/identity"
+	"pace-node/internal/format/identity"
+	"pace-node/internal/format/wire"
 	"pace-node/internal/util/async"
 	"pace-node/internal/util/limit"
-	"pace-node/internal/wire"
 )
 
 // Dialer is like net.Dialer.DialContext.

@@ -12,8 +12,8 @@ import (
 	"slices"
 	"sync"
 
-	"pace-node/internal/identity"
-	"pace-node/internal/wire"
+	"pace-node/internal/format/identity"
+	"pace-node/internal/format/wire"
 )
 
 // RaftConfig configures a RaftLayer. Its functions must not block.

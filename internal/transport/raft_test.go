@@ -11,9 +11,9 @@ import (
 	"testing/synctest"
 	"time"
 
-	"pace-node/internal/identity"
+	"pace-node/internal/format/identity"
+	"pace-node/internal/format/wire"
 	"pace-node/internal/transport"
-	"pace-node/internal/wire"
 )
 
 const raftEndpoint = "10.0.0.1:6680"

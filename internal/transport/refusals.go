@@ -4,7 +4,7 @@ import (
 	"maps"
 	"slices"
 
-	"pace-node/internal/wire"
+	"pace-node/internal/format/wire"
 )
 
 // refusal is the reason why a connection or a request was refused. Its value is a metric label.

@@ -11,9 +11,9 @@ import (
 	"sync/atomic"
 	"time"
 
-	"pace-node/internal/identity"
+	"pace-node/internal/format/identity"
+	"pace-node/internal/format/wire"
 	"pace-node/internal/util/limit"
-	"pace-node/internal/wire"
 )
 
 // Session is a connection to a peer that has proven its key. Both ends may send requests.

@@ -12,7 +12,7 @@ import (
 	"testing"
 	"time"
 
-	"pace-node/internal/wire"
+	"pace-node/internal/format/wire"
 )
 
 // isolate moves the test's thread into a new network namespace with two connected interfaces, a and b.

@@ -14,7 +14,7 @@ import (
 	"net"
 	"time"
 
-	"pace-node/internal/identity"
+	"pace-node/internal/format/identity"
 )
 
 // The application protocols (ALPN) of the two TCP ports. Sessions carry requests between nodes, a tunnel carries one

@@ -15,7 +15,7 @@ import (
 	"sync"
 	"time"
 
-	"pace-node/internal/identity"
+	"pace-node/internal/format/identity"
 )
 
 // Ticket tells a voter which login a tunnel belongs to. It is random, and works once.

@@ -13,9 +13,9 @@ import (
 
 	"golang.org/x/crypto/ssh"
 
+	"pace-node/internal/format/signed"
 	"pace-node/internal/rollout/pack"
 	"pace-node/internal/rollout/upload"
-	"pace-node/internal/signed"
 )
 
 // Key is an operator's key pair.

@@ -5,7 +5,7 @@ import (
 	"testing"
 
 	"pace-node/internal/fleet"
-	"pace-node/internal/signed"
+	"pace-node/internal/format/signed"
 )
 
 // LabelChange returns what "pacectl label SELECTOR CHANGES..." signs, if the fleet answers with one machine's id.

@@ -13,8 +13,8 @@ import (
 	"pace-node/internal/cli/workstation"
 	"pace-node/internal/executor"
 	"pace-node/internal/executor/runner"
+	"pace-node/internal/format/signed"
 	"pace-node/internal/invite"
-	"pace-node/internal/signed"
 	"pace-node/test/sim"
 )
 

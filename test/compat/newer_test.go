@@ -12,8 +12,8 @@ import (
 	"pace-node/internal/cli/workstation"
 	"pace-node/internal/executor"
 	"pace-node/internal/executor/runner"
+	"pace-node/internal/format/signed"
 	"pace-node/internal/invite"
-	"pace-node/internal/signed"
 	"pace-node/internal/statedir"
 	"pace-node/test/sim"
 )

@@ -3,8 +3,8 @@ package netsim
 import (
 	"io"
 
+	"pace-node/internal/format/wire"
 	"pace-node/internal/transport"
-	"pace-node/internal/wire"
 )
 
 // ReadRequest reads a request on behalf of a fake node.

@@ -8,8 +8,8 @@ import (
 	"pace-node/internal/api"
 	"pace-node/internal/api/server"
 	"pace-node/internal/fleet"
-	"pace-node/internal/identity"
-	"pace-node/internal/wire"
+	"pace-node/internal/format/identity"
+	"pace-node/internal/format/wire"
 )
 
 // Admin is a machine's local administrator.

@@ -5,7 +5,7 @@ import (
 
 	"pace-node/internal/api"
 	"pace-node/internal/executor"
-	"pace-node/internal/signed"
+	"pace-node/internal/format/signed"
 	"pace-node/test/bundletest"
 )
 

@@ -8,7 +8,7 @@ import (
 	"strings"
 	"syscall"
 
-	"pace-node/internal/identity"
+	"pace-node/internal/format/identity"
 	"pace-node/internal/statedir"
 )
 

@@ -12,12 +12,12 @@ import (
 	"time"
 
 	"pace-node/internal/config"
+	"pace-node/internal/format/identity"
+	"pace-node/internal/format/wire"
 	"pace-node/internal/formation"
-	"pace-node/internal/identity"
 	"pace-node/internal/node"
 	"pace-node/internal/statedir"
 	"pace-node/internal/util/async"
-	"pace-node/internal/wire"
 	"pace-node/test/netsim"
 )
 

@@ -7,8 +7,8 @@ import (
 	"strings"
 	"syscall"
 
+	"pace-node/internal/format/wire"
 	"pace-node/internal/transport"
-	"pace-node/internal/wire"
 )
 
 // Addr returns the address of the i-th machine. Use numbers from 100 for other addresses on the network.

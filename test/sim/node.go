@@ -6,8 +6,8 @@ import (
 	"pace-node/internal/api/conditions"
 	"pace-node/internal/api/metrics"
 	"pace-node/internal/fleet"
+	"pace-node/internal/format/identity"
 	"pace-node/internal/formation"
-	"pace-node/internal/identity"
 	"pace-node/internal/node"
 )
 

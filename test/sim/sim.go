@@ -21,7 +21,7 @@ import (
 
 	"go.uber.org/goleak"
 
-	"pace-node/internal/wire"
+	"pace-node/internal/format/wire"
 	"pace-node/test/netsim"
 )
 

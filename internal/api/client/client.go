@@ -8,8 +8,8 @@ import (
 	"time"
 
 	"pace-node/internal/api"
+	"pace-node/internal/format/wire"
 	"pace-node/internal/util/async"
-	"pace-node/internal/wire"
 )
 
 const (

@@ -11,8 +11,8 @@ import (
 
 	"pace-node/internal/api"
 	"pace-node/internal/api/socket"
+	"pace-node/internal/format/wire"
 	"pace-node/internal/transport"
-	"pace-node/internal/wire"
 )
 
 // callTimeout is a little longer than a node waits for a majority of the voters to store a change.

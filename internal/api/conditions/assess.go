@@ -8,8 +8,8 @@ import (
 	"strings"
 
 	"pace-node/internal/api"
+	"pace-node/internal/format/selector"
 	"pace-node/internal/schedule/plan"
-	"pace-node/internal/selector"
 	"pace-node/internal/util/display"
 	"pace-node/internal/util/suggest"
 )

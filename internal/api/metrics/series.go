@@ -3,13 +3,13 @@ package metrics
 import (
 	"pace-node/internal/api/conditions"
 	"pace-node/internal/fleet"
+	"pace-node/internal/format/wire"
 	"pace-node/internal/formation"
 	"pace-node/internal/formation/discovery"
 	"pace-node/internal/formation/enroll"
 	"pace-node/internal/schedule/plan"
 	"pace-node/internal/schedule/queue"
 	"pace-node/internal/transport"
-	"pace-node/internal/wire"
 )
 
 // ReasonNoRequest is the reason in RequestsRefused for a client that did not send a complete request in time.

@@ -5,9 +5,9 @@ import (
 	"net/netip"
 
 	"pace-node/internal/api"
-	"pace-node/internal/identity"
+	"pace-node/internal/format/identity"
+	"pace-node/internal/format/wire"
 	"pace-node/internal/transport"
-	"pace-node/internal/wire"
 )
 
 // Peer is the sender of a request.

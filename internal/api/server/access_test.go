@@ -6,7 +6,7 @@ import (
 	"strings"
 	"testing"
 
-	"pace-node/internal/wire"
+	"pace-node/internal/format/wire"
 )
 
 // Each request has an invalid body, so only a peer that is allowed to send it gets the error "malformed".

@@ -4,7 +4,7 @@ import (
 	"context"
 	"io"
 
-	"pace-node/internal/wire"
+	"pace-node/internal/format/wire"
 )
 
 // Backend is the node that answers requests. Calls are concurrent. ctx ends with the stream or the server.

@@ -9,7 +9,7 @@ import (
 
 	"pace-node/internal/api"
 	"pace-node/internal/api/metrics"
-	"pace-node/internal/wire"
+	"pace-node/internal/format/wire"
 )
 
 // fakeNode is a Backend that gives every peer the same role. Each test sets the hooks that it needs.

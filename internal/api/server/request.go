@@ -10,7 +10,7 @@ import (
 	"time"
 
 	"pace-node/internal/api"
-	"pace-node/internal/wire"
+	"pace-node/internal/format/wire"
 )
 
 const (

@@ -15,9 +15,9 @@ import (
 	"time"
 
 	"pace-node/internal/api"
-	"pace-node/internal/identity"
+	"pace-node/internal/format/identity"
+	"pace-node/internal/format/wire"
 	"pace-node/internal/transport"
-	"pace-node/internal/wire"
 )
 
 var (

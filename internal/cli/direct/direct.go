@@ -23,8 +23,8 @@ import (
 	"pace-node/internal/cli/local"
 	"pace-node/internal/config"
 	"pace-node/internal/fleet"
+	"pace-node/internal/format/wire"
 	"pace-node/internal/formation"
-	"pace-node/internal/wire"
 )
 
 const dialTimeout = 5 * time.Second

@@ -19,8 +19,8 @@ import (
 
 	"pace-node/internal/api"
 	"pace-node/internal/fleet"
+	"pace-node/internal/format/signed"
 	"pace-node/internal/rollout/bundles"
-	"pace-node/internal/signed"
 )
 
 // stopLimit is how long machines may take to report a command that they were told to kill.

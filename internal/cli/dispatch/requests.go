@@ -8,8 +8,8 @@ import (
 
 	"pace-node/internal/api"
 	"pace-node/internal/executor"
+	"pace-node/internal/format/wire"
 	"pace-node/internal/util/async"
-	"pace-node/internal/wire"
 )
 
 // A run is one "pacectl run" in progress, and a target is one of its machines. A batch is the targets that run the

@@ -9,10 +9,10 @@ import (
 
 	"pace-node/internal/api"
 	"pace-node/internal/api/conditions"
-	"pace-node/internal/terms"
+	"pace-node/internal/format/terms"
+	"pace-node/internal/format/wire"
 	"pace-node/internal/util/display"
 	"pace-node/internal/util/suggest"
-	"pace-node/internal/wire"
 )
 
 const (

@@ -11,8 +11,8 @@ import (
 
 	"pace-node/internal/api"
 	"pace-node/internal/api/client"
+	"pace-node/internal/format/wire"
 	"pace-node/internal/transport"
-	"pace-node/internal/wire"
 )
 
 // failures lists the checks that did not pass.

@@ -16,13 +16,13 @@ import (
 	"pace-node/internal/api"
 	"pace-node/internal/api/client"
 	"pace-node/internal/cli/local"
+	"pace-node/internal/format/identity"
+	"pace-node/internal/format/wire"
 	"pace-node/internal/formation"
 	"pace-node/internal/host"
-	"pace-node/internal/identity"
 	"pace-node/internal/proxy"
 	"pace-node/internal/transport"
 	"pace-node/internal/util/suggest"
-	"pace-node/internal/wire"
 )
 
 // remote checks the connection to another machine, for "pacectl doctor HOST".

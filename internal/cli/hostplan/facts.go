@@ -11,9 +11,9 @@ import (
 	"strings"
 	"time"
 
-	"pace-node/internal/identity"
+	"pace-node/internal/format/identity"
+	"pace-node/internal/format/wire"
 	"pace-node/internal/util/lazy"
-	"pace-node/internal/wire"
 )
 
 // The operating systems, by Go's names.

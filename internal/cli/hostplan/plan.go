@@ -5,7 +5,7 @@ import (
 	"slices"
 	"strings"
 
-	"pace-node/internal/terms"
+	"pace-node/internal/format/terms"
 	"pace-node/internal/util/display"
 )
 

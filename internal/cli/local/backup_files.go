@@ -13,7 +13,7 @@ import (
 	"strings"
 
 	"pace-node/internal/fleet"
-	"pace-node/internal/signed"
+	"pace-node/internal/format/signed"
 	"pace-node/internal/statedir"
 )
 

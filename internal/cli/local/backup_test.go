@@ -11,8 +11,8 @@ import (
 
 	"pace-node/internal/api"
 	"pace-node/internal/fleet"
+	"pace-node/internal/format/wire"
 	"pace-node/internal/statedir"
-	"pace-node/internal/wire"
 )
 
 const words = "five words are a passphrase"

@@ -10,10 +10,10 @@ import (
 	"pace-node/internal/cli/hostplan"
 	"pace-node/internal/config"
 	"pace-node/internal/executor"
+	"pace-node/internal/format/wire"
 	"pace-node/internal/formation"
 	"pace-node/internal/host"
 	"pace-node/internal/statedir"
-	"pace-node/internal/wire"
 )
 
 // DescribeFlag is only for a pacectl that has logged in over ssh, as in "pacectl init". See Describe.

@@ -14,8 +14,8 @@ import (
 	"time"
 
 	"pace-node/internal/executor"
-	"pace-node/internal/identity"
-	"pace-node/internal/signed"
+	"pace-node/internal/format/identity"
+	"pace-node/internal/format/signed"
 	"pace-node/internal/statedir"
 )
 

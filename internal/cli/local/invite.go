@@ -19,9 +19,9 @@ import (
 
 	"pace-node/internal/config"
 	"pace-node/internal/executor"
+	"pace-node/internal/format/signed"
 	"pace-node/internal/host"
 	"pace-node/internal/invite"
-	"pace-node/internal/signed"
 	"pace-node/internal/statedir"
 )
 

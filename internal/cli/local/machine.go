@@ -20,8 +20,8 @@ import (
 	"pace-node/internal/api/socket"
 	"pace-node/internal/config"
 	"pace-node/internal/executor"
+	"pace-node/internal/format/identity"
 	"pace-node/internal/host"
-	"pace-node/internal/identity"
 	"pace-node/internal/statedir"
 	"pace-node/internal/transport"
 )

@@ -13,11 +13,11 @@ import (
 	"pace-node/internal/executor"
 	"pace-node/internal/fleet"
 	"pace-node/internal/fleet/consensus"
+	"pace-node/internal/format/identity"
+	"pace-node/internal/format/wire"
 	"pace-node/internal/formation"
 	"pace-node/internal/host"
-	"pace-node/internal/identity"
 	"pace-node/internal/statedir"
-	"pace-node/internal/wire"
 )
 
 // Restore makes this machine the only voter of a backup's fleet, with a new key, if confirm returns nil.

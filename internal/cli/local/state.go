@@ -11,9 +11,9 @@ import (
 	"path/filepath"
 
 	"pace-node/internal/executor"
+	"pace-node/internal/format/identity"
+	"pace-node/internal/format/signed"
 	"pace-node/internal/host"
-	"pace-node/internal/identity"
-	"pace-node/internal/signed"
 	"pace-node/internal/statedir"
 	"pace-node/internal/system/durable"
 )

@@ -15,8 +15,8 @@ import (
 	"time"
 
 	"pace-node/internal/api"
+	"pace-node/internal/format/wire"
 	"pace-node/internal/util/display"
-	"pace-node/internal/wire"
 )
 
 // A command that signs must run on the workstation, where the key is. It sends its requests through "pacectl relay"

@@ -10,10 +10,10 @@ import (
 
 	"pace-node/internal/api"
 	"pace-node/internal/cli/ui"
-	"pace-node/internal/selector"
+	"pace-node/internal/format/selector"
+	"pace-node/internal/format/wire"
 	"pace-node/internal/util/display"
 	"pace-node/internal/util/slicesx"
-	"pace-node/internal/wire"
 )
 
 // BuiltInFactsHelp is a sentence that lists the facts which every machine reports.

@@ -8,7 +8,7 @@ import (
 	"pace-node/internal/api"
 	"pace-node/internal/cli/ui"
 	"pace-node/internal/fleet"
-	"pace-node/internal/selector"
+	"pace-node/internal/format/selector"
 	"pace-node/internal/util/display"
 	"pace-node/internal/util/slicesx"
 )

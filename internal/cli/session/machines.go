@@ -10,10 +10,10 @@ import (
 	"pace-node/internal/api"
 	"pace-node/internal/cli/ui"
 	"pace-node/internal/config"
-	"pace-node/internal/selector"
+	"pace-node/internal/format/selector"
+	"pace-node/internal/format/wire"
 	"pace-node/internal/util/display"
 	"pace-node/internal/util/slicesx"
-	"pace-node/internal/wire"
 )
 
 // List returns the machines that a query selects, sorted by name.

@@ -12,9 +12,9 @@ import (
 	"pace-node/internal/api"
 	"pace-node/internal/cli/ui"
 	"pace-node/internal/fleet"
-	"pace-node/internal/selector"
+	"pace-node/internal/format/selector"
+	"pace-node/internal/format/wire"
 	"pace-node/internal/util/slicesx"
-	"pace-node/internal/wire"
 )
 
 // Selects reports whether the selector of a push or a secret includes a machine.

@@ -20,9 +20,9 @@ import (
 	"pace-node/internal/cli/ui"
 	"pace-node/internal/cli/workstation"
 	"pace-node/internal/fleet"
+	"pace-node/internal/format/wire"
 	"pace-node/internal/util/display"
 	"pace-node/internal/util/slicesx"
-	"pace-node/internal/wire"
 )
 
 // prepare looks at the fleet and the hosts, decides what to do, and returns the plan for the operator to read.

@@ -11,9 +11,9 @@ import (
 	"pace-node/internal/api"
 	"pace-node/internal/cli/session"
 	"pace-node/internal/fleet"
-	"pace-node/internal/selector"
-	"pace-node/internal/signed"
-	"pace-node/internal/terms"
+	"pace-node/internal/format/selector"
+	"pace-node/internal/format/signed"
+	"pace-node/internal/format/terms"
 	"pace-node/internal/util/slicesx"
 )
 

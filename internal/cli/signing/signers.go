@@ -21,7 +21,7 @@ import (
 	"pace-node/internal/cli/sshkey"
 	"pace-node/internal/cli/ui"
 	"pace-node/internal/cli/workstation"
-	"pace-node/internal/signed"
+	"pace-node/internal/format/signed"
 	"pace-node/internal/signers"
 	"pace-node/internal/util/slicesx"
 )

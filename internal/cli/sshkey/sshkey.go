@@ -17,7 +17,7 @@ import (
 	"golang.org/x/crypto/ssh"
 	"golang.org/x/crypto/ssh/agent"
 
-	"pace-node/internal/signed"
+	"pace-node/internal/format/signed"
 	"pace-node/internal/system/process"
 )
 

@@ -6,7 +6,7 @@ import (
 	"io"
 
 	"pace-node/internal/executor"
-	"pace-node/internal/signed"
+	"pace-node/internal/format/signed"
 )
 
 // ReadPiece returns the content of one piece of a large file.

@@ -16,7 +16,7 @@ import (
 	"time"
 
 	"pace-node/internal/executor"
-	"pace-node/internal/signed"
+	"pace-node/internal/format/signed"
 	"pace-node/internal/util/async"
 	"pace-node/internal/util/limit"
 )

@@ -15,7 +15,7 @@ import (
 	"strings"
 	"unicode"
 
-	"pace-node/internal/selector"
+	"pace-node/internal/format/selector"
 	"pace-node/internal/util/lazy"
 )
 

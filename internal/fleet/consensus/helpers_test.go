@@ -10,7 +10,7 @@ import (
 	"time"
 
 	"pace-node/internal/fleet"
-	"pace-node/internal/identity"
+	"pace-node/internal/format/identity"
 )
 
 var (

@@ -11,8 +11,8 @@ import (
 	"github.com/hashicorp/raft"
 
 	"pace-node/internal/fleet"
+	"pace-node/internal/format/wire"
 	"pace-node/internal/util/limit"
-	"pace-node/internal/wire"
 )
 
 // ceilingStep is more than any honest voter can miss: one election or entry a second for 136 years.

@@ -17,7 +17,7 @@ import (
 	"time"
 
 	"pace-node/internal/fleet"
-	"pace-node/internal/wire"
+	"pace-node/internal/format/wire"
 )
 
 func TestLearnerSeesOnlyItsOwnResults(t *testing.T) {

@@ -8,9 +8,9 @@ import (
 	"time"
 
 	"pace-node/internal/fleet"
-	"pace-node/internal/identity"
+	"pace-node/internal/format/identity"
+	"pace-node/internal/format/wire"
 	"pace-node/internal/util/async"
-	"pace-node/internal/wire"
 )
 
 // Here, a push is one message from a voter to a learner: a heartbeat, a commit or a part of a snapshot.

@@ -13,8 +13,8 @@ import (
 	"time"
 
 	"pace-node/internal/fleet"
-	"pace-node/internal/identity"
-	"pace-node/internal/wire"
+	"pace-node/internal/format/identity"
+	"pace-node/internal/format/wire"
 )
 
 func key(id string) identity.PublicKey {

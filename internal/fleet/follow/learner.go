@@ -10,10 +10,10 @@ import (
 	"time"
 
 	"pace-node/internal/fleet"
-	"pace-node/internal/identity"
+	"pace-node/internal/format/identity"
+	"pace-node/internal/format/wire"
 	"pace-node/internal/util/async"
 	"pace-node/internal/util/limit"
-	"pace-node/internal/wire"
 )
 
 // LearnerConfig holds the arguments of OpenLearner. Run calls the On functions, which may be nil and must not block.

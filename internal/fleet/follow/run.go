@@ -8,9 +8,9 @@ import (
 	"time"
 
 	"pace-node/internal/fleet"
+	"pace-node/internal/format/wire"
 	"pace-node/internal/util/async"
 	"pace-node/internal/util/limit"
-	"pace-node/internal/wire"
 )
 
 // reconnect is the wait before a learner tries the voters again.

@@ -12,7 +12,7 @@ import (
 	"time"
 
 	"pace-node/internal/fleet"
-	"pace-node/internal/wire"
+	"pace-node/internal/format/wire"
 )
 
 // Here, a push is one message from a voter to a learner: a heartbeat, a commit or a chunk of a snapshot.

@@ -9,9 +9,9 @@ import (
 	"time"
 
 	"pace-node/internal/fleet"
+	"pace-node/internal/format/wire"
 	"pace-node/internal/util/async"
 	"pace-node/internal/util/limit"
-	"pace-node/internal/wire"
 )
 
 // Here, a push is one message from a voter to a learner: a heartbeat, a commit or a chunk of a snapshot.

@@ -3,8 +3,8 @@ package discovery
 import (
 	"time"
 
+	"pace-node/internal/format/wire"
 	"pace-node/internal/util/limit"
-	"pace-node/internal/wire"
 )
 
 // This file sends this node's beacons, and answers challenges.

@@ -6,7 +6,7 @@ import (
 	"testing"
 	"time"
 
-	"pace-node/internal/wire"
+	"pace-node/internal/format/wire"
 )
 
 func TestBadProofIsCountedAndSpendsNothing(t *testing.T) {

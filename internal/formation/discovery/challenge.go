@@ -4,8 +4,8 @@ import (
 	"slices"
 	"time"
 
+	"pace-node/internal/format/wire"
 	"pace-node/internal/util/limit"
-	"pace-node/internal/wire"
 )
 
 // This file decides which beacons to challenge.

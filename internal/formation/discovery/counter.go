@@ -1,6 +1,6 @@
 package discovery
 
-import "pace-node/internal/wire"
+import "pace-node/internal/format/wire"
 
 // Counter names one counter of an Exchange, which is one node's side of discovery.
 // A node broadcasts beacons. A receiver answers a beacon with a challenge, and the node answers with a signed proof.

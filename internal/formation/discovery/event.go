@@ -6,8 +6,8 @@ import (
 	"strings"
 	"time"
 
-	"pace-node/internal/identity"
-	"pace-node/internal/wire"
+	"pace-node/internal/format/identity"
+	"pace-node/internal/format/wire"
 )
 
 // Each node broadcasts a beacon with a summary, the description of its fleet. Anybody can forge a beacon, so the

@@ -12,9 +12,9 @@ import (
 	"slices"
 	"time"
 
-	"pace-node/internal/identity"
+	"pace-node/internal/format/identity"
+	"pace-node/internal/format/wire"
 	"pace-node/internal/util/limit"
-	"pace-node/internal/wire"
 )
 
 // Socket is one of a node's two UDP sockets. All nodes on a machine share the port for beacons. So each node needs a

@@ -4,7 +4,7 @@ import (
 	"testing"
 	"time"
 
-	"pace-node/internal/wire"
+	"pace-node/internal/format/wire"
 )
 
 func TestTwoNodesCompleteTheExchange(t *testing.T) {

@@ -8,8 +8,8 @@ import (
 	"testing"
 	"time"
 
-	"pace-node/internal/identity"
-	"pace-node/internal/wire"
+	"pace-node/internal/format/identity"
+	"pace-node/internal/format/wire"
 )
 
 // remote is a machine that a test controls by hand.

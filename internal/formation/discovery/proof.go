@@ -9,8 +9,8 @@ import (
 	"net/netip"
 	"time"
 
-	"pace-node/internal/identity"
-	"pace-node/internal/wire"
+	"pace-node/internal/format/identity"
+	"pace-node/internal/format/wire"
 )
 
 // Anybody can forge a beacon, the broadcast in which a node describes its fleet. So the receiver sends a challenge with

@@ -7,7 +7,7 @@ import (
 	"slices"
 	"time"
 
-	"pace-node/internal/wire"
+	"pace-node/internal/format/wire"
 )
 
 // Each node broadcasts a beacon with a summary, the description of its fleet. Anybody can forge a beacon, so the

@@ -6,7 +6,7 @@ import (
 	"slices"
 	"time"
 
-	"pace-node/internal/identity"
+	"pace-node/internal/format/identity"
 )
 
 // The leader keeps join requests in a List. A row is one machine's request, and is waiting, approved or rejected.

@@ -4,8 +4,8 @@ import (
 	"errors"
 	"fmt"
 
-	"pace-node/internal/identity"
-	"pace-node/internal/wire"
+	"pace-node/internal/format/identity"
+	"pace-node/internal/format/wire"
 )
 
 // Joiner is the joining machine's side of a join request. It signs the request and verifies the answers.

@@ -6,8 +6,8 @@ import (
 	"os"
 	"testing"
 
-	"pace-node/internal/identity"
-	"pace-node/internal/wire"
+	"pace-node/internal/format/identity"
+	"pace-node/internal/format/wire"
 )
 
 func newAsk() *Joiner {

@@ -11,7 +11,7 @@ import (
 	"slices"
 	"time"
 
-	"pace-node/internal/identity"
+	"pace-node/internal/format/identity"
 )
 
 // Anybody who reaches the leader can fill the list, so everything in it is limited.

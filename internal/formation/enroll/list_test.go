@@ -9,8 +9,8 @@ import (
 	"testing"
 	"time"
 
-	"pace-node/internal/identity"
-	"pace-node/internal/wire"
+	"pace-node/internal/format/identity"
+	"pace-node/internal/format/wire"
 )
 
 func privateKey(n int) identity.PrivateKey {

@@ -5,9 +5,9 @@ import (
 	"net/netip"
 	"time"
 
-	"pace-node/internal/identity"
+	"pace-node/internal/format/identity"
+	"pace-node/internal/format/wire"
 	"pace-node/internal/util/limit"
-	"pace-node/internal/wire"
 )
 
 // This file is the leader's side of a join request. The leader keeps a waiting list, with one row for each machine.

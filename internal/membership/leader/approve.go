@@ -10,12 +10,12 @@ import (
 
 	"pace-node/internal/api"
 	"pace-node/internal/fleet"
+	"pace-node/internal/format/identity"
+	"pace-node/internal/format/wire"
 	"pace-node/internal/formation/enroll"
-	"pace-node/internal/identity"
 	"pace-node/internal/membership"
 	"pace-node/internal/util/async"
 	"pace-node/internal/util/display"
-	"pace-node/internal/wire"
 )
 
 // This file has an operator's decisions on join requests. joins.go answers the machines that send them.

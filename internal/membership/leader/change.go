@@ -11,10 +11,10 @@ import (
 	"pace-node/internal/api"
 	"pace-node/internal/fleet"
 	"pace-node/internal/fleet/consensus"
-	"pace-node/internal/identity"
+	"pace-node/internal/format/identity"
+	"pace-node/internal/format/wire"
 	"pace-node/internal/membership"
 	"pace-node/internal/util/limit"
-	"pace-node/internal/wire"
 )
 
 // announceRate limits how often one member changes its own entry. Every change goes to every machine.

@@ -9,12 +9,12 @@ import (
 
 	"pace-node/internal/api"
 	"pace-node/internal/fleet"
+	"pace-node/internal/format/identity"
+	"pace-node/internal/format/wire"
 	"pace-node/internal/formation"
 	"pace-node/internal/formation/enroll"
-	"pace-node/internal/identity"
 	"pace-node/internal/invite"
 	"pace-node/internal/membership"
-	"pace-node/internal/wire"
 )
 
 // forwardTimeout limits how long a voter waits for the leader when it forwards a new machine's invite.

@@ -8,8 +8,8 @@ import (
 	"time"
 
 	"pace-node/internal/fleet"
+	"pace-node/internal/format/identity"
 	"pace-node/internal/formation"
-	"pace-node/internal/identity"
 	"pace-node/internal/membership"
 	"pace-node/internal/util/async"
 	"pace-node/internal/util/display"

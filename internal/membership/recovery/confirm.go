@@ -21,18 +21,18 @@ import (
 	"time"
 
 	"pace-node/internal/api"
+	"pace-node/internal/format/identity"
+	"pace-node/internal/format/signed"
+	"pace-node/internal/format/wire"
 	"pace-node/internal/formation"
-	"pace-node/internal/identity"
 	"pace-node/internal/membership"
 	"pace-node/internal/membership/leader"
 	"pace-node/internal/membership/succession"
-	"pace-node/internal/signed"
 	"pace-node/internal/statedir"
 	"pace-node/internal/transport"
 	"pace-node/internal/util/async"
 	"pace-node/internal/util/display"
 	"pace-node/internal/util/limit"
-	"pace-node/internal/wire"
 )
 
 const (

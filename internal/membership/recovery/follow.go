@@ -22,18 +22,18 @@ import (
 	"pace-node/internal/api/conditions"
 	"pace-node/internal/api/metrics"
 	"pace-node/internal/fleet"
+	"pace-node/internal/format/identity"
+	"pace-node/internal/format/signed"
+	"pace-node/internal/format/wire"
 	"pace-node/internal/formation"
 	"pace-node/internal/formation/enroll"
-	"pace-node/internal/identity"
 	"pace-node/internal/membership"
 	"pace-node/internal/membership/succession"
-	"pace-node/internal/signed"
 	"pace-node/internal/statedir"
 	"pace-node/internal/util/async"
 	"pace-node/internal/util/display"
 	"pace-node/internal/util/limit"
 	"pace-node/internal/util/suggest"
-	"pace-node/internal/wire"
 )
 
 // followRetry has a wide jitter, because a whole fleet follows at once.

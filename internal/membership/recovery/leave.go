@@ -9,12 +9,12 @@ import (
 
 	"pace-node/internal/api"
 	"pace-node/internal/fleet"
+	"pace-node/internal/format/wire"
 	"pace-node/internal/formation"
 	"pace-node/internal/membership"
 	"pace-node/internal/membership/leader"
 	"pace-node/internal/statedir"
 	"pace-node/internal/util/display"
-	"pace-node/internal/wire"
 )
 
 // Leave takes this machine out of its fleet, or cancels its join request. With force, it does not tell the fleet.

@@ -11,14 +11,14 @@ import (
 
 	"pace-node/internal/api"
 	"pace-node/internal/fleet"
+	"pace-node/internal/format/identity"
+	"pace-node/internal/format/wire"
 	"pace-node/internal/formation/enroll"
-	"pace-node/internal/identity"
 	"pace-node/internal/membership"
 	"pace-node/internal/membership/succession"
 	"pace-node/internal/statedir"
 	"pace-node/internal/transport"
 	"pace-node/internal/util/display"
-	"pace-node/internal/wire"
 )
 
 // errSelfLeads means that the goal names this machine as its leader. A machine cannot send a join request to itself.

@@ -20,15 +20,15 @@ import (
 
 	"pace-node/internal/api"
 	"pace-node/internal/fleet"
+	"pace-node/internal/format/identity"
+	"pace-node/internal/format/signed"
+	"pace-node/internal/format/wire"
 	"pace-node/internal/formation"
-	"pace-node/internal/identity"
 	"pace-node/internal/membership"
 	"pace-node/internal/membership/succession"
-	"pace-node/internal/signed"
 	"pace-node/internal/transport"
 	"pace-node/internal/util/async"
 	"pace-node/internal/util/display"
-	"pace-node/internal/wire"
 )
 
 const (

@@ -19,9 +19,9 @@ import (
 	"slices"
 	"time"
 
-	"pace-node/internal/identity"
-	"pace-node/internal/signed"
-	"pace-node/internal/terms"
+	"pace-node/internal/format/identity"
+	"pace-node/internal/format/signed"
+	"pace-node/internal/format/terms"
 )
 
 // MaxAhead is how far a serial may plausibly be ahead of the time, in seconds. It is a year.

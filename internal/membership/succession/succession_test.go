@@ -3,8 +3,8 @@ package succession
 import (
 	"testing"
 
-	"pace-node/internal/identity"
-	"pace-node/internal/signed"
+	"pace-node/internal/format/identity"
+	"pace-node/internal/format/signed"
 	"pace-node/test/bundletest"
 )
 

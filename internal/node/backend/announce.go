@@ -10,6 +10,7 @@ import (
 	"pace-node/internal/api"
 	"pace-node/internal/api/server"
 	"pace-node/internal/fleet"
+	"pace-node/internal/format/wire"
 	"pace-node/internal/formation"
 	"pace-node/internal/membership"
 	"pace-node/internal/provision/agent"
@@ -17,7 +18,6 @@ import (
 	"pace-node/internal/util/display"
 	"pace-node/internal/util/limit"
 	"pace-node/internal/util/version"
-	"pace-node/internal/wire"
 )
 
 // A machine announces its name, version and addresses to each new leader, and again when they change.

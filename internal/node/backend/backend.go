@@ -16,9 +16,10 @@ import (
 	"pace-node/internal/api/conditions"
 	"pace-node/internal/api/server"
 	"pace-node/internal/fleet"
+	"pace-node/internal/format/identity"
+	"pace-node/internal/format/wire"
 	"pace-node/internal/formation"
 	"pace-node/internal/formation/enroll"
-	"pace-node/internal/identity"
 	"pace-node/internal/join"
 	"pace-node/internal/jump"
 	"pace-node/internal/labels"
@@ -34,7 +35,6 @@ import (
 	"pace-node/internal/rollout/machine"
 	"pace-node/internal/runs"
 	"pace-node/internal/signers"
-	"pace-node/internal/wire"
 )
 
 // Backend implements server.Backend. Set all exported fields before the first request.

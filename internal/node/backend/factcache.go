@@ -14,12 +14,12 @@ import (
 	"pace-node/internal/api"
 	"pace-node/internal/api/client"
 	"pace-node/internal/fleet"
-	"pace-node/internal/identity"
+	"pace-node/internal/format/identity"
+	"pace-node/internal/format/wire"
 	"pace-node/internal/membership"
 	"pace-node/internal/statedir"
 	"pace-node/internal/system/durable"
 	"pace-node/internal/transport"
-	"pace-node/internal/wire"
 )
 
 // Each voter keeps all machines' facts, and when it last saw each machine, in a file of its own.

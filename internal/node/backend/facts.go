@@ -8,12 +8,12 @@ import (
 	"time"
 
 	"pace-node/internal/api"
+	"pace-node/internal/format/wire"
 	"pace-node/internal/membership"
 	"pace-node/internal/provision/agent"
 	"pace-node/internal/system/durable"
 	"pace-node/internal/transport"
 	"pace-node/internal/util/limit"
-	"pace-node/internal/wire"
 )
 
 // A machine reports its facts to each new leader, and again when they change.

@@ -10,12 +10,12 @@ import (
 	"pace-node/internal/api"
 	"pace-node/internal/api/conditions"
 	"pace-node/internal/fleet"
+	"pace-node/internal/format/identity"
+	"pace-node/internal/format/wire"
 	"pace-node/internal/formation"
-	"pace-node/internal/identity"
 	"pace-node/internal/membership"
 	"pace-node/internal/rollout"
 	"pace-node/internal/signers"
-	"pace-node/internal/wire"
 )
 
 // This file has the status documents about the whole fleet.

@@ -10,12 +10,12 @@ import (
 
 	"pace-node/internal/api"
 	"pace-node/internal/fleet"
+	"pace-node/internal/format/identity"
+	"pace-node/internal/format/selector"
 	"pace-node/internal/formation"
-	"pace-node/internal/identity"
 	"pace-node/internal/join"
 	"pace-node/internal/membership"
 	"pace-node/internal/rollout"
-	"pace-node/internal/selector"
 )
 
 // maxQueryWords limits each list of words in a query. Every member may send a query, and this node may have to compare

@@ -9,7 +9,7 @@ import (
 	"pace-node/internal/api"
 	"pace-node/internal/api/server"
 	"pace-node/internal/fleet"
-	"pace-node/internal/identity"
+	"pace-node/internal/format/identity"
 	"pace-node/internal/schedule/tracker"
 	"pace-node/internal/transport"
 )

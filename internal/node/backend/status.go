@@ -10,10 +10,10 @@ import (
 	"pace-node/internal/api"
 	"pace-node/internal/api/conditions"
 	"pace-node/internal/fleet"
+	"pace-node/internal/format/wire"
 	"pace-node/internal/formation"
 	"pace-node/internal/membership"
 	"pace-node/internal/util/version"
-	"pace-node/internal/wire"
 )
 
 // GetNode describes this machine.

@@ -10,8 +10,8 @@ import (
 
 	"pace-node/internal/api"
 	"pace-node/internal/api/client"
-	"pace-node/internal/identity"
-	"pace-node/internal/wire"
+	"pace-node/internal/format/identity"
+	"pace-node/internal/format/wire"
 )
 
 const (

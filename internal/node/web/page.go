@@ -18,7 +18,7 @@ import (
 
 	"pace-node/internal/api"
 	"pace-node/internal/api/metrics"
-	"pace-node/internal/wire"
+	"pace-node/internal/format/wire"
 )
 
 //go:embed assets

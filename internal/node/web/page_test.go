@@ -14,7 +14,7 @@ import (
 
 	"pace-node/internal/api"
 	"pace-node/internal/api/metrics"
-	"pace-node/internal/wire"
+	"pace-node/internal/format/wire"
 )
 
 // follower is a node that does not lead. It counts the requests that reach the leader.

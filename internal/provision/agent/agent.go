@@ -24,8 +24,8 @@ import (
 	"pace-node/internal/api"
 	"pace-node/internal/api/metrics"
 	"pace-node/internal/fleet"
+	"pace-node/internal/format/wire"
 	"pace-node/internal/util/limit"
-	"pace-node/internal/wire"
 )
 
 // checkGap is the minimum time between two checks of the stored files. The leader's periodic queries are further apart,

@@ -18,8 +18,8 @@ import (
 	"pace-node/internal/api"
 	"pace-node/internal/api/metrics"
 	"pace-node/internal/fleet"
-	"pace-node/internal/identity"
-	"pace-node/internal/wire"
+	"pace-node/internal/format/identity"
+	"pace-node/internal/format/wire"
 )
 
 func keyOf(id string) identity.PublicKey { return identity.NewPrivateKey([32]byte{id[0]}).Public() }

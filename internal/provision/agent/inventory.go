@@ -11,8 +11,8 @@ import (
 	"strconv"
 	"time"
 
+	"pace-node/internal/format/wire"
 	"pace-node/internal/util/version"
-	"pace-node/internal/wire"
 )
 
 const (

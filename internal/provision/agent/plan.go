@@ -13,7 +13,7 @@ import (
 	"strconv"
 	"strings"
 
-	"pace-node/internal/wire"
+	"pace-node/internal/format/wire"
 )
 
 // Limits of a configuration, which is the helper's answer for one machine. The contents of the files need no

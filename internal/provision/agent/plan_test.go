@@ -13,7 +13,7 @@ import (
 	"testing"
 
 	"pace-node/internal/api"
-	"pace-node/internal/wire"
+	"pace-node/internal/format/wire"
 )
 
 func certify(public any) string {

@@ -13,8 +13,8 @@ import (
 	"os"
 	"strings"
 
+	"pace-node/internal/format/wire"
 	"pace-node/internal/system/durable"
-	"pace-node/internal/wire"
 )
 
 const (

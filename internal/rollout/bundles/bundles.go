@@ -14,11 +14,11 @@ import (
 
 	"pace-node/internal/api"
 	"pace-node/internal/fleet"
-	"pace-node/internal/signed"
+	"pace-node/internal/format/signed"
+	"pace-node/internal/format/wire"
 	"pace-node/internal/store"
 	"pace-node/internal/system/durable"
 	"pace-node/internal/transport"
-	"pace-node/internal/wire"
 )
 
 const (

@@ -11,10 +11,10 @@ import (
 
 	"pace-node/internal/api"
 	"pace-node/internal/fleet"
-	"pace-node/internal/signed"
+	"pace-node/internal/format/signed"
+	"pace-node/internal/format/wire"
 	"pace-node/internal/store"
 	"pace-node/internal/system/durable"
-	"pace-node/internal/wire"
 )
 
 // This file brings a bundle's large files to this machine, when the leader asks for that. The bundle's file comes

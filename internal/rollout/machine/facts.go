@@ -6,7 +6,7 @@ import (
 	"time"
 
 	"pace-node/internal/executor"
-	"pace-node/internal/wire"
+	"pace-node/internal/format/wire"
 )
 
 // ScriptFacts are the facts that a bundle's optional script named "facts" has printed on this machine.

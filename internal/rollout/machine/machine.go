@@ -16,11 +16,11 @@ import (
 	"pace-node/internal/executor"
 	"pace-node/internal/executor/runner"
 	"pace-node/internal/fleet"
+	"pace-node/internal/format/wire"
 	"pace-node/internal/rollout/bundles"
 	"pace-node/internal/signers"
 	"pace-node/internal/store"
 	"pace-node/internal/util/limit"
-	"pace-node/internal/wire"
 
 	"pace-node/internal/api"
 )

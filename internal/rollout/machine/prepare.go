@@ -9,8 +9,8 @@ import (
 
 	"pace-node/internal/executor"
 	"pace-node/internal/fleet"
+	"pace-node/internal/format/signed"
 	"pace-node/internal/rollout/bundles"
-	"pace-node/internal/signed"
 	"pace-node/internal/store"
 	"pace-node/internal/system/durable"
 

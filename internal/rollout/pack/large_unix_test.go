@@ -14,8 +14,8 @@ import (
 	"syscall"
 	"testing"
 
+	"pace-node/internal/format/signed"
 	"pace-node/internal/rollout/pack"
-	"pace-node/internal/signed"
 	"pace-node/test/bundletest"
 )
 

@@ -15,8 +15,8 @@ import (
 
 	"pace-node/internal/config"
 	"pace-node/internal/files/list"
-	"pace-node/internal/selector"
-	"pace-node/internal/signed"
+	"pace-node/internal/format/selector"
+	"pace-node/internal/format/signed"
 	"pace-node/internal/util/lazy"
 )
 

@@ -12,8 +12,8 @@ import (
 	"testing"
 
 	"pace-node/internal/files/list"
+	"pace-node/internal/format/signed"
 	"pace-node/internal/rollout/pack"
-	"pace-node/internal/signed"
 )
 
 // listFolder returns a folder with some sources, and a pace.yaml whose list has these entries from line 2 on.

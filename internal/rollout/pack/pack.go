@@ -23,7 +23,7 @@ import (
 	"pace-node/internal/config"
 	"pace-node/internal/files/list"
 	"pace-node/internal/fleet"
-	"pace-node/internal/signed"
+	"pace-node/internal/format/signed"
 )
 
 // Packed is a folder that is ready to be signed.

@@ -17,8 +17,8 @@ import (
 
 	"github.com/google/go-cmp/cmp"
 
+	"pace-node/internal/format/signed"
 	"pace-node/internal/rollout/pack"
-	"pace-node/internal/signed"
 	"pace-node/test/bundletest"
 )
 

@@ -12,7 +12,7 @@ import (
 	"slices"
 	"strings"
 
-	"pace-node/internal/signed"
+	"pace-node/internal/format/signed"
 )
 
 const (

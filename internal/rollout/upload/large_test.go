@@ -11,10 +11,10 @@ import (
 	"time"
 
 	"pace-node/internal/api"
+	"pace-node/internal/format/signed"
+	"pace-node/internal/format/wire"
 	"pace-node/internal/rollout/upload"
-	"pace-node/internal/signed"
 	"pace-node/internal/store"
-	"pace-node/internal/wire"
 	"pace-node/test/bundletest"
 )
 

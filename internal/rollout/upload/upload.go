@@ -14,11 +14,11 @@ import (
 
 	"pace-node/internal/api"
 	"pace-node/internal/fleet"
+	"pace-node/internal/format/signed"
+	"pace-node/internal/format/wire"
 	"pace-node/internal/rollout/bundles"
-	"pace-node/internal/signed"
 	"pace-node/internal/store"
 	"pace-node/internal/util/async"
-	"pace-node/internal/wire"
 )
 
 // Timeout bounds one request of an upload. The last one waits for the voters to copy the file.

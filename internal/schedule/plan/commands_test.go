@@ -10,9 +10,9 @@ import (
 	"time"
 
 	"pace-node/internal/fleet"
+	"pace-node/internal/format/wire"
 	"pace-node/internal/schedule/plan"
 	"pace-node/internal/schedule/tracker"
-	"pace-node/internal/wire"
 )
 
 // This file has the commands of the tests' world. WHO is all, an id or KEY=VALUE. FLAW is ok, all or role=NAME.

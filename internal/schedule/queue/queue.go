@@ -9,7 +9,7 @@ import (
 	"time"
 
 	"pace-node/internal/fleet"
-	"pace-node/internal/wire"
+	"pace-node/internal/format/wire"
 )
 
 const (

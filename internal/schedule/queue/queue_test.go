@@ -5,7 +5,7 @@ import (
 	"time"
 
 	"pace-node/internal/fleet"
-	"pace-node/internal/wire"
+	"pace-node/internal/format/wire"
 )
 
 var (

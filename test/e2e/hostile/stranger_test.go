@@ -16,7 +16,7 @@ import (
 	"testing"
 	"time"
 
-	"pace-node/internal/identity"
+	"pace-node/internal/format/identity"
 	"pace-node/internal/transport"
 	"pace-node/test/lab"
 )

@@ -13,9 +13,9 @@ import (
 
 	"github.com/hashicorp/raft"
 
+	"pace-node/internal/format/wire"
 	"pace-node/internal/statedir"
 	"pace-node/internal/transport"
-	"pace-node/internal/wire"
 	"pace-node/test/lab"
 )
 

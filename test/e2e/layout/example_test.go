@@ -20,10 +20,10 @@ import (
 	"pace-node/internal/api/conditions"
 	"pace-node/internal/executor"
 	"pace-node/internal/fleet"
-	"pace-node/internal/identity"
+	"pace-node/internal/format/identity"
+	"pace-node/internal/format/wire"
 	"pace-node/internal/node/web"
 	"pace-node/internal/schedule/plan"
-	"pace-node/internal/wire"
 )
 
 // exampleFleet is a backend with 24 invented machines in the middle of a rollout.

@@ -16,8 +16,8 @@ import (
 	"github.com/chromedp/chromedp/kb"
 
 	"pace-node/internal/api"
+	"pace-node/internal/format/wire"
 	"pace-node/internal/schedule/plan"
-	"pace-node/internal/wire"
 	"pace-node/test/lab"
 	"pace-node/test/lab/browser"
 )

@@ -16,9 +16,9 @@ import (
 
 	"github.com/chromedp/chromedp/kb"
 
-	"pace-node/internal/identity"
+	"pace-node/internal/format/identity"
+	"pace-node/internal/format/wire"
 	"pace-node/internal/transport"
-	"pace-node/internal/wire"
 	"pace-node/test/lab"
 	"pace-node/test/lab/browser"
 )

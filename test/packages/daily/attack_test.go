@@ -10,7 +10,7 @@ import (
 
 	"pace-node/internal/config"
 	"pace-node/internal/executor"
-	"pace-node/internal/signed"
+	"pace-node/internal/format/signed"
 	"pace-node/test/bundletest"
 	"pace-node/test/packages/kit"
 )

@@ -12,7 +12,7 @@ import (
 	"golang.org/x/crypto/ssh"
 
 	"pace-node/internal/executor"
-	"pace-node/internal/signed"
+	"pace-node/internal/format/signed"
 	"pace-node/test/bundletest"
 	"pace-node/test/packages/kit"
 )

@@ -6,7 +6,7 @@ import (
 	"testing"
 
 	"pace-node/internal/api"
-	"pace-node/internal/wire"
+	"pace-node/internal/format/wire"
 	"pace-node/test/sim"
 )
 

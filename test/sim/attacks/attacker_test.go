@@ -11,8 +11,8 @@ import (
 	"testing"
 	"time"
 
-	"pace-node/internal/identity"
-	"pace-node/internal/wire"
+	"pace-node/internal/format/identity"
+	"pace-node/internal/format/wire"
 	"pace-node/test/netsim"
 	"pace-node/test/sim"
 )

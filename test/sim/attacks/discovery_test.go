@@ -10,7 +10,7 @@ import (
 	"testing"
 	"time"
 
-	"pace-node/internal/wire"
+	"pace-node/internal/format/wire"
 	"pace-node/test/sim"
 )
 

@@ -7,8 +7,8 @@ import (
 	"testing"
 
 	"pace-node/internal/cli"
+	"pace-node/internal/format/wire"
 	"pace-node/internal/node"
-	"pace-node/internal/wire"
 	"pace-node/test/sim"
 )
 

@@ -12,9 +12,9 @@ import (
 
 	"pace-node/internal/api"
 	"pace-node/internal/api/server"
+	"pace-node/internal/format/wire"
 	"pace-node/internal/jump"
 	"pace-node/internal/transport"
-	"pace-node/internal/wire"
 	"pace-node/test/sim"
 )
 

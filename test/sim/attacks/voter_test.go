@@ -12,8 +12,8 @@ import (
 	"testing"
 	"time"
 
+	"pace-node/internal/format/wire"
 	"pace-node/internal/formation"
-	"pace-node/internal/wire"
 	"pace-node/test/netsim"
 	"pace-node/test/sim"
 )

@@ -10,12 +10,12 @@ import (
 	"time"
 
 	"pace-node/internal/api"
+	"pace-node/internal/format/wire"
 	"pace-node/internal/formation"
 	"pace-node/internal/host"
 	"pace-node/internal/node"
 	"pace-node/internal/statedir"
 	"pace-node/internal/util/display"
-	"pace-node/internal/wire"
 	"pace-node/test/sim"
 )
 

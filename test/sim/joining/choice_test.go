@@ -12,10 +12,10 @@ import (
 
 	"pace-node/internal/api"
 	"pace-node/internal/fleet"
+	"pace-node/internal/format/identity"
+	"pace-node/internal/format/wire"
 	"pace-node/internal/formation"
-	"pace-node/internal/identity"
 	"pace-node/internal/node"
-	"pace-node/internal/wire"
 	"pace-node/test/netsim"
 	"pace-node/test/sim"
 )

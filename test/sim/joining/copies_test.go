@@ -5,9 +5,9 @@ import (
 	"testing"
 	"time"
 
+	"pace-node/internal/format/wire"
 	"pace-node/internal/formation"
 	"pace-node/internal/statedir"
-	"pace-node/internal/wire"
 	"pace-node/test/sim"
 )
 

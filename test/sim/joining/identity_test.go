@@ -5,7 +5,7 @@ import (
 	"time"
 
 	"pace-node/internal/api"
-	"pace-node/internal/wire"
+	"pace-node/internal/format/wire"
 	"pace-node/test/sim"
 )
 

@@ -15,11 +15,11 @@ import (
 
 	"pace-node/internal/api"
 	"pace-node/internal/api/server"
+	"pace-node/internal/format/identity"
+	"pace-node/internal/format/wire"
 	"pace-node/internal/formation"
-	"pace-node/internal/identity"
 	"pace-node/internal/invite"
 	"pace-node/internal/node"
-	"pace-node/internal/wire"
 	"pace-node/test/sim"
 )
 

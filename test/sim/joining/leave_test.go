@@ -8,9 +8,9 @@ import (
 	"time"
 
 	"pace-node/internal/api"
+	"pace-node/internal/format/wire"
 	"pace-node/internal/formation"
 	"pace-node/internal/statedir"
-	"pace-node/internal/wire"
 	"pace-node/test/sim"
 )
 

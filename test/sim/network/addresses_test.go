@@ -13,10 +13,10 @@ import (
 	"time"
 
 	"pace-node/internal/api"
+	"pace-node/internal/format/wire"
 	"pace-node/internal/formation"
 	"pace-node/internal/node"
 	"pace-node/internal/transport"
-	"pace-node/internal/wire"
 	"pace-node/test/netsim"
 	"pace-node/test/sim"
 )

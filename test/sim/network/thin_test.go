@@ -6,7 +6,7 @@ import (
 	"testing"
 
 	"pace-node/internal/fleet"
-	"pace-node/internal/wire"
+	"pace-node/internal/format/wire"
 	"pace-node/test/netsim"
 	"pace-node/test/sim"
 )

@@ -9,10 +9,10 @@ import (
 
 	"pace-node/internal/api"
 	"pace-node/internal/fleet"
+	"pace-node/internal/format/wire"
 	"pace-node/internal/provision"
 	"pace-node/internal/schedule/plan"
 	"pace-node/internal/schedule/queue"
-	"pace-node/internal/wire"
 	"pace-node/test/sim"
 )
 

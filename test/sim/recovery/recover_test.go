@@ -8,8 +8,8 @@ import (
 	"time"
 
 	"pace-node/internal/api"
+	"pace-node/internal/format/identity"
 	"pace-node/internal/formation"
-	"pace-node/internal/identity"
 	"pace-node/internal/statedir"
 	"pace-node/test/sim"
 )

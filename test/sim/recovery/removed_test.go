@@ -13,9 +13,9 @@ import (
 	"pace-node/internal/config"
 	"pace-node/internal/executor"
 	"pace-node/internal/fleet"
-	"pace-node/internal/signed"
+	"pace-node/internal/format/signed"
+	"pace-node/internal/format/terms"
 	"pace-node/internal/statedir"
-	"pace-node/internal/terms"
 	"pace-node/test/bundletest"
 	"pace-node/test/sim"
 )

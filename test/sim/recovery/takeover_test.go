@@ -10,9 +10,9 @@ import (
 	"pace-node/internal/api"
 	"pace-node/internal/config"
 	"pace-node/internal/executor"
+	"pace-node/internal/format/signed"
+	"pace-node/internal/format/wire"
 	"pace-node/internal/membership/succession"
-	"pace-node/internal/signed"
-	"pace-node/internal/wire"
 	"pace-node/test/bundletest"
 	"pace-node/test/sim"
 )

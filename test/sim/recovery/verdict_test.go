@@ -11,9 +11,9 @@ import (
 
 	"pace-node/internal/config"
 	"pace-node/internal/executor"
-	"pace-node/internal/signed"
+	"pace-node/internal/format/signed"
+	"pace-node/internal/format/wire"
 	"pace-node/internal/statedir"
-	"pace-node/internal/wire"
 	"pace-node/test/bundletest"
 	"pace-node/test/netsim"
 	"pace-node/test/sim"

@@ -12,8 +12,8 @@ import (
 	"pace-node/internal/api"
 	"pace-node/internal/api/conditions"
 	"pace-node/internal/fleet"
+	"pace-node/internal/format/signed"
 	"pace-node/internal/schedule/plan"
-	"pace-node/internal/signed"
 )
 
 // These tests show that a bad change stops at its canary.

@@ -11,9 +11,9 @@ import (
 	"pace-node/internal/api"
 	"pace-node/internal/cli"
 	"pace-node/internal/executor"
+	"pace-node/internal/format/wire"
 	"pace-node/internal/schedule/plan"
 	"pace-node/internal/system/process"
-	"pace-node/internal/wire"
 	"pace-node/test/sim"
 )
 

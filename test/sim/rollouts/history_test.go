@@ -12,9 +12,9 @@ import (
 
 	"pace-node/internal/api"
 	"pace-node/internal/fleet"
+	"pace-node/internal/format/signed"
 	"pace-node/internal/rollout/upload"
 	"pace-node/internal/schedule/plan"
-	"pace-node/internal/signed"
 	"pace-node/internal/store"
 	"pace-node/test/sim"
 )

@@ -9,8 +9,8 @@ import (
 
 	"pace-node/internal/api"
 	"pace-node/internal/executor"
+	"pace-node/internal/format/signed"
 	"pace-node/internal/schedule/plan"
-	"pace-node/internal/signed"
 	"pace-node/test/bundletest"
 	"pace-node/test/sim"
 )

@@ -17,9 +17,9 @@ import (
 	"pace-node/internal/config"
 	"pace-node/internal/executor"
 	"pace-node/internal/fleet"
+	"pace-node/internal/format/signed"
+	"pace-node/internal/format/wire"
 	"pace-node/internal/schedule/plan"
-	"pace-node/internal/signed"
-	"pace-node/internal/wire"
 	"pace-node/test/bundletest"
 	"pace-node/test/sim"
 )

@@ -8,11 +8,11 @@ import (
 
 	"pace-node/internal/api"
 	"pace-node/internal/fleet"
+	"pace-node/internal/format/wire"
 	"pace-node/internal/node"
 	"pace-node/internal/rollout/bundles"
 	"pace-node/internal/schedule/plan"
 	"pace-node/internal/schedule/tracker"
-	"pace-node/internal/wire"
 	"pace-node/test/netsim"
 	"pace-node/test/sim"
 )

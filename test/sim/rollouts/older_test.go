@@ -12,9 +12,9 @@ import (
 	"pace-node/internal/api"
 	"pace-node/internal/executor"
 	"pace-node/internal/fleet"
+	"pace-node/internal/format/signed"
 	"pace-node/internal/rollout/bundles"
 	"pace-node/internal/schedule/plan"
-	"pace-node/internal/signed"
 	"pace-node/internal/statedir"
 )
 

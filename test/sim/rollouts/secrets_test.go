@@ -15,11 +15,11 @@ import (
 	"pace-node/internal/api"
 	"pace-node/internal/executor"
 	"pace-node/internal/fleet"
+	"pace-node/internal/format/signed"
+	"pace-node/internal/format/wire"
 	"pace-node/internal/formation"
 	"pace-node/internal/schedule/plan"
-	"pace-node/internal/signed"
 	"pace-node/internal/statedir"
-	"pace-node/internal/wire"
 	"pace-node/test/bundletest"
 	"pace-node/test/sim"
 )

@@ -11,10 +11,10 @@ import (
 	"pace-node/internal/api"
 	"pace-node/internal/executor"
 	"pace-node/internal/fleet"
+	"pace-node/internal/format/signed"
 	"pace-node/internal/node"
 	"pace-node/internal/rollout/upload"
 	"pace-node/internal/schedule/plan"
-	"pace-node/internal/signed"
 	"pace-node/test/bundletest"
 	"pace-node/test/sim"
 )

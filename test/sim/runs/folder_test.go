@@ -11,11 +11,11 @@ import (
 
 	"pace-node/internal/api"
 	"pace-node/internal/fleet"
+	"pace-node/internal/format/wire"
 	"pace-node/internal/rollout/bundles"
 	"pace-node/internal/rollout/upload"
 	"pace-node/internal/statedir"
 	"pace-node/internal/store"
-	"pace-node/internal/wire"
 	"pace-node/test/bundletest"
 	"pace-node/test/netsim"
 	"pace-node/test/sim"

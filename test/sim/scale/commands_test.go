@@ -20,10 +20,10 @@ import (
 	"pace-node/internal/api"
 	"pace-node/internal/cli"
 	"pace-node/internal/fleet"
+	"pace-node/internal/format/wire"
 	"pace-node/internal/host"
 	"pace-node/internal/node/web"
 	"pace-node/internal/schedule/plan"
-	"pace-node/internal/wire"
 	"pace-node/test/bundletest"
 )
 

@@ -12,10 +12,10 @@ import (
 	"testing"
 
 	"pace-node/internal/fleet"
-	"pace-node/internal/identity"
+	"pace-node/internal/format/identity"
+	"pace-node/internal/format/wire"
 	"pace-node/internal/transport"
 	"pace-node/internal/util/version"
-	"pace-node/internal/wire"
 )
 
 // childVariable makes the test binary run learners. It holds their number, the voter's endpoint and their revision.

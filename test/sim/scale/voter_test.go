@@ -18,10 +18,10 @@ import (
 	"pace-node/internal/api"
 	"pace-node/internal/config"
 	"pace-node/internal/fleet"
+	"pace-node/internal/format/wire"
 	"pace-node/internal/node"
 	"pace-node/internal/transport"
 	"pace-node/internal/util/version"
-	"pace-node/internal/wire"
 	"pace-node/test/sim"
 )
 

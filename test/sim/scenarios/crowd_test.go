@@ -9,8 +9,8 @@ import (
 	"time"
 
 	"pace-node/internal/api"
+	"pace-node/internal/format/identity"
 	"pace-node/internal/formation"
-	"pace-node/internal/identity"
 	"pace-node/test/netsim"
 	"pace-node/test/sim"
 )

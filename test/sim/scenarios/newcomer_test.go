@@ -8,9 +8,9 @@ import (
 	"testing"
 	"time"
 
+	"pace-node/internal/format/wire"
 	"pace-node/internal/formation"
 	"pace-node/internal/util/display"
-	"pace-node/internal/wire"
 	"pace-node/test/netsim"
 	"pace-node/test/sim"
 )

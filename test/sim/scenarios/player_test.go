@@ -9,8 +9,8 @@ import (
 
 	"pace-node/internal/api"
 	"pace-node/internal/fleet"
+	"pace-node/internal/format/wire"
 	"pace-node/internal/formation"
-	"pace-node/internal/wire"
 	"pace-node/test/sim"
 )
 

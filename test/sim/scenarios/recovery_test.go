@@ -11,9 +11,9 @@ import (
 
 	"pace-node/internal/api"
 	"pace-node/internal/fleet"
+	"pace-node/internal/format/identity"
+	"pace-node/internal/format/signed"
 	"pace-node/internal/formation"
-	"pace-node/internal/identity"
-	"pace-node/internal/signed"
 	"pace-node/internal/statedir"
 	"pace-node/test/bundletest"
 	"pace-node/test/sim"

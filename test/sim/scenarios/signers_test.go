@@ -5,7 +5,7 @@ import (
 	"time"
 
 	"pace-node/internal/api"
-	"pace-node/internal/signed"
+	"pace-node/internal/format/signed"
 	"pace-node/internal/statedir"
 	"pace-node/test/bundletest"
 	"pace-node/test/sim"

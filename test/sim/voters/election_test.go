@@ -7,8 +7,8 @@ import (
 	"time"
 
 	"pace-node/internal/api"
+	"pace-node/internal/format/wire"
 	"pace-node/internal/formation"
-	"pace-node/internal/wire"
 	"pace-node/test/sim"
 )
 

@@ -8,7 +8,7 @@ import (
 	"fmt"
 	"strings"
 
-	"pace-node/internal/wire"
+	"pace-node/internal/format/wire"
 )
 
 // MachineID returns the id of the machine with this key.

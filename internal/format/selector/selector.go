@@ -11,7 +11,7 @@ import (
 	"slices"
 	"strings"
 
-	"pace-node/internal/terms"
+	"pace-node/internal/format/terms"
 )
 
 // Kind is the meaning of one word of a selector.

@@ -5,7 +5,7 @@ import (
 	"strconv"
 	"strings"
 
-	"pace-node/internal/terms"
+	"pace-node/internal/format/terms"
 )
 
 // ValidEndpoint reports whether s is a host:port, with an IPv6 address in brackets.

@@ -9,7 +9,7 @@ import (
 	"fmt"
 	"slices"
 
-	"pace-node/internal/wire"
+	"pace-node/internal/format/wire"
 )
 
 var (

@@ -4,8 +4,8 @@ import (
 	"strings"
 	"testing"
 
+	"pace-node/internal/format/selector"
 	"pace-node/internal/schedule/plan"
-	"pace-node/internal/selector"
 )
 
 func TestMatches(t *testing.T) {

@@ -7,7 +7,7 @@ import (
 
 	"golang.org/x/crypto/ssh"
 
-	"pace-node/internal/terms"
+	"pace-node/internal/format/terms"
 )
 
 // Whoever can set a password or an authorized key on a machine can take it over, just as with a script. So an operator

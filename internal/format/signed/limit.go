@@ -5,7 +5,7 @@ import (
 	"slices"
 	"strings"
 
-	"pace-node/internal/selector"
+	"pace-node/internal/format/selector"
 	"pace-node/internal/util/lazy"
 )
 

@@ -8,8 +8,8 @@ import (
 
 	"golang.org/x/crypto/ssh"
 
-	"pace-node/internal/selector"
-	"pace-node/internal/terms"
+	"pace-node/internal/format/selector"
+	"pace-node/internal/format/terms"
 )
 
 // Labels choose what a bundle does on a machine. So an operator signs each change. On each machine, the part of

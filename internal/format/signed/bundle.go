@@ -12,9 +12,9 @@ import (
 
 	"golang.org/x/crypto/ssh"
 
-	"pace-node/internal/selector"
+	"pace-node/internal/format/selector"
+	"pace-node/internal/format/terms"
 	"pace-node/internal/system/durable"
-	"pace-node/internal/terms"
 )
 
 // A bundle is a folder with a list of files, or an apply script. Its file has three parts: one line of JSON,

@@ -7,8 +7,8 @@ import (
 	"io"
 	"time"
 
+	"pace-node/internal/format/terms"
 	"pace-node/internal/system/durable"
-	"pace-node/internal/terms"
 	"pace-node/internal/util/lazy"
 )
 

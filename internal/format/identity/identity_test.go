@@ -6,7 +6,7 @@ import (
 	"strings"
 	"testing"
 
-	"pace-node/internal/wire"
+	"pace-node/internal/format/wire"
 )
 
 // The key of test 1 in RFC 8032.
