@@ -23,7 +23,7 @@ var layers = []string{
 	"formation", "formation/discovery", "formation/enroll",
 	"fleet", "fleet/follow", "fleet/consensus",
 	"schedule/queue", "schedule/tracker", "schedule/plan",
-	"proxy", "transport",
+	"transport/proxy", "transport",
 	"config", "host", "statedir",
 	"api/socket", "api", "api/conditions", "api/metrics", "api/client", "api/server",
 	"store", // It knows files only by their digests, so it comes before what uses them.

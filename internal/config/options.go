@@ -6,7 +6,7 @@ import (
 
 	"pace-node/internal/format/wire"
 	"pace-node/internal/formation"
-	"pace-node/internal/proxy"
+	"pace-node/internal/transport/proxy"
 )
 
 // Config is the validated configuration of a node or a command.

@@ -8,7 +8,7 @@ import (
 
 	"github.com/google/go-cmp/cmp"
 
-	"pace-node/internal/proxy"
+	"pace-node/internal/transport/proxy"
 )
 
 // sources is the input of Parse.

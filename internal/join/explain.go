@@ -6,8 +6,8 @@ import (
 	"net"
 
 	"pace-node/internal/format/wire"
-	"pace-node/internal/proxy"
 	"pace-node/internal/transport"
+	"pace-node/internal/transport/proxy"
 	"pace-node/internal/util/display"
 	"pace-node/internal/util/suggest"
 )

@@ -12,7 +12,7 @@ import (
 	"time"
 
 	"pace-node/internal/format/identity"
-	"pace-node/internal/proxy"
+	"pace-node/internal/transport/proxy"
 )
 
 // HubConfig configures a Hub. Only Key is required.

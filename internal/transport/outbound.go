@@ -12,7 +12,7 @@ import (
 	"time"
 
 	"pace-node/internal/format/identity"
-	"pace-node/internal/proxy"
+	"pace-node/internal/transport/proxy"
 )
 
 // An endpoint is intercepted if something accepts the connection, but no node answers. Each such try costs over 2 kB,

@@ -14,8 +14,8 @@ import (
 	"testing"
 	"time"
 
-	"pace-node/internal/proxy"
 	"pace-node/internal/transport"
+	"pace-node/internal/transport/proxy"
 )
 
 func TestOnlyNeighboursAreDialedWithoutTheProxy(t *testing.T) {

@@ -13,7 +13,7 @@ import (
 	"time"
 
 	"pace-node/internal/node"
-	"pace-node/internal/proxy"
+	"pace-node/internal/transport/proxy"
 )
 
 // ProxyPassword is what a Proxy wants from the user kiosk.

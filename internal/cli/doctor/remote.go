@@ -20,8 +20,8 @@ import (
 	"pace-node/internal/format/wire"
 	"pace-node/internal/formation"
 	"pace-node/internal/host"
-	"pace-node/internal/proxy"
 	"pace-node/internal/transport"
+	"pace-node/internal/transport/proxy"
 	"pace-node/internal/util/suggest"
 )
 

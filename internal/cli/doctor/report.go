@@ -19,8 +19,8 @@ import (
 	"pace-node/internal/config"
 	"pace-node/internal/host"
 	"pace-node/internal/invite"
-	"pace-node/internal/proxy"
 	"pace-node/internal/system/process"
+	"pace-node/internal/transport/proxy"
 	"pace-node/internal/util/version"
 )
 

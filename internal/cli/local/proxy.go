@@ -12,9 +12,9 @@ import (
 
 	"pace-node/internal/config"
 	"pace-node/internal/host"
-	"pace-node/internal/proxy"
 	"pace-node/internal/statedir"
 	"pace-node/internal/system/durable"
+	"pace-node/internal/transport/proxy"
 )
 
 const (

@@ -14,7 +14,7 @@ import (
 	"pace-node/internal/config"
 	"pace-node/internal/host"
 	"pace-node/internal/invite"
-	"pace-node/internal/proxy"
+	"pace-node/internal/transport/proxy"
 	"pace-node/internal/util/suggest"
 )
 
