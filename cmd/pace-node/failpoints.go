@@ -9,7 +9,7 @@ import (
 	"strings"
 	"sync/atomic"
 
-	"pace-node/internal/host"
+	"pace-node/internal/machine/host"
 )
 
 // failpoints returns the function that the program calls at each failpoint. A failpoint is a named place between two

@@ -4,7 +4,7 @@ import (
 	"io"
 	"os"
 
-	"pace-node/internal/host"
+	"pace-node/internal/machine/host"
 	"pace-node/platform/windows"
 )
 

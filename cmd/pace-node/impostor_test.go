@@ -14,7 +14,7 @@ import (
 	"pace-node/internal/api"
 	"pace-node/internal/format/identity"
 	"pace-node/internal/format/wire"
-	"pace-node/internal/statedir"
+	"pace-node/internal/machine/statedir"
 	"pace-node/internal/transport"
 	"pace-node/test/netsim"
 )

@@ -17,9 +17,9 @@ import (
 
 	"pace-node/internal/cli"
 	"pace-node/internal/cli/local"
-	"pace-node/internal/config"
 	"pace-node/internal/executor"
-	"pace-node/internal/host"
+	"pace-node/internal/machine/config"
+	"pace-node/internal/machine/host"
 	"pace-node/internal/node"
 	"pace-node/internal/system/process"
 )

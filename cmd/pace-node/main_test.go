@@ -10,7 +10,7 @@ import (
 	"testing"
 
 	"pace-node/internal/api"
-	"pace-node/internal/host"
+	"pace-node/internal/machine/host"
 )
 
 // bare is this system without a service, so that the developer's own installation cannot affect a test.

@@ -15,7 +15,7 @@ import (
 	"pace-node/internal/api/socket"
 	"pace-node/internal/cli"
 	"pace-node/internal/format/wire"
-	"pace-node/internal/statedir"
+	"pace-node/internal/machine/statedir"
 	"pace-node/test/bundletest"
 	"pace-node/test/netsim"
 )

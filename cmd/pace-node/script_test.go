@@ -33,7 +33,7 @@ import (
 	"pace-node/internal/api/client"
 	"pace-node/internal/cli"
 	"pace-node/internal/cli/local"
-	"pace-node/internal/statedir"
+	"pace-node/internal/machine/statedir"
 	"pace-node/test/bundletest"
 )
 

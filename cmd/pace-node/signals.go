@@ -11,7 +11,7 @@ import (
 
 	"pace-node/internal/cli"
 	"pace-node/internal/cli/remote"
-	"pace-node/internal/config"
+	"pace-node/internal/machine/config"
 )
 
 const (

@@ -12,7 +12,7 @@ import (
 	"pace-node/internal/api/client"
 	"pace-node/internal/cli/sshkey"
 	"pace-node/internal/format/signed"
-	"pace-node/internal/statedir"
+	"pace-node/internal/machine/statedir"
 )
 
 // forgesigners NAME KEY... makes the leader NAME store a new signer list with those keys, signed with the first.

@@ -12,7 +12,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"pace-node/internal/cli"
-	"pace-node/internal/config"
+	"pace-node/internal/machine/config"
 )
 
 const exitStatuses = `0   success

@@ -7,8 +7,8 @@ import (
 	"io/fs"
 
 	"pace-node/internal/api/socket"
-	"pace-node/internal/config"
 	"pace-node/internal/format/wire"
+	"pace-node/internal/machine/config"
 )
 
 // Failure says why a command failed and what to do next.

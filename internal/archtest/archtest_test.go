@@ -24,7 +24,7 @@ var layers = []string{
 	"fleet", "fleet/follow", "fleet/consensus",
 	"schedule/queue", "schedule/tracker", "schedule/plan",
 	"transport/proxy", "transport",
-	"config", "host", "statedir",
+	"machine/config", "machine/host", "machine/statedir",
 	"api/socket", "api", "api/conditions", "api/metrics", "api/client", "api/server",
 	"store", // It knows files only by their digests, so it comes before what uses them.
 	"signers", "provision/agent", "provision",
@@ -58,7 +58,7 @@ var owners = map[string][]string{
 	"github.com/hashicorp/raft":  {"fleet/consensus"},
 	"github.com/prometheus/":     {"api/metrics"},
 	"github.com/spf13/cobra":     {"cli", "cli/session"},
-	"go.yaml.in/":                {"config"},
+	"go.yaml.in/":                {"machine/config"},
 	"google.golang.org/protobuf": {"fleet"},
 	"github.com/restic/chunker":  {"store"},
 }

@@ -18,8 +18,8 @@ import (
 	"pace-node/internal/cli/signing"
 	"pace-node/internal/cli/ui"
 	"pace-node/internal/format/wire"
-	"pace-node/internal/host"
-	"pace-node/internal/statedir"
+	"pace-node/internal/machine/host"
+	"pace-node/internal/machine/statedir"
 )
 
 const passphrasePrompt = "Passphrase of the backup: "

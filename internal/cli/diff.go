@@ -17,11 +17,11 @@ import (
 	"pace-node/internal/cli/session"
 	"pace-node/internal/cli/signing"
 	"pace-node/internal/cli/ui"
-	"pace-node/internal/config"
 	"pace-node/internal/executor"
 	"pace-node/internal/files"
 	"pace-node/internal/files/ledger"
 	"pace-node/internal/format/selector"
+	"pace-node/internal/machine/config"
 	"pace-node/internal/rollout/pack"
 	"pace-node/internal/util/slicesx"
 )

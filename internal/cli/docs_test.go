@@ -8,7 +8,7 @@ import (
 	"strings"
 	"testing"
 
-	"pace-node/internal/config"
+	"pace-node/internal/machine/config"
 )
 
 // checkCommand fails if argv has an unknown command or flag. It ignores values, which may be placeholders.

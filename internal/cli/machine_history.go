@@ -14,8 +14,8 @@ import (
 	"pace-node/internal/cli/session"
 	"pace-node/internal/cli/signing"
 	"pace-node/internal/cli/ui"
-	"pace-node/internal/config"
 	"pace-node/internal/executor"
+	"pace-node/internal/machine/config"
 	"pace-node/internal/util/durations"
 	"pace-node/internal/util/slicesx"
 )

@@ -11,7 +11,7 @@ import (
 	"github.com/spf13/pflag"
 
 	"pace-node/internal/cli/ui"
-	"pace-node/internal/config"
+	"pace-node/internal/machine/config"
 	"pace-node/internal/rollout/pack"
 )
 

@@ -14,8 +14,8 @@ import (
 	"pace-node/internal/cli/doctor"
 	"pace-node/internal/cli/session"
 	"pace-node/internal/cli/ui"
-	"pace-node/internal/config"
-	"pace-node/internal/host"
+	"pace-node/internal/machine/config"
+	"pace-node/internal/machine/host"
 	"pace-node/internal/util/suggest"
 )
 

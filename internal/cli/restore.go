@@ -12,8 +12,8 @@ import (
 	"pace-node/internal/cli/local"
 	"pace-node/internal/cli/session"
 	"pace-node/internal/cli/ui"
-	"pace-node/internal/config"
-	"pace-node/internal/statedir"
+	"pace-node/internal/machine/config"
+	"pace-node/internal/machine/statedir"
 	"pace-node/internal/util/slicesx"
 )
 

@@ -23,7 +23,7 @@ import (
 	"pace-node/internal/cli/signing"
 	"pace-node/internal/cli/ui"
 	"pace-node/internal/format/signed"
-	"pace-node/internal/host"
+	"pace-node/internal/machine/host"
 	"pace-node/internal/rollout/pack"
 	"pace-node/internal/util/display"
 	"pace-node/internal/util/slicesx"

@@ -11,8 +11,8 @@ import (
 	"pace-node/internal/cli/dispatch"
 	"pace-node/internal/cli/session"
 	"pace-node/internal/cli/ui"
-	"pace-node/internal/config"
 	"pace-node/internal/executor"
+	"pace-node/internal/machine/config"
 	"pace-node/internal/util/slicesx"
 )
 

@@ -10,9 +10,9 @@ import (
 	"pace-node/internal/api"
 	"pace-node/internal/cli/session"
 	"pace-node/internal/cli/ui"
-	"pace-node/internal/config"
 	"pace-node/internal/executor"
 	"pace-node/internal/format/wire"
+	"pace-node/internal/machine/config"
 	"pace-node/internal/util/async"
 	"pace-node/internal/util/display"
 )

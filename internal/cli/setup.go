@@ -10,8 +10,8 @@ import (
 	"pace-node/internal/cli/session"
 	"pace-node/internal/cli/setup"
 	"pace-node/internal/cli/ui"
-	"pace-node/internal/config"
 	"pace-node/internal/fleet"
+	"pace-node/internal/machine/config"
 )
 
 const setupHelp = "Each HOST is a Linux machine that you can log in to with ssh, as root or with sudo.\n" +

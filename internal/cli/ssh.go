@@ -19,9 +19,9 @@ import (
 	"pace-node/internal/cli/session"
 	"pace-node/internal/cli/sshconfig"
 	"pace-node/internal/cli/ui"
-	"pace-node/internal/config"
 	"pace-node/internal/format/wire"
 	"pace-node/internal/jump"
+	"pace-node/internal/machine/config"
 )
 
 const sshHelp = `Log in to a machine with your own ssh, also if the machine is behind NAT. A voter passes the bytes on.

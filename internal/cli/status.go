@@ -14,7 +14,7 @@ import (
 	"pace-node/internal/cli/session"
 	"pace-node/internal/cli/ui"
 	"pace-node/internal/fleet"
-	"pace-node/internal/host"
+	"pace-node/internal/machine/host"
 	"pace-node/internal/schedule/plan"
 	"pace-node/internal/util/display"
 	"pace-node/internal/util/slicesx"

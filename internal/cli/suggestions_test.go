@@ -14,7 +14,7 @@ import (
 
 	"github.com/spf13/pflag"
 
-	"pace-node/internal/config"
+	"pace-node/internal/machine/config"
 )
 
 // Errors, logs, health checks and help suggest commands. This test finds them in all strings of the program's source,

@@ -7,9 +7,9 @@ import (
 	"testing"
 
 	"pace-node/internal/cli/workstation"
-	"pace-node/internal/config"
-	"pace-node/internal/host"
-	"pace-node/internal/statedir"
+	"pace-node/internal/machine/config"
+	"pace-node/internal/machine/host"
+	"pace-node/internal/machine/statedir"
 	"pace-node/test/bundletest"
 )
 

@@ -18,7 +18,7 @@ import (
 	"pace-node/internal/cli/sshkey"
 	"pace-node/internal/cli/ui"
 	"pace-node/internal/cli/workstation"
-	"pace-node/internal/statedir"
+	"pace-node/internal/machine/statedir"
 )
 
 func useCmd(s *session.Session) *cobra.Command {

@@ -9,8 +9,8 @@ import (
 	"slices"
 	"time"
 
-	"pace-node/internal/config"
 	"pace-node/internal/formation"
+	"pace-node/internal/machine/config"
 	"pace-node/internal/transport"
 	"pace-node/internal/util/async"
 )

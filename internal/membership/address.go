@@ -10,9 +10,9 @@ import (
 	"sync"
 
 	"pace-node/internal/api"
-	"pace-node/internal/config"
 	"pace-node/internal/fleet"
 	"pace-node/internal/format/wire"
+	"pace-node/internal/machine/config"
 )
 
 // ownAddress is where this machine tells others to reach it. A node has two TCP ports. The fleet port takes sessions

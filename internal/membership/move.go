@@ -17,7 +17,7 @@ import (
 	"pace-node/internal/format/signed"
 	"pace-node/internal/formation"
 	"pace-node/internal/formation/enroll"
-	"pace-node/internal/statedir"
+	"pace-node/internal/machine/statedir"
 	"pace-node/internal/util/async"
 	"pace-node/internal/util/display"
 )

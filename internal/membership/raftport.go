@@ -10,7 +10,7 @@ import (
 	"pace-node/internal/fleet/consensus"
 	"pace-node/internal/format/identity"
 	"pace-node/internal/format/wire"
-	"pace-node/internal/statedir"
+	"pace-node/internal/machine/statedir"
 	"pace-node/internal/transport"
 )
 

@@ -13,7 +13,7 @@ import (
 	"pace-node/internal/format/identity"
 	"pace-node/internal/format/wire"
 	"pace-node/internal/formation"
-	"pace-node/internal/statedir"
+	"pace-node/internal/machine/statedir"
 )
 
 // The record is this machine's membership, as saved in formation.json: its fleet, its role, and where its voters are.

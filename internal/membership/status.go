@@ -18,7 +18,7 @@ import (
 	"pace-node/internal/format/signed"
 	"pace-node/internal/format/wire"
 	"pace-node/internal/formation"
-	"pace-node/internal/statedir"
+	"pace-node/internal/machine/statedir"
 	"pace-node/internal/util/display"
 )
 

@@ -9,7 +9,7 @@ import (
 
 	"pace-node/internal/fleet/consensus"
 	"pace-node/internal/fleet/follow"
-	"pace-node/internal/statedir"
+	"pace-node/internal/machine/statedir"
 	"pace-node/internal/system/durable"
 )
 

@@ -13,7 +13,7 @@ import (
 	"pace-node/internal/fleet/follow"
 	"pace-node/internal/format/wire"
 	"pace-node/internal/formation"
-	"pace-node/internal/statedir"
+	"pace-node/internal/machine/statedir"
 	"pace-node/internal/util/async"
 	"pace-node/internal/util/version"
 )

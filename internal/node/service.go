@@ -11,12 +11,12 @@ import (
 	"runtime/debug"
 	"time"
 
-	"pace-node/internal/config"
 	"pace-node/internal/executor"
 	"pace-node/internal/formation"
-	"pace-node/internal/host"
+	"pace-node/internal/machine/config"
+	"pace-node/internal/machine/host"
+	"pace-node/internal/machine/statedir"
 	"pace-node/internal/membership"
-	"pace-node/internal/statedir"
 	"pace-node/internal/system/power"
 	"pace-node/internal/transport"
 )

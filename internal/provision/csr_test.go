@@ -11,8 +11,8 @@ import (
 	"strings"
 	"testing"
 
-	"pace-node/internal/config"
 	"pace-node/internal/format/wire"
+	"pace-node/internal/machine/config"
 	"pace-node/internal/schedule/queue"
 )
 

@@ -16,10 +16,10 @@ import (
 	"pace-node/internal/api"
 	"pace-node/internal/api/conditions"
 	"pace-node/internal/api/metrics"
-	"pace-node/internal/config"
 	"pace-node/internal/fleet"
 	"pace-node/internal/format/identity"
 	"pace-node/internal/format/wire"
+	"pace-node/internal/machine/config"
 	"pace-node/internal/schedule/queue"
 )
 

@@ -12,7 +12,7 @@ import (
 	"strings"
 	"time"
 
-	"pace-node/internal/config"
+	"pace-node/internal/machine/config"
 	"pace-node/internal/system/process"
 )
 

@@ -10,7 +10,7 @@ import (
 	"time"
 
 	"pace-node/internal/api"
-	"pace-node/internal/config"
+	"pace-node/internal/machine/config"
 	"pace-node/internal/schedule/queue"
 )
 

@@ -11,9 +11,9 @@ import (
 
 	"pace-node/internal/api"
 	"pace-node/internal/api/conditions"
-	"pace-node/internal/config"
 	"pace-node/internal/fleet"
 	"pace-node/internal/format/wire"
+	"pace-node/internal/machine/config"
 	"pace-node/internal/schedule/queue"
 )
 

@@ -25,7 +25,7 @@ import (
 	"pace-node/internal/fleet"
 	"pace-node/internal/format/signed"
 	"pace-node/internal/format/wire"
-	"pace-node/internal/host"
+	"pace-node/internal/machine/host"
 	"pace-node/internal/schedule/plan"
 	"pace-node/internal/signers"
 	"pace-node/internal/store"

@@ -16,7 +16,7 @@ import (
 
 	"github.com/kardianos/service"
 
-	"pace-node/internal/host"
+	"pace-node/internal/machine/host"
 )
 
 // These must match the files in packaging/macos.

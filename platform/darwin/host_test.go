@@ -10,8 +10,8 @@ import (
 	"syscall"
 	"testing"
 
-	"pace-node/internal/config"
-	"pace-node/internal/host"
+	"pace-node/internal/machine/config"
+	"pace-node/internal/machine/host"
 )
 
 // launchd restarts the daemon only if it exits with an error.

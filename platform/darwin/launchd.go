@@ -11,7 +11,7 @@ import (
 	"strings"
 	"time"
 
-	"pace-node/internal/host"
+	"pace-node/internal/machine/host"
 	"pace-node/packaging"
 )
 

@@ -15,8 +15,8 @@ import (
 	"testing/synctest"
 	"time"
 
-	"pace-node/internal/config"
-	"pace-node/internal/host"
+	"pace-node/internal/machine/config"
+	"pace-node/internal/machine/host"
 	"pace-node/packaging"
 )
 

@@ -8,8 +8,8 @@ import (
 	"slices"
 	"strings"
 
-	"pace-node/internal/config"
-	"pace-node/internal/host"
+	"pace-node/internal/machine/config"
+	"pace-node/internal/machine/host"
 )
 
 // rulesFile lists the rules that pace-node has added, one per line. No other rule is ever removed.

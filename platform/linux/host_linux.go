@@ -15,7 +15,7 @@ import (
 	"github.com/coreos/go-systemd/v22/daemon"
 	"github.com/coreos/go-systemd/v22/journal"
 
-	"pace-node/internal/host"
+	"pace-node/internal/machine/host"
 )
 
 // These must match the files in packaging/linux.

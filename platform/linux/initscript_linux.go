@@ -9,7 +9,7 @@ import (
 
 	"github.com/kardianos/service"
 
-	"pace-node/internal/host"
+	"pace-node/internal/machine/host"
 )
 
 const scriptDescription = "Pace fleet node"

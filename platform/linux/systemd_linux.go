@@ -10,9 +10,9 @@ import (
 	"slices"
 	"strings"
 
-	"pace-node/internal/config"
 	"pace-node/internal/executor"
-	"pace-node/internal/host"
+	"pace-node/internal/machine/config"
+	"pace-node/internal/machine/host"
 	"pace-node/packaging"
 )
 

@@ -9,8 +9,8 @@ import (
 	"strings"
 	"testing"
 
-	"pace-node/internal/config"
-	"pace-node/internal/host"
+	"pace-node/internal/machine/config"
+	"pace-node/internal/machine/host"
 )
 
 // program is a file that only root can change.

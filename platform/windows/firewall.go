@@ -5,7 +5,7 @@ import (
 	"slices"
 	"strings"
 
-	"pace-node/internal/host"
+	"pace-node/internal/machine/host"
 )
 
 // trialSuffix ends the name of the temporary rule that keeps a port open while its rule is replaced.

@@ -5,8 +5,8 @@ import (
 	"strings"
 	"testing"
 
-	"pace-node/internal/config"
-	"pace-node/internal/host"
+	"pace-node/internal/machine/config"
+	"pace-node/internal/machine/host"
 )
 
 // A policy may reject any one change. The port must stay open, and the next run must repair or remove all rules.

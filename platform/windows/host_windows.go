@@ -16,9 +16,9 @@ import (
 	"golang.org/x/sys/windows/svc"
 	"golang.org/x/sys/windows/svc/eventlog"
 
-	"pace-node/internal/host"
 	"pace-node/internal/invite"
-	"pace-node/internal/statedir"
+	"pace-node/internal/machine/host"
+	"pace-node/internal/machine/statedir"
 )
 
 const (

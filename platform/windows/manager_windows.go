@@ -17,8 +17,8 @@ import (
 	"golang.org/x/sys/windows/svc/eventlog"
 	"golang.org/x/sys/windows/svc/mgr"
 
-	"pace-node/internal/host"
-	"pace-node/internal/statedir"
+	"pace-node/internal/machine/host"
+	"pace-node/internal/machine/statedir"
 )
 
 // serviceConfig must match packaging/windows/pace-node.wxs.

@@ -8,7 +8,7 @@ import (
 
 	"golang.org/x/sys/windows/registry"
 
-	"pace-node/internal/host"
+	"pace-node/internal/machine/host"
 )
 
 // settingsKey is the registry key of the service's settings. It is opened with WOW64_64KEY, so that 32-bit and 64-bit

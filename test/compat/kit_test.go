@@ -26,11 +26,11 @@ import (
 
 	"pace-node/internal/api"
 	"pace-node/internal/cli/local"
-	"pace-node/internal/config"
 	"pace-node/internal/executor"
 	"pace-node/internal/fleet"
 	"pace-node/internal/format/signed"
-	"pace-node/internal/host"
+	"pace-node/internal/machine/config"
+	"pace-node/internal/machine/host"
 	"pace-node/internal/node"
 	"pace-node/internal/rollout/upload"
 	"pace-node/internal/schedule/plan"

@@ -14,7 +14,7 @@ import (
 	"pace-node/internal/executor/runner"
 	"pace-node/internal/format/signed"
 	"pace-node/internal/invite"
-	"pace-node/internal/statedir"
+	"pace-node/internal/machine/statedir"
 	"pace-node/test/sim"
 )
 

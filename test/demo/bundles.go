@@ -7,7 +7,7 @@ import (
 	"strings"
 
 	"pace-node/internal/api"
-	"pace-node/internal/host"
+	"pace-node/internal/machine/host"
 	"pace-node/internal/schedule/plan"
 	"pace-node/internal/schedule/queue"
 )

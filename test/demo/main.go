@@ -12,7 +12,7 @@ import (
 	"syscall"
 	"time"
 
-	"pace-node/internal/host"
+	"pace-node/internal/machine/host"
 )
 
 var names = []string{"alder", "birch", "cedar", "dogwood"}

@@ -7,7 +7,7 @@ import (
 	"pace-node/internal/api/conditions"
 	"pace-node/internal/cli/local"
 	"pace-node/internal/executor"
-	"pace-node/internal/statedir"
+	"pace-node/internal/machine/statedir"
 )
 
 // Backup is pacectl backup, without the encryption.

@@ -9,7 +9,7 @@ import (
 	"syscall"
 
 	"pace-node/internal/format/identity"
-	"pace-node/internal/statedir"
+	"pace-node/internal/machine/statedir"
 )
 
 // Disk is the content of a state directory, by slash-separated path.

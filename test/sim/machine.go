@@ -11,12 +11,12 @@ import (
 	"sync/atomic"
 	"time"
 
-	"pace-node/internal/config"
 	"pace-node/internal/format/identity"
 	"pace-node/internal/format/wire"
 	"pace-node/internal/formation"
+	"pace-node/internal/machine/config"
+	"pace-node/internal/machine/statedir"
 	"pace-node/internal/node"
-	"pace-node/internal/statedir"
 	"pace-node/internal/util/async"
 	"pace-node/test/netsim"
 )

@@ -1,6 +1,6 @@
 package sim
 
-import "pace-node/internal/host"
+import "pace-node/internal/machine/host"
 
 // Workstation is a computer on which pace-node is not installed. The real pacectl can run on it.
 type Workstation struct{ host.Host }

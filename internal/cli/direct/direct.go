@@ -21,10 +21,10 @@ import (
 	"pace-node/internal/api"
 	"pace-node/internal/api/client"
 	"pace-node/internal/cli/local"
-	"pace-node/internal/config"
 	"pace-node/internal/fleet"
 	"pace-node/internal/format/wire"
 	"pace-node/internal/formation"
+	"pace-node/internal/machine/config"
 )
 
 const dialTimeout = 5 * time.Second

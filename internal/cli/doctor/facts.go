@@ -18,11 +18,11 @@ import (
 	"pace-node/internal/api/client"
 	"pace-node/internal/api/conditions"
 	"pace-node/internal/cli/local"
-	"pace-node/internal/config"
 	"pace-node/internal/executor"
 	"pace-node/internal/formation"
-	"pace-node/internal/host"
-	"pace-node/internal/statedir"
+	"pace-node/internal/machine/config"
+	"pace-node/internal/machine/host"
+	"pace-node/internal/machine/statedir"
 	"pace-node/internal/transport"
 )
 

@@ -16,9 +16,9 @@ import (
 
 	"pace-node/internal/api"
 	"pace-node/internal/api/conditions"
-	"pace-node/internal/config"
 	"pace-node/internal/formation"
-	"pace-node/internal/host"
+	"pace-node/internal/machine/config"
+	"pace-node/internal/machine/host"
 	"pace-node/internal/util/slicesx"
 	"pace-node/internal/util/suggest"
 )

@@ -8,8 +8,8 @@ import (
 	"strings"
 	"testing"
 
-	"pace-node/internal/config"
-	"pace-node/internal/host"
+	"pace-node/internal/machine/config"
+	"pace-node/internal/machine/host"
 )
 
 const (

@@ -19,7 +19,7 @@ import (
 	"pace-node/internal/format/identity"
 	"pace-node/internal/format/wire"
 	"pace-node/internal/formation"
-	"pace-node/internal/host"
+	"pace-node/internal/machine/host"
 	"pace-node/internal/transport"
 	"pace-node/internal/transport/proxy"
 	"pace-node/internal/util/suggest"

@@ -10,7 +10,7 @@ import (
 
 	"pace-node/internal/api"
 	"pace-node/internal/fleet"
-	"pace-node/internal/statedir"
+	"pace-node/internal/machine/statedir"
 )
 
 const serviceID = 65534

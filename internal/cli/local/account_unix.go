@@ -9,7 +9,7 @@ import (
 	"path/filepath"
 	"syscall"
 
-	"pace-node/internal/host"
+	"pace-node/internal/machine/host"
 )
 
 // ownsPathOrAncestor reports whether uid owns path or a directory above it.

@@ -14,10 +14,10 @@ import (
 	"golang.org/x/term"
 
 	"pace-node/internal/api"
-	"pace-node/internal/config"
 	"pace-node/internal/fleet"
-	"pace-node/internal/host"
-	"pace-node/internal/statedir"
+	"pace-node/internal/machine/config"
+	"pace-node/internal/machine/host"
+	"pace-node/internal/machine/statedir"
 	"pace-node/internal/system/process"
 	"pace-node/internal/util/version"
 )

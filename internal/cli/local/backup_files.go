@@ -14,7 +14,7 @@ import (
 
 	"pace-node/internal/fleet"
 	"pace-node/internal/format/signed"
-	"pace-node/internal/statedir"
+	"pace-node/internal/machine/statedir"
 )
 
 // FillBackup adds the secrets, and the pushes that machines have or should have, from the state directory dir.

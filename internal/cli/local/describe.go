@@ -8,12 +8,12 @@ import (
 	"os"
 
 	"pace-node/internal/cli/hostplan"
-	"pace-node/internal/config"
 	"pace-node/internal/executor"
 	"pace-node/internal/format/wire"
 	"pace-node/internal/formation"
-	"pace-node/internal/host"
-	"pace-node/internal/statedir"
+	"pace-node/internal/machine/config"
+	"pace-node/internal/machine/host"
+	"pace-node/internal/machine/statedir"
 )
 
 // DescribeFlag is only for a pacectl that has logged in over ssh, as in "pacectl init". See Describe.

@@ -4,7 +4,7 @@ import (
 	"context"
 
 	"pace-node/internal/api"
-	"pace-node/internal/config"
+	"pace-node/internal/machine/config"
 	"pace-node/internal/transport"
 )
 

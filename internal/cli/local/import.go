@@ -16,7 +16,7 @@ import (
 	"pace-node/internal/executor"
 	"pace-node/internal/format/identity"
 	"pace-node/internal/format/signed"
-	"pace-node/internal/statedir"
+	"pace-node/internal/machine/statedir"
 )
 
 // Import is what the workstation decides about the new voter.

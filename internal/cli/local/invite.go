@@ -17,12 +17,12 @@ import (
 
 	"golang.org/x/crypto/ssh"
 
-	"pace-node/internal/config"
 	"pace-node/internal/executor"
 	"pace-node/internal/format/signed"
-	"pace-node/internal/host"
 	"pace-node/internal/invite"
-	"pace-node/internal/statedir"
+	"pace-node/internal/machine/config"
+	"pace-node/internal/machine/host"
+	"pace-node/internal/machine/statedir"
 )
 
 // AcceptInvite trusts the invite's key and stores the invite for the node, which need not be running.

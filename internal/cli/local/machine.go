@@ -18,11 +18,11 @@ import (
 
 	"pace-node/internal/api"
 	"pace-node/internal/api/socket"
-	"pace-node/internal/config"
 	"pace-node/internal/executor"
 	"pace-node/internal/format/identity"
-	"pace-node/internal/host"
-	"pace-node/internal/statedir"
+	"pace-node/internal/machine/config"
+	"pace-node/internal/machine/host"
+	"pace-node/internal/machine/statedir"
 	"pace-node/internal/transport"
 )
 

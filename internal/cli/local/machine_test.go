@@ -7,9 +7,9 @@ import (
 	"strings"
 	"testing"
 
-	"pace-node/internal/config"
-	"pace-node/internal/host"
-	"pace-node/internal/statedir"
+	"pace-node/internal/machine/config"
+	"pace-node/internal/machine/host"
+	"pace-node/internal/machine/statedir"
 )
 
 type fake struct {

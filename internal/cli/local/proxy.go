@@ -10,9 +10,9 @@ import (
 	"path/filepath"
 	"strings"
 
-	"pace-node/internal/config"
-	"pace-node/internal/host"
-	"pace-node/internal/statedir"
+	"pace-node/internal/machine/config"
+	"pace-node/internal/machine/host"
+	"pace-node/internal/machine/statedir"
 	"pace-node/internal/system/durable"
 	"pace-node/internal/transport/proxy"
 )

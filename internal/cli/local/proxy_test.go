@@ -4,7 +4,7 @@ import (
 	"path/filepath"
 	"testing"
 
-	"pace-node/internal/host"
+	"pace-node/internal/machine/host"
 )
 
 func TestProxyPasswordBelongsToItsUserAndHost(t *testing.T) {

@@ -16,8 +16,8 @@ import (
 	"pace-node/internal/format/identity"
 	"pace-node/internal/format/wire"
 	"pace-node/internal/formation"
-	"pace-node/internal/host"
-	"pace-node/internal/statedir"
+	"pace-node/internal/machine/host"
+	"pace-node/internal/machine/statedir"
 )
 
 // Restore makes this machine the only voter of a backup's fleet, with a new key, if confirm returns nil.

@@ -13,8 +13,8 @@ import (
 	"pace-node/internal/executor"
 	"pace-node/internal/format/identity"
 	"pace-node/internal/format/signed"
-	"pace-node/internal/host"
-	"pace-node/internal/statedir"
+	"pace-node/internal/machine/host"
+	"pace-node/internal/machine/statedir"
 	"pace-node/internal/system/durable"
 )
 

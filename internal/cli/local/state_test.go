@@ -7,7 +7,7 @@ import (
 	"testing"
 
 	"pace-node/internal/api"
-	"pace-node/internal/statedir"
+	"pace-node/internal/machine/statedir"
 )
 
 func TestOrdinaryUserBesideRootsNode(t *testing.T) {

@@ -12,8 +12,8 @@ import (
 
 	"pace-node/internal/api"
 	"pace-node/internal/cli/workstation"
-	"pace-node/internal/config"
 	"pace-node/internal/formation"
+	"pace-node/internal/machine/config"
 	"pace-node/internal/util/display"
 )
 

@@ -19,8 +19,8 @@ import (
 	"sync"
 
 	"pace-node/internal/api"
-	"pace-node/internal/config"
-	"pace-node/internal/host"
+	"pace-node/internal/machine/config"
+	"pace-node/internal/machine/host"
 )
 
 const (

@@ -22,8 +22,8 @@ import (
 
 	"pace-node/internal/api"
 	"pace-node/internal/cli/remote"
-	"pace-node/internal/config"
-	"pace-node/internal/host"
+	"pace-node/internal/machine/config"
+	"pace-node/internal/machine/host"
 	"pace-node/internal/util/display"
 )
 

@@ -8,8 +8,8 @@ import (
 
 	"pace-node/internal/api"
 	"pace-node/internal/cli/ui"
-	"pace-node/internal/config"
-	"pace-node/internal/host"
+	"pace-node/internal/machine/config"
+	"pace-node/internal/machine/host"
 	"pace-node/internal/system/process"
 	"pace-node/internal/util/async"
 	"pace-node/internal/util/display"

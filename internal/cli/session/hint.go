@@ -6,7 +6,7 @@ import (
 	"regexp"
 	"strings"
 
-	"pace-node/internal/host"
+	"pace-node/internal/machine/host"
 	"pace-node/internal/util/slicesx"
 	"pace-node/internal/util/suggest"
 )

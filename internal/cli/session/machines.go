@@ -9,9 +9,9 @@ import (
 
 	"pace-node/internal/api"
 	"pace-node/internal/cli/ui"
-	"pace-node/internal/config"
 	"pace-node/internal/format/selector"
 	"pace-node/internal/format/wire"
+	"pace-node/internal/machine/config"
 	"pace-node/internal/util/display"
 	"pace-node/internal/util/slicesx"
 )

@@ -14,8 +14,8 @@ import (
 	"pace-node/internal/cli/local"
 	"pace-node/internal/cli/remote"
 	"pace-node/internal/cli/ui"
-	"pace-node/internal/config"
-	"pace-node/internal/host"
+	"pace-node/internal/machine/config"
+	"pace-node/internal/machine/host"
 )
 
 // Session holds what one invocation of pacectl needs to reach its node.

@@ -14,7 +14,7 @@ import (
 	"pace-node/internal/cli/hostplan"
 	"pace-node/internal/cli/local"
 	"pace-node/internal/cli/rootshell"
-	"pace-node/internal/host"
+	"pace-node/internal/machine/host"
 	"pace-node/internal/util/version"
 )
 

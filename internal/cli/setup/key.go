@@ -21,7 +21,7 @@ import (
 	"pace-node/internal/cli/sshkey"
 	"pace-node/internal/cli/ui"
 	"pace-node/internal/cli/workstation"
-	"pace-node/internal/host"
+	"pace-node/internal/machine/host"
 	"pace-node/internal/system/durable"
 	"pace-node/internal/system/process"
 )

@@ -13,7 +13,7 @@ import (
 	"pace-node/internal/cli/ui"
 	"pace-node/internal/cli/workstation"
 	"pace-node/internal/fleet"
-	"pace-node/internal/host"
+	"pace-node/internal/machine/host"
 	"pace-node/internal/util/async"
 	"pace-node/internal/util/slicesx"
 )

@@ -14,7 +14,7 @@ import (
 	"pace-node/internal/cli/session"
 	"pace-node/internal/cli/ui"
 	"pace-node/internal/cli/workstation"
-	"pace-node/internal/host"
+	"pace-node/internal/machine/host"
 )
 
 // KnownFleet fetches the fleet for a command that signs. It fails if the --via host's claim cannot be believed.

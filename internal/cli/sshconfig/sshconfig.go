@@ -12,7 +12,7 @@ import (
 	"strings"
 
 	"pace-node/internal/cli/remote"
-	"pace-node/internal/host"
+	"pace-node/internal/machine/host"
 )
 
 const (

@@ -4,7 +4,7 @@ import (
 	"fmt"
 
 	"pace-node/internal/api"
-	"pace-node/internal/config"
+	"pace-node/internal/machine/config"
 )
 
 // UsageError is the error for a command that was typed wrongly. hint says what to type instead.

@@ -11,9 +11,9 @@ import (
 	"pace-node/internal/fleet"
 	"pace-node/internal/format/wire"
 	"pace-node/internal/formation"
+	"pace-node/internal/machine/statedir"
 	"pace-node/internal/membership"
 	"pace-node/internal/membership/leader"
-	"pace-node/internal/statedir"
 	"pace-node/internal/util/display"
 )
 

@@ -14,9 +14,9 @@ import (
 	"pace-node/internal/format/identity"
 	"pace-node/internal/format/wire"
 	"pace-node/internal/formation/enroll"
+	"pace-node/internal/machine/statedir"
 	"pace-node/internal/membership"
 	"pace-node/internal/membership/succession"
-	"pace-node/internal/statedir"
 	"pace-node/internal/transport"
 	"pace-node/internal/util/display"
 )

@@ -16,8 +16,8 @@ import (
 	"pace-node/internal/fleet"
 	"pace-node/internal/format/identity"
 	"pace-node/internal/format/wire"
+	"pace-node/internal/machine/statedir"
 	"pace-node/internal/membership"
-	"pace-node/internal/statedir"
 	"pace-node/internal/system/durable"
 	"pace-node/internal/transport"
 )

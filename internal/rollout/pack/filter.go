@@ -7,7 +7,7 @@ import (
 	"path/filepath"
 	"strings"
 
-	"pace-node/internal/host"
+	"pace-node/internal/machine/host"
 )
 
 // Filter changes which files are packed. Its patterns are those of path.Match. If both lists match, Exclude wins.

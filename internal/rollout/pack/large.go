@@ -16,9 +16,9 @@ import (
 	"syscall"
 
 	"pace-node/internal/api"
-	"pace-node/internal/config"
 	"pace-node/internal/files/list"
 	"pace-node/internal/format/signed"
+	"pace-node/internal/machine/config"
 	"pace-node/internal/store"
 )
 

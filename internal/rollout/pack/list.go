@@ -13,10 +13,10 @@ import (
 	"slices"
 	"strings"
 
-	"pace-node/internal/config"
 	"pace-node/internal/files/list"
 	"pace-node/internal/format/selector"
 	"pace-node/internal/format/signed"
+	"pace-node/internal/machine/config"
 	"pace-node/internal/util/lazy"
 )
 

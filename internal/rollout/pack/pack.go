@@ -20,10 +20,10 @@ import (
 	"slices"
 	"strings"
 
-	"pace-node/internal/config"
 	"pace-node/internal/files/list"
 	"pace-node/internal/fleet"
 	"pace-node/internal/format/signed"
+	"pace-node/internal/machine/config"
 )
 
 // Packed is a folder that is ready to be signed.

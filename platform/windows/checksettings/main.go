@@ -9,7 +9,7 @@ import (
 	"os"
 	"strings"
 
-	"pace-node/internal/config"
+	"pace-node/internal/machine/config"
 )
 
 func main() { os.Exit(check(commandLine(), report)) }

@@ -6,7 +6,7 @@ import (
 	"strings"
 	"testing"
 
-	"pace-node/internal/config"
+	"pace-node/internal/machine/config"
 )
 
 func TestCheck(t *testing.T) {

@@ -12,7 +12,7 @@ import (
 	"pace-node/internal/api/client"
 	state "pace-node/internal/fleet"
 	"pace-node/internal/fleet/follow"
-	"pace-node/internal/statedir"
+	"pace-node/internal/machine/statedir"
 	"pace-node/test/lab"
 )
 

@@ -14,7 +14,7 @@ import (
 	"github.com/hashicorp/raft"
 
 	"pace-node/internal/format/wire"
-	"pace-node/internal/statedir"
+	"pace-node/internal/machine/statedir"
 	"pace-node/internal/transport"
 	"pace-node/test/lab"
 )

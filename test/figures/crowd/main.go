@@ -11,8 +11,8 @@ import (
 	"os"
 	"path/filepath"
 
-	"pace-node/internal/config"
 	"pace-node/internal/executor"
+	"pace-node/internal/machine/config"
 	"pace-node/internal/node"
 	"pace-node/internal/transport"
 )

@@ -8,9 +8,9 @@ import (
 
 	"golang.org/x/crypto/ssh"
 
-	"pace-node/internal/config"
 	"pace-node/internal/executor"
 	"pace-node/internal/format/signed"
+	"pace-node/internal/machine/config"
 	"pace-node/test/bundletest"
 	"pace-node/test/packages/kit"
 )

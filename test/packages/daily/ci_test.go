@@ -7,7 +7,7 @@ import (
 	"regexp"
 	"strings"
 
-	"pace-node/internal/config"
+	"pace-node/internal/machine/config"
 	"pace-node/test/packages/kit"
 )
 

@@ -9,7 +9,7 @@ import (
 	"testing"
 	"time"
 
-	"pace-node/internal/config"
+	"pace-node/internal/machine/config"
 	"pace-node/test/packages/kit"
 )
 

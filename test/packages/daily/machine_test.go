@@ -5,7 +5,7 @@ package daily
 import (
 	"regexp"
 
-	"pace-node/internal/config"
+	"pace-node/internal/machine/config"
 	"pace-node/test/packages/kit"
 )
 

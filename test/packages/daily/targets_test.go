@@ -3,8 +3,8 @@
 package daily
 
 import (
-	"pace-node/internal/config"
-	"pace-node/internal/statedir"
+	"pace-node/internal/machine/config"
+	"pace-node/internal/machine/statedir"
 	"pace-node/test/packages/kit"
 )
 

@@ -41,7 +41,7 @@ echo "{\"Replace\": {$udp, $delete}}" >"$work/wine/overlay.json"
 build() { GOOS=windows GOARCH=amd64 CGO_ENABLED=0 go build -trimpath "$@"; }
 build -o "$work/wine/netsh.exe" ./$source/netsh
 GOOS=windows GOARCH=amd64 CGO_ENABLED=0 go test -c -trimpath -vet=off -overlay "$work/wine/overlay.json" \
-	-o "$work/wine/" ./internal/system/process ./internal/statedir ./internal/executor ./internal/cli/local ./platform/windows
+	-o "$work/wine/" ./internal/system/process ./internal/machine/statedir ./internal/executor ./internal/cli/local ./platform/windows
 for version in 0.0.1 0.0.2; do
 	build -overlay "$work/wine/overlay.json" -ldflags "-s -w -X pace-node/internal/util/version.Version=$version" \
 		-o "$work/wine/$version.exe" ./cmd/pace-node

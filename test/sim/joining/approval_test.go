@@ -12,9 +12,9 @@ import (
 	"pace-node/internal/api"
 	"pace-node/internal/format/wire"
 	"pace-node/internal/formation"
-	"pace-node/internal/host"
+	"pace-node/internal/machine/host"
+	"pace-node/internal/machine/statedir"
 	"pace-node/internal/node"
-	"pace-node/internal/statedir"
 	"pace-node/internal/util/display"
 	"pace-node/test/sim"
 )

@@ -10,7 +10,7 @@ import (
 	"pace-node/internal/api"
 	"pace-node/internal/format/wire"
 	"pace-node/internal/formation"
-	"pace-node/internal/statedir"
+	"pace-node/internal/machine/statedir"
 	"pace-node/test/sim"
 )
 

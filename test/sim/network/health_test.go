@@ -8,8 +8,8 @@ import (
 	"time"
 
 	"pace-node/internal/api"
-	"pace-node/internal/config"
 	"pace-node/internal/formation"
+	"pace-node/internal/machine/config"
 	"pace-node/internal/node"
 	"pace-node/internal/transport"
 	"pace-node/test/netsim"

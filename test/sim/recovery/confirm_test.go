@@ -7,9 +7,9 @@ import (
 	"time"
 
 	"pace-node/internal/api"
-	"pace-node/internal/config"
 	"pace-node/internal/executor"
 	"pace-node/internal/formation"
+	"pace-node/internal/machine/config"
 	"pace-node/internal/node"
 	"pace-node/test/sim"
 )

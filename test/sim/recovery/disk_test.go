@@ -12,7 +12,7 @@ import (
 
 	"pace-node/internal/fleet"
 	"pace-node/internal/formation"
-	"pace-node/internal/statedir"
+	"pace-node/internal/machine/statedir"
 	"pace-node/test/sim"
 )
 

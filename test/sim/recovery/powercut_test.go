@@ -5,7 +5,7 @@ import (
 	"testing"
 	"time"
 
-	"pace-node/internal/config"
+	"pace-node/internal/machine/config"
 	"pace-node/internal/node"
 	"pace-node/test/sim"
 )

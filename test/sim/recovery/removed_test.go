@@ -10,12 +10,12 @@ import (
 
 	"pace-node/internal/api"
 	"pace-node/internal/cli/workstation"
-	"pace-node/internal/config"
 	"pace-node/internal/executor"
 	"pace-node/internal/fleet"
 	"pace-node/internal/format/signed"
 	"pace-node/internal/format/terms"
-	"pace-node/internal/statedir"
+	"pace-node/internal/machine/config"
+	"pace-node/internal/machine/statedir"
 	"pace-node/test/bundletest"
 	"pace-node/test/sim"
 )

@@ -11,7 +11,7 @@ import (
 	"pace-node/internal/api"
 	"pace-node/internal/cli"
 	"pace-node/internal/formation"
-	"pace-node/internal/statedir"
+	"pace-node/internal/machine/statedir"
 	"pace-node/test/bundletest"
 	"pace-node/test/netsim"
 	"pace-node/test/sim"

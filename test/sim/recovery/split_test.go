@@ -8,7 +8,7 @@ import (
 	"pace-node/internal/fleet"
 	"pace-node/internal/format/wire"
 	"pace-node/internal/formation"
-	"pace-node/internal/statedir"
+	"pace-node/internal/machine/statedir"
 	"pace-node/test/netsim"
 	"pace-node/test/sim"
 )

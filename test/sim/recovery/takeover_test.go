@@ -8,10 +8,10 @@ import (
 	"time"
 
 	"pace-node/internal/api"
-	"pace-node/internal/config"
 	"pace-node/internal/executor"
 	"pace-node/internal/format/signed"
 	"pace-node/internal/format/wire"
+	"pace-node/internal/machine/config"
 	"pace-node/internal/membership/succession"
 	"pace-node/test/bundletest"
 	"pace-node/test/sim"

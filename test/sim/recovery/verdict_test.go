@@ -9,11 +9,11 @@ import (
 	"testing"
 	"time"
 
-	"pace-node/internal/config"
 	"pace-node/internal/executor"
 	"pace-node/internal/format/signed"
 	"pace-node/internal/format/wire"
-	"pace-node/internal/statedir"
+	"pace-node/internal/machine/config"
+	"pace-node/internal/machine/statedir"
 	"pace-node/test/bundletest"
 	"pace-node/test/netsim"
 	"pace-node/test/sim"

@@ -7,7 +7,7 @@ import (
 	"time"
 
 	"pace-node/internal/api"
-	"pace-node/internal/config"
+	"pace-node/internal/machine/config"
 	"pace-node/internal/schedule/plan"
 )
 

@@ -10,9 +10,9 @@ import (
 	"time"
 
 	"pace-node/internal/api"
+	"pace-node/internal/machine/statedir"
 	"pace-node/internal/rollout/bundles"
 	"pace-node/internal/schedule/plan"
-	"pace-node/internal/statedir"
 	"pace-node/test/sim"
 )
 

@@ -11,9 +11,9 @@ import (
 	"time"
 
 	"pace-node/internal/api"
-	"pace-node/internal/config"
 	"pace-node/internal/executor"
 	"pace-node/internal/files"
+	"pace-node/internal/machine/config"
 	"pace-node/internal/schedule/plan"
 	"pace-node/test/bundletest"
 	"pace-node/test/sim"

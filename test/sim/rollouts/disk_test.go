@@ -8,9 +8,9 @@ import (
 
 	"pace-node/internal/api"
 	"pace-node/internal/api/client"
+	"pace-node/internal/machine/statedir"
 	"pace-node/internal/rollout/upload"
 	"pace-node/internal/schedule/plan"
-	"pace-node/internal/statedir"
 )
 
 // via sends requests to h, and follows redirects as pacectl does.

@@ -16,8 +16,8 @@ import (
 	"time"
 
 	"pace-node/internal/executor"
+	"pace-node/internal/machine/statedir"
 	"pace-node/internal/node"
-	"pace-node/internal/statedir"
 	"pace-node/internal/system/process"
 	"pace-node/internal/util/async"
 	"pace-node/test/sim"

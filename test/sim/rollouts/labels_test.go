@@ -14,11 +14,11 @@ import (
 
 	"pace-node/internal/api"
 	"pace-node/internal/cli"
-	"pace-node/internal/config"
 	"pace-node/internal/executor"
 	"pace-node/internal/fleet"
 	"pace-node/internal/format/signed"
 	"pace-node/internal/format/wire"
+	"pace-node/internal/machine/config"
 	"pace-node/internal/schedule/plan"
 	"pace-node/test/bundletest"
 	"pace-node/test/sim"

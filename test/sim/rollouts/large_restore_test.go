@@ -4,8 +4,8 @@ import (
 	"os"
 	"testing"
 
+	"pace-node/internal/machine/statedir"
 	"pace-node/internal/schedule/plan"
-	"pace-node/internal/statedir"
 )
 
 // restoreWithLateMachine pushes a video while one learner is off, and then replaces the voter from a backup.

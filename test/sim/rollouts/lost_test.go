@@ -7,8 +7,8 @@ import (
 	"time"
 
 	"pace-node/internal/api"
+	"pace-node/internal/machine/statedir"
 	"pace-node/internal/schedule/plan"
-	"pace-node/internal/statedir"
 )
 
 func TestBlankMachineGetsItsSecretsAndAppliesAgain(t *testing.T) {

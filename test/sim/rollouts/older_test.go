@@ -13,9 +13,9 @@ import (
 	"pace-node/internal/executor"
 	"pace-node/internal/fleet"
 	"pace-node/internal/format/signed"
+	"pace-node/internal/machine/statedir"
 	"pace-node/internal/rollout/bundles"
 	"pace-node/internal/schedule/plan"
-	"pace-node/internal/statedir"
 )
 
 // In these tests, a later version has signed a field that this one does not know. So all machines are too old for it.

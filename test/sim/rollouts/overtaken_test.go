@@ -6,7 +6,7 @@ import (
 	"testing"
 
 	"pace-node/internal/api"
-	"pace-node/internal/config"
+	"pace-node/internal/machine/config"
 	"pace-node/internal/store"
 )
 

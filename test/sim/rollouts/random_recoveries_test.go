@@ -8,10 +8,10 @@ import (
 	"time"
 
 	"pace-node/internal/api"
-	"pace-node/internal/config"
 	"pace-node/internal/executor"
 	"pace-node/internal/fleet"
-	"pace-node/internal/statedir"
+	"pace-node/internal/machine/config"
+	"pace-node/internal/machine/statedir"
 )
 
 // This file lets a scenario lose its voters, at any moment of an attempt. It also has the rules for what follows.

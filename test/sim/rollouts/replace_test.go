@@ -8,8 +8,8 @@ import (
 
 	"pace-node/internal/cli"
 	"pace-node/internal/cli/local"
-	"pace-node/internal/config"
 	"pace-node/internal/fleet"
+	"pace-node/internal/machine/config"
 	"pace-node/internal/schedule/plan"
 	"pace-node/test/sim"
 )

@@ -6,8 +6,8 @@ import (
 	"time"
 
 	"pace-node/internal/api"
+	"pace-node/internal/machine/statedir"
 	"pace-node/internal/schedule/plan"
-	"pace-node/internal/statedir"
 	"pace-node/test/sim"
 )
 

@@ -11,9 +11,9 @@ import (
 	"time"
 
 	"pace-node/internal/api"
-	"pace-node/internal/config"
 	"pace-node/internal/fleet"
 	"pace-node/internal/format/signed"
+	"pace-node/internal/machine/config"
 )
 
 // In these tests, the thief of limited_test.go attacks the comparison of files that comes before each push.

@@ -15,8 +15,8 @@ import (
 	"pace-node/internal/executor"
 	"pace-node/internal/fleet"
 	"pace-node/internal/format/signed"
+	"pace-node/internal/machine/statedir"
 	"pace-node/internal/schedule/plan"
-	"pace-node/internal/statedir"
 )
 
 // This file has the rules that hold in every scenario. They check what the hosts have run.

@@ -18,8 +18,8 @@ import (
 	"pace-node/internal/format/signed"
 	"pace-node/internal/format/wire"
 	"pace-node/internal/formation"
+	"pace-node/internal/machine/statedir"
 	"pace-node/internal/schedule/plan"
-	"pace-node/internal/statedir"
 	"pace-node/test/bundletest"
 	"pace-node/test/sim"
 )

@@ -7,8 +7,8 @@ import (
 
 	"pace-node/internal/api"
 	"pace-node/internal/cli"
-	"pace-node/internal/config"
 	"pace-node/internal/executor"
+	"pace-node/internal/machine/config"
 	"pace-node/internal/schedule/plan"
 	"pace-node/test/bundletest"
 )

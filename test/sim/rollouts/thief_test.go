@@ -12,11 +12,11 @@ import (
 	"time"
 
 	"pace-node/internal/api"
-	"pace-node/internal/config"
 	"pace-node/internal/executor"
 	"pace-node/internal/fleet"
+	"pace-node/internal/machine/config"
+	"pace-node/internal/machine/statedir"
 	"pace-node/internal/schedule/plan"
-	"pace-node/internal/statedir"
 	"pace-node/internal/util/async"
 	"pace-node/test/netsim"
 	"pace-node/test/sim"

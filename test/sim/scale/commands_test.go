@@ -21,7 +21,7 @@ import (
 	"pace-node/internal/cli"
 	"pace-node/internal/fleet"
 	"pace-node/internal/format/wire"
-	"pace-node/internal/host"
+	"pace-node/internal/machine/host"
 	"pace-node/internal/node/web"
 	"pace-node/internal/schedule/plan"
 	"pace-node/test/bundletest"

@@ -16,9 +16,9 @@ import (
 	"time"
 
 	"pace-node/internal/api"
-	"pace-node/internal/config"
 	"pace-node/internal/fleet"
 	"pace-node/internal/format/wire"
+	"pace-node/internal/machine/config"
 	"pace-node/internal/node"
 	"pace-node/internal/transport"
 	"pace-node/internal/util/version"

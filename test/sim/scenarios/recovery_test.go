@@ -14,7 +14,7 @@ import (
 	"pace-node/internal/format/identity"
 	"pace-node/internal/format/signed"
 	"pace-node/internal/formation"
-	"pace-node/internal/statedir"
+	"pace-node/internal/machine/statedir"
 	"pace-node/test/bundletest"
 	"pace-node/test/sim"
 )

@@ -6,7 +6,7 @@ import (
 
 	"pace-node/internal/api"
 	"pace-node/internal/format/signed"
-	"pace-node/internal/statedir"
+	"pace-node/internal/machine/statedir"
 	"pace-node/test/bundletest"
 	"pace-node/test/sim"
 )

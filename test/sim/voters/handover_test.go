@@ -8,9 +8,9 @@ import (
 
 	"pace-node/internal/api"
 	"pace-node/internal/cli"
-	"pace-node/internal/config"
 	"pace-node/internal/fleet"
 	"pace-node/internal/formation"
+	"pace-node/internal/machine/config"
 	"pace-node/test/sim"
 )
 

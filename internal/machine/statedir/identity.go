@@ -9,7 +9,7 @@ import (
 	"path/filepath"
 
 	"pace-node/internal/format/identity"
-	"pace-node/internal/host"
+	"pace-node/internal/machine/host"
 )
 
 // A machine's identity is two files: KeyFile has its private key. RecordFile has the Record: the machine's id, its

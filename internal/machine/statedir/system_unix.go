@@ -9,7 +9,7 @@ import (
 	"os"
 	"syscall"
 
-	"pace-node/internal/host"
+	"pace-node/internal/machine/host"
 
 	"golang.org/x/sys/unix"
 )

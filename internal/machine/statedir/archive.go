@@ -11,7 +11,7 @@ import (
 	"strings"
 
 	"pace-node/internal/format/terms"
-	"pace-node/internal/host"
+	"pace-node/internal/machine/host"
 	"pace-node/internal/system/durable"
 )
 

@@ -4,7 +4,7 @@ import (
 	"errors"
 	"fmt"
 
-	"pace-node/internal/host"
+	"pace-node/internal/machine/host"
 	"pace-node/internal/system/durable"
 )
 

@@ -8,7 +8,7 @@ import (
 	"slices"
 	"strings"
 
-	"pace-node/internal/host"
+	"pace-node/internal/machine/host"
 )
 
 // kind says which permissions a path must have. "Others" are all accounts but this one and the administrators.

@@ -8,7 +8,7 @@ import (
 	"slices"
 	"strings"
 
-	"pace-node/internal/config"
+	"pace-node/internal/machine/config"
 )
 
 // ErrPrivilege means that an ordinary user tried to change the service.

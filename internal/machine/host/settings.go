@@ -12,7 +12,7 @@ import (
 	"strings"
 	"unicode/utf8"
 
-	"pace-node/internal/config"
+	"pace-node/internal/machine/config"
 )
 
 // Setting is a stored value and its location.

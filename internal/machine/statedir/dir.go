@@ -19,7 +19,7 @@ import (
 	"pace-node/internal/format/identity"
 	"pace-node/internal/format/terms"
 	"pace-node/internal/formation"
-	"pace-node/internal/host"
+	"pace-node/internal/machine/host"
 	"pace-node/internal/system/durable"
 )
 

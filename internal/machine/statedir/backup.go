@@ -18,7 +18,7 @@ import (
 	"pace-node/internal/format/identity"
 	"pace-node/internal/format/signed"
 	"pace-node/internal/format/wire"
-	"pace-node/internal/host"
+	"pace-node/internal/machine/host"
 	"pace-node/internal/system/durable"
 )
 

@@ -4,7 +4,7 @@ import (
 	"encoding/json"
 	"testing"
 
-	"pace-node/internal/config"
+	"pace-node/internal/machine/config"
 )
 
 func TestAnEmptyListIsStillAList(t *testing.T) {
