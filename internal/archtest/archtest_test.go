@@ -28,7 +28,7 @@ var layers = []string{
 	"api/socket", "api", "api/conditions", "api/metrics", "api/client", "api/server",
 	"store", // It knows files only by their digests, so it comes before what uses them.
 	"signers", "provision/agent", "provision",
-	"rollout/pack", "rollout/bundles", "rollout/upload", "rollout/machine", "rollout", "labels",
+	"rollout/pack", "rollout/bundles", "rollout/upload", "rollout/machine", "rollout", "rollout/labels",
 	"invite", "membership", "membership/leader", "membership/succession", "membership/recovery",
 	"join",
 	"runs", "jump",
