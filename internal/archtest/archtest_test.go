@@ -29,8 +29,8 @@ var layers = []string{
 	"store", // It knows files only by their digests, so it comes before what uses them.
 	"signers", "provision/agent", "provision",
 	"rollout/pack", "rollout/bundles", "rollout/upload", "rollout/machine", "rollout", "rollout/labels",
-	"invite", "membership", "membership/leader", "membership/succession", "membership/recovery",
-	"join",
+	"membership/invite", "membership", "membership/leader", "membership/succession", "membership/recovery",
+	"membership/join",
 	"runs", "jump",
 	"node/web", "node/health", "node/backend", "node",
 	"cli/hostplan",

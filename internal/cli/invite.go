@@ -22,7 +22,7 @@ import (
 	"pace-node/internal/format/signed"
 	"pace-node/internal/format/terms"
 	"pace-node/internal/formation"
-	"pace-node/internal/invite"
+	"pace-node/internal/membership/invite"
 	"pace-node/internal/util/durations"
 	"pace-node/internal/util/slicesx"
 )

@@ -13,7 +13,7 @@ import (
 	"pace-node/internal/api"
 	"pace-node/internal/cli/session"
 	"pace-node/internal/cli/ui"
-	"pace-node/internal/invite"
+	"pace-node/internal/membership/invite"
 	"pace-node/internal/util/display"
 	"pace-node/internal/util/slicesx"
 )

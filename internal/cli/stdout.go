@@ -10,8 +10,8 @@ import (
 	"pace-node/internal/api"
 	"pace-node/internal/cli/session"
 	"pace-node/internal/cli/ui"
-	"pace-node/internal/invite"
 	"pace-node/internal/machine/config"
+	"pace-node/internal/membership/invite"
 	"pace-node/internal/util/display"
 )
 

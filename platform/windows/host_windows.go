@@ -16,9 +16,9 @@ import (
 	"golang.org/x/sys/windows/svc"
 	"golang.org/x/sys/windows/svc/eventlog"
 
-	"pace-node/internal/invite"
 	"pace-node/internal/machine/host"
 	"pace-node/internal/machine/statedir"
+	"pace-node/internal/membership/invite"
 )
 
 const (

@@ -14,7 +14,7 @@ import (
 	"pace-node/internal/executor"
 	"pace-node/internal/executor/runner"
 	"pace-node/internal/format/signed"
-	"pace-node/internal/invite"
+	"pace-node/internal/membership/invite"
 	"pace-node/test/sim"
 )
 

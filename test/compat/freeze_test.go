@@ -17,7 +17,7 @@ import (
 	"pace-node/internal/executor/runner"
 	"pace-node/internal/fleet"
 	"pace-node/internal/format/signed"
-	"pace-node/internal/invite"
+	"pace-node/internal/membership/invite"
 	"pace-node/internal/rollout/pack"
 	"pace-node/internal/schedule/plan"
 	"pace-node/internal/system/process"

@@ -16,9 +16,9 @@ import (
 
 	"pace-node/internal/api"
 	"pace-node/internal/cli/local"
-	"pace-node/internal/invite"
 	"pace-node/internal/machine/config"
 	"pace-node/internal/machine/host"
+	"pace-node/internal/membership/invite"
 	"pace-node/internal/system/process"
 	"pace-node/internal/transport/proxy"
 	"pace-node/internal/util/version"

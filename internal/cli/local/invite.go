@@ -19,10 +19,10 @@ import (
 
 	"pace-node/internal/executor"
 	"pace-node/internal/format/signed"
-	"pace-node/internal/invite"
 	"pace-node/internal/machine/config"
 	"pace-node/internal/machine/host"
 	"pace-node/internal/machine/statedir"
+	"pace-node/internal/membership/invite"
 )
 
 // AcceptInvite trusts the invite's key and stores the invite for the node, which need not be running.

@@ -11,9 +11,9 @@ import (
 
 	"pace-node/internal/api"
 	"pace-node/internal/api/client"
-	"pace-node/internal/invite"
 	"pace-node/internal/machine/config"
 	"pace-node/internal/machine/host"
+	"pace-node/internal/membership/invite"
 	"pace-node/internal/transport/proxy"
 	"pace-node/internal/util/suggest"
 )

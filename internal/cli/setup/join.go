@@ -16,9 +16,9 @@ import (
 	"pace-node/internal/cli/remote"
 	"pace-node/internal/cli/rootshell"
 	"pace-node/internal/cli/session"
-	"pace-node/internal/invite"
 	"pace-node/internal/machine/config"
 	"pace-node/internal/machine/host"
+	"pace-node/internal/membership/invite"
 	"pace-node/internal/util/async"
 	"pace-node/internal/util/display"
 )

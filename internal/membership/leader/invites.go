@@ -13,8 +13,8 @@ import (
 	"pace-node/internal/format/wire"
 	"pace-node/internal/formation"
 	"pace-node/internal/formation/enroll"
-	"pace-node/internal/invite"
 	"pace-node/internal/membership"
+	"pace-node/internal/membership/invite"
 )
 
 // forwardTimeout limits how long a voter waits for the leader when it forwards a new machine's invite.

@@ -13,8 +13,8 @@ import (
 	"pace-node/internal/format/identity"
 	"pace-node/internal/format/selector"
 	"pace-node/internal/formation"
-	"pace-node/internal/join"
 	"pace-node/internal/membership"
+	"pace-node/internal/membership/join"
 	"pace-node/internal/rollout"
 )
 

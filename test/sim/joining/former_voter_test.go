@@ -7,7 +7,7 @@ import (
 
 	"pace-node/internal/api"
 	"pace-node/internal/formation"
-	"pace-node/internal/invite"
+	"pace-node/internal/membership/invite"
 	"pace-node/test/sim"
 )
 

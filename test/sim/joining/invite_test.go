@@ -18,7 +18,7 @@ import (
 	"pace-node/internal/format/identity"
 	"pace-node/internal/format/wire"
 	"pace-node/internal/formation"
-	"pace-node/internal/invite"
+	"pace-node/internal/membership/invite"
 	"pace-node/internal/node"
 	"pace-node/test/sim"
 )

@@ -8,7 +8,7 @@ import (
 
 	"pace-node/internal/api"
 	"pace-node/internal/api/conditions"
-	"pace-node/internal/invite"
+	"pace-node/internal/membership/invite"
 	"pace-node/internal/node"
 	"pace-node/test/sim"
 )

@@ -12,8 +12,8 @@ import (
 	"pace-node/internal/api"
 	"pace-node/internal/format/identity"
 	"pace-node/internal/format/wire"
-	"pace-node/internal/invite"
 	"pace-node/internal/membership"
+	"pace-node/internal/membership/invite"
 	"pace-node/internal/transport"
 )
 
