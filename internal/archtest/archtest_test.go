@@ -31,7 +31,7 @@ var layers = []string{
 	"rollout/pack", "rollout/bundles", "rollout/upload", "rollout/machine", "rollout", "rollout/labels",
 	"membership/invite", "membership", "membership/leader", "membership/succession", "membership/recovery",
 	"membership/join",
-	"runs", "jump",
+	"remote/runs", "remote/jump",
 	"node/web", "node/health", "node/backend", "node",
 	"cli/hostplan",
 	"cli/sshkey", "cli/local", "cli/ui", "cli/workstation", "cli/direct", "cli/remote", "cli/sshconfig",

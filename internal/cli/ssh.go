@@ -20,8 +20,8 @@ import (
 	"pace-node/internal/cli/sshconfig"
 	"pace-node/internal/cli/ui"
 	"pace-node/internal/format/wire"
-	"pace-node/internal/jump"
 	"pace-node/internal/machine/config"
+	"pace-node/internal/remote/jump"
 )
 
 const sshHelp = `Log in to a machine with your own ssh, also if the machine is behind NAT. A voter passes the bytes on.

@@ -8,8 +8,8 @@ import (
 	"net/netip"
 
 	"pace-node/internal/api/server"
-	"pace-node/internal/jump"
 	"pace-node/internal/node"
+	"pace-node/internal/remote/jump"
 )
 
 const sshPort = 22

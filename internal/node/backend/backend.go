@@ -20,7 +20,6 @@ import (
 	"pace-node/internal/format/wire"
 	"pace-node/internal/formation"
 	"pace-node/internal/formation/enroll"
-	"pace-node/internal/jump"
 	"pace-node/internal/membership"
 	"pace-node/internal/membership/join"
 	"pace-node/internal/membership/leader"
@@ -29,11 +28,12 @@ import (
 	"pace-node/internal/node/web"
 	"pace-node/internal/provision"
 	"pace-node/internal/provision/agent"
+	"pace-node/internal/remote/jump"
+	"pace-node/internal/remote/runs"
 	"pace-node/internal/rollout"
 	"pace-node/internal/rollout/bundles"
 	"pace-node/internal/rollout/labels"
 	"pace-node/internal/rollout/machine"
-	"pace-node/internal/runs"
 	"pace-node/internal/signers"
 )
 

@@ -13,7 +13,7 @@ import (
 	"pace-node/internal/api"
 	"pace-node/internal/api/server"
 	"pace-node/internal/format/wire"
-	"pace-node/internal/jump"
+	"pace-node/internal/remote/jump"
 	"pace-node/internal/transport"
 	"pace-node/test/sim"
 )

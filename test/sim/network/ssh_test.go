@@ -13,7 +13,7 @@ import (
 	"time"
 
 	"pace-node/internal/api"
-	"pace-node/internal/jump"
+	"pace-node/internal/remote/jump"
 	"pace-node/test/netsim"
 	"pace-node/test/sim"
 )
