@@ -20,7 +20,7 @@ var layers = []string{
 	"system/durable", "system/process", "system/power",
 	"format/terms", "format/wire", "format/identity", "format/selector", "format/signed",
 	"files/list", "files/ledger", "files/disk", "files", "executor", "executor/runner", // root's code
-	"formation", "formation/discovery", "formation/enroll",
+	"discovery", "formation", "formation/enroll",
 	"fleet", "fleet/follow", "fleet/consensus",
 	"schedule/queue", "schedule/tracker", "schedule/plan",
 	"transport/proxy", "transport",
@@ -41,7 +41,7 @@ var layers = []string{
 // pure are the packages that decide. They use no I/O, clock, randomness, log, lock or goroutine.
 var pure = []string{
 	"util/durations", "util/display", "format/terms", "format/wire", "format/identity", "format/selector", "fleet",
-	"formation", "formation/discovery", "formation/enroll",
+	"discovery", "formation", "formation/enroll",
 	"schedule/queue", "schedule/tracker", "schedule/plan", "cli/hostplan", "files/list", "files/ledger",
 }
 

@@ -9,9 +9,9 @@ import (
 	"testing"
 	"time"
 
+	"pace-node/internal/discovery"
 	"pace-node/internal/format/identity"
 	"pace-node/internal/format/wire"
-	"pace-node/internal/formation/discovery"
 )
 
 // network runs Machines with real discovery in virtual time. Nobody approves, so join requests stay open.

@@ -2,10 +2,10 @@ package metrics
 
 import (
 	"pace-node/internal/api/conditions"
+	"pace-node/internal/discovery"
 	"pace-node/internal/fleet"
 	"pace-node/internal/format/wire"
 	"pace-node/internal/formation"
-	"pace-node/internal/formation/discovery"
 	"pace-node/internal/formation/enroll"
 	"pace-node/internal/schedule/plan"
 	"pace-node/internal/schedule/queue"

@@ -14,10 +14,10 @@ import (
 	"time"
 
 	"pace-node/internal/api"
+	"pace-node/internal/discovery"
 	"pace-node/internal/format/identity"
 	"pace-node/internal/format/wire"
 	"pace-node/internal/formation"
-	"pace-node/internal/formation/discovery"
 	"pace-node/internal/membership"
 	"pace-node/internal/transport"
 	"pace-node/internal/util/async"

@@ -5,8 +5,8 @@ import (
 
 	"pace-node/internal/api"
 	"pace-node/internal/api/metrics"
+	"pace-node/internal/discovery"
 	"pace-node/internal/formation"
-	"pace-node/internal/formation/discovery"
 	"pace-node/internal/transport"
 )
 
