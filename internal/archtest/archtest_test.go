@@ -20,7 +20,7 @@ var layers = []string{
 	"system/durable", "system/process", "system/power",
 	"format/terms", "format/wire", "format/identity", "format/selector", "format/signed",
 	"files/list", "files/ledger", "files/disk", "files", "executor", "executor/runner", // root's code
-	"discovery", "formation", "formation/enroll",
+	"discovery", "formation", "enrollment",
 	"fleet", "fleet/follow", "fleet/consensus",
 	"schedule/queue", "schedule/tracker", "schedule/plan",
 	"transport/proxy", "transport",
@@ -41,7 +41,7 @@ var layers = []string{
 // pure are the packages that decide. They use no I/O, clock, randomness, log, lock or goroutine.
 var pure = []string{
 	"util/durations", "util/display", "format/terms", "format/wire", "format/identity", "format/selector", "fleet",
-	"discovery", "formation", "formation/enroll",
+	"discovery", "formation", "enrollment",
 	"schedule/queue", "schedule/tracker", "schedule/plan", "cli/hostplan", "files/list", "files/ledger",
 }
 

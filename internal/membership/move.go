@@ -12,11 +12,11 @@ import (
 
 	"pace-node/internal/api"
 	"pace-node/internal/api/conditions"
+	"pace-node/internal/enrollment"
 	"pace-node/internal/fleet"
 	"pace-node/internal/format/identity"
 	"pace-node/internal/format/signed"
 	"pace-node/internal/formation"
-	"pace-node/internal/formation/enroll"
 	"pace-node/internal/machine/statedir"
 	"pace-node/internal/util/async"
 	"pace-node/internal/util/display"
@@ -229,7 +229,7 @@ func (m *Manager) becomeLearner(rec *statedir.Record, from *Status) error {
 
 // enterFleet records the approval that the move carries.
 func (m *Manager) enterFleet(rec *statedir.Record, fleetID string, move Move) error {
-	roster, err := enroll.CheckRoster(move.Roster, fleetID, m.ID, m.Key.Public())
+	roster, err := enrollment.CheckRoster(move.Roster, fleetID, m.ID, m.Key.Public())
 	if err != nil {
 		return err
 	}

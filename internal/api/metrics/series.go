@@ -3,10 +3,10 @@ package metrics
 import (
 	"pace-node/internal/api/conditions"
 	"pace-node/internal/discovery"
+	"pace-node/internal/enrollment"
 	"pace-node/internal/fleet"
 	"pace-node/internal/format/wire"
 	"pace-node/internal/formation"
-	"pace-node/internal/formation/enroll"
 	"pace-node/internal/schedule/plan"
 	"pace-node/internal/schedule/queue"
 	"pace-node/internal/transport"
@@ -46,7 +46,7 @@ var (
 		"Join requests that wait for approval.")
 	EnrollmentRequestsRefused = counter("pace_enrollment_requests_refused_total",
 		"Refused join requests.").
-		by("reason", enroll.Refusals)
+		by("reason", enrollment.Refusals)
 )
 
 // Sessions, which are the connections between nodes, and requests.
@@ -165,7 +165,7 @@ var (
 var (
 	Discovery  = map[discovery.Counter]Counter{}
 	Formation  = map[formation.Counter]Counter{}
-	Enrollment = map[enroll.Counter]Counter{}
+	Enrollment = map[enrollment.Counter]Counter{}
 )
 
 // raised has one series for each health check, which the code calls a condition. A failing health check is "raised".
@@ -178,7 +178,7 @@ func init() {
 	for _, row := range formation.Counters {
 		Formation[row.Counter] = counter(row.Metric, row.Help)
 	}
-	for _, row := range enroll.Counters {
+	for _, row := range enrollment.Counters {
 		Enrollment[row.Counter] = counter(row.Metric, row.Help)
 	}
 

@@ -8,10 +8,10 @@ import (
 	"time"
 
 	"pace-node/internal/api"
+	"pace-node/internal/enrollment"
 	"pace-node/internal/format/identity"
 	"pace-node/internal/format/wire"
 	"pace-node/internal/formation"
-	"pace-node/internal/formation/enroll"
 	"pace-node/internal/membership"
 	"pace-node/internal/transport"
 	"pace-node/internal/util/display"
@@ -32,8 +32,8 @@ type request struct {
 	// The current attempt.
 	serial     uint64 // formation's number for the attempt
 	cancel     context.CancelFunc
-	joiner     *enroll.Joiner // signs the request, and verifies the answers
-	ownName    string         // this machine's name when the attempt began
+	joiner     *enrollment.Joiner // signs the request, and verifies the answers
+	ownName    string             // this machine's name when the attempt began
 	leaderName string
 
 	// The last signed answer.
@@ -83,7 +83,7 @@ func (f *Finder) requestTo(fleetID string, status *membership.Status) *request {
 		last.joiner = last.joiner.Again(nonce, status.Endpoints.Fleet)
 		return last
 	}
-	joiner := enroll.NewJoiner(fleetID, status.NodeID, status.Key, status.Endpoints.Fleet, nonce)
+	joiner := enrollment.NewJoiner(fleetID, status.NodeID, status.Key, status.Endpoints.Fleet, nonce)
 	return &request{fleetID: fleetID, began: time.Now(), joiner: joiner}
 }
 
@@ -286,7 +286,7 @@ func (a attempt) verify(payload []byte, leader identity.PublicKey) (wire.EnrollA
 	if err != nil || outcome != wire.JoinApproved {
 		return answer, err
 	}
-	_, err = enroll.CheckRoster(answer.Roster, a.request.fleetID, a.finder.manager.ID, a.finder.manager.Key.Public())
+	_, err = enrollment.CheckRoster(answer.Roster, a.request.fleetID, a.finder.manager.ID, a.finder.manager.Key.Public())
 	return answer, err
 }
 

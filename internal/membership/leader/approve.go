@@ -9,10 +9,10 @@ import (
 	"time"
 
 	"pace-node/internal/api"
+	"pace-node/internal/enrollment"
 	"pace-node/internal/fleet"
 	"pace-node/internal/format/identity"
 	"pace-node/internal/format/wire"
-	"pace-node/internal/formation/enroll"
 	"pace-node/internal/membership"
 	"pace-node/internal/util/async"
 	"pace-node/internal/util/display"
@@ -27,9 +27,9 @@ const (
 	arrivalWait = 5 * time.Second
 )
 
-var decisionNames = map[enroll.Decision]string{
-	enroll.Waiting: api.DecisionWaiting, enroll.ApprovedManually: api.DecisionApproved,
-	enroll.ApprovedAuto: api.DecisionAuto, enroll.Rejected: api.DecisionRejected,
+var decisionNames = map[enrollment.Decision]string{
+	enrollment.Waiting: api.DecisionWaiting, enrollment.ApprovedManually: api.DecisionApproved,
+	enrollment.ApprovedAuto: api.DecisionAuto, enrollment.Rejected: api.DecisionRejected,
 }
 
 // List returns the join requests, and the state of auto-approve.
@@ -52,7 +52,7 @@ func (j *Joins) List() api.EnrollList {
 	return out
 }
 
-func describeRequest(row enroll.Row) api.JoinRequest {
+func describeRequest(row enrollment.Row) api.JoinRequest {
 	request := api.JoinRequest{
 		Decision: decisionNames[row.Decision], ID: row.ID, Key: row.Key.String(),
 		Name: row.Name, Platform: row.Platform, Version: row.Version,
@@ -202,20 +202,22 @@ func (j *Joins) refusal() error {
 
 // decide runs change with the list of join requests locked. change returns the ids of the requests that it has approved
 // or rejected, and decide returns those requests in full. An error of change becomes a refusal with a hint.
-func (j *Joins) decide(change func(now time.Time) ([]enroll.RowID, error)) (rows []enroll.Row, err error) {
+func (j *Joins) decide(change func(now time.Time) ([]enrollment.RowID, error)) (rows []enrollment.Row, err error) {
 	j.update(func(now time.Time) {
 		if err = j.refusal(); err != nil {
 			return
 		}
 
 		ids, refused := change(now)
-		if errors.Is(refused, enroll.ErrRejected) {
+		if errors.Is(refused, enrollment.ErrRejected) {
 			err = api.Refuse(refused.Error(),
 				"To let it join now, run pacectl invite here, and on that machine: sudo pacectl join INVITE")
 		} else if refused != nil {
 			err = api.Refuse(refused.Error(), "To see the join requests, run: pacectl approve --list")
 		}
-		rows = slices.DeleteFunc(j.list.Rows(now), func(r enroll.Row) bool { return !slices.Contains(ids, r.RowID()) })
+		rows = slices.DeleteFunc(j.list.Rows(now), func(r enrollment.Row) bool {
+			return !slices.Contains(ids, r.RowID())
+		})
 	})
 	return rows, err
 }
@@ -225,9 +227,9 @@ func (j *Joins) approve(ctx context.Context, id string, key identity.PublicKey) 
 		return "", api.Refuse("the key of "+display.Word(id)+" is revoked and cannot join again", api.ResetHint)
 	}
 
-	rows, err := j.decide(func(now time.Time) ([]enroll.RowID, error) {
+	rows, err := j.decide(func(now time.Time) ([]enrollment.RowID, error) {
 		row, err := j.list.Approve(now, id, key)
-		return []enroll.RowID{row}, err
+		return []enrollment.RowID{row}, err
 	})
 	if err != nil {
 		return "", err
@@ -265,7 +267,7 @@ func (j *Joins) reject(ctx context.Context, id string, only, by identity.PublicK
 		key = &only
 	}
 
-	rows, err := j.decide(func(now time.Time) ([]enroll.RowID, error) {
+	rows, err := j.decide(func(now time.Time) ([]enrollment.RowID, error) {
 		rejected, err := j.list.Reject(now, id, key)
 		for _, row := range rejected {
 			j.end(row, ending{outcome: wire.JoinRejected}) // Tell the waiting machine.
@@ -283,7 +285,7 @@ func (j *Joins) reject(ctx context.Context, id string, only, by identity.PublicK
 
 // startAutoApprove turns auto-approve on, and approves the machines that already wait.
 func (j *Joins) startAutoApprove(ctx context.Context, seconds uint64, by identity.PublicKey) (string, error) {
-	duration, err := enroll.AutoApproveDuration(seconds)
+	duration, err := enrollment.AutoApproveDuration(seconds)
 	if err != nil {
 		return "", api.Refuse(err.Error(), "For example: pacectl approve --all-for=15m")
 	}
@@ -294,7 +296,9 @@ func (j *Joins) startAutoApprove(ctx context.Context, seconds uint64, by identit
 		return "", err
 	}
 
-	rows, err := j.decide(func(now time.Time) ([]enroll.RowID, error) { return j.list.StartAutoApprove(now, duration) })
+	rows, err := j.decide(func(now time.Time) ([]enrollment.RowID, error) {
+		return j.list.StartAutoApprove(now, duration)
+	})
 	if err != nil {
 		return "", err
 	}

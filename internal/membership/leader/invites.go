@@ -8,11 +8,11 @@ import (
 	"time"
 
 	"pace-node/internal/api"
+	"pace-node/internal/enrollment"
 	"pace-node/internal/fleet"
 	"pace-node/internal/format/identity"
 	"pace-node/internal/format/wire"
 	"pace-node/internal/formation"
-	"pace-node/internal/formation/enroll"
 	"pace-node/internal/membership"
 	"pace-node/internal/membership/invite"
 )
@@ -91,7 +91,7 @@ func (s *Service) Redeem(ctx context.Context, key identity.PublicKey, r wire.Red
 		return answer, nil
 	}
 	// The id must be derived from the key, so that a new machine cannot choose its own id.
-	if refusal := enroll.CheckID(r.ID, key); refusal != nil {
+	if refusal := enrollment.CheckID(r.ID, key); refusal != nil {
 		answer.Refused = refusal.Text
 		return answer, nil
 	}

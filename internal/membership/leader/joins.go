@@ -13,10 +13,10 @@ import (
 	"pace-node/internal/api"
 	"pace-node/internal/api/conditions"
 	"pace-node/internal/api/metrics"
+	"pace-node/internal/enrollment"
 	"pace-node/internal/fleet"
 	"pace-node/internal/format/identity"
 	"pace-node/internal/format/wire"
-	"pace-node/internal/formation/enroll"
 	"pace-node/internal/membership"
 	"pace-node/internal/util/async"
 	"pace-node/internal/util/display"
@@ -26,7 +26,8 @@ import (
 // keeps, in memory. The sender keeps its stream open, and gets "still pending" from time to time, until the decision.
 // approve.go has the operator's side.
 
-// Joins holds the join requests of one term of leadership. Package enroll has the rules. It is safe for concurrent use.
+// Joins holds the join requests of one term of leadership. Package enrollment has the rules.
+// It is safe for concurrent use.
 type Joins struct {
 	term    *Term
 	manager *membership.Manager
@@ -44,8 +45,8 @@ type Joins struct {
 	labels sync.Map
 
 	mu      sync.Mutex
-	list    *enroll.List
-	streams map[enroll.RowID][]*stream
+	list    *enrollment.List
+	streams map[enrollment.RowID][]*stream
 }
 
 // Values of the parameter auto of addMember and addMembers. Auto-approve is a period in which the leader approves every
@@ -69,10 +70,10 @@ type ending struct {
 }
 
 func newJoins(t *Term) *Joins {
-	j := &Joins{term: t, manager: t.manager, gate: make(chan struct{}, 1), streams: map[enroll.RowID][]*stream{}}
+	j := &Joins{term: t, manager: t.manager, gate: make(chan struct{}, 1), streams: map[enrollment.RowID][]*stream{}}
 	j.waiting.Store(new(map[identity.PublicKey]bool))
-	j.list = enroll.NewList(enroll.ListConfig{
-		Count:      func(counter enroll.Counter) { t.manager.Metrics.Add(metrics.Enrollment[counter], 1) },
+	j.list = enrollment.NewList(enrollment.ListConfig{
+		Count:      func(counter enrollment.Counter) { t.manager.Metrics.Add(metrics.Enrollment[counter], 1) },
 		Refused:    func(reason string) { t.manager.Metrics.Add(metrics.EnrollmentRequestsRefused.With(reason), 1) },
 		LoopbackOK: t.manager.Settings.DiscoveryLoopback,
 		PerSource:  func() int { return t.manager.View().Number(fleet.SettingPerSource) },
@@ -116,7 +117,7 @@ func (j *Joins) publishWaiting(now time.Time) {
 	waiting := map[identity.PublicKey]bool{}
 	if j.list.Waiting() > 0 {
 		for _, row := range j.list.Rows(now) {
-			if row.Decision == enroll.Waiting {
+			if row.Decision == enrollment.Waiting {
 				waiting[row.Key] = true
 			}
 		}
@@ -134,7 +135,7 @@ func (j *Joins) showConditions(now time.Time) {
 
 	left, _, open := j.list.AutoApprove(now)
 	board.Set(open, conditions.AutoApproveOn,
-		fmt.Sprintf("Every join request is auto-approved for another %d min", enroll.MinutesLeft(left)))
+		fmt.Sprintf("Every join request is auto-approved for another %d min", enrollment.MinutesLeft(left)))
 }
 
 // Redirect returns where join requests must go instead of this machine, or nil if it accepts them.
@@ -159,12 +160,12 @@ func (j *Joins) run(ctx context.Context) {
 
 	before := j.manager.View()
 	for status := range j.manager.Watch(ctx) {
-		var approved []enroll.Row
+		var approved []enrollment.Row
 		j.update(func(now time.Time) {
 			j.tick(now)
 			// Forget the approval of a machine that has just left or was removed, so that its next request is a new
 			// one.
-			j.list.DropApprovals(func(r enroll.RowID) bool {
+			j.list.DropApprovals(func(r enrollment.RowID) bool {
 				return before.IsMember(r.ID, r.Key) && !status.Fleet.IsMember(r.ID, r.Key)
 			})
 			before = status.Fleet
@@ -197,7 +198,7 @@ func (j *Joins) tick(now time.Time) {
 // review sends the approval to the waiting machines that have become members. It then approves the waiting machines
 // that the fleet has approved in advance meanwhile, for example by an invite. It returns those rows, and the caller
 // must add them as members. The caller holds j.mu.
-func (j *Joins) review(now time.Time, v *fleet.View) (approved []enroll.Row) {
+func (j *Joins) review(now time.Time, v *fleet.View) (approved []enrollment.Row) {
 	for _, id := range j.list.Review(now, j.facts(now)) {
 		j.end(id, ending{outcome: wire.JoinApproved})
 	}
@@ -206,7 +207,7 @@ func (j *Joins) review(now time.Time, v *fleet.View) (approved []enroll.Row) {
 	}
 
 	for _, row := range j.list.Rows(now) {
-		if row.Decision == enroll.Waiting && v.MayJoin(row.ID, row.Key, now.Unix()) {
+		if row.Decision == enrollment.Waiting && v.MayJoin(row.ID, row.Key, now.Unix()) {
 			if _, err := j.list.Approve(now, row.ID, row.Key); err == nil {
 				approved = append(approved, row)
 			}
@@ -216,9 +217,9 @@ func (j *Joins) review(now time.Time, v *fleet.View) (approved []enroll.Row) {
 }
 
 // facts returns what the waiting list needs to know about the fleet's state. These are not the facts of a machine.
-func (j *Joins) facts(now time.Time) enroll.Facts {
+func (j *Joins) facts(now time.Time) enrollment.Facts {
 	v := j.manager.View()
-	return enroll.Facts{
+	return enrollment.Facts{
 		FormatInUse: v.FormatInUse(), Revoked: v.Revoked, IsMember: v.IsMember,
 		PreApproved: func(id string, key identity.PublicKey) bool { return v.MayJoin(id, key, now.Unix()) },
 		MemberNamed: func(name string) (string, time.Time, bool) {
@@ -232,7 +233,7 @@ func (j *Joins) facts(now time.Time) enroll.Facts {
 }
 
 // Request answers a join request. If the machine must wait, it blocks and also sends the later answers.
-func (j *Joins) Request(ctx context.Context, r enroll.Request, send func(wire.EnrollAnswer) error) error {
+func (j *Joins) Request(ctx context.Context, r enrollment.Request, send func(wire.EnrollAnswer) error) error {
 	later := &stream{remind: make(chan wire.EnrollAnswer, 1), end: make(chan ending, 1)}
 	decision, err := j.submit(ctx, r, later)
 	if err != nil {
@@ -256,7 +257,9 @@ func (j *Joins) Request(ctx context.Context, r enroll.Request, send func(wire.En
 }
 
 // submit passes requests to the list, one at a time. If the machine must wait, later gets the next answers.
-func (j *Joins) submit(ctx context.Context, r enroll.Request, later *stream) (decision enroll.Result, err error) {
+func (j *Joins) submit(
+	ctx context.Context, r enrollment.Request, later *stream,
+) (decision enrollment.Result, err error) {
 	select {
 	case j.gate <- struct{}{}:
 		defer func() { <-j.gate }()
@@ -267,7 +270,7 @@ func (j *Joins) submit(ctx context.Context, r enroll.Request, later *stream) (de
 	j.update(func(now time.Time) {
 		decision = j.list.Decide(now, r, j.facts(now), j.manager.Entropy)
 		// A full list drops another request to make room. If none was dropped, Evicted is zero and has no streams.
-		j.end(decision.Evicted, ending{err: enroll.FullError()})
+		j.end(decision.Evicted, ending{err: enrollment.FullError()})
 		if decision.Waits {
 			j.streams[decision.Row] = append(j.streams[decision.Row], later)
 			j.list.Opened(now, decision.Row)
@@ -278,7 +281,7 @@ func (j *Joins) submit(ctx context.Context, r enroll.Request, later *stream) (de
 }
 
 // carryOut adds the member if the decision says so, and returns the first answer.
-func (j *Joins) carryOut(ctx context.Context, r enroll.Request, decision enroll.Result) wire.EnrollAnswer {
+func (j *Joins) carryOut(ctx context.Context, r enrollment.Request, decision enrollment.Result) wire.EnrollAnswer {
 	answer := wire.EnrollAnswer{Outcome: decision.Outcome}
 	if decision.AddMember {
 		answer.Outcome = wire.JoinApproved
@@ -315,7 +318,7 @@ func (s *stream) serve(ctx context.Context, push func(wire.EnrollAnswer) error) 
 }
 
 // closed forgets a stream whose request has ended.
-func (j *Joins) closed(id enroll.RowID, s *stream) {
+func (j *Joins) closed(id enrollment.RowID, s *stream) {
 	j.mu.Lock()
 	defer j.mu.Unlock()
 	j.list.Closed(time.Now(), id)
@@ -326,7 +329,7 @@ func (j *Joins) closed(id enroll.RowID, s *stream) {
 }
 
 // end ends the streams of one request. The caller holds the lock.
-func (j *Joins) end(id enroll.RowID, e ending) {
+func (j *Joins) end(id enrollment.RowID, e ending) {
 	for _, s := range j.streams[id] {
 		offer(s.end, e)
 	}
@@ -355,7 +358,7 @@ func offer[T any](c chan<- T, value T) {
 
 // sign returns the signed answer to r. To an approval, it first adds the roster: the list of voters, the new member's
 // own entry, and the fleet's secret.
-func (j *Joins) sign(r enroll.Request, a wire.EnrollAnswer) wire.EnrollAnswer {
+func (j *Joins) sign(r enrollment.Request, a wire.EnrollAnswer) wire.EnrollAnswer {
 	v := j.term.raft.View()
 	if a.Outcome == wire.JoinApproved {
 		roster := v.Roster(r.ID)
@@ -378,7 +381,7 @@ func (j *Joins) sign(r enroll.Request, a wire.EnrollAnswer) wire.EnrollAnswer {
 }
 
 // addMembers adds the machines at once, so that they share writes to the disk.
-func (j *Joins) addMembers(ctx context.Context, rows []enroll.Row, auto bool) error {
+func (j *Joins) addMembers(ctx context.Context, rows []enrollment.Row, auto bool) error {
 	errs := make([]error, len(rows))
 	var commits sync.WaitGroup
 	for i, row := range rows {
@@ -389,7 +392,7 @@ func (j *Joins) addMembers(ctx context.Context, rows []enroll.Row, auto bool) er
 }
 
 // addMember commits a new member, and only then tells the machine that it is approved.
-func (j *Joins) addMember(ctx context.Context, row enroll.Row, auto bool) (err error) {
+func (j *Joins) addMember(ctx context.Context, row enrollment.Row, auto bool) (err error) {
 	v := j.manager.View()
 	preApproval, _ := v.PreApproval(row.ID, row.Key)
 	endpoints := wire.Endpoints{Fleet: row.Endpoint, Raft: preApproval.Raft}

@@ -21,12 +21,12 @@ import (
 	"pace-node/internal/api"
 	"pace-node/internal/api/conditions"
 	"pace-node/internal/api/metrics"
+	"pace-node/internal/enrollment"
 	"pace-node/internal/fleet"
 	"pace-node/internal/format/identity"
 	"pace-node/internal/format/signed"
 	"pace-node/internal/format/wire"
 	"pace-node/internal/formation"
-	"pace-node/internal/formation/enroll"
 	"pace-node/internal/machine/statedir"
 	"pace-node/internal/membership"
 	"pace-node/internal/membership/succession"
@@ -188,7 +188,7 @@ func sameGoal(a, b statedir.Succession) bool {
 // pursuit is what the attempts at one goal share.
 type pursuit struct {
 	goal   statedir.Goal
-	joiner *enroll.Joiner // from the last join request; the next request must return the leader's challenge
+	joiner *enrollment.Joiner // from the last join request; the next request must return the leader's challenge
 }
 
 // pursue retries until ctx ends, which happens when the goal is reached or replaced.

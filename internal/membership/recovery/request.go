@@ -10,10 +10,10 @@ import (
 	"time"
 
 	"pace-node/internal/api"
+	"pace-node/internal/enrollment"
 	"pace-node/internal/fleet"
 	"pace-node/internal/format/identity"
 	"pace-node/internal/format/wire"
-	"pace-node/internal/formation/enroll"
 	"pace-node/internal/machine/statedir"
 	"pace-node/internal/membership"
 	"pace-node/internal/membership/succession"
@@ -32,7 +32,7 @@ type joinRequest struct {
 
 	session *transport.Session     // with the leader
 	hello   wire.Hello             // how the leader has introduced itself
-	joiner  *enroll.Joiner         // signs the request, and verifies the answers
+	joiner  *enrollment.Joiner     // signs the request, and verifies the answers
 	next    func() ([]byte, error) // waits for the leader's next answer
 	done    func()                 // closes the request
 
@@ -45,7 +45,7 @@ type joinRequest struct {
 // ask sends a join request to the leader of the goal's fleet, and returns after the leader's first answer.
 // previous is this machine's last request, or nil. A retry repeats a random value from the leader's last answer,
 // which shows the leader that the retry is no replay.
-func (s *Service) ask(ctx context.Context, goal statedir.Goal, previous *enroll.Joiner) (*joinRequest, error) {
+func (s *Service) ask(ctx context.Context, goal statedir.Goal, previous *enrollment.Joiner) (*joinRequest, error) {
 	manager := s.manager
 	session, err := s.reachLeader(ctx, goal)
 	if err != nil {
@@ -62,7 +62,7 @@ func (s *Service) ask(ctx context.Context, goal statedir.Goal, previous *enroll.
 	if previous != nil {
 		request.joiner = previous.Again(nonce, endpoint)
 	} else {
-		request.joiner = enroll.NewJoiner(request.hello.FleetID, status.NodeID, status.Key, endpoint, nonce)
+		request.joiner = enrollment.NewJoiner(request.hello.FleetID, status.NodeID, status.Key, endpoint, nonce)
 	}
 	message := request.joiner.Request(manager.Key)
 
@@ -203,7 +203,7 @@ func (r *joinRequest) take(payload []byte) error {
 	}
 
 	r.signedRoster = answer.Roster
-	r.roster, err = enroll.CheckRoster(answer.Roster, r.hello.FleetID, r.id, r.key)
+	r.roster, err = enrollment.CheckRoster(answer.Roster, r.hello.FleetID, r.id, r.key)
 	return err
 }
 

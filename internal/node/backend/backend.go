@@ -15,11 +15,11 @@ import (
 	"pace-node/internal/api"
 	"pace-node/internal/api/conditions"
 	"pace-node/internal/api/server"
+	"pace-node/internal/enrollment"
 	"pace-node/internal/fleet"
 	"pace-node/internal/format/identity"
 	"pace-node/internal/format/wire"
 	"pace-node/internal/formation"
-	"pace-node/internal/formation/enroll"
 	"pace-node/internal/membership"
 	"pace-node/internal/membership/join"
 	"pace-node/internal/membership/leader"
@@ -155,7 +155,7 @@ func (b *Backend) Enroll(ctx context.Context, peer server.Peer, r wire.EnrollReq
 	}
 
 	hello := helloOf(peer)
-	return term.Joins.Request(ctx, enroll.Request{
+	return term.Joins.Request(ctx, enrollment.Request{
 		EnrollRequest: r, Source: peer.Addr.Addr(), SessionKey: peer.Key,
 		Name: hello.Name, Platform: hello.Platform, Version: hello.Version, Format: hello.Format,
 		RaftEndpoint: hello.Endpoints.Raft,

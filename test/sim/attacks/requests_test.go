@@ -8,8 +8,8 @@ import (
 	"time"
 
 	"pace-node/internal/api"
+	"pace-node/internal/enrollment"
 	"pace-node/internal/format/wire"
-	"pace-node/internal/formation/enroll"
 	"pace-node/test/sim"
 )
 
@@ -25,10 +25,10 @@ func TestJoinFloodDoesNotEvictAnHonestMachine(t *testing.T) {
 		const full, evictions = "enrollment-list-full", "pace_enrollment_requests_evicted_total"
 		a, _ := s.Pair()
 		s.Now(a.Clears(full), a.Counts(evictions, 0))
-		flood(a, 0, enroll.MaxRows/4, 4)
+		flood(a, 0, enrollment.MaxRows/4, 4)
 		honest := s.Start()
 		s.Within(30*time.Second, honest.WaitsAt(a))
-		flood(a, 1000, enroll.MaxRows/3, 1)
+		flood(a, 1000, enrollment.MaxRows/3, 1)
 		s.Now(honest.WaitsAt(a), a.Reports(full), a.Counted(evictions))
 
 		list, err := a.API().AsAdmin(s.Context(), api.ListJoins.With(api.None{}))
@@ -46,7 +46,7 @@ func TestFullListOfJoinRequests(t *testing.T) {
 		evictee := s.New()
 		a.SendJoinRequest(sim.ID(1000), sim.Key(1000), evictee.Addr)
 		s.Soon(evictee.Start().WaitsAt(a))
-		flood(a, 0, enroll.MaxRows-1, 1)
+		flood(a, 0, enrollment.MaxRows-1, 1)
 		s.Now(sim.Not(evictee.WaitsAt(a))) // the newest request of the busiest address
 
 		preApproved := s.Start()

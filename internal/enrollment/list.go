@@ -1,10 +1,10 @@
-// Package enroll has both sides of a join request: the leader's waiting list, and the joining machine's checks.
+// Package enrollment has both sides of a join request: the leader's waiting list, and the joining machine's checks.
 //
 // A waiting machine keeps a stream to the leader open, on which it gets "pending" answers and then the decision.
 //
 // The package does no I/O, and reads no clock. It reads the fleet's state through the type Facts.
 // The caller signs the answers, and adds approved machines to the fleet's state.
-package enroll
+package enrollment
 
 import (
 	"net/netip"

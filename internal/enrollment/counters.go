@@ -1,4 +1,4 @@
-package enroll
+package enrollment
 
 // Counter names a metric of the leader's list of join requests.
 type Counter uint8
