@@ -18,8 +18,8 @@ import (
 	"pace-node/internal/api"
 	"pace-node/internal/format/wire"
 	"pace-node/internal/provision"
+	"pace-node/internal/queue"
 	"pace-node/internal/schedule/plan"
-	"pace-node/internal/schedule/queue"
 )
 
 // document is one file of docs/schema, its Go type, and where it is used.

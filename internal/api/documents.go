@@ -8,8 +8,8 @@ import (
 
 	"pace-node/internal/fleet"
 	"pace-node/internal/format/wire"
+	"pace-node/internal/queue"
 	"pace-node/internal/schedule/plan"
-	"pace-node/internal/schedule/queue"
 )
 
 // This file has the documents: the JSON values that a node answers with, and that commands print with --json.

@@ -22,7 +22,7 @@ var layers = []string{
 	"files/list", "files/ledger", "files/disk", "files", "executor", "executor/runner", // root's code
 	"discovery", "formation", "enrollment",
 	"fleet", "fleet/follow", "fleet/consensus",
-	"schedule/queue", "schedule/tracker", "schedule/plan",
+	"queue", "schedule/tracker", "schedule/plan",
 	"transport/proxy", "transport",
 	"machine/config", "machine/host", "machine/statedir",
 	"api/socket", "api", "api/conditions", "api/metrics", "api/client", "api/server",
@@ -42,7 +42,7 @@ var layers = []string{
 var pure = []string{
 	"util/durations", "util/display", "format/terms", "format/wire", "format/identity", "format/selector", "fleet",
 	"discovery", "formation", "enrollment",
-	"schedule/queue", "schedule/tracker", "schedule/plan", "cli/hostplan", "files/list", "files/ledger",
+	"queue", "schedule/tracker", "schedule/plan", "cli/hostplan", "files/list", "files/ledger",
 }
 
 var (

@@ -14,7 +14,7 @@ import (
 	"pace-node/internal/api"
 	"pace-node/internal/cli/session"
 	"pace-node/internal/cli/ui"
-	workqueue "pace-node/internal/schedule/queue"
+	workqueue "pace-node/internal/queue"
 	"pace-node/internal/util/slicesx"
 )
 

@@ -6,7 +6,7 @@ import (
 
 	"pace-node/internal/api/metrics"
 	"pace-node/internal/format/wire"
-	"pace-node/internal/schedule/queue"
+	"pace-node/internal/queue"
 )
 
 // This file fills the work queue. The leader asks each machine for its status, and queues the machines that need

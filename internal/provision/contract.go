@@ -11,7 +11,7 @@ import (
 	"unicode/utf8"
 
 	"pace-node/internal/format/wire"
-	"pace-node/internal/schedule/queue"
+	"pace-node/internal/queue"
 	"pace-node/internal/util/durations"
 	"pace-node/internal/util/lazy"
 )

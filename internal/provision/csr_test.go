@@ -13,7 +13,7 @@ import (
 
 	"pace-node/internal/format/wire"
 	"pace-node/internal/machine/config"
-	"pace-node/internal/schedule/queue"
+	"pace-node/internal/queue"
 )
 
 func toPEM(kind string, der []byte) string {

@@ -6,7 +6,7 @@ import (
 
 	"pace-node/internal/api"
 	"pace-node/internal/fleet"
-	"pace-node/internal/schedule/queue"
+	"pace-node/internal/queue"
 )
 
 // This file builds the rows of "pacectl queue". The helper is the operator's program that returns a machine's settings.

@@ -20,7 +20,7 @@ import (
 	"pace-node/internal/format/identity"
 	"pace-node/internal/format/wire"
 	"pace-node/internal/machine/config"
-	"pace-node/internal/schedule/queue"
+	"pace-node/internal/queue"
 )
 
 const goodAnswer = `{"configuration":{"password":"SECRET"}}`

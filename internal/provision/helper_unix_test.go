@@ -11,7 +11,7 @@ import (
 
 	"pace-node/internal/api"
 	"pace-node/internal/machine/config"
-	"pace-node/internal/schedule/queue"
+	"pace-node/internal/queue"
 )
 
 func script(t *testing.T, text string) config.ProvisionConfig {

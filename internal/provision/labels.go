@@ -5,7 +5,7 @@ import (
 
 	"pace-node/internal/fleet"
 	"pace-node/internal/format/wire"
-	"pace-node/internal/schedule/queue"
+	"pace-node/internal/queue"
 )
 
 // The helper is the administrator's program that returns one machine's settings. Its answer may depend on the machine's

@@ -9,7 +9,7 @@ import (
 
 	"pace-node/internal/api/conditions"
 	"pace-node/internal/api/metrics"
-	"pace-node/internal/schedule/queue"
+	"pace-node/internal/queue"
 	"pace-node/internal/util/async"
 	"pace-node/internal/util/limit"
 )

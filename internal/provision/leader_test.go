@@ -14,7 +14,7 @@ import (
 	"pace-node/internal/fleet"
 	"pace-node/internal/format/wire"
 	"pace-node/internal/machine/config"
-	"pace-node/internal/schedule/queue"
+	"pace-node/internal/queue"
 )
 
 var withDefault = config.ProvisionConfig{Default: goodAnswer}

@@ -8,7 +8,7 @@ import (
 	"pace-node/internal/api"
 	"pace-node/internal/fleet"
 	"pace-node/internal/format/wire"
-	"pace-node/internal/schedule/queue"
+	"pace-node/internal/queue"
 	"pace-node/internal/util/async"
 )
 

@@ -15,7 +15,7 @@ import (
 	"pace-node/internal/fleet"
 	"pace-node/internal/format/terms"
 	"pace-node/internal/format/wire"
-	"pace-node/internal/schedule/queue"
+	"pace-node/internal/queue"
 	"pace-node/internal/util/async"
 	"pace-node/internal/util/limit"
 )

@@ -24,7 +24,7 @@ import (
 	"pace-node/internal/fleet"
 	"pace-node/internal/format/wire"
 	"pace-node/internal/machine/config"
-	"pace-node/internal/schedule/queue"
+	"pace-node/internal/queue"
 	"pace-node/internal/util/async"
 	"pace-node/internal/util/display"
 	"pace-node/internal/util/limit"

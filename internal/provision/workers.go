@@ -7,7 +7,7 @@ import (
 
 	"pace-node/internal/api/metrics"
 	"pace-node/internal/fleet"
-	"pace-node/internal/schedule/queue"
+	"pace-node/internal/queue"
 	"pace-node/internal/util/async"
 	"pace-node/internal/util/display"
 )

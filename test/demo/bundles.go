@@ -8,8 +8,8 @@ import (
 
 	"pace-node/internal/api"
 	"pace-node/internal/machine/host"
+	"pace-node/internal/queue"
 	"pace-node/internal/schedule/plan"
-	"pace-node/internal/schedule/queue"
 )
 
 // The parts of the bundle, given their paths in the demo's folder.

@@ -10,7 +10,7 @@ import (
 	"time"
 
 	"pace-node/internal/api"
-	"pace-node/internal/schedule/queue"
+	"pace-node/internal/queue"
 )
 
 // helperScript looks up a machine in the file "rooms". It defers a machine that is not listed.

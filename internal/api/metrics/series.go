@@ -7,8 +7,8 @@ import (
 	"pace-node/internal/fleet"
 	"pace-node/internal/format/wire"
 	"pace-node/internal/formation"
+	"pace-node/internal/queue"
 	"pace-node/internal/schedule/plan"
-	"pace-node/internal/schedule/queue"
 	"pace-node/internal/transport"
 )
 

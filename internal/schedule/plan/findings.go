@@ -8,7 +8,7 @@ import (
 	"time"
 
 	"pace-node/internal/fleet"
-	"pace-node/internal/schedule/queue"
+	"pace-node/internal/queue"
 	"pace-node/internal/schedule/tracker"
 	"pace-node/internal/util/display"
 )

@@ -9,8 +9,8 @@ import (
 	"time"
 
 	"pace-node/internal/fleet"
+	"pace-node/internal/queue"
 	"pace-node/internal/schedule/plan"
-	"pace-node/internal/schedule/queue"
 	"pace-node/internal/schedule/tracker"
 )
 

@@ -6,7 +6,7 @@ import (
 	"slices"
 
 	"pace-node/internal/fleet"
-	"pace-node/internal/schedule/queue"
+	"pace-node/internal/queue"
 )
 
 // This file describes one machine for people. The words in it:

@@ -7,7 +7,7 @@ import (
 
 	"pace-node/internal/api"
 	"pace-node/internal/node"
-	"pace-node/internal/schedule/queue"
+	"pace-node/internal/queue"
 	"pace-node/test/sim"
 )
 

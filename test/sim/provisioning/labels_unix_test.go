@@ -11,8 +11,8 @@ import (
 	"pace-node/internal/fleet"
 	"pace-node/internal/format/wire"
 	"pace-node/internal/provision"
+	"pace-node/internal/queue"
 	"pace-node/internal/schedule/plan"
-	"pace-node/internal/schedule/queue"
 	"pace-node/test/sim"
 )
 

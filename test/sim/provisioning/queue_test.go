@@ -10,7 +10,7 @@ import (
 	"pace-node/internal/api"
 	"pace-node/internal/fleet"
 	"pace-node/internal/formation"
-	"pace-node/internal/schedule/queue"
+	"pace-node/internal/queue"
 	"pace-node/test/sim"
 )
 
