@@ -151,6 +151,6 @@ func TestRenameModule(t *testing.T) {
 	f.expect(`git diff --name-only packaging ':!*.go'`, "")
 
 	// With the old path, the rules for imports would match nothing.
-	f.run(`! git grep -E '["(]` + old + `[/|]' internal/archtest`)
-	f.run(`go test -vet=off ./internal/archtest`)
+	f.run(`! git grep -E '["(]` + old + `[/|]' test/archtest`)
+	f.run(`go test -vet=off ./test/archtest`)
 }

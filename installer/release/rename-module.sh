@@ -24,7 +24,7 @@ git grep -IlzE "$path" | xargs -0 sed -Ei "s#$path#\1$new\2#g"
 
 # These name the module without a folder.
 go mod edit -module "$new"
-sed -Ei "s#([\"(])$old(/\"|\|)#\1$new\2#g" internal/archtest/*.go
+sed -Ei "s#([\"(])$old(/\"|\|)#\1$new\2#g" test/archtest/*.go
 sed -Ei "s#^(\s*homepage += )\".*\"#\1\"https://$new\"#" installer/internal/linuxpkg/build.go
 
 # Lint limits the length of a line. Break a long comment, pattern or call at the path.

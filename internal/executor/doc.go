@@ -26,7 +26,7 @@
 //
 // This package acts through four others: process starts programs, power reboots, files places the listed files, and
 // durable writes its own.
-// Its other imports are pure types and rules. internal/archtest/root_test.go lists them all.
+// Its other imports are pure types and rules. test/archtest/root_test.go lists them all.
 //
 // Root also runs the package's install scripts, and what the machine's own administrator types with sudo, such as
 // "pacectl trust" and "pacectl join". No other machine can start those.

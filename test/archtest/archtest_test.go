@@ -12,6 +12,8 @@ import (
 	"testing"
 )
 
+const internal = "../../internal"
+
 // layers lists the product's packages from the bottom up. Each may import only those before it.
 // The packages of one folder stay together, so that folders cannot import each other either.
 var layers = []string{
@@ -75,7 +77,7 @@ var outOfReach = map[string][]string{
 func load(t *testing.T, name string) *build.Package {
 	all := build.Default
 	all.UseAllFiles = true
-	pkg, err := all.ImportDir(filepath.Join("..", name), 0)
+	pkg, err := all.ImportDir(filepath.Join(internal, name), 0)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -83,7 +85,7 @@ func load(t *testing.T, name string) *build.Package {
 }
 
 func TestEveryPackageHasALayer(t *testing.T) {
-	err := fs.WalkDir(os.DirFS(".."), ".", func(file string, _ fs.DirEntry, err error) error {
+	err := fs.WalkDir(os.DirFS(internal), ".", func(file string, _ fs.DirEntry, err error) error {
 		isProduct := strings.HasSuffix(file, ".go") && !strings.HasSuffix(file, "_test.go")
 		if name := filepath.ToSlash(filepath.Dir(file)); isProduct && !slices.Contains(layers, name) {
 			t.Errorf("%s is not checked: add %q to layers", file, name)
