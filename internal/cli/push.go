@@ -176,19 +176,22 @@ func pushFolder(s *session.Session, folder string, options pushOptions) error {
 
 	packed.Origin.Author = authorName(options.keyFile)
 	packed.Origin.Message = cmp.Or(options.message, packed.Origin.Message)
-	push := &signedPush{
-		session: s, proposal: proposed, key: key, reviewed: newestNumber(f), archive: packed.Archive,
-		header: signed.Header{Fleet: f.FleetID, Only: proposed.only, Limits: options.limits, Origin: packed.Origin},
-	}
-	packed.Archive = nil // push holds it now, and frees it once it is a part of the signed file.
-	if err := push.sign(f); err != nil {
+	header := signed.Header{Fleet: f.FleetID, Only: proposed.only, Limits: options.limits, Origin: packed.Origin}
+	// The serial is a signed timestamp. Machines refuse a bundle with a lower serial than they have seen.
+	if header.Serial, err = signing.NextSerial(s, f, key.PublicKey()); err != nil {
 		return err
 	}
+	file, err := signed.Sign(packed.Archive, header, key)
+	if err != nil {
+		return err
+	}
+	packed.Archive = nil // It is a part of file now. Keep only one copy in memory.
 
 	printPacked(s.UI, packed)
-	printSigned(s, f, push.header, key.PublicKey())
+	printSigned(s, f, header, key.PublicKey())
 	transfer := upload.Push{
-		File: push.file, Policy: policy, ReadPiece: packed.ReadPiece, Renew: push.renew, Progress: pushProgress(s.UI),
+		File: file, Policy: policy, ReadPiece: packed.ReadPiece, Progress: pushProgress(s.UI),
+		Recheck: func() error { return checkNotOvertaken(f, proposed, header, key.PublicKey()) },
 	}
 	if err := transfer.Send(s.Ctx, s.Send); err != nil {
 		return explainNoAnswer(s, err)
@@ -198,7 +201,7 @@ func pushFolder(s *session.Session, folder string, options pushOptions) error {
 		s.UI.Progress("Each canary and voter must stay healthy for %s. To shorten that, push with --soak=5s.",
 			policy.Soak)
 	}
-	return awaitPush(s, f, proposed, push.header.Serial, key.PublicKey())
+	return awaitPush(s, f, proposed, header.Serial, key.PublicKey())
 }
 
 // confirmPush says what the proposed push p changes. If the push looks like a mistake, it asks for confirmation.

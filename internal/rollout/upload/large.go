@@ -44,9 +44,9 @@ type Push struct {
 	Policy fleet.Policy
 	// ReadPiece returns a piece of the bundle's large files. It must be safe for concurrent use.
 	ReadPiece func(signed.Piece) ([]byte, error)
-	// Renew is called before the bundle file is sent again, which may be hours after it was signed. It returns the file
-	// to go on with: the same archive, perhaps with a newer signature. It may be nil.
-	Renew func() ([]byte, error)
+	// Recheck is called before the bundle file is sent again, which may be hours after it was signed.
+	// Its error ends the push. It may be nil.
+	Recheck func() error
 	// Progress is called often, but never twice at once. It may be nil.
 	Progress func(Progress)
 }
@@ -134,10 +134,13 @@ func newPieceUpload(p Push, send api.Caller) (*pieceUpload, error) {
 	}, nil
 }
 
-// sendFileAgain renews the bundle file and sends it. If a majority of the voters has all pieces, the rollout starts.
+// sendFileAgain sends the bundle file once more. If a majority of the voters has all pieces, the rollout starts.
 func (u *pieceUpload) sendFileAgain(ctx context.Context, receiver Receiver) error {
 	for {
-		err := u.renew()
+		var err error
+		if u.push.Recheck != nil {
+			err = u.push.Recheck()
+		}
 		if err == nil {
 			// Send has retried other errors already. But an upload of hours should also outlast a slow election.
 			if err = Send(ctx, receiver, u.push.File, u.push.Policy); !api.HasCode(err, wire.CodeNotLeader) {
@@ -150,19 +153,6 @@ func (u *pieceUpload) sendFileAgain(ctx context.Context, receiver Receiver) erro
 			return err
 		}
 	}
-}
-
-func (u *pieceUpload) renew() error {
-	if u.push.Renew == nil {
-		return nil
-	}
-	file, err := u.push.Renew()
-	if err != nil {
-		return err
-	}
-	u.push.File = file
-	u.ref = api.UploadRef{Bundle: bundles.Identify(file).Digest}
-	return nil
 }
 
 // pauseAfter waits before a retry, if err is worth one.

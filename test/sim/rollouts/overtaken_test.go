@@ -65,17 +65,36 @@ func TestLongUploadDoesNotUndoAHotfixForItsMachines(t *testing.T) {
 	}
 }
 
-func TestLongUploadGoesOnAfterAHotfixForOtherMachines(t *testing.T) {
+func TestLongUploadEndsAfterAHotfixForOtherMachines(t *testing.T) {
 	for name, interruption := range map[string]error{"at its end": nil, "after an interruption": store.ErrInterrupted} {
 		t.Run(name, func(t *testing.T) {
 			runWithPipeline(t, func(s *pipeline) {
 				push := s.hold(s.pushJob(withVideo("video", 1), "--only="+staging))
 				s.wantExit(s.startPush(change{name: "hotfix"}, "--only="+production), 0)
 				push.release <- interruption
-				s.wantExit(push.command, 0)
+				s.Contains(s.wantExit(push.command, config.ExitRefused), "#2")
+				s.Equal(s.voter.View().Rollout().Newest().Number, 2)
+
+				again := s.hold(s.pushJob(withVideo("video", 1), "--only="+staging))
+				if interruption == nil {
+					s.Equal(again.pieces.Load(), 0)
+				}
+				again.release <- nil
+				s.wantExit(again.command, 0)
 				s.wantInstalled("video", s.staged...)
 				s.wantInstalled("hotfix", s.prod...)
 			})
 		})
 	}
+}
+
+func TestLongUploadGoesOnAfterAPipelinesPushForOtherMachines(t *testing.T) {
+	runWithPipeline(t, func(s *pipeline) {
+		push := s.hold(s.startPush(withVideo("video", 1), "--only="+production))
+		s.wantExit(s.pushJob(v2, "--only="+staging), 0)
+		push.release <- nil
+		s.wantExit(push.command, 0)
+		s.wantInstalled("video", s.prod...)
+		s.wantInstalled("v2", s.staged...)
+	})
 }
