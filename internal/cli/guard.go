@@ -126,8 +126,8 @@ func (p proposal) replaces(push api.Pushed) int {
 	return p.count(func(c api.PushCount) bool { return c.Target == push.Number })
 }
 
-// objectionsTo returns a sentence for each reason to ask before a proposal is signed. There are two reasons:
-//   - The same files have already failed in an earlier push.
+// objectionsTo returns a sentence for each reason to ask that the history alone shows. There are two reasons:
+//   - The same files have already failed in an earlier push, or were rolled back on other machines.
 //   - The proposal replaces a push that has other files and its own, different selector. For example, a push for all
 //     machines would replace a hotfix that was pushed only to birch.
 func objectionsTo(f *session.Fleet, p proposal) (lines []string) {
@@ -136,6 +136,11 @@ func objectionsTo(f *session.Fleet, p proposal) (lines []string) {
 		sameFiles := push.Archive == p.archive
 		hasOtherSelector := len(push.Only) > 0 && !slices.Equal(push.Only, p.only)
 		overridesOtherSelector := hasOtherSelector && replaced > 0
+		// A stolen limited key can roll back anything, so its rollback says nothing about other machines.
+		isRollbackElsewhere := push.Restores != 0 && !push.Limited && replaced == 0
+		rolledBack := slices.ContainsFunc(push.Before, func(number int) bool {
+			return number > push.Restores && pushWithNumber(f, number).Archive == p.archive
+		})
 
 		switch {
 		case sameFiles && push.Failed > 0:
@@ -144,6 +149,8 @@ func objectionsTo(f *session.Fleet, p proposal) (lines []string) {
 		case !sameFiles && overridesOtherSelector:
 			lines = append(lines, fmt.Sprintf("This replaces %s on %s. That push is for %s, and has other files.",
 				describePush(push), ui.Count(replaced, "machine"), describeSelector(f, push.Only)))
+		case !sameFiles && isRollbackElsewhere && rolledBack:
+			lines = append(lines, fmt.Sprintf("#%d has rolled these files back on other machines.", push.Number))
 		}
 	}
 	return lines

@@ -118,7 +118,6 @@ func (r *fileReview) lossesByFolder(packed *pack.Packed) (lines, objections []st
 // lossesByRollback names the paths that machines lose with a rollback to the push with this number.
 func lossesByRollback(f *session.Fleet, p proposal, number int) []string {
 	review := newFileReview(f, p, nil)
-	review.confirmed = true // A slow answer leads to no further question.
 	return review.losses(func() (list.List, bool) { return review.listOf(number) })
 }
 
@@ -162,7 +161,7 @@ func (r *fileReview) listOf(number int) (_ list.List, isKnown bool) {
 		return result.list, result.isKnown
 	}
 
-	err := r.askLeader(push, func(ctx context.Context) (err error) {
+	err := r.askLeader(func(ctx context.Context) (err error) {
 		result.list, err = listEntries(ctx, r.fleet.Session.Send, push)
 		return err
 	})

@@ -215,7 +215,6 @@ func confirmPush(s *session.Session, f *session.Fleet, p proposal, folder string
 		s.UI.Progress("%s", whereFilesWork)
 	}
 	review := newFileReview(f, p, files)
-	review.confirmed = yes
 	changes := review.changes()
 	lost, wrongFolder := review.lossesByFolder(packed)
 	for _, line := range slices.Concat(changes, lost) {

@@ -1,10 +1,7 @@
 package cli
 
-// Before a push is signed, its folder is compared with earlier pushes. If the new push would undo a hotfix (a push
-// with --only) or a rollback, the operator must confirm it.
-//
-// The leader must unpack each earlier push to list its files, and a stolen key can push an archive that takes long to
-// list. So every comparison has a time limit.
+// Before a push is signed, its folder is compared with the pushes that it replaces. If the new push would undo a hotfix
+// (a push with --only) or a rollback, the operator must confirm it.
 
 import (
 	"cmp"
@@ -22,13 +19,9 @@ import (
 	"pace-node/internal/util/slicesx"
 )
 
-const (
-	// reviewTimeout limits all comparisons of one push together. After that, the operator must confirm the push.
-	reviewTimeout = 15 * time.Second
-	// optionalReviewTimeout is a separate limit for the comparisons that the review can do without (see isOptional).
-	// After that, the push goes on without a question.
-	optionalReviewTimeout = 2 * time.Second
-)
+// reviewTimeout limits all requests of one review together. The leader must unpack an earlier push to list its files,
+// and a stolen key can push an archive that takes long to list.
+const reviewTimeout = 15 * time.Second
 
 var errSlowList = errors.New("the leader did not list its files in time")
 
@@ -37,14 +30,10 @@ type fileReview struct {
 	fleet    *session.Fleet
 	proposal proposal      // the new push, which is not signed yet
 	files    []signed.File // of the folder
-	// confirmed means that no question will follow, so the comparisons only inform.
-	confirmed bool
 
-	timeLeft         time.Duration
-	optionalTimeLeft time.Duration
-	results          map[int]comparison // by the number of the push
-	lists            map[int]pushedList // by the number of the push
-	timedOut         []string           // the pushes for which timeLeft was too short, such as "#43"
+	timeLeft time.Duration
+	results  map[int]comparison // by the number of the push
+	lists    map[int]pushedList // by the number of the push
 }
 
 // comparison is how the folder differs from one push, or why that is unknown.
@@ -55,8 +44,7 @@ type comparison struct {
 
 func newFileReview(f *session.Fleet, p proposal, files []signed.File) *fileReview {
 	return &fileReview{
-		fleet: f, proposal: p, files: files,
-		timeLeft: reviewTimeout, optionalTimeLeft: optionalReviewTimeout,
+		fleet: f, proposal: p, files: files, timeLeft: reviewTimeout,
 		results: map[int]comparison{}, lists: map[int]pushedList{},
 	}
 }
@@ -81,121 +69,58 @@ func (r *fileReview) changes() (lines []string) {
 
 // objections returns a sentence for each hotfix or rollback that the folder would undo, or might undo.
 func (r *fileReview) objections() (lines []string) {
-	var changed []string
 	for _, push := range r.replaced() {
-		names, _ := r.differing(push)
-		changed = append(changed, names...)
-		if older := r.filesSameAsIn(r.beforeHotfix(push), names); len(older) > 0 {
-			lines = append(lines, fmt.Sprintf("Your folder has %s as before %s, so this undoes that change.",
-				ui.List(older), describePush(push)))
-		}
-	}
-	slices.Sort(changed)
-
-	// A rollback does not change the folder, so the bad files are usually still there. Say #8 broke nginx.conf, and #9
-	// rolled that back. Object if the folder's nginx.conf differs from #9's, and is the same as #8's.
-	for _, push := range r.fleet.Pushes() {
-		rolledBack := r.rolledBackBy(push)
-		if len(rolledBack) == 0 || len(changed) == 0 {
-			continue
-		}
-		names, _ := r.differing(push)
-		names = slicesx.Filter(names, func(name string) bool { return containsSorted(changed, name) })
-		if repeated := r.filesSameAsIn(rolledBack, names); len(repeated) > 0 {
-			lines = append(lines,
-				fmt.Sprintf("This repeats a change to %s that #%d has rolled back.", ui.List(repeated), push.Number))
+		isRollback := push.Restores != 0
+		isHotfix := len(push.Only) > 0 && push.Outcome != api.PushStopped
+		gitDecides := r.proposal.inGit && push.Commit != "" && !push.Uncommitted // See lackedPush.
+		if isRollback || (isHotfix && !gitDecides) {
+			if names := r.undoneFiles(push); len(names) > 0 {
+				lines = append(lines, fmt.Sprintf("Your folder has %s as before %s, so this undoes that change.",
+					ui.List(names), describePush(push)))
+			}
 		}
 	}
 
-	if len(r.timedOut) > 0 {
-		lines = append(lines, fmt.Sprintf("The folder was not compared with %s within %s, "+
-			"so this push may undo a hotfix or a rollback.", ui.List(r.timedOut), display.Span(reviewTimeout)))
+	if r.timeLeft <= 0 {
+		lines = append(lines, fmt.Sprintf("The folder was not compared with the earlier pushes within %s, "+
+			"so this push may undo a hotfix or a rollback.", display.Span(reviewTimeout)))
 	}
 	return lines
 }
 
-// isOptional reports whether the review can do without the files of a push. Two things must both be true:
-//   - The files come from a limited key. Such a key must not be able to hold up a push to other machines.
-//   - The comparison cannot lead to a question, because the push is for other machines, or no question will follow.
+// undoneFiles returns the files that a push has changed, and that the folder has as they were before that push.
+// A file that both lack counts as the same.
 //
-// Say CI has pushed #7 to staging. For a push to production, #7 is optional, and so is a rollback of staging to #7.
-// For a push that is already confirmed, #7 is optional even on staging.
-func (r *fileReview) isOptional(push api.Pushed) bool {
-	mayNeedQuestion := !r.confirmed && r.concerns(push)
-	filesFromLimitedKey := r.firstWithFilesOf(push).Limited
-	return filesFromLimitedKey && !mayNeedQuestion
-}
+// Say #8 broke nginx.conf, and #9 rolled that back. A rollback does not change the folder, so it may still have the
+// nginx.conf of #8. If it has a third version, that is probably the fix, and a pipeline must be able to push it.
+func (r *fileReview) undoneFiles(push api.Pushed) []string {
+	changed, _ := r.differing(push)
+	if len(changed) == 0 {
+		return nil
+	}
 
-// concerns reports whether the proposal replaces push, or a successor of push. Say staging had #7, and now has #9.
-// A proposal for staging concerns both #7 and #9.
-func (r *fileReview) concerns(push api.Pushed) bool {
-	return slices.ContainsFunc(r.fleet.Pushes(), func(target api.Pushed) bool {
-		isOrFollows := target.Number == push.Number || slices.Contains(target.Before, push.Number)
-		return isOrFollows && r.proposal.replaces(target) > 0
-	})
-}
-
-// firstWithFilesOf returns the oldest push that has the same files as a push. That may be the push itself.
-func (r *fileReview) firstWithFilesOf(push api.Pushed) api.Pushed {
-	first := push
-	for _, other := range r.fleet.Pushes() {
-		if other.Archive == push.Archive && other.Number < first.Number {
-			first = other
+	// Files cannot have a change that is newer than they are. Say staging runs #7, and production then gets the
+	// hotfix #8. The files of #7 lack it.
+	for _, other := range slices.Backward(r.fleet.Pushes()) { // oldest first
+		if other.Archive == push.Archive {
+			break
+		}
+		if other.Archive == r.proposal.archive && other.Targets > 0 {
+			return changed
 		}
 	}
-	return first
-}
 
-// beforeHotfix returns the pushes whose files are older than a hotfix: those that the hotfix's machines had before, and
-// those that other machines still have. It returns nothing for a push to all machines, and for a stopped push.
-// It also returns nothing if both the hotfix and the folder come from git. lackedPush then compares their commits.
-func (r *fileReview) beforeHotfix(hotfix api.Pushed) []api.Pushed {
-	gitDecides := r.proposal.inGit && hotfix.Commit != "" && !hotfix.Uncommitted
-	if len(hotfix.Only) == 0 || hotfix.Outcome == api.PushStopped || gitDecides {
-		return nil
-	}
-
-	first := r.firstWithFilesOf(hotfix).Number
-	return slicesx.Filter(r.fleet.Pushes(), func(push api.Pushed) bool {
-		// Skip an optional push, or a push to production would depend on files from a key that is limited to staging.
-		// But keep it if it has exactly the folder's files, because that comparison needs no files from the leader.
-		if r.isOptional(push) && push.Archive != r.proposal.archive {
-			return false
-		}
-		isOrWasTarget := push.Targets > 0 || slices.Contains(hotfix.Before, push.Number)
-		return push.Number < first && isOrWasTarget
-	})
-}
-
-// rolledBackBy returns the pushes that a rollback has taken from its machines.
-// It returns nothing for another kind of push. It also returns nothing for a rollback that is no online machine's
-// target, because the leader then leaves rollback.Before empty.
-// The rollback of a limited key counts only for its own machines, because a stolen key can roll back anything.
-func (r *fileReview) rolledBackBy(rollback api.Pushed) []api.Pushed {
-	if rollback.Limited && r.proposal.replaces(rollback) == 0 {
-		return nil
-	}
-	return slicesx.Filter(r.fleet.Pushes(), func(push api.Pushed) bool {
-		isRollback := rollback.Restores != 0 // Restores is the number of the push that a rollback brings back.
-		isAfterRestored := isRollback && push.Number > rollback.Restores
-		return isAfterRestored && slices.Contains(rollback.Before, push.Number)
-	})
-}
-
-// filesSameAsIn returns those of the named files that are the same in the folder and in one of the pushes.
-// A file that both lack counts as the same. The result is for the first push that has any such file.
-func (r *fileReview) filesSameAsIn(pushes []api.Pushed, names []string) []string {
-	if len(names) == 0 {
-		return nil
-	}
-	for _, push := range pushes {
-		unlike, ok := r.differing(push)
-		if !ok {
+	for _, before := range r.fleet.Pushes() {
+		if before.Number >= push.Number || !slices.Contains(push.Before, before.Number) {
 			continue
 		}
-		same := slicesx.Filter(names, func(name string) bool { return !containsSorted(unlike, name) })
-		if len(same) > 0 {
-			return same
+		unlike, ok := r.differing(before)
+		undone := slicesx.Filter(changed, func(name string) bool {
+			_, differs := slices.BinarySearch(unlike, name)
+			return !differs
+		})
+		if ok && len(undone) > 0 {
+			return undone
 		}
 	}
 	return nil
@@ -239,34 +164,25 @@ func (r *fileReview) filesOf(push api.Pushed) (files []signed.File, err error) {
 		return r.files, nil
 	}
 
-	err = r.askLeader(push, func(ctx context.Context) (err error) {
+	err = r.askLeader(func(ctx context.Context) (err error) {
 		files, err = listFiles(ctx, r.fleet.Session.Send, push)
 		return err
 	})
 	return files, err
 }
 
-// askLeader runs a request about a push, and subtracts its time from r.timeLeft, or from r.optionalTimeLeft.
-func (r *fileReview) askLeader(push api.Pushed, request func(context.Context) error) error {
-	timeLeft := &r.timeLeft
-	if r.isOptional(push) {
-		timeLeft = &r.optionalTimeLeft
-	}
-	ctx, cancel := context.WithTimeout(r.fleet.Session.Ctx, *timeLeft)
+// askLeader runs a request, and subtracts its time from r.timeLeft.
+func (r *fileReview) askLeader(request func(context.Context) error) error {
+	ctx, cancel := context.WithTimeout(r.fleet.Session.Ctx, r.timeLeft)
 	defer cancel()
 
 	began := time.Now()
 	err := request(ctx)
-	*timeLeft -= time.Since(began)
-	if err == nil || *timeLeft > 0 {
-		return err
+	r.timeLeft -= time.Since(began)
+	if err != nil && r.timeLeft <= 0 {
+		return errSlowList
 	}
-
-	// The time is up. That is a reason to ask the operator, unless the push is optional.
-	if !r.isOptional(push) && !slices.Contains(r.timedOut, pushName(push.Number)) {
-		r.timedOut = append(r.timedOut, pushName(push.Number))
-	}
-	return errSlowList
+	return err
 }
 
 // listFiles fetches all pages of a push's files.
@@ -287,9 +203,4 @@ func listFiles(ctx context.Context, send api.Caller, push api.Pushed) (files []s
 		}
 	}
 	return nil, ctx.Err()
-}
-
-func containsSorted(sorted []string, name string) bool {
-	_, found := slices.BinarySearch(sorted, name)
-	return found
 }

@@ -78,7 +78,7 @@ func TestForgedRollbackDelaysNoPush(t *testing.T) {
 		s.Equal(s.voter.View().Rollout().Push(3).Origin.Restores, 0)
 		s.Equal(s.delayOf(s.startPush(change{name: "v3"}, "--only="+production, "--yes")), usual)
 
-		// Without git, a push is also compared with what other machines have, unless a limited key has pushed that.
+		// A push is not compared with what other machines have.
 		for _, name := range []string{"v4", "v5"} {
 			output := s.wantExit(s.startPush(change{name: name}, "--only="+production).neverLists(3), 0)
 			s.Equal(strings.Contains(output, "#3"), false)
@@ -98,11 +98,9 @@ func TestRollbackOfALimitedPushDelaysNoPush(t *testing.T) {
 
 		// Control: production is still protected from the files that staging has rolled back.
 		s.wantExit(s.startPush(stolen, "--only="+production).neverLists(3), config.ExitUsage)
-		similar := change{name: stolen.name, padding: 1}
-		s.wantExit(s.startPush(similar, "--only="+production), config.ExitUsage)
 
 		delay := s.delayOf(s.startPush(change{name: "v3"}, "--only="+production).neverLists(3))
-		s.Equal(delay <= usual+4*time.Second, true)
+		s.Equal(delay <= usual+time.Second, true)
 	})
 }
 
@@ -114,11 +112,11 @@ func TestSlowComparisonEndsWithAQuestion(t *testing.T) {
 	})
 }
 
-func TestConfirmedPushToAllWaitsLittleForALimitedKeysFiles(t *testing.T) {
+func TestPushWaitsForALimitedKeysFilesOnlyUntilTheTimeLimit(t *testing.T) {
 	runWithPipeline(t, func(s *pipeline) {
 		usual := s.delayOf(s.startPush(v2, "--yes"))
 		s.steal(stolen) // #3
 		s.wantInstalled("stolen", s.staged...)
-		s.Equal(s.delayOf(s.startPush(v1, "--yes").neverLists(3)) <= usual+4*time.Second, true)
+		s.Equal(s.delayOf(s.startPush(v1, "--yes").neverLists(3)) <= usual+17*time.Second, true)
 	})
 }
