@@ -235,7 +235,6 @@ func (l *leader) facts(v *fleet.View) (facts plan.Facts, complete bool) {
 		Contacts:   make(map[string]plan.Contact, len(l.contacts)),
 		Spreading:  l.spreading,
 		Usual:      l.usual,
-		Inherited:  l.inherited,
 		Silent:     map[string]time.Duration{},
 		StaleEpoch: l.node.StaleEpoch(),
 		Clones:     l.node.Clones(),

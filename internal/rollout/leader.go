@@ -29,10 +29,9 @@ const (
 // "Facts" here are plan.Facts: what the leader has heard from the machines, and keeps only in memory.
 type leader struct {
 	*Service
-	since     time.Time // when the term began
-	inherited int       // the number of the newest push at that time
-	workers   sync.WaitGroup
-	probing   chan struct{} // limits the probes that run at once
+	since   time.Time // when the term began
+	workers sync.WaitGroup
+	probing chan struct{} // limits the probes that run at once
 
 	mu       sync.Mutex
 	newest   fleet.Bundle        // of the newest push whose key may sign for all machines
@@ -63,9 +62,6 @@ func (s *Service) Lead(ctx context.Context) {
 		contacts:  map[string]*contact{},
 		downloads: map[string]download{},
 		survey:    survey{wake: make(async.Signal, 1), answers: map[string]surveyAnswer{}},
-	}
-	if rollout := s.node.View().Rollout(); rollout != nil {
-		l.inherited = rollout.Newest().Number
 	}
 	s.leader.Store(l)
 	// When the term ends, wait for the workers first. Clear the rollout's warnings and problems last.

@@ -551,7 +551,7 @@ func (w *world) waitADay() {
 // elect makes the next voter the leader, which knows only the replicated state.
 func (w *world) elect(restart bool) {
 	w.spreading, w.usual = nil, nil
-	w.electedAt, w.inherited = w.now, len(w.pushes)
+	w.electedAt, w.pushesAtElection = w.now, len(w.pushes)
 	for _, h := range w.hosts {
 		h.spent = tracker.Spent{}
 	}

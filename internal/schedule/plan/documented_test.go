@@ -5,6 +5,7 @@ import (
 	"slices"
 
 	"pace-node/internal/fleet"
+	"pace-node/internal/schedule/plan"
 )
 
 // This file checks the sentences of docs/rollouts.md about who gets what, as far as checks_test.go does not.
@@ -131,6 +132,7 @@ func (w *world) checkTurn(h *host, push *push) {
 		case isFirst && other.matches(push.policy.Canary):
 			require(false, "(j) --canary names the first canary", h.id)
 		case w.plan.Behind(other.id) != "": // It waits for a canary of its own group.
+		case h.voter && !other.voter && w.lacksUsualTime(push) && other.spent.Waited >= plan.LongDownload:
 		case h.voter && !other.voter:
 			require(false, "(j) voters follow the learners", h.id, other.id)
 		case h.id == w.leader:

@@ -144,10 +144,11 @@ func (w *world) patience(bundle fleet.Bundle) time.Duration {
 
 // checkPlaces checks that a machine gets a large push only if it would also get it with the downloads complete.
 // So downloads that are merely long choose neither the canaries, nor the waves, nor the voters' turn.
+// The promise ends with an election, because the new leader has not seen the downloads begin.
 func (w *world) checkPlaces() {
 	for _, attempt := range w.plan.Grant {
 		push := w.pushes[attempt.Push-1]
-		if !push.large || attempt.Adopt {
+		if !push.large || attempt.Adopt || push.number <= w.pushesAtElection {
 			continue
 		}
 
@@ -164,6 +165,7 @@ func (w *world) checkPlaces() {
 		h := w.host(attempt.ID)
 		inTurn := slices.ContainsFunc(plan.New(w.state.View(), facts).Grant, grantTo(h))
 		switch {
+		case h.voter && w.lacksUsualTime(push):
 		case h.voter:
 			require(inTurn, "(m) a voter overtakes a long download", h.id)
 		case isCanary(attempt):
@@ -172,6 +174,15 @@ func (w *world) checkPlaces() {
 			require(inTurn, "(m) a learner overtakes a long download", h.id)
 		}
 	}
+}
+
+// lacksUsualTime reports whether a voter may overtake the learners' long downloads, because the leader has nothing to
+// compare them with: no learner is ready yet, or the leader is newer than the push. The files must work somewhere.
+func (w *world) lacksUsualTime(push *push) bool {
+	_, isLearnerReady := w.plan.Usual[plan.Peers{Push: push.number, Learners: true}]
+	isMeasured := isLearnerReady && push.number > w.pushesAtElection
+	runsFiles := func(h *host) bool { return h.good != nil && h.good.push.files == push.files }
+	return !isMeasured && slices.ContainsFunc(w.hosts, runsFiles)
 }
 
 // checkEndlessDownloads is called at rest. By then, it must make no difference whether a download is endless or has

@@ -287,7 +287,7 @@ func (p *Plan) explainDownload(found finding, m *machine) finding {
 	case m.Downloading >= LongDownload:
 		remedy := "pacectl show" // A large push takes long on every machine, so holding one would not help.
 		// But a canary that waits to reboot keeps its place however slow it is, so only a hold lets others go first.
-		if p.isSlow(m) && (p.usualTime(m) > 0 || m.Deployment.IsWaitingCanary()) {
+		if p.isSlow(m) && (p.Usual[m.peers()] > 0 || m.Deployment.IsWaitingCanary()) {
 			remedy = "pacectl hold"
 		}
 		return found.because(forDelay, remedy, p.name(m.ID), "%s is %s", m.describeDownload())

@@ -68,7 +68,7 @@ type canary struct {
 
 // flight tracks the learners that apply one change, or will soon. Voters wait for them, and waves count them.
 type flight struct {
-	learner  *machine // one that applies, has its place in the order, or may yet get it back
+	learner  *machine // one that applies, or has its place in the order
 	expected *machine // one that can start later, such as after a slow download
 
 	// busy counts, by group, the machines that apply or are about to. It is set only in the flight of a family.
@@ -252,9 +252,6 @@ func (p *Plan) consider(m *machine) {
 		p.startWhenPrepared(m, prepared)
 		if !needsOperator {
 			p.noteLearner(m, func(f *flight) { f.expected = m })
-		}
-		if !needsOperator && p.mayBeOnTime(m) { // Other learners may overtake m, but voters may not.
-			p.noteLearner(m, func(f *flight) { f.learner = m })
 		}
 		return
 	}

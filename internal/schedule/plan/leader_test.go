@@ -24,7 +24,7 @@ func (w *world) facts() plan.Facts {
 		Leader: w.leader, Now: w.now, Helper: w.leaderHasHelper(), Age: w.since(max(w.pushedAt, w.electedAt)),
 		Spreading: w.spreading, Contacts: make(map[string]plan.Contact, len(w.hosts)),
 		Silent: map[string]time.Duration{}, StaleEpoch: map[string]bool{}, Clones: map[string]bool{},
-		Unheard: map[string]bool{}, Usual: w.usual, Inherited: w.inherited,
+		Unheard: map[string]bool{}, Usual: w.usual,
 	}
 
 	link := tracker.Wait{Site: "branch"}

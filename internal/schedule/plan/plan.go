@@ -51,9 +51,6 @@ type Facts struct {
 	Spreading map[fleet.Change]uint64
 	// Usual is Step.Usual of this leader's previous plan.
 	Usual map[Peers]time.Duration
-	// Inherited is the number of the newest push when this leader's term began.
-	// The downloads of the pushes up to that number may have begun under another leader.
-	Inherited int
 	// Silent has the ids of the machines that have stopped answering during an attempt.
 	// The value is the time left until the machine counts as missing.
 	Silent map[string]time.Duration

@@ -191,15 +191,11 @@ func TestSequences(t *testing.T) {
 		"a large push keeps its canary, although other machines are ready first": {
 			{"repush all 1; run; sick all; push role=db ok large; run", "fails; #2: v1 v2 v3 w1 w2 w3 w4 d1! d2 d3"},
 		},
-		"a large push keeps its canary under a new leader": {
-			{"repush all 1; run; sick all; push role=db ok large; ticks 6; elect; run",
-				"fails; #2: v1 v2 v3 w1 w2 w3 w4 d1! d2 d3"},
+		"under a new leader, a large push still has one canary, which is a learner": {
+			{"repush all 1; run; sick all; push all ok large; ticks 6; elect; run",
+				"fails; #2: v1 v2 v3 w1 w2 w3 w4 d1 d2! d3"},
 		},
-		"a voter whose group has the files waits for the learners' first downloads": {
-			{"hold v1; push env=prod ok large; run", "succeeds; #1: v1 w1 d3; #2: v2 v3 w2 w3 w4 d1 d2"},
-			{"repush all 1; release v1; run", "succeeds; #3: " + all},
-		},
-		"a voter whose group has the files does not wait for ever for those downloads": {
+		"a voter whose group has the files does not wait for ever for the learners' downloads": {
 			{"hold v1; push env=prod ok large; run; trickle env=staging; repush all 1; release v1; run",
 				"waits; #1: w1 d3; #3: " + production},
 		},

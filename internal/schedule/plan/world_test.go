@@ -167,18 +167,18 @@ type victim struct {
 }
 
 type world struct {
-	state           fleet.State
-	now             int64
-	leader          string
-	spreading       map[fleet.Change]uint64
-	usual           map[plan.Peers]time.Duration
-	inherited       int // the number of the newest push at the last election
-	longestDownload int // in ticks, of all that have ended
-	paused          bool
-	pushedAt        int64
-	electedAt       int64
-	helper          string     // which voters have one: "", "all", or "some", which is all but v2
-	plan            *plan.Plan // the latest
+	state            fleet.State
+	now              int64
+	leader           string
+	spreading        map[fleet.Change]uint64
+	usual            map[plan.Peers]time.Duration
+	pushesAtElection int
+	longestDownload  int // in ticks, of all that have ended
+	paused           bool
+	pushedAt         int64
+	electedAt        int64
+	helper           string     // which voters have one: "", "all", or "some", which is all but v2
+	plan             *plan.Plan // the latest
 
 	hosts      []*host
 	pushes     []*push // oldest first

@@ -176,14 +176,3 @@ func TestTimeOfADownloadAddsUpOverItsTries(t *testing.T) {
 		}
 	}
 }
-
-func TestMachineNeedsAtLeastAsLongAsItsNeighbour(t *testing.T) {
-	video := fleet.Bundle{Digest: "video", Size: 1e6, LargeSize: 5e9}
-	o := newOffice(10e6)
-	o.add(2, video)
-	took := o.await(t, video)
-
-	if needed := o.tracker.Status(o.now, "m01", "office").Spent.Needed; needed < took {
-		t.Errorf("the link has needed %s, and the second machine only %s", took, needed)
-	}
-}

@@ -60,9 +60,7 @@ type Tracker struct {
 type Spent struct {
 	On     fleet.Bundle
 	Waited time.Duration // in queues and in downloads
-	// Needed is what it would have taken without queues: the time of the machine's downloads, and of the downloads that
-	// brought the bundle to its neighbour.
-	Needed time.Duration
+	Needed time.Duration // in downloads alone
 }
 
 // plus adds more time. The time that was spent on another bundle is dropped.
@@ -271,9 +269,6 @@ func (t *Tracker) End(now time.Time, id string, ending Ending) {
 		delete(t.tried, id)
 		if neighbour != "" {
 			t.records[neighbour] = record{worked: true}
-		}
-		if source := t.spent[neighbour]; source.On == d.Bundle {
-			t.spent[id] = t.spent[id].plus(Spent{On: d.Bundle, Needed: source.Needed})
 		}
 		if d.crossesLink {
 			t.endTrialBeside(d)
