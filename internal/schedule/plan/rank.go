@@ -22,7 +22,6 @@ const (
 	otherLearner
 	resumingVoter // a voter that waited for its reboot as a canary, but has a new change that learners try first
 	otherVoter
-	leadingVoter
 )
 
 func (p *Plan) rankOf(m *machine) rank {
@@ -46,10 +45,8 @@ func (p *Plan) rankOf(m *machine) rank {
 		return otherLearner
 	case resumes:
 		return resumingVoter
-	case m.ID != p.facts.Leader:
-		return otherVoter
 	}
-	return leadingVoter
+	return otherVoter
 }
 
 // compare orders the queued machines. Within a rank, the better choice for a canary goes first.
@@ -75,7 +72,7 @@ func (p *Plan) compare(a, b *machine) int {
 	hasFailed := func(m *machine) bool { return len(m.Deployment.FailedWith) > 0 || p.isBlamed(m) }
 	return cmp.Or(
 		prefer((*machine).isLearner),
-		prefer(func(m *machine) bool { return m.ID != p.facts.Leader }),
+		prefer(func(m *machine) bool { return m.ID != p.facts.Leader }), // Its restart causes an election.
 		prefer(func(m *machine) bool { return m.attempt.Retries == 0 }), // The attempt is not a retry.
 		prefer(hasFailed),
 		prefer(func(m *machine) bool { return m.Problem == "" && !p.needsHelper(m) }), // Nothing delays its start.
