@@ -158,6 +158,9 @@ func Redirect(status *membership.Status) *wire.Error {
 func (j *Joins) run(ctx context.Context) {
 	defer j.update(func(time.Time) {}) // The term is over by then, so update redirects the open streams.
 
+	isRemoval := func(entry fleet.AuditEntry) bool {
+		return entry.What == string(fleet.KindRemove) || entry.What == string(fleet.KindLeave)
+	}
 	before := j.manager.View()
 	for status := range j.manager.Watch(ctx) {
 		var approved []enrollment.Row
@@ -165,9 +168,11 @@ func (j *Joins) run(ctx context.Context) {
 			j.tick(now)
 			// Forget the approval of a machine that has just left or was removed, so that its next request is a new
 			// one.
-			j.list.DropApprovals(func(r enrollment.RowID) bool {
-				return before.IsMember(r.ID, r.Key) && !status.Fleet.IsMember(r.ID, r.Key)
-			})
+			if slices.ContainsFunc(status.Fleet.AuditAfter(before.Revision()), isRemoval) {
+				j.list.DropApprovals(func(r enrollment.RowID) bool {
+					return before.IsMember(r.ID, r.Key) && !status.Fleet.IsMember(r.ID, r.Key)
+				})
+			}
 			before = status.Fleet
 			approved = j.review(now, status.Fleet)
 		})
