@@ -12,6 +12,7 @@ import (
 	"slices"
 	"time"
 
+	"pace-node/internal/formation"
 	"pace-node/test/lab"
 )
 
@@ -98,9 +99,17 @@ var joining = measurement{
 }
 
 // powerOn starts machines together. When they have asked the oldest one, it turns on auto-approve there.
-func powerOn(count int, goal float64) measurement {
+//
+// The goal is a ratio to startOnly, and leaves out the time for which a new machine listens before it chooses a fleet.
+// Starting makes a key, saves a fleet and opens its sockets. Joining saves a second fleet and opens a session, so it
+// may cost as much again.
+func powerOn(count int) measurement {
 	name := fmt.Sprint("power-on-", count)
-	return measurement{rows: []row{{name, seconds, goal}}, rounds: 2, measure: func(r *run) {
+	baseline := fmt.Sprint("start-only-", count)
+	rows := []row{{baseline, seconds, 0}, {name, seconds, 0}, {name + "-ratio", ofStartTime, 2}}
+	return measurement{rows: rows, rounds: 2, measure: func(r *run) {
+		r.startOnly(baseline, count)
+
 		host := lab.NewHost(r)
 		nodes := make([]*lab.Node, r.size(count, 3))
 		for i := range nodes {
@@ -123,29 +132,30 @@ func powerOn(count int, goal float64) measurement {
 			}
 		})
 		nodes[0].AwaitFleet("lists all machines", func(f lab.Fleet) bool { return len(f.Members) == len(nodes) })
+		r.add(name+"-ratio", (r.last(name)-float64(formation.ChoiceAfterProof))/r.last(baseline))
 	}}
 }
 
 // startOnly is the part of powerOn that no protocol can save: the same processes start, but never meet.
-func startOnly(count int) measurement {
-	name := fmt.Sprint("start-only-", count)
-	return measurement{rows: []row{{name, seconds, 0}}, rounds: 2, measure: func(r *run) {
-		host := lab.NewHost(r)
-		nodes := make([]*lab.Node, r.size(count, 3))
-		for i := range nodes {
-			nodes[i] = r.node(host, fmt.Sprint("m", i), "--discovery=")
-		}
+func (r *run) startOnly(name string, count int) {
+	host := lab.NewHost(r)
+	nodes := make([]*lab.Node, r.size(count, 3))
+	for i := range nodes {
+		nodes[i] = r.node(host, fmt.Sprint("alone", i), "--discovery=")
+	}
 
-		r.time(name, func() {
-			for _, n := range nodes {
-				n.Launch()
-			}
-			for _, n := range nodes {
-				r.awaitHTTP(n, "/healthz")
-				n.Metric(learnerCount)
-			}
-		})
-	}}
+	r.time(name, func() {
+		for _, n := range nodes {
+			n.Launch()
+		}
+		for _, n := range nodes {
+			r.awaitHTTP(n, "/healthz")
+			n.Metric(learnerCount)
+		}
+	})
+	for _, n := range nodes {
+		n.Kill()
+	}
 }
 
 // oldest returns the node whose fleet wins. It reads files, because a command for each node would take too long.

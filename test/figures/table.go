@@ -37,6 +37,8 @@ var (
 	ofSCPTime  = unit{"of scp's time", 1}
 	ofTCPTime  = unit{"of the TCP copy's time", 1}
 
+	ofStartTime = unit{"of the time to start", 1}
+
 	megabytesAMinute = unit{"MB a minute", 1e6}
 	megabytesAMonth  = unit{"MB a month", 1e6}
 )
@@ -58,7 +60,7 @@ func measurements() []measurement {
 	return []measurement{
 		largeChange, failover, idle, watchTraffic, thinLink,
 		isolatedSite, idleTraffic, offline, idleWithFiles, // in the background
-		largeSite, fastLink, starting, joining, powerOn(30, 1), powerOn(100, 3), startOnly(100),
+		largeSite, fastLink, starting, joining, powerOn(30), powerOn(100),
 		smallPush, rollout, smallChange, listedFiles(50, 5), listedFiles(1000, 50),
 		runAgainstSSH, loginAgainstJump, runOnMany,
 		crowd(100), crowd(400), crowd(1000), learners(1000), learners(5000), learners(10000), commands,
