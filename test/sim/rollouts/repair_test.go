@@ -1,6 +1,7 @@
 package rollouts
 
 import (
+	"cmp"
 	"slices"
 	"testing"
 	"time"
@@ -64,8 +65,16 @@ func TestFailedRepairsRevertNothingAndDoNotSpread(t *testing.T) {
 	run(t, 1, 4, func(s *site) {
 		databaseIsDown := false
 		needsDatabase := failsIf(func(h *host) bool { return databaseIsDown && h != s.hosts[0] })
+		var crashed *host // Only apply makes it healthy again.
+		apply := func(h *host) error {
+			if h == crashed {
+				crashed = nil
+			}
+			return needsDatabase(h)
+		}
+		check := func(h *host) error { return cmp.Or(needsDatabase(h), failsOn(crashed)(h)) }
 		s.policy.Repair = true
-		s.rollOut(change{name: "web", apply: needsDatabase, check: needsDatabase})
+		s.rollOut(change{name: "web", apply: apply, check: check})
 
 		s.locked(func() { databaseIsDown = true })
 		s.until(repairTime, func() bool { return len(s.runsOf("web")) > 5 })
@@ -77,11 +86,19 @@ func TestFailedRepairsRevertNothingAndDoNotSpread(t *testing.T) {
 
 		// Those three machines retry, and the fourth is left alone.
 		s.wait(3 * time.Minute)
+		isLeftAlone := func(h *host) bool {
+			return !slices.ContainsFunc(repairs, func(r scriptRun) bool { return r.host == h })
+		}
 		for _, retry := range s.wantRuns("web", 5+3+3)[5+3:] {
-			s.Equal(slices.ContainsFunc(repairs, func(r scriptRun) bool { return r.host == retry.host }), true)
+			s.Equal(isLeftAlone(retry.host), false)
 		}
 
-		s.locked(func() { databaseIsDown = false })
+		// The fourth must still need its repair, even if it runs its check before the other three.
+		learners := s.hosts[1:]
+		s.locked(func() {
+			databaseIsDown = false
+			crashed = learners[slices.IndexFunc(learners, isLeftAlone)]
+		})
 		s.wantState(plan.UpToDate, s.hosts...)
 		s.wantRuns("web", 5+3+3+1) // Once the three pass their checks, the fourth may be repaired.
 
