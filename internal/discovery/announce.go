@@ -8,13 +8,7 @@ import (
 )
 
 // This file sends this node's beacons, and answers challenges.
-//
-// Each node broadcasts a beacon with a summary, the description of its fleet. Anybody can forge a beacon, so the
-// receiver sends a challenge, and trusts only the signed proof that comes back.
 // Besides its regular beacons, a node sends early ones, for example to greet a machine that it has just heard.
-//
-// A node is solitary while it is alone in its own new fleet, and pending while it waits for another fleet's approval.
-// It is established once somebody has changed its fleet, for example with an approval.
 
 const (
 	beaconPeriod = 15 * time.Second

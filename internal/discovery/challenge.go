@@ -9,13 +9,7 @@ import (
 )
 
 // This file decides which beacons to challenge.
-//
-// Each node broadcasts a beacon with a summary, the description of its fleet. Anybody can forge a beacon, so the
-// receiver sends a challenge, and trusts only the signed proof that comes back.
-// Until then, the summary is only a claim.
-//
-// A node is solitary while it is alone in its own new fleet, and pending while it waits for another fleet's approval.
-// It is established once somebody has changed its fleet, for example with an approval.
+// Until a beacon's proof arrives, its summary is only a claim.
 
 // wantedCandidates is how many machines a solitary node always verifies, of those that it would most like to join.
 const wantedCandidates = 3
@@ -45,13 +39,15 @@ func (x *Exchange) handleBeacon(in packet) {
 		x.challengeClone(in, claim)
 		return
 	}
-	if proven := x.refreshPeer(claim, in.from.Addr()); proven {
+	proven := x.refreshPeer(claim, in.from.Addr())
+	if proven {
 		return // A recent proof from this machine already covers the claim.
 	}
 
 	// Beacons that cannot change a decision are only sampled. If the samples run out, the network is crowded.
 	if !x.matters(claim) {
-		if sampled := x.samples.Take(x.now, sampleRate); !sampled {
+		sampled := x.samples.Take(x.now, sampleRate)
+		if !sampled {
 			x.markCrowded()
 			return
 		}

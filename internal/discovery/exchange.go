@@ -3,6 +3,9 @@
 // Each node broadcasts a beacon with a summary of its fleet. Anybody can forge a beacon, so the receiver sends a
 // challenge, and acts only on the signed proof. Discovery supplies addresses and never changes membership.
 //
+// A node is solitary while it is alone in its own new fleet, and pending while it waits for another fleet's approval.
+// It is established once somebody has changed its fleet, for example with an approval.
+//
 // The package is pure: datagrams, time and randomness come in as arguments, and datagrams to send are returned.
 package discovery
 
@@ -95,6 +98,8 @@ type packet struct {
 	local   netip.Addr // the address to reply from
 	size    int        // no reply may be larger, or a spoofed source could amplify traffic
 	payload []byte
+
+	hasToken bool // it is a proof from the backlog, which the rate limit has already counted
 }
 
 // New returns an Exchange whose first beacon is due within 50 ms.
@@ -166,8 +171,7 @@ func (x *Exchange) Handle(now time.Time, on Socket, from netip.AddrPort, local n
 	case kind == wire.KindChallenge && on == SocketAnswering:
 		x.handleChallenge(in)
 	case kind == wire.KindProof && on == SocketAnswering:
-		const fromBacklog = false // The proof has just arrived, so the rate limit applies.
-		x.handleProof(in, fromBacklog)
+		x.handleProof(in)
 	default: // For example, the datagram has reached the wrong socket.
 		x.counts[CountDatagramsMalformed]++
 	}

@@ -127,8 +127,8 @@ func (x *Exchange) verifyBacklog() {
 			break
 		}
 		verify.total.Take(x.now, verify.rate)
-		const fromBacklog = true // The token is already taken.
-		x.handleProof(proof, fromBacklog)
+		proof.hasToken = true
+		x.handleProof(proof)
 		done++
 	}
 

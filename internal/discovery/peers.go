@@ -84,8 +84,9 @@ func sameEndpoints(a, b *wire.Summary) bool {
 // sameClaims reports whether two summaries of one machine say the same. It ignores the member list, because no decision
 // depends on that list, and it changes with every join.
 func sameClaims(a, b *wire.Summary) bool {
-	return sameEndpoints(a, b) && a.State == b.State && a.Created == b.Created &&
-		a.Leader == b.Leader && a.Asked == b.Asked
+	sameFleet := a.Created == b.Created && a.Leader == b.Leader
+	sameState := a.State == b.State && a.Asked == b.Asked
+	return sameEndpoints(a, b) && sameFleet && sameState
 }
 
 // refresh records a beacon from host, and reports whether a recent proof covers it. A proof covers a beacon that makes

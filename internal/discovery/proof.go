@@ -65,8 +65,7 @@ func (c *cookies) expire(now time.Time) {
 }
 
 // handleProof verifies a proof, cheap checks first. A proof that arrives over the rate limit waits in a backlog.
-// fromBacklog says that it comes from there, so the rate limit does not apply again.
-func (x *Exchange) handleProof(in packet, fromBacklog bool) {
+func (x *Exchange) handleProof(in packet) {
 	proof, err := wire.DecodeProof(in.payload)
 	// undialable returns an endpoint in the summary that no other machine could connect to. Such a proof is invalid.
 	if err != nil || undialable(&proof.Summary, x.sameMachine(in)) != "" {
@@ -91,7 +90,7 @@ func (x *Exchange) handleProof(in packet, fromBacklog bool) {
 	}
 
 	// Checking a signature is expensive, so it is rate limited.
-	if !fromBacklog {
+	if !in.hasToken {
 		if !x.takeToken(&x.limits.verify, in) {
 			x.counts[CountProofChecksWithheld]++
 			x.postpone(in)

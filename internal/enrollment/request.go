@@ -228,7 +228,8 @@ func (l *List) enqueue(now time.Time, r *Request, f *Facts, entropy func([]byte)
 
 	row.answered = now
 	result.Challenge = row.challenge
-	if approved := l.autoApprove(now, row); approved {
+	approved := l.autoApprove(now, row)
+	if approved {
 		result.Outcome = wire.JoinApproved
 		result.AddMember = true
 		result.Auto = true

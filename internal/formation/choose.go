@@ -8,14 +8,7 @@ import (
 	"pace-node/internal/format/wire"
 )
 
-// This file chooses the fleet that a solitary machine, which is alone in its own new fleet, asks to join.
-//
-// The machine learns of other fleets from summaries, their signed descriptions. A summary is proven once its signature
-// is verified. It comes from a beacon, which is a broadcast, or from a seed, which is an address to ask. A typed seed
-// is one that a person gave (OriginSeed). A pin, from --fleet-id or an invite, names the only fleet that may be joined.
-//
-// A machine is pending while it waits for approval, and the fleet that it has asked is its target.
-// A fleet is established once somebody has changed it, for example with an approval.
+// This file chooses the fleet that a solitary machine asks to join.
 
 const (
 	// ChoiceAfterProof is how long a machine listens for better fleets after it has found one that it could ask.

@@ -8,12 +8,7 @@ import (
 	"pace-node/internal/format/wire"
 )
 
-// This file decides what a machine does when it hears of another fleet. To yield is to ask to join the other fleet.
-//
-// Each machine announces one of three states. It is solitary while it is alone in its own new fleet, and pending while
-// it waits for another fleet's approval. It is established once its fleet is in use: for example, somebody has
-// approved a machine, or changed a setting.
-// A pin, from --fleet-id or an invite, names the only fleet that a machine may join.
+// This file decides what a machine does when it hears of another fleet.
 
 // Fleet is a verified summary: the public description of a fleet. The sender is the machine that signed it.
 type Fleet struct {

@@ -9,8 +9,7 @@ import (
 
 // This file keeps the warnings about foreign fleets: other fleets that this machine hears, but does not ask to join.
 //
-// Either both fleets are established, which means that somebody has changed each one, for example with an approval.
-// Or the pin forbids the join. A pin, from --fleet-id or an invite, names the only fleet to join and its voters' keys.
+// Either both fleets are established, or the pin forbids the join.
 //
 // A machine speaks for a fleet when it sends that fleet's signed description. If a machine of this fleet speaks for
 // another fleet, this fleet may have split in two. Fleet.Evidence ranks that sign: NoSplit for a stranger, then

@@ -7,7 +7,16 @@
 // warns about other fleets, unless its own has split (foreign.go, merge.go). Every change of mode is a row of one table
 // (mode.go, move.go). Such a change is called a move, and is saved in the record, the machine's membership file.
 //
-// A fleet is established once somebody has changed it, for example with an approval. It then stops looking for others.
+// More words of this package:
+//
+//   - A machine is pending while it waits for approval, and the fleet that it has asked is its target.
+//   - A fleet is established once somebody has changed it, for example with an approval. It then stops looking for
+//     others.
+//   - A summary is proven once its signature is verified. The type Fleet holds a proven summary.
+//   - A beacon is a broadcast. A seed is an address at which to ask for a summary, where beacons do not reach.
+//     A typed seed is one that a person gave, with --fleet-seed or in an invite.
+//   - A referral is a leader that another machine has named. It is polled like a seed.
+//   - A probe fetches a summary, to find out where the join request should go.
 //
 // The package is pure: events and the time come in, and actions go out. All deadlines use elapsed time.
 package formation

@@ -8,8 +8,6 @@ import (
 
 // A fleet is split if its machines have ended up in two fleets. The newer one then merges into the older one.
 //
-// A summary, of type Fleet, is a machine's signed description of the fleet that it is in. It counts for proofLife.
-//
 // A split voter is a voter of this fleet whose summary describes another, older fleet. That alone proves no split.
 // Say the voter birch ran pacectl leave --force, or its disk was rolled back. birch then joins any fleet, even a
 // stranger's. So the leader asks birch how it joined that fleet, and merges only if CheckMerge accepts the answer.

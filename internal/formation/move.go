@@ -8,9 +8,8 @@ import (
 	"pace-node/internal/format/wire"
 )
 
-// A move is a change of this machine's mode, such as from pending to learner. A trigger is the reason for a move.
-// The FSM only starts a move. Its caller saves the new mode in the record, the machine's membership file, and reports
-// back with EvMoved or EvMoveFailed. The target is the fleet that this machine has asked to join.
+// The FSM only starts a move. Its caller saves the new mode in the record, and reports back with EvMoved or
+// EvMoveFailed. A trigger is the reason for a move.
 
 const (
 	// RejectionFor is how long a machine avoids a fleet after a rejection, or after leaving it.

@@ -12,11 +12,7 @@ import (
 	"pace-node/internal/format/wire"
 )
 
-// Terms in this file:
-//   - The FSM is the state machine that decides which fleet this machine joins.
-//   - Own (m.own) is this machine's saved membership.
-//   - A summary is a machine's signed description of its fleet. The type Fleet holds a verified summary.
-//   - A fleet is established once somebody has changed it, for example with an approval or a push.
+// This file has the pin, which names the only fleet that this machine may join, and the keys of its voters.
 
 // MaxPinKeys limits the keys in a pin.
 const MaxPinKeys = 16

@@ -8,12 +8,8 @@ import (
 	"pace-node/internal/util/limit"
 )
 
-// This file keeps a join request open while this machine is pending, which means that it waits for approval.
-//
-// Here, the target is the fleet that was asked, and an attempt is one sending of the join request.
-// A move is a change of this machine's mode, such as from pending to learner.
-// A pin, from --fleet-id or an invite, names the only fleet that this machine may join, and the keys that may answer.
-// A probe fetches a machine's summary, its signed description of its fleet, to find out where the request should go.
+// This file keeps a join request open while this machine is pending.
+// An attempt is one sending of the join request.
 
 const (
 	// AbandonAfter is how long a machine waits for a signed answer before it gives up.
@@ -68,14 +64,14 @@ func (m *FSM) keepRequesting() {
 		m.move(Abandoned, Action{})
 	default:
 		// A fleet that the administrator has named with --fleet-seed goes before any other.
-		if switched := m.switchToSeed(); switched {
-			return
+		switched := m.switchToSeed()
+		if !switched {
+			switched = m.switchToBetter()
 		}
-		if switched := m.switchToBetter(); switched {
-			return
+		if !switched {
+			m.retryRequest()
+			m.pollSeeds()
 		}
-		m.retryRequest()
-		m.pollSeeds()
 	}
 }
 

@@ -9,10 +9,7 @@ import (
 	"pace-node/internal/format/wire"
 )
 
-// A seed is an address at which this machine asks for a summary, a signed description of a fleet. Seeds find the fleets
-// that beacons, which are broadcasts, do not reach. A typed seed is one that a person gave: --fleet-seed or an invite.
-// A referral is a leader that another machine has named, and is polled like a seed.
-// A pin, from --fleet-id or an invite, names the only fleet that this machine may join, and its voters' keys.
+// This file polls seeds and referrals.
 
 const (
 	// MaxRemembered limits the voters' endpoints that this machine saves as seeds.

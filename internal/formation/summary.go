@@ -8,12 +8,7 @@ import (
 	"pace-node/internal/format/wire"
 )
 
-// This file fetches and handles summaries. A summary is a machine's signed description of its fleet, and is proven once
-// its signature is verified. It comes from a beacon, which is a broadcast, or is fetched from an endpoint.
-//
-// A fetch serves a seed (an address that may lead to a fleet), a referral (a leader that another machine has named)
-// or a probe (a check of where the join request should go).
-// A pin, from --fleet-id or an invite, names the only fleet that this machine may join, and its voters' keys.
+// This file fetches and handles summaries. A fetch serves a seed, a referral or a probe.
 
 // DialTimeout limits a dial, a summary fetch or a DNS lookup.
 const DialTimeout = 3 * time.Second

@@ -10,13 +10,10 @@ import (
 	"pace-node/internal/util/limit"
 )
 
-// This file keeps a join request aimed at the right machine. The target is the fleet that this machine has asked to
-// join. The target's leader can change. The target can also become pending, which means that it asks to join another
-// fleet itself. Say alder has asked birch, and birch then asks cedar. alder follows that chain, and asks cedar too.
+// This file keeps a join request aimed at the right machine. The target's leader can change. The target can also become
+// pending itself. Say alder has asked birch, and birch then asks cedar. alder follows that chain, and asks cedar too.
 //
-// The machine learns all that from summaries, the signed descriptions of other machines' fleets. A move is a change of
-// its mode or target. A pin, from --fleet-id or an invite, names the only fleet that it may join, and trusted keys.
-// A probe fetches the summary from one endpoint. A redirect is an answer that sends the join request elsewhere.
+// The machine learns all that from summaries, and from redirects: answers that send the join request elsewhere.
 
 const (
 	// maxChain limits how many machines are followed when the target itself waits to join another machine, and so on.
@@ -251,7 +248,7 @@ func (m *FSM) startProbe(next probe) {
 		return
 	}
 
-	if continuesChain := len(next.chain) > 1; !continuesChain {
+	if len(next.chain) <= 1 { // It begins a chain.
 		if !m.request.probeBudget.Take(m.now, probeRate) {
 			return
 		}

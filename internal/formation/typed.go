@@ -8,12 +8,8 @@ import (
 	"pace-node/internal/format/wire"
 )
 
-// A seed is an address at which this machine asks for a summary, a signed description of a fleet. A typed seed is one
-// that a person gave: with --fleet-seed, or in an invite. Its fleet outranks every fleet that is heard by broadcast.
-//
-// A machine is pending while it waits for approval, and the fleet that it has asked is its target.
+// A typed seed's fleet outranks every fleet that is heard by broadcast.
 // If the machine at a seed is pending itself, the seed leads to the fleet that this other machine has asked.
-// A move is a change of this machine's mode or target.
 
 // TypedSeedWait is how long a typed seed that does not answer delays a join request to another fleet. That other fleet
 // may auto-approve, and a join is final. So a typed seed stays preferred until the machine is a member.

@@ -117,7 +117,7 @@ func New(now time.Time, cfg Config, view *fleet.View) *Queue {
 		q.machines[m.id] = m
 		q.trackFailing(m)
 
-		if needsRun := m.record.Due != 0 || m.record.Asked; needsRun { // A retry is planned, or an operator has asked.
+		if m.record.Due != 0 || m.record.Asked { // A retry is planned, or an operator has asked.
 			q.schedule(m, now.Add(remainingWait(now, m.record)), SourceRetry, NoObstacle)
 		} else {
 			m.delayedUntil = now.Add(remainingDelay(now, m.record))

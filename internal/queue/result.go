@@ -9,8 +9,7 @@ import (
 	"pace-node/internal/util/limit"
 )
 
-// This file records how a run has ended, and plans the next one. A run is one attempt to deliver the answer of the
-// helper program to a machine. A machine's record, a fleet.Provision, is what the fleet's state keeps about its runs.
+// This file records how a run has ended, and plans the next one.
 
 const (
 	// MaxRetryAfter limits the wait that a helper may ask for, so that a typo cannot lose a machine forever.

@@ -8,8 +8,7 @@ import (
 	"pace-node/internal/fleet"
 )
 
-// This file describes the queue for operators. A run is one attempt to deliver the answer of the helper program to a
-// machine. A machine's record, a fleet.Provision, is what the fleet's state keeps about its runs.
+// This file describes the queue for operators.
 
 // State is where a machine is in the queue, as operators see it.
 type State uint8

@@ -9,12 +9,7 @@ import (
 // This file reads where each change works. Successes are read from the machines, and are not stored.
 // So a change stops counting as proven when its machines fail or go away.
 //
-// A group is the machines with the same distribution, processor type and role label.
 // A change is wanted if some machine still lacks it.
-//
-// A family is the changes that roll out at one shared pace. All values of one label are one family, and any other
-// change is a family by itself. Say 400 machines each get another value of the label rack. Without families, each
-// machine would be the canary of its own change, and all 400 would start at once.
 
 // groupWithFiles says where a success counts: for the machines of the same group that get the same bundle files.
 // Say a secret works on alder. birch then needs no canary for it, if birch has alder's group and gets alder's files.
@@ -25,6 +20,9 @@ type groupWithFiles struct {
 
 // cohort is the machines of one group that get the changes of one family.
 // Each success in a cohort lets one more of its machines apply at the same time.
+//
+// Say 400 machines each get another value of the label rack. Without families, each machine would be the canary of its
+// own change, and all 400 would start at once.
 type cohort struct {
 	family fleet.Change
 	group  string
@@ -102,7 +100,7 @@ func (p *Plan) readSuccesses(m *fleet.Member, wanted map[fleet.Change]bool, secr
 		// deployment.Attempt is the revision at which m's attempt was granted. Earlier attempts do not count. So if ten
 		// machines were off during a push and return a week later, the push starts slowly again.
 		since, spreads := p.facts.Spreading[part.Family()]
-		if grantedDuringSpread := spreads && deployment.Attempt >= since; grantedDuringSpread {
+		if spreads && deployment.Attempt >= since {
 			// Group is the group of this attempt. SucceededIn can be older, if the attempt ran no script.
 			p.successes[cohort{part.Family(), deployment.Group}]++
 		}

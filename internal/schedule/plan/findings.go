@@ -16,8 +16,6 @@ import (
 // This file finds what has become of a change on one machine, and explains why the machine still lacks it.
 //
 // A Verdict sums up the findings of all machines, and shows only the reason with the greatest weight.
-// A queued machine is due for an attempt, and waits at the gate (gate.go) for its turn. An attempt carries the changes
-// that are new on its machine. The helper is an optional program that gives each machine files, which apply may read.
 
 // finding is one machine's part in a Verdict.
 type finding struct {
@@ -72,6 +70,7 @@ func (p *Plan) find(m *machine, changes []fleet.Change) finding {
 	hasBundleToRun := m.newest != nil && m.newest.RunsOn(&m.Member)
 	held := deployment.Hold.On || deployment.Unable == fleet.OptedOut
 	voterIsApplying := deployment.State.Open() && !m.isLearner() // Other voters wait for it, even if it is held.
+	takesPart := hasBundleToRun && (!held || voterIsApplying)
 	kind := changes[0].Kind
 	// After a change of these kinds, m is not done until it also has a new answer from the helper.
 	asksHelper := kind == fleet.OfLabel || kind == fleet.OfApply || kind == fleet.OfUpgrade
@@ -79,7 +78,7 @@ func (p *Plan) find(m *machine, changes []fleet.Change) finding {
 	switch {
 	case p.faultOf(m) != "" && !held: // m's reports cannot be trusted, for example because two machines use its key.
 		return finding{outcome: OutcomeFailed}
-	case len(lacking) > 0 && hasBundleToRun && (!held || voterIsApplying):
+	case len(lacking) > 0 && takesPart:
 		return p.findLacking(m, lacking)
 	case asksHelper && p.facts.awaitsHelper(&m.Member):
 		return p.findWaiting(m)
@@ -165,15 +164,16 @@ func (p *Plan) findWaiting(m *machine) finding {
 		notNow := finding{outcome: OutcomeDeferred, progress: NotNow}
 		return notNow.because(forDeferral, "pacectl show", p.name(m.ID), "the helper defers %s")
 	}
-	busy := p.facts.Settling // The leader is new, and machines are still reconnecting.
-	return p.pending(busy)
+	found := p.pending()
+	found.busy = found.busy && p.facts.Settling // The leader is new, and machines are still reconnecting.
+	return found
 }
 
-// pending describes a machine that will get the change. busy says whether work for that machine is in progress.
+// pending describes a machine that will get the change, and for which work is in progress.
 // While the rollout is paused, the finding has the pause as its reason, and is never busy.
-func (p *Plan) pending(busy bool) finding {
+func (p *Plan) pending() finding {
 	if !p.view.Bool(fleet.SettingProvisionPaused) {
-		return finding{outcome: OutcomePending, progress: Rolling, busy: busy}
+		return finding{outcome: OutcomePending, progress: Rolling, busy: true}
 	}
 
 	explain := func() explanation { return explanation{why: "the rollout is paused", remedy: "pacectl rollout resume"} }
@@ -182,8 +182,7 @@ func (p *Plan) pending(busy bool) finding {
 
 // findApplying describes a machine whose attempt runs. inAttempt says whether the attempt carries the change.
 func (p *Plan) findApplying(m *machine, inAttempt bool) finding {
-	const busy = true
-	found := p.pending(busy)
+	found := p.pending()
 	found.busy = true // pending clears busy during a pause, but a running script goes on even then.
 	untilMissing, silent := p.facts.Silent[m.ID]
 
@@ -208,8 +207,7 @@ func (p *Plan) findApplying(m *machine, inAttempt bool) finding {
 // findQueued describes a queued machine. The reason names the machine at the front of the line.
 // Say cedar waits for birch, and birch waits for the canary alder. Then cedar's reason is about alder.
 func (p *Plan) findQueued(m *machine) finding {
-	const busy = true
-	found := p.pending(busy)
+	found := p.pending()
 	first, waitReason := m.firstInLine() // first is m itself if m waits for no machine.
 	// Name no machine during a pause, while the first machine is applying, or while machines reconnect to a new leader.
 	if found.progress == Paused || first.Deployment.State == fleet.AttemptRunning || p.facts.Settling {

@@ -15,14 +15,7 @@ import (
 // alder never waits for birch, because the gate records birch only after it has decided about alder.
 // Both may wait for a machine that is not queued, because such a machine waits for nobody.
 //
-// The words in this file:
-//   - A machine is queued if it should start an attempt now, and could. A grant is the permission to start.
-//   - An attempt carries the changes that it applies, each as a fleet.Part. It is open while its scripts may run.
-//   - A step is the grants and downloads of one plan. The leader carries them out, and then plans again.
-//   - A limited key is a signing key that may sign only for some machines.
-//   - A group is the machines with the same distribution, processor type and role label.
-//   - All values of one label are one family. Any other change is a family by itself.
-//   - A wave is the learners of a group that apply a change at once. Each success lets the wave grow.
+// A wave is the learners of a group that apply a change at once. Each success lets the wave grow.
 
 // maxGrantBytes keeps a grant's changes well within fleet.MaxCommand.
 const maxGrantBytes = fleet.MaxCommand / 2

@@ -1,14 +1,21 @@
 // Package plan decides which machine applies a bundle next, and says where each change stands.
 // It does no I/O and reads no clock.
 //
-// A change is a push, a secret's value or removal, a label's value or removal, an apply command, or an upgrade that
-// the helper asks for. An attempt is one try of one bundle on one machine, and carries the changes that are new there.
-// A group is the machines with the same distribution, processor type and role label. A change's canary is the first
-// machine of a group to try it. Voters replicate the fleet's state, and learners are all other machines.
+// The words of this package:
 //
-// The helper is an optional program that gives each machine files, which apply may read. A grant is the leader's
-// permission to start an attempt. An attempt is open while its scripts may be running. A machine is due if it should
-// start an attempt now.
+//   - A change is a push, a secret's value or removal, a label's value or removal, an apply command, or an upgrade that
+//     the helper asks for. A machine lacks a change until it has succeeded with it.
+//   - A family is the changes that share one pace and one limit of failures. All values of one label are one family,
+//     and any other change is a family by itself.
+//   - An attempt is one try of one bundle on one machine. It carries the changes that are new there, each as a
+//     fleet.Part. It is open while its scripts may be running. A grant is the leader's permission to start it.
+//   - A machine is due if it should start an attempt now, and queued if it also could.
+//   - A group is the machines with the same distribution, processor type and role label. A change works in a group
+//     while a healthy machine there has succeeded with it. Until then, a machine that tries it there is its canary.
+//   - Voters replicate the fleet's state, and learners are all other machines. A revision is the version number of
+//     that state, and rises with each update.
+//   - The helper is an optional program that gives each machine files, which apply may read.
+//   - A limited key is a signing key that may sign only for some machines.
 //
 // The rules, with the files that implement them:
 //
@@ -61,7 +68,6 @@ type Facts struct {
 	// Unheard has the ids of the machines whose results are from before a recovery, and not confirmed since.
 	Unheard map[string]bool
 	// Sites lists the sites whose downloads have waited for LongDownload or longer.
-	// A site is the machines that share one network link to the voters, such as a branch office.
 	Sites []tracker.Wait
 }
 

@@ -6,11 +6,8 @@ import (
 	"pace-node/internal/fleet"
 )
 
-// This file decides in which order the queued machines may start. A machine is queued if it should start an attempt
-// now, and is able to. A machine never waits for a queued machine that comes after it in the order.
-//
-// A group is the machines with the same distribution, processor type and role label. A change works in a group while a
-// healthy machine there has applied it. Until then, the group's first machine that can start becomes its canary.
+// This file decides in which order the queued machines may start.
+// A machine never waits for a queued machine that comes after it in the order.
 
 // rank is a queued machine's place in the order. Lower ranks go first.
 type rank uint8

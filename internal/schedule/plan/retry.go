@@ -11,9 +11,7 @@ import (
 // lost its bundle or needs a repair follows the schedule in retryDelays. The fleet's state holds each machine's
 // position in that schedule, so that a script which restarts the leader does not reset the position.
 //
-// m.attempt is the machine's next attempt, and m.Deployment describes its latest one. A group is the machines with the
-// same distribution, processor type and role label. An attempt "carries" the changes that its machine has not
-// succeeded with yet.
+// m.attempt is the machine's next attempt, and m.Deployment describes its latest one.
 
 // retryDelays has the wait between a machine's last result and each retry. A lost bundle or a repair starts at
 // the first entry, and so at once. A failed attempt starts at the second entry.
@@ -62,14 +60,14 @@ func (p *Plan) timingOf(m *machine) timing {
 		if m.RepairableFor < repairAfter || !p.mayRepair(m) {
 			return timing{repair: true}
 		}
-		const repair = true
-		return p.scheduled(m, repair)
+		due, retries := p.scheduled(m)
+		return timing{due: due, repair: true, retries: retries}
 
 	case deployment.Lost() && hasNothingNew && !deployment.Retry:
 		// m has lost its bundle. apply itself may be the cause, so follow the schedule instead of looping.
 		// deployment.Retry skips the schedule. It is set, for example, if the disk returned to an image at a boot.
-		const repair = false
-		return p.scheduled(m, repair)
+		due, retries := p.scheduled(m)
+		return timing{due: due, retries: retries}
 
 	case !m.repeatsLastAttempt(): // m has other changes than last time, or an immediate retry was requested.
 		return timing{due: true}
@@ -78,11 +76,13 @@ func (p *Plan) timingOf(m *machine) timing {
 		// m would repeat an attempt that has not succeeded, but may not retry by itself.
 		return timing{repair: deployment.Repair}
 	}
-	return p.scheduled(m, deployment.Repair)
+
+	due, retries := p.scheduled(m)
+	return timing{due: due, repair: deployment.Repair, retries: retries}
 }
 
-// scheduled returns the timing of an attempt that follows the retry schedule.
-func (p *Plan) scheduled(m *machine, repair bool) timing {
+// scheduled reports whether an attempt that follows the retry schedule is due, and returns its timing.retries.
+func (p *Plan) scheduled(m *machine) (due bool, retries int) {
 	deployment := &m.Deployment
 	// Use the absolute difference. Otherwise a clock that has jumped back would delay the retry by that jump.
 	waited := time.Duration(max(p.facts.Now-deployment.Ended, deployment.Ended-p.facts.Now)) * time.Second
@@ -96,11 +96,11 @@ func (p *Plan) scheduled(m *machine, repair bool) timing {
 	// Never retry an attempt that has rebooted the machine, to avoid a reboot loop.
 	// Position 0 is not a retry: it is the first repair, or the first attempt after a lost bundle.
 	if deployment.Rebooted && position > 0 {
-		return timing{repair: repair}
+		return false, 0
 	}
 
-	due := position < len(retryDelays) && waited >= retryDelays[position]
-	return timing{due: due, repair: repair, retries: position + 1}
+	due = position < len(retryDelays) && waited >= retryDelays[position]
+	return due, position + 1
 }
 
 // mayRetry reports whether m has failed, and the failure is probably transient. That is so unless m is a canary,
@@ -146,7 +146,8 @@ func (p *Plan) countFailedRepairs() {
 	p.failedRepairs = map[poolKey]int{}
 	for _, m := range p.machines {
 		state := m.Deployment.State
-		if m.Deployment.Repair && (state.Failed() || state == fleet.AttemptMissing || state == fleet.AttemptOverdue) {
+		countsAsFailed := state.Failed() || state == fleet.AttemptMissing || state == fleet.AttemptOverdue
+		if m.Deployment.Repair && countsAsFailed {
 			p.failedRepairs[poolKey{m.Deployment.Group, m.Deployment.AttemptPush}]++
 			p.voterRepairFailed = p.voterRepairFailed || !m.isLearner()
 		}

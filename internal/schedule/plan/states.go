@@ -10,7 +10,6 @@ import (
 )
 
 // This file describes one machine for people. The words in it:
-//   - The helper is an optional program that gives each machine files, which apply may read.
 //   - A recovery, with "pacectl recover", restarts a fleet that has lost most voters, and begins a new epoch.
 //     A machine has a stale epoch if it has not followed that recovery.
 //   - A change is left out of a machine's next attempt while that change is stopped.
@@ -194,7 +193,8 @@ func (p *Plan) stateBeforeAttempt(m *machine) (State, string) {
 	deployment := &m.Deployment
 	absent := p.facts.Leader != "" && !m.Answers // Only the leader knows who answers. On other nodes, Leader is "".
 	due := m.status != idle
-	isDeferred := due && m.saysNotNow() && !m.DeferralEnded && !absent
+	stillSaysNotNow := m.saysNotNow() && !m.DeferralEnded
+	isDeferred := due && stillSaysNotNow && !absent
 
 	switch state, cause := p.stateOfHelper(m); {
 	case deployment.Unable == fleet.OptedOut:
@@ -239,7 +239,7 @@ func Since(state State, m *fleet.Member) int64 {
 		return deployment.UnhealthySince
 	case state == Held && hold.On:
 		return hold.Since
-	case state == Applying || state == Missing || (state == Failed && deployment.State.Failed()):
+	case state == Applying, state == Missing, state == Failed && deployment.State.Failed():
 		return deployment.StateSince
 	}
 	return deployment.BehindSince
@@ -259,7 +259,7 @@ func (p *Plan) WaitsTooLong(state State, m *fleet.Member) bool {
 // nothing about the next answer.
 func (m *machine) delivery() queue.State {
 	// TriedHelperRevision is what m.HelperRevision was at the helper's last run for m.
-	if mustAskAgain := m.HelperRevision() > m.Provision.TriedHelperRevision; mustAskAgain {
+	if m.HelperRevision() > m.Provision.TriedHelperRevision {
 		return queue.StateWaiting
 	}
 	return queue.StateOf(m.Provision)

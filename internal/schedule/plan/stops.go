@@ -13,14 +13,10 @@ import (
 //   - Before the leader commits the plan, CouldStop looks at the failures that it has heard of since.
 //   - Before the leader sends the order to apply, MayStart looks at the commands since the grant.
 //
-// A grant is the leader's permission to start an attempt. A group is the machines with the same distribution,
-// processor type and role label.
+// A family shares one limit of failures. So failures with rack=1, rack=2 and rack=3 add up, and can stop rack=4.
 //
-// A family is the changes that share one limit of failures. All values of one label are one family, and any other
-// change is a family by itself. So failures with rack=1, rack=2 and rack=3 add up, and can stop rack=4.
-//
-// A limited signing key may sign only for some machines. A failure under such a key's push stops only the machines
-// that this key's pushes select. Otherwise a thief with the key could stop the whole fleet, with a script that fails.
+// A failure under a limited key's push stops only the machines that this key's pushes select.
+// Otherwise a thief with the key could stop the whole fleet, with a script that fails.
 // Failure.Within names that key, and Rollout.Heeds reports whether the failure counts for a given machine.
 
 // stops is an index of the recorded failures.

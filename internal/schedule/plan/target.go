@@ -7,16 +7,13 @@ import (
 )
 
 // This file plans a machine's next attempt: which push it runs, and which changes it carries.
-// An attempt carries a change if the attempt delivers that change, and so tests it.
 //
 // Terms in this file:
-//   - m.attempt is the machine's next attempt, or its open attempt, which is one that has not ended yet.
+//   - m.attempt is the machine's next attempt, or its open attempt.
 //   - m.pending has the changes that m has not succeeded with yet, apart from its push. m.lacks adds that push.
 //   - m.Deployment is m's past. Push is the push of its last success, and Begun lists the pushes that it has tried.
 //     FailedWith has the changes that its last failed attempt carried.
 //   - p.stopper returns the failure that stops a change, or nil.
-//   - A group is the machines with the same distribution, processor type and role label.
-//   - The helper is an optional program that gives each machine files, which apply may read.
 
 // chooseTarget sets m.push and m.attempt. It leaves m.push nil if m must wait for a stopped change, or has no push.
 func (p *Plan) chooseTarget(m *machine) {

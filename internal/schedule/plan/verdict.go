@@ -10,10 +10,6 @@ import (
 )
 
 // This file says where one change stands. Commands, the status and the history all take their words from here.
-//
-// A machine "lacks" a change until it has applied that change. An attempt "carries" the changes that are new on its
-// machine. A revision is the version number of the fleet's state, and rises with each update.
-// A group is a set of similar machines that share a canary, such as "debian/amd64 role=web".
 
 // Progress is where a change stands. It is computed, and never stored.
 type Progress uint8

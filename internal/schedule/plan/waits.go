@@ -8,10 +8,6 @@ import (
 
 // This file has every reason why a queued machine waits. gate.go goes through the queued machines in order, and notes
 // in the Plan which machines apply or are about to. The functions here read those notes for the next machine.
-//
-// A machine is queued if it is due for an attempt and able to start. The attempt carries changes, each as a fleet.Part.
-// A group is the machines with the same distribution, processor type and role label. A change works in a group once a
-// healthy machine there has succeeded with it. A change's flight is the learners that apply it now, or will soon.
 
 // wait says why a queued machine does not start.
 type wait struct {
@@ -72,9 +68,8 @@ func (p *Plan) waitForOrder(m *machine, part fleet.Part) wait {
 		if !other.delays(m, part, worksNowhere) {
 			continue
 		}
-		// A limited key may sign only for some machines, and must not delay the others. So a canary that runs such a
-		// key's push counts for m only if one of that key's pushes selects m.
-		if canaryCountsForM := p.rollout.Heeds(&m.Member, other.limitedSigner); canaryCountsForM {
+		// A canary that runs a limited key's push counts for m only if one of that key's pushes selects m.
+		if p.rollout.Heeds(&m.Member, other.limitedSigner) {
 			return wait{behindCanary, other.machine}
 		}
 	}

@@ -7,8 +7,7 @@ import (
 	"pace-node/internal/fleet"
 )
 
-// This file shares a site's link between downloads. A site is a group of machines, such as an office, and its link is
-// their shared connection to the voters. A neighbour is a learner of the same site that can pass a bundle on.
+// This file shares a site's link between downloads.
 //
 // One download is normally enough. But its machine may be slow for reasons of its own, and the whole site waits for it.
 // So a long download is compared with a trial download from time to time, and only one of the two continues.
@@ -92,7 +91,7 @@ func (t *Tracker) Progress(now time.Time, id string, left int64) (advanced bool)
 
 	// Until a machine has the bundle's file, it counts all large files as missing. It then finds the pieces that it has
 	// already. That drop says nothing about its speed, so measure from here. A trial waits for that measurement.
-	if foundPieces := d.latest.left > d.Bundle.LargeSize && left <= d.Bundle.LargeSize; foundPieces {
+	if d.latest.left > d.Bundle.LargeSize && left <= d.Bundle.LargeSize {
 		d.earlier = d.effort(now)
 		d.first = report
 		if measured := now.Add(measureTime); measured.After(d.nextTrial) {

@@ -6,7 +6,6 @@ import (
 )
 
 // This file chooses a neighbour: a learner of the same site that has the bundle, and can pass it on.
-// A site is a group of machines, such as an office, that share one connection to the voters.
 
 const (
 	// MaxUploads is how many machines download from one neighbour at once.

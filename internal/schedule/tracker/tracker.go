@@ -220,7 +220,8 @@ func (t *Tracker) admit(now time.Time, s *site, m Machine, request Request) *dow
 
 	// Use the link only if no neighbour is likely to help. If the link is full, a neighbour is still worth a try.
 	if needsOwnCopy || !worthWaiting {
-		if entered := s.enterLink(now, d, needsOwnCopy); entered {
+		entered := s.enterLink(now, d, needsOwnCopy)
+		if entered {
 			d.Voters = s.voters
 			return d
 		}
