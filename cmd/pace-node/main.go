@@ -17,6 +17,7 @@ import (
 
 	"pace-node/internal/cli"
 	"pace-node/internal/cli/local"
+	"pace-node/internal/cli/ui"
 	"pace-node/internal/executor"
 	"pace-node/internal/machine/config"
 	"pace-node/internal/machine/host"
@@ -45,7 +46,7 @@ func run(h host.Host, argv []string, stdout, stderr io.Writer) int {
 
 	program := strings.TrimSuffix(strings.ToLower(filepath.Base(argv[0])), ".exe")
 	if program == "pacectl" {
-		env.Terminal = local.ThisTerminal()
+		env.Terminal = ui.ThisTerminal()
 		return runPacectl(env, argv[1:])
 	}
 	if len(argv) == 2 && argv[1] == executor.RootUnitFlag {

@@ -32,7 +32,7 @@ import (
 	"pace-node/internal/api"
 	"pace-node/internal/api/client"
 	"pace-node/internal/cli"
-	"pace-node/internal/cli/local"
+	"pace-node/internal/cli/ui"
 	"pace-node/internal/machine/statedir"
 	"pace-node/test/bundletest"
 )
@@ -49,7 +49,7 @@ func TestMain(m *testing.M) {
 	person := func() {
 		typed := strings.NewReader(strings.ReplaceAll(os.Args[1], ",", "\n"))
 		env := cli.Env{Host: bare{newHost()}, Stdin: typed, Stdout: os.Stdout, Stderr: os.Stdout,
-			Terminal: local.Terminal{OnScreen: true, Interactive: true, Width: 60}}
+			Terminal: ui.Terminal{OnScreen: true, Interactive: true, Width: 60}}
 		os.Exit(cli.Run(context.Background(), env, os.Args[2:]))
 	}
 	// skewed is pacectl with a wrong clock. Its first argument is how far that clock is ahead.

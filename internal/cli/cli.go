@@ -28,7 +28,6 @@ import (
 	"github.com/spf13/pflag"
 
 	"pace-node/internal/api"
-	"pace-node/internal/cli/local"
 	"pace-node/internal/cli/remote"
 	"pace-node/internal/cli/session"
 	"pace-node/internal/cli/ui"
@@ -44,7 +43,7 @@ type Env struct {
 	Node           api.Caller // replaces the admin socket in a simulation; may be nil
 	Stdin          io.Reader
 	Stdout, Stderr io.Writer
-	Terminal       local.Terminal
+	Terminal       ui.Terminal
 	Failpoint      func(name string) // lets a test crash between the steps of a write; may be nil
 	// Signals starts sending Ctrl-C and SIGTERM to a channel, until stop is called. It may be nil.
 	// Only a command that goes on after Ctrl-C needs it, because the first signal also ends the context.

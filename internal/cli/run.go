@@ -18,7 +18,6 @@ import (
 
 	"pace-node/internal/api"
 	"pace-node/internal/cli/dispatch"
-	"pace-node/internal/cli/local"
 	"pace-node/internal/cli/session"
 	"pace-node/internal/cli/signing"
 	"pace-node/internal/cli/ui"
@@ -144,7 +143,7 @@ func runCommand(s *session.Session, words, argv []string, options runOptions) er
 	}
 
 	// The command gets no input. So refuse "cat file | pacectl run ...", which would silently ignore the file.
-	if local.HasData(s.UI.Stdin, inputPatience) {
+	if ui.HasData(s.UI.Stdin, inputPatience) {
 		return ui.UsageError("To send a file, add --folder=DIR. To run without input, add </dev/null.",
 			"nothing was run, because the command would not get the data on standard input")
 	}
@@ -193,7 +192,7 @@ func runCommand(s *session.Session, words, argv []string, options runOptions) er
 	}
 
 	// Look once more, without waiting. A slow program may have written to the pipe only after the first check.
-	if local.HasData(s.UI.Stdin, 0) {
+	if ui.HasData(s.UI.Stdin, 0) {
 		s.UI.Note("the command did not get the data on standard input. To send a file, add --folder=DIR")
 	}
 

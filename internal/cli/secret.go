@@ -13,7 +13,6 @@ import (
 	"github.com/spf13/cobra"
 
 	"pace-node/internal/api"
-	"pace-node/internal/cli/local"
 	"pace-node/internal/cli/session"
 	"pace-node/internal/cli/signing"
 	"pace-node/internal/cli/ui"
@@ -194,7 +193,7 @@ func removeSecret(s *session.Session, name string) error {
 
 // readSecretValue returns standard input exactly as it is.
 func readSecretValue(out *ui.Console) ([]byte, error) {
-	if out.Terminal.Interactive || local.IsTerminal(out.Stdin) { // A terminal would show the value.
+	if out.Terminal.Interactive || ui.IsTerminal(out.Stdin) { // A terminal would show the value.
 		return nil, ui.UsageError(secretHint, "give the value on standard input, from a file or a pipe")
 	}
 

@@ -36,7 +36,7 @@ var layers = []string{
 	"remote/runs", "remote/jump",
 	"node/web", "node/health", "node/backend", "node",
 	"cli/hostplan",
-	"cli/sshkey", "cli/local", "cli/ui", "cli/workstation", "cli/direct", "cli/remote", "cli/sshconfig",
+	"cli/sshkey", "cli/ui", "cli/local", "cli/workstation", "cli/direct", "cli/remote", "cli/sshconfig",
 	"cli/rootshell", "cli/session", "cli/signing", "cli/dispatch", "cli/doctor", "cli/setup", "cli",
 }
 
@@ -153,6 +153,23 @@ func TestPurePackagesStayPure(t *testing.T) {
 			}
 			if code := impureCode.Find(source); code != nil {
 				t.Errorf("%s/%s uses %q, but must be pure", name, file, code)
+			}
+		}
+	}
+}
+
+// The terminal code needs no node, so it must not get Raft through another package of ours.
+func TestUIDoesNotDependOnRaft(t *testing.T) {
+	chains := map[string]string{"cli/ui": "cli/ui"} // for each package that it depends on, the imports that lead there
+	for _, name := range slices.Backward(layers) {  // A package comes after all that it imports.
+		if chains[name] == "" {
+			continue
+		}
+		for _, path := range load(t, name).Imports {
+			if ours, isOurs := strings.CutPrefix(path, "pace-node/internal/"); isOurs {
+				chains[ours] = chains[name] + " -> " + ours
+			} else if strings.HasPrefix(path, "github.com/hashicorp/raft") {
+				t.Errorf("%s -> %s", chains[name], path)
 			}
 		}
 	}

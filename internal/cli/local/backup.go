@@ -14,6 +14,7 @@ import (
 	"golang.org/x/term"
 
 	"pace-node/internal/api"
+	"pace-node/internal/cli/ui"
 	"pace-node/internal/fleet"
 	"pace-node/internal/machine/config"
 	"pace-node/internal/machine/host"
@@ -165,7 +166,7 @@ func (m *Machine) Passphrase(file, prompt string, twice bool) ([]byte, error) {
 
 // firstLine returns the passphrase in the first line of r.
 func firstLine(r io.Reader) ([]byte, error) {
-	text, err := ReadLine(r)
+	text, err := ui.ReadLine(r)
 	if err != nil && !errors.Is(err, io.EOF) {
 		return nil, err
 	}

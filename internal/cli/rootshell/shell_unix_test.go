@@ -16,7 +16,6 @@ import (
 	"time"
 
 	"pace-node/internal/api"
-	"pace-node/internal/cli/local"
 	"pace-node/internal/cli/ui"
 )
 
@@ -102,7 +101,7 @@ func (w *world) becomeRoot(shells []*Shell, answer string, passwords ...string) 
 	}
 
 	streams := ui.Streams{Stdin: strings.NewReader(answer + "\n"), Stdout: io.Discard, Stderr: io.Discard,
-		Terminal: local.Terminal{Interactive: true}}
+		Terminal: ui.Terminal{Interactive: true}}
 	return BecomeRoot(ui.NewConsole(w.t.Context(), streams, strings.Clone), shells)
 }
 

@@ -10,7 +10,6 @@ import (
 	"strings"
 
 	"pace-node/internal/api"
-	"pace-node/internal/cli/local"
 	"pace-node/internal/util/display"
 )
 
@@ -18,7 +17,7 @@ import (
 type Streams struct {
 	Stdin          io.Reader
 	Stdout, Stderr io.Writer
-	Terminal       local.Terminal
+	Terminal       Terminal
 }
 
 // Console prints one command's output, and asks its questions.

@@ -4,7 +4,6 @@ import (
 	"fmt"
 	"strings"
 
-	"pace-node/internal/cli/local"
 	"pace-node/internal/system/process"
 	"pace-node/internal/util/display"
 	"pace-node/internal/util/slicesx"
@@ -21,7 +20,7 @@ func (c *Console) Ask(question string) (answer string, ok bool) {
 	answers := make(chan string, 1)
 	go func() {
 		defer close(answers)
-		if line, err := local.ReadLine(c.Stdin); err == nil {
+		if line, err := ReadLine(c.Stdin); err == nil {
 			answers <- strings.TrimSpace(line)
 		}
 	}()

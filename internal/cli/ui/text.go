@@ -7,7 +7,6 @@ import (
 	"strings"
 	"unicode/utf8"
 
-	"pace-node/internal/cli/local"
 	"pace-node/internal/util/display"
 	"pace-node/internal/util/slicesx"
 )
@@ -15,7 +14,7 @@ import (
 // Text collects output for people. It escapes every argument, so other machines cannot control the terminal.
 type Text struct {
 	strings.Builder
-	local.Terminal
+	Terminal
 }
 
 // Styled is a string with an ANSI style. A style never carries meaning alone, because colour may be off.

@@ -7,7 +7,7 @@ import (
 	"time"
 
 	"pace-node/internal/cli"
-	"pace-node/internal/cli/local"
+	"pace-node/internal/cli/ui"
 	"pace-node/internal/fleet"
 	"pace-node/internal/machine/config"
 	"pace-node/internal/schedule/plan"
@@ -87,7 +87,7 @@ func (s *site) confirmAfter(meanwhile func(), answer string, args ...string) *co
 	operator := &keyboard{answers: make(chan string, 1)}
 	defer func() { operator.answers <- answer }()
 
-	c := s.startCommand(s.leader(), cli.Env{Stdin: operator, Terminal: local.Terminal{Interactive: true}}, args...)
+	c := s.startCommand(s.leader(), cli.Env{Stdin: operator, Terminal: ui.Terminal{Interactive: true}}, args...)
 	s.until(patience, operator.asked.Load)
 	meanwhile()
 	return c
