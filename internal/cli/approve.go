@@ -199,7 +199,7 @@ func reviewRequests(s *session.Session, waiting []joinRequest, with approval) er
 		presentRequest(s.UI, request, i+1, len(waiting))
 		answer, ok := askIfKeyMatches(s.UI)
 		if !ok {
-			return exitStatus(config.ExitFailed)
+			return ui.ExitStatus(config.ExitFailed)
 		}
 		if answer == "" {
 			continue

@@ -62,9 +62,6 @@ func newSession(ctx context.Context, env Env) *session.Session {
 	return s
 }
 
-// exitStatus is an error that only sets the exit status. A command returns it when it has already printed its result.
-type exitStatus = remote.ExitStatus
-
 // Run runs pacectl with args, which exclude the program name, and returns the exit status.
 func Run(ctx context.Context, env Env, args []string) int {
 	s := newSession(ctx, env)
@@ -291,7 +288,7 @@ func scopeOf(name string) session.Scope {
 }
 
 // prepare loads the settings for a command that runs here. words are the command's arguments, without its flags.
-// If the command must run on the --via host, prepare runs it there instead, and returns an exitStatus or another error.
+// If the command must run on the --via host, prepare runs it there instead, and returns an ExitStatus or another error.
 func prepare(s *session.Session, cmd *cobra.Command, words []string) error {
 	// "approve --label" and "recover --confirm" sign, so they run on the workstation, which has the key.
 	signs := cmd.Flags().Changed("label") || cmd.Flags().Changed("confirm")
@@ -339,7 +336,7 @@ func forwardToHost(s *session.Session, cmd *cobra.Command, words []string) error
 		if err := s.Via.RunInTerminal(s.Ctx, s.UI.Stdin, s.UI.Stdout, args...); err != nil {
 			return err
 		}
-		return exitStatus(config.ExitOK)
+		return ui.ExitStatus(config.ExitOK)
 	}
 
 	if s.UI.Terminal.Width > 0 { // Without a terminal of its own, the host cannot see where its output goes.
@@ -352,7 +349,7 @@ func forwardToHost(s *session.Session, cmd *cobra.Command, words []string) error
 	if err := s.Via.Run(s.Ctx, "", s.UI.Stdout, args...); err != nil {
 		return err
 	}
-	return exitStatus(config.ExitOK)
+	return ui.ExitStatus(config.ExitOK)
 }
 
 // mayAsk reports whether a command may ask a question on the terminal.

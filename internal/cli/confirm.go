@@ -439,9 +439,9 @@ func (c *confirmer) report(survey *api.RecoverySurvey) error {
 	case err != nil:
 		return err
 	case len(survey.Behind) > 0 || len(survey.Rivals) > 0:
-		return exitStatus(config.ExitFailed)
+		return ui.ExitStatus(config.ExitFailed)
 	case absent > 0 || survey.Unapproved > 0:
-		return exitStatus(config.ExitDeferred)
+		return ui.ExitStatus(config.ExitDeferred)
 	}
 	return nil
 }

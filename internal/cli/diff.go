@@ -112,7 +112,7 @@ func diffFolder(s *session.Session, folder string, options diffOptions) error {
 		{api.DiffOffline, config.ExitDeferred},
 	} {
 		if slices.ContainsFunc(report.Machines, func(m api.DiffMachine) bool { return m.Outcome == worst.outcome }) {
-			return exitStatus(worst.status)
+			return ui.ExitStatus(worst.status)
 		}
 	}
 	return nil

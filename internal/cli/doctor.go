@@ -64,7 +64,7 @@ func doctorCmd(s *session.Session) *cobra.Command {
 			return err
 		}
 		if report.Verdict == "problem" || slices.ContainsFunc(report.Findings, skipsNode) {
-			return exitStatus(config.ExitFailed)
+			return ui.ExitStatus(config.ExitFailed)
 		}
 		return nil
 	}

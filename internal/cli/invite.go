@@ -233,7 +233,7 @@ func requestInvite(s *session.Session, request api.InviteRequest) (*api.NewInvit
 func remoteFailure(err error, stdout []byte, stderr string) error {
 	failure := api.FailureOf(err)
 	if doc, _ := decode[api.FailureDocument](stdout, nil); doc != nil && doc.Error.Reason != "" {
-		status, _ := errors.AsType[exitStatus](err)
+		status, _ := errors.AsType[ui.ExitStatus](err)
 		doc.Error.Exit = cmp.Or(int(status), failure.Exit)
 		failure = doc.Error
 	} else if stderr != "" {

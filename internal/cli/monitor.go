@@ -55,7 +55,7 @@ func checkStatus(s *session.Session, words []string) error {
 	if err := s.UI.Print(f.FleetStatus, func(t *ui.Text) { t.Line("%s", checkLine(state, summary)) }); err != nil {
 		return err
 	}
-	return exitStatus(state) // This error prints nothing. It only sets the exit status, which is 0 for OK.
+	return ui.ExitStatus(state) // This error prints nothing. It only sets the exit status, which is 0 for OK.
 }
 
 // checkStates has the exit status for each verdict.
@@ -94,8 +94,8 @@ func checkLine(state checkState, summary string) string {
 
 // asUnknown turns an error of status --check into the state UNKNOWN. Our usual exit statuses would mean other states.
 func asUnknown(out *ui.Console, err error) error {
-	// An exitStatus means that the command has printed its result. A status from 0 to 3 is a state, and stays.
-	status, printed := errors.AsType[exitStatus](err)
+	// An ExitStatus means that the command has printed its result. A status from 0 to 3 is a state, and stays.
+	status, printed := errors.AsType[ui.ExitStatus](err)
 	isCheckResult := printed && checkState(status) <= checkUnknown
 	if err == nil || isCheckResult {
 		return err
@@ -108,5 +108,5 @@ func asUnknown(out *ui.Console, err error) error {
 	}
 	// The reason may quote an invite, which is a password. Redact hides it.
 	fmt.Fprintln(out.Stdout, checkLine(checkUnknown, invite.Redact(failure.Reason)))
-	return exitStatus(checkUnknown)
+	return ui.ExitStatus(checkUnknown)
 }

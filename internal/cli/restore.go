@@ -123,7 +123,7 @@ func showBackup(s *session.Session, file string, passphrase []byte) error {
 		t.Line("No backup holds your signing key, which a restore needs too.")
 	})
 	if err == nil && doc.Incomplete {
-		return exitStatus(config.ExitFailed)
+		return ui.ExitStatus(config.ExitFailed)
 	}
 	return err
 }

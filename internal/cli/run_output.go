@@ -28,7 +28,7 @@ func reportRun(out *ui.Console, f *session.Fleet, report *api.RunReport) error {
 		return err
 	}
 	if slices.ContainsFunc(report.Machines, func(m api.RunMachine) bool { return m.Outcome != api.RunSucceeded }) {
-		return exitStatus(config.ExitFailed)
+		return ui.ExitStatus(config.ExitFailed)
 	}
 	return nil
 }
@@ -66,9 +66,9 @@ func reportStreams(out *ui.Console, f *session.Fleet, result api.RunMachine, std
 
 	switch {
 	case result.Outcome != api.RunSucceeded:
-		return exitStatus(config.ExitFailed)
+		return ui.ExitStatus(config.ExitFailed)
 	case len(flaws) > 0:
-		return exitStatus(config.ExitAltered)
+		return ui.ExitStatus(config.ExitAltered)
 	}
 	return nil
 }

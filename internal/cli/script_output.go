@@ -112,7 +112,7 @@ func (p *outputPrinter) reportCut() error {
 	}
 	p.session.UI.Note("the output is incomplete, because %s has cut %s out of its middle", p.name,
 		ui.Count(int(p.cut), "byte"))
-	return exitStatus(config.ExitAltered)
+	return ui.ExitStatus(config.ExitAltered)
 }
 
 // next polls for more output. It retries errors, because the machine or the voter in between may be rebooting.

@@ -204,7 +204,7 @@ func showSigners(s *session.Session, doc api.FleetSigners, outcome string, chang
 		return err
 	}
 	if changed && len(doc.Behind) > 0 {
-		return exitStatus(config.ExitFailed)
+		return ui.ExitStatus(config.ExitFailed)
 	}
 	return nil
 }

@@ -131,9 +131,9 @@ func runSSH(s *session.Session, destination string, options, command []string) e
 	}
 	_ = ssh.Wait() // ssh has printed why it failed.
 	if !ssh.ProcessState.Exited() {
-		return exitStatus(sshconfig.ExitFailed) // A signal has ended ssh, so it has no exit status.
+		return ui.ExitStatus(sshconfig.ExitFailed) // A signal has ended ssh, so it has no exit status.
 	}
-	return exitStatus(ssh.ProcessState.ExitCode())
+	return ui.ExitStatus(ssh.ProcessState.ExitCode())
 }
 
 // unwrapStream returns the file behind a standard stream. ssh needs the terminal itself, and not a pipe to it.
@@ -154,7 +154,7 @@ func carrySSH(s *session.Session, machine string) error {
 	err = jump.Carry(s.Ctx, sshd, s.UI.Stdin, s.UI.Stdout)
 	switch {
 	case s.Ctx.Err() != nil:
-		return exitStatus(config.ExitFailed)
+		return ui.ExitStatus(config.ExitFailed)
 	case errors.Is(err, jump.ErrBroken):
 		return &api.Failure{Code: api.CodeNoAnswer, Exit: config.ExitNoAnswer,
 			Reason: fmt.Sprintf("the connection to %q broke", machine), Remedy: "Connect again."}

@@ -64,8 +64,8 @@ func reportError(s *session.Session, err error) int {
 	if err == nil {
 		return config.ExitOK
 	}
-	// A command returns an exitStatus when it has already printed its result.
-	if status, ok := errors.AsType[exitStatus](err); ok {
+	// A command returns an ExitStatus when it has already printed its result.
+	if status, ok := errors.AsType[ui.ExitStatus](err); ok {
 		return int(status)
 	}
 

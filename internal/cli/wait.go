@@ -91,9 +91,9 @@ func exitFor(result plan.Result) error {
 	case plan.Success:
 		return nil
 	case plan.Later: // Nothing has failed, but some machines get the change later.
-		return exitStatus(config.ExitDeferred)
+		return ui.ExitStatus(config.ExitDeferred)
 	}
-	return exitStatus(config.ExitFailed)
+	return ui.ExitStatus(config.ExitFailed)
 }
 
 // watcher prints the progress of one change.

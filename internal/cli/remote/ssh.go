@@ -19,6 +19,7 @@ import (
 	"sync"
 
 	"pace-node/internal/api"
+	"pace-node/internal/cli/ui"
 	"pace-node/internal/machine/config"
 	"pace-node/internal/machine/host"
 )
@@ -53,11 +54,6 @@ type Link struct {
 func (l *Link) Copy() *Link {
 	return &Link{Host: l.Host, Hosts: l.Hosts, FleetID: l.FleetID, FromUse: l.FromUse, Flags: l.Flags, Stderr: l.Stderr}
 }
-
-// ExitStatus is the error of a pacectl that has already printed its result.
-type ExitStatus int
-
-func (s ExitStatus) Error() string { return fmt.Sprintf("exit status %d", int(s)) }
 
 // plainArgument matches the words that mean the same to sh, cmd.exe and PowerShell.
 // Such a word is a lone "-", or starts with "--", a letter, a digit, "_" or "/". The rest has no special character.
@@ -105,7 +101,7 @@ func CameOverSSH(args []string) bool {
 type runner func(command string, stderr io.Writer) (status int, err error)
 
 // Run runs pacectl with args on the host, without a terminal. stdout gets only what that pacectl prints.
-// If that pacectl fails, the error is its ExitStatus.
+// If that pacectl fails, the error is its ui.ExitStatus.
 func (l *Link) Run(ctx context.Context, input string, stdout io.Writer, args ...string) error {
 	if err := l.ChooseHost(ctx); err != nil {
 		return err
@@ -134,7 +130,7 @@ func (l *Link) Run(ctx context.Context, input string, stdout io.Writer, args ...
 
 // RunInTerminal runs pacectl with args on the host, and gives it a terminal there, so that it can ask questions.
 // A person reads the output, so the login shell's own output stays in it.
-// If that pacectl fails, the error is its ExitStatus.
+// If that pacectl fails, the error is its ui.ExitStatus.
 func (l *Link) RunInTerminal(ctx context.Context, terminal io.Reader, stdout io.Writer, args ...string) error {
 	if err := l.ChooseHost(ctx); err != nil {
 		return err
@@ -219,7 +215,7 @@ func (l *Link) tryPacectl(ctx context.Context, args []string, run runner) error 
 		return err
 	}
 	if status > 0 && status < shellErrors { // pacectl itself has failed, and has already printed why.
-		return ExitStatus(status)
+		return ui.ExitStatus(status)
 	}
 
 	remedy := "Check that this works: ssh " + host.ShellQuote(l.Host)

@@ -228,7 +228,7 @@ func (j *job) labelMembers() {
 
 	j.s.UI.Progress("Labeling %s.", ui.List(namesOf(unlabeled)))
 	err := j.commands.Label(slicesx.Map(unlabeled, (*target).id), j.KeyFile)
-	if _, printed := errors.AsType[remote.ExitStatus](err); printed {
+	if _, printed := errors.AsType[ui.ExitStatus](err); printed {
 		err = host.WithFix(err, "it has not applied its new labels", "To see why, run: pacectl status")
 	}
 	for _, t := range unlabeled {

@@ -17,3 +17,8 @@ func UsageError(hint, format string, args ...any) error {
 func Refusal(code, hint, format string, args ...any) error {
 	return &api.Failure{Code: code, Exit: config.ExitRefused, Reason: fmt.Sprintf(format, args...), Remedy: hint}
 }
+
+// ExitStatus is an error that only sets the exit status. A command returns it when it has already printed its result.
+type ExitStatus int
+
+func (s ExitStatus) Error() string { return fmt.Sprintf("exit status %d", int(s)) }
