@@ -7,7 +7,6 @@ import (
 	"cmp"
 	"fmt"
 	"slices"
-	"strings"
 
 	"golang.org/x/crypto/ssh"
 
@@ -19,7 +18,6 @@ import (
 	"pace-node/internal/format/selector"
 	"pace-node/internal/rollout/pack"
 	"pace-node/internal/schedule/plan"
-	"pace-node/internal/util/display"
 	"pace-node/internal/util/slicesx"
 )
 
@@ -64,39 +62,6 @@ func resolveOnly(s *session.Session, words []string) (only fleet.Selector, err e
 	return slices.Compact(only), err
 }
 
-// selectorWords returns a push's selector as one would type it, with names for ids.
-func selectorWords(f *session.Fleet, only fleet.Selector) []string {
-	if len(only) == 0 {
-		return []string{selector.AllWord}
-	}
-
-	var named api.Listing
-	if ids := slicesx.Filter(only, session.IsName); len(ids) > 0 {
-		named, _ = f.Session.List(api.MachineQuery{Names: ids}) // After an error, the ids are shown in place of names.
-	}
-	return slicesx.Map(only, func(word string) string {
-		if m := withID(named.Members, word); m.ID != "" {
-			return f.Arg(m)
-		}
-		return display.Word(word)
-	})
-}
-
-// describeSelector returns a push's selector for display, such as "env=staging birch" or "all".
-func describeSelector(f *session.Fleet, only fleet.Selector) string {
-	return strings.Join(selectorWords(f, only), " ")
-}
-
-// describePush returns a phrase such as "#43 (close port 23)".
-// If a limited key, such as CI's, has signed the push, the message is quoted and shortened. Such a key is less
-// trusted, and its message could otherwise pass for the rest of our sentence, or for our advice.
-func describePush(push api.Pushed) string {
-	if message := messageOf(push.Origin); push.Limited && message != "" {
-		return fmt.Sprintf("#%d (a limited key's %.60q)", push.Number, message)
-	}
-	return strings.TrimSuffix(fmt.Sprintf("#%d (%s)", push.Number, messageOf(push.Origin)), " ()")
-}
-
 // proposal is a push or rollback that is not signed yet.
 type proposal struct {
 	archive  string // the SHA-256 of its files
@@ -139,7 +104,7 @@ func objectionsTo(f *session.Fleet, p proposal) (lines []string) {
 		// A stolen limited key can roll back anything, so its rollback says nothing about other machines.
 		isRollbackElsewhere := push.Restores != 0 && !push.Limited && replaced == 0
 		rolledBack := slices.ContainsFunc(push.Before, func(number int) bool {
-			return number > push.Restores && pushWithNumber(f, number).Archive == p.archive
+			return number > push.Restores && f.Push(number).Archive == p.archive
 		})
 
 		switch {
@@ -148,7 +113,7 @@ func objectionsTo(f *session.Fleet, p proposal) (lines []string) {
 				push.Number, ui.Count(push.Failed, "machine")))
 		case !sameFiles && overridesOtherSelector:
 			lines = append(lines, fmt.Sprintf("This replaces %s on %s. That push is for %s, and has other files.",
-				describePush(push), ui.Count(replaced, "machine"), describeSelector(f, push.Only)))
+				session.DescribePush(push), ui.Count(replaced, "machine"), f.DescribeSelector(push.Only)))
 		case !sameFiles && isRollbackElsewhere && rolledBack:
 			lines = append(lines, fmt.Sprintf("#%d has rolled these files back on other machines.", push.Number))
 		}
@@ -275,7 +240,7 @@ func awaitPush(s *session.Session, before *session.Fleet, p proposal, serial int
 		if verdict.Counts[plan.OutcomeUnchanged] > 0 {
 			lines = append(lines, "No script ran on "+namesWith(verdict, plan.OutcomeUnchanged)+
 				", where the files are the same. To run the scripts anyway: pacectl apply "+
-				describeSelector(before, p.only))
+				before.DescribeSelector(p.only))
 		}
 		return lines
 	}
@@ -292,12 +257,12 @@ func awaitPush(s *session.Session, before *session.Fleet, p proposal, serial int
 // It returns "" if they have nothing, or only the proposal's own files.
 func undoCommand(f *session.Fleet, p proposal) string {
 	had := slicesx.Filter(p.selected.Pushes, func(c api.PushCount) bool { return c.Push != 0 })
-	hasOtherFiles := func(c api.PushCount) bool { return pushWithNumber(f, c.Push).Archive != p.archive }
+	hasOtherFiles := func(c api.PushCount) bool { return f.Push(c.Push).Archive != p.archive }
 	if !slices.ContainsFunc(had, hasOtherFiles) {
 		return ""
 	}
 
-	current := pushWithNumber(f, had[0].Push)
+	current := f.Push(had[0].Push)
 	haveDifferentPushes := slices.ContainsFunc(had, func(c api.PushCount) bool { return c.Push != current.Number })
 	if current.Number == 0 || haveDifferentPushes {
 		return "pacectl rollback" // It lists the choices.
@@ -317,6 +282,6 @@ func mayGoToAll(s *session.Session, p proposal) bool {
 		return false
 	}
 	toAll := proposal{archive: p.archive, selected: f.Summary}
-	lacking := toAll.count(func(c api.PushCount) bool { return pushWithNumber(f, c.Target).Archive != p.archive })
+	lacking := toAll.count(func(c api.PushCount) bool { return f.Push(c.Target).Archive != p.archive })
 	return lacking > 0 && len(objectionsTo(f, toAll)) == 0
 }

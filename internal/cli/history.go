@@ -56,21 +56,6 @@ func historyCmd(s *session.Session) *cobra.Command {
 	return cmd
 }
 
-// pushWithNumber returns the push with a number, or the zero value if the voters do not keep it.
-func pushWithNumber(f *session.Fleet, number int) api.Pushed {
-	for _, push := range f.Pushes() {
-		if push.Number == number {
-			return push
-		}
-	}
-	return api.Pushed{}
-}
-
-// targetPushes returns the pushes that are the target of some machine, newest first.
-func targetPushes(f *session.Fleet) []api.Pushed {
-	return slicesx.Filter(f.Pushes(), func(push api.Pushed) bool { return push.Targets > 0 })
-}
-
 func printPushes(s *session.Session, t *ui.Text, f *session.Fleet, pushes []api.Pushed) {
 	kept := f.Pushes()
 	if len(kept) == 0 {
@@ -81,13 +66,13 @@ func printPushes(s *session.Session, t *ui.Text, f *session.Fleet, pushes []api.
 	signers := signing.FetchNames(s, f)
 	rows := slicesx.Map(pushes, func(push api.Pushed) []ui.Styled {
 		return []ui.Styled{
-			ui.Bold(pushName(push.Number)),
-			ui.Plain(describeSelector(f, push.Only)),
+			ui.Bold(session.PushName(push.Number)),
+			ui.Plain(f.DescribeSelector(push.Only)),
 			ui.Plain(ui.Since(push.At)),
 			ui.Plain(signers.Show(push.Signer, push.Author)),
 			ui.Plain(shortCommit(push.Origin)),
 			outcome(push),
-			ui.Plain(messageOf(push.Origin)),
+			ui.Plain(session.PushMessage(push.Origin)),
 		}
 	})
 	const minColumns = 7 // all of them, even in a narrow terminal
@@ -112,21 +97,13 @@ func shortCommit(origin fleet.Origin) string {
 	return commit
 }
 
-// messageOf returns a push's message. For a rollback, it adds which push the rollback restores.
-func messageOf(origin fleet.Origin) string {
-	if origin.Restores == 0 {
-		return origin.Message
-	}
-	return strings.TrimSuffix(fmt.Sprintf("back to #%d: %s", origin.Restores, origin.Message), ": ")
-}
-
 // describeOrigin returns a phrase such as `commit a1b2c3d "tune nginx", with uncommitted changes`. It may be empty.
 func describeOrigin(origin fleet.Origin) string {
 	var words []string
 	if origin.Commit != "" {
 		words = append(words, fmt.Sprintf("commit %.7s", origin.Commit))
 	}
-	if message := messageOf(origin); message != "" {
+	if message := session.PushMessage(origin); message != "" {
 		words = append(words, `"`+message+`"`)
 	}
 	if origin.Uncommitted {
@@ -305,7 +282,7 @@ func pushNumber(s *session.Session, f *session.Fleet, typed string, only []strin
 		return 0, ui.UsageError(historyHint, "--only needs the number of a push")
 	}
 
-	targets := targetPushes(f)
+	targets := f.TargetPushes()
 	var choices []string
 	for _, push := range targets {
 		earlier := predecessorsOf(f, push)
@@ -315,7 +292,7 @@ func pushNumber(s *session.Session, f *session.Fleet, typed string, only []strin
 		}
 		for _, before := range earlier {
 			choices = append(choices, fmt.Sprintf("To replace %s with %s, run: %s",
-				describePush(push), describePush(before), rollbackCommand(f, push, before)))
+				session.DescribePush(push), session.DescribePush(before), rollbackCommand(f, push, before)))
 		}
 	}
 
@@ -405,7 +382,7 @@ func rollbackCommand(f *session.Fleet, push, before api.Pushed) string {
 			return command // With push's selector, the earlier push could reach machines that it was never for.
 		}
 	}
-	return command + " --only=" + strings.Join(selectorWords(f, push.Only), " --only=")
+	return command + " --only=" + strings.Join(f.SelectorWords(push.Only), " --only=")
 }
 
 // confirmRollback describes an earlier push and asks for confirmation. It shows only signed facts, because a hacked
@@ -436,11 +413,11 @@ func confirmRollback(
 	}
 
 	lines = append(lines, fmt.Sprintf("This rolls its files out to %s (%s) in the fleet of %s.",
-		ui.Count(p.selected.Machines, "machine"), describeSelector(f, p.only), hostName(s, f)))
+		ui.Count(p.selected.Machines, "machine"), f.DescribeSelector(p.only), hostName(s, f)))
 	lines = append(lines, lossesByRollback(f, p, number)...)
 	lines = append(lines, "It restores no secrets or labels, and does not change your folder.")
 	lines = append(lines, objectionsTo(f, p)...)
-	if pausedByOperator(f) {
+	if f.Paused() {
 		lines = append(lines, "This also ends the pause.")
 	}
 

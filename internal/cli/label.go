@@ -227,12 +227,12 @@ func movedMachines(f *session.Fleet, members []member, edit fleet.LabelEdit) (li
 			if newest.Number == m.Target {
 				continue
 			}
-			to = describePush(newest)
+			to = session.DescribePush(newest)
 			if newest.Outcome == api.PushStopped {
 				to += ", which is stopped. Where it is stopped, a machine gets an earlier push, or waits"
 			}
 		}
-		move := fmt.Sprintf("from %s to %s", describePush(pushWithNumber(f, m.Target)), to)
+		move := fmt.Sprintf("from %s to %s", session.DescribePush(f.Push(m.Target)), to)
 		names[move] = append(names[move], f.Name(m))
 	}
 

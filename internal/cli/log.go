@@ -203,7 +203,7 @@ func nameIfID(f *session.Fleet, word string) string {
 	if !selector.LooksLikeID(word) {
 		return word
 	}
-	return describeSelector(f, fleet.Selector{word})
+	return f.DescribeSelector(fleet.Selector{word})
 }
 
 func logSentence(e api.AuditEntry, signers signing.Names) string {

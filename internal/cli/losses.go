@@ -64,7 +64,7 @@ func (l *losses) lines() (lines []string) {
 // known. It is called only if a machine has listed files now.
 func (r *fileReview) losses(next func() (list.List, bool)) []string {
 	hasEntries := func(c api.PushCount) bool {
-		if pushWithNumber(r.fleet, c.Push).Archive == r.proposal.archive {
+		if r.fleet.Push(c.Push).Archive == r.proposal.archive {
 			return false
 		}
 		current, _ := r.listOf(c.Push)
@@ -156,7 +156,7 @@ type pushedList struct {
 // returns false. It also returns false for a push that the history lacks.
 func (r *fileReview) listOf(number int) (_ list.List, isKnown bool) {
 	result, wasAsked := r.lists[number]
-	push := pushWithNumber(r.fleet, number)
+	push := r.fleet.Push(number)
 	if wasAsked || push.Number == 0 {
 		return result.list, result.isKnown
 	}

@@ -172,7 +172,7 @@ func changesFor(s *session.Session, f *session.Fleet, m member) (entries []api.A
 		entries = append(entries, api.AuditEntry{At: at, Did: did, Detail: detail, Signer: signer})
 	}
 	for _, push := range f.PushesFor(m) {
-		add("push", describePush(push), push.Signer, push.At)
+		add("push", session.DescribePush(push), push.Signer, push.At)
 	}
 
 	known, err := session.Fetch(s, api.ListSecrets)

@@ -2,7 +2,6 @@ package cli
 
 import (
 	"cmp"
-	"fmt"
 	"math"
 	"slices"
 	"strconv"
@@ -132,17 +131,9 @@ func printMachineTable(f *session.Fleet, t *ui.Text, members []member) {
 // pushOf names the push that a machine has, and its target if that differs: "#41 -> #42".
 func pushOf(m member) string {
 	if m.Push == m.Target {
-		return cmp.Or(pushName(m.Push), "-")
+		return cmp.Or(session.PushName(m.Push), "-")
 	}
-	return cmp.Or(pushName(m.Push), "none") + " -> " + cmp.Or(pushName(m.Target), "none")
-}
-
-// pushName returns a name such as "#42", or "" for 0.
-func pushName(number int) string {
-	if number == 0 {
-		return ""
-	}
-	return fmt.Sprint("#", number)
+	return cmp.Or(session.PushName(m.Push), "none") + " -> " + cmp.Or(session.PushName(m.Target), "none")
 }
 
 func showCmd(s *session.Session) *cobra.Command {
@@ -228,8 +219,8 @@ func printRecord(f *session.Fleet, t *ui.Text, m member) {
 		{ui.Dim("Held"), ui.Plain(describeHold(m))},
 		{ui.Dim("Unhealthy"), ui.Plain(m.Unhealthy)},
 		{ui.Dim("Now"), ui.Plain(activityOf(m))},
-		{ui.Dim("Push"), ui.Plain(pushName(m.Push))},
-		{ui.Dim("Target"), ui.Plain(pushName(m.Target))},
+		{ui.Dim("Push"), ui.Plain(session.PushName(m.Push))},
+		{ui.Dim("Target"), ui.Plain(session.PushName(m.Target))},
 		{ui.Dim("Last seen"), ui.Plain(session.LastSeen(m))},
 		{ui.Dim("Version"), ui.Plain(m.Version)},
 		{ui.Dim("Platform"), ui.Plain(m.Platform)},

@@ -25,7 +25,7 @@ func awaitReports(s *session.Session, absent int) (paused bool, recovery *api.Re
 
 	for began := time.Now(); time.Since(began) < timeout; {
 		if f, err := s.Fleet(); err == nil {
-			paused = pausedByOperator(f)
+			paused = f.Paused()
 			recovery = f.Recovery
 			nothingToWaitFor := recovery == nil || recovery.Unreported <= absent
 			if nothingToWaitFor {

@@ -44,7 +44,7 @@ func checkNotOvertaken(before *session.Fleet, p proposal, header signed.Header, 
 		if replaced := current.replaces(push); replaced > 0 {
 			return ui.Refusal("overtaken", "Take that change into your folder. "+hint,
 				"nothing was changed, because %s was pushed to %s of this push during the upload",
-				describePush(push), ui.Count(replaced, "machine"))
+				session.DescribePush(push), ui.Count(replaced, "machine"))
 		}
 	}
 	for _, push := range newer {
@@ -52,7 +52,7 @@ func checkNotOvertaken(before *session.Fleet, p proposal, header signed.Header, 
 		binds := !push.Limited || push.Signer == ssh.FingerprintSHA256(key)
 		if binds && push.At >= header.Serial {
 			return ui.Refusal("overtaken", hint,
-				"nothing was changed, because %s was pushed to other machines during the upload", describePush(push))
+				"nothing was changed, because %s was pushed to other machines during the upload", session.DescribePush(push))
 		}
 	}
 	return nil

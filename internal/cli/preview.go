@@ -39,7 +39,7 @@ func previewPush(s *session.Session, folder string, packed *pack.Packed, options
 	var target api.Pushed // If the machines have no push yet, this stays zero, and all files count as added.
 	for _, group := range proposed.selected.Pushes {
 		if group.Target > target.Number {
-			target = pushWithNumber(f, group.Target)
+			target = f.Push(group.Target)
 		}
 	}
 
@@ -74,9 +74,9 @@ func previewPush(s *session.Session, folder string, packed *pack.Packed, options
 		printNames("ignored", preview.Ignored)
 
 		if len(preview.Added)+len(preview.Changed)+len(preview.Removed) == 0 {
-			t.Line("The files are the same as in %s.", describePush(target))
+			t.Line("The files are the same as in %s.", session.DescribePush(target))
 		} else if target.Number != 0 {
-			t.Line("That is the difference from %s.", describePush(target))
+			t.Line("That is the difference from %s.", session.DescribePush(target))
 		}
 		for _, line := range warning {
 			t.Line("%s", line)

@@ -92,7 +92,7 @@ func replace(s *session.Session, oldID, newID string, options labelOptions) erro
 	}
 
 	remindOfSecrets(s, []member{r.old})
-	for _, fix := range fixesForOldID(f, r, secrets.Secrets) {
+	for _, fix := range f.FixesForOldID(r.old.ID, r.new.ID, secrets.Secrets) {
 		s.UI.Note("%s", fix)
 	}
 	done.sentences = append(done.sentences, removal.Text)
@@ -319,31 +319,4 @@ func howJoined(log []api.AuditEntry, m member) string {
 		return " with an operator's approval"
 	}
 	return " in a way that the log no longer has"
-}
-
-// fixesForOldID returns a sentence for each secret and push that selects the old machine by its id. The sentence has
-// the command that selects the new machine instead. That needs a new signature, because the old id was signed too.
-func fixesForOldID(f *session.Fleet, r replacement, secrets []api.SecretStatus) (fixes []string) {
-	flagsWithNewID := func(flag string, words []string) string {
-		return strings.Join(slicesx.Map(words, func(word string) string {
-			if word == r.old.ID {
-				word = r.new.ID
-			}
-			return flag + "=" + display.Word(word)
-		}), " ")
-	}
-
-	for _, secret := range secrets {
-		if slices.Contains(secret.To, r.old.ID) {
-			command := "pacectl secret set " + display.Word(secret.Name) + " " + flagsWithNewID("--to", secret.To)
-			fixes = append(fixes, "the secret "+secret.Name+" selects the old id. To fix that, run: "+command)
-		}
-	}
-	for _, push := range targetPushes(f) {
-		if slices.Contains(push.Only, r.old.ID) {
-			command := fmt.Sprint("pacectl rollback ", push.Number, " ", flagsWithNewID("--only", push.Only))
-			fixes = append(fixes, "push "+pushName(push.Number)+" selects the old id. To fix that, run: "+command)
-		}
-	}
-	return fixes
 }

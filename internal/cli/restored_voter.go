@@ -19,10 +19,11 @@ import (
 
 // restoredVoter is a machine that has replaced the voter of a backup. Its methods do nothing if it is nil.
 type restoredVoter struct {
-	replacement // old is the backup's voter, and new is the restored machine
-	fleet       *session.Fleet
-	savedAt     int64 // when the backup was made, in Unix seconds
-	unsigned    bool  // the new voter has labels, but no label was signed for its id yet
+	voter    member
+	oldID    string // of the backup's voter
+	fleet    *session.Fleet
+	savedAt  int64 // when the backup was made, in Unix seconds
+	unsigned bool  // the new voter has labels, but no label was signed for its id yet
 }
 
 // findRestoredVoter returns nil unless the machine with this id was restored from a backup.
@@ -54,10 +55,11 @@ func findRestoredVoter(s *session.Session, id string) (*restoredVoter, error) {
 
 	takeover := f.Recovery.Takeover
 	return &restoredVoter{
-		replacement: replacement{old: member{ID: takeover.OldID}, new: restored},
-		fleet:       f,
-		savedAt:     takeover.SavedAt,
-		unsigned:    len(restored.Labels) > 0 && neverSigned,
+		voter:    restored,
+		oldID:    takeover.OldID,
+		fleet:    f,
+		savedAt:  takeover.SavedAt,
+		unsigned: len(restored.Labels) > 0 && neverSigned,
 	}, nil
 }
 
@@ -82,9 +84,9 @@ func (r *restoredVoter) describe() []string {
 		return nil
 	}
 
-	lines := []string{r.fleet.Name(r.new) + " was restored from a backup that was made " + ui.Since(r.savedAt) + "."}
+	lines := []string{r.fleet.Name(r.voter) + " was restored from a backup that was made " + ui.Since(r.savedAt) + "."}
 	if r.unsigned {
-		lines = append(lines, "  It gets the labels of the backup's voter: "+strings.Join(labels(r.new), " "))
+		lines = append(lines, "  It gets the labels of the backup's voter: "+strings.Join(labels(r.voter), " "))
 	}
 	return lines
 }
@@ -99,7 +101,7 @@ func (r *restoredVoter) signLabels(s *session.Session, key ssh.Signer) error {
 	if err != nil {
 		return err
 	}
-	for _, fix := range fixesForOldID(r.fleet, r.replacement, secrets.Secrets) {
+	for _, fix := range r.fleet.FixesForOldID(r.oldID, r.voter.ID, secrets.Secrets) {
 		s.UI.Note("%s", fix)
 	}
 	if !r.unsigned {
@@ -107,11 +109,11 @@ func (r *restoredVoter) signLabels(s *session.Session, key ssh.Signer) error {
 	}
 
 	signer := &signing.LabelSigner{Key: key}
-	edit := fleet.LabelEdit{Assign: r.new.Labels}
-	selectors := []string{r.new.ID}
-	if _, err := assignLabels(s, r.fleet, signer, edit, selectors, []member{r.new}); err != nil {
+	edit := fleet.LabelEdit{Assign: r.voter.Labels}
+	selectors := []string{r.voter.ID}
+	if _, err := assignLabels(s, r.fleet, signer, edit, selectors, []member{r.voter}); err != nil {
 		return fmt.Errorf("the recovery is confirmed, but the voter's labels are not signed: %w", err)
 	}
-	s.UI.Note("%s has the labels of the backup's voter: %s", r.fleet.Name(r.new), strings.Join(labels(r.new), " "))
+	s.UI.Note("%s has the labels of the backup's voter: %s", r.fleet.Name(r.voter), strings.Join(labels(r.voter), " "))
 	return nil
 }

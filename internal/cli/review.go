@@ -61,7 +61,7 @@ func (r *fileReview) changes() (lines []string) {
 	for _, push := range r.replaced() {
 		if names, ok := r.differing(push); ok {
 			lines = append(lines, fmt.Sprintf("Files that differ from %s, on %s: %s",
-				describePush(push), ui.Count(r.proposal.replaces(push), "machine"), cmp.Or(ui.List(names), "none")))
+				session.DescribePush(push), ui.Count(r.proposal.replaces(push), "machine"), cmp.Or(ui.List(names), "none")))
 		}
 	}
 	return lines
@@ -76,7 +76,7 @@ func (r *fileReview) objections() (lines []string) {
 		if isRollback || (isHotfix && !gitDecides) {
 			if names := r.undoneFiles(push); len(names) > 0 {
 				lines = append(lines, fmt.Sprintf("Your folder has %s as before %s, so this undoes that change.",
-					ui.List(names), describePush(push)))
+					ui.List(names), session.DescribePush(push)))
 			}
 		}
 	}

@@ -75,7 +75,7 @@ func showRollout(s *session.Session) error {
 		View:     f.View,
 		Rollout:  f.Rollout,
 		Recovery: f.Recovery,
-		Paused:   pausedByOperator(f),
+		Paused:   f.Paused(),
 		Machines: slicesx.Map(f.Members, func(m member) api.RolloutMachine {
 			return api.RolloutMachine{ID: m.ID, Name: m.Name, State: m.Configuration,
 				Why: cause(m), Activity: activityOf(m), Push: m.Push, Target: m.Target}
@@ -100,18 +100,14 @@ func showRollout(s *session.Session) error {
 // printTargets says who pushed which commit for which machines.
 func printTargets(s *session.Session, t *ui.Text, f *session.Fleet) {
 	signers := signing.FetchNames(s, f)
-	for _, push := range targetPushes(f) {
+	for _, push := range f.TargetPushes() {
 		t.Line("Push #%d is for %s, and the target of %s. It is by %s, %s.",
-			push.Number, describeSelector(f, push.Only), ui.Count(push.Targets, "machine"),
+			push.Number, f.DescribeSelector(push.Only), ui.Count(push.Targets, "machine"),
 			signers.Show(push.Signer, push.Author), ui.Since(push.At))
 		if origin := describeOrigin(push.Origin); origin != "" {
 			t.Line("It is %s.", origin)
 		}
 	}
-}
-
-func pausedByOperator(f *session.Fleet) bool {
-	return slices.Contains(f.Settings, api.Setting{Name: fleet.SettingProvisionPaused, Value: "true"})
 }
 
 // machinesInState returns those of f.Members whose configuration is in a state.
@@ -211,7 +207,7 @@ func printChanges(s *session.Session, t *ui.Text, f *session.Fleet, changes []pl
 		}
 
 		// The rest is for a push that has failed itself. If c only waits for another change, c.Resume names that one.
-		at := slices.IndexFunc(f.Pushes(), func(push api.Pushed) bool { return pushName(push.Number) == c.Change })
+		at := slices.IndexFunc(f.Pushes(), func(push api.Pushed) bool { return session.PushName(push.Number) == c.Change })
 		if at < 0 || c.Resume != c.Change {
 			continue
 		}
@@ -288,7 +284,7 @@ func printNextStep(s *session.Session, t *ui.Text, f *session.Fleet) {
 	troubled := needingAttention(f)
 
 	switch {
-	case pausedByOperator(f):
+	case f.Paused():
 		t.Line("\nThe rollout is paused.\n%s", adviseOnVoter(f, s, "To resume", "pacectl rollout resume"))
 	case f.Rollout != nil && f.Rollout.Why != "":
 		// A change is stopped or waits, so printChanges has already suggested a command.

@@ -3,7 +3,6 @@ package cli
 import (
 	"cmp"
 	"math"
-	"slices"
 	"strings"
 	"time"
 
@@ -105,7 +104,7 @@ func addLastLines(s *session.Session, f *session.Fleet) {
 	list, _ := s.ListFully(api.MachineQuery{Names: slicesx.Map(failed, func(m member) string { return m.ID })})
 	for _, group := range f.Summary.Troubled {
 		for i, m := range group.First {
-			group.First[i].LastLine = withID(list.Members, m.ID).LastLine
+			group.First[i].LastLine = session.WithID(list.Members, m.ID).LastLine
 		}
 	}
 }
@@ -217,7 +216,7 @@ func problemsOf(f *session.Fleet) (problems, notes []problem) {
 		case p.ID == conditions.EnrollmentRequestsWaiting.ID:
 			item.label = ui.Bold("JOIN")
 		case p.ID == conditions.VoterOffline:
-			item.otherwise = lostVoterAdvice(f, withID(f.Summary.OfflineVoters.First, p.Machine))
+			item.otherwise = lostVoterAdvice(f, session.WithID(f.Summary.OfflineVoters.First, p.Machine))
 		case p.Level == api.Critical:
 			item.label = ui.Red("FAILED")
 		}
@@ -245,7 +244,7 @@ func problemsOf(f *session.Fleet) (problems, notes []problem) {
 func describeProblem(f *session.Fleet, p api.Problem) string {
 	text := p.Detail
 	if p.ID == conditions.ConfigurationFailing.ID {
-		m := withID(f.Summary.NeedingAttention().First, p.Machine)
+		m := session.WithID(f.Summary.NeedingAttention().First, p.Machine)
 		// cause(m) starts with the error, which p.Detail already has. Add only the rest.
 		text += strings.TrimPrefix(cause(m), m.ConfigurationError)
 	}
@@ -253,14 +252,6 @@ func describeProblem(f *session.Fleet, p api.Problem) string {
 		text += " (started " + ui.Ago(p.SinceMS) + ")"
 	}
 	return text
-}
-
-// withID returns the member with an id, or the zero value.
-func withID(members []member, id string) member {
-	if at := slices.IndexFunc(members, func(m member) bool { return m.ID == id }); at >= 0 {
-		return members[at]
-	}
-	return member{}
 }
 
 // voterPatience is how long a voter may be silent before pacectl suggests going on without it.

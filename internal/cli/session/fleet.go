@@ -10,7 +10,6 @@ import (
 	"pace-node/internal/fleet"
 	"pace-node/internal/format/selector"
 	"pace-node/internal/util/display"
-	"pace-node/internal/util/slicesx"
 )
 
 // Member is the status of one machine of the fleet.
@@ -87,19 +86,6 @@ func LastSeen(m Member) string {
 		return "now"
 	}
 	return ui.Ago(*m.HeardMS)
-}
-
-// Pushes returns the pushes that the fleet keeps, newest first. Before the first push, the list is empty and not nil.
-func (f *Fleet) Pushes() []api.Pushed {
-	if f.Rollout == nil {
-		return []api.Pushed{}
-	}
-	return f.Rollout.History
-}
-
-// PushesFor returns the pushes that select a machine with its present labels, newest first.
-func (f *Fleet) PushesFor(m Member) []api.Pushed {
-	return slicesx.Filter(f.Pushes(), func(push api.Pushed) bool { return Selects(push.Only, m) })
 }
 
 // IsLearner reports whether a machine neither votes nor is about to.

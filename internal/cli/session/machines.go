@@ -156,3 +156,11 @@ func (s *Session) similar(word string) []string {
 // ReplaceCommand suggests the command for an old machine. It leaves the new id to the operator, because a machine with
 // the same name may be an impostor.
 func ReplaceCommand(old Member) string { return "pacectl replace " + display.Word(old.ID) + " NEW-ID" }
+
+// WithID returns the member with an id, or the zero value.
+func WithID(members []Member, id string) Member {
+	if at := slices.IndexFunc(members, func(m Member) bool { return m.ID == id }); at >= 0 {
+		return members[at]
+	}
+	return Member{}
+}
