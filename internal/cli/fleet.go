@@ -5,6 +5,7 @@ import (
 
 	"pace-node/internal/api"
 	"pace-node/internal/cli/session"
+	"pace-node/internal/cli/ui"
 	"pace-node/internal/fleet"
 	"pace-node/internal/util/display"
 	"pace-node/internal/util/slicesx"
@@ -14,7 +15,7 @@ type member = api.MemberStatus
 
 // cause says why m is not up to date, for example with the error of its apply script. It may return "".
 func cause(m member) string {
-	why := withLastLine(m.ConfigurationError, m.LastLine)
+	why := ui.WithLastLine(m.ConfigurationError, m.LastLine)
 	if m.Deferral != "" { // Deferral is set only for a deferred machine that shows another state.
 		why += ". It is also deferred: " + m.Deferral
 	}
@@ -22,15 +23,7 @@ func cause(m member) string {
 }
 
 // activityOf says what m does now, or returns "". If m waits for check to pass, it adds what check printed last.
-func activityOf(m member) string { return withLastLine(m.Activity, m.LastLine) }
-
-// withLastLine adds what a script printed last to the text about that script, if both are known.
-func withLastLine(text, line string) string {
-	if text == "" || line == "" {
-		return text
-	}
-	return text + ". Last line: “" + line + "”"
-}
+func activityOf(m member) string { return ui.WithLastLine(m.Activity, m.LastLine) }
 
 func labels(m member) []string {
 	return fleet.LabelWords(m.Labels)

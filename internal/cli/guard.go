@@ -11,6 +11,7 @@ import (
 	"golang.org/x/crypto/ssh"
 
 	"pace-node/internal/api"
+	"pace-node/internal/cli/await"
 	"pace-node/internal/cli/session"
 	"pace-node/internal/cli/signing"
 	"pace-node/internal/cli/ui"
@@ -238,7 +239,7 @@ func awaitPush(s *session.Session, before *session.Fleet, p proposal, serial int
 			}
 		}
 		if verdict.Counts[plan.OutcomeUnchanged] > 0 {
-			lines = append(lines, "No script ran on "+namesWith(verdict, plan.OutcomeUnchanged)+
+			lines = append(lines, "No script ran on "+await.NamesWith(verdict, plan.OutcomeUnchanged)+
 				", where the files are the same. To run the scripts anyway: pacectl apply "+
 				before.DescribeSelector(p.only))
 		}
@@ -246,11 +247,11 @@ func awaitPush(s *session.Session, before *session.Fleet, p proposal, serial int
 	}
 
 	question := plan.Question{Push: serial, Signer: ssh.FingerprintSHA256(key)}
-	c := change{Question: question, headline: headline, undo: undoCommand(before, p)}
-	if p.restores || c.undo == "" {
-		c.cause = blameLeftovers(before, p.archive)
+	c := await.Change{Question: question, Headline: headline, Undo: undoCommand(before, p)}
+	if p.restores || c.Undo == "" {
+		c.Cause = blameLeftovers(before, p.archive)
 	}
-	return awaitChange(s, c)
+	return await.Result(s, c)
 }
 
 // undoCommand returns the command that gives a proposal's machines back what they have now.

@@ -12,6 +12,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"pace-node/internal/api"
+	"pace-node/internal/cli/await"
 	"pace-node/internal/cli/session"
 	"pace-node/internal/cli/signing"
 	"pace-node/internal/cli/ui"
@@ -259,7 +260,7 @@ func sendRollback(s *session.Session, request api.RollbackRequest) error {
 	select {
 	case err := <-result:
 		return err
-	case <-time.After(quietTimeout):
+	case <-time.After(await.QuietTimeout):
 		s.UI.Progress("waiting for the voters to copy the files of #%d", request.Number)
 		return <-result
 	}

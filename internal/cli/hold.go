@@ -171,7 +171,7 @@ func describeHold(m member) string {
 // noteHolds says which of the machines are held, before a command that works on them anyway.
 func noteHolds(out *ui.Console, f *session.Fleet, members []member) {
 	held := slicesx.Filter(members, func(m member) bool { return m.Hold != nil })
-	const maxNamed = maxFailures // the same limit as for failed machines in pacectl status
+	const maxNamed = ui.MaxFailures // the same limit as for failed machines in pacectl status
 	for _, m := range held[:min(len(held), maxNamed)] {
 		out.Note("%s is held %s", f.Name(m), describeHold(m))
 	}

@@ -9,6 +9,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"pace-node/internal/api"
+	"pace-node/internal/cli/await"
 	"pace-node/internal/cli/session"
 	"pace-node/internal/cli/signing"
 	"pace-node/internal/cli/ui"
@@ -191,7 +192,7 @@ func assignLabels(
 		return labeling{}, err
 	}
 
-	question := plan.Question{Labels: map[string]string{}, Machines: askAbout(members), Revision: revision}
+	question := plan.Question{Labels: map[string]string{}, Machines: await.MachineIDs(members), Revision: revision}
 	for _, key := range edit.Keys() {
 		question.Labels[key] = edit.Assign[key] // "" for a label that is removed
 	}
@@ -205,7 +206,7 @@ func awaitLabels(s *session.Session, f *session.Fleet, done labeling) error {
 		s.UI.Progress("%s", s.Hint(sentence)) // Hint adds flags such as --via to any command in the sentence.
 	}
 
-	return awaitChange(s, change{Question: done.question, headline: func(_ *api.Verdict, reach string) []string {
+	return await.Result(s, await.Change{Question: done.question, Headline: func(_ *api.Verdict, reach string) []string {
 		if f.Rollout == nil {
 			return []string{"Recorded for " + reach + ". No bundle was pushed yet, so apply has not run."}
 		}

@@ -159,7 +159,7 @@ func printLog(t *ui.Text, entries []api.AuditEntry, signers signing.Names, when 
 	t.Table(slicesx.Map(entries, func(e api.AuditEntry) []ui.Styled {
 		// Collapse white space, so that nobody can push a part of a command out of sight with spaces.
 		e.Detail = strings.Join(strings.Fields(cmp.Or(e.Full, e.Detail)), " ")
-		what := withLastLine(logSentence(e, signers), e.LastLine)
+		what := ui.WithLastLine(logSentence(e, signers), e.LastLine)
 		return []ui.Styled{ui.Dim(when(e.At)), ui.Plain(logSender(e)), ui.Plain(what)}
 	}), minColumns, "WHEN", "FROM", "WHAT")
 }

@@ -11,6 +11,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"pace-node/internal/api"
+	"pace-node/internal/cli/await"
 	"pace-node/internal/cli/session"
 	"pace-node/internal/cli/ui"
 	"pace-node/internal/fleet"
@@ -181,7 +182,7 @@ func awaitVoters(s *session.Session, f *session.Fleet, members []member) error {
 		if len(members) == 0 {
 			return nil
 		}
-		if !async.Sleep(s.Ctx, watchPoll) {
+		if !async.Sleep(s.Ctx, await.Poll) {
 			break
 		}
 	}
@@ -209,7 +210,7 @@ func handOverTo(s *session.Session, f *session.Fleet, m member) error {
 		if hasWon && leaderErr == nil {
 			return s.UI.Done(done, nil)
 		}
-		if !async.Sleep(s.Ctx, watchPoll) {
+		if !async.Sleep(s.Ctx, await.Poll) {
 			break
 		}
 	}

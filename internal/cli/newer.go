@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"pace-node/internal/api"
+	"pace-node/internal/cli/await"
 	"pace-node/internal/cli/session"
 	"pace-node/internal/cli/ui"
 	"pace-node/internal/util/async"
@@ -32,7 +33,7 @@ func awaitReports(s *session.Session, absent int) (paused bool, recovery *api.Re
 				break
 			}
 		}
-		if !async.Sleep(s.Ctx, watchPoll) {
+		if !async.Sleep(s.Ctx, await.Poll) {
 			break
 		}
 	}

@@ -16,6 +16,7 @@ import (
 	"golang.org/x/crypto/ssh"
 
 	"pace-node/internal/api"
+	"pace-node/internal/cli/await"
 	"pace-node/internal/cli/session"
 	"pace-node/internal/cli/signing"
 	"pace-node/internal/cli/sshkey"
@@ -197,7 +198,7 @@ func pushFolder(s *session.Session, folder string, options pushOptions) error {
 		return explainNoAnswer(s, err)
 	}
 	noteUnfinished(s, f, proposed)
-	if policy.Soak > quietTimeout { // The soak looks like a hang, so explain a long one before it begins.
+	if policy.Soak > await.QuietTimeout { // The soak looks like a hang, so explain a long one before it begins.
 		s.UI.Progress("Each canary and voter must stay healthy for %s. To shorten that, push with --soak=5s.",
 			policy.Soak)
 	}

@@ -2,7 +2,6 @@ package cli
 
 import (
 	"cmp"
-	"fmt"
 	"maps"
 	"math/rand/v2"
 	"slices"
@@ -11,6 +10,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"pace-node/internal/api"
+	"pace-node/internal/cli/await"
 	"pace-node/internal/cli/session"
 	"pace-node/internal/cli/signing"
 	"pace-node/internal/cli/ui"
@@ -172,7 +172,7 @@ func printRollout(s *session.Session, t *ui.Text, f *session.Fleet) {
 			needsExplanation := hasOwnReason && !followsLater(m)
 			return needsExplanation && m.Configuration == state // Do not explain a held machine twice.
 		})
-		explained = append(explained, members[:min(len(members), maxFailures)]...) // The limit is for each state.
+		explained = append(explained, members[:min(len(members), ui.MaxFailures)]...) // The limit is for each state.
 	}
 
 	for _, m := range explained {
@@ -201,9 +201,9 @@ func changesOf(f *session.Fleet) []plan.Verdict {
 func printChanges(s *session.Session, t *ui.Text, f *session.Fleet, changes []plan.Verdict) {
 	suggest := func(purpose, command string) string { return adviseOnVoter(f, s, purpose, command) }
 	for _, c := range changes {
-		t.Line("  %s", describeChange(c))
+		t.Line("  %s", await.Describe(c))
 		if c.Progress != plan.Paused { // printNextStep reports a pause once, for all changes.
-			printDelay(t, "    ", c, suggest)
+			await.PrintDelay(t, "    ", c, suggest)
 		}
 
 		// The rest is for a push that has failed itself. If c only waits for another change, c.Resume names that one.
@@ -217,20 +217,9 @@ func printChanges(s *session.Session, t *ui.Text, f *session.Fleet, changes []pl
 			t.Line("    %s", cause)
 		}
 		if canRollBack {
-			t.Line("    %s", suggest(undoPurpose, "pacectl rollback"))
+			t.Line("    %s", suggest(await.UndoPurpose, "pacectl rollback"))
 		}
 	}
-}
-
-// describeChange returns a line such as "#42 (stopped): 1 failed, 5 stopped".
-func describeChange(c plan.Verdict) string {
-	var counts []string
-	for _, row := range lackingOutcomes {
-		if machines := c.Counts[row.outcome]; machines > 0 {
-			counts = append(counts, fmt.Sprint(machines, " ", row.outcome))
-		}
-	}
-	return fmt.Sprintf("%s (%s): %s", c.Change, c.Progress, strings.Join(counts, ", "))
 }
 
 // countWidth returns the width for the number of machines that follows a state's name, so that all numbers align.
@@ -294,7 +283,7 @@ func printNextStep(s *session.Session, t *ui.Text, f *session.Fleet) {
 		t.Line("\nDeferred machines follow when they are ready. %s",
 			adviseOnVoter(f, s, "To skip the wait", "pacectl apply --now deferred"))
 	case len(machinesInState(f, plan.NeedsReboot)) > 0:
-		t.Line("\n%s", rebootAdvice)
+		t.Line("\n%s", await.RebootAdvice)
 	}
 }
 
@@ -349,7 +338,7 @@ func nameOfApply(words []string, members []member) string {
 func reapply(s *session.Session, f *session.Fleet, members []member, name string, now, noWait bool) error {
 	// All requests carry the same random number, question.Apply, so that the leader treats them as one change.
 	// The number is never 0, because the leader makes each request with 0 a change of its own.
-	// awaitChange later sends question to the leader, to ask how far the change is.
+	// await.Result later sends question to the leader, to ask how far the change is.
 	question := plan.Question{Apply: 1 + rand.Uint64N(fleet.MaxChangeNumber), ApplyName: name}
 	var asked []member
 	var results, skipped []string
@@ -382,8 +371,8 @@ func reapply(s *session.Session, f *session.Fleet, members []member, name string
 	if noWait {
 		return printResults(s, append(results, skipped...), question.Revision)
 	}
-	question.Machines = askAbout(asked)
-	return awaitChange(s, change{Question: question, headline: func(_ *api.Verdict, reach string) []string {
+	question.Machines = await.MachineIDs(asked)
+	return await.Result(s, await.Change{Question: question, Headline: func(_ *api.Verdict, reach string) []string {
 		return append(skipped, "Applied on "+reach+".") // reach is a phrase such as "3 of 4 machines".
 	}})
 }

@@ -8,6 +8,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"pace-node/internal/api"
+	"pace-node/internal/cli/await"
 	"pace-node/internal/cli/session"
 	"pace-node/internal/cli/ui"
 	"pace-node/internal/executor"
@@ -116,7 +117,7 @@ func (p *outputPrinter) reportCut() error {
 }
 
 // next polls for more output. It retries errors, because the machine or the voter in between may be rebooting.
-// It gives up after restartTimeout, or at once after a refusal for which a retry will not help.
+// It gives up after await.RestartTimeout, or at once after a refusal for which a retry will not help.
 func (p *outputPrinter) next() (api.Output, error) {
 	began := time.Now()
 	for wait := followPoll; async.Sleep(p.session.Ctx, wait); wait = time.Second {
@@ -124,7 +125,7 @@ func (p *outputPrinter) next() (api.Output, error) {
 		if err == nil {
 			return output, nil
 		}
-		if api.HasCode(err, wire.CodeRefusedByRule) || time.Since(began) > restartTimeout {
+		if api.HasCode(err, wire.CodeRefusedByRule) || time.Since(began) > await.RestartTimeout {
 			return output, err
 		}
 

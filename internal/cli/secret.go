@@ -13,6 +13,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"pace-node/internal/api"
+	"pace-node/internal/cli/await"
 	"pace-node/internal/cli/session"
 	"pace-node/internal/cli/signing"
 	"pace-node/internal/cli/ui"
@@ -162,7 +163,7 @@ func setSecret(s *session.Session, name string, options secretOptions) error {
 		}
 		return []string{"The secret is set, and applied on " + reach + ". " + usage}
 	}
-	return awaitChange(s, change{Question: plan.Question{Secret: name, Revision: done.Revision}, headline: headline})
+	return await.Result(s, await.Change{Question: plan.Question{Secret: name, Revision: done.Revision}, Headline: headline})
 }
 
 // serialsToPass returns the serials that a secret's new value must exceed:
@@ -188,7 +189,7 @@ func removeSecret(s *session.Session, name string) error {
 		}
 		return lines
 	}
-	return awaitChange(s, change{Question: plan.Question{Secret: name, Revision: done.Revision}, headline: headline})
+	return await.Result(s, await.Change{Question: plan.Question{Secret: name, Revision: done.Revision}, Headline: headline})
 }
 
 // readSecretValue returns standard input exactly as it is.

@@ -20,8 +20,7 @@ import (
 )
 
 const (
-	smallFleet  = 10 // up to this size, status lists every machine
-	maxFailures = 5  // status shows this many failed machines and counts the others
+	smallFleet = 10 // up to this size, status lists every machine
 )
 
 const waitsHelp = "It warns about a machine that has waited for a change for a week, even if it is offline or held.\n" +
@@ -233,7 +232,7 @@ func problemsOf(f *session.Fleet) (problems, notes []problem) {
 	}
 
 	maybeReinstalled := f.Summary.Replaced.First // offline machines whose name an online machine has too
-	for _, m := range maybeReinstalled[:min(len(maybeReinstalled), maxFailures)] {
+	for _, m := range maybeReinstalled[:min(len(maybeReinstalled), ui.MaxFailures)] {
 		notes = append(notes, problem{label: severityLabels["notice"], toFix: session.ReplaceCommand(m),
 			what: f.Name(m) + " is offline, and an online machine has its name. If it was reinstalled, replace it:"})
 	}

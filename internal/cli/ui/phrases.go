@@ -54,3 +54,14 @@ func ListOf(names []string, total int) string {
 	}
 	return strings.Join(names, "") // There is one name, or none.
 }
+
+// MaxFailures is how many failed machines a command shows. It counts the others.
+const MaxFailures = 5
+
+// WithLastLine adds what a script printed last to the text about that script, if both are known.
+func WithLastLine(text, line string) string {
+	if text == "" || line == "" {
+		return text
+	}
+	return text + ". Last line: “" + line + "”"
+}

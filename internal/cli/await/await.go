@@ -1,0 +1,187 @@
+// Package await waits for a change to roll out, and prints its progress and its result.
+//
+// The commands push, rollback, apply, label and secret each make one change, and wait for the leader's verdict on it.
+// A verdict says how far the change has come, and what has become of it on the machines. The command asks again and
+// again, until the change has ended or has stalled.
+package await
+
+import (
+	"io"
+	"strings"
+	"time"
+
+	"pace-node/internal/api"
+	"pace-node/internal/cli/session"
+	"pace-node/internal/cli/ui"
+	"pace-node/internal/format/wire"
+	"pace-node/internal/machine/config"
+	"pace-node/internal/schedule/plan"
+	"pace-node/internal/util/async"
+	"pace-node/internal/util/slicesx"
+)
+
+const (
+	// Poll is the pause between two requests of a waiting command.
+	Poll = 100 * time.Millisecond
+	// QuietTimeout is how long a command prints nothing before it says what it waits for.
+	QuietTimeout = 10 * time.Second
+	// RestartTimeout limits the wait for a node that does not answer. The bundle may restart it.
+	RestartTimeout = 10 * time.Minute
+
+	reconnectPoll    = time.Second      // between two attempts to reconnect over ssh
+	stallTimeout     = 15 * time.Second // after this long without progress, a command prints the verdict and exits
+	maxAskedMachines = 256              // in one plan.Question
+)
+
+// The result of a change and "pacectl rollout" give the same advice.
+const (
+	UndoPurpose  = "Push a fix, or roll back"
+	RebootAdvice = "Each machine reboots by itself once that disturbs nobody. You can also reboot it yourself."
+)
+
+// Change is what a command waits for, and how it words the result.
+type Change struct {
+	plan.Question // names the change to the leader
+	// Headline returns the first lines of the result. reach is a phrase such as "3 of 4 machines".
+	Headline func(verdict *api.Verdict, reach string) []string
+	Undo     string // the command that undoes the change; may be empty
+	Cause    string // a sentence about the likely cause of a failure; may be empty
+}
+
+// MachineIDs returns the ids for plan.Question.Machines. If there are too many, the leader finds the machines itself.
+func MachineIDs(members []session.Member) []string {
+	if len(members) > maxAskedMachines {
+		return nil
+	}
+	return slicesx.Map(members, func(m session.Member) string { return m.ID })
+}
+
+// Result prints the progress of a change and then its result. The error carries the exit status.
+func Result(s *session.Session, c Change) error {
+	// Hide the messages of ssh. While the --via host reboots, every reconnect would print an error.
+	s.Via.Stderr = io.Discard
+	defer func() { s.Via.Stderr = s.UI.Stderr }()
+
+	w := &watcher{session: s, lastByTopic: map[string]string{}, lastPrintedAt: time.Now()}
+	request := api.VerdictRequest{Question: c.Question}
+	for {
+		verdict, err := w.nextVerdict(request)
+		if err != nil {
+			return err
+		}
+		// The tag changes whenever the verdict does. The leader waits a few seconds for a verdict that differs from
+		// request.Seen, so this loop needs no sleep. Busy means that a script or a download is at work.
+		if verdict.Tag != request.Seen || verdict.Busy {
+			w.lastNews = time.Now()
+		}
+		request.Seen = verdict.Tag
+
+		w.printProgress(verdict)
+		hasStalled := time.Since(w.lastNews) > stallTimeout
+		if verdict.Result() != plan.Unfinished || hasStalled {
+			printErr := s.UI.Print(verdict, func(t *ui.Text) { printVerdict(s, t, c, verdict) })
+			if status := exitFor(verdict.Result()); status != nil {
+				return status
+			}
+			return printErr
+		}
+	}
+}
+
+func exitFor(result plan.Result) error {
+	switch result {
+	case plan.Success:
+		return nil
+	case plan.Later: // Nothing has failed, but some machines get the change later.
+		return ui.ExitStatus(config.ExitDeferred)
+	}
+	return ui.ExitStatus(config.ExitFailed)
+}
+
+// watcher prints the progress of one change.
+type watcher struct {
+	session       *session.Session
+	lastByTopic   map[string]string // the last line that was printed on each topic, to avoid repeats
+	lastPrintedAt time.Time         // when the last line was printed
+	lastNews      time.Time         // when the change last moved, or the leader last failed to answer
+}
+
+// nextVerdict asks until a leader answers. The change itself may restart the leader, or reboot the --via host.
+func (w *watcher) nextVerdict(request api.VerdictRequest) (*api.Verdict, error) {
+	const remedy = "To see it, run: pacectl rollout"
+
+	for began := time.Now(); time.Since(began) < RestartTimeout; {
+		verdict, err := session.Call(w.session, api.GetVerdict, request)
+		if err == nil {
+			delete(w.lastByTopic, "host") // If the host falls silent again, say so again.
+			return verdict, nil
+		}
+		// Do not retry after a refusal. For example, the voter that this command talks to may have been demoted.
+		if api.FailureOf(err).Code == wire.CodeRefusedByRule.String() {
+			return nil, &api.Failure{Code: "interrupted", Exit: config.ExitFailed, Remedy: remedy,
+				Reason: "the rollout continues, but this command cannot wait for it: " + api.ReasonOf(err)}
+		}
+
+		w.session.Disconnect()
+		w.lastNews = time.Now() // The time without a leader does not count as a stall.
+		poll := Poll
+		if w.session.Via.Host != "" {
+			poll = reconnectPoll
+		}
+		if !async.Sleep(w.session.Ctx, poll) {
+			break
+		}
+
+		hostAnswered := api.HasCode(err, wire.CodeNotLeader) || api.HasCode(err, wire.CodeBusy)
+		if w.session.Via.Host != "" && !hostAnswered {
+			w.say("host", "waiting for "+w.session.Via.Host+
+				", which does not answer; the rollout does not need this connection")
+		} else {
+			w.sayIfQuiet("waiting", "waiting for a leader; with one or two voters, there is none while one restarts")
+		}
+	}
+	return nil, &api.Failure{Code: "interrupted", Exit: config.ExitFailed,
+		Reason: "stopped waiting, but the rollout continues", Remedy: remedy}
+}
+
+// say prints a line, unless it repeats the last one on its topic.
+func (w *watcher) say(topic, line string) {
+	if w.lastByTopic[topic] != line {
+		w.lastByTopic[topic] = line
+		w.lastPrintedAt = time.Now()
+		w.session.UI.Progress("%s", line)
+	}
+}
+
+func (w *watcher) sayIfQuiet(topic, line string) {
+	if time.Since(w.lastPrintedAt) > QuietTimeout {
+		w.say(topic, line)
+	}
+}
+
+// printProgress prints the results of canaries and voters, and now and then what the change waits for.
+func (w *watcher) printProgress(verdict *api.Verdict) {
+	if strings.HasPrefix(verdict.Change, "#") { // A push is named like "#42", other changes like "role=db".
+		w.say("number", "rolling out push "+verdict.Change)
+	}
+
+	var applying []string
+	for _, m := range verdict.Machines {
+		hasEnded := m.Outcome == plan.OutcomeApplied || m.Outcome == plan.OutcomeFailed
+		attemptHasEnded := hasEnded && m.Attempt != 0 // Attempt is 0 unless m's latest attempt has this change.
+		getsOwnLine := m.Canary || m.Voter
+		if m.State == plan.Applying && m.Outcome == plan.OutcomePending {
+			activity := ui.WithLastLine(m.Why, m.LastLine) // It may be empty.
+			applying = append(applying, strings.TrimSuffix(m.Name+" ("+activity+")", " ()"))
+		} else if attemptHasEnded && getsOwnLine {
+			w.say(m.ID, attemptLine(m))
+		}
+	}
+
+	if verdict.Why != "" && verdict.Result() == plan.Unfinished {
+		w.sayIfQuiet("why", "waiting: "+verdict.Why+". What may help: "+w.session.Hint(verdict.Remedy))
+	}
+	if len(applying) > 0 {
+		w.sayIfQuiet("waiting", "done on "+reach(verdict)+"; waiting for "+ui.List(applying))
+	}
+}

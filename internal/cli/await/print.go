@@ -1,0 +1,198 @@
+package await
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+
+	"pace-node/internal/api"
+	"pace-node/internal/cli/session"
+	"pace-node/internal/cli/ui"
+	"pace-node/internal/schedule/plan"
+	"pace-node/internal/util/display"
+	"pace-node/internal/util/slicesx"
+)
+
+// attemptLine describes one result: "canary  debian/amd64 role=db  cedar  applied, rebooted".
+func attemptLine(m plan.MachineVerdict) string {
+	kind := "voter"
+	if m.Canary {
+		kind = "canary"
+	}
+
+	result := string(m.Outcome)
+	if m.Outcome == plan.OutcomeFailed {
+		result = describeTrouble(m)
+	} else if m.Rebooted {
+		result += ", rebooted"
+	}
+	return fmt.Sprintf("%-7s %-22s %-12s %s", kind, m.Group, m.Name, result)
+}
+
+// describeTrouble says why a machine lacks a change: "failed: apply exited with status 1. Last line: …".
+func describeTrouble(m plan.MachineVerdict) string {
+	state := string(m.Outcome)
+	if m.State.NeedsAttention() {
+		state = m.State.String()
+	}
+	return strings.TrimSuffix(state+": "+ui.WithLastLine(m.Why, m.LastLine), ": ")
+}
+
+// reach says how many of its machines have a change: "3 of 4 machines".
+func reach(verdict *api.Verdict) string {
+	total := 0
+	for _, machines := range verdict.Counts {
+		total += machines
+	}
+	reached := verdict.Counts[plan.OutcomeApplied] + verdict.Counts[plan.OutcomeUnchanged]
+	return fmt.Sprint(reached, " of ", ui.Count(total, "machine"))
+}
+
+// listed returns the machines with an outcome. A verdict names only some of them, so verdict.Counts may be higher.
+func listed(verdict *api.Verdict, outcome plan.Outcome) []plan.MachineVerdict {
+	return slicesx.Filter(verdict.Machines, func(m plan.MachineVerdict) bool { return m.Outcome == outcome })
+}
+
+// NamesWith names a few of the machines with an outcome, and counts the others.
+func NamesWith(verdict *api.Verdict, outcome plan.Outcome) string {
+	names := slicesx.Map(listed(verdict, outcome), func(m plan.MachineVerdict) string { return m.Name })
+	return ui.ListOf(names, verdict.Counts[outcome])
+}
+
+// lackingOutcomes has the outcomes of machines that lack a change, in display order, each with its explanation.
+// Where the explanation is "", printVerdict shows the machines' own reasons. For failed machines, those reasons follow
+// below the table, one machine a line.
+var lackingOutcomes = []struct {
+	outcome plan.Outcome
+	meaning string
+}{
+	{plan.OutcomeFailed, ""},
+	{plan.OutcomeStopped, "not touched"},
+	{plan.OutcomePending, ""},
+	{plan.OutcomeDeferred, ""},
+	{plan.OutcomeOffline, "will follow"},
+	{plan.OutcomeHeld, ""},
+	{plan.OutcomeSkipped, ""},
+	{plan.OutcomeReplaced, "a later command took over"},
+}
+
+// printVerdict shows how far a change has come, which machines lack it, and what to do next.
+func printVerdict(s *session.Session, t *ui.Text, c Change, verdict *api.Verdict) {
+	for _, line := range c.Headline(verdict, reach(verdict)) {
+		t.Line("%s", s.Hint(line))
+	}
+
+	for _, row := range lackingOutcomes {
+		machines := listed(verdict, row.outcome)
+		if len(machines) == 0 {
+			continue
+		}
+		why := row.meaning
+		if why == "" && row.outcome != plan.OutcomeFailed {
+			why = commonReason(machines)
+		}
+		names := strings.TrimSuffix(NamesWith(verdict, row.outcome)+": "+why, ": ")
+		t.Line("%-9s %4d  %s", string(row.outcome), verdict.Counts[row.outcome], names)
+	}
+
+	failed := listed(verdict, plan.OutcomeFailed)
+	for _, m := range failed[:min(len(failed), ui.MaxFailures)] {
+		t.Line("\n%s %s", ui.Bold(m.Name), s.Hint(describeTrouble(m)))
+	}
+
+	suggest := func(purpose, command string) string { return purpose + ": " + s.Hint(command) }
+	deferred := listed(verdict, plan.OutcomeDeferred)
+	// --now skips only the ready script. It ends no local hold, and hurries no reboot.
+	waitsForReady := func(m plan.MachineVerdict) bool { return m.State == plan.Deferred || m.State == plan.Unhealthy }
+	switch {
+	case verdict.Why != "":
+		t.Line("")
+		PrintDelay(t, "", verdict.Verdict, suggest)
+	case len(failed) > 0:
+		t.Line("\n%s", suggest("To see why", commandToExplain(failed[0])))
+	case slices.ContainsFunc(deferred, waitsForReady):
+		t.Line("\nDeferred machines follow when they are ready. %s",
+			suggest("To skip the wait", "pacectl apply --now deferred"))
+	case len(deferred) > 0 && deferred[0].State == plan.Held:
+		t.Line("\nDeferred machines follow when their holds end. To end one now, run on %s: sudo pacectl release",
+			display.Word(deferred[0].Name))
+	case len(deferred) > 0 && deferred[0].State == plan.NeedsReboot:
+		t.Line("\n%s", RebootAdvice)
+	case verdict.Result() != plan.Success:
+		t.Line("\n%s", suggest("To see more", "pacectl rollout"))
+	}
+	if !slices.ContainsFunc(failed, failedInAttempt) {
+		return
+	}
+	if c.Cause != "" {
+		t.Line("%s", c.Cause)
+	}
+	if c.Undo != "" {
+		t.Line("%s", suggest(UndoPurpose, c.Undo))
+	}
+}
+
+// commonReason returns the first machine's reason, and says whose it is unless all machines give the same.
+func commonReason(machines []plan.MachineVerdict) string {
+	first := machines[0]
+	others := slicesx.Filter(machines, func(m plan.MachineVerdict) bool { return m.Why != first.Why })
+	if first.Why == "" || len(others) == 0 {
+		return first.Why
+	}
+	return "on " + first.Name + ", " + first.Why
+}
+
+// failedInAttempt reports whether a machine has run a change and failed, as opposed to having a problem of its own.
+func failedInAttempt(m plan.MachineVerdict) bool { return m.Attempt != 0 && m.State.NeedsAttention() }
+
+// commandToExplain returns the command that shows why a machine has failed. Only a script has output.
+func commandToExplain(m plan.MachineVerdict) string {
+	scriptFailed := failedInAttempt(m) && m.State != plan.Missing // A missing machine has only stopped answering.
+	if m.LastLine != "" || scriptFailed {
+		return "pacectl output " + display.Word(m.Name)
+	}
+	return "pacectl show " + display.Word(m.Name)
+}
+
+// PrintDelay says what has stopped a change or what it waits for, and which commands help.
+// suggest words a command with its purpose.
+func PrintDelay(t *ui.Text, indent string, verdict plan.Verdict, suggest func(purpose, command string) string) {
+	if verdict.Why == "" {
+		return
+	}
+
+	resume := plan.ResumeCommand(verdict.Resume)
+	switch {
+	case verdict.Resume != "": // The change is stopped. Resume is the argument for "pacectl rollout resume".
+		t.Line(indent+"Stopped: %s.", verdict.Why)
+		name, isSecret := strings.CutPrefix(verdict.Resume, "secret:")
+		setsSecret := isSecret && !strings.HasSuffix(name, "-") // "secret:NAME-" is the removal of a secret.
+		if verdict.Replaces {
+			// Remedy is a command that replaces the stopped change.
+			t.Line(indent+"%s", suggest("If the change is wrong, replace it", verdict.Remedy))
+		} else if verdict.Remedy != resume { // The resume command gets its own line below.
+			t.Line(indent+"%s", suggest("To see why", verdict.Remedy))
+		}
+		if setsSecret && !verdict.Replaces {
+			command := "pacectl secret set " + display.Word(name)
+			t.Line(indent+"%s", suggest("If the value is wrong, set the right one", command))
+		}
+		t.Line(indent+"%s", suggest("If the change is good, retry it now, also on other machines", resume))
+	case verdict.Progress == plan.Paused:
+		t.Line(indent+"The rollout is paused. %s", suggest("To resume", verdict.Remedy))
+	default:
+		t.Line(indent+"Waiting: %s.", verdict.Why)
+		t.Line(indent+"It continues by itself when that changes. %s", suggest("What may help", verdict.Remedy))
+	}
+}
+
+// Describe returns a line such as "#42 (stopped): 1 failed, 5 stopped".
+func Describe(c plan.Verdict) string {
+	var counts []string
+	for _, row := range lackingOutcomes {
+		if machines := c.Counts[row.outcome]; machines > 0 {
+			counts = append(counts, fmt.Sprint(machines, " ", row.outcome))
+		}
+	}
+	return fmt.Sprintf("%s (%s): %s", c.Change, c.Progress, strings.Join(counts, ", "))
+}
