@@ -10,6 +10,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"pace-node/internal/api"
+	"pace-node/internal/cli/limited"
 	"pace-node/internal/cli/session"
 	"pace-node/internal/cli/signing"
 	"pace-node/internal/cli/ui"
@@ -271,7 +272,7 @@ func approveByKey(s *session.Session, waiting []joinRequest, typed string, with 
 type approval struct {
 	labels map[string]string
 	signer *signing.LabelSigner // signs the labels, if there are any
-	yes    bool                 // skip the question of confirmJoin
+	yes    bool                 // skip the question of limited.ConfirmJoin
 }
 
 // approve approves a request whose key the operator has compared.
@@ -298,7 +299,7 @@ func approve(s *session.Session, request joinRequest, with approval) (*api.Done,
 	}
 	// A limited key may sign only for machines with certain labels. Ask the operator first if these labels give such a
 	// key more machines or secrets.
-	if err := confirmJoin(s, requestName(request), with.labels, with.yes); err != nil {
+	if err := limited.ConfirmJoin(s, requestName(request), with.labels, with.yes); err != nil {
 		return nil, err
 	}
 

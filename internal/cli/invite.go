@@ -14,6 +14,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"pace-node/internal/api"
+	"pace-node/internal/cli/limited"
 	"pace-node/internal/cli/session"
 	"pace-node/internal/cli/signing"
 	"pace-node/internal/cli/sshkey"
@@ -121,7 +122,7 @@ func createInvite(s *session.Session, options inviteOptions) error {
 	}
 
 	// A signing key may be limited to some labels. If these labels give such a key more machines or secrets, ask first.
-	if err := confirmJoin(s, "each machine that joins", request.Labels, options.yes); err != nil {
+	if err := limited.ConfirmJoin(s, "each machine that joins", request.Labels, options.yes); err != nil {
 		return err
 	}
 	created, err := requestInvite(s, request)

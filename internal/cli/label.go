@@ -10,6 +10,7 @@ import (
 
 	"pace-node/internal/api"
 	"pace-node/internal/cli/await"
+	"pace-node/internal/cli/limited"
 	"pace-node/internal/cli/session"
 	"pace-node/internal/cli/signing"
 	"pace-node/internal/cli/ui"
@@ -124,14 +125,6 @@ func labelMachines(s *session.Session, args []string, options labelOptions) erro
 		return err
 	}
 
-	// A limited key signs only for machines with certain labels, so new labels can give it more machines or secrets.
-	// gainQuestions finds such gains by comparing the fleet before and after the edit. Nothing is changed yet.
-	before, err := loadSituation(s)
-	if err != nil {
-		return err
-	}
-	after := before.withEdited(members, func(m *member) { m.Labels = edit.AppliedTo(m.Labels) })
-
 	// Ask before overwriting a label on machines that were not named. In other commands, every KEY=VALUE selects.
 	// So an operator may type "label role=db env=prod backup=daily" without meaning to set env on every db machine.
 	var questions []string
@@ -143,7 +136,11 @@ func labelMachines(s *session.Session, args []string, options labelOptions) erro
 		s.UI.Progress("%s", line)
 	}
 	moves := movedMachines(f, members, edit)
-	questions = slices.Concat(questions, moves, gainQuestions(s.UI, before, after, options.yes))
+	gains, err := limited.LabelQuestions(s, members, edit, options.yes)
+	if err != nil {
+		return err
+	}
+	questions = slices.Concat(questions, moves, gains)
 	if len(questions) > 0 {
 		const wordToType = "yes"
 		if err := s.UI.Confirm(options.yes, wordToType, questions...); err != nil {
@@ -283,3 +280,6 @@ func overwrittenLabels(f *session.Fleet, members []member, assign map[string]str
 	}
 	return lines
 }
+
+// yesToGainsUsage is the help for --yes in the commands that give labels to a joining machine.
+const yesToGainsUsage = "assign the labels even if that gives a limited key more"

@@ -12,6 +12,7 @@ import (
 
 	"pace-node/internal/api"
 	"pace-node/internal/cli/await"
+	"pace-node/internal/cli/limited"
 	"pace-node/internal/cli/session"
 	"pace-node/internal/cli/ui"
 	"pace-node/internal/fleet"
@@ -110,7 +111,7 @@ func promoteCmd(s *session.Session) *cobra.Command {
 			}
 		}
 		// A voter stores all secrets. So ask separately if a limited signing key can run scripts on a new voter.
-		if err := confirmPromotion(s, members, *yes); err != nil {
+		if err := limited.ConfirmPromotion(s, members, *yes); err != nil {
 			return err
 		}
 		return promote(s, f, members, *address, *leader)
@@ -403,23 +404,9 @@ func remindOfSecrets(s *session.Session, removed []member) {
 		return
 	}
 
-	if names := secretsOn(all.Secrets, removed); len(names) > 0 {
+	if names := session.SecretsOn(all.Secrets, removed); len(names) > 0 {
 		s.UI.Note("a removed machine had these secrets: %s. %s", strings.Join(names, ", "), advice)
 	}
-}
-
-// secretsOn names the secrets that some of the members store. A voter stores every secret, and a learner only the
-// secrets that select it.
-func secretsOn(secrets []api.SecretStatus, members []member) []string {
-	var names []string
-	for _, secret := range secrets {
-		stored := fleet.Secret{To: secret.To}
-		hasSecret := func(m member) bool { return !session.IsLearner(m) || stored.Selects(m.ID, m.Labels) }
-		if slices.ContainsFunc(members, hasSecret) {
-			names = append(names, secret.Name)
-		}
-	}
-	return names
 }
 
 func leaveCmd(s *session.Session) *cobra.Command {

@@ -17,6 +17,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"pace-node/internal/api"
+	"pace-node/internal/cli/limited"
 	"pace-node/internal/cli/session"
 	"pace-node/internal/cli/signing"
 	"pace-node/internal/cli/ui"
@@ -132,17 +133,14 @@ func confirmReplacement(
 	if err != nil {
 		return err
 	}
-	// A limited key, such as CI's, is root on the machines with its labels. Compare the fleet before and after the
-	// replacement, to show which machines and secrets such a key gains.
-	before, err := loadSituation(s)
+	gains, err := limited.LabelQuestions(s, []member{r.new}, r.labelEdit(), yes)
 	if err != nil {
 		return err
 	}
-	after := before.withEdited([]member{r.new}, func(m *member) { m.Labels = r.old.Labels })
 
 	targetChanges := movedMachines(f, []member{r.new}, r.labelEdit())
 	stops := slicesx.Map(stopsLeftBy(f, r.old), s.Hint)
-	lines := slices.Concat(stops, description, targetChanges, gainQuestions(s.UI, before, after, yes))
+	lines := slices.Concat(stops, description, targetChanges, gains)
 	if yes {
 		for _, line := range lines {
 			s.UI.Note("%s", line)
@@ -274,7 +272,7 @@ func describeReplacement(
 
 	relabeled := r.new
 	relabeled.Labels = r.old.Labels
-	gainedSecrets := without(secretsOn(secrets, []member{relabeled}), secretsOn(secrets, []member{r.new}))
+	gainedSecrets := without(session.SecretsOn(secrets, []member{relabeled}), session.SecretsOn(secrets, []member{r.new}))
 
 	// Name every label that will be signed, even one that the new machine seems to have already. Both machines' labels
 	// come from the voter, which may be hacked. It could claim that both have role=db. If only the difference were

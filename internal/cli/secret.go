@@ -14,6 +14,7 @@ import (
 
 	"pace-node/internal/api"
 	"pace-node/internal/cli/await"
+	"pace-node/internal/cli/limited"
 	"pace-node/internal/cli/session"
 	"pace-node/internal/cli/signing"
 	"pace-node/internal/cli/ui"
@@ -111,7 +112,7 @@ func setSecret(s *session.Session, name string, options secretOptions) error {
 	}
 	keepsRecipients := len(options.to) == 0
 	if !keepsRecipients { // Ask first if the new recipients let a limited signing key read the secret.
-		if err := confirmSecret(s, api.SecretStatus{Name: name, To: options.to}, options.yes); err != nil {
+		if err := limited.ConfirmSecret(s, api.SecretStatus{Name: name, To: options.to}, options.yes); err != nil {
 			return err
 		}
 	}

@@ -7,6 +7,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"pace-node/internal/cli/limited"
 	"pace-node/internal/cli/session"
 	"pace-node/internal/cli/setup"
 	"pace-node/internal/cli/ui"
@@ -114,7 +115,7 @@ func setupCommands(s *session.Session, options *setup.Options) setup.Commands {
 	}
 
 	return setup.Commands{
-		ConfirmJoin: func() error { return confirmJoin(s, "each new host", options.Labels, options.Yes) },
+		ConfirmJoin: func() error { return limited.ConfirmJoin(s, "each new host", options.Labels, options.Yes) },
 		Label: func(ids []string, keyFile string) error {
 			args := slices.Concat(ids, fleet.LabelWords(options.Labels))
 			signing := labelOptions{keyFile: keyFile, yes: options.Yes}
@@ -125,7 +126,7 @@ func setupCommands(s *session.Session, options *setup.Options) setup.Commands {
 			if err != nil {
 				return err
 			}
-			if err := confirmPromotion(s, members, options.Yes); err != nil {
+			if err := limited.ConfirmPromotion(s, members, options.Yes); err != nil {
 				return err
 			}
 			return quietly(func() error { return promote(s, f, members, "", false) })

@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"pace-node/internal/api"
+	"pace-node/internal/cli/limited"
 	"pace-node/internal/cli/session"
 	"pace-node/internal/cli/signing"
 	"pace-node/internal/cli/ui"
@@ -76,7 +77,7 @@ func trustFleet(s *session.Session, arg string, options trustOptions) error {
 		doc.OpenInvites = openInvites(s)
 	}
 	if len(options.only) > 0 {
-		doc.SecretsInReach = secretsInReach(s, f, options.only)
+		doc.SecretsInReach = limited.SecretsInReach(s, f, options.only)
 	}
 	changed := arg != ""
 	return showSigners(s, doc, outcome, changed)
@@ -120,7 +121,7 @@ func addSigner(
 		return nil, ui.Refusal("refused-by-rule", "Its owner can create a new key with: ssh-keygen -t ed25519",
 			"%s was removed, and a removed key never returns", key.Fingerprint())
 	}
-	if err := confirmLimitedKey(s, key, options.yes); err != nil {
+	if err := limited.ConfirmKey(s, key, options.yes); err != nil {
 		return nil, err
 	}
 	return signing.ChangeSigners(s, fleetID, chain, []signed.Key{key}, nil, options.keyFile)
@@ -266,3 +267,5 @@ func explainCleanUp(s *session.Session, t *ui.Text, doc api.FleetSigners) {
 		t.Line("%s", s.Hint("Review the folder, then run: pacectl push FOLDER"))
 	}
 }
+
+const limitHint = "For example: pacectl trust --fleet ci.pub --only=env=staging"

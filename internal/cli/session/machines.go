@@ -9,6 +9,7 @@ import (
 
 	"pace-node/internal/api"
 	"pace-node/internal/cli/ui"
+	"pace-node/internal/fleet"
 	"pace-node/internal/format/selector"
 	"pace-node/internal/format/wire"
 	"pace-node/internal/machine/config"
@@ -163,4 +164,18 @@ func WithID(members []Member, id string) Member {
 		return members[at]
 	}
 	return Member{}
+}
+
+// SecretsOn names the secrets that some of the members store. A voter stores every secret, and a learner only the
+// secrets that select it.
+func SecretsOn(secrets []api.SecretStatus, members []Member) []string {
+	var names []string
+	for _, secret := range secrets {
+		stored := fleet.Secret{To: secret.To}
+		hasSecret := func(m Member) bool { return !IsLearner(m) || stored.Selects(m.ID, m.Labels) }
+		if slices.ContainsFunc(members, hasSecret) {
+			names = append(names, secret.Name)
+		}
+	}
+	return names
 }

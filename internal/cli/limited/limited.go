@@ -1,11 +1,12 @@
-package cli
-
+// Package limited tells the operator what a limited key can reach, and asks before a command gives it more.
+//
 // A limited key is a signing key that is valid only for the machines with certain labels. Those labels are its limit.
 // The key is root on those machines, and can read their secrets. So a label, a promotion or a secret can give the key
 // more, without a change to its limit. For example, if CI's key is limited to env=staging, giving birch that label
 // makes CI root on birch. Each such command compares the fleet before and after it, and asks the operator first.
 //
 // The comparison uses what a voter reports. So it protects against an operator's slip, and not against a hacked voter.
+package limited
 
 import (
 	"cmp"
@@ -22,22 +23,19 @@ import (
 	"pace-node/internal/util/slicesx"
 )
 
-// yesToGainsUsage is the help for --yes in the commands that give labels to a joining machine.
-const yesToGainsUsage = "assign the labels even if that gives a limited key more"
-
 // situation is the part of the fleet's state that decides which machines and secrets the limited keys can reach.
 type situation struct {
 	keys    []signed.Key // only the limited ones; Key.Only is a key's limit
-	members []member
+	members []session.Member
 	secrets []api.SecretStatus
 }
 
 // gain is what a command gives to one limited key.
 type gain struct {
 	key      signed.Key
-	entering []member           // machines that come within the key's limit
-	leaving  []member           // machines that leave the limit, with whatever the key has installed there
-	voters   []member           // voters that the key reaches now, and did not reach as voters before
+	entering []session.Member   // machines that come within the key's limit
+	leaving  []session.Member   // machines that leave the limit, with whatever the key has installed there
+	voters   []session.Member   // voters that the key reaches now, and did not reach as voters before
 	secrets  []api.SecretStatus // secrets that the key could not read before
 }
 
@@ -45,8 +43,8 @@ type gain struct {
 func gainOf(key signed.Key, before, after situation) gain {
 	isNewKey := signed.IndexKey(before.keys, key.Fingerprint()) < 0
 
-	var withinBefore []member // the machines within the limit before the command; none for a new key
-	withinBeforeByID := map[string]member{}
+	var withinBefore []session.Member // the machines within the limit before the command; none for a new key
+	withinBeforeByID := map[string]session.Member{}
 	for _, m := range before.members {
 		if !isNewKey && key.Only.Includes(m.Labels) {
 			withinBefore = append(withinBefore, m)
@@ -57,7 +55,7 @@ func gainOf(key signed.Key, before, after situation) gain {
 	g := gain{key: key}
 	// reached has the machines that the key can reach after the command. That includes a machine that leaves the limit,
 	// because the key may have installed something there to stay root.
-	var reached []member
+	var reached []session.Member
 	for _, m := range after.members {
 		old, wasWithin := withinBeforeByID[m.ID]
 		isWithin := key.Only.Includes(m.Labels)
@@ -79,8 +77,8 @@ func gainOf(key signed.Key, before, after situation) gain {
 		}
 	}
 
-	readable := secretsOn(before.secrets, withinBefore)
-	nowReadable := secretsOn(after.secrets, reached)
+	readable := session.SecretsOn(before.secrets, withinBefore)
+	nowReadable := session.SecretsOn(after.secrets, reached)
 	g.secrets = slicesx.Filter(after.secrets, func(s api.SecretStatus) bool {
 		return slices.Contains(nowReadable, s.Name) && !slices.Contains(readable, s.Name)
 	})
@@ -97,7 +95,7 @@ func (g gain) needsQuestion() bool {
 
 // describe returns a sentence for each part of the gain.
 func (g gain) describe() (lines []string) {
-	name := func(m member) string { return cmp.Or(m.Name, m.ID) }
+	name := func(m session.Member) string { return cmp.Or(m.Name, m.ID) }
 	key := "The limited key " + signing.ShowSigner(g.key.Comment, g.key.Fingerprint())
 	if len(g.entering) > 0 {
 		lines = append(lines, fmt.Sprintf("%s becomes root on %s, because it signs for %s.",
@@ -164,7 +162,7 @@ func confirmGains(out *ui.Console, before, after situation, yes bool) error {
 }
 
 // withEdited returns s after an edit to some of its members.
-func (s situation) withEdited(members []member, edit func(*member)) situation {
+func (s situation) withEdited(members []session.Member, edit func(*session.Member)) situation {
 	isEdited := map[string]bool{}
 	for _, m := range members {
 		isEdited[m.ID] = true
@@ -181,7 +179,7 @@ func (s situation) withEdited(members []member, edit func(*member)) situation {
 
 // withJoined returns s with one more learner.
 func (s situation) withJoined(name string, labels map[string]string) situation {
-	joined := member{Name: name, Role: fleet.RoleLearner, Labels: labels}
+	joined := session.Member{Name: name, Role: fleet.RoleLearner, Labels: labels}
 	joined.ID = fmt.Sprint("new ", len(s.members)) // No real id has a space.
 	s.members = append(slices.Clone(s.members), joined)
 	return s
@@ -202,8 +200,19 @@ func withOpenInvites(s *session.Session, now situation) (situation, error) {
 	return now, nil
 }
 
-// confirmJoin asks first if a new machine with these labels gives a limited key more.
-func confirmJoin(s *session.Session, name string, labels map[string]string, yes bool) error {
+// LabelQuestions returns the sentences that the operator must confirm before an edit of the members' labels.
+// With yes, it prints them as notes instead.
+func LabelQuestions(s *session.Session, members []session.Member, edit fleet.LabelEdit, yes bool) ([]string, error) {
+	before, err := loadSituation(s)
+	if err != nil {
+		return nil, err
+	}
+	after := before.withEdited(members, func(m *session.Member) { m.Labels = edit.AppliedTo(m.Labels) })
+	return gainQuestions(s.UI, before, after, yes), nil
+}
+
+// ConfirmJoin asks first if a new machine with these labels gives a limited key more.
+func ConfirmJoin(s *session.Session, name string, labels map[string]string, yes bool) error {
 	if len(labels) == 0 { // Every limit has a label, so a machine without labels is within none.
 		return nil
 	}
@@ -214,17 +223,17 @@ func confirmJoin(s *session.Session, name string, labels map[string]string, yes 
 	return confirmGains(s.UI, now, now.withJoined(name, labels), yes)
 }
 
-// confirmPromotion asks first if a limited key is root on one of the members.
-func confirmPromotion(s *session.Session, members []member, yes bool) error {
+// ConfirmPromotion asks first if a limited key is root on one of the members.
+func ConfirmPromotion(s *session.Session, members []session.Member, yes bool) error {
 	now, err := loadSituation(s)
 	if err != nil {
 		return err
 	}
-	return confirmGains(s.UI, now, now.withEdited(members, func(m *member) { m.Role = fleet.RoleVoter }), yes)
+	return confirmGains(s.UI, now, now.withEdited(members, func(m *session.Member) { m.Role = fleet.RoleVoter }), yes)
 }
 
-// confirmLimitedKey asks first if a new key would reach a voter, or secrets that are also meant for other machines.
-func confirmLimitedKey(s *session.Session, key signed.Key, yes bool) error {
+// ConfirmKey asks first if a new key would reach a voter, or secrets that are also meant for other machines.
+func ConfirmKey(s *session.Session, key signed.Key, yes bool) error {
 	if len(key.Only) == 0 { // The key has no limit.
 		return nil
 	}
@@ -241,11 +250,11 @@ func confirmLimitedKey(s *session.Session, key signed.Key, yes bool) error {
 	return confirmGains(s.UI, now, after, yes)
 }
 
-// confirmSecret asks first if a limited key could read a secret that is also meant for other machines.
+// ConfirmSecret asks first if a limited key could read a secret that is also meant for other machines.
 //
 // A secret counts as new if its recipients change, even if it keeps its name. Say db-password was for env=staging,
 // and is now set for all machines. The key could read staging's password before, but the new value is production's too.
-func confirmSecret(s *session.Session, secret api.SecretStatus, yes bool) error {
+func ConfirmSecret(s *session.Session, secret api.SecretStatus, yes bool) error {
 	before, err := loadSituation(s)
 	if err != nil || len(before.keys) == 0 {
 		return err
@@ -270,4 +279,24 @@ func confirmSecret(s *session.Session, secret api.SecretStatus, yes bool) error 
 	defer restore()
 	const alreadyConfirmed = false
 	return s.UI.Confirm(alreadyConfirmed, "yes", questions...)
+}
+
+// SecretsInReach names the secrets on the machines within a limit. If one of those machines is a voter, that is every
+// secret. After an error, it prints a note and returns nil.
+func SecretsInReach(s *session.Session, f *session.Fleet, only signed.Limit) []string {
+	members, err := s.AllMembers()
+	if err != nil {
+		s.UI.Note("cannot list the machines within the limit: %s", api.FailureOf(err).Reason)
+		return nil
+	}
+	members = slicesx.Filter(members, func(m session.Member) bool { return only.Includes(m.Labels) })
+	if len(members) == 0 {
+		s.UI.Note("no machine has %s yet", only)
+	}
+	all, err := session.Fetch(s, api.ListSecrets)
+	if err != nil {
+		s.UI.Note("cannot list the secrets that the key can read: %s", api.FailureOf(err).Reason)
+		return nil
+	}
+	return session.SecretsOn(all.Secrets, members)
 }
