@@ -13,6 +13,7 @@ import (
 
 	"pace-node/internal/api"
 	"pace-node/internal/cli/await"
+	"pace-node/internal/cli/review"
 	"pace-node/internal/cli/session"
 	"pace-node/internal/cli/signing"
 	"pace-node/internal/cli/ui"
@@ -214,11 +215,11 @@ func rollback(s *session.Session, typed string, options rollbackOptions) error {
 			"nothing was signed, because the files of #%d come from a key that signs only for %s",
 			number, header.Within)
 	}
-	proposed, err := proposePush(s, header.SHA256, header.Only)
+	proposed, err := review.Propose(s, header.SHA256, header.Only)
 	if err != nil {
 		return err
 	}
-	proposed.restores = true // This marks the proposal as a rollback.
+	proposed.Restores = true // This marks the proposal as a rollback.
 	noteUnusedCanary(s, proposed, policy)
 	if err := confirmRollback(s, f, number, header, proposed, options.yes); err != nil {
 		return err
@@ -389,7 +390,7 @@ func rollbackCommand(f *session.Fleet, push, before api.Pushed) string {
 // confirmRollback describes an earlier push and asks for confirmation. It shows only signed facts, because a hacked
 // voter could return any signed push for that number.
 func confirmRollback(
-	s *session.Session, f *session.Fleet, number int, header signed.Header, p proposal, yes bool,
+	s *session.Session, f *session.Fleet, number int, header signed.Header, p review.Proposal, yes bool,
 ) error {
 	known, err := signing.KnownSigners(s, f.FleetID)
 	if err != nil {
@@ -414,10 +415,10 @@ func confirmRollback(
 	}
 
 	lines = append(lines, fmt.Sprintf("This rolls its files out to %s (%s) in the fleet of %s.",
-		ui.Count(p.selected.Machines, "machine"), f.DescribeSelector(p.only), hostName(s, f)))
-	lines = append(lines, lossesByRollback(f, p, number)...)
+		ui.Count(p.Selected.Machines, "machine"), f.DescribeSelector(p.Only), hostName(s, f)))
+	lines = append(lines, review.LossesByRollback(f, p, number)...)
 	lines = append(lines, "It restores no secrets or labels, and does not change your folder.")
-	lines = append(lines, objectionsTo(f, p)...)
+	lines = append(lines, p.Objections(f)...)
 	if f.Paused() {
 		lines = append(lines, "This also ends the pause.")
 	}

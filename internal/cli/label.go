@@ -11,6 +11,7 @@ import (
 	"pace-node/internal/api"
 	"pace-node/internal/cli/await"
 	"pace-node/internal/cli/limited"
+	"pace-node/internal/cli/review"
 	"pace-node/internal/cli/session"
 	"pace-node/internal/cli/signing"
 	"pace-node/internal/cli/ui"
@@ -132,7 +133,7 @@ func labelMachines(s *session.Session, args []string, options labelOptions) erro
 	if len(overwritten) > 0 && !session.OnlyNames(selectors) {
 		questions = append(overwritten, "Only the first argument selects by label. Every later KEY=VALUE is assigned.")
 	}
-	for _, line := range lossesByLabels(f, members, edit) {
+	for _, line := range review.LossesByLabels(f, members, edit) {
 		s.UI.Progress("%s", line)
 	}
 	moves := movedMachines(f, members, edit)

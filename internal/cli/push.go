@@ -1,7 +1,6 @@
 package cli
 
 import (
-	"bytes"
 	"cmp"
 	"crypto/sha256"
 	"errors"
@@ -17,6 +16,7 @@ import (
 
 	"pace-node/internal/api"
 	"pace-node/internal/cli/await"
+	"pace-node/internal/cli/review"
 	"pace-node/internal/cli/session"
 	"pace-node/internal/cli/signing"
 	"pace-node/internal/cli/sshkey"
@@ -171,13 +171,13 @@ func pushFolder(s *session.Session, folder string, options pushOptions) error {
 		return err
 	}
 	noteUnusedCanary(s, proposed, policy)
-	if err := confirmPush(s, f, proposed, folder, packed, options.yes); err != nil {
+	if err := confirmPush(f, proposed, folder, packed, options.yes); err != nil {
 		return err
 	}
 
 	packed.Origin.Author = authorName(options.keyFile)
 	packed.Origin.Message = cmp.Or(options.message, packed.Origin.Message)
-	header := signed.Header{Fleet: f.FleetID, Only: proposed.only, Limits: options.limits, Origin: packed.Origin}
+	header := signed.Header{Fleet: f.FleetID, Only: proposed.Only, Limits: options.limits, Origin: packed.Origin}
 	// The serial is a signed timestamp. Machines refuse a bundle with a lower serial than they have seen.
 	if header.Serial, err = signing.NextSerial(s, f, key.PublicKey()); err != nil {
 		return err
@@ -192,7 +192,7 @@ func pushFolder(s *session.Session, folder string, options pushOptions) error {
 	printSigned(s, f, header, key.PublicKey())
 	transfer := upload.Push{
 		File: file, Policy: policy, ReadPiece: packed.ReadPiece, Progress: pushProgress(s.UI),
-		Recheck: func() error { return checkNotOvertaken(f, proposed, header, key.PublicKey()) },
+		Recheck: func() error { return review.CheckNotOvertaken(f, proposed, header, key.PublicKey()) },
 	}
 	if err := transfer.Send(s.Ctx, s.Send); err != nil {
 		return explainNoAnswer(s, err)
@@ -207,47 +207,36 @@ func pushFolder(s *session.Session, folder string, options pushOptions) error {
 
 // confirmPush says what the proposed push p changes. If the push looks like a mistake, it asks for confirmation.
 // yes is the flag --yes, which skips the question.
-func confirmPush(s *session.Session, f *session.Fleet, p proposal, folder string, packed *pack.Packed, yes bool) error {
-	files, err := signed.List(bytes.NewReader(packed.Archive))
+func confirmPush(f *session.Fleet, p review.Proposal, folder string, packed *pack.Packed, yes bool) error {
+	out := f.Session.UI
+	r, err := review.OfFolder(f, p, folder, packed)
 	if err != nil {
 		return err
 	}
-	if whereFilesWork := describeRecord(f, p); whereFilesWork != "" {
-		s.UI.Progress("%s", whereFilesWork)
-	}
-	review := newFileReview(f, p, files)
-	changes := review.changes()
-	lost, wrongFolder := review.lossesByFolder(packed)
-	for _, line := range slices.Concat(changes, lost) {
-		s.UI.Progress("%s", line)
+	changes := r.Changes()
+	losses := r.Losses()
+	for _, line := range slices.Concat(changes, losses) {
+		out.Progress("%s", line)
 	}
 	if yes {
 		return nil
 	}
 
-	pushNotPulled := lackedPush(s.UI, f, p, folder, packed) // an earlier push whose commit this checkout lacks, or nil
-	objections := slices.Concat(
-		objectionsTo(f, p),                 // These files have failed before, or replace a push for other machines.
-		review.objections(),                // The push may undo a hotfix or a rollback.
-		explainLacked(s, f, pushNotPulled), // The push would undo a colleague's commit.
-		explainAbsent(packed),              // Files of the commit are missing, as in a sparse checkout.
-		wrongFolder,                        // The machines have listed files, and this folder has no list.
-	)
+	objections, _ := r.Objections(losses)
 	if len(objections) == 0 {
 		return nil
 	}
-	const wordToType = "yes"
-	return s.UI.Confirm(yes, wordToType, objections...)
+	return out.Confirm(yes, "yes", objections...)
 }
 
 // proposePacked describes the push of a packed folder before it is signed. words are the values of --only.
-func proposePacked(s *session.Session, packed *pack.Packed, words []string) (proposal, error) {
+func proposePacked(s *session.Session, packed *pack.Packed, words []string) (review.Proposal, error) {
 	only, err := resolveOnly(s, words)
 	if err != nil {
-		return proposal{}, err
+		return review.Proposal{}, err
 	}
-	proposed, err := proposePush(s, fmt.Sprintf("%x", sha256.Sum256(packed.Archive)), only)
-	proposed.inGit = packed.Origin.Commit != ""
+	proposed, err := review.Propose(s, fmt.Sprintf("%x", sha256.Sum256(packed.Archive)), only)
+	proposed.InGit = packed.Origin.Commit != ""
 	return proposed, err
 }
 
@@ -388,3 +377,64 @@ func everyFewSeconds(out *ui.Console) func(format string, args ...any) {
 }
 
 func megabytes(bytes int64) float64 { return float64(bytes) / 1e6 }
+
+// previewPush runs "push --dry-run". It prints how a packed folder differs from the push that the selected machines
+// have as their target. If the machines have different pushes, it compares the folder with the newest one.
+func previewPush(s *session.Session, folder string, packed *pack.Packed, options pushOptions) error {
+	f, err := s.FleetOnVoter()
+	if err != nil {
+		return err
+	}
+	if _, err := resolveCanary(s, options.policy); err != nil { // Only to report an invalid --canary.
+		return err
+	}
+	// proposePacked only describes the push, and finds the machines that it selects. It changes nothing.
+	proposed, err := proposePacked(s, packed, options.only)
+	if err != nil {
+		return err
+	}
+
+	var target api.Pushed // If the machines have no push yet, this stays zero, and all files count as added.
+	for _, group := range proposed.Selected.Pushes {
+		if group.Target > target.Number {
+			target = f.Push(group.Target)
+		}
+	}
+
+	r, err := review.OfFolder(f, proposed, folder, packed)
+	if err != nil {
+		return err
+	}
+	preview, err := r.Compare(target)
+	if err != nil {
+		return fmt.Errorf("cannot compare the folder with #%d: %w", target.Number, err)
+	}
+	preview.Ignored = append([]string{}, packed.Ignored...) // never nil, so that JSON has [] and not null
+	preview.Push = target.Number
+
+	losses := r.Losses()
+	objections, lackedCommit := r.Objections(losses) // A real push would ask about these.
+	preview.LacksCommit = lackedCommit
+
+	return s.UI.Print(preview, func(t *ui.Text) {
+		printNames := func(kind string, names []string) {
+			for _, name := range review.WithoutFullFolders(names) {
+				t.Line("%-8s %s", kind, name)
+			}
+		}
+		printNames("added", preview.Added)
+		printNames("changed", preview.Changed)
+		printNames("removed", preview.Removed)
+		printNames("ignored", preview.Ignored)
+
+		if len(preview.Added)+len(preview.Changed)+len(preview.Removed) == 0 {
+			t.Line("The files are the same as in %s.", session.DescribePush(target))
+		} else if target.Number != 0 {
+			t.Line("That is the difference from %s.", session.DescribePush(target))
+		}
+		for _, line := range slices.Concat(losses, objections) {
+			t.Line("%s", line)
+		}
+		t.Line("Nothing was pushed.")
+	})
+}

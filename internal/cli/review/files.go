@@ -1,4 +1,4 @@
-package cli
+package review
 
 // Before a push is signed, its folder is compared with the pushes that it replaces. If the new push would undo a hotfix
 // (a push with --only) or a rollback, the operator must confirm it.
@@ -8,7 +8,10 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"maps"
+	"path"
 	"slices"
+	"strings"
 	"time"
 
 	"pace-node/internal/api"
@@ -25,10 +28,10 @@ const reviewTimeout = 15 * time.Second
 
 var errSlowList = errors.New("the leader did not list its files in time")
 
-// fileReview compares a folder with earlier pushes.
-type fileReview struct {
+// comparer compares a folder with earlier pushes.
+type comparer struct {
 	fleet    *session.Fleet
-	proposal proposal      // the new push, which is not signed yet
+	proposal Proposal      // the new push, which is not signed yet
 	files    []signed.File // of the folder
 
 	timeLeft time.Duration
@@ -42,46 +45,46 @@ type comparison struct {
 	err     error
 }
 
-func newFileReview(f *session.Fleet, p proposal, files []signed.File) *fileReview {
-	return &fileReview{
-		fleet: f, proposal: p, files: files, timeLeft: reviewTimeout,
+func newComparer(f *session.Fleet, p Proposal) *comparer {
+	return &comparer{
+		fleet: f, proposal: p, timeLeft: reviewTimeout,
 		results: map[int]comparison{}, lists: map[int]pushedList{},
 	}
 }
 
 // replaced returns the pushes that the proposal replaces on some machine. It leaves out pushes with the same files.
-func (r *fileReview) replaced() []api.Pushed {
-	return slicesx.Filter(r.fleet.Pushes(), func(push api.Pushed) bool {
-		return r.proposal.replaces(push) > 0 && push.Archive != r.proposal.archive
+func (c *comparer) replaced() []api.Pushed {
+	return slicesx.Filter(c.fleet.Pushes(), func(push api.Pushed) bool {
+		return c.proposal.Replaces(push) > 0 && push.Archive != c.proposal.Archive
 	})
 }
 
 // changes says which of the folder's files differ from each push that it replaces.
-func (r *fileReview) changes() (lines []string) {
-	for _, push := range r.replaced() {
-		if names, ok := r.differing(push); ok {
+func (c *comparer) changes() (lines []string) {
+	for _, push := range c.replaced() {
+		if names, ok := c.differing(push); ok {
 			lines = append(lines, fmt.Sprintf("Files that differ from %s, on %s: %s",
-				session.DescribePush(push), ui.Count(r.proposal.replaces(push), "machine"), cmp.Or(ui.List(names), "none")))
+				session.DescribePush(push), ui.Count(c.proposal.Replaces(push), "machine"), cmp.Or(ui.List(names), "none")))
 		}
 	}
 	return lines
 }
 
 // objections returns a sentence for each hotfix or rollback that the folder would undo, or might undo.
-func (r *fileReview) objections() (lines []string) {
-	for _, push := range r.replaced() {
+func (c *comparer) objections() (lines []string) {
+	for _, push := range c.replaced() {
 		isRollback := push.Restores != 0
 		isHotfix := len(push.Only) > 0 && push.Outcome != api.PushStopped
-		gitDecides := r.proposal.inGit && push.Commit != "" && !push.Uncommitted // See lackedPush.
+		gitDecides := c.proposal.InGit && push.Commit != "" && !push.Uncommitted // See lackedPush.
 		if isRollback || (isHotfix && !gitDecides) {
-			if names := r.undoneFiles(push); len(names) > 0 {
+			if names := c.undoneFiles(push); len(names) > 0 {
 				lines = append(lines, fmt.Sprintf("Your folder has %s as before %s, so this undoes that change.",
 					ui.List(names), session.DescribePush(push)))
 			}
 		}
 	}
 
-	if r.timeLeft <= 0 {
+	if c.timeLeft <= 0 {
 		lines = append(lines, fmt.Sprintf("The folder was not compared with the earlier pushes within %s, "+
 			"so this push may undo a hotfix or a rollback.", display.Span(reviewTimeout)))
 	}
@@ -93,28 +96,28 @@ func (r *fileReview) objections() (lines []string) {
 //
 // Say #8 broke nginx.conf, and #9 rolled that back. A rollback does not change the folder, so it may still have the
 // nginx.conf of #8. If it has a third version, that is probably the fix, and a pipeline must be able to push it.
-func (r *fileReview) undoneFiles(push api.Pushed) []string {
-	changed, _ := r.differing(push)
+func (c *comparer) undoneFiles(push api.Pushed) []string {
+	changed, _ := c.differing(push)
 	if len(changed) == 0 {
 		return nil
 	}
 
 	// Files cannot have a change that is newer than they are. Say staging runs #7, and production then gets the
 	// hotfix #8. The files of #7 lack it.
-	for _, other := range slices.Backward(r.fleet.Pushes()) { // oldest first
+	for _, other := range slices.Backward(c.fleet.Pushes()) { // oldest first
 		if other.Archive == push.Archive {
 			break
 		}
-		if other.Archive == r.proposal.archive && other.Targets > 0 {
+		if other.Archive == c.proposal.Archive && other.Targets > 0 {
 			return changed
 		}
 	}
 
-	for _, before := range r.fleet.Pushes() {
+	for _, before := range c.fleet.Pushes() {
 		if before.Number >= push.Number || !slices.Contains(push.Before, before.Number) {
 			continue
 		}
-		unlike, ok := r.differing(before)
+		unlike, ok := c.differing(before)
 		undone := slicesx.Filter(changed, func(name string) bool {
 			_, differs := slices.BinarySearch(unlike, name)
 			return !differs
@@ -128,58 +131,58 @@ func (r *fileReview) undoneFiles(push api.Pushed) []string {
 
 // differing returns the sorted names of the files that the folder adds to a push, changes or removes.
 // If it cannot tell, it says so once and returns false. A push must stay possible if the leader has lost a bundle.
-func (r *fileReview) differing(push api.Pushed) (names []string, ok bool) {
-	_, isRepeat := r.results[push.Number]
-	preview, err := r.compare(push)
+func (c *comparer) differing(push api.Pushed) (names []string, ok bool) {
+	_, isRepeat := c.results[push.Number]
+	preview, err := c.compare(push)
 	if err != nil {
 		if !isRepeat {
-			r.fleet.Session.UI.Note("cannot compare the folder with #%d: %s", push.Number, api.FailureOf(err).Reason)
+			c.fleet.Session.UI.Note("cannot compare the folder with #%d: %s", push.Number, api.FailureOf(err).Reason)
 		}
 		return nil, false
 	}
 
-	names = withoutFullFolders(slices.Concat(preview.Added, preview.Changed, preview.Removed))
+	names = WithoutFullFolders(slices.Concat(preview.Added, preview.Changed, preview.Removed))
 	slices.Sort(names)
 	return names, true
 }
 
 // compare returns how the folder differs from a push. It asks the leader at most once for each push.
-func (r *fileReview) compare(push api.Pushed) (*api.PushPreview, error) {
-	result, isKnown := r.results[push.Number]
+func (c *comparer) compare(push api.Pushed) (*api.PushPreview, error) {
+	result, isKnown := c.results[push.Number]
 	if !isKnown {
-		theirs, err := r.filesOf(push)
-		result = comparison{preview: compareFiles(theirs, r.files), err: err}
-		r.results[push.Number] = result
+		theirs, err := c.filesOf(push)
+		result = comparison{preview: compareFiles(theirs, c.files), err: err}
+		c.results[push.Number] = result
 	}
 	return result.preview, result.err
 }
 
 // filesOf returns the files of a push. The preview of a push passes the zero value if the machines have no push yet.
 // filesOf then returns no files, so that all of the folder's files count as added.
-func (r *fileReview) filesOf(push api.Pushed) (files []signed.File, err error) {
+func (c *comparer) filesOf(push api.Pushed) (files []signed.File, err error) {
 	switch {
 	case push.Number == 0:
 		return nil, nil
-	case push.Archive == r.proposal.archive:
-		return r.files, nil
+	case push.Archive == c.proposal.Archive:
+		return c.files, nil
 	}
 
-	err = r.askLeader(func(ctx context.Context) (err error) {
-		files, err = listFiles(ctx, r.fleet.Session.Send, push)
+	err = c.askLeader(func(ctx context.Context) (err error) {
+		files, err = listFiles(ctx, c.fleet.Session.Send, push)
 		return err
 	})
 	return files, err
 }
 
-// askLeader runs a request, and subtracts its time from r.timeLeft.
-func (r *fileReview) askLeader(request func(context.Context) error) error {
-	ctx, cancel := context.WithTimeout(r.fleet.Session.Ctx, r.timeLeft)
+// askLeader runs a request, and subtracts its time from c.timeLeft.
+func (c *comparer) askLeader(request func(context.Context) error) error {
+	ctx, cancel := context.WithTimeout(c.fleet.Session.Ctx, c.timeLeft)
 	defer cancel()
 
 	began := time.Now()
 	err := request(ctx)
-	r.timeLeft -= time.Since(began)
-	if err != nil && r.timeLeft <= 0 {
+	c.timeLeft -= time.Since(began)
+	if err != nil && c.timeLeft <= 0 {
 		return errSlowList
 	}
 	return err
@@ -203,4 +206,39 @@ func listFiles(ctx context.Context, send api.Caller, push api.Pushed) (files []s
 		}
 	}
 	return nil, ctx.Err()
+}
+
+// compareFiles lists the files that next adds to current, changes or removes.
+func compareFiles(current, next []signed.File) *api.PushPreview {
+	unmatched := map[string]string{}
+	for _, file := range current {
+		unmatched[file.Name] = file.Digest
+	}
+
+	preview := &api.PushPreview{Added: []string{}, Changed: []string{}, Removed: []string{}}
+	for _, file := range next {
+		if file.Name == signed.FileList { // push has made it from the other files.
+			continue
+		}
+		if digest, existed := unmatched[file.Name]; !existed {
+			preview.Added = append(preview.Added, file.Name)
+		} else if digest != file.Digest {
+			preview.Changed = append(preview.Changed, file.Name)
+		}
+		delete(unmatched, file.Name)
+	}
+
+	delete(unmatched, signed.FileList)
+	preview.Removed = append(preview.Removed, slices.Sorted(maps.Keys(unmatched))...)
+	return preview
+}
+
+// WithoutFullFolders drops a folder from names if names also lists something in that folder. A folder's name ends in /.
+// For example, "etc/", "etc/motd" and "logs/" become "etc/motd" and "logs/".
+func WithoutFullFolders(names []string) []string {
+	parents := map[string]bool{}
+	for _, name := range names {
+		parents[path.Dir(strings.TrimSuffix(name, "/"))+"/"] = true
+	}
+	return slicesx.Filter(names, func(name string) bool { return !parents[name] })
 }

@@ -1,4 +1,4 @@
-package cli
+package review
 
 import (
 	"golang.org/x/crypto/ssh"
@@ -10,7 +10,7 @@ import (
 	"pace-node/internal/util/slicesx"
 )
 
-// checkNotOvertaken ends a push if another one has come first. The upload of large files can take hours, and delays
+// CheckNotOvertaken ends a push if another one has come first. The upload of large files can take hours, and delays
 // no other push. before is the fleet as the operator has seen it, and header is what key has signed for the proposal p.
 //
 // Say a video for env=kiosk is on its way, and a colleague pushes a hotfix.
@@ -18,7 +18,7 @@ import (
 //   - If the hotfix is for other machines, the leader still accepts only a serial above the hotfix's.
 //
 // Pushing again asks the usual questions, and finds the video on the voters.
-func checkNotOvertaken(before *session.Fleet, p proposal, header signed.Header, key ssh.PublicKey) error {
+func CheckNotOvertaken(before *session.Fleet, p Proposal, header signed.Header, key ssh.PublicKey) error {
 	const hint = "Push again. The voters keep the large files for a day, so nothing travels twice. " +
 		"To see what has changed, run: pacectl history"
 
@@ -36,12 +36,12 @@ func checkNotOvertaken(before *session.Fleet, p proposal, header signed.Header, 
 		return nil
 	}
 
-	current, err := proposePush(s, p.archive, p.only)
+	current, err := Propose(s, p.Archive, p.Only)
 	if err != nil {
 		return err
 	}
 	for _, push := range newer {
-		if replaced := current.replaces(push); replaced > 0 {
+		if replaced := current.Replaces(push); replaced > 0 {
 			return ui.Refusal("overtaken", "Take that change into your folder. "+hint,
 				"nothing was changed, because %s was pushed to %s of this push during the upload",
 				session.DescribePush(push), ui.Count(replaced, "machine"))

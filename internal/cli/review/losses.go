@@ -1,9 +1,7 @@
-package cli
+package review
 
 // This file names the listed files that machines lose with a push, a rollback or a label.
-//
-// The earlier lists come from the leader, and are not verified. So this protects against an operator's slip, and not
-// against a hacked voter. Only "pacectl diff" knows whether a machine then deletes, restores or leaves a file.
+// Only "pacectl diff" knows whether a machine then deletes, restores or leaves a file.
 
 import (
 	"context"
@@ -17,7 +15,6 @@ import (
 	"pace-node/internal/files/list"
 	"pace-node/internal/fleet"
 	"pace-node/internal/format/signed"
-	"pace-node/internal/rollout/pack"
 )
 
 // losses collects the machines that lose the same paths.
@@ -62,34 +59,34 @@ func (l *losses) lines() (lines []string) {
 
 // losses names the paths that the proposal's machines lose. next returns the proposal's list, and whether that is
 // known. It is called only if a machine has listed files now.
-func (r *fileReview) losses(next func() (list.List, bool)) []string {
-	hasEntries := func(c api.PushCount) bool {
-		if r.fleet.Push(c.Push).Archive == r.proposal.archive {
+func (c *comparer) losses(next func() (list.List, bool)) []string {
+	hasEntries := func(count api.PushCount) bool {
+		if c.fleet.Push(count.Push).Archive == c.proposal.Archive {
 			return false
 		}
-		current, _ := r.listOf(c.Push)
+		current, _ := c.listOf(count.Push)
 		return len(current.Entries) > 0
 	}
-	if r.proposal.count(hasEntries) == 0 {
+	if c.proposal.Count(hasEntries) == 0 {
 		return nil
 	}
 	after, isKnown := next()
 	if !isKnown {
 		return nil
 	}
-	selected, err := r.fleet.Session.List(api.MachineQuery{Filters: r.proposal.only})
+	selected, err := c.fleet.Session.List(api.MachineQuery{Filters: c.proposal.Only})
 	if err != nil {
-		r.fleet.Session.UI.Note("cannot tell which files the machines lose: %s", api.FailureOf(err).Reason)
+		c.fleet.Session.UI.Note("cannot tell which files the machines lose: %s", api.FailureOf(err).Reason)
 		return nil
 	}
 
 	var lost losses
 	var edited []string
 	for _, m := range selected.Members {
-		before := r.lists[m.Push].list
-		lost.add(r.fleet.Name(m), before.For(listMachine(m)), after.For(listMachine(m)))
+		before := c.lists[m.Push].list
+		lost.add(c.fleet.Name(m), before.For(listMachine(m)), after.For(listMachine(m)))
 		if m.Drift != "" {
-			edited = append(edited, r.fleet.Name(m))
+			edited = append(edited, c.fleet.Name(m))
 		}
 	}
 
@@ -101,47 +98,33 @@ func (r *fileReview) losses(next func() (list.List, bool)) []string {
 	return lines
 }
 
-// lossesByFolder is losses for the push of a folder. A folder without any list is probably the wrong one, so there is
-// an objection if it takes files back.
-func (r *fileReview) lossesByFolder(packed *pack.Packed) (lines, objections []string) {
-	if packed.List != nil {
-		return r.losses(func() (list.List, bool) { return *packed.List, true }), nil
-	}
-
-	lines = r.losses(func() (list.List, bool) { return list.List{}, true })
-	if len(lines) == 0 {
-		return nil, nil
-	}
-	return lines, []string{"This folder has no list of files, so machines lose theirs. Is it the right folder?"}
+// LossesByRollback names the paths that machines lose with a rollback to the push with this number.
+func LossesByRollback(f *session.Fleet, p Proposal, number int) []string {
+	c := newComparer(f, p)
+	return c.losses(func() (list.List, bool) { return c.listOf(number) })
 }
 
-// lossesByRollback names the paths that machines lose with a rollback to the push with this number.
-func lossesByRollback(f *session.Fleet, p proposal, number int) []string {
-	review := newFileReview(f, p, nil)
-	return review.losses(func() (list.List, bool) { return review.listOf(number) })
-}
-
-// lossesByLabels names the paths that members lose with an edit of their labels. The edit may also move a machine to
+// LossesByLabels names the paths that members lose with an edit of their labels. The edit may also move a machine to
 // another push. A machine that no push selects any more applies nothing, and so loses nothing.
-func lossesByLabels(f *session.Fleet, members []member, edit fleet.LabelEdit) []string {
-	review := newFileReview(f, proposal{}, nil)
+func LossesByLabels(f *session.Fleet, members []session.Member, edit fleet.LabelEdit) []string {
+	c := newComparer(f, Proposal{})
 	var lost losses
 	for _, m := range members {
 		edited := m
 		edited.Labels = edit.AppliedTo(m.Labels)
 		pushes := f.PushesFor(edited)
-		before, _ := review.listOf(m.Push)
+		before, _ := c.listOf(m.Push)
 		if len(before.Entries) == 0 || len(pushes) == 0 {
 			continue
 		}
-		if after, isKnown := review.listOf(pushes[0].Number); isKnown {
+		if after, isKnown := c.listOf(pushes[0].Number); isKnown {
 			lost.add(f.Name(m), before.For(listMachine(m)), after.For(listMachine(edited)))
 		}
 	}
 	return lost.lines()
 }
 
-func listMachine(m member) list.Machine {
+func listMachine(m session.Member) list.Machine {
 	system, _, _ := strings.Cut(m.Platform, "/")
 	return list.Machine{ID: m.ID, Labels: m.Labels, OS: system}
 }
@@ -154,22 +137,22 @@ type pushedList struct {
 
 // listOf returns the list of a push, which is empty if the push has none. If it cannot tell, it says so once and
 // returns false. It also returns false for a push that the history lacks.
-func (r *fileReview) listOf(number int) (_ list.List, isKnown bool) {
-	result, wasAsked := r.lists[number]
-	push := r.fleet.Push(number)
+func (c *comparer) listOf(number int) (_ list.List, isKnown bool) {
+	result, wasAsked := c.lists[number]
+	push := c.fleet.Push(number)
 	if wasAsked || push.Number == 0 {
 		return result.list, result.isKnown
 	}
 
-	err := r.askLeader(func(ctx context.Context) (err error) {
-		result.list, err = listEntries(ctx, r.fleet.Session.Send, push)
+	err := c.askLeader(func(ctx context.Context) (err error) {
+		result.list, err = listEntries(ctx, c.fleet.Session.Send, push)
 		return err
 	})
 	if err != nil {
-		r.fleet.Session.UI.Note("cannot tell which files #%d places: %s", number, api.FailureOf(err).Reason)
+		c.fleet.Session.UI.Note("cannot tell which files #%d places: %s", number, api.FailureOf(err).Reason)
 	}
 	result.isKnown = err == nil
-	r.lists[number] = result
+	c.lists[number] = result
 	return result.list, result.isKnown
 }
 
