@@ -185,7 +185,7 @@ func assignLabels(
 	if err != nil {
 		return labeling{}, err
 	}
-	results, revision, err := sendLabels(s, requests, members)
+	results, revision, err := signing.SendLabels(s, requests, members)
 	if err != nil {
 		return labeling{}, err
 	}
@@ -239,24 +239,6 @@ func movedMachines(f *session.Fleet, members []member, edit fleet.LabelEdit) (li
 		lines = append(lines, "This moves "+ui.List(names[move])+" "+move+".")
 	}
 	return lines
-}
-
-// sendLabels returns a sentence for each of the members, by id, and the revision of the last change.
-func sendLabels(s *session.Session, requests []api.LabelRequest, members []member) (map[string]string, uint64, error) {
-	results := map[string]string{}
-	var revision uint64
-	for _, request := range requests {
-		done, err := session.Call(s, api.Label, request)
-		if err != nil {
-			for _, m := range slicesx.Filter(members, func(m member) bool { return results[m.ID] != "" }) {
-				s.UI.Note("done before the error: %s", results[m.ID])
-			}
-			return nil, 0, err
-		}
-		maps.Copy(results, done.Results)
-		revision = done.Revision
-	}
-	return results, revision, nil
 }
 
 // labelMismatch says which labels the scripts of m see, or returns "" if they are the labels that the fleet has stored.

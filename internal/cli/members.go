@@ -20,6 +20,7 @@ import (
 	"pace-node/internal/format/wire"
 	"pace-node/internal/formation"
 	"pace-node/internal/machine/config"
+	"pace-node/internal/schedule/plan"
 	"pace-node/internal/util/async"
 	"pace-node/internal/util/display"
 	"pace-node/internal/util/durations"
@@ -519,4 +520,33 @@ func changeSetting(s *session.Session, assignment string) (*api.Done, error) {
 		return nil, ui.UsageError("To list the settings, run: pacectl set", "%q is not NAME=VALUE", assignment)
 	}
 	return session.Call(s, api.Set, api.SetRequest{Name: name, Value: value})
+}
+
+// warnOfConfirmedKey warns before the confirmed voter is removed, if other machines may not have followed it yet.
+// Those machines would look for the removed voter in vain. And whoever has that voter's disk has its key, and could
+// still make them follow.
+func warnOfConfirmedKey(s *session.Session, f *session.Fleet, removed []member) {
+	at := slices.IndexFunc(removed, func(m member) bool { return m.Key == f.View.ConfirmedKey })
+	if at < 0 {
+		return
+	}
+
+	_, all, err := s.SelectMachines(nil)
+	absent := slicesx.Filter(all, func(m member) bool {
+		stays := !slices.ContainsFunc(removed, func(other member) bool { return other.ID == m.ID })
+		// An online machine counts too if it is blocked, which means that a problem of its own keeps it from applying.
+		mayNotFollow := m.Status != api.Online || m.Configuration == plan.Blocked
+		return stays && mayNotFollow
+	})
+	if err == nil && len(absent) == 0 {
+		return
+	}
+
+	who := "absent machines"
+	if err == nil {
+		who = ui.List(slicesx.Map(absent, f.Name))
+	}
+	s.UI.Note("%s may still need the key of %s to find the recovered fleet. "+
+		"Confirm a voter that stays, with that voter's key: pacectl recover --confirm=KEY --via=VOTER",
+		who, f.Name(removed[at]))
 }

@@ -7,10 +7,12 @@ package cli
 import (
 	"cmp"
 	"slices"
+	"time"
 
 	"github.com/spf13/cobra"
 
 	"pace-node/internal/api"
+	"pace-node/internal/cli/confirmation"
 	"pace-node/internal/cli/session"
 	"pace-node/internal/cli/ui"
 	"pace-node/internal/format/wire"
@@ -38,11 +40,11 @@ func recoverCmd(s *session.Session) *cobra.Command {
 	flags := cmd.Flags()
 	var options confirmOptions
 	flags.StringVar(&options.typedKey, "confirm", "", "sign that all machines follow the voter that has this `KEY`")
-	flags.StringVar(&options.fleetID, "fleet-id", "", "with --confirm: the `ID` of the fleet, for a new host")
-	flags.BoolVar(&options.force, "force", false, "with --confirm: overrule a voter that leads, or has a newer state")
+	flags.StringVar(&options.FleetID, "fleet-id", "", "with --confirm: the `ID` of the fleet, for a new host")
+	flags.BoolVar(&options.Force, "force", false, "with --confirm: overrule a voter that leads, or has a newer state")
 	flags.StringVar(&options.maxDate, "max-date", "",
 		"with --confirm: outrank confirmations that are dated up to `YYYY-MM-DD` (default: a year ahead)")
-	addKeyFlag(flags, &options.keyFile)
+	addKeyFlag(flags, &options.KeyFile)
 	follow := flags.String("follow", "", "make only this machine follow the voter that has this `KEY`")
 	address := flags.String("address", "", "with --follow: that machine's `HOST:PORT`")
 	cmd.MarkFlagsMutuallyExclusive("confirm", "follow")
@@ -51,7 +53,7 @@ func recoverCmd(s *session.Session) *cobra.Command {
 	cmd.RunE = func(*cobra.Command, []string) error {
 		switch {
 		case flags.Changed("confirm"):
-			options.yes = *yes
+			options.Yes = *yes
 			return confirmRecovery(s, options)
 		case slices.ContainsFunc([]string{"fleet-id", "force", "key", "max-date"}, flags.Changed):
 			return ui.UsageError("For example: pacectl recover --confirm=KEY --via=birch --fleet-id=ID",
@@ -102,4 +104,32 @@ func followRecovered(s *session.Session, typedKey, address string, yes bool) err
 		return err
 	}
 	return s.UI.Done(session.Call(s, api.FollowRecovery, api.RecoveredLeader{Key: key.String(), Endpoint: address}))
+}
+
+// confirmOptions are the flags of recover --confirm.
+type confirmOptions struct {
+	typedKey string
+	maxDate  string
+	confirmation.Options
+}
+
+func confirmRecovery(s *session.Session, options confirmOptions) error {
+	voter, err := parseKey(options.typedKey)
+	if err != nil {
+		return err
+	}
+	c := confirmation.New(s)
+	c.Voter = voter
+	if options.maxDate != "" {
+		date, err := time.Parse(time.DateOnly, options.maxDate)
+		if err != nil {
+			return ui.UsageError("Use a date such as --max-date=2037-01-31", "invalid date %q", options.maxDate)
+		}
+		c.OutrankUpTo(date)
+	}
+
+	if err := c.Confirm(options.Options); err != nil {
+		return err
+	}
+	return c.Finish(options.Options)
 }

@@ -19,6 +19,7 @@ import (
 	"golang.org/x/crypto/ssh"
 
 	"pace-node/internal/api"
+	"pace-node/internal/cli/confirmation"
 	"pace-node/internal/cli/hostplan"
 	"pace-node/internal/cli/local"
 	"pace-node/internal/cli/remote"
@@ -65,7 +66,7 @@ type remoteRestore struct {
 	backup    *statedir.Backup
 	contents  api.RestorePreview
 	settings  []string // flags for the host's service
-	confirmer *confirmer
+	confirmer *confirmation.Confirmer
 
 	shell    *rootshell.Shell
 	facts    hostplan.Facts
@@ -106,15 +107,15 @@ func restoreTo(s *session.Session, file string, passphrase []byte, options resto
 	// The workstation keeps using the old voters until the confirmation is signed. It may still be refused, if the new
 	// voter finds that the fleet works.
 	s.UI.Progress("Confirming %s.", r.host)
-	agreed := confirmOptions{fleetID: r.contents.FleetID, force: r.force, yes: true} // The plan has asked.
-	if err := r.confirmer.confirm(agreed); err != nil {
+	agreed := confirmation.Options{FleetID: r.contents.FleetID, Force: r.force, Yes: true} // The plan has asked.
+	if err := r.confirmer.Confirm(agreed); err != nil {
 		s.UI.Note("%s runs with the backup, but is not confirmed. To continue, repeat this command", r.host)
 		return err
 	}
 	if err := r.useHost(); err != nil {
 		return err
 	}
-	return r.confirmer.finish(agreed)
+	return r.confirmer.Finish(agreed)
 }
 
 // prepare reads the backup, the flags and the signing key.
@@ -143,9 +144,8 @@ func (r *remoteRestore) prepare(file string, passphrase []byte) (err error) {
 	if r.known, err = workstation.Load(); err != nil {
 		return err
 	}
-	r.confirmer = newConfirmer(r.session)
-	r.confirmer.fleetID = r.contents.FleetID
-	return r.confirmer.loadKeys(r.keyFile)
+	r.confirmer = confirmation.New(r.session)
+	return r.confirmer.LoadKeys(r.contents.FleetID, r.keyFile)
 }
 
 func isAdvertiseFlag(flag string) bool { return strings.HasPrefix(flag, "--advertise=") }
@@ -229,7 +229,7 @@ func (r *remoteRestore) examineHost() (err error) {
 				"nothing was changed, because %s is already a machine of this fleet", r.host)
 		}
 		r.restored = true
-		r.confirmer.voter = r.facts.Node.Key
+		r.confirmer.Voter = r.facts.Node.Key
 	}
 	return nil
 }
@@ -249,7 +249,7 @@ func (r *remoteRestore) plan(survivors []string) []string {
 	if r.restored {
 		lines = append(lines, "  It has this backup already, so its state stays as it is.")
 	} else {
-		fingerprint := ssh.FingerprintSHA256(r.confirmer.key.PublicKey())
+		fingerprint := ssh.FingerprintSHA256(r.confirmer.Key.PublicKey())
 		lines = append(lines, "  Until you resume the rollout, it trusts only your key "+fingerprint)
 	}
 	lines = append(lines, "  Its settings: "+cmp.Or(strings.Join(r.settings, " "), "none"))
@@ -298,7 +298,7 @@ func (r *remoteRestore) makeVoter() error {
 		}
 	}
 
-	signer := signed.Key{PublicKey: r.confirmer.key.PublicKey(), Comment: "from a restore"}
+	signer := signed.Key{PublicKey: r.confirmer.Key.PublicKey(), Comment: "from a restore"}
 	if !r.restored {
 		out.Progress("Restoring the backup on %s.", r.host)
 		if err := r.sendBackup(signer); err != nil {
@@ -322,9 +322,9 @@ func (r *remoteRestore) makeVoter() error {
 
 // sendBackup stops the host's node, and replaces its identity with that of a new voter.
 func (r *remoteRestore) sendBackup(signer signed.Key) error {
-	voter := local.Import{At: r.session.Now(), Signer: signer.String(), SignerList: r.confirmer.chain.Latest().ID}
+	voter := local.Import{At: r.session.Now(), Signer: signer.String(), SignerList: r.confirmer.Chain.Latest().ID}
 	rand.Read(voter.Seed[:])
-	r.confirmer.voter = voter.Key()
+	r.confirmer.Voter = voter.Key()
 
 	err := workstation.Update(func(state *workstation.State) error {
 		known := state.Fleets[r.contents.FleetID]
@@ -364,7 +364,7 @@ func (r *remoteRestore) awaitLeader() error {
 		if err != nil && !api.HasCode(err, wire.CodeBusy) {
 			return err
 		}
-		if !async.Sleep(s.Ctx, surveyPause) {
+		if !async.Sleep(s.Ctx, time.Second) {
 			return s.Ctx.Err()
 		}
 	}

@@ -11,6 +11,7 @@ import (
 
 	"pace-node/internal/api"
 	"pace-node/internal/cli/await"
+	"pace-node/internal/cli/confirmation"
 	"pace-node/internal/cli/session"
 	"pace-node/internal/cli/signing"
 	"pace-node/internal/cli/ui"
@@ -185,7 +186,7 @@ func printRollout(s *session.Session, t *ui.Text, f *session.Fleet) {
 		t.Section("CHANGES")
 		printChanges(s, t, f, changes)
 	}
-	printNewerData(s, t, f.Recovery)
+	confirmation.PrintNewerData(s, t, f.Recovery)
 	printNextStep(s, t, f)
 }
 

@@ -4,6 +4,7 @@ package signing
 // that a voter reports. It signs the labels and the selector that the operator has typed, and the machines' ids.
 
 import (
+	"maps"
 	"slices"
 
 	"golang.org/x/crypto/ssh"
@@ -104,4 +105,25 @@ func inBatches(change signed.LabelChange, members []session.Member) (batches []s
 		batch.Selector = append(batch.Selector, names...)
 	}
 	return batches
+}
+
+// SendLabels sends the result of LabelSigner.Requests. It returns a sentence for each of the members, by id, and the
+// revision of the last change.
+func SendLabels(
+	s *session.Session, requests []api.LabelRequest, members []session.Member,
+) (map[string]string, uint64, error) {
+	results := map[string]string{}
+	var revision uint64
+	for _, request := range requests {
+		done, err := session.Call(s, api.Label, request)
+		if err != nil {
+			for _, m := range slicesx.Filter(members, func(m session.Member) bool { return results[m.ID] != "" }) {
+				s.UI.Note("done before the error: %s", results[m.ID])
+			}
+			return nil, 0, err
+		}
+		maps.Copy(results, done.Results)
+		revision = done.Revision
+	}
+	return results, revision, nil
 }

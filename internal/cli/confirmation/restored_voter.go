@@ -1,4 +1,4 @@
-package cli
+package confirmation
 
 // "pacectl restore" replaces the backup's voter with a machine that has a new id, and copies the old voter's labels.
 // But labels are signed for an id, and scripts see only signed labels. So "recover --confirm" signs the labels again
@@ -15,11 +15,12 @@ import (
 	"pace-node/internal/cli/signing"
 	"pace-node/internal/cli/ui"
 	"pace-node/internal/fleet"
+	"pace-node/internal/format/signed"
 )
 
 // restoredVoter is a machine that has replaced the voter of a backup. Its methods do nothing if it is nil.
 type restoredVoter struct {
-	voter    member
+	voter    session.Member
 	oldID    string // of the backup's voter
 	fleet    *session.Fleet
 	savedAt  int64 // when the backup was made, in Unix seconds
@@ -86,7 +87,7 @@ func (r *restoredVoter) describe() []string {
 
 	lines := []string{r.fleet.Name(r.voter) + " was restored from a backup that was made " + ui.Since(r.savedAt) + "."}
 	if r.unsigned {
-		lines = append(lines, "  It gets the labels of the backup's voter: "+strings.Join(labels(r.voter), " "))
+		lines = append(lines, "  It gets the labels of the backup's voter: "+r.labels())
 	}
 	return lines
 }
@@ -109,11 +110,17 @@ func (r *restoredVoter) signLabels(s *session.Session, key ssh.Signer) error {
 	}
 
 	signer := &signing.LabelSigner{Key: key}
-	edit := fleet.LabelEdit{Assign: r.voter.Labels}
-	selectors := []string{r.voter.ID}
-	if _, err := assignLabels(s, r.fleet, signer, edit, selectors, []member{r.voter}); err != nil {
+	change := signed.LabelChange{LabelEdit: fleet.LabelEdit{Assign: r.voter.Labels}, Selector: []string{r.voter.ID}}
+	members := []session.Member{r.voter}
+	requests, err := signer.Requests(s, r.fleet, change, members)
+	if err == nil {
+		_, _, err = signing.SendLabels(s, requests, members)
+	}
+	if err != nil {
 		return fmt.Errorf("the recovery is confirmed, but the voter's labels are not signed: %w", err)
 	}
-	s.UI.Note("%s has the labels of the backup's voter: %s", r.fleet.Name(r.voter), strings.Join(labels(r.voter), " "))
+	s.UI.Note("%s has the labels of the backup's voter: %s", r.fleet.Name(r.voter), r.labels())
 	return nil
 }
+
+func (r *restoredVoter) labels() string { return strings.Join(fleet.LabelWords(r.voter.Labels), " ") }

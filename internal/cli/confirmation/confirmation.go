@@ -1,5 +1,5 @@
-package cli
-
+// Package confirmation signs the confirmation of a recovery, sends it, and waits until the machines follow.
+//
 // When a fleet has lost most of its voters, "pacectl recover" makes one machine the only voter.
 // "pacectl recover --confirm" then signs a confirmation, which tells all machines to follow that voter.
 // Each confirmation has a serial number, and a machine obeys the confirmation with the highest serial.
@@ -7,6 +7,7 @@ package cli
 // The host is the machine that this command talks to. It answers surveys, which say which machines follow so far.
 // The host may be hacked, and any learner can run "recover". So the workstation signs only the voter's key that the
 // operator has typed, and only for a fleet that the workstation knows.
+package confirmation
 
 import (
 	"cmp"
@@ -28,10 +29,8 @@ import (
 	"pace-node/internal/format/wire"
 	"pace-node/internal/machine/config"
 	"pace-node/internal/membership/succession"
-	"pace-node/internal/schedule/plan"
 	"pace-node/internal/util/async"
 	"pace-node/internal/util/display"
-	"pace-node/internal/util/slicesx"
 )
 
 const (
@@ -45,85 +44,69 @@ const (
 	forgetTime = follow.SilenceLimit + follow.HeartbeatEvery
 )
 
-// confirmOptions are the flags of recover --confirm.
-type confirmOptions struct {
-	typedKey string
-	fleetID  string
-	keyFile  string
-	maxDate  string
-	force    bool
-	yes      bool
+// Options are the operator's choices.
+type Options struct {
+	FleetID string // the fleet that the operator means; if empty, the workstation must know the host's fleet
+	KeyFile string // the signing key
+	Force   bool   // overrule a voter that leads, or has a newer state
+	Yes     bool   // do not ask
 }
 
-// confirmer signs and sends confirmations for one voter.
-type confirmer struct {
-	session *session.Session
-	voter   identity.PublicKey
-	fleetID string
-	key     ssh.Signer
-	chain   signed.Chain // the versions of the fleet's list of signers that this workstation knows
-	serial  int64        // of the confirmation that was sent last
-	ceiling int64        // the highest serial that a new confirmation may be raised above
-	noted   bool         // the operator has been told of a serial above the ceiling
+// Confirmer signs and sends confirmations for one voter. Set Voter, and call Confirm and then Finish.
+type Confirmer struct {
+	Voter identity.PublicKey
 
-	// confirm sets these for finish.
+	// LoadKeys sets these.
+	Key   ssh.Signer
+	Chain signed.Chain // the versions of the fleet's list of signers that this workstation knows
+
+	session *session.Session
+	fleetID string
+	serial  int64 // of the confirmation that was sent last
+	ceiling int64 // the highest serial that a new confirmation may be raised above
+	noted   bool  // the operator has been told of a serial above the ceiling
+
+	// Confirm sets these for Finish.
 	restored  *restoredVoter // nil unless the voter was restored from a backup; its methods accept nil
 	takesBack bool           // the confirmation undoes an earlier recovery
 }
 
-func newConfirmer(s *session.Session) *confirmer {
-	return &confirmer{session: s, ceiling: s.Now().Unix() + succession.MaxAhead}
+// New returns a Confirmer that outranks the confirmations which are dated up to a year ahead.
+func New(s *session.Session) *Confirmer {
+	return &Confirmer{session: s, ceiling: s.Now().Unix() + succession.MaxAhead}
 }
 
-func confirmRecovery(s *session.Session, options confirmOptions) error {
-	voter, err := parseKey(options.typedKey)
-	if err != nil {
-		return err
-	}
-	c := newConfirmer(s)
-	c.voter = voter
-	if options.maxDate != "" {
-		date, err := time.Parse(time.DateOnly, options.maxDate)
-		if err != nil {
-			return ui.UsageError("Use a date such as --max-date=2037-01-31", "invalid date %q", options.maxDate)
-		}
-		c.ceiling = max(c.ceiling, date.Unix())
-	}
+// OutrankUpTo makes c also outrank the confirmations that are dated up to a later date.
+func (c *Confirmer) OutrankUpTo(date time.Time) { c.ceiling = max(c.ceiling, date.Unix()) }
 
-	if err := c.confirm(options); err != nil {
-		return err
-	}
-	return c.finish(options)
-}
-
-// confirm checks the fleet, asks the operator, and sends the confirmation. Call finish afterwards.
-func (c *confirmer) confirm(options confirmOptions) error {
+// Confirm checks the fleet, asks the operator, and sends the confirmation. Call Finish afterwards.
+func (c *Confirmer) Confirm(options Options) error {
 	s := c.session
 	survey, err := c.survey()
 	if err != nil {
 		return err
 	}
 	c.fleetID = survey.FleetID
-	if err := checkConfirmedFleet(s, survey.FleetID, options.fleetID); err != nil {
+	if err := checkConfirmedFleet(s, survey.FleetID, options.FleetID); err != nil {
 		return err
 	}
-	if !options.force {
+	if !options.Force {
 		if survey, err = c.ruleOutRivals(survey); err != nil {
 			return err
 		}
 	}
-	if c.restored, err = findRestoredVoter(s, c.voter.MachineID()); err != nil {
+	if c.restored, err = findRestoredVoter(s, c.Voter.MachineID()); err != nil {
 		return err
 	}
 	question := append(c.restored.describe(), confirmationQuestion(survey)...)
-	if err := s.UI.Confirm(options.yes, "yes", question...); err != nil {
+	if err := s.UI.Confirm(options.Yes, "yes", question...); err != nil {
 		return err
 	}
 
 	if !survey.TakesBack { // Otherwise the host is still a learner, and its leader's state is about to be given up.
 		c.syncSigners()
 	}
-	if err := c.loadKeys(options.keyFile); err != nil {
+	if err := c.LoadKeys(c.fleetID, options.KeyFile); err != nil {
 		return err
 	}
 	c.takesBack = survey.TakesBack
@@ -133,22 +116,22 @@ func (c *confirmer) confirm(options confirmOptions) error {
 	return c.send(serial)
 }
 
-// finish waits for the machines, and prints the result.
-func (c *confirmer) finish(options confirmOptions) error {
+// Finish waits for the machines, and prints the result.
+func (c *Confirmer) Finish(options Options) error {
 	// A restored voter has a new id, so its labels must be signed again. The machines follow even if this fails.
-	labelErr := c.restored.signLabels(c.session, c.key)
+	labelErr := c.restored.signLabels(c.session, c.Key)
 	survey, err := c.awaitMachines()
 	if err != nil {
 		return err
 	}
 	if c.takesBack { // The voter has only now opened its own state, which says whether it was restored.
-		labelErr = signLabelsAfterUndo(c.session, c.voter.MachineID(), c.key, options.yes)
+		labelErr = signLabelsAfterUndo(c.session, c.Voter.MachineID(), c.Key, options.Yes)
 	}
 	return cmp.Or(labelErr, c.report(survey))
 }
 
-func (c *confirmer) survey() (*api.RecoverySurvey, error) {
-	return session.Call(c.session, api.SurveyRecovery, api.ConfirmedVoter{Key: c.voter})
+func (c *Confirmer) survey() (*api.RecoverySurvey, error) {
+	return session.Call(c.session, api.SurveyRecovery, api.ConfirmedVoter{Key: c.Voter})
 }
 
 // checkConfirmedFleet fails unless the host is in the fleet that the operator means. claimed is the fleet id that the
@@ -178,7 +161,7 @@ func checkConfirmedFleet(s *session.Session, claimed, typedID string) error {
 // Say the voter alder is lost, and a script recovers the fleet on birch within ten seconds. The learner cedar then
 // still names alder as its leader. So a learner counts only in a second survey, after it has had time to notice such a
 // loss. A voter counts at once: it has a state to lose, and might be out of reach for the second survey.
-func (c *confirmer) ruleOutRivals(first *api.RecoverySurvey) (*api.RecoverySurvey, error) {
+func (c *Confirmer) ruleOutRivals(first *api.RecoverySurvey) (*api.RecoverySurvey, error) {
 	if len(first.Rivals) == 0 {
 		return first, nil
 	}
@@ -221,9 +204,9 @@ func confirmationQuestion(survey *api.RecoverySurvey) []string {
 
 // syncSigners gives the recovered fleet the versions of the signer list that it has lost, because one of them may
 // remove a key. A failure must not keep the machines from following, so it is only a note.
-func (c *confirmer) syncSigners() {
+func (c *Confirmer) syncSigners() {
 	state, err := workstation.Load()
-	if err != nil || len(state.Fleets[c.fleetID].Signers) == 0 { // loadKeys reports the error.
+	if err != nil || len(state.Fleets[c.fleetID].Signers) == 0 { // LoadKeys reports the error.
 		return
 	}
 	if _, err := signing.SyncSigners(c.session, c.fleetID, "", signing.RestoreSigners); err != nil {
@@ -231,29 +214,29 @@ func (c *confirmer) syncSigners() {
 	}
 }
 
-// loadKeys loads the signing key and the signer list. Without --key, it uses the key that is saved for the fleet, and
+// LoadKeys loads the signing key and the signer list. Without --key, it uses the key that is saved for the fleet, and
 // ignores keyFile. The host may be a new machine, for which "pacectl use" has not chosen a key yet.
-func (c *confirmer) loadKeys(keyFile string) error {
+func (c *Confirmer) LoadKeys(fleetID, keyFile string) error {
 	state, err := workstation.Load()
 	if err != nil {
 		return err
 	}
-	known := state.Fleets[c.fleetID]
+	known := state.Fleets[fleetID]
 
-	if c.chain, err = signed.ParseChain(c.fleetID, known.Signers); err != nil {
+	if c.Chain, err = signed.ParseChain(fleetID, known.Signers); err != nil {
 		return ui.Refusal("unknown-signers", signing.ListIDHint, "the saved copy of the signer list is damaged: %v",
 			err)
 	}
 	if !c.session.KeyTyped {
 		keyFile = known.Key
 	}
-	if c.key == nil { // "restore --to" has loaded it before its first change.
-		if c.key, err = signing.LoadKey(c.session.UI, keyFile); err != nil {
+	if c.Key == nil { // "restore --to" has loaded it before its first change.
+		if c.Key, err = signing.LoadKey(c.session.UI, keyFile); err != nil {
 			return err
 		}
 	}
 
-	own := signed.Confirmation{Signer: ssh.FingerprintSHA256(c.key.PublicKey())}
+	own := signed.Confirmation{Signer: ssh.FingerprintSHA256(c.Key.PublicKey())}
 	if err := c.trust().CheckSigner(own); err != nil {
 		return ui.Refusal("refused-by-rule", "Sign with another --key.", "machines would refuse it, because %v", err)
 	}
@@ -261,18 +244,18 @@ func (c *confirmer) loadKeys(keyFile string) error {
 }
 
 // trust returns whose confirmations this workstation believes: those of the signer list, and the operator's own.
-func (c *confirmer) trust() succession.Trust {
-	latest := c.chain.Latest()
-	own := signed.Key{PublicKey: c.key.PublicKey()}
+func (c *Confirmer) trust() succession.Trust {
+	latest := c.Chain.Latest()
+	own := signed.Key{PublicKey: c.Key.PublicKey()}
 	return succession.Trust{Keys: append(slices.Clone(latest.Keys), own), Removed: latest.Removed}
 }
 
 // highestOther returns the confirmation in a survey that has the highest serial. Its Serial is the one that counts.
 // Forged confirmations do not count, and neither does the one that c has sent last.
-func (c *confirmer) highestOther(survey *api.RecoverySurvey) (highest signed.Confirmation) {
+func (c *Confirmer) highestOther(survey *api.RecoverySurvey) (highest signed.Confirmation) {
 	for _, document := range survey.Confirmations {
 		other, err := signed.ReadConfirmation(document)
-		isOwn := other.Key == c.voter.String() && other.Serial == c.serial
+		isOwn := other.Key == c.Voter.String() && other.Serial == c.serial
 		if err != nil || other.Fleet != c.fleetID || isOwn {
 			continue
 		}
@@ -290,12 +273,12 @@ func (c *confirmer) highestOther(survey *api.RecoverySurvey) (highest signed.Con
 //
 // The result is at most c.ceiling. Say this workstation has missed the removal of mallory's key, and her machine shows
 // a confirmation with almost the highest possible serial. If the operator signed above that, no later one could win.
-func (c *confirmer) highestSerial(survey *api.RecoverySurvey) int64 {
+func (c *Confirmer) highestSerial(survey *api.RecoverySurvey) int64 {
 	return min(c.highestOther(survey).Serial, c.ceiling)
 }
 
 // noteFarFuture tells the operator, once, about a confirmation that this command will not outrank.
-func (c *confirmer) noteFarFuture(survey *api.RecoverySurvey) {
+func (c *Confirmer) noteFarFuture(survey *api.RecoverySurvey) {
 	other := c.highestOther(survey)
 	if other.Serial <= c.ceiling || c.noted {
 		return
@@ -311,19 +294,19 @@ func (c *confirmer) noteFarFuture(survey *api.RecoverySurvey) {
 	}
 }
 
-func (c *confirmer) send(serial int64) error {
-	document, err := signed.Confirmation{Fleet: c.fleetID, Key: c.voter.String(), Serial: serial}.Sign(c.key)
+func (c *Confirmer) send(serial int64) error {
+	document, err := signed.Confirmation{Fleet: c.fleetID, Key: c.Voter.String(), Serial: serial}.Sign(c.Key)
 	if err != nil {
 		return err
 	}
 	c.serial = serial
 	_, err = session.Call(c.session, api.ConfirmRecovery,
-		api.ConfirmRequest{Signed: document, Signers: c.chain.Signed()})
+		api.ConfirmRequest{Signed: document, Signers: c.Chain.Signed()})
 	return err
 }
 
 // awaitMachines returns when all machines follow, or when waiting longer is unlikely to bring more.
-func (c *confirmer) awaitMachines() (*api.RecoverySurvey, error) {
+func (c *Confirmer) awaitMachines() (*api.RecoverySurvey, error) {
 	began := time.Now()
 	var previous [3]int // the last survey's counts
 	shown := 0          // the number of following machines in the last progress message
@@ -371,14 +354,14 @@ func (c *confirmer) awaitMachines() (*api.RecoverySurvey, error) {
 }
 
 // checkTakenOver fails unless the host leads the fleet that was confirmed, and no newer confirmation exists.
-func (c *confirmer) checkTakenOver(survey *api.RecoverySurvey) error {
+func (c *Confirmer) checkTakenOver(survey *api.RecoverySurvey) error {
 	var saved signed.Confirmation
 	if len(survey.Confirmations) > 0 { // The first is the confirmation that the host itself has saved.
 		saved, _ = signed.ReadConfirmation(survey.Confirmations[0])
 	}
 
 	switch name := display.Word(survey.Name); {
-	case saved.Key != c.voter.String():
+	case saved.Key != c.Voter.String():
 		return ui.Refusal("refused-by-rule", "Ask who has that key. Then run this command again.",
 			"a newer confirmation names another voter than %s, and is signed with %s", name, display.Word(saved.Signer))
 	case survey.TakesBack || c.highestSerial(survey) >= c.serial:
@@ -390,7 +373,7 @@ func (c *confirmer) checkTakenOver(survey *api.RecoverySurvey) error {
 
 // report prints the result. The exit status is ExitFailed if a connected machine does not follow.
 // It is ExitDeferred if the only missing machines are offline, or wait for approval.
-func (c *confirmer) report(survey *api.RecoverySurvey) error {
+func (c *Confirmer) report(survey *api.RecoverySurvey) error {
 	if err := c.checkTakenOver(survey); err != nil {
 		return err
 	}
@@ -418,13 +401,13 @@ func (c *confirmer) report(survey *api.RecoverySurvey) error {
 			t.Line("%s is still outside the recovered fleet, and %s.", display.Word(rival.Name), rival.Why)
 		}
 		if len(survey.Behind) > 0 || len(survey.Rivals) > 0 {
-			t.Line("On a machine that does not trust your key, run: sudo pacectl recover --follow=%s", c.voter.String())
+			t.Line("On a machine that does not trust your key, run: sudo pacectl recover --follow=%s", c.Voter.String())
 		}
 		if survey.Unapproved > 0 {
 			t.Line("%s", s.Hint(display.Plural(survey.Unapproved, "machine waits", "machines wait")+
 				" for approval, and may be newer than this state. To check, run: pacectl approve"))
 		}
-		printNewerData(s, t, survey.Recovery)
+		PrintNewerData(s, t, survey.Recovery)
 		if unreported > 0 {
 			t.Line("%s", s.Hint(display.Plural(unreported, "machine has", "machines have")+
 				" not reported yet, and may have newer data. Later, run: pacectl status"))
@@ -444,33 +427,4 @@ func (c *confirmer) report(survey *api.RecoverySurvey) error {
 		return ui.ExitStatus(config.ExitDeferred)
 	}
 	return nil
-}
-
-// warnOfConfirmedKey warns before the confirmed voter is removed, if other machines may not have followed it yet.
-// Those machines would look for the removed voter in vain. And whoever has that voter's disk has its key, and could
-// still make them follow.
-func warnOfConfirmedKey(s *session.Session, f *session.Fleet, removed []member) {
-	at := slices.IndexFunc(removed, func(m member) bool { return m.Key == f.View.ConfirmedKey })
-	if at < 0 {
-		return
-	}
-
-	_, all, err := s.SelectMachines(nil)
-	absent := slicesx.Filter(all, func(m member) bool {
-		stays := !slices.ContainsFunc(removed, func(other member) bool { return other.ID == m.ID })
-		// An online machine counts too if it is blocked, which means that a problem of its own keeps it from applying.
-		mayNotFollow := m.Status != api.Online || m.Configuration == plan.Blocked
-		return stays && mayNotFollow
-	})
-	if err == nil && len(absent) == 0 {
-		return
-	}
-
-	who := "absent machines"
-	if err == nil {
-		who = ui.List(slicesx.Map(absent, f.Name))
-	}
-	s.UI.Note("%s may still need the key of %s to find the recovered fleet. "+
-		"Confirm a voter that stays, with that voter's key: pacectl recover --confirm=KEY --via=VOTER",
-		who, f.Name(removed[at]))
 }

@@ -1,4 +1,4 @@
-package cli
+package confirmation
 
 import (
 	"slices"
@@ -40,8 +40,8 @@ func awaitReports(s *session.Session, absent int) (paused bool, recovery *api.Re
 	return paused, recovery
 }
 
-// printNewerData lists the data on machines that is newer than the fleet's state, with the command that fixes each.
-func printNewerData(s *session.Session, t *ui.Text, recovery *api.RecoveryStatus) {
+// PrintNewerData lists the data on machines that is newer than the fleet's state, with the command that fixes each.
+func PrintNewerData(s *session.Session, t *ui.Text, recovery *api.RecoveryStatus) {
 	if recovery.Summary() == "" { // Nothing is newer, or recovery is nil.
 		return
 	}
