@@ -3,6 +3,7 @@ package cli
 import (
 	"cmp"
 	"fmt"
+	"net"
 	"slices"
 	"strings"
 	"time"
@@ -357,4 +358,9 @@ func rejectCmd(s *session.Session) *cobra.Command {
 		return s.UI.Done(reject(s, named[0]))
 	}
 	return cmd
+}
+
+func hostOf(endpoint string) string {
+	host, _, _ := net.SplitHostPort(endpoint)
+	return host
 }

@@ -3,7 +3,6 @@ package cli
 import (
 	"cmp"
 	"fmt"
-	"net"
 	"slices"
 	"strings"
 	"time"
@@ -222,11 +221,6 @@ func handOverTo(s *session.Session, f *session.Fleet, m member) error {
 }
 
 func isNoVoter(m member) bool { return m.Role != fleet.RoleVoter }
-
-func hostOf(endpoint string) string {
-	host, _, _ := net.SplitHostPort(endpoint)
-	return host
-}
 
 // checkVoterAddress refuses a typed consensus address that cannot work for the machine with this id.
 func checkVoterAddress(f *session.Fleet, id, address string) error {

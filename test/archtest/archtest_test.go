@@ -38,7 +38,7 @@ var layers = []string{
 	"cli/hostplan",
 	"cli/sshkey", "cli/ui", "cli/local", "cli/workstation", "cli/direct", "cli/remote", "cli/sshconfig",
 	"cli/rootshell", "cli/session", "cli/signing",
-	"cli/await", "cli/limited", "cli/review", "cli/confirmation",
+	"cli/await", "cli/limited", "cli/review", "cli/confirmation", "cli/inventory",
 	"cli/dispatch", "cli/doctor", "cli/setup", "cli",
 }
 

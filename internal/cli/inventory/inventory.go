@@ -1,8 +1,9 @@
-package cli
-
-// This file lists the machines for other tools, such as Ansible. Names and labels cannot be trusted: a machine chooses
-// its own name, and a hacked voter can forge labels. Ansible would evaluate a template such as {{ x }} in such a text,
-// or expand a range such as web[1:9]. So only plain words get into a list.
+// Package inventory lists the machines for other tools, such as Ansible and Prometheus.
+//
+// Names and labels cannot be trusted: a machine chooses its own name, and a hacked voter can forge labels. Ansible
+// would evaluate a template such as {{ x }} in such a text, or expand a range such as web[1:9].
+// So only plain words get into a list.
+package inventory
 
 import (
 	"cmp"
@@ -21,12 +22,15 @@ import (
 	"pace-node/internal/util/slicesx"
 )
 
-// listFormats has the values of "machines --format". Each function returns a value to print as JSON.
-var listFormats = map[string]func([]listedMachine) any{
+// formats has the values of "machines --format". Each function returns a value to print as JSON.
+var formats = map[string]func([]listedMachine) any{
 	"ansible":         ansibleInventory,
 	ansibleOverVoters: ansibleInventory,
 	"prometheus":      prometheusTargets,
 }
+
+// IsFormat reports whether Print knows a format.
+func IsFormat(name string) bool { return formats[name] != nil }
 
 // ansibleOverVoters is the format in which Ansible connects through a voter, as "pacectl ssh" does.
 // The machines then need no address of their own.
@@ -54,8 +58,8 @@ type listedMachine struct {
 	labels  map[string]string
 }
 
-// printList prints machines in one of listFormats. words select the machines, such as birch or env=prod.
-func printList(s *session.Session, f *session.Fleet, words []string, format, metricsPort string) error {
+// Print prints machines in one of formats. words select the machines, such as birch or env=prod.
+func Print(s *session.Session, f *session.Fleet, words []string, format, metricsPort string) error {
 	// Do not select by facts. A machine can claim any fact, and other tools act on every machine in the list.
 	if err := session.RefuseFacts(words...); err != nil {
 		return err
@@ -112,7 +116,7 @@ func printList(s *session.Session, f *session.Fleet, words []string, format, met
 			"no selected machine has an address of its own")
 	}
 
-	encoded, err := json.MarshalIndent(listFormats[format](machines), "", "  ")
+	encoded, err := json.MarshalIndent(formats[format](machines), "", "  ")
 	if err != nil {
 		return err
 	}
@@ -123,14 +127,15 @@ func printList(s *session.Session, f *session.Fleet, words []string, format, met
 // withOwnAddress keeps the members that other tools can safely connect to, at the address that the leader has seen.
 // An address that a machine only claims is never used: birch could claim cedar's, and birch's play would run on cedar.
 // Machines that share an address, as behind NAT, are left out, because their plays could also reach the wrong machine.
-func withOwnAddress(out *ui.Console, f *session.Fleet, members, all []member) []member {
+func withOwnAddress(out *ui.Console, f *session.Fleet, members, all []session.Member) []session.Member {
 	users := map[string]int{} // how many machines have each address
 	for _, m := range all {
 		// It is safe to count a claimed address here: a false claim can only take a machine off the list.
-		users[cmp.Or(m.ConnectsFrom, hostOf(m.Endpoints.Fleet))]++
+		host, _, _ := net.SplitHostPort(m.Endpoints.Fleet)
+		users[cmp.Or(m.ConnectsFrom, host)]++
 	}
 
-	return slicesx.Filter(members, func(m member) bool {
+	return slicesx.Filter(members, func(m session.Member) bool {
 		switch address := m.ConnectsFrom; {
 		case address == "":
 			out.Note("%s is left out, because the leader has not heard from it yet", f.Name(m))
@@ -171,7 +176,7 @@ func ansibleGroups(labels map[string]string) (groups []string) {
 
 // ansibleNames returns the names that no host may have, in lower case: the reserved names, and those of all groups.
 // Otherwise a machine could name itself "db", and get the plays for the group db.
-func ansibleNames(wholeFleet []member) map[string]bool {
+func ansibleNames(wholeFleet []session.Member) map[string]bool {
 	names := map[string]bool{}
 	for _, name := range reservedNames {
 		names[name] = true
