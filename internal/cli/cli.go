@@ -11,6 +11,8 @@
 //   - signing loads keys, chooses the serial numbers of signed documents, and decides what this workstation believes
 //     about a fleet.
 //
+// A file such as push_options.go holds a part of the command that its name starts with.
+//
 // With --via, or after "pacectl use", a command goes over ssh to a machine of the fleet. That machine is "the host".
 package cli
 

@@ -1,23 +1,18 @@
 package cli
 
 // A push is for all machines, or for those that its signed selector selects. A selector is a list of machine ids and
-// labels, from --only. This file chooses that selector for push and rollback, and words their result.
+// labels, from --only. This file chooses that selector for push and rollback.
 
 import (
-	"cmp"
 	"slices"
 
-	"golang.org/x/crypto/ssh"
-
 	"pace-node/internal/api"
-	"pace-node/internal/cli/await"
 	"pace-node/internal/cli/review"
 	"pace-node/internal/cli/session"
 	"pace-node/internal/cli/signing"
 	"pace-node/internal/cli/ui"
 	"pace-node/internal/fleet"
 	"pace-node/internal/format/selector"
-	"pace-node/internal/schedule/plan"
 	"pace-node/internal/util/slicesx"
 )
 
@@ -84,64 +79,4 @@ func noteUnfinished(s *session.Session, f *session.Fleet, p review.Proposal) {
 				push.Number, signing.FetchNames(s, f).Show(push.Signer, push.Author))
 		}
 	}
-}
-
-// awaitPush waits until a push or rollback has rolled out, and prints the result. before is the fleet's status from
-// before the push. serial and key identify the push: they are its signed serial number and the key that signed it.
-func awaitPush(s *session.Session, before *session.Fleet, p review.Proposal, serial int64, key ssh.PublicKey) error {
-	// headline words the first lines of the result. reach is a phrase such as "3 of 4 machines".
-	headline := func(verdict *api.Verdict, reach string) []string {
-		lines := []string{cmp.Or(verdict.Change, "The push") + " is on " + reach + "."}
-		if verdict.Result() == plan.Success {
-			if mayGoToAll(s, p) {
-				lines[0] += " To roll it out to all, push the same files without --only."
-			}
-		}
-		if verdict.Counts[plan.OutcomeUnchanged] > 0 {
-			lines = append(lines, "No script ran on "+await.NamesWith(verdict, plan.OutcomeUnchanged)+
-				", where the files are the same. To run the scripts anyway: pacectl apply "+
-				before.DescribeSelector(p.Only))
-		}
-		return lines
-	}
-
-	question := plan.Question{Push: serial, Signer: ssh.FingerprintSHA256(key)}
-	c := await.Change{Question: question, Headline: headline, Undo: undoCommand(before, p)}
-	if p.Restores || c.Undo == "" {
-		c.Cause = blameLeftovers(before, p.Archive)
-	}
-	return await.Result(s, c)
-}
-
-// undoCommand returns the command that gives a proposal's machines back what they have now.
-// It returns "" if they have nothing, or only the proposal's own files.
-func undoCommand(f *session.Fleet, p review.Proposal) string {
-	had := slicesx.Filter(p.Selected.Pushes, func(c api.PushCount) bool { return c.Push != 0 })
-	hasOtherFiles := func(c api.PushCount) bool { return f.Push(c.Push).Archive != p.Archive }
-	if !slices.ContainsFunc(had, hasOtherFiles) {
-		return ""
-	}
-
-	current := f.Push(had[0].Push)
-	haveDifferentPushes := slices.ContainsFunc(had, func(c api.PushCount) bool { return c.Push != current.Number })
-	if current.Number == 0 || haveDifferentPushes {
-		return "pacectl rollback" // It lists the choices.
-	}
-	proposedPush := api.Pushed{Only: p.Only} // rollbackCommand reads only the selector of the push to replace.
-	return rollbackCommand(f, proposedPush, current)
-}
-
-// mayGoToAll reports whether to suggest, after a push with --only, pushing the same files to the whole fleet.
-// Some machine must still lack those files, and there must be no objection. It fetches the fleet's status again.
-func mayGoToAll(s *session.Session, p review.Proposal) bool {
-	if len(p.Only) == 0 || p.Restores {
-		return false
-	}
-	f, err := s.Fleet()
-	if err != nil {
-		return false
-	}
-	toAll := review.Proposal{Archive: p.Archive, Selected: f.Summary}
-	lacking := toAll.Count(func(c api.PushCount) bool { return f.Push(c.Target).Archive != p.Archive })
-	return lacking > 0 && len(toAll.Objections(f)) == 0
 }

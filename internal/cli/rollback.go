@@ -1,0 +1,326 @@
+package cli
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"pace-node/internal/api"
+	"pace-node/internal/cli/await"
+	"pace-node/internal/cli/review"
+	"pace-node/internal/cli/session"
+	"pace-node/internal/cli/signing"
+	"pace-node/internal/cli/ui"
+	"pace-node/internal/fleet"
+	"pace-node/internal/format/signed"
+	"pace-node/internal/util/display"
+	"pace-node/internal/util/slicesx"
+)
+
+// rollbackOptions are the flags of rollback.
+type rollbackOptions struct {
+	keyFile string
+	only    []string
+	yes     bool
+	policy  fleet.Policy
+}
+
+func rollbackCmd(s *session.Session) *cobra.Command {
+	var options rollbackOptions
+	cmd := &cobra.Command{
+		Use:   "rollback [NUMBER]",
+		Short: "Sign an earlier push again, and roll it out",
+		Long: "Sign the files of an earlier push again, and roll them out like a new push.\n" +
+			"They go to the machines that the earlier push was for, unless you add --only.\n" +
+			"Without a number, give the newest push's machines what they had. If that is unclear, list the choices.\n" +
+			"Your key, or another of the fleet's signers, must have signed that push for this fleet.",
+		Example:     "  pacectl rollback\n  pacectl rollback 41 --only=env=prod --soak=5s",
+		SuggestFor:  []string{"revert", "undo"},
+		Args:        takes(0, 1),
+		Annotations: handlesVia,
+		RunE: func(_ *cobra.Command, args []string) error {
+			typedNumber := strings.Join(args, "") // the only argument, or "" without one
+			return rollback(s, typedNumber, options)
+		},
+	}
+
+	flags := cmd.Flags()
+	addKeyFlag(flags, &options.keyFile)
+	addPolicyFlags(flags, &options.policy)
+	flags.StringArrayVar(&options.only, "only", nil,
+		"roll back `MACHINES`: a name, LABEL=VALUE or all; may be repeated")
+	flags.BoolVar(&options.yes, "yes", false, "do not ask for confirmation")
+	return cmd
+}
+
+// rollback signs the files of an earlier push again, and waits for the rollout. typed is that push's number, or "".
+func rollback(s *session.Session, typed string, options rollbackOptions) error {
+	if err := checkPolicy(options.policy); err != nil {
+		return err
+	}
+	f, err := signing.FleetToSignFor(s)
+	if err != nil {
+		return err
+	}
+	policy, err := resolveCanary(s, options.policy)
+	if err != nil {
+		return err
+	}
+	only, err := resolveOnly(s, options.only)
+	if err != nil {
+		return err
+	}
+	number, err := pushNumber(s, f, typed, options.only)
+	if err != nil {
+		return err
+	}
+
+	key, err := signing.LoadKey(s.UI, options.keyFile)
+	if err != nil {
+		return err
+	}
+	// header starts as the signed header of the earlier push. The steps below edit it, and then sign it as a new push.
+	header, err := signing.VerifiedPush(s, f, number, key.PublicKey())
+	if err != nil {
+		return err
+	}
+
+	// header.Only is the selector, which says which machines a push is for. An empty selector means all machines.
+	// The rollback keeps the earlier push's selector, unless the operator gives --only. There is one exception, which
+	// only narrows the selector: a rollback without a number undoes just the newest push.
+	// Say #41 was for all machines, and #42 for env=staging. The rollback then gives #41 only to env=staging.
+	switch {
+	case len(options.only) > 0:
+		header.Only = only
+	case typed == "" && len(header.Only) == 0:
+		header.Only = f.Pushes()[0].Only
+	}
+
+	// A limited key, such as CI's, may sign only for some machines. If such a key has signed the earlier push,
+	// header.Within names those machines. The rollback must not send the files to any other machine.
+	if !header.Within.Covers(header.Only) {
+		return ui.Refusal("untrusted", "To release those files, check out the commit, review it, and push that.",
+			"nothing was signed, because the files of #%d come from a key that signs only for %s",
+			number, header.Within)
+	}
+	proposed, err := review.Propose(s, header.SHA256, header.Only)
+	if err != nil {
+		return err
+	}
+	proposed.Restores = true // This marks the proposal as a rollback.
+	noteUnusedCanary(s, proposed, policy)
+	if err := confirmRollback(s, f, number, header, proposed, options.yes); err != nil {
+		return err
+	}
+
+	header.Origin.Author = authorName(options.keyFile)
+	header.Origin.Restores = number
+	if header.Serial, err = signing.NextSerial(s, f, key.PublicKey()); err != nil {
+		return err
+	}
+	document, err := signed.SignDocument(signed.BundleNamespace, header, key)
+	if err != nil {
+		return err
+	}
+	printSigned(s, f, header, key.PublicKey())
+
+	request := api.RollbackRequest{Number: number, Header: document, Policy: policy}
+	if err := sendRollback(s, request); err != nil {
+		return explainNoAnswer(s, err)
+	}
+	return awaitPush(s, f, proposed, header.Serial, key.PublicKey())
+}
+
+// rollbackTimeout allows voters that have deleted a push's large files to copy them again, even over a slow link.
+// The leader itself gives up once that copy makes no progress, and a lost connection ends the request too.
+const rollbackTimeout = 12 * time.Hour
+
+// sendRollback returns once the rollback's rollout has started. If that takes long, it says why.
+func sendRollback(s *session.Session, request api.RollbackRequest) error {
+	ctx, cancel := context.WithTimeout(s.Ctx, rollbackTimeout)
+	defer cancel()
+
+	result := make(chan error, 1)
+	go func() {
+		_, err := api.Rollback.Call(ctx, s.Send, request)
+		result <- err
+	}()
+
+	select {
+	case err := <-result:
+		return err
+	case <-time.After(await.QuietTimeout):
+		s.UI.Progress("waiting for the voters to copy the files of #%d", request.Number)
+		return <-result
+	}
+}
+
+const historyHint = "To list the pushes, run: pacectl history"
+
+// pushNumber returns the number of the push to roll back to. typed is "41", "#41" or "".
+// For "", it returns the push that the machines had before the newest push, if there is exactly one safe choice.
+// Otherwise it refuses, and lists a rollback command for each choice.
+func pushNumber(s *session.Session, f *session.Fleet, typed string, only []string) (int, error) {
+	if typed != "" {
+		number, err := strconv.Atoi(strings.TrimPrefix(typed, "#"))
+		if err != nil || number < 1 {
+			return 0, ui.UsageError(historyHint, "%q is not the number of a push", typed)
+		}
+		return number, nil
+	}
+	if len(only) > 0 {
+		return 0, ui.UsageError(historyHint, "--only needs the number of a push")
+	}
+
+	targets := f.TargetPushes()
+	var choices []string
+	for _, push := range targets {
+		earlier := predecessorsOf(f, push)
+		onlyChoice := len(targets) == 1 && len(earlier) == 1
+		if onlyChoice && undoesOnlyNewest(f, push, earlier[0]) {
+			return earlier[0].Number, nil
+		}
+		for _, before := range earlier {
+			choices = append(choices, fmt.Sprintf("To replace %s with %s, run: %s",
+				session.DescribePush(push), session.DescribePush(before), rollbackCommand(f, push, before)))
+		}
+	}
+
+	if len(choices) == 0 {
+		return 0, ui.Refusal("refused-by-rule", historyHint, "the machines had no good push before, so name one")
+	}
+	hint := strings.Join(choices, "\n")
+	if !s.UI.JSON {
+		fmt.Fprintln(s.UI.Stderr, strings.Join(slicesx.Map(slicesx.Map(choices, s.Hint), display.Sentence), "\n"))
+		hint = "Choose one of the commands above. None of them restores a secret or a label. " + historyHint
+	}
+	return 0, ui.Refusal("ambiguous", hint, "nothing was signed, because the machines have, or had, different pushes")
+}
+
+// undoesOnlyNewest reports whether push is the newest push, and a rollback to the earlier push named before would undo
+// push and nothing else.
+func undoesOnlyNewest(f *session.Fleet, push, before api.Pushed) bool {
+	if push.Number != f.Pushes()[0].Number || wentAheadSince(f, push, before) {
+		return false
+	}
+	// The rollback must go to the same machines as push. It does if both pushes have the same selector.
+	// It also does if before was for all machines, because rollback then uses the selector of push.
+	return len(before.Only) == 0 || slices.Equal(before.Only, push.Only)
+}
+
+// predecessorsOf returns the pushes that a push's machines had before, newest first, and without repeats.
+// It leaves out stopped pushes, and pushes with the same files as push. It keeps a push that failed on only a few
+// machines. Otherwise a few broken machines would rule out every earlier push.
+func predecessorsOf(f *session.Fleet, push api.Pushed) []api.Pushed {
+	seen := map[string]bool{}
+	return slicesx.Filter(f.Pushes(), func(before api.Pushed) bool {
+		cameBefore := slices.Contains(push.Before, before.Number) && before.Number < push.Number
+		if !cameBefore || before.Outcome == api.PushStopped {
+			return false
+		}
+
+		filesAndSelector := before.Archive + " " + before.Only.String()
+		if before.Archive == push.Archive || seen[filesAndSelector] {
+			return false
+		}
+		seen[filesAndSelector] = true
+		return true
+	})
+}
+
+// blameLeftovers names the likely cause if a push fails, although an earlier push of the same files did not.
+// It returns "" unless a push of other files came between the two.
+// Say #3 works, #4 fails halfway, and a rollback to #3 fails too. The likely cause is what #4 has done to the machine.
+func blameLeftovers(f *session.Fleet, archive string) string {
+	between := 0                      // the number of the newest push with other files
+	for _, push := range f.Pushes() { // newest first
+		if push.Archive != archive {
+			between = cmp.Or(between, push.Number)
+		} else if between != 0 && push.Outcome != api.PushStopped {
+			return fmt.Sprintf("These are the files of #%d, so the likely cause is what #%d has left behind "+
+				"with its scripts. Clean that up and retry, or push files that clean it up.",
+				push.Number, between)
+		}
+	}
+	return ""
+}
+
+// wentAheadSince reports whether the files of push were also pushed with another selector.
+// Only the pushes that are newer than the push named before count.
+//
+// Say #41 is for all machines, #42 gives new files to staging, and #43 gives the same files to all. A rollback from
+// #43 to #41 would also undo #42, which the operator may not want.
+func wentAheadSince(f *session.Fleet, push, before api.Pushed) bool {
+	return slices.ContainsFunc(f.Pushes(), func(other api.Pushed) bool {
+		sameFilesForOthers := other.Archive == push.Archive && !slices.Equal(other.Only, push.Only)
+		return sameFilesForOthers && other.Number > before.Number
+	})
+}
+
+// rollbackCommand returns the command that replaces push with the earlier push named before.
+// If push was for only a part of the earlier push's machines, the command names that part with --only.
+// Say #41 was for all machines, and #42 for env=staging. The command is "pacectl rollback 41 --only=env=staging".
+func rollbackCommand(f *session.Fleet, push, before api.Pushed) string {
+	command := fmt.Sprint("pacectl rollback ", before.Number)
+	if len(push.Only) == 0 || slices.Equal(push.Only, before.Only) {
+		return command
+	}
+	if len(before.Only) > 0 {
+		list, err := f.Session.List(api.MachineQuery{Filters: push.Only})
+		isOutsideBefore := func(m member) bool { return !session.Selects(before.Only, m) }
+		if err != nil || slices.ContainsFunc(list.Members, isOutsideBefore) {
+			return command // With push's selector, the earlier push could reach machines that it was never for.
+		}
+	}
+	return command + " --only=" + strings.Join(f.SelectorWords(push.Only), " --only=")
+}
+
+// confirmRollback describes an earlier push and asks for confirmation. It shows only signed facts, because a hacked
+// voter could return any signed push for that number.
+func confirmRollback(
+	s *session.Session, f *session.Fleet, number int, header signed.Header, p review.Proposal, yes bool,
+) error {
+	known, err := signing.KnownSigners(s, f.FleetID)
+	if err != nil {
+		return err
+	}
+	// Prefer the signer's name in the fleet's list of signers to the name that the push gives its author.
+	name := header.Origin.Author
+	for _, key := range known.Keys {
+		if key.Fingerprint() == header.Key {
+			name = cmp.Or(key.Comment, name)
+		}
+	}
+
+	// A push's serial is the time of its signing, in Unix seconds.
+	signedAt := time.Unix(header.Serial, 0).Format("2006-01-02 15:04:05 MST")
+	lines := []string{
+		fmt.Sprintf("#%d was signed %s, at %s,", number, ui.Since(header.Serial), signedAt),
+		"by " + signing.ShowSigner(name, header.Key) + ".",
+	}
+	if origin := describeOrigin(header.Origin); origin != "" {
+		lines = append(lines, "It is "+origin+".")
+	}
+
+	lines = append(lines, fmt.Sprintf("This rolls its files out to %s (%s) in the fleet of %s.",
+		ui.Count(p.Selected.Machines, "machine"), f.DescribeSelector(p.Only), hostName(s, f)))
+	lines = append(lines, review.LossesByRollback(f, p, number)...)
+	lines = append(lines, "It restores no secrets or labels, and does not change your folder.")
+	lines = append(lines, p.Objections(f)...)
+	if f.Paused() {
+		lines = append(lines, "This also ends the pause.")
+	}
+
+	if yes { // With --yes, Confirm prints nothing. Show the description anyway.
+		for _, line := range lines {
+			s.UI.Progress("%s", line)
+		}
+	}
+	return s.UI.Confirm(yes, "yes", lines...)
+}
