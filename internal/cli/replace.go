@@ -272,7 +272,8 @@ func describeReplacement(
 
 	relabeled := r.new
 	relabeled.Labels = r.old.Labels
-	gainedSecrets := without(session.SecretsOn(secrets, []member{relabeled}), session.SecretsOn(secrets, []member{r.new}))
+	hadSecrets := session.SecretsOn(secrets, []member{r.new})
+	gainedSecrets := without(session.SecretsOn(secrets, []member{relabeled}), hadSecrets)
 
 	// Name every label that will be signed, even one that the new machine seems to have already. Both machines' labels
 	// come from the voter, which may be hacked. It could claim that both have role=db. If only the difference were

@@ -208,7 +208,9 @@ func printChanges(s *session.Session, t *ui.Text, f *session.Fleet, changes []pl
 		}
 
 		// The rest is for a push that has failed itself. If c only waits for another change, c.Resume names that one.
-		at := slices.IndexFunc(f.Pushes(), func(push api.Pushed) bool { return session.PushName(push.Number) == c.Change })
+		at := slices.IndexFunc(f.Pushes(), func(push api.Pushed) bool {
+			return session.PushName(push.Number) == c.Change
+		})
 		if at < 0 || c.Resume != c.Change {
 			continue
 		}

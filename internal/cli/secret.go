@@ -164,7 +164,8 @@ func setSecret(s *session.Session, name string, options secretOptions) error {
 		}
 		return []string{"The secret is set, and applied on " + reach + ". " + usage}
 	}
-	return await.Result(s, await.Change{Question: plan.Question{Secret: name, Revision: done.Revision}, Headline: headline})
+	question := plan.Question{Secret: name, Revision: done.Revision}
+	return await.Result(s, await.Change{Question: question, Headline: headline})
 }
 
 // serialsToPass returns the serials that a secret's new value must exceed:
@@ -190,7 +191,8 @@ func removeSecret(s *session.Session, name string) error {
 		}
 		return lines
 	}
-	return await.Result(s, await.Change{Question: plan.Question{Secret: name, Revision: done.Revision}, Headline: headline})
+	question := plan.Question{Secret: name, Revision: done.Revision}
+	return await.Result(s, await.Change{Question: question, Headline: headline})
 }
 
 // readSecretValue returns standard input exactly as it is.

@@ -101,7 +101,7 @@ func CameOverSSH(args []string) bool {
 type runner func(command string, stderr io.Writer) (status int, err error)
 
 // Run runs pacectl with args on the host, without a terminal. stdout gets only what that pacectl prints.
-// If that pacectl fails, the error is its ui.ExitStatus.
+// If that pacectl fails, the error is a ui.ExitStatus.
 func (l *Link) Run(ctx context.Context, input string, stdout io.Writer, args ...string) error {
 	if err := l.ChooseHost(ctx); err != nil {
 		return err
@@ -130,7 +130,7 @@ func (l *Link) Run(ctx context.Context, input string, stdout io.Writer, args ...
 
 // RunInTerminal runs pacectl with args on the host, and gives it a terminal there, so that it can ask questions.
 // A person reads the output, so the login shell's own output stays in it.
-// If that pacectl fails, the error is its ui.ExitStatus.
+// If that pacectl fails, the error is a ui.ExitStatus.
 func (l *Link) RunInTerminal(ctx context.Context, terminal io.Reader, stdout io.Writer, args ...string) error {
 	if err := l.ChooseHost(ctx); err != nil {
 		return err

@@ -63,8 +63,9 @@ func (c *comparer) replaced() []api.Pushed {
 func (c *comparer) changes() (lines []string) {
 	for _, push := range c.replaced() {
 		if names, ok := c.differing(push); ok {
+			machines := ui.Count(c.proposal.Replaces(push), "machine")
 			lines = append(lines, fmt.Sprintf("Files that differ from %s, on %s: %s",
-				session.DescribePush(push), ui.Count(c.proposal.Replaces(push), "machine"), cmp.Or(ui.List(names), "none")))
+				session.DescribePush(push), machines, cmp.Or(ui.List(names), "none")))
 		}
 	}
 	return lines

@@ -52,7 +52,8 @@ func CheckNotOvertaken(before *session.Fleet, p Proposal, header signed.Header, 
 		binds := !push.Limited || push.Signer == ssh.FingerprintSHA256(key)
 		if binds && push.At >= header.Serial {
 			return ui.Refusal("overtaken", hint,
-				"nothing was changed, because %s was pushed to other machines during the upload", session.DescribePush(push))
+				"nothing was changed, because %s was pushed to other machines during the upload",
+				session.DescribePush(push))
 		}
 	}
 	return nil
