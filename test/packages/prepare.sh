@@ -58,13 +58,12 @@ windows=$!
 
 make_packages() { build/tools/mkpackages -root . -arch amd64 "$@"; }
 make_packages -version 0.0.1 -out "$work/0.0.1"
-make_packages -version 0.0.2 -out "$work/0.0.2"
-make_packages -version 0.0.3 -out "$work/0.0.3" -format deb -tags formatnext
+# Compression dominates both a build and an install, so only the first version is compressed like a release.
+make_packages -version 0.0.2 -out "$work/0.0.2" -plain-deb
+make_packages -version 0.0.3 -out "$work/0.0.3" -plain-deb -format deb -tags formatnext
 
-# Most tests install 0.0.2, and decompression dominates an install. The other versions stay as built.
 rm -rf "$work/unpacked"
 dpkg-deb -R "$work"/0.0.2/*.deb "$work/unpacked"
-dpkg-deb -Znone -b "$work/unpacked" "$work"/0.0.2/*.deb
 
 make -s linux-arm64 # for an ARM host of pacectl add
 ln -sfn ../linux-arm64 "$work/linux-arm64"

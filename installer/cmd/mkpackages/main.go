@@ -26,21 +26,23 @@ func main() {
 	arch := flag.String("arch", "amd64,arm64,arm", "architectures, separated by commas")
 	format := flag.String("format", strings.Join(linuxpkg.Formats, ","), "formats, separated by commas")
 	tags := flag.String("tags", "", "build `tags` of the program, separated by commas")
+	plainDeb := flag.Bool("plain-deb", false, "leave the deb uncompressed, which is faster for tests")
 	twice := flag.Bool("twice", false, "build everything a second time and compare the bytes")
 	flag.Parse()
 	if flag.NArg() > 0 {
 		fmt.Fprintf(os.Stderr, "mkpackages: %q is invalid usage\n", flag.Args())
 		os.Exit(2)
 	}
-	if err := run(*root, *out, *version, *tags, strings.Split(*arch, ","), strings.Split(*format, ","),
-		*twice); err != nil {
+
+	build := linuxpkg.Build{Root: *root, Version: *version, Tags: *tags, PlainDeb: *plainDeb}
+	if err := run(build, *out, strings.Split(*arch, ","), strings.Split(*format, ","), *twice); err != nil {
 		fmt.Fprintln(os.Stderr, "mkpackages:", err)
 		os.Exit(1)
 	}
 }
 
-func run(root, out, version, tags string, archs, formats []string, twice bool) error {
-	root, err := filepath.Abs(root)
+func run(what linuxpkg.Build, out string, archs, formats []string, twice bool) error {
+	root, err := filepath.Abs(what.Root)
 	if err != nil {
 		return err
 	}
@@ -54,6 +56,7 @@ func run(root, out, version, tags string, archs, formats []string, twice bool) e
 	if err != nil {
 		return err
 	}
+	version := what.Version
 	if version == "" {
 		if version, err = source.Git(root, "describe", "--tags", "--always", "--dirty"); err != nil {
 			return err
@@ -66,7 +69,10 @@ func run(root, out, version, tags string, archs, formats []string, twice bool) e
 	if version, err = linuxpkg.Version(version, commits); err != nil {
 		return err
 	}
-	what := linuxpkg.Build{Root: root, Version: version, Tags: tags, Time: when}
+	what.Root = root
+	what.Version = version
+	what.Time = when
+
 	built, err := buildAll(what, archs, formats)
 	if err != nil {
 		return err

@@ -37,12 +37,13 @@ const (
 
 // Build describes the packages of one architecture.
 type Build struct {
-	Root    string    // the source tree
-	Version string    // as Version returns it
-	Arch    string    // GOARCH
-	Tags    string    // comma-separated build tags, for tests
-	Time    time.Time // the modification time of every file
-	Scratch string    // a private temporary folder
+	Root     string    // the source tree
+	Version  string    // as Version returns it
+	Arch     string    // GOARCH
+	Tags     string    // comma-separated build tags, for tests
+	PlainDeb bool      // leaves the deb uncompressed, for tests
+	Time     time.Time // the modification time of every file
+	Scratch  string    // a private temporary folder
 }
 
 func (b *Build) path(parts ...string) string {
@@ -164,6 +165,9 @@ func (b *Build) info(format string) *nfpm.Info {
 		info.Recommends = []string{"systemd"}
 		info.Suggests = []string{"firewalld | ufw | nftables"}
 		info.Deb.Compression = "xz"
+		if b.PlainDeb {
+			info.Deb.Compression = "none"
+		}
 		info.Deb.Scripts = nfpm.DebScripts{Config: where(s.config), Templates: where(s.templates)}
 	case "rpm":
 		info.RPM.Summary = strings.ToUpper(summary[:1]) + summary[1:]

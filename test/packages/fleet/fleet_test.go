@@ -42,8 +42,8 @@ func TestThreeHostsFormAFleet(t *testing.T) {
 }
 
 func (f *fleet) joinByApproval() {
-	f.first.Found(kit.Old)
-	f.second.Install(kit.Old)
+	f.first.Found(kit.New)
+	f.second.Install(kit.New)
 	f.first.Approve(f.second.Run("pace-node --print-identity"))
 	f.second.Await("mode", "learner")
 }
@@ -67,7 +67,7 @@ func (f *fleet) pushExample() {
 
 // joinByInvite checks that installing is enough to join, trust the key and get the bundle.
 func (f *fleet) joinByInvite() {
-	f.third.Install(kit.Old, f.first.Run("pacectl invite --key=/srv/ops.pub 2>/dev/null").Output)
+	f.third.Install(kit.New, f.first.Run("pacectl invite --key=/srv/ops.pub 2>/dev/null").Output)
 	f.third.Until("test -s " + exampleFile)
 	f.first.AwaitMachines(3, "configuration", "up to date")
 

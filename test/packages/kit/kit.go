@@ -17,7 +17,7 @@ import (
 
 // The versions that prepare.sh builds.
 const (
-	Old  = "0.0.1"
+	Old  = "0.0.1" // is compressed like a release, so it installs more slowly than the others
 	New  = "0.0.2"
 	Next = "0.0.3" // has one more state change than the others
 )
@@ -51,7 +51,10 @@ func Must(t *testing.T, err error) {
 // Poll calls check until it succeeds. On timeout it reports the last output.
 func Poll(t *testing.T, what string, check func() (output string, ok bool)) string {
 	t.Helper()
-	for deadline := time.Now().Add(timeout); ; time.Sleep(100 * time.Millisecond) {
+	deadline := time.Now().Add(timeout)
+
+	// Each check starts several processes. Back off, so that waiting tests leave the processors to the others.
+	for pause := 100 * time.Millisecond; ; pause = min(pause*5/4, time.Second) {
 		output, ok := check()
 		if ok {
 			return output
@@ -59,6 +62,7 @@ func Poll(t *testing.T, what string, check func() (output string, ok bool)) stri
 		if time.Now().After(deadline) {
 			t.Fatalf("timed out waiting for %s\n%s", what, output)
 		}
+		time.Sleep(pause)
 	}
 }
 

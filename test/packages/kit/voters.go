@@ -9,9 +9,6 @@ import (
 	"pace-node/test/bundletest"
 )
 
-// BootVoters starts three voters with the old version. The first one can push /root/site to all of them.
-func BootVoters(t *testing.T) []*Host { return BootFleet(t, Old, 3, 0) }
-
 // BootFleet starts a fleet whose voters come first. The first one can push /root/site to all machines.
 func BootFleet(t *testing.T, version string, voters, learners int) []*Host {
 	hosts := BootLAN(t, voters+learners)

@@ -12,7 +12,7 @@ import (
 func TestMain(m *testing.M) { kit.Main(m) }
 
 func TestVotersSurviveOutages(t *testing.T) {
-	hosts := kit.BootVoters(t)
+	hosts := kit.BootFleet(t, kit.New, 3, 0)
 	crashAndUnplug(hosts[0], hosts[1], hosts[2])
 	cutPowerDuringBundle(t, hosts[0], hosts[2])
 	blackout(hosts)

@@ -43,7 +43,6 @@ func (w *world) turnSSHOn() {
 	w.does("cp -r /srv/ssh . && cat " + operatorKey + ".pub >>ssh/authorized_keys")
 	w.does("pacectl push ssh --soak=0 --only=" + behindNAT)
 	w.does("pacectl ssh --config >>.ssh/config")
-	w.does("sed -i '1i KexAlgorithms curve25519-sha256' .ssh/config") // The default takes most of a login's time.
 	w.does(`printf '  User root\n  StrictHostKeyChecking accept-new\n  LogLevel error\n' >>.ssh/config`)
 
 	for _, h := range []*kit.Host{w.only443, w.proxied} {

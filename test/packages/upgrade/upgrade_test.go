@@ -28,7 +28,7 @@ done`
 // A bundle installs the next version, one voter at a time, while every voter keeps writing.
 // A change that only the next version knows must be refused until all voters have that version.
 func TestBundleUpgradesThreeVoters(t *testing.T) {
-	hosts := kit.BootVoters(t)
+	hosts := kit.BootFleet(t, kit.Old, 3, 0)
 	f := &fleet{t, hosts, hosts[0]}
 	const (
 		newChange = "pacectl set format.next=true"
