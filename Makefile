@@ -15,7 +15,7 @@ LINUX        := linux-amd64 linux-arm64 linux-arm
 PLATFORMS    := $(LINUX) windows-amd64 windows-arm64 darwin-amd64 darwin-arm64
 LINT         := $(CURDIR)/build/tools/golangci-lint
 
-.PHONY: help install uninstall build $(PLATFORMS) test repeat race race-all cover lint vet e2e test-arm page bench-page screenshots demo demo-check bench sim fuzz figures figures-check freeze docs clean vuln packages reproducible deb rpm msi pkg pacectl release rename-module acceptance lint-packages test-packages
+.PHONY: help install uninstall build $(PLATFORMS) test repeat race race-real race-sim race-all cover lint vet e2e test-arm page bench-page screenshots demo demo-check bench sim fuzz figures figures-check freeze docs clean vuln packages reproducible deb rpm msi pkg pacectl release rename-module acceptance lint-packages test-packages
 
 help: ## list the targets
 	@grep -hE '^[a-z][a-z0-9-]*:.*## ' $(MAKEFILE_LIST) | sort | awk 'BEGIN {FS = ":.*## "}; {printf "  make %-15s %s\n", $$1, $$2}'
@@ -64,13 +64,19 @@ $(PLATFORMS):
 	GOOS=$(word 1,$(subst -, ,$@)) GOARCH=$(word 2,$(subst -, ,$@)) go build -ldflags '$(LDFLAGS)' \
 		-o build/$@/pace-node$(if $(findstring windows,$@),.exe) ./cmd/pace-node
 
-test: ## run the tests that need no root
-	test/run.sh -vet=off ./...
+# TAGS=nightly adds the slow tests that have this build tag, to test, repeat, cover and test-packages.
+TAGS =
+
+# The slowest package starts first, so that it does not run alone at the end.
+ALL_TESTS = -tags '$(TAGS)' ./test/sim/rollouts ./...
+
+test: ## run the tests that need no root; TAGS=nightly adds the slow ones
+	test/run.sh -vet=off $(ALL_TESTS)
 
 # Twice as many packages as processors run at once, because most flaky tests fail only under load.
 TIMES ?= 20
 repeat: ## run the tests of "make test" TIMES times under load, to find flaky ones
-	test/run.sh -vet=off -count=$(TIMES) -p $$((2 * $$(getconf _NPROCESSORS_ONLN))) -timeout 0 ./...
+	test/run.sh -vet=off -count=$(TIMES) -p $$((2 * $$(getconf _NPROCESSORS_ONLN))) -timeout 0 $(ALL_TESTS)
 
 # With more than one processor, the race detector itself can crash in testing/synctest (golang/go#78156).
 # It finds races on one processor too. Each random scenario runs one seed here, and its other seeds in "make test".
@@ -81,34 +87,43 @@ packages_except = $$(go list ./... | sed "s|^$$(go list -m)|.|" | grep -vE '/($(
 
 # These packages start no goroutines, so the race detector has nothing to find in them.
 SEQUENTIAL  := wire|identity|discovery|formation|enrollment|fleet|queue|doctor|archtest|local|statedir|pack|plan|tracker
-SEQUENTIAL  := $(SEQUENTIAL)|api|config|durations|invite|succession|selector|signed|suggest|checksettings|list|ledger
+SEQUENTIAL  := $(SEQUENTIAL)|api|config|durations|invite|succession|selector|signed|suggest|checksettings|list|ledger|hostplan
 SEQUENTIAL  := $(SEQUENTIAL)|docs/.*|packaging/.*|test/packages
 # These packages take the same code through many variations. "make race" runs only a sample of their tests.
 REPETITIVE  := cmd/pace-node|compat|sim/.*
-SAMPLED     := ./cmd/pace-node $(addprefix ./test/sim/,provisioning rollouts runs scenarios voters)
 RACE_SAMPLE := Random|NewLeader|CrossesALink|ServesOnlyAFew|DeferredMachinesDelay|EachMachineHasAResult
-RACE_SAMPLE := $(RACE_SAMPLE)|NextLeader|HandsOver|FormsDespiteFaults|Overload|TestScripts/^(fleet|push|run|use)$$
+RACE_SAMPLE := $(RACE_SAMPLE)|NextLeader|HandsOver|FormsDespiteFaults|Overload
+# The first letters of the names choose a fifth of the simulated rollouts, across all subjects.
+ROLLOUT_SAMPLE := ^Test[AINR]|$(RACE_SAMPLE)
 # These tests are slow with the race detector. Faster tests in their packages start the same goroutines.
 SLOW        := ThousandMachinesJoin|OneKeyCannotFillMemory|HostileSnapshots|LongLogKeeps
 SLOW        := $(SLOW)|RandomFileHistories|KeyWithPassphrase|Commands.*Exist
 
-race: ## run the unit tests and a sample of the others with the race detector (needs a C compiler)
+race: race-real race-sim ## run the unit tests and a sample of the others with the race detector (needs a C compiler)
+
+# These tests run in real time.
+race-real:
 	$(RACE) -skip '$(SLOW)' $(call packages_except,$(SEQUENTIAL)|$(REPETITIVE))
-	$(RACE) -run '$(RACE_SAMPLE)' $(SAMPLED)
+	$(RACE) -run 'TestScripts/^(fleet|push|run|use)$$' ./cmd/pace-node
+
+# These run in virtual time, so they also pass at the lowest priority.
+race-sim:
+	$(RACE) -run '$(ROLLOUT_SAMPLE)' ./test/sim/rollouts
+	$(RACE) -run '$(RACE_SAMPLE)' $(addprefix ./test/sim/,provisioning runs scenarios voters)
 
 race-all: ## run all tests with the race detector; takes about ten minutes
-	$(RACE) $(call packages_except,$(SEQUENTIAL))
+	$(RACE) -tags nightly $(call packages_except,$(SEQUENTIAL))
 
 # Every test counts for every package, because the simulator tests most of them.
 cover: ## show test coverage per package, and write build/cover.html
 	@mkdir -p build
-	test/run.sh -vet=off -coverpkg=./cmd/...,./internal/...,./platform/... -coverprofile=build/cover.txt ./...
+	test/run.sh -vet=off -coverpkg=./cmd/...,./internal/...,./platform/... -coverprofile=build/cover.txt $(ALL_TESTS)
 	go tool cover -html=build/cover.txt -o=build/cover.html
 	@awk -f test/cover.awk build/cover.txt | sort
 
 vet: ## go vet for every system
-	for os in linux windows darwin; do for arch in amd64 arm64; do GOOS=$$os GOARCH=$$arch go vet ./...; done; done
-	go vet -tags e2e,packages,crashpoints ./cmd/... ./test/...
+	for os in linux windows darwin; do for arch in amd64 arm64; do GOOS=$$os GOARCH=$$arch go vet -tags nightly ./...; done; done
+	go vet -tags e2e,packages,crashpoints,nightly ./cmd/... ./test/...
 	go vet -tags formatnext ./internal/fleet
 	cd installer && go vet ./...
 
@@ -119,9 +134,9 @@ $(LINT): tools/go.mod
 lint: export GOLANGCI_LINT_CACHE ?= $(CURDIR)/build/.golangci-lint
 lint: export GOGC = 300
 lint: $(LINT) ## run golangci-lint for every system, and check that go.mod is tidy
-	GOOS=linux $(LINT) run --build-tags e2e,packages,crashpoints
-	GOOS=windows $(LINT) run
-	GOOS=darwin GOARCH=arm64 $(LINT) run
+	GOOS=linux $(LINT) run --build-tags e2e,packages,crashpoints,nightly
+	GOOS=windows $(LINT) run --build-tags nightly
+	GOOS=darwin GOARCH=arm64 $(LINT) run --build-tags nightly
 	$(LINT) run --build-tags formatnext ./internal/fleet
 	cd installer && $(LINT) run
 	go mod tidy -diff
@@ -247,12 +262,13 @@ acceptance: ## build the acceptance test for a disposable machine; set FORMAT=de
 lint-packages: ## check the built packages with lintian, rpmlint, shellcheck and systemd-analyze
 	test/packages/lint.sh dist
 
-# The slowest folders start first, so that none runs alone at the end. They mostly wait, so three run at once.
-SLOW_TOPICS := remote setup upgrade
+# The slowest folders start first, so that none runs alone at the end. They mostly wait, so four run at once.
+SLOW_TOPICS := remote setup daily
 TOPICS       = $(or $(TOPIC),$(SLOW_TOPICS) ...)
 test-packages: ## test the packages under systemd and Wine; TOPIC=deb runs one folder of test/packages (needs root)
 	$(if $(PREPARED),,test/packages/prepare.sh)
-	test/run.sh -vet=off -count=1 -tags packages -p 3 -parallel 4 -timeout 30m $(addprefix ./test/packages/,$(TOPICS))
+	test/run.sh -vet=off -count=1 -tags 'packages,$(TAGS)' -p 4 -parallel 4 -timeout 30m \
+		$(addprefix ./test/packages/,$(TOPICS))
 
 VULNDB ?= v0.0.0-20261105234957-e22db6528018
 vuln: ## check for known vulnerabilities, also in the installed Go; GOVERSION=go1.X.Y checks that version instead

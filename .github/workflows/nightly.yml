@@ -45,3 +45,15 @@ jobs:
           iproute2 nftables dnsmasq-base chromium npm procps openssh-server rsync fonts-inter wixl msitools
       - run: git config --global --add safe.directory "$PWD"
       - run: make ${{ matrix.target }}
+
+  # The script installs the tools that it needs.
+  full:
+    runs-on: ubuntu-latest
+    container:
+      image: golang:1.26-bookworm
+      options: --privileged --shm-size=4g # The tests boot systems, and keep their files in memory.
+    timeout-minutes: 120
+    steps:
+      - uses: actions/checkout@v5
+      - run: git config --global --add safe.directory "$PWD"
+      - run: .ci/run nightly

@@ -113,13 +113,21 @@ func TestScripts(t *testing.T) {
 	})
 }
 
-// condition adds [race], which holds under the race detector.
+// condition adds [race], which holds under the race detector, and [nightly], which holds with that build tag.
 func condition(name string) (bool, error) {
-	build, known := debug.ReadBuildInfo()
-	if name != "race" || !known {
-		return false, fmt.Errorf("unknown condition %q", name)
+	build, _ := debug.ReadBuildInfo()
+	settings := map[string]string{}
+	for _, setting := range build.Settings {
+		settings[setting.Key] = setting.Value
 	}
-	return slices.Contains(build.Settings, debug.BuildSetting{Key: "-race", Value: "true"}), nil
+
+	switch name {
+	case "race":
+		return settings["-race"] == "true", nil
+	case "nightly":
+		return slices.Contains(strings.Split(settings["-tags"], ","), "nightly"), nil
+	}
+	return false, fmt.Errorf("unknown condition %q", name)
 }
 
 func commands(t *testing.T) map[string]func(*testscript.TestScript, bool, []string) {

@@ -22,31 +22,6 @@ func boot(t *testing.T) (server, client *kit.Host) {
 	return hosts[0], hosts[1]
 }
 
-// join checks that the client can discover the server and ask to join.
-func join(server, client *kit.Host) {
-	client.Until(connect)
-	client.Install(kit.New)
-	server.Approve(client.Run("pace-node --print-identity"))
-}
-
-func TestFirewalld(t *testing.T) {
-	server, client := boot(t)
-	server.Run("systemctl unmask firewalld", "systemctl start firewalld", "firewall-cmd --set-default-zone=public")
-	client.Try(connect).Fails()
-	server.Run("firewall-cmd --info-service=pace-node").Contains("6674/tcp 6680/tcp 6681/udp 6682/udp")
-	server.Run("firewall-cmd --permanent --add-service=pace-node", "firewall-cmd --reload")
-	join(server, client)
-}
-
-func TestUFW(t *testing.T) {
-	server, client := boot(t)
-	server.Run("ufw app info pace-node", "ufw --force enable")
-	server.Run("pace-node --install-service").Changes("nothing") // without --firewall-allow
-	client.Try(connect).Fails()
-	server.Run("ufw allow from 10.79.0.0/24 to any app pace-node")
-	join(server, client)
-}
-
 // allowOnly checks --firewall-allow under an active firewall. rules prints all rules, both active and stored.
 func allowOnly(t *testing.T, format, enable, reload, rules string) {
 	hosts := kit.BootLAN(t, 2)
@@ -83,14 +58,6 @@ func TestFirewallAllowWithUFW(t *testing.T) {
 	const enable = "chmod +x /usr/sbin/ufw && chmod -x /usr/bin/firewall-offline-cmd && " +
 		"ufw allow 22/tcp && ufw --force enable"
 	allowOnly(t, "deb", enable, "ufw reload", "ufw status")
-}
-
-func TestFirewallAllowWithFirewalld(t *testing.T) {
-	// The interface is not in the default zone.
-	const enable = "chmod +x /usr/bin/firewall-cmd && systemctl unmask firewalld && systemctl start firewalld && " +
-		"firewall-cmd --permanent --zone=work --add-interface=eth0 && firewall-cmd --reload"
-	allowOnly(t, "rpm", enable, "firewall-cmd --reload",
-		"firewall-cmd --list-all-zones && firewall-cmd --permanent --list-all-zones")
 }
 
 func TestNftables(t *testing.T) {

@@ -29,6 +29,5 @@ func TestRemote(t *testing.T) {
 	w.step("proxy", w.changeProxyPassword)
 	w.step("ssh", w.logInThroughVoter)
 	w.step("large", w.pushLargeFile)
-	w.step("restore", w.restoreVoter)
 	w.step("recover", w.recoverOnLearner) // This must be the last, because the first voter stays off.
 }

@@ -3,9 +3,6 @@
 package service
 
 import (
-	"os"
-	"path"
-	"strings"
 	"testing"
 
 	"pace-node/test/packages/kit"
@@ -61,51 +58,4 @@ func TestInviteAtInstall(t *testing.T) {
 	h.Run("sed -i /^PACE_JOIN/d "+settings, "chmod 644 "+settings, "systemctl restart pace-node")
 	h.Run(invite+" pacectl join", "cat "+trusted).Contains(key)
 	h.Try(doctor).Omits(badSettings)
-}
-
-// The real cloud-init runs our example at boot: on a plain system, and on an image that has the package.
-func TestCloudInit(t *testing.T) {
-	const seed = "/var/lib/cloud/seed/nocloud/"
-	hosts := kit.BootLAN(t, 3)
-	leader, plain, image := hosts[0], hosts[1], hosts[2]
-	leader.Install(kit.New)
-	leader.Until(kit.KnowsLeader)
-	leader.Write("/root/ops.pub", key)
-	invite := leader.Run("pacectl invite --uses=2 --label=role=web --key=/root/ops.pub 2>/dev/null").Output
-
-	deb := leader.Package(kit.New, "deb")
-	leader.Run("systemd-run python3 -m http.server --directory=/root 80")
-	leader.Until("curl -fsI localhost")
-	example, err := os.ReadFile(kit.Root + "docs/examples/cloud-init.yaml")
-	kit.Must(t, err)
-	userData := strings.NewReplacer(
-		"INVITE", strings.TrimPrefix(invite, "PACE_JOIN="),
-		"URL", "http://10.79.0.1/"+path.Base(deb),
-		"SHA256", leader.Run("sha256sum "+deb+" | cut -c1-64").Output,
-	).Replace(string(example))
-
-	image.Run("systemctl mask --runtime pace-node") // An image builder starts no services.
-	image.Install(kit.New)
-	image.Run("systemctl unmask --runtime pace-node", "systemctl enable pace-node")
-	for _, h := range []*kit.Host{plain, image} {
-		h.Write("/etc/cloud/cloud.cfg.d/test.cfg", "datasource_list: [NoCloud]", "network: {config: disabled}",
-			"ssh_genkeytypes: [ed25519]", "locale: false")
-		h.Write(seed+"meta-data", "instance-id: first")
-		h.Write(seed+"user-data", userData)
-		h.Run("chmod 600 "+seed+"user-data", "rm /etc/cloud/cloud-init.disabled")
-		h.Try("systemctl --no-block reboot") // The reboot may kill the shell.
-	}
-
-	for _, h := range []*kit.Host{plain, image} {
-		h.Until("test -e /run/cloud-init/result.json")
-		h.Run("cloud-init status", "cloud-init schema --config-file "+seed+"user-data")
-		h.Await("mode", "learner")
-		h.Run("cat "+trusted, "systemctl is-active pace-node-bundle.socket").Contains(key)
-
-		// Only root can still read the invite.
-		const search = "grep -rlsE -D skip 'pace1-[A-Za-z0-9_-]{40}' /etc /run /tmp /var/log /var/lib/cloud"
-		h.Try(search).Contains("/var/lib/cloud/")
-		h.Try("setpriv --reuid=nobody --regid=nogroup --clear-groups " + search).Prints()
-	}
-	leader.Run("pacectl machines role=web").Contains("host2", "host3")
 }

@@ -1,5 +1,6 @@
 //go:build linux && packages
 
+// Package upgrade tests upgrades by a bundle, on Debian machines.
 package upgrade
 
 import (
@@ -8,10 +9,7 @@ import (
 	"pace-node/test/packages/kit"
 )
 
-const (
-	rollback    = "pacectl rollback --key=/root/ops --soak=0 --yes"
-	bareProgram = "/root/site/linux-amd64/pace-node"
-)
+func TestMain(m *testing.M) { kit.Main(m) }
 
 // site is a voter and its canary. The voter pushes docs/examples/upgrade.
 type site struct{ voter, canary *kit.Host }
@@ -35,12 +33,6 @@ func (s site) push(deb, flags string) kit.Result {
 	return s.voter.Try(kit.PushSite + " " + flags)
 }
 
-// pushBothForms pushes a version as a deb and as a bare program.
-func (s site) pushBothForms(version string) kit.Result {
-	s.voter.Run("install -D " + s.voter.Program(version) + " " + bareProgram)
-	return s.push(s.voter.Package(version, "deb"), "")
-}
-
 // faultyPackage returns a deb whose program is this shell script. The working program is in $good.
 func (s site) faultyPackage(script string) string {
 	s.voter.Run("rm -rf /root/faulty", "dpkg-deb -R "+s.voter.Package(kit.New, "deb")+" /root/faulty",
@@ -58,11 +50,12 @@ func (s site) wantVersion(version string) {
 	s.voter.Until("pacectl run host2 --key=/root/ops -- true")
 }
 
-func TestExampleUndoesABadVersionOnItsCanary(t *testing.T) {
+func TestExampleUndoesABadVersionOnItsCanary(t *testing.T) { pushBadVersionsAndAGoodOne(t, "exit 1") }
+
+// pushBadVersionsAndAGoodOne takes the scripts of faultyPackage.
+func pushBadVersionsAndAGoodOne(t *testing.T, scripts ...string) {
 	s := newSite(t, (*kit.Host).Install)
-	const crashesLater = `[ $# != 0 ] || (sleep 4; kill -KILL $$) &
-exec $good "$@"`
-	for _, script := range []string{"exit 1", "exit 78", crashesLater} {
+	for _, script := range scripts {
 		s.push(s.faultyPackage(script), "--soak=1m --check-timeout=3s").Exits(1)
 		s.wantVersion(kit.Old)
 		s.voter.Run("dpkg-query -W pace-node").Contains(kit.Old)
@@ -70,35 +63,4 @@ exec $good "$@"`
 
 	s.push(s.voter.Package(kit.New, "deb"), "").Exits(0)
 	s.wantVersion(kit.New)
-}
-
-// The canary is a bare install, and the voter has the deb.
-func TestExampleRollsBack(t *testing.T) {
-	s := newSite(t, (*kit.Host).InstallBare)
-	const started = "systemctl show -p InvocationID pace-node"
-	canaryBefore, voterBefore := s.canary.Run(started).Output, s.voter.Run(started).Output
-	s.pushBothForms(kit.Old).Exits(0)
-	s.canary.Run(started).Prints(canaryBefore)
-	s.voter.Run(started).Prints(voterBefore)
-
-	s.pushBothForms(kit.Next).Exits(0)
-	s.wantVersion(kit.Next)
-	s.voter.Run(rollback)
-	s.wantVersion(kit.Old)
-
-	// Once the fleet has stored a change in the new format, the old version is a bad one.
-	s.voter.Run(rollback)
-	s.wantVersion(kit.Next)
-	s.voter.Until("pacectl set format.next=true")
-	s.canary.Until(`pacectl status --json | grep -q '"format.next","value":"true"'`)
-	s.voter.Try(rollback).Exits(1)
-	s.wantVersion(kit.Next)
-
-	// A bad version may also write a bad unit.
-	s.voter.Write(bareProgram, "#!/bin/sh", "echo '[Service]' >/etc/systemd/system/pace-node.service",
-		"touch /root/bad-version-ran", "systemctl daemon-reload", "systemctl restart pace-node")
-	s.push(s.voter.Package(kit.Next, "deb"), "--yes").Exits(1)
-	s.wantVersion(kit.Next)
-	s.canary.Run("test -e /root/bad-version-ran", "! dpkg -s pace-node")
-	s.canary.IsConfined()
 }

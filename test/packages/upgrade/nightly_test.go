@@ -1,6 +1,5 @@
-//go:build linux && packages
+//go:build linux && packages && nightly
 
-// Package upgrade tests a rolling upgrade on Debian machines.
 package upgrade
 
 import (
@@ -10,7 +9,10 @@ import (
 	"pace-node/test/packages/kit"
 )
 
-func TestMain(m *testing.M) { kit.Main(m) }
+const (
+	rollback    = "pacectl rollback --key=/root/ops --soak=0 --yes"
+	bareProgram = "/root/site/linux-amd64/pace-node"
+)
 
 // fleet is three voters. The operator works on the first.
 type fleet struct {
@@ -116,4 +118,47 @@ func (f *fleet) checkUpgraded(h *kit.Host, before kit.Node) {
 	if now.ID != before.ID || now.Key != before.Key || now.Fleet() != before.Fleet() || now.Version != kit.Next {
 		f.t.Errorf("host %d is %+v, was %+v", h.Number, now, before)
 	}
+}
+
+func TestExampleUndoesOtherKindsOfBadVersions(t *testing.T) {
+	const crashesLater = `[ $# != 0 ] || (sleep 4; kill -KILL $$) &
+exec $good "$@"`
+	pushBadVersionsAndAGoodOne(t, "exit 78", crashesLater)
+}
+
+// pushBothForms pushes a version as a deb and as a bare program.
+func (s site) pushBothForms(version string) kit.Result {
+	s.voter.Run("install -D " + s.voter.Program(version) + " " + bareProgram)
+	return s.push(s.voter.Package(version, "deb"), "")
+}
+
+// The canary is a bare install, and the voter has the deb.
+func TestExampleRollsBack(t *testing.T) {
+	s := newSite(t, (*kit.Host).InstallBare)
+	const started = "systemctl show -p InvocationID pace-node"
+	canaryBefore, voterBefore := s.canary.Run(started).Output, s.voter.Run(started).Output
+	s.pushBothForms(kit.Old).Exits(0)
+	s.canary.Run(started).Prints(canaryBefore)
+	s.voter.Run(started).Prints(voterBefore)
+
+	s.pushBothForms(kit.Next).Exits(0)
+	s.wantVersion(kit.Next)
+	s.voter.Run(rollback)
+	s.wantVersion(kit.Old)
+
+	// Once the fleet has stored a change in the new format, the old version is a bad one.
+	s.voter.Run(rollback)
+	s.wantVersion(kit.Next)
+	s.voter.Until("pacectl set format.next=true")
+	s.canary.Until(`pacectl status --json | grep -q '"format.next","value":"true"'`)
+	s.voter.Try(rollback).Exits(1)
+	s.wantVersion(kit.Next)
+
+	// A bad version may also write a bad unit.
+	s.voter.Write(bareProgram, "#!/bin/sh", "echo '[Service]' >/etc/systemd/system/pace-node.service",
+		"touch /root/bad-version-ran", "systemctl daemon-reload", "systemctl restart pace-node")
+	s.push(s.voter.Package(kit.Next, "deb"), "--yes").Exits(1)
+	s.wantVersion(kit.Next)
+	s.canary.Run("test -e /root/bad-version-ran", "! dpkg -s pace-node")
+	s.canary.IsConfined()
 }

@@ -1,4 +1,4 @@
-//go:build linux && packages
+//go:build linux && packages && nightly
 
 package setup
 

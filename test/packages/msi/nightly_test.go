@@ -1,0 +1,69 @@
+//go:build linux && packages && nightly
+
+package msi
+
+import (
+	"testing"
+
+	"pace-node/test/packages/kit"
+)
+
+func TestInviteAndNameReachAnInstalledPackage(t *testing.T) {
+	leader := kit.Boot(t)
+	leader.Install(kit.New)
+	w := leader.AddWine()
+	w.Install(kit.New)
+
+	w.Install(kit.New, leader.Until("pacectl invite 2>/dev/null").Output, "PACE_NAME=birch")
+	leader.Until("pacectl machines learner | grep birch")
+}
+
+func TestDowngradeNeedsItsProperty(t *testing.T) {
+	w := kit.BootWine(t)
+	w.Install(kit.New, "PACE_FLEET_SEED=a.example")
+	identity := w.Runs(kit.New).Output
+	w.Msiexec("/i", kit.Old, "PACE_FLEET_SEED=b.example").
+		Exits(kit.ConditionFailed).Contains("LaunchConditions. Return value 0")
+	w.Runs(kit.New).Prints(identity)
+	w.HasSettings("PACE_FLEET_SEED=a.example")
+
+	w.Install(kit.Old, "PACE_DOWNGRADE=1")
+	w.Runs(kit.Old).Prints(identity)
+	w.HasSettings("PACE_FLEET_SEED=a.example")
+}
+
+func TestFailedInstallLeavesNothing(t *testing.T) {
+	w := kit.BootWine(t)
+	// The installer does not validate this setting, so the service fails to start.
+	w.Run("reg", "add", kit.SettingsKey, "/v", "PACE_LISTEN", "/d", "nonsense", "/f")
+	w.Msiexec("/i", kit.New, "PACE_FLEET_SEED=a.example").Exits(kit.ActionFailed)
+	w.IsNotInstalled()
+	w.HasSettings("PACE_LISTEN=nonsense").Omits("PACE_FLEET_SEED")
+
+	w.Run("reg", "delete", kit.SettingsKey, "/f")
+	w.Install(kit.New)
+	w.Runs(kit.New)
+	w.Uninstall(kit.New)
+
+	// Windows 8.1 lacks this value.
+	w.Run("reg", "delete", `HKLM\SOFTWARE\Microsoft\Windows NT\CurrentVersion`, "/v", "CurrentMajorVersionNumber", "/f")
+	w.Msiexec("/i", kit.New).Exits(kit.ConditionFailed)
+	w.IsNotInstalled()
+}
+
+func TestDisabledServiceStaysDisabled(t *testing.T) {
+	w := kit.BootWine(t)
+	w.Install(kit.Old)
+	w.AwaitHealthy()
+	w.StopService()
+	w.Run("reg", "add", kit.ServiceKey, "/v", "Start", "/t", "REG_DWORD", "/d", "4", "/f") // Wine has no sc config
+
+	// Only --install-service stores these, and that would enable the service.
+	w.Msiexec("/i", kit.New, "PACE_JOIN=pace1-x").Exits(kit.ConditionFailed)
+	w.Msiexec("/i", kit.New, "PACE_NAME=birch").Exits(kit.ConditionFailed)
+
+	w.Install(kit.New)
+	w.Run("sc", "query", "PaceNode").Contains("STOPPED")
+	w.Run("reg", "query", kit.ServiceKey, "/v", "Start").Contains("0x4")
+	w.Run(kit.Program, "--version").Contains(kit.New)
+}

@@ -1,0 +1,180 @@
+//go:build linux && packages && nightly
+
+package service
+
+import (
+	"os"
+	"path"
+	"strings"
+	"testing"
+
+	"pace-node/test/bundletest"
+	"pace-node/test/packages/kit"
+)
+
+func TestErrors(t *testing.T) {
+	h := boot(t)
+	h.Try("cp "+program+" /root", "/root/pace-node --install-service").Exits(1).Contains("sandbox", "install -m 755")
+	h.Try("useradd op", "su op -c '"+install+" --name=x'").Exits(1).Contains("sudo " + install + " --name=x")
+	h.Run("! "+listUnits, "test ! -e "+settings, "test ! -e /var/lib/pace-node", "! id pace-node")
+
+	h.Run(install)
+	before := h.Node()
+
+	// If systemd restarted the failed service first, the second install would report "restarted".
+	h.Override("pace-node", "RestartSec=1h")
+	h.Try(install+" --listen=10.9.9.9:6674").Exits(1).Contains("did not start", "10.9.9.9:6674")
+	h.Run(install+" --listen=:6674").Changes("stored PACE_LISTEN in "+settings, "started pace-node")
+	h.Try("echo PACE_LISTEN=nonsense >>"+settings, install).Exits(78).Contains(settings + " line")
+
+	// Removal works despite invalid settings. It keeps the settings and the identity.
+	h.Run(uninstall).Changes("stopped pace-node", "disabled pace-node", "removed "+unit)
+	h.Try(listUnits + "; pidof pace-node").Prints()
+	h.Run(uninstall).Changes("nothing")
+	h.Run("sed -i /nonsense/d "+settings, install)
+	h.AwaitNode(before)
+}
+
+func TestCustomNameAndStateDirectory(t *testing.T) {
+	const unit = "/etc/systemd/system/corp-pace.service"
+	h := boot(t)
+	h.Run(install, uninstall)
+	h.Run(install+" --service-name=corp-pace --state-dir=/srv/pace").Changes(
+		"stored PACE_STATE_DIR, PACE_SERVICE_NAME in "+settings, "created /srv/pace",
+		"set "+unit+" to run "+program, "enabled corp-pace", "started corp-pace")
+	h.Run("stat -c '%a %U' /srv/pace /srv/pace/node-key").Prints("700 pace-node", "600 pace-node")
+	h.Try(install + " --service-name=pace-node").Exits(1).Contains("registered as corp-pace")
+	h.Try(install + " --service-name=dbus").Exits(1)
+
+	key := bundletest.NewKey(t).File
+	h.Trust(key)
+	h.Copy(key, "/root/ops")
+	h.WriteScript("apply", "touch /root/applied")
+	h.Run(kit.PushSite, "test -e /root/applied")
+
+	h.Run(uninstall).
+		Changes("stopped corp-pace", "stopped pace-node-bundle.socket", "disabled corp-pace", "removed "+unit)
+}
+
+// withoutSystemd runs a script in namespaces that hide the running systemd.
+func withoutSystemd(h *kit.Host, lines ...string) kit.Result {
+	h.Write("/root/script", append([]string{"ip link set lo up", "mount -t tmpfs none /run"}, lines...)...)
+	return h.Run("unshare -m -n -p --fork --mount-proc sh -eu /root/script")
+}
+
+func TestImageStartsAtFirstBoot(t *testing.T) {
+	h := boot(t)
+	withoutSystemd(h, install+" --name=image").Contains("enabled pace-node", "next boot")
+	h.Run("test ! -e /var/lib/pace-node/node-key")
+	h.ServiceIs("enabled", "inactive")
+	h.Reboot()
+	h.Await("name", "image")
+}
+
+func TestSystemV(t *testing.T) {
+	const script = "/etc/init.d/pace-node"
+	withoutSystemd(boot(t),
+		"mkdir -p /etc/rc2.d /etc/rc0.d",
+		"mount --bind /dev/null /usr/bin/systemctl",
+		install,
+		"until pacectl node 2>&1 | grep solitary; do sleep 0.1; done",
+		"service pace-node status",
+		"ls -l /etc/rc2.d/S50pace-node",
+		install,
+		install+" --name=y",
+		uninstall,
+		"test ! -e "+script,
+		"test ! -L /etc/rc2.d/S50pace-node",
+		"! pgrep -f "+program,
+	).Contains("set "+script+" to run "+program, "changed started pace-node", "Running", "S50pace-node -> "+script,
+		"changed nothing", "restarted pace-node", "stopped pace-node", "removed "+script)
+}
+
+// The real cloud-init runs our example at boot: on a plain system, and on an image that has the package.
+func TestCloudInit(t *testing.T) {
+	const seed = "/var/lib/cloud/seed/nocloud/"
+	hosts := kit.BootLAN(t, 3)
+	leader, plain, image := hosts[0], hosts[1], hosts[2]
+	leader.Install(kit.New)
+	leader.Until(kit.KnowsLeader)
+	leader.Write("/root/ops.pub", key)
+	invite := leader.Run("pacectl invite --uses=2 --label=role=web --key=/root/ops.pub 2>/dev/null").Output
+
+	deb := leader.Package(kit.New, "deb")
+	leader.Run("systemd-run python3 -m http.server --directory=/root 80")
+	leader.Until("curl -fsI localhost")
+	example, err := os.ReadFile(kit.Root + "docs/examples/cloud-init.yaml")
+	kit.Must(t, err)
+	userData := strings.NewReplacer(
+		"INVITE", strings.TrimPrefix(invite, "PACE_JOIN="),
+		"URL", "http://10.79.0.1/"+path.Base(deb),
+		"SHA256", leader.Run("sha256sum "+deb+" | cut -c1-64").Output,
+	).Replace(string(example))
+
+	image.Run("systemctl mask --runtime pace-node") // An image builder starts no services.
+	image.Install(kit.New)
+	image.Run("systemctl unmask --runtime pace-node", "systemctl enable pace-node")
+	for _, h := range []*kit.Host{plain, image} {
+		h.Write("/etc/cloud/cloud.cfg.d/test.cfg", "datasource_list: [NoCloud]", "network: {config: disabled}",
+			"ssh_genkeytypes: [ed25519]", "locale: false")
+		h.Write(seed+"meta-data", "instance-id: first")
+		h.Write(seed+"user-data", userData)
+		h.Run("chmod 600 "+seed+"user-data", "rm /etc/cloud/cloud-init.disabled")
+		h.Try("systemctl --no-block reboot") // The reboot may kill the shell.
+	}
+
+	for _, h := range []*kit.Host{plain, image} {
+		h.Until("test -e /run/cloud-init/result.json")
+		h.Run("cloud-init status", "cloud-init schema --config-file "+seed+"user-data")
+		h.Await("mode", "learner")
+		h.Run("cat "+trusted, "systemctl is-active pace-node-bundle.socket").Contains(key)
+
+		// Only root can still read the invite.
+		const search = "grep -rlsE -D skip 'pace1-[A-Za-z0-9_-]{40}' /etc /run /tmp /var/log /var/lib/cloud"
+		h.Try(search).Contains("/var/lib/cloud/")
+		h.Try("setpriv --reuid=nobody --regid=nogroup --clear-groups " + search).Prints()
+	}
+	leader.Run("pacectl machines role=web").Contains("host2", "host3")
+}
+
+func TestPackageTakesOverABareInstall(t *testing.T) {
+	const (
+		install   = "pace-node --install-service"
+		uninstall = "pace-node --uninstall-service"
+		// This prints the units in effect, without their comments and the quotes around the program's path.
+		units = `systemctl cat pace-node pace-node-bundle.service pace-node-bundle.socket | grep -v '^#' | tr -d '"'`
+	)
+	h := kit.Boot(t)
+	h.InstallBare(kit.Old)
+	h.Run(install + " --name=early --listen-public=:443")
+	h.Trust(bundletest.NewKey(t).File)
+	node, bareUnits := h.Node(), h.Run(units).Output
+
+	// Without input, a question makes apt fail.
+	h.Run("apt-get install -qy " + h.Package(kit.New, "deb"))
+	h.RunsPackagedUnits()
+	h.Run(units).Prints(bareUnits)
+	node.Version = kit.New
+	h.AwaitNode(node)
+	h.Await("name", "early")
+	h.Run("ss -Hltn | grep :443", "systemctl is-active pace-node-bundle.socket", "dpkg --verify pace-node")
+	h.Run(install).Changes("nothing")
+	h.Run("echo 'fleet_seed: [10.79.0.77]' >>/etc/pace-node/pace-node.yaml", "systemctl restart pace-node")
+	h.HasSeeds("10.79.0.77:6674")
+
+	h.Run("systemctl disable --now pace-node", install+" --name=late").
+		Changes("stored PACE_NAME in "+settings, "enabled pace-node", "started pace-node")
+	h.RunsPackagedUnits()
+	h.Try(install + " --service-name=other").Exits(1).Contains("package")
+	h.Try(install + " --state-dir=/srv/x").Exits(1).Contains("package")
+
+	lowPorts := unit + ".d/low-ports.conf"
+	h.Run(uninstall).
+		Changes("stopped pace-node", "removed "+lowPorts, "stopped pace-node-bundle.socket", "disabled pace-node")
+	h.ServiceIs("disabled", "inactive")
+	h.Run("dpkg -s pace-node", "test -s /var/lib/pace-node/node-key").Contains("Status: install ok installed")
+	h.Try("systemctl mask pace-node", install).Exits(1).Contains("systemctl unmask pace-node.service")
+
+	h.Run("systemctl unmask pace-node", install, "test -e "+lowPorts, "apt-get purge -qy pace-node")
+	h.Try("find /etc /usr /run /var/lib -name '*pace-node*' -o -name pacectl; pidof pace-node").Prints()
+}
