@@ -44,6 +44,8 @@ const (
 )
 
 func TestMain(m *testing.M) {
+	statedir.BackupWorkFactor = 1 // The tests of statedir and in test/e2e pay the full cost.
+
 	command := func() { os.Exit(run(bare{newHost()}, os.Args, os.Stdout, os.Stderr)) }
 	// person is pacectl in a terminal of 60 columns. Its first argument is what gets typed, with commas for Enter.
 	person := func() {

@@ -17,6 +17,11 @@ import (
 
 const words = "five words are a passphrase"
 
+func TestMain(m *testing.M) {
+	statedir.BackupWorkFactor = 1 // The tests of statedir and in test/e2e pay the full cost.
+	m.Run()
+}
+
 // founded returns the founder of a fleet, and the fleet's state.
 func founded(t *testing.T) (m *Machine, f api.BackupState) {
 	t.Helper()

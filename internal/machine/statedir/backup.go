@@ -35,10 +35,12 @@ const (
 	// MaxBackupBytes limits a whole backup. It leaves room for base64 and the record.
 	MaxBackupBytes = 2 * (wire.MaxState + maxBackupFiles)
 
-	// scrypt needs 2^workFactor KiB of memory. age's default of 256 MiB is too much for small boards.
-	workFactor    = 17
 	maxWorkFactor = 20 // for reading, so that a backup file cannot demand more than 1 GiB
 )
+
+// BackupWorkFactor is the cost of scrypt for a new backup, which needs 2^BackupWorkFactor KiB of memory.
+// age's default of 256 MiB is too much for small boards. Only tests may lower it.
+var BackupWorkFactor = 17
 
 // Backup holds the fleet's state, and the Record of one voter: that voter's ids, mode and fleet.
 // A backup has no private key: a restored voter gets a new one.
@@ -134,7 +136,7 @@ func (b *Backup) Seal(passphrase []byte) ([]byte, error) {
 	if err != nil {
 		return nil, err
 	}
-	recipient.SetWorkFactor(workFactor)
+	recipient.SetWorkFactor(BackupWorkFactor)
 
 	encrypted, err := age.EncryptReader(plain, recipient)
 	if err != nil {
