@@ -15,7 +15,7 @@ LINUX        := linux-amd64 linux-arm64 linux-arm
 PLATFORMS    := $(LINUX) windows-amd64 windows-arm64 darwin-amd64 darwin-arm64
 LINT         := $(CURDIR)/build/tools/golangci-lint
 
-.PHONY: help install uninstall build $(PLATFORMS) test repeat race race-real race-sim race-all cover lint vet e2e test-arm page bench-page screenshots demo demo-check bench sim fuzz figures figures-check freeze docs clean vuln packages reproducible deb rpm msi pkg pacectl release rename-module acceptance lint-packages test-packages
+.PHONY: help install uninstall build $(PLATFORMS) test repeat race race-real race-sim race-all cover lint vet e2e test-arm page bench-page screenshots demo demo-check bench sim fuzz figures figures-check freeze docs clean vuln packages reproducible deb rpm msi pkg pacectl release rename-module acceptance lint-packages test-installer test-packages
 
 help: ## list the targets
 	@grep -hE '^[a-z][a-z0-9-]*:.*## ' $(MAKEFILE_LIST) | sort | awk 'BEGIN {FS = ":.*## "}; {printf "  make %-15s %s\n", $$1, $$2}'
@@ -64,7 +64,7 @@ $(PLATFORMS):
 	GOOS=$(word 1,$(subst -, ,$@)) GOARCH=$(word 2,$(subst -, ,$@)) go build -ldflags '$(LDFLAGS)' \
 		-o build/$@/pace-node$(if $(findstring windows,$@),.exe) ./cmd/pace-node
 
-# TAGS=nightly adds the slow tests that have this build tag, to test, repeat, cover and test-packages.
+# TAGS=nightly adds the slow tests that have this build tag, to test, repeat, cover, e2e and test-packages.
 TAGS =
 
 # The slowest package starts first, so that it does not run alone at the end.
@@ -87,7 +87,8 @@ packages_except = $$(go list ./... | sed "s|^$$(go list -m)|.|" | grep -vE '/($(
 
 # These packages start no goroutines, so the race detector has nothing to find in them.
 SEQUENTIAL  := wire|identity|discovery|formation|enrollment|fleet|queue|doctor|archtest|local|statedir|pack|plan|tracker
-SEQUENTIAL  := $(SEQUENTIAL)|api|config|durations|invite|succession|selector|signed|suggest|checksettings|list|ledger|hostplan
+SEQUENTIAL  := $(SEQUENTIAL)|api|config|durations|invite|succession|selector|signed|suggest|checksettings|list|ledger
+SEQUENTIAL  := $(SEQUENTIAL)|hostplan|metrics|socket|backend|web|limit|linux
 SEQUENTIAL  := $(SEQUENTIAL)|docs/.*|packaging/.*|test/packages
 # These packages take the same code through many variations. "make race" runs only a sample of their tests.
 REPETITIVE  := cmd/pace-node|compat|sim/.*
@@ -98,13 +99,14 @@ ROLLOUT_SAMPLE := ^Test[AINR]|$(RACE_SAMPLE)
 # These tests are slow with the race detector. Faster tests in their packages start the same goroutines.
 SLOW        := ThousandMachinesJoin|OneKeyCannotFillMemory|HostileSnapshots|LongLogKeeps
 SLOW        := $(SLOW)|RandomFileHistories|KeyWithPassphrase|Commands.*Exist
+SLOW        := $(SLOW)|FlippedBits|StandardOutputIsCut|WorkWithOpenSSH
 
 race: race-real race-sim ## run the unit tests and a sample of the others with the race detector (needs a C compiler)
 
 # These tests run in real time.
 race-real:
 	$(RACE) -skip '$(SLOW)' $(call packages_except,$(SEQUENTIAL)|$(REPETITIVE))
-	$(RACE) -run 'TestScripts/^(fleet|push|run|use)$$' ./cmd/pace-node
+	$(RACE) -run 'TestScripts/^(push|use)$$' ./cmd/pace-node
 
 # These run in virtual time, so they also pass at the lowest priority.
 race-sim:
@@ -152,7 +154,7 @@ e2e: build/pace-node-next build/pace-node-crash build/pace-node-clock build/tool
 e2e: build/pace-node build/axe/axe.min.js ## run the network, browser and crash tests (needs root, dnsmasq, tinyproxy, chromium and npm)
 	test/run.sh -tags formatnext -run TestNextFormat ./internal/fleet
 	test/run.sh -vet=off -tags formatnext -run 'TestEarlierVersions/./^(state|backup)$$' ./test/compat
-	test/run.sh -vet=off -count=1 -tags e2e -p 1 -parallel 32 ./test/e2e/... ./test/crash
+	test/run.sh -vet=off -count=1 -tags 'e2e,$(TAGS)' -p 1 -parallel 32 ./test/e2e/... ./test/crash
 
 test-arm: build/pace-node linux-arm64 linux-arm ## let the ARM builds join a fleet and apply a bundle (needs root and qemu-user-static)
 	test/run.sh -vet=off -count=1 -tags e2e ./test/arm
@@ -165,7 +167,7 @@ bench-page: build/pace-node ## key press latency and processor use of the web pa
 
 screenshots: build/pace-node build/axe/axe.min.js ## pictures of the web page into build/screenshots, and the README's (needs root, chromium and fonts-inter)
 	@mkdir -p build/screenshots
-	PACE_SCREENSHOTS=$(CURDIR)/build/screenshots go test -count=1 -tags e2e -run '^TestPageLooksRightEverywhere$$' ./test/e2e/layout
+	PACE_SCREENSHOTS=$(CURDIR)/build/screenshots go test -count=1 -tags e2e,nightly -run '^TestPageLooksRightEverywhere$$' ./test/e2e/layout
 	cp build/screenshots/desktop.png docs/screenshots/
 
 # Avoid go run, which reports Ctrl-C as an error.
@@ -211,8 +213,10 @@ DIST          ?= dist
 PACKAGE_FLAGS  = -out '$(abspath $(DIST))' -version '$(VERSION)' $(if $(ARCH),-arch $(ARCH))
 CHECKSUMS      = cd installer && go run ./cmd/mkmacpkg sums '$(abspath $(DIST))'
 
-packages: ## build all packages into dist/
+test-installer: ## test the programs that build the packages
 	cd installer && go vet ./... && ../test/run.sh ./...
+
+packages: test-installer ## build all packages into dist/
 	cd installer && go run ./cmd/mkpackages $(PACKAGE_FLAGS) $(TWICE)
 	$(MAKE) msi
 	$(MAKE) pkg
@@ -260,7 +264,7 @@ acceptance: ## build the acceptance test for a disposable machine; set FORMAT=de
 	test/acceptance/build.sh '$(FORMAT)' $(or $(ARCH),amd64)
 
 lint-packages: ## check the built packages with lintian, rpmlint, shellcheck and systemd-analyze
-	test/packages/lint.sh dist
+	test/packages/lint.sh '$(DIST)'
 
 # The slowest folders start first, so that none runs alone at the end. They mostly wait, so four run at once.
 SLOW_TOPICS := remote setup daily

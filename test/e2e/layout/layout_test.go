@@ -7,16 +7,11 @@ import (
 	"context"
 	"fmt"
 	"net/http"
-	"os"
-	"strings"
 	"sync/atomic"
 	"testing"
 
-	"github.com/chromedp/chromedp"
 	"github.com/chromedp/chromedp/kb"
 
-	"pace-node/internal/api"
-	"pace-node/internal/format/wire"
 	"pace-node/internal/schedule/plan"
 	"pace-node/test/lab"
 	"pace-node/test/lab/browser"
@@ -26,119 +21,6 @@ const (
 	pageAddress = "http://127.0.0.1:6690/"
 	compareKeys = `#attention [href^="#/approve="]`
 )
-
-// inspect checks a state on a light desktop and a dark phone. `make screenshots` checks three widths, light and dark.
-func inspect(b *browser.Tab, state string, pictures bool) {
-	widths := map[string]int64{"desktop": browser.Desktop, "tablet": browser.Tablet, "phone": browser.Phone}
-	views := []string{"desktop-light", "phone-dark"}
-	if os.Getenv("PACE_SCREENSHOTS") != "" {
-		views = append(views, "desktop-dark", "phone-light", "tablet-light", "tablet-dark")
-	}
-
-	for _, view := range views {
-		size, scheme, _ := strings.Cut(view, "-")
-		name := strings.TrimSuffix(strings.TrimPrefix(state+"-"+view, "-"), "-light")
-		b.Look(widths[size], scheme)
-		b.Fits(name)
-		b.Axe(name)
-		if pictures {
-			b.Screenshot(name)
-		}
-	}
-	b.Look(browser.Desktop, "light")
-}
-
-func TestPageLooksRightEverywhere(t *testing.T) {
-	t.Parallel()
-	f, host := newExampleFleet(), lab.NewHost(t)
-	p := f.page()
-	server := host.Serve("127.0.0.1:6690", p)
-	ticket, _ := p.Ticket()
-	b := browser.New(t, host)
-	b.Open(pageAddress + "#token=" + ticket)
-	b.Shows("[name=sign-out]")
-	b.Shows("#targets", "#43", "env=prod", "#42", "env=staging")
-	b.Shows("#changes", "#42", "build-3 failed", "#43")
-	b.Shows("#history", "env=prod", "env=staging")
-	b.Shows("#rollout", "app-2: a backup is running", "app-3: debugging TLS")
-	b.Shows("tbody", "#41", "#43", "Windows 11", "Deferred for 6 minutes", "40 more minutes", "3 days")
-	inspect(b, "", true)
-
-	b.Click(`tbody [href="#/machine=` + chromedp.CSS(exampleID("app-3")) + `"]`)
-	b.Shows("#held", "bob", "40 more minutes")
-	b.Screenshot("held-desktop")
-	b.Press(kb.Escape)
-
-	f.change(f.addWaits)
-	b.Shows("#rollout", "desk-2: alice is logged in", "web-3: outside the night window")
-	b.Shows("#rollout [name=held]", "2")
-	b.Shows("#rollout [name=unhealthy]", "2")
-	b.Shows("#sites", "10.20.7.0/24", "48.2")
-	inspect(b, "waits", true)
-
-	b.Click(compareKeys)
-	b.Shows("#approve")
-	inspect(b, "approve", true)
-	// If the key changes during the comparison, the dialog closes.
-	f.change(func() { f.fleet.Waiting[0].Key = exampleKey(200) })
-	b.Counts("dialog", 0)
-
-	b.Click(`#attention [href^="#/machine="]`)
-	b.Shows("#panel pre")
-	b.Shows("#panel .activity .bad")
-	b.Shows("#journal", "alice", "systemctl restart redis")
-	b.Shows("#facts", "PowerEdge")
-	inspect(b, "machine", true)
-	browser.Eval[bool](b, "!document.querySelector('#panel .actions').scrollIntoView()")
-	b.Screenshot("machine-end-desktop")
-
-	long := strings.Repeat("W", 63)
-	const markup = "<img src=x onerror=alert(1)>"
-	hostile := markup + "\x1b[2J\x00\r\n\u202e" + strings.Repeat(long, 20)
-	f.change(func() {
-		f.machine("web-3").Deferral = hostile
-		f.machine("app-2").ConfigurationError = hostile
-		f.facts = wire.Facts{long: hostile}
-		stopped := &f.fleet.Rollout.Changes[0]
-		stopped.Change, stopped.Resume, stopped.Why = "role="+long, "role="+long, markup+long+long
-		f.fleet.Rollout.History[0].Only[0] = "env=" + long
-		m := f.machine("build-3")
-		m.System, m.Hold = hostile, &api.HoldStatus{Login: hostile, Reason: hostile}
-		m.Name, m.Version, m.ConfigurationError = "\u202e"+long, long, long+long
-		m.Labels[long], f.fleet.Waiting[0].Name = long, long
-		f.node.Conditions[0].RunOn = "a: reboot; b"
-		f.node.Conditions[0].Remedy = "uptime"
-	})
-	b.Click("[name=reload-output]")
-	b.Shows("#facts", markup, "\ufffd"+long)
-	b.Shows("#held", markup)
-	b.Click("[name=remove]")
-	b.Shows("#confirm", "\ufffd"+long)
-	b.Waits("a command without the machine's name", "document.querySelector('#attention code').innerText === 'uptime'")
-	b.Shows("#rollout", markup, "\ufffd"+long)
-	b.Shows("#changes", markup)
-	b.Counts("img", 0)
-	inspect(b, "long-names", false)
-	b.Press(kb.Escape)
-	b.Counts("dialog", 1)
-	b.Press(kb.Escape)
-	b.Counts("dialog", 0)
-
-	f.change(func() {
-		f.fleet = newExampleFleet().fleet
-		f.node.Conditions, f.fleet.Waiting = nil, nil
-		f.finish()
-	})
-	b.Shows("#done")
-	b.Click("[name=sign-out]")
-	b.Shows("#view-only")
-	inspect(b, "calm", true)
-
-	b.Expects("ERR_")
-	server.Close()
-	b.Shows("#lost")
-	inspect(b, "lost", true)
-}
 
 func TestPageNamesEveryMachineThatNeedsAttention(t *testing.T) {
 	t.Parallel()

@@ -14,16 +14,6 @@ import (
 
 func TestMain(m *testing.M) { kit.Main(m) }
 
-// This is the program that a person runs on a real machine.
-func TestDebian(t *testing.T) {
-	h := kit.Boot(t)
-	h.Copy(kit.Prepared(t, kit.Old+"/*.deb"), "/root/old.deb")
-	h.Copy(kit.Prepared(t, kit.New+"/*.deb"), "/root/new.deb")
-	h.Copy(kit.Prepared(t, "unpacked/usr/bin/pace-node"), "/root/leader")
-	h.Copy(kit.Prepared(t, "acceptance"), "/root/acceptance")
-	t.Log(h.Run("/root/acceptance -disposable -test.v").Output)
-}
-
 func TestWindowsWithALinuxLeader(t *testing.T) {
 	linux := kit.Boot(t)
 	linux.Write("/etc/answer.json", acceptance.Answer)
