@@ -59,7 +59,8 @@ func run(h host.Host, argv []string, stdout, stderr io.Writer) int {
 		return config.ExitOK
 	}
 	if packaged, ok := h.(packageFlags); ok && len(argv) == 2 {
-		if handled := packaged.RunPackageFlag(argv[1], stderr); handled {
+		handled := packaged.RunPackageFlag(argv[1], stderr)
+		if handled {
 			return config.ExitOK
 		}
 	}

@@ -60,7 +60,8 @@ func TestExitStatusAndStreams(t *testing.T) {
 		status = run(bare{newHost()}, strings.Fields(c.line+" --json"), &document, io.Discard)
 		var got api.FailureDocument
 		err := json.Unmarshal(document.Bytes(), &got)
-		if err != nil || got.V != 1 || got.Error.Exit != status || status != c.status {
+		isDocument := err == nil && got.V == 1
+		if !isDocument || got.Error.Exit != status || status != c.status {
 			t.Errorf("%s --json: status %d, stdout %q", c.line, status, &document)
 		}
 	}

@@ -28,7 +28,8 @@ func runPacectl(env cli.Env, args []string) int {
 	var handlesSignals atomic.Bool
 	env.Signals = func(signals chan<- os.Signal) (stop func()) {
 		handlesSignals.Store(true)
-		return notifySignals(signals)
+		signal.Notify(signals, os.Interrupt, syscall.SIGTERM)
+		return func() { signal.Stop(signals) }
 	}
 
 	// Nothing reads ctrlC, so a signal stays in the channel, and shows afterwards that Ctrl-C was pressed.
@@ -90,9 +91,4 @@ func interruptible(command func(context.Context) int) int {
 	defer stop()
 	context.AfterFunc(ctx, func() { time.AfterFunc(cli.InterruptGrace, stop) })
 	return command(ctx)
-}
-
-func notifySignals(signals chan<- os.Signal) (stop func()) {
-	signal.Notify(signals, os.Interrupt, syscall.SIGTERM)
-	return func() { signal.Stop(signals) }
 }

@@ -162,7 +162,7 @@ func joinRequests(s *session.Session, args []string) (*api.EnrollList, []joinReq
 }
 
 func printRequests(s *session.Session, t *ui.Text, all *api.EnrollList, waiting []joinRequest) {
-	if autoApproves := all.Window.Armed; autoApproves {
+	if all.Window.Armed {
 		t.Line("Joins are auto-approved for another %s.", ui.Duration(all.Window.LeftMS))
 	}
 	if len(waiting) == 0 {
@@ -173,10 +173,9 @@ func printRequests(s *session.Session, t *ui.Text, all *api.EnrollList, waiting 
 		return
 	}
 
-	const minColumns = 4 // Keep the key, even in a narrow terminal.
 	t.Table(slicesx.Map(waiting, func(r joinRequest) []ui.Styled {
 		return []ui.Styled{ui.Bold(requestName(r)), ui.Dim(ui.Ago(r.AgeMS)), ui.Plain(r.Source), ui.Plain(r.Key)}
-	}), minColumns, "NAME", "ASKED", "FROM", "KEY")
+	}), "NAME", "ASKED", "FROM", "KEY")
 	for _, r := range waiting {
 		warnAbout(t, r)
 	}
@@ -298,8 +297,6 @@ func approve(s *session.Session, request joinRequest, with approval) (*api.Done,
 	if err != nil {
 		return nil, err
 	}
-	// A limited key may sign only for machines with certain labels. Ask the operator first if these labels give such a
-	// key more machines or secrets.
 	if err := limited.ConfirmJoin(s, requestName(request), with.labels, with.yes); err != nil {
 		return nil, err
 	}

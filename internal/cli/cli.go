@@ -13,6 +13,7 @@
 //
 // A file such as push_options.go holds a part of the command that its name starts with.
 //
+// A limited key signs only for the machines with certain labels; see package limited.
 // With --via, or after "pacectl use", a command goes over ssh to a machine of the fleet. That machine is "the host".
 package cli
 
@@ -308,7 +309,8 @@ func prepare(s *session.Session, cmd *cobra.Command, words []string) error {
 		}
 	}
 	cfg, err := config.LoadClient(flags, os.LookupEnv, s.Host.StoredSettings, os.ReadFile)
-	if err != nil && writesReport(cmd) {
+	writesReport := cmd.Name() == "doctor" && cmd.Flags().Changed(reportFlag)
+	if err != nil && writesReport {
 		// "doctor --report" must work with invalid settings. It reads them again, and puts the error into the report.
 		cfg = config.LoadStateDir(cmd.Flag("state-dir").Value.String(), os.LookupEnv, s.Host.StoredSettings)
 	} else if err != nil {
@@ -348,7 +350,7 @@ func forwardToHost(s *session.Session, cmd *cobra.Command, words []string) error
 		args = append(args, "--via-colour")
 	}
 	args = slices.Concat(args, []string{"--"}, words)
-	if err := s.Via.Run(s.Ctx, "", s.UI.Stdout, args...); err != nil {
+	if err := s.Via.Run(s.Ctx, s.UI.Stdout, args...); err != nil {
 		return err
 	}
 	return ui.ExitStatus(config.ExitOK)

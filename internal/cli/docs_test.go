@@ -19,8 +19,7 @@ func checkCommand(argv []string, nodeHelp string) error {
 		root.InitDefaultHelpCmd()
 		root.InitDefaultCompletionCmd()
 		cmd, rest, _ := root.Find(argv[1:])
-		if cmd.HasSubCommands() && len(rest) > 0 && regexp.MustCompile(`^[a-z-]*[a-z]$`).MatchString(rest[0]) &&
-			rest[0][0] != '-' {
+		if cmd.HasSubCommands() && len(rest) > 0 && regexp.MustCompile(`^([a-z][a-z-]*)?[a-z]$`).MatchString(rest[0]) {
 			return fmt.Errorf("unknown command %q", rest[0])
 		}
 		help = cmd.UsageString() + " --help --version --config --scheduler "

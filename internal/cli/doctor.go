@@ -63,6 +63,8 @@ func doctorCmd(s *session.Session) *cobra.Command {
 		if err := s.UI.Print(&report, func(t *ui.Text) { printReport(s, t, report, *all) }); err != nil {
 			return err
 		}
+		// Most checks need the node's answer, so doctor also fails if it could not query the node.
+		skipsNode := func(f api.DoctorFinding) bool { return f.Check == "node" && f.Verdict == "unknown" }
 		if report.Verdict == "problem" || slices.ContainsFunc(report.Findings, skipsNode) {
 			return ui.ExitStatus(config.ExitFailed)
 		}
@@ -70,9 +72,6 @@ func doctorCmd(s *session.Session) *cobra.Command {
 	}
 	return cmd
 }
-
-// skipsNode reports whether a finding says that doctor could not query the node. Most other checks need its answer.
-func skipsNode(f api.DoctorFinding) bool { return f.Check == "node" && f.Verdict == "unknown" }
 
 func printReport(s *session.Session, t *ui.Text, report api.DoctorReport, all bool) {
 	verdicts := map[string]int{}

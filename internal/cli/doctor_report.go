@@ -8,8 +8,6 @@ import (
 	"path/filepath"
 	"strconv"
 
-	"github.com/spf13/cobra"
-
 	"pace-node/internal/api"
 	"pace-node/internal/cli/doctor"
 	"pace-node/internal/cli/session"
@@ -23,11 +21,6 @@ const (
 	reportFlag    = "report"
 	defaultReport = "pace-report.zip"
 )
-
-// writesReport reports whether cmd is "doctor --report". That command must also work if the settings are invalid.
-func writesReport(cmd *cobra.Command) bool {
-	return cmd.Name() == "doctor" && cmd.Flags().Changed(reportFlag)
-}
 
 // writeReport runs "doctor --report", which writes a zip archive for a bug report. It never overwrites a file.
 func writeReport(s *session.Session, name string) error {

@@ -14,10 +14,9 @@ import (
 // The flag refuses only a negative value. If the caller enforces another limit, the help text in usage must name it.
 func addDurationFlag(flags *pflag.FlagSet, field *time.Duration, name string, initial time.Duration, usage string) {
 	*field = initial
-	const noShorthand = ""
-	flag := flags.VarPF((*durationValue)(field), name, noShorthand, usage)
+	flags.Var((*durationValue)(field), name, usage)
 	if initial != 0 {
-		flag.DefValue = display.Span(initial)
+		flags.Lookup(name).DefValue = display.Span(initial)
 	}
 }
 

@@ -71,8 +71,7 @@ func printPushes(s *session.Session, t *ui.Text, f *session.Fleet, pushes []api.
 			ui.Plain(session.PushMessage(push.Origin)),
 		}
 	})
-	const minColumns = 7 // all of them, even in a narrow terminal
-	t.Table(rows, minColumns, "PUSH", "FOR", "SIGNED", "BY", "COMMIT", "RESULT", "MESSAGE")
+	t.Table(rows, "PUSH", "FOR", "SIGNED", "BY", "COMMIT", "RESULT", "MESSAGE")
 
 	if slices.ContainsFunc(pushes, func(push api.Pushed) bool { return push.Uncommitted }) {
 		t.Line("\n* with uncommitted changes")

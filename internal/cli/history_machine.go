@@ -59,8 +59,7 @@ func machineHistory(s *session.Session, f *session.Fleet, word string, start int
 			t.Line("%s has no attempts, runs or holds to show.", ui.Bold(f.Name(m)))
 			return
 		}
-		const minColumns = 5 // all of them, even in a narrow terminal
-		t.Table(historyRows(m, history, signers), minColumns, "ATTEMPT", "WHEN", "WHAT", "BY", "RESULT")
+		t.Table(historyRows(m, history, signers), "ATTEMPT", "WHEN", "WHAT", "BY", "RESULT")
 		t.Line("\n%s", s.Hint("To read what one printed, run: pacectl output "+f.Arg(m)+" --attempt=NUMBER"))
 	})
 }

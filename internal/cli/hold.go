@@ -171,11 +171,10 @@ func describeHold(m member) string {
 // noteHolds says which of the machines are held, before a command that works on them anyway.
 func noteHolds(out *ui.Console, f *session.Fleet, members []member) {
 	held := slicesx.Filter(members, func(m member) bool { return m.Hold != nil })
-	const maxNamed = ui.MaxFailures // the same limit as for failed machines in pacectl status
-	for _, m := range held[:min(len(held), maxNamed)] {
+	for _, m := range held[:min(len(held), ui.MaxFailures)] {
 		out.Note("%s is held %s", f.Name(m), describeHold(m))
 	}
-	if more := len(held) - maxNamed; more > 0 {
+	if more := len(held) - ui.MaxFailures; more > 0 {
 		out.Note("%s held", display.Plural(more, "more machine is", "more machines are"))
 	}
 }

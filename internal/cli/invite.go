@@ -218,8 +218,7 @@ func requestInvite(s *session.Session, request api.InviteRequest) (*api.NewInvit
 		args = append(args, "--label="+label)
 	}
 	args = append(args, "--yes") // The operator has already confirmed on the workstation.
-	const noInput = ""
-	err := link.Run(s.Ctx, noInput, &out, args...)
+	err := link.Run(s.Ctx, &out, args...)
 
 	doc, err := decode[api.NewInvite](out.Bytes(), err)
 	if err != nil {
@@ -254,12 +253,14 @@ func listInvites(s *session.Session) error {
 			t.Line("%s", s.Hint("There are no invites. To create one, run: pacectl invite"))
 			return
 		}
-		const minColumns = 3 // A narrow terminal may drop the labels.
-		t.Table(slicesx.Map(doc.Invites, func(i api.InviteStatus) []ui.Styled {
+		t.FittedTable(slicesx.Map(doc.Invites, func(i api.InviteStatus) []ui.Styled {
 			left := ui.Duration(time.Until(time.Unix(i.Expires, 0)).Milliseconds())
 			return []ui.Styled{ui.Bold(i.ID), ui.Plain(fmt.Sprint(i.Used, " of ", i.Uses)), ui.Plain("in " + left),
 				ui.Plain(strings.Join(fleet.LabelWords(i.Labels), " "))}
-		}), minColumns, "ID", "USED", "EXPIRES", "LABELS")
+		}), ui.Headings{
+			Always: []string{"ID", "USED", "EXPIRES"},
+			IfRoom: []string{"LABELS"},
+		})
 
 		// An invite names the voters at the time of its creation. Warn if one of them is no longer a voter.
 		for _, i := range slicesx.Filter(doc.Invites, func(i api.InviteStatus) bool { return i.FormerVoters > 0 }) {
@@ -301,7 +302,7 @@ func joinFleet(s *session.Session, typed string, noWait bool) error {
 
 	if s.Via.Host != "" {
 		// Send the invite as standard input, because other accounts on the host can see arguments.
-		return s.Via.Run(s.Ctx, inv.Encode(), s.UI.Stdout,
+		return s.Via.RunWithInput(s.Ctx, inv.Encode(), s.UI.Stdout,
 			"join", fmt.Sprint("--json=", s.UI.JSON), fmt.Sprint("--no-wait=", noWait), "-")
 	}
 	// Trust the invite's key, and store the invite on disk. The call of api.Join then tells the node to use it.

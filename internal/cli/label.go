@@ -142,13 +142,11 @@ func labelMachines(s *session.Session, args []string, options labelOptions) erro
 		return err
 	}
 	questions = slices.Concat(questions, moves, gains)
-	if len(questions) > 0 {
-		const wordToType = "yes"
-		if err := s.UI.Confirm(options.yes, wordToType, questions...); err != nil {
+	if !options.yes {
+		if err := s.UI.ConfirmRisks(questions); err != nil {
 			return err
 		}
-	}
-	if options.yes && len(moves) > 0 { // With --yes, Confirm has printed nothing.
+	} else if len(moves) > 0 {
 		s.UI.Note("%s", strings.Join(moves, " "))
 	}
 
@@ -161,7 +159,7 @@ func labelMachines(s *session.Session, args []string, options labelOptions) erro
 	}
 
 	// A machine that is alone looks for a fleet to join, but only until somebody changes its own fleet.
-	if wasAlone := f.View.Mode == "solitary"; wasAlone {
+	if f.View.Mode == "solitary" {
 		s.UI.Note("this machine is now a fleet of its own, and joins no other. To undo that, run: pacectl leave")
 	}
 	if options.noWait {
@@ -208,7 +206,7 @@ func awaitLabels(s *session.Session, f *session.Fleet, done labeling) error {
 		if f.Rollout == nil {
 			return []string{"Recorded for " + reach + ". No bundle was pushed yet, so apply has not run."}
 		}
-		return []string{"Applied on " + reach + "."} // reach is a phrase such as "3 of 4 machines".
+		return []string{"Applied on " + reach + "."}
 	}})
 }
 

@@ -155,13 +155,12 @@ func isAbout(e api.AuditEntry, word string) bool {
 }
 
 func printLog(t *ui.Text, entries []api.AuditEntry, signers signing.Names, when func(unix int64) string) {
-	const minColumns = 3 // all of them, even in a narrow terminal
 	t.Table(slicesx.Map(entries, func(e api.AuditEntry) []ui.Styled {
 		// Collapse white space, so that nobody can push a part of a command out of sight with spaces.
 		e.Detail = strings.Join(strings.Fields(cmp.Or(e.Full, e.Detail)), " ")
 		what := ui.WithLastLine(logSentence(e, signers), e.LastLine)
 		return []ui.Styled{ui.Dim(when(e.At)), ui.Plain(logSender(e)), ui.Plain(what)}
-	}), minColumns, "WHEN", "FROM", "WHAT")
+	}), "WHEN", "FROM", "WHAT")
 }
 
 // completeLog returns the audit log with extra entries for current join requests, and for the members that are offline.

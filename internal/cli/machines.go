@@ -67,7 +67,7 @@ func machinesCmd(s *session.Session) *cobra.Command {
 		}
 
 		// names has the facts to show, and facts has those to request. A fact from the bundle's facts script is old if
-		// that script fails. noteOldColumns needs FactScriptSucceeded to warn of that.
+		// that script fails. The warning below needs FactScriptSucceeded.
 		facts := names
 		if slices.ContainsFunc(names, session.IsScriptFact) {
 			facts = append(slices.Clone(names), wire.FactScriptSucceeded)
@@ -75,8 +75,7 @@ func machinesCmd(s *session.Session) *cobra.Command {
 		if len(names) == 0 && s.UI.JSON { // Without --columns, the JSON output has every fact.
 			facts = []string{api.AllFacts}
 		}
-		const mustMatch = false // An empty list is no error.
-		members, err := s.MatchingFacts(f, args, facts, mustMatch)
+		members, err := s.MatchingFacts(f, args, facts, session.AllowNone)
 		if err != nil {
 			return err
 		}
@@ -87,7 +86,9 @@ func machinesCmd(s *session.Session) *cobra.Command {
 		// If the arguments select by a fact from the script, MatchingFacts has already warned of old values.
 		warnedOfOldFacts := slices.ContainsFunc(session.ComparedFacts(args), session.IsScriptFact)
 		if !warnedOfOldFacts {
-			noteOldColumns(s, f, members)
+			// A machine has FactScriptSucceeded only while its script fails. It is the time of the last success.
+			old := slicesx.Filter(members, func(m member) bool { return m.Facts[wire.FactScriptSucceeded] != "" })
+			s.NoteOldFacts(ui.List(slicesx.Map(old, f.Name)))
 		}
 
 		return s.UI.Print(&api.MemberList{View: f.View, Members: members}, func(t *ui.Text) {
@@ -124,9 +125,10 @@ func printMachineTable(f *session.Fleet, t *ui.Text, members []member) {
 			ui.Plain(pushOf(m)), ui.Plain(cmp.Or(m.System, "-")), ui.Dim(session.LastSeen(m)), ui.Plain(m.Version),
 			ui.Plain(strings.Join(labels(m), " "))}
 	})
-	const minColumns = 1 // A narrow terminal may drop all but the name.
-	t.Table(rows, minColumns,
-		"NAME", "ROLE", "STATUS", "CONFIGURATION", "PUSH", "SYSTEM", "LAST SEEN", "VERSION", "LABELS")
+	t.FittedTable(rows, ui.Headings{
+		Always: []string{"NAME"},
+		IfRoom: []string{"ROLE", "STATUS", "CONFIGURATION", "PUSH", "SYSTEM", "LAST SEEN", "VERSION", "LABELS"},
+	})
 }
 
 // pushOf names the push that a machine has, and its target if that differs: "#41 -> #42".
@@ -193,7 +195,7 @@ func printMachine(s *session.Session, t *ui.Text, f *session.Fleet, details *api
 			t.Line("  %s", adviseOnVoter(f, s, "To overwrite them", "pacectl apply "+f.Arg(m)))
 		}
 	}
-	if wasRenamed := m.AppliedName != ""; wasRenamed {
+	if m.AppliedName != "" {
 		t.Line("\n  %s Its scripts last ran with the name %s.", ui.Yellow("It was renamed."), m.AppliedName)
 		t.Line("  %s", adviseOnVoter(f, s, "To run them with the new name", "pacectl apply "+f.Arg(m)))
 	}
@@ -232,19 +234,17 @@ func printRecord(f *session.Fleet, t *ui.Text, m member) {
 		{ui.Dim("Key"), ui.Plain(strings.Join(ui.KeyGroups(m.Key), " "))},
 	}
 	t.Line("")
-	const minColumns = 2 // Even a narrow terminal shows both columns.
 	hasValue := func(row []ui.Styled) bool { return row[1].Text != "" }
-	t.Table(slicesx.Filter(rows, hasValue), minColumns)
+	t.Table(slicesx.Filter(rows, hasValue))
 }
 
 func printHistory(t *ui.Text, history *api.QueueShow) {
 	if len(history.Outcomes) > 0 {
 		t.Section("HISTORY")
-		const minColumns = 2
 		t.Table(slicesx.Map(history.Outcomes, func(o api.QueueOutcome) []ui.Styled {
 			result := strings.TrimSuffix(o.Outcome+": "+o.Error, ": ") // no colon if there is no error
 			return []ui.Styled{ui.Dim("  " + ui.Since(o.At)), ui.Plain(result)}
-		}), minColumns)
+		}))
 	}
 }
 

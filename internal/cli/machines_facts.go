@@ -34,14 +34,6 @@ func noteEmptyColumns(out *ui.Console, members []member, names []string) {
 	}
 }
 
-// noteOldColumns says which of the members have old values, because their facts script fails.
-// Despite its name, FactScriptSucceeded marks those machines: it is the time at which a failing script last succeeded.
-// The caller must have requested that fact.
-func noteOldColumns(s *session.Session, f *session.Fleet, members []member) {
-	old := slicesx.Filter(members, func(m member) bool { return m.Facts[wire.FactScriptSucceeded] != "" })
-	s.NoteOldFacts(ui.List(slicesx.Map(old, f.Name)))
-}
-
 // factsTable lists members with one column for each named fact. It drops no column, even in a narrow terminal.
 func factsTable(f *session.Fleet, t *ui.Text, members []member, names []string) {
 	rows := slicesx.Map(members, func(m member) []ui.Styled {
@@ -49,7 +41,7 @@ func factsTable(f *session.Fleet, t *ui.Text, members []member, names []string) 
 		return append([]ui.Styled{ui.Bold(f.Name(m)), presence(m.Status)}, values...)
 	})
 	headings := append([]string{"NAME", "STATUS"}, slicesx.Map(names, strings.ToUpper)...)
-	t.Table(rows, len(headings), headings...)
+	t.Table(rows, headings...)
 }
 
 func printFacts(t *ui.Text, m member, now time.Time) {
@@ -57,7 +49,6 @@ func printFacts(t *ui.Text, m member, now time.Time) {
 		return
 	}
 	t.Section("FACTS")
-	const minColumns = 2 // the name and the value, even in a narrow terminal
 	t.Table(slicesx.Map(slices.Sorted(maps.Keys(m.Facts)), func(name string) []ui.Styled {
 		value := m.Facts[name]
 		if !wire.IsAboutScript(name) {
@@ -69,5 +60,5 @@ func printFacts(t *ui.Text, m member, now time.Time) {
 			value += " (" + ui.Ago(now.Sub(at).Milliseconds()) + ")"
 		}
 		return []ui.Styled{ui.Yellow("  " + name), ui.Plain(value)}
-	}), minColumns)
+	}))
 }

@@ -157,7 +157,7 @@ func promote(s *session.Session, f *session.Fleet, members []member, address str
 	if !slices.ContainsFunc(members, session.IsLearner) {
 		return nil
 	}
-	newVoters := slicesx.Filter(members, isNoVoter)
+	newVoters := slicesx.Filter(members, func(m member) bool { return m.Role != fleet.RoleVoter })
 	voters := f.View.VotersTotal + len(newVoters)
 	switch {
 	case voters == 2:
@@ -219,8 +219,6 @@ func handOverTo(s *session.Session, f *session.Fleet, m member) error {
 		Reason: f.Name(m) + " has not won the election",
 		Remedy: "A new voter needs a few seconds to catch up. Run the command again."}
 }
-
-func isNoVoter(m member) bool { return m.Role != fleet.RoleVoter }
 
 // checkVoterAddress refuses a typed consensus address that cannot work for the machine with this id.
 func checkVoterAddress(f *session.Fleet, id, address string) error {
@@ -310,8 +308,7 @@ func removeOne(s *session.Session, f *session.Fleet, m member, yes bool) error {
 		explanation += " It deletes its labels: " + strings.Join(labels(m), " ")
 	}
 	warnOfConfirmedKey(s, f, []member{m}) // It warns only if m is the voter that was confirmed in a recovery.
-	wordToType := f.Arg(m)
-	if err := s.UI.Confirm(yes, wordToType, explanation); err != nil {
+	if err := s.UI.Confirm(yes, f.Arg(m), explanation); err != nil {
 		return err
 	}
 	return removeMachines(s, f, []member{m})
@@ -351,9 +348,8 @@ func offlineMachines(s *session.Session, members []member, typed string) ([]memb
 	if err != nil {
 		return nil, err
 	}
-	leaderUptimeMS := stale.ListenedMS
-	if leaderUptimeMS < absence.Milliseconds() {
-		s.UI.Note("the leader started %s and counts absences only from then", ui.Ago(leaderUptimeMS))
+	if stale.ListenedMS < absence.Milliseconds() {
+		s.UI.Note("the leader started %s and counts absences only from then", ui.Ago(stale.ListenedMS))
 	}
 
 	return slicesx.Filter(members, func(m member) bool { return slices.Contains(stale.IDs, m.ID) }), nil
@@ -486,8 +482,7 @@ func setCmd(s *session.Session) *cobra.Command {
 				return err
 			}
 			return s.UI.Print(f.FleetStatus, func(t *ui.Text) {
-				const minColumns = 2
-				t.Table(slicesx.Map(f.Settings, settingRow), minColumns, "NAME", "VALUE")
+				t.Table(slicesx.Map(f.Settings, settingRow), "NAME", "VALUE")
 			})
 		},
 	}

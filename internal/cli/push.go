@@ -223,10 +223,7 @@ func confirmPush(f *session.Fleet, p review.Proposal, folder string, packed *pac
 	}
 
 	objections, _ := r.Objections(losses)
-	if len(objections) == 0 {
-		return nil
-	}
-	return out.Confirm(yes, "yes", objections...)
+	return out.ConfirmRisks(objections)
 }
 
 // proposePacked describes the push of a packed folder before it is signed. words are the values of --only.

@@ -19,7 +19,6 @@ import (
 // awaitPush waits until a push or rollback has rolled out, and prints the result. before is the fleet's status from
 // before the push. serial and key identify the push: they are its signed serial number and the key that signed it.
 func awaitPush(s *session.Session, before *session.Fleet, p review.Proposal, serial int64, key ssh.PublicKey) error {
-	// headline words the first lines of the result. reach is a phrase such as "3 of 4 machines".
 	headline := func(verdict *api.Verdict, reach string) []string {
 		lines := []string{cmp.Or(verdict.Change, "The push") + " is on " + reach + "."}
 		if verdict.Result() == plan.Success {

@@ -112,8 +112,7 @@ func queueTable(f *session.Fleet, t *ui.Text, entries []api.QueueEntry, withProv
 
 	if len(rows) > 0 {
 		t.Line("")
-		const minColumns = 4 // A narrow terminal drops no column.
-		t.Table(rows, minColumns, "NAME", "STATE", "FOUND BY", "DETAILS")
+		t.Table(rows, "NAME", "STATE", "FOUND BY", "DETAILS")
 	}
 }
 

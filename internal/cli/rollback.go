@@ -91,7 +91,6 @@ func rollback(s *session.Session, typed string, options rollbackOptions) error {
 		return err
 	}
 
-	// header.Only is the selector, which says which machines a push is for. An empty selector means all machines.
 	// The rollback keeps the earlier push's selector, unless the operator gives --only. There is one exception, which
 	// only narrows the selector: a rollback without a number undoes just the newest push.
 	// Say #41 was for all machines, and #42 for env=staging. The rollback then gives #41 only to env=staging.
@@ -102,8 +101,7 @@ func rollback(s *session.Session, typed string, options rollbackOptions) error {
 		header.Only = f.Pushes()[0].Only
 	}
 
-	// A limited key, such as CI's, may sign only for some machines. If such a key has signed the earlier push,
-	// header.Within names those machines. The rollback must not send the files to any other machine.
+	// If a limited key has signed the earlier push, header.Within is its limit. The files must stay within it.
 	if !header.Within.Covers(header.Only) {
 		return ui.Refusal("untrusted", "To release those files, check out the commit, review it, and push that.",
 			"nothing was signed, because the files of #%d come from a key that signs only for %s",

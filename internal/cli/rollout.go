@@ -116,10 +116,6 @@ func machinesInState(f *session.Fleet, state plan.State) []member {
 	return slicesx.Filter(f.Members, func(m member) bool { return m.Configuration == state })
 }
 
-func needingAttention(f *session.Fleet) []member {
-	return slicesx.Filter(f.Members, func(m member) bool { return m.NeedsAttention() })
-}
-
 func nameWithActivity(f *session.Fleet, m member) string {
 	switch {
 	case m.Activity != "":
@@ -273,7 +269,7 @@ func printSites(t *ui.Text, sites []api.RolloutSite) {
 
 // printNextStep says which command helps, unless the list of changes has said so.
 func printNextStep(s *session.Session, t *ui.Text, f *session.Fleet) {
-	troubled := needingAttention(f)
+	troubled := slicesx.Filter(f.Members, func(m member) bool { return m.NeedsAttention() })
 
 	switch {
 	case f.Paused():
@@ -376,7 +372,7 @@ func reapply(s *session.Session, f *session.Fleet, members []member, name string
 	}
 	question.Machines = await.MachineIDs(asked)
 	return await.Result(s, await.Change{Question: question, Headline: func(_ *api.Verdict, reach string) []string {
-		return append(skipped, "Applied on "+reach+".") // reach is a phrase such as "3 of 4 machines".
+		return append(skipped, "Applied on "+reach+".")
 	}})
 }
 

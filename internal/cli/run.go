@@ -131,8 +131,7 @@ func runCommand(s *session.Session, words, argv []string, options runOptions) er
 	if err != nil {
 		return err
 	}
-	const mustMatch = true
-	members, err := s.MatchingFacts(f, words, nil, mustMatch) // nil: do not fetch the values of any facts
+	members, err := s.MatchingFacts(f, words, nil, session.FailIfNone)
 	if err != nil {
 		return err
 	}

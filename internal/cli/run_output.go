@@ -171,13 +171,12 @@ func printRun(t *ui.Text, groups []*runGroup) {
 
 	hasSeveralLines := func(g *runGroup) bool { return len(g.lines()) > 1 }
 	if !slices.ContainsFunc(successes, hasSeveralLines) {
-		const minColumns = 2 // Table may drop columns on a narrow terminal. Keep both the names and the output.
 		t.Table(slicesx.Map(successes, func(g *runGroup) []ui.Styled {
 			if g.output == "" {
 				return []ui.Styled{ui.Bold(g.label()), ui.Dim("succeeded without output")}
 			}
 			return []ui.Styled{ui.Bold(g.label()), ui.Plain(g.lines()[0])}
-		}), minColumns)
+		}))
 		groups = groups[len(successes):] // groupResults has put the successes first.
 	}
 

@@ -50,7 +50,7 @@ func outputCmd(s *session.Session) *cobra.Command {
 		if err != nil {
 			return err
 		}
-		if notFound := output.Attempt == 0; notFound && *attempt != 0 {
+		if *attempt != 0 && output.Attempt == 0 { // not found
 			return ui.Refusal("unknown-attempt", "To list those that it keeps, run: pacectl history "+f.Arg(m),
 				"%s has no attempt or run %d", p.name, *attempt)
 		}

@@ -152,7 +152,6 @@ func setSecret(s *session.Session, name string, options secretOptions) error {
 		return err
 	}
 
-	// headline words the result once the wait has ended. reach is a phrase such as "3 of 4 machines".
 	headline := func(_ *api.Verdict, reach string) []string {
 		selected, err := s.Summarize(api.MachineQuery{Filters: recipients.To})
 		if err == nil && selected.Machines == 0 {
@@ -279,13 +278,15 @@ func listSecrets(s *session.Session) error {
 			t.Line("%s", s.Hint("There are no secrets. To add one, run: pacectl secret set --help"))
 			return
 		}
-		const minColumns = 3 // A narrow terminal may drop the others.
 		// The column SET shows the age of the serial, which is the time of signing.
-		t.Table(slicesx.Map(doc.Secrets, func(s api.SecretStatus) []ui.Styled {
+		t.FittedTable(slicesx.Map(doc.Secrets, func(s api.SecretStatus) []ui.Styled {
 			return []ui.Styled{ui.Bold(s.Name), ui.Plain(strings.Join(s.To, " ")),
 				ui.Plain(fmt.Sprint(s.Delivered, " of ", s.Machines)), ui.Dim(ui.Since(s.Serial)),
 				ui.Plain(signers.Show(s.Signer, ""))}
-		}), minColumns, "NAME", "TO", "DELIVERED", "SET", "SIGNER")
+		}), ui.Headings{
+			Always: []string{"NAME", "TO", "DELIVERED"},
+			IfRoom: []string{"SET", "SIGNER"},
+		})
 
 		for _, s := range slicesx.Filter(doc.Secrets, func(s api.SecretStatus) bool { return s.Missing }) {
 			t.Line("%s Start all voters, or set it again.", ui.Red("The leader lacks the value of "+s.Name+"."))

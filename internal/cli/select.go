@@ -1,7 +1,6 @@
 package cli
 
-// A selector is the words that choose machines on the command line, such as "birch cedar" or "env=prod offline".
-// This file checks only that a command has one. Package session finds the machines.
+// This file checks only that a command has a selector. Package session defines selectors, and finds the machines.
 
 import (
 	"math"

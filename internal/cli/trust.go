@@ -110,7 +110,7 @@ func trustKey(s *session.Session, arg string, remove bool) (err error) {
 			input = key.String()
 			args = append(args, "-")
 		}
-		return s.Via.Run(s.Ctx, input, s.UI.Stdout, args...)
+		return s.Via.RunWithInput(s.Ctx, input, s.UI.Stdout, args...)
 	}
 
 	home := executor.Locate(s.Machine.Config.StateDir) // where this machine keeps its trusted keys

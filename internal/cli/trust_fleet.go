@@ -1,8 +1,7 @@
 package cli
 
 // This file implements "pacectl trust --fleet", which changes the signer list: the keys that every machine trusts.
-// Each change is a new signed version of that list, and a chain is all versions in order. A key may have a limit
-// (--only), and then signs only for the machines with those labels.
+// Each change is a new signed version of that list, and a chain is all versions in order.
 
 import (
 	"context"
@@ -54,7 +53,7 @@ func trustFleet(s *session.Session, arg string, options trustOptions) error {
 	}
 	// Even a command that only lists the signers may write here. The workstation saves the versions that it lacks.
 	// If the fleet lacks versions, as after a recovery from an old backup, RestoreSigners sends them to the fleet.
-	chain, err := signing.SyncSigners(s, f.FleetID, options.listID, signing.RestoreSigners)
+	chain, err := signing.SyncSignersTo(s, f.FleetID, options.listID, signing.RestoreSigners)
 	if err != nil {
 		return err
 	}
@@ -188,11 +187,10 @@ func showSigners(s *session.Session, doc api.FleetSigners, outcome string, chang
 	}
 
 	err = s.UI.Print(&doc, func(t *ui.Text) {
-		const minColumns = 3 // A narrow terminal drops no column.
 		t.Table(slicesx.Map(doc.Signers, func(s api.FleetSigner) []ui.Styled {
 			return []ui.Styled{ui.Bold(s.Name), ui.Plain(s.Fingerprint),
 				ui.Plain(s.AddedBy + signing.DescribeLimit(s.Only))}
-		}), minColumns, "SIGNER", "KEY", "ADDED BY")
+		}), "SIGNER", "KEY", "ADDED BY")
 		t.Line("\nOn another workstation, run once: pacectl trust --fleet --list=%s\n", doc.List)
 		explainSurvey(t, doc.SignersSurvey, outcome)
 		explainCleanUp(s, t, doc)

@@ -151,7 +151,7 @@ func learnSigners(s *session.Session, fleetID string) error {
 	}
 
 	id = id[strings.LastIndex(id, "=")+1:] // The colleague may have sent the whole line, with --list=ID.
-	_, err = signing.SyncSigners(s, fleetID, id, signing.RestoreSigners)
+	_, err = signing.SyncSignersTo(s, fleetID, id, signing.RestoreSigners)
 	return err
 }
 

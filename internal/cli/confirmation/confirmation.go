@@ -209,7 +209,7 @@ func (c *Confirmer) syncSigners() {
 	if err != nil || len(state.Fleets[c.fleetID].Signers) == 0 { // LoadKeys reports the error.
 		return
 	}
-	if _, err := signing.SyncSigners(c.session, c.fleetID, "", signing.RestoreSigners); err != nil {
+	if _, err := signing.SyncSigners(c.session, c.fleetID, signing.RestoreSigners); err != nil {
 		c.session.UI.Note("%s. Before you resume, run: pacectl trust --fleet", api.FailureOf(err).Reason)
 	}
 }

@@ -125,7 +125,10 @@ func (p port) in(list string) bool {
 		bounds := strings.Split(strings.Trim(item, "{ }"), "-")
 		low, lowErr := strconv.Atoi(bounds[0])
 		high, highErr := strconv.Atoi(bounds[len(bounds)-1])
-		if lowErr == nil && highErr == nil && low <= int(p.Port) && int(p.Port) <= high {
+		if lowErr != nil || highErr != nil {
+			continue
+		}
+		if low <= int(p.Port) && int(p.Port) <= high {
 			return true
 		}
 	}

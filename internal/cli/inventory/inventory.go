@@ -65,8 +65,11 @@ func Print(s *session.Session, f *session.Fleet, words []string, format, metrics
 		return err
 	}
 	forAnsible := format == "ansible" || format == ansibleOverVoters
-	mustMatch := forAnsible // With an empty inventory, Ansible would skip every play and succeed.
-	members, err := s.Matching(words, s.List, mustMatch)
+	ifNone := session.AllowNone
+	if forAnsible { // With an empty inventory, Ansible would skip every play and succeed.
+		ifNone = session.FailIfNone
+	}
+	members, err := s.Matching(words, s.List, ifNone)
 	if err != nil {
 		return err
 	}

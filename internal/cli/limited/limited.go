@@ -154,13 +154,6 @@ func gainQuestions(out *ui.Console, before, after situation, yes bool) (question
 	return questions
 }
 
-// confirmGains asks first if the change from before to after gives a limited key more.
-func confirmGains(out *ui.Console, before, after situation, yes bool) error {
-	questions := gainQuestions(out, before, after, yes)
-	nothingToAsk := len(questions) == 0
-	return out.Confirm(nothingToAsk, "yes", questions...) // Unless nothingToAsk, the operator must type "yes".
-}
-
 // withEdited returns s after an edit to some of its members.
 func (s situation) withEdited(members []session.Member, edit func(*session.Member)) situation {
 	isEdited := map[string]bool{}
@@ -220,7 +213,7 @@ func ConfirmJoin(s *session.Session, name string, labels map[string]string, yes 
 	if err != nil {
 		return err
 	}
-	return confirmGains(s.UI, now, now.withJoined(name, labels), yes)
+	return s.UI.ConfirmRisks(gainQuestions(s.UI, now, now.withJoined(name, labels), yes))
 }
 
 // ConfirmPromotion asks first if a limited key is root on one of the members.
@@ -229,7 +222,8 @@ func ConfirmPromotion(s *session.Session, members []session.Member, yes bool) er
 	if err != nil {
 		return err
 	}
-	return confirmGains(s.UI, now, now.withEdited(members, func(m *session.Member) { m.Role = fleet.RoleVoter }), yes)
+	after := now.withEdited(members, func(m *session.Member) { m.Role = fleet.RoleVoter })
+	return s.UI.ConfirmRisks(gainQuestions(s.UI, now, after, yes))
 }
 
 // ConfirmKey asks first if a new key would reach a voter, or secrets that are also meant for other machines.
@@ -247,7 +241,7 @@ func ConfirmKey(s *session.Session, key signed.Key, yes bool) error {
 
 	after := now
 	after.keys = []signed.Key{key}
-	return confirmGains(s.UI, now, after, yes)
+	return s.UI.ConfirmRisks(gainQuestions(s.UI, now, after, yes))
 }
 
 // ConfirmSecret asks first if a limited key could read a secret that is also meant for other machines.
@@ -277,8 +271,7 @@ func ConfirmSecret(s *session.Session, secret api.SecretStatus, yes bool) error 
 	}
 	restore := s.UI.AskOnKeyboard() // The secret's value came from standard input, so the answer cannot.
 	defer restore()
-	const alreadyConfirmed = false
-	return s.UI.Confirm(alreadyConfirmed, "yes", questions...)
+	return s.UI.ConfirmRisks(questions)
 }
 
 // SecretsInReach names the secrets on the machines within a limit. If one of those machines is a voter, that is every

@@ -87,7 +87,9 @@ func TestRootUsesStateAsServiceAccount(t *testing.T) {
 		_, err = m.Backup(backup+"2", []byte(words), running) // Only root may write there.
 		must(t, err, reset(m), identify(m))
 		must(t, identify(New(hostWithAccount{}, settings(t, "--state-dir="+filepath.Join(dir, "custom")))))
-		if health, err := m.ExamineState(); err != nil || health.Absent || health.Denied || health.Err != nil {
+		health, err := m.ExamineState()
+		isReadable := !health.Absent && !health.Denied && health.Err == nil
+		if err != nil || !isReadable {
 			t.Errorf("doctor: %+v, %v", health, err)
 		}
 		must(t, filepath.Walk(dir, func(path string, info fs.FileInfo, err error) error {

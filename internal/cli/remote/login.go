@@ -147,7 +147,8 @@ func RetryWhileBusy(ctx context.Context, stderr io.Writer, run func(stderr io.Wr
 	for tries := 1; ; tries++ {
 		messages := &loginMessages{to: stderr}
 		err := run(messages)
-		if err != nil && messages.wasDropped() && tries < maxBusyTries && time.Since(began) < maxBusyTime {
+		mayRetry := tries < maxBusyTries && time.Since(began) < maxBusyTime
+		if err != nil && messages.wasDropped() && mayRetry {
 			if async.Sleep(ctx, busyBackoff.Delay(tries, rand.Float64())) {
 				continue
 			}

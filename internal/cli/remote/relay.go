@@ -20,7 +20,7 @@ import (
 )
 
 // A command that signs must run on the workstation, where the key is. It sends its requests through "pacectl relay"
-// on the host, over one ssh connection. The host is the machine that --via or "pacectl use" names.
+// on the host, over one ssh connection.
 // Each request and each reply is one line of JSON. If a request has an attachment, its bytes follow that line.
 //
 // The workstation need not wait for a reply before it sends the next request, so an upload can fill a link with a long

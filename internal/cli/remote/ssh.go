@@ -102,7 +102,12 @@ type runner func(command string, stderr io.Writer) (status int, err error)
 
 // Run runs pacectl with args on the host, without a terminal. stdout gets only what that pacectl prints.
 // If that pacectl fails, the error is a ui.ExitStatus.
-func (l *Link) Run(ctx context.Context, input string, stdout io.Writer, args ...string) error {
+func (l *Link) Run(ctx context.Context, stdout io.Writer, args ...string) error {
+	return l.RunWithInput(ctx, "", stdout, args...)
+}
+
+// RunWithInput is like Run, and gives that pacectl a standard input.
+func (l *Link) RunWithInput(ctx context.Context, input string, stdout io.Writer, args ...string) error {
 	if err := l.ChooseHost(ctx); err != nil {
 		return err
 	}

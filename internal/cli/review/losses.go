@@ -172,7 +172,8 @@ func listEntries(ctx context.Context, send api.Caller, push api.Pushed) (list.Li
 		entries = append(entries, page.Entries...)
 		isStuck := len(page.Entries) == 0 && len(entries) < page.Total
 		isTooLong := len(entries) > page.Total || page.Total > signed.MaxEntries
-		if page.Serial != push.At || isStuck || isTooLong || slices.ContainsFunc(page.Entries, hasInvalidPath) {
+		isInvalid := page.Serial != push.At || slices.ContainsFunc(page.Entries, hasInvalidPath)
+		if isInvalid || isStuck || isTooLong {
 			return list.List{}, fmt.Errorf("the leader sent an invalid list for #%d", push.Number)
 		}
 		if len(entries) == page.Total {

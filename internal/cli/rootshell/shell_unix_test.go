@@ -145,7 +145,8 @@ func TestInputThatAScriptDoesNotReadIsNeverRun(t *testing.T) {
 
 	output, err := shell.Run("echo out; echo why >&2; (exit 3); echo more", strings.Repeat("touch "+trace+"\n", 9999))
 	failure, _ := errors.AsType[*ScriptError](err)
-	if string(output) != "out\n" || failure == nil || failure.Status != 3 || failure.Messages != "why" {
+	failedAsTold := failure != nil && failure.Status == 3 && failure.Messages == "why"
+	if string(output) != "out\n" || !failedAsTold {
 		t.Errorf("got %q and %#v", output, err)
 	}
 	if output, err := shell.Run("cat", "next"); string(output) != "next" {

@@ -71,7 +71,8 @@ func BecomeRoot(out *ui.Console, shells []*Shell) []error {
 
 		var password string
 		password, errs[i] = shells[i].askUntilRoot(out)
-		if position == 0 && errs[i] == nil && len(waiting) > 1 && out.Interactive() {
+		isFirstOfSeveral := position == 0 && len(waiting) > 1
+		if isFirstOfSeveral && errs[i] == nil && out.Interactive() {
 			others := strings.Join(names[1:], ", ")
 			out.Note("a hacked host could keep a password that it gets. To type one for each host, answer no")
 			if out.Agrees("Send the same password to " + others + "?") {

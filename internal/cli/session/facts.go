@@ -1,8 +1,7 @@
 package session
 
-// A selector is the words that choose machines. A filter is a word that is not a name or an id. Three kinds of filter
-// use a fact: facts.app=shop compares its value, facts.app=* selects the machines that have the fact, and facts.app=-
-// selects those that lack it. A fact is built in, or comes from the bundle's script named facts.
+// Three kinds of filter use a fact: facts.app=shop compares its value, facts.app=* selects the machines that have the
+// fact, and facts.app=- selects those that lack it. A fact is built in, or comes from the bundle's script named facts.
 
 import (
 	"slices"
@@ -32,8 +31,7 @@ func RefuseFacts(words ...string) error {
 
 // MatchingFacts returns the machines that the words select, for a command that may select by facts.
 // names lists the facts whose values the result should include. It does not affect which machines are selected.
-// With mustMatch, it fails if the filters match no machine.
-func (s *Session) MatchingFacts(f *Fleet, words, names []string, mustMatch bool) ([]Member, error) {
+func (s *Session) MatchingFacts(f *Fleet, words, names []string, ifNone IfNone) ([]Member, error) {
 	_, err := f.FactNames(slicesx.Map(slicesx.Filter(words, selector.IsFact), factName)) // Only to validate the names.
 	if err != nil {
 		return nil, err
@@ -43,7 +41,7 @@ func (s *Session) MatchingFacts(f *Fleet, words, names []string, mustMatch bool)
 	return s.Matching(words, func(query api.MachineQuery) (api.Listing, error) {
 		query.Facts = names
 		return s.ListFully(query)
-	}, mustMatch)
+	}, ifNone)
 }
 
 // noteUncertainFacts names the machines for which a selector's facts are missing or old.

@@ -47,10 +47,19 @@ func (s *Session) named(words []string, list lister) (members []Member, err erro
 // IsName reports whether a selector's word is a machine's name or id, and not a label, a state or "all".
 func IsName(word string) bool { return !selector.IsFilter(word) }
 
+// IfNone says what happens if a selector's labels and states match no machine.
+type IfNone int
+
+// A command that acts on machines fails without one. A command that lists them prints an empty list.
+const (
+	FailIfNone IfNone = iota
+	AllowNone
+)
+
 // Matching returns the members that a selector means, each once.
 // The named members come first, in the typed order. The others follow, sorted by name.
-// No words mean all members. With mustMatch, it fails if labels and states match nothing.
-func (s *Session) Matching(words []string, list lister, mustMatch bool) ([]Member, error) {
+// No words mean all members.
+func (s *Session) Matching(words []string, list lister, ifNone IfNone) ([]Member, error) {
 	members, err := s.named(words, list)
 	if err != nil {
 		return nil, err
@@ -61,7 +70,7 @@ func (s *Session) Matching(words []string, list lister, mustMatch bool) ([]Membe
 		if err != nil {
 			return nil, err
 		}
-		if mustMatch && len(passing.Members) == 0 {
+		if ifNone == FailIfNone && len(passing.Members) == 0 {
 			return nil, noMatch(words)
 		}
 		members = append(members, passing.Members...)
@@ -86,8 +95,7 @@ func (s *Session) Selected(words []string) ([]Member, error) {
 	if err := RefuseFacts(words...); err != nil {
 		return nil, err
 	}
-	const mustMatch = true
-	return s.Matching(words, s.List, mustMatch)
+	return s.Matching(words, s.List, FailIfNone)
 }
 
 // CountSelected is like Selected, but only counts the machines.

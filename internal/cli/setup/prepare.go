@@ -89,7 +89,8 @@ func (j *job) lookAtHosts() error {
 			t.Facts = hostplan.Facts{OS: hostplan.Windows, System: "Windows"}
 			t.Problem = nil
 		}
-		if t.Problem != nil && (j.s.Ctx.Err() != nil || (i == 0 && j.isInit())) {
+		foundsFleet := i == 0 && j.isInit()
+		if t.Problem != nil && (foundsFleet || j.s.Ctx.Err() != nil) {
 			return t.Problem
 		}
 	}
@@ -97,7 +98,8 @@ func (j *job) lookAtHosts() error {
 	each(j.working(func(t *target) bool { return t.shell != nil }), func(t *target) (err error) {
 		t.Facts, err = Look(t.shell)
 		isEmpty := !t.HasProgram && !t.HasState
-		if err == nil && t.OS == hostplan.Linux && t.Systemd && isEmpty && t.Arch() != "" {
+		isSupported := t.OS == hostplan.Linux && t.Systemd && t.Arch() != ""
+		if err == nil && isEmpty && isSupported {
 			t.program, err = FindProgram(j.From, t.Arch())
 		}
 		return err

@@ -2,7 +2,6 @@ package setup
 
 import (
 	"fmt"
-	"math"
 	"net/netip"
 	"slices"
 	"strings"
@@ -173,7 +172,7 @@ type overview struct {
 }
 
 func (o overview) render(t *ui.Text) {
-	t.Table(o.rows, math.MaxInt) // Keep all columns.
+	t.Table(o.rows)
 	for _, sentence := range o.sentences {
 		t.Line("%s", sentence)
 	}

@@ -4,8 +4,6 @@ package signing
 // A workstation gets the versions from a machine of the fleet. If that machine is hacked, it can make up a whole chain.
 // So a workstation accepts a chain only if it has the version that the workstation remembers, or the version whose id
 // the operator has typed.
-//
-// A limited key, such as CI's, may sign only for machines with certain labels. Key.Only has those labels.
 
 import (
 	"bytes"
@@ -121,8 +119,7 @@ func KnownSigners(s *session.Session, fleetID string) (signed.SignerList, error)
 	if err != nil || len(state.Fleets[fleetID].Signers) == 0 {
 		return signed.SignerList{}, err
 	}
-	const noTypedID = ""
-	chain, err := SyncSigners(s, fleetID, noTypedID, refuseToRestore)
+	chain, err := SyncSigners(s, fleetID, refuseToRestore)
 	return chain.Latest(), err
 }
 
@@ -131,9 +128,13 @@ func KnownSigners(s *session.Session, fleetID string) (signed.SignerList, error)
 type Restorer func(s *session.Session, own, theirs signed.Chain) error
 
 // SyncSigners brings this workstation and the fleet to the same signer list, and returns it.
-// id is empty, or the version that the operator has named as the right one.
 // restore is called if this workstation's list is the right one, and the fleet may lack some of its versions.
-func SyncSigners(s *session.Session, fleetID, id string, restore Restorer) (signed.Chain, error) {
+func SyncSigners(s *session.Session, fleetID string, restore Restorer) (signed.Chain, error) {
+	return SyncSignersTo(s, fleetID, "", restore)
+}
+
+// SyncSignersTo is like SyncSigners. id is empty, or the version that the operator has named as the right one.
+func SyncSignersTo(s *session.Session, fleetID, id string, restore Restorer) (signed.Chain, error) {
 	state, err := workstation.Load()
 	if err != nil {
 		return nil, err

@@ -84,3 +84,8 @@ func (c *Console) Confirm(yes bool, word string, explanation ...string) error {
 	}
 	return nil
 }
+
+// ConfirmRisks makes the user type yes, if there is any risk. Each risk is a sentence.
+func (c *Console) ConfirmRisks(risks []string) error {
+	return c.Confirm(len(risks) == 0, "yes", risks...)
+}

@@ -2,6 +2,7 @@ package ui
 
 import (
 	"fmt"
+	"math"
 	"regexp"
 	"slices"
 	"strings"
@@ -74,9 +75,22 @@ func (e escaped) Format(out fmt.State, verb rune) {
 // Section adds an empty line and a heading.
 func (t *Text) Section(title string) { t.Line("\n%s", Bold(title)) }
 
-// Table adds aligned rows of equal length, below headings if there are any.
-// If the terminal is too narrow, it drops columns from the right, but keeps at least keep of them.
-func (t *Text) Table(rows [][]Styled, keep int, headings ...string) {
+// Table adds aligned rows of equal length, below headings if there are any. It ignores the terminal's width.
+func (t *Text) Table(rows [][]Styled, headings ...string) { t.table(rows, math.MaxInt, headings) }
+
+// Headings names the columns of a table that may be too wide for the terminal.
+type Headings struct {
+	Always []string
+	IfRoom []string // these follow, and are dropped from the right
+}
+
+// FittedTable is like Table, but drops columns if the terminal is too narrow.
+func (t *Text) FittedTable(rows [][]Styled, headings Headings) {
+	t.table(rows, len(headings.Always), slices.Concat(headings.Always, headings.IfRoom))
+}
+
+// table shows at least keep columns.
+func (t *Text) table(rows [][]Styled, keep int, headings []string) {
 	if len(headings) > 0 {
 		rows = append([][]Styled{slicesx.Map(headings, Bold)}, rows...)
 	}
