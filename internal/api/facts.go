@@ -43,7 +43,7 @@ func ReadFacts(ctx context.Context, send Caller, query FactsQuery) (all FactsLis
 		if err != nil {
 			return FactsList{}, err
 		}
-		if isFirstPart := query.After == ""; isFirstPart {
+		if query.After == "" { // the first part
 			all.Version = part.Version
 		}
 

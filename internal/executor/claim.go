@@ -67,7 +67,7 @@ func (a *applier) claimLargeFiles(b *unpacked, isRevert bool) error {
 	for _, file := range list.Files {
 		path := file.pathIn(b.Attempt)
 		r, isRecorded := records[path]
-		if mustRenew := r.Spoiled || (isRevert && !isRecorded); !mustRenew {
+		if !r.Spoiled && (!isRevert || isRecorded) { // nothing to renew
 			continue
 		}
 		if r.Failure != "" && !isRevert {

@@ -162,7 +162,7 @@ func checkInterpreter(script string) error {
 	if err != nil {
 		return err
 	}
-	if isBinary := bytes.IndexByte(content, 0) >= 0; isBinary {
+	if bytes.IndexByte(content, 0) >= 0 { // a binary
 		return nil
 	}
 
@@ -172,7 +172,7 @@ func checkInterpreter(script string) error {
 	if !hasShebang || len(words) == 0 {
 		return errNoInterpreter
 	}
-	if hasWindowsLineEnding := strings.HasSuffix(firstLine, "\r"); hasWindowsLineEnding {
+	if strings.HasSuffix(firstLine, "\r") { // a line ending of Windows
 		return errNoInterpreter
 	}
 

@@ -139,7 +139,7 @@ func (v *inventory) markTouchedLocked(path string) {
 	if r.Spoiled {
 		return
 	}
-	if touchedByOthers := r.Stamp.Links > 1 && r.Attempt != v.Active; touchedByOthers {
+	if r.Stamp.Links > 1 && r.Attempt != v.Active { // others have touched it
 		r.Spoiled = true
 		v.Records[path] = r
 	} else {

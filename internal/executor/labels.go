@@ -94,7 +94,7 @@ func (h Home) ClearLabels() error {
 		return err
 	}
 	// Signed can have entries although no label is assigned, because it also lists the removed labels.
-	if isEmpty := len(record.assigned()) == 0 && len(record.Signed) == 0; isEmpty {
+	if len(record.assigned()) == 0 && len(record.Signed) == 0 {
 		return nil
 	}
 	return h.writeJSON(labelsFile, labelRecord{Serials: record.Serials})

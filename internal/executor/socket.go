@@ -141,7 +141,7 @@ func runRootUnit(log *slog.Logger) error {
 	// Once this process has exited, systemd kills the rest of the unit without SIGTERM. So first end the daemons that
 	// scripts have left behind. EndDaemons ends all other processes of this cgroup, so only the real root unit may
 	// call it. On Linux, CanReboot tests exactly that: it is false in a test, or after a start by hand.
-	if isRootUnit := (power.System{}).CanReboot(); isRootUnit {
+	if (power.System{}).CanReboot() {
 		defer process.EndDaemons()
 	}
 

@@ -58,7 +58,7 @@ func isOpenForWriting(path string) bool {
 
 // openHandle opens an absolute path of any length.
 func openHandle(path string, access, share uint32) (windows.Handle, error) {
-	if hasDrive := len(path) > 1 && path[1] == ':'; hasDrive {
+	if len(path) > 1 && path[1] == ':' { // it starts with a drive
 		path = `\\?\` + path
 	}
 	name, err := windows.UTF16PtrFromString(path)

@@ -115,7 +115,7 @@ func (v *View) SecretOf(c Change) *Secret {
 // If m has no bundle yet, no script has seen its labels and secrets. So all of them count as pending too.
 func (v *View) Pending(m *Member) []Change {
 	deployment := &m.Deployment
-	if hasBundle := deployment.Push != 0; hasBundle {
+	if deployment.Push != 0 { // it has a bundle
 		return deployment.Pending
 	}
 

@@ -188,7 +188,7 @@ func (ch *change) preApprove(c *Command, inviteID string) *refusal {
 }
 
 func applyUnapprove(ch *change, c *Command) *refusal {
-	if dropped := ch.dropPreApprovals(forID(c.ID)); !dropped {
+	if !ch.dropPreApprovals(forID(c.ID)) { // there was none
 		return refuse("To see the join requests, run: pacectl approve --list",
 			"no machine with the id %q is approved in advance", clip(c.ID))
 	}

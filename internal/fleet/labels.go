@@ -41,7 +41,7 @@ func applyLabel(ch *change, c *Command) *refusal {
 		if !ok {
 			return unknownMachine(id)
 		}
-		if relabeled := ch.relabel(&m, c); relabeled {
+		if ch.relabel(&m, c) {
 			changed = append(changed, AuditMachine{ID: id})
 		} else if slices.Contains(c.Again, id) {
 			ch.requestLabels(&m, append(sortedKeys(c.Labels), c.Unassign...))

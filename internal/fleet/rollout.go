@@ -269,7 +269,7 @@ func applyPush(ch *change, c *Command) *refusal {
 	ch.dropOldFailures(r)
 	// Record since when each machine has lacked a change. For the machines of the new push, that may begin now.
 	for m := range ch.Members() {
-		if changed := ch.noteTimes(&m); changed {
+		if ch.noteTimes(&m) {
 			ch.put(m)
 		}
 	}

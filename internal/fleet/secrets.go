@@ -152,7 +152,7 @@ func applySetSecret(ch *change, c *Command) *refusal {
 	}
 
 	if !known && len(ch.data.Secrets) >= MaxSecrets {
-		if madeRoom := ch.forgetRemovedSecret(); !madeRoom {
+		if !ch.forgetRemovedSecret() { // none could make room
 			return refuse("Remove some, and let their machines apply that. "+hintSecrets,
 				"the fleet has reached its limit of %d secrets", MaxSecrets)
 		}

@@ -37,7 +37,7 @@ func (m *Manager) avoidFullDisk(ctx context.Context) {
 // and hint.
 func (m *Manager) DiskFailed(ctx context.Context, cause, hint string) error {
 	m.Board.RaiseBriefly(conditions.BundleStoreUnwritable, cause) // It clears by itself after five minutes.
-	if handedOver := m.handOverToGoodDisk(ctx); handedOver {
+	if m.handOverToGoodDisk(ctx) {
 		return m.NotLeader()
 	}
 	return api.Refuse(cause, hint)

@@ -47,7 +47,7 @@ func (r *Replica) obeyMergeOrders(ctx context.Context) {
 		if merging == nil {
 			continue
 		}
-		if isVoter := r.Learner == nil; isVoter {
+		if r.Learner == nil { // this machine votes
 			if !async.Sleep(ctx, mergeDelay) {
 				return
 			}

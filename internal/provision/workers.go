@@ -78,7 +78,7 @@ func (l *leader) process(job queue.Job, releaseSlot func()) {
 
 	// Finish returns "" if it has recorded nothing, for example because the job was unneeded or skipped.
 	if result.Outcome != "" {
-		if committed := l.commitResult(job.ID); committed {
+		if l.commitResult(job.ID) {
 			l.report(job, r, result)
 		}
 	}
@@ -126,7 +126,7 @@ func (l *leader) attempt(job queue.Job, r *run, releaseSlot func()) (queue.Resul
 	defer releaseWorker()
 	releaseSlot()
 
-	if started := l.start(job, r); !started {
+	if !l.start(job, r) {
 		return queue.Result{Outcome: queue.Skipped}, nil
 	}
 	return r.provision()

@@ -206,7 +206,7 @@ func (l *leader) follow(ctx context.Context, t *attempt) {
 		if ctx.Err() != nil {
 			return // This node no longer leads. The next leader continues the attempt.
 		}
-		if ended := l.noteProgress(t, answer, err); ended {
+		if l.noteProgress(t, answer, err) { // the attempt has ended
 			return
 		}
 		if !async.Sleep(ctx, retry.Delay(asked, 0)) {

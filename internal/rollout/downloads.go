@@ -160,7 +160,7 @@ func (l *leader) watchDownload(ctx context.Context, id string) {
 			// editContact locks l.mu, which also guards the tracker, and wakes the leader.
 			l.editContact(id, func(c *contact) {
 				// A download may go on for hours after one error. Its machine must not count as blocked meanwhile.
-				if advanced := l.tracker.Progress(time.Now(), id, answer.Left); advanced && c.answers {
+				if l.tracker.Progress(time.Now(), id, answer.Left) && c.answers {
 					c.problem = ""
 				}
 			})

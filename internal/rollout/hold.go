@@ -57,7 +57,7 @@ func (l *leader) updateHolds(ctx context.Context) (willEnd bool, err error) {
 	l.mu.Lock()
 	for m := range l.node.View().Members() {
 		hold := m.Deployment.Hold
-		if expired := hold.At(now) != hold; expired { // At returns an empty hold once the time is up.
+		if hold.At(now) != hold { // At returns an empty hold once the time is up.
 			const byNobody = ""
 			commands = append(commands, fleet.SetHold(m.ID, fleet.Hold{}, byNobody, now))
 		}

@@ -175,7 +175,7 @@ func (l *leader) grant(ctx context.Context, v *fleet.View, attempts []fleet.Atte
 		}
 		for _, machine := range needed {
 			probes.Go(func() {
-				if answered := l.probe(ctx, v, machine); !answered {
+				if !l.probe(ctx, v, machine) { // no answer
 					doubtful.Store(attempt.ID, true)
 					return
 				}
@@ -222,7 +222,7 @@ func (l *leader) heldCanariesAnswer(ctx context.Context, v *fleet.View, facts pl
 		if !heldCanary || !facts.Contacts[m.ID].Answers {
 			continue
 		}
-		if answered := l.probe(ctx, v, m); !answered {
+		if !l.probe(ctx, v, m) { // no answer
 			return false
 		}
 	}

@@ -191,7 +191,7 @@ func (s *Service) CheckAccepted(ctx context.Context, signer string) error {
 
 // anyMachineTrusts asks the online machines until one accepts what signer has signed.
 func (s *Service) anyMachineTrusts(ctx context.Context, signer string) bool {
-	if thisMachineTrusts := s.Refusal(signer) == ""; thisMachineTrusts {
+	if s.Refusal(signer) == "" { // this machine trusts it
 		return true
 	}
 	ctx, stopAsking := context.WithCancel(ctx)
@@ -396,7 +396,7 @@ func (s *Service) AddSigners(ctx context.Context, from api.Sender, request api.S
 	// No earlier version vouches for the signer of a first list, so ask the machines whether they trust that key.
 	// Restore skips that question. It marks a version that the fleet has lost, and that a workstation sends again.
 	if after == 0 && !request.Restore {
-		if trusted := s.anyMachineTrusts(ctx, list.Signer); !trusted {
+		if !s.anyMachineTrusts(ctx, list.Signer) {
 			return api.None{}, api.Refuse("no online machine trusts "+list.Signer,
 				"Sign with another --key, or run on each machine: sudo pacectl trust FILE.pub")
 		}

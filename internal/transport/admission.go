@@ -40,7 +40,7 @@ func (h *Hub) handleInbound(ctx context.Context, conn keyConn) error {
 	}
 
 	for tries := 1; session.isUnknown(); tries++ {
-		if gotSlot := h.unknown.add(&session.slot); gotSlot {
+		if h.unknown.add(&session.slot) {
 			break
 		}
 		if !async.Sleep(ctx, slotBackoff.Delay(tries, rand.Float64())) {
@@ -100,7 +100,7 @@ func (s *Session) checkIdle() {
 		s.Close(errIdle)
 	default:
 		// A key that has only now become unknown has no slot yet.
-		if gotSlot := s.hub.unknown.add(&s.slot); !gotSlot {
+		if !s.hub.unknown.add(&s.slot) {
 			s.Close(refuseUnknownFull)
 			return
 		}

@@ -269,7 +269,7 @@ func (h *Hub) newSession(conn keyConn, dialed string) *Session {
 // caller's stack, and a session lives long.
 func (h *Hub) start(session *Session) error {
 	h.register(session)
-	if started := h.spawn(func() { h.run(session) }); !started {
+	if !h.spawn(func() { h.run(session) }) {
 		h.unregister(session)
 		return ErrClosed
 	}

@@ -173,7 +173,7 @@ func (m *mux) flush() {
 			}
 		}
 		// A batch with this capacity can serve as a sendBuffer. Leave any other batch to the garbage collector.
-		if pooled := cap(batch) == len(sendBuffer{}); pooled {
+		if cap(batch) == len(sendBuffer{}) {
 			sendBuffers.Put((*sendBuffer)(batch[:cap(batch)]))
 		}
 	}
@@ -248,7 +248,7 @@ func (m *mux) deliver(f frame) (requestBytes int, err error) {
 			return 0, errProtocol
 		}
 		s.unread.add(f.data)
-		if openedByPeer := s.cancelHandler != nil; openedByPeer {
+		if s.cancelHandler != nil { // the peer has opened the stream
 			s.requestBytes += len(f.data)
 			return len(f.data), nil
 		}

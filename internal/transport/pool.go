@@ -43,7 +43,7 @@ func (p *pool) add(s *slot) bool {
 		return true
 	}
 	if len(p.slots) >= p.size {
-		if freed := p.makeRoom(s.source); !freed {
+		if !p.makeRoom(s.source) {
 			return false
 		}
 	}

@@ -79,7 +79,7 @@ func (p *port) serve(listener net.Listener, handleInbound inboundHandler) error 
 		<-p.ctx.Done()
 		listener.Close()
 	}
-	if started := p.spawn(closeOnStop); !started {
+	if !p.spawn(closeOnStop) {
 		listener.Close()
 	}
 
@@ -89,7 +89,7 @@ func (p *port) serve(listener net.Listener, handleInbound inboundHandler) error 
 		switch {
 		case err == nil:
 			failures = 0
-			if started := p.spawn(func() { p.accept(conn, handleInbound) }); !started {
+			if !p.spawn(func() { p.accept(conn, handleInbound) }) {
 				conn.Close()
 			}
 		case p.ctx.Err() != nil:
@@ -126,7 +126,7 @@ func (p *port) authenticate(raw net.Conn, handleInbound inboundHandler) error {
 
 	source := limit.Source(addrPort(raw.RemoteAddr()).Addr())
 	held := &slot{source: source, evict: func() { evict(refuseHandshakesFull) }}
-	if gotSlot := p.handshakes.add(held); !gotSlot {
+	if !p.handshakes.add(held) {
 		return refuseHandshakesFull
 	}
 	defer p.handshakes.remove(held)

@@ -176,7 +176,7 @@ func (s *Session) receive() error {
 	}
 	s.heardAfter.Store(int64(time.Since(s.opened)))
 	if s.nonMember() {
-		if allowed := s.frames.Take(time.Now(), nonMemberFrames); !allowed {
+		if !s.frames.Take(time.Now(), nonMemberFrames) {
 			return refuseFlood
 		}
 	}

@@ -64,7 +64,7 @@ func (initScript) Query(_ context.Context, name string) host.State {
 }
 
 func (initScript) Prepare(_ context.Context, r host.Registration, _ *host.Report) error {
-	if needsQuotes := host.ShellQuote(r.Program) != r.Program; needsQuotes {
+	if host.ShellQuote(r.Program) != r.Program { // it needs quotes
 		return host.WithFix(nil, "an init script cannot run a path with spaces or special characters", moveProgram)
 	}
 	if err := host.CheckProgram(r.Program); err != nil {

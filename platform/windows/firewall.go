@@ -57,7 +57,7 @@ func (f firewall) update(old, wanted []string, report *host.Report) (current []s
 			continue
 		}
 
-		if replaced := f.replace(name, strings.Split(args, "|")); replaced {
+		if f.replace(name, strings.Split(args, "|")) {
 			report.Changef("added the firewall rule %q", name)
 			current = append(current, rule)
 		} else {
@@ -92,13 +92,13 @@ func (f firewall) update(old, wanted []string, report *host.Report) (current []s
 // stays open whichever step fails.
 func (f firewall) replace(name string, args []string) bool {
 	trial := name + trialSuffix
-	if added := f("add", trial, args...); !added {
+	if !f("add", trial, args...) {
 		return false
 	}
-	if removed := f.remove(name); !removed {
+	if !f.remove(name) {
 		return false
 	}
-	if added := f("add", name, args...); !added {
+	if !f("add", name, args...) {
 		return false
 	}
 	return f.remove(trial)
@@ -106,7 +106,7 @@ func (f firewall) replace(name string, args []string) bool {
 
 // remove deletes a rule, and reports whether the rule is gone.
 func (f firewall) remove(name string) bool {
-	if deleted := f("delete", name); deleted {
+	if f("delete", name) {
 		return true
 	}
 	return !f.exists(name) // netsh also fails if there is no such rule.

@@ -96,7 +96,7 @@ func (s *Server) ServeLimited(listener net.Listener) error {
 }
 
 func (s *Server) serve(listener net.Listener, peer Peer) error {
-	if entered := s.enter(); !entered {
+	if !s.enter() { // the server is closed
 		listener.Close()
 		return net.ErrClosed
 	}
@@ -128,7 +128,7 @@ func (s *Server) serve(listener net.Listener, peer Peer) error {
 
 // ServeStream reads one request, checks access, answers and closes the stream.
 func (s *Server) ServeStream(ctx context.Context, peer Peer, stream net.Conn) {
-	if entered := s.enter(); !entered {
+	if !s.enter() { // the server is closed
 		stream.Close()
 		return
 	}

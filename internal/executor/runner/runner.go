@@ -37,7 +37,7 @@ type Runner struct {
 // New returns the Runner for home, which is where this machine keeps its trusted keys and unpacked bundles.
 // A Home must not have two Runners at once.
 func New(home executor.Home, o executor.Options) *Runner {
-	if hasRootUnit := home.Socket != ""; hasRootUnit {
+	if home.Socket != "" { // there is a root unit
 		return &Runner{home: home, backend: client{home: home}}
 	}
 	return &Runner{home: home, backend: executor.NewInProcess(home, o)}

@@ -177,7 +177,7 @@ func (f *Follower) catchUp(ctx context.Context) (done bool, err error) {
 	if err := f.sendCommands(entries); err != nil {
 		return false, err
 	}
-	if due := f.heartbeatDue.Swap(false); !due {
+	if !f.heartbeatDue.Swap(false) {
 		return false, nil
 	}
 	return false, f.sendHeartbeat(f.heartbeat(view))

@@ -264,7 +264,7 @@ func (s *session) publish() error {
 
 	s.state = s.staged
 	// ChangedProvision marks the progress of the helper's runs and of rollouts. Progress alone does not cause a save.
-	if worthSaving := s.changed&^fleet.ChangedProvision != 0; worthSaving {
+	if s.changed&^fleet.ChangedProvision != 0 {
 		s.unsaved = true
 	}
 	if s.mustSaveNow(old, view) {

@@ -145,7 +145,7 @@ func (s *Source) commitDelay(visible bool) time.Duration {
 	if delay == 0 {
 		return 0 // There are no learners.
 	}
-	if withinBurst := s.burst.Take(time.Now(), limit.Rate{Burst: burstCommits, Every: delay}); withinBurst {
+	if s.burst.Take(time.Now(), limit.Rate{Burst: burstCommits, Every: delay}) { // still within the burst
 		return 0
 	}
 	return delay

@@ -84,7 +84,7 @@ func NextSerial(now time.Time, earlier ...int64) int64 {
 	latestLeaderClock := now.Add(terms.MaxClockSkew).Unix() // This adds the first skew, and InFuture adds the second.
 	for _, last := range earlier {
 		const rounding = 1 // One second allows for times that were rounded to whole seconds.
-		if plausible := !terms.InFuture(last-rounding, latestLeaderClock); plausible {
+		if !terms.InFuture(last-rounding, latestLeaderClock) {
 			serial = max(serial, last+1)
 		}
 	}

@@ -121,7 +121,7 @@ func LargeFiles(archive io.Reader) (files []LargeFile, err error) {
 
 		// Each piece is a file on every voter. Tiny ones would take far more of its disk than their sizes say.
 		for i, piece := range pieces {
-			if isLast := i == len(pieces)-1; !isLast && piece.Size < MinPiece {
+			if i < len(pieces)-1 && piece.Size < MinPiece { // only the last one may be small
 				return errInvalidPieces
 			}
 		}

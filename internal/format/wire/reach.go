@@ -56,7 +56,7 @@ func reachOfName(name string) Reach {
 		lastLabel = hex
 		digits += "abcdef"
 	}
-	if onlyDigits := strings.Trim(lastLabel, digits) == ""; onlyDigits {
+	if strings.Trim(lastLabel, digits) == "" { // only digits
 		return ReachNobody
 	}
 	return ReachOthers

@@ -156,7 +156,7 @@ func (call *OneShot) choose(opt *option, arg string) error {
 		return pflag.ErrHelp
 	case call.Name == "":
 		call.Name = opt.name
-		if takesValue := opt.placeholder != ""; takesValue {
+		if opt.placeholder != "" { // it takes a value
 			call.Arg = arg
 		}
 	case call.Name != flagCheck:

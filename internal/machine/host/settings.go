@@ -165,7 +165,7 @@ func withValues(entries []envEntry, values map[string]string) (text string) {
 }
 
 func envLine(key, value string) string {
-	if needsQuotes := ShellQuote(value) != value; needsQuotes {
+	if ShellQuote(value) != value { // it needs quotes
 		value = `"` + envEscaper.Replace(value) + `"`
 	}
 	return key + "=" + value + "\n"

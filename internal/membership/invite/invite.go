@@ -252,7 +252,7 @@ func (i *Invite) AddAddresses(endpoints []string) {
 func (i *Invite) Names() (endpoints []string) {
 	for _, v := range i.Voters {
 		_, err := netip.ParseAddrPort(v.Endpoint)
-		if isName := err != nil; isName && !slices.Contains(endpoints, v.Endpoint) {
+		if err != nil && !slices.Contains(endpoints, v.Endpoint) { // a name, and no address
 			endpoints = append(endpoints, v.Endpoint)
 		}
 	}

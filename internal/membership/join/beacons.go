@@ -79,7 +79,7 @@ const maxNamedInterfaces = 4
 func (f *Finder) sendBeacon(beacon []byte) {
 	board := f.manager.Board
 	failed := f.port.Beacon(beacon)
-	if sentNowhere := len(failed) >= f.usedInterfaces(); sentNowhere {
+	if len(failed) >= f.usedInterfaces() { // it was sent nowhere
 		f.exchange.SendFailed(beacon)
 	}
 	if len(failed) == 0 {
@@ -132,7 +132,7 @@ func (f *Finder) discovered(event discovery.Event) {
 		}
 	case discovery.EventUnknownKey:
 		// A voter that was restored from a backup has a new key. So an unknown key may have recovered the fleet too.
-		if claimsToVote := event.Summary.RaftEndpoint != ""; claimsToVote {
+		if event.Summary.RaftEndpoint != "" { // it claims to vote
 			f.manager.NoteClaim(membership.VoterClaim{Key: event.Key, Endpoint: event.Summary.OwnEndpoint})
 		}
 		f.tasks.Go(func() { f.logUnknownKey(event) })

@@ -231,7 +231,7 @@ func (f *Finder) sync() {
 		f.dropInvite()
 	}
 	// A solitary machine that has approved another machine must become the voter of their fleet.
-	if approvedAnother := !status.InFleet() && status.Fleet.Len() > 1; approvedAnother {
+	if !status.InFleet() && status.Fleet.Len() > 1 {
 		f.step(formation.Event{Kind: formation.EvTrigger, Trigger: formation.ApprovedAnother})
 	}
 

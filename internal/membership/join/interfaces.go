@@ -85,7 +85,7 @@ func (f *Finder) watchInterfaces(ctx context.Context) {
 		if f.port != nil {
 			f.port.Relist()
 		}
-		if gained := f.readInterfaces(); gained {
+		if f.readInterfaces() { // there is a new address
 			f.update(f.useNewAddress)
 		}
 	}

@@ -338,7 +338,7 @@ func (f *Finder) Join(ctx context.Context, sent string, wait bool) (string, erro
 		return "", err
 	}
 
-	if usable := f.checkInvite(inv) == nil; usable && !joinedBefore {
+	if f.checkInvite(inv) == nil && !joinedBefore {
 		first := f.useInvite(inv)
 		if !wait {
 			return "The invite is stored, but the fleet may still refuse it. To check, run: pacectl status", nil

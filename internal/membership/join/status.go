@@ -41,7 +41,7 @@ func (f *Finder) requestStatus() *api.PendingJoin {
 	if request := f.request; request != nil {
 		out.AskedMS = time.Since(request.began).Milliseconds()
 		out.HeardMS = api.MillisecondsSince(request.answered)
-		if wasAnswered := out.HeardMS != nil; wasAnswered {
+		if out.HeardMS != nil { // it was answered
 			out.Outcome = request.outcome.String()
 			out.LeaderName = request.leaderName
 		}
@@ -56,7 +56,7 @@ func (f *Finder) seedStatus() (out []api.SeedStatus) {
 		isUnreachable := seed.Problem == formation.LogSeedFailed // A Problem is the id of a log message.
 		if dialErr := f.health.seeds[seed.Endpoint]; dialErr != nil && isUnreachable {
 			status.Result = ExplainDial(seed.Endpoint, dialErr)
-		} else if hasProblem := seed.Problem != 0; hasProblem {
+		} else if seed.Problem != 0 {
 			status.Result = seed.Problem.String()
 		}
 		out = append(out, status)

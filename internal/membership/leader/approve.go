@@ -114,7 +114,7 @@ func (s *Service) Approve(ctx context.Context, _ api.Sender, r api.JoinRef) (api
 	// such as a push, ask the machine whether it would accept that. The operator can then fix a refusal at once.
 	view := s.manager.View()
 	member, _ := view.Member(r.ID)
-	if hasConnected := !member.Awaited; hasConnected && view.HasSignatures() {
+	if !member.Awaited && view.HasSignatures() { // it has connected
 		if why := s.RefusalOn(ctx, r.ID, signer); why != "" {
 			done.Text += " It takes no labels, secrets or bundles yet, because " + why
 		}

@@ -42,7 +42,7 @@ func (t *Term) reconcileVoters(ctx context.Context) {
 	promotions := map[string]*promotion{} // by member id
 	for range t.manager.Watch(ctx) {
 		for ctx.Err() == nil {
-			if again := t.reconcileOnce(ctx, promotions); !again {
+			if !t.reconcileOnce(ctx, promotions) { // no further round is needed
 				break
 			}
 		}

@@ -328,7 +328,7 @@ func (s *Service) obey(ctx context.Context, status *membership.Status, goal stat
 	case succession.Stay:
 		return s.dropGoal(statedir.Succession{Goal: &goal, Confirmation: status.Confirmation})
 	case succession.Wait:
-		if alreadyWaits := status.Unapproved && status.SameRecovery(request.hello); alreadyWaits {
+		if status.Unapproved && status.SameRecovery(request.hello) { // it waits already
 			return nil
 		}
 		roster = s.rosterWithoutSelf(status, request)

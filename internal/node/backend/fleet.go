@@ -66,7 +66,7 @@ func ageMS(unix int64) int64 {
 func (b *Backend) GetOverview(ctx context.Context, from api.Sender, _ api.None) (api.FleetStatus, error) {
 	status := b.Status()
 	out := b.fleetStatus(status)
-	if thisMachineLeads := out.View.Leads; thisMachineLeads {
+	if out.View.Leads {
 		out.LeaderClockMS = time.Now().UnixMilli()
 	}
 	if leader, ok := fromLeader(ctx, b, from, api.GetOverview, api.None{}); ok {

@@ -73,7 +73,7 @@ func (b *Backend) BundlePart(_ context.Context, peer server.Peer, payload []byte
 	if !status.HasLeader() {
 		return nil, api.Busy("this machine has no contact with its leader", "Ask a voter.")
 	}
-	if admitted := b.uploads.admit(peer.Session); !admitted {
+	if !b.uploads.admit(peer.Session) {
 		return nil, api.Busy("this machine already serves enough others", "Ask a voter.")
 	}
 	return b.Bundles.ServePart(payload)

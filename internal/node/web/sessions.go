@@ -85,7 +85,7 @@ func (p *Page) Ticket() (string, time.Duration) { return p.tickets.issue(), p.ti
 
 func (p *Page) signIn(w http.ResponseWriter, r *http.Request) {
 	// A ticket works only once.
-	if wasValid := p.tickets.revoke(r); !wasValid {
+	if !p.tickets.revoke(r) { // it was not valid
 		p.unauthorized(w, "token", "This link has expired or was already used.")
 		return
 	}

@@ -217,7 +217,7 @@ func (fs *folders) expire() (remain bool) {
 func (fs *folders) keepExpiring(ctx context.Context) {
 	for {
 		var again <-chan time.Time
-		if remain := fs.expire(); remain {
+		if fs.expire() { // some folders remain
 			again = time.After(abandonedAfter)
 		}
 		if !fs.wake.Wait(ctx, again) {

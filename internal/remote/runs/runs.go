@@ -118,7 +118,7 @@ func (s *Service) RunCommand(ctx context.Context, from api.Sender, request api.R
 	key := runKey{id: request.Order.ID, token: request.Token, limited: from.Limited}
 	for _, recipient := range recipients {
 		passOn := func(ctx context.Context) api.RunReply { return s.passOn(ctx, recipient, request.Order) }
-		if started := s.calls.start(key, recipient.ID, passOn); !started {
+		if !s.calls.start(key, recipient.ID, passOn) {
 			excluded = append(excluded, api.RunReply{ID: recipient.ID, NoAnswer: tooManyRuns})
 		}
 	}

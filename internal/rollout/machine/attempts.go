@@ -177,7 +177,7 @@ func (s *Service) runAttempt(ctx context.Context, order api.AttemptRequest) exec
 	if ctx.Err() != nil {
 		return status // Stopping is not a result. The leader asks again after the restart.
 	}
-	if started := status.AttemptID == order.AttemptID; started {
+	if status.AttemptID == order.AttemptID { // it has started
 		return s.finish(ctx)
 	}
 

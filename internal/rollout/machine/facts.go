@@ -48,7 +48,7 @@ func (s *Service) collectFacts(ctx context.Context, status executor.Status) {
 
 	facts := wire.ParseFacts(result.Output)
 	facts.Set(wire.FactScriptError, result.Error)
-	if showsOldValues := result.Error != "" && result.Output != ""; showsOldValues {
+	if result.Error != "" && result.Output != "" { // the values are from an earlier run
 		facts.Set(wire.FactScriptSucceeded, result.Succeeded.UTC().Format(time.RFC3339))
 	}
 

@@ -114,7 +114,7 @@ func (p Proxy) connect(ctx context.Context, conn net.Conn, target string) *Error
 	stopWatching := context.AfterFunc(ctx, func() { conn.SetDeadline(time.Unix(1, 0)) })
 	_, _ = io.WriteString(conn, request+"\r\n") // After a failure, the read fails too.
 	head, err := readHead(conn)
-	if interrupted := !stopWatching(); interrupted {
+	if !stopWatching() { // ctx has interrupted the read
 		err = ctx.Err()
 	}
 

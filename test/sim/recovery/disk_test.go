@@ -195,7 +195,7 @@ func startWith(s *sim.Sim, m *sim.Machine, name string, content []byte) bool {
 		return false
 	}
 	defer m.Stop()
-	if fetchesAgain := name == "follow/snapshot" && m.View().Len() == 0; fetchesAgain {
+	if name == "follow/snapshot" && m.View().Len() == 0 { // it fetches the state again
 		m.Stop()
 		m.SetDisk(disk).Start()
 	}

@@ -228,7 +228,7 @@ func TestUploadContinues(t *testing.T) {
 				u.awaitPart(0.8)
 
 				var sentAgain float64
-				if killed := interrupt(s, u); killed {
+				if interrupt(s, u) { // the upload was killed
 					s.Equal(u.awaitEnd() != nil, true)
 					sentAgain = s.pushVideo(video)
 				} else {

@@ -143,7 +143,7 @@ func (s *scenario) checkSelectors(h *host, script string, t *trial) {
 // A host whose last attempt has failed does not count, because it may fail for the old reason.
 func (s *scenario) checkCanary(h *host, t *trial) {
 	r := s.record(h)
-	if unfinished := r.last != r.good && !r.last.failed; unfinished { // It was waiting to reboot, and has been spared.
+	if r.last != r.good && !r.last.failed { // It was waiting to reboot, and has been spared.
 		for name, hosts := range s.broken {
 			if slices.Contains(r.last.changes, strings.Fields(name)[0]) {
 				s.broken[name] = slices.DeleteFunc(hosts, func(other victim) bool { return other.host == h })

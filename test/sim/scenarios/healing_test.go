@@ -71,7 +71,7 @@ func (p *player) route() {
 }
 
 func (p *player) setLoss(knobs netsim.Knobs) {
-	if routed := p.site.records != nil; routed {
+	if p.site.records != nil { // a routed site
 		knobs.Loss = 1
 	}
 	p.UDP.Set(knobs)
