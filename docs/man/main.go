@@ -29,7 +29,6 @@ const exitStatuses = `0   success
 `
 
 func main() {
-	const withDescriptions = true
 
 	var err error
 	switch strings.Join(os.Args[1:], " ") {
@@ -38,9 +37,9 @@ func main() {
 	case "pace-node.8":
 		node()
 	case "pacectl.bash":
-		err = cli.Commands().GenBashCompletionV2(os.Stdout, withDescriptions)
+		err = cli.Commands().GenBashCompletionV2(os.Stdout, true) // with descriptions
 	case "pacectl.fish":
-		err = cli.Commands().GenFishCompletion(os.Stdout, withDescriptions)
+		err = cli.Commands().GenFishCompletion(os.Stdout, true) // with descriptions
 	case "pacectl.zsh":
 		err = cli.Commands().GenZshCompletion(os.Stdout)
 	default:

@@ -123,7 +123,7 @@ func (m *MemberStatus) mentions(search string, leader *Machine) bool {
 	text := strings.ToLower(strings.Join(shown, " "))
 	for word := range strings.FieldsSeq(strings.ToLower(search)) {
 		// The name is in text already. So RefersTo gets no name, and matches only the id or its start.
-		if !strings.Contains(text, word) && !selector.RefersTo(word, m.ID, "") {
+		if !strings.Contains(text, word) && !selector.RefersToID(word, m.ID) {
 			return false
 		}
 	}

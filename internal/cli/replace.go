@@ -184,8 +184,7 @@ func checkUnchanged(s *session.Session, f *session.Fleet, shown replacement) err
 func pickByID(word string, members []member) (member, error) {
 	const hint = "To see an id, run: pacectl show MACHINE"
 
-	const noName = "" // Match only by id.
-	found := slicesx.Filter(members, func(m member) bool { return selector.RefersTo(word, m.ID, noName) })
+	found := slicesx.Filter(members, func(m member) bool { return selector.RefersToID(word, m.ID) })
 	switch {
 	case len(found) == 1:
 		return found[0], nil

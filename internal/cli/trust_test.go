@@ -20,7 +20,8 @@ type computer struct {
 	root bool
 }
 
-func (c computer) StateDir(bool) string { return c.dir }
+func (c computer) StateDir() string     { return c.dir }
+func (c computer) UserStateDir() string { return c.dir }
 func (c computer) Unprivileged() bool   { return !c.root }
 func (c computer) Installed() bool      { return false }
 

@@ -178,7 +178,7 @@ func (a *applier) revertFiles(s *state, hasPrevious bool) error {
 
 // recordFiles calls place with the attempt's log, and returns the end of what it has printed.
 func (a *applier) recordFiles(s *state, step Step, place func(out *recorder) error) (string, error) {
-	out := newRecorder(a.logOf(s.Status.Attempt).open(step, false), nil)
+	out := newRecorder(a.logOf(s.Status.Attempt).open(step), nil)
 	defer out.section.close()
 	err := place(out)
 	out.Flush()
@@ -213,7 +213,7 @@ func (a *applier) runDue(
 // runCommand runs a command as a script, so that it has the same limits, and may restart this process too.
 func (a *applier) runCommand(s *state, command ledger.Command, b *unpacked, began time.Time) (string, error) {
 	name := fmt.Sprintf("the command %q", shorten(command.Text, maxMessage))
-	out := newRecorder(a.logOf(s.Status.Attempt).open(StepThen, false), a.home.HeldSecrets())
+	out := newRecorder(a.logOf(s.Status.Attempt).open(StepThen), a.home.HeldSecrets())
 	defer out.section.close()
 	fmt.Fprintf(out.section, "$ %s\n", strings.TrimSpace(command.Text)) // Past the recorder, so it is no "last line".
 

@@ -98,11 +98,6 @@ func (l attemptLog) segments() (all []segment) {
 	return all
 }
 
-// segmentsOf returns the segments of all sections of a step.
-func (l attemptLog) segmentsOf(step Step) []segment {
-	return slices.DeleteFunc(l.segments(), func(s segment) bool { return s.step != step })
-}
-
 // section returns the segments of one section.
 func (l attemptLog) section(number int64) []segment {
 	return slices.DeleteFunc(l.segments(), func(s segment) bool { return s.start.Section != number })
@@ -126,23 +121,12 @@ type sectionWriter struct {
 
 // open starts a section for a step, or continues the last section.
 // For the steps of which only the latest section is kept, open also deletes the step's earlier section.
-//
-// resumed means that the script kept running while the node restarted. The caller then writes the script's output again
-// from its start, and the writer skips what it has.
-func (l attemptLog) open(step Step, resumed bool) *sectionWriter {
-	var last segment
-	if all := l.segments(); len(all) > 0 {
-		last = all[len(all)-1]
-	}
-
+func (l attemptLog) open(step Step) *sectionWriter {
+	last := l.lastSegment()
 	w := &sectionWriter{log: l, current: segment{start: Position{Section: last.start.Section + 1}, step: step}}
 	switch {
-	case step == StepLatestCheck || step == StepReady || step == StepFacts:
-		// Only the latest section of these steps is kept.
-		l.remove(l.segmentsOf(step))
-	case last.step == step && resumed:
-		w.current = last
-		w.skip = last.end().Offset
+	case step.keepsOnlyLatest():
+		l.remove(slices.DeleteFunc(l.segments(), func(s segment) bool { return s.step != step }))
 	case last.step == step && step == StepCheck:
 		// All tries of check in a row share one section.
 		w.current = last
@@ -150,6 +134,30 @@ func (l attemptLog) open(step Step, resumed bool) *sectionWriter {
 	w.openFile()
 	return w
 }
+
+// resume is open for a script that kept running while the node restarted. The caller writes the script's output again
+// from its start, and the writer skips what it has.
+func (l attemptLog) resume(step Step) *sectionWriter {
+	last := l.lastSegment()
+	if last.step != step || step.keepsOnlyLatest() {
+		return l.open(step)
+	}
+	w := &sectionWriter{log: l, current: last, skip: last.end().Offset}
+	w.openFile()
+	return w
+}
+
+// lastSegment returns the zero value for an empty log.
+func (l attemptLog) lastSegment() segment {
+	all := l.segments()
+	if len(all) == 0 {
+		return segment{}
+	}
+	return all[len(all)-1]
+}
+
+// keepsOnlyLatest reports whether a new section of this step replaces the earlier one.
+func (s Step) keepsOnlyLatest() bool { return s == StepLatestCheck || s == StepReady || s == StepFacts }
 
 func (w *sectionWriter) openFile() {
 	_ = os.MkdirAll(w.log.dir, 0o700)

@@ -192,9 +192,11 @@ func (a *applier) record(b *unpacked, name string) *recorder {
 		step = StepLatestCheck
 	}
 
-	resumed := a.isPending(b, name) // The script has kept running while this process restarted.
-	section := a.logOf(s.Status.Attempt).open(step, resumed)
-	return newRecorder(section, a.home.HeldSecrets())
+	log := a.logOf(s.Status.Attempt)
+	if a.isPending(b, name) { // The script has kept running while this process restarted.
+		return newRecorder(log.resume(step), a.home.HeldSecrets())
+	}
+	return newRecorder(log.open(step), a.home.HeldSecrets())
 }
 
 func newRecorder(section *sectionWriter, secrets [][]byte) *recorder {
@@ -229,8 +231,7 @@ type commandRecorder struct {
 // recordCommand starts recording the command with this number in the journal.
 func (a *applier) recordCommand(number int64, order CommandOrder) *commandRecorder {
 	secrets := a.home.HeldSecrets()
-	const resumed = false // A command never outlives the process that started it.
-	section := a.logOf(number).open(StepRun, resumed)
+	section := a.logOf(number).open(StepRun) // A command never outlives the process that started it.
 
 	r := &commandRecorder{
 		secrets: secrets, section: section, main: newRecorder(section, secrets), stdout: newRecorder(section, secrets),

@@ -3,6 +3,7 @@ package executor
 import (
 	"bytes"
 	"fmt"
+	"io/fs"
 	"path/filepath"
 	"strings"
 
@@ -14,7 +15,7 @@ import (
 type Quota struct{ files, bytes int64 }
 
 // Add counts one file, or returns why the file is refused.
-func (q *Quota) Add(name string, regular bool, size int64) error {
+func (q *Quota) Add(name string, mode fs.FileMode, size int64) error {
 	const mostFiles = 4096
 
 	q.files++
@@ -22,7 +23,7 @@ func (q *Quota) Add(name string, regular bool, size int64) error {
 	// IsLocal also refuses the special names of Windows, such as NUL and C:x. A backslash is a separator there.
 	case !signed.ValidPath(name) || !filepath.IsLocal(name) || strings.Contains(name, `\`):
 		return fmt.Errorf("%.100q is not a valid path", name)
-	case !regular:
+	case !mode.IsRegular():
 		return fmt.Errorf("%q is not a regular file", name)
 	case q.files > mostFiles || size > signed.MaxUnpacked-q.bytes: // The sum of the sizes could overflow.
 		return fmt.Errorf("more than %d files or %d MiB", mostFiles, signed.MaxUnpacked>>20)
@@ -35,8 +36,7 @@ func (q *Quota) Add(name string, regular bool, size int64) error {
 func writeProvisioned(folder string, files map[string][]byte) error {
 	var quota Quota
 	for name, data := range files {
-		const regular = true // The map holds only contents, so it cannot describe a link or a device.
-		if err := quota.Add(name, regular, int64(len(data))); err != nil {
+		if err := quota.Add(name, 0o600, int64(len(data))); err != nil {
 			return fmt.Errorf("cannot copy the provisioned files: %w", err)
 		}
 		if err := createFile(filepath.Join(folder, name), 0o600, bytes.NewReader(data)); err != nil {

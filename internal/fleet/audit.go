@@ -86,11 +86,19 @@ func Audit(what, subject, detail, by string, at int64) Command {
 	return Command{Kind: KindAudit, What: fit(what, maxWord), ID: subject, Why: fit(detail, maxDetail), By: by, At: at}
 }
 
-// AuditMany logs an action on many machines. The action may arrive in several requests, which then share one entry.
-// Requests with the same group belong to one action, such as the batches of one "pacectl run". If group is empty, equal
-// requests from one sender share an entry if they are at most groupGap seconds apart.
-func AuditMany(what, group, detail string, ids []string, by string, at int64) Command {
-	return Command{Kind: KindAudit, What: what, Value: group, Why: detail, Machines: ids, By: by, At: at}
+// Action is something that was done to many machines, such as a "pacectl run".
+type Action struct {
+	What, Detail string
+	// Group is the same in all requests that belong to one action, such as the batches of one "pacectl run". If it is
+	// empty, equal requests from one sender share an entry if they are at most groupGap seconds apart.
+	Group    string
+	Machines []string // ids
+	By       string   // empty if the leader has acted by itself
+}
+
+// AuditMany logs an action. The action may arrive in several requests, which then share one entry.
+func AuditMany(a Action, at int64) Command {
+	return Command{Kind: KindAudit, What: a.What, Value: a.Group, Why: a.Detail, Machines: a.Machines, By: a.By, At: at}
 }
 
 // Audited reports whether the log already has c's entry, with all of c's machines.

@@ -17,7 +17,9 @@ func TestCommandForManyMachinesTakesOneEntry(t *testing.T) {
 		"hold":    func(id string, at int64) Command { return SetHold(id, Hold{On: true}, "alice", at) },
 		"release": func(id string, at int64) Command { return SetHold(id, Hold{On: false}, "alice", at) },
 		"forget":  func(id string, at int64) Command { return Command{Kind: KindRemove, ID: id, By: "alice", At: at} },
-		"apply":   func(id string, at int64) Command { return AuditMany("apply", "", "", []string{id}, "alice", at) },
+		"apply": func(id string, at int64) Command {
+			return AuditMany(Action{What: "apply", Machines: []string{id}, By: "alice"}, at)
+		},
 	} {
 		f := newFleet(t, slices.Repeat([]Role{RoleLearner}, machines+1)...)
 		for n := 1; n <= machines; n++ {
@@ -44,7 +46,9 @@ func TestLongRunsDoNotFlushTheAuditLog(t *testing.T) {
 	const runs = 2 * maxAuditWeight / MaxAuditText
 	f := newFleet(t)
 	for n := range runs {
-		must(t, f, AuditMany("run", fmt.Sprint(n), strings.Repeat("x", MaxAuditText), []string{id(0)}, "alice", 1))
+		text := strings.Repeat("x", MaxAuditText)
+		run := Action{What: "run", Group: fmt.Sprint(n), Detail: text, Machines: []string{id(0)}, By: "alice"}
+		must(t, f, AuditMany(run, 1))
 	}
 
 	entries := entriesOf(f, "run")

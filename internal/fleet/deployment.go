@@ -533,10 +533,11 @@ func (ch *change) recordLoss(m *Member, boot int64) {
 	ch.audit("bundle-lost", m.ID, "")
 }
 
-// Reapply asks a machine to apply again. c is of the kind OfApply or OfUpgrade. now skips the bundle's ready script.
-func Reapply(id string, c Change, now bool) Command {
+// Reapply asks a machine to apply again. c is of the kind OfApply or OfUpgrade.
+// To skip the bundle's ready script, set the command's Now.
+func Reapply(id string, c Change) Command {
 	c.Value = fit(c.Value, MaxVersion)
-	return Command{Kind: KindReapply, ID: id, Change: c, Now: now}
+	return Command{Kind: KindReapply, ID: id, Change: c}
 }
 
 // WithdrawUpgrade records that the helper no longer asks a machine for another version.

@@ -97,8 +97,8 @@ func TestChangesOfOneMachineStayWithinTheirLimit(t *testing.T) {
 		key := fmt.Sprintf("%s%02d", text(maxLabelKey-2), n)
 		must(t, s, label(map[string]string{key: "a"}, id(1)),
 			Label(LabelEdit{Machines: []string{id(1)}, Remove: []string{key}}, nil, nil, by, 1),
-			Reapply(id(1), Change{Kind: OfApply, Number: uint64(n)}, false),
-			Reapply(id(1), Change{Kind: OfUpgrade, Value: key}, false))
+			Reapply(id(1), Change{Kind: OfApply, Number: uint64(n)}),
+			Reapply(id(1), Change{Kind: OfUpgrade, Value: key}))
 	}
 	must(t, s, label(labels(maxLabels, maxLabelBytes/maxLabels-2), id(1)))
 	try(t, s, 1, AttemptFailed)

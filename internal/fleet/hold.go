@@ -54,6 +54,9 @@ func SetHold(id string, hold Hold, by string, at int64) Command {
 	return c.WithLogin(hold.Login)
 }
 
+// ExpireHold releases a machine whose hold has run out. It names nobody as its sender.
+func ExpireHold(id string, at int64) Command { return SetHold(id, Hold{}, "", at) }
+
 func applyHold(ch *change, c *Command, m *Member) *refusal {
 	m.Deployment.Hold = c.Hold.begunAt(c.At)
 	ch.result.Changed |= ChangedProvision // Despite its name, this flag also covers a machine's Deployment.

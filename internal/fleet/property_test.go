@@ -40,7 +40,7 @@ func commandsFor(n, variant int, attempt uint64) []Command {
 		}, 1),
 		Resume(PushChange(1), by, 1), SetHold(id(n), Hold{On: variant == 0}, by, 1),
 		ReportHold(id(n), Hold{On: variant == 0}, 1),
-		Reapply(id(n), Change{Kind: OfUpgrade, Value: "secret"}, true),
+		urgently(Reapply(id(n), Change{Kind: OfUpgrade, Value: "secret"})),
 		Label(LabelEdit{Machines: []string{id(n), id(variant)}, Assign: labels(3*variant, 1), Remove: []string{"00"}},
 			&LabelChange{Signed: "secret", Writes: []string{"00"}}, []string{id(n)}, by, 1),
 		setSecret(fmt.Sprint("secret", variant%2), int64(variant), id(n), "01=x"), RemoveSecret("secret0", by, 1),
@@ -173,4 +173,9 @@ func BenchmarkRestore(b *testing.B) {
 
 func release(b Bundle) Push {
 	return Push{Bundle: b, Policy: Policy{MaxFailures: 3}, Archive: fmt.Sprint(b.Serial), Unix: true}
+}
+
+func urgently(c Command) Command {
+	c.Now = true
+	return c
 }

@@ -171,6 +171,12 @@ func (r *Rollout) PushOf(serial int64, signer string) *Push {
 	return r.find(func(push *Push) bool { return push.Serial == serial && (signer == "" || push.Signer == signer) })
 }
 
+// PushWithSerial is PushOf for any signer.
+func (r *Rollout) PushWithSerial(serial int64) *Push { return r.PushOf(serial, "") }
+
+// NewestUnlimited returns the newest push that no limited key has signed, or an empty Push if there is none.
+func (r *Rollout) NewestUnlimited() *Push { return r.NewestBinding("") }
+
 // NewestBinding returns the push whose serial signer's next push must exceed, or an empty Push if there is none.
 // A limited key's serial counts only for that key. It still counts after another key has pushed a lower serial.
 // Say CI's limited key pushes serial 900, and alice then pushes 600. alice's next push must exceed 600, but CI's must

@@ -96,6 +96,9 @@ func (v *View) secretIndex(name string) (int, bool) {
 	})
 }
 
+// SecretsForLabels returns the names of the secrets that these labels alone select, whatever a machine's id is.
+func (v *View) SecretsForLabels(labels map[string]string) []string { return v.SecretsFor("", labels) }
+
 // SecretsFor returns the names of the secrets that a machine with this id and these labels gets.
 func (v *View) SecretsFor(id string, labels map[string]string) (names []string) {
 	for _, secret := range v.data.Secrets {
@@ -194,10 +197,8 @@ func applyRemoveSecret(ch *change, c *Command) *refusal {
 		return refuse(hintSecrets, "no secret has that name")
 	}
 
-	// A removal has no --now, so the machines still run the bundle's ready script.
-	const skipReady = false
 	removed := Secret{Name: old.Name, Serial: old.Serial, Signer: old.Signer} // Without a Digest, it counts as removed.
-	ch.putSecret(old, removed, skipReady)
+	ch.putSecret(old, removed, false)                                         // A removal has no --now.
 	ch.audit("remove-secret", "", old.Name)
 	return nil
 }

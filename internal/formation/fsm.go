@@ -229,7 +229,7 @@ func (m *FSM) retryAt(backoff limit.Backoff, failures int) time.Time {
 	m.retries++
 	sum := sha256.Sum256(binary.BigEndian.AppendUint64(m.own.Key[:], m.retries))
 	jitter := float64(binary.BigEndian.Uint32(sum[:])) / (1 << 32) // in [0, 1)
-	return m.now.Add(backoff.Delay(failures, jitter))
+	return m.now.Add(backoff.Jittered(failures, jitter))
 }
 
 func later(a, b time.Time) time.Time {

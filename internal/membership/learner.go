@@ -140,8 +140,7 @@ func (r *Replica) advancePromotion(ctx context.Context, status *Status) error {
 		// commit commands. So it hands leadership over to another voter.
 		ctx, cancel := context.WithTimeout(ctx, CallTimeout)
 		defer cancel()
-		const anyVoter = ""
-		_ = port.raft.Transfer(ctx, anyVoter) // After a failure, the next poll tries again.
+		_ = port.raft.TransferToAny(ctx) // After a failure, the next poll tries again.
 	}
 
 	self, _ := status.Self()

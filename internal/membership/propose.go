@@ -127,6 +127,9 @@ func (m *Manager) VotersOnline() (count int) {
 	return count
 }
 
+// HandOverToAny makes any other voter the leader. Its errors are those of HandOver.
+func (m *Manager) HandOverToAny(ctx context.Context) error { return m.HandOver(ctx, "") }
+
 // HandOver makes another voter the leader: the one with the id, or any if id is empty.
 // It returns consensus.ErrNoSuccessor if no voter took over, and consensus.ErrNotLeader if this machine does not lead.
 func (m *Manager) HandOver(ctx context.Context, id string) error {
@@ -182,8 +185,7 @@ func (m *Manager) Resign() {
 		return
 	}
 
-	const anyVoter = ""
-	if err := m.HandOver(context.Background(), anyVoter); err != nil && m.Status().Leads() {
+	if err := m.HandOverToAny(context.Background()); err != nil && m.Status().Leads() {
 		m.Log.Warn("Cannot hand over leadership. The other voters will elect a leader",
 			"event", "handover-failed", "error", err.Error())
 	}

@@ -30,7 +30,7 @@ func (r *Replica) keepSearching(ctx context.Context) {
 	manager := r.manager
 	for range manager.Watch(ctx) { // Watch yields after each change of the status, until ctx ends.
 		for searches := 1; manager.lacksLeader(); searches++ {
-			if !async.Sleep(ctx, searchRetry.Delay(searches, manager.Random())) {
+			if !async.Sleep(ctx, searchRetry.Jittered(searches, manager.Random())) {
 				return
 			}
 			if manager.lacksLeader() {

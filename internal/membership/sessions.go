@@ -326,7 +326,7 @@ func (r *Replica) stayConnected(ctx context.Context, id string) {
 			}
 		}
 
-		if !async.Sleep(ctx, reconnect.Delay(failures, r.manager.Random())) {
+		if !async.Sleep(ctx, reconnect.Jittered(failures, r.manager.Random())) {
 			return
 		}
 	}

@@ -264,7 +264,7 @@ func (s *Service) query(ctx context.Context, id string) (wire.QueryAnswer, error
 		if !notReady {
 			return wire.QueryAnswer{}, err
 		}
-		if !async.Sleep(ctx, queryBackoff.Delay(failures, 0)) {
+		if !async.Sleep(ctx, queryBackoff.Delay(failures)) {
 			return wire.QueryAnswer{}, err
 		}
 	}

@@ -177,7 +177,7 @@ func (l *leader) commitResult(id string) bool {
 		if _, isMember := l.node.View().Member(id); !isMember {
 			return false
 		}
-		if !async.Sleep(l.termCtx, commitBackoff.Delay(failures, 0)) {
+		if !async.Sleep(l.termCtx, commitBackoff.Delay(failures)) {
 			return false
 		}
 		// "commit" is the key for the log's rate limit: one line a minute for each key.

@@ -188,7 +188,7 @@ func (q *Queue) retryWait(attempts int, result Result) time.Duration {
 		return min(result.RetryAfter, MaxRetryAfter)
 	}
 
-	wait := backoff.Delay(attempts, q.cfg.Random())
+	wait := backoff.Jittered(attempts, q.cfg.Random())
 	if result.errorKind() == kindTransient {
 		// Retry within one discovery interval, so that a fix takes effect soon. An offline machine can wait longer,
 		// because it announces its return.

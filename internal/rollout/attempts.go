@@ -209,7 +209,7 @@ func (l *leader) follow(ctx context.Context, t *attempt) {
 		if l.noteProgress(t, answer, err) { // the attempt has ended
 			return
 		}
-		if !async.Sleep(ctx, retry.Delay(asked, 0)) {
+		if !async.Sleep(ctx, retry.Delay(asked)) {
 			return
 		}
 	}

@@ -92,8 +92,7 @@ func (c *contact) fail(problem string) {
 	c.problem = display.Sentence(problem)
 	c.staleEpoch = false
 	c.failures++
-	const noJitter = 0
-	c.retryAt = time.Now().Add(problemBackoff.Delay(c.failures, noJitter))
+	c.retryAt = time.Now().Add(problemBackoff.Delay(c.failures))
 }
 
 func (c *contact) forgetProblem() {
@@ -444,8 +443,7 @@ func explainProbeError(err error) string {
 // When this bundle changes, the leader probes machines again before it plans. A limited key's push does not count, or a
 // stream of such pushes would stall all machines. Such a push only marks the contacts of its own machines as stale.
 func newestUnlimited(v *fleet.View) fleet.Bundle {
-	const noLimitedSigner = ""
-	return v.Rollout().NewestBinding(noLimitedSigner).Bundle // Without a signer, this skips every limited key's push.
+	return v.Rollout().NewestUnlimited().Bundle
 }
 
 // nextPush returns the newest push that selects m, or else the newest of all.

@@ -45,9 +45,8 @@ func describeHistory(p *plan.Plan, changes []plan.Verdict) []api.Pushed {
 
 		// A machine reports its bundle by the serial in the signature. Pushes from two keys can have the same serial.
 		// So first try the key that signed deployment.Push, which is the machine's last successful push.
-		const anySigner = ""
 		signer := cmp.Or(r.Push(deployment.Push), &fleet.Push{}).Signer
-		applied := cmp.Or(r.PushOf(deployment.Serial, signer), r.PushOf(deployment.Serial, anySigner))
+		applied := cmp.Or(r.PushOf(deployment.Serial, signer), r.PushWithSerial(deployment.Serial))
 		if applied != nil {
 			byNumber[applied.Number].Machines++
 			if deployment.Unhealthy != "" {

@@ -58,8 +58,7 @@ func (l *leader) updateHolds(ctx context.Context) (willEnd bool, err error) {
 	for m := range l.node.View().Members() {
 		hold := m.Deployment.Hold
 		if hold.At(now) != hold { // At returns an empty hold once the time is up.
-			const byNobody = ""
-			commands = append(commands, fleet.SetHold(m.ID, fleet.Hold{}, byNobody, now))
+			commands = append(commands, fleet.ExpireHold(m.ID, now))
 		}
 		willEnd = willEnd || hold.Until != 0
 
@@ -84,8 +83,11 @@ func (l *leader) updateHolds(ctx context.Context) (willEnd bool, err error) {
 	return willEnd, nil
 }
 
-// DescribeHold returns the status of a hold, or nil if it is not on.
-func DescribeHold(hold fleet.Hold, local bool) *api.HoldStatus {
+// DescribeLocalHold returns the status of a hold that was set on the machine itself, or nil if it is not on.
+func DescribeLocalHold(hold fleet.Hold) *api.HoldStatus { return describeHold(hold, true) }
+
+// describeHold returns the status of a hold, or nil if it is not on.
+func describeHold(hold fleet.Hold, local bool) *api.HoldStatus {
 	if !hold.On {
 		return nil
 	}

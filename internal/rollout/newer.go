@@ -258,8 +258,7 @@ func hasNewerPush(v *fleet.View, m *fleet.Member, serial int64) bool {
 	}
 
 	target := nextPush(v, m)
-	const anySigner = ""
-	isUnknown := v.Rollout().PushOf(serial, anySigner) == nil
+	isUnknown := v.Rollout().PushWithSerial(serial) == nil
 	return isUnknown && serial > target.Serial && v.Recovery().Predates(target.Revision)
 }
 

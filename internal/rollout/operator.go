@@ -111,12 +111,13 @@ func (s *Service) Reapply(ctx context.Context, m fleet.Member, request api.Apply
 	if change.Name != "" && !display.Pasteable(change.Name) {
 		return api.Refuse("the command's name is invalid", "Check that pacectl and the node have the same version.")
 	}
-	return s.request(ctx, m, change, request.Now)
+	command := fleet.Reapply(m.ID, change)
+	command.Now = request.Now
+	return s.request(ctx, m, command)
 }
 
-// request commits a change that makes m apply its bundle again. It refuses if m would get no attempt.
-// With skipReady, m does not ask the bundle's ready script first.
-func (s *Service) request(ctx context.Context, m fleet.Member, change fleet.Change, skipReady bool) error {
+// request commits a command that makes m apply its bundle again. It refuses if m would get no attempt.
+func (s *Service) request(ctx context.Context, m fleet.Member, command fleet.Command) error {
 	v := s.node.View()
 	name := s.name(m.ID)
 
@@ -134,7 +135,6 @@ func (s *Service) request(ctx context.Context, m fleet.Member, change fleet.Chan
 	}
 
 	s.ForgetProblem(m.ID)
-	command := fleet.Reapply(m.ID, change, skipReady)
 	command.At = time.Now().Unix()
 	return s.node.Propose(ctx, command)
 }
@@ -152,8 +152,7 @@ func (s *Service) Upgrade(ctx context.Context, id, version string) (requested bo
 	case deployment.Unable != "": // The machine accepts no bundle, and Unable says why.
 		return false, errors.New(deployment.Unable)
 	case deployment.Upgrade != version: // This version was not requested yet.
-		const skipReady = false
-		return true, s.request(ctx, m, upgrade, skipReady)
+		return true, s.request(ctx, m, fleet.Reapply(m.ID, upgrade))
 	case deployment.Lacks(fleet.OfUpgrade) && !upgradeFailed: // The earlier request is still on its way.
 		return false, nil
 	}

@@ -323,8 +323,7 @@ func (s *Service) readHeader(content io.Reader) (signed.Header, error) {
 // Only a higher serial can replace that push, so inspect accepts the next serial, although it is in the future too.
 // A limited key's push allows no such exception. Other keys need not exceed its serial.
 func (s *Service) followsEarlierPush(serial int64) bool {
-	const anySigner = ""
-	earlier := s.node.View().Rollout().PushOf(serial-1, anySigner)
+	earlier := s.node.View().Rollout().PushWithSerial(serial - 1)
 	return earlier != nil && !earlier.Limited
 }
 

@@ -133,6 +133,5 @@ func (s *Service) caller(id string) api.Caller {
 
 // backoff returns the wait before a retry. failures counts the failures before the latest one.
 func backoff(failures int) time.Duration {
-	const noJitter = 0
-	return limit.Backoff{First: 250 * time.Millisecond, Max: 30 * time.Second}.Delay(failures+1, noJitter)
+	return limit.Backoff{First: 250 * time.Millisecond, Max: 30 * time.Second}.Delay(failures + 1)
 }

@@ -135,7 +135,7 @@ func describeMachine(p *plan.Plan, m *fleet.Member, out *api.MemberStatus) {
 	if since := m.Deployment.BehindSince; since > 0 {
 		out.BehindMS = max(p.Facts().Now-since, 0) * 1000
 	}
-	out.Hold = DescribeHold(m.Deployment.ShownHold())
+	out.Hold = describeHold(m.Deployment.ShownHold())
 	out.Unhealthy = m.Deployment.Unhealthy
 	out.Drift = m.Deployment.Drift
 

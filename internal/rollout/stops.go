@@ -37,8 +37,8 @@ func (l *leader) logStops(ctx context.Context, v *fleet.View, changes []plan.Ver
 			continue
 		}
 		detail := verdict.Change + ": " + verdict.Why
-		const byNobody = ""
-		entry := fleet.AuditMany("stop", group, detail, []string{failure.ID}, byNobody, time.Now().Unix())
+		action := fleet.Action{What: "stop", Group: group, Detail: detail, Machines: []string{failure.ID}}
+		entry := fleet.AuditMany(action, time.Now().Unix())
 		if err := l.node.Propose(ctx, entry); err != nil {
 			return err
 		}

@@ -133,8 +133,7 @@ func (s *Service) askAboutRemoval(ctx context.Context, r *removal, ids []string)
 		r.mu.Lock()
 		defer r.mu.Unlock()
 		asked := r.answers[id].asked + 1
-		const noJitter = 0
-		retryAt := time.Now().Add(orderRetry.Delay(asked, noJitter))
+		retryAt := time.Now().Add(orderRetry.Delay(asked))
 		r.answers[id] = removalAnswer{safe: err == nil, asked: asked, retryAt: retryAt}
 	})
 }

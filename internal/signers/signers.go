@@ -176,6 +176,9 @@ func (s *Service) Check(ctx context.Context, signer string) error {
 	return s.CheckAccepted(ctx, signer)
 }
 
+// AnyKeyIsTrusted reports whether an online machine trusts any key at all. Only the leader can ask.
+func (s *Service) AnyKeyIsTrusted(ctx context.Context) bool { return s.Check(ctx, "") == nil }
+
 // CheckAccepted fails unless an online machine accepts the key with this fingerprint. Only the leader can ask.
 func (s *Service) CheckAccepted(ctx context.Context, signer string) error {
 	if s.Removed(signer) {
@@ -230,6 +233,9 @@ func (s *Service) CheckTrusted(_ context.Context, signer api.SignerRef) (api.Non
 	}
 	return api.None{}, nil
 }
+
+// RefusalOfAll returns why this machine accepts no bundle from any key, or "". It reads a file.
+func (s *Service) RefusalOfAll() string { return s.Refusal("") }
 
 // Refusal returns why this machine accepts no bundle from signer, or "". An empty signer stands for any trusted key.
 // It reads a file.
@@ -501,8 +507,7 @@ func sendWithRetries[In any](ctx context.Context, node Node, order api.Order[In,
 		if !tooEarly || failures == retries {
 			return err
 		}
-		const noJitter = 0
-		if !async.Sleep(ctx, orderRetry.Delay(failures+1, noJitter)) {
+		if !async.Sleep(ctx, orderRetry.Delay(failures+1)) {
 			return err
 		}
 	}

@@ -122,8 +122,7 @@ func (s *folder) Run(ctx context.Context) {
 		}
 
 		// Pause even after a good pass, for the backoff's shortest delay. Many calls of Wake then cause only one pass.
-		const noJitter = 0
-		if !async.Sleep(ctx, syncBackoff.Delay(failures+1, noJitter)) {
+		if !async.Sleep(ctx, syncBackoff.Delay(failures+1)) {
 			return
 		}
 

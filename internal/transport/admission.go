@@ -29,8 +29,7 @@ func (h *Hub) handleInbound(ctx context.Context, conn keyConn) error {
 		return h.acceptTunnel(ctx, conn)
 	}
 
-	const notDialed = "" // Only an outbound session has a dialed endpoint.
-	session := h.newSession(conn, notDialed)
+	session := h.newSession(conn)
 	// Describe the session to h.unknown, the pool of slots. A full pool calls evict to make room for another session.
 	// exempt tells the pool that the key has become known, so the session no longer needs its slot.
 	session.slot = slot{
@@ -43,7 +42,7 @@ func (h *Hub) handleInbound(ctx context.Context, conn keyConn) error {
 		if h.unknown.add(&session.slot) {
 			break
 		}
-		if !async.Sleep(ctx, slotBackoff.Delay(tries, rand.Float64())) {
+		if !async.Sleep(ctx, slotBackoff.Jittered(tries, rand.Float64())) {
 			// The session has not started, so nothing else will send the refusal or close the connection.
 			session.mux.send(frame{kind: frameRefuse, data: refuseUnknownFull.payload()})
 			session.Close(nil)

@@ -150,8 +150,7 @@ func (d *Datagrams) open(listen netip.AddrPort) (err error) {
 	if d.rules.Loopback && !d.multicast {
 		host = loopbackBroadcast // receives nothing from the real network
 	}
-	const isReplySocket = false
-	d.listener, err = d.bind(netip.AddrPortFrom(host, listen.Port()), isReplySocket)
+	d.listener, err = d.bind(netip.AddrPortFrom(host, listen.Port()), forListening)
 	if err != nil {
 		return fmt.Errorf("discovery listener (--discovery): %w", err)
 	}
@@ -168,8 +167,17 @@ func (d *Datagrams) open(listen netip.AddrPort) (err error) {
 // onlyOneAddress reports whether --discovery limits this node to one address of the real network.
 func (d *Datagrams) onlyOneAddress() bool { return d.rules.hasExact() && !d.rules.Loopback }
 
-// bind opens a socket and starts reading it. reply is true for a reply socket, and false for the listener.
-func (d *Datagrams) bind(addr netip.AddrPort, reply bool) (*net.UDPConn, error) {
+// socketUse tells the listener from a reply socket.
+type socketUse int
+
+const (
+	forListening socketUse = iota
+	forReplies
+)
+
+// bind opens a socket and starts reading it.
+func (d *Datagrams) bind(addr netip.AddrPort, use socketUse) (*net.UDPConn, error) {
+	reply := use == forReplies
 	var config net.ListenConfig
 	if !reply {
 		config.Control = sharePort
@@ -262,8 +270,7 @@ func (d *Datagrams) bindReplies() (failed error) {
 		if d.replies[addr] != nil || d.ctx.Err() != nil {
 			continue // The socket is open already, or Close was called and would miss a new socket.
 		}
-		const isReplySocket = true
-		conn, err := d.bind(netip.AddrPortFrom(addr, d.replyPort), isReplySocket)
+		conn, err := d.bind(netip.AddrPortFrom(addr, d.replyPort), forReplies)
 		if err != nil {
 			failed = err
 			continue
@@ -328,8 +335,7 @@ func (d *Datagrams) Send(to netip.AddrPort, local netip.Addr, b []byte) (err err
 	if d.rules.Loopback && !to.Addr().IsLoopback() {
 		err = fmt.Errorf("send to %s: --discovery-loopback allows only 127.0.0.0/8", to)
 	} else {
-		const anyInterface = 0
-		err = d.write(local.Unmap(), anyInterface, unmap(to), b)
+		err = d.write(local.Unmap(), 0, unmap(to), b) // on any interface
 	}
 	if err != nil {
 		d.sendErrors.Add(1)
@@ -394,8 +400,7 @@ func (d *Datagrams) read(conn *net.UDPConn, reply bool) {
 			failures++
 			d.receiveErrors.Add(1)
 			d.log.At(slog.LevelDebug, "receive", "Cannot receive a datagram", "error", err)
-			const noJitter = 0
-			async.Sleep(d.ctx, socketBackoff.Delay(failures, noJitter))
+			async.Sleep(d.ctx, socketBackoff.Delay(failures))
 			continue
 		}
 		failures = 0

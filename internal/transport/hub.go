@@ -128,7 +128,8 @@ func (h *Hub) DialNeighbour(ctx context.Context, endpoint string, key identity.P
 }
 
 func (h *Hub) startOutbound(conn keyConn, endpoint string) (*Session, error) {
-	session := h.newSession(conn, endpoint)
+	conn.dialed = endpoint
+	session := h.newSession(conn)
 	if err := h.start(session); err != nil {
 		conn.Close()
 		return nil, err
@@ -255,13 +256,12 @@ func (h *Hub) Count() map[string]int {
 	return count
 }
 
-// newSession returns a session that is not started yet. dialed is the endpoint that this node dialed, or "" if the
-// peer dialed.
-func (h *Hub) newSession(conn keyConn, dialed string) *Session {
-	mux := newMux(h.ctx, conn, dialed != "")
+// newSession returns a session that is not started yet.
+func (h *Hub) newSession(conn keyConn) *Session {
+	mux := newMux(h.ctx, conn, conn.dialed != "")
 	return &Session{
 		hub: h, mux: mux, socket: conn.socket, opened: time.Now(),
-		key: conn.key, remote: addrPort(conn.RemoteAddr()), dialed: dialed, proxied: conn.proxied,
+		key: conn.key, remote: addrPort(conn.RemoteAddr()), dialed: conn.dialed, proxied: conn.proxied,
 	}
 }
 

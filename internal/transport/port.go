@@ -101,8 +101,7 @@ func (p *port) serve(listener net.Listener, handleInbound inboundHandler) error 
 			// "accept" is the key for the log's rate limit: one line a minute for each key.
 			p.log.Warn("accept", "Cannot accept a connection. Retrying",
 				"listener", listener.Addr().String(), "error", err)
-			const noJitter = 0
-			async.Sleep(p.ctx, socketBackoff.Delay(failures, noJitter))
+			async.Sleep(p.ctx, socketBackoff.Delay(failures))
 		}
 	}
 }

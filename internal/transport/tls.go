@@ -140,7 +140,8 @@ type keyConn struct {
 	key    identity.PublicKey
 	socket net.Conn // the raw connection, for socket options; NetConn returns it wrapped in a limitedConn
 
-	proxied bool // the other end of the socket is a proxy
+	proxied bool   // the other end of the socket is a proxy
+	dialed  string // the endpoint that this node has dialed for a session, or "" if the peer has dialed
 }
 
 // Close skips the closing TLS alert, which blocks if the peer does not read.

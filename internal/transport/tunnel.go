@@ -102,8 +102,7 @@ func (h *Hub) acceptTunnel(ctx context.Context, conn keyConn) error {
 // suspended with Ctrl-Z. Normally the kernel closes a connection whose data cannot be delivered for DeadPeerTimeout,
 // and Linux does so in this case too. allowStalls removes that timeout, and finds a dead peer with tunnelKeepAlive.
 func allowStalls(conn net.Conn) {
-	const systemDefault = 0
-	limitRetransmits(conn, systemDefault)
+	limitRetransmits(conn, 0)            // the system's default
 	if socket, ok := conn.(prober); ok { // a TCP connection, real or simulated
 		_ = socket.SetKeepAliveConfig(tunnelKeepAlive)
 	}

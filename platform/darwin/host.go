@@ -47,12 +47,9 @@ func New() host.Host {
 
 func (s system) Unprivileged() bool { return !s.Privileged }
 
-// StateDir returns the service's state directory or, if user is set, that of a node which a user runs without root.
-// It returns "" if that user has no home folder.
-func (system) StateDir(user bool) string {
-	if !user {
-		return stateDir
-	}
+func (system) StateDir() string { return stateDir }
+
+func (system) UserStateDir() string {
 	if home, err := os.UserHomeDir(); err == nil {
 		return home + stateDir // ~/Library/Application Support/pace-node
 	}

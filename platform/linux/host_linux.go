@@ -73,10 +73,9 @@ func runTool(ctx context.Context, name string, args ...string) (string, error) {
 	return "", fmt.Errorf("%s is not installed", name)
 }
 
-func (system) StateDir(user bool) string {
-	if !user {
-		return stateDir
-	}
+func (system) StateDir() string { return stateDir }
+
+func (system) UserStateDir() string {
 	if xdg := os.Getenv("XDG_STATE_HOME"); filepath.IsAbs(xdg) {
 		return filepath.Join(xdg, "pace-node")
 	}

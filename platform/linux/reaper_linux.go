@@ -45,10 +45,9 @@ func runAsProcessOne() error {
 // reap collects all children that have exited, because one SIGCHLD can stand for several.
 // If the node is among them, this process exits with its status.
 func reap(nodePID int) {
-	const anyChild = -1
 	for {
 		var status syscall.WaitStatus
-		pid, _ := syscall.Wait4(anyChild, &status, syscall.WNOHANG, nil)
+		pid, _ := syscall.Wait4(-1, &status, syscall.WNOHANG, nil) // any child
 		switch {
 		case pid <= 0: // No further child has exited.
 			return

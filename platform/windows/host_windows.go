@@ -46,7 +46,7 @@ func New() host.Host {
 		Manager:     manager{},
 		Settings:    settings{},
 		DefaultName: serviceName,
-		DefaultDir:  s.StateDir(false), // the service's, and not the current user's
+		DefaultDir:  s.StateDir(),
 		Privileged:  windows.GetCurrentProcessToken().IsElevated(),
 	}
 	return s
@@ -54,11 +54,12 @@ func New() host.Host {
 
 func (s *system) Unprivileged() bool { return !s.Privileged }
 
-func (*system) StateDir(user bool) string {
-	folder := windows.FOLDERID_ProgramData
-	if user {
-		folder = windows.FOLDERID_LocalAppData
-	}
+func (*system) StateDir() string { return stateDirIn(windows.FOLDERID_ProgramData) }
+
+func (*system) UserStateDir() string { return stateDirIn(windows.FOLDERID_LocalAppData) }
+
+// stateDirIn returns "" if Windows does not know the folder.
+func stateDirIn(folder *windows.KNOWNFOLDERID) string {
 	path, err := windows.KnownFolderPath(folder, 0)
 	if err != nil {
 		return ""

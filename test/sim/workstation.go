@@ -6,7 +6,8 @@ import "pace-node/internal/machine/host"
 type Workstation struct{ host.Host }
 
 // StateDir implements host.Host.
-func (Workstation) StateDir(bool) string { return "" }
+func (Workstation) StateDir() string     { return "" }
+func (Workstation) UserStateDir() string { return "" }
 
 // Unprivileged implements host.Host.
 func (Workstation) Unprivileged() bool { return false }

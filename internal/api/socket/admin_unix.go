@@ -123,8 +123,7 @@ func setGroup(path string, group *user.Group) error {
 	if err != nil {
 		return err
 	}
-	const sameOwner = -1
-	return os.Chown(path, sameOwner, gid)
+	return os.Chown(path, -1, gid) // -1 keeps the owner
 }
 
 // Close also removes the socket file, unless another node has replaced it.

@@ -110,11 +110,10 @@ func checkState(f *facts) findings {
 func checkDisk(f *facts) findings {
 	disk := f.state.DiskSpace
 	free := fmt.Sprintf("%d MiB of %d MiB are free", disk.Free>>20, disk.Size>>20)
-	const wasLow = false // Low raises its threshold if space was low before, but doctor measures only once.
 	switch {
 	case disk.Size == 0:
 		return found(unknown, "Cannot measure the free disk space", "")
-	case disk.Low(wasLow):
+	case disk.Low():
 		return found(problem, "The disk is nearly full: "+free, suggest.ShowDisk, f.stateDir)
 	}
 	return passed("The disk has enough space: " + free)

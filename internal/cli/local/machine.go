@@ -57,8 +57,11 @@ type Machine struct {
 func New(h host.Host, cfg config.Config) *Machine {
 	m := &Machine{host: h, Config: cfg, DefaultStateDir: cfg.StateDir == ""}
 	if m.DefaultStateDir {
-		perUser := h.Unprivileged() && !h.Installed()
-		m.Config.StateDir = h.StateDir(perUser)
+		if h.Unprivileged() && !h.Installed() {
+			m.Config.StateDir = h.UserStateDir()
+		} else {
+			m.Config.StateDir = h.StateDir()
+		}
 	}
 	if cfg.Name == "" {
 		m.Config.Name = host.Name()

@@ -18,12 +18,8 @@ type fake struct {
 	service, own        string
 }
 
-func (f fake) StateDir(user bool) string {
-	if user {
-		return f.own
-	}
-	return f.service
-}
+func (f fake) StateDir() string                          { return f.service }
+func (f fake) UserStateDir() string                      { return f.own }
 func (f fake) Unprivileged() bool                        { return f.ordinary }
 func (f fake) Installed() bool                           { return f.installed }
 func (f fake) Account() (uid, gid int, ok bool)          { return 0, 0, false }

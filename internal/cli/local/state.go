@@ -38,8 +38,7 @@ func (m *Machine) besideSystemNode() error {
 		return nil
 	}
 
-	const perUser = false
-	system := m.host.StateDir(perUser)
+	system := m.host.StateDir()
 	if _, err := os.Stat(system); err != nil {
 		return nil
 	}
@@ -101,8 +100,7 @@ func (m *Machine) createServiceDir() error {
 	if !ok || os.Geteuid() != 0 {
 		return nil // Only root can give a directory to the service's account, if there is one.
 	}
-	const perUser = false
-	if dir != m.host.StateDir(perUser) {
+	if dir != m.host.StateDir() {
 		return nil
 	}
 

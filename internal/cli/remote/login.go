@@ -149,7 +149,7 @@ func RetryWhileBusy(ctx context.Context, stderr io.Writer, run func(stderr io.Wr
 		err := run(messages)
 		mayRetry := tries < maxBusyTries && time.Since(began) < maxBusyTime
 		if err != nil && messages.wasDropped() && mayRetry {
-			if async.Sleep(ctx, busyBackoff.Delay(tries, rand.Float64())) {
+			if async.Sleep(ctx, busyBackoff.Jittered(tries, rand.Float64())) {
 				continue
 			}
 		}

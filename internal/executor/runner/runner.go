@@ -171,8 +171,7 @@ func (r *Runner) keepConfirming(ctx context.Context, status executor.Status, tes
 		if ctx.Err() == nil {
 			_, _ = r.backend.Do(ctx, verdict, nil) // If the verdict is lost, the phase lasts and the loop repeats it.
 		}
-		const noJitter = 0
-		if !async.Sleep(ctx, retry.Delay(tries, noJitter)) {
+		if !async.Sleep(ctx, retry.Delay(tries)) {
 			return
 		}
 	}
@@ -281,7 +280,7 @@ func readFolder(folder string, contents map[string][]byte) error {
 		if err != nil {
 			return err
 		}
-		if err := quota.Add(name, info.Mode().IsRegular(), info.Size()); err != nil {
+		if err := quota.Add(name, info.Mode(), info.Size()); err != nil {
 			return err
 		}
 

@@ -188,9 +188,8 @@ func (c *Consensus) startRaft() error {
 	c.transport.NetworkTransport.SetHeartbeatHandler(c.heartbeat) // Raft's own handler is unsafe; see heartbeat.
 
 	// Raft calls an observer's filter right after each change. So the filter itself sends the signals.
-	// It returns false, which means that raft passes nothing on, so the observer needs no channel.
-	const blocking = false
-	c.raft.RegisterObserver(raft.NewObserver(nil, blocking, func(o *raft.Observation) bool {
+	// It returns false, which means that raft passes nothing on, so the observer needs no channel and never blocks.
+	c.raft.RegisterObserver(raft.NewObserver(nil, false, func(o *raft.Observation) bool {
 		switch o.Data.(type) {
 		case raft.LeaderObservation, raft.RaftState, raft.PeerObservation:
 			c.updates.Send()

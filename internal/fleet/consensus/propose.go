@@ -90,6 +90,9 @@ func (c *Consensus) reconfigure(ctx context.Context, start func() raft.Future) e
 	return c.call(ctx, start)
 }
 
+// TransferToAny hands leadership to any voter that has the whole log.
+func (c *Consensus) TransferToAny(ctx context.Context) error { return c.Transfer(ctx, "") }
+
 // Transfer hands leadership to a voter. An empty id selects any voter that has the whole log.
 // Transfer may return before that voter has won its election.
 func (c *Consensus) Transfer(ctx context.Context, id string) error {

@@ -55,7 +55,7 @@ func (l *Learner) Run(ctx context.Context, subscribe Subscribe) {
 			}
 		}
 
-		if !async.Sleep(ctx, reconnect.Delay(failures, l.cfg.Rand())) {
+		if !async.Sleep(ctx, reconnect.Jittered(failures, l.cfg.Rand())) {
 			return
 		}
 	}
@@ -102,8 +102,7 @@ func (l *Learner) handleRefusal(err error) error {
 
 	switch refusal.Code {
 	case wire.CodeRevoked:
-		const revoked = true
-		return l.reportRemoved(revoked)
+		return l.reportRemoved(true) // and revoked
 	case wire.CodeNotMember:
 		// The voter may not have heard of this machine's approval yet. So only report it, and stay in the fleet.
 		l.setStatus(func(s *Status) { s.NotMember = true })

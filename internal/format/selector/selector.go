@@ -94,11 +94,12 @@ const MinPrefix = 6
 
 // RefersTo reports whether a typed word is a machine's name, its id or a prefix of its id.
 func RefersTo(word, id, name string) bool {
-	isPrefix := len(word) >= MinPrefix && strings.HasPrefix(id, word)
-	if word == id || isPrefix {
-		return true
-	}
-	return strings.EqualFold(word, name) && !LooksLikeID(word)
+	return RefersToID(word, id) || (strings.EqualFold(word, name) && !LooksLikeID(word))
+}
+
+// RefersToID reports whether a typed word is a machine's id or a prefix of it.
+func RefersToID(word, id string) bool {
+	return word == id || (len(word) >= MinPrefix && strings.HasPrefix(id, word))
 }
 
 // LooksLikeID reports whether a word has the form of a generated machine id. Such a word never matches a name.

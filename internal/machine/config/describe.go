@@ -20,8 +20,7 @@ func Describe(args []string, env func(string) (string, bool), stored func() (map
 	l := newLoader()
 	_, d.Err = l.parseFlags(args)
 	if d.Err == nil {
-		const runNode = "" // no one-shot flag, so load reads the settings as a starting node does
-		d.Err = l.load(runNode, env, stored, readFile)
+		d.Err = l.load(env, stored, readFile) // as a starting node does
 	}
 
 	for _, opt := range l.options.all {

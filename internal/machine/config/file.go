@@ -17,7 +17,6 @@ func (l *loader) loadFile(name string, data []byte) error {
 		return &InvalidError{Where: name, Why: err.Error(), Remedy: `write one "key: value" per line`}
 	}
 
-	const noValue = "" // for an error that does not quote a value
 	seen := map[*option]bool{}
 	for pair := range slices.Chunk(pairs, 2) {
 		key, valueNode := pair[0], pair[1]
@@ -32,12 +31,12 @@ func (l *loader) loadFile(name string, data []byte) error {
 		}
 
 		if seen[entry.option] {
-			return entry.refuse(noValue, errors.New("the key is given twice"))
+			return entry.refuseKey(errors.New("the key is given twice"))
 		}
 		seen[entry.option] = true
 
 		if entry.values, err = entry.option.fileValues(valueNode); err != nil {
-			return entry.refuse(noValue, err)
+			return entry.refuseKey(err)
 		}
 		if err := l.apply(entry); err != nil {
 			return err

@@ -79,9 +79,8 @@ func (o *options) add(spec string, v value, usage string, traits ...trait) {
 	}
 
 	o.all = append(o.all, opt)
-	const noShorthand = ""
 	currentGroup := o.groups[len(o.groups)-1]
-	flag := currentGroup.VarPF(opt, opt.name, noShorthand, usage)
+	flag := currentGroup.VarPF(opt, opt.name, "", usage) // no shorthand
 	if opt.placeholder == "" {
 		flag.NoOptDefVal = "true" // A boolean needs no value.
 	}

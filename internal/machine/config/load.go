@@ -14,6 +14,7 @@ import (
 type loader struct {
 	config    *Config
 	options   *options
+	command   string             // the name of the one-shot flag, or "" for the node
 	arguments []string           // the command line's arguments that are not flags
 	applied   map[string]setting // by option name
 }
@@ -31,6 +32,9 @@ type setting struct {
 	values []string
 }
 
+// refuseKey is refuse for an error that quotes no value.
+func (s setting) refuseKey(err error) error { return s.refuse("", err) }
+
 // refuse returns the error for an invalid setting. The error quotes value, unless the option is a secret.
 func (s setting) refuse(value string, err error) error {
 	if s.option.has(secret) {
@@ -39,14 +43,14 @@ func (s setting) refuse(value string, err error) error {
 	return &InvalidError{Where: s.where, Key: s.option.key(s.origin), Value: value, Why: err.Error()}
 }
 
-// load applies every source, and then checks the result. command is the name of the one-shot flag, or "" for the node.
+// load applies every source, and then checks the result.
 // env, stored and readFile read the environment, the stored settings and the --config file. A nil one is skipped.
-func (l *loader) load(command string, env func(string) (string, bool), stored func() (map[string]Stored, error),
+func (l *loader) load(env func(string) (string, bool), stored func() (map[string]Stored, error),
 	readFile func(string) ([]byte, error)) error {
 	// An install or uninstall differs from other commands in two ways:
 	//   - It ignores this shell's environment, because the service will not see that environment.
 	//   - It skips a stored setting for which there is a flag, because an install replaces that setting.
-	forService := command == flagInstall || command == flagUninstall
+	forService := l.command == flagInstall || l.command == flagUninstall
 
 	if err := l.loadFlagsAndEnv(env, forService); err != nil {
 		return err

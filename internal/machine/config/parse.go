@@ -32,6 +32,7 @@ func Parse(args []string, env func(string) (string, bool), stored func() (map[st
 	l := newLoader()
 	call, err := l.parseFlags(args) // call is the one-shot flag. Without one, call.Name is "" and the node runs.
 
+	l.command = call.Name
 	switch call.Name {
 	case flagHelp, flagVersion:
 		return Config{JSON: wantsJSON(args, nil)}, call, err
@@ -41,7 +42,7 @@ func Parse(args []string, env func(string) (string, bool), stored func() (map[st
 		if usage, ok := errors.AsType[*UsageError](err); ok {
 			err = &InvalidError{Why: usage.What, Remedy: usage.Remedy}
 		} else {
-			err = l.load(call.Name, nil, l.storedFromArguments, nil) // no environment, and no file
+			err = l.load(nil, l.storedFromArguments, nil) // no environment, and no file
 		}
 	default:
 		if call.Name == flagUninstall { // Broken settings must not prevent an uninstall, so it does not read them.
@@ -51,7 +52,7 @@ func Parse(args []string, env func(string) (string, bool), stored func() (map[st
 			err = l.refuseMisplacedFlags(call.Name)
 		}
 		if err == nil {
-			err = l.load(call.Name, env, stored, readFile)
+			err = l.load(env, stored, readFile)
 		}
 	}
 

@@ -13,9 +13,11 @@ import (
 
 // Host is one operating system.
 type Host interface {
-	// StateDir returns the service's default state directory, or the current user's if user is true.
+	// StateDir returns the service's default state directory.
+	StateDir() string
+	// UserStateDir returns the default state directory of a node that the current user runs without root.
 	// It returns "" if there is none, for example because the user has no home folder.
-	StateDir(user bool) string
+	UserStateDir() string
 	// Unprivileged reports whether this process runs as neither an administrator nor the service's account.
 	Unprivileged() bool
 	// Account returns the service's own POSIX account, if it has one.

@@ -236,11 +236,11 @@ func TestExamineAndResetCreateNothing(t *testing.T) {
 }
 
 func TestLowDiskSpace(t *testing.T) {
-	equal(t, durable.DiskSpace{Free: 63 << 20, Size: 1 << 40}.Low(false), true)
-	equal(t, durable.DiskSpace{Free: 80 << 20, Size: 1 << 40}.Low(false), false)
-	equal(t, durable.DiskSpace{Free: 80 << 20, Size: 1 << 40}.Low(true), true)
-	equal(t, durable.DiskSpace{Free: 2 << 20, Size: 10 << 20}.Low(true), false)
-	equal(t, durable.DiskSpace{}.Low(true), false)
+	equal(t, durable.DiskSpace{Free: 63 << 20, Size: 1 << 40}.Low(), true)
+	equal(t, durable.DiskSpace{Free: 80 << 20, Size: 1 << 40}.Low(), false)
+	equal(t, durable.DiskSpace{Free: 80 << 20, Size: 1 << 40}.StillLow(), true)
+	equal(t, durable.DiskSpace{Free: 2 << 20, Size: 10 << 20}.StillLow(), false)
+	equal(t, durable.DiskSpace{}.StillLow(), false)
 }
 
 func TestSocketPathIsShortAndUnique(t *testing.T) {

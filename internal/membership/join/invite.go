@@ -143,7 +143,7 @@ func (f *Finder) keepRedeeming(ctx context.Context, inv *invite.Invite, first ch
 	first <- f.tryInvite(ctx, inv)
 	for attempts := 1; ; attempts++ {
 		select {
-		case <-time.After(redeemRetry.Delay(attempts, 0)): // redeemRetry has no jitter, so it needs no random number.
+		case <-time.After(redeemRetry.Delay(attempts)):
 		case <-f.retryInvite:
 			attempts = 0
 		case <-ctx.Done():

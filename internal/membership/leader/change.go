@@ -188,8 +188,7 @@ func (t *Term) awaitRemoval(ctx context.Context, id string) error {
 
 // stepDown hands leadership over before this machine loses its vote. It returns the redirect to the new leader.
 func (t *Term) stepDown(ctx context.Context) error {
-	const anyVoter = ""
-	if err := t.manager.HandOver(ctx, anyVoter); err != nil && !errors.Is(err, consensus.ErrNotLeader) {
+	if err := t.manager.HandOverToAny(ctx); err != nil && !errors.Is(err, consensus.ErrNotLeader) {
 		return api.Refuse("this machine is the leader, and no other voter took over: "+err.Error(),
 			membership.QuorumHint)
 	}

@@ -39,8 +39,7 @@ func (s *Service) CreateInvite(ctx context.Context, from api.Sender, r api.Invit
 	_, err := s.manager.Propose(ctx, fleet.CreateInvite(record, from.Key.String(), now))
 
 	// Also list the secrets that the invite's machines would get. If Propose has failed, its error is returned below.
-	const unknownID = "" // No machine has joined yet, so only the invite's labels select secrets.
-	granted := s.manager.View().SecretsFor(unknownID, r.Labels)
+	granted := s.manager.View().SecretsForLabels(r.Labels)
 	return api.NewInvite{
 		V: api.DocumentVersion, ID: record.ID(), Invite: inv.Encode(), Expires: record.Expires, Secrets: granted,
 	}, err

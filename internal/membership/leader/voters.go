@@ -139,8 +139,7 @@ func (t *Term) takeStep(ctx context.Context, step fleet.ReconcileStep, id string
 	case fleet.StepWithdraw:
 		return "stays a learner: its promotion timed out", commit(fleet.SetRole(id, fleet.RoleLearner, by, now))
 	case fleet.StepHandOver: // This leader must stop voting. The next leader removes it from raft.
-		const anyVoter = ""
-		return "handed over leadership", t.manager.HandOver(ctx, anyVoter)
+		return "handed over leadership", t.manager.HandOverToAny(ctx)
 	case fleet.StepRemoveFromRaft:
 		return "no longer votes", t.raft.RemoveServer(ctx, id)
 	}

@@ -303,6 +303,7 @@ func (s *Service) accept(ctx context.Context, document string, signers, hints []
 }
 
 // save stores a confirmation, unless allow refuses to replace the saved one.
+// hints are addresses at which the confirmed voter may be. There may be none.
 func (s *Service) save(c confirmation, signers, hints []string, allow func(saved signed.Confirmation) error) error {
 	err := s.manager.SaveSuccession(func(record *statedir.Succession) error {
 		if status := s.manager.Status(); !status.InFleet() || status.FleetID != c.Fleet {

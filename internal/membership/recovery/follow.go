@@ -201,7 +201,7 @@ func (s *Service) pursue(ctx context.Context, goal statedir.Goal) {
 			return
 		}
 
-		pause := followRetry.Delay(failures, s.manager.Random())
+		pause := followRetry.Jittered(failures, s.manager.Random())
 		refused := errors.Is(err, errRevoked) || errors.Is(err, errRejected)
 		if refused {
 			pause = formation.RejectionFor

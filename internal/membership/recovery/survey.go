@@ -56,8 +56,7 @@ func (s *Service) Confirm(ctx context.Context, request api.ConfirmRequest) error
 	// is saved so far, and replaces that confirmation only if the function returns nil.
 	trust, err := s.trust(ctx, status.FleetID, request.Signers)
 	if err == nil {
-		var noAddressHints []string
-		err = s.save(offered, request.Signers, noAddressHints, func(saved signed.Confirmation) error {
+		err = s.save(offered, request.Signers, nil, func(saved signed.Confirmation) error {
 			// A machine that was just restored may trust no key, and so cannot verify the signer. It then takes the
 			// word of its own administrator, as it does for "pacectl recover --follow".
 			if len(trust.Keys) == 0 {

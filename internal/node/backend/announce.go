@@ -103,7 +103,7 @@ func (b *Backend) KeepAnnouncing(ctx context.Context) {
 
 		// Retry after a while, or as soon as there is a new leader.
 		failures++
-		backoff, cancel := context.WithTimeout(ctx, announceRetry.Delay(failures, b.Random()))
+		backoff, cancel := context.WithTimeout(ctx, announceRetry.Jittered(failures, b.Random()))
 		_, _ = b.Wait(backoff, func(now *membership.Status) bool { return now.Leader != status.Leader })
 		cancel()
 		b.Refresh() // This makes Watch yield again at once, which starts the retry.

@@ -48,18 +48,26 @@ type factEntry struct {
 	version  uint64 // the cache's version when this entry was stored
 }
 
-// put stores a machine's facts. isCopy is set if they come from another voter or the file, and not from the machine.
-func (f *factCache) put(key identity.PublicKey, facts wire.Facts, reported time.Time, isCopy bool) {
+// put stores the facts that a machine has sent itself.
+func (f *factCache) put(key identity.PublicKey, facts wire.Facts, reported time.Time) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
+	f.putLocked(key, facts, reported)
+}
 
-	// Skip a copy that is outdated or changes nothing, or the voters would pass it back and forth.
-	if isCopy {
-		old := f.byKey[key]
-		if reported.Before(old.reported) || maps.Equal(facts, old.facts) {
-			return
-		}
+// putCopy stores facts that come from another voter or from the file.
+// It skips a copy that is outdated or changes nothing, or the voters would pass it back and forth.
+func (f *factCache) putCopy(key identity.PublicKey, facts wire.Facts, reported time.Time) {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	old := f.byKey[key]
+	if reported.Before(old.reported) || maps.Equal(facts, old.facts) {
+		return
 	}
+	f.putLocked(key, facts, reported)
+}
+
+func (f *factCache) putLocked(key identity.PublicKey, facts wire.Facts, reported time.Time) {
 	if f.byKey == nil {
 		f.byKey = map[identity.PublicKey]factEntry{}
 	}
@@ -99,8 +107,7 @@ func (b *Backend) ReportFacts(_ context.Context, from api.Sender, facts wire.Fac
 	case !holdsFacts(b.Status()):
 		return api.None{}, b.NotLeader() // Any voter would do, but this is the usual error for asking a learner.
 	}
-	const isCopy = false
-	b.facts.put(from.Key, facts, time.Now(), isCopy)
+	b.facts.put(from.Key, facts, time.Now())
 	return api.None{}, nil
 }
 
@@ -151,8 +158,7 @@ func (b *Backend) mergeFacts(machines []api.MachineFacts, asOf time.Time) {
 			b.NoteSeen(member.Key, at(*m.HeardMS))
 		}
 		if m.ReportedMS != nil && m.Facts.Valid() {
-			const isCopy = true
-			b.facts.put(member.Key, m.Facts, at(*m.ReportedMS), isCopy)
+			b.facts.putCopy(member.Key, m.Facts, at(*m.ReportedMS))
 		}
 	}
 }

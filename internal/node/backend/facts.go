@@ -93,7 +93,7 @@ func (b *Backend) KeepReportingFacts(ctx context.Context) {
 		if due {
 			if err := b.sendFacts(ctx, link.session, facts); err != nil {
 				failures++
-				pause = factsRetry.Delay(failures, b.Random())
+				pause = factsRetry.Jittered(failures, b.Random())
 			} else {
 				reported = facts
 				reportedOn = link

@@ -79,8 +79,7 @@ func (b *Backend) GetOverview(ctx context.Context, from api.Sender, _ api.None) 
 	} else {
 		out.Rollout = rollout.Describe(b.Rollout.Plan(status.Fleet))
 		out.Recovery = b.Rollout.DescribeRecovery(status.Fleet)
-		const full = false // A summary needs no facts and no output of scripts.
-		machines := slices.Collect(b.describeAll(status, status.Fleet.Members(), full))
+		machines := slices.Collect(b.describeAll(status, status.Fleet.Members(), forMembers))
 		out.Summary = api.Summarize(machines)
 	}
 

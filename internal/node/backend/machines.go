@@ -22,10 +22,17 @@ import (
 // each word with every machine.
 const maxQueryWords = api.MaxNames
 
+// audience says who may read a list of machines.
+type audience int
+
+const (
+	forMembers        audience = iota
+	forAdministrators          // The list also has the facts, and what failed scripts printed last.
+)
+
 // ListMachines returns one part of a list of machines, with what every member may know.
 func (b *Backend) ListMachines(ctx context.Context, from api.Sender, query api.MachineQuery) (api.Listing, error) {
-	const full = false
-	return b.listMachines(ctx, from, query, full)
+	return b.listMachines(ctx, from, query, forMembers)
 }
 
 // ListFullMachines returns one part of a list of machines, with their facts and what their failed scripts printed last.
@@ -33,11 +40,10 @@ func (b *Backend) ListMachines(ctx context.Context, from api.Sender, query api.M
 func (b *Backend) ListFullMachines(
 	ctx context.Context, from api.Sender, query api.MachineQuery,
 ) (api.Listing, error) {
-	full := holdsFacts(b.Status()) // false on a learner
-	list, err := b.listMachines(ctx, from, query, full)
-	if full {
-		return list, err
+	if holdsFacts(b.Status()) { // false on a learner
+		return b.listMachines(ctx, from, query, forAdministrators)
 	}
+	list, err := b.listMachines(ctx, from, query, forMembers)
 
 	for i, m := range list.Members {
 		if m.Self && slices.Contains(query.Facts, api.AllFacts) {
@@ -48,22 +54,21 @@ func (b *Backend) ListFullMachines(
 }
 
 // listMachines prefers the leader's list, and otherwise builds one from this machine's state.
-// With full, the list includes what only administrators may read.
 func (b *Backend) listMachines(
-	ctx context.Context, from api.Sender, query api.MachineQuery, full bool,
+	ctx context.Context, from api.Sender, query api.MachineQuery, readers audience,
 ) (api.Listing, error) {
 	mostWords := max(len(query.Names), len(query.Filters), len(query.Facts), len(strings.Fields(query.Search)))
 	switch {
 	case mostWords > maxQueryWords:
 		return api.Listing{}, api.Malformed("machines", errors.New("the query has too many words"))
-	case !full && slices.ContainsFunc(query.Filters, selector.IsFact):
+	case readers == forMembers && slices.ContainsFunc(query.Filters, selector.IsFact):
 		return api.Listing{}, api.Refuse("only a voter's administrator can select by facts", "Use names or labels.")
 	case query.Self: // Select this machine by its key. If the query is forwarded, "self" would select the leader.
 		query.Self = false
 		query.Key = b.Key.Public().String()
 	}
 	op := api.ListMachines
-	if full {
+	if readers == forAdministrators {
 		op = api.ListFullMachines
 	}
 
@@ -87,7 +92,7 @@ func (b *Backend) listMachines(
 	}
 
 	list.Source = b.ID
-	list.Fill(query, b.describeAll(status, candidates(status.Fleet, query), full))
+	list.Fill(query, b.describeAll(status, candidates(status.Fleet, query), readers))
 	return list, nil
 }
 
@@ -123,9 +128,9 @@ func candidates(v *fleet.View, query api.MachineQuery) iter.Seq[fleet.Member] {
 	}
 }
 
-// describeAll returns the status of each member. With full, it adds what only administrators may read.
+// describeAll returns the status of each member.
 func (b *Backend) describeAll(
-	status *membership.Status, members iter.Seq[fleet.Member], full bool,
+	status *membership.Status, members iter.Seq[fleet.Member], readers audience,
 ) iter.Seq[*api.MemberStatus] {
 	describeRollout := b.Rollout.Describer(status.Fleet)
 	return func(yield func(*api.MemberStatus) bool) {
@@ -134,10 +139,10 @@ func (b *Backend) describeAll(
 			if status.Mode != formation.Learner { // Only voters know the results of attempts.
 				describeRollout(&m, &out)
 			}
-			if full {
+			if readers == forAdministrators {
 				out.Facts = b.facts.of(m.Key).facts
 			}
-			if full && (out.BundleFailed || out.Activity != "") {
+			if readers == forAdministrators && (out.BundleFailed || out.Activity != "") {
 				out.LastLine = b.Rollout.LastLine(status.Fleet, &m)
 			}
 
@@ -153,8 +158,7 @@ func (b *Backend) describeAll(
 func (b *Backend) addOwn(m *api.MemberStatus) {
 	m.Self = m.ID == b.ID
 	if m.Self && m.Hold == nil {
-		const local = true
-		m.Hold = rollout.DescribeHold(b.Machine.LocalHold(), local)
+		m.Hold = rollout.DescribeLocalHold(b.Machine.LocalHold())
 	}
 }
 

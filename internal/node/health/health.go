@@ -112,10 +112,12 @@ func (h *Monitor) checkDisk() {
 	if lost != nil || err != nil {
 		return
 	}
-	// Once the warning is raised, Low asks for more free space, so that the warning does not flap.
-	wasLow := h.board.Raised(conditions.StateDirNearlyFull)
+	low := space.Low()
+	if h.board.Raised(conditions.StateDirNearlyFull) {
+		low = space.StillLow()
+	}
 	detail := fmt.Sprintf("The disk is nearly full: %d MiB of %d MiB are free", space.Free>>20, space.Size>>20)
-	h.board.Set(space.Low(wasLow), conditions.StateDirNearlyFull, detail, dir.Path())
+	h.board.Set(low, conditions.StateDirNearlyFull, detail, dir.Path())
 }
 
 func (h *Monitor) checkIdentity(status *membership.Status) {

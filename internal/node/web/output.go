@@ -21,8 +21,7 @@ func (p *Page) serveOutput(w http.ResponseWriter, r *http.Request) {
 // serveHistory answers with the api.MachineHistory of the machine ?id=. Its route needs p.signedIn too.
 func (p *Page) serveHistory(w http.ResponseWriter, r *http.Request) {
 	p.askMachine(w, r, func(ctx context.Context, reader *api.OutputReader) (any, error) {
-		const since = 0 // the whole history
-		return reader.History(ctx, since)
+		return reader.History(ctx, 0) // from the beginning
 	})
 }
 

@@ -137,7 +137,7 @@ func (s *Service) dialSSHD(ctx context.Context) (sshd net.Conn, greeting []byte,
 		}
 
 		sshd.Close()
-		if time.Now().After(giveUp) || !async.Sleep(ctx, backoff.Delay(tries, rand.Float64())) {
+		if time.Now().After(giveUp) || !async.Sleep(ctx, backoff.Jittered(tries, rand.Float64())) {
 			return nil, nil, errors.New("it drops new connections; see MaxStartups in its sshd_config")
 		}
 	}

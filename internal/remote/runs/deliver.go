@@ -28,19 +28,16 @@ const (
 
 // UploadFolder receives a folder from the workstation, on the leader.
 func (s *Service) UploadFolder(_ context.Context, _ api.Sender, request api.PushRequest) (api.WantedPart, error) {
-	const fromWorkstation = true
 	return s.folders.receive(request, fromWorkstation)
 }
 
 // ReceiveFolder receives a folder from the leader.
 func (s *Service) ReceiveFolder(_ context.Context, request api.PushRequest) (api.WantedPart, error) {
 	// This request has no signature to verify. So refuse it only if this machine would refuse work from every key.
-	const anySigner = ""
-	if why := s.cfg.Signers.Refusal(anySigner); why != "" {
+	if why := s.cfg.Signers.RefusalOfAll(); why != "" {
 		return api.WantedPart{}, api.Refuse(why, "")
 	}
-	const fromWorkstation = false
-	return s.folders.receive(request, fromWorkstation)
+	return s.folders.receive(request, fromLeader)
 }
 
 // DeliverFolder runs on the leader. It starts one turn for each of the machines, and returns without waiting.

@@ -60,9 +60,17 @@ type folders struct {
 
 func fileOf(b fleet.Bundle) store.File { return store.File{Digest: b.Digest, Size: b.Size} }
 
+// origin says who sends an archive.
+type origin int
+
+const (
+	fromLeader origin = iota
+	fromWorkstation
+)
+
 // receive stores an archive's list of chunks or one of its parts, and returns the part that is needed next.
-// It returns the zero value once the archive is complete. uploaded says that a workstation is the sender.
-func (fs *folders) receive(request api.PushRequest, uploaded bool) (api.WantedPart, error) {
+// It returns the zero value once the archive is complete.
+func (fs *folders) receive(request api.PushRequest, from origin) (api.WantedPart, error) {
 	fs.mu.Lock()
 	defer fs.mu.Unlock()
 
@@ -70,7 +78,7 @@ func (fs *folders) receive(request api.PushRequest, uploaded bool) (api.WantedPa
 	if err != nil {
 		return api.WantedPart{}, err
 	}
-	if uploaded {
+	if from == fromWorkstation {
 		f.uploaded = true
 	}
 

@@ -215,7 +215,8 @@ func (s *Service) record(ctx context.Context, from api.Sender, run signedRun, re
 	}
 
 	group := run.Digest(run.signer) // All requests of one run have the same group, so they share one entry.
-	entry := fleet.AuditMany("run", group, text, machines, from.Key.String(), time.Now().Unix()).SignedBy(run.signer)
+	action := fleet.Action{What: "run", Group: group, Detail: text, Machines: machines, By: from.Key.String()}
+	entry := fleet.AuditMany(action, time.Now().Unix()).SignedBy(run.signer)
 	if len(machines) == 0 || s.node.View().Audited(entry) {
 		return nil
 	}

@@ -42,11 +42,10 @@ type Service struct {
 // (signed version number) of these machines' labels. The new change needs a higher serial.
 func (s *Service) GetLabelSigning(ctx context.Context, _ api.Sender, q api.LabelQuery) (api.LabelSigning, error) {
 	view := s.Node.View()
-	const anyKey = ""
 	required := view.HasSignatures()
 	if !required {
 		// Nothing was signed yet. Still require a signature if an online machine already trusts any key.
-		required = s.Signers.Check(ctx, anyKey) == nil
+		required = s.Signers.AnyKeyIsTrusted(ctx)
 	}
 	return api.LabelSigning{Required: required, Serial: view.LabelSerial(q.Machines)}, nil
 }

@@ -55,28 +55,34 @@ func (s *Service) awaitLoaded(ctx context.Context) error {
 
 // Apply starts an attempt unless it has started, and returns its progress.
 func (s *Service) Apply(ctx context.Context, request api.AttemptRequest) (api.Progress, error) {
-	const mayStart = true
-	return s.answerAttempt(ctx, request, mayStart)
+	return s.answerAttempt(ctx, request, startIfNew)
 }
 
 // WatchAttempt returns an attempt's progress, and never starts the attempt.
 // If the attempt is unknown, WatchAttempt records it as not started. A delayed Apply for it then starts nothing either,
 // so the answer "not started" stays true.
 func (s *Service) WatchAttempt(ctx context.Context, request api.AttemptRequest) (api.Progress, error) {
-	const mayStart = false
-	return s.answerAttempt(ctx, request, mayStart)
+	return s.answerAttempt(ctx, request, watchOnly)
 }
+
+// orderMode says what an order does about an attempt that this machine does not know yet.
+type orderMode int
+
+const (
+	watchOnly orderMode = iota
+	startIfNew
+)
 
 // answerAttempt returns an attempt's progress as soon as there is news, or else after Heartbeat.
 // It is news if the attempt is not running, or has left order.Seen, the phase that the leader already knows.
-func (s *Service) answerAttempt(ctx context.Context, order api.AttemptRequest, mayStart bool) (api.Progress, error) {
+func (s *Service) answerAttempt(ctx context.Context, order api.AttemptRequest, mode orderMode) (api.Progress, error) {
 	if err := s.awaitLoaded(ctx); err != nil {
 		return api.Progress{}, err
 	}
 
 	timeout := time.After(Heartbeat)
 	for {
-		current, changed, err := s.accept(order, mayStart)
+		current, changed, err := s.accept(order, mode)
 		hasNews := current.State != fleet.AttemptRunning || current.Phase != order.Seen
 		if err != nil || hasNews {
 			return current, err
@@ -93,8 +99,8 @@ func (s *Service) answerAttempt(ctx context.Context, order api.AttemptRequest, m
 }
 
 // accept returns the progress of the ordered attempt, and a channel that is closed when that changes.
-// If the attempt is new and mayStart is set, accept starts it. The attempt outlives the request.
-func (s *Service) accept(order api.AttemptRequest, mayStart bool) (api.Progress, <-chan struct{}, error) {
+// If the attempt is new and mode is startIfNew, accept starts it. The attempt outlives the request.
+func (s *Service) accept(order api.AttemptRequest, mode orderMode) (api.Progress, <-chan struct{}, error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 
@@ -108,7 +114,7 @@ func (s *Service) accept(order api.AttemptRequest, mayStart bool) (api.Progress,
 	case s.progress.State == fleet.AttemptRunning || len(s.attempts) > 0: // Another attempt runs, or is about to.
 		next.Error = executor.ErrBusy.Error()
 		return next, nil, nil
-	case !mayStart:
+	case mode == watchOnly:
 		next.Error = "the order to apply did not reach it in time"
 		s.setLocked(next) // A delayed order to apply now gets the same answer.
 	default:
@@ -296,8 +302,7 @@ func (s *Service) awaitStatus(ctx context.Context, ask func(context.Context) (ex
 		if time.Since(failingSince) >= runnerTimeout {
 			s.setHealth("cannot run bundles: "+err.Error(), "")
 		}
-		const noJitter = 0
-		if !async.Sleep(ctx, runnerBackoff.Delay(failures+1, noJitter)) {
+		if !async.Sleep(ctx, runnerBackoff.Delay(failures+1)) {
 			return status
 		}
 	}

@@ -20,9 +20,6 @@ import (
 // This file answers what the leader asks before it grants an attempt. A probe is the leader's request for this
 // machine's state. The runner is the part of pace-node that runs scripts as root.
 
-// anySigner makes Signers.Refusal ask whether this machine accepts bundles from any key at all.
-const anySigner = ""
-
 // Probe tells the leader this machine's state. It remembers the answer for HasNews.
 func (s *Service) Probe(ctx context.Context, request api.ProbeRequest) (api.ProbeAnswer, error) {
 	if err := s.awaitLoaded(ctx); err != nil {
@@ -89,7 +86,7 @@ func (s *Service) HasNews() bool {
 }
 
 // Able reports whether this machine accepts bundles. It reads a file.
-func (s *Service) Able() bool { return s.cfg.Signers.Refusal(anySigner) == "" }
+func (s *Service) Able() bool { return s.cfg.Signers.RefusalOfAll() == "" }
 
 // CopyBundle downloads a bundle's file, so that this voter can serve it.
 func (s *Service) CopyBundle(ctx context.Context, request api.CopyRequest) (api.None, error) {
@@ -162,7 +159,7 @@ func (s *Service) Prepare(ctx context.Context, request api.PrepareRequest) (api.
 // download makes sure that this machine has a bundle. It returns the bytes of large files that root must still copy.
 // It also finds this machine's own problems before an attempt, so that they do not count as failures of the bundle.
 func (s *Service) download(ctx context.Context, request api.PrepareRequest) (toCopy int64, _ error) {
-	if why := s.cfg.Signers.Refusal(anySigner); why != "" {
+	if why := s.cfg.Signers.RefusalOfAll(); why != "" {
 		return 0, errors.New(why)
 	}
 

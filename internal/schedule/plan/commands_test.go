@@ -503,7 +503,9 @@ func (w *world) apply(hosts []*host, now bool) {
 	c := change{name: w.state.View().NameOfChange(request)}
 	for _, h := range hosts {
 		w.askHelper(h)
-		w.commit(fleet.Reapply(h.id, request, now))
+		command := fleet.Reapply(h.id, request)
+		command.Now = now
+		w.commit(command)
 		h.request = c
 		h.noteLatest(c, now)
 	}

@@ -242,7 +242,7 @@ func (w *world) answer(h *host, m *fleet.Member) fleet.Provision {
 		outcome, record.LastError = queue.Error, "cannot upgrade"
 	case wantsUpgrade:
 		if m.Deployment.Upgrade != upgradeOf(h.wish).Value && !h.held {
-			w.commit(fleet.Reapply(h.id, upgradeOf(h.wish), false))
+			w.commit(fleet.Reapply(h.id, upgradeOf(h.wish)))
 			w.setUpgrade(h, h.wish)
 			h.urgent = change{}
 		}

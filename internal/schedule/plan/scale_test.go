@@ -113,7 +113,7 @@ func TestRequestsThatArriveOneByOneShareACanary(t *testing.T) {
 	w := fleetOf(20, "")
 	w.play("sick all")
 	for _, h := range w.hosts[1:] {
-		w.commit(fleet.Reapply(h.id, fleet.Change{Kind: fleet.OfApply, Number: 1}, false))
+		w.commit(fleet.Reapply(h.id, fleet.Change{Kind: fleet.OfApply, Number: 1}))
 		w.tick(true)
 	}
 	want(t, w.failures(), 1)

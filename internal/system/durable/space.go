@@ -20,14 +20,12 @@ func SpaceOf(path string) (DiskSpace, error) {
 }
 
 // Low reports whether the free space is below a threshold: 64 MiB or a tenth of the disk, whichever is less.
-// If space was low before, the threshold is 50% higher, so that the warning does not flap.
-func (s DiskSpace) Low(wasLow bool) bool {
-	threshold := min(64<<20, s.Size/10)
-	if wasLow {
-		threshold += threshold / 2
-	}
-	return s.Free < threshold
-}
+func (s DiskSpace) Low() bool { return s.Free < s.threshold() }
+
+// StillLow is Low for a disk that was low before. Its threshold is 50% higher, so that a warning does not flap.
+func (s DiskSpace) StillLow() bool { return s.Free < s.threshold()+s.threshold()/2 }
+
+func (s DiskSpace) threshold() uint64 { return min(64<<20, s.Size/10) }
 
 // Reserve returns the bytes that a bundle's large files leave free: 1 GiB or a tenth of the disk, whichever is less.
 // The system, the bundle's scripts and a voter's log need that space.

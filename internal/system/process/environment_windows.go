@@ -65,8 +65,8 @@ func registryVariables() []string {
 	}
 	defer account.Close()
 
-	const inherit = false // Leave out this process's own variables, which may date from the boot.
-	variables, err := account.Environ(inherit)
+	// Leave out this process's own variables, which may date from the boot.
+	variables, err := account.Environ(false)
 	if err != nil {
 		return os.Environ()
 	}

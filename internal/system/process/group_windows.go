@@ -75,9 +75,8 @@ func (g processGroup) adopt(process windows.Handle, lock *os.File) error {
 	// With handles of its own, the new process keeps the job and the lock alive after pace-node has exited.
 	if lock != nil {
 		for _, handle := range []windows.Handle{job, windows.Handle(lock.Fd())} {
-			const inheritable = false
 			err := windows.DuplicateHandle(windows.CurrentProcess(), handle, process, new(windows.Handle),
-				0, inheritable, windows.DUPLICATE_SAME_ACCESS)
+				0, false, windows.DUPLICATE_SAME_ACCESS) // not inheritable
 			if err != nil {
 				return err
 			}

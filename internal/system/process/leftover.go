@@ -24,11 +24,11 @@ type liveProcess struct {
 // It ends those that still run after leftoverGrace, and returns their names.
 // If ctx has ended, the leftovers get only the shorter time drainMinimum to write their last output.
 //
-// The process ignoredPID and its children do not count as leftovers. A Slot passes the pid of its own process that
-// copies the program's output to a file. An ignoredPID of 0 ignores no process.
-func (c *child) awaitLeftovers(ctx context.Context, exited time.Time, ignoredPID int) []string {
+// The processes with the ignored pids, and their children, do not count as leftovers. A Slot passes the pid of its own
+// process that copies the program's output to a file, or 0 if it has none.
+func (c *child) awaitLeftovers(ctx context.Context, exited time.Time, ignored ...int) []string {
 	isIgnored := func(p liveProcess) bool {
-		return ignoredPID != 0 && (p.pid == ignoredPID || p.parent == ignoredPID)
+		return slices.ContainsFunc(ignored, func(pid int) bool { return pid != 0 && (p.pid == pid || p.parent == pid) })
 	}
 
 	for {

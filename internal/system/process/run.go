@@ -120,8 +120,7 @@ func Run(ctx context.Context, command Command) (Result, error) {
 		_, result.OutputOpen = output.progress()
 		if command.ReportLeftovers {
 			// Leftovers are the processes that still run in the program's group. They are killed after a short wait.
-			const noIgnoredPID = 0
-			result.Killed = program.awaitLeftovers(ctx, exited, noIgnoredPID)
+			result.Killed = program.awaitLeftovers(ctx, exited)
 		}
 		// A process that was killed as a leftover is not reported as a daemon too.
 		result.Daemons = slices.DeleteFunc(newDaemons(), func(name string) bool {

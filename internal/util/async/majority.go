@@ -25,8 +25,7 @@ func Majority[Voter any](ctx context.Context, voters []Voter, tries int, do func
 		calls.Go(func() {
 			err := do(ctx, voter)
 			for tried := 1; err != nil && tried < tries; tried++ {
-				const noJitter = 0
-				if !Sleep(ctx, majorityBackoff.Delay(tried, noJitter)) {
+				if !Sleep(ctx, majorityBackoff.Delay(tried)) {
 					break
 				}
 				err = do(ctx, voter)

@@ -7,20 +7,24 @@ import "time"
 // Backoff is a delay that doubles with each failure.
 type Backoff struct {
 	First, Max time.Duration
-	// Jitter randomizes each delay, so that machines do not retry together. With 0.25, a delay of 8 s becomes 6 to 10
-	// s.
+	// Jitter is how far Jittered moves a delay, so that machines do not retry together.
+	// With 0.25, a delay of 8 s becomes 6 to 10 s.
 	Jitter float64
 }
 
 // Delay returns the wait after a number of consecutive failures: First after one, and never more than Max.
-// random is in [0, 1).
-func (b Backoff) Delay(failures int, random float64) time.Duration {
+func (b Backoff) Delay(failures int) time.Duration {
 	delay := b.First
 	for ; failures > 1 && delay < b.Max; failures-- {
 		delay *= 2
 	}
 
-	middle := float64(min(delay, b.Max))
+	return min(delay, b.Max)
+}
+
+// Jittered returns Delay, moved by up to b.Jitter, and never more than Max. random is in [0, 1).
+func (b Backoff) Jittered(failures int, random float64) time.Duration {
+	middle := float64(b.Delay(failures))
 	low := middle * (1 - b.Jitter)
 	high := min(middle*(1+b.Jitter), float64(b.Max))
 	return time.Duration(low + random*(high-low))

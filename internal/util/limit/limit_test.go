@@ -12,7 +12,7 @@ import (
 func TestBackoff(t *testing.T) {
 	b := Backoff{First: 100, Max: 1000, Jitter: 0.5}
 	for failures, want := range map[int][2]time.Duration{1: {50, 150}, 3: {200, 600}, 999: {500, 1000}} {
-		if got := [2]time.Duration{b.Delay(failures, 0), b.Delay(failures, 1)}; got != want {
+		if got := [2]time.Duration{b.Jittered(failures, 0), b.Jittered(failures, 1)}; got != want {
 			t.Errorf("after %d failures: %v, want %v", failures, got, want)
 		}
 	}

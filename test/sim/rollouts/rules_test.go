@@ -345,7 +345,7 @@ func (s *scenario) checkStatus() {
 		between := deployment.State.Open() || deployment.RebootDue || halfReverted || mayBeOutdated
 		push := r.Push(deployment.Push) // A limited key may use the same serial as another key.
 		if push == nil || push.Serial != deployment.Serial {
-			push = cmp.Or(r.PushOf(deployment.Serial, ""), &fleet.Push{})
+			push = cmp.Or(r.PushWithSerial(deployment.Serial), &fleet.Push{})
 		}
 		shown := push.Origin.Message
 		// A host can revert to a push that the recovery has lost. The fleet has that push's serial, but not its name.

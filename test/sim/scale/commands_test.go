@@ -56,7 +56,8 @@ func (v *voter) fill() {
 // workstation is a computer on which pace-node is not installed.
 type workstation struct{ host.Host }
 
-func (workstation) StateDir(bool) string                             { return "" }
+func (workstation) StateDir() string                                 { return "" }
+func (workstation) UserStateDir() string                             { return "" }
 func (workstation) Unprivileged() bool                               { return false }
 func (workstation) Account() (uid, gid int, ok bool)                 { return 0, 0, false }
 func (workstation) StoredSettings() (map[string]host.Setting, error) { return nil, nil }
