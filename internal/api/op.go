@@ -16,8 +16,7 @@ import (
 // An operation is a named request that a node answers, such as "approve". operations.go declares them all.
 // This file encodes, sends and serves them.
 //
-// A machine's own administrator is whoever connects to its admin socket. A limited login is a local account with
-// fewer rights, for CI and monitoring. See limited.go.
+// A machine's own administrator is whoever connects to its admin socket. For limited logins, see limited.go.
 
 // Access says who may request an operation. Each level has its own wire.Method, which is the type of request that
 // the request's header names. So a node can check access before it reads the body.

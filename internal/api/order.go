@@ -26,7 +26,6 @@ type order struct {
 
 // orderRules is a set of conditions that a machine checks before it carries out an order.
 // Every order must also come from a voter of the machine's own fleet, and have the machine's epoch.
-// The epoch counts how often the fleet was recovered after it had lost most of its voters.
 type orderRules uint8
 
 const (

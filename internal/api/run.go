@@ -19,7 +19,6 @@ const (
 )
 
 // A run is one "pacectl run". During a run, the workstation sends the leader a series of RunRequests.
-// A limited login is an account on a voter with few rights, such as that of a CI job.
 
 // RunRequest asks the leader to pass Order on to Machines, and to return the replies that have arrived for this run.
 // An order starts the operator's signed command on a machine, or asks for the command's result.

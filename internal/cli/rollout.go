@@ -251,8 +251,7 @@ func printByReason(f *session.Fleet, t *ui.Text, members []member) {
 	}
 }
 
-// printSites shows the sites that still download the bundle. A site is a group of machines that share one network
-// link, such as the machines behind one NAT.
+// printSites shows the sites that still download the bundle.
 func printSites(t *ui.Text, sites []api.RolloutSite) {
 	const maxSites = 5
 	for _, site := range sites[:min(len(sites), maxSites)] {

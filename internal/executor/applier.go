@@ -24,7 +24,7 @@ import (
 // This file verifies a bundle, starts its attempt, and keeps the attempt's state on disk. phases.go runs the scripts.
 //
 // Under systemd, this code runs in the root unit: a second service, which runs scripts as root for the unprivileged
-// node. Elsewhere it runs inside the node. The journal is the machine's history, with one entry for each attempt.
+// node. Elsewhere it runs inside the node.
 // A floor is a bundle that the machine has begun to apply. The machine refuses older bundles, so that nobody can replay
 // an old signed bundle; see replay.go. state.Floors has one list of floors for each signing key. A string called floor
 // is the name of such a list, which is usually the key's fingerprint.

@@ -12,7 +12,7 @@ import (
 	"pace-node/internal/system/process"
 )
 
-// Phase is how far an attempt has come on this machine. An attempt is one try of one bundle.
+// Phase is how far an attempt has come on this machine.
 type Phase string
 
 // An attempt goes through these phases in order, and skips those that it does not need.

@@ -17,7 +17,7 @@ import (
 
 // This file records what scripts and commands print, and reads it back for "pacectl output".
 //
-// The journal is the machine's history. It has a numbered entry for each attempt and for each run of "pacectl run".
+// The journal has a numbered entry for each attempt and for each run of "pacectl run".
 // Each entry has a log. A log has one section for each start of a script, and a section is stored in files called
 // segments. See log.go.
 

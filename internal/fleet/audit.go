@@ -12,7 +12,7 @@ import (
 // This file keeps the audit log, which "pacectl log" shows. It holds only the newest maxAudit entries.
 // So a command for a thousand machines must not take an entry for each: see auditMachines.
 //
-// A revision is the number of a command in the fleet's state. A snapshot is the whole state in encoded form.
+// A snapshot is the whole state in encoded form.
 // fit(text, limit) replaces control characters, and cuts the text to limit bytes.
 
 const (
@@ -130,7 +130,6 @@ func applyAudit(ch *change, c *Command) *refusal {
 	} else {
 		ch.audit(c.What, c.ID, c.Why)
 	}
-	// A refusal discards all of the command's changes, so checks may follow them.
 	return cmp.Or(checkText("action", c.What, maxWord), checkText("subject", c.ID, wire.MaxID),
 		checkText("group", c.Value, maxDigest))
 }
@@ -167,7 +166,7 @@ func (ch *change) appendAudit(entry AuditEntry) {
 
 // auditMachines logs an action on machines. If the action continues an earlier entry, that entry gets the machines,
 // and becomes the newest. Only requests with the same action and text share an entry, so a sender cannot use a group
-// to keep an action out of the log. See AuditMany for group.
+// to keep an action out of the log. See Action for group.
 //
 // A command that calls auditMachines must add no other entry, because entries are found by their revision.
 func (ch *change) auditMachines(what, group, detail string, machines ...AuditMachine) {

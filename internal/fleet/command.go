@@ -12,7 +12,7 @@ import (
 
 // The fleet's state changes only through commands. The leader commits each command, and every machine applies it to its
 // own copy of the state, which is called a replica. Each command adds 1 to the state's revision.
-// A format is a version of the commands and their rules. The fleet uses a format only once all members can read it.
+// The fleet uses a format only once all members can read it.
 
 // Errors of encoding and decoding.
 var (

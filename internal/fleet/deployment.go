@@ -8,9 +8,9 @@ import (
 
 // This file records each machine's part in the rollout.
 //
-// A group is machines that are alike; see Member.Group. A canary is the first machine of its group to try a change.
+// A canary is the first machine of its group to try a change.
 // The leader grants an attempt with one command, and later records the machine's reports with other commands.
-// A revision is the number of a command. A machine "lacks" the changes that it has not succeeded with yet.
+// A machine "lacks" the changes that it has not succeeded with yet.
 // An attempt "carries" those of them that it tries to apply.
 //
 // Two types have similar names. A Change is what machines apply, such as a push or a label.
@@ -254,7 +254,7 @@ func applyGrant(ch *change, c *Command) *refusal {
 	}
 	r := ch.editRollout()
 
-	// A refusal discards all of the command's changes. So if one attempt is refused, none is granted.
+	// If one attempt is refused, none is granted.
 	for _, attempt := range c.Attempts {
 		m, ok := ch.Member(attempt.ID)
 		deployment := &m.Deployment
@@ -371,7 +371,6 @@ func applyReport(ch *change, c *Command) *refusal {
 		case report.State != NoAttempt && unfinished:
 			ch.advanceAttempt(r, &m, report)
 		}
-		// A refusal discards all of the command's changes, so checks may follow them.
 		if refused := deployment.check(); refused != nil {
 			return refused
 		}
@@ -563,7 +562,6 @@ func applyReapply(ch *change, c *Command, m *Member) *refusal {
 	default:
 		return refuse(hintBug, "the change is no request to apply")
 	}
-	// A refusal discards all of the command's changes, so checks may follow them.
 	return c.Change.check()
 }
 

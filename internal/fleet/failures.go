@@ -8,11 +8,10 @@ import (
 // This file records which change a failed attempt counts against. schedule/plan/stops.go decides what that stops.
 //
 // An attempt "carries" the changes that its machine has not succeeded with yet. Each of these changes is a Part.
-// A group is the machines with the same distribution, processor type and role label. Each group has its own canary.
-// A limited key is a signing key that may sign only for some machines.
+// Each group has its own canary.
 // A "request" is a change that only asks to run apply again: OfApply or OfUpgrade.
 // A family is all values of one label, which share one limit of failures. Any other change is a family by itself.
-// The helper is an optional program on the leader. Its answer gives a machine files that apply may read.
+// The helper's answer gives a machine files that apply may read.
 //
 // The receiver ch is not a Change. Its type, change, is the fleet's next state, which one command is building.
 
@@ -301,6 +300,5 @@ func applyResume(ch *change, c *Command) *refusal {
 		}
 	}
 	ch.audit("resume", "", ch.NameOfChange(c.Change))
-	// A refusal discards all of the command's changes, so checks may follow them.
 	return c.Change.check()
 }

@@ -9,8 +9,7 @@ import (
 
 // This file decides which old pushes the voters keep.
 //
-// A limited key is a signing key that may sign only for some machines. Each limited key has its own room in the
-// history, so its pushes cannot crowd out the pushes of other keys.
+// Each limited key has its own room in the history, so its pushes cannot crowd out the pushes of other keys.
 
 // Limits of Rollout.Pushes.
 const (

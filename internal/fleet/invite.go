@@ -124,9 +124,8 @@ func applyInvite(ch *change, c *Command) *refusal {
 
 	ch.data.Invites = append(ch.data.Invites, *invite)
 	ch.dropEndedApprovals()
-	ch.establish() // The fleet is now in use, so it never joins another fleet by itself.
+	ch.establish()
 	ch.audit("invite", "", invite.ID())
-	// A refusal discards all of the command's changes, so checks may follow them.
 	return cmp.Or(ch.checkNotMerging(), checkLabels(invite.Labels))
 }
 

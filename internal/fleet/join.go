@@ -35,7 +35,6 @@ func applyCreate(ch *change, c *Command) *refusal {
 	ch.data.Created = c.Created
 	ch.put(m)
 	ch.audit("found", m.ID, "")
-	// A refusal discards all of the command's changes, so checks may follow them.
 	return cmp.Or(checkText("fleet id", c.FleetID, wire.MaxID), m.check())
 }
 
@@ -91,7 +90,7 @@ func applyApprove(ch *change, c *Command) *refusal {
 	ch.put(member)
 	// If the approval assigns labels, keep their signed document, so that the machine can verify them.
 	ch.keepLabelChange(c.LabelChange, []string{member.ID})
-	ch.establish() // The fleet is now in use, so it never joins another fleet by itself.
+	ch.establish()
 	if member.Auto {
 		ch.audit("approve-auto", member.ID, member.Name)
 	} else {
@@ -156,7 +155,6 @@ func (v *View) PreApprovedKey(key identity.PublicKey) bool {
 
 func applyPreApprove(ch *change, c *Command) *refusal {
 	ch.audit("pre-approve", c.ID, c.Key.String())
-	// A refusal discards all of the command's changes, so checks may follow them.
 	return ch.preApprove(c, "")
 }
 
@@ -183,7 +181,7 @@ func (ch *change) preApprove(c *Command, inviteID string) *refusal {
 		ID: c.ID, Key: c.Key, Promote: c.Promote, Raft: c.Endpoints.Raft, By: c.By, At: c.At, Invite: inviteID,
 	})
 	ch.result.Changed |= ChangedOther
-	ch.establish() // The fleet is now in use, so it never joins another fleet by itself.
+	ch.establish()
 	return nil
 }
 

@@ -49,7 +49,6 @@ func applyLabel(ch *change, c *Command) *refusal {
 				m.Deployment.Retry = true
 			}
 		}
-		// A refusal discards all of the command's changes, so checks may follow them.
 		if r := checkLabels(m.Labels); r != nil {
 			return r
 		}
@@ -78,7 +77,7 @@ func (ch *change) relabel(m *Member, c *Command) bool {
 	editedKeys := append(sortedKeys(c.Labels), c.Unassign...)
 	isUnchanged := func(key string) bool { return old[key] == labels[key] }
 	ch.requestLabels(m, without(editedKeys, isUnchanged))
-	ch.establish() // The fleet is now in use, so it never joins another fleet by itself.
+	ch.establish()
 	return true
 }
 

@@ -13,7 +13,6 @@ import (
 
 // A member's fields are encoded in two parts. Every machine holds the "shared" fields of all members, such as the name
 // and the key. Learners do not hold each other's "private" fields, such as Deployment. fields.go lists both parts.
-// A format is a version of the state's commands and rules. A revision is the number of a command.
 
 // Role is what a member should be. The leader makes raft's configuration match it: see Reconcile.
 type Role string

@@ -52,7 +52,6 @@ func applyAnnounce(_ *change, c *Command, m *Member) *refusal {
 		// The member moved to another host, and its promotion stored the new Raft. Only Fleet still has the old host.
 		m.Endpoints.Fleet = c.Endpoints.Fleet
 	}
-	// A refusal discards all of the command's changes, so checks may follow them.
 	return cmp.Or(m.check(), checkEndpoints(c.Endpoints))
 }
 
@@ -64,7 +63,6 @@ func sharesHost(e wire.Endpoints) bool { return e.Fleet != "" && hostOf(e.Fleet)
 func applyMoveEndpoint(ch *change, c *Command, m *Member) *refusal {
 	m.move(c.Endpoints)
 	ch.audit("move", m.ID, m.Endpoints.Fleet+" "+m.Endpoints.Raft)
-	// A refusal discards all of the command's changes, so checks may follow them.
 	return checkEndpoints(m.Endpoints)
 }
 

@@ -10,7 +10,7 @@ import (
 // is the goal. The leader calls Reconcile again and again, and takes one step towards that goal each time.
 //
 // In a promotion, the member opens its consensus port, and joins raft without a vote. It gets its vote once its copy of
-// raft's log has caught up. A revision counts the commands that a machine has applied.
+// raft's log has caught up.
 
 // PromotionTimeout is how long a leader works on a promotion before it gives up.
 const PromotionTimeout = 10 * time.Minute

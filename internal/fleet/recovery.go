@@ -10,7 +10,6 @@ import (
 
 // If most voters are lost, "pacectl recover" makes one member the only voter. "pacectl restore" does the same from a
 // backup, on a new machine. Both are recoveries, and both may bring back an outdated state.
-// The epoch counts the fleet's recoveries. A revision is the number of a command.
 
 // Recovery describes the latest time that the fleet was brought back after losing its voters.
 type Recovery struct {
@@ -71,7 +70,6 @@ func applyRecover(ch *change, c *Command, m *Member) *refusal {
 	ch.putSetting(SettingProvisionPaused, "true")
 
 	ch.audit("recover", m.ID, "")
-	// A refusal discards all of the command's changes, so checks may follow them.
 	return checkText("recovery id", c.Value, maxDigest)
 }
 

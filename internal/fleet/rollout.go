@@ -14,8 +14,7 @@ import (
 // This file records the pushes. changes.go has the other changes, deployment.go each machine's part, and failures.go
 // what has failed. Package schedule/plan decides which machine gets an attempt.
 //
-// A limited key is a signing key that may sign only for some machines.
-// A command is one edit of the fleet's state, and a revision is the number of a command.
+// A command is one edit of the fleet's state.
 // A grant is the command with which the leader starts the attempts that it has planned.
 
 const hintRollout = "pacectl rollout"
@@ -279,7 +278,7 @@ func applyPush(ch *change, c *Command) *refusal {
 			ch.put(m)
 		}
 	}
-	ch.establish() // The fleet is now in use, so it never joins another fleet by itself.
+	ch.establish()
 
 	detail := ch.NameOfChange(PushChange(push.Number))
 	if restores := push.Origin.Restores; restores != 0 {
@@ -317,7 +316,6 @@ func (ch *change) aimAt(push *Push) *refusal {
 		}
 	}
 
-	// A refusal discards all of the command's changes, so checks may follow them.
 	switch {
 	case !selects:
 		return refuse(hintMachines, "no machine matches %q", push.Only)

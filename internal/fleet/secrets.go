@@ -162,7 +162,7 @@ func applySetSecret(ch *change, c *Command) *refusal {
 	}
 
 	ch.putSecret(old, secret, c.Now)
-	ch.establish() // The fleet is now in use, so it never joins another fleet by itself.
+	ch.establish()
 	ch.audit("set-secret", "", secret.Name+", for "+strings.Join(secret.To, " "))
 	return nil
 }

@@ -100,7 +100,7 @@ func applySet(ch *change, c *Command) *refusal {
 	}
 
 	ch.putSetting(c.Name, value)
-	ch.establish() // The fleet is now in use, so it never joins another fleet by itself.
+	ch.establish()
 	// Pausing and resuming have their own actions in the audit log.
 	switch {
 	case c.Name != SettingProvisionPaused:

@@ -40,13 +40,12 @@ func applySigners(ch *change, c *Command) *refusal {
 	}
 	ch.data.Signers = slices.Concat(ch.data.Signers[:keep], []string{c.Value})
 
-	// A refusal discards all of the command's changes, so checks may follow them.
 	if !SignersFit(ch.data.Signers) {
 		return refuse("Change the keys on each machine, with pacectl trust. Or move the machines to a new fleet.",
 			"the signer list has been changed too often")
 	}
 
-	ch.establish() // The fleet is now in use, so it never joins another fleet by itself.
+	ch.establish()
 	ch.audit("signers", "", c.Why)
 	return nil
 }

@@ -288,7 +288,7 @@ func (v *View) Roster(id string) wire.Roster {
 	return roster
 }
 
-// FormatInUse returns the newest format written so far. A format is a version of the state's commands and rules.
+// FormatInUse returns the newest format written so far.
 // A machine that cannot read the format in use cannot join.
 func (v *View) FormatInUse() int { return max(v.data.Format, 1) }
 

@@ -9,7 +9,6 @@ package membership
 //
 // Other terms in this file:
 //   - The record (rec) is this machine's membership, as saved in formation.json.
-//   - A move is a change of this machine's role or fleet.
 //   - A Hello is how two nodes introduce themselves on a session. It names the sender's confirmation.
 //   - An insider is a machine that knows the fleet's secret: a member or a former member.
 

@@ -108,7 +108,6 @@ func (r *Replica) awaitPromotion(ctx context.Context) {
 		for promoted(status) && ctx.Err() == nil {
 			if err := r.advancePromotion(ctx, status); err != nil && ctx.Err() == nil {
 				r.portError.Store(&err)
-				// "promotion" is the key for the log's rate limit: one line a minute for each key.
 				r.manager.Limited.Warn("promotion", "Cannot prepare this machine to become a voter. Retrying",
 					"error", err.Error())
 			}

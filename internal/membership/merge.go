@@ -78,7 +78,6 @@ func (r *Replica) noteRefusal(err error) {
 
 func (r *Replica) ignoreOrder(reason string) {
 	r.manager.Metrics.Add(metrics.MergeOrdersRefused.With(reason), 1)
-	// "merge-order" is the key for the log's rate limit: one line a minute for each key.
 	r.manager.Limited.Warn("merge-order", "Ignoring an order to merge into another fleet", "reason", reason)
 }
 

@@ -24,9 +24,6 @@ import (
 
 // Terms in this file:
 //   - The record (rec) is this machine's membership, as saved in formation.json.
-//   - The replica is this machine's copy of the fleet's state, for one fleet and one role.
-//   - A roster is a list of the fleet's voters, with this machine's own entry. An approval contains one.
-//   - A recovery makes one machine the only voter, after most voters were lost. The epoch counts the recoveries.
 //   - A solitary machine is a fleet of one. A pending machine is still alone, but has asked to join another fleet.
 //     That fleet is its Target.
 //   - move.Transition.On is the reason for the move. move.Transition.Rebuild says that the move needs a new replica.
@@ -98,8 +95,7 @@ func (m *Manager) replaceReplica(ctx context.Context, old *Replica, reason forma
 	m.Failpoint("node.move.closed.after")
 
 	if reason != formation.Promoted && reason != formation.Demoted {
-		// A session is an open connection with another machine. On each session, this machine has named its fleet and
-		// its epoch, which this move may have changed.
+		// On each session, this machine has named its fleet and its epoch, which this move may have changed.
 		m.closeSessions()
 	}
 
@@ -242,8 +238,8 @@ func (m *Manager) enterFleet(rec *statedir.Record, fleetID string, move Move) er
 	rec.FleetSecret = roster.FleetSecret
 	rec.BoundTo = nil
 
-	// A confirmation is an operator's signed order to follow one voter after a recovery. A machine obeys only a
-	// confirmation that it has not saved yet. So save the fleet's confirmation now, without obeying it.
+	// A machine obeys only a confirmation that it has not saved yet. So save the fleet's confirmation now, without
+	// obeying it.
 	// Say the fleet once followed birch, and cedar joins later. If cedar did not save that old confirmation, a thief
 	// with birch's key could send it to cedar, and take cedar over.
 	if rec.Confirmation == "" && len(roster.Confirmation) <= signed.MaxConfirmation {

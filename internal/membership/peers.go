@@ -20,7 +20,6 @@ import (
 
 // This file keeps what this machine has observed about other machines, such as the addresses that work.
 //
-// A recovery makes one machine the only voter, after most voters were lost. The epoch counts the fleet's recoveries.
 // Each machine names its latest recovery in its Hello, with which it introduces itself on a session.
 
 const (

@@ -40,8 +40,7 @@ func (r *Replica) openPort(listener net.Listener, cfg consensus.Config) (*consen
 		Guard:   r.authorize, // checks an inbound connection
 		Keep:    r.checkKey,  // checks whether an outbound connection may stay open
 		Resolve: r.resolve,
-		// The epoch counts the fleet's recoveries from a lost majority. The layer refuses connections from another
-		// epoch.
+		// The layer refuses connections from another epoch.
 		Epoch: func() uint64 {
 			if !r.ready.Load() {
 				return 0 // No connection gets through yet anyway, because authorize and resolve fail.

@@ -17,8 +17,6 @@ import (
 )
 
 // The record is this machine's membership, as saved in formation.json: its fleet, its role, and where its voters are.
-// The replica is this machine's copy of the fleet's state. A move is a change of role or fleet, which may replace the
-// replica.
 
 // save lets edit change the record, writes it to disk, and publishes a new Status.
 // While a move replaces the replica, save publishes nothing. Move then publishes the record with the new replica.
@@ -60,7 +58,6 @@ func (m *Manager) saveOrWarn(edit func(*statedir.Record, *Status)) {
 		return nil
 	})
 	if err != nil {
-		// "record" is the key for the log's rate limit: one line a minute for each key.
 		m.Limited.Warn("record", "Cannot save this machine's membership. Retrying", "error", err.Error())
 	}
 }
@@ -69,11 +66,10 @@ func (m *Manager) saveOrWarn(edit func(*statedir.Record, *Status)) {
 func (m *Manager) keepRecord(ctx context.Context) {
 	for range m.Watch(ctx) {
 		m.saveOrWarn(func(rec *statedir.Record, status *Status) {
-			// A fleet is established once somebody has changed it, for example with an approval.
-			// Such a fleet never asks to join another one by itself, so this must survive a restart.
+			// An established fleet never asks to join another one by itself, so this must survive a restart.
 			rec.Established = rec.Established || status.Fleet.Established()
 
-			// The epoch counts the fleet's recoveries. It shows whether the recovery that this machine began is done.
+			// The epoch shows whether the recovery that this machine began is done.
 			recoveryIsDone := rec.Recovery != nil && status.Fleet.Epoch() >= rec.Recovery.Epoch
 			if recoveryIsDone {
 				rec.Recovery = nil

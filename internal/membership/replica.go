@@ -17,10 +17,7 @@ import (
 	"pace-node/internal/formation"
 )
 
-// A roster is a list of the fleet's voters that one voter has sent. It tells a machine that is behind about voters that
-// its own state does not have yet.
-//
-// A recovery makes one machine the only voter, after most voters were lost. The epoch counts the fleet's recoveries.
+// A roster tells a machine that is behind about voters that its own state does not have yet.
 
 // Replica is this machine's copy of one fleet's state, in one role. A change of fleet or role replaces it.
 type Replica struct {

@@ -18,9 +18,8 @@ import (
 	"pace-node/internal/util/version"
 )
 
-// A session is an authenticated connection between two nodes. Each node introduces itself on it with a Hello, which
-// names its fleet and that fleet's latest recovery. A recovery makes one machine the only voter, after most voters were
-// lost. The epoch counts the recoveries. Two machines work together only if they name the same fleet and recovery.
+// Each node introduces itself on a session with a Hello, which names its fleet and that fleet's latest recovery.
+// Two machines work together only if they name the same fleet and recovery.
 
 // CallTimeout limits a short request to another machine.
 const CallTimeout = 10 * time.Second

@@ -4,6 +4,15 @@
 // The Manager also runs the replica, which is this machine's copy of the fleet's state, and keeps the sessions with the
 // fleet's voters. When the machine is approved, promoted, demoted or removed, move.go saves that and replaces the
 // replica.
+//
+// This package and those below it use these words:
+//
+//   - A move is a change of this machine's fleet, or of its mode: solitary, pending, learner or voter.
+//   - A session is an authenticated connection between two nodes.
+//   - A roster is a list of the fleet's voters that one of them has sent, with this machine's own entry.
+//     An approval contains one.
+//   - A recovery makes one machine the only voter, after most voters were lost. The epoch counts the recoveries.
+//   - A confirmation is an operator's signed order to follow one voter after a recovery.
 package membership
 
 import (

@@ -16,8 +16,6 @@ import (
 // A store is a folder with this machine's copy of the fleet's state. A voter has raft's store (ConsensusDir), and a
 // learner has a cache (FollowDir). rec is this machine's membership, as saved in formation.json. A change of fleet is
 // saved there first, and this file then makes the stores match.
-//
-// A recovery makes one machine the only voter, after most voters were lost. The epoch counts the fleet's recoveries.
 
 // prepareStores archives the stores of a former fleet, or installs a recovered store, if formation.json says so.
 // After a crash, it continues where it stopped.

@@ -19,9 +19,6 @@ import (
 )
 
 // This file runs a voter's Replica, which is its copy of the fleet's state, and notices when the voter loses its role.
-//
-// A roster is a list of the fleet's voters that another voter sends, with this machine's own entry. A recovery makes
-// one machine the only voter, after most voters were lost. The epoch counts the fleet's recoveries.
 
 const (
 	// ElectionTime is longer than a normal election.

@@ -73,7 +73,6 @@ func (a fleetAdapter) Dial(ctx context.Context, id string) (*transport.Session, 
 }
 
 func (a fleetAdapter) Call(ctx context.Context, id string, method wire.Method, payload []byte) ([]byte, error) {
-	// An order is the leader's request to one machine.
 	// The leader has no session with itself, so it serves its own orders directly.
 	if id == a.ID() && method == wire.MethodOrder {
 		return a.Order(ctx, server.Peer{Key: a.Key.Public()}, payload)

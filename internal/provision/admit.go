@@ -27,7 +27,6 @@ func (l *leader) discover() {
 			next = time.After(l.cfg.Options.Interval)
 			l.round()
 		} else if l.HasHelper() { // Without a helper, the queue counts as paused too. That is normal, so do not log it.
-			// "paused" is the key for the log's rate limit: one line a minute for each key.
 			l.log.Info("paused", "Skipping discovery, because provisioning is paused", "event", "discovery-skipped")
 		}
 		if !l.wakeRound.Wait(l.termCtx, next) {

@@ -28,7 +28,6 @@ var (
 )
 
 // checkCSR validates a machine's certificate request before the helper sees it.
-// The helper is the administrator's program that may sign the request.
 // id is the machine's id, and deny holds the patterns of --provision-deny.
 func checkCSR(sent wire.CSRAnswer, id string, deny []string) error {
 	if len(sent.CSR) > maxCSR || len(sent.PublicKey) > maxCSR {

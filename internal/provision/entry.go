@@ -9,9 +9,10 @@ import (
 	"pace-node/internal/queue"
 )
 
-// This file builds the rows of "pacectl queue". The helper is the operator's program that returns a machine's settings.
-// A run is one try to get those settings for a machine, and to deliver them. A machine's record (fleet.Provision) holds
-// the results of its runs. The record is part of the fleet's state, but only the leader has the queue itself.
+// This file builds the rows of "pacectl queue".
+// A run is one try to get a machine's settings from the helper, and to deliver them.
+// A machine's record (fleet.Provision) holds the results of its runs. The record is part of the fleet's state, but only
+// the leader has the queue itself.
 
 const whyPaused = "the queue is paused"
 

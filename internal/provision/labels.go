@@ -8,8 +8,8 @@ import (
 	"pace-node/internal/queue"
 )
 
-// The helper is the administrator's program that returns one machine's settings. Its answer may depend on the machine's
-// labels. So when the labels change, the leader puts the machine into its work queue, which runs the helper again.
+// The helper's answer may depend on a machine's labels. So when the labels change, the leader puts the machine into
+// its work queue, which runs the helper again.
 
 // AwaitQueue reports whether this node is the leader, and has created its work queue.
 // After an election, it waits briefly for the queue.

@@ -12,9 +12,8 @@ import (
 	"pace-node/internal/util/async"
 )
 
-// This file answers the operator's "pacectl apply". The helper is an optional program on the leader, which returns one
-// machine's settings. The type leader is the queue of machines that wait for the helper. A node creates a new queue for
-// each raft term in which it leads.
+// This file answers the operator's "pacectl apply". The type leader is the queue of machines that wait for the helper.
+// A node creates a new queue for each raft term in which it leads.
 
 // leaderTimeout is how long a request waits for a leader that is slow or has just been elected.
 const leaderTimeout = 2 * time.Second

@@ -180,7 +180,6 @@ func (l *leader) commitResult(id string) bool {
 		if !async.Sleep(l.termCtx, commitBackoff.Delay(failures)) {
 			return false
 		}
-		// "commit" is the key for the log's rate limit: one line a minute for each key.
 		l.log.Warn("commit", "Cannot record the result for "+l.name(id)+". Retrying", "id", id, "error", err.Error())
 	}
 }

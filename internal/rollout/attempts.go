@@ -20,8 +20,8 @@ import (
 	"pace-node/internal/util/limit"
 )
 
-// This file is how the leader follows an attempt to its result. An attempt is one try of one bundle on one machine.
-// It is open from the moment that the leader grants it until it has a result.
+// This file is how the leader follows an attempt to its result.
+// An attempt is open from the moment that the leader grants it until it has a result.
 // An order is the leader's request to one machine. A fleet.Deployment is what the fleet's state records of a machine's
 // bundle and latest attempt.
 
@@ -163,8 +163,8 @@ func (l *leader) withInputs(
 		return order, nil
 	}
 
-	// The helper is the program that provisions machines. The machine starts apply only if its files from the helper
-	// have this digest. A helper that asks for an upgrade delivers no files yet, so there is nothing to require.
+	// The machine starts apply only if its files from the helper have this digest. A helper that asks for an upgrade
+	// delivers no files yet, so there is nothing to require.
 	if l.node.UsesHelper() && deployment.Upgrade == "" {
 		order.HelperFiles = m.Provision.ConfigDigest
 	}

@@ -55,7 +55,6 @@ type contact struct {
 	inUse     bool       // somebody's work would keep it from rebooting
 	hold      fleet.Hold // its local hold, as of the latest probe
 
-	// A site is the machines that share one link to the voters.
 	network  string       // its site according to its addresses, as of the latest probe
 	site     string       // network, unless an operator's label overrides that
 	stored   string       // the digest of a bundle file on its disk, which may not be verified yet
@@ -209,7 +208,7 @@ func (l *leader) forgetOutdatedLocked(v *fleet.View) {
 	l.tracker.ForgetMachines()
 
 	for m := range v.Members() {
-		// Several pushes may have arrived since the last call. A serial is a version number that rises with each push.
+		// Several pushes may have arrived since the last call.
 		push := nextPush(v, &m)
 		hasNewPush := push.Bundle == l.newest || push.Serial > earlier.Serial
 		if c := l.contacts[m.ID]; c != nil && hasNewPush {
@@ -439,7 +438,6 @@ func explainProbeError(err error) string {
 }
 
 // newestUnlimited returns the bundle of the newest push by an unlimited key.
-// A limited key signs only for some machines.
 // When this bundle changes, the leader probes machines again before it plans. A limited key's push does not count, or a
 // stream of such pushes would stall all machines. Such a push only marks the contacts of its own machines as stale.
 func newestUnlimited(v *fleet.View) fleet.Bundle {

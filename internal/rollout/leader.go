@@ -25,7 +25,6 @@ const (
 
 // leader drives the rollout for one term of leadership. It works in steps. Each step probes machines, which means
 // asking for their state, and commits their results. It then asks package plan what to do, and grants attempts.
-// An attempt is one try of one bundle on one machine.
 // "Facts" here are plan.Facts: what the leader has heard from the machines, and keeps only in memory.
 type leader struct {
 	*Service

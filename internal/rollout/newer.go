@@ -29,7 +29,7 @@ import (
 //
 // A machine may lie. So its claim ends when an operator changes that push or secret, or removes the machine.
 //
-// A serial is the number in a signature that orders pushes, secrets or labels. It is normally the time of signing.
+// A serial is normally the time of signing.
 // Recovery().Predates(revision) is true if that revision of the fleet's state is from before the recovery.
 // A push or secret from after the recovery never counts as outdated, because an operator has just chosen it.
 

@@ -27,9 +27,8 @@ import (
 
 // The workstation uploads a bundle in several requests. The first has the index, which lists the chunks of the bundle's
 // file. The leader answers each request with the part that it wants next.
-// A limited key signs only for some machines. A limited login is an account that may make only some requests, and
-// from.Limited marks it. A CI pipeline has both, and must not be able to disturb an operator's push.
-// A serial is the number in a bundle's signature that orders the pushes.
+// A CI pipeline has a limited key and a limited login, which from.Limited marks. It must not be able to
+// disturb an operator's push.
 
 // abandonedAfter is how long an unfinished upload blocks other pushes.
 const abandonedAfter = 10 * time.Second

@@ -8,6 +8,9 @@
 // An attempt is committed before it starts, and a machine that is asked twice for one attempt runs it once. So the
 // leader can change, and any node can restart, at any time.
 //
+// A serial is the number in a signature that orders pushes, secrets or labels. A limited key signs only for some
+// machines; see signed.Limit.
+//
 // This package runs on the voters, including the leader. Package upload runs on the workstation, and package machine
 // on every machine.
 package rollout

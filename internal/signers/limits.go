@@ -12,7 +12,7 @@ import (
 	"pace-node/internal/util/display"
 )
 
-// A limited key signs only for the machines that have certain labels. Each machine enforces that limit itself.
+// Each machine enforces the limit of a limited key itself.
 // The leader checks the limit too. Otherwise a push that machines refuse would still replace their target.
 
 // LimitOf returns the limit that the fleet's signer list gives the key whose fingerprint is signer.

@@ -286,7 +286,6 @@ func (d *Datagrams) bindReplies() (failed error) {
 func (d *Datagrams) updateChoices() (changed bool) {
 	choices, defaultLink, err := CurrentInterfaces(d.rules)
 	if err != nil {
-		// "list" is the key for the log's rate limit: one line a minute for each key.
 		d.log.Warn("list", "Cannot list the network interfaces. Retrying", "error", err)
 		return false
 	}

@@ -90,7 +90,6 @@ func (h *Hub) detectClone(older, newer *Session) {
 	}
 	h.mu.Unlock()
 
-	// "duplicate" is the key for the log's rate limit: one line a minute for each key.
 	h.log.Warn("duplicate", "Two machines use the same key, so the identity may be cloned. Run: pacectl doctor",
 		"key", older.key.String(), "older", older.remote.String(), "newer", newer.remote.String())
 }

@@ -98,7 +98,6 @@ func (p *port) serve(listener net.Listener, handleInbound inboundHandler) error 
 			return err
 		default: // such as too many open files
 			failures++
-			// "accept" is the key for the log's rate limit: one line a minute for each key.
 			p.log.Warn("accept", "Cannot accept a connection. Retrying",
 				"listener", listener.Addr().String(), "error", err)
 			async.Sleep(p.ctx, socketBackoff.Delay(failures))

@@ -80,7 +80,6 @@ func NewRaftLayer(cfg RaftConfig) *RaftLayer {
 
 	l.spawn(func() {
 		if err := l.serve(cfg.Listen, l.handleInbound); err != nil {
-			// "listener" is the key for the log's rate limit: one line a minute for each key.
 			l.log.Warn("listener", "The voter port stopped listening. Restart pace-node to reopen it", "error", err)
 		}
 	})

@@ -184,7 +184,6 @@ AmbientCapabilities=CAP_NET_BIND_SERVICE
 // machine's sshd or web server.
 func (s systemd) allowLowPorts(ctx context.Context, r host.Registration, report *host.Report) error {
 	path := s.path(unit(r.Name) + ".d/low-ports.conf")
-	// A surface is a port or socket that the node opens.
 	isLow := func(surface config.Surface) bool { return surface.Port > 0 && surface.Port < 1024 }
 
 	if slices.ContainsFunc(r.Surfaces, isLow) {

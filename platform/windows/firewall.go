@@ -16,7 +16,7 @@ const trialSuffix = " (new)"
 type firewall func(action, name string, args ...string) bool
 
 // firewallRules returns a rule for each port that other machines can reach, as "NAME|ARG|ARG...".
-// The service's settings record the installed rules in the same form. A surface is a port that the node listens on.
+// The service's settings record the installed rules in the same form.
 func firewallRules(r host.Registration) (rules []string) {
 	for _, surface := range r.Surfaces {
 		if !surface.ReachableByOthers() {

@@ -104,7 +104,6 @@ func (m *Registry) isDeclared(key series) bool {
 }
 
 func (m *Registry) logUndeclared(key series) {
-	// The second argument is the key for the log's rate limit: one line a minute for each key.
 	m.log.At(slog.LevelError, key.Name, "Bug: a label value is not declared", "metric", key.Name, "value", key.values)
 }
 

@@ -71,7 +71,6 @@ func (v *validator) refuse(rpc *raft.RPC, err error) {
 		// Nothing is stored, so if the sender lied about the format, a restart fixes this voter.
 		v.fsm.fail(err)
 	} else {
-		// "invalid" is the key for the log's rate limit: one line a minute for each key.
 		v.log.Warn("invalid", "Refused an invalid message from another voter, which may be broken or compromised",
 			"error", fmt.Sprintf("%.200s", err))
 	}

@@ -67,7 +67,6 @@ func load(cfg *LearnerConfig) (*fleet.State, error) {
 	case errors.Is(err, fleet.ErrFormatNewer):
 		return nil, fmt.Errorf("%s is from a later version: %w", path, err)
 	case err != nil:
-		// "load" is the key for the log's rate limit.
 		limit.NewLog(cfg.Logger).Warn("load", "This machine's copy of the fleet's state is damaged. Fetching it again",
 			"file", path, "error", err)
 		return fleet.New(), nil

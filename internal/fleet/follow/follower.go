@@ -13,8 +13,6 @@ import (
 	"pace-node/internal/util/async"
 )
 
-// Here, a push is one message from a voter to a learner: a heartbeat, a commit or a part of a snapshot.
-// The revision counts the commands that the fleet has applied. The epoch counts its recoveries from a lost majority.
 // The backlog is the voter's list of recent commits. A learner that is further behind gets a snapshot.
 // The Source holds the backlog for all of a voter's learners, and an entry is one commit in the backlog.
 //

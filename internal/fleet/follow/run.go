@@ -127,6 +127,5 @@ func (l *Learner) freeze(err error) {
 		return
 	}
 	l.setStatus(func(s *Status) { s.Frozen = true })
-	// "format" is the key for the log's rate limit: one line a minute for each key.
 	l.log.Warn("format", "The fleet uses a newer data format. To get updates again, upgrade pace-node", "error", err)
 }

@@ -15,8 +15,6 @@ import (
 	"pace-node/internal/format/wire"
 )
 
-// Here, a push is one message from a voter to a learner: a heartbeat, a commit or a chunk of a snapshot.
-// The revision counts the commands that the fleet has applied. The epoch counts its recoveries from a lost majority.
 // A digest is a hash of the state. With it, a learner that reconnects checks that it has the same state as the voter.
 
 var (
@@ -275,7 +273,6 @@ func (s *session) publish() error {
 	s.view.Store(view)
 	s.updates.Send()
 	if old.Revision() == 0 {
-		// "state" is the key for the log's rate limit: one line a minute for each key.
 		s.log.At(slog.LevelDebug, "state", "Received the fleet's state", "event", "state-applied", "voter", s.voter.ID)
 	}
 	return s.checkRoles(view)

@@ -14,8 +14,6 @@ import (
 	"pace-node/internal/util/limit"
 )
 
-// Here, a push is one message from a voter to a learner: a heartbeat, a commit or a chunk of a snapshot.
-// The revision counts the commands that the fleet has applied. The epoch counts its recoveries from a lost majority.
 // A Source only collects the commits. Each learner's stream has a Follower, which sends them when the Source wakes it.
 
 const (

@@ -4,8 +4,6 @@ package wire
 // sends a snapshot of the whole state if necessary, and then each change. A change of the state is called a command.
 // In this file, a push is one of the voter's messages. It has nothing to do with "pacectl push".
 //
-// The revision counts the commands. The epoch counts how often the fleet was recovered after it lost most voters.
-//
 // The decoders of pushes end with finishGrowing, which skips extra fields, so a later version may add fields to a push.
 
 // PushKind is the first field of a push.

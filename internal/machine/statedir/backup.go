@@ -318,7 +318,6 @@ func WriteBackup(path string, data []byte) error {
 }
 
 // Restorable checks that r belongs to a voter of an established fleet. No other machine has a state to back up.
-// A fleet is established once somebody has changed it, for example with an approval or a push.
 func Restorable(r Record) error {
 	const fix = "Run this on a voter. To find one, run: pacectl machines"
 	switch {

@@ -24,7 +24,6 @@ import (
 )
 
 // Names inside the state directory. A store is a folder that holds the fleet's state.
-// A recovery makes one machine the only voter, after most voters were lost.
 const (
 	LockFile       = "node.lock"      // locked by the process that uses the directory; holds its pid
 	KeyFile        = "node-key"       // the private key

@@ -62,7 +62,6 @@ func (f *Finder) deliver(out discovery.Output) {
 	for _, datagram := range out.Send {
 		if err := f.port.Send(datagram.To, datagram.Local, datagram.Bytes); err != nil {
 			f.exchange.SendFailed(datagram.Bytes) // Discovery has already counted the datagram as sent.
-			// "send" is the key for the log's rate limit: one line a minute for each key.
 			f.manager.Limited.Warn("send", "Cannot send a discovery packet. Retrying at the next beacon",
 				"to", datagram.To.String(), "error", err.Error())
 		}

@@ -27,8 +27,6 @@ import (
 // Terms in this file:
 //   - A seed is an address at which to ask for a fleet, where beacons do not reach.
 //   - A summary is a machine's public description of its fleet.
-//   - A move is a change of this machine's fleet, or of its mode: solitary, pending, learner or voter.
-//   - The replica is this machine's copy of the fleet's state. Some moves replace it.
 //   - A fleet is established once somebody has changed it, for example with an approval. It then joins no other fleet.
 
 // Finder runs discovery and formation. It is safe for concurrent use.

@@ -369,9 +369,8 @@ func (j *Joins) sign(r enrollment.Request, a wire.EnrollAnswer) wire.EnrollAnswe
 		roster := v.Roster(r.ID)
 		roster.FleetSecret = j.term.fleetSecret
 
-		// A confirmation is an operator's signed order to follow one voter after a recovery. A new member treats the
-		// roster's confirmation as already carried out, and never obeys it. So include the confirmation only if this
-		// leader has carried it out, which is when Goal is nil.
+		// A new member treats the roster's confirmation as already carried out, and never obeys it. So include the
+		// confirmation only if this leader has carried it out, which is when Goal is nil.
 		// Say the leader alder has an order to follow birch, but does not follow birch yet. cedar joins alder now.
 		// cedar gets no confirmation here. It fetches the confirmation later, and then follows birch too.
 		if status := j.manager.Status(); status.Goal == nil {
@@ -445,7 +444,6 @@ func (j *Joins) addMember(ctx context.Context, row enrollment.Row, auto bool) (e
 }
 
 func (j *Joins) warnNotSaved(err error) {
-	// "approve" is the key for the log's rate limit: one line a minute for each key.
 	j.manager.Limited.Warn("approve", "Cannot save an approval. The machine has not joined yet",
 		"error", display.Sentence(err.Error()))
 }

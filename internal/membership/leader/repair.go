@@ -38,7 +38,6 @@ func (t *Term) mergeSplits(ctx context.Context) {
 			if err == nil || ctx.Err() != nil {
 				break
 			}
-			// "merge" is the key for the log's rate limit: one line a minute for each key.
 			t.manager.Limited.Warn("merge", "A voter is in another fleet. Not merging into that fleet",
 				"voter", status.NameOf(voter.Sender), "error", display.Sentence(err.Error()))
 		}

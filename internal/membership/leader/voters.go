@@ -70,7 +70,6 @@ func (t *Term) reconcileOnce(ctx context.Context, promotions map[string]*promoti
 	name := t.manager.Status().NameOf(id)
 	result, err := t.takeStep(ctx, step, id)
 	if err != nil {
-		// "voters" is the key for the log's rate limit: one line a minute for each key.
 		t.manager.Limited.Info("voters", "Cannot change the role of "+name+" yet. Retrying", "error", err.Error())
 		return async.Sleep(ctx, time.Second)
 	}

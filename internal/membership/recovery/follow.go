@@ -5,8 +5,6 @@ package recovery
 // The machine changes nothing until it has reached that key's fleet. So if that voter is gone, the machine keeps the
 // voters that it has.
 //
-// A move is a change of this machine's mode or fleet, such as from voter to learner. Manager.Request makes a move.
-//
 // The pin is the value of --fleet-id: the only fleet that this machine may join, and the keys that may approve it.
 
 import (

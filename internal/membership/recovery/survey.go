@@ -2,8 +2,8 @@ package recovery
 
 // This file answers "pacectl recover --confirm", on the machine that the operator has reached.
 //
-// A recovery makes one machine the only voter, after most voters were lost. The operator then signs a confirmation,
-// which names that voter's key. Confirm saves the confirmation. Survey tells the operator about three kinds of machine:
+// After a recovery, the operator signs a confirmation, which names the new voter's key. Confirm saves the confirmation.
+// Survey tells the operator about three kinds of machine:
 //
 //   - A machine follows if it is connected, and has switched to the recovered fleet.
 //   - A member is behind if it is connected, but has not obeyed the confirmation yet.

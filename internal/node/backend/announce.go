@@ -33,8 +33,8 @@ func (b *Backend) Announce(ctx context.Context, peer server.Peer, a wire.Announc
 	if !ok {
 		return wire.NewError(wire.CodeNotMember, "", "")
 	}
-	// A clone is a second running machine with the same key, and must not rename the member. So refuse both the
-	// clone and the original. Both keep retrying, so when one is gone, the other's announcement succeeds.
+	// A clone with the same key must not rename the member. So refuse both the clone and the original.
+	// Both keep retrying, so when one is gone, the other's announcement succeeds.
 	if peer.Session != nil && peer.Session.Duplicate() {
 		return wire.NewError(wire.CodeKeyInUse, "", "")
 	}
@@ -147,7 +147,6 @@ func (b *Backend) announceTo(
 		_, err = transport.Call(ctx, s, wire.MethodAnnounce, payload)
 	}
 	if api.HasCode(err, wire.CodeRefusedByRule) {
-		// "announce" is the key for the log's rate limit: one line a minute for each key.
 		b.Limited.Warn("announce", "The leader did not record this machine's name and address. Retrying",
 			"error", display.Sentence(err.Error()))
 	}

@@ -88,7 +88,7 @@ func (b *Backend) Access(peer server.Peer) (wire.Access, *wire.Error) {
 }
 
 // Knows reports whether a key is a member, is approved, or waits for approval.
-// A session is a connection with another machine. The session of any other key is closed when it is idle.
+// The session of any other key is closed when it is idle.
 func (b *Backend) Knows(key identity.PublicKey) bool {
 	term := b.Leader.Current()
 	if b.IsMember(key) || b.View().PreApprovedKey(key) {
@@ -187,7 +187,7 @@ func (b *Backend) Follow(ctx context.Context, peer server.Peer, r wire.FollowReq
 	serve func(push func(...[]byte) error) error, err error) {
 	status := b.Status()
 	member, ok := status.Fleet.ByKey(peer.Key)
-	// The replica is this machine's copy of the state. On a learner, it has no Source that could feed others.
+	// A learner's replica has no Source that could feed others.
 	// While Moving is set, the replica is being replaced.
 	canBeFollowed := !status.Moving && status.Replica.Source != nil
 	if !ok || !canBeFollowed {

@@ -267,7 +267,6 @@ func (b *Backend) saveFacts() {
 	}
 
 	if err := durable.WriteJSON(b.factsPath(), file, 0o600); err != nil {
-		// "facts" is the key for the log's rate limit: one line a minute for each key.
 		b.Limited.Warn("facts", "Cannot save the machines' facts. A restart loses those of offline machines",
 			"error", err)
 	}

@@ -245,7 +245,7 @@ func (b *Backend) ListInvites(context.Context, api.Sender, api.None) (api.Invite
 // ListStale returns the members that have been offline for a while, as far as this leader can tell.
 func (b *Backend) ListStale(_ context.Context, _ api.Sender, r api.StaleRequest) (api.StaleList, error) {
 	status := b.Status()
-	// The replica is this machine's copy of the state. This node knows who was online only since it opened the replica.
+	// This node knows who was online only since it opened the replica.
 	out := api.StaleList{ListenedMS: time.Since(status.Replica.Opened).Milliseconds()}
 
 	for member := range status.Fleet.Members() {

@@ -138,7 +138,7 @@ func (b *Backend) measure(s *metrics.Snapshot) {
 		s.Set(metrics.ConsensusIsLeader, 1)
 	}
 
-	// The replica is this machine's copy of the fleet's state. It has Raft on a voter, and Learner on a learner.
+	// The replica has Raft on a voter, and Learner on a learner.
 	if raft := status.Replica.Raft; raft != nil {
 		s.Set(metrics.ConsensusTerm, float64(raft.Term()))
 		s.SetTotal(metrics.ConsensusCommits, float64(raft.Commits()))

@@ -9,8 +9,7 @@ import (
 )
 
 // This file has the commands that change which fleet this machine is in, or which voters it follows.
-// A recovery makes one machine the only voter, after the fleet has lost most of its voters.
-// The other machines follow that voter once an operator has signed a confirmation: a document with the voter's key.
+// After a recovery, the other machines follow the new voter once an operator has signed a confirmation with its key.
 
 // Join joins a fleet with the invite that pacectl has stored in the state directory.
 // Unless r.NoWait is set, it waits for the fleet's answer.

@@ -201,8 +201,8 @@ func (h *Monitor) checkReach(status *membership.Status) {
 			"To end that, promote it or remove it")
 
 	// A claim comes from a machine that says it is a voter, although this machine's state disagrees.
-	// An epoch counts the fleet's recoveries. claim.Epoch is above 0 only if that machine is a member, and reports a
-	// recovery that this machine has not followed.
+	// claim.Epoch is above 0 only if that machine is a member, and reports a recovery that this machine has not
+	// followed.
 	var recovered, unknown []string
 	for _, claim := range h.manager.Claims() {
 		member, _ := status.Fleet.ByKey(claim.Key)

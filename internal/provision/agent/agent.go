@@ -234,7 +234,6 @@ func (a *Agent) step(ctx context.Context, name, lease string, work func(fleetID 
 
 	if err := work(view.FleetID()); err != nil {
 		text := wire.Printable(err.Error())
-		// "step" is the key for the log's rate limit: one line a minute for each key.
 		a.log.Warn("step", "Cannot run the step "+name+": "+text, "event", "step-failed", "step", name)
 		return &wire.Error{Code: wire.CodeRefusedByRule, Text: text}
 	}

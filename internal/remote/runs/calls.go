@@ -16,8 +16,7 @@ import (
 // request starts their calls, including birch's, and returns at once. Three more requests start the remaining calls.
 // The results then arrive as the machines finish, and the last reply says that birch does not answer.
 //
-// A run is one "pacectl run". A reply comes from one machine. An answer goes to the workstation, and has many replies.
-// A limited login is an account with few rights on a voter, such as that of a CI job.
+// A reply comes from one machine. An answer goes to the workstation, and has many replies.
 //
 // None of this needs to survive a restart. The workstation asks again, and each machine repeats its reply.
 

@@ -139,8 +139,7 @@ type signedRun struct {
 
 // readRun verifies the command of a request.
 //
-// A limited login is an account with few rights on a voter, such as that of a CI job. It may only ask about a run
-// that it has started itself, with a signing key that is limited to some machines:
+// A limited login may only ask about a run that it has started itself, with a limited key:
 //   - A machine answers by the run's id alone, which a sender can copy from another run. So only the key's limit keeps
 //     the login from reading the output of other machines.
 //   - The login's machines also see commands that other limited keys have signed. So the login must prove with its

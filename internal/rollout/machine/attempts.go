@@ -15,8 +15,8 @@ import (
 	"pace-node/internal/util/limit"
 )
 
-// This file runs the attempts that the leader orders. The runner is the part of pace-node that runs scripts as root,
-// and it remembers the latest attempt across restarts. s.progress is this node's copy of that attempt's status.
+// This file runs the attempts that the leader orders. The runner remembers the latest attempt across restarts.
+// s.progress is this node's copy of that attempt's status.
 // check, facts and ready are optional scripts of a bundle.
 
 const (

@@ -17,8 +17,7 @@ import (
 	"pace-node/internal/api"
 )
 
-// This file answers what the leader asks before it grants an attempt. A probe is the leader's request for this
-// machine's state. The runner is the part of pace-node that runs scripts as root.
+// This file answers what the leader asks before it grants an attempt.
 
 // Probe tells the leader this machine's state. It remembers the answer for HasNews.
 func (s *Service) Probe(ctx context.Context, request api.ProbeRequest) (api.ProbeAnswer, error) {
