@@ -1,14 +1,12 @@
 package api
 
 import (
-	"encoding/json"
 	"net"
 	"strconv"
 	"strings"
 
 	"pace-node/internal/fleet"
 	"pace-node/internal/format/wire"
-	"pace-node/internal/queue"
 	"pace-node/internal/schedule/plan"
 )
 
@@ -22,8 +20,6 @@ import (
 //   - A recovery makes one machine the only voter, after most voters were lost. The epoch counts the recoveries.
 //   - A node's mode is voter, learner, solitary (a fleet of one) or pending (it has asked to join a fleet).
 //   - A session is a connection between two nodes. Raft is the consensus protocol between the voters.
-//   - To provision a machine, the leader runs the operator's helper program, and delivers its answer to the machine.
-//     One try of that is a run, in the Queue documents.
 
 // DocumentVersion is "v" in every document. Raise it when a field changes or is removed, not when one is added.
 const DocumentVersion = 1
@@ -563,70 +559,6 @@ type AuditList struct {
 	View    View         `json:"view"`
 	Entries []AuditEntry `json:"entries"`
 	Note    string       `json:"note,omitempty"` // why the list is empty here, and where to ask
-}
-
-// QueueEntry is one machine in the provisioning queue, which delivers the helper's answers.
-type QueueEntry struct {
-	ID   string `json:"id"`
-	Name string `json:"name,omitempty"`
-	// State is running, waiting, delayed, deferred, backing off, confirmed or none.
-	State         queue.State  `json:"state"`
-	Why           string       `json:"why,omitempty"`      // the reason for the state
-	FoundBy       queue.Source `json:"found_by,omitempty"` // discovery, event or operator
-	Stage         string       `json:"stage,omitempty"`    // the step of the current or latest run, such as helper
-	Attempt       int          `json:"attempt"`            // finished runs since the last success
-	LastError     string       `json:"last_error,omitempty"`
-	DueMS         *int64       `json:"due_ms"`          // until the next run; null: not scheduled; negative: overdue
-	LastSuccessMS *int64       `json:"last_success_ms"` // null: never
-	Again         bool         `json:"again,omitempty"` // another run follows the current one
-}
-
-// QueueList is the answer of ListQueue.
-type QueueList struct {
-	V       int          `json:"v"`
-	View    View         `json:"view"`
-	Paused  bool         `json:"paused"`
-	Why     string       `json:"why,omitempty"`       // why it is paused
-	By      *QueuePause  `json:"paused_by,omitempty"` // absent once the log has dropped the entry
-	Entries []QueueEntry `json:"entries"`
-	Note    string       `json:"note,omitempty"` // what is missing here, and where to ask
-	// NoHelper is set if the queue is paused only because the leader has no helper.
-	NoHelper bool `json:"no_helper,omitempty"`
-}
-
-// QueuePause says who paused the queue.
-type QueuePause struct {
-	By     string `json:"by"` // the machine's key
-	ByName string `json:"by_name,omitempty"`
-	At     int64  `json:"at"` // Unix seconds, the leader's clock
-}
-
-// QueueOutcome is one past run of a machine.
-type QueueOutcome struct {
-	At      int64  `json:"at"` // Unix seconds
-	Outcome string `json:"outcome"`
-	Stage   string `json:"stage,omitempty"`
-	Error   string `json:"error,omitempty"`
-}
-
-// QueueShow is one machine's provisioning history. It answers ShowQueue.
-type QueueShow struct {
-	V        int            `json:"v"`
-	View     View           `json:"view"`
-	Entry    QueueEntry     `json:"entry"`
-	BootID   string         `json:"boot_id,omitempty"`
-	Digest   string         `json:"config_digest,omitempty"`
-	Wants    string         `json:"wants,omitempty"`  // why it asks to be provisioned; only if it answers itself
-	Outcomes []QueueOutcome `json:"outcomes"`         // oldest first, at most 20
-	Output   string         `json:"output,omitempty"` // the end of what apply, or a failing check, printed
-}
-
-// HelperRun is the input and the redacted output of a dry run. It answers TryHelper.
-type HelperRun struct {
-	V      int             `json:"v"`
-	Input  json.RawMessage `json:"input"`
-	Output json.RawMessage `json:"output"`
-	TookMS int64           `json:"took_ms"`
 }
 
 // MemberShow is what pacectl show prints.
