@@ -157,8 +157,8 @@ func (a *applier) makeRoomFor(entry storedEntry, latestAttempt int64) {
 		tooOld := beyondLimits && !mustStay
 		ofOtherFleet := found && old.Fleet != entry.Fleet
 
-		if tooOld && found {
-			a.recordDropped(old)
+		if tooOld && found && old.At > a.droppedUntil(old.Fleet) {
+			_ = a.home.writeJSON(filepath.Join(journalDir, droppedFile), droppedEntry{Fleet: old.Fleet, At: old.At})
 		}
 		if tooOld || ofOtherFleet {
 			a.removeEntry(number)
@@ -170,12 +170,6 @@ func (a *applier) makeRoomFor(entry storedEntry, latestAttempt int64) {
 type droppedEntry struct {
 	Fleet string `json:"fleet"`
 	At    int64  `json:"at"`
-}
-
-func (a *applier) recordDropped(entry storedEntry) {
-	if entry.At > a.droppedUntil(entry.Fleet) {
-		_ = a.home.writeJSON(filepath.Join(journalDir, droppedFile), droppedEntry{Fleet: entry.Fleet, At: entry.At})
-	}
 }
 
 // droppedUntil returns the Entry.At of the newest entry of a fleet that was removed to make room, or 0.

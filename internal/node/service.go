@@ -34,19 +34,17 @@ type Service struct {
 // gcPercent is the default for GOGC. A node allocates little, so collecting early saves memory at almost no cost.
 const gcPercent = 40
 
-// saveMemoryAfter is how long after the start saveMemory runs. Until then, Go's default for GOGC applies.
-// Starting and joining leave garbage, and the one collection in saveMemory removes it.
+// saveMemoryAfter is how long after the start gcPercent is set. Until then, Go's default for GOGC applies.
+// Starting and joining leave garbage, and one collection at that time removes it.
 const saveMemoryAfter = 4 * time.Second
-
-func saveMemory() {
-	debug.SetGCPercent(gcPercent)
-	debug.FreeOSMemory()
-}
 
 // Run runs the node until ctx ends, or the node stops by itself. Call it inside h.RunService.
 func (s Service) Run(ctx context.Context, h host.Host) error {
 	if os.Getenv("GOGC") == "" {
-		timer := time.AfterFunc(saveMemoryAfter, saveMemory)
+		timer := time.AfterFunc(saveMemoryAfter, func() {
+			debug.SetGCPercent(gcPercent)
+			debug.FreeOSMemory()
+		})
 		defer timer.Stop()
 	}
 

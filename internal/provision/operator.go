@@ -29,7 +29,7 @@ func (s *Service) Reapply(ctx context.Context, from api.Sender, r api.ApplyReque
 		return api.Done{}, err
 	}
 	s.audit(ctx, from, "queue-reprovision", r.ID)
-	return s.done(text), nil
+	return api.Done{V: api.DocumentVersion, Text: text, Revision: s.node.View().Revision()}, nil
 }
 
 // TryHelper runs the helper for one machine, and changes nothing.
@@ -193,10 +193,6 @@ func (r *run) try() (*api.HelperRun, error) {
 	reply.redact()
 	out.Output = encode(reply)
 	return out, err
-}
-
-func (s *Service) done(text string) api.Done {
-	return api.Done{V: api.DocumentVersion, Text: text, Revision: s.node.View().Revision()}
 }
 
 func notMember(id string) error {

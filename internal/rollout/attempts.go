@@ -184,7 +184,7 @@ func (l *leader) follow(ctx context.Context, t *attempt) {
 
 		order, request := api.OrderWatch, t.order
 		t.withdrawn = !plan.MayStart(v, &m)
-		if t.needsStart() {
+		if !t.started && !t.withdrawn && t.obstacle == "" { // Otherwise, only ask how the attempt is going.
 			if complete, err := l.withInputs(ctx, t.order, v, &m); err != nil {
 				t.obstacle = err.Error()
 			} else {
@@ -214,9 +214,6 @@ func (l *leader) follow(ctx context.Context, t *attempt) {
 		}
 	}
 }
-
-// needsStart reports whether the leader sends the order to apply. Otherwise it only asks how the attempt is going.
-func (t *attempt) needsStart() bool { return !t.started && !t.withdrawn && t.obstacle == "" }
 
 // noteProgress records a machine's answer, or the lack of one. It reports whether the attempt has ended.
 func (l *leader) noteProgress(t *attempt, news api.Progress, err error) (ended bool) {

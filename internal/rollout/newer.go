@@ -17,6 +17,7 @@ import (
 	"pace-node/internal/signers"
 	"pace-node/internal/util/async"
 	"pace-node/internal/util/display"
+	"pace-node/internal/util/limit"
 )
 
 // A recovered fleet may have an older state than its machines. Say the backup is from Monday, the operator changed
@@ -64,6 +65,7 @@ func (l *leader) surveyMachines(ctx context.Context) {
 		return
 	}
 
+	backoff := limit.Backoff{First: 250 * time.Millisecond, Max: 30 * time.Second}
 	for failures := 0; ; {
 		answered := l.askMachines(ctx)
 		err := cmp.Or(l.markSupersededSecrets(ctx), l.saveLostRemovals(ctx))
@@ -72,8 +74,8 @@ func (l *leader) surveyMachines(ctx context.Context) {
 		if answered && err == nil {
 			failures = 0
 		} else {
-			retry = time.After(askGap + backoff(failures))
 			failures++
+			retry = time.After(askGap + backoff.Delay(failures))
 		}
 		if !async.Sleep(ctx, askGap) {
 			return

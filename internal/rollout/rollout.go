@@ -33,7 +33,6 @@ import (
 	"pace-node/internal/store"
 	"pace-node/internal/util/async"
 	"pace-node/internal/util/display"
-	"pace-node/internal/util/limit"
 )
 
 // probeTimeout limits a request that a machine can answer at once.
@@ -132,9 +131,4 @@ func (s *Service) caller(id string) api.Caller {
 	return func(ctx context.Context, request api.Request) ([]byte, error) {
 		return s.node.Call(ctx, id, request.Method, request.Payload)
 	}
-}
-
-// backoff returns the wait before a retry. failures counts the failures before the latest one.
-func backoff(failures int) time.Duration {
-	return limit.Backoff{First: 250 * time.Millisecond, Max: 30 * time.Second}.Delay(failures + 1)
 }

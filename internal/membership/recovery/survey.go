@@ -298,14 +298,11 @@ func (s *Service) askOne(ctx context.Context, status *membership.Status, key ide
 
 		// A machine may refuse the confirmation, for example because it does not trust the signer, and report that as
 		// its Problem. It is still not behind if it is in the recovered fleet, and its leader is one of our voters.
-		followsAnyway := standing.Problem != "" && isVoterKey(status, standing.LeaderKey)
+		isItsLeader := func(v fleet.Member) bool { return v.Key.String() == standing.LeaderKey }
+		followsAnyway := standing.Problem != "" && slices.ContainsFunc(status.Fleet.Voters(), isItsLeader)
 		result.isBehind = isOutside(status, key, hello) || !followsAnyway
 	}
 	return result
-}
-
-func isVoterKey(status *membership.Status, key string) bool {
-	return slices.ContainsFunc(status.Fleet.Voters(), func(v fleet.Member) bool { return v.Key.String() == key })
 }
 
 // rivalry says why another machine's fleet may be the better one to keep, or returns "".

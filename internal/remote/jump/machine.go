@@ -157,7 +157,10 @@ func (s *Service) serve(ctx context.Context, voter identity.PublicKey, tunnel, s
 	})
 	copies.Go(func() {
 		if err := Receive(sshd, tunnel); err == nil {
-			closeWrite(sshd) // The ssh client has sent everything, but sshd may still answer.
+			// The ssh client has sent everything, but sshd may still answer.
+			if tcp, ok := sshd.(interface{ CloseWrite() error }); ok {
+				_ = tcp.CloseWrite() // If the connection has failed, the next read reports that.
+			}
 		}
 		// Let pacectl close first. If this end closed with unread data, TCP would drop sshd's last bytes on their way.
 		_, _ = io.Copy(io.Discard, tunnel)
@@ -169,10 +172,4 @@ func (s *Service) serve(ctx context.Context, voter identity.PublicKey, tunnel, s
 	tunnel.Close()
 	sshd.Close()
 	copies.Wait()
-}
-
-func closeWrite(conn net.Conn) {
-	if tcp, ok := conn.(interface{ CloseWrite() error }); ok {
-		_ = tcp.CloseWrite() // If the connection has failed, the next read reports that.
-	}
 }

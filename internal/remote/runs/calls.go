@@ -70,8 +70,6 @@ type calls struct {
 	closed      bool
 }
 
-func newCalls() *calls { return &calls{runs: map[runKey]*runCalls{}, limitedRuns: map[string]int{}} }
-
 // start runs call in the background, for the machine with this id, and keeps its reply.
 // It does nothing if the run already has a call or an uncollected reply for that machine.
 // It returns false only if maxLimitedRuns forbids the call.

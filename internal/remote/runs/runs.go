@@ -84,7 +84,7 @@ type Service struct {
 func New(cfg Config) *Service {
 	return &Service{
 		cfg: cfg, node: cfg.Node, folders: &folders{cfg: &cfg, wake: make(async.Signal, 1)},
-		calls:        newCalls(),
+		calls:        &calls{runs: map[runKey]*runCalls{}, limitedRuns: map[string]int{}},
 		secretMemory: semaphore.NewWeighted(maxSecretMemory),
 	}
 }

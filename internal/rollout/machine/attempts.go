@@ -162,7 +162,10 @@ func (s *Service) Run(ctx context.Context) {
 			status = s.runAttempt(ctx, order)
 			s.collectFacts(ctx, status)
 		case answer := <-s.questions:
-			answer <- s.deferralReason(ctx)
+			// "" means that the attempt may start. An error also gives "". The leader then starts an attempt, which
+			// reports the problem.
+			reason, _ := s.runner.Deferral(ctx)
+			answer <- reason
 		case <-checks.C:
 			if status.HasCheck || status.HasFiles {
 				status = s.check(ctx, status)
@@ -420,11 +423,4 @@ func (s *Service) Deferral(ctx context.Context, _ api.None) (api.Deferral, error
 	case <-ctx.Done():
 		return api.Deferral{}, ctx.Err()
 	}
-}
-
-// deferralReason asks the runner why the deferred attempt must still wait. "" means that the attempt may start.
-// An error also gives "". The leader then starts an attempt, which reports the problem.
-func (s *Service) deferralReason(ctx context.Context) string {
-	reason, _ := s.runner.Deferral(ctx)
-	return reason
 }
