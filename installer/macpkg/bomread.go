@@ -199,7 +199,8 @@ func (r *bomReader) tree(at uint32) ([][2]uint32, error) {
 		if err != nil {
 			return nil, err
 		}
-		if visited[node] || !n.leaf || n.previous != previous || len(out)+len(n.pairs) > bomMaxPaths {
+		continuesChain := !visited[node] && n.leaf && n.previous == previous
+		if !continuesChain || len(out)+len(n.pairs) > bomMaxPaths {
 			return nil, bomError("the leaves of the tree in block %d are not a chain", at)
 		}
 		visited[node] = true

@@ -128,7 +128,8 @@ func cpioNext(data []byte) (header map[string]uint64, name string, body, rest []
 	}
 	data = data[cpioHeader:]
 	n, size := header["namesize"], header["filesize"]
-	if n < 2 || n > cpioMaxName || n > uint64(len(data)) || data[n-1] != 0 {
+	nameFits := n >= 2 && n <= cpioMaxName && n <= uint64(len(data))
+	if !nameFits || data[n-1] != 0 {
 		return nil, "", nil, nil, fmt.Errorf("cpio: %w: a name of %d bytes", ErrFormat, n)
 	}
 	name, data = string(data[:n-1]), data[n:]

@@ -44,6 +44,8 @@ type Entry struct {
 func (e Entry) dir() bool  { return e.Mode&typeMask == typeDir }
 func (e Entry) link() bool { return e.Mode&typeMask == typeLink }
 
+func (e Entry) knownType() bool { return e.dir() || e.link() || e.Mode&typeMask == typeFile }
+
 // body returns the entry's content in an archive.
 func (e Entry) body() []byte {
 	switch {
@@ -61,9 +63,7 @@ func cleanPath(p string) bool {
 		return true
 	}
 	rest, ok := strings.CutPrefix(p, "./")
-	return ok && rest == path.Clean(rest) && rest != "." && rest != ".." && !strings.HasPrefix(rest, "../") &&
-		!strings.HasPrefix(rest, "/") &&
-		!strings.ContainsRune(rest, 0)
+	return ok && xarPath(rest)
 }
 
 // sorted validates a payload and sorts it, with each folder before its content.
@@ -79,7 +79,7 @@ func sorted(entries []Entry) ([]Entry, error) {
 			return nil, fmt.Errorf("%w: %s is given twice", ErrPlan, e.Path)
 		case e.Path != "." && !dirs[path.Join(".", path.Dir(e.Path))]:
 			return nil, fmt.Errorf("%w: the folder of %s is missing before it", ErrPlan, e.Path)
-		case e.Mode&^(typeMask|permMask) != 0 || !e.dir() && !e.link() && e.Mode&typeMask != typeFile:
+		case e.Mode&^(typeMask|permMask) != 0 || !e.knownType():
 			return nil, fmt.Errorf("%w: %s has mode %o: expected a file, folder or link", ErrPlan, e.Path, e.Mode)
 		case e.link() && (e.Link == "" || strings.ContainsRune(e.Link, 0)):
 			return nil, fmt.Errorf("%w: the link %s points at %q", ErrPlan, e.Path, e.Link)

@@ -120,7 +120,11 @@ func WriteXar(members []Member, made int64) ([]byte, error) {
 
 func indent(depth int) string { return strings.Repeat(" ", depth+2) }
 
+// xarPath tells whether p is a clean relative path below its folder.
 func xarPath(p string) bool {
-	return p != "" && p == path.Clean(p) && p != "." && p != ".." && p[0] != '/' && !strings.HasPrefix(p, "../") &&
-		!strings.ContainsRune(p, 0)
+	if p != path.Clean(p) || strings.ContainsRune(p, 0) { // An empty path is not clean.
+		return false
+	}
+	first, _, _ := strings.Cut(p, "/") // empty for an absolute path
+	return first != "" && first != "." && first != ".."
 }

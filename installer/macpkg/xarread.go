@@ -82,8 +82,8 @@ func ReadXar(data []byte) ([]Member, error) {
 		return nil, xarError("no header of version %d", xarVersion)
 	}
 	headerSize, packed, plain := uint64(be.Uint16(data[4:])), be.Uint64(data[8:]), be.Uint64(data[16:])
-	if headerSize < xarHeaderSize || headerSize > uint64(len(data)) || packed > uint64(len(data))-headerSize ||
-		plain > xarMaxTOC {
+	headerFits := headerSize >= xarHeaderSize && headerSize <= uint64(len(data))
+	if !headerFits || packed > uint64(len(data))-headerSize || plain > xarMaxTOC {
 		return nil, xarError("a header of %d bytes and a table of %d, %d compressed, in %d bytes",
 			headerSize, plain, packed, len(data))
 	}
@@ -101,8 +101,8 @@ func ReadXar(data []byte) ([]Member, error) {
 		return nil, xarError("the table of contents: %w", err)
 	}
 	c, size := doc.TOC.Checksum, uint64(xarKinds[kind].size)
-	if c == nil || !strings.EqualFold(c.Style, xarKinds[kind].style) || c.Size != size ||
-		c.Offset > uint64(len(heap)) || size > uint64(len(heap))-c.Offset {
+	isOfKind := c != nil && strings.EqualFold(c.Style, xarKinds[kind].style) && c.Size == size
+	if !isOfKind || c.Offset > uint64(len(heap)) || size > uint64(len(heap))-c.Offset {
 		return nil, xarError("the table of contents has no checksum")
 	}
 	c.Text = hex.EncodeToString(heap[c.Offset : c.Offset+size])
@@ -123,7 +123,8 @@ func xarMembers(out *[]Member, seen map[string]bool, files []xarFile, folder str
 	for _, f := range files {
 		name := folder + f.Name.Text
 		mode, err := strconv.ParseUint(f.Mode, 8, 12)
-		if err != nil || f.Name.Encoding != "" || strings.Contains(f.Name.Text, "/") || !xarPath(name) || seen[name] {
+		validName := f.Name.Encoding == "" && !strings.Contains(f.Name.Text, "/") && xarPath(name)
+		if err != nil || !validName || seen[name] {
 			return xarError("%q with mode %q, or it is duplicated", name, f.Mode)
 		}
 		seen[name] = true

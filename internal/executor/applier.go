@@ -314,7 +314,8 @@ func (a *applier) check() (Status, error) {
 	defer a.betweenAttempts.Unlock()
 
 	s, _, err := a.current()
-	if err != nil || (!s.Status.HasCheck && !s.Status.HasFiles) || s.LastGood == nil {
+	hasSomethingToCheck := s.Status.HasCheck || s.Status.HasFiles
+	if err != nil || !hasSomethingToCheck || s.LastGood == nil {
 		return s.Status, err
 	}
 

@@ -406,7 +406,9 @@ func (a *applier) revert(s *state) (Phase, error) {
 	mustRetry := pending != "" && !a.isCommandScript(pending)
 	if !mustRetry {
 		filesErr = a.revertFiles(s, hasPrevious)
-		mustRetry = filesErr != nil && (hasUndo || (hasPrevious && s.LastGood.has(signed.BeforeFilesScript)))
+		if filesErr != nil {
+			mustRetry = hasUndo || (hasPrevious && s.LastGood.has(signed.BeforeFilesScript))
+		}
 	}
 	if a.ctx.Err() != nil {
 		return Failed, a.ctx.Err()

@@ -180,7 +180,8 @@ var errPrivate = errors.New("private")
 func (w *work) compareLines(c change, mask func([]byte) []byte) (string, error) {
 	wasPublic := c.found.Kind != ledger.File || disk.MayEverybodyRead(c.found.Access)
 	staysPublic := c.Content.Kind != ledger.File || disk.MayEverybodyRead(c.Access)
-	if c.Record.UsedSecret || c.found.Hidden || !wasPublic || !staysPublic {
+	isSecret := c.Record.UsedSecret || c.found.Hidden
+	if isSecret || !wasPublic || !staysPublic {
 		return "", errPrivate
 	}
 	errLarge := errors.New("large")

@@ -205,7 +205,10 @@ func atRevision(revision uint64) locator[AuditEntry] {
 
 // continues reports whether more machines can be added to e, for an action with these values.
 func (e *AuditEntry) continues(what, group, text string) bool {
-	return e.What == what && e.Group == group && len(e.Machines) > 0 && e.Text() == text
+	if len(e.Machines) == 0 {
+		return false
+	}
+	return e.What == what && e.Group == group && e.Text() == text
 }
 
 // findGroup returns the entry of a group, or nil. The text must match too. Otherwise a sender could hide an action

@@ -246,7 +246,8 @@ func (ch *change) dropOldFailures(r *Rollout) {
 
 	r.forget(func(f Failure) bool {
 		kind := f.Change.Kind
-		newMachinesGetIt := kind == OfPush || kind == OfLabel || (kind == OfSecret && ch.SecretOf(f.Change).Name != "")
+		isKeptSecret := kind == OfSecret && ch.SecretOf(f.Change).Name != ""
+		newMachinesGetIt := kind == OfPush || kind == OfLabel || isKeptSecret
 		return !newMachinesGetIt && !pending[f.Change]
 	})
 }

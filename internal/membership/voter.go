@@ -234,7 +234,8 @@ func (r *Replica) showsDemotion(roster wire.Roster, sender fleet.Member) bool {
 	isThisMachine := self.ID == r.manager.ID && self.Key == r.manager.Key.Public().String()
 	isLearner := self.Role == string(fleet.RoleLearner)
 	fromVoter := slices.ContainsFunc(roster.Voters, func(v wire.RosterVoter) bool { return v.ID == sender.ID })
-	return isThisMachine && isLearner && fromVoter && r.LeaderSilence() >= demotedAfter
+	saysDemoted := isThisMachine && isLearner
+	return saysDemoted && fromVoter && r.LeaderSilence() >= demotedAfter
 }
 
 // stillInFleet asks a voter again which fleet it is in. It may have joined another since its session began.

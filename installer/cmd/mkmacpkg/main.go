@@ -48,14 +48,15 @@ func run(args []string, stdout io.Writer) error {
 	if err := flags.Parse(args[1:]); err != nil {
 		return fmt.Errorf("%w: %w", err, errUsage)
 	}
+	hasOutAndVersion := *out != "" && *version != ""
 	switch rest := flags.Args(); {
 	case args[0] == "universal" && *out != "" && len(rest) > 0:
 		return universal(*out, rest)
-	case args[0] == "package" && *out != "" && *version != "" && *binary != "" && len(rest) == 0:
+	case args[0] == "package" && hasOutAndVersion && *binary != "" && len(rest) == 0:
 		return build(*out, *version, *binary, *root)
 	case args[0] == "check" && len(rest) == 1:
 		return check(rest[0], stdout)
-	case args[0] == "sbom" && *out != "" && *version != "" && len(rest) == 1:
+	case args[0] == "sbom" && hasOutAndVersion && len(rest) == 1:
 		return sbom(*out, *version, rest[0])
 	case args[0] == "sums" && len(rest) == 1:
 		return sums(rest[0])

@@ -103,11 +103,11 @@ func (r row) content(b *Build, format string) *files.Content {
 	}
 	c := &files.Content{Source: src, Destination: r.dst, Type: r.kind, FileInfo: &files.ContentFileInfo{Owner: "root",
 		Group: "root", Mode: r.mode, MTime: b.Time}}
+	isDocumentation := strings.HasPrefix(r.dst, "/usr/share/doc/") || strings.HasPrefix(r.dst, "/usr/share/man/")
 	switch {
 	case r.kind == kindDir:
 		c.Source = ""
-	case format == "rpm" && r.kind == kindFile && (strings.HasPrefix(r.dst, "/usr/share/doc/") ||
-		strings.HasPrefix(r.dst, "/usr/share/man/")):
+	case format == "rpm" && r.kind == kindFile && isDocumentation:
 		c.Type = files.TypeRPMDoc // rpm marks documentation, so that --nodocs leaves it out
 	case format == "rpm" && strings.HasPrefix(r.dst, "/usr/share/licenses/"):
 		c.Type = files.TypeRPMLicense

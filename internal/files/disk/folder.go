@@ -186,7 +186,8 @@ func (f *folder) enter(name string, info fs.FileInfo) (*folder, error) {
 	}
 
 	child := &folder{Root: root, path: filepath.Join(f.path, name)}
-	child.foreign = f.foreign || (f.open && !f.sticky) || !ownedByRoot(opened)
+	othersMayReplace := f.open && !f.sticky
+	child.foreign = f.foreign || othersMayReplace || !ownedByRoot(opened)
 	child.open = opened.Mode()&0o022 != 0
 	child.sticky = opened.Mode()&fs.ModeSticky != 0
 	child.public = child.sticky && opened.Mode()&0o002 != 0

@@ -233,7 +233,8 @@ func (p Pass) whyNotRestore(r Record) string {
 func (p Pass) finish(step Step, r Record, found Found) Step {
 	if step.Changes() {
 		r.Due = r.Then.Text != ""
-		if !p.Revert && r.Established && r.AccessBefore == nil && found.Kind == File {
+		changesEstablishedFile := !p.Revert && r.Established && found.Kind == File
+		if changesEstablishedFile && r.AccessBefore == nil {
 			r.AccessBefore = new(found.safeAccess())
 		}
 	}

@@ -167,7 +167,11 @@ func (l *Ledger) EndRevert(wants []Want) (unreverted []string) {
 	for _, path := range l.Unlisted(wants) {
 		r := l.Records[path]
 		isUntouched := len(r.Versions) == 1 && r.AccessBefore == nil && r.Placed
-		if (r.Established && !isUntouched) || (!r.Established && r.Placed) {
+		isChanged := r.Placed
+		if r.Established {
+			isChanged = !isUntouched
+		}
+		if isChanged {
 			unreverted = append(unreverted, path)
 		}
 		if r.Dropped && !r.Due {

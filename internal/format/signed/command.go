@@ -85,7 +85,8 @@ func ReadCommand(signed string) (c Command, signer string, err error) {
 	if !ValidCommandID(c.ID) || len(c.Argv) == 0 || !validTimeout {
 		return Command{}, "", errors.New("the run is invalid: it needs an id, a command and a time limit")
 	}
-	if (c.Folder != nil && !c.Folder.valid()) || (c.Folder == nil && c.Diff) {
+	diffLacksFolder := c.Diff && c.Folder == nil
+	if diffLacksFolder || (c.Folder != nil && !c.Folder.valid()) {
 		return Command{}, "", errors.New("the run is invalid: its folder needs a digest, and a size up to 64 MiB")
 	}
 	return c, signer, nil

@@ -128,7 +128,8 @@ func (a acl) outsider(rights uint32, alsoTrusted string) string {
 // visited if single accounts have access, and no group besides Administrators does.
 // checkPath removes that access again, because the account's programs could use it to become SYSTEM.
 func (a acl) visited() bool {
-	isOwnFolder := a.dir && !a.link && a.protected && privileged(a.owner, "")
+	isFolder := a.dir && !a.link
+	isOwnFolder := isFolder && a.protected && privileged(a.owner, "")
 	if !isOwnFolder {
 		return false
 	}
