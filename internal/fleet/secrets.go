@@ -198,7 +198,8 @@ func applyRemoveSecret(ch *change, c *Command) *refusal {
 	}
 
 	removed := Secret{Name: old.Name, Serial: old.Serial, Signer: old.Signer} // Without a Digest, it counts as removed.
-	ch.putSecret(old, removed, false)                                         // A removal has no --now.
+	// A removal has no --now, so the machines still run the bundle's ready script.
+	ch.putSecret(old, removed, false)
 	ch.audit("remove-secret", "", old.Name)
 	return nil
 }

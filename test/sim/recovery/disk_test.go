@@ -216,7 +216,8 @@ func TestDamagedFiles(t *testing.T) {
 					flipped := bytes.Clone(whole)
 					flipped[i] ^= 1 << (i % 8)
 					for _, damaged := range [][]byte{whole[:i], flipped} {
-						if started := startWith(s, m, name, damaged); started && essential || !started && optional {
+						started := startWith(s, m, name, damaged)
+						if started && essential || !started && optional {
 							s.Errorf("%s with %s damaged at byte %d: started = %v", m.Name, name, i, started)
 						}
 					}
