@@ -10,9 +10,7 @@ import (
 	"pace-node/internal/format/wire"
 )
 
-// Each node broadcasts a beacon with a summary, the description of its fleet. Anybody can forge a beacon, so the
-// receiver sends a challenge, and trusts only the signed proof that comes back.
-// An Exchange holds one node's state in this protocol. It collects events in x.out, which its caller then gets.
+// An Exchange holds one node's state in discovery. It collects events in x.out, which its caller then gets.
 
 // EventKind is the type of an Event.
 type EventKind uint8

@@ -9,9 +9,8 @@ import (
 	"pace-node/internal/util/limit"
 )
 
-// Each node broadcasts a beacon. Anybody can forge a beacon, so the receiver sends a challenge, and trusts only the
-// signed proof that comes back. Other machines can therefore make this node do three kinds of work: send a challenge,
-// sign a proof, and verify a proof. Each kind has a token bucket for every source address, and one for the total.
+// Other machines can make this node do three kinds of work: send a challenge, sign a proof, and verify a proof.
+// Each kind has a token bucket for every source address, and one for the total.
 
 const (
 	totalBurst = 128

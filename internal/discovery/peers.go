@@ -10,8 +10,6 @@ import (
 	"pace-node/internal/format/wire"
 )
 
-// Each node broadcasts a beacon with a summary, the description of its fleet. Anybody can forge a beacon, so the
-// receiver sends a challenge, and trusts only the signed proof that comes back.
 // This file remembers each machine's latest beacon and proof.
 
 const (

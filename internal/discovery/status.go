@@ -10,9 +10,6 @@ import (
 	"pace-node/internal/format/wire"
 )
 
-// Each node broadcasts a beacon with a summary, the description of its fleet. Anybody can forge a beacon, so the
-// receiver sends a challenge, and trusts only the signed proof that comes back.
-
 // current returns the machines with a valid proof, followed by those with an open challenge.
 func (t *peers) current(now time.Time) []*peer {
 	all := slices.Concat(slices.Collect(maps.Values(t.members)), t.nonMembers, t.unproven)
