@@ -25,8 +25,6 @@ func (op *operation) openToLimited() bool {
 		return true
 	case "files", "entries": // These list a push's files, and where it places them.
 		return true
-	case "next-pieces", "put-piece": // These upload the large files of a push.
-		return true
 	case "dial-back", "report-facts": // Only a node itself sends these.
 		return false
 	}

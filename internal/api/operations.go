@@ -231,7 +231,7 @@ var (
 // RunHandlers answers the operations above. Package runs implements it.
 type RunHandlers interface {
 	RunCommand(context.Context, Sender, RunRequest) (RunAnswer, error)
-	UploadFolder(context.Context, Sender, PushRequest) (WantedPart, error)
+	UploadFolder(context.Context, Sender, PushRequest) (WantedPieces, error)
 	DeliverFolder(context.Context, Sender, FolderRequest) (FolderAnswer, error)
 }
 
@@ -251,10 +251,7 @@ type SignerHandlers interface {
 
 // Operations that roll out bundles.
 var (
-	Push       = declare("push", Admin, Change, Handlers.Push)
-	NextPieces = declare("next-pieces", Admin, Change, Handlers.NextPieces)
-	PutPiece   = declare("put-piece", Admin, Change, Handlers.PutPiece)
-
+	Push    = declare("push", Admin, Change, Handlers.Push)
 	Pause   = declare("pause", Admin, Change, Handlers.Pause)
 	Resume  = declare("resume", Admin, Change, Handlers.Resume)
 	Hold    = declare("hold", Admin, Change, Handlers.Hold)
@@ -270,10 +267,7 @@ var (
 
 // RolloutHandlers answers the operations above. Package rollout implements it.
 type RolloutHandlers interface {
-	Push(context.Context, Sender, PushRequest) (WantedPart, error)
-	// NextPieces and PutPiece upload a bundle's large files. After "busy", the sender begins again with Push.
-	NextPieces(context.Context, Sender, UploadRef) (WantedPieces, error)
-	PutPiece(context.Context, Sender, PieceRequest) (None, error)
+	Push(context.Context, Sender, PushRequest) (WantedPieces, error)
 	Pause(context.Context, Sender, PauseRequest) (Done, error)
 	Resume(context.Context, Sender, ResumeRequest) (Done, error)
 	// GetVerdict says how far the change from one command, such as a push, has rolled out.

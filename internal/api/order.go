@@ -21,7 +21,7 @@ type Order[In, Out any] struct{ *order }
 type order struct {
 	name  string
 	rules orderRules
-	serve func(context.Context, OrderHandlers, json.RawMessage) (any, error)
+	serve func(context.Context, OrderHandlers, json.RawMessage, []byte) (any, error)
 }
 
 // orderRules is a set of conditions that a machine checks before it carries out an order.
@@ -57,10 +57,13 @@ func declareOrder[In, Out any](
 		panic("two orders are named " + name)
 	}
 
-	serve := func(ctx context.Context, handlers OrderHandlers, body json.RawMessage) (any, error) {
+	serve := func(ctx context.Context, handlers OrderHandlers, body json.RawMessage, attachment []byte) (any, error) {
 		var in In
 		if json.Unmarshal(body, &in) != nil {
 			return nil, Malformed(name, errUndecodable)
+		}
+		if carrier, ok := any(&in).(attacher); ok {
+			*carrier.attachment() = attachment
 		}
 		return handler(handlers, ctx, in)
 	}
@@ -109,6 +112,9 @@ func (o *order) send(ctx context.Context, link Link, id string, in, out any) err
 	if err != nil {
 		return err
 	}
+	if carrier, ok := in.(attacher); ok {
+		payload = JoinPayload(payload, *carrier.attachment())
+	}
 
 	answer, err := link.Call(ctx, id, wire.MethodOrder, payload)
 	if err != nil {
@@ -124,7 +130,8 @@ func (o *order) send(ctx context.Context, link Link, id string, in, out any) err
 // from is the key that the sender has proved.
 func (h OrderHandlers) Serve(ctx context.Context, from identity.PublicKey, payload []byte) ([]byte, error) {
 	received := orderEnvelope[json.RawMessage]{Request: []byte("{}")} // A missing request counts as an empty one.
-	if json.Unmarshal(payload, &received) != nil {
+	document, attachment := SplitPayload(payload)
+	if json.Unmarshal(document, &received) != nil {
 		return nil, Malformed(wire.MethodOrder.String(), errUndecodable)
 	}
 	o := declaredOrders[received.Name]
@@ -142,7 +149,7 @@ func (h OrderHandlers) Serve(ctx context.Context, from identity.PublicKey, paylo
 		}
 	}
 
-	answer, err := o.serve(ctx, h, received.Request)
+	answer, err := o.serve(ctx, h, received.Request, attachment)
 	if err != nil {
 		return nil, err
 	}

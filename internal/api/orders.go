@@ -93,14 +93,15 @@ var (
 	OrderHoldings = declareOrder("holdings", fromLeader, OrderHandlers.Holdings)
 	OrderOutput   = declareOrder("output", forRepair, OrderHandlers.ReadOutput)
 
-	OrderCopyPieces = declareOrder("copy-pieces", fromLeader, OrderHandlers.CopyPieces)
 	OrderPiecesLeft = declareOrder("pieces-left", fromLeader, OrderHandlers.PiecesLeft)
 )
 
 // RolloutOrders is implemented in rollout/machine.
 type RolloutOrders interface {
 	Probe(context.Context, ProbeRequest) (ProbeAnswer, error)
-	CopyBundle(context.Context, CopyRequest) (None, error)
+	// CopyBundle makes a voter fetch a bundle, and says how much it lacks. That is 0 only once all is synced.
+	// A refusal means that the voter cannot store the bundle. After "busy", a retry may help.
+	CopyBundle(context.Context, CopyRequest) (DownloadProgress, error)
 	Prepare(context.Context, PrepareRequest) (PrepareAnswer, error)
 	DownloadLeft(context.Context, None) (DownloadProgress, error)
 	Apply(context.Context, AttemptRequest) (Progress, error)
@@ -110,10 +111,7 @@ type RolloutOrders interface {
 	Holdings(context.Context, None) (executor.Holdings, error)
 	ReadOutput(context.Context, executor.OutputQuery) (executor.Chunk, error)
 
-	// CopyPieces makes a voter start to fetch a bundle's large files, and says how much of them it lacks.
-	// A refusal means that the voter has no room for them. After "busy", a retry may help.
-	CopyPieces(context.Context, CopyRequest) (DownloadProgress, error)
-	// PiecesLeft only says how much of a bundle's large files the machine lacks.
+	// PiecesLeft only says how much of a bundle the machine lacks.
 	PiecesLeft(context.Context, fleet.Bundle) (DownloadProgress, error)
 }
 
@@ -141,8 +139,9 @@ type ProbeAnswer struct {
 type CopyRequest struct {
 	fleet.Bundle
 	// LimitedSigner is the fingerprint of the push's key, if that key may sign only for some machines.
-	// Each such key gets its own download on the voter, so that one key's bundle does not delay another's.
 	LimitedSigner string `json:"limited_signer,omitempty"`
+	// Wait lets the voter wait a moment for its download before it answers.
+	Wait bool `json:"wait,omitempty"`
 }
 
 // PrepareRequest asks a machine to download a bundle, and to make sure that it could start an attempt.
@@ -151,7 +150,6 @@ type PrepareRequest struct {
 
 	// Neighbour is the id of the learner to download from. If it is empty, the machine downloads from a voter.
 	Neighbour string   `json:"neighbour,omitempty"`
-	Index     string   `json:"index,omitempty"`   // with Neighbour: the SHA-256 of the file's list of chunks, if known
 	Compare   bool     `json:"compare,omitempty"` // with Neighbour: also time a voter; stop if it is far faster
 	Voters    []string `json:"voters,omitempty"`  // without Neighbour: the ids of the voters to try first
 
@@ -281,6 +279,6 @@ var (
 // RunOrders is implemented in runs.
 type RunOrders interface {
 	Execute(context.Context, executor.CommandOrder) (executor.CommandResult, error)
-	// ReceiveFolder takes one part of the folder for "pacectl run --folder". The upload uses the messages of a push.
-	ReceiveFolder(context.Context, PushRequest) (WantedPart, error)
+	// ReceiveFolder takes one step of the upload of the folder for "pacectl run --folder".
+	ReceiveFolder(context.Context, PushRequest) (WantedPieces, error)
 }

@@ -9,52 +9,33 @@ import (
 	"pace-node/internal/util/display"
 )
 
-// PushRequest is one step in the upload of a bundle file. The first request has Index and Header. The leader answers
-// each request with a WantedPart, and the next request has those bytes in Offset and Part.
-// Once the leader has the whole file, it starts the rollout.
-// The index lists the hash and size of each chunk of the file, so that the leader asks only for the chunks it lacks.
+// PushRequest is one step in the upload of a bundle, or of a run's folder. It is safe to repeat.
+// The receiver answers with the pieces that it wants next. The sender sends each with More, and then asks again.
 type PushRequest struct {
 	Bundle fleet.Bundle `json:"bundle"`
-	Index  []byte       `json:"index,omitempty"`  // docs/protocol.md has its format
-	Header []byte       `json:"header,omitempty"` // with Index: the signed start of a bundle, which names its key
-	Offset int64        `json:"offset,omitempty"`
-	Part   []byte       `json:"part,omitempty"`
+	// Piece is a wanted piece or the bundle's root, as store.Encode writes it. It may be empty.
+	Piece []byte `json:"-"`
+	// More means that the request only delivers Piece. The answer is then empty.
+	More bool `json:"more,omitempty"`
+
+	Header []byte `json:"header,omitempty"` // the signed start of a bundle, which names its key
+	// Confirm makes the leader answer with Ready, instead of starting the rollout.
+	Confirm bool `json:"confirm,omitempty"`
 	fleet.Policy
 }
 
-// WantedPart is what the leader needs next of a bundle file, in bytes. The size 0 means that it has the whole file.
-// The rollout has then started, unless AwaitsPieces is set.
-type WantedPart struct {
-	Offset int64 `json:"offset"`
-	Size   int64 `json:"size"`
-	Left   int64 `json:"left"` // how many bytes the leader still needs in all
+func (r *PushRequest) attachment() *[]byte { return &r.Piece }
 
-	// AwaitsPieces means that the leader accepts the bundle, but a majority of the voters lacks pieces of its large
-	// files. The sender continues with NextPieces. Once the answer to that is Complete, it sends the bundle file again.
-	AwaitsPieces bool `json:"awaits_pieces,omitempty"`
-}
-
-// UploadRef names a bundle whose push was answered with WantedPart.AwaitsPieces.
-type UploadRef struct {
-	Bundle string `json:"bundle"` // the digest of the bundle's file
-}
-
-// WantedPieces says how far the upload of a bundle's large files is.
+// WantedPieces says how far an upload is.
 // While the leader has all pieces and the other voters still copy them, it delays this answer by up to a few seconds.
 type WantedPieces struct {
-	Pieces   []byte `json:"pieces,omitempty"` // the next pieces to send, as signed.Pieces.Encode writes them
-	Left     int64  `json:"left"`             // the bytes of all pieces that the leader lacks
-	Uncopied int64  `json:"uncopied"`         // the bytes that the slowest voter of the fastest majority lacks
-	Complete bool   `json:"complete"`         // a majority of the voters has every piece
-}
+	Pieces   []byte `json:"pieces,omitempty"`   // the next pieces to send, as signed.Pieces.Encode writes them
+	Left     int64  `json:"left,omitempty"`     // at most how many bytes the receiver lacks
+	Uncopied int64  `json:"uncopied,omitempty"` // the bytes that the slowest voter of the fastest majority lacks
 
-// PieceRequest carries one piece of the latest WantedPieces to the leader.
-type PieceRequest struct {
-	UploadRef
-	Data []byte `json:"-"` // the piece, as store.Compress encodes it; it travels as the attachment
+	Ready    bool `json:"ready,omitempty"`    // a majority of the voters has every piece; see PushRequest.Confirm
+	Complete bool `json:"complete,omitempty"` // the rollout has started, or the whole folder has arrived
 }
-
-func (r *PieceRequest) attachment() *[]byte { return &r.Data }
 
 // Rollout describes the pushes, and the changes that are on their way.
 // Each machine's state is in MemberStatus.Configuration.

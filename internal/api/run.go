@@ -14,7 +14,7 @@ const (
 	// MaxRunWait limits RunRequest.Wait. A machine waits up to MaxCommandWait for a command to end, and then answers
 	// "still running". The extra second lets that answer reach the leader.
 	MaxRunWait = executor.MaxCommandWait + time.Second
-	// FolderPartTimeout is how long the leader waits for a machine to take one part of a folder.
+	// FolderPartTimeout is how long the leader waits for a machine to take one piece of a folder.
 	FolderPartTimeout = 2 * time.Minute
 )
 
@@ -70,13 +70,13 @@ type RunReply struct {
 	NoAnswer string                 `json:"no_answer,omitempty"` // the order may have arrived
 }
 
-// FolderRequest asks the leader to send the next parts of a run's folder to Machines. It is safe to repeat.
+// FolderRequest asks the leader to send the next pieces of a run's folder to Machines. It is safe to repeat.
 // The workstation must first give the folder to the leader, with UploadFolder.
 // A RunRequest with the same id and token collects the replies.
 type FolderRequest struct {
 	RunID    string       `json:"run_id"`
 	Token    string       `json:"token"`
-	Folder   fleet.Bundle `json:"folder"`            // the archive's digest and size
+	Folder   fleet.Bundle `json:"folder"`            // the archive, as store.Cut identifies it
 	Machines []string     `json:"machines"`          // ids; at most MaxRunMachines
 	Discard  bool         `json:"discard,omitempty"` // the run has ended: stop sending, and delete the leader's copy
 }
@@ -88,7 +88,7 @@ type FolderAnswer struct {
 
 // FolderProgress says how far one machine's copy of a folder is.
 type FolderProgress struct {
-	Parts     int    `json:"parts,omitempty"` // how many parts the leader has sent for this request
+	Pieces    int    `json:"pieces,omitempty"` // how many pieces the leader has sent for this request
 	Delivered bool   `json:"delivered,omitempty"`
 	NoAnswer  string `json:"no_answer,omitempty"` // a failure that may be transient
 	Refusal   string `json:"refusal,omitempty"`   // a lasting failure

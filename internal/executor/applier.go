@@ -412,7 +412,7 @@ func (a *applier) start(j Job, file io.Reader) error {
 	}
 
 	attempt := a.reserveEntry(old.Status.Attempt)
-	large, err := a.receive(attempt, header, file, j.Files)
+	large, err := a.receive(attempt, header, file, j)
 	if err != nil {
 		a.removeEntry(attempt)
 		a.inventory.removeAll(a.path(attempt, ""))
@@ -430,12 +430,17 @@ func (a *applier) start(j Job, file io.Reader) error {
 	if err == nil {
 		err = a.syncAttempt(attempt, large)
 	}
+	if err == nil {
+		a.inventory.dropStaged() // The attempt's folder has them now. Those of another bundle are outdated.
+		if len(large) > 0 {
+			err = a.inventory.save() // Before any script runs, the disk must know which files are shared.
+		}
+	}
 	if err != nil {
 		a.removeEntry(attempt)
 		a.inventory.removeAll(a.path(attempt, ""))
 		return err
 	}
-	a.inventory.dropStaged() // The attempt's folder has them now. Those of another bundle are outdated.
 
 	s.Entry = a.describeAttempt(s, j.Carried)
 	if s.Status.Error != "" {

@@ -1,12 +1,12 @@
 package executor
 
 import (
+	"cmp"
 	"encoding/json"
 	"errors"
 	"fmt"
 	"os"
 	"path/filepath"
-	"syscall"
 	"time"
 
 	"pace-node/internal/format/signed"
@@ -30,9 +30,12 @@ type largeList struct {
 }
 
 // placeLargeFiles puts a bundle's large files into the new folder of an attempt, and keeps their list for renew.
-func (a *applier) placeLargeFiles(attempt int64, files []largeFile) error {
+func (a *applier) placeLargeFiles(attempt int64, files []largeFile, maxHashAge time.Duration) error {
 	if len(files) == 0 {
 		return nil
+	}
+	if err := a.rehash(files, maxHashAge); err != nil {
+		return err
 	}
 	if err := a.inventory.place(attempt, files); err != nil {
 		return err
@@ -46,7 +49,7 @@ func (a *applier) placeLargeFiles(attempt int64, files []largeFile) error {
 
 // claimLargeFiles makes sure that a script of b finds no large file that a script of another attempt has touched.
 // It replaces each such file with a verified copy; see renew. For a revert, it also replaces the files that b's own
-// scripts have touched. That restores a file's owner and mode, but not its content: a changed or missing file fails.
+// scripts have touched. A changed or missing file fails, unless another attempt has an untouched copy of it.
 func (a *applier) claimLargeFiles(b *unpacked, isRevert bool) error {
 	if !b.HasLargeFiles {
 		return nil
@@ -62,6 +65,14 @@ func (a *applier) claimLargeFiles(b *unpacked, isRevert bool) error {
 		return fmt.Errorf("%s is missing or empty", listPath)
 	}
 
+	if isRevert {
+		if err := a.rehash(list.Files, hashLifetime); err != nil {
+			return err
+		}
+		records = a.inventory.activate(b.Attempt)
+	}
+
+	goodCopies := a.inventory.untouched()
 	updated := map[string]record{}
 	var err error
 	for _, file := range list.Files {
@@ -70,20 +81,20 @@ func (a *applier) claimLargeFiles(b *unpacked, isRevert bool) error {
 		if !r.Spoiled && (!isRevert || isRecorded) { // nothing to renew
 			continue
 		}
-		if r.Failure != "" && !isRevert {
+		if r.Failure != "" && !isRevert && goodCopies[file.ID] == "" {
 			err = errors.New(r.Failure)
 			break
 		}
 
 		var renewed stamp
-		if renewed, err = a.renew(b.Attempt, file); err != nil {
+		if renewed, err = a.renew(b.Attempt, file, cmp.Or(goodCopies[file.ID], path)); err != nil {
 			if r.Spoiled && errors.Is(err, errChanged) { // Any other cause may pass, such as a full disk.
 				r.Failure = err.Error()
 				updated[path] = r
 			}
 			break
 		}
-		updated[path] = record{ID: file.ID, Attempt: b.Attempt, Stamp: renewed}
+		updated[path] = record{ID: file.ID, Attempt: b.Attempt, Stamp: renewed, Hashed: time.Now().Unix()}
 	}
 
 	// Even after an error, some files may be new.
@@ -96,18 +107,17 @@ func (a *applier) claimLargeFiles(b *unpacked, isRevert bool) error {
 	return a.awaitTick()
 }
 
-// renew replaces a large file in the folder of an attempt with a copy of that same file.
+// renew replaces a large file in the folder of an attempt with a copy of source, which is a path in Home.Dir.
 // It verifies the content while it copies. The copy has the signed mode, and no other user can have it open.
-func (a *applier) renew(attempt int64, file largeFile) (stamp, error) {
-	// A script may have given the file's folder to another user too. So follow no link out of the attempt's folder,
-	// and do not wait for a named pipe.
+func (a *applier) renew(attempt int64, file largeFile, source string) (stamp, error) {
+	// A script may have given the file's folder to another user too. So follow no link out of the attempt's folder.
 	folder, err := os.OpenRoot(a.path(attempt, ""))
 	if err != nil {
 		return stamp{}, err
 	}
 	defer folder.Close()
 	name := filepath.Join(filesDir, file.Name)
-	touched, err := folder.OpenFile(name, os.O_RDONLY|syscall.O_NONBLOCK, 0)
+	touched, err := a.openCopy(source)
 	if err != nil {
 		return stamp{}, errNotAsSigned(file, errMoved)
 	}

@@ -15,7 +15,7 @@
 //   - socket.go: the root unit's entry point, and every request that it accepts
 //   - trust.go, follow.go and identity.go: the trusted keys, the signer list, and this machine's fleet and id
 //   - applier.go, authorize.go, replay.go, secret.go, receive.go and unpack.go: what is verified before a bundle starts
-//   - stage.go, inventory.go, claim.go and stamp_*.go: copying large files, and sharing them between attempts
+//   - stage.go, inventory.go, claim.go, rehash.go and stamp_*.go: copying large files, and sharing them
 //   - labels.go and environment.go: the labels, and what a script is told
 //   - phases.go, ready.go, reboot.go, script.go and execute.go: running the scripts, rebooting and reverting
 //   - files.go, and package files: placing the files that a bundle lists

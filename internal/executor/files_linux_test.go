@@ -1,8 +1,6 @@
 package executor_test
 
 import (
-	"bytes"
-	"context"
 	"encoding/binary"
 	"errors"
 	"os"
@@ -80,8 +78,7 @@ func TestUnchangedLargeFileIsNeitherReadNorWritten(t *testing.T) {
 			"pace.yaml": "files: [{from: video, to: /etc/video}]", "video": bundletest.Random(1, signed.MaxSmallFile+1),
 		}
 		push := s.key.Push(t, fleet, serial, nil, folder)
-		read := func(_ context.Context, piece signed.Piece) ([]byte, error) { return push.ReadPiece(piece) }
-		check(t, s.Stage(t.Context(), s.request, bytes.NewReader(push.File), int64(len(push.File)), read, nil))
+		check(t, s.stage(push, honest(push)))
 		s.applies(push.File)
 	}
 	push(1)

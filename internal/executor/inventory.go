@@ -9,6 +9,7 @@ import (
 	"path/filepath"
 	"strconv"
 	"sync"
+	"time"
 
 	"pace-node/internal/system/durable"
 )
@@ -46,7 +47,9 @@ type record struct {
 	ID      string `json:"id"`                // see largeFile.ID
 	Attempt int64  `json:"attempt,omitempty"` // whose folder has the file; 0 for a staged file
 	Stamp   stamp  `json:"stamp"`
-	// Spoiled means that the file was touched through the folder of another attempt. See claimLargeFiles.
+	Hashed  int64  `json:"hashed"` // when its content was last verified, in Unix seconds
+	// Spoiled means that the file is damaged, or was touched through the folder of another attempt.
+	// See claimLargeFiles.
 	Spoiled bool `json:"spoiled,omitempty"`
 	// Failure is set if a spoiled file has lost its signed bytes. A later check then fails without copying it.
 	Failure string `json:"failure,omitempty"`
@@ -97,7 +100,37 @@ func (v *inventory) add(path string, r record) {
 	v.mu.Lock()
 	defer v.mu.Unlock()
 	v.Records[path] = r
-	v.unsaved, v.restamped = true, true
+	v.unsaved = true
+	v.restamped = true
+}
+
+// review marks the touched files, and returns all records by path.
+func (v *inventory) review() map[string]record {
+	v.mu.Lock()
+	defer v.mu.Unlock()
+	v.reviewLocked()
+	return maps.Clone(v.Records)
+}
+
+// noteHash records the result of a hash for all links to a file. Call save later.
+func (v *inventory) noteHash(inode uint64, isDamaged bool) {
+	v.mu.Lock()
+	defer v.mu.Unlock()
+	for path, r := range v.Records {
+		if r.Stamp.Inode == inode {
+			r.Hashed = time.Now().Unix()
+			r.Spoiled = r.Spoiled || isDamaged
+			v.Records[path] = r
+			v.unsaved = true
+		}
+	}
+}
+
+// untouched returns the path of an untouched file for each largeFile.ID, as of the last review.
+func (v *inventory) untouched() map[string]string {
+	v.mu.Lock()
+	defer v.mu.Unlock()
+	return v.untouchedLocked()
 }
 
 // reviewLocked compares each file with its stamp, and marks those that were touched. It forgets deleted files.
@@ -160,7 +193,8 @@ func (v *inventory) relinkLocked(change func()) {
 		if err == nil && wasRelinked {
 			r.Stamp = now
 			v.Records[path] = r
-			v.unsaved, v.restamped = true, true
+			v.unsaved = true
+			v.restamped = true
 		}
 	}
 	v.reviewLocked()
@@ -227,7 +261,7 @@ func (f largeFile) pathIn(attempt int64) string {
 	return filepath.Join(strconv.FormatInt(attempt, 10), filesDir, f.Name)
 }
 
-// place puts files into the new folder of an attempt, which has no symbolic links yet.
+// place puts files into the new folder of an attempt, which has no symbolic links yet. Call save later.
 func (v *inventory) place(attempt int64, files []largeFile) (err error) {
 	v.mu.Lock()
 	defer v.mu.Unlock()
@@ -257,7 +291,7 @@ func (v *inventory) place(attempt int64, files []largeFile) (err error) {
 		}
 	}
 	v.Active = attempt
-	return v.saveLocked()
+	return nil
 }
 
 // placeLocked puts one file into the folder of an attempt. source is the path of an untouched copy, or "".

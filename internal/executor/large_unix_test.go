@@ -5,6 +5,7 @@ package executor_test
 import (
 	"archive/tar"
 	"bytes"
+	"cmp"
 	"compress/gzip"
 	"context"
 	"crypto/rand"
@@ -24,9 +25,9 @@ import (
 	"time"
 
 	"pace-node/internal/executor"
-	"pace-node/internal/executor/runner"
 	"pace-node/internal/format/signed"
 	"pace-node/internal/rollout/upload"
+	"pace-node/internal/store"
 	"pace-node/internal/system/durable"
 	"pace-node/test/bundletest"
 )
@@ -52,20 +53,39 @@ func (m *machine) videoPush(serial int64, name string, more files, lines ...stri
 	return m.key.Push(m.t, fleet, serial, nil, all)
 }
 
-func honest(p upload.Push) runner.ReadPiece {
+type readPiece func(context.Context, signed.Piece) ([]byte, error)
+
+func honest(p upload.Push) readPiece {
 	return func(_ context.Context, piece signed.Piece) ([]byte, error) { return p.ReadPiece(piece) }
 }
 
-func (m *machine) stage(p upload.Push, read runner.ReadPiece) error {
-	return m.Stage(m.t.Context(), m.request, bytes.NewReader(p.File), int64(len(p.File)), read, nil)
+// stage returns the error of read, if there is one.
+func (m *machine) stage(p upload.Push, read readPiece) error {
+	lacking, err := m.Lacks(m.t.Context(), m.request, bytes.NewReader(p.File))
+	if err != nil {
+		return err
+	}
+	content := &store.Reader{ReadPiece: func(piece signed.Piece) ([]byte, error) { return read(m.t.Context(), piece) }}
+	err = m.Stage(m.t.Context(), lacking, func(pieces signed.Pieces) io.Reader {
+		content.Pieces = pieces
+		return content
+	})
+	return cmp.Or(content.Err, err)
 }
 
 func (m *machine) lacks(p upload.Push, want int) {
 	m.t.Helper()
-	got, err := m.Lacks(m.t.Context(), m.request, bytes.NewReader(p.File), int64(len(p.File)))
-	if err != nil || got != int64(want) {
+	lacking, err := m.Lacks(m.t.Context(), m.request, bytes.NewReader(p.File))
+	if got := lacking.Pieces().Size(); err != nil || got != int64(want) {
 		m.t.Fatalf("the machine lacks %d bytes, %v; want %d", got, err, want)
 	}
+}
+
+// startOf returns the bytes of a bundle file that staging reads.
+func startOf(t *testing.T, file []byte) []byte {
+	header, err := signed.ReadHeader(bytes.NewReader(file))
+	check(t, err)
+	return file[:len(header.Raw)+int(header.Large.Size)]
 }
 
 // stages checks how many bytes staging copies, and returns the bundle file.
@@ -153,7 +173,7 @@ func TestStagingStopsAtTheSignedSize(t *testing.T) {
 
 	root := executor.NewInProcess(m.home, m.options)
 	call := executor.Call{Method: executor.MethodStage, Job: executor.Job{Request: m.request}, Offered: []int{0}}
-	endless := io.MultiReader(bytes.NewReader(push.File), strings.NewReader(video), rand.Reader)
+	endless := io.MultiReader(bytes.NewReader(startOf(t, push.File)), strings.NewReader(video), rand.Reader)
 	_, err := root.Do(t.Context(), call, endless)
 	check(t, err)
 	root.Close()
@@ -166,7 +186,17 @@ func TestOnlyTrustedBundlesAreStaged(t *testing.T) {
 	m := newMachine(t, socketPath(t))
 	content := files{"apply": m.script("one"), "music": music}
 	altered := m.key.Push(t, fleet, 1, nil, content)
-	altered.File[len(altered.File)-1] ^= 1 // in the checksum of gzip, which the node does not read
+	altered.File[bytes.Index(altered.File, []byte("\x1f\x8b"))+4] ^= 1 // gzip's date, which changes no file
+
+	// The node notices that change by itself, so also ask root directly.
+	m.stop()
+	root := executor.NewInProcess(m.home, m.options)
+	call := executor.Call{Method: executor.MethodStage, Job: executor.Job{Request: m.request}}
+	if _, err := root.Do(t.Context(), call, bytes.NewReader(altered.File)); !errors.Is(err, signed.ErrDamaged) {
+		t.Errorf("root has read an altered archive: %v", err)
+	}
+	root.Close()
+	m.reboot()
 
 	for want, push := range map[error]upload.Push{
 		executor.ErrUntrusted: bundletest.NewKey(t).Push(t, fleet, 1, nil, content),
@@ -253,6 +283,8 @@ func TestOddLargeEntriesStartNothing(t *testing.T) {
 	for name, entries := range map[string][]entry{
 		"outside the folder": {large("../a", valid)},
 		"below a link":       {{tar.TypeSymlink, "a", "."}, large("a/b", valid)},
+		"below a later link": {large("a/b", valid), {tar.TypeSymlink, "a", "."}},
+		"after a small file": {{tar.TypeReg, "b", "other"}, large("a", valid)},
 		"twice":              {large("a", valid), large("a", valid)},
 		"also a small file":  {large("a", valid), {tar.TypeReg, "a", "other"}},
 		"also a folder":      {large("a", valid), {tar.TypeDir, "a", ""}},
@@ -526,4 +558,30 @@ func TestACommandsFolderHasNoLargeFiles(t *testing.T) {
 
 	runWith(bundletest.Archive(t, content), executor.CommandSucceeded) // control
 	m.ran("run")
+}
+
+func TestSparseFileStaysSparse(t *testing.T) {
+	m := newMachine(t, "")
+	image := string(make([]byte, 2<<20)) + "data" + string(make([]byte, 2<<20))
+	push := m.key.Push(t, fleet, 1, nil, files{"apply": m.script("one"), "image": image})
+	path := m.pathIn(m.applies(m.stages(push, len(image))), "image")
+
+	content, err := os.ReadFile(path)
+	check(t, err)
+	var stat syscall.Stat_t
+	check(t, syscall.Stat(path, &stat))
+	if string(content) != image || (runtime.GOOS == "linux" && stat.Blocks*512 > 1<<20) {
+		t.Errorf("%d bytes take %d blocks", len(content), stat.Blocks)
+	}
+}
+
+// The first push's copy has lost its bytes, but the second push has brought a good one.
+func TestARevertUsesTheGoodCopyOfAnotherPush(t *testing.T) {
+	m := newMachine(t, "")
+	first := m.applies(m.stages(m.videoPush(1, "one", nil), len(video)))
+	check(t, os.Truncate(m.pathIn(first, videoPath), 1))
+
+	check(t, m.start(m.stages(m.videoPush(2, "two", nil, "false"), len(video))))
+	m.ends(online, executor.Failed, 1)
+	m.ran("one two undo-two one")
 }

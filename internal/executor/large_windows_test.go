@@ -12,6 +12,7 @@ import (
 	"pace-node/internal/executor"
 	"pace-node/internal/executor/runner"
 	"pace-node/internal/format/signed"
+	"pace-node/internal/store"
 	"pace-node/test/bundletest"
 )
 
@@ -59,12 +60,14 @@ func TestWindowsSharesOnlyUntouchedLargeFiles(t *testing.T) {
 	} {
 		push := key.Push(t, fleet, int64(i+1), nil, map[string]string{"apply.cmd": "exit 0", "video": video})
 		copied := false
-		read := func(_ context.Context, piece signed.Piece) ([]byte, error) {
+		open := func(pieces signed.Pieces) io.Reader {
 			copied = true
-			return push.ReadPiece(piece)
+			return &store.Reader{Pieces: pieces, ReadPiece: push.ReadPiece}
 		}
 		request := executor.Request{Fleet: fleet}
-		must(machine.Stage(t.Context(), request, bytes.NewReader(push.File), int64(len(push.File)), read, nil))
+		lacking, err := machine.Lacks(t.Context(), request, bytes.NewReader(push.File))
+		must(err)
+		must(machine.Stage(t.Context(), lacking, open))
 
 		touch = step.touch
 		must(machine.Start(t.Context(), request, bytes.NewReader(push.File)))

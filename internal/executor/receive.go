@@ -17,9 +17,7 @@ import (
 // receive fills the folder of an attempt, and returns the bundle's large files.
 // It copies the archive to a file, verifies it while copying, and only then unpacks that file.
 // So it never parses bytes that the signature does not cover.
-func (a *applier) receive(
-	attempt int64, h signed.Header, file io.Reader, provisioned map[string][]byte,
-) ([]largeFile, error) {
+func (a *applier) receive(attempt int64, h signed.Header, file io.Reader, j Job) ([]largeFile, error) {
 	if err := durable.MakeFolder(a.home.Dir); err != nil {
 		return nil, err
 	}
@@ -30,19 +28,31 @@ func (a *applier) receive(
 		return nil, err
 	}
 
-	var large []largeFile
-	err := withArchive(a.path(attempt, archiveFile), h, file, func(archive io.ReaderAt) (err error) {
-		if large, err = largeFilesOf(io.NewSectionReader(archive, 0, h.Size)); err != nil {
-			return err
-		}
-		if err := a.placeLargeFiles(attempt, large); err != nil {
-			return err
-		}
-		return unpack(io.NewSectionReader(archive, 0, h.Size), a.path(attempt, filesDir), skipLargeFiles)
-	})
+	archive, err := os.Create(a.path(attempt, archiveFile))
 	if err != nil {
 		return nil, err
 	}
+	defer os.Remove(archive.Name())
+	defer archive.Close()
+	if err := h.CopyArchive(archive, file); err != nil {
+		return nil, err
+	}
+
+	listed, err := signed.LargeFiles(io.NewSectionReader(archive, 0, h.Size))
+	if err != nil {
+		return nil, err
+	}
+	large, err := describeLargeFiles(listed)
+	if err != nil {
+		return nil, err
+	}
+	if err := a.placeLargeFiles(attempt, large, j.maxHashAge()); err != nil {
+		return nil, err
+	}
+	if err := unpack(io.NewSectionReader(archive, 0, h.Size), a.path(attempt, filesDir), skipLargeFiles); err != nil {
+		return nil, err
+	}
+
 	hasList := firstFile(a.path(attempt, filesDir), signed.FileList) != ""
 	if hasList != h.Files {
 		return nil, fmt.Errorf("%w: its header and its archive disagree about the list of files", signed.ErrDamaged)
@@ -51,7 +61,7 @@ func (a *applier) receive(
 		return nil, fmt.Errorf("the bundle has no script for %s; add apply, or for Windows apply.ps1", runtime.GOOS)
 	}
 
-	return large, writeProvisioned(a.path(attempt, provisionedDir), provisioned)
+	return large, writeProvisioned(a.path(attempt, provisionedDir), j.Files)
 }
 
 // syncAttempt makes the folder of a new attempt survive a power cut. Its large files were synced when they were staged.
@@ -61,21 +71,6 @@ func (a *applier) syncAttempt(attempt int64, large []largeFile) error {
 		alreadySynced[filepath.Join(a.home.Dir, file.pathIn(attempt))] = true
 	}
 	return syncFolders(a.path(attempt, ""), alreadySynced)
-}
-
-// withArchive copies the archive that follows header h in file to a temporary file at path.
-// It calls use only if the copy is what was signed, and then deletes the copy.
-func withArchive(path string, h signed.Header, file io.Reader, use func(archive io.ReaderAt) error) error {
-	archive, err := os.Create(path)
-	if err != nil {
-		return err
-	}
-	defer os.Remove(path)
-	defer archive.Close()
-	if err := h.CopyArchive(archive, file); err != nil {
-		return err
-	}
-	return use(archive)
 }
 
 // removeUnusedFolders deletes the folders of all attempts that s no longer needs.

@@ -25,7 +25,7 @@ import (
 // Under systemd, the node is a service without privileges, and a second unit, the root unit, runs scripts for it.
 // The two share only a socket. Each connection carries one call and one reply, both in JSON.
 // The bundle file directly follows a "start" call, and the archive of a folder follows a "command" call.
-// A "stage" call is followed by the bundle file, and then by the content of the large files that the call offers.
+// A "stage" call is followed by the start of the bundle file, and then by the large files that the call offers.
 // During an upgrade the two sides run different versions, so fields may be added but never changed.
 type (
 	// Call is a request from the node to the root unit. Each method reads only some of the fields; see dispatch.

@@ -50,13 +50,8 @@ type largeFile struct {
 	ID string `json:"id"`
 }
 
-// largeFilesOf returns the large files of a verified archive.
-func largeFilesOf(archive io.Reader) ([]largeFile, error) {
-	listed, err := signed.LargeFiles(archive)
-	if err != nil {
-		return nil, err
-	}
-
+// describeLargeFiles gives the large files of a verified archive their modes and ids.
+func describeLargeFiles(listed []signed.LargeFile) ([]largeFile, error) {
 	var files []largeFile
 	twins := map[string]int{} // how many files so far have this content and mode
 	for _, file := range listed {
@@ -74,8 +69,9 @@ func largeFilesOf(archive io.Reader) ([]largeFile, error) {
 }
 
 // stage returns the large files of a bundle that this machine lacks, by their index in signed.LargeFiles.
-// input starts with the bundle file. If offered names exactly the lacking files, stage first reads their content from
-// the rest of input, and stages them. In any case it deletes the staged files that this bundle does not need.
+// input starts with the bundle's header and the start of its archive; see signed.Start.
+// If offered names exactly the lacking files, stage first reads their content from the rest of input, and stages them.
+// In any case it deletes the staged files that this bundle does not need.
 func (a *applier) stage(ctx context.Context, request Request, offered []int, input io.Reader) ([]int, error) {
 	select {
 	case a.staging <- struct{}{}:
@@ -117,9 +113,9 @@ func pick(files []largeFile, indexes []int) (picked []largeFile) {
 	return picked
 }
 
-// receiveList verifies a bundle file, and returns its large files. It refuses the same signatures as start.
+// receiveList verifies the start of a bundle file, and returns its large files. It refuses what start refuses.
 // Otherwise a key that signs only for staging could make root parse and store its files on a production machine.
-func (a *applier) receiveList(request Request, file io.Reader) (files []largeFile, err error) {
+func (a *applier) receiveList(request Request, file io.Reader) ([]largeFile, error) {
 	s, _, err := a.current()
 	if err != nil {
 		return nil, err
@@ -131,15 +127,11 @@ func (a *applier) receiveList(request Request, file io.Reader) (files []largeFil
 	if _, _, err := a.authorize(s, header, request, a.previewLabels); err != nil {
 		return nil, err
 	}
-
-	if err := durable.MakeFolder(a.home.Dir); err != nil {
+	listed, err := header.ReadLargeFiles(file)
+	if err != nil {
 		return nil, err
 	}
-	err = withArchive(filepath.Join(a.home.Dir, archiveFile), header, file, func(archive io.ReaderAt) (err error) {
-		files, err = largeFilesOf(io.NewSectionReader(archive, 0, header.Size))
-		return err
-	})
-	return files, err
+	return describeLargeFiles(listed)
 }
 
 // checkRoom returns a *durable.NoRoomError if files do not fit into Home.Dir.
@@ -154,7 +146,11 @@ func (a *applier) checkRoom(files []largeFile) error {
 
 // writeStaged stages files, whose content follows in input without gaps. After an error, the complete ones stay.
 func (a *applier) writeStaged(ctx context.Context, files []largeFile, input io.Reader) (err error) {
-	if err := durable.MakeFolder(filepath.Join(a.home.Dir, stagedDir)); err != nil {
+	if err := durable.MakeFolder(a.home.Dir); err != nil {
+		return err
+	}
+	// The folder needs no sync. If a power cut loses it, its files are staged again.
+	if err := os.MkdirAll(filepath.Join(a.home.Dir, stagedDir), 0o700); err != nil {
 		return err
 	}
 	allowSleep := a.Power.StayAwake()
@@ -168,7 +164,7 @@ func (a *applier) writeStaged(ctx context.Context, files []largeFile, input io.R
 		if err != nil {
 			return fmt.Errorf("cannot copy %.100q: %w", file.Name, err)
 		}
-		a.inventory.add(path, record{ID: file.ID, Stamp: written})
+		a.inventory.add(path, record{ID: file.ID, Stamp: written, Hashed: time.Now().Unix()})
 
 		if time.Since(saved) >= stagingSaveGap {
 			if err := a.inventory.save(); err != nil {
@@ -182,13 +178,38 @@ func (a *applier) writeStaged(ctx context.Context, files []largeFile, input io.R
 
 var errNotSigned = fmt.Errorf("%w: the content is not what was signed", signed.ErrDamaged)
 
-// writeVerified creates a file at path with the signed content of file, and syncs it. After an error, it is gone.
-// It reads no more than the signed size from content, and verifies each piece before it writes that piece.
-func writeVerified(ctx context.Context, path string, file largeFile, content io.Reader) (_ stamp, err error) {
+// readVerified calls use with each piece of file, after it has verified that piece. It reads no more than the signed
+// size from content. The error wraps signed.ErrDamaged if content is wrong, short or unreadable.
+func readVerified(ctx context.Context, file largeFile, content io.Reader, use func(data []byte) error) error {
 	pieces, err := signed.DecodePieces(file.Pieces)
 	if err != nil {
-		return stamp{}, err
+		return err
 	}
+
+	buffer := make([]byte, min(file.Size, signed.MaxPiece))
+	for _, piece := range pieces {
+		if err := ctx.Err(); err != nil {
+			return err
+		}
+		data := buffer[:piece.Size]
+		switch _, err := io.ReadFull(content, data); {
+		case errors.Is(err, io.EOF), errors.Is(err, io.ErrUnexpectedEOF), durable.IsUnreadable(err):
+			return errNotSigned
+		case err != nil:
+			return err
+		case signed.PieceOf(data) != piece:
+			return errNotSigned
+		}
+		if err := use(data); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// writeVerified creates a sparse file at path with the signed content of file, and syncs it.
+// After an error, the file is gone.
+func writeVerified(ctx context.Context, path string, file largeFile, content io.Reader) (_ stamp, err error) {
 	out, err := os.OpenFile(path, os.O_WRONLY|os.O_CREATE|os.O_EXCL, 0o600)
 	if err != nil {
 		return stamp{}, err
@@ -200,34 +221,23 @@ func writeVerified(ctx context.Context, path string, file largeFile, content io.
 		}
 	}()
 
-	buffer := make([]byte, min(file.Size, signed.MaxPiece))
+	sparse := &durable.SparseWriter{File: out}
 	unsynced := 0
-	for _, piece := range pieces {
-		if err := ctx.Err(); err != nil {
-			return stamp{}, err
+	err = readVerified(ctx, file, content, func(data []byte) error {
+		if _, err := sparse.Write(data); err != nil {
+			return err
 		}
-		data := buffer[:piece.Size]
-		switch _, err := io.ReadFull(content, data); {
-		case errors.Is(err, io.EOF), errors.Is(err, io.ErrUnexpectedEOF):
-			return stamp{}, errNotSigned
-		case err != nil:
-			return stamp{}, err
-		case signed.PieceOf(data) != piece:
-			return stamp{}, errNotSigned
+		if unsynced += len(data); unsynced < syncGap {
+			return nil
 		}
-		if _, err := out.Write(data); err != nil {
-			return stamp{}, err
-		}
-
-		if unsynced += len(data); unsynced >= syncGap {
-			if err := out.Sync(); err != nil {
-				return stamp{}, err
-			}
-			unsynced = 0
-		}
+		unsynced = 0
+		return out.Sync()
+	})
+	if err != nil {
+		return stamp{}, err
 	}
 
-	if err := errors.Join(os.Chmod(path, file.Mode), out.Sync(), out.Close()); err != nil {
+	if err := errors.Join(out.Truncate(file.Size), os.Chmod(path, file.Mode), out.Sync(), out.Close()); err != nil {
 		return stamp{}, err
 	}
 	return stampOf(path)

@@ -77,7 +77,7 @@ func checkName(entry *tar.Header) error {
 // unpackedMode drops setuid bits and the write access of others. The owner must be able to read and delete everything.
 func unpackedMode(entry *tar.Header) fs.FileMode {
 	mode := fs.FileMode(entry.Mode) & 0o755
-	// On Windows, files need write access too, because syncFile opens them for writing.
+	// On Windows, files need write access too, because durable.SyncFile opens them for writing.
 	if entry.Typeflag == tar.TypeDir || runtime.GOOS == "windows" {
 		return mode | 0o700
 	}
@@ -115,21 +115,8 @@ func syncFolders(root string, alreadySynced map[string]bool) error {
 		case entry.IsDir():
 			return durable.SyncFolder(path)
 		case entry.Type().IsRegular() && !alreadySynced[path]:
-			return syncFile(path)
+			return durable.SyncFile(path)
 		}
 		return nil
 	})
-}
-
-func syncFile(path string) error {
-	access := os.O_RDONLY
-	if runtime.GOOS == "windows" { // Windows syncs only files that are open for writing.
-		access = os.O_WRONLY
-	}
-
-	f, err := os.OpenFile(path, access, 0)
-	if err != nil {
-		return err
-	}
-	return errors.Join(f.Sync(), f.Close())
 }

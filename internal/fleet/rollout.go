@@ -26,8 +26,11 @@ const maxSoak = time.Hour
 // Bundle identifies a signed bundle's file, which is stored outside the replicated log.
 type Bundle struct {
 	Serial int64  `json:"serial"` // the signed version number, which rises with each push; 0 means no bundle
-	Digest string `json:"digest"` // SHA-256 of the whole file, in hex
+	Digest string `json:"digest"` // the SHA-256 of the list of the file's pieces, in hex; see store.Cut
 	Size   int64  `json:"size"`   // of the whole file, in bytes
+
+	// ListSize is the bytes of that list. It is 0 if the file is a single piece, and Digest is then that piece's.
+	ListSize int64 `json:"list_size,omitempty"`
 
 	// LargeSize is the bytes of the bundle's large files. The bundle's file only lists their pieces; see signed.Piece.
 	LargeSize int64 `json:"large_size,omitempty"`

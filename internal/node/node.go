@@ -266,8 +266,7 @@ func (n *Node) openConfiguration(cfg Config) (err error) {
 		return executor.Request{Name: self.Name(), Provisioned: filepath.Join(provisioned, "current")}
 	}
 	b.Bundles = bundles.NewStore(bundles.Config{
-		Node: self, Dir: filepath.Join(dir, statedir.RolloutDir), PiecesDir: filepath.Join(dir, statedir.PiecesDir),
-		Space: b.Dir.DiskSpace, Logger: b.Log,
+		Node: self, Dir: filepath.Join(dir, statedir.PiecesDir), Space: b.Dir.DiskSpace, Logger: b.Log,
 	})
 	b.Machine = machine.New(machine.Config{
 		Node: self, Bundles: b.Bundles, Runner: scriptRunner, Signers: b.Signers, Logger: b.Log,
@@ -285,7 +284,7 @@ func (n *Node) openConfiguration(cfg Config) (err error) {
 	}
 	b.Runs = runs.New(runs.Config{
 		Node: self, Dir: filepath.Join(dir, statedir.RunFoldersDir), Runner: scriptRunner, Signers: b.Signers,
-		Machine: describeMachine, Secrets: b.Rollout.SecretsForRun, Bundles: b.Bundles.Shared, Logger: b.Log,
+		Machine: describeMachine, Secrets: b.Rollout.SecretsForRun, Bundles: b.Bundles.Store, Logger: b.Log,
 	})
 
 	b.Agent, err = agent.Open(agent.Config{

@@ -9,7 +9,6 @@ import (
 
 	"pace-node/internal/api"
 	"pace-node/internal/fleet"
-	"pace-node/internal/rollout/bundles"
 	"pace-node/internal/schedule/plan"
 	"pace-node/internal/schedule/tracker"
 	"pace-node/internal/util/async"
@@ -91,7 +90,7 @@ func (l *leader) startDownloadLocked(ctx context.Context, d tracker.Download) {
 	ctx, cancel := context.WithCancelCause(ctx)
 	l.downloads[d.ID] = download{bundle: d.Bundle, cancel: cancel}
 
-	// A learner keeps only its latest download. So forget the other bundle that the machine has on disk (c.stored),
+	// A learner may keep only its latest download. So forget the other bundle that the machine has on disk (c.stored),
 	// and that it was ready to apply (c.has).
 	if c := l.contactLocked(d.ID); c.stored != d.Bundle.Digest {
 		c.stored = ""
@@ -101,9 +100,6 @@ func (l *leader) startDownloadLocked(ctx context.Context, d tracker.Download) {
 	l.workers.Go(func() { l.watchDownload(ctx, d.ID) })
 	l.workers.Go(func() {
 		request := api.PrepareRequest{Bundle: d.Bundle, Neighbour: d.Neighbour, Compare: d.Compare, Voters: d.Voters}
-		if d.Neighbour != "" { // A neighbour may lie, so send the digest of the list of chunks to verify against.
-			request.Index = l.store.IndexDigest(bundles.FileOf(d.Bundle))
-		}
 		if d.Bundle.LargeSize > 0 {
 			request.LabelChanges = labelChanges(l.node.View(), d.ID)
 		}

@@ -1,7 +1,6 @@
 package rollout
 
 import (
-	"bufio"
 	"bytes"
 	"cmp"
 	"context"
@@ -12,7 +11,6 @@ import (
 	"pace-node/internal/api"
 	"pace-node/internal/fleet"
 	"pace-node/internal/format/signed"
-	"pace-node/internal/rollout/bundles"
 	"pace-node/internal/rollout/upload"
 	"pace-node/internal/schedule/plan"
 )
@@ -121,7 +119,6 @@ func outcomeOf(push *api.Pushed, changes []plan.Verdict, hasStopped bool) api.Pu
 
 // storedPush is the open file of a push.
 type storedPush struct {
-	io.Closer
 	header  signed.Header
 	archive io.Reader
 	*fleet.Push
@@ -147,15 +144,14 @@ func (s *Service) openPush(ctx context.Context, number int) (*storedPush, error)
 		return nil, err
 	}
 
-	file, err := s.store.Open(ctx, bundles.FileOf(past.Bundle))
+	file, err := s.store.OpenFile(ctx, past.Bundle)
 	if err != nil {
 		return nil, api.Refuse(fmt.Sprintf("the file of push #%d is gone: %s", past.Number, api.ReasonOf(err)),
 			goneHint)
 	}
 
-	push := &storedPush{Closer: file, archive: bufio.NewReader(file), Push: past}
+	push := &storedPush{archive: file.Reader(), Push: past}
 	if push.header, err = s.readHeader(push.archive); err != nil {
-		file.Close()
 		return nil, err
 	}
 	return push, nil
@@ -167,7 +163,7 @@ func (s *Service) GetSignature(ctx context.Context, _ api.Sender, ref api.PushRe
 	if err != nil {
 		return api.Signature{}, err
 	}
-	return api.Signature{Header: push.header.Raw, Gone: s.whyGone(ctx, push.Push)}, push.Close()
+	return api.Signature{Header: push.header.Raw, Gone: s.whyGone(ctx, push.Push)}, nil
 }
 
 // Rollback pushes the archive of an earlier push under a new signed header. It also ends a pause.
@@ -177,20 +173,19 @@ func (s *Service) Rollback(ctx context.Context, from api.Sender, request api.Rol
 		return api.None{}, err
 	}
 	file, err := io.ReadAll(io.MultiReader(bytes.NewReader(request.Header), push.archive))
-	push.Close()
 	if err != nil {
 		return api.None{}, err
 	}
-	if err := s.restorePieces(ctx, push.Push); err != nil {
+	if err := s.restoreLargeFiles(ctx, push.Push); err != nil {
 		return api.None{}, err
 	}
 
 	// Handle it like any other push, which also verifies that the header matches the archive.
-	pushToSelf := func(ctx context.Context, part api.PushRequest) (api.WantedPart, error) {
-		return s.Push(ctx, from, part)
+	pushToSelf := func(ctx context.Context, step api.PushRequest) (api.WantedPieces, error) {
+		return s.Push(ctx, from, step)
 	}
 	request.Policy.Repair = push.Repair // Keep the --repair setting of the earlier push.
-	if err := upload.Send(ctx, pushToSelf, file, request.Policy); err != nil {
+	if err := (upload.Push{File: file, Policy: request.Policy}).SendTo(ctx, pushToSelf); err != nil {
 		return api.None{}, err
 	}
 

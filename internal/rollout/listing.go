@@ -63,7 +63,6 @@ func (s *Service) ListEntries(ctx context.Context, from api.Sender, request api.
 	if err != nil {
 		return api.EntryList{}, err
 	}
-	defer push.Close()
 	if !push.header.Files {
 		return api.EntryList{Serial: push.Serial}, nil
 	}
@@ -118,7 +117,6 @@ func (s *Service) filesOf(ctx context.Context, push *fleet.Push, queue listQueue
 	if err != nil {
 		return nil, err
 	}
-	defer stored.Close()
 	files, err := signed.List(interruptible{ctx, stored.archive})
 	if err != nil {
 		return nil, err

@@ -1,13 +1,13 @@
 package rollout
 
 import (
-	"bufio"
 	"bytes"
 	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"io"
+	"maps"
 	"sync"
 	"syscall"
 	"time"
@@ -17,117 +17,216 @@ import (
 	"pace-node/internal/fleet"
 	"pace-node/internal/format/signed"
 	"pace-node/internal/format/terms"
+	"pace-node/internal/format/wire"
 	"pace-node/internal/rollout/bundles"
-	"pace-node/internal/rollout/upload"
 	"pace-node/internal/store"
 	"pace-node/internal/system/durable"
 	"pace-node/internal/util/async"
 	"pace-node/internal/util/suggest"
 )
 
-// The workstation uploads a bundle in several requests. The first has the index, which lists the chunks of the bundle's
-// file. The leader answers each request with the part that it wants next.
+// This file is how the leader receives a push. The bundle's file comes first, so the leader has checked the signature
+// and the room before any large file travels. An upload holds no lock, and so delays no other push.
+//
 // A CI pipeline has a limited key and a limited login, which from.Limited marks. It must not be able to
 // disturb an operator's push.
 
-// abandonedAfter is how long an unfinished upload blocks other pushes.
-const abandonedAfter = 10 * time.Second
+// incoming is a push during its upload. Only the request that holds uploads.turns may use push and votersHaveFile.
+type incoming struct {
+	header []byte // as the sender has announced it
+	owner  string // the fingerprint of that header's key, if the key is limited
 
-var (
-	errOtherPush = api.Refuse("another push is in progress",
-		"If you have just interrupted it, push again in "+abandonedAfter.String()+". Otherwise run: pacectl rollout")
-	errStillCopying = api.Busy("the bundle has arrived, and the voters are still copying it",
-		"To see whether its rollout starts, run: pacectl rollout")
-)
-
-// uploadSlot receives one push at a time on the leader.
-type uploadSlot struct {
-	sync.Mutex
-	key        string          // the fingerprint of a limited key, or "" for all other keys
-	file       *store.Transfer // nil between uploads
-	lastPart   time.Time       // when file last grew
-	committing bool            // file is complete, and is being copied to the voters
-
-	announced store.File // the file of the latest index that was accepted; uploads.mu guards it
+	push           *fleet.Push // nil until the bundle's file has arrived, and is accepted
+	votersHaveFile bool        // so they have checked their room for the large files
 }
 
-// uploads has one slot for each limited key, by its fingerprint, and one under "" that all other keys share.
-// So a stolen key can only block itself.
+// uploads has the pushes that are arriving. It is safe for concurrent use.
 type uploads struct {
-	mu    sync.Mutex
-	byKey map[string]*uploadSlot
+	turns      async.KeyedLock[fleet.Bundle] // a repeated request waits for the earlier one
+	inspecting async.KeyedLock[string]       // by owner, because unpacking may take seconds
+
+	mu       sync.Mutex
+	byBundle map[fleet.Bundle]*incoming
 }
 
-// of returns the slot that a request belongs to, and creates it if needed.
-// A request with an index belongs to the slot of limitedKey.
-// A later part names no key, so it finds its slot by its file. If no slot has announced that file, the part gets the
-// slot of limitedKey too, and receive refuses the part.
-func (all *uploads) of(request api.PushRequest, limitedKey string) *uploadSlot {
+func (all *uploads) find(b fleet.Bundle) *incoming {
 	all.mu.Lock()
 	defer all.mu.Unlock()
+	return all.byBundle[b]
+}
 
-	for _, u := range all.byKey {
-		if len(request.Index) == 0 && u.announced == bundles.FileOf(request.Bundle) {
-			return u
+// add records an upload. It forgets those that the store has given up, which limits their number.
+func (all *uploads) add(b fleet.Bundle, u *incoming, pieces *bundles.Store) {
+	all.mu.Lock()
+	defer all.mu.Unlock()
+	maps.DeleteFunc(all.byBundle, func(other fleet.Bundle, _ *incoming) bool { return !pieces.Holds(other) })
+	all.byBundle[b] = u
+}
+
+func (all *uploads) forget(b fleet.Bundle) {
+	all.mu.Lock()
+	defer all.mu.Unlock()
+	delete(all.byBundle, b)
+}
+
+// Push takes one step of an upload. Once a majority of the voters has all pieces, it starts the rollout.
+func (s *Service) Push(ctx context.Context, from api.Sender, request api.PushRequest) (api.WantedPieces, error) {
+	request.Bundle.Serial = 0 // Only the signed one counts.
+	b := request.Bundle
+	if request.More {
+		u := s.uploads.find(b)
+		if u == nil || (from.Limited && u.owner == "") {
+			return api.WantedPieces{}, store.ErrInterrupted
+		}
+		return api.WantedPieces{}, s.explainStore(ctx, s.store.Receive(b, request.Piece))
+	}
+
+	endTurn, err := s.uploads.turns.Take(ctx, b)
+	if err != nil {
+		return api.WantedPieces{}, err
+	}
+	defer endTurn()
+	if s.isNewest(b) { // The workstation has missed the answer, and repeats its last request.
+		return api.WantedPieces{Complete: true}, nil
+	}
+
+	u := s.uploads.find(b)
+	if u == nil || !bytes.Equal(u.header, request.Header) {
+		u = &incoming{header: request.Header}
+		if u.owner, err = s.limitedKeyOf(request); err != nil {
+			return api.WantedPieces{}, err
 		}
 	}
-	if all.byKey == nil {
-		all.byKey = map[string]*uploadSlot{}
+	if from.Limited && u.owner == "" {
+		return api.WantedPieces{}, api.ErrNeedsLimitedKey
 	}
-	if all.byKey[limitedKey] == nil {
-		all.byKey[limitedKey] = &uploadSlot{key: limitedKey}
+	if err := s.store.Expect(b, u.owner); err != nil {
+		return api.WantedPieces{}, s.explainStore(ctx, err)
 	}
-	return all.byKey[limitedKey]
+	s.uploads.add(b, u, s.store)
+
+	wanted, err := s.advance(ctx, from, request, u)
+	if err != nil && s.isNewest(b) { // The proposal of an earlier request has won.
+		wanted, err = api.WantedPieces{Complete: true}, nil
+	}
+	if wanted.Complete || (err != nil && !api.HasCode(err, wire.CodeBusy)) {
+		s.uploads.forget(b)
+		s.store.EndUpload(b)
+	}
+	return wanted, err
 }
 
-// announce records the file that u receives, so that the file's parts find their upload.
-func (all *uploads) announce(u *uploadSlot, file store.File) {
-	all.mu.Lock()
-	defer all.mu.Unlock()
-	u.announced = file
+func (s *Service) isNewest(b fleet.Bundle) bool {
+	r := s.node.View().Rollout()
+	return r != nil && r.Newest().Digest == b.Digest
 }
 
-// Push receives the index or a part of a bundle. Once the file is complete, it starts the rollout.
-// It returns the part to send next. An empty WantedPart without an error means that the push is committed.
-// If the bundle's large files are still missing, the answer has AwaitsPieces instead; see pieces.go.
-func (s *Service) Push(ctx context.Context, from api.Sender, request api.PushRequest) (api.WantedPart, error) {
-	if r := s.node.View().Rollout(); r != nil && r.Newest().Digest == request.Bundle.Digest {
-		// This push is already committed. The workstation has missed the answer, and repeats its last request.
-		return api.WantedPart{}, nil
+// advance brings an upload as far as its pieces allow.
+func (s *Service) advance(
+	ctx context.Context, from api.Sender, request api.PushRequest, u *incoming,
+) (none api.WantedPieces, _ error) {
+	b := request.Bundle
+	if len(request.Piece) > 0 {
+		if err := s.store.Receive(b, request.Piece); err != nil {
+			return none, s.explainStore(ctx, err)
+		}
 	}
-	limitedKey, err := s.limitedKeyOf(request)
+	s.cfg.Board.Clear(conditions.BundleStoreUnwritable)
+
+	// Check the bundle's file before anything makes room for its large files, or copies it to the other voters.
+	isChecked := false
+	if u.push == nil {
+		if err := s.accept(ctx, from, request, u); err != nil {
+			return none, err
+		}
+		isChecked = true
+	}
+	lack, roomErr := s.store.MakeRoom(b, 0)
+	if _, lacksRoom := errors.AsType[*durable.NoRoomError](roomErr); roomErr != nil && !lacksRoom {
+		return none, s.explainStore(ctx, roomErr)
+	}
+	if !lack.HasFile {
+		return api.WantedPieces{Pieces: s.store.Want(b, lack).Encode(), Left: lack.Left}, nil
+	}
+	if u.push == nil { // The last piece has arrived only just now.
+		return none, nil
+	}
+
+	// Do not wait for the voters while the workstation has pieces to send.
+	wait := len(lack.Absent) == 0 || !u.votersHaveFile
+	uncopied, err := s.copyToVoters(ctx, api.CopyRequest{Bundle: b, LimitedSigner: u.owner, Wait: wait})
+	switch {
+	case err != nil:
+		return none, err
+	case uncopied > b.LargeSize:
+		return api.WantedPieces{Uncopied: uncopied}, nil
+	case uncopied > 0 && roomErr != nil: // Most voters have room, but not this one. Another one should lead.
+		return none, s.explainStore(ctx, roomErr)
+	case uncopied > 0:
+		u.votersHaveFile = true
+		batch := s.store.Want(b, lack)
+		return api.WantedPieces{Pieces: batch.Encode(), Left: lack.Absent.Size(), Uncopied: uncopied}, nil
+	case request.Confirm:
+		return api.WantedPieces{Ready: true}, nil
+	}
+
+	push := *u.push
+	push.Policy = request.Policy
+	if !isChecked { // The upload may have taken hours.
+		if err := s.checkAllowed(ctx, push, from); err != nil {
+			return none, err
+		}
+	}
+	if err := s.node.Propose(ctx, fleet.AddPush(push, from.Key.String(), time.Now().Unix())); err != nil {
+		return none, err
+	}
+	// The push may fix a problem of the selected machines, so end their backoff.
+	for m := range s.node.View().Members() {
+		if push.Only.Selects(&m) {
+			s.ForgetProblem(m.ID)
+		}
+	}
+	return api.WantedPieces{Complete: true}, nil
+}
+
+// accept sets u.push, if the whole file of the bundle is here. It returns why the fleet refuses that push.
+func (s *Service) accept(ctx context.Context, from api.Sender, request api.PushRequest, u *incoming) error {
+	lack, err := s.store.Lacks(request.Bundle)
+	if err != nil || !lack.HasFile {
+		return s.explainStore(ctx, err)
+	}
+	end, err := s.uploads.inspecting.Take(ctx, u.owner)
 	if err != nil {
-		return api.WantedPart{}, err
+		return err
 	}
-	startsUnlimitedUpload := len(request.Index) > 0 && limitedKey == ""
-	if from.Limited && startsUnlimitedUpload {
-		return api.WantedPart{}, api.ErrNeedsLimitedKey
-	}
+	defer end()
 
-	u := s.uploads.of(request, limitedKey)
-	// The unlimited keys share the slot "". A limited login must not send parts to that slot, because one wrong part
-	// would end an operator's upload. ErrInterrupted tells the sender to begin again.
-	if from.Limited && u.key == "" {
-		return api.WantedPart{}, store.ErrInterrupted
+	push, err := s.inspect(ctx, request.Bundle)
+	if errors.Is(err, store.ErrNoCopy) { // A piece of an earlier push is damaged, so the leader now asks for it.
+		return nil
 	}
-	if wanted, err := s.receive(u, request); err != nil || wanted.Size > 0 {
-		return wanted, s.explainDisk(ctx, err, "bundle", s.store.Dir)
+	if err != nil {
+		return err
 	}
-
-	// The file is complete. Commit the push, and free the slot even if that fails.
-	awaitsPieces, err := s.commit(ctx, request, from)
-
-	u.Lock()
-	defer u.Unlock()
-	u.file = nil
-	u.committing = false
-	return api.WantedPart{AwaitsPieces: awaitsPieces}, err
+	push.Policy = request.Policy
+	push.Limited = len(s.cfg.Signers.LimitOf(push.Signer)) > 0
+	if err := s.checkAllowed(ctx, push, from); err != nil {
+		return err
+	}
+	if push.LimitedSigner() != u.owner {
+		return api.Refuse("the request names another key than the bundle", "Push again.")
+	}
+	u.push = &push
+	return nil
 }
 
-// limitedKeyOf returns the key's fingerprint if a request starts the upload of a limited key, and otherwise "".
-// It refuses what that key may not push. commit checks the file's own header again.
+// limitedKeyOf returns the key's fingerprint if a request's header is signed with a limited key, and otherwise "".
+// It refuses what that key may not push. accept checks the file's own header again.
 func (s *Service) limitedKeyOf(request api.PushRequest) (string, error) {
 	header, err := signed.ReadHeader(bytes.NewReader(request.Header))
+	if errors.Is(err, signed.ErrTooOld) {
+		return "", api.RefuseAsTooOld(s.name(s.node.ID()), "bundle")
+	}
 	if err != nil || len(s.cfg.Signers.LimitOf(header.Key)) == 0 {
 		return "", nil // A missing or invalid header is no error here: the request just has no limited key.
 	}
@@ -144,51 +243,8 @@ func (s *Service) limitedKeyOf(request api.PushRequest) (string, error) {
 	return header.Key, s.cfg.Signers.CheckSelector(header.Key, header.Only)
 }
 
-// receive stores the request's index or part, and returns the part that the leader needs next.
-func (s *Service) receive(u *uploadSlot, request api.PushRequest) (api.WantedPart, error) {
-	u.Lock()
-	defer u.Unlock()
-
-	otherUpload := u.file != nil && u.file.File != bundles.FileOf(request.Bundle)
-	if u.committing && !otherUpload { // The workstation has lost its connection, and asks again.
-		return api.WantedPart{}, errStillCopying
-	}
-	otherIsActive := otherUpload && time.Since(u.lastPart) < abandonedAfter
-	if u.committing || otherIsActive {
-		return api.WantedPart{}, errOtherPush
-	}
-
-	file, err := s.continueUpload(u, request)
-	if err != nil {
-		u.file = nil
-		return api.WantedPart{}, err
-	}
-	s.cfg.Board.Clear(conditions.BundleStoreUnwritable)
-	s.uploads.announce(u, file.File)
-
-	offset, size := file.Wanted()
-	u.file = file
-	u.lastPart = time.Now()
-	u.committing = size == 0
-	return api.WantedPart{Offset: offset, Size: size, Left: file.Left()}, nil
-}
-
-// continueUpload begins a transfer if the request has an index, and otherwise adds its part to the current transfer.
-func (s *Service) continueUpload(u *uploadSlot, request api.PushRequest) (_ *store.Transfer, err error) {
-	file := u.file
-	switch {
-	case len(request.Index) > 0:
-		file, err = s.store.BeginUpload(u.key, bundles.FileOf(request.Bundle), request.Index)
-	case file == nil || file.File != bundles.FileOf(request.Bundle):
-		err = store.ErrInterrupted
-	default:
-		err = file.Add(request.Offset, request.Part)
-	}
-
-	if err == nil && file.Left() == 0 {
-		err = file.Complete()
-	}
-	return file, err
+func (s *Service) explainStore(ctx context.Context, err error) error {
+	return s.explainDisk(ctx, err, "bundle", s.store.Dir())
 }
 
 // explainDisk handles a disk error, and returns any other err unchanged. what names the data that could not be written.
@@ -207,54 +263,15 @@ func (s *Service) explainDisk(ctx context.Context, err error, what, dir string) 
 	return s.node.DiskFailed(ctx, cause, "Nothing was changed. On "+name+": "+suggest.Command(suggest.ShowDisk, dir))
 }
 
-// commit validates the complete file, copies it to the voters, and starts its rollout.
-// If a majority of the voters lacks pieces of the bundle's large files, it starts nothing, and returns awaitsPieces.
-func (s *Service) commit(ctx context.Context, request api.PushRequest, from api.Sender) (awaitsPieces bool, _ error) {
-	push, err := s.inspect(ctx, request.Bundle)
-	if err != nil {
-		return false, err
-	}
-	push.Policy = request.Policy
-	push.Limited = len(s.cfg.Signers.LimitOf(push.Signer)) > 0
-	command := fleet.AddPush(push, from.Key.String(), time.Now().Unix())
-	if err := s.checkAllowed(ctx, push, command, from); err != nil {
-		return false, err
-	}
-
-	if err := s.replicate(ctx, push); err != nil {
-		return false, api.Refuse("cannot copy the bundle to a majority of the voters: "+err.Error(), "pacectl status")
-	}
-	if push.LargeSize > 0 {
-		complete, err := s.expectPieces(ctx, push)
-		if err != nil {
-			return false, err
-		}
-		if !complete {
-			return true, nil
-		}
-	}
-
-	if err := s.node.Propose(ctx, command); err != nil {
-		return false, err
-	}
-	// The push may fix a problem of the selected machines, so end their backoff.
-	for m := range s.node.View().Members() {
-		if push.Only.Selects(&m) {
-			s.ForgetProblem(m.ID)
-		}
-	}
-	return false, nil
-}
-
-// checkAllowed returns why the fleet refuses a push, or nil. command would commit the push.
-// It runs before anything is copied to the other voters, and before the upload of any large file.
-func (s *Service) checkAllowed(ctx context.Context, push fleet.Push, command fleet.Command, from api.Sender) error {
+// checkAllowed returns why the fleet refuses a push, or nil.
+func (s *Service) checkAllowed(ctx context.Context, push fleet.Push, from api.Sender) error {
 	if from.Limited && !push.Limited {
 		return api.ErrNeedsLimitedKey
 	}
 	if err := s.cfg.Signers.CheckSelector(push.Signer, push.Only); err != nil {
 		return err
 	}
+	command := fleet.AddPush(push, from.Key.String(), time.Now().Unix())
 	if trial := s.node.View().Try(command); trial.Err != "" { // This applies the command to a copy of the state.
 		return api.Refuse(trial.Err, trial.Hint)
 	}
@@ -263,13 +280,12 @@ func (s *Service) checkAllowed(ctx context.Context, push fleet.Push, command fle
 
 // inspect catches an operator's mistakes early. Security does not depend on it: each machine verifies for itself.
 func (s *Service) inspect(ctx context.Context, b fleet.Bundle) (push fleet.Push, err error) {
-	file, err := s.store.Open(ctx, bundles.FileOf(b))
+	file, err := s.store.OpenFile(ctx, b)
 	if err != nil {
 		return push, err
 	}
-	defer file.Close()
 
-	content := bufio.NewReader(file)
+	content := file.Reader()
 	header, err := s.readHeader(content)
 	switch {
 	case err != nil:
@@ -289,18 +305,21 @@ func (s *Service) inspect(ctx context.Context, b fleet.Bundle) (push fleet.Push,
 		header.Origin.Restores = 0
 	}
 
-	archive := func() io.Reader { return io.NewSectionReader(file, int64(len(header.Raw)), header.Size) }
+	archive := func() io.Reader {
+		content := file.Reader()
+		_, _ = io.CopyN(io.Discard, content, int64(len(header.Raw))) // After an error, the next read fails too.
+		return io.LimitReader(content, header.Size)
+	}
 	scripts, err := signed.FindScripts(archive())
 	if err != nil {
 		return push, err
 	}
 	largeFiles, err := signed.LargeFiles(archive())
-
-	// The workstation's request is not signed, so take only the file's digest and size from it.
-	b = fleet.Bundle{Serial: header.Serial, Digest: b.Digest, Size: b.Size}
-	for _, large := range largeFiles {
-		b.LargeSize += large.Pieces.Size()
+	if err == nil && signed.PiecesOf(largeFiles).Size() != b.LargeSize {
+		err = fmt.Errorf("%w: the request has a wrong size for its large files", signed.ErrDamaged)
 	}
+
+	b.Serial = header.Serial
 	return fleet.Push{
 		Bundle: b, Origin: header.Origin.Shortened(), Signer: header.Key, Unix: scripts.Unix, Windows: scripts.Windows,
 		Only: header.Only, Archive: header.SHA256, Timeout: cmp.Or(header.Timeout, signed.DefaultTimeout),
@@ -324,19 +343,4 @@ func (s *Service) readHeader(content io.Reader) (signed.Header, error) {
 func (s *Service) followsEarlierPush(serial int64) bool {
 	earlier := s.node.View().Rollout().PushWithSerial(serial - 1)
 	return earlier != nil && !earlier.Limited
-}
-
-// replicate returns when a majority of the voters has a push's bundle, so that any later leader can reach a copy.
-func (s *Service) replicate(ctx context.Context, push fleet.Push) error {
-	ctx, cancel := context.WithTimeout(ctx, upload.Timeout)
-	defer cancel()
-
-	request := api.CopyRequest{Bundle: push.Bundle, LimitedSigner: push.LimitedSigner()}
-	const tries = 4 // A voter may not know a new leader yet.
-	return async.Majority(ctx, s.node.View().Voters(), tries, func(ctx context.Context, voter fleet.Member) error {
-		if _, err := api.OrderCopy.Send(ctx, s.node, voter.ID, request); err != nil {
-			return fmt.Errorf("%s: %s", s.name(voter.ID), api.ReasonOf(err))
-		}
-		return nil
-	})
 }

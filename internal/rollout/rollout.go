@@ -77,14 +77,13 @@ type Config struct {
 
 // Service is a voter's part in rollouts. It is safe for concurrent use.
 type Service struct {
-	cfg          Config
-	node         Node
-	store        *bundles.Store
-	secrets      *store.Private
-	uploads      uploads                // the bundles that are arriving from workstations
-	pieceUploads pieceUploads           // the accepted bundles whose large files are still arriving
-	listings     listings               // the latest lists of the files inside bundles
-	leader       atomic.Pointer[leader] // nil unless this node leads
+	cfg      Config
+	node     Node
+	store    *bundles.Store
+	secrets  *store.Private
+	uploads  uploads                // the bundles that are arriving from workstations
+	listings listings               // the latest lists of the files inside bundles
+	leader   atomic.Pointer[leader] // nil unless this node leads
 
 	// basis has the latest plan's findings about the whole fleet, such as which changes are stopped.
 	// Describer reuses them, so that describing one machine needs no pass over all machines.
@@ -96,6 +95,7 @@ type Service struct {
 // New returns a Service that does nothing until Run is called. It fails if it cannot read SecretsDir.
 func New(cfg Config) (_ *Service, err error) {
 	s := &Service{cfg: cfg, node: cfg.Node, store: cfg.Bundles, wakeLeader: make(async.Signal, 1)}
+	s.uploads.byBundle = map[fleet.Bundle]*incoming{}
 	s.secrets, err = s.openSecrets()
 	return s, err
 }

@@ -21,14 +21,11 @@ import (
 const copyTimeout = 5 * time.Second
 
 func (s *Service) openSecrets() (*store.Private, error) {
-	return store.OpenPrivate(store.Config{
+	return store.OpenPrivate(store.PrivateConfig{
 		Dir: s.cfg.SecretsDir, Needs: s.neededSecrets, MaxNeeded: fleet.MaxSecrets, Logger: s.cfg.Logger,
-		Sources: func() []string { return store.OtherVoters(s.node) },
-	}, s.askFile)
+		Voters: func() []string { return store.OtherVoters(s.node) }, Ask: s.askFile,
+	})
 }
-
-// valueOf identifies the file that holds a secret's value.
-func valueOf(secret fleet.Secret) store.File { return store.File{Digest: secret.Digest} }
 
 // StoreSecretFile keeps a value that the leader is about to commit.
 func (s *Service) StoreSecretFile(_ context.Context, _ api.Sender, file api.SecretFile) (api.None, error) {
@@ -55,17 +52,17 @@ func (s *Service) GetSecretFile(_ context.Context, from api.Sender, r api.Secret
 	if from.Local {
 		return api.SecretFile{}, api.Refuse("only another voter may read a secret", "")
 	}
-	document, ok := s.secrets.Read(store.File{Digest: r.Digest})
-	if !ok {
+	document, err := s.secrets.Read(r.Digest)
+	if err != nil {
 		return api.SecretFile{}, api.Refuse("this voter does not have that secret", "")
 	}
 	return api.SecretFile{Signed: string(document)}, nil
 }
 
-func (s *Service) askFile(ctx context.Context, voter string, f store.File) ([]byte, error) {
+func (s *Service) askFile(ctx context.Context, voter, digest string) ([]byte, error) {
 	ctx, cancel := context.WithTimeout(ctx, copyTimeout)
 	defer cancel()
-	file, err := api.GetSecretFile.Call(ctx, s.caller(voter), api.SecretDigest{Digest: f.Digest})
+	file, err := api.GetSecretFile.Call(ctx, s.caller(voter), api.SecretDigest{Digest: digest})
 	return []byte(file.Signed), err
 }
 
@@ -88,7 +85,7 @@ func (s *Service) replicateSecret(ctx context.Context, file api.SecretFile) erro
 // signedFile returns a secret's file. If this voter lacks it, it tries each connected voter once.
 // If it fetches the file and cannot store it, it returns both the file and an error.
 func (s *Service) signedFile(ctx context.Context, secret fleet.Secret) (string, error) {
-	document, err := s.secrets.Load(ctx, valueOf(secret))
+	document, err := s.secrets.Load(ctx, secret.Digest)
 	if document == nil {
 		return "", fmt.Errorf("no online voter has the value of the secret %s; "+
 			"start the voters, or run: pacectl secret set %[1]s", secret.Name)
@@ -142,7 +139,7 @@ func (s *Service) neededSecrets() *store.Needs {
 	needs := &store.Needs{}
 	for _, secret := range view.Secrets() {
 		if !secret.Removed() {
-			needs.Required = append(needs.Required, valueOf(secret))
+			needs.Digests = append(needs.Digests, secret.Digest)
 		}
 	}
 

@@ -81,7 +81,7 @@ func (s *Service) inspectSecret(r api.SecretRequest) (fleet.Secret, error) {
 
 	return fleet.Secret{
 		Name: document.Name, To: document.To, Recipients: r.Recipients, Serial: document.Serial,
-		Signer: document.Signer, Digest: store.Identify([]byte(r.Signed)).Digest,
+		Signer: document.Signer, Digest: store.Digest([]byte(r.Signed)),
 	}, nil
 }
 
@@ -119,9 +119,10 @@ func (s *Service) ListSecrets(context.Context, api.Sender, api.None) (api.Secret
 			continue
 		}
 
+		_, err := s.secrets.Read(secret.Digest)
 		status := api.SecretStatus{
 			Name: secret.Name, To: secret.To, Serial: secret.Serial, Signer: secret.Signer,
-			Missing: !s.secrets.Has(valueOf(secret)), Recipients: secret.Recipients, Superseded: secret.Superseded,
+			Missing: err != nil, Recipients: secret.Recipients, Superseded: secret.Superseded,
 		}
 		for m := range view.Members() {
 			if !secret.Selects(m.ID, m.Labels) {

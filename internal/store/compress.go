@@ -8,10 +8,10 @@ import (
 	"sync"
 )
 
-// Pieces are cut from a file's plain content, so that a small edit changes only one of them. They are also stored
-// uncompressed. To spare slow links, their bytes are compressed for the network if that helps.
+// A large file's pieces are cut from its plain content, so that a small edit changes only one of them. They are also
+// stored uncompressed. To spare slow links, their bytes are compressed for the network if that helps.
 
-// The first byte of the result of Compress says how the rest is encoded.
+// The first byte of the result of Encode says how the rest is encoded.
 const (
 	encodedPlain   = 0
 	encodedDeflate = 1
@@ -27,16 +27,19 @@ var compressors = sync.Pool{New: func() any {
 	return w
 }}
 
-// Compress encodes bytes of a piece for the network. The result is at most one byte longer than data.
+// Encode encodes bytes of a piece for the network, without compressing them.
+func Encode(data []byte) []byte { return append([]byte{encodedPlain}, data...) }
+
+// Compress is Encode for a large file. It compresses data if that helps.
 func Compress(data []byte) []byte {
 	sample := data[len(data)/2:] // A file's start is often a header, which says little about the rest.
 	sample = sample[:min(len(sample), sampleSize)]
-	if worthTrying := len(deflate(sample)) < len(sample)*9/10; worthTrying {
+	if len(deflate(sample)) < len(sample)*9/10 {
 		if encoded := deflate(data); len(encoded) <= len(data) {
 			return encoded
 		}
 	}
-	return append([]byte{encodedPlain}, data...)
+	return Encode(data)
 }
 
 func deflate(data []byte) []byte {
@@ -50,10 +53,10 @@ func deflate(data []byte) []byte {
 	return encoded.Bytes()
 }
 
-var errInvalidEncoding = errors.New("a piece of a large file has an invalid encoding, or is too long")
+var errInvalidEncoding = errors.New("a piece has an invalid encoding, or is too long")
 
-// Decompress decodes the result of Compress. It fails if there are more than maxSize bytes, and unpacks no further.
-func Decompress(encoded []byte, maxSize int64) (data []byte, err error) {
+// Decode undoes Encode and Compress. It fails if there are more than maxSize bytes, and unpacks no further.
+func Decode(encoded []byte, maxSize int64) (data []byte, err error) {
 	switch {
 	case len(encoded) == 0:
 		return nil, errInvalidEncoding

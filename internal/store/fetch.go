@@ -1,149 +1,335 @@
 package store
 
+// This file finds out what the store lacks of a bundle, and downloads that.
+// After an error, the pieces that have arrived stay for the next download.
+
 import (
 	"context"
 	"errors"
 	"fmt"
+	"io/fs"
+	"math/rand/v2"
+	"slices"
+	"sync/atomic"
 	"time"
 
+	"pace-node/internal/api"
+	"pace-node/internal/fleet"
 	"pace-node/internal/format/signed"
+	"pace-node/internal/format/wire"
 )
 
-// This file downloads the pieces of a bundle, from the voters or from a neighbour. After an error, the pieces that
-// have arrived stay for the next download.
+var (
+	// ErrNoCopy means that no voter could provide a piece or a secret.
+	ErrNoCopy   = errors.New("no online voter has an undamaged copy")
+	errMismatch = api.Refuse("the content does not match its digest", "")
+)
 
-// Fetch downloads a bundle's missing pieces from the voters, and asks the voters in preferred first.
-// The error is ErrNoCopy if there is a piece that no voter has. The caller has called MakeRoom.
-func (s *Pieces) Fetch(ctx context.Context, bundle string, preferred ...string) error {
-	return s.withMissing(ctx, bundle, func(missing signed.Pieces) error {
-		// Each voter may lack other pieces. So ask them all again, as long as that brings any.
-		for {
-			before := len(missing)
-			latest := ErrNoList
-			err := s.cfg.Files.trySources(preferred, func(source string) error {
-				if s.HasList(bundle) { // Otherwise the latest error says why the store has given up.
-					latest = s.fetchPieces(ctx, bundle, missing, s.cfg.Files.askVoter(source))
-					missing = s.skipStored(missing)
-				}
-				return latest
-			})
-			if !errors.Is(err, ErrNoCopy) || len(missing) == before {
-				return err
+// Lack is what a store still needs of a bundle. Each piece appears once.
+type Lack struct {
+	// Absent has the missing and damaged pieces, in order. Until HasFile is set, it has none of the large files.
+	Absent  signed.Pieces
+	HasFile bool
+	// Left is the bytes that do not count yet. What lies below a missing list counts in full.
+	Left int64
+
+	unverified signed.Pieces // on a voter: these are present, but do not count yet
+}
+
+// Lacks looks for each piece of a bundle on the disk.
+func (s *Store) Lacks(b fleet.Bundle) (lack Lack, _ error) {
+	s.mu.Lock()
+	generation := s.generation
+	s.mu.Unlock()
+	contents, err := walk(b, s.Read)
+	if err != nil && !errors.Is(err, fs.ErrNotExist) {
+		return lack, err
+	}
+
+	isVoter, seen := s.isVoter(), pieceSet{}
+	lookFor := func(pieces signed.Pieces) {
+		for _, piece := range pieces {
+			if seen.has(piece) { // A disk image, for example, has thousands of pieces with nothing but zeros.
+				continue
+			}
+			seen.add(piece)
+			if state, present := s.look(piece); !present {
+				lack.Absent = append(lack.Absent, piece)
+			} else if isVoter && state != confirmed {
+				lack.unverified = append(lack.unverified, piece)
 			}
 		}
-	})
-}
-
-// FetchFromNeighbour downloads a bundle's missing pieces from n. The caller has called MakeRoom.
-func (s *Pieces) FetchFromNeighbour(ctx context.Context, bundle string, n Neighbour) error {
-	err := s.withMissing(ctx, bundle, func(missing signed.Pieces) error {
-		return s.fetchPieces(ctx, bundle, missing, s.cfg.Files.askNeighbour(n))
-	})
-	if errors.Is(err, errMismatch) {
-		return fmt.Errorf("%w: it sent wrong data", ErrNeighbour)
 	}
-	return err
+	lookFor(contents.WithoutLarge())
+	lack.HasFile = err == nil && len(lack.Absent) == 0
+
+	switch {
+	case lack.HasFile:
+		lookFor(signed.PiecesOf(contents.Large))
+		lack.Left = lack.Absent.Size() + lack.unverified.Size()
+	case contents.File != nil:
+		lack.Left = max(lack.Absent.Size(), 1) + b.LargeSize
+	default:
+		lack.Left = b.TotalSize()
+	}
+	s.edit(b, func(h *holding) {
+		h.left = lack.Left
+		h.counted = generation
+	})
+	return lack, nil
 }
 
-// withMissing calls download with a bundle's missing pieces, if there are any.
-// It first waits for any other download of that bundle.
-func (s *Pieces) withMissing(ctx context.Context, bundle string, download func(missing signed.Pieces) error) error {
-	end, err := s.fetching.Take(ctx, bundle)
+// Left returns Lack.Left, less the bytes that a running download has received since. It rarely looks at the disk.
+func (s *Store) Left(b fleet.Bundle) int64 {
+	left := int64(-1)
+	s.edit(b, func(h *holding) {
+		if h.counted == s.generation {
+			left = h.left
+		}
+	})
+	if left >= 0 {
+		return left
+	}
+	lack, err := s.Lacks(b)
 	if err != nil {
-		return err
+		return max(b.TotalSize(), 1)
 	}
-	defer end()
-
-	missing, err := s.Missing(bundle)
-	if err != nil || len(missing) == 0 {
-		return err
-	}
-	if err := download(missing); err != nil {
-		return err
-	}
-	s.editList(bundle, func(l *list) { l.counted = false }) // Some pieces may have made room for others meanwhile.
-	return s.Sync()
+	return lack.Left
 }
 
-// skipStored returns pieces from the first one that the store lacks.
-// It is far cheaper than Missing, which may have to look for 100,000 files.
-func (s *Pieces) skipStored(pieces signed.Pieces) signed.Pieces {
-	for len(pieces) > 0 && s.has(pieces[0]) {
-		pieces = pieces[1:]
-	}
-	return pieces
+// advance counts bytes as done. On a slow link a piece takes minutes, so each part counts.
+// Only Lacks says that nothing is left.
+func (s *Store) advance(b fleet.Bundle, bytes int64) {
+	s.edit(b, func(h *holding) { h.left = max(h.left-bytes, 1) })
 }
 
-// fetchPieces asks one source for a bundle's missing pieces, and stops at the first one that it does not deliver.
-func (s *Pieces) fetchPieces(ctx context.Context, bundle string, missing signed.Pieces, ask askSource) error {
-	window := s.cfg.Files.newWindow()
-	left := missing.Size() // s.mu guards it.
-	return window.Pipeline(ctx, missing, func(ctx context.Context, piece signed.Piece) error {
-		if err := s.fetchPiece(ctx, bundle, piece, window, ask); err != nil {
+// Ask requests a part from one source, which answers with Serve. It is safe for concurrent use.
+type Ask func(context.Context, Part) ([]byte, error)
+
+// Source says where a download gets its pieces. The zero value is any voter.
+type Source struct {
+	Voters    []string // the ids of the voters to try first
+	neighbour Ask      // if set, no voter is asked
+}
+
+// Fetch makes sure that the store has all pieces of a bundle. See MakeRoom for extra, and for its errors.
+func (s *Store) Fetch(ctx context.Context, b fleet.Bundle, from Source, extra int64) error {
+	if err := s.hold(b, func(*holding) {}); err != nil {
+		return err
+	}
+	for {
+		lack, roomErr := s.MakeRoom(b, extra)
+
+		// A voter's own disk is its first source.
+		for _, piece := range lack.unverified {
+			if err := errors.Join(ctx.Err(), s.confirm(piece)); err != nil {
+				return err
+			}
+			s.advance(b, int64(piece.Size))
+		}
+		if roomErr != nil || lack.Left == 0 {
+			return roomErr
+		}
+		if err := s.download(ctx, b, lack, from); err != nil {
 			return err
 		}
+	}
+}
 
-		// Put keeps count of the bytes that are left, but it cannot see the pieces that arrive for another bundle.
-		s.editList(bundle, func(l *list) {
-			left -= int64(piece.Size)
-			l.left = min(l.left, left)
+// FetchFile is Fetch without the large files.
+func (s *Store) FetchFile(ctx context.Context, b fleet.Bundle, from Source) error {
+	if err := s.hold(b, func(*holding) {}); err != nil {
+		return err
+	}
+	for {
+		lack, err := s.Lacks(b)
+		if err != nil || lack.HasFile {
+			return err
+		}
+		if err := s.download(ctx, b, lack, from); err != nil {
+			return err
+		}
+	}
+}
+
+// download fetches the absent pieces of one level.
+func (s *Store) download(ctx context.Context, b fleet.Bundle, lack Lack, from Source) error {
+	defer s.edit(b, func(h *holding) { h.counted = 0 })
+
+	if from.neighbour != nil {
+		err := s.fetchPieces(ctx, b, lack, from.neighbour)
+		if errors.Is(err, errMismatch) {
+			return fmt.Errorf("%w: it sent wrong data", ErrNeighbour)
+		}
+		return err
+	}
+
+	// Each voter may lack other pieces. So ask them all again, as long as that brings any.
+	for len(lack.Absent) > 0 {
+		before := len(lack.Absent)
+		err := tryVoters(s.voters(), from.Voters, func(id string) error {
+			err := s.fetchPieces(ctx, b, lack, s.cfg.AskVoter(id))
+			for len(lack.Absent) > 0 && s.has(lack.Absent[0]) {
+				lack.Absent = lack.Absent[1:]
+			}
+			return err
 		})
-		return nil
-	})
+		if !errors.Is(err, ErrNoCopy) || len(lack.Absent) == before {
+			return err
+		}
+	}
+	return ctx.Err()
 }
 
-// fetchPiece makes sure that the store has a piece. If the download of another bundle is fetching it, fetchPiece waits
-// for that. So a video travels only once, even if ten pushes have it.
-func (s *Pieces) fetchPiece(
-	ctx context.Context, bundle string, piece signed.Piece, window *Window, ask askSource,
-) error {
-	end, err := s.asking.Take(ctx, piece.Name())
-	if err != nil {
-		return err
-	}
-	defer end()
-	if s.has(piece) {
+func (s *Store) voters() []string {
+	if s.cfg.Voters == nil {
 		return nil
 	}
-
-	var received int64
-	defer s.editList(bundle, func(l *list) { l.arriving -= received })
-	data, err := askForPiece(ctx, piece, window, ask, func(size int64) {
-		received += size
-		s.editList(bundle, func(l *list) { l.arriving += size })
-	})
-	if err != nil {
-		return err
-	}
-	return s.Put(bundle, piece, data)
+	return s.cfg.Voters()
 }
 
-// askForPiece returns the verified content of a piece. On a slow link, it asks for one small part after another.
-// It calls progress with the size of each part that has arrived.
-func askForPiece(
-	ctx context.Context, piece signed.Piece, window *Window, ask askSource, progress func(size int64),
-) ([]byte, error) {
-	file := File{Digest: piece.Name(), Size: int64(piece.Size)}
-	data := make([]byte, 0, file.Size)
-	for offset := int64(0); offset < file.Size; offset = int64(len(data)) {
-		size := min(file.Size-offset, window.partSize())
+// tryVoters calls download with each voter until one succeeds, or this machine's disk fails. The preferred go first.
+// If all refuse, the error is ErrNoCopy. If one has failed for another reason, such as a timeout, it is that error.
+func tryVoters(voters, preferred []string, download func(id string) error) error {
+	var first, rest []string
+	for _, id := range voters {
+		if slices.Contains(preferred, id) {
+			first = append(first, id)
+		} else {
+			rest = append(rest, id)
+		}
+	}
 
-		asked := time.Now()
-		part, err := ask(ctx, Part{File: file, Offset: offset, Size: size, OfPiece: true})
+	failure := ErrNoCopy
+	for _, id := range slices.Concat(first, rest) {
+		err := download(id)
+		if err == nil || IsDiskError(err) {
+			return err
+		}
+		if !api.HasCode(err, wire.CodeRefusedByRule) {
+			failure = err
+		}
+	}
+	return failure
+}
+
+// fetchPieces asks one source for the absent pieces, and stops at the first one that it does not deliver.
+func (s *Store) fetchPieces(ctx context.Context, b fleet.Bundle, lack Lack, ask Ask) error {
+	window := &Window{ofVoter: s.isVoter()}
+	var inFlight atomic.Int64 // bytes
+	return window.Pipeline(ctx, lack.Absent, func(ctx context.Context, piece signed.Piece) error {
+		// The download of another bundle may be fetching it. So a video travels only once, even if ten pushes have it.
+		end, err := s.asking.Take(ctx, piece)
 		if err != nil {
-			return nil, err
+			return err
 		}
-		window.Observe(size, time.Since(asked))
-
-		if int64(len(part)) != size {
-			return nil, errMismatch
+		defer end()
+		if s.has(piece) {
+			s.advance(b, int64(piece.Size))
+			return nil
 		}
-		data = append(data, part...)
-		progress(size)
-	}
 
-	if signed.PieceOf(data) != piece {
-		return nil, errMismatch
+		// On a slow link, ask for one small part after another.
+		data := make([]byte, 0, piece.Size)
+		for len(data) < cap(data) {
+			size := min(int64(cap(data)-len(data)), window.Size(), PartSize)
+			asked, load := time.Now(), inFlight.Add(size)
+			part, err := ask(ctx, Part{Piece: piece, Offset: int64(len(data)), Size: size, Compress: lack.HasFile})
+			inFlight.Add(-size)
+			if err != nil {
+				return err
+			}
+			window.observe(size, load, time.Since(asked))
+			if int64(len(part)) != size {
+				return errMismatch
+			}
+			data = append(data, part...)
+			s.advance(b, size)
+		}
+
+		if signed.PieceOf(data) != piece {
+			_, _ = ask(ctx, Part{Piece: piece, Size: 1, Verify: true}) // An honest source then replaces its copy.
+			return errMismatch
+		}
+		return s.Put(b, piece, data)
+	})
+}
+
+// File is a bundle's file whose pieces have just been verified.
+type File struct {
+	store  *Store
+	pieces signed.Pieces
+}
+
+// Reader returns a new reader of the whole file.
+func (f File) Reader() *Reader { return &Reader{Pieces: f.pieces, ReadPiece: f.store.ReadUnverified} }
+
+// OpenFile verifies a bundle's file. It fetches the pieces that are missing or damaged from the voters.
+func (s *Store) OpenFile(ctx context.Context, b fleet.Bundle) (File, error) {
+	fileOnly := b
+	fileOnly.LargeSize = 0
+
+	// Each round makes one more level readable.
+	for range maxDepth + 1 {
+		contents, err := walk(fileOnly, s.Read)
+		if err == nil {
+			err = s.verify(ctx, contents.File)
+		}
+		if !errors.Is(err, fs.ErrNotExist) {
+			return File{store: s, pieces: contents.File}, err
+		}
+		if err := s.FetchFile(ctx, b, Source{}); err != nil {
+			return File{}, err
+		}
 	}
-	return data, nil
+	return File{}, errors.New("the disk damages the bundle again and again")
+}
+
+// Repair reads all pieces of a bundle, and fetches those that are missing or damaged from the voters.
+func (s *Store) Repair(ctx context.Context, b fleet.Bundle) error {
+	if _, err := s.OpenFile(ctx, b); err != nil {
+		return err
+	}
+	contents, err := walk(b, s.Read)
+	if err == nil {
+		err = s.verify(ctx, signed.PiecesOf(contents.Large))
+	}
+	if err != nil && !errors.Is(err, fs.ErrNotExist) {
+		return err
+	}
+	return s.Fetch(ctx, b, Source{}, 0)
+}
+
+// verify reads all of the pieces. The error wraps fs.ErrNotExist if any is missing or damaged.
+func (s *Store) verify(ctx context.Context, pieces signed.Pieces) (missing error) {
+	for _, piece := range pieces {
+		if err := ctx.Err(); err != nil {
+			return err
+		}
+		if _, err := s.Read(piece); errors.Is(err, fs.ErrNotExist) {
+			missing = err
+		} else if err != nil {
+			return err
+		}
+	}
+	return missing
+}
+
+// Node is what OtherVoters needs from a node.
+type Node interface {
+	ID() string
+	View() *fleet.View
+	Connected(id string) bool
+}
+
+// OtherVoters returns the ids of the voters that node is connected to, shuffled to spread the load.
+func OtherVoters(node Node) []string {
+	var ids []string
+	for _, m := range node.View().Voters() {
+		if m.ID != node.ID() && node.Connected(m.ID) {
+			ids = append(ids, m.ID)
+		}
+	}
+	rand.Shuffle(len(ids), func(i, j int) { ids[i], ids[j] = ids[j], ids[i] })
+	return ids
 }

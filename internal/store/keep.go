@@ -1,213 +1,362 @@
 package store
 
+// This file says which bundles the store holds, and deletes the pieces that none of them has.
+//
+// A voter holds the bundles that the fleet's state names. During an upload, the state does not name the bundle yet.
+// Such a bundle stays for a day after its last use, so that an interrupted push can continue.
+// A learner's state names no bundles; see KeepLatest.
+//
+// An empty file, the marker, tells the next process about each bundle. Its modification time is the last use.
+
 import (
 	"cmp"
-	"context"
 	"errors"
+	"fmt"
 	"io/fs"
-	"math/rand/v2"
 	"os"
+	"path/filepath"
 	"slices"
 	"strings"
 	"time"
 
-	"pace-node/internal/api"
 	"pace-node/internal/fleet"
-	"pace-node/internal/format/wire"
-	"pace-node/internal/util/async"
-	"pace-node/internal/util/limit"
+	"pace-node/internal/format/signed"
+	"pace-node/internal/system/durable"
 )
-
-// A store is a folder of bundles or secrets, in which each file is named after its digest.
-// This file keeps that folder in line with the fleet's state. It deletes the files that the state no longer names,
-// and fetches missing files from sources, which are other machines.
-//
-// A new file is copied to the voters first. Only then does the leader commit the change that adds the file to the
-// state. Until that commit, the file looks unneeded, but must not be deleted.
 
 const (
-	// CommitGrace is how long a new file is kept although the fleet's state does not name it yet. See Needs.Cutoff.
-	CommitGrace = time.Minute
-	// optionalGap is the least time between two tries to fetch the missing files of Needs.Optional.
-	optionalGap = time.Minute
+	// uploadLifetime is how long an unused bundle stays although the fleet's state has never named it.
+	uploadLifetime = 24 * time.Hour
+	// startGrace is how long a bundle stays after a restart in any case. The fleet's state may still be catching up.
+	startGrace = time.Hour
+	// uploadIdleAfter is how long after its last use an upload still counts as running.
+	uploadIdleAfter = 10 * time.Minute
+	// maxUploads is how many bundles each owner may have that the fleet's state does not name.
+	// A further bundle replaces the one that was used longest ago.
+	maxUploads = 8
+
+	markerFormat = "bundle-%d-%d-%d-%s" // Size, ListSize, LargeSize and Digest
 )
 
-// syncBackoff is the pause between two passes over the folder. The pause grows with each failed pass in a row.
-var syncBackoff = limit.Backoff{First: 250 * time.Millisecond, Max: 30 * time.Second}
-
-// ErrNoCopy means that no source could provide a file.
-var ErrNoCopy = errors.New("no online voter has an undamaged copy")
-
-// Needs says which files a store must hold. The store deletes all other files.
-type Needs struct {
-	Required []File // fetched, with retries
-	Optional []File // a failure is ignored, because these files may be gone from every machine
-
-	// Cutoff protects new files that the fleet's state does not name yet. Files that arrived after this time are not
-	// deleted.
-	Cutoff time.Time
+// Kept is a bundle that the fleet's state names.
+type Kept struct {
+	Bundle   fleet.Bundle
+	Owner    string
+	Required bool // some machine has it, or should get it; any other bundle is kept only for a rollback
 }
 
-// Node is what OtherVoters needs from a node.
-type Node interface {
-	ID() string
-	View() *fleet.View
-	Connected(id string) bool
+// holding is what the store remembers about a bundle.
+type holding struct {
+	Kept
+	used      time.Time
+	rank      int  // its place in the fleet's state, from 1 for the oldest; 0 if the state does not name it
+	committed bool // the state has named it
+	uploading bool // see Expect
+	evicted   bool // its large files have made room
+
+	left    int64 // see Left
+	counted int   // left is valid while this equals Store.generation
+
+	asked   signed.Pieces // see Want
+	askedAt time.Time
 }
 
-// OtherVoters returns the ids of the voters that node is connected to, shuffled to spread the load.
-func OtherVoters(node Node) []string {
-	var ids []string
-	for _, m := range node.View().Voters() {
-		if m.ID != node.ID() && node.Connected(m.ID) {
-			ids = append(ids, m.ID)
-		}
-	}
-	rand.Shuffle(len(ids), func(i, j int) { ids[i], ids[j] = ids[j], ids[i] })
-	return ids
+func (h holding) isUploading() bool { return h.uploading && time.Since(h.used) < uploadIdleAfter }
+
+func withoutSerial(b fleet.Bundle) fleet.Bundle {
+	b.Serial = 0
+	return b
 }
 
-// trySources calls download with each source until one succeeds. The preferred sources go first.
-// If all sources fail, it returns ErrNoCopy, which says that their copies are missing or damaged.
-// But if a source has failed for another reason, such as a timeout, it returns the last such error.
-func (s *folder) trySources(preferred []string, download func(source string) error) error {
-	var first, rest []string
-	for _, source := range s.cfg.Sources() {
-		if slices.Contains(preferred, source) {
-			first = append(first, source)
-		} else {
-			rest = append(rest, source)
-		}
-	}
-
-	failure := ErrNoCopy
-	for _, source := range slices.Concat(first, rest) {
-		err := download(source)
-		if err == nil {
-			return nil
-		}
-		copyMissingOrDamaged := api.HasCode(err, wire.CodeRefusedByRule)
-		if !copyMissingOrDamaged {
-			failure = err
-		}
-	}
-	return failure
+func (s *Store) markerOf(b fleet.Bundle) string {
+	return filepath.Join(s.cfg.Dir, fmt.Sprintf(markerFormat, b.Size, b.ListSize, b.LargeSize, b.Digest))
 }
 
-// Wake tells Run that the needs may have changed. It never blocks.
-func (s *folder) Wake() { s.wake.Send() }
-
-// Run deletes, verifies and fetches files until ctx ends.
-// It makes one pass over the folder after each Wake. Without a Wake, it still makes a pass once in verifyAtRest.
-// verifyAtRest is the age at which a file's last verification is too old, so that a pass reads the file again.
-func (s *folder) Run(ctx context.Context) {
-	var askedForOptional time.Time
-	for failures := 0; ; {
-		needs, awaitsCommit, pruneErr := s.prune(s.cfg.Needs)
-		fetchErr := s.fetchAll(ctx, needs.Required, verifyAtRest)
-		if err := errors.Join(pruneErr, fetchErr); err != nil {
-			s.cfg.Logger.Debug("Cannot update the files in "+s.cfg.Dir, "error", err.Error())
-			failures++
-			s.Wake() // Retry right after the backoff.
-		} else {
-			failures = 0
+// load finds the bundles of an earlier process. Each counts as an idle upload, until the fleet's state names it.
+func (s *Store) load() {
+	_ = eachName(s.cfg.Dir, func(name string) { // Any problem shows again at the next write.
+		path := filepath.Join(s.cfg.Dir, name)
+		if strings.HasPrefix(name, durable.TempMark) {
+			_ = os.Remove(path)
 		}
 
-		lacks := func(f File) bool { return !s.Has(f) }
-		if time.Since(askedForOptional) > optionalGap {
-			if slices.ContainsFunc(needs.Optional, lacks) {
-				askedForOptional = time.Now()
-				_ = s.fetchAll(ctx, needs.Optional, verifyAtRest) // They may be gone from every machine.
-			}
-		}
-
-		// Pause even after a good pass, for the backoff's shortest delay. Many calls of Wake then cause only one pass.
-		if !async.Sleep(ctx, syncBackoff.Delay(failures+1)) {
+		var b fleet.Bundle
+		if _, err := fmt.Sscanf(name, markerFormat, &b.Size, &b.ListSize, &b.LargeSize, &b.Digest); err != nil {
 			return
 		}
-
-		// Wait for a Wake, or until a file must be verified or deleted.
-		idle := verifyAtRest
-		if awaitsCommit {
-			idle = CommitGrace // If the commit never comes, the next pass deletes the file.
+		if info, err := os.Stat(path); err == nil {
+			unusedFor := min(max(time.Since(info.ModTime()), 0), uploadLifetime-startGrace)
+			s.held[b] = &holding{Kept: Kept{Bundle: b}, used: time.Now().Add(-unusedFor)}
+			s.hasOrphans = true // That process may have ended in the middle of a sweep.
 		}
-		if !s.wake.Wait(ctx, time.After(idle)) {
-			return
-		}
-	}
+	})
 }
 
-// fetchAll fetches each file that is missing or damaged. It tries every file, and returns the first failure.
-// A copy that was verified within maxAge is not read again.
-func (s *folder) fetchAll(ctx context.Context, files []File, maxAge time.Duration) (failure error) {
-	for _, f := range files {
-		err := s.fetch(ctx, f, maxAge)
-		if failure == nil {
-			failure = err
-		}
-	}
-	return failure
+// holdingOf returns a copy of what the store remembers about a bundle.
+func (s *Store) holdingOf(b fleet.Bundle) (copied holding, isHeld bool) {
+	s.edit(b, func(h *holding) {
+		copied = *h
+		isHeld = true
+	})
+	return copied, isHeld
 }
 
-// limited returns n with at most count files. Required files are kept before optional ones.
-// Without a limit, a forged state could name enough files to fill the disk.
-func (n Needs) limited(count int) Needs {
-	n.Required = n.Required[:min(len(n.Required), count)]
-	n.Optional = n.Optional[:min(len(n.Optional), count-len(n.Required))]
-	return n
+// Holds reports whether the store keeps the pieces of a bundle. It may still lack them.
+func (s *Store) Holds(b fleet.Bundle) bool {
+	_, isHeld := s.holdingOf(b)
+	return isHeld
 }
 
-func (n Needs) digests() map[string]bool {
-	digests := map[string]bool{}
-	for _, f := range slices.Concat(n.Required, n.Optional) {
-		digests[f.Digest] = true
-	}
-	return digests
-}
-
-// prune deletes the files that are not needed, and returns the needs that it used.
-// awaitsCommit means that prune has kept a new file which the fleet's state does not name yet.
-//
-// It calls getNeeds with the store locked, so that an outdated answer never deletes a file.
-// If getNeeds returns nil, this machine does not know which files are needed, and prune deletes nothing.
-func (s *folder) prune(getNeeds func() *Needs) (needs Needs, awaitsCommit bool, err error) {
+// edit calls change with s.mu held, if the store holds the bundle.
+func (s *Store) edit(b fleet.Bundle, change func(*holding)) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-
-	all := getNeeds()
-	if all == nil {
-		return Needs{}, false, nil
+	if h := s.held[withoutSerial(b)]; h != nil {
+		change(h)
 	}
-	needs = all.limited(s.cfg.MaxNeeded)
-	needed := needs.digests()
+}
 
-	entries, err := os.ReadDir(s.cfg.Dir)
-	if err != nil && !errors.Is(err, fs.ErrNotExist) {
-		return needs, false, err
+// Kept returns the bundles that the fleet's state names, the newest first.
+func (s *Store) Kept() []Kept {
+	if s.cfg.Kept == nil {
+		return nil
+	}
+	kept := s.cfg.Kept()
+	return kept[:min(len(kept), s.cfg.MaxKept)]
+}
+
+// holdings brings the store in line with the fleet's state, and returns a copy of each holding.
+// The uploads come first, by their last use. The pushes follow, the oldest first.
+func (s *Store) holdings() (all []holding) {
+	s.mu.Lock() // Ask for the state under the lock, so that an outdated answer never deletes a bundle.
+	defer s.mu.Unlock()
+	kept := s.Kept()
+
+	for _, h := range s.held {
+		h.rank = 0
+		h.Required = false
+	}
+	for i, k := range kept {
+		k.Bundle = withoutSerial(k.Bundle)
+		h := cmp.Or(s.held[k.Bundle], &holding{})
+		h.uploading = h.uploading && h.committed // The commit ends the upload. A rollback may begin another.
+		h.committed = true
+		h.Kept = k
+		h.rank = len(kept) - i
+		s.held[k.Bundle] = h
+	}
+
+	for _, h := range s.held {
+		all = append(all, *h)
+	}
+	slices.SortFunc(all, func(a, b holding) int { return cmp.Or(a.rank-b.rank, a.used.Compare(b.used)) })
+	return all
+}
+
+// Expect makes the store hold a bundle that is being uploaded, so that nothing takes its room meanwhile.
+// The caller must verify owner, or made-up owners could fill the disk.
+func (s *Store) Expect(b fleet.Bundle, owner string) error {
+	return s.hold(b, func(h *holding) {
+		h.Owner = owner
+		h.uploading = true
+	})
+}
+
+// EndUpload lets a refused bundle count as an idle upload at once.
+func (s *Store) EndUpload(b fleet.Bundle) { s.edit(b, func(h *holding) { h.uploading = false }) }
+
+// hold records that a bundle is used now, and calls change with its holding.
+func (s *Store) hold(b fleet.Bundle, change func(*holding)) error {
+	if _, err := Root(b); err != nil { // The digest must not lead out of the folder.
+		return err
+	}
+	b = withoutSerial(b)
+	if err := durable.MakeFolder(s.cfg.Dir); err != nil {
+		return err
+	}
+	if err := os.WriteFile(s.markerOf(b), nil, 0o600); err != nil {
+		return err
+	}
+	_ = os.Chtimes(s.markerOf(b), time.Time{}, time.Now()) // If that fails, the bundle only expires at another time.
+
+	s.mu.Lock()
+	h, wasHeld := s.held[b]
+	if !wasHeld {
+		h = &holding{Kept: Kept{Bundle: b}}
+		s.held[b] = h
+	}
+	h.used = time.Now()
+	change(h)
+	owner := h.Owner
+	s.mu.Unlock()
+	if wasHeld {
+		return nil
+	}
+
+	uploads := slices.DeleteFunc(s.holdings(), func(other holding) bool {
+		return other.rank > 0 || other.Owner != owner || other.Bundle == b
+	})
+	for ; len(uploads) >= maxUploads; uploads = uploads[1:] {
+		s.giveUp(uploads[0].Bundle, s.dropLocked)
+	}
+	return nil
+}
+
+// dropLocked forgets a bundle. The next sweep deletes the pieces that only this bundle has.
+func (s *Store) dropLocked(h *holding) {
+	delete(s.held, h.Bundle)
+	s.hasOrphans = true
+	if _, err := Root(h.Bundle); err == nil {
+		_ = os.Remove(s.markerOf(h.Bundle)) // If the marker stays, the next process takes it for an idle upload.
+	}
+}
+
+// evictLocked lets the next sweep delete the large files that only this bundle has.
+func (s *Store) evictLocked(h *holding) {
+	h.evicted = true
+	s.hasOrphans = true
+}
+
+// giveUp drops or evicts a bundle at once, so that a failed transfer leaves nothing behind.
+// It leaves a bundle that the fleet's state names as it is, because other machines may still need its pieces.
+func (s *Store) giveUp(b fleet.Bundle, how func(*holding)) {
+	s.holdings()
+	s.mu.Lock()
+	s.hasOrphans = true
+	if h := s.held[withoutSerial(b)]; h != nil && h.rank == 0 {
+		how(h)
+	}
+	s.mu.Unlock()
+	_ = s.sweep() // After a failure, the next sweep tries again.
+}
+
+// KeepLatest tells a learner that a download is complete. Until then, an earlier bundle may become its target again.
+func (s *Store) KeepLatest(b fleet.Bundle) error {
+	if s.isVoter() {
+		return nil
+	}
+	s.mu.Lock()
+	s.latest = withoutSerial(b)
+	s.mu.Unlock()
+	return s.Prune()
+}
+
+// Prune deletes the bundles that this machine no longer needs, and their pieces.
+func (s *Store) Prune() error {
+	if s.isVoter() {
+		for _, h := range s.holdings() {
+			awaitsCommit := !h.committed && time.Since(h.used) < uploadLifetime
+			if h.rank == 0 && !awaitsCommit {
+				s.edit(h.Bundle, s.dropLocked)
+			}
+		}
+		return s.sweep()
+	}
+
+	s.mu.Lock()
+	b := s.latest
+	s.mu.Unlock()
+	latest, isHeld := s.holdingOf(b)
+	if !isHeld { // A voter that is starting looks like a learner.
+		return nil
+	}
+
+	// A learner keeps its latest download, and any that has begun since.
+	// While half of the disk is free, it also keeps one earlier download, so that a rollback sends nothing again.
+	space := s.space()
+	keepsEarlier := space.Free >= space.Size/2
+	for _, h := range slices.Backward(s.holdings()) {
+		switch {
+		case h.Bundle == latest.Bundle || h.used.After(latest.used):
+		case keepsEarlier && s.Left(h.Bundle) == 0:
+			keepsEarlier = false
+		default:
+			s.edit(h.Bundle, s.dropLocked)
+		}
+	}
+	return s.sweep()
+}
+
+// sweep deletes the pieces that no bundle has, if there may be any. Transfers go on meanwhile.
+func (s *Store) sweep() (err error) {
+	s.sweeping.Lock()
+	defer s.sweeping.Unlock()
+
+	s.mu.Lock()
+	if !s.hasOrphans {
+		s.mu.Unlock()
+		return nil
+	}
+	s.hasOrphans = false
+	s.inUse = pieceSet{}
+	s.mu.Unlock()
+	defer func() {
+		s.mu.Lock()
+		defer s.mu.Unlock()
+		s.hasOrphans = s.hasOrphans || err != nil
+		s.inUse = nil
+		s.usage = nil
+	}()
+
+	all := s.holdings()
+	keep, err := s.piecesOf(all, func(h holding) bool { return !h.evicted })
+	if err != nil {
+		return err
 	}
 
 	var failure error
-	remaining := len(entries)
-	for _, entry := range entries {
-		name := entry.Name()
-		isUnfinishedTransfer := strings.Contains(name, partialSuffix)
-		arrived := s.pending[name] // zero unless the file waits for its commit
-
-		switch {
-		case needed[name] || isUnfinishedTransfer:
-			delete(s.pending, name) // The file stays, and waits for no commit.
-		case arrived.After(needs.Cutoff):
-			awaitsCommit = true
-		default:
-			if err := os.RemoveAll(s.path(name)); err != nil {
-				failure = cmp.Or(failure, err)
-				continue
-			}
-			delete(s.records, name)
-			delete(s.pending, name)
-			remaining--
+	err = s.eachStored(func(piece signed.Piece) {
+		s.mu.Lock()
+		defer s.mu.Unlock()
+		if keep.has(piece) || s.inUse.has(piece) {
+			return
+		}
+		delete(s.states, keyOf(piece))
+		failure = cmp.Or(failure, os.Remove(s.path(piece))) // On Windows, it fails while the piece is being read.
+	})
+	for _, h := range all {
+		if h.evicted {
+			s.edit(h.Bundle, func(h *holding) { h.counted = 0 })
 		}
 	}
-	s.hasFiles.Store(remaining > 0) // Private.Empty reads this flag, so that it never waits for the disk.
-	return needs, awaitsCommit, failure
+	return cmp.Or(err, failure)
+}
+
+// piecesOf returns the pieces of some bundles, as far as their lists are here. withLarge selects the large files.
+//
+// It fails if a list of a required bundle is damaged. Any piece may be one of that bundle's then, and one bad block
+// must not cost a video. The result then has all other pieces.
+func (s *Store) piecesOf(bundles []holding, withLarge func(holding) bool) (_ pieceSet, failure error) {
+	set := pieceSet{}
+	for _, h := range bundles {
+		b := h.Bundle
+		if !withLarge(h) {
+			b.LargeSize = 0
+		}
+		contents, err := walk(b, s.Read)
+		for _, piece := range slices.Concat(contents.WithoutLarge(), signed.PiecesOf(contents.Large)) {
+			set.add(piece)
+		}
+
+		mayPass := IsDiskError(err) && !errors.Is(err, fs.ErrNotExist)
+		hidesPieces := errors.Is(err, errDamaged) || errors.Is(err, signed.ErrTooOld)
+		if mayPass || (hidesPieces && h.Required) {
+			failure = err
+		}
+	}
+	return set, failure
+}
+
+// eachStored calls visit for each piece on disk.
+func (s *Store) eachStored(visit func(signed.Piece)) error {
+	return eachName(s.cfg.Dir, func(name string) {
+		info, err := os.Lstat(filepath.Join(s.cfg.Dir, name))
+		if err != nil {
+			return
+		}
+		size := min(max(info.Size(), 1), signed.MaxPiece) // A damaged piece may have any size.
+		if piece, isPiece := PieceNamed(name, size); isPiece {
+			visit(piece)
+		}
+	})
 }

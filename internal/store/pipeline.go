@@ -37,8 +37,9 @@ type Window struct {
 	fastest time.Duration // the shortest request so far, which is mostly the link's own delay; 0 before the first
 }
 
-// UploadWindow returns a Window for an upload to the leader. The other voters' answers may use the same link.
-func UploadWindow() *Window { return &Window{ofVoter: true} }
+// UploadWindow returns a Window for an upload to or from the leader. The voters' heartbeats may use the same link.
+// It starts with room for a whole small bundle.
+func UploadWindow() *Window { return &Window{ofVoter: true, extra: PartSize - minWindow} }
 
 // Size returns the window, in bytes.
 func (w *Window) Size() int64 {
@@ -50,7 +51,11 @@ func (w *Window) Size() int64 {
 // Observe adjusts the window after a request has carried size bytes.
 // The window doubles with each round trip, as long as twice the present delay would still be acceptable.
 // If the delay is too long, the window halves with each round trip.
-func (w *Window) Observe(size int64, took time.Duration) {
+func (w *Window) Observe(size int64, took time.Duration) { w.observe(size, w.Size(), took) }
+
+// observe is Observe for a request that was one of inFlight bytes. The window grows to twice that at most.
+// Otherwise the quick answer for a short piece would open the window further than the link has ever carried.
+func (w *Window) observe(size, inFlight int64, took time.Duration) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 
@@ -64,21 +69,18 @@ func (w *Window) Observe(size int64, took time.Duration) {
 
 	switch delay := took - w.fastest; {
 	case 2*delay <= acceptable:
-		w.extra = min(w.extra+size, maxWindow)
+		w.extra = max(w.extra, min(w.extra+size, 2*inFlight-minWindow, maxWindow))
 	case delay > acceptable:
 		w.extra = max(w.extra-size/2, 0)
 	}
 }
 
-// partSize returns the most bytes that the next request of a download may ask for.
-func (w *Window) partSize() int64 { return min(w.Size(), PartSize) }
-
 // Pipeline calls move for each piece, in order, and with as many calls at once as fit into the window.
 // At least one call runs, even if its piece is larger than the window. move must report its requests to Observe.
 // After the first error, Pipeline starts no more calls, waits for the running ones, and returns that error.
 //
-// Any other error replaces ErrNoList, because it may be the cause. Say one call finds the disk full, and gives up the
-// bundle's list. A second call then misses that list, and may return first.
+// Any other error replaces ErrInterrupted, because it may be the cause. Say one call finds the disk full, and gives up
+// the bundle. A second call is then interrupted, and may return first.
 func (w *Window) Pipeline(
 	ctx context.Context, pieces signed.Pieces, move func(context.Context, signed.Piece) error,
 ) error {
@@ -95,7 +97,7 @@ func (w *Window) Pipeline(
 		ended := <-results
 		running--
 		inFlight -= ended.size
-		if errors.Is(failure, ErrNoList) {
+		if errors.Is(failure, ErrInterrupted) {
 			failure = cmp.Or(ended.err, failure)
 		} else {
 			failure = cmp.Or(failure, ended.err)

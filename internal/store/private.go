@@ -1,46 +1,82 @@
 package store
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"io/fs"
+	"log/slog"
 	"os"
+	"path/filepath"
+	"slices"
+	"sync"
+	"sync/atomic"
 	"time"
 
+	"pace-node/internal/format/terms"
 	"pace-node/internal/system/durable"
+	"pace-node/internal/util/async"
+	"pace-node/internal/util/limit"
 )
 
-// Private is a store of small files that only voters may read, such as secrets.
-//
-// Its files travel whole. So there are no chunk lists that could reveal something about a file, and no partial files
-// that could outlive it. The caller must authorize a machine before it sends that machine the result of Read or Load.
-//
-// A new file arrives before its commit, which is the change that adds the file to the fleet's state.
-type Private struct {
-	*folder
-	ask AskFile
+const (
+	// CommitGrace is how long a new secret is kept although the fleet's state does not name it yet.
+	CommitGrace = time.Minute
+	// VerifyGap is how often a voter reads all of its pieces and secrets, to find those that the disk has damaged.
+	VerifyGap = 24 * time.Hour
+)
+
+// passBackoff is the pause between two passes over the secrets. The pause grows with each failed pass in a row.
+var passBackoff = limit.Backoff{First: 250 * time.Millisecond, Max: 30 * time.Second}
+
+// Needs says which files a Private store must hold. It deletes all others.
+type Needs struct {
+	Digests []string
+	// Cutoff protects new files that the fleet's state does not name yet. Files that arrived after it are not deleted.
+	Cutoff time.Time
 }
 
-// AskFile requests a whole file from another machine.
-type AskFile func(ctx context.Context, source string, f File) ([]byte, error)
+// PrivateConfig configures a Private store.
+type PrivateConfig struct {
+	Dir    string // created on first use
+	Logger *slog.Logger
+
+	// Needs returns nil if this machine does not know which files it needs. The store then deletes nothing.
+	// It runs while the store is locked, so that a file is never deleted because of an outdated answer.
+	Needs func() *Needs
+	// MaxNeeded limits how many needed files are kept. Without a limit, a forged state could fill the disk.
+	MaxNeeded int
+
+	Voters func() []string
+	// Ask requests a whole file from a voter.
+	Ask func(ctx context.Context, voter, digest string) ([]byte, error)
+}
+
+// Private is a store of small files that only voters may read, such as secrets. It is safe for concurrent use.
+//
+// Its files are named, verified and repaired as pieces are. But they travel whole, and only the caller passes them on,
+// after it has authorized the other machine. A new file arrives before the commit that adds it to the fleet's state.
+type Private struct {
+	cfg      PrivateConfig
+	wake     async.Signal
+	hasFiles atomic.Bool
+
+	mu      sync.Mutex
+	states  map[string]pieceState // by digest
+	pending map[string]time.Time  // when each file arrived that waits for its commit, by digest
+}
 
 // OpenPrivate returns a Private store. It fails if the folder exists and cannot be listed.
-func OpenPrivate(cfg Config, ask AskFile) (*Private, error) {
+func OpenPrivate(cfg PrivateConfig) (*Private, error) {
 	entries, err := os.ReadDir(cfg.Dir)
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return nil, fmt.Errorf("cannot use the folder %s: %w; fix its permissions, or move it away", cfg.Dir, err)
 	}
 
-	s := &Private{folder: newFolder(cfg), ask: ask}
-	// Run calls fetch for each needed file. A copy that was verified within maxAge needs no download.
-	s.fetch = func(ctx context.Context, f File, maxAge time.Duration) (err error) {
-		if !s.verify(f, maxAge) {
-			_, err = s.download(ctx, f)
-		}
-		return err
+	s := &Private{
+		cfg: cfg, wake: make(async.Signal, 1), states: map[string]pieceState{}, pending: map[string]time.Time{},
 	}
-
 	s.hasFiles.Store(len(entries) > 0)
 	for _, entry := range entries { // After a restart, any file may be waiting for its commit.
 		s.pending[entry.Name()] = time.Now()
@@ -53,36 +89,45 @@ func (s *Private) Empty() bool { return !s.hasFiles.Load() }
 
 // Clear deletes all files now, even those that wait for their commit.
 func (s *Private) Clear() error {
-	// prune keeps the needed files, and those that arrived after Cutoff. Here, no file is of either kind.
-	needNothing := func() *Needs { return &Needs{Cutoff: time.Now()} }
-	_, _, err := s.prune(needNothing)
+	_, _, err := s.prune(func() *Needs { return &Needs{Cutoff: time.Now()} })
 	return err
 }
 
-// Read returns this machine's copy of f, unless it is missing or damaged. Each call verifies the digest again.
-func (s *Private) Read(f File) (data []byte, ok bool) {
-	if !s.verify(f, verifyNow) {
-		return nil, false
+// Read returns this machine's verified copy of a file. The error wraps fs.ErrNotExist if it is missing or damaged.
+func (s *Private) Read(digest string) ([]byte, error) {
+	if !terms.ValidDigest(digest) { // It may come from another machine, and must not lead out of the folder.
+		return nil, fs.ErrNotExist
 	}
-	data, err := os.ReadFile(s.path(f.Digest))
-	return data, err == nil
+	data, err := readVerified(s.cfg.Dir, digest)
+
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	switch before := s.states[digest]; {
+	case err == nil:
+		s.states[digest] = confirmed
+	case errors.Is(err, errDamaged) && before != damaged:
+		s.states[digest] = damaged
+		warnOfDamage(s.cfg.Logger, filepath.Join(s.cfg.Dir, digest))
+		s.Wake()
+	case errors.Is(err, fs.ErrNotExist) && before == confirmed:
+		delete(s.states, digest)
+		s.Wake()
+	}
+	return data, err
 }
 
-// Load returns the content of f. It fetches f from another machine if this machine's copy is missing or damaged.
+// Load is Read, but asks the other voters if this machine cannot read its copy.
 // If Load cannot store the fetched file, it returns both the content and an error.
-func (s *Private) Load(ctx context.Context, f File) ([]byte, error) {
-	if data, ok := s.Read(f); ok {
+func (s *Private) Load(ctx context.Context, digest string) ([]byte, error) {
+	data, err := s.Read(digest)
+	if err == nil {
 		return data, nil
 	}
-	return s.download(ctx, f)
-}
 
-func (s *Private) download(ctx context.Context, f File) (data []byte, err error) {
-	var noPreferredSources []string
-	err = s.trySources(noPreferredSources, func(source string) (err error) {
-		data, err = s.ask(ctx, source, f)
-		if err == nil && Identify(data).Digest != f.Digest {
-			return errWrongDigest
+	err = tryVoters(s.cfg.Voters(), nil, func(id string) (err error) {
+		data, err = s.cfg.Ask(ctx, id, digest)
+		if err == nil && Digest(data) != digest {
+			return errMismatch
 		}
 		return err
 	})
@@ -92,8 +137,7 @@ func (s *Private) download(ctx context.Context, f File) (data []byte, err error)
 	return data, s.Put(data)
 }
 
-// Put stores a file durably. The file then waits for its commit. If none comes within about CommitGrace, the store's
-// background loop, Run, deletes the file again.
+// Put stores a file durably. If no commit names the file within about CommitGrace, Run deletes it again.
 func (s *Private) Put(data []byte) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -106,14 +150,99 @@ func (s *Private) Put(data []byte) error {
 	if err := durable.MakeFolder(s.cfg.Dir); err != nil {
 		return err
 	}
-	digest := Identify(data).Digest
-	if err := durable.WriteFileAtomic(s.path(digest), data, 0o600, nil); err != nil {
+	digest := Digest(data)
+	if err := durable.WriteFileAtomic(filepath.Join(s.cfg.Dir, digest), data, 0o600, nil); err != nil {
 		return err
 	}
 
-	delete(s.records, digest) // Forget the last verification, which may have found an earlier copy damaged.
+	s.states[digest] = confirmed
 	s.pending[digest] = time.Now()
 	s.hasFiles.Store(true)
 	s.Wake() // This machine may have been demoted meanwhile. Run must then delete the file.
 	return nil
+}
+
+// Wake tells Run that the needs may have changed. It never blocks.
+func (s *Private) Wake() { s.wake.Send() }
+
+// Run deletes, verifies and fetches files until ctx ends. It makes one pass after each Wake, and one in VerifyGap.
+func (s *Private) Run(ctx context.Context) {
+	verified := time.Now()
+	for failures := 0; ; {
+		verifiesAll := time.Since(verified) >= VerifyGap
+		if verifiesAll {
+			verified = time.Now()
+		}
+
+		needed, awaitsCommit, failure := s.prune(s.cfg.Needs)
+		for _, digest := range needed {
+			if verifiesAll || !s.isConfirmed(digest) {
+				_, err := s.Load(ctx, digest)
+				failure = cmp.Or(failure, err)
+			}
+		}
+		if failure != nil {
+			s.cfg.Logger.Debug("Cannot update the files in "+s.cfg.Dir, "error", failure.Error())
+			failures++
+			s.Wake() // Retry right after the backoff.
+		} else {
+			failures = 0
+		}
+
+		// Pause even after a good pass. Many calls of Wake then cause only one pass.
+		if !async.Sleep(ctx, passBackoff.Delay(failures+1)) {
+			return
+		}
+		idle := time.Until(verified.Add(VerifyGap))
+		if awaitsCommit {
+			idle = CommitGrace // If the commit never comes, the next pass deletes the file.
+		}
+		if !s.wake.Wait(ctx, time.After(idle)) {
+			return
+		}
+	}
+}
+
+func (s *Private) isConfirmed(digest string) bool {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	_, err := os.Stat(filepath.Join(s.cfg.Dir, digest))
+	return err == nil && s.states[digest] == confirmed
+}
+
+// prune deletes the files that are not needed, and returns the digests of those that are.
+// awaitsCommit means that prune has kept a new file which the fleet's state does not name yet.
+func (s *Private) prune(getNeeds func() *Needs) (needed []string, awaitsCommit bool, failure error) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+
+	needs := getNeeds()
+	if needs == nil {
+		return nil, false, nil
+	}
+	needed = needs.Digests[:min(len(needs.Digests), s.cfg.MaxNeeded)]
+	entries, err := os.ReadDir(s.cfg.Dir)
+	if err != nil && !errors.Is(err, fs.ErrNotExist) {
+		return needed, false, err
+	}
+
+	remaining := len(entries)
+	for _, entry := range entries {
+		switch name := entry.Name(); {
+		case slices.Contains(needed, name):
+			delete(s.pending, name)
+		case s.pending[name].After(needs.Cutoff):
+			awaitsCommit = true
+		default:
+			if err := os.RemoveAll(filepath.Join(s.cfg.Dir, name)); err != nil {
+				failure = cmp.Or(failure, err)
+				continue
+			}
+			delete(s.states, name)
+			delete(s.pending, name)
+			remaining--
+		}
+	}
+	s.hasFiles.Store(remaining > 0)
+	return needed, awaitsCommit, failure
 }

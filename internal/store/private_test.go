@@ -3,68 +3,77 @@ package store
 import (
 	"bytes"
 	"context"
+	"log/slog"
 	"os"
 	"path/filepath"
 	"testing"
+	"testing/synctest"
+	"time"
+
+	"pace-node/internal/format/signed"
 )
 
-// A learner can reach only Shared.Serve. The two stores are neighbours in the state directory.
-func TestSharedStoreRevealsNothingOfAPrivateOne(t *testing.T) {
-	dir := t.TempDir()
-	shared := new(link).newStore(filepath.Join(dir, "shared"))
-	private, err := OpenPrivate(config(filepath.Join(dir, "private")), nil)
+// openPrivate returns a store whose only source gives *answer.
+func openPrivate(t *testing.T, dir string, answer *[]byte) *Private {
+	private, err := OpenPrivate(PrivateConfig{
+		Dir: dir, MaxNeeded: maxKept, Logger: slog.New(slog.DiscardHandler),
+		Needs: func() *Needs { return nil }, Voters: func() []string { return []string{"voter"} },
+		Ask: func(context.Context, string, string) ([]byte, error) { return *answer, nil },
+	})
 	check(t, err)
+	return private
+}
 
-	secret := randomBytes(1, 3*minChunk)
-	f := Identify(secret)
-	check(t, private.Put(secret))
+// A learner can reach only Store.Serve. The two stores are neighbours in the state directory.
+func TestStoreRevealsNothingOfAPrivateOne(t *testing.T) {
+	voter := newVoter(t)
+	secret := randomBytes(1, 1000)
+	check(t, openPrivate(t, filepath.Join(voter.dir, "..", "private"), nil).Put(secret))
 
-	// An upload would be shorter if the store had any of its chunks.
-	chunks, err := ListChunks(secret)
-	check(t, err)
-	upload, err := shared.BeginUpload("", f, chunks)
-	check(t, err)
-	if upload.Left() != f.Size {
-		t.Errorf("the upload needs only %d of %d bytes", upload.Left(), f.Size)
+	part := Part{Piece: signed.PieceOf(secret), Size: 1}
+	if answer, err := voter.Serve(part); err == nil || len(answer) > 0 {
+		t.Error("the secret was served")
+	}
+	if _, valid := PieceNamed("../private/"+Digest(secret), 1000); valid {
+		t.Error("a path passes for a piece")
+	}
+	if left := voter.Left(Cut(secret).Bundle); left != 1000 { // A shorter upload would reveal the secret.
+		t.Errorf("an upload needs only %d bytes", left)
 	}
 
-	chunksAndBytes := func(f File) []Part { return []Part{{File: f}, {File: f, Size: f.Size}} }
-	for _, name := range []string{f.Digest, "../private/" + f.Digest} {
-		for _, part := range chunksAndBytes(File{Digest: name, Size: f.Size}) {
-			if answer, err := shared.Serve(part); err == nil || len(answer) > 0 {
-				t.Errorf("%+v was answered", part)
-			}
-		}
-	}
-
-	// Controls: the same requests work once the file is in the shared store.
-	check(t, upload.Add(0, secret))
-	check(t, upload.Complete())
-	for _, part := range chunksAndBytes(f) {
-		_, err := shared.Serve(part)
-		check(t, err)
-	}
-	upload, err = shared.BeginUpload("", f, chunks)
-	if err != nil || upload.Left() != 0 {
-		t.Errorf("control: the upload does not use the store's chunks: %v", err)
+	// Controls: the same steps work once the file is in the store.
+	b := voter.offer(secret)
+	if _, err := voter.Serve(part); err != nil || voter.Left(b) != 0 {
+		t.Errorf("control: %v", err)
 	}
 }
 
 func TestPrivateStoreAcceptsOnlyTheRightFile(t *testing.T) {
-	secret := []byte("right")
-	answer := []byte("wrong")
-	ask := func(context.Context, string, File) ([]byte, error) { return answer, nil }
-	private, err := OpenPrivate(config(filepath.Join(t.TempDir(), "private")), ask)
-	check(t, err)
-
-	if data, err := private.Load(t.Context(), Identify(secret)); data != nil || err == nil || !private.Empty() {
+	secret, answer := []byte("right"), []byte("wrong")
+	private := openPrivate(t, filepath.Join(t.TempDir(), "private"), &answer)
+	if data, err := private.Load(t.Context(), Digest(secret)); data != nil || err == nil || !private.Empty() {
 		t.Errorf("it accepted %q: %v", data, err)
 	}
 
 	// Control: the right file is returned, even if the disk cannot store it.
 	answer = secret
 	check(t, os.WriteFile(private.cfg.Dir, nil, 0o600))
-	if data, err := private.Load(t.Context(), Identify(secret)); !bytes.Equal(data, secret) || err == nil {
+	if data, err := private.Load(t.Context(), Digest(secret)); !bytes.Equal(data, secret) || err == nil {
 		t.Errorf("it returned %q: %v", data, err)
 	}
+}
+
+func TestDamageIsFoundInASecretThatNobodyReads(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		secret := []byte("right")
+		private := openPrivate(t, t.TempDir(), &secret)
+		private.cfg.Needs = func() *Needs { return &Needs{Digests: []string{Digest(secret)}} }
+		go private.Run(t.Context())
+		synctest.Wait()
+
+		damage(t, filepath.Join(private.cfg.Dir, Digest(secret)))
+		time.Sleep(VerifyGap + time.Minute)
+		_, err := readVerified(private.cfg.Dir, Digest(secret))
+		check(t, err)
+	})
 }

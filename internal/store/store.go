@@ -1,231 +1,305 @@
-// Package store keeps files under their SHA-256 digests. It verifies them, fetches those that are missing or damaged
-// from other machines, and deletes those that the fleet no longer needs.
-//
-// A Shared store holds bundle files: it serves any part of a file to any member. A Pieces store holds the large files
-// of those bundles, in pieces. A Private store holds secrets: it has no method that serves parts or lists chunks.
-// Each store has its own folder. Only a Shared store may read another Shared one: see Config.Seed.
 package store
 
+// This file says which pieces count, and finds damage.
+//
+// A learner syncs nothing, and hashes a piece only when it arrives. That is safe, because root and the neighbours
+// verify all that they get from it. A voter's word decides whether a push is committed. So on a voter, a piece counts
+// only once this process has verified and synced it: on arrival, or by reading it from the disk.
+
 import (
-	"context"
-	"crypto/sha256"
-	"encoding/hex"
 	"errors"
+	"fmt"
+	"hash/maphash"
 	"io"
+	"io/fs"
 	"log/slog"
+	"maps"
 	"os"
 	"path/filepath"
 	"sync"
-	"sync/atomic"
-	"time"
 
-	"pace-node/internal/format/terms"
+	"pace-node/internal/api"
+	"pace-node/internal/fleet"
+	"pace-node/internal/format/signed"
+	"pace-node/internal/system/durable"
 	"pace-node/internal/util/async"
 )
 
-// A disk can damage a file at any time. But a file may have 64 MiB, and thousands of machines may ask for it.
-// So the result of a verification is reused for a while. These constants are the values of maxAge: how old that result
-// may be.
+// PartSize is the most bytes of a piece that one request asks for.
+const PartSize = 256 << 10
+
+// Config configures a Store. A store that never downloads, and is no voter's, needs only Dir and Logger.
+type Config struct {
+	Dir    string // created on first use
+	Logger *slog.Logger
+
+	// IsVoter reports whether this machine holds the whole state of its fleet.
+	IsVoter func() bool
+	// Kept returns the bundles that the fleet's state names, the newest first. A learner's state names none.
+	Kept func() []Kept
+	// MaxKept limits how many of those count. Without a limit, a forged state could fill the disk.
+	MaxKept int
+	// Space returns the disk space of Dir.
+	Space func() (durable.DiskSpace, error)
+
+	// Voters returns the ids of the voters to ask for a piece, in order.
+	Voters func() []string
+	// AskVoter returns the function that asks one of them.
+	AskVoter func(id string) Ask
+}
+
+// Store holds bundles as pieces. It is safe for concurrent use.
+type Store struct {
+	cfg Config
+	// Damaged gets a signal when a piece turns out to be damaged or gone, so that a voter can fetch it again.
+	Damaged async.Signal
+
+	asking   async.KeyedLock[signed.Piece] // held while a piece is downloaded
+	sweeping sync.Mutex                    // held while pieces are deleted; take it before mu
+
+	mu         sync.Mutex
+	held       map[fleet.Bundle]*holding // by withoutSerial
+	latest     fleet.Bundle              // on a learner: the latest complete download
+	states     map[pieceKey]pieceState
+	generation int      // rises when pieces stop counting, which outdates each holding.left
+	hasOrphans bool     // there may be pieces that no bundle has
+	inUse      pieceSet // not nil during a sweep: the pieces that somebody has found or stored meanwhile
+	usage      *usage   // nil until it is measured, and after a sweep
+}
+
+// pieceState is what this process has learnt about a piece's file.
+type pieceState uint8
+
 const (
-	verifyNow    time.Duration = 0              // before this machine reads the file itself
-	verifyInUse                = time.Minute    // while machines ask for the file
-	verifyAtRest               = 12 * time.Hour // while no machine asks for the file
+	unverified pieceState = iota
+	confirmed             // verified and synced
+	damaged
 )
 
-// File identifies a file by its content.
-type File struct {
-	Digest string // SHA-256, in lowercase hex
-	Size   int64  // in bytes; a Private store does not need it
+// pieceKey stands for a piece in memory. Whole digests would take four times as much.
+type pieceKey uint64
+
+var keySeed = maphash.MakeSeed()
+
+// keyOf returns a key that no sender can make equal for two pieces. A list may name any digest with any size, so with
+// a predictable key, a limited key could have all of its pieces counted as one.
+func keyOf(piece signed.Piece) pieceKey { return pieceKey(maphash.Comparable(keySeed, piece)) }
+
+// Open returns the store in cfg.Dir. It continues with all that an earlier process has left.
+func Open(cfg Config) *Store {
+	s := &Store{
+		cfg: cfg, Damaged: make(async.Signal, 1), generation: 1,
+		held: map[fleet.Bundle]*holding{}, states: map[pieceKey]pieceState{},
+	}
+	s.load()
+	return s
 }
 
-// Identify returns the digest and size of data.
-func Identify(data []byte) File {
-	sum := sha256.Sum256(data)
-	return File{Digest: hex.EncodeToString(sum[:]), Size: int64(len(data))}
+// Dir returns the store's folder.
+func (s *Store) Dir() string { return s.cfg.Dir }
+
+func (s *Store) isVoter() bool { return s.cfg.IsVoter != nil && s.cfg.IsVoter() }
+
+func (s *Store) path(piece signed.Piece) string { return filepath.Join(s.cfg.Dir, piece.Name()) }
+
+// look reports whether a piece's file is there, and is not known to be damaged. It does not read the file.
+// A sweep that is running leaves the piece alone from then on.
+func (s *Store) look(piece signed.Piece) (state pieceState, present bool) {
+	s.mu.Lock()
+	state = s.states[keyOf(piece)]
+	if s.inUse != nil {
+		s.inUse.add(piece)
+	}
+	s.mu.Unlock()
+
+	info, err := os.Stat(s.path(piece))
+	return state, err == nil && info.Size() == int64(piece.Size) && state != damaged
 }
 
-// Config configures a Shared or a Private store.
-type Config struct {
-	Dir string // created on first use
-
-	// Needs returns the files that the fleet's state refers to, or nil if this machine does not know them.
-	// It runs while the store is locked, so that a file is never deleted because of an outdated answer.
-	Needs func() *Needs
-	// MaxNeeded limits how many needed files are kept. Without a limit, a forged state could fill the disk.
-	MaxNeeded int
-	// Sources returns the ids of the machines to ask for a file, in order. They need not be trusted.
-	Sources func() []string
-	// IsVoter reports whether this machine is a voter, whose downloads must not delay the leader's heartbeats.
-	// It may be nil.
-	IsVoter func() bool
-	// Owner says who has made a needed file, such as the key that pushed it. Downloads for different owners do not
-	// wait for each other. If Owner is nil, all files have the owner "".
-	Owner func(File) string
-
-	// Seed is another Shared store on this machine, or nil. A transfer copies the chunks (pieces of files) that Seed
-	// has, instead of receiving them over the network. Seed is only read.
-	Seed *Shared
-
-	Logger *slog.Logger
+func (s *Store) has(piece signed.Piece) bool {
+	_, present := s.look(piece)
+	return present
 }
 
-// folder is the part that Shared and Private have in common. It is safe for concurrent use.
-type folder struct {
-	cfg Config
-	// fetch gets a file from a source, unless a copy was verified within maxAge.
-	fetch    func(ctx context.Context, f File, maxAge time.Duration) error
-	wake     async.Signal
-	hasFiles atomic.Bool
-	// reading has one lock for each file name, which is held while that whole file is read. mu is not held meanwhile,
-	// so reading a large file does not block the other files.
-	reading async.KeyedLock[string]
-
-	mu      sync.Mutex
-	records map[string]record // by digest
-	// pending has the arrival times of files that the fleet's state does not name yet, by digest. Such files exist
-	// because a new file is copied to the voters first, and is added to the state afterwards.
-	pending map[string]time.Time
-	// expected has the digest of each owner's latest pending file. When that owner's next file arrives, the earlier one
-	// stops being pending and may be deleted. So failed pushes cannot fill the disk. Only Shared uses this field.
-	expected map[string]string
-}
-
-// record is what a store remembers about a complete file, to avoid reading it again.
-type record struct {
-	verified time.Time // zero if the file was never verified
-	modified time.Time // the modification time that the file had when it was verified
-	damaged  bool
-	chunks   index // nil until a Shared store needs them
-}
-
-func newFolder(cfg Config) *folder {
-	return &folder{
-		cfg: cfg, wake: make(async.Signal, 1), records: map[string]record{},
-		pending: map[string]time.Time{}, expected: map[string]string{},
+func (s *Store) setState(piece signed.Piece, state pieceState) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if state == unverified {
+		delete(s.states, keyOf(piece))
+	} else {
+		s.states[keyOf(piece)] = state
 	}
 }
 
-func (s *folder) path(name string) string { return filepath.Join(s.cfg.Dir, name) }
+// Read returns a piece's verified content. The error wraps fs.ErrNotExist if the piece is missing or damaged.
+func (s *Store) Read(piece signed.Piece) ([]byte, error) {
+	data, err := ReadPiece(s.cfg.Dir, piece)
+	s.noteFailure(piece, err)
+	return data, err
+}
 
-// Has reports whether the store has f, and has not found it damaged. It rarely reads the file.
-func (s *folder) Has(f File) bool { return s.verify(f, verifyAtRest) }
+// ReadUnverified is Read for a caller whose receiver verifies the content.
+func (s *Store) ReadUnverified(piece signed.Piece) ([]byte, error) {
+	return s.readPart(Part{Piece: piece, Size: int64(piece.Size)})
+}
 
-// HasUnverified reports whether f is in the folder, and is not known to be damaged.
-// Unlike Has, it never reads the file. So it misses damage that no verification has found yet.
-func (s *folder) HasUnverified(f File) bool {
-	if !terms.ValidDigest(f.Digest) {
-		return false
+func (s *Store) readPart(part Part) ([]byte, error) {
+	data := make([]byte, part.Size)
+	file, err := os.Open(s.path(part.Piece))
+	if err == nil {
+		defer file.Close()
+		_, err = file.ReadAt(data, part.Offset)
+	}
+
+	if err == io.EOF { // Either the file is damaged, or the size in the request is wrong. Read finds out which.
+		_, _ = s.Read(part.Piece)
+		return nil, fs.ErrNotExist
+	}
+	if durable.IsUnreadable(err) {
+		err = fmt.Errorf("%s: %w", s.path(part.Piece), errDamaged)
+	}
+	s.noteFailure(part.Piece, err)
+	return data, err
+}
+
+// noteFailure records that a piece is damaged or gone, if the error of a read says so.
+//
+// Damage rarely comes alone. So if that piece was confirmed, all others must be verified again too.
+// One push then replaces all damaged pieces, and not only the first one that somebody has asked for.
+func (s *Store) noteFailure(piece signed.Piece, err error) {
+	if !errors.Is(err, fs.ErrNotExist) {
+		return
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
 
-	_, err := os.Stat(s.path(f.Digest))
-	return err == nil && !s.records[f.Digest].damaged
+	before := s.states[keyOf(piece)]
+	isNewDamage := errors.Is(err, errDamaged) && before != damaged
+	if before == confirmed {
+		maps.DeleteFunc(s.states, func(_ pieceKey, state pieceState) bool { return state == confirmed })
+	}
+	if isNewDamage {
+		s.states[keyOf(piece)] = damaged
+		warnOfDamage(s.cfg.Logger, s.path(piece))
+	}
+	if before == confirmed || isNewDamage {
+		s.generation++
+		s.Damaged.Send()
+	}
 }
 
-// verify reports whether the store has an undamaged copy of f. It reads the file unless it has done so within maxAge.
-// A damaged file stays until it is replaced, because most of its chunks are still good.
-func (s *folder) verify(f File, maxAge time.Duration) bool {
-	if !terms.ValidDigest(f.Digest) { // It may come from another machine, and must not lead out of the folder.
-		return false
-	}
-	r, info := s.lookUp(f.Digest)
-	if info != nil && !r.isCurrent(info, maxAge) {
-		r, info = s.readAgain(f.Digest, maxAge)
-	}
-	if info == nil || r.damaged {
-		return false
-	}
-	sizeUnknown := f.Size == 0
-	return sizeUnknown || f.Size == info.Size()
+func warnOfDamage(logger *slog.Logger, path string) {
+	logger.Warn("The file "+path+" is damaged, and will be fetched again. If this repeats, check the disk",
+		"event", "file-damaged")
 }
 
-// isCurrent reports whether the file was verified within maxAge, and has not changed since.
-func (r record) isCurrent(info os.FileInfo, maxAge time.Duration) bool {
-	return time.Since(r.verified) < maxAge && r.modified.Equal(info.ModTime())
-}
-
-// lookUp returns what the store remembers about a file. info is nil if the file is missing.
-// If a known file has disappeared, lookUp forgets it, and wakes Run to fetch it again.
-func (s *folder) lookUp(name string) (r record, info os.FileInfo) {
+// Doubt forgets all that is known about the pieces, so that a voter verifies each of them again.
+func (s *Store) Doubt() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
+	clear(s.states)
+	s.generation++
+}
 
-	r, known := s.records[name]
-	info, err := os.Stat(s.path(name))
-	if err != nil && known {
-		delete(s.records, name)
-		s.Wake()
+// confirm verifies and syncs a piece that is on the disk. A missing or damaged piece is no error.
+func (s *Store) confirm(piece signed.Piece) error {
+	if state, _ := s.look(piece); state != unverified { // Another bundle has it too.
+		return nil
 	}
-	return r, info
+	_, err := s.Read(piece)
+	if err == nil {
+		err = durable.SyncFile(s.path(piece))
+	}
+	if err == nil {
+		s.setState(piece, confirmed)
+	}
+	if errors.Is(err, fs.ErrNotExist) {
+		return nil
+	}
+	return err
 }
 
-// isUnchanged reports whether a file is still the one that info describes. A transfer may have replaced it, or the
-// store may have deleted it. What was read from the earlier file must not be recorded then. The caller holds s.mu.
-func (s *folder) isUnchanged(name string, info os.FileInfo) bool {
-	now, err := os.Stat(s.path(name))
-	return err == nil && now.ModTime().Equal(info.ModTime())
-}
-
-// readAgain verifies a file, and returns its record and its info. The info is nil if the file is missing.
-// readAgain does not read a file that another caller has verified within maxAge. If the file is replaced during the
-// read, readAgain verifies the new file.
-func (s *folder) readAgain(digest string, maxAge time.Duration) (record, os.FileInfo) {
-	end, _ := s.reading.Take(context.Background(), digest) // It fails only if the context ends.
-	defer end()
-
-	for {
-		r, info := s.lookUp(digest)
-		if info == nil || r.isCurrent(info, maxAge) {
-			return r, info
+// Put stores a piece of a bundle that the store holds. The caller has verified that data is the piece's content.
+// The error is a *durable.NoRoomError if the disk is short of space, or ErrInterrupted if the bundle was given up.
+func (s *Store) Put(b fleet.Bundle, piece signed.Piece, data []byte) error {
+	if s.has(piece) {
+		return nil
+	}
+	isLarge := int(piece.Size) > small.max
+	isWanted := func() bool {
+		h, isHeld := s.holdingOf(b)
+		return isHeld && !(isLarge && h.evicted)
+	}
+	if !isWanted() {
+		return ErrInterrupted
+	}
+	// Other programs may have used up the room since MakeRoom.
+	if isLarge && s.space().CheckRoom(s.cfg.Dir, int64(piece.Size)) != nil {
+		if _, err := s.MakeRoom(b, 0); err != nil {
+			return err
 		}
-		damaged := checkDigest(s.path(digest), digest) != nil
-		if r, recorded := s.recordVerification(digest, info, damaged); recorded {
-			return r, info
+	}
+
+	state, flush := unverified, func(*os.File) error { return nil }
+	if s.isVoter() {
+		state, flush = confirmed, (*os.File).Sync
+	}
+	if err := writePiece(s.cfg.Dir, piece, data, flush); err != nil {
+		if durable.IsDiskFull(err) { // A voter could no longer write the fleet's log.
+			s.giveUp(b, s.dropLocked)
 		}
-	}
-}
-
-// recordVerification records whether the file that info describes matches its digest, unless that file has changed.
-func (s *folder) recordVerification(digest string, info os.FileInfo, damaged bool) (_ record, recorded bool) {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	if !s.isUnchanged(digest, info) {
-		return record{}, false
-	}
-
-	last := s.records[digest]
-	next := record{verified: time.Now(), modified: info.ModTime(), damaged: damaged}
-	stillIntact := !next.damaged && !last.damaged
-
-	switch {
-	case next.damaged && !last.damaged:
-		s.cfg.Logger.Warn("The file "+s.path(digest)+" is damaged, and will be fetched again. "+
-			"If this repeats, check the disk", "event", "file-damaged")
-		s.Wake()
-	case stillIntact && last.modified.Equal(next.modified):
-		next.chunks = last.chunks // The content is the same, so its list of chunks is still right.
-	}
-
-	s.records[digest] = next
-	return next, true
-}
-
-var errWrongDigest = errors.New("the file does not match its digest")
-
-func checkDigest(path, digest string) error {
-	file, err := os.Open(path)
-	if err != nil {
 		return err
 	}
-	defer file.Close()
+	s.setState(piece, state)
+	s.countStored(piece)
 
-	sum := sha256.New()
-	if _, err := io.Copy(sum, file); err != nil {
-		return err
-	}
-	if hex.EncodeToString(sum.Sum(nil)) != digest {
-		return errWrongDigest
+	if !isWanted() { // The sweep for that bundle may have missed this piece.
+		s.giveUp(b, s.evictLocked)
+		return ErrInterrupted
 	}
 	return nil
+}
+
+// Sync returns once the names of all stored pieces survive a power cut.
+func (s *Store) Sync() error { return durable.SyncFolder(s.cfg.Dir) }
+
+// Part names some bytes of a piece.
+type Part struct {
+	Piece        signed.Piece
+	Offset, Size int64
+	// Compress is set for a large file. A bundle's file is compressed already.
+	Compress bool
+	// Verify makes the source verify its copy first. A receiver sets it after it has got wrong content.
+	Verify bool
+}
+
+// errNoPiece is a refusal, so that the asking machine knows that this copy is missing or damaged.
+var errNoPiece = api.Refuse("the machine has no undamaged copy of a piece of the bundle", "")
+
+// Serve answers another machine's request. It hashes nothing unless it is asked to, because the receiver does.
+func (s *Store) Serve(part Part) ([]byte, error) {
+	validSize := part.Size > 0 && part.Size <= PartSize
+	insidePiece := part.Offset >= 0 && part.Offset <= int64(part.Piece.Size)-part.Size // Offset+Size could overflow.
+	if !validSize || !insidePiece {
+		return nil, errors.New("the part is too large, or outside its piece")
+	}
+
+	var data []byte
+	var err error
+	if part.Verify {
+		_, err = s.Read(part.Piece)
+	}
+	if err == nil {
+		data, err = s.readPart(part)
+	}
+	if errors.Is(err, fs.ErrNotExist) {
+		return nil, errNoPiece
+	}
+	if err != nil {
+		return nil, err
+	}
+	if state, _ := s.look(part.Piece); state == damaged {
+		return nil, errNoPiece
+	}
+	return data, nil
 }

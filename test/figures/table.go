@@ -39,8 +39,9 @@ var (
 
 	ofStartTime = unit{"of the time to start", 1}
 
-	megabytesAMinute = unit{"MB a minute", 1e6}
-	megabytesAMonth  = unit{"MB a month", 1e6}
+	millisecondsAMebibyte = unit{"ms a MiB", 1e6}
+	megabytesAMinute      = unit{"MB a minute", 1e6}
+	megabytesAMonth       = unit{"MB a month", 1e6}
 )
 
 // row is one line of the table. Less is always better.
@@ -62,6 +63,7 @@ func measurements() []measurement {
 		isolatedSite, idleTraffic, offline, idleWithFiles, // in the background
 		largeSite, fastLink, starting, joining, powerOn(30), powerOn(100),
 		smallPush, rollout, smallChange, listedFiles(50, 5), listedFiles(1000, 50),
+		largeCosts, lineBesideSmallFiles,
 		runAgainstSSH, loginAgainstJump, runOnMany,
 		crowd(100), crowd(400), crowd(1000), learners(1000), learners(5000), learners(10000), commands,
 	}

@@ -20,7 +20,7 @@ import (
 	"pace-node/internal/api"
 	"pace-node/internal/fleet"
 	"pace-node/internal/format/signed"
-	"pace-node/internal/rollout/bundles"
+	"pace-node/internal/store"
 )
 
 // stopLimit is how long machines may take to report a command that they were told to kill.
@@ -71,11 +71,13 @@ type run struct {
 	// leaderMayBeNew is set once a request has failed, or replies were lost. Machines may then need time to reconnect.
 	leaderMayBeNew bool
 
-	archive   fleet.Bundle // identifies Folder
-	uploads   int          // counts the uploads of Folder to the leader; reset when a machine has all of Folder
-	token     string       // a secret that lets only this run collect its replies from the leader
-	stopToken string       // makes the machines kill the command, so it is secret until then
-	stoppedAt time.Time    // when the run began to send stopToken; zero before that
+	archive       fleet.Bundle // identifies Folder
+	archivePieces int
+
+	uploads   int       // counts the uploads of Folder to the leader; reset when a machine has all of Folder
+	token     string    // a secret that lets only this run collect its replies from the leader
+	stopToken string    // makes the machines kill the command, so it is secret until then
+	stoppedAt time.Time // when the run began to send stopToken; zero before that
 }
 
 // Run returns one result for each machine, also when ctx ends. After an error, the command has run nowhere.
@@ -95,8 +97,10 @@ func (job Job) Run(ctx context.Context) ([]api.RunMachine, error) {
 	firstStep := needsStart
 	if job.Folder != nil {
 		firstStep = needsFolder
-		r.archive = bundles.Identify(job.Folder)
-		r.command.Folder = &signed.Folder{SHA256: r.archive.Digest, Size: r.archive.Size}
+		tree := store.Cut(job.Folder)
+		r.archive = tree.Bundle
+		r.archivePieces = len(tree.Pieces)
+		r.command.Folder = &signed.Folder{SHA256: store.Digest(job.Folder), Size: r.archive.Size}
 		defer r.discardFolder(ctx)
 	}
 

@@ -7,7 +7,6 @@ import (
 
 	"pace-node/internal/api"
 	"pace-node/internal/rollout/upload"
-	"pace-node/internal/store"
 )
 
 // This file delivers the folder of "pacectl run --folder". A signature expires, and a slow link may need longer than
@@ -40,7 +39,7 @@ func (r *run) deliver(ctx context.Context, batch, targets []*target) error {
 		if r.uploads > maxUploads {
 			return errors.New("the leader keeps losing the folder")
 		}
-		err = upload.File(ctx, api.UploadFolder, r.Send, r.Folder, r.Uploading)
+		err = upload.Folder(ctx, r.Send, r.Folder, r.Uploading)
 		if err == nil {
 			answer, err = r.askToDeliver(ctx, targets)
 		}
@@ -68,11 +67,11 @@ func (r *run) askToDeliver(ctx context.Context, targets []*target) (api.FolderAn
 
 // noteDelivery applies what the leader says about t's copy of the folder.
 func (r *run) noteDelivery(t *target, progress api.FolderProgress) {
-	// The folder travels in parts. A machine may fetch it about four times, which is enough for several restarts.
-	// Without a limit, a hacked machine could ask for parts for ever.
-	const maxCopies, spareParts = 4, 16
-	maxEffort := maxCopies*int(r.archive.Size/store.PartSize) + spareParts
-	t.folderEffort += progress.Parts
+	// A machine may fetch the folder about four times, which is enough for several restarts.
+	// Without a limit, a hacked machine could ask for pieces for ever.
+	const maxCopies, sparePieces = 4, 16
+	maxEffort := maxCopies*r.archivePieces + sparePieces
+	t.folderEffort += progress.Pieces
 
 	switch {
 	case t.step != needsFolder:
@@ -87,7 +86,7 @@ func (r *run) noteDelivery(t *target, progress api.FolderProgress) {
 		t.silentSince = time.Time{}
 		t.hurryTo(needsStart)
 		r.uploads = 0
-	default: // The machine answers, but needs more parts.
+	default: // The machine answers, but needs more pieces.
 		t.silentSince = time.Time{}
 	}
 }

@@ -4,17 +4,18 @@ package local
 // A limited key is a signing key that works only for some machines, such as a CI pipeline's key.
 
 import (
-	"bytes"
 	"cmp"
 	"errors"
 	"fmt"
 	"io/fs"
+	"path/filepath"
 	"slices"
 	"strings"
 
 	"pace-node/internal/fleet"
 	"pace-node/internal/format/signed"
 	"pace-node/internal/machine/statedir"
+	"pace-node/internal/store"
 )
 
 // FillBackup adds the secrets, and the pushes that machines have or should have, from the state directory dir.
@@ -88,7 +89,7 @@ const pushAgain = "After a restore, push the same folder to the same machines ag
 
 // addBundle adds the bundle's file of an operator's push, or notes that this voter lacks it.
 func (f *filling) addBundle(push fleet.Push) error {
-	err := f.backup.AddFile(f.dir, statedir.RolloutDir, push.Digest)
+	err := f.addFileOf(push)
 	if errors.Is(err, fs.ErrNotExist) {
 		f.complete = false
 		f.noteGap("The backup lacks #%d, because its voter had no undamaged copy. %s", push.Number, pushAgain)
@@ -128,7 +129,7 @@ func (f *filling) addLargeFiles(push fleet.Push) error {
 	}
 
 	var reason string
-	switch err := f.backup.AddLargeFiles(f.dir, files); {
+	switch err := f.addPieces(signed.PiecesOf(files)); {
 	case errors.Is(err, statedir.ErrNoRoom):
 		reason = "they do not fit"
 	case errors.Is(err, fs.ErrNotExist):
@@ -144,28 +145,43 @@ func (f *filling) addLargeFiles(push fleet.Push) error {
 
 // addWholePush adds the bundle's file of a push, and then its large files.
 func (f *filling) addWholePush(push fleet.Push) error {
-	if err := f.backup.AddFile(f.dir, statedir.RolloutDir, push.Digest); err != nil {
+	if err := f.addFileOf(push); err != nil {
 		return err
 	}
 	files, err := f.largeFiles(push)
 	if err != nil || len(files) == 0 {
 		return err
 	}
-	return f.backup.AddLargeFiles(f.dir, files)
+	return f.addPieces(signed.PiecesOf(files))
 }
 
 // largeFiles returns the large files of a push. It returns none if the backup lacks the bundle's file.
 func (f *filling) largeFiles(push fleet.Push) ([]signed.LargeFile, error) {
-	file, isHeld := f.backup.Files[statedir.RolloutDir+"/"+push.Digest]
-	if !isHeld || push.LargeSize == 0 {
+	if !slices.Contains(f.backup.Bundles, push.Digest) {
 		return nil, nil
 	}
+	contents, err := store.ReadContents(f.piecesDir(), push.Bundle)
+	return contents.Large, err
+}
 
-	rest := bytes.NewReader(file)
-	if _, err := signed.ReadHeader(rest); err != nil {
-		return nil, err
+// addFileOf adds the bundle's file of a push. The error wraps fs.ErrNotExist if that is missing or damaged.
+func (f *filling) addFileOf(push fleet.Push) error {
+	contents, err := store.ReadContents(f.piecesDir(), push.Bundle)
+	if err != nil {
+		return err
 	}
-	return signed.LargeFiles(rest)
+	if err := f.addPieces(contents.WithoutLarge()); err != nil {
+		return err
+	}
+	f.backup.Bundles = append(f.backup.Bundles, push.Digest)
+	return nil
+}
+
+func (f *filling) piecesDir() string { return filepath.Join(f.dir, statedir.PiecesDir) }
+
+func (f *filling) addPieces(pieces signed.Pieces) error {
+	read := func(piece signed.Piece) ([]byte, error) { return store.ReadPiece(f.piecesDir(), piece) }
+	return f.backup.AddPieces(pieces, read)
 }
 
 // nameLargest names the few largest files, such as: "intro.mp4" (5200 MB), "setup.msi" (80 MB), and 2 more.

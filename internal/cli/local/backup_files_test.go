@@ -1,8 +1,6 @@
 package local
 
 import (
-	"bytes"
-	"crypto/sha256"
 	"errors"
 	"fmt"
 	"os"
@@ -14,6 +12,7 @@ import (
 	"pace-node/internal/fleet"
 	"pace-node/internal/format/signed"
 	"pace-node/internal/machine/statedir"
+	"pace-node/internal/store"
 	"pace-node/test/bundletest"
 )
 
@@ -35,22 +34,20 @@ func newVoterWithPush(t *testing.T, video string, limited bool) voterWithPush {
 
 	files := map[string]string{"apply": "#!/bin/sh\n", "video.mp4": video}
 	upload := bundletest.NewKey(t).Push(t, state.View().FleetID(), 1, nil, files)
-	digest := fmt.Sprintf("%x", sha256.Sum256(upload.File))
-	v.store(statedir.RolloutDir, digest, upload.File)
+	tree := store.Cut(upload.File)
+	for piece, data := range tree.Pieces {
+		v.store(statedir.PiecesDir, piece.Name(), data)
+	}
 
-	archive := bytes.NewReader(upload.File)
-	_, err = signed.ReadHeader(archive)
-	v.must(err)
-	large, err := signed.LargeFiles(archive)
-	v.must(err)
-	v.pieces = large[0].Pieces
+	v.pieces = tree.Large[0].Pieces
 	for _, piece := range v.pieces {
 		data, err := upload.ReadPiece(piece)
 		v.must(err)
 		v.store(statedir.PiecesDir, piece.Name(), data)
 	}
 
-	bundle := fleet.Bundle{Serial: 1, Digest: digest, Size: int64(len(upload.File)), LargeSize: v.pieces.Size()}
+	bundle := tree.Bundle
+	bundle.Serial = 1
 	push := fleet.Push{Bundle: bundle, Policy: fleet.Policy{MaxFailures: 1}, Unix: true, Limited: limited}
 	if result, err := state.Apply(fleet.AddPush(push, "", 1).Encode()); err != nil || result.Err != "" {
 		t.Fatal(err, result.Err)
@@ -101,7 +98,9 @@ func TestRestoreBringsLargeFilesBack(t *testing.T) {
 
 func TestRestoreNamesWhatTheBackupLacks(t *testing.T) {
 	v := newVoterWithPush(t, bundletest.Random(1, 1<<20), false)
-	v.must(os.RemoveAll(filepath.Join(v.Config.StateDir, statedir.PiecesDir)))
+	for _, piece := range v.pieces {
+		v.must(os.Remove(filepath.Join(v.Config.StateDir, statedir.PiecesDir, piece.Name())))
+	}
 	file := filepath.Join(t.TempDir(), "backup")
 	if _, err := v.Backup(file, []byte(words), v.running); !strings.Contains(fmt.Sprint(err), "video.mp4") {
 		t.Errorf("the result of the backup is: %v", err)
@@ -146,6 +145,19 @@ func TestBackupNamesTheLargeFilesThatItLacks(t *testing.T) {
 		namesGap := strings.Contains(gaps, c.gap) && (gaps == "") == (c.gap == "")
 		if complete != c.complete || !namesGap {
 			t.Errorf("%s: complete is %v, and the gaps are %q", name, complete, gaps)
+		}
+	}
+}
+
+func TestBackupLeavesOutALimitedPushThatDoesNotFit(t *testing.T) {
+	for _, limited := range []bool{true, false} { // An operator's push is the control.
+		v := newVoterWithPush(t, bundletest.Random(1, 1<<20), limited)
+		state, err := fleet.Restore(v.running.State)
+		v.must(err)
+
+		full := statedir.Backup{Files: map[string][]byte{"filler": make([]byte, 160<<20)}}
+		if _, err = FillBackup(&full, v.Config.StateDir, state.View()); (err == nil) != limited {
+			t.Errorf("with a limited push %v, the result is: %v", limited, err)
 		}
 	}
 }

@@ -207,33 +207,3 @@ func TestPassphraseSources(t *testing.T) {
 }
 
 // A stolen key must not be able to prevent backups.
-func TestBackupLeavesOutALimitedPushThatDoesNotFit(t *testing.T) {
-	for _, limited := range []bool{true, false} { // An operator's push is the control.
-		m, running := founded(t)
-		state, err := fleet.Restore(running.State)
-		if err != nil {
-			t.Fatal(err)
-		}
-		digest := strings.Repeat("a", 64)
-		push := fleet.Push{
-			Bundle: fleet.Bundle{Serial: 1, Digest: digest}, Policy: fleet.Policy{MaxFailures: 1},
-			Unix: true, Limited: limited,
-		}
-		if result, err := state.Apply(fleet.AddPush(push, "", 1).Encode()); err != nil || result.Err != "" {
-			t.Fatal(err, result.Err)
-		}
-		running.State = state.View().Snapshot()
-
-		// One sparse file stands for several pushes of the largest size.
-		file := filepath.Join(m.Config.StateDir, statedir.RolloutDir, digest)
-		err = errors.Join(os.Mkdir(filepath.Dir(file), 0o700), os.WriteFile(file, nil, 0o600))
-		if err := errors.Join(err, os.Truncate(file, 200<<20)); err != nil {
-			t.Fatal(err)
-		}
-
-		_, err = m.Backup(filepath.Join(t.TempDir(), "backup"), []byte(words), running)
-		if (err == nil) != limited {
-			t.Errorf("with a limited push %v, the result is: %v", limited, err)
-		}
-	}
-}

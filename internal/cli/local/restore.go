@@ -182,7 +182,7 @@ func (r *Restoration) Preview() api.RestorePreview {
 
 	ofOperators, ofLimitedKeys := currentPushes(r.saved)
 	for _, push := range slices.Concat(ofOperators, ofLimitedKeys) {
-		if r.backup.Files[statedir.RolloutDir+"/"+push.Digest] != nil {
+		if slices.Contains(r.backup.Bundles, push.Digest) {
 			preview.Pushes = append(preview.Pushes, push.Number)
 		}
 	}

@@ -38,7 +38,7 @@ func TestConcurrentRequestsGetTheirOwnReplies(t *testing.T) {
 	var requests sync.WaitGroup
 	for i := range maxRelayed {
 		requests.Go(func() {
-			request := api.PutPiece.With(api.PieceRequest{Data: bytes.Repeat(fmt.Append(nil, "\x00\n", i), 1000*i)})
+			request := api.Push.With(api.PushRequest{Piece: bytes.Repeat(fmt.Append(nil, "\x00\n", i), 1000*i)})
 			if answer, err := r.send(t.Context(), request); !bytes.Equal(answer, request.Payload) {
 				t.Errorf("request %d got another answer, or the error %v", i, err)
 			}

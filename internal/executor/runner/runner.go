@@ -55,7 +55,7 @@ func (r *Runner) Close() { r.backend.Close() }
 // A bundle may run again until a newer bundle for this machine has begun to apply. For example, birch can repeat #42
 // until it begins #43. From then on, it refuses #42.
 //
-// Call Stage first, unless the request is an adoption.
+// After ErrNotStaged, call Lacks and Stage, and try again.
 //
 // A refusal wraps one of these errors of package executor: ErrNoKeys, ErrUntrusted, ErrFleet, ErrIdentity,
 // ErrNotSelected, ErrOlder, ErrCannotAdopt, ErrNotStaged, ErrDamaged or ErrBusy.

@@ -18,6 +18,7 @@ import (
 	"syscall"
 
 	"pace-node/internal/files/ledger"
+	"pace-node/internal/system/durable"
 )
 
 const (
@@ -181,7 +182,7 @@ func (t Tree) Read(ctx context.Context, path string, content ledger.Content, to 
 // If to is a file, it must be empty, and becomes sparse.
 func Copy(ctx context.Context, to io.Writer, from io.Reader, content ledger.Content) error {
 	if file, isFile := to.(*os.File); isFile {
-		if err := Copy(ctx, &sparseWriter{file: file}, from, content); err != nil {
+		if err := Copy(ctx, &durable.SparseWriter{File: file}, from, content); err != nil {
 			return err
 		}
 		return file.Truncate(content.Size)

@@ -198,6 +198,7 @@ func ReadArchive(archive io.Reader, visit func(entry *tar.Header, content io.Rea
 	const overheadPerEntry = 4096 // bytes for tar's headers and padding
 	files := tar.NewReader(io.LimitReader(zipped, MaxUnpacked+MaxEntries*overheadPerEntry))
 	room := int64(MaxUnpacked)
+	largeFilesEnded := false
 	for count := 1; ; count++ {
 		entry, err := files.Next()
 		if err == io.EOF {
@@ -217,6 +218,10 @@ func ReadArchive(archive io.Reader, visit func(entry *tar.Header, content io.Rea
 			return fmt.Errorf("%w: it has more than %d files or %d MiB", ErrDamaged, MaxEntries, MaxUnpacked>>20)
 		}
 		room -= max(entry.Size, 0) // A negative size in a forged header must not add room.
+		if largeFilesEnded && entry.Typeflag == TypeLarge {
+			return fmt.Errorf("%w: the large file %.100q is not at its start", ErrDamaged, entry.Name)
+		}
+		largeFilesEnded = largeFilesEnded || endsLargeFiles(entry)
 
 		if err := visit(entry, files); err != nil {
 			return err

@@ -66,6 +66,8 @@ type Header struct {
 	// Files says that the archive has a FileList. A machine that is too old to place files does not know this field.
 	// So it refuses the bundle, and does not run apply without the files.
 	Files bool `json:"files,omitempty"`
+	// Large is set if the archive has large files.
+	Large Start `json:"large,omitzero"`
 }
 
 // Selects reports whether the bundle is for the machine with this id and these labels.
@@ -94,12 +96,13 @@ func NextSerial(now time.Time, earlier ...int64) int64 {
 // Version formats a serial for $PACE_BUNDLE, in UTC: "20261224-140205". People see the push's number instead.
 func Version(serial int64) string { return time.Unix(serial, 0).UTC().Format("20060102-150405") }
 
-// Sign returns the bundle file for an archive made by package pack. It fills in the header's SHA256, Size and Files.
+// Sign returns the bundle file for an archive made by package pack. It fills in the fields that describe the archive.
 func Sign(archive []byte, header Header, key ssh.Signer) ([]byte, error) {
 	sum := sha256.Sum256(archive)
 	header.SHA256 = hex.EncodeToString(sum[:])
 	header.Size = int64(len(archive))
 	header.Files = HasFileList(bytes.NewReader(archive))
+	header.Large = startOf(archive)
 	header.Origin = header.Origin.Shortened()
 
 	signed, err := SignDocument(BundleNamespace, header, key)
@@ -150,8 +153,9 @@ func validSelector(words []string) bool {
 
 func (h Header) valid() bool {
 	validSize := h.Size > 0 && h.Size <= MaxArchive
+	validStart := h.Large.Size >= 0 && h.Large.Size <= h.Size
 	hasFleetAndSerial := h.Fleet != "" && h.Serial > 0
-	return hasFleetAndSerial && validSize && terms.ValidDigest(h.SHA256)
+	return hasFleetAndSerial && validSize && validStart && terms.ValidDigest(h.SHA256)
 }
 
 // CopyArchive copies h.Size bytes from r to w. The error wraps ErrDamaged if they are not the signed archive.

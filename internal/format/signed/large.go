@@ -2,9 +2,11 @@ package signed
 
 import (
 	"archive/tar"
+	"bytes"
 	"crypto/sha256"
 	"encoding/binary"
 	"encoding/hex"
+	"errors"
 	"fmt"
 	"io"
 	"slices"
@@ -14,6 +16,7 @@ import (
 // A bundle's archive holds only its small files. A large file is cut into pieces, which travel and are stored one by
 // one. In place of the file's content, the archive has the list of its pieces, each with its size and SHA-256.
 // So the bundle's signature covers every piece, and two pushes share the pieces that they have in common.
+// These lists come first in the archive, after FileList. So nobody unpacks the small files to find the large ones.
 
 // TypeLarge is the tar type of a large file's entry. The entry's content is Pieces.Encode, and its Size is the length
 // of that list, not of the file. The tar format reserves capital letters for such extensions.
@@ -31,7 +34,7 @@ const (
 	MaxPieces = MaxLarge/MinPiece + MaxEntries
 )
 
-// Piece identifies a part of a large file by its content.
+// Piece identifies a part of a file by its content.
 type Piece struct {
 	Digest [sha256.Size]byte
 	Size   uint32 // in bytes, from 1 to MaxPiece
@@ -95,12 +98,53 @@ type LargeFile struct {
 	Pieces Pieces
 }
 
-// LargeFiles validates a tar.gz, and returns its large files in the archive's order.
+// PiecesOf returns the pieces of all files, in order.
+func PiecesOf(files []LargeFile) (pieces Pieces) {
+	for _, file := range files {
+		pieces = append(pieces, file.Pieces...)
+	}
+	return pieces
+}
+
+// Start describes the first bytes of an archive, which are enough for LargeFiles.
+// With them alone, root can verify and copy the large files.
+type Start struct {
+	SHA256 string `json:"sha256"`
+	Size   int64  `json:"size"`
+}
+
+// startOf returns the zero value if an archive has no large files.
+func startOf(archive []byte) Start {
+	rest := bytes.NewReader(archive)
+	if files, _ := LargeFiles(rest); len(files) == 0 { // Whoever unpacks an invalid archive refuses it.
+		return Start{}
+	}
+	start := archive[:len(archive)-rest.Len()]
+	return Start{SHA256: fmt.Sprintf("%x", sha256.Sum256(start)), Size: int64(len(start))}
+}
+
+// ReadLargeFiles reads and verifies the h.Large.Size bytes that follow the header, and returns the large files.
+func (h Header) ReadLargeFiles(r io.Reader) ([]LargeFile, error) {
+	if h.Large.Size == 0 {
+		return nil, nil
+	}
+	var start bytes.Buffer
+	if err := (Header{SHA256: h.Large.SHA256, Size: h.Large.Size}).CopyArchive(&start, r); err != nil {
+		return nil, err
+	}
+	return LargeFiles(&start)
+}
+
+// LargeFiles returns the large files of a tar.gz in the archive's order. It reads only up to the first other file.
 // The error wraps ErrDamaged if the archive is invalid, or if its large files exceed MaxLarge or MaxPieces.
 func LargeFiles(archive io.Reader) (files []LargeFile, err error) {
 	var count int
 	var size int64
+	errDone := errors.New("the large files have ended")
 	err = ReadArchive(archive, func(entry *tar.Header, content io.Reader) error {
+		if endsLargeFiles(entry) {
+			return errDone
+		}
 		if entry.Typeflag != TypeLarge {
 			return nil
 		}
@@ -134,5 +178,13 @@ func LargeFiles(archive io.Reader) (files []LargeFile, err error) {
 		files = append(files, LargeFile{Name: strings.Clone(entry.Name), Mode: entry.Mode, Pieces: pieces})
 		return nil
 	})
+	if errors.Is(err, errDone) {
+		return files, nil
+	}
 	return files, err
+}
+
+// endsLargeFiles reports whether no large file may follow an entry.
+func endsLargeFiles(entry *tar.Header) bool {
+	return entry.Typeflag != TypeLarge && entry.Name != FileList
 }

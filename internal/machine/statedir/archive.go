@@ -121,7 +121,7 @@ func Reset(path string, opt Options) (string, error) {
 // replaceIdentity archives the current identity, and installs the named entries of stagingDir.
 func (d *Dir) replaceIdentity(install ...string) (string, error) {
 	// Delete secrets instead of archiving them. Archives are kept for ever, and nobody expects passwords there.
-	// Delete large files too. They would fill the archive, and the machine could then join no fleet; see CheckArchive.
+	// Delete bundles too. They would fill the archive, and the machine could then join no fleet; see CheckArchive.
 	// Also delete the temporary files that a crash has left.
 	err := errors.Join(os.RemoveAll(d.file(SecretsDir)), os.RemoveAll(d.file(PiecesDir)), durable.SweepTemp(d.path))
 	if err != nil {

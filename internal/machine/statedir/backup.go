@@ -51,8 +51,10 @@ type Backup struct {
 	At      int64  `json:"at"`      // Unix seconds
 	Version string `json:"version"` // of the program that wrote it
 
-	// Files holds what State refers to, by a name such as "rollout/DIGEST". See backupFolders.
+	// Files holds what State refers to, by a name such as "secrets/DIGEST". See backupFolders.
 	Files map[string][]byte `json:"files,omitempty"`
+	// Bundles has the digest of each bundle whose file is among the pieces.
+	Bundles []string `json:"bundles,omitempty"`
 	// Gaps tells the operator what the backup lacks, and what to do about each such thing after a restore.
 	Gaps []string `json:"gaps,omitempty"`
 	// Incomplete means that the voter lacked a file that belongs in the backup. Gaps names it.
@@ -63,14 +65,14 @@ type Backup struct {
 	Listen       string `json:"listen,omitempty"` // "" if it is the default
 	ListenPublic string `json:"listen_public,omitempty"`
 
-	// pieces holds the bundles' large files; see backup_pieces.go. In the backup's file, it follows the JSON after a
+	// pieces holds the bundles; see backup_pieces.go. In the backup's file, it follows the JSON after a
 	// line break. As a part of the JSON, it would take several times its size in memory.
 	pieces     []byte
-	heldPieces map[signed.Piece]bool // what AddLargeFiles has added to pieces
+	heldPieces map[signed.Piece]bool // what AddPieces has added to pieces
 }
 
 // backupFolders are the folders of the state directory whose files a backup may hold.
-var backupFolders = []string{RolloutDir, SecretsDir}
+var backupFolders = []string{SecretsDir}
 
 // AddFile reads the file dir/folder/name into the backup. dir is the state directory, and name is the file's SHA-256.
 // The error wraps fs.ErrNotExist if the file is missing, and also if it is damaged. In both cases, the caller can
@@ -81,10 +83,10 @@ func (b *Backup) AddFile(dir, folder, name string) error {
 	}
 
 	data, err := readFile(filepath.Join(dir, folder, name), b.room())
-	if err != nil {
+	if err != nil && !durable.IsUnreadable(err) {
 		return err
 	}
-	if fmt.Sprintf("%x", sha256.Sum256(data)) != name {
+	if err != nil || fmt.Sprintf("%x", sha256.Sum256(data)) != name {
 		return fmt.Errorf("%s/%s is damaged: %w", folder, name, fs.ErrNotExist)
 	}
 
@@ -234,7 +236,7 @@ func (b *Backup) validate() error {
 	return b.Record.validate()
 }
 
-// CheckPieces unpacks the backup's large files as a restore would, but writes nothing.
+// CheckPieces unpacks the backup's pieces as a restore would, but writes nothing.
 func (b *Backup) CheckPieces() error {
 	return eachPiece(b.pieces, func([]byte) error { return nil })
 }

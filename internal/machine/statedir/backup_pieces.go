@@ -6,30 +6,24 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"io/fs"
 	"maps"
-	"path/filepath"
 
 	"pace-node/internal/format/signed"
 	"pace-node/internal/system/durable"
 )
 
-// This file puts the pieces of large files into a backup, and takes them out again.
+// This file puts the pieces of bundles into a backup, and takes them out again.
 //
 // A backup holds all large files of a bundle, or none of them, because no machine can run a part of a bundle.
 // Each piece is a gzip stream of its own. It needs no name there, because its name is the digest of its content.
 
-// ErrNoRoom means that a bundle's large files do not fit into a backup.
-var ErrNoRoom = errors.New("the large files do not fit into the backup")
+// ErrNoRoom means that pieces do not fit into a backup.
+var ErrNoRoom = errors.New("it does not fit into the backup")
 
-// AddLargeFiles reads the pieces of one bundle's large files into the backup. dir is the state directory.
-// The error is ErrNoRoom if they do not fit. It wraps fs.ErrNotExist if a piece is missing or damaged.
+// AddPieces reads pieces into the backup. The error is ErrNoRoom if they do not fit, or that of read.
 // After any error, the backup holds what it held before.
-func (b *Backup) AddLargeFiles(dir string, files []signed.LargeFile) error {
-	var size int64
-	for _, file := range files {
-		size += file.Pieces.Size()
-	}
+func (b *Backup) AddPieces(pieces signed.Pieces, read func(signed.Piece) ([]byte, error)) error {
+	size := pieces.Size()
 	if size > signed.MaxUnpacked { // Do not read gigabytes only to find that they do not fit.
 		return ErrNoRoom
 	}
@@ -41,23 +35,21 @@ func (b *Backup) AddLargeFiles(dir string, files []signed.LargeFile) error {
 	held := map[signed.Piece]bool{}
 	maps.Copy(held, b.heldPieces)
 
-	for _, file := range files {
-		for _, piece := range file.Pieces {
-			if held[piece] {
-				continue
-			}
-			data, err := readPiece(dir, piece)
-			if err != nil {
-				return err
-			}
+	for _, piece := range pieces {
+		if held[piece] {
+			continue
+		}
+		data, err := read(piece)
+		if err != nil {
+			return err
+		}
 
-			zipper.Reset(grown)
-			_, _ = zipper.Write(data) // Writing to memory cannot fail.
-			_ = zipper.Close()
-			held[piece] = true
-			if added := int64(grown.Len() - len(b.pieces)); added > room {
-				return ErrNoRoom
-			}
+		zipper.Reset(grown)
+		_, _ = zipper.Write(data) // Writing to memory cannot fail.
+		_ = zipper.Close()
+		held[piece] = true
+		if int64(grown.Len()-len(b.pieces)) > room {
+			return ErrNoRoom
 		}
 	}
 
@@ -66,16 +58,8 @@ func (b *Backup) AddLargeFiles(dir string, files []signed.LargeFile) error {
 	return nil
 }
 
-func readPiece(dir string, piece signed.Piece) ([]byte, error) {
-	data, err := readFile(filepath.Join(dir, PiecesDir, piece.Name()), signed.MaxPiece)
-	if err == nil && signed.PieceOf(data) != piece {
-		return nil, fmt.Errorf("%s/%s is damaged: %w", PiecesDir, piece.Name(), fs.ErrNotExist)
-	}
-	return data, err
-}
-
-// stagePieces writes the backup's pieces into stagingDir. At its next start, the node finds out from the bundles'
-// files which pieces belong to which bundle.
+// stagePieces writes the backup's pieces into stagingDir. At its next start, the node finds out from the fleet's
+// state which pieces belong to which bundle.
 func (d *Dir) stagePieces(pieces []byte) error {
 	if len(pieces) == 0 {
 		return nil
@@ -95,7 +79,7 @@ func eachPiece(pieces []byte, use func(data []byte) error) error {
 	for rest := bytes.NewReader(pieces); rest.Len() > 0; {
 		data, err := nextPiece(&unzipper, rest)
 		if err != nil {
-			return fmt.Errorf("%w: a piece of a large file is invalid: %w", ErrBackup, err)
+			return fmt.Errorf("%w: a piece of a bundle is invalid: %w", ErrBackup, err)
 		}
 		if err := use(data); err != nil {
 			return err

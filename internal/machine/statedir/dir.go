@@ -33,8 +33,7 @@ const (
 	ConsensusDir   = "consensus"      // a voter's log, term and snapshots
 	FollowDir      = "follow"         // a learner's copy of the state
 	ProvisionedDir = "provisioned"    // the helper's answer for this machine
-	RolloutDir     = "rollout"        // bundle files, by digest
-	PiecesDir      = "pieces"         // the pieces of bundles' large files, by digest; never archived
+	PiecesDir      = "pieces"         // the bundles, as pieces; see package store; never archived
 	HoldFile       = "hold"           // the hold that this machine's own administrator has set
 	RunFoldersDir  = "run-folders"    // the archives of "pacectl run --folder", until their commands start
 	SecretsDir     = "secrets"        // a voter's signed secrets, by digest; never archived

@@ -3,7 +3,10 @@ package runs
 import (
 	"context"
 	"crypto/rand"
+	"crypto/sha256"
+	"encoding/hex"
 	"errors"
+	"io"
 	"os"
 	"path/filepath"
 	"slices"
@@ -22,8 +25,6 @@ import (
 
 // This file keeps the folders of "pacectl run --folder" on one machine, as archives, until their commands have started.
 // An archive is not signed yet when it arrives. So any voter can send one, and the limits here protect the disk.
-//
-// A transfer starts with the list of the archive's chunks. The receiver then asks for the parts that it lacks.
 
 const (
 	// maxFolders is how many folders a machine keeps at once.
@@ -36,13 +37,13 @@ const (
 
 var errTooManyFolders = api.Busy("too many runs with a folder are in progress", "Try again in a minute.")
 
-// folder is one archive, complete or not. It has a store of its own, so it evicts no bundle and no other folder.
+// folder is one archive, complete or not.
+// It has a store of its own, so it evicts no bundle and no other folder, and no other machine can ask for its pieces.
 type folder struct {
-	file     store.File
-	dir      string
-	store    *store.Shared
-	transfer *store.Transfer // nil unless parts are missing
-	used     time.Time
+	archive fleet.Bundle
+	store   *store.Store
+	whole   signed.Folder // as a command names the archive; zero until it is complete
+	used    time.Time
 	// uploaded means that a workstation has sent it, so this machine passes it on to others.
 	uploaded bool
 	// turns limits the machines to which this machine passes it on at once.
@@ -58,8 +59,6 @@ type folders struct {
 	all []*folder
 }
 
-func fileOf(b fleet.Bundle) store.File { return store.File{Digest: b.Digest, Size: b.Size} }
-
 // origin says who sends an archive.
 type origin int
 
@@ -68,62 +67,98 @@ const (
 	fromWorkstation
 )
 
-// receive stores an archive's list of chunks or one of its parts, and returns the part that is needed next.
-// It returns the zero value once the archive is complete.
-func (fs *folders) receive(request api.PushRequest, from origin) (api.WantedPart, error) {
+// receive takes one step of an archive's upload.
+func (fs *folders) receive(ctx context.Context, request api.PushRequest, from origin) (api.WantedPieces, error) {
 	fs.mu.Lock()
 	defer fs.mu.Unlock()
 
-	f, err := fs.findOrAddLocked(fileOf(request.Bundle))
-	if err != nil {
-		return api.WantedPart{}, err
-	}
-	if from == fromWorkstation {
-		f.uploaded = true
+	if request.More {
+		f := fs.useLocked(request.Bundle)
+		if f == nil {
+			return api.WantedPieces{}, store.ErrInterrupted
+		}
+		err := f.store.Receive(f.archive, request.Piece)
+		if errors.Is(err, store.ErrInterrupted) { // Two runs may send the same archive at once.
+			return api.WantedPieces{}, nil
+		}
+		if err != nil {
+			fs.removeLocked(f) // It may have filled the disk.
+		}
+		return api.WantedPieces{}, err
 	}
 
-	if err := f.receive(request); err != nil {
-		fs.removeLocked(f) // It may have filled the disk.
-		return api.WantedPart{}, err
+	f, err := fs.findOrAddLocked(request.Bundle)
+	if err != nil {
+		return api.WantedPieces{}, err
 	}
-	if f.transfer == nil {
-		return api.WantedPart{}, nil
+	f.uploaded = f.uploaded || from == fromWorkstation
+	wanted, err := f.want(ctx, request.Piece, fs.cfg.Bundles)
+	if err != nil {
+		fs.removeLocked(f)
 	}
-	offset, size := f.transfer.Wanted()
-	return api.WantedPart{Offset: offset, Size: size, Left: f.transfer.Left()}, nil
+	return wanted, err
 }
 
-// receive starts the transfer or adds a part to it, and completes the archive once nothing is missing.
-//
-// It ignores a part that is not the wanted one, because two runs may send the same archive at once.
-// The leader uses that to learn what this machine needs: it sends a request with neither Index nor Part.
-// Such a request adds nothing to the archive. It fails as "busy" if no transfer has started.
-func (f *folder) receive(request api.PushRequest) (err error) {
-	switch {
-	case f.transfer != nil:
-		err = f.transfer.Add(request.Offset, request.Part)
-		if errors.Is(err, store.ErrInterrupted) {
-			return nil
+// want stores the archive's root, unless that is empty, and returns the pieces that are needed next.
+// It first copies the pieces that this machine's bundles already have.
+func (f *folder) want(ctx context.Context, root []byte, bundles *store.Store) (none api.WantedPieces, _ error) {
+	if f.archive.LargeSize != 0 {
+		return none, api.Refuse("a run's folder cannot have large files", "")
+	}
+	if err := f.store.Expect(f.archive, ""); err != nil {
+		return none, err
+	}
+	if len(root) > 0 {
+		if err := f.store.Receive(f.archive, root); err != nil {
+			return none, err
 		}
-	case f.store.Has(f.file):
-		return nil
-	case len(request.Index) == 0:
-		return api.Busy("the transfer of the folder was interrupted", "Run the command again.")
-	default:
-		const onlyOwner = "" // The store holds only this archive, so it need not keep several senders apart.
-		f.transfer, err = f.store.BeginUpload(onlyOwner, f.file, request.Index)
 	}
 
-	if err == nil && f.transfer.Left() == 0 {
-		err = f.transfer.Complete()
-		f.transfer = nil
+	for {
+		lack, err := f.store.Lacks(f.archive)
+		if err != nil {
+			return none, err
+		}
+		if lack.HasFile {
+			return api.WantedPieces{Complete: true}, f.identify(ctx)
+		}
+		f.whole = signed.Folder{}
+
+		copied := false
+		for _, piece := range lack.Absent {
+			if data, err := bundles.Read(piece); err == nil {
+				if err := f.store.Put(f.archive, piece, data); err != nil {
+					return none, err
+				}
+				copied = true
+			}
+		}
+		if !copied {
+			return api.WantedPieces{Pieces: f.store.Want(f.archive, lack).Encode(), Left: lack.Left}, nil
+		}
 	}
-	return err
+}
+
+// identify sets f.whole, once all pieces are here.
+func (f *folder) identify(ctx context.Context) error {
+	if f.whole != (signed.Folder{}) {
+		return nil
+	}
+	file, err := f.store.OpenFile(ctx, f.archive)
+	if err != nil {
+		return err
+	}
+	sum := sha256.New()
+	if _, err := io.Copy(sum, file.Reader()); err != nil {
+		return err
+	}
+	f.whole = signed.Folder{SHA256: hex.EncodeToString(sum.Sum(nil)), Size: f.archive.Size}
+	return nil
 }
 
 // useLocked returns an archive and marks it as used now, or returns nil.
-func (fs *folders) useLocked(file store.File) *folder {
-	at := slices.IndexFunc(fs.all, func(f *folder) bool { return f.file == file })
+func (fs *folders) useLocked(archive fleet.Bundle) *folder {
+	at := slices.IndexFunc(fs.all, func(f *folder) bool { return f.archive == archive })
 	if at < 0 {
 		return nil
 	}
@@ -133,8 +168,8 @@ func (fs *folders) useLocked(file store.File) *folder {
 
 // findOrAddLocked returns an archive, and adds an empty one if it is new. To make room, it may delete an abandoned
 // archive. The caller holds fs.mu.
-func (fs *folders) findOrAddLocked(file store.File) (*folder, error) {
-	if f := fs.useLocked(file); f != nil {
+func (fs *folders) findOrAddLocked(archive fleet.Bundle) (*folder, error) {
+	if f := fs.useLocked(archive); f != nil {
 		return f, nil
 	}
 	if len(fs.all) == maxFolders {
@@ -150,51 +185,42 @@ func (fs *folders) findOrAddLocked(file store.File) (*folder, error) {
 	}
 
 	// The digest is not validated yet, so it must not become a path.
-	f := &folder{file: file, dir: filepath.Join(fs.cfg.Dir, rand.Text()), used: time.Now()}
-	f.turns = semaphore.NewWeighted(parallelDeliveries)
-
-	// This store never downloads, because the sender brings every part. So it has no needed files, no sources, and no
-	// function to ask for a part. Seed lets it copy the chunks that this machine's bundles already have.
-	f.store = store.NewShared(store.Config{
-		Dir: f.dir, Seed: fs.cfg.Bundles, Logger: fs.cfg.Logger,
-		Needs:   func() *store.Needs { return nil },
-		Sources: func() []string { return nil },
-	}, signed.MaxArchive, nil)
+	pieces := store.Open(store.Config{Dir: filepath.Join(fs.cfg.Dir, rand.Text()), Logger: fs.cfg.Logger})
+	f := &folder{archive: archive, store: pieces, used: time.Now(), turns: semaphore.NewWeighted(parallelDeliveries)}
 	fs.all = append(fs.all, f)
 	fs.wake.Send()
 	return f, nil
 }
 
-// complete returns an archive if all of it is here, and otherwise nil. It marks the archive as used.
-// The caller may use only the fields file, store and turns, because the others need fs.mu.
-func (fs *folders) complete(file store.File) *folder {
+// complete returns the archive that matches, if all of it is here, and otherwise nil. It marks the archive as used.
+// The caller may use only the fields archive, store and turns, because the others need fs.mu.
+func (fs *folders) complete(matches func(*folder) bool) *folder {
 	fs.mu.Lock()
 	defer fs.mu.Unlock()
 
-	f := fs.useLocked(file)
-	if f == nil {
-		return nil
+	for _, f := range fs.all {
+		if matches(f) && f.whole != (signed.Folder{}) && f.store.Left(f.archive) == 0 {
+			f.used = time.Now()
+			return f
+		}
 	}
-	if !f.store.Has(file) {
-		return nil
-	}
-	return f
+	return nil
 }
 
 // discard deletes an archive.
-func (fs *folders) discard(file store.File) {
+func (fs *folders) discard(archive fleet.Bundle) {
 	fs.mu.Lock()
 	defer fs.mu.Unlock()
-	if f := fs.useLocked(file); f != nil {
+	if f := fs.useLocked(archive); f != nil {
 		fs.removeLocked(f)
 	}
 }
 
 // discardUnlessUploaded deletes an archive, unless this machine may still have to pass it on to others.
-func (fs *folders) discardUnlessUploaded(file store.File) {
+func (fs *folders) discardUnlessUploaded(archive fleet.Bundle) {
 	fs.mu.Lock()
 	defer fs.mu.Unlock()
-	if f := fs.useLocked(file); f != nil && !f.uploaded {
+	if f := fs.useLocked(archive); f != nil && !f.uploaded {
 		fs.removeLocked(f)
 	}
 }
@@ -202,7 +228,7 @@ func (fs *folders) discardUnlessUploaded(file store.File) {
 func (fs *folders) removeLocked(f *folder) {
 	fs.all = slices.DeleteFunc(fs.all, func(other *folder) bool { return other == f })
 	// On Windows, this fails while a file is open. expire deletes such leftovers once no archive remains.
-	_ = os.RemoveAll(f.dir)
+	_ = os.RemoveAll(f.store.Dir())
 }
 
 // expire deletes the archives that are no longer used, and reports whether any remain.
@@ -225,7 +251,8 @@ func (fs *folders) expire() (remain bool) {
 func (fs *folders) keepExpiring(ctx context.Context) {
 	for {
 		var again <-chan time.Time
-		if fs.expire() { // some folders remain
+		remain := fs.expire()
+		if remain {
 			again = time.After(abandonedAfter)
 		}
 		if !fs.wake.Wait(ctx, again) {

@@ -65,7 +65,7 @@ type Config struct {
 	Machine func() executor.Request
 	Secrets func(ctx context.Context, id string) executor.SecretUpdate // on the leader, for any machine
 	Dir     string                                                     // where folders are kept; created on first use
-	Bundles *store.Shared                                              // has chunks that a folder may share
+	Bundles *store.Store                                               // has pieces that a folder may share
 	Logger  *slog.Logger
 }
 
@@ -311,28 +311,27 @@ func (s *Service) Execute(ctx context.Context, order executor.CommandOrder) (exe
 	if c.Folder == nil {
 		return s.cfg.Runner.Command(ctx, order, request, nil)
 	}
-	return s.executeInFolder(ctx, order, request, store.File{Digest: c.Folder.SHA256, Size: c.Folder.Size})
+	return s.executeInFolder(ctx, order, request, *c.Folder)
 }
 
 // executeInFolder gives the runner a command with its folder. Once the runner has answered, the runner has its own copy
 // of the folder or needs none. So this node's copy can be deleted.
 func (s *Service) executeInFolder(
-	ctx context.Context, order executor.CommandOrder, request executor.Request, file store.File,
+	ctx context.Context, order executor.CommandOrder, request executor.Request, whole signed.Folder,
 ) (executor.CommandResult, error) {
-	source := s.folders.complete(file)
+	source := s.folders.complete(func(f *folder) bool { return f.whole == whole })
 	if source == nil { // The command may have started earlier, which only the runner knows.
 		return s.cfg.Runner.Command(ctx, order, request, nil)
 	}
-	archive, err := source.store.Open(ctx, file)
+	archive, err := source.store.OpenFile(ctx, source.archive)
 	if err != nil {
 		return executor.CommandResult{}, err
 	}
 
-	result, err := s.cfg.Runner.Command(ctx, order, request, archive)
-	archive.Close()
+	result, err := s.cfg.Runner.Command(ctx, order, request, archive.Reader())
 	if err == nil {
 		// If the workstation has uploaded the folder to this node, keep it. Other machines may still need it from here.
-		s.folders.discardUnlessUploaded(file)
+		s.folders.discardUnlessUploaded(source.archive)
 	}
 	return result, err
 }

@@ -1,13 +1,13 @@
-// Package bundles keeps a machine's bundle files and the pieces of their large files.
-// It also carries both between machines.
+// Package bundles connects a machine's store to its fleet. It tells the store which bundles the pushes still need,
+// and carries pieces between machines.
 //
-// Package store knows files only by their digests. This package tells it which files the fleet's pushes still need.
 // A machine downloads a bundle from a voter, or from a neighbour: a learner at the same site that already has it.
 package bundles
 
 import (
 	"context"
 	"encoding/json"
+	"errors"
 	"fmt"
 	"log/slog"
 	"time"
@@ -25,6 +25,8 @@ const (
 	partTimeout = time.Minute
 	// neighbourDialTimeout is short, because a neighbour is on the same site, and a firewall may drop the connection.
 	neighbourDialTimeout = 3 * time.Second
+	// mostPushes is what the voters keep: MaxPushes pushes, and MaxHistory more for each limited signing key.
+	mostPushes = fleet.MaxPushes + signed.MaxSigners*fleet.MaxHistory
 )
 
 // Node is what a Store needs from its node. Any goroutine may call the methods.
@@ -38,20 +40,15 @@ type Node interface {
 
 // Config configures a Store.
 type Config struct {
-	Node      Node
-	Dir       string // for the bundle files; created on first use
-	PiecesDir string // for the pieces of their large files; created on first use
-	// Space returns the disk space of PiecesDir.
-	Space  func() (durable.DiskSpace, error)
+	Node   Node
+	Dir    string                            // created on first use
+	Space  func() (durable.DiskSpace, error) // of Dir
 	Logger *slog.Logger
 }
 
-// Store holds this machine's bundle files, and their large files. It is safe for concurrent use.
+// Store holds this machine's bundles. It is safe for concurrent use.
 type Store struct {
-	*store.Shared // the bundle files
-	Pieces        *store.Pieces
-	Dir           string // see Config
-	PiecesDir     string
+	*store.Store
 
 	node   Node
 	logger *slog.Logger
@@ -60,18 +57,12 @@ type Store struct {
 
 // NewStore returns a Store that deletes and fetches nothing by itself until Run is called.
 func NewStore(cfg Config) *Store {
-	// The voters keep up to MaxPushes pushes, and up to MaxHistory more for each limited signing key.
-	const mostPushes = fleet.MaxPushes + signed.MaxSigners*fleet.MaxHistory
-
-	s := &Store{Dir: cfg.Dir, PiecesDir: cfg.PiecesDir, node: cfg.Node, logger: cfg.Logger, copier: newCopier()}
-	s.Shared = store.NewShared(store.Config{
-		Dir: cfg.Dir, Needs: s.neededFiles, MaxNeeded: mostPushes, Logger: cfg.Logger,
-		Sources: func() []string { return store.OtherVoters(cfg.Node) },
-		IsVoter: s.isVoter,
-		Owner:   s.limitedSignerOf, // Downloads of a limited key's bundles then never delay other downloads.
-	}, signed.MaxSize, s.askPart)
-	s.Pieces = store.OpenPieces(store.PiecesConfig{
-		Dir: cfg.PiecesDir, Files: s.Shared, Kept: s.keptBundles, Space: cfg.Space, Logger: cfg.Logger,
+	s := &Store{node: cfg.Node, logger: cfg.Logger, copier: newCopier()}
+	s.Store = store.Open(store.Config{
+		Dir: cfg.Dir, Logger: cfg.Logger, Space: cfg.Space,
+		IsVoter: s.isVoter, Kept: s.keptPushes, MaxKept: mostPushes,
+		Voters:   func() []string { return store.OtherVoters(cfg.Node) },
+		AskVoter: s.askVoter,
 	})
 	return s
 }
@@ -86,127 +77,79 @@ func (s *Store) isVoter() bool {
 	return self.Role == fleet.RoleVoter || v.Rollout() != nil // A machine that is being promoted has the pushes too.
 }
 
-// limitedSignerOf returns the fingerprint of the key that has pushed a file, if that key is limited to some machines.
-// Otherwise it returns "". It always returns "" on a learner, because a learner's state has no pushes.
-func (s *Store) limitedSignerOf(file store.File) string {
-	v := s.node.View()
-	if v == nil || v.Rollout() == nil {
-		return ""
-	}
-	for _, push := range v.Rollout().Pushes {
-		if push.Digest == file.Digest {
-			return push.LimitedSigner()
-		}
-	}
-	return ""
-}
-
-// Identify returns the digest and size of a bundle file. It leaves Serial unset, which is the timestamp in the
-// bundle's signature.
-func Identify(file []byte) fleet.Bundle { return bundleOf(store.Identify(file)) }
-
-func bundleOf(f store.File) fleet.Bundle { return fleet.Bundle{Digest: f.Digest, Size: f.Size} }
-
-// FileOf returns a bundle's digest and size, by which a Store identifies the bundle's file.
-func FileOf(b fleet.Bundle) store.File { return store.File{Digest: b.Digest, Size: b.Size} }
-
-// neededFiles returns the files that machines may still ask for. On a learner it returns nil, because the
-// rollout is not part of a learner's state.
-func (s *Store) neededFiles() *store.Needs {
+// keptPushes implements store.Config.Kept.
+func (s *Store) keptPushes() (kept []store.Kept) {
 	v := s.node.View()
 	if v == nil || v.Rollout() == nil {
 		return nil
 	}
 
-	// The store keeps trying to fetch a required file. So only the current pushes are required: those that a machine
-	// has, has tried last, or should get. Those have at least the level NeededNow.
-	// The other pushes are optional, because a backup leaves out their files. After a restore, no voter has them.
-	var needs store.Needs
+	// Only the pushes that a machine has, has tried last, or should get are required. A backup leaves out the others.
 	needed := v.NeededPushes()
 	for _, push := range v.Rollout().Pushes {
-		if needed[push.Number] >= fleet.NeededNow {
-			needs.Required = append(needs.Required, FileOf(push.Bundle))
-		} else {
-			needs.Optional = append(needs.Optional, FileOf(push.Bundle))
-		}
+		required := needed[push.Number] >= fleet.NeededNow
+		kept = append(kept, store.Kept{Bundle: push.Bundle, Owner: push.LimitedSigner(), Required: required})
 	}
-	return &needs
+	return kept
 }
 
-// Download makes sure that this machine has a bundle's file. DownloadPieces then brings its large files.
-func (s *Store) Download(ctx context.Context, request api.PrepareRequest) (err error) {
-	if request.Neighbour == "" {
-		err = s.Fetch(ctx, FileOf(request.Bundle), request.Voters...)
-	} else {
-		err = s.withNeighbour(ctx, request, func(n store.Neighbour) error {
-			return s.FetchFromNeighbour(ctx, FileOf(request.Bundle), n)
-		})
+// Identify returns what identifies a bundle file. It leaves Serial unset, which is the timestamp in the signature.
+func Identify(file []byte) fleet.Bundle { return store.Cut(file).Bundle }
+
+// SourceOf returns the source that the leader has chosen for a download. Call done when the download has ended.
+// It opens a new session for a neighbour, because learners keep no sessions with each other.
+func (s *Store) SourceOf(ctx context.Context, request api.PrepareRequest) (_ store.Source, done func(), _ error) {
+	if request.Neighbour == "" || s.Left(request.Bundle) == 0 {
+		return store.Source{Voters: request.Voters}, func() {}, nil
 	}
 
-	if err != nil {
-		return fmt.Errorf("cannot download the bundle: %w", err)
-	}
-	return nil
-}
-
-// withNeighbour calls download with the request's neighbour.
-// It opens a new session for that, because learners keep no sessions with each other.
-func (s *Store) withNeighbour(
-	ctx context.Context, request api.PrepareRequest, download func(store.Neighbour) error,
-) error {
-	dialing, cancel := context.WithTimeout(ctx, neighbourDialTimeout)
+	ctx, cancel := context.WithTimeout(ctx, neighbourDialTimeout)
 	defer cancel()
-	session, err := s.node.Dial(dialing, request.Neighbour)
+	session, err := s.node.Dial(ctx, request.Neighbour)
 	if err != nil {
 		// ErrNeighbour makes the leader choose another source. Do not wrap err, or a caller would mistake the
 		// neighbour's refusal for a refusal by this machine.
-		return fmt.Errorf("%w: %v", store.ErrNeighbour, err)
+		return store.Source{}, nil, fmt.Errorf("%w: %v", store.ErrNeighbour, err)
 	}
-	defer session.Close(nil)
 
-	ask := func(ctx context.Context, part store.Part) ([]byte, error) {
-		answer, err := transport.Call(ctx, session, wire.MethodBundlePart, encodePart(part))
+	ask := askOver(func(ctx context.Context, payload []byte) ([]byte, error) {
+		return transport.Call(ctx, session, wire.MethodBundlePart, payload)
+	})
+	return s.Neighbour(ask, request.Compare), func() { session.Close(nil) }, nil
+}
+
+// askVoter implements store.Config.AskVoter.
+func (s *Store) askVoter(id string) store.Ask {
+	return askOver(func(ctx context.Context, payload []byte) ([]byte, error) {
+		ctx, cancel := context.WithTimeout(ctx, partTimeout)
+		defer cancel()
+		return s.node.Call(ctx, id, wire.MethodBundlePart, payload)
+	})
+}
+
+// partRequest is the request of wire.MethodBundlePart. The answer is the part, as store.Encode writes it.
+type partRequest struct {
+	Digest   string `json:"digest"` // of the piece
+	Size     int64  `json:"size"`   // of the piece
+	Offset   int64  `json:"offset,omitempty"`
+	Length   int64  `json:"length"`
+	Compress bool   `json:"compress,omitempty"`
+	Verify   bool   `json:"verify,omitempty"`
+}
+
+// askOver returns a store.Ask that sends its requests with call.
+func askOver(call func(ctx context.Context, payload []byte) ([]byte, error)) store.Ask {
+	return func(ctx context.Context, part store.Part) ([]byte, error) {
+		payload, _ := json.Marshal(partRequest{
+			Digest: part.Piece.Name(), Size: int64(part.Piece.Size), Offset: part.Offset, Length: part.Size,
+			Compress: part.Compress, Verify: part.Verify,
+		})
+		answer, err := call(ctx, payload)
 		if err != nil {
 			return nil, err
 		}
-		return decodeAnswer(part, answer)
+		return store.Decode(answer, part.Size)
 	}
-	return download(store.Neighbour{Ask: ask, IndexDigest: request.Index, Compare: request.Compare})
-}
-
-// partRequest is the request of wire.MethodBundlePart. The answer is the part's bytes.
-// If Size is 0, the answer is the file's index instead, which lists the chunks that the file consists of.
-type partRequest struct {
-	Bundle fleet.Bundle `json:"bundle"`
-	Offset int64        `json:"offset"`
-	Size   int64        `json:"size"`
-	// Piece means that Bundle has the digest and size of a piece. The answer is then encoded by store.Compress.
-	Piece bool `json:"piece,omitempty"`
-}
-
-func encodePart(part store.Part) []byte {
-	request := partRequest{Bundle: bundleOf(part.File), Offset: part.Offset, Size: part.Size, Piece: part.OfPiece}
-	payload, _ := json.Marshal(request)
-	return payload
-}
-
-// decodeAnswer returns the bytes of a part, from the answer of ServePart.
-func decodeAnswer(part store.Part, answer []byte) ([]byte, error) {
-	if part.OfPiece {
-		return store.Decompress(answer, part.Size)
-	}
-	return answer, nil // A bundle's file is compressed already.
-}
-
-// askPart requests one part of a file from the voter whose id is source.
-func (s *Store) askPart(ctx context.Context, source string, part store.Part) ([]byte, error) {
-	ctx, cancel := context.WithTimeout(ctx, partTimeout)
-	defer cancel()
-	answer, err := s.node.Call(ctx, source, wire.MethodBundlePart, encodePart(part))
-	if err != nil {
-		return nil, err
-	}
-	return decodeAnswer(part, answer)
 }
 
 // ServePart answers wire.MethodBundlePart.
@@ -215,15 +158,28 @@ func (s *Store) ServePart(payload []byte) ([]byte, error) {
 	if err != nil {
 		return nil, err
 	}
-	part := store.Part{File: FileOf(r.Bundle), Offset: r.Offset, Size: r.Size, OfPiece: r.Piece}
-	if !part.OfPiece {
-		return s.Serve(part)
+	piece, valid := store.PieceNamed(r.Digest, r.Size)
+	if !valid {
+		return nil, errors.New("the piece's digest or size is invalid")
 	}
 
-	data, err := s.Pieces.Serve(part)
+	data, err := s.Serve(store.Part{Piece: piece, Offset: r.Offset, Size: r.Length, Verify: r.Verify})
 	if err != nil {
-		s.copier.wake.Send() // The piece may have been damaged. A voter then fetches it again.
 		return nil, err
 	}
-	return store.Compress(data), nil
+	if r.Compress {
+		return store.Compress(data), nil
+	}
+	return store.Encode(data), nil
+}
+
+// Collect verifies the files of the required pushes now, and fetches those that are missing or damaged.
+func (s *Store) Collect(ctx context.Context) (failure error) {
+	for _, push := range s.Kept() {
+		if push.Required {
+			_, err := s.OpenFile(ctx, push.Bundle)
+			failure = errors.Join(failure, err)
+		}
+	}
+	return failure
 }

@@ -1,188 +1,221 @@
 package bundles
 
+// This file is how a voter gets bundles: when the leader asks for that before a commit, and by itself afterwards.
+// Each bundle has a download of its own, so that a hotfix does not wait for a video.
+// A pass compares the store with the fleet's state, starts the downloads that are due, and deletes old pushes.
+
 import (
 	"context"
-	"errors"
-	"fmt"
 	"maps"
 	"sync"
 	"time"
 
+	"pace-node/internal/api"
+	"pace-node/internal/fleet"
+	"pace-node/internal/format/wire"
+	"pace-node/internal/store"
 	"pace-node/internal/util/async"
+	"pace-node/internal/util/limit"
 )
-
-// This file is how a voter keeps its pieces in line with the fleet's state. It deletes those of pushes that are no
-// longer kept, and fetches the missing ones from the other voters. Each bundle has a download of its own, so that a
-// hotfix does not wait for a video. A pass is one such comparison of the pieces with the state; see updatePieces.
 
 const (
+	// CopyWait is the longest that a voter waits for its download before it answers the leader.
+	CopyWait = 2 * time.Second
 	// passGap is the least time between two passes. Many changes of the fleet's state then cause only one pass.
 	passGap = 250 * time.Millisecond
-	// copyRetry is the wait before a failed download is retried. The push's pieces may be gone from every voter.
-	copyRetry = 30 * time.Second
-	// spareRetry replaces copyRetry for a push that no machine needs. Each try looks for all of its pieces on disk.
-	spareRetry = 10 * time.Minute
 	// idlePassGap is the time between two passes while nothing is missing. Such a pass deletes abandoned uploads.
 	idlePassGap = time.Hour
-	// verifyGap is how often a voter reads all of its pieces, to find those that the disk has damaged.
-	verifyGap = 24 * time.Hour
 )
 
-// copier is the state of a voter's downloads in the background. It is safe for concurrent use.
-type copier struct {
-	wake async.Signal
+// The waits before a failed download is retried. A push that no machine needs may be gone from every voter.
+var (
+	requiredBackoff = limit.Backoff{First: passGap, Max: 30 * time.Second}
+	spareBackoff    = limit.Backoff{First: passGap, Max: 10 * time.Minute}
+)
 
-	mu        sync.Mutex
-	requested map[string]bool      // the uploads that the leader has more pieces of, by the bundle's digest
-	running   map[string]bool      // by the bundle's digest
-	failed    map[string]time.Time // when a bundle's latest download failed; forgotten after spareRetry
+// download is one try to get a bundle.
+type download struct {
+	done chan struct{} // closed once the fields below are set
+
+	err      error
+	ended    time.Time
+	failures int // in a row, including this try
+}
+
+func (d *download) hasEnded() bool {
+	select {
+	case <-d.done:
+		return true
+	default:
+		return false
+	}
+}
+
+// copier runs a voter's downloads in the background. It is safe for concurrent use.
+type copier struct {
+	wake    async.Signal
+	ctx     context.Context
+	cancel  context.CancelFunc
+	running sync.WaitGroup
+
+	mu     sync.Mutex
+	latest map[fleet.Bundle]*download // without Serial
 }
 
 func newCopier() *copier {
-	return &copier{
-		wake:      make(async.Signal, 1),
-		requested: map[string]bool{}, running: map[string]bool{}, failed: map[string]time.Time{},
-	}
+	c := &copier{wake: make(async.Signal, 1), latest: map[fleet.Bundle]*download{}}
+	c.ctx, c.cancel = context.WithCancel(context.Background())
+	return c
 }
 
-// request asks for one more download of an upload's pieces, as soon as the running one has ended.
-func (c *copier) request(bundle string) {
+// latestOf returns a bundle's latest download, or nil. isBusy says whether the download of any bundle is running.
+func (c *copier) latestOf(b fleet.Bundle) (_ *download, isBusy bool) {
+	b.Serial = 0
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	c.requested[bundle] = true
-	c.wake.Send()
+	maps.DeleteFunc(c.latest, func(_ fleet.Bundle, d *download) bool {
+		isBusy = isBusy || !d.hasEnded()
+		return d.hasEnded() && time.Since(d.ended) > 2*spareBackoff.Max
+	})
+	return c.latest[b], isBusy
 }
 
-// takeRequests returns the requested uploads that have no running download, and marks them as running.
-func (c *copier) takeRequests() (bundles []string) {
+// start returns a bundle's running download, and starts one if there is none.
+func (s *Store) start(b fleet.Bundle) *download {
+	b.Serial = 0
+	c := s.copier
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	for bundle := range c.requested {
-		if !c.running[bundle] {
-			delete(c.requested, bundle)
-			c.running[bundle] = true
-			bundles = append(bundles, bundle)
+
+	failures := 0
+	if previous := c.latest[b]; previous != nil {
+		if !previous.hasEnded() {
+			return previous
 		}
+		failures = previous.failures
 	}
-	return bundles
+	d := &download{done: make(chan struct{})}
+	if c.ctx.Err() != nil { // The node is stopping.
+		return d
+	}
+
+	c.latest[b] = d
+	c.running.Go(func() {
+		if d.err = s.Fetch(c.ctx, b, store.Source{}, 0); d.err == nil {
+			d.err = s.Sync()
+		}
+		if d.err != nil {
+			d.failures = failures + 1
+			s.logger.Debug("Cannot copy the bundle "+b.Digest, "error", d.err.Error())
+		}
+		d.ended = time.Now()
+		close(d.done)
+		c.wake.Send()
+	})
+	return d
 }
 
-// begin marks a kept push's download as running. It refuses if one is running already, or has failed a moment ago.
-//
-// A push that no machine needs waits until no other download runs. Otherwise a new voter would fetch its whole history
-// at once, with the memory of ten downloads.
-func (c *copier) begin(push largePush) (begun bool) {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	maps.DeleteFunc(c.failed, func(_ string, at time.Time) bool { return time.Since(at) >= spareRetry })
+// Copy makes this voter fetch a bundle that is being uploaded, and returns the bytes that it lacks.
+// The result is 0 only once all pieces are verified and synced, so that the leader may commit the push.
+// The error is a refusal if the bundle does not fit on the disk, and otherwise "busy". The caller must verify owner.
+func (s *Store) Copy(ctx context.Context, request api.CopyRequest, owner string) (left int64, _ error) {
+	if !s.isVoter() { // A hacked leader must not fill the disks of learners with files that nobody has signed.
+		return 0, api.Busy("it is not a voter", "")
+	}
+	b := request.Bundle
+	if err := s.Expect(b, owner); err != nil {
+		return 0, api.Refuse(err.Error(), "")
+	}
 
-	failedAt, hasFailed := c.failed[push.Digest]
-	mustWait := hasFailed || len(c.running) > 0
-	if push.required {
-		mustWait = time.Since(failedAt) < copyRetry || c.running[push.Digest]
+	// A download may have succeeded since the leader's last question. Another one could take too long again.
+	d, _ := s.copier.latestOf(b)
+	hasJustSucceeded := d != nil && d.hasEnded() && d.err == nil && time.Since(d.ended) < 5*CopyWait
+	if hasJustSucceeded && s.Left(b) == 0 {
+		return 0, nil
 	}
-	if mustWait {
-		return false
-	}
-	c.running[push.Digest] = true
-	return true
-}
 
-// end records that a download has ended. failed delays the next download that begin allows.
-func (c *copier) end(bundle string, failed bool) {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	delete(c.running, bundle)
-	if failed {
-		c.failed[bundle] = time.Now()
+	d = s.start(b)
+	if !request.Wait {
+		return max(s.Left(b), 1), nil
 	}
-	c.wake.Send()
+	select {
+	case <-d.done:
+	case <-time.After(CopyWait):
+		return max(s.Left(b), 1), nil
+	case <-ctx.Done():
+		return 0, ctx.Err()
+	}
+
+	switch {
+	case d.err == nil:
+		return 0, nil
+	case store.IsDiskError(d.err) || api.HasCode(d.err, wire.CodeRefusedByRule):
+		return 0, api.Refuse(api.ReasonOf(d.err), "")
+	}
+	return max(s.Left(b), 1), nil // It normally fails at the first piece that the leader still lacks.
 }
 
 // Wake says that the fleet's state has changed. It never blocks.
-func (s *Store) Wake() {
-	s.Shared.Wake()
-	s.copier.wake.Send()
-}
+func (s *Store) Wake() { s.copier.wake.Send() }
 
-// Run deletes, verifies and fetches bundle files and pieces until ctx ends.
+// Run deletes, verifies and fetches pieces until ctx ends.
 func (s *Store) Run(ctx context.Context) {
-	var tasks sync.WaitGroup
-	defer tasks.Wait()
-	tasks.Go(func() { s.Shared.Run(ctx) })
-	tasks.Go(func() { s.keepVerifying(ctx) })
+	c := s.copier
+	defer func() {
+		c.mu.Lock()
+		c.cancel()
+		c.mu.Unlock()
+		c.running.Wait()
+	}()
 
-	for {
-		gap := idlePassGap
-		if done := s.updatePieces(ctx, &tasks); !done {
-			gap = copyRetry
+	for verified := time.Now(); ; {
+		if time.Since(verified) >= store.VerifyGap && s.isVoter() {
+			verified = time.Now()
+			s.Doubt() // This finds damaged pieces while other voters still have good copies.
 		}
+		next := time.After(s.pass())
 		if !async.Sleep(ctx, passGap) {
 			return
 		}
-		if !s.copier.wake.Wait(ctx, time.After(gap)) {
+
+		select {
+		case <-next:
+		case <-c.wake:
+		case <-s.Damaged:
+		case <-ctx.Done():
 			return
 		}
 	}
 }
 
-// updatePieces makes one pass, and starts its downloads in tasks. It reports whether nothing is left to do.
-func (s *Store) updatePieces(ctx context.Context, tasks *sync.WaitGroup) (done bool) {
-	for _, bundle := range s.copier.takeRequests() {
-		tasks.Go(func() {
-			// This normally fails at the first piece that the leader still lacks. The leader's next request continues.
-			_ = s.Pieces.Fetch(ctx, bundle)
-			const failed = false
-			s.copier.end(bundle, failed)
-		})
-	}
-
-	done = true
-	for _, push := range largePushes(s.node.View()) {
-		if left, known := s.Pieces.Left(push.Digest); known && left == 0 {
+// pass returns when the next pass is due, if nothing else happens.
+func (s *Store) pass() (gap time.Duration) {
+	gap = idlePassGap
+	for _, push := range s.Kept() {
+		if s.Left(push.Bundle) == 0 {
 			continue
 		}
-		done = false
-		if begun := s.copier.begin(push); begun {
-			tasks.Go(func() { s.copier.end(push.Digest, s.copyPush(ctx, push) != nil) })
+		d, isBusy := s.copier.latestOf(push.Bundle)
+		backoff := spareBackoff
+		if push.Required {
+			backoff = requiredBackoff
+		}
+
+		var wait time.Duration
+		if d != nil && d.hasEnded() && d.err != nil {
+			wait = backoff.Delay(d.failures) - time.Since(d.ended)
+		}
+		switch {
+		case wait > 0:
+			gap = min(gap, wait)
+		case push.Required || !isBusy: // A new voter would otherwise fetch its whole history at once.
+			s.start(push.Bundle)
 		}
 	}
 
-	if err := s.Pieces.Prune(); err != nil {
+	if err := s.Prune(); err != nil {
 		s.logger.Debug("Cannot delete the pieces of old pushes", "error", err.Error())
-		return false
+		gap = min(gap, requiredBackoff.Max)
 	}
-	return done
-}
-
-var errNoSpareRoom = errors.New("there is no room for a push that no machine needs")
-
-// copyPush fetches the missing pieces of a kept push. Only a required push may take the room of other pieces.
-func (s *Store) copyPush(ctx context.Context, push largePush) (err error) {
-	defer func() {
-		if err != nil {
-			s.logger.Debug(fmt.Sprint("Cannot copy the large files of push #", push.Number), "error", err.Error())
-		}
-	}()
-
-	if err := s.addList(ctx, push.Bundle, push.LimitedSigner()); err != nil {
-		return err
-	}
-	if !push.required && !s.Pieces.Fits(push.Digest) {
-		return errNoSpareRoom
-	}
-	if err := s.Pieces.MakeRoom(push.Digest, 0); err != nil {
-		return err
-	}
-	return s.Pieces.Fetch(ctx, push.Digest)
-}
-
-// keepVerifying finds a voter's damaged pieces while other voters still have good copies. It returns when ctx ends.
-func (s *Store) keepVerifying(ctx context.Context) {
-	for async.Sleep(ctx, verifyGap) {
-		if len(largePushes(s.node.View())) > 0 {
-			s.Pieces.Verify(ctx)
-			s.copier.wake.Send()
-		}
-	}
+	return gap
 }

@@ -10,7 +10,6 @@ import (
 	"pace-node/internal/api"
 	"pace-node/internal/executor"
 	"pace-node/internal/fleet"
-	"pace-node/internal/rollout/bundles"
 	"pace-node/internal/util/async"
 	"pace-node/internal/util/limit"
 )
@@ -186,7 +185,7 @@ func (s *Service) runAttempt(ctx context.Context, order api.AttemptRequest) exec
 	if ctx.Err() != nil {
 		return status // Stopping is not a result. The leader asks again after the restart.
 	}
-	if status.AttemptID == order.AttemptID { // it has started
+	if status.AttemptID == order.AttemptID { // It has started.
 		return s.finish(ctx)
 	}
 
@@ -205,28 +204,34 @@ func (s *Service) runAttempt(ctx context.Context, order api.AttemptRequest) exec
 
 // start hands an attempt and its bundle to the runner.
 func (s *Service) start(ctx context.Context, order api.AttemptRequest) error {
-	// Prepare has normally downloaded and staged everything. But a file may have been damaged or changed since.
-	prepare := api.PrepareRequest{Bundle: order.Bundle, LabelChanges: order.LabelChanges}
-	toCopy, err := s.download(ctx, prepare)
+	if why := s.cfg.Signers.RefusalOfAll(); why != "" {
+		return errors.New(why)
+	}
+	err := s.tryStart(ctx, order)
+	if !errors.Is(err, executor.ErrNotStaged) {
+		return err
+	}
+
+	// Prepare has normally staged everything. But a file may have been damaged or changed since.
+	lacking, err := s.download(ctx, api.PrepareRequest{Bundle: order.Bundle, LabelChanges: order.LabelChanges})
 	if err != nil {
 		return err
 	}
-	if runsScripts := !order.Adopt; runsScripts && toCopy > 0 {
-		if err := s.stage(ctx, prepare); err != nil {
-			return err
-		}
+	if err := s.stage(ctx, order.Bundle, lacking); err != nil {
+		return err
 	}
+	return s.tryStart(ctx, order)
+}
 
+func (s *Service) tryStart(ctx context.Context, order api.AttemptRequest) error {
+	file, err := s.store.OpenFile(ctx, order.Bundle)
+	if err != nil {
+		return explainDownload("the bundle", err)
+	}
 	baseline, err := s.baseline(ctx) // the kinds of connection that must still work after apply
 	if err != nil {
 		return err
 	}
-
-	file, err := s.store.Open(ctx, bundles.FileOf(order.Bundle))
-	if err != nil {
-		return err
-	}
-	defer file.Close()
 
 	// apply may read the files that the fleet's helper program has made for this machine, so verify them first.
 	// There is no need to ask for a new copy here. The provisioning queue, which delivers them, notices the damage too.
@@ -252,7 +257,7 @@ func (s *Service) start(ctx context.Context, order api.AttemptRequest) error {
 	if hold := s.LocalHold(); hold.On {
 		return errors.New(hold.String())
 	}
-	return s.runner.Start(ctx, request, file)
+	return s.runner.Start(ctx, request, file.Reader())
 }
 
 // newRequest returns a request with all that root needs to decide whether a bundle is for this machine.

@@ -4,17 +4,18 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"io"
+	"io/fs"
 	"sync/atomic"
 	"time"
 
+	"pace-node/internal/api"
 	"pace-node/internal/executor"
+	"pace-node/internal/executor/runner"
 	"pace-node/internal/fleet"
 	"pace-node/internal/format/signed"
-	"pace-node/internal/rollout/bundles"
 	"pace-node/internal/store"
 	"pace-node/internal/system/durable"
-
-	"pace-node/internal/api"
 )
 
 // This file answers what the leader asks before it grants an attempt.
@@ -29,7 +30,7 @@ func (s *Service) Probe(ctx context.Context, request api.ProbeRequest) (api.Prob
 		return api.ProbeAnswer{}, errors.New("it is behind the other voters")
 	}
 	unable := s.cfg.Signers.Refusal(request.Signer)
-	stored := s.store.HasAll(request.Bundle)
+	stored := s.store.Left(request.Bundle) == 0
 	subnet := s.node.Subnet()
 	inUse := s.inUse()
 
@@ -87,40 +88,23 @@ func (s *Service) HasNews() bool {
 // Able reports whether this machine accepts bundles. It reads a file.
 func (s *Service) Able() bool { return s.cfg.Signers.RefusalOfAll() == "" }
 
-// CopyBundle downloads a bundle's file, so that this voter can serve it.
-func (s *Service) CopyBundle(ctx context.Context, request api.CopyRequest) (api.None, error) {
-	if err := s.store.FetchOf(ctx, s.ownerOf(request), bundles.FileOf(request.Bundle)); err != nil {
-		return api.None{}, fmt.Errorf("cannot download the bundle: %w", err)
+// CopyBundle makes this voter download a bundle, so that it can serve it.
+func (s *Service) CopyBundle(ctx context.Context, request api.CopyRequest) (api.DownloadProgress, error) {
+	owner := request.LimitedSigner
+	if len(s.cfg.Signers.LimitOf(owner)) == 0 {
+		owner = "" // A hacked leader must not fill the disk with the bundles of made-up owners.
 	}
-	return api.None{}, nil
+	left, err := s.store.Copy(ctx, request, owner)
+	return api.DownloadProgress{Left: left}, err
 }
 
-// ownerOf returns the owner of a new bundle in the store. Each owner has its own download, so that one key's bundle
-// does not delay another's. A limited key, which may sign only for some machines, is an owner by itself.
-// All other keys share the owner "".
-func (s *Service) ownerOf(request api.CopyRequest) string {
-	if isLimitedKey := len(s.cfg.Signers.LimitOf(request.LimitedSigner)) > 0; !isLimitedKey {
-		return "" // A hacked leader must not fill the disk with the files of made-up owners.
-	}
-	return request.LimitedSigner
-}
-
-// CopyPieces starts to download a bundle's large files, so that this voter can serve them.
-func (s *Service) CopyPieces(ctx context.Context, request api.CopyRequest) (api.DownloadProgress, error) {
-	left, err := s.store.ExpectPieces(ctx, request.Bundle, s.ownerOf(request))
-	switch {
-	case err == nil:
-		return api.DownloadProgress{Left: left}, nil
-	case bundles.LacksRoom(err):
-		return api.DownloadProgress{}, api.Refuse(api.ReasonOf(err), "")
-	}
-	return api.DownloadProgress{}, api.Busy(api.ReasonOf(err), "")
-}
-
-// PiecesLeft says how much of a bundle's large files this machine lacks.
+// PiecesLeft says how much of a bundle is not on this machine's disk.
 func (s *Service) PiecesLeft(_ context.Context, b fleet.Bundle) (api.DownloadProgress, error) {
-	missing, err := s.store.Pieces.Missing(b.Digest)
-	return api.DownloadProgress{Left: missing.Size()}, err
+	lack, err := s.store.Lacks(b)
+	if lack.HasFile {
+		return api.DownloadProgress{Left: lack.Absent.Size()}, err
+	}
+	return api.DownloadProgress{Left: lack.Left}, err
 }
 
 // DownloadLeft says how many bytes the latest Prepare must still download.
@@ -135,89 +119,107 @@ func (s *Service) DownloadLeft(context.Context, api.None) (api.DownloadProgress,
 // reportLeft makes DownloadLeft answer with the result of left.
 func (s *Service) reportLeft(left func() int64) { s.preparing.Store(&left) }
 
+// quickCopy is the most bytes that root copies in the same order as the download. Even a slow disk needs only a moment.
+const quickCopy = 2 << 20
+
 // Prepare downloads a bundle, and fails if an attempt could not start now.
+// So this machine's own problems do not count as failures of the bundle.
 //
 // Root, which is package executor, must then stage the bundle's large files: it writes its own verified copy of each.
 // That takes minutes on a slow disk. It must not count as a part of the download, because the site's other machines
 // wait for the download. Nor must it count as a part of the attempt, which has a time limit.
-// So it is a step of its own, for which the leader calls Prepare again.
+// So a long copy is a step of its own, for which the leader calls Prepare again.
 func (s *Service) Prepare(ctx context.Context, request api.PrepareRequest) (api.PrepareAnswer, error) {
-	wasStored := s.store.HasAll(request.Bundle)
-	toCopy, err := s.download(ctx, request)
+	if why := s.cfg.Signers.RefusalOfAll(); why != "" {
+		return api.PrepareAnswer{}, errors.New(why)
+	}
+	status, err := s.runner.Status(ctx)
+	if err != nil {
+		return api.PrepareAnswer{}, err
+	}
+	if status.Phase.Running() {
+		return api.PrepareAnswer{}, executor.ErrBusy
+	}
+
+	wasStored := s.store.Left(request.Bundle) == 0
+	lacking, err := s.download(ctx, request)
 	switch {
 	case errors.Is(err, store.ErrNeighbour): // The source, another learner, has failed. The leader picks a new source.
 		return api.PrepareAnswer{NeighbourFailed: err.Error()}, nil
-	case err != nil || toCopy == 0:
+	case err != nil:
 		return api.PrepareAnswer{}, err
-	case !wasStored:
+	case !wasStored && lacking.Pieces().Size() > quickCopy:
 		return api.PrepareAnswer{MustCopy: true}, nil
 	}
-	return api.PrepareAnswer{}, s.stage(ctx, request)
+	return api.PrepareAnswer{}, s.stage(ctx, request.Bundle, lacking)
 }
 
-// download makes sure that this machine has a bundle. It returns the bytes of large files that root must still copy.
-// It also finds this machine's own problems before an attempt, so that they do not count as failures of the bundle.
-func (s *Service) download(ctx context.Context, request api.PrepareRequest) (toCopy int64, _ error) {
-	if why := s.cfg.Signers.RefusalOfAll(); why != "" {
-		return 0, errors.New(why)
-	}
-
-	status, err := s.runner.Status(ctx)
+// download makes sure that this machine has a bundle. It returns the large files that root must still copy.
+func (s *Service) download(ctx context.Context, request api.PrepareRequest) (lacking runner.Lacking, _ error) {
+	b := request.Bundle
+	s.reportLeft(func() int64 { return s.store.Left(b) })
+	source, done, err := s.store.SourceOf(ctx, request)
 	if err != nil {
-		return 0, err
+		return lacking, explainDownload("the bundle", err)
 	}
-	if status.Phase.Running() {
-		return 0, executor.ErrBusy
+	defer done()
+	if err := s.store.FetchFile(ctx, b, source); err != nil {
+		return lacking, explainDownload("the bundle", err)
+	}
+	if b.LargeSize == 0 {
+		return lacking, nil
 	}
 
-	s.reportLeft(func() int64 { return s.store.Left(request.Bundle) })
-	err = s.store.Download(ctx, request)
-	if err == nil && request.Bundle.LargeSize > 0 {
-		toCopy, err = s.downloadLargeFiles(ctx, request)
+	// Ask root first. So nothing is downloaded that root would refuse, and the check for room covers both copies.
+	file, err := s.store.OpenFile(ctx, b)
+	if err != nil {
+		return lacking, explainDownload("the bundle", err)
+	}
+	if lacking, err = s.runner.Lacks(ctx, s.newRequest(request.LabelChanges), file.Reader()); err != nil {
+		return lacking, err
+	}
+	if err := s.store.Fetch(ctx, b, source, lacking.Pieces().Size()); err != nil {
+		return lacking, explainDownload("the bundle's large files", err)
+	}
+	return lacking, nil
+}
+
+// explainDownload adds what to do about a failed download.
+func explainDownload(what string, err error) error {
+	if _, lacksRoom := errors.AsType[*durable.NoRoomError](err); lacksRoom {
+		return fmt.Errorf("%w. Free some space there, and it continues by itself", err)
 	}
 	if errors.Is(err, store.ErrNoCopy) {
-		return 0, fmt.Errorf("%w. Start any offline voters, or run: pacectl push FOLDER", err)
+		return fmt.Errorf("cannot download %s: %w. Start any offline voters, or run: pacectl push FOLDER", what, err)
 	}
-	if _, lacksRoom := errors.AsType[*durable.NoRoomError](err); lacksRoom {
-		return 0, fmt.Errorf("%w. Free some space there, and it continues by itself", err)
-	}
-	if err != nil {
-		return 0, err
-	}
+	return fmt.Errorf("cannot download %s: %w", what, err)
+}
 
-	if err := s.store.Pieces.KeepOnly(request.Bundle.Digest); err != nil { // The next download tries again.
+// stage lets root copy the large files that it lacks. It first deletes the bundles that are no longer needed.
+func (s *Service) stage(ctx context.Context, b fleet.Bundle, lacking runner.Lacking) error {
+	if err := s.store.KeepLatest(b); err != nil { // The next download tries again.
 		s.cfg.Logger.Debug("Cannot delete the pieces of old pushes", "error", err.Error())
 	}
-	return toCopy, nil
-}
-
-// downloadLargeFiles downloads a bundle's pieces, and returns the bytes that root must copy from them.
-// It asks root first. So it downloads nothing that root would refuse, and it can check the room for both copies.
-func (s *Service) downloadLargeFiles(ctx context.Context, request api.PrepareRequest) (toCopy int64, _ error) {
-	file, err := s.store.Open(ctx, bundles.FileOf(request.Bundle))
-	if err != nil {
-		return 0, err
-	}
-	defer file.Close()
-
-	toCopy, err = s.runner.Lacks(ctx, s.newRequest(request.LabelChanges), file, request.Bundle.Size)
-	if err != nil {
-		return 0, err
-	}
-	return toCopy, s.store.DownloadPieces(ctx, request, toCopy)
-}
-
-// stage lets root make its own copy of each of a bundle's large files, if it has none yet.
-func (s *Service) stage(ctx context.Context, request api.PrepareRequest) error {
-	b := request.Bundle
-	file, err := s.store.Open(ctx, bundles.FileOf(b))
-	if err != nil {
-		return err
-	}
-	defer file.Close()
 
 	var left atomic.Int64
 	s.reportLeft(left.Load)
-	read := func(ctx context.Context, piece signed.Piece) ([]byte, error) { return s.store.ReadPiece(ctx, b, piece) }
-	return s.runner.Stage(ctx, s.newRequest(request.LabelChanges), file, b.Size, read, left.Store)
+	open := func(pieces signed.Pieces) io.Reader {
+		left.Store(pieces.Size())
+		return &store.Reader{Pieces: pieces, ReadPiece: func(piece signed.Piece) ([]byte, error) {
+			left.Add(-int64(piece.Size))
+			return s.store.ReadUnverified(piece)
+		}}
+	}
+
+	// Root verifies each piece, so the store looks for damage only after root has found some.
+	err := s.runner.Stage(ctx, lacking, open)
+	if errors.Is(err, signed.ErrDamaged) || errors.Is(err, fs.ErrNotExist) {
+		s.reportLeft(func() int64 { return s.store.Left(b) })
+		if err := s.store.Repair(ctx, b); err != nil {
+			return explainDownload("the bundle's large files", err)
+		}
+		s.reportLeft(left.Load)
+		err = s.runner.Stage(ctx, lacking, open)
+	}
+	return err
 }

@@ -62,13 +62,7 @@ func openRegular(root *os.Root, name string) (*os.File, error) {
 }
 
 // cut checks the start of a large file, and returns the encoded list of its pieces. It reads the file once.
-func (p *packer) cut(entry *tar.Header) ([]byte, error) {
-	file, err := openRegular(p.root, entry.Name)
-	if err != nil {
-		return nil, err
-	}
-	defer file.Close()
-
+func (p *packer) cut(entry *tar.Header, file *os.File) ([]byte, error) {
 	start := make([]byte, min(entry.Size, checkedSize))
 	if _, err := io.ReadFull(file, start); errors.Is(err, io.EOF) || errors.Is(err, io.ErrUnexpectedEOF) {
 		return nil, errChangedWhilePacking
@@ -86,7 +80,7 @@ func (p *packer) cut(entry *tar.Header) ([]byte, error) {
 	if p.hasList {
 		content = io.TeeReader(content, sum)
 	}
-	err = store.CutPieces(content, func(piece signed.Piece) error {
+	err := store.CutLarge(content, func(piece signed.Piece) error {
 		pieces = append(pieces, piece)
 		p.places[piece] = place{name: entry.Name, offset: offset}
 		offset += int64(piece.Size)

@@ -158,3 +158,20 @@ func TestLargeFilesAreCheckedToo(t *testing.T) {
 	}
 	equal(t, obstacles(t, bundletest.Folder(t, withApply("harmless", filler+filler))), nil)
 }
+
+// The pieces would have the old start and the new end, which the file has never had together.
+func TestFileThatIsEditedWhilePackingIsRefused(t *testing.T) {
+	folder := bundletest.Folder(t, withApply("video", video))
+	path := filepath.Join(folder, "video")
+	before, err := os.Stat(path)
+	check(t, err)
+
+	edit := func(int64) {
+		check(t, os.WriteFile(path, []byte("new"+video[3:len(video)-3]+"new"), 0o600))
+		check(t, os.Chtimes(path, before.ModTime(), before.ModTime()))
+	}
+	_, err = pack.ForOperator(t.Context(), folder, pack.Filter{}, pack.Operator{Progress: edit})
+	if _, refused := errors.AsType[pack.Obstacles](err); !refused {
+		t.Errorf("got %v", err)
+	}
+}

@@ -5,7 +5,6 @@ package pack
 import (
 	"archive/tar"
 	"bytes"
-	"cmp"
 	"compress/gzip"
 	"context"
 	"encoding/json"
@@ -219,7 +218,8 @@ func (p *packer) visit(name string, found fs.DirEntry, err error) error {
 		return skip(found)
 	}
 
-	if leaveOut := p.applyFilter(name, found.IsDir()); leaveOut {
+	leaveOut := p.applyFilter(name, found.IsDir())
+	if leaveOut {
 		if found.IsDir() {
 			name += "/"
 		}
@@ -270,7 +270,7 @@ func skip(found fs.DirEntry) error {
 // differ from the commit. It also finds those files that the folder lacks, as in a sparse checkout.
 func (p *packer) reviewUnwatched() {
 	for _, name := range p.git.unwatched {
-		if excluded := p.matchExcludeWithParents(name); excluded {
+		if p.matchExcludeWithParents(name) {
 			continue
 		}
 		p.Origin.Uncommitted = true
@@ -494,9 +494,9 @@ func largestPart(entries []*tar.Header) (largest string) {
 	return largest
 }
 
-// writeArchive reads the files, and puts the list of files before them.
+// writeArchive reads the files, and puts the list of files and the large files before all others.
 func (p *packer) writeArchive() error {
-	var archive bytes.Buffer
+	var archive, largeFiles bytes.Buffer
 	zipped := gzip.NewWriter(&archive)
 	for _, entry := range p.entries {
 		content, err := p.read(entry)
@@ -508,11 +508,12 @@ func (p *packer) writeArchive() error {
 			continue
 		}
 
-		header := *entry
+		header, section := *entry, &archive
 		if p.isLarge(entry) {
 			header.Typeflag = signed.TypeLarge
+			section = &largeFiles
 		}
-		if err := p.writeEntry(zipped, &archive, header, content); err != nil {
+		if err := p.writeEntry(zipped, section, header, content); err != nil {
 			return err
 		}
 	}
@@ -520,20 +521,21 @@ func (p *packer) writeArchive() error {
 	if err := errors.Join(tar.NewWriter(zipped).Close(), zipped.Close()); err != nil {
 		return err
 	}
-	p.Archive = archive.Bytes()
-	if !p.hasList {
-		return nil
-	}
 
-	p.List = new(p.expandList())
-	encoded, err := json.Marshal(p.List)
-	if err != nil {
-		return err
+	var fileList bytes.Buffer
+	if p.hasList {
+		p.List = new(p.expandList())
+		encoded, err := json.Marshal(p.List)
+		if err != nil {
+			return err
+		}
+		header := tar.Header{Typeflag: tar.TypeReg, Name: signed.FileList, Mode: 0o644}
+		if err := p.writeEntry(zipped, &fileList, header, encoded); err != nil {
+			return err
+		}
 	}
-	var first bytes.Buffer
-	err = p.writeEntry(zipped, &first, tar.Header{Typeflag: tar.TypeReg, Name: signed.FileList, Mode: 0o644}, encoded)
-	p.Archive = append(first.Bytes(), p.Archive...)
-	return err
+	p.Archive = slices.Concat(fileList.Bytes(), largeFiles.Bytes(), archive.Bytes())
+	return nil
 }
 
 // writeEntry compresses one entry by itself. A file that has not changed then gives the same bytes in the next archive,
@@ -549,50 +551,6 @@ func (p *packer) writeEntry(zipped *gzip.Writer, archive io.Writer, header tar.H
 	}
 	_, err := files.Write(content)
 	return errors.Join(err, files.Flush(), zipped.Close())
-}
-
-// read returns what the archive holds for an entry: its content, or the list of its pieces. See inspect for its errors.
-func (p *packer) read(entry *tar.Header) ([]byte, error) {
-	if entry.Typeflag != tar.TypeReg {
-		return nil, nil
-	}
-	if p.isLarge(entry) {
-		return p.cut(entry)
-	}
-
-	file, err := openRegular(p.root, entry.Name)
-	if err != nil {
-		return nil, err
-	}
-	defer file.Close()
-
-	content := make([]byte, entry.Size+1) // One more shows growth.
-	size, err := file.ReadAt(content, 0)
-	if err != nil && !errors.Is(err, io.EOF) {
-		return nil, err
-	}
-	if int64(size) != entry.Size {
-		return nil, errChangedWhilePacking
-	}
-	content = content[:size]
-	if p.hasList && strings.HasSuffix(entry.Name, list.TemplateSuffix) {
-		p.templates[entry.Name] = content
-	}
-	return content, p.inspect(entry, content)
-}
-
-// inspect checks a file's content, or the start of it, and updates the entry's mode. It fails if the file must not be
-// in a bundle, such as a private key, or would not work on the machines, such as a script with Windows line endings.
-func (p *packer) inspect(entry *tar.Header, content []byte) error {
-	// Make every program executable. Windows has no mode that could say so, and all systems must pack the same bytes.
-	if isProgram(content) {
-		entry.Mode = 0o755
-	}
-
-	// Run both checks even if the first fails, because each records what it finds.
-	contentErr := p.checkContent(entry.Name, content)
-	reviewErr := p.reviewFile(entry.Name, content)
-	return cmp.Or(contentErr, reviewErr)
 }
 
 func exists(file string) bool {

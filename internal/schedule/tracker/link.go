@@ -104,7 +104,7 @@ func (t *Tracker) Progress(now time.Time, id string, left int64) (advanced bool)
 }
 
 // isMeasured reports whether the download has shown progress. On a slow link, that takes a while, because the
-// machine first fetches the list of the bundle's chunks.
+// machine first fetches the lists of the bundle's pieces.
 func (d *download) isMeasured() bool { return d.latest.left < d.first.left }
 
 // effort returns the machine's total for this bundle: this download, and its earlier ones over the link.

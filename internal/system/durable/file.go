@@ -57,6 +57,15 @@ func WriteAndClose(f *os.File, data []byte, mode fs.FileMode) error {
 	return f.Close()
 }
 
+// SyncFile returns once the content of a file is on the disk.
+func SyncFile(path string) error {
+	f, err := os.OpenFile(path, syncAccess, 0)
+	if err != nil {
+		return err
+	}
+	return errors.Join(f.Sync(), f.Close())
+}
+
 // Remove deletes a file durably.
 func Remove(path string) error {
 	if err := os.Remove(path); err != nil {

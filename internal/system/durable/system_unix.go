@@ -62,3 +62,9 @@ func diskSpace(path string) (DiskSpace, error) {
 
 // IsDiskFull reports whether err says that the disk, or the account's quota on it, is full.
 func IsDiskFull(err error) bool { return errors.Is(err, unix.ENOSPC) || errors.Is(err, unix.EDQUOT) }
+
+// IsUnreadable reports whether err says that the disk has lost a file's content. No other error is a sign of damage.
+func IsUnreadable(err error) bool { return errors.Is(err, unix.EIO) }
+
+// syncAccess is how a file must be open for a sync.
+const syncAccess = os.O_RDONLY

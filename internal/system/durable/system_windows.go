@@ -126,3 +126,12 @@ func diskSpace(path string) (space DiskSpace, err error) {
 func IsDiskFull(err error) bool {
 	return errors.Is(err, windows.ERROR_DISK_FULL) || errors.Is(err, windows.ERROR_HANDLE_DISK_FULL)
 }
+
+// IsUnreadable reports whether err says that the disk has lost a file's content. No other error is a sign of damage.
+func IsUnreadable(err error) bool {
+	return errors.Is(err, windows.ERROR_CRC) || errors.Is(err, windows.ERROR_IO_DEVICE) ||
+		errors.Is(err, windows.ERROR_FILE_CORRUPT)
+}
+
+// syncAccess is how a file must be open for a sync.
+const syncAccess = os.O_WRONLY

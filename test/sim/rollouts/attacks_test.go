@@ -33,7 +33,7 @@ func (s *site) force(victim *host, file []byte) string {
 
 // forceWith is force with the other fields of the order.
 func (s *site) forceWith(request api.AttemptRequest, victim *host, file []byte) string {
-	s.WriteFile(s.leader().Path(statedir.RolloutDir+"/"+bundles.Identify(file).Digest), string(file))
+	s.leader().plant(file)
 	request.Bundle = bundles.Identify(file)
 	request.AttemptID = fmt.Sprint(rand.Int())
 	progress, err := sim.SendOrder(s.leader().Machine, victim.Machine, api.OrderApply, request)
@@ -88,15 +88,14 @@ func TestLearnersOnlyReadBundlesAndNonMembersGetNothing(t *testing.T) {
 		leader := s.hosts[0]
 		learner := s.hosts[1]
 		learner.Stop()
-		part := func(b fleet.Bundle) []byte { return sim.JSON(map[string]any{"bundle": b}) }
-		pushed := part(bundles.Identify(s.push(v1)))
+		pushed := partOf(bundles.Identify(s.push(v1)), false)
 		next := s.sign(v2)
 		push := api.Push.With(api.PushRequest{Bundle: bundles.Identify(next)})
 		key := fleet.Bundle{Digest: "../" + statedir.KeyFile, Size: int64(len(learner.Disk()[statedir.KeyFile]))}
 
 		member := leader.Connect(learner.PrivateKey(), learner.Addr)
 		s.Must(member.Call(wire.MethodBundlePart, pushed))
-		s.Refused(member.Call(wire.MethodBundlePart, part(key)))
+		s.Refused(member.Call(wire.MethodBundlePart, partOf(key, false)))
 		s.Refused(member.Call(push.Method, push.Payload))
 
 		for i, method := range []wire.Method{wire.MethodBundlePart, wire.MethodOrder, push.Method} {

@@ -44,8 +44,8 @@ func TestFailedCanaryStopsTheRollout(t *testing.T) {
 		s.wantRuns("bad", 1)
 
 		s.rollOut(v2)
-		for _, h := range s.hosts[1:] { // Only voters keep earlier bundles.
-			s.Soon(func() bool { return h.storedBundles() == 1 })
+		for _, h := range s.hosts[1:] { // A learner keeps at most one earlier bundle.
+			s.Soon(func() bool { return h.storedBundles() <= 2 })
 		}
 	})
 }

@@ -1,10 +1,10 @@
 package rollouts
 
 import (
-	"context"
 	"fmt"
 	"net/netip"
 	"runtime"
+	"sync"
 	"testing"
 	"time"
 
@@ -169,23 +169,14 @@ func TestOneOfTwoSimultaneousPushesWins(t *testing.T) {
 	run(t, 3, 0, func(s *site) {
 		second := s.sign(change{name: "second", padding: store.PartSize})
 		first := s.sign(change{name: "first", padding: store.PartSize})
-		trySecond := func(int64) { s.Refused(s.upload(second)) }
-		s.Must(upload.Bundle(s.Context(), s.leader().API().AsAdmin, first, s.policy, trySecond))
+		sendFirst := sync.OnceFunc(func() { s.Must(s.upload(first)) })
+		s.Refused(upload.Bundle(s.Context(), s.leader().API().AsAdmin, second, s.policy, func(int64) { sendFirst() }))
 		s.Refused(s.upload(second))
 		s.wantRuns("first", 3)
+		s.wantRuns("second", 0)
 
-		// An upload that was given up keeps nobody out for long.
-		s.wait(15 * time.Second)
-		ctx, giveUp := context.WithCancel(s.Context())
-		untilGivenUp := func(ctx context.Context, request api.Request) ([]byte, error) {
-			if err := ctx.Err(); err != nil {
-				return nil, err
-			}
-			return s.leader().API().AsAdmin(ctx, request)
-		}
-		s.Equal(upload.Bundle(ctx, untilGivenUp, s.sign(v2), s.policy, func(int64) { giveUp() }) != nil, true)
-		s.Refused(s.upload(s.sign(v1)))
-		s.wait(15 * time.Second)
+		// An upload that was given up keeps nobody out.
+		s.Equal(len(s.offer(s.sign(large)).Pieces) > 0, true)
 		s.rollOut(v1)
 	})
 }

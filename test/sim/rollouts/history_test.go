@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"io"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -65,20 +66,20 @@ func TestEveryVoterKeepsTheLastTenPushes(t *testing.T) {
 
 func TestUploadContinuesAfterALostConnection(t *testing.T) {
 	run(t, 1, 0, func(s *site) {
-		const parts = 8
-		requests := 0
+		const size = 2 << 20
+		var requests, sent atomic.Int64
 		losingAnswers := func(ctx context.Context, request api.Request) ([]byte, error) {
 			answer, err := s.leader().API().AsAdmin(ctx, request)
-			if requests++; requests%3 == 0 {
+			sent.Add(int64(len(request.Payload)))
+			if requests.Add(1)%3 == 0 {
 				return nil, &api.NoAnswerError{Where: "the voter", Err: io.EOF}
 			}
 			return answer, err
 		}
 
-		file := s.sign(change{name: "large", padding: parts * store.PartSize})
-		s.Must(upload.Bundle(s.Context(), losingAnswers, file, s.policy, func(int64) {}))
+		s.Must(upload.Bundle(s.Context(), losingAnswers, s.sign(change{name: "large", padding: size}), s.policy, nil))
 		s.wantRuns("large", 1)
-		s.Equal(requests < 3*parts, true)
+		s.Equal(sent.Load() < size*11/10, true)
 	})
 }
 

@@ -368,7 +368,7 @@ func (h *host) rootState() (state rootState) {
 
 // fillDisk makes every write of a bundle file fail, until free is called.
 func (h *host) fillDisk() (free func()) {
-	folder := h.Path(statedir.RolloutDir)
+	folder := h.Path(statedir.PiecesDir)
 	h.site.Must(os.MkdirAll(folder, 0o700))
 	h.site.Must(os.Rename(folder, folder+".full"))
 	h.site.WriteFile(folder, "")
@@ -379,6 +379,6 @@ func (h *host) fillDisk() (free func()) {
 }
 
 func (h *host) storedBundles() int {
-	files, _ := os.ReadDir(h.Path(statedir.RolloutDir))
+	files, _ := filepath.Glob(filepath.Join(h.Path(statedir.PiecesDir), "bundle-*"))
 	return len(files)
 }

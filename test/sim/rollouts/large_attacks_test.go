@@ -15,17 +15,17 @@ func TestHackedLeaderCannotMakeALearnerCopyAnUpload(t *testing.T) {
 	run(t, 2, 1, func(s *site) {
 		leader, voter, learner := s.hosts[0], s.hosts[1], s.hosts[2]
 		push := s.key.Push(s.T, leader.FleetID(), time.Now().Unix(), nil, s.files(withVideo("video", 1)))
-		s.Equal(s.upload(push.File) != nil, true) // It awaits the pieces.
+		s.offer(push.File)
 
 		request := api.CopyRequest{Bundle: bundles.Identify(push.File)}
-		_, err := sim.SendOrder(leader.Machine, voter.Machine, api.OrderCopyPieces, request)
+		_, err := sim.SendOrder(leader.Machine, voter.Machine, api.OrderCopy, request)
 		s.Must(err)
-		_, err = sim.SendOrder(leader.Machine, learner.Machine, api.OrderCopyPieces, request)
+		_, err = sim.SendOrder(leader.Machine, learner.Machine, api.OrderCopy, request)
 		s.Equal(err != nil, true)
 	})
 }
 
-// The voter's link is so slow that it cannot even fetch the bundle's file, and so it does not answer the leader.
+// The voter's link is so slow that it cannot even fetch the bundle's file for a long time.
 func TestSlowVoterDoesNotDelayEachBatch(t *testing.T) {
 	run(t, 3, 0, func(s *site) {
 		leader, slow := s.hosts[0], s.hosts[2]
@@ -42,9 +42,7 @@ func TestSlowVoterDoesNotDelayEachBatch(t *testing.T) {
 		s.Equal(s.upload(push.File) != nil, true) // It awaits the pieces.
 
 		began := time.Now()
-		ref := api.UploadRef{Bundle: bundles.Identify(push.File).Digest}
-		_, err := api.NextPieces.Call(s.Context(), leader.API().AsAdmin, ref)
-		s.Must(err)
+		s.Equal(len(s.offer(push.File).Pieces) > 0, true)
 		s.Equal(time.Since(began) < 5*time.Second, true)
 	})
 }

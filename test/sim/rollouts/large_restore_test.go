@@ -4,7 +4,6 @@ import (
 	"os"
 	"testing"
 
-	"pace-node/internal/machine/statedir"
 	"pace-node/internal/schedule/plan"
 )
 
@@ -22,7 +21,9 @@ func (s *site) restoreWithLateMachine(video change, backupHoldsVideo bool) (vote
 	s.Must(os.RemoveAll(voter.Dir))
 	s.Must(voter.Restore(backup))
 	if !backupHoldsVideo {
-		s.Must(os.RemoveAll(voter.Path(statedir.PiecesDir)))
+		for _, path := range voter.pieces() {
+			s.Must(os.Remove(path))
+		}
 	}
 
 	s.Soon(s.trust(voter).Start().Leads)

@@ -1,8 +1,11 @@
 package rollouts
 
 import (
+	"bufio"
+	"bytes"
 	"context"
 	"fmt"
+	"io"
 	"net/netip"
 	"os"
 	"path/filepath"
@@ -67,7 +70,7 @@ func (u *uploader) findLeader() {
 }
 
 func (u *uploader) send(ctx context.Context, request api.Request) ([]byte, error) {
-	isPiece := request.Name == api.PutPiece.Name()
+	isPiece := deliversPiece(request)
 	if isPiece {
 		u.uplink <- struct{}{}
 		arrived := async.Sleep(ctx, time.Second)
@@ -86,6 +89,12 @@ func (u *uploader) send(ctx context.Context, request api.Request) ([]byte, error
 		u.sent.Add(int64(len(request.Payload)))
 	}
 	return answer, err
+}
+
+// deliversPiece reports whether a request of an upload only carries a piece that the leader has asked for.
+func deliversPiece(request api.Request) bool {
+	document, _ := api.SplitPayload(request.Payload)
+	return request.Name == api.Push.Name() && bytes.Contains(document, []byte(`"more":true`))
 }
 
 // awaitPart waits until that part of the video has arrived.
@@ -130,10 +139,23 @@ func (s *site) wantAtMost(what string, copies, most float64) {
 	}
 }
 
-// pieces returns the paths of h's pieces.
-func (h *host) pieces() []string {
+// allPieces returns the paths of h's pieces.
+func (h *host) allPieces() []string {
 	paths, _ := filepath.Glob(filepath.Join(h.Path(statedir.PiecesDir), strings.Repeat("?", 64)))
 	return paths
+}
+
+// pieces returns the paths of the pieces of h's large files, if each bundle's file is a single piece.
+func (h *host) pieces() []string {
+	return slices.DeleteFunc(h.allPieces(), func(path string) bool {
+		file, err := os.Open(path)
+		if err != nil {
+			return true
+		}
+		defer file.Close()
+		_, err = signed.ReadHeader(io.LimitReader(bufio.NewReader(file), 2000))
+		return err == nil
+	})
 }
 
 // storedCopies returns how many videos h's pieces amount to.
@@ -360,11 +382,12 @@ func TestPiecesThatNoKeptPushNeedsAreDeleted(t *testing.T) {
 		voters, learner := s.hosts[:2], s.hosts[2]
 		s.rollOutVideo(withVideo("first", 1))
 		s.rollOutVideo(withVideo("second", 2))
-		s.Equal(learner.storedCopies(), 1)
-		s.Equal(voters[1].storedCopies(), 2)
+		s.rollOutVideo(withVideo("third", 3))
+		s.Equal(learner.storedCopies() <= 2, true) // The earlier one stays only while half of the disk is free.
+		s.Equal(voters[1].storedCopies(), 3)
 
 		s.wantExit(s.startRollback(), 0)
-		s.wantInstalled("first", s.hosts...)
+		s.wantInstalled("second", s.hosts...)
 
 		for i := range fleet.MaxHistory + 1 {
 			s.rollOut(change{name: fmt.Sprint("small ", i)})
@@ -409,23 +432,36 @@ func TestRollbackNeedsOneVoterWithTheVideo(t *testing.T) {
 	})
 }
 
+// offer sends the first request of an upload, and returns the leader's answer.
+func (s *site) offer(file []byte) api.WantedPieces {
+	s.Helper()
+	return sim.Ask(s.leader().Machine, api.Push, s.firstRequest(file))
+}
+
+// firstRequest returns the request that starts an upload. It has the root, which is all of a small bundle.
+func (s *site) firstRequest(file []byte) api.PushRequest {
+	header, err := signed.ReadHeader(bytes.NewReader(file))
+	s.Must(err)
+	tree := store.Cut(file)
+	root, err := store.Root(tree.Bundle)
+	s.Must(err)
+	piece := store.Encode(tree.Pieces[root])
+	return api.PushRequest{Bundle: tree.Bundle, Piece: piece, Header: header.Raw, Policy: s.policy}
+}
+
 func TestLeaderTakesOnlyThePiecesThatItHasAskedFor(t *testing.T) {
 	run(t, 1, 0, func(s *site) {
 		leader := s.leader()
 		push := s.key.Push(s.T, leader.FleetID(), time.Now().Unix(), nil, s.files(withVideo("video", 1)))
-		s.Equal(s.upload(push.File) != nil, true) // It awaits the pieces.
-
-		ref := api.UploadRef{Bundle: store.Identify(push.File).Digest}
-		wanted, err := api.NextPieces.Call(s.Context(), leader.API().AsAdmin, ref)
-		s.Must(err)
+		wanted := s.offer(push.File)
 		pieces, err := signed.DecodePieces(wanted.Pieces)
 		s.Must(err)
 		data, err := push.ReadPiece(pieces[0])
 		s.Must(err)
 
 		put := func(send api.Caller, data []byte) error {
-			request := api.PieceRequest{UploadRef: ref, Data: store.Compress(data)}
-			_, err := api.PutPiece.Call(s.Context(), send, request)
+			request := api.PushRequest{Bundle: store.Cut(push.File).Bundle, Piece: store.Compress(data), More: true}
+			_, err := api.Push.Call(s.Context(), send, request)
 			return err
 		}
 		s.Refused(put(leader.API().AsAdmin, data[1:]))

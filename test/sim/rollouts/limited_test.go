@@ -19,10 +19,8 @@ import (
 	"pace-node/internal/format/signed"
 	"pace-node/internal/format/wire"
 	"pace-node/internal/machine/config"
-	"pace-node/internal/rollout/bundles"
 	"pace-node/internal/rollout/upload"
 	"pace-node/internal/schedule/plan"
-	"pace-node/internal/store"
 	"pace-node/test/bundletest"
 	"pace-node/test/sim"
 )
@@ -80,13 +78,11 @@ func (s *pipeline) send(file []byte) error {
 	return upload.Bundle(s.Context(), s.voter.limitedLogin, file, s.policy, nil)
 }
 
-// indexOf returns the first request of a push.
-func (s *pipeline) indexOf(file []byte) api.PushRequest {
-	header, err := signed.ReadHeader(bytes.NewReader(file))
-	s.Must(err)
-	index, err := store.ListChunks(file)
-	s.Must(err)
-	return api.PushRequest{Bundle: bundles.Identify(file), Index: index, Header: header.Raw, Policy: s.policy}
+// announce returns a request that starts an upload, but delivers nothing.
+func (s *pipeline) announce(file []byte) api.PushRequest {
+	request := s.firstRequest(file)
+	request.Piece = nil
+	return request
 }
 
 func (s *pipeline) signRun(key bundletest.Key, id string, on *host) executor.CommandOrder {
@@ -144,16 +140,10 @@ func TestStolenPipelineRunsNothingInProduction(t *testing.T) {
 
 // sendAs pushes a small file through the limited login, under the header of another.
 func (s *pipeline) sendAs(file, other []byte) error {
-	request := s.indexOf(file)
-	request.Header = s.indexOf(other).Header
-	for {
-		wanted, err := api.Push.Call(s.Context(), s.voter.limitedLogin, request)
-		if err != nil || wanted.Size == 0 {
-			return err
-		}
-		request.Index, request.Header = nil, nil
-		request.Offset, request.Part = wanted.Offset, file[wanted.Offset:wanted.Offset+wanted.Size]
-	}
+	request := s.firstRequest(file)
+	request.Header = s.firstRequest(other).Header
+	_, err := api.Push.Call(s.Context(), s.voter.limitedLogin, request)
+	return err
 }
 
 func TestLimitedLoginReadsOnlyItsOwnOutput(t *testing.T) {
@@ -218,7 +208,7 @@ func TestLimitedLoginReadsOnlyItsOwnOutput(t *testing.T) {
 
 func TestEveryOperationAsALimitedLogin(t *testing.T) {
 	const allowed = `node fleet overview machines conditions audit promotion roster invites stale signers
-		push next-pieces put-piece verdict files entries run`
+		push verdict files entries run`
 
 	run(t, 2, 0, func(s *site) {
 		for _, name := range api.Names() {
@@ -268,7 +258,7 @@ func TestStolenPipelineBlocksNoOtherPush(t *testing.T) {
 			pushes++
 			only := slices.Repeat([]string{staging}, 1+pushes%30)
 			held = s.signAhead(s.ci, 60, change{name: fmt.Sprint(pushes)}, only...)
-			_, _ = api.Push.Call(s.Context(), s.voter.limitedLogin, s.indexOf(held))
+			_, _ = api.Push.Call(s.Context(), s.voter.limitedLogin, s.announce(held))
 		}
 		s.wait(time.Minute)
 		s.wantExit(s.startPush(change{name: "hotfix"}, "--only="+production), 0)
@@ -284,7 +274,7 @@ func TestStolenPipelineBlocksNoOtherPush(t *testing.T) {
 
 func TestEachLimitedKeyHasItsOwnUpload(t *testing.T) {
 	runWithPipeline(t, func(s *pipeline) {
-		held := s.indexOf(s.signAhead(s.ci, 30, stolen, staging))
+		held := s.announce(s.signAhead(s.ci, 30, stolen, staging))
 		s.always = func() { _, _ = api.Push.Call(s.Context(), s.voter.limitedLogin, held) }
 		s.wait(time.Second)
 

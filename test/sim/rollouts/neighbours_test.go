@@ -2,7 +2,6 @@ package rollouts
 
 import (
 	"net/netip"
-	"os"
 	"testing"
 	"time"
 
@@ -13,6 +12,7 @@ import (
 	"pace-node/internal/rollout/bundles"
 	"pace-node/internal/schedule/plan"
 	"pace-node/internal/schedule/tracker"
+	"pace-node/internal/store"
 	"pace-node/test/netsim"
 	"pace-node/test/sim"
 )
@@ -78,11 +78,10 @@ func TestBadNeighbourCostsOneMoreCopy(t *testing.T) {
 			uplinks := map[netip.Addr]*netsim.Link{bad.Addr: {BytesPerSecond: 8000}}
 			b.route(func(from, _ netip.Addr) *netsim.Link { return uplinks[from] })
 		},
-		"sends garbage": func(b *branch, bad *host, file []byte) { // It trusts its last verification for a minute.
-			info, err := os.Stat(bad.pathOf(file))
-			b.Must(err)
-			b.Must(os.WriteFile(bad.pathOf(file), make([]byte, len(file)), 0o600))
-			b.Must(os.Chtimes(bad.pathOf(file), info.ModTime(), info.ModTime()))
+		"sends garbage": func(b *branch, bad *host, file []byte) {
+			for piece := range store.Cut(file).Pieces {
+				b.flipBit(bad.pathOfPiece(piece))
+			}
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -136,22 +135,20 @@ func TestDownloadsContinueUnderANewLeader(t *testing.T) {
 	})
 }
 
-func partOf(b fleet.Bundle) []byte { return sim.JSON(map[string]any{"bundle": b, "size": 1}) }
-
 func TestLearnerServesBundlesOnlyToMembers(t *testing.T) {
 	run(t, 1, 3, func(s *site) {
 		leader, learner, member, removed := s.hosts[0], s.hosts[1], s.hosts[2], s.hosts[3]
 		ask := func(from *sim.Machine, b fleet.Bundle) error {
 			client := learner.Connect(from.PrivateKey(), from.Addr)
 			defer client.Close()
-			return client.Call(wire.MethodBundlePart, partOf(b))
+			return client.Call(wire.MethodBundlePart, partOf(b, false))
 		}
 		pushed := bundles.Identify(s.rollOutFile(v1))
 		s.Must(ask(member.Machine, pushed)) // controls
 		s.Must(ask(removed.Machine, pushed))
 
 		stranger := learner.Connect(sim.Key(1), sim.Addr(100))
-		s.Equal(s.Refused(stranger.Call(wire.MethodBundlePart, partOf(pushed))), wire.CodeNotMember)
+		s.Equal(s.Refused(stranger.Call(wire.MethodBundlePart, partOf(pushed, false))), wire.CodeNotMember)
 
 		foreigner := s.Start(func(c *node.Config) { c.Settings.Discovery = "" })
 		s.Must(foreigner.Write(1)) // It leads a fleet of its own.
@@ -173,7 +170,7 @@ func TestLearnerServesBundlesOnlyToMembers(t *testing.T) {
 func TestLearnerServesOnlyAFewAtOnce(t *testing.T) {
 	run(t, 1, 2*tracker.MaxUploads+2, func(s *site) {
 		learner := s.hosts[1]
-		part := partOf(bundles.Identify(s.rollOutFile(v1)))
+		part := partOf(bundles.Identify(s.rollOutFile(v1)), false)
 
 		var clients []*sim.Client
 		for _, h := range s.hosts[2:] {

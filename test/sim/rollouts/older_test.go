@@ -13,7 +13,6 @@ import (
 	"pace-node/internal/executor"
 	"pace-node/internal/fleet"
 	"pace-node/internal/format/signed"
-	"pace-node/internal/machine/statedir"
 	"pace-node/internal/rollout/bundles"
 	"pace-node/internal/schedule/plan"
 )
@@ -61,22 +60,21 @@ func TestOlderMachinesAreBlockedAndDoNotFailThePush(t *testing.T) {
 		file, header := s.laterBundle(v2)
 		push := fleet.Push{Bundle: bundles.Identify(file), Policy: s.policy, Signer: header.Key, Archive: header.SHA256}
 		push.Serial, push.Unix, push.Windows = header.Serial, true, true
-		stored := statedir.RolloutDir + "/" + push.Digest
-		s.WriteFile(leader.Path(stored), string(file))
+		leader.plant(file)
 		_, err := leader.Propose(s.Context(), fleet.AddPush(push, "", time.Now().Unix()))
 		s.Must(err)
 
 		for _, h := range s.hosts {
 			s.until(patience, func() bool { return s.isTooOld(h) })
 		}
-		first, err := os.Stat(learner.Path(stored))
+		first, err := os.Stat(learner.pathOf(file))
 		s.Must(err)
 
 		s.wait(3 * time.Minute)
 		s.Contains(s.wantExit(s.pacectl("status"), 0), learner.Name+" is blocked")
 		s.Equal(len(leader.View().Rollout().Failures), 0)
 		s.wantRuns("v2", 0)
-		last, err := os.Stat(learner.Path(stored))
+		last, err := os.Stat(learner.pathOf(file))
 		s.Must(err)
 		s.Equal(os.SameFile(first, last), true) // It has not fetched the bundle again.
 

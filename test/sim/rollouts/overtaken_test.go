@@ -22,7 +22,7 @@ func (s *site) hold(push *command) *heldPush {
 	held := &heldPush{command: push, release: make(chan error, 1)}
 	push.intercept = func(node api.Caller) api.Caller {
 		return func(ctx context.Context, request api.Request) ([]byte, error) {
-			if request.Name != api.PutPiece.Name() {
+			if !deliversPiece(request) {
 				return node(ctx, request)
 			}
 			if number := held.pieces.Add(1); number == 2 {

@@ -196,7 +196,7 @@ func (s *scenario) invite() {
 // runRandomSteps causes a few faults, and runs a few commands.
 // Half of the faults hit the machine that began to apply last.
 func (s *scenario) runRandomSteps() {
-	for range 2 + s.random.IntN(6) {
+	for step := range 2 + s.random.IntN(6) {
 		s.wait(time.Duration(s.random.Int64N(int64(oneOf(s, time.Second, 20*time.Second)))))
 		s.backUpOrLoseVoters()
 
@@ -206,6 +206,9 @@ func (s *scenario) runRandomSteps() {
 				h = s.runs[len(s.runs)-1].host
 			}
 		})
+		if step == 1 {
+			s.damagePieces(h)
+		}
 		if _, faulty := s.faults[h]; !faulty && h.Running() && s.leader().Running() {
 			s.injectFault(h, oneOf(s, "power cut", "late address", "freeze", "partition", "full disk", "slow apply",
 				"leader change", "leader change", "invite"))

@@ -274,8 +274,8 @@ func TestLearnerGetsNoSecretByItsClaims(t *testing.T) {
 		s.Refused(asLiar.Do(api.Label.With(api.LabelRequest{Signed: s.signLabels(s.key, liar, "role=db")})))
 		secret := fleet.Bundle{Digest: digest(document), Size: int64(len(document))}
 		outside := fleet.Bundle{Digest: "../" + statedir.SecretsDir + "/" + secret.Digest, Size: secret.Size}
-		for _, size := range []int{0, 1} { // the list of chunks, and a byte
-			part := func(b fleet.Bundle) []byte { return sim.JSON(map[string]any{"bundle": b, "size": size}) }
+		for _, verify := range []bool{false, true} {
+			part := func(b fleet.Bundle) []byte { return partOf(b, verify) }
 			s.Refused(asLiar.Call(wire.MethodBundlePart, part(secret)))
 			s.Refused(asLiar.Call(wire.MethodBundlePart, part(outside)))
 			s.Must(asLiar.Call(wire.MethodBundlePart, part(leader.View().Rollout().Newest().Bundle))) // control

@@ -6,7 +6,6 @@ import (
 
 	"pace-node/internal/api"
 	"pace-node/internal/fleet"
-	"pace-node/internal/machine/statedir"
 	"pace-node/test/sim"
 )
 
@@ -43,7 +42,7 @@ func TestFormerLeaderGivesNoOrdersForAStrangersFleet(t *testing.T) {
 			stranger.HandOver(stranger.MakeVoter(defector.Machine))
 
 			// As a voter, the stranger can forge any history. Beacons have told it the victim's key.
-			s.WriteFile(defector.Path(statedir.RolloutDir+"/"+release.Digest), string(file))
+			defector.plant(file)
 			claim := fleet.Command{Kind: fleet.KindApprove, ID: victim.ID(), Key: victim.Key(), Format: fleet.Format}
 			for _, command := range []fleet.Command{claim, fleet.AddPush(release, "", 1)} {
 				_, err := defector.Propose(s.Context(), command)

@@ -15,8 +15,8 @@ import (
 	"pace-node/internal/executor"
 	"pace-node/internal/fleet"
 	"pace-node/internal/machine/config"
-	"pace-node/internal/machine/statedir"
 	"pace-node/internal/schedule/plan"
+	"pace-node/internal/store"
 	"pace-node/internal/util/async"
 	"pace-node/test/netsim"
 	"pace-node/test/sim"
@@ -221,14 +221,17 @@ func TestLimitedLoginCannotUseUpTheRequestsOfAVoter(t *testing.T) {
 func TestFilesOfALimitedKeyAreListedInAQueueOfTheirOwn(t *testing.T) {
 	runWithThreeVoters(t, func(s *pipeline) {
 		s.steal(stolen)
-		s.steal(large)
+		file := s.signAs(s.ci, s.voter.FleetID(), s.files(large), staging)
+		s.Must(s.send(file))
 		s.wantInstalled("large", s.staged...)
 
 		// Virtual time ignores work, so this list is slow because only a distant voter still has the file.
 		uplinks := map[netip.Addr]*netsim.Link{s.hosts[2].Addr: {BytesPerSecond: largeSize / 20}}
 		s.TCP.Route(func(from, _ netip.Addr) *netsim.Link { return uplinks[from] })
 		for _, h := range s.hosts[:2] {
-			s.Must(os.Remove(h.Path(statedir.RolloutDir + "/" + s.voter.View().Rollout().Newest().Digest)))
+			for piece := range store.Cut(file).Pieces {
+				s.Must(os.Remove(h.pathOfPiece(piece)))
+			}
 		}
 
 		list := func(send api.Caller, number int) (done *atomic.Bool) {
@@ -322,7 +325,8 @@ func TestCopyOfALargeLimitedPushDelaysNoOtherCopy(t *testing.T) {
 		file := s.signAhead(s.ci, 1, change{name: "huge", padding: 12 * largeSize}, staging)
 		go func() { _ = s.send(file) }()
 		s.wait(time.Second)
-		isCopying := func() bool { return s.hosts[1].API().Bundles.DownloadLeft() > 0 }
+		huge, voter := store.Cut(file).Bundle, s.hosts[1].API().Bundles
+		isCopying := func() bool { return voter.Holds(huge) && voter.Left(huge) > 0 }
 		s.Equal(isCopying(), true)
 
 		s.push(change{name: "hotfix"}, production) // This returns once a majority of the voters has a copy.

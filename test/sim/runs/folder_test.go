@@ -3,7 +3,6 @@ package runs
 import (
 	"crypto/rand"
 	"net/netip"
-	"os"
 	"path/filepath"
 	"slices"
 	"testing"
@@ -15,7 +14,6 @@ import (
 	"pace-node/internal/machine/statedir"
 	"pace-node/internal/rollout/bundles"
 	"pace-node/internal/rollout/upload"
-	"pace-node/internal/store"
 	"pace-node/test/bundletest"
 	"pace-node/test/netsim"
 	"pace-node/test/sim"
@@ -87,8 +85,8 @@ func TestFolderReusesTheBundleAndEvictsNothing(t *testing.T) {
 		bundle := s.key.Bundle(t, s.entry.FleetID(), time.Now().Unix(), files)
 		s.Must(upload.Bundle(s.Context(), s.entry.API().AsAdmin, bundle, fleet.Policy{MaxFailures: 1}, nil))
 		stored := func() bool {
-			_, err := os.Stat(filepath.Join(learner.Path(statedir.RolloutDir), bundles.Identify(bundle).Digest))
-			return err == nil
+			lack, err := learner.API().Bundles.Lacks(bundles.Identify(bundle))
+			return err == nil && lack.HasFile
 		}
 		s.Within(time.Minute, stored)
 
@@ -109,10 +107,7 @@ func TestFolderReusesTheBundleAndEvictsNothing(t *testing.T) {
 func TestAbandonedFoldersAreLimitedAndExpire(t *testing.T) {
 	run(t, 1, 0, func(s *site) {
 		upload := func(content string) error {
-			file := []byte(content)
-			index, err := store.ListChunks(file)
-			s.Must(err)
-			return s.entry.Do(api.UploadFolder.With(api.PushRequest{Bundle: bundles.Identify(file), Index: index}))
+			return s.entry.Do(api.UploadFolder.With(api.PushRequest{Bundle: bundles.Identify([]byte(content))}))
 		}
 		for _, content := range []string{"a", "b", "c", "d"} {
 			s.Must(upload(content))

@@ -1,9 +1,7 @@
 package upload_test
 
 import (
-	"bytes"
 	"context"
-	"errors"
 	"io"
 	"sync"
 	"testing"
@@ -20,11 +18,10 @@ import (
 
 // leader stands in for a fleet. It is honest, unless a test changes its answers.
 type leader struct {
-	api.RolloutHandlers // The upload requests only the three operations below.
+	api.RolloutHandlers // The upload requests only Push.
 
 	pieces signed.Pieces
 	// The tests change these.
-	answerPush   func(api.WantedPart) api.WantedPart
 	answerPieces func(api.WantedPieces) api.WantedPieces
 	beforePiece  func() error
 
@@ -43,26 +40,22 @@ func (l *leader) missing() (missing signed.Pieces) {
 	return missing
 }
 
-func (l *leader) Push(context.Context, api.Sender, api.PushRequest) (api.WantedPart, error) {
-	return l.answerPush(api.WantedPart{AwaitsPieces: len(l.missing()) > 0}), nil
-}
-
-func (l *leader) NextPieces(context.Context, api.Sender, api.UploadRef) (api.WantedPieces, error) {
-	missing := l.missing()
-	honest := api.WantedPieces{Pieces: missing.Encode(), Left: missing.Size(), Complete: len(missing) == 0}
-	return l.answerPieces(honest), nil
-}
-
-func (l *leader) PutPiece(_ context.Context, _ api.Sender, request api.PieceRequest) (api.None, error) {
-	if err := l.beforePiece(); err != nil {
-		return api.None{}, err
+func (l *leader) Push(_ context.Context, _ api.Sender, request api.PushRequest) (api.WantedPieces, error) {
+	if !request.More {
+		missing := l.missing()
+		honest := api.WantedPieces{Pieces: missing.Encode(), Left: missing.Size(), Complete: len(missing) == 0}
+		return l.answerPieces(honest), nil
 	}
-	data, err := store.Decompress(request.Data, signed.MaxPiece)
+
+	if err := l.beforePiece(); err != nil {
+		return api.WantedPieces{}, err
+	}
+	data, err := store.Decode(request.Piece, signed.MaxPiece)
 
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	l.received[signed.PieceOf(data)]++
-	return api.None{}, err
+	return api.WantedPieces{}, err
 }
 
 func (l *leader) send(ctx context.Context, request api.Request) ([]byte, error) {
@@ -79,16 +72,10 @@ func (l *leader) send(ctx context.Context, request api.Request) ([]byte, error) 
 func uploadTo(t *testing.T, prepare func(*leader, *upload.Push)) (l *leader, err error) {
 	files := map[string]string{"apply": "#!/bin/sh\n", "video": bundletest.Random(1, 3_000_000)}
 	push := bundletest.NewKey(t).Push(t, "fleet", 1, nil, files)
-	archive := bytes.NewReader(push.File)
-	_, headerErr := signed.ReadHeader(archive)
-	large, err := signed.LargeFiles(archive)
-	if err := errors.Join(headerErr, err); err != nil {
-		t.Fatal(err)
-	}
+	large := store.Cut(push.File).Large
 
 	l = &leader{
 		pieces: large[0].Pieces, received: map[signed.Piece]int{},
-		answerPush:   func(honest api.WantedPart) api.WantedPart { return honest },
 		answerPieces: func(honest api.WantedPieces) api.WantedPieces { return honest },
 		beforePiece:  func() error { return nil },
 	}
@@ -154,22 +141,23 @@ func TestFaultyOrHackedLeaderEndsTheUpload(t *testing.T) {
 	for name, hack := range map[string]func(*leader){
 		"never takes a piece":   func(l *leader) { l.beforePiece = func() error { return store.ErrInterrupted } },
 		"wants the same pieces": func(l *leader) { always(l, api.WantedPieces{Pieces: l.pieces.Encode()}) },
-		"never commits":         func(l *leader) { always(l, api.WantedPieces{Complete: true}) },
+		"never commits":         func(l *leader) { always(l, api.WantedPieces{Ready: true}) },
 		"copies nothing":        func(l *leader) { always(l, api.WantedPieces{Uncopied: 1}) },
 		"sends no list":         func(l *leader) { always(l, api.WantedPieces{Pieces: []byte("x")}) },
-		"wants the same part": func(l *leader) {
-			l.answerPush = func(api.WantedPart) api.WantedPart { return api.WantedPart{Size: 100} }
-		},
 		"copies for ever": func(l *leader) {
 			uncopied := int64(1 << 60)
 			l.answerPieces = func(api.WantedPieces) api.WantedPieces {
-				uncopied--
+				uncopied -= signed.MaxPiece
 				return api.WantedPieces{Uncopied: uncopied}
 			}
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
-			if _, err := uploadTo(t, func(l *leader, _ *upload.Push) { hack(l) }); err == nil {
+			prepare := func(l *leader, push *upload.Push) {
+				push.Recheck = func() error { return nil }
+				hack(l)
+			}
+			if _, err := uploadTo(t, prepare); err == nil {
 				t.Error("the upload has succeeded")
 			}
 		})

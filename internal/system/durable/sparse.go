@@ -1,4 +1,4 @@
-package disk
+package durable
 
 import (
 	"bytes"
@@ -8,15 +8,15 @@ import (
 // zeros is an empty block of a file system.
 var zeros [4096]byte
 
-// sparseWriter fills an empty file, and leaves a hole for each block of zeros. Set the file's size afterwards.
+// SparseWriter fills an empty file, and leaves a hole for each block of zeros. Set the file's size afterwards.
 //
 // A huge sparse file costs alice no space. Without the holes, root's copies of such files would fill the disk.
-type sparseWriter struct {
-	file   *os.File
+type SparseWriter struct {
+	File   *os.File
 	offset int64
 }
 
-func (w *sparseWriter) Write(p []byte) (int, error) {
+func (w *SparseWriter) Write(p []byte) (int, error) {
 	for rest := p; len(rest) > 0; {
 		// Take all blocks up to the next one of the other kind, so that data is written in few calls.
 		isHole := startsWithHole(rest)
@@ -26,7 +26,7 @@ func (w *sparseWriter) Write(p []byte) (int, error) {
 		}
 
 		if !isHole {
-			if _, err := w.file.WriteAt(rest[:size], w.offset); err != nil {
+			if _, err := w.File.WriteAt(rest[:size], w.offset); err != nil {
 				return len(p) - len(rest), err
 			}
 		}
