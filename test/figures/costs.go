@@ -35,11 +35,10 @@ func (f costFleet) push(script string) (voter, learners time.Duration) {
 	return lab.UsageOf(f, f.leader.PID()).CPU - voter, lab.UsageOf(f, f.crowdPID).CPU - learners
 }
 
-// largeCosts pushes two versions of a file, rolls back by one version, and then pushes a sparse image.
+// largeCosts pushes two versions of a file, and then pushes a sparse image.
 var largeCosts = measurement{
 	rows: []row{
-		{"cost-learner-cpu", millisecondsAMebibyte, 0}, {"cost-rollback-traffic", copies, 0.1},
-		{"cost-sparse-writes", megabytes, 10},
+		{"cost-learner-cpu", millisecondsAMebibyte, 0}, {"cost-sparse-writes", megabytes, 10},
 	},
 	rounds: 1,
 	measure: func(r *run) {
@@ -51,10 +50,6 @@ var largeCosts = measurement{
 			r.add("cost-learner-cpu", float64(cpu)/float64(learners*mebibytes))
 		}
 
-		before := r.loopbackBytes(f.leader)
-		f.leader.Run("rollback", "1", "--key="+f.key, "--soak=0", "--yes")
-		r.add("cost-rollback-traffic", (r.loopbackBytes(f.leader)-before)/float64(learners*mebibytes<<20))
-
 		size := r.size(400e6, 2e6)
 		r.writeRandom(f.folder+"/data", 1e6)
 		lab.Check(r, os.Truncate(f.folder+"/data", int64(size)))
@@ -62,6 +57,27 @@ var largeCosts = measurement{
 		written := r.written(f.crowdPID)
 		f.leader.Run("push", f.folder, "--key="+f.key, "--soak=0", "--only=m0")
 		r.add("cost-sparse-writes", r.written(f.crowdPID)-written)
+	},
+}
+
+// rollbackTraffic pushes two versions of a file, and then rolls back to the first.
+var rollbackTraffic = measurement{
+	rows:   []row{{"cost-rollback-traffic", copies, 0.1}},
+	rounds: 1,
+	measure: func(r *run) {
+		host, dir := lab.NewHost(r), lab.TempDir(r)
+		host.Mount("tmpfs", dir, "mode=0700") // Half of the learner's disk must be free.
+		f := costFleet{run: r, leader: r.node(host, "alder").Start(), folder: lab.TempDir(r)}
+		f.key, f.crowdPID = r.addTrustingCrowd(f.leader, host, dir, 1)
+
+		size := r.size(10e6, 1e6)
+		for range 2 {
+			r.writeRandom(f.folder+"/data", size)
+			f.push(checkSize("data", size))
+		}
+		before := r.loopbackBytes(f.leader)
+		f.leader.Run("rollback", "1", "--key="+f.key, "--soak=0", "--yes")
+		r.add("cost-rollback-traffic", (r.loopbackBytes(f.leader)-before)/float64(size))
 	},
 }
 
