@@ -36,11 +36,31 @@ func Digest(data []byte) string {
 // readVerified returns the content of the file in dir that is named after digest.
 func readVerified(dir, digest string) ([]byte, error) {
 	path := filepath.Join(dir, digest)
-	data, err := os.ReadFile(path)
+	data, err := readStart(path)
 	if durable.IsUnreadable(err) || (err == nil && Digest(data) != digest) {
 		return nil, fmt.Errorf("%s: %w", path, errDamaged)
 	}
 	return data, err
+}
+
+// readStart reads a file, but no more than any piece or secret has. A damaged file system may give a file any size.
+func readStart(path string) ([]byte, error) {
+	file, err := os.Open(path)
+	if err != nil {
+		return nil, err
+	}
+	defer file.Close()
+	info, err := file.Stat()
+	if err != nil {
+		return nil, err
+	}
+
+	data := make([]byte, min(info.Size(), signed.MaxPiece+1))
+	size, err := file.ReadAt(data, 0)
+	if err != nil && err != io.EOF {
+		return nil, err
+	}
+	return data[:size], nil
 }
 
 // ReadPiece returns the verified content of a piece in the store's folder dir.

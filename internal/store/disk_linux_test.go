@@ -1,10 +1,12 @@
 package store
 
 import (
+	"os"
 	"testing"
 
 	"golang.org/x/sys/unix"
 
+	"pace-node/internal/format/signed"
 	"pace-node/test/baddisk"
 )
 
@@ -35,4 +37,15 @@ func TestOnlyAnIOErrorIsDamageToASecret(t *testing.T) {
 			t.Errorf("%v: got the error %v, and the wrong verdict", failure, err)
 		}
 	}
+}
+
+// A damaged file system may give a file any size.
+func TestHugePieceIsDamageAndIsNotLoaded(t *testing.T) {
+	voter := newVoter(t)
+	learner := newLearner(t, voter)
+	file := randomBytes(1, 1000)
+	download(t, voter, learner, file)
+
+	check(t, os.Truncate(learner.path(signed.PieceOf(file)), 1<<40))
+	download(t, voter, learner, file)
 }

@@ -75,6 +75,11 @@ func (s *Store) Lacks(b fleet.Bundle) (lack Lack, _ error) {
 	s.edit(b, func(h *holding) {
 		h.left = lack.Left
 		h.counted = generation
+		if !errors.Is(err, errDamaged) {
+			h.damagedAt = time.Time{}
+		} else if h.damagedAt.IsZero() {
+			h.damagedAt = time.Now()
+		}
 	})
 	return lack, nil
 }

@@ -306,6 +306,27 @@ func TestPiecesStayUntilTheirListIsBack(t *testing.T) {
 	}
 }
 
+// A new push has other lists, so it repairs none. And a laptop in a drawer may have the old push for months.
+func TestDamagedListStopsTheCleanupOnlyForADay(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		voter := newVoter(t)
+		ofLaptop := newBundle(1, 2).by("laptops")
+		check(t, voter.push(ofLaptop))
+		check(t, voter.push(newBundle(3, 10)))
+		check(t, voter.push(newBundle(11, 12)))
+		root, err := Root(ofLaptop.Bundle)
+		check(t, err)
+		damage(t, voter.path(root))
+		voter.restart()
+		voter.Left(ofLaptop.Bundle)
+
+		next := newBundle(13, 20) // It fits only in place of a spare push.
+		wantNoRoom(t, voter.push(next))
+		time.Sleep(listPatience)
+		check(t, voter.push(next))
+	})
+}
+
 func TestDecodeStopsAtTheSizeThatWasAskedFor(t *testing.T) {
 	for _, data := range [][]byte{make([]byte, signed.MaxPiece), contentOf(1)} {
 		encoded := Compress(data)

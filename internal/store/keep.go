@@ -31,6 +31,8 @@ const (
 	startGrace = time.Hour
 	// uploadIdleAfter is how long after its last use an upload still counts as running.
 	uploadIdleAfter = 10 * time.Minute
+	// listPatience is how long a damaged list of a required bundle keeps all pieces from being deleted.
+	listPatience = 24 * time.Hour
 	// maxUploads is how many bundles each owner may have that the fleet's state does not name.
 	// A further bundle replaces the one that was used longest ago.
 	maxUploads = 8
@@ -56,6 +58,8 @@ type holding struct {
 
 	left    int64 // see Left
 	counted int   // left is valid while this equals Store.generation
+
+	damagedAt time.Time // since when Lacks has found one of its lists damaged, or zero
 
 	asked   signed.Pieces // see Want
 	askedAt time.Time
@@ -85,7 +89,7 @@ func (s *Store) load() {
 			return
 		}
 		if info, err := os.Stat(path); err == nil {
-			unusedFor := min(max(time.Since(info.ModTime()), 0), uploadLifetime-startGrace)
+			unusedFor := max(time.Since(info.ModTime()), 0)
 			s.held[b] = &holding{Kept: Kept{Bundle: b}, used: time.Now().Add(-unusedFor)}
 			s.hasOrphans = true // That process may have ended in the middle of a sweep.
 		}
@@ -245,7 +249,8 @@ func (s *Store) KeepLatest(b fleet.Bundle) error {
 func (s *Store) Prune() error {
 	if s.isVoter() {
 		for _, h := range s.holdings() {
-			awaitsCommit := !h.committed && time.Since(h.used) < uploadLifetime
+			isRecent := time.Since(h.used) < uploadLifetime || time.Since(s.opened) < startGrace
+			awaitsCommit := !h.committed && isRecent
 			if h.rank == 0 && !awaitsCommit {
 				s.edit(h.Bundle, s.dropLocked)
 			}
@@ -326,6 +331,7 @@ func (s *Store) sweep() (err error) {
 //
 // It fails if a list of a required bundle is damaged. Any piece may be one of that bundle's then, and one bad block
 // must not cost a video. The result then has all other pieces.
+// After listPatience the list counts as lost. No push replaces it, so the disk would otherwise fill up.
 func (s *Store) piecesOf(bundles []holding, withLarge func(holding) bool) (_ pieceSet, failure error) {
 	set := pieceSet{}
 	for _, h := range bundles {
@@ -339,7 +345,8 @@ func (s *Store) piecesOf(bundles []holding, withLarge func(holding) bool) (_ pie
 		}
 
 		mayPass := IsDiskError(err) && !errors.Is(err, fs.ErrNotExist)
-		hidesPieces := errors.Is(err, errDamaged) || errors.Is(err, signed.ErrTooOld)
+		isLost := !h.damagedAt.IsZero() && time.Since(h.damagedAt) >= listPatience
+		hidesPieces := (errors.Is(err, errDamaged) && !isLost) || errors.Is(err, signed.ErrTooOld)
 		if mayPass || (hidesPieces && h.Required) {
 			failure = err
 		}

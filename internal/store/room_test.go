@@ -198,6 +198,25 @@ func TestLearnerKeepsOneEarlierVersionWhileHalfOfTheDiskIsFree(t *testing.T) {
 	learner.wantCount(4)
 }
 
+// A kiosk restarts each night, and gets a new video each week.
+func TestLearnerRemembersTheOrderOfItsVersionsAfterARestart(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		voter := newVoter(t)
+		learner := newLearner(t, voter)
+		for week := 1; week <= 8; week++ {
+			b := newBundle(week, week)
+			check(t, voter.push(b))
+			check(t, learner.fetch(b.Bundle))
+			check(t, learner.KeepLatest(b.Bundle))
+			if week > 1 && !learner.hasAll(newBundle(week-1, week-1)) {
+				t.Fatalf("in week %d, the previous version is gone", week)
+			}
+			time.Sleep(7 * 24 * time.Hour)
+			learner.restart()
+		}
+	})
+}
+
 // Whatever a voter is sent, it keeps the pieces that machines need, and it leaves the disk's reserve free.
 // In the end, it has no pieces but those of its kept pushes.
 func TestRandomUploadsKeepWhatIsNeeded(t *testing.T) {

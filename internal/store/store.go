@@ -17,6 +17,7 @@ import (
 	"os"
 	"path/filepath"
 	"sync"
+	"time"
 
 	"pace-node/internal/api"
 	"pace-node/internal/fleet"
@@ -50,7 +51,8 @@ type Config struct {
 
 // Store holds bundles as pieces. It is safe for concurrent use.
 type Store struct {
-	cfg Config
+	cfg    Config
+	opened time.Time
 	// Damaged gets a signal when a piece turns out to be damaged or gone, so that a voter can fetch it again.
 	Damaged async.Signal
 
@@ -88,7 +90,7 @@ func keyOf(piece signed.Piece) pieceKey { return pieceKey(maphash.Comparable(key
 // Open returns the store in cfg.Dir. It continues with all that an earlier process has left.
 func Open(cfg Config) *Store {
 	s := &Store{
-		cfg: cfg, Damaged: make(async.Signal, 1), generation: 1,
+		cfg: cfg, opened: time.Now(), Damaged: make(async.Signal, 1), generation: 1,
 		held: map[fleet.Bundle]*holding{}, states: map[pieceKey]pieceState{},
 	}
 	s.load()
