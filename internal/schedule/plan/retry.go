@@ -157,13 +157,15 @@ func (p *Plan) countFailedRepairs() {
 // Overdue lists the learners that take over three times as long as their canary, plus two minutes. If the canary alder
 // took 1 minute, birch is overdue after 5 minutes. running says how long each attempt has lasted, by machine id.
 // A canary has nothing to be compared with, so its push's time limit counts instead.
+// Root may hash the push's large files before it starts the attempt, so the limit also has the time for that.
 // A voter is never overdue, because the other voters must wait for its result however long it takes.
 func Overdue(v *fleet.View, running map[string]time.Duration) (late []fleet.Member) {
 	if len(running) == 0 {
 		return nil
 	}
 
-	const assumedSeconds = 600 // if no canary's time is known
+	const assumedSeconds = 600          // if no canary's time is known
+	const slowestHashSpeed = 10_000_000 // bytes per second, as on an SD card
 
 	// slowest has the seconds of the slowest successful canary, for each change in each group.
 	// It is at least 1, because 0 means that no canary's time is known.
@@ -184,11 +186,13 @@ func Overdue(v *fleet.View, running map[string]time.Duration) (late []fleet.Memb
 		for _, part := range deployment.Carried {
 			usual = max(usual, cmp.Or(slowest[cohort{part.Change, deployment.Group}], assumedSeconds))
 		}
-		if push := v.Rollout().Push(deployment.AttemptPush); push != nil && deployment.IsCanary() {
+		push := cmp.Or(v.Rollout().Push(deployment.AttemptPush), &fleet.Push{})
+		if deployment.IsCanary() {
 			usual = max(usual, int64((push.Timeout + push.Soak).Seconds()))
 		}
 
 		limit := 3*time.Duration(cmp.Or(usual, assumedSeconds))*time.Second + 2*time.Minute
+		limit += time.Duration(push.LargeSize/slowestHashSpeed) * time.Second
 		if deployment.State == fleet.AttemptRunning && m.Role == fleet.RoleLearner && lasted > limit {
 			late = append(late, m)
 		}

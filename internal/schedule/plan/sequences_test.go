@@ -5,6 +5,7 @@ import (
 	"slices"
 	"strings"
 	"testing"
+	"time"
 
 	"pace-node/internal/schedule/plan"
 )
@@ -243,4 +244,18 @@ func TestFixIsTriedWithTheSecretThatItsMachineHasFailedWith(t *testing.T) {
 	w := newWorld(tenMachines)
 	w.wavesOf(t, "label w1 x=bad; secret b w1 ok; run; secret a w1 ok; tick; label w1 x=fine; run")
 	want(t, idsOf(w.behind()), []string{})
+}
+
+// Root may hash all large files when an attempt starts. The time of a canary does not include that.
+func TestLargeFilesGiveAnAttemptMoreTime(t *testing.T) {
+	const usualLimit = 32 * time.Minute
+	for options, overdue := range map[string]int{"": 1, " large": 0} {
+		w := newWorld(tenMachines)
+		w.wavesOf(t, "hang d1; push all ok canary=d1"+options+"; run")
+		running := map[string]time.Duration{"d1": usualLimit + time.Second}
+		want(t, len(plan.Overdue(w.state.View(), running)), overdue)
+
+		running["d1"] = 2 * usualLimit
+		want(t, len(plan.Overdue(w.state.View(), running)), 1)
+	}
 }
