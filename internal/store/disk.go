@@ -80,6 +80,7 @@ func AddPiece(dir string, data []byte) error {
 }
 
 // writePiece replaces a piece's file. It calls flush before the file gets its name.
+// On Windows, it waits while a virus scanner has the new file open, or a reader has the damaged one open.
 func writePiece(dir string, piece signed.Piece, data []byte, flush func(*os.File) error) error {
 	temp, err := os.CreateTemp(dir, durable.TempMark)
 	if err != nil {
@@ -89,7 +90,7 @@ func writePiece(dir string, piece signed.Piece, data []byte, flush func(*os.File
 		err = flush(temp)
 	}
 	if err = cmp.Or(err, temp.Close()); err == nil {
-		err = os.Rename(temp.Name(), filepath.Join(dir, piece.Name()))
+		err = durable.Replace(temp.Name(), filepath.Join(dir, piece.Name()))
 	}
 	if err != nil {
 		_ = os.Remove(temp.Name()) // It may have filled the disk.
@@ -117,6 +118,9 @@ func ReadContents(dir string, b fleet.Bundle) (Contents, error) {
 const maxDepth = 4
 
 // walk reads a bundle's lists, from the root down. After an error, the result has the pieces that are known so far.
+//
+// Nothing marks a piece as a list. Say a file has 5 MB. Its root has 108 bytes, so that must be a list. It names three
+// pieces with 7 kB together, which must be lists too. They name 200 pieces with exactly 5 MB: those are the file.
 func walk(b fleet.Bundle, read func(signed.Piece) ([]byte, error)) (c Contents, _ error) {
 	root, err := Root(b)
 	if err != nil {

@@ -23,6 +23,7 @@ var (
 	// ErrNoCopy means that no voter could provide a piece or a secret.
 	ErrNoCopy   = errors.New("no online voter has an undamaged copy")
 	errMismatch = api.Refuse("the content does not match its digest", "")
+	errLost     = errors.New("it was gone or damaged right after it was written; check the disk, and any virus scanner")
 )
 
 // Lack is what a store still needs of a bundle. Each piece appears once.
@@ -64,12 +65,12 @@ func (s *Store) Lacks(b fleet.Bundle) (lack Lack, _ error) {
 	lack.HasFile = err == nil && len(lack.Absent) == 0
 
 	switch {
-	case lack.HasFile:
+	case lack.HasFile: // All pieces are known.
 		lookFor(signed.PiecesOf(contents.Large))
 		lack.Left = lack.Absent.Size() + lack.unverified.Size()
-	case contents.File != nil:
+	case contents.File != nil: // The pieces of the large files are unknown.
 		lack.Left = max(lack.Absent.Size(), 1) + b.LargeSize
-	default:
+	default: // A list is missing.
 		lack.Left = b.TotalSize()
 	}
 	s.edit(b, func(h *holding) {
@@ -118,11 +119,12 @@ type Source struct {
 }
 
 // Fetch makes sure that the store has all pieces of a bundle. See MakeRoom for extra, and for its errors.
+// It downloads one level after another, because each level names the pieces of the next one.
 func (s *Store) Fetch(ctx context.Context, b fleet.Bundle, from Source, extra int64) error {
 	if err := s.hold(b, func(*holding) {}); err != nil {
 		return err
 	}
-	for {
+	for fetched := signed.Pieces(nil); ; {
 		lack, roomErr := s.MakeRoom(b, extra)
 
 		// A voter's own disk is its first source.
@@ -135,9 +137,14 @@ func (s *Store) Fetch(ctx context.Context, b fleet.Bundle, from Source, extra in
 		if roomErr != nil || lack.Left == 0 {
 			return roomErr
 		}
+
+		if err := s.checkProgress(fetched, lack); err != nil {
+			return err
+		}
 		if err := s.download(ctx, b, lack, from); err != nil {
 			return err
 		}
+		fetched = lack.Absent
 	}
 }
 
@@ -146,15 +153,29 @@ func (s *Store) FetchFile(ctx context.Context, b fleet.Bundle, from Source) erro
 	if err := s.hold(b, func(*holding) {}); err != nil {
 		return err
 	}
-	for {
+	for fetched := signed.Pieces(nil); ; {
 		lack, err := s.Lacks(b)
 		if err != nil || lack.HasFile {
+			return err
+		}
+
+		if err := s.checkProgress(fetched, lack); err != nil {
 			return err
 		}
 		if err := s.download(ctx, b, lack, from); err != nil {
 			return err
 		}
+		fetched = lack.Absent
 	}
+}
+
+// checkProgress fails if the store lacks the same pieces that it has just fetched. Say a virus scanner deletes one
+// piece each time that it arrives. The download would otherwise go on for ever, at the link's full speed.
+func (s *Store) checkProgress(fetched signed.Pieces, lack Lack) error {
+	if len(fetched) == 0 || !slices.Equal(fetched, lack.Absent) {
+		return nil
+	}
+	return &fs.PathError{Op: "store", Path: s.path(fetched[0]), Err: errLost}
 }
 
 // download fetches the absent pieces of one level.

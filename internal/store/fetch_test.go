@@ -135,6 +135,30 @@ func TestVoterCountsOnlyVerifiedPieces(t *testing.T) {
 	}
 }
 
+// A virus scanner may delete a piece as soon as it is there.
+func TestDownloadEndsIfTheDiskKeepsLosingAPiece(t *testing.T) {
+	b := newBundle(1, 1)
+	voter := newVoter(t)
+	check(t, voter.push(b))
+	root, err := Root(b.Bundle)
+	check(t, err)
+
+	for _, lost := range []signed.Piece{root, b.pieces()[0]} {
+		learner := newLearner(t, voter)
+		learner.cfg.IsVoter = func() bool { // The store asks this before it looks for pieces.
+			if learner.received.Load() > 10*int64(lost.Size) {
+				t.Error("the piece was downloaded ten times")
+				return false
+			}
+			_ = os.Remove(learner.path(lost))
+			return false
+		}
+		if err := learner.fetch(b.Bundle); !IsDiskError(err) {
+			t.Errorf("got the error %v, want one about the disk", err)
+		}
+	}
+}
+
 func TestDigestHasOneSpelling(t *testing.T) {
 	if digest := Digest(nil); !terms.ValidDigest(digest) || terms.ValidDigest(strings.ToUpper(digest)) {
 		t.Error("only the lowercase digest must be valid")

@@ -47,14 +47,14 @@ type Kept struct {
 	Required bool // some machine has it, or should get it; any other bundle is kept only for a rollback
 }
 
-// holding is what the store remembers about a bundle.
+// holding is what the store remembers about a bundle that it holds, which means that no sweep deletes its pieces.
 type holding struct {
 	Kept
 	used      time.Time
 	rank      int  // its place in the fleet's state, from 1 for the oldest; 0 if the state does not name it
 	committed bool // the state has named it
 	uploading bool // see Expect
-	evicted   bool // its large files have made room
+	evicted   bool // it has given up its large files, to make room
 
 	left    int64 // see Left
 	counted int   // left is valid while this equals Store.generation
@@ -144,6 +144,7 @@ func (s *Store) holdings() (all []holding) {
 		k.Bundle = withoutSerial(k.Bundle)
 		h := cmp.Or(s.held[k.Bundle], &holding{})
 		h.uploading = h.uploading && h.committed // The commit ends the upload. A rollback may begin another.
+		h.evicted = h.evicted && !k.Required     // Its large files may still be here, because another bundle has them.
 		h.committed = true
 		h.Kept = k
 		h.rank = len(kept) - i

@@ -13,7 +13,7 @@ import (
 )
 
 // This file downloads a bundle from a neighbour instead of a voter. A neighbour is another member of the fleet, usually
-// at the same site. A site is the machines that share one link to the voters, so the download spares that link.
+// behind the same link to the voters, so the download spares that link.
 //
 // A neighbour is not trusted to be honest or fast. Each piece is verified, and a timeout ends a slow download.
 

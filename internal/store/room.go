@@ -131,7 +131,8 @@ func (s *Store) MakeRoom(b fleet.Bundle, extra int64) (Lack, error) {
 
 	// A spare push takes only the room that no bundle in use needs. Once it has made room, it stays away.
 	// That room may look free, although root is about to fill it with its copy of a large file.
-	if self.rank > 0 && !self.Required && !self.isUploading() && needed > 0 {
+	isSparePush := self.rank > 0 && !self.Required && !self.isUploading()
+	if isSparePush && needed > 0 {
 		for _, h := range all {
 			if h.Bundle != b && isInUse(h) {
 				needed += s.Left(h.Bundle)

@@ -34,6 +34,21 @@ func TestOldestSparePiecesMakeRoom(t *testing.T) {
 	}
 }
 
+// The first push is chosen to make room, but loses nothing, because the third one has the same files.
+func TestPushThatIsNeededAgainKeepsItsPieces(t *testing.T) {
+	voter := newVoter(t)
+	first := newBundle(1, 4)
+	for _, b := range []bundle{first, newBundle(11, 18), newBundle(1, 5), newBundle(21, 28)} {
+		check(t, voter.push(b))
+	}
+
+	voter.kept = []Kept{voter.kept[0], {Bundle: first.Bundle, Required: true}}
+	check(t, voter.Prune())
+	if !voter.hasAll(first) {
+		t.Error("the voter has deleted pieces that machines need")
+	}
+}
+
 func TestRunningUploadKeepsItsRoom(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		voter := newVoter(t)
