@@ -36,12 +36,12 @@ func (a *applier) rehash(files []largeFile, maxAge time.Duration) error {
 	for _, file := range files {
 		byID[file.ID] = file
 	}
-	hashed := map[uint64]bool{} // by inode
+	hashed := map[uint64]bool{} // by inode, because several attempts may link to one file
 
 	for path, r := range a.inventory.review() {
 		file, isNeeded := byID[r.ID]
-		isFresh := time.Since(time.Unix(r.Hashed, 0)).Abs() < maxAge
-		if !isNeeded || r.Spoiled || isFresh || hashed[r.Stamp.Inode] {
+		isFresh := hashed[r.Stamp.Inode] || time.Since(time.Unix(r.Hashed, 0)).Abs() < maxAge
+		if !isNeeded || r.Spoiled || isFresh {
 			continue
 		}
 		hashed[r.Stamp.Inode] = true

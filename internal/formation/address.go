@@ -14,7 +14,6 @@ import (
 
 const (
 	// SRVService and SRVProto name the DNS records that list seeds.
-	// A seed is an address at which a new machine asks for a fleet, where broadcasts do not reach.
 	SRVService = "pace"
 	SRVProto   = "tcp"
 

@@ -9,7 +9,7 @@ import (
 )
 
 // The FSM only starts a move. Its caller saves the new mode in the record, and reports back with EvMoved or
-// EvMoveFailed. A trigger is the reason for a move.
+// EvMoveFailed.
 
 const (
 	// RejectionFor is how long a machine avoids a fleet after a rejection, or after leaving it.

@@ -125,8 +125,7 @@ func (m *FSM) updatePin() {
 
 	m.pin = m.own.BoundTo
 	if target := m.own.Target; target != nil && m.pin.Allows(target.FleetID, target.Keys...) {
-		// The target is the fleet that this machine has asked to join. The line above has dropped the keys that
-		// pinNextLeader added. The target has those keys too, so add them again.
+		// The line above has dropped the keys that pinNextLeader added. The target has them too, so add them again.
 		m.pin = m.pin.with(target.Keys...)
 	}
 }

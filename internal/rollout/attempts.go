@@ -22,8 +22,7 @@ import (
 
 // This file is how the leader follows an attempt to its result.
 // An attempt is open from the moment that the leader grants it until it has a result.
-// An order is the leader's request to one machine. A fleet.Deployment is what the fleet's state records of a machine's
-// bundle and latest attempt.
+// A fleet.Deployment is what the fleet's state records of a machine's bundle and latest attempt.
 
 const (
 	// A machine is missing after this long without an answer. Its attempt stays open, and can still succeed.
@@ -222,7 +221,7 @@ func (l *leader) noteProgress(t *attempt, news api.Progress, err error) (ended b
 	c := l.contactLocked(t.id)
 
 	// The machine refuses orders, because it does not know this leader. If its latest probe still succeeded, ask for a
-	// new probe, which records the problem. A probe is the leader's request for a machine's state.
+	// new probe, which records the problem.
 	if api.HasCode(err, wire.CodeRosterNotApplied) && c.answers {
 		c.stale = true
 	}

@@ -17,9 +17,7 @@ import (
 
 // This file is how the leader directs the machines' downloads of a bundle. Package plan says which machines need a
 // bundle, and package tracker says which of them may download it now, and from where.
-// A site is the machines that share one link to the voters.
-// A machine downloads from a voter or from a neighbour, which is a learner of its site that has the bundle.
-// A contact is what the leader remembers about one machine.
+// That package also defines sites and neighbours.
 
 // Reasons why the leader cancels a download.
 var (

@@ -54,7 +54,7 @@ func (s *Service) LastLine(v *fleet.View, m *fleet.Member) string {
 
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	c := l.contacts[m.ID] // A contact is what the leader remembers about one machine.
+	c := l.contacts[m.ID]
 	switch {
 	case c == nil:
 		return ""

@@ -8,6 +8,7 @@
 // An attempt is committed before it starts, and a machine that is asked twice for one attempt runs it once. So the
 // leader can change, and any node can restart, at any time.
 //
+// An order is the leader's request to one machine. A probe is the order that asks for the machine's state.
 // A serial is the number in a signature that orders pushes, secrets or labels. A limited key signs only for some
 // machines; see signed.Limit.
 //

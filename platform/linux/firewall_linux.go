@@ -79,7 +79,7 @@ func (f firewall) wanted(ctx context.Context, r host.Registration, report *host.
 	}
 
 	var ports []string
-	for _, surface := range r.Surfaces { // A surface is a port that the node listens on.
+	for _, surface := range r.Surfaces {
 		switch {
 		case !surface.ReachableByOthers(): // Only this machine can reach the port, so it needs no rule.
 		case surface.Port == 0:

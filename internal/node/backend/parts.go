@@ -15,7 +15,7 @@ import (
 )
 
 // Machines download a bundle in parts, from a voter or from a learner of their own site that has the bundle.
-// A site is a group of machines that share one link to the voters, such as an office. The leader picks each source.
+// The leader picks each source; see package tracker.
 // This file serves the parts. A learner serves only a few machines at once.
 
 const (

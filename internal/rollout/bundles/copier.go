@@ -51,6 +51,10 @@ func (d *download) hasEnded() bool {
 	}
 }
 
+func (d *download) hasJustSucceeded() bool {
+	return d.hasEnded() && d.err == nil && time.Since(d.ended) < 5*CopyWait
+}
+
 // copier runs a voter's downloads in the background. It is safe for concurrent use.
 type copier struct {
 	wake    async.Signal
@@ -128,13 +132,11 @@ func (s *Store) Copy(ctx context.Context, request api.CopyRequest, owner string)
 	}
 
 	// A download may have succeeded since the leader's last question. Another one could take too long again.
-	d, _ := s.copier.latestOf(b)
-	hasJustSucceeded := d != nil && d.hasEnded() && d.err == nil && time.Since(d.ended) < 5*CopyWait
-	if hasJustSucceeded && s.Left(b) == 0 {
+	if d, _ := s.copier.latestOf(b); d != nil && d.hasJustSucceeded() && s.Left(b) == 0 {
 		return 0, nil
 	}
 
-	d = s.start(b)
+	d := s.start(b)
 	if !request.Wait {
 		return max(s.Left(b), 1), nil
 	}

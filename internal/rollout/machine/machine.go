@@ -1,9 +1,8 @@
 // Package machine is every machine's own part in a rollout. It answers the leader's orders, runs attempts, and repeats
 // the bundle's check and facts scripts between them. The leader's part is in package rollout.
 //
-// An attempt is one try of one bundle on this machine. The runner is the part that runs scripts as root.
-// An order is the leader's request to start an attempt, or to report its progress. A probe is the leader's request for
-// this machine's state. The helper is the fleet's optional program that gives each machine its own files.
+// That package defines attempts, orders and probes. The runner is the part that runs scripts as root.
+// The helper is the fleet's optional program that gives each machine its own files.
 package machine
 
 import (

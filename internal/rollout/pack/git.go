@@ -188,14 +188,12 @@ func CheckPath(typed string) error {
 	if err != nil {
 		return err
 	}
-	const linksFollowed = 0
-	return refuseTrackedLinks(absolute, linksFollowed)
+	return refuseTrackedLinks(absolute, maxLinks)
 }
 
 // refuseTrackedLinks does the work of CheckPath. It checks each part of the path, and then the target of each link.
-// depth is the number of links that were followed to reach this path.
-func refuseTrackedLinks(typed string, depth int) error {
-	if depth > maxLinks {
+func refuseTrackedLinks(typed string, linksLeft int) error {
+	if linksLeft < 0 {
 		return errors.New("its path has too many links")
 	}
 
@@ -210,7 +208,7 @@ func refuseTrackedLinks(typed string, depth int) error {
 			if !filepath.IsAbs(target) {
 				target = parent + target
 			}
-			if err := refuseTrackedLinks(target, depth+1); err != nil {
+			if err := refuseTrackedLinks(target, linksLeft-1); err != nil {
 				return err
 			}
 		}

@@ -51,7 +51,7 @@ func TestPiecesMakeUpTheLargeFiles(t *testing.T) {
 	for name, data := range large {
 		var joined []byte
 		for i, piece := range found[name].Pieces {
-			if isLast := i == len(found[name].Pieces)-1; !isLast && piece.Size < signed.MinPiece {
+			if i < len(found[name].Pieces)-1 && piece.Size < signed.MinPiece { // Only the last may be smaller.
 				t.Errorf("piece %d of %s has only %d bytes", i, name, piece.Size)
 			}
 			read, err := packed.ReadPiece(piece)

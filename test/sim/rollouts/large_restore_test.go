@@ -9,7 +9,7 @@ import (
 
 // restoreWithLateMachine pushes a video while one learner is off, and then replaces the voter from a backup.
 // That learner returns afterwards, and can get the video only from the restored voter.
-func (s *site) restoreWithLateMachine(video change, backupHoldsVideo bool) (voter, late *host) {
+func (s *site) restoreWithLateMachine(video change, beforeStart func(voter *host)) (voter, late *host) {
 	s.Allow("") // A fleet that has lost its voter has reason to warn.
 	voter, late = s.hosts[0], s.hosts[1]
 	late.Stop()
@@ -20,11 +20,7 @@ func (s *site) restoreWithLateMachine(video change, backupHoldsVideo bool) (vote
 	voter.Stop()
 	s.Must(os.RemoveAll(voter.Dir))
 	s.Must(voter.Restore(backup))
-	if !backupHoldsVideo {
-		for _, path := range voter.pieces() {
-			s.Must(os.Remove(path))
-		}
-	}
+	beforeStart(voter)
 
 	s.Soon(s.trust(voter).Start().Leads)
 	s.Must(late.Start().Follow(voter.Machine, voter.Endpoint()))
@@ -36,8 +32,7 @@ func (s *site) restoreWithLateMachine(video change, backupHoldsVideo bool) (vote
 
 func TestRestoredVoterServesTheVideoOfItsBackup(t *testing.T) {
 	run(t, 1, 1, func(s *site) {
-		const backupHoldsVideo = true
-		voter, late := s.restoreWithLateMachine(withVideo("video", 1), backupHoldsVideo)
+		voter, late := s.restoreWithLateMachine(withVideo("video", 1), func(*host) {})
 		s.wantState(plan.UpToDate, voter, late)
 		s.wantInstalled("video", late)
 	})
@@ -45,9 +40,12 @@ func TestRestoredVoterServesTheVideoOfItsBackup(t *testing.T) {
 
 func TestPushBringsBackTheVideoThatABackupLacks(t *testing.T) {
 	run(t, 1, 1, func(s *site) {
-		const backupHoldsVideo = false
 		video := withVideo("video", 1)
-		voter, late := s.restoreWithLateMachine(video, backupHoldsVideo)
+		voter, late := s.restoreWithLateMachine(video, func(voter *host) {
+			for _, path := range voter.pieces() {
+				s.Must(os.Remove(path))
+			}
+		})
 		cause := s.wantState(plan.Blocked, late)
 		s.Contains(cause, "large files", "pacectl push")
 
