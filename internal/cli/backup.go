@@ -8,6 +8,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"strconv"
 
 	"github.com/spf13/cobra"
 
@@ -21,8 +22,6 @@ import (
 	"pace-node/internal/machine/host"
 	"pace-node/internal/machine/statedir"
 )
-
-const passphrasePrompt = "Passphrase of the backup: "
 
 func passphraseFlag(cmd *cobra.Command) *string {
 	return cmd.Flags().String("passphrase-file", "", "read the passphrase from `FILE`, or - for stdin")
@@ -54,91 +53,79 @@ func backupCmd(s *session.Session) *cobra.Command {
 			return err
 		}
 
-		collect := collectBackup
-		if s.Via.Host != "" {
-			collect = downloadBackup
-		}
-		backup, err := collect(s)
-		if err != nil {
-			return err
+		var source local.BackupSource
+		if s.Via.Host == "" {
+			backup, err := beginBackup(s)
+			if err != nil {
+				return err
+			}
+			source.Export = func(out io.Writer, free int64) error { return s.Machine.ExportBackup(out, backup, free) }
+		} else {
+			if err := s.Via.ChooseHost(s.Ctx); err != nil {
+				return err
+			}
+			shell, err := rootshell.OpenAsRoot(s.Ctx, s.UI, s.Via.Host) // No request can fetch the secrets' values.
+			if err != nil {
+				return err
+			}
+			defer shell.Close()
+			source = remoteBackupSource(s, shell)
 		}
 
-		const askTwice = true // A typo would make the backup useless.
-		passphrase, err := s.Machine.Passphrase(*passphraseFile, passphrasePrompt, askTwice)
+		passphrase, err := local.NewPassphrase(*passphraseFile)
 		if err != nil {
 			return err
 		}
-		done, err := file.Save(backup, passphrase)
+		done, err := file.Save(s.Ctx, source, passphrase)
 		return s.UI.Done(&done, err)
 	}
 	return cmd
 }
 
-// downloadBackup returns a backup of the --via host. That needs root there: no request can fetch the secrets' values.
-func downloadBackup(s *session.Session) (*statedir.Backup, error) {
-	if err := s.Via.ChooseHost(s.Ctx); err != nil {
-		return nil, err
-	}
-	shell, err := rootshell.OpenAsRoot(s.Ctx, s.UI, s.Via.Host)
-	if err != nil {
-		return nil, err
-	}
-	defer shell.Close()
-
-	script := `PATH="$PATH:/opt/pace-node/bin" pacectl export-backup` // macOS has the program there.
-	for _, flag := range s.NodeFlags {
-		script += " " + host.ShellQuote(flag)
-	}
-	var plain backupBuffer
-	if err := shell.Stream(script, bytes.NewReader(nil), 0, &plain); err != nil {
-		return nil, fmt.Errorf("nothing was saved: %w", err)
-	}
-	backup, err := statedir.DecodeBackup(plain.data)
-	if err != nil {
-		return nil, fmt.Errorf("nothing was saved, because %s has sent an invalid backup: %w", s.Via.Host, err)
+// remoteBackupSource gets a backup from the --via host, on which shell is root.
+func remoteBackupSource(s *session.Session, shell *rootshell.Shell) local.BackupSource {
+	export := func(out io.Writer, free int64) error {
+		script := fmt.Sprint(`PATH="$PATH:/opt/pace-node/bin" pacectl export-backup `, free) // macOS has it there.
+		for _, flag := range s.NodeFlags {
+			script += " " + host.ShellQuote(flag)
+		}
+		if err := shell.Stream(script, bytes.NewReader(nil), 0, out); err != nil {
+			return fmt.Errorf("nothing was saved: %w", err)
+		}
+		return nil
 	}
 
 	// A host that was reinstalled must not replace the last backup of the real fleet with one of its own.
-	return backup, signing.CheckViaHost(s, backup.Record.FleetID)
+	checkFleet := func(fleetID string) error { return signing.CheckViaHost(s, fleetID) }
+	return local.BackupSource{Export: export, CheckFleet: checkFleet}
 }
 
-// backupBuffer is a buffer that a hacked host cannot fill beyond the size of a backup.
-type backupBuffer struct{ data []byte }
-
-func (b *backupBuffer) Write(data []byte) (int, error) {
-	if len(b.data)+len(data) > statedir.MaxBackupBytes {
-		return 0, errors.New("the backup is too large")
-	}
-	b.data = append(b.data, data...)
-	return len(data), nil
-}
-
-// exportBackupCmd is what downloadBackup runs on the voter. It prints a backup that is not encrypted.
+// exportBackupCmd is what remoteBackupSource runs on the voter. It prints a backup that is not encrypted.
 func exportBackupCmd(s *session.Session) *cobra.Command {
 	return &cobra.Command{
-		Use: "export-backup", Hidden: true, Args: takes(0, 0), Annotations: thisMachineOnly,
-		RunE: func(*cobra.Command, []string) error {
+		Use: "export-backup FREE-BYTES", Hidden: true, Args: takes(1, 1), Annotations: thisMachineOnly,
+		RunE: func(_ *cobra.Command, args []string) error {
 			s.UI.JSON = false // Despite PACE_JSON, an error must reach the workstation as standard error.
-			backup, err := collectBackup(s)
+			free, err := strconv.ParseInt(args[0], 10, 64)
 			if err != nil {
 				return err
 			}
-			plain, _, err := backup.Encode()
-			if err == nil {
-				_, err = io.Copy(s.UI.Stdout, plain)
+			backup, err := beginBackup(s)
+			if err != nil {
+				return err
 			}
-			return err
+			return s.Machine.ExportBackup(s.UI.Stdout, backup, free)
 		},
 	}
 }
 
-// collectBackup returns a backup of the voter on this machine.
-func collectBackup(s *session.Session) (*statedir.Backup, error) {
+// beginBackup returns a backup of the voter on this machine, without secrets and bundles.
+func beginBackup(s *session.Session) (*statedir.Backup, error) {
 	state, err := fetchState(s)
 	if err != nil {
 		return nil, err
 	}
-	backup, err := s.Machine.CollectBackup(state)
+	backup, err := s.Machine.BeginBackup(state)
 	if err != nil {
 		return nil, err
 	}

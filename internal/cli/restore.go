@@ -3,6 +3,7 @@ package cli
 import (
 	"cmp"
 	"fmt"
+	"os"
 	"slices"
 	"strings"
 
@@ -61,23 +62,24 @@ func restoreCmd(s *session.Session) *cobra.Command {
 			return ui.UsageError("Leave it out.", "--to restores the host's service, so it takes no %s", s.NodeFlags[0])
 		}
 
-		if _, err := statedir.ReadBackup(args[0]); err != nil { // Fail before asking for the passphrase.
+		file, err := statedir.OpenBackup(args[0]) // Fail before asking for the passphrase.
+		if err != nil {
 			return err
 		}
-		const askTwice = false
-		passphrase, err := s.Machine.Passphrase(*passphraseFile, passphrasePrompt, askTwice)
+		defer file.Close()
+		passphrase, err := local.Passphrase(*passphraseFile)
 		if err != nil {
 			return err
 		}
 
 		switch {
 		case *check:
-			return showBackup(s, args[0], passphrase)
+			return showBackup(s, file, passphrase)
 		case options.host != "":
 			options.yes = *yes
-			return restoreTo(s, args[0], passphrase, options)
+			return restoreTo(s, file, passphrase, options)
 		}
-		done, err := s.Machine.Restore(args[0], passphrase, func(backup api.RestorePreview) error {
+		done, err := s.Machine.Restore(s.Ctx, file, passphrase, func(backup api.RestorePreview) error {
 			return confirmRestore(s.UI, backup, *yes)
 		})
 		return s.UI.Done(&done, err)
@@ -96,18 +98,14 @@ func importBackupCmd(s *session.Session) *cobra.Command {
 	}
 }
 
-// showBackup goes through a restore in memory, and prints what the backup holds and lacks.
-func showBackup(s *session.Session, file string, passphrase []byte) error {
-	backup, err := local.OpenBackup(file, passphrase)
-	if err != nil {
-		return err
-	}
-	restoration, err := local.NewRestoration(backup, s.Machine.FirstStart())
+// showBackup prints what a backup holds and lacks.
+func showBackup(s *session.Session, file *os.File, passphrase []byte) error {
+	backup, err := s.Machine.CheckBackupFile(s.Ctx, file, passphrase)
 	if err != nil {
 		return err
 	}
 
-	doc := restoration.Preview()
+	doc := backup.Preview
 	err = s.UI.Print(&doc, func(t *ui.Text) {
 		pushes := slicesx.Map(doc.Pushes, func(number int) string { return fmt.Sprint("#", number) })
 		t.Line("This backup of fleet %s can be restored.", doc.FleetID)

@@ -11,6 +11,7 @@ import (
 	"context"
 	"crypto/rand"
 	"fmt"
+	"os"
 	"path/filepath"
 	"slices"
 	"strings"
@@ -35,7 +36,6 @@ import (
 	"pace-node/internal/formation"
 	"pace-node/internal/machine/config"
 	"pace-node/internal/machine/host"
-	"pace-node/internal/machine/statedir"
 	"pace-node/internal/util/async"
 	"pace-node/internal/util/display"
 )
@@ -63,7 +63,7 @@ type remoteRestore struct {
 	restoreOptions
 	session   *session.Session
 	known     *workstation.State // as it was at the start
-	backup    *statedir.Backup
+	backup    *local.CheckedBackup
 	contents  api.RestorePreview
 	settings  []string // flags for the host's service
 	confirmer *confirmation.Confirmer
@@ -74,7 +74,7 @@ type remoteRestore struct {
 	restored bool   // an earlier run has restored this backup on the host
 }
 
-func restoreTo(s *session.Session, file string, passphrase []byte, options restoreOptions) error {
+func restoreTo(s *session.Session, file *os.File, passphrase []byte, options restoreOptions) error {
 	// Check all that can be checked before anything changes.
 	r := remoteRestore{restoreOptions: options, session: s}
 	if err := r.prepare(file, passphrase); err != nil {
@@ -119,15 +119,11 @@ func restoreTo(s *session.Session, file string, passphrase []byte, options resto
 }
 
 // prepare reads the backup, the flags and the signing key.
-func (r *remoteRestore) prepare(file string, passphrase []byte) (err error) {
-	if r.backup, err = local.OpenBackup(file, passphrase); err != nil {
+func (r *remoteRestore) prepare(file *os.File, passphrase []byte) (err error) {
+	if r.backup, err = r.session.Machine.CheckBackupFile(r.session.Ctx, file, passphrase); err != nil {
 		return err
 	}
-	trial, err := local.NewRestoration(r.backup, r.session.Machine.FirstStart())
-	if err != nil {
-		return err
-	}
-	r.contents = trial.Preview()
+	r.contents = r.backup.Preview
 
 	r.settings = slices.Clone(r.contents.Settings)
 	if r.address != "" {
@@ -222,7 +218,7 @@ func (r *remoteRestore) examineHost() (err error) {
 		return err
 	case hostplan.Keep:
 		backupAt, isOurs := r.known.Fleets[r.contents.FleetID].Restored[r.facts.Node.Key.String()]
-		if !isOurs || backupAt != r.backup.At || r.facts.Node.Learner {
+		if !isOurs || backupAt != r.contents.At || r.facts.Node.Learner {
 			return ui.Refusal("refused-by-rule",
 				"Name an empty machine. Or give up its state: stop pace-node there, and run: "+
 					"sudo pace-node --reset-identity",
@@ -331,7 +327,7 @@ func (r *remoteRestore) sendBackup(signer signed.Key) error {
 		if known.Restored == nil {
 			known.Restored = map[string]int64{}
 		}
-		known.Restored[voter.Key().String()] = r.backup.At
+		known.Restored[voter.Key().String()] = r.contents.At
 		state.Fleets[r.contents.FleetID] = known
 		return nil
 	})

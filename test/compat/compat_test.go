@@ -2,6 +2,7 @@ package compat
 
 import (
 	"bytes"
+	"context"
 	"encoding/json"
 	"errors"
 	"os"
@@ -120,7 +121,10 @@ func (s thawed) checkAppliedBundles() {
 func (s thawed) checkBackup() {
 	s.Must(os.RemoveAll(s.voter.Dir))
 	confirm := func(api.RestorePreview) error { return nil }
-	_, err := pacectl(s.voter).Restore(s.path(backupFile), []byte(passphrase), confirm)
+	file, err := os.Open(s.path(backupFile))
+	s.Must(err)
+	defer file.Close()
+	_, err = pacectl(s.voter).Restore(context.Background(), file, []byte(passphrase), confirm)
 	s.Must(err)
 	s.trust(s.voter).Start()
 	s.learner.Start()

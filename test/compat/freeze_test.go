@@ -4,6 +4,7 @@ import (
 	"context"
 	"encoding/json"
 	"flag"
+	"io"
 	"os"
 	"path/filepath"
 	"regexp"
@@ -165,10 +166,13 @@ func (s *site) writeInvite(chain signed.Chain) {
 func (s *site) writeBackup() {
 	part := sim.Ask(s.voter, api.GetBackupPart, api.BackupRequest{})
 	state := api.BackupState{Revision: part.Revision, State: part.Bytes}
-	backup, err := pacectl(s.voter).CollectBackup(state)
-	if err == nil {
-		_, err = local.BackupFile{Path: s.path(backupFile)}.Save(backup, []byte(passphrase))
-	}
+	voter := pacectl(s.voter)
+	backup, err := voter.BeginBackup(state)
+	s.Must(err)
+
+	export := func(out io.Writer, free int64) error { return voter.ExportBackup(out, backup, free) }
+	file := local.BackupFile{Path: s.path(backupFile)}
+	_, err = file.Save(context.Background(), local.BackupSource{Export: export}, []byte(passphrase))
 	s.Must(err)
 }
 

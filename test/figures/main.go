@@ -43,6 +43,8 @@ type options struct {
 	only          *regexp.Regexp
 	rounds        int
 	quick         bool
+
+	backupMegabytes int
 }
 
 func main() {
@@ -52,6 +54,7 @@ func main() {
 	flag.TextVar(o.only, "only", regexp.MustCompile(""), "measure only the rows whose name matches `REGEXP`")
 	flag.IntVar(&o.rounds, "rounds", 0, "measure each row at least `N` times")
 	flag.BoolVar(&o.quick, "quick", false, "use tiny sizes and times, only to check that everything runs")
+	flag.IntVar(&o.backupMegabytes, "backup-megabytes", 150, "back up and restore a file of `N` MB")
 	flag.Parse()
 
 	lab.Timeout = 12 * time.Minute

@@ -42,7 +42,7 @@ func TestRootUsesStateAsServiceAccount(t *testing.T) {
 	_, err := founder.Backup(backup, []byte(words), state)
 	must(t, err)
 	restore := func(m *Machine) error {
-		_, err := m.Restore(backup, []byte(words), func(api.RestorePreview) error { return nil })
+		_, err := m.restoreFile(backup, []byte(words), func(api.RestorePreview) error { return nil })
 		return err
 	}
 	reset := func(m *Machine) error { _, err := m.Reset(nil); return err }

@@ -2,9 +2,12 @@ package local
 
 import (
 	"bytes"
+	"cmp"
+	"context"
 	"errors"
 	"fmt"
 	"io"
+	"math"
 	"os"
 	"path/filepath"
 	"slices"
@@ -19,12 +22,10 @@ import (
 	"pace-node/internal/machine/config"
 	"pace-node/internal/machine/host"
 	"pace-node/internal/machine/statedir"
+	"pace-node/internal/system/durable"
 	"pace-node/internal/system/process"
 	"pace-node/internal/util/version"
 )
-
-// m.withState runs a function that uses the state directory. If root uses the service's directory, the function runs as
-// the service's account, so that root follows no link which that account has placed there.
 
 // BackupFile is where a new backup goes.
 type BackupFile struct {
@@ -33,41 +34,60 @@ type BackupFile struct {
 }
 
 // Check fails if the backup could not be saved there. Call it before asking for a passphrase.
-func (f BackupFile) Check() error {
+func (f BackupFile) Check() error { return f.checkPath(f.Path) }
+
+func (f BackupFile) checkPath(path string) error {
 	if f.Replace {
-		return statedir.CheckReplaceable(f.Path)
+		return statedir.CheckReplaceable(path)
 	}
-	return statedir.CheckBackupPath(f.Path)
+	return statedir.CheckBackupPath(path)
 }
 
-// Save encrypts and writes a backup. What is left out on purpose is only mentioned in the result; see FillBackup.
+// BackupSource is the voter from which a backup comes.
+type BackupSource struct {
+	// Export writes the backup without encryption. free is the space on the disk that gets it; see ExportBackup.
+	Export func(out io.Writer, free int64) error
+	// CheckFleet may refuse the backup of an unexpected fleet. It may be nil.
+	CheckFleet func(fleetID string) error
+}
+
+// Save encrypts and writes a backup. What is left out on purpose is only mentioned in the result.
 //
 // An incomplete backup is an error, because a nightly job looks only at the exit status.
 // Save still writes such a backup, but never over an earlier one.
-func (f BackupFile) Save(backup *statedir.Backup, passphrase []byte) (api.Done, error) {
-	view, err := checkBackup(backup)
-	if err != nil {
-		return api.Done{}, err
-	}
-	sealed, err := backup.Seal(passphrase)
-	if err != nil {
-		return api.Done{}, err
-	}
+func (f BackupFile) Save(ctx context.Context, source BackupSource, passphrase []byte) (api.Done, error) {
 	path, err := filepath.Abs(f.Path)
 	if err != nil {
 		return api.Done{}, err
 	}
 
-	if _, err := os.Lstat(path); err == nil && backup.Incomplete {
-		return api.Done{}, host.WithFix(nil,
-			"the backup is incomplete, so "+quotePath(path)+" was not replaced. "+strings.Join(backup.Gaps, " "),
-			"Make the backup on the leader, or use another name.")
-	}
-	write := statedir.WriteBackup
-	if f.Replace {
-		write = statedir.ReplaceBackup
-	}
-	if err := write(path, sealed); err != nil {
+	var backup *statedir.Backup
+	var view *fleet.View
+	err = statedir.WriteBackup(path, f.checkPath, passphrase, func(out io.Writer) (err error) {
+		free := int64(math.MaxInt64)
+		if space, err := durable.SpaceOf(filepath.Dir(path)); err == nil && space.Size > 0 {
+			free = int64(space.Free)
+		}
+		if backup, err = source.copyTo(ctx, out, free); err != nil {
+			return err
+		}
+
+		if view, err = checkBackup(backup); err != nil {
+			return err
+		}
+		if source.CheckFleet != nil {
+			if err := source.CheckFleet(view.FleetID()); err != nil {
+				return err
+			}
+		}
+		if _, err := os.Lstat(path); err == nil && backup.Incomplete {
+			return host.WithFix(nil,
+				"the backup is incomplete, so "+quotePath(path)+" was not replaced. "+strings.Join(backup.Gaps, " "),
+				"Make the backup on the leader, or use another name.")
+		}
+		return nil
+	})
+	if err != nil {
 		return api.Done{}, err
 	}
 
@@ -81,9 +101,26 @@ func (f BackupFile) Save(backup *statedir.Backup, passphrase []byte) (api.Done, 
 	return api.Done{Revision: view.Revision(), Text: message}, nil
 }
 
+// copyTo writes the backup to out. Meanwhile, it reads the same bytes as a restore would.
+func (s BackupSource) copyTo(ctx context.Context, out io.Writer, free int64) (backup *statedir.Backup, _ error) {
+	reader, writer := io.Pipe()
+	read := make(chan error)
+	go func() {
+		var err error
+		backup, err = statedir.ReadBackup(reader, func([]byte) error { return ctx.Err() })
+		reader.CloseWithError(err) // Export then fails with the same error.
+		read <- err
+	}()
+
+	exportErr := s.Export(io.MultiWriter(out, writer), free)
+	writer.Close()
+	readErr := <-read
+	return backup, cmp.Or(exportErr, readErr)
+}
+
 // checkBackup returns the state in a backup. It fails if a restore could not use the backup.
 func checkBackup(backup *statedir.Backup) (*fleet.View, error) {
-	if err := errors.Join(statedir.Restorable(backup.Record), backup.CheckPieces()); err != nil {
+	if err := statedir.Restorable(backup.Record); err != nil {
 		return nil, err
 	}
 	state, err := fleet.Restore(backup.State) // This only decodes the state.
@@ -102,10 +139,9 @@ func checkBackup(backup *statedir.Backup) (*fleet.View, error) {
 
 const useAnother = "Use another copy of the backup."
 
-// CollectBackup returns a backup of this voter. running is the fleet's state, as the running node has sent it.
-// The rest comes from the state directory: the bundles, the secrets, and the record, which holds this machine's id,
-// role and fleet.
-func (m *Machine) CollectBackup(running api.BackupState) (*statedir.Backup, error) {
+// BeginBackup returns a backup of this voter that has no secrets and bundles yet; ExportBackup adds those.
+// running is the fleet's state, as the running node has sent it.
+func (m *Machine) BeginBackup(running api.BackupState) (*statedir.Backup, error) {
 	record, key, err := m.readKey()
 	if err != nil {
 		return nil, err
@@ -136,21 +172,40 @@ func (m *Machine) CollectBackup(running api.BackupState) (*statedir.Backup, erro
 	if m.Config.Origins["listen"] != config.OriginDefault {
 		backup.Listen = m.Config.Listen
 	}
-	err = m.withState(func(statedir.Options) error {
-		complete, err := FillBackup(backup, m.Config.StateDir, view)
-		backup.Incomplete = !complete
-		return err
-	})
-	return backup, err
+	return backup, nil
+}
+
+// ExportBackup calls the function ExportBackup for this machine's state directory.
+func (m *Machine) ExportBackup(out io.Writer, backup *statedir.Backup, free int64) error {
+	return m.withState(func(statedir.Options) error { return ExportBackup(out, backup, m.Config.StateDir, free) })
+}
+
+const passphrasePrompt = "Passphrase of the backup: "
+
+// NewPassphrase is Passphrase for a new backup. A typo would make that useless, so the user must type it twice.
+func NewPassphrase(file string) ([]byte, error) {
+	passphrase, err := Passphrase(file)
+	if err != nil || file != "" {
+		return passphrase, err
+	}
+
+	again, err := process.AskPassphrase("Once more: ")
+	if err != nil {
+		return nil, err
+	}
+	if !bytes.Equal(passphrase, again) {
+		return nil, host.WithFix(statedir.ErrPassphrase, "the two passphrases differ; nothing was changed",
+			"Type the same passphrase twice.")
+	}
+	return passphrase, nil
 }
 
 // Passphrase reads one line from file, from standard input if file is "-", or from the terminal if file is "".
-// With twice, the user must repeat a typed passphrase.
 // No flag takes the passphrase itself, because every account can read command lines.
-func (m *Machine) Passphrase(file, prompt string, twice bool) ([]byte, error) {
+func Passphrase(file string) ([]byte, error) {
 	switch file {
 	case "":
-		return typedPassphrase(prompt, twice)
+		return typedPassphrase()
 	case "-":
 		return firstLine(os.Stdin)
 	}
@@ -180,30 +235,15 @@ func firstLine(r io.Reader) ([]byte, error) {
 	return line, statedir.CheckPassphrase(line)
 }
 
-func typedPassphrase(prompt string, twice bool) ([]byte, error) {
+func typedPassphrase() ([]byte, error) {
 	if !term.IsTerminal(int(os.Stdin.Fd())) {
 		return nil, host.WithFix(nil, "there is no terminal to ask for the passphrase",
 			"Use --passphrase-file=FILE, or --passphrase-file=- to read it from stdin.")
 	}
 
-	passphrase, err := process.AskPassphrase(prompt)
+	passphrase, err := process.AskPassphrase(passphrasePrompt)
 	if err != nil {
 		return nil, err
 	}
-	if err := statedir.CheckPassphrase(passphrase); err != nil {
-		return passphrase, err
-	}
-	if !twice {
-		return passphrase, nil
-	}
-
-	again, err := process.AskPassphrase("Once more: ")
-	if err != nil {
-		return nil, err
-	}
-	if !bytes.Equal(passphrase, again) {
-		return nil, host.WithFix(statedir.ErrPassphrase, "the two passphrases differ; nothing was changed",
-			"Type the same passphrase twice.")
-	}
-	return passphrase, nil
+	return passphrase, statedir.CheckPassphrase(passphrase)
 }

@@ -1,13 +1,14 @@
 package local
 
-// This file chooses the files that go into a backup, which has room for only so many bytes.
-// A limited key is a signing key that works only for some machines, such as a CI pipeline's key.
+// This file chooses the secrets and the pieces that go into a backup.
 
 import (
 	"cmp"
 	"errors"
 	"fmt"
+	"io"
 	"io/fs"
+	"iter"
 	"path/filepath"
 	"slices"
 	"strings"
@@ -18,41 +19,60 @@ import (
 	"pace-node/internal/store"
 )
 
-// FillBackup adds the secrets, and the pushes that machines have or should have, from the state directory dir.
-// It describes all that the backup lacks in backup.Gaps.
+// ExportBackup writes a backup to out, with the secrets and pushes from the state directory dir.
+// The pushes are those that machines have or should have. It records in backup what that holds and lacks.
 //
-// complete is false if this voter lacks a file, so that another voter may make a better backup. Large files that do not
-// fit do not count, and nor do the pushes of limited keys. Otherwise a thief with a limited key could fail all backups.
-func FillBackup(backup *statedir.Backup, dir string, view *fleet.View) (complete bool, err error) {
-	ofOperators, ofLimitedKeys := currentPushes(view)
-	f := filling{backup: backup, dir: dir, complete: true}
+// A thief with a limited key must not be able to fail backups. So such a key's push never makes a backup incomplete.
+// It is left out if the backup would then take more than half of free, which is the space on the disk that gets it.
+// The other half is for the next backup, which must be complete before it replaces this one.
+func ExportBackup(out io.Writer, backup *statedir.Backup, dir string, free int64) error {
+	state, err := fleet.Restore(backup.State) // This only decodes the state.
+	if err != nil {
+		return err
+	}
+	if err := addSecrets(backup, dir, state.View().Secrets()); err != nil {
+		return err
+	}
 
-	// What cannot be left out gets room first.
+	pieces := pieceCopier{
+		from: filepath.Join(dir, statedir.PiecesDir), to: statedir.NewBackupWriter(out), copied: map[pieceID]bool{},
+	}
+	ofOperators, ofLimitedKeys := currentPushes(state.View())
 	for _, push := range ofOperators {
-		if err := f.addBundle(push); err != nil {
-			return false, fmt.Errorf("cannot add the bundle to the backup: %w", err)
+		contents, err := store.ReadContents(pieces.from, push.Bundle)
+		if err == nil {
+			err = pieces.copyBundle(contents)
 		}
-	}
-	if err := f.addSecrets(view.Secrets()); err != nil {
-		return false, err
-	}
-	for _, push := range ofOperators {
-		if err := f.addLargeFiles(push); err != nil {
-			return false, fmt.Errorf("cannot add the large files of #%d to the backup: %w", push.Number, err)
+
+		switch {
+		case err == nil:
+			backup.Bundles = append(backup.Bundles, push.Digest)
+		case errors.Is(err, fs.ErrNotExist):
+			backup.Incomplete = true
+			backup.Gaps = append(backup.Gaps, fmt.Sprintf("The backup lacks #%d, because its voter had no undamaged "+
+				"copy. After a restore, push the same folder to the same machines again: pacectl push FOLDER.",
+				push.Number))
+		default:
+			return fmt.Errorf("cannot add #%d to the backup: %w", push.Number, err)
 		}
 	}
 
 	var leftOut []string
 	for _, push := range ofLimitedKeys {
-		if err := f.addWholePush(push); err != nil {
+		contents, err := store.ReadContents(pieces.from, push.Bundle)
+		if err != nil || pieces.sizeWith(contents) > free/2 {
 			leftOut = append(leftOut, fmt.Sprint("#", push.Number))
+		} else if err := pieces.copyBundle(contents); err != nil { // If a write has failed, Finish reports that.
+			leftOut = append(leftOut, fmt.Sprint("#", push.Number))
+		} else {
+			backup.Bundles = append(backup.Bundles, push.Digest)
 		}
 	}
 	if len(leftOut) > 0 {
-		f.noteGap("The backup lacks these pushes of limited keys, so repeat them after a restore: %s.",
-			strings.Join(leftOut, ", "))
+		backup.Gaps = append(backup.Gaps, "The backup lacks these pushes of limited keys, because they are damaged, "+
+			"or too large for its disk: "+strings.Join(leftOut, ", ")+". Repeat them after a restore.")
 	}
-	return f.complete, nil
+	return pieces.to.Finish(backup)
 }
 
 // currentPushes returns the pushes that machines have or should have. The smallest come first, so that one push with a
@@ -73,40 +93,15 @@ func currentPushes(view *fleet.View) (ofOperators, ofLimitedKeys []fleet.Push) {
 	return ofOperators, ofLimitedKeys
 }
 
-// filling is the state of FillBackup.
-type filling struct {
-	backup   *statedir.Backup
-	dir      string
-	complete bool
-}
-
-func (f *filling) noteGap(format string, args ...any) {
-	f.backup.Gaps = append(f.backup.Gaps, fmt.Sprintf(format, args...))
-}
-
-// pushAgain tells the operator what to do if a backup lacks a push, or its large files.
-const pushAgain = "After a restore, push the same folder to the same machines again: pacectl push FOLDER."
-
-// addBundle adds the bundle's file of an operator's push, or notes that this voter lacks it.
-func (f *filling) addBundle(push fleet.Push) error {
-	err := f.addFileOf(push)
-	if errors.Is(err, fs.ErrNotExist) {
-		f.complete = false
-		f.noteGap("The backup lacks #%d, because its voter had no undamaged copy. %s", push.Number, pushAgain)
-		return nil
-	}
-	return err
-}
-
 // addSecrets adds each secret's signed file, or notes that this voter lacks it.
-func (f *filling) addSecrets(secrets []fleet.Secret) error {
+func addSecrets(backup *statedir.Backup, dir string, secrets []fleet.Secret) error {
 	var missing []string
 	for _, secret := range secrets {
 		if secret.Removed() {
 			continue
 		}
 
-		err := f.backup.AddFile(f.dir, statedir.SecretsDir, secret.Digest)
+		err := backup.AddSecret(dir, secret.Digest)
 		if errors.Is(err, fs.ErrNotExist) {
 			missing = append(missing, secret.Name)
 		} else if err != nil {
@@ -115,89 +110,74 @@ func (f *filling) addSecrets(secrets []fleet.Secret) error {
 	}
 
 	if len(missing) > 0 {
-		f.complete = false
-		f.noteGap("The backup lacks these secrets, so set them again after a restore: %s.", strings.Join(missing, ", "))
+		backup.Incomplete = true
+		backup.Gaps = append(backup.Gaps,
+			"The backup lacks these secrets, so set them again after a restore: "+strings.Join(missing, ", ")+".")
 	}
 	return nil
 }
 
-// addLargeFiles adds the large files of an operator's push, or notes why they are left out.
-func (f *filling) addLargeFiles(push fleet.Push) error {
-	files, err := f.largeFiles(push)
-	if err != nil || len(files) == 0 {
-		return err
-	}
+// pieceID is the first half of a piece's digest. A set of those takes about 10 MB for 100 GB of pieces.
+type pieceID [16]byte
 
-	var reason string
-	switch err := f.addPieces(signed.PiecesOf(files)); {
-	case errors.Is(err, statedir.ErrNoRoom):
-		reason = "they do not fit"
-	case errors.Is(err, fs.ErrNotExist):
-		f.complete = false
-		reason = "its voter had no undamaged copy"
-	default:
-		return err
-	}
-	f.noteGap("The backup lacks the large files of #%d, because %s: %s. %s",
-		push.Number, reason, nameLargest(files), pushAgain)
-	return nil
+func idOf(piece signed.Piece) pieceID { return pieceID(piece.Digest[:]) }
+
+// diskSize is the most that a piece of a length takes on a disk, in a backup or in a file of its own.
+func diskSize(length int) int64 { return int64(length) + 4096 }
+
+// pieceCopier copies each piece once, from a store's folder to a backup.
+type pieceCopier struct {
+	from   string
+	to     *statedir.BackupWriter
+	copied map[pieceID]bool
+	size   int64 // the diskSize of all that it has copied
 }
 
-// addWholePush adds the bundle's file of a push, and then its large files.
-func (f *filling) addWholePush(push fleet.Push) error {
-	if err := f.addFileOf(push); err != nil {
-		return err
+// uncopied yields the pieces of a bundle that are not in the backup yet.
+func (c *pieceCopier) uncopied(contents store.Contents) iter.Seq[signed.Piece] {
+	lists := []signed.Pieces{contents.Lists, contents.File}
+	for _, file := range contents.Large {
+		lists = append(lists, file.Pieces)
 	}
-	files, err := f.largeFiles(push)
-	if err != nil || len(files) == 0 {
-		return err
+
+	return func(yield func(signed.Piece) bool) {
+		for _, list := range lists {
+			for _, piece := range list {
+				if !c.copied[idOf(piece)] && !yield(piece) {
+					return
+				}
+			}
+		}
 	}
-	return f.addPieces(signed.PiecesOf(files))
 }
 
-// largeFiles returns the large files of a push. It returns none if the backup lacks the bundle's file.
-func (f *filling) largeFiles(push fleet.Push) ([]signed.LargeFile, error) {
-	if !slices.Contains(f.backup.Bundles, push.Digest) {
-		return nil, nil
+// sizeWith returns the most that the backup's pieces would take after copyBundle.
+func (c *pieceCopier) sizeWith(contents store.Contents) int64 {
+	size := c.size
+	for piece := range c.uncopied(contents) {
+		size += diskSize(int(piece.Size))
 	}
-	contents, err := store.ReadContents(f.piecesDir(), push.Bundle)
-	return contents.Large, err
+	return size
 }
 
-// addFileOf adds the bundle's file of a push. The error wraps fs.ErrNotExist if that is missing or damaged.
-func (f *filling) addFileOf(push fleet.Push) error {
-	contents, err := store.ReadContents(f.piecesDir(), push.Bundle)
-	if err != nil {
-		return err
-	}
-	if err := f.addPieces(contents.WithoutLarge()); err != nil {
-		return err
-	}
-	f.backup.Bundles = append(f.backup.Bundles, push.Digest)
-	return nil
-}
+// copyBundle copies a bundle's pieces. If one is missing or damaged, the error wraps fs.ErrNotExist.
+// It still copies the others then, so that the push after a restore has little to send.
+func (c *pieceCopier) copyBundle(contents store.Contents) (missing error) {
+	for piece := range c.uncopied(contents) {
+		data, err := store.ReadPiece(c.from, piece)
+		if errors.Is(err, fs.ErrNotExist) {
+			missing = err
+			continue
+		}
+		if err != nil {
+			return err
+		}
 
-func (f *filling) piecesDir() string { return filepath.Join(f.dir, statedir.PiecesDir) }
-
-func (f *filling) addPieces(pieces signed.Pieces) error {
-	read := func(piece signed.Piece) ([]byte, error) { return store.ReadPiece(f.piecesDir(), piece) }
-	return f.backup.AddPieces(pieces, read)
-}
-
-// nameLargest names the few largest files, such as: "intro.mp4" (5200 MB), "setup.msi" (80 MB), and 2 more.
-func nameLargest(files []signed.LargeFile) string {
-	const maxNamed = 5
-	const megabyte = 1_000_000
-	slices.SortStableFunc(files, func(a, b signed.LargeFile) int {
-		return cmp.Compare(b.Pieces.Size(), a.Pieces.Size())
-	})
-
-	var names []string
-	for _, file := range files[:min(len(files), maxNamed)] {
-		names = append(names, fmt.Sprintf("%q (%d MB)", file.Name, (file.Pieces.Size()+megabyte-1)/megabyte))
+		if err := c.to.AddPiece(piece, data); err != nil {
+			return err
+		}
+		c.copied[idOf(piece)] = true
+		c.size += diskSize(len(data))
 	}
-	if others := len(files) - len(names); others > 0 {
-		names = append(names, fmt.Sprintf("and %d more", others))
-	}
-	return strings.Join(names, ", ")
+	return missing
 }

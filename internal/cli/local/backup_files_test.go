@@ -1,12 +1,16 @@
 package local
 
 import (
+	"bytes"
 	"errors"
 	"fmt"
+	"io"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"testing"
+	"time"
 
 	"pace-node/internal/api"
 	"pace-node/internal/fleet"
@@ -68,16 +72,6 @@ func (v voterWithPush) store(folder, name string, data []byte) {
 	v.must(errors.Join(os.MkdirAll(folder, 0o700), os.WriteFile(filepath.Join(folder, name), data, 0o600)))
 }
 
-// fill fills a backup that has only so many bytes of room left.
-func (v voterWithPush) fill(room int) (gaps string, complete bool) {
-	state, err := fleet.Restore(v.running.State)
-	v.must(err)
-	backup := statedir.Backup{Files: map[string][]byte{"filler": make([]byte, 160<<20-room)}}
-	complete, err = FillBackup(&backup, v.Config.StateDir, state.View())
-	v.must(err)
-	return strings.Join(backup.Gaps, " "), complete
-}
-
 func TestRestoreBringsLargeFilesBack(t *testing.T) {
 	v := newVoterWithPush(t, bundletest.Random(1, 2<<20), false)
 	file := filepath.Join(t.TempDir(), "backup")
@@ -86,7 +80,7 @@ func TestRestoreBringsLargeFilesBack(t *testing.T) {
 
 	dir := filepath.Join(t.TempDir(), "state")
 	spare := New(fake{}, settings(t, "--state-dir="+dir))
-	_, err = spare.Restore(file, []byte(words), func(api.RestorePreview) error { return nil })
+	_, err = spare.restoreFile(file, []byte(words), func(api.RestorePreview) error { return nil })
 	v.must(err)
 	for _, piece := range v.pieces {
 		data, err := os.ReadFile(filepath.Join(dir, statedir.PiecesDir, piece.Name()))
@@ -102,62 +96,86 @@ func TestRestoreNamesWhatTheBackupLacks(t *testing.T) {
 		v.must(os.Remove(filepath.Join(v.Config.StateDir, statedir.PiecesDir, piece.Name())))
 	}
 	file := filepath.Join(t.TempDir(), "backup")
-	if _, err := v.Backup(file, []byte(words), v.running); !strings.Contains(fmt.Sprint(err), "video.mp4") {
+	if _, err := v.Backup(file, []byte(words), v.running); !strings.Contains(fmt.Sprint(err), "#1") {
 		t.Errorf("the result of the backup is: %v", err)
 	}
 
 	spare := New(fake{}, settings(t, "--state-dir="+filepath.Join(t.TempDir(), "state")))
-	done, err := spare.Restore(file, []byte(words), func(api.RestorePreview) error { return nil })
-	if err != nil || !strings.Contains(done.Text, "video.mp4") {
+	done, err := spare.restoreFile(file, []byte(words), func(api.RestorePreview) error { return nil })
+	if err != nil || !strings.Contains(done.Text, "#1") {
 		t.Errorf("the result of the restore is: %q, %v", done.Text, err)
 	}
 }
 
-func TestBackupNamesTheLargeFilesThatItLacks(t *testing.T) {
-	const small, ample = 1 << 20, 4 << 20 // bytes of room in the backup
-	video := bundletest.Random(1, 2<<20)
-	text := fmt.Sprintf("%08b", []byte(video[:200<<10])) // about 2 MB of binary digits
-
+func TestBackupNamesThePushesThatItLacks(t *testing.T) {
+	const videoSize, small, ample = 1 << 20, 2 << 20, 3 << 20 // The last two are the free bytes on the backup's disk.
 	for name, c := range map[string]struct {
-		content          string
-		room             int
+		free             int64
 		limited, damaged bool
 
-		gap      string // "" if there is none
-		complete bool
+		lacks, incomplete bool
 	}{
-		"they fit":                   {content: video, room: ample, complete: true},
-		"they fit once compressed":   {content: text, room: small, complete: true},
-		"they do not fit":            {content: video, room: small, gap: "video.mp4", complete: true},
-		"a piece is damaged":         {content: video, room: ample, damaged: true, gap: "video.mp4"},
-		"a limited key's fit":        {content: video, room: ample, limited: true, complete: true},
-		"a limited key's do not fit": {content: video, room: small, limited: true, gap: "#1", complete: true},
-		"a limited key's are damaged": {
-			content: video, room: ample, limited: true, damaged: true, gap: "#1", complete: true,
-		},
+		"an operator's push":           {free: small},
+		"an operator's is damaged":     {free: ample, damaged: true, lacks: true, incomplete: true},
+		"a limited key's fits":         {free: ample, limited: true},
+		"a limited key's is too large": {free: small, limited: true, lacks: true},
+		"a limited key's is damaged":   {free: ample, limited: true, damaged: true, lacks: true},
 	} {
-		v := newVoterWithPush(t, c.content, c.limited)
+		v := newVoterWithPush(t, bundletest.Random(1, videoSize), c.limited)
 		if c.damaged {
-			v.store(statedir.PiecesDir, v.pieces[1].Name(), make([]byte, v.pieces[1].Size))
+			v.store(statedir.PiecesDir, v.pieces[0].Name(), make([]byte, v.pieces[0].Size))
 		}
+		backup, err := v.BeginBackup(v.running)
+		v.must(err)
+		var stream bytes.Buffer
+		v.must(v.ExportBackup(&stream, backup, c.free))
 
-		gaps, complete := v.fill(c.room)
-		namesGap := strings.Contains(gaps, c.gap) && (gaps == "") == (c.gap == "")
-		if complete != c.complete || !namesGap {
-			t.Errorf("%s: complete is %v, and the gaps are %q", name, complete, gaps)
+		if c.limited && int64(stream.Len()) > c.free/2 {
+			t.Errorf("%s: the backup has %d bytes", name, stream.Len())
+		}
+		namesPush := strings.Contains(strings.Join(backup.Gaps, " "), "#1")
+		if backup.Incomplete != c.incomplete || namesPush != c.lacks || (len(backup.Bundles) == 0) != c.lacks {
+			t.Errorf("%s: incomplete is %v, and the gaps are %q", name, backup.Incomplete, backup.Gaps)
 		}
 	}
 }
 
-func TestBackupLeavesOutALimitedPushThatDoesNotFit(t *testing.T) {
-	for _, limited := range []bool{true, false} { // An operator's push is the control.
-		v := newVoterWithPush(t, bundletest.Random(1, 1<<20), limited)
-		state, err := fleet.Restore(v.running.State)
-		v.must(err)
+func TestDamagedStreamIsNeitherSavedNorInstalled(t *testing.T) {
+	v := newVoterWithPush(t, bundletest.Random(1, 1<<20), false)
+	backup, err := v.BeginBackup(v.running)
+	v.must(err)
+	var buffer bytes.Buffer
+	v.must(v.ExportBackup(&buffer, backup, 1<<30))
+	intact := buffer.Bytes()
+	altered := slices.Clone(intact)
+	altered[len(altered)/2] ^= 1
 
-		full := statedir.Backup{Files: map[string][]byte{"filler": make([]byte, 160<<20)}}
-		if _, err = FillBackup(&full, v.Config.StateDir, state.View()); (err == nil) != limited {
-			t.Errorf("with a limited push %v, the result is: %v", limited, err)
+	signer := signed.Key{PublicKey: bundletest.NewKey(t).Public}
+	for name, stream := range map[string][]byte{
+		"intact": intact, "altered": altered, "half": intact[:len(intact)/2], "one byte short": intact[:len(intact)-1],
+	} {
+		dir := t.TempDir()
+		export := func(out io.Writer, _ int64) error { _, err := out.Write(stream); return err }
+		file := BackupFile{Path: filepath.Join(dir, "backup")}
+		_, saveErr := file.Save(t.Context(), BackupSource{Export: export}, []byte(words))
+
+		sent := CheckedBackup{plain: io.NewSectionReader(bytes.NewReader(stream), 0, int64(len(stream)))}
+		input, _, err := Import{At: time.Now(), Signer: signer.String()}.Encode(&sent)
+		v.must(err)
+		spare := New(fake{}, settings(t, "--state-dir="+filepath.Join(dir, "state")))
+		importErr := spare.ImportBackup(t.Context(), input)
+
+		if name == "intact" { // the control
+			v.must(errors.Join(saveErr, importErr))
+			continue
+		}
+		if !errors.Is(saveErr, statedir.ErrBackup) || !errors.Is(importErr, statedir.ErrBackup) {
+			t.Errorf("%s: the errors are %v and %v", name, saveErr, importErr)
+		}
+		saved, _ := os.ReadDir(dir)
+		installed, _ := os.ReadDir(spare.Config.StateDir)
+		if len(saved) != 1 || len(installed) != 1 { // the state directory, and its lock
+			t.Errorf("%s: these files are left: %v %v", name, saved, installed)
 		}
 	}
 }

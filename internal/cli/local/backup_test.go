@@ -2,8 +2,10 @@ package local
 
 import (
 	"bytes"
+	"context"
 	"errors"
 	"fmt"
+	"io"
 	"os"
 	"path/filepath"
 	"strings"
@@ -51,11 +53,24 @@ func founded(t *testing.T) (m *Machine, f api.BackupState) {
 
 // Backup is pacectl backup.
 func (m *Machine) Backup(file string, passphrase []byte, running api.BackupState) (api.Done, error) {
-	backup, err := m.CollectBackup(running)
+	backup, err := m.BeginBackup(running)
 	if err != nil {
 		return api.Done{}, err
 	}
-	return BackupFile{Path: file}.Save(backup, passphrase)
+	export := func(out io.Writer, free int64) error { return m.ExportBackup(out, backup, free) }
+	return BackupFile{Path: file}.Save(context.Background(), BackupSource{Export: export}, passphrase)
+}
+
+// restoreFile is pacectl restore.
+func (m *Machine) restoreFile(
+	path string, passphrase []byte, confirm func(api.RestorePreview) error,
+) (api.Done, error) {
+	file, err := statedir.OpenBackup(path)
+	if err != nil {
+		return api.Done{}, err
+	}
+	defer file.Close()
+	return m.Restore(context.Background(), file, passphrase, confirm)
 }
 
 func TestBackupAndRestore(t *testing.T) {
@@ -78,11 +93,11 @@ func TestBackupAndRestore(t *testing.T) {
 
 	other := New(fake{}, settings(t, "--state-dir="+filepath.Join(t.TempDir(), "state")))
 	never := func(api.RestorePreview) error { t.Error("asked"); return nil }
-	if _, err := other.Restore(file, []byte("another passphrase"), never); !errors.Is(err,
+	if _, err := other.restoreFile(file, []byte("another passphrase"), never); !errors.Is(err,
 		statedir.ErrPassphrase) {
 		t.Errorf("a wrong passphrase: %v", err)
 	}
-	if _, err := other.Restore(file, []byte(words),
+	if _, err := other.restoreFile(file, []byte(words),
 		func(api.RestorePreview) error { return errors.ErrUnsupported }); !errors.Is(err, errors.ErrUnsupported) {
 		t.Errorf("not confirmed: %v", err)
 	}
@@ -90,7 +105,7 @@ func TestBackupAndRestore(t *testing.T) {
 		t.Error("something was made before it was confirmed")
 	}
 	var shown api.RestorePreview
-	done, err = other.Restore(file, []byte(words),
+	done, err = other.restoreFile(file, []byte(words),
 		func(s api.RestorePreview) error { shown = s; return nil })
 	if err != nil {
 		t.Fatal(err)
@@ -112,7 +127,7 @@ func TestBackupAndRestore(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer d.Close()
-	if _, err := other.Restore(file, []byte(words),
+	if _, err := other.restoreFile(file, []byte(words),
 		func(api.RestorePreview) error { return nil }); !errors.Is(err, statedir.ErrInUse) ||
 		!strings.Contains(err.Error(), "Stop") {
 		t.Errorf("%v", err)
@@ -134,7 +149,8 @@ func TestBackupFileIsCheckedWithoutAPassphrase(t *testing.T) {
 		{filepath.Join(none, "b"), true, "not a folder"}, {filepath.Join(there, "b"), true, "not a folder"},
 		{dir, true, "already exists"}, {dir, false, "cannot be read"},
 	} {
-		_, err := statedir.ReadBackup(c.file)
+		file, err := statedir.OpenBackup(c.file)
+		file.Close()
 		if c.made {
 			err = BackupFile{Path: c.file}.Check()
 		}
@@ -171,7 +187,6 @@ func TestBackupRefuses(t *testing.T) {
 }
 
 func TestPassphraseSources(t *testing.T) {
-	m := New(fake{}, settings(t, "--state-dir="+t.TempDir()))
 	file := filepath.Join(t.TempDir(), "pass")
 	for text, want := range map[string]string{
 		words + "\n": words, words: words, words + "\r\nand more\n": words, "\ufeff" + words + "\r\n": words,
@@ -180,12 +195,12 @@ func TestPassphraseSources(t *testing.T) {
 		if err := os.WriteFile(file, []byte(text), 0o600); err != nil {
 			t.Fatal(err)
 		}
-		got, err := m.Passphrase(file, "", true)
+		got, err := NewPassphrase(file)
 		if (want == "") != (err != nil) || err == nil && string(got) != want {
 			t.Errorf("%q: %q, %v", text, got, err)
 		}
 	}
-	if _, err := m.Passphrase(file+".none", "", true); err == nil || !strings.Contains(err.Error(), "none") {
+	if _, err := NewPassphrase(file + ".none"); err == nil || !strings.Contains(err.Error(), "none") {
 		t.Errorf("%v", err)
 	}
 	r, w, err := os.Pipe()
@@ -205,5 +220,3 @@ func TestPassphraseSources(t *testing.T) {
 		t.Errorf("it read on: %q is left", rest[:n])
 	}
 }
-
-// A stolen key must not be able to prevent backups.

@@ -8,7 +8,6 @@ import (
 	"bytes"
 	"context"
 	"encoding/json"
-	"errors"
 	"fmt"
 	"io"
 	"time"
@@ -33,26 +32,27 @@ type Import struct {
 
 type importHeader struct {
 	Import
-	Size int64 `json:"size"` // of the backup
+	DiskSize int64 `json:"disk_size"` // what the restore writes
 }
 
 // Key returns the new voter's machine key.
 func (i Import) Key() identity.PublicKey { return identity.NewPrivateKey(i.Seed).Public() }
 
 // Encode returns the input for ImportBackup, and its size.
-func (i Import) Encode(backup *statedir.Backup) (input io.Reader, size int64, err error) {
-	plain, size, err := backup.Encode()
-	if err != nil {
-		return nil, 0, err
-	}
-	header, err := json.Marshal(importHeader{Import: i, Size: size})
+func (i Import) Encode(backup *CheckedBackup) (input io.Reader, size int64, err error) {
+	header, err := json.Marshal(importHeader{Import: i, DiskSize: backup.diskSize})
 	header = append(header, '\n')
-	return io.MultiReader(bytes.NewReader(header), plain), int64(len(header)) + size, err
+	return io.MultiReader(bytes.NewReader(header), backup.stream()), int64(len(header)) + backup.plain.Size(), err
 }
 
 // ImportBackup makes this machine the only voter of the backup's fleet. It changes nothing if input ends early.
 func (m *Machine) ImportBackup(ctx context.Context, input io.Reader) error {
-	header, backup, err := readImport(bufio.NewReader(input))
+	stream := bufio.NewReader(input)
+	var header importHeader
+	line, err := stream.ReadBytes('\n')
+	if err == nil {
+		err = json.Unmarshal(line, &header)
+	}
 	if err != nil {
 		return fmt.Errorf("cannot read the backup from the workstation: %w", err)
 	}
@@ -60,37 +60,17 @@ func (m *Machine) ImportBackup(ctx context.Context, input io.Reader) error {
 	if err != nil {
 		return err
 	}
-	start := statedir.FirstStart{Entropy: func(seed []byte) { copy(seed, header.Seed[:]) }, Now: header.At}
-	restoration, err := NewRestoration(backup, start)
-	if err != nil {
-		return err
-	}
 
-	_, err = m.install(restoration, func(home executor.Home) error {
-		if err := home.TrustOnly(ctx, signer); err != nil {
-			return err
-		}
-		return home.ExpectSigners(backup.Record.FleetID, header.SignerList)
+	_, err = m.install(ctx, installation{
+		stream:   stream,
+		diskSize: header.DiskSize,
+		start:    statedir.FirstStart{Entropy: func(seed []byte) { copy(seed, header.Seed[:]) }, Now: header.At},
+		setKeys: func(home executor.Home, fleetID string) error {
+			if err := home.TrustOnly(ctx, signer); err != nil {
+				return err
+			}
+			return home.ExpectSigners(fleetID, header.SignerList)
+		},
 	})
 	return err
-}
-
-func readImport(input *bufio.Reader) (header importHeader, backup *statedir.Backup, err error) {
-	line, err := input.ReadBytes('\n')
-	if err != nil {
-		return header, nil, err
-	}
-	if err := json.Unmarshal(line, &header); err != nil {
-		return header, nil, err
-	}
-	if header.Size < 0 || header.Size > statedir.MaxBackupBytes {
-		return header, nil, errors.New("its size is invalid")
-	}
-
-	plain := make([]byte, header.Size)
-	if _, err := io.ReadFull(input, plain); err != nil {
-		return header, nil, err
-	}
-	backup, err = statedir.DecodeBackup(plain)
-	return header, backup, err
 }

@@ -2,10 +2,13 @@ package local
 
 import (
 	"cmp"
+	"context"
 	"errors"
+	"io"
 	"log/slog"
 	"net"
 	"net/netip"
+	"os"
 	"slices"
 	"strings"
 
@@ -18,29 +21,136 @@ import (
 	"pace-node/internal/formation"
 	"pace-node/internal/machine/host"
 	"pace-node/internal/machine/statedir"
+	"pace-node/internal/store"
+	"pace-node/internal/system/durable"
 )
 
+// CheckedBackup is a backup's file that was read to its end, and can be restored. The file must stay open.
+type CheckedBackup struct {
+	Preview api.RestorePreview
+
+	plain    *io.SectionReader
+	diskSize int64 // what a restore writes
+}
+
+// CheckBackupFile goes through a restore, but writes nothing.
+func (m *Machine) CheckBackupFile(ctx context.Context, file *os.File, passphrase []byte) (*CheckedBackup, error) {
+	var checked CheckedBackup
+	var backup *statedir.Backup
+	var err error
+	if checked.plain, err = statedir.DecryptBackup(file, passphrase); err == nil {
+		backup, err = statedir.ReadBackup(checked.stream(), func(piece []byte) error {
+			checked.diskSize += diskSize(len(piece))
+			return ctx.Err()
+		})
+	}
+	switch {
+	case errors.Is(err, statedir.ErrNewerFormat):
+		return nil, host.WithFix(err, err.Error(), "Install the version that wrote the backup, or a later one.")
+	case errors.Is(err, statedir.ErrBackup):
+		return nil, host.WithFix(err, "the file is damaged or not a pace-node backup: "+err.Error(), useAnother)
+	case err != nil:
+		return nil, err
+	}
+
+	trial, err := NewRestoration(backup, m.FirstStart())
+	if err != nil {
+		return nil, err
+	}
+	checked.Preview = trial.Preview()
+	checked.diskSize += diskSize(len(backup.State))
+	return &checked, nil
+}
+
+// stream returns the backup from its start, without encryption.
+func (b *CheckedBackup) stream() io.Reader { return io.NewSectionReader(b.plain, 0, b.plain.Size()) }
+
 // Restore makes this machine the only voter of a backup's fleet, with a new key, if confirm returns nil.
-func (m *Machine) Restore(file string, passphrase []byte,
-	confirm func(api.RestorePreview) error) (api.Done, error) {
+func (m *Machine) Restore(
+	ctx context.Context, file *os.File, passphrase []byte, confirm func(api.RestorePreview) error,
+) (api.Done, error) {
 	if err := m.checkStateDir(); err != nil {
 		return api.Done{}, err
 	}
-	backup, err := OpenBackup(file, passphrase)
+	backup, err := m.CheckBackupFile(ctx, file, passphrase)
+	if err != nil {
+		return api.Done{}, err
+	}
+	if err := confirm(backup.Preview); err != nil {
+		return api.Done{}, err
+	}
+
+	return m.install(ctx, installation{
+		stream: backup.stream(), diskSize: backup.diskSize, start: m.FirstStart(),
+		setKeys: func(home executor.Home, _ string) error { return home.ForgetFleetKeys() },
+	})
+}
+
+// installation is what a restore needs.
+type installation struct {
+	stream   io.Reader // the backup, without encryption
+	diskSize int64
+	start    statedir.FirstStart
+	setKeys  func(home executor.Home, fleetID string) error // decides which signing keys the new voter trusts
+}
+
+// install gives this machine the new voter's identity. It changes nothing until it has verified the whole stream.
+func (m *Machine) install(ctx context.Context, in installation) (_ api.Done, err error) {
+	if err := m.createServiceDir(); err != nil {
+		return api.Done{}, err
+	}
+	var staging *statedir.Staging
+	err = m.withState(func(opt statedir.Options) (err error) {
+		staging, err = statedir.BeginRestore(m.Config.StateDir, opt, in.diskSize)
+		return err
+	})
+	if errors.Is(err, statedir.ErrInUse) {
+		return api.Done{}, host.WithFix(err, "the node is still running", m.stopHint())
+	}
+	if err != nil {
+		return api.Done{}, err
+	}
+	defer func() {
+		_ = m.withState(func(statedir.Options) error { return staging.Close() }) // The next start tries again.
+		if durable.IsDiskFull(err) {
+			err = host.WithFix(err, "the backup does not fit on the disk of "+m.Config.StateDir,
+				"Free some space there, and restore again.")
+		}
+	}()
+
+	var backup *statedir.Backup
+	err = m.withState(func(statedir.Options) (err error) {
+		backup, err = statedir.ReadBackup(in.stream, func(piece []byte) error {
+			return cmp.Or(ctx.Err(), store.AddPiece(staging.PiecesDir(), piece))
+		})
+		return err
+	})
+	if err != nil {
+		return api.Done{}, err
+	}
+	restoration, err := NewRestoration(backup, in.start)
 	if err != nil {
 		return api.Done{}, err
 	}
 
-	restoration, err := NewRestoration(backup, m.FirstStart())
+	// The secrets are only in memory so far. Set the keys first, so that even after a power cut, the secrets are never
+	// on the disk while an old key is trusted.
+	err = m.withHome(func(home executor.Home) error { return in.setKeys(home, backup.Record.FleetID) })
 	if err != nil {
 		return api.Done{}, err
 	}
-	if err := confirm(restoration.Preview()); err != nil {
+	var archive string
+	err = m.withState(func(statedir.Options) (err error) {
+		archive, err = restoration.Install(staging)
+		return err
+	})
+	if err != nil {
 		return api.Done{}, err
 	}
 
-	archive, err := m.install(restoration, executor.Home.ForgetFleetKeys)
-	if err != nil {
+	// The new key gives this machine a new id. The part of pace-node that runs bundles as root has saved the old id,
+	// and would refuse any other. So delete what it has saved.
+	if err := m.forgetIdentity(); err != nil {
 		return api.Done{}, err
 	}
 
@@ -49,59 +159,6 @@ func (m *Machine) Restore(file string, passphrase []byte,
 		lines = append([]string{"The previous identity is archived in " + quotePath(archive) + "."}, lines...)
 	}
 	return api.Done{Text: strings.Join(lines, "\n")}, nil
-}
-
-// install gives this machine the new voter's identity. It returns where the previous one went, or "".
-//
-// setKeys runs first. So even after a power cut, the fleet's secrets are never here while an old key is trusted.
-func (m *Machine) install(restoration *Restoration, setKeys func(executor.Home) error) (archive string, err error) {
-	if err := m.createServiceDir(); err != nil {
-		return "", err
-	}
-	err = m.withState(m.checkUnused) // A refused restore must leave the keys alone.
-	if err == nil {
-		err = m.withHome(setKeys)
-	}
-	if err == nil {
-		err = m.withState(func(opt statedir.Options) (err error) {
-			archive, err = restoration.Install(m.Config.StateDir, opt)
-			return err
-		})
-	}
-	if errors.Is(err, statedir.ErrInUse) {
-		return "", host.WithFix(err, "the node is still running", m.stopHint())
-	}
-	if err != nil {
-		return "", err
-	}
-
-	// The new key gives this machine a new id. The part of pace-node that runs bundles as root has saved the old id,
-	// and would refuse any other. So delete what it has saved.
-	return archive, m.forgetIdentity()
-}
-
-// checkUnused fails if the node runs, or is in a fleet. It creates the state directory if that is missing.
-func (m *Machine) checkUnused(opt statedir.Options) error {
-	dir, err := statedir.Open(m.Config.StateDir, opt)
-	if err != nil {
-		return err
-	}
-	defer dir.Close()
-
-	record, _, err := statedir.Peek(m.Config.StateDir)
-	if err != nil && !errors.Is(err, statedir.ErrEmpty) {
-		return err
-	}
-	return statedir.CheckNotInFleet(record)
-}
-
-// OpenBackup reads and decrypts a backup's file.
-func OpenBackup(file string, passphrase []byte) (*statedir.Backup, error) {
-	encrypted, err := statedir.ReadBackup(file)
-	if err != nil {
-		return nil, err
-	}
-	return statedir.OpenBackup(encrypted, passphrase)
 }
 
 // Restoration is a valid backup, and the new voter that replaces the voter on which the backup was made.
@@ -140,8 +197,8 @@ func NewRestoration(backup *statedir.Backup, start statedir.FirstStart) (*Restor
 
 	r := &Restoration{backup: *backup, key: key, saved: saved, restored: state.View()}
 
-	// A backup has the epoch twice: in its field Epoch, and inside its state. statedir.Restore reads the field, and
-	// Install reads the state, so make the two agree.
+	// A backup has the epoch twice: in its field Epoch, and inside its state. The new record gets the field, and
+	// the new store gets the state, so make the two agree.
 	r.backup.Epoch = saved.Epoch()
 
 	// The new voter keeps dialing the addresses of the backup's voters. Say one of them, birch, comes back later.
@@ -189,7 +246,7 @@ func (r *Restoration) Preview() api.RestorePreview {
 	slices.Sort(preview.Pushes)
 
 	for _, secret := range r.saved.Secrets() {
-		if r.backup.Files[statedir.SecretsDir+"/"+secret.Digest] != nil {
+		if r.backup.Secrets[secret.Digest] != nil {
 			preview.Secrets = append(preview.Secrets, secret.Name)
 		}
 	}
@@ -219,17 +276,17 @@ func (r *Restoration) settings() []string {
 	return flags
 }
 
-// Install writes a state directory. It returns where the previous identity went, or "" if there was none.
-func (r *Restoration) Install(stateDir string, opt statedir.Options) (archive string, err error) {
-	return statedir.Restore(stateDir, opt, &r.backup, r.key, func(dir string) error {
-		store := consensus.Build{
+// Install completes a restore whose pieces are staged. It returns where the previous identity went, or "".
+func (r *Restoration) Install(staging *statedir.Staging) (archive string, err error) {
+	return staging.Install(&r.backup, r.key, func(dir string) error {
+		build := consensus.Build{
 			Dir:     dir,
 			NodeID:  r.key.Public().MachineID(),
 			FleetID: r.saved.FleetID(),
 			Epoch:   r.saved.Epoch() + 1,
 			Logger:  slog.New(slog.DiscardHandler),
 		}
-		return store.FromState(r.restored.Snapshot())
+		return build.FromState(r.restored.Snapshot())
 	})
 }
 

@@ -30,8 +30,8 @@ const (
 	blockSize = 4096
 )
 
-// keptByReset lists the entries of the state directory that stay when Reset or Restore archives an identity.
-// Any other entry may hold the old id or key. stagingDir stays because Restore installs the new identity from there.
+// keptByReset lists the entries of the state directory that stay when Reset or a restore archives an identity.
+// Any other entry may hold the old id or key. stagingDir stays because a restore installs the new identity from there.
 var keptByReset = []string{
 	LockFile, ArchiveDir, SocketFile, EnvFile, TrustedKeysFile, KeyHistoryFile, SignersFile, BundleDir,
 	ProxyFile, stagingDir, "lost+found",

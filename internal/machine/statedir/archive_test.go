@@ -137,7 +137,7 @@ func TestResetAndRestoreAreAtomic(t *testing.T) {
 		before := files(t, old.path)
 		afterCrashes(t, old.path, func(opt Options) (err error) {
 			if restore {
-				_, err = Restore(old.path, opt, exampleBackup(), restoredKey, buildStore)
+				_, err = restoreAt(old.path, opt, exampleBackup(), buildStore)
 			} else {
 				_, err = Reset(old.path, opt)
 			}

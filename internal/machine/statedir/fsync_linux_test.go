@@ -29,7 +29,7 @@ func TestNewNamesAreSynced(t *testing.T) {
 		"rename":  func() error { return durable.Rename(d.file("old"), d.file("new")) },
 		"folder":  func() error { return durable.MakeFolder(d.file("folder")) },
 		"parents": func() error { return makeParents(d.file("a", "b")) },
-		"backup":  func() error { return WriteBackup(d.file("backup"), nil) },
+		"backup":  func() error { return writeCheapBackup(d.file("backup"), writeExample) },
 	} {
 		t.Run(name, func(t *testing.T) { wantErr(t, baddisk.Run(t, unix.SYS_FSYNC, change), unix.EIO) })
 	}

@@ -19,7 +19,8 @@ func TestModesIgnoreTheUmask(t *testing.T) {
 		path := filepath.Join(t.TempDir(), "parent", "state")
 		old := syscall.Umask(mask)
 		d := start(t, path)
-		must(t, durable.WriteFileAtomic(d.file("public"), nil, 0o644, nil), WriteBackup(d.file("backup"), nil))
+		must(t, durable.WriteFileAtomic(d.file("public"), nil, 0o644, nil))
+		must(t, writeCheapBackup(d.file("backup"), writeExample))
 		syscall.Umask(old)
 
 		for name, want := range map[string]fs.FileMode{

@@ -15,7 +15,6 @@ import (
 	"pace-node/internal/format/signed"
 	"pace-node/internal/format/terms"
 	"pace-node/internal/machine/config"
-	"pace-node/internal/machine/statedir"
 	"pace-node/test/bundletest"
 	"pace-node/test/sim"
 )
@@ -25,7 +24,7 @@ type removal struct {
 	*shops
 	mallory, bob  bundletest.Key
 	before, after signed.Chain // the signer list in the backup, and after the removal
-	backup        *statedir.Backup
+	backup        *sim.Backup
 	thief, honest *sim.Machine
 }
 

@@ -55,7 +55,7 @@ func (x *shops) addKiosk(leader *sim.Machine, options ...sim.Option) *sim.Machin
 }
 
 // restoreAt restores a backup on a new machine with this address.
-func (x *shops) restoreAt(addr netip.Addr, backup *statedir.Backup, options ...sim.Option) *sim.Machine {
+func (x *shops) restoreAt(addr netip.Addr, backup *sim.Backup, options ...sim.Option) *sim.Machine {
 	x.Helper()
 	m := x.New(options...)
 	m.Addr = addr

@@ -11,7 +11,6 @@ import (
 	"testing/synctest"
 
 	"pace-node/internal/api"
-	"pace-node/internal/cli/local"
 	"pace-node/internal/fleet"
 	"pace-node/internal/format/signed"
 	"pace-node/internal/machine/statedir"
@@ -101,16 +100,11 @@ func TestBackupNeverHoldsADamagedBundle(t *testing.T) {
 	run(t, 2, 0, func(s *site) {
 		leader := s.leader()
 		file := s.rollOutFile(v1)
-		isComplete := func() bool {
-			complete, err := local.FillBackup(new(statedir.Backup), leader.Dir, leader.View())
-			s.Must(err)
-			return complete
-		}
 
 		leader.damage(file)
-		s.Equal(isComplete(), false)
+		s.Equal(leader.TryBackup().Incomplete, true)
 		sim.Ask(leader.Machine, api.GetBackupPart, api.BackupRequest{})
-		s.Equal(isComplete(), true)
+		s.Equal(leader.TryBackup().Incomplete, false)
 	})
 }
 

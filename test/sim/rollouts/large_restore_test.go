@@ -33,8 +33,9 @@ func (s *site) restoreWithLateMachine(video change, beforeStart func(voter *host
 func TestRestoredVoterServesTheVideoOfItsBackup(t *testing.T) {
 	run(t, 1, 1, func(s *site) {
 		voter, late := s.restoreWithLateMachine(withVideo("video", 1), func(*host) {})
-		s.wantState(plan.UpToDate, voter, late)
-		s.wantInstalled("video", late)
+		newcomer := s.add()
+		s.wantState(plan.UpToDate, voter, late, newcomer)
+		s.wantInstalled("video", late, newcomer)
 	})
 }
 

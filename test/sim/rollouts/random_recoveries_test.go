@@ -11,15 +11,15 @@ import (
 	"pace-node/internal/executor"
 	"pace-node/internal/fleet"
 	"pace-node/internal/machine/config"
-	"pace-node/internal/machine/statedir"
+	"pace-node/test/sim"
 )
 
 // This file lets a scenario lose its voters, at any moment of an attempt. It also has the rules for what follows.
 
 // recoveries is what a scenario remembers about backups and lost voters.
 type recoveries struct {
-	left       int              // how often the voters may still be lost
-	backup     *statedir.Backup // nil if there is none, or a host has been invited since
+	left       int         // how often the voters may still be lost
+	backup     *sim.Backup // nil if there is none, or a host has been invited since
 	backupOf   *host
 	lostPushes map[int64]bool // the serials of the pushes that a recovery has lost
 }
@@ -49,7 +49,7 @@ func (s *scenario) backUp() {
 	if _, faulty := s.faults[leader]; faulty || !leader.Running() || leader.View().Len() < len(s.hosts) {
 		return
 	}
-	if backup, complete := leader.TryBackup(); complete {
+	if backup := leader.TryBackup(); !backup.Incomplete {
 		s.note("back up", leader.Name, "at the revision", leader.View().Revision())
 		s.recoveries.backup = backup
 		s.recoveries.backupOf = leader

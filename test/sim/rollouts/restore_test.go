@@ -6,13 +6,12 @@ import (
 	"time"
 
 	"pace-node/internal/api"
-	"pace-node/internal/machine/statedir"
 	"pace-node/internal/schedule/plan"
 	"pace-node/test/sim"
 )
 
 // restore wipes the only voter, restores it from a backup, and has some machines follow it.
-func (s *site) restore(backup *statedir.Backup, followers ...*host) {
+func (s *site) restore(backup *sim.Backup, followers ...*host) {
 	s.Helper()
 	s.Allow("") // A fleet that has lost its voter has reason to warn.
 	voter := s.hosts[0]

@@ -14,7 +14,6 @@ import (
 	"pace-node/internal/format/identity"
 	"pace-node/internal/format/signed"
 	"pace-node/internal/formation"
-	"pace-node/internal/machine/statedir"
 	"pace-node/test/bundletest"
 	"pace-node/test/sim"
 )
@@ -86,7 +85,7 @@ func (p *player) standingOf(m *sim.Machine) standing {
 }
 
 type backup struct {
-	*statedir.Backup
+	*sim.Backup
 	view *fleet.View
 	addr netip.Addr
 }
