@@ -91,7 +91,8 @@ func (f BackupFile) Save(ctx context.Context, source BackupSource, passphrase []
 		return api.Done{}, err
 	}
 
-	saved := fmt.Sprintf("Saved fleet %s (%d machines) to %s.", view.FleetID(), view.Len(), quotePath(path))
+	machines := ui.Count(view.Len(), "machine")
+	saved := fmt.Sprintf("Saved fleet %s (%s) to %s.", view.FleetID(), machines, quotePath(path))
 	const keepSafe = "The file contains the fleet's secrets. Store it apart from the voters, and from its passphrase."
 	message := strings.Join(slices.Concat([]string{saved}, backup.Gaps, []string{keepSafe}), " ")
 	if backup.Incomplete {
@@ -107,7 +108,7 @@ func (s BackupSource) copyTo(ctx context.Context, out io.Writer, free int64) (ba
 	read := make(chan error)
 	go func() {
 		var err error
-		backup, err = statedir.ReadBackup(reader, func([]byte) error { return ctx.Err() })
+		backup, err = statedir.ReadBackup(reader, func([]byte) error { return interrupted(ctx) })
 		reader.CloseWithError(err) // Export then fails with the same error.
 		read <- err
 	}()
@@ -116,6 +117,14 @@ func (s BackupSource) copyTo(ctx context.Context, out io.Writer, free int64) (ba
 	writer.Close()
 	readErr := <-read
 	return backup, cmp.Or(exportErr, readErr)
+}
+
+// interrupted returns an error once the user has ended the command.
+func interrupted(ctx context.Context) error {
+	if ctx.Err() == nil {
+		return nil
+	}
+	return &api.Failure{Code: "interrupted", Exit: config.ExitFailed, Reason: "interrupted, so nothing was changed"}
 }
 
 // checkBackup returns the state in a backup. It fails if a restore could not use the backup.

@@ -41,7 +41,7 @@ func (m *Machine) CheckBackupFile(ctx context.Context, file *os.File, passphrase
 	if checked.plain, err = statedir.DecryptBackup(file, passphrase); err == nil {
 		backup, err = statedir.ReadBackup(checked.stream(), func(piece []byte) error {
 			checked.diskSize += diskSize(len(piece))
-			return ctx.Err()
+			return interrupted(ctx)
 		})
 	}
 	switch {
@@ -121,7 +121,7 @@ func (m *Machine) install(ctx context.Context, in installation) (_ api.Done, err
 	var backup *statedir.Backup
 	err = m.withState(func(statedir.Options) (err error) {
 		backup, err = statedir.ReadBackup(in.stream, func(piece []byte) error {
-			return cmp.Or(ctx.Err(), store.AddPiece(staging.PiecesDir(), piece))
+			return cmp.Or(interrupted(ctx), store.AddPiece(staging.PiecesDir(), piece))
 		})
 		return err
 	})
