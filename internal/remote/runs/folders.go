@@ -46,6 +46,8 @@ type folder struct {
 	used    time.Time
 	// uploaded means that a workstation has sent it, so this machine passes it on to others.
 	uploaded bool
+	// readers is how many commands are getting it now. Several runs may have the same folder.
+	readers int
 	// turns limits the machines to which this machine passes it on at once.
 	turns *semaphore.Weighted
 }
@@ -197,7 +199,10 @@ func (fs *folders) findOrAddLocked(archive fleet.Bundle) (*folder, error) {
 func (fs *folders) complete(matches func(*folder) bool) *folder {
 	fs.mu.Lock()
 	defer fs.mu.Unlock()
+	return fs.completeLocked(matches)
+}
 
+func (fs *folders) completeLocked(matches func(*folder) bool) *folder {
 	for _, f := range fs.all {
 		if matches(f) && f.whole != (signed.Folder{}) && f.store.Left(f.archive) == 0 {
 			f.used = time.Now()
@@ -207,11 +212,28 @@ func (fs *folders) complete(matches func(*folder) bool) *folder {
 	return nil
 }
 
-// discard deletes an archive.
+// borrow returns the complete archive that a command names, or nil. It is not discarded before giveBack is called.
+func (fs *folders) borrow(whole signed.Folder) *folder {
+	fs.mu.Lock()
+	defer fs.mu.Unlock()
+	f := fs.completeLocked(func(f *folder) bool { return f.whole == whole })
+	if f != nil {
+		f.readers++
+	}
+	return f
+}
+
+func (fs *folders) giveBack(f *folder) {
+	fs.mu.Lock()
+	defer fs.mu.Unlock()
+	f.readers--
+}
+
+// discard deletes an archive. If a command is reading it, it stays until that command's run discards it.
 func (fs *folders) discard(archive fleet.Bundle) {
 	fs.mu.Lock()
 	defer fs.mu.Unlock()
-	if f := fs.useLocked(archive); f != nil {
+	if f := fs.useLocked(archive); f != nil && f.readers == 0 {
 		fs.removeLocked(f)
 	}
 }
@@ -220,7 +242,7 @@ func (fs *folders) discard(archive fleet.Bundle) {
 func (fs *folders) discardUnlessUploaded(archive fleet.Bundle) {
 	fs.mu.Lock()
 	defer fs.mu.Unlock()
-	if f := fs.useLocked(archive); f != nil && !f.uploaded {
+	if f := fs.useLocked(archive); f != nil && f.readers == 0 && !f.uploaded {
 		fs.removeLocked(f)
 	}
 }

@@ -319,16 +319,17 @@ func (s *Service) Execute(ctx context.Context, order executor.CommandOrder) (exe
 func (s *Service) executeInFolder(
 	ctx context.Context, order executor.CommandOrder, request executor.Request, whole signed.Folder,
 ) (executor.CommandResult, error) {
-	source := s.folders.complete(func(f *folder) bool { return f.whole == whole })
+	source := s.folders.borrow(whole)
 	if source == nil { // The command may have started earlier, which only the runner knows.
 		return s.cfg.Runner.Command(ctx, order, request, nil)
 	}
 	archive, err := source.store.OpenFile(ctx, source.archive)
-	if err != nil {
-		return executor.CommandResult{}, err
+	var result executor.CommandResult
+	if err == nil {
+		result, err = s.cfg.Runner.Command(ctx, order, request, archive.Reader())
 	}
+	s.folders.giveBack(source)
 
-	result, err := s.cfg.Runner.Command(ctx, order, request, archive.Reader())
 	if err == nil {
 		// If the workstation has uploaded the folder to this node, keep it. Other machines may still need it from here.
 		s.folders.discardUnlessUploaded(source.archive)
