@@ -77,7 +77,7 @@ func (s *Service) copyToVoters(ctx context.Context, request api.CopyRequest) (un
 		slices.Sort(lefts)
 		return lefts[majority-1], nil
 	case refusal != nil:
-		return 0, api.Refuse(cannotCopy+refusal.Error(), "Nothing was changed. Free some space there, and push again.")
+		return 0, api.Refuse(cannotCopy+refusal.Error(), "Nothing was changed. Fix that on the voter, and push again.")
 	}
 	return 0, api.Busy(fmt.Sprint(cannotCopy, failure), "pacectl status")
 }
