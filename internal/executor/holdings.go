@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"maps"
 	"slices"
+	"strings"
 )
 
 // Holdings is what a machine has accepted from its fleet. It has no value of a secret, but only serials: the rising
@@ -24,6 +25,10 @@ type Holdings struct {
 	Secrets map[string]int64     `json:"secrets,omitempty"` // the serial of each value, by name
 	Labels  map[string]HeldLabel `json:"labels,omitempty"`  // by key
 
+	// NewestSecrets has the highest serial that the machine has ever accepted for each secret, by name.
+	// It refuses older values, even if the attempt with the newest one has failed.
+	NewestSecrets map[string]int64 `json:"newest_secrets,omitempty"`
+
 	RemovedSigners []string `json:"removed_signers,omitempty"` // the fingerprints that its signer list has removed
 }
 
@@ -31,6 +36,27 @@ type Holdings struct {
 type HeldLabel struct {
 	Value  string `json:"value,omitempty"`  // empty if the label was removed
 	Serial int64  `json:"serial,omitempty"` // 0 if it is from an invite
+}
+
+// newestSecrets returns the serial below which verifySecret refuses each of a fleet's secrets, by name.
+func (a *applier) newestSecrets(fleet string, seen secretSerials) (map[string]int64, error) {
+	keys, err := a.home.Keys()
+	if err != nil {
+		return nil, err
+	}
+
+	newest := map[string]int64{}
+	for key := range seen {
+		rest, ofThisFleet := strings.CutPrefix(key, fleet+" ") // see serialKey
+		if !ofThisFleet {
+			continue
+		}
+		name, _, _ := strings.Cut(rest, " ")
+		if newest[name], err = a.newestSecretSerial(fleet, name, keys, seen); err != nil {
+			return nil, err
+		}
+	}
+	return newest, nil
 }
 
 // holdings reads the saved state and labels. It leaves out what another fleet has signed.
@@ -57,6 +83,7 @@ func (a *applier) holdings(fleet string) (Holdings, error) {
 	}
 
 	// A damaged file must not hide the rest of the answer. "pacectl trust --fleet" reports it.
+	held.NewestSecrets, _ = a.newestSecrets(fleet, s.Secrets)
 	if following, err := a.home.Following(); err == nil && following.Fleet == fleet {
 		held.RemovedSigners = slices.Sorted(maps.Keys(following.Removed))
 	}

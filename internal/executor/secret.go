@@ -190,11 +190,17 @@ func (a *applier) verifySecret(
 	}
 
 	// Refuse a replay. The value must be as new as any value of this secret that was accepted, whichever key signed it.
-	minimum, err := a.newestSerial(keys, func(fingerprint string) int64 { return seen[serialKey(secret, fingerprint)] })
+	minimum, err := a.newestSecretSerial(secret.Fleet, secret.Name, keys, seen)
 	if err == nil && secret.Serial < minimum {
 		err = fmt.Errorf("%w %s; to sign it again, run: pacectl secret set %[2]s", errOlderSecret, secret.Name)
 	}
 	return secret, err
+}
+
+// newestSecretSerial returns the highest serial that this machine has accepted for a secret, or 0.
+func (a *applier) newestSecretSerial(fleet, name string, keys []signed.Key, seen secretSerials) (int64, error) {
+	secret := signed.Secret{Fleet: fleet, Name: name}
+	return a.newestSerial(keys, func(fingerprint string) int64 { return seen[serialKey(secret, fingerprint)] })
 }
 
 // secretTerms is what was signed with a value. It says under which conditions scripts may see that value.

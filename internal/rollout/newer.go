@@ -222,8 +222,12 @@ func newerOn(v *fleet.View, list signed.SignerList, m *fleet.Member, held *execu
 		}
 	}
 	for _, secret := range v.Secrets() {
-		if wasRemovedLater(v, m, held, &secret) {
-			items = append(items, newerItem{api.NewerSecret, secret.Name})
+		item := newerItem{api.NewerSecret, secret.Name}
+		if slices.Contains(items, item) {
+			continue
+		}
+		if refusesAsOlder(v, held, &secret) || wasRemovedLater(v, m, held, &secret) {
+			items = append(items, item)
 		}
 	}
 
@@ -262,6 +266,15 @@ func hasNewerPush(v *fleet.View, m *fleet.Member, serial int64) bool {
 	target := nextPush(v, m)
 	isUnknown := v.Rollout().PushWithSerial(serial) == nil
 	return isUnknown && serial > target.Serial && v.Recovery().Predates(target.Revision)
+}
+
+// refusesAsOlder reports whether a machine would refuse the fleet's value of a secret, because it has seen a newer one.
+// It may no longer have that value: birch's apply failed with Tuesday's password, and birch reverted.
+func refusesAsOlder(v *fleet.View, held *executor.Holdings, secret *fleet.Secret) bool {
+	if secret.Removed() {
+		return false
+	}
+	return held.NewestSecrets[secret.Name] > secret.Serial && v.Recovery().Predates(secret.Revision)
 }
 
 // wasRemovedLater reports whether m shows that a secret was removed, and that the recovery has lost the removal.

@@ -1,6 +1,7 @@
 package rollouts
 
 import (
+	"errors"
 	"os"
 	"testing"
 	"time"
@@ -119,6 +120,27 @@ func TestTwoValuesOfASecretAreNeverOK(t *testing.T) {
 		s.Contains(s.wantState(plan.Blocked, birch), "secret set password")
 		s.wantVerdict(alder, api.Critical, "secret password")
 		s.wantVerdict(birch, api.Critical, "secret password")
+	})
+}
+
+// birch has reverted to the first value, but would refuse it from now on.
+func TestRestoreNamesASecretWhoseNewerValueHasFailed(t *testing.T) {
+	runWithSecrets(t, 1, 1, func(s *safe) {
+		alder, birch := s.hosts[0], s.hosts[1]
+		s.rollOut(change{name: "picky", apply: func(h *host) error {
+			if h.password() == second {
+				return errors.New("wrong password")
+			}
+			return nil
+		}})
+		s.set(first, "all")
+		s.wantState(plan.UpToDate, s.hosts...)
+		backup := alder.Backup()
+		s.set(second)
+		s.wantState(plan.Failed, birch)
+
+		s.restore(backup, birch)
+		s.wantNewer(0, "secret password ("+birch.Name+")")
 	})
 }
 
