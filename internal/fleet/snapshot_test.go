@@ -122,7 +122,7 @@ func TestLargestSnapshotFits(t *testing.T) {
 	selector := []string{escaped(selector.MaxBytes + 2*selector.MaxWords)}
 	digest, origin := escaped(maxDigest), escaped(terms.MaxOrigin)
 	push := Push{
-		Bundle{math.MinInt64, digest, math.MinInt64, math.MinInt64},
+		Bundle{math.MinInt64, digest, math.MinInt64, math.MinInt64, math.MinInt64},
 		Policy{escaped(maxDetail), math.MinInt64, MaxRecordedFailures, math.MaxInt, true},
 		selector, digest,
 		Origin{Author: origin, Commit: origin, Tree: origin, Message: origin, Uncommitted: true, Restores: math.MinInt},
