@@ -286,7 +286,8 @@ func (a attempt) verify(payload []byte, leader identity.PublicKey) (wire.EnrollA
 	if err != nil || outcome != wire.JoinApproved {
 		return answer, err
 	}
-	_, err = enrollment.CheckRoster(answer.Roster, a.request.fleetID, a.finder.manager.ID, a.finder.manager.Key.Public())
+	manager := a.finder.manager
+	_, err = enrollment.CheckRoster(answer.Roster, a.request.fleetID, manager.ID, manager.Key.Public())
 	return answer, err
 }
 
