@@ -144,7 +144,7 @@ func TestRenameModule(t *testing.T) {
 	f.expect(`git grep -hF `+module+` '*.go' | sed 's/\t/    /g' | awk 'length > 120'`, "")
 
 	// The linker ignores a -X flag with a wrong path, and the build would have no version.
-	f.expect(`git grep -ohE '[^ (]+/version\.Version=' ':!installer/release' | sort -u`,
+	f.expect(`git grep -ohE '[^ ("]+/version\.Version=' ':!installer/release' | sort -u`,
 		module+"/internal/util/version.Version=")
 
 	// Packaging uses the name of the program in many ways, and none of them may change.

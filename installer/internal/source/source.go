@@ -32,7 +32,8 @@ func Git(root string, args ...string) (string, error) {
 
 // LinkerFlags returns the flags for a stripped, reproducible program that knows its version.
 func LinkerFlags(version string) string {
-	return "-s -w -buildid= -X pace-node/internal/util/version.Version=" + version
+	const setVersion = "pace-node/internal/util/version.Version="
+	return "-s -w -buildid= -X " + setVersion + version
 }
 
 // Date returns SOURCE_DATE_EPOCH, or else the date of the last commit.
