@@ -73,7 +73,11 @@ type contact struct {
 	name     string           // the name that its scripts see; reported with the labels
 
 	repairableSince time.Time // zero while it is offline, or has nothing to repair
+	reported        *health   // what this leader has last put into a report; nil if nothing
 }
+
+// health is the part of a machine's answer to a probe that the fleet's state records. See fleet.Report.
+type health struct{ unable, unhealthy, drift string }
 
 // contactLocked returns a machine's contact, and creates it if there is none.
 func (l *leader) contactLocked(id string) *contact {
@@ -464,7 +468,14 @@ func (l *leader) noteAnswerLocked(id string, answer api.ProbeAnswer) {
 		news.Drift = answer.Drift
 	}
 	news = news.Shortened()
-	if news.Unable != known.Unable || news.Unhealthy != known.Unhealthy || news.Drift != known.Drift {
+
+	// The previous report may not be committed yet, so compare with that too. Say birch answers "unable", and then
+	// "able" while the state still has "able". Without a second report, birch would stay "unable" for good.
+	c := l.contactLocked(id)
+	answered := health{news.Unable, news.Unhealthy, news.Drift}
+	recorded := health{known.Unable, known.Unhealthy, known.Drift}
+	if answered != recorded || (c.reported != nil && answered != *c.reported) {
+		c.reported = &answered
 		// Note whether a change of the machine's last attempt is still on its way to other machines.
 		// If so, turning unhealthy counts as a failure of that attempt.
 		news.Spreading = news.Unhealthy != "" && slices.ContainsFunc(known.Carried, func(part fleet.Part) bool {
@@ -477,7 +488,7 @@ func (l *leader) noteAnswerLocked(id string, answer api.ProbeAnswer) {
 	// Report the attempt as running again. Clearing contact.attempt makes followAttemptLocked follow it again.
 	movedOn := answer.AttemptID == attemptID(v, known) && answer.State != known.State
 	if known.AwaitsReboot() && movedOn {
-		l.contactLocked(id).attempt = nil
+		c.attempt = nil
 		l.reportLocked(fleet.Report{ID: id, Attempt: known.Attempt, State: fleet.AttemptRunning, Rebooted: true})
 	}
 }
