@@ -6,6 +6,7 @@ import (
 	"encoding/json"
 	"fmt"
 	"os"
+	"strings"
 	"testing"
 	"time"
 
@@ -99,9 +100,17 @@ func attackLargeFiles(t *testing.T, h *kit.Host) {
 	start, err := json.Marshal(executor.Call{Method: executor.MethodStart, Job: job})
 	kit.Must(t, err)
 
+	// Staging takes only the start of the bundle, which lists the large files.
+	rest := strings.NewReader(bundle)
+	header, err := signed.ReadHeader(rest)
+	kit.Must(t, err)
+	_, err = header.ReadLargeFiles(rest)
+	kit.Must(t, err)
+	list := bundle[:len(bundle)-rest.Len()]
+
 	h.Run("mkdir /srv/hacked")
 	for name, content := range map[string]string{
-		"call.py": callScript, "stage": string(stage), "start": string(start),
+		"call.py": callScript, "stage": string(stage), "start": string(start), "list": list,
 		"bundle": bundle, "changed-bundle": bundle[:len(bundle)-100] + bundletest.Random(2, 100),
 		"genuine": genuine, "wrong": tool + "version 3", "short": tool, "long": "#!/bin/sh\n" + genuine,
 	} {
@@ -116,13 +125,13 @@ func attackLargeFiles(t *testing.T, h *kit.Host) {
 
 	for _, content := range []string{"wrong", "short", "long", "/dev/zero"} {
 		t.Log("the service sends", content)
-		send("stage bundle " + content).Contains(damaged)
+		send("stage list " + content).Contains(damaged)
 		send("start bundle").Contains(notStaged)
 		h.Run(`test -z "$(ls /var/lib/pace-node-bundle/staged)"`)
 	}
 
 	t.Log("root stops at the signed size")
-	send("stage bundle genuine /dev/zero").Contains("root stopped reading", accepted)
+	send("stage list genuine /dev/zero").Contains("root stopped reading", accepted)
 
 	t.Log("the service changes files that root has verified")
 	staged := h.Run("ls /var/lib/pace-node-bundle/staged/*").Output
