@@ -7,6 +7,7 @@ import (
 	"slices"
 	"strings"
 	"syscall"
+	"time"
 
 	"pace-node/internal/format/identity"
 	"pace-node/internal/machine/statedir"
@@ -58,7 +59,13 @@ func (m *Machine) FixDisk() { m.fault.Store(nil) }
 // DiskBroken is true between BreakDisk and FixDisk.
 func (m *Machine) DiskBroken() bool { return m.fault.Load() != nil }
 
+// SlowLog makes each write to m's copy of the fleet's log take this long, and so each commit of a lone voter.
+func (m *Machine) SlowLog(delay time.Duration) { m.logDelay.Store(int64(delay)) }
+
 func (m *Machine) diskError(what string) error {
+	if what == "log" {
+		time.Sleep(time.Duration(m.logDelay.Load()))
+	}
 	if fault := m.fault.Load(); fault != nil && slices.Contains(*fault, what) {
 		return syscall.ENOSPC
 	}

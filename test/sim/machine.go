@@ -36,6 +36,7 @@ type Machine struct {
 	noAddress   atomic.Bool
 	linkChanged async.Signal
 	fault       atomic.Pointer[DiskFault]
+	logDelay    atomic.Int64 // nanoseconds
 }
 
 // An Option changes a node's configuration.

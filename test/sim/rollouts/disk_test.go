@@ -5,9 +5,11 @@ import (
 	"os"
 	"slices"
 	"testing"
+	"time"
 
 	"pace-node/internal/api"
 	"pace-node/internal/api/client"
+	"pace-node/internal/executor"
 	"pace-node/internal/machine/statedir"
 	"pace-node/internal/rollout/upload"
 	"pace-node/internal/schedule/plan"
@@ -62,5 +64,31 @@ func TestSecretIsSetOnAVoterWithAWorkingDisk(t *testing.T) {
 
 		s.Must(os.Remove(obstacle))
 		s.wantHolders(full, first, statedir.SecretsDir)
+	})
+}
+
+// birch lacks the signing key for one probe. It answers the next probe before the slow voter has committed its refusal.
+func TestAShortRefusalDoesNotOutlastASlowCommit(t *testing.T) {
+	run(t, 1, 1, func(s *site) {
+		voter, birch := s.hosts[0], s.hosts[1]
+		s.rollOut(v1)
+		s.wait(time.Minute)
+		voter.SlowLog(3 * time.Second)
+		requestProbe := func() {
+			voter.API().Rollout.ProbeAgain(birch.ID())
+			s.wait(100 * time.Millisecond)
+		}
+
+		// The leader probes a machine once a second. So these probes come at once, after one second, and after two.
+		requestProbe()
+		s.Must(executor.Locate(birch.Dir).Distrust(s.Context(), s.key.Public.Fingerprint()))
+		requestProbe()
+		requestProbe()
+		s.wait(time.Second)
+		s.trust(birch)
+
+		s.wait(time.Minute)
+		recorded, _ := voter.API().View().Member(birch.ID())
+		s.Equal(recorded.Deployment.Unable, "") // A machine with a recorded refusal gets no attempt.
 	})
 }
