@@ -35,6 +35,12 @@ var runnerBackoff = limit.Backoff{First: 250 * time.Millisecond, Max: 30 * time.
 // fleet a commit, and a daemon may rewrite a file all day. The start of a drift is always reported.
 var driftRate = limit.Rate{Burst: 5, Every: 3 * time.Hour}
 
+// unstartedAttempt is an attempt that has not started, and never will.
+//
+// It is kept apart from the progress of the latest attempt that has started, because a leader may ask for both.
+// Say birch has finished the attempt 40, and the attempt 57 does not start. A backup can bring back 40 as open.
+type unstartedAttempt struct{ id, cause string }
+
 // setLocked replaces s.progress, and wakes the requests that wait for a change. The caller holds s.mu.
 func (s *Service) setLocked(progress api.Progress) {
 	s.progress = progress
@@ -103,19 +109,23 @@ func (s *Service) accept(order api.AttemptRequest, mode orderMode) (api.Progress
 	s.mu.Lock()
 	defer s.mu.Unlock()
 
-	next := api.Progress{AttemptID: order.AttemptID, State: fleet.AttemptNotStarted, Unhealthy: s.progress.Unhealthy}
-	next.UnhealthyLine = s.progress.UnhealthyLine
-	next.Drift = s.progress.Drift
-	next.LatestID = s.progress.LatestAttempt()
+	next := api.Progress{
+		AttemptID: order.AttemptID, State: fleet.AttemptNotStarted, LatestID: s.progress.AttemptID,
+		Unhealthy: s.progress.Unhealthy, UnhealthyLine: s.progress.UnhealthyLine, Drift: s.progress.Drift,
+	}
 	switch {
 	case s.runnerErr != nil: // Start nothing: the attempt may have started already, and the runner cannot be asked.
 	case s.progress.AttemptID == order.AttemptID: // The leader asks again, and gets the current progress.
+	case s.unstarted.id == order.AttemptID:
+		next.Error = s.unstarted.cause
+		return next, nil, nil
 	case s.progress.State == fleet.AttemptRunning || len(s.attempts) > 0: // Another attempt runs, or is about to.
 		next.Error = executor.ErrBusy.Error()
 		return next, nil, nil
 	case mode == watchOnly:
 		next.Error = "the order to apply did not reach it in time"
-		s.setLocked(next) // A delayed order to apply now gets the same answer.
+		s.unstarted = unstartedAttempt{order.AttemptID, next.Error} // A delayed order to apply now gets the same answer.
+		return next, nil, nil
 	default:
 		next.State = fleet.AttemptRunning
 		next.LatestID = ""
@@ -195,10 +205,8 @@ func (s *Service) runAttempt(ctx context.Context, order api.AttemptRequest) exec
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.runnerErr = nil // The runner has answered above, so accept may report this result.
-	s.setLocked(api.Progress{
-		AttemptID: order.AttemptID, State: fleet.AttemptNotStarted, Error: cause, LatestID: status.AttemptID,
-		Unhealthy: status.Unhealthy, UnhealthyLine: status.UnhealthyLine, Drift: status.Drift,
-	})
+	s.unstarted = unstartedAttempt{order.AttemptID, cause}
+	s.setLocked(s.progressOf(status))
 	return status
 }
 

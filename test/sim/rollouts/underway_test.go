@@ -6,6 +6,7 @@ import (
 
 	"pace-node/internal/api"
 	"pace-node/internal/cli"
+	"pace-node/internal/fleet"
 	"pace-node/internal/machine/config"
 	"pace-node/internal/schedule/plan"
 	"pace-node/test/sim"
@@ -88,6 +89,28 @@ func TestAttemptWhoseResultARecoveryHasLostIsNoFailure(t *testing.T) {
 		s.Equal(s.status(birch).Configuration, plan.Outdated)
 		s.resume()
 		s.wantState(plan.UpToDate, s.hosts...)
+	})
+}
+
+// The backup has birch's attempt as open. birch has finished it, and a later attempt has not started.
+func TestAnAttemptThatDidNotStartHidesNoEarlierResult(t *testing.T) {
+	run(t, 1, 1, func(s *site) {
+		alder, birch := s.hosts[0], s.hosts[1]
+		birch.slowDown(10 * time.Second)
+		s.push(v1)
+		s.waitForStart("v1", 1)
+		s.wait(5 * time.Second)
+		backup := alder.Backup()
+		s.wantState(plan.UpToDate, s.hosts...)
+
+		// The leader asks like this if it has withdrawn an attempt whose order to apply has not arrived.
+		answer, err := birch.API().Machine.WatchAttempt(s.Context(), api.AttemptRequest{AttemptID: "later"})
+		s.Must(err)
+		s.Equal(answer.State, fleet.AttemptNotStarted)
+
+		s.restore(backup, birch)
+		s.wait(time.Minute)
+		s.Equal(s.status(birch).Configuration, plan.UpToDate)
 	})
 }
 
