@@ -161,7 +161,7 @@ func applySetSecret(ch *change, c *Command) *refusal {
 		}
 	}
 
-	ch.putSecret(old, secret, c.Now)
+	ch.putSecret(old, secret, c)
 	ch.establish()
 	ch.audit("set-secret", "", secret.Name+", for "+strings.Join(secret.To, " "))
 	return nil
@@ -198,15 +198,21 @@ func applyRemoveSecret(ch *change, c *Command) *refusal {
 	}
 
 	removed := Secret{Name: old.Name, Serial: old.Serial, Signer: old.Signer} // Without a Digest, it counts as removed.
-	// A removal has no --now, so the machines still run the bundle's ready script.
-	ch.putSecret(old, removed, false)
+	ch.putSecret(old, removed, c)
 	ch.audit("remove-secret", "", old.Name)
 	return nil
 }
 
-// putSecret stores a secret. Each machine that gets it, or got the old one, becomes outdated.
-// now is the flag --now: those machines skip the bundle's ready script.
-func (ch *change) putSecret(old, secret Secret, now bool) {
+// WithHolders returns a SetSecret or RemoveSecret that also concerns these machines. They have reported a value of the
+// secret that a recovery has lost, so the state does not know that they have one.
+func (c Command) WithHolders(ids []string) Command {
+	c.Machines = ids
+	return c
+}
+
+// putSecret stores a secret. Each machine that gets it, or has an old value, becomes outdated.
+// With the flag --now in command, those machines skip the bundle's ready script.
+func (ch *change) putSecret(old, secret Secret, command *Command) {
 	secret.Revision = ch.Revision()
 	at, known := ch.secretIndex(secret.Name)
 	ch.data.Secrets = slices.Clone(ch.data.Secrets)
@@ -229,8 +235,13 @@ func (ch *change) putSecret(old, secret Secret, now bool) {
 		return !slices.Equal(old.To, secret.To) && slices.ContainsFunc(old.To, usesLabel)
 	}
 
+	isHolder := map[string]bool{}
+	for _, id := range command.Machines {
+		isHolder[id] = true
+	}
+
 	for m := range ch.Members() {
-		had := old.Selects(m.ID, m.Labels) || slices.ContainsFunc(m.Deployment.Pending, mayStillHave)
+		had := old.Selects(m.ID, m.Labels) || isHolder[m.ID] || slices.ContainsFunc(m.Deployment.Pending, mayStillHave)
 		gets := secret.Selects(m.ID, m.Labels)
 		if !had && !gets {
 			continue
@@ -244,7 +255,7 @@ func (ch *change) putSecret(old, secret Secret, now bool) {
 		}
 		if gets || m.Deployment.Attempt != 0 { // A machine that never had an attempt has no value to remove.
 			ch.request(&m, c)
-			ch.skipReady(&m, c, now)
+			ch.skipReady(&m, c, command.Now)
 		}
 		ch.put(m)
 	}

@@ -456,7 +456,8 @@ func TestRecoveryOnALearnerDeletesNoSecret(t *testing.T) {
 		s.wantSeen(birch, first)
 
 		s.set(second, "role=nobody") // control: the fleet knows the name again
-		s.wantHolders(birch, first, statedir.BundleDir)
+		s.wantSeen(birch, "-")
+		s.wantHolders(birch, first)
 	})
 }
 

@@ -134,6 +134,24 @@ func TestRestoreNamesARemovedSecretBesideALostPush(t *testing.T) {
 	})
 }
 
+// The recovery has lost a secret that birch has. birch keeps it in its next attempt, and only then does the operator
+// set that secret again, for alder alone.
+func TestALostSecretLeavesTheMachinesThatItsNewValueIsNotFor(t *testing.T) {
+	runWithSecrets(t, 1, 1, func(s *safe) {
+		alder, birch := s.hosts[0], s.hosts[1]
+		backup := alder.Backup()
+		s.set(first, "all")
+		s.wantSeen(birch, first)
+		s.restore(backup, birch)
+		s.wantNewer(0, "secret password ("+birch.Name+")")
+		s.resume()
+		s.wantSeen(birch, first)
+
+		s.set(second, alder.ID())
+		s.wantSeen(birch, "-")
+	})
+}
+
 // Both copies are restored before the first is confirmed. So the second follows the first, and then takes over.
 func TestSecondVoterFromOneBackupGetsItsLabels(t *testing.T) {
 	runWithSecrets(t, 1, 1, func(s *safe) {
