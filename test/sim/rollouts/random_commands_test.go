@@ -214,8 +214,7 @@ func (s *scenario) rollBackRandom() {
 
 func (s *scenario) setRandomSecret() {
 	name := oneOf(s, "password", "token", "key")
-	isInTemplates := name == "password" // Every host needs it.
-	if s.random.IntN(4) == 0 && !isInTemplates {
+	if s.random.IntN(4) == 0 && name != secretInTemplates {
 		s.start(cli.Env{}, promise{
 			isFor: func(*fleet.Member, *api.Verdict) bool { return true },
 			isIn:  func(t *trial, _ *api.Verdict) bool { return t.secrets[name] == "" },
@@ -227,11 +226,19 @@ func (s *scenario) setRandomSecret() {
 	if s.random.IntN(3) == 0 {
 		s.makeBad(value, anyRole, anyRole, "web", "db")
 	}
+	s.setSecret(name, value, s.recipientsOf(name))
+}
+
+// secretInTemplates is a secret that every host needs, because its templates fail without it.
+const secretInTemplates = "password"
+
+// recipientsOf chooses the machines that get a secret.
+func (s *scenario) recipientsOf(secret string) fleet.Selector {
 	to := s.selector()
-	if isInTemplates {
-		to = nil
+	if secret == secretInTemplates {
+		return nil // all
 	}
-	s.setSecret(name, value, to)
+	return to
 }
 
 func (s *scenario) setSecret(name, value string, to fleet.Selector) *command {

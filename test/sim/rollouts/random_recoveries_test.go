@@ -186,7 +186,7 @@ func (s *scenario) giveNewerData() *command {
 	s.note("a person gives the fleet", newer[0])
 	switch item := newer[0]; item.Kind {
 	case api.NewerSecret:
-		return s.setSecret(item.Name, s.name("value"), s.selector())
+		return s.setSecret(item.Name, s.name("value"), s.recipientsOf(item.Name))
 	case api.NewerLabel:
 		h := s.hosts[slices.IndexFunc(s.hosts, func(h *host) bool { return s.view.NameOf(h.ID()) == item.Example })]
 		m, _ := s.view.Member(h.ID())
