@@ -41,6 +41,7 @@ const (
 	KindSetSecret    Kind = "set-secret"
 	KindRemoveSecret Kind = "remove-secret"
 	KindSupersede    Kind = "supersede-secret"
+	KindTakeSecret   Kind = "take-secret"
 	KindLostRemovals Kind = "lost-removals"
 	KindProvision    Kind = "provision"
 	KindSetRole      Kind = "set-role"
@@ -101,6 +102,7 @@ var kinds = map[Kind]struct {
 	KindSetSecret:    {toVoters, applySetSecret},
 	KindRemoveSecret: {toVoters, applyRemoveSecret},
 	KindSupersede:    {toVoters, applySupersede},
+	KindTakeSecret:   {toVoters, applyTakeSecret},
 	KindLostRemovals: {toVoters, editMember(applyLostRemovals)},
 	KindPush:         {toVoters, applyPush},
 	KindGrant:        {toVoters, applyGrant},

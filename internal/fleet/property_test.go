@@ -24,6 +24,7 @@ func commandsFor(n, variant int, attempt uint64) []Command {
 	return []Command{
 		admit(n), admitWithKey(n, k), Remove(id(n), by, 1), Leave(id(n), by, 1),
 		SetRole(id(n), Roles[variant%len(Roles)], by, 1), Recover(id(n), "r", by, 1),
+		TakeSecret("secret0", []string{id(n), id(variant)}),
 		Supersede("secret1"), SetLostRemovals(id(n), []string{"secret", text(200 * variant)}),
 		Announce(id(n), wire.Announce{Name: text(50 * variant), Format: variant}),
 		Announce(id(n), wire.Announce{Details: []byte(encodeText(2000, text(50*variant)))}),

@@ -147,6 +147,33 @@ func applySupersede(ch *change, c *Command) *refusal {
 	return nil
 }
 
+// MaxTaken is from how many machines one TakeSecret can take a secret.
+const MaxTaken = 256
+
+// TakeSecret makes machines delete a value of a secret that the state did not know them to have, because a recovery
+// has lost that value. It skips each machine for which Secret.Overlooks is false.
+func TakeSecret(name string, ids []string) Command {
+	return Command{Kind: KindTakeSecret, Name: name, Machines: ids}
+}
+
+func applyTakeSecret(ch *change, c *Command) *refusal {
+	if len(c.Machines) > MaxTaken {
+		return refuse(hintBug, "one command takes a secret from at most %d machines", MaxTaken)
+	}
+
+	secret, _ := ch.Secret(c.Name)
+	for _, id := range c.Machines {
+		m, isMember := ch.Member(id)
+		if !isMember || !secret.Overlooks(&m) {
+			continue
+		}
+		m.Deployment.Secrets = secret.Revision
+		ch.request(&m, Change{Kind: OfSecretRemoval, Number: secret.Revision})
+		ch.put(m)
+	}
+	return nil
+}
+
 // SetLostRemovals records which signers the member id knows as removed, although the recovered signer list does not.
 //
 // The member may lie. So each member has its own MaxLostRemovals places, and its report ends with its membership.

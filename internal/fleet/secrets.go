@@ -52,6 +52,13 @@ func (s *Secret) Selects(id string, labels map[string]string) bool {
 	return selector.Matches(s.To, selector.Machine{ID: id, Labels: labels})
 }
 
+// Overlooks reports whether the secret is not for m, and m's secrets have not changed since the secret last did.
+// If m has a value anyway, no attempt is due that would delete it.
+// It is false before m's first attempt, which deletes every secret that does not select m.
+func (s *Secret) Overlooks(m *Member) bool {
+	return m.Deployment.Attempt != 0 && m.Deployment.Secrets < s.Revision && !s.Selects(m.ID, m.Labels)
+}
+
 func (s *Secret) check() *refusal {
 	if !selector.Fits(s.To) || len(encodeJSON(s.Recipients)) > maxRecipients {
 		return refuse("Assign a label to the machines, and select that.",
@@ -161,7 +168,7 @@ func applySetSecret(ch *change, c *Command) *refusal {
 		}
 	}
 
-	ch.putSecret(old, secret, c)
+	ch.putSecret(old, secret, c.Now)
 	ch.establish()
 	ch.audit("set-secret", "", secret.Name+", for "+strings.Join(secret.To, " "))
 	return nil
@@ -198,21 +205,15 @@ func applyRemoveSecret(ch *change, c *Command) *refusal {
 	}
 
 	removed := Secret{Name: old.Name, Serial: old.Serial, Signer: old.Signer} // Without a Digest, it counts as removed.
-	ch.putSecret(old, removed, c)
+	// A removal has no --now, so the machines still run the bundle's ready script.
+	ch.putSecret(old, removed, false)
 	ch.audit("remove-secret", "", old.Name)
 	return nil
 }
 
-// WithHolders returns a SetSecret or RemoveSecret that also concerns these machines. They have reported a value of the
-// secret that a recovery has lost, so the state does not know that they have one.
-func (c Command) WithHolders(ids []string) Command {
-	c.Machines = ids
-	return c
-}
-
-// putSecret stores a secret. Each machine that gets it, or has an old value, becomes outdated.
-// With the flag --now in command, those machines skip the bundle's ready script.
-func (ch *change) putSecret(old, secret Secret, command *Command) {
+// putSecret stores a secret. Each machine that gets it, or got the old one, becomes outdated.
+// now is the flag --now: those machines skip the bundle's ready script.
+func (ch *change) putSecret(old, secret Secret, now bool) {
 	secret.Revision = ch.Revision()
 	at, known := ch.secretIndex(secret.Name)
 	ch.data.Secrets = slices.Clone(ch.data.Secrets)
@@ -235,13 +236,8 @@ func (ch *change) putSecret(old, secret Secret, command *Command) {
 		return !slices.Equal(old.To, secret.To) && slices.ContainsFunc(old.To, usesLabel)
 	}
 
-	isHolder := map[string]bool{}
-	for _, id := range command.Machines {
-		isHolder[id] = true
-	}
-
 	for m := range ch.Members() {
-		had := old.Selects(m.ID, m.Labels) || isHolder[m.ID] || slices.ContainsFunc(m.Deployment.Pending, mayStillHave)
+		had := old.Selects(m.ID, m.Labels) || slices.ContainsFunc(m.Deployment.Pending, mayStillHave)
 		gets := secret.Selects(m.ID, m.Labels)
 		if !had && !gets {
 			continue
@@ -255,7 +251,7 @@ func (ch *change) putSecret(old, secret Secret, command *Command) {
 		}
 		if gets || m.Deployment.Attempt != 0 { // A machine that never had an attempt has no value to remove.
 			ch.request(&m, c)
-			ch.skipReady(&m, c, command.Now)
+			ch.skipReady(&m, c, now)
 		}
 		ch.put(m)
 	}

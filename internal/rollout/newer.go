@@ -28,6 +28,8 @@ import (
 // memory. Only two facts are committed, because they must hold while birch is switched off: that a secret is
 // superseded, and that birch knows of a signer's removal that the fleet has lost.
 //
+// If an operator sets a lost secret again for fewer machines, the other machines that report it must delete it.
+//
 // A machine may lie. So its claim ends when an operator changes that push or secret, or removes the machine.
 //
 // A serial is normally the time of signing.
@@ -52,7 +54,7 @@ type survey struct {
 
 // surveyAnswer is one machine's answer.
 type surveyAnswer struct {
-	held  *executor.Holdings // nil if nothing was newer; the machine is then not asked again
+	held  *executor.Holdings // nil if nothing was newer or stray; the machine is then not asked again
 	ended int64              // the machine's Deployment.Ended when it was asked; a later attempt changes that
 }
 
@@ -68,7 +70,7 @@ func (l *leader) surveyMachines(ctx context.Context) {
 	backoff := limit.Backoff{First: 250 * time.Millisecond, Max: 30 * time.Second}
 	for failures := 0; ; {
 		answered := l.askMachines(ctx)
-		err := cmp.Or(l.markSupersededSecrets(ctx), l.saveLostRemovals(ctx))
+		err := cmp.Or(l.markSupersededSecrets(ctx), l.saveLostRemovals(ctx), l.takeStraySecrets(ctx))
 
 		var retry <-chan time.Time
 		if answered && err == nil {
@@ -146,7 +148,7 @@ func (s *survey) isDue(m *fleet.Member) bool {
 // An implausible answer counts as "nothing is newer", so m is not asked again.
 func (s *survey) note(v *fleet.View, m *fleet.Member, held executor.Holdings) {
 	answer := surveyAnswer{ended: m.Deployment.Ended}
-	if isPlausible(&held) && len(newerOn(v, signers.Latest(v), m, &held)) > 0 {
+	if isPlausible(&held) && len(newerOn(v, signers.Latest(v), m, &held))+len(straySecrets(v, m, &held)) > 0 {
 		answer.held = &held
 	}
 
@@ -320,6 +322,46 @@ func (l *leader) markSupersededSecrets(ctx context.Context) error {
 		}
 		if err := l.node.Propose(ctx, fleet.Supersede(secret.Name)); err != nil {
 			return err
+		}
+	}
+	return nil
+}
+
+// straySecrets returns the names of the secrets that m should not have, and that no pending change takes from it.
+// held may be nil.
+//
+// Say a recovery has lost the secret "token", which was for all machines. birch keeps it. An operator then sets "token"
+// for alder alone. That command does not concern birch, because the state does not know that birch has a value.
+func straySecrets(v *fleet.View, m *fleet.Member, held *executor.Holdings) (names []string) {
+	if held == nil {
+		return nil
+	}
+	for name := range held.Secrets {
+		secret, _ := v.Secret(name)
+		if !v.Recovery().Predates(secret.Revision) && secret.Overlooks(m) {
+			names = append(names, name)
+		}
+	}
+	return names
+}
+
+// takeStraySecrets makes the machines delete their stray secrets. See straySecrets.
+func (l *leader) takeStraySecrets(ctx context.Context) error {
+	v := l.node.View()
+	holders := map[string][]string{} // machine ids, by the secret's name
+	l.survey.mu.Lock()
+	for m := range v.Members() {
+		for _, name := range straySecrets(v, &m, l.survey.answers[m.ID].held) {
+			holders[name] = append(holders[name], m.ID)
+		}
+	}
+	l.survey.mu.Unlock()
+
+	for name, ids := range holders {
+		for chunk := range slices.Chunk(ids, fleet.MaxTaken) {
+			if err := l.node.Propose(ctx, fleet.TakeSecret(name, chunk)); err != nil {
+				return err
+			}
 		}
 	}
 	return nil

@@ -47,7 +47,7 @@ func (s *Service) SetSecret(ctx context.Context, from api.Sender, r api.SecretRe
 		return api.Done{}, api.Refuse("cannot copy the secret to a majority of the voters: "+err.Error(),
 			"Nothing was changed. To see the voters, run: pacectl status")
 	}
-	return s.changeSecret(ctx, secret.Name, command, "The secret "+secret.Name+" is set.")
+	return s.changeSecrets(ctx, command, "The secret "+secret.Name+" is set.")
 }
 
 // checkReplaces refuses a value that machines would ignore, because its serial is not above the old value's serial.
@@ -91,22 +91,21 @@ func (s *Service) RemoveSecret(ctx context.Context, from api.Sender, r api.Secre
 	if trial := s.node.View().Try(command); trial.Err != "" {
 		return api.Done{}, api.Refuse(trial.Err, trial.Hint)
 	}
-	return s.changeSecret(ctx, r.Name, command,
+	return s.changeSecrets(ctx, command,
 		"The secret "+r.Name+" is removed. Its machines delete their copies, and run apply again.")
 }
 
-// changeSecret commits a command about the secret name, and ends the backoff of the machines that it concerns.
+// changeSecrets commits a command, and ends the backoff of the machines that it concerns.
 // The old value may be what has blocked those machines, so they should retry at once.
-func (s *Service) changeSecret(ctx context.Context, name string, command fleet.Command, text string) (api.Done, error) {
-	// Say a recovery has lost the secret token, which birch has. If token is now set for other machines, birch must
-	// delete it.
-	if l := s.leader.Load(); l != nil {
-		holders, _ := l.survey.holders(s.node.View())
-		command = command.WithHolders(holders[newerItem{api.NewerSecret, name}])
-	}
-
+func (s *Service) changeSecrets(ctx context.Context, command fleet.Command, text string) (api.Done, error) {
 	before := s.node.View().Revision()
 	done, err := s.change(ctx, text, command)
+
+	// The survey does this too, and retries after an error. Doing it now lets pacectl wait for those machines.
+	if l := s.leader.Load(); l != nil && err == nil {
+		_ = l.takeStraySecrets(ctx)
+	}
+
 	for m := range s.node.View().Members() {
 		if m.Deployment.Secrets > before { // That is the revision at which m's secrets last changed.
 			s.ForgetProblem(m.ID)

@@ -80,7 +80,7 @@ type Service struct {
 	// mu guards the fields below. The Service compares told with its current state, to notice news for the leader.
 	mu             sync.Mutex
 	progress       api.Progress
-	unstarted      unstartedAttempt  // the latest
+	unstarted      unstartedAttempt  // the latest attempt that has not started
 	runnerErr      error             // from the latest question to the runner; if set, progress may be outdated
 	changed        chan struct{}     // closed and replaced when progress changes
 	probed         *api.ProbeRequest // the latest probe; nil before the first

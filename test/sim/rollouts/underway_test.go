@@ -137,18 +137,49 @@ func TestRestoreNamesARemovedSecretBesideALostPush(t *testing.T) {
 // The recovery has lost a secret that birch has. birch keeps it in its next attempt, and only then does the operator
 // set that secret again, for alder alone.
 func TestALostSecretLeavesTheMachinesThatItsNewValueIsNotFor(t *testing.T) {
-	runWithSecrets(t, 1, 1, func(s *safe) {
-		alder, birch := s.hosts[0], s.hosts[1]
+	loseSecret := func(s *safe) (alder, birch *host) {
+		alder, birch = s.hosts[0], s.hosts[1]
 		backup := alder.Backup()
 		s.set(first, "all")
 		s.wantSeen(birch, first)
 		s.restore(backup, birch)
 		s.wantNewer(0, "secret password ("+birch.Name+")")
-		s.resume()
-		s.wantSeen(birch, first)
+		return alder, birch
+	}
 
-		s.set(second, alder.ID())
-		s.wantSeen(birch, "-")
+	t.Run("birch is online", func(t *testing.T) {
+		runWithSecrets(t, 1, 1, func(s *safe) {
+			alder, birch := loseSecret(s)
+			s.resume()
+			s.wantSeen(birch, first)
+
+			s.set(second, alder.ID())
+			s.wantSeen(birch, "-")
+		})
+	})
+	t.Run("the leader has not heard of birch's value", func(t *testing.T) {
+		runWithSecrets(t, 1, 1, func(s *safe) {
+			alder, birch := loseSecret(s)
+			s.resume()
+			s.wantSeen(birch, first)
+			birch.Stop()
+			alder.Restart()
+			s.Soon(alder.Leads)
+
+			s.set(second, alder.ID())
+			birch.Start()
+			s.wantHolders(birch, first)
+			s.wantSeen(birch, "-")
+		})
+	})
+	t.Run("the operator wants to get rid of it", func(t *testing.T) {
+		runWithSecrets(t, 1, 1, func(s *safe) {
+			alder, birch := loseSecret(s)
+			s.set(second, "all")
+			s.Must(alder.Do(api.RemoveSecret.With(api.SecretRef{Name: "password"})))
+			s.resume()
+			s.wantSeen(birch, "-")
+		})
 	})
 }
 
