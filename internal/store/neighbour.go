@@ -148,13 +148,13 @@ func (s *Store) testVoterSpeed(ctx context.Context, sample Part, speed float64) 
 	due := time.Now() // when the steps so far would have arrived at exactly that speed
 	for size := int64(PartSize / 16); size <= PartSize; size *= 4 {
 		part := Part{Piece: sample.Piece, Size: min(size, int64(sample.Piece.Size)), Compress: sample.Compress}
-		requests := min(size/part.Size, maxInFlight)
+		requests := min(size/part.Size, MaxInFlight)
 		due = due.Add(time.Duration(float64(requests*part.Size) / speed * float64(time.Second)))
 
 		// Each step may be late by one round trip, because the delay of a request outweighs a small part's transfer.
 		ctx, cancel := context.WithDeadline(ctx, due.Add(roundTrip))
 		var failed atomic.Bool
-		async.Parallel(make([]struct{}, requests), maxInFlight, func(int, struct{}) {
+		async.Parallel(make([]struct{}, requests), MaxInFlight, func(int, struct{}) {
 			if _, err := ask(ctx, part); err != nil {
 				failed.Store(true)
 			}

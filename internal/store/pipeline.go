@@ -16,9 +16,9 @@ import (
 // requests begin to take longer.
 
 const (
-	// maxInFlight is how many pieces travel at once at most. It bounds the memory of a transfer to a few megabytes.
-	maxInFlight = 16
-	maxWindow   = maxInFlight * signed.MaxPiece
+	// MaxInFlight is how many pieces travel at once at most. It bounds the memory of a transfer to a few megabytes.
+	MaxInFlight = 16
+	maxWindow   = MaxInFlight * signed.MaxPiece
 	minWindow   = 8 << 10
 
 	// A transfer lets the queue on its link delay a request by about this much.
@@ -104,7 +104,7 @@ func (w *Window) Pipeline(
 		}
 	}
 	hasRoom := func(size int64) bool {
-		return running == 0 || (running < maxInFlight && inFlight+size <= w.Size())
+		return running == 0 || (running < MaxInFlight && inFlight+size <= w.Size())
 	}
 
 	for _, piece := range pieces {

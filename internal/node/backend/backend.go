@@ -35,6 +35,7 @@ import (
 	"pace-node/internal/rollout/labels"
 	"pace-node/internal/rollout/machine"
 	"pace-node/internal/signers"
+	"pace-node/internal/store"
 )
 
 // Backend implements server.Backend. Set all exported fields before the first request.
@@ -222,7 +223,8 @@ func (b *Backend) SSH(ctx context.Context, peer server.Peer, r wire.SSHRequest) 
 // That is an account that may make only some requests, such as a CI pipeline's.
 // This node passes those requests on under its own key, and the leader serves only 64 at once for a key.
 // If a login used all 64, this voter could not fetch the bundle of a push.
-const maxLoginRequests = 8
+// With a lower limit than an upload's pieces in flight, every large push would be refused again and again.
+const maxLoginRequests = store.MaxInFlight
 
 var errLoginBusy = api.Busy("this account has too many unfinished requests", "Try again in a few seconds.")
 

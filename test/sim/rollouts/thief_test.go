@@ -15,6 +15,7 @@ import (
 	"pace-node/internal/executor"
 	"pace-node/internal/fleet"
 	"pace-node/internal/machine/config"
+	"pace-node/internal/rollout/upload"
 	"pace-node/internal/schedule/plan"
 	"pace-node/internal/store"
 	"pace-node/internal/util/async"
@@ -214,6 +215,28 @@ func TestLimitedLoginCannotUseUpTheRequestsOfAVoter(t *testing.T) {
 		}
 		s.wait(time.Second)
 		s.wantHotfix()
+	})
+}
+
+// The limit on a login's requests must leave room for all the pieces that an honest upload sends at once.
+func TestLimitedLoginUploadsWithoutPauses(t *testing.T) {
+	runWithThreeVoters(t, func(s *pipeline) {
+		toLeader := &netsim.Link{BytesPerSecond: 100 * largeSize}
+		s.TCP.Route(func(_, to netip.Addr) *netsim.Link {
+			return map[netip.Addr]*netsim.Link{s.voter.Addr: toLeader}[to]
+		})
+
+		var refusals atomic.Int32
+		viaOtherVoter := func(ctx context.Context, r api.Request) ([]byte, error) {
+			answer, err := s.hosts[1].limitedLogin(ctx, r.ForLeader())
+			if err != nil {
+				refusals.Add(1)
+			}
+			return answer, err
+		}
+		file := s.signAhead(s.ci, 1, change{name: "large", padding: 2 * largeSize}, staging)
+		s.Must(upload.Bundle(s.Context(), viaOtherVoter, file, s.policy, nil))
+		s.Equal(refusals.Load(), int32(0))
 	})
 }
 
