@@ -124,7 +124,7 @@ func (s *Service) accept(order api.AttemptRequest, mode orderMode) (api.Progress
 		return next, nil, nil
 	case mode == watchOnly:
 		next.Error = "the order to apply did not reach it in time"
-		s.unstarted = unstartedAttempt{order.AttemptID, next.Error} // A delayed order to apply now gets the same answer.
+		s.unstarted = unstartedAttempt{order.AttemptID, next.Error} // A delayed order to apply gets the same answer.
 		return next, nil, nil
 	default:
 		next.State = fleet.AttemptRunning
