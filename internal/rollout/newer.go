@@ -54,7 +54,7 @@ type survey struct {
 
 // surveyAnswer is one machine's answer.
 type surveyAnswer struct {
-	held  *executor.Holdings // nil if nothing was newer or stray; the machine is then not asked again
+	held  *executor.Holdings // nil if nothing was newer or left over; the machine is then not asked again
 	ended int64              // the machine's Deployment.Ended when it was asked; a later attempt changes that
 }
 
@@ -70,7 +70,7 @@ func (l *leader) surveyMachines(ctx context.Context) {
 	backoff := limit.Backoff{First: 250 * time.Millisecond, Max: 30 * time.Second}
 	for failures := 0; ; {
 		answered := l.askMachines(ctx)
-		err := cmp.Or(l.markSupersededSecrets(ctx), l.saveLostRemovals(ctx), l.takeStraySecrets(ctx))
+		err := cmp.Or(l.markSupersededSecrets(ctx), l.saveLostRemovals(ctx), l.takeLeftoverSecrets(ctx))
 
 		var retry <-chan time.Time
 		if answered && err == nil {
@@ -148,7 +148,7 @@ func (s *survey) isDue(m *fleet.Member) bool {
 // An implausible answer counts as "nothing is newer", so m is not asked again.
 func (s *survey) note(v *fleet.View, m *fleet.Member, held executor.Holdings) {
 	answer := surveyAnswer{ended: m.Deployment.Ended}
-	if isPlausible(&held) && len(newerOn(v, signers.Latest(v), m, &held))+len(straySecrets(v, m, &held)) > 0 {
+	if isPlausible(&held) && len(newerOn(v, signers.Latest(v), m, &held))+len(leftoverSecrets(v, m, &held)) > 0 {
 		answer.held = &held
 	}
 
@@ -327,12 +327,12 @@ func (l *leader) markSupersededSecrets(ctx context.Context) error {
 	return nil
 }
 
-// straySecrets returns the names of the secrets that m should not have, and that no pending change takes from it.
+// leftoverSecrets returns the names of the secrets that m should not have, and that no pending change takes away.
 // held may be nil.
 //
 // Say a recovery has lost the secret "token", which was for all machines. birch keeps it. An operator then sets "token"
 // for alder alone. That command does not concern birch, because the state does not know that birch has a value.
-func straySecrets(v *fleet.View, m *fleet.Member, held *executor.Holdings) (names []string) {
+func leftoverSecrets(v *fleet.View, m *fleet.Member, held *executor.Holdings) (names []string) {
 	if held == nil {
 		return nil
 	}
@@ -345,13 +345,13 @@ func straySecrets(v *fleet.View, m *fleet.Member, held *executor.Holdings) (name
 	return names
 }
 
-// takeStraySecrets makes the machines delete their stray secrets. See straySecrets.
-func (l *leader) takeStraySecrets(ctx context.Context) error {
+// takeLeftoverSecrets makes the machines delete their leftover secrets. See leftoverSecrets.
+func (l *leader) takeLeftoverSecrets(ctx context.Context) error {
 	v := l.node.View()
 	holders := map[string][]string{} // machine ids, by the secret's name
 	l.survey.mu.Lock()
 	for m := range v.Members() {
-		for _, name := range straySecrets(v, &m, l.survey.answers[m.ID].held) {
+		for _, name := range leftoverSecrets(v, &m, l.survey.answers[m.ID].held) {
 			holders[name] = append(holders[name], m.ID)
 		}
 	}

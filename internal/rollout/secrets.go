@@ -103,7 +103,7 @@ func (s *Service) changeSecrets(ctx context.Context, command fleet.Command, text
 
 	// The survey does this too, and retries after an error. Doing it now lets pacectl wait for those machines.
 	if l := s.leader.Load(); l != nil && err == nil {
-		_ = l.takeStraySecrets(ctx)
+		_ = l.takeLeftoverSecrets(ctx)
 	}
 
 	for m := range s.node.View().Members() {
