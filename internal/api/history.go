@@ -1,7 +1,7 @@
 package api
 
 import (
-	"pace-node/internal/files/list"
+	"pace-node/internal/bundle/list"
 	"pace-node/internal/fleet"
 	"pace-node/internal/format/signed"
 )

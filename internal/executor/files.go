@@ -19,10 +19,10 @@ import (
 	"strings"
 	"time"
 
+	"pace-node/internal/bundle/list"
 	"pace-node/internal/files"
 	"pace-node/internal/files/disk"
 	"pace-node/internal/files/ledger"
-	"pace-node/internal/files/list"
 	"pace-node/internal/format/signed"
 )
 

@@ -10,8 +10,8 @@ import (
 	"path"
 	"path/filepath"
 
+	"pace-node/internal/bundle/list"
 	"pace-node/internal/files/ledger"
-	"pace-node/internal/files/list"
 	"pace-node/internal/format/signed"
 	"pace-node/internal/system/durable"
 )

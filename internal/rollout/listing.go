@@ -8,7 +8,7 @@ import (
 	"time"
 
 	"pace-node/internal/api"
-	"pace-node/internal/files/list"
+	"pace-node/internal/bundle/list"
 	"pace-node/internal/fleet"
 	"pace-node/internal/format/signed"
 	"pace-node/internal/format/wire"

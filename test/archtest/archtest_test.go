@@ -21,12 +21,13 @@ var layers = []string{
 	"util/display", "util/suggest", "util/slicesx",
 	"system/durable", "system/process", "system/power",
 	"format/terms", "format/wire", "format/identity", "format/selector", "format/signed",
-	"files/list", "files/ledger", "files/disk", "files", "executor", "executor/runner", // root's code
 	"discovery", "formation", "enrollment",
 	"fleet", "fleet/follow", "fleet/consensus",
-	"queue", "schedule/tracker", "schedule/plan",
 	"transport/proxy", "transport",
 	"machine/config", "machine/host", "machine/statedir",
+	"bundle/list",
+	"files/ledger", "files/disk", "files", "executor", "executor/runner", // root's code; see usedByRoot
+	"queue", "schedule/tracker", "schedule/plan",
 	"api/socket", "api", "api/conditions", "api/metrics", "api/client", "api/server",
 	"store", // It knows files only by their digests, so it comes before what uses them.
 	"signers", "provision/agent", "provision",
@@ -45,7 +46,7 @@ var layers = []string{
 var pure = []string{
 	"util/durations", "util/display", "format/terms", "format/wire", "format/identity", "format/selector", "fleet",
 	"discovery", "formation", "enrollment",
-	"queue", "schedule/tracker", "schedule/plan", "cli/hostplan", "files/list", "files/ledger",
+	"queue", "schedule/tracker", "schedule/plan", "cli/hostplan", "bundle/list", "files/ledger",
 }
 
 var (

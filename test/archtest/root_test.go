@@ -12,7 +12,7 @@ import (
 var usedByRoot = []string{
 	"format/signed", "system/power", "system/process", "system/durable", "files", "files/disk",
 	"util/async", "util/durations", "util/lazy", "util/limit",
-	"format/selector", "format/terms", "files/list", "files/ledger", // pure types and rules
+	"format/selector", "format/terms", "bundle/list", "files/ledger", // pure types and rules
 }
 
 // forbiddenForRoot matches the libraries for HTTP, TLS, consensus and the ssh agent.

@@ -10,9 +10,9 @@ import (
 	"strings"
 
 	"pace-node/internal/api"
+	"pace-node/internal/bundle/list"
 	"pace-node/internal/cli/session"
 	"pace-node/internal/cli/ui"
-	"pace-node/internal/files/list"
 	"pace-node/internal/fleet"
 	"pace-node/internal/format/signed"
 )

@@ -8,7 +8,7 @@ import (
 	"testing"
 
 	"pace-node/internal/api"
-	"pace-node/internal/files/list"
+	"pace-node/internal/bundle/list"
 )
 
 func TestAHackedLeadersListIsRefused(t *testing.T) {

@@ -12,10 +12,10 @@ import (
 	"slices"
 
 	"pace-node/internal/api"
+	"pace-node/internal/bundle/list"
 	"pace-node/internal/cli/session"
 	"pace-node/internal/cli/signing"
 	"pace-node/internal/cli/ui"
-	"pace-node/internal/files/list"
 	"pace-node/internal/fleet"
 	"pace-node/internal/format/signed"
 	"pace-node/internal/rollout/pack"

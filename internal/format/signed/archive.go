@@ -33,7 +33,7 @@ const (
 	BeforeFilesScript = "before-files"
 )
 
-// FileList is the name of the list of files that a bundle places; see package files/list.
+// FileList is the name of the list of files that a bundle places; see package bundle/list.
 // "pacectl push" writes it as the archive's first entry.
 const FileList = ".pace-files.json"
 

@@ -16,7 +16,7 @@ import (
 	"syscall"
 
 	"pace-node/internal/api"
-	"pace-node/internal/files/list"
+	"pace-node/internal/bundle/list"
 	"pace-node/internal/format/signed"
 	"pace-node/internal/machine/config"
 	"pace-node/internal/store"

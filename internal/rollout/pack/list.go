@@ -13,7 +13,7 @@ import (
 	"slices"
 	"strings"
 
-	"pace-node/internal/files/list"
+	"pace-node/internal/bundle/list"
 	"pace-node/internal/format/selector"
 	"pace-node/internal/format/signed"
 	"pace-node/internal/machine/config"

@@ -11,7 +11,7 @@ import (
 	"strings"
 	"testing"
 
-	"pace-node/internal/files/list"
+	"pace-node/internal/bundle/list"
 	"pace-node/internal/format/signed"
 	"pace-node/internal/rollout/pack"
 )

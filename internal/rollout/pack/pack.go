@@ -19,7 +19,7 @@ import (
 	"slices"
 	"strings"
 
-	"pace-node/internal/files/list"
+	"pace-node/internal/bundle/list"
 	"pace-node/internal/fleet"
 	"pace-node/internal/format/signed"
 	"pace-node/internal/machine/config"

@@ -8,7 +8,7 @@ import (
 	"os"
 	"strings"
 
-	"pace-node/internal/files/list"
+	"pace-node/internal/bundle/list"
 )
 
 // read returns what the archive holds for an entry: its content, or the list of its pieces. See inspect for its errors.

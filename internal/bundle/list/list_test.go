@@ -6,7 +6,7 @@ import (
 	"strings"
 	"testing"
 
-	"pace-node/internal/files/list"
+	"pace-node/internal/bundle/list"
 )
 
 var web1 = list.Machine{
