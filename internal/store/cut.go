@@ -2,71 +2,16 @@ package store
 
 import (
 	"bytes"
-	"errors"
 	"io"
-	"sync"
 
-	"github.com/restic/chunker"
-
+	"pace-node/internal/bundle/cut"
 	"pace-node/internal/fleet"
 	"pace-node/internal/format/signed"
 )
 
-// Content is cut at places that depend only on the bytes nearby, so an edit changes only the pieces around it.
-// Any other value in this file would move the cuts, and the next push would send everything again.
-
-// pieceSize says where to cut. After min bytes, each byte ends the piece with a chance of 1 in 2^bits.
-type pieceSize struct{ min, max, bits int }
-
-var (
-	// small is for a bundle's file, in which one changed line should cost little. It gives about 24 KiB.
-	small = pieceSize{min: 8 << 10, max: 64 << 10, bits: 14}
-	// large is for large files, which would otherwise need millions of pieces. It gives about 250 KiB.
-	large = pieceSize{min: signed.MinPiece, max: signed.MaxPiece, bits: 17}
-)
-
-const (
-	// polynomial is a parameter of the hash that chooses the cuts. Any irreducible polynomial works.
-	polynomial = chunker.Pol(0x3DA3358B4DC173)
-	// minList is the fewest entries of a list, apart from the last list of a level. The average is twice that.
-	minList = 32
-)
-
-// cutBuffers saves allocations, because a folder may have thousands of files just above signed.MaxSmallFile.
-var cutBuffers = sync.Pool{New: func() any { return new([signed.MaxPiece]byte) }}
-
-// cut reads a file to its end, and calls found for each of its pieces, in order. It stops at an error.
-func (size pieceSize) cut(file io.Reader, found func(signed.Piece) error) error {
-	pooled := cutBuffers.Get().(*[signed.MaxPiece]byte)
-	defer cutBuffers.Put(pooled)
-	buffer := pooled[:size.max]
-	cutter := chunker.NewBase(polynomial,
-		chunker.WithBaseBoundaries(uint(size.min), uint(size.max)), chunker.WithBaseAverageBits(size.bits))
-
-	for filled := 0; ; {
-		read, err := io.ReadFull(file, buffer[filled:])
-		atEnd := errors.Is(err, io.EOF) || errors.Is(err, io.ErrUnexpectedEOF)
-		if err != nil && !atEnd {
-			return err
-		}
-		filled += read
-		if filled == 0 {
-			return nil
-		}
-
-		end := cutter.NextSplitPoint(buffer[:filled])
-		if end < 0 { // A full buffer always has a cut, so this is the rest of the file.
-			return found(signed.PieceOf(buffer[:filled]))
-		}
-		if err := found(signed.PieceOf(buffer[:end])); err != nil {
-			return err
-		}
-		filled = copy(buffer, buffer[end:filled])
-	}
-}
-
-// CutLarge reads a large file to its end, and calls found for each of its pieces, in order. It stops at an error.
-func CutLarge(file io.Reader, found func(signed.Piece) error) error { return large.cut(file, found) }
+// minList is the fewest entries of a list, apart from the last list of a level. The average is twice that.
+// Any other value would move the cuts, and the next push would send all lists again.
+const minList = 32
 
 // Tree is a bundle's file, or the archive of a run's folder, in pieces.
 type Tree struct {
@@ -83,7 +28,7 @@ func Cut(file []byte) Tree {
 
 	var level signed.Pieces
 	rest := file
-	_ = small.cut(bytes.NewReader(file), func(piece signed.Piece) error { // Reading from memory cannot fail.
+	_ = cut.Small.Cut(bytes.NewReader(file), func(piece signed.Piece) error { // Reading from memory cannot fail.
 		level = append(level, piece)
 		tree.Pieces[piece] = rest[:piece.Size]
 		rest = rest[piece.Size:]

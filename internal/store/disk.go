@@ -15,6 +15,7 @@ import (
 	"path/filepath"
 	"slices"
 
+	"pace-node/internal/bundle/cut"
 	"pace-node/internal/fleet"
 	"pace-node/internal/format/signed"
 	"pace-node/internal/format/terms"
@@ -143,7 +144,7 @@ func walk(b fleet.Bundle, read func(signed.Piece) ([]byte, error)) (c Contents, 
 			}
 			entries, err := signed.DecodePieces(encoded)
 			next = append(next, entries...)
-			if err != nil || int64(len(next)) > b.Size/int64(small.min)+1 { // Each piece takes a file.
+			if err != nil || int64(len(next)) > b.Size/int64(cut.Small.Min)+1 { // Each piece takes a file.
 				return c, errInvalidTree
 			}
 		}

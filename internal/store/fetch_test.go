@@ -13,6 +13,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"pace-node/internal/bundle/cut"
 	"pace-node/internal/fleet"
 	"pace-node/internal/format/signed"
 	"pace-node/internal/format/terms"
@@ -40,7 +41,7 @@ func TestOnlyChangedPiecesAreDownloaded(t *testing.T) {
 		return slices.Concat([]byte(start), randomBytes(1, half), []byte(middle), randomBytes(2, half))
 	}
 	download(t, voter, learner, version("one", ""))
-	if got := download(t, voter, learner, version("one, two", "new")); got > 3*small.max {
+	if got := download(t, voter, learner, version("one, two", "new")); got > 3*cut.Small.Max {
 		t.Errorf("two small changes took %d bytes", got)
 	}
 
@@ -196,7 +197,7 @@ func FuzzList(f *testing.F) {
 	f.Fuzz(func(t *testing.T, list []byte, size int64) {
 		b := fleet.Bundle{Digest: Digest(list), Size: size, ListSize: int64(len(list))}
 		contents, err := walk(b, func(signed.Piece) ([]byte, error) { return list, nil })
-		if err == nil && (contents.File.Size() != size || int64(len(contents.File)) > size/int64(small.min)+1) {
+		if err == nil && (contents.File.Size() != size || int64(len(contents.File)) > size/int64(cut.Small.Min)+1) {
 			t.Errorf("%d pieces with %d bytes pass for %d bytes", len(contents.File), contents.File.Size(), size)
 		}
 	})

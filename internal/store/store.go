@@ -20,6 +20,7 @@ import (
 	"time"
 
 	"pace-node/internal/api"
+	"pace-node/internal/bundle/cut"
 	"pace-node/internal/fleet"
 	"pace-node/internal/format/signed"
 	"pace-node/internal/system/durable"
@@ -227,7 +228,7 @@ func (s *Store) Put(b fleet.Bundle, piece signed.Piece, data []byte) error {
 	if s.has(piece) {
 		return nil
 	}
-	isLarge := int(piece.Size) > small.max
+	isLarge := int(piece.Size) > cut.Small.Max
 	isWanted := func() bool {
 		h, isHeld := s.holdingOf(b)
 		return isHeld && !(isLarge && h.evicted)

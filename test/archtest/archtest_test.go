@@ -25,7 +25,7 @@ var layers = []string{
 	"fleet", "fleet/follow", "fleet/consensus",
 	"transport/proxy", "transport",
 	"machine/config", "machine/host", "machine/statedir",
-	"bundle/list",
+	"bundle/list", "bundle/cut",
 	"files/ledger", "files/disk", "files", "executor", "executor/runner", // root's code; see usedByRoot
 	"queue", "schedule/tracker", "schedule/plan",
 	"api/socket", "api", "api/conditions", "api/metrics", "api/client", "api/server",
@@ -64,7 +64,7 @@ var owners = map[string][]string{
 	"github.com/spf13/cobra":     {"cli", "cli/session"},
 	"go.yaml.in/":                {"machine/config"},
 	"google.golang.org/protobuf": {"fleet"},
-	"github.com/restic/chunker":  {"store"},
+	"github.com/restic/chunker":  {"bundle/cut"},
 }
 
 // outOfReach names packages that another package must not import, although they come before it in layers.

@@ -15,11 +15,9 @@ import (
 	"strings"
 	"syscall"
 
-	"pace-node/internal/api"
+	"pace-node/internal/bundle/cut"
 	"pace-node/internal/bundle/list"
 	"pace-node/internal/format/signed"
-	"pace-node/internal/machine/config"
-	"pace-node/internal/store"
 )
 
 // checkedSize is how many bytes at the start of a large file are checked, such as for private keys.
@@ -80,7 +78,7 @@ func (p *packer) cut(entry *tar.Header, file *os.File) ([]byte, error) {
 	if p.hasList {
 		content = io.TeeReader(content, sum)
 	}
-	err := store.CutLarge(content, func(piece signed.Piece) error {
+	err := cut.Large.Cut(content, func(piece signed.Piece) error {
 		pieces = append(pieces, piece)
 		p.places[piece] = place{name: entry.Name, offset: offset}
 		offset += int64(piece.Size)
@@ -123,11 +121,20 @@ func (p *Packed) ReadPiece(piece signed.Piece) ([]byte, error) {
 		return nil, fmt.Errorf("cannot read %s again, to upload it: %w", at.name, err)
 	}
 	if signed.PieceOf(data[:read]) != piece {
-		return nil, &api.Failure{
-			Code: "failed", Exit: config.ExitFailed,
-			Reason: at.name + " has changed since it was packed, so nothing was pushed",
-			Remedy: "Push again, and leave the file alone until the upload ends. A retry sends only what is missing.",
-		}
+		return nil, changedError{at.name}
 	}
 	return data, nil
+}
+
+// changedError says that a large file has changed during the upload. api.FailureOf shows its remedy.
+type changedError struct{ name string }
+
+func (e changedError) Error() string { return e.What() }
+
+func (e changedError) What() string {
+	return e.name + " has changed since it was packed, so nothing was pushed"
+}
+
+func (changedError) Remedy() string {
+	return "Push again, and leave the file alone until the upload ends. A retry sends only what is missing."
 }
