@@ -10,8 +10,8 @@ import (
 
 	"github.com/spf13/pflag"
 
+	"pace-node/internal/bundle/paceyaml"
 	"pace-node/internal/cli/ui"
-	"pace-node/internal/machine/config"
 	"pace-node/internal/rollout/pack"
 )
 
@@ -46,7 +46,7 @@ func loadOptionsFile(out *ui.Console, folder string, flags *pflag.FlagSet) error
 	if err != nil {
 		return ui.UsageError("Fix or delete the file, and try again.", "%v", err)
 	}
-	entries, err := config.ReadEntries(data)
+	entries, err := paceyaml.ReadEntries(data)
 	if err != nil {
 		return ui.UsageError(`Write one "key: value" per line. Quote patterns, as in: exclude: ["*.iso", tests]`,
 			"%s: %v", file, err)

@@ -25,7 +25,7 @@ var layers = []string{
 	"fleet", "fleet/follow", "fleet/consensus",
 	"transport/proxy", "transport",
 	"machine/config", "machine/host", "machine/statedir",
-	"bundle/list", "bundle/cut",
+	"bundle/list", "bundle/cut", "bundle/paceyaml",
 	"files/ledger", "files/disk", "files", "executor", "executor/runner", // root's code; see usedByRoot
 	"queue", "schedule/tracker", "schedule/plan",
 	"api/socket", "api", "api/conditions", "api/metrics", "api/client", "api/server",
@@ -62,7 +62,7 @@ var owners = map[string][]string{
 	"github.com/hashicorp/raft":  {"fleet/consensus"},
 	"github.com/prometheus/":     {"api/metrics"},
 	"github.com/spf13/cobra":     {"cli", "cli/session"},
-	"go.yaml.in/":                {"machine/config"},
+	"go.yaml.in/":                {"machine/config", "bundle/paceyaml"},
 	"google.golang.org/protobuf": {"fleet"},
 	"github.com/restic/chunker":  {"bundle/cut"},
 }

@@ -12,7 +12,7 @@ import (
 
 // loadFile applies the --config file: one YAML mapping whose keys are option names with underscores.
 func (l *loader) loadFile(name string, data []byte) error {
-	pairs, err := readMapping(data)
+	pairs, err := ReadMapping(data)
 	if err != nil {
 		return &InvalidError{Where: name, Why: err.Error(), Remedy: `write one "key: value" per line`}
 	}
@@ -45,8 +45,8 @@ func (l *loader) loadFile(name string, data []byte) error {
 	return nil
 }
 
-// readMapping returns a YAML document's keys and values, alternating.
-func readMapping(data []byte) ([]*yaml.Node, error) {
+// ReadMapping returns a YAML document's keys and values, alternating.
+func ReadMapping(data []byte) ([]*yaml.Node, error) {
 	if len(data) > 1<<20 {
 		return nil, errors.New("the file is larger than 1 MiB")
 	}
@@ -78,7 +78,7 @@ func (o *option) fileValues(node *yaml.Node) (values []string, err error) {
 	}
 
 	for _, item := range items {
-		if err := checkPlain(item); err != nil {
+		if err := CheckPlain(item); err != nil {
 			return nil, err
 		}
 		values = append(values, o.splitCommas(item.Value)...)
@@ -86,8 +86,8 @@ func (o *option) fileValues(node *yaml.Node) (values []string, err error) {
 	return values, nil
 }
 
-// checkPlain accepts only a single value, such as a string or a number. A key without a value is an error.
-func checkPlain(node *yaml.Node) error {
+// CheckPlain accepts only a single value, such as a string or a number. A key without a value is an error.
+func CheckPlain(node *yaml.Node) error {
 	switch {
 	case node.Kind != yaml.ScalarNode:
 		return errors.New("expected a plain value, not a list, mapping or alias")
@@ -95,43 +95,4 @@ func checkPlain(node *yaml.Node) error {
 		return errors.New(`the value is missing; write "" for an empty one`)
 	}
 	return nil
-}
-
-// Entry is one key of a YAML file.
-type Entry struct {
-	Line   int
-	Key    string
-	Values []string // one value, or the items of a list
-}
-
-// ReadEntries parses a YAML mapping whose values are plain, or lists of plain values.
-// It knows no option names. pacectl uses it for the options file in a pushed folder.
-// It skips the list of files, which ReadFileEntries reads.
-func ReadEntries(data []byte) ([]Entry, error) {
-	pairs, err := readMapping(data)
-	if err != nil {
-		return nil, err
-	}
-
-	var entries []Entry
-	for pair := range slices.Chunk(pairs, 2) {
-		key, valueNode := pair[0], pair[1]
-		if key.Value == filesKey {
-			continue
-		}
-		entry := Entry{Line: key.Line, Key: key.Value}
-		items := []*yaml.Node{valueNode}
-		if valueNode.Kind == yaml.SequenceNode {
-			items = valueNode.Content
-		}
-
-		for _, item := range items {
-			if err := checkPlain(item); err != nil {
-				return nil, fmt.Errorf("line %d: invalid %s: %w", item.Line, quote(entry.Key), err)
-			}
-			entry.Values = append(entry.Values, item.Value)
-		}
-		entries = append(entries, entry)
-	}
-	return entries, nil
 }

@@ -14,9 +14,9 @@ import (
 	"strings"
 
 	"pace-node/internal/bundle/list"
+	"pace-node/internal/bundle/paceyaml"
 	"pace-node/internal/format/selector"
 	"pace-node/internal/format/signed"
-	"pace-node/internal/machine/config"
 	"pace-node/internal/util/lazy"
 )
 
@@ -35,7 +35,7 @@ func (p *packer) readList() {
 		return
 	}
 	if err == nil {
-		p.listed, p.hasList, err = config.ReadFileEntries(data)
+		p.listed, p.hasList, err = paceyaml.ReadFileEntries(data)
 	}
 	if err != nil {
 		p.refuse(OptionsFile, err)
@@ -63,7 +63,7 @@ func (p *packer) expandList() list.List {
 	return expanded
 }
 
-func (p *packer) expandEntry(written config.FileEntry, byName map[string]*tar.Header) ([]list.Entry, error) {
+func (p *packer) expandEntry(written paceyaml.FileEntry, byName map[string]*tar.Header) ([]list.Entry, error) {
 	if written.To == "" { // The files of a folder would otherwise go to /.
 		return nil, errors.New("it needs to, such as: {from: motd, to: /etc/motd}")
 	}

@@ -20,9 +20,9 @@ import (
 	"strings"
 
 	"pace-node/internal/bundle/list"
+	"pace-node/internal/bundle/paceyaml"
 	"pace-node/internal/fleet"
 	"pace-node/internal/format/signed"
-	"pace-node/internal/machine/config"
 )
 
 // Packed is a folder that is ready to be signed.
@@ -90,7 +90,7 @@ type packer struct {
 	findID     func(name string) (string, error) // may be nil
 
 	hasList   bool
-	listed    []config.FileEntry
+	listed    []paceyaml.FileEntry
 	templates map[string][]byte     // the content of each template, by name
 	large     map[string]list.Large // by name; only filled if there is a list
 

@@ -1,6 +1,5 @@
-package config
-
-// This file reads the key "files" of a bundle's pace.yaml. Package pack gives the entries their meaning.
+// Package paceyaml reads a bundle's pace.yaml. Package pack gives the entries their meaning.
+package paceyaml
 
 import (
 	"encoding/json"
@@ -12,6 +11,7 @@ import (
 
 	"go.yaml.in/yaml/v3"
 
+	"pace-node/internal/machine/config"
 	"pace-node/internal/util/lazy"
 )
 
@@ -31,7 +31,7 @@ type FileEntry struct {
 
 // ReadFileEntries returns the list of files in a pace.yaml, and whether it has such a list. The list may be empty.
 func ReadFileEntries(data []byte) (entries []FileEntry, found bool, err error) {
-	pairs, err := readMapping(data)
+	pairs, err := config.ReadMapping(data)
 	if err != nil {
 		return nil, false, err
 	}
@@ -80,7 +80,7 @@ func readFileEntry(item *yaml.Node) (FileEntry, error) {
 		case slices.Contains(seen, key):
 			err = errors.New("it is given twice")
 		case texts[key] != nil:
-			*texts[key], err = value.Value, checkPlain(value)
+			*texts[key], err = value.Value, config.CheckPlain(value)
 		case switches[key] != nil:
 			if value.Tag == "!!null" || value.Decode(switches[key]) != nil {
 				err = errors.New("expected true or false")
@@ -115,7 +115,7 @@ func readWords(node *yaml.Node) (words []string, err error) {
 		items = node.Content
 	}
 	for _, item := range items {
-		if err := checkPlain(item); err != nil {
+		if err := config.CheckPlain(item); err != nil {
 			return nil, err
 		}
 		words = append(words, strings.Fields(item.Value)...)
@@ -177,7 +177,7 @@ func plainValue(node *yaml.Node, room *int) (_ any, err error) {
 	case isNumber && decimalNumber().MatchString(node.Value):
 		return json.Number(node.Value), nil
 	}
-	return node.Value, checkPlain(node)
+	return node.Value, config.CheckPlain(node)
 }
 
 // plainMapping supports YAML's merge key, so that {<<: *defaults, port: 81} overrides one of the defaults.
@@ -211,3 +211,45 @@ func plainMapping(node *yaml.Node, room *int) (map[string]any, error) {
 	maps.Copy(defaults, fields)
 	return defaults, nil
 }
+
+// Entry is one key of a YAML file.
+type Entry struct {
+	Line   int
+	Key    string
+	Values []string // one value, or the items of a list
+}
+
+// ReadEntries parses a YAML mapping whose values are plain, or lists of plain values.
+// It knows no option names. pacectl uses it for the options file in a pushed folder.
+// It skips the list of files, which ReadFileEntries reads.
+func ReadEntries(data []byte) ([]Entry, error) {
+	pairs, err := config.ReadMapping(data)
+	if err != nil {
+		return nil, err
+	}
+
+	var entries []Entry
+	for pair := range slices.Chunk(pairs, 2) {
+		key, valueNode := pair[0], pair[1]
+		if key.Value == filesKey {
+			continue
+		}
+		entry := Entry{Line: key.Line, Key: key.Value}
+		items := []*yaml.Node{valueNode}
+		if valueNode.Kind == yaml.SequenceNode {
+			items = valueNode.Content
+		}
+
+		for _, item := range items {
+			if err := config.CheckPlain(item); err != nil {
+				return nil, fmt.Errorf("line %d: invalid %s: %w", item.Line, quote(entry.Key), err)
+			}
+			entry.Values = append(entry.Values, item.Value)
+		}
+		entries = append(entries, entry)
+	}
+	return entries, nil
+}
+
+// quote quotes and shortens user input for an error message.
+func quote(text string) string { return fmt.Sprintf("%.80q", text) }
