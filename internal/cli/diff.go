@@ -13,6 +13,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"pace-node/internal/api"
+	"pace-node/internal/bundle/pack"
 	"pace-node/internal/cli/dispatch"
 	"pace-node/internal/cli/session"
 	"pace-node/internal/cli/signing"
@@ -22,7 +23,6 @@ import (
 	"pace-node/internal/files/ledger"
 	"pace-node/internal/format/selector"
 	"pace-node/internal/machine/config"
-	"pace-node/internal/rollout/pack"
 	"pace-node/internal/util/slicesx"
 )
 

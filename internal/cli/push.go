@@ -15,6 +15,7 @@ import (
 	"golang.org/x/crypto/ssh"
 
 	"pace-node/internal/api"
+	"pace-node/internal/bundle/pack"
 	"pace-node/internal/cli/await"
 	"pace-node/internal/cli/review"
 	"pace-node/internal/cli/session"
@@ -26,7 +27,6 @@ import (
 	"pace-node/internal/format/selector"
 	"pace-node/internal/format/signed"
 	"pace-node/internal/machine/config"
-	"pace-node/internal/rollout/pack"
 	"pace-node/internal/rollout/upload"
 	"pace-node/internal/util/display"
 	"pace-node/internal/util/slicesx"

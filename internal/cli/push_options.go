@@ -11,8 +11,8 @@ import (
 	"github.com/spf13/pflag"
 
 	"pace-node/internal/bundle/paceyaml"
+	"pace-node/internal/bundle/pack"
 	"pace-node/internal/cli/ui"
-	"pace-node/internal/rollout/pack"
 )
 
 // commandLineOnly lists the flags of push that the options file cannot set. Whoever can commit to the folder must not

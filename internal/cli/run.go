@@ -17,13 +17,13 @@ import (
 	"github.com/spf13/pflag"
 
 	"pace-node/internal/api"
+	"pace-node/internal/bundle/pack"
 	"pace-node/internal/cli/dispatch"
 	"pace-node/internal/cli/session"
 	"pace-node/internal/cli/signing"
 	"pace-node/internal/cli/ui"
 	"pace-node/internal/format/signed"
 	"pace-node/internal/machine/host"
-	"pace-node/internal/rollout/pack"
 	"pace-node/internal/util/display"
 	"pace-node/internal/util/slicesx"
 )

@@ -25,13 +25,13 @@ var layers = []string{
 	"fleet", "fleet/follow", "fleet/consensus",
 	"transport/proxy", "transport",
 	"machine/config", "machine/host", "machine/statedir",
-	"bundle/list", "bundle/cut", "bundle/paceyaml",
+	"bundle/list", "bundle/cut", "bundle/paceyaml", "bundle/pack",
 	"files/ledger", "files/disk", "files", "executor", "executor/runner", // root's code; see usedByRoot
 	"queue", "schedule/tracker", "schedule/plan",
 	"api/socket", "api", "api/conditions", "api/metrics", "api/client", "api/server",
 	"store", // It knows files only by their digests, so it comes before what uses them.
 	"signers", "provision/agent", "provision",
-	"rollout/pack", "rollout/bundles", "rollout/upload", "rollout/machine", "rollout", "rollout/labels",
+	"rollout/bundles", "rollout/upload", "rollout/machine", "rollout", "rollout/labels",
 	"membership/invite", "membership", "membership/leader", "membership/succession", "membership/recovery",
 	"membership/join",
 	"remote/runs", "remote/jump",

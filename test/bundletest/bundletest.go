@@ -13,8 +13,8 @@ import (
 
 	"golang.org/x/crypto/ssh"
 
+	"pace-node/internal/bundle/pack"
 	"pace-node/internal/format/signed"
-	"pace-node/internal/rollout/pack"
 	"pace-node/internal/rollout/upload"
 )
 

@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"pace-node/internal/api"
+	"pace-node/internal/bundle/pack"
 	"pace-node/internal/cli/local"
 	"pace-node/internal/cli/workstation"
 	"pace-node/internal/executor"
@@ -19,7 +20,6 @@ import (
 	"pace-node/internal/fleet"
 	"pace-node/internal/format/signed"
 	"pace-node/internal/membership/invite"
-	"pace-node/internal/rollout/pack"
 	"pace-node/internal/schedule/plan"
 	"pace-node/internal/system/process"
 	"pace-node/internal/util/version"

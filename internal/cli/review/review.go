@@ -13,12 +13,12 @@ import (
 
 	"pace-node/internal/api"
 	"pace-node/internal/bundle/list"
+	"pace-node/internal/bundle/pack"
 	"pace-node/internal/cli/session"
 	"pace-node/internal/cli/signing"
 	"pace-node/internal/cli/ui"
 	"pace-node/internal/fleet"
 	"pace-node/internal/format/signed"
-	"pace-node/internal/rollout/pack"
 	"pace-node/internal/util/slicesx"
 )
 

@@ -12,8 +12,8 @@ import (
 	"testing"
 
 	"pace-node/internal/bundle/list"
+	"pace-node/internal/bundle/pack"
 	"pace-node/internal/format/signed"
-	"pace-node/internal/rollout/pack"
 )
 
 // listFolder returns a folder with some sources, and a pace.yaml whose list has these entries from line 2 on.

@@ -17,8 +17,8 @@ import (
 
 	"github.com/google/go-cmp/cmp"
 
+	"pace-node/internal/bundle/pack"
 	"pace-node/internal/format/signed"
-	"pace-node/internal/rollout/pack"
 	"pace-node/test/bundletest"
 )
 

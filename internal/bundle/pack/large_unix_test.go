@@ -14,8 +14,8 @@ import (
 	"syscall"
 	"testing"
 
+	"pace-node/internal/bundle/pack"
 	"pace-node/internal/format/signed"
-	"pace-node/internal/rollout/pack"
 	"pace-node/test/bundletest"
 )
 

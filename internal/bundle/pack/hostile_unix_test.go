@@ -7,8 +7,8 @@ import (
 	"strings"
 	"testing"
 
+	"pace-node/internal/bundle/pack"
 	"pace-node/internal/fleet"
-	"pace-node/internal/rollout/pack"
 )
 
 // hostileSetup makes the repository "origin", and a program that leaves the file "ran" behind.
