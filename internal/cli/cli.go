@@ -57,7 +57,8 @@ type Env struct {
 // newSession returns the session for one command.
 func newSession(ctx context.Context, env Env) *session.Session {
 	s := &session.Session{
-		Ctx: ctx, Host: env.Host, Via: remote.Link{Stderr: env.Stderr}, ScopeOf: scopeOf,
+		Ctx: ctx, Host: env.Host, ScopeOf: scopeOf,
+		Via:     remote.Link{Stderr: env.Stderr, OnScreen: env.Terminal.OnScreen},
 		Signals: env.Signals, Node: env.Node, Failpoint: env.Failpoint, ClockError: env.ClockError,
 	}
 	streams := ui.Streams{Stdin: env.Stdin, Stdout: env.Stdout, Stderr: env.Stderr, Terminal: env.Terminal}

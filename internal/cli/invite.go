@@ -24,6 +24,7 @@ import (
 	"pace-node/internal/format/terms"
 	"pace-node/internal/formation"
 	"pace-node/internal/membership/invite"
+	"pace-node/internal/util/display"
 	"pace-node/internal/util/durations"
 	"pace-node/internal/util/slicesx"
 )
@@ -237,7 +238,7 @@ func remoteFailure(err error, stdout []byte, stderr string) error {
 		doc.Error.Exit = cmp.Or(int(status), failure.Exit)
 		failure = doc.Error
 	} else if stderr != "" {
-		failure.Reason += ": " + strings.TrimSpace(stderr)
+		failure.Reason += ": " + display.Quote(stderr)
 	}
 	return &failure
 }
@@ -329,8 +330,9 @@ func readInvite(out *ui.Console) string {
 	prompt := ""
 	if out.Interactive() {
 		prompt = "Invite: "
+	} else {
+		out.Stdin = io.MultiReader(out.Stdin, strings.NewReader("\n")) // A pipe may end without a newline.
 	}
-	out.Stdin = io.MultiReader(out.Stdin, strings.NewReader("\n")) // A pipe may end without a newline.
 	typed, _ := out.Ask(prompt)
 	return typed
 }

@@ -160,7 +160,7 @@ func (r *remoteRestore) askOldVoters() (survivors []string, err error) {
 
 		r.session.UI.Progress("Asking whether %s still leads the fleet.", name)
 		ctx, cancel := context.WithTimeout(r.session.Ctx, oldVoterTimeout)
-		link := remote.Link{Host: name, Stderr: rootshell.Messages(name, r.session.UI.Stderr)}
+		link := remote.Link{Host: name, Stderr: r.session.UI.Stderr}
 		node, err := api.GetNode.Call(ctx, link.Caller(ctx), api.None{})
 		link.Close()
 		cancel()

@@ -55,7 +55,7 @@ func TestACommandThatHasRunIsNotRepeated(t *testing.T) {
 		for status, want := range map[int]int{1: 1, sshFailed: maxBusyTries} {
 			runs := 0
 			link := Link{Host: "alder"}
-			err := link.tryPacectl(t.Context(), nil, func(_ string, stderr io.Writer) (int, error) {
+			err := link.tryPacectl(t.Context(), nil, link.Stderr, func(_ string, stderr io.Writer) (int, error) {
 				runs++
 				io.WriteString(stderr, dropped)
 				return status, errors.New("failed")

@@ -28,8 +28,9 @@ func CutMarker(args []string) (marker string, rest []string) {
 
 // markedOutput passes on what is written between two markers. Call flush after the last write.
 type markedOutput struct {
-	to     io.Writer
-	marker []byte
+	to      io.Writer
+	marker  []byte
+	started func() // is called at each marker; may be nil
 
 	markersSeen int
 	pending     []byte // may be the start of a marker
@@ -45,6 +46,9 @@ func (m *markedOutput) Write(data []byte) (int, error) {
 		}
 		if err := m.pass(text); err != nil {
 			return 0, err
+		}
+		if m.started != nil {
+			m.started()
 		}
 		m.markersSeen++
 		rest = after

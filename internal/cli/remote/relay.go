@@ -227,7 +227,9 @@ func (r *relay) send(ctx context.Context, request api.Request) ([]byte, error) {
 // openRelay starts "pacectl relay" with flags on l.Host, and sets l.relay.
 func (l *Link) openRelay(ctx context.Context, flags ...string) error {
 	args := slices.Concat(l.Flags, []string{"relay"}, flags)
-	return l.tryPacectl(ctx, args, func(command string, stderr io.Writer) (int, error) {
+	messages := WatchLogin(l.Host, l.Stderr)
+	defer messages.End()
+	return l.tryPacectl(ctx, args, messages, func(command string, stderr io.Writer) (int, error) {
 		return l.startRelay(ctx, command, stderr)
 	})
 }

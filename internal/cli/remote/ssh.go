@@ -22,6 +22,8 @@ import (
 	"pace-node/internal/cli/ui"
 	"pace-node/internal/machine/config"
 	"pace-node/internal/machine/host"
+	"pace-node/internal/system/process"
+	"pace-node/internal/util/display"
 )
 
 const (
@@ -45,6 +47,8 @@ type Link struct {
 	FromUse bool     // Host came from "pacectl use", so hints need no --via
 	Flags   []string // flags that name the node on the host
 	Stderr  io.Writer
+	// OnScreen says that the output of Run goes to a terminal, which the host must not control.
+	OnScreen bool
 
 	connecting sync.Mutex // lets one of several concurrent requests connect
 	relay      *relay     // nil until the first request
@@ -112,13 +116,24 @@ func (l *Link) RunWithInput(ctx context.Context, input string, stdout io.Writer,
 		return err
 	}
 
+	shared := &sharedWriter{to: l.Stderr}
+	stopNote := noteSlowLogin(l.Host, shared)
+	defer stopNote()
+	messages := &commandOutput{to: shared}
+	defer messages.flush()
+	if l.OnScreen {
+		screen := &commandOutput{to: stdout}
+		defer screen.flush()
+		stdout = screen
+	}
+
 	marker := rand.Text()
 	args = slices.Concat([]string{markerFlag + marker}, l.Flags, args)
-	return l.tryPacectl(ctx, args, func(command string, stderr io.Writer) (int, error) {
+	return l.tryPacectl(ctx, args, messages, func(command string, stderr io.Writer) (int, error) {
 		ssh := Command(ctx, l.Host, command)
 		ssh.Stdin = strings.NewReader(input)
 		ssh.Stderr = stderr
-		output := &markedOutput{to: stdout, marker: []byte(marker)}
+		output := &markedOutput{to: stdout, marker: []byte(marker), started: stopNote}
 		status, err := runInto(ctx, ssh, output)
 		err = cmp.Or(err, output.flush())
 		if output.markersSeen > 0 || status == sshFailed || status < 0 {
@@ -127,7 +142,7 @@ func (l *Link) RunWithInput(ctx context.Context, input string, stdout io.Writer,
 
 		// The exit status is not pacectl's. csh reports a missing program with 1, and a forced command may exit with 0.
 		if printed := strings.TrimSpace(string(output.before)); printed != "" {
-			return commandNotFound, fmt.Errorf("the login did not start it, and printed %q", printed)
+			return commandNotFound, fmt.Errorf("the login did not start it, and printed %s", display.Quote(printed))
 		}
 		return commandNotFound, errors.New("the login did not start it")
 	})
@@ -141,7 +156,14 @@ func (l *Link) RunInTerminal(ctx context.Context, terminal io.Reader, stdout io.
 		return err
 	}
 
-	return l.tryPacectl(ctx, slices.Concat(l.Flags, args), func(command string, stderr io.Writer) (int, error) {
+	if err := process.DiscardTyped(terminal); err != nil { // ssh would send it to the host.
+		return err
+	}
+
+	messages := &commandOutput{to: l.Stderr}
+	defer messages.flush()
+	args = slices.Concat(l.Flags, args)
+	return l.tryPacectl(ctx, args, messages, func(command string, stderr io.Writer) (int, error) {
 		// With a terminal, ssh would end each command with "Connection closed", unless it logs only errors.
 		ssh := login(ctx, withTerminal, l.Host, command, "-oLogLevel=ERROR")
 		ssh.Stdin = terminal
@@ -184,7 +206,8 @@ func (l *Link) ChooseHost(ctx context.Context) error {
 
 // tryPacectl builds the command line for pacectl on the --via host, and passes it to run. If pacectl is not in
 // the host's PATH, it retries with the path on macOS. It turns a failure of ssh into an error with advice.
-func (l *Link) tryPacectl(ctx context.Context, args []string, run runner) error {
+// messages gets the standard error of ssh.
+func (l *Link) tryPacectl(ctx context.Context, args []string, messages io.Writer, run runner) error {
 	// These flags tell the host how the user has reached it, so that the commands that it suggests work for the user.
 	origin := []string{"--reached-via=" + l.Host}
 	if l.FromUse {
@@ -195,7 +218,7 @@ func (l *Link) tryPacectl(ctx context.Context, args []string, run runner) error 
 	var status int
 	var err error
 	for _, program := range []string{"pacectl", macPacectl} {
-		_ = RetryWhileBusy(ctx, l.Stderr, func(stderr io.Writer) error { // The result is in status and err.
+		_ = RetryWhileBusy(ctx, messages, func(stderr io.Writer) error { // The result is in status and err.
 			status, err = run(program+" "+arguments, stderr)
 			if status != sshFailed { // The command may have run, whatever it has printed.
 				return nil

@@ -55,8 +55,6 @@ done
 const (
 	// maxAnswer limits all that is kept in memory: a script's output, its messages, and what a login shell prints.
 	maxAnswer = 4 << 20
-	// maxQuoted is how many bytes of a host's text an error shows.
-	maxQuoted = 400
 	// exitTimeout is how long ssh may take to end after its input has ended.
 	exitTimeout = time.Second
 	// sshFailed is the exit status with which ssh reports its own errors.
@@ -80,7 +78,7 @@ type Shell struct {
 	input    io.WriteCloser
 	output   io.ReadCloser
 	answers  *bufio.Reader
-	messages *sshMessages
+	messages *remote.LoginMessages
 	close    func()
 }
 
@@ -95,17 +93,7 @@ func (e *ScriptError) Error() string {
 	if strings.TrimSpace(e.Messages) == "" {
 		return fmt.Sprintf("exit status %d", e.Status)
 	}
-	return e.Host + " says " + Quote(e.Messages)
-}
-
-// Quote returns a host's text for use in a message: on one line, shortened, escaped and in quotation marks.
-// The marks show that the words are the host's. A hacked host may suggest a harmful command.
-func Quote(text string) string {
-	text = strings.Join(strings.Fields(text), " ")
-	if len(text) > maxQuoted {
-		text = text[:maxQuoted] + "..."
-	}
-	return strconv.Quote(text)
+	return e.Host + " says " + display.Quote(e.Messages)
 }
 
 // Open logs in to a host, and starts sh as the login account. The shell lasts until Close, or until ctx ends.
@@ -113,12 +101,12 @@ func Quote(text string) string {
 // stderr gets what ssh prints during the login.
 func Open(ctx context.Context, name string, stderr io.Writer) (*Shell, error) {
 	var shell *Shell
-	messages := &sshMessages{host: name, to: stderr}
+	messages := remote.WatchLogin(name, stderr)
 	err := remote.RetryWhileBusy(ctx, messages, func(stderr io.Writer) error {
 		shell = &Shell{Host: name, ctx: ctx, marker: rand.Text(), messages: messages}
 		return shell.start(stderr)
 	})
-	messages.stopShowing()
+	messages.End()
 	if err != nil {
 		return nil, err
 	}
@@ -163,7 +151,7 @@ func (s *Shell) start(stderr io.Writer) error {
 		failure.Reason = "the login on " + s.Host + " does not start sh"
 	}
 	if len(printed.data) > 0 {
-		failure.Reason += ". It printed " + Quote(string(printed.data))
+		failure.Reason += ". It printed " + display.Quote(string(printed.data))
 	}
 	return failure
 }
@@ -262,8 +250,8 @@ func (s *Shell) exchange(input io.Reader, receive func(progress func()) error) e
 		return receiveErr // The caller's output has failed.
 	default:
 		failure.Reason = "the ssh connection to " + s.Host + " has ended"
-		if last := s.messages.lastLine(); last != "" {
-			failure.Reason += ": " + Quote(last)
+		if last := s.messages.LastLine(); last != "" {
+			failure.Reason += ": " + display.Quote(last)
 		}
 	}
 	return failure

@@ -72,7 +72,6 @@ func (t *target) id() string { return t.Node.Key.MachineID() }
 func Run(s *session.Session, options Options, commands Commands) error {
 	j := &job{s: s, Options: options, commands: commands}
 	defer j.logOut()
-	s.Via.Stderr = rootshell.Messages("ssh", s.UI.Stderr)
 
 	summary, err := j.prepare()
 	if err != nil {

@@ -13,7 +13,12 @@ import (
 func (c *Console) Interactive() bool { return c.Terminal.Interactive && !c.JSON }
 
 // Ask prints a question and returns the answer. It returns false at the end of input and on an interrupt.
+// On a terminal, only what is typed after the question counts.
 func (c *Console) Ask(question string) (answer string, ok bool) {
+	if err := process.DiscardTyped(c.Stdin); err != nil {
+		c.Note("%v", err)
+		return "", false
+	}
 	fmt.Fprint(c.Stderr, display.Sentence(question)) // Sentence escapes control characters.
 
 	// A read cannot be canceled, so it needs a goroutine of its own.

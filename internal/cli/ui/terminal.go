@@ -29,3 +29,12 @@ func ThisTerminal() Terminal {
 	}
 	return Terminal{OnScreen: true, Watched: true, Interactive: isTerminal(os.Stdin), Colour: colour, Width: width}
 }
+
+// MessageWidth returns how many columns a line on standard error can have without wrapping.
+func MessageWidth() int {
+	const usual = 80 // The output may reach a terminal through a pipe.
+	if width, _, err := term.GetSize(int(os.Stderr.Fd())); err == nil && width > 0 {
+		return width
+	}
+	return usual
+}

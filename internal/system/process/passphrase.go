@@ -3,6 +3,7 @@ package process
 import (
 	"errors"
 	"fmt"
+	"io"
 	"os"
 	"os/signal"
 	"runtime"
@@ -36,6 +37,9 @@ func AskPassphrase(prompt string) ([]byte, error) {
 	signal.Notify(interrupted, os.Interrupt, syscall.SIGTERM)
 	defer signal.Stop(interrupted)
 
+	if err := DiscardTyped(terminal); err != nil {
+		return nil, err
+	}
 	fmt.Fprint(os.Stderr, prompt)
 	defer fmt.Fprintln(os.Stderr)
 
@@ -53,6 +57,21 @@ func AskPassphrase(prompt string) ([]byte, error) {
 	case <-interrupted:
 		return nil, errors.Join(errors.New("interrupted"), term.Restore(input, stateWithEcho))
 	}
+}
+
+// DiscardTyped drops the keys that were pressed, but not read yet. It does nothing unless input is a terminal.
+//
+// Call it before each question. A hacked host can print what looks like a prompt for another host's password.
+// The line that is typed there must not become the answer to the next real prompt.
+func DiscardTyped(input io.Reader) error {
+	terminal, isFile := input.(*os.File)
+	if !isFile || !term.IsTerminal(int(terminal.Fd())) {
+		return nil
+	}
+	if err := discardInput(terminal.Fd()); err != nil {
+		return fmt.Errorf("cannot discard the terminal's earlier input: %w", err)
+	}
+	return nil
 }
 
 // OpenTerminal opens the input of the terminal that controls this process.

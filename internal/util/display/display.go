@@ -5,6 +5,7 @@ import (
 	"cmp"
 	"fmt"
 	"regexp"
+	"strconv"
 	"strings"
 	"time"
 	"unicode"
@@ -33,7 +34,7 @@ func escape(s string, safe func(rune) bool) string {
 		r, size := utf8.DecodeRuneInString(s)
 		invalid := r == utf8.RuneError && size == 1
 		switch {
-		case !invalid && safe(r):
+		case !invalid && safe(r) && !looksBlank(r):
 			b.WriteRune(r)
 		case size == 1:
 			fmt.Fprintf(&b, `\x%02x`, s[0])
@@ -43,6 +44,23 @@ func escape(s string, safe func(rune) bool) string {
 		s = s[size:]
 	}
 	return b.String()
+}
+
+// looksBlank reports whether r is a letter or a symbol that a terminal shows as empty space.
+func looksBlank(r rune) bool {
+	const emptyBraille = '\u2800'
+	return r == emptyBraille || unicode.Is(unicode.Other_Default_Ignorable_Code_Point, r)
+}
+
+// Quote returns another machine's text for use in a message: on one line, shortened, escaped and in quotation marks.
+// The marks show that the words are not ours. A hacked machine may suggest a harmful command.
+func Quote(text string) string {
+	const most = 400 // bytes
+	text = strings.Join(strings.Fields(text), " ")
+	if len(text) > most {
+		text = text[:most] + "..."
+	}
+	return Sentence(strconv.Quote(text))
 }
 
 var pasteable = regexp.MustCompile(`^[\w.:/@,+\[\]][\w.:/@,+\[\]=-]*$`)

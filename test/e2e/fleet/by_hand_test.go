@@ -9,6 +9,7 @@ import (
 	"regexp"
 	"strings"
 	"testing"
+	"time"
 
 	"golang.org/x/crypto/ssh"
 
@@ -47,9 +48,9 @@ func TestSetupByHand(t *testing.T) {
 
 		approves := strings.HasSuffix(command, "approve")
 		if approves {
-			cmd.Stdin = strings.NewReader("yes\n")
+			cmd.Stdin = typesAgain("yes")
 		} else if strings.Contains(command, "pacectl push") || strings.Contains(command, "pacectl run") {
-			cmd.Stdin = strings.NewReader(passphrase + "\n")
+			cmd.Stdin = typesAgain(passphrase)
 		}
 
 		out, err := node.Host.Output(cmd)
@@ -70,6 +71,14 @@ func TestSetupByHand(t *testing.T) {
 		lab.Check(t, err)
 		lab.Contains(t, string(motd), name)
 	}
+}
+
+// typesAgain is a person who keeps typing a line, because a question discards what was typed before it.
+type typesAgain string
+
+func (line typesAgain) Read(keys []byte) (int, error) {
+	time.Sleep(200 * time.Millisecond)
+	return copy(keys, line+"\n"), nil
 }
 
 // sshTools returns a folder with stand-ins for ssh, scp, usermod and ssh-keygen's askpass.

@@ -86,6 +86,11 @@ func (p person) does(command string) kit.Result {
 	return p.try(command).Exits(0)
 }
 
+// agreeTo runs a command in a terminal. It keeps typing yes, because a question discards what was typed before it.
+func agreeTo(command string) string {
+	return "while echo yes; do sleep 0.3; done | script -qec '" + command + "' /dev/null"
+}
+
 func (p person) isRefused(command string) {
 	p.t.Helper()
 	p.try(command).Exits(config.ExitRefused)
@@ -193,7 +198,7 @@ func (l *lab) rollBack() {
 	l.alice.does("pacectl history").Contains("alice", l.alice.does("git -C site rev-parse --short=7 HEAD~").Output)
 
 	l.alice.try("pacectl rollback 1 --soak=0").Fails() // Nobody can confirm without a terminal.
-	l.alice.does("echo yes | script -qec 'pacectl rollback 1 --soak=0' /dev/null")
+	l.alice.does(agreeTo("pacectl rollback 1 --soak=0"))
 	wantApplied("first", l.machines()...)
 	l.alice.does("pacectl history").Contains("#3")
 }

@@ -64,7 +64,7 @@ func (l *lab) pushToBothEnvironments() {
 func (l *lab) pushToAll() {
 	l.server.Run(startBuild)
 	l.alice.try(push).Fails().Contains("close port 23")
-	l.alice.try("echo yes | script -qec '"+push+"' /dev/null").Exits(config.ExitDeferred).
+	l.alice.try(agreeTo(push)).Exits(config.ExitDeferred).
 		Contains("which works on 1 machine", "is on 2 of 3 machines", "a build is running")
 
 	wantApplied("staged", l.voter)
