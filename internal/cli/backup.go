@@ -34,12 +34,13 @@ func backupCmd(s *session.Session) *cobra.Command {
 		Long: "Save the fleet's state, bundles and secrets in an encrypted file on this computer.\n" +
 			"On a workstation, this logs in to a voter over ssh, and uses sudo there. On a voter, run it with sudo.",
 		Example: "  pacectl backup fleet.backup\n" +
-			"  pacectl backup fleet.backup --replace --passphrase-file=passphrase",
+			"  pacectl backup fleet.backup --via=alder --replace --passphrase-file=passphrase",
 		Args:        takes(1, 1),
 		Annotations: handlesVia,
 	}
 	passphraseFile := passphraseFlag(cmd)
-	replace := cmd.Flags().Bool("replace", false, "replace an earlier backup in FILE, once the new one is complete")
+	replace := cmd.Flags().Bool("replace", false,
+		"replace this fleet's earlier backup in FILE, once the new one is complete")
 
 	cmd.RunE = func(_ *cobra.Command, args []string) error {
 		if args[0] == "-" { // That would leave the fleet's secrets in a file named "-".

@@ -55,8 +55,17 @@ type BackupSource struct {
 //
 // An incomplete backup is an error, because a nightly job looks only at the exit status.
 // Save still writes such a backup, but never over an earlier one.
+// It replaces only an earlier backup of the same fleet, because a job may reach another fleet than it was made for.
 func (f BackupFile) Save(ctx context.Context, source BackupSource, passphrase []byte) (api.Done, error) {
 	path, err := filepath.Abs(f.Path)
+	if err != nil {
+		return api.Done{}, err
+	}
+
+	if _, err := os.Lstat(path); err != nil {
+		f.Replace = false // A file that appears meanwhile has not been checked.
+	}
+	earlier, err := readEarlier(ctx, path, passphrase)
 	if err != nil {
 		return api.Done{}, err
 	}
@@ -85,7 +94,7 @@ func (f BackupFile) Save(ctx context.Context, source BackupSource, passphrase []
 				"the backup is incomplete, so "+quotePath(path)+" was not replaced. "+strings.Join(backup.Gaps, " "),
 				"Make the backup on the leader, or use another name.")
 		}
-		return nil
+		return checkSuccessor(path, earlier, view)
 	})
 	if err != nil {
 		return api.Done{}, err
@@ -100,6 +109,56 @@ func (f BackupFile) Save(ctx context.Context, source BackupSource, passphrase []
 			"Keep your earlier backup, and make another one on the leader.")
 	}
 	return api.Done{Revision: view.Revision(), Text: message}, nil
+}
+
+// position says whose state a backup has, and how new that is.
+type position struct {
+	fleetID         string
+	epoch, revision uint64
+}
+
+// readEarlier returns the position of the backup in a file. It returns nil if the file is missing or empty.
+func readEarlier(ctx context.Context, path string, passphrase []byte) (*position, error) {
+	if info, err := os.Lstat(path); err != nil || info.Size() == 0 {
+		return nil, nil
+	}
+	file, err := statedir.OpenBackup(path)
+	if err != nil {
+		return nil, err
+	}
+	defer file.Close()
+
+	var backup *statedir.Backup
+	var view *fleet.View
+	plain, err := statedir.DecryptBackup(file, passphrase)
+	if err == nil {
+		backup, err = statedir.ReadBackup(plain, func([]byte) error { return interrupted(ctx) })
+	}
+	if err == nil {
+		view, err = checkBackup(backup)
+	}
+	if err != nil {
+		return nil, cmp.Or(interrupted(ctx), host.WithFix(nil,
+			quotePath(path)+" was not replaced, because it may be another fleet's backup: "+api.FailureOf(err).Reason,
+			"Check the passphrase, or use another name."))
+	}
+	return &position{fleetID: view.FleetID(), epoch: view.Epoch(), revision: view.Revision()}, nil
+}
+
+// checkSuccessor fails unless a backup of the state next may replace the earlier one, which may be nil.
+func checkSuccessor(path string, earlier *position, next *fleet.View) error {
+	switch {
+	case earlier == nil:
+		return nil
+	case earlier.fleetID != next.FleetID():
+		return ui.Refusal("other-fleet", "Name a voter of that fleet with --via, or use another name for this fleet.",
+			"%s was not replaced, because it has fleet %s, and the voter is in fleet %s",
+			quotePath(path), earlier.fleetID, next.FleetID())
+	case fleet.ComparePosition(earlier.epoch, earlier.revision, next.Epoch(), next.Revision()) > 0:
+		return ui.Refusal("refused-by-rule", "Make the backup on the leader, or use another name.",
+			"%s was not replaced, because it has a newer state than the voter", quotePath(path))
+	}
+	return nil
 }
 
 // copyTo writes the backup to out. Meanwhile, it reads the same bytes as a restore would.
