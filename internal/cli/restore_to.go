@@ -140,6 +140,11 @@ func (r *remoteRestore) prepare(file *os.File, passphrase []byte) (err error) {
 	if r.known, err = workstation.Load(); err != nil {
 		return err
 	}
+	// Never guess the key. The new voter would trust it, and the machines would refuse it.
+	if !r.session.KeyTyped && r.known.Fleets[r.contents.FleetID].Key == "" {
+		return ui.UsageError("Name a key that the machines trust, with --key=FILE.",
+			"nothing was changed, because this computer does not know the fleet's signing key")
+	}
 	r.confirmer = confirmation.New(r.session)
 	return r.confirmer.LoadKeys(r.contents.FleetID, r.keyFile)
 }

@@ -83,13 +83,24 @@ func (v *View) RecoveredSincePush() bool {
 
 // Takeover describes the latest restore: which new machine has taken the place of the backup's voter.
 type Takeover struct {
-	OldID   string `json:"old_id"`
-	NewID   string `json:"new_id"`
-	SavedAt int64  `json:"saved_at"` // when the backup was made, in Unix seconds
+	OldID    string `json:"old_id"`
+	NewID    string `json:"new_id"`
+	SavedAt  int64  `json:"saved_at"`           // when the backup was made, in Unix seconds
+	Revision uint64 `json:"revision,omitempty"` // of the TakeOver command
 }
 
 // Takeover returns the latest restore. It is zero if there was none, and in a learner's copy of the state.
 func (v *View) Takeover() Takeover { return v.data.Takeover }
+
+// RecoveredFrom returns the revision of the state that the latest recovery started from, such as a backup's.
+// The commands of the recovery itself do not count: Recover, and in a restore the TakeOver before it.
+func (v *View) RecoveredFrom() uint64 {
+	first := v.data.Recovery.Revision
+	if takeover := v.data.Takeover.Revision; takeover != 0 && takeover+1 == first {
+		first = takeover
+	}
+	return first - 1
+}
 
 // TakeOver gives the place of the voter oldID to a new machine with this key, and revokes the old key.
 // A restore applies it to a backup's state, so that the backup needs no private key.
@@ -123,7 +134,7 @@ func applyTakeOver(ch *change, c *Command) *refusal {
 	ch.noteSecrets(&successor, nil)
 	ch.put(successor)
 	ch.dropMember(old, KindRemove)
-	ch.data.Takeover = Takeover{OldID: old.ID, NewID: successor.ID, SavedAt: int64(c.Created)}
+	ch.data.Takeover = Takeover{OldID: old.ID, NewID: successor.ID, SavedAt: int64(c.Created), Revision: ch.Revision()}
 
 	// Pause now, although the Recover command that follows pauses too.
 	// A restored voter takes a state without a pause as the operator's resume, and then trusts the old signer list.

@@ -311,13 +311,12 @@ func rivalry(status *membership.Status, key identity.PublicKey, other answer) st
 	// changes exist only in this fleet, so they say nothing about which of the two states was newer.
 	epoch := status.Fleet.Epoch()
 	revision := status.Fleet.Revision()
-	if recovery := status.Fleet.Recovery(); canTakeBack(status, key) {
+	if canTakeBack(status, key) {
 		epoch = status.FormerVoter.Epoch
 		revision = status.FormerVoter.Revision
-	} else if recovery.ID != "" {
-		// The recovery itself has raised the epoch and the revision by one. Use the values from just before it.
-		epoch--
-		revision = recovery.Revision - 1
+	} else if status.Fleet.Recovered() {
+		epoch-- // The recovery itself has raised it.
+		revision = status.Fleet.RecoveredFrom()
 	}
 
 	switch {

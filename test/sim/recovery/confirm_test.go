@@ -8,6 +8,7 @@ import (
 
 	"pace-node/internal/api"
 	"pace-node/internal/executor"
+	"pace-node/internal/fleet"
 	"pace-node/internal/formation"
 	"pace-node/internal/machine/config"
 	"pace-node/internal/node"
@@ -189,6 +190,27 @@ func TestAMistakenConfirmationCanBeUndone(t *testing.T) {
 			s.Now(second.Reports("former-voter"), holdsSecrets(second))
 			s.Must(old.Demote(old.MakeVoter(second)))
 			s.Within(searchTime, second.Clears("former-voter"), sim.Not(holdsSecrets(second)))
+		})
+	}
+}
+
+func TestConfirmNoticesASingleChangeAfterTheBackup(t *testing.T) {
+	for changes, want := range []int{config.ExitDeferred, config.ExitRefused} {
+		sim.Run(t, func(s *sim.Sim) {
+			x := newShops(s)
+			survivor := x.voter.MakeVoter(x.addLearner(x.voter))
+			x.addLearner(x.voter).Stop()
+			time.Sleep(searchTime)
+			backup, saved := x.voter.Backup(), x.voter.View().Revision()
+			for range changes {
+				s.Must(x.voter.Do(api.Set.With(api.SetRequest{Name: fleet.SettingPerSource, Value: "7"})))
+			}
+			s.Soon(func() bool { return survivor.View().Revision() == saved+uint64(changes) })
+			x.voter.Crash()
+
+			voter := x.restoreAt(x.voter.Addr, backup)
+			time.Sleep(searchTime)
+			x.mustConfirm(want, voter)
 		})
 	}
 }
