@@ -486,7 +486,7 @@ func (a *applier) adopt(s state, header signed.Header, floor string, request Req
 		Phase: Applied, AttemptID: request.AttemptID, Baseline: request.Baseline,
 		Fleet: header.Fleet, Serial: header.Serial, Current: header.Serial, HasCheck: good.has(signed.CheckScript),
 		Attempt: last.Attempt, Output: last.Output, Labels: last.Labels, Name: good.Name, Push: request.Push,
-		Unhealthy: last.Unhealthy, UnhealthyLine: last.UnhealthyLine, HasFiles: good.Files, Drift: last.Drift,
+		Unhealthy: last.Unhealthy, UnhealthyLine: last.UnhealthyLine, HasFiles: last.HasFiles, Drift: last.Drift,
 	}
 	s.Status.HasFacts = s.hasFacts()
 

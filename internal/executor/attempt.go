@@ -89,10 +89,11 @@ type Status struct {
 	Unhealthy string `json:"unhealthy"` // why that script fails
 
 	HasFiles bool `json:"has_files,omitempty"` // Runner.Check has placed files to compare
-	// Drift names the files that differ from what the last successful attempt has placed. That is only a warning.
+	// Drift names the files that differ from what the last successful attempt has placed, and those that a user has
+	// kept it from removing. That is only a warning.
 	Drift string `json:"drift,omitempty"`
-	// Unreverted names the files that stay as the failed attempt has left them, because the previous bundle may no
-	// longer run here.
+	// Unreverted names the files that stay as the failed attempt has left them, for example because the previous bundle
+	// may no longer run here.
 	Unreverted string `json:"unreverted,omitempty"`
 
 	HasFacts bool `json:"has_facts,omitempty"` // Runner.Facts has a script to run

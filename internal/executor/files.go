@@ -71,12 +71,21 @@ func (a *applier) targetOf(b *unpacked) (files.Target, error) {
 	return files.Load(a.path(b.Attempt, ""))
 }
 
-func (b *unpacked) origin() ledger.Origin {
-	return ledger.Origin{Attempt: b.Attempt, Signer: b.Signer, Only: b.Only}
+func (a *applier) originOf(b *unpacked) ledger.Origin {
+	return ledger.Origin{Attempt: b.Attempt, Signer: b.Signer, Only: b.Only, Timeout: a.timeoutOf(b)}
 }
 
-// applyFiles does all of the phase Applying that comes before apply. began is when the phase began.
-func (a *applier) applyFiles(s *state, began time.Time) error {
+// direction comes from the signed header, so only an operator can make former commands run.
+func (b *unpacked) direction() ledger.Direction {
+	if b.Origin.Restores != 0 {
+		return ledger.Rollback
+	}
+	return ledger.Forward
+}
+
+// applyFiles does all of the phase Applying that comes before apply.
+// began is when the phase began. It is moved on by the time of former commands; see runDue.
+func (a *applier) applyFiles(s *state, began *time.Time) error {
 	b := s.Trying
 	// A script may have restarted this process, and has survived that. Do not repeat the steps before that script.
 	pending := a.slot().Pending()
@@ -84,7 +93,7 @@ func (a *applier) applyFiles(s *state, began time.Time) error {
 		return nil
 	}
 	if !a.isCommandScript(pending) {
-		output, err := a.runAndFlush(b, signed.BeforeFilesScript, b.Attempt, began)
+		output, err := a.runAndFlush(b, signed.BeforeFilesScript, b.Attempt, *began)
 		s.Status.appendOutput(output)
 		if err != nil {
 			return err
@@ -106,10 +115,11 @@ func (a *applier) applyFiles(s *state, began time.Time) error {
 	timeout := a.timeoutOf(b)
 	ctx, cancel := context.WithDeadline(a.ctx, began.Add(timeout))
 	defer cancel()
-	output, err := a.recordFiles(s, StepFiles, func(out *recorder) error {
-		return placer.Place(ctx, target, b.origin(), out)
+	outcome, output, err := a.recordFiles(s, StepFiles, func(out *recorder) (files.Outcome, error) {
+		return placer.Place(ctx, target, a.originOf(b), b.direction(), out)
 	})
 	s.Status.appendOutput(output)
+	s.Status.Drift = namePaths(outcome.Obstructed)
 	if errors.Is(err, context.DeadlineExceeded) {
 		return fmt.Errorf("placing its files timed out after %s", timeout)
 	}
@@ -117,7 +127,7 @@ func (a *applier) applyFiles(s *state, began time.Time) error {
 		return err
 	}
 
-	for _, command := range placer.DueCommands(target, b.origin()) {
+	for _, command := range placer.DueCommands(target, a.originOf(b)) {
 		output, err := a.runDue(s, placer, command, b, began)
 		s.Status.appendOutput(output)
 		if err != nil {
@@ -148,21 +158,22 @@ func (a *applier) revertFiles(s *state, hasPrevious bool) error {
 	}
 
 	began := time.Now()
-	output, placeErr := a.recordFiles(s, StepPreviousFiles, func(out *recorder) error {
-		return placer.Revert(a.ctx, target, bundle.origin(), out)
+	outcome, output, placeErr := a.recordFiles(s, StepPreviousFiles, func(out *recorder) (files.Outcome, error) {
+		return placer.Revert(a.ctx, target, a.originOf(bundle), out)
 	})
+	status.Drift = namePaths(outcome.Obstructed)
 	err = cmp.Or(err, placeErr)
 
 	// If a command has restarted this process, the due commands before it have failed. Running them again would make
 	// that command start over, and restart this process for ever.
-	commands := placer.DueCommands(target, bundle.origin())
+	commands := placer.DueCommands(target, a.originOf(bundle))
 	isPending := func(command ledger.DueCommand) bool { return a.commandScriptPath(command.Text) == pending }
 	if survivor := slices.IndexFunc(commands, isPending); survivor > 0 {
 		err = cmp.Or(err, fmt.Errorf("the command %q has failed", shorten(commands[0].Text, maxMessage)))
 		commands = commands[survivor:]
 	}
 	for _, command := range commands {
-		printed, commandErr := a.runDue(s, placer, command, bundle, began)
+		printed, commandErr := a.runDue(s, placer, command, bundle, &began)
 		output += printed
 		err = cmp.Or(err, commandErr)
 	}
@@ -172,34 +183,46 @@ func (a *applier) revertFiles(s *state, hasPrevious bool) error {
 	if err = cmp.Or(a.ctx.Err(), err); err != nil {
 		return err
 	}
-	status.Unreverted = namePaths(placer.EndRevert(target))
+	placer.EndRevert(target)
+	status.Unreverted = namePaths(outcome.Left())
 	return nil
 }
 
-// recordFiles calls place with the attempt's log, and returns the end of what it has printed.
-func (a *applier) recordFiles(s *state, step Step, place func(out *recorder) error) (string, error) {
+// recordFiles calls place with the attempt's log. It also returns the end of what place has printed.
+func (a *applier) recordFiles(
+	s *state, step Step, place func(out *recorder) (files.Outcome, error),
+) (files.Outcome, string, error) {
 	out := newRecorder(a.logOf(s.Status.Attempt).open(step), nil)
 	defer out.section.close()
-	err := place(out)
+	outcome, err := place(out)
 	out.Flush()
-	return string(out.end.data), err
+	return outcome, string(out.end.data), err
 }
 
 // runDue runs a command of a list with the variables of b. It fails only if the command must succeed.
+//
+// The commands of b share its time limit, which counts from began. A former command has the limit of its own bundle,
+// and moves began on. Otherwise the command that has hung in a failed attempt would use up the time of the revert.
 func (a *applier) runDue(
-	s *state, placer *files.Placer, command ledger.DueCommand, b *unpacked, began time.Time,
+	s *state, placer *files.Placer, command ledger.DueCommand, b *unpacked, began *time.Time,
 ) (string, error) {
 	if err := a.ctx.Err(); err != nil { // The previous command may still run, and may have stopped this process.
 		return "", err
 	}
-	output, err := a.runCommand(s, command.Command, b, began)
+	timeout, spent := a.timeoutOf(b), time.Since(*began)
+	if command.Role == ledger.Former {
+		defer func(start time.Time) { *began = began.Add(time.Since(start)) }(time.Now())
+		timeout, spent = command.Timeout, 0
+	}
+
+	output, err := a.runCommand(s, command, b, timeout, spent)
 	if a.ctx.Err() != nil && err != nil {
 		return "", a.ctx.Err()
 	}
 	if flushErr := a.flush(); err == nil {
 		err = flushErr
 	}
-	if err != nil && command.Listed {
+	if err != nil && command.Role != ledger.Former {
 		return output, err
 	}
 
@@ -211,19 +234,15 @@ func (a *applier) runDue(
 }
 
 // runCommand runs a command as a script, so that it has the same limits, and may restart this process too.
-func (a *applier) runCommand(s *state, command ledger.Command, b *unpacked, began time.Time) (string, error) {
+func (a *applier) runCommand(
+	s *state, command ledger.DueCommand, b *unpacked, timeout, spent time.Duration,
+) (string, error) {
 	name := fmt.Sprintf("the command %q", shorten(command.Text, maxMessage))
 	out := newRecorder(a.logOf(s.Status.Attempt).open(StepThen), a.home.HeldSecrets())
 	defer out.section.close()
 	fmt.Fprintf(out.section, "$ %s\n", strings.TrimSpace(command.Text)) // Past the recorder, so it is no "last line".
 
-	// The bundle that has named the command may be gone. Verify its signer and selector as if it were still here.
-	author := *b
-	author.Signer, author.Only = command.Signer, command.Only
-	if s.LastGood != nil && s.LastGood.Attempt == command.Attempt { // Another key may have signed the same files since.
-		author.Signer, author.Only = s.LastGood.Signer, s.LastGood.Only
-	}
-	env, err := a.mayRun(&author)
+	env, err := a.mayRunCommand(s, command, b)
 	var script string
 	if err == nil {
 		script, err = a.writeCommandScript(command.Text)
@@ -236,7 +255,7 @@ func (a *applier) runCommand(s *state, command ledger.Command, b *unpacked, bega
 
 	output, err := a.invoke(invocation{
 		name: name, script: script, env: env, out: out,
-		timeout: a.timeoutOf(b), spent: time.Since(began), rebootAttempt: s.Status.Attempt,
+		timeout: timeout, spent: spent, rebootAttempt: s.Status.Attempt,
 	})
 	if a.slot().Pending() != script {
 		_ = os.RemoveAll(filepath.Join(a.home.Dir, thenDir)) // The next command replaces what stays.
@@ -249,6 +268,21 @@ func (a *applier) runCommand(s *state, command ledger.Command, b *unpacked, bega
 		err = failure
 	}
 	return output, err
+}
+
+// mayRunCommand is mayRun for a command of a list. It returns the variables of b.
+func (a *applier) mayRunCommand(s *state, command ledger.DueCommand, b *unpacked) (env []string, err error) {
+	if command.Role == ledger.Reload { // This command is our own.
+		return nil, nil
+	}
+
+	// The bundle that has named the command may be gone. Verify its signer and selector as if it were still here.
+	author := *b
+	author.Signer, author.Only = command.Signer, command.Only
+	if s.LastGood != nil && s.LastGood.Attempt == command.Attempt { // Another key may have signed the same files since.
+		author.Signer, author.Only = s.LastGood.Signer, s.LastGood.Only
+	}
+	return a.mayRun(&author)
 }
 
 // commandScriptPath depends on a command's text, because the path identifies a running script after a restart.

@@ -4,12 +4,10 @@ package executor_test
 
 // This file plays random histories of one machine on a real folder, and checks the rules of docs/design/files.md.
 // It knows nothing of the ledger. It only watches the files, the commands and the status.
+// files_random_lists_unix_test.go has the random bundles, and files_random_rules_unix_test.go has the checks.
 
 import (
-	"bytes"
 	"context"
-	"crypto/sha256"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"io"
@@ -22,13 +20,13 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+	"syscall"
 	"testing"
 	"testing/synctest"
 	"time"
 
 	"pace-node/internal/executor"
 	"pace-node/internal/files/ledger"
-	"pace-node/internal/format/signed"
 )
 
 // TestRandomFileHistories plays PACE_SEQUENCES histories, from PACE_FIRST_SEQUENCE on.
@@ -46,32 +44,20 @@ func TestRandomFileHistories(t *testing.T) {
 				for range 8 {
 					h.step()
 				}
+				h.compareWithTwin()
 			})
 		})
 	}
 }
 
-var (
-	listedPaths = []string{"/etc/a", "/etc/b", "/etc/c", "/opt/shop/d", "/opt/shop/conf/e"}
-	services    = []string{"", "reload-web", "reload-db"}
-)
-
 // nothing is the content of a path that holds nothing. A link's content starts with "-> ".
 const nothing = ""
 
-// listed is an entry of a random list.
-type listed struct {
-	path, kind, text string // kind is "file", "template", "secret", "link" or "absent"
-	role, mode, then string
-	keep             bool
-}
-
-// release is a random bundle.
-type release struct {
-	file    []byte
-	entries []listed
-	install string // a path that a package of before-files brings
-	apply   string // "ok", "fail" or "reboot"
+// holding is what a path holds.
+type holding struct {
+	content  string
+	mode     fs.FileMode
+	uid, gid int
 }
 
 // episode is what the history knows about a path, from the attempt that first lists it until it has left the list.
@@ -79,7 +65,11 @@ type episode struct {
 	original string
 	since    time.Time
 	unsure   bool // somebody else has written to the path, or an attempt has not ended, so several results are right
-	command  string
+	touched  bool // somebody else has written to the path
+	deleted  bool // somebody has deleted the file, and no attempt has placed it since
+
+	command string // of the latest entry
+	last    string // the last command that any entry had, until it has run without an entry
 }
 
 type history struct {
@@ -100,36 +90,53 @@ type history struct {
 	crashIn        int    // failpoints until the next crash; 0 for none
 	crash          func()
 
-	latest *release          // the newest push
-	good   *release          // of the last successful attempt
-	placed map[string]listed // its entries, with the rendered content as text
-	modes  map[string]fs.FileMode
-	trying map[string]listed // the same for the running attempt
-	intact bool              // the machine has nothing of a later attempt
+	latest    *release          // the newest push
+	successes []*release        // oldest first
+	good      *release          // of the last successful attempt
+	inputs    executor.Request  // its labels and secrets
+	placed    map[string]listed // its entries, with the rendered content as text
+	trying    map[string]listed // the same for the running attempt
+	intact    bool              // the machine has nothing of a later attempt
 
-	episodes map[string]*episode
-	seen     map[string]string // each path's content at the last look
-	work     map[string]bool   // all foreign content, unless a person has overwritten it
-	ours     map[string]bool   // all that was ever rendered
-	unloaded map[string]bool   // the paths that have changed since their command last ran
-	changed  map[string]bool   // the paths that the running attempt has changed
-	commands []string          // that it has run
+	episodes  map[string]*episode
+	originals map[string]holding // what each path would hold without pace-node
+	seen      map[string]holding // at the last look
+	work      map[string]bool    // all foreign content, unless a person has overwritten it
+	ours      map[string]bool    // all that was ever rendered
+	changed   map[string]bool    // the paths that the running attempt has changed
+	commands  []string           // that it has run
+
+	loaded map[string]map[string]holding // the files as each service has read them, by its command
+	unit   holding                       // the unit file as systemd has read it
 }
 
 func newHistory(t *testing.T, seed uint64) *history {
 	h := &history{
 		machine: newMachine(t, ""), random: rand.New(rand.NewPCG(seed, 0)), root: t.TempDir(), role: "web",
-		episodes: map[string]*episode{}, seen: map[string]string{}, work: map[string]bool{}, ours: map[string]bool{},
-		unloaded: map[string]bool{}, changed: map[string]bool{},
+		episodes: map[string]*episode{}, originals: map[string]holding{}, seen: map[string]holding{},
+		work: map[string]bool{}, ours: map[string]bool{}, changed: map[string]bool{},
+		loaded: map[string]map[string]holding{},
 	}
 	h.request.Machine = birch.Machine
 	h.options = executor.Options{Exec: h.exec, Power: h, FilesRoot: h.root, Failpoint: h.failpoint}
 	h.reboot()
-	check(t, os.Mkdir(h.root+"/etc", 0o755))
+	makeSystemFolders(t, h.root)
 	h.setLabel()
 	h.setSecret()
-	h.writeForeign(h.pick(listedPaths[:3]...))
+	for range 2 {
+		h.writeForeign(h.pick(pathsInSystemFolders...))
+	}
 	return h
+}
+
+// systemFolders exist before pace-node. Any user can write to /shared, and /run/systemd/system says that systemd runs.
+var systemFolders = []string{"/etc/systemd/system", "/run/systemd/system", "/shared"}
+
+func makeSystemFolders(t *testing.T, root string) {
+	for _, folder := range systemFolders {
+		check(t, os.MkdirAll(root+folder, 0o755))
+	}
+	check(t, os.Chmod(root+"/shared", 0o777))
 }
 
 func (h *history) CanReboot() bool { return true }
@@ -144,7 +151,7 @@ func (h *history) note(format string, args ...any) {
 
 func (h *history) expect(holds bool, format string, args ...any) {
 	if !holds && !h.t.Failed() {
-		h.t.Errorf("%s\nfiles: %q\n%s", fmt.Sprintf(format, args...), h.seen, strings.Join(h.log, "\n"))
+		h.t.Errorf("%s\nfiles: %v\n%s", fmt.Sprintf(format, args...), h.seen, strings.Join(h.log, "\n"))
 	}
 }
 
@@ -154,13 +161,14 @@ func (h *history) nextSerial() int64 {
 }
 
 func (h *history) step() {
-	switch h.pick("push", "push", "push", "push", "rollback", "label", "secret", "repair", "edit", "edit", "wait") {
+	switch h.pick("push", "push", "push", "push", "push", "push", "rollback", "rollback", "git revert",
+		"label", "secret", "repair", "edit", "edit", "wait") {
 	case "push":
-		h.latest = h.sign(h.nextList(), h.pick("ok", "ok", "ok", "fail", "fail", "reboot"))
+		h.latest = h.sign(h.nextList(), h.pick("ok", "ok", "ok", "fail", "fail", "reboot"), false)
 	case "rollback":
-		if h.good != nil {
-			h.latest = h.sign(h.good.entries, "ok")
-		}
+		h.latest = h.sign(h.earlierList(), h.pick("ok", "ok", "ok", "fail"), true)
+	case "git revert":
+		h.latest = h.sign(h.earlierList(), "ok", false)
 	case "label":
 		h.role = h.pick("web", "db")
 		h.setLabel()
@@ -180,6 +188,9 @@ func (h *history) step() {
 	if h.latest != nil {
 		h.attempt(h.latest)
 	}
+	if h.oneIn(6) {
+		h.compareWithTwin()
+	}
 }
 
 func (h *history) setLabel() {
@@ -192,133 +203,85 @@ func (h *history) setSecret() {
 	h.request.Secrets.Signed = []string{signSecret(h.t, h.key, fleet, "password", h.serial, h.password)}
 }
 
-// nextList changes a few entries of the newest list.
-func (h *history) nextList() (entries []listed) {
-	if h.latest != nil {
-		entries = slices.Clone(h.latest.entries)
+func readHolding(path string) holding {
+	info, err := os.Lstat(path)
+	if err != nil {
+		return holding{}
 	}
-	for range 1 + h.random.IntN(3) {
-		entry := listed{
-			path: h.pick(listedPaths...), kind: h.pick("file", "file", "template", "secret", "link", "absent"),
-			text: fmt.Sprint("ours-", h.random.IntN(3)), role: h.pick("", "", "", "web", "db"),
-			then: h.pick(services...), keep: h.oneIn(8),
-		}
-		if entry.kind != "link" && entry.kind != "absent" {
-			entry.mode = h.pick("", "", "0640")
-		}
-		entries = slices.DeleteFunc(entries, func(old listed) bool { return old.path == entry.path })
-		if !h.oneIn(3) {
-			entries = append(entries, entry)
-		}
+	if target, err := os.Readlink(path); err == nil {
+		return holding{content: "-> " + target}
 	}
-	return entries
+	content, _ := os.ReadFile(path)
+	stat := info.Sys().(*syscall.Stat_t)
+	return holding{content: string(content), mode: info.Mode(), uid: int(stat.Uid), gid: int(stat.Gid)}
 }
 
-func (h *history) sign(entries []listed, apply string) *release {
-	r := &release{entries: entries, apply: apply, install: h.pick("", "", "", "", "/etc/a", "/etc/b", "/etc/c")}
-	folder := files{"ready": "#!ready", "before-files": "#!install " + r.install, "apply": "#!" + apply}
-
-	list := []map[string]any{}
-	for i, e := range entries {
-		entry := map[string]any{"to": e.path, "keep": e.keep}
-		source := map[string]string{
-			"file": e.text, "template": e.text + " {{ .Labels.role }}", "secret": e.text + ` {{ secret "password" }}`,
-		}[e.kind]
-		switch name := fmt.Sprint("file", i, ".tmpl"); e.kind {
-		case "link":
-			entry["link"] = e.text
-		case "absent":
-			entry["absent"] = true
-		default:
-			if e.kind == "file" {
-				name = strings.TrimSuffix(name, ".tmpl")
-			}
-			entry["from"], folder[name] = name, source
-		}
-		for key, value := range map[string]string{"only": "role=" + e.role, "mode": e.mode, "then": e.then} {
-			if value != "" && value != "role=" {
-				entry[key] = value
-			}
-		}
-		list = append(list, entry)
+// writeTo creates path, which must not exist.
+func (f holding) writeTo(t *testing.T, path string) {
+	if f.content == nothing {
+		return
 	}
-	if len(entries) > 0 || h.oneIn(2) { // A bundle without a list takes files back too.
-		encoded, _ := json.Marshal(map[string]any{"files": list})
-		folder["pace.yaml"] = string(encoded)
+	check(t, os.MkdirAll(filepath.Dir(path), 0o755))
+	if target, isLink := strings.CutPrefix(f.content, "-> "); isLink {
+		check(t, os.Symlink(target, path))
+		return
 	}
-	r.file = h.key.Bundle(h.t, fleet, h.nextSerial(), folder)
-	return r
-}
-
-// render returns the entries of r for this machine as it is now, by path. Their text is the expected content.
-func (h *history) render(r *release) map[string]listed {
-	rendered := map[string]listed{}
-	for _, e := range r.entries {
-		e.text = map[string]string{
-			"file": e.text, "template": e.text + " " + h.role, "secret": e.text + " " + h.password,
-			"link": "-> " + e.text, "absent": nothing,
-		}[e.kind]
-		if e.role == "" || e.role == h.role {
-			rendered[e.path] = e
-			h.ours[e.text] = true
-		}
-	}
-	return rendered
-}
-
-func (h *history) read(path string) string {
-	if target, err := os.Readlink(h.root + path); err == nil {
-		return "-> " + target
-	}
-	content, _ := os.ReadFile(h.root + path)
-	return string(content)
-}
-
-func (h *history) modeOf(path string) fs.FileMode {
-	if info, err := os.Lstat(h.root + path); err == nil {
-		return info.Mode()
-	}
-	return 0
+	check(t, os.WriteFile(path, []byte(f.content), 0o600))
+	check(t, os.Chown(path, f.uid, f.gid))
+	check(t, os.Chmod(path, f.mode))
 }
 
 // look notices what pace-node has changed. At any moment, each file must be whole.
 func (h *history) look() {
 	for _, path := range listedPaths {
-		content := h.read(path)
-		if content != h.seen[path] {
-			h.note("  %s becomes %q", path, content)
-			h.seen[path] = content
+		now := readHolding(h.root + path)
+		if now != h.seen[path] {
+			h.note("  %s becomes %v", path, now)
+			h.seen[path] = now
 			h.changed[path] = true
-			h.unloaded[path] = true
 		}
-		isWhole := content == nothing || h.ours[content] || strings.HasPrefix(content, "foreign-")
+		isWhole := now.content == nothing || h.ours[now.content] || strings.HasPrefix(now.content, "foreign-")
 		h.expect(isWhole, "%s is not whole", path)
 	}
 }
 
 func (h *history) writeForeign(path string) {
-	content := fmt.Sprint("foreign-", h.nextSerial())
+	file := holding{content: fmt.Sprint("foreign-", h.nextSerial()), uid: os.Geteuid(), gid: os.Getegid()}
+	file.mode = []fs.FileMode{0o644, 0o640, 0o660, 0o755}[h.random.IntN(4)]
+	if owner := h.pick("self", "self", "group", "alice"); owner != "self" && os.Geteuid() == 0 {
+		file.gid = aliceID
+		file.uid = map[string]int{"group": 0, "alice": aliceID}[owner]
+	}
+
 	h.removeForeign(path)
-	h.note("  somebody writes %q to %s", content, path)
-	check(h.t, os.WriteFile(h.root+path, []byte(content), 0o644))
-	h.seen[path] = content
-	h.work[content] = true
+	h.note("  somebody writes %v to %s", file, path)
+	file.writeTo(h.t, h.root+path)
+	h.seen[path] = file
+	h.work[file.content] = true
+	if e := h.episodes[path]; e != nil {
+		e.touched = true
+	} else {
+		h.originals[path] = file
+	}
 }
 
 func (h *history) removeForeign(path string) {
-	delete(h.work, h.seen[path])
+	delete(h.work, h.seen[path].content)
 	os.Remove(h.root + path)
-	h.seen[path] = nothing
-	delete(h.modes, path)
+	delete(h.seen, path)
 	if e := h.episodes[path]; e != nil {
 		e.unsure = true
+		e.deleted = true
+		e.touched = e.touched || !h.intact // Half of an attempt may have brought the original back.
+	} else {
+		delete(h.originals, path)
 	}
 }
 
 // edit changes or deletes a file by hand. That is drift, and no problem of health.
 func (h *history) edit() {
 	path := h.pick(listedPaths...)
-	if h.modeOf(filepath.Dir(path)) == 0 || h.oneIn(4) {
+	if readHolding(h.root+filepath.Dir(path)).mode == 0 || h.oneIn(2) {
 		h.note("somebody deletes %s", path)
 		h.removeForeign(path)
 	} else {
@@ -327,19 +290,6 @@ func (h *history) edit() {
 	if h.intact {
 		h.checkDrift()
 	}
-}
-
-func (h *history) checkDrift() {
-	status, err := h.Check(h.t.Context())
-	check(h.t, err)
-	var drifted []string
-	for path, entry := range h.placed {
-		if h.seen[path] != entry.text {
-			drifted = append(drifted, path)
-		}
-	}
-	h.expect((len(drifted) > 0) == (status.Drift != ""), "the drift is %q, want %q", status.Drift, drifted)
-	h.expect(len(drifted) != 1 || status.Drift == drifted[0], "the drift is %q, want %q", status.Drift, drifted)
 }
 
 func (h *history) failpoint(name string) {
@@ -373,7 +323,7 @@ func (h *history) exec(_ context.Context, script string, env []string, _ io.Writ
 	}()
 	switch word {
 	case "install":
-		if argument != "" && h.seen[argument] == nothing {
+		if argument != "" && h.seen[argument].content == nothing {
 			h.writeForeign(argument)
 		}
 		if !h.isReverting() {
@@ -385,8 +335,12 @@ func (h *history) exec(_ context.Context, script string, env []string, _ io.Writ
 		if at := slices.IndexFunc(env, func(v string) bool { return strings.HasPrefix(v, "PACE_REBOOT=") }); at >= 0 {
 			return os.WriteFile(strings.TrimPrefix(env[at], "PACE_REBOOT="), nil, 0o600)
 		}
-	case "reload-web", "reload-db":
-		return h.reload(word)
+	case "systemctl":
+		h.note("  systemd reloads")
+		h.commands = append(h.commands, strings.TrimSpace(text))
+		h.unit = h.seen[unitPath]
+	case "reload":
+		return h.reload(strings.TrimSpace(text))
 	}
 	return nil
 }
@@ -405,35 +359,44 @@ func (h *history) isReverting() bool {
 func (h *history) beginEpisodes() {
 	for path, entry := range h.trying {
 		if h.episodes[path] == nil {
-			h.episodes[path] = &episode{original: h.seen[path], since: time.Now()}
+			h.episodes[path] = &episode{original: h.seen[path].content, since: time.Now()}
 		}
 		h.episodes[path].command = entry.then
 	}
 }
 
+// reload lets the services of a command read all files. They get a unit file as systemd knows it.
 func (h *history) reload(command string) error {
-	h.note("  %s runs; it fails: %v", command, command == h.broken)
+	h.note("  %s runs; it fails: %v", command, h.fails(command))
 	h.commands = append(h.commands, command)
-	for path, e := range h.episodes {
-		_, isListed := h.trying[path]
-		isItsCommand := e.command == command || h.placed[path].then == command
-		if isItsCommand && (command != h.broken || !isListed || h.isReverting()) {
-			delete(h.unloaded, path)
-		}
-	}
-	if command == h.broken {
+	if h.fails(command) {
 		return errors.New("the service refuses its files")
 	}
+
+	for _, service := range servicesOf(command) {
+		h.loaded[service] = maps.Clone(h.seen)
+		if h.seen[unitPath].content != nothing {
+			h.loaded[service][unitPath] = h.unit
+		}
+	}
 	return nil
+}
+
+func (h *history) fails(command string) bool { return slices.Contains(servicesOf(command), h.broken) }
+
+// servicesOf returns the services of a command such as "reload web db".
+func servicesOf(command string) []string {
+	return strings.Fields(strings.TrimPrefix(command, "reload"))
 }
 
 // attempt runs one attempt to its end, through any crashes, and checks the result.
 func (h *history) attempt(r *release) {
 	h.trying = h.render(r)
-	h.broken = h.pick("", "", "", "", "reload-web")
+	h.broken = h.pick("", "", "", "", "", "web")
 	h.blocker = "alice is logged in" // So each reboot is deferred.
 	h.notNow = false
-	h.note("attempt: %+v, install %q, apply %s, repair %v", r.entries, r.install, r.apply, h.request.Repair)
+	h.note("attempt: %+v, install %q, apply %s, rollback %v, repair %v",
+		r.entries, r.install, r.apply, r.isRollback, h.request.Repair)
 	before := maps.Clone(h.seen)
 	predicted := h.predict(r)
 
@@ -482,155 +445,50 @@ func (h *history) attempt(r *release) {
 		h.checkDrift()
 	case status.Phase == executor.Applied:
 		h.checkTarget(before)
-		if predicted != nil && r.install == "" && crashes == 0 {
+		h.checkCommands(r)
+		if predicted != nil && r.install == "" && crashes == 0 && !r.isRollback {
 			h.checkPrediction(predicted)
 		}
 		h.succeed(r)
 	case status.Phase == executor.Failed && !status.Repair && status.RevertError == "":
-		h.checkRevert()
+		h.checkRevert(before)
+		h.endEpisodes(h.placed)
 		h.intact = h.good != nil
 	default:
 		h.intact = false
 		for _, e := range h.episodes {
 			e.unsure = true
+			e.last = ""
 		}
 	}
-}
-
-// predict asks what "pacectl diff" would show.
-func (h *history) predict(r *release) *executor.Diff {
-	if !h.oneIn(2) {
-		return nil
-	}
-	file := bytes.NewReader(r.file)
-	header, err := signed.ReadHeader(file)
-	check(h.t, err)
-	h.archive, _ = io.ReadAll(file)
-
-	command := h.command("diff")
-	command.Diff = true
-	command.Folder = &signed.Folder{SHA256: header.SHA256, Size: header.Size}
-	order := h.order(command)
-	order.LabelChanges, order.Secrets = h.request.LabelChanges, h.request.Secrets
-	before := maps.Clone(h.seen)
-	output := h.obeys(order, birch, executor.CommandSucceeded).Output
-	h.look()
-	h.expect(maps.Equal(before, h.seen), "diff has changed a file")
-	h.expect(!bytes.Contains(output, []byte("password-")), "diff shows a secret: %s", output)
-
-	var diff executor.Diff
-	check(h.t, json.Unmarshal(output, &diff))
-	return &diff
-}
-
-func (h *history) checkPrediction(diff *executor.Diff) {
-	predicted := map[string]bool{}
-	for _, change := range diff.Changes {
-		changesOnlyAccess := strings.Contains(strings.Join(change.Notes, " "), "mode ")
-		if change.Action != ledger.Leave && (h.changed[change.Path] || !changesOnlyAccess) {
-			predicted[change.Path] = true
-		}
-	}
-	h.expect(maps.Equal(predicted, h.changed), "diff has predicted %v, but %v changed", predicted, h.changed)
-	h.expect(slices.Equal(diff.Commands, h.commands), "diff has predicted %q, but %q ran", diff.Commands, h.commands)
-}
-
-func (h *history) checkNothingIsLost() {
-	for content := range h.work {
-		copies, _ := filepath.Glob(fmt.Sprintf("%s/saved/%.8x*", h.home.Dir, sha256.Sum256([]byte(content))))
-		isThere := slices.Contains(slices.Collect(maps.Values(h.seen)), content)
-		h.expect(isThere || len(copies) > 0, "%q is lost", content)
-	}
-}
-
-// checkTarget checks the machine after a success. before has the files from before the attempt.
-func (h *history) checkTarget(before map[string]string) {
-	for _, path := range listedPaths {
-		content, e := h.seen[path], h.episodes[path]
-		old, wasListed := h.placed[path]
-		entry, isListed := h.trying[path]
-		wasEdited := strings.HasPrefix(before[path], "foreign-")
-
-		switch {
-		case isListed:
-			h.expect(content == entry.text, "%s is not placed", path)
-			h.expect(entry.mode == "" || h.modeOf(path) == 0o640, "%s has the mode %o", path, h.modeOf(path))
-			h.expect(entry.kind != "secret" || h.modeOf(path)&0o137 == 0, "%s shows its secret", path)
-			h.expect(entry.then == "" || !h.changed[path] || !h.unloaded[path], "%s was not reloaded", path)
-			continue
-		case e == nil:
-			h.expect(!h.changed[path], "%s was never listed", path)
-		case wasListed && old.keep:
-			h.expect(!h.changed[path], "%s has keep", path)
-		case wasListed && h.intact && wasEdited && old.kind != "secret":
-			h.expect(content == before[path], "%s was edited, and must stay", path)
-		case e.unsure:
-			h.expect(!strings.Contains(content, "password-") || strings.Contains(e.original, "password-"),
-				"%s still has a secret", path)
-		case e.original == nothing:
-			h.expect(content == nothing, "%s was added, and must go", path)
-		case strings.Contains(e.original, "password-"): // It was kept, and may come back or go.
-		case time.Since(e.since) <= ledger.OriginalLifetime:
-			h.expect(content == e.original, "%s must have its original %q", path, e.original)
-		case old.kind == "secret":
-			h.expect(content == nothing, "%s has a secret, and must go", path)
-		default:
-			h.expect(content == old.text, "%s has a very old original, and must stay", path)
-		}
-		if e != nil && !e.unsure {
-			h.expect(e.command == "" || !h.changed[path] || !h.unloaded[path], "%s has gone without its command", path)
-		}
-	}
-	h.checkTidy()
 }
 
 func (h *history) succeed(r *release) {
-	maps.DeleteFunc(h.episodes, func(path string, _ *episode) bool { _, is := h.trying[path]; return !is })
-	h.good, h.placed, h.intact = r, h.trying, true
-	h.modes = map[string]fs.FileMode{}
-	for path := range h.placed {
-		h.modes[path] = h.modeOf(path)
-	}
-}
-
-// checkRevert checks the machine after a revert that has not failed.
-func (h *history) checkRevert() {
 	for path, e := range h.episodes {
-		entry, isListed := h.placed[path]
-		mode, knowsMode := h.modes[path]
-		wasInstalledAgain := h.good != nil && h.good.install == path && strings.HasPrefix(h.seen[path], "foreign-")
-
-		switch {
-		case wasInstalledAgain: // by the previous before-files
-		case isListed:
-			h.expect(h.seen[path] == entry.text, "%s is not as it was rendered: %q", path, entry.text)
-			h.expect(!knowsMode || h.modeOf(path) == mode, "%s has the mode %o, want %o", path, h.modeOf(path), mode)
-		case !e.unsure:
-			h.expect(h.seen[path] == e.original, "%s must be %q again", path, e.original)
-		default:
-			isBad := h.seen[path] != nothing && h.ours[h.seen[path]] && h.seen[path] != e.original
-			h.expect(!isBad, "%s was not taken back", path)
-		}
-
-		hasCommand := entry.then != "" || e.command != ""
-		h.expect(!hasCommand || e.unsure || !h.changed[path] || !h.unloaded[path], "%s was not reloaded", path)
-		e.command = entry.then
-		if !isListed {
-			delete(h.episodes, path)
+		if then := h.trying[path].then; then != "" || h.changed[path] || !h.intact {
+			e.last = then
 		}
 	}
-	h.checkTidy()
+	h.endEpisodes(h.trying)
+	h.good, h.placed, h.intact = r, h.trying, true
+	h.inputs = h.request
+	h.successes = append(h.successes, r)
 }
 
-// checkTidy looks for temporary files, and for empty folders that pace-node has made.
-func (h *history) checkTidy() {
-	check(h.t, filepath.WalkDir(h.root, func(path string, entry fs.DirEntry, err error) error {
-		name := strings.TrimPrefix(path, h.root)
-		if children, _ := os.ReadDir(path); entry.IsDir() {
-			h.expect(len(children) > 0 || name == "/etc", "the folder %s is empty", name)
-		} else {
-			h.expect(slices.Contains(listedPaths, name), "%s is left over", name)
+// endEpisodes forgets the paths that have left the list. After an exception to the rule of the twin, such a path starts
+// over: what it holds now is its original.
+func (h *history) endEpisodes(entries map[string]listed) {
+	for path, e := range h.episodes {
+		if entry, isListed := entries[path]; isListed {
+			e.deleted = e.deleted && h.seen[path].content != entry.text
+			continue
 		}
-		return err
-	}))
+
+		isOld := time.Since(e.since) > ledger.OriginalLifetime
+		hadSecret := strings.Contains(e.original, "password-")
+		if slices.Contains([]bool{e.touched, e.deleted, h.placed[path].keep, isOld, hadSecret}, true) {
+			h.originals[path] = h.seen[path]
+		}
+		delete(h.episodes, path)
+	}
 }

@@ -98,7 +98,9 @@ func placeAndRevertOnWindows(t *testing.T) {
 		t.Errorf("the error does not name the busy file: %s", failure)
 	}
 	has("shop.ini", "good")
-	has(".pace-node.tmp~", "")
+	if temporaries, _ := filepath.Glob(shop + `\*.tmp~`); len(temporaries) > 0 {
+		t.Errorf("%q are left over", temporaries)
+	}
 	time.AfterFunc(3*time.Second, func() { busy.Close() })
 	push(executor.Applied, next)
 	has("shop.ini", "next")

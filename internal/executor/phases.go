@@ -183,7 +183,8 @@ func (s *state) enter(phase Phase) {
 		// Run the last good bundle's check only if no later bundle is partly applied. That check would report the later
 		// bundle's changes as a fault.
 		s.Status.HasCheck = s.hasOnlyLastGood() && s.LastGood != nil && s.LastGood.has(signed.CheckScript)
-		s.Status.HasFiles = s.hasOnlyLastGood() && s.LastGood != nil && s.LastGood.Files
+		// Even a bundle without a list has drift, if a user has kept it from taking a file back.
+		s.Status.HasFiles = s.hasOnlyLastGood() && s.LastGood != nil && (s.LastGood.Files || s.Status.Drift != "")
 	}
 	s.Status.HasFacts = s.hasFacts()
 }
@@ -272,7 +273,7 @@ func (s *state) resume(boot string, scriptSurvived bool) {
 func (a *applier) apply(s *state) (Phase, error) {
 	began := time.Now()
 	s.Status.Output = ""
-	if err := a.applyFiles(s, began); err != nil {
+	if err := a.applyFiles(s, &began); err != nil {
 		return Idle, err
 	}
 	output, err := a.runAndFlush(s.Trying, signed.ApplyScript, s.Trying.Attempt, began)
@@ -406,7 +407,8 @@ func (a *applier) revert(s *state) (Phase, error) {
 	mustRetry := pending != "" && !a.isCommandScript(pending)
 	if !mustRetry {
 		filesErr = a.revertFiles(s, hasPrevious)
-		if filesErr != nil {
+		isObstructed := status.Drift != ""
+		if filesErr != nil || isObstructed {
 			mustRetry = hasUndo || (hasPrevious && s.LastGood.has(signed.BeforeFilesScript))
 		}
 	}

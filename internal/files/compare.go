@@ -35,9 +35,10 @@ type Change struct {
 }
 
 // Drift returns the paths of target that Place would change, or whose command is still due after a failed repair.
+// It adds the former paths that a user has kept us from taking back.
 // It saves the ledger only if it had to read a large file.
 func (p *Placer) Drift(ctx context.Context, target Target) (paths []string) {
-	w := p.newWork(ctx, target, ledger.Origin{}, io.Discard)
+	w := p.newWork(ctx, target, ledger.Origin{}, ledger.Forward, io.Discard)
 	hasRead := false
 	for _, want := range target.Wants {
 		// A longer file differs anyway. Reading it would let any user keep root busy with huge sparse files.
@@ -46,19 +47,27 @@ func (p *Placer) Drift(ctx context.Context, target Target) (paths []string) {
 		if err == nil {
 			step, err = w.decidePlace(want, found)
 		}
-		if err != nil || isDrift(found, step) || p.ledger.Records[want.Path].Due {
+		record, known := p.ledger.Records[want.Path]
+		isDue := len(record.Due) > 0 || record.ReloadDue
+		if err != nil || isDrift(found, step) || isDue {
 			paths = append(paths, want.Path)
 		}
 
-		if record, known := p.ledger.Records[want.Path]; known && err == nil && record.Seen != found.Seen {
+		if known && err == nil && record.Seen != found.Seen {
 			record.Seen = found.Seen
 			p.ledger.Records[want.Path] = record
 			hasRead = true
 		}
 	}
 
+	for _, path := range p.ledger.Unlisted(target.Wants) {
+		if p.ledger.Records[path].State == ledger.Stuck {
+			paths = append(paths, path)
+		}
+	}
+
 	if hasRead {
-		_ = p.save() // At worst, the next call reads the file again.
+		_ = p.save(p.ledger) // At worst, the next call reads the file again.
 	}
 	return paths
 }
@@ -78,7 +87,7 @@ func isDrift(found disk.Sight, step ledger.Step) bool {
 func (p *Placer) Compare(
 	ctx context.Context, target Target, mask func([]byte) []byte,
 ) (changes []Change, commands []string, err error) {
-	w := p.newWork(ctx, target, ledger.Origin{}, io.Discard)
+	w := p.newWork(ctx, target, ledger.Origin{}, ledger.Forward, io.Discard)
 	removed := map[string]bool{}
 	add := func(c change) {
 		p.ledger.Records[c.want.Path] = c.Record
@@ -116,7 +125,8 @@ func (p *Placer) Compare(
 		add(c)
 	}
 
-	for _, command := range p.ledger.DueCommands(target.Wants, ledger.Origin{}) {
+	keepsUnit := func(unit string) bool { return p.hasUnit(unit, removed) }
+	for _, command := range p.ledger.DueCommands(target.Wants, ledger.Origin{}, keepsUnit) {
 		commands = append(commands, command.Text)
 	}
 	return changes, commands, nil

@@ -85,8 +85,8 @@ func (m Machine) describeCopy(saved ledger.Copy) string {
 func (p *Placer) pruneCopies() {
 	originals := map[string]bool{}
 	for _, record := range p.ledger.Records {
-		if record.Original != nil {
-			originals[filepath.Base(p.copyPath(*record.Original))] = true
+		if original := record.Original.Copy; original != nil {
+			originals[filepath.Base(p.copyPath(*original))] = true
 		}
 	}
 

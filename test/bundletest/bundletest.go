@@ -78,9 +78,15 @@ func (k Key) BundleFor(t testing.TB, fleet string, serial int64, only []string, 
 // Push is BundleFor for files that may be large. Set the result's Policy, and call its Send.
 func (k Key) Push(t testing.TB, fleet string, serial int64, only []string, files map[string]string) upload.Push {
 	t.Helper()
+	return k.PushWith(t, signed.Header{Fleet: fleet, Serial: serial, Only: only}, files)
+}
+
+// PushWith is Push with any header.
+func (k Key) PushWith(t testing.TB, header signed.Header, files map[string]string) upload.Push {
+	t.Helper()
 	packed, err := pack.Folder(Folder(t, files), pack.Filter{})
 	check(t, err)
-	file, err := signed.Sign(packed.Archive, signed.Header{Fleet: fleet, Serial: serial, Only: only}, k.Signer)
+	file, err := signed.Sign(packed.Archive, header, k.Signer)
 	check(t, err)
 	return upload.Push{File: file, ReadPiece: packed.ReadPiece}
 }

@@ -9,7 +9,9 @@ import (
 	"fmt"
 	"io/fs"
 	"os"
+	"os/user"
 	"runtime"
+	"strconv"
 	"syscall"
 
 	"golang.org/x/sys/unix"
@@ -33,6 +35,18 @@ func ownedByRoot(info fs.FileInfo) bool {
 func ownerOf(info fs.FileInfo) ledger.Access {
 	stat := info.Sys().(*syscall.Stat_t)
 	return ledger.Access{UID: int(stat.Uid), GID: int(stat.Gid)}
+}
+
+// ofUser names the owner of an obstacle for an error, as in " of the user alice". It is empty for root.
+func ofUser(info fs.FileInfo) string {
+	if ownedByRoot(info) {
+		return ""
+	}
+	name := strconv.Itoa(ownerOf(info).UID)
+	if account, err := user.LookupId(name); err == nil {
+		name = account.Username
+	}
+	return " of the user " + name
 }
 
 func mayEverybodyEnter(_ *os.Root, info fs.FileInfo) bool { return info.Mode()&0o111 == 0o111 }
@@ -68,7 +82,7 @@ func attribute(file *os.File, name string) string {
 	return base64.StdEncoding.EncodeToString(value[:size])
 }
 
-func createTemporary(parent *os.Root, _ ledger.Access) (*os.File, error) {
+func createTemporary(parent *os.Root, temporary string, _ ledger.Access) (*os.File, error) {
 	return parent.OpenFile(temporary, os.O_WRONLY|os.O_CREATE|os.O_EXCL, 0o600)
 }
 
@@ -112,7 +126,7 @@ func setFolderMode(handle *os.File, mode fs.FileMode) error {
 }
 
 func setLinkOwner(private *os.Root, access ledger.Access) error {
-	return private.Lchown(temporary, access.UID, access.GID)
+	return private.Lchown(privateLink, access.UID, access.GID)
 }
 
 // stampOf returns a text that changes with whatever is done to the file, or "".

@@ -35,6 +35,8 @@ func ownedByRoot(fs.FileInfo) bool { return false }
 
 func ownerOf(fs.FileInfo) ledger.Access { return ledger.Access{UID: os.Geteuid(), GID: os.Getegid()} }
 
+func ofUser(fs.FileInfo) string { return "" }
+
 func mayEverybodyEnter(root *os.Root, _ fs.FileInfo) bool {
 	handle, err := root.Open(".")
 	if err != nil {
@@ -100,7 +102,7 @@ func summarize(descriptor *windows.SECURITY_DESCRIPTOR) uint32 {
 }
 
 // createTemporary creates the file with its final permissions. Setting them later would leave open handles valid.
-func createTemporary(parent *os.Root, access ledger.Access) (*os.File, error) {
+func createTemporary(parent *os.Root, temporary string, access ledger.Access) (*os.File, error) {
 	if access.Inherits {
 		return parent.OpenFile(temporary, os.O_WRONLY|os.O_CREATE|os.O_EXCL, 0o600)
 	}

@@ -10,6 +10,7 @@ import (
 	"crypto/sha256"
 	"encoding/hex"
 	"errors"
+	"fmt"
 	"io"
 	"io/fs"
 	"os"
@@ -21,14 +22,9 @@ import (
 	"pace-node/internal/system/durable"
 )
 
-const (
-	// temporary is the name of a file until it is complete. Patterns such as conf.d/* and *.conf do not match it, and
-	// cron, sudo and logrotate ignore it. One name is enough, because a machine writes one file at a time.
-	temporary = ".pace-node.tmp~"
-	// largeSize is the size in bytes above which an unchanged stamp saves reading a file.
-	// Smaller files are always read, because a stamp misses an edit within one tick of the file system's clock.
-	largeSize = 64 << 10
-)
+// largeSize is the size in bytes above which an unchanged stamp saves reading a file.
+// Smaller files are always read, because a stamp misses an edit within one tick of the file system's clock.
+const largeSize = 64 << 10
 
 // ErrOtherContent means that a file does not have the expected content.
 var ErrOtherContent = errors.New("its content has changed")
@@ -45,7 +41,6 @@ type Tree struct {
 // Sight is what Look has found at a path.
 type Sight struct {
 	ledger.Found
-	Blocked error       // why Kind is ledger.Other
 	Missing []string    // the folders of the path that do not exist, outermost first
 	Hidden  bool        // a folder of the path is closed to some users
 	Seen    ledger.Seen // for the next Look; only set for a large file
@@ -59,13 +54,16 @@ type Sight struct {
 
 // Look describes what a path holds. seen is from an earlier Look or Write, or the zero value.
 // A file with more than most bytes is not read, and gets no digest.
+//
+// In a shared folder, a user can make any step fail, for example with a lease on her file. So an error there is
+// returned as an obstacle: the kind is ledger.Other.
 func (t Tree) Look(ctx context.Context, path string, seen ledger.Seen, most int64) (Sight, error) {
 	sight, err := t.look(ctx, path, seen, most)
 	if missing, isMissing := errors.AsType[missingError](err); isMissing {
 		// The new folders will be as shared and as hidden as the one that gets them.
 		above, err := t.look(ctx, missing[0], ledger.Seen{}, 0)
 		if err != nil {
-			return Sight{}, plain(err)
+			return Sight{Found: ledger.Found{Shared: above.Shared}}, plain(err)
 		}
 		sight = Sight{Found: ledger.Found{Shared: above.Shared}, Hidden: above.Hidden, Missing: missing}
 		sight.Route = above.Route
@@ -74,16 +72,23 @@ func (t Tree) Look(ctx context.Context, path string, seen ledger.Seen, most int6
 		}
 		return sight, nil
 	}
-	if _, isBlocked := errors.AsType[BlockedError](err); isBlocked {
-		return Sight{Found: ledger.Found{Content: ledger.Content{Kind: ledger.Other}}, Blocked: err}, nil
+
+	_, isBlocked := errors.AsType[BlockedError](err)
+	isObstacle := isBlocked || (err != nil && sight.Shared && ctx.Err() == nil)
+	if isObstacle && !errors.Is(err, ErrOtherContent) {
+		found := ledger.Found{Content: ledger.Content{Kind: ledger.Other}, Obstacle: plain(err).Error()}
+		found.Shared = sight.Shared
+		return Sight{Found: found}, nil
 	}
 	return sight, plain(err)
 }
 
+// look sets Shared even with an error.
 func (t Tree) look(ctx context.Context, path string, seen ledger.Seen, most int64) (Sight, error) {
 	parent, err := t.parentOf(path, false)
 	if err != nil {
-		return Sight{}, err
+		_, isShared := errors.AsType[sharedError](err)
+		return Sight{Found: ledger.Found{Shared: isShared}}, err
 	}
 	defer parent.Close()
 	name := filepath.Base(path)
@@ -98,29 +103,30 @@ func (t Tree) look(ctx context.Context, path string, seen ledger.Seen, most int6
 	case errors.Is(err, fs.ErrNotExist):
 		return sight, nil
 	case err != nil:
-		return Sight{}, err
+		return sight, err
 	case info.Mode().Type() == fs.ModeSymlink:
 		sight.Kind = ledger.Link
 		sight.Access = ownerOf(info)
-		if target, err := t.parentOf(filepath.Join(path, temporary), false); err == nil {
+		if target, err := t.parentOf(filepath.Join(path, "any"), false); err == nil {
 			target.Close()
 			sight.LeadsToFolder = true
 		}
 		sight.Target, err = parent.Readlink(name)
 		return sight, err
 	case info.IsDir():
-		return Sight{}, blocked("it is a folder; to place a file in it, end the path with the file's name")
+		return sight, blocked("it is a folder%s; to place a file in it, end the path with the file's name",
+			ofUser(info))
 	case !info.Mode().IsRegular():
-		return Sight{}, blocked("it is a device, a socket or a named pipe")
+		return sight, blocked("it is a device, a socket or a named pipe%s", ofUser(info))
 	}
 
 	file, info, err := parent.openFile(ctx, name, info)
 	if err != nil {
-		return Sight{}, err
+		return sight, err
 	}
 	defer file.Close()
 	if sight.Access, err = accessOf(file); err != nil {
-		return Sight{}, err
+		return sight, err
 	}
 
 	sight.Content = ledger.Content{Kind: ledger.File, Size: info.Size()}
@@ -146,6 +152,9 @@ func (f *folder) openFile(ctx context.Context, name string, info fs.FileInfo) (*
 		file, err = f.OpenFile(name, os.O_RDONLY|syscall.O_NONBLOCK, 0) // It may be a named pipe by now.
 		return err
 	})
+	if errors.Is(err, syscall.EWOULDBLOCK) {
+		return nil, nil, fmt.Errorf("a program holds a lease on this file%s", ofUser(info))
+	}
 	if err != nil {
 		return nil, nil, err
 	}
@@ -216,10 +225,10 @@ func (t Tree) WriteFile(
 		return ledger.Seen{}, plain(err)
 	}
 	defer parent.Close()
-	parent.removeTemporary()
 
 	t.Failpoint("create")
-	file, err := createTemporary(parent.Root, access)
+	temporary := temporaryName()
+	file, err := createTemporary(parent.Root, temporary, access)
 	if err != nil {
 		return ledger.Seen{}, plain(err)
 	}
@@ -234,7 +243,7 @@ func (t Tree) WriteFile(
 		err = t.rename(ctx, parent, temporary, path)
 	}
 	if err != nil {
-		parent.removeTemporary()
+		parent.removeTemporary(temporary)
 		return ledger.Seen{}, plain(err)
 	}
 
@@ -265,19 +274,19 @@ func (t Tree) WriteLink(ctx context.Context, path, target string, access ledger.
 		return plain(err)
 	}
 	defer parent.Close()
-	parent.removeTemporary()
 
 	// A link has no handle, so its owner is set by name. Do that in a private folder, where nobody can swap it.
 	t.Failpoint("create")
-	err = parent.makePrivateLink(target, access)
+	temporary := temporaryName()
+	err = parent.makePrivateLink(temporary, target, access)
 	if err == nil {
-		err = t.rename(ctx, parent, filepath.Join(temporary, temporary), path)
+		err = t.rename(ctx, parent, filepath.Join(temporary, privateLink), path)
 	}
-	parent.removeTemporary()
+	parent.removeTemporary(temporary)
 	return plain(err)
 }
 
-func (f *folder) makePrivateLink(target string, access ledger.Access) error {
+func (f *folder) makePrivateLink(temporary, target string, access ledger.Access) error {
 	info, err := f.makeFolder(temporary, 0o700)
 	if err != nil {
 		return err
@@ -288,7 +297,7 @@ func (f *folder) makePrivateLink(target string, access ledger.Access) error {
 	}
 	defer private.Close()
 
-	if err := private.Symlink(target, temporary); err != nil {
+	if err := private.Symlink(target, privateLink); err != nil {
 		return err
 	}
 	return setLinkOwner(private.Root, access)
@@ -339,23 +348,6 @@ func (t Tree) RemoveEmptyFolder(path string) (gone bool) {
 	}
 	t.Failpoint("remove folder")
 	return !info.IsDir() || parent.Remove(filepath.Base(path)) == nil
-}
-
-// RemoveTemporary deletes what a crash may have left beside path.
-func (t Tree) RemoveTemporary(path string) {
-	if parent, err := t.parentOf(path, false); err == nil {
-		parent.removeTemporary()
-		parent.Close()
-	}
-}
-
-// removeTemporary ignores errors, because creating the next temporary file reports them.
-// It is not recursive: alice could give that name to a folder that she may not delete.
-func (f *folder) removeTemporary() {
-	if err := f.Remove(temporary); err != nil && !errors.Is(err, fs.ErrNotExist) {
-		_ = f.Remove(filepath.Join(temporary, temporary))
-		_ = f.Remove(temporary)
-	}
 }
 
 // plain drops the system call and the temporary name from an error. The caller names the destination.

@@ -116,8 +116,11 @@ func (m *machine) isBlocked(path string) {
 	ctx := m.t.Context()
 	sight, err := m.look(path)
 	check(m.t, err)
+	if sight.Kind != ledger.Other {
+		m.t.Errorf("Look at %s: got %+v", path, sight)
+	}
 	for what, err := range map[string]error{
-		"Look": sight.Blocked, "WriteFile": m.write(path, "ours"), "Remove": m.Remove(ctx, path),
+		"WriteFile": m.write(path, "ours"), "Remove": m.Remove(ctx, path),
 		"WriteLink": m.WriteLink(ctx, path, "target", ownAccess(0)),
 		"Read":      m.Read(ctx, path, contentOf(shadow), new(bytes.Buffer)),
 	} {
@@ -176,7 +179,6 @@ func TestLinkAtTheDestinationIsReplaced(t *testing.T) {
 		t.Run(kind, func(t *testing.T) {
 			m := newMachine(t)
 			check(t, link(m.Root+"/etc/shadow", m.Root+keys))
-			check(t, link(m.Root+"/etc/shadow", m.Root+"/home/alice/.ssh/.pace-node.tmp~"))
 
 			check(t, m.write(keys, "ours"))
 			m.has(keys, "ours")
@@ -222,7 +224,7 @@ func TestOnlyFilesAndLinksAreReplaced(t *testing.T) {
 	m := newMachine(t)
 	check(t, syscall.Mkfifo(m.Root+"/home/alice/pipe", 0o600))
 	for _, path := range []string{"/home/alice/pipe", "/home/alice/.ssh"} {
-		if sight, err := m.look(path); err != nil || sight.Kind != ledger.Other || sight.Blocked == nil {
+		if sight, err := m.look(path); err != nil || sight.Kind != ledger.Other || sight.Obstacle == "" {
 			t.Errorf("%s: got %+v, %v", path, sight, err)
 		}
 	}
@@ -293,7 +295,7 @@ func TestRaceForAFolder(t *testing.T) {
 		}
 		m.Remove(t.Context(), path)
 		m.WriteLink(t.Context(), path, "ours", ownAccess(0))
-		return err == nil && sight.Blocked == nil && sight.Missing == nil
+		return err == nil && sight.Kind != ledger.Other && sight.Missing == nil
 	})
 	m.isUnharmed("/home/alice/roots")
 }

@@ -37,6 +37,11 @@ func blocked(format string, args ...any) error { return BlockedError{fmt.Errorf(
 
 func (e BlockedError) Unwrap() error { return e.error }
 
+// sharedError marks an error that has happened in a shared folder, so a user may have caused it.
+type sharedError struct{ error }
+
+func (e sharedError) Unwrap() error { return e.error }
+
 // missingError lists the folders of a path that do not exist, outermost first.
 type missingError []string
 
@@ -63,7 +68,12 @@ func (t Tree) parentOf(path string, create bool) (parent *folder, err error) {
 		}
 		stack = stack[:size]
 	}
-	defer shrink(0)
+	defer func() {
+		if err != nil && stack[len(stack)-1].shared() {
+			err = sharedError{err}
+		}
+		shrink(0)
+	}()
 
 	names := split(filepath.Dir(path))
 	var route []string
@@ -162,11 +172,12 @@ func (f *folder) follow(name string, info fs.FileInfo) (string, error) {
 	path := filepath.Join(f.path, name)
 	switch {
 	case info.Mode().IsRegular():
-		return "", blocked("%s is a file, and not a folder", path)
+		return "", blocked("%s is a file%s, and not a folder", path, ofUser(info))
 	case info.Mode().Type() != fs.ModeSymlink:
-		return "", blocked("%s is not a plain folder", path)
+		return "", blocked("%s%s is not a plain folder", path, ofUser(info))
 	case f.shared() || !ownedByRoot(info):
-		return "", blocked("%s is a link that a user other than root could have made; name its target instead", path)
+		return "", blocked("%s is a link%s, which root cannot trust there; remove the link, or name its target",
+			path, ofUser(info))
 	}
 	return f.Readlink(name)
 }

@@ -14,19 +14,24 @@ const (
 	MaxCopy = 256 << 20
 )
 
+// Direction says why a machine gets a target.
+type Direction int
+
+// The directions.
+const (
+	Forward  Direction = iota // an ordinary push, or another attempt of it
+	Rollback                  // a push that an operator has signed as a rollback
+	Revert                    // the machine returns to its last good files, after an attempt has failed
+)
+
 // Pass is what all decisions of one attempt, or of its revert, have in common.
 type Pass struct {
-	Revert bool
-	Origin Origin // of the bundle whose files are placed
-	Now    time.Time
-	Self   Owner // the account that places the files, which is normally root
+	Direction Direction
+	Origin    Origin // of the bundle whose files are placed
+	Now       time.Time
+	Self      Owner // the account that places the files, which is normally root
+	Systemd   bool  // systemd runs on the machine
 }
-
-// Owner is a user and a group. In an entry's owner, NotNamed stands for a missing part.
-type Owner struct{ UID, GID int }
-
-// NotNamed is the UID or GID of an Owner that leaves it out.
-const NotNamed = -1
 
 // Action is what happens to a path.
 type Action string
@@ -37,12 +42,12 @@ const (
 	Replace Action = "replace"
 	Remove  Action = "remove"
 	Restore Action = "restore" // put the original back
-	Leave   Action = "leave"   // the path leaves the list, but stays as it is; Step.Why says why
+	Leave   Action = "leave"   // the path stays as it is, although the target does not have it; Step.Why says why
 	None    Action = ""
 )
 
-// Step is a decision about one path. Carry it out in this order: make the copy that Save describes, put Record into the
-// ledger and save that, change the path, and put Done into the ledger.
+// Step is a decision about one path. Carry it out in this order: make the copy that Save describes, save a ledger that
+// has Record, change the path, wait for the disk, and put Done into the ledger.
 type Step struct {
 	Save   *Copy // of what the path holds now; nil if that needs no copy
 	Record Record
@@ -52,6 +57,8 @@ type Step struct {
 	Access  Access
 	Edited  bool   // somebody else has changed what we had placed
 	Why     string // for Leave
+	// Obstructed is set for a Leave that the next attempt tries to overcome. Until then, the path is drift.
+	Obstructed bool
 }
 
 // Changes reports whether the step changes its path.
@@ -60,191 +67,158 @@ func (s Step) Changes() bool { return s.Action != None && s.Action != Leave }
 // Done returns the record for the time after the step.
 func (s Step) Done() Record {
 	r := s.Record
-	if s.Changes() && r.Dropped {
-		r.Placed = false
+	if s.Changes() && r.State == Dropped {
+		r.State = TakenBack
 	}
 	return r
 }
 
-// Place decides how a path gets what an entry wants. r is the zero value for a path that the ledger lacks.
-// owner is the entry's, in numbers. found must not be Other.
+// Place decides how a path gets what an entry wants. owner is the entry's, in numbers. found must not be Other.
 func (p Pass) Place(r Record, want Want, owner Owner, found Found) Step {
-	isNew := len(r.Versions) == 0
-	isForeign := isNew || (!r.isOurs(found.Content) && found.Content != r.originalContent())
+	r = p.noteGoodAccess(r, found)
+	step := Step{Content: want.Content, Edited: r.mayHoldOurs() && !r.isOurs(found.Content)}
 
-	step := Step{Content: want.Content, Edited: r.Placed && !r.isOurs(found.Content)}
+	// Save foreign content. A file that already has our content is an original too: it must stay when the entry goes.
+	isKnown := r.State != "" && (r.isOurs(found.Content) || found.Content == r.Original.content())
 	switch {
-	case isForeign && !r.Placed:
-		// A file that already has our content is an original too: it must stay when the entry goes.
-		r.Original = copyOf(found, want.Secret)
-		r.OriginalIsSecret = want.Secret && found.Content == want.Content
-		r.ReplacedAt = p.Now.Unix()
-		step.Save = r.Original
-	case isForeign:
+	case isKnown:
+	case r.mayHoldOurs():
 		step.Save = copyOf(found, want.Secret || r.holdsSecret())
+	default:
+		step.Save = copyOf(found, want.Secret)
+		r.Original = Original{
+			Copy: step.Save, ReplacedAt: p.Now.Unix(), IsSecret: want.Secret && found.Content == want.Content,
+		}
 	}
 
+	// Compare the path with the entry.
+	placement := Placement{Content: want.Content, Terms: termsOf(want, owner), Keep: want.Keep}
+	if want.Then != "" {
+		placement.Then = Command{Text: want.Then, Origin: p.Origin}
+	}
+	step.Access = Access{UID: p.Self.UID, GID: p.Self.GID}
 	if want.Kind == File {
-		step.Access = p.accessFor(r, want, owner, found)
-	} else {
-		step.Access = Access{UID: p.Self.UID, GID: p.Self.GID}
+		step.Access = p.accessFor(r, placement.Terms, found)
 	}
 	step.Action = actionFor(found, step)
 
-	others := slices.DeleteFunc(slices.Clone(r.Versions), func(v Version) bool { return v == want.Version })
-	r.Versions = append(others, want.Version)
+	// Remember the entry already now. After a crash, an edit of our file must not count as the original.
+	r = p.withDueCommands(r, want.Path, placement.Then, step.Changes())
+	r.Tried = append(slices.DeleteFunc(slices.Clone(r.Tried), placement.equals), placement)
 	r.UsedSecret = r.UsedSecret || want.Secret
-	r.PendingKeep = want.Keep
-	r.Dropped = false
-	r.Placed = true // Already now: after a crash, an edit of our file must not count as the original.
-
-	// If the previous bundle has no command for the path, a revert runs that of the failed one.
-	// The service has loaded the bad file, and must load the good one.
-	if want.Then != "" || !p.Revert {
-		r.Then = Command{Text: want.Then, Origin: p.Origin}
+	if step.Changes() || r.State != Unchanged {
+		r.State = Changed
 	}
-	if r.Then.Text == "" {
-		r.Then = Command{}
-		r.Due = false
-	}
-	return p.finish(step, r, found)
+	step.Record = r
+	return step
 }
 
-// accessFor returns the owner, mode and ACL for the file of want.
-func (p Pass) accessFor(r Record, want Want, owner Owner, found Found) Access {
-	fresh := Access{UID: p.Self.UID, GID: p.Self.GID, Mode: 0o644, Inherits: true}
-	if want.Executable {
-		fresh.Mode = 0o755
-	}
-
-	access := fresh
-	switch {
-	case want.Secret && found.Shared: // alice must not get the secret by creating the file first.
-		access.Label = found.Access.Label
-	case p.Revert && r.AccessBefore != nil:
-		access = *r.AccessBefore
-	case found.Kind == File:
-		access = found.safeAccess()
-	}
-
-	// A user chooses the group, mode and ACL of her own file, so those must not outlast her ownership. alice could
-	// otherwise prepare mode 4777, and get a setuid program from "owner: root".
-	// In /tmp, anybody may have made the file.
-	changesHands := access.UID != p.Self.UID && access.ownedBy(owner) != access
-	if changesHands || found.Public {
-		user := access.UID
-		if found.Public {
-			user = p.Self.UID
-		}
-		access = Access{UID: user, GID: p.Self.GID, Mode: access.Mode & 0o755, Label: access.Label}
-	}
-	access = access.ownedBy(owner)
-
-	mode := access.Mode
-	if want.Secret {
-		mode = 0o600
-		access.Inherits = false
-	}
-	if want.Mode != nil {
-		mode = *want.Mode
-	}
-	if mode != access.Mode { // The ACL would contradict the new mode.
-		access.Mode = mode
-		access.ACL = ""
-	}
-	return access
+func (p Placement) equals(other Placement) bool {
+	return p.Content == other.Content && p.Terms == other.Terms && p.Then.Text == other.Then.Text
 }
 
-// ownedBy returns a with the parts of an owner that an entry names.
-func (a Access) ownedBy(owner Owner) Access {
-	if owner.UID != NotNamed {
-		a.UID = owner.UID
+// TakeBack decides what happens to a path that the ledger has, and the target lacks.
+func (p Pass) TakeBack(r Record, path string, found Found) Step {
+	if p.Direction == Revert && r.Good != nil {
+		return leaveToPreviousBundle(r, found)
 	}
-	if owner.GID != NotNamed {
-		a.GID = owner.GID
-	}
-	return a
-}
-
-// TakeBack decides what happens to a path that the list lacks.
-func (p Pass) TakeBack(r Record, found Found) Step {
-	// Only a revert without the previous bundle's list gets here with a file of that bundle. The file stays.
-	if p.Revert && r.Established {
-		r.Dropped = false
-		return Step{Record: r}
-	}
-	r.Dropped = true
+	r = p.noteGoodAccess(r, found)
 
 	isOurs := r.isOurs(found.Content)
-	leave := func(why string) Step { return Step{Record: r, Action: Leave, Why: why} }
-	if !isOurs && (!r.Placed || found.Content == r.originalContent()) { // Nothing of ours is there.
-		r.Placed = false
+	if !isOurs && (!r.mayHoldOurs() || found.Content == r.Original.content()) {
+		r.State = TakenBack
 		return Step{Record: r}
 	}
+
+	// A file with a secret goes even if it was edited, or if its original cannot come back.
+	r.State = Dropped
+	whyNotRestore := p.whyNotRestore(r.Original)
+	leave := func(why string) Step { return Step{Record: r, Action: Leave, Why: why} }
 	switch {
-	case r.Keep:
+	case r.keeps():
 		return leave("its entry had keep")
+	case found.Kind == Other && found.Shared:
+		return Obstructed(r, found.Obstacle)
 	case found.Kind == Other:
 		return leave("it is no longer a plain file, or its path is not safe to follow")
-	case !isOurs && !p.Revert && !r.holdsSecret():
+	case r.holdsSecret():
+	case !isOurs && p.Direction != Revert:
 		return leave("somebody has changed it")
+	case whyNotRestore != "":
+		return leave(whyNotRestore)
 	}
 
 	step := Step{Edited: !isOurs}
 	if !isOurs {
 		step.Save = copyOf(found, r.holdsSecret())
 	}
-	switch why := p.whyNotRestore(r); {
-	case why != "" && !r.holdsSecret():
-		return leave(why)
-	case why == "" && r.Original != nil:
-		step.Content = r.Original.Content
-		step.Access = r.Original.Access
+	if whyNotRestore == "" && r.Original.Copy != nil {
+		step.Content = r.Original.Copy.Content
+		step.Access = r.Original.Copy.Access
 	}
-
-	step.Action = actionFor(found, step)
-	if step.Action == Add || step.Action == Replace {
+	switch step.Action = actionFor(found, step); step.Action {
+	case Add, Replace:
 		step.Action = Restore
+	case None:
+		r.State = TakenBack
 	}
-	if !step.Changes() {
-		r.Placed = false
+	step.Record = p.withDueCommands(r, path, Command{}, step.Changes())
+	return step
+}
+
+// keeps reports whether the path's file stays when its entry leaves the list. Only a successful attempt can say so.
+func (r Record) keeps() bool { return r.Good != nil && r.Good.Keep }
+
+// leaveToPreviousBundle is for a path of the last good bundle, in a revert that may not place that bundle's files.
+// Nothing changes. The action is Leave if the path differs from what that bundle had.
+func leaveToPreviousBundle(r Record, found Found) Step {
+	hasGoodAccess := r.GoodAccess == nil || *r.GoodAccess == found.makeSafe(found.Access)
+	if found.Content == r.Good.Content && hasGoodAccess {
+		return Step{Record: r}
 	}
-	return p.finish(step, r, found)
+	return Step{Record: r, Action: Leave, Why: "the previous push may no longer run on this machine"}
+}
+
+// Obstructed is the step for a file that must go, but cannot, in a folder that a user other than root can change.
+// That is no failure. Otherwise alice could fail the push that removes her, and its revert would let her back in.
+func Obstructed(r Record, why string) Step {
+	if r.mayHoldOurs() {
+		r.State = Stuck
+	}
+	return Step{Record: r, Action: Leave, Why: why, Obstructed: true}
+}
+
+// noteGoodAccess returns r with the access of the last good file, if no later attempt has touched that yet.
+func (p Pass) noteGoodAccess(r Record, found Found) Record {
+	if p.Direction != Revert && r.State == Unchanged && found.Kind == File {
+		r.GoodAccess = new(found.makeSafe(found.Access))
+	}
+	return r
 }
 
 // whyNotRestore returns why a path cannot get its original back, or "".
-func (p Pass) whyNotRestore(r Record) string {
+func (p Pass) whyNotRestore(original Original) string {
 	switch {
-	case r.Original == nil:
+	case original.Copy == nil:
 		return ""
-	case r.Original.Lost:
+	case original.Copy.Lost:
 		return "there is no copy of its original"
-	case p.Revert:
+	case p.Direction == Revert:
 		return ""
-	case r.OriginalIsSecret:
+	case original.IsSecret:
 		return "its original has a secret"
-	case p.Now.Sub(time.Unix(r.ReplacedAt, 0)) > OriginalLifetime:
+	case p.Now.Sub(time.Unix(original.ReplacedAt, 0)) > OriginalLifetime:
 		return "its original was replaced more than 30 days ago"
 	}
 	return ""
 }
 
-// finish puts r into step, with what a change of the path means for later.
-func (p Pass) finish(step Step, r Record, found Found) Step {
-	if step.Changes() {
-		r.Due = r.Then.Text != ""
-		changesEstablishedFile := !p.Revert && r.Established && found.Kind == File
-		if changesEstablishedFile && r.AccessBefore == nil {
-			r.AccessBefore = new(found.safeAccess())
-		}
-	}
-	step.Record = r
-	return step
-}
-
 func actionFor(found Found, step Step) Action {
+	access := step.Access
+	access.Inherits = false // A file that exists cannot show that.
+
 	switch {
-	case found.Content == step.Content && (found.Kind != File || found.Access == step.Access):
+	case found.Content == step.Content && (found.Kind != File || found.Access == access):
 		return None
 	case step.Content.Kind == Nothing:
 		return Remove
@@ -252,44 +226,4 @@ func actionFor(found Found, step Step) Action {
 		return Add
 	}
 	return Replace
-}
-
-// copyOf describes the copy of foreign content. It returns nil if there is no content.
-// A path that gets a secret from us may have had it before, from a script or a person.
-func copyOf(found Found, mayHaveSecret bool) *Copy {
-	if found.Kind == Nothing {
-		return nil
-	}
-	return &Copy{
-		Version: Version{Content: found.Content, Secret: mayHaveSecret},
-		Access:  found.safeAccess(),
-		Lost:    found.Size > MaxCopy,
-	}
-}
-
-// safeAccess returns the access that another file may take over. In a shared folder, that gives no privileges.
-// alice could otherwise put a hard link to /usr/bin/passwd there, and our program would run as root for her.
-func (f Found) safeAccess() Access {
-	const setUserOrGroupID = 0o6000
-	access := f.Access
-	if f.Shared {
-		access.Mode &^= setUserOrGroupID
-		access.Capabilities = ""
-	}
-	return access
-}
-
-func (r Record) isOurs(content Content) bool {
-	return slices.ContainsFunc(r.Versions, func(v Version) bool { return v.Content == content })
-}
-
-func (r Record) holdsSecret() bool {
-	return slices.ContainsFunc(r.Versions, func(v Version) bool { return v.Secret })
-}
-
-func (r Record) originalContent() Content {
-	if r.Original == nil {
-		return Content{}
-	}
-	return r.Original.Content
 }

@@ -1,0 +1,228 @@
+//go:build unix
+
+package executor_test
+
+// This file has the rules that files_random_unix_test.go checks.
+
+import (
+	"bytes"
+	"context"
+	"crypto/sha256"
+	"encoding/json"
+	"fmt"
+	"io"
+	"io/fs"
+	"maps"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"time"
+
+	"pace-node/internal/executor"
+	"pace-node/internal/files/ledger"
+	"pace-node/internal/format/signed"
+)
+
+// compareWithTwin checks that the way does not matter. The twin is a new machine that starts with the same originals,
+// and gets only the last successful target. Both must have the same content, owner and mode at each path.
+func (h *history) compareWithTwin() {
+	if !h.intact {
+		return
+	}
+	root := h.t.TempDir()
+	makeSystemFolders(h.t, root)
+	for path, original := range h.originals {
+		original.writeTo(h.t, root+path)
+	}
+
+	twin := &machine{t: h.t, home: executor.Locate(h.t.TempDir()), request: h.inputs, stop: func() {}}
+	check(h.t, twin.home.Trust(h.t.Context(), h.key.Public))
+	twin.options.FilesRoot = root
+	twin.options.Exec = func(context.Context, string, []string, io.Writer) error { return nil }
+	twin.reboot()
+	defer func() { twin.stop() }()
+	twin.applies(h.good.file)
+
+	for _, path := range listedPaths {
+		if e := h.episodes[path]; e == nil || (!e.touched && !e.deleted) {
+			want := readHolding(root + path)
+			h.expect(h.seen[path] == want, "%s holds %v, but the twin has %v", path, h.seen[path], want)
+		}
+	}
+}
+
+func (h *history) checkDrift() {
+	status, err := h.Check(h.t.Context())
+	check(h.t, err)
+	var drifted []string
+	for path, entry := range h.placed {
+		if h.seen[path].content != entry.text {
+			drifted = append(drifted, path)
+		}
+	}
+	h.expect((len(drifted) > 0) == (status.Drift != ""), "the drift is %q, want %q", status.Drift, drifted)
+	h.expect(len(drifted) != 1 || status.Drift == drifted[0], "the drift is %q, want %q", status.Drift, drifted)
+}
+
+// predict asks what "pacectl diff" would show.
+func (h *history) predict(r *release) *executor.Diff {
+	if !h.oneIn(2) {
+		return nil
+	}
+	file := bytes.NewReader(r.file)
+	header, err := signed.ReadHeader(file)
+	check(h.t, err)
+	h.archive, _ = io.ReadAll(file)
+
+	command := h.command("diff")
+	command.Diff = true
+	command.Folder = &signed.Folder{SHA256: header.SHA256, Size: header.Size}
+	order := h.order(command)
+	order.LabelChanges, order.Secrets = h.request.LabelChanges, h.request.Secrets
+	before := maps.Clone(h.seen)
+	output := h.obeys(order, birch, executor.CommandSucceeded).Output
+	h.look()
+	h.expect(maps.Equal(before, h.seen), "diff has changed a file")
+	h.expect(!bytes.Contains(output, []byte("password-")), "diff shows a secret: %s", output)
+
+	var diff executor.Diff
+	check(h.t, json.Unmarshal(output, &diff))
+	return &diff
+}
+
+func (h *history) checkPrediction(diff *executor.Diff) {
+	predicted := map[string]bool{}
+	for _, change := range diff.Changes {
+		if change.Action != ledger.Leave {
+			predicted[change.Path] = true
+		}
+	}
+	h.expect(maps.Equal(predicted, h.changed), "diff has predicted %v, but %v changed", predicted, h.changed)
+	h.expect(slices.Equal(diff.Commands, h.commands), "diff has predicted %q, but %q ran", diff.Commands, h.commands)
+}
+
+func (h *history) checkNothingIsLost() {
+	for content := range h.work {
+		copies, _ := filepath.Glob(fmt.Sprintf("%s/saved/%.8x*", h.home.Dir, sha256.Sum256([]byte(content))))
+		isThere := slices.ContainsFunc(listedPaths, func(path string) bool { return h.seen[path].content == content })
+		h.expect(isThere || len(copies) > 0, "%q is lost", content)
+	}
+}
+
+// checkTarget checks the files after a success. before has the files from before the attempt.
+func (h *history) checkTarget(before map[string]holding) {
+	for _, path := range listedPaths {
+		content, mode, e := h.seen[path].content, h.seen[path].mode, h.episodes[path]
+		old, wasListed := h.placed[path]
+		entry, isListed := h.trying[path]
+		wasEdited := strings.HasPrefix(before[path].content, "foreign-")
+
+		switch {
+		case isListed:
+			h.expect(content == entry.text, "%s is not placed", path)
+			namesMode := entry.mode != "" && entry.kind != "link" && entry.kind != "absent"
+			h.expect(!namesMode || fmt.Sprintf("0%o", mode) == entry.mode, "%s has the mode %o", path, mode)
+			h.expect(namesMode || entry.kind != "secret" || mode == 0o600, "%s shows its secret", path)
+		case e == nil:
+			h.expect(!h.changed[path], "%s was never listed", path)
+		case wasListed && old.keep:
+			h.expect(!h.changed[path], "%s has keep", path)
+		case wasListed && h.intact && wasEdited && old.kind != "secret":
+			h.expect(content == before[path].content, "%s was edited, and must stay", path)
+		case e.unsure:
+			h.expect(!strings.Contains(content, "password-") || strings.Contains(e.original, "password-"),
+				"%s still has a secret", path)
+		case e.original == nothing:
+			h.expect(content == nothing, "%s was added, and must go", path)
+		case strings.Contains(e.original, "password-"): // It was kept, and may come back or go.
+		case time.Since(e.since) <= ledger.OriginalLifetime:
+			h.expect(content == e.original, "%s must have its original %q", path, e.original)
+		case old.kind == "secret":
+			h.expect(content == nothing, "%s has a secret, and must go", path)
+		default:
+			h.expect(content == old.text, "%s has a very old original, and must stay", path)
+		}
+	}
+	h.checkTidy()
+}
+
+// checkCommands checks after a success that the services have loaded each changed file, and that nothing else has run.
+func (h *history) checkCommands(r *release) {
+	due := map[string]bool{}
+	for path := range h.changed {
+		commands := []string{h.trying[path].then}
+		if e := h.episodes[path]; e != nil && (commands[0] == "" || r.isRollback) {
+			commands = append(commands, e.last)
+		}
+		h.checkLoaded(path, commands...)
+		for _, command := range commands {
+			due[command] = true
+		}
+	}
+
+	// Half of an earlier attempt, or a crash, may have left more commands due.
+	for _, command := range h.commands {
+		isSure := h.intact && !h.hasBeenUnsure() && strings.HasPrefix(command, "reload")
+		h.expect(!isSure || due[command], "%q has run without a reason", command)
+	}
+}
+
+func (h *history) hasBeenUnsure() bool {
+	return slices.ContainsFunc(slices.Collect(maps.Values(h.episodes)), func(e *episode) bool { return e.unsure })
+}
+
+// checkLoaded checks that the services of some commands have what path holds now. A command that fails loads nothing.
+func (h *history) checkLoaded(path string, commands ...string) {
+	if e := h.episodes[path]; e != nil && e.touched && strings.HasPrefix(h.seen[path].content, "foreign-") {
+		return // A script may have written it after the commands.
+	}
+	h.expect(path != unitPath || h.unit == h.seen[path], "systemd has %v", h.unit)
+	for _, command := range slices.DeleteFunc(slices.Clone(commands), h.fails) {
+		for _, service := range servicesOf(command) {
+			got := h.loaded[service][path]
+			h.expect(got == h.seen[path], "the service %s has %v for %s", service, got, path)
+		}
+	}
+}
+
+// checkRevert checks the machine after a revert that has not failed. before has the files from before the attempt.
+func (h *history) checkRevert(before map[string]holding) {
+	for path, e := range h.episodes {
+		content := h.seen[path].content
+		entry, isListed := h.placed[path]
+		wasInstalledAgain := h.good != nil && h.good.install == path && strings.HasPrefix(content, "foreign-")
+
+		switch {
+		case wasInstalledAgain: // by the previous before-files
+		case isListed:
+			h.expect(content == entry.text, "%s is not as it was rendered: %q", path, entry.text)
+			wasGood := h.intact && before[path].content == entry.text && !e.touched
+			h.expect(!wasGood || h.seen[path] == before[path], "%s must be %v again", path, before[path])
+		case !e.unsure:
+			h.expect(content == e.original, "%s must be %q again", path, e.original)
+		default:
+			isBad := content != nothing && h.ours[content] && content != e.original
+			h.expect(!isBad, "%s was not taken back", path)
+		}
+
+		if h.changed[path] && !e.touched {
+			h.checkLoaded(path, entry.then, e.command, e.last)
+		}
+		e.command = entry.then
+	}
+	h.checkTidy()
+}
+
+// checkTidy looks for temporary files, and for empty folders that pace-node has made.
+func (h *history) checkTidy() {
+	check(h.t, filepath.WalkDir(h.root, func(path string, entry fs.DirEntry, err error) error {
+		name := strings.TrimPrefix(path, h.root)
+		if children, _ := os.ReadDir(path); entry.IsDir() {
+			h.expect(len(children) > 0 || slices.Contains(systemFolders, name), "the folder %s is empty", name)
+		} else {
+			h.expect(slices.Contains(listedPaths, name), "%s is left over", name)
+		}
+		return err
+	}))
+}

@@ -1,0 +1,125 @@
+package ledger
+
+// This file decides who may use a listed file.
+
+import "slices"
+
+// Access says who may use a file. Package disk gives the strings their meaning.
+type Access struct {
+	UID          int    `json:"uid,omitempty"`
+	GID          int    `json:"gid,omitempty"`
+	Mode         uint32 `json:"mode,omitempty"` // as for chmod
+	ACL          string `json:"acl,omitempty"`
+	Label        string `json:"label,omitempty"` // for SELinux
+	Capabilities string `json:"capabilities,omitempty"`
+	// Inherits is only set for a file that is about to be created. It gets the ACL that its folder gives to new files.
+	Inherits bool `json:"inherits,omitempty"`
+}
+
+// Owner is a user and a group. In an entry's owner, NotNamed stands for a missing part.
+type Owner struct{ UID, GID int }
+
+// NotNamed is a user, a group or a mode that an entry leaves out.
+const NotNamed = -1
+
+// Terms is all that an entry says about its file's access.
+type Terms struct {
+	Owner      Owner `json:"owner"`
+	Mode       int   `json:"mode"` // NotNamed, or as for chmod; 600 for a secret whose entry names no mode
+	Secret     bool  `json:"secret,omitempty"`
+	Executable bool  `json:"executable,omitempty"`
+}
+
+func termsOf(want Want, owner Owner) Terms {
+	terms := Terms{Owner: owner, Mode: NotNamed, Secret: want.Secret, Executable: want.Executable}
+	if want.Secret {
+		terms.Mode = 0o600
+	}
+	if want.Mode != nil {
+		terms.Mode = int(*want.Mode)
+	}
+	return terms
+}
+
+// holdIn reports whether next still says all that t says. It may say more.
+func (t Terms) holdIn(next Terms) bool {
+	ownerHolds := t.Owner == Owner{UID: NotNamed, GID: NotNamed} || t.Owner == next.Owner
+	modeHolds := t.Mode == NotNamed || t.Mode == next.Mode
+	secretHolds := !t.Secret || next.Secret
+	executableHolds := t.Executable == next.Executable
+	return !slices.Contains([]bool{ownerHolds, modeHolds, secretHolds, executableHolds}, false)
+}
+
+// accessFor returns the owner, mode and ACL for a file with these terms. r is from before the decision.
+//
+// The terms are applied to a base. That is the access which the file has, so a chown in a script stays.
+// But the file may be missing, or its access may come from terms that no longer hold. The base is then the original's
+// access, as at a first placing. Say /etc/shop.conf had 640, #2 names the mode 777, and #3 names none: #3 gives it 640.
+func (p Pass) accessFor(r Record, terms Terms, found Found) Access {
+	fresh := Access{UID: p.Self.UID, GID: p.Self.GID, Mode: 0o644, Inherits: true}
+	if terms.Executable {
+		fresh.Mode = 0o755
+	}
+	isOutdated := func(old Placement) bool { return !old.Terms.holdIn(terms) }
+
+	base := fresh
+	switch {
+	case terms.Secret && found.Shared: // alice must not get the secret by creating the file first.
+		base.Label = found.Access.Label
+	case p.Direction == Revert && r.GoodAccess != nil:
+		base = *r.GoodAccess
+	case found.Kind == File && !slices.ContainsFunc(r.Placements(), isOutdated):
+		base = found.Access
+	case r.Original.content().Kind == File:
+		base = r.Original.Copy.Access
+	}
+	return p.applyTerms(found.makeSafe(base), terms, found.Public)
+}
+
+// applyTerms returns access with the owner and the mode that an entry names. isPublic is Found.Public.
+func (p Pass) applyTerms(access Access, terms Terms, isPublic bool) Access {
+	// A user chooses the group, mode and ACL of her own file, so those must not outlast her ownership. alice could
+	// otherwise prepare mode 4777, and get a setuid program from "owner: root".
+	// In /tmp, anybody may have made the file.
+	changesHands := access.UID != p.Self.UID && access.ownedBy(terms.Owner) != access
+	if changesHands || isPublic {
+		user := access.UID
+		if isPublic {
+			user = p.Self.UID
+		}
+		access = Access{UID: user, GID: p.Self.GID, Mode: access.Mode & 0o755, Label: access.Label}
+	}
+	access = access.ownedBy(terms.Owner)
+
+	if terms.Secret {
+		access.Inherits = false
+	}
+	if terms.Mode != NotNamed && uint32(terms.Mode) != access.Mode {
+		access.Mode = uint32(terms.Mode)
+		access.ACL = "" // It would contradict the new mode.
+	}
+	return access
+}
+
+// ownedBy returns a with the parts of an owner that an entry names.
+func (a Access) ownedBy(owner Owner) Access {
+	if owner.UID != NotNamed {
+		a.UID = owner.UID
+	}
+	if owner.GID != NotNamed {
+		a.GID = owner.GID
+	}
+	return a
+}
+
+// makeSafe returns the part of access that a file at this path may take over.
+// In a shared folder, that gives no privileges.
+// alice could otherwise put a hard link to /usr/bin/passwd there, and our program would run as root for her.
+func (f Found) makeSafe(access Access) Access {
+	const setUserOrGroupID = 0o6000
+	if f.Shared {
+		access.Mode &^= setUserOrGroupID
+		access.Capabilities = ""
+	}
+	return access
+}

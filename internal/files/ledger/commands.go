@@ -1,0 +1,125 @@
+package ledger
+
+// This file decides which commands run after paths have changed, and in which order.
+
+import (
+	"slices"
+	"time"
+)
+
+// Origin is what a machine must know of a bundle to run its command, even when that bundle is gone.
+type Origin struct {
+	Attempt int64         `json:"attempt,omitempty"`
+	Signer  string        `json:"signer,omitempty"`
+	Only    []string      `json:"only,omitempty"`       // the bundle's selector
+	Timeout time.Duration `json:"timeout_ns,omitempty"` // the bundle's time limit
+}
+
+// Command is an entry's "then".
+type Command struct {
+	Text string `json:"text,omitempty"`
+	Origin
+}
+
+// withDueCommands returns r with what must run for its path. own is the command of the path's entry, if it has one.
+// changes says whether the path is about to change.
+//
+// The path's former commands know the services that have loaded the file. So they are due too, with one exception:
+// an ordinary push that names a command replaces them.
+func (p Pass) withDueCommands(r Record, path string, own Command, changes bool) Record {
+	if !changes && len(r.Due) == 0 {
+		return r
+	}
+
+	former := slices.Clone(r.Due)
+	if changes {
+		r.ReloadDue = p.Systemd && unitOf(path) != ""
+		for _, placement := range r.Placements() {
+			former = append(former, placement.Then)
+		}
+	}
+	if own.Text != "" && p.Direction == Forward {
+		former = nil
+	}
+
+	// Of equal commands, the newest stays, because the signer of an older one may have been removed.
+	r.Due = nil
+	for _, command := range append(former, own) {
+		if command.Text != "" {
+			r.Due = append(without(r.Due, command.Text), command)
+		}
+	}
+	return r
+}
+
+func without(commands []Command, text string) []Command {
+	return slices.DeleteFunc(slices.Clone(commands), func(c Command) bool { return c.Text == text })
+}
+
+// Role says why a command runs.
+type Role int
+
+// The roles.
+const (
+	// Listed is the command of an entry of the target. It must succeed, and stays due until it does.
+	Listed Role = iota
+	// Former is a command that the target no longer has. It runs once, with a time limit of its own.
+	// Its failure is only reported, because its service may be gone.
+	Former
+	// Reload makes systemd read its units again. It must succeed. It is pace-node's own command, so it has no origin.
+	Reload
+)
+
+// DueCommand is a command that must run now.
+type DueCommand struct {
+	Command
+	Role Role
+}
+
+// DueCommands returns each due command once. The former commands come first, so that those of the target have the last
+// word. These follow in the order of wants. If a unit has changed, withReload adds a reload of systemd.
+//
+// origin is the bundle that has wants. isInstalled reports whether systemd would still find a file for a unit.
+func (l *Ledger) DueCommands(wants []Want, origin Origin, isInstalled func(unit string) bool) []DueCommand {
+	var paths []string
+	for _, path := range l.Unlisted(wants) {
+		if !l.Records[path].isListed() { // Otherwise a revert could not put this file back, and its command stays due.
+			paths = append(paths, path)
+		}
+	}
+	isListed := map[string]bool{}
+	for _, want := range wants {
+		paths = append(paths, want.Path)
+		isListed[want.Then] = true
+	}
+
+	var commands []DueCommand
+	isDue := map[string]bool{}
+	for _, path := range paths {
+		for _, command := range l.Records[path].Due {
+			if !isDue[command.Text] && !isListed[command.Text] {
+				commands = append(commands, DueCommand{Command: command, Role: Former})
+			}
+			isDue[command.Text] = true
+		}
+	}
+	for _, want := range wants {
+		if isDue[want.Then] {
+			delete(isDue, want.Then)
+			commands = append(commands, DueCommand{Command: Command{Text: want.Then, Origin: origin}, Role: Listed})
+		}
+	}
+	return l.withReload(commands, wants, isInstalled)
+}
+
+// Ran records that a command is no longer due.
+func (l *Ledger) Ran(command DueCommand) {
+	for path, r := range l.Records {
+		if command.Role == Reload {
+			r.ReloadDue = false
+		} else {
+			r.Due = without(r.Due, command.Text)
+		}
+		l.Records[path] = r
+	}
+}

@@ -1,0 +1,69 @@
+package ledger
+
+// This file describes what a path holds, and what an entry wants there.
+
+// Kind is what a path holds.
+type Kind string
+
+// The kinds.
+const (
+	Nothing Kind = ""
+	File    Kind = "file"
+	Link    Kind = "link"
+	Other   Kind = "other" // never changed: a folder, a device, or a path that is not safe to follow
+)
+
+// Content identifies what a path holds.
+type Content struct {
+	Kind   Kind   `json:"kind,omitempty"`
+	SHA256 string `json:"sha256,omitempty"` // of a File, in hex; empty for a foreign file that is too large to read
+	Size   int64  `json:"size,omitempty"`   // of a File, in bytes
+	Target string `json:"target,omitempty"` // of a Link
+}
+
+// Found is what a path holds now.
+type Found struct {
+	Content
+	Access   Access
+	Obstacle string // why Kind is Other
+	Shared   bool   // a user other than root can change the folder, or one above it
+	Public   bool   // the folder is like /tmp: any user can create a file there, but cannot replace that of another
+}
+
+// Want is an entry of the list, rendered for this machine.
+type Want struct {
+	Path string `json:"path"`
+	Version
+	Source     string  `json:"source,omitempty"` // the file with the content, relative to the attempt's folder
+	Executable bool    `json:"executable,omitempty"`
+	Owner      string  `json:"owner,omitempty"`
+	Mode       *uint32 `json:"mode,omitempty"`
+	Keep       bool    `json:"keep,omitempty"`
+	Then       string  `json:"then,omitempty"`
+}
+
+// Version is content that may hold a secret.
+type Version struct {
+	Content
+	Secret bool `json:"secret,omitempty"` // its template has used a secret
+}
+
+// Copy is foreign content that we have saved.
+type Copy struct {
+	Version
+	Access Access `json:"access"`
+	Lost   bool   `json:"lost,omitempty"` // the file was too large to save, or its copy is gone
+}
+
+// copyOf describes the copy of foreign content. It returns nil if there is no content.
+// A path that gets a secret from us may have had it before, from a script or a person.
+func copyOf(found Found, mayHaveSecret bool) *Copy {
+	if found.Kind == Nothing {
+		return nil
+	}
+	return &Copy{
+		Version: Version{Content: found.Content, Secret: mayHaveSecret},
+		Access:  found.makeSafe(found.Access),
+		Lost:    found.Size > MaxCopy,
+	}
+}
