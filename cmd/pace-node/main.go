@@ -89,6 +89,8 @@ func run(h host.Host, argv []string, stdout, stderr io.Writer) int {
 	if err != nil {
 		return cli.Fail(env, cfg.JSON, err)
 	}
+	// A flag may ask a question. But scripts parse its output, which must not depend on the terminal.
+	env.Terminal.Interactive = ui.ThisTerminal().Interactive
 	return interruptible(func(ctx context.Context) int { return cli.RunFlag(ctx, env, cfg, oneShot) })
 }
 

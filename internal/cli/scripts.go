@@ -89,6 +89,9 @@ func runFlag(s *session.Session, name, arg string) error {
 		change, err := s.Machine.Install(s.Ctx)
 		return printServiceChange(s.UI, change, err)
 	case "uninstall-service":
+		if s.Machine.Config.Purge {
+			return purge(s)
+		}
 		change, err := s.Machine.Uninstall(s.Ctx)
 		return printServiceChange(s.UI, change, err)
 
@@ -216,6 +219,9 @@ func printServiceChange(out *ui.Console, report api.ServiceChange, err error) er
 	if err != nil {
 		for _, change := range report.Changed {
 			out.Note("done before this failed: %s", change)
+		}
+		for _, note := range report.Notes {
+			out.Note("%s", note)
 		}
 		return err
 	}

@@ -34,9 +34,12 @@ const (
 	RootKeysFile = "/etc/pace-node/trusted-keys"
 )
 
+// RootDir is the Home.Dir of the root unit.
+const RootDir = "/var/lib/pace-node-bundle"
+
 var rootHome = Home{
 	KeysFile: RootKeysFile,
-	Dir:      "/var/lib/pace-node-bundle",
+	Dir:      RootDir,
 	RootUnit: true,
 	Socket:   "/run/pace-node-bundle.sock",
 }

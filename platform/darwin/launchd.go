@@ -205,7 +205,28 @@ func (l launchd) Unregister(ctx context.Context, name string, report *host.Repor
 			return err
 		}
 		report.Changef("disabled %s", name)
-		report.Notef("the package is still installed. To remove it, run: sudo pace-node-uninstall")
 	}
 	return nil
+}
+
+func (l launchd) Package() host.Package {
+	if !host.Exists(l.root + packagedProgram + "-uninstall") {
+		return host.Package{}
+	}
+	return host.Package{Remove: "sudo pace-node-uninstall", Purge: "sudo pace-node-uninstall"}
+}
+
+// Purge need not delete the settings, because they were in the state directory.
+func (l launchd) Purge(ctx context.Context, name string, report *host.Report) error {
+	// launchd remembers a disabled daemon for ever, and a later package would not start. So delete the plist instead.
+	if l.packaged(name) {
+		if err := report.Delete(l.plist(name)); err != nil {
+			return err
+		}
+	}
+	if !l.disabled(ctx, name) {
+		return nil
+	}
+	_, err := l.run(ctx, launchctl, "enable", "system/"+name)
+	return err
 }

@@ -134,6 +134,22 @@ func TestPackagedDaemonIsOnlyDisabled(t *testing.T) {
 	})
 }
 
+// launchd would remember a disabled daemon, and not start the one of a later package.
+func TestPurgeLeavesNoDisabledDaemon(t *testing.T) {
+	onMac(t, func(t *testing.T, m *fakeMac) {
+		host.UpdateFile(m.plist, packaging.Daemon, 0o644)
+		host.UpdateFile(m.root+packagedProgram, "", 0o755)
+		host.UpdateFile(m.root+packagedProgram+"-uninstall", "", 0o755)
+		m.expect(m.install(), "bootstrap")
+
+		report, err := m.Purge(t.Context(), "", func(*host.Report) error { return nil })
+		m.expect(err, "bootout disable enable")
+		if m.Installed() || !strings.Contains(fmt.Sprint(report.Notes), "sudo pace-node-uninstall") {
+			t.Errorf("the daemon would start at the next boot, or the package is not named: %+v", report)
+		}
+	})
+}
+
 func TestInstallFailures(t *testing.T) {
 	onMac(t, func(t *testing.T, m *fakeMac) {
 		if _, err := m.Install(t.Context(), host.Registration{Program: m.root}); err == nil {

@@ -15,6 +15,7 @@ import (
 	"github.com/coreos/go-systemd/v22/daemon"
 	"github.com/coreos/go-systemd/v22/journal"
 
+	"pace-node/internal/executor"
 	"pace-node/internal/machine/host"
 )
 
@@ -26,6 +27,9 @@ const (
 	runtimeDir   = "/run/pace-node"
 	settingsFile = "/etc/default/pace-node"
 )
+
+// groups are the groups of the service's account.
+var groups = []string{accountName, "pace-admin", "pace-deploy"}
 
 // system implements host.Host, whose methods are documented there.
 type system struct {
@@ -47,6 +51,7 @@ func New() host.Host {
 		Settings:    host.EnvFile{Path: settingsFile, Mode: 0o644}, // Every user's pacectl reads it.
 		DefaultName: serviceName,
 		DefaultDir:  stateDir,
+		BundleDir:   executor.RootDir,
 		Privileged:  os.Geteuid() == 0,
 	}}
 }

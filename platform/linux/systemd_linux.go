@@ -19,9 +19,10 @@ import (
 const (
 	bootedDir = "/run/systemd/system" // exists while systemd runs; see sd_booted(3)
 
-	// unitMark is the first line of each unit that --install-service writes. No other unit is changed or removed.
-	// packaging/linux/take-over looks for it too.
-	unitMark = "# Written by pace-node --install-service. To change it, use: systemctl edit\n"
+	// fileMark starts each file of packaging.ServiceFiles in a bare install. No other file is changed or removed.
+	// The packages' scripts look for it too.
+	fileMark = "# Written by pace-node --install-service."
+	unitDir  = "/etc/systemd/system/"
 
 	// moveProgram is the advice for a program file that the service cannot or must not run.
 	moveProgram = "Run a copy that only root can change: sudo install -m 755 pace-node /usr/bin/pace-node"
@@ -43,11 +44,11 @@ type systemd struct {
 
 func unit(name string) string { return name + ".service" }
 
-func (s systemd) path(unit string) string { return s.root + "/etc/systemd/system/" + unit }
+func (s systemd) path(unit string) string { return s.root + unitDir + unit }
 func (s systemd) booted() bool            { return host.Exists(s.root + bootedDir) }
 
 // wrote reports whether a unit's file comes from --install-service.
-func (s systemd) wrote(unit string) bool { return host.FileContains(s.path(unit), unitMark) }
+func (s systemd) wrote(unit string) bool { return host.FileContains(s.path(unit), fileMark) }
 
 // packaged reports whether any package, not only ours, has installed a service with this name.
 func (s systemd) packaged(name string) bool {
@@ -107,7 +108,7 @@ func (s systemd) Prepare(ctx context.Context, r host.Registration, report *host.
 		return host.WithFix(nil, "the package's unit can only write to "+stateDir,
 			"Omit --state-dir, or remove the package first.")
 	case s.packaged(r.Name):
-		return nil // The package has brought its own program and account.
+		return s.createAccount(ctx, report) // The package has brought its own program, but a purge removes its account.
 	case hiddenPath.MatchString(r.Program):
 		return host.WithFix(nil, r.Program+hidden, moveProgram)
 	case hiddenPath.MatchString(r.StateDir):
@@ -117,11 +118,7 @@ func (s systemd) Prepare(ctx context.Context, r host.Registration, report *host.
 	if err := host.CheckProgram(r.Program); err != nil {
 		return host.WithFix(err, err.Error(), moveProgram)
 	}
-	if err := s.createAccount(ctx, report); err != nil {
-		return host.WithFix(err, "cannot create the account "+accountName+": "+err.Error(),
-			"Create a system account and a group with that name. Add the account to pace-admin and pace-deploy.")
-	}
-	return nil
+	return s.createAccount(ctx, report)
 }
 
 func (s systemd) createAccount(ctx context.Context, report *host.Report) error {
@@ -129,19 +126,25 @@ func (s systemd) createAccount(ctx context.Context, report *host.Report) error {
 		return nil
 	}
 
-	for _, group := range []string{accountName, "pace-admin", "pace-deploy"} {
+	failed := func(err error) error {
+		return host.WithFix(err, "cannot create the account "+accountName+": "+err.Error(),
+			"Create a system account and a group with that name. Add the account to pace-admin and pace-deploy.")
+	}
+
+	for _, group := range groups {
 		if _, err := s.run(ctx, "groupadd", "--system", "--force", group); err != nil {
-			return err
+			return failed(err)
 		}
 	}
 
 	_, err := s.run(ctx, "useradd", "--system", "--gid", accountName, "--groups", "pace-admin,pace-deploy",
 		"--no-create-home", "--home-dir", stateDir, "--shell", "/usr/sbin/nologin",
 		"--comment", "Pace fleet node", accountName)
-	if err == nil {
-		report.Changef("created the account %s", accountName)
+	if err != nil {
+		return failed(err)
 	}
-	return err
+	report.Changef("created the account %s", accountName)
+	return nil
 }
 
 func (s systemd) Register(ctx context.Context, r host.Registration, report *host.Report) error {
@@ -232,24 +235,33 @@ func (s systemd) createDirs(r host.Registration, report *host.Report) error {
 	return os.Lchown(s.root+r.StateDir, uid, gid)
 }
 
-func (s systemd) writeUnits(ctx context.Context, r host.Registration, report *host.Report) error {
-	node := packaging.Unit
-	if r.StateDir != stateDir {
-		node = strings.Replace(node, "[Service]\n", "[Service]\nReadWritePaths="+quotePath(r.StateDir)+"\n", 1)
-	}
-	units := map[string]string{
-		unit(r.Name):         node,
-		executor.SocketUnit:  packaging.BundleSocket,
-		executor.ServiceUnit: packaging.BundleService,
+// serviceFiles returns the packages' files as a bare install has them.
+func (s systemd) serviceFiles(r host.Registration) []packaging.File {
+	files := packaging.ServiceFiles()
+	for i, file := range files {
+		mark := fileMark + "\n"
+		if strings.HasPrefix(file.Path, unitDir) {
+			mark = fileMark + " To change it, use: systemctl edit\n"
+		}
+		files[i].Path = s.root + file.Path
+		files[i].Text = mark + strings.ReplaceAll(file.Text, "/usr/bin/pace-node", quotePath(r.Program))
 	}
 
+	node := &files[len(files)-1]
+	node.Path = s.path(unit(r.Name))
+	if r.StateDir != stateDir {
+		node.Text = strings.Replace(node.Text, "[Service]\n", "[Service]\nReadWritePaths="+quotePath(r.StateDir)+"\n", 1)
+	}
+	return files
+}
+
+func (s systemd) writeUnits(ctx context.Context, r host.Registration, report *host.Report) error {
 	changed := false
-	for name, text := range units {
-		if host.Exists(s.path(name)) && !s.wrote(name) {
+	for _, file := range s.serviceFiles(r) {
+		if host.Exists(file.Path) && !host.FileContains(file.Path, fileMark) {
 			continue // An administrator masked or replaced it.
 		}
-		text = strings.ReplaceAll(text, "/usr/bin/pace-node", quotePath(r.Program))
-		updated, err := host.UpdateFile(s.path(name), unitMark+text, 0o644)
+		updated, err := host.UpdateFile(file.Path, file.Text, 0o644)
 		if err != nil {
 			return err
 		}
@@ -270,19 +282,23 @@ func quotePath(path string) string {
 	return `"` + strings.NewReplacer(`\`, `\\`, `"`, `\"`, "%", "%%").Replace(path) + `"`
 }
 
-// removeUnits removes the units that --install-service has written, and no others.
+// removeUnits removes the files that --install-service has written, and no others.
 func (s systemd) removeUnits(ctx context.Context, name string, report *host.Report) error {
 	if !s.wrote(unit(name)) {
 		return nil
 	}
 
-	for _, file := range []string{executor.SocketUnit, executor.ServiceUnit, unit(name)} {
-		if s.wrote(file) {
-			if err := os.Remove(s.path(file)); err != nil {
-				return err
-			}
+	for _, file := range s.serviceFiles(host.Registration{Name: name}) {
+		if !host.FileContains(file.Path, fileMark) {
+			continue
+		}
+		if err := os.Remove(file.Path); err != nil {
+			return err
 		}
 	}
+	// needrestart may be installed later, so the install has created its folders. Remove them if they are empty.
+	os.Remove(s.root + "/etc/needrestart/conf.d")
+	os.Remove(s.root + "/etc/needrestart")
 	os.Remove(s.root + filepath.Dir(executor.RootKeysFile)) // only if it is empty
 
 	report.Changef("removed %s", s.path(unit(name)))
@@ -345,8 +361,5 @@ func (s systemd) Unregister(ctx context.Context, name string, report *host.Repor
 		report.Changef("disabled %s", name)
 	}
 
-	if s.packaged(name) {
-		report.Notef("the package is still installed. To remove it, run apt remove pace-node or dnf remove pace-node")
-	}
 	return s.removeUnits(ctx, name, report)
 }

@@ -47,7 +47,7 @@ esac
 // moved lists the paths that are redirected to the temporary folder.
 var moved = []string{"/etc/default", "/etc/pace-node", "/run/systemd/system", "/var/lib/", "/usr/libexec/pace-node",
 	"/usr/share/debconf", "/usr/bin/pace-node", "/usr/bin/.pace-node", "/etc/systemd/system", "/proc/self/mountinfo",
-	"/usr/bin/pacectl", "/usr/share/pace-node"}
+	"/usr/bin/pacectl", "/usr/share/pace-node", "/etc/needrestart"}
 
 // scratch simulates a machine in a temporary folder.
 type scratch struct {
@@ -337,6 +337,23 @@ func TestTakeOverRemovesOnlyUnitsThatThePackageReplaces(t *testing.T) {
 		s.write(unit, before)
 		if status, _, output := s.run("take-over", nil); status != 0 || s.read(unit) != after {
 			t.Errorf("%q became %q; status %d, output %q", before, s.read(unit), status, output)
+		}
+	}
+}
+
+// dpkg remembers a removed package. Somebody may purge it long after a bare install has taken its place.
+func TestPurgeOfTheDebSparesABareInstall(t *testing.T) {
+	s := newScratch(t)
+	s.write("etc/systemd/system/pace-node-bundle.service", "# Written by pace-node --install-service.\n")
+	files := []string{"var/lib/pace-node/node-key", "etc/pace-node/trusted-keys", "etc/default/pace-node"}
+	for _, file := range files {
+		s.write(file, "in use")
+	}
+
+	status, called, output := s.run("deb/postrm", nil, "purge")
+	for _, file := range files {
+		if status != 0 || s.read(file) != "in use" || strings.Contains(called, "helper purge") {
+			t.Errorf("%s has %q; status %d, calls %q, output %q", file, s.read(file), status, called, output)
 		}
 	}
 }

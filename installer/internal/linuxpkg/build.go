@@ -116,7 +116,11 @@ func (b *Build) Package(format string) (file string, data []byte, err error) {
 	if err != nil {
 		return "", nil, err
 	}
-	info := nfpm.WithDefaults(b.info(format))
+	rows, err := b.rows()
+	if err != nil {
+		return "", nil, err
+	}
+	info := nfpm.WithDefaults(b.info(format, rows))
 	if err := nfpm.PrepareForPackager(info, format); err != nil {
 		return "", nil, fmt.Errorf("%s for %s: %w", format, b.Arch, err)
 	}
@@ -133,9 +137,9 @@ func (b *Build) Package(format string) (file string, data []byte, err error) {
 	return packager.ConventionalFileName(info), data, nil
 }
 
-func (b *Build) info(format string) *nfpm.Info {
+func (b *Build) info(format string, rows []row) *nfpm.Info {
 	var list files.Contents
-	for _, r := range contents {
+	for _, r := range rows {
 		if r.only == "" || r.only == format {
 			list = append(list, r.content(b, format))
 		}

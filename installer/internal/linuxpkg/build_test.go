@@ -74,7 +74,11 @@ func TestPackageNames(t *testing.T) {
 
 // The node creates its identity at the first start, so no package may contain state.
 func TestNoStateInAPackage(t *testing.T) {
-	for _, r := range contents {
+	rows, err := newBuild(t, "amd64").rows()
+	if err != nil {
+		t.Fatal(err)
+	}
+	for _, r := range rows {
 		if strings.HasPrefix(r.dst, "/var") || strings.HasPrefix(r.dst, "/run") || strings.Contains(r.dst, "node-key") {
 			t.Errorf("%s is in the packages", r.dst)
 		}

@@ -2,6 +2,8 @@ package linuxpkg
 
 import (
 	"io/fs"
+	"os"
+	"slices"
 	"strings"
 
 	"github.com/goreleaser/nfpm/v2/files"
@@ -44,13 +46,32 @@ type row struct {
 	only string // "" = both formats
 }
 
-// contents lists the packages' files. It omits the state directory, which systemd creates at the first start.
+// rows lists the packages' files. It omits the state directory, which systemd creates at the first start.
+func (b *Build) rows() ([]row, error) {
+	list, err := os.ReadFile(b.path("packaging", "linux", "service-files"))
+	if err != nil {
+		return nil, err
+	}
+
+	rows := slices.Clone(contents)
+	for line := range strings.Lines(string(list)) {
+		columns := strings.Fields(line)
+		if len(columns) == 0 || columns[0] == "#" {
+			continue
+		}
+		kind := kindFile
+		if strings.HasPrefix(columns[1], "/etc/") {
+			kind = kindConfig
+		}
+		rows = append(rows, row{packaging, columns[0], columns[1], kind, 0o644, ""})
+	}
+	return rows, nil
+}
+
+// contents lists the files besides those of packaging/linux/service-files, which a bare install needs too.
 var contents = []row{
 	{generated, "pace-node", "/usr/bin/pace-node", kindFile, 0o755, ""},
 	{text, "pace-node", "/usr/bin/pacectl", kindLink, 0, ""},
-	{packaging, "pace-node.service", "/usr/lib/systemd/system/pace-node.service", kindFile, 0o644, ""},
-	{packaging, "pace-node-bundle.service", "/usr/lib/systemd/system/pace-node-bundle.service", kindFile, 0o644, ""},
-	{packaging, "pace-node-bundle.socket", "/usr/lib/systemd/system/pace-node-bundle.socket", kindFile, 0o644, ""},
 	{packaging, "pace-node.preset", "/usr/lib/systemd/system-preset/80-pace-node.preset", kindFile, 0o644, "rpm"},
 	{packaging, "pace-node.sysusers", "/usr/lib/sysusers.d/pace-node.conf", kindFile, 0o644, ""},
 	{packaging, "firewall-hint", "/usr/libexec/pace-node/firewall-hint", kindFile, 0o755, ""},
@@ -63,7 +84,6 @@ var contents = []row{
 	{packaging, "pace-node.yaml", "/etc/pace-node/pace-node.yaml", kindConfig, 0o644, ""},
 	{packaging, "firewalld/pace-node.xml", "/usr/lib/firewalld/services/pace-node.xml", kindFile, 0o644, ""},
 	{packaging, "ufw/pace-node", "/etc/ufw/applications.d/pace-node", kindConfig, 0o644, ""},
-	{packaging, "needrestart.conf", "/etc/needrestart/conf.d/pace-node.conf", kindConfig, 0o644, "deb"},
 	{packaging, "nftables/pace-node.nft", "/usr/share/pace-node/pace-node.nft", kindFile, 0o644, ""},
 	{packaging, "nftables/pace-node-ports.nft", "/usr/share/pace-node/pace-node-ports.nft", kindFile, 0o644, ""},
 	{generated, "pacectl.bash", "/usr/share/bash-completion/completions/pacectl", kindFile, 0o644, ""},

@@ -172,7 +172,8 @@ func decideAction(host Host, fleetID string) (Action, error) {
 
 	case host.HasState: // Without the program, nobody can tell which fleet that state belongs to.
 		return Skip, &Refusal{host.Name + " has no pace-node, but has the state of an earlier one",
-			"Install its package again. If that state is of no use, run there: sudo rm -r /var/lib/pace-node"}
+			"Install pace-node there by hand, and repeat this command. " +
+				"If that state is then of no use, run there: sudo pace-node --uninstall-service --purge"}
 	case host.Arch() == "":
 		return Skip, &Refusal{"there is no build for the processor of " + host.Name + ", " + host.Processor,
 			installByHand}

@@ -88,16 +88,20 @@ func (m *Machine) Uninstall(ctx context.Context) (api.ServiceChange, error) {
 }
 
 func serviceChange(outcome host.Report, err error) (api.ServiceChange, error) {
-	if errors.Is(err, host.ErrPrivilege) {
-		err = host.WithFix(err, err.Error(), repeatAsAdministrator())
-	}
 	return api.ServiceChange{
 		Service:  outcome.Service,
 		Changed:  outcome.Changes,
 		Notes:    outcome.Notes,
 		StateDir: outcome.StateDir,
 		Settings: outcome.Settings,
-	}, err
+	}, withSudoHint(err)
+}
+
+func withSudoHint(err error) error {
+	if errors.Is(err, host.ErrPrivilege) {
+		return host.WithFix(err, err.Error(), repeatAsAdministrator())
+	}
+	return err
 }
 
 // repeatAsAdministrator says how to run this command again with enough rights.

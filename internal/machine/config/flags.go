@@ -18,6 +18,7 @@ const (
 	notStored                    // left out of the plain settings that --install-service stores; see ServiceSettings
 	notInFile                    // the YAML file cannot set it
 	perCommand                   // applies to one command, so only a flag or the environment can set it
+	notInEnv                     // the environment cannot set it
 	oneShot                      // a command in the form of a flag
 )
 
@@ -46,7 +47,7 @@ func (o *option) key(in Origin) string {
 		return ""
 	case o.has(perCommand) && in != OriginEnv:
 		return ""
-	case o.has(notInFile) && in == OriginFile:
+	case o.has(notInFile) && in == OriginFile, o.has(notInEnv) && in == OriginEnv:
 		return ""
 	case in == OriginFile:
 		return underscored

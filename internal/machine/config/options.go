@@ -43,9 +43,10 @@ type Config struct {
 	// It has nothing to do with scheduling. The specification fixes the name of the flag, --scheduler.
 	Scheduler string
 
-	JSON bool
-	Yes  bool   // --reset-identity does not ask
-	File string // --config; "" = none
+	JSON  bool
+	Yes   bool   // --reset-identity and --purge do not ask
+	Purge bool   // --uninstall-service also deletes all data
+	File  string // --config; "" = none
 
 	Origins map[string]Origin   // where each option was set, by name; absent = OriginDefault
 	Flags   map[string][]string // the values on the command line, by option name
@@ -179,6 +180,8 @@ func (o *options) declareCommands(c *Config) {
 	o.group("Service")
 	o.oneShot("install-service", nil, "install and start the service; store the other flags")
 	o.oneShot("uninstall-service", nil, "remove the service; keep its state and settings")
+	o.add("purge", boolean(&c.Purge), "with --uninstall-service: also delete its state, secrets and keys",
+		perCommand, notInEnv)
 	o.add("service-name=NAME", text(&c.ServiceName, checkServiceName), "use another name for the service", notInFile)
 	o.add("firewall-allow=NETWORK", list(&c.FirewallAllow, parseNetwork),
 		"open the firewall to these (default: Windows all, Linux none)", notInFile)
@@ -187,7 +190,7 @@ func (o *options) declareCommands(c *Config) {
 	o.oneShot("print-surfaces", nil, "print the ports and sockets that the node opens")
 	o.oneShot("check-arguments", nil, "only validate flags and PACE_NAME=VALUE arguments")
 	o.oneShot("reset-identity", nil, "archive the identity; the next start creates one")
-	o.add("yes", boolean(&c.Yes), "with --reset-identity: do not ask before deleting a voter's secrets", perCommand)
+	o.add("yes", boolean(&c.Yes), "with --reset-identity or --purge: do not ask first", perCommand)
 	o.oneShot("cluster-status", nil, "print the fleet's machines, settings and warnings")
 	// The specification fixes the name --scheduler. The flag only chooses the machine that gets the command.
 	o.add("scheduler=HOST[:PORT]", typed(&c.Scheduler, formation.ParseSeed),

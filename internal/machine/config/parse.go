@@ -72,6 +72,14 @@ func (l *loader) refuseMisplacedFlags(command string) error {
 		return usageError("--scheduler needs a command to send", "add one, such as --cluster-status")
 	}
 
+	if given("purge") && command != flagUninstall {
+		return usageError("--purge is only for the uninstall", "add --uninstall-service")
+	}
+	if given("purge") && (given("state-dir") || given("config")) {
+		return usageError("--purge deletes only the state directory that the service's own settings name",
+			"leave out --state-dir and --config")
+	}
+
 	forService := command == flagInstall || command == flagUninstall
 	misplacedFirewallAllow := given("firewall-allow") && command != flagInstall
 	misplacedServiceName := given("service-name") && !forService

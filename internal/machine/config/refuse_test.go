@@ -31,6 +31,24 @@ func TestFlagsOfTheInstallNeedTheInstall(t *testing.T) {
 	}
 }
 
+func TestOnlyTheTypedFlagPurges(t *testing.T) {
+	for _, args := range [][]string{
+		{"--purge"}, {"--install-service", "--purge"},
+		{"--uninstall-service", "--purge", "--state-dir=/"}, {"--uninstall-service", "--purge", "--config=/x.yaml"},
+	} {
+		if _, _, err := Parse(args, nil, nil, nil); !errors.As(err, new(*UsageError)) {
+			t.Errorf("%s: got %v, want a usage error", args, err)
+		}
+	}
+
+	env := func(name string) (string, bool) { return "true", name == "PACE_PURGE" }
+	for flag, want := range map[string]bool{"--yes": false, "--purge": true} {
+		if c, _, err := Parse([]string{"--uninstall-service", flag}, env, nil, nil); err != nil || c.Purge != want {
+			t.Errorf("%s: purge is %v, %v", flag, c.Purge, err)
+		}
+	}
+}
+
 func TestValidAndInvalidValues(t *testing.T) {
 	const pin = fleetA + "@" + keyA
 	long := func(n int) string { return strings.Repeat("x", n) }

@@ -25,13 +25,15 @@ type Host interface {
 	// AdminSocket returns the admin socket's path, or "" if the socket is in the state directory.
 	AdminSocket(stateDir string) string
 
-	// The next five methods inspect, install and remove the installed service.
+	// The next methods inspect, install and remove the installed service.
 	// Their documentation is at the methods of the same names on this package's type Service.
 	StoredSettings() (map[string]Setting, error)
 	Installed() bool
 	State(ctx context.Context) (State, error)
 	Install(ctx context.Context, r Registration) (Report, error)
 	Uninstall(ctx context.Context, name string) (Report, error)
+	OwnDirs() ([]string, error)
+	Purge(ctx context.Context, name string, deleteFolders func(*Report) error) (Report, error)
 
 	// RunService calls run, and cancels its context on a request to stop.
 	// exit turns the error of run into an exit status, for a service manager that must be told that status.

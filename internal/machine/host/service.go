@@ -5,6 +5,8 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"io/fs"
+	"os"
 	"slices"
 	"strings"
 
@@ -32,6 +34,16 @@ type Manager interface {
 	Stop(ctx context.Context, name string) error
 	// Unregister undoes Register and OpenFirewall. It leaves a package's files in place.
 	Unregister(ctx context.Context, name string, report *Report) error
+	// Purge deletes what is left of pace-node after Unregister, once its folders are deleted.
+	Purge(ctx context.Context, name string, report *Report) error
+	// Package returns the zero value if pace-node does not come from a package.
+	Package() Package
+}
+
+// Package has the commands that remove pace-node's package.
+type Package struct {
+	Remove string // keeps the state
+	Purge  string // may also delete the state
 }
 
 // Registration describes the service to install.
@@ -76,12 +88,25 @@ func (report *Report) Notef(format string, args ...any) {
 	report.Notes = append(report.Notes, fmt.Sprintf(format, args...))
 }
 
+// Delete deletes a file, and records that. A missing file is no error.
+func (report *Report) Delete(path string) error {
+	if _, err := os.Lstat(path); errors.Is(err, fs.ErrNotExist) { // On a read-only disk, Remove would fail even so.
+		return nil
+	}
+	if err := os.Remove(path); err != nil {
+		return err
+	}
+	report.Changef("deleted %s", path)
+	return nil
+}
+
 // Service installs and removes this machine's one service.
 type Service struct {
 	Manager                 Manager
 	Settings                SettingsStore
 	DefaultName, DefaultDir string
-	Privileged              bool // this process runs as an administrator
+	BundleDir               string // where root keeps the bundles; "" if that is in the state directory
+	Privileged              bool   // this process runs as an administrator
 }
 
 // StoredSettings returns the service's settings by their PACE_ names.
@@ -223,6 +248,50 @@ func (s Service) store(settings []config.ServiceSetting, report *Report) error {
 
 // Uninstall stops and removes the service, even if its settings are invalid. It keeps state and settings.
 func (s Service) Uninstall(ctx context.Context, name string) (Report, error) {
+	report, err := s.unregister(ctx, name)
+	if command := s.Manager.Package().Remove; err == nil && command != "" {
+		report.Notef("the package is still installed. To remove it, run: %s", command)
+	}
+	return report, err
+}
+
+// OwnDirs returns the folders that only pace-node uses. It fails for an ordinary user, who cannot look into them.
+func (s Service) OwnDirs() ([]string, error) {
+	switch {
+	case !s.Privileged:
+		return nil, ErrPrivilege
+	case s.BundleDir == "":
+		return []string{s.DefaultDir}, nil
+	}
+	return []string{s.DefaultDir, s.BundleDir}, nil
+}
+
+// Purge is Uninstall, but keeps nothing. It calls deleteFolders once the service has stopped.
+// The settings go afterwards, because a second try needs them to find the state directory.
+func (s Service) Purge(ctx context.Context, name string, deleteFolders func(*Report) error) (Report, error) {
+	program, _ := os.Executable()
+	installed := s.Manager.Package()
+
+	report, err := s.unregister(ctx, name)
+	if err != nil {
+		return report, err
+	}
+	if err := deleteFolders(&report); err != nil {
+		return report, err
+	}
+	if err := s.Manager.Purge(ctx, report.Service, &report); err != nil {
+		return report, err
+	}
+
+	if installed.Purge != "" {
+		report.Notef("the package is still installed. To remove it, run: %s", installed.Purge)
+	} else if Exists(program) {
+		report.Notef("the program stays. If you no longer need it, delete %s and its copy or link, pacectl", program)
+	}
+	return report, nil
+}
+
+func (s Service) unregister(ctx context.Context, name string) (Report, error) {
 	name = s.name(name)
 	stored, err := s.Settings.Read()
 	dir := cmp.Or(stored["PACE_STATE_DIR"].Value, s.DefaultDir)

@@ -1,0 +1,141 @@
+package local
+
+import (
+	"context"
+	"errors"
+	"os"
+	"os/signal"
+	"path/filepath"
+	"syscall"
+
+	"pace-node/internal/api"
+	"pace-node/internal/files"
+	"pace-node/internal/machine/config"
+	"pace-node/internal/machine/host"
+	"pace-node/internal/machine/statedir"
+)
+
+// Purge is what "--uninstall-service --purge" will delete, and what it will leave.
+type Purge struct {
+	// Machine has the service's own state directory.
+	Machine *Machine
+	Folders []statedir.Folder
+	Placed  []string // the files that pushes have placed; they stay
+
+	Record         statedir.Record // zero if no node has run, or if its identity is unreadable
+	HoldsVoterData bool
+
+	unreadable error // why Placed may be incomplete
+}
+
+// PlanPurge changes nothing. It fails if the purge could not finish, or could delete what is not pace-node's.
+func (m *Machine) PlanPurge() (p Purge, err error) {
+	if _, inScript := os.LookupEnv("PACE_BUNDLE"); inScript {
+		return p, host.WithFix(nil, "a push or a run cannot purge pace-node, because it would stop halfway",
+			"Log in to the machine, and run this command there.")
+	}
+	ownDirs, err := m.host.OwnDirs()
+	if err != nil {
+		return p, withSudoHint(err)
+	}
+	dir, err := m.serviceStateDir()
+	if err != nil {
+		return p, err
+	}
+
+	cfg := m.Config
+	cfg.StateDir = dir
+	p.Machine = New(m.host, cfg)
+	if dir != m.host.StateDir() { // It goes first, because on macOS the settings that name it are in the default one.
+		p.Folders = append(p.Folders, statedir.Folder{Path: dir, Chosen: true})
+	}
+	for _, own := range ownDirs {
+		p.Folders = append(p.Folders, statedir.Folder{Path: own})
+	}
+
+	for _, folder := range p.Folders {
+		if err := folder.Check(); err != nil {
+			return p, err
+		}
+
+		// The root unit has a folder of its own for bundles. Any other node has one in its state directory.
+		for _, home := range []string{folder.Path, filepath.Join(folder.Path, statedir.BundleDir)} {
+			placed, err := files.PlacedPaths(home)
+			p.Placed = append(p.Placed, placed...)
+			p.unreadable = errors.Join(p.unreadable, err)
+		}
+	}
+
+	err = p.Machine.withState(func(statedir.Options) error {
+		p.Record, _, _ = statedir.Peek(dir) // A damaged identity must not prevent a purge.
+		p.HoldsVoterData = statedir.HoldsVoterData(dir)
+		return nil
+	})
+	return p, err
+}
+
+// serviceStateDir returns the state directory that the service's settings name, or else the default one.
+// It ignores the other stored settings, so that an invalid one does not prevent a purge.
+func (m *Machine) serviceStateDir() (string, error) {
+	onlyStateDir := func() (map[string]host.Setting, error) {
+		stored, err := m.host.StoredSettings()
+		if stored["PACE_STATE_DIR"].Value != "" {
+			return map[string]host.Setting{"PACE_STATE_DIR": stored["PACE_STATE_DIR"]}, err
+		}
+		return map[string]host.Setting{"PACE_CONFIG": stored["PACE_CONFIG"]}, err
+	}
+
+	cfg, _, err := config.Parse(nil, nil, onlyStateDir, os.ReadFile)
+	switch {
+	case err != nil:
+		return "", host.WithFix(nil, "cannot tell where the state directory is: "+err.Error(),
+			"Fix or delete those settings, and run this command again.")
+	case cfg.StateDir == "":
+		return m.host.StateDir(), nil
+	case !filepath.IsAbs(cfg.StateDir):
+		return "", host.WithFix(nil, "the state directory "+quotePath(cfg.StateDir)+" is not an absolute path",
+			"Write its full path in the service's settings, and run this command again.")
+	}
+	return filepath.Clean(cfg.StateDir), nil
+}
+
+// Run removes the service and all of its data. If it fails or is interrupted, a second purge finishes the job.
+func (p Purge) Run(ctx context.Context) (api.ServiceChange, error) {
+	// A login through "pacectl ssh" ends when the node stops.
+	signal.Ignore(syscall.SIGHUP)
+
+	report, err := p.Machine.host.Purge(ctx, p.Machine.Config.ServiceName, p.deleteFolders)
+	report.StateDir = p.Machine.Config.StateDir
+	for _, path := range p.Placed {
+		report.Notef("this placed file stays: %s", path)
+	}
+	if p.unreadable != nil {
+		report.Notef("the placed files stay, but their list was unreadable: %v", p.unreadable)
+	}
+	return serviceChange(report, err)
+}
+
+func (p Purge) deleteFolders(report *host.Report) error {
+	dir := p.Machine.Config.StateDir
+	err := p.Machine.withState(func(statedir.Options) error {
+		if statedir.InUse(dir) {
+			return host.WithFix(statedir.ErrInUse, "a node that is not the service still uses "+dir,
+				"Stop that node, and run this command again.")
+		}
+		return nil
+	})
+	if err != nil {
+		return err
+	}
+
+	for _, folder := range p.Folders {
+		deleted, err := folder.Delete()
+		if err != nil {
+			return err
+		}
+		if deleted {
+			report.Changef("deleted %s", folder.Path)
+		}
+	}
+	return nil
+}

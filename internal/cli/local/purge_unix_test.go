@@ -1,0 +1,136 @@
+//go:build unix
+
+package local
+
+import (
+	"context"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"testing"
+
+	"pace-node/internal/machine/host"
+	"pace-node/internal/machine/statedir"
+)
+
+// purgeable is a machine in a temporary folder. It never reaches the real service manager.
+type purgeable struct {
+	fake
+	t      *testing.T
+	root   string
+	stored map[string]host.Setting
+}
+
+func newPurgeable(t *testing.T) *purgeable {
+	root := t.TempDir()
+	return &purgeable{fake: fake{service: root + "/state"}, t: t, root: root, stored: map[string]host.Setting{}}
+}
+
+func (h *purgeable) OwnDirs() ([]string, error) { return []string{h.service, h.root + "/bundles"}, nil }
+
+func (h *purgeable) StoredSettings() (map[string]host.Setting, error) { return h.stored, nil }
+
+func (h *purgeable) Purge(_ context.Context, _ string, remove func(*host.Report) error) (r host.Report, err error) {
+	err = remove(&r)
+	return r, err
+}
+
+func (h *purgeable) write(path, text string) {
+	if _, err := host.UpdateFile(h.root+path, text, 0o600); err != nil {
+		h.t.Fatal(err)
+	}
+}
+
+func (h *purgeable) link(path, target string) {
+	if err := os.Symlink(h.root+target, h.root+path); err != nil {
+		h.t.Fatal(err)
+	}
+}
+
+func (h *purgeable) store(key, path string) { h.stored[key] = host.Setting{Value: h.root + path} }
+
+// files lists all but the folders.
+func (h *purgeable) files() (paths []string) {
+	fs.WalkDir(os.DirFS(h.root), ".", func(path string, entry fs.DirEntry, _ error) error {
+		if !entry.IsDir() {
+			paths = append(paths, "/"+path)
+		}
+		return nil
+	})
+	return paths
+}
+
+func (h *purgeable) purge() (notes []string, err error) {
+	plan, err := New(h, settings(h.t, "--uninstall-service", "--purge")).PlanPurge()
+	if err != nil {
+		return nil, err
+	}
+	change, err := plan.Run(h.t.Context())
+	return change.Notes, err
+}
+
+func TestPurgeDeletesBothStateDirectoriesAndFollowsNoLink(t *testing.T) {
+	h := newPurgeable(t)
+	h.stored["PACE_LISTEN"] = host.Setting{Value: "invalid"}
+	h.store("PACE_CONFIG", "/options.yaml")
+	h.write("/options.yaml", "state_dir: "+h.root+"/chosen")
+	for _, path := range []string{"/chosen/node.lock", "/chosen/secrets/a", "/state/from-a-helper", "/home/motd"} {
+		h.write(path, "")
+	}
+	h.link("/chosen/archive", "/home")
+	h.link("/state/pieces", "/home")
+	h.write("/bundles/placed-files.json", `{"records": {"`+h.root+`/home/motd": {}, "`+h.root+`/absent": {}}}`)
+
+	notes, err := h.purge()
+	if left := h.files(); err != nil || !slices.Equal(left, []string{"/home/motd", "/options.yaml"}) {
+		t.Errorf("left %q: %v", left, err)
+	}
+	if len(notes) != 1 || !strings.HasSuffix(notes[0], h.root+"/home/motd") {
+		t.Errorf("the notes do not name the placed file: %q", notes)
+	}
+}
+
+func TestPurgeRefusesWhatMayNotBeOurs(t *testing.T) {
+	for name, arrange := range map[string]func(*purgeable){
+		"the settings name a home folder": func(h *purgeable) { h.store("PACE_STATE_DIR", "/home") },
+		"a node has run in a home folder": func(h *purgeable) {
+			h.store("PACE_STATE_DIR", "/home")
+			h.write("/home/node.lock", "")
+			h.write("/home/thesis", "")
+		},
+		"the settings name a link": func(h *purgeable) {
+			h.store("PACE_STATE_DIR", "/link/")
+			h.write("/home/node.lock", "")
+			h.link("/link", "/home")
+		},
+		"our folder is a link":        func(h *purgeable) { h.link("/bundles", "/home") },
+		"the options file is missing": func(h *purgeable) { h.store("PACE_CONFIG", "/missing.yaml") },
+		"the path is relative": func(h *purgeable) {
+			h.t.Chdir(h.root)
+			h.write("/home/node.lock", "")
+			h.stored["PACE_STATE_DIR"] = host.Setting{Value: "home"}
+		},
+		"a script runs it": func(h *purgeable) { h.t.Setenv("PACE_BUNDLE", "") },
+		"a node still runs": func(h *purgeable) {
+			dir, err := statedir.Open(filepath.Join(h.root, "state"), statedir.Options{})
+			if err != nil {
+				h.t.Fatal(err)
+			}
+			h.t.Cleanup(func() { dir.Close() })
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			h := newPurgeable(t)
+			h.write("/state/node-key", "")
+			h.write("/home/archive/photo", "") // A state directory has a folder of that name too.
+			arrange(h)
+
+			before := h.files()
+			if _, err := h.purge(); err == nil || !slices.Equal(h.files(), before) {
+				t.Errorf("%q became %q: %v", before, h.files(), err)
+			}
+		})
+	}
+}
