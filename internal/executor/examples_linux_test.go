@@ -32,6 +32,21 @@ func TestNightWindowRefusesMinutes(t *testing.T) {
 	}
 }
 
+// If git ignores the program, a fresh clone has none. A program for other machines only is still a mistake.
+func TestUpgradeExampleWithoutAProgram(t *testing.T) {
+	script, err := filepath.Abs("../../docs/examples/upgrade/apply")
+	if err != nil {
+		t.Fatal(err)
+	}
+	for file, status := range map[string]int{"README": 0, "linux-other/pace-node": 1, "pace-node_1_other.deb": 1} {
+		cmd := exec.Command("sh", "-ec", `install -D /dev/null "$1"; exec sh -e "$0"`, script, file)
+		cmd.Dir = t.TempDir()
+		if output, err := cmd.CombinedOutput(); cmd.ProcessState.ExitCode() != status {
+			t.Errorf("with %s: got %v, want status %d\n%s", file, err, status, output)
+		}
+	}
+}
+
 func testReadyExamples(t *testing.T, argv []string) {
 	// want runs the example in a folder. An empty reason means that the machine must be ready.
 	want := func(example, reason string, env ...string) {

@@ -5,6 +5,12 @@ setlocal
 cd /d "%~dp0"
 setlocal EnableDelayedExpansion
 
+rem If git ignores these files, a fresh clone has none. The machine then keeps its version.
+if not exist pace-node-*.msi (
+    echo this bundle has no pace-node, so the installed version stays
+    exit /b 0
+)
+
 rem pace-node --version prints a line such as: pace-node 1.2.3 windows/amd64
 for /f "tokens=2,4 delims=/ " %%a in ('pace-node --version') do (
     set installed=%%a
