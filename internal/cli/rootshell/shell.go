@@ -37,10 +37,13 @@ import (
 //
 // The function run gives a script exactly $1 bytes of input, and drops what the script does not read.
 // XDG_CONFIG_HOME hides any "pacectl use" of the host's accounts, so that pacectl talks to the host's own node.
+// PATH ends with the folder of the service's program, which may be anywhere if /usr is read-only.
 const commandLoop = `{
 marker=%s newline='
 '
 export PATH="$PATH:/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin" LC_ALL=C XDG_CONFIG_HOME=/nonexistent
+program=$(sed -n 's/^ExecStart="\(.*\)" .*/\1/p' /etc/systemd/system/pace-node-bundle.service 2>/dev/null)
+[ -z "$program" ] || PATH=$PATH:${program%%/*}
 cd /; umask 022
 run() { head -c "$1" | { (set -e; eval "$2"); status=$?; cat >/dev/null; exit $status; }; }
 printf '\n%%s ready\n' "$marker"

@@ -113,13 +113,17 @@ func Upload(shell *rootshell.Shell, program string) error {
 	script := fmt.Sprintf(uploadScript, sum.Sum(nil))
 	if err := shell.Stream(script, io.NewSectionReader(file, 0, size), size, nil); err != nil {
 		return host.WithFix(err, "cannot upload the program: "+err.Error(),
-			"Check that /usr/bin is writable there, and has room.")
+			"Check that /usr/bin has room. If it is read-only, install pace-node in another folder there, "+
+				"run it with --install-service, and repeat this command.")
 	}
 	return nil
 }
 
 // linkScript provides pacectl, which is the same program under another name.
-const linkScript = `command -v pacectl >/dev/null || ln -sf "$(command -v pace-node)" /usr/bin/pacectl
+// If /usr is read-only, the link goes beside the program.
+const linkScript = `program=$(command -v pace-node)
+command -v pacectl >/dev/null || ln -sf "$program" /usr/bin/pacectl 2>/dev/null ||
+	ln -sf pace-node "${program%/*}/pacectl"
 `
 
 // Register creates the service with the packages' reply port, but does not start it. It needs root, and the program.
