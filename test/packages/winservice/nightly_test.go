@@ -3,6 +3,9 @@
 package winservice
 
 import (
+	"errors"
+	"io/fs"
+	"regexp"
 	"testing"
 
 	"pace-node/test/packages/kit"
@@ -24,4 +27,44 @@ func TestCustomNameAndErrors(t *testing.T) {
 	w.Try(kit.Program, install, "--service-name=PaceNode", "--listen=:6674").
 		Exits(1).Contains("did not start", "source PaceNode")
 	w.AwaitService("PaceNode", "STOPPED").Contains("SERVICE_EXIT_CODE  : 1 ")
+}
+
+func TestPurge(t *testing.T) {
+	const (
+		state = `C:\ProgramData\pace-node`
+		purge = "--purge"
+	)
+	isPurged := func(w *kit.Wine) {
+		t.Helper()
+		w.Try("sc", "query", "PaceNode").Fails()
+		w.Try("reg", "query", `HKLM\Software\Pace`).Fails()
+		w.HasRules(0, "")
+		if _, err := w.ReadFile(state); !errors.Is(err, fs.ErrNotExist) {
+			t.Errorf("%s is still there: %v", state, err)
+		}
+	}
+
+	w := boot(t)
+	w.Run(kit.Program, install, "--name=first")
+	w.AwaitHealthy()
+	first := w.Run(kit.Program, "--print-identity").Field("node-id").Output
+	w.Try(kit.Program, uninstall, purge).Exits(2).Contains(state, "--yes")
+	w.AwaitHealthy()
+	t.Log(w.Run(kit.Program, uninstall, purge, "--yes").Contains("delete " + kit.Program).Output)
+	isPurged(w)
+	w.Run(kit.Program, uninstall, purge, "--yes").Changes("nothing")
+
+	// Beside the msi, it names the command that removes the rest.
+	w.Run("cmd", "/c", "del", kit.Program)
+	w.Install(kit.New)
+	w.Runs(kit.New).Omits(first)
+	output := w.Run(kit.Program, uninstall, purge, "--yes").Output
+	isPurged(w)
+	code := regexp.MustCompile(`msiexec /x "(\{.*\})"`).FindStringSubmatch(output)
+	if code == nil {
+		t.Fatalf("no command removes the msi:\n%s", output)
+	}
+	w.Run("msiexec", "/qn", "/x", code[1])
+	w.IsNotInstalled()
+	isPurged(w)
 }
