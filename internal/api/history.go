@@ -82,7 +82,7 @@ type FileList struct {
 	Files  []signed.File `json:"files"`
 }
 
-// EntryList is one page of the list in a push's pace.yaml. Each entry has only To, Only and Keep.
+// EntryList is one page of the list in a push's pace.yaml. It is from list.List.Outline.
 type EntryList struct {
 	Serial  int64        `json:"serial"` // as in FileList
 	Total   int          `json:"total"`  // how many entries all pages have; 0 for a push without a list

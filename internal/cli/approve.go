@@ -12,6 +12,7 @@ import (
 
 	"pace-node/internal/api"
 	"pace-node/internal/cli/limited"
+	"pace-node/internal/cli/review"
 	"pace-node/internal/cli/session"
 	"pace-node/internal/cli/signing"
 	"pace-node/internal/cli/ui"
@@ -302,6 +303,7 @@ func approve(s *session.Session, request joinRequest, with approval) (*api.Done,
 	}
 
 	change := signed.LabelChange{LabelEdit: fleet.LabelEdit{Assign: with.labels}, Selector: []string{request.ID}}
+	noteAll(s, review.SecretsByLabels(f, []member{{ID: request.ID, Name: requestName(request)}}, change.LabelEdit))
 	requests, err := with.signer.Requests(s, f, change, []member{{ID: request.ID}})
 	if err != nil {
 		return nil, err

@@ -42,6 +42,7 @@ func labelCmd(s *session.Session) *cobra.Command {
 			"Only the first argument can select by label. Every later KEY=VALUE is assigned.\n" +
 			"If that overwrites a label on a machine that you did not name, the command asks first.\n" +
 			"It also asks before it moves a machine to another push, or gives a limited key more.\n" +
+			"It names the files and secrets that machines get and lose, and asks if a deleted file may come back.\n" +
 			"The exit status is that of push.",
 		Example: "  pacectl label birch cedar role=db\n  pacectl label role=db backup=daily\n" +
 			"  pacectl label --all backup-",
@@ -130,24 +131,21 @@ func labelMachines(s *session.Session, args []string, options labelOptions) erro
 	// So an operator may type "label role=db env=prod backup=daily" without meaning to set env on every db machine.
 	var questions []string
 	overwritten := overwrittenLabels(f, members, edit.Assign)
-	if len(overwritten) > 0 && !session.OnlyNames(selectors) {
+	if len(overwritten) > 0 && !session.OnlyNames(selectors) && !options.yes {
 		questions = append(overwritten, "Only the first argument selects by label. Every later KEY=VALUE is assigned.")
 	}
-	for _, line := range review.LossesByLabels(f, members, edit) {
+	effects := review.OfLabels(f, members, edit)
+	for _, line := range effects.Lines {
 		s.UI.Progress("%s", line)
 	}
-	moves := movedMachines(f, members, edit)
+	noteAll(s, review.SecretsByLabels(f, members, edit))
 	gains, err := limited.LabelQuestions(s, members, edit, options.yes)
 	if err != nil {
 		return err
 	}
-	questions = slices.Concat(questions, moves, gains)
-	if !options.yes {
-		if err := s.UI.ConfirmRisks(questions); err != nil {
-			return err
-		}
-	} else if len(moves) > 0 {
-		s.UI.Note("%s", strings.Join(moves, " "))
+	risks := slices.Concat(questions, movedMachines(f, members, edit), effects.Risks, gains)
+	if err := s.UI.ConfirmOrNote(options.yes, risks); err != nil {
+		return err
 	}
 
 	if options.all {
@@ -166,6 +164,12 @@ func labelMachines(s *session.Session, args []string, options labelOptions) erro
 		return printResults(s, done.sentences, done.question.Revision)
 	}
 	return awaitLabels(s, f, done)
+}
+
+func noteAll(s *session.Session, lines []string) {
+	for _, line := range lines {
+		s.UI.Note("%s", line)
+	}
 }
 
 // labeling is a change of labels that the fleet has recorded, and that its machines may not have applied yet.

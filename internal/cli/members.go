@@ -12,6 +12,7 @@ import (
 	"pace-node/internal/api"
 	"pace-node/internal/cli/await"
 	"pace-node/internal/cli/limited"
+	"pace-node/internal/cli/review"
 	"pace-node/internal/cli/session"
 	"pace-node/internal/cli/ui"
 	"pace-node/internal/fleet"
@@ -146,7 +147,7 @@ func promote(s *session.Session, f *session.Fleet, members []member, address str
 
 	// The members are voters now, so this call only prints a sentence for each.
 	err := changeEach(s, members, func(m member) (*api.Done, error) {
-		return &api.Done{Text: f.Name(m) + " is a voter.", Revision: revision}, nil
+		return &api.Done{Text: f.Name(m) + " is a voter. It stores all secrets.", Revision: revision}, nil
 	})
 	if err != nil {
 		return err
@@ -308,6 +309,7 @@ func removeOne(s *session.Session, f *session.Fleet, m member, yes bool) error {
 		explanation += " It deletes its labels: " + strings.Join(labels(m), " ")
 	}
 	warnOfConfirmedKey(s, f, []member{m}) // It warns only if m is the voter that was confirmed in a recovery.
+	noteAll(s, review.OfRemoval(f, []member{m}))
 	if err := s.UI.Confirm(yes, f.Arg(m), explanation); err != nil {
 		return err
 	}
@@ -359,10 +361,9 @@ func confirmRemovals(s *session.Session, f *session.Fleet, members []member, yes
 	explanation := "This removes " + ui.Count(len(members), "machine") + " and revokes each key for good."
 	warnOfConfirmedKey(s, f, members)
 	for _, m := range members {
-		for _, stop := range stopsLeftBy(f, m) {
-			s.UI.Note("%s", stop)
-		}
+		noteAll(s, stopsLeftBy(f, m))
 	}
+	noteAll(s, review.OfRemoval(f, members))
 	return s.UI.Confirm(yes, "remove", append(slicesx.Map(members, f.Name), explanation)...)
 }
 
@@ -427,6 +428,7 @@ func leaveCmd(s *session.Session) *cobra.Command {
 		if !*force {
 			explanation += " Its secrets are deleted."
 		}
+		explanation += " The files that pushes have placed stay, also those with a secret."
 		onlyWithdraws := node.Joining != nil // Withdrawing a join request needs no confirmation.
 		if err := s.UI.Confirm(*yes || onlyWithdraws, node.Name, explanation); err != nil {
 			return err

@@ -74,7 +74,7 @@ func pushCmd(s *session.Session) *cobra.Command {
 	addPolicyFlags(flags, &options.policy)
 	flags.BoolVar(&options.policy.Repair, "repair", false, "apply it again where check keeps failing, or files drift")
 	flags.BoolVar(&options.dryRun, "dry-run", false, "list what differs from the machines' push, and push nothing")
-	flags.BoolVar(&options.yes, "yes", false, "push even if that undoes another push, or these files have failed")
+	flags.BoolVar(&options.yes, "yes", false, "do not ask, even if that undoes a push, or these files have failed")
 	flags.StringArrayVar(&options.only, "only", nil, "push only to `MACHINES`: a name or LABEL=VALUE; may be repeated")
 	addFilterFlags(flags, &options.filter)
 	flags.StringVarP(&options.message, "message", "m", "", "describe the push with `TEXT` (default: the commit's)")
@@ -214,16 +214,16 @@ func confirmPush(f *session.Fleet, p review.Proposal, folder string, packed *pac
 		return err
 	}
 	changes := r.Changes()
-	losses := r.Losses()
-	for _, line := range slices.Concat(changes, losses) {
+	effects := r.Effects()
+	for _, line := range slices.Concat(changes, effects.Lines) {
 		out.Progress("%s", line)
 	}
-	if yes {
-		return nil
-	}
 
-	objections, _ := r.Objections(losses)
-	return out.ConfirmRisks(objections)
+	reasons := effects.Risks
+	if !yes { // Finding the other reasons takes time.
+		reasons, _ = r.Reasons(effects)
+	}
+	return out.ConfirmOrNote(yes, reasons)
 }
 
 // proposePacked describes the push of a packed folder before it is signed. words are the values of --only.
@@ -409,8 +409,8 @@ func previewPush(s *session.Session, folder string, packed *pack.Packed, options
 	preview.Ignored = append([]string{}, packed.Ignored...) // never nil, so that JSON has [] and not null
 	preview.Push = target.Number
 
-	losses := r.Losses()
-	objections, lackedCommit := r.Objections(losses) // A real push would ask about these.
+	effects := r.Effects()
+	reasons, lackedCommit := r.Reasons(effects) // A real push would ask about these.
 	preview.LacksCommit = lackedCommit
 
 	return s.UI.Print(preview, func(t *ui.Text) {
@@ -429,7 +429,7 @@ func previewPush(s *session.Session, folder string, packed *pack.Packed, options
 		} else if target.Number != 0 {
 			t.Line("That is the difference from %s.", session.DescribePush(target))
 		}
-		for _, line := range slices.Concat(losses, objections) {
+		for _, line := range slices.Concat(effects.Lines, reasons) {
 			t.Line("%s", line)
 		}
 		t.Line("Nothing was pushed.")

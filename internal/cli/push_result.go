@@ -36,8 +36,10 @@ func awaitPush(s *session.Session, before *session.Fleet, p review.Proposal, ser
 
 	question := plan.Question{Push: serial, Signer: ssh.FingerprintSHA256(key)}
 	c := await.Change{Question: question, Headline: headline, Undo: undoCommand(before, p)}
-	if p.Restores || c.Undo == "" {
-		c.Cause = blameLeftovers(before, p.Archive)
+	if p.Restores != 0 || c.Undo == "" {
+		proposed := api.Pushed{Archive: p.Archive, Only: p.Only}
+		proposed.Restores = p.Restores
+		c.Causes = func() []string { return likelyCauses(before, proposed) }
 	}
 	return await.Result(s, c)
 }
@@ -63,7 +65,7 @@ func undoCommand(f *session.Fleet, p review.Proposal) string {
 // mayGoToAll reports whether to suggest, after a push with --only, pushing the same files to the whole fleet.
 // Some machine must still lack those files, and there must be no objection. It fetches the fleet's status again.
 func mayGoToAll(s *session.Session, p review.Proposal) bool {
-	if len(p.Only) == 0 || p.Restores {
+	if len(p.Only) == 0 || p.Restores != 0 {
 		return false
 	}
 	f, err := s.Fleet()
@@ -72,5 +74,5 @@ func mayGoToAll(s *session.Session, p review.Proposal) bool {
 	}
 	toAll := review.Proposal{Archive: p.Archive, Selected: f.Summary}
 	lacking := toAll.Count(func(c api.PushCount) bool { return f.Push(c.Target).Archive != p.Archive })
-	return lacking > 0 && len(toAll.Objections(f)) == 0
+	return lacking > 0 && len(toAll.Reasons(f)) == 0
 }

@@ -29,6 +29,7 @@ type rollbackOptions struct {
 	only    []string
 	yes     bool
 	policy  fleet.Policy
+	hasSoak bool // --soak was given
 }
 
 func rollbackCmd(s *session.Session) *cobra.Command {
@@ -44,7 +45,8 @@ func rollbackCmd(s *session.Session) *cobra.Command {
 		SuggestFor:  []string{"revert", "undo"},
 		Args:        takes(0, 1),
 		Annotations: handlesVia,
-		RunE: func(_ *cobra.Command, args []string) error {
+		RunE: func(cmd *cobra.Command, args []string) error {
+			options.hasSoak = cmd.Flags().Changed("soak")
 			typedNumber := strings.Join(args, "") // the only argument, or "" without one
 			return rollback(s, typedNumber, options)
 		},
@@ -53,6 +55,9 @@ func rollbackCmd(s *session.Session) *cobra.Command {
 	flags := cmd.Flags()
 	addKeyFlag(flags, &options.keyFile)
 	addPolicyFlags(flags, &options.policy)
+	soak := flags.Lookup("soak")
+	soak.DefValue = "0" // pflag leaves this default out of the help.
+	soak.Usage += " (default: as in that push)"
 	flags.StringArrayVar(&options.only, "only", nil,
 		"roll back `MACHINES`: a name, LABEL=VALUE or all; may be repeated")
 	flags.BoolVar(&options.yes, "yes", false, "do not ask for confirmation")
@@ -111,9 +116,14 @@ func rollback(s *session.Session, typed string, options rollbackOptions) error {
 	if err != nil {
 		return err
 	}
-	proposed.Restores = true // This marks the proposal as a rollback.
+	proposed.Restores = number
+
+	// The earlier push's soak suits its files. Its canary was a choice for that day, and may be gone or switched off.
+	if !options.hasSoak {
+		policy.Soak = time.Duration(f.Push(number).SoakMS) * time.Millisecond
+	}
 	noteUnusedCanary(s, proposed, policy)
-	if err := confirmRollback(s, f, number, header, proposed, options.yes); err != nil {
+	if err := confirmRollback(f, header, proposed, policy.Soak, options.yes); err != nil {
 		return err
 	}
 
@@ -232,21 +242,32 @@ func predecessorsOf(f *session.Fleet, push api.Pushed) []api.Pushed {
 	})
 }
 
-// blameLeftovers names the likely cause if a push fails, although an earlier push of the same files did not.
-// It returns "" unless a push of other files came between the two.
-// Say #3 works, #4 fails halfway, and a rollback to #3 fails too. The likely cause is what #4 has done to the machine.
-func blameLeftovers(f *session.Fleet, archive string) string {
+// likelyCauses says what has changed on the machines of a failed push, since an earlier push of its files worked.
+// Say #3 works, #4 fails halfway, and a rollback to #3 fails too. The cause may be what #4 has done to the machine.
+func likelyCauses(f *session.Fleet, failed api.Pushed) (causes []string) {
+	worked := f.Push(failed.Restores)
 	between := 0                      // the number of the newest push with other files
 	for _, push := range f.Pushes() { // newest first
-		if push.Archive != archive {
+		if push.Archive != failed.Archive {
 			between = cmp.Or(between, push.Number)
 		} else if between != 0 && push.Outcome != api.PushStopped {
-			return fmt.Sprintf("These are the files of #%d, so the likely cause is what #%d has left behind "+
-				"with its scripts. Clean that up and retry, or push files that clean it up.",
-				push.Number, between)
+			worked = f.Push(cmp.Or(worked.Number, push.Number))
+			causes = append(causes, fmt.Sprintf("These are the files of #%d, so the cause may be what #%d has left "+
+				"behind with its scripts. Clean that up and retry, or push files that clean it up.",
+				push.Number, between))
+			break
 		}
 	}
-	return ""
+	if worked.Number == 0 {
+		return nil
+	}
+
+	if names := review.SecretsSetSince(f, worked, failed.Only); len(names) > 0 {
+		cause := fmt.Sprintf("These secrets were set since #%d, and may not fit its files: %s.",
+			worked.Number, ui.ListUpTo(names, fleet.MaxSecrets))
+		causes = slices.Insert(causes, 0, cause)
+	}
+	return causes
 }
 
 // wentAheadSince reports whether the files of push were also pushed with another selector.
@@ -279,11 +300,11 @@ func rollbackCommand(f *session.Fleet, push, before api.Pushed) string {
 	return command + " --only=" + strings.Join(f.SelectorWords(push.Only), " --only=")
 }
 
-// confirmRollback describes an earlier push and asks for confirmation. It shows only signed facts, because a hacked
-// voter could return any signed push for that number.
-func confirmRollback(
-	s *session.Session, f *session.Fleet, number int, header signed.Header, p review.Proposal, yes bool,
-) error {
+// confirmRollback describes an earlier push and what it would change, and asks for confirmation.
+// The push's time, signer and origin come from its signed header, because a hacked voter could return any signed push
+// for that number.
+func confirmRollback(f *session.Fleet, header signed.Header, p review.Proposal, soak time.Duration, yes bool) error {
+	s := f.Session
 	known, err := signing.KnownSigners(s, f.FleetID)
 	if err != nil {
 		return err
@@ -299,7 +320,7 @@ func confirmRollback(
 	// A push's serial is the time of its signing, in Unix seconds.
 	signedAt := time.Unix(header.Serial, 0).Format("2006-01-02 15:04:05 MST")
 	lines := []string{
-		fmt.Sprintf("#%d was signed %s, at %s,", number, ui.Since(header.Serial), signedAt),
+		fmt.Sprintf("#%d was signed %s, at %s,", p.Restores, ui.Since(header.Serial), signedAt),
 		"by " + signing.ShowSigner(name, header.Key) + ".",
 	}
 	if origin := describeOrigin(header.Origin); origin != "" {
@@ -308,9 +329,10 @@ func confirmRollback(
 
 	lines = append(lines, fmt.Sprintf("This rolls its files out to %s (%s) in the fleet of %s.",
 		ui.Count(p.Selected.Machines, "machine"), f.DescribeSelector(p.Only), hostName(s, f)))
-	lines = append(lines, review.LossesByRollback(f, p, number)...)
+	lines = append(lines, review.OfRollback(f, p)...)
+	lines = append(lines, "Each canary and voter must stay healthy for "+display.Span(soak)+" (--soak).")
 	lines = append(lines, "It restores no secrets or labels, and does not change your folder.")
-	lines = append(lines, p.Objections(f)...)
+	lines = append(lines, p.Reasons(f)...)
 	if f.Paused() {
 		lines = append(lines, "This also ends the pause.")
 	}

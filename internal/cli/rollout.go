@@ -212,8 +212,10 @@ func printChanges(s *session.Session, t *ui.Text, f *session.Fleet, changes []pl
 		}
 		push := f.Pushes()[at]
 		canRollBack := len(predecessorsOf(f, push)) > 0
-		if cause := blameLeftovers(f, push.Archive); cause != "" && (push.Restores != 0 || !canRollBack) {
-			t.Line("    %s", cause)
+		if push.Restores != 0 || !canRollBack {
+			for _, cause := range likelyCauses(f, push) {
+				t.Line("    %s", cause)
+			}
 		}
 		if canRollBack {
 			t.Line("    %s", suggest(await.UndoPurpose, "pacectl rollback"))

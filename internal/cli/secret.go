@@ -15,6 +15,7 @@ import (
 	"pace-node/internal/api"
 	"pace-node/internal/cli/await"
 	"pace-node/internal/cli/limited"
+	"pace-node/internal/cli/review"
 	"pace-node/internal/cli/session"
 	"pace-node/internal/cli/signing"
 	"pace-node/internal/cli/ui"
@@ -47,11 +48,20 @@ func secretCmd(s *session.Session) *cobra.Command {
 	}
 	cmd.AddCommand(setSecretCmd(s), &cobra.Command{
 		Use: "list", Short: "List the secrets, without their values", Args: takes(0, 0), RunE: cmd.RunE,
-	}, &cobra.Command{
-		Use: "remove NAME", Short: "Delete a secret from the fleet and its machines", Args: takes(1, 1),
+	}, removeSecretCmd(s))
+	return cmd
+}
+
+func removeSecretCmd(s *session.Session) *cobra.Command {
+	cmd := &cobra.Command{
+		Use:         "remove NAME",
+		Short:       "Delete a secret from the fleet and its machines",
+		Long:        "Delete a secret from the fleet and its machines. If a machine loses it, the command asks first.",
+		Args:        takes(1, 1),
 		Annotations: handlesVia,
-		RunE:        func(_ *cobra.Command, args []string) error { return removeSecret(s, args[0]) },
-	})
+	}
+	yes := yesFlag(cmd)
+	cmd.RunE = func(_ *cobra.Command, args []string) error { return removeSecret(s, args[0], *yes) }
 	return cmd
 }
 
@@ -65,7 +75,7 @@ func setSecretCmd(s *session.Session) *cobra.Command {
 			"--to takes labels, whole machine ids or all, because a machine can claim anything else.\n" +
 			"With all, every machine that joins later gets the secret too.\n" +
 			"Ids add up. Labels narrow each other down, and two values of one label mean either.\n" +
-			"Without --to, an existing secret keeps its machines.",
+			"Without --to, an existing secret keeps its machines. If a machine loses it, the command asks first.",
 		Example:     "  pacectl secret set db-password --to=role=db <password.txt",
 		Annotations: handlesVia,
 		RunE:        func(_ *cobra.Command, args []string) error { return setSecret(s, args[0], options) },
@@ -82,7 +92,7 @@ func setSecretCmd(s *session.Session) *cobra.Command {
 	flags.BoolVar(&options.all, "all", false, "select every machine, like --to=all")
 	cmd.MarkFlagsMutuallyExclusive("to", "all")
 	flags.BoolVar(&options.now, "now", false, nowUsage)
-	flags.BoolVar(&options.yes, "yes", false, "set it even if a limited key can then read it")
+	flags.BoolVar(&options.yes, "yes", false, "set it even if a machine loses it, or a limited key can then read it")
 	addKeyFlag(flags, &options.keyFile)
 	return cmd
 }
@@ -110,15 +120,15 @@ func setSecret(s *session.Session, name string, options secretOptions) error {
 	if err := checkRecipients(s, options.to); err != nil {
 		return err
 	}
-	keepsRecipients := len(options.to) == 0
-	if !keepsRecipients { // Ask first if the new recipients let a limited signing key read the secret.
-		if err := limited.ConfirmSecret(s, api.SecretStatus{Name: name, To: options.to}, options.yes); err != nil {
-			return err
-		}
-	}
 	known, err := session.Fetch(s, api.ListSecrets)
 	if err != nil {
 		return err
+	}
+	keepsRecipients := len(options.to) == 0
+	if !keepsRecipients {
+		if err := confirmRecipients(f, known, api.SecretStatus{Name: name, To: options.to}, options.yes); err != nil {
+			return err
+		}
 	}
 	serial, err := signing.SerialAfter(s, f, serialsToPass(known, name)...)
 	if err != nil {
@@ -167,6 +177,30 @@ func setSecret(s *session.Session, name string, options secretOptions) error {
 	return await.Result(s, await.Change{Question: question, Headline: headline})
 }
 
+// confirmRecipients says who gets a secret. It asks first if a machine loses it, or a limited key could read it.
+func confirmRecipients(f *session.Fleet, known *api.SecretList, secret api.SecretStatus, yes bool) error {
+	s := f.Session
+	effects, err := review.OfSecret(f, known.Secrets, secret.Name, secret.To)
+	if err != nil {
+		return err
+	}
+	for _, line := range effects.Lines {
+		s.UI.Progress("%s", line)
+	}
+	gains, err := limited.SecretQuestions(s, secret, yes)
+	if err != nil {
+		return err
+	}
+
+	risks := append(effects.Risks, gains...)
+	if len(risks) == 0 {
+		return nil
+	}
+	restore := s.UI.AskOnKeyboard() // The secret's value came from standard input, so the answer cannot.
+	defer restore()
+	return s.UI.ConfirmOrNote(yes, risks)
+}
+
 // serialsToPass returns the serials that a secret's new value must exceed:
 //
 //   - known.Serial, the highest serial of all secrets. It covers a removed secret that had the same name.
@@ -177,7 +211,23 @@ func serialsToPass(known *api.SecretList, name string) []int64 {
 	return append(slicesx.Map(named, func(s api.SecretStatus) int64 { return s.Serial }), known.Serial)
 }
 
-func removeSecret(s *session.Session, name string) error {
+func removeSecret(s *session.Session, name string, yes bool) error {
+	f, err := s.Fleet()
+	if err != nil {
+		return err
+	}
+	known, err := session.Fetch(s, api.ListSecrets)
+	if err != nil {
+		return err
+	}
+	effects, err := review.OfSecret(f, known.Secrets, name, nil)
+	if err != nil {
+		return err
+	}
+	if err := s.UI.ConfirmOrNote(yes, effects.Risks); err != nil {
+		return err
+	}
+
 	done, err := session.Call(s, api.RemoveSecret, api.SecretRef{Name: name})
 	if err != nil {
 		return err

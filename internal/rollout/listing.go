@@ -82,10 +82,8 @@ func (s *Service) ListEntries(ctx context.Context, from api.Sender, request api.
 		return api.EntryList{}, err
 	}
 
-	for i, entry := range all.Entries {
-		all.Entries[i] = list.Entry{To: entry.To, Only: entry.Only, Keep: entry.Keep}
-	}
-	return api.EntryList{Serial: push.Serial, Total: len(all.Entries), Entries: pageOf(all.Entries, request.Skip)}, nil
+	entries := all.Outline().Entries
+	return api.EntryList{Serial: push.Serial, Total: len(entries), Entries: pageOf(entries, request.Skip)}, nil
 }
 
 // pageOf returns as many items as fit into one answer, after the first skip.

@@ -6,6 +6,7 @@ package list
 
 import (
 	"bytes"
+	"crypto/sha256"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -95,18 +96,28 @@ func (l List) For(m Machine) (entries []Entry) {
 	return entries
 }
 
-// Lost returns the paths that a machine takes back if its entries change from before to after.
-func Lost(before, after []Entry) (paths []string) {
-	stays := map[string]bool{}
-	for _, entry := range after {
-		stays[entry.destination()] = true
+// ByPath returns a machine's entries by their paths. Paths that mean the same file have the same key.
+func ByPath(entries []Entry) map[string]Entry {
+	byPath := map[string]Entry{}
+	for _, entry := range entries {
+		byPath[entry.destination()] = entry
 	}
-	for _, entry := range before {
-		if !entry.Keep && !stays[entry.destination()] {
-			paths = append(paths, entry.To)
+	return byPath
+}
+
+// Outline returns a short form of the list, which is only good for comparing it with another one.
+// It has no commands, and only a digest of each entry's values.
+func (l List) Outline() (outline List) {
+	for _, entry := range l.Entries {
+		entry.Then = ""
+		entry.Large = Large{}
+		if entry.Values != nil {
+			encoded, _ := json.Marshal(entry.Values) // That gives the same bytes before and after a list is signed.
+			entry.Values = fmt.Appendf(nil, `"%.8x"`, sha256.Sum256(encoded))
 		}
+		outline.Entries = append(outline.Entries, entry)
 	}
-	return paths
+	return outline
 }
 
 // destination returns To in a form for comparing. Windows ignores case.

@@ -45,7 +45,8 @@ type Change struct {
 	// Headline returns the first lines of the result. reach is a phrase such as "3 of 4 machines".
 	Headline func(verdict *api.Verdict, reach string) []string
 	Undo     string // the command that undoes the change; may be empty
-	Cause    string // a sentence about the likely cause of a failure; may be empty
+	// Causes returns sentences about the likely causes of a failure. It may be nil.
+	Causes func() []string
 }
 
 // MachineIDs returns the ids for plan.Question.Machines. If there are too many, the leader finds the machines itself.

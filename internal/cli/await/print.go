@@ -124,8 +124,10 @@ func printVerdict(s *session.Session, t *ui.Text, c Change, verdict *api.Verdict
 	if !slices.ContainsFunc(failed, failedInAttempt) {
 		return
 	}
-	if c.Cause != "" {
-		t.Line("%s", c.Cause)
+	if c.Causes != nil {
+		for _, cause := range c.Causes() {
+			t.Line("%s", cause)
+		}
 	}
 	if c.Undo != "" {
 		t.Line("%s", suggest(UndoPurpose, c.Undo))

@@ -244,17 +244,18 @@ func ConfirmKey(s *session.Session, key signed.Key, yes bool) error {
 	return s.UI.ConfirmRisks(gainQuestions(s.UI, now, after, yes))
 }
 
-// ConfirmSecret asks first if a limited key could read a secret that is also meant for other machines.
+// SecretQuestions returns what the operator must confirm if a limited key could read a secret that is also meant for
+// other machines. With yes, it prints that as notes instead.
 //
 // A secret counts as new if its recipients change, even if it keeps its name. Say db-password was for env=staging,
 // and is now set for all machines. The key could read staging's password before, but the new value is production's too.
-func ConfirmSecret(s *session.Session, secret api.SecretStatus, yes bool) error {
+func SecretQuestions(s *session.Session, secret api.SecretStatus, yes bool) ([]string, error) {
 	before, err := loadSituation(s)
 	if err != nil || len(before.keys) == 0 {
-		return err
+		return nil, err
 	}
 	if before, err = withOpenInvites(s, before); err != nil {
-		return err
+		return nil, err
 	}
 
 	// Compare only this secret. Its old version counts as readable before only if it had the same recipients.
@@ -264,14 +265,7 @@ func ConfirmSecret(s *session.Session, secret api.SecretStatus, yes bool) error 
 	})
 	after := before
 	after.secrets = []api.SecretStatus{secret}
-
-	questions := gainQuestions(s.UI, before, after, yes)
-	if len(questions) == 0 {
-		return nil
-	}
-	restore := s.UI.AskOnKeyboard() // The secret's value came from standard input, so the answer cannot.
-	defer restore()
-	return s.UI.ConfirmRisks(questions)
+	return gainQuestions(s.UI, before, after, yes), nil
 }
 
 // SecretsInReach names the secrets on the machines within a limit. If one of those machines is a voter, that is every

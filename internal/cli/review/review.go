@@ -1,6 +1,6 @@
-// Package review says what a push, a rollback or a label changes, and finds the reasons to ask the operator first.
+// Package review says what a command gives to machines and takes from them, and finds the reasons to ask first.
 //
-// A Proposal is a push or rollback before it is signed. OfFolder reviews the push of a folder.
+// A Proposal is a push or rollback before it is signed. reasons.go says when a push asks.
 // The package changes nothing. What it knows of earlier pushes comes from the leader, and is not verified.
 // So it protects against an operator's slip, and not against a hacked voter.
 package review
@@ -15,7 +15,6 @@ import (
 	"pace-node/internal/bundle/list"
 	"pace-node/internal/bundle/pack"
 	"pace-node/internal/cli/session"
-	"pace-node/internal/cli/signing"
 	"pace-node/internal/cli/ui"
 	"pace-node/internal/fleet"
 	"pace-node/internal/format/signed"
@@ -26,7 +25,7 @@ import (
 type Proposal struct {
 	Archive  string // the SHA-256 of its files
 	Only     fleet.Selector
-	Restores bool        // it is a rollback
+	Restores int         // the number of the push that a rollback signs again; else 0
 	InGit    bool        // its folder is a git checkout
 	Selected api.Summary // the machines that it is for
 }
@@ -53,126 +52,80 @@ func (p Proposal) Replaces(push api.Pushed) int {
 
 // Folder is the review of a folder's push. Each string that its methods return is a line of output.
 type Folder struct {
-	comparer *comparer
+	*history
+	proposal Proposal
 	path     string
 	packed   *pack.Packed
+	files    []signed.File
 }
 
 // OfFolder starts the review of p, which proposes the folder at path.
 func OfFolder(f *session.Fleet, p Proposal, path string, packed *pack.Packed) (*Folder, error) {
-	c := newComparer(f, p)
-	var err error
-	c.files, err = signed.List(bytes.NewReader(packed.Archive))
-	return &Folder{comparer: c, path: path, packed: packed}, err
+	files, err := signed.List(bytes.NewReader(packed.Archive))
+	h := newHistory(f)
+	h.archives[p.Archive] = answer[[]signed.File]{value: files}
+	h.lists[p.Archive] = answer[list.List]{value: cmp.Or(packed.List, &list.List{}).Outline()}
+	return &Folder{history: h, proposal: p, path: path, packed: packed, files: files}, err
 }
 
 // Compare returns how the folder differs from a push. For the zero value, all of its files count as added.
-func (r *Folder) Compare(push api.Pushed) (*api.PushPreview, error) { return r.comparer.compare(push) }
+func (r *Folder) Compare(push api.Pushed) (*api.PushPreview, error) {
+	theirs, err := r.filesOf(push)
+	return compareFiles(theirs, r.files), err
+}
 
 // Changes says where the same files work already, and which files differ from each push that the folder replaces.
 func (r *Folder) Changes() (lines []string) {
-	if record := describeRecord(r.comparer.fleet, r.comparer.proposal); record != "" {
+	if record := describeRecord(r.fleet, r.proposal); record != "" {
 		lines = append(lines, record)
 	}
-	return append(lines, r.comparer.changes()...)
-}
-
-// Losses names the listed files that machines lose.
-func (r *Folder) Losses() []string {
-	return r.comparer.losses(func() (list.List, bool) { return *cmp.Or(r.packed.List, &list.List{}), true })
-}
-
-// Objections returns the reasons to ask the operator first. losses is the result of Losses.
-// lackedCommit is the commit of an earlier push that the checkout lacks, or "".
-func (r *Folder) Objections(losses []string) (lines []string, lackedCommit string) {
-	f, p := r.comparer.fleet, r.comparer.proposal
-	lines = append(p.Objections(f), r.comparer.objections()...)
-
-	if lacked := lackedPush(f, p, r.path, r.packed); lacked != nil {
-		lackedCommit = lacked.Commit
-		lines = append(lines, explainLacked(f, lacked)...)
-	}
-	if absent := r.packed.Absent; len(absent) > 0 { // as in a sparse checkout
-		lines = append(lines,
-			"This push lacks "+ui.Count(len(absent), "file")+" of its commit: "+ui.List(absent)+".",
-			"To get all files, run: git sparse-checkout disable. To leave some out on purpose, add --exclude=PATTERN.")
-	}
-	if r.packed.List == nil && len(losses) > 0 {
-		lines = append(lines, "This folder has no list of files, so machines lose theirs. Is it the right folder?")
-	}
-	return lines, lackedCommit
-}
-
-// Objections returns a sentence for each reason to ask that the history alone shows. There are two reasons:
-//   - The same files have already failed in an earlier push, or were rolled back on other machines.
-//   - The proposal replaces a push that has other files and its own, different selector. For example, a push for all
-//     machines would replace a hotfix that was pushed only to birch.
-func (p Proposal) Objections(f *session.Fleet) (lines []string) {
-	for _, push := range f.Pushes() {
-		replaced := p.Replaces(push)
-		sameFiles := push.Archive == p.Archive
-		hasOtherSelector := len(push.Only) > 0 && !slices.Equal(push.Only, p.Only)
-		overridesOtherSelector := hasOtherSelector && replaced > 0
-		// A stolen limited key can roll back anything, so its rollback says nothing about other machines.
-		isRollbackElsewhere := push.Restores != 0 && !push.Limited && replaced == 0
-		rolledBack := slices.ContainsFunc(push.Before, func(number int) bool {
-			return number > push.Restores && f.Push(number).Archive == p.Archive
-		})
-
-		switch {
-		case sameFiles && push.Failed > 0:
-			lines = append(lines, fmt.Sprintf("These are the files of #%d, which has failed or is unhealthy on %s.",
-				push.Number, ui.Count(push.Failed, "machine")))
-		case !sameFiles && overridesOtherSelector:
-			lines = append(lines, fmt.Sprintf("This replaces %s on %s. That push is for %s, and has other files.",
-				session.DescribePush(push), ui.Count(replaced, "machine"), f.DescribeSelector(push.Only)))
-		case !sameFiles && isRollbackElsewhere && rolledBack:
-			lines = append(lines, fmt.Sprintf("#%d has rolled these files back on other machines.", push.Number))
+	for _, push := range r.replaced() {
+		if d, isKnown := r.differenceFrom(push, r.files); isKnown {
+			lines = append(lines, comparedWith(push, r.proposal.Replaces(push), d.describe("adds", ui.FewNames)))
 		}
 	}
 	return lines
 }
 
-// lackedPush returns a push that the proposal would undo by mistake, or nil. That is a push which the proposal's
-// machines run or are about to run, and whose git commit the checkout in folder lacks.
-// For example, a colleague has pushed a new commit, and the operator has not pulled it yet.
-func lackedPush(f *session.Fleet, p Proposal, folder string, packed *pack.Packed) *api.Pushed {
-	for _, push := range f.Pushes() {
-		// Count the machines that have this push. Also count those that wait for it, unless it has failed or stopped.
-		stillRollsOut := push.Failed == 0 && push.Outcome != api.PushStopped
-		affected := p.Count(func(c api.PushCount) bool {
-			return c.Push == push.Number || (stillRollsOut && c.Target == push.Number)
-		})
-		if affected == 0 || push.Archive == p.Archive {
-			continue // The proposal undoes nothing of this push.
-		}
-		if push.Commit == "" || packed.Origin.Commit == "" {
-			continue // One of the two does not come from git, so there are no commits to compare.
-		}
-
-		switch pack.FindCommit(folder, push.Origin) {
-		case pack.LacksCommit:
-			return &push
-		case pack.CannotTell:
-			f.Session.UI.Note("this clone is too shallow to tell whether it has the commit of #%d, %.7s", push.Number,
-				push.Commit)
-		}
-	}
-	return nil
+// replaced returns the pushes that the folder replaces on some machine. It leaves out pushes with the same files.
+func (r *Folder) replaced() []api.Pushed {
+	return slicesx.Filter(r.fleet.Pushes(), func(push api.Pushed) bool {
+		return r.proposal.Replaces(push) > 0 && push.Archive != r.proposal.Archive
+	})
 }
 
-// explainLacked returns the objection to undoing a push.
-func explainLacked(f *session.Fleet, lacked *api.Pushed) []string {
-	signer := signing.FetchNames(f.Session, f).Show(lacked.Signer, lacked.Author)
-	where := "runs on " + ui.Count(lacked.Machines, "machine")
-	if lacked.Machines == 0 {
-		where = "is on its way to " + ui.Count(lacked.Targets, "machine")
+// Effects says which entries the machines get and lose.
+func (r *Folder) Effects() Effects {
+	return r.effectsOfList(r.proposal, r.lists[r.proposal.Archive].value, ui.FewNames)
+}
+
+// OfRollback says what comes back, changes and goes with the rollback p.
+// It names more files than a push does, because the operator has no folder to look at.
+func OfRollback(f *session.Fleet, p Proposal) (lines []string) {
+	const most = 200
+	h := newHistory(f)
+
+	// The lists come first, because they take little of the review's time.
+	var effects Effects
+	if next, isKnown := h.listOf(p.Restores); isKnown {
+		effects = h.effectsOfList(p, next, most)
 	}
-	return []string{
-		fmt.Sprintf("#%d %s. It is commit %.7s by %s, which your checkout lacks.",
-			lacked.Number, where, lacked.Commit, signer),
-		"This push would undo that change. To keep it, first merge it, or run: git pull",
+
+	// After a failed push, machines have another push than their target. The rollback replaces both.
+	for _, push := range f.Pushes() {
+		machines := p.Count(func(c api.PushCount) bool { return c.Push == push.Number || c.Target == push.Number })
+		if machines == 0 || push.Archive == p.Archive {
+			continue
+		}
+		files, err := h.filesOf(f.Push(p.Restores))
+		if err != nil {
+			break
+		}
+		if d, isKnown := h.differenceFrom(push, files); isKnown {
+			lines = append(lines, comparedWith(push, machines, d.describe("brings back", most)))
+		}
 	}
+	return slices.Concat(lines, effects.Lines, effects.Risks)
 }
 
 // describeRecord returns the track record of the proposal's files: which earlier pushes had the same files, and on how

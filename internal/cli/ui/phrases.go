@@ -41,9 +41,16 @@ func Count(n int, noun string) string { return display.Plural(n, noun, noun+"s")
 // List names a few things: "a, b and c", or "a, b, c, d, e and 7 more".
 func List(names []string) string { return ListOf(names, len(names)) }
 
+// FewNames is how many items List shows. "7 more" counts as one of them.
+const FewNames = 6
+
+// ListUpTo is List with another limit than FewNames.
+func ListUpTo(names []string, most int) string { return list(names, len(names), most) }
+
 // ListOf names a few of total things. names may be incomplete: two names and a total of 5 give "a, b and 3 more".
-func ListOf(names []string, total int) string {
-	const most = 6 // items in the list; "7 more" counts as one of them
+func ListOf(names []string, total int) string { return list(names, total, FewNames) }
+
+func list(names []string, total, most int) string {
 	omitsSome := total > most || total > len(names)
 	if omitsSome {
 		shown := min(most-1, len(names))

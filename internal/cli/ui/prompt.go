@@ -94,3 +94,14 @@ func (c *Console) Confirm(yes bool, word string, explanation ...string) error {
 func (c *Console) ConfirmRisks(risks []string) error {
 	return c.Confirm(len(risks) == 0, "yes", risks...)
 }
+
+// ConfirmOrNote is ConfirmRisks for risks that the user must also read with yes, which is the flag --yes.
+func (c *Console) ConfirmOrNote(yes bool, risks []string) error {
+	if !yes {
+		return c.ConfirmRisks(risks)
+	}
+	for _, risk := range risks {
+		c.Note("%s", risk)
+	}
+	return nil
+}

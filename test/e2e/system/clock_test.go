@@ -118,7 +118,7 @@ func TestPushWorksAfterBothClocksWereAhead(t *testing.T) {
 	lab.Check(t, sign(push))
 	lab.Check(t, setSecret("other"))
 	lab.Contains(t, fmt.Sprint(setSecret("early")), "exit status 4")
-	alder.Run("secret", "remove", "early")
+	alder.Run("secret", "remove", "early", "--yes")
 	lab.Contains(t, fmt.Sprint(setSecret("early")), "exit status 4")
 
 	// A colleague who does not know the first key is refused by the machines. That must not lock out the first key.

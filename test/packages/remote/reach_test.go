@@ -17,7 +17,7 @@ func (w *world) reachAllSites() {
 	w.does("echo swordfish | pacectl secret set reach --to=" + w.proxied.Node().ID)
 	w.proxied.Until("grep -x swordfish /root/secrets")
 	w.does("pacectl run --all -- env").Contains("host3", "host4", "host5").Omits(proxyPassword)
-	w.does("pacectl secret remove reach")
+	w.does("pacectl secret remove reach --yes")
 }
 
 // connectTo returns a command that fails if a port does not answer at once.

@@ -218,7 +218,7 @@ func (s *scenario) setRandomSecret() {
 		s.start(cli.Env{}, promise{
 			isFor: func(*fleet.Member, *api.Verdict) bool { return true },
 			isIn:  func(t *trial, _ *api.Verdict) bool { return t.secrets[name] == "" },
-		}, "secret", "remove", name)
+		}, "secret", "remove", name, "--yes")
 		return
 	}
 

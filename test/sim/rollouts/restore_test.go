@@ -150,7 +150,7 @@ func TestRestoreNamesASecretThatWasRemovedLater(t *testing.T) {
 		s.set(first, "all")
 		s.wantState(plan.UpToDate, s.hosts...)
 		backup := alder.Backup()
-		s.wantExit(s.pacectl("secret", "remove", "password"), 0)
+		s.wantExit(s.pacectl("secret", "remove", "password", "--yes"), 0)
 
 		s.restore(backup, birch)
 		s.wantNewer(0, "secret password ("+birch.Name+")")

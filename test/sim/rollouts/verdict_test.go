@@ -228,7 +228,7 @@ func TestCommandsWaitForTheApplyThatTheyCause(t *testing.T) {
 		}
 
 		set := []string{"secret", "set", "password", "--to=" + db.ID(), "--key=" + s.key.File}
-		commands := [][]string{{"apply", db.Name}, set, {"secret", "remove", "password"}}
+		commands := [][]string{{"apply", db.Name}, set, {"secret", "remove", "password", "--yes"}}
 		for _, args := range commands {
 			s.wantExit(start(args), 0)
 			s.Equal(s.status(db).Configuration, plan.UpToDate)

@@ -39,21 +39,21 @@ func TestAHackedLeadersListIsRefused(t *testing.T) {
 	}
 }
 
-func TestLossesAreGroupedAndBrief(t *testing.T) {
+func TestEffectsAreGroupedAndBrief(t *testing.T) {
 	var shared []list.Entry
 	for i := range 100 {
 		shared = append(shared, list.Entry{To: fmt.Sprint("/etc/", i)})
 	}
-	var same, different losses
+	same, different := newTally(), newTally()
 	for i := range 100 {
-		same.add(fmt.Sprint("web", i), shared, nil)
-		different.add(fmt.Sprint("web", i), shared[i:i+1], nil)
+		same.add(fmt.Sprint("web", i), compareEntries(shared, nil))
+		different.add(fmt.Sprint("web", i), compareEntries(shared[i:i+1], nil))
 	}
 
-	if lines := same.lines(); len(lines) != 1 || len(lines[0]) > 200 {
+	if lines := same.lines(6, dropped); len(lines) != 1 || len(lines[0]) > 200 {
 		t.Errorf("equal losses: %q", lines)
 	}
-	if lines := different.lines(); len(lines) > 10 {
+	if lines := different.lines(6, dropped); len(lines) > 10 {
 		t.Errorf("different losses take %d lines", len(lines))
 	}
 }

@@ -1,0 +1,196 @@
+package review
+
+// A push asks for confirmation only for the reasons in this file. Each function returns the sentences for one reason,
+// or nil. A fix is a rollback, or a hotfix: a push with --only that has not been stopped.
+
+import (
+	"fmt"
+	"slices"
+
+	"pace-node/internal/api"
+	"pace-node/internal/bundle/pack"
+	"pace-node/internal/cli/session"
+	"pace-node/internal/cli/signing"
+	"pace-node/internal/cli/ui"
+	"pace-node/internal/util/display"
+	"pace-node/internal/util/slicesx"
+)
+
+// Reasons returns all reasons to ask before the push. effects is the result of Effects.
+// lackedCommit is the commit of an earlier push that the checkout lacks, or "".
+func (r *Folder) Reasons(effects Effects) (reasons []string, lackedCommit string) {
+	lacked := lackedPush(r.fleet, r.proposal, r.path, r.packed)
+	return slices.Concat(
+		r.proposal.Reasons(r.fleet), // The history speaks against these files, or this selector. See below.
+		r.undoesFix(),               // It takes a file back to what that was before a fix.
+		r.lacksCommit(lacked),       // It replaces a commit that the checkout lacks.
+		r.lacksFiles(),              // It sends only a part of its commit.
+		r.lacksList(effects),        // It has no list of files, and its machines have one.
+		effects.Risks,               // It drops an entry with absent, or one with keep that a machine still lacks.
+		r.wasNotCompared(),          // The leader was too slow to rule out the other reasons.
+	), lacked.Commit
+}
+
+// Reasons returns the reasons to ask that need no folder, so they hold for a rollback too.
+func (p Proposal) Reasons(f *session.Fleet) (reasons []string) {
+	for _, push := range f.Pushes() {
+		reasons = slices.Concat(reasons,
+			p.repeatsFailure(push),       // The same files have failed before.
+			p.repeatsRolledBack(f, push), // The same files were rolled back on other machines.
+			p.overridesOnly(f, push),     // It replaces a push that has another --only, and other files.
+		)
+	}
+	return reasons
+}
+
+func sentence(format string, args ...any) []string { return []string{fmt.Sprintf(format, args...)} }
+
+func (p Proposal) repeatsFailure(push api.Pushed) []string {
+	if push.Archive != p.Archive || push.Failed == 0 {
+		return nil
+	}
+	return sentence("These are the files of #%d, which has failed or is unhealthy on %s.",
+		push.Number, ui.Count(push.Failed, "machine"))
+}
+
+func (p Proposal) repeatsRolledBack(f *session.Fleet, push api.Pushed) []string {
+	// A stolen limited key can roll back anything, so its rollback says nothing about other machines.
+	isRollbackElsewhere := push.Restores != 0 && !push.Limited && p.Replaces(push) == 0
+	tookTheseFiles := slices.ContainsFunc(push.Before, func(number int) bool {
+		return number > push.Restores && f.Push(number).Archive == p.Archive
+	})
+	if !isRollbackElsewhere || !tookTheseFiles || push.Archive == p.Archive {
+		return nil
+	}
+	return sentence("#%d has rolled these files back on other machines.", push.Number)
+}
+
+func (p Proposal) overridesOnly(f *session.Fleet, push api.Pushed) []string {
+	hasOtherSelector := len(push.Only) > 0 && !slices.Equal(push.Only, p.Only)
+	if !hasOtherSelector || p.Replaces(push) == 0 || push.Archive == p.Archive {
+		return nil
+	}
+	return sentence("This replaces %s on %s, a push of other files for %s.",
+		session.DescribePush(push), ui.Count(p.Replaces(push), "machine"), f.DescribeSelector(push.Only))
+}
+
+func (r *Folder) undoesFix() (reasons []string) {
+	for _, push := range r.replaced() {
+		isHotfix := len(push.Only) > 0 && push.Outcome != api.PushStopped
+		gitDecides := r.proposal.InGit && push.Commit != "" && !push.Uncommitted // See lackedPush.
+		isFix := push.Restores != 0 || (isHotfix && !gitDecides)
+		if !isFix {
+			continue
+		}
+		if undone := r.undoneOf(push).describe("adds", ui.FewNames); undone != "" {
+			reasons = append(reasons, fmt.Sprintf("This %s, and so undoes %s.", undone, session.DescribePush(push)))
+		}
+	}
+	return reasons
+}
+
+// undoneOf returns the folder's changes to a fix that lead back to the time before it.
+//
+// Say #8 broke nginx.conf, and #9 rolled that back. A rollback does not change the folder, so it may still have the
+// nginx.conf of #8. If it has a third version, that is probably the repair, and a pipeline must be able to push it.
+func (r *Folder) undoneOf(fix api.Pushed) difference {
+	changes, isKnown := r.differenceFrom(fix, r.files)
+	if !isKnown || r.isOlderThan(fix) {
+		return changes
+	}
+
+	cameBefore := func(push api.Pushed) bool {
+		return push.Number < fix.Number && slices.Contains(fix.Before, push.Number)
+	}
+	for _, before := range slicesx.Filter(r.fleet.Pushes(), cameBefore) {
+		unlikeBefore, isKnown := r.differenceFrom(before, r.files)
+		if undone := changes.without(unlikeBefore); isKnown && !undone.isEmpty() {
+			return undone
+		}
+	}
+	return difference{}
+}
+
+// isOlderThan reports whether the folder was pushed before the files of a fix, and is still some machine's target.
+// Say staging runs #7, and production then gets the hotfix #8. The files of #7 cannot have that fix.
+func (r *Folder) isOlderThan(fix api.Pushed) bool {
+	for _, push := range slices.Backward(r.fleet.Pushes()) { // oldest first
+		if push.Archive == fix.Archive {
+			return false
+		}
+		if push.Archive == r.proposal.Archive && push.Targets > 0 {
+			return true
+		}
+	}
+	return false
+}
+
+func (r *Folder) lacksCommit(lacked api.Pushed) []string {
+	if lacked.Number == 0 {
+		return nil
+	}
+	signer := signing.FetchNames(r.fleet.Session, r.fleet).Show(lacked.Signer, lacked.Author)
+	where := "runs on " + ui.Count(lacked.Machines, "machine")
+	if lacked.Machines == 0 {
+		where = "is on its way to " + ui.Count(lacked.Targets, "machine")
+	}
+	return []string{
+		fmt.Sprintf("#%d %s. It is commit %.7s by %s, which your checkout lacks.",
+			lacked.Number, where, lacked.Commit, signer),
+		"This push would undo that change. To keep it, first merge it, or run: git pull",
+	}
+}
+
+// lackedPush returns a push that the proposal would undo by mistake, or the zero value. That is a push which the
+// proposal's machines run or are about to run, and whose git commit the checkout in folder lacks.
+// For example, a colleague has pushed a new commit, and the operator has not pulled it yet.
+func lackedPush(f *session.Fleet, p Proposal, folder string, packed *pack.Packed) api.Pushed {
+	for _, push := range f.Pushes() {
+		// Count the machines that have this push. Also count those that wait for it, unless it has failed or stopped.
+		stillRollsOut := push.Failed == 0 && push.Outcome != api.PushStopped
+		affected := p.Count(func(c api.PushCount) bool {
+			return c.Push == push.Number || (stillRollsOut && c.Target == push.Number)
+		})
+		if affected == 0 || push.Archive == p.Archive {
+			continue // The proposal undoes nothing of this push.
+		}
+		if push.Commit == "" || packed.Origin.Commit == "" {
+			continue // One of the two does not come from git, so there are no commits to compare.
+		}
+
+		switch pack.FindCommit(folder, push.Origin) {
+		case pack.LacksCommit:
+			return push
+		case pack.CannotTell:
+			f.Session.UI.Note("this clone is too shallow to tell whether it has the commit of #%d, %.7s", push.Number,
+				push.Commit)
+		}
+	}
+	return api.Pushed{}
+}
+
+func (r *Folder) lacksFiles() []string {
+	absent := r.packed.Absent // as in a sparse checkout
+	if len(absent) == 0 {
+		return nil
+	}
+	return []string{
+		"This push lacks " + ui.Count(len(absent), "file") + " of its commit: " + ui.List(absent) + ".",
+		"To get all files, run: git sparse-checkout disable. To leave some out on purpose, add --exclude=PATTERN.",
+	}
+}
+
+func (r *Folder) lacksList(effects Effects) []string {
+	if r.packed.List != nil || !effects.dropsFiles {
+		return nil
+	}
+	return sentence("This folder has no list of files, so machines lose theirs. Is it the right folder?")
+}
+
+func (r *Folder) wasNotCompared() []string {
+	if r.timeLeft > 0 {
+		return nil
+	}
+	return sentence("The folder was not compared with the earlier pushes within %s, "+
+		"so this push may undo a hotfix or a rollback.", display.Span(reviewTimeout))
+}

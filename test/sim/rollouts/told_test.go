@@ -1,0 +1,209 @@
+package rollouts
+
+import (
+	"path"
+	"strings"
+	"testing"
+	"time"
+
+	"pace-node/internal/api"
+	"pace-node/internal/cli"
+	"pace-node/internal/machine/config"
+	"pace-node/internal/schedule/plan"
+	"pace-node/test/bundletest"
+)
+
+// Whoever gives or takes access with a command must read that in its output.
+
+const (
+	sudoBob = "/etc/sudoers.d/bob"
+
+	motdEntry     = "{from: text, to: " + motd + "}"
+	bobEntry      = "{from: text, to: " + sudoBob + "}"
+	passwordEntry = "{from: password.tmpl, to: " + shopConf + "}"
+)
+
+// listing returns the files of a folder whose pace.yaml has these entries.
+func (s *site) listing(c change, entries ...string) map[string]string {
+	files := s.files(c)
+	files["text"] = "text"
+	files["password.tmpl"] = `{{ secret "password" }}`
+	files["pace.yaml"] = "files: [" + strings.Join(entries, ", ") + "]\n"
+	return files
+}
+
+// signs runs a command with the operator's key, and returns its output.
+func (s *site) signs(status int, args ...string) string {
+	s.Helper()
+	env := cli.Env{Stdin: strings.NewReader("value")}
+	return s.wantExit(s.startCommand(s.leader(), env, append(args, "--key="+s.key.File)...), status)
+}
+
+func (s *site) pushFiles(status int, files map[string]string, flags ...string) string {
+	s.Helper()
+	return s.signs(status, append([]string{"push", bundletest.Folder(s.T, files), "--soak=0"}, flags...)...)
+}
+
+// wantLine fails unless one line of the output has all parts, and returns that line.
+func (s *site) wantLine(output string, parts ...string) string {
+	s.Helper()
+	for line := range strings.Lines(output) {
+		hasAll := true
+		for _, part := range parts {
+			hasAll = hasAll && strings.Contains(line, part)
+		}
+		if hasAll {
+			return line
+		}
+	}
+	s.Errorf("no line has all of %q:\n%s", parts, output)
+	return ""
+}
+
+func TestRollbackNamesWhatComesBack(t *testing.T) {
+	runWithFiles(t, 1, 0, func(s *site) {
+		h := s.hosts[0]
+		first := s.listing(v1, "{from: text, to: "+motd+", mode: '0666'}", bobEntry)
+		for _, name := range strings.Fields("ann ben bob cy dan eve fay zoe") {
+			first[path.Join("admins", name)] = "a key"
+		}
+		s.pushFiles(0, first)
+		second := s.listing(v1, motdEntry, "{from: text, to: /etc/new}")
+		s.pushFiles(0, second)
+
+		question := s.signs(config.ExitUsage, "rollback", "1")
+		s.wantLine(question, "#2", "admins/ann", "admins/zoe")
+		s.omits(s.wantLine(question, h.Name, sudoBob), motd, "/etc/new")
+		s.wantLine(question, h.Name, motd, "666")
+		s.wantLine(question, h.Name, "/etc/new")
+
+		// The machine still has #2, although its target has the files of #1 and one more.
+		s.Must(s.leader().Do(api.Pause.With(api.PauseRequest{})))
+		first["more"] = "more"
+		s.pushFiles(1, first, "--yes")
+		s.wantLine(s.signs(config.ExitUsage, "rollback", "1"), "#2", "admins/bob")
+	})
+}
+
+func TestRollbackTakesTheSoakOfItsPush(t *testing.T) {
+	run(t, 1, 1, func(s *site) {
+		s.wantExit(s.startPush(v1, "--soak=5m", "--canary="+s.hosts[0].Name), 0)
+		s.wantExit(s.startPush(v2, "--soak=0"), 0)
+		s.Contains(s.signs(config.ExitUsage, "rollback", "1"), "5m")
+
+		for _, test := range []struct {
+			arguments string
+			soak      time.Duration
+		}{{"2", 0}, {"1 --soak=0", 0}, {"2 --soak=7s", 7 * time.Second}, {"1", 5 * time.Minute}} {
+			before := s.leader().View().Rollout().Newest().Number
+			s.pacectl(append(strings.Fields("rollback --yes "+test.arguments), "--key="+s.key.File)...)
+			s.until(patience, func() bool { return s.leader().View().Rollout().Newest().Number > before })
+			s.Equal(s.leader().View().Rollout().Newest().Soak, test.soak)
+			s.Equal(s.leader().View().Rollout().Newest().Canary, "")
+		}
+		s.until(2*patience, func() bool { return len(s.commands) == 0 })
+	})
+}
+
+func TestFailedRollbackNamesTheSecretsThatWereSetSince(t *testing.T) {
+	run(t, 1, 0, func(s *site) {
+		fits := true
+		old := change{name: "old", apply: failsIf(func(*host) bool { return !fits })}
+		s.signs(0, "secret", "set", "earlier-key", "--all")
+		s.wait(time.Minute)
+		s.wantExit(s.startPush(old), 0)
+		s.wantExit(s.startPush(v2), 0)
+		s.signs(0, "secret", "set", "later-key", "--all")
+		s.signs(0, "secret", "set", "others-key", "--to=role=db")
+		s.locked(func() { fits = false })
+
+		for _, output := range []string{s.wantExit(s.startRollback("1"), 1), s.wantExit(s.pacectl("rollout"), 0)} {
+			s.wantLine(output, "#1", "later-key")
+			s.omits(output, "earlier-key", "others-key")
+		}
+	})
+}
+
+func TestDroppingAbsentIsAQuestion(t *testing.T) {
+	runWithFiles(t, 1, 0, func(s *site) {
+		h := s.hosts[0]
+		s.label(s.key, 0, h.Name, "role=web")
+		s.pushFiles(0, s.listing(v1, motdEntry, "{to: "+sudoBob+", absent: true, only: role=web}"))
+
+		tidied := s.listing(v1, motdEntry)
+		s.wantLine(s.pushFiles(config.ExitUsage, tidied), h.Name, sudoBob)
+		s.Contains(s.pushFiles(config.ExitUsage, tidied, "--json"), sudoBob)
+		s.wantLine(s.signs(config.ExitUsage, "label", h.Name, "role=db"), h.Name, sudoBob)
+
+		// Control: with keep, the file stays deleted.
+		s.pushFiles(0, s.listing(v1, motdEntry, "{to: "+sudoBob+", absent: true, keep: true}"))
+		s.pushFiles(0, tidied)
+	})
+}
+
+func TestDroppingKeepBeforeAllMachinesHaveItIsAQuestion(t *testing.T) {
+	runWithFiles(t, 1, 1, func(s *site) {
+		server, laptop := s.hosts[0], s.hosts[1]
+		s.pushFiles(0, s.listing(v1, motdEntry, bobEntry))
+		laptop.Stop()
+		s.pushFiles(0, s.listing(v1, motdEntry, "{from: text, to: "+sudoBob+", keep: true}"))
+
+		dropped := s.listing(v1, motdEntry)
+		s.omits(s.wantLine(s.pushFiles(config.ExitUsage, dropped), laptop.Name, sudoBob, "keep"), server.Name)
+
+		// Control. The push still says that the file stays, because its author may have meant to delete it.
+		laptop.Start()
+		s.until(patience, func() bool { return s.status(laptop).Push == 2 })
+		s.wantLine(s.pushFiles(0, dropped), laptop.Name, server.Name, sudoBob)
+		s.Equal(laptop.read(sudoBob), "text")
+	})
+}
+
+func TestMachineThatLeavesAllPushesKeepsItsFiles(t *testing.T) {
+	runWithFiles(t, 1, 2, func(s *site) {
+		moved, removed := s.hosts[1], s.hosts[2]
+		s.signs(0, "secret", "set", "password", "--to=role=db")
+		s.wantLine(s.label(s.key, 0, moved.Name, removed.Name, "role=db"), moved.Name, removed.Name, "password")
+		s.pushFiles(0, s.listing(v1, bobEntry, passwordEntry, "{to: /etc/gone, absent: true}"), "--only=role=db")
+		removed.Stop()
+
+		for h, output := range map[*host]string{
+			moved:   s.label(s.key, 0, moved.Name, "role=web"),
+			removed: s.wantExit(s.pacectl("remove", removed.Name, "--yes"), 0),
+		} {
+			s.wantLine(output, h.Name, sudoBob)
+			s.omits(s.wantLine(output, shopConf, "secret"), sudoBob)
+			s.Contains(output, "password")
+			s.omits(output, "/etc/gone")
+		}
+		s.wantState(plan.Skipped, moved)
+	})
+}
+
+func TestTakingASecretFromAMachineIsAQuestion(t *testing.T) {
+	runWithFiles(t, 1, 1, func(s *site) {
+		web, db := s.hosts[0], s.hosts[1]
+		set := func(status int, flags ...string) string {
+			return s.signs(status, append([]string{"secret", "set", "password"}, flags...)...)
+		}
+		s.label(s.key, 0, db.Name, "role=db")
+		set(0, "--to=role=db")
+		s.pushFiles(0, s.listing(v1, motdEntry, "{from: password.tmpl, to: "+shopConf+", only: role=db}"))
+
+		for _, question := range []string{
+			set(config.ExitUsage, "--to="+web.ID()),
+			s.wantExit(s.pacectl("secret", "remove", "password"), config.ExitUsage),
+		} {
+			s.omits(s.wantLine(question, db.Name, "password"), web.Name)
+			s.Contains(question, shopConf)
+			s.omits(question, motd)
+		}
+
+		// Control: nobody loses it.
+		s.omits(s.wantLine(set(0, "--all"), web.Name, "password"), db.Name)
+		s.signs(0, "secret", "set", "unused", "--to=role=none")
+		s.wantExit(s.pacectl("secret", "remove", "unused"), 0)
+
+		s.wantLine(set(0, "--to=role=db", "--yes"), web.Name, "password")
+	})
+}
