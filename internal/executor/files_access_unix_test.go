@@ -85,6 +85,17 @@ func TestAccessFromAScriptStays(t *testing.T) {
 	s.hasAccess("/etc/a", aliceID, 0o640)
 }
 
+func TestRevertTakesBackTheChmodOfAFailedScript(t *testing.T) {
+	s := newServer(t)
+	const entry = "from: one, to: /etc/a"
+	s.places(entry)
+
+	s.folder["apply"] = s.script("apply", "chmod 777 "+s.root+"/etc/a", "false")
+	check(t, s.start(s.list(s.key, nil, entry)))
+	s.ends(online, executor.Failed, 1)
+	s.hasAccess("/etc/a", os.Geteuid(), 0o644)
+}
+
 func TestModeThatAliceHasPreparedNeverReachesAFileOfRoot(t *testing.T) {
 	s := newServerWithAlice(t)
 	s.create("/etc/tool", "hers", aliceID, 0o777|fs.ModeSetuid)

@@ -4,6 +4,7 @@ import (
 	"encoding/binary"
 	"errors"
 	"os"
+	"slices"
 	"testing"
 
 	"golang.org/x/sys/unix"
@@ -65,6 +66,9 @@ func TestFilesKeepTheirModesAndACLs(t *testing.T) {
 	if output := s.places(entries...).Output; output != "" {
 		t.Errorf("the second attempt has changed files:\n%s", output)
 	}
+
+	s.places(slices.Concat(entries[:2], []string{"from: one, to: /etc/named", "from: one, to: /etc/secret"})...)
+	hasACLs(map[string]bool{"/etc/named": true, "/etc/secret": true})
 
 	s.places()
 	s.hasAccess("/etc/secret", self, 0o640)
