@@ -127,7 +127,12 @@ func (a *applier) applyFiles(s *state, began *time.Time) error {
 		return err
 	}
 
-	for _, command := range placer.DueCommands(target, a.originOf(b)) {
+	// Collect a command that has survived a restart first. Any other would displace it, and it would start over.
+	commands := placer.DueCommands(target, a.originOf(b))
+	if survivor := a.indexOfScript(commands, pending); survivor > 0 {
+		commands = slices.Concat(commands[survivor:survivor+1], commands[:survivor], commands[survivor+1:])
+	}
+	for _, command := range commands {
 		output, err := a.runDue(s, placer, command, b, began)
 		s.Status.appendOutput(output)
 		if err != nil {
@@ -139,9 +144,11 @@ func (a *applier) applyFiles(s *state, began *time.Time) error {
 
 // revertFiles gives the machine the files of the last good bundle, and runs their commands. It goes on after a failure
 // as far as it can, and returns the first one. It is safe to repeat.
-func (a *applier) revertFiles(s *state, hasPrevious bool) error {
+//
+// open must return the same Placer for each try. On a full disk, only that knows which commands are due.
+func (a *applier) revertFiles(s *state, open func() (*files.Placer, error), hasPrevious bool) error {
 	status := &s.Status
-	placer, err := a.openFiles(s, s.Trying.Fleet)
+	placer, err := open()
 	if err != nil || placer.IsUnused() {
 		return err
 	}
@@ -167,8 +174,7 @@ func (a *applier) revertFiles(s *state, hasPrevious bool) error {
 	// If a command has restarted this process, the due commands before it have failed. Running them again would make
 	// that command start over, and restart this process for ever.
 	commands := placer.DueCommands(target, a.originOf(bundle))
-	isPending := func(command ledger.DueCommand) bool { return a.commandScriptPath(command.Text) == pending }
-	if survivor := slices.IndexFunc(commands, isPending); survivor > 0 {
+	if survivor := a.indexOfScript(commands, pending); survivor > 0 {
 		err = cmp.Or(err, fmt.Errorf("the command %q has failed", shorten(commands[0].Text, maxMessage)))
 		commands = commands[survivor:]
 	}
@@ -222,7 +228,8 @@ func (a *applier) runDue(
 	if flushErr := a.flush(); err == nil {
 		err = flushErr
 	}
-	if err != nil && command.Role != ledger.Former {
+	mayFail := command.Role == ledger.Former && !errors.Is(err, errCannotWriteCommand)
+	if err != nil && !mayFail {
 		return output, err
 	}
 
@@ -232,6 +239,9 @@ func (a *applier) runDue(
 	}
 	return output, nil
 }
+
+// errCannotWriteCommand is no failure of a command, so even a former command stays due after it.
+var errCannotWriteCommand = errors.New("cannot write its script")
 
 // runCommand runs a command as a script, so that it has the same limits, and may restart this process too.
 func (a *applier) runCommand(
@@ -245,7 +255,9 @@ func (a *applier) runCommand(
 	env, err := a.mayRunCommand(s, command, b)
 	var script string
 	if err == nil {
-		script, err = a.writeCommandScript(command.Text)
+		if script, err = a.writeCommandScript(command.Text); err != nil {
+			err = fmt.Errorf("%w: %w", errCannotWriteCommand, err)
+		}
 	}
 	if err != nil {
 		err = fmt.Errorf("%s was not run: %w", name, err)
@@ -292,6 +304,11 @@ func (a *applier) commandScriptPath(text string) string {
 		script += ".ps1"
 	}
 	return script
+}
+
+// indexOfScript returns the index of the command that runs as script, or -1.
+func (a *applier) indexOfScript(commands []ledger.DueCommand, script string) int {
+	return slices.IndexFunc(commands, func(c ledger.DueCommand) bool { return a.commandScriptPath(c.Text) == script })
 }
 
 // writeCommandScript returns the path of a script that runs text.

@@ -115,3 +115,24 @@ func TestRevertTriesAgainAfterThePreviousBeforeFiles(t *testing.T) {
 	s.ends(online, executor.Failed, 1)
 	s.has("/etc/a", "one")
 }
+
+func TestRevertOnAFullDiskRunsItsCommandsOnceThereIsRoom(t *testing.T) {
+	s := newServer(t)
+	s.places("from: one, to: /etc/a" + s.then("web"))
+
+	// No file can replace a folder, and no folder a file. So the ledger and the commands cannot be written until undo.
+	saved, commands := s.home.Dir+"/placed-files.json", s.home.Dir+"/then"
+	s.options.Failpoint = func(name string) {
+		if info, err := os.Stat(commands); name == "save ledger" && err == nil && !info.IsDir() {
+			os.Rename(saved, saved+".old")
+			os.MkdirAll(saved+"/full", 0o700)
+		}
+	}
+	s.reboot()
+	s.folder["apply"] = s.script("apply", "touch "+commands, "false")
+	s.folder["undo"] = s.script("undo", "rm -r "+commands+" "+saved, "mv "+saved+".old "+saved)
+
+	check(t, s.start(s.list(s.key, nil, "from: two, to: /etc/a"+s.then("both"))))
+	s.ends(online, executor.Failed, 1)
+	s.ran("web both apply undo both web")
+}

@@ -75,6 +75,17 @@ func TestFilesKeepTheirModesAndACLs(t *testing.T) {
 	hasACLs(map[string]bool{"/etc/plain": false, "/etc/listed": true, "/etc/named": true, "/etc/secret": true})
 }
 
+func TestSecretDoesNotGetTheACLThatAnEarlierFileHasInherited(t *testing.T) {
+	s := newServer(t)
+	s.grantAlice("/etc", "system.posix_acl_default")
+	for _, source := range []string{"one", "secret.tmpl"} {
+		s.places("to: /etc/a, mode: '0640', from: " + source)
+		if _, err := unix.Getxattr(s.root+"/etc/a", accessACL, nil); (err == nil) != (source == "one") {
+			t.Errorf("with %s, reading the ACL gives %v", source, err)
+		}
+	}
+}
+
 func TestUnchangedLargeFileIsNeitherReadNorWritten(t *testing.T) {
 	s := newServer(t)
 	push := func(serial int64) {

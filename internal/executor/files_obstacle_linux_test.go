@@ -3,6 +3,7 @@ package executor_test
 // This file has the ways in which alice may try to stop the push that takes her access away.
 
 import (
+	"fmt"
 	"os"
 	"strings"
 	"syscall"
@@ -127,4 +128,26 @@ func TestFailedPlacingNamesTheObstacleAndItsOwner(t *testing.T) {
 		check(t, os.Lchown(s.root+"/alice/"+obstacle, aliceID, aliceID))
 		s.refuses(1, "54321", "from: one, to: /alice/"+path)
 	}
+}
+
+// alice can mount a FUSE file system on her home folder. The kernel then refuses even root.
+func TestAliceCannotLockRootOutOfHerHome(t *testing.T) {
+	s := newServerWithAlice(t)
+	s.places("from: one, to: "+alicesKeys, "from: one, to: "+alicesSudo)
+
+	device, err := os.OpenFile("/dev/fuse", os.O_RDWR, 0)
+	if err == nil {
+		defer device.Close()
+		options := fmt.Sprintf("fd=%d,rootmode=40000,user_id=%d,group_id=%[2]d", device.Fd(), aliceID)
+		err = unix.Mount("alice", s.root+"/alice", "fuse", 0, options)
+	}
+	if err != nil {
+		t.Skip("needs FUSE:", err)
+	}
+	defer unix.Unmount(s.root+"/alice", unix.MNT_DETACH)
+
+	if status := s.places(); status.Drift != alicesKeys {
+		t.Errorf("got %+v", status)
+	}
+	s.has(alicesSudo, "")
 }

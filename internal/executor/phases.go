@@ -6,8 +6,10 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
+	"sync"
 	"time"
 
+	"pace-node/internal/files"
 	"pace-node/internal/format/signed"
 	"pace-node/internal/util/async"
 )
@@ -403,10 +405,11 @@ func (a *applier) revert(s *state) (Phase, error) {
 	// Windows, before-files may stop the service that has a file open.
 	// If a later script has survived a restart of the node, the first try is over, and only the second is left.
 	pending := a.slot().Pending() // the script that still runs, or whose result is not collected yet
+	openFiles := sync.OnceValues(func() (*files.Placer, error) { return a.openFiles(s, s.Trying.Fleet) })
 	var filesErr error
 	mustRetry := pending != "" && !a.isCommandScript(pending)
 	if !mustRetry {
-		filesErr = a.revertFiles(s, hasPrevious)
+		filesErr = a.revertFiles(s, openFiles, hasPrevious)
 		isObstructed := status.Drift != ""
 		if filesErr != nil || isObstructed {
 			mustRetry = hasUndo || (hasPrevious && s.LastGood.has(signed.BeforeFilesScript))
@@ -417,7 +420,7 @@ func (a *applier) revert(s *state) (Phase, error) {
 	}
 	retryFiles := func() {
 		if mustRetry {
-			filesErr = a.revertFiles(s, hasPrevious)
+			filesErr = a.revertFiles(s, openFiles, hasPrevious)
 			mustRetry = false
 		}
 	}

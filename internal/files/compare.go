@@ -61,7 +61,7 @@ func (p *Placer) Drift(ctx context.Context, target Target) (paths []string) {
 	}
 
 	for _, path := range p.ledger.Unlisted(target.Wants) {
-		if p.ledger.Records[path].State == ledger.Stuck {
+		if p.ledger.Records[path].State == ledger.Obstructed {
 			paths = append(paths, path)
 		}
 	}

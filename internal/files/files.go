@@ -58,12 +58,12 @@ func (m Machine) Open(fleet string, lastGood int64) (*Placer, error) {
 		return nil, fmt.Errorf("cannot read %s: %w; to forget which files were placed, delete it", path, err)
 	}
 
-	p.ledger.Settle(lastGood)
+	p.ledger.RecordSuccess(lastGood)
 	return p, nil
 }
 
 // IsUnused reports whether a bundle without a list need not call Place or Revert.
-// It describes the saved ledger, because what Open has settled must be saved before the next attempt succeeds.
+// It describes the saved ledger, because a success that Open has recorded must be saved before the next one.
 func (p *Placer) IsUnused() bool { return p.isUnused }
 
 func (p *Placer) save(l ledger.Ledger) error {

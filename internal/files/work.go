@@ -117,7 +117,7 @@ func (w *work) decideTakeBack(want ledger.Want, found disk.Sight) (ledger.Step, 
 
 func (w *work) decidePlace(want ledger.Want, found disk.Sight) (ledger.Step, error) {
 	if found.Kind == ledger.Other && isRemovalAmongUsers(want, found) {
-		return ledger.Obstructed(w.ledger.Records[want.Path], found.Obstacle), nil
+		return ledger.LeaveObstructed(w.ledger.Records[want.Path], found.Obstacle), nil
 	}
 	if found.Kind == ledger.Other {
 		return ledger.Step{}, errors.New(found.Obstacle)
@@ -144,7 +144,7 @@ func (w *work) decidePlace(want ledger.Want, found disk.Sight) (ledger.Step, err
 type listError struct{ error }
 
 // isRemovalAmongUsers reports whether a path is taken back or made absent, in a folder that others can change.
-// A failure there does not fail the attempt; see ledger.Obstructed.
+// A failure there does not fail the attempt; see ledger.LeaveObstructed.
 func isRemovalAmongUsers(want ledger.Want, found disk.Sight) bool {
 	return want.Kind == ledger.Nothing && found.Shared
 }

@@ -247,7 +247,8 @@ func (t Tree) WriteFile(
 		return ledger.Seen{}, plain(err)
 	}
 
-	if content.Size <= largeSize {
+	// In a shared folder, a user may already have overwritten the file. The stamp would then vouch for her content.
+	if content.Size <= largeSize || parent.shared() {
 		return ledger.Seen{}, nil
 	}
 	return ledger.Seen{Stamp: parent.stamp(ctx, filepath.Base(path)), Content: content}, nil

@@ -69,7 +69,8 @@ func (t Tree) parentOf(path string, create bool) (parent *folder, err error) {
 		stack = stack[:size]
 	}
 	defer func() {
-		if err != nil && stack[len(stack)-1].shared() {
+		// A folder that refuses even root is a user's too: alice may have mounted FUSE on her home folder.
+		if err != nil && (stack[len(stack)-1].shared() || errors.Is(err, fs.ErrPermission)) {
 			err = sharedError{err}
 		}
 		shrink(0)

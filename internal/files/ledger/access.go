@@ -41,13 +41,17 @@ func termsOf(want Want, owner Owner) Terms {
 	return terms
 }
 
-// holdIn reports whether next still says all that t says. It may say more.
-func (t Terms) holdIn(next Terms) bool {
-	ownerHolds := t.Owner == Owner{UID: NotNamed, GID: NotNamed} || t.Owner == next.Owner
-	modeHolds := t.Mode == NotNamed || t.Mode == next.Mode
-	secretHolds := !t.Secret || next.Secret
-	executableHolds := t.Executable == next.Executable
-	return !slices.Contains([]bool{ownerHolds, modeHolds, secretHolds, executableHolds}, false)
+// outdates reports whether a file must lose the access that it got from earlier terms.
+// Naming an owner or a mode for the first time only adds to them, and outdates nothing.
+func (t Terms) outdates(earlier Terms) bool {
+	hadOwner := earlier.Owner != Owner{UID: NotNamed, GID: NotNamed}
+	if hadOwner && earlier.Owner != t.Owner {
+		return true
+	}
+	if earlier.Mode != NotNamed && earlier.Mode != t.Mode {
+		return true
+	}
+	return earlier.Secret != t.Secret || earlier.Executable != t.Executable
 }
 
 // accessFor returns the owner, mode and ACL for a file with these terms. r is from before the decision.
@@ -60,7 +64,7 @@ func (p Pass) accessFor(r Record, terms Terms, found Found) Access {
 	if terms.Executable {
 		fresh.Mode = 0o755
 	}
-	isOutdated := func(old Placement) bool { return !old.Terms.holdIn(terms) }
+	isOutdated := func(old Placement) bool { return terms.outdates(old.Terms) }
 
 	base := fresh
 	switch {

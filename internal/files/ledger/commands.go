@@ -83,7 +83,8 @@ type DueCommand struct {
 func (l *Ledger) DueCommands(wants []Want, origin Origin, isInstalled func(unit string) bool) []DueCommand {
 	var paths []string
 	for _, path := range l.Unlisted(wants) {
-		if !l.Records[path].isListed() { // Otherwise a revert could not put this file back, and its command stays due.
+		// A path that is still placed belongs to a bundle to which the machine may not revert. Its command stays due.
+		if !l.Records[path].isPlaced() {
 			paths = append(paths, path)
 		}
 	}

@@ -81,7 +81,7 @@ func (p Pass) Place(r Record, want Want, owner Owner, found Found) Step {
 	// Save foreign content. A file that already has our content is an original too: it must stay when the entry goes.
 	isKnown := r.State != "" && (r.isOurs(found.Content) || found.Content == r.Original.content())
 	switch {
-	case isKnown:
+	case isKnown: // It is ours, or already saved.
 	case r.mayHoldOurs():
 		step.Save = copyOf(found, want.Secret || r.holdsSecret())
 	default:
@@ -130,7 +130,6 @@ func (p Pass) TakeBack(r Record, path string, found Found) Step {
 		return Step{Record: r}
 	}
 
-	// A file with a secret goes even if it was edited, or if its original cannot come back.
 	r.State = Dropped
 	whyNotRestore := p.whyNotRestore(r.Original)
 	leave := func(why string) Step { return Step{Record: r, Action: Leave, Why: why} }
@@ -138,10 +137,10 @@ func (p Pass) TakeBack(r Record, path string, found Found) Step {
 	case r.keeps():
 		return leave("its entry had keep")
 	case found.Kind == Other && found.Shared:
-		return Obstructed(r, found.Obstacle)
+		return LeaveObstructed(r, found.Obstacle)
 	case found.Kind == Other:
 		return leave("it is no longer a plain file, or its path is not safe to follow")
-	case r.holdsSecret():
+	case r.holdsSecret(): // It goes even if it was edited, or if its original cannot come back.
 	case !isOurs && p.Direction != Revert:
 		return leave("somebody has changed it")
 	case whyNotRestore != "":
@@ -179,11 +178,11 @@ func leaveToPreviousBundle(r Record, found Found) Step {
 	return Step{Record: r, Action: Leave, Why: "the previous push may no longer run on this machine"}
 }
 
-// Obstructed is the step for a file that must go, but cannot, in a folder that a user other than root can change.
+// LeaveObstructed is the step for a file that must go, but cannot, in a folder that a user other than root can change.
 // That is no failure. Otherwise alice could fail the push that removes her, and its revert would let her back in.
-func Obstructed(r Record, why string) Step {
+func LeaveObstructed(r Record, why string) Step {
 	if r.mayHoldOurs() {
-		r.State = Stuck
+		r.State = Obstructed
 	}
 	return Step{Record: r, Action: Leave, Why: why, Obstructed: true}
 }

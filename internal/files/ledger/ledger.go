@@ -28,18 +28,20 @@ type Ledger struct {
 // If #42 had succeeded, the ledger would have forgotten the path.
 type State string
 
-// The states. In the first two, the latest target lists the path.
+// The states.
 const (
-	// Unchanged means that no attempt has written to the path since the last success or revert.
+	// Unchanged means that the path is listed, and no attempt has written to it since the last success or revert.
 	Unchanged State = "unchanged"
-	// Changed means that an attempt may have written to the path, and has neither succeeded nor been reverted yet.
+	// Changed means that the path is listed, and an attempt that has not succeeded yet may have written to it.
 	Changed State = "changed"
-	// Dropped means that the path has left the list, and may still hold our file. That is about to go, or stays.
+	// Dropped means that the path has left the list, and may still hold our file.
+	// Either we are about to take it back, or we have decided that it stays.
 	Dropped State = "dropped"
 	// TakenBack means that the path has left the list, and holds nothing of ours. So a file there is an original.
 	TakenBack State = "taken back"
-	// Stuck means that our file must go, but a user keeps us from removing it. Each attempt tries again.
-	Stuck State = "stuck"
+	// Obstructed means that the path has left the list or must be absent, but a user keeps us from changing it.
+	// Each attempt tries again.
+	Obstructed State = "obstructed"
 )
 
 // Record is the ledger's memory of one path. The zero value is for a path that the ledger lacks.
@@ -57,7 +59,7 @@ type Record struct {
 	Due       []Command `json:"due,omitempty"`        // must still run, because the path has changed
 	ReloadDue bool      `json:"reload_due,omitempty"` // the path belongs to a unit, and systemd must still read it
 
-	UsedSecret bool `json:"used_secret,omitempty"` // any entry for the path ever has
+	UsedSecret bool `json:"used_secret,omitempty"` // any entry for the path ever has, so "diff" shows no lines
 	Seen       Seen `json:"seen,omitzero"`
 }
 
@@ -110,11 +112,12 @@ func (r Record) holdsSecret() bool {
 // mayHoldOurs reports whether the path may have got content of ours. Foreign content is then an edit, and no original.
 func (r Record) mayHoldOurs() bool { return r.State != "" && r.State != TakenBack }
 
-func (r Record) isListed() bool { return r.State == Unchanged || r.State == Changed }
+// isPlaced reports whether an entry for the path was the last thing to be carried out.
+func (r Record) isPlaced() bool { return r.State == Unchanged || r.State == Changed }
 
-// Settle records the success of lastGood, the machine's last successful attempt, unless the ledger knows of it.
+// RecordSuccess records the success of lastGood, the machine's last successful attempt, unless the ledger knows of it.
 // A success is saved only in the machine's state. The ledger catches up each time that it is loaded.
-func (l *Ledger) Settle(lastGood int64) {
+func (l *Ledger) RecordSuccess(lastGood int64) {
 	if l.Attempt == 0 || l.Attempt != lastGood {
 		return
 	}
@@ -126,7 +129,7 @@ func (l *Ledger) Settle(lastGood int64) {
 			l.Records[path] = r.succeeded()
 		case Dropped, TakenBack:
 			delete(l.Records, path)
-		case Stuck: // The path is no part of the success, but we must still know our file.
+		case Obstructed: // The path is no part of the success, but we must still know our file.
 			r.Tried = r.Placements()
 			r.Good = nil
 			r.GoodAccess = nil
@@ -168,7 +171,7 @@ func (l *Ledger) EndRevert(wants []Want) {
 
 	for _, want := range wants {
 		switch r := l.Records[want.Path]; {
-		case !r.isListed(): // It must be absent, and a user keeps us from removing it.
+		case !r.isPlaced(): // It must be absent, and a user keeps us from removing it.
 		case r.Good == nil: // Somebody has deleted the ledger since the last success.
 			l.Records[want.Path] = r.succeeded()
 		default:

@@ -87,7 +87,7 @@ func (m *machine) try(direction ledger.Direction, e *entry) string {
 
 func (m *machine) succeed() {
 	m.Attempt = 1
-	m.Settle(1)
+	m.RecordSuccess(1)
 }
 
 func (m *machine) push(entries ...entry) {
@@ -114,9 +114,9 @@ func TestStatesOfAPath(t *testing.T) {
 		{"#42 has deleted it", m.write, ledger.TakenBack},
 		{"the revert writes it again", func() { m.try(ledger.Revert, &motd) }, ledger.Changed},
 		{"the revert ends", func() { m.EndRevert(m.wants) }, ledger.Unchanged},
-		{"alice blocks #43", func() { m.found = blocked; m.try(ledger.Forward, nil) }, ledger.Stuck},
-		{"#43 succeeds", m.succeed, ledger.Stuck},
-		{"alice gives in", func() { m.found = file("hello", ledger.Access{}) }, ledger.Stuck},
+		{"alice blocks #43", func() { m.found = blocked; m.try(ledger.Forward, nil) }, ledger.Obstructed},
+		{"#43 succeeds", m.succeed, ledger.Obstructed},
+		{"alice gives in", func() { m.found = file("hello", ledger.Access{}) }, ledger.Obstructed},
 		{"#44 deletes it", func() { m.try(ledger.Forward, nil) }, ledger.TakenBack},
 		{"#44 succeeds", m.succeed, ""},
 	} {
@@ -227,7 +227,7 @@ func TestTakeBack(t *testing.T) {
 		"keep":                     {original, entry{secret: true, keep: true}, nil, ledger.Leave, ledger.Dropped},
 		"the same as the original": {original, entry{content: "original"}, nil, ledger.None, ledger.TakenBack},
 		"root has put a folder":    {original, entry{}, block(false), ledger.Leave, ledger.Dropped},
-		"alice has put a folder":   {original, entry{}, block(true), ledger.Leave, ledger.Stuck},
+		"alice has put a folder":   {original, entry{}, block(true), ledger.Leave, ledger.Obstructed},
 		"alice blocks a kept file": {original, entry{keep: true}, block(true), ledger.Leave, ledger.Dropped},
 		"the original is the secret": {
 			original, entry{content: "original", secret: true}, nil, ledger.Remove, ledger.TakenBack,

@@ -56,12 +56,12 @@ func (l *Ledger) withReload(commands []DueCommand, wants []Want, isInstalled fun
 		}
 	}
 
-	stopsUnit := map[string]bool{}   // by command
-	needsReload := map[string]bool{} // by command
+	hasRemovedUnit := map[string]bool{} // by command
+	needsReload := map[string]bool{}    // by command
 	for file, r := range changed {
 		for _, command := range r.Due {
 			if isRemoved[unitOf(file)] {
-				stopsUnit[command.Text] = true
+				hasRemovedUnit[command.Text] = true
 			} else {
 				needsReload[command.Text] = true
 			}
@@ -70,7 +70,7 @@ func (l *Ledger) withReload(commands []DueCommand, wants []Want, isInstalled fun
 
 	var before, after []DueCommand
 	for _, command := range commands {
-		if stopsUnit[command.Text] && !needsReload[command.Text] {
+		if hasRemovedUnit[command.Text] && !needsReload[command.Text] {
 			before = append(before, command)
 		} else {
 			after = append(after, command)
