@@ -67,7 +67,7 @@ func splitLabelArguments(args []string, all bool) (selectors []string, change fl
 		key, removes := strings.CutSuffix(word, "-")
 		switch {
 		case i == 0 && !all:
-			selectors = append(selectors, word)
+			selectors = selector.Split(word)
 		case strings.Contains(word, "="):
 			assign = append(assign, word)
 		case removes && key != "":
@@ -95,6 +95,11 @@ func splitLabelArguments(args []string, all bool) (selectors []string, change fl
 
 // parseLabels reads words of the form KEY=VALUE. The leader checks the characters and the limits.
 func parseLabels(words []string) (map[string]string, error) {
+	words, err := session.Words(words)
+	if err != nil {
+		return nil, err
+	}
+
 	parsed := map[string]string{}
 	for _, word := range words {
 		key, value, _ := strings.Cut(word, "=")

@@ -126,14 +126,15 @@ func checkPolicy(policy fleet.Policy) error {
 
 // resolveCanary turns --canary, which selects the machine that gets a bundle first, into what the leader stores: an id,
 // a label, or "" for any machine. A state such as "failed" changes during the rollout, so it is resolved now to one
-// machine in that state, if possible an online one.
+// machine in that state, if possible an online one. The same goes for several labels.
 func resolveCanary(s *session.Session, policy fleet.Policy) (fleet.Policy, error) {
 	if policy.Canary == "" || policy.Canary == selector.AllWord {
 		policy.Canary = ""
 		return policy, nil
 	}
 	members, err := s.Selected([]string{policy.Canary}) // It fails if no machine matches.
-	if err != nil || selector.KindOf(policy.Canary) == selector.Label {
+	isOneLabel := selector.KindOf(policy.Canary) == selector.Label && len(selector.Split(policy.Canary)) == 1
+	if err != nil || isOneLabel {
 		return policy, err // The leader stores a label as it is.
 	}
 

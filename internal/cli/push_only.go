@@ -18,6 +18,10 @@ import (
 
 // resolveOnly turns the words of --only into the selector to sign. Labels stay, and names become ids.
 func resolveOnly(s *session.Session, words []string) (only fleet.Selector, err error) {
+	if words, err = session.Words(words); err != nil {
+		return nil, err
+	}
+
 	hasLabel := false
 	for _, word := range words {
 		switch selector.KindOf(word) {

@@ -117,6 +117,7 @@ func setSecret(s *session.Session, name string, options secretOptions) error {
 	if err != nil {
 		return err
 	}
+	options.to = selector.Split(options.to...)
 	if err := checkRecipients(s, options.to); err != nil {
 		return err
 	}

@@ -41,6 +41,11 @@ func trustCmd(s *session.Session) *cobra.Command {
 		},
 		RunE: func(_ *cobra.Command, args []string) error {
 			arg := strings.Join(args, "") // the only argument, or ""
+			var err error
+			if options.only, err = session.Words(options.only); err != nil {
+				return err
+			}
+
 			addsFleetSigner := options.fleet && !options.remove && len(args) > 0
 			switch {
 			case len(options.only) > 0 && !addsFleetSigner:

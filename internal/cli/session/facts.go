@@ -32,6 +32,7 @@ func RefuseFacts(words ...string) error {
 // MatchingFacts returns the machines that the words select, for a command that may select by facts.
 // names lists the facts whose values the result should include. It does not affect which machines are selected.
 func (s *Session) MatchingFacts(f *Fleet, words, names []string, ifNone IfNone) ([]Member, error) {
+	words = selector.Split(words...)
 	_, err := f.FactNames(slicesx.Map(slicesx.Filter(words, selector.IsFact), factName)) // Only to validate the names.
 	if err != nil {
 		return nil, err

@@ -44,6 +44,15 @@ func (s *Session) named(words []string, list lister) (members []Member, err erro
 	return members, nil
 }
 
+// Words returns the words of a typed selector, in which one argument may hold several labels.
+func Words(typed []string) ([]string, error) {
+	words := selector.Split(typed...)
+	if err := selector.CheckSyntax(words...); err != nil {
+		return nil, ui.UsageError("For example, role=web role=db selects the machines with either role.", "%v", err)
+	}
+	return words, nil
+}
+
 // IsName reports whether a selector's word is a machine's name or id, and not a label, a state or "all".
 func IsName(word string) bool { return !selector.IsFilter(word) }
 
@@ -60,6 +69,10 @@ const (
 // The named members come first, in the typed order. The others follow, sorted by name.
 // No words mean all members.
 func (s *Session) Matching(words []string, list lister, ifNone IfNone) ([]Member, error) {
+	words, err := Words(words)
+	if err != nil {
+		return nil, err
+	}
 	members, err := s.named(words, list)
 	if err != nil {
 		return nil, err
@@ -92,7 +105,7 @@ func noMatch(words []string) error {
 // Selected returns the members that a selector means, for a command that changes machines.
 // It refuses facts, because a machine can claim any fact.
 func (s *Session) Selected(words []string) ([]Member, error) {
-	if err := RefuseFacts(words...); err != nil {
+	if err := RefuseFacts(selector.Split(words...)...); err != nil {
 		return nil, err
 	}
 	return s.Matching(words, s.List, FailIfNone)
@@ -100,6 +113,10 @@ func (s *Session) Selected(words []string) ([]Member, error) {
 
 // CountSelected is like Selected, but only counts the machines.
 func (s *Session) CountSelected(words []string) (api.Summary, error) {
+	words, err := Words(words)
+	if err != nil {
+		return api.Summary{}, err
+	}
 	if err := RefuseFacts(words...); err != nil {
 		return api.Summary{}, err
 	}
@@ -151,7 +168,7 @@ func (s *Session) SelectChecked(words []string) ([]Member, error) {
 // unnoticed, because role=web matches.
 // found holds the machines that the caller has already fetched. If one of them has a label, that saves a request.
 func (s *Session) NoteUnmatched(words []string, found []Member) {
-	for _, word := range words {
+	for _, word := range selector.Split(words...) {
 		key, _, hasValue := strings.Cut(word, "=")
 		hasIt := func(m Member) bool { return Selects([]string{word}, m) }
 		if !hasValue || slices.ContainsFunc(found, hasIt) {
