@@ -46,24 +46,27 @@ func loadOptionsFile(out *ui.Console, folder string, flags *pflag.FlagSet) error
 	if err != nil {
 		return ui.UsageError("Fix or delete the file, and try again.", "%v", err)
 	}
-	entries, err := paceyaml.ReadEntries(data)
+	keysHint := "The file can set: files, values, machines, " + strings.Join(fileOptions(flags), ", ")
+	options, err := paceyaml.ReadOptions(data, append(fileOptions(flags), commandLineOnly...))
+	if _, isUnknown := errors.AsType[paceyaml.UnknownKeyError](err); isUnknown {
+		return ui.UsageError(keysHint, "%s %v", file, err)
+	}
 	if err != nil {
 		return ui.UsageError(`Write one "key: value" per line. Quote patterns, as in: exclude: ["*.iso", tests]`,
 			"%s: %v", file, err)
 	}
 
 	var seen, used []string
-	for _, entry := range entries {
-		name := strings.ReplaceAll(entry.Key, "_", "-")
+	for _, option := range options {
+		name := option.Name
 		if slices.Contains(seen, name) {
-			return ui.UsageError("Keep one of the two.", "%s line %d: %s is given twice", file, entry.Line, name)
+			return ui.UsageError("Keep one of the two.", "%s line %d: %s is given twice", file, option.Line, name)
 		}
 		seen = append(seen, name)
 
-		arguments, err := setFromFile(flags, name, entry.Values)
+		arguments, err := setFromFile(flags, name, option.Values)
 		if err != nil {
-			return ui.UsageError("The file can set: files, "+strings.Join(fileOptions(flags), ", "),
-				"%s line %d: %v", file, entry.Line, err)
+			return ui.UsageError(keysHint, "%s line %d: %v", file, option.Line, err)
 		}
 		used = append(used, arguments...)
 	}
@@ -78,15 +81,13 @@ func loadOptionsFile(out *ui.Console, folder string, flags *pflag.FlagSet) error
 // If the flag is also on the command line, the command line wins. But for a list, the values of both count.
 // Otherwise an --exclude on the command line would put the files that the options file excludes into the bundle.
 func setFromFile(flags *pflag.FlagSet, name string, values []string) (arguments []string, err error) {
-	flag := flags.Lookup(name)
-	if flag == nil {
-		return nil, fmt.Errorf("unknown option %q", name)
+	if slices.Contains(commandLineOnly, name) {
+		return nil, fmt.Errorf("--%s works only on the command line", name)
 	}
 
+	flag := flags.Lookup(name)
 	_, isList := flag.Value.(pflag.SliceValue)
 	switch {
-	case slices.Contains(commandLineOnly, name):
-		return nil, fmt.Errorf("--%s works only on the command line", name)
 	case !isList && len(values) != 1:
 		return nil, fmt.Errorf("%s takes one value, not a list", name)
 	case !isList && flag.Changed:

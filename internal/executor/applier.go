@@ -561,7 +561,7 @@ func (a *applier) newAttempt(old state, attempt int64, header signed.Header, flo
 // A template's failure is the bundle's fault, so it goes into Status.Error. An error of the disk is returned.
 func (a *applier) enterFirstPhase(s *state, request Request) error {
 	if s.Trying.Files {
-		_, err := renderFiles(a.path(s.Trying.Attempt, ""), request, s.Status.Labels.Assigned)
+		target, err := s.renderFiles(a.path(s.Trying.Attempt, ""), request, s.Status.Labels.Assigned)
 		if _, isDiskError := errors.AsType[*fs.PathError](err); isDiskError {
 			return err
 		}
@@ -569,6 +569,7 @@ func (a *applier) enterFirstPhase(s *state, request Request) error {
 			s.Status.Error = err.Error()
 			return nil
 		}
+		s.Trying.Env = append(s.Trying.Env, target.Variables...)
 	}
 
 	if request.Now || a.scriptPath(s.Trying, signed.ReadyScript) == "" {

@@ -67,7 +67,7 @@ func (a *applier) compare(ctx context.Context, cmd signed.Command, w *workspace)
 
 	var target files.Target
 	if hasList {
-		if target, err = renderFiles(w.dir, w.request, w.labels); err != nil {
+		if target, err = s.renderFiles(w.dir, w.request, w.labels); err != nil {
 			return Diff{}, err
 		}
 	}

@@ -51,16 +51,17 @@ func (a *applier) environment(bundle *unpacked) ([]string, error) {
 	return scriptVariables(bundle.Env, assigned, bundle.Serial, a.path(bundle.Attempt, "")), nil
 }
 
-// scriptVariables returns unsigned, which comes from unsignedVariables, followed by the labels and two more variables.
+// scriptVariables returns fixed, followed by the labels and two more variables.
+// fixed has the unsignedVariables and, for a bundle's script, the values of its list.
 // PACE_BUNDLE comes from serial, the bundle's signed version number. serial is 0 if there is no bundle.
 // PACE_PROVISIONED is the folder in dir that has the files which the helper program has returned for this machine.
-func scriptVariables(unsigned []string, labels map[string]string, serial int64, dir string) []string {
+func scriptVariables(fixed []string, labels map[string]string, serial int64, dir string) []string {
 	bundle := ""
 	if serial != 0 {
 		bundle = signed.Version(serial)
 	}
 
-	env := slices.Clone(unsigned)
+	env := slices.Clone(fixed)
 	for _, key := range slices.Sorted(maps.Keys(labels)) {
 		env = append(env, variable(labelPrefix+key, labels[key]))
 	}

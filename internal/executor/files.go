@@ -55,9 +55,12 @@ func (a *applier) checkDestination(path string) error {
 
 // renderFiles renders the list of the bundle in dir, which is the folder of an attempt or a workspace.
 // labels must be those that this package has verified, and the folder's secrets too.
-func renderFiles(dir string, request Request, labels map[string]string) (files.Target, error) {
+func (s *state) renderFiles(dir string, request Request, labels map[string]string) (files.Target, error) {
 	machine := list.Machine{
 		ID: request.Machine, Name: plainWord(request.Name), Labels: labels, OS: runtime.GOOS, Arch: runtime.GOARCH,
+	}
+	if s.LastGood != nil && s.LastGood.Fleet == request.Fleet {
+		machine.FormerName = plainWord(s.LastGood.Name)
 	}
 	secrets := filepath.Join(dir, provisionedDir, secretsDir)
 	return files.Render(dir, machine, func(name string) ([]byte, bool) { return readSecret(secrets, name) })

@@ -30,6 +30,8 @@ const (
 type Target struct {
 	Dir   string        `json:"-"` // the attempt's folder
 	Wants []ledger.Want `json:"wants"`
+
+	Variables []string `json:"-"` // the machine's values, for its scripts; only Render sets them
 }
 
 // Render reads the list of the bundle in dir, selects a machine's entries, and runs their templates.
@@ -49,7 +51,18 @@ func Render(dir string, machine list.Machine, secrets list.Secrets) (Target, err
 		return Target{}, err
 	}
 
+	if err := all.CheckRename(machine.FormerName, machine.Name); err != nil {
+		return Target{}, err
+	}
+	renderer, err := list.NewRenderer(all)
+	if err != nil {
+		return Target{}, err
+	}
+
 	target := Target{Dir: dir}
+	if target.Variables, err = renderer.Variables(machine.Name); err != nil {
+		return Target{}, err
+	}
 	for _, entry := range all.For(machine) {
 		want := ledger.Want{
 			Path: entry.To, Executable: entry.Executable, Owner: entry.Owner, Mode: entry.NamedMode(),
@@ -69,7 +82,7 @@ func Render(dir string, machine list.Machine, secrets list.Secrets) (Target, err
 			want.Content = contentOf(text)
 			want.Source = path.Join(BundleDir, entry.From)
 			if entry.Template {
-				rendered, err := entry.Render(text, machine, secrets)
+				rendered, err := renderer.Render(entry, text, machine, secrets)
 				if err != nil {
 					return Target{}, err
 				}

@@ -26,9 +26,11 @@ const TemplateSuffix = ".tmpl"
 // maxPath limits a destination and a link's target, in bytes.
 const maxPath = 1024
 
-// List has the entries for all machines, in the order of pace.yaml.
+// List is the signed part of pace.yaml.
 type List struct {
-	Entries []Entry `json:"entries"`
+	Entries  []Entry         `json:"entries"`            // for all machines, in the order of pace.yaml
+	Values   json.RawMessage `json:"values,omitempty"`   // an object, for all templates and scripts
+	Machines []Listed        `json:"machines,omitempty"` // sorted with CompareNames
 }
 
 // Entry says what belongs at one path. It has exactly one of From, Link and Absent.
@@ -64,6 +66,8 @@ type Machine struct {
 	Labels map[string]string
 	OS     string // as runtime.GOOS
 	Arch   string // as runtime.GOARCH
+
+	FormerName string // its name in its last good attempt, or ""
 }
 
 // Decode reads and validates a list in JSON. An unknown field is an error, because it may be a restriction.
@@ -80,6 +84,9 @@ func Decode(data []byte) (List, error) {
 			return List{}, fmt.Errorf("the entry for %.100q is invalid: %w", entry.To, err)
 		}
 	}
+	if !slices.IsSortedFunc(l.Machines, func(a, b Listed) int { return CompareNames(a.Name, b.Name) }) {
+		return List{}, errors.New("the list's machines are not sorted")
+	}
 	return l, nil
 }
 
@@ -87,7 +94,7 @@ func Decode(data []byte) (List, error) {
 func (l List) For(m Machine) (entries []Entry) {
 	taken := map[string]bool{}
 	for _, entry := range slices.Backward(l.Entries) {
-		if entry.selects(m) && !taken[entry.destination()] {
+		if entry.Selects(m) && !taken[entry.destination()] {
 			taken[entry.destination()] = true
 			entries = append(entries, entry)
 		}
@@ -128,15 +135,19 @@ func (e Entry) destination() string {
 	return e.To
 }
 
-func (e Entry) selects(m Machine) bool {
+// Selects reports whether the entry is for a machine. A later entry for the same path may still win.
+func (e Entry) Selects(m Machine) bool {
 	if IsWindowsPath(e.To) != (m.OS == "windows") {
 		return false
 	}
 	return len(e.Only) == 0 || selector.Matches(e.Only, selector.Machine{ID: m.ID, Labels: m.Labels})
 }
 
+const accountName = `[^-\s:\pC]([^:\pC]*[^\s:\pC])?`
+
 var (
-	validOwner = lazy.Regexp(`^([^\s:]+|[^\s:]*:[^\s:]+)$`)
+	// validOwner allows spaces inside a name, as in ":domain users". A name never starts like an option.
+	validOwner = lazy.Regexp(`^(` + accountName + `|(` + accountName + `)?:` + accountName + `)$`)
 	validMode  = lazy.Regexp(`^0?[0-7]{3,4}$`)
 )
 

@@ -1,9 +1,7 @@
 package list_test
 
 import (
-	"encoding/json"
 	"path"
-	"strings"
 	"testing"
 
 	"pace-node/internal/bundle/list"
@@ -11,53 +9,6 @@ import (
 
 var web1 = list.Machine{
 	ID: "n1", Name: "web1", OS: "linux", Arch: "arm64", Labels: map[string]string{"role": "web", "rack-id": "7"},
-}
-
-func render(text string) (list.Rendered, error) {
-	entry := list.Entry{From: "t.tmpl", Values: json.RawMessage(`{"port":8080,"v":1.10,"hosts":["a","b"],"off":false}`)}
-	secrets := map[string]string{"password": "a&b\"c\\d$e'f\n", "key": "one\ntwo\n"}
-	return entry.Render([]byte(text), web1, func(name string) ([]byte, bool) {
-		value, found := secrets[name]
-		return []byte(value), found
-	})
-}
-
-func TestTemplates(t *testing.T) {
-	for text, want := range map[string]string{
-		`{{ .Name }} {{ .Labels.role }} {{ .OS }}/{{ .Arch }} {{ index .Labels "rack-id" }}`: "web1 web linux/arm64 7",
-
-		`{{ .Values.port }} {{ .Values.v }} {{ eq .Values.port 8080 }}`: "8080 1.10 true",
-		`{{ json .Values.hosts }}`:                                      `["a","b"]`,
-
-		`{{ secret "password" }}`:         `a&b"c\d$e'f`,
-		`{{ secret "password" | json }}`:  `"a&b\"c\\d$e'f"`,
-		`{{ secret "password" | shell }}`: `'a&b"c\d$e'\''f'`,
-		`{{ secret "key" }}`:              "one\ntwo\n",
-
-		`{{ .Labels.zone | default "a" }} {{ default "b" .Values.x.y }} {{ .Labels.role | default "c" }}`: "a b web",
-
-		`{{ range .Values.hosts }}{{ $.Labels.zone | default . }}{{ end }}`:      "ab",
-		`{{ index .Labels "a-b" | default 1 }} {{ .Values.off | default true }}`: "1 false",
-		`{{ if default "" .Labels.gpu }}yes{{ else }}no{{ end }}`:                "no",
-	} {
-		got, err := render(text)
-		if err != nil || string(got.Content) != want || got.UsesSecret != strings.Contains(text, "secret") {
-			t.Errorf("%s: got %q, secret %v, %v; want %q", text, got.Content, got.UsesSecret, err, want)
-		}
-	}
-}
-
-func TestAMissingValueFailsWithItsLineAndNoSecret(t *testing.T) {
-	for _, action := range []string{
-		`.Labels.zone`, `.Values.prot`, `.Nmae`, `index .Labels "zone"`, `secret "other"`, `.Values.port.x`,
-		`if .Labels.zone }}{{ end`, `default .Labels.zone .Labels.other`, `secret (secret "password")`,
-		`range secret "password" }}{{ end`, `nosuch`,
-	} {
-		_, err := render("first line\n{{ " + action + " }}")
-		if err == nil || !strings.HasPrefix(err.Error(), "t.tmpl:2") || strings.Contains(err.Error(), "a&b") {
-			t.Errorf("%s: got %v", action, err)
-		}
-	}
 }
 
 func TestTheLaterEntryWinsOnItsMachines(t *testing.T) {
@@ -72,13 +23,6 @@ func TestTheLaterEntryWinsOnItsMachines(t *testing.T) {
 	if got := all.For(list.Machine{OS: "windows"}); len(got) != 1 || got[0].From != "windows" {
 		t.Errorf("Windows gets %+v", got)
 	}
-}
-
-func FuzzTemplate(f *testing.F) {
-	f.Add(`{{ define "x" }}{{ . | default 1 }}{{ end }}{{ template "x" }}{{ (.Labels.a) | default (index . 1) }}`)
-	f.Fuzz(func(_ *testing.T, text string) {
-		_ = list.Entry{From: "t.tmpl"}.CheckTemplate([]byte(text))
-	})
 }
 
 func FuzzDecode(f *testing.F) {

@@ -5,7 +5,6 @@ package list
 
 import (
 	"bytes"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"maps"
@@ -13,12 +12,12 @@ import (
 	"strconv"
 	"strings"
 	"text/template"
-	"text/template/parse"
+	"unicode"
 	"unicode/utf8"
-)
 
-// maxRendered limits the result of one template, in bytes.
-const maxRendered = 16 << 20
+	"pace-node/internal/format/terms"
+	"pace-node/internal/util/lazy"
+)
 
 // Rendered is the result of a template.
 type Rendered struct {
@@ -29,292 +28,234 @@ type Rendered struct {
 // Secrets returns the value of a secret, and whether the machine has it.
 type Secrets func(name string) (value []byte, found bool)
 
-// Render runs an entry's template, whose source is text. An error starts with the file and line, and has no secret.
-func (e Entry) Render(text []byte, m Machine, secrets Secrets) (Rendered, error) {
-	var used []string
-	secret := func(name string) (string, error) {
-		value, found := secrets(name)
-		if !found {
-			return "", fmt.Errorf("it has no secret %.64q; to see who gets that, run: pacectl secret list", name)
-		}
-		used = append(used, withoutLineEnd(string(value)))
-		return used[len(used)-1], nil
-	}
+// Placeholders stands in for the secrets on a workstation. Each value is one word, so that most formats accept it.
+func Placeholders(name string) ([]byte, bool) { return []byte("placeholder-for-secret-" + name), true }
 
-	parsed, data, err := e.parse(text, m, secret)
+// Renderer runs the templates of one list, for any number of machines. It is not safe for concurrent use.
+type Renderer struct {
+	list      List
+	shared    mapping
+	own       map[string]mapping   // the values of each listed machine, by its listed name
+	templates map[string]*prepared // by Entry.From
+	run       run                  // the template that runs now; the functions of all templates use it
+}
+
+// run is the state of one template, for one machine.
+type run struct {
+	budget
+	secrets    Secrets
+	usedSecret bool
+	selected   map[string][]any // the results of machines, by its words
+}
+
+// NewRenderer returns the Renderer for a list. It needs only the list's values and machines.
+func NewRenderer(l List) (*Renderer, error) {
+	r := &Renderer{list: l, own: map[string]mapping{}, templates: map[string]*prepared{}}
+	var err error
+	if r.shared, err = decodeValues(l.Values); err != nil {
+		return nil, err
+	}
+	for _, m := range l.Machines {
+		if r.own[m.Name], err = decodeValues(m.Values); err != nil {
+			return nil, fmt.Errorf("%s: %w", m.Name, err)
+		}
+	}
+	return r, nil
+}
+
+// Render runs an entry's template, whose source is text. An error starts with the file's name, and has no secret.
+func (r *Renderer) Render(e Entry, text []byte, m Machine, secrets Secrets) (Rendered, error) {
+	t, err := r.prepare(e.From, text)
 	if err != nil {
-		return Rendered{}, explain(err)
+		return Rendered{}, err
 	}
-	var out limitedBuffer
-	if err := parsed.Execute(&out, data); err != nil {
-		return Rendered{}, explain(err, used...)
-	}
-	return Rendered{Content: out.content, UsesSecret: len(used) > 0}, nil
-}
-
-// withoutLineEnd drops the line break after a value of one line. Editors and echo add one, which is not a part of the
-// password. A value of several lines, such as a key, stays as it is.
-func withoutLineEnd(value string) string {
-	line, _ := strings.CutSuffix(value, "\n")
-	if line == value || strings.Contains(line, "\n") {
-		return value
-	}
-	return strings.TrimSuffix(line, "\r")
-}
-
-// CheckTemplate finds the mistakes in an entry's template that do not depend on the machine: its syntax, and unknown
-// fields and values outside of any if, range and with.
-func (e Entry) CheckTemplate(text []byte) error {
-	parsed, data, err := e.parse(text, Machine{}, func(string) (string, error) { return "", nil })
-	if err != nil || parsed.Tree == nil {
-		return explain(err)
+	entryValues, err := decodeValues(e.Values)
+	if err != nil {
+		return Rendered{}, fmt.Errorf("%s: %w", e.From, err)
 	}
 
-	for _, node := range parsed.Root.Nodes {
-		action, isAction := node.(*parse.ActionNode)
-		if !isAction {
-			continue
+	var own mapping
+	if listed, isListed := r.list.Find(m.Name); isListed {
+		m.Name = listed.Name // In the list's spelling, a machine finds itself among the results of machines.
+		own = r.own[listed.Name]
+	}
+	for _, name := range slices.Sorted(maps.Keys(entryValues)) {
+		if own[name] != nil {
+			return Rendered{}, fmt.Errorf("%s: its entry and the machine both set the value %s; "+
+				"move the entry's value to the shared values, which a machine may replace", e.From, name)
 		}
-		for _, command := range action.Pipe.Cmds {
-			for _, argument := range command.Args {
-				field, isField := argument.(*parse.FieldNode)
-				if isField && field.Ident[0] != "Labels" && !has(data, field.Ident) {
-					location, _ := parsed.ErrorContext(field)
-					return fmt.Errorf("%s: %s is not set; %s", location, field, knownNames(data, field.Ident[0]))
-				}
+	}
+
+	r.run = run{secrets: secrets}
+	var out limitedBuffer
+	if err := t.Execute(&out, describe(m, merge(r.shared, own, entryValues))); err != nil {
+		explained := t.explain(err, r.run.usedSecret)
+		for _, limit := range []error{errLongResult, errTooManyBytes, errTooManySteps, errTooDeep} {
+			if errors.Is(err, limit) {
+				return Rendered{}, LimitError{explained}
 			}
+		}
+		return Rendered{}, explained
+	}
+	return Rendered{Content: out.content, UsesSecret: r.run.usedSecret}, nil
+}
+
+// Check finds the mistakes in an entry's template that do not depend on the machine.
+func (r *Renderer) Check(e Entry, text []byte) error {
+	t, err := r.prepare(e.From, text)
+	if err != nil {
+		return err
+	}
+	entryValues, err := decodeValues(e.Values)
+	if err != nil {
+		return fmt.Errorf("%s: %w", e.From, err)
+	}
+
+	sources := slices.AppendSeq([]mapping{entryValues, r.shared}, maps.Values(r.own))
+	for _, need := range t.values {
+		hasIt := func(values mapping) bool { return hasPath(values, need.words) }
+		if !slices.ContainsFunc(sources, hasIt) {
+			return fmt.Errorf("%s: .Values.%s is not set; add it to values in pace.yaml, or use default",
+				t.locate(need.at), strings.Join(need.words, "."))
+		}
+	}
+	for _, need := range t.selectors {
+		if _, err := r.list.selectListed(need.words); err != nil {
+			return fmt.Errorf("%s: %w", t.locate(need.at), err)
 		}
 	}
 	return nil
 }
 
-func has(value any, names []string) bool {
+func hasPath(value any, names []string) bool {
 	for _, name := range names {
-		value = optional(value, name)
+		fields, _ := value.(mapping)
+		value = fields[name]
 	}
 	return value != nil
 }
 
-func knownNames(data map[string]any, first string) string {
-	if first == "Values" {
-		return "add it to the entry's values, or use default"
+// secret is the template function of that name.
+func (r *Renderer) secret(name string) (string, error) {
+	if terms.CheckSecretName(name) != nil {
+		return "", slip{reason: "no secret can have this name", value: name}
 	}
-	return "a template has ." + strings.Join(slices.Sorted(maps.Keys(data)), ", .")
+	value, found := r.run.secrets(name)
+	if !found {
+		const advice = "to see who gets that, run: pacectl secret list"
+		return "", slip{reason: "it has no secret", value: name, advice: advice}
+	}
+	r.run.usedSecret = true
+	return r.run.made(withoutLineEnd(string(value)))
 }
 
-// parse returns the template, and the data to run it with.
-func (e Entry) parse(
-	text []byte, m Machine, secret func(string) (string, error),
-) (*template.Template, map[string]any, error) {
-	values, err := decodeValues(e.Values)
+// withoutLineEnd drops the line break after one line of text. Editors and echo add one, which is not a part of the
+// password. A value of several lines stays as it is. So does a binary key, whose last byte may be anything.
+func withoutLineEnd(value string) string {
+	line, hasEnd := strings.CutSuffix(value, "\n")
+	line = strings.TrimSuffix(line, "\r")
+	isControl := func(c rune) bool { return unicode.IsControl(c) && c != '\t' }
+	if hasEnd && utf8.ValidString(line) && !strings.ContainsFunc(line, isControl) {
+		return line
+	}
+	return value
+}
+
+// slip is the error of a function that a template calls. Only value may come from the template's data.
+type slip struct{ reason, value, advice string }
+
+func (s slip) Error() string {
+	text := s.reason
+	if s.value != "" {
+		text += fmt.Sprintf(" %.80q", s.value)
+	}
+	if s.advice != "" {
+		text += "; " + s.advice
+	}
+	return text
+}
+
+// executionError matches what Go writes after the file's name, as in:
+//
+//	:2:9: executing "motd.tmpl" at <.Labels.role>: map has no entry for key "role"
+var executionError = lazy.Regexp(`(?s)^:(\d+):(\d+): executing ".*?" at <(.*?)>: (.*)`)
+
+// explain rewrites an error of a running template. If that has read a secret, any of its values may be derived from
+// the secret. The error then has only our own words, and the template's source.
+func (t *prepared) explain(err error, usedSecret bool) error {
+	if errors.Is(err, errLongResult) {
+		return fmt.Errorf("%s: %w", t.Name(), err)
+	}
+	match := executionError().FindStringSubmatch(strings.TrimPrefix(err.Error(), "template: "+t.Name()))
+	if match == nil {
+		return fmt.Errorf("%s: it cannot be rendered", t.Name())
+	}
+	line, _ := strconv.Atoi(match[1])
+	column, _ := strconv.Atoi(match[2])
+	expression, cause := match[3], match[4]
+	location := fmt.Sprintf("%s:%d:%d", t.Name(), line, column)
+
+	ours, isOurs := errors.AsType[slip](err)
+	switch {
+	case isOurs && usedSecret:
+		ours.value = ""
+		cause = ours.Error()
+	case isOurs:
+		cause = ours.Error()
+	case strings.HasPrefix(cause, "map has no entry"):
+		return fmt.Errorf("%s: %s is not set; set it, or use default", location, expression)
+	case strings.HasPrefix(cause, "can't evaluate field"):
+		cause = notAMapping.Error()
+	case strings.Contains(cause, "incompatible types for comparison"):
+		cause = "it compares values of different types; a label is always a text"
+	case usedSecret:
+		cause = "it has failed; to see why without showing a secret, run: pacectl render FOLDER"
+	}
+	return fmt.Errorf("%s: %s: %.300s", location, t.actionAt(line, column), cause)
+}
+
+// actionAt returns the source of the action at a position that Go has reported.
+func (t *prepared) actionAt(line, column int) string {
+	rest := t.source
+	for range line - 1 {
+		_, rest, _ = strings.Cut(rest, "\n")
+	}
+	at := min(len(t.source)-len(rest)+column, len(t.source))
+
+	start := max(strings.LastIndex(t.source[:at], "{{"), 0)
+	action, _, _ := strings.Cut(t.source[start:], "}}")
+	return fmt.Sprintf("%.100s}}", strings.ReplaceAll(action, "\n", " "))
+}
+
+// placeAsItIs is the advice for a file that is a template of another program, such as Alertmanager.
+const placeAsItIs = "to place a file as it is, remove " + TemplateSuffix +
+	" from its name in the bundle, and give it an entry of its own"
+
+// prepare parses a template once.
+func (r *Renderer) prepare(name string, text []byte) (*prepared, error) {
+	if t := r.templates[name]; t != nil {
+		return t, nil
+	}
+	if len(text) > maxSource {
+		return nil, fmt.Errorf("%s: a template may have %d MiB; %s", name, maxSource>>20, placeAsItIs)
+	}
+	if bytes.IndexByte(text, 0) >= 0 {
+		return nil, fmt.Errorf("%s: it is in UTF-16, or is no text; save it as UTF-8, or %s", name, placeAsItIs)
+	}
+
+	t := &prepared{source: string(text)}
+	var err error
+	t.Template, err = template.New(name).Option("missingkey=error").Funcs(r.functions()).Parse(t.source)
 	if err != nil {
-		return nil, nil, fmt.Errorf("%s: invalid values: %w", e.From, err)
-	}
-	labels := map[string]any{}
-	for key, value := range m.Labels {
-		labels[key] = value
-	}
-	data := map[string]any{"Name": m.Name, "Labels": labels, "Values": values, "OS": m.OS, "Arch": m.Arch}
-
-	parsed, err := template.New(e.From).Option("missingkey=error").Funcs(template.FuncMap{
-		"secret": secret, "json": quoteJSON, "shell": quoteShell, "default": orDefault,
-		"index": required, optionalName: optional,
-	}).Parse(string(text))
-	if err != nil {
-		return nil, nil, err
-	}
-	for _, defined := range parsed.Templates() {
-		allowMissingInDefault(defined.Root)
-	}
-	return parsed, data, nil
-}
-
-// decodeValues returns whole numbers as int64, so that "eq .Values.port 80" works. Others stay as they were written.
-func decodeValues(encoded json.RawMessage) (any, error) {
-	values := map[string]any{}
-	if len(encoded) == 0 {
-		return values, nil
-	}
-	decoder := json.NewDecoder(bytes.NewReader(encoded))
-	decoder.UseNumber()
-	err := decoder.Decode(&values)
-	return withIntegers(values), err
-}
-
-func withIntegers(value any) any {
-	switch value := value.(type) {
-	case json.Number:
-		if whole, err := value.Int64(); err == nil {
-			return whole
+		reason := strings.TrimPrefix(err.Error(), "template: ")
+		if strings.HasSuffix(reason, "not defined") { // Ansible's users write {{ port }}.
+			reason += "; to use a value, write .Values.NAME; " + placeAsItIs
 		}
-	case []any:
-		for i := range value {
-			value[i] = withIntegers(value[i])
-		}
-	case map[string]any:
-		for key := range value {
-			value[key] = withIntegers(value[key])
-		}
+		return nil, errors.New(reason)
 	}
-	return value
-}
-
-// explain shortens an error of text/template, and hides the values of the secrets in it.
-func explain(err error, secrets ...string) error {
-	if err == nil {
-		return nil
+	if err := t.rewrite(); err != nil {
+		return nil, err
 	}
-	text := strings.TrimPrefix(err.Error(), "template: ")
-	for _, value := range secrets {
-		quoted := strconv.Quote(value)
-		for _, form := range []string{value, quoted[1 : len(quoted)-1]} {
-			if form != "" {
-				text = strings.ReplaceAll(text, form, "[secret]")
-			}
-		}
-	}
-
-	// Go writes: FILE:LINE:COLUMN: executing "FILE" at <.Labels.role>: map has no entry for key "role"
-	location, rest, found := strings.Cut(text, ` executing "`)
-	if _, action, hasAction := strings.Cut(rest, `" at <`); found && hasAction {
-		action, cause, _ := strings.Cut(action, ">: ")
-		if strings.HasPrefix(cause, "map has no entry") {
-			return fmt.Errorf("%s %s is not set; set it, or use default", location, action)
-		}
-		return fmt.Errorf("%s %s: %s", location, action, cause)
-	}
-	if strings.HasSuffix(text, "not defined") { // Ansible's users write {{ port }}.
-		text += "; to use a value, write .Values.NAME"
-	}
-	return errors.New(text)
-}
-
-type limitedBuffer struct{ content []byte }
-
-func (b *limitedBuffer) Write(p []byte) (int, error) {
-	if len(b.content)+len(p) > maxRendered {
-		return 0, fmt.Errorf("a template's result has more than %d MiB", maxRendered>>20)
-	}
-	b.content = append(b.content, p...)
-	return len(p), nil
-}
-
-// quoteJSON returns a value in JSON, which is valid YAML too. A string gets its quotes.
-func quoteJSON(value any) (string, error) {
-	if text, isText := value.(string); isText && !utf8.ValidString(text) {
-		return "", errors.New("JSON cannot hold this value, because it is not UTF-8 text")
-	}
-	var out strings.Builder
-	encoder := json.NewEncoder(&out)
-	encoder.SetEscapeHTML(false)
-	err := encoder.Encode(value)
-	return strings.TrimSuffix(out.String(), "\n"), err
-}
-
-// quoteShell returns a value as one word of sh.
-func quoteShell(value any) string {
-	return "'" + strings.ReplaceAll(fmt.Sprint(value), "'", `'\''`) + "'"
-}
-
-func orDefault(fallback, value any) any {
-	if value == nil || value == "" {
-		return fallback
-	}
-	return value
-}
-
-// optional returns an item of nested maps and lists, or nil if there is none.
-func optional(value any, keys ...any) any {
-	for _, key := range keys {
-		items, _ := value.([]any)
-		fields, _ := value.(map[string]any)
-		position, err := strconv.Atoi(fmt.Sprint(key))
-		if err == nil && position >= 0 && position < len(items) {
-			value = items[position]
-		} else {
-			value = fields[fmt.Sprint(key)]
-		}
-	}
-	return value
-}
-
-// required replaces Go's own index, which returns an empty value for a missing key.
-func required(value any, keys ...any) (any, error) {
-	if item := optional(value, keys...); item != nil {
-		return item, nil
-	}
-	return nil, errors.New("it is not set")
-}
-
-const optionalName = "_optional"
-
-// allowMissingInDefault rewrites the values that are passed to default, so that reading a missing one is no error.
-// Go would otherwise fail at .Labels.zone, before default is called.
-func allowMissingInDefault(node parse.Node) {
-	var children []parse.Node
-	switch node := node.(type) {
-	case *parse.ListNode:
-		if node != nil {
-			children = node.Nodes
-		}
-	case *parse.ActionNode:
-		children = []parse.Node{node.Pipe}
-	case *parse.TemplateNode:
-		children = []parse.Node{node.Pipe}
-	case *parse.IfNode:
-		children = []parse.Node{node.Pipe, node.List, node.ElseList}
-	case *parse.RangeNode:
-		children = []parse.Node{node.Pipe, node.List, node.ElseList}
-	case *parse.WithNode:
-		children = []parse.Node{node.Pipe, node.List, node.ElseList}
-	case *parse.PipeNode:
-		if node == nil {
-			return
-		}
-		for i, command := range node.Cmds {
-			children = append(children, command.Args...)
-			switch {
-			case !calls(command, "default"):
-			case i > 0: // .Labels.zone | default "a"
-				makeOptional(node.Cmds[i-1])
-			case len(command.Args) == 3: // default "a" .Labels.zone
-				value := &parse.CommandNode{NodeType: parse.NodeCommand, Args: []parse.Node{command.Args[2]}}
-				makeOptional(value)
-				command.Args[2] = &parse.PipeNode{NodeType: parse.NodePipe, Cmds: []*parse.CommandNode{value}}
-			}
-		}
-	}
-
-	for _, child := range children {
-		allowMissingInDefault(child)
-	}
-}
-
-func calls(command *parse.CommandNode, function string) bool {
-	name, isFunction := command.Args[0].(*parse.IdentifierNode)
-	return isFunction && name.Ident == function
-}
-
-// makeOptional turns .Labels.zone, $.Labels.zone and index .Labels "zone" into a call of optional.
-func makeOptional(command *parse.CommandNode) {
-	call := func(start parse.Node, names []string) {
-		command.Args = []parse.Node{parse.NewIdentifier(optionalName), start}
-		for _, name := range names {
-			command.Args = append(command.Args,
-				&parse.StringNode{NodeType: parse.NodeString, Quoted: strconv.Quote(name), Text: name})
-		}
-	}
-
-	switch value := command.Args[0].(type) {
-	case *parse.FieldNode:
-		call(&parse.DotNode{NodeType: parse.NodeDot}, value.Ident)
-	case *parse.VariableNode:
-		call(&parse.VariableNode{NodeType: parse.NodeVariable, Ident: value.Ident[:1]}, value.Ident[1:])
-	case *parse.PipeNode: // in parentheses
-		makeOptional(value.Cmds[len(value.Cmds)-1])
-	case *parse.IdentifierNode:
-		if value.Ident == "index" {
-			value.Ident = optionalName
-		}
-	}
+	r.templates[name] = t
+	return t, nil
 }

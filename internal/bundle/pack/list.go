@@ -23,9 +23,16 @@ import (
 // OptionsFile is the optional file in a bundle's folder that holds the list of files, and flags of push.
 const OptionsFile = "pace.yaml"
 
-var jinjaTag = lazy.Regexp(`\{%[-+]? *(if|for|set|block|include) `)
+// maxList limits the signed list, in bytes. Each file of a folder gets a copy of the entry's values and command.
+const maxList = 64 << 20
 
-// readList reads the entries of OptionsFile, as people have written them. p.hasList says whether it has the key.
+var (
+	jinjaTag = lazy.Regexp(`\{%[-+]? *(if|for|set|block|include) `)
+	// ourAction matches what people write for pace-node. Other programs have templates too, so it is only for notes.
+	ourAction = lazy.Regexp(`\{\{-? *(\.Values\.|\.Labels\.|secret )`)
+)
+
+// readList reads the list in OptionsFile, as people have written it. p.hasList says whether there is one.
 func (p *packer) readList() {
 	if p.forRun {
 		return
@@ -35,32 +42,74 @@ func (p *packer) readList() {
 		return
 	}
 	if err == nil {
-		p.listed, p.hasList, err = paceyaml.ReadFileEntries(data)
+		p.written, err = paceyaml.ReadList(data)
 	}
 	if err != nil {
 		p.refuse(OptionsFile, err)
-		p.hasList = true // Do not also complain that there is no apply.
+		p.written.Keys = []string{"files"} // Do not also complain that there is no apply.
 	}
+	p.hasList = len(p.written.Keys) > 0
 
 	// These decide which systems the files must suit.
-	for _, entry := range p.listed {
+	for _, entry := range p.written.Files {
 		p.scripts.Windows = p.scripts.Windows || list.IsWindowsPath(entry.To)
 		p.scripts.Unix = p.scripts.Unix || !list.IsWindowsPath(entry.To)
 	}
 }
 
+func (p *packer) listsFiles() bool { return slices.Contains(p.written.Keys, "files") }
+
 // expandList returns the list with one entry for each destination. Call it after all files were read.
 func (p *packer) expandList() list.List {
+	expanded := list.List{Entries: []list.Entry{}, Values: p.written.Values, Machines: p.written.Machines}
+	if err := p.checkValues(expanded); err != nil {
+		p.refuse(OptionsFile, err)
+		return expanded
+	}
+
+	if written, _ := json.Marshal(p.written); ourAction().Match(written) {
+		p.note("%s is no template, so {{ }} stays as it is in its values and commands", OptionsFile)
+	}
+
 	byName := p.entriesByName()
-	expanded := list.List{Entries: []list.Entry{}}
-	for _, written := range p.listed {
+	var size int64
+	for _, written := range p.written.Files {
+		where := fmt.Sprint(OptionsFile, " line ", written.Line)
 		entries, err := p.expandEntry(written, byName)
 		if err != nil {
-			p.refuse(fmt.Sprint(OptionsFile, " line ", written.Line), err)
+			p.refuse(where, err)
+		}
+
+		const bytesPerEntry = 200
+		each := bytesPerEntry + len(written.To+written.Owner+written.Then) + len(written.Values)
+		size += int64(len(entries)) * int64(each+len(strings.Join(written.Only, " ")))
+		if size > maxList {
+			p.refuse(where, errors.New("the list is too large; use shared values, or put long commands into a script"))
+			return list.List{}
 		}
 		expanded.Entries = append(expanded.Entries, entries...)
+		p.Lines = append(p.Lines, slices.Repeat([]int{written.Line}, len(entries))...)
 	}
 	return expanded
+}
+
+// checkValues sets p.renderer, and checks that the scripts of every machine can get its values.
+func (p *packer) checkValues(l list.List) (err error) {
+	if p.renderer, err = list.NewRenderer(l); err != nil {
+		return err
+	}
+	if _, err := p.renderer.Variables(""); err != nil {
+		return err
+	}
+	for _, m := range l.Machines {
+		if m.Values == nil {
+			continue
+		}
+		if _, err := p.renderer.Variables(m.Name); err != nil {
+			return fmt.Errorf("for %s, %w", m.Name, err)
+		}
+	}
+	return nil
 }
 
 func (p *packer) expandEntry(written paceyaml.FileEntry, byName map[string]*tar.Header) ([]list.Entry, error) {
@@ -153,6 +202,10 @@ func (p *packer) describeSource(
 		return fmt.Errorf("cannot place %s: %w", entry.To, err)
 	}
 	if !entry.Template {
+		if p.untreated[file.Name] {
+			p.note("%s is placed as it is, with its {{ }}; a template's name ends in %s", name, list.TemplateSuffix)
+			delete(p.untreated, file.Name)
+		}
 		return nil
 	}
 
@@ -165,7 +218,7 @@ func (p *packer) describeSource(
 	if jinjaTag().Match(text) && !slices.Contains(p.Notes, note) {
 		p.note("%s", note)
 	}
-	return entry.CheckTemplate(text)
+	return p.renderer.Check(*entry, text)
 }
 
 // resolveOnly returns a selector that a machine can evaluate with its id and its signed labels.

@@ -8,6 +8,7 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"testing"
 
@@ -70,6 +71,12 @@ func TestAWrongEntryIsRefusedWithItsLine(t *testing.T) {
 		`{from: motd, to: /a, only: ""}`, `{from: motd, to: /a, only: []}`, `{from: motd, to: /a, only: "a=b,c=d"}`,
 		`{from: motd, to: /a, only: failed}`, `{from: motd, to: /a, only: facts.os=linux}`,
 		`{from: motd, to: /a, only: role=}`, `{from: motd, to: /a, only: {role: web}}`,
+		`{from: motd, to: /a, only: role!=web}`, `{from: motd, to: /a, only: role==web}`,
+		`{from: motd, to: /a, only: "!role=web"}`, `{from: motd, to: /a, only: "role={{.Name}}"}`,
+
+		`{from: motd, to: "/etc/x/{{ .Name }}"}`, `{link: "/{{ .Name }}", to: /a}`,
+		`{from: motd, to: /a, owner: "{{.Name}}"}`, `{from: motd, to: /a, mode: ""}`,
+		`{from: port.tmpl, to: /a, values: {port: !vault "6231"}}`,
 
 		`{from: broken.tmpl, to: /a}`, `{from: port.tmpl, to: /a}`, `{from: port.tmpl, to: /a, values: [80]}`,
 		`{from: port.tmpl, to: /a, values: {port: }}`, `{from: port.tmpl, to: /a, values: {port: 1, port: 2}}`,
@@ -89,7 +96,7 @@ func TestFoldersAndLinksAreExpanded(t *testing.T) {
 	equal(t, packList(t, listFolder(t,
 		"{from: conf/, to: /etc/shop, only: role=web, mode: 0640}",
 		"{from: folder/sub, to: /srv//}",
-		"{from: alias, to: /etc/}",
+		`{from: alias, to: /etc/, owner: ":domain users", only: ["site=New York"]}`,
 		"{from: ./port.tmpl, to: /etc/, values: {port: 0640, version: 1.10, debug: true}}",
 		"{link: ../b, to: /etc/a, only: all, keep: true}",
 		`{from: 'conf\a', to: 'c:/ProgramData\Shop\'}`,
@@ -98,7 +105,7 @@ func TestFoldersAndLinksAreExpanded(t *testing.T) {
 		{From: "conf/run", To: "/etc/shop/run", Only: web, Mode: "0640", Executable: true},
 		{From: "conf/sub/b.tmpl", To: "/etc/shop/sub/b", Only: web, Mode: "0640", Template: true},
 		{From: "conf/sub/b.tmpl", To: "/srv/b", Template: true},
-		{From: "motd", To: "/etc/alias"},
+		{From: "motd", To: "/etc/alias", Owner: ":domain users", Only: []string{"site=New York"}},
 		{
 			From: "port.tmpl", To: "/etc/port", Template: true,
 			Values: []byte(`{"debug":true,"port":"0640","version":1.10}`),
@@ -152,6 +159,22 @@ func TestAMisnamedScriptBesideAListGetsANote(t *testing.T) {
 		check(t, err)
 		if len(packed.Notes) != notes {
 			t.Errorf("%s: got the notes %q", name, packed.Notes)
+		}
+	}
+}
+
+// No part of these files is large, but aliases and folders multiply the parts.
+func TestAListCannotMultiplyWithoutEnd(t *testing.T) {
+	text := strings.Repeat("x", 200_000)
+	for name, entries := range map[string][]string{
+		"aliases": append([]string{"{from: motd, to: /a, then: &x " + text + "}"},
+			slices.Repeat([]string{"{from: motd, to: /a, then: *x}"}, 500)...),
+		"a folder": {"{from: many, to: /a, then: " + text + "}"},
+	} {
+		folder := listFolder(t, entries...)
+		shell(t, folder, "mkdir many; cd many; touch $(seq 500)")
+		if _, err := pack.Folder(folder, pack.Filter{}); !strings.Contains(fmt.Sprint(err), "line ") {
+			t.Errorf("%s: got %v", name, err)
 		}
 	}
 }

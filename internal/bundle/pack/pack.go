@@ -34,6 +34,7 @@ type Packed struct {
 	Absent  []string     // tracked files that are missing unnoticed by git status, as in a sparse checkout
 	Notes   []string     // messages about things that the operator may not expect
 	List    *list.List   // the files that the bundle places; nil if pace.yaml has no list
+	Lines   []int        // for each entry of List, its line in pace.yaml
 
 	// NoInterpreter lists the Unix scripts without a #! line. Folder packs them anyway, so the caller must refuse.
 	NoInterpreter Obstacles
@@ -90,7 +91,9 @@ type packer struct {
 	findID     func(name string) (string, error) // may be nil
 
 	hasList   bool
-	listed    []paceyaml.FileEntry
+	written   paceyaml.List
+	renderer  *list.Renderer        // checks the templates
+	untreated map[string]bool       // the files that look like templates, but are none
 	templates map[string][]byte     // the content of each template, by name
 	large     map[string]list.Large // by name; only filled if there is a list
 
@@ -110,7 +113,7 @@ func newPacker(ctx context.Context, folder string, filter Filter) *packer {
 	return &packer{
 		Packed: Packed{folder: folder, places: map[signed.Piece]place{}},
 		ctx:    ctx, filter: filter, knowsModes: runtime.GOOS != "windows",
-		templates: map[string][]byte{}, large: map[string]list.Large{},
+		templates: map[string][]byte{}, large: map[string]list.Large{}, untreated: map[string]bool{},
 	}
 }
 
@@ -435,7 +438,7 @@ func (p *packer) checkWhole() error {
 	switch {
 	case !hasApply && p.forRun:
 		p.scripts.Unix = true // The folder may be for any system, so shell scripts must have Unix line endings.
-	case !hasApply && !p.hasList:
+	case !hasApply && !p.listsFiles():
 		reason := "the folder needs a list of files in pace.yaml, or this script, or for Windows apply.ps1 or apply.cmd"
 		if slices.Contains(p.Ignored, "apply") {
 			reason = "this script is needed, but it is ignored"

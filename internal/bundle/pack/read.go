@@ -55,6 +55,8 @@ func (p *packer) readSmall(entry *tar.Header, file *os.File) ([]byte, error) {
 	content = content[:size]
 	if p.hasList && strings.HasSuffix(entry.Name, list.TemplateSuffix) {
 		p.templates[entry.Name] = content
+	} else if p.hasList && ourAction().Match(content) {
+		p.untreated[entry.Name] = true
 	}
 	return content, p.inspect(entry, content)
 }

@@ -1,0 +1,130 @@
+package list
+
+// A timeout cannot stop a Go template. So a template pays for its steps and its bytes before it spends them.
+// The count is the same on every computer, so what renders on a workstation also renders on a slow machine.
+
+import (
+	"encoding/json"
+	"fmt"
+)
+
+// These limit one template, for one machine.
+const (
+	maxSource   = 4 << 20  // bytes
+	maxRendered = 16 << 20 // bytes of the result
+	maxHandled  = 64 << 20 // bytes that functions read and return
+	maxSteps    = 5_000_000
+	maxDepth    = 1000 // of blocks, parentheses and calls of templates inside one another
+
+	bytesPerItem = 16       // counted for each item of a list or a mapping, beside its text
+	bytesPerStep = 64 << 10 // Go's own comparisons cannot be counted, so a text of this size adds to every step
+)
+
+var (
+	errLongResult   = fmt.Errorf("a template's result has more than %d MiB", maxRendered>>20)
+	errTooManyBytes = slip{reason: fmt.Sprintf("the template handles more than %d MiB of text", maxHandled>>20)}
+	errTooManySteps = slip{reason: "the template takes too many steps", advice: "shorten its loops"}
+	errTooDeep      = slip{reason: "the template is nested too deeply, or calls itself without end"}
+)
+
+// LimitError is the error of a running template that has reached one of the limits.
+type LimitError struct{ error }
+
+// budget counts what a template has spent.
+type budget struct {
+	steps, bytes int64
+	depth        int
+	longest      int // bytes of the longest text that a function has returned
+}
+
+// step pays for doing something count times.
+func (b *budget) step(count, each int64) error {
+	each *= int64(1 + b.longest/bytesPerStep)
+	if count > (maxSteps-b.steps)/each {
+		return errTooManySteps
+	}
+	b.steps += max(count, 0) * each
+	return nil
+}
+
+// spend pays for count texts of one size.
+func (b *budget) spend(count, size int64) error {
+	if size > 0 && count > (maxHandled-b.bytes)/size {
+		return errTooManyBytes
+	}
+	b.bytes += count * size
+	return nil
+}
+
+// read pays for the arguments of a function.
+func (b *budget) read(values ...any) error {
+	for _, value := range values {
+		if err := b.spend(1, sizeOf(value)); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// made pays for the result of a function, and returns it.
+func (b *budget) made(text string) (string, error) {
+	b.longest = max(b.longest, len(text))
+	return text, b.spend(1, int64(len(text)))
+}
+
+func sizeOf(value any) int64 {
+	size := int64(bytesPerItem)
+	switch value := value.(type) {
+	case string:
+		size += int64(len(value))
+	case json.Number:
+		size += int64(len(value))
+	case []any:
+		for _, item := range value {
+			size += sizeOf(item)
+		}
+	case machineData:
+		size = sizeOf(mapping(value))
+	case mapping:
+		for key, item := range value {
+			size += int64(len(key)) + sizeOf(item)
+		}
+	}
+	return size
+}
+
+// loop pays for a whole range, whose body has the given steps. It returns the items.
+func (b *budget) loop(steps int64, items any) (any, error) {
+	count, isNumber := wholeNumber(items)
+	if list, isList := items.([]any); isList {
+		count = int64(len(list))
+	} else if fields, isMapping := fieldsOf(items); isMapping {
+		count = int64(len(fields))
+	} else if !isNumber {
+		return nil, wrongType("a list or a mapping", items)
+	}
+	return items, b.step(count, steps)
+}
+
+// enter pays for the body of a template or a define, apart from its loops.
+func (b *budget) enter(steps int64, depth int) (string, error) {
+	if b.depth += depth; b.depth > maxDepth {
+		return "", errTooDeep
+	}
+	return "", b.step(1, steps)
+}
+
+func (b *budget) leave(depth int) string {
+	b.depth -= depth
+	return ""
+}
+
+type limitedBuffer struct{ content []byte }
+
+func (b *limitedBuffer) Write(p []byte) (int, error) {
+	if len(b.content)+len(p) > maxRendered {
+		return 0, errLongResult
+	}
+	b.content = append(b.content, p...)
+	return len(p), nil
+}
