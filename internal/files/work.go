@@ -396,3 +396,15 @@ func (w *work) removeFolders() {
 	}
 	w.ledger.Folders = kept
 }
+
+// lookUpOwner turns an entry's owner into numbers. It asks the system only once for each owner.
+func (w *work) lookUpOwner(names string) (ledger.Owner, error) {
+	if owner, known := w.owners[names]; known {
+		return owner, nil
+	}
+	owner, err := disk.LookUpOwner(names)
+	if err == nil {
+		w.owners[names] = owner
+	}
+	return owner, err
+}
