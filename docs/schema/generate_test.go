@@ -56,6 +56,7 @@ var documents = []document{
 	doc[api.History]("history", "History", "`pacectl history`"),
 	doc[api.MachineHistory]("machine-history", "History of a machine", "`pacectl history MACHINE`"),
 	doc[api.PushPreview]("push-preview", "Dry run of a push", "`pacectl push --dry-run`"),
+	doc[api.RenderReport]("render-report", "Result of rendering", "`pacectl render`"),
 	doc[api.DiffReport]("diff-report", "Differences on the machines", "`pacectl diff`"),
 	doc[api.RunReport]("run-report", "Results of a run", "`pacectl run`"),
 	doc[api.QueueList]("queue-list", "Provisioning queue", "`pacectl queue`"),
@@ -192,6 +193,10 @@ func generate(t *testing.T) map[string]string {
 		must(t, err)
 		files[d.File+".json"] = string(text) + "\n"
 	}
+
+	text, err := json.MarshalIndent(paceYAML(), "", "  ")
+	must(t, err)
+	files["pace-yaml.json"] = string(text) + "\n"
 	return files
 }
 
@@ -205,6 +210,8 @@ func index() string {
 	for _, d := range documents {
 		fmt.Fprintf(&b, "| [%s.json](%s.json) | %s | %s |\n", d.File, d.File, d.Title, d.Where)
 	}
+	b.WriteString("| [pace-yaml.json](pace-yaml.json) | A bundle's `pace.yaml` | " +
+		"[your editor](../bundles.md#check-paceyaml-in-your-editor) |\n")
 	return b.String()
 }
 

@@ -169,8 +169,8 @@ func rootCmd(s *session.Session) *cobra.Command {
 		}
 	}
 	group("Every day", []*cobra.Command{
-		statusCmd(s), machinesCmd(s), diffCmd(s), pushCmd(s), rolloutCmd(s), outputCmd(s), rollbackCmd(s),
-		historyCmd(s), runCmd(s),
+		statusCmd(s), machinesCmd(s), renderCmd(s), diffCmd(s), pushCmd(s), rolloutCmd(s), outputCmd(s),
+		rollbackCmd(s), historyCmd(s), runCmd(s),
 	})
 	group("Set up", []*cobra.Command{initCmd(s), addCmd(s), newCmd(s), useCmd(s)})
 	group("Look closer", lookCommands(s))

@@ -73,6 +73,9 @@ func diffFolder(s *session.Session, folder string, options diffOptions) error {
 	if err != nil {
 		return err
 	}
+	if _, err := compareListed(s, packed); err != nil {
+		return err
+	}
 	words, err := resolveOnly(s, options.only)
 	if err != nil {
 		return err

@@ -69,7 +69,11 @@ func pushCmd(s *session.Session) *cobra.Command {
 		},
 	}
 
-	flags := cmd.Flags()
+	addPushFlags(cmd.Flags(), &options)
+	return cmd
+}
+
+func addPushFlags(flags *pflag.FlagSet, options *pushOptions) {
 	addKeyFlag(flags, &options.keyFile)
 	addPolicyFlags(flags, &options.policy)
 	flags.BoolVar(&options.policy.Repair, "repair", false, "apply it again where check keeps failing, or files drift")
@@ -81,7 +85,6 @@ func pushCmd(s *session.Session) *cobra.Command {
 	addDurationFlag(flags, &options.limits.Timeout, "timeout", 0, "give apply `DURATION` to finish (default 30m)")
 	addDurationFlag(flags, &options.limits.CheckTimeout, "check-timeout", 0,
 		"give check `DURATION` to pass, and ready as long to answer (default 1m)")
-	return cmd
 }
 
 func addFilterFlags(flags *pflag.FlagSet, filter *pack.Filter) {
@@ -233,6 +236,9 @@ func proposePacked(s *session.Session, packed *pack.Packed, words []string) (rev
 	if err != nil {
 		return review.Proposal{}, err
 	}
+	if err := checkListed(s, packed, only); err != nil {
+		return review.Proposal{}, err
+	}
 	proposed, err := review.Propose(s, fmt.Sprintf("%x", sha256.Sum256(packed.Archive)), only)
 	proposed.InGit = packed.Origin.Commit != ""
 	return proposed, err
@@ -254,19 +260,38 @@ func explainNoAnswer(s *session.Session, err error) error {
 
 const excludeHint = "Fix that. To leave out a file that you do not need, add --exclude=PATTERN."
 
-// packFolder packs a folder. If some files cannot be packed, it lists them all.
+// packFolder packs a folder for the fleet.
 func packFolder(s *session.Session, folder string, filter pack.Filter) (*pack.Packed, error) {
+	packed, err := packChecked(s, folder, filter, func(name string) (string, error) {
+		m, err := s.Find(name)
+		if err != nil {
+			return "", errors.New(api.ReasonOf(err))
+		}
+		return m.ID, session.CheckSelectableID(m.ID)
+	})
+	if err != nil {
+		return nil, err
+	}
+
+	if packed.List != nil { // An entry with a mistyped label would silently go nowhere.
+		var labels []string
+		for _, entry := range packed.List.Entries {
+			labels = append(labels, slicesx.Filter(entry.Only, selector.IsFilter)...)
+		}
+		slices.Sort(labels)
+		s.NoteUnmatched(slices.Compact(labels), nil)
+	}
+	return packed, nil
+}
+
+// packChecked makes all checks of a folder that need no fleet. If some files cannot be packed, it lists them all.
+func packChecked(
+	s *session.Session, folder string, filter pack.Filter, findID func(name string) (string, error),
+) (*pack.Packed, error) {
 	out := s.UI
 	say := everyFewSeconds(out)
 	packed, err := pack.ForOperator(s.Ctx, folder, filter, pack.Operator{
-		Progress: func(left int64) { say("packing, %.1f MB left", megabytes(left)) },
-		FindID: func(name string) (string, error) {
-			m, err := s.Find(name)
-			if err != nil {
-				return "", errors.New(api.ReasonOf(err))
-			}
-			return m.ID, session.CheckSelectableID(m.ID)
-		},
+		Progress: func(left int64) { say("packing, %.1f MB left", megabytes(left)) }, FindID: findID,
 	})
 	if s.Ctx.Err() != nil {
 		return nil, &api.Failure{
@@ -283,9 +308,9 @@ func packFolder(s *session.Session, folder string, filter pack.Filter) (*pack.Pa
 	}
 
 	if hasObstacles {
-		hint := "Nothing was pushed. " + excludeHint
+		hint := excludeHint
 		if !slices.ContainsFunc(obstacles, func(o string) bool { return !strings.HasPrefix(o, pack.OptionsFile) }) {
-			hint = "Nothing was pushed. Fix the list of files, or its template."
+			hint = "Fix pace.yaml, or the template."
 		}
 		if out.JSON || len(obstacles) == 1 {
 			return nil, ui.UsageError(hint, "cannot pack %s: %s", folder, strings.Join(obstacles, "; "))
@@ -296,14 +321,6 @@ func packFolder(s *session.Session, folder string, filter pack.Filter) (*pack.Pa
 
 	for _, note := range packed.Notes {
 		out.Note("%s", note)
-	}
-	if packed.List != nil { // An entry with a mistyped label would silently go nowhere.
-		var labels []string
-		for _, entry := range packed.List.Entries {
-			labels = append(labels, slicesx.Filter(entry.Only, selector.IsFilter)...)
-		}
-		slices.Sort(labels)
-		s.NoteUnmatched(slices.Compact(labels), nil)
 	}
 	return packed, nil
 }

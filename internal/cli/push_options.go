@@ -13,6 +13,7 @@ import (
 	"pace-node/internal/bundle/paceyaml"
 	"pace-node/internal/bundle/pack"
 	"pace-node/internal/cli/ui"
+	"pace-node/internal/util/slicesx"
 )
 
 // commandLineOnly lists the flags of push that the options file cannot set. Whoever can commit to the folder must not
@@ -122,6 +123,13 @@ func fileOptions(flags *pflag.FlagSet) (keys []string) {
 		}
 	})
 	return keys
+}
+
+// OptionsOfFile returns the flags of push that the options file can set, for generating its schema.
+func OptionsOfFile() []*pflag.Flag {
+	flags := pflag.NewFlagSet("push", pflag.ContinueOnError)
+	addPushFlags(flags, &pushOptions{})
+	return slicesx.Map(fileOptions(flags), flags.Lookup)
 }
 
 func isPresent(file string) bool {

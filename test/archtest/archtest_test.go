@@ -25,7 +25,7 @@ var layers = []string{
 	"fleet", "fleet/follow", "fleet/consensus",
 	"transport/proxy", "transport",
 	"machine/config", "machine/host", "machine/statedir",
-	"bundle/list", "bundle/cut", "bundle/paceyaml", "bundle/pack",
+	"bundle/list", "bundle/cut", "bundle/paceyaml", "bundle/pack", "bundle/render",
 	"files/ledger", "files/disk", "files", "executor", "executor/runner", // root's code; see usedByRoot
 	"queue", "schedule/tracker", "schedule/plan",
 	"api/socket", "api", "api/conditions", "api/metrics", "api/client", "api/server",

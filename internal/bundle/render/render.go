@@ -1,0 +1,197 @@
+// Package render builds the files of any machine on a workstation, with no fleet. It chooses entries and runs templates
+// with package list, as a machine does, so the bytes are the same. Only secrets differ.
+//
+// The folder may be a stranger's pull request. So this package reads only the packed archive, and runs nothing.
+package render
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+
+	"pace-node/internal/bundle/list"
+	"pace-node/internal/bundle/pack"
+	"pace-node/internal/format/selector"
+	"pace-node/internal/format/signed"
+)
+
+// maxContent is the size of the largest file whose content is given, in bytes. A larger one has only its digest.
+const maxContent = 16 << 20
+
+// Bundle is a packed folder that can be rendered.
+type Bundle struct {
+	List list.List // empty if the folder has none
+
+	lines    []int // of the entries, in pace.yaml
+	contents pack.Contents
+	renderer *list.Renderer
+	placed   []bool // for each entry, whether it has selected a machine so far
+}
+
+// Open reads the list of a packed folder, as a machine would.
+func Open(packed *pack.Packed) (b *Bundle, err error) {
+	b = &Bundle{lines: packed.Lines, placed: make([]bool, len(packed.Lines))}
+	if b.contents, err = packed.Contents(); err != nil {
+		return nil, err
+	}
+	if packed.List != nil {
+		encoded, _ := b.contents.Read(signed.FileList) // Only a large file can fail.
+		if b.List, err = list.Decode(encoded); err != nil {
+			return nil, err
+		}
+	}
+	b.renderer, err = list.NewRenderer(b.List)
+	return b, err
+}
+
+// File is an entry of one machine.
+type File struct {
+	list.Entry
+	UsesSecret bool
+
+	// Content returns the file's bytes. It is nil for a link, an absent file and a file above 16 MiB.
+	Content func() ([]byte, error)
+}
+
+// Render calls visit for each of a machine's entries that works, and returns the problems of the others.
+// The error is that of ctx or visit, or a list.LimitError: an endless template would take long for every machine.
+func (b *Bundle) Render(ctx context.Context, m list.Machine, visit func(File) error) (problems []string, err error) {
+	for i, entry := range b.List.Entries {
+		b.placed[i] = b.placed[i] || entry.Selects(m)
+	}
+	entries := b.List.For(m)
+	problems = findNested(entries)
+
+	for _, entry := range entries {
+		if ctx.Err() != nil {
+			return nil, ctx.Err()
+		}
+		file, err := b.build(entry, m)
+		if _, isEndless := errors.AsType[list.LimitError](err); isEndless {
+			return nil, err
+		}
+		if err != nil {
+			problems = append(problems, err.Error())
+		} else if err := visit(file); err != nil {
+			return nil, err
+		}
+	}
+	return problems, nil
+}
+
+func (b *Bundle) build(entry list.Entry, m list.Machine) (File, error) {
+	file := File{Entry: entry}
+	if entry.From != "" && entry.Large.Size <= maxContent {
+		file.Content = func() ([]byte, error) { return b.contents.Read(entry.From) }
+	}
+	if !entry.Template {
+		return file, nil
+	}
+
+	text, _ := b.contents.Read(entry.From) // A template is never a large file.
+	rendered, err := b.renderer.Render(entry, text, m, list.Placeholders)
+	file.UsesSecret = rendered.UsesSecret
+	file.Content = func() ([]byte, error) { return rendered.Content, nil }
+	return file, err
+}
+
+// findNested finds the entries that lie below another entry's file or link. A machine refuses those.
+func findNested(entries []list.Entry) (problems []string) {
+	isPlaced := map[string]bool{}
+	for _, entry := range entries {
+		isPlaced[entry.To] = !entry.Absent
+	}
+
+	for _, entry := range entries {
+		separator := byte('/')
+		if list.IsWindowsPath(entry.To) {
+			separator = '\\'
+		}
+		for i := range len(entry.To) {
+			if parent := entry.To[:i]; entry.To[i] == separator && isPlaced[parent] {
+				problems = append(problems,
+					fmt.Sprintf("%s is below %s, which is a listed file or link", entry.To, parent))
+			}
+		}
+	}
+	return problems
+}
+
+// LeftOut returns the lines of the entries that no call of Render has selected.
+func (b *Bundle) LeftOut() (lines []int) {
+	for i, isPlaced := range b.placed {
+		if !isPlaced {
+			lines = append(lines, b.lines[i])
+		}
+	}
+	return slices.Compact(lines)
+}
+
+// DestinationAt returns the first path of the entry in a line of pace.yaml. The line must be from LeftOut.
+func (b *Bundle) DestinationAt(line int) string {
+	return b.List.Entries[slices.Index(b.lines, line)].To
+}
+
+// CheckOnly returns a problem for each "only" that does not fit the machines.
+func (b *Bundle) CheckOnly(machines []list.Machine) (problems []string) {
+	for i, entry := range b.List.Entries {
+		if len(entry.Only) == 0 || (i > 0 && slices.Equal(b.List.Entries[i-1].Only, entry.Only)) {
+			continue
+		}
+		if unmatched := Unmatched(entry.Only, machines); unmatched != "" {
+			problems = append(problems,
+				fmt.Sprintf("%s line %d: only: no listed machine matches %s", pack.OptionsFile, b.lines[i], unmatched))
+		}
+	}
+	return problems
+}
+
+// Unmatched returns the part of a selector that selects none of the machines, or "". It tries each word alone too,
+// because the typo in "role=web role=bd" would otherwise pass. A name must be given as its list.IDOfName.
+func Unmatched(words []string, machines []list.Machine) string {
+	for _, part := range append(slices.Collect(slices.Chunk(words, 1)), words) {
+		isSelected := func(m list.Machine) bool {
+			return selector.Matches(part, selector.Machine{ID: m.ID, Labels: m.Labels})
+		}
+		if !slices.ContainsFunc(machines, isSelected) {
+			return strings.TrimPrefix(strings.Join(part, " "), list.IDOfName(""))
+		}
+	}
+	return ""
+}
+
+// Describe returns one line with all that an entry does, apart from the file's content.
+// Texts are quoted, so that none can pass for another line.
+func (f File) Describe() string {
+	line := f.To
+	add := func(isSet bool, format string, args ...any) {
+		if isSet {
+			line += "  " + fmt.Sprintf(format, args...)
+		}
+	}
+	if strings.Contains(line, " ") {
+		line = `"` + line + `"`
+	}
+	add(f.Absent, "absent")
+	add(f.Link != "", "link=%q", f.Link)
+	add(f.Owner != "", "owner=%q", f.Owner)
+	add(f.Mode != "", "mode=%s", f.Mode)
+	add(f.Executable, "executable")
+	add(f.UsesSecret, "secret")
+	add(f.From != "" && f.Content == nil, "size=%d  sha256=%s", f.Large.Size, f.Large.SHA256)
+	add(f.Keep, "keep")
+	add(f.Then != "", "then=%q", f.Then)
+	return line
+}
+
+// Variables returns one line for each value that a machine's scripts get.
+func (b *Bundle) Variables(m list.Machine) (lines []string) {
+	variables, _ := b.renderer.Variables(m.Name) // Packing has checked them.
+	for _, variable := range variables {
+		name, value, _ := strings.Cut(variable, "=")
+		lines = append(lines, fmt.Sprintf("%s=%q", name, value))
+	}
+	return lines
+}
