@@ -107,6 +107,34 @@ func listedFiles(files, fleetSize int) measurement {
 	}}
 }
 
+// rendering builds 200 templates for each of 200 listed machines. Every twentieth template lists 50 other machines.
+var rendering = measurement{
+	rows:   []row{{"render-time", seconds, 5}, {"render-out-time", seconds, 0}},
+	rounds: 3,
+	measure: func(r *run) {
+		count, site := r.size(200, 4), lab.TempDir(r)
+		list := "values: {domain: example.org, admins: [alice, bob]}\n" +
+			"files: [{from: conf/, to: /etc/shop/}]\nmachines:\n"
+		lab.Check(r, os.Mkdir(site+"/conf", 0o755))
+		for i := range count {
+			list += fmt.Sprintf("  m%d: {labels: {role: r%d}, values: {addr: 10.0.0.%[1]d}}\n", i, i%4)
+
+			text := strings.Repeat("setting = a value that is the same on every machine\n", 15) +
+				`{{ .Name }}.{{ .Values.domain }} {{ .Values.addr }}:{{ .Values.port | default 80 }}
+				{{ if eq .Labels.role "r0" }}{{ secret "password" | json }}{{ end }} {{ join "," .Values.admins }}`
+			if i%20 == 0 {
+				text += `{{ range machines "role=r0" }}server {{ .Name }} {{ .Values.addr }};{{ end }}`
+			}
+			lab.WriteFile(r, fmt.Sprintf("%s/conf/%d.tmpl", site, i), text)
+		}
+		lab.WriteFile(r, site+"/pace.yaml", list)
+
+		workstation, out := r.node(lab.NewHost(r), "alder"), lab.TempDir(r)+"/out" // The node never starts.
+		r.time("render-time", func() { workstation.Run("render", site) })
+		r.time("render-out-time", func() { workstation.Run("render", site, "--out="+out) })
+	},
+}
+
 // statAll describes the files that match any of the patterns, by path.
 func (r *run) statAll(patterns ...string) map[string]fs.FileInfo {
 	infos := map[string]fs.FileInfo{}
