@@ -4,6 +4,8 @@
 package winservice
 
 import (
+	"os"
+	"path/filepath"
 	"regexp"
 	"strings"
 	"testing"
@@ -42,8 +44,34 @@ func boot(t *testing.T) *kit.Wine {
 	return w
 }
 
+// rendersWithoutANode uses Windows as a workstation, for a Linux machine and a Windows machine.
+func rendersWithoutANode(t *testing.T, w *kit.Wine) {
+	const pacectl = `C:\work\pacectl.exe`
+	w.Copy(kit.Prepared(t, "wine/"+kit.New+".exe"), pacectl)
+	write := func(name, text string) {
+		file := filepath.Join(t.TempDir(), name)
+		if err := os.WriteFile(file, []byte(text), 0o644); err != nil {
+			t.Fatal(err)
+		}
+		w.Copy(file, `C:\work\site\`+name)
+	}
+	const list = "machines: {web1: {}, pc7: {os: windows}}\nfiles:\n" +
+		"- {from: a.tmpl, to: /etc/a}\n- {from: a.tmpl, to: 'C:\\Shop\\a'}\n"
+	write("a.tmpl", "{{ .Name }} {{ .OS }}")
+	write("pace.yaml", list)
+
+	w.Run(pacectl, "render", `C:\work\site`, `--out=C:\work\out`)
+	w.Read(`C:\work\out\web1\etc\a`).Prints("web1 linux")
+	w.Read(`C:\work\out\pc7\C\Shop\a`).Prints("pc7 windows")
+
+	// For Linux, this is the name of one file. Here, it would lead into the folder of another machine.
+	write("pace.yaml", list+`- {from: a.tmpl, to: '/..\pc7\b'}`)
+	w.Try(pacectl, "render", `C:\work\site`, `--out=C:\work\second`).Exits(1)
+}
+
 func TestInstallChangeAndRemove(t *testing.T) {
 	w := boot(t)
+	rendersWithoutANode(t, w)
 	w.Run(kit.Program, install, "--name=win one", "--discovery-reply-port=6682",
 		"--fleet-seed=[::1]:6674", "--fleet-seed=10.0.0.9").Changes(
 		"stored PACE_NAME, PACE_FLEET_SEED, PACE_DISCOVERY_REPLY_PORT in "+kit.SettingsKey,
