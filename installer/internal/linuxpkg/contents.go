@@ -98,6 +98,11 @@ var contents = []row{
 	{packaging, "copyright", "/usr/share/doc/pace-node/copyright", kindFile, 0o644, ""},
 	{packaging, "lintian-overrides", "/usr/share/lintian/overrides/pace-node", kindFile, 0o644, "deb"},
 	{generated, "LICENSE", "/usr/share/licenses/pace-node/LICENSE", kindFile, 0o644, "rpm"},
+	// Unlike dpkg, rpm removes only the folders that a package lists.
+	{text, "", "/usr/libexec/pace-node", kindDir, 0o755, "rpm"},
+	{text, "", "/usr/share/pace-node", kindDir, 0o755, "rpm"},
+	{text, "", "/usr/share/doc/pace-node", kindDir, 0o755, "rpm"},
+	{text, "", "/usr/share/licenses/pace-node", kindDir, 0o755, "rpm"},
 }
 
 // scripts lists each format's maintainer scripts in packaging/linux.
