@@ -134,3 +134,15 @@ func TestPurgeRefusesWhatMayNotBeOurs(t *testing.T) {
 		})
 	}
 }
+
+func TestResetLeavesAFolderThatNoNodeHasUsed(t *testing.T) {
+	h := newPurgeable(t)
+	h.write("/home/thesis", "")
+	h.write("/home/pieces/sonata", "")
+
+	before := h.files()
+	_, err := New(h, settings(t, "--state-dir="+h.root+"/home")).Reset(nil)
+	if !slices.Equal(h.files(), before) {
+		t.Errorf("%q became %q: %v", before, h.files(), err)
+	}
+}

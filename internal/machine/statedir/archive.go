@@ -107,6 +107,11 @@ func Reset(path string, opt Options) (string, error) {
 	if _, err := os.Lstat(path); errors.Is(err, fs.ErrNotExist) {
 		return "", empty(path)
 	}
+	// A mistyped --state-dir may be a home folder. A reset would move all of its files, and delete some.
+	traces := []string{LockFile, KeyFile, RecordFile, ConsensusDir, FollowDir, ProvisionedDir, RecoveredDir}
+	if !slices.ContainsFunc(traces, func(name string) bool { return exists(filepath.Join(path, name)) }) {
+		return "", nil
+	}
 
 	// Open would refuse a key file that other accounts can read. Accept it with kindFile, because a leaked key is a
 	// reason to reset.
