@@ -32,8 +32,8 @@ func purge(s *session.Session) error {
 	}
 	if len(plan.Placed) > 0 {
 		explanation = append(explanation,
-			"What pushes have placed stays: "+ui.List(plan.Placed)+". Any saved originals are deleted.",
-			"To get the originals back, first push a bundle that does not list those files.")
+			"What pushes have placed stays: "+ui.List(plan.Placed)+".",
+			"The saved copies of the files that they have replaced are deleted.")
 	}
 	explanation = append(explanation, fleetLoss(plan, status)...)
 	if err := s.UI.Confirm(s.Machine.Config.Yes, "purge", explanation...); err != nil {

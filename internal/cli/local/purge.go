@@ -30,9 +30,8 @@ type Purge struct {
 
 // PlanPurge changes nothing. It fails if the purge could not finish, or could delete what is not pace-node's.
 func (m *Machine) PlanPurge() (p Purge, err error) {
-	if _, inScript := os.LookupEnv("PACE_BUNDLE"); inScript {
-		return p, host.WithFix(nil, "a push or a run cannot purge pace-node, because it would stop halfway",
-			"Log in to the machine, and run this command there.")
+	if err := checkNotInScript(); err != nil {
+		return p, err
 	}
 	ownDirs, err := m.host.OwnDirs()
 	if err != nil {

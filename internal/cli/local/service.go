@@ -84,7 +84,20 @@ func (m *Machine) registration(ctx context.Context) (r host.Registration, err er
 
 // Uninstall removes the service.
 func (m *Machine) Uninstall(ctx context.Context) (api.ServiceChange, error) {
+	if err := checkNotInScript(); err != nil {
+		return api.ServiceChange{}, err
+	}
 	return serviceChange(m.host.Uninstall(ctx, m.Config.ServiceName))
+}
+
+// checkNotInScript refuses an uninstall by a push or a run. Stopping the service would kill the command halfway, and
+// leave the machine offline.
+func checkNotInScript() error {
+	if _, inScript := os.LookupEnv("PACE_BUNDLE"); inScript {
+		return host.WithFix(nil, "a push or a run cannot uninstall pace-node, because it would stop halfway",
+			"Log in to the machine, and run this command there.")
+	}
+	return nil
 }
 
 func serviceChange(outcome host.Report, err error) (api.ServiceChange, error) {

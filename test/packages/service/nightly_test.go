@@ -54,6 +54,11 @@ func TestCustomNameAndStateDirectory(t *testing.T) {
 
 	h.Run(uninstall).
 		Changes("stopped corp-pace", "stopped pace-node-bundle.socket", "disabled corp-pace", "removed "+unit)
+
+	// A purge finds that folder in the settings, but deletes it only if it holds nothing else.
+	h.Try("touch /srv/pace/mine", uninstall+" --purge --yes").Exits(1).Contains("mine")
+	h.Run("test -e /srv/pace/node-key", "rm /srv/pace/mine", uninstall+" --purge --yes")
+	h.Try("find /etc /srv /var/lib -name '*pace*' -not -name '*space*'").Prints()
 }
 
 // withoutSystemd runs a script in namespaces that hide the running systemd.
@@ -86,6 +91,9 @@ func TestSystemV(t *testing.T) {
 		"test ! -e "+script,
 		"test ! -L /etc/rc2.d/S50pace-node",
 		"! pgrep -f "+program,
+		install,
+		uninstall+" --purge --yes",
+		"test ! -e /var/lib/pace-node -a ! -e "+settings,
 	).Contains("set "+script+" to run "+program, "changed started pace-node", "Running", "S50pace-node -> "+script,
 		"changed nothing", "restarted pace-node", "stopped pace-node", "removed "+script)
 }

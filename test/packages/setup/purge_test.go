@@ -73,10 +73,10 @@ var onlyInAPackage = map[string]string{
 	`/usr/share/(doc|man|lintian|bash-completion|zsh|fish)(/.*)?`:           "documentation and completions",
 	`/var/lib/dpkg/.*|/var/lib/systemd/deb-systemd-helper-.*|/var/cache/.*`: "the package manager's own records",
 
-	`/usr/bin/pacectl`:               "both are links to the program, and one is relative",
-	`/etc/(passwd|group|g?shadow)-?`: "the numbers may differ; the accounts and groups are compared by name",
-	`/etc/(hostname|machine-id)`:     "they are two machines",
-	`/root/.*`:                       "the test has copied the package there",
+	`/usr/bin/pacectl`:                      "both are links to the program, and one is relative",
+	`/etc/(passwd|group|g?shadow)-?`:        "the numbers may differ; the accounts and groups are compared by name",
+	`/etc/(hostname|machine-id|pace-hello)`: "they are two machines",
+	`/root/.*`:                              "the test has copied the package there",
 }
 
 // afterAPurge has the differences between a host before init, and after the purge.
@@ -87,13 +87,15 @@ var afterAPurge = map[string]string{
 
 // afterAPackage has what stays besides, once the package is removed too.
 var afterAPackage = map[string]string{
-	`/var/lib/dpkg/.*|/var/cache/.*|/var/lib/rpm.*|/root/.*`: "the package manager's own records, and the package",
+	`/var/lib/(dpkg|apt|rpm).*|/var/cache/.*|/root/.*`: "the package manager's own records, and the package",
+	`/etc/needrestart(/conf.d)?|/usr/share/(licenses|fish|fish/vendor_completions.d|zsh/site-functions)`: "" +
+		"rpm leaves the empty folders that belong to other software",
 }
 
 // byUse has what differs on any host over time.
 var byUse = map[string]string{
 	`/var/log/.*`: "logs stay",
-	`/run/(sudo|user|utmp|motd.dynamic|log|lock).*|/var/lib/sudo.*|unit (session|user).*`: "Alice has logged in",
+	`/run/(sudo|user|utmp|motd.dynamic|log|lock).*|/var/lib/sudo.*|/home/alice/.sudo_.*`: "Alice has logged in",
 }
 
 func TestInitAndPurge(t *testing.T) {
@@ -128,7 +130,9 @@ func TestInitAndPurge(t *testing.T) {
 	// Nothing happens without root, without an answer, from a run, or with a mount in the way.
 	alder.Try("runuser -u alice -- " + purge + " --yes").Exits(1).Contains("sudo")
 	t.Log(alder.Try(purge).Exits(2).Contains("only voter", "3 machines", "backup", "/etc/pace-hello").Output)
-	w.try("pacectl run birch -- " + purge + " --yes").Fails()
+	alder.Run("echo words enough for a passphrase | pacectl backup /tmp/backup --passphrase-file=-")
+	w.try("pacectl run host3 -- " + purge + " --yes").Fails().Contains("cannot uninstall")
+	w.try("pacectl run host3 -- pace-node --uninstall-service").Fails().Contains("cannot uninstall")
 	birch.Run("mkdir /var/lib/pace-node/m", "mount --bind /home/alice /var/lib/pace-node/m")
 	birch.Try(purge + " --yes").Exits(1).Contains("mounted")
 	birch.Run("umount /var/lib/pace-node/m", "test -d /home/alice/.ssh")
@@ -152,7 +156,6 @@ func TestInitAndPurge(t *testing.T) {
 	for _, h := range machines {
 		h.Run("rm /etc/pace-hello")
 	}
-	w.does("rm -r .config/pace-node")
 	setUp()
 	cedar.IsConfined()
 	w.try("pacectl run --all --key=old-key -- touch /root/by-old-key").Fails()
@@ -188,6 +191,12 @@ func TestPurgeOnOneOfSeveralVoters(t *testing.T) {
 	birch.Run(purge + " --yes").Omits("pacectl remove")
 	alder.Until("pacectl invite")
 
-	alder.Run("systemctl stop pace-node")
-	alder.Try(purge).Exits(2).Contains("voter", "last copy")
+	// The advice for the only voter does too.
+	w.does("pacectl add birch --yes")
+	alder.Try(purge).Exits(2).Contains("only voter", "pacectl promote")
+	alder.Run("pacectl promote host3 --yes", "pacectl leave --yes", purge+" --yes")
+	birch.Until("pacectl invite")
+
+	birch.Run("systemctl stop pace-node")
+	birch.Try(purge).Exits(2).Contains("voter", "last copy")
 }
