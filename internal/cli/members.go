@@ -430,7 +430,8 @@ func leaveCmd(s *session.Session) *cobra.Command {
 		}
 		explanation += " The files that pushes have placed stay, also those with a secret."
 		onlyWithdraws := node.Joining != nil // Withdrawing a join request needs no confirmation.
-		if err := s.UI.Confirm(*yes || onlyWithdraws, node.Name, explanation); err != nil {
+		lines := append([]string{explanation}, lastCopyWarning(node)...)
+		if err := s.UI.Confirm(*yes || onlyWithdraws, node.Name, lines...); err != nil {
 			return err
 		}
 		done, err := session.Call(s, api.Leave, api.LeaveOptions{Force: *force})
@@ -452,6 +453,21 @@ func leaveCmd(s *session.Session) *cobra.Command {
 		return printResults(s, strings.Split(done.Text, "\n"), done.Revision)
 	}
 	return cmd
+}
+
+// lastCopyWarning says how to keep the fleet, if a machine that is about to leave may have its only copy.
+func lastCopyWarning(node *api.NodeStatus) []string {
+	const lastCopy = "It may have the last copy of the fleet. "
+	inFleet := node.Mode == formation.Voter.String() || node.Mode == formation.Learner.String()
+	switch {
+	case node.View.FormerVoter:
+		return []string{"It gives up the state that it has kept from its time as a voter. See: sudo pacectl status"}
+	case inFleet && (node.Leader == nil || node.View.LeaderSilentMS > 0):
+		return []string{lastCopy + "If most voters are lost, do not leave, but run: sudo pacectl recover"}
+	case node.Mode != formation.Learner.String() && node.Voters <= 1:
+		return []string{lastCopy + "To keep one, first run: sudo pacectl backup FILE"}
+	}
+	return nil
 }
 
 // clearUnusedLabels clears this machine's labels after a leave, unless the machine still has secrets.

@@ -45,7 +45,7 @@ func loadOptionsFile(out *ui.Console, folder string, flags *pflag.FlagSet) error
 	}
 	data, err := os.ReadFile(file)
 	if err != nil {
-		return ui.UsageError("Fix or delete the file, and try again.", "%v", err)
+		return ui.UsageError("Make the file readable, and try again.", "%v", err)
 	}
 	keysHint := "The file can set: files, values, machines, " + strings.Join(fileOptions(flags), ", ")
 	options, err := paceyaml.ReadOptions(data, append(fileOptions(flags), commandLineOnly...))

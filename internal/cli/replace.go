@@ -204,11 +204,11 @@ func checkReplacement(s *session.Session, f *session.Fleet, r replacement) error
 	switch {
 	case r.old.ID == r.new.ID:
 		return ui.UsageError("Give the old id first, and then the new one.", "both ids are those of %s", old)
-	case !session.IsLearner(r.old):
-		return ui.Refusal(code, "First run: pacectl demote "+f.Arg(r.old), "%s votes, so it cannot be replaced", old)
 	case r.old.Status != api.Offline:
 		return ui.Refusal(code, "Give the old id first. If that machine has just stopped, try again in two minutes.",
 			"%s is not offline, so it cannot be replaced", old)
+	case !session.IsLearner(r.old):
+		return ui.Refusal(code, "First run: pacectl demote "+f.Arg(r.old), "%s votes, so it cannot be replaced", old)
 	}
 
 	silence, err := silenceOf(s, r.old)

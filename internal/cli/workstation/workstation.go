@@ -86,7 +86,8 @@ func Load() (*State, error) {
 	state := &State{}
 	if path, err := file(); err == nil {
 		if err := state.read(path); err != nil {
-			return nil, fmt.Errorf("cannot read %s: %w; repair it, or delete it and run: pacectl use HOST", path, err)
+			const fix = "repair it, or rename that one file and run: pacectl use HOST --key=FILE"
+			return nil, fmt.Errorf("cannot read %s: %w; %s", path, err, fix)
 		}
 	}
 

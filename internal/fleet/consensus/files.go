@@ -42,8 +42,9 @@ func damaged(path string, err error) error {
 	if errors.Is(err, ErrFormatNewer) {
 		return fmt.Errorf("%s: %w", path, err)
 	}
-	return fmt.Errorf("%w: %s: %v; nothing was changed. Restore the file from a backup, or move the state "+
-		"directory away and join again", ErrDamaged, path, err)
+	return fmt.Errorf("%w: %s: %v; nothing was changed. Keep the state directory, but move it away. "+
+		"If another voter is left, join again. Otherwise restore a backup, or see docs/recovery.md",
+		ErrDamaged, path, err)
 }
 
 // openBolt opens or creates a bbolt database in the store's folder. With NoFreelistSync, bbolt does not write its list

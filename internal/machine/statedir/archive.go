@@ -94,11 +94,12 @@ func (d *Dir) Archive(fleetID string, names ...string) (string, error) {
 	return d.commit(journal{Folder: fleetID, Archive: names})
 }
 
-// HoldsVoterData reports whether a state directory has what only voters keep, and a reset would give up: the values of
-// the fleet's secrets, or the state from before this machine followed a recovery.
+// HoldsVoterData reports whether a state directory has what only voters keep, and a reset would give up: its state,
+// the values of the fleet's secrets, or the state from before this machine followed a recovery.
 func HoldsVoterData(path string) bool {
 	secrets, _ := os.ReadDir(filepath.Join(path, SecretsDir))
-	return len(secrets) > 0 || exists(filepath.Join(path, FormerVoterDir))
+	record, _ := readRecord(path) // If it is damaged, only the other two count.
+	return record.Mode == "voter" || len(secrets) > 0 || exists(filepath.Join(path, FormerVoterDir))
 }
 
 // Reset archives this machine's identity, even a damaged one, so that the next start creates a new one.

@@ -38,7 +38,8 @@ func unreadable(path string, err error, fix string) error {
 // damaged returns the error for an unreadable file of the machine's identity: its key or its formation record.
 func damaged(path string, err error) error {
 	return unreadable(path, err,
-		"Restore that file from a copy of the state directory, or start as a new machine: pace-node --reset-identity")
+		"Restore that file from a copy of the state directory, or start as a new machine: pace-node --reset-identity"+
+			". On a fleet's only voter, copy the state directory first, and see docs/recovery.md")
 }
 
 // unusable returns the error for a state directory that cannot be created or locked.

@@ -50,7 +50,8 @@ func (s *Staging) begin(size int64) error {
 	}
 	if old.Established || old.Mode == "learner" || old.Mode == "voter" {
 		return host.WithFix(ErrEstablished, "this machine is in the fleet "+old.FleetID,
-			"First run pacectl leave, or archive this identity with pace-node --reset-identity. Then restore again.")
+			"Restore on an empty machine. If this is the last voter, keep its newer state: start it, and run "+
+				"pacectl recover. Only to give up its state and its role, run pace-node --reset-identity first.")
 	}
 
 	space, _ := d.DiskSpace() // If the space is unknown, its Size is 0, and a write finds out whether there is room.
