@@ -10,6 +10,7 @@ import (
 	"cmp"
 	"context"
 	"crypto/rand"
+	"errors"
 	"fmt"
 	"os"
 	"path/filepath"
@@ -70,6 +71,7 @@ type remoteRestore struct {
 
 	shell    *rootshell.Shell
 	facts    hostplan.Facts
+	warnings []string
 	program  string // the file to upload, or "" if the host has pace-node
 	restored bool   // an earlier run has restored this backup on the host
 }
@@ -151,8 +153,8 @@ func (r *remoteRestore) prepare(file *os.File, passphrase []byte) (err error) {
 
 func isAdvertiseFlag(flag string) bool { return strings.HasPrefix(flag, "--advertise=") }
 
-// askOldVoters refuses if one of the voters that this workstation knows has a leader, unless --force is set.
-// It returns the voters that still answer.
+// askOldVoters refuses if one of the voters that this workstation knows has a leader, or a newer state than the
+// backup, unless --force is set. It returns the voters that still answer.
 func (r *remoteRestore) askOldVoters() (survivors []string, err error) {
 	asked := map[string]bool{workstation.Machine(r.host): true} // examineHost looks at that one.
 	// The hosts in use come first, because only they have their account, as in admin@alder.
@@ -179,6 +181,11 @@ func (r *remoteRestore) askOldVoters() (survivors []string, err error) {
 				"If that is your working fleet, keep using it. To give it up, and all changes since the backup, "+
 					"add --force.",
 				"nothing was changed, because %s is a voter of this fleet, and has a leader", name)
+		}
+		if r.backup.IsOlderThan(node.View.Epoch, node.View.Revision) && !r.force {
+			return nil, ui.Refusal("refused-by-rule",
+				"To keep that state, run there: sudo pacectl recover. To give it up, add --force.",
+				"nothing was changed, because %s is a voter of this fleet, with a newer state than the backup", name)
 		}
 		survivors = append(survivors, name)
 	}
@@ -209,30 +216,22 @@ func (r *remoteRestore) examineHost() (err error) {
 		}
 	}
 
-	plan, err := hostplan.Decide(hostplan.Request{
-		Hosts: []hostplan.Host{{Name: r.host, Facts: r.facts}}, FleetID: r.contents.FleetID,
-	})
-	if err != nil {
-		return err
+	backupAt, isOurs := r.known.Fleets[r.contents.FleetID].Restored[r.facts.Node.Key.String()]
+	target := hostplan.Host{Name: r.host, Facts: r.facts}
+	action, err := hostplan.DecideRestore(target, r.contents.FleetID, isOurs && backupAt == r.contents.At)
+	if refusal, refused := errors.AsType[*hostplan.Refusal](err); refused {
+		return ui.Refusal("refused-by-rule", refusal.Advice, "nothing was changed, because %s", refusal.Reason)
 	}
-	switch step := plan.Steps[0]; step.Action {
-	case hostplan.Skip:
-		return step.Problem
+	r.warnings = hostplan.RestoreWarnings(target, action)
+
+	switch action {
 	case hostplan.Install:
 		r.program, err = setup.FindProgram(r.from, r.facts.Arch())
-		return err
 	case hostplan.Keep:
-		backupAt, isOurs := r.known.Fleets[r.contents.FleetID].Restored[r.facts.Node.Key.String()]
-		if !isOurs || backupAt != r.contents.At || r.facts.Node.Learner {
-			return ui.Refusal("refused-by-rule",
-				"Name an empty machine. Or give up its state: stop pace-node there, and run: "+
-					"sudo pace-node --reset-identity",
-				"nothing was changed, because %s is already a machine of this fleet", r.host)
-		}
 		r.restored = true
 		r.confirmer.Voter = r.facts.Node.Key
 	}
-	return nil
+	return err
 }
 
 // plan says what the command will do. survivors are the old voters that still answer.
@@ -261,6 +260,7 @@ func (r *remoteRestore) plan(survivors []string) []string {
 		lines = append(lines, "  Your account there joins the group pace-admin.")
 	}
 
+	lines = append(lines, r.warnings...)
 	lines = append(lines, r.addressAdvice())
 	if len(survivors) > 0 {
 		lines = append(lines, "These voters still run, and may have a newer state than the backup: "+ui.List(survivors)+
@@ -283,7 +283,7 @@ func (r *remoteRestore) addressAdvice() string {
 func (r *remoteRestore) makeVoter() error {
 	out := r.session.UI
 	if r.yes { // Confirm has not shown the plan.
-		for _, line := range append(slices.Clone(r.contents.Gaps), r.addressAdvice()) {
+		for _, line := range slices.Concat(r.contents.Gaps, r.warnings, []string{r.addressAdvice()}) {
 			out.Note("%s", line)
 		}
 	}
@@ -312,7 +312,8 @@ func (r *remoteRestore) makeVoter() error {
 		if _, err := r.shell.Run("pacectl trust -", signer.String()); err != nil {
 			return fmt.Errorf("cannot trust your key: %w", err)
 		}
-		out.Note("%s also trusts the key of the earlier run. To list its keys, run there: sudo pacectl trust", r.host)
+		out.Note("%s also trusts the key of the earlier run. If that was the wrong one, run there: "+
+			"sudo pacectl trust --remove FINGERPRINT", r.host)
 	}
 
 	if err := setup.Start(r.shell, r.settings...); err != nil {

@@ -183,8 +183,12 @@ func (c *Confirmer) ruleOutRivals(first *api.RecoverySurvey) (*api.RecoverySurve
 }
 
 func refuseBecauseOf(rival api.Rival) error {
-	return ui.Refusal("refused-by-rule",
-		"If that is your working fleet, keep using it. To give it up, or if you do not know it, add --force.",
+	advice := "If that is your working fleet, keep using it. "
+	if rival.Votes {
+		advice += "If it has no leader, stop pace-node on the new voter, and run on " + display.Word(rival.Name) +
+			": sudo pacectl recover. "
+	}
+	return ui.Refusal("refused-by-rule", advice+"To give it up, or if you do not know it, add --force.",
 		"nothing was signed, because %s is outside the recovered fleet, and %s", display.Word(rival.Name), rival.Why)
 }
 

@@ -66,7 +66,8 @@ func (r *Refusal) What() string   { return r.Reason }
 func (r *Refusal) Remedy() string { return r.Advice }
 
 // Decide returns the plan. A host that cannot take part is skipped, and the others go on.
-// Decide fails only if the list of hosts is wrong, or if init cannot use its first host.
+// Decide fails only if the list of hosts is wrong, if init cannot use its first host,
+// or if init would create a new fleet although a host is in one.
 func Decide(r Request) (Plan, error) {
 	if err := checkDistinct(r.Hosts); err != nil {
 		return Plan{}, err
@@ -85,6 +86,10 @@ func Decide(r Request) (Plan, error) {
 	}
 
 	for i, host := range r.Hosts {
+		if plan.FleetID == "" && host.Node.Established {
+			return Plan{}, secondFleet(r.Hosts[0], host)
+		}
+
 		step := Step{Host: host, Votes: i < r.Voters, NeedsKey: !slices.Contains(host.Node.Trusted, r.Key)}
 		step.Action, step.Problem = decideAction(host, plan.FleetID)
 		if step.Votes && step.Action == ByHand {
@@ -132,13 +137,24 @@ func checkFirst(first Host, key string) error {
 		return notLinux(first)
 	case first.Node.Learner:
 		return &Refusal{first.Name + " is in a fleet, but is not one of its voters",
-			"If that fleet is yours, name one of its voters first. Otherwise run there: sudo pacectl leave"}
+			"If that fleet is yours, name one of its voters first. If they are lost, see docs/recovery.md. " +
+				"If it is a stranger's, run there: sudo pacectl leave"}
 	case first.Node.Established && first.Node.SignerList && !slices.Contains(first.Node.Trusted, key):
 		// A key that only some machines trust directly would bypass the list, and the colleagues who keep it.
 		return &Refusal{first.Name + "'s fleet has a signer list, so init adds no key to it",
 			"Name your key with --key. If it is lost, see docs/lost-workstation.md"}
 	}
 	return nil
+}
+
+// secondFleet explains why init creates no fleet. The operator may have repeated it after the loss of a voter.
+func secondFleet(first, member Host) error {
+	return &Refusal{
+		fmt.Sprintf("%s would get a new fleet, but %s is in fleet %s",
+			first.Name, member.Name, display.ShortID(member.Node.FleetID)),
+		"If that fleet works, use pacectl add. If it has lost all voters, run: pacectl restore FILE --to=" +
+			first.Name + ". If a voter is left, or you have no backup, see docs/recovery.md. " +
+			"For a second fleet, name only hosts that are in none."}
 }
 
 func notLinux(host Host) error {
@@ -164,7 +180,7 @@ func decideAction(host Host, fleetID string) (Action, error) {
 			"Run there: " + resetIdentity}
 	case host.Node.Established && host.Node.FleetID != fleetID:
 		return Skip, &Refusal{host.Name + " is in another fleet, " + display.ShortID(host.Node.FleetID),
-			"To take it out of that fleet, run there: sudo pacectl leave"}
+			"If that fleet does not need it, run there: sudo pacectl leave"}
 	case host.Node.Established:
 		return Keep, nil
 	case host.HasProgram:

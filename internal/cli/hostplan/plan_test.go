@@ -49,6 +49,7 @@ func in(fleetID string) func(*Host) {
 func unreachable(h *Host) { *h = Host{Name: h.Name, Problem: errors.New("no route")} }
 func mac(h *Host)         { h.OS = MacOS }
 func learner(h *Host)     { h.Node.Learner = true }
+func trusting(h *Host)    { h.Node.Trusted = []string{ourKey} }
 func signerList(h *Host)  { h.Node.SignerList = true }
 
 func TestOnlyAFleetThatDoesNotTrustTheKeyIsAdopted(t *testing.T) {
@@ -143,11 +144,42 @@ func TestWhatStopsInit(t *testing.T) {
 	}
 }
 
-// A new first host must not take over the hosts of a fleet that exists.
-func TestANewFleetLeavesMembersOfAnotherAlone(t *testing.T) {
-	plan, err := Decide(Request{Voters: 1, Hosts: []Host{empty("alder", alone), empty("birch", in(ourFleet))}})
-	if err != nil || plan.FleetID != "" || plan.Steps[1].Action != Skip {
-		t.Errorf("got %+v and %v", plan, err)
+// The first host may be that fleet's only voter, reinstalled. A new fleet would stand in the way of a restore.
+func TestNoNewFleetIsCreatedForTheMembersOfAnother(t *testing.T) {
+	for _, first := range []Host{empty("alder"), empty("alder", alone)} {
+		if plan, err := Decide(Request{Voters: 1, Hosts: []Host{first, empty("birch", in(ourFleet))}}); err == nil {
+			t.Errorf("got %+v", plan)
+		}
+	}
+}
+
+func TestARestoreGivesUpNoMembersState(t *testing.T) {
+	tests := map[string]struct {
+		host      Host
+		hasBackup bool
+		want      Action
+		advice    string // a command
+		warns     bool
+	}{
+		"empty":            {host: empty("elm"), want: Install},
+		"has the package":  {host: empty("elm", alone), want: Join},
+		"was reset":        {host: empty("elm", alone, trusting), want: Join, warns: true},
+		"an earlier run":   {host: empty("elm", in(ourFleet)), hasBackup: true, want: Keep},
+		"a voter":          {host: empty("elm", in(ourFleet)), advice: "pacectl recover"},
+		"a learner":        {host: empty("elm", in(ourFleet), learner), hasBackup: true, advice: "--reset-identity"},
+		"in another fleet": {host: empty("elm", in(otherFleet)), advice: "pacectl leave"},
+	}
+	for name, test := range tests {
+		action, err := DecideRestore(test.host, ourFleet, test.hasBackup)
+		refusal, refused := errors.AsType[*Refusal](err)
+		switch {
+		case action != test.want || refused != (action == Skip):
+			t.Errorf("%s: got %v and %v", name, action, err)
+		case refused && !strings.Contains(refusal.Advice, test.advice):
+			t.Errorf("%s: got the advice %q", name, refusal.Advice)
+		case !refused && (RestoreWarnings(test.host, action) != nil) != test.warns:
+			t.Errorf("%s: got the warnings %q", name, RestoreWarnings(test.host, action))
+		}
 	}
 }
 

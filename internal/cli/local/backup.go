@@ -117,6 +117,10 @@ type position struct {
 	epoch, revision uint64
 }
 
+func positionOf(state *fleet.View) position {
+	return position{fleetID: state.FleetID(), epoch: state.Epoch(), revision: state.Revision()}
+}
+
 // readEarlier returns the position of the backup in a file. It returns nil if the file is missing or empty.
 func readEarlier(ctx context.Context, path string, passphrase []byte) (*position, error) {
 	if info, err := os.Lstat(path); err != nil || info.Size() == 0 {
@@ -142,7 +146,7 @@ func readEarlier(ctx context.Context, path string, passphrase []byte) (*position
 			quotePath(path)+" was not replaced, because it may be another fleet's backup: "+api.FailureOf(err).Reason,
 			"Check the passphrase, or use another name."))
 	}
-	return &position{fleetID: view.FleetID(), epoch: view.Epoch(), revision: view.Revision()}, nil
+	return new(positionOf(view)), nil
 }
 
 // checkSuccessor fails unless a backup of the state next may replace the earlier one, which may be nil.

@@ -29,6 +29,7 @@ import (
 type CheckedBackup struct {
 	Preview api.RestorePreview
 
+	position position
 	plain    *io.SectionReader
 	diskSize int64 // what a restore writes
 }
@@ -58,8 +59,14 @@ func (m *Machine) CheckBackupFile(ctx context.Context, file *os.File, passphrase
 		return nil, err
 	}
 	checked.Preview = trial.Preview()
+	checked.position = positionOf(trial.saved)
 	checked.diskSize += diskSize(len(backup.State))
 	return &checked, nil
+}
+
+// IsOlderThan reports whether a voter of the same fleet, at this epoch and revision, has changes that the backup lacks.
+func (b *CheckedBackup) IsOlderThan(epoch, revision uint64) bool {
+	return fleet.ComparePosition(b.position.epoch, b.position.revision, epoch, revision) < 0
 }
 
 // stream returns the backup from its start, without encryption.

@@ -40,6 +40,16 @@ func (j *job) join(t *target) (err error) {
 		return err
 	}
 
+	// The host proves its key before it gets an invite. Only then can endInvite tell it from another machine.
+	if t.Node.Key.IsZero() {
+		if _, err := t.shell.Run("pace-node --print-identity", ""); err != nil {
+			return fmt.Errorf("cannot create its machine key: %w", err)
+		}
+		if err := t.describe(); err != nil {
+			return err
+		}
+	}
+
 	labels := j.Labels
 	if t.Action == hostplan.Keep {
 		// Trust the key first. A member that trusts no key would replace its labels by those of the invite.

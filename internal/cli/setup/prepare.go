@@ -202,7 +202,15 @@ func (j *job) consequences(status *session.Fleet) (sentences []string) {
 		say("Your account on %s joins the group pace-admin, which manages the fleet.", ui.List(namesOf(voters)))
 	}
 	state, err := workstation.Load()
-	if err == nil && state.Host != "" && state.Hosts[workstation.Machine(state.Host)] != j.targets[0].Node.FleetID {
+	if err != nil {
+		return sentences
+	}
+	first := j.targets[0]
+	if former := state.Hosts[workstation.Machine(first.Name)]; j.fleetID == "" && state.Fleets[former].Key != "" {
+		say("%s was a voter of fleet %s. To bring that fleet back instead, use pacectl restore.",
+			first.Name, display.ShortID(former))
+	}
+	if state.Host != "" && state.Hosts[workstation.Machine(state.Host)] != first.Node.FleetID {
 		say("Your commands will go to this fleet, and no longer to the fleet of %s.", state.Host)
 	}
 	return sentences

@@ -216,8 +216,7 @@ func (j *job) outcome() (result overview) {
 				state.Text += ", voter"
 			}
 			if t.member.SharedName {
-				result.sentences = append(result.sentences, "Another machine has the same name as "+t.Name+
-					". If "+t.Name+" was reinstalled, run: pacectl replace OLD-ID "+t.id())
+				result.sentences = append(result.sentences, j.sharedNameAdvice(t)...)
 			}
 		}
 		result.rows = append(result.rows, []ui.Styled{ui.Bold(t.Name), state})
@@ -235,6 +234,24 @@ func (j *job) outcome() (result overview) {
 		result.sentences = append(result.sentences, "For a first change, run: pacectl new site")
 	}
 	return result
+}
+
+// sharedNameAdvice says what to do about a host that has the name of another machine.
+func (j *job) sharedNameAdvice(t *target) []string {
+	advice := []string{"Another machine has the same name as " + t.Name + ", so commands need their ids. " +
+		"To rename one, run there: sudo pace-node --install-service --name=NAME"}
+
+	namesakes, err := j.s.List(api.MachineQuery{Names: []string{t.member.Name}})
+	if err != nil {
+		return advice
+	}
+	// Only an offline machine can be the host's former self.
+	gone := slicesx.Filter(namesakes.Members, func(m session.Member) bool { return m.Status == api.Offline })
+	if len(gone) == 1 {
+		advice = append(advice, "That machine is offline. If it is "+t.Name+" before a reinstall, run: "+
+			"pacectl replace "+display.Word(gone[0].ID)+" "+t.id())
+	}
+	return advice
 }
 
 // report prints the result, with advice for each host that has a problem. It fails if there is such a host.

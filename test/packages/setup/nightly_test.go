@@ -68,7 +68,8 @@ func TestTheSameCommandFinishesTheJob(t *testing.T) {
 		"pace-node --install-service --fleet-seed="+site.Address())
 	birch.Await("mode", "pending")
 	birch.Run("sed -i /^PACE_FLEET_SEED/d /etc/default/pace-node")
-	w.try("pacectl init birch alder --yes").Exits(1).Contains("another fleet")
+	w.try("pacectl init birch alder --yes").Exits(4)
+	w.does("pacectl init birch --yes")
 	w.does("pacectl machines | grep ^host").Contains("host3").Omits("host2")
 	if alder.Node().Fleet() != fleetID {
 		t.Error("alder has left its fleet")
