@@ -11,6 +11,7 @@ package jump
 
 import (
 	"context"
+	"slices"
 	"sync"
 
 	"pace-node/internal/api"
@@ -72,9 +73,11 @@ func (s *Service) spawn(f func(context.Context)) {
 // awaitRevocation returns when ctx ends, or when the fleet's state no longer allows a login from voter to machine.
 func (s *Service) awaitRevocation(ctx context.Context, voter, machine identity.PublicKey) {
 	_, _ = s.node.Wait(ctx, func(status *membership.Status) bool {
+		// A machine has no state just after its demotion, and while a recovered fleet has yet to approve it.
+		// It knows its voters even then.
 		if status.Fleet.FleetID() == "" {
-			// A machine that was just demoted has no state until its first snapshot. That must not end the login.
-			return false
+			isThatVoter := func(m fleet.Member) bool { return m.Key == voter }
+			return !status.Moving && !slices.ContainsFunc(status.Replica.KnownVoters(), isThatVoter)
 		}
 		_, isMember := status.Fleet.ByKey(machine)
 		return !isMember || !isVoter(status.Fleet, voter)

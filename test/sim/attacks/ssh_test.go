@@ -193,6 +193,31 @@ func TestLoginsEndWithMembership(t *testing.T) {
 	}
 }
 
+// The recovered fleet does not know the kiosk, which so has no state while it waits for approval.
+func TestLoginsEndWhenARecoveryOverrulesTheirVoter(t *testing.T) {
+	sim.Run(t, func(s *sim.Sim) {
+		s.Allow("")
+		hacked := s.Founder()
+		survivor := hacked.AddLearner()
+		survivor.Stop()
+		kiosk := hacked.AddLearner(sim.SSHPort)
+		daemon := startSSHD(kiosk)
+		s.Must(errorOf(hacked.SSH(kiosk.Name)))
+		s.Soon(daemon.has(1))
+
+		s.Cut(sim.Between(survivor, hacked, kiosk))
+		survivor.Start()
+		time.Sleep(time.Minute)
+		s.Must(survivor.Recover())
+		s.Soon(survivor.Leads)
+		s.Cut(sim.Between(survivor, hacked))
+		s.During(5*time.Second, daemon.has(1)) // control
+
+		s.Refused(kiosk.Follow(survivor, survivor.Endpoint())) // It waits for approval.
+		s.Soon(daemon.has(0))
+	})
+}
+
 func TestOneMachineCannotUseUpAVotersLogins(t *testing.T) {
 	sim.Run(t, func(s *sim.Sim) {
 		voter := s.Founder()
