@@ -14,6 +14,9 @@ import (
 // of delay would carry only 5 MB/s. But on a slow link, many parts would wait in a long queue, and so would the
 // heartbeats of every machine behind that link. So the bytes in flight are limited by a window, which grows until the
 // requests begin to take longer.
+//
+// Other traffic can delay the requests too, and a smaller window does not help against that. So a transfer whose window
+// is at its minimum takes the remaining delay as the others'. It may add its own to that, up to twice its limit in all.
 
 const (
 	// MaxInFlight is how many pieces travel at once at most. It bounds the memory of a transfer to a few megabytes.
@@ -35,6 +38,7 @@ type Window struct {
 	mu      sync.Mutex
 	extra   int64         // the bytes above minWindow
 	fastest time.Duration // the shortest request so far, which is mostly the link's own delay; 0 before the first
+	others  time.Duration // how much other traffic delays a request
 }
 
 // UploadWindow returns a Window for an upload to or from the leader. The voters' heartbeats may use the same link.
@@ -62,15 +66,25 @@ func (w *Window) observe(size, inFlight int64, took time.Duration) {
 	if w.fastest == 0 || took < w.fastest {
 		w.fastest = took
 	}
-	acceptable := queueDelay
+	limit := queueDelay
 	if w.ofVoter {
-		acceptable = voterQueueDelay
+		limit = voterQueueDelay
 	}
 
-	switch delay := took - w.fastest; {
-	case 2*delay <= acceptable:
+	delay := took - w.fastest
+	causesNoQueue := w.extra == 0 && size <= minWindow
+	if causesNoQueue && delay < 2*limit { // A longer delay would leave no room, and may come from a busy disk.
+		w.others = delay
+	}
+	w.others = min(w.others, delay)
+
+	// Two transfers take each other for other traffic. Without the bound, they would raise the delay in turn.
+	acceptable := min(limit, 2*limit-w.others)
+
+	switch own := delay - w.others; {
+	case 2*own <= acceptable:
 		w.extra = max(w.extra, min(w.extra+size, 2*inFlight-minWindow, maxWindow))
-	case delay > acceptable:
+	case own > acceptable:
 		w.extra = max(w.extra-size/2, 0)
 	}
 }

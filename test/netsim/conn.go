@@ -158,7 +158,7 @@ func (c *streamConn) Write(b []byte) (int, error) {
 		case c.out.dead && !c.unreachable():
 			return n, opError("write", c.local, c.remote, os.NewSyscallError("write", syscall.EPIPE))
 		}
-		if room := min(streamBuffer-len(c.out.buf), len(b)-n); room > 0 {
+		if room := min(c.net.buffer-len(c.out.buf), len(b)-n); room > 0 {
 			c.out.buf = append(c.out.buf, b[n:n+room]...)
 			n += room
 			c.crossLink(room)

@@ -34,6 +34,7 @@ type Net struct {
 	changed   chan struct{}       // closed and replaced on each change, to wake dialers
 	port      uint16
 	dials     uint64
+	buffer    int // see SetBuffer
 }
 
 // NewNet returns a network without partitions.
@@ -46,7 +47,15 @@ func NewNet() *Net {
 		absent:    map[netip.Addr]bool{},
 		changed:   make(chan struct{}),
 		port:      firstEphemeral,
+		buffer:    streamBuffer,
 	}
+}
+
+// SetBuffer replaces streamBuffer. A connection needs a larger one to fill a fast Link that has a long queue.
+func (n *Net) SetBuffer(size int) {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	n.buffer = size
 }
 
 // Name makes a host name resolve to addr for every dialer.

@@ -65,7 +65,7 @@ func (s *Sender) Ask(ctx context.Context, request api.PushRequest) (api.WantedPi
 	return wanted, err
 }
 
-// SendBatch sends the wanted pieces, several at once. After each one, it calls goOn with that piece's size.
+// SendBatch sends some or all of the wanted pieces, several at once. After each one, it calls goOn with its size.
 // Once goOn has returned false, no further piece begins. goOn must be safe for concurrent use.
 func (s *Sender) SendBatch(ctx context.Context, wanted api.WantedPieces, goOn func(size int64) bool) error {
 	pieces, err := signed.DecodePieces(wanted.Pieces)
@@ -73,11 +73,16 @@ func (s *Sender) SendBatch(ctx context.Context, wanted api.WantedPieces, goOn fu
 		return errForeignPiece
 	}
 
+	// The receiver sizes a batch for a few seconds. If other traffic has slowed it down, end it early. The window
+	// learns of that traffic only from the next Ask.
+	const longestBatch = 10 * time.Second
+	began := time.Now()
+
 	err = s.window.Pipeline(ctx, pieces, func(ctx context.Context, piece signed.Piece) error {
 		if err := s.sendPiece(ctx, piece); err != nil {
 			return err
 		}
-		if !goOn(int64(piece.Size)) {
+		if !goOn(int64(piece.Size)) || time.Since(began) > longestBatch {
 			return errTimeIsUp
 		}
 		return nil
