@@ -85,7 +85,7 @@ type Deployment struct {
 	// Its last success.
 	Push     int // 0 if it never had one, or has lost its bundle
 	Files    int // identifies the files of Push: it is the number of the first push that had those files
-	Previous int // the last push that it had with other files than Push
+	Previous int // the last push that it had with other files than Push; while Push is 0, the one that it has lost
 
 	// What that success proves. Other machines of the group need no canary for a change that has worked here.
 	SucceededIn string // the group in which its scripts succeeded; empty if apply has run again without success
@@ -511,7 +511,7 @@ func (d *Deployment) succeed(r *Rollout) {
 // forgetBundle makes the machine one that has no bundle. Its hold, requests, retries and recorded failures stay.
 func (d *Deployment) forgetBundle() {
 	*d = Deployment{
-		Unable: d.Unable, Pending: d.Pending, Begun: d.Begun,
+		Previous: cmp.Or(d.Push, d.Previous), Unable: d.Unable, Pending: d.Pending, Begun: d.Begun,
 		Attempt: d.Attempt, GrantedIn: d.GrantedIn, AttemptPush: d.AttemptPush, Retries: d.Retries, Ended: d.Ended,
 		Urgent: d.Urgent, Upgrade: d.Upgrade, Secrets: d.Secrets, AnswerExpired: d.AnswerExpired,
 		Hold: d.Hold, LocalHold: d.LocalHold,

@@ -41,6 +41,7 @@ type Failure struct {
 	ID      string `json:"id"`
 	Attempt uint64 `json:"attempt"`
 	Group   string `json:"group"`
+	Files   int    `json:"files,omitempty"` // Push.Files of the push that the machine tried; 0 if that is unknown
 	Stops   Scope  `json:"stops,omitempty"`
 	Limit   int    `json:"limit"` // how many failures stop the change; from the push that the machine tried
 	// Within is set if a change other than a push, such as a secret, has failed while the machine tried a limited key's
@@ -73,11 +74,13 @@ func (r *Rollout) blame(m *Member) {
 	}
 
 	// If the voters no longer keep the attempt's push, the newest push stands in for it.
-	push := cmp.Or(r.Push(deployment.AttemptPush), r.Newest())
+	tried := r.Push(deployment.AttemptPush)
+	push := cmp.Or(tried, r.Newest())
+	files := cmp.Or(tried, &Push{}).Files
 	for _, part := range deployment.Carried {
 		failure := Failure{
 			Change: part.Change, ID: m.ID, Attempt: deployment.Attempt, Group: deployment.Group,
-			Stops: scopeOf(m, part), Limit: push.MaxFailures,
+			Files: files, Stops: scopeOf(m, part), Limit: push.MaxFailures,
 		}
 		if part.Kind != OfPush {
 			failure.Within = push.LimitedSigner()
@@ -106,15 +109,15 @@ func scopeOf(m *Member, part Part) Scope {
 	return part.Stops
 }
 
-// record adds a failure. If the machine has already failed with that change in that group, record only keeps the wider
-// of the two scopes.
+// record adds a failure. If the machine has already failed with that change, group and files, record only keeps the
+// wider of the two scopes.
 func (r *Rollout) record(failure Failure) {
 	count := 0
 	for i, old := range r.Failures {
 		if old.Change != failure.Change {
 			continue
 		}
-		if old.ID == failure.ID && old.Group == failure.Group {
+		if old.ID == failure.ID && old.Group == failure.Group && old.Files == failure.Files {
 			r.Failures[i].Stops = max(old.Stops, failure.Stops)
 			return
 		}
@@ -139,11 +142,7 @@ func (ch *change) updateFailures(r *Rollout, m *Member, failedBefore []Change) {
 	case deployment.State == AttemptRunning: // There is no result yet, so nothing changes.
 
 	case deployment.State.Postponed(): // The attempt was deferred, or has not started.
-		// The attempt may have counted as a failure while m was missing or slow. It has now ended without a result,
-		// so that failure is void.
-		isVoid := func(f Failure) bool { return f.ID == m.ID && f.Attempt == deployment.Attempt }
-		ch.endStop(r, r.stopping(isVoid), nil)
-		r.forget(isVoid)
+		ch.voidFailures(r, m)
 
 	case deployment.succeeded():
 		ends := func(f Failure) bool { return ch.successEnds(m, f) }
@@ -159,6 +158,14 @@ func (ch *change) updateFailures(r *Rollout, m *Member, failedBefore []Change) {
 	default:
 		r.blame(m)
 	}
+}
+
+// voidFailures is for an attempt that ends without a result. It may have counted as a failure while m was missing or
+// slow.
+func (ch *change) voidFailures(r *Rollout, m *Member) {
+	isVoid := func(f Failure) bool { return f.ID == m.ID && f.Attempt == m.Deployment.Attempt }
+	ch.endStop(r, r.stopping(isVoid), nil)
+	r.forget(isVoid)
 }
 
 // successEnds reports whether the success of m's latest attempt ends a failure.

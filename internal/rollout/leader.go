@@ -150,7 +150,7 @@ func (l *leader) step(ctx context.Context) (busy bool, err error) {
 		if !l.heldCanariesAnswer(ctx, v, facts) {
 			return true, nil
 		}
-		return true, l.grant(ctx, v, next.Grant)
+		return true, l.grant(ctx, next)
 	}
 	return next.Busy || facts.Settling, l.logStops(ctx, v, changes)
 }
@@ -158,10 +158,11 @@ func (l *leader) step(ctx context.Context) (busy bool, err error) {
 // grant commits the attempts whose machines answer a probe now. An open session proves nothing, because it outlives a
 // machine that lost power. A voter's attempt needs an answer from every voter.
 // Say the voter cedar is off. If the bundle then breaks the voter birch, alder alone has no majority.
-func (l *leader) grant(ctx context.Context, v *fleet.View, attempts []fleet.Attempt) error {
+func (l *leader) grant(ctx context.Context, planned *plan.Plan) error {
+	v := planned.View()
 	var doubtful sync.Map // the machine ids of the attempts that must not be granted now
 	var probes sync.WaitGroup
-	for _, attempt := range attempts {
+	for _, attempt := range planned.Grant {
 		m, _ := v.Member(attempt.ID)
 		needed := []fleet.Member{m}
 		// Adopt means that the machine already has these files. No script runs, so the voter is not at risk.
@@ -193,9 +194,14 @@ func (l *leader) grant(ctx context.Context, v *fleet.View, attempts []fleet.Atte
 		return err
 	}
 
-	attempts = slices.DeleteFunc(attempts, func(attempt fleet.Attempt) bool {
+	// The probes take time. Say the canary birch has failed with #43 meanwhile. Then cedar must not start it.
+	if err := l.commitReports(ctx); err != nil {
+		return err
+	}
+	v = l.node.View()
+	attempts := slices.DeleteFunc(planned.StillGranted(v), func(attempt fleet.Attempt) bool {
 		_, found := doubtful.Load(attempt.ID)
-		return found || l.hasBadNews(v, attempt)
+		return found
 	})
 	if len(attempts) == 0 {
 		return nil
@@ -226,22 +232,6 @@ func (l *leader) heldCanariesAnswer(ctx context.Context, v *fleet.View, facts pl
 		}
 	}
 	return true
-}
-
-// hasBadNews reports whether a machine has reported a failure that may stop attempt, and that is not committed yet.
-// The plan could not know that failure. Say the canary birch fails push #43 while the leader probes cedar for #43.
-// Then cedar must not start. A failure of an unrelated change does not count, or a few machines that fail in turn
-// could keep all others from starting.
-// It is also bad news if the attempt's own machine has lost its bundle, because the plan has counted on that bundle.
-func (l *leader) hasBadNews(v *fleet.View, attempt fleet.Attempt) bool {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	return slices.ContainsFunc(l.reports, func(r fleet.Report) bool {
-		m, _ := v.Member(r.ID)
-		isFailure := r.State.Failed() || r.State == fleet.AttemptMissing
-		isOwnLoss := r.ID == attempt.ID && r.Attempt != 0 && r.State == fleet.NoAttempt
-		return isOwnLoss || (isFailure && plan.CouldStop(v, &m, attempt))
-	})
 }
 
 func (l *leader) reportLocked(report fleet.Report) {

@@ -24,6 +24,7 @@ import (
 //	(k) apply gets a current answer from the helper, and an upgrade ends when the helper no longer asks for it.
 //	(l) No machine waits for itself, however long the chain.
 //	(m) Long downloads do not change the order, and an endless one holds up nobody for ever; see downloads_test.go.
+//	(n) A stop keeps from a machine only what may break it.
 
 // limit is how many failed machines stop a change.
 const limit = 3
@@ -48,34 +49,6 @@ func (w *world) checkBasis() {
 		wantState, wantCause := w.plan.StateOf(&m)
 		same := state == wantState && cause == wantCause && single.DeferralOf(m.ID) == w.plan.DeferralOf(m.ID)
 		require(same, "a machine's status differs from the plan", m.ID, cause, wantCause)
-	}
-}
-
-// checkLateNews is called before some reports are committed. A real leader may have made a plan without them.
-// It relies on plan.CouldStop to drop each grant of that plan which one of the failures stops.
-func (w *world) checkLateNews(reports []fleet.Report) {
-	isFailure := func(r fleet.Report) bool { return r.State.Failed() || r.State == fleet.AttemptMissing }
-	if !slices.ContainsFunc(reports, isFailure) {
-		return
-	}
-	before := w.state.View()
-	grants := plan.New(before, w.facts()).Grant
-
-	trial := w.clone()
-	trial.log = nil
-	failures := slices.DeleteFunc(slices.Clone(reports), func(r fleet.Report) bool { return !isFailure(r) })
-	trial.report(failures)
-	informed := plan.New(trial.state.View(), trial.facts())
-
-	for _, attempt := range grants {
-		isStopped := slices.ContainsFunc(attempt.Carried, func(part fleet.Part) bool {
-			return slices.Contains(informed.LeftOut(attempt.ID), part.Change)
-		})
-		isDropped := slices.ContainsFunc(failures, func(r fleet.Report) bool {
-			failed, _ := before.Member(r.ID)
-			return plan.CouldStop(before, &failed, attempt)
-		})
-		require(!isStopped || isDropped, "(b) a grant passes a failure that the leader has heard of", attempt.ID)
 	}
 }
 
@@ -184,9 +157,45 @@ func (w *world) checkAtRest() {
 	w.checkEndlessDownloads()
 
 	for _, h := range w.hosts {
+		w.checkStops(h)
 		_, cause := w.plan.StateOf(new(w.member(h)))
 		require(!h.wasReset || !strings.Contains(cause, "losing"), "(d) a disk that was reset must wait", h.id)
 	}
+}
+
+// checkStops checks that there is a reason for each label and secret that a stop keeps from h.
+func (w *world) checkStops(h *host) {
+	target := w.plan.Target(new(w.member(h)))
+	for _, stopped := range w.plan.LeftOut(h.id) {
+		name := w.state.View().NameOfChange(stopped)
+		inputs := w.wanted(h).inputs
+		at := slices.IndexFunc(inputs, func(c change) bool { return c.name == name })
+		if at < 0 || inputs[at].isRemoval() || (stopped.Kind != fleet.OfLabel && stopped.Kind != fleet.OfSecret) {
+			continue
+		}
+		c := inputs[at]
+		require(!h.lostGood.has(c), "(n) a machine does not get back what it has lost", h.id, name)
+		if target == nil {
+			continue
+		}
+
+		files := w.pushes[target.Number-1].files
+		isReason := func(failed failedRun) bool {
+			isRelated := func(other change) bool { return other.family() == c.family() }
+			r := failed.run
+			dueToOtherFiles := r.push.files != files && r.has(c) && w.runsWell(c, r.group, files)
+			return slices.ContainsFunc(r.carried, isRelated) && !dueToOtherFiles
+		}
+		require(slices.ContainsFunc(w.failedRuns, isReason), "(n) a bad push stops another change", h.id, name)
+	}
+}
+
+// runsWell reports whether a healthy machine of a group has c with these files.
+func (w *world) runsWell(c change, group string, files int) bool {
+	return slices.ContainsFunc(w.hosts, func(h *host) bool {
+		isHealthy := !h.failed && !h.drifted && !h.rebootDue && h.attempt == 0
+		return isHealthy && h.good.has(c) && h.good.group == group && h.good.push.files == files
+	})
 }
 
 // excuse stops counting h as a victim of its last run, apart from the changes that break next too. next may be nil.

@@ -1,6 +1,7 @@
 package plan_test
 
 import (
+	"cmp"
 	"crypto/sha256"
 	"fmt"
 	"maps"
@@ -282,6 +283,7 @@ func (h *host) lose() {
 	if h.good.has(h.request) {
 		h.request = change{}
 	}
+	h.lostGood = cmp.Or(h.good, h.lostGood)
 	h.good, h.drifted, h.edited = nil, false, false
 }
 
@@ -474,6 +476,7 @@ func (w *world) label(hosts []*host, key, value string) {
 		h.labels = with(h.labels, key, value)
 		h.urgent = change{}
 		h.hasAnswer = false
+		h.lostGood = nil
 		w.regain(h)
 		h.good = h.good.without(c) // A label that returns to an earlier value applies again.
 		if h.attempt != 0 && h.started && !slices.Contains(h.last.carried, c) {

@@ -142,7 +142,7 @@ func (p *Plan) findLacking(m *machine, lacking []fleet.Change) finding {
 func (p *Plan) findFailed(m *machine, changes []fleet.Change) finding {
 	found := finding{outcome: OutcomeFailed}
 	for _, c := range changes {
-		if failure := p.stopper(c, m, m.Deployment.Group); failure != nil {
+		if failure := p.stopper(c, m, m.Deployment.Group, m.push); failure != nil {
 			return p.stoppedBy(found, m, c, failure, forStop)
 		}
 	}

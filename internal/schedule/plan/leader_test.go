@@ -287,7 +287,8 @@ func (w *world) noteStops() {
 		stopped := w.plan.LeftOut(h.id)
 		for _, c := range h.stoppedBy {
 			isTarget := c == fleet.PushChange(w.newestFor(h).number) || slices.Contains(m.Deployment.Pending, c)
-			if isTarget && !slices.Contains(stopped, c) && !h.failed && h.attempt == 0 {
+			goesOn := isTarget && !slices.Contains(stopped, c) && !w.hasFailedWithOtherFiles(&m, c)
+			if goesOn && !h.failed && h.attempt == 0 {
 				h.mustAsk = true
 			}
 		}
@@ -297,6 +298,15 @@ func (w *world) noteStops() {
 			h.stoppedBy = stopped
 		}
 	}
+}
+
+// hasFailedWithOtherFiles reports whether c may go on for m although its stop has not ended. m then asks the helper as
+// little as for any other push during a stop.
+func (w *world) hasFailedWithOtherFiles(m *fleet.Member, c fleet.Change) bool {
+	target := w.plan.Target(m)
+	return target != nil && slices.ContainsFunc(w.state.View().Rollout().Failures, func(f fleet.Failure) bool {
+		return f.Change.Family() == c.Family() && f.Files != target.Files
+	})
 }
 
 // checkAnswer is called when h is granted an attempt that runs scripts.

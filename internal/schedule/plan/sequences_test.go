@@ -221,6 +221,15 @@ func TestSequences(t *testing.T) {
 			{"back v2; sick v2; secret a v2 ok; run", "fails; #1: v1 v2!; #2: v3 w1 w2 w3 w4 d1 d2 d3"},
 			{"back v1; run", "fails; #1: v2!; #2: v1 v3 w1 w2 w3 w4 d1 d2 d3"},
 		},
+		"machines that have lost their bundles do not wait for the first of them": {
+			{"pause; reset role=web; run; unpause; tick; away busy; run",
+				"fails; #1: v1 v2 v3 w2 w3 w4 d1 d2 d3; none: w1"},
+		},
+		"a secret that has failed with a bad push goes on with the files that it works with": {
+			{"hold w1; hold w2; secret a all ok; run; release w1; push all all canary=w1; tick; away w1; run",
+				"fails; #1: " + all},
+			{"release w2; repush all 2; run; secret b w2 ok; run", "succeeds; #1: w1; #3: v1 v2 v3 w2 w3 w4 d1 d2 d3"},
+		},
 		"a missing voter takes no learner's turn": {
 			{"apply v2; tick; away v2; run", "fails; #1: " + all},
 			{"apply w1; run", "succeeds; #1: " + all},

@@ -6,18 +6,13 @@ import (
 	"pace-node/internal/fleet"
 )
 
-// This file decides whether a machine must not get a change, mostly because it has failed elsewhere.
-// The leader checks that at three moments:
+// This file decides whether failures keep a change from a machine. Plan.stopper is that decision, in three steps:
 //
-//   - When an attempt is planned, stopper reads the failures that fleet/failures.go has recorded.
-//   - Before the leader commits the plan, CouldStop looks at the failures that it has heard of since.
-//   - Before the leader sends the order to apply, MayStart looks at the commands since the grant.
+//  1. Only the failures count that say something about this machine.
+//  2. One of them is enough if it is a canary's or a voter's.
+//  3. Otherwise their number must reach the limit. Failures with rack=1 and rack=2 add up, and can stop rack=3.
 //
-// A family shares one limit of failures. So failures with rack=1, rack=2 and rack=3 add up, and can stop rack=4.
-//
-// A failure under a limited key's push stops only the machines that this key's pushes select.
-// Otherwise a thief with the key could stop the whole fleet, with a script that fails.
-// Failure.Within names that key, and Rollout.Heeds reports whether the failure counts for a given machine.
+// fleet/failures.go records the failures. target.go says what a machine runs in place of a stopped change.
 
 // stops is an index of the recorded failures.
 type stops struct {
@@ -60,12 +55,12 @@ func (p *Plan) gatherStops(wanted map[fleet.Change]bool) {
 	}
 }
 
-// stopper returns a failure that keeps a change from m in a group, or nil.
-func (p *Plan) stopper(c fleet.Change, m *machine, group string) *fleet.Failure {
+// stopper returns a failure that keeps a change from m, or nil. m would apply it in group, with push, which may be nil.
+func (p *Plan) stopper(c fleet.Change, m *machine, group string, push *fleet.Push) *fleet.Failure {
 	// One failure is enough if it is a canary's or a voter's.
 	for _, failure := range p.failures[c] {
 		stops := failure.Stops == fleet.StopsAll || (failure.Stops == fleet.StopsGroup && failure.Group == group)
-		if stops && p.rollout.Heeds(&m.Member, failure.Within) {
+		if stops && p.warns(failure, m, push) {
 			return failure
 		}
 	}
@@ -75,7 +70,7 @@ func (p *Plan) stopper(c fleet.Change, m *machine, group string) *fleet.Failure 
 	count := 0
 	var strictest *fleet.Failure
 	for _, failure := range p.counted[c.Family()] {
-		if !p.rollout.Heeds(&m.Member, failure.Within) {
+		if !p.warns(failure, m, push) {
 			continue
 		}
 		count++
@@ -89,51 +84,20 @@ func (p *Plan) stopper(c fleet.Change, m *machine, group string) *fleet.Failure 
 	return strictest
 }
 
+// warns reports whether a failure says something about m, which would run push.
+func (p *Plan) warns(failure *fleet.Failure, m *machine, push *fleet.Push) bool {
+	// Say a secret has failed on alder together with a bad push, which was then rolled back. Machines of alder's group
+	// run that secret well with the earlier files. So the failure is no reason to keep it from others with those files.
+	hasOtherFiles := push != nil && push.Files != failure.Files
+	if hasOtherFiles && p.works(failure.Change, failure.Group, push) {
+		return false
+	}
+
+	// A thief with a limited key could fail on purpose. So that counts only for the machines of that key's pushes.
+	return p.rollout.Heeds(&m.Member, failure.Within)
+}
+
 // isBlamed reports whether m's latest attempt counts against a change.
 func (s *stops) isBlamed(m *machine) bool {
 	return m.Deployment.Attempt != 0 && s.blamed[m.ID] == m.Deployment.Attempt
-}
-
-// CouldStop reports whether a failure of failedMachine's latest attempt could stop attempt, which is planned for
-// another machine.
-func CouldStop(v *fleet.View, failedMachine *fleet.Member, attempt fleet.Attempt) bool {
-	failed := &failedMachine.Deployment
-	otherMachine, _ := v.Member(attempt.ID) // An attempt's ID is the id of its machine.
-	limitedSigner := v.Rollout().Push(failed.AttemptPush).LimitedSigner()
-	if !v.Rollout().Heeds(&otherMachine, limitedSigner) {
-		return false
-	}
-
-	// Carried has the changes that an attempt brings to its machine. A failure counts against their families.
-	// Failed repairs have a limit too, so a failed repair can stop another repair.
-	sharesFamily := slices.ContainsFunc(attempt.Carried, func(part fleet.Part) bool {
-		return slices.ContainsFunc(failed.Carried, func(own fleet.Part) bool { return own.Family() == part.Family() })
-	})
-	return sharesFamily || (failed.Repair && attempt.Repair)
-}
-
-// MayStart reports whether m's latest attempt should still start, if m has not started it yet.
-// The order to apply would have m's present labels and secrets. Anything that is newer than the grant would then reach
-// m without a canary. deployment.Attempt is the state's revision at the grant, so any higher revision is newer.
-func MayStart(v *fleet.View, m *fleet.Member) bool {
-	deployment := &m.Deployment
-	if deployment.State != fleet.AttemptRunning || deployment.Hold.On {
-		return false
-	}
-	if v.Recovery().Predates(deployment.Attempt) { // The attempt was granted before the last "pacectl recover".
-		return false
-	}
-
-	newest := v.Rollout().NewestFor(m)
-	pushedSince := newest == nil || newest.Revision > deployment.Attempt // nil: no push selects m any more
-
-	// Relabeled and Secrets are the revisions at which m's labels and m's secrets last changed.
-	changedSince := max(m.Relabeled, deployment.Secrets) > deployment.Attempt
-
-	// deployment.Upgrade is the version of pace-node that m should install now. If an operator has changed that since
-	// the grant, the attempt still carries the version that m was to install before.
-	upgradeWithdrawn := slices.ContainsFunc(deployment.Carried, func(part fleet.Part) bool {
-		return part.Kind == fleet.OfUpgrade && part.Value != deployment.Upgrade
-	})
-	return !pushedSince && !changedSince && !upgradeWithdrawn
 }

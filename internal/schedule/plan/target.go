@@ -24,12 +24,12 @@ func (p *Plan) chooseTarget(m *machine) {
 	push := p.choosePush(m)
 	mustWait := push == nil
 
-	nothingNewToTry := p.failedWithAllUnstopped(m)
+	nothingNewToTry := p.failedWithAllUnstopped(m, push)
 	var changes []fleet.Change
 	for _, c := range m.pending {
 		optional := p.canDoWithout(m, c)
 		triesWithout := optional && nothingNewToTry
-		failure := p.stopper(c, m, m.group)
+		failure := p.stopper(c, m, m.group, push)
 
 		// m may carry a stopped change that it has already tried, because that risks no other machine.
 		// But if every change that is not stopped has failed on m too, m tries without each optional stopped change.
@@ -63,9 +63,9 @@ func (p *Plan) chooseTarget(m *machine) {
 //
 // Say alder has failed with a secret, and then gets #2. It first tries both, because #2 may be the fix.
 // If that fails too, it tries #2 alone.
-func (p *Plan) failedWithAllUnstopped(m *machine) (failed bool) {
+func (p *Plan) failedWithAllUnstopped(m *machine, push *fleet.Push) (failed bool) {
 	for _, c := range m.lacks() {
-		if p.stopper(c, m, m.group) == nil {
+		if p.stopper(c, m, m.group, push) == nil {
 			if !slices.Contains(m.Deployment.FailedWith, c) {
 				return false
 			}
@@ -115,6 +115,12 @@ func (p *Plan) hasTried(m *machine, c fleet.Change) bool {
 		return true
 	}
 
+	// A machine that has lost its bundle lacks all its labels and secrets again. Deployment.Pending has the new ones.
+	hasLostBundle := deployment.Push == 0 && deployment.Previous != 0
+	if hasLostBundle && c.Kind != fleet.OfPush && !slices.Contains(deployment.Pending, c) {
+		return true
+	}
+
 	// A label's value can come back. Say alder fails with rack=7, then tries rack=8, and then gets rack=7 again.
 	// Only alder can end its failure with rack=7, so it must not wait for that failure.
 	isOwn := func(f *fleet.Failure) bool { return f.ID == m.ID && f.Group == m.group }
@@ -143,7 +149,7 @@ func (m *machine) awaitsFirstReboot() bool {
 // If m is new, or that push no longer selects m, then m gets the newest push that already works in its group.
 func (p *Plan) choosePush(m *machine) *fleet.Push {
 	newest := fleet.PushChange(m.newest.Number)
-	failure := p.stopper(newest, m, m.group)
+	failure := p.stopper(newest, m, m.group, m.newest)
 	if failure == nil || p.hasTried(m, newest) {
 		return m.newest
 	}
@@ -168,7 +174,7 @@ func (p *Plan) choosePush(m *machine) *fleet.Push {
 				return push
 			}
 			return proven
-		case proven == nil && p.stopper(c, m, m.group) == nil:
+		case proven == nil && p.stopper(c, m, m.group, push) == nil:
 			if p.works(fleet.PushChange(p.pushToProve(m, push)), m.group, push) {
 				proven = push
 			}

@@ -125,6 +125,7 @@ type host struct {
 	stored    fleet.Bundle
 	floors    map[string]int // root's highest serial for each selector
 	good      *run           // the last success; nil if it has none, or has lost it
+	lostGood  *run           // the success that it has lost, until it gets a label or succeeds again
 	last      *run
 	failed    bool
 	failure   fleet.Report // its latest, until it starts again
@@ -329,7 +330,6 @@ func (w *world) tick(prompt bool) (moves bool) {
 	for _, h := range w.hosts {
 		reports = append(reports, w.hear(h)...)
 	}
-	w.checkLateNews(reports)
 	w.report(reports)
 	overdue := w.overdue()
 	w.report(overdue)
@@ -592,7 +592,7 @@ func (w *world) finish(h *host) []fleet.Report {
 	h.failed = h.sick || w.isBad(h.last)
 
 	if !h.failed {
-		h.good, h.drifted = h.last, false
+		h.good, h.lostGood, h.drifted = h.last, nil, false
 		h.stoppedBy = nil // Its own answer has just worked.
 		h.install()
 		return h.end(report)
