@@ -148,9 +148,10 @@ type RecoverySurvey struct {
 	// Their fleet may be the better one to keep.
 	Rivals []Rival `json:"rivals"`
 
-	// pacectl adds Paused and Recovery when the machines have followed.
+	// pacectl adds Paused, Recovery and Stopped when the machines have followed.
 	Paused   bool            `json:"paused,omitempty"` // whether the rollout is paused
 	Recovery *RecoveryStatus `json:"recovery,omitempty"`
+	Stopped  []plan.Verdict  `json:"stopped,omitempty"` // the changes that failures have stopped
 
 	// Confirmations has the confirmations that the machines have saved, beginning with that of the answering machine.
 	// The node passes them on without verifying their signatures.

@@ -184,7 +184,7 @@ type AttemptRequest struct {
 	Seen      executor.Phase `json:"seen,omitempty"`    // the phase that the leader knows; answer when it changes
 
 	// Push is the number of the bundle's push, and Carried lists the changes that the attempt delivers.
-	// Neither is signed, so the machine uses them only for its history and its messages.
+	// Neither is signed, so the machine only shows them, and repeats them in its Progress.
 	Push    int            `json:"push,omitempty"`
 	Carried []terms.Change `json:"carried,omitempty"`
 
@@ -221,6 +221,10 @@ type Progress struct {
 
 	// LatestID is only set if the attempt has not started. It is the id of the latest attempt that has.
 	LatestID string `json:"latest_id,omitempty"`
+
+	// Tried is the serial of the attempt's bundle, and Carried is from its order. A recovery may have lost both.
+	Tried   int64          `json:"tried,omitempty"`
+	Carried []terms.Change `json:"carried,omitempty"`
 
 	// Interrupted is only set with RebootDue. A boot has cut apply short, and the machine waits to run apply again.
 	Interrupted bool `json:"interrupted,omitempty"`

@@ -199,7 +199,7 @@ func printChanges(s *session.Session, t *ui.Text, f *session.Fleet, changes []pl
 	suggest := func(purpose, command string) string { return adviseOnVoter(f, s, purpose, command) }
 	for _, c := range changes {
 		t.Line("  %s", await.Describe(c))
-		if c.Progress != plan.Paused { // printNextStep reports a pause once, for all changes.
+		if c.Progress != plan.Paused || c.Resume != "" { // printNextStep reports a pause once, for all changes.
 			await.PrintDelay(t, "    ", c, suggest)
 		}
 

@@ -524,6 +524,7 @@ func (a *applier) newAttempt(old state, attempt int64, header signed.Header, flo
 		Status: Status{
 			Phase: Asking, BeforeApply: true, Attempt: attempt, Fleet: header.Fleet, Serial: header.Serial,
 			AttemptID: request.AttemptID, Baseline: request.Baseline, Push: request.Push, Name: request.Name,
+			Carried: request.Carried[:min(len(request.Carried), MaxCarried)],
 		},
 		Floors:          old.Floors,
 		Secrets:         old.Secrets,

@@ -71,6 +71,8 @@ type Status struct {
 
 	Push         int `json:"push,omitempty"`          // from the Request
 	PreviousPush int `json:"previous_push,omitempty"` // the push to which the machine would revert
+	// Carried is from the Request too. A leader that has lost the attempt in a recovery needs it.
+	Carried []terms.Change `json:"carried,omitempty"`
 
 	Error       string `json:"error"`        // why the attempt failed or is deferred, or why the machine did not reboot
 	BeforeApply bool   `json:"before_apply"` // apply has not started, so nothing was changed
@@ -125,7 +127,7 @@ type Request struct {
 	// nothing and Finish returns its result. Otherwise a bundle that restarts the node would run again and again.
 	AttemptID string `json:"attempt_id"`
 	// Push is the number of the push. Carried lists the changes that the attempt delivers, such as a new secret, which
-	// it lists by name. Both fields come from the leader and are not signed, so they are only shown to people.
+	// it lists by name. Both fields come from the leader and are not signed, so root decides nothing by them.
 	// No script sees them.
 	Push    int            `json:"push,omitempty"`
 	Carried []terms.Change `json:"carried,omitempty"`

@@ -106,6 +106,7 @@ type Deployment struct {
 	// Its latest attempt. Attempt describes the fields that the two types share.
 	Attempt     uint64 // the revision that granted it
 	GrantedIn   string // the Recovery.ID at that revision
+	LostID      string // the machine's id for it, if a recovery has lost its grant; see LostAttempt
 	AttemptPush int
 	PushToProve int
 	Carried     []Part
@@ -199,6 +200,7 @@ func (d *Deployment) check() *refusal {
 	return cmp.Or(r,
 		checkText("group", d.Group, maxGroup),
 		checkText("group", d.SucceededIn, maxGroup),
+		checkText("attempt's id", d.LostID, maxDetail),
 		checkText("error", d.Error, MaxLastError),
 		checkText("version", d.Upgrade, MaxVersion),
 		checkText("reason", d.Unable, MaxOutcomeError),
@@ -282,6 +284,7 @@ func applyGrant(ch *change, c *Command) *refusal {
 
 func (d *Deployment) begin(attempt Attempt, revision uint64, group string) {
 	d.Attempt = revision
+	d.LostID = ""
 	d.AttemptPush = attempt.Push
 	d.PushToProve = attempt.PushToProve
 	d.Carried = attempt.Carried
@@ -319,8 +322,8 @@ type Report struct {
 	Interrupted bool         `json:"interrupted,omitempty"`
 	LastLine    string       `json:"last_line,omitempty"` // of the script that caused Error; only for the audit log
 
-	// Overtaken is only set with NoAttempt. The machine has had a later attempt, which a recovery has lost.
-	Overtaken bool `json:"overtaken,omitempty"`
+	// Lost is set if the machine has had a later attempt than Attempt. The other fields then describe that later one.
+	Lost *LostAttempt `json:"lost,omitempty"`
 }
 
 // Shortened returns the report with its texts as the state stores them.
@@ -335,7 +338,18 @@ func (r Report) Shortened() Report {
 	return r
 }
 
-// Reported records at most MaxReports reports.
+// FitInCommand returns how many of the first reports one command can hold.
+// The changes of a lost attempt may be long, so such a report gets a command of its own.
+func FitInCommand(reports []Report) int {
+	count := min(len(reports), MaxReports)
+	isLong := func(r Report) bool { return r.Lost != nil && len(r.Lost.Carried) > 0 }
+	if at := slices.IndexFunc(reports[:count], isLong); at >= 0 {
+		return max(at, 1)
+	}
+	return count
+}
+
+// Reported records reports; see FitInCommand.
 func Reported(reports []Report, at int64) Command {
 	c := Command{Kind: KindReport, At: at}
 	for _, report := range reports {
@@ -359,13 +373,13 @@ func applyReport(ch *change, c *Command) *refusal {
 		deployment := &m.Deployment
 		unfinished := deployment.State.Open() || deployment.AwaitsReboot()
 		switch {
-		case report.Attempt == 0:
+		case report.Attempt == 0 && report.Lost == nil:
 			ch.recordHealth(r, &m, report)
 		case report.Attempt != deployment.Attempt: // The report is about an earlier attempt.
-		case report.Overtaken && !deployment.State.Open() && !deployment.Lost():
-			deployment.forgetBundle()
-			deployment.Retry = true // The machine is not the cause, so it need not wait for the retry schedule.
-			ch.audit("attempts-lost", m.ID, "")
+		case report.Lost != nil:
+			ch.recordLostAttempt(r, &m, report)
+		case report.State == AttemptApplied && deployment.LostID != "" && unfinished:
+			ch.dismissLostAttempt(r, &m, report)
 		case report.State == NoAttempt && deployment.AtRest():
 			ch.recordLoss(&m, report.Boot)
 		case report.State != NoAttempt && unfinished:
@@ -421,7 +435,7 @@ func (ch *change) advanceAttempt(r *Rollout, m *Member, report Report) {
 	hasResult := !report.State.Open() && !report.State.Postponed()
 	waitsToReboot := report.State == AttemptDeferred && report.RebootDue
 	if hasResult || waitsToReboot {
-		deployment.noteBegun(r)
+		deployment.noteBegun(r, deployment.AttemptPush)
 		deployment.RebootDue = waitsToReboot
 		deployment.Interrupted = waitsToReboot && report.Interrupted
 		if waitsToReboot {
@@ -470,13 +484,13 @@ func ChangesOf(parts []Part) (changes []Change) {
 	return changes
 }
 
-// noteBegun adds the latest attempt's push to Begun. A machine refuses a push that is older than one that it has tried,
+// noteBegun adds a push to Begun. A machine refuses a push that is older than one that it has tried,
 // so the leader must know those pushes.
 //
 // It drops an older push if the latest push selects all of that push's machines. Say birch has tried #42 for env=prod,
 // and now tries #43 for all machines. #43 selects birch whatever its labels are, so Begun needs only #43.
-func (d *Deployment) noteBegun(r *Rollout) {
-	tried := r.Push(d.AttemptPush)
+func (d *Deployment) noteBegun(r *Rollout, number int) {
+	tried := r.Push(number)
 	isObsolete := func(c Change) bool {
 		old := r.Push(int(c.Number))
 		if old == nil { // The voters no longer keep that push.
@@ -484,7 +498,7 @@ func (d *Deployment) noteBegun(r *Rollout) {
 		}
 		return tried != nil && old.Number <= tried.Number && tried.Only.covers(old.Only)
 	}
-	d.Begun = append(without(d.Begun, isObsolete), PushChange(d.AttemptPush))
+	d.Begun = append(without(d.Begun, isObsolete), PushChange(number))
 }
 
 // succeed records that the machine has all that its latest attempt carried.

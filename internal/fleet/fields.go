@@ -110,6 +110,7 @@ func (m *Member) privateFields() []field {
 		{96, &m.Deployment.GrantedIn},
 		{97, &m.LostRemovals},
 		{98, &m.Deployment.Drift},
+		{99, &m.Deployment.LostID},
 	}
 }
 

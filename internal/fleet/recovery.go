@@ -81,6 +81,70 @@ func (v *View) RecoveredSincePush() bool {
 	return v.Recovery().Predates(v.Rollout().Newest().Revision)
 }
 
+// LostAttempt is a machine's latest attempt, whose grant a recovery has lost.
+//
+// It counts like any other attempt, so other machines wait for it, and its failure stops its changes.
+// Only its success proves nothing, because it may have had secrets or labels that the fleet has lost too.
+type LostAttempt struct {
+	ID      string   `json:"id"`                // as the machine knows it
+	Push    int      `json:"push,omitempty"`    // 0 if the recovery has lost that too
+	Carried []Change `json:"carried,omitempty"` // those of its changes that may still go to other machines
+}
+
+// recordLostAttempt makes report.Lost the latest attempt of m.
+// The attempt gets the recovery's revision as its number, so each machine can report only one for each recovery.
+func (ch *change) recordLostAttempt(r *Rollout, m *Member, report Report) {
+	deployment := &m.Deployment
+	if !ch.Recovery().Predates(deployment.Attempt) {
+		return
+	}
+	ch.audit("attempts-lost", m.ID, "")
+	if deployment.State.Open() { // The machine no longer knows the result of that attempt.
+		ch.voidFailures(r, m)
+	}
+
+	if report.Serial != deployment.Serial { // It has succeeded with another bundle, or has none.
+		deployment.forgetBundle()
+		if push := r.PushWithSerial(report.Serial); push != nil {
+			deployment.noteBegun(r, push.Number)
+		}
+	}
+
+	// Nobody knows any more where the changes had worked by then. So the machine counts as their first canary.
+	attempt := Attempt{Push: report.Lost.Push}
+	for _, c := range report.Lost.Carried {
+		attempt.Carried = append(attempt.Carried, Part{Change: c, Stops: StopsAll})
+	}
+	unable := deployment.Unable
+	deployment.begin(attempt, ch.Recovery().Revision, m.Group())
+	deployment.Unable = unable // That is about its next attempt.
+	deployment.LostID = fit(report.Lost.ID, maxDetail)
+	deployment.StateSince = ch.cmd.At
+	deployment.SucceededIn = ""
+
+	if report.State == AttemptApplied || len(attempt.Carried) == 0 {
+		ch.dismissLostAttempt(r, m, report)
+		return
+	}
+	ch.advanceAttempt(r, m, report)
+}
+
+// dismissLostAttempt is for a lost attempt that has succeeded, or that concerns no other machine.
+// m then applies its whole target again.
+func (ch *change) dismissLostAttempt(r *Rollout, m *Member, report Report) {
+	deployment := &m.Deployment
+	ch.voidFailures(r, m)
+	if report.Unhealthy != "" {
+		r.blame(m)
+	}
+	if report.State == AttemptApplied && deployment.AttemptPush != 0 {
+		deployment.noteBegun(r, deployment.AttemptPush)
+	}
+
+	deployment.forgetBundle()
+	deployment.Retry = true // The machine is not the cause, so it need not wait for the retry schedule.
+}
+
 // Takeover describes the latest restore: which new machine has taken the place of the backup's voter.
 type Takeover struct {
 	OldID    string `json:"old_id"`

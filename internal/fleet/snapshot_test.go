@@ -95,7 +95,7 @@ func largestMember() Member {
 			-1, -2, -3, text(maxGroup), -4, -17,
 			-5, text(maxDetail), text(maxDrift), text(MaxOutcomeError),
 			changes[1:], changes, slices.Repeat(changes[:1], MaxPushes+1),
-			math.MaxUint64, digest, -6, -7, carried, true, true, math.MaxInt, text(maxGroup),
+			math.MaxUint64, digest, text(maxDetail), -6, -7, carried, true, true, math.MaxInt, text(maxGroup),
 			AttemptCutOff, text(MaxLastError), true, true, true, -8, -9,
 			true, changes[1], text(MaxVersion), math.MaxUint64 - 2, math.MaxUint64 - 1,
 			Hold{true, text(MaxHoldReason), text(maxLogin), -10, -11},

@@ -60,32 +60,79 @@ type attempt struct {
 // same numbers, and a machine would otherwise mistake a new attempt for one that it has finished.
 // A later recovery does not change the id, so the new leader can follow an open attempt to its result.
 func attemptID(v *fleet.View, known *fleet.Deployment) string {
+	if known.LostID != "" {
+		return known.LostID
+	}
 	return fmt.Sprintf("%s-%s-%d", v.FleetID(), cmp.Or(known.GrantedIn, "0"), known.Attempt)
 }
 
-// isOvertaken reports whether a machine has had an attempt that a recovery has lost. known is the number of the
-// machine's latest attempt in the fleet's state, and answer is what the machine says.
+// isOvertaken reports whether a machine has had an attempt that a recovery has lost. known is what the fleet's state
+// has for the machine, and answer is what the machine says.
 //
 // Say the backup has birch's attempt 40, which has applied #43. birch now reports the attempt 57. That may still run,
 // wait to reboot, or have failed. In each case, the success of the attempt 40 says nothing about birch any more.
-func isOvertaken(v *fleet.View, known uint64, answer api.Progress) bool {
+func isOvertaken(v *fleet.View, known *fleet.Deployment, answer api.Progress) bool {
 	id := answer.LatestAttempt()
-	number, err := strconv.ParseUint(id[strings.LastIndex(id, "-")+1:], 10, 64)
-	isLater := err == nil && strings.HasPrefix(id, v.FleetID()+"-") && number > known
-	return isLater && known != 0 && v.Recovery().Predates(known)
+	if !v.Recovery().Predates(known.Attempt) || id == attemptID(v, known) {
+		return false
+	}
+
+	rest, ofThisFleet := strings.CutPrefix(id, v.FleetID()+"-")
+	grantedSince := strings.HasPrefix(rest, v.Recovery().ID+"-") // The machine has left the fleet, and joined again.
+	number, _ := strconv.ParseUint(rest[strings.LastIndex(rest, "-")+1:], 10, 64)
+	return ofThisFleet && !grantedSince && number > known.Attempt
 }
 
-// findLoss compares a machine's answer with what the fleet's state knows about it. If the state is wrong, findLoss
-// returns the report that makes the fleet forget the machine's bundle. The machine then applies its target again.
+// reportLostAttempt returns the report about an attempt that a recovery has lost.
+// The machine may lie, so the attempt counts only against changes that the fleet would give it anyway.
+func reportLostAttempt(v *fleet.View, m *fleet.Member, answer api.Progress) fleet.Report {
+	lost := &fleet.LostAttempt{ID: answer.AttemptID}
+	lacks := v.Pending(m)
+	if push := v.Rollout().PushWithSerial(answer.Tried); push != nil && push.Only.Selects(m) {
+		lost.Push = push.Number
+		if push.Number != m.Deployment.Push {
+			lacks = append([]fleet.Change{fleet.PushChange(push.Number)}, lacks...)
+		}
+	}
+
+	var mayBeBad bool
+	switch answer.State {
+	case fleet.AttemptApplied:
+		mayBeBad = answer.Unhealthy != ""
+	case fleet.AttemptRunning, fleet.AttemptNeedsReboot, fleet.AttemptDeferred, fleet.AttemptFailed,
+		fleet.AttemptCutOff:
+		mayBeBad = true
+	default: // No honest machine says that about an attempt that has started.
+	}
+
+	carried := answer.Carried[:min(len(answer.Carried), executor.MaxCarried)]
+	for _, c := range lacks {
+		// A secret's number is a revision, and the revisions since the recovery are in use for the second time.
+		isSecret := c.Kind == fleet.OfSecret || c.Kind == fleet.OfSecretRemoval
+		isNew := isSecret && !v.Recovery().Predates(c.Number)
+		if mayBeBad && !isNew && slices.Contains(carried, describeChange(v, c)) {
+			lost.Carried = append(lost.Carried, c)
+		}
+	}
+
+	return fleet.Report{
+		ID: m.ID, Attempt: m.Deployment.Attempt, Lost: lost,
+		State: answer.State, Error: answer.Error, LastLine: answer.ErrorLine, Unhealthy: answer.Unhealthy,
+		Serial: answer.Serial, Rebooted: answer.Rebooted, RebootDue: answer.RebootDue, Interrupted: answer.Interrupted,
+		Seconds: min(max(answer.Seconds, 1), maxSeconds), // Its scripts have started; see Deployment.Started.
+	}
+}
+
+// findLoss compares a machine's answer with what the fleet's state knows about it. If the state has lost an attempt,
+// or the machine has lost its bundle, findLoss returns the report that corrects the state.
 func findLoss(v *fleet.View, m *fleet.Member, answer api.ProbeAnswer) (loss fleet.Report, found bool) {
 	known := &m.Deployment
+	if !answer.Unsure && isOvertaken(v, known, answer.Progress) {
+		return reportLostAttempt(v, m, answer.Progress), true
+	}
 	loss = fleet.Report{ID: m.ID, Attempt: known.Attempt, State: fleet.NoAttempt, Boot: answer.Boot}
 	if answer.Unsure || known.State.Open() || known.Lost() { // leader.follow finds out about an open attempt.
 		return loss, false
-	}
-	if isOvertaken(v, known.Attempt, answer.Progress) {
-		loss.Overtaken = true
-		return loss, true
 	}
 
 	// The machine lacks its last success after a reinstall, or if its disk has returned to a snapshot.
@@ -133,16 +180,20 @@ func (l *leader) followAttemptLocked(ctx context.Context, v *fleet.View, m fleet
 	l.workers.Go(func() { l.follow(ctx, t) })
 }
 
-// describeCarried returns the changes that an attempt delivers, for the machine's history.
-// It fills in the names of secrets, because a learner cannot look those up.
+// describeCarried returns the changes that an attempt delivers, as the machine gets them.
 func describeCarried(v *fleet.View, carried []fleet.Part) (changes []terms.Change) {
-	for _, c := range fleet.ChangesOf(carried[:min(len(carried), executor.MaxCarried)]) {
-		if c.Kind == fleet.OfSecret || c.Kind == fleet.OfSecretRemoval {
-			c.Name = v.SecretOf(c).Name
-		}
-		changes = append(changes, terms.Change(c))
+	for _, part := range carried[:min(len(carried), executor.MaxCarried)] {
+		changes = append(changes, describeChange(v, part.Change))
 	}
 	return changes
+}
+
+// describeChange fills in the name of a secret, because a learner cannot look that up.
+func describeChange(v *fleet.View, c fleet.Change) terms.Change {
+	if c.Kind == fleet.OfSecret || c.Kind == fleet.OfSecretRemoval {
+		c.Name = v.SecretOf(c).Name
+	}
+	return terms.Change(c)
 }
 
 // withInputs adds the machine's labels, secrets and requests to an order. plan.MayStart must be true for m.
@@ -229,10 +280,16 @@ func (l *leader) noteProgress(t *attempt, news api.Progress, err error) (ended b
 		news.State = fleet.NoAttempt // The switch below treats this as silence.
 	}
 	// A machine remembers only its latest attempt. If that is a later one, a recovery has lost this attempt's result.
-	if news.State == fleet.AttemptNotStarted && isOvertaken(l.node.View(), t.number, news) {
-		l.advanceLocked(t, api.Progress{State: fleet.AttemptNotStarted})
-		l.reportLocked(fleet.Report{ID: t.id, Attempt: t.number, State: fleet.NoAttempt, Overtaken: true})
+	// A probe then reports the later attempt, which takes the place of this one.
+	v := l.node.View()
+	m, _ := v.Member(t.id)
+	if m.Deployment.Attempt != t.number { // That has just happened.
 		return true
+	}
+	if news.State == fleet.AttemptNotStarted && isOvertaken(v, &m.Deployment, news) {
+		c.stale = true
+		l.wakeLeader.Send()
+		return false
 	}
 	// Any other machine that has started and now denies it has failed.
 	// Its script may have deleted the machine's record of the attempt, or the trusted keys.
@@ -247,8 +304,6 @@ func (l *leader) noteProgress(t *attempt, news api.Progress, err error) (ended b
 		return false
 	case fleet.AttemptNotStarted:
 		news.Error = cmp.Or(t.obstacle, news.Error)
-		v := l.node.View()
-		m, _ := v.Member(t.id)
 
 		// c.fail starts a backoff. An attempt that was merely withdrawn needs none. An obstacle needs none if the
 		// machine's secrets have changed since the grant, because that may have fixed the obstacle.

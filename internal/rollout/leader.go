@@ -245,10 +245,12 @@ func (l *leader) commitReports(ctx context.Context) error {
 	reports := slices.Clone(l.reports)
 	l.mu.Unlock()
 
-	for chunk := range slices.Chunk(reports, fleet.MaxReports) {
-		if err := l.node.Propose(ctx, fleet.Reported(chunk, time.Now().Unix())); err != nil {
+	for rest := reports; len(rest) > 0; {
+		count := fleet.FitInCommand(rest)
+		if err := l.node.Propose(ctx, fleet.Reported(rest[:count], time.Now().Unix())); err != nil {
 			return err
 		}
+		rest = rest[count:]
 	}
 
 	l.mu.Lock()

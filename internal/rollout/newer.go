@@ -184,17 +184,18 @@ func isPlausible(held *executor.Holdings) bool {
 	return true
 }
 
-// holders returns the ids of the machines that have each newer item, sorted. It also counts those without an answer.
-func (s *survey) holders(v *fleet.View) (ids map[newerItem][]string, unreported int) {
+// holders returns the ids of the machines that have each newer item, sorted, and of those without an answer.
+func (s *survey) holders(v *fleet.View) (ids map[newerItem][]string, unreported map[string]bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 
 	ids = map[newerItem][]string{}
+	unreported = map[string]bool{}
 	list := signers.Latest(v)
 	for m := range v.Members() {
 		answer, answered := s.answers[m.ID]
 		if !answered {
-			unreported++
+			unreported[m.ID] = true
 		}
 		for _, item := range newerOn(v, list, &m, answer.held) {
 			ids[item] = append(ids[item], m.ID)
@@ -292,10 +293,14 @@ func wasRemovedLater(v *fleet.View, m *fleet.Member, held *executor.Holdings, se
 	for key, label := range held.Labels {
 		labels[key] = label.Value
 	}
-	// The recovery has also lost the attempt that removed the secret. If the leader has noticed that, m is Lost.
+	// The recovery has also lost the attempt that removed the secret. If the leader has noticed that, m's latest
+	// attempt has the recovery's revision.
 	deployment := &m.Deployment
-	hadBundle := v.Recovery().Predates(deployment.Attempt) && (deployment.Push != 0 || deployment.Lost())
-	hadSecret := hadBundle && secret.Selects(m.ID, m.Labels) && !slices.Contains(deployment.Pending, secret.Change())
+	recovery := v.Recovery()
+	hadBundleBefore := recovery.Predates(deployment.Attempt) && (deployment.Push != 0 || deployment.Lost())
+	hadBundle := hadBundleBefore || deployment.Attempt == recovery.Revision
+	wasDelivered := recovery.Predates(secret.Revision) && !slices.Contains(deployment.Pending, secret.Change())
+	hadSecret := hadBundle && wasDelivered && secret.Selects(m.ID, m.Labels)
 	return hadSecret && secret.Selects(m.ID, labels)
 }
 
@@ -396,8 +401,17 @@ func (s *Service) DescribeRecovery(v *fleet.View) *api.RecoveryStatus {
 		return nil
 	}
 
-	// List a superseded secret even if no machine has reported it to this leader.
+	// A machine has reported once the leader also knows its latest attempt, which may have failed.
 	holders, unreported := l.survey.holders(v)
+	l.mu.Lock()
+	for m := range v.Members() {
+		if v.Rollout() != nil && l.isUnheardLocked(v, &m) {
+			unreported[m.ID] = true
+		}
+	}
+	l.mu.Unlock()
+
+	// List a superseded secret even if no machine has reported it to this leader.
 	for _, secret := range v.Secrets() {
 		item := newerItem{api.NewerSecret, secret.Name}
 		if secret.Superseded && holders[item] == nil {
@@ -416,7 +430,8 @@ func (s *Service) DescribeRecovery(v *fleet.View) *api.RecoveryStatus {
 	})
 
 	status := &api.RecoveryStatus{
-		Newer: []api.NewerData{}, More: max(len(items)-maxNewer, 0), Unreported: unreported, Takeover: v.Takeover(),
+		Newer: []api.NewerData{}, More: max(len(items)-maxNewer, 0), Unreported: len(unreported),
+		Takeover: v.Takeover(),
 	}
 	for _, item := range items[:min(len(items), maxNewer)] {
 		newer := api.NewerData{Kind: item.kind, Name: item.name, Machines: len(holders[item])}
@@ -473,7 +488,7 @@ func (s *Service) recoveryWarning(v *fleet.View) (text string) {
 	// Mention the machines without an answer only until the first push after the recovery.
 	if status.Unreported > 0 && v.RecoveredSincePush() {
 		text += " " + display.Plural(status.Unreported, "machine has", "machines have") +
-			" not reported since the recovery, and may have newer data."
+			" not reported since the recovery, and may have newer data, or a failure."
 	}
 	return text
 }

@@ -386,7 +386,7 @@ func (c *Confirmer) report(survey *api.RecoverySurvey) error {
 	absent := survey.Machines - survey.Following
 	survey.Confirmations = nil // The survey is printed below. Leave the signed documents out.
 	// Machines report which pushes, secrets and labels they have, because those may be newer than the recovered state.
-	survey.Paused, survey.Recovery = awaitReports(s, absent)
+	awaitReports(s, survey, absent)
 	unreported := 0 // machines that follow, but have not reported yet
 	if survey.Recovery != nil {
 		unreported = survey.Recovery.Unreported - absent
@@ -410,6 +410,9 @@ func (c *Confirmer) report(survey *api.RecoverySurvey) error {
 		if survey.Unapproved > 0 {
 			t.Line("%s", s.Hint(display.Plural(survey.Unapproved, "machine waits", "machines wait")+
 				" for approval, and may be newer than this state. To check, run: pacectl approve"))
+		}
+		for _, stopped := range survey.Stopped {
+			t.Line("%s is stopped: %s. %s", stopped.Change, stopped.Why, s.Hint("For details, run: pacectl rollout"))
 		}
 		PrintNewerData(s, t, survey.Recovery)
 		if unreported > 0 {

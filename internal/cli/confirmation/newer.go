@@ -8,8 +8,10 @@ import (
 	"pace-node/internal/cli/await"
 	"pace-node/internal/cli/session"
 	"pace-node/internal/cli/ui"
+	"pace-node/internal/schedule/plan"
 	"pace-node/internal/util/async"
 	"pace-node/internal/util/display"
+	"pace-node/internal/util/slicesx"
 	"pace-node/internal/util/suggest"
 )
 
@@ -17,27 +19,29 @@ import (
 // then "follow" the recovery: they accept that machine as their leader. They report which pushes, secrets and labels
 // they have. Say alder is recovered from a state with push #43, but birch already runs #44. #44 is then "newer data".
 
-// awaitReports waits a moment until all machines that follow a recovery have reported. It returns whether the rollout
-// is paused, and the leader's comparison of the reports with the fleet's state.
+// awaitReports waits a moment until all machines that follow a recovery have reported. It adds to survey whether the
+// rollout is paused, what is stopped, and the leader's comparison of the reports with the fleet's state.
 // absent counts the machines that do not follow, and so cannot report.
-// If the leader does not answer, recovery is nil. pacectl status shows the result later.
-func awaitReports(s *session.Session, absent int) (paused bool, recovery *api.RecoveryStatus) {
+// If the leader does not answer, it adds nothing. pacectl status shows the result later.
+func awaitReports(s *session.Session, survey *api.RecoverySurvey, absent int) {
 	const timeout = 10 * time.Second
+	hasFailedItself := func(c plan.Verdict) bool { return c.Resume == c.Change }
 
 	for began := time.Now(); time.Since(began) < timeout; {
 		if f, err := s.Fleet(); err == nil {
-			paused = f.Paused()
-			recovery = f.Recovery
-			nothingToWaitFor := recovery == nil || recovery.Unreported <= absent
-			if nothingToWaitFor {
-				break
+			survey.Paused = f.Paused()
+			survey.Recovery = f.Recovery
+			if f.Rollout != nil {
+				survey.Stopped = slicesx.Filter(f.Rollout.Changes, hasFailedItself)
+			}
+			if f.Recovery == nil || f.Recovery.Unreported <= absent {
+				return
 			}
 		}
 		if !async.Sleep(s.Ctx, await.Poll) {
-			break
+			return
 		}
 	}
-	return paused, recovery
 }
 
 // PrintNewerData lists the data on machines that is newer than the fleet's state, with the command that fixes each.

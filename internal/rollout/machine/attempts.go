@@ -400,6 +400,8 @@ func (s *Service) progressOf(status executor.Status) api.Progress {
 		State:     attemptState(status),
 		Phase:     status.Phase,
 		Serial:    status.Current,
+		Tried:     status.Serial,
+		Carried:   status.Carried,
 		Seconds:   status.Seconds,
 		Labels:    status.Labels,
 		Name:      status.Name,

@@ -54,7 +54,9 @@ func (s *scenario) endUnusualAnswer() {
 	}
 }
 
-func (s *scenario) hasFaults() bool { return len(s.faults) > 0 || !s.answerUntil.IsZero() }
+func (s *scenario) hasFaults() bool {
+	return len(s.faults) > 0 || !s.answerUntil.IsZero() || !s.pausedUntil.IsZero()
+}
 
 func (s *scenario) addLimitedKey() {
 	key := bundletest.NewKey(s.T)

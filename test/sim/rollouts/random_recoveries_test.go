@@ -30,17 +30,30 @@ func (s *scenario) backUpOrLoseVoters() {
 		return
 	}
 
-	if s.recoveries.backup == nil || s.random.IntN(5) == 0 {
+	// A backup from the end of a pause has changes, but none of their attempts.
+	wasPaused := !s.pausedUntil.IsZero()
+	if wasPaused {
+		s.wait(time.Until(s.pausedUntil))
+	}
+	if s.recoveries.backup == nil || wasPaused || s.random.IntN(5) == 0 {
 		s.backUp()
 	}
-	// Prefer the moments at which an attempt is under way.
-	isBusy := func(h *host) bool { return s.attempts[h].Phase.Running() }
+	if wasPaused {
+		s.wait(oneOf[time.Duration](s, 5, 30, 90) * time.Second)
+	}
+
+	// Prefer the moments at which an attempt is under way, or has failed.
 	odds := 12
-	if slices.ContainsFunc(s.hosts, isBusy) {
-		odds = 3
+	for _, h := range s.hosts {
+		if phase := s.attempts[h].Phase; phase == executor.Failed {
+			odds = min(odds, 2)
+		} else if phase.Running() {
+			odds = min(odds, 4)
+		}
 	}
 	if s.random.IntN(odds) == 0 {
 		s.loseVoters()
+		s.wait(oneOf[time.Duration](s, 0, 90) * time.Second) // The next command may replace a bad change.
 	}
 }
 
@@ -76,6 +89,7 @@ func (s *scenario) loseVoters() {
 	// The commands lose their logins, and never get an answer.
 	s.commands = nil
 	s.apply = nil
+	s.pausedUntil = time.Time{}
 
 	lost := slices.DeleteFunc(slices.Clone(s.voters), func(h *host) bool { return h == voter })
 	for _, h := range lost {
@@ -105,9 +119,29 @@ func (s *scenario) loseVoters() {
 		}
 	}
 
-	// The fleet may have lost a canary's failure. So a bad change may break one more host.
-	s.locked(func() { clear(s.broken) })
+	s.forgetUnknowableVictims(voter)
 	s.until(2*patience, func() bool { return voter.Running() && voter.Resume() == nil })
+}
+
+// forgetUnknowableVictims lets a bad change break one more host, if the recovered voter cannot learn of its victim.
+// A host tells only of its latest attempt, and only if it is online.
+func (s *scenario) forgetUnknowableVictims(voter *host) {
+	online := map[*host]bool{}
+	for _, h := range s.hosts {
+		online[h] = voter.Running() && h.Running() && h.Follows(voter.Machine)()
+	}
+	const reportTime = 5 * time.Second
+	s.wait(reportTime)
+	s.until(patience, voter.Running)
+
+	s.locked(func() {
+		for name, victims := range s.broken {
+			s.broken[name] = slices.DeleteFunc(victims, func(v victim) bool {
+				isLatest := s.record(v.host).trials[s.attempts[v.host].Attempt] == v.trial
+				return !isLatest || !online[v.host] || !s.calmFor(reportTime, v.host, voter)
+			})
+		}
+	})
 }
 
 // switchOff replaces any fault of a host with a power cut that does not end by itself.

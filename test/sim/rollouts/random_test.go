@@ -43,7 +43,8 @@ type scenario struct {
 	lacksHelper *host           // a voter that was started without it; may be nil
 	answerUntil time.Time       // when an unusual answer ends; zero if there is none
 
-	recoveries recoveries
+	recoveries  recoveries
+	pausedUntil time.Time // when the operator ends the pause; zero if there is none
 
 	named      int      // counts the changes, to name them
 	apply      *command // the latest "pacectl apply"
@@ -76,6 +77,7 @@ func TestRandomRollouts(t *testing.T) {
 			}
 
 			for range 1 + s.random.IntN(3) {
+				s.pauseRandom()
 				s.pushRandom()
 				s.runRandomSteps()
 				if s.random.IntN(2) == 0 {
@@ -127,6 +129,7 @@ func newScenario(base *sim.Sim, seed uint64) *scenario {
 	s.always = func() {
 		s.endFaults()
 		s.endOccupations()
+		s.endPause()
 		s.endUnusualAnswer()
 		s.observe()
 		s.checkVoters()
@@ -217,6 +220,7 @@ func (s *scenario) runRandomSteps() {
 			s.editByHand(oneOf(s, h, oneOf(s, s.hosts...)))
 		}
 		if !s.noCommands && s.random.IntN(2) == 0 {
+			s.pauseRandom()
 			oneOf(s, s.setRandomSecret, s.setRandomSecret, s.setRandomLabel, s.setRandomLabel,
 				s.rollBackRandom, s.applyRandom,
 				s.pushLimited, s.answerRandom)()

@@ -5,9 +5,41 @@ import (
 
 	"pace-node/internal/api"
 	"pace-node/internal/executor"
+	"pace-node/internal/fleet"
 )
 
 // This file gives the hosts of a scenario jobs that defer a change, people who delay a reboot, and local holds.
+// It also pauses the rollout.
+
+// pauseRandom sometimes pauses the rollout for a while, so that the next changes are saved long before they start.
+func (s *scenario) pauseRandom() {
+	odds := 4
+	if s.recoveries.left > 0 {
+		odds = 2
+	}
+	if s.random.IntN(odds) != 0 || !s.leader().Running() {
+		return
+	}
+	s.note("pause")
+	_ = s.leader().Do(api.Pause.With(api.PauseRequest{})) // It may take effect although it fails.
+	s.pausedUntil = time.Now().Add(oneOf[time.Duration](s, 5, 15, 30) * time.Second)
+}
+
+// endPause resumes a paused rollout when that is due. It never resumes a stopped change.
+func (s *scenario) endPause() {
+	leader := s.leader()
+	isDue := !s.pausedUntil.IsZero() && time.Now().After(s.pausedUntil)
+	if !isDue || !leader.Running() || !leader.Leads() {
+		return
+	}
+
+	if !leader.View().Bool(fleet.SettingProvisionPaused) {
+		s.pausedUntil = time.Time{}
+		return
+	}
+	s.note("end the pause")
+	_ = leader.Do(api.Resume.With(api.ResumeRequest{})) // The next tick sees whether it has worked.
+}
 
 // occupy keeps some hosts busy for a while. That is no fault, so it excuses nothing.
 func (s *scenario) occupy() {

@@ -1,6 +1,7 @@
 package rollouts
 
 import (
+	"strings"
 	"testing"
 	"time"
 
@@ -52,6 +53,104 @@ func TestLostPushThatIsUnderWayIsNamed(t *testing.T) {
 			s.wantNewer(0, "")
 		})
 	}
+}
+
+// The backup has a bad change, but not the attempt of its canary.
+func TestFailureThatARecoveryHasLostStillStopsItsChange(t *testing.T) {
+	failsWithPassword := failsIf(func(h *host) bool { return h.password() == first })
+	for name, test := range map[string]struct {
+		canaryIsNew bool
+		applyTime   time.Duration
+		change      string
+	}{
+		"a push":                 {change: "#2"},
+		"a push that still runs": {change: "#2", applyTime: 2 * time.Minute},
+		"a push on a new canary": {change: "#2", canaryIsNew: true},
+		"a secret":               {change: "secret:password"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			run(t, 1, 1, func(s *site) {
+				alder, birch := s.hosts[0], s.hosts[1]
+				s.rollOut(change{name: "picky", apply: failsWithPassword})
+				s.Must(alder.Do(api.Pause.With(api.PauseRequest{})))
+				canary := birch
+				if test.canaryIsNew {
+					canary = s.add()
+				}
+				if test.change == "#2" {
+					s.policy.Canary = canary.ID()
+					s.push(change{name: "bad", apply: fails})
+				} else {
+					stdin := cli.Env{Stdin: strings.NewReader(first)}
+					args := []string{"secret", "set", "password", "--to=all", "--yes", "--key=" + s.key.File}
+					s.until(patience, s.startCommand(alder, stdin, args...).hasExited)
+				}
+				backup := alder.Backup()
+
+				canary.slowDown(test.applyTime)
+				s.locked(func() { s.runs = nil })
+				s.resume()
+				s.wait(30 * time.Second)
+				s.restore(backup, s.hosts[1:]...)
+				confirmation := s.wantExit(s.startConfirm(alder), 0)
+				if test.applyTime == 0 {
+					s.Contains(confirmation, test.change, canary.Name+" failed")
+					s.Contains(s.wantExit(s.pacectl("rollout"), 0), canary.Name+" failed")
+				}
+
+				s.resume()
+				s.wait(10 * time.Minute)
+				s.wantState(plan.Failed, canary)
+				s.Equal(s.leader().Fleet().Rollout.Changes[0].Resume, test.change)
+				s.Equal(len(s.runsOf("bad")), strings.Count(test.change, "#"))
+				s.locked(func() {
+					for _, run := range s.runs {
+						s.Equal(run.host == canary || (run.host == alder && run.change == "picky"), true)
+					}
+				})
+
+				s.policy.Canary = ""
+				s.rollOut(v2)
+			})
+		})
+	}
+}
+
+func TestLostCanaryThatIsUnhealthyStopsItsPush(t *testing.T) {
+	run(t, 1, 1, func(s *site) {
+		alder, birch := s.hosts[0], s.hosts[1]
+		s.rollOut(v1)
+		s.do(api.Hold, alder)
+		s.Must(alder.Do(api.Pause.With(api.PauseRequest{})))
+		s.push(change{name: "leaky", check: failsIf(func(h *host) bool { return time.Since(h.since) > time.Minute })})
+		backup := alder.Backup()
+		s.resume()
+		s.wantState(plan.Unhealthy, birch)
+
+		s.restore(backup, birch)
+		s.do(api.Release, alder)
+		s.Contains(s.wantExit(s.startConfirm(alder), 0), "#2 is stopped", birch.Name)
+	})
+}
+
+// birch has succeeded with #2 since the backup, so it refuses #1. A stop of #2 must not send it back there.
+func TestLostSuccessKeepsItsPushDuringAStop(t *testing.T) {
+	run(t, 1, 2, func(s *site) {
+		alder, birch, cedar := s.hosts[0], s.hosts[1], s.hosts[2]
+		s.rollOut(v1)
+		s.do(api.Hold, alder)
+		s.Must(alder.Do(api.Pause.With(api.PauseRequest{})))
+		s.policy.Canary = birch.ID()
+		s.push(change{name: "picky", apply: failsOn(cedar)})
+		backup := alder.Backup()
+		s.resume()
+		s.wantState(plan.Failed, cedar)
+
+		s.restore(backup, birch, cedar)
+		s.wantState(plan.Failed, cedar)
+		s.resume()
+		s.wantState(plan.UpToDate, birch)
+	})
 }
 
 func TestAttemptThatIsOpenDuringARecoveryCounts(t *testing.T) {
