@@ -16,7 +16,7 @@ import (
 // guarded lists the files that the tests must not change on this machine.
 var guarded = []string{
 	"/etc/default/pace-node*", "/etc/pace-node*", "/etc/init.d/pace-node*", "/etc/rc?.d/*pace-node*",
-	"/etc/ufw/applications.d/pace-node*",
+	"/etc/ufw/applications.d/pace-node*", "/etc/needrestart/conf.d/pace-node*",
 	"/etc/systemd/system/*pace*", "/etc/systemd/system/*.wants/*pace*", "/etc/systemd/system/pace-node.service.d/*",
 	"/lib/systemd/system/*pace-node*", "/usr/lib/systemd/system/*pace-node*",
 	"/usr/lib/systemd/system-preset/*pace-node*",

@@ -5,6 +5,7 @@ package winservice
 import (
 	"errors"
 	"io/fs"
+	"os"
 	"regexp"
 	"testing"
 
@@ -67,4 +68,14 @@ func TestPurge(t *testing.T) {
 	w.Run("msiexec", "/qn", "/x", code[1])
 	w.IsNotInstalled()
 	isPurged(w)
+}
+
+func TestUpgradeExampleWithoutAnMSI(t *testing.T) {
+	w := kit.BootWine(t)
+	w.Copy(kit.Root+"docs/examples/upgrade/apply.cmd", `C:\upgrade\apply.cmd`)
+	w.Run("cmd", "/c", `C:\upgrade\apply.cmd`)
+
+	// An msi for other machines only is still a mistake.
+	w.Copy(os.DevNull, `C:\upgrade\pace-node-1.2.3-other.msi`)
+	w.Try("cmd", "/c", `C:\upgrade\apply.cmd`).Exits(1)
 }
