@@ -250,7 +250,8 @@ func (s systemd) serviceFiles(r host.Registration) []packaging.File {
 	node := &files[len(files)-1]
 	node.Path = s.path(unit(r.Name))
 	if r.StateDir != stateDir {
-		node.Text = strings.Replace(node.Text, "[Service]\n", "[Service]\nReadWritePaths="+quotePath(r.StateDir)+"\n", 1)
+		writable := "ReadWritePaths=" + quotePath(r.StateDir) + "\n"
+		node.Text = strings.Replace(node.Text, "[Service]\n", "[Service]\n"+writable, 1)
 	}
 	return files
 }

@@ -36,7 +36,8 @@ func Describe(ctx context.Context, h host.Host, stdin io.Reader, stdout io.Write
 	if err != nil {
 		return err
 	}
-	_, _, hasAccount := h.Account() // After a purge, a package's service lacks its account, and must be installed again.
+	// After a purge, a package's service lacks its account, and must be installed again.
+	_, _, hasAccount := h.Account()
 	node := hostplan.Node{HasService: service.Installed && hasAccount, Running: service.Running}
 
 	home := executor.Locate(m.Config.StateDir)

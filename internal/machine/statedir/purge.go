@@ -123,9 +123,10 @@ func (f Folder) checkEntries(names []string) error {
 		isOurs := slices.Contains(entries, name) || strings.Contains(name, durable.TempMark)
 		if !nodeHasRun || !isOurs {
 			what := fmt.Sprintf("the state directory %s holds %q, which may not be pace-node's", f.Path, name)
-			return host.WithFix(ErrUnsafe, what, "If that folder is only for pace-node, move your own files out of it. "+
-				"Otherwise delete pace-node's files there yourself, and remove the folder from the service's settings. "+
-				"Then run this command again.")
+			return host.WithFix(ErrUnsafe, what,
+				"If that folder is only for pace-node, move your own files out of it. Otherwise delete pace-node's "+
+					"files there yourself, and remove the folder from the service's settings. "+
+					"Then run this command again.")
 		}
 	}
 	return nil
