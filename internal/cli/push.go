@@ -262,7 +262,7 @@ const excludeHint = "Fix that. To leave out a file that you do not need, add --e
 
 // packFolder packs a folder for the fleet.
 func packFolder(s *session.Session, folder string, filter pack.Filter) (*pack.Packed, error) {
-	packed, err := packChecked(s, folder, filter, func(name string) (string, error) {
+	packed, err := packChecked(s, folder, filter, pushHint, func(name string) (string, error) {
 		m, err := s.Find(name)
 		if err != nil {
 			return "", errors.New(api.ReasonOf(err))
@@ -285,8 +285,9 @@ func packFolder(s *session.Session, folder string, filter pack.Filter) (*pack.Pa
 }
 
 // packChecked makes all checks of a folder that need no fleet. If some files cannot be packed, it lists them all.
+// usageHint follows any other error.
 func packChecked(
-	s *session.Session, folder string, filter pack.Filter, findID func(name string) (string, error),
+	s *session.Session, folder string, filter pack.Filter, usageHint string, findID func(name string) (string, error),
 ) (*pack.Packed, error) {
 	out := s.UI
 	say := everyFewSeconds(out)
@@ -304,7 +305,7 @@ func packChecked(
 	}
 	obstacles, hasObstacles := errors.AsType[pack.Obstacles](err) // one sentence for each problem with the files
 	if err != nil && !hasObstacles {
-		return nil, ui.UsageError(pushHint, "%v", err)
+		return nil, ui.UsageError(usageHint, "%v", err)
 	}
 
 	if hasObstacles {

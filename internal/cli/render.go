@@ -81,7 +81,7 @@ func renderFolder(s *session.Session, folder string, options renderOptions) erro
 		return err
 	}
 
-	packed, err := packChecked(s, folder, push.filter, func(name string) (string, error) {
+	packed, err := packChecked(s, folder, push.filter, renderHint, func(name string) (string, error) {
 		return list.IDOfName(name), nil
 	})
 	if err != nil {

@@ -12,6 +12,7 @@ import (
 	"strconv"
 	"strings"
 	"text/template"
+	"text/template/parse"
 	"unicode"
 	"unicode/utf8"
 
@@ -28,8 +29,8 @@ type Rendered struct {
 // Secrets returns the value of a secret, and whether the machine has it.
 type Secrets func(name string) (value []byte, found bool)
 
-// Placeholders stands in for the secrets on a workstation. Each value is one word, so that most formats accept it.
-func Placeholders(name string) ([]byte, bool) { return []byte("placeholder-for-secret-" + name), true }
+// Placeholders stands in for the secrets on a workstation. With it, an error may show any value.
+var Placeholders Secrets
 
 // Renderer runs the templates of one list, for any number of machines. It is not safe for concurrent use.
 type Renderer struct {
@@ -89,7 +90,7 @@ func (r *Renderer) Render(e Entry, text []byte, m Machine, secrets Secrets) (Ren
 	r.run = run{secrets: secrets}
 	var out limitedBuffer
 	if err := t.Execute(&out, describe(m, merge(r.shared, own, entryValues))); err != nil {
-		explained := t.explain(err, r.run.usedSecret)
+		explained := t.explain(err, r.run.usedSecret && secrets != nil)
 		for _, limit := range []error{errLongResult, errTooManyBytes, errTooManySteps, errTooDeep} {
 			if errors.Is(err, limit) {
 				return Rendered{}, LimitError{explained}
@@ -115,8 +116,8 @@ func (r *Renderer) Check(e Entry, text []byte) error {
 	for _, need := range t.values {
 		hasIt := func(values mapping) bool { return hasPath(values, need.words) }
 		if !slices.ContainsFunc(sources, hasIt) {
-			return fmt.Errorf("%s: .Values.%s is not set; add it to values in pace.yaml, or use default",
-				t.locate(need.at), strings.Join(need.words, "."))
+			return fmt.Errorf("%s: .Values.%s is not set; add it to values in pace.yaml, or %s",
+				t.locate(need.at), strings.Join(need.words, "."), t.defaultAdvice(need.at))
 		}
 	}
 	for _, need := range t.selectors {
@@ -140,6 +141,11 @@ func (r *Renderer) secret(name string) (string, error) {
 	if terms.CheckSecretName(name) != nil {
 		return "", slip{reason: "no secret can have this name", value: name}
 	}
+	if r.run.secrets == nil { // A placeholder is one word, so that most formats accept it.
+		r.run.usedSecret = true
+		return "placeholder-for-secret-" + name, nil
+	}
+
 	value, found := r.run.secrets(name)
 	if !found {
 		const advice = "to see who gets that, run: pacectl secret list"
@@ -193,7 +199,8 @@ func (t *prepared) explain(err error, usedSecret bool) error {
 	line, _ := strconv.Atoi(match[1])
 	column, _ := strconv.Atoi(match[2])
 	expression, cause := match[3], match[4]
-	location := fmt.Sprintf("%s:%d:%d", t.Name(), line, column)
+	at := t.position(line, column)
+	location := t.locate(at)
 
 	ours, isOurs := errors.AsType[slip](err)
 	switch {
@@ -203,7 +210,7 @@ func (t *prepared) explain(err error, usedSecret bool) error {
 	case isOurs:
 		cause = ours.Error()
 	case strings.HasPrefix(cause, "map has no entry"):
-		return fmt.Errorf("%s: %s is not set; set it, or use default", location, expression)
+		return fmt.Errorf("%s: %s is not set; set it, or %s", location, expression, t.defaultAdvice(at))
 	case strings.HasPrefix(cause, "can't evaluate field"):
 		cause = notAMapping.Error()
 	case strings.Contains(cause, "incompatible types for comparison"):
@@ -211,20 +218,31 @@ func (t *prepared) explain(err error, usedSecret bool) error {
 	case usedSecret:
 		cause = "it has failed; to see why without showing a secret, run: pacectl render FOLDER"
 	}
-	return fmt.Errorf("%s: %s: %.300s", location, t.actionAt(line, column), cause)
+	return fmt.Errorf("%s: %s: %.300s", location, t.actionAt(at), cause)
 }
 
-// actionAt returns the source of the action at a position that Go has reported.
-func (t *prepared) actionAt(line, column int) string {
+// position is the reverse of locate.
+func (t *prepared) position(line, column int) parse.Pos {
 	rest := t.source
 	for range line - 1 {
 		_, rest, _ = strings.Cut(rest, "\n")
 	}
-	at := min(len(t.source)-len(rest)+column, len(t.source))
+	return parse.Pos(min(len(t.source)-len(rest)+column, len(t.source)))
+}
 
+// actionAt returns the source of the action around a position.
+func (t *prepared) actionAt(at parse.Pos) string {
 	start := max(strings.LastIndex(t.source[:at], "{{"), 0)
 	action, _, _ := strings.Cut(t.source[start:], "}}")
 	return fmt.Sprintf("%.100s}}", strings.ReplaceAll(action, "\n", " "))
+}
+
+// defaultAdvice says how to allow the missing value at a position.
+func (t *prepared) defaultAdvice(at parse.Pos) string {
+	if strings.Contains(t.actionAt(at), "default") {
+		return `use index, as in: index .Values "a" "b" | default 1; default alone forgives only the last name`
+	}
+	return "use default"
 }
 
 // placeAsItIs is the advice for a file that is a template of another program, such as Alertmanager.
@@ -250,6 +268,9 @@ func (r *Renderer) prepare(name string, text []byte) (*prepared, error) {
 		reason := strings.TrimPrefix(err.Error(), "template: ")
 		if strings.HasSuffix(reason, "not defined") { // Ansible's users write {{ port }}.
 			reason += "; to use a value, write .Values.NAME; " + placeAsItIs
+		}
+		if strings.HasSuffix(reason, "bad character U+002D '-'") {
+			reason += `; for a name with a hyphen, write: index .Labels "backup-plan"`
 		}
 		return nil, errors.New(reason)
 	}

@@ -155,6 +155,12 @@ func TestAnErrorHasNoValuesAfterASecret(t *testing.T) {
 		t.Errorf("got %v", err)
 	}
 
+	// A placeholder is no secret, so render can explain what a machine may not.
+	_, err := newRenderer().Render(entry, []byte(`{{ secret "a" }}{{ index .Labels .OS }}`), web1, list.Placeholders)
+	if !strings.Contains(fmt.Sprint(err), "linux") {
+		t.Errorf("got %v", err)
+	}
+
 	for _, action := range []string{
 		`range $x }}{{ end`, `secret $x`, `machines $x`, `index .Labels $x`, `call $x`, `slice $x 99`,
 		`printf $x 1`, `add $x 1`, `eq $x .Labels`, `$x.y`,

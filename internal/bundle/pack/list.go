@@ -72,19 +72,12 @@ func (p *packer) expandList() list.List {
 	}
 
 	byName := p.entriesByName()
-	var size int64
 	for _, written := range p.written.Files {
-		where := fmt.Sprint(OptionsFile, " line ", written.Line)
 		entries, err := p.expandEntry(written, byName)
 		if err != nil {
-			p.refuse(where, err)
+			p.refuse(fmt.Sprint(OptionsFile, " line ", written.Line), err)
 		}
-
-		const bytesPerEntry = 200
-		each := bytesPerEntry + len(written.To+written.Owner+written.Then) + len(written.Values)
-		size += int64(len(entries)) * int64(each+len(strings.Join(written.Only, " ")))
-		if size > maxList {
-			p.refuse(where, errors.New("the list is too large; use shared values, or put long commands into a script"))
+		if p.listSize > maxList {
 			return list.List{}
 		}
 		expanded.Entries = append(expanded.Entries, entries...)
@@ -159,6 +152,12 @@ func (p *packer) expandEntry(written paceyaml.FileEntry, byName map[string]*tar.
 		destinations = []string{written.To + strings.TrimSuffix(path.Base(from), list.TemplateSuffix)}
 	} else {
 		names, destinations = []string{from}, []string{written.To}
+	}
+
+	const bytesPerEntry = 200
+	each := bytesPerEntry + len(written.To+written.Owner+written.Then+strings.Join(only, " ")) + len(written.Values)
+	if p.listSize += int64(len(names)) * int64(each); p.listSize > maxList {
+		return nil, errors.New("the list is too large; use shared values, or put long commands into a script")
 	}
 
 	var entries []list.Entry

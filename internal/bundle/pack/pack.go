@@ -92,6 +92,7 @@ type packer struct {
 
 	hasList   bool
 	written   paceyaml.List
+	listSize  int64                 // about the bytes of the entries with from, so far
 	renderer  *list.Renderer        // checks the templates
 	untreated map[string]bool       // the files that look like templates, but are none
 	templates map[string][]byte     // the content of each template, by name
