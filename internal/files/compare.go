@@ -149,7 +149,6 @@ func (w *work) wouldBeCleared(path string, removed map[string]bool) bool {
 // explain describes a change for people.
 func (w *work) explain(c change, mask func([]byte) []byte) Change {
 	var notes []string
-	old, next := c.found.Access, c.Access
 	note := func(format string, args ...any) { notes = append(notes, fmt.Sprintf(format, args...)) }
 	if c.Action == ledger.Leave {
 		return Change{Path: c.want.Path, Action: c.Action, Notes: []string{c.Why}}
@@ -158,19 +157,9 @@ func (w *work) explain(c change, mask func([]byte) []byte) Change {
 	if c.Edited {
 		note("somebody has changed it on the machine")
 	}
-	if next.UID == unknownID {
-		note("its owner %s does not exist yet", c.want.Owner)
-	}
-	if c.Content.Kind == ledger.Link {
-		note("becomes a link to %s", c.Content.Target)
-	}
-	if c.found.Kind == ledger.File && c.Content.Kind == ledger.File {
-		if old.Mode != next.Mode {
-			note("mode %o becomes %o", old.Mode, next.Mode)
-		}
-		if (old.UID != next.UID || old.GID != next.GID) && next.UID != unknownID {
-			note("its owner becomes %s", cmp.Or(c.want.Owner, fmt.Sprint(next.UID, ":", next.GID)))
-		}
+	notes = append(notes, describeLinks(c)...)
+	if c.Content.Kind == ledger.File && runtime.GOOS != "windows" {
+		notes = append(notes, w.describeAccess(c)...)
 	}
 
 	var lines string
@@ -182,6 +171,52 @@ func (w *work) explain(c change, mask func([]byte) []byte) Change {
 		}
 	}
 	return Change{Path: c.want.Path, Action: c.Action, Notes: notes, Lines: lines}
+}
+
+// describeLinks names the targets of a link before and after a change.
+func describeLinks(c change) (notes []string) {
+	if c.found.Kind == ledger.Link {
+		notes = append(notes, "is a link to "+c.found.Target)
+	}
+	if c.Content.Kind == ledger.Link {
+		notes = append(notes, "becomes a link to "+c.Content.Target)
+	}
+	return notes
+}
+
+// describeAccess says how a change affects who may use its file. For a new file, it leaves out what is usual.
+func (w *work) describeAccess(c change) (notes []string) {
+	note := func(format string, args ...any) { notes = append(notes, fmt.Sprintf(format, args...)) }
+	old, next := c.found.Access, c.Access
+	if c.found.Kind != ledger.File {
+		old = ledger.Access{UID: w.pass.Self.UID, GID: w.pass.Self.GID, Mode: 0o644}
+	}
+
+	switch {
+	case c.found.Kind == ledger.Link: // What the link leads to may be private.
+		note("becomes a file with mode %o", next.Mode)
+	case old.Mode == next.Mode:
+	case c.found.Kind == ledger.File:
+		note("mode %o becomes %o", old.Mode, next.Mode)
+	default:
+		note("mode %o", next.Mode)
+	}
+
+	owner := cmp.Or(c.want.Owner, fmt.Sprint(next.UID, ":", next.GID))
+	switch {
+	case next.UID == unknownID:
+		note("its owner %s does not exist yet", owner)
+	case old.UID == next.UID && old.GID == next.GID:
+	case c.found.Kind == ledger.File:
+		note("owner %d:%d becomes %s", old.UID, old.GID, owner)
+	default:
+		note("owner %s", owner)
+	}
+
+	if old.ACL != next.ACL || old.Capabilities != next.Capabilities {
+		note("its ACL or its capabilities change")
+	}
+	return notes
 }
 
 var errPrivate = errors.New("private")
