@@ -219,6 +219,9 @@ type Progress struct {
 	Labels    executor.Labels    `json:"labels,omitzero"`      // the labels that its scripts see
 	Name      string             `json:"name,omitempty"`       // the name that its scripts see
 
+	// Aftermath is only set once the attempt has ended.
+	Aftermath executor.Aftermath `json:"aftermath,omitzero"`
+
 	// LatestID is only set if the attempt has not started. It is the id of the latest attempt that has.
 	LatestID string `json:"latest_id,omitempty"`
 

@@ -76,7 +76,30 @@ type Verdict struct {
 	V int `json:"v"`
 	plan.Verdict
 	Tag string `json:"tag,omitempty"` // a checksum of the verdict, which shows whether it has changed
+
+	// Aftermath is what the machines say about their attempts with the change. It is not in the fleet's state.
+	Aftermath []Aftermath `json:"aftermath,omitempty"`
 }
+
+// Aftermath is something that a change has done on some machines, and that its lists of files do not show.
+type Aftermath struct {
+	Kind AftermathKind `json:"kind"` // "left", "restored", "reverted" or "was unhealthy"
+	// Paths names the files. After a few groups of one kind, the last has all other machines, and no paths.
+	Paths    string   `json:"paths,omitempty"`
+	Machines []string `json:"machines"` // the names of the first few
+	Count    int      `json:"count"`    // of all machines
+}
+
+// AftermathKind stands for a field of executor.Aftermath.
+type AftermathKind string
+
+// The kinds.
+const (
+	FilesLeft     AftermathKind = "left"
+	FilesRestored AftermathKind = "restored"
+	FilesReverted AftermathKind = "reverted"
+	WasUnhealthy  AftermathKind = "was unhealthy"
+)
 
 // ResumeRequest names a stopped change.
 type ResumeRequest struct {

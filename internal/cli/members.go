@@ -37,19 +37,6 @@ func yesFlag(cmd *cobra.Command) *bool {
 	return cmd.Flags().Bool("yes", false, "do not ask for confirmation")
 }
 
-// changeMachines returns a RunE that requests op for each selected machine.
-func changeMachines(s *session.Session, op api.Op[api.MachineRef, api.Done]) func(*cobra.Command, []string) error {
-	return func(_ *cobra.Command, args []string) error {
-		_, members, err := s.SelectMachines(args)
-		if err != nil {
-			return err
-		}
-		return changeEach(s, members, func(m member) (*api.Done, error) {
-			return session.Call(s, op, api.MachineRef{ID: m.ID})
-		})
-	}
-}
-
 // changeEach changes the members one by one, stops at the first error, and prints what was done.
 func changeEach(s *session.Session, members []member, do func(member) (*api.Done, error)) error {
 	var results []string
@@ -252,10 +239,30 @@ func demoteCmd(s *session.Session) *cobra.Command {
 		Use:   "demote MACHINES",
 		Short: "Make voters learners",
 		Args:  checkNotAll,
-		RunE:  changeMachines(s, api.Demote),
+		RunE:  func(_ *cobra.Command, args []string) error { return demote(s, args) },
 	}
 	explainSelector(cmd)
 	return cmd
+}
+
+// demote names the secrets that the voters have stored. A later remove would name only those of a learner.
+func demote(s *session.Session, words []string) error {
+	_, members, err := s.SelectMachines(words)
+	if err != nil {
+		return err
+	}
+	var stored []string
+	if all, err := session.Fetch(s, api.ListSecrets); err == nil { // Ask first, because the leader may be demoted.
+		stored = session.SecretsOn(all.Secrets, slices.DeleteFunc(slices.Clone(members), session.IsLearner))
+	}
+
+	err = changeEach(s, members, func(m member) (*api.Done, error) {
+		return session.Call(s, api.Demote, api.MachineRef{ID: m.ID})
+	})
+	if err == nil && len(stored) > 0 {
+		s.UI.Note("a voter has stored all secrets: %s. If you no longer trust it, change them", ui.List(stored))
+	}
+	return err
 }
 
 func removeCmd(s *session.Session) *cobra.Command {

@@ -98,6 +98,8 @@ type Status struct {
 	// may no longer run here.
 	Unreverted string `json:"unreverted,omitempty"`
 
+	Aftermath Aftermath `json:"aftermath,omitzero"`
+
 	HasFacts bool `json:"has_facts,omitempty"` // Runner.Facts has a script to run
 
 	Labels Labels `json:"labels,omitzero"` // when the attempt started

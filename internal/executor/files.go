@@ -123,6 +123,7 @@ func (a *applier) applyFiles(s *state, began *time.Time) error {
 	})
 	s.Status.appendOutput(output)
 	s.Status.Drift = namePaths(outcome.Obstructed)
+	a.noteAftermath(s, s.Status.Aftermath.afterPlacing(outcome))
 	if errors.Is(err, context.DeadlineExceeded) {
 		return fmt.Errorf("placing its files timed out after %s", timeout)
 	}
@@ -172,6 +173,7 @@ func (a *applier) revertFiles(s *state, open func() (*files.Placer, error), hasP
 		return placer.Revert(a.ctx, target, a.originOf(bundle), out)
 	})
 	status.Drift = namePaths(outcome.Obstructed)
+	a.noteAftermath(s, status.Aftermath.afterReverting(outcome))
 	err = cmp.Or(err, placeErr)
 
 	// If a command has restarted this process, the due commands before it have failed. Running them again would make
@@ -193,7 +195,7 @@ func (a *applier) revertFiles(s *state, open func() (*files.Placer, error), hasP
 		return err
 	}
 	placer.EndRevert(target)
-	status.Unreverted = namePaths(outcome.Left())
+	status.Unreverted = namePaths(outcome.Paths(ledger.Leave))
 	return nil
 }
 

@@ -381,6 +381,10 @@ func (a *applier) beginRevert(s *state, cause error) Phase {
 		return Failed
 	}
 
+	// The revert makes void what the attempt has done to the files.
+	hadCheck := s.LastGood != nil && s.LastGood.has(signed.CheckScript)
+	s.Status.Aftermath = Aftermath{WasUnhealthy: hadCheck && s.Status.Unhealthy != ""}
+
 	s.Restarts = 0
 	s.RebootDue = false
 	_ = os.RemoveAll(a.path(s.Status.Attempt, rebootFile)) // At worst, the machine reboots without need.

@@ -83,11 +83,13 @@ type Outcome struct {
 	Obstructed []string
 }
 
-// Left returns the paths that stay, although the target does not have them.
-func (o Outcome) Left() (paths []string) {
-	for _, change := range o.Changes {
-		if change.Action == ledger.Leave {
-			paths = append(paths, change.Path)
+// Paths returns the paths with the first action, then those with the second, and so on.
+func (o Outcome) Paths(actions ...ledger.Action) (paths []string) {
+	for _, action := range actions {
+		for _, change := range o.Changes {
+			if change.Action == action {
+				paths = append(paths, change.Path)
+			}
 		}
 	}
 	return paths

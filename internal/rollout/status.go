@@ -187,7 +187,7 @@ func (s *Service) GetVerdict(ctx context.Context, from api.Sender, request api.V
 			return api.Verdict{}, api.Busy("this leader has not seen the change yet", progressHint)
 		}
 
-		out := api.Verdict{V: api.DocumentVersion, Verdict: s.verdict(v, from, request.Question)}
+		out := s.verdict(v, from, request.Question)
 		encoded, _ := json.Marshal(out)
 		out.Tag = fmt.Sprintf("%08x", crc32.ChecksumIEEE(encoded))
 
@@ -197,9 +197,9 @@ func (s *Service) GetVerdict(ctx context.Context, from api.Sender, request api.V
 	}
 }
 
-// verdict returns the planner's verdict, with two things that machines report only to the leader: the labels that
-// their scripts see, and the last line of a failed script.
-func (s *Service) verdict(v *fleet.View, from api.Sender, question plan.Question) plan.Verdict {
+// verdict returns the planner's verdict, with what machines report only to the leader: the labels that their scripts
+// see, the last line of a failed script, and the aftermath of their attempts.
+func (s *Service) verdict(v *fleet.View, from api.Sender, question plan.Question) api.Verdict {
 	// A label command has failed on a machine whose scripts see other values for the command's labels.
 	question.Refused = func(m *fleet.Member) string {
 		mismatch := s.LabelMismatch(m)
@@ -210,7 +210,8 @@ func (s *Service) verdict(v *fleet.View, from api.Sender, question plan.Question
 		return "its scripts see " + mismatch.String()
 	}
 
-	verdict := s.Plan(v).Verdict(question)
+	p := s.Plan(v)
+	verdict := p.Verdict(question)
 
 	// Add the last line of each failed script. A limited login, such as a CI pipeline's, may not read scripts' output.
 	for i, m := range verdict.Machines {
@@ -219,7 +220,7 @@ func (s *Service) verdict(v *fleet.View, from api.Sender, question plan.Question
 			verdict.Machines[i].LastLine = s.LastLine(v, &member)
 		}
 	}
-	return verdict
+	return api.Verdict{V: api.DocumentVersion, Verdict: verdict, Aftermath: s.aftermathOf(v, p.Carries(question))}
 }
 
 // Measure sets the gauges for one scrape. Only the leader has them, so that a sum counts each machine once.

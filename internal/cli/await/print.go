@@ -1,6 +1,7 @@
 package await
 
 import (
+	"cmp"
 	"fmt"
 	"slices"
 	"strings"
@@ -101,6 +102,8 @@ func printVerdict(s *session.Session, t *ui.Text, c Change, verdict *api.Verdict
 	}
 
 	suggest := func(purpose, command string) string { return purpose + ": " + s.Hint(command) }
+	printAftermath(t, verdict.Aftermath, suggest)
+
 	deferred := listed(verdict, plan.OutcomeDeferred)
 	// --now skips only the ready script. It ends no local hold, and hurries no reboot.
 	waitsForReady := func(m plan.MachineVerdict) bool { return m.State == plan.Deferred || m.State == plan.Unhealthy }
@@ -131,6 +134,29 @@ func printVerdict(s *session.Session, t *ui.Text, c Change, verdict *api.Verdict
 	}
 	if c.Undo != "" {
 		t.Line("%s", suggest(UndoPurpose, c.Undo))
+	}
+}
+
+// printAftermath says which files stay or have come back. Such a file may give somebody access.
+func printAftermath(t *ui.Text, groups []api.Aftermath, suggest func(purpose, command string) string) {
+	for i, group := range groups {
+		machines := ui.ListOf(group.Machines, group.Count)
+		paths := cmp.Or(group.Paths, "others than above")
+		switch group.Kind {
+		case api.FilesLeft:
+			t.Line("These files were not taken back or deleted on %s: %s", machines, paths)
+		case api.FilesRestored:
+			t.Line("The originals of these files came back on %s: %s", machines, paths)
+		case api.FilesReverted:
+			t.Line("The revert brought these files back as they were on %s: %s", machines, paths)
+		case api.WasUnhealthy:
+			t.Line("The check script was already failing on %s, before this change.", machines)
+		}
+
+		endsKind := i == len(groups)-1 || groups[i+1].Kind != group.Kind
+		if group.Kind == api.FilesLeft && endsKind && len(group.Machines) > 0 {
+			t.Line("%s", suggest("To see why they stay", "pacectl output "+display.Word(group.Machines[0])))
+		}
 	}
 }
 

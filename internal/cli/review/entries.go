@@ -141,8 +141,8 @@ func describeRelisting(old, next list.Entry) string {
 	}
 	note(next.From != "" && next.From != old.From, "from "+next.From)
 	note(next.Link != "" && next.Link != old.Link, "link to "+next.Link)
-	note(next.Owner != old.Owner, "owner "+cmp.Or(next.Owner, "not named"))
-	note(next.Mode != old.Mode, "mode "+cmp.Or(next.Mode, "not named"))
+	note(next.Owner != old.Owner, "owner "+cmp.Or(old.Owner, "unset")+" -> "+cmp.Or(next.Owner, "unset"))
+	note(next.Mode != old.Mode, "mode "+cmp.Or(old.Mode, "unset")+" -> "+cmp.Or(next.Mode, "unset"))
 	note(!slices.Equal(next.Values, old.Values), "other values")
 	return strings.Join(changes, ", ")
 }

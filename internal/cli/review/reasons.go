@@ -83,7 +83,7 @@ func (r *Folder) undoesFix() (reasons []string) {
 			continue
 		}
 		if undone := r.undoneOf(push).describe("adds", ui.FewNames); undone != "" {
-			reasons = append(reasons, fmt.Sprintf("This %s, and so undoes %s.", undone, session.DescribePush(push)))
+			reasons = append(reasons, fmt.Sprintf("This undoes %s: it %s.", session.DescribePush(push), undone))
 		}
 	}
 	return reasons

@@ -160,6 +160,9 @@ func (p Pass) TakeBack(r Record, path string, found Found) Step {
 		step.Action = Restore
 	case None:
 		r.State = TakenBack
+		if found.Kind != Nothing && p.Direction != Revert { // Whoever drops an entry expects its file to go.
+			step.Action, step.Why = Leave, "it was there before its entry"
+		}
 	}
 	step.Record = p.withDueCommands(r, path, Command{}, step.Changes())
 	return step

@@ -225,7 +225,7 @@ func TestTakeBack(t *testing.T) {
 		"an edited file":           {original, entry{}, edit, ledger.Leave, ledger.Dropped},
 		"an edited secret":         {original, entry{secret: true}, edit, ledger.Restore, ledger.TakenBack},
 		"keep":                     {original, entry{secret: true, keep: true}, nil, ledger.Leave, ledger.Dropped},
-		"the same as the original": {original, entry{content: "original"}, nil, ledger.None, ledger.TakenBack},
+		"the same as the original": {original, entry{content: "original"}, nil, ledger.Leave, ledger.TakenBack},
 		"root has put a folder":    {original, entry{}, block(false), ledger.Leave, ledger.Dropped},
 		"alice has put a folder":   {original, entry{}, block(true), ledger.Leave, ledger.Obstructed},
 		"alice blocks a kept file": {original, entry{keep: true}, block(true), ledger.Leave, ledger.Dropped},

@@ -168,6 +168,7 @@ func (s *Service) Run(ctx context.Context) {
 		case <-ctx.Done():
 			return
 		case order := <-s.attempts:
+			s.checkBefore(ctx, order, status)
 			status = s.runAttempt(ctx, order)
 			s.collectFacts(ctx, status)
 		case answer := <-s.questions:
@@ -185,6 +186,21 @@ func (s *Service) Run(ctx context.Context) {
 			s.collectFacts(ctx, status)
 		}
 	}
+}
+
+// checkBefore lets the runner see whether the machine is healthy before an attempt. If the attempt fails, its operator
+// must know whether the change is to blame, and the last periodic check may be five minutes old.
+func (s *Service) checkBefore(ctx context.Context, order api.AttemptRequest, last executor.Status) {
+	mayRevert := !order.Adopt && !order.Repair
+	if mayRevert && last.HasCheck && s.seemsHealthy() {
+		_, _ = s.runner.Check(ctx) // The result is a part of the attempt's status.
+	}
+}
+
+func (s *Service) seemsHealthy() bool {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return s.progress.Unhealthy == ""
 }
 
 // runAttempt runs one attempt to its end, and returns the runner's status after it.
@@ -416,6 +432,9 @@ func (s *Service) progressOf(status executor.Status) api.Progress {
 		UnhealthyLine: status.UnhealthyLine,
 	}
 
+	if !status.Phase.Running() {
+		progress.Aftermath = status.Aftermath
+	}
 	if status.Phase == executor.NeedsReboot || status.Phase == executor.Deferred {
 		progress.Error = status.Error
 	}

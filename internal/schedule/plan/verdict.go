@@ -202,6 +202,15 @@ func (p *Plan) Verdict(q Question) Verdict {
 	return verdict
 }
 
+// Carries returns a function that reports whether a machine's latest attempt carries the change of a command.
+func (p *Plan) Carries(q Question) func(*fleet.Member) bool {
+	changes := p.changesOf(q)
+	return func(m *fleet.Member) bool {
+		isMeant := len(q.Machines) == 0 || slices.Contains(q.Machines, m.ID)
+		return isMeant && slices.ContainsFunc(changes, m.Deployment.Carries)
+	}
+}
+
 // changesOf returns the changes that a command has made.
 func (p *Plan) changesOf(q Question) (changes []fleet.Change) {
 	switch {

@@ -207,3 +207,70 @@ func TestTakingASecretFromAMachineIsAQuestion(t *testing.T) {
 		s.wantLine(set(0, "--to=role=db", "--yes"), web.Name, "password")
 	})
 }
+
+func TestRevertNamesWhatCameBack(t *testing.T) {
+	runWithFiles(t, 1, 0, func(s *site) {
+		h := s.hosts[0]
+		isBroken := false
+		site := change{name: "site", check: failsIf(func(*host) bool { return isBroken })}
+		s.pushFiles(0, s.listing(site, motdEntry, bobEntry))
+
+		// Control: the push itself is bad.
+		bad := s.pushFiles(1, s.listing(change{name: "bad", check: fails}, motdEntry), "--check-timeout=2s")
+		s.omits(s.wantLine(bad, "revert", h.Name, sudoBob), motd)
+		s.omits(bad, "already")
+
+		// The site breaks just before the push, so no periodic check has seen that.
+		s.locked(func() { isBroken = true })
+		output := s.pushFiles(1, s.listing(site, motdEntry), "--check-timeout=2s")
+		s.wantLine(output, "revert", h.Name, sudoBob)
+		s.wantLine(output, "check", "already", h.Name)
+	})
+}
+
+func TestPushNamesTheFilesThatStay(t *testing.T) {
+	runWithFiles(t, 1, 3, func(s *site) {
+		const path = "/bob"
+		usual, edited, hadIt, hadOther := s.hosts[0], s.hosts[1], s.hosts[2], s.hosts[3]
+		hadIt.edit(path, "text")
+		hadOther.edit(path, "an old key")
+		s.pushFiles(0, s.listing(v1, motdEntry, "{from: text, to: "+path+"}"))
+		edited.edit(path, "edited")
+
+		_, result, _ := strings.Cut(s.pushFiles(0, s.listing(v1, motdEntry)), "4 of 4")
+		s.omits(s.wantLine(result, edited.Name, hadIt.Name, path), usual.Name, hadOther.Name)
+		s.omits(s.wantLine(result, hadOther.Name, path, "original"), usual.Name, edited.Name)
+		s.Contains(s.wantExit(s.pacectl(s.suggested(result, "output")...), 0), path)
+
+		s.omits(s.pushFiles(0, s.listing(v2, motdEntry)), path)
+	})
+}
+
+func TestDiffNamesLinksOwnersAndModes(t *testing.T) {
+	runWithFiles(t, 1, 0, func(s *site) {
+		s.pushFiles(0, s.listing(v1, "{to: /plain, link: /private/key}", "{to: /moved, link: /old}",
+			"{to: /gone, link: /former}", "{from: text, to: /named, mode: '0666'}"))
+
+		next := s.listing(v1, "{from: text, to: /plain}", "{to: /moved, link: /new}", "{from: text, to: /named}",
+			"{from: text, to: /added, mode: '4755', owner: '12345'}")
+		output := s.signs(config.ExitDiffers, "diff", bundletest.Folder(s.T, next))
+		s.wantLine(output, "/plain", "/private/key", "644")
+		s.wantLine(output, "/moved", "/old", "/new")
+		s.wantLine(output, "/gone", "/former")
+		s.wantLine(output, "/named", "666", "644")
+		s.wantLine(output, "/added", "4755", "12345")
+	})
+}
+
+func TestJoiningAndDemotingNameTheSecrets(t *testing.T) {
+	run(t, 3, 0, func(s *site) {
+		s.signs(0, "secret", "set", "password", "--to=role=db")
+
+		h := s.trust(s.boot())
+		s.wait(10 * time.Second)
+		approve := []string{"approve", h.ID(), "--key=" + h.Key().String(), "--signing-key=" + s.key.File}
+		s.wantLine(s.wantExit(s.pacectl(append(approve, "--label=role=db")...), 0), h.Name, "password")
+
+		s.Contains(s.wantExit(s.pacectl("demote", s.hosts[1].Name), 0), "password")
+	})
+}

@@ -1,0 +1,68 @@
+package executor
+
+import (
+	"cmp"
+	"fmt"
+	"strings"
+
+	"pace-node/internal/files"
+	"pace-node/internal/files/ledger"
+	"pace-node/internal/format/signed"
+)
+
+// maxAftermath limits each list of paths in an Aftermath, in bytes.
+const maxAftermath = 2000
+
+// Aftermath is what an attempt has done that its operator cannot know from the lists, and that may give somebody
+// access. The leader keeps it in memory, for the command that waits. Each text names paths, and may be empty.
+type Aftermath struct {
+	Left     string `json:"left,omitempty"`     // files that should have gone, but stay
+	Restored string `json:"restored,omitempty"` // paths that have left the list, and have their originals again
+	Reverted string `json:"reverted,omitempty"` // files that the revert of a failed attempt has brought back
+
+	// WasUnhealthy is set for a failed attempt if the previous bundle's check was failing before it.
+	WasUnhealthy bool `json:"was_unhealthy,omitempty"`
+}
+
+// Cleaned returns an Aftermath from another machine with short, printable texts.
+func (a Aftermath) Cleaned() Aftermath {
+	for _, text := range []*string{&a.Left, &a.Restored, &a.Reverted} {
+		*text = shorten(signed.OneLine(*text), maxAftermath)
+	}
+	return a
+}
+
+// afterPlacing adds the outcome of placing an attempt's files. After a restart, an attempt places them a second time.
+// That leaves the same files again, but does not repeat a change.
+func (a Aftermath) afterPlacing(outcome files.Outcome) Aftermath {
+	a.Left = cmp.Or(appendPaths("", outcome.Paths(ledger.Leave)), a.Left)
+	a.Restored = appendPaths(a.Restored, outcome.Paths(ledger.Restore))
+	return a
+}
+
+// afterReverting adds the outcome of one try to revert the files. The files that were gone come first.
+func (a Aftermath) afterReverting(outcome files.Outcome) Aftermath {
+	a.Reverted = appendPaths(a.Reverted, outcome.Paths(ledger.Add, ledger.Restore, ledger.Replace))
+	return a
+}
+
+// appendPaths adds as many paths to a list as fit, and counts the others.
+func appendPaths(text string, paths []string) string {
+	const room = maxAftermath - len(" and 1000000 more")
+	for i, path := range paths {
+		longer := strings.TrimPrefix(text+", "+path, ", ")
+		if len(longer) > room {
+			return fmt.Sprintf("%s and %d more", text, len(paths)-i)
+		}
+		text = longer
+	}
+	return text
+}
+
+// noteAftermath saves news at once, because the next command may restart this process.
+func (a *applier) noteAftermath(s *state, aftermath Aftermath) {
+	if aftermath != s.Status.Aftermath {
+		s.Status.Aftermath = aftermath
+		a.saveOrLog(*s)
+	}
+}

@@ -1,0 +1,94 @@
+package rollout
+
+import (
+	"cmp"
+	"maps"
+	"slices"
+
+	"pace-node/internal/api"
+	"pace-node/internal/executor"
+	"pace-node/internal/fleet"
+	"pace-node/internal/util/display"
+)
+
+// A verdict is one answer, so it has room for only so many groups of each kind, and so many names in each group.
+const (
+	maxAftermathGroups = 4
+	maxAftermathNames  = 6
+)
+
+// aftermath is what a machine has said about the end of an attempt. Like lastLines, it stays in the leader's memory.
+type aftermath struct {
+	attempt string // its id
+	executor.Aftermath
+}
+
+// note ignores an answer without an aftermath, because an old answer may arrive after a newer one.
+func (a *aftermath) note(news api.Progress) {
+	if news.Aftermath != (executor.Aftermath{}) {
+		*a = aftermath{news.AttemptID, news.Aftermath.Cleaned()}
+	}
+}
+
+// aftermathOf sums up the latest attempts of the machines for which concerns returns true.
+func (s *Service) aftermathOf(v *fleet.View, concerns func(*fleet.Member) bool) (all []api.Aftermath) {
+	type key struct {
+		kind  api.AftermathKind
+		paths string
+	}
+	names := map[key][]string{}
+	for id, reported := range s.reportedAftermaths() {
+		m, isMember := v.Member(id)
+		if !isMember || reported.attempt != attemptID(v, &m.Deployment) || !concerns(&m) {
+			continue
+		}
+		add := func(applies bool, k key) {
+			if applies {
+				names[k] = append(names[k], v.NameOf(id))
+			}
+		}
+		add(reported.Left != "", key{api.FilesLeft, reported.Left})
+		add(reported.Restored != "", key{api.FilesRestored, reported.Restored})
+		add(reported.Reverted != "", key{api.FilesReverted, reported.Reverted})
+		add(reported.WasUnhealthy, key{kind: api.WasUnhealthy})
+	}
+
+	// The largest groups come first. The others of a kind become one group without paths.
+	keys := slices.SortedFunc(maps.Keys(names), func(a, b key) int {
+		return cmp.Or(cmp.Compare(a.kind, b.kind), len(names[b])-len(names[a]), cmp.Compare(a.paths, b.paths))
+	})
+	groups := map[api.AftermathKind]int{}
+	for _, k := range keys {
+		groups[k.kind]++
+		if groups[k.kind] <= maxAftermathGroups {
+			all = append(all, api.Aftermath{Kind: k.kind, Paths: k.paths})
+		} else if groups[k.kind] == maxAftermathGroups+1 {
+			all = append(all, api.Aftermath{Kind: k.kind})
+		}
+
+		group := &all[len(all)-1]
+		group.Count += len(names[k])
+		slices.SortFunc(names[k], display.CompareNames)
+		group.Machines = append(group.Machines, names[k]...)
+		group.Machines = group.Machines[:min(len(group.Machines), maxAftermathNames)]
+	}
+	return all
+}
+
+// reportedAftermaths returns what the machines have reported, by their ids. Only the leader knows that.
+func (s *Service) reportedAftermaths() map[string]aftermath {
+	l := s.leader.Load()
+	if l == nil {
+		return nil
+	}
+
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	reported := map[string]aftermath{}
+	for id, c := range l.contacts {
+		if c.aftermath.attempt != "" {
+			reported[id] = c.aftermath
+		}
+	}
+	return reported
+}
