@@ -82,11 +82,11 @@ type FileList struct {
 	Files  []signed.File `json:"files"`
 }
 
-// EntryList is one page of the list in a push's pace.yaml. It is from list.List.Outline.
+// EntryList is one page of the list in a push's pace.yaml. Each page has all of the Values.
 type EntryList struct {
-	Serial  int64        `json:"serial"` // as in FileList
-	Total   int          `json:"total"`  // how many entries all pages have; 0 for a push without a list
-	Entries []list.Entry `json:"entries"`
+	Serial int64 `json:"serial"` // as in FileList
+	Total  int   `json:"total"`  // how many entries all pages have; 0 for a push without a list
+	list.Outline
 }
 
 // PushPreview is the output of "pacectl push --dry-run". It compares a local folder with the push that the selected

@@ -82,8 +82,9 @@ func (s *Service) ListEntries(ctx context.Context, from api.Sender, request api.
 		return api.EntryList{}, err
 	}
 
-	entries := all.Outline().Entries
-	return api.EntryList{Serial: push.Serial, Total: len(entries), Entries: pageOf(entries, request.Skip)}, nil
+	page := all.Outline()
+	page.Entries = pageOf(page.Entries, request.Skip)
+	return api.EntryList{Serial: push.Serial, Total: len(all.Entries), Outline: page}, nil
 }
 
 // pageOf returns as many items as fit into one answer, after the first skip.

@@ -6,7 +6,6 @@ package list
 
 import (
 	"bytes"
-	"crypto/sha256"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -110,21 +109,6 @@ func ByPath(entries []Entry) map[string]Entry {
 		byPath[entry.destination()] = entry
 	}
 	return byPath
-}
-
-// Outline returns a short form of the list, which is only good for comparing it with another one.
-// It has no commands, and only a digest of each entry's values.
-func (l List) Outline() (outline List) {
-	for _, entry := range l.Entries {
-		entry.Then = ""
-		entry.Large = Large{}
-		if entry.Values != nil {
-			encoded, _ := json.Marshal(entry.Values) // That gives the same bytes before and after a list is signed.
-			entry.Values = fmt.Appendf(nil, `"%.8x"`, sha256.Sum256(encoded))
-		}
-		outline.Entries = append(outline.Entries, entry)
-	}
-	return outline
 }
 
 // destination returns To in a form for comparing. Windows ignores case.

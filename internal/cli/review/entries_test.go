@@ -13,7 +13,7 @@ import (
 
 func TestAHackedLeadersListIsRefused(t *testing.T) {
 	// fetch gets the same page for each request.
-	fetch := func(serial int64, total int, paths ...string) (list.List, error) {
+	fetch := func(serial int64, total int, paths ...string) (list.Outline, error) {
 		page := api.EntryList{Serial: serial, Total: total}
 		for _, path := range paths {
 			page.Entries = append(page.Entries, list.Entry{To: path})
@@ -25,13 +25,13 @@ func TestAHackedLeadersListIsRefused(t *testing.T) {
 	if got, err := fetch(7, 4, "/a", `C:\b`); len(got.Entries) != 4 || err != nil {
 		t.Errorf("control: got %v, %v", got, err)
 	}
-	for name, attack := range map[string]func() (list.List, error){
-		"another push":    func() (list.List, error) { return fetch(8, 1, "/a") },
-		"an escape":       func() (list.List, error) { return fetch(7, 1, "/a\x1b[2J") },
-		"a long path":     func() (list.List, error) { return fetch(7, 1, strings.Repeat("/", 5000)+"a") },
-		"no end":          func() (list.List, error) { return fetch(7, 1<<30, "/a") },
-		"no progress":     func() (list.List, error) { return fetch(7, 1) },
-		"more than total": func() (list.List, error) { return fetch(7, 1, "/a", "/b") },
+	for name, attack := range map[string]func() (list.Outline, error){
+		"another push":    func() (list.Outline, error) { return fetch(8, 1, "/a") },
+		"an escape":       func() (list.Outline, error) { return fetch(7, 1, "/a\x1b[2J") },
+		"a long path":     func() (list.Outline, error) { return fetch(7, 1, strings.Repeat("/", 5000)+"a") },
+		"no end":          func() (list.Outline, error) { return fetch(7, 1<<30, "/a") },
+		"no progress":     func() (list.Outline, error) { return fetch(7, 1) },
+		"more than total": func() (list.Outline, error) { return fetch(7, 1, "/a", "/b") },
 	} {
 		if got, err := attack(); err == nil {
 			t.Errorf("%s: got %d entries", name, len(got.Entries))

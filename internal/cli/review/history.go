@@ -29,7 +29,7 @@ type history struct {
 
 	// Both are by the SHA-256 of an archive.
 	archives map[string]answer[[]signed.File]
-	lists    map[string]answer[list.List]
+	lists    map[string]answer[list.Outline]
 }
 
 type answer[T any] struct {
@@ -41,7 +41,7 @@ func newHistory(f *session.Fleet) *history {
 	return &history{
 		fleet: f, timeLeft: reviewTimeout,
 		archives: map[string]answer[[]signed.File]{"": {}}, // The zero value of a push has no files.
-		lists:    map[string]answer[list.List]{},
+		lists:    map[string]answer[list.Outline]{},
 	}
 }
 
@@ -52,10 +52,10 @@ func (h *history) filesOf(push api.Pushed) ([]signed.File, error) {
 
 // listOf returns the outline of the list of a push, which is empty if the push has no list.
 // isKnown is also false for a number that the history lacks, such as 0.
-func (h *history) listOf(number int) (_ list.List, isKnown bool) {
+func (h *history) listOf(number int) (_ list.Outline, isKnown bool) {
 	push := h.fleet.Push(number)
 	if push.Number == 0 {
-		return list.List{}, false
+		return list.Outline{}, false
 	}
 	listed, err := ask(h, h.lists, push, listEntries)
 	return listed, err == nil
@@ -108,7 +108,7 @@ func listFiles(ctx context.Context, send api.Caller, push api.Pushed) (files []s
 }
 
 // listEntries fetches all pages of a push's list. It accepts only valid paths, which bounds their length.
-func listEntries(ctx context.Context, send api.Caller, push api.Pushed) (list.List, error) {
+func listEntries(ctx context.Context, send api.Caller, push api.Pushed) (list.Outline, error) {
 	hasInvalidPath := func(entry list.Entry) bool {
 		clean, err := list.CleanPath(entry.To)
 		return err != nil || clean != entry.To
@@ -118,18 +118,18 @@ func listEntries(ctx context.Context, send api.Caller, push api.Pushed) (list.Li
 	for ctx.Err() == nil {
 		page, err := api.ListEntries.Call(ctx, send, api.FilesRequest{Number: push.Number, Skip: len(entries)})
 		if err != nil {
-			return list.List{}, err
+			return list.Outline{}, err
 		}
 		entries = append(entries, page.Entries...)
 		isStuck := len(page.Entries) == 0 && len(entries) < page.Total
 		isTooLong := len(entries) > page.Total || page.Total > signed.MaxEntries
 		isInvalid := page.Serial != push.At || slices.ContainsFunc(page.Entries, hasInvalidPath)
 		if isInvalid || isStuck || isTooLong {
-			return list.List{}, fmt.Errorf("the leader sent an invalid list for #%d", push.Number)
+			return list.Outline{}, fmt.Errorf("the leader sent an invalid list for #%d", push.Number)
 		}
 		if len(entries) == page.Total {
-			return list.List{Entries: entries}, nil
+			return list.Outline{Entries: entries, Values: page.Values}, nil
 		}
 	}
-	return list.List{}, ctx.Err()
+	return list.Outline{}, ctx.Err()
 }

@@ -64,7 +64,7 @@ func OfFolder(f *session.Fleet, p Proposal, path string, packed *pack.Packed) (*
 	files, err := signed.List(bytes.NewReader(packed.Archive))
 	h := newHistory(f)
 	h.archives[p.Archive] = answer[[]signed.File]{value: files}
-	h.lists[p.Archive] = answer[list.List]{value: cmp.Or(packed.List, &list.List{}).Outline()}
+	h.lists[p.Archive] = answer[list.Outline]{value: cmp.Or(packed.List, &list.List{}).Outline()}
 	return &Folder{history: h, proposal: p, path: path, packed: packed, files: files}, err
 }
 

@@ -67,15 +67,18 @@ func TestRollbackNamesWhatComesBack(t *testing.T) {
 		for _, name := range strings.Fields("ann ben bob cy dan eve fay zoe") {
 			first[path.Join("admins", name)] = "a key"
 		}
+		first["pace.yaml"] += "values: {operators: [ann, bob], greeting: '<hi>'}\n"
 		s.pushFiles(0, first)
 		second := s.listing(v1, motdEntry, "{from: text, to: /etc/new}")
-		s.pushFiles(0, second)
+		second["pace.yaml"] += "values: {operators: [ann], greeting: '<hi>'}\n"
+		s.omits(s.wantLine(s.pushFiles(0, second), "values", "operators"), "greeting")
 
 		question := s.signs(config.ExitUsage, "rollback", "1")
 		s.wantLine(question, "#2", "admins/ann", "admins/zoe")
 		s.omits(s.wantLine(question, h.Name, sudoBob), motd, "/etc/new")
 		s.wantLine(question, h.Name, motd, "666")
 		s.wantLine(question, h.Name, "/etc/new")
+		s.omits(s.wantLine(question, "values", "operators"), "greeting")
 
 		// The machine still has #2, although its target has the files of #1 and one more.
 		s.Must(s.leader().Do(api.Pause.With(api.PauseRequest{})))
