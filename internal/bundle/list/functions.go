@@ -33,9 +33,6 @@ func (r *Renderer) functions() template.FuncMap {
 		"printf": b.printf, "print": b.printing(fmt.Sprint), "println": b.printing(fmt.Sprintln),
 		"html": b.printing(template.HTMLEscaper), "js": b.printing(template.JSEscaper),
 		"urlquery": b.printing(template.URLQueryEscaper),
-
-		// See rewrite.go.
-		"_print": textOf, "_maybe": maybe, "_loop": b.loop, "_enter": b.enter, "_leave": b.leave,
 	}
 }
 

@@ -60,7 +60,9 @@ type scope struct {
 	dollarIsTop bool // $ is the machine; in a define, it is the argument
 }
 
-func (t *prepared) rewrite() error {
+// rewrite adds its functions only after the parser has run, so the source cannot call them to evade the budget.
+func (t *prepared) rewrite(b *budget) error {
+	t.Funcs(template.FuncMap{"_print": textOf, "_maybe": maybe, "_loop": b.loop, "_enter": b.enter, "_leave": b.leave})
 	w := rewriter{prepared: t, called: map[string]bool{t.Name(): true}}
 	w.variableSteps = int64(1 + strings.Count(t.source, ":=")/32)
 
@@ -93,6 +95,9 @@ func (w *rewriter) refuse(node parse.Node, format string, args ...any) {
 
 // walk rewrites a node. It returns the steps of running it once, without the bodies of its loops.
 func (w *rewriter) walk(node parse.Node, s scope) (steps int64) {
+	if node == (*parse.ListNode)(nil) || node == (*parse.PipeNode)(nil) { // as for an if without else
+		return 0
+	}
 	s.depth++
 	w.deepest = max(w.deepest, s.depth)
 	if s.depth > maxDepth {
@@ -106,9 +111,6 @@ func (w *rewriter) walk(node parse.Node, s scope) (steps int64) {
 
 	switch node := node.(type) {
 	case *parse.ListNode:
-		if node == nil {
-			return 0
-		}
 		for _, child := range node.Nodes {
 			steps += w.walk(child, s)
 		}
@@ -132,9 +134,6 @@ func (w *rewriter) walk(node parse.Node, s scope) (steps int64) {
 		}
 		steps = w.walk(node.Pipe, s)
 	case *parse.PipeNode:
-		if node == nil {
-			return 0
-		}
 		steps = w.walkPipe(node, s)
 	case *parse.ChainNode:
 		steps = w.walk(node.Node, s) + int64(len(node.Field))

@@ -274,7 +274,7 @@ func (r *Renderer) prepare(name string, text []byte) (*prepared, error) {
 		}
 		return nil, errors.New(reason)
 	}
-	if err := t.rewrite(); err != nil {
+	if err := t.rewrite(&r.run.budget); err != nil {
 		return nil, err
 	}
 	r.templates[name] = t

@@ -82,6 +82,7 @@ func TestTemplates(t *testing.T) {
 		`{{ secret "password" }}`:         `a&b"c\d$e'f`,
 		`{{ secret "password" | json }}`:  `"a&b\"c\\d$e'f"`,
 		`{{ secret "password" | shell }}`: `'a&b"c\d$e'\''f'`,
+		``:                                "",
 		`{{ secret "key" }}`:              "one\ntwo\n",
 	})
 	expectErrors(t, `.Labels.zone`, `.Values.prot`, `.Nmae`, `index .Labels "zone"`, `secret "other"`, `.Values.port.x`,
@@ -252,6 +253,8 @@ func TestEveryTemplateEnds(t *testing.T) {
 		`{{ define "a" }}{{ if lt . 60 }}` + strings.Repeat(`{{ template "a" add . 1 }}`, 2) +
 			`{{ end }}` + `{{ if false }}` + strings.Repeat("{{ 1 }}", 200) + `{{ end }}{{ end }}{{ template "a" 0 }}`,
 		strings.Repeat(`{{ if 1 }}`, 2000) + strings.Repeat(`{{ end }}`, 2000),
+		strings.Repeat(`{{ if 1 }}`, 499) + `{{ template "t.tmpl" }}` + strings.Repeat(`{{ end }}`, 499),
+		`{{ _leave 1000000 }}`,
 		doubled(99, `print $x $x`), doubled(99, `println $x $x`), doubled(99, `printf "%s%s" $x $x`),
 		doubled(99, `json $x`), doubled(99, `replace "a" $x $x | print "a"`),
 		large + `{{ printf (replace "a" "%[1]s" $x) $x }}`,
