@@ -1,6 +1,7 @@
 package rollouts
 
 import (
+	"os"
 	"path"
 	"strings"
 	"testing"
@@ -246,6 +247,23 @@ func TestPushNamesTheFilesThatStay(t *testing.T) {
 		s.Contains(s.wantExit(s.pacectl(s.suggested(result, "output")...), 0), path)
 
 		s.omits(s.pushFiles(0, s.listing(v2, motdEntry)), path)
+	})
+}
+
+func TestPushNamesAPathThatAUserObstructs(t *testing.T) {
+	runWithFiles(t, 1, 0, func(s *site) {
+		const keys = "/home/eve/keys"
+		h := s.hosts[0]
+		s.pushFiles(0, s.listing(v1, "{from: text, to: "+keys+"}"))
+		s.Must(os.Chmod(path.Dir(h.root+keys), 0o777))
+		s.Must(os.Remove(h.root + keys))
+		s.Must(os.Mkdir(h.root+keys, 0o755))
+
+		for _, entry := range []string{"{to: " + keys + ", absent: true}", motdEntry} {
+			_, result, _ := strings.Cut(s.pushFiles(0, s.listing(v1, entry), "--yes"), "1 of 1")
+			result, _, _ = strings.Cut(result, "note:")
+			s.wantLine(result, h.Name, keys)
+		}
 	})
 }
 
