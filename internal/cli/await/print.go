@@ -57,6 +57,7 @@ func listed(verdict *api.Verdict, outcome plan.Outcome) []plan.MachineVerdict {
 // NamesWith names a few of the machines with an outcome, and counts the others.
 func NamesWith(verdict *api.Verdict, outcome plan.Outcome) string {
 	names := slicesx.Map(listed(verdict, outcome), func(m plan.MachineVerdict) string { return m.Name })
+	slices.SortFunc(names, display.CompareNames)
 	return ui.ListOf(names, verdict.Counts[outcome])
 }
 
