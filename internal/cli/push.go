@@ -136,6 +136,10 @@ func resolveCanary(s *session.Session, policy fleet.Policy) (fleet.Policy, error
 		return policy, nil
 	}
 	members, err := s.Selected([]string{policy.Canary}) // It fails if no machine matches.
+	if failure, ok := errors.AsType[*api.Failure](err); ok && failure.Code == "unknown-machine" {
+		failure.Reason = "cannot choose a canary: " + failure.Reason // The user may not know that pace.yaml names one.
+	}
+
 	isOneLabel := selector.KindOf(policy.Canary) == selector.Label && len(selector.Split(policy.Canary)) == 1
 	if err != nil || isOneLabel {
 		return policy, err // The leader stores a label as it is.
