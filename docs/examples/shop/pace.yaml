@@ -1,22 +1,52 @@
-# A shop on Debian or Ubuntu. Machines with role=web run nginx, and those with role=db get a password.
-#
-#   pacectl label birch role=web
-#   pacectl label cedar role=db
-#   pacectl secret set db-password --to=role=db <password.txt
-#   pacectl diff shop
-#   pacectl push shop
+# A shop on Debian or Ubuntu, in production and in staging. README.md says how to start.
+canary: env=staging
 soak: 30s
+exclude: [/README.md, /review]
+
+values:
+  admins: [alice, bob]   # each has a file in admins/keys
+  certificate: 2026      # the end of a secret's name, as in tls-prod-2026
+  live: true             # with false, a web server gets no visitors
+
+machines:
+  lb1:  {labels: {role: lb, env: prod}}
+  web1: {labels: {role: web, env: prod}, values: {addr: 10.0.0.2}}
+  web2: {labels: {role: web, env: prod}, values: {addr: 10.0.0.3}}
+  lb2:  {labels: {role: lb, env: staging}}
+  web3: {labels: {role: web, env: staging}, values: {addr: 10.0.0.5}}
 
 files:
-  - {from: www/, to: /var/www/shop/, only: role=web}
+  # The administrators can log in to every machine, and use sudo.
+  - {from: admins/keys/, to: /etc/ssh/admins/}
+  - {from: admins/sudoers.tmpl, to: /etc/sudoers.d/admins, mode: "0440", then: visudo -c}
+  - from: admins/sshd.conf.tmpl
+    to: /etc/ssh/sshd_config.d/admins.conf
+    then: mkdir -p /run/sshd && sshd -t && systemctl try-reload-or-restart ssh
 
+  # The web servers.
+  - {from: www/, to: /var/www/shop/, only: role=web}
   - from: nginx/
     to: /etc/nginx/conf.d/
     only: role=web
-    values: {port: 80}
-    then: &reload nginx -t && systemctl reload-or-restart nginx
+    then: &nginx nginx -t && systemctl reload-or-restart nginx
+  - {from: tls.pem.tmpl, to: /etc/shop/tls.pem, only: role=web, then: *nginx}
+  - {to: /etc/nginx/sites-enabled/default, absent: true, only: role=web, then: *nginx}
 
-  # The package's own site would take port 80.
-  - {to: /etc/nginx/sites-enabled/default, absent: true, only: role=web, then: *reload}
+  # Their daily job. The link enables its timer. The command also runs when the files are removed.
+  - from: systemd/
+    to: /etc/systemd/system/
+    only: role=web
+    then: |
+      if [ -e /etc/systemd/system/shop-expiry.timer ]; then
+        systemctl restart shop-expiry.timer
+      else
+        systemctl stop 'shop-expiry.*'
+        systemctl reset-failed 'shop-expiry.*'
+      fi
+  - {link: ../shop-expiry.timer, to: /etc/systemd/system/timers.target.wants/shop-expiry.timer, only: role=web}
 
-  - {from: db.env.tmpl, to: /etc/shop/db.env, only: role=db, owner: "root:shop", mode: "0640"}
+  # The balancers.
+  - from: haproxy.cfg.tmpl
+    to: /etc/haproxy/haproxy.cfg
+    only: role=lb
+    then: haproxy -c -f /etc/haproxy/haproxy.cfg && systemctl reload-or-restart haproxy

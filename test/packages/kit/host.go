@@ -196,6 +196,15 @@ func (h *Host) Package(version, format string) string {
 	return path
 }
 
+// Download puts Debian's packages into the host's cache, for a later apt-get install.
+// The host has no internet, so its apt downloads in this machine's network.
+func (h *Host) Download(packages ...string) {
+	h.t.Helper()
+	Exec(h.t, nil, "cp", "--remove-destination", "/etc/resolv.conf", "/etc/hosts", h.Path("/etc")).Exits(0)
+	Exec(h.t, nil, "chroot", h.Path(""), "sh", "-ec",
+		"apt-get -q update; apt-get -qy install --download-only --reinstall "+strings.Join(packages, " ")).Exits(0)
+}
+
 // Install installs the deb of a version, with settings in the environment.
 func (h *Host) Install(version string, settings ...string) {
 	h.t.Helper()

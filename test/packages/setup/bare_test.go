@@ -16,10 +16,7 @@ func TestScriptSurvivesNeedrestart(t *testing.T) {
 	w.allow(alder, "alder", "", knownHostKey)
 	w.does("pacectl init alder --yes")
 
-	// The host has no internet, so its apt downloads in this machine's network.
-	kit.Exec(t, nil, "cp", "--remove-destination", "/etc/resolv.conf", "/etc/hosts", alder.Path("/etc")).Exits(0)
-	kit.Exec(t, nil, "chroot", alder.Path(""), "sh", "-ec",
-		"apt-get -q update; apt-get -qy install --download-only --reinstall needrestart libc6").Exits(0)
+	alder.Download("needrestart", "libc6")
 	alder.Run("cp /var/cache/apt/archives/libc6_*.deb /root/libc6.deb", "apt-get -qy install needrestart")
 	alder.Write("/etc/needrestart/conf.d/ubuntu.conf", "$nrconf{restart} = 'a';")
 
