@@ -11,6 +11,7 @@ import (
 // These limit one template, for one machine.
 const (
 	maxSource   = 4 << 20  // bytes
+	maxActions  = 100_000  // in the source; more nested blocks could overflow the stack of Go's parser
 	maxRendered = 16 << 20 // bytes of the result
 	maxHandled  = 64 << 20 // bytes that functions read and return
 	maxSteps    = 5_000_000

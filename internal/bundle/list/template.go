@@ -254,8 +254,9 @@ func (r *Renderer) prepare(name string, text []byte) (*prepared, error) {
 	if t := r.templates[name]; t != nil {
 		return t, nil
 	}
-	if len(text) > maxSource {
-		return nil, fmt.Errorf("%s: a template may have %d MiB; %s", name, maxSource>>20, placeAsItIs)
+	if len(text) > maxSource || bytes.Count(text, []byte("{{")) > maxActions {
+		return nil, fmt.Errorf("%s: a template may have %d MiB and %d actions; %s",
+			name, maxSource>>20, maxActions, placeAsItIs)
 	}
 	if bytes.IndexByte(text, 0) >= 0 {
 		return nil, fmt.Errorf("%s: it is in UTF-16, or is no text; save it as UTF-8, or %s", name, placeAsItIs)

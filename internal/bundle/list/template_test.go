@@ -254,7 +254,7 @@ func TestEveryTemplateEnds(t *testing.T) {
 			`{{ end }}` + `{{ if false }}` + strings.Repeat("{{ 1 }}", 200) + `{{ end }}{{ end }}{{ template "a" 0 }}`,
 		strings.Repeat(`{{ if 1 }}`, 2000) + strings.Repeat(`{{ end }}`, 2000),
 		strings.Repeat(`{{ if 1 }}`, 499) + `{{ template "t.tmpl" }}` + strings.Repeat(`{{ end }}`, 499),
-		`{{ _leave 1000000 }}`,
+		`{{ _leave 1000000 }}`, strings.Repeat(`{{if 1}}`, 520_000),
 		doubled(99, `print $x $x`), doubled(99, `println $x $x`), doubled(99, `printf "%s%s" $x $x`),
 		doubled(99, `json $x`), doubled(99, `replace "a" $x $x | print "a"`),
 		large + `{{ printf (replace "a" "%[1]s" $x) $x }}`,
