@@ -55,15 +55,16 @@ type BackupSource struct {
 //
 // An incomplete backup is an error, because a nightly job looks only at the exit status.
 // Save still writes such a backup, but never over an earlier one.
-// It replaces only an earlier backup of the same fleet, because a job may reach another fleet than it was made for.
+// checkSuccessor says which backups it may replace.
 func (f BackupFile) Save(ctx context.Context, source BackupSource, passphrase []byte) (api.Done, error) {
 	path, err := filepath.Abs(f.Path)
 	if err != nil {
 		return api.Done{}, err
 	}
 
+	// Replace only the file that readEarlier reads now, and not one that appears while the backup runs.
 	if _, err := os.Lstat(path); err != nil {
-		f.Replace = false // A file that appears meanwhile has not been checked.
+		f.Replace = false
 	}
 	earlier, err := readEarlier(ctx, path, passphrase)
 	if err != nil {
@@ -150,6 +151,9 @@ func readEarlier(ctx context.Context, path string, passphrase []byte) (*position
 }
 
 // checkSuccessor fails unless a backup of the state next may replace the earlier one, which may be nil.
+//
+// The new state must continue the earlier one. A job may reach another fleet than it was made for. And a recovery
+// starts a new epoch from whatever was left, so the earlier backup may have the last copy of a secret or a push.
 func checkSuccessor(path string, earlier *position, next *fleet.View) error {
 	switch {
 	case earlier == nil:
@@ -161,6 +165,10 @@ func checkSuccessor(path string, earlier *position, next *fleet.View) error {
 	case fleet.ComparePosition(earlier.epoch, earlier.revision, next.Epoch(), next.Revision()) > 0:
 		return ui.Refusal("refused-by-rule", "Make the backup on the leader, or use another name.",
 			"%s was not replaced, because it has a newer state than the voter", quotePath(path))
+	case earlier.epoch != next.Epoch():
+		return ui.Refusal("refused-by-rule", "Rename that file to keep it, and run this command again.",
+			"%s was not replaced, because it is from before a recovery, and may have secrets that the fleet has lost",
+			quotePath(path))
 	}
 	return nil
 }
