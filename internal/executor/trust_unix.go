@@ -13,10 +13,11 @@ import (
 
 func owner(info fs.FileInfo) uint32 { return info.Sys().(*syscall.Stat_t).Uid }
 
-// usesRootUnit reports whether the root unit is installed and stateDir belongs to the service's account.
+// usesRootUnit reports whether this machine has a file of the root unit, and stateDir belongs to the service's account.
 // The root unit is the systemd service that runs bundles as root, for a node that has no privileges.
+// Its keys count as such a file, because they and its bundles outlast an uninstall, and the next install uses them.
 func usesRootUnit(stateDir string) bool {
-	if firstFile("/", "usr/lib/systemd/system/"+SocketUnit, "etc/systemd/system/"+SocketUnit) == "" {
+	if firstFile("/", "usr/lib/systemd/system/"+SocketUnit, "etc/systemd/system/"+SocketUnit, RootKeysFile) == "" {
 		return false
 	}
 	// The default state directory always counts as the service's, even if it or the account does not exist yet.

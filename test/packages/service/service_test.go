@@ -70,7 +70,14 @@ func TestInstall(t *testing.T) {
 	// An account that cannot enter the state directory gets the same answer, and not a denied permission.
 	h.Try("runuser -u nobody -- pacectl node").Exits(5).Contains("sudo systemctl start pace-node")
 
-	// A bare install has the package's rule for needrestart. A purge leaves nothing but the program.
-	h.Run("grep -qr pace-node-bundle /etc/needrestart/conf.d", uninstall+" --purge --yes")
+	// A bare install has the package's rule for needrestart.
+	h.Run("grep -qr pace-node-bundle /etc/needrestart/conf.d")
+
+	// An uninstall keeps the trusted keys for the next install, so commands must still find them.
+	h.Run("ssh-keygen -q -t ed25519 -N '' -f /root/ops", "pacectl trust /root/ops.pub", uninstall)
+	h.Run("pacectl trust --json").Contains("ssh-ed25519")
+
+	// A purge leaves nothing but the program.
+	h.Run(uninstall + " --purge --yes")
 	h.Try("find /etc /run /var/lib -name '*pace-node*' -o -name needrestart; grep pace /etc/passwd /etc/group").Prints()
 }
