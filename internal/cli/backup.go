@@ -90,7 +90,12 @@ func remoteBackupSource(s *session.Session, shell *rootshell.Shell) local.Backup
 		for _, flag := range s.NodeFlags {
 			script += " " + host.ShellQuote(flag)
 		}
-		if err := shell.Stream(script, bytes.NewReader(nil), 0, out); err != nil {
+		err := shell.Stream(script, bytes.NewReader(nil), 0, out)
+		if _, refused := errors.AsType[*rootshell.ScriptError](err); refused {
+			return host.WithFix(err, "nothing was saved: "+err.Error(),
+				"Check that "+shell.Host+" is still a voter, and runs pace-node. To name another voter, use --via.")
+		}
+		if err != nil {
 			return fmt.Errorf("nothing was saved: %w", err)
 		}
 		return nil

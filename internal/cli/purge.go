@@ -69,13 +69,14 @@ func fleetLoss(plan local.Purge, status *api.FleetStatus) []string {
 	case status == nil:
 		return []string{
 			"This machine is a voter of " + fleet + ". It may have the last copy of its state, secrets and pushes.",
-			"Its node does not answer. To learn more, start the service, and run this command again.",
+			"Its node does not answer. To learn more, or to make a backup, first run: sudo pace-node --install-service",
 		}
 	case status.View.VotersTotal <= 1:
 		loss := []string{"This machine is the only voter of " + fleet + ", which loses its state, secrets and pushes."}
 		if others := status.Summary.Machines - 1; others > 0 {
 			loss = append(loss, fmt.Sprintf("That leaves %s without a voter.", ui.Count(others, "machine")),
-				"To keep the fleet, first run \"sudo pacectl promote MACHINE\", and then: sudo pacectl leave")
+				"To keep the fleet, first run \"sudo pacectl promote MACHINE\", and then: sudo pacectl leave",
+				"Afterwards, run on your workstation: pacectl use MACHINE")
 		}
 		return append(loss, backUp)
 	}

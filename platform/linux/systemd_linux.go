@@ -247,7 +247,7 @@ func (s systemd) serviceFiles(r host.Registration) []packaging.File {
 		files[i].Text = mark + strings.ReplaceAll(file.Text, "/usr/bin/pace-node", quotePath(r.Program))
 	}
 
-	node := &files[len(files)-1]
+	node := &files[len(files)-1] // ServiceFiles ends with the node's own unit.
 	node.Path = s.path(unit(r.Name))
 	if r.StateDir != stateDir {
 		writable := "ReadWritePaths=" + quotePath(r.StateDir) + "\n"

@@ -86,7 +86,7 @@ func Decide(r Request) (Plan, error) {
 	}
 
 	for i, host := range r.Hosts {
-		if plan.FleetID == "" && host.Node.Established {
+		if plan.FleetID == "" && host.Node.Established { // A new fleet has no id yet.
 			return Plan{}, secondFleet(r.Hosts[0], host)
 		}
 
@@ -180,7 +180,7 @@ func decideAction(host Host, fleetID string) (Action, error) {
 			"Run there: " + resetIdentity}
 	case host.Node.Established && host.Node.FleetID != fleetID:
 		return Skip, &Refusal{host.Name + " is in another fleet, " + display.ShortID(host.Node.FleetID),
-			"If that fleet does not need it, run there: sudo pacectl leave"}
+			"Check that you meant this host. If that fleet does not need it, run there: sudo pacectl leave"}
 	case host.Node.Established:
 		return Keep, nil
 	case host.HasProgram:

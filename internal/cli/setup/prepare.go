@@ -205,8 +205,11 @@ func (j *job) consequences(status *session.Fleet) (sentences []string) {
 	if err != nil {
 		return sentences
 	}
+
+	// The voter of a new fleet may be the reinstalled voter of a fleet for which this workstation still has a key.
 	first := j.targets[0]
-	if former := state.Hosts[workstation.Machine(first.Name)]; j.fleetID == "" && state.Fleets[former].Key != "" {
+	former := state.Hosts[workstation.Machine(first.Name)]
+	if j.fleetID == "" && state.Fleets[former].Key != "" {
 		say("%s was a voter of fleet %s. To bring that fleet back instead, use pacectl restore.",
 			first.Name, display.ShortID(former))
 	}

@@ -167,7 +167,8 @@ func Preview(ctx context.Context, m *membership.Manager) (*api.RecoverPreview, e
 
 	data := "none of this voter's data; changes that a majority never confirmed are kept too"
 	if status.Mode == formation.Learner {
-		data = "data that only voters keep: the history, advance approvals and each machine's configuration status"
+		data = "data that only voters keep: all secrets and pushes, the history, advance approvals and each " +
+			"machine's configuration status. If you have a backup, use pacectl restore instead"
 	}
 	changes := fmt.Sprintf("any change after revision %d, the last one that this machine received",
 		status.Fleet.Revision())
