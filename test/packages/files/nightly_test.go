@@ -91,7 +91,10 @@ func TestEveCannotStopHerRemoval(t *testing.T) {
 	h.Write("/root/site/sudo", "eve ALL=(ALL) NOPASSWD: ALL")
 
 	for _, obstacle := range []struct{ put, remove string }{
-		{asEve + "sh -c 'mv " + keys + " ~/keys && mkdir -p " + keys + "/x'", "rm -r " + keys + "; mv ~eve/keys " + keys},
+		{
+			asEve + "sh -c 'mv " + keys + " ~/keys && mkdir -p " + keys + "/x'",
+			"rm -r " + keys + "; mv ~eve/keys " + keys,
+		},
 		{"systemd-run --unit=lease --uid=eve python3 /srv/lease.py", "systemctl stop lease"},
 	} {
 		h.Write("/root/site/pace.yaml", "files:", motd,
