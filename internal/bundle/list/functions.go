@@ -4,6 +4,7 @@ package list
 // bytes, and a wrong type is an error. Each function pays for its bytes, so Go's own that return a text are replaced.
 
 import (
+	"cmp"
 	"encoding/json"
 	"fmt"
 	"math/big"
@@ -29,6 +30,7 @@ func (r *Renderer) functions() template.FuncMap {
 		"trim":     b.changing(strings.TrimSpace),
 		"contains": b.testing(strings.Contains), "hasPrefix": b.testing(strings.HasPrefix),
 		"add": calculating((*big.Int).Add), "mul": calculating((*big.Int).Mul),
+		"lt": ordering(-1), "le": ordering(-1, 0), "gt": ordering(1), "ge": ordering(1, 0),
 
 		"printf": b.printf, "print": b.printing(fmt.Sprint), "println": b.printing(fmt.Sprintln),
 		"html": b.printing(template.HTMLEscaper), "js": b.printing(template.JSEscaper),
@@ -290,6 +292,7 @@ func (b *budget) indent(spaces, text any) (string, error) {
 	return b.made(margin + strings.ReplaceAll(texts[0], "\n", "\n"+margin))
 }
 
+// changing returns a template function that turns one text into another.
 func (b *budget) changing(change func(string) string) func(any) (string, error) {
 	return func(text any) (string, error) {
 		texts, err := b.texts(text)
@@ -303,6 +306,7 @@ func (b *budget) changing(change func(string) string) func(any) (string, error) 
 	}
 }
 
+// testing returns a template function that looks for a part in a text. The text comes last, so a pipe can give it.
 func (b *budget) testing(test func(text, part string) bool) func(part, text any) (bool, error) {
 	return func(part, text any) (bool, error) {
 		texts, err := b.texts(text, part)
@@ -310,6 +314,7 @@ func (b *budget) testing(test func(text, part string) bool) func(part, text any)
 	}
 }
 
+// calculating returns a template function for two or more whole numbers. It fails where int64 would overflow.
 func calculating(operation func(result, x, y *big.Int) *big.Int) func(any, any, ...any) (int64, error) {
 	return func(first, second any, more ...any) (int64, error) {
 		result := new(big.Int)
@@ -328,6 +333,33 @@ func calculating(operation func(result, x, y *big.Int) *big.Int) func(any, any, 
 	}
 }
 
+var differentTypes = slip{
+	reason: "it compares values of different types", advice: "a label, and a number with a fraction, count as texts",
+}
+
+// ordering returns a template function that is true for some results of cmp.Compare. It refuses a number with a
+// fraction, which Go's own would compare as a text, so that 10.5 is less than 9.5.
+func ordering(wanted ...int) func(a, b any) (bool, error) {
+	return func(a, b any) (bool, error) {
+		for _, value := range []any{a, b} {
+			_, isText := value.(string)
+			if _, isNumber := wholeNumber(value); !isText && !isNumber {
+				return false, wrongType("a whole number or a text", value)
+			}
+		}
+		if kindOf(a) != kindOf(b) {
+			return false, differentTypes
+		}
+
+		if text, isText := a.(string); isText {
+			return slices.Contains(wanted, cmp.Compare(text, b.(string))), nil
+		}
+		x, _ := wholeNumber(a)
+		y, _ := wholeNumber(b)
+		return slices.Contains(wanted, cmp.Compare(x, y)), nil
+	}
+}
+
 // printable pays for arguments that must be texts or numbers.
 func (b *budget) printable(values []any) error {
 	for _, value := range values {
@@ -338,6 +370,7 @@ func (b *budget) printable(values []any) error {
 	return b.read(values...)
 }
 
+// printing returns one of Go's own template functions, which then pays for its bytes and refuses a list.
 func (b *budget) printing(format func(...any) string) func(...any) (string, error) {
 	return func(values ...any) (string, error) {
 		if err := b.printable(values); err != nil {

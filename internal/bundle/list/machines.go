@@ -42,8 +42,12 @@ var plainName = lazy.Regexp(`^[\pL\pN_][\pL\pN_.-]{0,62}$`)
 
 // CheckName refuses a listed name that is not a plain file name on every system. render makes a folder for each.
 func CheckName(name string) error {
-	if !plainName().MatchString(name) || notOnWindows().MatchString("/"+name) {
-		return fmt.Errorf("invalid name %.80q; use only letters, digits, dots, hyphens and underscores", name)
+	if !plainName().MatchString(name) {
+		return fmt.Errorf("invalid name %.80q; use up to 63 letters, digits, dots, hyphens and underscores, "+
+			"with no dot or hyphen at the start", name)
+	}
+	if notOnWindows().MatchString("/" + name) {
+		return fmt.Errorf("invalid name %q; Windows allows no folder of that name, so rename the machine", name)
 	}
 	return nil
 }
@@ -116,6 +120,7 @@ func (r *Renderer) machines(arguments ...any) ([]any, error) {
 		return nil, err
 	}
 	key := strings.Join(texts, "\x00")
+	r.run.lastSelection = key
 	if items := r.run.selected[key]; items != nil {
 		return items, nil
 	}

@@ -24,7 +24,8 @@ import (
 // prepared is a template that is ready to run.
 type prepared struct {
 	*template.Template
-	source string
+	source   string
+	ownPaths []parse.Pos // the paths that start at the machine that renders, and not at an item
 
 	// These are needed on every machine, because they are outside of any if, range and with.
 	values    []need // each has the names after .Values
@@ -179,6 +180,7 @@ func (w *rewriter) walkPipe(pipe *parse.PipeNode, s scope) (steps int64) {
 
 // checkPath checks the names that follow the top of a template's data.
 func (w *rewriter) checkPath(node parse.Node, names []string, s scope) {
+	w.ownPaths = append(w.ownPaths, node.Position())
 	switch {
 	case len(names) == 0:
 	case describe(Machine{}, mapping{})[names[0]] == nil:

@@ -46,7 +46,9 @@ type run struct {
 	budget
 	secrets    Secrets
 	usedSecret bool
-	selected   map[string][]any // the results of machines, by its words
+
+	selected      map[string][]any // the results of machines, by its words
+	lastSelection string           // the words of the latest call
 }
 
 // NewRenderer returns the Renderer for a list. It needs only the list's values and machines.
@@ -90,7 +92,7 @@ func (r *Renderer) Render(e Entry, text []byte, m Machine, secrets Secrets) (Ren
 	r.run = run{secrets: secrets}
 	var out limitedBuffer
 	if err := t.Execute(&out, describe(m, merge(r.shared, own, entryValues))); err != nil {
-		explained := t.explain(err, r.run.usedSecret && secrets != nil)
+		explained := t.explain(err, &r.run)
 		for _, limit := range []error{errLongResult, errTooManyBytes, errTooManySteps, errTooDeep} {
 			if errors.Is(err, limit) {
 				return Rendered{}, LimitError{explained}
@@ -186,9 +188,16 @@ func (s slip) Error() string {
 //	:2:9: executing "motd.tmpl" at <.Labels.role>: map has no entry for key "role"
 var executionError = lazy.Regexp(`(?s)^:(\d+):(\d+): executing ".*?" at <(.*?)>: (.*)`)
 
+// These match the error of .Values or .Labels where the dot is an item, and no longer the machine.
+var (
+	lacksTopField = lazy.Regexp(`^map has no entry for key "(Values|Labels)"`)
+	isPathFromDot = lazy.Regexp(`^\.(Values|Labels)\b`)
+)
+
 // explain rewrites an error of a running template. If that has read a secret, any of its values may be derived from
 // the secret. The error then has only our own words, and the template's source.
-func (t *prepared) explain(err error, usedSecret bool) error {
+func (t *prepared) explain(err error, failed *run) error {
+	usedSecret := failed.usedSecret && failed.secrets != nil // A placeholder is no secret.
 	if errors.Is(err, errLongResult) {
 		return fmt.Errorf("%s: %w", t.Name(), err)
 	}
@@ -209,16 +218,37 @@ func (t *prepared) explain(err error, usedSecret bool) error {
 		cause = ours.Error()
 	case isOurs:
 		cause = ours.Error()
+	case lacksTopField().MatchString(cause) && isPathFromDot().MatchString(expression):
+		return fmt.Errorf("%s: %s is not set; inside range and with, write $%[2]s", location, expression)
 	case strings.HasPrefix(cause, "map has no entry"):
+		mayNameAnother := !usedSecret && !slices.Contains(t.ownPaths, at)
+		if name := failed.firstWithout(expression); name != "" && mayNameAnother {
+			expression += " of " + name
+		}
 		return fmt.Errorf("%s: %s is not set; set it, or %s", location, expression, t.defaultAdvice(at))
 	case strings.HasPrefix(cause, "can't evaluate field"):
 		cause = notAMapping.Error()
 	case strings.Contains(cause, "incompatible types for comparison"):
-		cause = "it compares values of different types; a label is always a text"
+		cause = differentTypes.Error()
 	case usedSecret:
 		cause = "it has failed; to see why without showing a secret, run: pacectl render FOLDER"
 	}
 	return fmt.Errorf("%s: %s: %.300s", location, t.actionAt(at), cause)
+}
+
+// firstWithout returns the first result of machines that lacks a path such as .Values.addr or $m.Labels.site, or "".
+// Go does not tell which item a loop was at.
+func (r *run) firstWithout(expression string) string {
+	_, path, _ := strings.Cut(expression, ".")
+	if !isPathFromDot().MatchString("."+path) {
+		return ""
+	}
+	for _, item := range r.selected[r.lastSelection] {
+		if m := item.(machineData); !hasPath(mapping(m), strings.Split(path, ".")) {
+			return m["Name"].(string)
+		}
+	}
+	return ""
 }
 
 // position is the reverse of locate.
@@ -240,7 +270,8 @@ func (t *prepared) actionAt(at parse.Pos) string {
 // defaultAdvice says how to allow the missing value at a position.
 func (t *prepared) defaultAdvice(at parse.Pos) string {
 	if strings.Contains(t.actionAt(at), "default") {
-		return `use index, as in: index .Values "a" "b" | default 1; default alone forgives only the last name`
+		return `put default right after it; if more than its last name may be missing, ` +
+			`write: index .Values "a" "b" | default 1`
 	}
 	return "use default"
 }
@@ -266,18 +297,25 @@ func (r *Renderer) prepare(name string, text []byte) (*prepared, error) {
 	var err error
 	t.Template, err = template.New(name).Option("missingkey=error").Funcs(r.functions()).Parse(t.source)
 	if err != nil {
-		reason := strings.TrimPrefix(err.Error(), "template: ")
-		if strings.HasSuffix(reason, "not defined") { // Ansible's users write {{ port }}.
-			reason += "; to use a value, write .Values.NAME; " + placeAsItIs
-		}
-		if strings.HasSuffix(reason, "bad character U+002D '-'") {
-			reason += `; for a name with a hyphen, write: index .Labels "backup-plan"`
-		}
-		return nil, errors.New(reason)
+		return nil, explainSyntax(err)
 	}
 	if err := t.rewrite(&r.run.budget); err != nil {
 		return nil, err
 	}
 	r.templates[name] = t
 	return t, nil
+}
+
+// explainSyntax adds advice to an error of Go's parser.
+func explainSyntax(err error) error {
+	reason := strings.TrimPrefix(err.Error(), "template: ")
+	switch {
+	case strings.HasSuffix(reason, "not defined"): // Ansible's users write {{ port }}, or one of its filters.
+		reason += "; docs/bundles.md lists the functions; to use a value, write .Values.NAME; " + placeAsItIs
+	case strings.HasSuffix(reason, "bad character U+002D '-'"):
+		reason += `; for a name with a hyphen, write: index .Labels "backup-plan"`
+	case strings.HasSuffix(reason, "unexpected EOF"):
+		reason += "; each if, range, with and define needs its {{ end }}"
+	}
+	return errors.New(reason)
 }

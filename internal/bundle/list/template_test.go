@@ -182,12 +182,14 @@ func TestFunctions(t *testing.T) {
 		`{{ contains "eb" .Name }} {{ hasPrefix "web" .Name }} {{ hasPrefix "eb" .Name }}`:  "true true false",
 		`{{ has "a" .Values.hosts }} {{ has 80 .Values.ports }} {{ has 81 .Values.ports }}`: "true true false",
 		`{{ add .Values.port 1 -2 }} {{ mul 2 .Values.port }} {{ eq (add 1 1) 2 }}`:         "8079 16160 true",
+		`{{ lt 9 10 }} {{ le .Values.port 8080 }} {{ gt "b" "a" }} {{ ge 1 .Values.port }}`: "true true true false",
 	})
 	expectErrors(t,
 		`add "8G" 1`, `add .Values.v 1`, `mul 4611686018427387904 2`, `add 9223372036854775807 1`,
 		`join "," .Name`, `join .Values.hosts ","`, `join "," .Values.sites`, `sortAlpha .Labels`, `upper .Values.port`,
 		`has "80" .Values.ports`, `has "role" .Labels`, `contains "a" .Values.hosts`, `indent -1 "a"`, `indent "2" "a"`,
 		`replace "" "a" .Name`, `upper (secret "binary")`,
+		`lt .Values.v "1.9"`, `ge .Values.v .Values.v`, `gt .Name 1`,
 	)
 }
 
@@ -216,6 +218,30 @@ func TestValuesAndMachines(t *testing.T) {
 	// The entry and web3 both set port. A machine finds its values in any case of letters.
 	if got, err := newRenderer().Render(entry, nil, list.Machine{Name: "WEB3"}, findSecret); err == nil {
 		t.Errorf("got %q", got.Content)
+	}
+}
+
+func TestAnErrorNamesWhatToChange(t *testing.T) {
+	for text, want := range map[string]string{
+		`{{ range .Values.sites }}{{ .Values.port }}{{ end }}`:          "$.Values.port",
+		`{{ range .Values.sites }}{{ .Labels.a | default 1 }}{{ end }}`: "$.Labels",
+		`{{ range machines "role=web" }}{{ .Values.addr }}{{ end }}`:    "web3",
+		`{{ range $m := machines "all" }}{{ $m.Labels.site }}{{ end }}`: "web1",
+	} {
+		if _, err := render(text); !strings.Contains(fmt.Sprint(err), want) {
+			t.Errorf("%s: got %v", text, err)
+		}
+	}
+
+	// A secret may have chosen the machines, and a machine's own value is not that of another.
+	for _, text := range []string{
+		`{{ $x := secret "key" }}{{ range machines "role=web" }}{{ .Values.addr }}{{ end }}`,
+		`{{ range machines "role=web" }}{{ end }}{{ .Values.addr }}`,
+		`{{ range machines "role=web" }}{{ $.Values.addr }}{{ end }}`,
+	} {
+		if _, err := render(text); err == nil || strings.Contains(err.Error(), "web3") {
+			t.Errorf("%s: got %v", text, err)
+		}
 	}
 }
 
