@@ -115,14 +115,14 @@ func addPolicyFlags(flags *pflag.FlagSet, policy *fleet.Policy) {
 
 const pushHint = "Nothing was pushed. For help, run: pacectl push --help"
 
-func checkPolicy(policy fleet.Policy) error {
+func checkPolicy(policy fleet.Policy, hint string) error {
 	switch {
 	case policy.Soak > executor.MaxSoak:
-		return ui.UsageError(pushHint, "--soak must be between 0 and %s", display.Span(executor.MaxSoak))
+		return ui.UsageError(hint, "--soak must be between 0 and %s", display.Span(executor.MaxSoak))
 	case policy.Batch < 0:
-		return ui.UsageError(pushHint, "--batch cannot be negative")
+		return ui.UsageError(hint, "--batch cannot be negative")
 	case policy.MaxFailures < 1 || policy.MaxFailures > fleet.MaxRecordedFailures:
-		return ui.UsageError(pushHint, "--max-failures must be between 1 and %d", fleet.MaxRecordedFailures)
+		return ui.UsageError(hint, "--max-failures must be between 1 and %d", fleet.MaxRecordedFailures)
 	}
 	return nil
 }
@@ -151,7 +151,7 @@ func resolveCanary(s *session.Session, policy fleet.Policy) (fleet.Policy, error
 }
 
 func pushFolder(s *session.Session, folder string, options pushOptions) error {
-	if err := checkPolicy(options.policy); err != nil {
+	if err := checkPolicy(options.policy, pushHint); err != nil {
 		return err
 	}
 	packed, err := packFolder(s, folder, options.filter)

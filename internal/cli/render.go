@@ -77,7 +77,7 @@ func renderFolder(s *session.Session, folder string, options renderOptions) erro
 	if err := loadOptionsFile(s.UI.PrintingTo(io.Discard), folder, flags); err != nil {
 		return err
 	}
-	if err := checkPolicy(push.policy); err != nil {
+	if err := checkPolicy(push.policy, "Change that key in "+pack.OptionsFile+"."); err != nil {
 		return err
 	}
 
@@ -152,7 +152,7 @@ func checkListedCanary(canary string, machines []list.Machine) []string {
 	var words []string
 	for _, word := range selector.Split(canary) {
 		switch kind := selector.KindOf(word); {
-		case kind == selector.Label || kind == selector.Fact:
+		case kind == selector.Label || kind == selector.Fact: // A fact matches nothing here, and push refuses it too.
 			words = append(words, word)
 		case kind == selector.Name && word != "":
 			words = append(words, list.IDOfName(word))
@@ -265,6 +265,12 @@ func describeRenderProblem(p api.RenderProblem) string {
 }
 
 func printRendered(t *ui.Text, report *api.RenderReport, bundle *render.Bundle, options renderOptions) {
+	hasList := len(bundle.List.Machines) > 0
+	_, isListed := bundle.List.Find(options.name)
+	if options.name != "" && hasList && !isListed { // It explains the problems too, if the name has a typo.
+		t.Line("%s does not list %s, so it has only the shared values.", pack.OptionsFile, options.name)
+	}
+
 	for _, problem := range report.Problems {
 		t.Line("%s", describeRenderProblem(problem))
 	}
@@ -272,22 +278,16 @@ func printRendered(t *ui.Text, report *api.RenderReport, bundle *render.Bundle, 
 		t.Line("Found %s.", ui.Count(len(report.Problems), "problem"))
 		return
 	}
-
-	_, isListed := bundle.List.Find(options.name)
-	hasList := len(bundle.List.Machines) > 0
-	switch {
-	case options.name == "" && hasList:
-		t.Line("Rendered the files of %s.", ui.Count(len(report.Machines), "machine"))
-	case options.name == "":
-		t.Line("Rendered the files of one machine, because %s lists none.", pack.OptionsFile)
-	case hasList && !isListed:
-		t.Line("%s does not list %s, so it has only the shared values.", pack.OptionsFile, options.name)
-	}
-
 	if options.name != "" {
 		return
 	}
+
+	if hasList {
+		t.Line("Rendered the files of %s.", ui.Count(len(report.Machines), "machine"))
+	} else {
+		t.Line("Rendered the files of one machine, because %s lists none.", pack.OptionsFile)
+	}
 	for _, line := range report.LeftOut {
-		t.Line("Left out: %s (line %d)", bundle.DestinationAt(line), line)
+		t.Line("Left out: %s (line %d) is for other labels, or another system", bundle.DestinationAt(line), line)
 	}
 }

@@ -66,7 +66,7 @@ func rollbackCmd(s *session.Session) *cobra.Command {
 
 // rollback signs the files of an earlier push again, and waits for the rollout. typed is that push's number, or "".
 func rollback(s *session.Session, typed string, options rollbackOptions) error {
-	if err := checkPolicy(options.policy); err != nil {
+	if err := checkPolicy(options.policy, pushHint); err != nil {
 		return err
 	}
 	f, err := signing.FleetToSignFor(s)

@@ -111,6 +111,28 @@ func ByPath(entries []Entry) map[string]Entry {
 	return byPath
 }
 
+// FindNested returns a problem for each of a machine's entries that lies below another one. A machine refuses those.
+func FindNested(entries []Entry) (problems []string) {
+	byPath := ByPath(entries)
+	for _, entry := range entries {
+		destination, separator := entry.destination(), '/'
+		if IsWindowsPath(destination) {
+			separator = '\\'
+		}
+
+		for i, c := range destination {
+			if c != separator {
+				continue
+			}
+			if parent, isListed := byPath[destination[:i]]; isListed {
+				problems = append(problems,
+					fmt.Sprintf("%s is below %s, which is listed as a file, a link or absent", entry.To, parent.To))
+			}
+		}
+	}
+	return problems
+}
+
 // destination returns To in a form for comparing. Windows ignores case.
 func (e Entry) destination() string {
 	if IsWindowsPath(e.To) {
@@ -180,6 +202,7 @@ func (e Entry) NamedMode() *uint32 {
 
 var (
 	windowsPath = lazy.Regexp(`^[A-Za-z]:[\\/]`)
+	nameTooLong = lazy.Regexp(`[^/]{256}`)
 	// notOnWindows matches a forbidden character, a name that ends with a dot or a space, or a device such as NUL.
 	notOnWindows = lazy.Regexp(`(?i)[:*?"<>|]|[. ](/|$)|/(con|prn|aux|nul|com[0-9]|lpt[0-9])(\.|/|$)`)
 )
@@ -203,6 +226,8 @@ func CleanPath(destination string) (string, error) {
 		return "", errors.New("to must name a file, and must not have .. in it")
 	case len(clean) > maxPath || strings.ContainsFunc(clean, unicode.IsControl):
 		return "", errors.New("to is too long, or has a control character")
+	case nameTooLong().MatchString(clean):
+		return "", errors.New("to has a name of more than 255 characters")
 	case drive == "":
 		return clean, nil
 	case notOnWindows().MatchString(clean):

@@ -80,7 +80,7 @@ func readFileEntry(item *yaml.Node) (FileEntry, error) {
 // checkText checks a value of an entry that is one text.
 func checkText(key string, value *yaml.Node) error {
 	switch {
-	case value.Kind == yaml.ScalarNode && value.Value == "":
+	case value.Tag == nullTag || (value.Kind == yaml.ScalarNode && value.Value == ""):
 		return errors.New("it is empty; give it a value, or leave it out")
 	case key != "from" && key != "then" && strings.Contains(value.Value, "{{"):
 		return errNoTemplate
@@ -94,7 +94,7 @@ var errNoTemplate = errors.New("pace.yaml is no template; write one entry for ea
 // An empty selector is an error, because it would select all machines.
 func readWords(node *yaml.Node) (words []string, err error) {
 	items := []*yaml.Node{node}
-	if node.Kind == yaml.SequenceNode {
+	if node.Kind == yaml.SequenceNode || node.Tag == nullTag {
 		items = node.Content
 	}
 	for _, item := range items {

@@ -39,6 +39,25 @@ func TestMachinesAreSortedAndKeptAsWritten(t *testing.T) {
 	}
 }
 
+func TestASlipDeepInValuesNamesItsOwnLine(t *testing.T) {
+	for _, slip := range []string{"mtu: 2", "port:"} {
+		_, err := paceyaml.ReadList([]byte("values:\n  net:\n    mtu: 1\n    " + slip))
+		if !strings.Contains(fmt.Sprint(err), "line 4") {
+			t.Errorf("%s: got %v", slip, err)
+		}
+	}
+}
+
+func TestAMachineCannotListMoreLabelsThanTheFleetTakes(t *testing.T) {
+	text := "machines:\n  a:\n    labels:\n"
+	for i := range 1000 {
+		text += fmt.Sprintf("      key%d: x\n", i)
+	}
+	if _, err := paceyaml.ReadList([]byte(text)); err == nil {
+		t.Error("it was accepted")
+	}
+}
+
 func TestASlipIsRefusedWithItsLine(t *testing.T) {
 	bomb := "values: {a0: &a0 [x, x]"
 	for i := range 60 {

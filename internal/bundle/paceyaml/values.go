@@ -76,11 +76,11 @@ func plainMapping(node *yaml.Node) (map[string]any, error) {
 	for pair := range slices.Chunk(node.Content, 2) {
 		key := pair[0].Value
 		if _, isRepeat := fields[key]; isRepeat {
-			return nil, fmt.Errorf("%s is given twice", quote(key))
+			return nil, fmt.Errorf("%s is given again in line %d", quote(key), pair[0].Line)
 		}
 		value, err := plainValue(pair[1])
 		if err != nil && pair[1].Kind == yaml.ScalarNode {
-			return nil, fmt.Errorf("%s: %w", quote(key), err)
+			return nil, fmt.Errorf("%s in line %d: %w", quote(key), pair[0].Line, err)
 		} else if err != nil {
 			return nil, err
 		}
@@ -186,9 +186,12 @@ func labelsOf(value any) (map[string]string, error) {
 		case string, json.Number, bool:
 			labels[key] = fmt.Sprint(value)
 		}
-		if labels[key] == "" || !fleet.ValidLabel(key, labels[key]) {
-			return nil, fmt.Errorf("%s is no valid label; each has one value, as in: {role: web}", quote(key))
+		if labels[key] == "" {
+			return nil, fmt.Errorf("%s needs one value; for several roles, write: {web: yes, db: yes}", quote(key))
 		}
+	}
+	if reason, hint := fleet.WhyInvalidLabels(labels); reason != "" {
+		return nil, fmt.Errorf("%s. %s", reason, hint)
 	}
 	return labels, nil
 }

@@ -154,6 +154,10 @@ func (p *packer) expandEntry(written paceyaml.FileEntry, byName map[string]*tar.
 		names, destinations = []string{from}, []string{written.To}
 	}
 
+	if len(names) == 0 { // git stores no empty folder, so a fresh clone would fail too.
+		return nil, fmt.Errorf("%s has no files; are they missing, excluded, or ignored by git?", written.From)
+	}
+
 	const bytesPerEntry = 200
 	each := bytesPerEntry + len(written.To+written.Owner+written.Then+strings.Join(only, " ")) + len(written.Values)
 	if p.listSize += int64(len(names)) * int64(each); p.listSize > maxList {
@@ -201,9 +205,10 @@ func (p *packer) describeSource(
 		return fmt.Errorf("cannot place %s: %w", entry.To, err)
 	}
 	if !entry.Template {
-		if p.untreated[file.Name] {
-			p.note("%s is placed as it is, with its {{ }}; a template's name ends in %s", name, list.TemplateSuffix)
-			delete(p.untreated, file.Name)
+		const jinjaSuffix = ".j2"
+		meantAsTemplate := strings.HasSuffix(name, jinjaSuffix) && !strings.HasSuffix(entry.To, jinjaSuffix)
+		if p.untreated[file.Name] || meantAsTemplate {
+			p.noteOnce(name + " is placed as it is, with its {{ }}; a template's name ends in " + list.TemplateSuffix)
 		}
 		return nil
 	}
@@ -213,11 +218,17 @@ func (p *packer) describeSource(
 	if !isRead {
 		return fmt.Errorf("%s must be a readable file whose own name ends in %s", file.Name, list.TemplateSuffix)
 	}
-	note := file.Name + " has a tag of Jinja, such as {% if %}, which is placed as it is"
-	if jinjaTag().Match(text) && !slices.Contains(p.Notes, note) {
-		p.note("%s", note)
+	if jinjaTag().Match(text) {
+		p.noteOnce(file.Name + " has a tag of Jinja, such as {% if %}, which is placed as it is")
 	}
 	return p.renderer.Check(*entry, text)
+}
+
+// noteOnce adds a note about a file, which several entries may name.
+func (p *packer) noteOnce(note string) {
+	if !slices.Contains(p.Notes, note) {
+		p.note("%s", note)
+	}
 }
 
 // resolveOnly returns a selector that a machine can evaluate with its id and its signed labels.

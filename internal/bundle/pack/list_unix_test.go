@@ -20,7 +20,7 @@ import (
 // listFolder returns a folder with some sources, and a pace.yaml whose list has these entries from line 2 on.
 func listFolder(t *testing.T, entries ...string) string {
 	folder := t.TempDir()
-	shell(t, folder, `mkdir -p conf/sub twice linked; touch motd conf/a twice/a twice/a.tmpl
+	shell(t, folder, `mkdir -p conf/sub twice linked empty/sub; touch motd conf/a twice/a twice/a.tmpl
 		echo '{{ .Values.port }}' >port.tmpl; echo '{{ .Name' >broken.tmpl; echo '{{ .Name }}' >conf/sub/b.tmpl
 		printf '#!/bin/sh\n' >conf/run; ln -s motd alias; ln -s conf folder; ln -s ../conf linked/folder`)
 	text := "files:\n  - " + strings.Join(entries, "\n  - ") + "\n"
@@ -55,11 +55,12 @@ func TestAWrongEntryIsRefusedWithItsLine(t *testing.T) {
 		`{absent: true, to: /a/}`, `{link: /b, to: /a/}`, `{from: motd, to: /a, keep: maybe}`,
 
 		`{from: nosuch, to: /a}`, `{from: ../motd, to: /a}`, `{from: /etc/motd, to: /a}`, `{from: ., to: /a/}`,
-		`{from: twice, to: /a}`, `{from: linked, to: /a}`,
+		`{from: twice, to: /a}`, `{from: linked, to: /a}`, `{from: empty, to: /a}`,
 
 		`{from: motd, to: etc/motd}`, `{from: motd, to: ~/motd}`, `{from: motd, to: /etc/../a}`,
 		`{from: motd, to: "/a\nb"}`, `{from: motd, to: /etc/pace-node/trusted-keys}`,
 		`{from: motd, to: /usr/bin/pacectl}`, `{from: conf, to: /var/lib/pace-node}`,
+		`{from: motd, to: /` + large[:256] + `/a}`,
 
 		`{from: motd, to: 'C:motd'}`, `{from: motd, to: '\\host\share\a'}`, `{from: motd, to: 'C:\a\nul'}`,
 		`{from: motd, to: 'C:\a:stream'}`, `{from: motd, to: 'C:\a.'}`, `{from: motd, to: 'C:\a\..\b'}`,
@@ -159,6 +160,18 @@ func TestAMisnamedScriptBesideAListGetsANote(t *testing.T) {
 		check(t, err)
 		if len(packed.Notes) != notes {
 			t.Errorf("%s: got the notes %q", name, packed.Notes)
+		}
+	}
+}
+
+func TestAJinjaTemplateGetsANoteUnlessItStaysOne(t *testing.T) {
+	for to, notes := range map[string]int{"/etc/motd": 1, "/srv/playbook/": 0} {
+		folder := listFolder(t, "{from: motd.j2, to: "+to+"}")
+		shell(t, folder, `echo '{{ name }}' >motd.j2`)
+		packed, err := pack.Folder(folder, pack.Filter{})
+		check(t, err)
+		if len(packed.Notes) != notes {
+			t.Errorf("%s: got the notes %q", to, packed.Notes)
 		}
 	}
 }

@@ -43,6 +43,9 @@ func (o *Out) Close(keep bool) error {
 
 // Write is Render that puts a machine's files into the folder NAME, and all else that it gets into NAME.txt.
 func (o *Out) Write(ctx context.Context, b *Bundle, m list.Machine) (problems []string, err error) {
+	if other, isListed := b.List.Find(m.Name + ".txt"); isListed {
+		return []string{"its text file would have the name of the machine " + other.Name + "; rename one"}, nil
+	}
 	if err := o.root.Mkdir(m.Name, 0o755); err != nil {
 		return nil, err
 	}

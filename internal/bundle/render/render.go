@@ -27,12 +27,12 @@ type Bundle struct {
 	lines    []int // of the entries, in pace.yaml
 	contents pack.Contents
 	renderer *list.Renderer
-	placed   []bool // for each entry, whether it has selected a machine so far
+	selected []bool // for each entry, whether it has selected a machine so far
 }
 
 // Open reads the list of a packed folder, as a machine would.
 func Open(packed *pack.Packed) (b *Bundle, err error) {
-	b = &Bundle{lines: packed.Lines, placed: make([]bool, len(packed.Lines))}
+	b = &Bundle{lines: packed.Lines, selected: make([]bool, len(packed.Lines))}
 	if b.contents, err = packed.Contents(); err != nil {
 		return nil, err
 	}
@@ -59,10 +59,10 @@ type File struct {
 // The error is that of ctx or visit, or a list.LimitError: an endless template would take long for every machine.
 func (b *Bundle) Render(ctx context.Context, m list.Machine, visit func(File) error) (problems []string, err error) {
 	for i, entry := range b.List.Entries {
-		b.placed[i] = b.placed[i] || entry.Selects(m)
+		b.selected[i] = b.selected[i] || entry.Selects(m)
 	}
 	entries := b.List.For(m)
-	problems = findNested(entries)
+	problems = list.FindNested(entries)
 
 	for _, entry := range entries {
 		if ctx.Err() != nil {
@@ -97,32 +97,10 @@ func (b *Bundle) build(entry list.Entry, m list.Machine) (File, error) {
 	return file, err
 }
 
-// findNested finds the entries that lie below another entry's file or link. A machine refuses those.
-func findNested(entries []list.Entry) (problems []string) {
-	isPlaced := map[string]bool{}
-	for _, entry := range entries {
-		isPlaced[entry.To] = !entry.Absent
-	}
-
-	for _, entry := range entries {
-		separator := byte('/')
-		if list.IsWindowsPath(entry.To) {
-			separator = '\\'
-		}
-		for i := range len(entry.To) {
-			if parent := entry.To[:i]; entry.To[i] == separator && isPlaced[parent] {
-				problems = append(problems,
-					fmt.Sprintf("%s is below %s, which is a listed file or link", entry.To, parent))
-			}
-		}
-	}
-	return problems
-}
-
 // LeftOut returns the lines of the entries that no call of Render has selected.
 func (b *Bundle) LeftOut() (lines []int) {
-	for i, isPlaced := range b.placed {
-		if !isPlaced {
+	for i, isSelected := range b.selected {
+		if !isSelected {
 			lines = append(lines, b.lines[i])
 		}
 	}
@@ -136,13 +114,20 @@ func (b *Bundle) DestinationAt(line int) string {
 
 // CheckOnly returns a problem for each "only" that does not fit the machines.
 func (b *Bundle) CheckOnly(machines []list.Machine) (problems []string) {
+	var last list.Entry // A folder has many entries with the same selector, so check only the first.
 	for i, entry := range b.List.Entries {
-		if len(entry.Only) == 0 || (i > 0 && slices.Equal(b.List.Entries[i-1].Only, entry.Only)) {
+		isRepeat := slices.Equal(last.Only, entry.Only) && list.IsWindowsPath(last.To) == list.IsWindowsPath(entry.To)
+		if len(entry.Only) == 0 || isRepeat {
 			continue
 		}
+		last = entry
+
+		start := fmt.Sprintf("%s line %d: only: ", pack.OptionsFile, b.lines[i])
 		if unmatched := Unmatched(entry.Only, machines); unmatched != "" {
-			problems = append(problems,
-				fmt.Sprintf("%s line %d: only: no listed machine matches %s", pack.OptionsFile, b.lines[i], unmatched))
+			problems = append(problems, start+"no listed machine matches "+unmatched)
+		} else if !slices.ContainsFunc(machines, entry.Selects) {
+			problems = append(problems, start+"none of its machines has the system for "+entry.To+
+				"; a path with a drive letter is for machines with os: windows, and no other path is")
 		}
 	}
 	return problems
