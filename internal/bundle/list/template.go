@@ -240,7 +240,7 @@ func (t *prepared) explain(err error, failed *run) error {
 // Go does not tell which item a loop was at.
 func (r *run) firstWithout(expression string) string {
 	_, path, _ := strings.Cut(expression, ".")
-	if !isPathFromDot().MatchString("."+path) {
+	if !isPathFromDot().MatchString("." + path) {
 		return ""
 	}
 	for _, item := range r.selected[r.lastSelection] {
