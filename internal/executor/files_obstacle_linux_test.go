@@ -109,6 +109,22 @@ func TestAliceCannotStopHerRemoval(t *testing.T) {
 	}
 }
 
+func TestAliceCannotStopHerRemovalWithHerFileInAFolderOfRoot(t *testing.T) {
+	for name, entries := range map[string][]string{"dropped": nil, "absent": {"absent: true, to: " + alicesKeys}} {
+		t.Run(name, func(t *testing.T) {
+			s := newServerWithAlicesAccess(t)
+			check(t, os.Chmod(s.root+"/alice", 0o755))
+			s.places("from: one, mode: '0666', to: "+alicesKeys, "from: one, to: "+alicesSudo)
+			obstacles["lease"](s)
+
+			if status := s.places(entries...); status.Drift != alicesKeys {
+				t.Errorf("got %+v", status)
+			}
+			s.has(alicesSudo, "")
+		})
+	}
+}
+
 func TestObstacleInAFolderOfRootFailsTheAttempt(t *testing.T) {
 	s := newServerWithAlicesAccess(t)
 	check(t, os.Chmod(s.root+"/alice", 0o755))
@@ -130,23 +146,26 @@ func TestFailedPlacingNamesTheObstacleAndItsOwner(t *testing.T) {
 	}
 }
 
-// alice can mount a FUSE file system on her home folder. The kernel then refuses even root.
+// alice can mount a FUSE file system on her home folder, or on a file of hers. The kernel then refuses even root.
 func TestAliceCannotLockRootOutOfHerHome(t *testing.T) {
+	const mounted = "/etc/mounted"
 	s := newServerWithAlice(t)
-	s.places("from: one, to: "+alicesKeys, "from: one, to: "+alicesSudo)
+	s.places("from: one, to: "+alicesKeys, "from: one, to: "+alicesSudo, "from: one, owner: '54321', to: "+mounted)
 
-	device, err := os.OpenFile("/dev/fuse", os.O_RDWR, 0)
-	if err == nil {
-		defer device.Close()
-		options := fmt.Sprintf("fd=%d,rootmode=40000,user_id=%d,group_id=%[2]d", device.Fd(), aliceID)
-		err = unix.Mount("alice", s.root+"/alice", "fuse", 0, options)
+	for path, kind := range map[string]int{"/alice": unix.S_IFDIR, mounted: unix.S_IFREG} {
+		device, err := os.OpenFile("/dev/fuse", os.O_RDWR, 0)
+		if err == nil {
+			defer device.Close()
+			options := fmt.Sprintf("fd=%d,rootmode=%o,user_id=%d,group_id=%[3]d", device.Fd(), kind, aliceID)
+			err = unix.Mount("alice", s.root+path, "fuse", 0, options)
+		}
+		if err != nil {
+			t.Skip("needs FUSE:", err)
+		}
+		defer unix.Unmount(s.root+path, unix.MNT_DETACH)
 	}
-	if err != nil {
-		t.Skip("needs FUSE:", err)
-	}
-	defer unix.Unmount(s.root+"/alice", unix.MNT_DETACH)
 
-	if status := s.places(); status.Drift != alicesKeys {
+	if status := s.places(); status.Drift != alicesKeys+", "+mounted {
 		t.Errorf("got %+v", status)
 	}
 	s.has(alicesSudo, "")

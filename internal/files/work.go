@@ -143,10 +143,10 @@ func (w *work) decidePlace(want ledger.Want, found disk.Sight) (ledger.Step, err
 // listError is a mistake in the list. No user of the machine can have caused it.
 type listError struct{ error }
 
-// isRemovalAmongUsers reports whether a path is taken back or made absent, in a folder that others can change.
+// isRemovalAmongUsers reports whether a path is taken back or made absent, where a user can obstruct that.
 // A failure there does not fail the attempt; see ledger.LeaveObstructed.
 func isRemovalAmongUsers(want ledger.Want, found disk.Sight) bool {
-	return want.Kind == ledger.Nothing && found.Shared
+	return want.Kind == ledger.Nothing && found.UserCanObstruct()
 }
 
 // claimRoute records the route of a listed path. If that path is the same file as an earlier one, or if one of the two

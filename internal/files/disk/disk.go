@@ -50,13 +50,18 @@ type Sight struct {
 	Route []string
 	// LeadsToFolder means that the path is a link of root's to a folder, as /bin is on most systems.
 	LeadsToFolder bool
+
+	isUsersFile bool // a user other than root owns the file, or may write to it
 }
+
+// UserCanObstruct reports whether a user other than root can make a step at the path fail.
+// In her folder, she can put anything in the way. On her file, she can hold a lease, or mount a file system.
+func (s Sight) UserCanObstruct() bool { return s.Shared || s.isUsersFile }
 
 // Look describes what a path holds. seen is from an earlier Look or Write, or the zero value.
 // A file with more than most bytes is not read, and gets no digest.
 //
-// In a shared folder, a user can make any step fail, for example with a lease on her file. So an error there is
-// returned as an obstacle: the kind is ledger.Other.
+// An error that a user may have caused is returned as an obstacle: the kind is ledger.Other, and Shared is set.
 func (t Tree) Look(ctx context.Context, path string, seen ledger.Seen, most int64) (Sight, error) {
 	sight, err := t.look(ctx, path, seen, most)
 	if missing, isMissing := errors.AsType[missingError](err); isMissing {
@@ -74,16 +79,16 @@ func (t Tree) Look(ctx context.Context, path string, seen ledger.Seen, most int6
 	}
 
 	_, isBlocked := errors.AsType[BlockedError](err)
-	isObstacle := isBlocked || (err != nil && sight.Shared && ctx.Err() == nil)
+	isObstacle := isBlocked || (err != nil && sight.UserCanObstruct() && ctx.Err() == nil)
 	if isObstacle && !errors.Is(err, ErrOtherContent) {
 		found := ledger.Found{Content: ledger.Content{Kind: ledger.Other}, Obstacle: plain(err).Error()}
-		found.Shared = sight.Shared
+		found.Shared = sight.UserCanObstruct()
 		return Sight{Found: found}, nil
 	}
 	return sight, plain(err)
 }
 
-// look sets Shared even with an error.
+// look sets what UserCanObstruct needs even with an error.
 func (t Tree) look(ctx context.Context, path string, seen ledger.Seen, most int64) (Sight, error) {
 	parent, err := t.parentOf(path, false)
 	if err != nil {
@@ -103,6 +108,7 @@ func (t Tree) look(ctx context.Context, path string, seen ledger.Seen, most int6
 	case errors.Is(err, fs.ErrNotExist):
 		return sight, nil
 	case err != nil:
+		sight.isUsersFile = errors.Is(err, fs.ErrPermission) // Only her FUSE mount refuses even root.
 		return sight, err
 	case info.Mode().Type() == fs.ModeSymlink:
 		sight.Kind = ledger.Link
@@ -120,6 +126,7 @@ func (t Tree) look(ctx context.Context, path string, seen ledger.Seen, most int6
 		return sight, blocked("it is a device, a socket or a named pipe%s", ofUser(info))
 	}
 
+	sight.isUsersFile = !ownedByRoot(info) || info.Mode()&0o022 != 0
 	file, info, err := parent.openFile(ctx, name, info)
 	if err != nil {
 		return sight, err

@@ -181,7 +181,7 @@ func leaveToPreviousBundle(r Record, found Found) Step {
 	return Step{Record: r, Action: Leave, Why: "the previous push may no longer run on this machine"}
 }
 
-// LeaveObstructed is the step for a file that must go, but cannot, in a folder that a user other than root can change.
+// LeaveObstructed is the step for a file that must go, but that a user other than root keeps us from changing.
 // That is no failure. Otherwise alice could fail the push that removes her, and its revert would let her back in.
 func LeaveObstructed(r Record, why string) Step {
 	if r.mayHoldOurs() {

@@ -26,7 +26,7 @@ type Found struct {
 	Content
 	Access   Access
 	Obstacle string // why Kind is Other
-	Shared   bool   // a user other than root can change the folder, or one above it
+	Shared   bool   // a user other than root can change the folder or one above it, or may have caused Obstacle
 	Public   bool   // the folder is like /tmp: any user can create a file there, but cannot replace that of another
 }
 

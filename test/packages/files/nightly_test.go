@@ -3,6 +3,7 @@
 package files
 
 import (
+	"strings"
 	"testing"
 
 	"pace-node/test/packages/kit"
@@ -104,7 +105,9 @@ func TestEveCannotStopHerRemoval(t *testing.T) {
 		h.Run(obstacle.put)
 		h.Until("test -e /tmp/leased || test -d " + keys)
 		h.Write("/root/site/pace.yaml", "files:", motd)
-		h.Run(kit.PushSite + " --yes").Contains(keys)
+		push := h.Run(kit.PushSite + " --yes")
+		_, push.Output, _ = strings.Cut(push.Output, "is on 1 of 1") // The list before the push has her keys too.
+		push.Contains("host1: " + keys).Omits(sudoRule)
 		h.Run("test ! -e "+sudoRule, "! "+asEve+"sudo -n true")
 		h.Run("pacectl machines drifted").Contains("host1")
 
