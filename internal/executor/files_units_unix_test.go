@@ -44,6 +44,7 @@ func TestSystemdReloadsAroundTheCommands(t *testing.T) {
 		timer    = "then: timer, from: one, " + units + "job.timer"
 		dropIn   = "then: timer, from: one, " + units + "job.timer.d/often.conf"
 		enabled  = "then: timer, link: ../job.timer, " + units + "timers.target.wants/job.timer"
+		mask     = "then: stop, link: /dev/null, " + units
 		override = "then: nginx, from: one, " + units + "nginx.service"
 	)
 	for name, test := range map[string]struct {
@@ -56,6 +57,9 @@ func TestSystemdReloadsAroundTheCommands(t *testing.T) {
 		"a timer goes":            {[]string{timer, dropIn, enabled}, nil, "timer daemon-reload"},
 		"a drop-in goes":          {[]string{timer, dropIn}, []string{timer}, "daemon-reload timer"},
 		"a package's unit is due": {[]string{override}, nil, "daemon-reload nginx"},
+		"a timer is masked":       {[]string{timer}, []string{mask + "job.timer"}, "stop daemon-reload"},
+		"nginx is masked":         {nil, []string{mask + "nginx.service"}, "stop daemon-reload"},
+		"nginx is unmasked":       {[]string{mask + "nginx.service"}, nil, "daemon-reload stop"},
 		"a timer goes, and a unit changes": {
 			[]string{shop + "one", timer},
 			[]string{shop + "two", "absent: true, then: stop, " + units + "job.timer"},

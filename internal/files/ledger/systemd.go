@@ -35,6 +35,7 @@ func unitOf(file string) string {
 //
 // The reload comes before the commands, so that they restart services with their new definitions. Only the commands of
 // removed units come before it. A running timer whose file is gone fails at the reload, so it must be stopped first.
+// A masked unit counts as removed, because the reload forgets its definition too, and with that its ExecStop.
 func (l *Ledger) withReload(commands []DueCommand, wants []Want, isInstalled func(unit string) bool) []DueCommand {
 	changed := map[string]Record{}
 	isRemoved := map[string]bool{} // by unit
@@ -53,6 +54,11 @@ func (l *Ledger) withReload(commands []DueCommand, wants []Want, isInstalled fun
 	for _, want := range wants { // The unit's own command may link it from a folder that systemd does not search.
 		if want.Kind != Nothing {
 			delete(isRemoved, path.Base(want.Path))
+		}
+	}
+	for _, want := range wants {
+		if want.Target == "/dev/null" && unitOf(want.Path) == path.Base(want.Path) {
+			isRemoved[path.Base(want.Path)] = true
 		}
 	}
 
