@@ -83,7 +83,7 @@ type Verdict struct {
 
 // Aftermath is something that a change has done on some machines, and that its lists of files do not show.
 type Aftermath struct {
-	Kind AftermathKind `json:"kind"` // "left", "restored", "reverted" or "was unhealthy"
+	Kind AftermathKind `json:"kind"` // "left", "replaced", "restored", "reverted", "stale" or "was unhealthy"
 	// Paths names the files. After a few groups of one kind, the last has all other machines, and no paths.
 	Paths    string   `json:"paths,omitempty"`
 	Machines []string `json:"machines"` // the names of the first few
@@ -96,8 +96,10 @@ type AftermathKind string
 // The kinds.
 const (
 	FilesLeft     AftermathKind = "left"
+	FilesReplaced AftermathKind = "replaced"
 	FilesRestored AftermathKind = "restored"
 	FilesReverted AftermathKind = "reverted"
+	FilesStale    AftermathKind = "stale"
 	WasUnhealthy  AftermathKind = "was unhealthy"
 )
 

@@ -19,6 +19,8 @@ type Aftermath struct {
 	Left     string `json:"left,omitempty"`     // files that should have gone, but stay
 	Restored string `json:"restored,omitempty"` // paths that have left the list, and have their originals again
 	Reverted string `json:"reverted,omitempty"` // files that the revert of a failed attempt has brought back
+	Replaced string `json:"replaced,omitempty"` // listed files that have other content or access now
+	Stale    string `json:"stale,omitempty"`    // files whose former command has failed, so a service may have old ones
 
 	// WasUnhealthy is set for a failed attempt if the previous bundle's check was failing before it.
 	WasUnhealthy bool `json:"was_unhealthy,omitempty"`
@@ -26,7 +28,7 @@ type Aftermath struct {
 
 // Cleaned returns an Aftermath from another machine with short, printable texts.
 func (a Aftermath) Cleaned() Aftermath {
-	for _, text := range []*string{&a.Left, &a.Restored, &a.Reverted} {
+	for _, text := range []*string{&a.Left, &a.Restored, &a.Reverted, &a.Replaced, &a.Stale} {
 		*text = shorten(signed.OneLine(*text), maxAftermath)
 	}
 	return a
@@ -37,6 +39,13 @@ func (a Aftermath) Cleaned() Aftermath {
 func (a Aftermath) afterPlacing(outcome files.Outcome) Aftermath {
 	a.Left = cmp.Or(appendPaths("", outcome.Paths(ledger.Leave)), a.Left)
 	a.Restored = appendPaths(a.Restored, outcome.Paths(ledger.Restore))
+	a.Replaced = appendPaths(a.Replaced, outcome.Paths(ledger.Replace))
+	return a
+}
+
+// afterFailedCommand adds the paths of a former command that has failed, or that may no longer run on this machine.
+func (a Aftermath) afterFailedCommand(paths []string) Aftermath {
+	a.Stale = appendPaths(a.Stale, paths)
 	return a
 }
 

@@ -238,8 +238,9 @@ func (a *applier) runDue(
 		return output, err
 	}
 
-	placer.Ran(command)
+	paths := placer.Ran(command)
 	if err != nil {
+		a.noteAftermath(s, s.Status.Aftermath.afterFailedCommand(paths))
 		output += fmt.Sprintf("[%s; the list no longer has this command, so that is no failure]\n", err)
 	}
 	return output, nil

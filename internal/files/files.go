@@ -127,10 +127,11 @@ func (p *Placer) DueCommands(target Target, origin ledger.Origin) []ledger.DueCo
 	return p.ledger.DueCommands(target.Wants, origin, func(unit string) bool { return p.hasUnit(unit, nil) })
 }
 
-// Ran records that a command is no longer due.
-func (p *Placer) Ran(command ledger.DueCommand) {
-	p.ledger.Ran(command)
+// Ran records that a command is no longer due. It returns the paths for which an entry's command was due.
+func (p *Placer) Ran(command ledger.DueCommand) (paths []string) {
+	paths = p.ledger.Ran(command)
 	_ = p.save(p.ledger) // At worst, the command runs again.
+	return paths
 }
 
 // hasSystemd reports whether systemd runs on the machine, in the way of sd_booted(3).

@@ -8,6 +8,7 @@ import (
 	"pace-node/internal/api"
 	"pace-node/internal/executor"
 	"pace-node/internal/fleet"
+	"pace-node/internal/schedule/plan"
 	"pace-node/internal/util/display"
 )
 
@@ -30,8 +31,12 @@ func (a *aftermath) note(news api.Progress) {
 	}
 }
 
-// aftermathOf sums up the latest attempts of the machines for which concerns returns true.
-func (s *Service) aftermathOf(v *fleet.View, concerns func(*fleet.Member) bool) (all []api.Aftermath) {
+// aftermathOf sums up the latest attempts of the machines that have got the change of a command.
+func (s *Service) aftermathOf(v *fleet.View, p *plan.Plan, question plan.Question) (all []api.Aftermath) {
+	// A push says what it changes before it starts. Nothing shows what a label or a secret does to a template.
+	namesReplaced := question.Push == 0
+	concerns := p.Carries(question)
+
 	type key struct {
 		kind  api.AftermathKind
 		paths string
@@ -48,8 +53,10 @@ func (s *Service) aftermathOf(v *fleet.View, concerns func(*fleet.Member) bool) 
 			}
 		}
 		add(reported.Left != "", key{api.FilesLeft, reported.Left})
+		add(reported.Replaced != "" && namesReplaced, key{api.FilesReplaced, reported.Replaced})
 		add(reported.Restored != "", key{api.FilesRestored, reported.Restored})
 		add(reported.Reverted != "", key{api.FilesReverted, reported.Reverted})
+		add(reported.Stale != "", key{api.FilesStale, reported.Stale})
 		add(reported.WasUnhealthy, key{kind: api.WasUnhealthy})
 	}
 

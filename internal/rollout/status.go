@@ -220,7 +220,7 @@ func (s *Service) verdict(v *fleet.View, from api.Sender, question plan.Question
 			verdict.Machines[i].LastLine = s.LastLine(v, &member)
 		}
 	}
-	return api.Verdict{V: api.DocumentVersion, Verdict: verdict, Aftermath: s.aftermathOf(v, p.Carries(question))}
+	return api.Verdict{V: api.DocumentVersion, Verdict: verdict, Aftermath: s.aftermathOf(v, p, question)}
 }
 
 // Measure sets the gauges for one scrape. Only the leader has them, so that a sum counts each machine once.

@@ -138,7 +138,7 @@ func printVerdict(s *session.Session, t *ui.Text, c Change, verdict *api.Verdict
 	}
 }
 
-// printAftermath says which files stay or have come back. Such a file may give somebody access.
+// printAftermath says which files stay, have changed or have come back. Such a file may give somebody access.
 func printAftermath(t *ui.Text, groups []api.Aftermath, suggest func(purpose, command string) string) {
 	for i, group := range groups {
 		machines := ui.ListOf(group.Machines, group.Count)
@@ -146,17 +146,23 @@ func printAftermath(t *ui.Text, groups []api.Aftermath, suggest func(purpose, co
 		switch group.Kind {
 		case api.FilesLeft:
 			t.Line("These files were not taken back or deleted on %s: %s", machines, paths)
+		case api.FilesReplaced:
+			t.Line("These files have changed on %s: %s", machines, paths)
 		case api.FilesRestored:
 			t.Line("The originals of these files came back on %s: %s", machines, paths)
 		case api.FilesReverted:
 			t.Line("The revert brought these files back as they were on %s: %s", machines, paths)
+		case api.FilesStale:
+			t.Line("The former command of these files did not succeed on %s, so a service may still use the old "+
+				"ones: %s", machines, paths)
 		case api.WasUnhealthy:
 			t.Line("The check script was already failing on %s, before this change.", machines)
 		}
 
 		endsKind := i == len(groups)-1 || groups[i+1].Kind != group.Kind
-		if group.Kind == api.FilesLeft && endsKind && len(group.Machines) > 0 {
-			t.Line("%s", suggest("To see why they stay", "pacectl output "+display.Word(group.Machines[0])))
+		hasReasons := group.Kind == api.FilesLeft || group.Kind == api.FilesStale
+		if hasReasons && endsKind && len(group.Machines) > 0 {
+			t.Line("%s", suggest("To see the reason", "pacectl output "+display.Word(group.Machines[0])))
 		}
 	}
 }

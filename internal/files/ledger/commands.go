@@ -113,14 +113,19 @@ func (l *Ledger) DueCommands(wants []Want, origin Origin, isInstalled func(unit 
 	return l.withReload(commands, wants, isInstalled)
 }
 
-// Ran records that a command is no longer due.
-func (l *Ledger) Ran(command DueCommand) {
+// Ran records that a command is no longer due. It returns the paths that had it in Record.Due. They are sorted.
+func (l *Ledger) Ran(command DueCommand) (paths []string) {
 	for path, r := range l.Records {
 		if command.Role == Reload {
 			r.ReloadDue = false
 		} else {
 			r.Due = without(r.Due, command.Text)
 		}
+		if len(r.Due) < len(l.Records[path].Due) {
+			paths = append(paths, path)
+		}
 		l.Records[path] = r
 	}
+	slices.Sort(paths)
+	return paths
 }

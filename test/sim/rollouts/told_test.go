@@ -267,6 +267,46 @@ func TestPushNamesAPathThatAUserObstructs(t *testing.T) {
 	})
 }
 
+func TestLabelAndSecretNameTheFilesThatTheyChange(t *testing.T) {
+	runWithFiles(t, 1, 0, func(s *site) {
+		h := s.hosts[0]
+		s.signs(0, "secret", "set", "password", "--all")
+		files := s.listing(v1, motdEntry, "{from: sudo.tmpl, to: "+sudoBob+"}")
+		files["sudo.tmpl"] = `{{ if default "" .Labels.dev }}bob ALL=(ALL) ALL{{ end }}`
+		s.pushFiles(0, files)
+		s.omits(s.wantLine(s.label(s.key, 0, h.Name, "dev=yes"), h.Name, sudoBob), motd)
+		s.omits(s.label(s.key, 0, h.Name, "rack=7"), sudoBob)
+
+		// A push has already said what it changes.
+		files["sudo.tmpl"] = `{{ secret "password" }}`
+		s.omits(s.pushFiles(0, files), sudoBob)
+
+		env := cli.Env{Stdin: strings.NewReader("another value")}
+		set := s.startCommand(s.leader(), env, "secret", "set", "password", "--all", "--key="+s.key.File)
+		s.wantLine(s.wantExit(set, 0), h.Name, sudoBob)
+	})
+}
+
+func TestChangeNamesTheFilesWhoseFormerCommandHasNotWorked(t *testing.T) {
+	runWithFiles(t, 1, 0, func(s *site) {
+		h := s.hosts[0]
+		staging := s.listing(v1, "{from: text, to: "+shopConf+", then: reload}")
+		s.label(s.key, 0, h.Name, "env=prod")
+		s.pushFiles(0, s.listing(v1, motdEntry), "--only=env=prod")
+		s.label(s.key, 0, h.Name, "env=staging")
+		s.pushFiles(0, staging, "--only=env=staging", "--yes")
+
+		// The command was signed for staging, so it must not run any more.
+		output := s.signs(0, "label", h.Name, "env=prod", "--yes")
+		s.wantLine(output, h.Name, shopConf, "command")
+		s.Contains(s.wantExit(s.pacectl(s.suggested(output, "output")...), 0), "reload")
+
+		// Control: here it runs.
+		s.signs(0, "label", h.Name, "env=staging", "--yes")
+		s.omits(s.pushFiles(0, s.listing(v1, motdEntry), "--only=env=staging", "--yes"), "command")
+	})
+}
+
 func TestDiffNamesLinksOwnersAndModes(t *testing.T) {
 	runWithFiles(t, 1, 0, func(s *site) {
 		s.pushFiles(0, s.listing(v1, "{to: /plain, link: /private/key}", "{to: /moved, link: /old}",
