@@ -34,7 +34,7 @@ const (
 	dropped   effect = "No longer listed for %s: %s"
 	kept      effect = "No longer listed, but kept on %s: %s"
 	notAbsent effect = "These files are no longer listed as absent, so they may come back on %s: %s"
-	lacksKeep effect = "The push with keep has not reached %s yet, so these files may be lost there: %s"
+	lacksKeep effect = "The push with keep has not reached %s, so these files are not kept there: %s"
 
 	stays         effect = "No push will change or take back these files on %s: %s"
 	mayHoldSecret effect = "These files on %s come from templates, and may hold a secret: %s"
