@@ -45,7 +45,7 @@ func TestRootUsesStateAsServiceAccount(t *testing.T) {
 		_, err := m.restoreFile(backup, []byte(words), func(api.RestorePreview) error { return nil })
 		return err
 	}
-	reset := func(m *Machine) error { _, err := m.Reset(nil); return err }
+	reset := func(m *Machine) error { _, err := m.Reset(func() error { return nil }); return err }
 	identify := func(m *Machine) error { _, err := m.Identity(); return err }
 
 	for _, c := range []struct {

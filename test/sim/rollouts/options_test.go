@@ -38,7 +38,7 @@ func TestInvalidOptionsFilePushesNothing(t *testing.T) {
 			"key: " + s.key.File:               "--key",
 			"yes: true":                        "--yes",
 			"via: root@elsewhere":              "via",
-			"state_dir: /tmp":                  "state-dir",
+			"state_dir: /tmp":                  "state_dir",
 			"timeout: soon":                    "soon",
 			"timeout: [1m, 2m]":                "timeout",
 			"timeout:":                         "timeout",

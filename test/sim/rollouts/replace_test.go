@@ -49,7 +49,7 @@ func TestReplaceRefusesAnImpostor(t *testing.T) {
 		reinstalled := s.add(sim.Named("fresh"))
 		s.wantSeen(reinstalled, "-")
 		s.Contains(s.replace(usage, database.ID(), "fresh"), "no names")
-		s.Contains(s.replace(refused, alder.ID(), reinstalled.ID()), "demote")
+		s.Contains(s.replace(refused, alder.ID(), reinstalled.ID()), "not offline")
 		s.replace(usage, database.ID(), database.ID()[:6])
 		s.Now(alder.Lists(database.Machine))
 		s.Equal(len(s.status(hacked).Labels)+len(s.status(reinstalled).Labels), 0)
