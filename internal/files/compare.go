@@ -88,10 +88,12 @@ func (p *Placer) Compare(
 	ctx context.Context, target Target, mask func([]byte) []byte,
 ) (changes []Change, commands []string, err error) {
 	w := p.newWork(ctx, target, ledger.Origin{}, ledger.Forward, io.Discard)
-	removed := map[string]bool{}
+	planned := map[string]ledger.Content{} // what each path that changes would hold
 	add := func(c change) {
 		p.ledger.Records[c.want.Path] = c.Record
-		removed[c.want.Path] = c.Action == ledger.Remove
+		if c.Changes() {
+			planned[c.want.Path] = c.Content
+		}
 		if c.Action != ledger.None {
 			changes = append(changes, w.explain(c, mask))
 		}
@@ -111,7 +113,7 @@ func (p *Placer) Compare(
 		if c.found, err = w.look(want); err != nil {
 			return nil, nil, fmt.Errorf("cannot read %s: %w", want.Path, err)
 		}
-		if w.wouldBeCleared(want.Path, removed) {
+		if w.wouldBeCleared(want.Path, planned) {
 			c.found = disk.Sight{Hidden: true}
 		}
 
@@ -125,7 +127,7 @@ func (p *Placer) Compare(
 		add(c)
 	}
 
-	keepsUnit := func(unit string) bool { return p.hasUnit(unit, removed) }
+	keepsUnit := func(unit string) bool { return p.hasUnit(unit, planned) }
 	for _, command := range p.ledger.DueCommands(target.Wants, ledger.Origin{}, keepsUnit) {
 		commands = append(commands, command.Text)
 	}
@@ -137,9 +139,9 @@ const unknownID = -2
 
 // wouldBeCleared reports whether path is empty once we have taken back what is ours: a file or a link in the place of
 // one of its folders, or a folder in its own place.
-func (w *work) wouldBeCleared(path string, removed map[string]bool) bool {
+func (w *work) wouldBeCleared(path string, planned map[string]ledger.Content) bool {
 	for folder := filepath.Dir(path); folder != filepath.Dir(folder); folder = filepath.Dir(folder) {
-		if removed[folder] {
+		if content, isPlanned := planned[folder]; isPlanned && content.Kind == ledger.Nothing {
 			return true
 		}
 	}

@@ -140,11 +140,20 @@ func (m Machine) hasSystemd() bool {
 	return err == nil && runtime.GOOS != "windows"
 }
 
-// hasUnit reports whether one of systemd's folders has a file for a unit. The paths in except do not count.
-func (m Machine) hasUnit(unit string, except map[string]bool) bool {
+// hasUnit reports whether one of systemd's folders has a file for a unit.
+// planned has the paths that are about to change, with what they will hold.
+func (m Machine) hasUnit(unit string, planned map[string]ledger.Content) bool {
 	return slices.ContainsFunc([]string{"/etc", "/run", "/usr/local/lib", "/usr/lib", "/lib"}, func(top string) bool {
 		path := top + "/systemd/system/" + unit
+		switch content, isPlanned := planned[path]; {
+		case content.Kind == ledger.Link && filepath.IsAbs(content.Target):
+			path = content.Target
+		case content.Kind == ledger.Link:
+			path = filepath.Join(filepath.Dir(path), content.Target)
+		case isPlanned:
+			return content.Kind == ledger.File
+		}
 		_, err := os.Stat(m.Tree.Root + path)
-		return err == nil && !except[path]
+		return err == nil
 	})
 }
