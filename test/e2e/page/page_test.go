@@ -62,6 +62,7 @@ func approves(b *browser.Tab, n *lab.Node) {
 func TestPageShowsAFailureAndHostileText(t *testing.T) {
 	t.Parallel()
 	const hostile = `'><img src=http://10.1.0.9/x onerror=alert(1)>`
+	const hostileLabel = `rack='><img/src=http://10.1.0.9/x>` // With spaces, it would be several labels.
 	// The error names the helper.
 	program := lab.Script(t, t.TempDir()+"/<img>", `grep -q onerror && exit 3; echo '{"configuration":{"a":"b"}}'`)
 	lan := lab.NewLAN(t)
@@ -70,9 +71,9 @@ func TestPageShowsAFailureAndHostileText(t *testing.T) {
 	b := browser.New(t, alder.Host)
 	b.Open(dashboard(t, alder))
 	approves(b, stranger)
-	alder.Retry("label", "learner", "rack="+hostile, "--no-wait")
+	alder.Retry("label", "learner", hostileLabel, "--no-wait")
 	b.Click(`#attention [href^="#/machine="]`)
-	b.Shows("#panel", "rack="+hostile)
+	b.Shows("#panel", hostileLabel)
 	b.Shows("#panel .problem", "<img>")
 	b.Shows("#panel .activity .bad")
 	b.Counts("img", 0)
