@@ -88,14 +88,17 @@ packages_except = $$(go list ./... | sed "s|^$$(go list -m)|.|" | grep -vE '/($(
 # These packages start no goroutines, so the race detector has nothing to find in them.
 SEQUENTIAL  := wire|identity|discovery|formation|enrollment|fleet|queue|doctor|archtest|local|statedir|pack|plan|tracker
 SEQUENTIAL  := $(SEQUENTIAL)|api|config|durations|invite|succession|selector|signed|suggest|checksettings|list|ledger
-SEQUENTIAL  := $(SEQUENTIAL)|hostplan|metrics|socket|backend|web|limit|linux
+SEQUENTIAL  := $(SEQUENTIAL)|paceyaml|cut|render|review|hostplan|metrics|socket|backend|web|limit|linux
 SEQUENTIAL  := $(SEQUENTIAL)|docs/.*|packaging/.*|test/packages
 # These packages take the same code through many variations. "make race" runs only a sample of their tests.
 REPETITIVE  := cmd/pace-node|compat|sim/.*
 RACE_SAMPLE := Random|NewLeader|CrossesALink|ServesOnlyAFew|DeferredMachinesDelay|EachMachineHasAResult
 RACE_SAMPLE := $(RACE_SAMPLE)|NextLeader|HandsOver|FormsDespiteFaults|Overload
-# The first letters of the names choose a fifth of the simulated rollouts, across all subjects.
-ROLLOUT_SAMPLE := ^Test[AINR]|$(RACE_SAMPLE)
+# The simulated rollouts add a quick test for each subject: power cuts, recoveries, secrets, signers, holds and so on.
+ROLLOUT_SAMPLE := $(RACE_SAMPLE)|ResultSurvivesAPowerCut|InterruptedScriptWaits|RebootAsksReadyAgain|SlowCommit
+ROLLOUT_SAMPLE := $(ROLLOUT_SAMPLE)|RestoreNamesNewerData|OpenDuringARecovery|RollbackNeedsOneVoter|RepeatedLimitedPush
+ROLLOUT_SAMPLE := $(ROLLOUT_SAMPLE)|InvitedMachineHasItsSecret|RemovalWaitsFor|RemovedSigner|HeldAndUnhealthy|ApplyWaits
+ROLLOUT_SAMPLE := $(ROLLOUT_SAMPLE)|RevertNamesWhatCameBack|RelabelingMoves
 # These tests are slow with the race detector. Faster tests in their packages start the same goroutines.
 SLOW        := ThousandMachinesJoin|OneKeyCannotFillMemory|HostileSnapshots|LongLogKeeps
 SLOW        := $(SLOW)|RandomFileHistories|KeyWithPassphrase|Commands.*Exist
