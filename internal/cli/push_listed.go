@@ -23,7 +23,7 @@ import (
 
 // compareListed notes where the list and the fleet disagree. It returns the members that have a listed name.
 //
-// That is only a note, because people list a machine before they add it. It must never suggest a label command:
+// That is only a note, because people list a machine before they add it. It suggests no label command:
 // a hacked machine could take a listed name, and would then get the secrets of that name's labels.
 func compareListed(s *session.Session, packed *pack.Packed) (listedMembers []member, err error) {
 	if packed.List == nil || len(packed.List.Machines) == 0 {
@@ -117,7 +117,8 @@ func checkListed(s *session.Session, packed *pack.Packed, only fleet.Selector) e
 
 	var found renderProblems
 	for _, m := range members {
-		if m.Platform == "" || !session.Selects(only, m) {
+		awaitsLabels := m.Push == 0 && bundle.List.CheckLabels(machineOf(m)) != nil // It will be blocked.
+		if m.Platform == "" || !session.Selects(only, m) || awaitsLabels {
 			continue
 		}
 		texts, err := bundle.Render(s.Ctx, machineOf(m), func(render.File) error { return nil })

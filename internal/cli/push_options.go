@@ -21,32 +21,46 @@ import (
 // a surprise in the next push.
 var commandLineOnly = []string{"key", "yes", "dry-run", "only", "message", "help"}
 
+// optionsFileIn returns the path of a folder's options file.
+func optionsFileIn(folder string) string {
+	// Do not use filepath.Join. It shortens "link/.." to ".", but the system goes to the parent of the link's target.
+	return strings.TrimSuffix(filepath.ToSlash(folder), "/") + "/" + pack.OptionsFile
+}
+
+func readOptionsFile(folder string) ([]byte, error) {
+	// Refuse a link. Whoever can commit could point the link at a private file, which an error message would then
+	// quote, or at a device that never ends.
+	file := optionsFileIn(folder)
+	if info, err := os.Lstat(file); err == nil && !info.Mode().IsRegular() {
+		return nil, ui.UsageError("Replace it with a file, and try again.", "%s is a link, or not a regular file", file)
+	}
+	// Also refuse a folder whose path leads through a link that git tracks. That link could point to a private folder.
+	if err := pack.CheckPath(strings.TrimSuffix(file, pack.OptionsFile)); err != nil {
+		return nil, ui.UsageError("Name the folder by a path without that link.", "%v", err)
+	}
+
+	data, err := os.ReadFile(file)
+	if err != nil {
+		return nil, ui.UsageError("Make the file readable, and try again.", "%v", err)
+	}
+	return data, nil
+}
+
 // loadOptionsFile sets flags from a folder's options file, if it has one.
 // Pass only the flags of push itself. If flags had the global flags, such as --via, the file could set those too.
 func loadOptionsFile(out *ui.Console, folder string, flags *pflag.FlagSet) error {
-	// Do not use filepath.Join. It shortens "link/.." to ".", but the system goes to the parent of the link's target.
-	folder = strings.TrimSuffix(filepath.ToSlash(folder), "/") + "/"
-	file := folder + pack.OptionsFile
+	file := optionsFileIn(folder)
 	if !isPresent(file) {
-		if isPresent(folder + "pace.yml") {
+		if isPresent(strings.TrimSuffix(file, pack.OptionsFile) + "pace.yml") {
 			out.Note("pace.yml is not read; for options, name it %s", pack.OptionsFile)
 		}
 		return nil
 	}
-
-	// Refuse a link. Whoever can commit could point the link at a private file, which an error message would then
-	// quote, or at a device that never ends.
-	if info, err := os.Lstat(file); err == nil && !info.Mode().IsRegular() {
-		return ui.UsageError("Replace it with a file, and try again.", "%s is a link, or not a regular file", file)
-	}
-	// Also refuse a folder whose path leads through a link that git tracks. That link could point to a private folder.
-	if err := pack.CheckPath(folder); err != nil {
-		return ui.UsageError(pushHint, "%v", err)
-	}
-	data, err := os.ReadFile(file)
+	data, err := readOptionsFile(folder)
 	if err != nil {
-		return ui.UsageError("Make the file readable, and try again.", "%v", err)
+		return err
 	}
+
 	keysHint := "The file can set: files, values, machines, " + strings.Join(fileOptions(flags), ", ")
 	options, err := paceyaml.ReadOptions(data, append(fileOptions(flags), commandLineOnly...))
 	if _, isUnknown := errors.AsType[paceyaml.UnknownKeyError](err); isUnknown {

@@ -7,10 +7,14 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"pace-node/internal/bundle/list"
+	"pace-node/internal/bundle/paceyaml"
+	"pace-node/internal/bundle/pack"
 	"pace-node/internal/cli/limited"
 	"pace-node/internal/cli/session"
 	"pace-node/internal/cli/setup"
 	"pace-node/internal/cli/ui"
+	"pace-node/internal/cli/workstation"
 	"pace-node/internal/fleet"
 	"pace-node/internal/machine/config"
 )
@@ -51,7 +55,7 @@ func addCmd(s *session.Session) *cobra.Command {
 		Use:         "add HOST...",
 		Short:       "Install pace-node over ssh, and add the hosts to the fleet",
 		Long:        "Install pace-node over ssh, and add the hosts to the fleet.\n\n" + setupHelp,
-		Example:     "  pacectl add --label=role=db elm fir",
+		Example:     "  pacectl add --label=role=db elm fir\n  pacectl add --labels-from=site web3",
 		Annotations: handlesVia,
 	}
 	options, run := setupFlags(s, cmd)
@@ -74,6 +78,8 @@ func setupFlags(s *session.Session, cmd *cobra.Command) (options *setup.Options,
 	options = &setup.Options{}
 	flags := cmd.Flags()
 	labels := flags.StringArray("label", nil, "assign the label `KEY=VALUE` to the hosts; may be repeated")
+	labelsFrom := flags.String("labels-from", "", "give each host the labels that `FOLDER`/pace.yaml lists for it")
+	cmd.MarkFlagsMutuallyExclusive("label", "labels-from")
 	addresses := flags.StringArray("address", nil, "also let the hosts try a voter at `HOST[:PORT]`; may be repeated")
 	networks := flags.StringArray("firewall-allow", nil,
 		"open the hosts' ports to `NETWORK` in ufw or firewalld; may be repeated")
@@ -83,11 +89,13 @@ func setupFlags(s *session.Session, cmd *cobra.Command) (options *setup.Options,
 
 	return options, func(hosts []string) (err error) {
 		options.Hosts = hosts
-		if options.Labels, err = parseLabels(*labels); err != nil {
-			return err
+		if flags.Changed("labels-from") {
+			options.Labels, err = listedLabels(hosts, *labelsFrom)
+		} else {
+			options.Labels, err = sameLabels(hosts, *labels)
 		}
-		if reason, hint := fleet.WhyInvalidLabels(options.Labels); reason != "" {
-			return ui.UsageError(hint, "%s", reason)
+		if err != nil {
+			return err
 		}
 		if options.Addresses, err = parseAddresses(*addresses); err != nil {
 			return err
@@ -104,6 +112,55 @@ func setupFlags(s *session.Session, cmd *cobra.Command) (options *setup.Options,
 	}
 }
 
+// sameLabels returns the labels of --label for each host.
+func sameLabels(hosts, words []string) (map[string]map[string]string, error) {
+	labels, err := parseLabels(words)
+	if err != nil {
+		return nil, err
+	}
+	if reason, hint := fleet.WhyInvalidLabels(labels); reason != "" {
+		return nil, ui.UsageError(hint, "%s", reason)
+	}
+
+	byHost := map[string]map[string]string{}
+	for _, host := range hosts {
+		byHost[host] = labels
+	}
+	return byHost, nil
+}
+
+// listedLabels returns the labels that a folder's pace.yaml lists for each host.
+// It goes by the name that the operator has typed. A host's own name is only a claim.
+func listedLabels(hosts []string, folder string) (map[string]map[string]string, error) {
+	file := optionsFileIn(folder)
+	if folder == "" || !isPresent(file) {
+		return nil, ui.UsageError("Name the folder that you push, as in --labels-from=site.",
+			"there is no %s in %q", pack.OptionsFile, folder)
+	}
+	data, err := readOptionsFile(folder)
+	if err != nil {
+		return nil, err
+	}
+	written, err := paceyaml.ReadList(data)
+	if err != nil {
+		return nil, ui.UsageError("Fix that, and try again.", "%s", paceyaml.Explain(file, err))
+	}
+
+	machines := list.List{Machines: written.Machines}
+	byHost := map[string]map[string]string{}
+	for _, host := range hosts {
+		name := workstation.Machine(host)
+		listed, isListed := machines.Find(name)
+		if !isListed {
+			return nil, ui.UsageError("Add it to the key machines there, or type its name as it is listed. "+
+				"To reach that name at another address, give it a HostName in ~/.ssh/config.",
+				"nothing was changed, because %s does not list %s", file, name)
+		}
+		byHost[host] = listed.Labels
+	}
+	return byHost, nil
+}
+
 // setupCommands returns the commands that init and add run as steps.
 func setupCommands(s *session.Session, options *setup.Options) setup.Commands {
 	// quietly drops a command's result, because init and add print one line for each host. Questions and notes remain.
@@ -115,9 +172,11 @@ func setupCommands(s *session.Session, options *setup.Options) setup.Commands {
 	}
 
 	return setup.Commands{
-		ConfirmJoin: func() error { return limited.ConfirmJoin(s, "each new host", options.Labels, options.Yes) },
-		Label: func(ids []string, keyFile string) error {
-			args := slices.Concat(ids, fleet.LabelWords(options.Labels))
+		ConfirmJoin: func(hosts string, labels map[string]string) error {
+			return limited.ConfirmJoin(s, hosts, labels, options.Yes)
+		},
+		Label: func(ids []string, labels map[string]string, keyFile string) error {
+			args := slices.Concat(ids, fleet.LabelWords(labels))
 			signing := labelOptions{keyFile: keyFile, yes: options.Yes}
 			return quietly(func() error { return labelMachines(s, args, signing) })
 		},

@@ -15,6 +15,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"pace-node/internal/bundle/list"
 	"pace-node/internal/executor/clip"
 	"pace-node/internal/executor/journal"
 	"pace-node/internal/executor/largefiles"
@@ -565,11 +566,14 @@ func (a *applier) newAttempt(old state, attempt int64, header signed.Header, flo
 }
 
 // enterFirstPhase renders the templates of a new attempt, and skips the phase Asking if there is nothing to ask.
-// A template's failure is the bundle's fault, so it goes into Status.Error. An error of the disk is returned.
+// A template's failure is the bundle's fault, so it goes into Status.Error.
+// The machine's own problems are returned: an error of its disk, and missing labels.
 func (a *applier) enterFirstPhase(s *state, request Request) error {
 	if s.Trying.Files {
 		target, err := s.renderFiles(a.path(s.Trying.Attempt, ""), request.claim(), s.Status.Labels.Assigned)
-		if _, isDiskError := errors.AsType[*fs.PathError](err); isDiskError {
+		_, isDiskError := errors.AsType[*fs.PathError](err)
+		_, lacksLabels := errors.AsType[*list.UnlabeledError](err)
+		if isDiskError || lacksLabels {
 			return err
 		}
 		if err != nil {

@@ -15,6 +15,7 @@ import (
 	"syscall"
 	"time"
 
+	"pace-node/internal/bundle/list"
 	"pace-node/internal/executor/clip"
 	"pace-node/internal/executor/largefiles"
 	"pace-node/internal/executor/run"
@@ -61,8 +62,11 @@ type (
 
 		Command run.Result `json:"command,omitzero"`
 
-		Lacking []int                `json:"lacking,omitempty"` // large files, as in Call.Offered
-		NoRoom  *durable.NoRoomError `json:"no_room,omitempty"` // the cause of Error, if it is of this type
+		Lacking []int `json:"lacking,omitempty"` // large files, as in Call.Offered
+
+		// The cause of Error, if it is of one of these types.
+		NoRoom    *durable.NoRoomError `json:"no_room,omitempty"`
+		Unlabeled *list.UnlabeledError `json:"unlabeled,omitempty"`
 	}
 )
 
@@ -233,6 +237,7 @@ func (a *applier) handle(ctx context.Context, conn net.Conn) {
 	if err != nil {
 		answer.Error = clip.Error(err.Error())
 		answer.NoRoom, _ = errors.AsType[*durable.NoRoomError](err)
+		answer.Unlabeled, _ = errors.AsType[*list.UnlabeledError](err)
 	}
 	for name, refusal := range Refusals {
 		if errors.Is(err, refusal) {

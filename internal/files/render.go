@@ -52,9 +52,15 @@ func Render(dir string, machine list.Machine, secrets templates.Secrets) (Target
 		return Target{}, err
 	}
 
-	if err := all.CheckRename(machine.FormerName, machine.Name); err != nil {
+	if isFirstBundle := machine.FormerName == ""; isFirstBundle {
+		err = all.CheckLabels(machine)
+	} else {
+		err = all.CheckRename(machine.FormerName, machine.Name)
+	}
+	if err != nil {
 		return Target{}, err
 	}
+
 	renderer, err := templates.NewRenderer(all)
 	if err != nil {
 		return Target{}, err

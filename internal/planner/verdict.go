@@ -86,7 +86,7 @@ type MachineVerdict struct {
 	LastLine string  `json:"last_line,omitempty"` // of the script that has failed, or of a failing check
 	Voter    bool    `json:"voter,omitempty"`
 
-	// These describe its latest attempt, if that carries the change.
+	// These describe its latest attempt, if that has started, and carries the change.
 	Group    string `json:"group,omitempty"` // such as "debian/amd64 role=web"
 	Canary   bool   `json:"canary,omitempty"`
 	Rebooted bool   `json:"rebooted,omitempty"`
@@ -294,7 +294,7 @@ func (p *Plan) describe(m *machine, changes []fleet.Change, outcome Outcome) Mac
 	}
 
 	for _, part := range deployment.Carried {
-		if slices.Contains(changes, part.Change) {
+		if slices.Contains(changes, part.Change) && deployment.State != fleet.AttemptNotStarted {
 			line.Group = deployment.Group
 			line.Canary = line.Canary || part.IsCanary()
 			line.Rebooted = deployment.Rebooted

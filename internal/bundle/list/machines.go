@@ -7,6 +7,7 @@ import (
 	"cmp"
 	"encoding/json"
 	"fmt"
+	"maps"
 	"slices"
 	"strings"
 
@@ -68,4 +69,29 @@ func (l List) CheckRename(former, present string) error {
 			former, present)
 	}
 	return nil
+}
+
+// UnlabeledError says that a machine lacks labels that the list expects it to have.
+type UnlabeledError struct {
+	Name   string            `json:"name"`
+	Labels map[string]string `json:"labels"` // the missing ones, with their listed values
+}
+
+func (e *UnlabeledError) Error() string {
+	return "pace.yaml lists " + e.Name + " with labels that it lacks"
+}
+
+// CheckLabels returns an *UnlabeledError if a machine has no value for one of its listed labels. Another value is fine,
+// because an operator has signed it.
+//
+// It is for a machine's first bundle. Without web=yes, a new web server would get a firewall that closes its port.
+// The list cannot assign the labels itself: a hacked member could take a listed name, and get that name's secrets.
+func (l List) CheckLabels(m Machine) error {
+	listed, _ := l.Find(m.Name)
+	missing := maps.Clone(listed.Labels)
+	maps.DeleteFunc(missing, func(key, _ string) bool { return m.Labels[key] != "" })
+	if len(missing) == 0 {
+		return nil
+	}
+	return &UnlabeledError{Name: listed.Name, Labels: missing}
 }

@@ -50,7 +50,7 @@ func (j *job) join(t *target) (err error) {
 		}
 	}
 
-	labels := j.Labels
+	labels := t.labels
 	if t.Action == hostplan.Keep {
 		// Trust the key first. A member that trusts no key would replace its labels by those of the invite.
 		labels = nil
@@ -259,7 +259,7 @@ func (j *job) inviteByHand(t *target) error {
 	if j.s.UI.JSON { // An error never shows an invite.
 		return host.WithFix(nil, reason, "To create an invite, run: pacectl invite")
 	}
-	inv, err := j.newInvite(byHandLifetime, j.Labels)
+	inv, err := j.newInvite(byHandLifetime, t.labels)
 	if err != nil {
 		return err
 	}

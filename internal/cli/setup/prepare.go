@@ -8,6 +8,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"maps"
 	"slices"
 	"strings"
 
@@ -69,8 +70,11 @@ func (j *job) prepare() (plan overview, err error) {
 	j.adopts = decided.Adopts
 	for i, step := range decided.Steps {
 		j.targets[i].Step = step
-		row := []ui.Styled{ui.Bold(step.Name), ui.Plain(step.Platform()), ui.Plain(step.Summary())}
-		plan.rows = append(plan.rows, row)
+		summary := step.Summary()
+		if labels := j.targets[i].labels; len(labels) > 0 && step.Action != hostplan.Skip {
+			summary += "; label " + strings.Join(fleet.LabelWords(labels), " ")
+		}
+		plan.rows = append(plan.rows, []ui.Styled{ui.Bold(step.Name), ui.Plain(step.Platform()), ui.Plain(summary)})
 	}
 	plan.sentences = slices.Concat(j.consequences(status), decided.Warnings())
 	return plan, nil
@@ -80,7 +84,7 @@ func (j *job) prepare() (plan overview, err error) {
 func (j *job) lookAtHosts() error {
 	// Log in to one host at a time, because ssh may ask about a host key, or for a password.
 	for i, name := range j.Hosts {
-		t := &target{}
+		t := &target{labels: j.Labels[name]}
 		t.Name = name
 		j.targets = append(j.targets, t)
 
@@ -171,19 +175,7 @@ func (j *job) consequences(status *session.Fleet) (sentences []string) {
 		size := ui.Count(status.Summary.Machines, "machine")
 		voters := ui.Count(status.View.VotersTotal, "voter")
 		say("The fleet %s exists, and has %s, with %s.", display.ShortID(j.fleetID), size, voters)
-
-		// A machine gets only the newest push that selects it, even if that push is stopped.
-		switch pushes := status.PushesFor(session.Member{Labels: j.Labels}); {
-		case len(pushes) == 0:
-		case pushes[0].Outcome == api.PushStopped:
-			say("Push #%d is stopped, so new machines apply nothing yet. To see why, run: pacectl rollout",
-				pushes[0].Number)
-		default:
-			say("New machines apply push #%d at once.", pushes[0].Number)
-		}
-	}
-	if len(j.Labels) > 0 {
-		say("The hosts get the labels %s.", strings.Join(fleet.LabelWords(j.Labels), " "))
+		sentences = append(sentences, j.firstPushes(status)...)
 	}
 
 	switch {
@@ -215,6 +207,26 @@ func (j *job) consequences(status *session.Fleet) (sentences []string) {
 	}
 	if state.Host != "" && state.Hosts[workstation.Machine(state.Host)] != first.Node.FleetID {
 		say("Your commands will go to this fleet, and no longer to the fleet of %s.", state.Host)
+	}
+	return sentences
+}
+
+// firstPushes says what the new machines will apply, in sentences.
+func (j *job) firstPushes(status *session.Fleet) (sentences []string) {
+	// A machine gets only the newest push that selects it, even if that push is stopped.
+	hostsByPush := map[int][]string{}
+	for _, t := range j.working(func(t *target) bool { return t.Action != hostplan.Keep }) {
+		if pushes := status.PushesFor(session.Member{Labels: t.labels}); len(pushes) > 0 {
+			hostsByPush[pushes[0].Number] = append(hostsByPush[pushes[0].Number], t.Name)
+		}
+	}
+
+	for _, number := range slices.Sorted(maps.Keys(hostsByPush)) {
+		format := "Push #%d is applied at once on %s."
+		if status.Push(number).Outcome == api.PushStopped {
+			format = "Push #%d is stopped, so nothing is applied yet on %s. To see why, run: pacectl rollout"
+		}
+		sentences = append(sentences, fmt.Sprintf(format, number, ui.List(hostsByPush[number])))
 	}
 	return sentences
 }

@@ -2,6 +2,7 @@ package setup
 
 import (
 	"fmt"
+	"maps"
 	"net/netip"
 	"slices"
 	"strings"
@@ -24,18 +25,18 @@ type Options struct {
 	Hosts     []string
 	Voters    int // how many of the first hosts shall vote; 0 for add
 	KeyFile   string
-	Labels    map[string]string
-	Addresses []string // further ways to a voter, as host:port
-	From      string   // a folder with the programs, or ""
-	Settings  []string // flags for each host's service
+	Labels    map[string]map[string]string // for each of Hosts
+	Addresses []string                     // further ways to a voter, as host:port
+	From      string                       // a folder with the programs, or ""
+	Settings  []string                     // flags for each host's service
 	Yes       bool
 	DryRun    bool
 }
 
 // Commands are other commands of pacectl, which keep their own checks and questions. ids are machines' ids.
 type Commands struct {
-	ConfirmJoin func() error // asks if the labels give a limited key more
-	Label       func(ids []string, keyFile string) error
+	ConfirmJoin func(hosts string, labels map[string]string) error // asks if the labels give a limited key more
+	Label       func(ids []string, labels map[string]string, keyFile string) error
 	Promote     func(ids []string) error
 }
 
@@ -57,8 +58,9 @@ type job struct {
 // target is one host. Step.Problem is also set if the work on it fails later.
 type target struct {
 	hostplan.Step
-	shell   *rootshell.Shell // nil if the login has failed
-	program string           // the file to upload
+	labels  map[string]string // that it shall get
+	shell   *rootshell.Shell  // nil if the login has failed
+	program string            // the file to upload
 
 	member       session.Member // as the voter lists it, once it is online
 	instructions string         // what to type on a host that is installed by hand
@@ -96,8 +98,10 @@ func Run(s *session.Session, options Options, commands Commands) error {
 		}
 	}
 
-	if err := commands.ConfirmJoin(); err != nil {
-		return err
+	for _, alike := range byLabels(j.working(anyTarget)) {
+		if err := commands.ConfirmJoin(ui.List(namesOf(alike)), alike[0].labels); err != nil {
+			return err
+		}
 	}
 	j.sshAddress = sshAddressOf(s.Ctx, s.Via.Host)
 	joining := j.working(func(t *target) bool { return t != first && t.Action != hostplan.ByHand })
@@ -129,6 +133,21 @@ func (j *job) logOut() {
 // working returns the targets that match, and that have had no problem so far.
 func (j *job) working(match func(*target) bool) []*target {
 	return slicesx.Filter(j.targets, func(t *target) bool { return t.Problem == nil && match(t) })
+}
+
+func anyTarget(*target) bool { return true }
+
+// byLabels groups the targets that get the same labels.
+func byLabels(targets []*target) (groups [][]*target) {
+	for _, t := range targets {
+		at := slices.IndexFunc(groups, func(group []*target) bool { return maps.Equal(group[0].labels, t.labels) })
+		if at < 0 {
+			groups = append(groups, []*target{t})
+		} else {
+			groups[at] = append(groups[at], t)
+		}
+	}
+	return groups
 }
 
 // each works on several targets at once. A failure ends the work only for that target.

@@ -221,18 +221,16 @@ func (j *job) promote(voters []*target) error {
 // labelMembers signs the labels for the hosts that have not got them from an invite: the first host of a new fleet,
 // and those that were members already.
 func (j *job) labelMembers() {
-	unlabeled := j.working(func(t *target) bool { return !hasLabels(t.member, j.Labels) })
-	if len(unlabeled) == 0 {
-		return
-	}
-
-	j.s.UI.Progress("Labeling %s.", ui.List(namesOf(unlabeled)))
-	err := j.commands.Label(slicesx.Map(unlabeled, (*target).id), j.KeyFile)
-	if _, printed := errors.AsType[ui.ExitStatus](err); printed {
-		err = host.WithFix(err, "it has not applied its new labels", "To see why, run: pacectl status")
-	}
-	for _, t := range unlabeled {
-		t.Problem = err
+	unlabeled := j.working(func(t *target) bool { return !hasLabels(t.member, t.labels) })
+	for _, alike := range byLabels(unlabeled) {
+		j.s.UI.Progress("Labeling %s.", ui.List(namesOf(alike)))
+		err := j.commands.Label(slicesx.Map(alike, (*target).id), alike[0].labels, j.KeyFile)
+		if _, printed := errors.AsType[ui.ExitStatus](err); printed {
+			err = host.WithFix(err, "it has not applied its new labels", "To see why, run: pacectl status")
+		}
+		for _, t := range alike {
+			t.Problem = err
+		}
 	}
 }
 

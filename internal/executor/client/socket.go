@@ -27,6 +27,9 @@ func (e remoteError) Unwrap() error {
 	if e.reply.NoRoom != nil {
 		return e.reply.NoRoom
 	}
+	if e.reply.Unlabeled != nil {
+		return e.reply.Unlabeled
+	}
 	return executor.Refusals[e.reply.Refusal]
 }
 

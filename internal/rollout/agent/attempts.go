@@ -5,14 +5,18 @@ import (
 	"errors"
 	"fmt"
 	"hash/crc32"
+	"strings"
 	"time"
 
 	"pace-node/internal/api"
+	"pace-node/internal/bundle/list"
 	"pace-node/internal/executor"
 	"pace-node/internal/executor/largefiles"
 	"pace-node/internal/fleet"
+	"pace-node/internal/machine/host"
 	"pace-node/internal/util/async"
 	"pace-node/internal/util/limit"
+	"pace-node/internal/util/slicesx"
 )
 
 // This file runs the attempts that the leader orders. The executor remembers the latest attempt across restarts.
@@ -217,6 +221,9 @@ func (s *Service) runAttempt(ctx context.Context, order api.AttemptRequest) exec
 	}
 
 	cause := fmt.Sprint("apply did not start: ", startErr)
+	if unlabeled, ok := errors.AsType[*list.UnlabeledError](startErr); ok {
+		cause = s.adviseLabels(unlabeled)
+	}
 	s.cfg.Logger.Warn("Configuration of "+executor.PushName(order.Push)+": "+cause, "event", "bundle-not-started")
 
 	s.mu.Lock()
@@ -225,6 +232,16 @@ func (s *Service) runAttempt(ctx context.Context, order api.AttemptRequest) exec
 	s.unstarted = unstartedAttempt{order.AttemptID, cause}
 	s.setLocked(s.progressOf(status))
 	return status
+}
+
+// adviseLabels says how to give this machine its listed labels. Labels bring secrets, and a name is only a claim.
+// So the command has the machine's id, and the operator must compare its key first.
+func (s *Service) adviseLabels(missing *list.UnlabeledError) string {
+	self, _ := s.node.View().Member(s.node.ID())
+	labels := slicesx.Map(fleet.LabelWords(missing.Labels), host.ShellQuote)
+	return fmt.Sprintf(`%v. It is at %s. A stranger can take a name, so first compare its key with `+
+		`"sudo pacectl key" on the real %s. Then run: pacectl label %s %s`,
+		missing, self.Endpoints.Fleet, missing.Name, s.node.ID(), strings.Join(labels, " "))
 }
 
 // start hands an attempt and its bundle to the executor.

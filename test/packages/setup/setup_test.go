@@ -85,7 +85,8 @@ func TestFourCommands(t *testing.T) {
 	elm.Run("nft 'table ip wall { chain out { type filter hook output priority 0; tcp dport 6674 reject; }; }'")
 	w.try("pacectl add elm --label=role=db --yes").Exits(1).Contains("6674", "doctor")
 	elm.Run("nft delete table ip wall")
-	w.does("pacectl add elm --label=role=db --yes")
+	w.does("mkdir listed && echo 'machines: {elm: {labels: {role: db}}}' >listed/pace.yaml")
+	w.does("pacectl add root@elm --labels-from=listed --yes")
 	elm.Until("cat /root/applied").Prints("role=db")
 	w.does("pacectl invite list --json").Contains(`"invites":[]`)
 
