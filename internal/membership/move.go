@@ -273,8 +273,17 @@ func (m *Manager) createFleet(rec *statedir.Record) {
 	rec.Succession = statedir.Succession{}
 }
 
+// foundBy says, for the log, how a fleet was found.
+var foundBy = map[formation.Origin]string{
+	formation.OriginSeed:       "through a seed or an invite",
+	formation.OriginRemembered: "through a remembered voter",
+	formation.OriginSRV:        "through DNS SRV",
+	formation.OriginBeacon:     "through a beacon",
+}
+
 func (m *Manager) logMove(move Move, from *Status) {
 	status := m.Status()
+	log := m.Log
 	reason := move.Transition.On
 	level := slog.LevelInfo
 	msg := fmt.Sprintf("%s is now a %s of the fleet %s", status.Name, status.Mode, display.ShortID(status.FleetID))
@@ -285,8 +294,10 @@ func (m *Manager) logMove(move Move, from *Status) {
 		msg = "The fleet has merged into " + display.ShortID(status.Target.FleetID) +
 			". Asking to join it. " + AfterMerge
 	case status.Mode == formation.Pending:
-		msg = fmt.Sprintf("Found the fleet %s at %s and asked to join",
-			display.ShortID(status.Target.FleetID), display.Word(hostOf(status.Target.Endpoint)))
+		target := status.Target
+		log = log.With("found-by", target.Origin.String())
+		msg = fmt.Sprintf("Found the fleet %s at %s %s, and asked to join",
+			display.ShortID(target.FleetID), display.Word(hostOf(target.Endpoint)), foundBy[target.Origin])
 	case status.Unapproved:
 		level = slog.LevelWarn
 		msg = "The recovered fleet does not list this machine, which now follows no voter"
@@ -304,7 +315,7 @@ func (m *Manager) logMove(move Move, from *Status) {
 		msg = "Gave up the join request. This machine keeps looking for a fleet"
 	}
 
-	m.Log.Log(context.Background(), level, msg, "event", "moved",
+	log.Log(context.Background(), level, msg, "event", "moved",
 		"from", from.Mode.String(), "mode", status.Mode.String(), "because", reason.String(), "fleet", status.FleetID)
 }
 

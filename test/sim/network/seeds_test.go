@@ -169,6 +169,20 @@ func TestSeedFromDNS(t *testing.T) {
 	})
 }
 
+func TestLogSaysHowTheFleetWasFound(t *testing.T) {
+	site := &dns{records: []transport.SRV{{Target: "fleet.test.", Port: 6674}}}
+	ways := map[string]sim.Option{"beacon": sim.Defaults, "fleet-seed": sim.Seed("fleet.test"), "srv": site.option}
+	for way, option := range ways {
+		sim.Sub(t, way, func(s *sim.Sim) {
+			founder := s.Founder()
+			s.TCP.Name("fleet.test", founder.Addr)
+			joiner := s.Start(option)
+			s.Soon(joiner.WaitsAt(founder))
+			s.Contains(fmt.Sprint(s.Log.Lines("event=moved")), "found-by="+way)
+		})
+	}
+}
+
 func TestDNSThatComesUpLateOutranksABeacon(t *testing.T) {
 	sim.Run(t, func(s *sim.Sim) {
 		s.Cut(sim.Everywhere)
