@@ -120,7 +120,13 @@ func Run(ctx context.Context, env Env, args []string) int {
 func init() { cobra.EnableCommandSorting = false }
 
 const rootHelp = `pacectl manages a fleet of machines. Without a command, it shows the status.
-If you have no fleet yet, these commands set one up and make a first change:
+Machines with pace-node find each other, and ask to join. To approve one:
+
+  sudo pacectl key         # on the new machine: show its key
+  sudo pacectl approve     # on a voter: compare that key, and approve it
+  sudo pacectl queue       # if you have a helper: see the machine get its values
+
+To install pace-node over ssh instead, and make a first change:
 
   pacectl init alder birch cedar
   pacectl new site
@@ -168,13 +174,13 @@ func rootCmd(s *session.Session) *cobra.Command {
 			root.AddCommand(cmd)
 		}
 	}
+	group("Join", joinCommands(s))
 	group("Every day", []*cobra.Command{
 		statusCmd(s), machinesCmd(s), renderCmd(s), diffCmd(s), pushCmd(s), rolloutCmd(s), outputCmd(s),
 		rollbackCmd(s), historyCmd(s), runCmd(s),
 	})
 	group("Set up", []*cobra.Command{initCmd(s), addCmd(s), newCmd(s), useCmd(s)})
 	group("Look closer", lookCommands(s))
-	group("Join", joinCommands(s))
 	group("Machines", machineCommands(s))
 	group("Configuration", configurationCommands(s))
 	group("Emergencies", emergencyCommands(s))

@@ -101,6 +101,8 @@ func runFlag(s *session.Session, name, arg string) error {
 		return printEnrollList(s)
 	case "enroll-approve":
 		return s.UI.Done(approve(s, joinRequest{ID: id, Key: key}, approval{}))
+	case "enroll-reject":
+		return s.UI.Done(reject(s, joinRequest{ID: id, Key: key}))
 	case "enroll-auto-approve":
 		return s.UI.Done(autoApprove(s, arg))
 
@@ -270,12 +272,12 @@ func printEnrollList(s *session.Session) error {
 			t.Line("(nothing waiting)")
 		}
 		for _, request := range joins.Rows {
-			joinRequestLines(t, request)
+			joinRequestLines(s, t, request)
 		}
 	})
 }
 
-func joinRequestLines(t *ui.Text, r joinRequest) {
+func joinRequestLines(s *session.Session, t *ui.Text, r joinRequest) {
 	marks := ""
 	if r.AddressDiffers { // The request came from another address than the machine claims to have.
 		marks += " ADDRESS-DIFFERS"
@@ -292,6 +294,7 @@ func joinRequestLines(t *ui.Text, r joinRequest) {
 	}
 	if r.Approve != "" {
 		t.Line("approve %s", r.Approve)
+		t.Line("reject %s", flagCommand(s, "enroll-reject", r.ID+"@"+r.Key))
 	}
 }
 

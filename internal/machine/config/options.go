@@ -150,6 +150,7 @@ func (o *options) declareEnrollment(c *Config) {
 		"print this machine's id and key, creating them if needed; its cluster-admit line makes the machine a voter")
 	o.oneShot("enroll-list", nil, "list join requests")
 	o.oneShot("enroll-approve=ID@KEY", checkIDAndKey, "approve a join request; compare the key first")
+	o.oneShot("enroll-reject=ID@KEY", checkIDAndKey, "reject a join request")
 	o.oneShot("enroll-auto-approve=TIME|off", checkAutoApprove, "approve every join request, for up to 24h")
 	o.oneShot("cluster-admit=ID=HOST:PORT[@KEY]", checkVoter, "make a machine a voter")
 	o.oneShot("cluster-admit-learner=ID[@KEY]", checkIDMaybeKey, "approve a machine in advance, or demote a voter")
