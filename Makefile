@@ -174,7 +174,7 @@ screenshots: build/pace-node build/axe/axe.min.js ## pictures of the web page in
 	cp build/screenshots/desktop.png docs/screenshots/
 
 # Avoid go run, which reports Ctrl-C as an error.
-demo: build/pace-node ## four nodes on this machine form a fleet, get their own values and stop a bad change; runs until Ctrl-C
+demo: build/pace-node ## four nodes on this machine form a fleet, get their own values and survive their leader; runs until Ctrl-C
 	@go build -o build/tools/ ./test/demo/...
 	@build/tools/demo -binary build/pace-node
 

@@ -2,14 +2,11 @@ package main
 
 import (
 	"fmt"
-	"os"
-	"path/filepath"
 	"strings"
 
 	"pace-node/internal/api"
 	"pace-node/internal/machine/host"
 	"pace-node/internal/planner"
-	"pace-node/internal/queue"
 )
 
 // The parts of the bundle, given their paths in the demo's folder.
@@ -21,64 +18,40 @@ cd %s
 `
 )
 
-// Templates of the service's page. The typo shows only when the service answers a request.
+// The pages that the bundles carry. The typo shows only when the service answers a request.
 const (
-	goodPage   = "Welcome to {{.Name}}"
-	brokenPage = "Welcome to {{.Nmae}}"
+	goodPage   = "Welcome to {{.name}}, in the {{.room}}"
+	brokenPage = "Welcome to {{.name}}, in the {{.rooom}}"
 )
 
-func (d *demo) trust() {
+func (d *demo) push() {
 	d.writeKey("ops")
 	fmt.Println("The key ops is a throwaway. Give a real one a passphrase, and keep it off the fleet's machines.")
-	for _, name := range firstThree {
+	for _, name := range names {
 		d.show(name, 0, "trust", "ops.pub")
 	}
 
-	invite := invitePattern.FindString(d.show("alder", 0, "invite", "--uses=1", "--key=ops.pub"))
-	d.start("dogwood", "--join="+invite)
-	d.awaitJoin("dogwood")
-	d.awaitQueue("dogwood", queue.StateConfirmed)
-}
-
-// startServices runs a small web service on each machine. It has no page yet.
-func (d *demo) startServices() {
-	self, err := os.Executable()
-	d.ok(err)
-	d.ok(os.Symlink(filepath.Join(filepath.Dir(self), "greeter"), d.path("greeter")))
-
-	for _, name := range names {
-		address := fmt.Sprint("127.0.0.1:", d.freePort())
-		d.write("machines/"+name+"/address", address, 0o644)
-
-		args := []string{"serve", address, "machines/" + name + "/page", name}
-		prompt(name, "./greeter", strings.Join(args, " "), "&")
-		d.background("the service on "+name, d.command(d.ctx, name, d.path("greeter"), args...))
-	}
-}
-
-func (d *demo) push() {
-	d.startServices()
 	list := "files: # These machines share one disk, so each has its own path.\n"
 	for _, name := range names {
 		list += fmt.Sprintf(listEntry, d.path("machines/"+name+"/page"), name)
 	}
 	d.write("site/pace.yaml", list, 0o644)
 	d.write("site/check", fmt.Sprintf(checkScript, host.ShellQuote(d.dir)), 0o755)
-	prompt("alder", "cat site/pace.yaml site/check")
+	prompt(d.leader, "cat site/pace.yaml site/check")
 	fmt.Print(d.read("site/pace.yaml"), d.read("site/check"))
 
 	d.pushPage(goodPage, 0)
-	for _, m := range query[api.FleetStatus](d, "alder", "status").Members {
+	for _, m := range query[api.FleetStatus](d, d.leader, "status").Members {
 		d.require(m.Configuration == planner.UpToDate, "%s is %q", m.Name, m.Configuration)
 	}
 }
 
 func (d *demo) pushBroken() {
-	const canary = "birch"
+	const canary = "dogwood"
 	d.pushPage(brokenPage, 1, "--canary="+canary, "--check-timeout=3s")
-	d.show("alder", 0, "machines")
+	d.show(d.leader, 0, "machines")
 
-	status := query[api.FleetStatus](d, "alder", "status")
+	status := query[api.FleetStatus](d, d.leader, "status")
 	stopped := status.Rollout != nil && status.Rollout.Progress == planner.Stopped
 	stoppedAtCanary := stopped && status.Rollout.Changes[0].Counts[planner.OutcomeStopped] == len(names)-1
 	d.require(stoppedAtCanary, "the rollout did not stop at its canary")
@@ -90,15 +63,8 @@ func (d *demo) pushBroken() {
 
 // pushPage pushes a page. Afterwards every machine must serve the good one.
 func (d *demo) pushPage(page string, wantStatus int, flags ...string) {
-	prompt("alder", "echo '"+page+"' > site/page")
+	prompt(d.leader, "echo '"+page+"' > site/page")
 	d.write("site/page", page+"\n", 0o644)
-	d.show("alder", wantStatus, append([]string{"push", "site", "--key=ops", "--soak=3s"}, flags...)...)
-
-	for _, name := range names {
-		address := d.read("machines/" + name + "/address")
-		prompt("", "./greeter get", address)
-		answer, err := d.command(d.ctx, name, d.path("greeter"), "get", address).CombinedOutput()
-		fmt.Print(string(answer))
-		d.require(err == nil && string(answer) == "Welcome to "+name+"\n", "the service on %s is broken", name)
-	}
+	d.show(d.leader, wantStatus, append([]string{"push", "site", "--key=ops", "--soak=1s"}, flags...)...)
+	d.showPages(goodPage, names...)
 }

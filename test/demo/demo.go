@@ -19,11 +19,10 @@ import (
 	"slices"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"golang.org/x/crypto/ssh"
-
-	"pace-node/internal/api"
 )
 
 const (
@@ -35,13 +34,22 @@ const (
 
 // demo runs nodes and commands. After the first error, which stays in err, it starts no more processes.
 type demo struct {
-	ctx    context.Context // ends on Ctrl-C and when a node or service exits
+	ctx    context.Context // ends on Ctrl-C and when a node or service exits by itself
 	cancel context.CancelCauseFunc
 	err    error
 
 	binary, dir      string
 	port, beaconPort int // port is the last one handed out
 	programs         sync.WaitGroup
+	nodes            map[string]*program // by machine
+	leader           string              // the voter that takes the operator's commands
+}
+
+// program is a node or a service that runs in the background.
+type program struct {
+	cmd    *exec.Cmd
+	killed atomic.Bool   // the demo has killed it on purpose
+	exited chan struct{} // is closed when it has exited
 }
 
 func newDemo(ctx context.Context, binary string) (*demo, error) {
@@ -53,7 +61,8 @@ func newDemo(ctx context.Context, binary string) (*demo, error) {
 	if err != nil {
 		return nil, err
 	}
-	d := &demo{binary: binary, dir: dir, port: firstPort + rand.IntN(lastPort-firstPort-1000)}
+	d := &demo{binary: binary, dir: dir, nodes: map[string]*program{}, leader: "alder"}
+	d.port = firstPort + rand.IntN(lastPort-firstPort-1000)
 	d.ctx, d.cancel = context.WithCancelCause(ctx)
 	d.beaconPort = d.freePort()
 	return d, nil
@@ -139,35 +148,71 @@ func (d *demo) command(ctx context.Context, machine, program string, args ...str
 	return cmd
 }
 
-// start runs a machine's node and waits until it answers.
+// start runs a machine's node and waits until it answers. After kill, the node gets its earlier ports again.
 func (d *demo) start(machine string, flags ...string) {
-	log, err := os.Create(d.path(machine + ".log"))
+	log, err := os.OpenFile(d.path(machine+".log"), os.O_WRONLY|os.O_CREATE|os.O_APPEND, 0o600)
 	if !d.ok(err) {
 		return
 	}
 	defer log.Close()
+
 	prompt(machine, slices.Concat([]string{"pace-node"}, flags, []string{"&"})...)
-	flags = append(flags, "--name="+machine, fmt.Sprint("--discovery=:", d.beaconPort), "--discovery-loopback",
-		"--discovery-reply-port=0") // An installed package sets a fixed port, which only one node can bind.
+	if earlier := d.nodes[machine]; earlier != nil {
+		flags = earlier.cmd.Args[1:]
+	} else {
+		flags = append(flags, d.loopbackFlags(machine)...)
+	}
+
+	cmd := d.command(d.ctx, machine, d.binary, flags...)
+	cmd.Stdout, cmd.Stderr = log, log
+	d.nodes[machine] = d.background(machine, cmd)
+	d.await(machine+" to start", func() bool { return d.node(machine).Mode != "" })
+}
+
+// loopbackFlags returns the flags that let several nodes share this machine, and keep them off its network.
+func (d *demo) loopbackFlags(machine string) []string {
+	flags := []string{
+		"--name=" + machine, fmt.Sprint("--discovery=:", d.beaconPort), "--discovery-loopback",
+		"--discovery-reply-port=0", // An installed package sets a fixed port, which only one node can bind.
+	}
 	for _, option := range []string{"listen", "listen-raft", "admin-listen"} {
 		flags = append(flags, fmt.Sprintf("--%s=127.0.0.1:%d", option, d.freePort()))
 	}
-	cmd := d.command(d.ctx, machine, d.binary, flags...)
-	cmd.Stdout, cmd.Stderr = log, log
-	d.background(machine, cmd)
-	d.await(machine+" to start", func() bool { return query[api.NodeStatus](d, machine, "node").Mode != "" })
+	return flags
 }
 
-// background starts a program that must run for as long as the demo.
-func (d *demo) background(name string, cmd *exec.Cmd) {
+// kill ends a machine's node with no warning, as a power cut would.
+func (d *demo) kill(machine string) {
 	if !d.ok(nil) {
 		return
 	}
+	node := d.nodes[machine]
+	prompt(machine, fmt.Sprint("kill -9 ", node.cmd.Process.Pid, "   # its pace-node"))
+	node.killed.Store(true)
+	if d.ok(node.cmd.Process.Kill()) {
+		<-node.exited
+	}
+}
+
+// background starts a program that must run until the demo ends, or kills it. It returns nil after an error.
+func (d *demo) background(name string, cmd *exec.Cmd) *program {
+	if !d.ok(nil) {
+		return nil
+	}
 	if err := cmd.Start(); err != nil {
 		d.ok(err)
-		return
+		return nil
 	}
-	d.programs.Go(func() { d.cancel(fmt.Errorf("%s exited: %v", name, cmd.Wait())) })
+
+	started := &program{cmd: cmd, exited: make(chan struct{})}
+	d.programs.Go(func() {
+		defer close(started.exited)
+		err := cmd.Wait()
+		if !started.killed.Load() {
+			d.cancel(fmt.Errorf("%s exited: %v", name, err))
+		}
+	})
+	return started
 }
 
 // pacectl runs a command on a machine and returns its exit status.
@@ -198,7 +243,7 @@ func (d *demo) show(machine string, wantStatus int, args ...string) string {
 	}
 	prompt(machine, append([]string{"pacectl"}, args...)...)
 	var out strings.Builder
-	both := io.MultiWriter(&out, screen{})
+	both := io.MultiWriter(&out, os.Stdout)
 	status := d.pacectl(machine, both, both, args...)
 	d.require(status == wantStatus, "pacectl %s exited with status %d, want %d", args[0], status, wantStatus)
 	return out.String()
@@ -212,17 +257,7 @@ func (d *demo) grep(pattern, text string) {
 }
 
 func prompt(machine string, words ...string) {
-	fmt.Fprintf(screen{}, "%s$ %s\n", machine, strings.Join(words, " "))
-}
-
-var invitePattern = regexp.MustCompile(`(pace1-[\w-]{12})[\w-]+`)
-
-// screen writes to stdout and shortens invites.
-type screen struct{}
-
-func (screen) Write(p []byte) (int, error) {
-	_, err := os.Stdout.Write(invitePattern.ReplaceAll(p, []byte("${1}...")))
-	return len(p), err
+	fmt.Printf("%s$ %s\n", machine, strings.Join(words, " "))
 }
 
 // printLogs prints the end of each node's log.

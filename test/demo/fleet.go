@@ -1,10 +1,10 @@
 package main
 
 import (
-	"encoding/json"
 	"fmt"
 	"io"
 	"net/http"
+	"os"
 	"slices"
 	"strings"
 	"time"
@@ -18,11 +18,14 @@ const helperScript = `#!/bin/sh
 name=$(sed 's/.*"name":"\([a-z]*\)".*/\1/')
 room=$(sed -n "s/^$name //p" rooms)
 if [ -n "$room" ]; then
-  echo '{"configuration": {"room": "'$room'"}}'
+  echo '{"configuration": {"name": "'$name'", "room": "'$room'"}}'
 else
   echo '{"defer": true, "msg": "no room yet"}'
 fi
 `
+
+// withHelper is the flag for each machine that may become the leader.
+const withHelper = "--provision-helper=./helper.sh"
 
 var (
 	firstThree = []string{"alder", "birch", "cedar"}
@@ -34,18 +37,21 @@ func (d *demo) discover() {
 	d.write("helper.sh", helperScript, 0o755)
 	d.listRooms("alder", "birch", "dogwood")
 
-	d.start("alder", "--provision-helper=./helper.sh")
+	d.start("alder", withHelper)
 	// Fleets that are founded within one second are equally old, and any of them could win.
 	founded := time.Now().Unix()
 	d.await("alder to be the oldest", func() bool { return time.Now().Unix() > founded })
 	for _, name := range joiners {
-		d.start(name)
+		d.start(name, withHelper)
 	}
 
 	for _, name := range joiners {
 		d.await(name+" to find a fleet", func() bool { return d.node(name).Joining != nil })
 	}
 	d.showMetrics("birch", "^pace_discovery_(beacons_heard|challenges_sent|proofs_verified)")
+	prompt("", "grep Found birch.log")
+	d.await("birch to log that", func() bool { return strings.Contains(d.read("birch.log"), "Found") })
+	d.grep("^.*Found", d.read("birch.log"))
 }
 
 // showMetrics prints those of a machine's metrics that match a pattern.
@@ -65,26 +71,28 @@ func (d *demo) showMetrics(name, pattern string) {
 }
 
 func (d *demo) form() {
-	d.await("the join requests", func() bool {
-		return len(query[api.EnrollList](d, "alder", "approve", "--list").Rows) == len(joiners)
-	})
+	d.awaitRequests(joiners)
 	for _, name := range firstThree {
 		prompt(name, "pacectl node | grep ^mode")
 		var out strings.Builder
-		d.pacectl(name, &out, screen{}, "node")
+		d.pacectl(name, &out, os.Stderr, "node")
 		d.grep("^mode", out.String())
 	}
 }
 
-func (d *demo) enroll() {
-	requests := d.show("alder", 0, "approve", "--list")
-	for _, name := range joiners {
+func (d *demo) enroll() { d.approve(joiners...) }
+
+// approve waits until the leader has the machines' join requests, and approves them.
+func (d *demo) approve(machines ...string) {
+	d.awaitRequests(machines)
+	requests := d.show(d.leader, 0, "approve", "--list")
+	for _, name := range machines {
 		d.show(name, 0, "key")
 		key := d.node(name).PublicKey
 		d.require(strings.Contains(requests, key), "no join request has the key of %s", name)
 
-		d.show("alder", 0, "approve", name, "--key="+key)
-		d.awaitJoin(name)
+		d.show(d.leader, 0, "approve", name, "--key="+key)
+		d.awaitMode(name, "learner")
 	}
 }
 
@@ -101,9 +109,42 @@ func (d *demo) provision() {
 	d.awaitQueue("cedar", queue.StateConfirmed)
 	d.show("alder", 0, "queue")
 
-	for _, name := range firstThree {
-		d.showRoom(name)
+	prompt("birch", "cat", valuesFile)
+	fmt.Print(d.read("machines/birch/" + valuesFile))
+	fmt.Printf("On each machine, a small web service fills those values into its page: %s\n", firstPage)
+	d.linkGreeter()
+	d.startServices(firstThree...)
+	d.showPages(firstPage, firstThree...)
+}
+
+func (d *demo) killLeader() {
+	d.show("alder", 0, "promote", "birch", "cedar")
+	for _, name := range joiners {
+		d.awaitMode(name, "voter")
 	}
+
+	d.kill("alder")
+	d.await("the next leader", func() bool {
+		at := slices.IndexFunc(joiners, func(name string) bool { return d.node(name).View.Leads })
+		if at >= 0 {
+			d.leader = joiners[at]
+		}
+		return at >= 0
+	})
+	d.show(d.leader, 0, "machines")
+}
+
+func (d *demo) addMachine() {
+	d.start("dogwood")
+	d.approve("dogwood")
+	d.awaitQueue("dogwood", queue.StateConfirmed)
+	d.show(d.leader, 0, "queue")
+	d.startServices("dogwood")
+	d.showPages(firstPage, "dogwood")
+
+	d.start("alder", withHelper)
+	d.awaitMode("alder", "voter")
+	fmt.Println("alder is back in the fleet.")
 }
 
 // listRooms writes the file that the helper reads.
@@ -115,30 +156,29 @@ func (d *demo) listRooms(machines ...string) {
 	d.write("rooms", list.String(), 0o644)
 }
 
-// showRoom prints a machine's values, which must name its own room.
-func (d *demo) showRoom(name string) {
-	const file = "state/provisioned/current/configuration.json"
-	text := d.read("machines/" + name + "/" + file)
-	prompt(name, "cat", file)
-	fmt.Print(text)
-
-	var values struct{ Room string }
-	d.ok(json.Unmarshal([]byte(text), &values))
-	d.require(values.Room == rooms[name], "%s has the room %q", name, values.Room)
-}
-
 func (d *demo) node(name string) api.NodeStatus { return query[api.NodeStatus](d, name, "node") }
 
-func (d *demo) awaitJoin(name string) {
-	d.await(name+" to follow alder", func() bool {
+func (d *demo) awaitRequests(machines []string) {
+	for _, name := range machines {
+		d.await("the join request of "+name, func() bool {
+			requests := query[api.EnrollList](d, d.leader, "approve", "--list").Rows
+			return slices.ContainsFunc(requests, func(r api.JoinRequest) bool { return r.Name == name })
+		})
+	}
+}
+
+// awaitMode waits until a machine is a "learner" or a "voter", and knows a leader.
+// Any leader will do, because a busy computer can cause another election.
+func (d *demo) awaitMode(name, mode string) {
+	d.await(name+" to be a "+mode, func() bool {
 		status := d.node(name)
-		return status.Mode == "learner" && status.Leader != nil && status.Leader.Name == "alder"
+		return status.Mode == mode && status.Leader != nil
 	})
 }
 
 func (d *demo) awaitQueue(name string, state queue.State) {
 	d.await(fmt.Sprint(name, " to be ", state), func() bool {
-		return slices.ContainsFunc(query[api.QueueList](d, "alder", "queue").Entries, func(e api.QueueEntry) bool {
+		return slices.ContainsFunc(query[api.QueueList](d, d.leader, "queue").Entries, func(e api.QueueEntry) bool {
 			return e.Name == name && e.State == state
 		})
 	})

@@ -1,5 +1,6 @@
-// Command demo runs four real nodes over loopback. It shows discovery, formation, enrollment, the queue and bundles.
-// It checks every step. With -check it then exits; otherwise the fleet runs until Ctrl-C. It needs no root.
+// Command demo runs four real nodes over loopback. It shows discovery, formation, enrollment and the queue,
+// also across a change of leader, and then bundles. It checks every step, and needs no root.
+// With -check it then exits; otherwise the fleet runs until Ctrl-C.
 package main
 
 import (
@@ -47,9 +48,10 @@ func run(ctx context.Context, binary string, check bool) error {
 		{"Discovery: three machines start, hear each other's beacons, and prove their keys", d.discover},
 		{"Formation: each began as a fleet of one, and the newer ones ask to join the oldest", d.form},
 		{"Enrollment: you compare each key, and approve it", d.enroll},
-		{"The queue: the leader runs your helper, and gives each machine its own values", d.provision},
-		{"Bundles: the machines trust your SSH key, and dogwood gets it with an invite", d.trust},
-		{"Bundles: one signed push configures a web service on all four, and check tests it", d.push},
+		{"The queue: the leader runs your helper, and each machine's service gets its own values", d.provision},
+		{"Voters: with three, the fleet survives the death of its leader", d.killLeader},
+		{"The next leader approves a new machine, and provisions it", d.addMachine},
+		{"Bundles: a signed push gives all four services a new page", d.push},
 		{"Bundles: a typo breaks the service on the canary, which gets its last good file back", d.pushBroken},
 	}
 	for i, step := range steps {
@@ -79,7 +81,7 @@ The fleet runs until Ctrl-C. In another terminal, try:
   pacectl status
   pacectl queue
   pacectl show birch
-  echo 'Hello from {{.Name}}' > site/page && pacectl push site --key=ops --soak=3s
+  echo 'Hello from the {{.room}}' > site/page && pacectl push site --key=ops --soak=1s
   ./greeter get "$(cat machines/birch/address)"
   pacectl log
   pacectl dashboard
