@@ -9,6 +9,7 @@ import { History } from './history.jsx';
 import { Machines } from './machines.jsx';
 import { Panel } from './panel.jsx';
 import { Message } from './parts.jsx';
+import { Queue } from './queue.jsx';
 import { Rollout } from './rollout.jsx';
 import { followAddress, machineWith, refresh, signOut, store } from './store.js';
 
@@ -88,7 +89,7 @@ function Page() {
       </header>
       <main class={lost ? 'stale' : ''}>
         <Attention items={items} />
-        <Rollout />
+        <div class="now"><Queue /><Rollout /></div>
         <Machines />
         {activity}
       </main>

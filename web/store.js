@@ -85,7 +85,7 @@ async function fetchNamed({ fleet, audit }) {
   return ids.size ? (await fetchMachines([...ids].slice(0, maxNamed).map((id) => ['id', id]))).machines : [];
 }
 
-function toFleet({ now, node, fleet, audit }, named, labels) {
+function toFleet({ now, node, fleet, audit, queue }, named, labels) {
   return {
     now,
     node,
@@ -94,6 +94,7 @@ function toFleet({ now, node, fleet, audit }, named, labels) {
     summary: fleet.summary,
     leader: fleet.leader,
     verdict: fleet.verdict,
+    queue, // null without a helper
     rollout: fleet.rollout,
     changes: fleet.rollout?.changes ?? [],
     targets: fleet.rollout?.history?.filter((push) => push.targets > 0) ?? [],

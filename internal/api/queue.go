@@ -34,7 +34,7 @@ type QueueList struct {
 	By      *QueuePause  `json:"paused_by,omitempty"` // absent once the log has dropped the entry
 	Entries []QueueEntry `json:"entries"`
 	Note    string       `json:"note,omitempty"` // what is missing here, and where to ask
-	// NoHelper is set if the queue is paused only because the leader has no helper.
+	// NoHelper is set if the leader has no helper. The queue then counts as paused.
 	NoHelper bool `json:"no_helper,omitempty"`
 }
 

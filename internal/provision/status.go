@@ -58,9 +58,9 @@ func (s *Service) list(view api.View) api.QueueList {
 		out.By = pausedBy(state)
 	} else if problem := s.helperProblem(); view.Leads && problem != nil {
 		out.Paused = true
-		out.NoHelper = !s.UsesHelper()
 		out.Why = problem.Error()
 	}
+	out.NoHelper = view.Leads && !s.UsesHelper()
 	if by := out.By; by != nil {
 		out.Why += " (" + display.Word(cmp.Or(by.ByName, by.By)) + ")"
 	}

@@ -42,6 +42,7 @@ func (p *Page) serveAction(w http.ResponseWriter, r *http.Request) {
 	defer cancel()
 	done, err := p.act(ctx, r.PathValue("action"), body)
 	p.cache.invalidate() // Also after an error: a request that timed out may still have changed the fleet.
+	p.queue.invalidate()
 	if err != nil {
 		fail(w, http.StatusConflict, err)
 		return

@@ -1,8 +1,9 @@
 // Package web serves the web page of --admin-listen and its private API.
 //
-// Every account on this machine may read the fleet's status and the list of machines. A change needs a session.
-// So does reading a machine's details, facts, output or history. A session starts with the one-time link from
-// `pacectl dashboard`. The page decides nothing: it requests the same operations as pacectl.
+// Every account on this machine may read the fleet's status, the queue and the list of machines.
+// A change needs a session. So does reading a machine's details, facts, output or history.
+// A session starts with the one-time link from `pacectl dashboard`.
+// The page decides nothing: it requests the same operations as pacectl.
 //
 // `make page` builds the files in assets from the repository's web directory.
 package web
@@ -48,6 +49,7 @@ type Page struct {
 	tickets  secrets    // the tokens of the one-time links
 	sessions secrets    // the tokens of the signed-in browsers
 	cache    stateCache // the answer to /api/state, which all browser tabs share
+	queue    stateCache // the queue's part of that answer, which a large fleet builds less often
 	listing  sync.Mutex // held while the node builds a list, so that many tabs cannot make it build many at once
 }
 

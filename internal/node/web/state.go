@@ -19,7 +19,7 @@ const (
 	machineRate = 2000    // machines per second
 )
 
-// stateCache holds the result of buildState, which all open pages share.
+// stateCache holds the result of buildState or buildQueue, which all open pages share.
 type stateCache struct {
 	mu      sync.Mutex
 	state   []byte
@@ -60,9 +60,9 @@ func (p *Page) serveState(w http.ResponseWriter, r *http.Request) {
 	w.Write(state)
 }
 
-// buildState returns a JSON object: now (Unix milliseconds), node (NodeStatus), fleet (FleetStatus)
-// and audit (AuditList). Every account on this machine may read the object. So it has only the answers that any
-// machine of the fleet may request, and nothing that is reserved for administrators.
+// buildState returns a JSON object: now (Unix milliseconds), node (NodeStatus), fleet (FleetStatus),
+// audit (AuditList) and queue (queueSummary). Every account on this machine may read the object. So it has only
+// what any machine of the fleet may learn, and nothing that is reserved for administrators.
 func (p *Page) buildState(ctx context.Context) (state []byte, life time.Duration, err error) {
 	// Other pages share the result, so a closed tab must not cut it short.
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), readTimeout)
@@ -76,13 +76,17 @@ func (p *Page) buildState(ctx context.Context) (state []byte, life time.Duration
 	if err != nil {
 		return nil, 0, err
 	}
+	queue, _, err := p.queue.get(func() ([]byte, time.Duration, error) { return p.buildQueue(ctx) })
+	if err != nil {
+		return nil, 0, err
+	}
 
 	// Ask this node, as pacectl status does. The node fetches the parts that only the leader knows, but assesses the
 	// fleet's health itself. If this call fails, the callers discard the state that is returned with the error.
 	fleet, err := p.cfg.Node(ctx, api.GetOverview.With(api.None{}))
 
-	const layout = `{"now":%d,"node":%s,"audit":%s,"fleet":%s}`
-	state = fmt.Appendf(nil, layout, time.Now().UnixMilli(), node, audit, fleet)
+	const layout = `{"now":%d,"node":%s,"audit":%s,"queue":%s,"fleet":%s}`
+	state = fmt.Appendf(nil, layout, time.Now().UnixMilli(), node, audit, queue, fleet)
 
 	var size struct{ Summary struct{ Machines int } }
 	_ = json.Unmarshal(fleet, &size)

@@ -25,6 +25,7 @@ import (
 	"pace-node/internal/format/wire"
 	"pace-node/internal/node/web"
 	"pace-node/internal/planner"
+	"pace-node/internal/queue"
 )
 
 // exampleFleet is a backend with 24 invented machines in the middle of a rollout.
@@ -33,6 +34,7 @@ type exampleFleet struct {
 	node  api.NodeStatus
 	fleet api.FleetStatus
 	audit api.AuditList
+	queue api.QueueList
 	facts wire.Facts // of every machine
 }
 
@@ -92,6 +94,7 @@ func (f *exampleFleet) answer(_ context.Context, r api.Request) ([]byte, error) 
 		api.GetNode.Name():     f.node,
 		api.GetOverview.Name(): f.fleet,
 		api.GetAudit.Name():    f.audit,
+		api.ListQueue.Name():   f.queue,
 		api.ShowQueue.Name():   api.QueueShow{},
 		api.GetOutput.Name():   exampleOutput,
 	}[r.Name])
@@ -146,6 +149,24 @@ func exampleRollout() *api.Rollout {
 	}
 }
 
+// exampleQueue has provisioned all machines but two.
+func exampleQueue(members []api.MemberStatus) api.QueueList {
+	list := api.QueueList{View: api.View{Leads: true}}
+	for _, m := range members {
+		entry := api.QueueEntry{ID: m.ID, Name: m.Name, State: queue.StateConfirmed}
+		switch m.Name {
+		case "desk-6":
+			entry.State = queue.StateDeferred
+			entry.Why = `the helper deferred it: "not in the inventory"`
+		case "web-5":
+			entry.State = queue.StateRunning
+			entry.Stage = "helper"
+		}
+		list.Entries = append(list.Entries, entry)
+	}
+	return list
+}
+
 var exampleSystems = map[string]string{
 	"app-4": "Ubuntu 24.04", "build-1": "Windows Server 2022", "build-2": "macOS 15.5", "desk-1": "Windows 11",
 }
@@ -197,6 +218,7 @@ func newExampleFleet() *exampleFleet {
 		}
 		f.fleet.Members = append(f.fleet.Members, m)
 	}
+	f.queue = exampleQueue(f.fleet.Members)
 	for i, name := range []string{"desk-7", "edge-3"} {
 		f.fleet.Waiting = append(f.fleet.Waiting, api.JoinRequest{
 			ID: exampleID(name), Key: exampleKey(byte(99 + i)), Name: name,

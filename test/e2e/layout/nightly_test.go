@@ -12,6 +12,7 @@ import (
 
 	"pace-node/internal/api"
 	"pace-node/internal/format/wire"
+	"pace-node/internal/queue"
 	"pace-node/test/lab"
 	"pace-node/test/lab/browser"
 )
@@ -29,6 +30,7 @@ func TestPageLooksRightEverywhere(t *testing.T) {
 	b.Shows("#changes", "#42", "build-3 failed", "#43")
 	b.Shows("#history", "env=prod", "env=staging")
 	b.Shows("#rollout", "app-2: a backup is running", "app-3: debugging TLS")
+	b.Shows("#queue", "desk-6", "not in the inventory", "web-5", "22 provisioned")
 	b.Shows("tbody", "#41", "#43", "Windows 11", "Deferred for 6 minutes", "40 more minutes", "3 days")
 	inspect(b, "", true)
 
@@ -66,6 +68,7 @@ func TestPageLooksRightEverywhere(t *testing.T) {
 	f.change(func() {
 		f.machine("web-3").Deferral = hostile
 		f.machine("app-2").ConfigurationError = hostile
+		f.queue.Entries[0] = api.QueueEntry{Name: long, State: queue.StateBackingOff, Why: hostile}
 		f.facts = wire.Facts{long: hostile}
 		stopped := &f.fleet.Rollout.Changes[0]
 		stopped.Change, stopped.Resume, stopped.Why = "role="+long, "role="+long, markup+long+long
@@ -85,6 +88,7 @@ func TestPageLooksRightEverywhere(t *testing.T) {
 	b.Waits("a command without the machine's name", "document.querySelector('#attention code').innerText === 'uptime'")
 	b.Shows("#rollout", markup, "\ufffd"+long)
 	b.Shows("#changes", markup)
+	b.Shows("#queue", markup)
 	b.Counts("img", 0)
 	inspect(b, "long-names", false)
 	b.Press(kb.Escape)
@@ -94,6 +98,7 @@ func TestPageLooksRightEverywhere(t *testing.T) {
 
 	f.change(func() {
 		f.fleet = newExampleFleet().fleet
+		f.queue = api.QueueList{NoHelper: true}
 		f.node.Conditions, f.fleet.Waiting = nil, nil
 		f.finish()
 	})

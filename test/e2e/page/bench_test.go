@@ -64,12 +64,13 @@ func addMember(t *testing.T, leader *lab.Node, i int) {
 }
 
 // TestPageBenchmark measures the page of a real leader with 5,000 members. Each member joins, then goes offline.
+// The leader has a default answer, so all members are in its queue.
 func TestPageBenchmark(t *testing.T) {
 	if os.Getenv("PACE_BENCH") == "" {
 		t.Skip("run it with make bench-page")
 	}
 	host := lab.NewLAN(t).Host()
-	leader := host.Node("alder").Start()
+	leader := host.Node("alder", `--provision-default={"configuration":{"a":"b"}}`).Start()
 	leader.Run("--enroll-auto-approve=1h")
 	for i := 1; i < 5000; i++ {
 		addMember(t, leader, i)
@@ -80,6 +81,7 @@ func TestPageBenchmark(t *testing.T) {
 	b.Look(browser.Desktop, "light")
 	b.Open(pageAddress)
 	b.Shows("#h-machines", "5,000")
+	b.Shows("#queue")
 	t.Logf("node with an open page: %.2f %% of a core", cpuPercent(t, leader))
 	t.Log(browser.Eval[string](b, `(() => {
 		const all = performance.getEntriesByName(location + 'api/state');

@@ -76,6 +76,7 @@ func TestPageShowsAFailureAndHostileText(t *testing.T) {
 	b.Shows("#panel", hostileLabel)
 	b.Shows("#panel .problem", "<img>")
 	b.Shows("#panel .activity .bad")
+	b.Shows("#queue", "<img>")
 	b.Counts("img", 0)
 	hosts := `[...new Set(performance.getEntriesByType('resource').map((r) => new URL(r.name).host))]`
 	if got := browser.Eval[[]string](b, hosts); !slices.Equal(got, []string{"127.0.0.1:6690"}) {
@@ -103,6 +104,7 @@ while [ -e fixed ] && [ ! -e finish ]; do sleep 0.1; done`
 	lab.Contains(t, fmt.Sprint(err), "ngnix")
 	b.Shows("#attention", "birch", "status 100")
 	b.Shows("#changes", "#1", "stopped")
+	b.Counts("#queue", 0)
 	agrees(t, b, alder, "CRITICAL")
 	b.Counts("#attention [name=resume]", 1)
 	b.Click("#rollout [name=failed]")
@@ -121,6 +123,7 @@ while [ -e fixed ] && [ ! -e finish ]; do sleep 0.1; done`
 	b.Activate("#attention li:first-child [name=resume]")
 	b.Counts("#attention [name=resume]", 1)
 	b.Shows("#attention", "paused")
+	b.Counts("#queue", 0) // This fleet has no helper.
 	b.Counts("[data-busy=true]", 0)
 	b.Activate("[name=resume]")
 	b.Shows("#rollout [name=applying]", "1")

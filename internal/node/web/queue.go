@@ -1,0 +1,61 @@
+package web
+
+import (
+	"cmp"
+	"context"
+	"encoding/json"
+	"slices"
+	"time"
+
+	"pace-node/internal/api"
+)
+
+// shownPerState limits the machines that the page lists for each state of the queue.
+// The limit is for each state, so that thousands of waiting machines cannot hide one that has failed.
+const shownPerState = 5
+
+// queueSummary is the part of "pacectl queue" that the page shows.
+//
+// Only administrators may request the queue. Yet every account may read this summary, because its reasons are also in
+// the list of machines. It has neither the helper's answers nor the output of scripts.
+type queueSummary struct {
+	Paused string                 `json:"paused,omitempty"` // why the queue is paused
+	States map[string]*queueGroup `json:"states"`           // by the name of a queue.State
+}
+
+// queueGroup is the machines in one state.
+type queueGroup struct {
+	Count int              `json:"count"`
+	First []api.QueueEntry `json:"first"`
+}
+
+// buildQueue returns a queueSummary as JSON, and how long to keep it.
+// It returns null if the fleet has no helper. It also does if the leader has not answered, as on a learner,
+// because only the leader has a queue.
+func (p *Page) buildQueue(ctx context.Context) (summary []byte, life time.Duration, err error) {
+	answer, err := p.cfg.Node(ctx, api.ListQueue.With(api.None{}))
+	life = max(time.Second, time.Duration(len(answer))*time.Second/stateRate)
+
+	// The rest of the page must work without the queue, so an error only hides the queue.
+	var list api.QueueList
+	if err != nil || json.Unmarshal(answer, &list) != nil || list.NoHelper || !list.View.Leads {
+		return []byte("null"), life, nil
+	}
+
+	slices.SortFunc(list.Entries, func(a, b api.QueueEntry) int { return cmp.Compare(a.Name, b.Name) })
+	states := map[string]*queueGroup{}
+	for _, entry := range list.Entries {
+		group := states[entry.State.String()]
+		if group == nil {
+			group = &queueGroup{}
+			states[entry.State.String()] = group
+		}
+		group.Count++
+		if len(group.First) < shownPerState {
+			group.First = append(group.First, entry)
+		}
+	}
+
+	summary, err = json.Marshal(queueSummary{Paused: list.Why, States: states})
+	return summary, life, err
+}

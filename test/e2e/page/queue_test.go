@@ -1,0 +1,49 @@
+//go:build e2e
+
+package page
+
+import (
+	"testing"
+
+	"pace-node/test/lab"
+	"pace-node/test/lab/browser"
+)
+
+func TestPageFollowsTheQueue(t *testing.T) {
+	t.Parallel()
+	gates := t.TempDir()
+	helper := lab.Script(t, gates+"/helper", "cd "+gates+`
+case $(cat) in
+*'"name":"birch"'*) [ -e listed ] || { echo '{"defer":true,"msg":"no room yet"}'; exit; } ;;
+*'"name":"cedar"'*) [ -e fixed ] || exit 3 ;;
+esac
+while [ -e fixed ] && [ ! -e finish ]; do sleep 0.1; done
+echo '{"configuration":{"a":"b"}}'`)
+	lan := lab.NewLAN(t)
+	alder := lan.Host().Node("alder", "--provision-helper="+helper, "--provision-helper-timeout=5m",
+		"--provision-workers=2").Found()
+	birch := lan.Host().Node("birch").Join(alder)
+	lan.Host().Node("cedar").Join(alder)
+
+	// The queue needs no sign-in, like the list of machines.
+	b := browser.New(t, alder.Host)
+	b.Open(pageAddress)
+	b.Shows("#queue [data-state=deferred]", "birch", "no room yet")
+	b.Shows("#queue [data-state=failed]", "cedar", "exit code 3")
+	b.Shows("#queue [data-state=provisioned]", "1 provisioned")
+	b.Fits("the queue")
+	b.Axe("the queue")
+
+	// A learner knows only its own place in the queue, so its page leaves the queue out.
+	learner := browser.New(t, birch.Host)
+	learner.Open(pageAddress)
+	learner.Shows("#machines", "cedar")
+	learner.Counts("#queue", 0)
+
+	alder.Host.Run("touch", gates+"/listed", gates+"/fixed")
+	alder.Run("apply", "birch", "cedar", "--no-wait")
+	b.Shows("#queue [data-state=running]", "birch", "cedar")
+	alder.Host.Run("touch", gates+"/finish")
+	b.Shows("#queue [data-state=provisioned]", "3 provisioned")
+	b.Counts("#queue [data-state]", 1)
+}
