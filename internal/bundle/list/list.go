@@ -42,6 +42,7 @@ type Entry struct {
 
 	Template   bool            `json:"template,omitempty"`   // From is a template
 	Values     json.RawMessage `json:"values,omitempty"`     // an object, for the template
+	Secrets    []string        `json:"secrets,omitempty"`    // that the template may use, or AnySecret; only for messages
 	Executable bool            `json:"executable,omitempty"` // a new file gets mode 755, and not 644
 	Large      Large           `json:"large,omitzero"`       // set if the archive does not hold the content of From
 
@@ -51,6 +52,9 @@ type Entry struct {
 	Keep  bool     `json:"keep,omitempty"`  // the file stays when the entry leaves the list
 	Then  string   `json:"then,omitempty"`  // a command to run after the file has changed
 }
+
+// AnySecret is in Entry.Secrets if the template computes the name of a secret.
+const AnySecret = "*"
 
 // Large identifies a large file, so that a machine can compare it with a destination without reading it.
 type Large struct {

@@ -223,7 +223,15 @@ func (p *packer) describeSource(
 	if jinjaTag().Match(text) {
 		p.noteOnce(file.Name + " has a tag of Jinja, such as {% if %}, which is placed as it is")
 	}
-	return p.renderer.Check(*entry, text)
+	if err := p.renderer.Check(*entry, text); err != nil {
+		return err
+	}
+
+	entry.Secrets = p.renderer.SecretsOf(*entry)
+	if p.listSize += int64(len(strings.Join(entry.Secrets, `","`))); p.listSize > maxList {
+		return errors.New("the list is too large, because its templates name too many secrets")
+	}
+	return nil
 }
 
 // noteOnce adds a note about a file, which several entries may name.

@@ -27,6 +27,7 @@ type prepared struct {
 	*template.Template
 	source   string
 	ownPaths []parse.Pos // the paths that start at the machine that renders, and not at an item
+	secrets  []string    // see list.Entry.Secrets; a name may be there several times
 
 	// These are needed on every machine, because they are outside of any if, range and with.
 	values    []need // each has the names after .Values
@@ -168,6 +169,7 @@ func (w *rewriter) walkPipe(pipe *parse.PipeNode, s scope) (steps int64) {
 	}
 
 	for _, command := range pipe.Cmds {
+		w.noteSecret(command)
 		inner := s
 		for i, argument := range command.Args {
 			steps += w.walk(argument, inner)
@@ -177,6 +179,18 @@ func (w *rewriter) walkPipe(pipe *parse.PipeNode, s scope) (steps int64) {
 		}
 	}
 	return steps + int64(len(pipe.Decl))*w.variableSteps
+}
+
+// noteSecret records the secret that a command reads, if it reads one.
+func (w *rewriter) noteSecret(command *parse.CommandNode) {
+	if functionOf(command) != "secret" {
+		return
+	}
+	name := list.AnySecret
+	if literal, isText := command.Args[len(command.Args)-1].(*parse.StringNode); isText {
+		name = literal.Text
+	}
+	w.secrets = append(w.secrets, name)
 }
 
 // checkPath checks the names that follow the top of a template's data.

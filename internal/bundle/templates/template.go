@@ -133,6 +133,11 @@ func (r *Renderer) Check(e list.Entry, text []byte) error {
 	return nil
 }
 
+// SecretsOf returns the value for Entry.Secrets. Check must have accepted the entry.
+func (r *Renderer) SecretsOf(e list.Entry) []string {
+	return slices.Compact(slices.Sorted(slices.Values(r.templates[e.From].secrets)))
+}
+
 func hasPath(value any, names []string) bool {
 	for _, name := range names {
 		fields, _ := value.(mapping)

@@ -37,11 +37,14 @@ const (
 	lacksKeep effect = "The push with keep has not reached %s, so these files are not kept there: %s"
 
 	stays         effect = "No push will change or take back these files on %s: %s"
-	mayHoldSecret effect = "These files on %s come from templates, and may hold a secret: %s"
+	mayHoldSecret effect = "These files on %s may hold a secret: %s"
 
 	getsSecrets  effect = "Secrets that go to %s: %s"
 	losesSecrets effect = "Secrets that are taken from %s: %s"
 )
+
+// maxSecretFiles is far more than other lines name, because somebody must delete each such file.
+const maxSecretFiles = 100
 
 // outcomes has the paths or secrets of one machine, by what happens to them.
 type outcomes map[effect][]string
@@ -205,7 +208,8 @@ func (r entryReview) add(m session.Member, after []list.Entry) {
 // effects returns the result. most is as for tally.lines.
 func (r entryReview) effects(most int) Effects {
 	return Effects{
-		Lines: r.changes.lines(most, added, relisted, deleted, dropped, kept, notAbsent, stays, mayHoldSecret),
+		Lines: append(r.changes.lines(most, added, relisted, deleted, dropped, kept, notAbsent, stays),
+			r.changes.lines(maxSecretFiles, mayHoldSecret)...),
 		Risks: r.risks.lines(most, notAbsent, lacksKeep),
 
 		dropsFiles: len(r.changes.groups[dropped]) > 0,
@@ -309,11 +313,22 @@ func (h *history) leftOn(m session.Member) outcomes {
 		if !entry.Absent {
 			found[stays] = append(found[stays], entry.To)
 		}
-		if entry.Template {
+		if len(entry.Secrets) > 0 {
 			found[mayHoldSecret] = append(found[mayHoldSecret], entry.To)
 		}
 	}
 	return found
+}
+
+// filesWithSecret returns the files of a machine whose templates may use a secret.
+func (h *history) filesWithSecret(m session.Member, name string) (paths []string) {
+	present, _ := h.listOf(cmp.Or(m.Push, m.Target))
+	for _, entry := range present.For(listMachine(m)) {
+		if slices.Contains(entry.Secrets, name) || slices.Contains(entry.Secrets, list.AnySecret) {
+			paths = append(paths, entry.To)
+		}
+	}
+	return paths
 }
 
 func listMachine(m session.Member) list.Machine {

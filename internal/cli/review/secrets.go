@@ -30,12 +30,12 @@ func OfSecret(f *session.Fleet, known []api.SecretStatus, name string, to []stri
 	for _, m := range members {
 		found := compareSecrets(secretsFor(before, m), secretsFor(after, m))
 		if len(found[losesSecrets]) > 0 {
-			found[mayHoldSecret] = h.leftOn(m)[mayHoldSecret]
+			found[mayHoldSecret] = h.filesWithSecret(m, name)
 		}
 		t.add(f.Name(m), found)
 	}
 
-	risks := t.lines(ui.FewNames, losesSecrets, mayHoldSecret)
+	risks := append(t.lines(ui.FewNames, losesSecrets), t.lines(maxSecretFiles, mayHoldSecret)...)
 	if len(t.groups[mayHoldSecret]) > 0 {
 		risks = append(risks, "If a template uses this secret, its machine fails, and keeps the file. "+
 			"To avoid that, first push a list without that entry.")
