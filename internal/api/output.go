@@ -40,6 +40,9 @@ type Output struct {
 	Parts   []OutputPart   `json:"parts"`
 }
 
+// CheckResult is how a machine's check script has ended last.
+type CheckResult = journal.CheckResult
+
 // OutputPart is text that one script has printed, without a gap.
 type OutputPart struct {
 	Section int64 `json:"section"` // the parts from one start of a script have the same number

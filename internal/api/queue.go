@@ -63,6 +63,7 @@ type QueueShow struct {
 	Wants    string         `json:"wants,omitempty"`  // why it asks to be provisioned; only if it answers itself
 	Outcomes []QueueOutcome `json:"outcomes"`         // oldest first, at most 20
 	Output   string         `json:"output,omitempty"` // the end of what apply, or a failing check, printed
+	Check    *CheckResult   `json:"check,omitempty"`  // the last result of the bundle's check script
 }
 
 // HelperRun is the input and the redacted output of a dry run. It answers TryHelper.

@@ -90,7 +90,7 @@ func printReport(s *session.Session, t *ui.Text, report api.DoctorReport, all bo
 	case bad == 0 && verdicts["unknown"] > 0:
 		headline += " was checked only in part."
 	case bad == 0:
-		headline += " is fine."
+		headline += " has no problem with pace-node."
 	case verdicts["problem"] > 0: // With at least one problem, the headline counts the warnings as problems too.
 		headline += " has " + ui.Count(bad, "problem") + "."
 	default:
@@ -98,6 +98,10 @@ func printReport(s *session.Session, t *ui.Text, report api.DoctorReport, all bo
 	}
 
 	t.Line("%s %s passed.", ui.Bold(headline), ui.Count(verdicts["ok"], "check"))
+	if bad == 0 {
+		t.Line("%s", s.Hint("This tests none of your services. For the last result of your check script, run: "+
+			"pacectl show MACHINE"))
+	}
 	if len(findings) > 0 {
 		t.Line("")
 		printProblems(s, t, findings)

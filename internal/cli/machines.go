@@ -200,7 +200,7 @@ func printMachine(s *session.Session, t *ui.Text, f *session.Fleet, details *api
 		t.Line("  %s", adviseOnVoter(f, s, "To run them with the new name", "pacectl apply "+f.Arg(m)))
 	}
 
-	printRecord(f, t, m)
+	printRecord(f, t, m, history.Check)
 	printFacts(t, m, s.Now())
 	if history.Output != "" {
 		t.Section("END OF THE OUTPUT")
@@ -213,7 +213,7 @@ func printMachine(s *session.Session, t *ui.Text, f *session.Fleet, details *api
 }
 
 // printRecord lists what the fleet knows about a machine.
-func printRecord(f *session.Fleet, t *ui.Text, m member) {
+func printRecord(f *session.Fleet, t *ui.Text, m member, check *api.CheckResult) {
 	rows := [][]ui.Styled{
 		{ui.Dim("Role"), ui.Plain(f.Role(m))},
 		{ui.Dim("Labels"), ui.Plain(strings.Join(labels(m), " "))},
@@ -221,6 +221,7 @@ func printRecord(f *session.Fleet, t *ui.Text, m member) {
 		{ui.Dim("Configuration"), describeState(m)},
 		{ui.Dim("Held"), ui.Plain(describeHold(m))},
 		{ui.Dim("Unhealthy"), ui.Plain(m.Unhealthy)},
+		{ui.Dim("Check"), describeCheck(check)},
 		{ui.Dim("Now"), ui.Plain(activityOf(m))},
 		{ui.Dim("Push"), ui.Plain(session.PushName(m.Push))},
 		{ui.Dim("Target"), ui.Plain(session.PushName(m.Target))},
@@ -236,6 +237,16 @@ func printRecord(f *session.Fleet, t *ui.Text, m member) {
 	t.Line("")
 	hasValue := func(row []ui.Styled) bool { return row[1].Text != "" }
 	t.Table(slicesx.Filter(rows, hasValue))
+}
+
+func describeCheck(check *api.CheckResult) ui.Styled {
+	switch {
+	case check == nil:
+		return ui.Plain("")
+	case check.Passed:
+		return ui.Plain("passed " + ui.Duration(check.AgeMS) + " ago")
+	}
+	return ui.Red("failed " + ui.Duration(check.AgeMS) + " ago")
 }
 
 func printHistory(t *ui.Text, history *api.QueueShow) {

@@ -16,7 +16,7 @@ type OutputQuery struct {
 	Attempt int64            `json:"attempt"` // a journal.Entry's number; 0 is the last attempt
 	From    journal.Position `json:"from"`
 	// Tail asks only for the last 4 KiB that the latest attempt's scripts have printed.
-	// If only the periodic check fails, it asks for the output of that check. The Chunk then has only Text.
+	// If only the periodic check fails, it asks for the output of that check. The Chunk has only Text and Check.
 	Tail bool `json:"tail,omitempty"`
 	// List asks for the entries below Attempt, or for the newest if that is 0. The Chunk then has only Entries.
 	List  bool  `json:"list,omitempty"`
@@ -35,6 +35,8 @@ type Chunk struct {
 	Next journal.Position `json:"next"` // where Text ends
 	End  journal.Position `json:"end"`  // where the log ends for now
 
+	Check *journal.CheckResult `json:"check,omitempty"` // nil unless check has run since the last attempt began
+
 	Entries []journal.Entry `json:"entries,omitempty"` // newest first; there are no more once it is empty
 	// DroppedUntil comes with Entries. It is the Entry.At of the newest entry that was removed to make room, or 0.
 	DroppedUntil int64 `json:"dropped_until,omitempty"`
@@ -50,7 +52,7 @@ func (a *applier) output(query OutputQuery) (Chunk, error) {
 	case err != nil && query.Attempt == 0: // Only the state knows which attempt is the last one.
 		return Chunk{}, err
 	case query.Tail && s.Status.Fleet == query.Fleet: // Never show the status of an attempt for another fleet.
-		return Chunk{Text: []byte(a.outputTail(s.Status))}, nil
+		return Chunk{Text: []byte(a.outputTail(s.Status)), Check: a.journal.LogOf(s.Status.Attempt).LastCheck()}, nil
 	}
 
 	// Find the entry, and how far its attempt or run is.

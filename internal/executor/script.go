@@ -128,9 +128,14 @@ func (a *applier) runScriptSince(began time.Time, bundle *unpacked, name string,
 
 	out := a.record(bundle, name)
 	defer out.Section.Close()
-	return a.invoke(invocation{
+	output, err := a.invoke(invocation{
 		name: name, script: script, env: env, out: out, timeout: timeout, spent: spent, rebootAttempt: rebootAttempt,
 	})
+	if name == signed.CheckScript && a.ctx.Err() == nil { // An interrupted check proves nothing.
+		s, _, _ := a.current()
+		a.journal.LogOf(s.Status.Attempt).NoteCheck(err == nil)
+	}
+	return output, err
 }
 
 // record starts recording a script of b, in the log of the last attempt.

@@ -56,7 +56,7 @@ type Agent interface {
 type Rollout interface {
 	Upgrade(ctx context.Context, id, version string) (requested bool, err error)
 	Reapply(ctx context.Context, m fleet.Member, request api.ApplyRequest) error
-	OutputTail(ctx context.Context, id string) string
+	OutputTail(ctx context.Context, id string) (string, *api.CheckResult)
 }
 
 // Config configures a Service. No field may be nil.

@@ -112,7 +112,7 @@ func (s *Service) show(ctx context.Context, view api.View, id string) (api.Queue
 		hasOutput = m.Deployment.AttemptPush != 0
 	}
 	if hasOutput {
-		out.Output = s.cfg.Rollout.OutputTail(ctx, id)
+		out.Output, out.Check = s.cfg.Rollout.OutputTail(ctx, id)
 	}
 	return out, nil
 }

@@ -42,9 +42,10 @@ func (s *Service) GetOutput(ctx context.Context, _ api.Sender, request api.Outpu
 	return answer, nil
 }
 
-// OutputTail returns the end of what a machine's latest attempt printed, or "" if the machine does not answer.
+// OutputTail returns the end of what a machine's latest attempt printed, and the last result of its check script.
+// Both are empty if the machine does not answer.
 // On a node that does not lead, it works only for that node's own machine. The text is not escaped.
-func (s *Service) OutputTail(ctx context.Context, id string) string {
+func (s *Service) OutputTail(ctx context.Context, id string) (string, *api.CheckResult) {
 	ctx, cancel := context.WithTimeout(ctx, tailTimeout)
 	defer cancel()
 
@@ -56,5 +57,5 @@ func (s *Service) OutputTail(ctx context.Context, id string) string {
 	} else {
 		chunk, _ = api.OrderOutput.Send(ctx, s.node, id, query)
 	}
-	return string(chunk.Text[max(0, len(chunk.Text)-maxTail):])
+	return string(chunk.Text[max(0, len(chunk.Text)-maxTail):]), chunk.Check
 }

@@ -34,7 +34,7 @@ const (
 	StepFiles         Step = "files"            // placing the listed files
 	StepThen          Step = "then"             // a command of the list
 	StepPreviousFiles Step = "previous-files"   // putting the files back, during a revert
-	StepCheck         Step = signed.CheckScript // all tries in a row are one section
+	StepCheck         Step = signed.CheckScript // only the latest try is kept
 	StepUndo          Step = signed.UndoScript
 	StepPreviousApply Step = "previous-apply" // the previous bundle's apply, during a revert
 	StepLatestCheck   Step = "latest-check"   // the periodic check after the attempt; only the latest is kept
@@ -119,17 +119,13 @@ type SectionWriter struct {
 	midLine bool     // the last byte was no line break
 }
 
-// Open starts a section for a step, or continues the last section.
+// Open starts a section for a step.
 // For the steps of which only the latest section is kept, Open also deletes the step's earlier section.
 func (l Log) Open(step Step) *SectionWriter {
 	last := l.lastSegment()
 	w := &SectionWriter{log: l, current: segment{start: Position{Section: last.start.Section + 1}, step: step}}
-	switch {
-	case step.keepsOnlyLatest():
+	if step.keepsOnlyLatest() {
 		l.remove(slices.DeleteFunc(l.segments(), func(s segment) bool { return s.step != step }))
-	case last.step == step && step == StepCheck:
-		// All tries of check in a row share one section.
-		w.current = last
 	}
 	w.openFile()
 	return w
@@ -157,7 +153,9 @@ func (l Log) lastSegment() segment {
 }
 
 // keepsOnlyLatest reports whether a new section of this step replaces the earlier one.
-func (s Step) keepsOnlyLatest() bool { return s == StepLatestCheck || s == StepReady || s == StepFacts }
+func (s Step) keepsOnlyLatest() bool {
+	return s == StepCheck || s == StepLatestCheck || s == StepReady || s == StepFacts
+}
 
 func (w *SectionWriter) openFile() {
 	_ = os.MkdirAll(w.log.dir, 0o700)

@@ -1,0 +1,39 @@
+package journal
+
+import (
+	"encoding/json"
+	"os"
+	"path/filepath"
+	"time"
+)
+
+// checkFile, in the folder of a log, holds a storedCheck. The root unit exits between two checks, so memory won't do.
+const checkFile = "check.json"
+
+type storedCheck struct {
+	Passed bool      `json:"passed"`
+	At     time.Time `json:"at"`
+}
+
+// CheckResult is how a machine's check script has ended last.
+type CheckResult struct {
+	Passed bool  `json:"passed"`
+	AgeMS  int64 `json:"age_ms"`
+}
+
+// NoteCheck records that check has just ended. It does not wait for the disk, and ignores errors.
+// The result is only shown to people.
+func (l Log) NoteCheck(passed bool) {
+	encoded, _ := json.Marshal(storedCheck{Passed: passed, At: time.Now()})
+	_ = os.WriteFile(filepath.Join(l.dir, checkFile), encoded, 0o600)
+}
+
+// LastCheck returns what NoteCheck has recorded last, or nil.
+func (l Log) LastCheck() *CheckResult {
+	var stored storedCheck
+	encoded, err := os.ReadFile(filepath.Join(l.dir, checkFile))
+	if err != nil || json.Unmarshal(encoded, &stored) != nil {
+		return nil
+	}
+	return &CheckResult{Passed: stored.Passed, AgeMS: max(time.Since(stored.At).Milliseconds(), 0)}
+}
