@@ -77,11 +77,14 @@ func (m *LoginMessages) Write(text []byte) (int, error) {
 		m.line = m.line[:0]
 		if line != "" {
 			m.last = line
-			m.show(line)
+			m.show(newHostKey.ReplaceAllString(line, "Added the host's $1 key to your known hosts."))
 		}
 	}
 	return len(text), nil
 }
+
+// newHostKey matches what ssh prints at each first login. Behind the host's name, that is too long for one row.
+var newHostKey = regexp.MustCompile(`^Warning: Permanently added '.*' \((\S+)\) to the list of known hosts\.$`)
 
 // show breaks a long line itself. If the terminal did that, the host would choose how the next row begins.
 func (m *LoginMessages) show(line string) {

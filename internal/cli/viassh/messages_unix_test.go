@@ -81,3 +81,15 @@ func TestAHostThatHangsAtLoginIsNamed(t *testing.T) {
 		}
 	}
 }
+
+func TestANewHostKeyTakesOneLine(t *testing.T) {
+	const warning = "Warning: Permanently added '[192.0.2.1]:2222' (ED25519) to the list of known hosts."
+	loginRuns(t, `echo "`+warning+`" >&2; exit 255`)
+	var shown strings.Builder
+	link := Link{Host: "birch", Stderr: &shown}
+	_ = link.openRelay(t.Context())
+
+	if strings.Count(shown.String(), "\n") != 1 {
+		t.Errorf("the user sees %q", shown.String())
+	}
+}
