@@ -223,6 +223,9 @@ func (r *remoteRestore) examineHost() (err error) {
 		return ui.Refusal("refused-by-rule", refusal.Advice, "nothing was changed, because %s", refusal.Reason)
 	}
 	r.warnings = hostplan.RestoreWarnings(target, action)
+	if len(r.firewallAllow) == 0 {
+		r.warnings = append(r.warnings, target.FirewallWarnings()...)
+	}
 
 	switch action {
 	case hostplan.Install:
@@ -316,9 +319,11 @@ func (r *remoteRestore) makeVoter() error {
 			"sudo pacectl trust --remove FINGERPRINT", r.host)
 	}
 
-	if err := setup.Start(r.shell, r.settings...); err != nil {
+	notes, err := setup.Start(r.shell, r.settings...)
+	if err != nil {
 		return err
 	}
+	noteAll(r.session, notes)
 	return setup.GrantAdmin(r.session.Ctx, r.shell)
 }
 

@@ -32,6 +32,7 @@ type Facts struct {
 	MachineID  string        // of /etc/machine-id
 	ClockAhead time.Duration // the host's clock minus the workstation's
 	Systemd    bool          // systemd is running
+	Firewall   string        // "ufw" or "firewalld", if that is on, and has got no rules from --firewall-allow
 	RootLogin  bool          // the ssh login is root's own
 	HasProgram bool          // pace-node is installed
 	HasState   bool          // a node has run here
@@ -86,6 +87,9 @@ func ParseFacts(lines string, now time.Time) Facts {
 		Processor: values["processor"], Hostname: values["hostname"], MachineID: values["machine-id"],
 		Systemd: values["systemd"] == "yes", RootLogin: values["uid"] == "0",
 		HasProgram: values["program"] == "yes", HasState: values["state"] == "yes",
+	}
+	if values["firewall-rules"] != "yes" {
+		facts.Firewall = values["firewall"]
 	}
 	switch kernel := values["kernel"]; {
 	case kernel == "Linux":

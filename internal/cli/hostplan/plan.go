@@ -25,6 +25,8 @@ type Request struct {
 	FleetID string
 	// Key is the fingerprint of the signing key, or "" if init will create one.
 	Key string
+	// OpensFirewall says that the command has --firewall-allow.
+	OpensFirewall bool
 }
 
 // Action is what happens to a host.
@@ -54,6 +56,8 @@ type Plan struct {
 	// Adopts says that init would take over an existing fleet whose first host does not trust the signing key.
 	// That is normal after a lost key. But a stranger's fleet may also have approved that host, and made it a voter.
 	Adopts bool
+
+	opensFirewall bool
 }
 
 // Refusal is a rule that forbids the whole command, or the work on one host.
@@ -73,7 +77,7 @@ func Decide(r Request) (Plan, error) {
 		return Plan{}, err
 	}
 
-	plan := Plan{FleetID: r.FleetID}
+	plan := Plan{FleetID: r.FleetID, opensFirewall: r.OpensFirewall}
 	if r.Voters > 0 {
 		first := r.Hosts[0]
 		if err := checkFirst(first, r.Key); err != nil {
@@ -237,6 +241,9 @@ func (p Plan) Warnings() (warnings []string) {
 			warnings = append(warnings, "You log in to "+step.Name+" as root. "+
 				"If one of your scripts turned off root's login, you could no longer reach the fleet.")
 		}
+		if step.Votes && !p.opensFirewall {
+			warnings = append(warnings, step.FirewallWarnings()...)
+		}
 
 		hostname := strings.ToLower(step.Hostname)
 		if other, taken := named[hostname]; taken {
@@ -247,4 +254,14 @@ func (p Plan) Warnings() (warnings []string) {
 		}
 	}
 	return warnings
+}
+
+// FirewallWarnings is for a host that becomes a voter without --firewall-allow. Only a voter needs an open port.
+// The administrator may have opened it by hand, so this is no refusal.
+func (h Host) FirewallWarnings() []string {
+	if h.Firewall == "" {
+		return nil
+	}
+	return []string{h.Firewall + " is active on " + h.Name + ", and may keep other machines from its TCP port 6674. " +
+		"To open pace-node's ports, add --firewall-allow=NETWORK, with your own network, such as 10.0.0.0/8."}
 }

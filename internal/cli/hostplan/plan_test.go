@@ -201,6 +201,31 @@ func TestWarnings(t *testing.T) {
 	}
 }
 
+func TestThePlanNamesAVotersFirewall(t *testing.T) {
+	tests := map[string]struct {
+		voter, learner string // what the hosts say
+		opens          bool
+		want           int
+	}{
+		"on the voter":          {voter: "firewall firewalld", want: 1},
+		"on a learner":          {learner: "firewall ufw"},
+		"with --firewall-allow": {voter: "firewall ufw", opens: true},
+		"opened earlier":        {voter: "firewall ufw\nfirewall-rules yes"},
+	}
+	for name, test := range tests {
+		t.Run(name, func(t *testing.T) {
+			says := func(lines string) func(*Host) {
+				return func(h *Host) { h.Firewall = ParseFacts(lines, time.Now()).Firewall }
+			}
+			hosts := []Host{empty("alder", says(test.voter)), empty("birch", says(test.learner))}
+			plan, _ := Decide(Request{Voters: 1, Hosts: hosts, OpensFirewall: test.opens})
+			if len(plan.Warnings()) != test.want {
+				t.Errorf("got %q", plan.Warnings())
+			}
+		})
+	}
+}
+
 func TestAHostMustProveItsKey(t *testing.T) {
 	nonce, earlierNonce := [32]byte{1}, [32]byte{2}
 	birch, cedar := machineKey("birch"), machineKey("cedar")

@@ -15,6 +15,7 @@ import (
 	"pace-node/internal/cli/local"
 	"pace-node/internal/cli/rootshell"
 	"pace-node/internal/machine/host"
+	"pace-node/internal/util/display"
 	"pace-node/internal/util/version"
 )
 
@@ -28,6 +29,9 @@ echo "clock $(date +%s)"
 echo "machine-id $(cat /etc/machine-id)"
 [ ! -r /etc/os-release ] || (. /etc/os-release; echo "system ${NAME% Linux} $VERSION_ID")
 [ ! -d /run/systemd/system ] || echo "systemd yes"
+! grep -qs '^ENABLED=yes' /etc/ufw/ufw.conf || echo "firewall ufw"
+! systemctl -q is-active firewalld 2>/dev/null || echo "firewall firewalld"
+[ ! -e /etc/pace-node/firewall-rules ] || echo "firewall-rules yes"
 [ ! -d /var/lib/pace-node ] || echo "state yes"
 ! command -v pace-node >/dev/null || echo "program yes"`
 
@@ -139,11 +143,20 @@ func Register(shell *rootshell.Shell, flags ...string) error {
 }
 
 // Start stores flags as settings of the service, and starts it. A running service restarts only if they are new.
-func Start(shell *rootshell.Shell, flags ...string) error {
-	if _, err := shell.Run("pace-node --install-service "+quoteAll(flags), ""); err != nil {
-		return fmt.Errorf("cannot start the service: %w", err)
+// notes has what the host could not do, such as opening its firewall, in sentences.
+func Start(shell *rootshell.Shell, flags ...string) (notes []string, err error) {
+	output, err := shell.Run("pace-node --install-service "+quoteAll(flags), "")
+	if err != nil {
+		return nil, fmt.Errorf("cannot start the service: %w", err)
 	}
-	return nil
+
+	const maxNotes = 5 // The host may be hacked.
+	for line := range strings.Lines(string(output)) {
+		if note, isNote := strings.CutPrefix(line, "note "); isNote && len(notes) < maxNotes {
+			notes = append(notes, shell.Host+" says "+display.Quote(note))
+		}
+	}
+	return notes, nil
 }
 
 func quoteAll(words []string) string {

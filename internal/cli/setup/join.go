@@ -117,9 +117,9 @@ func (j *job) install(t *target) error {
 }
 
 // start makes a host's node run with the settings, and updates t.Node.
-func (j *job) start(t *target) error {
+func (j *job) start(t *target) (err error) {
 	if !t.Node.Running || len(j.Settings) > 0 {
-		if err := Start(t.shell, j.Settings...); err != nil {
+		if t.notes, err = Start(t.shell, j.Settings...); err != nil {
 			return err
 		}
 	}

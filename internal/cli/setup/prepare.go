@@ -53,7 +53,7 @@ func (j *job) prepare() (plan overview, err error) {
 		status = statusOn(first.shell)
 	}
 
-	request := hostplan.Request{Voters: j.Voters, FleetID: j.fleetID}
+	request := hostplan.Request{Voters: j.Voters, FleetID: j.fleetID, OpensFirewall: len(j.Settings) > 0}
 	request.Hosts = slicesx.Map(j.targets, func(t *target) hostplan.Host { return t.Host })
 	if j.key != nil {
 		request.Key = j.key.Fingerprint()

@@ -28,7 +28,7 @@ type Options struct {
 	Labels    map[string]map[string]string // for each of Hosts
 	Addresses []string                     // further ways to a voter, as host:port
 	From      string                       // a folder with the programs, or ""
-	Settings  []string                     // flags for each host's service
+	Settings  []string                     // flags for each host's service; only --firewall-allow
 	Yes       bool
 	DryRun    bool
 }
@@ -64,6 +64,7 @@ type target struct {
 
 	member       session.Member // as the voter lists it, once it is online
 	instructions string         // what to type on a host that is installed by hand
+	notes        []string       // see Start
 }
 
 // id returns the machine's id. It derives from the key that the host has proved, so no host or voter can choose it.
@@ -242,6 +243,7 @@ func (j *job) outcome() (result overview) {
 			}
 		}
 		result.rows = append(result.rows, []ui.Styled{ui.Bold(t.Name), state})
+		result.sentences = append(result.sentences, t.notes...)
 	}
 
 	sentence := display.Plural(online, "machine is", "machines are") + " online."
