@@ -125,7 +125,7 @@ type applier struct {
 
 func newApplier(home trust.Home, options Options) *applier {
 	options.ApplyTimeout = cmp.Or(options.ApplyTimeout, signed.DefaultTimeout)
-	options.ConfirmTimeout = cmp.Or(options.ConfirmTimeout, 5*time.Minute)
+	options.ConfirmTimeout = cmp.Or(options.ConfirmTimeout, DefaultConfirmTimeout)
 	options.Log = cmp.Or(options.Log, slog.New(slog.DiscardHandler))
 	if options.Power == nil {
 		options.Power = noPower{}

@@ -17,6 +17,9 @@ import (
 // This file also waits for confirmations. After apply or a boot, the node tests its connections to the fleet, and sends
 // each result to a.confirmations.
 
+// DefaultConfirmTimeout is how long after apply a machine tries to reach the fleet, before it reverts.
+const DefaultConfirmTimeout = 5 * time.Minute
+
 const (
 	// networkTimeout limits the whole wait after a boot, for the fleet and the network together. A part may never come
 	// back, because the bundle may have turned it off. systemd also waits two minutes for the network at boot.

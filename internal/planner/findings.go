@@ -197,7 +197,7 @@ func (p *Plan) findApplying(m *machine, inAttempt bool) finding {
 			remedy = "pacectl show"
 		}
 		return found.because(forDelay, remedy, name,
-			"%s does not answer, and counts as missing in %s", untilMissing.Round(time.Second))
+			"%s does not answer, and counts as missing in %s"+revertsIfLockedOut, untilMissing.Round(time.Second))
 	case !inAttempt && !m.attempt.Adopt: // An attempt with Adopt runs no script, so it is no delay.
 		return found.because(forDelay, "pacectl output", name, "%s is still busy with an earlier change")
 	}

@@ -70,6 +70,9 @@ const StaleEpochCause = "it has not followed the recovery. " +
 
 const cloneCause = "several machines use its key. On each copy, stop the node and run: pace-node --reset-identity"
 
+// revertsIfLockedOut follows the news that a machine does not answer during its attempt.
+const revertsIfLockedOut = ". If the change has locked it out, it starts to revert about 5 minutes after apply"
+
 // NoPushCause explains a machine that is Skipped because of its labels.
 const NoPushCause = "no push selects it"
 
@@ -168,7 +171,7 @@ func (m *machine) stateOfAttempt() (State, string) {
 	case deployment.State == fleet.AttemptMissing && m.Problem != "":
 		return Missing, "since it got the bundle, " + m.Problem
 	case deployment.State == fleet.AttemptMissing:
-		return Missing, "it stopped answering after it got the bundle"
+		return Missing, "it stopped answering after it got the bundle" + revertsIfLockedOut
 	case deployment.Hold.On && deployment.State.Open() && m.isLearner():
 		return Held, deployment.Hold.String() + ". Its apply is still running"
 	case deployment.State == fleet.AttemptOverdue:

@@ -17,6 +17,7 @@ import (
 	"pace-node/internal/planner"
 	"pace-node/internal/rollout/agent"
 	"pace-node/internal/util/async"
+	"pace-node/internal/util/display"
 	"pace-node/internal/util/limit"
 )
 
@@ -391,6 +392,13 @@ func (t *attempt) activity(now time.Time) string {
 	if t.order.Seen == executor.Soaking {
 		left := max(t.order.Soak-now.Sub(t.phaseBegan), 0)
 		return fmt.Sprintf("%s, %s left", activity, left.Round(time.Second))
+	}
+
+	// A firewall rule often spares the open connection, so the machine still answers while its test keeps failing.
+	const usualTest = 10 * time.Second
+	testsNetwork := t.order.Seen == executor.Confirming || t.order.Seen == executor.Reconfirming
+	if testsNetwork && !t.order.Repair && now.Sub(t.phaseBegan) > usualTest {
+		return activity + "; it reverts if they fail for " + display.Span(executor.DefaultConfirmTimeout)
 	}
 	return activity
 }
