@@ -127,7 +127,7 @@ func printMachineTable(f *session.Fleet, t *ui.Text, members []member) {
 	})
 	t.FittedTable(rows, ui.Headings{
 		Always: []string{"NAME"},
-		IfRoom: []string{"ROLE", "STATUS", "CONFIGURATION", "PUSH", "SYSTEM", "LAST SEEN", "VERSION", "LABELS"},
+		IfRoom: []string{"MODE", "STATUS", "CONFIGURATION", "PUSH", "SYSTEM", "LAST SEEN", "VERSION", "LABELS"},
 	})
 }
 
@@ -215,7 +215,7 @@ func printMachine(s *session.Session, t *ui.Text, f *session.Fleet, details *api
 // printRecord lists what the fleet knows about a machine.
 func printRecord(f *session.Fleet, t *ui.Text, m member, check *api.CheckResult) {
 	rows := [][]ui.Styled{
-		{ui.Dim("Role"), ui.Plain(f.Role(m))},
+		{ui.Dim("Mode"), ui.Plain(f.Role(m))},
 		{ui.Dim("Labels"), ui.Plain(strings.Join(labels(m), " "))},
 		{ui.Yellow("But scripts see"), ui.Plain(labelMismatch(m))},
 		{ui.Dim("Configuration"), describeState(m)},
