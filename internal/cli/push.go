@@ -50,7 +50,8 @@ func pushCmd(s *session.Session) *cobra.Command {
 		Short: "Sign a configuration and roll it out",
 		Long: "Sign a folder whose pace.yaml lists files, or that has an apply script.\n" +
 			"Try it on one machine per system and role, then on the rest. For a preview, use pacectl diff.\n" +
-			"A machine runs the newest push that selects it. Scripts run only where the files change.\n" +
+			"A machine runs the newest push that selects it.\n" +
+			"Its scripts run after any change to the folder, even if that is only for other machines.\n" +
 			"If the folder also has a check script, that must pass after apply, or the machine reverts.\n" +
 			"Files that git ignores are left out. A pace.yaml in the folder can hold options, such as soak: 5m.\n" +
 			fmt.Sprintf("The folder may hold %d GiB. ", signed.MaxLarge>>30) +
