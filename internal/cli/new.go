@@ -43,8 +43,8 @@ files:
 # Optional. Runs as root before the files are placed, and must be safe to run again. Windows runs before-files.ps1.
 # Install the packages and create the accounts that your files need. For example:
 #
-# apt-get update -q
-# DEBIAN_FRONTEND=noninteractive apt-get install -qy -o Dpkg::Options::=--force-confold nginx
+# for _ in 1 2 3 4 5 6; do apt-get -q update && break; sleep 20; done    # automatic updates may hold the lock
+# DEBIAN_FRONTEND=noninteractive apt-get install -qy -o DPkg::Lock::Timeout=600 -o Dpkg::Options::=--force-confold nginx
 `},
 	{"apply", 0o755, `#!/bin/sh -e
 # Optional. Runs as root after the files are placed, and must be safe to run again. Windows runs apply.ps1.
