@@ -129,6 +129,7 @@ type Deployment struct {
 	Secrets uint64 // the revision at which its secrets last changed
 
 	AnswerExpired uint64 // the revision at which the helper's answer last expired; see HelperRevision
+	AnswerChanged uint64 // the revision at which that answer last changed; 0 once apply has succeeded with it
 
 	Hold      Hold // from the fleet: grant no attempts
 	LocalHold Hold // from the machine's own administrator, as last reported; its Until is by the machine's clock
@@ -149,6 +150,10 @@ func (d *Deployment) Clean() bool { return d.SucceededIn != "" }
 
 // AtRest reports whether the machine should have the bundle of its last success, and runs no script.
 func (d *Deployment) AtRest() bool { return d.Clean() && !d.State.Open() }
+
+// HasUntestedAnswer reports whether the helper's answer has changed since the machine's last success.
+// It is false before the first success, when the bundle is just as new to the machine as the answer.
+func (d *Deployment) HasUntestedAnswer() bool { return d.Push != 0 && d.AnswerChanged != 0 }
 
 // Lost reports whether the fleet has forgotten the machine's bundle, and has granted no attempt since.
 // Either the machine has lost that bundle, or a recovery has lost the machine's latest attempts.
@@ -514,6 +519,9 @@ func (d *Deployment) succeed(r *Rollout) {
 
 	// A machine that only adopts a new signature runs no script, so it proves nothing new.
 	if !d.Adopt {
+		if d.Attempt > d.AnswerChanged {
+			d.AnswerChanged = 0
+		}
 		d.SucceededIn = d.Group
 		d.ProvenPush = d.PushToProve
 		d.Pending = without(d.Pending, d.Carries)

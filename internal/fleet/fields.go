@@ -111,6 +111,7 @@ func (m *Member) privateFields() []field {
 		{97, &m.LostRemovals},
 		{98, &m.Deployment.Drift},
 		{99, &m.Deployment.LostID},
+		{100, &m.Deployment.AnswerChanged},
 	}
 }
 

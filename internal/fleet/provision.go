@@ -62,6 +62,9 @@ func applyProvision(ch *change, c *Command, m *Member) *refusal {
 	if c.Provision == nil {
 		return refuse(hintBug, "the provisioning record is missing")
 	}
+	if c.Provision.ConfigDigest != m.Provision.ConfigDigest {
+		m.Deployment.AnswerChanged = ch.Revision()
+	}
 	if m.hasMissed(c.Provision) {
 		ch.applyWithLateAnswer(m)
 	}

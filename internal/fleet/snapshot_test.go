@@ -97,7 +97,7 @@ func largestMember() Member {
 			changes[1:], changes, slices.Repeat(changes[:1], MaxPushes+1),
 			math.MaxUint64, digest, text(maxDetail), -6, -7, carried, true, true, math.MaxInt, text(maxGroup),
 			AttemptCutOff, text(MaxLastError), true, true, true, -8, -9,
-			true, changes[1], text(MaxVersion), math.MaxUint64 - 2, math.MaxUint64 - 1,
+			true, changes[1], text(MaxVersion), math.MaxUint64 - 2, math.MaxUint64 - 1, math.MaxUint64 - 4,
 			Hold{true, text(MaxHoldReason), text(maxLogin), -10, -11},
 			Hold{true, text(MaxHoldReason), text(maxLogin), -12, -13}, -14, -15, -16,
 		},

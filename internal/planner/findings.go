@@ -334,11 +334,11 @@ func (p *Plan) explainStop(m *machine, failure *fleet.Failure) explanation {
 	case fleet.StopsAll: // The failure itself is the whole reason.
 	}
 
-	// The helper's files reach the machines without a canary. So they, and not the change, may have made apply fail.
+	// The helper's files reach the machines without a canary. So if they are new, they may have made apply fail.
 	failed, isMember := p.view.Member(failure.ID)
-	if p.facts.Helper && failed.Deployment.State.Failed() {
-		e.why += ". The cause may also be the helper's answer, which passes no gate. " +
-			"After you fix the helper, run pacectl apply " + p.name(failure.ID)
+	if p.facts.Helper && failed.Deployment.State.Failed() && failed.Deployment.HasUntestedAnswer() {
+		e.why += ". The helper's answer for it has changed too. " +
+			"If that is the cause, fix the helper and run pacectl apply " + p.name(failure.ID)
 	}
 
 	// Suggest resuming if the failed machine was removed. Usually the machine was at fault, and not the change.

@@ -109,6 +109,49 @@ func TestMachinesThatWaitedAskTheHelperAgain(t *testing.T) {
 	}
 }
 
+func TestStopSuspectsTheHelperOnlyAfterItsAnswerHasChanged(t *testing.T) {
+	const otherAnswer = `{"configuration":{"a":"other"}}`
+	typo := change{name: "typo", apply: failsIf(func(*host) bool { return true })}
+	needsNoRack := change{name: "v1", apply: failsIf(func(h *host) bool {
+		return h.variables("PACE_")["LABEL_rack"] != ""
+	})}
+
+	// Each case stops a change, and returns what the command has printed.
+	cases := map[string]struct {
+		suspects bool
+		stop     func(s *site, answer string) string
+	}{
+		"the first push": {false, func(s *site, _ string) string {
+			return s.wantExit(s.startPush(typo), 1)
+		}},
+		"a push after a new answer has worked": {false, func(s *site, answer string) string {
+			s.rollOut(v1)
+			s.WriteFile(answer, otherAnswer)
+			s.label(s.key, 0, "all", "rack=7")
+			return s.wantExit(s.startPush(typo), 1)
+		}},
+		"a label with the same answer": {false, func(s *site, _ string) string {
+			s.rollOut(needsNoRack)
+			return s.label(s.key, 1, "all", "rack=7")
+		}},
+		"a label with a new answer": {true, func(s *site, answer string) string {
+			s.rollOut(needsNoRack)
+			s.WriteFile(answer, otherAnswer)
+			return s.label(s.key, 1, "all", "rack=7")
+		}},
+	}
+	for name, c := range cases {
+		t.Run(name, func(t *testing.T) {
+			run(t, 1, 1, func(s *site) {
+				output := c.stop(s, s.useHelper())
+				if strings.Contains(output, "helper") != c.suspects {
+					s.Errorf("suspects the helper: want %v, but the output is:\n%s", c.suspects, output)
+				}
+			})
+		})
+	}
+}
+
 func TestStoppedUpgradeOutlastsAPushAndEndsWithItsRequest(t *testing.T) {
 	cannotUpgrade := failsIf(func(h *host) bool { return h.variables("PACE_")["UPGRADE"] != "" })
 
