@@ -49,6 +49,30 @@ func TestASlipDeepInValuesNamesItsOwnLine(t *testing.T) {
 	}
 }
 
+func TestValuesRefuseWordsThatOnlyLookFalse(t *testing.T) {
+	tests := map[string]struct {
+		text    string
+		refused bool
+	}{
+		"shared":            {"values: {root_login: no}", true},
+		"in capitals":       {"values: {root_login: OFF}", true},
+		"nested":            {"values: {ssh: [{root_login: No}]}", true},
+		"of a machine":      {"machines: {a: {values: {root_login: no}}}", true},
+		"of an entry":       {"files: [{from: a.tmpl, to: /a, values: {root_login: off}}]", true},
+		"through an alias":  {"machines: {a: {labels: &l {web: no}}, b: {values: *l}}", true},
+		"in quotes":         {`values: {root_login: "no", country: 'no'}`, false},
+		"false, and a word": {"values: {root_login: false, no: nothing, forward: yes}", false},
+		"a label":           {"machines: {a: {labels: {web: yes, db: no}}}", false},
+	}
+	for name, test := range tests {
+		t.Run(name, func(t *testing.T) {
+			if _, err := paceyaml.ReadList([]byte(test.text)); (err != nil) != test.refused {
+				t.Errorf("got %v", err)
+			}
+		})
+	}
+}
+
 func TestAMachineCannotListMoreLabelsThanTheFleetTakes(t *testing.T) {
 	text := "machines:\n  a:\n    labels:\n"
 	for i := range 1000 {

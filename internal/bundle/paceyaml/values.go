@@ -38,7 +38,26 @@ func encodeValues(values any) (json.RawMessage, error) {
 	if len(fields) > maxNames {
 		return nil, fmt.Errorf("there are more than %d names; group them in mappings", maxNames)
 	}
-	return json.Marshal(fields)
+
+	encoded, err := json.Marshal(fields)
+	if word, looksFalse := errors.AsType[falseWord](err); looksFalse {
+		return nil, word
+	}
+	return encoded, err
+}
+
+// falseWord is "no" or "off" without quotes. Ansible reads that as false, but here it would be a text, which a template
+// takes for true. It is fine as a label, but cannot be encoded as a value.
+type falseWord struct {
+	text string
+	line int
+}
+
+func (w falseWord) MarshalJSON() ([]byte, error) { return nil, w }
+
+func (w falseWord) Error() string {
+	return fmt.Sprintf(`%s in line %d is ambiguous; write false. For the text, write %[1]q, `+
+		"but {{ if }} takes that for true", w.text, w.line)
 }
 
 var decimalNumber = lazy.Regexp(`^(0|-?[1-9][0-9]*)(\.[0-9]+)?$`)
@@ -65,6 +84,8 @@ func plainValue(node *yaml.Node) (_ any, err error) {
 		return strings.EqualFold(node.Value, "true"), nil
 	case isNumber && decimalNumber().MatchString(node.Value):
 		return json.Number(node.Value), nil
+	case node.Style == 0 && (strings.EqualFold(node.Value, "no") || strings.EqualFold(node.Value, "off")):
+		return falseWord{node.Value, node.Line}, nil
 	}
 	return node.Value, config.CheckPlain(node)
 }
@@ -185,6 +206,8 @@ func labelsOf(value any) (map[string]string, error) {
 		switch value := fields[key].(type) {
 		case string, json.Number, bool:
 			labels[key] = fmt.Sprint(value)
+		case falseWord:
+			labels[key] = value.text
 		}
 		if labels[key] == "" {
 			return nil, fmt.Errorf("%s needs one value; for several roles, write: {web: yes, db: yes}", quote(key))
