@@ -61,14 +61,21 @@ func (l List) Find(name string) (Listed, bool) {
 	return l.Machines[i], true
 }
 
-// CheckRename fails if a machine would lose its own values because it has another name than in its last good attempt.
+// CheckRename fails if a machine has another name than in its last good attempt, and that former name is still listed.
+// The machine would lose its own values, or get another machine's. A name is only a claim, so it takes a signed list
+// without the former name to allow that.
 func (l List) CheckRename(former, present string) error {
 	_, wasListed := l.Find(former)
-	if _, isListed := l.Find(present); wasListed && !isListed {
-		return fmt.Errorf("pace.yaml lists this machine as %s, but its name is %s now; change the name there, and push",
-			former, present)
+	_, isListed := l.Find(present)
+	switch {
+	case !wasListed || CompareNames(former, present) == 0:
+		return nil
+	case isListed:
+		return fmt.Errorf("it was %s, and now claims the listed name %s; if that is right, "+
+			"push once to it alone, without %[1]s in machines", former, present)
 	}
-	return nil
+	return fmt.Errorf("pace.yaml lists this machine as %s, but its name is %s now; change the name there, and push",
+		former, present)
 }
 
 // UnlabeledError says that a machine lacks labels that the list expects it to have.
