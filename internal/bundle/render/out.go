@@ -7,7 +7,9 @@ import (
 	"os"
 	"path"
 	"path/filepath"
+	"slices"
 	"strings"
+	"unicode"
 
 	"pace-node/internal/bundle/list"
 	"pace-node/internal/bundle/pack"
@@ -66,7 +68,7 @@ func (o *Out) Write(ctx context.Context, b *Bundle, m list.Machine) (problems []
 		if list.IsWindowsPath(file.To) { // C:\Shop\shop.ini becomes C/Shop/shop.ini.
 			name = m.Name + "/" + file.To[:1] + strings.ReplaceAll(file.To[2:], `\`, "/")
 		}
-		if err := o.create(name, content, folders); err != nil {
+		if err := o.create(withoutRepository(name), content, folders); err != nil {
 			unwritten = append(unwritten, fmt.Sprintf("cannot write %s on this computer: %v", file.To, err))
 		}
 		return nil
@@ -80,6 +82,25 @@ func (o *Out) Write(ctx context.Context, b *Bundle, m list.Machine) (problems []
 		text = append(text, line+"\n"...)
 	}
 	return append(problems, unwritten...), o.create(m.Name+".txt", text, map[string]bool{".": true})
+}
+
+// repositoryNames make a folder a repository, whose settings can name commands. A bare one of git needs only its HEAD.
+// git~1 is the short name of .git on Windows.
+var repositoryNames = []string{".git", "git~1", "head", ".hg", ".jj", ".svn"}
+
+// withoutRepository adds "_" to each part of a path that is one of the repositoryNames on some file system.
+// Otherwise a pull request could run a command, once somebody starts git in the rendered folder.
+func withoutRepository(name string) string {
+	parts := strings.Split(name, "/")
+	for i, part := range parts {
+		// macOS ignores some invisible characters in a name, and Windows the dots and spaces at its end.
+		visible := strings.Join(strings.FieldsFunc(part, func(r rune) bool { return unicode.Is(unicode.Cf, r) }), "")
+		isMachine := i == 0 // Its name cannot start with a dot, and a folder is no HEAD.
+		if !isMachine && slices.Contains(repositoryNames, strings.ToLower(strings.TrimRight(visible, ". "))) {
+			parts[i] += "_"
+		}
+	}
+	return strings.Join(parts, "/")
 }
 
 // create writes a new file, whose name has forward slashes. folders has those that are known to exist.
