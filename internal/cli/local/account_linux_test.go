@@ -5,6 +5,7 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
+	"slices"
 	"syscall"
 	"testing"
 
@@ -108,4 +109,26 @@ func TestRootUsesStateAsServiceAccount(t *testing.T) {
 			t.Errorf("got %v, want ErrUnsafe", err)
 		}
 	})
+}
+
+type purgeableWithAccount struct{ *purgeable }
+
+func (purgeableWithAccount) Account() (uid, gid int, ok bool) { return serviceID, serviceID, true }
+
+func TestPurgeReadsNoRecordOfTheServicesAccount(t *testing.T) {
+	if os.Geteuid() != 0 {
+		t.Skip("switching to the service's account needs root")
+	}
+	h := newPurgeable(t)
+	for _, folder := range []string{"/state", "/state/bundle", "/bundles"} {
+		h.write(folder+"/placed-files.json", `{"records": {"`+h.root+folder+`": {}}}`)
+	}
+	if err := os.Chown(h.service, serviceID, serviceID); err != nil {
+		t.Fatal(err)
+	}
+
+	plan, err := New(purgeableWithAccount{h}, settings(t, "--uninstall-service", "--purge")).PlanPurge()
+	if err != nil || !slices.Equal(plan.Placed, []string{h.root + "/bundles"}) {
+		t.Errorf("got %q, %v", plan.Placed, err)
+	}
 }

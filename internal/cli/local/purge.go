@@ -57,6 +57,11 @@ func (m *Machine) PlanPurge() (p Purge, err error) {
 			return p, err
 		}
 
+		// The service may be hacked, so root neither reads nor repeats a record that its account could have written.
+		if uid, _, hasAccount := m.host.Account(); hasAccount && ownsPathOrAncestor(uid, folder.Path) {
+			continue
+		}
+
 		// The root unit has a folder of its own for bundles. Any other node has one in its state directory.
 		for _, home := range []string{folder.Path, filepath.Join(folder.Path, statedir.BundleDir)} {
 			placed, err := files.PlacedPaths(home)
