@@ -1,8 +1,11 @@
 package host
 
 import (
+	"context"
+	"errors"
 	"strings"
 	"testing"
+	"time"
 )
 
 func TestPlainName(t *testing.T) {
@@ -15,4 +18,27 @@ func TestPlainName(t *testing.T) {
 			t.Errorf("%q: %q, want %q", host, got, want)
 		}
 	}
+}
+
+func TestAMacKeepsTheNameThatWasSet(t *testing.T) {
+	var mac macName
+	now := time.Now()
+	want := func(settings map[string]string, want string) {
+		t.Helper()
+		scutil := func(_ context.Context, _ string, args ...string) (string, error) {
+			if name, isSet := settings[args[1]]; isSet {
+				return name, nil
+			}
+			return "not set", errors.New("exit status 1")
+		}
+		now = now.Add(time.Hour)
+		if got := mac.get(scutil, now); got != want {
+			t.Errorf("with %v, got %q", settings, got)
+		}
+	}
+
+	want(nil, "")
+	want(map[string]string{"LocalHostName": "mac1"}, "mac1")
+	want(nil, "mac1")
+	want(map[string]string{"LocalHostName": "mac1", "HostName": "build1"}, "build1")
 }
