@@ -51,6 +51,7 @@ func (p *packer) readList() {
 		p.written.Keys = []string{"files"} // Do not also complain that there is no apply.
 	}
 	p.hasList = len(p.written.Keys) > 0
+	p.typos = p.written.Typos()
 
 	// These decide which systems the files must suit.
 	for _, entry := range p.written.Files {
@@ -73,6 +74,14 @@ func (p *packer) expandList() list.List {
 		p.note("%s is no template, so {{ }} stays as it is in its values and commands", OptionsFile)
 	}
 
+	for _, written := range p.written.Files {
+		p.dropMentionedTypos([]byte(written.Then))
+	}
+	for _, typo := range p.typos {
+		p.note("%s gives %s the value %s, which nothing mentions; did you mean %s?",
+			OptionsFile, typo.Machine, typo.Name, typo.Shared)
+	}
+
 	byName := p.entriesByName()
 	for _, written := range p.written.Files {
 		entries, err := p.expandEntry(written, byName)
@@ -86,6 +95,10 @@ func (p *packer) expandList() list.List {
 		p.Lines = append(p.Lines, slices.Repeat([]int{written.Line}, len(entries))...)
 	}
 	return expanded
+}
+
+func (p *packer) dropMentionedTypos(text []byte) {
+	p.typos = slices.DeleteFunc(p.typos, func(typo paceyaml.Typo) bool { return typo.Mention.Match(text) })
 }
 
 // checkValues sets p.renderer, and checks that the scripts of every machine can get its values.

@@ -95,6 +95,7 @@ type packer struct {
 	written   paceyaml.List
 	listSize  int64                 // about the bytes of the entries with from, so far
 	renderer  *templates.Renderer   // checks the templates
+	typos     []paceyaml.Typo       // that no file has mentioned so far
 	untreated map[string]bool       // the files that look like templates, but are none
 	templates map[string][]byte     // the content of each template, by name
 	large     map[string]list.Large // by name; only filled if there is a list

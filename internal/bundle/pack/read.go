@@ -53,6 +53,9 @@ func (p *packer) readSmall(entry *tar.Header, file *os.File) ([]byte, error) {
 		return nil, errChangedWhilePacking
 	}
 	content = content[:size]
+	if entry.Name != OptionsFile {
+		p.dropMentionedTypos(content)
+	}
 	if p.hasList && strings.HasSuffix(entry.Name, list.TemplateSuffix) {
 		p.templates[entry.Name] = content
 	} else if p.hasList && ourAction().Match(content) {
