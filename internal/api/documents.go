@@ -284,6 +284,8 @@ type MemberStatus struct {
 	LabelMismatch *LabelMismatch `json:"label_mismatch,omitempty"`
 	// AppliedName is the $PACE_NAME that apply saw last. It is only set if the machine has been renamed since.
 	AppliedName string `json:"applied_name,omitempty"`
+	// NearlyListed is set if pace.yaml lacks the machine, but lists this name, which differs only in its domain.
+	NearlyListed string `json:"nearly_listed,omitempty"`
 	// RebootDeferred is set if the machine "needs reboot", and will reboot by itself once that disturbs nobody.
 	RebootDeferred bool `json:"reboot_deferred,omitempty"`
 	// Deferral is set if an unhealthy or drifted machine is also deferred. It is the reason that the machine gives.

@@ -38,6 +38,8 @@ type Summary struct {
 	Unselected Group `json:"unselected,omitzero"`
 	// NeverConfigured has the deferred machines that have no push yet.
 	NeverConfigured Group `json:"never_configured,omitzero"`
+	// NearlyListed has the machines with MemberStatus.NearlyListed.
+	NearlyListed Group `json:"nearly_listed,omitzero"`
 
 	Deferred  Waits `json:"deferred,omitzero"`
 	Held      Waits `json:"held,omitzero"`
@@ -119,6 +121,7 @@ func Summarize(members []*MemberStatus) Summary {
 		s.Replaced.addIf(offline && hasOnlineNamesake, m)
 		s.Unselected.addIf(m.Target == 0, m)
 		s.NeverConfigured.addIf(m.Configuration == planner.Deferred && m.Push == 0, m)
+		s.NearlyListed.addIf(m.NearlyListed != "", m)
 
 		if m.Configuration != planner.Unconfigured {
 			s.Configuration[m.Configuration]++

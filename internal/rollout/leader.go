@@ -6,6 +6,7 @@ import (
 	"sync"
 	"time"
 
+	"pace-node/internal/bundle/list"
 	"pace-node/internal/fleet"
 	"pace-node/internal/planner"
 	"pace-node/internal/planner/downloads"
@@ -44,6 +45,8 @@ type leader struct {
 	// usual has the times with which the planner compares downloads. It is passed on in the same way.
 	usual map[planner.Peers]time.Duration
 
+	listedNames map[int]list.Names // of the machines in pace.yaml, by the number of the push
+
 	// A recovery can take the fleet back to an older state. survey records what the machines have that is newer.
 	survey survey
 
@@ -61,6 +64,8 @@ func (s *Service) Lead(ctx context.Context) {
 		contacts:  map[string]*contact{},
 		downloads: map[string]download{},
 		survey:    survey{wake: make(async.Signal, 1), answers: map[string]surveyAnswer{}},
+
+		listedNames: map[int]list.Names{},
 	}
 	s.leader.Store(l)
 	// When the term ends, wait for the workers first. Clear the rollout's warnings and problems last.
@@ -141,6 +146,7 @@ func (l *leader) step(ctx context.Context) (busy bool, err error) {
 	l.mu.Unlock()
 	changes := next.Changes()
 	l.showHealth(next, changes)
+	l.readListedNames(ctx, v)
 	l.stepDownloads(ctx, next)
 	for _, id := range next.Ask {
 		l.askDeferred(ctx, id)

@@ -57,27 +57,11 @@ func (s *Service) ListFiles(ctx context.Context, from api.Sender, request api.Fi
 // ListEntries returns one page of the places to which a push sends its files, after the first request.Skip.
 // It needs no cache, because the list is at the start of the archive.
 func (s *Service) ListEntries(ctx context.Context, from api.Sender, request api.FilesRequest) (api.EntryList, error) {
-	const maxList = 2 << 20 // bytes, for about 20,000 entries; a stolen key could otherwise fill the leader's memory
-
 	push, err := s.openPush(ctx, request.Number)
 	if err != nil {
 		return api.EntryList{}, err
 	}
-	if !push.header.Files {
-		return api.EntryList{Serial: push.Serial}, nil
-	}
-
-	queue := listQueue{limitedLogin: from.Limited, limitedSigner: push.LimitedSigner()}
-	unlock, err := s.listings.unpacking.Take(ctx, queue)
-	if err != nil {
-		return api.EntryList{}, err
-	}
-	defer unlock()
-	encoded, err := signed.ReadFileList(interruptible{ctx, push.archive}, maxList)
-	if err != nil {
-		return api.EntryList{}, err
-	}
-	all, err := list.Decode(encoded)
+	all, err := s.listOf(ctx, push, from.Limited)
 	if err != nil {
 		return api.EntryList{}, err
 	}
@@ -85,6 +69,26 @@ func (s *Service) ListEntries(ctx context.Context, from api.Sender, request api.
 	page := all.Outline()
 	page.Entries = pageOf(page.Entries, request.Skip)
 	return api.EntryList{Serial: push.Serial, Total: len(all.Entries), Outline: page}, nil
+}
+
+// listOf returns the list of a push, which is empty if the push has none.
+func (s *Service) listOf(ctx context.Context, push *storedPush, limitedLogin bool) (list.List, error) {
+	const maxList = 2 << 20 // bytes, for about 20,000 entries; a stolen key could otherwise fill the leader's memory
+	if !push.header.Files {
+		return list.List{}, nil
+	}
+
+	queue := listQueue{limitedLogin: limitedLogin, limitedSigner: push.LimitedSigner()}
+	unlock, err := s.listings.unpacking.Take(ctx, queue)
+	if err != nil {
+		return list.List{}, err
+	}
+	defer unlock()
+	encoded, err := signed.ReadFileList(interruptible{ctx, push.archive}, maxList)
+	if err != nil {
+		return list.List{}, err
+	}
+	return list.Decode(encoded)
 }
 
 // pageOf returns as many items as fit into one answer, after the first skip.

@@ -124,6 +124,7 @@ func (s *Service) Describer(v *fleet.View) func(*fleet.Member, *api.MemberStatus
 		describeMachine(basis.For(m, facts), m, out)
 		out.LabelMismatch = s.LabelMismatch(m)
 		out.AppliedName = s.appliedName(m)
+		out.NearlyListed = s.nearlyListed(out.Target, m.Name)
 	}
 }
 

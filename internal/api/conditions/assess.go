@@ -22,6 +22,7 @@ const (
 	VoterOffline    = "voter-offline"
 	Unselected      = "unselected"
 	NeverConfigured = "never-configured"
+	NearlyListed    = "nearly-listed"
 	UnusedSecret    = "unused-secret"
 	OrphanedSecret  = "orphaned-secret"
 	OrphanedPush    = "orphaned-push"
@@ -158,6 +159,12 @@ func CannotReach(voter, why string) string {
 	return "This machine cannot reach the voter " + voter + ": " + why
 }
 
+// NotListed explains a machine with MemberStatus.NearlyListed.
+func NotListed(m api.MemberStatus) string {
+	return display.Word(m.Name) + " is not listed in pace.yaml, so it gets only the shared values. The list has " +
+		display.Word(m.NearlyListed) + ". List the machine under its own name"
+}
+
 func (a *assessment) addWarnings() {
 	name := func(m api.MemberStatus) string { return a.name(m.ID) }
 	warn := func(id, detail, remedy string) {
@@ -180,6 +187,10 @@ func (a *assessment) addWarnings() {
 	if unselected := a.Summary.Unselected; pushesLeaveOutMachines && unselected.Count > 0 {
 		names := list(unselected.First, unselected.Count, name)
 		warn(Unselected, "No push selects "+names+". Assign a label, or push for more machines", "pacectl history")
+	}
+
+	for _, m := range a.Summary.NearlyListed.First {
+		warn(NearlyListed, NotListed(m), "pacectl push FOLDER")
 	}
 
 	if unused := a.UnusedSecrets; len(unused) > 0 {

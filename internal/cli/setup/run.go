@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"pace-node/internal/api"
+	"pace-node/internal/api/conditions"
 	"pace-node/internal/cli/hostplan"
 	"pace-node/internal/cli/rootshell"
 	"pace-node/internal/cli/session"
@@ -237,6 +238,9 @@ func (j *job) outcome() (result overview) {
 			}
 			if t.Votes {
 				state.Text += ", voter"
+			}
+			if t.member.NearlyListed != "" {
+				result.sentences = append(result.sentences, conditions.NotListed(t.member)+", and push.")
 			}
 			if t.member.SharedName {
 				result.sentences = append(result.sentences, j.sharedNameAdvice(t)...)
