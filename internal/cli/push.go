@@ -230,7 +230,7 @@ func confirmPush(f *session.Fleet, p review.Proposal, folder string, packed *pac
 	if !yes { // Finding the other reasons takes time.
 		reasons, _ = r.Reasons(effects)
 	}
-	return out.ConfirmOrNote(yes, reasons)
+	return out.ConfirmOrNote(yes, slices.Concat(p.Risks, reasons))
 }
 
 // proposePacked describes the push of a packed folder before it is signed. words are the values of --only.
@@ -239,10 +239,12 @@ func proposePacked(s *session.Session, packed *pack.Packed, words []string) (rev
 	if err != nil {
 		return review.Proposal{}, err
 	}
-	if err := checkListed(s, packed, only); err != nil {
+	risks, err := checkListed(s, packed, only)
+	if err != nil {
 		return review.Proposal{}, err
 	}
 	proposed, err := review.Propose(s, fmt.Sprintf("%x", sha256.Sum256(packed.Archive)), only)
+	proposed.Risks = risks
 	proposed.InGit = packed.Origin.Commit != ""
 	return proposed, err
 }
@@ -443,7 +445,7 @@ func previewPush(s *session.Session, folder string, packed *pack.Packed, options
 		} else if target.Number != 0 {
 			t.Line("That is the difference from %s.", session.DescribePush(target))
 		}
-		for _, line := range slices.Concat(effects.Lines, reasons) {
+		for _, line := range slices.Concat(effects.Lines, proposed.Risks, reasons) {
 			t.Line("%s", line)
 		}
 		t.Line("Nothing was pushed.")

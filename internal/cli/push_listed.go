@@ -21,11 +21,11 @@ import (
 	"pace-node/internal/util/slicesx"
 )
 
-// compareListed notes where the list and the fleet disagree. It returns the members that have a listed name.
+// compareListed notes where the list and the fleet disagree. It returns all members, if there is a list.
 //
 // That is only a note, because people list a machine before they add it. It suggests no label command:
 // a hacked machine could take a listed name, and would then get the secrets of that name's labels.
-func compareListed(s *session.Session, packed *pack.Packed) (listedMembers []member, err error) {
+func compareListed(s *session.Session, packed *pack.Packed) ([]member, error) {
 	if packed.List == nil || len(packed.List.Machines) == 0 {
 		return nil, nil
 	}
@@ -42,7 +42,6 @@ func compareListed(s *session.Session, packed *pack.Packed) (listedMembers []mem
 			unlisted = append(unlisted, cmp.Or(m.Name, m.ID))
 			continue
 		}
-		listedMembers = append(listedMembers, m)
 		owners[listed.Name]++
 		if has, lists := differingWords(machineOf(m), listed); has != lists {
 			differences = append(differences,
@@ -74,7 +73,7 @@ func compareListed(s *session.Session, packed *pack.Packed) (listedMembers []mem
 	if len(differences) > most {
 		s.UI.Note("the list is also wrong for %s", ui.Count(len(differences)-most, "more machine"))
 	}
-	return listedMembers, nil
+	return everybody.Members, nil
 }
 
 func machineOf(m member) list.Machine {
@@ -103,39 +102,102 @@ func differingWords(actual list.Machine, listed list.Listed) (has, lists string)
 	return describe(actual, expected), describe(expected, actual)
 }
 
-// checkListed refuses a push whose files would not render on a listed machine that it selects.
-// It uses that machine's signed labels, as the machine will, so a list that is out of date stops no push.
-func checkListed(s *session.Session, packed *pack.Packed, only fleet.Selector) error {
+// checkListed refuses a push whose files would not render on a listed machine that it selects. If they would not
+// render on an unlisted one, that is a reason to ask first, because such a machine may become the canary.
+// It uses each machine's signed labels, as the machine will, so a list that is out of date stops no push.
+func checkListed(s *session.Session, packed *pack.Packed, only fleet.Selector) (risks []string, err error) {
 	members, err := compareListed(s, packed)
 	if err != nil || len(members) == 0 {
-		return err
+		return nil, err
 	}
 	bundle, err := render.Open(packed)
 	if err != nil {
-		return err
+		return nil, err
 	}
 
-	var found renderProblems
+	var listed [][]member // each alone, because it has its own values
+	var unlisted []member
 	for _, m := range members {
+		_, isListed := bundle.List.Find(m.Name)
 		awaitsLabels := m.Push == 0 && bundle.List.CheckLabels(machineOf(m)) != nil // It will be blocked.
-		if m.Platform == "" || !session.Selects(only, m) || awaitsLabels {
-			continue
+		switch {
+		case m.Platform == "" || !session.Selects(only, m) || awaitsLabels:
+		case isListed:
+			listed = append(listed, []member{m})
+		case m.Hold == nil:
+			unlisted = append(unlisted, m)
 		}
-		texts, err := bundle.Render(s.Ctx, machineOf(m), func(render.File) error { return nil })
-		if _, isEndless := errors.AsType[templates.LimitError](err); isEndless {
-			found.add(m.Name, []string{err.Error()})
+	}
+
+	problems, _, err := renderGroups(s, bundle, listed)
+	if err != nil {
+		return nil, err
+	}
+	if problems != "" {
+		return nil, ui.UsageError("Nothing was pushed. Fix that, or leave those machines out with --only.",
+			"the files would not render on %s", problems)
+	}
+
+	problems, failing, err := renderGroups(s, bundle, groupAlike(bundle.List, unlisted))
+	if err != nil || problems == "" {
+		return nil, err
+	}
+	return []string{
+		"The files would not render on " + problems,
+		s.Hint(pack.OptionsFile + " does not list such a machine, and its failure can stop the push for all. " +
+			"List it, or run: pacectl hold " + strings.Join(slicesx.Map(failing, session.ArgOf), " ")),
+	}, nil
+}
+
+// groupAlike groups the unlisted members that differ only in their names. A fleet may have thousands.
+func groupAlike(l list.List, members []member) (groups [][]member) {
+	inOnly := map[string]bool{} // Among these words are the ids of the machines that have entries of their own.
+	for _, entry := range l.Entries {
+		for _, word := range entry.Only {
+			inOnly[word] = true
+		}
+	}
+
+	position := map[string]int{}
+	for _, m := range members {
+		kind := fmt.Sprintf("%s %q", m.Platform, m.Labels)
+		if inOnly[m.ID] {
+			kind = m.ID
+		}
+		if _, isKnown := position[kind]; !isKnown {
+			position[kind] = len(groups)
+			groups = append(groups, nil)
+		}
+		groups[position[kind]] = append(groups[position[kind]], m)
+	}
+	return groups
+}
+
+// renderGroups renders the first machine of each group. problems describes the first few failures, or is "".
+func renderGroups(
+	s *session.Session, bundle *render.Bundle, groups [][]member,
+) (problems string, failing []member, _ error) {
+	var found renderProblems
+	for _, group := range groups {
+		texts, err := bundle.Render(s.Ctx, machineOf(group[0]), func(render.File) error { return nil })
+		_, isEndless := errors.AsType[templates.LimitError](err)
+		if isEndless {
+			texts = []string{err.Error()}
+		} else if err != nil {
+			return "", nil, err
+		}
+
+		if len(texts) > 0 {
+			failing = append(failing, group...)
+			for _, m := range group {
+				found.add(m.Name, texts)
+			}
+		}
+		if isEndless { // It would take long for every group.
 			break
 		}
-		if err != nil {
-			return err
-		}
-		found.add(m.Name, texts)
-	}
-	if len(found.all) == 0 {
-		return nil
 	}
 
 	shown := slicesx.Map(found.all[:min(len(found.all), ui.MaxFailures)], describeRenderProblem)
-	return ui.UsageError("Nothing was pushed. Fix that, or leave those machines out with --only.",
-		"the files would not render on %s", strings.Join(shown, "; on "))
+	return strings.Join(shown, "; on "), failing, nil
 }

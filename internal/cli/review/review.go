@@ -28,6 +28,7 @@ type Proposal struct {
 	Restores int         // the number of the push that a rollback signs again; else 0
 	InGit    bool        // its folder is a git checkout
 	Selected api.Summary // the machines that it is for
+	Risks    []string    // the caller's own reasons to ask first
 }
 
 // Propose returns the proposal to give an archive to the machines that a selector means.
