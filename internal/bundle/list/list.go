@@ -42,7 +42,7 @@ type Entry struct {
 
 	Template   bool            `json:"template,omitempty"`   // From is a template
 	Values     json.RawMessage `json:"values,omitempty"`     // an object, for the template
-	Secrets    []string        `json:"secrets,omitempty"`    // that the template may use, or AnySecret; only for messages
+	Secrets    []string        `json:"secrets,omitempty"`    // names in the template, or AnySecret; for messages
 	Executable bool            `json:"executable,omitempty"` // a new file gets mode 755, and not 644
 	Large      Large           `json:"large,omitzero"`       // set if the archive does not hold the content of From
 
