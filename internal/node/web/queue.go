@@ -14,6 +14,10 @@ import (
 // The limit is for each state, so that thousands of waiting machines cannot hide one that has failed.
 const shownPerState = 5
 
+// hiddenQueueLife is how long the page goes without a queue before it asks again.
+// The node looks at every machine for each answer, and most fleets never get a helper.
+const hiddenQueueLife = 10 * time.Second
+
 // queueSummary is the part of "pacectl queue" that the page shows.
 //
 // Only administrators may request the queue. Yet every account may read this summary, because its reasons are also in
@@ -39,7 +43,7 @@ func (p *Page) buildQueue(ctx context.Context) (summary []byte, life time.Durati
 	// The rest of the page must work without the queue, so an error only hides the queue.
 	var list api.QueueList
 	if err != nil || json.Unmarshal(answer, &list) != nil || list.NoHelper || !list.View.Leads {
-		return []byte("null"), life, nil
+		return []byte("null"), hiddenQueueLife, nil
 	}
 
 	slices.SortFunc(list.Entries, func(a, b api.QueueEntry) int { return cmp.Compare(a.Name, b.Name) })
