@@ -98,7 +98,7 @@ RACE_SAMPLE := $(RACE_SAMPLE)|NextLeader|HandsOver|FormsDespiteFaults|Overload
 ROLLOUT_SAMPLE := $(RACE_SAMPLE)|ResultSurvivesAPowerCut|InterruptedScriptWaits|RebootAsksReadyAgain|SlowCommit
 ROLLOUT_SAMPLE := $(ROLLOUT_SAMPLE)|RestoreNamesNewerData|OpenDuringARecovery|RollbackNeedsOneVoter|RepeatedLimitedPush
 ROLLOUT_SAMPLE := $(ROLLOUT_SAMPLE)|InvitedMachineHasItsSecret|RemovalWaitsFor|RemovedSigner|HeldAndUnhealthy|ApplyWaits
-ROLLOUT_SAMPLE := $(ROLLOUT_SAMPLE)|RevertNamesWhatCameBack|RelabelingMoves
+ROLLOUT_SAMPLE := $(ROLLOUT_SAMPLE)|RevertNamesWhatCameBack|RelabelingMoves|OfflineMachineRenews
 # These tests are slow with the race detector. Faster tests in their packages start the same goroutines.
 SLOW        := ThousandMachinesJoin|OneKeyCannotFillMemory|HostileSnapshots|LongLogKeeps
 SLOW        := $(SLOW)|RandomFileHistories|KeyWithPassphrase|Commands.*Exist

@@ -235,12 +235,14 @@ type MemberStatus struct {
 	Role         fleet.Role        `json:"role"` // voter, learner, voter-pending (being promoted) or leaving
 	Platform     string            `json:"platform,omitempty"`
 	Version      string            `json:"version,omitempty"`
-	Provisioning string            `json:"provisioning,omitempty"` // provisioned, failing or -
+	Provisioning string            `json:"provisioning,omitempty"` // provisioned, deferred, failing or -
 
 	// SharedName is set if another machine has the same name, in upper or lower case.
 	SharedName bool `json:"shared_name,omitempty"`
 	// ProvisioningError says why the helper's data has not reached the machine.
 	ProvisioningError string `json:"provisioning_error,omitempty"`
+	// Certificate describes the certificate from the helper that the machine uses. It is absent if there is none.
+	Certificate *planner.Certificate `json:"certificate,omitempty"`
 
 	Endpoints  wire.Endpoints `json:"endpoints"`
 	HeardMS    *int64         `json:"heard_ms"`           // since it was last online; null: unknown
@@ -312,6 +314,14 @@ func (m *MemberStatus) NeedsAttention() bool {
 // IsDeferred reports whether the machine is deferred, even if Configuration shows "unhealthy".
 func (m *MemberStatus) IsDeferred() bool {
 	return m.Configuration == planner.Deferred || m.Deferral != ""
+}
+
+// WaitsForHelper reports whether the helper has deferred the machine. Only a new answer ends that wait.
+func (m *MemberStatus) WaitsForHelper() bool { return m.Provisioning == "deferred" }
+
+// HasCertificate reports whether the machine uses a certificate that is in this state.
+func (m *MemberStatus) HasCertificate(state planner.CertificateState) bool {
+	return m.Certificate != nil && m.Certificate.State == state
 }
 
 // IsHeld reports whether the machine is held, even if Configuration shows another state, such as "unhealthy".

@@ -16,13 +16,18 @@ type QueueEntry struct {
 	// State is running, waiting, delayed, deferred, backing off, confirmed or none.
 	State         queue.State  `json:"state"`
 	Why           string       `json:"why,omitempty"`      // the reason for the state
-	FoundBy       queue.Source `json:"found_by,omitempty"` // discovery, event or operator
+	FoundBy       queue.Source `json:"found_by,omitempty"` // discovery, event, operator or renewal
 	Stage         string       `json:"stage,omitempty"`    // the step of the current or latest run, such as helper
 	Attempt       int          `json:"attempt"`            // finished runs since the last success
 	LastError     string       `json:"last_error,omitempty"`
 	DueMS         *int64       `json:"due_ms"`          // until the next run; null: not scheduled; negative: overdue
 	LastSuccessMS *int64       `json:"last_success_ms"` // null: never
 	Again         bool         `json:"again,omitempty"` // another run follows the current one
+
+	// CertificateExpires is the end of the certificate that the machine uses, in Unix seconds. It is absent without one.
+	CertificateExpires int64 `json:"certificate_expires,omitempty"`
+	// CertificateRenews is when the renewal of that certificate is due, in Unix seconds.
+	CertificateRenews int64 `json:"certificate_renews,omitempty"`
 }
 
 // QueueList is the answer of ListQueue.

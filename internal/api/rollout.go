@@ -83,14 +83,15 @@ type Verdict struct {
 
 // Aftermath is something that a change has done on some machines, and that its lists of files do not show.
 type Aftermath struct {
-	Kind AftermathKind `json:"kind"` // "left", "replaced", "restored", "reverted", "stale" or "was unhealthy"
+	// Kind is "left", "replaced", "restored", "reverted", "stale", "was unhealthy" or "certificate removed".
+	Kind AftermathKind `json:"kind"`
 	// Paths names the files. After a few groups of one kind, the last has all other machines, and no paths.
 	Paths    string   `json:"paths,omitempty"`
 	Machines []string `json:"machines"` // the names of the first few
 	Count    int      `json:"count"`    // of all machines
 }
 
-// AftermathKind stands for a field of executor.Aftermath.
+// AftermathKind says what has happened. Most kinds stand for a field of executor.Aftermath.
 type AftermathKind string
 
 // The kinds.
@@ -101,6 +102,8 @@ const (
 	FilesReverted AftermathKind = "reverted"
 	FilesStale    AftermathKind = "stale"
 	WasUnhealthy  AftermathKind = "was unhealthy"
+
+	CertificateRemoved AftermathKind = "certificate removed" // by the helper's last answer
 )
 
 // ResumeRequest names a stopped change.

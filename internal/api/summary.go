@@ -36,10 +36,13 @@ type Summary struct {
 	Troubled map[planner.State]Group `json:"troubled,omitempty"`
 	// Unselected has the machines that no push selects.
 	Unselected Group `json:"unselected,omitzero"`
-	// NeverConfigured has the deferred machines that have no push yet.
+	// NeverConfigured has the deferred machines that have no push yet, and wait for their ready script.
 	NeverConfigured Group `json:"never_configured,omitzero"`
 	// NearlyListed has the machines with MemberStatus.NearlyListed.
 	NearlyListed Group `json:"nearly_listed,omitzero"`
+	// Expired has the online machines whose certificate has expired, and Overdue those whose renewal is late.
+	Expired Group `json:"certificate_expired,omitzero"`
+	Overdue Group `json:"renewal_overdue,omitzero"`
 
 	Deferred  Waits `json:"deferred,omitzero"`
 	Held      Waits `json:"held,omitzero"`
@@ -120,8 +123,10 @@ func Summarize(members []*MemberStatus) Summary {
 		hasOnlineNamesake := m.SharedName && sharedOnline[strings.ToLower(m.Name)]
 		s.Replaced.addIf(offline && hasOnlineNamesake, m)
 		s.Unselected.addIf(m.Target == 0, m)
-		s.NeverConfigured.addIf(m.Configuration == planner.Deferred && m.Push == 0, m)
 		s.NearlyListed.addIf(m.NearlyListed != "", m)
+		s.NeverConfigured.addIf(m.Configuration == planner.Deferred && m.Push == 0 && !m.WaitsForHelper(), m)
+		s.Expired.addIf(m.Status == Online && m.HasCertificate(planner.CertificateExpired), m)
+		s.Overdue.addIf(m.Status == Online && m.HasCertificate(planner.CertificateOverdue), m)
 
 		if m.Configuration != planner.Unconfigured {
 			s.Configuration[m.Configuration]++

@@ -180,6 +180,8 @@ func printMachine(s *session.Session, t *ui.Text, f *session.Fleet, details *api
 	}
 	if m.Hold != nil { // Suggest no "pacectl apply", because a held machine starts no attempt.
 		t.Line("  It applies nothing until its hold ends.")
+	} else if m.WaitsForHelper() {
+		t.Line("  %s", adviseOnVoter(f, s, "To ask the helper again now", "pacectl apply "+f.Arg(m)))
 	} else if m.IsDeferred() {
 		t.Line("  %s", adviseOnVoter(f, s, "To skip the wait", "pacectl apply --now "+f.Arg(m)))
 	} else if m.Configuration == planner.Failed || m.Configuration == planner.Unhealthy {
@@ -225,6 +227,7 @@ func printRecord(f *session.Fleet, t *ui.Text, m member, check *api.CheckResult)
 		{ui.Dim("Now"), ui.Plain(activityOf(m))},
 		{ui.Dim("Push"), ui.Plain(session.PushName(m.Push))},
 		{ui.Dim("Target"), ui.Plain(session.PushName(m.Target))},
+		{ui.Dim("Certificate"), ui.Plain(certificateOf(m))},
 		{ui.Dim("Last seen"), ui.Plain(session.LastSeen(m))},
 		{ui.Dim("Version"), ui.Plain(m.Version)},
 		{ui.Dim("Platform"), ui.Plain(m.Platform)},
@@ -247,6 +250,15 @@ func describeCheck(check *api.CheckResult) ui.Styled {
 		return ui.Plain("passed " + ui.Duration(check.AgeMS) + " ago")
 	}
 	return ui.Red("failed " + ui.Duration(check.AgeMS) + " ago")
+}
+
+// certificateOf describes the certificate that a machine uses, and what its renewal waits for. It returns "" for none.
+func certificateOf(m member) string {
+	if m.Certificate == nil {
+		return ""
+	}
+	text := describeExpiry(m.Certificate.Expires) + ", " + describeRenewal(m.Certificate.Renews)
+	return strings.TrimSuffix(text+": "+m.Certificate.Why, ": ")
 }
 
 func printHistory(t *ui.Text, history *api.QueueShow) {

@@ -8,6 +8,7 @@ import (
 	"fmt"
 	"slices"
 	"strings"
+	"time"
 
 	"github.com/spf13/cobra"
 
@@ -15,7 +16,9 @@ import (
 	"pace-node/internal/cli/session"
 	"pace-node/internal/cli/ui"
 	workqueue "pace-node/internal/queue"
+	"pace-node/internal/util/display"
 	"pace-node/internal/util/slicesx"
+	"pace-node/internal/util/suggest"
 )
 
 // queueStates lists the states in the order in which they are shown, with the words that people read.
@@ -36,6 +39,7 @@ var queueSources = map[workqueue.Source]string{
 	workqueue.SourceDiscovery: "discovery",
 	workqueue.SourceEvent:     "startup event",
 	workqueue.SourceOperator:  "pacectl apply",
+	workqueue.SourceRenewal:   "renewal",
 }
 
 func queueCmd(s *session.Session) *cobra.Command {
@@ -43,7 +47,8 @@ func queueCmd(s *session.Session) *cobra.Command {
 		Use:   "queue",
 		Short: "Show which machines wait for the provisioning helper, and why",
 		Long: "Show the provisioning queue. The leader finds a machine by discovery or by its startup event.\n" +
-			"It then runs your helper (--provision-helper), and sends the answer to that machine.",
+			"It then runs your helper (--provision-helper), and sends the answer to that machine.\n" +
+			"If the answer has a certificate, the leader queues the machine again before that expires.",
 		SuggestFor: []string{"provision", "provisioning"},
 		Args:       takes(0, 0),
 	}
@@ -86,7 +91,7 @@ func printQueueSummary(t *ui.Text, status *api.QueueList) {
 	switch {
 	case status.NoHelper:
 		t.Line("There is no helper. Bundles and secrets need none.")
-		t.Line("To add one, set --provision-helper=COMMAND or --provision-default=JSON on each voter, and restart it.")
+		t.Line("To add one, run on each voter: %s", suggest.Command(suggest.SetHelper))
 	case status.Paused:
 		t.Line("Provisioning is paused: %s", status.Why)
 	}
@@ -97,6 +102,12 @@ func queueTable(f *session.Fleet, t *ui.Text, entries []api.QueueEntry, withProv
 		return cmp.Compare(x.Name, y.Name)
 	})
 
+	headings := []string{"NAME", "STATE", "FOUND BY", "DETAILS"}
+	showsCertificates := slices.ContainsFunc(entries, func(e api.QueueEntry) bool { return e.CertificateExpires != 0 })
+	if showsCertificates {
+		headings = slices.Insert(headings, 3, "CERTIFICATE")
+	}
+
 	var rows [][]ui.Styled
 	for _, group := range queueStates {
 		if group.state == workqueue.StateConfirmed && !withProvisioned {
@@ -105,21 +116,46 @@ func queueTable(f *session.Fleet, t *ui.Text, entries []api.QueueEntry, withProv
 		for _, entry := range inQueueState(byName, group.state) {
 			name := f.Name(member{ID: entry.ID, Name: entry.Name})
 			source := cmp.Or(queueSources[entry.FoundBy], "-")
-			rows = append(rows, []ui.Styled{ui.Bold(name), group.label, ui.Plain(source),
-				ui.Plain(queueDetails(entry))})
+			row := []ui.Styled{ui.Bold(name), group.label, ui.Plain(source)}
+			if showsCertificates {
+				row = append(row, ui.Plain(describeExpiry(entry.CertificateExpires)))
+			}
+			rows = append(rows, append(row, ui.Plain(queueDetails(entry))))
 		}
 	}
 
 	if len(rows) > 0 {
 		t.Line("")
-		t.Table(rows, "NAME", "STATE", "FOUND BY", "DETAILS")
+		t.Table(rows, headings...)
 	}
+}
+
+// describeExpiry says when a certificate ends. expires is in Unix seconds, or 0 if there is no certificate.
+func describeExpiry(expires int64) string {
+	switch end := time.Unix(expires, 0); {
+	case expires == 0:
+		return "-"
+	case end.After(time.Now()):
+		return "until " + display.Date(end)
+	default:
+		return "expired " + display.Date(end)
+	}
+}
+
+// describeRenewal says when the renewal of a certificate is due, or since when. renews is in Unix seconds.
+func describeRenewal(renews int64) string {
+	if left := time.Until(time.Unix(renews, 0)); left > 0 {
+		return "renewal in " + ui.Duration(left.Milliseconds())
+	}
+	return "renewal was due " + ui.Since(renews)
 }
 
 func queueDetails(entry api.QueueEntry) string {
 	switch {
 	case entry.State == workqueue.StateRunning:
 		return fmt.Sprintf("step: %s, attempt %d", entry.Stage, entry.Attempt+1) // Attempt counts finished tries.
+	case entry.State == workqueue.StateConfirmed && entry.CertificateExpires != 0:
+		return describeRenewal(entry.CertificateRenews)
 	case entry.State == workqueue.StateConfirmed && entry.LastSuccessMS != nil:
 		return ui.Ago(*entry.LastSuccessMS)
 	case entry.DueMS != nil && *entry.DueMS >= 1000: // A retry is scheduled, and is at least a second away.
@@ -131,6 +167,9 @@ func queueDetails(entry api.QueueEntry) string {
 func printQueueHints(s *session.Session, t *ui.Text, f *session.Fleet, status *api.QueueList) {
 	if status.Note != "" {
 		t.Line("\nNote: %s", status.Note)
+	}
+	if f.Paused() {
+		t.Line("\n%s", adviseOnVoter(f, s, "To resume", "pacectl rollout resume"))
 	}
 
 	if failed := inQueueState(status.Entries, workqueue.StateBackingOff); len(failed) > 0 {

@@ -274,6 +274,7 @@ func printSites(t *ui.Text, sites []api.RolloutSite) {
 // printNextStep says which command helps, unless the list of changes has said so.
 func printNextStep(s *session.Session, t *ui.Text, f *session.Fleet) {
 	troubled := slicesx.Filter(f.Members, func(m member) bool { return m.NeedsAttention() })
+	deferred := machinesInState(f, planner.Deferred)
 
 	switch {
 	case f.Paused():
@@ -282,7 +283,9 @@ func printNextStep(s *session.Session, t *ui.Text, f *session.Fleet) {
 		// A change is stopped or waits, so printChanges has already suggested a command.
 	case len(troubled) > 0:
 		t.Line("\n%s", adviseOnVoter(f, s, "To see why", whyCommand(f, troubled[0])))
-	case len(machinesInState(f, planner.Deferred)) > 0:
+	case len(deferred) > 0 && deferred[0].WaitsForHelper():
+		t.Line("\n%s", adviseOnVoter(f, s, "To see when the helper is asked again", "pacectl queue"))
+	case len(deferred) > 0:
 		t.Line("\nDeferred machines follow when they are ready. %s",
 			adviseOnVoter(f, s, "To skip the wait", "pacectl apply --now deferred"))
 	case len(machinesInState(f, planner.NeedsReboot)) > 0:

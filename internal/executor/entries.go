@@ -128,6 +128,8 @@ func (a *applier) describeAttempt(s state, carried []terms.Change) journal.Entry
 			add("pacectl apply", "")
 		case change.Kind == terms.OfUpgrade:
 			add("upgrade of pace-node", "")
+		case change.Kind == terms.OfRenewal:
+			add("renewed certificate", "")
 		}
 	}
 

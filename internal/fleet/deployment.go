@@ -92,6 +92,11 @@ type Deployment struct {
 	ProvenPush  int    // the push that the success counts for; see Attempt.PushToProve
 	Boot        int64  // identifies the boot in which it succeeded; see Report.Boot
 
+	// The certificates from the helper; see certificate.go.
+	Certificate        Certificate // of its last success
+	AttemptCertificate Certificate // of its latest attempt
+	Renewed            uint64      // the revision at which it stored a renewed one; 0 once apply has succeeded with that
+
 	// What it reports.
 	Serial    int64  // the signed version number of its bundle; 0 if it has none, or reverting failed
 	Unhealthy string // why that bundle's check script fails
@@ -278,6 +283,7 @@ func applyGrant(ch *change, c *Command) *refusal {
 
 		deployment.begin(attempt, ch.Revision(), m.Group())
 		deployment.GrantedIn = ch.Recovery().ID
+		deployment.AttemptCertificate = m.Provision.Certificate
 		deployment.StateSince = c.At
 		if refused := deployment.check(); refused != nil {
 			return refused
@@ -527,16 +533,21 @@ func (d *Deployment) succeed(r *Rollout) {
 		d.Pending = without(d.Pending, d.Carries)
 		d.FailedWith = nil
 		d.BehindSince = 0
+		d.Certificate = d.AttemptCertificate
+		if d.AttemptRenews() {
+			d.Renewed = 0
+		}
 	}
 }
 
 // forgetBundle makes the machine one that has no bundle. Its hold, requests, retries and recorded failures stay.
+// So does its certificate, which a web server may still use.
 func (d *Deployment) forgetBundle() {
 	*d = Deployment{
 		Previous: cmp.Or(d.Push, d.Previous), Unable: d.Unable, Pending: d.Pending, Begun: d.Begun,
 		Attempt: d.Attempt, GrantedIn: d.GrantedIn, AttemptPush: d.AttemptPush, Retries: d.Retries, Ended: d.Ended,
 		Urgent: d.Urgent, Upgrade: d.Upgrade, Secrets: d.Secrets, AnswerExpired: d.AnswerExpired,
-		Hold: d.Hold, LocalHold: d.LocalHold,
+		Hold: d.Hold, LocalHold: d.LocalHold, Certificate: d.Certificate, Renewed: d.Renewed,
 	}
 }
 

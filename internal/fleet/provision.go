@@ -19,7 +19,7 @@ type Provision struct {
 	BootID       string `json:"boot_id,omitempty"`       // from the last attempt; new at each start of the node
 	ConfigDigest string `json:"config_digest,omitempty"` // of the configuration that was delivered last
 	Exempt       bool   `json:"exempt,omitempty"`        // the machine accepts no provisioning
-	FoundBy      string `json:"found_by,omitempty"`      // discovery, event or operator
+	FoundBy      string `json:"found_by,omitempty"`      // discovery, event, operator or renewal
 	// Asked is set if an operator has requested provisioning, which has not succeeded yet.
 	Asked    bool              `json:"asked,omitempty"`
 	Outcomes []ProvisionResult `json:"outcomes,omitempty"` // oldest first
@@ -27,6 +27,11 @@ type Provision struct {
 	// for example after the machine's labels have changed. Despite their JSON names, the fields hold no labels.
 	HelperRevision      uint64 `json:"labels,omitempty"`       // for the last answer that the machine has received
 	TriedHelperRevision uint64 `json:"tried_labels,omitempty"` // for the last attempt
+
+	// The next three fields describe the last answer that the machine has received.
+	Certificate        Certificate `json:"certificate,omitzero"`
+	Renewal            bool        `json:"renewal,omitempty"`             // it has replaced a certificate that was due
+	CertificateRemoved bool        `json:"certificate_removed,omitempty"` // it has none, unlike the answer before it
 }
 
 // IsZero reports whether nothing is recorded.
@@ -67,6 +72,9 @@ func applyProvision(ch *change, c *Command, m *Member) *refusal {
 	}
 	if m.hasMissed(c.Provision) {
 		ch.applyWithLateAnswer(m)
+	}
+	if c.Provision.LastSuccess != m.Provision.LastSuccess {
+		ch.noteAnswer(m, c.Provision)
 	}
 	m.Provision = *c.Provision
 	ch.result.Changed |= ChangedProvision

@@ -89,10 +89,11 @@ func largestMember() Member {
 		Details{Unknown: laterField(maxDetailsBytes)},
 		Provision{
 			word, text(MaxLastError), word, math.MaxInt, -1, -2, -3, word, digest, true, word, true, outcomes,
-			math.MaxUint64, math.MaxUint64 - 1,
+			math.MaxUint64, math.MaxUint64 - 1, Certificate{-18, -19}, true, true,
 		},
 		Deployment{
 			-1, -2, -3, text(maxGroup), -4, -17,
+			Certificate{-20, -21}, Certificate{-22, -23}, math.MaxUint64 - 3,
 			-5, text(maxDetail), text(maxDrift), text(MaxOutcomeError),
 			changes[1:], changes, slices.Repeat(changes[:1], MaxPushes+1),
 			math.MaxUint64, digest, text(maxDetail), -6, -7, carried, true, true, math.MaxInt, text(maxGroup),

@@ -31,6 +31,8 @@ func (a fleetAdapter) Name() string     { return a.Status().Name }
 func (a fleetAdapter) LeaderID() string { return a.Status().Leader.ID }
 func (a fleetAdapter) UsesHelper() bool { return a.Provisioner.UsesHelper() }
 
+func (a fleetAdapter) HasHelper() bool { return a.Provisioner.HasHelper() }
+
 // NotLeader only changes the result's type, from *wire.Error to error.
 func (a fleetAdapter) NotLeader() error { return a.Backend.NotLeader() }
 

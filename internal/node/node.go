@@ -33,6 +33,7 @@ import (
 	"pace-node/internal/node/health"
 	"pace-node/internal/provision"
 	provisionagent "pace-node/internal/provision/agent"
+	"pace-node/internal/provision/helper"
 	"pace-node/internal/rollout"
 	rolloutagent "pace-node/internal/rollout/agent"
 	"pace-node/internal/rollout/bundles"
@@ -60,6 +61,7 @@ type Config struct {
 	// For tests.
 	Failpoint func(name string) // called at each named place where a crash test may stop the node
 	NoSync    bool
+	RunHelper helper.Runner // takes the place of the helper's process
 }
 
 // Node is one running node. It is safe for concurrent use.
@@ -301,7 +303,7 @@ func (n *Node) openConfiguration(cfg Config) (err error) {
 
 	b.Provisioner, err = provision.New(provision.Config{
 		Node: self, Options: cfg.Settings.Provision, Agent: b.Agent, Rollout: b.Rollout,
-		Board: b.Board, Metrics: b.Metrics, Logger: b.Log, Failpoint: cfg.Failpoint,
+		Board: b.Board, Metrics: b.Metrics, Logger: b.Log, Failpoint: cfg.Failpoint, RunHelper: cfg.RunHelper,
 	})
 	if err != nil {
 		return err

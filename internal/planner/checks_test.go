@@ -25,6 +25,7 @@ import (
 //	(l) No machine waits for itself, however long the chain.
 //	(m) Long downloads do not change the order, and an endless one holds up nobody for ever; see downloads_test.go.
 //	(n) A stop keeps from a machine only what may break it.
+//	(o) A renewed certificate reaches every sound machine, and retries no stopped change; see renewals_test.go.
 
 // limit is how many failed machines stop a change.
 const limit = 3
@@ -57,7 +58,10 @@ func (w *world) checkGrant(h *host, attempt fleet.Attempt) {
 	if !attempt.Adopt {
 		w.checkAnswer(h, attempt)
 		w.checkOrder(h, attempt)
-		h.checkRetry(attempt)
+		w.checkCanaryStaysStopped(h, attempt)
+		if !w.isRenewing(h) {
+			h.checkRetry(attempt)
+		}
 	}
 	if !h.voter || attempt.Adopt {
 		return
@@ -154,6 +158,7 @@ func (w *world) checkAtRest() {
 	w.checkVerdicts()
 	w.checkAdvice()
 	w.checkUpgradesEnd()
+	w.checkRenewals()
 	w.checkEndlessDownloads()
 
 	for _, h := range w.hosts {

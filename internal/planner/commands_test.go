@@ -29,6 +29,7 @@ import (
 //	reboot WHO    promote WHO    demote WHO        a reboot by hand
 //	helper all    helper some                      all voters get a helper, or all but v2
 //	upgrade WHO FLAW    noupgrade                  the helper asks for a new version, or no longer does
+//	renew WHO                                      the helper renews the certificate
 //	tick    grant    run    wait                   one tick; one with late orders; until rest; the same for a day
 //	ticks N                                        several ticks
 //	elect    restart    recover                    a new leader; one that also reads a snapshot; after a recovery
@@ -161,6 +162,8 @@ func (w *world) happenTo(h *host, command string) {
 		h.problem = command
 	case "helperfails", "helperdefers":
 		h.helperTrouble = command
+	case "renew":
+		w.renew(h)
 	case "localhold":
 		h.heldLocally = true
 	case "hang":

@@ -28,7 +28,8 @@ func (w *world) checkTarget(h *host, r *run) {
 	hasFiles := h.good != nil && h.good == h.last && h.good.push.files == r.push.files
 	if hasFiles && !h.drifted && !h.wasTroubled && !h.rebootDue {
 		known := w.member(h).Deployment
-		require(len(known.Pending) > 0 || known.Repair, "(j) a push runs scripts only where the files change", h.id)
+		hasReason := len(known.Pending) > 0 || known.Repair || known.LacksRenewal()
+		require(hasReason, "(j) a push runs scripts only where the files change", h.id)
 	}
 }
 

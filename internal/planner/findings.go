@@ -162,7 +162,8 @@ func (p *Plan) findWaiting(m *machine) finding {
 		return finding{outcome: OutcomeFailed}
 	case connected && m.delivery() == queue.StateDeferred: // The helper has answered "not now" for m.
 		notNow := finding{outcome: OutcomeDeferred, progress: NotNow}
-		return notNow.because(forDeferral, "pacectl show", p.name(m.ID), "the helper defers %s")
+		return notNow.because(forDeferral, "pacectl show", p.name(m.ID), "%s waits, because %s",
+			queue.Explain(m.Provision))
 	}
 	found := p.pending()
 	found.busy = found.busy && p.facts.Settling // The leader is new, and machines are still reconnecting.

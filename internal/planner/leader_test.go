@@ -24,7 +24,7 @@ func (w *world) facts() planner.Facts {
 		Leader: w.leader, Now: w.now, Helper: w.leaderHasHelper(), Age: w.since(max(w.pushedAt, w.electedAt)),
 		Spreading: w.spreading, Contacts: make(map[string]planner.Contact, len(w.hosts)),
 		Silent: map[string]time.Duration{}, StaleEpoch: map[string]bool{}, Clones: map[string]bool{},
-		Unheard: map[string]bool{}, Usual: w.usual,
+		Unheard: map[string]bool{}, Usual: w.usual, HelperRuns: w.leaderHasHelper(),
 	}
 
 	link := downloads.Wait{Site: "branch"}
@@ -153,6 +153,7 @@ type helped struct {
 	helperTrouble string // helperfails or helperdefers
 	helperTicks   int    // how long the helper has worked on its answer
 	hasAnswer     bool   // for its present labels
+	certificate   int    // counts its renewals
 
 	wish      change // the upgrade that the helper would name, if it were asked now
 	upgrade   change // the one that the leader has requested
@@ -255,6 +256,7 @@ func (w *world) answer(h *host, m *fleet.Member) fleet.Provision {
 		outcome = queue.Provisioned
 		tried := record.TriedHelperRevision
 		record = fleet.Provision{ConfigDigest: "digest", HelperRevision: tried, TriedHelperRevision: tried}
+		record.LastSuccess = m.Provision.LastSuccess
 	}
 
 	record.Outcomes = []fleet.ProvisionResult{{Result: string(outcome)}}

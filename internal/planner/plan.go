@@ -26,6 +26,7 @@
 //  4. A failed canary or voter stops that change, and so do a few other machines (stops.go).
 //  5. A stopped change is left out, and other changes go on (target.go).
 //  6. A machine that is off its target retries by itself, if the change works in its group (retry.go).
+//  7. A machine with a renewed certificate runs apply. That is no change, so it has no canary (certificates.go).
 //
 // docs/design/planner.md has the reasons, and examples. Start reading at New.
 // states.go describes one machine, and verdict.go one change.
@@ -54,6 +55,8 @@ type Facts struct {
 	Age      time.Duration      // since this leader first saw the newest push
 	Settling bool               // the leader is new, so machines that look offline may still be reconnecting
 	Contacts map[string]Contact // the connected machines, by id
+	// HelperRuns is set if the leader can start its helper. Helper is also set if that program is missing.
+	HelperRuns bool
 	// Spreading is Step.Spreading of this leader's previous plan.
 	Spreading map[fleet.Change]uint64
 	// Usual is Step.Usual of this leader's previous plan.
@@ -134,6 +137,7 @@ type machine struct {
 	push    *fleet.Push                     // for its open or next attempt; nil if it can have none
 	attempt fleet.Attempt                   // its open or next attempt
 	leftOut map[fleet.Change]*fleet.Failure // the stopped changes that it lacks, each with a cause
+	renews  bool                            // it lacks a renewed certificate, and no stop is in the way of that
 	status  status
 
 	// These are set only if it is queued.
@@ -253,7 +257,7 @@ func isOnTarget(m *fleet.Member, newest *fleet.Push) bool {
 	deployment := &m.Deployment
 	healthy := deployment.State == fleet.AttemptApplied && deployment.Unhealthy == ""
 	hasAll := newest != nil && deployment.Push == newest.Number && len(deployment.Pending) == 0
-	return healthy && hasAll && !needsRepair(deployment, newest)
+	return healthy && hasAll && !deployment.LacksRenewal() && !needsRepair(deployment, newest)
 }
 
 func (m *machine) isOffTarget() bool { return !isOnTarget(&m.Member, m.newest) }
@@ -352,6 +356,8 @@ func (p *Plan) helperIsSlow(m *machine) bool {
 // It compares revisions of the fleet's state. m.HelperRevision is the latest event, such as a new label, that needs a
 // new answer from the helper. m.Provision stores that revision twice: TriedHelperRevision as of the helper's last run,
 // and HelperRevision as of its last delivered answer.
+//
+// A run that no such event has caused may fail, as a renewal does while the CA is down. The last answer then stays good.
 func (f Facts) awaitsHelper(m *fleet.Member) bool {
 	provision := &m.Provision
 	switch {
@@ -365,6 +371,10 @@ func (f Facts) awaitsHelper(m *fleet.Member) bool {
 		return true
 	case provision.Exempt: // The machine accepts no files from the helper.
 		return false
+	case f.HelperRuns && provision.Certificate.HasExpired(f.Now) && !queue.IsRetrying(*provision):
+		// The machine is back after a long time, and its renewal is about to begin. With the expired certificate,
+		// check would fail, and that would count against a good change.
+		return true
 	}
-	return provision.ConfigDigest == "" || provision.LastError != "" || m.HelperRevision() > provision.HelperRevision
+	return provision.ConfigDigest == "" || m.HelperRevision() > provision.HelperRevision
 }

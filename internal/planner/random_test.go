@@ -167,6 +167,7 @@ func randomSequence(seed uint64) (commands []string) {
 			add(2, pick("helperfails helperdefers"), who)
 			add(3, "upgrade", some, flaw)
 			add(1, "noupgrade")
+			add(5, "renew", pick(who+" all"))
 		}
 		add(6, pick("tick tick grant"))
 		add(9, pick("run run run run wait"))

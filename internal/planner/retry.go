@@ -40,7 +40,8 @@ func needsRepair(deployment *fleet.Deployment, push *fleet.Push) bool {
 // timingOf decides when m starts m.attempt.
 func (p *Plan) timingOf(m *machine) timing {
 	deployment := &m.Deployment
-	hasTarget := deployment.Clean() && len(m.attempt.Carried) == 0 // Its last apply succeeded, and nothing is new.
+	// hasTarget means that m's last apply has succeeded, and that nothing is new.
+	hasTarget := deployment.Clean() && len(m.attempt.Carried) == 0 && !m.renews
 	needsRepair := needsRepair(deployment, m.push)
 	// hasNothingNew means that m has already tried this push, and that no other change, such as a label, waits for it.
 	hasNothingNew := m.attempt.Push == deployment.AttemptPush && len(deployment.Pending) == 0
@@ -71,6 +72,13 @@ func (p *Plan) timingOf(m *machine) timing {
 
 	case !m.repeatsLastAttempt(): // m has other changes than last time, or an immediate retry was requested.
 		return timing{due: true}
+
+	case m.renews && !deployment.AttemptRenews(): // The helper has renewed the certificate since m's last attempt.
+		return timing{due: true, retries: deployment.Retries + 1}
+
+	case m.renews && len(m.attempt.Carried) == 0:
+		// Only the renewal has failed. Its retry begins with the helper; see fleet.View.NextRenewal.
+		return timing{}
 
 	case !m.mayRetry(), deployment.Repair && !p.mayRepair(m):
 		// m would repeat an attempt that has not succeeded, but may not retry by itself.

@@ -29,7 +29,7 @@ const (
 	Blocked // a problem of its own keeps it from starting or finishing
 	Applying
 	Outdated
-	Deferred // its ready script says "not now"
+	Deferred // its ready script or the helper says "not now"
 	Held     // on purpose: by an operator, or by its own settings
 	Skipped  // no push selects it, or the bundle has no script for its system
 )
@@ -114,7 +114,8 @@ func (p *Plan) stateOf(m *machine) (state State, cause string) {
 	deployment := &m.Deployment
 	provision := &m.Provision
 	runs := m.newest != nil && m.newest.RunsOn(&m.Member)
-	offTarget := len(m.lacks()) > 0 || !deployment.Clean()
+	offTarget := len(m.lacks()) > 0 || !deployment.Clean() || deployment.LacksRenewal()
+	helperFails := queue.HasFailed(*provision)
 
 	switch fault := p.faultOf(m); {
 	case deployment.Unhealthy != "":
@@ -129,9 +130,14 @@ func (p *Plan) stateOf(m *machine) (state State, cause string) {
 		return p.stateBeforeAttempt(m)
 	case queue.StateOf(*provision) == queue.StateDeferred:
 		// This reads the helper's last result. m.delivery would hide that result while a new answer is awaited.
-		return Outdated, provision.LastError
-	case provision.LastError != "":
+		return Deferred, queue.Explain(*provision)
+	case helperFails && !p.facts.awaitsHelper(&m.Member) && p.view.NextRenewal(&m.Member).IsDue(p.facts.Now):
+		// Only a renewal has failed. The machine still works, and its certificate's date decides how urgent this is.
+		return Outdated, "its certificate is not renewed: " + provision.LastError
+	case helperFails:
 		return Failed, provision.LastError
+	case p.view.CertificateInUse(&m.Member).IsOverdue(p.facts.Now):
+		return Outdated, "its certificate is not renewed"
 	case p.rollout != nil && !runs:
 		return Skipped, m.skipCause()
 	case p.facts.awaitsHelper(&m.Member):
@@ -276,7 +282,9 @@ func (p *Plan) stateOfHelper(m *machine) (State, string) {
 	case delivery == queue.StateBackingOff:
 		return Blocked, "apply waits for the helper: " + m.Provision.LastError
 	case delivery == queue.StateDeferred:
-		return Outdated, "apply waits for the helper: " + cmp.Or(m.Provision.LastError, "it defers this machine")
+		return Deferred, queue.Explain(m.Provision)
+	case queue.WasOffline(m.Provision) && !m.Answers:
+		return Unconfigured, ""
 	}
 	return Outdated, "apply waits for the helper: it has not answered yet"
 }

@@ -24,6 +24,7 @@ func (p *Plan) chooseTarget(m *machine) {
 	push := p.choosePush(m)
 	mustWait := push == nil
 
+	m.renews = p.mayRenew(m, push)
 	nothingNewToTry := p.failedWithAllUnstopped(m, push)
 	var changes []fleet.Change
 	for _, c := range m.pending {
@@ -62,8 +63,9 @@ func (p *Plan) chooseTarget(m *machine) {
 // m then leaves out the stopped changes that it can do without, because those may be the cause.
 //
 // Say alder has failed with a secret, and then gets #2. It first tries both, because #2 may be the fix.
-// If that fails too, it tries #2 alone.
+// If that fails too, it tries #2 alone. A renewed certificate is no fix, so alder tries that alone at once.
 func (p *Plan) failedWithAllUnstopped(m *machine, push *fleet.Push) (failed bool) {
+	failed = m.renews
 	for _, c := range m.lacks() {
 		if p.stopper(c, m, m.group, push) == nil {
 			if !slices.Contains(m.Deployment.FailedWith, c) {

@@ -146,6 +146,11 @@ type Question struct {
 	Refused func(*fleet.Member) string `json:"-"`
 }
 
+// MayConcern reports whether the command names this machine, or names no machines at all.
+func (q Question) MayConcern(id string) bool {
+	return len(q.Machines) == 0 || slices.Contains(q.Machines, id)
+}
+
 // maxListed is how many machines of each kind a Verdict lists.
 const maxListed = 16
 
@@ -206,8 +211,7 @@ func (p *Plan) Verdict(q Question) Verdict {
 func (p *Plan) Carries(q Question) func(*fleet.Member) bool {
 	changes := p.changesOf(q)
 	return func(m *fleet.Member) bool {
-		isMeant := len(q.Machines) == 0 || slices.Contains(q.Machines, m.ID)
-		return isMeant && slices.ContainsFunc(changes, m.Deployment.Carries)
+		return q.MayConcern(m.ID) && slices.ContainsFunc(changes, m.Deployment.Carries)
 	}
 }
 

@@ -77,6 +77,8 @@ type run struct {
 	secrets map[string]*secret
 	inputs  []change // labels, secrets, removals, the latest apply command and the upgrade
 	carried []change // what was new on its machine
+
+	certificate int // the host's, when the run began
 }
 
 func (r *run) has(c change) bool {
@@ -532,6 +534,7 @@ func (w *world) start(h *host) []fleet.Report {
 	}
 
 	r.carried = slices.DeleteFunc(r.changes(), h.good.has)
+	r.certificate = h.certificate
 	w.checkRun(h, r)
 	if h.failed && h.last.push == r.push && len(h.last.carried) > 1 && w.isBad(h.last) {
 		h.wasSpared = h.wasSpared || slices.ContainsFunc(h.last.carried, change.isOptional)

@@ -3,10 +3,13 @@ package provision
 import (
 	"bytes"
 	"crypto/x509"
+	"crypto/x509/pkix"
 	"encoding/asn1"
 	"encoding/pem"
 	"errors"
 	"fmt"
+	"net"
+	"net/url"
 	"regexp"
 	"slices"
 	"strings"
@@ -17,7 +20,7 @@ import (
 const maxCSR = 64 << 10 // bytes; a request with a 16,384-bit key has 6 KiB
 
 var (
-	// defaultDeny has patterns for the certificate names that no machine may request. --provision-deny adds to them.
+	// defaultDeny has patterns for the certificate names that no machine may request or get. --provision-deny adds to them.
 	// mcollective and choria are names from Choria, whose provisioner this package follows.
 	defaultDeny = []string{"*.privileged.*", "*.mcollective", "*.choria", "*.pace"}
 
@@ -79,31 +82,43 @@ func checkNames(request *x509.CertificateRequest, id string, deny []string) erro
 			return errors.New("it asks for an unsupported kind of name")
 		}
 	}
-	return checkDenied(requestedNames(request), slices.Concat(defaultDeny, deny))
+	names := namesOf(request.Subject, request.DNSNames, request.EmailAddresses, request.IPAddresses, request.URIs)
+	return checkDenied(names, deny)
 }
 
-func requestedNames(request *x509.CertificateRequest) []string {
-	names := slices.Concat([]string{request.Subject.CommonName}, request.DNSNames, request.EmailAddresses)
-	for _, ip := range request.IPAddresses {
+// namesOf returns all names of a certificate, or of a request for one.
+func namesOf(subject pkix.Name, hosts, emails []string, ips []net.IP, uris []*url.URL) []string {
+	names := slices.Concat(hosts, emails)
+	for _, name := range subject.Names {
+		if name.Type.Equal(oidCommonName) {
+			names = append(names, fmt.Sprint(name.Value))
+		}
+	}
+	for _, ip := range ips {
 		names = append(names, ip.String())
 	}
-	for _, uri := range request.URIs {
+	for _, uri := range uris {
 		names = append(names, uri.String(), uri.Hostname()) // With the host, *.pace also denies https://a.pace/path.
 	}
 	return names
 }
 
-func checkDenied(names, patterns []string) error {
-	for _, pattern := range patterns {
+// checkDenied returns an error if defaultDeny, or one of the patterns in deny, matches one of the names.
+func checkDenied(names, deny []string) error {
+	for _, pattern := range slices.Concat(defaultDeny, deny) {
 		// A pattern matches a whole name, in any case, with or without a final dot.
 		// The flag s lets "*" match a line break too, so that a name cannot use one to escape the pattern.
 		expression := strings.ReplaceAll(regexp.QuoteMeta(pattern), `\*`, `.*`) // Only "*" is a wildcard.
-		denied, err := regexp.Compile(`(?is)^` + expression + `\.?$`)
+		// A certificate for *.lab.test is valid for admin.lab.test too.
+		if _, domain, found := strings.Cut(pattern, "."); found {
+			expression += "|" + regexp.QuoteMeta("*."+domain)
+		}
+		denied, err := regexp.Compile(`(?is)^(?:` + expression + `)\.?$`)
 		if err != nil {
 			return err
 		}
 		if i := slices.IndexFunc(names, denied.MatchString); i >= 0 {
-			return fmt.Errorf("it asks for the name %.128q, which the pattern %q denies (--provision-deny)",
+			return fmt.Errorf("it has the name %.128q, which the pattern %q denies (--provision-deny)",
 				names[i], pattern)
 		}
 	}

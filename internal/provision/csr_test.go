@@ -20,9 +20,9 @@ func toPEM(kind string, der []byte) string {
 	return string(pem.EncodeToMemory(&pem.Block{Type: kind, Bytes: der}))
 }
 
-func newCSR(template x509.CertificateRequest) wire.CSRAnswer {
+func newCSR(id string, template x509.CertificateRequest) wire.CSRAnswer {
 	public, key, _ := ed25519.GenerateKey(nil)
-	template.Subject.CommonName = "a"
+	template.Subject.CommonName = id
 	return wire.CSRAnswer{
 		CSR:       toPEM("CERTIFICATE REQUEST", must(x509.CreateCertificateRequest(rand.Reader, &template, key))),
 		PublicKey: toPEM("PUBLIC KEY", must(x509.MarshalPKIXPublicKey(public))),
@@ -32,7 +32,7 @@ func newCSR(template x509.CertificateRequest) wire.CSRAnswer {
 func TestCSRNames(t *testing.T) {
 	deny := []string{"root@*", "10.*", "admin"}
 	allowed := x509.CertificateRequest{DNSNames: []string{"a", "space", "a.pace.org", "admins"}}
-	equal(t, checkCSR(newCSR(allowed), "a", deny), nil)
+	equal(t, checkCSR(newCSR("a", allowed), "a", deny), nil)
 
 	twoNames := []pkix.AttributeTypeAndValue{{Type: oidCommonName, Value: "b"}, {Type: oidCommonName, Value: "a"}}
 	registeredID := []byte{0x30, 3, 0x88, 1, 42}
@@ -46,14 +46,14 @@ func TestCSRNames(t *testing.T) {
 		{Subject: pkix.Name{ExtraNames: twoNames}},
 		{ExtraExtensions: []pkix.Extension{{Id: oidSubjectAltName, Value: registeredID}}},
 	} {
-		if err := checkCSR(newCSR(template), "a", deny); err == nil {
+		if err := checkCSR(newCSR("a", template), "a", deny); err == nil {
 			t.Errorf("request %d: %v", i, err)
 		}
 	}
 }
 
 func TestMalformedCSR(t *testing.T) {
-	good, other := newCSR(x509.CertificateRequest{}), newCSR(x509.CertificateRequest{})
+	good, other := newCSR("a", x509.CertificateRequest{}), newCSR("a", x509.CertificateRequest{})
 	forged := singlePEM(good.CSR, "CERTIFICATE REQUEST")
 	forged[len(forged)-9]++
 	for i, text := range []string{
@@ -67,15 +67,16 @@ func TestMalformedCSR(t *testing.T) {
 }
 
 func TestInvalidCSRNeverReachesTheHelper(t *testing.T) {
-	simulate(t, config.ProvisionConfig{Default: goodAnswer, PKI: true}, func(t *testing.T, f *testFleet) {
+	simulate(t, config.ProvisionConfig{Default: goodAnswer}, func(t *testing.T, f *testFleet) {
 		f.join("a")
+		f.machines["a"].request = newCSR("b", x509.CertificateRequest{})
 		f.announce("a")
 		equal(t, f.expect("a", queue.StateBackingOff, 0).Stage, "csr")
 	})
 }
 
 func FuzzCSR(f *testing.F) {
-	good := newCSR(x509.CertificateRequest{DNSNames: []string{"a"}})
+	good := newCSR("a", x509.CertificateRequest{DNSNames: []string{"a"}})
 	f.Add(singlePEM(good.CSR, "CERTIFICATE REQUEST"))
 	f.Fuzz(func(t *testing.T, der []byte) {
 		answer := wire.CSRAnswer{CSR: toPEM("CERTIFICATE REQUEST", der), PublicKey: good.PublicKey}

@@ -1,7 +1,6 @@
 package provision
 
 import (
-	"cmp"
 	"time"
 
 	"pace-node/internal/api"
@@ -19,6 +18,10 @@ const whyPaused = "the queue is paused"
 // entry describes a machine's place in the queue, as far as this node knows it.
 func (s *Service) entry(member fleet.Member) api.QueueEntry {
 	entry := committedEntry(member)
+	certificate := s.node.View().CertificateInUse(&member)
+	entry.CertificateExpires = certificate.Expires
+	entry.CertificateRenews = certificate.Renews
+
 	if l := s.leader.Load(); l != nil {
 		l.addProgress(&entry)
 		return entry
@@ -41,7 +44,7 @@ func committedEntry(member fleet.Member) api.QueueEntry {
 		ID:        member.ID,
 		Name:      member.Name,
 		State:     queue.StateOf(record),
-		Why:       explain(record),
+		Why:       queue.Explain(record),
 		FoundBy:   queue.Source(record.FoundBy),
 		Stage:     record.Stage,
 		Attempt:   record.Attempts,
@@ -56,21 +59,6 @@ func committedEntry(member fleet.Member) api.QueueEntry {
 		entry.LastSuccessMS = new(age.Milliseconds())
 	}
 	return entry
-}
-
-// explain says why a machine's latest run did not provision it, or returns "".
-func explain(record fleet.Provision) string {
-	switch queue.LastOutcome(record) {
-	case queue.Deferred:
-		return cmp.Or(record.LastError, "the helper deferred it")
-	case queue.Upgraded:
-		return "the helper asked for an upgrade first"
-	case queue.ShutDown:
-		return "the helper shut it down"
-	case queue.Exempt: // The machine refuses to be provisioned.
-		return "it takes no work"
-	}
-	return record.LastError
 }
 
 // addProgress adds what only the leader knows: whether the machine is running, or what it waits for.

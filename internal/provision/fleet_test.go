@@ -3,6 +3,7 @@ package provision
 import (
 	"context"
 	"crypto/sha256"
+	"crypto/x509"
 	"errors"
 	"fmt"
 	"log/slog"
@@ -40,6 +41,7 @@ type testFleet struct {
 type machine struct {
 	digest     string
 	configured int
+	request    wire.CSRAnswer
 	faults     map[string]error // by step, or "query"
 }
 
@@ -121,6 +123,8 @@ func (f *testFleet) serve(id string, o order) (any, error) {
 		return nil, m.faults[o.Order]
 	case o.Order == "query":
 		return wire.QueryAnswer{Wants: m.digest == "", ConfigDigest: m.digest, BootID: bootID}, nil
+	case o.Order == "csr":
+		return m.request, nil
 	case o.Order == "configure" && !o.Request.Body.DryRun:
 		m.configured++
 		m.digest = fmt.Sprintf("%x", sha256.Sum256(encode(o.Request.Body)))
@@ -143,7 +147,7 @@ func (f *testFleet) apply(c fleet.Command) { equal(f.t, f.Propose(f.t.Context(),
 
 func (f *testFleet) join(id string) {
 	f.mu.Lock()
-	f.machines[id] = &machine{}
+	f.machines[id] = &machine{request: newCSR(id, x509.CertificateRequest{})}
 	f.mu.Unlock()
 	f.apply(fleet.Approve(id, keyOf(id), "", "", "", wire.Endpoints{}, 1, "", 1, false))
 	f.apply(fleet.Announce(id, wire.Announce{Format: 1}))

@@ -2,6 +2,7 @@ package provision
 
 import (
 	"context"
+	"time"
 
 	"pace-node/internal/fleet"
 	"pace-node/internal/format/wire"
@@ -32,9 +33,10 @@ func (l *leader) outdated(m *fleet.Member) bool {
 
 // needs reports whether the helper must run for a machine that has reported this status. The caller holds l.mu.
 func (l *leader) needs(id string, status wire.QueryAnswer) bool {
-	m, _ := l.node.View().Member(id)
-	// Wants means that the machine asks for a run. Treat an outdated machine as if it had asked.
-	status.Wants = status.Wants || l.outdated(&m)
+	view := l.node.View()
+	m, _ := view.Member(id)
+	// Wants means that the machine asks for a run. An outdated answer, or a certificate that is due, counts the same.
+	status.Wants = status.Wants || l.outdated(&m) || view.NextRenewal(&m).IsDue(time.Now().Unix())
 	return l.UsesHelper() && l.queue.Needs(id, status)
 }
 

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"math/rand/v2"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"pace-node/internal/api/conditions"
@@ -25,7 +26,8 @@ const (
 
 var commitBackoff = limit.Backoff{First: time.Second, Max: time.Minute}
 
-// leader runs the provisioning queue for one raft term. admit.go fills the queue, and workers.go empties it.
+// leader runs the provisioning queue for one raft term. admit.go and renew.go fill the queue, and workers.go
+// empties it.
 type leader struct {
 	*Service
 	termCtx        context.Context         // ends when this node stops leading
@@ -33,6 +35,8 @@ type leader struct {
 	wakeDispatcher async.Signal            // makes dispatch look for a job
 	wakeRound      async.Signal            // starts a discovery round at once
 	commits        async.KeyedLock[string] // by machine id; keeps an older record from overwriting a newer one
+
+	hasCertificates atomic.Bool // some machine has a certificate from the helper
 
 	mu            sync.Mutex
 	queue         *queue.Queue
@@ -57,6 +61,7 @@ func (s *Service) Lead(termCtx context.Context) {
 
 	var wg sync.WaitGroup
 	wg.Go(l.discover)
+	wg.Go(l.renew)
 	l.dispatch(&wg)
 	wg.Wait()
 

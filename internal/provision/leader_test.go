@@ -76,7 +76,7 @@ func TestFailedRequests(t *testing.T) {
 		err   error
 		state queue.State
 	}{
-		{"query", errors.New("offline"), queue.StateBackingOff},
+		{"query", errors.New("offline"), queue.StateWaiting},
 		{"query", wire.NewError(wire.CodeRosterNotApplied, "", ""), queue.StateWaiting},
 		{"inventory", errHang, queue.StateRunning},
 		{"configure", errHang, queue.StateRunning},
@@ -219,12 +219,12 @@ func TestRemovedMachineIsNotConfigured(t *testing.T) {
 
 func TestDryRunWithholdsValues(t *testing.T) {
 	o := config.ProvisionConfig{Default: `{"configuration":{"a":"SECRET"},"key":"SECRET","ca":"SECRET",
-		"certificate":"SECRET","action_policies":{"a":"SECRET"},"opa_policies":{"a":"SECRET"},"unknown":"SECRET",
+		"action_policies":{"a":"SECRET"},"opa_policies":{"a":"SECRET"},"unknown":"SECRET",
 		"server_claims":{"a":"SECRET"},"pace":{"files":{"motd":{"text":"SECRET"}}}}`}
 	simulate(t, o, func(t *testing.T, f *testFleet) {
 		f.join("a")
 		out := string(encode(do(f, f.TryHelper, api.MachineRef{ID: "a"})))
-		for _, want := range []string{`"identity":"a","csr":null`, `"inventory":"{`, `"labels":{}`, `"motd"`} {
+		for _, want := range []string{`"identity":"a","csr":{`, `"inventory":"{`, `"labels":{}`, `"motd"`} {
 			if !strings.Contains(out, want) || strings.Contains(out, "SECRET") {
 				t.Errorf("want %s and no secret in %s", want, out)
 			}

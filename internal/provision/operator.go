@@ -122,8 +122,8 @@ func (l *leader) reapply(ctx context.Context, m fleet.Member, request api.ApplyR
 func (l *leader) reprovision(id string) (string, error) {
 	switch {
 	case !l.HasHelper():
-		return "", api.Refuse("there is nothing to apply: the fleet has no bundle and no working helper",
-			"Start the leader with --provision-helper=PATH, or run: pacectl push FOLDER")
+		return "", api.Refuse("there is nothing to apply: the fleet has no bundle, and its leader no working helper",
+			"To push a bundle, run: pacectl push FOLDER. "+l.helperAdvice())
 	case l.paused():
 		return "", api.Refuse(l.name(id)+" was not queued, because the rollout is paused",
 			"To resume, run: pacectl rollout resume")
@@ -143,8 +143,7 @@ func (l *leader) reprovision(id string) (string, error) {
 // local means that the command runs on the leader itself.
 func (l *leader) dryRun(ctx context.Context, id string, local bool) (*api.HelperRun, error) {
 	if err := l.helperProblem(); errors.Is(err, helper.ErrNone) {
-		return nil, api.Refuse(err.Error(),
-			"On the leader, run: sudo pace-node --install-service --provision-helper=PATH")
+		return nil, api.Refuse("the leader has no helper", l.helperAdvice())
 	}
 	if !l.node.Connected(id) {
 		return nil, api.Refuse(l.name(id)+" is offline", "For details, run: pacectl show "+l.name(id))
@@ -188,6 +187,9 @@ func (r *run) try() (*api.HelperRun, error) {
 	if !reply.Defer && !reply.Shutdown {
 		body := reply.Body()
 		body.DryRun = true
+		if _, err := r.checkCertificate(body); err != nil {
+			return nil, err
+		}
 		_, err = step(r, api.OrderConfigure, body)
 	}
 

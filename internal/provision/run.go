@@ -25,7 +25,7 @@ import (
 
 // A run takes these steps, and enters a stage for each one:
 //
-//	probe, inventory, csr (only with --provision-pki), helper, configure, confirm
+//	probe, inventory, csr, helper, configure, confirm
 //
 // The inventory describes the machine to the helper, and csr is the machine's certificate request.
 // All steps except helper and confirm are orders, which are the leader's requests to one machine.
@@ -68,7 +68,7 @@ type run struct {
 
 	status    wire.QueryAnswer
 	inventory json.RawMessage
-	csr       *wire.CSRAnswer
+	csr       wire.CSRAnswer
 	// stderr is the helper's standard error, which the leader's own log shows after a failure. It may hold secrets, so
 	// never put it into the run's result, which is stored in the fleet's state.
 	stderr string
@@ -119,9 +119,9 @@ func (r *run) provision() (queue.Result, error) {
 
 	switch {
 	case reply.Defer:
-		result := queue.Result{Outcome: queue.Deferred, RetryAfter: reply.RetryAfter()}
-		if reply.Msg != "" {
-			result.Error = fmt.Sprintf("the helper deferred it: %q", reply.Msg)
+		result := queue.Result{Outcome: queue.Deferred, Error: "the helper deferred it", RetryAfter: reply.RetryAfter()}
+		if reply.Msg != "" { // The reason comes early, because a table shows only the start of it.
+			result.Error = fmt.Sprintf("the helper says %q", reply.Msg)
 		}
 		return result, nil
 	case reply.Shutdown:
@@ -179,6 +179,10 @@ func (r *run) input() []byte {
 
 // configure sends the helper's answer to the machine, which stores it.
 func (r *run) configure(body wire.ConfigureBody) (queue.Result, error) {
+	certificate, err := r.checkCertificate(body)
+	if err != nil {
+		return queue.Result{}, err
+	}
 	configured, err := step(r, api.OrderConfigure, body)
 	if err != nil {
 		return queue.Result{}, err
@@ -189,7 +193,9 @@ func (r *run) configure(body wire.ConfigureBody) (queue.Result, error) {
 
 	// In the stage confirm, the leader commits this result. So the stage ends only later, in leader.report.
 	r.enter(queue.StageConfirm)
-	return queue.Result{Outcome: queue.Provisioned, Digest: configured.Digest}, nil
+	return queue.Result{
+		Outcome: queue.Provisioned, Digest: configured.Digest, Expires: certificate.expires, Renewal: certificate.renewal,
+	}, nil
 }
 
 // collect fetches what the helper needs from the machine.
@@ -200,16 +206,12 @@ func (r *run) collect() (err error) {
 	if !bytes.HasPrefix(r.inventory, []byte("{")) {
 		return errors.New("its inventory is not a JSON object")
 	}
-	if !r.cfg.Options.PKI {
-		return nil
-	}
 
-	r.csr = &wire.CSRAnswer{}
-	if *r.csr, err = step(r, api.OrderCSR, api.None{}); err != nil {
+	if r.csr, err = step(r, api.OrderCSR, api.None{}); err != nil {
 		return err
 	}
 	r.csr.SSLDir = wire.Printable(r.csr.SSLDir)
-	if err := checkCSR(*r.csr, r.member.ID, r.cfg.Options.Deny); err != nil {
+	if err := checkCSR(r.csr, r.member.ID, r.cfg.Options.Deny); err != nil {
 		return fmt.Errorf("its certificate request cannot be used: %w", err)
 	}
 	return nil
@@ -225,7 +227,7 @@ func (r *run) helperFailed(err error) error {
 
 	r.stderr = failure.Stderr
 	if r.stderr != "" {
-		err = fmt.Errorf("%w; to see its output, run: pacectl apply MACHINE --dry-run", err)
+		err = fmt.Errorf("%w; to see its output, run: pacectl apply %s --dry-run", err, r.name(r.member.ID))
 	}
 	return err
 }
@@ -242,7 +244,8 @@ func (r *run) upgrade(version string) (queue.Result, error) {
 	case err != nil: // Use %v and not %w, or classify would take the error for the machine's refusal.
 		return queue.Result{}, fmt.Errorf("cannot upgrade to %s: %v", version, err)
 	case !requested: // An earlier request for this version is still waiting.
-		return queue.Result{Outcome: queue.Deferred, RetryAfter: r.cfg.Options.Interval}, nil
+		why := "it waits for the upgrade that the helper asked for"
+		return queue.Result{Outcome: queue.Deferred, Error: why, RetryAfter: r.cfg.Options.Interval}, nil
 	}
 	return queue.Result{Outcome: queue.Upgraded}, nil
 }

@@ -14,6 +14,8 @@ import (
 	"fmt"
 	"log/slog"
 	"runtime"
+	"slices"
+	"strings"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -29,6 +31,7 @@ import (
 	"pace-node/internal/util/async"
 	"pace-node/internal/util/display"
 	"pace-node/internal/util/limit"
+	"pace-node/internal/util/suggest"
 )
 
 // Node is what a Service needs from its node. Any goroutine may call the methods.
@@ -59,7 +62,7 @@ type Rollout interface {
 	OutputTail(ctx context.Context, id string) (string, *api.CheckResult)
 }
 
-// Config configures a Service. No field may be nil.
+// Config configures a Service. Only RunHelper may be nil.
 type Config struct {
 	Node      Node
 	Options   config.ProvisionConfig
@@ -68,7 +71,8 @@ type Config struct {
 	Board     *conditions.Board
 	Metrics   *metrics.Registry
 	Logger    *slog.Logger
-	Failpoint func(string) // called at each failpoint, for crash tests
+	Failpoint func(string)  // called at each failpoint, for crash tests
+	RunHelper helper.Runner // takes the place of the helper's process, in tests
 }
 
 // Service is one node's part in provisioning others. It is safe for concurrent use.
@@ -97,6 +101,9 @@ func New(cfg Config) (*Service, error) {
 	if err != nil {
 		return nil, err
 	}
+	if cfg.RunHelper != nil {
+		answerSource.Runner = cfg.RunHelper
+	}
 	s := &Service{
 		cfg:        cfg,
 		node:       cfg.Node,
@@ -108,11 +115,11 @@ func New(cfg Config) (*Service, error) {
 	return s, nil
 }
 
-// Run checks the helper at each interval until ctx ends, so that a voter warns before it becomes the leader.
+// Run checks the helper once a minute until ctx ends, so that a voter warns before it becomes the leader.
 // It returns at once if this node was given neither a helper nor a default answer.
 func (s *Service) Run(ctx context.Context) {
 	for s.UsesHelper() {
-		if !async.Sleep(ctx, s.cfg.Options.Interval) {
+		if !async.Sleep(ctx, time.Minute) {
 			return
 		}
 		s.checkHelper()
@@ -183,16 +190,47 @@ func (s *Service) updateHealth() {
 	}
 
 	// Any voter warns about its helper, above. Only the leader warns that provisioning is paused, and only if the fleet
-	// has other machines.
-	leadsOthers := s.leader.Load() != nil && view.Len() > 1
+	// has other machines, or certificates that need renewing.
+	l := s.leader.Load()
+	leadsOthers := l != nil && view.Len() > 1
+	cannotRenew := l != nil && l.hasCertificates.Load() && !s.HasHelper()
+	lacking := s.votersWithoutHelper(view)
+	setHelper := suggest.Command(suggest.SetHelper)
 	switch {
 	case leadsOthers && view.Bool(fleet.SettingProvisionPaused):
 		board.RaiseWith(paused, "The rollout is paused", "pacectl rollout resume")
+	case cannotRenew:
+		detail := fmt.Sprint("No certificate is renewed, because the leader cannot provision: ", s.helperProblem())
+		board.RaiseOn(paused, detail, lacking, setHelper)
 	case leadsOthers && problem != nil:
-		board.Raise(paused, fmt.Sprint("Provisioning has stopped: ", problem))
+		board.RaiseOn(paused, fmt.Sprint("Provisioning has stopped: ", problem), lacking, setHelper)
 	default:
 		board.Clear(paused)
 	}
+}
+
+// votersWithoutHelper names the voters that have no working helper, such as "alder and birch".
+// The caller holds healthMu.
+//
+// Advice must name all of them. Setting the helper restarts a voter, so another voter then leads.
+func (s *Service) votersWithoutHelper(view *fleet.View) string {
+	var names []string
+	for _, voter := range view.Voters() {
+		hasHelper := s.withHelper[voter.ID] || (voter.ID == s.node.ID() && s.HasHelper())
+		if !hasHelper {
+			names = append(names, s.name(voter.ID))
+		}
+	}
+	slices.SortFunc(names, display.CompareNames)
+	return strings.Join(names, " and ")
+}
+
+// helperAdvice says where and how to set the helper. Call it on a voter that has none.
+func (s *Service) helperAdvice() string {
+	s.healthMu.Lock()
+	defer s.healthMu.Unlock()
+	return "Any voter may lead, so each needs the helper. On " + s.votersWithoutHelper(s.node.View()) + ", run: " +
+		suggest.Command(suggest.SetHelper)
 }
 
 // voterProblem returns why this voter could not provision as the leader, or nil. The caller holds healthMu.
@@ -223,6 +261,7 @@ func (s *Service) Measure(out *metrics.Snapshot) {
 	if l == nil {
 		return
 	}
+	l.measureCertificates(out)
 
 	l.mu.Lock()
 	defer l.mu.Unlock()

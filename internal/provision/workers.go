@@ -109,6 +109,7 @@ func (l *leader) attempt(job queue.Job, r *run, releaseSlot func()) (queue.Resul
 	needed := l.needs(job.ID, r.status)
 	operatorAsked := l.queue.Record(job.ID).Asked
 	l.mu.Unlock()
+	r.member.Provision.Asked = operatorAsked // The request may have come while the job waited.
 	switch {
 	case err != nil:
 		return queue.Result{}, err
@@ -193,7 +194,11 @@ func (l *leader) report(job queue.Job, r *run, result queue.Result) {
 		l.count(metrics.ProvisionProvisioned)
 		if job.ID != l.node.ID() { // The agent has logged this machine's own configuration.
 			l.cfg.Logger.Info("Configured "+display.Word(cmp.Or(r.member.Name, job.ID)),
-				"event", "provisioned", "id", job.ID, "digest", result.Digest)
+				"event", "provisioned", "id", job.ID, "digest", result.Digest, "renewal", result.Renewal)
+		}
+		if job.Record.Certificate.Exists() && result.Expires == 0 {
+			l.cfg.Logger.Warn("The helper's answer has removed the certificate of "+l.name(job.ID),
+				"event", "certificate-removed", "id", job.ID)
 		}
 
 	case queue.Deferred:

@@ -68,6 +68,8 @@ type Result struct {
 	Unreachable bool          // Error: retry as soon as the machine reconnects
 	RetryAfter  time.Duration // Deferred: replaces the backoff, unless zero
 	Digest      string        // Provisioned: of the new configuration
+	Expires     int64         // Provisioned: the end of its certificate, in Unix seconds; 0 if it has none
+	Renewal     bool          // Provisioned: that certificate replaces one that was due
 	BootID      string        // empty if unknown
 	// HelperRevision is the machine's fleet.Member.HelperRevision when the run began.
 	HelperRevision uint64
@@ -97,6 +99,9 @@ func (q *Queue) Finish(now time.Time, job Job, result Result) Outcome {
 		return ""
 	}
 
+	if result.Outcome == Provisioned {
+		q.recordCertificate(now, m, result)
+	}
 	m.recordAttempt(now, result)
 	q.planNext(now, m, result)
 	if requestedDuringRun { // The next run follows at once, and replaces any retry that planNext has scheduled.
@@ -119,6 +124,23 @@ func (m *machine) limitNotReady(now time.Time, outcome Outcome) Outcome {
 		return Error
 	}
 	return outcome
+}
+
+// recordCertificate notes the certificate of a new answer, and when to renew it: after between half and two thirds of
+// the time that is left. The date is random, so that machines that joined together do not all reload together.
+func (q *Queue) recordCertificate(now time.Time, m *machine, result Result) {
+	record := &m.record
+	record.Renewal = result.Renewal
+	record.CertificateRemoved = record.Certificate.Exists() && result.Expires == 0
+
+	switch result.Expires {
+	case 0:
+		record.Certificate = fleet.Certificate{}
+	case record.Certificate.Expires: // An answer that gains no time must not postpone the renewal.
+	default:
+		wait := float64(result.Expires-now.Unix()) * (1.0/2 + q.cfg.Random()/6)
+		record.Certificate = fleet.Certificate{Expires: result.Expires, Renews: now.Unix() + int64(wait)}
+	}
 }
 
 // recordAttempt adds a result to the machine's record.
@@ -165,7 +187,7 @@ func (q *Queue) planNext(now time.Time, m *machine, result Result) {
 		// Its next startup event or the next discovery round then queues it.
 
 	case Deferred, Error:
-		q.schedule(m, now.Add(q.retryWait(m.record.Attempts, result)), SourceRetry, NoObstacle)
+		q.schedule(m, now.Add(q.retryWait(m.record, result)), SourceRetry, NoObstacle)
 		m.record.Due = m.due.Unix()
 
 	default: // The machine needs no further attempt.
@@ -183,18 +205,19 @@ func (q *Queue) planNext(now time.Time, m *machine, result Result) {
 func (o Outcome) startsDelay() bool { return o == Provisioned || o == ShutDown }
 
 // retryWait returns the wait after a failed or deferred attempt.
-func (q *Queue) retryWait(attempts int, result Result) time.Duration {
+func (q *Queue) retryWait(record fleet.Provision, result Result) time.Duration {
 	if result.RetryAfter > 0 {
 		return min(result.RetryAfter, MaxRetryAfter)
 	}
 
-	wait := backoff.Jittered(attempts, q.cfg.Random())
-	if result.errorKind() == kindTransient {
-		// Retry within one discovery interval, so that a fix takes effect soon. An offline machine can wait longer,
-		// because it announces its return.
-		return min(wait, q.cfg.Interval)
+	wait := backoff.Jittered(record.Attempts, q.cfg.Random())
+	switch {
+	case result.errorKind() != kindTransient: // An offline machine can wait long, because it announces its return.
+		return wait
+	case record.Certificate.Exists(): // The certificate may end before the next discovery round.
+		return min(wait, time.Minute)
 	}
-	return wait
+	return min(wait, q.cfg.Interval) // A fix must take effect soon.
 }
 
 // remainingWait returns the time until a recorded retry.

@@ -1,6 +1,7 @@
 package queue
 
 import (
+	"cmp"
 	"fmt"
 	"slices"
 	"time"
@@ -52,6 +53,8 @@ func StateOf(record fleet.Provision) State {
 		return StateDeferred
 	case last == Upgraded: // No retry is planned. The next startup event or discovery round queues the machine.
 		return StateDeferred
+	case WasOffline(record):
+		return StateWaiting
 	case record.Due > 0: // A retry is planned.
 		return StateBackingOff
 	case record.Asked: // An operator has asked for a run.
@@ -60,6 +63,37 @@ func StateOf(record fleet.Provision) State {
 		return StateConfirmed
 	}
 	return StateNone
+}
+
+// WasOffline reports whether a machine did not answer at all in its latest run. That is no failure: it may be a laptop,
+// and it gets its run when it returns.
+func WasOffline(record fleet.Provision) bool {
+	return record.ErrorKind == kindUnreachable && record.Stage == StageProbe
+}
+
+// HasFailed reports whether a machine's latest run has failed, although the machine was online.
+func HasFailed(record fleet.Provision) bool {
+	return LastOutcome(record) == Error && !WasOffline(record)
+}
+
+// IsRetrying reports whether the helper has failed for a machine or deferred it, and will be asked again.
+func IsRetrying(record fleet.Provision) bool { return record.Attempts > 0 && !WasOffline(record) }
+
+// Explain says why a machine's latest run did not provision it, or returns "".
+func Explain(record fleet.Provision) string {
+	switch last := LastOutcome(record); {
+	case WasOffline(record):
+		return "it is offline"
+	case last == Deferred:
+		return cmp.Or(record.LastError, "the helper deferred it")
+	case last == Upgraded:
+		return "the helper asked for an upgrade first"
+	case last == ShutDown:
+		return "the helper shut it down"
+	case last == Exempt: // The machine refuses to be provisioned.
+		return "it takes no work"
+	}
+	return record.LastError
 }
 
 // LastOutcome returns how a machine's latest run ended, or "" if it had none.

@@ -59,6 +59,9 @@ func (s *Service) aftermathOf(v *fleet.View, p *planner.Plan, question planner.Q
 		add(reported.Stale != "", key{api.FilesStale, reported.Stale})
 		add(reported.WasUnhealthy, key{kind: api.WasUnhealthy})
 	}
+	if removed := removedCertificates(v, question); len(removed) > 0 {
+		names[key{kind: api.CertificateRemoved}] = removed
+	}
 
 	// The largest groups come first. The others of a kind become one group without paths.
 	keys := slices.SortedFunc(maps.Keys(names), func(a, b key) int {
@@ -80,6 +83,20 @@ func (s *Service) aftermathOf(v *fleet.View, p *planner.Plan, question planner.Q
 		group.Machines = group.Machines[:min(len(group.Machines), maxAftermathNames)]
 	}
 	return all
+}
+
+// removedCertificates names the machines of a command whose last answer from the helper has taken their certificate
+// away. Only an apply command and a label can cause that.
+func removedCertificates(v *fleet.View, question planner.Question) (names []string) {
+	if question.Apply == 0 && len(question.Labels) == 0 {
+		return nil
+	}
+	for m := range v.Members() {
+		if m.Provision.CertificateRemoved && question.MayConcern(m.ID) {
+			names = append(names, v.NameOf(m.ID))
+		}
+	}
+	return names
 }
 
 // reportedAftermaths returns what the machines have reported, by their ids. Only the leader knows that.

@@ -169,6 +169,9 @@ func (l *leader) followAttemptLocked(ctx context.Context, v *fleet.View, m fleet
 	t.order.Bundle = push.Bundle
 	t.order.Push = deployment.AttemptPush
 	t.order.Carried = describeCarried(v, deployment.Carried)
+	if deployment.AttemptRenews() && !deployment.Adopt {
+		t.order.Carried = append(t.order.Carried, terms.Change{Kind: terms.OfRenewal})
+	}
 	t.order.AttemptID = attemptID(v, deployment)
 	t.order.Adopt = deployment.Adopt
 	t.order.Now = deployment.SkipsReady()

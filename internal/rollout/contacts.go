@@ -235,6 +235,7 @@ func (l *leader) facts(v *fleet.View) (facts planner.Facts, complete bool) {
 		Leader:     l.node.ID(),
 		Now:        now.Unix(),
 		Helper:     l.node.UsesHelper(),
+		HelperRuns: l.node.HasHelper(),
 		Age:        now.Sub(l.pushed),
 		Contacts:   make(map[string]planner.Contact, len(l.contacts)),
 		Spreading:  l.spreading,

@@ -60,6 +60,8 @@ type Node interface {
 	// UsesHelper reports whether this node was given --provision-helper or --provision-default.
 	// It is also true if that helper or default answer cannot be used.
 	UsesHelper() bool
+	// HasHelper reports whether that helper or default answer can be used.
+	HasHelper() bool
 	// DiskFailed makes another voter the leader, and returns a redirect to it.
 	// If no voter takes over, it returns a refusal with cause and hint.
 	DiskFailed(ctx context.Context, cause, hint string) error

@@ -51,7 +51,7 @@ func (s *Service) Facts(v *fleet.View) planner.Facts {
 func (s *Service) commonFacts() planner.Facts {
 	return planner.Facts{
 		Helper: s.node.UsesHelper(), Settling: true, StaleEpoch: s.node.StaleEpoch(), Clones: s.node.Clones(),
-		Now: time.Now().Unix(),
+		HelperRuns: s.node.HasHelper(), Now: time.Now().Unix(),
 	}
 }
 
@@ -139,6 +139,7 @@ func describeMachine(p *planner.Plan, m *fleet.Member, out *api.MemberStatus) {
 	out.Hold = describeHold(m.Deployment.ShownHold())
 	out.Unhealthy = m.Deployment.Unhealthy
 	out.Drift = m.Deployment.Drift
+	out.Certificate = p.CertificateOf(m)
 
 	// A machine is also Failed if the provisioning helper has failed for it. That is not the bundle's failure.
 	attemptFailed := out.Configuration == planner.Failed && m.Deployment.State.Failed()

@@ -113,6 +113,23 @@ groups:
           summary: "Provisioning is failing"
           description: "A machine failed three times in a row, or its retries have stopped."
           remedy: "pacectl machines failed; pacectl show MACHINE; pacectl apply MACHINE"
+      - alert: PaceRenewalOverdue
+        expr: pace_provision_certificates{state="overdue"} > 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "Certificates are not renewed in time"
+          description: "The renewal is overdue on {{ $value }} online machines."
+          remedy: "pacectl status"
+      - alert: PaceCertificateExpired
+        # A machine that returns after a long time needs a moment to renew its certificate.
+        expr: pace_provision_certificate_expiry_timestamp_seconds > 0 < time()
+        for: 2m
+        labels: {severity: critical}
+        annotations:
+          summary: "An online machine uses an expired certificate"
+          description: "The first one expired on {{ $value | humanizeTimestamp }}."
+          remedy: "pacectl status"
       - alert: PaceHelperErrors
         expr: sum by (instance, reason) (increase(pace_provision_helper_errors_total[15m])) > 2
         labels: {severity: warning}

@@ -178,3 +178,28 @@ tests:
               summary: "The queue on a is falling behind"
               description: "The oldest entry has waited 1m 40s. Entries expire after two intervals."
               remedy: "raise --provision-workers, or speed up the helper"
+  - name: certificates
+    interval: 1m
+    input_series:
+      - {series: 'pace_provision_certificates{instance="a",state="overdue"}', values: '0x5 2x60'}
+      - {series: 'pace_provision_certificate_expiry_timestamp_seconds{instance="a"}', values: '1200x60'}
+      - {series: 'pace_provision_certificate_expiry_timestamp_seconds{instance="b"}', values: '0x60'}
+    alert_rule_test:
+      - {eval_time: 5m, alertname: PaceRenewalOverdue, exp_alerts: []}
+      - eval_time: 15m
+        alertname: PaceRenewalOverdue
+        exp_alerts:
+          - exp_labels: {severity: warning, instance: a, state: overdue}
+            exp_annotations:
+              summary: "Certificates are not renewed in time"
+              description: "The renewal is overdue on 2 online machines."
+              remedy: "pacectl status"
+      - {eval_time: 19m, alertname: PaceCertificateExpired, exp_alerts: []}
+      - eval_time: 25m
+        alertname: PaceCertificateExpired
+        exp_alerts:
+          - exp_labels: {severity: critical, instance: a}
+            exp_annotations:
+              summary: "An online machine uses an expired certificate"
+              description: "The first one expired on 1970-01-01 00:20:00 +0000 UTC."
+              remedy: "pacectl status"

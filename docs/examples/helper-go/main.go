@@ -1,9 +1,9 @@
-// Command helper-go is a provisioning helper that signs certificate requests (--provision-pki) with your CA.
-// A machine that sends no request gets only its configuration.
-// Nothing renews a certificate by itself. Before it or your CA expires, run: pacectl apply --all
+// Command helper-go is a provisioning helper that signs each machine's certificate request with your CA.
+// The certificate is for the machine's id, and for the name in its label tls-name. The leader renews it in time.
+// Without -ca, a machine gets only its configuration.
 //
 //	go build -o /usr/local/lib/pace/helper ./docs/examples/helper-go
-//	pace-node --provision-pki \
+//	sudo pace-node --install-service \
 //	  --provision-helper='/usr/local/lib/pace/helper -ca /etc/pace/ca.pem -ca-key /etc/pace/ca-key.pem'
 //
 // One JSON document comes in on stdin, one goes out on stdout (docs/schema/helper-input.json, helper-answer.json).
@@ -34,10 +34,13 @@ const (
 // request is the part of the input that this helper uses.
 type request struct {
 	Identity string `json:"identity"`
-	CSR      *struct {
+	CSR      struct {
 		CSR string `json:"csr"` // PEM
 	} `json:"csr"`
 	Inventory string `json:"inventory"` // holds JSON
+	Pace      struct {
+		Labels map[string]string `json:"labels"`
+	} `json:"pace"`
 }
 
 // answer is the helper's output.
@@ -72,7 +75,7 @@ func run(in io.Reader, out io.Writer, caFile, keyFile string) error {
 	}
 	a := answer{Configuration: map[string]string{"identity": r.Identity, "hostname": inventory.Facts.Hostname,
 		"platform": inventory.Facts.Platform}}
-	if r.CSR != nil {
+	if caFile != "" || keyFile != "" {
 		var err error
 		if a.Certificate, a.CA, err = sign(r, caFile, keyFile); err != nil {
 			return err
@@ -81,7 +84,8 @@ func run(in io.Reader, out io.Writer, caFile, keyFile string) error {
 	return json.NewEncoder(out).Encode(a)
 }
 
-// sign issues a certificate for the machine's identity. It never includes other requested names.
+// sign issues a certificate for the machine's id and its label. A machine chooses its own name, facts and request,
+// so a certificate for a name from those would let it pose as any other machine.
 func sign(r request, caFile, keyFile string) (certificate, ca string, err error) {
 	authority, key, err := load(caFile, keyFile)
 	if err != nil {
@@ -112,6 +116,9 @@ func sign(r request, caFile, keyFile string) (certificate, ca string, err error)
 		KeyUsage: x509.KeyUsageDigitalSignature, ExtKeyUsage: []x509.ExtKeyUsage{x509.ExtKeyUsageClientAuth,
 			x509.ExtKeyUsageServerAuth},
 		DNSNames: []string{r.Identity},
+	}
+	if name := r.Pace.Labels["tls-name"]; name != "" {
+		template.DNSNames = append(template.DNSNames, name)
 	}
 	der, err := x509.CreateCertificate(rand.Reader, template, authority, csr.PublicKey, key)
 	if err != nil {

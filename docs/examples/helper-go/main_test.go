@@ -55,26 +55,24 @@ func authority(t *testing.T) (caFile, keyFile string) {
 	return write("ca.pem", "CERTIFICATE", der), write("ca-key.pem", "PRIVATE KEY", secret)
 }
 
-// input returns schema-valid input with a certificate request. An empty common name omits the request.
+// input returns schema-valid input with a certificate request.
 func input(t *testing.T, commonName string) string {
 	t.Helper()
-	doc := map[string]any{"identity": "birch", "csr": nil, "jwt": nil,
+	doc := map[string]any{"identity": "birch", "jwt": nil,
 		"inventory":      `{"facts":{"hostname":"h1","platform":"linux/amd64"}}`,
 		"ed25519_pubkey": map[string]string{"public_key": strings.Repeat("0f", 32), "directory": "", "signature": ""},
 		"pace": map[string]any{"attempt": 1, "first_seen": "", "last_error": "", "boot_id": "", "cluster_id": "",
 			"platform": "linux/amd64", "name": "birch",
-			"labels": map[string]string{}}}
-	if commonName != "" {
-		key := newKey(t)
-		der, err := x509.CreateCertificateRequest(rand.Reader,
-			&x509.CertificateRequest{Subject: pkix.Name{CommonName: commonName}, DNSNames: []string{"other.example"}},
-			key)
-		if err != nil {
-			t.Fatal(err)
-		}
-		doc["csr"] = map[string]string{"csr": string(pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE REQUEST",
-			Bytes: der})), "public_key": "", "ssldir": ""}
+			"labels": map[string]string{"tls-name": "www.example"}}}
+	key := newKey(t)
+	der, err := x509.CreateCertificateRequest(rand.Reader,
+		&x509.CertificateRequest{Subject: pkix.Name{CommonName: commonName}, DNSNames: []string{"other.example"}},
+		key)
+	if err != nil {
+		t.Fatal(err)
 	}
+	doc["csr"] = map[string]string{"csr": string(pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE REQUEST",
+		Bytes: der})), "public_key": "", "ssldir": ""}
 	b, err := json.Marshal(doc)
 	if err != nil {
 		t.Fatal(err)
@@ -110,7 +108,7 @@ func TestSigns(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if _, err := c.Verify(x509.VerifyOptions{Roots: roots, DNSName: "birch"}); err != nil {
+	if _, err := c.Verify(x509.VerifyOptions{Roots: roots, DNSName: "www.example"}); err != nil {
 		t.Error(err)
 	}
 	if c.VerifyHostname("other.example") == nil {
@@ -136,9 +134,9 @@ func TestRefuses(t *testing.T) {
 	}
 }
 
-func TestWithoutRequest(t *testing.T) {
+func TestWithoutAuthority(t *testing.T) {
 	var out bytes.Buffer
-	if err := run(strings.NewReader(input(t, "")), &out, "", ""); err != nil {
+	if err := run(strings.NewReader(input(t, "birch")), &out, "", ""); err != nil {
 		t.Fatal(err)
 	}
 	conforms(t, "helper-answer", out.Bytes())

@@ -6,8 +6,10 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+	"time"
 
 	"pace-node/internal/api"
+	"pace-node/internal/fleet"
 	"pace-node/internal/format/selector"
 	"pace-node/internal/planner"
 	"pace-node/internal/util/display"
@@ -27,6 +29,9 @@ const (
 	OrphanedSecret  = "orphaned-secret"
 	OrphanedPush    = "orphaned-push"
 	NewerData       = "newer-data"
+
+	CertificateExpired = "certificate-expired"
+	RenewalOverdue     = "renewal-overdue"
 )
 
 // maxNamed is how many machines an assessment names for one kind of problem.
@@ -63,6 +68,8 @@ func Assess(status *api.FleetStatus, nameOf func(id string) string) api.Assessme
 			Detail: "The leader has not answered in time, so the state of the machines is unknown"})
 	}
 	hasTroubledMachines := a.addTroubledMachines()
+	a.addCertificates(a.Summary.Expired, CertificateExpired, api.Critical, "expired on")
+	a.addCertificates(a.Summary.Overdue, RenewalOverdue, api.Warning, "is not renewed yet, and expires on")
 	a.addHealthChecks(hasTroubledMachines)
 	a.addWarnings()
 
@@ -123,6 +130,60 @@ func (a *assessment) addTroubledMachines() (found bool) {
 			Detail: display.Plural(more, "more machine needs", "more machines need") + " attention"})
 	}
 	return troubled.Count > 0
+}
+
+// addCertificates adds a problem for each of the first machines of a group. The date follows the words in what.
+func (a *assessment) addCertificates(group api.Group, id string, level api.Level, what string) {
+	for _, m := range group.First[:min(len(group.First), maxNamed)] {
+		certificate := cmp.Or(m.Certificate, &planner.Certificate{}) // The summary may come from another machine.
+		why := certificate.Why
+		remedy, runOn := renewalRemedy(certificate.Obstacle, a.name(m.ID))
+
+		// One machine's status does not show that it waits for another voter.
+		absent := a.Summary.OfflineVoters.First
+		if len(absent) > 0 && m.Role == fleet.RoleVoter && why == planner.WaitsForTurn {
+			why = "voters apply only while all of them answer, and " + a.name(absent[0].ID) + " does not"
+			remedy = "pacectl show " + a.name(absent[0].ID)
+		}
+
+		date := display.Date(time.Unix(certificate.Expires, 0))
+		a.add(api.Problem{
+			ID: id, Level: level, Machine: m.ID, Remedy: remedy, RunOn: runOn,
+			Detail: fmt.Sprintf("The certificate of %s %s %s: %s", a.title(m), what, date, why),
+		})
+	}
+
+	if more := group.Count - maxNamed; more > 0 {
+		a.add(api.Problem{ID: id, Level: level, Remedy: "pacectl queue --all",
+			Detail: "That is so for " + display.Plural(more, "more certificate", "more certificates")})
+	}
+}
+
+// renewalRemedy returns the command that helps with an obstacle to the renewal of a machine's certificate.
+// name must be safe in a shell. runOn is where to run the command, or "" for anywhere.
+func renewalRemedy(obstacle planner.Obstacle, name string) (remedy, runOn string) {
+	switch obstacle {
+	case planner.ObstaclePause:
+		return "pacectl rollout resume", ""
+	case planner.ObstacleExempt:
+		return "sudo pacectl doctor", name
+	case planner.ObstacleNoHelper:
+		return suggest.Command(suggest.SetHelper), "each voter"
+	case planner.ObstacleHelper:
+		return "pacectl apply " + name + " --dry-run", ""
+	case planner.ObstacleQueue:
+		return "pacectl queue", ""
+	case planner.ObstacleHold:
+		return "pacectl release " + name, ""
+	case planner.ObstacleLocalHold:
+		return "sudo pacectl release", name
+	case planner.ObstacleReady:
+		return "pacectl apply --now " + name, ""
+	case planner.ObstacleFailure:
+		return "pacectl apply " + name, ""
+	default:
+		return "pacectl rollout", ""
+	}
 }
 
 // addHealthChecks adds the failing health checks. It leaves out notices, and checks that would only repeat what

@@ -146,6 +146,11 @@ var (
 	ProvisionRefused = counter("pace_provision_refused_total",
 		"Requests that the queue refused.").
 		by("reason", names(queue.Refusals, func(v queue.Verdict) string { return string(v) }))
+	ProvisionCertificates = gauge("pace_provision_certificates",
+		"Online machines by the state of the certificate that they use. Only on the leader.").
+		by("state", names(planner.CertificateStates, func(s planner.CertificateState) string { return string(s) }))
+	ProvisionCertificateExpiry = gauge("pace_provision_certificate_expiry_timestamp_seconds",
+		"Unix time at which the first certificate of an online machine expires, or 0. Only on the leader.")
 )
 
 // Rollouts.

@@ -169,6 +169,9 @@ func printAftermath(t *ui.Text, groups []api.Aftermath, suggest func(purpose, co
 				"ones: %s", machines, paths)
 		case api.WasUnhealthy:
 			t.Line("The check script was already failing on %s, before this change.", machines)
+		case api.CertificateRemoved:
+			t.Line("%s the helper's answer has removed the certificate of %s.", ui.Yellow("Warning:"), machines)
+			t.Line("If that is a mistake, fix the helper on each voter, and run pacectl apply for those machines.")
 		}
 
 		endsKind := i == len(groups)-1 || groups[i+1].Kind != group.Kind

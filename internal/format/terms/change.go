@@ -11,6 +11,8 @@ const (
 	OfLabel                    // a label's new value, or its removal
 	OfApply                    // an operator's "pacectl apply"
 	OfUpgrade                  // the helper's request for another version of pace-node
+	// OfRenewal only tells a machine why it applies: the helper has renewed its certificate. The fleet never stores it.
+	OfRenewal
 )
 
 // Change is one thing that machines must apply. Changes can be compared with ==.

@@ -4,7 +4,7 @@ import "encoding/json"
 
 // This file has the messages of provisioning, in which the leader gives a machine its own settings and files.
 // The leader gets those from a helper script. It first queries the machine, and then sends it one request for each
-// step: inventory, csr (optional), and then configure or shutdown.
+// step: inventory, csr, and then configure or shutdown.
 //
 // Many names come from the provisioner of Choria, another fleet tool, so that helpers written for Choria work.
 

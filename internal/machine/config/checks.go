@@ -63,8 +63,13 @@ func checkPin(s string) error {
 	return err
 }
 
-// parseDeny validates one pattern of --provision-deny.
+// parseDeny validates one pattern of --provision-deny. It refuses what looks like a regular expression, as Choria's
+// users write them. Such a pattern would match no name, and so deny nothing.
 func parseDeny(s string) (string, error) {
+	isExpression := strings.HasPrefix(s, ".") || strings.ContainsAny(s, `\^$()[]{}|?+`)
+	if err := expect(!isExpression, "whole names with * as the only wildcard, such as *.admin"); err != nil {
+		return s, err
+	}
 	return s, expect(len(s) <= 255 && isOneItem(s), "patterns of up to 255 bytes, such as *.lan,root")
 }
 

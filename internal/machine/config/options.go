@@ -69,7 +69,6 @@ type ProvisionConfig struct {
 	Default       string   // a helper's answer in JSON, or the path of one; "" = none
 	Component     string   // a name in each startup event; the leader ignores an event unless the name is its own
 	Mode          string   // auto, always or never
-	PKI           bool     // pass each machine's certificate request to the helper
 	Deny          []string // patterns of certificate names to refuse, in addition to the built-in ones
 }
 
@@ -172,7 +171,6 @@ func (o *options) declareProvisioning(p *ProvisionConfig) {
 	o.add("provision-workers=N", number(&p.Workers, 1, 1024), "machines at a time (default: the number of cores)")
 	o.add("provision-component=NAME", text(&p.Component, checkComponent),
 		"name in startup events; the leader ignores other names")
-	o.add("provision-pki", boolean(&p.PKI), "pass each machine's certificate request to the helper")
 	o.add("provision-deny=PATTERN", list(&p.Deny, parseDeny),
 		"certificate names to refuse, besides *.privileged.*, *.mcollective, *.choria and *.pace")
 }

@@ -211,8 +211,8 @@ func TestListsTakeCommasInEverySource(t *testing.T) {
 }
 
 func TestFileForms(t *testing.T) {
-	c := mustParse(t, sources{file: "discovery: ''\nprovision_pki: yes\nfleet_seed: []"})
-	if c.Discovery != "" || !c.Provision.PKI {
+	c := mustParse(t, sources{file: "admin_listen: ''\ndiscovery_loopback: yes\nfleet_seed: []"})
+	if c.AdminListen != "" || !c.DiscoveryLoopback {
 		t.Errorf("%+v", c)
 	}
 	for _, empty := range []string{"\n", "# nothing\n", "---\n", "null\n", "\ufeff"} {

@@ -15,6 +15,7 @@ import (
 	"pace-node/internal/formation"
 	"pace-node/internal/membership"
 	"pace-node/internal/membership/join"
+	"pace-node/internal/queue"
 	"pace-node/internal/rollout"
 )
 
@@ -211,7 +212,9 @@ func (b *Backend) whyUnreachable(voter fleet.Member) string {
 
 func provisioningText(record fleet.Provision) string {
 	switch {
-	case record.LastError != "":
+	case queue.StateOf(record) == queue.StateDeferred:
+		return "deferred"
+	case queue.HasFailed(record):
 		return "failing"
 	case record.LastSuccess != 0:
 		return "provisioned"

@@ -18,12 +18,12 @@ import (
 // The format is that of Choria's provisioner, another project, so that helpers written for Choria can read it.
 // That is why it has fields that are always null or empty.
 type Input struct {
-	Identity      string          `json:"identity"` // the machine's id
-	CSR           *wire.CSRAnswer `json:"csr"`      // a certificate signing request; null without --provision-pki
-	Ed25519PubKey PubKey          `json:"ed25519_pubkey"`
-	Inventory     string          `json:"inventory"` // a string that holds JSON
-	JWT           *string         `json:"jwt"`       // always null
-	Pace          Machine         `json:"pace"`
+	Identity      string         `json:"identity"` // the machine's id
+	CSR           wire.CSRAnswer `json:"csr"`      // a certificate signing request, for a key that stays on the machine
+	Ed25519PubKey PubKey         `json:"ed25519_pubkey"`
+	Inventory     string         `json:"inventory"` // a string that holds JSON
+	JWT           *string        `json:"jwt"`       // always null
+	Pace          Machine        `json:"pace"`
 }
 
 // PubKey is the machine's identity key, which the leader has verified.

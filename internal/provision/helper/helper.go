@@ -53,14 +53,19 @@ func errorf(reason, format string, args ...any) error {
 // Helper produces the answer for each machine, which is JSON with the machine's settings.
 // The answer comes from the program in --provision-helper, or else from --provision-default.
 type Helper struct {
+	Runner Runner
+
 	argv     []string // nil without a program
 	timeout  time.Duration
 	fallback string // --provision-default: an answer, or the path of one
 }
 
+// Runner runs the helper's program. Only tests use another one than process.Run.
+type Runner func(context.Context, process.Command) (process.Result, error)
+
 // New returns the helper that the options name.
 func New(options config.ProvisionConfig) (h Helper, err error) {
-	h = Helper{timeout: options.HelperTimeout, fallback: options.Default}
+	h = Helper{Runner: process.Run, timeout: options.HelperTimeout, fallback: options.Default}
 	if options.Helper != "" {
 		if h.argv, err = process.Split(options.Helper, runtime.GOOS == "windows"); err != nil {
 			return h, fmt.Errorf("--provision-helper: %w", err)
@@ -125,7 +130,7 @@ func (h Helper) Run(ctx context.Context, input []byte) (*Answer, error) {
 		return h.readDefault()
 	}
 
-	result, startErr := process.Run(ctx, process.Command{
+	result, startErr := h.Runner(ctx, process.Command{
 		Argv: h.argv, Input: input, Timeout: h.timeout, MaxStdout: maxAnswer, MaxStderr: maxStderr,
 	})
 	if ctx.Err() != nil {

@@ -5,10 +5,12 @@ package helper
 import (
 	"testing"
 	"time"
+
+	"pace-node/internal/system/process"
 )
 
 func TestHelperTimeout(t *testing.T) {
-	_, err := Helper{argv: []string{"sleep", "600"}, timeout: time.Millisecond}.Run(t.Context(), nil)
+	_, err := Helper{Runner: process.Run, argv: []string{"sleep", "600"}, timeout: time.Millisecond}.Run(t.Context(), nil)
 	if reasonOf(err) != reasonTimeout {
 		t.Errorf("got %v", err)
 	}

@@ -86,6 +86,10 @@ func Span(d time.Duration) string {
 	return fmt.Sprintf("%d%c%d%c", amounts[0], units[0], amounts[1], units[1])
 }
 
+// Date formats a time to the minute, such as "2026-12-24 14:02 UTC". It uses UTC, because the text may be read in
+// another time zone.
+func Date(t time.Time) string { return t.UTC().Format("2006-01-02 15:04 UTC") }
+
 // Plural returns a count with the matching words, such as "1 seed" or "2 seeds".
 func Plural(n int, one, many string) string {
 	if n == 1 {

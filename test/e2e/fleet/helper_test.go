@@ -19,7 +19,7 @@ func TestExampleHelperIssuesCertificates(t *testing.T) {
 	host.Run("openssl", "req", "-x509", "-newkey", "ec", "-pkeyopt", "ec_paramgen_curve:P-256", "-nodes",
 		"-subj", "/CN=authority", "-days", "730", "-out", ca, "-keyout", caKey)
 	helper := lab.Built("tools/helper-go") + " -ca " + ca + " -ca-key " + caKey
-	alder := host.Node("alder", "--provision-pki", "--provision-helper="+helper).Found()
+	alder := host.Node("alder", "--provision-helper="+helper).Found()
 	birch := lan.Host().Node("birch").Join(alder)
 	alder.AwaitFleet("provisions birch", func(f lab.Fleet) bool {
 		return f.Member("birch").Provisioning == "provisioned"

@@ -130,3 +130,46 @@ func TestPushWorksAfterBothClocksWereAhead(t *testing.T) {
 	t.Logf("the colleague's push: %v", err)
 	lab.Check(t, sign(push))
 }
+
+func TestOnlyTheLeadersClockDecidesARenewal(t *testing.T) {
+	t.Parallel()
+	const day = 24 * time.Hour
+	lan, dir := lab.NewLAN(t), lab.TempDir(t)
+	helper := fmt.Sprintf("--provision-helper=%s -ca %s/ca.pem -ca-key %[2]s/key.pem", lab.Built("tools/helper-go"), dir)
+	alder := nodeWithClock(t, lan, "alder", 0, helper)
+	alder.Host.Run("openssl", "req", "-x509", "-newkey", "ec", "-pkeyopt", "ec_paramgen_curve:P-256", "-nodes",
+		"-subj", "/CN=authority", "-days", "730", "-out", dir+"/ca.pem", "-keyout", dir+"/key.pem")
+	alder.Found()
+
+	// The helper's certificates last a year. So birch's is not valid yet, and cedar's has expired, if you ask them.
+	birch := nodeWithClock(t, lan, "birch", backTo1970()).Join(alder)
+	cedar := nodeWithClock(t, lan, "cedar", 400*day).Join(alder)
+	const provisioned = "pace_provision_provisioned_total"
+	alder.AwaitMetric(provisioned, 3)
+	issued := time.Now()
+	certificateOf := func(n *lab.Node) string {
+		text, _ := os.ReadFile(n.Provisioned("ssl/certificate.pem"))
+		return string(text)
+	}
+	first := map[*lab.Node]string{birch: certificateOf(birch), cedar: certificateOf(cedar)}
+
+	// A restart ends the minute in which the leader leaves a provisioned machine alone.
+	restartOn := func(skew time.Duration) {
+		alder.Stop()
+		setClock(t, alder, skew)
+		alder.Start().Commit(birch, cedar)
+	}
+	restartOn(170 * day)
+	alder.AwaitMetric(`pace_provision_rpc_seconds_count{rpc="query"}`, 1)
+	for n, certificate := range first {
+		if certificateOf(n) != certificate {
+			t.Errorf("%s was renewed before half of the year", n.Name)
+		}
+	}
+
+	time.Sleep(time.Until(issued.Add(time.Second))) // A new certificate must end later, and dates have whole seconds.
+	restartOn(250 * day)
+	for n, certificate := range first {
+		lab.Until(t, n.Name+" is renewed", func() (bool, any) { return certificateOf(n) != certificate, nil })
+	}
+}

@@ -1,0 +1,98 @@
+package fleet
+
+import "time"
+
+// This file says which certificate a machine uses, and when the leader renews it.
+//
+// A machine may have two certificates from the helper. The stored one is in the helper's last answer. The one in use is
+// the one that its last successful apply has seen, and has perhaps given to a web server.
+//
+// A renewal has two steps. The work queue gets a new answer from the helper, and the machine then runs apply.
+// That attempt is no Change. So it has no canary, replaces no request, and its failure counts against nothing.
+
+// Certificate has the dates of a certificate from the helper, in Unix seconds. It is zero if there is none.
+type Certificate struct {
+	Expires int64 `json:"expires"` // the earliest end in its chain
+	Renews  int64 `json:"renews"`  // when the leader asks the helper for the next certificate
+}
+
+// Exists reports whether there is a certificate.
+func (c Certificate) Exists() bool { return c.Expires != 0 }
+
+// IsDue reports whether it is time to renew the certificate.
+func (c Certificate) IsDue(now int64) bool { return c.Exists() && now >= c.Renews }
+
+// IsOverdue reports whether the renewal is so late that somebody should look at it. That is after a quarter of the time
+// that it had, or after a day. Until then, a machine may wait for its turn, or for the night.
+func (c Certificate) IsOverdue(now int64) bool {
+	const day = 24 * 60 * 60
+	return c.IsDue(now - min((c.Expires-c.Renews)/4, day))
+}
+
+// HasExpired reports whether clients refuse the certificate.
+func (c Certificate) HasExpired(now int64) bool { return c.Exists() && now >= c.Expires }
+
+// firstDue returns the certificate that must be renewed first. It is zero only if both are.
+func firstDue(a, b Certificate) Certificate {
+	if !a.Exists() || (b.Exists() && b.Renews < a.Renews) {
+		return b
+	}
+	return a
+}
+
+// CertificateInUse returns the certificate of m's last successful apply. Without one, or without a bundle that could
+// replace it, that is the stored certificate.
+func (v *View) CertificateInUse(m *Member) Certificate {
+	if applied := m.Deployment.Certificate; applied.Exists() {
+		if push := v.Rollout().NewestFor(m); push != nil && push.RunsOn(m) {
+			return applied
+		}
+	}
+	return m.Provision.Certificate
+}
+
+// renewalRetries has the wait after each failed apply of one renewal. The last wait repeats.
+var renewalRetries = []time.Duration{2 * time.Minute, 10 * time.Minute, time.Hour, 6 * time.Hour}
+
+// NextRenewal returns the certificate that m's next renewal replaces. Its field Renews says when.
+//
+// Both of m's certificates count. Say birch restarts with --provision-mode=always, and stores a new certificate.
+// That runs no apply, so the one in use keeps its date.
+func (v *View) NextRenewal(m *Member) Certificate {
+	deployment := &m.Deployment
+	stored := m.Provision.Certificate
+	inUse := v.CertificateInUse(m)
+	if !deployment.LacksRenewal() {
+		return firstDue(inUse, stored)
+	}
+
+	// The replacement is stored, and waits for apply. If apply has failed with it, the answer may be the cause. So the
+	// retry begins with the helper, which somebody may have fixed. As always, nothing retries a reboot or a lost network.
+	hasFailed := deployment.AttemptRenews() && deployment.State == AttemptFailed
+	if !hasFailed || deployment.Rebooted || inUse == stored {
+		return stored
+	}
+	wait := renewalRetries[min(deployment.Retries, len(renewalRetries)-1)]
+	inUse.Renews = deployment.Ended + int64(wait.Seconds())
+	return firstDue(inUse, stored)
+}
+
+// LacksRenewal reports whether the machine has stored a renewed certificate, and apply has not succeeded with it yet.
+func (d *Deployment) LacksRenewal() bool { return d.Renewed != 0 }
+
+// AttemptRenews reports whether the latest attempt was granted after a renewal that the machine still lacks.
+func (d *Deployment) AttemptRenews() bool { return d.LacksRenewal() && d.Attempt > d.Renewed }
+
+// noteAnswer records what a new answer from the helper means for apply. next is the record that has this answer.
+func (ch *change) noteAnswer(m *Member, next *Provision) {
+	deployment := &m.Deployment
+	if deployment.Attempt == 0 { // Its first attempt reads the new answer anyway.
+		return
+	}
+
+	// An attempt that has no result yet may read either answer, so count the certificate that is due first.
+	deployment.AttemptCertificate = firstDue(deployment.AttemptCertificate, next.Certificate)
+	if next.Renewal {
+		deployment.Renewed = ch.Revision()
+	}
+}

@@ -1,0 +1,124 @@
+package provision
+
+import (
+	"bytes"
+	"crypto/x509"
+	"encoding/pem"
+	"errors"
+	"fmt"
+	"slices"
+	"time"
+
+	"pace-node/internal/format/terms"
+	"pace-node/internal/format/wire"
+	"pace-node/internal/util/display"
+)
+
+// This file checks the certificate in the helper's answer, before the machine gets it.
+
+// issued describes the certificate in an acceptable answer. It is zero if the answer has none.
+type issued struct {
+	expires int64 // Unix seconds
+	renewal bool  // it replaces a certificate that is due, so apply must run
+}
+
+// checkCertificate returns an error if the machine must not store this answer.
+func (r *run) checkCertificate(body wire.ConfigureBody) (issued, error) {
+	now := time.Now()
+	m := &r.member
+	last := r.view.NextRenewal(m)
+	accept := "To accept this answer, run: pacectl apply " + r.name(m.ID)
+
+	// Only a command takes a certificate away. Otherwise a broken helper would end the renewals, and nobody would know.
+	if body.Certificate == "" {
+		commanded := m.Provision.Asked || m.Relabeled > m.Provision.HelperRevision
+		if last.Exists() && !commanded {
+			return issued{}, errors.New("the helper's answer has no certificate, so the machine keeps its last. " + accept)
+		}
+		return issued{}, nil
+	}
+
+	end, err := checkChain(body.Certificate, body.CA, r.cfg.Options.Deny, now)
+	if err != nil {
+		return issued{}, fmt.Errorf("the helper's certificate cannot be used: %w", err)
+	}
+
+	// A renewal must gain time. Otherwise a CA near its end would make the machines run apply ever more often.
+	isDue := last.IsDue(now.Unix())
+	endsLater := end.Unix() > last.Expires
+	if isDue && !endsLater && !r.needsAnyAnswer() {
+		return issued{}, fmt.Errorf("the helper's certificate or its CA ends on %s, which is no later than the last. "+
+			"Replace the CA if it ends then. %s", display.Date(end), accept)
+	}
+	return issued{expires: end.Unix(), renewal: isDue && endsLater}, nil
+}
+
+// needsAnyAnswer reports whether the run has another reason than a renewal, such as a command or damaged files.
+func (r *run) needsAnyAnswer() bool {
+	record := &r.member.Provision
+	outdated := r.member.HelperRevision() > record.HelperRevision
+	return record.Asked || outdated || r.status.Wants || r.status.ConfigDigest != record.ConfigDigest
+}
+
+// checkChain validates the names and dates of a certificate, and returns when clients stop accepting it.
+// chain and ca are PEM, and chain begins with the machine's own certificate. deny has the patterns of --provision-deny.
+// The machine validates the rest, such as the key.
+func checkChain(chain, ca string, deny []string, now time.Time) (end time.Time, _ error) {
+	certificates := parseCertificates(chain)
+	if len(certificates) == 0 {
+		return end, errors.New(`"certificate" is not valid PEM`)
+	}
+	own := certificates[0]
+	names := namesOf(own.Subject, own.DNSNames, own.EmailAddresses, own.IPAddresses, own.URIs)
+	if err := checkDenied(names, deny); err != nil {
+		return end, err
+	}
+
+	end = endOfChain(own, slices.Concat(certificates[1:], parseCertificates(ca)))
+	const checkClocks = "Check the clocks of the leader and the CA"
+	switch {
+	case !end.After(now):
+		return end, fmt.Errorf("it or its CA expired on %s. Replace the CA if it has ended. %s", display.Date(end), checkClocks)
+	case own.NotBefore.After(now.Add(terms.MaxClockSkew)):
+		return end, fmt.Errorf("it is not valid before %s. %s", display.Date(own.NotBefore), checkClocks)
+	}
+	return end, nil
+}
+
+// endOfChain returns the earliest end of own, its issuer, that one's issuer, and so on.
+// Other certificates among the candidates do not count, such as an old CA that machines still trust.
+func endOfChain(own *x509.Certificate, candidates []*x509.Certificate) time.Time {
+	// A CA may be listed twice, before and after its own renewal. Clients accept either, so look at the later one first.
+	slices.SortStableFunc(candidates, func(a, b *x509.Certificate) int { return b.NotAfter.Compare(a.NotAfter) })
+
+	end := own.NotAfter
+	for link := own; !hasIssued(link, link); { // A root has issued itself.
+		at := slices.IndexFunc(candidates, func(issuer *x509.Certificate) bool { return hasIssued(issuer, link) })
+		if at < 0 {
+			break
+		}
+		link = candidates[at]
+		candidates = slices.Delete(candidates, at, at+1) // Two CAs may have signed each other.
+		if link.NotAfter.Before(end) {
+			end = link.NotAfter
+		}
+	}
+	return end
+}
+
+func hasIssued(issuer, c *x509.Certificate) bool {
+	return bytes.Equal(issuer.RawSubject, c.RawIssuer) &&
+		issuer.CheckSignature(c.SignatureAlgorithm, c.RawTBSCertificate, c.Signature) == nil
+}
+
+// parseCertificates returns the certificates in PEM text, or nil if any block is not a certificate.
+func parseCertificates(text string) (certificates []*x509.Certificate) {
+	for block, rest := pem.Decode([]byte(text)); block != nil; block, rest = pem.Decode(rest) {
+		certificate, err := x509.ParseCertificate(block.Bytes)
+		if err != nil {
+			return nil
+		}
+		certificates = append(certificates, certificate)
+	}
+	return certificates
+}

@@ -1,0 +1,86 @@
+package provision
+
+import (
+	"crypto/ed25519"
+	"crypto/rand"
+	"crypto/x509"
+	"crypto/x509/pkix"
+	"strings"
+	"testing"
+	"time"
+)
+
+var newYear = time.Date(2027, 1, 1, 0, 0, 0, 0, time.UTC)
+
+// signer is a certificate with its key.
+type signer struct {
+	*x509.Certificate
+	key ed25519.PrivateKey
+}
+
+// newSigner returns a certificate that ends so many days after newYear. Without an issuer, it signs itself.
+// Without a key, it gets a new one.
+func newSigner(name string, days int, issuer *signer, key ed25519.PrivateKey) *signer {
+	if key == nil {
+		_, key, _ = ed25519.GenerateKey(nil)
+	}
+	template := &x509.Certificate{
+		Subject: pkix.Name{CommonName: name}, NotAfter: newYear.AddDate(0, 0, days), IsCA: true, BasicConstraintsValid: true,
+	}
+	if issuer == nil {
+		issuer = &signer{template, key}
+	}
+	der := must(x509.CreateCertificate(rand.Reader, template, issuer.Certificate, key.Public(), issuer.key))
+	return &signer{must(x509.ParseCertificate(der)), key}
+}
+
+func chainOf(signers ...*signer) (text string) {
+	for _, s := range signers {
+		text += toPEM("CERTIFICATE", s.Raw)
+	}
+	return text
+}
+
+func TestEndOfChain(t *testing.T) {
+	root := newSigner("root", 20, nil, nil)
+	intermediate := newSigner("intermediate", 30, root, nil)
+	own := newSigner("birch", 40, intermediate, nil)
+	renewedRoot := newSigner("root", 100, nil, root.key)
+	rootUnderIntermediate := newSigner("root", 25, intermediate, root.key)
+
+	for name, c := range map[string]struct {
+		chain, ca string
+		days      int
+	}{
+		"alone":                           {chainOf(own), "", 40},
+		"with its issuer":                 {chainOf(own, intermediate), "", 30},
+		"with its issuer in ca":           {chainOf(own), chainOf(intermediate), 30},
+		"with the root":                   {chainOf(own, intermediate), chainOf(root), 20},
+		"with the root and its renewal":   {chainOf(own, intermediate), chainOf(root, renewedRoot), 30},
+		"with an old CA of the same name": {chainOf(own), chainOf(newSigner("intermediate", -1, nil, nil)), 40},
+		"with CAs that sign each other":   {chainOf(own, intermediate), chainOf(rootUnderIntermediate), 25},
+	} {
+		t.Run(name, func(t *testing.T) {
+			equal(t, must(checkChain(c.chain, c.ca, nil, newYear)), newYear.AddDate(0, 0, c.days))
+		})
+	}
+}
+
+func TestUnusableCertificate(t *testing.T) {
+	ended := newSigner("ended", 0, nil, nil)
+	for name, c := range map[string]struct{ chain, ca, cause string }{
+		"junk":                           {"junk", "", "PEM"},
+		"expired":                        {chainOf(ended), "", "expired"},
+		"from an expired CA":             {chainOf(newSigner("birch", 9, ended, nil)), chainOf(ended), "expired"},
+		"denied name":                    {chainOf(newSigner("ADMIN.lab.test", 9, nil, nil)), "", "--provision-deny"},
+		"wildcard for a denied name":     {chainOf(newSigner("*.lab.test", 9, nil, nil)), "", "--provision-deny"},
+		"name that is denied by default": {chainOf(newSigner("a.choria", 9, nil, nil)), "", "--provision-deny"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			_, err := checkChain(c.chain, c.ca, []string{"admin.lab.test"}, newYear)
+			if err == nil || !strings.Contains(err.Error(), c.cause) {
+				t.Errorf("got %v, want an error with %q", err, c.cause)
+			}
+		})
+	}
+}

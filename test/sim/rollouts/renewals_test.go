@@ -1,0 +1,382 @@
+package rollouts
+
+import (
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"pace-node/internal/api"
+	"pace-node/internal/cli"
+	"pace-node/internal/machine/config"
+	"pace-node/internal/node"
+	"pace-node/internal/planner"
+	"pace-node/test/sim"
+)
+
+// follow runs the command that the status advises for a problem.
+func (s *secureSite) follow(problem api.Problem) *command {
+	where := s.leader()
+	for _, h := range s.hosts {
+		if h.Name == problem.RunOn {
+			where = h
+		}
+	}
+	words := strings.Fields(strings.TrimPrefix(problem.Remedy, "sudo "))
+	return s.startCommand(where, cli.Env{}, words[1:]...)
+}
+
+func TestCertificatesRenewThemselves(t *testing.T) {
+	runSecure(t, 1, 1, func(s *secureSite) {
+		birch := s.hosts[1]
+		s.locked(func() { s.ca.lifetime = 200 * time.Second })
+		s.wantExit(s.pacectl("apply", "--all"), 0)
+
+		// Without a bundle, the stored certificate is the one in use.
+		s.During(10*time.Minute, func() bool { return time.Until(s.stored(birch).NotAfter) > 50*time.Second })
+
+		s.rollOut(s.web)
+		s.always = func() { s.Equal(s.verdict().Level, api.OK) }
+		s.keepServing(10*time.Minute, s.hosts...)
+		if count := s.applies(birch); count > 1+10*60/100 {
+			s.Errorf("apply has run %d times, so some certificate was replaced before half of its life", count)
+		}
+		s.Contains(s.wantExit(s.pacectl("history", birch.Name), 0), "renewed certificate")
+	})
+}
+
+func TestRestartDoesNotPostponeTheRenewalInUse(t *testing.T) {
+	runSecure(t, 1, 1, func(s *secureSite) {
+		birch := s.hosts[1]
+		s.rollOut(s.web)
+		for range 8 {
+			s.restart(birch, sim.ProvisionMode(config.ProvisionAlways))
+			s.keepServing(lifetime/4, birch)
+		}
+	})
+}
+
+func TestAnswerAfterARebootStartsNoApply(t *testing.T) {
+	runSecure(t, 1, 1, func(s *secureSite) {
+		birch := s.hosts[1]
+		s.restart(birch, sim.ProvisionMode(config.ProvisionAlways))
+		s.web.reboots = true
+		s.push(s.web, birch.ID())
+		s.wantState(planner.UpToDate, birch)
+
+		s.keepServing(2*lifetime, birch)
+		if count := s.applies(birch); count > 1+4 {
+			s.Errorf("%s has applied and rebooted %d times in the life of two certificates", birch.Name, count)
+		}
+	})
+}
+
+func TestStatusWarnsBeforeACertificateExpires(t *testing.T) {
+	for name, c := range map[string]struct {
+		begin func(s *secureSite, birch *host)
+		end   func(s *secureSite) // nil if the advice is enough
+		says  string
+	}{
+		"hold":       {begin: func(s *secureSite, birch *host) { s.do(api.Hold, birch) }, says: "held"},
+		"local hold": {begin: func(s *secureSite, birch *host) { s.typeOn(birch, 0, "hold", "--for=1h") }, says: "holds"},
+		"pause":      {begin: func(s *secureSite, _ *host) { s.wantExit(s.pacectl("rollout", "pause"), 0) }, says: "paused"},
+		"ready":      {begin: func(s *secureSite, birch *host) { s.locked(func() { birch.job = "a build" }) }, says: "a build"},
+		"outage of the helper": {
+			begin: func(s *secureSite, _ *host) { s.locked(func() { s.ca.down = true }) },
+			end:   func(s *secureSite) { s.locked(func() { s.ca.down = false }) }, says: "the CA is down",
+		},
+		"answer without a certificate": {
+			begin: func(s *secureSite, _ *host) { s.locked(func() { s.ca.omits = true }) },
+			end:   func(s *secureSite) { s.locked(func() { s.ca.omits = false }) }, says: "no certificate",
+		},
+		"helper that defers": {
+			begin: func(s *secureSite, _ *host) { s.locked(func() { s.ca.defers = true }) },
+			end:   func(s *secureSite) { s.locked(func() { s.ca.defers = false }) }, says: "no ticket yet",
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			runSecure(t, 1, 1, func(s *secureSite) {
+				birch := s.hosts[1]
+				s.web.ready = whenIdle
+				s.web.check = nil // The status must know without the help of a script.
+				s.rollOut(s.web)
+				c.begin(s, birch)
+
+				s.Contains(s.wantProblem("renewal-overdue", birch).Detail, c.says)
+				s.Now(func() bool { return s.serves(birch) && s.stored(birch) != nil })
+				s.wantVerdict(birch, api.Warning, "renewal-overdue")
+				s.Contains(s.wantExit(s.pacectl("show", birch.Name), 0), c.says)
+
+				s.until(lifetime, func() bool { return !s.serves(birch) })
+				s.wantVerdict(birch, api.Critical, "certificate-expired")
+				s.Now(s.leader().Counted(`pace_provision_certificates{state="expired"}`))
+
+				if c.end != nil {
+					c.end(s)
+				}
+				s.until(patience, s.follow(s.wantProblem("certificate-expired", birch)).hasExited)
+				s.until(patience, func() bool { return s.serves(s.hosts...) })
+				s.wantOK()
+			})
+		})
+	}
+}
+
+func TestOfflineMachineRenewsWhenItReturns(t *testing.T) {
+	runSecure(t, 1, 1, func(s *secureSite) {
+		laptop := s.hosts[1]
+		s.rollOut(s.web)
+		laptop.Stop()
+		s.wait(2 * lifetime)
+		s.Equal(s.verdict().Level, api.OK)
+
+		laptop.Start()
+		s.until(30*time.Second, func() bool { return s.serves(laptop) })
+		s.wantOK()
+	})
+}
+
+func TestExpiredCertificateDoesNotFailAGoodPush(t *testing.T) {
+	runSecure(t, 1, 1, func(s *secureSite) {
+		canary := s.hosts[1]
+		s.rollOut(s.web)
+		canary.Stop()
+		s.wait(2 * lifetime)
+		s.web.name = "next"
+		s.policy.Canary = canary.ID()
+		s.push(s.web)
+
+		s.locked(func() { s.ca.takes = 8 * time.Second })
+		canary.Start()
+		s.wantProgress(planner.Done)
+		s.wantRuns("next", 2)
+	})
+}
+
+func TestStatusNamesTheVoterThatARenewalWaitsFor(t *testing.T) {
+	runSecure(t, 3, 0, func(s *secureSite) {
+		s.rollOut(s.web)
+		leader := s.leader()
+		absent := s.hosts[(slices.Index(s.hosts, leader)+1)%3]
+		absent.Stop()
+		s.Contains(s.wantProblem("renewal-overdue", leader).Remedy, absent.Name)
+
+		absent.Start()
+		s.wantOK()
+	})
+}
+
+func TestBrokenMachineStopsNoOtherRenewal(t *testing.T) {
+	runSecure(t, 1, 4, func(s *secureSite) {
+		broken, sound := s.hosts[1:4], []*host{s.hosts[0], s.hosts[4]}
+		isBroken := false
+		s.web.apply = func(h *host) error {
+			if isBroken {
+				if err := failsOn(broken...)(h); err != nil {
+					return err
+				}
+			}
+			return s.install(h)
+		}
+		s.rollOut(s.web)
+		s.locked(func() { isBroken = true })
+
+		s.keepServing(2*lifetime, sound...)
+		s.wantState(planner.Failed, broken...)
+		s.Now(s.leader().Clears("rollout-stopped"))
+	})
+}
+
+func TestRenewalDoesNotRetryAStoppedPush(t *testing.T) {
+	runSecure(t, 1, 2, func(s *secureSite) {
+		canary, others := s.hosts[1], []*host{s.hosts[0], s.hosts[2]}
+		s.rollOut(s.web)
+
+		isFirstTry := true // A second try would pass, and so send the push to all machines.
+		s.wantExit(s.startPush(change{name: "flaky", apply: failsIf(func(*host) bool {
+			defer func() { isFirstTry = false }()
+			return isFirstTry
+		})}, "--canary="+canary.Name), 1)
+
+		s.keepServing(2*lifetime, others...)
+		s.wantRuns("flaky", 1)
+		s.Contains(s.wantProblem("certificate-expired", canary).Detail, "stopped")
+
+		s.web.name = "fixed"
+		s.wantExit(s.startPush(s.web), 0)
+		s.Now(func() bool { return s.serves(s.hosts...) })
+	})
+}
+
+func TestRenewalGoesOnWithoutAStoppedSecret(t *testing.T) {
+	runSecure(t, 1, 2, func(s *secureSite) {
+		tries := 0
+		s.web.apply = func(h *host) error {
+			if h.password() == "bad" {
+				tries++
+				return errScript
+			}
+			return s.install(h)
+		}
+		s.rollOut(s.web)
+		s.wantExit(s.startSecret("bad", "--to=all"), 1)
+
+		s.keepServing(2*lifetime, s.hosts...)
+		s.locked(func() { s.Equal(tries, 1) })
+		s.wantProgress(planner.Stopped)
+	})
+}
+
+func TestPushGoesOnWhileTheCAIsDown(t *testing.T) {
+	runSecure(t, 1, 1, func(s *secureSite) {
+		s.rollOut(s.web)
+		s.locked(func() { s.ca.down = true })
+		for _, h := range s.hosts {
+			s.wantProblem("renewal-overdue", h)
+		}
+
+		s.web.name = "hotfix"
+		s.wantExit(s.startPush(s.web), 0)
+		s.Equal(s.verdict().Level, api.Warning)
+	})
+}
+
+func TestEndOfTheCAIsReportedAndStartsNoApply(t *testing.T) {
+	for name, caps := range map[string]bool{"certificates end with the CA": true, "certificates outlast it": false} {
+		t.Run(name, func(t *testing.T) {
+			runSecure(t, 1, 1, func(s *secureSite) {
+				birch := s.hosts[1]
+				s.rollOut(s.web)
+				s.replaceCA(lifetime)
+				s.locked(func() { s.ca.capsAtEnd, s.ca.lifetime = caps, time.Hour })
+				s.wantExit(s.pacectl("apply", "--all"), 0)
+				applies, stored := s.applies(birch), s.stored(birch)
+
+				s.Contains(s.wantProblem("renewal-overdue", birch).Detail, "CA")
+				s.wantProblem("certificate-expired", birch)
+				s.Equal(s.applies(birch), applies)
+				s.Equal(s.stored(birch).SerialNumber, stored.SerialNumber)
+
+				s.replaceCA(1000 * time.Hour)
+				s.wantOK()
+			})
+		})
+	}
+}
+
+func TestFixingTheHelperHealsABadRenewal(t *testing.T) {
+	runSecure(t, 1, 1, func(s *secureSite) {
+		birch := s.hosts[1]
+		s.locked(func() { s.ca.lifetime = time.Hour })
+		s.wantExit(s.pacectl("apply", "--all"), 0)
+		s.rollOut(s.web)
+
+		s.locked(func() { s.ca.wrongName, s.ca.lifetime = true, 100*time.Hour })
+		s.until(time.Hour, func() bool { return s.status(birch).Configuration == planner.Failed })
+		s.Now(func() bool { return s.serves(birch) }) // It has reverted.
+		applies := s.applies(birch)
+		s.wait(5 * time.Minute)
+		s.Equal(s.applies(birch), applies+2) // one retry, and its revert
+
+		s.locked(func() { s.ca.wrongName = false })
+		s.keepServing(30*time.Minute, birch)
+		s.Equal(s.verdict().Level, api.OK)
+	})
+}
+
+func TestEveryLeaderWithTheHelperKeepsTheCertificates(t *testing.T) {
+	runSecure(t, 3, 1, func(s *secureSite) {
+		s.rollOut(s.web)
+		s.restart(s.leader(), s.withHelper)
+		s.omits(s.wantExit(s.pacectl("apply", "--all"), 0), "removed")
+		s.keepServing(lifetime, s.hosts...)
+	})
+}
+
+func TestStatusNamesTheVotersWithoutAHelper(t *testing.T) {
+	runSecure(t, 3, 1, func(s *secureSite) {
+		voters, learner := s.hosts[:3], s.hosts[3]
+		for _, voter := range voters {
+			s.restart(voter)
+		}
+		s.until(time.Minute, s.leader().Reports("provisioning-paused"))
+		s.wantVerdict(learner, api.Warning, "provisioning-paused")
+
+		advice := s.wantExit(s.pacectl("apply", learner.Name, "--dry-run"), config.ExitRefused)
+		s.Contains(advice, voters[0].Name, voters[1].Name, voters[2].Name)
+	})
+}
+
+func TestApplyNamesTheMachinesThatLoseTheirCertificate(t *testing.T) {
+	runSecure(t, 1, 1, func(s *secureSite) {
+		birch := s.hosts[1]
+		s.locked(func() { s.ca.omits = true })
+		s.Contains(s.wantExit(s.pacectl("apply", birch.Name), 0), "removed the certificate of "+birch.Name)
+		s.Now(func() bool { return s.stored(birch) == nil })
+		s.omits(s.wantExit(s.pacectl("apply", birch.Name), 0), "removed")
+
+		s.locked(func() { s.ca.omits = false })
+		s.wait(2 * lifetime)
+		s.Equal(s.verdict().Level, api.OK) // A machine without a certificate needs no renewal.
+	})
+}
+
+func TestDenyPatternsApplyToTheHelpersCertificate(t *testing.T) {
+	runSecure(t, 1, 1, func(s *secureSite) {
+		alder, birch := s.hosts[0], s.hosts[1]
+		before := s.stored(birch)
+		s.restart(alder, s.withHelper, func(c *node.Config) { c.Settings.Provision.Deny = []string{birch.Name + ".*"} })
+
+		s.wantExit(s.pacectl("apply", alder.Name), 0) // control
+		s.Contains(s.wantExit(s.pacectl("apply", birch.Name), 1), "--provision-deny")
+		s.Equal(s.stored(birch).SerialNumber, before.SerialNumber)
+	})
+}
+
+func TestMachineThatMissesApplyCatchesUp(t *testing.T) {
+	for name, hasBundle := range map[string]bool{"with a bundle": true, "without a bundle": false} {
+		t.Run(name, func(t *testing.T) {
+			runSecure(t, 1, 1, func(s *secureSite) {
+				laptop := s.hosts[1]
+				if hasBundle {
+					s.rollOut(s.web)
+				}
+				before := s.stored(laptop)
+				laptop.Stop()
+				s.wait(time.Minute)
+
+				s.always = func() { s.Equal(s.verdict().Level, api.OK) }
+				s.wantExit(s.pacectl("apply", "--all"), 0)
+				s.wait(time.Minute)
+				s.Equal(s.status(laptop).Configuration, planner.Outdated)
+				s.omits(s.wantExit(s.pacectl("queue"), 0), "failed")
+
+				laptop.Start()
+				s.wantState(planner.UpToDate, laptop)
+				s.Now(func() bool { return !s.stored(laptop).Equal(before) })
+			})
+		})
+	}
+}
+
+func TestHelpersDeferralShowsEverywhere(t *testing.T) {
+	for name, hasBundle := range map[string]bool{"with a bundle": true, "without a bundle": false} {
+		t.Run(name, func(t *testing.T) {
+			runSecure(t, 1, 1, func(s *secureSite) {
+				birch := s.hosts[1]
+				if hasBundle {
+					s.rollOut(s.web)
+				}
+				s.locked(func() { s.ca.defers = true })
+
+				s.Contains(s.wantExit(s.pacectl("apply", birch.Name), config.ExitDeferred), "no ticket yet")
+				for _, command := range []string{"queue", "machines", "machines deferred", "rollout", "show " + birch.Name} {
+					output := s.wantExit(s.pacectl(strings.Fields(command)...), 0)
+					s.Contains(output, birch.Name, "deferred", "no ticket")
+					s.omits(output, "outdated", "--now")
+				}
+				s.Equal(s.verdict().Level, api.OK)
+			})
+		})
+	}
+}
