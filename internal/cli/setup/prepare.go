@@ -222,7 +222,7 @@ func (j *job) firstPushes(status *session.Fleet) (sentences []string) {
 	}
 
 	for _, number := range slices.Sorted(maps.Keys(hostsByPush)) {
-		format := "Push #%d is applied at once on %s."
+		format := "Push #%d goes to %s at once."
 		if status.Push(number).Outcome == api.PushStopped {
 			format = "Push #%d is stopped, so nothing is applied yet on %s. To see why, run: pacectl rollout"
 		}
