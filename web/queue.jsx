@@ -14,24 +14,48 @@ const states = [
   { state: 'confirmed', label: 'provisioned', colour: 'good' },
 ];
 
+const date = new Intl.DateTimeFormat('en', { dateStyle: 'medium', timeStyle: 'short', hourCycle: 'h23' }).format;
+
+function Expiry({ entry: { certificate_expires: expires } }) {
+  if (!expires) return null;
+  const expired = expires * 1000 <= store.fleet.now;
+  return <span class={expired && 'bad'}>certificate {expired ? 'expired' : 'expires'} {date(expires * 1000)}</span>;
+}
+
+const Name = ({ entry }) => <MachineLink machine={{ id: entry.id, name: nameOf(entry) }} />;
+
 function Entry({ entry }) {
   const { state, stage, attempt, why, due_ms: due } = entry;
   const reason = state === 'running' ? `step ${stage}, attempt ${attempt + 1}` : why; // attempt counts finished tries
   return (
-    <Reason>
-      <MachineLink machine={{ id: entry.id, name: nameOf(entry) }} />: {sentence(reason ?? 'no reason is known')}
-      {due >= 1000 && ` Next retry in ${duration(due)}.`}
-    </Reason>
+    <>
+      <Reason>
+        <Name entry={entry} />: {sentence(reason ?? 'no reason is known')}
+        {due >= 1000 && ` Next retry in ${duration(due)}.`}
+      </Reason>
+      {entry.certificate_expires && <p class="small muted">Its <Expiry entry={entry} />.</p>}
+    </>
   );
 }
 
-const Group = ({ group: { label, colour, count, first } }) => (
-  <div class="waits" data-state={label}>
-    <h3 class="small"><span class={colour}>{number(count)}</span> {label}</h3>
-    {label !== 'provisioned' && first.map((entry) => <Entry key={entry.id} entry={entry} />)}
-    {label !== 'provisioned' && count > first.length && (
+const Unfinished = ({ count, first }) => (
+  <>
+    {first.map((entry) => <Entry key={entry.id} entry={entry} />)}
+    {count > first.length && (
       <p class="small muted">For {number(count - first.length)} more, run <code>pacectl queue</code></p>
     )}
+  </>
+);
+
+// Of the provisioned machines, only the one whose certificate expires first is listed. The node has put it first.
+const Provisioned = ({ first: [entry] }) => entry.certificate_expires && (
+  <p class="small muted">The earliest <Expiry entry={entry} />, on <Name entry={entry} />.</p>
+);
+
+const Group = ({ group: { state, label, colour, count, first } }) => (
+  <div class="waits" data-state={label}>
+    <h3 class="small"><span class={colour}>{number(count)}</span> {label}</h3>
+    {state === 'confirmed' ? <Provisioned first={first} /> : <Unfinished count={count} first={first} />}
   </div>
 );
 

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"encoding/json"
+	"math"
 	"slices"
 	"time"
 
@@ -20,8 +21,8 @@ const hiddenQueueLife = 10 * time.Second
 
 // queueSummary is the part of "pacectl queue" that the page shows.
 //
-// Only administrators may request the queue. Yet every account may read this summary, because its reasons are also in
-// the list of machines. It has neither the helper's answers nor the output of scripts.
+// Only administrators may request the queue. Yet every account may read this summary, because its reasons and dates
+// are also in the list of machines. It has neither the helper's answers nor the output of scripts.
 type queueSummary struct {
 	Paused string                 `json:"paused,omitempty"` // why the queue is paused
 	States map[string]*queueGroup `json:"states"`           // by the name of a queue.State
@@ -46,7 +47,12 @@ func (p *Page) buildQueue(ctx context.Context) (summary []byte, life time.Durati
 		return []byte("null"), hiddenQueueLife, nil
 	}
 
-	slices.SortFunc(list.Entries, func(a, b api.QueueEntry) int { return cmp.Compare(a.Name, b.Name) })
+	// The certificates that expire first matter most. Machines without one come last.
+	expiry := func(entry api.QueueEntry) int64 { return cmp.Or(entry.CertificateExpires, math.MaxInt64) }
+	slices.SortFunc(list.Entries, func(a, b api.QueueEntry) int {
+		return cmp.Or(cmp.Compare(expiry(a), expiry(b)), cmp.Compare(a.Name, b.Name))
+	})
+
 	states := map[string]*queueGroup{}
 	for _, entry := range list.Entries {
 		group := states[entry.State.String()]

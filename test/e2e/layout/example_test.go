@@ -152,10 +152,12 @@ func exampleRollout() *api.Rollout {
 // exampleQueue has provisioned all machines but two.
 func exampleQueue(members []api.MemberStatus) api.QueueList {
 	list := api.QueueList{View: api.View{Leads: true}}
-	for _, m := range members {
+	for i, m := range members {
 		entry := api.QueueEntry{ID: m.ID, Name: m.Name, State: queue.StateConfirmed}
+		entry.CertificateExpires = time.Now().AddDate(0, 0, 60-i).Unix()
 		switch m.Name {
 		case "desk-6":
+			entry.CertificateExpires = 0
 			entry.State = queue.StateDeferred
 			entry.Why = `the helper deferred it: "not in the inventory"`
 		case "web-5":

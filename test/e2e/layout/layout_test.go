@@ -9,6 +9,7 @@ import (
 	"net/http"
 	"sync/atomic"
 	"testing"
+	"time"
 
 	"github.com/chromedp/chromedp/kb"
 
@@ -44,6 +45,19 @@ func TestPageNamesEveryMachineThatNeedsAttention(t *testing.T) {
 		b.Shows("#attention", machine.Name, cause)
 		b.Counts("#done", 0)
 	}
+}
+
+func TestPageShowsTheCertificateThatExpiresFirst(t *testing.T) {
+	t.Parallel()
+	f, host := newExampleFleet(), lab.NewHost(t)
+	machine := &f.queue.Entries[10]
+	machine.CertificateExpires = time.Date(2001, time.June, 15, 12, 0, 0, 0, time.UTC).Unix()
+	host.Serve("127.0.0.1:6690", f.page())
+
+	b := browser.New(t, host)
+	b.Open(pageAddress)
+	b.Shows("#queue [data-state=provisioned]", machine.Name)
+	b.Shows("#queue .bad", "2001")
 }
 
 func TestPageActsOnlyWhenThePersonDoes(t *testing.T) {
