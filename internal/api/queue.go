@@ -24,7 +24,7 @@ type QueueEntry struct {
 	LastSuccessMS *int64       `json:"last_success_ms"` // null: never
 	Again         bool         `json:"again,omitempty"` // another run follows the current one
 
-	// CertificateExpires is the end of the certificate that the machine uses, in Unix seconds. It is absent without one.
+	// CertificateExpires is the end of the certificate that the machine uses, if any, in Unix seconds.
 	CertificateExpires int64 `json:"certificate_expires,omitempty"`
 	// CertificateRenews is when the renewal of that certificate is due, in Unix seconds.
 	CertificateRenews int64 `json:"certificate_renews,omitempty"`

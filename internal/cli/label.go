@@ -213,7 +213,7 @@ func awaitLabels(s *session.Session, f *session.Fleet, done labeling) error {
 
 	return await.Result(s, await.Change{Question: done.question, Headline: func(_ *api.Verdict, reach string) []string {
 		if f.Rollout == nil {
-			return []string{"Recorded for " + reach + ". No bundle was pushed yet, so nothing else changes."}
+			return []string{"Recorded for " + reach + ". No bundle was pushed yet, so no script runs."}
 		}
 		return []string{"Applied on " + reach + "."}
 	}})

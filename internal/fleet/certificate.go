@@ -8,7 +8,8 @@ import "time"
 // the one that its last successful apply has seen, and has perhaps given to a web server.
 //
 // A renewal has two steps. The work queue gets a new answer from the helper, and the machine then runs apply.
-// That attempt is no Change. So it has no canary, replaces no request, and its failure counts against nothing.
+// A renewal does not count as a Change. So it has no canary and replaces no request. Its result neither stops a change,
+// nor ends a stop.
 
 // Certificate has the dates of a certificate from the helper, in Unix seconds. It is zero if there is none.
 type Certificate struct {
@@ -23,7 +24,7 @@ func (c Certificate) Exists() bool { return c.Expires != 0 }
 func (c Certificate) IsDue(now int64) bool { return c.Exists() && now >= c.Renews }
 
 // IsOverdue reports whether the renewal is so late that somebody should look at it. That is after a quarter of the time
-// that it had, or after a day. Until then, a machine may wait for its turn, or for the night.
+// from Renews to Expires, and at most a day. Until then, a machine may wait for its turn, or for the night.
 func (c Certificate) IsOverdue(now int64) bool {
 	const day = 24 * 60 * 60
 	return c.IsDue(now - min((c.Expires-c.Renews)/4, day))
@@ -40,8 +41,8 @@ func firstDue(a, b Certificate) Certificate {
 	return a
 }
 
-// CertificateInUse returns the certificate of m's last successful apply. Without one, or without a bundle that could
-// replace it, that is the stored certificate.
+// CertificateInUse returns the certificate of m's last successful apply. If that apply had no certificate, or no
+// bundle runs on m any more, it returns the stored certificate.
 func (v *View) CertificateInUse(m *Member) Certificate {
 	if applied := m.Deployment.Certificate; applied.Exists() {
 		if push := v.Rollout().NewestFor(m); push != nil && push.RunsOn(m) {
@@ -54,11 +55,12 @@ func (v *View) CertificateInUse(m *Member) Certificate {
 // renewalRetries has the wait after each failed apply of one renewal. The last wait repeats.
 var renewalRetries = []time.Duration{2 * time.Minute, 10 * time.Minute, time.Hour, 6 * time.Hour}
 
-// NextRenewal returns the certificate that m's next renewal replaces. Its field Renews says when.
+// CertificateToRenew returns the certificate that m's next renewal replaces. Its field Renews says when.
+// After a failed apply, that is the date of the retry.
 //
 // Both of m's certificates count. Say birch restarts with --provision-mode=always, and stores a new certificate.
 // That runs no apply, so the one in use keeps its date.
-func (v *View) NextRenewal(m *Member) Certificate {
+func (v *View) CertificateToRenew(m *Member) Certificate {
 	deployment := &m.Deployment
 	stored := m.Provision.Certificate
 	inUse := v.CertificateInUse(m)
@@ -67,9 +69,9 @@ func (v *View) NextRenewal(m *Member) Certificate {
 	}
 
 	// The replacement is stored, and waits for apply. If apply has failed with it, the answer may be the cause. So the
-	// retry begins with the helper, which somebody may have fixed. As always, nothing retries a reboot or a lost network.
-	hasFailed := deployment.AttemptRenews() && deployment.State == AttemptFailed
-	if !hasFailed || deployment.Rebooted || inUse == stored {
+	// retry begins with the helper, which somebody may have fixed.
+	hasFailed := deployment.AttemptRenews() && deployment.State.Failed()
+	if !hasFailed || deployment.Rebooted || m.HasRiskedQuorum() || inUse == stored {
 		return stored
 	}
 	wait := renewalRetries[min(deployment.Retries, len(renewalRetries)-1)]
@@ -77,11 +79,17 @@ func (v *View) NextRenewal(m *Member) Certificate {
 	return firstDue(inUse, stored)
 }
 
+// HasRiskedQuorum reports whether m is a voter whose latest attempt has cut it off the network.
+// Such an attempt is not retried.
+func (m *Member) HasRiskedQuorum() bool {
+	return m.Deployment.State == AttemptCutOff && m.Role != RoleLearner
+}
+
 // LacksRenewal reports whether the machine has stored a renewed certificate, and apply has not succeeded with it yet.
-func (d *Deployment) LacksRenewal() bool { return d.Renewed != 0 }
+func (d *Deployment) LacksRenewal() bool { return d.RenewalRevision != 0 }
 
 // AttemptRenews reports whether the latest attempt was granted after a renewal that the machine still lacks.
-func (d *Deployment) AttemptRenews() bool { return d.LacksRenewal() && d.Attempt > d.Renewed }
+func (d *Deployment) AttemptRenews() bool { return d.LacksRenewal() && d.Attempt > d.RenewalRevision }
 
 // noteAnswer records what a new answer from the helper means for apply. next is the record that has this answer.
 func (ch *change) noteAnswer(m *Member, next *Provision) {
@@ -93,6 +101,6 @@ func (ch *change) noteAnswer(m *Member, next *Provision) {
 	// An attempt that has no result yet may read either answer, so count the certificate that is due first.
 	deployment.AttemptCertificate = firstDue(deployment.AttemptCertificate, next.Certificate)
 	if next.Renewal {
-		deployment.Renewed = ch.Revision()
+		deployment.RenewalRevision = ch.Revision()
 	}
 }

@@ -95,7 +95,7 @@ type Deployment struct {
 	// The certificates from the helper; see certificate.go.
 	Certificate        Certificate // of its last success
 	AttemptCertificate Certificate // of its latest attempt
-	Renewed            uint64      // the revision at which it stored a renewed one; 0 once apply has succeeded with that
+	RenewalRevision    uint64      // when it has stored a renewed one; 0 once apply has succeeded with that
 
 	// What it reports.
 	Serial    int64  // the signed version number of its bundle; 0 if it has none, or reverting failed
@@ -535,7 +535,7 @@ func (d *Deployment) succeed(r *Rollout) {
 		d.BehindSince = 0
 		d.Certificate = d.AttemptCertificate
 		if d.AttemptRenews() {
-			d.Renewed = 0
+			d.RenewalRevision = 0
 		}
 	}
 }
@@ -547,7 +547,7 @@ func (d *Deployment) forgetBundle() {
 		Previous: cmp.Or(d.Push, d.Previous), Unable: d.Unable, Pending: d.Pending, Begun: d.Begun,
 		Attempt: d.Attempt, GrantedIn: d.GrantedIn, AttemptPush: d.AttemptPush, Retries: d.Retries, Ended: d.Ended,
 		Urgent: d.Urgent, Upgrade: d.Upgrade, Secrets: d.Secrets, AnswerExpired: d.AnswerExpired,
-		Hold: d.Hold, LocalHold: d.LocalHold, Certificate: d.Certificate, Renewed: d.Renewed,
+		Hold: d.Hold, LocalHold: d.LocalHold, Certificate: d.Certificate, RenewalRevision: d.RenewalRevision,
 	}
 }
 

@@ -99,7 +99,7 @@ func (m *Member) privateFields() []field {
 		{55, &m.Deployment.Certificate.Renews},
 		{56, &m.Deployment.AttemptCertificate.Expires},
 		{57, &m.Deployment.AttemptCertificate.Renews},
-		{58, &m.Deployment.Renewed},
+		{58, &m.Deployment.RenewalRevision},
 		{70, &m.Deployment.Hold.Reason},
 		{71, &m.Deployment.Hold.Login},
 		{72, &m.Deployment.Hold.Until},

@@ -109,7 +109,7 @@ func (p *Plan) renewalObstacle(m *machine) (Obstacle, string) {
 		return ObstacleExempt, "it takes no work from the fleet"
 	case lacksAnswer && !p.facts.Helper:
 		return ObstacleNoHelper, "the leader has no helper"
-	case lacksAnswer && queue.IsRetrying(*provision):
+	case (lacksAnswer || deployment.State.Failed()) && queue.IsRetrying(*provision):
 		return ObstacleHelper, queue.Explain(*provision)
 	case lacksAnswer:
 		return ObstacleQueue, "it waits for the helper"

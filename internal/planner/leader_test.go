@@ -24,7 +24,7 @@ func (w *world) facts() planner.Facts {
 		Leader: w.leader, Now: w.now, Helper: w.leaderHasHelper(), Age: w.since(max(w.pushedAt, w.electedAt)),
 		Spreading: w.spreading, Contacts: make(map[string]planner.Contact, len(w.hosts)),
 		Silent: map[string]time.Duration{}, StaleEpoch: map[string]bool{}, Clones: map[string]bool{},
-		Unheard: map[string]bool{}, Usual: w.usual, HelperRuns: w.leaderHasHelper(),
+		Unheard: map[string]bool{}, Usual: w.usual, HelperUsable: w.leaderHasHelper(),
 	}
 
 	link := downloads.Wait{Site: "branch"}

@@ -26,7 +26,8 @@
 //  4. A failed canary or voter stops that change, and so do a few other machines (stops.go).
 //  5. A stopped change is left out, and other changes go on (target.go).
 //  6. A machine that is off its target retries by itself, if the change works in its group (retry.go).
-//  7. A machine with a renewed certificate runs apply. That is no change, so it has no canary (certificates.go).
+//  7. A machine with a renewed certificate runs apply. That does not count as a change, so it has no canary
+//     (certificates.go).
 //
 // docs/design/planner.md has the reasons, and examples. Start reading at New.
 // states.go describes one machine, and verdict.go one change.
@@ -55,8 +56,8 @@ type Facts struct {
 	Age      time.Duration      // since this leader first saw the newest push
 	Settling bool               // the leader is new, so machines that look offline may still be reconnecting
 	Contacts map[string]Contact // the connected machines, by id
-	// HelperRuns is set if the leader can start its helper. Helper is also set if that program is missing.
-	HelperRuns bool
+	// HelperUsable is set if the leader can start its helper. Helper is also set if that program is missing.
+	HelperUsable bool
 	// Spreading is Step.Spreading of this leader's previous plan.
 	Spreading map[fleet.Change]uint64
 	// Usual is Step.Usual of this leader's previous plan.
@@ -357,7 +358,7 @@ func (p *Plan) helperIsSlow(m *machine) bool {
 // new answer from the helper. m.Provision stores that revision twice: TriedHelperRevision as of the helper's last run,
 // and HelperRevision as of its last delivered answer.
 //
-// A run that no such event has caused may fail, as a renewal does while the CA is down. The last answer then stays good.
+// Any other run may fail, as a renewal does while the CA is down. The last answer then stays good.
 func (f Facts) awaitsHelper(m *fleet.Member) bool {
 	provision := &m.Provision
 	switch {
@@ -371,7 +372,7 @@ func (f Facts) awaitsHelper(m *fleet.Member) bool {
 		return true
 	case provision.Exempt: // The machine accepts no files from the helper.
 		return false
-	case f.HelperRuns && provision.Certificate.HasExpired(f.Now) && !queue.IsRetrying(*provision):
+	case f.HelperUsable && provision.Certificate.HasExpired(f.Now) && !queue.IsRetrying(*provision):
 		// The machine is back after a long time, and its renewal is about to begin. With the expired certificate,
 		// check would fail, and that would count against a good change.
 		return true

@@ -72,7 +72,8 @@ func (p *Plan) compare(a, b *machine) int {
 		prefer(func(m *machine) bool { return m.ID != p.facts.Leader }), // Its restart causes an election.
 		prefer(func(m *machine) bool { return m.attempt.Retries == 0 }), // The attempt is not a retry.
 		prefer(hasFailed),
-		prefer(func(m *machine) bool { return !m.renews }),                            // A bad certificate must not count against a change.
+		// A bad certificate should not count against a change.
+		prefer(func(m *machine) bool { return !m.renews }),
 		prefer(func(m *machine) bool { return m.Problem == "" && !p.needsHelper(m) }), // Nothing delays its start.
 		prefer(func(m *machine) bool { return m.push.AllowsCanary(&m.Member) }),       // --canary allows it.
 		prefer(func(m *machine) bool { return !m.InUse }),                             // No person is working there.

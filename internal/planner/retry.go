@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"pace-node/internal/fleet"
+	"pace-node/internal/queue"
 )
 
 // This file decides whether a machine is due for an attempt. A new change is due at once. A machine that has failed,
@@ -76,8 +77,9 @@ func (p *Plan) timingOf(m *machine) timing {
 	case m.renews && !deployment.AttemptRenews(): // The helper has renewed the certificate since m's last attempt.
 		return timing{due: true, retries: deployment.Retries + 1}
 
-	case m.renews && len(m.attempt.Carried) == 0:
-		// Only the renewal has failed. Its retry begins with the helper; see fleet.View.NextRenewal.
+	case m.renews && len(m.attempt.Carried) == 0 && !queue.IsRetrying(m.Provision):
+		// Only the renewal has failed. Its retry begins with the helper; see fleet.View.CertificateToRenew.
+		// While the helper has no answer, the usual schedule below retries the stored certificate.
 		return timing{}
 
 	case !m.mayRetry(), deployment.Repair && !p.mayRepair(m):
@@ -115,9 +117,7 @@ func (p *Plan) scheduled(m *machine) (due bool, retries int) {
 // because any other machine gets only changes that have already worked in its group.
 // Never retry on a voter whose attempt broke its network, because that risks the quorum.
 func (m *machine) mayRetry() bool {
-	deployment := &m.Deployment
-	risky := deployment.State == fleet.AttemptCutOff && !m.isLearner()
-	return deployment.State.Failed() && !m.isCanary() && !risky
+	return m.Deployment.State.Failed() && !m.isCanary() && !m.HasRiskedQuorum()
 }
 
 // willRetry reports whether m has failed, and tries again by itself, because retryDelays still has a retry for it.

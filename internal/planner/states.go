@@ -131,8 +131,8 @@ func (p *Plan) stateOf(m *machine) (state State, cause string) {
 	case queue.StateOf(*provision) == queue.StateDeferred:
 		// This reads the helper's last result. m.delivery would hide that result while a new answer is awaited.
 		return Deferred, queue.Explain(*provision)
-	case helperFails && !p.facts.awaitsHelper(&m.Member) && p.view.NextRenewal(&m.Member).IsDue(p.facts.Now):
-		// Only a renewal has failed. The machine still works, and its certificate's date decides how urgent this is.
+	case helperFails && !p.facts.awaitsHelper(&m.Member) && provision.Certificate.Exists():
+		// No command waits for this answer. The machine still works, so its certificate's date sets the urgency.
 		return Outdated, "its certificate is not renewed: " + provision.LastError
 	case helperFails:
 		return Failed, provision.LastError

@@ -25,7 +25,7 @@ func (p *Plan) chooseTarget(m *machine) {
 	mustWait := push == nil
 
 	m.renews = p.mayRenew(m, push)
-	nothingNewToTry := p.failedWithAllUnstopped(m, push)
+	nothingNewToTry := p.hasNothingNewToTry(m, push)
 	var changes []fleet.Change
 	for _, c := range m.pending {
 		optional := p.canDoWithout(m, c)
@@ -59,22 +59,23 @@ func (p *Plan) chooseTarget(m *machine) {
 	}
 }
 
-// failedWithAllUnstopped reports whether m lacks changes that are not stopped, and has failed with all of them.
+// hasNothingNewToTry reports whether m has a reason to apply, but no change that could fix its failure. That is so if m
+// lacks a renewal or changes that are not stopped, and has failed with all of those changes.
 // m then leaves out the stopped changes that it can do without, because those may be the cause.
 //
 // Say alder has failed with a secret, and then gets #2. It first tries both, because #2 may be the fix.
-// If that fails too, it tries #2 alone. A renewed certificate is no fix, so alder tries that alone at once.
-func (p *Plan) failedWithAllUnstopped(m *machine, push *fleet.Push) (failed bool) {
-	failed = m.renews
+// If that fails too, it tries #2 alone. A renewal fixes nothing, so it runs without the secret at once.
+func (p *Plan) hasNothingNewToTry(m *machine, push *fleet.Push) bool {
+	hasReason := m.renews
 	for _, c := range m.lacks() {
 		if p.stopper(c, m, m.group, push) == nil {
 			if !slices.Contains(m.Deployment.FailedWith, c) {
 				return false
 			}
-			failed = true
+			hasReason = true
 		}
 	}
-	return failed
+	return hasReason
 }
 
 // canDoWithout reports whether m can apply without one of its pending changes.

@@ -26,14 +26,14 @@ type issued struct {
 func (r *run) checkCertificate(body wire.ConfigureBody) (issued, error) {
 	now := time.Now()
 	m := &r.member
-	last := r.view.NextRenewal(m)
+	last := r.view.CertificateToRenew(m)
 	accept := "To accept this answer, run: pacectl apply " + r.name(m.ID)
 
 	// Only a command takes a certificate away. Otherwise a broken helper would end the renewals, and nobody would know.
 	if body.Certificate == "" {
 		commanded := m.Provision.Asked || m.Relabeled > m.Provision.HelperRevision
 		if last.Exists() && !commanded {
-			return issued{}, errors.New("the helper's answer has no certificate, so the machine keeps its last. " + accept)
+			return issued{}, errors.New("the helper's answer has no certificate, so the last one stays. " + accept)
 		}
 		return issued{}, nil
 	}
@@ -46,15 +46,15 @@ func (r *run) checkCertificate(body wire.ConfigureBody) (issued, error) {
 	// A renewal must gain time. Otherwise a CA near its end would make the machines run apply ever more often.
 	isDue := last.IsDue(now.Unix())
 	endsLater := end.Unix() > last.Expires
-	if isDue && !endsLater && !r.needsAnyAnswer() {
+	if isDue && !endsLater && !r.hasOtherReason() {
 		return issued{}, fmt.Errorf("the helper's certificate or its CA ends on %s, which is no later than the last. "+
-			"Replace the CA if it ends then. %s", display.Date(end), accept)
+			"If the CA expires on that date, replace it. %s", display.Date(end), accept)
 	}
 	return issued{expires: end.Unix(), renewal: isDue && endsLater}, nil
 }
 
-// needsAnyAnswer reports whether the run has another reason than a renewal, such as a command or damaged files.
-func (r *run) needsAnyAnswer() bool {
+// hasOtherReason reports whether the run has another reason than a renewal, such as a command or damaged files.
+func (r *run) hasOtherReason() bool {
 	record := &r.member.Provision
 	outdated := r.member.HelperRevision() > record.HelperRevision
 	return record.Asked || outdated || r.status.Wants || r.status.ConfigDigest != record.ConfigDigest
@@ -78,7 +78,8 @@ func checkChain(chain, ca string, deny []string, now time.Time) (end time.Time, 
 	const checkClocks = "Check the clocks of the leader and the CA"
 	switch {
 	case !end.After(now):
-		return end, fmt.Errorf("it or its CA expired on %s. Replace the CA if it has ended. %s", display.Date(end), checkClocks)
+		return end, fmt.Errorf("it or its CA expired on %s. Replace the CA if it has ended. %s",
+			display.Date(end), checkClocks)
 	case own.NotBefore.After(now.Add(terms.MaxClockSkew)):
 		return end, fmt.Errorf("it is not valid before %s. %s", display.Date(own.NotBefore), checkClocks)
 	}
@@ -88,7 +89,7 @@ func checkChain(chain, ca string, deny []string, now time.Time) (end time.Time, 
 // endOfChain returns the earliest end of own, its issuer, that one's issuer, and so on.
 // Other certificates among the candidates do not count, such as an old CA that machines still trust.
 func endOfChain(own *x509.Certificate, candidates []*x509.Certificate) time.Time {
-	// A CA may be listed twice, before and after its own renewal. Clients accept either, so look at the later one first.
+	// A CA may be listed twice, before and after its own renewal. Clients accept either, so the later one counts.
 	slices.SortStableFunc(candidates, func(a, b *x509.Certificate) int { return b.NotAfter.Compare(a.NotAfter) })
 
 	end := own.NotAfter

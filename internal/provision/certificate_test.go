@@ -25,7 +25,8 @@ func newSigner(name string, days int, issuer *signer, key ed25519.PrivateKey) *s
 		_, key, _ = ed25519.GenerateKey(nil)
 	}
 	template := &x509.Certificate{
-		Subject: pkix.Name{CommonName: name}, NotAfter: newYear.AddDate(0, 0, days), IsCA: true, BasicConstraintsValid: true,
+		Subject: pkix.Name{CommonName: name}, NotAfter: newYear.AddDate(0, 0, days),
+		IsCA: true, BasicConstraintsValid: true,
 	}
 	if issuer == nil {
 		issuer = &signer{template, key}

@@ -20,7 +20,7 @@ import (
 const maxCSR = 64 << 10 // bytes; a request with a 16,384-bit key has 6 KiB
 
 var (
-	// defaultDeny has patterns for the certificate names that no machine may request or get. --provision-deny adds to them.
+	// defaultDeny has patterns for the certificate names that no machine may have. --provision-deny adds to them.
 	// mcollective and choria are names from Choria, whose provisioner this package follows.
 	defaultDeny = []string{"*.privileged.*", "*.mcollective", "*.choria", "*.pace"}
 

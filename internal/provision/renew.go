@@ -9,8 +9,8 @@ import (
 	"pace-node/internal/util/async"
 )
 
-// This file queues the machines whose certificate is due for renewal. Only the leader's clock counts, because a machine's
-// clock may be years off. fleet/certificate.go has the dates, and certificate.go checks the helper's answer.
+// This file queues the machines whose certificate is due for renewal. Only the leader's clock counts, because a
+// machine's clock may be years off. fleet/certificate.go has the dates, and certificate.go checks the helper's answer.
 
 // renewalPeriod is how often the leader looks for certificates that are due. Unlike a discovery round, that sends
 // nothing, so it does not follow --provision-interval.
@@ -38,7 +38,7 @@ func (l *leader) queueRenewals() (found bool) {
 	now := time.Now().Unix()
 	view := l.node.View()
 	for m := range view.Members() {
-		next := view.NextRenewal(&m)
+		next := view.CertificateToRenew(&m)
 		found = found || next.Exists()
 
 		// The queue retries a failed run by itself. An exempt machine would only refuse.

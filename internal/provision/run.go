@@ -194,7 +194,8 @@ func (r *run) configure(body wire.ConfigureBody) (queue.Result, error) {
 	// In the stage confirm, the leader commits this result. So the stage ends only later, in leader.report.
 	r.enter(queue.StageConfirm)
 	return queue.Result{
-		Outcome: queue.Provisioned, Digest: configured.Digest, Expires: certificate.expires, Renewal: certificate.renewal,
+		Outcome: queue.Provisioned, Digest: configured.Digest,
+		Expires: certificate.expires, Renewal: certificate.renewal,
 	}, nil
 }
 

@@ -232,19 +232,19 @@ func (l *leader) facts(v *fleet.View) (facts planner.Facts, complete bool) {
 
 	now := time.Now()
 	facts = planner.Facts{
-		Leader:     l.node.ID(),
-		Now:        now.Unix(),
-		Helper:     l.node.UsesHelper(),
-		HelperRuns: l.node.HasHelper(),
-		Age:        now.Sub(l.pushed),
-		Contacts:   make(map[string]planner.Contact, len(l.contacts)),
-		Spreading:  l.spreading,
-		Usual:      l.usual,
-		Silent:     map[string]time.Duration{},
-		StaleEpoch: l.node.StaleEpoch(),
-		Clones:     l.node.Clones(),
-		Unheard:    map[string]bool{},
-		Sites:      l.tracker.Waits(now, planner.LongDownload),
+		Leader:       l.node.ID(),
+		Now:          now.Unix(),
+		Helper:       l.node.UsesHelper(),
+		HelperUsable: l.node.HasHelper(),
+		Age:          now.Sub(l.pushed),
+		Contacts:     make(map[string]planner.Contact, len(l.contacts)),
+		Spreading:    l.spreading,
+		Usual:        l.usual,
+		Silent:       map[string]time.Duration{},
+		StaleEpoch:   l.node.StaleEpoch(),
+		Clones:       l.node.Clones(),
+		Unheard:      map[string]bool{},
+		Sites:        l.tracker.Waits(now, planner.LongDownload),
 	}
 	complete = l.newest == newestUnlimited(v)
 	if v.Recovered() {

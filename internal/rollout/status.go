@@ -51,7 +51,7 @@ func (s *Service) Facts(v *fleet.View) planner.Facts {
 func (s *Service) commonFacts() planner.Facts {
 	return planner.Facts{
 		Helper: s.node.UsesHelper(), Settling: true, StaleEpoch: s.node.StaleEpoch(), Clones: s.node.Clones(),
-		HelperRuns: s.node.HasHelper(), Now: time.Now().Unix(),
+		HelperUsable: s.node.HasHelper(), Now: time.Now().Unix(),
 	}
 }
 

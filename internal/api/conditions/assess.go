@@ -155,7 +155,7 @@ func (a *assessment) addCertificates(group api.Group, id string, level api.Level
 
 	if more := group.Count - maxNamed; more > 0 {
 		a.add(api.Problem{ID: id, Level: level, Remedy: "pacectl queue --all",
-			Detail: "That is so for " + display.Plural(more, "more certificate", "more certificates")})
+			Detail: display.Plural(more, "more machine has", "more machines have") + " such a certificate"})
 	}
 }
 

@@ -10,7 +10,8 @@ import (
 )
 
 func TestHelperTimeout(t *testing.T) {
-	_, err := Helper{Runner: process.Run, argv: []string{"sleep", "600"}, timeout: time.Millisecond}.Run(t.Context(), nil)
+	slow := Helper{Runner: process.Run, argv: []string{"sleep", "600"}, timeout: time.Millisecond}
+	_, err := slow.Run(t.Context(), nil)
 	if reasonOf(err) != reasonTimeout {
 		t.Errorf("got %v", err)
 	}

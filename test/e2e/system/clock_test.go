@@ -135,8 +135,8 @@ func TestOnlyTheLeadersClockDecidesARenewal(t *testing.T) {
 	t.Parallel()
 	const day = 24 * time.Hour
 	lan, dir := lab.NewLAN(t), lab.TempDir(t)
-	helper := fmt.Sprintf("--provision-helper=%s -ca %s/ca.pem -ca-key %[2]s/key.pem", lab.Built("tools/helper-go"), dir)
-	alder := nodeWithClock(t, lan, "alder", 0, helper)
+	helper := fmt.Sprintf("%s -ca %s/ca.pem -ca-key %[2]s/key.pem", lab.Built("tools/helper-go"), dir)
+	alder := nodeWithClock(t, lan, "alder", 0, "--provision-helper="+helper)
 	alder.Host.Run("openssl", "req", "-x509", "-newkey", "ec", "-pkeyopt", "ec_paramgen_curve:P-256", "-nodes",
 		"-subj", "/CN=authority", "-days", "730", "-out", dir+"/ca.pem", "-keyout", dir+"/key.pem")
 	alder.Found()

@@ -13,7 +13,7 @@ import (
 	"pace-node/test/sim"
 )
 
-// TestRenewalsSurviveFaults lets random faults come and go, until every machine has installed so many renewed certificates.
+// TestRenewalsSurviveFaults lets random faults come and go, until every machine has renewed its certificate 20 times.
 // All the time, each online machine must serve a valid certificate, or the status must name it.
 func TestRenewalsSurviveFaults(t *testing.T) {
 	const renewals = 20
@@ -22,7 +22,8 @@ func TestRenewalsSurviveFaults(t *testing.T) {
 	sim.Seeds(t, 1, func(t *testing.T, seed uint64) {
 		sim.Run(t, func(base *sim.Sim) {
 			base.Seed = seed
-			s := &renewalScenario{secureSite: newSecureSite(newSite(base, 3, 2)), random: rand.New(rand.NewPCG(seed, 0))}
+			s := &renewalScenario{secureSite: newSecureSite(newSite(base, 3, 2))}
+			s.random = rand.New(rand.NewPCG(seed, 0))
 			s.locked(func() { s.ca.lifetime = lifetime })
 			s.rollOut(s.web)
 			s.always = s.checkCertificates
@@ -154,8 +155,8 @@ func (s *renewalScenario) endFaults(now time.Time) {
 	})
 }
 
-// followAdvice runs the commands that the status advises for certificates. Where apply has failed, the advice is to read
-// its output. An operator would then try again, once the cause is gone.
+// followAdvice runs the commands that the status advises for certificates. Where apply has failed, the advice is to
+// read its output. An operator would then try again, once the cause is gone.
 func (s *renewalScenario) followAdvice() {
 	for _, problem := range s.verdict().Problems {
 		name, hasFailed := strings.CutPrefix(problem.Remedy, "pacectl output ")

@@ -77,10 +77,16 @@ func TestStatusWarnsBeforeACertificateExpires(t *testing.T) {
 		end   func(s *secureSite) // nil if the advice is enough
 		says  string
 	}{
-		"hold":       {begin: func(s *secureSite, birch *host) { s.do(api.Hold, birch) }, says: "held"},
-		"local hold": {begin: func(s *secureSite, birch *host) { s.typeOn(birch, 0, "hold", "--for=1h") }, says: "holds"},
-		"pause":      {begin: func(s *secureSite, _ *host) { s.wantExit(s.pacectl("rollout", "pause"), 0) }, says: "paused"},
-		"ready":      {begin: func(s *secureSite, birch *host) { s.locked(func() { birch.job = "a build" }) }, says: "a build"},
+		"hold": {begin: func(s *secureSite, birch *host) { s.do(api.Hold, birch) }, says: "held"},
+		"local hold": {
+			begin: func(s *secureSite, birch *host) { s.typeOn(birch, 0, "hold", "--for=1h") }, says: "holds",
+		},
+		"pause": {
+			begin: func(s *secureSite, _ *host) { s.wantExit(s.pacectl("rollout", "pause"), 0) }, says: "paused",
+		},
+		"ready": {
+			begin: func(s *secureSite, birch *host) { s.locked(func() { birch.job = "a build" }) }, says: "a build",
+		},
 		"outage of the helper": {
 			begin: func(s *secureSite, _ *host) { s.locked(func() { s.ca.down = true }) },
 			end:   func(s *secureSite) { s.locked(func() { s.ca.down = false }) }, says: "the CA is down",
@@ -227,6 +233,45 @@ func TestRenewalGoesOnWithoutAStoppedSecret(t *testing.T) {
 	})
 }
 
+func TestRenewalDoesNotResumeAStoppedApply(t *testing.T) {
+	runSecure(t, 1, 2, func(s *secureSite) {
+		failsOnce := false
+		s.web.apply = func(h *host) error {
+			if failsOnce {
+				failsOnce = false
+				return errScript
+			}
+			return s.install(h)
+		}
+		s.rollOut(s.web)
+		s.locked(func() { failsOnce = true })
+		s.wantExit(s.pacectl("apply", "--all"), 1)
+
+		s.keepServing(2*lifetime, s.hosts...)
+		s.wantProgress(planner.Stopped)
+	})
+}
+
+func TestStoredCertificateIsRetriedWhileTheCAIsDown(t *testing.T) {
+	runSecure(t, 1, 1, func(s *secureSite) {
+		birch := s.hosts[1]
+		failsOnce := false
+		s.web.apply = func(h *host) error {
+			if failsOnce && h == birch {
+				failsOnce, s.ca.down = false, true
+				return errScript
+			}
+			return s.install(h)
+		}
+		s.rollOut(s.web)
+		s.locked(func() { failsOnce = true })
+
+		s.keepServing(lifetime+time.Minute, birch)
+		s.locked(func() { s.Equal(s.ca.down, true) })
+		s.Equal(s.status(birch).Configuration, planner.Outdated)
+	})
+}
+
 func TestPushGoesOnWhileTheCAIsDown(t *testing.T) {
 	runSecure(t, 1, 1, func(s *secureSite) {
 		s.rollOut(s.web)
@@ -370,7 +415,8 @@ func TestHelpersDeferralShowsEverywhere(t *testing.T) {
 				s.locked(func() { s.ca.defers = true })
 
 				s.Contains(s.wantExit(s.pacectl("apply", birch.Name), config.ExitDeferred), "no ticket yet")
-				for _, command := range []string{"queue", "machines", "machines deferred", "rollout", "show " + birch.Name} {
+				commands := []string{"queue", "machines", "machines deferred", "rollout", "show " + birch.Name}
+				for _, command := range commands {
 					output := s.wantExit(s.pacectl(strings.Fields(command)...), 0)
 					s.Contains(output, birch.Name, "deferred", "no ticket")
 					s.omits(output, "outdated", "--now")
