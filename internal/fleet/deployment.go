@@ -31,6 +31,10 @@ const maxDrift = 256
 // maxGroup limits a group's name, in bytes. Names are cut there, so two long ones may become one group.
 const maxGroup = 80
 
+// maxBegun limits Deployment.Begun. Only the pushes of limited keys can exceed it. The oldest entries then go, and the
+// machine itself still refuses what is too old.
+const maxBegun = MaxPushes + 1
+
 // AttemptState is what the fleet knows about an attempt: one try of one bundle on one machine.
 // The leader grants each attempt. A change of state costs a commit, so the finer executor.Phase is not replicated.
 type AttemptState int
@@ -510,6 +514,7 @@ func (d *Deployment) noteBegun(r *Rollout, number int) {
 		return tried != nil && old.Number <= tried.Number && tried.Only.covers(old.Only)
 	}
 	d.Begun = append(without(d.Begun, isObsolete), PushChange(number))
+	d.Begun = d.Begun[max(0, len(d.Begun)-maxBegun):]
 }
 
 // succeed records that the machine has all that its latest attempt carried.

@@ -17,6 +17,11 @@ const (
 	MaxHistory = 10
 	// MaxPushes is how many they keep at most. Besides these, each limited key has room for MaxHistory of its own.
 	MaxPushes = 50
+	// maxLimitedPushes is the room of all limited keys together. It suffices for the most keys that a signer list can
+	// have, but the pushes of removed keys count too.
+	maxLimitedPushes = 100 * MaxHistory
+	// MaxKeptPushes limits the pushes of all keys together.
+	MaxKeptPushes = MaxPushes + maxLimitedPushes
 )
 
 func checkOrigin(o Origin) *refusal {
@@ -81,7 +86,17 @@ func (v *View) CurrentPushes() []Push {
 	return without(v.Rollout().Pushes, func(push Push) bool { return needs[push.Number] < NeededNow })
 }
 
-// dropOldPushes keeps the history within its limits, so that no push is ever refused for lack of room.
+// checkRoom refuses a history in which the limited keys together have too many pushes. Only their own pushes can cause
+// that, so no other push is ever refused for lack of room.
+func (r *Rollout) checkRoom() *refusal {
+	if limited := without(r.Pushes, func(push Push) bool { return !push.Limited }); len(limited) > maxLimitedPushes {
+		return refuse("To make room, push for all machines with a key that is not limited. Then push again.",
+			"the fleet has reached its limit of %d pushes by limited keys, which include removed keys", maxLimitedPushes)
+	}
+	return nil
+}
+
+// dropOldPushes keeps one owner's pushes within their limit.
 // owner is the fingerprint of the key that signed the new push, if that key is limited. All other keys together are the
 // one owner "". Among the owner's pushes, those that are needed least go first.
 func (ch *change) dropOldPushes(r *Rollout, owner string) {

@@ -84,6 +84,51 @@ func TestHotfixIsAcceptedAtTheLimitOfPushes(t *testing.T) {
 	equal(t, kept[MaxPushes-2:], []int{4, 1})
 }
 
+// limitedPush returns a push of a limited key, for a selector that no other push has. It selects machine 1.
+func limitedPush(s *State, signer int) Command {
+	revision := s.View().Revision()
+	push := release(Bundle{Serial: int64(revision)})
+	push.Only, push.Limited, push.Signer = Selector{id(1), fmt.Sprint("gone", revision)}, true, fmt.Sprint("ci", signer)
+	return AddPush(push, by, 1)
+}
+
+// The state does not know which keys were removed, so any number of keys may have left their pushes.
+func TestLimitedKeysCannotOverfillTheHistory(t *testing.T) {
+	s := newFleet(t, RoleLearner)
+	for n := range 13 * MaxHistory {
+		must(t, s, limitedPush(s, n/MaxHistory))
+	}
+	equal(t, len(keptPushes(t, s)), 13*MaxHistory)
+
+	// Commands would take seconds to fill the rest.
+	for r := s.view.data.Rollout; len(r.Pushes) < maxLimitedPushes-1; {
+		push := limitedPush(s, len(r.Pushes)).Push
+		push.Number, push.Only = len(r.Pushes)+1, Selector{id(1), fmt.Sprint("filler", len(r.Pushes))}
+		r.Pushes = slices.Insert(r.Pushes, 0, push)
+	}
+	must(t, s, limitedPush(s, -1))
+	refused(t, s, limitedPush(s, -1))
+	must(t, s, limitedPush(s, 0)) // It replaces one of its own.
+
+	pushFor(t, s, id(1), "other")
+	equal(t, len(keptPushes(t, s)), maxLimitedPushes+1)
+
+	// The refusal advises this.
+	pushFor(t, s)
+	must(t, s, limitedPush(s, -1))
+}
+
+func TestMachineThatHasBegunManyPushesIsRestored(t *testing.T) {
+	s := newFleet(t, RoleLearner)
+	for n := range maxChanges + 1 {
+		must(t, s, limitedPush(s, n/MaxHistory))
+		try(t, s, 1, AttemptApplied)
+	}
+
+	begun := member(restore(t, s.Snapshot()), 1).Deployment.Begun
+	equal(t, begun[len(begun)-1], PushChange(maxChanges+1))
+}
+
 func TestChangesOfOneMachineStayWithinTheirLimit(t *testing.T) {
 	s := newFleet(t, RoleLearner)
 	pushFor(t, s)

@@ -15,6 +15,8 @@ import (
 const (
 	// MaxInvites is how many invites are stored. Expired and revoked ones are deleted only to make room for new ones.
 	MaxInvites = 256
+	// maxInviteVoters limits Invite.Voters. The leader names fewer.
+	maxInviteVoters = 16
 	// MaxInviteSeconds is the longest life of an invite: 365 days.
 	MaxInviteSeconds = 365 * 24 * 60 * 60
 
@@ -111,6 +113,8 @@ func applyInvite(ch *change, c *Command) *refusal {
 		return refuse("For example: pacectl invite --uses=10", "an invite must allow 1 to %d machines", MaxMembers)
 	case invite.Expires <= now || invite.Expires > now+MaxInviteSeconds:
 		return refuse("For example: pacectl invite --for=7d", "an invite must last between 1 second and 365 days")
+	case len(invite.Voters) > maxInviteVoters:
+		return refuse(hintBug, "an invite names at most %d voters", maxInviteVoters)
 	}
 
 	ch.data.Invites = slices.Clone(ch.data.Invites) // Earlier views share the slice, so never write to it in place.

@@ -18,6 +18,8 @@ import (
 const (
 	// maxEarlierChanges is how many changes are kept for a machine, besides those that assigned its present labels.
 	maxEarlierChanges = 12
+	// maxChangeKeys limits LabelChange.Writes and LabelChange.Reads.
+	maxChangeKeys = 127
 
 	// Limits of all changes together. Beyond them, the oldest are dropped. Machines keep the labels that they have.
 	maxLabelChanges     = MaxMembers
@@ -47,7 +49,7 @@ func (c *LabelChange) fits() bool {
 	if c == nil {
 		return false
 	}
-	keysFit := len(c.Writes) < otherListLimit && len(c.Reads) < otherListLimit
+	keysFit := len(c.Writes) <= maxChangeKeys && len(c.Reads) <= maxChangeKeys
 	return keysFit && len(c.Signed) <= terms.MaxSignedLabels && len(c.Machines) <= MaxLabeled
 }
 

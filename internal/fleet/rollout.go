@@ -274,6 +274,9 @@ func applyPush(ch *change, c *Command) *refusal {
 	ch.data.Rollout = r
 	ch.result.Changed |= ChangedProvision
 	ch.dropOldPushes(r, push.LimitedSigner())
+	if refused := r.checkRoom(); refused != nil {
+		return refused
+	}
 	ch.dropOldFailures(r)
 	// Record since when each machine has lacked a change. For the machines of the new push, that may begin now.
 	for m := range ch.Members() {

@@ -11,6 +11,7 @@ import (
 
 	"google.golang.org/protobuf/encoding/protowire"
 
+	"pace-node/internal/format/selector"
 	"pace-node/internal/format/wire"
 )
 
@@ -38,15 +39,21 @@ type snapshotJSON struct {
 	OrderRevision uint64 `json:"order_revision,omitempty"`
 }
 
-// listLimits has the most elements that each JSON list may have, by field name. All other lists get otherListLimit.
+// listLimits has the most elements that each JSON list or map may have, by field name.
 // The limits are checked before decoding, because three bytes of JSON can become a struct of several hundred bytes.
+//
+// The commands must keep each list within its limit. Otherwise a voter writes a snapshot that it cannot start from.
 var listLimits = map[string]int{
-	"revoked": maxRevoked, "pre_approved": maxPreApproved, "audit": maxAudit, "invites": MaxInvites,
-	"secrets": MaxSecrets, "failures": maxFailures,
-	"signers": maxSignerLists, "label_changes": maxLabelChanges, "machines": MaxMembers,
+	"revoked": maxRevoked, "settings": len(Settings), "signers": maxSignerLists, "pre_approved": maxPreApproved,
+	"invites": MaxInvites, "labels": maxLabels, "voters": maxInviteVoters,
+	"pushes": MaxKeptPushes, "only": selector.MaxWords, "failures": maxFailures,
+	"secrets": MaxSecrets, "to": selector.MaxWords,
+	"label_changes": maxLabelChanges, "writes": maxChangeKeys, "reads": maxChangeKeys,
+	"audit": maxAudit, "machines": MaxMembers,
 }
 
-const otherListLimit = 128
+// maxFields limits every other JSON object.
+const maxFields = 128
 
 // Snapshot returns the whole state, as a voter holds it.
 func (v *View) Snapshot() []byte {
@@ -123,7 +130,7 @@ func Restore(b []byte) (*State, error) {
 }
 
 func (v *View) decodeData(line []byte) error {
-	if err := wire.CheckLists(line, listLimits, otherListLimit); err != nil {
+	if err := wire.CheckLists(line, listLimits, maxFields); err != nil {
 		return err
 	}
 	var doc snapshotJSON

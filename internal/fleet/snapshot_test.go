@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"math"
+	"reflect"
 	"runtime"
 	"slices"
 	"strings"
@@ -12,6 +13,7 @@ import (
 
 	"google.golang.org/protobuf/encoding/protowire"
 
+	"pace-node/internal/format/identity"
 	"pace-node/internal/format/selector"
 	"pace-node/internal/format/terms"
 	"pace-node/internal/format/wire"
@@ -95,7 +97,7 @@ func largestMember() Member {
 			-1, -2, -3, text(maxGroup), -4, -17,
 			Certificate{-20, -21}, Certificate{-22, -23}, math.MaxUint64 - 3,
 			-5, text(maxDetail), text(maxDrift), text(MaxOutcomeError),
-			changes[1:], changes, slices.Repeat(changes[:1], MaxPushes+1),
+			changes[1:], changes, slices.Repeat(changes[:1], maxBegun),
 			math.MaxUint64, digest, text(maxDetail), -6, -7, carried, true, true, math.MaxInt, text(maxGroup),
 			AttemptCutOff, text(MaxLastError), true, true, true, -8, -9,
 			true, changes[1], text(MaxVersion), math.MaxUint64 - 2, math.MaxUint64 - 1, math.MaxUint64 - 4,
@@ -115,7 +117,6 @@ func TestSnapshotKeepsEveryField(t *testing.T) {
 
 func TestLargestSnapshotFits(t *testing.T) {
 	const everythingElse = 1 << 20
-	const limitedKeys = 100 // signed.MaxSigners
 	escaped := func(n int) string { return strings.Repeat(`"`, n) }
 	size := func(v any) int { return len(encodeJSON(v)) + 1 }
 	name, m := escaped(wire.MaxID), largestMember()
@@ -145,12 +146,83 @@ func TestLargestSnapshotFits(t *testing.T) {
 			math.MaxUint64, math.MinInt64, name, name, escaped(maxLogin), name, name, escaped(maxDetail), line,
 			MaxMembers, nil, MaxMembers, "", name,
 		}) +
-		2*maxAuditWeight + (MaxPushes+limitedKeys*MaxHistory)*size(push) + maxFailures*size(failure)
+		2*maxAuditWeight + MaxKeptPushes*size(push) + maxFailures*size(failure)
 	m.Provision, m.Deployment = Provision{}, Deployment{}
 	learner := shared + MaxMembers*len(encodeMember(m))
 	if voter > MaxSnapshot || learner > wire.MaxSnapshot {
 		t.Errorf("a voter needs %d bytes, and a learner %d", voter, learner)
 	}
+}
+
+var anyKey = key(1)
+
+// fillLists gives each list in v as many elements as Restore allows, and returns the names of the lists without a limit.
+// Of a list's elements, only the first has full lists of its own. name is v's name in JSON.
+func fillLists(v reflect.Value, name string, full bool) (unlimited []string) {
+	limit, hasLimit := listLimits[name]
+	if !full {
+		limit = 0
+	}
+
+	switch v.Kind() {
+	case reflect.Array:
+		v.Set(reflect.ValueOf(anyKey))
+		return nil
+	case reflect.Pointer:
+		v.Set(reflect.New(v.Type().Elem()))
+		return fillLists(v.Elem(), name, full)
+	case reflect.Struct:
+		for i := range v.NumField() {
+			name, _, _ := strings.Cut(v.Type().Field(i).Tag.Get("json"), ",")
+			unlimited = append(unlimited, fillLists(v.Field(i), name, full)...)
+		}
+		return unlimited
+	case reflect.Map:
+		v.Set(reflect.ValueOf(labels(limit, 1)))
+	case reflect.Slice:
+		if v.Type().Elem().Kind() == reflect.Uint8 { // JSON has bytes as a text.
+			return nil
+		}
+		v.Set(reflect.MakeSlice(v.Type(), limit, limit))
+		for i := range limit {
+			unlimited = append(unlimited, fillLists(v.Index(i), "", i == 0)...)
+		}
+	default:
+		return nil
+	}
+
+	if full && !hasLimit {
+		unlimited = append(unlimited, name)
+	}
+	return unlimited
+}
+
+func TestEveryListIsRestoredAtItsLimit(t *testing.T) {
+	var doc snapshotJSON
+	if unlimited := fillLists(reflect.ValueOf(&doc).Elem(), "", true); len(unlimited) > 0 {
+		t.Fatalf("add %q to listLimits, and make the commands keep to that limit", unlimited)
+	}
+
+	// Restore also checks the elements of these lists.
+	doc.Settings = map[string]string{SettingPerSource: "9"}
+	doc.LabelChanges[0].Machines = doc.LabelChanges[0].Machines[:MaxLabeled]
+	doc.Secrets[0].To = slices.Repeat([]string{"all"}, len(doc.Secrets[0].To))
+	for i := range doc.Secrets {
+		doc.Secrets[i].Name = fmt.Sprintf("s%03d", i)
+	}
+
+	snapshot := New().View().encode(doc, nil)
+	equal(t, bytes.Equal(restore(t, snapshot).Snapshot(), snapshot), true)
+}
+
+func TestInviteWithTooManyVotersIsRefused(t *testing.T) {
+	s, c := newFleet(t), invite(1, 1)
+	c.Invite.Voters = slices.Repeat([]identity.PublicKey{key(1)}, listLimits["voters"]+1)
+	refused(t, s, c)
+
+	c.Invite.Voters = c.Invite.Voters[1:]
+	must(t, s, c)
+	restore(t, s.Snapshot())
 }
 
 func TestRestoreDetectsDamage(t *testing.T) {

@@ -14,7 +14,6 @@ import (
 
 	"pace-node/internal/api"
 	"pace-node/internal/fleet"
-	"pace-node/internal/format/signed"
 	"pace-node/internal/format/wire"
 	"pace-node/internal/store"
 	"pace-node/internal/system/durable"
@@ -25,8 +24,6 @@ const (
 	partTimeout = time.Minute
 	// neighbourDialTimeout is short, because a neighbour is on the same site, and a firewall may drop the connection.
 	neighbourDialTimeout = 3 * time.Second
-	// mostPushes is what the voters keep: MaxPushes pushes, and MaxHistory more for each limited signing key.
-	mostPushes = fleet.MaxPushes + signed.MaxSigners*fleet.MaxHistory
 )
 
 // Node is what a Store needs from its node. Any goroutine may call the methods.
@@ -60,7 +57,7 @@ func NewStore(cfg Config) *Store {
 	s := &Store{node: cfg.Node, logger: cfg.Logger, copier: newCopier()}
 	s.Store = store.Open(store.Config{
 		Dir: cfg.Dir, Logger: cfg.Logger, Space: cfg.Space,
-		IsVoter: s.isVoter, Kept: s.keptPushes, MaxKept: mostPushes,
+		IsVoter: s.isVoter, Kept: s.keptPushes, MaxKept: fleet.MaxKeptPushes,
 		Voters:   func() []string { return store.OtherVoters(cfg.Node) },
 		AskVoter: s.askVoter,
 	})
