@@ -13,6 +13,7 @@ import (
 	"pace-node/internal/fleet"
 	"pace-node/internal/format/wire"
 	"pace-node/internal/machine/config"
+	"pace-node/internal/transport"
 )
 
 // ownAddress is where this machine tells others to reach it. A node has two TCP ports. The fleet port takes sessions
@@ -113,13 +114,14 @@ func (m *Manager) OwnEndpoints(status *Status, n int) []string {
 
 // AnnouncedEndpoints returns the endpoints that the fleet's state should hold for this machine.
 // A voter with several addresses announces an address at which its fleet reaches it, such as its VPN address.
+// A learner does so only if the address that it routes from cannot lead to it.
 func (m *Manager) AnnouncedEndpoints(status *Status) wire.Endpoints {
 	self, ok := status.Self()
 	alternatives := m.address.alternatives()
 	if !ok || !status.InFleet() {
 		return status.Endpoints
 	}
-	if self.Role == fleet.RoleLearner || len(alternatives) == 0 {
+	if len(alternatives) == 0 || (self.Role == fleet.RoleLearner && !m.voterRoutesFrom(status.Endpoints.Fleet)) {
 		return status.Endpoints
 	}
 
@@ -141,6 +143,15 @@ func (m *Manager) AnnouncedEndpoints(status *Status) wire.Endpoints {
 		Fleet: endpoint(addr.String(), m.address.port),
 		Raft:  endpoint(addr.String(), portOf(status.Endpoints.Raft)),
 	}
+}
+
+// voterRoutesFrom reports whether a connected voter routes from the same address as this endpoint.
+// Vagrant and VirtualBox give every machine 10.0.2.15, each in a network of its own.
+func (m *Manager) voterRoutesFrom(endpoint string) bool {
+	return slices.ContainsFunc(m.VoterSessions(), func(session *transport.Session) bool {
+		hello, _, _ := session.Hello()
+		return hostOf(hello.Endpoints.Fleet) == hostOf(endpoint)
+	})
 }
 
 // addressesInUse returns this machine's own address in each session with another voter. If there is no other voter, it

@@ -213,6 +213,9 @@ func summarize(status *membership.Status) wire.Summary {
 	if target := status.Target; target != nil {
 		leaderKey := cmp.Or(target.Keys...) // The leader's key comes first. There may be none.
 		summary.Asked = leaderAt(target.LeaderID, target.Endpoint, leaderKey)
+		if target.Endpoint == summary.OwnEndpoint { // It would lead others astray too; see errOwnAddress.
+			summary.Asked.Endpoint = cmp.Or(target.Fallback, target.Endpoint)
+		}
 	} else if leader := status.Leader; leader.ID != "" {
 		summary.Leader = leaderAt(leader.ID, leader.Endpoint, leader.Key)
 	}

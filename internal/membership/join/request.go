@@ -176,9 +176,23 @@ func (a attempt) dial(ctx context.Context) (*transport.Session, error) {
 		stale.Close(nil)
 	}
 
-	session, err := a.finder.dial(ctx, a.target.Endpoint)
+	session, err := a.finder.dialAnother(ctx, a.target.Endpoint)
 	if err != nil && a.target.Fallback != "" {
-		return a.finder.dial(ctx, a.target.Fallback)
+		return a.finder.dialAnother(ctx, a.target.Fallback)
+	}
+	return session, err
+}
+
+// errOwnAddress means that two machines have the same address, each in a network of its own. Vagrant and VirtualBox
+// give every machine 10.0.2.15.
+var errOwnAddress = errors.New("that address leads back to this machine")
+
+// dialAnother is like dial, but fails if this machine's own key answers.
+func (f *Finder) dialAnother(ctx context.Context, endpoint string) (*transport.Session, error) {
+	session, err := f.dial(ctx, endpoint)
+	if err == nil && session.Peer() == f.manager.Key.Public() {
+		session.Close(nil)
+		return nil, errOwnAddress
 	}
 	return session, err
 }

@@ -46,11 +46,15 @@ func run(t *testing.T, voters, learners int, f func(*site)) {
 	sim.Run(t, func(base *sim.Sim) { f(newSite(base, voters, learners)) })
 }
 
-func newSite(base *sim.Sim, voters, learners int) *site {
-	s := &site{
+func newEmptySite(base *sim.Sim) *site {
+	return &site{
 		Sim: base, key: bundletest.NewKey(base.T), policy: fleet.Policy{MaxFailures: 3},
 		changes: map[string]change{}, always: func() {},
 	}
+}
+
+func newSite(base *sim.Sim, voters, learners int) *site {
+	s := newEmptySite(base)
 	leader := s.trust(s.boot())
 	time.Sleep(2 * time.Second) // The older fleet wins.
 
