@@ -40,7 +40,7 @@ func TestInstallStoresFlagsButNotTheEnvironment(t *testing.T) {
 	want := host.Registration{Program: program, StateDir: dir, Allow: cfg.FirewallAllow, Surfaces: cfg.Surfaces()}
 	want.Settings = []config.ServiceSetting{
 		{Key: "PACE_STATE_DIR", Value: dir},
-		{Key: "PACE_FIREWALL_ALLOW", Value: "10.0.0.0/8", List: true},
+		{Key: "PACE_FIREWALL_ALLOW", Value: "10.0.0.0/8"},
 	}
 	if diff := cmp.Diff(want, h.installed); diff != "" {
 		t.Error(diff)

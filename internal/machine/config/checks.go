@@ -78,12 +78,13 @@ func parseInterface(s string) (string, error) {
 	name := strings.TrimPrefix(s, "!")
 	_, err := path.Match(name, "") // Only the error matters: it reports a malformed pattern.
 	validPattern := err == nil && name != ""
-	valid := validPattern && !strings.Contains(name, "/") && isOneItem(name)
-	return s, expect(valid, "names such as eth0,wl*,!docker0")
+	lacksComma := strings.Contains(name, " !") // As one name, "!docker0 !virbr0" would exclude nothing.
+	valid := validPattern && !strings.ContainsAny(name, "/;") && !lacksComma
+	return s, expect(valid, "names with commas between them, such as eth0,Ethernet 2,wl*,!docker0")
 }
 
 // isOneItem reports whether s is a single item of a list: it is not empty, and has no semicolon or inner space.
-// A list in a variable or a settings file is split at every kind of space, so an item with a space would become two.
+// In a variable or a settings file, most lists are split at every kind of space, so such an item would become two.
 func isOneItem(s string) bool { return !strings.Contains(s, ";") && len(strings.Fields(s)) == 1 }
 
 // parseNetwork returns an address or a network in CIDR form.

@@ -9,7 +9,7 @@ import (
 )
 
 // trait changes how an option is read or stored.
-type trait uint8
+type trait uint16
 
 const (
 	emptyIsOff trait = 1 << iota // "" is a valid value
@@ -19,6 +19,7 @@ const (
 	notInFile                    // the YAML file cannot set it
 	perCommand                   // applies to one command, so only a flag or the environment can set it
 	notInEnv                     // the environment cannot set it
+	hasSpaces                    // the items of this list may contain spaces, so spaces do not separate them
 	oneShot                      // a command in the form of a flag
 )
 

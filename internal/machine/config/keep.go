@@ -2,14 +2,27 @@ package config
 
 import (
 	"errors"
+	"slices"
 	"strings"
 )
 
 // ServiceSetting is one setting that --install-service stores.
 type ServiceSetting struct {
 	Key   string // such as PACE_FLEET_SEED
-	Value string // spaces separate the items of a list
-	List  bool
+	Value string
+}
+
+// Drops reports whether s is a list that lacks an item of the setting's old value.
+func (s ServiceSetting) Drops(old string) bool {
+	_, declared := declare()
+	opt := declared.find(OriginStored, s.Key)
+	if opt == nil || !opt.list {
+		return false
+	}
+
+	items := opt.splitVariable(s.Value)
+	lost := func(item string) bool { return item != "" && !slices.Contains(items, item) }
+	return slices.ContainsFunc(opt.splitVariable(old), lost)
 }
 
 // ServiceSettings returns the flags that --install-service stores.
@@ -38,8 +51,11 @@ func (c *Config) ServiceSettings(absolute func(string) (string, error)) ([]Servi
 			values = []string{path}
 		}
 
-		value := strings.Join(values, " ")
-		kept = append(kept, ServiceSetting{Key: opt.key(OriginStored), Value: value, List: opt.list})
+		separator := " "
+		if opt.has(hasSpaces) {
+			separator = ","
+		}
+		kept = append(kept, ServiceSetting{Key: opt.key(OriginStored), Value: strings.Join(values, separator)})
 	}
 	return kept, nil
 }

@@ -18,13 +18,13 @@ func TestKeep(t *testing.T) {
 	})
 	got, err := c.ServiceSettings(func(path string) (string, error) { return "/cwd/" + path, nil })
 	want := []ServiceSetting{
-		{"PACE_STATE_DIR", "/cwd/rel", false},
-		{"PACE_LISTEN", ":7000", false},
-		{"PACE_FLEET_SEED", "a [::1]:9", true},
-		{"PACE_DISCOVERY", "", false}, {"PACE_DISCOVERY_LOOPBACK", "true", false},
-		{"PACE_PROVISION_DEFAULT", "/cwd/d.json", false},
-		{"PACE_PROVISION_DENY", "*.evil", true},
-		{"PACE_SERVICE_NAME", "Pace2", false}, {"PACE_FIREWALL_ALLOW", "10.0.0.0/8", true},
+		{"PACE_STATE_DIR", "/cwd/rel"},
+		{"PACE_LISTEN", ":7000"},
+		{"PACE_FLEET_SEED", "a [::1]:9"},
+		{"PACE_DISCOVERY", ""}, {"PACE_DISCOVERY_LOOPBACK", "true"},
+		{"PACE_PROVISION_DEFAULT", "/cwd/d.json"},
+		{"PACE_PROVISION_DENY", "*.evil"},
+		{"PACE_SERVICE_NAME", "Pace2"}, {"PACE_FIREWALL_ALLOW", "10.0.0.0/8"},
 	}
 	if d := cmp.Diff(want, got); err != nil || d != "" {
 		t.Errorf("%v\n%s", err, d)
@@ -89,6 +89,34 @@ func TestPublicSurfaces(t *testing.T) {
 			t.Errorf("%s: got %s, want %s", args, got, want)
 		}
 	}
+}
+
+// Windows calls its second card "Ethernet 2".
+func TestInterfaceNamesKeepTheirSpaces(t *testing.T) {
+	const key, names = "PACE_DISCOVERY_INTERFACE", "Ethernet 2, !vEthernet (Default Switch)"
+	want := []string{"Ethernet 2", "!vEthernet (Default Switch)"}
+	check := func(t *testing.T, from sources) *Config {
+		c := mustParse(t, from)
+		if d := cmp.Diff(want, c.DiscoveryInterfaces); d != "" {
+			t.Error(d)
+		}
+		return &c
+	}
+
+	t.Run("variable", func(t *testing.T) { check(t, sources{env: map[string]string{key: names}}) })
+	t.Run("lines of the registry", func(t *testing.T) {
+		check(t, sources{stored: map[string]string{key: strings.Join(want, "\n") + "\n"}})
+	})
+	t.Run("flag, and then stored", func(t *testing.T) {
+		kept, err := check(t, sources{args: []string{"--discovery-interface=" + names}}).ServiceSettings(nil)
+		if err != nil {
+			t.Fatal(err)
+		}
+		check(t, sources{stored: map[string]string{key: kept[0].Value}})
+		if kept[0].Drops("Ethernet 2") || !kept[0].Drops("Ethernet") {
+			t.Error("the old value is compared word by word")
+		}
+	})
 }
 
 func TestKeptTextReadsBackTheSame(t *testing.T) {

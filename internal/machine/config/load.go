@@ -123,20 +123,24 @@ func (l *loader) apply(s setting) error {
 }
 
 // applyVariable applies a variable such as PACE_LISTEN. An empty one counts as unset, unless empty means off.
-// Besides commas, spaces and line ends separate the items of a list.
 func (l *loader) applyVariable(opt *option, origin Origin, where, text string) error {
-	values := []string{text}
-	if opt.list {
-		values = strings.Fields(text)
-	}
-
-	unset := len(values) == 0 || (text == "" && !opt.has(emptyIsOff))
-	if unset {
+	empty := text == "" || (opt.list && strings.TrimSpace(text) == "")
+	if empty && !opt.has(emptyIsOff) {
 		return nil
 	}
-	commaSeparated := strings.Join(values, ",") // For a list, "a b,c" has now become "a,b,c".
-	values = opt.splitCommas(commaSeparated)
-	return l.apply(setting{option: opt, origin: origin, where: where, values: values})
+	return l.apply(setting{option: opt, origin: origin, where: where, values: opt.splitVariable(text)})
+}
+
+// splitVariable is splitCommas for a variable or a stored setting. There, line ends separate the items of a list too.
+// So do spaces, unless an item may contain them.
+func (o *option) splitVariable(text string) []string {
+	switch {
+	case o.has(hasSpaces):
+		text = strings.ReplaceAll(text, "\n", ",")
+	case o.list:
+		text = strings.Join(strings.Fields(text), ",")
+	}
+	return o.splitCommas(text)
 }
 
 // splitCommas returns the items of a list, or else s alone. A list without items yields "", which Set refuses.

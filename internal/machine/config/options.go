@@ -134,7 +134,7 @@ func (o *options) declareNode(c *Config) {
 	o.add("fleet-id=ID@KEY,...", text(&c.FleetID, checkPin), "join only this fleet; see pacectl node on a voter")
 	o.add("discovery=[IP]:PORT", text(&c.Discovery, checkDiscovery), `UDP address for beacons; "" is off`, emptyIsOff)
 	o.add("discovery-interface=NAME", list(&c.DiscoveryInterfaces, parseInterface),
-		"interfaces to use, such as eth* or !docker0")
+		"interfaces to use, such as eth* or !docker0", hasSpaces)
 	o.add("discovery-reply-port=PORT", number(&c.DiscoveryReplyPort, 0, 65535),
 		"UDP port for replies (default: any; packages use 6682)")
 	o.add("discovery-loopback", boolean(&c.DiscoveryLoopback), "find only nodes on this machine, for tests")

@@ -64,7 +64,7 @@ func TestValidAndInvalidValues(t *testing.T) {
 			{"0.0.0.0", "[::]:1", "http://x", "a,b", "fd00::1", "h:0", "127.0.0.1", "[::1]:6674", "localhost",
 				"127.1", "0", "0x7f000001", "localhost.localdomain", "224.0.0.1", "255.255.255.255"}},
 		"discovery":                {{"", "0.0.0.0:1", "127.0.0.1:1"}, {"off", "6681", ":0", "[::]:1", "localhost:1"}},
-		"discovery-interface":      {{"!docker0", "e?p[0-9]*"}, {"!", "[", "a b", "a;b"}},
+		"discovery-interface":      {{"!docker0", "e?p[0-9]*", "a b"}, {"!", "[", "!a !b", "a;b"}},
 		"discovery-reply-port":     {{"0", "65535"}, {"65536", "-1", "6682x", "6681"}},
 		"discovery-loopback":       {{"true", "on", "OFF", "yes", "0"}, {"", "maybe", "2"}},
 		"fleet-id":                 {{pin, pin + "," + keyB}, {fleetA, pin + "," + keyA}},

@@ -7,7 +7,6 @@ import (
 	"fmt"
 	"io/fs"
 	"os"
-	"slices"
 	"strings"
 
 	"pace-node/internal/machine/config"
@@ -230,8 +229,7 @@ func (s Service) store(settings []config.ServiceSetting, report *Report) error {
 		values[setting.Key] = setting.Value
 
 		// Warn if a list loses an item, because the administrator may have meant to add to the list.
-		lost := func(item string) bool { return !slices.Contains(strings.Fields(setting.Value), item) }
-		if setting.List && slices.ContainsFunc(strings.Fields(old.Value), lost) {
+		if setting.Drops(old.Value) {
 			report.Notef("%s was replaced. Its old value was %q", setting.Key, old.Value)
 		}
 	}
