@@ -219,9 +219,11 @@ func opensPrompt(argv []string) bool {
 // noteMissingShell explains why a whole command line in quotes has failed, as in: run birch -- 'uname -r'.
 // It cannot be refused beforehand, because the path of a program may contain spaces too.
 func noteMissingShell(out *ui.Console, argv []string, results []api.RunMachine) {
-	const notFound = 127 // a Unix shell's exit status; on Windows, the program does not start and has none
+	// These are a Unix shell's exit statuses. If a folder in PATH is unreadable, it reports a missing program as denied.
+	// On Windows, the program does not start, and has no status.
+	const denied, notFound = 126, 127
 	foundNoProgram := func(m api.RunMachine) bool {
-		return m.Outcome == api.RunFailed && (m.ExitCode == nil || *m.ExitCode == notFound)
+		return m.Outcome == api.RunFailed && (m.ExitCode == nil || *m.ExitCode == denied || *m.ExitCode == notFound)
 	}
 
 	if strings.ContainsAny(argv[0], " |;&<>") && slices.ContainsFunc(results, foundNoProgram) {
