@@ -32,6 +32,18 @@ jobs:
       # Each night, the simulator tries seeds that no earlier night has tried.
       - run: make ${{ matrix.target }} SEEDS=200 FIRST_SEED=$((GITHUB_RUN_NUMBER * 1000))
 
+  # make test and make demo-check must also pass with a newcomer's settings. The script lists them.
+  awkward:
+    runs-on: ubuntu-24.04
+    timeout-minutes: 60
+    steps:
+      - uses: actions/checkout@v5
+      - uses: actions/setup-go@v6
+        with:
+          go-version: 1.26.x
+          check-latest: true
+      - run: test/awkward.sh
+
   # These need root and the tools, because a skipped test fails.
   system:
     name: ${{ matrix.target }}
