@@ -75,6 +75,9 @@ func (v *View) CertificateToRenew(m *Member) Certificate {
 		return stored
 	}
 	wait := renewalRetries[min(deployment.Retries, len(renewalRetries)-1)]
+	if push := v.Rollout().NewestFor(m); push != nil && push.Revision > deployment.Attempt {
+		wait = 0 // A new push is about to run with this answer.
+	}
 	inUse.Renews = deployment.Ended + int64(wait.Seconds())
 	return firstDue(inUse, stored)
 }

@@ -30,13 +30,26 @@ func (p *Plan) mayRenew(m *machine, push *fleet.Push) bool {
 	return !slices.ContainsFunc(m.pending, func(c fleet.Change) bool { return isStopped(c) && !p.canDoWithout(m, c) })
 }
 
+// awaitsRenewal reports whether the helper is about to replace a stored certificate that would make m's attempt fail.
+// That failure would count against a good change. The attempt waits only for the helper's first try.
+func (p *Plan) awaitsRenewal(m *machine) bool {
+	provision := &m.Provision
+	if !p.facts.HelperUsable || provision.Exempt || queue.IsRetrying(*provision) {
+		return false
+	}
+
+	hasFailedWithIt := m.Deployment.AttemptRenews() && m.Deployment.State.Failed()
+	isSuspect := hasFailedWithIt || provision.Certificate.HasExpired(p.facts.Now)
+	return isSuspect && p.view.CertificateToRenew(&m.Member).IsDue(p.facts.Now)
+}
+
 // Certificate describes the certificate from the helper that a machine uses.
 type Certificate struct {
 	Expires int64            `json:"expires"` // Unix seconds
 	Renews  int64            `json:"renews"`  // when its renewal is due, in Unix seconds
 	State   CertificateState `json:"state"`   // valid, overdue (its renewal is late) or expired
-	// Obstacle says what the renewal waits for, unless State is valid. It is pause, exempt, no helper, helper, queue,
-	// hold, local hold, ready, failure or rollout.
+	// Obstacle says what the renewal waits for, unless State is valid. It is pause, exempt, no helper, helper,
+	// deferral, queue, hold, local hold, ready, failure or rollout.
 	Obstacle Obstacle `json:"obstacle,omitempty"`
 	Why      string   `json:"why,omitempty"` // Obstacle in words
 }
@@ -73,8 +86,9 @@ const (
 	ObstaclePause     Obstacle = "pause"
 	ObstacleExempt    Obstacle = "exempt" // the machine takes no work
 	ObstacleNoHelper  Obstacle = "no helper"
-	ObstacleHelper    Obstacle = "helper" // it has failed, or defers the machine
-	ObstacleQueue     Obstacle = "queue"  // the helper has not run yet
+	ObstacleHelper    Obstacle = "helper"   // it has failed
+	ObstacleDeferral  Obstacle = "deferral" // by the helper
+	ObstacleQueue     Obstacle = "queue"    // the helper has not run yet
 	ObstacleHold      Obstacle = "hold"
 	ObstacleLocalHold Obstacle = "local hold"
 	ObstacleReady     Obstacle = "ready"   // the bundle's ready script says "not now"
@@ -109,6 +123,8 @@ func (p *Plan) renewalObstacle(m *machine) (Obstacle, string) {
 		return ObstacleExempt, "it takes no work from the fleet"
 	case lacksAnswer && !p.facts.Helper:
 		return ObstacleNoHelper, "the leader has no helper"
+	case lacksAnswer && queue.StateOf(*provision) == queue.StateDeferred:
+		return ObstacleDeferral, queue.Explain(*provision)
 	case (lacksAnswer || deployment.State.Failed()) && queue.IsRetrying(*provision):
 		return ObstacleHelper, queue.Explain(*provision)
 	case lacksAnswer:

@@ -80,7 +80,7 @@ func (p *Plan) find(m *machine, changes []fleet.Change) finding {
 		return finding{outcome: OutcomeFailed}
 	case len(lacking) > 0 && takesPart:
 		return p.findLacking(m, lacking)
-	case asksHelper && p.facts.awaitsHelper(&m.Member):
+	case asksHelper && p.facts.awaitsHelper(&m.Member) && !p.keepsLastAnswer(m):
 		return p.findWaiting(m)
 	case len(lacking) > 0 && held:
 		return finding{outcome: OutcomeHeld}
@@ -337,7 +337,8 @@ func (p *Plan) explainStop(m *machine, failure *fleet.Failure) explanation {
 
 	// The helper's files reach the machines without a canary. So if they are new, they may have made apply fail.
 	failed, isMember := p.view.Member(failure.ID)
-	if p.facts.Helper && failed.Deployment.State.Failed() && failed.Deployment.HasUntestedAnswer() {
+	hadNewAnswer := failed.Deployment.HasUntestedAnswer() && failed.Deployment.AnswerChanged < failed.Deployment.Attempt
+	if p.facts.Helper && failed.Deployment.State.Failed() && hadNewAnswer {
 		e.why += ". The helper's answer for it has changed too. " +
 			"If that is the cause, fix the helper and run pacectl apply " + p.name(failure.ID)
 	}

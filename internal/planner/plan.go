@@ -332,8 +332,31 @@ func (m *machine) saysNotNow() bool {
 // needsHelper reports whether m's next attempt must wait for the helper's files.
 // An attempt with Adopt need not wait: m already has the bundle's files, and only records the new signature.
 func (p *Plan) needsHelper(m *machine) bool {
-	return !m.attempt.Adopt && p.facts.awaitsHelper(&m.Member)
+	switch {
+	case m.attempt.Adopt:
+		return false
+	case p.facts.awaitsHelper(&m.Member):
+		return !p.keepsLastAnswer(m) || slices.ContainsFunc(m.attempt.Carried, isApplyCommand)
+	}
+	return p.awaitsRenewal(m)
 }
+
+// keepsLastAnswer reports whether m should get a new answer from the helper, but goes on without one because the helper
+// fails. That needs an answer for m's present labels, with which apply has succeeded.
+// Otherwise an outage of a CA would block every hotfix that follows a stop, or an apply command.
+func (p *Plan) keepsLastAnswer(m *machine) bool {
+	deployment := &m.Deployment
+	provision := &m.Provision
+	if !p.facts.awaitsHelper(&m.Member) || deployment.Upgrade != "" {
+		return false
+	}
+
+	helperFails := !p.facts.HelperUsable || (m.delivery() == queue.StateBackingOff && queue.HasFailed(*provision))
+	fitsLabels := provision.ConfigDigest != "" && m.Relabeled <= provision.HelperRevision
+	return helperFails && fitsLabels && deployment.Push != 0 && !deployment.HasUntestedAnswer()
+}
+
+func isApplyCommand(part fleet.Part) bool { return part.Kind == fleet.OfApply }
 
 // helperIsSlow reports whether other machines should go ahead of m, which lacks the helper's files.
 func (p *Plan) helperIsSlow(m *machine) bool {
@@ -372,10 +395,6 @@ func (f Facts) awaitsHelper(m *fleet.Member) bool {
 		return true
 	case provision.Exempt: // The machine accepts no files from the helper.
 		return false
-	case f.HelperUsable && provision.Certificate.HasExpired(f.Now) && !queue.IsRetrying(*provision):
-		// The machine is back after a long time, and its renewal is about to begin. With the expired certificate,
-		// check would fail, and that would count against a good change.
-		return true
 	}
 	return provision.ConfigDigest == "" || m.HelperRevision() > provision.HelperRevision
 }

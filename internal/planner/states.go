@@ -191,6 +191,8 @@ func (m *machine) stateOfAttempt() (State, string) {
 		return Failed, deployment.Error + ". It cannot try again: " + m.Problem
 	case m.willRetry():
 		return Failed, deployment.Error + ". It will try again by itself"
+	case deployment.State.Failed() && deployment.AttemptRenews():
+		return Failed, deployment.Error + ". It was trying a renewed certificate"
 	case deployment.State.Failed():
 		return Failed, deployment.Error
 	}

@@ -57,6 +57,11 @@ func (p *Plan) chooseTarget(m *machine) {
 	for _, c := range changes {
 		m.attempt.Carried = append(m.attempt.Carried, fleet.Part{Change: c, Stops: p.scopeAsCanary(m, c)})
 	}
+
+	// An apply command needs a new answer from the helper. While the helper fails, m's other changes go on without it.
+	if len(changes) > 1 && p.keepsLastAnswer(m) {
+		m.attempt.Carried = slices.DeleteFunc(m.attempt.Carried, isApplyCommand)
+	}
 }
 
 // hasNothingNewToTry reports whether m has a reason to apply, but no change that could fix its failure. That is so if m

@@ -47,8 +47,8 @@ func (r *run) checkCertificate(body wire.ConfigureBody) (issued, error) {
 	isDue := last.IsDue(now.Unix())
 	endsLater := end.Unix() > last.Expires
 	if isDue && !endsLater && !r.hasOtherReason() {
-		return issued{}, fmt.Errorf("the helper's certificate or its CA ends on %s, which is no later than the last. "+
-			"If the CA expires on that date, replace it. %s", display.Date(end), accept)
+		return issued{}, fmt.Errorf("the helper's certificate is valid until %s, which is no later than the last. "+
+			"Its CA may end then, or the helper may have repeated or shortened it. %s", display.Date(end), accept)
 	}
 	return issued{expires: end.Unix(), renewal: isDue && endsLater}, nil
 }
@@ -76,12 +76,14 @@ func checkChain(chain, ca string, deny []string, now time.Time) (end time.Time, 
 
 	end = endOfChain(own, slices.Concat(certificates[1:], parseCertificates(ca)))
 	const checkClocks = "Check the clocks of the leader and the CA"
-	switch {
-	case !end.After(now):
+	if !end.After(now) {
 		return end, fmt.Errorf("it or its CA expired on %s. Replace the CA if it has ended. %s",
 			display.Date(end), checkClocks)
-	case own.NotBefore.After(now.Add(terms.MaxClockSkew)):
-		return end, fmt.Errorf("it is not valid before %s. %s", display.Date(own.NotBefore), checkClocks)
+	}
+	for _, link := range certificates {
+		if link.NotBefore.After(now.Add(terms.MaxClockSkew)) {
+			return end, fmt.Errorf("it is not valid before %s. %s", display.Date(link.NotBefore), checkClocks)
+		}
 	}
 	return end, nil
 }

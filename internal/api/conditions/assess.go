@@ -67,8 +67,9 @@ func Assess(status *api.FleetStatus, nameOf func(id string) string) api.Assessme
 		a.add(api.Problem{ID: NoResults, Level: api.Warning, Remedy: "pacectl status",
 			Detail: "The leader has not answered in time, so the state of the machines is unknown"})
 	}
-	hasTroubledMachines := a.addTroubledMachines()
+	// An expired certificate comes first, because it may be why a machine is unhealthy.
 	a.addCertificates(a.Summary.Expired, CertificateExpired, api.Critical, "expired on")
+	hasTroubledMachines := a.addTroubledMachines()
 	a.addCertificates(a.Summary.Overdue, RenewalOverdue, api.Warning, "is not renewed yet, and expires on")
 	a.addHealthChecks(hasTroubledMachines)
 	a.addWarnings()
@@ -179,7 +180,7 @@ func renewalRemedy(obstacle planner.Obstacle, name string) (remedy, runOn string
 		return "sudo pacectl release", name
 	case planner.ObstacleReady:
 		return "pacectl apply --now " + name, ""
-	case planner.ObstacleFailure:
+	case planner.ObstacleFailure, planner.ObstacleDeferral:
 		return "pacectl apply " + name, ""
 	default:
 		return "pacectl rollout", ""
