@@ -85,6 +85,10 @@ func (l *leader) found(request queue.Request, status wire.QueryAnswer) {
 	// This is the revision of the latest change, such as a new label, that needs a new answer from the helper.
 	request.HelperRevision = member.HelperRevision()
 	request.BootID = status.BootID
+	isDue := l.node.View().CertificateToRenew(&member).IsDue(time.Now().Unix())
+	if isDue && request.Source == queue.SourceDiscovery { // The round has only come before leader.renew.
+		request.Source = queue.SourceRenewal
+	}
 	l.add(request)
 }
 

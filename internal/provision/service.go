@@ -85,7 +85,7 @@ type Service struct {
 	leader  atomic.Pointer[leader] // nil unless this node leads
 
 	healthMu   sync.Mutex
-	withHelper map[string]bool // ids of the members that say that they have a helper
+	withHelper map[string]bool // by id: whether a member has announced that it has a helper
 }
 
 // New returns a Service. It fails if --provision-default is invalid.
@@ -157,11 +157,7 @@ func (s *Service) Announced(id string, event wire.Announce) {
 	}
 
 	s.healthMu.Lock()
-	if event.Provisions {
-		s.withHelper[id] = true
-	} else {
-		delete(s.withHelper, id)
-	}
+	s.withHelper[id] = event.Provisions
 	s.healthMu.Unlock()
 	s.updateHealth()
 
@@ -183,9 +179,14 @@ func (s *Service) updateHealth() {
 	board := s.cfg.Board
 
 	problem := s.voterProblem(view)
-	if problem != nil {
+	lacking := s.votersWithoutHelper(view)
+	setHelper := suggest.Command(suggest.SetHelper)
+	switch {
+	case problem != nil:
 		board.Raise(helperMissing, fmt.Sprint("This voter cannot provision machines when it leads: ", problem))
-	} else {
+	case s.HasHelper() && s.isVoter(view) && lacking != "": // as after a promotion
+		board.RaiseOn(helperMissing, "Any voter may lead, but no helper works on "+lacking, lacking, setHelper)
+	default:
 		board.Clear(helperMissing)
 	}
 
@@ -194,8 +195,6 @@ func (s *Service) updateHealth() {
 	l := s.leader.Load()
 	leadsOthers := l != nil && view.Len() > 1
 	cannotRenew := l != nil && l.hasCertificates.Load() && !s.HasHelper()
-	lacking := s.votersWithoutHelper(view)
-	setHelper := suggest.Command(suggest.SetHelper)
 	switch {
 	case leadsOthers && view.Bool(fleet.SettingProvisionPaused):
 		board.RaiseWith(paused, "The rollout is paused", "pacectl rollout resume")
@@ -209,15 +208,18 @@ func (s *Service) updateHealth() {
 	}
 }
 
-// votersWithoutHelper names the voters that have no working helper, such as "alder and birch".
+// votersWithoutHelper names the voters that are known to have no working helper, such as "alder and birch".
 // The caller holds healthMu.
 //
 // Advice must name all of them. Setting the helper restarts a voter, so another voter then leads.
 func (s *Service) votersWithoutHelper(view *fleet.View) string {
 	var names []string
 	for _, voter := range view.Voters() {
-		hasHelper := s.withHelper[voter.ID] || (voter.ID == s.node.ID() && s.HasHelper())
-		if !hasHelper {
+		hasHelper, known := s.withHelper[voter.ID]
+		if voter.ID == s.node.ID() {
+			hasHelper, known = s.HasHelper(), true
+		}
+		if known && !hasHelper {
 			names = append(names, s.name(voter.ID))
 		}
 	}
@@ -235,7 +237,7 @@ func (s *Service) helperAdvice() string {
 
 // voterProblem returns why this voter could not provision as the leader, or nil. The caller holds healthMu.
 func (s *Service) voterProblem(view *fleet.View) error {
-	if self, _ := view.Member(s.node.ID()); self.Role != fleet.RoleVoter {
+	if !s.isVoter(view) {
 		return nil
 	}
 	problem := s.helperProblem()
@@ -250,6 +252,11 @@ func (s *Service) voterProblem(view *fleet.View) error {
 		}
 	}
 	return nil
+}
+
+func (s *Service) isVoter(view *fleet.View) bool {
+	self, _ := view.Member(s.node.ID())
+	return self.Role == fleet.RoleVoter
 }
 
 // Measure sets the gauges for one scrape.

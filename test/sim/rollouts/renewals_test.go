@@ -286,6 +286,48 @@ func TestPushGoesOnWhileTheCAIsDown(t *testing.T) {
 	})
 }
 
+func TestFixForAStoppedPushGoesOnWhileTheCAIsDown(t *testing.T) {
+	runSecure(t, 1, 2, func(s *secureSite) {
+		s.rollOut(s.web)
+		s.locked(func() { s.ca.down = true })
+		s.wantExit(s.startPush(change{name: "bad", apply: fails}), 1)
+
+		s.web.name = "hotfix"
+		s.wantExit(s.startPush(s.web), 0)
+	})
+}
+
+func TestFailedApplyCommandBlocksNoPush(t *testing.T) {
+	runSecure(t, 1, 1, func(s *secureSite) {
+		birch := s.hosts[1]
+		s.rollOut(s.web)
+		s.locked(func() { s.ca.down = true })
+		s.wantExit(s.pacectl("apply", birch.Name), 1)
+		s.web.name = "hotfix"
+		s.wantExit(s.startPush(s.web), 0)
+
+		// The command still gets its answer, and its apply.
+		applies := s.applies(birch)
+		s.locked(func() { s.ca.down = false })
+		s.wantOK()
+		s.wantState(planner.UpToDate, birch)
+		s.Equal(s.applies(birch), applies+1)
+	})
+}
+
+func TestBadRenewalDoesNotFailTheNextPush(t *testing.T) {
+	runSecure(t, 1, 1, func(s *secureSite) {
+		birch := s.hosts[1]
+		s.rollOut(s.web)
+		s.locked(func() { s.ca.wrongName = true })
+		s.wantState(planner.Failed, birch)
+
+		s.locked(func() { s.ca.wrongName = false })
+		s.web.name = "next"
+		s.wantExit(s.startPush(s.web, "--only="+birch.Name, "--yes"), 0)
+	})
+}
+
 func TestEndOfTheCAIsReportedAndStartsNoApply(t *testing.T) {
 	for name, caps := range map[string]bool{"certificates end with the CA": true, "certificates outlast it": false} {
 		t.Run(name, func(t *testing.T) {
@@ -349,6 +391,21 @@ func TestStatusNamesTheVotersWithoutAHelper(t *testing.T) {
 
 		advice := s.wantExit(s.pacectl("apply", learner.Name, "--dry-run"), config.ExitRefused)
 		s.Contains(advice, voters[0].Name, voters[1].Name, voters[2].Name)
+	})
+}
+
+func TestStatusWarnsOfAPromotedVoterWithoutAHelper(t *testing.T) {
+	runSecure(t, 1, 2, func(s *secureSite) {
+		leader, promoted := s.hosts[0], s.hosts[1:]
+		for _, h := range promoted {
+			leader.MakeVoter(h.Machine)
+		}
+		s.Soon(leader.Reports("provisioning-helper-missing", promoted[0].Name, promoted[1].Name))
+
+		for _, h := range promoted {
+			s.restart(h, s.withHelper)
+		}
+		s.wantOK()
 	})
 }
 
