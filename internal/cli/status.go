@@ -243,7 +243,7 @@ func problemsOf(f *session.Fleet) (problems, notes []problem) {
 // describeProblem adds a problem's age, and the last line of a failed script, which only administrators get.
 func describeProblem(f *session.Fleet, p api.Problem) string {
 	text := p.Detail
-	if p.ID == conditions.ConfigurationFailing.ID {
+	if p.ID == conditions.ConfigurationFailing.ID || (p.ID == conditions.RolloutStopped.ID && p.Machine != "") {
 		m := session.WithID(f.Summary.NeedingAttention().First, p.Machine)
 		// cause(m) starts with the error, which p.Detail already has. Add only the rest.
 		text += strings.TrimPrefix(cause(m), m.ConfigurationError)

@@ -211,9 +211,29 @@ func (a *assessment) addHealthChecks(hasTroubledMachines bool) {
 		if check.Severity == Alert.String() || (RolloutStopped.Is(check) && stopped) {
 			level = api.Critical
 		}
-		a.add(api.Problem{ID: check.ID, Level: level, Detail: check.Detail, Remedy: check.Remedy, RunOn: check.RunOn,
-			SinceMS: check.SinceMS})
+		problem := api.Problem{ID: check.ID, Level: level, Detail: check.Detail, Remedy: check.Remedy,
+			RunOn: check.RunOn, SinceMS: check.SinceMS}
+		if RolloutStopped.Is(check) && stopped {
+			problem = a.withItsCause(problem)
+		}
+		a.add(problem)
 	}
+}
+
+// withItsCause makes one problem of a stop and the machine whose failure has caused it. It removes that machine's own.
+func (a *assessment) withItsCause(stop api.Problem) api.Problem {
+	for _, m := range a.Summary.NeedingAttention().First {
+		isItsProblem := func(p api.Problem) bool { return p.ID == ConfigurationFailing.ID && p.Machine == m.ID }
+		at := slices.IndexFunc(a.problems, isItsProblem)
+		if at < 0 || len(a.Rollout.Changes) == 0 || a.Rollout.Changes[0].StoppedBy != m.ID {
+			continue
+		}
+
+		a.problems = slices.Delete(a.problems, at, at+1)
+		stop.Machine = m.ID
+		stop.Detail += ". On " + a.title(m) + ": " + m.ConfigurationError
+	}
+	return stop
 }
 
 // CannotReach is what a machine says about a voter that it has no connection to. Only the leader calls a voter offline.
