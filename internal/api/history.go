@@ -26,6 +26,7 @@ type Pushed struct {
 	Archive string         `json:"archive"`        // the SHA-256 of its files; pushes of the same files share it
 	SoakMS  int64          `json:"soak_ms"`
 	Repair  bool           `json:"repair,omitempty"` // it was pushed with --repair
+	Order   fleet.Order    `json:"order,omitempty"`  // the ids and labels of each stage, apart from the last
 
 	// Outcome is "rolling out", "finished", "incomplete", "stopped" or "replaced".
 	Outcome  PushOutcome `json:"outcome,omitempty"`

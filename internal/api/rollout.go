@@ -109,9 +109,10 @@ const (
 // ResumeRequest names a stopped change.
 type ResumeRequest struct {
 	// Change is the argument of "pacectl rollout resume", as planner.Verdict.Resume gives it.
-	// It may be empty to end a pause, or if only one change is stopped.
-	Change string `json:"change,omitempty"`
-	Login  string `json:"login,omitempty"` // the operator's account, for the log; not verified
+	// It may be empty to end a pause, or if there is only one stop.
+	Change string   `json:"change,omitempty"`
+	With   []string `json:"with,omitempty"`  // more changes, as planner.Verdict.ResumeWith gives them
+	Login  string   `json:"login,omitempty"` // the operator's account, for the log; not verified
 }
 
 // HoldRequest holds or releases a machine.

@@ -27,6 +27,10 @@ var starterFiles = []struct {
 # For more options, run: pacectl push --help
 soak: 5s
 
+# For servers that differ. Staging gets each change first, then the databases, and then all others.
+# order: [env=staging, db=yes]
+# max-failures: 1                 # stop at the first machine that fails
+
 # The files that the machines get. If you delete an entry, they take its file back.
 # To see what a push would change, run: pacectl diff FOLDER
 files:

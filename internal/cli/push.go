@@ -40,7 +40,8 @@ type pushOptions struct {
 	dryRun  bool
 	yes     bool
 	limits  signed.Limits
-	policy  fleet.Policy
+	policy  fleet.Policy // without Order, which comes from order
+	order   orderFlag
 }
 
 func pushCmd(s *session.Session) *cobra.Command {
@@ -49,7 +50,7 @@ func pushCmd(s *session.Session) *cobra.Command {
 		Use:   "push FOLDER",
 		Short: "Sign a configuration and roll it out",
 		Long: "Sign a folder whose pace.yaml lists files, or that has an apply script.\n" +
-			"Try it on one machine per system and role, then on the rest. For a preview, use pacectl diff.\n" +
+			"Try it on one machine of each kind, then on the rest. For a preview, use pacectl diff.\n" +
 			"A machine runs the newest push that selects it.\n" +
 			"Its scripts run after any change to the folder, even if that is only for other machines.\n" +
 			"If the folder also has a check script, that must pass after apply, or the machine reverts.\n" +
@@ -76,6 +77,7 @@ func pushCmd(s *session.Session) *cobra.Command {
 func addPushFlags(flags *pflag.FlagSet, options *pushOptions) {
 	addKeyFlag(flags, &options.keyFile)
 	addPolicyFlags(flags, &options.policy)
+	addOrderFlag(flags, &options.order)
 	flags.BoolVar(&options.policy.Repair, "repair", false, "apply it again where check keeps failing, or files drift")
 	flags.BoolVar(&options.dryRun, "dry-run", false, "list what differs from the machines' push, and push nothing")
 	flags.BoolVar(&options.yes, "yes", false, "do not ask, even if that undoes a push, or these files have failed")
@@ -137,7 +139,7 @@ func resolveCanary(s *session.Session, policy fleet.Policy) (fleet.Policy, error
 	}
 	members, err := s.Selected([]string{policy.Canary}) // It fails if no machine matches.
 	if failure, ok := errors.AsType[*api.Failure](err); ok && failure.Code == "unknown-machine" {
-		failure.Reason = "cannot choose a canary: " + failure.Reason // The user may not know that pace.yaml names one.
+		failure.Reason = "cannot choose a canary: " + failure.Reason
 	}
 
 	isOneLabel := selector.KindOf(policy.Canary) == selector.Label && len(selector.Split(policy.Canary)) == 1
@@ -172,6 +174,9 @@ func pushFolder(s *session.Session, folder string, options pushOptions) error {
 	}
 	policy, err := resolveCanary(s, options.policy)
 	if err != nil {
+		return err
+	}
+	if policy.Order, err = options.order.resolveInFleet(s); err != nil {
 		return err
 	}
 	proposed, err := proposePacked(s, packed, options.only)
@@ -243,6 +248,9 @@ func proposePacked(s *session.Session, packed *pack.Packed, words []string) (rev
 	if err != nil {
 		return review.Proposal{}, err
 	}
+	if err := noteSharedCanariesInFleet(s, packed, only); err != nil {
+		return review.Proposal{}, err
+	}
 	proposed, err := review.Propose(s, fmt.Sprintf("%x", sha256.Sum256(packed.Archive)), only)
 	proposed.Risks = risks
 	proposed.InGit = packed.Origin.Commit != ""
@@ -265,15 +273,20 @@ func explainNoAnswer(s *session.Session, err error) error {
 
 const excludeHint = "Fix that. To leave out a file that you do not need, add --exclude=PATTERN."
 
-// packFolder packs a folder for the fleet.
-func packFolder(s *session.Session, folder string, filter pack.Filter) (*pack.Packed, error) {
-	packed, err := packChecked(s, folder, filter, pushHint, func(name string) (string, error) {
+// idFinder returns a function that turns the name of a machine into an id for a selector.
+func idFinder(s *session.Session) func(name string) (string, error) {
+	return func(name string) (string, error) {
 		m, err := s.Find(name)
 		if err != nil {
 			return "", errors.New(api.ReasonOf(err))
 		}
 		return m.ID, session.CheckSelectableID(m.ID)
-	})
+	}
+}
+
+// packFolder packs a folder for the fleet.
+func packFolder(s *session.Session, folder string, filter pack.Filter) (*pack.Packed, error) {
+	packed, err := packChecked(s, folder, filter, pushHint, idFinder(s))
 	if err != nil {
 		return nil, err
 	}
@@ -401,6 +414,10 @@ func previewPush(s *session.Session, folder string, packed *pack.Packed, options
 	if _, err := resolveCanary(s, options.policy); err != nil { // Only to report an invalid --canary.
 		return err
 	}
+	order, err := options.order.resolveInFleet(s)
+	if err != nil {
+		return err
+	}
 	// proposePacked only describes the push, and finds the machines that it selects. It changes nothing.
 	proposed, err := proposePacked(s, packed, options.only)
 	if err != nil {
@@ -447,6 +464,9 @@ func previewPush(s *session.Session, folder string, packed *pack.Packed, options
 		}
 		for _, line := range slices.Concat(effects.Lines, proposed.Risks, reasons) {
 			t.Line("%s", line)
+		}
+		if len(order) > 0 {
+			t.Line("The order is %s.", describeOrder(f, order))
 		}
 		t.Line("Nothing was pushed.")
 	})

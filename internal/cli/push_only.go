@@ -61,8 +61,7 @@ func resolveOnly(s *session.Session, words []string) (only fleet.Selector, err e
 	return slices.Compact(only), err
 }
 
-// noteUnusedCanary prints a note if --canary names none of the push's machines. That is no error, because the flag may
-// come from the folder's pace.yaml, which applies to every push of that folder, whatever its --only.
+// noteUnusedCanary prints a note if --canary names none of the push's machines.
 func noteUnusedCanary(s *session.Session, p review.Proposal, policy fleet.Policy) {
 	if policy.Canary == "" || len(p.Only) == 0 {
 		return

@@ -19,7 +19,7 @@ import (
 // commandLineOnly lists the flags of push that the options file cannot set. Whoever can commit to the folder must not
 // choose the operator's key (--key) or answer a question (--yes). The other flags describe a single push, and would be
 // a surprise in the next push.
-var commandLineOnly = []string{"key", "yes", "dry-run", "only", "message", "help"}
+var commandLineOnly = []string{"key", "yes", "dry-run", "only", "canary", "message", "help"}
 
 // optionsFileIn returns the path of a folder's options file.
 func optionsFileIn(folder string) string {
@@ -79,6 +79,14 @@ func loadOptionsFile(out *ui.Console, folder string, flags *pflag.FlagSet) error
 		}
 		seen = append(seen, name)
 
+		if name == "canary" {
+			return ui.UsageError("To choose the first canary of one push, use the flag --canary.",
+				"%s line %d: canary is no key of this file. To say which machines go first, write %s",
+				file, option.Line, orderExample)
+		}
+		if order, isOrder := orderFlagNamed(flags, name); isOrder && !flags.Changed(name) {
+			order.source = fmt.Sprintf("%s line %d", file, option.Line)
+		}
 		if err := setFromFile(flags, name, option.Values); err != nil {
 			return ui.UsageError(keysHint, "%s line %d: %v", file, option.Line, err)
 		}
@@ -86,8 +94,15 @@ func loadOptionsFile(out *ui.Console, folder string, flags *pflag.FlagSet) error
 	return nil
 }
 
+func orderFlagNamed(flags *pflag.FlagSet, name string) (order *orderFlag, isOrder bool) {
+	if flag := flags.Lookup(name); flag != nil {
+		order, isOrder = flag.Value.(*orderFlag)
+	}
+	return order, isOrder
+}
+
 // setFromFile sets a flag to the values that the options file has for it.
-// If the flag is also on the command line, the command line wins. But for a list, the values of both count.
+// If the flag is also on the command line, the command line wins. But for a list of paths, both count.
 // Otherwise an --exclude on the command line would put the files that the options file excludes into the bundle.
 func setFromFile(flags *pflag.FlagSet, name string, values []string) error {
 	if slices.Contains(commandLineOnly, name) {
@@ -95,11 +110,11 @@ func setFromFile(flags *pflag.FlagSet, name string, values []string) error {
 	}
 
 	flag := flags.Lookup(name)
-	_, isList := flag.Value.(pflag.SliceValue)
+	_, addsUp := flag.Value.(pflag.SliceValue)
 	switch {
-	case !isList && len(values) != 1:
+	case flag.Value.Type() != "stringArray" && len(values) != 1:
 		return fmt.Errorf("%s takes one value, not a list", name)
-	case !isList && flag.Changed:
+	case !addsUp && flag.Changed:
 		return nil
 	}
 

@@ -21,7 +21,7 @@ import (
 	"pace-node/internal/bundle/templates"
 	"pace-node/internal/cli/session"
 	"pace-node/internal/cli/ui"
-	"pace-node/internal/format/selector"
+	"pace-node/internal/fleet"
 	"pace-node/internal/machine/config"
 	"pace-node/internal/util/display"
 	"pace-node/internal/util/slicesx"
@@ -81,9 +81,8 @@ func renderFolder(s *session.Session, folder string, options renderOptions) erro
 		return err
 	}
 
-	packed, err := packChecked(s, folder, push.filter, renderHint, func(name string) (string, error) {
-		return list.IDOfName(name), nil
-	})
+	findID := func(name string) (string, error) { return list.IDOfName(name), nil }
+	packed, err := packChecked(s, folder, push.filter, renderHint, findID)
 	if err != nil {
 		return err
 	}
@@ -101,7 +100,12 @@ func renderFolder(s *session.Session, folder string, options renderOptions) erro
 	if len(listed) > 0 {
 		known := slices.Concat(listed, machines)
 		found.add("", bundle.CheckOnly(known))
-		found.add("", checkListedCanary(push.policy.Canary, known))
+		if _, err := push.order.resolve(known, findID); err != nil {
+			found.add("", []string{err.Error()})
+		}
+		noteSharedCanaries(s.UI, packed, slicesx.Map(listed, func(m list.Machine) fleet.Member {
+			return fleet.Member{ID: m.ID, Name: m.Name, Labels: m.Labels, Platform: m.OS + "/" + m.Arch}
+		}))
 	}
 	if err := renderMachines(s, bundle, machines, options, &found); err != nil {
 		return err
@@ -145,23 +149,6 @@ func machinesToRender(l list.List, options renderOptions) ([]list.Machine, error
 	maps.Copy(m.Labels, listed.Labels)
 	maps.Copy(m.Labels, labels)
 	return []list.Machine{m}, nil
-}
-
-// checkListedCanary returns a problem if push would find no canary among the machines. Only a fleet knows their states.
-func checkListedCanary(canary string, machines []list.Machine) []string {
-	var words []string
-	for _, word := range selector.Split(canary) {
-		switch kind := selector.KindOf(word); {
-		case kind == selector.Label || kind == selector.Fact: // A fact matches nothing here, and push refuses it too.
-			words = append(words, word)
-		case kind == selector.Name && word != "":
-			words = append(words, list.IDOfName(word))
-		}
-	}
-	if unmatched := render.Unmatched(words, machines); unmatched != "" {
-		return []string{pack.OptionsFile + ": canary: no listed machine matches " + unmatched}
-	}
-	return nil
 }
 
 // renderMachines adds the machines' problems to found. It writes or prints their files, if the options ask for that.

@@ -160,7 +160,7 @@ func stopsLeftBy(f *session.Fleet, m member) (lines []string) {
 	for _, c := range changesOf(f) {
 		if c.StoppedBy == m.ID && c.Resume == c.Change {
 			lines = append(lines, c.Change+" stays stopped, because "+f.Name(m)+" has not succeeded with it. "+
-				"If the change is good, run afterwards: "+planner.ResumeCommand(c.Resume))
+				"If the change is good, run afterwards: "+planner.ResumeCommand(c.ResumeAll()...))
 		}
 	}
 	return lines

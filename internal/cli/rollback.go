@@ -29,7 +29,9 @@ type rollbackOptions struct {
 	only    []string
 	yes     bool
 	policy  fleet.Policy
-	hasSoak bool // --soak was given
+	order   orderFlag
+
+	hasSoak, hasOrder bool // the flag was given
 }
 
 func rollbackCmd(s *session.Session) *cobra.Command {
@@ -47,6 +49,7 @@ func rollbackCmd(s *session.Session) *cobra.Command {
 		Annotations: handlesVia,
 		RunE: func(cmd *cobra.Command, args []string) error {
 			options.hasSoak = cmd.Flags().Changed("soak")
+			options.hasOrder = cmd.Flags().Changed("order")
 			typedNumber := strings.Join(args, "") // the only argument, or "" without one
 			return rollback(s, typedNumber, options)
 		},
@@ -55,6 +58,8 @@ func rollbackCmd(s *session.Session) *cobra.Command {
 	flags := cmd.Flags()
 	addKeyFlag(flags, &options.keyFile)
 	addPolicyFlags(flags, &options.policy)
+	addOrderFlag(flags, &options.order)
+	flags.Lookup("order").Usage += " (default: as in that push)"
 	soak := flags.Lookup("soak")
 	soak.DefValue = "0" // pflag leaves this default out of the help.
 	soak.Usage += " (default: as in that push)"
@@ -75,6 +80,9 @@ func rollback(s *session.Session, typed string, options rollbackOptions) error {
 	}
 	policy, err := resolveCanary(s, options.policy)
 	if err != nil {
+		return err
+	}
+	if policy.Order, err = options.order.resolveInFleet(s); err != nil {
 		return err
 	}
 	only, err := resolveOnly(s, options.only)
@@ -118,12 +126,15 @@ func rollback(s *session.Session, typed string, options rollbackOptions) error {
 	}
 	proposed.Restores = number
 
-	// The earlier push's soak suits its files. Its canary was a choice for that day, and may be gone or switched off.
+	// The earlier push's soak and order suit its files. Its canary was a choice for that day, and may be gone.
+	if !options.hasOrder {
+		policy.Order = f.Push(number).Order
+	}
 	if !options.hasSoak {
 		policy.Soak = time.Duration(f.Push(number).SoakMS) * time.Millisecond
 	}
 	noteUnusedCanary(s, proposed, policy)
-	if err := confirmRollback(f, header, proposed, policy.Soak, options.yes); err != nil {
+	if err := confirmRollback(f, header, proposed, policy, options.yes); err != nil {
 		return err
 	}
 
@@ -302,7 +313,7 @@ func rollbackCommand(f *session.Fleet, push, before api.Pushed) string {
 // confirmRollback describes an earlier push and what it would change, and asks for confirmation.
 // The push's time, signer and origin come from its signed header, because a hacked voter could return any signed push
 // for that number.
-func confirmRollback(f *session.Fleet, header signed.Header, p review.Proposal, soak time.Duration, yes bool) error {
+func confirmRollback(f *session.Fleet, header signed.Header, p review.Proposal, policy fleet.Policy, yes bool) error {
 	s := f.Session
 	known, err := signing.KnownSigners(s, f.FleetID)
 	if err != nil {
@@ -329,7 +340,12 @@ func confirmRollback(f *session.Fleet, header signed.Header, p review.Proposal, 
 	lines = append(lines, fmt.Sprintf("This rolls its files out to %s (%s) in the fleet of %s.",
 		ui.Count(p.Selected.Machines, "machine"), f.DescribeSelector(p.Only), cmp.Or(s.Via.Host, f.Name(f.Self))))
 	lines = append(lines, review.OfRollback(f, p)...)
-	lines = append(lines, "Each canary and voter must stay healthy for "+display.Span(soak)+" (--soak).")
+	lines = append(lines, "Each canary and voter must stay healthy for "+display.Span(policy.Soak)+" (--soak).")
+	if newest := f.Pushes()[0]; len(policy.Order) > 0 {
+		lines = append(lines, "The order is "+describeOrder(f, policy.Order)+". To drop it, add --order=all.")
+	} else if len(newest.Order) > 0 {
+		lines = append(lines, fmt.Sprintf("Unlike #%d, it has no order (--order).", newest.Number))
+	}
 	lines = append(lines, "It restores no secrets or labels, and does not change your folder.")
 	lines = append(lines, p.Reasons(f)...)
 	if f.Paused() {

@@ -39,17 +39,18 @@ func rolloutCmd(s *session.Session) *cobra.Command {
 		return s.UI.Done(session.Call(s, api.Pause, api.PauseRequest{Login: login()}))
 	}
 	resume := &cobra.Command{
-		Use:   "resume [CHANGE]",
+		Use:   "resume [CHANGE...]",
 		Short: "End a pause, or continue a stopped change",
 		Long: "End a pause, or continue a change that failures have stopped. The machines that failed try again.\n" +
 			"CHANGE is a push's number, KEY=VALUE, secret:NAME or apply:MACHINES.\n" +
 			"The removal of a label is KEY-, and the removal of a secret is secret:NAME-.\n" +
-			"You need it only if several changes are stopped. \"pacectl rollout\" lists them.",
+			"You need it only if there are several stops. \"pacectl rollout\" lists them.",
 		Example: "  pacectl rollout resume\n  pacectl rollout resume 42\n  pacectl rollout resume secret:db-password",
-		Args:    takes(0, 1),
 		RunE: func(_ *cobra.Command, args []string) error {
-			changeName := strings.Join(args, "") // the only argument, or ""
-			request := api.ResumeRequest{Change: changeName, Login: login()}
+			request := api.ResumeRequest{Login: login()}
+			if len(args) > 0 {
+				request.Change, request.With = args[0], args[1:]
+			}
 			return s.UI.Done(session.Call(s, api.Resume, request))
 		},
 	}
@@ -108,6 +109,9 @@ func printTargets(s *session.Session, t *ui.Text, f *session.Fleet) {
 			signers.Show(push.Signer, push.Author), ui.Since(push.At))
 		if origin := describeOrigin(push.Origin); origin != "" {
 			t.Line("It is %s.", origin)
+		}
+		if len(push.Order) > 0 {
+			t.Line("Its order is %s.", describeOrder(f, push.Order))
 		}
 	}
 }
@@ -202,6 +206,12 @@ func printChanges(s *session.Session, t *ui.Text, f *session.Fleet, changes []pl
 	suggest := func(purpose, command string) string { return adviseOnVoter(f, s, purpose, command) }
 	for _, c := range changes {
 		t.Line("  %s", await.Describe(c))
+		if len(c.Also) > 0 {
+			t.Line("    The same stop holds back %s.", ui.List(c.Also))
+		}
+		if c.Stage != nil {
+			t.Line("    It is in %s.", c.Stage.String())
+		}
 		if c.Progress != planner.Paused || c.Resume != "" { // printNextStep reports a pause once, for all changes.
 			await.PrintDelay(t, "    ", c, suggest)
 		}
@@ -349,9 +359,7 @@ func reapply(s *session.Session, f *session.Fleet, members []member, name string
 	var asked []member
 	var results, skipped []string
 
-	// Ask the voters last, or one of them could become the canary before any learner has the request.
-	voters := slices.DeleteFunc(slices.Clone(members), session.IsLearner)
-	for _, m := range append(slicesx.Filter(members, session.IsLearner), voters...) {
+	for _, m := range f.InTurn(members) {
 		request := api.ApplyRequest{ID: m.ID, Command: question.Apply, Name: name, Now: now}
 		done, err := session.Call(s, api.Reapply, request)
 		refusalExpected := m.Configuration == planner.Held || m.Configuration == planner.Skipped

@@ -28,7 +28,7 @@ const maxLastLine = 200
 // maxDrift limits the names of a machine's drifted files, in bytes.
 const maxDrift = 256
 
-// maxGroup limits a group's name, in bytes. Names are cut there, so two long ones may become one group.
+// maxGroup limits a group's name, in bytes.
 const maxGroup = 80
 
 // maxBegun limits Deployment.Begun. Only the pushes of limited keys can exceed it. The oldest entries then go, and the
@@ -227,17 +227,6 @@ func (d *Deployment) check() *refusal {
 func (m *Member) System() string {
 	system, _, _ := strings.Cut(m.Platform, "/")
 	return system
-}
-
-// Group names the machines that share a canary with m, such as "debian/arm64 role=web".
-// They have one distribution, one processor type and one role.
-func (m *Member) Group() string {
-	system, processor, _ := strings.Cut(m.Platform, "/")
-	group := cmp.Or(m.Distribution, system) + "/" + processor
-	if role := m.Labels["role"]; role != "" {
-		group += " role=" + role
-	}
-	return fit(group, maxGroup)
 }
 
 // Attempt is the leader's permission for one machine to apply one bundle once.

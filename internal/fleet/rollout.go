@@ -46,6 +46,7 @@ type Policy struct {
 	MaxFailures int           `json:"max_failures"`     // how many failed learners stop a change
 	Batch       int           `json:"batch,omitempty"`  // the most learners at once; 0 means a tenth of the fleet
 	Repair      bool          `json:"repair,omitempty"` // rerun apply where the check script keeps failing
+	Order       Order         `json:"order,omitempty"`  // which machines get a change before the others
 }
 
 // AllowsCanary reports whether m may be the first machine to try the push.
@@ -145,6 +146,7 @@ func (r *Push) check() *refusal {
 		checkText("signing key", r.Signer, maxDigest),
 		checkText("canary", r.Canary, maxDetail),
 		r.Only.check(),
+		r.Order.check(),
 		checkOrigin(r.Origin),
 	)
 }

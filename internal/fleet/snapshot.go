@@ -46,7 +46,7 @@ type snapshotJSON struct {
 var listLimits = map[string]int{
 	"revoked": maxRevoked, "settings": len(Settings), "signers": maxSignerLists, "pre_approved": maxPreApproved,
 	"invites": MaxInvites, "labels": maxLabels, "voters": maxInviteVoters,
-	"pushes": MaxKeptPushes, "only": selector.MaxWords, "failures": maxFailures,
+	"pushes": MaxKeptPushes, "only": selector.MaxWords, "order": selector.MaxWords, "failures": maxFailures,
 	"secrets": MaxSecrets, "to": selector.MaxWords,
 	"label_changes": maxLabelChanges, "writes": maxChangeKeys, "reads": maxChangeKeys,
 	"audit": maxAudit, "machines": MaxMembers,

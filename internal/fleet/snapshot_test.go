@@ -121,11 +121,13 @@ func TestLargestSnapshotFits(t *testing.T) {
 	size := func(v any) int { return len(encodeJSON(v)) + 1 }
 	name, m := escaped(wire.MaxID), largestMember()
 	line := escaped(maxLastLine)
+	oneWord := Stage{Selector{escaped(selector.MaxBytes / selector.MaxWords)}}
+	order := slices.Repeat(Order{oneWord}, selector.MaxWords)
 	selector := []string{escaped(selector.MaxBytes + 2*selector.MaxWords)}
 	digest, origin := escaped(maxDigest), escaped(terms.MaxOrigin)
 	push := Push{
 		Bundle{math.MinInt64, digest, math.MinInt64, math.MinInt64, math.MinInt64},
-		Policy{escaped(maxDetail), math.MinInt64, MaxRecordedFailures, math.MaxInt, true},
+		Policy{escaped(maxDetail), math.MinInt64, MaxRecordedFailures, math.MaxInt, true, order},
 		selector, digest,
 		Origin{Author: origin, Commit: origin, Tree: origin, Message: origin, Uncommitted: true, Restores: math.MinInt},
 		digest, false, false, true,

@@ -126,7 +126,8 @@ func (w *world) commandFor(a advice, verdict planner.Verdict) string {
 // If the machine then has all that it should, its failure must have ended.
 func (w *world) checkRescue(h *host, name string) {
 	isItsFailure := func(f fleet.Failure) bool {
-		return f.ID == h.id && f.Group == new(w.member(h)).Group() && w.state.View().NameOfChange(f.Change) == name
+		return f.ID == h.id && h.last != nil && h.last.kind == h.kind() && f.Group == w.member(h).Deployment.Group &&
+			w.state.View().NameOfChange(f.Change) == name
 	}
 	lacked := slices.ContainsFunc(w.lacks(h), func(c change) bool { return c.name == name && !c.isUpgrade() })
 

@@ -12,7 +12,7 @@ import (
 // This file has the promises of a rollout:
 //
 //	(a) Root accepts all that the leader grants.
-//	(b) A bad change breaks one machine.
+//	(b) A bad change breaks one machine. Once it works somewhere, it may break one of each kind.
 //	(c) Voters apply one at a time, and nothing starts against an operator's wish.
 //	(d) Once all that is bad is replaced, the fleet heals. If that needs a person, the status names what helps.
 //	(e) A good push reaches every sound machine, whatever else is stopped.
@@ -26,6 +26,7 @@ import (
 //	(m) Long downloads do not change the order, and an endless one holds up nobody for ever; see downloads_test.go.
 //	(n) A stop keeps from a machine only what may break it.
 //	(o) A renewed certificate reaches every sound machine, and retries no stopped change; see renewals_test.go.
+//	(p) A change starts in a stage only when the earlier stages are done; see stages_test.go.
 
 // limit is how many failed machines stop a change.
 const limit = 3
@@ -58,9 +59,10 @@ func (w *world) checkGrant(h *host, attempt fleet.Attempt) {
 	if !attempt.Adopt {
 		w.checkAnswer(h, attempt)
 		w.checkOrder(h, attempt)
+		w.checkStages(h, attempt)
 		w.checkCanaryStaysStopped(h, attempt)
 		if !w.isRenewing(h) {
-			h.checkRetry(attempt)
+			w.checkRetry(h, attempt)
 		}
 	}
 	if !h.voter || attempt.Adopt {
@@ -85,9 +87,10 @@ func (w *world) checkRun(h *host, r *run) {
 		}
 
 		ranksBefore := h.rebootDue || h.matches(r.push.policy.Canary) || (other.voter && !h.voter)
+		isInEarlierStage := w.stagesAfter(h) > w.stagesAfter(other)
 		hasNewerPush := other.last != nil && w.member(other).Deployment.AttemptPush > other.last.push.number
-		passedGateWithH := !other.started && other.grantedAt == h.grantedAt && hasNewerPush
-		if (other.attempt == 0 || passedGateWithH) && ranksBefore {
+		passedGateWithH := !other.started && other.grantedAt == h.grantedAt && (hasNewerPush || isInEarlierStage)
+		if (other.attempt == 0 || passedGateWithH) && (ranksBefore || isInEarlierStage) {
 			w.excuse(other, nil)
 		}
 	}
@@ -97,14 +100,14 @@ func (w *world) checkRun(h *host, r *run) {
 
 	for _, c := range r.carried {
 		hadFiles := c.isPush() && h.good != nil && h.good.push.files == r.push.files
-		repeats := h.rebootDue && h.last.has(c) && h.last.group == r.group
+		repeats := h.rebootDue && h.last.has(c) && h.last.kind == r.kind
 		at := slices.IndexFunc(w.victims[c], func(v victim) bool { return v.id == h.id })
 		isVictim := at >= 0
 		if isVictim { // Only the attempt that gets a result counts.
 			w.victims[c] = slices.Clone(w.victims[c])
 			w.victims[c][at].limited = r.push.limited
 		}
-		if !w.breaks(c, r.group) || hadFiles || repeats || isVictim {
+		if !w.breaks(c, r.kind) || hadFiles || repeats || isVictim {
 			continue
 		}
 
@@ -113,15 +116,58 @@ func (w *world) checkRun(h *host, r *run) {
 			return s.id == h.id && slices.Contains(s.run.carried, c) && w.isBad(s.run)
 		})
 		for _, earlier := range w.victims[c] {
-			protects := !earlier.limited || w.isWithinLimit(h)
+			// A victim that has no result yet may have moved on to the limited key's push, and put that off.
+			other := w.host(earlier.id)
+			hasMovedOn := other != nil && other.rebootDue && w.pushes[w.member(other).Deployment.AttemptPush-1].limited
+			protects := !(earlier.limited || hasMovedOn) || w.isWithinLimit(h)
 			// Machines need not start in the order of their grants. If h got its grant first, with the limited key's
 			// push, a machine outside of that key's limit did not have to wait for h.
-			other := w.host(earlier.id)
 			overtookH := r.push.limited && earlier.grantedAt >= h.grantedAt && other != nil && !w.isWithinLimit(other)
-			require(!protects || overtookH || hasFailedWithIt,
+			// After the first canary, the canaries of the other kinds go at the same time.
+			wasUnknown := earlier.failedAt == 0 || earlier.failedAt > h.grantedAt
+			isOwnCanary := w.flaws[c] != "all" && earlier.kind != r.kind && (wasUnknown || earlier.isLate)
+			require(!protects || overtookH || hasFailedWithIt || isOwnCanary,
 				"(b) a bad change reaches two machines", c.name, earlier.id, h.id)
 		}
-		w.victims[c] = append(slices.Clip(w.victims[c]), victim{h.id, r.push.limited, h.grantedAt})
+		next := victim{id: h.id, limited: r.push.limited, kind: r.kind, grantedAt: h.grantedAt}
+		next.isLate = w.wentAhead[w.contentOf(c)]
+		w.victims[c] = append(slices.Clip(w.victims[c]), next)
+	}
+}
+
+// contentOf returns the first push of the same files if c is a push, and otherwise c.
+func (w *world) contentOf(c change) change {
+	if at := slices.IndexFunc(w.pushes, func(p *push) bool { return p.change == c }); at >= 0 {
+		return w.pushes[w.pushes[at].files-1].change
+	}
+	return c
+}
+
+// noteFailure records that the leader learns of h's failure now.
+func (w *world) noteFailure(h *host) {
+	for c, victims := range w.victims {
+		if at := slices.IndexFunc(victims, func(v victim) bool { return v.id == h.id && v.failedAt == 0 }); at >= 0 {
+			w.victims[c] = slices.Clone(victims)
+			w.victims[c][at].failedAt = w.now
+		}
+	}
+}
+
+// noteGoingAhead records the changes that are bad for some machines, and work on two others of the last stage.
+func (w *world) noteGoingAhead() {
+	for c, flaw := range w.flaws {
+		if !strings.Contains(flaw, "=") {
+			continue
+		}
+		c = w.contentOf(c)
+		kinds := map[string]int{}
+		for _, h := range w.hosts {
+			hasIt := h.good != nil && (h.good.has(c) || w.contentOf(h.good.push.change) == c)
+			if hasIt && w.stagesAfter(h) == 0 {
+				kinds[h.good.kind]++
+				w.wentAhead[c] = w.wentAhead[c] || kinds[h.good.kind] > 1
+			}
+		}
 	}
 }
 
@@ -188,25 +234,25 @@ func (w *world) checkStops(h *host) {
 		isReason := func(failed failedRun) bool {
 			isRelated := func(other change) bool { return other.family() == c.family() }
 			r := failed.run
-			dueToOtherFiles := r.push.files != files && r.has(c) && w.runsWell(c, r.group, files)
+			dueToOtherFiles := r.push.files != files && r.has(c) && w.runsWell(c, r.kind, files)
 			return slices.ContainsFunc(r.carried, isRelated) && !dueToOtherFiles
 		}
 		require(slices.ContainsFunc(w.failedRuns, isReason), "(n) a bad push stops another change", h.id, name)
 	}
 }
 
-// runsWell reports whether a healthy machine of a group has c with these files.
-func (w *world) runsWell(c change, group string, files int) bool {
+// runsWell reports whether a healthy machine of a kind has c with these files.
+func (w *world) runsWell(c change, kind string, files int) bool {
 	return slices.ContainsFunc(w.hosts, func(h *host) bool {
 		isHealthy := !h.failed && !h.drifted && !h.rebootDue && h.attempt == 0
-		return isHealthy && h.good.has(c) && h.good.group == group && h.good.push.files == files
+		return isHealthy && h.good.has(c) && h.good.kind == kind && h.good.push.files == files
 	})
 }
 
 // excuse stops counting h as a victim of its last run, apart from the changes that break next too. next may be nil.
 func (w *world) excuse(h *host, next *run) {
 	for c, victims := range w.victims {
-		if !next.has(c) || !w.breaks(c, next.group) {
+		if !next.has(c) || !w.breaks(c, next.kind) {
 			w.victims[c] = slices.DeleteFunc(slices.Clone(victims), func(v victim) bool { return v.id == h.id })
 		}
 	}
@@ -252,7 +298,7 @@ func (w *world) checkVerdicts() {
 			}
 			concerned++
 			mayFail = mayFail || h.failed || h.drifted || w.isSuspect(h, c) || w.mayWait(h)
-			mayFail = mayFail || (h.away && h.attempt != 0)
+			mayFail = mayFail || (h.away && (h.attempt != 0 || w.member(h).Deployment.Unhealthy != ""))
 			mayFail = mayFail || (h.good == nil && h.granted) || (h.rebootDue && h.cannotReboot) || h.isBlocked()
 			if !h.good.has(c) && !h.away && !h.held && h.problem != "optout" {
 				missing++
@@ -346,7 +392,7 @@ func (w *world) replaceOneBadChange() bool {
 func (w *world) needsAPerson() bool {
 	return slices.ContainsFunc(w.failedRuns, func(s failedRun) bool {
 		h := w.host(s.id)
-		if h == nil || h.labels["role"] != s.run.group || h.wasTroubled || h.wasSpared {
+		if h == nil || h.kind() != s.run.kind || h.wasTroubled || h.wasSpared {
 			return true
 		}
 		return slices.ContainsFunc(s.run.carried, func(c change) bool {
@@ -372,8 +418,11 @@ func (w *world) checkHealing() {
 		w.play("wait")
 	}
 
-	// A machine does not retry for ever, or after a reboot. Its failure then stops no other machine.
+	// A machine does not retry for ever, or after a reboot. Its failure then delays only the later stages.
 	for _, h := range w.behind() {
+		if w.waitsForFailedStage(h) {
+			continue
+		}
 		require(h.failed && h.wasTroubled, "(d) a machine is stuck, and the status names no resume", h.id, w.lacks(h))
 		w.play("apply " + h.id)
 	}
@@ -393,7 +442,7 @@ func (w *world) checkUrgentPush() {
 		shared := slices.ContainsFunc(w.failedRuns[seen:], func(s failedRun) bool {
 			old := before.host(s.id)
 			return slices.ContainsFunc(s.run.carried, func(c change) bool {
-				return w.breaks(c, s.run.group) && !(old.failed && old.last.has(c))
+				return w.breaks(c, s.run.kind) && !(old.failed && old.last.has(c))
 			})
 		})
 		require(shared, "(e) a good push is blamed")
@@ -407,6 +456,7 @@ func (w *world) checkUrgentPush() {
 			return c != urgent.change && w.isSuspect(h, c) && w.isEssential(h, c)
 		})
 		isBroken := h.failed && w.isBad(h.last) && h.last.push == urgent
+		waits = waits || w.waitsForFailedStage(h)
 		require(h.good.has(urgent.change) || isBroken || waits, "(e) a good push is blocked", h.id)
 	}
 }

@@ -16,12 +16,14 @@ import (
 	"pace-node/internal/planner/downloads"
 )
 
-// This file has the commands of the tests' world. WHO is all, an id or KEY=VALUE. FLAW is ok, all or role=NAME.
+// This file has the commands of the tests' world. WHO is all, an id or KEY=VALUE.
+// FLAW is ok, all, or a label that decides a machine's kind, such as role=db, env=prod or web=yes.
 //
 //	push WHO FLAW [OPTION…]                        repush WHO N [OPTION…]    the files of the Nth last push
+//	order [WHO…]                                   the order of the pushes from now on
 //	secret NAME WHO FLAW [now]                     unsecret NAME FLAW
 //	label WHO KEY=VALUE                            label WHO KEY-    "x=bad…" and "disk-" make scripts fail
-//	apply WHO [now]    resume [CHANGE]    pause    unpause    hold WHO    release WHO
+//	apply WHO [now]    resume [CHANGE…]    pause    unpause    hold WHO    release WHO
 //	join ID KEY=VALUE…    remove WHO               an id that starts with v is a voter's
 //	bystander                                      a Windows machine joins, for which no push has a script
 //	powercut WHO                                   a boot cuts apply short, and then ready says "not now"
@@ -63,6 +65,7 @@ func newWorld(script string) *world {
 	w := &world{
 		state: *fleet.New(), now: 1e9,
 		secrets: map[string]*secret{}, flaws: map[change]string{}, victims: map[change][]victim{},
+		wentAhead: map[change]bool{},
 	}
 	w.play(script)
 	return w
@@ -88,6 +91,8 @@ func (w *world) do(command string, args []string) {
 		old := w.pushes[max(len(w.pushes)-back, 0)]
 		p := &push{only: args[0], files: old.files, reboots: old.reboots, large: old.large}
 		w.push(p, w.flaws[old.change], args[2:])
+	case "order":
+		w.order = args
 	case "secret":
 		w.setSecret(args[0], args[1], args[2], len(args) > 3)
 	case "unsecret":
@@ -100,8 +105,9 @@ func (w *world) do(command string, args []string) {
 	case "resume":
 		if len(args) == 0 {
 			args = w.resumable()
+			args = args[:min(len(args), 1)]
 		}
-		w.resume(args[:min(len(args), 1)]...)
+		w.resume(args...)
 	case "pause", "unpause":
 		w.paused = command == "pause"
 		w.commit(fleet.Set(fleet.SettingProvisionPaused, fmt.Sprint(w.paused), "", w.now))
@@ -318,6 +324,9 @@ func (w *world) push(p *push, flaw string, options []string) {
 
 	release := fleet.Push{Bundle: p.bundle(), Archive: fmt.Sprint(p.files), Unix: true}
 	release.MaxFailures = limit
+	for _, who := range w.order {
+		release.Order = append(release.Order, fleet.Stage{Only: fleet.Selector{who}})
+	}
 	for _, option := range options {
 		setOption(&release, option)
 	}

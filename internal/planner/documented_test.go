@@ -34,13 +34,21 @@ func (w *world) checkTarget(h *host, r *run) {
 }
 
 // checkRetry is called when h is granted an attempt that runs scripts.
-func (h *host) checkRetry(attempt fleet.Attempt) {
+func (w *world) checkRetry(h *host, attempt fleet.Attempt) {
 	if attempt.Retries == 0 {
 		return
 	}
 	require(!h.failure.Rebooted, "(j) a machine that rebooted in its attempt does not retry", h.id)
 	isCutOff := h.failure.State == fleet.AttemptCutOff
 	require(!isCutOff || !h.voter, "(j) a voter that lost its network does not retry", h.id)
+
+	for _, failure := range w.state.View().Rollout().Failures {
+		isRetried := h.failed && slices.Contains(w.member(h).Deployment.FailedWith, failure.Change) &&
+			slices.Contains(fleet.ChangesOf(attempt.Carried), failure.Change)
+		sameFiles := failure.Files == w.pushes[attempt.Push-1].files
+		stopsIt := failure.Stops == fleet.StopsAll && failure.Within == "" && sameFiles
+		require(!isRetried || !stopsIt, "(j) nobody retries while a canary or a voter stops the change", h.id)
+	}
 }
 
 // isWorking reports whether the scripts of h run, and the leader has no reason to go on without it.
@@ -65,11 +73,15 @@ func (w *world) checkOrder(h *host, attempt fleet.Attempt) {
 	isChosen := h.matches(push.policy.Canary)
 
 	inPush, inGroup, groupSize := 1, 1, 0
+	inTier, tierSize := 1, 0
 	for _, other := range w.hosts {
 		theirs := w.member(other).Deployment
-		sameGroup := other.labels["role"] == h.labels["role"]
-		if sameGroup && w.newestFor(other) == push {
-			groupSize++
+		sameTier := other.labels["role"] == h.labels["role"] && other.labels["env"] == h.labels["env"]
+		if sameTier && w.newestFor(other) == push {
+			tierSize++
+			if other.kind() == h.kind() {
+				groupSize++
+			}
 		}
 		if other == h || !w.isWorking(other) {
 			continue
@@ -77,7 +89,10 @@ func (w *world) checkOrder(h *host, attempt fleet.Attempt) {
 
 		if theirs.AttemptPush == attempt.Push && !other.voter {
 			inPush++
-			if theirs.Group == mine.Group {
+			if sameTier {
+				inTier++
+			}
+			if other.grantedAs == h.kind() {
 				inGroup++
 				require(mine.Retries == 0 || theirs.Retries == 0, "(j) one machine of a group retries at a time", h.id)
 			}
@@ -91,6 +106,7 @@ func (w *world) checkOrder(h *host, attempt fleet.Attempt) {
 		batch := cmp.Or(push.policy.Batch, (w.state.View().Len()+9)/10)
 		require(inPush <= batch, "(j) at most a tenth of the fleet applies a push at once, or --batch", h.id)
 		require(inGroup <= max(groupSize/2, 1), "(j) at most half of a group applies a push at once", h.id)
+		require(inTier <= max(tierSize/2, 1), "(j) at most half of a role and env applies a push at once", h.id)
 	}
 	if w.helper == "" && mine.Carries(fleet.PushChange(push.number)) && !h.rebootDue {
 		w.checkTurn(h, push)
@@ -107,7 +123,7 @@ func (w *world) checkOverlap(h, other *host, isChosen bool) {
 		}
 
 		if part.IsCanary() && other.grantedAt < w.now {
-			isOtherGroupsCanary := mine.Carried[at].IsCanary() && mine.Group != theirs.Group
+			isOtherGroupsCanary := mine.Carried[at].IsCanary() && h.kind() != other.grantedAs
 			require(isOtherGroupsCanary, "(j) canaries go first, one in each group", h.id, other.id)
 		}
 		require(!h.voter || other.voter || isChosen || h.rebootDue, "(j) voters follow the learners", h.id, other.id)
@@ -130,6 +146,7 @@ func (w *world) checkTurn(h *host, push *push) {
 
 		switch {
 		case h.matches(push.policy.Canary):
+		case w.stagesAfter(h) > w.stagesAfter(other) && !(isFirst && other.matches(push.policy.Canary)):
 		case isFirst && other.matches(push.policy.Canary):
 			require(false, "(j) --canary names the first canary", h.id)
 		case w.plan.Behind(other.id) != "": // It waits for a canary of its own group.

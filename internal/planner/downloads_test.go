@@ -188,6 +188,7 @@ func (w *world) lacksUsualTime(push *push) bool {
 // checkEndlessDownloads is called at rest. By then, it must make no difference whether a download is endless or has
 // failed. Only a voter that would be a canary still waits, because even a slow learner is a better one.
 // A canary that waits to reboot keeps its place until a person holds it, so the status must suggest that hold.
+// So may a machine of an earlier stage.
 func (w *world) checkEndlessDownloads() {
 	if !slices.ContainsFunc(w.hosts, func(h *host) bool { return h.trickles }) {
 		return
@@ -198,7 +199,9 @@ func (w *world) checkEndlessDownloads() {
 	for _, h := range w.hosts {
 		suggestsHold := func(verdict planner.Verdict) bool { return verdict.Remedy == "pacectl hold "+h.id }
 		deployment := w.member(h).Deployment
-		waitsForHold := deployment.IsWaitingCanary() && slices.ContainsFunc(w.plan.Changes(), suggestsHold)
+		keepsPlace := deployment.IsWaitingCanary() || w.stagesAfter(h) > 0
+		hidesHold := w.stagesAfter(h) > 0 && len(w.resumable()) > 0 // The status gives the reason of a stop first.
+		waitsForHold := keepsPlace && (slices.ContainsFunc(w.plan.Changes(), suggestsHold) || hidesHold)
 		if h.trickles && h.fetching.Serial != 0 && !waitsForHold {
 			contact := facts.Contacts[h.id]
 			contact.Problem = "its download has failed"

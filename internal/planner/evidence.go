@@ -30,12 +30,17 @@ type cohort struct {
 
 type evidence struct {
 	proofs    map[fleet.Change]map[groupWithFiles]int // how many healthy machines have each change
+	early     map[fleet.Change]map[groupWithFiles]int // how many of those are not in the last stage
+	reached   map[stageKey]bool                       // a healthy machine of the stage has the change
 	successes map[cohort]int                          // how many have succeeded since the family began to roll out
 }
 
 // gatherEvidence reads the successes of all pushes, and of the other changes that are wanted.
 func (p *Plan) gatherEvidence(wanted map[fleet.Change]bool) {
-	p.evidence = evidence{proofs: map[fleet.Change]map[groupWithFiles]int{}, successes: map[cohort]int{}}
+	p.evidence = evidence{
+		proofs: map[fleet.Change]map[groupWithFiles]int{}, early: map[fleet.Change]map[groupWithFiles]int{},
+		reached: map[stageKey]bool{}, successes: map[cohort]int{},
+	}
 
 	var secrets []*fleet.Secret
 	for c := range wanted {
@@ -56,22 +61,36 @@ func (p *Plan) readSuccesses(m *fleet.Member, wanted map[fleet.Change]bool, secr
 		return
 	}
 
-	// SucceededIn is the group that m was in when it succeeded. A new role label may have moved m to another group.
-	prove := func(c fleet.Change) {
-		if p.proofs[c] == nil {
-			p.proofs[c] = map[groupWithFiles]int{}
+	at := p.placeOf(m, p.rollout.NewestFor(m))
+	reach := func(c fleet.Change) {
+		if at.order != 0 {
+			p.reached[stageKey{c, at.order, at.stage}] = true
 		}
-		p.proofs[c][groupWithFiles{deployment.SucceededIn, deployment.Files}]++
+	}
+	// SucceededIn is the group that m was in when it succeeded. A new label may have moved m to another group.
+	count := func(counts map[fleet.Change]map[groupWithFiles]int, c fleet.Change) {
+		if counts[c] == nil {
+			counts[c] = map[groupWithFiles]int{}
+		}
+		counts[c][groupWithFiles{deployment.SucceededIn, deployment.Files}]++
+	}
+	prove := func(c fleet.Change) {
+		count(p.proofs, c)
+		if at.after > 0 {
+			count(p.early, c)
+		}
 	}
 	// Pending has the changes that m still lacks, such as a label that is assigned to m but not applied yet.
 	proveIfWanted := func(c fleet.Change) {
 		if wanted[c] && !slices.Contains(deployment.Pending, c) {
 			prove(c)
+			reach(c)
 		}
 	}
 
-	// ProvenPush is m's push, or an earlier push that gave m the same files.
+	// ProvenPush is m's push, or an earlier push that gave m the same files. For m's stage, having the push is enough.
 	prove(fleet.PushChange(deployment.ProvenPush))
+	reach(fleet.PushChange(deployment.Push))
 	if len(wanted) > 0 { // This only saves time: proveIfWanted would ignore every label.
 		for key, value := range m.Labels {
 			proveIfWanted(fleet.Change{Kind: fleet.OfLabel, Name: key, Value: value})
@@ -115,11 +134,12 @@ func (e *evidence) works(c fleet.Change, group string, push *fleet.Push) bool {
 // worksSomewhere reports whether a change has passed its first canary.
 func (e *evidence) worksSomewhere(c fleet.Change) bool { return len(e.proofs[c]) > 0 }
 
-// wentAhead reports whether a change has gone beyond its canaries. That is so if it works on two machines that are in
-// the same group, and also have the same bundle files.
+// wentAhead reports whether a change has gone beyond its canaries. That is so if it works on two machines of the last
+// stage that are in the same group, and also have the same bundle files.
+// Earlier stages do not count. Otherwise two successes in staging would let a change break each group of production.
 func (e *evidence) wentAhead(c fleet.Change) bool {
-	for _, count := range e.proofs[c] {
-		if count > 1 {
+	for where, count := range e.proofs[c] {
+		if count-e.early[c][where] > 1 {
 			return true
 		}
 	}

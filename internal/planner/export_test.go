@@ -29,6 +29,9 @@ func (p *Plan) Wait(id string) string {
 	if m == nil {
 		return ""
 	}
+	if m.wait.reason == behindStage {
+		return "after " + m.wait.behind.ID
+	}
 	if m.wait.behind != nil && m.wait.reason != behindLearner {
 		return "behind " + m.wait.behind.ID
 	}

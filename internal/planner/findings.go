@@ -30,7 +30,7 @@ type finding struct {
 // explanation is a reason for a delay. Verdict describes its fields.
 type explanation struct {
 	why, remedy, resume string
-	stoppedBy           string
+	failure             *fleet.Failure // goes with resume
 	replaces            bool
 }
 
@@ -42,6 +42,7 @@ const (
 	forPerson                      // a canary keeps other machines waiting until somebody acts
 	forDelay                       // a machine is slow or silent during its download or attempt
 	forAbsence                     // a canary or voter is offline, or cannot start
+	forStage                       // a machine of an earlier stage cannot go on
 	forPause                       // an operator has paused the rollout
 	forOtherStop                   // the machine needs another change too, which is stopped
 	forStop                        // this change is stopped
@@ -82,7 +83,7 @@ func (p *Plan) find(m *machine, changes []fleet.Change) finding {
 		return p.findLacking(m, lacking)
 	case asksHelper && p.facts.awaitsHelper(&m.Member) && !p.keepsLastAnswer(m):
 		return p.findWaiting(m)
-	case len(lacking) > 0 && held:
+	case held && (len(lacking) > 0 || p.facts.Unheard[m.ID]):
 		return finding{outcome: OutcomeHeld}
 	case len(lacking) > 0, !hasBundleToRun && !asksHelper: // m has no bundle that runs on it.
 		return finding{outcome: OutcomeSkipped}
@@ -217,25 +218,37 @@ func (p *Plan) findQueued(m *machine) finding {
 	waiting := finding{outcome: OutcomePending, progress: Waiting}
 	notNow := finding{outcome: OutcomeDeferred, progress: NotNow}
 
+	skipWait := "pacectl apply --now"
+	if p.facts.Helper && first.Provision.Attempts > 0 { // That command would wait for the helper, which has no answer.
+		skipWait = "pacectl hold"
+	}
+	holder := m.lastHolder()
+	isStuck := first.status != queued || first.cannotDownload()
+
 	switch {
 	case first.status == deferred && first.Deployment.LocalHold.On: // The canary's own administrator holds it.
 		return notNow.because(forPerson, "pacectl hold", p.name(first.ID),
 			"the canary %s says not now, because %s", first.deferralReason())
 	case first.status == deferred && first.Deployment.Interrupted: // A reboot has cut the canary's apply short.
-		return notNow.because(forPerson, "pacectl apply --now", p.name(first.ID),
+		return notNow.because(forPerson, skipWait, p.name(first.ID),
 			"the canary %s is not ready: %s", first.deferralReason())
 	case first.Deployment.IsWaitingCanary() && first.Answers && first.status != queued:
 		return notNow.because(forPerson, "pacectl hold", p.name(first.ID),
 			"the canary %s waits to reboot: %s", first.deferralReason())
 	case first.status == deferred:
-		return notNow.because(forDeferral, "pacectl apply --now", p.name(first.ID),
+		return notNow.because(forDeferral, skipWait, p.name(first.ID),
 			"the canary %s is not ready: %s", first.deferralReason())
+	case holder == first && isStuck, holder != nil && waitReason == behindVoter && holder.wait.behind == first:
+		return p.explainHolder(waiting, holder, first)
 	case waitReason == behindVoter, !first.isLearner() && (first.status == applying || !first.Answers):
 		// A voter is absent. A running attempt was handled above, so "applying" here means missing or overdue.
 		return p.explainAbsentVoter(waiting, first)
 	case first.status != queued, first != m && first.cannotDownload():
 		return waiting.because(forAbsence, "pacectl show", p.name(first.ID),
 			"the canary %s is offline, or cannot start")
+	case holder == first && p.isSlow(holder) && holder.Downloading >= LongDownload:
+		return found.because(forStage, "pacectl hold", p.name(holder.ID),
+			"%s is in an earlier stage (%s), and is %s", p.stageName(holder), holder.describeDownload())
 	case m.cannotDownload():
 		return finding{outcome: OutcomeFailed}
 	}
@@ -324,7 +337,7 @@ func (p *Plan) explainStop(m *machine, failure *fleet.Failure) explanation {
 	what, remedy := p.describeFailure(failure)
 	e := explanation{
 		why: p.view.LastNameOf(failure.ID) + " " + what, remedy: remedy, resume: p.view.NameOfChange(failure.Change),
-		stoppedBy: failure.ID,
+		failure: failure,
 	}
 
 	switch failure.Stops {
@@ -349,7 +362,7 @@ func (p *Plan) explainStop(m *machine, failure *fleet.Failure) explanation {
 		e.remedy = ResumeCommand(e.resume)
 	}
 
-	// The remedy is empty if fixing the failed machine cannot lift the stop, as when that machine has another role now.
+	// The remedy is empty if fixing the failed machine cannot lift the stop, as when that machine has changed its group.
 	// Then prefer to suggest replacing the change, because resuming would send the same change to another machine.
 	if e.remedy == "" {
 		e.remedy = p.replaceCommand(m, failure.Change)
@@ -407,7 +420,16 @@ func (p *Plan) describeFailure(failure *fleet.Failure) (what, remedy string) {
 	return "has not succeeded yet", "pacectl output " + name
 }
 
-// ResumeCommand returns the command that resumes the change with this name. A shell would take "#42" for a comment.
-func ResumeCommand(name string) string {
-	return "pacectl rollout resume " + strings.TrimPrefix(name, "#")
+// ResumeCommand returns the command that resumes the changes with these names.
+func ResumeCommand(names ...string) string {
+	command := "pacectl rollout resume"
+	for _, name := range names {
+		name = strings.TrimPrefix(name, "#") // A shell would take "#42" for a comment.
+		if strings.Contains(name, " ") && display.Pasteable(strings.ReplaceAll(name, " ", "")) {
+			command += ` "` + name + `"` // such as the label site=New York
+		} else {
+			command += " " + display.Word(name)
+		}
+	}
+	return command
 }

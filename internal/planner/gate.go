@@ -23,7 +23,9 @@ const maxGrantBytes = fleet.MaxCommand / 2
 // gate is all that is in the way of the next queued machine.
 type gate struct {
 	pools    map[poolKey]*pool
+	tiers    map[tierKey]*pool
 	flights  map[flightKey]*flight
+	holders  map[holdersKey]*holders
 	canaries map[fleet.Change][]canary
 	chosen   map[int]*machine     // by push: one that the operator has chosen as the first canary
 	retrying map[poolKey]*machine // by group and push: one that retries an attempt; other retries wait for it
@@ -37,16 +39,26 @@ type gate struct {
 }
 
 // pool counts the machines of one push. So a slow push for staging never delays one for production.
-// Half of a group's pool may be busy, so that the others keep their service up. Batch limits the pool of allGroups.
+// Half of a group's pool may be busy, so that the others keep their service up. So may half of a tier's pool.
+// Batch limits the pool of allGroups.
 type pool struct {
-	online int // counted only in a group's pool
+	online int // not counted for allGroups
 	busy   int // they apply, or are about to
 	ahead  int // they download for a later wave; counted only for allGroups
 }
 
+func (p *pool) isHalfBusy() bool { return p.busy >= max(p.online/2, 1) }
+
 type poolKey struct {
 	group string
 	push  int
+}
+
+// tierKey names the machines of one push whose groups differ only by labels such as web=yes.
+// Two web servers are in two groups if one of them also has cache=yes. They must still not restart together.
+type tierKey struct {
+	platform, distribution, role, env string
+	push                              int
 }
 
 const allGroups = "all" // No group has this name.
@@ -77,6 +89,10 @@ type flightKey struct {
 
 func (g *gate) pool(group string, push int) *pool { return entry(g.pools, poolKey{group, push}) }
 
+func (g *gate) tier(m *fleet.Member, push int) *pool {
+	return entry(g.tiers, tierKey{m.Platform, m.Distribution, m.Labels[fleet.RoleLabel], m.Labels[fleet.EnvLabel], push})
+}
+
 // flight returns the flight of a change, for the machines that apply it with push.
 func (g *gate) flight(c fleet.Change, push *fleet.Push) *flight {
 	return entry(g.flights, flightKey{c, push.LimitedSigner()})
@@ -100,6 +116,7 @@ func Batch(v *fleet.View, push *fleet.Push) int {
 // admit plans the downloads and the grants.
 func (p *Plan) admit() {
 	p.flights = map[flightKey]*flight{}
+	p.holders = map[holdersKey]*holders{}
 	p.canaries = map[fleet.Change][]canary{}
 	p.chosen = map[int]*machine{}
 	p.retrying = map[poolKey]*machine{}
@@ -117,6 +134,7 @@ func (p *Plan) admit() {
 		p.noteQuorumRisk(m)
 		p.noteOpenAttempt(m)
 		p.noteAwaitedCanary(m)
+		p.noteStage(m)
 	}
 	if p.view.Bool(fleet.SettingProvisionPaused) { // Despite its name, this setting pauses the whole rollout.
 		return
@@ -126,6 +144,7 @@ func (p *Plan) admit() {
 	for _, m := range queue {
 		p.consider(m)
 		p.noteAwaitedCanary(m)
+		p.noteStage(m)
 	}
 
 	// The leader asks each deferred machine again whether it is ready, unless its own administrator holds it.
@@ -235,15 +254,14 @@ func (p *Plan) sinceFor(m *machine, part fleet.Part) uint64 {
 
 // consider starts m's attempt, or its download, or leaves it waiting.
 func (p *Plan) consider(m *machine) {
-	prepared := m.hasBundle() && !p.needsHelper(m) // m has the bundle, and any files that it needs from the helper.
+	prepared := p.isPrepared(m)
 	p.Busy = p.Busy || m.Downloading > 0
 
 	// A machine with a problem or a slow download reserves nothing, so that it delays no other learner.
 	// An attempt with Adopt reserves nothing either, because it runs no script.
-	needsOperator := !prepared && m.Problem != ""
-	if needsOperator || p.isSlow(m) || m.attempt.Adopt {
+	if p.needsOperator(m) || p.isSlow(m) || m.attempt.Adopt {
 		p.startWhenPrepared(m, prepared)
-		if !needsOperator {
+		if !p.needsOperator(m) {
 			p.noteLearner(m, func(f *flight) { f.expected = m })
 		}
 		return
@@ -261,6 +279,11 @@ func (p *Plan) consider(m *machine) {
 	}
 	p.downloadAhead(m)
 }
+
+// isPrepared reports whether m has the bundle, and any files that it needs from the helper.
+func (p *Plan) isPrepared(m *machine) bool { return m.hasBundle() && !p.needsHelper(m) }
+
+func (p *Plan) needsOperator(m *machine) bool { return m.Problem != "" && !p.isPrepared(m) }
 
 func (p *Plan) startWhenPrepared(m *machine, prepared bool) {
 	if prepared {
@@ -281,7 +304,9 @@ func (p *Plan) downloadAhead(m *machine) {
 	}
 
 	push := fleet.PushChange(m.push.Number)
-	if m.carries(push) && !p.worksSomewhere(m.proofOf(push)) {
+	// If an earlier stage downloads for long, m's download shows whether that is usual; see slow.go.
+	awaitsDownload := m.wait.reason == behindStage && m.wait.behind.status == queued && m.wait.behind.downloadsLong()
+	if m.carries(push) && !p.worksSomewhere(m.proofOf(push)) && !awaitsDownload {
 		return
 	}
 
@@ -302,7 +327,7 @@ func (p *Plan) noteLearner(m *machine, note func(*flight)) {
 }
 
 // attemptGroup returns the group that m's open or next attempt counts for.
-// An open attempt keeps the group that m had at the grant, even if m's role label has changed since.
+// An open attempt keeps the group that m had at the grant, even if m's labels have changed since.
 func (m *machine) attemptGroup() string {
 	if m.status == applying {
 		return m.Deployment.Group
@@ -316,6 +341,7 @@ func (p *Plan) reserve(m *machine) {
 	group := m.attemptGroup()
 	p.Busy = true
 	p.pool(group, m.attempt.Push).busy++
+	p.tier(&m.Member, m.attempt.Push).busy++
 	p.pool(allGroups, m.attempt.Push).busy++
 	if m.attempt.Retries > 0 {
 		p.retrying[poolKey{group, m.attempt.Push}] = m

@@ -328,3 +328,53 @@ func (w *world) checkUpgradesEnd() {
 		require(!strings.HasPrefix(name, "upgrade:") || w.isRequested(name), "(k) a withdrawn upgrade stays", name)
 	}
 }
+
+// hear returns what the leader learns from h in one tick, as package rollout would report it.
+func (w *world) hear(h *host) []fleet.Report {
+	m := w.member(h)
+	known := &m.Deployment
+	if h.away {
+		if h.attempt == 0 || known.State == fleet.AttemptMissing {
+			return nil
+		}
+		if h.silentFor++; h.silentFor < silentTicks {
+			return nil
+		}
+		w.suspect(h)
+		return []fleet.Report{{ID: h.id, Attempt: h.attempt, State: fleet.AttemptMissing}}
+	}
+
+	h.silentFor, h.unheard = 0, false
+	if h.heldLocally != known.LocalHold.On {
+		w.commit(fleet.ReportHold(h.id, fleet.Hold{On: h.heldLocally}, w.now))
+	}
+
+	switch {
+	case h.attempt != 0 && !h.started:
+		return w.start(h)
+	case h.attempt != 0:
+		if !h.hangs {
+			h.ticksLeft--
+		}
+		if h.ticksLeft == 0 {
+			return w.finish(h)
+		}
+		if known.State == fleet.AttemptMissing {
+			return []fleet.Report{{ID: h.id, Attempt: h.attempt, State: fleet.AttemptRunning}}
+		}
+	case h.good == nil && known.State == fleet.AttemptApplied:
+		return []fleet.Report{{ID: h.id, Attempt: known.Attempt, Boot: h.boot()}}
+	case h.refusal() != known.Unable:
+		h.noteHealth(known, known.Unhealthy)
+		return []fleet.Report{{ID: h.id, Unable: h.refusal(), Unhealthy: known.Unhealthy, Drift: known.Drift}}
+	case (h.health() != known.Unhealthy || h.drift() != known.Drift) && known.Serial != 0:
+		h.noteHealth(known, h.health())
+		spreads := func(part fleet.Part) bool { return w.spreading[part.Family()] != 0 }
+		news := fleet.Report{ID: h.id, Unable: h.refusal(), Unhealthy: h.health(), Drift: h.drift()}
+		if news.Spreading = h.drifted && slices.ContainsFunc(known.Carried, spreads); news.Spreading {
+			w.suspect(h)
+		}
+		return []fleet.Report{news}
+	}
+	return nil
+}

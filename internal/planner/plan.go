@@ -10,8 +10,9 @@
 //   - An attempt is one try of one bundle on one machine. It carries the changes that are new there, each as a
 //     fleet.Part. It is open while its scripts may be running. A grant is the leader's permission to start it.
 //   - A machine is due if it should start an attempt now, and queued if it also could.
-//   - A group is the machines with the same distribution, processor type and role label. A change works in a group
-//     while a healthy machine there has succeeded with it. Until then, a machine that tries it there is its canary.
+//   - A group is the machines that are alike; see fleet.Member.Group. A change works in a group while a healthy
+//     machine there has succeeded with it. Until then, a machine that tries it there is its canary.
+//   - A stage is the machines that one selector of a push's order matches first. All others are the last stage.
 //   - Voters replicate the fleet's state, and learners are all other machines. A revision is the version number of
 //     that state, and rises with each update.
 //   - The helper is an optional program that gives each machine files, which apply may read.
@@ -23,10 +24,11 @@
 //  2. A machine's target is the newest push that selects it, with its labels and secrets (target.go).
 //  3. Every change passes one gate: canaries, then more and more learners, then the voters one at a time (gate.go).
 //     rank.go has the order, slow.go says who loses its place in it, and evidence.go reads where a change works.
-//  4. A failed canary or voter stops that change, and so do a few other machines (stops.go).
-//  5. A stopped change is left out, and other changes go on (target.go).
-//  6. A machine that is off its target retries by itself, if the change works in its group (retry.go).
-//  7. A machine with a renewed certificate runs apply. That does not count as a change, so it has no canary
+//  4. A change starts in a stage when the earlier stages are done with it (stages.go).
+//  5. A failed canary or voter stops that change, and so do a few other machines (stops.go).
+//  6. A stopped change is left out, and other changes go on (target.go).
+//  7. A machine that is off its target retries by itself, if the change works in its group (retry.go).
+//  8. A machine with a renewed certificate runs apply. That does not count as a change, so it has no canary
 //     (certificates.go).
 //
 // docs/design/planner.md has the reasons, and examples. Start reading at New.
@@ -122,6 +124,7 @@ type Plan struct {
 
 	machines []*machine // the voters, and the learners that may need an attempt or have one; sorted by id
 	byID     map[string]*machine
+	orders   map[int]int // place.order by the number of a push; placeOf fills it
 	evidence
 	stops
 	gate
@@ -131,12 +134,14 @@ type Plan struct {
 type machine struct {
 	fleet.Member
 	Contact
+	place
 	group   string
 	newest  *fleet.Push    // the newest push that selects it; nil if there is none
 	pending []fleet.Change // the changes that it has not succeeded with yet, apart from its push
 
 	push    *fleet.Push                     // for its open or next attempt; nil if it can have none
 	attempt fleet.Attempt                   // its open or next attempt
+	next    fleet.Attempt                   // only if attempt is open: what it would start now otherwise
 	leftOut map[fleet.Change]*fleet.Failure // the stopped changes that it lacks, each with a cause
 	renews  bool                            // it lacks a renewed certificate, and no stop is in the way of that
 	status  status
@@ -162,7 +167,7 @@ func (m *machine) isLearner() bool { return m.Role == fleet.RoleLearner }
 
 // New plans the next step.
 func New(v *fleet.View, facts Facts) *Plan {
-	p := &Plan{view: v, rollout: v.Rollout(), facts: facts, byID: map[string]*machine{}}
+	p := emptyPlan(v, facts)
 	if p.rollout == nil {
 		return p
 	}
@@ -181,6 +186,10 @@ func New(v *fleet.View, facts Facts) *Plan {
 	return p
 }
 
+func emptyPlan(v *fleet.View, facts Facts) *Plan {
+	return &Plan{view: v, rollout: v.Rollout(), facts: facts, byID: map[string]*machine{}, orders: map[int]int{}}
+}
+
 // View returns the state that the plan is for.
 func (p *Plan) View() *fleet.View { return p.view }
 
@@ -188,9 +197,10 @@ func (p *Plan) View() *fleet.View { return p.view }
 func (p *Plan) Facts() Facts { return p.facts }
 
 // survey fills p.machines with the machines that need a closer look. In a large fleet, those are usually few.
-// It also counts the online machines of each group and push, in p.pools. The gate lets half of them be busy at once.
+// It also counts the online machines of each pool and tier. The gate lets half of them be busy at once.
 func (p *Plan) survey() {
 	p.pools = map[poolKey]*pool{}
+	p.tiers = map[tierKey]*pool{}
 	for member := range p.view.Members() {
 		deployment := &member.Deployment
 		newest := p.rollout.NewestFor(&member)
@@ -198,17 +208,19 @@ func (p *Plan) survey() {
 		group := member.Group()
 		if newest != nil && (contact.Answers || deployment.State == fleet.AttemptRunning) {
 			p.pool(group, newest.Number).online++
+			p.tier(&member, newest.Number).online++
 		}
 
-		p.include(&member, newest)
+		p.include(&member, newest, group)
 	}
 }
 
 // include adds a member to p.machines, unless it is a learner that needs nothing.
 // A voter is always added, because other machines may have to wait for it even if it has its target.
-func (p *Plan) include(member *fleet.Member, newest *fleet.Push) {
+func (p *Plan) include(member *fleet.Member, newest *fleet.Push, group string) {
 	if !isOnTarget(member, newest) || member.Role != fleet.RoleLearner {
-		m := &machine{Member: *member, Contact: p.facts.Contacts[member.ID], group: member.Group(), newest: newest}
+		m := &machine{Member: *member, Contact: p.facts.Contacts[member.ID], group: group, newest: newest}
+		m.place = p.placeOf(member, newest)
 		m.pending = p.view.Pending(&m.Member)
 		p.machines = append(p.machines, m)
 		p.byID[m.ID] = m
@@ -239,13 +251,14 @@ func (p *Plan) Basis() *Basis {
 // For returns a plan that can only describe one member, without a look at the others.
 // facts need only cover that member.
 func (b *Basis) For(member *fleet.Member, facts Facts) *Plan {
-	p := &Plan{view: b.View, rollout: b.View.Rollout(), facts: facts, byID: map[string]*machine{}, evidence: b.evidence}
+	p := emptyPlan(b.View, facts)
+	p.evidence = b.evidence
 	p.stops = b.stops
 	p.failedRepairs = b.failedRepairs
 	p.voterRepairFailed = b.voterRepairFailed
 
 	if p.rollout != nil {
-		p.include(member, p.rollout.NewestFor(member))
+		p.include(member, p.rollout.NewestFor(member), member.Group())
 	}
 	for _, m := range p.machines {
 		p.classify(m)
@@ -281,6 +294,7 @@ func (p *Plan) classify(m *machine) {
 
 	if deployment.State.Open() {
 		m.status = applying
+		m.next = m.attempt
 		m.push = p.rollout.Push(deployment.AttemptPush)
 		m.attempt = latestAttempt(&m.Member)
 		return

@@ -14,7 +14,7 @@ import (
 	"pace-node/internal/planner"
 )
 
-// tenMachines has three groups, and two environments.
+// tenMachines has three roles, and two environments.
 const tenMachines = `
 	join v1 env=prod role=ctl; join v2 env=prod role=ctl; join v3 env=prod role=ctl
 	;join w1 env=staging role=web disk=ssd; join w2 env=prod role=web disk=ssd
@@ -116,15 +116,31 @@ func randomSequence(seed uint64) (commands []string) {
 		commands = append(commands, "bystander")
 	}
 
+	orders := []string{
+		"env=staging", "env=staging", "env=staging role=db", "env=staging db=yes", "role=db env=staging",
+		"env=prod", "role=ctl", "env=staging v1", "w2 d1 env=staging", "",
+	}
+	if random.IntN(2) == 0 {
+		commands = append(commands, "label d1 db=yes; label d3 db=yes; label v1 db=yes; label w2 web=true; run")
+	}
+	hasOrder := random.IntN(3) > 0
+	if hasOrder {
+		commands = append(commands, "order "+orders[random.IntN(len(orders)-1)])
+		if random.IntN(4) > 0 {
+			commands = append(commands, "repush all 1; run")
+		}
+	}
+
 	// Each sequence prefers a few kinds of commands, so that rare ones meet too.
 	emphasis := map[int]int{}
 	for i := range 4 + random.IntN(24) {
 		one := pick("w1 w1 w2 w3 d1 d1 d2 d3 v1 v2 failed busy busy")
 		some := pick("all all env=staging env=prod role=db " + pick("w1 w2 d1"))
 		who := pick(one + " " + one + " " + some)
-		flaw := pick("ok ok ok all all role=db")
+		flaw := pick("ok ok ok ok all all " + pick("role=db role=db env=prod env=staging db=yes web=true") + " role=db")
 		env, role := pick("env=prod env=staging"), pick("role=web role=db")
 		label := pick(fmt.Sprintf("%s %[1]s %s %[2]s x=bad x=bad%d x=fine x- disk-", env, role, i))
+		label = pick(label + " " + label + " " + label + " " + pick("db=yes db=no db- web=true cache=yes"))
 		option := pick("    reboot reboot repair repair canary=w2 canary=d1 canary=v2 canary=env=staging")
 		option2 := "batch=3 batch=5 failures=1 failures=2 soak=5 timeout=60"
 
@@ -163,6 +179,10 @@ func randomSequence(seed uint64) (commands []string) {
 		add(1, "remove", one)
 		add(2, "resume")
 		add(2, pick("pause unpause unpause elect elect restart restart recover"))
+		if hasOrder {
+			add(1, "order", orders[random.IntN(len(orders))])
+			add(2, pick("away away notready inuse sick"), pick("env=staging w1 d3 db=yes"))
+		}
 		if hasHelper {
 			add(2, pick("helperfails helperdefers"), who)
 			add(3, "upgrade", some, flaw)

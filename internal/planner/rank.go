@@ -9,13 +9,14 @@ import (
 // This file decides in which order the queued machines may start.
 // A machine never waits for a queued machine that comes after it in the order.
 
-// rank is a queued machine's place in the order. Lower ranks go first.
+// rank is a queued machine's place in its stage. Lower ranks go first.
 type rank uint8
 
 const (
-	chosenCanary   rank = iota // --canary names it, and its push works nowhere yet
-	resumingCanary             // it has run apply as a canary, and had to wait for its reboot
-	canaryLearner              // one of its changes does not work in its group yet
+	chosenCanary    rank = iota // --canary names it, and its push works nowhere yet
+	resumingCanary              // it has run apply as a canary, and had to wait for its reboot
+	resumingLearner             // the same, but it has a new change that earlier stages try first
+	canaryLearner               // one of its changes does not work in its group yet
 	otherLearner
 	resumingVoter // a voter that waited for its reboot as a canary, but has a new change that learners try first
 	otherVoter
@@ -34,8 +35,10 @@ func (p *Plan) rankOf(m *machine) rank {
 	switch {
 	case pushWorksNowhere && m.isNamedBy(m.push):
 		return chosenCanary
-	case resumes && (m.isLearner() || m.repeatsLastAttempt()):
+	case resumes && m.repeatsLastAttempt():
 		return resumingCanary
+	case resumes && m.isLearner():
+		return resumingLearner
 	case m.isLearner() && m.isCanary():
 		return canaryLearner
 	case m.isLearner():
@@ -46,9 +49,20 @@ func (p *Plan) rankOf(m *machine) rank {
 	return otherVoter
 }
 
-// compare orders the queued machines. Within a rank, the better choice for a canary goes first.
+// skipsStages reports whether m, which is queued, goes before all stages. That is so for the operator's choice of a
+// canary, and for a canary that waits to reboot, and has passed the gate with all of its changes before.
+func (m *machine) skipsStages() bool {
+	return m.rank == chosenCanary || m.rank == resumingCanary
+}
+
+// compare orders the queued machines by stage, and then by rank.
+// Within a rank, the better choice for a canary goes first.
 // If it returns 0, the caller's stable sort keeps the machines in the order of their ids.
 func (p *Plan) compare(a, b *machine) int {
+	// The stages are counted from the end, so that the machines without an order go with the last stage of the others.
+	if a.after != b.after && !a.skipsStages() && !b.skipsStages() {
+		return cmp.Compare(b.after, a.after)
+	}
 	if a.rank != b.rank {
 		return cmp.Compare(a.rank, b.rank)
 	}
@@ -69,6 +83,8 @@ func (p *Plan) compare(a, b *machine) int {
 	hasFailed := func(m *machine) bool { return len(m.Deployment.FailedWith) > 0 || p.isBlamed(m) }
 	return cmp.Or(
 		prefer((*machine).isLearner),
+		// The stages can still differ if both machines skip them.
+		cmp.Compare(b.after, a.after),
 		prefer(func(m *machine) bool { return m.ID != p.facts.Leader }), // Its restart causes an election.
 		prefer(func(m *machine) bool { return m.attempt.Retries == 0 }), // The attempt is not a retry.
 		prefer(hasFailed),

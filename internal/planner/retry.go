@@ -2,6 +2,7 @@ package planner
 
 import (
 	"cmp"
+	"slices"
 	"time"
 
 	"pace-node/internal/fleet"
@@ -54,6 +55,9 @@ func (p *Plan) timingOf(m *machine) timing {
 	case hasTarget && !needsRepair:
 		return timing{}
 
+	case m.repeatsLastAttempt() && deployment.State.Postponed() && deployment.Retries > 0 && p.isDoubted(m):
+		return timing{} // It has put off a retry, and the change was stopped meanwhile.
+
 	case m.repeatsLastAttempt() && deployment.State.Postponed():
 		// The last attempt was deferred or did not start, so this attempt takes its place.
 		return timing{due: true, repair: deployment.Repair && needsRepair, retries: deployment.Retries}
@@ -82,7 +86,7 @@ func (p *Plan) timingOf(m *machine) timing {
 		// While the helper has no answer, the usual schedule below retries the stored certificate.
 		return timing{}
 
-	case !m.mayRetry(), deployment.Repair && !p.mayRepair(m):
+	case !m.mayRetry(), p.isDoubted(m), deployment.Repair && !p.mayRepair(m):
 		// m would repeat an attempt that has not succeeded, but may not retry by itself.
 		return timing{repair: deployment.Repair}
 	}
@@ -118,6 +122,15 @@ func (p *Plan) scheduled(m *machine) (due bool, retries int) {
 // Never retry on a voter whose attempt broke its network, because that risks the quorum.
 func (m *machine) mayRetry() bool {
 	return m.Deployment.State.Failed() && !m.isCanary() && !m.HasRiskedQuorum()
+}
+
+// isDoubted reports whether m has failed with a change that a canary's or a voter's failure stops.
+// The change is then the likely cause, and a retry would break m's service again.
+// A stop by the number of failures does not count. Otherwise three transient failures would stop a lab for good.
+func (p *Plan) isDoubted(m *machine) bool {
+	return slices.ContainsFunc(m.Deployment.FailedWith, func(c fleet.Change) bool {
+		return m.carries(c) && p.decisiveFailure(c, m, m.group, m.push) != nil
+	})
 }
 
 // willRetry reports whether m has failed, and tries again by itself, because retryDelays still has a retry for it.

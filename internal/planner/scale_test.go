@@ -225,24 +225,34 @@ func TestEditsChangeNothingAboutARollout(t *testing.T) {
 // BenchmarkStep measures what the leader computes for one step and its status.
 func BenchmarkStep(b *testing.B) {
 	const machines = 10000
-	w := newWorld("join v1 role=ctl")
+	start := newWorld("join v1 role=ctl")
 	for _, role := range []string{"web", "db", "lab"} {
-		w.add(machines/3, role, "env=prod role="+role)
+		start.add(machines/3, role, "env=prod role="+role)
 	}
-	measure := func(b *testing.B) {
-		facts := w.facts()
-		b.ReportAllocs()
-		for b.Loop() {
-			planner.New(w.state.View(), facts).Changes()
+	start.play("push all ok; run")
+
+	for _, c := range []struct {
+		name, commands string
+		behind         int // the plan is measured once no more machines than this lack the push
+	}{
+		{"idle", "", machines},
+		{"start", "push all ok", machines},
+		{"mid-push", "push all ok", machines / 2},
+		{"start with stages", "order role=lab role=db; push all ok", machines},
+		{"mid-push with stages", "order role=lab role=db; push all ok", machines / 2},
+	} {
+		w := start.clone()
+		w.play(c.commands)
+		for len(w.behind()) > c.behind {
+			w.tick(true)
 		}
-	}
 
-	w.play("push all ok; run")
-	b.Run("idle", measure)
-
-	w.play("push all ok")
-	for len(w.behind()) > machines/2 {
-		w.tick(true)
+		facts := w.facts()
+		b.Run(c.name, func(b *testing.B) {
+			b.ReportAllocs()
+			for b.Loop() {
+				planner.FoldStops(planner.New(w.state.View(), facts).Changes())
+			}
+		})
 	}
-	b.Run("mid-push", measure)
 }

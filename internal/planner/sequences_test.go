@@ -145,7 +145,7 @@ func TestSequences(t *testing.T) {
 		},
 		"a late canary stops only its group": {
 			{"away role=db; push all role=db; tick; tick; tick; tick; back all; run",
-				"fails; #1: d1! d2 d3; #2: v1 v2 v3 w1 w2 w3 w4"},
+				"fails; #1: d1! d2 d3!; #2: v1 v2 v3 w1 w2 w3 w4"},
 		},
 		"a voter's failure stops the other voters": {
 			{"sick v3; push all ok; run", "fails; #1: v1 v3!; #2: v2 w1 w2 w3 w4 d1 d2 d3"},
@@ -229,6 +229,9 @@ func TestSequences(t *testing.T) {
 			{"hold w1; hold w2; secret a all ok; run; release w1; push all all canary=w1; tick; away w1; run",
 				"fails; #1: " + all},
 			{"release w2; repush all 2; run; secret b w2 ok; run", "succeeds; #1: w1; #3: v1 v2 v3 w2 w3 w4 d1 d2 d3"},
+		},
+		"a held machine that refuses the leader after a recovery delays no command": {
+			{"deaf d3; recover; hold d3; unpause; run", "succeeds; #1: " + all},
 		},
 		"a missing voter takes no learner's turn": {
 			{"apply v2; tick; away v2; run", "fails; #1: " + all},

@@ -58,12 +58,8 @@ func (p *Plan) gatherStops(wanted map[fleet.Change]bool) {
 
 // stopper returns a failure that keeps a change from m, or nil. m would apply it in group, with push, which may be nil.
 func (p *Plan) stopper(c fleet.Change, m *machine, group string, push *fleet.Push) *fleet.Failure {
-	// One failure is enough if it is a canary's or a voter's.
-	for _, failure := range p.failures[c] {
-		stops := failure.Stops == fleet.StopsAll || (failure.Stops == fleet.StopsGroup && failure.Group == group)
-		if stops && p.warns(failure, m, push) {
-			return failure
-		}
+	if failure := p.decisiveFailure(c, m, group, push); failure != nil {
+		return failure
 	}
 
 	// Otherwise count the family's failures, including those that stop only another group.
@@ -83,6 +79,17 @@ func (p *Plan) stopper(c fleet.Change, m *machine, group string, push *fleet.Pus
 		return nil
 	}
 	return strictest
+}
+
+// decisiveFailure returns a failure that keeps a change from m by itself, because it is a canary's or a voter's.
+func (p *Plan) decisiveFailure(c fleet.Change, m *machine, group string, push *fleet.Push) *fleet.Failure {
+	for _, failure := range p.failures[c] {
+		stops := failure.Stops == fleet.StopsAll || (failure.Stops == fleet.StopsGroup && failure.Group == group)
+		if stops && p.warns(failure, m, push) {
+			return failure
+		}
+	}
+	return nil
 }
 
 // warns reports whether a failure says something about m, which would run push.

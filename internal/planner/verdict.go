@@ -67,13 +67,23 @@ type Verdict struct {
 	Resume string `json:"resume,omitempty"`
 	// StoppedBy goes with Resume. It is the id of a machine whose failure has stopped that change.
 	StoppedBy string `json:"stopped_by,omitempty"`
+	// ResumeWith goes with Resume. It has the other changes that the same attempt has stopped.
+	ResumeWith []string `json:"resume_with,omitempty"`
+	// Also has the other changes that this verdict stands for, because they wait for the same stop.
+	Also []string `json:"also,omitempty"`
+	// Stage is set while machines whose push has an order apply the change, or are queued for it.
+	Stage *Stage `json:"stage,omitempty"`
+	// Untried has groups of earlier stages in which no machine has run the change, although a later stage has.
+	Untried []string `json:"untried,omitempty"`
 	// Busy is set while work for a pending machine is in progress, such as a script or a download.
 	Busy   bool            `json:"busy,omitempty"`
 	Counts map[Outcome]int `json:"counts"` // of machines
 	// Machines has the canaries and voters that got it, and some machines of each other outcome.
 	Machines []MachineVerdict `json:"machines,omitempty"`
 
-	weight weight // how important the reason in Why is; a more important reason replaces it
+	weight  weight         // how important the reason in Why is; a more important reason replaces it
+	failure *fleet.Failure // goes with Resume
+	turn    turn           // becomes Stage
 }
 
 // MachineVerdict says what has become of a change on one machine.
@@ -174,6 +184,7 @@ func (p *Plan) Verdict(q Question) Verdict {
 		prominent bool
 	}
 	listed := map[kind]int{}
+	passedBy := newUntried()
 	for member := range p.view.Members() {
 		m := p.machineOf(&member)
 		concerned, replaced := p.concerns(q, changes, m)
@@ -191,7 +202,8 @@ func (p *Plan) Verdict(q Question) Verdict {
 				found.outcome, line.Outcome, line.Why = OutcomeFailed, OutcomeFailed, why
 			}
 		}
-		verdict.add(found)
+		verdict.add(m, found)
+		passedBy.add(m, line)
 
 		// Canaries, voters and applying machines have their own room in the list, so others cannot crowd them out.
 		attemptCarriesChange := line.Attempt != 0
@@ -200,6 +212,12 @@ func (p *Plan) Verdict(q Question) Verdict {
 		if listed[key]++; listed[key] <= maxListed {
 			verdict.Machines = append(verdict.Machines, line)
 		}
+	}
+
+	verdict.Stage = p.describeTurn(verdict.turn)
+	verdict.Untried = passedBy.groups()
+	if verdict.Resume != "" {
+		verdict.ResumeWith = verdict.stoppedWith(p.Changes())
 	}
 
 	// List the machines in the order in which their attempts were allowed. Machines without an attempt come first.
@@ -317,12 +335,13 @@ func (p *Plan) Changes() []Verdict {
 			if verdicts[c] == nil {
 				verdicts[c] = &Verdict{Change: p.view.NameOfChange(c), Counts: map[Outcome]int{}}
 			}
-			verdicts[c].add(p.find(m, []fleet.Change{c}))
+			verdicts[c].add(m, p.find(m, []fleet.Change{c}))
 		}
 	}
 
 	list := make([]Verdict, 0, len(verdicts))
 	for _, verdict := range verdicts {
+		verdict.Stage = p.describeTurn(verdict.turn)
 		list = append(list, *verdict)
 	}
 	slices.SortFunc(list, func(a, b Verdict) int {
@@ -333,7 +352,11 @@ func (p *Plan) Changes() []Verdict {
 
 // add counts one machine. found has the machine's outcome, and the reason for its delay if there is one.
 // The verdict keeps only the most important reason of all machines.
-func (v *Verdict) add(found finding) {
+func (v *Verdict) add(m *machine, found finding) {
+	if found.outcome == OutcomePending || found.outcome == OutcomeDeferred {
+		v.turn.add(m)
+	}
+
 	v.Counts[found.outcome]++
 	v.Busy = v.Busy || found.busy
 	v.Progress = max(v.Progress, found.progress)
@@ -341,6 +364,51 @@ func (v *Verdict) add(found finding) {
 		v.weight = found.weight
 		e := found.explain()
 		v.Why, v.Remedy, v.Replaces, v.Resume = e.why, e.remedy, e.replaces, e.resume
-		v.StoppedBy = e.stoppedBy
+		if v.failure = e.failure; v.failure != nil {
+			v.StoppedBy = v.failure.ID
+		}
 	}
 }
+
+// FoldStops returns the result of Changes with one verdict for each stop. One failed attempt stops all changes that
+// it was the canary of, such as a first push and the machine's labels. To people, that is one event.
+func FoldStops(changes []Verdict) (folded []Verdict) {
+	for _, verdict := range changes {
+		at := slices.IndexFunc(folded, verdict.hasSameStop)
+		if at < 0 {
+			folded = append(folded, verdict)
+			continue
+		}
+
+		// A change that has failed itself stands for those that only wait.
+		head := &folded[at]
+		if head.Resume != head.Change && verdict.Resume == verdict.Change {
+			verdict.Also, head.Also = head.Also, nil
+			*head, verdict = verdict, *head
+		}
+		head.Also = append(head.Also, verdict.Change)
+	}
+
+	for i := range folded {
+		folded[i].ResumeWith = folded[i].stoppedWith(changes)
+	}
+	return folded
+}
+
+func (v *Verdict) hasSameStop(other Verdict) bool {
+	a, b := v.failure, other.failure
+	return a != nil && b != nil && a.ID == b.ID && a.Attempt == b.Attempt
+}
+
+// stoppedWith returns the value of ResumeWith. changes is the result of Changes.
+func (v *Verdict) stoppedWith(changes []Verdict) (names []string) {
+	for _, other := range changes {
+		if v.hasSameStop(other) && other.Resume != v.Resume && !slices.Contains(names, other.Resume) {
+			names = append(names, other.Resume)
+		}
+	}
+	return names
+}
+
+// ResumeAll returns the arguments with which "pacectl rollout resume" ends the whole stop. v must have a Resume.
+func (v *Verdict) ResumeAll() []string { return append([]string{v.Resume}, v.ResumeWith...) }

@@ -21,6 +21,7 @@ const (
 	noWait reason = iota
 
 	// The order of one change.
+	behindStage   // an earlier stage is not done
 	behindCanary  // a canary applies, is about to, or waits to reboot
 	behindChosen  // the operator has chosen another machine as the first canary
 	behindLearner // voters follow the learners
@@ -32,7 +33,7 @@ const (
 	// The pace.
 	behindRetry // one machine of a group retries at a time
 	waveFull    // the change needs another success in this group first
-	groupFull   // half of the group is applying
+	groupFull   // half of the group, or of its tier, is applying
 	batchFull   // a tenth of the fleet, or --batch, is applying
 
 	unprepared // the machine lacks the bundle, or its files from the helper program
@@ -40,6 +41,9 @@ const (
 
 // waitOf returns the first thing that is in m's way. An attempt carries all of its changes, so each can hold it up.
 func (p *Plan) waitOf(m *machine) wait {
+	if w := p.waitForStage(m); w.reason != noWait {
+		return w
+	}
 	for _, part := range m.attempt.Carried {
 		if w := p.waitForOrder(m, part); w.reason != noWait {
 			return w
@@ -125,8 +129,8 @@ func (p *Plan) waitForRoom(m *machine) wait {
 	}
 
 	// A pool counts the machines of one push, so that a slow push for staging does not delay a push for production.
-	switch group := p.pool(m.group, m.push.Number); {
-	case group.busy >= max(group.online/2, 1):
+	switch {
+	case p.pool(m.group, m.push.Number).isHalfBusy(), p.tier(&m.Member, m.push.Number).isHalfBusy():
 		return wait{reason: groupFull}
 	case p.pool(allGroups, m.push.Number).busy >= Batch(p.view, m.push):
 		return wait{reason: batchFull}

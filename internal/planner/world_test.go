@@ -73,7 +73,7 @@ type secret struct {
 // run is one run of a bundle's scripts.
 type run struct {
 	push    *push
-	group   string
+	kind    string // of its machine
 	secrets map[string]*secret
 	inputs  []change // labels, secrets, removals, the latest apply command and the upgrade
 	carried []change // what was new on its machine
@@ -136,7 +136,8 @@ type host struct {
 	started    bool
 	ticksLeft  int
 	grantedAt  int64
-	silentFor  int // ticks
+	grantedAs  string // its kind at that time
+	silentFor  int    // ticks
 	skipsReady bool
 	granted    bool // ever
 }
@@ -144,6 +145,17 @@ type host struct {
 func (h *host) matches(selector string) bool {
 	key, value, isLabel := strings.Cut(selector, "=")
 	return selector == "all" || selector == h.id || (isLabel && h.labels[key] == value)
+}
+
+// kind lists the labels that make a machine differ from others: its role, its env, and those that say yes.
+func (h *host) kind() string {
+	var words []string
+	for _, key := range []string{"role", "env", "web", "db", "cache"} {
+		if value := h.labels[key]; value != "" && value != "no" {
+			words = append(words, key+"="+value)
+		}
+	}
+	return strings.Join(words, " ")
 }
 
 func with[V any](old map[string]V, key string, value V) map[string]V {
@@ -164,7 +176,10 @@ type victim struct {
 	id      string
 	limited bool // it ran the limited key's scripts, so its failure does not protect the other machines
 
+	kind      string
 	grantedAt int64 // of the attempt with the bad change
+	isLate    bool  // the change had gone ahead by then, so the failure protects only the machine's own kind
+	failedAt  int64 // 0 until it has failed
 }
 
 type world struct {
@@ -182,7 +197,9 @@ type world struct {
 	plan             *planner.Plan // the latest
 
 	hosts      []*host
-	pushes     []*push // oldest first
+	pushes     []*push         // oldest first
+	order      []string        // of the next pushes
+	wentAhead  map[change]bool // it has worked on two machines of one kind in the last stage
 	secrets    map[string]*secret
 	latest     map[string]int    // the version of each secret's last value or removal
 	flaws      map[change]string // selects the machines on which a change makes the scripts fail
@@ -194,6 +211,9 @@ type world struct {
 
 	seen map[string]bool                  // the planner's inputs that were ever set; may be nil; all copies share it
 	log  func(format string, args ...any) // may be nil
+
+	// These are called when the scripts of a machine start, and when they fail. Both may be nil.
+	onStart, onFailure func(*host)
 }
 
 func (w *world) clone() *world {
@@ -208,6 +228,7 @@ func (w *world) clone() *world {
 	next.secrets = maps.Clone(w.secrets)
 	next.flaws = maps.Clone(w.flaws)
 	next.victims = maps.Clone(w.victims)
+	next.wentAhead = maps.Clone(w.wentAhead)
 	next.waves = nil
 	return &next
 }
@@ -253,7 +274,7 @@ func (w *world) newestFor(h *host) *push {
 
 // wanted returns what h would run if nothing were stopped.
 func (w *world) wanted(h *host) *run {
-	r := &run{push: w.newestFor(h), group: h.labels["role"], secrets: map[string]*secret{}}
+	r := &run{push: w.newestFor(h), kind: h.kind(), secrets: map[string]*secret{}}
 	for name, s := range w.secrets {
 		if h.matches(s.to) {
 			r.secrets[name] = s
@@ -287,14 +308,14 @@ func (r *run) changes() []change { return append([]change{r.push.change}, r.inpu
 // lacks returns the changes that h should have, and has not succeeded with.
 func (w *world) lacks(h *host) []change { return slices.DeleteFunc(w.wanted(h).changes(), h.good.has) }
 
-// breaks reports whether c makes the scripts fail in a group.
-func (w *world) breaks(c change, group string) bool {
+// breaks reports whether c makes the scripts fail on a kind of machine.
+func (w *world) breaks(c change, kind string) bool {
 	flaw := w.flaws[c]
-	return flaw == "all" || flaw == "role="+group
+	return flaw == "all" || (strings.Contains(flaw, "=") && strings.Contains(kind, flaw))
 }
 
 func (w *world) isBad(r *run) bool {
-	return slices.ContainsFunc(r.changes(), func(c change) bool { return w.breaks(c, r.group) })
+	return slices.ContainsFunc(r.changes(), func(c change) bool { return w.breaks(c, r.kind) })
 }
 
 const tickSeconds = 5
@@ -324,6 +345,7 @@ func (w *world) tick(prompt bool) (moves bool) {
 	moves = len(reports)+len(overdue) > 0 || downloads || w.plan.Facts().Settling
 	if len(w.plan.Grant) > 0 {
 		w.commit(fleet.Grant(w.plan.Grant, w.state.View().Revision()))
+		w.noteGoingAhead()
 	}
 
 	reports = nil
@@ -334,7 +356,7 @@ func (w *world) tick(prompt bool) (moves bool) {
 		w.noteAttempt(attempt)
 		w.checkGrant(h, attempt)
 		h.attempt, h.started, h.granted = w.state.View().Revision(), false, true
-		h.grantedAt, h.wasReset = w.now, false
+		h.grantedAt, h.grantedAs, h.wasReset = w.now, h.kind(), false
 		h.skipsReady = new(w.member(h)).Deployment.SkipsReady()
 	}
 	for _, attempt := range w.plan.Grant {
@@ -379,56 +401,6 @@ var attemptStates = map[fleet.AttemptState]string{
 	fleet.AttemptNotStarted: "not started", fleet.AttemptApplied: "applied", fleet.AttemptFailed: "failed",
 	fleet.AttemptDeferred: "deferred", fleet.AttemptNeedsReboot: "needs a reboot",
 	fleet.AttemptOverdue: "overdue", fleet.AttemptCutOff: "cut off",
-}
-
-// hear returns what the leader learns from h in one tick, as package rollout would report it.
-func (w *world) hear(h *host) []fleet.Report {
-	m := w.member(h)
-	known := &m.Deployment
-	if h.away {
-		if h.attempt == 0 || known.State == fleet.AttemptMissing {
-			return nil
-		}
-		if h.silentFor++; h.silentFor < silentTicks {
-			return nil
-		}
-		w.suspect(h)
-		return []fleet.Report{{ID: h.id, Attempt: h.attempt, State: fleet.AttemptMissing}}
-	}
-
-	h.silentFor, h.unheard = 0, false
-	if h.heldLocally != known.LocalHold.On {
-		w.commit(fleet.ReportHold(h.id, fleet.Hold{On: h.heldLocally}, w.now))
-	}
-
-	switch {
-	case h.attempt != 0 && !h.started:
-		return w.start(h)
-	case h.attempt != 0:
-		if !h.hangs {
-			h.ticksLeft--
-		}
-		if h.ticksLeft == 0 {
-			return w.finish(h)
-		}
-		if known.State == fleet.AttemptMissing {
-			return []fleet.Report{{ID: h.id, Attempt: h.attempt, State: fleet.AttemptRunning}}
-		}
-	case h.good == nil && known.State == fleet.AttemptApplied:
-		return []fleet.Report{{ID: h.id, Attempt: known.Attempt, Boot: h.boot()}}
-	case h.refusal() != known.Unable:
-		h.noteHealth(known, known.Unhealthy)
-		return []fleet.Report{{ID: h.id, Unable: h.refusal(), Unhealthy: known.Unhealthy, Drift: known.Drift}}
-	case (h.health() != known.Unhealthy || h.drift() != known.Drift) && known.Serial != 0:
-		h.noteHealth(known, h.health())
-		spreads := func(part fleet.Part) bool { return w.spreading[part.Family()] != 0 }
-		news := fleet.Report{ID: h.id, Unable: h.refusal(), Unhealthy: h.health(), Drift: h.drift()}
-		if news.Spreading = h.drifted && slices.ContainsFunc(known.Carried, spreads); news.Spreading {
-			w.suspect(h)
-		}
-		return []fleet.Report{news}
-	}
-	return nil
 }
 
 // noteHealth ends a failed repair once check passes. A repair never reverts, so root still has the bundle.
@@ -542,6 +514,9 @@ func (w *world) start(h *host) []fleet.Report {
 	h.floors = with(h.floors, r.push.only, r.push.number)
 	h.rebootDue = h.rebootDue || (r.push.reboots && (h.good == nil || h.good.push.files != r.push.files))
 	h.last, h.started, h.ticksLeft = r, true, 1
+	if w.onStart != nil {
+		w.onStart(h)
+	}
 	h.failure = fleet.Report{}
 	h.edited = false // Each attempt places the files, and so does its revert.
 	if h.slow {
@@ -576,6 +551,10 @@ func (w *world) finish(h *host) []fleet.Report {
 		return h.end(report)
 	}
 	h.wasTroubled = h.wasTroubled || h.sick
+	w.noteFailure(h)
+	if w.onFailure != nil {
+		w.onFailure(h)
+	}
 	w.failedRuns = append(w.failedRuns, failedRun{h.id, h.last})
 	report.State = fleet.AttemptFailed
 	if h.losesNetwork {

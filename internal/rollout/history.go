@@ -32,7 +32,7 @@ func describeHistory(p *planner.Plan, changes []planner.Verdict) []api.Pushed {
 			// A push's serial is the time at which it was signed.
 			Number: push.Number, At: push.Serial, Signer: push.Signer,
 			Origin: push.Origin, Only: push.Only, Archive: push.Archive, Limited: push.Limited,
-			SoakMS: push.Soak.Milliseconds(), Repair: push.Repair,
+			SoakMS: push.Soak.Milliseconds(), Repair: push.Repair, Order: push.Order,
 		}
 		byNumber[push.Number] = &pushes[i]
 	}

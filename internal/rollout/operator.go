@@ -13,6 +13,7 @@ import (
 	"pace-node/internal/fleet"
 	"pace-node/internal/planner"
 	"pace-node/internal/util/display"
+	"pace-node/internal/util/slicesx"
 )
 
 const progressHint = "To see the progress, run: pacectl rollout"
@@ -28,65 +29,81 @@ func (s *Service) Pause(ctx context.Context, from api.Sender, request api.PauseR
 	return s.change(ctx, "The rollout is paused. Running steps will finish.", pause)
 }
 
-// Resume ends a pause, or else lets one change continue despite its failures.
+// Resume ends a pause, or else lets stopped changes continue despite their failures.
 // It never does both, because a canary may have failed during the pause, without the operator noticing.
 func (s *Service) Resume(ctx context.Context, from api.Sender, request api.ResumeRequest) (api.Done, error) {
 	by := from.Key.String()
 	now := time.Now().Unix()
 	v := s.node.View()
-	stopped := stoppedChanges(s.Plan(v))
+	stops := stopsOf(s.Plan(v))
+	allStopped := strings.Join(slices.Concat(stops...), ", ")
 
 	if v.Bool(fleet.SettingProvisionPaused) && request.Change == "" {
 		if err := s.CheckResume(v); err != nil {
 			return api.Done{}, err
 		}
 		text := "The rollout is resumed."
-		if len(stopped) > 0 {
-			text = "The pause has ended, but failures still stop " + strings.Join(stopped, ", ") + ". " + progressHint
+		if len(stops) > 0 {
+			text = "The pause has ended, but failures still stop " + allStopped + ". " + progressHint
 		}
 		text += s.recoveryWarning(v)
 		return s.change(ctx, text, fleet.Set(fleet.SettingProvisionPaused, "false", by, now).WithLogin(request.Login))
 	}
 
-	name := request.Change
+	names := append([]string{request.Change}, request.With...)
 	switch {
-	case name != "": // The operator has named the change.
-	case len(stopped) == 0:
+	case request.Change != "": // The operator has named the changes.
+	case len(stops) == 0:
 		return api.Done{}, api.Refuse("nothing is paused or stopped", progressHint)
-	case len(stopped) > 1:
-		return api.Done{}, api.Refuse("several changes are stopped: "+strings.Join(stopped, ", "),
-			"Name one, as in: "+planner.ResumeCommand(stopped[0]))
+	case len(stops) > 1:
+		return api.Done{}, api.Refuse("several changes are stopped: "+allStopped,
+			"Choose, as in: "+planner.ResumeCommand(stops[0]...))
 	default:
-		name = stopped[0]
+		names = stops[0]
 	}
 
-	// One name can stand for several changes, such as two "pacectl apply" commands with the same selector.
 	var changes []fleet.Change
-	var commands []fleet.Command
-	for _, failure := range cmp.Or(v.Rollout(), &fleet.Rollout{}).Failures {
-		failedName := v.NameOfChange(failure.Change)
-		isNamed := failedName == name || failedName == "#"+name // Push #43 may be given as 43.
-		if isNamed && !slices.Contains(changes, failure.Change) {
-			changes = append(changes, failure.Change)
-			commands = append(commands, fleet.Resume(failure.Change, by, now).WithLogin(request.Login))
+	for _, name := range names {
+		named := failedChangesNamed(v, name)
+		if len(named) == 0 {
+			return api.Done{}, api.Refuse(fmt.Sprintf("no failure counts against %.80q", name), progressHint)
 		}
+		changes = append(changes, named...)
 	}
-	if len(changes) == 0 {
-		return api.Done{}, api.Refuse(fmt.Sprintf("no failure counts against %.80q", name), progressHint)
+
+	resumed := slices.Compact(slicesx.Map(changes, v.NameOfChange))
+	text := resumed[0] + " continues despite its failures."
+	if len(resumed) > 1 {
+		text = strings.Join(resumed, ", ") + " continue despite their failures."
 	}
-	text := v.NameOfChange(changes[0]) + " continues despite its failures. The machines that failed try again."
-	return s.change(ctx, text, commands...)
+	commands := slicesx.Map(changes, func(c fleet.Change) fleet.Command {
+		return fleet.Resume(c, by, now).WithLogin(request.Login)
+	})
+	return s.change(ctx, text+" The machines that failed try again.", commands...)
 }
 
-// stoppedChanges returns the names of the changes that failures have stopped, for "pacectl rollout resume".
-// A change that only waits for another stopped change is not listed. Its verdict's Resume names that other change.
-func stoppedChanges(p *planner.Plan) (names []string) {
-	for _, verdict := range p.Changes() {
-		if verdict.Resume != "" && !slices.Contains(names, verdict.Resume) {
-			names = append(names, verdict.Resume)
+// failedChangesNamed returns the changes with failures that have a name. Push #43 may be given as 43.
+// One name can stand for several changes, such as two "pacectl apply" commands with the same selector.
+func failedChangesNamed(v *fleet.View, name string) (changes []fleet.Change) {
+	for _, failure := range cmp.Or(v.Rollout(), &fleet.Rollout{}).Failures {
+		failedName := v.NameOfChange(failure.Change)
+		if (failedName == name || failedName == "#"+name) && !slices.Contains(changes, failure.Change) {
+			changes = append(changes, failure.Change)
 		}
 	}
-	return names
+	return changes
+}
+
+// stopsOf returns, for each stop, the names of the changes that "pacectl rollout resume" needs to end it.
+// A change that only waits for another stopped change is not listed.
+func stopsOf(p *planner.Plan) (stops [][]string) {
+	for _, verdict := range planner.FoldStops(p.Changes()) {
+		isListed := func(names []string) bool { return slices.Equal(names, verdict.ResumeAll()) }
+		if verdict.Resume != "" && !slices.ContainsFunc(stops, isListed) {
+			stops = append(stops, verdict.ResumeAll())
+		}
+	}
+	return stops
 }
 
 // change commits commands in order, and answers with text.

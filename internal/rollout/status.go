@@ -75,10 +75,11 @@ func Describe(p *planner.Plan) *api.Rollout {
 	}
 
 	changes := p.Changes()
-	worst := worstOf(v, changes)
+	shown := planner.FoldStops(changes)
+	worst := worstOf(v, shown)
 	out := &api.Rollout{
 		Serial: v.Rollout().Newest().Serial, History: describeHistory(p, changes),
-		Changes:  changes[:min(len(changes), maxChanges)],
+		Changes:  shown[:min(len(shown), maxChanges)],
 		Progress: worst.Progress, Why: worst.Why, Remedy: worst.Remedy,
 		Settling: facts.Settling, Unselected: v.Len(),
 	}
@@ -251,7 +252,8 @@ func (s *Service) Measure(out *metrics.Snapshot) {
 // showHealth raises or clears the leader's health checks.
 func (s *Service) showHealth(p *planner.Plan, changes []planner.Verdict) {
 	v := p.View()
-	if worst := worstOf(v, changes); worst.Progress == planner.Stopped || worst.Progress == planner.Waiting {
+	worst := worstOf(v, planner.FoldStops(changes))
+	if worst.Progress == planner.Stopped || worst.Progress == planner.Waiting {
 		detail := "The rollout of " + worst.Change + " cannot continue: " + worst.Why
 		if worst.Replaces { // The remedy is a command that replaces the stopped change, such as a new push.
 			detail += ". Replace the change. Only if it is good, resume it"

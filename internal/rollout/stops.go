@@ -5,20 +5,21 @@ import (
 	"crypto/sha256"
 	"fmt"
 	"slices"
+	"strings"
 	"time"
 
 	"pace-node/internal/fleet"
 	"pace-node/internal/planner"
 )
 
-// logStops adds each stopped change to the audit log, once per stop.
+// logStops adds each stop to the audit log, once.
 //
 // An audit entry's Group identifies the event; it is not a group of machines. For a stop, it is a hash of the change
 // and of the attempt that failed first. A new leader computes the same hash, and so does not log the stop again.
 // If the change is resumed and stops again, another attempt is its oldest failure, so the stop gets a new entry.
 func (l *leader) logStops(ctx context.Context, v *fleet.View, changes []planner.Verdict) error {
 	failures := v.Rollout().Failures
-	for _, verdict := range changes {
+	for _, verdict := range planner.FoldStops(changes) {
 		// A change may be stopped by the failures of another change. Only that other change is logged.
 		// verdict.Resume names the change that has failed, which is the one that an operator must resume.
 		stoppedByOwnFailures := verdict.Progress == planner.Stopped && verdict.Resume == verdict.Change
@@ -36,7 +37,7 @@ func (l *leader) logStops(ctx context.Context, v *fleet.View, changes []planner.
 		if hasGroup(v, group) {
 			continue
 		}
-		detail := verdict.Change + ": " + verdict.Why
+		detail := strings.Join(verdict.ResumeAll(), ", ") + ": " + verdict.Why
 		action := fleet.Action{What: "stop", Group: group, Detail: detail, Machines: []string{failure.ID}}
 		entry := fleet.AuditMany(action, time.Now().Unix())
 		if err := l.node.Propose(ctx, entry); err != nil {

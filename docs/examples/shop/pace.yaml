@@ -1,5 +1,6 @@
 # A shop on Debian or Ubuntu, in production and in staging. README.md says how to start.
-canary: env=staging
+order: [env=staging, role=web]   # then all others, here production's balancer
+max-failures: 1
 soak: 30s
 exclude: [/README.md, /review]
 

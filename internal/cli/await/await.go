@@ -107,6 +107,7 @@ type watcher struct {
 	session       *session.Session
 	rows          map[string]string // the last attemptLine of each machine that has got one, by id
 	lastByTopic   map[string]string // the last line that was printed on each topic, to avoid repeats
+	stage         int               // the number of the last stage that was printed
 	lastPrintedAt time.Time         // when the last line was printed
 	lastNews      time.Time         // when the change last moved, or the leader last failed to answer
 }
@@ -183,6 +184,10 @@ func (w *watcher) printProgress(verdict *api.Verdict) {
 		}
 	}
 
+	if stage := verdict.Stage; stage != nil && stage.Number != w.stage {
+		w.stage = stage.Number
+		w.say("stage", stage.String())
+	}
 	if verdict.Why != "" && verdict.Result() == planner.Unfinished {
 		w.sayIfQuiet("why", "waiting: "+verdict.Why+". What may help: "+w.session.Hint(verdict.Remedy))
 	}

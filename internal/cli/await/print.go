@@ -107,6 +107,10 @@ func printVerdict(s *session.Session, t *ui.Text, c Change, verdict *api.Verdict
 		t.Line("%-9s %4d  %s", string(row.outcome), verdict.Counts[row.outcome], names)
 	}
 
+	for _, group := range verdict.Untried {
+		t.Line("No machine of the group %q has tried it, although that group is in an earlier stage.", group)
+	}
+
 	failed := listed(verdict, planner.OutcomeFailed)
 	for _, m := range failed[:min(len(failed), ui.MaxFailures)] {
 		t.Line("\n%s %s", ui.Bold(m.Name), s.Hint(describeTrouble(m)))
@@ -213,7 +217,7 @@ func PrintDelay(t *ui.Text, indent string, verdict planner.Verdict, suggest func
 		return
 	}
 
-	resume := planner.ResumeCommand(verdict.Resume)
+	resume := planner.ResumeCommand(verdict.ResumeAll()...)
 	switch {
 	case verdict.Resume != "": // The change is stopped. Resume is the argument for "pacectl rollout resume".
 		t.Line(indent+"Stopped: %s.", verdict.Why)
@@ -222,7 +226,7 @@ func PrintDelay(t *ui.Text, indent string, verdict planner.Verdict, suggest func
 		if verdict.Replaces {
 			// Remedy is a command that replaces the stopped change.
 			t.Line(indent+"%s", suggest("If the change is wrong, replace it", verdict.Remedy))
-		} else if verdict.Remedy != resume { // The resume command gets its own line below.
+		} else if verdict.Remedy != planner.ResumeCommand(verdict.Resume) { // That gets its own line below.
 			t.Line(indent+"%s", suggest("To see why", verdict.Remedy))
 		}
 		if isSecret && !isRemoval && !verdict.Replaces {
@@ -230,6 +234,9 @@ func PrintDelay(t *ui.Text, indent string, verdict planner.Verdict, suggest func
 			t.Line(indent+"%s", suggest("If the value is wrong, set the right one", command))
 		}
 		purpose := "If the change is good, retry it now, also on other machines"
+		if len(verdict.ResumeWith) > 0 {
+			purpose = "If these changes are good, retry them now, also on other machines"
+		}
 		if isRemoval {
 			purpose += ` (the final "-" means removal)`
 		}

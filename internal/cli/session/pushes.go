@@ -120,3 +120,17 @@ func (f *Fleet) FixesForOldID(oldID, newID string, secrets []api.SecretStatus) (
 	}
 	return fixes
 }
+
+// InTurn returns members in the order in which they get a change: stage by stage, and in each the voters last.
+// A command that sends one request after another needs that order. Otherwise a voter, or a machine of a later stage,
+// could become the canary before the others have the change.
+func (f *Fleet) InTurn(members []Member) []Member {
+	turnOf := func(m Member) int {
+		turn := -2 * f.Push(m.Target).Order.StagesAfter(&fleet.Member{ID: m.ID, Labels: m.Labels})
+		if !IsLearner(m) {
+			turn++
+		}
+		return turn
+	}
+	return slices.SortedStableFunc(slices.Values(members), func(a, b Member) int { return turnOf(a) - turnOf(b) })
+}

@@ -39,6 +39,7 @@ func (l *LabelSigner) Requests(
 		return nil, err
 	}
 
+	members = f.InTurn(members) // Each batch begins to roll out when it arrives.
 	if !requirements.Required && l.KeyFile == "" {
 		s.UI.Note("this fleet has no signing key, so the labels are not signed. A helper sees them, but no bundle will")
 		for _, batch := range inBatches(change, members) {

@@ -24,11 +24,12 @@ const (
 
 // actionBody is the body of an action's request. ID is the machine's id, and Key is the key that the person compared.
 type actionBody struct {
-	ID     string `json:"id"`
-	Key    string `json:"key"`
-	Change string `json:"change"` // the stopped change to resume; empty to end a pause
-	Reason string `json:"reason"` // of a hold
-	ForMS  int64  `json:"for_ms"` // of a hold
+	ID     string   `json:"id"`
+	Key    string   `json:"key"`
+	Change string   `json:"change"` // the stopped change to resume; empty to end a pause
+	With   []string `json:"with"`   // the other changes of the same stop
+	Reason string   `json:"reason"` // of a hold
+	ForMS  int64    `json:"for_ms"` // of a hold
 }
 
 func (p *Page) serveAction(w http.ResponseWriter, r *http.Request) {
@@ -71,7 +72,7 @@ func (p *Page) act(ctx context.Context, action string, body actionBody) (api.Don
 	case "pause":
 		return api.Pause.Call(ctx, fleet.Send, api.PauseRequest{Login: login})
 	case "resume":
-		return api.Resume.Call(ctx, fleet.Send, api.ResumeRequest{Change: body.Change, Login: login})
+		return api.Resume.Call(ctx, fleet.Send, api.ResumeRequest{Change: body.Change, With: body.With, Login: login})
 	case "hold":
 		hold := api.HoldRequest{ID: body.ID, ForMS: body.ForMS, Reason: body.Reason, Login: login}
 		return api.Hold.Call(ctx, fleet.Send, hold)

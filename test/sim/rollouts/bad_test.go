@@ -217,7 +217,7 @@ func TestRetryStillNeedsWhatTheFirstAttemptBroke(t *testing.T) {
 	})
 }
 
-func TestLateVoterThatFailsStopsThePushUntilItsRetrySucceeds(t *testing.T) {
+func TestLateVoterThatFailsStopsThePushAndDoesNotRetry(t *testing.T) {
 	run(t, 3, 1, func(s *site) {
 		voters := s.hosts[:3]
 		for _, h := range voters {
@@ -235,7 +235,11 @@ func TestLateVoterThatFailsStopsThePushUntilItsRetrySucceeds(t *testing.T) {
 		s.wantState(planner.Outdated, s.add())
 		s.wantRuns("bad", 2)
 
+		// A retry would break the voter's service again, so it needs a person.
 		s.locked(func() { broken = false })
+		s.wait(3 * time.Minute)
+		s.wantRuns("bad", 2)
+		s.reapply(first)
 		s.wantState(planner.UpToDate, s.hosts...)
 	})
 }

@@ -143,10 +143,9 @@ func TestSuccessUnderAnotherRoleDoesNotClearAFailure(t *testing.T) {
 		s.wantRuns("bad", 2)
 
 		// Control. The label was new in the failed attempt too.
-		s.Refused(s.leader().Do(api.Resume.With(api.ResumeRequest{})), "#1", "role=db")
-		for _, name := range []string{"1", "role=db"} {
-			s.Must(s.leader().Do(api.Resume.With(api.ResumeRequest{Change: name})))
-		}
+		s.Must(s.leader().Do(api.Resume.With(api.ResumeRequest{Change: "1"})))
+		s.wantProgress(planner.Stopped)
+		s.resume()
 		s.wantProgress(planner.Done)
 	})
 }

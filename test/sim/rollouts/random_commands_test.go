@@ -161,7 +161,28 @@ func (s *scenario) pushAs(key bundletest.Key, c change, only fleet.Selector, clo
 	}
 	args := slices.Concat(s.pushArguments(c), s.aim(c.name, "--only", only), []string{"--repair", "--yes"})
 	args = append(args, "--key="+key.File) // The last one counts.
+	args = append(args, s.orderFlags(c.name)...)
 	return s.start(cli.Env{ClockError: clockError}, s.pushPromise(), args...)
+}
+
+// orderFlags returns the order of this seed for a bundle. It leaves out the stages that have no machine now.
+func (s *scenario) orderFlags(bundle string) (flags []string) {
+	voter := s.voters[0].ID()
+	orders := [][]string{
+		{staging, "role=db"}, {staging}, nil, {staging, voter}, {"role=db", staging}, nil, {staging, "role=db"},
+	}
+
+	var order fleet.Order
+	for _, word := range orders[s.Seed%uint64(len(orders))] {
+		longer := append(slices.Clip(order), fleet.Stage{Only: fleet.Selector{word}})
+		isInIt := func(m fleet.Member) bool { return longer.StageOf(&m) == len(order) }
+		if slices.ContainsFunc(slices.Collect(s.view.Members()), isInIt) {
+			order = longer
+			flags = append(flags, "--order="+word)
+		}
+	}
+	s.locked(func() { s.stagingFirst[bundle] = len(order) > 0 && order[0].Only[0] == staging })
+	return flags
 }
 
 func (s *scenario) pushPromise() promise {

@@ -52,12 +52,13 @@ type scenario struct {
 	noCommands bool     // any change would also undo drift, and so hide a missing repair
 
 	// site.mu guards the rest. A change is named by a bundle's name, a secret's value, or a label's KEY=VALUE.
-	records   map[*host]*record
-	breaks    map[string]string           // the role that each bad change breaks, or anyRole; voters have the role ""
-	meantFor  map[string][]fleet.Selector // all that the operator has typed for a bundle or a secret's value
-	broken    map[string][]victim         // by each bad change; see checkCanary
-	heldUntil map[*host]time.Time         // when each host's local hold ends
-	violation string                      // of a rule, by a script
+	records      map[*host]*record
+	breaks       map[string]string           // the role that each bad change breaks, or anyRole; voters have the role ""
+	meantFor     map[string][]fleet.Selector // all that the operator has typed for a bundle or a secret's value
+	broken       map[string][]victim         // by each bad change; see checkCanary
+	heldUntil    map[*host]time.Time         // when each host's local hold ends
+	stagingFirst map[string]bool             // by a bundle's name: its order begins with staging
+	violation    string                      // of a rule, by a script
 }
 
 // fault is something that is wrong with a host for a while.
@@ -107,7 +108,7 @@ func newScenario(base *sim.Sim, seed uint64) *scenario {
 		edited: map[*host]time.Time{}, filesChecked: map[*host]string{},
 		records: map[*host]*record{}, breaks: map[string]string{},
 		meantFor: map[string][]fleet.Selector{}, broken: map[string][]victim{},
-		heldUntil: map[*host]time.Time{},
+		heldUntil: map[*host]time.Time{}, stagingFirst: map[string]bool{},
 	}
 	if seed%3 != 0 {
 		s.installHelper()

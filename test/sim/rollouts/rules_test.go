@@ -181,11 +181,32 @@ func (s *scenario) warningFor(t *trial, name string) *host {
 		if t.limited && !earlier.trial.limited && t.began.Sub(earlier.trial.began) < sameStep {
 			continue
 		}
+		if s.isOwnCanary(t, earlier.trial, name) {
+			continue
+		}
 		if !earlier.trial.limited || t.labels["env"] == "staging" {
 			return earlier.host
 		}
 	}
 	return nil
+}
+
+// isOwnCanary reports whether t may try a change that has broken the trial earlier, as the canary of another env.
+// The change must work on some machines. With an order, a bundle that has failed in staging must not reach any other.
+func (s *scenario) isOwnCanary(t, earlier *trial, name string) bool {
+	change := strings.Fields(name)[0]
+	if t.labels["env"] == earlier.labels["env"] || s.breaks[change] == anyRole {
+		return false
+	}
+
+	hasLeftStaging := false
+	for _, r := range s.records {
+		for _, other := range r.trials {
+			isProof := other.bundle == change && !other.goodUntil.IsZero()
+			hasLeftStaging = hasLeftStaging || (isProof && other.labels["env"] != "staging")
+		}
+	}
+	return !s.stagingFirst[change] || earlier.labels["env"] != "staging" || hasLeftStaging
 }
 
 // checkScripts ends the test if a script has broken a rule, or a host has rebooted over a person.
@@ -492,7 +513,7 @@ func (s *scenario) replaceBadChange() *command {
 func (s *scenario) remedyIn(status api.FleetStatus) []string {
 	for _, verdict := range status.Rollout.Changes {
 		if verdict.Resume != "" {
-			return []string{"rollout", "resume", verdict.Resume}
+			return append([]string{"rollout", "resume"}, verdict.ResumeAll()...)
 		}
 	}
 

@@ -1,0 +1,156 @@
+package planner
+
+import (
+	"fmt"
+	"slices"
+
+	"pace-node/internal/fleet"
+)
+
+// This file tells people how far a change has come in the stages of its order.
+
+// Stage says which stage has its turn with a change.
+type Stage struct {
+	Number   int    `json:"number"`   // from 1
+	Count    int    `json:"count"`    // of all stages
+	Machines string `json:"machines"` // its selector, or "all others" for the last stage
+
+	// These are set if a later stage waits.
+	Next     string `json:"next,omitempty"`      // the Machines of the first such stage
+	WaitsFor string `json:"waits_for,omitempty"` // the name of a machine of this stage that still lacks the change
+}
+
+// String returns a text such as "stage 1 of 3 (env=staging); the next (db=yes) waits for stage1".
+func (s Stage) String() string {
+	text := fmt.Sprintf("stage %d of %d (%s)", s.Number, s.Count, s.Machines)
+	if s.Next == "" {
+		return text
+	}
+	return fmt.Sprintf("%s; the next (%s) waits for %s", text, s.Next, s.WaitsFor)
+}
+
+// turn finds the earliest stage that is busy with a change, among the machines that lack it.
+type turn struct {
+	current *machine // a machine of that stage; nil if no machine with an order applies or is queued
+	next    *machine // a machine of the earliest stage that waits for current; may be nil
+}
+
+// add counts a machine that lacks the change.
+func (t *turn) add(m *machine) {
+	if m.order == 0 || (m.status != queued && m.Deployment.State != fleet.AttemptRunning) {
+		return
+	}
+	found := turn{current: m}
+	if m.wait.reason == behindStage {
+		found = turn{current: m.wait.behind, next: m}
+	}
+
+	switch {
+	case t.current == nil, found.current.after > t.current.after:
+		*t = found
+	case found.current.after < t.current.after || found.next == nil: // It adds nothing.
+	case t.next == nil || found.next.after > t.next.after:
+		*t = found
+	}
+}
+
+// describeTurn returns the stage that t has found, or nil.
+func (p *Plan) describeTurn(t turn) *Stage {
+	if t.current == nil {
+		return nil
+	}
+
+	stage := &Stage{
+		Number: t.current.stage + 1, Count: len(t.current.newest.Order) + 1, Machines: p.stageName(t.current),
+	}
+	if t.next != nil {
+		stage.Next = p.stageName(t.next)
+		stage.WaitsFor = p.name(t.current.ID)
+	}
+	return stage
+}
+
+func (p *Plan) stageName(m *machine) string { return p.view.NameOfStage(m.newest.Order, m.stage) }
+
+// lastHolder follows the waits from m, and returns the last machine that is awaited for its stage, or nil.
+func (m *machine) lastHolder() (holder *machine) {
+	for ; m.wait.behind != nil; m = m.wait.behind {
+		if m.wait.reason == behindStage {
+			holder = m.wait.behind
+		}
+	}
+	return holder
+}
+
+// explainHolder describes a machine that waits for holder, which is in an earlier stage and cannot go on by itself.
+// first is the end of holder's waits.
+func (p *Plan) explainHolder(found finding, holder, first *machine) finding {
+	because := func(remedy, what string, args ...any) finding {
+		args = append([]any{p.stageName(holder)}, args...)
+		return found.because(forStage, remedy, p.name(holder.ID), "%s is in an earlier stage (%s), and "+what, args...)
+	}
+	hasBegun := slices.ContainsFunc(fleet.ChangesOf(holder.attempt.Carried), holder.hasBegun)
+
+	// Do not suggest first to go on without a machine that the change may have broken.
+	switch {
+	case holder != first:
+		return because("pacectl hold", "is a voter, which changes only while %s answers and runs no script",
+			p.name(first.ID))
+	case hasBegun && holder.Deployment.Hold.On:
+		return because("pacectl show", "has not answered since it ran the change")
+	case hasBegun:
+		remedy := "pacectl show"
+		if holder.Answers {
+			remedy = "pacectl output"
+		}
+		return because(remedy, "has not succeeded. To go on without it, run pacectl hold %s", p.name(holder.ID))
+	case holder.Answers:
+		return because("pacectl hold", "cannot start")
+	}
+	return because("pacectl hold", "is offline")
+}
+
+// untried finds the groups that a change has passed by: a later stage has it, and no machine of theirs has run it.
+type untried struct {
+	tried   map[string]bool // by group
+	lacking map[string]int  // by group: the most stages that follow one of its machines that lack the change
+	reached map[int]bool    // by the number of stages that follow: a machine there has run the change
+}
+
+func newUntried() *untried {
+	return &untried{tried: map[string]bool{}, lacking: map[string]int{}, reached: map[int]bool{}}
+}
+
+// add counts a machine that a command was for.
+func (u *untried) add(m *machine, line MachineVerdict) {
+	if m.newest == nil || len(m.newest.Order) == 0 {
+		return
+	}
+	after := m.newest.Order.StagesAfter(&m.Member)
+	hasRun := line.Attempt != 0 && (!m.Deployment.State.Postponed() || m.Deployment.RebootDue)
+
+	switch {
+	case hasRun, line.Outcome == OutcomeApplied, line.Outcome == OutcomeUnchanged:
+		u.reached[after] = u.reached[after] || line.Outcome != OutcomeUnchanged
+		if after > 0 {
+			u.tried[m.Group()] = true
+		}
+	case after > 0 && line.Outcome != OutcomeSkipped && line.Outcome != OutcomeReplaced:
+		group := m.Group()
+		u.lacking[group] = max(u.lacking[group], after)
+	}
+}
+
+// groups returns the names of some of those groups, in a stable order.
+func (u *untried) groups() (groups []string) {
+	for group, after := range u.lacking {
+		for later, isReached := range u.reached {
+			if isReached && later < after && !u.tried[group] {
+				groups = append(groups, group)
+				break
+			}
+		}
+	}
+	slices.Sort(groups)
+	return groups[:min(len(groups), maxListed)]
+}
