@@ -5,8 +5,22 @@ import { canChange, joinLink, machineLink, showMachines, store, troubledStates }
 
 const show = (machine) => <a class="button" href={machineLink(machine)}><span>Show {nameOf(machine)}</span></a>;
 
-function failures({ summary }) {
-  const failed = summary.troubled?.failed;
+const maxStopped = 3;
+
+// Several changes may wait for one that is stopped. Only that one gets an item.
+const stopsOf = ({ changes }) => changes
+  .filter(({ resume }, i) => resume && changes.findIndex((other) => other.resume === resume) === i)
+  .slice(0, maxStopped);
+
+// troubledIn returns the machines in a state, or undefined. It leaves out those that the item of a stop describes.
+function troubledIn(fleet, state) {
+  const group = fleet.summary.troubled?.[state];
+  const first = group?.first.filter((machine) => !stopsOf(fleet).some((stop) => stop.stopped_by === machine.id));
+  return first?.length > 0 ? { first, count: group.count - (group.first.length - first.length) } : undefined;
+}
+
+function failures(fleet) {
+  const failed = troubledIn(fleet, 'failed');
   if (failed?.count > 3) {
     return [{
       id: 'provisioning-failing',
@@ -26,8 +40,8 @@ function failures({ summary }) {
   }));
 }
 
-const troubles = ({ summary }) => troubledStates.filter((state) => summary.troubled?.[state]).map((state) => {
-  const group = summary.troubled[state];
+const troubles = (fleet) => troubledStates.filter((state) => troubledIn(fleet, state)).map((state) => {
+  const group = troubledIn(fleet, state);
   const [first] = group.first;
   return {
     id: 'configuration-failing',
@@ -57,20 +71,26 @@ const pausedRollout = ({ paused }) => paused && {
   action: <Action name="resume">Resume</Action>,
 };
 
-const maxStopped = 3;
-
-// Several changes may wait for one that is stopped. Only that one gets an item.
-const stoppedChanges = ({ changes }) => changes
-  .filter(({ resume }, i) => resume && changes.findIndex((other) => other.resume === resume) === i)
-  .slice(0, maxStopped)
-  .map(({ resume, why }) => ({
+const stoppedChanges = (fleet) => stopsOf(fleet).map(({ resume, resume_with: others = [], why, stopped_by: id }) => {
+  const machine = Object.values(fleet.summary.troubled ?? {}).flatMap((group) => group.first).find((m) => m.id === id);
+  return {
     id: 'rollout-stopped',
+    covers: machine && 'configuration-failing',
     key: resume,
     icon: 'bad',
-    title: <><span class="name">{resume}</span> is stopped</>,
-    text: `${sentence(why)} Fix or undo the change. If you resume instead, it may fail on more machines.`,
-    action: <Action name="resume" change={resume}>Resume anyway</Action>,
-  }));
+    title: <><span class="name">{[resume, ...others].join(', ')}</span> {others.length > 0 ? 'are' : 'is'} stopped</>,
+    text: (
+      <>
+        {sentence(why)}{' '}
+        {machine && (
+          <>On <a href={machineLink(machine)}>{nameOf(machine)}</a>: {sentence(machine.configuration_error ?? why)} </>
+        )}
+        Fix or undo the change. If you resume instead, it may fail on more machines.
+      </>
+    ),
+    action: <Action name="resume" change={resume} others={others}>Resume anyway</Action>,
+  };
+});
 
 const joinRequests = ({ joins }) => joins.length > 0 && {
   id: 'enrollment-requests-waiting',
@@ -128,7 +148,7 @@ const problem = ({ id, level, detail, remedy, run_on: runOn }) => ({
 // Bundles and the provisioning helper have separate health checks. The page shows both kinds as the same items,
 // so this maps the id of a bundle's health check to the id of the item that replaces it.
 const sharedItems = { 'configuration-failing': 'provisioning-failing', 'not-joined': 'pending' };
-const replaces = (item, check) => item.id === check.id || item.id === sharedItems[check.id];
+const replaces = (item, check) => [item.id, item.covers].includes(check.id) || item.id === sharedItems[check.id];
 
 // attentionItems returns the list, worst first. An item with a button replaces the health check that has its id.
 // Health checks come from this node only: a command to paste must not come from another machine.

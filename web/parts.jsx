@@ -35,9 +35,9 @@ export const MachineLink = ({ machine }) => <a class="name" href={machineLink(ma
 export const Reason = ({ colour = 'muted', children }) => <p class={`reason small ${colour}`}>{children}</p>;
 
 // Action is a button that makes a change. It is absent on a read-only page.
-export const Action = ({ name, id, change, done, primary, children }) => canChange() && (
+export const Action = ({ name, id, change, others, done, primary, children }) => canChange() && (
   <button name={name} class={primary && 'primary'} aria-disabled={store.busy}
-    onClick={() => act(name, { id, change }, done)}>
+    onClick={() => act(name, { id, change, with: others }, done)}>
     {children}
   </button>
 );

@@ -67,6 +67,11 @@ function Targets() {
 const progressColours = { stopped: 'bad', waiting: 'warn', paused: 'warn' };
 const lacking = ({ counts }) => Object.values(counts).reduce((sum, machines) => sum + machines, 0);
 
+function describeStage({ number: current, count: stages, machines, next, waits_for: waitsFor }) {
+  const text = `It is in stage ${current} of ${stages} (${machines}).`;
+  return next ? `${text} The next (${next}) waits for ${waitsFor}.` : text;
+}
+
 // Changes lists the unfinished changes. The node has put those that need attention first.
 function Changes() {
   const changes = store.fleet.changes.filter((change) => change.progress !== 'done');
@@ -78,6 +83,8 @@ function Changes() {
           <b class="name">{change.change}</b>:{' '}
           <span class={progressColours[change.progress]}>{change.progress}</span>,{' '}
           {count(lacking(change), 'machine')} to go{change.why ? `: ${sentence(change.why)}` : '.'}
+          {change.stage && ` ${describeStage(change.stage)}`}
+          {change.also && ` The same stop holds back ${change.also.join(', ')}.`}
         </Reason>
       ))}
       {changes.length > maxChanges && <p class="small muted">For more, run <code>pacectl rollout</code></p>}

@@ -103,6 +103,7 @@ while [ -e fixed ] && [ ! -e finish ]; do sleep 0.1; done`
 	_, err := alder.Try("push", site, "--key="+key.File, "--canary=birch", "--soak=0")
 	lab.Contains(t, fmt.Sprint(err), "ngnix")
 	b.Shows("#attention", "birch", "status 100")
+	b.Counts("#attention svg.bad", 1) // The stop and its cause are one problem.
 	b.Shows("#changes", "#1", "stopped")
 	b.Counts("#queue", 0)
 	agrees(t, b, alder, "CRITICAL")
