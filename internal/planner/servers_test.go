@@ -131,6 +131,10 @@ func TestWhoStartsWhen(t *testing.T) {
 			{"inuse stage1; push all db=yes reboot; run", "s2 stage1 s3"},
 			{"back stage1; run", "stage1!"},
 		}},
+		"it holds them even if --canary has gone first": {moreServers, []step{
+			{"inuse stage1; push all db=yes reboot canary=web2; run", "web2 s2 stage1 s3"},
+			{"back stage1; run", "stage1!"},
+		}},
 		"so does a canary that somebody must reboot": {moreServers, []step{
 			{"noreboot stage1; push all ok reboot; run", "s2 stage1 s3"},
 			{"back stage1; run", "db2 vdb web1 web2"},

@@ -13,7 +13,7 @@ import (
 //   - web1 waits while stage1 or db1 applies the change, or is queued for it.
 //   - If stage1 is offline, db1 and web1 wait for it, unless another machine in staging has the change.
 //   - If stage1 is a canary that has run the change without success so far, they wait even then.
-//   - Once a machine of the last stage has the change, web1 waits only for the first of these reasons.
+//   - Once a machine of the last stage has the change, web1 waits for no machine that is merely offline.
 //
 // Nobody waits for a machine whose next attempt would not carry the change. That machine may itself wait for a stop
 // to end, which only a machine of a later stage can do.
@@ -136,9 +136,11 @@ func (p *Plan) holderOf(earlier stageKey, m *machine) *machine {
 		case h == nil:
 		case h.busy != nil:
 			return h.busy
-		case p.reached[own]: // Otherwise a new laptop in staging would block a reinstalled server, weeks later.
 		case h.canary != nil:
 			return h.canary
+		case p.reached[own]:
+			// m's stage has the change, so it waits for no absent machine. Otherwise a new laptop in staging would
+			// block a reinstalled server, weeks later.
 		case !p.reached[earlier]:
 			return h.absent
 		}

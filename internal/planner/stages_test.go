@@ -90,10 +90,7 @@ func (w *world) checkEarlierMachine(h *host, push *push, earlier *host, c change
 	require(!earlier.isSound() || looksSlow || lacksAnswer,
 		"(p) a change overtakes an earlier stage", h.id, earlier.id, c)
 
-	if w.stageHas(h, c) {
-		return
-	}
-	require(w.stageHas(earlier, c), "(p) a change skips a stage", h.id, earlier.id, c)
+	require(w.stageHas(h, c) || w.stageHas(earlier, c), "(p) a change skips a stage", h.id, earlier.id, c)
 
 	hasBegun := (earlier.failed || earlier.rebootDue) && slices.Contains(earlier.last.carried, c)
 	worksThere := slices.ContainsFunc(w.hosts, func(other *host) bool {
