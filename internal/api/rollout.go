@@ -83,7 +83,8 @@ type Verdict struct {
 
 // Aftermath is something that a change has done on some machines, and that its lists of files do not show.
 type Aftermath struct {
-	// Kind is "left", "replaced", "restored", "reverted", "stale", "was unhealthy" or "certificate removed".
+	// Kind is "discarded", "left", "replaced", "restored", "reverted", "stale", "was unhealthy" or
+	// "certificate removed".
 	Kind AftermathKind `json:"kind"`
 	// Paths names the files. After a few groups of one kind, the last has all other machines, and no paths.
 	Paths    string   `json:"paths,omitempty"`
@@ -96,12 +97,13 @@ type AftermathKind string
 
 // The kinds.
 const (
-	FilesLeft     AftermathKind = "left"
-	FilesReplaced AftermathKind = "replaced"
-	FilesRestored AftermathKind = "restored"
-	FilesReverted AftermathKind = "reverted"
-	FilesStale    AftermathKind = "stale"
-	WasUnhealthy  AftermathKind = "was unhealthy"
+	FilesDiscarded AftermathKind = "discarded"
+	FilesLeft      AftermathKind = "left"
+	FilesReplaced  AftermathKind = "replaced"
+	FilesRestored  AftermathKind = "restored"
+	FilesReverted  AftermathKind = "reverted"
+	FilesStale     AftermathKind = "stale"
+	WasUnhealthy   AftermathKind = "was unhealthy"
 
 	CertificateRemoved AftermathKind = "certificate removed" // by the helper's last answer
 )

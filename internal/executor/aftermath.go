@@ -23,13 +23,16 @@ type Aftermath struct {
 	Replaced string `json:"replaced,omitempty"` // listed files that have other content or access now
 	Stale    string `json:"stale,omitempty"`    // files whose former command has failed, so a service may have old ones
 
+	// Discarded has the paths that were taken back, although something else had changed them while they were listed.
+	Discarded string `json:"discarded,omitempty"`
+
 	// WasUnhealthy is set for a failed attempt if the previous bundle's check was failing before it.
 	WasUnhealthy bool `json:"was_unhealthy,omitempty"`
 }
 
 // Cleaned returns an Aftermath from another machine with short, printable texts.
 func (a Aftermath) Cleaned() Aftermath {
-	for _, text := range []*string{&a.Left, &a.Restored, &a.Reverted, &a.Replaced, &a.Stale} {
+	for _, text := range []*string{&a.Left, &a.Restored, &a.Reverted, &a.Replaced, &a.Stale, &a.Discarded} {
 		*text = clip.Line(signed.OneLine(*text), maxAftermath)
 	}
 	return a
@@ -41,6 +44,7 @@ func (a Aftermath) afterPlacing(outcome files.Outcome) Aftermath {
 	a.Left = cmp.Or(appendPaths("", outcome.Paths(ledger.Leave)), a.Left)
 	a.Restored = appendPaths(a.Restored, outcome.Paths(ledger.Restore))
 	a.Replaced = appendPaths(a.Replaced, outcome.Paths(ledger.Replace))
+	a.Discarded = appendPaths(a.Discarded, outcome.Discarded)
 	return a
 }
 
@@ -53,6 +57,7 @@ func (a Aftermath) afterFailedCommand(paths []string) Aftermath {
 // afterReverting adds the outcome of one try to revert the files. The files that were gone come first.
 func (a Aftermath) afterReverting(outcome files.Outcome) Aftermath {
 	a.Reverted = appendPaths(a.Reverted, outcome.Paths(ledger.Add, ledger.Restore, ledger.Replace))
+	a.Discarded = appendPaths(a.Discarded, outcome.Discarded)
 	return a
 }
 

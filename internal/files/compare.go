@@ -153,12 +153,13 @@ func (w *work) explain(c change, mask func([]byte) []byte) Change {
 	var notes []string
 	note := func(format string, args ...any) { notes = append(notes, fmt.Sprintf(format, args...)) }
 	if c.Action == ledger.Leave {
-		return Change{Path: c.want.Path, Action: c.Action, Notes: []string{c.Why}}
+		return Change{Path: c.want.Path, Action: c.Action, Notes: append([]string{c.Why}, warningsOf(c.Step)...)}
 	}
 
 	if c.Edited {
 		note("somebody has changed it on the machine")
 	}
+	notes = append(notes, warningsOf(c.Step)...)
 	notes = append(notes, describeLinks(c)...)
 	if c.Content.Kind == ledger.File && runtime.GOOS != "windows" {
 		notes = append(notes, w.describeAccess(c)...)

@@ -46,6 +46,9 @@ func (m Machine) Open(fleet string, lastGood int64) (*Placer, error) {
 	if p.ledger.Records == nil || p.ledger.Fleet != fleet {
 		p.ledger = ledger.Ledger{Fleet: fleet, Records: map[string]ledger.Record{}}
 	}
+	if p.ledger.Grants == nil {
+		p.ledger.Grants = map[string]ledger.Grant{}
+	}
 	for _, record := range p.ledger.Records {
 		if len(record.Placements()) == 0 {
 			err = errors.New("it is incomplete")
@@ -81,18 +84,30 @@ type Outcome struct {
 	Changes []Change
 	// Obstructed has the paths whose files must go, but that a user keeps us from changing. They are drift.
 	Obstructed []string
+	// Discarded has the paths that were taken back, although something else had changed them while they were listed.
+	Discarded []string
+
+	writers map[string]string // by path: who can still write to a file, because an entry gave that right
 }
 
-// Paths returns the paths with the first action, then those with the second, and so on.
+// Paths returns the paths with the first action, then those with the second, and so on. It is for people, so a
+// path may be followed by who can still write to it.
 func (o Outcome) Paths(actions ...ledger.Action) (paths []string) {
 	for _, action := range actions {
 		for _, change := range o.Changes {
 			if change.Action == action {
-				paths = append(paths, change.Path)
+				paths = append(paths, change.Path+inBrackets(o.writers[change.Path]))
 			}
 		}
 	}
 	return paths
+}
+
+func inBrackets(remark string) string {
+	if remark == "" {
+		return ""
+	}
+	return " (" + remark + ")"
 }
 
 // Place gives the machine the files of target, and takes back all others. It prints what it does to out, and stops at

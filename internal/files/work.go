@@ -15,6 +15,7 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
+	"strings"
 	"syscall"
 	"time"
 
@@ -42,11 +43,11 @@ func (p *Placer) newWork(
 ) *work {
 	pass := ledger.Pass{
 		Direction: direction, Origin: origin, Now: time.Now(),
-		Self: ledger.Owner{UID: os.Geteuid(), GID: os.Getegid()}, Systemd: p.hasSystemd(),
+		Self: ledger.Owner{UID: os.Geteuid(), GID: os.Getegid()}, Systemd: p.hasSystemd(), Grants: p.ledger.Grants,
 	}
 	return &work{
 		Placer: p, ctx: ctx, target: target, pass: pass, out: out, owners: map[string]ledger.Owner{},
-		endsAt: map[string]string{}, passes: map[string]string{},
+		endsAt: map[string]string{}, passes: map[string]string{}, outcome: Outcome{writers: map[string]string{}},
 	}
 }
 
@@ -236,6 +237,13 @@ func (w *work) record(c change) {
 	if c.Obstructed {
 		w.outcome.Obstructed = append(w.outcome.Obstructed, path)
 	}
+	if c.Discards {
+		w.outcome.Discarded = append(w.outcome.Discarded, path)
+	}
+	if c.Grant != nil {
+		w.ledger.Grants[path] = *c.Grant
+		w.outcome.writers[path] = describeWriters(c.Writers)
+	}
 
 	switch {
 	case c.Action == ledger.Leave:
@@ -244,6 +252,9 @@ func (w *work) record(c change) {
 	case c.Changes():
 		w.outcome.Changes = append(w.outcome.Changes, Change{Path: path, Action: c.Action})
 		fmt.Fprintln(w.out, w.describe(c))
+	}
+	for _, warning := range warningsOf(c.Step) {
+		fmt.Fprintf(w.out, "%s: %s\n", path, warning)
 	}
 }
 
@@ -357,6 +368,36 @@ func (w *work) describe(c change) string {
 		return line + "; " + w.describeCopy(*c.Save)
 	}
 	return line
+}
+
+// warningsOf returns what an operator must know about a path that is taken back.
+func warningsOf(step ledger.Step) (warnings []string) {
+	if step.Discards {
+		warnings = append(warnings, "something else had changed it meanwhile; if a package did, reinstall that package")
+	}
+	if writers := describeWriters(step.Writers); writers != "" {
+		warnings = append(warnings, writers)
+	}
+	return warnings
+}
+
+// describeWriters returns "" if only root can write.
+func describeWriters(writers ledger.Writers) string {
+	var names []string
+	if writers.UID != 0 {
+		names = append(names, "the user "+disk.UserName(writers.UID))
+	}
+	if writers.GID != 0 {
+		names = append(names, "the group "+disk.GroupName(writers.GID))
+	}
+
+	switch {
+	case writers.Everybody:
+		return "every user can still write to it"
+	case len(names) == 0:
+		return ""
+	}
+	return strings.Join(names, " and ") + " can still write to it"
 }
 
 func (w *work) describeOriginal(record ledger.Record) string {

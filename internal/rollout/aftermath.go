@@ -52,6 +52,7 @@ func (s *Service) aftermathOf(v *fleet.View, p *planner.Plan, question planner.Q
 				names[k] = append(names[k], v.NameOf(id))
 			}
 		}
+		add(reported.Discarded != "", key{api.FilesDiscarded, reported.Discarded})
 		add(reported.Left != "", key{api.FilesLeft, reported.Left})
 		add(reported.Replaced != "" && namesReplaced, key{api.FilesReplaced, reported.Replaced})
 		add(reported.Restored != "", key{api.FilesRestored, reported.Restored})

@@ -160,6 +160,9 @@ func printAftermath(t *ui.Text, groups []api.Aftermath, suggest func(purpose, co
 		machines := ui.ListOf(group.Machines, group.Count)
 		paths := cmp.Or(group.Paths, "others than above")
 		switch group.Kind {
+		case api.FilesDiscarded:
+			t.Line("Something else had changed these files on %s, and taking them back has undone that: %s",
+				machines, paths)
 		case api.FilesLeft:
 			t.Line("These files were not taken back or deleted on %s: %s", machines, paths)
 		case api.FilesReplaced:
@@ -179,7 +182,10 @@ func printAftermath(t *ui.Text, groups []api.Aftermath, suggest func(purpose, co
 		}
 
 		endsKind := i == len(groups)-1 || groups[i+1].Kind != group.Kind
-		hasReasons := group.Kind == api.FilesLeft || group.Kind == api.FilesStale
+		if group.Kind == api.FilesDiscarded && endsKind {
+			t.Line("If a package had changed one, reinstall that package.")
+		}
+		hasReasons := slices.Contains([]api.AftermathKind{api.FilesDiscarded, api.FilesLeft, api.FilesStale}, group.Kind)
 		if hasReasons && endsKind && len(group.Machines) > 0 {
 			t.Line("%s", suggest("To see the reason", "pacectl output "+display.Word(group.Machines[0])))
 		}

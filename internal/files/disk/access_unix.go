@@ -9,9 +9,7 @@ import (
 	"fmt"
 	"io/fs"
 	"os"
-	"os/user"
 	"runtime"
-	"strconv"
 	"syscall"
 
 	"golang.org/x/sys/unix"
@@ -42,11 +40,7 @@ func ofUser(info fs.FileInfo) string {
 	if ownedByRoot(info) {
 		return ""
 	}
-	name := strconv.Itoa(ownerOf(info).UID)
-	if account, err := user.LookupId(name); err == nil {
-		name = account.Username
-	}
-	return " of the user " + name
+	return " of the user " + UserName(ownerOf(info).UID)
 }
 
 func mayEverybodyEnter(_ *os.Root, info fs.FileInfo) bool { return info.Mode()&0o111 == 0o111 }

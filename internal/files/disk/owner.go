@@ -29,6 +29,22 @@ func LookUpOwner(names string) (owner ledger.Owner, err error) {
 	return owner, nil
 }
 
+// UserName returns the name of a local user, or else the number.
+func UserName(id int) string {
+	if account, err := user.LookupId(strconv.Itoa(id)); err == nil {
+		return account.Username
+	}
+	return strconv.Itoa(id)
+}
+
+// GroupName returns the name of a local group, or else the number.
+func GroupName(id int) string {
+	if group, err := user.LookupGroupId(strconv.Itoa(id)); err == nil {
+		return group.Name
+	}
+	return strconv.Itoa(id)
+}
+
 // accounts is the system's list of users, or that of groups.
 type accounts struct {
 	noun     string

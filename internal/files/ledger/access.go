@@ -2,7 +2,10 @@ package ledger
 
 // This file decides who may use a listed file.
 
-import "slices"
+import (
+	"cmp"
+	"slices"
+)
 
 // Access says who may use a file. Package disk gives the strings their meaning.
 type Access struct {
@@ -59,12 +62,21 @@ func (t Terms) outdates(earlier Terms) bool {
 // The terms are applied to a base. That is the access which the file has, so a chown in a script stays.
 // But the file may be missing, or its access may come from terms that no longer hold. The base is then the original's
 // access, as at a first placing. Say /etc/shop.conf had 640, #2 names the mode 777, and #3 names none: #3 gives it 640.
-func (p Pass) accessFor(r Record, terms Terms, found Found) Access {
+//
+// earlier is the grant that stayed when the path last left the list. The original may have that access, and must not
+// pass it on. eve could otherwise read a secret, because a push that was rolled back had given her the file.
+func (p Pass) accessFor(r Record, terms Terms, found Found, earlier Grant) Access {
 	fresh := Access{UID: p.Self.UID, GID: p.Self.GID, Mode: 0o644, Inherits: true}
 	if terms.Executable {
 		fresh.Mode = 0o755
 	}
 	isOutdated := func(old Placement) bool { return terms.outdates(old.Terms) }
+	withoutEarlier := func(access Access) Access {
+		if !p.remains(earlier, access) {
+			return access
+		}
+		return *cmp.Or(earlier.Before, &fresh)
+	}
 
 	base := fresh
 	switch {
@@ -74,8 +86,11 @@ func (p Pass) accessFor(r Record, terms Terms, found Found) Access {
 		base = *r.GoodAccess
 	case found.Kind == File && !slices.ContainsFunc(r.Placements(), isOutdated):
 		base = found.Access
+		if r.State != Unchanged { // The file may be the original.
+			base = withoutEarlier(base)
+		}
 	case r.Original.content().Kind == File:
-		base = r.Original.Copy.Access
+		base = withoutEarlier(r.Original.Copy.Access)
 	}
 	return p.applyTerms(found.makeSafe(base), terms, found.Public)
 }

@@ -31,6 +31,8 @@ type Pass struct {
 	Now       time.Time
 	Self      Owner // the account that places the files, which is normally root
 	Systemd   bool  // systemd runs on the machine
+
+	Grants map[string]Grant // see Ledger.Grants
 }
 
 // Action is what happens to a path.
@@ -59,6 +61,12 @@ type Step struct {
 	Why     string // for Leave
 	// Obstructed is set for a Leave that the next attempt tries to overcome. Until then, the path is drift.
 	Obstructed bool
+
+	// Discards means that the path returns to its original, although something else has changed it meanwhile.
+	Discards bool
+	// Grant is set if the path leaves the list, and keeps access that an entry gave. Put it into Ledger.Grants.
+	Grant   *Grant
+	Writers Writers // of such a path
 }
 
 // Changes reports whether the step changes its path.
@@ -84,6 +92,7 @@ func (p Pass) Place(r Record, want Want, owner Owner, found Found) Step {
 	case isKnown: // It is ours, or already saved.
 	case r.mayHoldOurs():
 		step.Save = copyOf(found, want.Secret || r.holdsSecret())
+		r.Original.Superseded = true
 	default:
 		step.Save = copyOf(found, want.Secret)
 		r.Original = Original{
@@ -98,7 +107,7 @@ func (p Pass) Place(r Record, want Want, owner Owner, found Found) Step {
 	}
 	step.Access = Access{UID: p.Self.UID, GID: p.Self.GID}
 	if want.Kind == File {
-		step.Access = p.accessFor(r, placement.Terms, found)
+		step.Access = p.accessFor(r, placement.Terms, found, p.Grants[want.Path])
 	}
 	step.Action = actionFor(found, step)
 
@@ -119,19 +128,24 @@ func (p Placement) equals(other Placement) bool {
 
 // TakeBack decides what happens to a path that the ledger has, and the target lacks.
 func (p Pass) TakeBack(r Record, path string, found Found) Step {
+	return p.withRemainingGrant(p.takeBack(r, path, found), path, found)
+}
+
+func (p Pass) takeBack(r Record, path string, found Found) Step {
 	if p.Direction == Revert && r.Good != nil {
 		return leaveToPreviousBundle(r, found)
 	}
 	r = p.noteGoodAccess(r, found)
 
 	isOurs := r.isOurs(found.Content)
-	if !isOurs && (!r.mayHoldOurs() || found.Content == r.Original.content()) {
+	if !isOurs && (!r.mayHoldOurs() || r.Original.isAt(found)) {
 		r.State = TakenBack
 		return Step{Record: r}
 	}
 
 	r.State = Dropped
 	whyNotRestore := p.whyNotRestore(r.Original)
+	hasGivenWriter := found.Kind == File && p.letsWrite(grantOf(r), found.Access)
 	leave := func(why string) Step { return Step{Record: r, Action: Leave, Why: why} }
 	switch {
 	case r.keeps():
@@ -141,6 +155,9 @@ func (p Pass) TakeBack(r Record, path string, found Found) Step {
 	case found.Kind == Other:
 		return leave("it is no longer a plain file, or its path is not safe to follow")
 	case r.holdsSecret(): // It goes even if it was edited, or if its original cannot come back.
+	case hasGivenWriter && r.Original.Copy != nil && whyNotRestore == "":
+		// A user must not keep her right by using it. Content and access return together:
+		// with root's ownership alone, her line in sudoers would take effect.
 	case !isOurs && p.Direction != Revert:
 		return leave("somebody has changed it")
 	case whyNotRestore != "":
@@ -151,6 +168,7 @@ func (p Pass) TakeBack(r Record, path string, found Found) Step {
 	if !isOurs {
 		step.Save = copyOf(found, r.holdsSecret())
 	}
+	step.Discards = step.Save != nil || r.Original.Superseded
 	if whyNotRestore == "" && r.Original.Copy != nil {
 		step.Content = r.Original.Copy.Content
 		step.Access = r.Original.Copy.Access

@@ -10,6 +10,8 @@ type Ledger struct {
 	Fleet   string            `json:"fleet"`             // the id of the fleet whose bundles have listed the paths
 	Records map[string]Record `json:"records"`           // by path
 	Folders []string          `json:"folders,omitempty"` // that we have made
+	// Grants has the paths whose files have stayed with access that an entry gave. It outlasts their records.
+	Grants map[string]Grant `json:"grants,omitempty"`
 	// Attempt has changed the records last, and is not known to have succeeded. It is 0 if there is no such attempt.
 	Attempt int64 `json:"attempt,omitempty"`
 	// Writing is set while files change, so a crash may have left temporary files.
@@ -69,6 +71,8 @@ type Original struct {
 	ReplacedAt int64 `json:"replaced_at"`    // in Unix seconds
 	// IsSecret means that the original is exactly what a template with a secret has rendered.
 	IsSecret bool `json:"is_secret,omitempty"`
+	// Superseded means that something else has changed the path since, such as a newer version of its package.
+	Superseded bool `json:"superseded,omitempty"`
 }
 
 func (o Original) content() Content {
@@ -76,6 +80,16 @@ func (o Original) content() Content {
 		return Content{}
 	}
 	return o.Copy.Content
+}
+
+// isAt reports whether a path holds the original again. Its content is not enough: a user whom an entry has made the
+// owner could write that content, and would stay the owner.
+func (o Original) isAt(found Found) bool {
+	if found.Kind != File || found.Content != o.content() {
+		return found.Content == o.content()
+	}
+	now, then := found.makeSafe(found.Access), o.Copy.Access
+	return now.UID == then.UID && now.GID == then.GID && now.Mode == then.Mode
 }
 
 // Placement is what the ledger remembers of an entry.

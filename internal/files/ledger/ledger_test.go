@@ -41,12 +41,13 @@ type machine struct {
 }
 
 func newMachine(found ledger.Found) *machine {
-	return &machine{Ledger: ledger.Ledger{Records: map[string]ledger.Record{}}, found: found, now: time.Unix(0, 0)}
+	empty := ledger.Ledger{Records: map[string]ledger.Record{}, Grants: map[string]ledger.Grant{}}
+	return &machine{Ledger: empty, found: found, now: time.Unix(0, 0)}
 }
 
 // decide takes the decision for e, or for a list without the path if e is nil.
 func (m *machine) decide(direction ledger.Direction, e *entry) {
-	pass := ledger.Pass{Direction: direction, Now: m.now}
+	pass := ledger.Pass{Direction: direction, Now: m.now, Grants: m.Grants}
 	if e == nil {
 		m.step, m.wants = pass.TakeBack(m.Records[path], path, m.found), nil
 	} else {
@@ -62,6 +63,9 @@ func (m *machine) decide(direction ledger.Direction, e *entry) {
 		m.step, m.wants = pass.Place(m.Records[path], want, owner, m.found), []ledger.Want{want}
 	}
 	m.Records[path] = m.step.Record
+	if m.step.Grant != nil {
+		m.Grants[path] = *m.step.Grant
+	}
 }
 
 func (m *machine) write() {
@@ -217,12 +221,16 @@ func TestTakeBack(t *testing.T) {
 		action   ledger.Action
 		state    ledger.State
 	}{
-		"an added file":            {ledger.Found{}, entry{}, nil, ledger.Remove, ledger.TakenBack},
-		"a replaced file":          {original, entry{}, nil, ledger.Restore, ledger.TakenBack},
-		"after 30 days":            {original, entry{}, wait, ledger.Leave, ledger.Dropped},
-		"an added file, 30 days":   {ledger.Found{}, entry{}, wait, ledger.Remove, ledger.TakenBack},
-		"a secret, after 30 days":  {original, entry{secret: true}, wait, ledger.Remove, ledger.TakenBack},
-		"an edited file":           {original, entry{}, edit, ledger.Leave, ledger.Dropped},
+		"an added file":           {ledger.Found{}, entry{}, nil, ledger.Remove, ledger.TakenBack},
+		"a replaced file":         {original, entry{}, nil, ledger.Restore, ledger.TakenBack},
+		"after 30 days":           {original, entry{}, wait, ledger.Leave, ledger.Dropped},
+		"an added file, 30 days":  {ledger.Found{}, entry{}, wait, ledger.Remove, ledger.TakenBack},
+		"a secret, after 30 days": {original, entry{secret: true}, wait, ledger.Remove, ledger.TakenBack},
+		"an edited file":          {original, entry{}, edit, ledger.Leave, ledger.Dropped},
+		"the original's content, with our mode": {
+			original, entry{mode: 0o644}, func(m *machine) { m.found.Content = original.Content },
+			ledger.Leave, ledger.Dropped,
+		},
 		"an edited secret":         {original, entry{secret: true}, edit, ledger.Restore, ledger.TakenBack},
 		"keep":                     {original, entry{secret: true, keep: true}, nil, ledger.Leave, ledger.Dropped},
 		"the same as the original": {original, entry{content: "original"}, nil, ledger.Leave, ledger.TakenBack},
@@ -246,6 +254,20 @@ func TestTakeBack(t *testing.T) {
 		if test.action == ledger.Restore && m.found != original {
 			t.Errorf("%s: the path holds %+v", name, m.found)
 		}
+	}
+}
+
+func TestAliceCannotHideHerAccessToAKeptFile(t *testing.T) {
+	m := newMachine(ledger.Found{})
+	m.push(entry{owner: alice, keep: true})
+	hers := m.found
+	m.found = ledger.Found{Content: ledger.Content{Kind: ledger.Other}, Shared: true} // She holds a lease.
+	m.try(ledger.Forward, nil)
+	m.succeed()
+
+	m.found = hers
+	if m.push(entry{content: "password", secret: true}); m.found.Access.UID != 0 {
+		t.Errorf("the secret has the access %+v", m.found.Access)
 	}
 }
 
