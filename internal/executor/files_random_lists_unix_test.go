@@ -5,6 +5,7 @@ package executor_test
 // This file makes the random bundles of files_random_unix_test.go.
 
 import (
+	"cmp"
 	"encoding/json"
 	"fmt"
 	"os"
@@ -19,6 +20,7 @@ const unitPath = "/etc/systemd/system/shop.service"
 var (
 	pathsInSystemFolders = []string{"/etc/a", "/etc/b", "/shared/c", unitPath}
 	listedPaths          = append([]string{"/opt/shop/d", "/opt/shop/conf/e"}, pathsInSystemFolders...)
+	machineNames         = []string{"birch", "cedar", "elm"}
 )
 
 // listed is an entry of a random list.
@@ -32,8 +34,9 @@ type listed struct {
 type release struct {
 	file       []byte
 	entries    []listed
-	install    string // a path that a package of before-files brings
-	apply      string // "ok", "fail" or "reboot"
+	values     map[string]string // the value "site" by listed machine; "" has the shared one
+	install    string            // a path that a package of before-files brings
+	apply      string            // "ok", "fail" or "reboot"
 	isRollback bool
 }
 
@@ -42,6 +45,12 @@ func (h *history) nextList() (entries []listed) {
 	if h.latest != nil {
 		entries = slices.Clone(h.latest.entries)
 	}
+
+	// Taking back a file that somebody has changed has the most rules, so let that happen often.
+	entries = slices.DeleteFunc(entries, func(old listed) bool {
+		e := h.episodes[old.path]
+		return e != nil && e.touched && !h.oneIn(3)
+	})
 	for range 1 + h.random.IntN(3) {
 		entry := h.randomEntry()
 		if len(entries) > 0 && h.oneIn(2) {
@@ -89,11 +98,38 @@ func (h *history) earlierList() []listed {
 	return recent[h.random.IntN(len(recent))].entries
 }
 
+// nextValues mostly keeps the values and machines of the newest push, so that a template's result can stay the same.
+func (h *history) nextValues() map[string]string {
+	if h.latest != nil && h.latest.values != nil && !h.oneIn(3) {
+		return h.latest.values
+	}
+	values := map[string]string{"": h.pick("north", "south")}
+	for _, name := range machineNames {
+		if h.oneIn(2) {
+			values[name] = h.pick("only-"+name, values[""])
+		}
+	}
+	return values
+}
+
+func (r *release) paceYAML(list []map[string]any) string {
+	machines := map[string]any{}
+	for name, site := range r.values {
+		if name != "" {
+			machines[name] = map[string]any{"values": map[string]string{"site": site}}
+		}
+	}
+	values := map[string]string{"site": r.values[""]}
+	encoded, _ := json.Marshal(map[string]any{"files": list, "values": values, "machines": machines})
+	return string(encoded)
+}
+
 func (h *history) sign(entries []listed, apply string, isRollback bool) *release {
 	r := &release{entries: entries, apply: apply, isRollback: isRollback}
 	if h.oneIn(5) {
 		r.install = h.pick(pathsInSystemFolders...)
 	}
+	r.values = h.nextValues()
 	folder := files{"ready": "#!ready", "before-files": "#!install " + r.install, "apply": "#!" + apply}
 
 	list := []map[string]any{}
@@ -110,7 +146,7 @@ func (h *history) sign(entries []listed, apply string, isRollback bool) *release
 			if e.kind == "template" || e.kind == "secret" {
 				name += ".tmpl"
 			}
-			folder[name] = e.content("{{ .Labels.role }}", `{{ secret "password" }}`)
+			folder[name] = e.content("{{ .Labels.role }} {{ .Values.site }}", `{{ secret "password" }}`)
 			keys["from"], keys["owner"], keys["mode"] = name, e.owner, e.mode
 		}
 		for key, value := range keys {
@@ -121,8 +157,9 @@ func (h *history) sign(entries []listed, apply string, isRollback bool) *release
 		list = append(list, entry)
 	}
 	if len(entries) > 0 || h.oneIn(2) { // A bundle without a list takes files back too.
-		encoded, _ := json.Marshal(map[string]any{"files": list})
-		folder["pace.yaml"] = string(encoded)
+		folder["pace.yaml"] = r.paceYAML(list)
+	} else {
+		r.values = nil
 	}
 
 	header := signed.Header{Fleet: fleet, Serial: h.nextSerial()}
@@ -134,18 +171,19 @@ func (h *history) sign(entries []listed, apply string, isRollback bool) *release
 }
 
 // content returns what the entry's path must hold. A file that starts with #! is executable in the bundle.
-func (e listed) content(role, password string) string {
+func (e listed) content(inputs, password string) string {
 	return map[string]string{
-		"file": e.text, "program": "#!" + e.text, "template": e.text + " " + role, "secret": e.text + " " + password,
-		"link": "-> " + e.text, "absent": nothing,
+		"file": e.text, "program": "#!" + e.text, "template": e.text + " " + inputs,
+		"secret": e.text + " " + password, "link": "-> " + e.text, "absent": nothing,
 	}[e.kind]
 }
 
 // render returns the entries of r for this machine as it is now, by path. Their text is the expected content.
 func (h *history) render(r *release) map[string]listed {
+	site := cmp.Or(r.values[h.request.Name], r.values[""])
 	rendered := map[string]listed{}
 	for _, e := range r.entries {
-		e.text = e.content(h.role, h.password)
+		e.text = e.content(h.role+" "+site, h.password)
 		if e.role == "" || e.role == h.role {
 			rendered[e.path] = e
 			h.ours[e.text] = true

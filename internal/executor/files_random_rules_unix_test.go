@@ -49,6 +49,9 @@ func (h *history) compareWithTwin() {
 	for _, path := range listedPaths {
 		if e := h.episodes[path]; e == nil || (!e.touched && !e.deleted) {
 			want := readHolding(root + path)
+			if h.granted[path] { // The twin takes that access for the original's own. checkGrants covers the path.
+				want.uid, want.gid, want.mode = h.seen[path].uid, h.seen[path].gid, h.seen[path].mode
+			}
 			h.expect(h.seen[path] == want, "%s holds %v, but the twin has %v", path, h.seen[path], want)
 		}
 	}
@@ -131,7 +134,9 @@ func (h *history) checkTarget(before map[string]holding) {
 		case wasListed && old.keep:
 			h.expect(!h.changed[path], "%s has keep", path)
 		case wasListed && h.intact && wasEdited && old.kind != "secret":
-			h.expect(content == before[path].content, "%s was edited, and must stay", path)
+			mayReturn := (old.owner != "" || old.mode != "") && len(before[path].writers()) > 0 // See checkGrants.
+			h.expect(h.seen[path] == before[path] || (mayReturn && content == e.original && content != nothing),
+				"%s was edited, and must stay", path)
 		case e.unsure:
 			h.expect(!strings.Contains(content, "password-") || strings.Contains(e.original, "password-"),
 				"%s still has a secret", path)

@@ -68,6 +68,9 @@ type episode struct {
 	touched  bool // somebody else has written to the path
 	deleted  bool // somebody has deleted the file, and no attempt has placed it since
 
+	namesAccess bool // some entry has named an owner or a mode
+	superseded  bool // somebody else's content was at the path when an attempt succeeded in placing it
+
 	command string // of the latest entry
 	last    string // the last command that any entry had, until it has run without an entry
 }
@@ -99,12 +102,14 @@ type history struct {
 	intact    bool              // the machine has nothing of a later attempt
 
 	episodes  map[string]*episode
-	originals map[string]holding // what each path would hold without pace-node
-	seen      map[string]holding // at the last look
-	work      map[string]bool    // all foreign content, unless a person has overwritten it
-	ours      map[string]bool    // all that was ever rendered
-	changed   map[string]bool    // the paths that the running attempt has changed
-	commands  []string           // that it has run
+	originals map[string]holding   // what each path would hold without pace-node
+	created   map[string][]holding // all files that somebody else has created, by path
+	granted   map[string]bool      // the paths whose files have left the list with an owner or a mode from an entry
+	seen      map[string]holding   // at the last look
+	work      map[string]bool      // all foreign content, unless a person has overwritten it
+	ours      map[string]bool      // all that was ever rendered
+	changed   map[string]bool      // the paths that the running attempt has changed
+	commands  []string             // that it has run
 
 	loaded map[string]map[string]holding // the files as each service has read them, by its command
 	unit   holding                       // the unit file as systemd has read it
@@ -115,15 +120,16 @@ func newHistory(t *testing.T, seed uint64) *history {
 		machine: newMachine(t, ""), random: rand.New(rand.NewPCG(seed, 0)), root: t.TempDir(), role: "web",
 		episodes: map[string]*episode{}, originals: map[string]holding{}, seen: map[string]holding{},
 		work: map[string]bool{}, ours: map[string]bool{}, changed: map[string]bool{},
-		loaded: map[string]map[string]holding{},
+		loaded: map[string]map[string]holding{}, granted: map[string]bool{}, created: map[string][]holding{},
 	}
+	h.request.Name = machineNames[0]
 	h.request.Machine = birch.Machine
 	h.options = executor.Options{Exec: h.exec, Power: h, FilesRoot: h.root, Failpoint: h.failpoint}
 	h.reboot()
 	makeSystemFolders(t, h.root)
 	h.setLabel()
 	h.setSecret()
-	for range 2 {
+	for range 4 {
 		h.writeForeign(h.pick(pathsInSystemFolders...))
 	}
 	return h
@@ -162,7 +168,7 @@ func (h *history) nextSerial() int64 {
 
 func (h *history) step() {
 	switch h.pick("push", "push", "push", "push", "push", "push", "rollback", "rollback", "git revert",
-		"label", "secret", "repair", "edit", "edit", "wait") {
+		"label", "secret", "repair", "edit", "edit", "user's edit", "user's edit", "upgrade", "rename", "wait") {
 	case "push":
 		h.latest = h.sign(h.nextList(), h.pick("ok", "ok", "ok", "fail", "fail", "reboot"), false)
 	case "rollback":
@@ -180,6 +186,20 @@ func (h *history) step() {
 	case "edit":
 		h.edit()
 		return
+	case "user's edit":
+		if h.editAsUser(); h.oneIn(3) {
+			return
+		}
+		h.latest = h.sign(h.nextList(), h.pick("ok", "ok", "ok", "fail"), true)
+	case "upgrade": // A package replaces its files, and the next attempt places ours again.
+		for _, path := range pathsInSystemFolders {
+			if h.oneIn(2) {
+				h.writeForeign(path)
+			}
+		}
+	case "rename":
+		h.request.Name = h.pick(machineNames...)
+		h.note("the machine is renamed to %s", h.request.Name)
 	case "wait":
 		h.note("20 days pass")
 		time.Sleep(20 * 24 * time.Hour)
@@ -256,6 +276,7 @@ func (h *history) writeForeign(path string) {
 	h.removeForeign(path)
 	h.note("  somebody writes %v to %s", file, path)
 	file.writeTo(h.t, h.root+path)
+	h.created[path] = append(h.created[path], file)
 	h.seen[path] = file
 	h.work[file.content] = true
 	if e := h.episodes[path]; e != nil {
@@ -286,6 +307,28 @@ func (h *history) edit() {
 		h.removeForeign(path)
 	} else {
 		h.writeForeign(path)
+	}
+	if h.intact {
+		h.checkDrift()
+	}
+}
+
+// editAsUser changes a listed file in place, if a user other than root may write to it.
+func (h *history) editAsUser() {
+	for _, path := range slices.Sorted(maps.Keys(h.episodes)) {
+		file, e := h.seen[path], h.episodes[path]
+		if len(file.writers()) == 0 || h.oneIn(4) {
+			continue
+		}
+
+		delete(h.work, file.content)
+		file.content = fmt.Sprint("foreign-", h.nextSerial())
+		h.note("  a user writes %v to %s", file, path)
+		check(h.t, os.WriteFile(h.root+path, []byte(file.content), 0))
+		h.seen[path] = file
+		h.work[file.content] = true
+		e.touched = true
+		e.unsure = true
 	}
 	if h.intact {
 		h.checkDrift()
@@ -361,7 +404,9 @@ func (h *history) beginEpisodes() {
 		if h.episodes[path] == nil {
 			h.episodes[path] = &episode{original: h.seen[path].content, since: time.Now()}
 		}
-		h.episodes[path].command = entry.then
+		e := h.episodes[path]
+		e.command = entry.then
+		e.namesAccess = e.namesAccess || entry.owner != "" || entry.mode != ""
 	}
 }
 
@@ -391,12 +436,21 @@ func servicesOf(command string) []string {
 
 // attempt runs one attempt to its end, through any crashes, and checks the result.
 func (h *history) attempt(r *release) {
+	if h.good != nil && h.inputs.Name != h.request.Name && r.values[h.inputs.Name] != "" {
+		h.checkRenameIsRefused(r)
+		if h.oneIn(2) {
+			h.note("the machine gets its name back")
+			h.request.Name = h.inputs.Name
+		}
+		return
+	}
+
 	h.trying = h.render(r)
 	h.broken = h.pick("", "", "", "", "", "web")
 	h.blocker = "alice is logged in" // So each reboot is deferred.
 	h.notNow = false
-	h.note("attempt: %+v, install %q, apply %s, rollback %v, repair %v",
-		r.entries, r.install, r.apply, r.isRollback, h.request.Repair)
+	h.note("attempt: %+v, values %v, install %q, apply %s, rollback %v, repair %v",
+		r.entries, r.values, r.install, r.apply, r.isRollback, h.request.Repair)
 	before := maps.Clone(h.seen)
 	predicted := h.predict(r)
 
@@ -446,6 +500,10 @@ func (h *history) attempt(r *release) {
 	case status.Phase == executor.Applied:
 		h.checkTarget(before)
 		h.checkCommands(r)
+		h.checkGrants(before)
+		if crashes == 0 && h.intact {
+			h.checkAftermath(before, status.Aftermath)
+		}
 		if predicted != nil && r.install == "" && crashes == 0 && !r.isRollback {
 			h.checkPrediction(predicted)
 		}
@@ -487,6 +545,7 @@ func (h *history) endEpisodes(entries map[string]listed) {
 		isOld := time.Since(e.since) > ledger.OriginalLifetime
 		hadSecret := strings.Contains(e.original, "password-")
 		if slices.Contains([]bool{e.touched, e.deleted, h.placed[path].keep, isOld, hadSecret}, true) {
+			h.granted[path] = h.granted[path] || (e.namesAccess && h.seen[path] != h.originals[path])
 			h.originals[path] = h.seen[path]
 		}
 		delete(h.episodes, path)
