@@ -6,7 +6,7 @@ import { behindStates, isTroubled, pageSize, setFilter, showMachines, store } fr
 
 const maxRows = 400; // the node lists no more at once
 const states = ['online', 'offline', 'up to date', 'behind', ...behindStates];
-const columns = ['Name', 'Role', 'Status', 'Push', 'Configuration', 'System', 'Version', 'Labels'];
+const columns = ['Name', 'Mode', 'Status', 'Push', 'Configuration', 'System', 'Version', 'Labels'];
 const icons = {
   failed: 'bad', outdated: 'clock', deferred: 'clock', 'needs reboot': 'clock', applying: 'half', held: 'pause',
 };
