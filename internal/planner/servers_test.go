@@ -223,6 +223,11 @@ func TestVerdictSaysWhichStageRuns(t *testing.T) {
 	want(t, w.lastVerdict().Stage == nil, true)
 }
 
+func TestNextStageMayBeOneThatHasNotAnswered(t *testing.T) {
+	w := newWorld(servers + "join v2 env=prod; run; elect; away vdb; push all ok; tick")
+	want(t, w.lastVerdict().Stage.Next, "db=yes")
+}
+
 func TestVerdictNamesTheGroupsThatAChangeHasPassedBy(t *testing.T) {
 	for name, c := range map[string]struct {
 		commands string

@@ -33,10 +33,19 @@ func (s Stage) String() string {
 type turn struct {
 	current *machine // a machine of that stage; nil if no machine with an order applies or is queued
 	next    *machine // a machine of the earliest stage that waits for current; may be nil
+	// absent has a machine for each stage that lacks the change, and cannot start now. Just after a push, it may only
+	// have yet to answer its probe. Its stage still comes before the later ones.
+	absent map[place]*machine
 }
 
 // add counts a machine that lacks the change.
 func (t *turn) add(m *machine) {
+	if m.order != 0 && m.status == unavailable && !m.Deployment.Hold.On {
+		if t.absent == nil {
+			t.absent = map[place]*machine{}
+		}
+		t.absent[m.place] = m
+	}
 	if m.order == 0 || (m.status != queued && m.Deployment.State != fleet.AttemptRunning) {
 		return
 	}
@@ -47,10 +56,10 @@ func (t *turn) add(m *machine) {
 
 	switch {
 	case t.current == nil, found.current.after > t.current.after:
-		*t = found
+		t.current, t.next = found.current, found.next
 	case found.current.after < t.current.after || found.next == nil: // It adds nothing.
 	case t.next == nil || found.next.after > t.next.after:
-		*t = found
+		t.current, t.next = found.current, found.next
 	}
 }
 
@@ -64,7 +73,13 @@ func (p *Plan) describeTurn(t turn) *Stage {
 		Number: t.current.stage + 1, Count: len(t.current.newest.Order) + 1, Machines: p.stageName(t.current),
 	}
 	if t.next != nil {
-		stage.Next = p.stageName(t.next)
+		next := t.next
+		for at, m := range t.absent {
+			if at.order == next.order && at.stage > t.current.stage && at.stage < next.stage {
+				next = m
+			}
+		}
+		stage.Next = p.stageName(next)
 		stage.WaitsFor = p.name(t.current.ID)
 	}
 	return stage

@@ -175,7 +175,8 @@ func printAftermath(t *ui.Text, groups []api.Aftermath, suggest func(purpose, co
 			t.Line("The former command of these files did not succeed on %s, so a service may still use the old "+
 				"ones: %s", machines, paths)
 		case api.WasUnhealthy:
-			t.Line("The check script was already failing on %s, before this change.", machines)
+			t.Line("The check script was already failing on %s before its own attempt. "+
+				"The cause may be on another machine, also one that has this change.", machines)
 		case api.CertificateRemoved:
 			t.Line("%s the helper's answer has removed the certificate of %s.", ui.Yellow("Warning:"), machines)
 			t.Line("If that is a mistake, fix the helper on each voter, and run pacectl apply for those machines.")
