@@ -25,6 +25,9 @@ func checkCommand(argv []string, nodeHelp string) error {
 		help = cmd.UsageString() + " --help --version --config --scheduler "
 	}
 	for _, arg := range argv[1:] {
+		if arg == "--" { // The rest is another program's command line.
+			break
+		}
 		flag := regexp.MustCompile(`^--[a-z-]+`).FindString(arg)
 		if flag != "" && !regexp.MustCompile(flag+`[^a-z-]`).MatchString(help) {
 			return fmt.Errorf("unknown flag %s", flag)

@@ -79,7 +79,7 @@ func Describe(p *planner.Plan) *api.Rollout {
 	worst := worstOf(v, shown)
 	out := &api.Rollout{
 		Serial: v.Rollout().Newest().Serial, History: describeHistory(p, changes),
-		Changes:  shown[:min(len(shown), maxChanges)],
+		Changes:  append([]planner.Verdict{}, shown[:min(len(shown), maxChanges)]...), // never null in JSON
 		Progress: worst.Progress, Why: worst.Why, Remedy: worst.Remedy,
 		Settling: facts.Settling, Unselected: v.Len(),
 	}

@@ -229,9 +229,9 @@ func (a *assessment) withItsCause(stop api.Problem) api.Problem {
 			continue
 		}
 
-		a.problems = slices.Delete(a.problems, at, at+1)
 		stop.Machine = m.ID
-		stop.Detail += ". On " + a.title(m) + ": " + m.ConfigurationError
+		stop.Detail = a.problems[at].Detail + ". " + stop.Detail
+		a.problems = slices.Delete(a.problems, at, at+1)
 	}
 	return stop
 }
