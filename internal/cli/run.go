@@ -219,7 +219,7 @@ func opensPrompt(argv []string) bool {
 // noteMissingShell explains why a whole command line in quotes has failed, as in: run birch -- 'uname -r'.
 // It cannot be refused beforehand, because the path of a program may contain spaces too.
 func noteMissingShell(out *ui.Console, argv []string, results []api.RunMachine) {
-	// These are a Unix shell's exit statuses. If a folder in PATH is unreadable, it reports a missing program as denied.
+	// A Unix shell has these exit statuses. If a folder in PATH is unreadable, it reports a missing program as denied.
 	// On Windows, the program does not start, and has no status.
 	const denied, notFound = 126, 127
 	foundNoProgram := func(m api.RunMachine) bool {

@@ -91,7 +91,7 @@ func (v *View) CurrentPushes() []Push {
 func (r *Rollout) checkRoom() *refusal {
 	if limited := without(r.Pushes, func(push Push) bool { return !push.Limited }); len(limited) > maxLimitedPushes {
 		return refuse("To make room, push for all machines with a key that is not limited. Then push again.",
-			"the fleet has reached its limit of %d pushes by limited keys, which include removed keys", maxLimitedPushes)
+			"the fleet has reached its limit of %d pushes by limited keys, including removed keys", maxLimitedPushes)
 	}
 	return nil
 }

@@ -158,7 +158,7 @@ func TestLargestSnapshotFits(t *testing.T) {
 
 var anyKey = key(1)
 
-// fillLists gives each list in v as many elements as Restore allows, and returns the names of the lists without a limit.
+// fillLists gives each list in v as many elements as Restore allows, and names the lists without a limit.
 // Of a list's elements, only the first has full lists of its own. name is v's name in JSON.
 func fillLists(v reflect.Value, name string, full bool) (unlimited []string) {
 	limit, hasLimit := listLimits[name]

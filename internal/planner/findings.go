@@ -362,7 +362,7 @@ func (p *Plan) explainStop(m *machine, failure *fleet.Failure) explanation {
 		e.remedy = ResumeCommand(e.resume)
 	}
 
-	// The remedy is empty if fixing the failed machine cannot lift the stop, as when that machine has changed its group.
+	// The remedy is empty if fixing the failed machine cannot lift the stop, as when it has changed its group.
 	// Then prefer to suggest replacing the change, because resuming would send the same change to another machine.
 	if e.remedy == "" {
 		e.remedy = p.replaceCommand(m, failure.Change)

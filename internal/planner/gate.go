@@ -90,7 +90,8 @@ type flightKey struct {
 func (g *gate) pool(group string, push int) *pool { return entry(g.pools, poolKey{group, push}) }
 
 func (g *gate) tier(m *fleet.Member, push int) *pool {
-	return entry(g.tiers, tierKey{m.Platform, m.Distribution, m.Labels[fleet.RoleLabel], m.Labels[fleet.EnvLabel], push})
+	role, env := m.Labels[fleet.RoleLabel], m.Labels[fleet.EnvLabel]
+	return entry(g.tiers, tierKey{m.Platform, m.Distribution, role, env, push})
 }
 
 // flight returns the flight of a change, for the machines that apply it with push.

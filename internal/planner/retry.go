@@ -55,7 +55,7 @@ func (p *Plan) timingOf(m *machine) timing {
 	case hasTarget && !needsRepair:
 		return timing{}
 
-	case m.repeatsLastAttempt() && deployment.State.Postponed() && deployment.Retries > 0 && p.isDoubted(m):
+	case m.repeatsLastAttempt() && deployment.State.Postponed() && deployment.Retries > 0 && p.hasStoppedChange(m):
 		return timing{} // It has put off a retry, and the change was stopped meanwhile.
 
 	case m.repeatsLastAttempt() && deployment.State.Postponed():
@@ -86,7 +86,7 @@ func (p *Plan) timingOf(m *machine) timing {
 		// While the helper has no answer, the usual schedule below retries the stored certificate.
 		return timing{}
 
-	case !m.mayRetry(), p.isDoubted(m), deployment.Repair && !p.mayRepair(m):
+	case !m.mayRetry(), p.hasStoppedChange(m), deployment.Repair && !p.mayRepair(m):
 		// m would repeat an attempt that has not succeeded, but may not retry by itself.
 		return timing{repair: deployment.Repair}
 	}
@@ -124,10 +124,10 @@ func (m *machine) mayRetry() bool {
 	return m.Deployment.State.Failed() && !m.isCanary() && !m.HasRiskedQuorum()
 }
 
-// isDoubted reports whether m has failed with a change that a canary's or a voter's failure stops.
+// hasStoppedChange reports whether m has failed with a change that a canary's or a voter's failure stops.
 // The change is then the likely cause, and a retry would break m's service again.
 // A stop by the number of failures does not count. Otherwise three transient failures would stop a lab for good.
-func (p *Plan) isDoubted(m *machine) bool {
+func (p *Plan) hasStoppedChange(m *machine) bool {
 	return slices.ContainsFunc(m.Deployment.FailedWith, func(c fleet.Change) bool {
 		return m.carries(c) && p.decisiveFailure(c, m, m.group, m.push) != nil
 	})

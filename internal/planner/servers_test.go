@@ -61,12 +61,12 @@ func TestWhoStartsWhen(t *testing.T) {
 			{"push all db=yes; run", "stage1!"},
 			{"wait", ""},
 		}},
-		"without an order, a bad database file still does not reach the voter": {newServers + "push all ok; run", []step{
+		"without an order, a bad database file does not reach the voter": {newServers + "push all ok; run", []step{
 			{"push all db=yes canary=web1; wait", "web1 stage1!"},
 		}},
 		"a value that is bad in production stops at its first web server": {
-			`join v1 role=ctl; join stage1 env=staging role=web; join web1 env=prod role=web; join web2 env=prod role=web
-			;push all ok; run`, []step{{"push all env=prod canary=env=staging; wait", "stage1 web1!"}},
+			`join v1 role=ctl; join stage1 env=staging role=web; join web1 env=prod role=web
+			;join web2 env=prod role=web; push all ok; run`, []step{{"push all env=prod canary=env=staging; wait", "stage1 web1!"}},
 		},
 		"every kind of change follows the order": {servers, []step{
 			{"secret password all ok; run", "stage1 vdb web1 web2"},
@@ -233,10 +233,10 @@ func TestVerdictNamesTheGroupsThatAChangeHasPassedBy(t *testing.T) {
 		commands string
 		want     []string
 	}{
-		"the group is off":         {"away stage1; push all ok", []string{"linux/amd64 db=yes env=staging web=yes"}},
-		"the group is not ready":   {"notready stage1; push all ok", []string{"linux/amd64 db=yes env=staging web=yes"}},
-		"the group has tried it":   {"away s3; push all ok", nil},
-		"no later stage has begun": {"away stage1; sick s2; push all ok", nil},
+		"the group is off":       {"away stage1; push all ok", []string{"linux/amd64 db=yes env=staging web=yes"}},
+		"the group defers":       {"notready stage1; push all ok", []string{"linux/amd64 db=yes env=staging web=yes"}},
+		"the group has tried it": {"away s3; push all ok", nil},
+		"no later stage began":   {"away stage1; sick s2; push all ok", nil},
 	} {
 		t.Run(name, func(t *testing.T) {
 			w := newWorld(moreServers)

@@ -186,7 +186,7 @@ func printAftermath(t *ui.Text, groups []api.Aftermath, suggest func(purpose, co
 		if group.Kind == api.FilesDiscarded && endsKind {
 			t.Line("If a package had changed one, reinstall that package.")
 		}
-		hasReasons := slices.Contains([]api.AftermathKind{api.FilesDiscarded, api.FilesLeft, api.FilesStale}, group.Kind)
+		hasReasons := group.Kind == api.FilesDiscarded || group.Kind == api.FilesLeft || group.Kind == api.FilesStale
 		if hasReasons && endsKind && len(group.Machines) > 0 {
 			t.Line("%s", suggest("To see the reason", "pacectl output "+display.Word(group.Machines[0])))
 		}

@@ -53,7 +53,7 @@ type scenario struct {
 
 	// site.mu guards the rest. A change is named by a bundle's name, a secret's value, or a label's KEY=VALUE.
 	records      map[*host]*record
-	breaks       map[string]string           // the role that each bad change breaks, or anyRole; voters have the role ""
+	breaks       map[string]string           // the role that each bad change breaks, or anyRole; a voter's role is ""
 	meantFor     map[string][]fleet.Selector // all that the operator has typed for a bundle or a secret's value
 	broken       map[string][]victim         // by each bad change; see checkCanary
 	heldUntil    map[*host]time.Time         // when each host's local hold ends
