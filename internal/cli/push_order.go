@@ -51,7 +51,7 @@ func (o *orderFlag) Set(text string) error {
 	words := selector.Split(strings.TrimSpace(text))
 	switch {
 	case o.isDone:
-		return errors.New("no machine is left after all")
+		return errors.New(`"all" must be the last stage`)
 	case slices.Equal(words, []string{selector.AllWord}):
 		o.isDone = true
 		return nil

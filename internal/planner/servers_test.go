@@ -66,7 +66,8 @@ func TestWhoStartsWhen(t *testing.T) {
 		}},
 		"a value that is bad in production stops at its first web server": {
 			`join v1 role=ctl; join stage1 env=staging role=web; join web1 env=prod role=web
-			;join web2 env=prod role=web; push all ok; run`, []step{{"push all env=prod canary=env=staging; wait", "stage1 web1!"}},
+			;join web2 env=prod role=web; push all ok; run`,
+			[]step{{"push all env=prod canary=env=staging; wait", "stage1 web1!"}},
 		},
 		"every kind of change follows the order": {servers, []step{
 			{"secret password all ok; run", "stage1 vdb web1 web2"},
