@@ -40,7 +40,7 @@ func (p *Plan) awaitsRenewal(m *machine) bool {
 
 	hasFailedWithIt := m.Deployment.AttemptRenews() && m.Deployment.State.Failed()
 	isSuspect := hasFailedWithIt || provision.Certificate.HasExpired(p.facts.Now)
-	return isSuspect && p.view.CertificateToRenew(&m.Member).IsDue(p.facts.Now)
+	return isSuspect && p.view.CertificateToRenew(m.Member).IsDue(p.facts.Now)
 }
 
 // Certificate describes the certificate from the helper that a machine uses.

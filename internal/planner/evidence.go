@@ -49,8 +49,8 @@ func (p *Plan) gatherEvidence(wanted map[fleet.Change]bool) {
 			secrets = append(secrets, p.view.SecretOf(c))
 		}
 	}
-	for m := range p.view.Members() {
-		p.readSuccesses(&m, wanted, secrets)
+	for m := range p.view.ReadMembers() {
+		p.readSuccesses(m, wanted, secrets)
 	}
 }
 

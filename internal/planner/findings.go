@@ -68,7 +68,7 @@ func (p *Plan) find(m *machine, changes []fleet.Change) finding {
 	if slices.ContainsFunc(changes, m.has) {
 		lacking = slices.DeleteFunc(slices.Clone(changes), m.has)
 	}
-	hasBundleToRun := m.newest != nil && m.newest.RunsOn(&m.Member)
+	hasBundleToRun := m.newest != nil && m.newest.RunsOn(m.Member)
 	held := deployment.Hold.On || deployment.Unable == fleet.OptedOut
 	voterIsApplying := deployment.State.Open() && !m.isLearner() // Other voters wait for it, even if it is held.
 	takesPart := hasBundleToRun && (!held || voterIsApplying)
@@ -81,7 +81,7 @@ func (p *Plan) find(m *machine, changes []fleet.Change) finding {
 		return finding{outcome: OutcomeFailed}
 	case len(lacking) > 0 && takesPart:
 		return p.findLacking(m, lacking)
-	case asksHelper && p.facts.awaitsHelper(&m.Member) && !p.keepsLastAnswer(m):
+	case asksHelper && p.facts.awaitsHelper(m.Member) && !p.keepsLastAnswer(m):
 		return p.findWaiting(m)
 	case held && (len(lacking) > 0 || p.facts.Unheard[m.ID]):
 		return finding{outcome: OutcomeHeld}

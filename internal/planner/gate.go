@@ -227,7 +227,7 @@ func (p *Plan) noteAwaitedCanary(m *machine) {
 
 // isNamedBy reports whether the --canary of a push names m. push may be nil.
 func (m *machine) isNamedBy(push *fleet.Push) bool {
-	return push != nil && push.Canary != "" && push.AllowsCanary(&m.Member)
+	return push != nil && push.Canary != "" && push.AllowsCanary(m.Member)
 }
 
 // noteSpreading adds the changes that m applies, or is queued for, to p.Spreading.
@@ -342,7 +342,7 @@ func (p *Plan) reserve(m *machine) {
 	group := m.attemptGroup()
 	p.Busy = true
 	p.pool(group, m.attempt.Push).busy++
-	p.tier(&m.Member, m.attempt.Push).busy++
+	p.tier(m.Member, m.attempt.Push).busy++
 	p.pool(allGroups, m.attempt.Push).busy++
 	if m.attempt.Retries > 0 {
 		p.retrying[poolKey{group, m.attempt.Push}] = m

@@ -132,7 +132,7 @@ type Plan struct {
 
 // machine is a member, with what the leader knows about it.
 type machine struct {
-	fleet.Member
+	*fleet.Member // read-only
 	Contact
 	place
 	group   string
@@ -201,17 +201,17 @@ func (p *Plan) Facts() Facts { return p.facts }
 func (p *Plan) survey() {
 	p.pools = map[poolKey]*pool{}
 	p.tiers = map[tierKey]*pool{}
-	for member := range p.view.Members() {
+	for member := range p.view.ReadMembers() {
 		deployment := &member.Deployment
-		newest := p.rollout.NewestFor(&member)
+		newest := p.rollout.NewestFor(member)
 		contact := p.facts.Contacts[member.ID]
 		group := member.Group()
 		if newest != nil && (contact.Answers || deployment.State == fleet.AttemptRunning) {
 			p.pool(group, newest.Number).online++
-			p.tier(&member, newest.Number).online++
+			p.tier(member, newest.Number).online++
 		}
 
-		p.include(&member, newest, group)
+		p.include(member, newest, group)
 	}
 }
 
@@ -219,9 +219,9 @@ func (p *Plan) survey() {
 // A voter is always added, because other machines may have to wait for it even if it has its target.
 func (p *Plan) include(member *fleet.Member, newest *fleet.Push, group string) {
 	if !isOnTarget(member, newest) || member.Role != fleet.RoleLearner {
-		m := &machine{Member: *member, Contact: p.facts.Contacts[member.ID], group: group, newest: newest}
+		m := &machine{Member: member, Contact: p.facts.Contacts[member.ID], group: group, newest: newest}
 		m.place = p.placeOf(member, newest)
-		m.pending = p.view.Pending(&m.Member)
+		m.pending = p.view.Pending(m.Member)
 		p.machines = append(p.machines, m)
 		p.byID[m.ID] = m
 	}
@@ -274,7 +274,7 @@ func isOnTarget(m *fleet.Member, newest *fleet.Push) bool {
 	return healthy && hasAll && !deployment.LacksRenewal() && !needsRepair(deployment, newest)
 }
 
-func (m *machine) isOffTarget() bool { return !isOnTarget(&m.Member, m.newest) }
+func (m *machine) isOffTarget() bool { return !isOnTarget(m.Member, m.newest) }
 
 // wantedChanges returns the changes that some machine lacks, such as secrets and labels. Pushes are not included.
 func (p *Plan) wantedChanges() map[fleet.Change]bool {
@@ -296,7 +296,7 @@ func (p *Plan) classify(m *machine) {
 		m.status = applying
 		m.next = m.attempt
 		m.push = p.rollout.Push(deployment.AttemptPush)
-		m.attempt = latestAttempt(&m.Member)
+		m.attempt = latestAttempt(m.Member)
 		return
 	}
 	if m.push == nil {
@@ -349,7 +349,7 @@ func (p *Plan) needsHelper(m *machine) bool {
 	switch {
 	case m.attempt.Adopt:
 		return false
-	case p.facts.awaitsHelper(&m.Member):
+	case p.facts.awaitsHelper(m.Member):
 		return !p.keepsLastAnswer(m) || slices.ContainsFunc(m.attempt.Carried, isApplyCommand)
 	}
 	return p.awaitsRenewal(m)
@@ -361,7 +361,7 @@ func (p *Plan) needsHelper(m *machine) bool {
 func (p *Plan) keepsLastAnswer(m *machine) bool {
 	deployment := &m.Deployment
 	provision := &m.Provision
-	if !p.facts.awaitsHelper(&m.Member) || deployment.Upgrade != "" {
+	if !p.facts.awaitsHelper(m.Member) || deployment.Upgrade != "" {
 		return false
 	}
 

@@ -91,7 +91,7 @@ func (p *Plan) compare(a, b *machine) int {
 		// A bad certificate should not count against a change.
 		prefer(func(m *machine) bool { return !m.renews }),
 		prefer(func(m *machine) bool { return m.Problem == "" && !p.needsHelper(m) }), // Nothing delays its start.
-		prefer(func(m *machine) bool { return m.push.AllowsCanary(&m.Member) }),       // --canary allows it.
+		prefer(func(m *machine) bool { return m.push.AllowsCanary(m.Member) }),        // --canary allows it.
 		prefer(func(m *machine) bool { return !m.InUse }),                             // No person is working there.
 		prefer(func(m *machine) bool { return m.CanReboot }),
 		cmp.Compare(b.Connected, a.Connected), // The machine that has been connected longest goes first.

@@ -191,7 +191,7 @@ func Overdue(v *fleet.View, running map[string]time.Duration) (late []fleet.Memb
 	// slowest has the seconds of the slowest successful canary, for each change in each group.
 	// It is at least 1, because 0 means that no canary's time is known.
 	slowest := map[cohort]int64{}
-	for m := range v.Members() {
+	for m := range v.ReadMembers() {
 		for _, part := range m.Deployment.Carried {
 			if part.IsCanary() && m.Deployment.State == fleet.AttemptApplied {
 				key := cohort{part.Change, m.Deployment.Group}

@@ -179,7 +179,7 @@ func (u *untried) add(m *machine, line MachineVerdict) {
 	if m.newest == nil || len(m.newest.Order) == 0 {
 		return
 	}
-	after := m.newest.Order.StagesAfter(&m.Member)
+	after := m.newest.Order.StagesAfter(m.Member)
 	hasRun := line.Attempt != 0 && (!m.Deployment.State.Postponed() || m.Deployment.RebootDue)
 
 	switch {

@@ -86,7 +86,7 @@ func (p *Plan) machineOf(member *fleet.Member) *machine {
 
 // learnerOnTarget describes a member that p.machines leaves out.
 func (p *Plan) learnerOnTarget(member *fleet.Member) machine {
-	return machine{Member: *member, Contact: p.facts.Contacts[member.ID], newest: p.rollout.NewestFor(member)}
+	return machine{Member: member, Contact: p.facts.Contacts[member.ID], newest: p.rollout.NewestFor(member)}
 }
 
 // lacks returns the changes that m does not have, whether they are stopped or not.
@@ -122,7 +122,7 @@ func (p *Plan) stateOf(m *machine) (state State, cause string) {
 
 	deployment := &m.Deployment
 	provision := &m.Provision
-	runs := m.newest != nil && m.newest.RunsOn(&m.Member)
+	runs := m.newest != nil && m.newest.RunsOn(m.Member)
 	offTarget := len(m.lacks()) > 0 || !deployment.Clean() || deployment.LacksRenewal()
 	helperFails := queue.HasFailed(*provision)
 
@@ -140,16 +140,16 @@ func (p *Plan) stateOf(m *machine) (state State, cause string) {
 	case queue.StateOf(*provision) == queue.StateDeferred:
 		// This reads the helper's last result. m.delivery would hide that result while a new answer is awaited.
 		return Deferred, queue.Explain(*provision)
-	case helperFails && !p.facts.awaitsHelper(&m.Member) && provision.Certificate.Exists():
+	case helperFails && !p.facts.awaitsHelper(m.Member) && provision.Certificate.Exists():
 		// No command waits for this answer. The machine still works, so its certificate's date sets the urgency.
 		return Outdated, "its certificate is not renewed: " + provision.LastError
 	case helperFails:
 		return Failed, provision.LastError
-	case p.view.CertificateInUse(&m.Member).IsOverdue(p.facts.Now):
+	case p.view.CertificateInUse(m.Member).IsOverdue(p.facts.Now):
 		return Outdated, "its certificate is not renewed"
 	case p.rollout != nil && !runs:
 		return Skipped, m.skipCause()
-	case p.facts.awaitsHelper(&m.Member):
+	case p.facts.awaitsHelper(m.Member):
 		return Outdated, "it waits for the helper"
 	case p.facts.Unheard[m.ID]:
 		return Outdated, "the fleet was recovered, and it has not answered this leader yet"

@@ -33,7 +33,7 @@ func (p *Plan) gatherStops(wanted map[fleet.Change]bool) {
 	}
 
 	assigned := map[fleet.Change]bool{}
-	for m := range p.view.Members() {
+	for m := range p.view.ReadMembers() {
 		for key, value := range m.Labels {
 			assigned[fleet.Change{Kind: fleet.OfLabel, Name: key, Value: value}] = true
 		}
@@ -105,7 +105,7 @@ func (p *Plan) warns(failure *fleet.Failure, m *machine, push *fleet.Push) bool 
 	}
 
 	// A thief with a limited key could fail on purpose. So that counts only for the machines of that key's pushes.
-	return p.rollout.Heeds(&m.Member, failure.Within)
+	return p.rollout.Heeds(m.Member, failure.Within)
 }
 
 // isBlamed reports whether m's latest attempt counts against a change.

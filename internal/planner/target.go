@@ -17,7 +17,7 @@ import (
 
 // chooseTarget sets m.push and m.attempt. It leaves m.push nil if m must wait for a stopped change, or has no push.
 func (p *Plan) chooseTarget(m *machine) {
-	if m.newest == nil || !m.newest.RunsOn(&m.Member) {
+	if m.newest == nil || !m.newest.RunsOn(m.Member) {
 		return
 	}
 	deployment := &m.Deployment
@@ -174,7 +174,7 @@ func (p *Plan) choosePush(m *machine) *fleet.Push {
 		push := &p.rollout.Pushes[i]
 		c := fleet.PushChange(push.Number)
 		switch {
-		case !push.Only.Selects(&m.Member) || !push.RunsOn(&m.Member): // Skip a push that is not for m.
+		case !push.Only.Selects(m.Member) || !push.RunsOn(m.Member): // Skip a push that is not for m.
 		case slices.Contains(begun, c):
 			// If m tried this push last, m keeps it. If m tried it earlier, m returns to it only for lack of a newer
 			// push that works.
@@ -199,7 +199,7 @@ func (p *Plan) pushToProve(m *machine, push *fleet.Push) int {
 	first := push
 	for i := range p.rollout.Pushes {
 		older := &p.rollout.Pushes[i]
-		if older.Number >= push.Number || !older.Only.Selects(&m.Member) {
+		if older.Number >= push.Number || !older.Only.Selects(m.Member) {
 			continue
 		}
 		if older.FilesPush != push.FilesPush {

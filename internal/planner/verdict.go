@@ -185,8 +185,8 @@ func (p *Plan) Verdict(q Question) Verdict {
 	}
 	listed := map[kind]int{}
 	passedBy := newUntried()
-	for member := range p.view.Members() {
-		m := p.machineOf(&member)
+	for member := range p.view.ReadMembers() {
+		m := p.machineOf(member)
 		concerned, replaced := p.concerns(q, changes, m)
 		if !concerned {
 			continue
@@ -198,7 +198,7 @@ func (p *Plan) Verdict(q Question) Verdict {
 		}
 		line := p.describe(m, changes, found.outcome)
 		if found.outcome == OutcomeApplied && len(q.Labels) > 0 && q.Refused != nil {
-			if why := q.Refused(&m.Member); why != "" {
+			if why := q.Refused(m.Member); why != "" {
 				found.outcome, line.Outcome, line.Why = OutcomeFailed, OutcomeFailed, why
 			}
 		}
@@ -271,7 +271,7 @@ func (p *Plan) concerns(q Question, changes []fleet.Change, m *machine) (concern
 		if push == nil { // So many pushes have followed that it is no longer kept.
 			return true, true
 		}
-		return push.Only.Selects(&m.Member), m.newest != push && !m.had(push)
+		return push.Only.Selects(m.Member), m.newest != push && !m.had(push)
 	case q.Secret != "":
 		secret, _ := p.view.Secret(q.Secret)
 		// This also finds a machine that the command has taken the secret from.
@@ -305,7 +305,7 @@ func (p *Plan) describe(m *machine, changes []fleet.Change, outcome Outcome) Mac
 	deployment := &m.Deployment
 	line := MachineVerdict{ID: m.ID, Name: p.view.NameOf(m.ID), Outcome: outcome, Voter: !m.isLearner()}
 	if line.State, line.Why = p.stateOf(m); line.State == Applying {
-		line.Why = p.Activity(&m.Member)
+		line.Why = p.Activity(m.Member)
 	}
 	if outcome == OutcomeDeferred && m.status == deferred {
 		line.Why = m.deferralReason()

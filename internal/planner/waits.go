@@ -73,7 +73,7 @@ func (p *Plan) waitForOrder(m *machine, part fleet.Part) wait {
 			continue
 		}
 		// A canary that runs a limited key's push counts for m only if one of that key's pushes selects m.
-		if p.rollout.Heeds(&m.Member, other.limitedSigner) {
+		if p.rollout.Heeds(m.Member, other.limitedSigner) {
 			return wait{behindCanary, other.machine}
 		}
 	}
@@ -130,7 +130,7 @@ func (p *Plan) waitForRoom(m *machine) wait {
 
 	// A pool counts the machines of one push, so that a slow push for staging does not delay a push for production.
 	switch {
-	case p.pool(m.group, m.push.Number).isHalfBusy(), p.tier(&m.Member, m.push.Number).isHalfBusy():
+	case p.pool(m.group, m.push.Number).isHalfBusy(), p.tier(m.Member, m.push.Number).isHalfBusy():
 		return wait{reason: groupFull}
 	case p.pool(allGroups, m.push.Number).busy >= Batch(p.view, m.push):
 		return wait{reason: batchFull}

@@ -146,7 +146,7 @@ func findLoss(v *fleet.View, m *fleet.Member, answer api.ProbeAnswer) (loss flee
 }
 
 // followAttemptLocked makes sure that a goroutine follows m's attempt while it is open.
-func (l *leader) followAttemptLocked(ctx context.Context, v *fleet.View, m fleet.Member, c *contact) {
+func (l *leader) followAttemptLocked(ctx context.Context, v *fleet.View, m *fleet.Member, c *contact) {
 	deployment := &m.Deployment
 	if !deployment.State.Open() {
 		c.attempt = nil

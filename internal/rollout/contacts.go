@@ -168,14 +168,14 @@ func (l *leader) contactMachines(ctx context.Context, v *fleet.View) {
 	l.forgetOutdatedLocked(v)
 
 	running := map[string]time.Duration{}
-	for m := range v.Members() {
+	for m := range v.ReadMembers() {
 		c := l.contactLocked(m.ID)
-		c.site = siteOf(&m, c)
-		if c.asked != nextPush(v, &m).Number { // Its labels have moved it to another push.
+		c.site = siteOf(m, c)
+		if c.asked != nextPush(v, m).Number { // Its labels have moved it to another push.
 			c.stale = true
 		}
 		connected := l.node.Connected(m.ID)
-		c.noteHealth(&m, connected)
+		c.noteHealth(m, connected)
 		l.followAttemptLocked(ctx, v, m, c)
 		if c.attempt != nil && c.attempt.state == fleet.AttemptRunning {
 			running[m.ID] = time.Since(c.attempt.began)
@@ -185,7 +185,7 @@ func (l *leader) contactMachines(ctx context.Context, v *fleet.View) {
 			c.answers = false
 			c.forgetProblem()
 		} else if c.probeIsDue() {
-			l.startProbeLocked(ctx, v, m, c)
+			l.startProbeLocked(ctx, v, *m, c)
 		}
 	}
 
@@ -213,9 +213,9 @@ func (l *leader) forgetOutdatedLocked(v *fleet.View) {
 	l.pushed = time.Now()
 	l.tracker.ForgetMachines()
 
-	for m := range v.Members() {
+	for m := range v.ReadMembers() {
 		// Several pushes may have arrived since the last call.
-		push := nextPush(v, &m)
+		push := nextPush(v, m)
 		hasNewPush := push.Bundle == l.newest || push.Serial > earlier.Serial
 		if c := l.contacts[m.ID]; c != nil && hasNewPush {
 			c.answers = false
@@ -248,8 +248,8 @@ func (l *leader) facts(v *fleet.View) (facts planner.Facts, complete bool) {
 	}
 	complete = l.newest == newestUnlimited(v)
 	if v.Recovered() {
-		for m := range v.Members() {
-			if l.isUnheardLocked(v, &m) {
+		for m := range v.ReadMembers() {
+			if l.isUnheardLocked(v, m) {
 				facts.Unheard[m.ID] = true
 			}
 		}

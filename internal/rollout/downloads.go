@@ -75,7 +75,7 @@ func (l *leader) stepDownloads(ctx context.Context, next *planner.Plan) {
 // answeringLocked describes the machines that answer, by id.
 func (l *leader) answeringLocked(v *fleet.View) map[string]downloads.Machine {
 	machines := make(map[string]downloads.Machine, len(l.contacts))
-	for m := range v.Members() {
+	for m := range v.ReadMembers() {
 		if c := l.contacts[m.ID]; c != nil && c.answers {
 			machines[m.ID] = downloads.Machine{
 				ID: m.ID, Site: c.site, Voter: m.Role == fleet.RoleVoter, Stored: c.stored,

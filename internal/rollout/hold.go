@@ -55,7 +55,7 @@ func (l *leader) updateHolds(ctx context.Context) (willEnd bool, err error) {
 	var commands []fleet.Command
 
 	l.mu.Lock()
-	for m := range l.node.View().Members() {
+	for m := range l.node.View().ReadMembers() {
 		hold := m.Deployment.Hold
 		if hold.At(now) != hold { // At returns an empty hold once the time is up.
 			commands = append(commands, fleet.ExpireHold(m.ID, now))

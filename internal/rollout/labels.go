@@ -129,8 +129,8 @@ func (s *Service) LabelMismatch(m *fleet.Member) *api.LabelMismatch {
 func (s *Service) showLabelMismatches(v *fleet.View) {
 	count := 0
 	var example, fix string
-	for m := range v.Members() {
-		if mismatch := s.LabelMismatch(&m); mismatch != nil {
+	for m := range v.ReadMembers() {
+		if mismatch := s.LabelMismatch(m); mismatch != nil {
 			count++
 			example = fmt.Sprintf("Scripts on %s see %s", s.name(m.ID), mismatch)
 			fix = labelCommand(s.name(m.ID), mismatch.Keys[0], m.Labels) // One label is enough for the example.

@@ -224,7 +224,7 @@ func (l *leader) grant(ctx context.Context, planned *planner.Plan) error {
 	defer l.mu.Unlock()
 	for _, attempt := range attempts {
 		if m, isMember := v.Member(attempt.ID); isMember {
-			l.followAttemptLocked(ctx, v, m, l.contactLocked(m.ID))
+			l.followAttemptLocked(ctx, v, &m, l.contactLocked(m.ID))
 		}
 	}
 	return nil
@@ -236,13 +236,13 @@ func (l *leader) grant(ctx context.Context, planned *planner.Plan) error {
 // If a probe fails, the next plan waits for that canary instead.
 // A canary that already failed its last probe needs no new one, because the plan knows about that.
 func (l *leader) heldCanariesAnswer(ctx context.Context, v *fleet.View, facts planner.Facts) bool {
-	for m := range v.Members() {
+	for m := range v.ReadMembers() {
 		deployment := &m.Deployment
 		heldCanary := deployment.Hold.On && deployment.IsCanary() && deployment.State == fleet.AttemptRunning
 		if !heldCanary || !facts.Contacts[m.ID].Answers {
 			continue
 		}
-		if !l.probe(ctx, v, m) { // no answer
+		if !l.probe(ctx, v, *m) { // no answer
 			return false
 		}
 	}

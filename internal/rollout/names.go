@@ -15,8 +15,8 @@ import (
 // It reads each list once in a term, in the background. An unreadable one only costs a warning.
 func (l *leader) readListedNames(ctx context.Context, v *fleet.View) {
 	targets := map[int]bool{}
-	for m := range v.Members() {
-		if push := v.Rollout().NewestFor(&m); push != nil {
+	for m := range v.ReadMembers() {
+		if push := v.Rollout().NewestFor(m); push != nil {
 			targets[push.Number] = true
 		}
 	}

@@ -37,7 +37,7 @@ func (s *Service) Facts(v *fleet.View) planner.Facts {
 	// provisioning helper must still know which machines are online. So count each connected machine as online.
 	facts.Settling = time.Since(l.since) < settleTime
 	facts.Contacts = map[string]planner.Contact{}
-	for m := range v.Members() {
+	for m := range v.ReadMembers() {
 		if s.node.Connected(m.ID) {
 			facts.Contacts[m.ID] = planner.Contact{}
 		}
@@ -239,8 +239,8 @@ func (s *Service) Measure(out *metrics.Snapshot) {
 	out.Set(metrics.RolloutUnselected, float64(status.Unselected))
 
 	machines := map[planner.State]float64{}
-	for m := range v.Members() {
-		state, _ := p.StateOf(&m)
+	for m := range v.ReadMembers() {
+		state, _ := p.StateOf(m)
 		machines[state]++
 	}
 	delete(machines, planner.Unconfigured) // These machines have nothing to apply, and get no gauge.
@@ -265,8 +265,8 @@ func (s *Service) showHealth(p *planner.Plan, changes []planner.Verdict) {
 
 	count := 0
 	example := ""
-	for m := range v.Members() {
-		if state, _ := p.StateOf(&m); state.NeedsAttention() && !planner.RebootsLater(state, &m) {
+	for m := range v.ReadMembers() {
+		if state, _ := p.StateOf(m); state.NeedsAttention() && !planner.RebootsLater(state, m) {
 			count++
 			example = fmt.Sprintf("%s (%s)", v.NameOf(m.ID), state)
 		}
@@ -282,7 +282,7 @@ func (s *Service) showHealth(p *planner.Plan, changes []planner.Verdict) {
 func (s *Service) showDrift(v *fleet.View) {
 	count := 0
 	var name, files string
-	for m := range v.Members() {
+	for m := range v.ReadMembers() {
 		if m.Deployment.Drift != "" {
 			count++
 			name = s.name(m.ID)
@@ -314,13 +314,13 @@ func (s *Service) showWaits(p *planner.Plan) {
 	count := 0
 	var oldest int64
 	example := ""
-	for m := range p.View().Members() {
+	for m := range p.View().ReadMembers() {
 		since := m.Deployment.BehindSince
 		if since == 0 {
 			continue
 		}
-		state, cause := p.StateOf(&m)
-		if !p.WaitsTooLong(state, &m) {
+		state, cause := p.StateOf(m)
+		if !p.WaitsTooLong(state, m) {
 			continue
 		}
 
