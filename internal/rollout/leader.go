@@ -158,6 +158,9 @@ func (l *leader) step(ctx context.Context) (busy bool, err error) {
 		}
 		return true, l.grant(ctx, next)
 	}
+	if !next.Busy { // The change for which a command waits may just have ended.
+		l.wakeVerdict.Send()
+	}
 	return next.Busy || facts.Settling, l.logStops(ctx, v, changes)
 }
 

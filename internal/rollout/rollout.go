@@ -92,12 +92,16 @@ type Service struct {
 	// Describer reuses them, so that describing one machine needs no pass over all machines.
 	basis atomic.Pointer[planner.Basis]
 
-	wakeLeader async.Signal // makes the leader plan again
+	wakeLeader  async.Signal // makes the leader plan again
+	wakeVerdict async.Signal // makes one waiting GetVerdict look again before its next poll
 }
 
 // New returns a Service that does nothing until Loop is called. It fails if it cannot read SecretsDir.
 func New(cfg Config) (_ *Service, err error) {
-	s := &Service{cfg: cfg, node: cfg.Node, store: cfg.Bundles, wakeLeader: make(async.Signal, 1)}
+	s := &Service{
+		cfg: cfg, node: cfg.Node, store: cfg.Bundles,
+		wakeLeader: make(async.Signal, 1), wakeVerdict: make(async.Signal, 1),
+	}
 	s.uploads.byBundle = map[fleet.Bundle]*incoming{}
 	s.secrets, err = s.openSecrets()
 	return s, err

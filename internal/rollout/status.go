@@ -13,7 +13,6 @@ import (
 	"pace-node/internal/api/metrics"
 	"pace-node/internal/fleet"
 	"pace-node/internal/planner"
-	"pace-node/internal/util/async"
 	"pace-node/internal/util/display"
 )
 
@@ -174,8 +173,8 @@ func (s *Service) GetVerdict(ctx context.Context, from api.Sender, request api.V
 	// A verdict looks at every machine, so a larger fleet is polled less often.
 	poll := min(100*time.Millisecond+time.Duration(s.node.View().Len())*time.Millisecond, verdictWait)
 	for began := time.Now(); ; {
-		if request.Seen != "" { // A first request is answered at once. A later one sleeps before each look.
-			if !async.Sleep(ctx, poll) {
+		if request.Seen != "" { // A first request is answered at once. A later one waits before each look.
+			if !s.wakeVerdict.Wait(ctx, time.After(poll)) {
 				return api.Verdict{}, ctx.Err()
 			}
 		}
