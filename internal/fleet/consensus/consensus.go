@@ -23,6 +23,7 @@ var (
 	ErrNotLeader      = errors.New("this machine does not lead its fleet")
 	ErrLeadershipLost = errors.New("the leader changed before the result was known")
 	ErrTimeout        = errors.New("no majority of voters answered in time")
+	ErrSlowStart      = errors.New("the disk or the processors are too busy. Check their load, and start the node again")
 	ErrNoSuccessor    = errors.New("no other voter can take over leadership")
 	ErrClosed         = errors.New("the consensus store is closed")
 	ErrOtherFleet     = errors.New("the consensus store belongs to another fleet")
@@ -157,6 +158,9 @@ func Open(ctx context.Context, cfg Config) (*Consensus, error) {
 	}
 
 	if err := c.leadAlone(ctx); err != nil {
+		if errors.Is(err, ErrTimeout) { // A sole voter waits for no majority, but only for its own machine.
+			err = ErrSlowStart
+		}
 		cause := cmp.Or(c.Err(), c.WriteErr(), err) // A failed store explains more than the timeout that follows.
 		err = fmt.Errorf("start the fleet's log in %s: %w", cfg.Dir, cause)
 		return nil, errors.Join(err, c.Close())

@@ -94,6 +94,18 @@ func TestFormerLeaderCatchesUpAfterAFullDisk(t *testing.T) {
 	})
 }
 
+func TestSoleVoterStartsAgainAfterASlowStart(t *testing.T) {
+	simulate(t, func(q *testFleet) {
+		var d disk
+		d.hangAt.Store(new("term.before"))
+		time.AfterFunc(2*startTimeout, func() { close(d.resume) })
+		if err := q.tryStart("n-a", d.configure); !errors.Is(err, ErrSlowStart) {
+			q.Fatalf("a start whose election hangs: %v", err)
+		}
+		q.must(q.tryApply(q.start("n-a")))
+	})
+}
+
 func TestFailedTransfersDoNotBlockALaterTerm(t *testing.T) {
 	simulate(t, func(q *testFleet) {
 		var d disk
