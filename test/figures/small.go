@@ -44,7 +44,11 @@ func (r *run) awaitHTTP(n *lab.Node, path string) {
 // awaitMetric waits until a series is at least minimum.
 func (r *run) awaitMetric(n *lab.Node, series string, minimum int, interval time.Duration) {
 	r.poll(fmt.Sprintf("%s of %s reaches %d", series, n.Name, minimum), interval, func() bool {
-		return n.Metric(series) >= float64(minimum)
+		value, err := n.TryMetric(series)
+		if err != nil { // The node drops a request that it has found no time to read within five seconds.
+			r.Logf("%v", err)
+		}
+		return value >= float64(minimum)
 	})
 }
 

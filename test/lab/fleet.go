@@ -138,14 +138,21 @@ func (n *Node) Clears(check string) {
 // Metric returns one series, such as name{label="value"}. The series must exist.
 func (n *Node) Metric(series string) float64 {
 	n.t.Helper()
+	value, err := n.TryMetric(series)
+	Check(n.t, err)
+	return value
+}
+
+// TryMetric is Metric for a node that may not answer.
+func (n *Node) TryMetric(series string) (float64, error) {
 	status, body := n.Host.Get("http://" + n.Admin + "/metrics")
 	_, rest, _ := strings.Cut(body, "\n"+series+" ")
 	text, _, _ := strings.Cut(rest, "\n")
 	value, err := strconv.ParseFloat(text, 64)
 	if err != nil {
-		n.t.Fatalf("%s has no metric %s: status %d: %.200s", n.Name, series, status, body)
+		return 0, fmt.Errorf("%s has no metric %s: status %d: %.200s", n.Name, series, status, body)
 	}
-	return value
+	return value, nil
 }
 
 // AwaitMetric waits until a series is at least minimum.

@@ -4,6 +4,7 @@ package main
 
 import (
 	"crypto/rand"
+	"errors"
 	"flag"
 	"fmt"
 	"log"
@@ -12,6 +13,7 @@ import (
 	"path/filepath"
 
 	"pace-node/internal/executor"
+	"pace-node/internal/fleet/consensus"
 	"pace-node/internal/machine/config"
 	"pace-node/internal/node"
 	"pace-node/internal/transport"
@@ -32,7 +34,12 @@ func main() {
 	for starter := range starters {
 		go func() {
 			for i := starter; i < *count; i += starters {
-				if err := start(*dir, fmt.Sprint("m", *first+i), *seed, *host, *trust); err != nil {
+				name := fmt.Sprint("m", *first+i)
+				err := start(*dir, name, *seed, *host, *trust)
+				for errors.Is(err, consensus.ErrSlowStart) { // Start it again, as a service manager would.
+					err = start(*dir, name, *seed, *host, *trust)
+				}
+				if err != nil {
 					log.Fatal(err)
 				}
 			}
