@@ -115,23 +115,39 @@ var rollout = measurement{
 	},
 }
 
-// smallPush pushes a script and five configuration files to 50 machines, five times over.
+// turn lets one checkout work at a time. A channel serves those who wait in order, so two checkouts alternate.
+var turn = make(chan struct{}, 1)
+
+func inTurn(f func()) {
+	turn <- struct{}{}
+	defer func() { <-turn }()
+	f()
+}
+
+// smallPush pushes a script and five configuration files to 50 machines, many times over.
+// The times of one fleet drift by a fifth within a minute. So two checkouts take turns at each push.
 var smallPush = measurement{
-	rows:   []row{{"small-push-time", seconds, 0}},
-	rounds: 1,
+	rows:       []row{{"small-push-time", seconds, 0}},
+	rounds:     1,
+	sideBySide: true,
 	measure: func(r *run) {
-		leader, key := r.trustingFleet(r.size(50, 3))
+		var leader *lab.Node
+		var key string
+		inTurn(func() { leader, key = r.trustingFleet(r.size(50, 3)) })
+		defer inTurn(func() {}) // The cleanup must not slow down the other checkout's last push.
 		site := lab.TempDir(r)
 		lab.Script(r, site+"/apply", "test -s 0.conf")
 
-		for push := range r.size(5, 1) {
+		for push := range r.size(15, 1) {
 			for file := range 5 {
 				line := fmt.Sprintf("setting-%d = %d\n", file, push)
 				lab.WriteFile(r, fmt.Sprintf("%s/%d.conf", site, file), strings.Repeat(line, 100))
 			}
-			r.time("small-push-time", func() {
-				leader.Run("push", site, "--key="+key, "--soak=0")
-				leader.AwaitFleet("has rolled out the bundle", lab.Fleet.AllHaveBundle)
+			inTurn(func() {
+				r.time("small-push-time", func() {
+					leader.Run("push", site, "--key="+key, "--soak=0")
+					leader.AwaitFleet("has rolled out the bundle", lab.Fleet.AllHaveBundle)
+				})
 			})
 		}
 	},
