@@ -23,7 +23,7 @@ var (
 	ErrNotLeader      = errors.New("this machine does not lead its fleet")
 	ErrLeadershipLost = errors.New("the leader changed before the result was known")
 	ErrTimeout        = errors.New("no majority of voters answered in time")
-	ErrSlowStart      = errors.New("the disk or the processors are too busy. Check their load, and start the node again")
+	ErrSlowStart      = errors.New("it timed out. Check the load of the disk and the processors, and start again")
 	ErrNoSuccessor    = errors.New("no other voter can take over leadership")
 	ErrClosed         = errors.New("the consensus store is closed")
 	ErrOtherFleet     = errors.New("the consensus store belongs to another fleet")
@@ -157,8 +157,11 @@ func Open(ctx context.Context, cfg Config) (*Consensus, error) {
 		return c, nil
 	}
 
+	deadline := time.Now().Add(startTimeout)
+	ctx, cancel := context.WithDeadline(ctx, deadline)
+	defer cancel()
 	if err := c.leadAlone(ctx); err != nil {
-		if errors.Is(err, ErrTimeout) { // A sole voter waits for no majority, but only for its own machine.
+		if time.Until(deadline) <= 0 { // A sole voter needs no majority, so only this machine can be slow.
 			err = ErrSlowStart
 		}
 		cause := cmp.Or(c.Err(), c.WriteErr(), err) // A failed store explains more than the timeout that follows.
@@ -221,9 +224,6 @@ func (c *Consensus) soleVoter() bool {
 
 // leadAlone elects the only voter without waiting for a timeout. It then creates or recovers the fleet if needed.
 func (c *Consensus) leadAlone(ctx context.Context) error {
-	ctx, cancel := context.WithTimeout(ctx, startTimeout)
-	defer cancel()
-
 	// Pretend that a leader has handed over to this voter. On that request, raft starts an election at once.
 	header := raft.RPCHeader{ProtocolVersion: raft.ProtocolVersionMax}
 	elect := raft.RPC{Command: &raft.TimeoutNowRequest{RPCHeader: header}, RespChan: discardResponse()}

@@ -37,6 +37,7 @@ func main() {
 				name := fmt.Sprint("m", *first+i)
 				err := start(*dir, name, *seed, *host, *trust)
 				for errors.Is(err, consensus.ErrSlowStart) { // Start it again, as a service manager would.
+					log.Print(err)
 					err = start(*dir, name, *seed, *host, *trust)
 				}
 				if err != nil {
