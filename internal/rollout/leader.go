@@ -74,11 +74,16 @@ func (s *Service) Lead(ctx context.Context) {
 	defer l.workers.Wait()
 	l.workers.Go(func() { l.surveyMachines(ctx) })
 
+	wasBusy := false
 	for {
 		busy, err := l.step(ctx)
 		if err != nil {
 			s.cfg.Logger.Debug("Cannot advance the rollout", "error", err)
 		}
+		if wasBusy && !busy { // The change for which a command waits has probably just ended.
+			s.wakeVerdict.Send()
+		}
+		wasBusy = busy
 
 		// Before the first push, an idle leader needs no tick, because Service.Changed wakes it for that push.
 		var tick <-chan time.Time
@@ -157,9 +162,6 @@ func (l *leader) step(ctx context.Context) (busy bool, err error) {
 			return true, nil
 		}
 		return true, l.grant(ctx, next)
-	}
-	if !next.Busy { // The change for which a command waits may just have ended.
-		l.wakeVerdict.Send()
 	}
 	return next.Busy || facts.Settling, l.logStops(ctx, v, changes)
 }
