@@ -107,7 +107,7 @@ func (v *View) IsMember(id string, key identity.PublicKey) bool {
 // Members returns a copy of each member, sorted by id.
 func (v *View) Members() iter.Seq[Member] { return membersOf(v.members.byID.all()) }
 
-// ReadMembers is Members without the copies, which have a kilobyte each. It is for the loops that run at each step of a
+// ReadMembers is Members without the copies, which take a kilobyte each. It is for the loops that run at each step of a
 // rollout. The members are read-only, because other views and goroutines share them.
 func (v *View) ReadMembers() iter.Seq[*Member] {
 	return func(yield func(*Member) bool) {

@@ -115,7 +115,7 @@ var rollout = measurement{
 	},
 }
 
-// turn lets one checkout work at a time. A channel serves those who wait in order, so two checkouts alternate.
+// turn lets one checkout work at a time. Blocked senders get a channel in order, so two checkouts alternate.
 var turn = make(chan struct{}, 1)
 
 func inTurn(f func()) {

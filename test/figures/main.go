@@ -30,7 +30,7 @@ type measurement struct {
 	rows    []row
 	rounds  int
 	measure func(*run)
-	// sideBySide measures both checkouts at the same time. That suits procedures that mostly wait.
+	// sideBySide measures both checkouts at the same time. That suits procedures that mostly wait, or take turns.
 	sideBySide bool
 	// background starts the procedure first, and lets the measurements above it in the table run meanwhile.
 	// That suits procedures that wait for minutes. It implies sideBySide.

@@ -45,7 +45,7 @@ func (r *run) awaitHTTP(n *lab.Node, path string) {
 func (r *run) awaitMetric(n *lab.Node, series string, minimum int, interval time.Duration) {
 	r.poll(fmt.Sprintf("%s of %s reaches %d", series, n.Name, minimum), interval, func() bool {
 		value, err := n.TryMetric(series)
-		if err != nil { // The node drops a request that it has found no time to read within five seconds.
+		if err != nil { // The node drops a request that it could not read within five seconds.
 			r.Logf("%v", err)
 		}
 		return value >= float64(minimum)

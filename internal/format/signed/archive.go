@@ -223,7 +223,7 @@ func ReadArchive(archive io.Reader, visit func(entry *tar.Header, content io.Rea
 		}
 		largeFilesEnded = largeFilesEnded || endsLargeFiles(entry)
 
-		// files ends with the entry anyway. But with a known limit, io.Copy needs only a small buffer for a small file.
+		// The tar reader already stops at the entry's end. The limit lets io.Copy use a small buffer for a small file.
 		if err := visit(entry, io.LimitReader(files, entry.Size)); err != nil {
 			return err
 		}

@@ -214,7 +214,7 @@ func (f *follower) copy(most int64) int64 {
 
 	size, _ := file.Seek(0, io.SeekEnd)
 	length := max(min(most, size-f.copied), 0)
-	n, _ := io.CopyN(f.to, io.NewSectionReader(file, f.copied, length), length)
+	n, _ := io.CopyN(f.to, io.NewSectionReader(file, f.copied, length), length) // Copy would allocate 32 kB.
 	f.copied += n
 	return size
 }
