@@ -231,28 +231,45 @@ func BenchmarkStep(b *testing.B) {
 	}
 	start.play("push all ok; run")
 
-	for _, c := range []struct {
-		name, commands string
-		behind         int // the plan is measured once no more machines than this lack the push
-	}{
-		{"idle", "", machines},
-		{"start", "push all ok", machines},
-		{"mid-push", "push all ok", machines / 2},
-		{"start with stages", "order role=lab role=db; push all ok", machines},
-		{"mid-push with stages", "order role=lab role=db; push all ok", machines / 2},
-	} {
+	// prepare plays commands until no more than behind machines lack the push. It returns a function that times a plan.
+	prepare := func(commands string, behind int) func() time.Duration {
 		w := start.clone()
-		w.play(c.commands)
-		for len(w.behind()) > c.behind {
+		w.play(commands)
+		for len(w.behind()) > behind {
 			w.tick(true)
 		}
 
 		facts := w.facts()
+		return func() time.Duration {
+			began := time.Now()
+			planner.FoldStops(planner.New(w.state.View(), facts).Changes())
+			return time.Since(began)
+		}
+	}
+
+	idle := prepare("", machines)
+	b.Run("idle", func(b *testing.B) {
+		for b.Loop() {
+			idle()
+		}
+	})
+
+	for _, c := range []struct {
+		name   string
+		behind int
+	}{{"start", machines}, {"mid-push", machines / 2}} {
+		plain := prepare("push all ok", c.behind)
+		staged := prepare("order role=lab role=db; push all ok", c.behind)
+
+		// The two take turns, because a machine's speed can change by more than their difference.
 		b.Run(c.name, func(b *testing.B) {
-			b.ReportAllocs()
+			var plainTime, stagedTime time.Duration
 			for b.Loop() {
-				planner.FoldStops(planner.New(w.state.View(), facts).Changes())
+				plainTime += plain()
+				stagedTime += staged()
 			}
+			b.ReportMetric(float64(plainTime)/float64(b.N), "ns/op")
+			b.ReportMetric(float64(stagedTime)/float64(plainTime), "times-with-stages")
 		})
 	}
 }
