@@ -12,7 +12,7 @@ import (
 	"pace-node/internal/cli/ui"
 	"pace-node/internal/cli/workstation"
 	"pace-node/internal/machine/config"
-	"pace-node/internal/machine/host"
+	"pace-node/internal/util/display"
 )
 
 func doctorCmd(s *session.Session) *cobra.Command {
@@ -37,7 +37,7 @@ func doctorCmd(s *session.Session) *cobra.Command {
 		usesOtherHost := err == nil && state.Host != ""
 		if usesOtherHost && len(args) == 0 {
 			s.UI.Note("this checks the computer that you type on; for the host in use, add --via=%s",
-				host.QuoteForUser(state.Host))
+				display.Argument(state.Host))
 		}
 		if *reportFile != "" && len(args) > 0 {
 			return ui.UsageError("To name the archive, write --report=FILE. For another machine, use --via=HOST.",

@@ -157,15 +157,12 @@ func heard(ms *int64, suffix string) string {
 func minutesLeft(w api.AutoApprove) int64 { return (max(w.LeftMS, 0) + 59_999) / 60_000 }
 
 // flagCommand returns a pace-node command to paste, or "" if value is not safe in a shell.
-// The command ends with s.NodeFlags, except for those that are not safe in a shell.
+// The command ends with s.NodeFlags, so that it reaches the same node.
 func flagCommand(s *session.Session, flag, value string) string {
 	if !display.Pasteable(value) {
 		return ""
 	}
-	safe := slicesx.Filter(s.NodeFlags, func(flag string) bool {
-		return display.Pasteable(strings.TrimLeft(flag, "-"))
-	})
-	return strings.Join(append([]string{"pace-node --" + flag + "=" + value}, safe...), " ")
+	return strings.TrimSpace("pace-node --" + flag + "=" + value + " " + display.Arguments("", s.NodeFlags))
 }
 
 func printIdentity(s *session.Session) error {

@@ -23,7 +23,6 @@ import (
 	"pace-node/internal/cli/signing"
 	"pace-node/internal/cli/ui"
 	"pace-node/internal/format/signed"
-	"pace-node/internal/machine/host"
 	"pace-node/internal/util/display"
 	"pace-node/internal/util/slicesx"
 )
@@ -228,7 +227,7 @@ func noteMissingShell(out *ui.Console, argv []string, results []api.RunMachine) 
 
 	if strings.ContainsAny(argv[0], " |;&<>") && slices.ContainsFunc(results, foundNoProgram) {
 		out.Note("unlike ssh, run uses no shell, so %s was taken as the name of one program. "+
-			"Leave out the quotes, or write: -- sh -c %[1]s", host.QuoteForUser(argv[0]))
+			"Leave out the quotes, or write: -- sh -c %[1]s", display.Argument(argv[0]))
 	}
 }
 

@@ -13,7 +13,6 @@ import (
 	"pace-node/internal/cli/session"
 	"pace-node/internal/cli/ui"
 	"pace-node/internal/fleet"
-	"pace-node/internal/machine/host"
 	"pace-node/internal/planner"
 	"pace-node/internal/util/display"
 	"pace-node/internal/util/slicesx"
@@ -327,7 +326,7 @@ func showDashboard(s *session.Session) error {
 	// the workstation has just reached it, which is known to work.
 	if s.ReachedVia != "" {
 		withoutHost := page.Tunnel[:strings.LastIndexByte(page.Tunnel, ' ')+1]
-		page.Tunnel = withoutHost + host.ShellQuote(s.ReachedVia)
+		page.Tunnel = withoutHost + display.Argument(s.ReachedVia)
 	}
 	return s.UI.Print(page, func(t *ui.Text) {
 		if s.ReachedVia == "" {

@@ -391,7 +391,7 @@ func (p *Plan) replaceCommand(m *machine, c fleet.Change) string {
 		if c.Value == "" { // No selector names the machines that have lost a label.
 			return fmt.Sprintf("pacectl label %s %s=VALUE", p.name(m.ID), c.Name)
 		}
-		return fmt.Sprintf("pacectl label %s=%s %[1]s=VALUE", c.Name, c.Value)
+		return fmt.Sprintf("pacectl label %s %s=VALUE", display.Argument(c.Name+"="+c.Value), c.Name)
 	}
 	return ""
 }

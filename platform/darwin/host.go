@@ -18,6 +18,7 @@ import (
 
 	"pace-node/internal/api/socket"
 	"pace-node/internal/machine/host"
+	"pace-node/internal/util/display"
 )
 
 // These must match the files in packaging/macos.
@@ -98,7 +99,7 @@ func checkSettingsFile(file string) error {
 		owner := int(info.Sys().(*syscall.Stat_t).Uid)
 		if owner != os.Geteuid() || info.Mode()&0o022 != 0 { // 0o022: the group or others may write.
 			return fmt.Errorf("others can change %s, and may have planted settings. Move it away: sudo mv %s %s",
-				path, host.ShellQuote(path), host.ShellQuote(path+".foreign"))
+				path, display.Argument(path), display.Argument(path+".foreign"))
 		}
 	}
 	return nil

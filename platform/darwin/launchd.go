@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"pace-node/internal/machine/host"
+	"pace-node/internal/util/display"
 	"pace-node/packaging"
 )
 
@@ -162,7 +163,7 @@ func (l launchd) updateFirewall(ctx context.Context, name, action string, report
 
 	if _, err := l.run(ctx, firewall, action, program); err != nil {
 		report.Notef("cannot update the application firewall. If it is on, run: sudo %s %s %s",
-			firewall, action, host.ShellQuote(program))
+			firewall, action, display.Argument(program))
 	}
 }
 

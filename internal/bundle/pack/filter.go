@@ -7,7 +7,7 @@ import (
 	"path/filepath"
 	"strings"
 
-	"pace-node/internal/machine/host"
+	"pace-node/internal/util/display"
 )
 
 // Filter changes which files are packed. Its patterns are those of path.Match. If both lists match, Exclude wins.
@@ -136,7 +136,7 @@ var patternEscaper = strings.NewReplacer("[", "[[]", "*", "[*]", "?", "[?]")
 // excludeFlag returns the flag that leaves out one path, and no file of that name in another folder.
 // The path may come from somebody else's commit, so the flag is quoted for a shell.
 func excludeFlag(name string) string {
-	return host.QuoteForUser("--exclude=/" + patternEscaper.Replace(name))
+	return display.Argument("--exclude=/" + patternEscaper.Replace(name))
 }
 
 // matchExclude compares a path with all patterns of Exclude, and records those that match.

@@ -188,7 +188,7 @@ func printSideEffects(t *ui.Text, groups []api.SideEffect, suggest func(purpose,
 		}
 		hasReasons := group.Kind == api.FilesDiscarded || group.Kind == api.FilesLeft || group.Kind == api.FilesStale
 		if hasReasons && endsKind && len(group.Machines) > 0 {
-			t.Line("%s", suggest("To see the reason", "pacectl output "+display.Word(group.Machines[0])))
+			t.Line("%s", suggest("To see the reason", "pacectl output "+display.Argument(group.Machines[0])))
 		}
 	}
 }
@@ -212,9 +212,9 @@ func failedInAttempt(m planner.MachineVerdict) bool {
 func commandToExplain(m planner.MachineVerdict) string {
 	scriptFailed := failedInAttempt(m) && m.State != planner.Missing // A missing machine has only stopped answering.
 	if m.LastLine != "" || scriptFailed {
-		return "pacectl output " + display.Word(m.Name)
+		return "pacectl output " + display.Argument(m.Name)
 	}
-	return "pacectl show " + display.Word(m.Name)
+	return "pacectl show " + display.Argument(m.Name)
 }
 
 // PrintDelay says what has stopped a change or what it waits for, and which commands help.
@@ -237,7 +237,7 @@ func PrintDelay(t *ui.Text, indent string, verdict planner.Verdict, suggest func
 			t.Line(indent+"%s", suggest("To see why", verdict.Remedy))
 		}
 		if isSecret && !isRemoval && !verdict.Replaces {
-			command := "pacectl secret set " + display.Word(name)
+			command := "pacectl secret set " + display.Argument(name)
 			t.Line(indent+"%s", suggest("If the value is wrong, set the right one", command))
 		}
 		purpose := "If the change is good, retry it now, also on other machines"

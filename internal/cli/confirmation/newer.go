@@ -78,7 +78,7 @@ func fixForNewer(newer api.NewerData) string {
 		}
 		return suggest.SetSecret(newer.Name, nil)
 	case api.NewerLabel:
-		return "pacectl label " + display.Word(newer.Example) + " " + display.Word(newer.Name+"=VALUE")
+		return "pacectl label " + display.Argument(newer.Example) + " " + display.Argument(newer.Name+"=VALUE")
 	}
 	return "pacectl push FOLDER"
 }

@@ -23,6 +23,7 @@ import (
 	"pace-node/internal/machine/statedir"
 	"pace-node/internal/store"
 	"pace-node/internal/system/durable"
+	"pace-node/internal/util/display"
 )
 
 // CheckedBackup is a backup's file that was read to its end, and can be restored. The file must stay open.
@@ -307,7 +308,7 @@ func (r *Restoration) nextSteps() []string {
 		"This machine replaces " + cmp.Or(old.Name, old.ID) + " with a new key, and is the fleet's only voter. Next:",
 		"  1. Machines behind NAT look for a voter at " + address + ", and at the names in their invites.",
 		"     Give this machine that address, or point such a name to it.",
-		"     The old voter's service had these settings: " + cmp.Or(strings.Join(r.settings(), " "), "none"),
+		"     The old voter's service had these settings: " + cmp.Or(display.Arguments("", r.settings()), "none"),
 		"  2. A backup has no trusted keys. Add yours: pacectl trust FILE.pub",
 		"  3. Start pace-node.",
 		"  4. On your workstation, run: pacectl recover --confirm=" + key +

@@ -148,7 +148,7 @@ func (s *Shell) start(stderr io.Writer) error {
 
 	failure := &api.Failure{Code: api.CodeNoAnswer, Exit: config.ExitNoAnswer,
 		Reason: "cannot log in to " + s.Host + " over ssh",
-		Remedy: "Check that this works: ssh " + host.QuoteForUser(s.Host) + " sh -c id"}
+		Remedy: "Check that this works: ssh " + display.Argument(s.Host) + " sh -c id"}
 	if status := s.ssh.ProcessState.ExitCode(); status >= 0 && status != sshFailed {
 		failure.Code = CodeNoShell
 		failure.Reason = "the login on " + s.Host + " does not start sh"

@@ -9,7 +9,6 @@ import (
 	"pace-node/internal/api"
 	"pace-node/internal/cli/ui"
 	"pace-node/internal/machine/config"
-	"pace-node/internal/machine/host"
 	"pace-node/internal/system/process"
 	"pace-node/internal/util/async"
 	"pace-node/internal/util/display"
@@ -128,7 +127,7 @@ func (s *Shell) askUntilRoot(out *ui.Console) (password string, err error) {
 		}
 		if tries == passwordTries {
 			return "", s.noRoot("sudo has refused: "+err.Error(),
-				"Check that this works: ssh -t "+host.QuoteForUser(s.Host)+" sudo sh -c id")
+				"Check that this works: ssh -t "+display.Argument(s.Host)+" sudo sh -c id")
 		}
 		out.Note("the password is wrong, or your account may not use sudo. To skip this host, press Enter")
 	}

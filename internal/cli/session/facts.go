@@ -22,7 +22,7 @@ var BuiltInFactsHelp = "Built in: " + strings.Join(wire.BuiltInFacts, ", ") + ".
 // machine can claim any fact.
 func RefuseFacts(words ...string) error {
 	if at := slices.IndexFunc(words, selector.IsFact); at >= 0 {
-		hint := "Use names or labels. To list those machines, run: pacectl machines " + display.Word(words[at])
+		hint := "Use names or labels. To list those machines, run: pacectl machines " + display.Argument(words[at])
 		return ui.UsageError(hint,
 			"facts select only for the list of machines and for run, because a machine can claim any fact")
 	}

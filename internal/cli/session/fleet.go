@@ -61,7 +61,7 @@ func (f *Fleet) Arg(m Member) string { return ArgOf(m) }
 // ambiguous or not safe in a shell.
 func ArgOf(m Member) string {
 	if UniqueName(m) && display.Pasteable(m.Name) {
-		return m.Name
+		return display.Argument(m.Name)
 	}
 	return display.Word(m.ID)
 }
@@ -99,7 +99,7 @@ func (s *Session) FleetOnVoter() (*Fleet, error) {
 	}
 
 	leader := cmp.Or(f.Leader, &api.Machine{Name: "VOTER"}) // Without a leader, the advice has a placeholder.
-	voter := display.Word(leader.Name)
+	voter := display.Argument(leader.Name)
 	return nil, ui.Refusal("refused-by-rule", "Run it on "+voter+", or add --via="+voter,
 		"only a voter can do this, and %s is a learner", f.Self.Name)
 }

@@ -6,7 +6,7 @@ import (
 	"regexp"
 	"strings"
 
-	"pace-node/internal/machine/host"
+	"pace-node/internal/util/display"
 	"pace-node/internal/util/slicesx"
 	"pace-node/internal/util/suggest"
 )
@@ -58,7 +58,7 @@ func (s *Session) Hint(advice string) string {
 func (s *Session) withNodeHost(command string) string {
 	hostname, _ := os.Hostname()
 	name := cmp.Or(s.Via.Host, s.ReachedVia, hostname, "THIS-HOST")
-	return strings.Replace(command, "--via=THIS-HOST", "--via="+host.QuoteForUser(name), 1)
+	return strings.Replace(command, "--via=THIS-HOST", "--via="+display.Argument(name), 1)
 }
 
 // Remedy returns a command that fixes a problem, and says where to run it if the user's own shell will not do.
@@ -110,7 +110,7 @@ func (s *Session) invocation(name string, wholeFleet bool) string {
 	} else if s.StartedWithSudo() {
 		words = append([]string{"sudo"}, words...)
 	}
-	return strings.Join(slicesx.Map(words, host.QuoteForUser), " ")
+	return strings.Join(slicesx.Map(words, display.Argument), " ")
 }
 
 // StartedWithSudo reports whether the user typed sudo before this command.

@@ -10,6 +10,7 @@ import (
 	"pace-node/internal/format/selector"
 	"pace-node/internal/util/display"
 	"pace-node/internal/util/slicesx"
+	"pace-node/internal/util/suggest"
 )
 
 // Pushes returns the pushes that the fleet keeps, newest first. Before the first push, the list is empty and not nil.
@@ -59,7 +60,7 @@ func (f *Fleet) SelectorWords(only fleet.Selector) []string {
 		if m := WithID(named.Members, word); m.ID != "" {
 			return f.Arg(m)
 		}
-		return display.Word(word)
+		return display.Argument(word)
 	})
 }
 
@@ -105,22 +106,17 @@ func (f *Fleet) FixesForOldID(oldID, newID string, secrets []api.SecretStatus) (
 			return word
 		})
 	}
-	flagsWithNewID := func(flag string, words []string) string {
-		return strings.Join(slicesx.Map(withNewID(words), func(word string) string {
-			return flag + "=" + display.Argument(word)
-		}), " ")
-	}
 
 	for _, secret := range secrets {
 		if slices.Contains(secret.To, oldID) {
-			command := "pacectl secret set " + display.Word(secret.Name) + " " + flagsWithNewID("--to", secret.To)
+			command := suggest.SetSecret(secret.Name, withNewID(secret.To))
 			fixes = append(fixes, "the secret "+secret.Name+" selects the old id. To fix that, run: "+command)
 		}
 	}
 	for _, push := range f.TargetPushes() {
 		var flags []string
 		if slices.Contains(push.Only, oldID) {
-			flags = append(flags, flagsWithNewID("--only", push.Only))
+			flags = append(flags, display.Arguments("--only=", withNewID(push.Only)))
 		}
 		if slices.ContainsFunc(push.Order, func(stage fleet.Stage) bool { return slices.Contains(stage.Only, oldID) }) {
 			for _, stage := range push.Order {

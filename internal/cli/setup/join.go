@@ -134,7 +134,7 @@ func (j *job) cannotReach(inv *invite.Invite, cause error) error {
 		endpoints = append(endpoints, display.Word(voter.Endpoint))
 	}
 	_, port, _ := net.SplitHostPort(inv.Voters[0].Endpoint)
-	voter := host.QuoteForUser(cmp.Or(j.s.Via.Host, "VOTER"))
+	voter := display.Argument(cmp.Or(j.s.Via.Host, "VOTER"))
 
 	return host.WithFix(cause, "cannot reach a voter at "+strings.Join(endpoints, " or ")+": "+cause.Error(),
 		"If the voter has another address, name it with --address. Otherwise open its TCP port "+display.Word(port)+

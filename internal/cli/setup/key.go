@@ -24,6 +24,7 @@ import (
 	"pace-node/internal/machine/host"
 	"pace-node/internal/system/durable"
 	"pace-node/internal/system/process"
+	"pace-node/internal/util/display"
 )
 
 // loadNamedKey loads the public key of --key. For add, that flag defaults to the key of "pacectl use".
@@ -161,7 +162,7 @@ func (j *job) createKey(passphrase []byte) error {
 	}
 	if len(passphrase) == 0 {
 		j.s.UI.Note("the signing key has no passphrase. To give it one, run: ssh-keygen -p -f %s",
-			host.QuoteForUser(file))
+			display.Argument(file))
 	}
 
 	j.KeyFile = file

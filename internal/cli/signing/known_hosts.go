@@ -14,7 +14,7 @@ import (
 	"pace-node/internal/cli/session"
 	"pace-node/internal/cli/ui"
 	"pace-node/internal/cli/workstation"
-	"pace-node/internal/machine/host"
+	"pace-node/internal/util/display"
 )
 
 // KnownFleet fetches the fleet for a command that signs. It fails if the --via host's claim cannot be believed.
@@ -78,7 +78,7 @@ func CheckHostsToUse(state *workstation.State, names []string, claimed, typedID 
 // checkClaim fails if a host has changed its fleet, or if a new host claims a fleet that the workstation knows.
 func checkClaim(state *workstation.State, name, claimed string) error {
 	hint := "It may be hacked. If it is right, confirm the fleet's id with: pacectl use " +
-		host.QuoteForUser(name) + " --fleet-id=ID"
+		display.Argument(name) + " --fleet-id=ID"
 	fleet := "fleet " + claimed
 	if others := state.HostsOf(claimed); len(others) > 0 {
 		fleet += ", which you know from " + ui.List(others)

@@ -21,7 +21,6 @@ import (
 	"pace-node/internal/api"
 	"pace-node/internal/cli/ui"
 	"pace-node/internal/machine/config"
-	"pace-node/internal/machine/host"
 	"pace-node/internal/system/process"
 	"pace-node/internal/util/display"
 )
@@ -246,9 +245,9 @@ func (l *Link) tryPacectl(ctx context.Context, args []string, messages io.Writer
 		return ui.ExitStatus(status)
 	}
 
-	remedy := "Check that this works: ssh " + host.QuoteForUser(l.Host)
+	remedy := "Check that this works: ssh " + display.Argument(l.Host)
 	if status != sshFailed {
-		remedy = "Check that pace-node is installed there, and that this works: ssh " + host.QuoteForUser(l.Host) +
+		remedy = "Check that pace-node is installed there, and that this works: ssh " + display.Argument(l.Host) +
 			" pacectl --version"
 	}
 	if l.hasSeveralHosts() && status != commandNotFound {

@@ -10,6 +10,8 @@ import (
 	"path/filepath"
 	"slices"
 	"syscall"
+
+	"pace-node/internal/util/display"
 )
 
 func owner(info fs.FileInfo) uint32 { return info.Sys().(*syscall.Stat_t).Uid }
@@ -54,7 +56,7 @@ func (h Home) checkPermissions() error {
 		writableByOthers := info.Mode()&0o022 != 0 // by the group, or by everybody
 		if !ownedByRoot || writableByOthers {
 			return fmt.Errorf("other accounts can change %[1]s; check the keys, then run: "+
-				"sudo chown root %[1]s && sudo chmod go-w %[1]s", path)
+				"sudo chown root %[1]s && sudo chmod go-w %[1]s", display.Argument(path))
 		}
 	}
 	return nil

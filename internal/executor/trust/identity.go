@@ -6,6 +6,7 @@ import (
 	"path/filepath"
 
 	"pace-node/internal/system/durable"
+	"pace-node/internal/util/display"
 )
 
 // Under systemd, the node is a service without privileges. A second service, the root unit, runs scripts for it.
@@ -80,7 +81,7 @@ func (v *Verifier) CheckIdentity(claimed Identity) error {
 	otherMachine := recorded.Machine != "" && recorded.Machine != claimed.Machine
 	if otherFleet || otherMachine {
 		return fmt.Errorf("%w; if you expect that, as after a merge, run on it: sudo rm %s",
-			ErrIdentity, v.identityPath())
+			ErrIdentity, display.Argument(v.identityPath()))
 	}
 	return v.WriteJSON(identityFile, claimed)
 }

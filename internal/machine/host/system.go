@@ -9,7 +9,6 @@ import (
 	"os/exec"
 	"path/filepath"
 	"regexp"
-	"runtime"
 	"strings"
 	"time"
 
@@ -78,27 +77,7 @@ func UpdateFile(path, content string, mode fs.FileMode) (changed bool, err error
 // shellWord matches text that needs no quotes in a shell.
 var shellWord = regexp.MustCompile(`^[\w./:@%+=,-]+$`)
 
-// QuoteForUser returns s as one word of a command that the user will paste into a shell on this system.
-func QuoteForUser(s string) string {
-	switch {
-	case runtime.GOOS != "windows":
-		return ShellQuote(s)
-	case windowsWord.MatchString(s):
-		return s
-	case strings.ContainsAny(s, "$`\"“”„"):
-		// PowerShell interprets these even in double quotes. No quoting suits cmd.exe too, so prefer PowerShell.
-		return "'" + singleQuote.ReplaceAllString(s, "$0$0") + "'"
-	}
-	// Double any final backslashes, or they would escape the closing quote.
-	return `"` + s + s[len(strings.TrimRight(s, `\`)):] + `"`
-}
-
-var (
-	windowsWord = regexp.MustCompile(`^[\w./\\-][\w./\\:@+=~-]*$`) // needs no quotes in cmd.exe or PowerShell
-	singleQuote = regexp.MustCompile(`['‘’‚‛]`)                    // PowerShell treats these alike
-)
-
-// ShellQuote returns s as one word for a POSIX shell.
+// ShellQuote returns s as one word of a POSIX shell script. For advice to a person, use display.Argument.
 func ShellQuote(s string) string {
 	if shellWord.MatchString(s) {
 		return s

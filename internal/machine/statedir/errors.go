@@ -6,6 +6,7 @@ import (
 
 	"pace-node/internal/machine/host"
 	"pace-node/internal/system/durable"
+	"pace-node/internal/util/display"
 )
 
 // Errors to test for with errors.Is. The returned errors also name the path and the fix.
@@ -60,7 +61,7 @@ func Explain(err error, path string) error {
 	switch {
 	case durable.IsDiskFull(err):
 		return host.WithFix(err, err.Error(),
-			"No data was lost. Free some disk space for "+host.QuoteForUser(path)+", then start again.")
+			"No data was lost. Free some disk space for "+display.Argument(path)+", then start again.")
 	case isReadOnly(err):
 		return host.WithFix(err, err.Error(),
 			"Nothing was changed. Mount that file system read-write, or use another --state-dir.")

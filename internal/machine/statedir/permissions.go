@@ -9,6 +9,7 @@ import (
 	"strings"
 
 	"pace-node/internal/machine/host"
+	"pace-node/internal/util/display"
 )
 
 // kind says which permissions a path must have. "Others" are all accounts but this one and the administrators.
@@ -167,7 +168,7 @@ func (a acl) check(path string, want kind, self string) error {
 	case hasWrongType:
 		return wrongType(path)
 	case want == kindSecret && reader != "":
-		return readableByOthers(path, reader, fmt.Sprintf(`icacls "%s" /reset`, path))
+		return readableByOthers(path, reader, "icacls "+display.Argument(path)+" /reset")
 	}
 	return nil
 }

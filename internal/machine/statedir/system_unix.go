@@ -10,6 +10,7 @@ import (
 	"syscall"
 
 	"pace-node/internal/machine/host"
+	"pace-node/internal/util/display"
 
 	"golang.org/x/sys/unix"
 )
@@ -31,7 +32,7 @@ func checkPath(path string, want kind) error {
 	mode := info.Mode()
 	owner := int(info.Sys().(*syscall.Stat_t).Uid)
 	self := os.Geteuid()
-	quoted := host.ShellQuote(path)
+	quoted := display.Argument(path)
 	detail := fmt.Sprintf("mode %04o", mode.Perm())
 
 	switch {
@@ -44,7 +45,7 @@ func checkPath(path string, want kind) error {
 		}
 	case owner != self && owner != rootUID:
 		return foreign(fmt.Sprintf("%s belongs to user %d", path, owner),
-			fmt.Sprintf("sudo mv %s %s # or run this as that user", quoted, host.ShellQuote(path+".foreign")))
+			fmt.Sprintf("sudo mv %s %s # or run this as that user", quoted, display.Argument(path+".foreign")))
 	case want == kindOwned:
 		return nil // For this kind, only the owner matters.
 	case mode&fs.ModeSymlink != 0:

@@ -89,6 +89,6 @@ func TestLost(t *testing.T) {
 func TestExplainQuotesThePath(t *testing.T) {
 	err := Explain(syscall.ENOSPC, "/it's; rm x")
 	wantErr(t, err, syscall.ENOSPC)
-	equal(t, strings.Contains(err.Error(), `'/it'\''s; rm x'`), true)
+	equal(t, strings.Contains(err.Error(), `"/it's; rm x"`), true)
 	must(t, Explain(nil, "/"))
 }

@@ -14,8 +14,8 @@ import (
 	"pace-node/internal/executor/largefiles"
 	"pace-node/internal/fleet"
 	"pace-node/internal/format/messages"
-	"pace-node/internal/machine/host"
 	"pace-node/internal/util/async"
+	"pace-node/internal/util/display"
 	"pace-node/internal/util/limit"
 	"pace-node/internal/util/slicesx"
 )
@@ -239,7 +239,7 @@ func (s *Service) runAttempt(ctx context.Context, order api.AttemptRequest) exec
 // So the command has the machine's id, and the operator must compare its key first.
 func (s *Service) adviseLabels(missing *list.UnlabeledError) string {
 	self, _ := s.node.View().Member(s.node.ID())
-	labels := slicesx.Map(fleet.LabelWords(missing.Labels), host.ShellQuote)
+	labels := slicesx.Map(fleet.LabelWords(missing.Labels), display.Argument)
 	return fmt.Sprintf(`%v. It is at %s. A stranger can take a name, so first compare its key with `+
 		`"sudo pacectl key" on the real %s. Then run: pacectl label %s %s`,
 		missing, self.Endpoints.Fleet, missing.Name, s.node.ID(), strings.Join(labels, " "))

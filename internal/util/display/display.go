@@ -17,6 +17,7 @@ import (
 func Sentence(s string) string { return escape(s, unicode.IsPrint) }
 
 // Word makes text one word that is safe in a terminal and in any shell. Empty text becomes "-".
+// It may change the text, so a value in a suggested command needs Argument instead.
 func Word(s string) string {
 	const most = 200 // bytes; another machine may send a name of any length
 	if len(s) > most {
@@ -25,14 +26,6 @@ func Word(s string) string {
 	return escape(cmp.Or(s, "-"), func(r rune) bool {
 		return unicode.In(r, unicode.Letter, unicode.Digit, unicode.Mark) || strings.ContainsRune("._:/@%+=,-[]", r)
 	})
-}
-
-// Argument is Word for a suggested command. It keeps spaces, as in the label "site=New York", by adding quotes.
-func Argument(s string) string {
-	if strings.Contains(s, " ") && Pasteable(strings.ReplaceAll(s, " ", "")) {
-		return `"` + s + `"`
-	}
-	return Word(s)
 }
 
 // escape replaces each invalid byte, and each character that is not safe, with \xNN or \uNNNN.

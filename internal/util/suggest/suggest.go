@@ -54,9 +54,9 @@ func Command(template string, args ...string) string {
 
 		switch {
 		case display.Pasteable(arg):
-			return arg
-		case name == "{folder}" && pasteableInQuotes(arg):
-			return `"` + arg + `"`
+			return display.Argument(arg)
+		case name == "{folder}" && arg != "" && arg[0] != '-':
+			return display.Argument(arg)
 		}
 		return strings.ToUpper(strings.Trim(name, "{}"))
 	})
@@ -81,20 +81,9 @@ func AsAdministrator() string {
 	return "Run it with sudo"
 }
 
-// pasteableInQuotes reports whether a path's only special characters are spaces and backslashes, as in
-// C:\Program Files.
-func pasteableInQuotes(path string) bool {
-	rest := strings.NewReplacer(" ", "", `\`, "").Replace(path)
-	return display.Pasteable(rest)
-}
-
 // SetSecret returns the command that gives a secret a new value, for the machines that the words in to select.
 func SetSecret(name string, to []string) string {
-	command := "pacectl secret set " + display.Word(name)
-	for _, word := range to {
-		command += " --to=" + display.Word(word)
-	}
-	return command
+	return strings.TrimSpace("pacectl secret set " + display.Argument(name) + " " + display.Arguments("--to=", to))
 }
 
 // OnMachine returns a command with the machine to run it on, for display. machine may be empty.

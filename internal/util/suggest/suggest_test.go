@@ -9,7 +9,7 @@ func TestCommandIsSafeToPaste(t *testing.T) {
 		{"show {machine}", "--help", "show MACHINE"},
 		{"show {machine}", "{machine}", "show MACHINE"},
 		{"cd {folder}", "/Application Support", `cd "/Application Support"`},
-		{"cd {folder}", "/a $b", "cd FOLDER"},
+		{"cd {folder}", "/a $b", "cd '/a $b'"},
 	} {
 		if got := Command(c.template, c.arg); got != c.want {
 			t.Errorf("%q with %q is %q, want %q", c.template, c.arg, got, c.want)
