@@ -102,11 +102,28 @@ func Plural(n int, one, many string) string {
 // ShortID returns the start of a fleet's id, which is enough for a person to tell two fleets apart.
 func ShortID(id string) string { return Word(fmt.Sprintf("%.8s", id)) }
 
-// CompareNames orders names for people: web-2 comes before web-10.
+// CompareNames orders names for people: web2.example.org comes before web10.example.org.
 func CompareNames(a, b string) int {
-	stem := func(name string) string {
-		return strings.TrimRightFunc(name, func(r rune) bool { return r >= '0' && r <= '9' })
+	for restA, restB := a, b; restA != "" || restB != ""; {
+		var textA, textB, numberA, numberB string
+		textA, numberA, restA = cutNumber(restA)
+		textB, numberB, restB = cutNumber(restB)
+
+		byNumber := cmp.Or(cmp.Compare(len(numberA), len(numberB)), strings.Compare(numberA, numberB))
+		if order := cmp.Or(strings.Compare(textA, textB), byNumber); order != 0 {
+			return order
+		}
 	}
-	// A stem is a name without its final digits. If the stems are equal, the shorter name has the smaller number.
-	return cmp.Or(strings.Compare(stem(a), stem(b)), cmp.Compare(len(a), len(b)), strings.Compare(a, b))
+	return 0
+}
+
+// cutNumber splits s around its first run of digits. If s has no digit, all of it is before.
+func cutNumber(s string) (before, number, after string) {
+	isDigit := func(r rune) bool { return r >= '0' && r <= '9' }
+	start := strings.IndexFunc(s, isDigit)
+	if start < 0 {
+		return s, "", ""
+	}
+	after = strings.TrimLeftFunc(s[start:], isDigit)
+	return s[:start], s[start : len(s)-len(after)], after
 }
