@@ -135,7 +135,7 @@ func TestThousandMachinesJoinFromOneAddress(t *testing.T) {
 	}
 	simulate(t, func(l *lab) {
 		const count = 1000
-		before := runtime.NumGoroutine()
+		before := liveGoroutines()
 		var crowd sync.WaitGroup
 		for i := range count {
 			crowd.Go(func() {
@@ -151,10 +151,18 @@ func TestThousandMachinesJoinFromOneAddress(t *testing.T) {
 		if got := l.hub.Count(); got["inbound"] != count {
 			l.Errorf("after one attempt each: %v", got)
 		}
-		if got := runtime.NumGoroutine() - before; got > 2*count+10 {
+		if got := liveGoroutines() - before; got != 2*count {
 			l.Errorf("%d goroutines, want one for each end", got)
 		}
 	})
+}
+
+// liveGoroutines counts the simulation's goroutines, once all of them wait.
+// runtime.NumGoroutine would also count ended goroutines, while the garbage collector frees their stacks.
+func liveGoroutines() int {
+	synctest.Wait()
+	stacks := make([]byte, 16<<20)
+	return bytes.Count(stacks[:runtime.Stack(stacks, true)], []byte(", synctest bubble "))
 }
 
 func TestUnknownKeyTimeouts(t *testing.T) {
