@@ -5,51 +5,48 @@ import (
 	"io/fs"
 	"path"
 	"path/filepath"
+	"slices"
 	"strings"
 
 	"pace-node/internal/util/display"
 )
 
-// Filter changes which files are packed. Its patterns are those of path.Match. If both lists match, Exclude wins.
+// Filter changes which files are packed. Its patterns are those of a shell. If both lists match, Exclude wins.
 type Filter struct {
 	// Exclude has the patterns of paths to leave out. See packer.matches.
 	Exclude []string
 	// Include has the patterns of paths to pack with all that they contain, even if git ignores them.
 	// They are relative to the folder.
 	Include []string
+
+	globs map[string]glob // each pattern of both lists, without a leading slash; clean sets it
 }
 
 // clean validates the patterns, and writes them like the names in the archive: ./docs/ becomes docs, and
 // separators become forward slashes.
 func (f Filter) clean() (cleaned Filter, err error) {
+	tidy := func(pattern string) string { return path.Clean(filepath.ToSlash(pattern)) }
 	for _, pattern := range f.Exclude {
 		if strings.Contains(pattern, "**") {
 			return f, fmt.Errorf("%q cannot use **; a pattern without a slash matches in every folder", pattern)
 		}
-		if pattern, err = cleanPattern(pattern); err != nil {
-			return f, err
-		}
-		cleaned.Exclude = append(cleaned.Exclude, pattern)
+		cleaned.Exclude = append(cleaned.Exclude, tidy(pattern))
 	}
 
 	for _, pattern := range f.Include {
-		if pattern, err = cleanPattern(pattern); err != nil {
-			return f, err
-		}
-		relative := strings.TrimPrefix(pattern, "/")
+		relative := strings.TrimPrefix(tidy(pattern), "/")
 		isInside := relative != "." && fs.ValidPath(relative)
 		if !isInside || strings.Contains(relative, "**") {
 			return f, fmt.Errorf("cannot include %q; name a path inside the folder, without **", pattern)
 		}
 		cleaned.Include = append(cleaned.Include, relative)
 	}
-	return cleaned, nil
-}
 
-func cleanPattern(pattern string) (string, error) {
-	cleaned := path.Clean(filepath.ToSlash(pattern))
-	if _, err := path.Match(cleaned, ""); err != nil { // Only the syntax matters here, so any name will do.
-		return "", fmt.Errorf("%q is not a valid pattern", pattern)
+	cleaned.globs = map[string]glob{}
+	for _, pattern := range slices.Concat(cleaned.Exclude, cleaned.Include) {
+		if cleaned.globs[pattern], err = compileGlob(strings.TrimPrefix(pattern, "/")); err != nil {
+			return f, err
+		}
 	}
 	return cleaned, nil
 }
@@ -98,13 +95,11 @@ func (p *packer) matchInclude(name string) includeMatch {
 	best := includesNothing
 	parts := strings.Split(name, "/")
 	for _, pattern := range p.filter.Include {
-		// Compare only as many parts as both the pattern and the path have.
-		wanted := strings.Split(pattern, "/")
-		depth := min(len(parts), len(wanted))
-		matches, _ := path.Match(path.Join(wanted[:depth]...), path.Join(parts[:depth]...))
+		wanted := p.filter.globs[pattern]
+		matches := wanted.startsLike(parts)
 
 		switch {
-		case matches && depth == len(wanted):
+		case matches && len(parts) >= len(wanted):
 			p.included[pattern] = true
 			best = includesPath
 		case matches:
@@ -150,12 +145,18 @@ func (p *packer) matchExclude(name string) (excluded bool) {
 	return excluded
 }
 
-// matches is path.Match, with two rules of .gitignore: a pattern without a slash matches in every folder, and one that
+// matches follows two rules of .gitignore: a pattern without a slash matches in every folder, and one that
 // starts with a slash only at the top. A pattern may also start with the packed folder's name, as a shell completes it.
 // So in "pacectl push site", the patterns notes.txt, /notes.txt and site/notes.txt all match the name notes.txt.
 func (p *packer) matches(pattern, name string) bool {
-	lastPart, _ := path.Match(pattern, path.Base(name))
-	fromTop, _ := path.Match(strings.TrimPrefix(pattern, "/"), name)
-	withFolder, _ := path.Match(strings.TrimPrefix(pattern, p.typed+"/"), name) // p.typed is "site" in the example.
-	return lastPart || fromTop || withFolder
+	wanted, parts := p.filter.globs[pattern], strings.Split(name, "/")
+	if !strings.Contains(pattern, "/") {
+		return wanted.matches(parts[len(parts)-1:])
+	}
+
+	inFolder := wanted
+	if rest, found := strings.CutPrefix(pattern, p.typed+"/"); found { // p.typed is "site" in the example.
+		inFolder = wanted[len(wanted)-len(strings.Split(rest, "/")):]
+	}
+	return wanted.matches(parts) || inFolder.matches(parts)
 }

@@ -217,6 +217,40 @@ func TestExcludeMatchesWhatPeopleType(t *testing.T) {
 	}
 }
 
+func TestBracketsMatchAsInGit(t *testing.T) {
+	folder := t.TempDir()
+	shell(t, folder, "mkdir env; touch apply env/prod env/staging env/1 env/-x 'env/]x' 'env/[!s]'")
+
+	for pattern, want := range map[string][]string{
+		"env/[!s]*":        {"env/-x", "env/1", "env/[!s]", "env/]x", "env/prod"},
+		"env/[^a-z]":       {"env/1"},
+		"env/[[:digit:]]":  {"env/1"},
+		"env/[![:punct:]]": {"env/1"},
+		"env/[]-]x":        {"env/-x", "env/]x"},
+		"env/[!]]x":        {"env/-x"},
+		"env/[[]!s]":       {"env/[!s]"},
+		`env/\[!s]`:        {"env/[!s]"},
+		"env[!x]prod":      nil,
+	} {
+		t.Run(pattern, func(t *testing.T) {
+			packed, err := pack.Folder(folder, pack.Filter{Exclude: []string{pattern}})
+			check(t, err)
+			equal(t, packed.Ignored, want)
+		})
+	}
+
+	shell(t, folder, "git init -q; echo env >.git/info/exclude")
+	packed, err := pack.Folder(folder, pack.Filter{Include: []string{"env/[!p][a-z][a-z]*"}})
+	check(t, err)
+	equal(t, packed.Forced, []string{"env/staging"})
+
+	for _, invalid := range []string{"env/[!", "env/[]", "[[:digt:]]", "[z-a]"} {
+		if _, err := pack.Folder(folder, pack.Filter{Exclude: []string{invalid}}); err == nil {
+			t.Errorf("%s was accepted", invalid)
+		}
+	}
+}
+
 func TestIncludePacksWhatGitIgnores(t *testing.T) {
 	folder := t.TempDir()
 	shell(t, folder, `git init -q; printf '.env\n/cache\n/roles/galaxy.*\n' >.git/info/exclude

@@ -1,0 +1,57 @@
+package pack
+
+// Patterns mean what they mean in a shell and in git. path.Match does not: it reads [!s] as "! or s", which is nearly
+// the opposite, and it has no classes such as [:digit:].
+
+import (
+	"fmt"
+	"regexp"
+	"strings"
+
+	"pace-node/internal/util/lazy"
+)
+
+// glob is a compiled pattern. It has one expression for each part of a path, so no wildcard matches a slash.
+type glob []*regexp.Regexp
+
+// globToken matches a set in brackets, an escaped character, or any one character. A set may start with a "]".
+var globToken = lazy.Regexp(`(?s)\[[!^]?\]?(\[:\w+:\]|\\.|[^\]])*\]|\\.|.`)
+
+// compileGlob compiles a pattern with forward slashes. It fails on a set that is not closed, or is invalid.
+func compileGlob(pattern string) (compiled glob, err error) {
+	for part := range strings.SplitSeq(pattern, "/") {
+		expression, err := regexp.Compile(`(?s)^` + globToken().ReplaceAllStringFunc(part, tokenAsRegexp) + `$`)
+		if err != nil {
+			return nil, fmt.Errorf("%q is not a valid pattern", pattern)
+		}
+		compiled = append(compiled, expression)
+	}
+	return compiled, nil
+}
+
+func tokenAsRegexp(token string) string {
+	switch {
+	case token == "*":
+		return ".*"
+	case token == "?":
+		return "."
+	case strings.HasPrefix(token, "[!"):
+		return "[^" + token[len("[!"):]
+	case strings.HasPrefix(token, "["): // Both languages write the rest of a set alike.
+		return token
+	}
+	return regexp.QuoteMeta(strings.TrimPrefix(token, `\`))
+}
+
+// matches reports whether the glob matches a whole path, which is given as its parts.
+func (g glob) matches(parts []string) bool { return len(g) == len(parts) && g.startsLike(parts) }
+
+// startsLike compares only as many parts as both the glob and the path have.
+func (g glob) startsLike(parts []string) bool {
+	for i := range min(len(g), len(parts)) {
+		if !g[i].MatchString(parts[i]) {
+			return false
+		}
+	}
+	return true
+}
