@@ -119,7 +119,7 @@ func checkListed(s *session.Session, packed *pack.Packed, only fleet.Selector) (
 	var unlisted []member
 	for _, m := range members {
 		_, isListed := bundle.List.Find(m.Name)
-		awaitsLabels := m.Push == 0 && bundle.List.CheckLabels(machineOf(m)) != nil // It will be blocked.
+		awaitsLabels := m.Push == 0 && bundle.List.CheckClaimedName(machineOf(m)) != nil // It will be blocked.
 		switch {
 		case m.Platform == "" || !session.Selects(only, m) || awaitsLabels:
 		case isListed:

@@ -70,6 +70,7 @@ func (s *state) renderFiles(dir string, claim trust.Claim, labels map[string]str
 		ID: claim.Machine, Name: scripts.PlainWord(claim.Name), Labels: labels, OS: runtime.GOOS, Arch: runtime.GOARCH,
 	}
 	if s.LastGood != nil && s.LastGood.Fleet == claim.Fleet {
+		machine.HadBundle = true
 		machine.FormerName = scripts.PlainWord(s.LastGood.Name)
 	}
 	return files.Render(dir, machine, func(name string) ([]byte, bool) { return secrets.Read(dir, name) })

@@ -52,12 +52,7 @@ func Render(dir string, machine list.Machine, secrets templates.Secrets) (Target
 		return Target{}, err
 	}
 
-	if isFirstBundle := machine.FormerName == ""; isFirstBundle {
-		err = all.CheckLabels(machine)
-	} else {
-		err = all.CheckRename(machine.FormerName, machine.Name)
-	}
-	if err != nil {
+	if err := all.CheckClaimedName(machine); err != nil {
 		return Target{}, err
 	}
 

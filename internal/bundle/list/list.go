@@ -70,7 +70,8 @@ type Machine struct {
 	OS     string // as runtime.GOOS
 	Arch   string // as runtime.GOARCH
 
-	FormerName string // its name in its last good attempt, or ""
+	HadBundle  bool   // it has had a good attempt in this fleet
+	FormerName string // its name in the last such attempt
 }
 
 // Decode reads and validates a list in JSON. An unknown field is an error, because it may be a restriction.

@@ -61,21 +61,40 @@ func (l List) Find(name string) (Listed, bool) {
 	return l.Machines[i], true
 }
 
-// CheckRename fails if a machine has another name than in its last good attempt, and that former name is still listed.
-// The machine would lose its own values, or get another machine's. A name is only a claim, so it takes a signed list
-// without the former name to allow that.
-func (l List) CheckRename(former, present string) error {
-	_, wasListed := l.Find(former)
-	_, isListed := l.Find(present)
+// CheckClaimedName fails if a machine must not get the values of the name that it claims. A name is not signed.
+//
+//   - For its first bundle, it needs a value for each listed label. Without web=yes, a new web server would get a
+//     firewall that closes its port. Another value is fine, because an operator has signed it.
+//   - Under the same name as before, its labels are the operator's choice.
+//   - Under a changed name, it needs exactly the listed labels. So a hacked role=web machine cannot become dev1, which
+//     is listed with role=dev. Its former name must have left the list too, or it would lose its own values.
+//
+// For missing labels, the error is an *UnlabeledError. The list cannot assign the labels itself: a hacked member could
+// take a listed name, and get that name's secrets.
+func (l List) CheckClaimedName(m Machine) error {
+	listed, isListed := l.Find(m.Name)
+	_, wasListed := l.Find(m.FormerName)
+	missing := maps.Clone(listed.Labels)
+
 	switch {
-	case !wasListed || CompareNames(former, present) == 0:
+	case !m.HadBundle:
+		maps.DeleteFunc(missing, func(key, _ string) bool { return m.Labels[key] != "" })
+	case CompareNames(m.FormerName, m.Name) == 0:
 		return nil
-	case isListed:
+	case wasListed && isListed:
 		return fmt.Errorf("it was %s, and now claims the listed name %s; if that is right, "+
-			"push once to it alone, without %[1]s in machines", former, present)
+			"push once to it alone, without %[1]s in machines", m.FormerName, m.Name)
+	case wasListed:
+		return fmt.Errorf("pace.yaml lists this machine as %s, but its name is %s now; change the name there, and push",
+			m.FormerName, m.Name)
+	default:
+		maps.DeleteFunc(missing, func(key, value string) bool { return m.Labels[key] == value })
 	}
-	return fmt.Errorf("pace.yaml lists this machine as %s, but its name is %s now; change the name there, and push",
-		former, present)
+
+	if len(missing) == 0 {
+		return nil
+	}
+	return &UnlabeledError{Name: listed.Name, Labels: missing}
 }
 
 // UnlabeledError says that a machine lacks labels that the list expects it to have.
@@ -86,19 +105,4 @@ type UnlabeledError struct {
 
 func (e *UnlabeledError) Error() string {
 	return "pace.yaml lists " + e.Name + " with labels that it lacks"
-}
-
-// CheckLabels returns an *UnlabeledError if a machine has no value for one of its listed labels. Another value is fine,
-// because an operator has signed it.
-//
-// It is for a machine's first bundle. Without web=yes, a new web server would get a firewall that closes its port.
-// The list cannot assign the labels itself: a hacked member could take a listed name, and get that name's secrets.
-func (l List) CheckLabels(m Machine) error {
-	listed, _ := l.Find(m.Name)
-	missing := maps.Clone(listed.Labels)
-	maps.DeleteFunc(missing, func(key, _ string) bool { return m.Labels[key] != "" })
-	if len(missing) == 0 {
-		return nil
-	}
-	return &UnlabeledError{Name: listed.Name, Labels: missing}
 }
