@@ -16,23 +16,32 @@ import (
 	"pace-node/internal/util/suggest"
 )
 
-// The kinds of problem that are not health checks.
-const (
-	NotJoined       = "not-joined"
-	NoLeader        = "no-leader"
-	NoResults       = "no-results"
-	VoterOffline    = "voter-offline"
-	Unselected      = "unselected"
-	NeverConfigured = "never-configured"
-	NearlyListed    = "nearly-listed"
-	UnusedSecret    = "unused-secret"
-	OrphanedSecret  = "orphaned-secret"
-	OrphanedPush    = "orphaned-push"
-	NewerData       = "newer-data"
+// The kinds of problem that are not health checks. docs/conditions.md explains each one.
+var (
+	NotJoined       = declareProblem("not-joined")
+	NoLeader        = declareProblem("no-leader")
+	NoResults       = declareProblem("no-results")
+	VoterOffline    = declareProblem("voter-offline")
+	Unselected      = declareProblem("unselected")
+	NeverConfigured = declareProblem("never-configured")
+	NearlyListed    = declareProblem("nearly-listed")
+	UnusedSecret    = declareProblem("unused-secret")
+	OrphanedSecret  = declareProblem("orphaned-secret")
+	OrphanedPush    = declareProblem("orphaned-push")
+	NewerData       = declareProblem("newer-data")
 
-	CertificateExpired = "certificate-expired"
-	RenewalOverdue     = "renewal-overdue"
+	CertificateExpired = declareProblem("certificate-expired")
+	RenewalOverdue     = declareProblem("renewal-overdue")
 )
+
+// ProblemIDs lists the kinds above. Every problem has one of these ids, or the id of a health check in All.
+// The metric pace_problem has no other series, so a problem with another id would raise no alert.
+var ProblemIDs []string
+
+func declareProblem(id string) string {
+	ProblemIDs = append(ProblemIDs, id)
+	return id
+}
 
 // maxNamed is how many machines an assessment names for one kind of problem.
 const maxNamed = 5
