@@ -69,8 +69,7 @@ func checkChain(chain, ca string, deny []string, now time.Time) (end time.Time, 
 		return end, errors.New(`"certificate" is not valid PEM`)
 	}
 	own := certificates[0]
-	names := namesOf(own.Subject, own.DNSNames, own.EmailAddresses, own.IPAddresses, own.URIs)
-	if err := checkDenied(names, deny); err != nil {
+	if err := checkDenied(namesOf(own), deny); err != nil {
 		return end, err
 	}
 

@@ -5,6 +5,8 @@ import (
 	"crypto/rand"
 	"crypto/x509"
 	"crypto/x509/pkix"
+	"net"
+	"net/url"
 	"strings"
 	"testing"
 	"time"
@@ -83,5 +85,26 @@ func TestUnusableCertificate(t *testing.T) {
 				t.Errorf("got %v, want an error with %q", err, c.cause)
 			}
 		})
+	}
+}
+
+func TestDeniedNames(t *testing.T) {
+	check := func(c *x509.Certificate) error {
+		public, key, _ := ed25519.GenerateKey(nil)
+		c.NotAfter = newYear.AddDate(1, 0, 0)
+		chain := toPEM("CERTIFICATE", must(x509.CreateCertificate(rand.Reader, c, c, public, key)))
+		_, err := checkChain(chain, "", []string{"root@*", "10.*", "admin"}, newYear)
+		return err
+	}
+	equal(t, check(&x509.Certificate{DNSNames: []string{"a", "space", "a.pace.org", "admins"}}), nil)
+
+	for name, certificate := range map[string]*x509.Certificate{
+		"second host name": {DNSNames: []string{"a", "x.privileged.y"}},
+		"other spelling":   {DNSNames: []string{"X.PACE."}},
+		"e-mail address":   {EmailAddresses: []string{"root@example.org"}},
+		"IP address":       {IPAddresses: []net.IP{{10, 0, 0, 1}}},
+		"URI":              {URIs: []*url.URL{{Scheme: "spiffe", Host: "admin", Path: "/x"}}},
+	} {
+		t.Run(name, func(t *testing.T) { equal(t, check(certificate) != nil, true) })
 	}
 }

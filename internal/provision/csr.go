@@ -2,19 +2,19 @@ package provision
 
 import (
 	"bytes"
+	"crypto/ed25519"
+	"crypto/rand"
 	"crypto/x509"
-	"crypto/x509/pkix"
 	"encoding/asn1"
 	"encoding/pem"
 	"errors"
 	"fmt"
-	"net"
-	"net/url"
 	"regexp"
 	"slices"
 	"strings"
 
 	"pace-node/internal/format/wire"
+	"pace-node/internal/provision/agent"
 )
 
 const maxCSR = 64 << 10 // bytes; a request with a 16,384-bit key has 6 KiB
@@ -24,10 +24,7 @@ var (
 	// mcollective and choria are names from Choria, whose provisioner this package follows.
 	defaultDeny = []string{"*.privileged.*", "*.mcollective", "*.choria", "*.pace"}
 
-	oidCommonName     = asn1.ObjectIdentifier{2, 5, 4, 3}
-	oidSubjectAltName = asn1.ObjectIdentifier{2, 5, 29, 17}
-	// supportedNameTags are the tags of RFC 5280 for e-mail, DNS, URI and IP names.
-	supportedNameTags = []int{1, 2, 6, 7}
+	oidCommonName = asn1.ObjectIdentifier{2, 5, 4, 3}
 )
 
 // checkCSR validates a machine's certificate request before the helper sees it.
@@ -47,57 +44,62 @@ func checkCSR(sent wire.CSRAnswer, id string, deny []string) error {
 	case !bytes.Equal(singlePEM(sent.PublicKey, "PUBLIC KEY"), request.RawSubjectPublicKeyInfo):
 		return errors.New("its public key does not match the one sent with it")
 	}
-	return checkNames(request, id, deny)
+
+	if err := checkContent(request, id); err != nil {
+		return err
+	}
+	return checkDenied([]string{id}, deny)
 }
 
 // singlePEM returns the content of text if that is exactly one PEM block of this kind, and otherwise nil.
-// It refuses a second block, because the helper might read that block instead of the validated one.
+// It refuses any other text, because the helper might read that text instead of the validated block.
 func singlePEM(text, kind string) []byte {
-	block, rest := pem.Decode([]byte(text))
-	if block == nil || block.Type != kind {
-		return nil
-	}
-
-	// pem.Decode skips a malformed block before the one that it returns, so count the blocks too.
-	if len(bytes.TrimSpace(rest)) > 0 || strings.Count(text, "-----BEGIN") > 1 {
+	block, _ := pem.Decode([]byte(text))
+	if block == nil || text != string(pem.EncodeToMemory(&pem.Block{Type: kind, Bytes: block.Bytes})) {
 		return nil
 	}
 	return block.Bytes
 }
 
-// checkNames requires the machine's id as the only common name, and no name that is denied.
-func checkNames(request *x509.CertificateRequest, id string, deny []string) error {
-	commonNames := 0
-	for _, name := range request.Subject.Names {
-		if name.Type.Equal(oidCommonName) {
-			commonNames++
-		}
+// checkContent requires that a request differs only in its key from the one that an honest node sends. Many CAs copy
+// whatever a request asks for. This compares bytes, because a CA may read fields that package x509 skips.
+func checkContent(request *x509.CertificateRequest, id string) error {
+	anyKey := ed25519.NewKeyFromSeed(make([]byte, ed25519.SeedSize))
+	der, err := x509.CreateCertificateRequest(rand.Reader, agent.RequestTemplate(id), anyKey)
+	if err != nil {
+		return err
 	}
-	if commonNames != 1 || request.Subject.CommonName != id {
-		return fmt.Errorf("its only common name must be the machine's id %q", id)
+	honest, err := x509.ParseCertificateRequest(der)
+	if err != nil {
+		return err
 	}
 
-	for _, extension := range request.Extensions {
-		if extension.Id.Equal(oidSubjectAltName) && !supportedNames(extension.Value) {
-			return errors.New("it asks for an unsupported kind of name")
-		}
+	if !bytes.Equal(withoutKey(request), withoutKey(honest)) {
+		return errors.New("it asks for something other than the machine's id, which pace-node never does. " +
+			"Check whether the machine is hacked")
 	}
-	names := namesOf(request.Subject, request.DNSNames, request.EmailAddresses, request.IPAddresses, request.URIs)
-	return checkDenied(names, deny)
+	return nil
 }
 
-// namesOf returns all names of a certificate, or of a request for one.
-func namesOf(subject pkix.Name, hosts, emails []string, ips []net.IP, uris []*url.URL) []string {
-	names := slices.Concat(hosts, emails)
-	for _, name := range subject.Names {
+// withoutKey returns the signed fields of a request, except for its public key.
+func withoutKey(request *x509.CertificateRequest) []byte {
+	var fields asn1.RawValue
+	_, _ = asn1.Unmarshal(request.RawTBSCertificateRequest, &fields) // Package x509 has parsed these bytes already.
+	return bytes.Replace(fields.Bytes, request.RawSubjectPublicKeyInfo, nil, 1)
+}
+
+// namesOf returns all names of a certificate.
+func namesOf(c *x509.Certificate) []string {
+	names := slices.Concat(c.DNSNames, c.EmailAddresses)
+	for _, name := range c.Subject.Names {
 		if name.Type.Equal(oidCommonName) {
 			names = append(names, fmt.Sprint(name.Value))
 		}
 	}
-	for _, ip := range ips {
+	for _, ip := range c.IPAddresses {
 		names = append(names, ip.String())
 	}
-	for _, uri := range uris {
+	for _, uri := range c.URIs {
 		names = append(names, uri.String(), uri.Hostname()) // With the host, *.pace also denies https://a.pace/path.
 	}
 	return names
@@ -123,21 +125,4 @@ func checkDenied(names, deny []string) error {
 		}
 	}
 	return nil
-}
-
-// supportedNames reports whether package x509 parses all of these alternative names.
-// That package silently skips other kinds of name, so checkDenied would not see them.
-func supportedNames(der []byte) bool {
-	var names []asn1.RawValue
-	if rest, err := asn1.Unmarshal(der, &names); err != nil || len(rest) > 0 {
-		return false
-	}
-
-	for _, name := range names {
-		simple := name.Class == asn1.ClassContextSpecific && !name.IsCompound
-		if !simple || !slices.Contains(supportedNameTags, name.Tag) {
-			return false
-		}
-	}
-	return true
 }

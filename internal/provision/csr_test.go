@@ -5,6 +5,7 @@ import (
 	"crypto/rand"
 	"crypto/x509"
 	"crypto/x509/pkix"
+	"encoding/asn1"
 	"encoding/pem"
 	"net"
 	"net/url"
@@ -20,35 +21,45 @@ func toPEM(kind string, der []byte) string {
 	return string(pem.EncodeToMemory(&pem.Block{Type: kind, Bytes: der}))
 }
 
+// newCSR returns the request of an honest node, with what the template adds to it.
 func newCSR(id string, template x509.CertificateRequest) wire.CSRAnswer {
 	public, key, _ := ed25519.GenerateKey(nil)
 	template.Subject.CommonName = id
+	template.DNSNames = append(template.DNSNames, id)
 	return wire.CSRAnswer{
 		CSR:       toPEM("CERTIFICATE REQUEST", must(x509.CreateCertificateRequest(rand.Reader, &template, key))),
 		PublicKey: toPEM("PUBLIC KEY", must(x509.MarshalPKIXPublicKey(public))),
 	}
 }
 
-func TestCSRNames(t *testing.T) {
-	deny := []string{"root@*", "10.*", "admin"}
-	allowed := x509.CertificateRequest{DNSNames: []string{"a", "space", "a.pace.org", "admins"}}
-	equal(t, checkCSR(newCSR("a", allowed), "a", deny), nil)
+func TestCSRAsksOnlyForTheMachinesID(t *testing.T) {
+	honest := newCSR("a", x509.CertificateRequest{})
+	equal(t, checkCSR(honest, "a", nil), nil)
+	equal(t, checkCSR(honest, "a", []string{"a"}) != nil, true)
 
+	extension := func(number int, value ...byte) []pkix.Extension {
+		return []pkix.Extension{{Id: asn1.ObjectIdentifier{2, 5, 29, number}, Value: value}}
+	}
 	twoNames := []pkix.AttributeTypeAndValue{{Type: oidCommonName, Value: "b"}, {Type: oidCommonName, Value: "a"}}
-	registeredID := []byte{0x30, 3, 0x88, 1, 42}
-	for i, template := range []x509.CertificateRequest{
-		{DNSNames: []string{"a", "x.privileged.y"}},
-		{DNSNames: []string{"X.PACE."}},
-		{EmailAddresses: []string{"root@example.org"}},
-		{IPAddresses: []net.IP{{10, 0, 0, 1}}},
-		{URIs: []*url.URL{{Scheme: "spiffe", Host: "admin", Path: "/x"}}},
-		{Subject: pkix.Name{ExtraNames: twoNames[:1]}},
-		{Subject: pkix.Name{ExtraNames: twoNames}},
-		{ExtraExtensions: []pkix.Extension{{Id: oidSubjectAltName, Value: registeredID}}},
+	// OpenSSL reads extensions from this attribute too, but package x509 does not.
+	microsoftExtensions := []pkix.AttributeTypeAndValueSET{{
+		Type:  asn1.ObjectIdentifier{1, 3, 6, 1, 4, 1, 311, 2, 1, 14},
+		Value: [][]pkix.AttributeTypeAndValue{twoNames},
+	}}
+
+	for name, template := range map[string]x509.CertificateRequest{
+		"host name":           {DNSNames: []string{"bank.lab.test"}},
+		"e-mail address":      {EmailAddresses: []string{"root@example.org"}},
+		"IP address":          {IPAddresses: []net.IP{{10, 0, 0, 1}}},
+		"URI":                 {URIs: []*url.URL{{Scheme: "spiffe", Host: "admin", Path: "/x"}}},
+		"rare kind of name":   {ExtraExtensions: extension(17, 0x30, 3, 0x88, 1, 42)},
+		"another common name": {Subject: pkix.Name{ExtraNames: twoNames[:1]}},
+		"two common names":    {Subject: pkix.Name{ExtraNames: twoNames}},
+		"organization":        {Subject: pkix.Name{Organization: []string{"system:masters"}}},
+		"the rights of a CA":  {ExtraExtensions: extension(19, 0x30, 3, 1, 1, 0xff)},
+		"attribute":           {Attributes: microsoftExtensions},
 	} {
-		if err := checkCSR(newCSR("a", template), "a", deny); err == nil {
-			t.Errorf("request %d: %v", i, err)
-		}
+		t.Run(name, func(t *testing.T) { equal(t, checkCSR(newCSR("a", template), "a", nil) != nil, true) })
 	}
 }
 
@@ -58,7 +69,8 @@ func TestMalformedCSR(t *testing.T) {
 	forged[len(forged)-9]++
 	for i, text := range []string{
 		"", other.CSR, good.CSR + other.CSR, other.CSR[:80] + "\n" + good.CSR, toPEM("CERTIFICATE REQUEST", forged),
-		good.CSR + strings.Repeat(" ", maxCSR),
+		good.CSR + strings.Repeat(" ", maxCSR), strings.ReplaceAll(other.CSR, "-", "") + good.CSR,
+		strings.Replace(good.CSR, "\n", "\nName: value\n\n", 1),
 	} {
 		if checkCSR(wire.CSRAnswer{CSR: text, PublicKey: good.PublicKey}, "a", nil) == nil {
 			t.Errorf("request %d was accepted", i)
@@ -76,7 +88,7 @@ func TestInvalidCSRNeverReachesTheHelper(t *testing.T) {
 }
 
 func FuzzCSR(f *testing.F) {
-	good := newCSR("a", x509.CertificateRequest{DNSNames: []string{"a"}})
+	good := newCSR("a", x509.CertificateRequest{})
 	f.Add(singlePEM(good.CSR, "CERTIFICATE REQUEST"))
 	f.Fuzz(func(t *testing.T, der []byte) {
 		answer := wire.CSRAnswer{CSR: toPEM("CERTIFICATE REQUEST", der), PublicKey: good.PublicKey}

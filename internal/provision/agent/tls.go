@@ -88,6 +88,18 @@ func isPair(chain, key string) bool {
 	return err == nil
 }
 
+// RequestTemplate returns all that the machine with this id asks a CA for. The leader refuses any other request.
+// So after a change here, a leader must still accept the requests of earlier versions.
+func RequestTemplate(id string) *x509.CertificateRequest {
+	template := x509.CertificateRequest{Subject: pkix.Name{CommonName: id}}
+	// An id has only letters, digits, ".", "_" and "-". But ids such as "db_1", "a..b" and "-db" are no host names.
+	isHostName := !strings.Contains(id, "_") && !strings.Contains(id, "..") && strings.Trim(id, ".-") == id
+	if isHostName {
+		template.DNSNames = []string{id} // Most programs ignore the common name.
+	}
+	return &template
+}
+
 // certificateRequest returns a request for a key that never leaves this machine.
 func (s store) certificateRequest(id string) (wire.CSRAnswer, error) {
 	key, err := s.requestKey()
@@ -95,13 +107,7 @@ func (s store) certificateRequest(id string) (wire.CSRAnswer, error) {
 		return wire.CSRAnswer{}, err
 	}
 
-	template := x509.CertificateRequest{Subject: pkix.Name{CommonName: id}}
-	// An id has only letters, digits, ".", "_" and "-". But ids such as "db_1", "a..b" and "-db" are no host names.
-	isHostName := !strings.Contains(id, "_") && !strings.Contains(id, "..") && strings.Trim(id, ".-") == id
-	if isHostName {
-		template.DNSNames = []string{id} // Most programs ignore the common name.
-	}
-	request, err := x509.CreateCertificateRequest(rand.Reader, &template, key)
+	request, err := x509.CreateCertificateRequest(rand.Reader, RequestTemplate(id), key)
 	if err != nil {
 		return wire.CSRAnswer{}, err
 	}
