@@ -243,6 +243,13 @@ type MemberStatus struct {
 	ProvisioningError string `json:"provisioning_error,omitempty"`
 	// Certificate describes the certificate from the helper that the machine uses. It is absent if there is none.
 	Certificate *planner.Certificate `json:"certificate,omitempty"`
+	// CertifiedUntil is the latest end of all certificates that the machine has got from the helper, in Unix seconds.
+	CertifiedUntil int64 `json:"certified_until,omitempty"`
+	// CertificateRemoved is set if the helper has taken the certificate away, until "pacectl apply" confirms that.
+	CertificateRemoved bool `json:"certificate_removed,omitempty"`
+	// HelperDeferring is set if the helper has deferred the machine for five minutes, although the machine has no
+	// answer for its present labels.
+	HelperDeferring bool `json:"helper_deferring,omitempty"`
 
 	Endpoints  wire.Endpoints `json:"endpoints"`
 	HeardMS    *int64         `json:"heard_ms"`           // since it was last online; null: unknown

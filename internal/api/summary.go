@@ -38,6 +38,9 @@ type Summary struct {
 	Unselected Group `json:"unselected,omitzero"`
 	// NeverConfigured has the deferred machines that have no push yet, and wait for their ready script.
 	NeverConfigured Group `json:"never_configured,omitzero"`
+	// CertificateRemoved and HelperDeferring have the online machines with those fields of MemberStatus.
+	CertificateRemoved Group `json:"certificate_removed,omitzero"`
+	HelperDeferring    Group `json:"helper_deferring,omitzero"`
 	// NearlyListed has the machines with MemberStatus.NearlyListed.
 	NearlyListed Group `json:"nearly_listed,omitzero"`
 	// Expired has the online machines whose certificate has expired, and Overdue those whose renewal is late.
@@ -123,6 +126,8 @@ func Summarize(members []*MemberStatus) Summary {
 		hasOnlineNamesake := m.SharedName && sharedOnline[strings.ToLower(m.Name)]
 		s.Replaced.addIf(offline && hasOnlineNamesake, m)
 		s.Unselected.addIf(m.Target == 0, m)
+		s.CertificateRemoved.addIf(m.Status == Online && m.CertificateRemoved, m)
+		s.HelperDeferring.addIf(m.Status == Online && m.HelperDeferring, m)
 		s.NearlyListed.addIf(m.NearlyListed != "", m)
 		s.NeverConfigured.addIf(m.Configuration == planner.Deferred && m.Push == 0 && !m.WaitsForHelper(), m)
 		s.Expired.addIf(m.Status == Online && m.HasCertificate(planner.CertificateExpired), m)

@@ -390,6 +390,7 @@ func removeMachines(s *session.Session, f *session.Fleet, members []member) erro
 	}
 	if len(removed) > 0 {
 		remindOfSecrets(s, removed)
+		remindOfCertificates(s, removed)
 	}
 	return err
 }

@@ -150,6 +150,24 @@ func describeRenewal(renews int64) string {
 	return "renewal was due " + ui.Since(renews)
 }
 
+// remindOfCertificates says until when the helper's certificates for removed machines stay valid.
+// Only their CA can revoke them.
+func remindOfCertificates(s *session.Session, removed []member) {
+	var names []string
+	var lastEnd int64
+	for _, m := range removed {
+		if m.CertifiedUntil > time.Now().Unix() {
+			names = append(names, display.Word(cmp.Or(m.Name, m.ID)))
+			lastEnd = max(lastEnd, m.CertifiedUntil)
+		}
+	}
+
+	if len(names) > 0 {
+		s.UI.Note("certificates of %s stay valid until %s, and your services accept them. "+
+			"To end that sooner, revoke them at your CA", ui.List(names), display.Date(time.Unix(lastEnd, 0)))
+	}
+}
+
 func queueDetails(entry api.QueueEntry) string {
 	switch {
 	case entry.State == workqueue.StateRunning:

@@ -93,6 +93,7 @@ func replace(s *session.Session, oldID, newID string, options labelOptions) erro
 	}
 
 	remindOfSecrets(s, []member{r.old})
+	remindOfCertificates(s, []member{r.old})
 	for _, fix := range f.FixesForOldID(r.old.ID, r.new.ID, secrets.Secrets) {
 		s.UI.Note("%s", fix)
 	}

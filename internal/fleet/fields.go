@@ -100,6 +100,8 @@ func (m *Member) privateFields() []field {
 		{56, &m.Deployment.AttemptCertificate.Expires},
 		{57, &m.Deployment.AttemptCertificate.Renews},
 		{58, &m.Deployment.RenewalRevision},
+		{66, &m.Provision.RemovalUnconfirmed},
+		{67, &m.Provision.CertifiedUntil},
 		{70, &m.Deployment.Hold.Reason},
 		{71, &m.Deployment.Hold.Login},
 		{72, &m.Deployment.Hold.Until},

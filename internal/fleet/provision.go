@@ -32,6 +32,12 @@ type Provision struct {
 	Certificate        Certificate `json:"certificate,omitzero"`
 	Renewal            bool        `json:"renewal,omitempty"`             // it has replaced a certificate that was due
 	CertificateRemoved bool        `json:"certificate_removed,omitempty"` // it has none, unlike the answer before it
+
+	// RemovalUnconfirmed is set from the removal of a certificate until "pacectl apply" confirms it, or a new
+	// certificate arrives. CertificateRemoved stays set meanwhile.
+	RemovalUnconfirmed bool `json:"removal_unconfirmed,omitempty"`
+	// CertifiedUntil is the latest end of all certificates that the machine has ever stored, in Unix seconds.
+	CertifiedUntil int64 `json:"certified_until,omitempty"`
 }
 
 // IsZero reports whether nothing is recorded.

@@ -91,7 +91,7 @@ func largestMember() Member {
 		Details{Unknown: laterField(maxDetailsBytes)},
 		Provision{
 			word, text(MaxLastError), word, math.MaxInt, -1, -2, -3, word, digest, true, word, true, outcomes,
-			math.MaxUint64, math.MaxUint64 - 1, Certificate{-18, -19}, true, true,
+			math.MaxUint64, math.MaxUint64 - 1, Certificate{-18, -19}, true, true, true, -66,
 		},
 		Deployment{
 			-1, -2, -3, text(maxGroup), -4, -17,

@@ -22,6 +22,23 @@ type issued struct {
 	renewal bool  // it replaces a certificate that is due, so apply must run
 }
 
+// discardedRenewal wraps the error of a renewal for which the CA has signed a certificate in vain.
+type discardedRenewal struct {
+	error
+	timeLeft time.Duration // of the certificate that is still to be renewed
+}
+
+func (d discardedRenewal) Unwrap() error { return d.error }
+
+// discarded returns the error to record if the machine does not store an answer.
+func (j *activeJob) discarded(body wire.ConfigureBody, cause error) error {
+	last := j.view.CertificateToRenew(&j.member)
+	if body.Certificate == "" || !last.Exists() || j.hasOtherReason() {
+		return cause
+	}
+	return discardedRenewal{cause, time.Until(time.Unix(last.Expires, 0))}
+}
+
 // checkCertificate returns an error if the machine must not store this answer.
 func (j *activeJob) checkCertificate(body wire.ConfigureBody) (issued, error) {
 	now := time.Now()
@@ -31,8 +48,7 @@ func (j *activeJob) checkCertificate(body wire.ConfigureBody) (issued, error) {
 
 	// Only a command takes a certificate away. Otherwise a broken helper would end the renewals, and nobody would know.
 	if body.Certificate == "" {
-		commanded := m.Provision.Asked || m.Relabeled > m.Provision.HelperRevision
-		if last.Exists() && !commanded {
+		if last.Exists() && !j.isCommanded() {
 			return issued{}, errors.New("the helper's answer has no certificate, so the last one stays. " + accept)
 		}
 		return issued{}, nil
@@ -51,6 +67,11 @@ func (j *activeJob) checkCertificate(body wire.ConfigureBody) (issued, error) {
 			"Its CA may end then, or the helper may have repeated or shortened it. %s", display.Date(end), accept)
 	}
 	return issued{expires: end.Unix(), renewal: isDue && endsLater}, nil
+}
+
+// isCommanded reports whether an operator has caused the job, with "pacectl apply" or a label.
+func (j *activeJob) isCommanded() bool {
+	return j.member.Provision.Asked || j.member.Relabeled > j.member.Provision.HelperRevision
 }
 
 // hasOtherReason reports whether the job has another reason than a renewal, such as a command or damaged files.

@@ -46,6 +46,9 @@ type unreachable struct{ error }
 func classify(err error) queue.Result {
 	result := queue.Result{Outcome: queue.Error, Error: wire.Printable(fmt.Sprintf("%.*s", maxErrorText, err))}
 	_, result.Unreachable = errors.AsType[unreachable](err)
+	if renewal, ok := errors.AsType[discardedRenewal](err); ok {
+		result.TimeLeft = renewal.timeLeft
+	}
 
 	if refusal, ok := errors.AsType[*wire.Error](err); ok {
 		// These refusals are normal after an election: the machine is busy, does not know this leader yet, or has
@@ -126,8 +129,7 @@ func (j *activeJob) provision() (queue.Result, error) {
 		}
 		return result, nil
 	case reply.Shutdown:
-		_, err := step(j, api.OrderShutdown, wire.ShutdownBody{Msg: reply.Msg})
-		return queue.Result{Outcome: queue.ShutDown}, err
+		return j.shutDown(reply.Msg)
 	case reply.Upgrade != "" && !j.runsVersion(reply.Upgrade):
 		return j.upgrade(reply.Upgrade)
 	}
@@ -136,6 +138,18 @@ func (j *activeJob) provision() (queue.Result, error) {
 		return queue.Result{}, err
 	}
 	return j.configure(reply.Body())
+}
+
+// shutDown stops the machine's node, but only if the machine or an operator has asked for this job.
+// The leader also asks the helper by itself, as at a renewal. A helper with an empty inventory would then stop one node
+// after another, and they would look like laptops that are off.
+func (j *activeJob) shutDown(reason string) (queue.Result, error) {
+	if !j.status.Wants && !j.isCommanded() {
+		return queue.Result{}, fmt.Errorf("the helper answers shutdown (%.80q), but the node keeps running. "+
+			"To accept this answer, run: pacectl apply %s", reason, j.name(j.member.ID))
+	}
+	_, err := step(j, api.OrderShutdown, wire.ShutdownBody{Msg: reason})
+	return queue.Result{Outcome: queue.ShutDown}, err
 }
 
 func (j *activeJob) askHelper() (*helper.Answer, error) {
@@ -182,11 +196,11 @@ func (j *activeJob) input() []byte {
 func (j *activeJob) configure(body wire.ConfigureBody) (queue.Result, error) {
 	certificate, err := j.checkCertificate(body)
 	if err != nil {
-		return queue.Result{}, err
+		return queue.Result{}, j.discarded(body, err)
 	}
 	configured, err := step(j, api.OrderConfigure, body)
 	if err != nil {
-		return queue.Result{}, err
+		return queue.Result{}, j.discarded(body, err)
 	}
 	if !terms.ValidDigest(configured.Digest) {
 		return queue.Result{}, errors.New("it reported an invalid digest")

@@ -66,6 +66,7 @@ type Result struct {
 	Stage       string
 	Error       string
 	Unreachable bool          // Error: retry as soon as the machine reconnects
+	TimeLeft    time.Duration // Error: of the old certificate, if a renewal has discarded the new one
 	RetryAfter  time.Duration // Deferred: replaces the backoff, unless zero
 	Digest      string        // Provisioned: of the new configuration
 	Expires     int64         // Provisioned: the end of its certificate, in Unix seconds; 0 if it has none
@@ -131,7 +132,12 @@ func (m *machine) limitNotReady(now time.Time, outcome Outcome) Outcome {
 func (q *Queue) recordCertificate(now time.Time, m *machine, result Result) {
 	record := &m.record
 	record.Renewal = result.Renewal
-	record.CertificateRemoved = record.Certificate.Exists() && result.Expires == 0
+	record.CertifiedUntil = max(record.CertifiedUntil, result.Expires)
+
+	// "pacectl apply" confirms a removal, because it prints a warning. But it does not wait for a machine that is off.
+	isConfirmed := record.Asked && !WasOffline(*record)
+	record.CertificateRemoved = result.Expires == 0 && (record.Certificate.Exists() || record.RemovalUnconfirmed)
+	record.RemovalUnconfirmed = record.CertificateRemoved && !isConfirmed
 
 	switch result.Expires {
 	case 0:
@@ -214,6 +220,10 @@ func (q *Queue) retryWait(record fleet.Provision, result Result) time.Duration {
 	switch {
 	case result.errorKind() != kindTransient: // An offline machine can wait long, because it announces its return.
 		return wait
+	case result.TimeLeft > 0: // Each retry makes the CA sign another certificate, and that may go on for months.
+		slow := backoff
+		slow.Max = min(max(result.TimeLeft/10, time.Minute), MaxRetryAfter)
+		return slow.Jittered(record.Attempts, q.cfg.Random())
 	case record.Certificate.Exists(): // The certificate may end before the next discovery round.
 		return min(wait, time.Minute)
 	}

@@ -79,6 +79,17 @@ func HasFailed(record fleet.Provision) bool {
 // IsRetrying reports whether the helper has failed for a machine or deferred it, and will be asked again.
 func IsRetrying(record fleet.Provision) bool { return record.Attempts > 0 && !WasOffline(record) }
 
+// deferralGrace is how long the helper may leave a machine without an answer before the status warns.
+const deferralGrace = 5 * time.Minute
+
+// IsDeferredTooLong reports whether the helper keeps deferring a machine that has no answer for its present labels.
+// Some helpers report every error as a deferral. now is in Unix seconds.
+func IsDeferredTooLong(m *fleet.Member, now int64) bool {
+	record := m.Provision
+	lacksAnswer := record.ConfigDigest == "" || m.Relabeled > record.HelperRevision
+	return lacksAnswer && StateOf(record) == StateDeferred && now-record.FirstSeen >= int64(deferralGrace.Seconds())
+}
+
 // Explain says why a machine's latest job did not provision it, or returns "".
 func Explain(record fleet.Provision) string {
 	switch last := LastOutcome(record); {

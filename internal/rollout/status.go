@@ -13,6 +13,7 @@ import (
 	"pace-node/internal/api/metrics"
 	"pace-node/internal/fleet"
 	"pace-node/internal/planner"
+	"pace-node/internal/queue"
 	"pace-node/internal/util/display"
 )
 
@@ -139,7 +140,13 @@ func describeMachine(p *planner.Plan, m *fleet.Member, out *api.MemberStatus) {
 	out.Hold = describeHold(m.Deployment.ShownHold())
 	out.Unhealthy = m.Deployment.Unhealthy
 	out.Drift = m.Deployment.Drift
+
 	out.Certificate = p.CertificateOf(m)
+	out.CertifiedUntil = m.Provision.CertifiedUntil
+	if p.Facts().Helper && !m.Provision.Exempt { // Otherwise no command could end these warnings.
+		out.CertificateRemoved = m.Provision.RemovalUnconfirmed
+		out.HelperDeferring = queue.IsDeferredTooLong(m, p.Facts().Now)
+	}
 
 	// A machine is also Failed if the provisioning helper has failed for it. That is not the bundle's failure.
 	attemptFailed := out.Configuration == planner.Failed && m.Deployment.State.Failed()

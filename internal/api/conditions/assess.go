@@ -32,6 +32,8 @@ var (
 
 	CertificateExpired = declareProblem("certificate-expired")
 	RenewalOverdue     = declareProblem("renewal-overdue")
+	CertificateRemoved = declareProblem("certificate-removed")
+	HelperDeferring    = declareProblem("helper-deferring")
 )
 
 // ProblemIDs lists the kinds above. Every problem has one of these ids, or the id of a health check in All.
@@ -80,6 +82,7 @@ func Assess(status *api.FleetStatus, nameOf func(id string) string) api.Assessme
 	a.addCertificates(a.Summary.Expired, CertificateExpired, api.Critical, "expired on")
 	hasTroubledMachines := a.addTroubledMachines()
 	a.addCertificates(a.Summary.Overdue, RenewalOverdue, api.Warning, "is not renewed yet, and expires on")
+	a.addHelperWarnings()
 	a.addHealthChecks(hasTroubledMachines)
 	a.addWarnings()
 
@@ -167,6 +170,28 @@ func (a *assessment) addCertificates(group api.Group, id string, level api.Level
 		a.add(api.Problem{ID: id, Level: level, Remedy: "pacectl queue --all",
 			Detail: display.Plural(more, "more machine has", "more machines have") + " such a certificate"})
 	}
+}
+
+// addHelperWarnings adds the machines that lack something although the helper has not failed.
+func (a *assessment) addHelperWarnings() {
+	warn := func(id string, group api.Group, detail func(api.MemberStatus) string) {
+		for _, m := range group.First[:min(len(group.First), maxNamed)] {
+			a.add(api.Problem{ID: id, Level: api.Warning, Machine: m.ID, Detail: detail(m),
+				Remedy: "pacectl apply " + a.name(m.ID)})
+		}
+		if more := group.Count - maxNamed; more > 0 {
+			a.add(api.Problem{ID: id, Level: api.Warning, Remedy: "pacectl queue --all",
+				Detail: display.Plural(more, "more machine has", "more machines have") + " the same problem"})
+		}
+	}
+
+	warn(HelperDeferring, a.Summary.HelperDeferring, func(m api.MemberStatus) string {
+		return a.title(m) + " still waits for its values: " + cmp.Or(m.ProvisioningError, "it must upgrade first")
+	})
+	warn(CertificateRemoved, a.Summary.CertificateRemoved, func(m api.MemberStatus) string {
+		return "The helper has removed the certificate of " + a.title(m) + ", so its renewals have ended. " +
+			"If that is a mistake, fix the helper first"
+	})
 }
 
 // renewalRemedy returns the command that helps with an obstacle to the renewal of a machine's certificate.

@@ -180,6 +180,7 @@ func printSideEffects(t *ui.Text, groups []api.SideEffect, suggest func(purpose,
 		case api.CertificateRemoved:
 			t.Line("%s the helper's answer has removed the certificate of %s.", ui.Yellow("Warning:"), machines)
 			t.Line("If that is a mistake, fix the helper on each voter, and run pacectl apply for those machines.")
+			t.Line("Until pacectl apply has confirmed a removal, pacectl status warns of it.")
 		}
 
 		endsKind := i == len(groups)-1 || groups[i+1].Kind != group.Kind

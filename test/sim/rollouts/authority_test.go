@@ -33,9 +33,11 @@ type authority struct {
 	certificate *x509.Certificate
 	lifetime    time.Duration
 	takes       time.Duration // for one answer
+	signed      int           // counts its certificates
 
 	down      bool // the helper fails
 	defers    bool
+	shutsDown bool
 	omits     bool // its answer has no certificate
 	wrongName bool
 	capsAtEnd bool // no certificate outlasts the CA
@@ -122,6 +124,7 @@ func (s *secureSite) answer(_ context.Context, command process.Command) (process
 		return process.Result{}, err
 	}
 	answer := helper.Answer{Configuration: map[string]string{"a": "b"}, Defer: ca.defers, Msg: "no ticket yet"}
+	answer.Shutdown = ca.shutsDown
 	if ca.omits {
 		return process.Result{Stdout: sim.JSON(answer)}, nil
 	}
@@ -142,6 +145,7 @@ func (s *secureSite) answer(_ context.Context, command process.Command) (process
 	}
 
 	der, err := x509.CreateCertificate(rand.Reader, template, ca.certificate, request.PublicKey, ca.key)
+	ca.signed++
 	answer.Certificate = toPEM(der)
 	answer.CA = toPEM(ca.certificate.Raw)
 	return process.Result{Stdout: sim.JSON(answer)}, err

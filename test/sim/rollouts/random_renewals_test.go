@@ -110,6 +110,11 @@ func (s *renewalScenario) beginFault(lasts time.Duration) {
 		}},
 		{"outage of the helper", func() func() { return toggle(&s.ca.down) }},
 		{"answers with a wrong name", func() func() { return toggle(&s.ca.wrongName) }},
+		{"certificates that gain no time", func() func() {
+			usual := s.ca.lifetime
+			s.locked(func() { s.ca.lifetime = usual / 3 })
+			return func() { s.locked(func() { s.ca.lifetime = usual }) }
+		}},
 		{"sleep", func() func() {
 			s.Cut(sim.Around(learner.Machine))
 			return s.Heal

@@ -95,6 +95,10 @@ func TestStatusWarnsBeforeACertificateExpires(t *testing.T) {
 			begin: func(s *secureSite, _ *host) { s.locked(func() { s.ca.omits = true }) },
 			end:   func(s *secureSite) { s.locked(func() { s.ca.omits = false }) }, says: "no certificate",
 		},
+		"helper that answers shutdown": {
+			begin: func(s *secureSite, _ *host) { s.locked(func() { s.ca.shutsDown = true }) },
+			end:   func(s *secureSite) { s.locked(func() { s.ca.shutsDown = false }) }, says: "shutdown",
+		},
 		"helper that defers": {
 			begin: func(s *secureSite, _ *host) { s.locked(func() { s.ca.defers = true }) },
 			end:   func(s *secureSite) { s.locked(func() { s.ca.defers = false }) }, says: "no ticket yet",
@@ -354,8 +358,12 @@ func TestEndOfTheCAIsReportedAndStartsNoApply(t *testing.T) {
 func TestFixingTheHelperHealsABadRenewal(t *testing.T) {
 	runSecure(t, 1, 1, func(s *secureSite) {
 		birch := s.hosts[1]
-		s.locked(func() { s.ca.lifetime = time.Hour })
+
+		// Only birch renews. The dates are random, so another machine could use up its quick retries before the fix.
+		s.locked(func() { s.ca.lifetime = 100 * time.Hour })
 		s.wantExit(s.pacectl("apply", "--all"), 0)
+		s.locked(func() { s.ca.lifetime = time.Hour })
+		s.wantExit(s.pacectl("apply", birch.Name), 0)
 		s.rollOut(s.web)
 
 		s.locked(func() { s.ca.wrongName, s.ca.lifetime = true, 100*time.Hour })

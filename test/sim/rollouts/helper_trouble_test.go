@@ -1,0 +1,95 @@
+package rollouts
+
+import (
+	"testing"
+	"time"
+
+	"pace-node/internal/api"
+	"pace-node/internal/util/display"
+)
+
+func TestStatusWarnsOfAMachineThatTheHelperKeepsDeferring(t *testing.T) {
+	run(t, 1, 1, func(base *site) {
+		alder, birch := base.hosts[0], base.hosts[1]
+		s := &secureSite{site: base, ca: authority{defers: true, omits: true}}
+		warnsUntilFixed := func() {
+			s.wait(4 * time.Minute)
+			s.Equal(s.verdict().Level, api.OK)
+			s.wait(90 * time.Second)
+			s.wantVerdict(birch, api.Warning, "helper-deferring")
+			s.Contains(s.wantProblem("helper-deferring", birch).Detail, "no ticket yet")
+
+			s.locked(func() { s.ca.defers = false })
+			for _, problem := range s.verdict().Problems {
+				s.wantExit(s.follow(problem), 0)
+			}
+			s.Equal(s.verdict().Level, api.OK)
+		}
+
+		s.restart(alder, s.withHelper)
+		warnsUntilFixed()
+
+		// The answer for its old labels is not what the machine needs.
+		s.locked(func() { s.ca.defers = true })
+		s.signs(0, "label", birch.Name, "tls-name=shop", "--yes", "--no-wait")
+		warnsUntilFixed()
+	})
+}
+
+func TestCertificateThatGoesUnseenNeedsAConfirmation(t *testing.T) {
+	for name, command := range map[string]func(s *secureSite, machine string){
+		"label": func(s *secureSite, machine string) { s.signs(0, "label", machine, "rack=7", "--yes", "--no-wait") },
+		"apply": func(s *secureSite, _ string) { s.wantExit(s.pacectl("apply", "--all"), 0) },
+	} {
+		t.Run(name, func(t *testing.T) {
+			runSecure(t, 1, 1, func(s *secureSite) {
+				alder, birch := s.hosts[0], s.hosts[1]
+				birch.Stop()
+				s.wait(time.Minute)
+				command(s, birch.Name)
+				s.wait(10 * time.Second)
+				s.locked(func() { s.ca.omits = true })
+				birch.Start()
+				s.wantProblem("certificate-removed", birch)
+
+				// Neither another label nor another leader ends the warning.
+				s.signs(0, "label", birch.Name, "rack=8", "--yes")
+				s.restart(alder, s.withHelper)
+				problem := s.wantProblem("certificate-removed", birch)
+
+				s.Contains(s.wantExit(s.follow(problem), 0), "removed the certificate")
+				s.Equal(s.verdict().Level, api.OK)
+			})
+		})
+	}
+}
+
+func TestShorterLifetimeDoesNotFloodTheCA(t *testing.T) {
+	runSecure(t, 1, 0, func(s *secureSite) {
+		alder := s.hosts[0]
+		s.locked(func() { s.ca.lifetime = 4 * time.Hour })
+		s.wantExit(s.pacectl("apply", "--all"), 0)
+		long := s.stored(alder)
+
+		s.locked(func() { s.ca.lifetime, s.ca.signed = 20*time.Minute, 0 })
+		time.Sleep(time.Until(long.NotAfter) - 15*time.Minute)
+		s.Now(func() bool { return s.stored(alder).NotAfter.After(long.NotAfter) })
+		s.locked(func() {
+			if s.ca.signed > 45 { // One a minute would be at least 60.
+				s.Errorf("the CA has signed %d certificates for one renewal", s.ca.signed)
+			}
+		})
+	})
+}
+
+func TestRemoveSaysHowLongCertificatesStayValid(t *testing.T) {
+	runSecure(t, 1, 1, func(s *secureSite) {
+		birch := s.hosts[1]
+		s.Allow("own-key-revoked")
+		longest := s.stored(birch)
+		s.locked(func() { s.ca.lifetime = lifetime / 2 })
+		s.wantExit(s.pacectl("apply", birch.Name), 0)
+
+		s.Contains(s.wantExit(s.pacectl("remove", birch.Name, "--yes"), 0), display.Date(longest.NotAfter))
+	})
+}
