@@ -9,7 +9,7 @@ import "time"
 //
 // A renewal has two steps. The work queue gets a new answer from the helper, and the machine then runs apply.
 // A renewal does not count as a Change. So it has no canary and replaces no request. Its result neither stops a change,
-// nor ends a stop.
+// nor ends a stop. brakes.go says when its failure delays other renewals.
 
 // Certificate has the dates of a certificate from the helper, in Unix seconds. It is zero if there is none.
 type Certificate struct {
@@ -28,6 +28,26 @@ func (c Certificate) IsDue(now int64) bool { return c.Exists() && now >= c.Renew
 func (c Certificate) IsOverdue(now int64) bool {
 	const day = 24 * 60 * 60
 	return c.IsDue(now - min((c.Expires-c.Renews)/4, day))
+}
+
+// leastRenewalTime is how many seconds a renewal needs, because the leader looks for work only every 10 to 15 seconds.
+const leastRenewalTime = 30
+
+// EndsSoon reports whether the renewal can no longer wait for other machines.
+// That is so from the last quarter of the time between Renews and Expires.
+func (c Certificate) EndsSoon(now int64) bool {
+	return c.HasExpired(now + max((c.Expires-c.Renews)/4, leastRenewalTime))
+}
+
+// LimitWait shortens the wait for a retry to half of the time that the certificate had left at the failure.
+// Otherwise the certificate could expire although somebody has fixed the cause in time.
+func (c Certificate) LimitWait(wait time.Duration, failedAt int64) time.Duration {
+	left := c.Expires - failedAt
+	if left <= 0 {
+		return wait
+	}
+	seconds := min(int64(wait.Seconds()), max(left/2, leastRenewalTime))
+	return time.Duration(seconds) * time.Second
 }
 
 // HasExpired reports whether clients refuse the certificate.
@@ -74,7 +94,7 @@ func (v *View) CertificateToRenew(m *Member) Certificate {
 	if !hasFailed || deployment.Rebooted || m.HasRiskedQuorum() || inUse == stored {
 		return stored
 	}
-	wait := renewalRetries[min(deployment.Retries, len(renewalRetries)-1)]
+	wait := inUse.LimitWait(renewalRetries[min(deployment.Retries, len(renewalRetries)-1)], deployment.Ended)
 	if push := v.Rollout().NewestFor(m); push != nil && push.Revision > deployment.Attempt {
 		wait = 0 // A new push is about to run with this answer.
 	}

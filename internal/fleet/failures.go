@@ -203,8 +203,11 @@ func (ch *change) successEnds(m *Member, f Failure) bool {
 	case f.Stops != StopsNobody && f.Group != deployment.SucceededIn:
 		// m has moved to another group. A success there proves nothing for the group in which m has failed.
 		return false
+	case len(deployment.Carried) == 0 && !deployment.Adopt:
+		// A renewal or a repair may restart a service, and so only hide what the check script has found.
+		return false
 	case f.Change.Kind == OfApply: // "pacectl apply" only asks to run the scripts, so any other change fulfils it.
-		return len(deployment.Carried) > 0 // Nobody has asked for a renewal or a repair.
+		return !deployment.Adopt
 	}
 	return deployment.Carries(f.Change) || ch.Has(m, f.Change)
 }

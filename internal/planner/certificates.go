@@ -2,9 +2,11 @@ package planner
 
 import (
 	"slices"
+	"strings"
 
 	"pace-node/internal/fleet"
 	"pace-node/internal/queue"
+	"pace-node/internal/util/slicesx"
 )
 
 // This file has the second step of a renewal: a machine has stored a new certificate from the helper, and runs apply to
@@ -19,15 +21,94 @@ func (p *Plan) mayRenew(m *machine, push *fleet.Push) bool {
 	if !deployment.LacksRenewal() || push == nil {
 		return false
 	}
-	if deployment.Unhealthy != "" && p.isBlamed(m) { // Like a repair, apply could hide that a change is bad.
-		return false
-	}
 
 	isStopped := func(c fleet.Change) bool { return p.stopper(c, m, m.group, push) != nil }
 	if deployment.Push != push.Number && isStopped(fleet.PushChange(push.Number)) {
 		return false
 	}
 	return !slices.ContainsFunc(m.pending, func(c fleet.Change) bool { return isStopped(c) && !p.canDoWithout(m, c) })
+}
+
+// onlyRenews reports whether m's open or next attempt has a renewed certificate, and no change.
+func (m *machine) onlyRenews() bool {
+	return m.Deployment.LacksRenewal() && len(m.attempt.Carried) == 0
+}
+
+// brakeOn returns the failed machine that m's renewal waits for, or nil. A change waits for no brake.
+func (p *Plan) brakeOn(m *machine) *fleet.Member {
+	return p.brakes.For(p.view, m.Member, p.facts.Now)
+}
+
+// waitsOnlyForBrake reports whether m has all of its changes, and a brake delays a renewal that is due.
+func (p *Plan) waitsOnlyForBrake(m *machine) bool {
+	isDue := m.Deployment.LacksRenewal() || m.Deployment.Certificate.IsDue(p.facts.Now)
+	return isDue && p.brakeOn(m) != nil && len(m.lacks()) == 0
+}
+
+// renewsBeforeRetry reports whether m renews first, and only then retries changes that it has failed with.
+// Otherwise a secret that fails on m alone, and so is never stopped, would let m's certificate expire.
+func (p *Plan) renewsBeforeRetry(m *machine, changes []fleet.Change) bool {
+	revertFailed := m.Deployment.Serial == 0 // What m has does not work either.
+	if !m.renews || revertFailed {
+		return false
+	}
+
+	isOwn := func(f *fleet.Failure) bool { return f.ID == m.ID }
+	return !slices.ContainsFunc(changes, func(c fleet.Change) bool {
+		return !p.canDoWithout(m, c) || !slices.ContainsFunc(p.failures[c], isOwn)
+	})
+}
+
+// neededToRenew returns the changes that m lacks, and that a renewal cannot leave out. m must have a newest push.
+func (p *Plan) neededToRenew(m *machine) (needed []fleet.Change) {
+	deployment := &m.Deployment
+	present := p.rollout.Push(deployment.Push)
+	isNewer := func(c fleet.Change) bool { return int(c.Number) > deployment.Push } // m then refuses its present push.
+	if present == nil || !present.Only.Selects(m.Member) || slices.ContainsFunc(deployment.Begun, isNewer) {
+		needed = append(needed, fleet.PushChange(m.newest.Number))
+	}
+
+	for _, c := range m.pending {
+		if !p.canDoWithout(m, c) {
+			needed = append(needed, c)
+		}
+	}
+	return needed
+}
+
+// renewsAhead reports whether m, whose changes wait at the gate, should renew without them.
+// A change that is moving brings the certificate along, so m waits for it while there is time.
+func (p *Plan) renewsAhead(m *machine) bool {
+	if !m.renews || m.onlyRenews() {
+		return false
+	}
+
+	first, _ := m.firstInLine()
+	isMoving := first.status == applying || first.status == queued
+	if isMoving && !p.view.CertificateInUse(m.Member).EndsSoon(p.facts.Now) {
+		return false
+	}
+
+	deployment := &m.Deployment
+	isAmidChange := len(deployment.Carried) > 0 && (deployment.RebootDue || deployment.AwaitsReboot())
+	return !isAmidChange && len(p.neededToRenew(m)) == 0
+}
+
+// considerRenewal takes a renewal with what m already has through the gate, and sets m.renewsWith if it may start.
+// It plans for a copy of m, so that m keeps its place, and the machines behind it still wait for its changes.
+func (p *Plan) considerRenewal(m *machine) {
+	renewal := *m
+	renewal.push = p.rollout.Push(m.Deployment.Push)
+	renewal.attempt = fleet.Attempt{ID: m.ID, Push: m.Deployment.Push, PushToProve: p.pushToProve(m, renewal.push)}
+	p.schedule(&renewal)
+
+	switch {
+	case renewal.status == deferred:
+		p.Ask = append(p.Ask, m.ID)
+	case renewal.status == queued && p.waitOf(&renewal).reason == noWait:
+		m.renewsWith = renewal.push
+		p.consider(&renewal)
+	}
 }
 
 // awaitsRenewal reports whether the helper is about to replace a stored certificate that would make m's attempt fail.
@@ -49,9 +130,11 @@ type Certificate struct {
 	Renews  int64            `json:"renews"`  // when its renewal is due, in Unix seconds
 	State   CertificateState `json:"state"`   // valid, overdue (its renewal is late) or expired
 	// Obstacle says what the renewal waits for, unless State is valid. It is pause, exempt, no helper, helper,
-	// deferral, queue, hold, local hold, ready, failure or rollout.
+	// deferral, queue, hold, local hold, ready, failure, brake, change or rollout.
 	Obstacle Obstacle `json:"obstacle,omitempty"`
 	Why      string   `json:"why,omitempty"` // Obstacle in words
+	// WaitsFor is the id of the machine that has failed, if Obstacle is brake.
+	WaitsFor string `json:"waits_for,omitempty"`
 }
 
 // CertificateState says whether a certificate needs attention.
@@ -93,7 +176,9 @@ const (
 	ObstacleLocalHold Obstacle = "local hold"
 	ObstacleReady     Obstacle = "ready"   // the bundle's ready script says "not now"
 	ObstacleFailure   Obstacle = "failure" // apply has failed
-	ObstacleRollout   Obstacle = "rollout" // any other reason why apply has not run, such as a stopped change
+	ObstacleBrake     Obstacle = "brake"   // apply has failed on another machine of the group
+	ObstacleChange    Obstacle = "change"  // a change is stuck, and the machine cannot renew without it
+	ObstacleRollout   Obstacle = "rollout" // any other reason why apply has not run
 )
 
 // CertificateOf describes the certificate that a machine uses. It returns nil if there is none.
@@ -107,6 +192,9 @@ func (p *Plan) CertificateOf(member *fleet.Member) *Certificate {
 	if out.State != CertificateValid {
 		out.Obstacle, out.Why = p.renewalObstacle(p.machineOf(member))
 	}
+	if out.Obstacle == ObstacleBrake {
+		out.WaitsFor = p.brakeOn(p.machineOf(member)).ID
+	}
 	return out
 }
 
@@ -115,6 +203,7 @@ func (p *Plan) renewalObstacle(m *machine) (Obstacle, string) {
 	deployment := &m.Deployment
 	provision := &m.Provision
 	lacksAnswer := !deployment.LacksRenewal() || provision.Certificate.IsOverdue(p.facts.Now)
+	brake := p.brakeOn(m)
 
 	switch {
 	case p.view.Bool(fleet.SettingProvisionPaused):
@@ -127,14 +216,35 @@ func (p *Plan) renewalObstacle(m *machine) (Obstacle, string) {
 		return ObstacleDeferral, queue.Explain(*provision)
 	case (lacksAnswer || deployment.State.Failed()) && queue.IsRetrying(*provision):
 		return ObstacleHelper, queue.Explain(*provision)
+	case brake != nil:
+		return ObstacleBrake, p.explainBrake(brake)
 	case lacksAnswer:
 		return ObstacleQueue, "it waits for the helper"
 	case deployment.Hold.On:
 		return ObstacleHold, "it is held"
 	case deployment.LocalHold.On:
 		return ObstacleLocalHold, "its own administrator holds it"
-	case !m.renews && !deployment.State.Open():
-		return ObstacleRollout, "it waits for a stopped change"
+	case m.renews && deployment.State == fleet.AttemptDeferred && len(deployment.Carried) == 0:
+		return ObstacleReady, "it is not ready: " + m.deferralReason()
+	}
+	return p.obstacleToApply(m)
+}
+
+// explainBrake describes the wait for a machine that has failed.
+func (p *Plan) explainBrake(failed *fleet.Member) string {
+	name := p.name(failed.ID)
+	return "apply has failed on " + name + ", so the renewal waits until shortly before the certificate expires. " +
+		"If only that machine is at fault, run: pacectl hold " + name
+}
+
+// obstacleToApply returns why m, which has stored a new certificate and is not held, has not applied it.
+func (p *Plan) obstacleToApply(m *machine) (Obstacle, string) {
+	deployment := &m.Deployment
+	waitsWithChanges := m.status == queued || (!m.renews && m.status != applying)
+	if m.newest != nil && waitsWithChanges {
+		if names := slicesx.Map(p.neededToRenew(m), p.view.NameOfChange); len(names) > 0 {
+			return ObstacleChange, "it cannot renew until it has applied " + strings.Join(names, " and ")
+		}
 	}
 
 	switch state, cause := p.stateOf(m); state {

@@ -61,6 +61,7 @@ func (w *world) checkGrant(h *host, attempt fleet.Attempt) {
 		w.checkOrder(h, attempt)
 		w.checkStages(h, attempt)
 		w.checkCanaryStaysStopped(h, attempt)
+		w.checkRenewalMayStart(h, attempt)
 		if !w.isRenewing(h) {
 			w.checkRetry(h, attempt)
 		}

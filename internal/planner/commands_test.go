@@ -33,7 +33,7 @@ import (
 //	upgrade WHO FLAW    noupgrade                  the helper asks for a new version, or no longer does
 //	renew WHO                                      the helper renews the certificate
 //	tick    grant    run    wait                   one tick; one with late orders; until rest; the same for a day
-//	ticks N                                        several ticks
+//	ticks N    days N                              several ticks; the clock jumps ahead
 //	elect    restart    recover                    a new leader; one that also reads a snapshot; after a recovery
 //
 // The options of a push are large, reboot, repair, limited, canary=WHO, batch=N, failures=N, soak=MINUTES and
@@ -120,6 +120,9 @@ func (w *world) do(command string, args []string) {
 		for range count {
 			w.tick(true)
 		}
+	case "days":
+		count, _ := strconv.Atoi(args[0])
+		w.now += int64(count) * day
 	case "run":
 		w.settle()
 		w.checkAtRest()

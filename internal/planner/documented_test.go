@@ -14,6 +14,11 @@ import (
 
 // checkTarget is called before h starts r.
 func (w *world) checkTarget(h *host, r *run) {
+	if w.onlyRenews(h) && h.good != nil {
+		w.checkRenewalBringsNothing(h, r)
+		return
+	}
+
 	wanted := w.wanted(h)
 	for _, c := range wanted.changes() {
 		cameAfterGrant := c.isUpgrade() && h.grantedAt < w.now // The next attempt carries it.
@@ -105,6 +110,8 @@ func (w *world) checkOrder(h *host, attempt fleet.Attempt) {
 	if !h.voter {
 		batch := cmp.Or(push.policy.Batch, (w.state.View().Len()+9)/10)
 		require(inPush <= batch, "(j) at most a tenth of the fleet applies a push at once, or --batch", h.id)
+	}
+	if !h.voter && (!w.onlyRenews(h) || push == w.newestFor(h)) { // checkRenewalMayStart counts across pushes.
 		require(inGroup <= max(groupSize/2, 1), "(j) at most half of a group applies a push at once", h.id)
 		require(inTier <= max(tierSize/2, 1), "(j) at most half of a role and env applies a push at once", h.id)
 	}

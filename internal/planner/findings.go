@@ -412,7 +412,10 @@ func (p *Plan) describeFailure(failure *fleet.Failure) (what, remedy string) {
 		return "needs a reboot", "pacectl output " + name
 	case deployment.State == fleet.AttemptApplied && deployment.Unhealthy != "":
 		return "is unhealthy", "pacectl output " + name
-	case deployment.State == fleet.AttemptApplied: // In the text, "it" is the change that has failed.
+	// In the next two texts, "it" is the change that has failed.
+	case deployment.State == fleet.AttemptApplied && len(deployment.Carried) == 0 && p.view.Has(&m, failure.Change):
+		return "was unhealthy with it until a renewal or repair ran apply again", ""
+	case deployment.State == fleet.AttemptApplied:
 		return "failed, and then succeeded only without it or in another group", ""
 	case deployment.State.Failed():
 		return "failed", "pacectl output " + name

@@ -38,31 +38,6 @@ type gate struct {
 	voterRepairFailed bool
 }
 
-// pool counts the machines of one push. So a slow push for staging never delays one for production.
-// Half of a group's pool may be busy, so that the others keep their service up. So may half of a tier's pool.
-// Batch limits the pool of allGroups.
-type pool struct {
-	online int // not counted for allGroups
-	busy   int // they apply, or are about to
-	ahead  int // they download for a later wave; counted only for allGroups
-}
-
-func (p *pool) isHalfBusy() bool { return p.busy >= max(p.online/2, 1) }
-
-type poolKey struct {
-	group string
-	push  int
-}
-
-// tierKey names the machines of one push whose groups differ only by labels such as web=yes.
-// Two web servers are in two groups if one of them also has cache=yes. They must still not restart together.
-type tierKey struct {
-	platform, distribution, role, env string
-	push                              int
-}
-
-const allGroups = "all" // No group has this name.
-
 // canary is a machine that tries a change first in its group, and has no result yet.
 type canary struct {
 	*machine
@@ -85,13 +60,6 @@ type flight struct {
 type flightKey struct {
 	change        fleet.Change
 	limitedSigner string
-}
-
-func (g *gate) pool(group string, push int) *pool { return entry(g.pools, poolKey{group, push}) }
-
-func (g *gate) tier(m *fleet.Member, push int) *pool {
-	role, env := m.Labels[fleet.RoleLabel], m.Labels[fleet.EnvLabel]
-	return entry(g.tiers, tierKey{m.Platform, m.Distribution, role, env, push})
 }
 
 // flight returns the flight of a change, for the machines that apply it with push.
@@ -278,7 +246,12 @@ func (p *Plan) consider(m *machine) {
 	if m.wait.endsSoon() { // Voters do not wait all night for a learner whose canary waits to reboot.
 		p.noteLearner(m, func(f *flight) { f.learner = m })
 	}
-	p.downloadAhead(m)
+	if p.renewsAhead(m) {
+		p.considerRenewal(m)
+	}
+	if m.renewsWith == nil { // A machine is ready for only one bundle at a time.
+		p.downloadAhead(m)
+	}
 }
 
 // isPrepared reports whether m has the bundle, and any files that it needs from the helper.
@@ -341,8 +314,8 @@ func (m *machine) attemptGroup() string {
 func (p *Plan) reserve(m *machine) {
 	group := m.attemptGroup()
 	p.Busy = true
-	p.pool(group, m.attempt.Push).busy++
-	p.tier(m.Member, m.attempt.Push).busy++
+	p.pool(group, m.poolPush()).addBusy(m)
+	p.tier(m.Member, m.poolPush()).addBusy(m)
 	p.pool(allGroups, m.attempt.Push).busy++
 	if m.attempt.Retries > 0 {
 		p.retrying[poolKey{group, m.attempt.Push}] = m

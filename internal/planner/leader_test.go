@@ -153,7 +153,7 @@ type helped struct {
 	helperTrouble string // helperfails or helperdefers
 	helperTicks   int    // how long the helper has worked on its answer
 	hasAnswer     bool   // for its present labels
-	certificate   int    // counts its renewals
+	certificate   int64  // when its stored certificate ends; 0 until its first renewal
 
 	wish      change // the upgrade that the helper would name, if it were asked now
 	upgrade   change // the one that the leader has requested
@@ -203,6 +203,7 @@ func (w *world) runHelper() (moves bool) {
 		return false
 	}
 
+	moves = w.renewDue()
 	for _, h := range w.hosts {
 		m := w.member(h)
 		old := m.Provision
@@ -257,6 +258,7 @@ func (w *world) answer(h *host, m *fleet.Member) fleet.Provision {
 		tried := record.TriedHelperRevision
 		record = fleet.Provision{ConfigDigest: "digest", HelperRevision: tried, TriedHelperRevision: tried}
 		record.LastSuccess = m.Provision.LastSuccess
+		record.Certificate = m.Provision.Certificate
 	}
 
 	record.Outcomes = []fleet.ProvisionResult{{Result: string(outcome)}}

@@ -28,8 +28,8 @@
 //  5. A failed canary or voter stops that change, and so do a few other machines (stops.go).
 //  6. A stopped change is left out, and other changes go on (target.go).
 //  7. A machine that is off its target retries by itself, if the change works in its group (retry.go).
-//  8. A machine with a renewed certificate runs apply. That does not count as a change, so it has no canary
-//     (certificates.go).
+//  8. A machine with a renewed certificate runs apply. That does not count as a change, so it has no canary, and
+//     waits for no stuck change (certificates.go). If it fails, its group's other renewals wait (fleet.Brakes).
 //
 // docs/design/planner.md has the reasons, and examples. Start reading at New.
 // states.go describes one machine, and verdict.go one change.
@@ -128,6 +128,7 @@ type Plan struct {
 	evidence
 	stops
 	gate
+	brakes fleet.Brakes
 }
 
 // machine is a member, with what the leader knows about it.
@@ -147,8 +148,9 @@ type machine struct {
 	status  status
 
 	// These are set only if it is queued.
-	rank rank
-	wait wait
+	rank       rank
+	wait       wait
+	renewsWith *fleet.Push // its present push, if it renews with that while its attempt waits
 }
 
 // status is what a machine needs, or waits for.
@@ -201,16 +203,18 @@ func (p *Plan) Facts() Facts { return p.facts }
 func (p *Plan) survey() {
 	p.pools = map[poolKey]*pool{}
 	p.tiers = map[tierKey]*pool{}
+	p.brakes = fleet.Brakes{}
 	for member := range p.view.ReadMembers() {
 		deployment := &member.Deployment
 		newest := p.rollout.NewestFor(member)
 		contact := p.facts.Contacts[member.ID]
 		group := member.Group()
 		if newest != nil && (contact.Answers || deployment.State == fleet.AttemptRunning) {
-			p.pool(group, newest.Number).online++
-			p.tier(member, newest.Number).online++
+			p.pool(group, newest.Number).addOnline()
+			p.tier(member, newest.Number).addOnline()
 		}
 
+		p.brakes.Note(member)
 		p.include(member, newest, group)
 	}
 }
@@ -237,6 +241,7 @@ type Basis struct {
 	stops             stops
 	failedRepairs     map[poolKey]int
 	voterRepairFailed bool
+	brakes            fleet.Brakes
 }
 
 // Basis returns the basis for p's view.
@@ -244,7 +249,7 @@ func (p *Plan) Basis() *Basis {
 	p.countFailedRepairs()
 	return &Basis{
 		View: p.view, evidence: p.evidence, stops: p.stops,
-		failedRepairs: p.failedRepairs, voterRepairFailed: p.voterRepairFailed,
+		failedRepairs: p.failedRepairs, voterRepairFailed: p.voterRepairFailed, brakes: p.brakes,
 	}
 }
 
@@ -256,6 +261,7 @@ func (b *Basis) For(member *fleet.Member, facts Facts) *Plan {
 	p.stops = b.stops
 	p.failedRepairs = b.failedRepairs
 	p.voterRepairFailed = b.voterRepairFailed
+	p.brakes = b.brakes
 
 	if p.rollout != nil {
 		p.include(member, p.rollout.NewestFor(member), member.Group())
@@ -299,10 +305,14 @@ func (p *Plan) classify(m *machine) {
 		m.attempt = latestAttempt(m.Member)
 		return
 	}
-	if m.push == nil {
-		return
+	if m.push != nil {
+		p.schedule(m)
 	}
+}
 
+// schedule decides whether m.attempt is due, and whether it could start.
+func (p *Plan) schedule(m *machine) {
+	deployment := &m.Deployment
 	next := p.timingOf(m)
 	m.attempt.Retries = next.retries
 	m.attempt.Repair = next.repair

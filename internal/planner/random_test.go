@@ -193,5 +193,6 @@ func randomSequence(seed uint64) (commands []string) {
 		add(9, pick("run run run run wait"))
 		commands = append(commands, choices[random.IntN(len(choices))])
 	}
+	commands = withRenewals(random, commands)
 	return append(commands, "check "+pick("healing healing urgent urgent advice advice promotion"))
 }

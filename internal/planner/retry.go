@@ -42,8 +42,9 @@ func needsRepair(deployment *fleet.Deployment, push *fleet.Push) bool {
 // timingOf decides when m starts m.attempt.
 func (p *Plan) timingOf(m *machine) timing {
 	deployment := &m.Deployment
+	shouldRenew := m.renews && len(m.attempt.Carried) == 0 && p.brakeOn(m) == nil
 	// hasTarget means that m's last apply has succeeded, and that nothing is new.
-	hasTarget := deployment.Clean() && len(m.attempt.Carried) == 0 && !m.renews
+	hasTarget := deployment.Clean() && len(m.attempt.Carried) == 0 && !shouldRenew
 	needsRepair := needsRepair(deployment, m.push)
 	// hasNothingNew means that m has already tried this push, and that no other change, such as a label, waits for it.
 	hasNothingNew := m.attempt.Push == deployment.AttemptPush && len(deployment.Pending) == 0
@@ -113,8 +114,15 @@ func (p *Plan) scheduled(m *machine) (due bool, retries int) {
 		return false, 0
 	}
 
-	due = position < len(retryDelays) && waited >= retryDelays[position]
-	return due, position + 1
+	if position >= len(retryDelays) {
+		return false, position + 1
+	}
+
+	delay := retryDelays[position]
+	if m.onlyRenews() {
+		delay = deployment.Certificate.LimitWait(delay, deployment.Ended)
+	}
+	return waited >= delay, position + 1
 }
 
 // mayRetry reports whether m has failed, and the failure is probably transient. That is so unless m is a canary,

@@ -203,8 +203,8 @@ func TestWhoStartsWhen(t *testing.T) {
 		"a renewal alone waits for no stage": {"helper all;" + servers, []step{
 			{"notready stage1; renew all; run", "vdb web1 web2"},
 		}},
-		"a renewal waits with a change that waits for a stage": {"helper all;" + servers, []step{
-			{"away stage1; push all ok; run; renew all; run", ""},
+		"a renewal leaves out a change that waits for a stage": {"helper all;" + servers, []step{
+			{"away stage1; push all ok; run; renew all; run", "vdb web1 web2"},
 			{"back stage1; run", "stage1 vdb web1 web2"},
 		}},
 		"a laptop that is off delays nobody": {moreServers, []step{

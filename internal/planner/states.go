@@ -135,6 +135,8 @@ func (p *Plan) stateOf(m *machine) (state State, cause string) {
 		return Blocked, fault
 	case deployment.LocalHold.On:
 		return Held, deployment.LocalHold.String()
+	case p.waitsOnlyForBrake(m):
+		return Outdated, p.explainBrake(p.brakeOn(m))
 	case runs && offTarget:
 		return p.stateBeforeAttempt(m)
 	case queue.StateOf(*provision) == queue.StateDeferred:
@@ -331,7 +333,7 @@ func (p *Plan) DeferralOf(id string) string {
 // Target returns the push of a machine's open or next attempt. It is nil if the machine must wait, or has no push.
 func (p *Plan) Target(member *fleet.Member) *fleet.Push {
 	if m := p.byID[member.ID]; m != nil {
-		return m.push
+		return cmp.Or(m.renewsWith, m.push)
 	}
 	return p.rollout.NewestFor(member)
 }

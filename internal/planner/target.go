@@ -51,6 +51,10 @@ func (p *Plan) chooseTarget(m *machine) {
 		changes = slices.Insert(changes, 0, fleet.PushChange(push.Number))
 	}
 
+	if deployment.Push == push.Number && p.renewsBeforeRetry(m, changes) {
+		changes = nil
+	}
+
 	m.push = push
 	m.attempt = fleet.Attempt{ID: m.ID, Push: push.Number, PushToProve: p.pushToProve(m, push)}
 	m.attempt.Adopt = hasFiles && deployment.Push != push.Number && len(changes) == 0

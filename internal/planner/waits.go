@@ -57,7 +57,13 @@ func (p *Plan) waitOf(m *machine) wait {
 	if m.isLearner() {
 		return p.waitForRoom(m)
 	}
-	return p.waitForQuorum()
+	if w := p.waitForQuorum(); w.reason != noWait {
+		return w
+	}
+	if p.isGroupFull(m) {
+		return wait{reason: groupFull}
+	}
+	return wait{}
 }
 
 // waitForOrder returns m's wait for the machines that get one of its changes before it.
@@ -130,7 +136,7 @@ func (p *Plan) waitForRoom(m *machine) wait {
 
 	// A pool counts the machines of one push, so that a slow push for staging does not delay a push for production.
 	switch {
-	case p.pool(m.group, m.push.Number).isHalfBusy(), p.tier(m.Member, m.push.Number).isHalfBusy():
+	case p.isGroupFull(m):
 		return wait{reason: groupFull}
 	case p.pool(allGroups, m.push.Number).busy >= Batch(p.view, m.push):
 		return wait{reason: batchFull}

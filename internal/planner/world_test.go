@@ -78,7 +78,7 @@ type run struct {
 	inputs  []change // labels, secrets, removals, the latest apply command and the upgrade
 	carried []change // what was new on its machine
 
-	certificate int // the host's, when the run began
+	certificate int64 // the host's, when the run began
 }
 
 func (r *run) has(c change) bool {

@@ -2,7 +2,6 @@ package provision
 
 import (
 	"context"
-	"time"
 
 	"pace-node/internal/fleet"
 	"pace-node/internal/format/wire"
@@ -36,7 +35,7 @@ func (l *leader) needs(id string, status wire.QueryAnswer) bool {
 	view := l.node.View()
 	m, _ := view.Member(id)
 	// Wants means that the machine asks for a job. An outdated answer, or a certificate that is due, counts the same.
-	status.Wants = status.Wants || l.outdated(&m) || view.CertificateToRenew(&m).IsDue(time.Now().Unix())
+	status.Wants = status.Wants || l.outdated(&m) || l.shouldRenew(view, &m)
 	return l.UsesHelper() && l.queue.Needs(id, status)
 }
 

@@ -10,6 +10,7 @@ import (
 
 	"pace-node/internal/api/conditions"
 	"pace-node/internal/api/metrics"
+	"pace-node/internal/fleet"
 	"pace-node/internal/queue"
 	"pace-node/internal/util/async"
 	"pace-node/internal/util/limit"
@@ -45,6 +46,9 @@ type leader struct {
 	members       int                   // the fleet's size at the last followState
 	wasPaused     bool                  // at the last followState
 	answerExpired uint64                // fleet.Rollout.AnswerExpired at the last followState
+
+	brakes     fleet.Brakes // kept so that a discovery round does not read all members for each machine
+	brakesView *fleet.View  // the view that brakes is from
 }
 
 // Lead provisions machines until termCtx ends. The node must have applied all that earlier leaders committed.

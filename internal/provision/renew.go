@@ -4,6 +4,7 @@ import (
 	"time"
 
 	"pace-node/internal/api/metrics"
+	"pace-node/internal/fleet"
 	"pace-node/internal/planner"
 	"pace-node/internal/queue"
 	"pace-node/internal/util/async"
@@ -37,17 +38,31 @@ func (l *leader) renew() {
 func (l *leader) queueRenewals() (found bool) {
 	now := time.Now().Unix()
 	view := l.node.View()
+	brakes := view.RenewalBrakes()
 	for m := range view.Members() {
-		next := view.CertificateToRenew(&m)
-		found = found || next.Exists()
+		found = found || view.CertificateToRenew(&m).Exists()
 
 		// The queue retries a failed job by itself. An exempt machine would only refuse.
 		needsNoRequest := m.Provision.Attempts > 0 || m.Provision.Exempt
-		if next.IsDue(now) && !needsNoRequest && l.node.Connected(m.ID) {
+		if brakes.ShouldRenew(view, &m, now) && !needsNoRequest && l.node.Connected(m.ID) {
 			l.queueRenewal(m.ID)
 		}
 	}
 	return found
+}
+
+// shouldRenew reports whether m's certificate is due, and no brake delays its renewal. The caller holds l.mu.
+func (l *leader) shouldRenew(view *fleet.View, m *fleet.Member) bool {
+	now := time.Now().Unix()
+	if !view.CertificateToRenew(m).IsDue(now) {
+		return false
+	}
+
+	if l.brakesView != view {
+		l.brakes = view.RenewalBrakes()
+		l.brakesView = view
+	}
+	return l.brakes.ShouldRenew(view, m, now)
 }
 
 func (l *leader) queueRenewal(id string) {

@@ -150,13 +150,14 @@ func (a *assessment) addCertificates(group api.Group, id string, level api.Level
 	for _, m := range group.First[:min(len(group.First), maxNamed)] {
 		certificate := cmp.Or(m.Certificate, &planner.Certificate{}) // The summary may come from another machine.
 		why := certificate.Why
-		remedy, runOn := renewalRemedy(certificate.Obstacle, a.name(m.ID))
+		remedy, runOn := a.renewalRemedy(certificate, a.name(m.ID))
 
 		// One machine's status does not show that it waits for another voter.
 		absent := a.Summary.OfflineVoters.First
 		if len(absent) > 0 && m.Role == fleet.RoleVoter && why == planner.WaitsForTurn {
-			why = "voters apply only while all of them answer, and " + a.name(absent[0].ID) + " does not"
-			remedy = "pacectl show " + a.name(absent[0].ID)
+			why = "voters apply only while all of them answer, and " + a.name(absent[0].ID) + " does not. " +
+				"Start that machine, or go on without its vote"
+			remedy = "pacectl demote " + a.name(absent[0].ID)
 		}
 
 		date := display.Date(time.Unix(certificate.Expires, 0))
@@ -196,8 +197,10 @@ func (a *assessment) addHelperWarnings() {
 
 // renewalRemedy returns the command that helps with an obstacle to the renewal of a machine's certificate.
 // name must be safe in a shell. runOn is where to run the command, or "" for anywhere.
-func renewalRemedy(obstacle planner.Obstacle, name string) (remedy, runOn string) {
-	switch obstacle {
+func (a *assessment) renewalRemedy(certificate *planner.Certificate, name string) (remedy, runOn string) {
+	switch certificate.Obstacle {
+	case planner.ObstacleBrake: // A hold is not the first advice, because the next machine may then fail too.
+		return "pacectl output " + a.name(certificate.WaitsFor), ""
 	case planner.ObstaclePause:
 		return "pacectl rollout resume", ""
 	case planner.ObstacleExempt:

@@ -28,6 +28,7 @@ func TestRenewalsSurviveFaults(t *testing.T) {
 			s := &renewalScenario{secureSite: newSecureSite(newSite(base, 3, 2))}
 			s.random = rand.New(rand.NewPCG(seed, 0))
 			s.locked(func() { s.ca.lifetime = lifetime })
+			s.web.apply = s.fetchAndInstall
 			s.rollOut(s.web)
 			s.always = s.checkCertificates
 
@@ -58,12 +59,21 @@ type renewalScenario struct {
 	random *rand.Rand
 	faults []lastingFault
 	pushes int
+
+	sourceIsGone bool // apply fails on every machine, and so does its revert; site.mu guards it
 }
 
 type lastingFault struct {
 	name  string
 	until time.Time
 	end   func()
+}
+
+func (s *renewalScenario) fetchAndInstall(h *host) error {
+	if s.sourceIsGone {
+		return errScript
+	}
+	return s.install(h)
 }
 
 func (s *renewalScenario) upTo(d time.Duration) time.Duration {
@@ -134,7 +144,16 @@ func (s *renewalScenario) beginFault(lasts time.Duration) {
 		}},
 		{"bad push", func() func() {
 			s.pushWeb(fails)
-			return func() { s.pushWeb(s.install) }
+			return func() { s.pushWeb(s.fetchAndInstall) }
+		}},
+		{"a source that is gone", func() func() { return toggle(&s.sourceIsGone) }},
+		{"push that waits for its canary", func() func() {
+			canary := s.hosts[4]
+			canary.Stop()
+			s.policy.Canary = canary.ID()
+			s.pushWeb(s.fetchAndInstall)
+			s.policy.Canary = ""
+			return func() { canary.Start() }
 		}},
 	}
 
@@ -167,6 +186,9 @@ func (s *renewalScenario) endFaults(now time.Time) {
 // read its output. An operator would then try again, once the cause is gone.
 func (s *renewalScenario) followAdvice() {
 	for _, problem := range s.verdict().Problems {
+		if strings.HasPrefix(problem.Remedy, "pacectl demote") { // The voter returns, and later elections need it.
+			continue
+		}
 		name, hasFailed := strings.CutPrefix(problem.Remedy, "pacectl output ")
 		if hasFailed && len(s.faults) == 0 {
 			problem.Remedy = "pacectl apply " + name

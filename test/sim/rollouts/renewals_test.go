@@ -169,14 +169,15 @@ func TestStatusNamesTheVoterThatARenewalWaitsFor(t *testing.T) {
 		leader := s.leader()
 		absent := s.hosts[(slices.Index(s.hosts, leader)+1)%3]
 		absent.Stop()
-		s.Contains(s.wantProblem("renewal-overdue", leader).Remedy, absent.Name)
+		problem := s.wantProblem("renewal-overdue", leader)
+		s.Equal(problem.Remedy, "pacectl demote "+absent.Name)
 
-		absent.Start()
-		s.wantOK()
+		s.wantExit(s.follow(problem), 0)
+		s.keepServing(lifetime/2, leader)
 	})
 }
 
-func TestBrokenMachineStopsNoOtherRenewal(t *testing.T) {
+func TestBrokenMachineLetsNoOtherCertificateExpire(t *testing.T) {
 	runSecure(t, 1, 4, func(s *secureSite) {
 		broken, sound := s.hosts[1:4], []*host{s.hosts[0], s.hosts[4]}
 		isBroken := false
@@ -210,7 +211,7 @@ func TestRenewalDoesNotRetryAStoppedPush(t *testing.T) {
 
 		s.keepServing(2*lifetime, others...)
 		s.wantRuns("flaky", 1)
-		s.Contains(s.wantProblem("certificate-expired", canary).Detail, "stopped")
+		s.Contains(s.wantProblem("certificate-expired", canary).Detail, "#2")
 
 		s.web.name = "fixed"
 		s.wantExit(s.startPush(s.web), 0)
@@ -322,6 +323,7 @@ func TestFailedApplyCommandBlocksNoPush(t *testing.T) {
 func TestBadRenewalDoesNotFailTheNextPush(t *testing.T) {
 	runSecure(t, 1, 1, func(s *secureSite) {
 		birch := s.hosts[1]
+		s.assign(birch, "web") // In its own group, it does not wait for the voter's failed renewal.
 		s.rollOut(s.web)
 		s.locked(func() { s.ca.wrongName = true })
 		s.wantState(planner.Failed, birch)
