@@ -112,7 +112,7 @@ func addPolicyFlags(flags *pflag.FlagSet, policy *fleet.Policy) {
 		"require each canary and voter to stay healthy for `DURATION`, at most "+display.Span(executor.MaxSoak))
 	flags.IntVar(&policy.MaxFailures, "max-failures", 3,
 		fmt.Sprint("stop when `N` learners have failed, at most ", fleet.MaxRecordedFailures))
-	flags.IntVar(&policy.Batch, "batch", 0, "widen to at most `N` learners at once (default: a tenth of the fleet)")
+	flags.IntVar(&policy.Batch, "batch", 0, "widen to at most `N` learners at once (default: 10% of those online)")
 }
 
 const pushHint = "Nothing was pushed. For help, run: pacectl push --help"

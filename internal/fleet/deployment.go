@@ -147,6 +147,9 @@ type Deployment struct {
 	StateSince     int64 // when State last changed
 	BehindSince    int64 // since when it lacks a change; further changes do not renew that
 	UnhealthySince int64
+
+	// JoinedAfter is the fleet's newest push when the machine joined. It is 0 once the machine has had a bundle.
+	JoinedAfter int
 }
 
 func (d *Deployment) succeeded() bool { return d.State == AttemptApplied && d.Unhealthy == "" }
@@ -456,6 +459,9 @@ func (ch *change) advanceAttempt(r *Rollout, m *Member, report Report) {
 		deployment.Unhealthy = report.Unhealthy
 		deployment.Drift = report.Drift
 		deployment.Boot = report.Boot
+		if isFirst := deployment.Push == 0 && deployment.Previous == 0; isFirst && deployment.succeeded() {
+			ch.noteFirstSuccess(r, deployment)
+		}
 		deployment.succeed(r)
 	} else if hasResult || waitsToReboot {
 		deployment.SucceededIn = "" // Scripts may have changed the machine, so its last success no longer counts.
@@ -516,6 +522,7 @@ func (d *Deployment) succeed(r *Rollout) {
 	d.Push = d.AttemptPush
 	d.FilesPush = push.FilesPush
 	d.Serial = push.Serial
+	d.JoinedAfter = 0
 
 	// A machine that only adopts a new signature runs no script, so it proves nothing new.
 	if !d.Adopt {

@@ -35,7 +35,7 @@ const (
 
 // Failure is a machine's result that counts against a change. It ends when that machine succeeds with the change, or
 // when an operator resumes the change. It stays when the machine is removed from the fleet. Otherwise removing a dead
-// canary would send the change to the next machine.
+// canary would send the change to the next machine. newcomers.go says which failures another machine's success ends.
 type Failure struct {
 	Change    Change `json:"change"`
 	ID        string `json:"id"`
@@ -43,7 +43,8 @@ type Failure struct {
 	Group     string `json:"group"`
 	FilesPush int    `json:"files,omitempty"` // Push.FilesPush of the push that the machine tried; 0 if unknown
 	Stops     Scope  `json:"stops,omitempty"`
-	Limit     int    `json:"limit"` // how many failures stop the change; from the push that the machine tried
+	Limit     int    `json:"limit"`              // how many failures stop the change; from the push that the machine tried
+	Newcomer  bool   `json:"newcomer,omitempty"` // the machine was a newcomer to the push that it tried
 	// Within is set if a change other than a push, such as a secret, has failed while the machine tried a limited key's
 	// push. It is that key's fingerprint. The failure then stops only the machines of that key's pushes, because a
 	// thief with the key could push a script that fails on purpose. See Rollout.Heeds.
@@ -81,7 +82,7 @@ func (r *Rollout) wasAlreadyBroken(m *Member) bool {
 		return isCause && deployment.Carries(f.Change)
 	}
 	carriesAll := len(deployment.FailedWith) > 0 && len(without(deployment.FailedWith, deployment.Carries)) == 0
-	return carriesAll || slices.ContainsFunc(r.Failures, isCarriedCause)
+	return carriesAll || r.IsFailedNewcomer(m) || slices.ContainsFunc(r.Failures, isCarriedCause)
 }
 
 // blame records the failure of m's latest attempt against each change that it carried.
@@ -94,14 +95,18 @@ func (r *Rollout) blame(m *Member) {
 	tried := r.Push(deployment.AttemptPush)
 	push := cmp.Or(tried, r.Newest())
 	files := cmp.Or(tried, &Push{}).FilesPush
+	isNewcomer := m.isNewcomerTo(push)
 	for _, part := range deployment.Carried {
+		if isNewcomer && r.isProven(deployment, part) {
+			continue
+		}
 		isAwaited := part.IsCanary() && push.Order.StagesAfter(m) > 0
 		if excused && !isAwaited {
 			continue
 		}
 
 		failure := Failure{
-			Change: part.Change, ID: m.ID, Attempt: deployment.Attempt, Group: deployment.Group,
+			Change: part.Change, ID: m.ID, Attempt: deployment.Attempt, Group: deployment.Group, Newcomer: isNewcomer,
 			FilesPush: files, Stops: scopeOf(m, part), Limit: push.MaxFailures, Excused: excused,
 		}
 		if part.Kind != OfPush {
@@ -180,6 +185,7 @@ func (ch *change) updateFailures(r *Rollout, m *Member, failedBefore []Change) {
 		}
 		ch.endStop(r, r.stopping(isOvercome), ChangesOf(deployment.Carried))
 		r.forget(ends)
+		r.addProofs(deployment)
 
 	default:
 		r.blame(m)

@@ -123,6 +123,7 @@ func (m *Member) privateFields() []field {
 		{98, &m.Deployment.Drift},
 		{99, &m.Deployment.LostID},
 		{100, &m.Deployment.AnswerChanged},
+		{110, &m.Deployment.JoinedAfter},
 	}
 }
 

@@ -86,6 +86,9 @@ func applyApprove(ch *change, c *Command) *refusal {
 		return ch.idTaken(member.ID)
 	}
 
+	if r := ch.Rollout(); r != nil {
+		member.Deployment.JoinedAfter = r.Newest().Number
+	}
 	ch.noteSecrets(&member, nil) // Record the secrets that select the machine. It had none before.
 	ch.put(member)
 	// If the approval assigns labels, keep their signed document, so that the machine can verify them.

@@ -44,7 +44,7 @@ type Policy struct {
 	Canary      string        `json:"canary,omitempty"` // the first canary: an id, LABEL=VALUE, or empty for any
 	Soak        time.Duration `json:"soak_ns"`          // how long a canary or voter must stay healthy
 	MaxFailures int           `json:"max_failures"`     // how many failed learners stop a change
-	Batch       int           `json:"batch,omitempty"`  // the most learners at once; 0 means a tenth of the fleet
+	Batch       int           `json:"batch,omitempty"`  // the most learners at once; 0 means a tenth of those online
 	Repair      bool          `json:"repair,omitempty"` // rerun apply where the check script keeps failing
 	Order       Order         `json:"order,omitempty"`  // which machines get a change before the others
 }
@@ -155,6 +155,7 @@ func (r *Push) check() *refusal {
 type Rollout struct {
 	Pushes   []Push    `json:"pushes"`             // newest first; never empty
 	Failures []Failure `json:"failures,omitempty"` // oldest first
+	Proofs   []Proof   `json:"proofs,omitempty"`   // oldest first
 	Revision uint64    `json:"revision"`           // of the last edit; a grant that was planned earlier is refused
 	// AnswerExpired is the latest revision at which the helper's answer for any machine became outdated.
 	// The provisioning queue, which then runs the helper again, watches this field instead of every machine.

@@ -49,7 +49,7 @@ var listLimits = map[string]int{
 	"pushes": MaxKeptPushes, "only": selector.MaxWords, "order": selector.MaxWords, "failures": maxFailures,
 	"secrets": MaxSecrets, "to": selector.MaxWords,
 	"label_changes": maxLabelChanges, "writes": maxChangeKeys, "reads": maxChangeKeys,
-	"audit": maxAudit, "machines": MaxMembers,
+	"audit": maxAudit, "machines": MaxMembers, "proofs": maxProofs,
 }
 
 // maxFields limits every other JSON object.

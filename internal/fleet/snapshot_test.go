@@ -102,7 +102,7 @@ func largestMember() Member {
 			AttemptCutOff, text(MaxLastError), true, true, true, -8, -9,
 			true, changes[1], text(MaxVersion), math.MaxUint64 - 2, math.MaxUint64 - 1, math.MaxUint64 - 4,
 			Hold{true, text(MaxHoldReason), text(maxLogin), -10, -11},
-			Hold{true, text(MaxHoldReason), text(maxLogin), -12, -13}, -14, -15, -16,
+			Hold{true, text(MaxHoldReason), text(maxLogin), -12, -13}, -14, -15, -16, -30,
 		},
 		true, word, text(MaxLostRemovals * maxDigest),
 		UnknownFields{laterField(maxUnknownBytes), laterField(maxUnknownBytes)},
@@ -135,7 +135,7 @@ func TestLargestSnapshotFits(t *testing.T) {
 	}
 	failure := Failure{
 		Change{OfLabel, MaxChangeNumber, escaped(maxLabelKey), escaped(maxLabelBytes)},
-		name, math.MaxUint64, escaped(maxGroup), math.MaxInt, StopsAll, MaxRecordedFailures, digest, true,
+		name, math.MaxUint64, escaped(maxGroup), math.MaxInt, StopsAll, MaxRecordedFailures, true, digest, true,
 	}
 
 	shared := everythingElse + maxRevoked*size(revocation{key(1), math.MaxUint64})
@@ -148,7 +148,7 @@ func TestLargestSnapshotFits(t *testing.T) {
 			math.MaxUint64, math.MinInt64, name, name, escaped(maxLogin), name, name, escaped(maxDetail), line,
 			MaxMembers, nil, MaxMembers, "", name,
 		}) +
-		2*maxAuditWeight + MaxKeptPushes*size(push) + maxFailures*size(failure)
+		2*maxAuditWeight + MaxKeptPushes*size(push) + (maxFailures+maxProofs)*size(failure)
 	m.Provision, m.Deployment = Provision{}, Deployment{}
 	learner := shared + MaxMembers*len(encodeMember(m))
 	if voter > MaxSnapshot || learner > wire.MaxSnapshot {

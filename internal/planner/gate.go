@@ -32,6 +32,7 @@ type gate struct {
 
 	busyVoter   *machine // a voter that applies, or is about to
 	absentVoter *machine // a voter that does not answer
+	online      int      // how many machines answer or apply
 	grantBytes  int
 
 	failedRepairs     map[poolKey]int // by group and push; nil until countFailedRepairs has run
@@ -75,11 +76,11 @@ func entry[K comparable, V any](table map[K]*V, key K) *V {
 	return table[key]
 }
 
-// Batch returns the most learners that apply a push at once, in all groups together.
-// That is a tenth of the fleet, unless the push sets its own number.
-func Batch(v *fleet.View, push *fleet.Push) int {
-	tenth := (v.Len() + 9) / 10 // rounded up
-	return cmp.Or(min(push.Batch, v.Len()), tenth)
+// batch returns the most learners that apply a push at once, in all groups together.
+// That is a tenth of the online machines, unless the push sets its own number.
+func (g *gate) batch(push *fleet.Push) int {
+	tenth := (g.online + 9) / 10 // rounded up
+	return cmp.Or(push.Batch, tenth)
 }
 
 // admit plans the downloads and the grants.
@@ -268,7 +269,7 @@ func (p *Plan) startWhenPrepared(m *machine, prepared bool) {
 	p.download(m)
 }
 
-// downloadAhead lets the next wave download while it waits. Any voter may download, and one Batch of learners.
+// downloadAhead lets the next wave download while it waits. Any voter may download, and one batch of learners.
 // No machine downloads ahead until the push has passed its first canary.
 // Those limits are for short downloads. Long ones all go on, or each wave would wait for its own.
 func (p *Plan) downloadAhead(m *machine) {
@@ -285,7 +286,7 @@ func (p *Plan) downloadAhead(m *machine) {
 	}
 
 	pool := p.pool(allGroups, m.push.Number)
-	if !m.isLearner() || pool.ahead < Batch(p.view, m.push) {
+	if !m.isLearner() || pool.ahead < p.batch(m.push) {
 		pool.ahead++
 		p.download(m)
 	}

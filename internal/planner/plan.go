@@ -209,7 +209,11 @@ func (p *Plan) survey() {
 		newest := p.rollout.NewestFor(member)
 		contact := p.facts.Contacts[member.ID]
 		group := member.Group()
-		if newest != nil && (contact.Answers || deployment.State == fleet.AttemptRunning) {
+		isOnline := contact.Answers || deployment.State == fleet.AttemptRunning
+		if isOnline {
+			p.online++
+		}
+		if newest != nil && isOnline {
 			p.pool(group, newest.Number).addOnline()
 			p.tier(member, newest.Number).addOnline()
 		}

@@ -5,7 +5,7 @@ import "pace-node/internal/fleet"
 // This file counts how many machines are busy, so that the others keep their service up.
 
 // pool counts the machines of one push. So a slow push for staging never delays one for production.
-// Half of a group's pool may be busy, and so may half of a tier's pool. Batch limits the pool of allGroups.
+// Half of a group's pool may be busy, and so may half of a tier's pool. The batch limits the pool of allGroups.
 type pool struct {
 	online int // not counted for allGroups
 	busy   int // they apply, or are about to

@@ -87,6 +87,8 @@ func (p *Plan) compare(a, b *machine) int {
 		cmp.Compare(b.after, a.after),
 		prefer(func(m *machine) bool { return m.ID != p.facts.Leader }), // Its restart causes an election.
 		prefer(func(m *machine) bool { return m.attempt.Retries == 0 }), // The attempt is not a retry.
+		// A machine that has never worked would prove nothing by failing again.
+		prefer(func(m *machine) bool { return !p.rollout.IsFailedNewcomer(m.Member) }),
 		prefer(hasFailed),
 		// A bad certificate should not count against a change.
 		prefer(func(m *machine) bool { return !m.renews }),

@@ -338,6 +338,7 @@ func (p *Plan) Changes() []Verdict {
 			verdicts[c].add(m, p.find(m, []fleet.Change{c}))
 		}
 	}
+	p.addStopsOfInvites(verdicts)
 
 	list := make([]Verdict, 0, len(verdicts))
 	for _, verdict := range verdicts {
@@ -351,7 +352,6 @@ func (p *Plan) Changes() []Verdict {
 }
 
 // add counts one machine. found has the machine's outcome, and the reason for its delay if there is one.
-// The verdict keeps only the most important reason of all machines.
 func (v *Verdict) add(m *machine, found finding) {
 	if found.outcome == OutcomePending || found.outcome == OutcomeDeferred {
 		v.turn.add(m)
@@ -361,6 +361,11 @@ func (v *Verdict) add(m *machine, found finding) {
 	}
 
 	v.Counts[found.outcome]++
+	v.note(found)
+}
+
+// note adds the progress and the reason of a finding. The verdict keeps only the most important reason.
+func (v *Verdict) note(found finding) {
 	v.Busy = v.Busy || found.busy
 	v.Progress = max(v.Progress, found.progress)
 	if found.weight > v.weight {

@@ -34,7 +34,7 @@ const (
 	behindRetry // one machine of a group retries at a time
 	waveFull    // the change needs another success in this group first
 	groupFull   // half of the group, or of its tier, is applying
-	batchFull   // a tenth of the fleet, or --batch, is applying
+	batchFull   // a tenth of the online machines, or --batch, is applying
 
 	unprepared // the machine lacks the bundle, or its files from the helper program
 )
@@ -138,7 +138,7 @@ func (p *Plan) waitForRoom(m *machine) wait {
 	switch {
 	case p.isGroupFull(m):
 		return wait{reason: groupFull}
-	case p.pool(allGroups, m.push.Number).busy >= Batch(p.view, m.push):
+	case p.pool(allGroups, m.push.Number).busy >= p.batch(m.push):
 		return wait{reason: batchFull}
 	}
 	return wait{}

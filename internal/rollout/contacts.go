@@ -32,6 +32,9 @@ const (
 	// excusedProbes is how many probes in a row a machine may fail before that counts as a lasting problem.
 	// A few failures are normal after an election.
 	excusedProbes = 2
+	// excusedTimeouts is how many probes in a row may time out before that counts as a problem. The first timeout starts
+	// a ping, which closes the session of a machine that has lost power. These probes outlast that ping.
+	excusedTimeouts = 3
 	// excusedRefusals is how many probes in a row a learner may refuse because it does not know this leader yet. With
 	// problemBackoff they take 31 seconds. A learner whose voter has vanished needs follow.SilenceLimit to notice that.
 	excusedRefusals = 5
@@ -63,6 +66,7 @@ type contact struct {
 
 	problem    string
 	failures   int // in a row
+	timeouts   int // of probes, since it has connected or answered
 	retryAt    time.Time
 	staleEpoch bool // it does not know this leader, perhaps because it has not followed a recovery
 
@@ -97,6 +101,14 @@ func (c *contact) fail(problem string) {
 	c.staleEpoch = false
 	c.failures++
 	c.retryAt = time.Now().Add(problemBackoff.Delay(c.failures))
+}
+
+// noteTimeout follows fail if a probe got no answer at all. It hides the problem while the machine may just be offline.
+func (c *contact) noteTimeout() {
+	c.timeouts++
+	if c.timeouts <= excusedTimeouts {
+		c.problem = ""
+	}
 }
 
 func (c *contact) forgetProblem() {
@@ -183,6 +195,7 @@ func (l *leader) contactMachines(ctx context.Context, v *fleet.View) {
 
 		if !connected {
 			c.answers = false
+			c.timeouts = 0
 			c.forgetProblem()
 		} else if c.probeIsDue() {
 			l.startProbeLocked(ctx, v, *m, c)
@@ -396,6 +409,9 @@ func (l *leader) probe(ctx context.Context, v *fleet.View, m fleet.Member) bool 
 			}
 			c.answers = false
 			c.fail(explainProbeError(err))
+			if ctx.Err() != nil {
+				c.noteTimeout()
+			}
 		default:
 			if c.staleEpoch {
 				c.forgetProblem()
@@ -405,6 +421,7 @@ func (l *leader) probe(ctx context.Context, v *fleet.View, m fleet.Member) bool 
 				c.problem = ""
 			}
 			c.answers = true
+			c.timeouts = 0
 			c.canReboot = answer.CanReboot
 			c.inUse = answer.InUse
 			c.hold = answer.Hold.Shortened()

@@ -30,7 +30,7 @@ func waves(runs []scriptRun) (sizes []int) {
 }
 
 func TestOrderOfMachines(t *testing.T) {
-	run(t, 3, 8, func(s *site) {
+	run(t, 3, 9, func(s *site) {
 		absent := s.hosts[2]
 		s.Must(s.leader().Do(api.Pause.With(api.PauseRequest{})))
 		s.push(v1)
@@ -39,13 +39,13 @@ func TestOrderOfMachines(t *testing.T) {
 		absent.Stop()
 		s.resume()
 		s.Contains(s.wantProgress(planner.Waiting), absent.Name)
-		s.wantRuns("v1", 8)
+		s.wantRuns("v1", 9)
 		absent.Start()
 
-		runs := s.wantRuns("v1", 11)
-		s.Equal(waves(runs), []int{1, 2, 2, 2, 1, 1, 1, 1})
+		runs := s.wantRuns("v1", 12)
+		s.Equal(waves(runs), []int{1, 2, 2, 2, 2, 1, 1, 1})
 		s.Equal(runs[0].host.Name, "m03") // the learner that has been connected longest
-		s.Equal(runs[10].host.Name, s.leader().Name)
+		s.Equal(runs[11].host.Name, s.leader().Name)
 	})
 }
 
@@ -216,4 +216,27 @@ func TestUnhealthyMachineIsShownAndRepaired(t *testing.T) {
 		s.wantState(planner.UpToDate, learner)
 		s.Soon(leader.Clears(conditions.ConfigurationFailing.ID))
 	})
+}
+
+// The leader's session with a machine outlives that machine's power.
+func TestMachineThatHasJustLostPowerIsOffline(t *testing.T) {
+	for name, start := range map[string]func(*site) *command{
+		"push":   func(s *site) *command { return s.startPush(v2) },
+		"secret": func(s *site) *command { return s.startSecret("new", "--to=all") },
+	} {
+		t.Run(name, func(t *testing.T) {
+			run(t, 1, 2, func(s *site) {
+				s.rollOut(v1)
+				dead := s.hosts[1]
+				s.Cut(sim.Around(dead.Machine))
+
+				command := start(s)
+				s.until(10*time.Minute, func() bool {
+					s.Equal(s.status(dead).Configuration.NeedsAttention(), false)
+					return command.hasExited()
+				})
+				s.Contains(s.wantExit(command, 0), "offline")
+			})
+		})
+	}
 }

@@ -280,7 +280,7 @@ func TestCommandsWaitForMachinesThatReconnectToANewLeader_Race(t *testing.T) {
 	})
 }
 
-func TestApplyFailsIfItsMachineGoesOffline(t *testing.T) {
+func TestApplyDoesNotSucceedIfItsMachineGoesOffline(t *testing.T) {
 	run(t, 1, 1, func(s *site) {
 		db := s.hosts[1]
 		s.rollOut(v1)
@@ -290,6 +290,6 @@ func TestApplyFailsIfItsMachineGoesOffline(t *testing.T) {
 		apply := s.startCommand(s.hosts[0], cli.Env{}, "apply", db.Name)
 		s.wait(time.Second)
 		db.Crash()
-		s.wantExit(apply, 1)
+		s.wantExit(apply, 75)
 	})
 }

@@ -1,0 +1,71 @@
+package fleet
+
+import "slices"
+
+// This file keeps the failures of new machines from adding up, in a fleet whose machines come and go.
+// A few first boots always fail, and such a machine is thrown away. So it never ends its failure by a success.
+//
+// A newcomer is a learner that has joined after a push, and has never had a bundle. The machines that a push finds in
+// the fleet are no newcomers to it. So a fleet's first push still stops at its limit of failures.
+
+// maxProofs limits Rollout.Proofs. The oldest proof makes room, and returns with its next success.
+const maxProofs = 256
+
+// Proof says that a label or secret has once worked in a group. It outlives the group's machines.
+// It only decides what a newcomer's failure counts against, and never replaces a canary.
+type Proof struct {
+	Change Change `json:"change"`
+	Group  string `json:"group"`
+}
+
+func (m *Member) isNewcomerTo(push *Push) bool {
+	return m.Role == RoleLearner && m.Deployment.JoinedAfter >= push.Number
+}
+
+func (c Change) isLabelOrSecret() bool { return c.Kind == OfLabel || c.Kind == OfSecret }
+
+// IsFailedNewcomer reports whether m is a newcomer that has failed, and not as a canary. The machine itself is then the
+// likely cause, so its failures say nothing about later changes.
+func (r *Rollout) IsFailedNewcomer(m *Member) bool {
+	isNewcomer := m.Role == RoleLearner && m.Deployment.JoinedAfter != 0
+	failedAsCanary := func(f Failure) bool { return f.ID == m.ID && f.Stops != StopsNobody }
+	return isNewcomer && len(m.Deployment.FailedWith) > 0 && !slices.ContainsFunc(r.Failures, failedAsCanary)
+}
+
+// isProven reports whether a part of a newcomer's attempt is a label or secret that has worked in its group.
+// The newcomer's failure does not count against such a part, because no later push would end that stop.
+func (r *Rollout) isProven(d *Deployment, part Part) bool {
+	switch {
+	case !part.isLabelOrSecret():
+		return false
+	case !part.IsCanary():
+		return true
+	}
+
+	// No machine of the group runs it now. An old proof is enough if the push's own stop protects the next machine.
+	stopsPush := slices.ContainsFunc(d.Carried, func(p Part) bool { return p.Kind == OfPush && p.IsCanary() })
+	return stopsPush && slices.Contains(r.Proofs, Proof{part.Change, d.Group})
+}
+
+// addProofs records the labels and secrets of an attempt that has succeeded.
+func (r *Rollout) addProofs(d *Deployment) {
+	for _, part := range d.Carried {
+		proof := Proof{part.Change, d.Group}
+		if part.isLabelOrSecret() && !slices.Contains(r.Proofs, proof) {
+			r.Proofs = append(slices.Clip(r.Proofs), proof) // Earlier views share the slice, so append must copy it.
+		}
+	}
+	r.Proofs = r.Proofs[max(0, len(r.Proofs)-maxProofs):]
+}
+
+// noteFirstSuccess forgets the failures of newcomers and of removed machines, with the changes that a machine of their
+// group has just applied from scratch. A canary's or voter's failure stays.
+func (ch *change) noteFirstSuccess(r *Rollout, d *Deployment) {
+	ends := func(f Failure) bool {
+		isAlike := f.Group == d.Group && d.Carries(f.Change)
+		isNewOrGone := f.Newcomer || ch.members.get(f.ID) == nil
+		return isAlike && isNewOrGone && f.Stops == StopsNobody
+	}
+	ch.endStop(r, r.stopping(ends), nil)
+	r.forget(ends)
+}
