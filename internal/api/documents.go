@@ -374,6 +374,8 @@ type FleetStatus struct {
 	LeaderClockMS int64 `json:"leader_clock_ms,omitempty"`
 	// Rollout is absent if no bundle was pushed.
 	Rollout *Rollout `json:"rollout,omitempty"`
+	// EndingInvites has the invites to replace. Only GetOverview on a voter sets it, if the leader answers.
+	EndingInvites []EndingInvite `json:"ending_invites,omitempty"`
 	// UnusedSecrets names the secrets that select no machine. Only GetOverview on a voter sets it.
 	UnusedSecrets []string `json:"unused_secrets,omitempty"`
 	// OrphanedSecrets has the secrets that a removed key has signed. Only GetOverview on a voter sets it.

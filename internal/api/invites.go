@@ -21,6 +21,12 @@ type InviteStatus struct {
 	Labels map[string]string `json:"labels,omitempty"` // assigned to each machine that joins with it
 }
 
+// EndingInvite is an invite that machines still need, but that has ended or will end soon.
+type EndingInvite struct {
+	ID  string `json:"id"`
+	Why string `json:"why"` // such as "has expired"
+}
+
 // NewInvite is what pacectl invite prints.
 type NewInvite struct {
 	V      int    `json:"v"`

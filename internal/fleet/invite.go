@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"crypto/sha256"
 	"encoding/hex"
+	"fmt"
 	"slices"
 
 	"pace-node/internal/format/identity"
@@ -25,9 +26,10 @@ const (
 
 // Invite lets machines that know a secret approve themselves as learners. Only voters hold invites.
 type Invite struct {
-	Hash    string `json:"hash"`    // see InviteHash
-	Expires int64  `json:"expires"` // Unix seconds
-	Uses    int    `json:"uses"`    // how many machines may use it in all
+	Hash    string `json:"hash"`              // see InviteHash
+	Created int64  `json:"created,omitempty"` // Unix seconds
+	Expires int64  `json:"expires"`           // Unix seconds
+	Uses    int    `json:"uses"`              // how many machines may use it in all
 	Used    int    `json:"used,omitempty"`
 	Revoked bool   `json:"revoked,omitempty"`
 
@@ -48,6 +50,41 @@ func (i Invite) ID() string { return i.Hash[:min(8, len(i.Hash))] }
 
 // Active reports whether the invite is neither revoked nor expired at now (Unix seconds). It may be used up.
 func (i Invite) Active(now int64) bool { return !i.Revoked && now < i.Expires }
+
+// Ended returns "has expired" or "is used up", or "" if neither is true at now (Unix seconds).
+func (i Invite) Ended(now int64) string {
+	switch {
+	case now >= i.Expires:
+		return "has expired"
+	case i.Used >= i.Uses:
+		return "is used up"
+	}
+	return ""
+}
+
+// InviteWarning says why an invite must be replaced, in words such as "has expired". It returns "" if there is no need.
+//
+// It warns only about an invite that looks like that of an image: it lasts more than a week, it is for several
+// machines, and a machine has used it. Other invites are meant to run out.
+func (v *View) InviteWarning(i Invite, now int64) string {
+	const week = 7 * 24 * 60 * 60
+	isForImage := i.Expires-i.Created > week && i.Uses > 1 && i.Used > 0
+	usesLeft := i.Uses - i.Used
+
+	switch {
+	case i.Revoked || !isForImage:
+		return ""
+	case i.Ended(now) != "":
+		return i.Ended(now)
+	case len(i.Voters) > 0 && len(v.InviteVoters(i)) == 0:
+		return "names no machine that is still a voter"
+	case i.Expires-now <= week:
+		return "expires within a week"
+	case usesLeft*10 <= i.Uses:
+		return fmt.Sprintf("has %d of %d uses left", usesLeft, i.Uses)
+	}
+	return ""
+}
 
 // Invites returns all invites, oldest first.
 func (v *View) Invites() []Invite { return slices.Clone(v.data.Invites) }
@@ -126,7 +163,9 @@ func applyInvite(ch *change, c *Command) *refusal {
 			"the fleet has reached its limit of %d invites", MaxInvites)
 	}
 
-	ch.data.Invites = append(ch.data.Invites, *invite)
+	stored := *invite
+	stored.Created = now
+	ch.data.Invites = append(ch.data.Invites, stored)
 	ch.dropEndedApprovals()
 	ch.establish()
 	ch.audit("invite", "", invite.ID())
@@ -155,10 +194,8 @@ func applyUseInvite(ch *change, c *Command) *refusal {
 		return refuse(hintNewInvite, "the fleet does not know this invite")
 	case ch.data.Invites[at].Revoked:
 		return refuse(hintNewInvite, "the invite was revoked")
-	case !ch.data.Invites[at].Active(c.At):
-		return refuse(hintNewInvite, "the invite has expired")
-	case ch.data.Invites[at].Used >= ch.data.Invites[at].Uses:
-		return refuse(hintNewInvite, "the invite is used up")
+	case ch.data.Invites[at].Ended(c.At) != "":
+		return refuse(hintNewInvite, "the invite %s", ch.data.Invites[at].Ended(c.At))
 	}
 
 	id := ch.data.Invites[at].ID()

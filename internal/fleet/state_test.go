@@ -219,6 +219,42 @@ func useInvite(n, machine int, at int64) Command {
 	return UseInvite(invite(n, 0).Invite.Hash, id(machine), key(machine), by, at)
 }
 
+func TestInviteWarning(t *testing.T) {
+	const day = 24 * 60 * 60
+	for name, c := range map[string]struct {
+		lasts, age int64 // in days
+		uses, used int
+		voter      int
+		warns      bool
+	}{
+		"enough is left":    {lasts: 90, age: 82, uses: 20, used: 17},
+		"a week is left":    {lasts: 90, age: 83, uses: 20, used: 1, warns: true},
+		"a tenth is left":   {lasts: 90, uses: 20, used: 18, warns: true},
+		"expired":           {lasts: 90, age: 400, uses: 20, used: 1, warns: true},
+		"used up":           {lasts: 90, uses: 2, used: 2, warns: true},
+		"its voter is gone": {lasts: 90, uses: 20, used: 1, voter: 99, warns: true},
+		"never used":        {lasts: 90, age: 89, uses: 20},
+		"short-lived":       {lasts: 7, age: 6, uses: 20, used: 20},
+		"for one machine":   {lasts: 90, uses: 1, used: 1},
+	} {
+		t.Run(name, func(t *testing.T) {
+			const created = 1000 * day
+			s := newFleet(t)
+			create := invite(0, created)
+			create.Invite.Expires = created + c.lasts*day
+			create.Invite.Uses = c.uses
+			create.Invite.Voters = []identity.PublicKey{key(c.voter)}
+			must(t, s, create)
+			for machine := range c.used {
+				must(t, s, useInvite(0, machine+1, created))
+			}
+
+			v := s.View()
+			equal(t, v.InviteWarning(v.Invites()[0], created+c.age*day) != "", c.warns)
+		})
+	}
+}
+
 func TestInvites(t *testing.T) {
 	s := newFleet(t)
 	must(t, s, invite(0, 1), invite(1, 1), useInvite(0, 1, 1), useInvite(0, 1, 1), useInvite(0, 2, 1))

@@ -114,3 +114,18 @@ func find[T any](list []T, match func(T) bool) (found T) {
 	}
 	return found
 }
+
+// HasProblem checks that m's status lists a problem with this id, whose text or advice contains all parts.
+func (m *Machine) HasProblem(id string, parts ...string) Check {
+	return func() bool {
+		return slices.ContainsFunc(Ask(m, api.GetOverview, api.None{}).Verdict.Problems, func(p api.Problem) bool {
+			isMissing := func(part string) bool { return !strings.Contains(p.Detail+" "+p.Remedy, part) }
+			return p.ID == id && !slices.ContainsFunc(parts, isMissing)
+		})
+	}
+}
+
+// Sees checks that m shows a member as online.
+func (m *Machine) Sees(member *Machine) Check {
+	return func() bool { return m.StatusOf(member).Status == api.Online }
+}

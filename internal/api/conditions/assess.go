@@ -20,6 +20,7 @@ import (
 var (
 	NotJoined       = declareProblem("not-joined")
 	NoLeader        = declareProblem("no-leader")
+	InviteEnding    = declareProblem("invite-ending")
 	NoResults       = declareProblem("no-results")
 	VoterOffline    = declareProblem("voter-offline")
 	Unselected      = declareProblem("unselected")
@@ -84,6 +85,7 @@ func Assess(status *api.FleetStatus, nameOf func(id string) string) api.Assessme
 	a.addCertificates(a.Summary.Overdue, RenewalOverdue, api.Warning, "is not renewed yet, and expires on")
 	a.addHelperWarnings()
 	a.addHealthChecks(hasTroubledMachines)
+	a.addEndingInvites()
 	a.addWarnings()
 
 	slices.SortStableFunc(a.problems, func(x, y api.Problem) int {
@@ -271,6 +273,17 @@ func (a *assessment) withItsCause(stop api.Problem) api.Problem {
 		a.problems = slices.Delete(a.problems, at, at+1)
 	}
 	return stop
+}
+
+// addEndingInvites does not offer the revocation as the remedy, because images may still need the invite.
+func (a *assessment) addEndingInvites() {
+	for _, invite := range a.EndingInvites[:min(len(a.EndingInvites), maxNamed)] {
+		a.add(api.Problem{
+			ID: InviteEnding, Level: api.Warning, Remedy: "pacectl invite --for=DURATION --uses=N",
+			Detail: fmt.Sprintf("The invite %[1]s %[2]s. If more machines will join, give them a new one. "+
+				"Then run: pacectl invite revoke %[1]s", display.Argument(invite.ID), display.Sentence(invite.Why)),
+		})
+	}
 }
 
 // CannotReach is what a machine says about a voter that it has no connection to. Only the leader calls a voter offline.

@@ -78,12 +78,19 @@ func (s *Service) Redeem(ctx context.Context, key identity.PublicKey, r wire.Red
 		return answer, nil
 	}
 
-	// Anybody can send this request. So try the invite locally, and forward only a valid one to the leader.
+	ctx, cancel := context.WithTimeout(ctx, forwardTimeout)
+	defer cancel()
+
+	// Anybody can send this request. So try the invite locally, and forward only a genuine one to the leader.
 	// Try changes nothing. It uses the leader's clock, because that clock decides whether the invite has expired.
 	hash := fleet.InviteHash(r.Secret)
 	leaderAhead, _ := status.Replica.ClockOffset()
 	leaderNow := time.Now().Add(leaderAhead).Unix()
 	trial := status.Fleet.Try(fleet.UseInvite(hash, r.ID, key, "", leaderNow)) // A trial needs no author.
+	use := api.UseInvite.With(api.InviteUse{Hash: hash, ID: r.ID, Key: key})
+	if trial.Err != "" && r.ID == key.MachineID() && hasEnded(status.Fleet, hash, leaderNow) {
+		_ = s.Ask(ctx, use) // The leader refuses too, and warns. If this fails, the machine's next try repeats it.
+	}
 	if trial.Changed == 0 {
 		// The invite is refused, or this machine is approved already. In the second case, trial.Err is empty.
 		answer.Refused = trial.Err
@@ -95,10 +102,8 @@ func (s *Service) Redeem(ctx context.Context, key identity.PublicKey, r wire.Red
 		return answer, nil
 	}
 
-	ctx, cancel := context.WithTimeout(ctx, forwardTimeout)
-	defer cancel()
 	// Ask sends the request to the leader. A refusal by the leader is final, so it goes into the answer.
-	err := s.Ask(ctx, api.UseInvite.With(api.InviteUse{Hash: hash, ID: r.ID, Key: key}))
+	err := s.Ask(ctx, use)
 	if refusal, ok := errors.AsType[*wire.Error](err); ok && refusal.Code == wire.CodeRefusedByRule {
 		answer.Refused = refusal.Text
 		err = nil
@@ -161,7 +166,55 @@ func inviteWarning(before *fleet.View, id string) (warning string) {
 // UseInvite commits the use of an invite that a voter has forwarded.
 // The leader's clock decides whether the invite has expired.
 func (s *Service) UseInvite(ctx context.Context, from api.Sender, r api.InviteUse) (api.Done, error) {
-	return s.commit(ctx, fleet.UseInvite(r.Hash, r.ID, r.Key, from.Key.String(), time.Now().Unix()), "")
+	view := s.manager.View()
+	command := fleet.UseInvite(r.Hash, r.ID, r.Key, from.Key.String(), time.Now().Unix())
+	trial := view.Try(command) // A machine retries for ever, so keep refused commands out of raft's log.
+	if trial.Err == "" {
+		return s.commit(ctx, command, "")
+	}
+
+	if term := s.Current(); term != nil && hasEnded(view, r.Hash, command.At) {
+		term.refusedUses.Store(r.Hash, refusedUse{key: r.Key, at: time.Now()})
+	}
+	return api.Done{}, api.Refuse(trial.Err, trial.Hint)
+}
+
+// hasEnded reports whether the invite with this hash has expired or is used up, and is not revoked.
+func hasEnded(v *fleet.View, hash string, now int64) bool {
+	return slices.ContainsFunc(v.Invites(), func(i fleet.Invite) bool {
+		return i.Hash == hash && !i.Revoked && i.Ended(now) != ""
+	})
+}
+
+// refusedUse is a machine's try to join with an invite that has ended.
+type refusedUse struct {
+	key identity.PublicKey
+	at  time.Time
+}
+
+// EndingInvites returns the invites that an operator should replace: those with a fleet.View.InviteWarning, and those
+// with which a machine keeps failing to join.
+func (t *Term) EndingInvites() (ending []api.EndingInvite) {
+	view := t.manager.View()
+	now := time.Now().Unix()
+	for _, inv := range view.Invites() {
+		why := view.InviteWarning(inv, now)
+		if !inv.Revoked && t.isStillTried(inv) {
+			why = inv.Ended(now) + ", and a machine tries to join with it"
+		}
+		if why != "" {
+			ending = append(ending, api.EndingInvite{ID: inv.ID(), Why: why})
+		}
+	}
+	return ending
+}
+
+// isStillTried reports whether an invite was refused recently, to a machine that has not joined since.
+func (t *Term) isStillTried(inv fleet.Invite) bool {
+	const recently = 5 * time.Minute // A machine retries every minute.
+	stored, _ := t.refusedUses.Load(inv.Hash)
+	use, found := stored.(refusedUse)
+	return found && time.Since(use.at) < recently && !t.manager.IsMember(use.key)
 }
 
 // RevokeInvite ends an invite before it expires.

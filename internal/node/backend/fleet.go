@@ -76,6 +76,7 @@ func (b *Backend) GetOverview(ctx context.Context, from api.Sender, _ api.None) 
 		out.Rollout = leader.Rollout
 		out.Recovery = leader.Recovery
 		out.Waiting = leader.Waiting
+		out.EndingInvites = leader.EndingInvites
 		out.Conditions = append(out.Conditions, fleetWideConditions(leader)...)
 	} else {
 		out.Rollout = rollout.Describe(b.Rollout.Plan(status.Fleet))
@@ -89,13 +90,14 @@ func (b *Backend) GetOverview(ctx context.Context, from api.Sender, _ api.None) 
 		out.Summary.Unselected = api.Group{}
 	}
 
-	// Add the join requests that wait for approval. b.Leader.Current is nil unless this machine leads.
+	// Add the join requests that wait for approval, and the invites. b.Leader.Current is nil unless this machine leads.
 	sender, _ := b.Manager.View().ByKey(from.Key)
 	maySeeJoinRequests := from.Local || sender.Role == fleet.RoleVoter
 	if term := b.Leader.Current(); term != nil && maySeeJoinRequests {
 		out.Waiting = slices.DeleteFunc(term.Joins.List().Rows, func(r api.JoinRequest) bool {
 			return r.Decision != api.DecisionWaiting
 		})
+		out.EndingInvites = term.EndingInvites()
 	}
 	if from.Local && !from.Limited {
 		out.UnusedSecrets = status.Fleet.UnusedSecrets()

@@ -1,0 +1,62 @@
+package joining
+
+import (
+	"testing"
+	"time"
+
+	"pace-node/internal/api"
+	"pace-node/internal/membership/invite"
+	"pace-node/test/sim"
+)
+
+const inviteEnding = "invite-ending"
+
+func TestStatusWarnsBeforeTheInviteOfAnImageEnds(t *testing.T) {
+	sim.Run(t, func(s *sim.Sim) {
+		const week = 7 * 24 * 60 * 60
+		leader := s.Founder()
+		inv, err := invite.Parse(sim.Ask(leader, api.CreateInvite, api.InviteRequest{Seconds: week + 60, Uses: 9}).Invite)
+		s.Must(err)
+		learner := s.Start(invited(inv))
+		s.Soon(learner.Follows(leader))
+		s.Now(sim.Not(leader.HasProblem(inviteEnding)))
+
+		time.Sleep(time.Minute)
+		s.Now(leader.HasProblem(inviteEnding, inv.ID()), sim.Not(learner.HasProblem(inviteEnding)))
+		s.Must(leader.Do(api.RevokeInvite.With(api.InviteRef{ID: inv.ID()})))
+		s.Now(sim.Not(leader.HasProblem(inviteEnding)))
+	})
+}
+
+func TestBothSidesSayWhyAnInviteIsRefused(t *testing.T) {
+	for _, end := range []string{"revoked", "approved", "switched off"} {
+		sim.Sub(t, end, func(s *sim.Sim) {
+			voter := s.Founder()
+			inv := newInvite(s, voter, 1)
+			leader := voter.AddVoter() // The invite does not name it.
+			voter.HandOver(leader)
+			s.Soon(s.Start(invited(inv)).Follows(leader))
+			isQuiet := sim.Not(leader.HasProblem(inviteEnding))
+
+			s.Equal(redeems(voter, &invite.Invite{Fleet: inv.Fleet}, sim.ID(0), sim.Key(0).Public()), false)
+			s.Now(isQuiet)
+
+			late := s.Start(invited(inv))
+			for _, cause := range []string{"used up", "expired"} {
+				s.Within(3*time.Minute, late.Reports(inviteFailed, cause),
+					leader.HasProblem(inviteEnding, inv.ID(), cause), voter.HasProblem(inviteEnding, cause))
+			}
+
+			switch end {
+			case "revoked":
+				s.Must(leader.Do(api.RevokeInvite.With(api.InviteRef{ID: inv.ID()})))
+			case "approved":
+				leader.Enroll(late)
+			case "switched off":
+				late.Stop()
+				time.Sleep(5 * time.Minute)
+			}
+			s.Now(isQuiet)
+		})
+	}
+}
