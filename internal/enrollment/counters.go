@@ -52,18 +52,19 @@ var Counters = []struct {
 
 // Reasons to refuse a join request.
 const (
-	RefusalInvalid   = "invalid"   // a field of the request is invalid
-	RefusalFormat    = "format"    // the machine cannot read the fleet's data format
-	RefusalSignature = "signature" // the signature is invalid, or the connection uses another key
-	RefusalID        = "id"        // the machine's id does not belong to its key
-	RefusalRevoked   = "revoked"   // the fleet has revoked the key
-	RefusalRejected  = "rejected"  // an administrator has rejected the machine
-	RefusalSource    = "source"    // too many machines from the same address are waiting
-	RefusalListFull  = "list-full" // too many machines are waiting in total
+	RefusalInvalid   = "invalid"    // a field of the request is invalid
+	RefusalFormat    = "format"     // the machine cannot read the fleet's data format
+	RefusalSignature = "signature"  // the signature is invalid, or the connection uses another key
+	RefusalID        = "id"         // the machine's id does not belong to its key
+	RefusalRevoked   = "revoked"    // the fleet has revoked the key
+	RefusalRejected  = "rejected"   // an administrator has rejected the machine
+	RefusalSource    = "source"     // too many machines from the same address are waiting
+	RefusalListFull  = "list-full"  // too many machines are waiting in total
+	RefusalFleetFull = "fleet-full" // the fleet has reached its limit of machines
 )
 
 // Refusals lists all reasons to refuse a join request. Package metrics uses them as the values of the label "reason".
 var Refusals = []string{
 	RefusalInvalid, RefusalFormat, RefusalSignature, RefusalID,
-	RefusalRevoked, RefusalRejected, RefusalSource, RefusalListFull,
+	RefusalRevoked, RefusalRejected, RefusalSource, RefusalListFull, RefusalFleetFull,
 }

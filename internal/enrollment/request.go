@@ -53,6 +53,7 @@ func (r *Request) validRaftEndpoint() string {
 // These are not the facts that machines report about themselves.
 type Facts struct {
 	FormatInUse int // the data format that a machine must be able to read to join
+	FleetIsFull bool
 	Revoked     func(key identity.PublicKey) (revision uint64, revoked bool)
 	IsMember    func(id string, key identity.PublicKey) bool
 	PreApproved func(id string, key identity.PublicKey) bool // by an invite or an administrator
@@ -92,6 +93,12 @@ func FullError() *wire.Error {
 	return wire.NewError(wire.CodeWaitingListFull,
 		fmt.Sprintf("the waiting list is full with %d join requests", MaxRows),
 		"Approve this machine by key on the leader: pace-node --cluster-admit-learner=ID@KEY")
+}
+
+// FleetFullError is the answer to a new machine while the fleet has no room for it. The machine keeps trying.
+func FleetFullError() *wire.Error {
+	return wire.NewError(wire.CodeRefusedByRule,
+		"the fleet is full, so an operator must first remove machines that are gone", "")
 }
 
 // CheckID refuses an id that is not derived from the key, so that a new machine cannot choose its own id.
@@ -176,6 +183,10 @@ func (l *List) answer(now time.Time, r *Request, f *Facts, entropy func([]byte))
 	}
 
 	member := f.hasMember(id)
+	if f.FleetIsFull && !member {
+		return Result{Refusal: RefusalFleetFull, Err: FleetFullError()}
+	}
+
 	known := member || f.hasPreApproved(id)
 	if !known {
 		if err := CheckID(id.ID, id.Key); err != nil {

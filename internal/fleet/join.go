@@ -76,7 +76,7 @@ func applyApprove(ch *change, c *Command) *refusal {
 
 	old := ch.members.get(member.ID)
 	switch {
-	case old == nil && ch.Len() >= MaxMembers:
+	case old == nil && ch.IsFull():
 		return refuse("Remove machines that are gone. To find them, run: pacectl machines offline",
 			"the fleet has reached its limit of %d machines", MaxMembers)
 	case old == nil: // It is new, and there is room.
@@ -101,6 +101,9 @@ func applyApprove(ch *change, c *Command) *refusal {
 	}
 	return nil
 }
+
+// IsFull reports whether the fleet has no room for another machine.
+func (v *View) IsFull() bool { return v.Len() >= MaxMembers }
 
 // idTaken refuses a second key for a member's id. No approval revokes a key: only a removal does.
 func (v *View) idTaken(id string) *refusal {

@@ -101,6 +101,9 @@ func (s *Service) Redeem(ctx context.Context, key identity.PublicKey, r wire.Red
 		answer.Refused = refusal.Text
 		return answer, nil
 	}
+	if status.Fleet.IsFull() { // Spend no use on a machine that cannot join.
+		return answer, enrollment.FleetFullError()
+	}
 
 	// Ask sends the request to the leader. A refusal by the leader is final, so it goes into the answer.
 	err := s.Ask(ctx, use)

@@ -228,7 +228,7 @@ func (j *Joins) review(now time.Time, v *fleet.View) (approved []enrollment.Row)
 func (j *Joins) facts(now time.Time) enrollment.Facts {
 	v := j.manager.View()
 	return enrollment.Facts{
-		FormatInUse: v.FormatInUse(), Revoked: v.Revoked, IsMember: v.IsMember,
+		FormatInUse: v.FormatInUse(), FleetIsFull: v.IsFull(), Revoked: v.Revoked, IsMember: v.IsMember,
 		PreApproved: func(id string, key identity.PublicKey) bool { return v.MayJoin(id, key, now.Unix()) },
 		MemberNamed: func(name string) (string, time.Time, bool) {
 			// One member is enough to show that the name is taken.
