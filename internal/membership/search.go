@@ -2,8 +2,10 @@ package membership
 
 import (
 	"context"
+	"slices"
 	"time"
 
+	"pace-node/internal/format/wire"
 	"pace-node/internal/formation"
 	"pace-node/internal/transport"
 	"pace-node/internal/util/async"
@@ -12,6 +14,7 @@ import (
 
 // This file finds voters that have a new address, on networks that their UDP beacons do not reach. It asks seeds, which
 // are the addresses from --fleet-seed, from an invite and from DNS. It also asks at the voters' last addresses.
+// Last, it asks the machines that claim to be voters.
 
 const (
 	// maxSearched limits how many endpoints one search asks.
@@ -83,6 +86,15 @@ func (r *Replica) search(ctx context.Context) {
 			asked++
 		}
 	}
+
+	// A restored voter at a new address is known only by its beacons. A stranger can send those too. So ask there last,
+	// and all at once, so that false claims cannot delay the next search for long.
+	async.Parallel(manager.Claims(), maxClaims, func(_ int, claim VoterClaim) {
+		isNew := wire.ValidEndpoint(claim.Endpoint) && !slices.Contains(endpoints, claim.Endpoint)
+		if isNew && manager.lacksLeader() {
+			r.askForLeader(ctx, claim.Endpoint)
+		}
+	})
 }
 
 // askForLeader returns the leader's endpoint, according to whoever answers at endpoint. It is "" without an answer.
