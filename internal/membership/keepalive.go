@@ -17,8 +17,10 @@ import (
 func (m *Manager) checkSessions(keepAliveDue bool) {
 	status := m.Status()
 	isLearner := status.Mode == formation.Learner
+	sessions := m.Hub.Sessions()
+	m.noteNotFollowing(sessions)
 
-	for _, session := range m.Hub.Sessions() {
+	for _, session := range sessions {
 		peer, isMember := status.Fleet.ByKey(session.Peer())
 		peerIsLearner := peer.Role == fleet.RoleLearner
 		oneEndIsLearner := isLearner != peerIsLearner

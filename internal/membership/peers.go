@@ -45,6 +45,9 @@ type peerCache struct {
 	staleEpoch map[identity.PublicKey]bool          // members whose Hello named another recovery than ours
 	failures   map[identity.PublicKey][]DialFailure // of the latest attempt to connect
 	claims     []VoterClaim
+
+	announced    map[identity.PublicKey]string    // the Hello.Instance of each member's latest announcement
+	notFollowing map[identity.PublicKey]time.Time // since when a connected learner has not known this leader
 }
 
 // DialFailure is why a connection to an endpoint has failed.
@@ -67,6 +70,7 @@ func (c *peerCache) init(remembered []string) {
 	c.dialed = map[identity.PublicKey]string{}
 	c.lastSeen = map[identity.PublicKey]time.Time{}
 	c.staleEpoch = map[identity.PublicKey]bool{}
+	c.announced = map[identity.PublicKey]string{}
 	c.failures = map[identity.PublicKey][]DialFailure{}
 }
 
@@ -335,6 +339,7 @@ func (m *Manager) dropRemoved(ctx context.Context) {
 		m.Hub.Recheck() // The remaining sessions of removed machines get the limits for non-members.
 
 		m.peers.mu.Lock()
+		maps.DeleteFunc(m.peers.announced, func(key identity.PublicKey, _ string) bool { return !m.IsMember(key) })
 		maps.DeleteFunc(m.peers.lastSeen, func(key identity.PublicKey, _ time.Time) bool { return !m.IsMember(key) })
 		m.peers.mu.Unlock()
 	}

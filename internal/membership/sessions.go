@@ -42,8 +42,10 @@ func (m *Manager) IsMember(key identity.PublicKey) bool {
 }
 
 // Online reports whether a member is this machine, or has a session with it.
+// For the leader, a learner must also take its orders; see followers.go.
 func (m *Manager) Online(member fleet.Member) bool {
-	return member.ID == m.Env.ID || m.Hub.ByKey(member.Key) != nil
+	session := m.Hub.ByKey(member.Key)
+	return member.ID == m.Env.ID || (session != nil && !m.ignoresThisLeader(session))
 }
 
 // Follows reports whether another member is online, and its last Hello named this fleet and recovery.
@@ -66,7 +68,7 @@ func (m *Manager) VoterSessions() (sessions []*transport.Session) {
 func (m *Manager) Session(id string) (*transport.Session, error) {
 	member, _ := m.View().Member(id)
 	session := m.Hub.ByKey(member.Key)
-	if session == nil {
+	if session == nil || m.ignoresThisLeader(session) {
 		return nil, ErrOffline
 	}
 	if session.Duplicate() {
@@ -210,6 +212,7 @@ func (m *Manager) OwnHello(to identity.PublicKey) wire.Hello {
 		hello.Confirmation = status.ConfirmationDigest() // of an operator's signed order to follow a recovery
 		hello.Proof = status.Proof()                     // shows that this machine knows the fleet's secret
 		hello.Votes = status.Mode == formation.Voter
+		hello.NotMyVoter = !status.Replica.isVoter(to)
 	}
 	if m.IsMember(to) {
 		hello.Revision = status.Fleet.Revision()

@@ -33,6 +33,7 @@ var (
 	FleetUnreachable          = declare("fleet-unreachable", Alert, "pacectl recover")
 	FleetRecoveredElsewhere   = declare("fleet-recovered-elsewhere", Alert, "pacectl machines")
 	RecoveryUnfinished        = declare("recovery-unfinished", Warning, "sudo pacectl doctor")
+	MachineNotFollowing       = declare("machine-not-following", Warning, "")
 	FormerVoter               = declare("former-voter", Notice, "")
 	FormationMoveRefused      = declare("formation-move-refused", Alert, suggest.ShowDisk)
 	ConsensusLeaderSilent     = declare("consensus-leader-silent", Alert, "sudo pacectl doctor")

@@ -44,6 +44,7 @@ type Hello struct {
 	Confirmation string `json:"confirmation,omitempty"` // a digest of its saved confirmation; Standing has the text
 	Proof        string `json:"proof,omitempty"`        // proves that the sender knows the fleet's secret
 	Votes        bool   `json:"votes,omitempty"`        // the sender claims to be a voter
+	NotMyVoter   bool   `json:"not_my_voter,omitempty"` // the sender does not know the receiver as a voter
 
 	// Instance is random, and new at each start. Two sessions with one key but different instances may come from a
 	// cloned machine.

@@ -38,6 +38,9 @@ func (b *Backend) Announce(ctx context.Context, peer server.Peer, a wire.Announc
 	if peer.Session != nil && peer.Session.Duplicate() {
 		return wire.NewError(wire.CodeKeyInUse, "", "")
 	}
+	if peer.Session != nil {
+		b.Manager.NoteAnnounced(peer.Session)
+	}
 
 	// Remember the address that the machine connects from, for the list of machines.
 	b.sources.record(b.Manager.View(), member.ID, sourceOf(peer.Session))

@@ -16,6 +16,7 @@ import (
 	"pace-node/internal/membership"
 	"pace-node/internal/rollout"
 	"pace-node/internal/signers"
+	"pace-node/internal/util/suggest"
 )
 
 // This file has the status documents about the whole fleet.
@@ -136,6 +137,10 @@ func fleetWideConditions(leader api.FleetStatus) (shared []api.ConditionStatus) 
 		case conditions.FilesDrifted.ID:
 			condition.Remedy = conditions.FilesDrifted.Remedy
 			condition.RunOn = ""
+		case conditions.MachineNotFollowing.ID:
+			condition.Detail += ". Get the key with pacectl key on the leader"
+			condition.Remedy = "sudo " + suggest.FollowKey
+			condition.RunOn = "that machine"
 		case conditions.VoterWithinLimit.ID:
 			condition.Remedy = "pacectl demote MACHINE"
 			condition.RunOn = ""

@@ -87,6 +87,7 @@ func (h *Monitor) Check() {
 		h.checkClock(status)
 		h.checkVoters(status)
 		h.checkReach(status)
+		h.checkFollowers(status)
 	}
 	h.checked.Store(new(time.Now()))
 }
@@ -240,6 +241,22 @@ func (h *Monitor) checkReach(status *membership.Status) {
 	}
 	h.board.Set(silence >= unreachableAfter, conditions.FleetUnreachable, fmt.Sprintf(
 		"No leader has answered for %d hours. Recover only if the voters are lost for good", silence/time.Hour))
+}
+
+// checkFollowers reports the learners that reach this leader, but do not know it.
+func (h *Monitor) checkFollowers(status *membership.Status) {
+	ids := h.manager.NotFollowing()
+	if len(ids) == 0 {
+		h.board.Clear(conditions.MachineNotFollowing)
+		return
+	}
+
+	name := status.NameOf(ids[0])
+	detail := name + " is running, but does not follow the leader, which became a voter while that machine was away"
+	if len(ids) > 1 {
+		detail += fmt.Sprintf(". That is also true of %d more. To fix all, see: pacectl recover --help", len(ids)-1)
+	}
+	h.board.RaiseOn(conditions.MachineNotFollowing, detail, name, "sudo pacectl recover --follow="+status.Key.String())
 }
 
 // checkVoters reports a fleet that cannot survive the loss of a voter. One voter is the best that two machines can do.

@@ -160,6 +160,9 @@ func (p *player) symptom(m *sim.Machine) string {
 			return "it reports " + id
 		}
 	}
+	if slices.ContainsFunc(p.Machines, func(leader *sim.Machine) bool { return isFalselyOnline(m, leader) }) {
+		return "it counts as online for a leader that it does not follow"
+	}
 	if !m.API().Manager.Status().InFleet() || p.needsPerson(m) {
 		return ""
 	}
@@ -174,6 +177,13 @@ func (p *player) symptom(m *sim.Machine) string {
 		return "the fleet has its old address"
 	}
 	return ""
+}
+
+// isFalselyOnline reports whether a leader shows its learner as online, although that learner does not follow it.
+func isFalselyOnline(m, leader *sim.Machine) bool {
+	entry := leader.Entry(m)
+	isItsLearner := leader.Leads() && entry.Role == fleet.RoleLearner && leader.API().Manager.Follows(entry)
+	return isItsLearner && leader.Sees(m)() && !m.LedBy(leader)()
 }
 
 // operatorChoseAddress reports whether m was promoted at an address that is not its own. By design, that stays.

@@ -1,0 +1,90 @@
+package membership
+
+// This file finds the learners that have a session with the leader, but take no orders from it. They are not online.
+//
+// Say cedar is switched off while birch replaces alder, the only voter. cedar returns, and greets birch at a seed.
+// But cedar trusts only alder, so an operator must tell cedar to follow birch.
+
+import (
+	"slices"
+	"time"
+
+	"pace-node/internal/fleet"
+	"pace-node/internal/format/identity"
+	"pace-node/internal/transport"
+)
+
+// notFollowingAfter gives a learner time to hear of a new leader from a voter that it knows.
+const notFollowingAfter = 30 * time.Second
+
+// NoteAnnounced records that a member has announced itself. A node does that only to a voter that it knows.
+func (m *Manager) NoteAnnounced(s *transport.Session) {
+	hello, _, _ := s.Hello()
+	m.peers.mu.Lock()
+	defer m.peers.mu.Unlock()
+	m.peers.announced[s.Peer()] = hello.Instance
+}
+
+// ignoresThisLeader reports whether this machine leads, and the learner at the other end takes no orders from it.
+func (m *Manager) ignoresThisLeader(s *transport.Session) bool {
+	hello, _, _ := s.Hello()
+	status := m.Status()
+	// A new member has dialed in, and its Hello is from before its approval. So only a dialed machine has left.
+	hasLeft := !s.Inbound() && hello.FleetID != "" && hello.FleetID != status.FleetID
+	return (hasLeft || m.isUnknownTo(s)) && status.leadsLearner(s.Peer())
+}
+
+// isUnknownTo reports whether the other end of a session does not know this machine as a voter.
+// It leaves out a machine that has not followed a recovery, which StaleEpoch reports.
+func (m *Manager) isUnknownTo(s *transport.Session) bool {
+	hello, _, _ := s.Hello()
+	if !hello.NotMyVoter || m.checkHello(s) != nil {
+		return false
+	}
+
+	// The Hello may be out of date, so an announcement from the same process overrules it.
+	m.peers.mu.Lock()
+	defer m.peers.mu.Unlock()
+	return m.peers.announced[s.Peer()] != hello.Instance
+}
+
+func (status *Status) leadsLearner(key identity.PublicKey) bool {
+	member, _ := status.Fleet.ByKey(key)
+	return status.Leads() && member.Role == fleet.RoleLearner
+}
+
+// noteNotFollowing records since when each connected learner has not known this leader.
+func (m *Manager) noteNotFollowing(sessions []*transport.Session) {
+	since := map[identity.PublicKey]time.Time{}
+	for _, s := range sessions {
+		if m.isUnknownTo(s) && m.Status().leadsLearner(s.Peer()) {
+			since[s.Peer()] = time.Now()
+		}
+	}
+
+	m.peers.mu.Lock()
+	defer m.peers.mu.Unlock()
+	for key := range since {
+		if earlier, found := m.peers.notFollowing[key]; found {
+			since[key] = earlier
+		}
+	}
+	m.peers.notFollowing = since
+}
+
+// NotFollowing returns the sorted ids of the connected learners that have not known this leader for a while.
+func (m *Manager) NotFollowing() (ids []string) {
+	m.peers.mu.Lock()
+	candidates := m.peers.notFollowing // The map is replaced, and never changed.
+	m.peers.mu.Unlock()
+
+	for key, since := range candidates {
+		s := m.Hub.ByKey(key)
+		if s != nil && m.ignoresThisLeader(s) && time.Since(since) >= notFollowingAfter {
+			member, _ := m.View().ByKey(key)
+			ids = append(ids, member.ID)
+		}
+	}
+	slices.Sort(ids)
+	return ids
+}
