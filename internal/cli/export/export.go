@@ -16,6 +16,7 @@ import (
 	"slices"
 	"strings"
 
+	"pace-node/internal/api"
 	"pace-node/internal/cli/session"
 	"pace-node/internal/cli/sshconfig"
 	"pace-node/internal/cli/ui"
@@ -91,13 +92,18 @@ func Print(s *session.Session, f *session.Fleet, words []string, format, metrics
 	if forAnsible {
 		taken = ansibleNames(all)
 	}
-	if format != ansibleOverVoters {
+	addressOf := func(m session.Member) string { return m.ConnectsFrom }
+	switch format {
+	case "ansible":
 		members = withOwnAddress(s.UI, f, members, all)
+	case "prometheus":
+		members = withScrapeAddress(s.UI, f, members, all)
+		addressOf = scrapeAddress
 	}
 
 	var machines []listedMachine
 	for _, m := range members {
-		address := m.ConnectsFrom
+		address := addressOf(m)
 		name := m.Name
 		sshName := m.Name
 		lower := strings.ToLower(name)
@@ -127,7 +133,7 @@ func Print(s *session.Session, f *session.Fleet, words []string, format, metrics
 	return err
 }
 
-// withOwnAddress keeps the members that other tools can safely connect to, at the address that the leader has seen.
+// withOwnAddress keeps the members that Ansible can safely connect to, at the address that the leader has seen.
 // An address that a machine only claims is never used: birch could claim cedar's, and birch's play would run on cedar.
 // Machines that share an address, as behind NAT, are left out, because their plays could also reach the wrong machine.
 func withOwnAddress(out *ui.Console, f *session.Fleet, members, all []session.Member) []session.Member {
@@ -146,6 +152,41 @@ func withOwnAddress(out *ui.Console, f *session.Fleet, members, all []session.Me
 			out.Note("%s is left out, because its address %s works only on the leader", f.Name(m), address)
 		case users[address] > 1:
 			out.Note("%s is left out, because %d machines connect from %s", f.Name(m), users[address], address)
+		default:
+			return true
+		}
+		return false
+	})
+}
+
+// scrapeAddress returns the address that the leader has seen, or else the one that the machine has claimed.
+// A new leader has never seen a dead machine, which must stay a target to raise an alert. A scrape changes nothing, so
+// a false claim gives only false metrics for that machine, which it could send anyway.
+func scrapeAddress(m session.Member) string {
+	if isPlainAddress(m.ConnectsFrom) {
+		return m.ConnectsFrom
+	}
+	host, _, _ := net.SplitHostPort(m.Endpoints.Fleet)
+	return host
+}
+
+// withScrapeAddress leaves out the members at whose address another machine may answer, as behind NAT.
+// Only an online machine's observed address counts, so neither a dead machine nor a claim takes a voter off the list.
+func withScrapeAddress(out *ui.Console, f *session.Fleet, members, all []session.Member) []session.Member {
+	users := map[string][]string{} // the ids of the online machines at each address
+	for _, m := range all {
+		if m.Status == api.Online {
+			users[m.ConnectsFrom] = append(users[m.ConnectsFrom], m.ID)
+		}
+	}
+
+	return slicesx.Filter(members, func(m session.Member) bool {
+		isAnother := func(id string) bool { return id != m.ID }
+		switch address := scrapeAddress(m); {
+		case !isPlainAddress(address):
+			out.Note("%s is left out, because it has no usable address", f.Name(m))
+		case slices.ContainsFunc(users[address], isAnother):
+			out.Note("%s is left out, because another machine connects from %s", f.Name(m), address)
 		default:
 			return true
 		}

@@ -80,3 +80,37 @@ func TestFormerLeaderDoesNotListAnOldAddress(t *testing.T) {
 		s.Equal(inventory(s, first)[laptop.Name], "")
 	})
 }
+
+// targets returns where Prometheus would scrape each machine, according to a voter.
+func targets(s *sim.Sim, voter *sim.Machine) map[string]string {
+	var out strings.Builder
+	env := cli.Env{Host: sim.Workstation{}, Node: voter.API().AsAdmin, Stdout: &out, Stderr: io.Discard}
+	s.Equal(cli.Run(s.Context(), env, []string{"machines", "--format=prometheus", "--state-dir=" + s.TempDir()}), 0)
+
+	var groups []struct {
+		Targets []string
+		Labels  map[string]string
+	}
+	s.Must(json.Unmarshal([]byte(out.String()), &groups))
+	addresses := map[string]string{}
+	for _, group := range groups {
+		addresses[group.Labels["instance"]] = strings.TrimSuffix(group.Targets[0], ":6690")
+	}
+	return addresses
+}
+
+func TestNoFailureAndNoClaimHidesAVoterFromPrometheus(t *testing.T) {
+	sim.Run(t, func(s *sim.Sim) {
+		a, b, c := s.ThreeVoters()
+		a.AddLearner(func(config *node.Config) { config.Settings.Advertise = b.Addr.String() }).Stop()
+		want := map[string]string{a.Name: a.Addr.String(), b.Name: b.Addr.String(), c.Name: c.Addr.String()}
+
+		a.Crash()
+		leader := s.Leader(b, c)
+		s.Soon(func() bool { return leader.StatusOf(b).ConnectsFrom != "" })
+		s.Equal(targets(s, b), want)
+		c.Stop()
+		s.Soon(sim.Not(b.Leads))
+		s.Equal(targets(s, b), want)
+	})
+}
