@@ -10,7 +10,6 @@ import (
 
 	"pace-node/internal/api"
 	"pace-node/internal/api/conditions"
-	"pace-node/internal/api/metrics"
 	"pace-node/internal/fleet"
 	"pace-node/internal/planner"
 	"pace-node/internal/queue"
@@ -231,28 +230,6 @@ func (s *Service) verdict(v *fleet.View, from api.Sender, question planner.Quest
 		}
 	}
 	return api.Verdict{V: api.DocumentVersion, Verdict: verdict, SideEffects: s.sideEffectsOf(v, p, question)}
-}
-
-// Measure sets the gauges for one scrape. Only the leader has them, so that a sum counts each machine once.
-func (s *Service) Measure(out *metrics.Snapshot) {
-	v := s.node.View()
-	if s.leader.Load() == nil || v.Rollout() == nil {
-		return
-	}
-	p := s.Plan(v)
-	status := Describe(p)
-	out.Set(metrics.RolloutProgress.With(status.Progress.String()), 1)
-	out.Set(metrics.RolloutUnselected, float64(status.Unselected))
-
-	machines := map[planner.State]float64{}
-	for m := range v.ReadMembers() {
-		state, _ := p.StateOf(m)
-		machines[state]++
-	}
-	delete(machines, planner.Unconfigured) // These machines have nothing to apply, and get no gauge.
-	for state, count := range machines {
-		out.Set(metrics.RolloutMachines.With(state.String()), count)
-	}
 }
 
 // showHealth raises or clears the leader's health checks.

@@ -1,6 +1,7 @@
 package metrics
 
 import (
+	"pace-node/internal/api"
 	"pace-node/internal/api/conditions"
 	"pace-node/internal/discovery"
 	"pace-node/internal/enrollment"
@@ -176,6 +177,12 @@ var (
 // raised has one series for each health check, which the code calls a condition. A failing health check is "raised".
 var raised = gauge("pace_condition", "1 while the health check fails. See docs/conditions.md.")
 
+var problem = gauge("pace_problem",
+	"1 while pacectl status --check reports the problem. See docs/conditions.md. Only on the leader.")
+
+// Problem returns the series for a problem of the fleet's verdict.
+func Problem(p api.Problem) Gauge { return Gauge(problem.with(p.ID, string(p.Level))) }
+
 func init() {
 	for _, row := range discovery.Counters {
 		Discovery[row.Counter] = counter(row.Metric, row.Help)
@@ -187,10 +194,17 @@ func init() {
 		Enrollment[row.Counter] = counter(row.Metric, row.Help)
 	}
 
-	// raised is the only metric with two labels. The method "by" declares only one label, so set the fields here.
+	// raised and problem have two labels. The method "by" declares only one label, so set the fields here.
 	raised.Labels = []string{"id", "severity"}
 	raised.Values = nil // Drop the one empty row that gauge gives to a metric without labels.
 	for _, condition := range conditions.All {
 		raised.Values = append(raised.Values, []string{condition.ID, condition.Severity.String()})
+	}
+
+	problem.Labels = []string{"id", "level"}
+	problem.Values = nil
+	checks := names(conditions.All, func(c *conditions.Condition) string { return c.ID })
+	for _, id := range append(checks, conditions.ProblemIDs...) {
+		problem.Values = append(problem.Values, []string{id, string(api.Warning)}, []string{id, string(api.Critical)})
 	}
 }

@@ -124,7 +124,6 @@ func (b *Backend) measure(s *metrics.Snapshot) {
 		term.Joins.Measure(s)
 	}
 	b.Provisioner.Measure(s)
-	b.Rollout.Measure(s)
 
 	status := b.Manager.Status()
 	s.Set(metrics.FormationMode.With(status.Mode.String()), 1)
@@ -137,6 +136,7 @@ func (b *Backend) measure(s *metrics.Snapshot) {
 	}
 	if status.Leads() {
 		s.Set(metrics.ConsensusIsLeader, 1)
+		b.measureOverview(s)
 	}
 
 	// The replica has Raft on a voter, and Learner on a learner.
@@ -150,4 +150,22 @@ func (b *Backend) measure(s *metrics.Snapshot) {
 	s.Set(metrics.FollowLag, float64(stats.Lag))
 	s.SetTotal(metrics.FollowSwitches, float64(stats.Switches))
 	s.SetTotal(metrics.FollowSnapshots, float64(stats.Snapshots))
+}
+
+// measureOverview exports the document of "pacectl status", so that alerts and that command always agree.
+// Only the leader does so, so that a sum counts each machine once.
+func (b *Backend) measureOverview(s *metrics.Snapshot) {
+	overview, _ := b.GetOverview(context.Background(), api.Sender{Local: true}, api.None{}) // It never fails.
+	for _, problem := range overview.Verdict.Problems {
+		s.Set(metrics.Problem(problem), 1)
+	}
+	if overview.Rollout == nil {
+		return
+	}
+
+	s.Set(metrics.RolloutProgress.With(overview.Rollout.Progress.String()), 1)
+	s.Set(metrics.RolloutUnselected, float64(overview.Rollout.Unselected))
+	for state, count := range overview.Summary.Configuration {
+		s.Set(metrics.RolloutMachines.With(state.String()), float64(count))
+	}
 }

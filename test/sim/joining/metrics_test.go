@@ -48,3 +48,21 @@ func TestMetricsFollowAJoin(t *testing.T) {
 		s.Soon(c.Counts("pace_fleet_revision", float64(a.View().Revision())))
 	})
 }
+
+func TestOnlyTheLeaderExportsTheVerdict(t *testing.T) {
+	const voterOffline = `pace_problem{id="voter-offline",level="warning"}`
+	sim.Run(t, func(s *sim.Sim) {
+		a, b, c := s.ThreeVoters()
+		s.Now(a.Counts(voterOffline, 0))
+
+		c.Stop()
+		s.Soon(a.Counts(voterOffline, 1), b.Counts(voterOffline, 0))
+		a.HandOver(b)
+		s.Soon(a.Counts(voterOffline, 0), b.Counts(voterOffline, 1))
+		c.Start()
+		s.Within(time.Minute, b.Counts(voterOffline, 0))
+
+		s.Start()
+		s.Soon(b.Counts(`pace_problem{id="enrollment-requests-waiting",level="warning"}`, 1))
+	})
+}

@@ -28,6 +28,12 @@ func (s *site) wantVerdict(h *host, level api.Level, problem string) {
 	s.Equal(verdict.Level, level)
 	encoded, _ := json.Marshal(verdict.Problems)
 	s.Contains(string(encoded), problem)
+
+	for _, p := range verdict.Problems {
+		if h.Leads() {
+			s.Now(h.Counts(`pace_problem{id="`+p.ID+`",level="`+string(p.Level)+`"}`, 1))
+		}
+	}
 }
 
 func TestLocalHoldNeedsNoVoterAndEndsByItself(t *testing.T) {
