@@ -46,6 +46,8 @@ type Summary struct {
 	// Expired has the online machines whose certificate has expired, and Overdue those whose renewal is late.
 	Expired Group `json:"certificate_expired,omitzero"`
 	Overdue Group `json:"renewal_overdue,omitzero"`
+	// ExpiredOffline has the offline machines whose certificate has expired. That is normal for a laptop.
+	ExpiredOffline Group `json:"certificate_expired_offline,omitzero"`
 
 	Deferred  Waits `json:"deferred,omitzero"`
 	Held      Waits `json:"held,omitzero"`
@@ -131,6 +133,7 @@ func Summarize(members []*MemberStatus) Summary {
 		s.NearlyListed.addIf(m.NearlyListed != "", m)
 		s.NeverConfigured.addIf(m.Configuration == planner.Deferred && m.Push == 0 && !m.WaitsForHelper(), m)
 		s.Expired.addIf(m.Status == Online && m.HasCertificate(planner.CertificateExpired), m)
+		s.ExpiredOffline.addIf(offline && m.HasCertificate(planner.CertificateExpired), m)
 		s.Overdue.addIf(m.Status == Online && m.HasCertificate(planner.CertificateOverdue), m)
 
 		if m.Configuration != planner.Unconfigured {

@@ -232,6 +232,12 @@ func problemsOf(f *session.Fleet) (problems, notes []problem) {
 		}
 	}
 
+	if expired := f.Summary.ExpiredOffline; expired.Count > 0 {
+		names := ui.ListOf(slicesx.Map(expired.First, f.Name), expired.Count)
+		notes = append(notes, problem{label: severityLabels["notice"],
+			what: "Offline with an expired certificate: " + names + ". A renewal needs pace-node to run there"})
+	}
+
 	maybeReinstalled := f.Summary.Replaced.First // offline machines whose name an online machine has too
 	for _, m := range maybeReinstalled[:min(len(maybeReinstalled), ui.MaxFailures)] {
 		notes = append(notes, problem{label: severityLabels["notice"], toFix: session.ReplaceCommand(m),

@@ -80,7 +80,11 @@ func checkFleet(f *session.Fleet, required api.Summary) (checkState, string) {
 
 	switch len(problems) {
 	case 0:
-		return state, fmt.Sprintf("%s, %d online", ui.Count(f.Summary.Machines, "machine"), f.Summary.Online)
+		counts := fmt.Sprintf("%s, %d online", ui.Count(f.Summary.Machines, "machine"), f.Summary.Online)
+		if expired := f.Summary.ExpiredOffline.Count; expired > 0 {
+			counts += fmt.Sprintf(", %d offline with an expired certificate", expired)
+		}
+		return state, counts
 	case 1:
 		return state, problems[0]
 	}

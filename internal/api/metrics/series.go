@@ -16,6 +16,9 @@ import (
 // ReasonNoRequest is the reason in RequestsRefused for a client that did not send a complete request in time.
 const ReasonNoRequest = "no-request"
 
+// ExpiredOffline is the state in ProvisionCertificates of an offline machine whose certificate has expired.
+const ExpiredOffline = "expired-offline"
+
 // adminRefusals lists the reasons for which the HTTP server at --admin-listen refuses a request:
 //   - connections: too many connections were open, so the server closed an old one.
 //   - host: the Host header does not name this machine.
@@ -148,8 +151,9 @@ var (
 		"Requests that the queue refused.").
 		by("reason", names(queue.Refusals, func(v queue.Verdict) string { return string(v) }))
 	ProvisionCertificates = gauge("pace_provision_certificates",
-		"Online machines by the state of the certificate that they use. Only on the leader.").
-		by("state", names(planner.CertificateStates, func(s planner.CertificateState) string { return string(s) }))
+		"Machines by the state of their certificate. Only expired-offline counts offline ones. Only on the leader.").
+		by("state", names(planner.CertificateStates, func(s planner.CertificateState) string { return string(s) }),
+			[]string{ExpiredOffline})
 	ProvisionCertificateExpiry = gauge("pace_provision_certificate_expiry_timestamp_seconds",
 		"Unix time at which the first certificate of an online machine expires, or 0. Only on the leader.")
 )

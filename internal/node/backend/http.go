@@ -159,6 +159,7 @@ func (b *Backend) measureOverview(s *metrics.Snapshot) {
 	for _, problem := range overview.Verdict.Problems {
 		s.Set(metrics.Problem(problem), 1)
 	}
+	s.Set(metrics.ProvisionCertificates.With(metrics.ExpiredOffline), float64(overview.Summary.ExpiredOffline.Count))
 	if overview.Rollout == nil {
 		return
 	}

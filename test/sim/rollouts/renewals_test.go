@@ -493,3 +493,19 @@ func TestHelpersDeferralShowsEverywhere(t *testing.T) {
 		})
 	}
 }
+
+func TestExpiredCertificateOfAnOfflineMachineIsCountedApart(t *testing.T) {
+	runSecure(t, 1, 1, func(s *secureSite) {
+		const series = `pace_provision_certificates{state="expired-offline"}`
+		birch := s.hosts[1]
+		s.rollOut(s.web)
+		birch.Stop()
+		s.Now(s.leader().Counts(series, 0))
+
+		time.Sleep(lifetime)
+		s.Now(s.leader().Counts(series, 1), s.leader().Counts(`pace_provision_certificates{state="expired"}`, 0))
+		s.Contains(s.wantExit(s.pacectl("status"), 0), "expired certificate")
+		s.Contains(s.wantExit(s.pacectl("status", "--check"), 0), "expired certificate")
+		s.wantExit(s.pacectl("status", "--check", birch.Name), 2)
+	})
+}
