@@ -67,10 +67,17 @@ function Targets() {
 const progressColours = { stopped: 'bad', waiting: 'warn', paused: 'warn' };
 const lacking = ({ counts }) => Object.values(counts).reduce((sum, machines) => sum + machines, 0);
 
-function describeStage({ number: current, count: stages, machines, next, waits_for: waitsFor }) {
+function describeStage({ number: current, count: stages, machines, next, group, waits_for: waitsFor }) {
   const text = `It is in stage ${current} of ${stages} (${machines}).`;
-  return next ? `${text} The next (${next}) waits for ${waitsFor}.` : text;
+  return waitsFor ? `${text} The next (${next}) waits for ${waitsFor} in the group “${group}”.` : text;
 }
+
+const Skip = ({ command }) => command && (
+  <>
+    <p class="small muted">If the change is good and cannot wait, skip that stage:</p>
+    <Command text={command} />
+  </>
+);
 
 // Changes lists the unfinished changes. The node has put those that need attention first.
 function Changes() {
@@ -79,13 +86,16 @@ function Changes() {
     <div id="changes" class="waits">
       <h4 class="small">Changes</h4>
       {changes.slice(0, maxChanges).map((change) => (
-        <Reason key={change.change}>
-          <b class="name">{change.change}</b>:{' '}
-          <span class={progressColours[change.progress]}>{change.progress}</span>,{' '}
-          {count(lacking(change), 'machine')} to go{change.why ? `: ${sentence(change.why)}` : '.'}
-          {change.stage && ` ${describeStage(change.stage)}`}
-          {change.also && ` The same stop holds back ${change.also.join(', ')}.`}
-        </Reason>
+        <div key={change.change}>
+          <Reason>
+            <b class="name">{change.change}</b>:{' '}
+            <span class={progressColours[change.progress]}>{change.progress}</span>,{' '}
+            {count(lacking(change), 'machine')} to go{change.why ? `: ${sentence(change.why)}` : '.'}
+            {change.stage && ` ${describeStage(change.stage)}`}
+            {change.also && ` The same stop holds back ${change.also.join(', ')}.`}
+          </Reason>
+          {change.why && change.progress !== 'paused' && <Skip command={change.stage?.skip} />}
+        </div>
       ))}
       {changes.length > maxChanges && <p class="small muted">For more, run <code>pacectl rollout</code></p>}
     </div>

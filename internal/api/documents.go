@@ -234,6 +234,7 @@ type MemberStatus struct {
 	Labels       map[string]string `json:"labels,omitempty"`
 	Role         fleet.Role        `json:"role"` // voter, learner, voter-pending (being promoted) or leaving
 	Platform     string            `json:"platform,omitempty"`
+	Distribution string            `json:"distribution,omitempty"` // of Linux, such as "debian"
 	Version      string            `json:"version,omitempty"`
 	Provisioning string            `json:"provisioning,omitempty"` // provisioned, deferred, failing or -
 

@@ -114,6 +114,7 @@ type ResumeRequest struct {
 	// It may be empty to end a pause, or if there is only one stop.
 	Change string   `json:"change,omitempty"`
 	With   []string `json:"with,omitempty"`  // more changes, as planner.Verdict.ResumeWith gives them
+	Skip   string   `json:"skip,omitempty"`  // a stage without which Change goes on; its failures then stay
 	Login  string   `json:"login,omitempty"` // the operator's account, for the log; not verified
 }
 

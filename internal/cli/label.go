@@ -148,7 +148,11 @@ func labelMachines(s *session.Session, args []string, options labelOptions) erro
 	if err != nil {
 		return err
 	}
-	risks := slices.Concat(questions, movedMachines(f, members, edit), effects.Risks, gains)
+	emptied, err := review.EmptiedGroups(f, review.Departure{Relabeled: members, Edit: edit})
+	if err != nil {
+		return err
+	}
+	risks := slices.Concat(questions, emptied, movedMachines(f, members, edit), effects.Risks, gains)
 	if err := s.UI.ConfirmOrNote(options.yes, risks); err != nil {
 		return err
 	}

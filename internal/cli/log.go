@@ -46,6 +46,7 @@ var logSentences = map[string]string{
 	"push":                  "A push{signed}: {detail}",
 	"stop":                  "A change stopped: {detail}",
 	"resume":                "The change {detail} was resumed",
+	"skip":                  "A stage was skipped: {detail}",
 	"apply-failed":          "{name} failed: {detail}",
 	"repair":                "{name} was repaired",
 	"repair-failed":         "The repair of {name} failed: {detail}",

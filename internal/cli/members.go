@@ -316,7 +316,9 @@ func removeOne(s *session.Session, f *session.Fleet, m member, yes bool) error {
 		explanation += " It deletes its labels: " + strings.Join(labels(m), " ")
 	}
 	warnOfConfirmedKey(s, f, []member{m}) // It warns only if m is the voter that was confirmed in a recovery.
-	noteAll(s, review.OfRemoval(f, []member{m}))
+	if err := noteEffectsOfRemoval(s, f, []member{m}); err != nil {
+		return err
+	}
 	if err := s.UI.Confirm(yes, f.Arg(m), explanation); err != nil {
 		return err
 	}
@@ -370,8 +372,17 @@ func confirmRemovals(s *session.Session, f *session.Fleet, members []member, yes
 	for _, m := range members {
 		noteAll(s, stopsLeftBy(f, m))
 	}
-	noteAll(s, review.OfRemoval(f, members))
+	if err := noteEffectsOfRemoval(s, f, members); err != nil {
+		return err
+	}
 	return s.UI.Confirm(yes, "remove", append(slicesx.Map(members, f.Name), explanation)...)
+}
+
+// noteEffectsOfRemoval names the files that stay on members, and the earlier groups that lose their last machine.
+func noteEffectsOfRemoval(s *session.Session, f *session.Fleet, members []member) error {
+	emptied, err := review.EmptiedGroups(f, review.Departure{Removed: members})
+	noteAll(s, append(review.OfRemoval(f, members), emptied...))
+	return err
 }
 
 // removeMachines removes machines, prints their labels, and reminds the operator to change their secrets.

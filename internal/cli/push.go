@@ -183,6 +183,11 @@ func pushFolder(s *session.Session, folder string, options pushOptions) error {
 	if err != nil {
 		return err
 	}
+	dropped, err := proposed.DroppedStages(f, policy.Order)
+	if err != nil {
+		return err
+	}
+	proposed.Risks = append(proposed.Risks, dropped...)
 	noteUnusedCanary(s, proposed, policy)
 	if err := confirmPush(f, proposed, folder, packed, options.yes); err != nil {
 		return err
@@ -431,6 +436,10 @@ func previewPush(s *session.Session, folder string, packed *pack.Packed, options
 		}
 	}
 
+	dropped, err := proposed.DroppedStages(f, order)
+	if err != nil {
+		return err
+	}
 	r, err := review.OfFolder(f, proposed, folder, packed)
 	if err != nil {
 		return err
@@ -462,7 +471,7 @@ func previewPush(s *session.Session, folder string, packed *pack.Packed, options
 		} else if target.Number != 0 {
 			t.Line("That is the difference from %s.", session.DescribePush(target))
 		}
-		for _, line := range slices.Concat(effects.Lines, proposed.Risks, reasons) {
+		for _, line := range slices.Concat(effects.Lines, proposed.Risks, dropped, reasons) {
 			t.Line("%s", line)
 		}
 		if len(order) > 0 {

@@ -18,6 +18,7 @@ import (
 
 	"pace-node/internal/api"
 	"pace-node/internal/cli/limited"
+	"pace-node/internal/cli/review"
 	"pace-node/internal/cli/session"
 	"pace-node/internal/cli/signing"
 	"pace-node/internal/cli/ui"
@@ -138,10 +139,15 @@ func confirmReplacement(
 	if err != nil {
 		return err
 	}
+	departure := review.Departure{Removed: []member{r.old}, Relabeled: []member{r.new}, Edit: r.labelEdit()}
+	emptied, err := review.EmptiedGroups(f, departure)
+	if err != nil {
+		return err
+	}
 
 	targetChanges := movedMachines(f, []member{r.new}, r.labelEdit())
 	stops := slicesx.Map(stopsLeftBy(f, r.old), s.Hint)
-	lines := slices.Concat(stops, description, targetChanges, gains)
+	lines := slices.Concat(stops, description, targetChanges, emptied, gains)
 	if yes {
 		for _, line := range lines {
 			s.UI.Note("%s", line)

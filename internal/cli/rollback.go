@@ -341,11 +341,15 @@ func confirmRollback(f *session.Fleet, header signed.Header, p review.Proposal, 
 		ui.Count(p.Selected.Machines, "machine"), f.DescribeSelector(p.Only), cmp.Or(s.Via.Host, f.Name(f.Self))))
 	lines = append(lines, review.OfRollback(f, p)...)
 	lines = append(lines, "Each canary and voter must stay healthy for "+display.Span(policy.Soak)+" (--soak).")
-	if pushes := f.Pushes(); len(policy.Order) > 0 {
-		lines = append(lines, "The order is "+describeOrder(f, policy.Order)+". To drop it, add --order=all.")
-	} else if len(pushes) > 0 && len(pushes[0].Order) > 0 {
-		lines = append(lines, fmt.Sprintf("Unlike #%d, it has no order (--order).", pushes[0].Number))
+	if len(policy.Order) > 0 {
+		lines = append(lines, "The order is "+describeOrder(f, policy.Order)+
+			". If a stage cannot go on, this command shows how to --skip it.")
 	}
+	dropped, err := p.DroppedStages(f, policy.Order)
+	if err != nil {
+		return err
+	}
+	lines = append(lines, dropped...)
 	lines = append(lines, "It restores no secrets or labels, and does not change your folder.")
 	lines = append(lines, p.Reasons(f)...)
 	if f.Paused() {

@@ -38,27 +38,40 @@ func rolloutCmd(s *session.Session) *cobra.Command {
 	pause := func(*cobra.Command, []string) error {
 		return s.UI.Done(session.Call(s, api.Pause, api.PauseRequest{Login: login()}))
 	}
-	resume := &cobra.Command{
+	cmd.AddCommand(
+		&cobra.Command{Use: "pause", Short: "Configure no more machines", Args: takes(0, 0), RunE: pause},
+		resumeCmd(s),
+	)
+	return cmd
+}
+
+func resumeCmd(s *session.Session) *cobra.Command {
+	cmd := &cobra.Command{
 		Use:   "resume [CHANGE...]",
-		Short: "End a pause, or continue a stopped change",
+		Short: "End a pause, continue a stopped change, or skip a stage",
 		Long: "End a pause, or continue a change that failures have stopped. The machines that failed try again.\n" +
 			"CHANGE is a push's number, KEY=VALUE, secret:NAME or apply:MACHINES.\n" +
 			"The removal of a label is KEY-, and the removal of a secret is secret:NAME-.\n" +
-			"You need it only if there are several stops. \"pacectl rollout\" lists them.",
-		Example: "  pacectl rollout resume\n  pacectl rollout resume 42\n  pacectl rollout resume secret:db-password",
-		RunE: func(_ *cobra.Command, args []string) error {
-			request := api.ResumeRequest{Login: login()}
-			if len(args) > 0 {
-				request.Change, request.With = args[0], args[1:]
-			}
-			return s.UI.Done(session.Call(s, api.Resume, request))
-		},
+			"You need it only for --skip, or if there are several stops. \"pacectl rollout\" lists them.",
+		Example: "  pacectl rollout resume\n  pacectl rollout resume secret:db-password\n" +
+			"  pacectl rollout resume 42 --skip=env=staging",
 	}
+	stages := cmd.Flags().StringArray("skip", nil, "only let CHANGE go on without one `STAGE` of the order")
 
-	cmd.AddCommand(
-		&cobra.Command{Use: "pause", Short: "Configure no more machines", Args: takes(0, 0), RunE: pause},
-		resume,
-	)
+	cmd.RunE = func(_ *cobra.Command, args []string) error {
+		request := api.ResumeRequest{Login: login()}
+		if len(args) > 0 {
+			request.Change, request.With = args[0], args[1:]
+		}
+		if len(*stages) > 0 {
+			request.Skip = (*stages)[0]
+			if request.Skip == "" || len(*stages) > 1 || len(args) != 1 {
+				return ui.UsageError("To see which change waits for which stage, run: pacectl rollout",
+					"--skip takes one change and one stage")
+			}
+		}
+		return s.UI.Done(session.Call(s, api.Resume, request))
+	}
 	return cmd
 }
 

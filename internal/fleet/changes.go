@@ -144,7 +144,7 @@ func (v *View) Has(m *Member, c Change) bool {
 		return false
 	case c.Kind == OfPush:
 		return c == PushChange(deployment.Push)
-	case c.Kind == OfLabel && c.Value != "":
+	case c.setsLabel():
 		return m.Labels[c.Name] == c.Value
 	case c.Kind == OfSecret:
 		return v.SecretOf(c).Selects(m.ID, m.Labels)
@@ -156,8 +156,12 @@ func (v *View) Has(m *Member, c Change) bool {
 // request adds c to m's pending changes, in place of those that c replaces. It does nothing without a rollout:
 // before the first push there is nothing to apply, and learners hold no rollout.
 func (ch *change) request(m *Member, c Change) {
-	if ch.editRollout() == nil {
+	r := ch.editRollout()
+	if r == nil {
 		return
+	}
+	if c.Kind == OfLabel { // The same label can be assigned again, and a skip was meant for the earlier command.
+		r.Skips = without(r.Skips, func(skip Skip) bool { return skip.Change == c })
 	}
 
 	pending := append(without(m.Deployment.Pending, c.replaces), c)

@@ -54,6 +54,7 @@ const (
 	KindGrant        Kind = "grant"
 	KindReport       Kind = "report"
 	KindResume       Kind = "resume"
+	KindSkip         Kind = "skip"
 	KindHold         Kind = "hold"
 	KindLocalHold    Kind = "local-hold"
 	KindReapply      Kind = "reapply"
@@ -108,6 +109,7 @@ var kinds = map[Kind]struct {
 	KindGrant:        {toVoters, applyGrant},
 	KindReport:       {toVoters, applyReport},
 	KindResume:       {toVoters, applyResume},
+	KindSkip:         {toVoters, applySkip},
 	KindHold:         {toVoters, editMember(applyHold)},
 	KindLocalHold:    {toVoters, editMember(applyLocalHold)},
 	KindReapply:      {toVoters, editMember(applyReapply)},

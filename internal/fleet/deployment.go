@@ -107,6 +107,10 @@ type Deployment struct {
 	Drift     string // names that bundle's files that somebody has changed; it never counts against a change
 	Unable    string // why the machine does not accept its next bundle, such as not trusting its key
 
+	// WasUnhealthy is set if a renewal or repair ran while check was failing, and a later stage lacked a change.
+	// For the later stages, the machine then stays unhealthy until it succeeds with a change; see noteRerun.
+	WasUnhealthy bool
+
 	// What it lacks, and has tried.
 	Pending    []Change // what it lacks, apart from its push; incomplete while Push is 0, so use View.Pending
 	FailedWith []Change // what its last failed attempt carried, until one succeeds
@@ -450,6 +454,7 @@ func (ch *change) advanceAttempt(r *Rollout, m *Member, report Report) {
 		}
 	}
 	if hasResult {
+		ch.noteRerun(r, m)
 		deployment.Ended = ch.cmd.At
 		if deployment.SkipsReady() { // A retry may come hours later, so it asks ready.
 			deployment.Urgent = Change{}

@@ -49,9 +49,6 @@ type Failure struct {
 	// push. It is that key's fingerprint. The failure then stops only the machines of that key's pushes, because a
 	// thief with the key could push a script that fails on purpose. See Rollout.Heeds.
 	Within string `json:"within,omitempty"`
-	// Excused is set if a canary of an earlier stage was already broken. The later stages wait for that machine anyway.
-	// So the failure counts only once the machine is removed, or is no longer to get the change.
-	Excused bool `json:"excused,omitempty"`
 }
 
 // Heeds reports whether m must wait because of failures under the pushes of a key. limitedSigner is the fingerprint of
@@ -69,27 +66,44 @@ func (r *Rollout) Heeds(m *Member, limitedSigner string) bool {
 	return r.find(func(push *Push) bool { return push.LimitedSigner() == limitedSigner && push.Only.Selects(m) }) != nil
 }
 
+// HeedsFailure reports whether f can keep a change from m. A failure in an earlier stage counts under any key, because
+// m's own order asks for that stage's result.
+func (v *View) HeedsFailure(m *Member, f *Failure) bool {
+	r := v.Rollout()
+	if r.Heeds(m, f.Within) {
+		return true
+	}
+	failed, isMember := v.Member(f.ID)
+	newest := r.NewestFor(m)
+	return isMember && newest != nil && newest.Order.Precedes(&failed, m)
+}
+
 // wasAlreadyBroken reports whether m's latest attempt still carries the cause of m's previous failure.
 // The cause is a change that m's failure counts against. If there is none, as after a resume, it is all changes of
-// the failed attempt together.
+// the failed attempt together. But a canary of an earlier stage that fails after a resume stops its changes again.
 //
 // Say alder fails with #2, and then with #2 and a new secret. #2 explains that, so the secret goes on.
 // If alder next fails with #3 and that secret, nothing explains it, and #3 must stop.
 func (r *Rollout) wasAlreadyBroken(m *Member) bool {
 	deployment := &m.Deployment
 	isCarriedCause := func(f Failure) bool {
-		isCause := f.ID == m.ID && !f.Excused && slices.Contains(deployment.FailedWith, f.Change)
+		isCause := f.ID == m.ID && slices.Contains(deployment.FailedWith, f.Change)
 		return isCause && deployment.Carries(f.Change)
 	}
 	carriesAll := len(deployment.FailedWith) > 0 && len(without(deployment.FailedWith, deployment.Carries)) == 0
-	return carriesAll || r.IsFailedNewcomer(m) || slices.ContainsFunc(r.Failures, isCarriedCause)
+	isEarlyCanary := deployment.IsCanary() && r.goesEarly(m)
+	return (carriesAll && !isEarlyCanary) || slices.ContainsFunc(r.Failures, isCarriedCause)
 }
 
 // blame records the failure of m's latest attempt against each change that it carried.
-// If m was broken already, it records only what later stages wait for; see Failure.Excused.
+// If m was broken already, it records only the labels that m was the canary of in an earlier stage.
+// Otherwise correcting a bad label in staging alone would release it to production.
 func (r *Rollout) blame(m *Member) {
+	if r.IsFailedNewcomer(m) {
+		return
+	}
 	deployment := &m.Deployment
-	excused := r.wasAlreadyBroken(m)
+	wasBroken := r.wasAlreadyBroken(m)
 
 	// If the voters no longer keep the attempt's push, the newest push stands in for it.
 	tried := r.Push(deployment.AttemptPush)
@@ -100,14 +114,14 @@ func (r *Rollout) blame(m *Member) {
 		if isNewcomer && r.isProven(deployment, part) {
 			continue
 		}
-		isAwaited := part.IsCanary() && push.Order.StagesAfter(m) > 0
-		if excused && !isAwaited {
+		isEarlyLabel := part.Kind == OfLabel && part.IsCanary() && r.goesEarly(m)
+		if wasBroken && !isEarlyLabel {
 			continue
 		}
 
 		failure := Failure{
 			Change: part.Change, ID: m.ID, Attempt: deployment.Attempt, Group: deployment.Group, Newcomer: isNewcomer,
-			FilesPush: files, Stops: scopeOf(m, part), Limit: push.MaxFailures, Excused: excused,
+			FilesPush: files, Stops: scopeOf(m, part), Limit: push.MaxFailures,
 		}
 		if part.Kind != OfPush {
 			failure.Within = push.LimitedSigner()
@@ -137,7 +151,7 @@ func scopeOf(m *Member, part Part) Scope {
 }
 
 // record adds a failure. If the machine has already failed with that change, group and files, record only keeps the
-// wider of the two scopes. A failure that counts now is worth more than an excused one.
+// wider of the two scopes.
 func (r *Rollout) record(failure Failure) {
 	count := 0
 	for i, old := range r.Failures {
@@ -145,11 +159,7 @@ func (r *Rollout) record(failure Failure) {
 			continue
 		}
 		if old.ID == failure.ID && old.Group == failure.Group && old.FilesPush == failure.FilesPush {
-			if old.Excused == failure.Excused {
-				r.Failures[i].Stops = max(old.Stops, failure.Stops)
-			} else if old.Excused {
-				r.Failures[i] = failure
-			}
+			r.Failures[i].Stops = max(old.Stops, failure.Stops)
 			return
 		}
 		count++
@@ -263,7 +273,7 @@ func (ch *change) endStop(r *Rollout, failures []Failure, fix []Change) {
 		newest := r.NewestFor(&m)
 		lacksPush := newest != nil && newest.Number != m.Deployment.Push && goesOn[PushChange(newest.Number)]
 		lacksOther := slices.ContainsFunc(ch.Pending(&m), func(c Change) bool { return goesOn[c.Family()] })
-		heeds := slices.ContainsFunc(failures, func(f Failure) bool { return r.Heeds(&m, f.Within) })
+		heeds := slices.ContainsFunc(failures, func(f Failure) bool { return ch.HeedsFailure(&m, &f) })
 		if heeds && (lacksPush || lacksOther) {
 			ch.expireAnswer(&m)
 			ch.put(m)
@@ -334,11 +344,22 @@ func applyResume(ch *change, c *Command) *refusal {
 	}
 
 	isResumed := func(f Failure) bool { return f.Change == c.Change }
+	var failed []string
+	for _, failure := range r.Failures {
+		if isResumed(failure) {
+			failed = append(failed, failure.ID)
+		}
+	}
+
 	ch.endStop(r, r.stopping(isResumed), nil)
 	r.forget(isResumed)
 	for m := range ch.Members() {
 		if slices.Contains(m.Deployment.FailedWith, c.Change) {
 			m.Deployment.Retry = true
+			ch.put(m)
+		}
+		if m.Deployment.WasUnhealthy && slices.Contains(failed, m.ID) {
+			m.Deployment.WasUnhealthy = false
 			ch.put(m)
 		}
 	}

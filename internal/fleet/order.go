@@ -30,6 +30,9 @@ func (o Order) StageOf(m *Member) int {
 // StagesAfter returns how many stages follow that of m. Unlike StageOf, it can be compared between two orders.
 func (o Order) StagesAfter(m *Member) int { return len(o) - o.StageOf(m) }
 
+// Precedes reports whether a is in an earlier stage than b.
+func (o Order) Precedes(a, b *Member) bool { return o.StageOf(a) < o.StageOf(b) }
+
 // Equal reports whether two orders have the same selectors in the same places.
 func (o Order) Equal(other Order) bool {
 	return slices.EqualFunc(o, other, func(a, b Stage) bool { return slices.Equal(a.Only, b.Only) })

@@ -107,6 +107,10 @@ type Push struct {
 	Number    int    `json:"number"`   // counts the fleet's pushes
 	FilesPush int    `json:"files"`    // the Number of the first push with the same Archive
 	Revision  uint64 `json:"revision"` // of its command
+
+	// Passed is how many stages of Order it had passed when a newer push last took some of its machines.
+	// Those machines need not run it any more. Otherwise each push for staging would keep this one from production.
+	Passed int `json:"passed,omitempty"`
 }
 
 // LimitedSigner returns Signer if that key is limited, and otherwise "". r may be nil.
@@ -155,6 +159,7 @@ func (r *Push) check() *refusal {
 type Rollout struct {
 	Pushes   []Push    `json:"pushes"`             // newest first; never empty
 	Failures []Failure `json:"failures,omitempty"` // oldest first
+	Skips    []Skip    `json:"skips,omitempty"`    // oldest first
 	Proofs   []Proof   `json:"proofs,omitempty"`   // oldest first
 	Revision uint64    `json:"revision"`           // of the last edit; a grant that was planned earlier is refused
 	// AnswerExpired is the latest revision at which the helper's answer for any machine became outdated.
@@ -217,7 +222,7 @@ func (r *Rollout) find(matches func(*Push) bool) *Push {
 func (v *View) Rollout() *Rollout { return v.data.Rollout }
 
 // editRollout returns the writable rollout, or nil if nothing was pushed.
-// Earlier views still share the slice Pushes. So assign a new slice, and never write to its elements.
+// Earlier views still share Pushes and Skips. So assign a new slice, and never write to their elements.
 func (ch *change) editRollout() *Rollout {
 	old := ch.data.Rollout
 	if old == nil {
@@ -260,6 +265,7 @@ func applyPush(ch *change, c *Command) *refusal {
 			"the bundle is not newer than the fleet's")
 	}
 
+	push.Passed = 0
 	push.Number = 1
 	if len(r.Pushes) > 0 {
 		push.Number = r.Newest().Number + 1
@@ -273,7 +279,7 @@ func applyPush(ch *change, c *Command) *refusal {
 		return refused
 	}
 
-	r.Pushes = append([]Push{push}, r.Pushes...)
+	r.Pushes = append([]Push{push}, ch.pushesBefore(&push)...)
 	ch.data.Rollout = r
 	ch.result.Changed |= ChangedProgress
 	ch.dropOldPushes(r, push.LimitedSigner())

@@ -47,7 +47,7 @@ var listLimits = map[string]int{
 	"revoked": maxRevoked, "settings": len(Settings), "signers": maxSignerLists, "pre_approved": maxPreApproved,
 	"invites": MaxInvites, "labels": maxLabels, "voters": maxInviteVoters,
 	"pushes": MaxKeptPushes, "only": selector.MaxWords, "order": selector.MaxWords, "failures": maxFailures,
-	"secrets": MaxSecrets, "to": selector.MaxWords,
+	"skips": maxSkips, "secrets": MaxSecrets, "to": selector.MaxWords,
 	"label_changes": maxLabelChanges, "writes": maxChangeKeys, "reads": maxChangeKeys,
 	"audit": maxAudit, "machines": MaxMembers, "proofs": maxProofs,
 }

@@ -97,7 +97,7 @@ func largestMember() Member {
 			-1, -2, -3, text(maxGroup), -4, -17,
 			Certificate{-20, -21}, Certificate{-22, -23}, math.MaxUint64 - 3,
 			-5, text(maxDetail), text(maxDrift), text(MaxOutcomeError),
-			changes[1:], changes, slices.Repeat(changes[:1], maxBegun),
+			true, changes[1:], changes, slices.Repeat(changes[:1], maxBegun),
 			math.MaxUint64, digest, text(maxDetail), -6, -7, carried, true, true, math.MaxInt, text(maxGroup),
 			AttemptCutOff, text(MaxLastError), true, true, true, -8, -9,
 			true, changes[1], text(MaxVersion), math.MaxUint64 - 2, math.MaxUint64 - 1, math.MaxUint64 - 4,
@@ -131,15 +131,15 @@ func TestLargestSnapshotFits(t *testing.T) {
 		selector, digest,
 		Origin{Author: origin, Commit: origin, Tree: origin, Message: origin, Uncommitted: true, Restores: math.MinInt},
 		digest, false, false, true,
-		math.MinInt64, math.MaxInt, math.MaxInt, math.MaxUint64,
+		math.MinInt64, math.MaxInt, math.MaxInt, math.MaxUint64, math.MaxInt,
 	}
 	failure := Failure{
 		Change{OfLabel, MaxChangeNumber, escaped(maxLabelKey), escaped(maxLabelBytes)},
-		name, math.MaxUint64, escaped(maxGroup), math.MaxInt, StopsAll, MaxRecordedFailures, true, digest, true,
+		name, math.MaxUint64, escaped(maxGroup), math.MaxInt, StopsAll, MaxRecordedFailures, true, digest,
 	}
 
 	shared := everythingElse + maxRevoked*size(revocation{key(1), math.MaxUint64})
-	voter := shared + MaxMembers*len(encodeMember(m)) +
+	voter := shared + maxSkips*size(Skip{failure.Change, selector[0]}) + MaxMembers*len(encodeMember(m)) +
 		maxPreApproved*size(PreApproval{name, key(1), true, escaped(MaxEndpoint), name, math.MinInt64, name}) +
 		MaxInvites*(2*maxLabelBytes+size(m.Labels)) +
 		MaxSecrets*size(Secret{name, selector, text(maxRecipients), -1, name, name, 1 << 63, true}) +

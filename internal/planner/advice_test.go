@@ -20,19 +20,19 @@ type advice struct {
 // adviceVerbs has the commands that the status may suggest, and whether a machine's name follows.
 // A test in package cli looks up this package's commands in the real pacectl.
 var adviceVerbs = map[string]bool{
-	"show": true, "output": true, "hold": true, "apply --now": true,
-	"rollout resume": false, "push": false, "label": false, "secret set": false,
+	"show": true, "output": true, "hold": true, "apply --now": true, "apply": true,
+	"machines": false, "rollout resume": false, "push": false, "label": false, "secret set": false,
 }
 
 func (w *world) parseAdvice(command string) advice {
 	for verb, namesMachine := range adviceVerbs {
 		rest, found := strings.CutPrefix(command, "pacectl "+verb)
-		if !found {
+		if !found || strings.HasPrefix(rest, " --now") {
 			continue
 		}
 		a := advice{verb: verb, args: strings.Fields(rest)}
 		if namesMachine {
-			a.machine = w.host(strings.TrimSpace(strings.TrimPrefix(rest, " --for=1d")))
+			a.machine = w.host(strings.TrimSpace(rest))
 			require(a.machine != nil, "(i) a suggested command matches no machine", command)
 		}
 		return a
@@ -96,8 +96,8 @@ func (w *world) followAdvice() {
 // commandFor returns what a person does with some advice, in the world's words. It is "" if that only shows details.
 func (w *world) commandFor(a advice, verdict planner.Verdict) string {
 	switch a.verb {
-	case "hold":
-		return "hold " + a.machine.id
+	case "hold", "apply":
+		return a.verb + " " + a.machine.id
 	case "apply --now":
 		return "apply " + a.machine.id + " now"
 	case "rollout resume":

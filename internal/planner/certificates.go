@@ -22,7 +22,7 @@ func (p *Plan) mayRenew(m *machine, push *fleet.Push) bool {
 		return false
 	}
 
-	isStopped := func(c fleet.Change) bool { return p.stopper(c, m, m.group, push) != nil }
+	isStopped := func(c fleet.Change) bool { return p.isKeptBack(c, m, push) }
 	if deployment.Push != push.Number && isStopped(fleet.PushChange(push.Number)) {
 		return false
 	}

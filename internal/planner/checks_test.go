@@ -26,7 +26,7 @@ import (
 //	(m) Long downloads do not change the order, and an endless one holds up nobody for ever; see downloads_test.go.
 //	(n) A stop keeps from a machine only what may break it.
 //	(o) A renewed certificate reaches every sound machine, and retries no stopped change; see renewals_test.go.
-//	(p) A change starts in a stage only when the earlier stages are done; see stages_test.go.
+//	(p) A machine gets a change only while it works in the earlier stages; see stages_test.go.
 
 // limit is how many failed machines stop a change.
 const limit = 3
@@ -119,6 +119,9 @@ func (w *world) checkRun(h *host, r *run) {
 		for _, earlier := range w.victims[c] {
 			// A victim that has no result yet may have moved on to the limited key's push, and put that off.
 			other := w.host(earlier.id)
+			if w.skips(h, other) || (other != nil && w.skips(other, h)) {
+				continue
+			}
 			hasMovedOn := other != nil && other.rebootDue && w.pushes[w.member(other).Deployment.AttemptPush-1].limited
 			protects := !(earlier.limited || hasMovedOn) || w.isWithinLimit(h)
 			// Machines need not start in the order of their grants. If h got its grant first, with the limited key's
@@ -260,10 +263,11 @@ func (w *world) excuse(h *host, next *run) {
 }
 
 // isSuspect reports whether an attempt with c, or with another value of its label, has had a failure that concerns h.
-// What fails under the limited key concerns only the machines within its limit.
+// What fails under the limited key concerns only the machines within its limit, and later stages.
 func (w *world) isSuspect(h *host, c change) bool {
 	return slices.ContainsFunc(w.failedRuns, func(s failedRun) bool {
-		concerns := !s.run.push.limited || h.matches(staging) || s.id == h.id
+		isNear := h.matches(staging) || s.id == h.id || w.precedes(w.host(s.id), h)
+		concerns := !s.run.push.limited || isNear
 		isRelated := func(other change) bool { return other.family() == c.family() }
 		return concerns && slices.ContainsFunc(s.run.carried, isRelated)
 	})
@@ -301,6 +305,7 @@ func (w *world) checkVerdicts() {
 			mayFail = mayFail || h.failed || h.drifted || w.isSuspect(h, c) || w.mayWait(h)
 			mayFail = mayFail || (h.away && (h.attempt != 0 || w.member(h).Deployment.Unhealthy != ""))
 			mayFail = mayFail || (h.good == nil && h.granted) || (h.rebootDue && h.cannotReboot) || h.isBlocked()
+			mayFail = mayFail || (!w.leaderHasHelper() && w.member(h).Provision.LastError != "")
 			if !h.good.has(c) && !h.away && !h.held && h.problem != "optout" {
 				missing++
 				require(result != planner.Success, "(g) a change succeeds although a machine lacks it", o.text, h.id)
@@ -342,7 +347,7 @@ var endings map[string]func(*world)
 func init() {
 	endings = map[string]func(*world){
 		"healing": (*world).checkHealing, "urgent": (*world).checkUrgentPush, "promotion": (*world).checkPromotion,
-		"advice": (*world).followAdvice,
+		"advice": (*world).followAdvice, "skips": (*world).checkSkipsEndWaits,
 	}
 }
 
@@ -409,33 +414,59 @@ func (w *world) checkHealing() {
 	for w.replaceOneBadChange() {
 	}
 	w.play("wait")
-	require(len(w.behind()) == 0 || w.needsAPerson(), "(d) machines are stuck for no known reason", idsOf(w.behind()))
+	isExplained := w.needsAPerson() || slices.ContainsFunc(w.behind(), w.awaitsStage)
+	require(len(w.behind()) == 0 || isExplained, "(d) machines are stuck for no known reason", idsOf(w.behind()))
 
+	// Each round may let a change reach one more stage.
+	for round := 0; len(w.behind()) > 0; round++ {
+		require(round < 50, "(d) the advice does not end a wait", idsOf(w.behind()))
+		w.resumeAll()
+
+		// A machine does not retry for ever, or after a reboot. Its failure then delays only the later stages.
+		for _, h := range slices.DeleteFunc(w.behind(), w.awaitsStage) {
+			require(h.failed && h.wasTroubled, "(d) a machine is stuck, and the status names no resume", h.id)
+		}
+		w.play("apply failed; run")
+
+		if !w.applyAsAdvised() {
+			skip := w.skip()
+			require(skip == "" || w.mayNeedSkip(), "(d) a healthy fleet needs a skip", skip)
+			require(skip != "" || len(w.behind()) == 0, "(d) apply does not help", idsOf(w.behind()))
+		}
+		w.play("wait")
+	}
+}
+
+// resumeAll resumes what the status names, until nothing is stopped, or a failed machine's fix waits for a stage.
+func (w *world) resumeAll() {
 	var resumed []string
 	for names := w.resumable(); len(names) > 0; names = w.resumable() {
-		require(!slices.Contains(resumed, names[0]), "(d) resume does not help", names[0])
+		if slices.Contains(resumed, names[0]) {
+			require(slices.ContainsFunc(w.choose("failed"), w.awaitsStage), "(d) resume does not help", names[0])
+			return
+		}
 		resumed = append(resumed, names[0])
 		w.resume(names[0])
 		w.play("wait")
 	}
+}
 
-	// A machine does not retry for ever, or after a reboot. Its failure then delays only the later stages.
-	for _, h := range w.behind() {
-		if w.waitsForFailedStage(h) {
-			continue
+// applyAsAdvised runs the first apply command that the status suggests, and reports whether there was one.
+func (w *world) applyAsAdvised() bool {
+	for _, verdict := range w.plan.Changes() {
+		if id, found := strings.CutPrefix(verdict.Remedy, "pacectl apply "); found {
+			w.play("apply " + id)
+			return true
 		}
-		require(h.failed && h.wasTroubled, "(d) a machine is stuck, and the status names no resume", h.id, w.lacks(h))
-		w.play("apply " + h.id)
 	}
-	w.play("run")
-	require(len(w.behind()) == 0, "(d) apply does not help", idsOf(w.behind()))
+	return false
 }
 
 // hasFailure reports whether the fleet counts a failure of h against c.
 func (w *world) hasFailure(h *host, c change) bool {
 	v := w.state.View()
 	return slices.ContainsFunc(v.Rollout().Failures, func(f fleet.Failure) bool {
-		return f.ID == h.id && !f.Excused && v.NameOfChange(f.Change) == c.name
+		return f.ID == h.id && v.NameOfChange(f.Change) == c.name
 	})
 }
 
@@ -467,7 +498,7 @@ func (w *world) checkUrgentPush() {
 			return c != urgent.change && w.isSuspect(h, c) && w.isEssential(h, c)
 		})
 		isBroken := h.failed && w.isBad(h.last) && h.last.push == urgent
-		waits = waits || w.waitsForFailedStage(h)
+		waits = waits || w.awaitsStage(h)
 		require(h.good.has(urgent.change) || isBroken || waits, "(e) a good push is blocked", h.id)
 	}
 }

@@ -24,6 +24,7 @@ import (
 //	secret NAME WHO FLAW [now]                     unsecret NAME FLAW
 //	label WHO KEY=VALUE                            label WHO KEY-    "x=bad…" and "disk-" make scripts fail
 //	apply WHO [now]    resume [CHANGE…]    pause    unpause    hold WHO    release WHO
+//	skip [CHANGE]                                  the command with which the status offers to go on without a stage
 //	join ID KEY=VALUE…    remove WHO               an id that starts with v is a voter's
 //	bystander                                      a Windows machine joins, for which no push has a script
 //	powercut WHO                                   a boot cuts apply short, and then ready says "not now"
@@ -108,6 +109,8 @@ func (w *world) do(command string, args []string) {
 			args = args[:min(len(args), 1)]
 		}
 		w.resume(args...)
+	case "skip":
+		w.skip(args...)
 	case "pause", "unpause":
 		w.paused = command == "pause"
 		w.commit(fleet.Set(fleet.SettingProvisionPaused, fmt.Sprint(w.paused), "", w.now))
@@ -295,6 +298,7 @@ func (h *host) lose() {
 	if h.good.has(h.request) {
 		h.request = change{}
 	}
+	h.unreported = cmp.Or(h.good, h.unreported)
 	h.lostGood = cmp.Or(h.good, h.lostGood)
 	h.good, h.drifted, h.edited = nil, false, false
 }
@@ -328,7 +332,10 @@ func (w *world) push(p *push, flaw string, options []string) {
 	release := fleet.Push{Bundle: p.bundle(), Archive: fmt.Sprint(p.files), Unix: true}
 	release.MaxFailures = limit
 	for _, who := range w.order {
-		release.Order = append(release.Order, fleet.Stage{Only: fleet.Selector{who}})
+		order := append(slices.Clone(release.Order), fleet.Stage{Only: fleet.Selector{who}})
+		if len(w.hostsOf(order, len(order)-1)) > 0 { // pacectl refuses an empty stage.
+			release.Order = order
+		}
 	}
 	for _, option := range options {
 		setOption(&release, option)
@@ -344,6 +351,7 @@ func (w *world) push(p *push, flaw string, options []string) {
 		return
 	}
 
+	w.notePassed(p)
 	w.commit(fleet.AddPush(release, "", w.now))
 	w.pushes = append(w.pushes, p)
 	w.flaws[p.change] = flaw
@@ -480,6 +488,7 @@ func (w *world) label(hosts []*host, key, value string) {
 		return
 	}
 
+	w.endSkips(c)
 	for chunk := range slices.Chunk(ids, fleet.MaxLabeled) {
 		edit := fleet.LabelEdit{Machines: chunk, Assign: map[string]string{key: value}}
 		if value == "" {
@@ -493,6 +502,7 @@ func (w *world) label(hosts []*host, key, value string) {
 		h.hasAnswer = false
 		h.lostGood = nil
 		w.regain(h)
+		h.unreported = h.unreported.without(c)
 		h.good = h.good.without(c) // A label that returns to an earlier value applies again.
 		if h.attempt != 0 && h.started && !slices.Contains(h.last.carried, c) {
 			h.last = h.last.without(c)

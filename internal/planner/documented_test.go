@@ -22,7 +22,8 @@ func (w *world) checkTarget(h *host, r *run) {
 	wanted := w.wanted(h)
 	for _, c := range wanted.changes() {
 		cameAfterGrant := c.isUpgrade() && h.grantedAt < w.now // The next attempt carries it.
-		require(r.has(c) || w.isSuspect(h, c) || cameAfterGrant,
+		isKeptBack := w.isSuspect(h, c) || slices.Contains(h.awaited, c)
+		require(r.has(c) || isKeptBack || cameAfterGrant,
 			"(j) a machine applies its newest push, with all the changes that it lacks", h.id, c.name)
 	}
 
@@ -51,8 +52,9 @@ func (w *world) checkRetry(h *host, attempt fleet.Attempt) {
 		isRetried := h.failed && slices.Contains(w.member(h).Deployment.FailedWith, failure.Change) &&
 			slices.Contains(fleet.ChangesOf(attempt.Carried), failure.Change)
 		sameFiles := failure.FilesPush == w.pushes[attempt.Push-1].files
-		stopsIt := failure.Stops == fleet.StopsAll && failure.Within == "" && sameFiles && !failure.Excused
-		require(!isRetried || !stopsIt, "(j) nobody retries while a canary or a voter stops the change", h.id)
+		stopsIt := failure.Stops == fleet.StopsAll && failure.Within == "" && sameFiles
+		require(!isRetried || !stopsIt || w.skips(h, w.host(failure.ID)),
+			"(j) nobody retries while a canary or a voter stops the change", h.id)
 	}
 }
 
@@ -92,8 +94,11 @@ func (w *world) checkOrder(h *host, attempt fleet.Attempt) {
 			continue
 		}
 
+		isSkipped := w.skips(h, other)
 		if theirs.AttemptPush == attempt.Push && !other.voter {
-			inPush++
+			if !isSkipped {
+				inPush++
+			}
 			if sameTier {
 				inTier++
 			}
@@ -102,7 +107,7 @@ func (w *world) checkOrder(h *host, attempt fleet.Attempt) {
 				require(mine.Retries == 0 || theirs.Retries == 0, "(j) one machine of a group retries at a time", h.id)
 			}
 		}
-		if w.pushes[theirs.AttemptPush-1].limited == push.limited {
+		if w.pushes[theirs.AttemptPush-1].limited == push.limited && !isSkipped {
 			w.checkOverlap(h, other, isChosen)
 		}
 	}
@@ -147,12 +152,13 @@ func (w *world) checkTurn(h *host, push *push) {
 		if other == h || !lacksOnlyThePush || hasFiles(other) || !other.isSound() || other.attempt != 0 {
 			continue
 		}
-		if len(w.plan.LeftOut(other.id)) > 0 || slices.ContainsFunc(w.plan.Grant, grantTo(other)) {
+		isKeptBack := len(w.plan.LeftOut(other.id)) > 0 || w.awaitsStage(other)
+		if isKeptBack || slices.ContainsFunc(w.plan.Grant, grantTo(other)) {
 			continue
 		}
 
 		switch {
-		case h.matches(push.policy.Canary):
+		case h.matches(push.policy.Canary), w.skips(h, other):
 		case w.stagesAfter(h) > w.stagesAfter(other) && !(isFirst && other.matches(push.policy.Canary)):
 		case isFirst && other.matches(push.policy.Canary):
 			require(false, "(j) --canary names the first canary", h.id)

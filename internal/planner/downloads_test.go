@@ -77,6 +77,9 @@ func (h *host) ticksNeeded() int {
 }
 
 func (h *host) startDownload(bundle fleet.Bundle) {
+	if h.fetching != bundle { // The leader times the queue of each bundle by itself.
+		h.stopDownload()
+	}
 	h.fetching = bundle
 	if h.partial != bundle {
 		h.partial, h.done, h.delayed = bundle, 0, false
@@ -189,7 +192,7 @@ func (w *world) lacksUsualTime(push *push) bool {
 // checkEndlessDownloads is called at rest. By then, it must make no difference whether a download is endless or has
 // failed. Only a voter that would be a canary still waits, because even a slow learner is a better one.
 // A canary that waits to reboot keeps its place until a person holds it, so the status must suggest that hold.
-// So may a machine of an earlier stage.
+// For a machine of an earlier stage, it may suggest a skip instead.
 func (w *world) checkEndlessDownloads() {
 	if !slices.ContainsFunc(w.hosts, func(h *host) bool { return h.trickles }) {
 		return
@@ -201,10 +204,11 @@ func (w *world) checkEndlessDownloads() {
 		suggestsHold := func(verdict planner.Verdict) bool {
 			return strings.HasPrefix(verdict.Remedy, "pacectl hold ") && w.parseAdvice(verdict.Remedy).machine == h
 		}
+		offersSkip := func(verdict planner.Verdict) bool { return verdict.SkipCommand() != "" }
 		deployment := w.member(h).Deployment
-		keepsPlace := deployment.IsWaitingCanary() || w.stagesAfter(h) > 0
-		hidesHold := w.stagesAfter(h) > 0 && len(w.resumable()) > 0 // The status gives the reason of a stop first.
-		waitsForHold := keepsPlace && (slices.ContainsFunc(w.plan.Changes(), suggestsHold) || hidesHold)
+		changes := w.plan.Changes()
+		maySkip := w.stagesAfter(h) > 0 && slices.ContainsFunc(changes, offersSkip)
+		waitsForHold := deployment.IsWaitingCanary() && (slices.ContainsFunc(changes, suggestsHold) || maySkip)
 		if h.trickles && h.fetching.Serial != 0 && !waitsForHold {
 			contact := facts.Contacts[h.id]
 			contact.Problem = "its download has failed"

@@ -31,8 +31,6 @@ type cohort struct {
 type evidence struct {
 	proofs    map[fleet.Change]map[groupWithFiles]int // how many healthy machines have each change
 	early     map[fleet.Change]map[groupWithFiles]int // how many of those are not in the last stage
-	reached   map[stageKey]bool                       // a healthy machine of the stage has the change
-	provenIn  map[stageKey]bool                       // it has also run it, and not only adopted a push
 	successes map[cohort]int                          // how many have succeeded since the family began to roll out
 }
 
@@ -40,7 +38,7 @@ type evidence struct {
 func (p *Plan) gatherEvidence(wanted map[fleet.Change]bool) {
 	p.evidence = evidence{
 		proofs: map[fleet.Change]map[groupWithFiles]int{}, early: map[fleet.Change]map[groupWithFiles]int{},
-		reached: map[stageKey]bool{}, provenIn: map[stageKey]bool{}, successes: map[cohort]int{},
+		successes: map[cohort]int{},
 	}
 
 	var secrets []*fleet.Secret
@@ -63,11 +61,6 @@ func (p *Plan) readSuccesses(m *fleet.Member, wanted map[fleet.Change]bool, secr
 	}
 
 	at := p.placeOf(m, p.rollout.NewestFor(m))
-	reach := func(c fleet.Change) {
-		if at.order != 0 {
-			p.reached[stageKey{c, at.order, at.stage}] = true
-		}
-	}
 	// SucceededIn is the group that m was in when it succeeded. A new label may have moved m to another group.
 	count := func(counts map[fleet.Change]map[groupWithFiles]int, c fleet.Change) {
 		if counts[c] == nil {
@@ -80,22 +73,16 @@ func (p *Plan) readSuccesses(m *fleet.Member, wanted map[fleet.Change]bool, secr
 		if at.after > 0 {
 			count(p.early, c)
 		}
-		if at.order != 0 {
-			p.provenIn[stageKey{c, at.order, at.stage}] = true
-		}
 	}
 	// Pending has the changes that m still lacks, such as a label that is assigned to m but not applied yet.
 	proveIfWanted := func(c fleet.Change) {
 		if wanted[c] && !slices.Contains(deployment.Pending, c) {
 			prove(c)
-			reach(c)
 		}
 	}
 
 	// ProvenPush is m's push, or an earlier push that gave m the same files.
-	// For later stages, having the push is enough.
 	prove(fleet.PushChange(deployment.ProvenPush))
-	reach(fleet.PushChange(deployment.Push))
 	if len(wanted) > 0 { // This only saves time: proveIfWanted would ignore every label.
 		for key, value := range m.Labels {
 			proveIfWanted(fleet.Change{Kind: fleet.OfLabel, Name: key, Value: value})

@@ -1,7 +1,6 @@
 package planner
 
 import (
-	"maps"
 	"slices"
 
 	"pace-node/internal/fleet"
@@ -16,11 +15,22 @@ func (p *Plan) Behind(id string) string {
 }
 
 // LeftOut returns the stopped changes that a machine lacks.
-func (p *Plan) LeftOut(id string) []fleet.Change {
+func (p *Plan) LeftOut(id string) (stopped []fleet.Change) {
 	if m := p.byID[id]; m != nil {
-		return slices.Collect(maps.Keys(m.leftOut))
+		for _, omitted := range m.leftOut {
+			if omitted.failure != nil {
+				stopped = append(stopped, omitted.change)
+			}
+		}
 	}
-	return nil
+	return stopped
+}
+
+// AwaitsStage reports whether an earlier stage keeps a change from a machine.
+func (p *Plan) AwaitsStage(id string) bool {
+	m := p.byID[id]
+	hasBarrier := func(o omission) bool { return o.barrier != nil }
+	return m != nil && (m.wait.reason == behindStage || slices.ContainsFunc(m.leftOut, hasBarrier))
 }
 
 // Wait says in a few words why a queued machine waits, or returns "".

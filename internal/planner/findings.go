@@ -22,6 +22,7 @@ type finding struct {
 	outcome  Outcome  // what has become of the change on this machine
 	progress Progress // what that means for the change as a whole
 	busy     bool     // work for this machine is in progress, such as a script or a download
+	barrier  *barrier // the earlier stage that the machine waits for; may be nil
 
 	weight  weight             // of the reason for a delay; 0 if there is no reason to show
 	explain func() explanation // builds that reason, only for the finding that weighs most; nil if weight is 0
@@ -109,10 +110,10 @@ func (p *Plan) find(m *machine, changes []fleet.Change) finding {
 func (p *Plan) findLacking(m *machine, lacking []fleet.Change) finding {
 	deployment := &m.Deployment
 	inAttempt := m.status == applying && slices.ContainsFunc(lacking, m.carries)
-	// m.leftOut has the stopped changes that m lacks. A stop does not affect an attempt that has begun already.
-	for _, c := range lacking {
-		if failure := m.leftOut[c]; failure != nil && !inAttempt {
-			return p.stoppedBy(finding{outcome: OutcomeStopped}, m, c, failure, forStop)
+	// Neither a stop nor an earlier stage affects an attempt that has begun already.
+	for _, omitted := range m.leftOut {
+		if slices.Contains(lacking, omitted.change) && !inAttempt {
+			return p.findLeftOut(m, omitted, forStop)
 		}
 	}
 	hasFailed := slices.ContainsFunc(lacking, func(c fleet.Change) bool {
@@ -126,17 +127,29 @@ func (p *Plan) findLacking(m *machine, lacking []fleet.Change) finding {
 		return p.findFailed(m, lacking)
 	case hasFailed && m.status != queued && m.status != deferred: // m is not about to try again.
 		return p.findFailed(m, lacking)
-	case m.push == nil: // m can have no attempt, because it also needs another change, which is stopped.
-		other := m.firstLeftOut()
-		return p.stoppedBy(finding{outcome: OutcomeStopped}, m, other, m.leftOut[other], forOtherStop)
+	case m.push == nil: // m can have no attempt, because it also needs another change, which is kept back.
+		return p.findLeftOut(m, m.firstLeftOut(), forOtherStop)
 	case m.status == deferred:
 		return finding{outcome: OutcomeDeferred, progress: NotNow}
 	case m.status == queued:
-		return p.findQueued(m)
+		found := p.findQueued(m)
+		found.barrier = p.busyStageBefore(m)
+		return found
 	case m.status == idle: // No attempt is due: m needs a person to reboot it, or keeps losing its bundle.
 		return p.findFailed(m, lacking)
 	}
 	return p.findWaiting(m)
+}
+
+// findLeftOut describes a machine from which a change is kept back. w is the weight of a stop.
+func (p *Plan) findLeftOut(m *machine, omitted omission, w weight) (found finding) {
+	if omitted.failure != nil {
+		found = p.stoppedBy(finding{outcome: OutcomeStopped}, m, omitted.change, omitted.failure, w)
+	} else {
+		found = omitted.barrier.found
+	}
+	found.barrier = omitted.barrier
+	return found
 }
 
 // findFailed describes a machine that has a failure or a problem. That may have stopped one of the changes.
@@ -222,8 +235,6 @@ func (p *Plan) findQueued(m *machine) finding {
 	if p.facts.Helper && first.Provision.Attempts > 0 { // That command would wait for the helper, which has no answer.
 		skipWait = "pacectl hold"
 	}
-	holder := m.lastHolder()
-	isStuck := first.status != queued || first.cannotDownload()
 
 	switch {
 	case first.status == deferred && first.Deployment.LocalHold.On: // The canary's own administrator holds it.
@@ -238,17 +249,12 @@ func (p *Plan) findQueued(m *machine) finding {
 	case first.status == deferred:
 		return notNow.because(forDeferral, skipWait, p.name(first.ID),
 			"the canary %s is not ready: %s", first.deferralReason())
-	case holder == first && isStuck, holder != nil && waitReason == behindVoter && holder.wait.behind == first:
-		return p.explainHolder(waiting, holder, first)
 	case waitReason == behindVoter, !first.isLearner() && (first.status == applying || !first.Answers):
 		// A voter is absent. A running attempt was handled above, so "applying" here means missing or overdue.
 		return p.explainAbsentVoter(waiting, first)
 	case first.status != queued, first != m && first.cannotDownload():
 		return waiting.because(forAbsence, "pacectl show", p.name(first.ID),
 			"the canary %s is offline, or cannot start")
-	case holder == first && p.isSlow(holder) && holder.Downloading >= LongDownload:
-		return found.because(forStage, holdForADay, p.name(holder.ID),
-			"%s is in an earlier stage (%s), and is %s", p.stageName(holder), holder.describeDownload())
 	case m.cannotDownload():
 		return finding{outcome: OutcomeFailed}
 	}
@@ -264,10 +270,14 @@ func (m *machine) cannotDownload() bool {
 // WaitingCanary explains a canary that keeps other machines waiting for a person. It returns "" if there is none.
 func (p *Plan) WaitingCanary() (why, remedy string) {
 	for _, m := range p.machines {
-		if m.status != queued {
-			continue
+		var found finding
+		if m.status == queued {
+			found = p.findQueued(m)
+		} else if len(m.leftOut) > 0 {
+			found = p.findLeftOut(m, m.firstLeftOut(), forStop)
 		}
-		if found := p.findQueued(m); found.weight == forPerson {
+
+		if found.weight == forPerson {
 			e := found.explain()
 			return e.why, e.remedy
 		}

@@ -13,7 +13,11 @@ import (
 //
 // Waits cannot form a cycle. Say alder and birch are queued, and alder is ranked first. birch may wait for alder.
 // alder never waits for birch, because the gate records birch only after it has decided about alder.
-// Both may wait for a machine that is not queued, because such a machine waits for nobody.
+// Both may wait for a machine that is not queued, because such a machine waits for nobody at the gate.
+//
+// A machine may still leave out a change until an earlier stage has passed it. That stage never waits for the machine
+// in return; see canary.needsStageOf. Only pushes with opposite orders can keep a change from each other's machines.
+// The status then names the skip that ends the wait.
 //
 // A wave is the learners of a group that apply a change at once. Each success lets the wave grow.
 
@@ -22,13 +26,14 @@ const maxGrantBytes = fleet.MaxCommand / 2
 
 // gate is all that is in the way of the next queued machine.
 type gate struct {
-	pools    map[poolKey]*pool
-	tiers    map[tierKey]*pool
-	flights  map[flightKey]*flight
-	holders  map[holdersKey]*holders
-	canaries map[fleet.Change][]canary
-	chosen   map[int]*machine     // by push: one that the operator has chosen as the first canary
-	retrying map[poolKey]*machine // by group and push: one that retries an attempt; other retries wait for it
+	pools      map[poolKey]*pool
+	tiers      map[tierKey]*pool
+	busyEarly  map[stagePool]int // how many of the busy machines of allGroups are in each earlier stage
+	flights    map[flightKey]*flight
+	busyStages map[busyKey]*barrier
+	canaries   map[fleet.Change][]canary
+	chosen     map[int]*machine     // by push: one that the operator has chosen as the first canary
+	retrying   map[poolKey]*machine // by group and push: one that retries an attempt; other retries wait for it
 
 	busyVoter   *machine // a voter that applies, or is about to
 	absentVoter *machine // a voter that does not answer
@@ -49,8 +54,8 @@ type canary struct {
 
 // flight tracks the learners that apply one change, or will soon. Voters wait for them, and waves count them.
 type flight struct {
-	learner  *machine // one that applies, or has its place in the order
-	expected *machine // one that can start later, such as after a slow download
+	learners []*machine // they apply, or have their place in the order
+	expected []*machine // they can start later, such as after a slow download
 
 	// busy counts, by group, the machines that apply or are about to. It is set only in the flight of a family.
 	// So the machines that get rack=1 and those that get rack=2 count towards the same wave.
@@ -86,7 +91,8 @@ func (g *gate) batch(push *fleet.Push) int {
 // admit plans the downloads and the grants.
 func (p *Plan) admit() {
 	p.flights = map[flightKey]*flight{}
-	p.holders = map[holdersKey]*holders{}
+	p.busyStages = map[busyKey]*barrier{}
+	p.busyEarly = map[stagePool]int{}
 	p.canaries = map[fleet.Change][]canary{}
 	p.chosen = map[int]*machine{}
 	p.retrying = map[poolKey]*machine{}
@@ -176,8 +182,7 @@ func (p *Plan) noteAwaitedCanary(m *machine) {
 		for _, part := range deployment.Carried {
 			// A canary does not reboot for a stopped change, so nobody waits for that. Say birch took over from alder,
 			// and failed. alder now waits for birch's retry to end the stop, so birch must not wait for alder.
-			isStopped := m.leftOut[part.Change] != nil
-			if part.IsCanary() && !isStopped {
+			if part.IsCanary() && !m.leavesOut(part.Change) {
 				p.canaries[part.Change] = append(p.canaries[part.Change], waiting)
 			}
 		}
@@ -232,7 +237,7 @@ func (p *Plan) consider(m *machine) {
 	if p.needsOperator(m) || p.isSlow(m) || m.attempt.Adopt {
 		p.startWhenPrepared(m, prepared)
 		if !p.needsOperator(m) {
-			p.noteLearner(m, func(f *flight) { f.expected = m })
+			p.noteLearner(m, func(f *flight) { f.expected = append(f.expected, m) })
 		}
 		return
 	}
@@ -245,7 +250,7 @@ func (p *Plan) consider(m *machine) {
 	}
 
 	if m.wait.endsSoon() { // Voters do not wait all night for a learner whose canary waits to reboot.
-		p.noteLearner(m, func(f *flight) { f.learner = m })
+		p.noteLearner(m, func(f *flight) { f.learners = append(f.learners, m) })
 	}
 	if p.renewsAhead(m) {
 		p.considerRenewal(m)
@@ -279,9 +284,7 @@ func (p *Plan) downloadAhead(m *machine) {
 	}
 
 	push := fleet.PushChange(m.push.Number)
-	// If an earlier stage downloads for long, m's download shows whether that is usual; see slow.go.
-	awaitsDownload := m.wait.reason == behindStage && m.wait.behind.status == queued && m.wait.behind.downloadsLong()
-	if m.carries(push) && !p.worksSomewhere(m.proofOf(push)) && !awaitsDownload {
+	if m.carries(push) && !p.worksSomewhere(m.proofOf(push)) {
 		return
 	}
 
@@ -318,6 +321,9 @@ func (p *Plan) reserve(m *machine) {
 	p.pool(group, m.poolPush()).addBusy(m)
 	p.tier(m.Member, m.poolPush()).addBusy(m)
 	p.pool(allGroups, m.attempt.Push).busy++
+	if m.after > 0 {
+		p.busyEarly[stagePool{m.attempt.Push, m.order, m.stage}]++
+	}
 	if m.attempt.Retries > 0 {
 		p.retrying[poolKey{group, m.attempt.Push}] = m
 	}
@@ -325,7 +331,7 @@ func (p *Plan) reserve(m *machine) {
 		p.busyVoter = m
 	}
 
-	p.noteLearner(m, func(f *flight) { f.learner = m })
+	p.noteLearner(m, func(f *flight) { f.learners = append(f.learners, m) })
 	for _, part := range m.attempt.Carried {
 		family := p.flight(part.Family(), m.push)
 		if family.busy == nil {

@@ -46,7 +46,6 @@ func (p *Plan) planForInvites() *Plan {
 	}
 
 	if len(future.machines) > 0 {
-		future.byID = p.byID // The failures are those of the real machines.
 		wanted := future.wantedChanges()
 		future.gatherEvidence(wanted)
 		future.gatherStops(wanted)

@@ -24,7 +24,7 @@
 //  2. A machine's target is the newest push that selects it, with its labels and secrets (target.go).
 //  3. Every change passes one gate: canaries, then more and more learners, then the voters one at a time (gate.go).
 //     rank.go has the order, slow.go says who loses its place in it, and evidence.go reads where a change works.
-//  4. A change starts in a stage when the earlier stages are done with it (stages.go).
+//  4. A machine gets a change only while it works in each group of the earlier stages (stages.go).
 //  5. A failed canary or voter stops that change, and so do a few other machines (stops.go).
 //  6. A stopped change is left out, and other changes go on (target.go).
 //  7. A machine that is off its target retries by itself, if the change works in its group (retry.go).
@@ -36,6 +36,7 @@
 package planner
 
 import (
+	"maps"
 	"slices"
 	"time"
 
@@ -124,7 +125,7 @@ type Plan struct {
 
 	machines []*machine // the voters, and the learners that may need an attempt or have one; sorted by id
 	byID     map[string]*machine
-	orders   map[int]int // place.order by the number of a push; placeOf fills it
+	stages
 	evidence
 	stops
 	gate
@@ -140,11 +141,10 @@ type machine struct {
 	newest  *fleet.Push    // the newest push that selects it; nil if there is none
 	pending []fleet.Change // the changes that it has not succeeded with yet, apart from its push
 
-	push    *fleet.Push                     // for its open or next attempt; nil if it can have none
-	attempt fleet.Attempt                   // its open or next attempt
-	next    fleet.Attempt                   // only if attempt is open: what it would start now otherwise
-	leftOut map[fleet.Change]*fleet.Failure // the stopped changes that it lacks, each with a cause
-	renews  bool                            // it lacks a renewed certificate, and no stop is in the way of that
+	push    *fleet.Push   // for its open or next attempt; nil if it can have none
+	attempt fleet.Attempt // its open or next attempt
+	leftOut []omission    // the changes that it lacks, and may not have yet
+	renews  bool          // it lacks a renewed certificate, and no stop is in the way of that
 	status  status
 
 	// These are set only if it is queued.
@@ -157,7 +157,7 @@ type machine struct {
 type status uint8
 
 const (
-	idle        status = iota // it has its target, or waits for a stopped change, a retry or a person
+	idle        status = iota // it has its target, or waits for a stopped change, a stage, a retry or a person
 	applying                  // its attempt is open
 	unavailable               // it is due, but is offline, held or has a problem
 	deferred                  // it is due, but says "not now"
@@ -185,11 +185,14 @@ func New(v *fleet.View, facts Facts) *Plan {
 	}
 	p.timeDownloads()
 	p.admit()
+	p.explainBarriers()
 	return p
 }
 
 func emptyPlan(v *fleet.View, facts Facts) *Plan {
-	return &Plan{view: v, rollout: v.Rollout(), facts: facts, byID: map[string]*machine{}, orders: map[int]int{}}
+	p := &Plan{view: v, rollout: v.Rollout(), facts: facts, byID: map[string]*machine{}}
+	p.stages = stages{orders: map[int]int{}, members: map[int]*fleet.Stages{}, barriers: map[barrierKey]*barrier{}}
+	return p
 }
 
 // View returns the state that the plan is for.
@@ -243,6 +246,7 @@ type Basis struct {
 
 	evidence          evidence
 	stops             stops
+	barriers          map[barrierKey]*barrier
 	failedRepairs     map[poolKey]int
 	voterRepairFailed bool
 	brakes            fleet.Brakes
@@ -252,7 +256,7 @@ type Basis struct {
 func (p *Plan) Basis() *Basis {
 	p.countFailedRepairs()
 	return &Basis{
-		View: p.view, evidence: p.evidence, stops: p.stops,
+		View: p.view, evidence: p.evidence, stops: p.stops, barriers: maps.Clone(p.barriers),
 		failedRepairs: p.failedRepairs, voterRepairFailed: p.voterRepairFailed, brakes: p.brakes,
 	}
 }
@@ -263,6 +267,7 @@ func (b *Basis) For(member *fleet.Member, facts Facts) *Plan {
 	p := emptyPlan(b.View, facts)
 	p.evidence = b.evidence
 	p.stops = b.stops
+	p.basisBarriers = b.barriers
 	p.failedRepairs = b.failedRepairs
 	p.voterRepairFailed = b.voterRepairFailed
 	p.brakes = b.brakes
@@ -304,7 +309,6 @@ func (p *Plan) classify(m *machine) {
 
 	if deployment.State.Open() {
 		m.status = applying
-		m.next = m.attempt
 		m.push = p.rollout.Push(deployment.AttemptPush)
 		m.attempt = latestAttempt(m.Member)
 		return

@@ -22,6 +22,9 @@ type poolKey struct {
 	push  int
 }
 
+// stagePool names the machines of one stage that apply one push.
+type stagePool struct{ push, order, stage int }
+
 // tierKey names the machines of one push whose groups differ only by labels such as web=yes.
 // Two web servers are in two groups if one of them also has cache=yes. They must still not restart together.
 type tierKey struct {

@@ -177,11 +177,17 @@ func randomSequence(seed uint64) (commands []string) {
 		add(2, pick("back back release"), who)
 		add(1, "join", fmt.Sprint("n", i), env, role)
 		add(1, "remove", one)
+		newcomer := fmt.Sprint("n", i)
+		add(3, "join", newcomer, env, role, ";", pick("back sick"), newcomer, pick(";run; ;run; ;tick; ;"),
+			pick("back remove remove away"), pick(newcomer+" "+newcomer+" failed env=staging"))
 		add(2, "resume")
 		add(2, pick("pause unpause unpause elect elect restart restart recover"))
 		if hasOrder {
 			add(1, "order", orders[random.IntN(len(orders))])
 			add(2, pick("away away notready inuse sick"), pick("env=staging w1 d3 db=yes"))
+			add(3, pick("run; run; tick;"), "skip")
+			add(2, pick("hold drift drift remove localhold"), pick("env=staging w1 d3"))
+			add(1, "notready env=prod; push all ok; run; drift", pick("w1 d3"), "; run")
 		}
 		if hasHelper {
 			add(2, pick("helperfails helperdefers"), who)
@@ -194,5 +200,5 @@ func randomSequence(seed uint64) (commands []string) {
 		commands = append(commands, choices[random.IntN(len(choices))])
 	}
 	commands = withRenewals(random, commands)
-	return append(commands, "check "+pick("healing healing urgent urgent advice advice promotion"))
+	return append(commands, "check "+pick("healing healing urgent urgent advice advice promotion skips"))
 }

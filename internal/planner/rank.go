@@ -49,9 +49,9 @@ func (p *Plan) rankOf(m *machine) rank {
 	return otherVoter
 }
 
-// skipsStages reports whether m, which is queued, goes before all stages. That is so for the operator's choice of a
+// precedesStages reports whether m, which is queued, goes before all stages. That is so for the operator's choice of a
 // canary, and for a canary that waits to reboot, and has passed the gate with all of its changes before.
-func (m *machine) skipsStages() bool {
+func (m *machine) precedesStages() bool {
 	return m.rank == chosenCanary || m.rank == resumingCanary
 }
 
@@ -60,7 +60,7 @@ func (m *machine) skipsStages() bool {
 // If it returns 0, the caller's stable sort keeps the machines in the order of their ids.
 func (p *Plan) compare(a, b *machine) int {
 	// The stages are counted from the end, so that the machines without an order go with the last stage of the others.
-	if a.after != b.after && !a.skipsStages() && !b.skipsStages() {
+	if a.after != b.after && !a.precedesStages() && !b.precedesStages() {
 		return cmp.Compare(b.after, a.after)
 	}
 	if a.rank != b.rank {
@@ -83,7 +83,7 @@ func (p *Plan) compare(a, b *machine) int {
 	hasFailed := func(m *machine) bool { return len(m.Deployment.FailedWith) > 0 || p.isBlamed(m) }
 	return cmp.Or(
 		prefer((*machine).isLearner),
-		// The stages can still differ if both machines skip them.
+		// The stages can still differ if both machines precede them.
 		cmp.Compare(b.after, a.after),
 		prefer(func(m *machine) bool { return m.ID != p.facts.Leader }), // Its restart causes an election.
 		prefer(func(m *machine) bool { return m.attempt.Retries == 0 }), // The attempt is not a retry.

@@ -119,7 +119,7 @@ func (w *world) checkCanaryStaysStopped(h *host, attempt fleet.Attempt) {
 	}
 
 	hasStopped := slices.ContainsFunc(view.Rollout().Failures, func(f fleet.Failure) bool {
-		return f.ID == h.id && f.Attempt == before.Attempt && f.Stops == fleet.StopsAll && !f.Excused
+		return f.ID == h.id && f.Attempt == before.Attempt && f.Stops == fleet.StopsAll
 	})
 	require(!hasStopped, "(o) a renewal retries a stopped change", h.id)
 }

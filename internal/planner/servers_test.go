@@ -53,10 +53,7 @@ func (w *world) lastVerdict() planner.Verdict {
 }
 
 func TestWhoStartsWhen(t *testing.T) {
-	for name, c := range map[string]struct {
-		fleet string
-		steps []step
-	}{
+	playStories(t, map[string]storyOfStarts{
 		"a bad database file fails in staging, and nobody retries it": {servers, []step{
 			{"push all db=yes; run", "stage1!"},
 			{"wait", ""},
@@ -111,15 +108,17 @@ func TestWhoStartsWhen(t *testing.T) {
 			{"away s3; push env=staging ok; run", "s2 stage1"},
 			{"repush all 1; run", "db2 vdb web1 web2"},
 		}},
-		"pushes with opposite orders do not wait for each other": {servers, []step{
+		"pushes with opposite orders wait for each other, until a skip": {servers, []step{
 			{"order env=prod; repush env=staging 1; order env=staging; repush env=prod 1; run", ""},
-			{"secret a all ok; run", "stage1 web1 web2 vdb"},
+			{"secret a all ok; run", ""},
+			{"skip; run", "stage1 web1 web2 vdb"},
 		}},
-		"a machine does not wait for a push with another order": {servers, []step{
-			{"order web2; repush env=prod 1; run; hold web2; away stage1; secret a all ok; run", "web1 vdb"},
+		"a machine follows the order of its own push": {servers, []step{
+			{"order web2; repush env=prod 1; run; away stage1; secret a all ok; run", "web2 web1 vdb"},
 		}},
-		"a limited key's ready keeps no secret from production": {servers, []step{
-			{"push env=staging ok limited; run; notready stage1; secret a all ok; run", "stage1 vdb web1 web2"},
+		"a limited key's ready delays a secret only until a skip": {servers, []step{
+			{"push env=staging ok limited; run; notready stage1; secret a all ok; run", "stage1"},
+			{"skip; run", "vdb web1 web2"},
 		}},
 		"once a stage has the change, it waits for no absent machine": {servers, []step{
 			{"remove stage1; join stage2 env=staging; away stage2; lose web1; run", "web1"},
@@ -131,11 +130,12 @@ func TestWhoStartsWhen(t *testing.T) {
 		"a hotfix on one machine does not let its stage pass a staging that is off": {servers, []step{
 			{"away stage1; push web1 ok; run", "web1"},
 			{"hold vdb; repush all 1; run", ""},
-			{"back stage1; run", "stage1 web2"},
+			{"back stage1; release vdb; run", "stage1 vdb web2"},
 		}},
-		"nobody waits for a machine that a stop keeps from the change": {newServers + "push all ok; run", []step{
+		"a stopped label does not send the last stage first": {newServers + "push all ok; run", []step{
 			{"hold stage1; sick web1; label env=prod rack=7; run", "web1!"},
-			{stagingThenDatabase + "back web1; push all ok; run", "web1 vdb web2"},
+			{stagingThenDatabase + "release stage1; back web1; push all ok; run", "stage1"},
+			{"resume; run", "vdb web1 web2"},
 		}},
 		"a canary that waits to reboot holds the later stages": {moreServers, []step{
 			{"inuse stage1; push all db=yes reboot; run", "s2 stage1 s3"},
@@ -150,7 +150,7 @@ func TestWhoStartsWhen(t *testing.T) {
 			{"back stage1; run", "db2 vdb web1 web2"},
 		}},
 		"a canary that only has to reboot keeps its rank": {servers, []step{
-			{"hold db=yes; inuse all; push all all reboot; run", "web1"},
+			{"hold db=yes; inuse all; push all all reboot; run; skip; run; skip; run", "web1"},
 			{"release db=yes; back all; run", "web1!"},
 		}},
 		"a canary that waits to reboot gets a new secret after staging": {servers, []step{
@@ -169,11 +169,12 @@ func TestWhoStartsWhen(t *testing.T) {
 		"removing a staging that was already broken does not release what has failed there": {servers, []step{
 			{"sick stage1; label stage1 rack=7; run; push all ok; run", "stage1! stage1!"},
 			{"remove stage1; wait", ""},
-			{"resume #2; run", "vdb web1 web2"},
+			{"skip; run", "vdb web1 web2"},
 		}},
-		"a hold does release it": {servers, []step{
+		"nor does a hold": {servers, []step{
 			{"sick stage1; push all ok; run; resume; run", "stage1! stage1!"},
-			{"hold stage1; run", "vdb web1 web2"},
+			{"hold stage1; run", ""},
+			{"skip; run", "vdb web1 web2"},
 		}},
 		"an apply command does not excuse the next bad push": {moreServers, []step{
 			{"push all db=yes; run; apply stage1; run", "s2 stage1! stage1!"},
@@ -196,9 +197,9 @@ func TestWhoStartsWhen(t *testing.T) {
 		"long downloads keep the order after a chosen canary": {tenMachines, []step{
 			{"order role=ctl; push all ok large canary=env=staging; run", "d3 v2 v3 v1 w1 d1 w2 d2 w3 w4"},
 		}},
-		"a hold on a silent canary lets the changes go on that it has not run": {servers, []step{
+		"a skip of a silent canary lets the changes go on that it has not run": {servers, []step{
 			{"inuse stage1; push stage1 ok reboot; run; away stage1; hold stage1", "stage1"},
-			{"secret a all ok; run", "vdb web1 web2"},
+			{"secret a all ok; run; skip secret:a; run", "vdb web1 web2"},
 		}},
 		"a renewal alone waits for no stage": {"helper all;" + servers, []step{
 			{"notready stage1; renew all; run", "vdb web1 web2"},
@@ -213,19 +214,11 @@ func TestWhoStartsWhen(t *testing.T) {
 		"a new leader waits for the rest of a stage to reconnect": {moreServers, []step{
 			{"away stage1; push all db=yes; ticks 2; elect; ticks 2; back stage1; run", "s2 s3 stage1!"},
 		}},
-	} {
-		t.Run(name, func(t *testing.T) {
-			w := newWorld("")
-			w.starts(t, c.fleet)
-			for _, step := range c.steps {
-				want(t, w.starts(t, step.commands), step.want)
-			}
-		})
-	}
+	})
 }
 
-func TestStatusNamesTheHoldThatLetsTheNextStageGoOn(t *testing.T) {
-	for name, c := range map[string]struct{ trouble, hold, then string }{
+func TestStatusNamesTheSkipThatLetsTheNextStageGoOn(t *testing.T) {
+	for name, c := range map[string]struct{ trouble, awaited, then string }{
 		"all of staging is off":         {"away stage1", "stage1", "vdb web1 web2"},
 		"staging's download is endless": {"trickle stage1", "stage1", "vdb web1 web2"},
 		"staging cannot start":          {"fulldisk stage1", "stage1", "vdb web1 web2"},
@@ -234,11 +227,19 @@ func TestStatusNamesTheHoldThatLetsTheNextStageGoOn(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			w := newWorld(servers + c.trouble)
 			w.starts(t, "push all ok; run")
-			want(t, w.lastVerdict().Remedy, "pacectl hold --for=1d "+c.hold)
-			want(t, w.lastVerdict().Stage.WaitsFor, c.hold)
-			want(t, w.starts(t, "hold "+c.hold+"; run"), c.then)
+			want(t, w.lastVerdict().Stage.WaitsFor, c.awaited)
+			want(t, w.lastVerdict().Stage.Group, new(w.member(w.host(c.awaited))).Group())
+			want(t, w.starts(t, "skip; run"), c.then)
 		})
 	}
+}
+
+// wantTurn compares the stage of a verdict, apart from its group and its skip.
+func wantTurn(t *testing.T, verdict planner.Verdict, stage *planner.Stage) {
+	t.Helper()
+	got := *verdict.Stage
+	got.Group, got.Skip = "", ""
+	want(t, got, stage)
 }
 
 func TestVerdictSaysWhichStageRuns(t *testing.T) {
@@ -249,8 +250,8 @@ func TestVerdictSaysWhichStageRuns(t *testing.T) {
 		{Number: 3, Count: 3, Machines: "all others"},
 	} {
 		w.play("tick")
-		want(t, w.lastVerdict().Stage, stage)
-		want(t, w.plan.Changes()[0].Stage, stage)
+		wantTurn(t, w.lastVerdict(), stage)
+		wantTurn(t, w.plan.Changes()[0], stage)
 	}
 	w.play("run")
 	want(t, w.lastVerdict().Stage == nil, true)
@@ -271,8 +272,8 @@ func TestVerdictSaysInWhichStageAChangeHasStopped(t *testing.T) {
 	} {
 		t.Run(failing, func(t *testing.T) {
 			w := newWorld(servers + "sick " + failing + "; push all ok; run")
-			want(t, w.lastVerdict().Stage, stage)
-			want(t, w.plan.Changes()[0].Stage, stage)
+			wantTurn(t, w.lastVerdict(), stage)
+			wantTurn(t, w.plan.Changes()[0], stage)
 		})
 	}
 }
@@ -280,24 +281,6 @@ func TestVerdictSaysInWhichStageAChangeHasStopped(t *testing.T) {
 func TestNextStageMayBeOneThatHasNotAnswered(t *testing.T) {
 	w := newWorld(servers + "join v2 env=prod; run; elect; away vdb; push all ok; tick")
 	want(t, w.lastVerdict().Stage.Next, "db=yes")
-}
-
-func TestVerdictNamesTheGroupsThatAChangeHasPassedBy(t *testing.T) {
-	for name, c := range map[string]struct {
-		commands string
-		want     []string
-	}{
-		"the group is off":       {"away stage1; push all ok", []string{"linux/amd64 db=yes env=staging web=yes"}},
-		"the group defers":       {"notready stage1; push all ok", []string{"linux/amd64 db=yes env=staging web=yes"}},
-		"the group has tried it": {"away s3; push all ok", nil},
-		"no later stage began":   {"away stage1; sick s2; push all ok", nil},
-	} {
-		t.Run(name, func(t *testing.T) {
-			w := newWorld(moreServers)
-			w.starts(t, c.commands+"; run")
-			want(t, w.lastVerdict().Untried, c.want)
-		})
-	}
 }
 
 // A first push carries all labels of its machine, so its failure stops those too.
@@ -310,9 +293,9 @@ func TestOneFailedAttemptIsOneStop(t *testing.T) {
 	want(t, w.lastVerdict().ResumeWith, stopped.ResumeWith)
 
 	// The way out is a push with an order, and then one resume.
-	want(t, w.starts(t, stagingThenDatabase+"push all ok; run; back web1"), "web1!")
+	want(t, w.starts(t, stagingThenDatabase+"push all ok; release stage1; run; back web1"), "")
 	stopped = planner.FoldStops(w.plan.Changes())[0]
-	want(t, w.starts(t, "resume "+strings.Join(stopped.ResumeAll(), " ")+"; run"), "vdb web1 web2")
+	want(t, w.starts(t, "resume "+strings.Join(stopped.ResumeAll(), " ")+"; run"), "stage1 vdb web1 web2")
 }
 
 func TestLongGroupNamesStayApart(t *testing.T) {

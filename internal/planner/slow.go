@@ -62,12 +62,6 @@ func (p *Plan) isSlow(m *machine) bool {
 	return m.downloadsLong() && m.downloadTime() >= slowFactor*p.Usual[m.peers()]
 }
 
-// isProvenSlow reports whether m is slow in comparison with a peer that is ready. Only then do later stages go on.
-func (p *Plan) isProvenSlow(m *machine) bool {
-	_, isPeerReady := p.Usual[m.peers()]
-	return isPeerReady && p.isSlow(m)
-}
-
 // timeDownloads fills p.Usual. It keeps the earlier plans' times, and adds the peers whose first machine is now ready.
 func (p *Plan) timeDownloads() {
 	p.Usual = map[Peers]time.Duration{}

@@ -1,10 +1,13 @@
 package planner
 
 import (
+	"cmp"
 	"fmt"
 	"slices"
 
 	"pace-node/internal/fleet"
+	"pace-node/internal/util/display"
+	"pace-node/internal/util/slicesx"
 )
 
 // This file tells people how far a change has come in the stages of its order.
@@ -17,193 +20,206 @@ type Stage struct {
 
 	// These are set if a later stage waits.
 	Next     string `json:"next,omitempty"`      // the Machines of the first such stage
-	WaitsFor string `json:"waits_for,omitempty"` // the name of a machine of this stage that still lacks the change
+	Group    string `json:"group,omitempty"`     // a group of this stage that is awaited; none if the stage is empty
+	WaitsFor string `json:"waits_for,omitempty"` // the name of a machine of that group
+	Skip     string `json:"skip,omitempty"`      // the command that lets the change go on without this stage
 }
 
-// String returns a text such as "stage 1 of 3 (env=staging); the next (db=yes) waits for stage1".
+// String returns a text such as `stage 1 of 3 (env=staging); the next (db=yes) waits for stage1 in the group "…"`.
 func (s Stage) String() string {
 	text := fmt.Sprintf("stage %d of %d (%s)", s.Number, s.Count, s.Machines)
-	if s.Next == "" {
+	if s.WaitsFor == "" {
 		return text
 	}
-	return fmt.Sprintf("%s; the next (%s) waits for %s", text, s.Next, s.WaitsFor)
+	return fmt.Sprintf("%s; the next (%s) waits for %s in the group %q", text, s.Next, s.WaitsFor, s.Group)
 }
 
-// turn finds the earliest stage that is busy with a change, among the machines that lack it.
+// turn finds the earliest stage that is not done with a change.
 type turn struct {
-	current *machine // a machine of that stage; nil if no machine with an order applies or is queued
-	next    *machine // a machine of the earliest stage that waits for current; may be nil
-	// absent has a machine for each stage that lacks the change, and cannot start now. Just after a push, it may only
-	// have yet to answer its probe. Its stage still comes before the later ones.
-	absent map[place]*machine
-	// stopped has a machine for each stage that a stop keeps from the change.
-	stopped map[place]*machine
-	// overridden is set while a stage waits for the canary of a later stage, as after --canary.
-	overridden bool
+	current *machine // of the earliest stage that is not done, and waits for no other stage; may be nil
+	next    *machine // of the earliest stage that waits for another; may be nil
+	barrier *barrier // what next waits for
 }
 
-// addStopped counts a machine that a stop keeps from the change.
-func (t *turn) addStopped(m *machine) {
-	if t.stopped == nil {
-		t.stopped = map[place]*machine{}
-	}
-	t.stopped[m.place] = m
-}
-
-// stopAt gives the turn to the stage of the machine whose failure has stopped the change.
-func (t *turn) stopAt(failed *machine) {
-	t.current = failed
-	for later := failed.place; later.after > 0 && t.next == nil; {
-		later.stage++
-		later.after--
-		t.next = t.stopped[later]
-	}
-}
-
-// add counts a machine that lacks the change.
-func (t *turn) add(m *machine) {
-	if m.order != 0 && m.status == unavailable && !m.Deployment.Hold.On {
-		if t.absent == nil {
-			t.absent = map[place]*machine{}
-		}
-		t.absent[m.place] = m
-	}
-	if m.order == 0 || (m.status != queued && m.Deployment.State != fleet.AttemptRunning) {
-		return
-	}
-	waitsForCanary := m.wait.reason == behindChosen || m.wait.reason == behindCanary
-	if waitsForCanary && m.wait.behind.after < m.after {
-		t.overridden = true
-	}
-	found := turn{current: m}
-	if m.wait.reason == behindStage {
-		found = turn{current: m.wait.behind, next: m}
-	}
+// add counts a machine that the change is for.
+func (t *turn) add(m *machine, found finding) {
+	isBefore := func(other *machine) bool { return other == nil || m.stage < other.stage }
 
 	switch {
-	case t.current == nil, found.current.after > t.current.after:
-		t.current, t.next = found.current, found.next
-	case found.current.after < t.current.after || found.next == nil: // It adds nothing.
-	case t.next == nil || found.next.after > t.next.after:
-		t.current, t.next = found.current, found.next
+	case m.order == 0 || found.progress == Done:
+	case found.barrier != nil && isBefore(t.next):
+		t.next = m
+		t.barrier = found.barrier
+	case found.barrier == nil && isBefore(t.current):
+		t.current = m
 	}
 }
 
-// describeTurn returns the stage that is busy with a verdict's change, or else the one where it has stopped, or nil.
-func (p *Plan) describeTurn(verdict *Verdict) *Stage {
-	t := verdict.turn
-	if failed := p.byID[verdict.StoppedBy]; t.current == nil && failed != nil && failed.order != 0 {
-		t.stopAt(failed)
-	}
-	if t.current == nil || t.overridden {
+// describeTurn returns the stage that has its turn with a change, or nil.
+func (p *Plan) describeTurn(t turn) *Stage {
+	if t.current != nil && t.current.waitsForLaterCanary() {
 		return nil
 	}
-	if p.facts.Settling && t.current.status == queued && t.next == nil {
-		return nil // An earlier stage may have yet to answer.
+	if t.next == nil {
+		if t.current == nil {
+			return nil
+		}
+		return p.describeStage(t.current.newest.Order, t.current.stage)
 	}
 
-	stage := &Stage{
-		Number: t.current.stage + 1, Count: len(t.current.newest.Order) + 1, Machines: p.stageName(t.current),
-	}
-	if t.next != nil {
-		next := t.next
-		for at, m := range t.absent {
-			if at.order == next.order && at.stage > t.current.stage && at.stage < next.stage {
-				next = m
-			}
-		}
-		stage.Next = p.stageName(next)
-		stage.WaitsFor = p.name(t.current.ID)
+	b := t.barrier
+	stage := p.describeStage(b.order, b.stage)
+	stage.Next = p.view.NameOfStage(b.order, t.next.stage)
+	stage.Skip = ResumeCommand(p.view.NameOfChange(b.change)) + " --skip=" + display.Argument(stage.Machines)
+	if b.awaited != nil {
+		stage.Group = b.awaited.Group()
+		stage.WaitsFor = p.name(b.awaited.ID)
 	}
 	return stage
 }
 
-func (p *Plan) stageName(m *machine) string { return p.view.NameOfStage(m.newest.Order, m.stage) }
-
-// lastHolder follows the waits from m, and returns the last machine that is awaited for its stage, or nil.
-func (m *machine) lastHolder() (holder *machine) {
-	for ; m.wait.behind != nil; m = m.wait.behind {
-		if m.wait.reason == behindStage {
-			holder = m.wait.behind
-		}
-	}
-	return holder
+func (p *Plan) describeStage(order fleet.Order, stage int) *Stage {
+	return &Stage{Number: stage + 1, Count: len(order) + 1, Machines: p.view.NameOfStage(order, stage)}
 }
 
-// holdForADay is the advice to go on without a machine of an earlier stage.
-// It has a time limit, because all later changes would skip a staging whose hold is forgotten.
-const holdForADay = "pacectl hold --for=1d"
+// waitsForLaterCanary reports whether a later stage's canary goes before m, as after --canary.
+func (m *machine) waitsForLaterCanary() bool {
+	waitsForCanary := m.wait.reason == behindChosen || m.wait.reason == behindCanary
+	return waitsForCanary && m.wait.behind.after < m.after
+}
 
-// explainHolder describes a machine that waits for holder, which is in an earlier stage and cannot go on by itself.
-// first is the end of holder's waits.
-func (p *Plan) explainHolder(found finding, holder, first *machine) finding {
-	because := func(remedy, what string, args ...any) finding {
-		args = append([]any{p.stageName(holder)}, args...)
-		return found.because(forStage, remedy, p.name(holder.ID), "%s is in an earlier stage (%s), and "+what, args...)
-	}
-	hasBegun := slices.ContainsFunc(fleet.ChangesOf(holder.attempt.Carried), holder.hasBegun)
+// outlook is how soon a machine may show that a change works. Later values are sooner.
+type outlook uint8
 
-	// Do not suggest first to go on without a machine that the change may have broken.
+const (
+	needsPerson outlook = iota
+	startsLater
+	startsSoon
+	hasStarted
+)
+
+func (m *machine) outlook() outlook {
 	switch {
-	case holder != first:
-		return because(holdForADay, "is a voter, which changes only while %s answers and runs no script. "+
-			"Check that machine first, because a hold lets the later stages overtake %s",
-			p.name(first.ID), p.name(holder.ID))
-	case hasBegun && holder.Deployment.Hold.On:
-		return because("pacectl show", "has not answered since it ran the change")
-	case hasBegun:
-		remedy := "pacectl show"
-		if holder.Answers {
-			remedy = "pacectl output"
+	case m.Deployment.State == fleet.AttemptRunning:
+		return hasStarted
+	case len(m.attempt.Carried) == 0: // A renewal or a repair proves nothing.
+		return needsPerson
+	case m.status == queued && !m.cannotDownload():
+		return startsSoon
+	case m.status == deferred:
+		return startsLater
+	}
+	return needsPerson
+}
+
+// explainBarriers gives each barrier its reason. Call it after the gate has considered all machines.
+func (p *Plan) explainBarriers() {
+	for _, b := range p.barriers {
+		if b != nil {
+			b.awaited = p.chooseAwaited(b.groups)
+			b.found = p.findBehind(b)
 		}
-		return because(remedy, "has not succeeded. To go on without it, run %s %s", holdForADay, p.name(holder.ID))
-	case holder.Answers:
-		return because(holdForADay, "cannot start")
 	}
-	return because(holdForADay, "is offline")
 }
 
-// untried finds the groups that a change has passed by: a later stage has it, and no machine of theirs has run it.
-type untried struct {
-	tried   map[string]bool // by group
-	lacking map[string]int  // by group: the most stages that follow one of its machines that lack the change
-	reached map[int]bool    // by the number of stages that follow: a machine there has run the change
-}
-
-func newUntried() *untried {
-	return &untried{tried: map[string]bool{}, lacking: map[string]int{}, reached: map[int]bool{}}
-}
-
-// add counts a machine that a command was for.
-func (u *untried) add(m *machine, line MachineVerdict) {
-	if m.newest == nil || len(m.newest.Order) == 0 {
-		return
+// chooseAwaited returns the machine to name for a wait. One machine may be enough for a group, so the one with the best
+// outlook stands for it. A group that is at work is named first, and otherwise the one with the worst outlook.
+func (p *Plan) chooseAwaited(groups []fleet.UnprovenGroup) *machine {
+	if len(groups) == 0 {
+		return nil
 	}
-	after := m.newest.Order.StagesAfter(m.Member)
-	hasRun := line.Attempt != 0 && (!m.Deployment.State.Postponed() || m.Deployment.RebootDue)
+
+	byOutlook := func(a, b *machine) int { return cmp.Compare(a.outlook(), b.outlook()) }
+	best := slicesx.Map(groups, func(group fleet.UnprovenGroup) *machine {
+		return slices.MaxFunc(slicesx.Map(group.Awaited, p.machineOf), byOutlook)
+	})
+	if m := slices.MaxFunc(best, byOutlook); m.outlook() >= startsSoon {
+		return m
+	}
+	return slices.MinFunc(best, byOutlook)
+}
+
+// findBehind describes the machines from which b keeps its change.
+func (p *Plan) findBehind(b *barrier) finding {
+	m := b.awaited
+	stage := p.view.NameOfStage(b.order, b.stage)
+	pending := p.pending()
+	waiting := finding{outcome: OutcomePending, progress: Waiting}
+	because := func(found finding, w weight, remedy, what string) finding {
+		return found.because(w, remedy, p.name(m.ID), "%s is in an earlier stage (%s), and %s", stage, what)
+	}
 
 	switch {
-	case hasRun, line.Outcome == OutcomeApplied, line.Outcome == OutcomeUnchanged:
-		u.reached[after] = u.reached[after] || line.Outcome != OutcomeUnchanged
-		if after > 0 {
-			u.tried[m.Group()] = true
+	case pending.progress == Paused:
+		return pending
+	case m == nil:
+		waiting.weight = forStage
+		waiting.explain = func() explanation {
+			return explanation{why: "the earlier stage " + stage + " has no machine", remedy: "pacectl machines"}
 		}
-	case after > 0 && line.Outcome != OutcomeSkipped && line.Outcome != OutcomeReplaced:
-		group := m.Group()
-		u.lacking[group] = max(u.lacking[group], after)
+		return waiting
+	case m.outlook() == hasStarted, p.facts.Settling:
+		return pending
+	case m.outlook() == needsPerson:
+		what, remedy := p.describeAwaited(m, b.change)
+		return because(waiting, forStage, remedy, what)
+
+	// Within a stage, a hold would end the next two waits. But a later stage waits for a held machine too.
+	case m.status == deferred && (m.Deployment.LocalHold.On || m.Deployment.RebootDue):
+		notNow := finding{outcome: OutcomeDeferred, progress: NotNow}
+		return because(notNow, forPerson, "pacectl show", "waits: "+m.deferralReason())
+	case m.Downloading >= LongDownload && p.isSlow(m):
+		return because(pending, forStage, "pacectl show", "is "+m.describeDownload())
 	}
+	return p.findQueued(m)
 }
 
-// groups returns the names of some of those groups, in a stable order.
-func (u *untried) groups() (groups []string) {
-	for group, after := range u.lacking {
-		for later, isReached := range u.reached {
-			if isReached && later < after && !u.tried[group] {
-				groups = append(groups, group)
-				break
+// describeAwaited says why m does not show that c works, and which command helps. m's name completes that command.
+func (p *Plan) describeAwaited(m *machine, c fleet.Change) (what, remedy string) {
+	deployment := &m.Deployment
+	state, cause := p.stateOf(m)
+	runs := p.view.Runs(m.Member, c)
+
+	switch {
+	case !runs && c.Kind == fleet.OfPush && c != fleet.PushChange(m.newest.Number):
+		return fmt.Sprintf("got #%d before %s had passed that stage", m.newest.Number, p.view.NameOfChange(c)),
+			"pacectl show"
+	case deployment.Hold.On:
+		return "is held", "pacectl show"
+	case !m.Answers && m.Problem == "":
+		return "is offline", "pacectl show"
+	case state == Unhealthy:
+		return "is unhealthy", "pacectl output"
+	case deployment.State.Failed():
+		return "has failed", "pacectl output"
+	case state != UpToDate:
+		return "cannot go on: " + cause, "pacectl show"
+	case deployment.WasUnhealthy:
+		return "was unhealthy until a renewal or repair. If the change was not the cause, apply it there again",
+			"pacectl apply"
+	}
+	return "has not run the change in its present group", "pacectl apply"
+}
+
+// SkipsNamed returns the skips for a change and a stage, by their names. Push #43 may be given as 43.
+// There are none unless a machine of a later stage lacks such a change.
+// One name can stand for several changes, such as two "pacectl apply" commands with the same selector.
+func (p *Plan) SkipsNamed(change, stage string) (skips []fleet.Skip) {
+	for _, m := range p.machines {
+		for earlier := range m.stage {
+			only := m.newest.Order[earlier].Only.String()
+			if stage != only && stage != p.view.NameOfStage(m.newest.Order, earlier) {
+				continue
+			}
+
+			for _, c := range m.lacks() {
+				skip := fleet.Skip{Change: c, Stage: only}
+				name := p.view.NameOfChange(c)
+				if (name == change || name == "#"+change) && !slices.Contains(skips, skip) {
+					skips = append(skips, skip)
+				}
 			}
 		}
 	}
-	slices.Sort(groups)
-	return groups[:min(len(groups), maxListed)]
+	return skips
 }

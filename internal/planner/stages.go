@@ -2,21 +2,18 @@ package planner
 
 import (
 	"cmp"
-	"slices"
 
 	"pace-node/internal/fleet"
 )
 
-// This file keeps a change from a stage until the earlier stages are done with it. fleet.Order defines the stages.
+// This file has the rule of stages: a machine gets a change only while that change works in each earlier stage, unless
+// an operator has skipped that stage. fleet/stages.go says what "works" means. The rule has two parts:
 //
-// Say the order is [env=staging, db=yes]. stage1 is in staging, db1 is a database, and web1 is in the last stage.
-//   - web1 waits while stage1 or db1 applies the change, or is queued for it.
-//   - If stage1 is offline, db1 and web1 wait for it, unless another machine in staging has the change.
-//   - If stage1 is a canary that has run the change without success so far, they wait even then.
-//   - Once a machine of the last stage has run the change, web1 waits for no machine that is merely offline.
+//  1. A change that does not work there is left out, like a stopped one, and the machine's other changes go on.
+//  2. At the gate, a machine also waits while an earlier stage still applies one of its changes, or is queued for it.
 //
-// Nobody waits for a machine whose next attempt would not carry the change. That machine may itself wait for a stop
-// to end, which only a machine of a later stage can do.
+// Say the order is [env=staging], and staging has a database and two web servers. Production waits for the database
+// even if that is off or held. It does not wait for a web server that is off, if the other one has the change.
 
 // place is a machine's place in the order of its newest push.
 type place struct {
@@ -25,23 +22,38 @@ type place struct {
 	after int // how many stages follow
 }
 
-// stageKey names the machines of one stage that get one change.
-type stageKey struct {
-	change       fleet.Change
-	order, stage int
+// barrier is a stage that keeps a change from the later stages.
+type barrier struct {
+	change fleet.Change
+	order  fleet.Order
+	stage  int
+
+	groups []fleet.UnprovenGroup // where the change does not work
+	beyond map[string]int        // see fleet.Stages.GroupsBeyond
+
+	awaited *machine // the machine of the stage that explains the wait best; nil if the stage is empty
+	found   finding  // describes a machine that waits; explainBarriers sets it
 }
 
-// holdersKey gives each limited key its own holders, so that its scripts keep no change from other machines.
-type holdersKey struct {
-	stageKey
+// barrierKey names a change, and a place.order.
+type barrierKey struct {
+	change fleet.Change
+	order  int
+}
+
+// busyKey names the machines of one stage that get one change, under the pushes of one limited key or of none.
+type busyKey struct {
+	barrierKey
+	stage         int
 	limitedSigner string
 }
 
-// holders has the machines of one stage that later stages may have to wait for. It keeps one of each kind.
-type holders struct {
-	busy   *machine // it applies the change, or is queued for it
-	canary *machine // it has run the change as a canary, and has failed, fallen silent, or waits to reboot
-	absent *machine // it cannot start now
+// stages is what a plan has worked out about the orders. Each entry is added on first use.
+type stages struct {
+	orders        map[int]int             // place.order by the number of a push
+	members       map[int]*fleet.Stages   // by place.order
+	barriers      map[barrierKey]*barrier // nil for a change that may go to all stages
+	basisBarriers map[barrierKey]*barrier // the same from a Basis; read-only
 }
 
 // placeOf returns the place of m, whose newest push may be nil.
@@ -61,91 +73,101 @@ func (p *Plan) placeOf(m *fleet.Member, newest *fleet.Push) place {
 	return place{order: p.orders[newest.Number], stage: stage, after: len(newest.Order) - stage}
 }
 
-// noteStage records m for the later stages. Call it for a queued machine only after the gate has decided about it.
+// barrierFor returns the earlier stage that keeps c from m, or nil.
+func (p *Plan) barrierFor(c fleet.Change, m *machine) *barrier {
+	if m.stage == 0 {
+		return nil
+	}
+	b := p.firstBarrier(c, m)
+	if b == nil || b.stage >= m.stage {
+		return nil
+	}
+
+	isNothingNew := p.view.Runs(m.Member, c) || p.hasTried(m, c)
+	joinsItsGroup := m.Deployment.Push == 0 && b.beyond[m.group] >= m.stage
+	if isNothingNew || joinsItsGroup || p.isFirstByChoice(m, b) {
+		return nil
+	}
+	return b
+}
+
+// isFirstByChoice reports whether --canary sends m ahead of b. That holds only for the first machine with the push.
+func (p *Plan) isFirstByChoice(m *machine, b *barrier) bool {
+	if b.change != fleet.PushChange(m.newest.Number) || !m.isNamedBy(m.newest) {
+		return false
+	}
+	return len(b.beyond) == 0 && !p.worksSomewhere(fleet.PushChange(p.pushToProve(m, m.newest)))
+}
+
+// firstBarrier returns the earliest stage of m's order that c has yet to pass, or nil.
+func (p *Plan) firstBarrier(c fleet.Change, m *machine) *barrier {
+	key := barrierKey{c, m.order}
+	if b, isKnown := p.barriers[key]; isKnown {
+		return b
+	}
+	if b, isKnown := p.basisBarriers[key]; isKnown {
+		return b
+	}
+
+	order := m.newest.Order
+	if p.members[m.order] == nil {
+		p.members[m.order] = p.view.Stages(order)
+	}
+	members := p.members[m.order]
+
+	var b *barrier
+	if stage, groups := members.Reach(c); stage < len(order) {
+		b = &barrier{change: c, order: order, stage: stage, groups: groups, beyond: members.GroupsBeyond(c, stage)}
+	}
+	p.barriers[key] = b
+	return b
+}
+
+// skips reports whether m gets c without regard to the machine with this id, because an operator has skipped its stage.
+func (p *Plan) skips(m *machine, c fleet.Change, id string) bool {
+	for stage := range m.stage {
+		if !p.rollout.Skipped(c, m.newest.Order[stage]) {
+			continue
+		}
+		if other, isMember := p.view.Member(id); isMember && m.newest.Order.StageOf(&other) == stage {
+			return true
+		}
+	}
+	return false
+}
+
+// noteStage records m if it keeps its stage busy. Call it for a queued machine only after the gate has considered it.
 func (p *Plan) noteStage(m *machine) {
 	if m.after == 0 {
 		return
 	}
-	deployment := &m.Deployment
-	isRunning := deployment.State == fleet.AttemptRunning
-	isHeld := deployment.Hold.On || deployment.Unable == fleet.OptedOut
-
-	// A hold lets the others go on under the same conditions as within a stage; see noteAwaitedCanary.
-	mayBeBroken := (deployment.IsWaitingCanary() && !m.Answers) || (isRunning && !m.skippedByHold())
-	if isHeld && !mayBeBroken {
+	isRunning := m.Deployment.State == fleet.AttemptRunning && !m.skippedByHold()
+	hasPlace := m.status == queued && !p.needsOperator(m) && !p.isSlow(m)
+	if !isRunning && !hasPlace {
 		return
 	}
 
-	// To a new leader, a machine may only look offline. It must not lose its turn by that.
-	reconnects := p.facts.Settling && m.status == unavailable && !m.Answers
-	isBusy := isRunning || reconnects || (m.status == queued && !p.needsOperator(m) && !p.isProvenSlow(m))
-
-	note := func(part fleet.Part, push *fleet.Push) {
-		if isHeld && !m.hasBegun(part.Change) {
-			return
-		}
-		h := entry(p.holders, holdersKey{stageKey{part.Change, m.order, m.stage}, push.LimitedSigner()})
-		switch {
-		case isBusy:
-			h.busy = cmp.Or(h.busy, m)
-		case part.IsCanary() && m.hasBegun(part.Change):
-			h.canary = cmp.Or(h.canary, m)
-		default:
-			h.absent = cmp.Or(h.absent, m)
-		}
-	}
 	for _, part := range m.attempt.Carried {
-		note(part, m.push)
-	}
-	if m.status == applying {
-		for _, part := range m.next.Carried {
-			note(part, p.rollout.Push(m.next.Push))
+		key := busyKey{barrierKey{part.Change, m.order}, m.stage, m.push.LimitedSigner()}
+		if p.busyStages[key] == nil && !p.rollout.Skipped(part.Change, m.newest.Order[m.stage]) {
+			p.busyStages[key] = &barrier{change: part.Change, order: m.newest.Order, stage: m.stage, awaited: m}
 		}
 	}
 }
 
-// hasBegun reports whether the scripts of m may have run with c, which m lacks.
-func (m *machine) hasBegun(c fleet.Change) bool {
-	deployment := &m.Deployment
-	isUnfinished := deployment.State.Open() || deployment.RebootDue || deployment.State == fleet.AttemptNeedsReboot
-	return slices.Contains(deployment.FailedWith, c) || (isUnfinished && deployment.Carries(c))
-}
-
-// waitForStage returns the wait of m for the earliest stage that is not done with one of m's changes.
-func (p *Plan) waitForStage(m *machine) wait {
-	if m.skipsStages() {
-		return wait{}
+// busyStageBefore returns the earliest stage that is busy with one of the changes of m, which is queued, or nil.
+func (p *Plan) busyStageBefore(m *machine) *barrier {
+	if m.precedesStages() {
+		return nil
 	}
 
 	for stage := range m.stage {
 		for _, part := range m.attempt.Carried {
-			if holder := p.holderOf(stageKey{part.Change, m.order, stage}, m); holder != nil {
-				return wait{behindStage, holder}
+			key := barrierKey{part.Change, m.order}
+			underOwnKey := p.busyStages[busyKey{key, stage, m.push.LimitedSigner()}]
+			if b := cmp.Or(p.busyStages[busyKey{key, stage, ""}], underOwnKey); b != nil {
+				return b
 			}
-		}
-	}
-	return wait{}
-}
-
-// holderOf returns a machine of an earlier stage that keeps a change from m, or nil.
-func (p *Plan) holderOf(earlier stageKey, m *machine) *machine {
-	// Say web1 has a hotfix, and #3 releases its files to all machines. web1 has #3 at once, without passing the gate.
-	// So #3 has arrived in m's stage only if a success there also counts for m.
-	own := func(c fleet.Change) stageKey { return stageKey{c, m.order, m.stage} }
-	hasArrived := p.reached[own(earlier.change)] && p.provenIn[own(m.proofOf(earlier.change))]
-
-	for _, limitedSigner := range []string{"", m.push.LimitedSigner()} {
-		switch h := p.holders[holdersKey{earlier, limitedSigner}]; {
-		case h == nil:
-		case h.busy != nil:
-			return h.busy
-		case h.canary != nil:
-			return h.canary
-		case hasArrived:
-			// The change works in m's stage, so m waits for no absent machine. Otherwise a new laptop in staging
-			// would block a reinstalled server, weeks later.
-		case !p.reached[earlier]:
-			return h.absent
 		}
 	}
 	return nil

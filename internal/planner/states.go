@@ -12,7 +12,7 @@ import (
 // This file describes one machine for people. The words in it:
 //   - A recovery, with "pacectl recover", restarts a fleet that has lost most voters, and begins a new epoch.
 //     A machine has a stale epoch if it has not followed that recovery.
-//   - A change is left out of a machine's next attempt while that change is stopped.
+//   - A change is left out of a machine's next attempt while that change is stopped, or waits for an earlier stage.
 
 // State is a machine's state as "pacectl status" shows it. It is computed from the machine's latest attempt, its
 // health, its hold, and the delivery of the files from the helper program.
@@ -225,8 +225,10 @@ func (p *Plan) stateBeforeAttempt(m *machine) (State, string) {
 		return Blocked, deployment.Unable
 	case state != Unconfigured:
 		return state, cause
+	case !due && len(m.leftOut) > 0 && m.firstLeftOut().failure == nil:
+		return Outdated, p.view.NameOfChange(m.firstLeftOut().change) + " waits for an earlier stage"
 	case !due && len(m.leftOut) > 0:
-		return Outdated, p.view.NameOfChange(m.firstLeftOut()) + " is stopped"
+		return Outdated, p.view.NameOfChange(m.firstLeftOut().change) + " is stopped"
 	case !due && deployment.Lost():
 		return Blocked, "it keeps losing its bundle, so it waits. To end the wait, run: pacectl apply " + p.name(m.ID)
 	case m.Problem != "":
@@ -300,12 +302,6 @@ func (p *Plan) stateOfHelper(m *machine) (State, string) {
 		return Unconfigured, ""
 	}
 	return Outdated, "apply waits for the helper: it has not answered yet"
-}
-
-// firstLeftOut returns one of the changes in m.leftOut, which must not be empty.
-func (m *machine) firstLeftOut() fleet.Change {
-	lacks := m.lacks()
-	return lacks[slices.IndexFunc(lacks, func(c fleet.Change) bool { return m.leftOut[c] != nil })]
 }
 
 // deferralReason returns the latest reason that a deferred machine has given. The fleet's state has only the first

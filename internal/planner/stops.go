@@ -8,7 +8,7 @@ import (
 
 // This file decides whether failures keep a change from a machine. Plan.stopper is that decision, in three steps:
 //
-//  1. Only the failures that are relevant to this machine count; see Plan.warns.
+//  1. Only the failures that are relevant to this machine count; see Plan.warns and Plan.skips.
 //  2. One of them is enough if it is a canary's or a voter's.
 //  3. Otherwise their number must reach the limit. Failures with rack=1 and rack=2 add up, and can stop rack=3.
 //
@@ -42,9 +42,6 @@ func (p *Plan) gatherStops(wanted map[fleet.Change]bool) {
 	for i := range p.rollout.Failures {
 		failure := &p.rollout.Failures[i]
 		c := failure.Change
-		if m := p.byID[failure.ID]; failure.Excused && m != nil && !m.has(c) {
-			continue // m may still succeed with c. Until then, stages.go keeps c from the later stages.
-		}
 		p.failures[c] = append(p.failures[c], failure)
 		p.blamed[failure.ID] = max(p.blamed[failure.ID], failure.Attempt)
 
@@ -70,7 +67,7 @@ func (p *Plan) stopper(c fleet.Change, m *machine, group string, push *fleet.Pus
 	count := 0
 	var strictest *fleet.Failure
 	for _, failure := range p.counted[c.Family()] {
-		if !p.warns(failure, m, push) {
+		if !p.warns(failure, m, push) || p.skips(m, c, failure.ID) {
 			continue
 		}
 		count++
@@ -88,7 +85,7 @@ func (p *Plan) stopper(c fleet.Change, m *machine, group string, push *fleet.Pus
 func (p *Plan) decisiveFailure(c fleet.Change, m *machine, group string, push *fleet.Push) *fleet.Failure {
 	for _, failure := range p.failures[c] {
 		stops := failure.Stops == fleet.StopsAll || (failure.Stops == fleet.StopsGroup && failure.Group == group)
-		if stops && p.warns(failure, m, push) {
+		if stops && p.warns(failure, m, push) && !p.skips(m, c, failure.ID) {
 			return failure
 		}
 	}
@@ -104,8 +101,9 @@ func (p *Plan) warns(failure *fleet.Failure, m *machine, push *fleet.Push) bool 
 		return false
 	}
 
-	// A thief with a limited key could fail on purpose. So that counts only for the machines of that key's pushes.
-	return p.rollout.Heeds(m.Member, failure.Within)
+	// A thief with a limited key could fail on purpose. So that counts only for the machines of that key's pushes,
+	// and for later stages.
+	return p.view.HeedsFailure(m.Member, failure)
 }
 
 // isBlamed reports whether m's latest attempt counts against a change.

@@ -13,9 +13,28 @@ import (
 //   - m.pending has the changes that m has not succeeded with yet, apart from its push. m.lacks adds that push.
 //   - m.Deployment is m's past. Push is the push of its last success, and Begun lists the pushes that it has tried.
 //     FailedWith has the changes that its last failed attempt carried.
-//   - p.stopper returns the failure that stops a change, or nil.
+//   - A change is kept back from m if a failure stops it (stops.go), or an earlier stage has yet to pass it (stages.go).
 
-// chooseTarget sets m.push and m.attempt. It leaves m.push nil if m must wait for a stopped change, or has no push.
+// omission is a change that a machine lacks, with all that keeps it back.
+type omission struct {
+	change    fleet.Change
+	failure   *fleet.Failure // nil unless the change is stopped
+	barrier   *barrier       // nil unless it waits for an earlier stage
+	essential bool           // the machine can have no attempt without it
+}
+
+func (o omission) hasCause() bool { return o.failure != nil || o.barrier != nil }
+
+// omissionOf returns what keeps c from m, which would apply it with push. That may be nothing.
+func (p *Plan) omissionOf(c fleet.Change, m *machine, push *fleet.Push) omission {
+	return omission{change: c, failure: p.stopper(c, m, m.group, push), barrier: p.barrierFor(c, m)}
+}
+
+func (p *Plan) isKeptBack(c fleet.Change, m *machine, push *fleet.Push) bool {
+	return p.omissionOf(c, m, push).hasCause()
+}
+
+// chooseTarget sets m.push and m.attempt. It leaves m.push nil if m needs a change that is kept back, or has no push.
 func (p *Plan) chooseTarget(m *machine) {
 	if m.newest == nil || !m.newest.RunsOn(m.Member) {
 		return
@@ -30,15 +49,16 @@ func (p *Plan) chooseTarget(m *machine) {
 	for _, c := range m.pending {
 		optional := p.canDoWithout(m, c)
 		triesWithout := optional && nothingNewToTry
-		failure := p.stopper(c, m, m.group, push)
+		omitted := p.omissionOf(c, m, push)
 
 		// m may carry a stopped change that it has already tried, because that risks no other machine.
 		// But if every change that is not stopped has failed on m too, m tries without each optional stopped change.
-		if failure == nil || (p.hasTried(m, c) && !triesWithout) {
+		if !omitted.hasCause() || (p.hasTried(m, c) && !triesWithout) {
 			changes = append(changes, c)
 			continue
 		}
-		m.leaveOut(c, failure)
+		omitted.essential = !optional
+		m.leftOut = append(m.leftOut, omitted)
 		mustWait = mustWait || !optional
 	}
 	if mustWait {
@@ -77,7 +97,7 @@ func (p *Plan) chooseTarget(m *machine) {
 func (p *Plan) hasNothingNewToTry(m *machine, push *fleet.Push) bool {
 	hasReason := m.renews
 	for _, c := range m.lacks() {
-		if p.stopper(c, m, m.group, push) == nil {
+		if !p.isKeptBack(c, m, push) {
 			if !slices.Contains(m.Deployment.FailedWith, c) {
 				return false
 			}
@@ -111,12 +131,14 @@ func (p *Plan) canDoWithout(m *machine, c fleet.Change) bool {
 	return false // A machine never accepts an earlier label again, and deletes a removed secret at once.
 }
 
-// leaveOut notes that a failure keeps c from m.
-func (m *machine) leaveOut(c fleet.Change, failure *fleet.Failure) {
-	if m.leftOut == nil {
-		m.leftOut = map[fleet.Change]*fleet.Failure{}
-	}
-	m.leftOut[c] = failure
+// leavesOut reports whether c is kept back from m.
+func (m *machine) leavesOut(c fleet.Change) bool {
+	return slices.ContainsFunc(m.leftOut, func(o omission) bool { return o.change == c })
+}
+
+// firstLeftOut returns the entry of m.leftOut that best explains m's wait. There must be one.
+func (m *machine) firstLeftOut() omission {
+	return m.leftOut[max(slices.IndexFunc(m.leftOut, func(o omission) bool { return o.essential }), 0)]
 }
 
 // hasTried reports whether m has already run c. It may then run c again during a stop, which risks no other machine.
@@ -157,27 +179,33 @@ func (m *machine) awaitsFirstReboot() bool {
 }
 
 // choosePush returns the push that m should run, or nil if m must wait. That is normally m's newest push.
-// If a stop keeps the newest push from m, then m keeps the push that it tried last.
-// If m is new, or that push no longer selects m, then m gets the newest push that already works in its group.
 func (p *Plan) choosePush(m *machine) *fleet.Push {
-	newest := fleet.PushChange(m.newest.Number)
-	failure := p.stopper(newest, m, m.group, m.newest)
-	if failure == nil || p.hasTried(m, newest) {
+	omitted := p.omissionOf(fleet.PushChange(m.newest.Number), m, m.newest)
+	if !omitted.hasCause() || p.hasTried(m, omitted.change) {
 		return m.newest
 	}
 
-	m.leaveOut(newest, failure)
+	push := p.earlierPush(m)
+	omitted.essential = push == nil
+	m.leftOut = append(m.leftOut, omitted)
+	return push
+}
+
+// earlierPush returns what m runs while its newest push is kept back, or nil. m keeps the push that it tried last.
+// If m is new, or that push no longer selects m, then m gets the newest push that already works in its group.
+func (p *Plan) earlierPush(m *machine) *fleet.Push {
 	if m.awaitsFirstReboot() { // It has no push to keep, and refuses older ones.
 		return nil
 	}
 
 	// Pushes are listed newest first. m refuses any that is older than one it has begun, so the search ends there.
 	begun := m.Deployment.Begun
-	var proven *fleet.Push // the newest push so far that is not stopped, and that works in m's group
+	var proven *fleet.Push // the newest push so far that is not kept back, and that works in m's group
 	for i := range p.rollout.Pushes {
 		push := &p.rollout.Pushes[i]
 		c := fleet.PushChange(push.Number)
 		switch {
+		case push == m.newest:
 		case !push.Only.Selects(m.Member) || !push.RunsOn(m.Member): // Skip a push that is not for m.
 		case slices.Contains(begun, c):
 			// If m tried this push last, m keeps it. If m tried it earlier, m returns to it only for lack of a newer
@@ -186,7 +214,7 @@ func (p *Plan) choosePush(m *machine) *fleet.Push {
 				return push
 			}
 			return proven
-		case proven == nil && p.stopper(c, m, m.group, push) == nil:
+		case proven == nil && !p.isKeptBack(c, m, push):
 			if p.works(fleet.PushChange(p.pushToProve(m, push)), m.group, push) {
 				proven = push
 			}

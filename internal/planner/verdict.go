@@ -19,7 +19,7 @@ const (
 	Done    Progress = iota // every available machine has tried the change; offline machines get it later
 	NotNow                  // only deferred machines are left; they follow by themselves
 	Rolling                 // machines are applying the change, or are about to
-	Waiting                 // a canary or a voter does not answer; the rollout continues when it does
+	Waiting                 // for a canary, a voter or an earlier stage that cannot go on by itself
 	Stopped                 // by failures, in some groups or in all
 	Paused                  // by an operator
 )
@@ -71,10 +71,8 @@ type Verdict struct {
 	ResumeWith []string `json:"resume_with,omitempty"`
 	// Also has the other changes that this verdict stands for, because they wait for the same stop.
 	Also []string `json:"also,omitempty"`
-	// Stage is set while machines whose push has an order apply the change, are queued for it, or have stopped it.
+	// Stage is set while machines whose push has an order apply the change, wait for it, or have stopped it.
 	Stage *Stage `json:"stage,omitempty"`
-	// Untried has groups of earlier stages in which no machine has run the change, although a later stage has.
-	Untried []string `json:"untried,omitempty"`
 	// Busy is set while work for a pending machine is in progress, such as a script or a download.
 	Busy   bool            `json:"busy,omitempty"`
 	Counts map[Outcome]int `json:"counts"` // of machines
@@ -184,7 +182,6 @@ func (p *Plan) Verdict(q Question) Verdict {
 		prominent bool
 	}
 	listed := map[kind]int{}
-	passedBy := newUntried()
 	for member := range p.view.ReadMembers() {
 		m := p.machineOf(member)
 		concerned, replaced := p.concerns(q, changes, m)
@@ -203,7 +200,6 @@ func (p *Plan) Verdict(q Question) Verdict {
 			}
 		}
 		verdict.add(m, found)
-		passedBy.add(m, line)
 
 		// Canaries, voters and applying machines have their own room in the list, so others cannot crowd them out.
 		attemptCarriesChange := line.Attempt != 0
@@ -214,8 +210,7 @@ func (p *Plan) Verdict(q Question) Verdict {
 		}
 	}
 
-	verdict.Stage = p.describeTurn(&verdict)
-	verdict.Untried = passedBy.groups()
+	verdict.Stage = p.describeTurn(verdict.turn)
 	if verdict.Resume != "" {
 		verdict.ResumeWith = verdict.stoppedWith(p.Changes())
 	}
@@ -342,7 +337,7 @@ func (p *Plan) Changes() []Verdict {
 
 	list := make([]Verdict, 0, len(verdicts))
 	for _, verdict := range verdicts {
-		verdict.Stage = p.describeTurn(verdict)
+		verdict.Stage = p.describeTurn(verdict.turn)
 		list = append(list, *verdict)
 	}
 	slices.SortFunc(list, func(a, b Verdict) int {
@@ -353,13 +348,7 @@ func (p *Plan) Changes() []Verdict {
 
 // add counts one machine. found has the machine's outcome, and the reason for its delay if there is one.
 func (v *Verdict) add(m *machine, found finding) {
-	if found.outcome == OutcomePending || found.outcome == OutcomeDeferred {
-		v.turn.add(m)
-	}
-	if found.outcome == OutcomeStopped {
-		v.turn.addStopped(m)
-	}
-
+	v.turn.add(m, found)
 	v.Counts[found.outcome]++
 	v.note(found)
 }
@@ -420,3 +409,11 @@ func (v *Verdict) stoppedWith(changes []Verdict) (names []string) {
 
 // ResumeAll returns the arguments with which "pacectl rollout resume" ends the whole stop. v must have a Resume.
 func (v *Verdict) ResumeAll() []string { return append([]string{v.Resume}, v.ResumeWith...) }
+
+// SkipCommand returns the command that skips the stage which delays the change, or "" if there is no such delay.
+func (v *Verdict) SkipCommand() string {
+	if v.Stage == nil || v.Why == "" || v.Progress == Paused {
+		return ""
+	}
+	return v.Stage.Skip
+}

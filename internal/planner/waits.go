@@ -2,6 +2,7 @@ package planner
 
 import (
 	"cmp"
+	"slices"
 
 	"pace-node/internal/fleet"
 )
@@ -21,7 +22,7 @@ const (
 	noWait reason = iota
 
 	// The order of one change.
-	behindStage   // an earlier stage is not done
+	behindStage   // an earlier stage is still busy
 	behindCanary  // a canary applies, is about to, or waits to reboot
 	behindChosen  // the operator has chosen another machine as the first canary
 	behindLearner // voters follow the learners
@@ -41,8 +42,8 @@ const (
 
 // waitOf returns the first thing that is in m's way. An attempt carries all of its changes, so each can hold it up.
 func (p *Plan) waitOf(m *machine) wait {
-	if w := p.waitForStage(m); w.reason != noWait {
-		return w
+	if b := p.busyStageBefore(m); b != nil {
+		return wait{behindStage, b.awaited}
 	}
 	for _, part := range m.attempt.Carried {
 		if w := p.waitForOrder(m, part); w.reason != noWait {
@@ -75,7 +76,7 @@ func (p *Plan) waitForOrder(m *machine, part fleet.Part) wait {
 	// there count for #2. A machine in staging then looks at #2, and a machine in production needs a canary for #3.
 	worksNowhere := part.IsCanary() && !p.worksSomewhere(m.proofOf(part.Change))
 	for _, other := range p.canaries[part.Change] {
-		if !other.delays(m, part, worksNowhere) {
+		if !other.delays(m, part, worksNowhere) || other.needsStageOf(m) || p.skips(m, part.Change, other.ID) {
 			continue
 		}
 		// A canary that runs a limited key's push counts for m only if one of that key's pushes selects m.
@@ -86,7 +87,7 @@ func (p *Plan) waitForOrder(m *machine, part fleet.Part) wait {
 
 	// If the push's --canary names another machine, that machine tries the push first.
 	if part.Kind == fleet.OfPush && worksNowhere && !m.isNamedBy(m.push) {
-		if chosen := p.chosen[m.push.Number]; chosen != nil {
+		if chosen := p.chosen[m.push.Number]; chosen != nil && !p.skips(m, part.Change, chosen.ID) {
 			return wait{behindChosen, chosen}
 		}
 	}
@@ -95,17 +96,24 @@ func (p *Plan) waitForOrder(m *machine, part fleet.Part) wait {
 		return wait{}
 	}
 
-	// m is a voter, so it waits for flight.learner: any learner that applies this change, or is to do so first.
-	// flight.expected is a learner that can only start later, such as after a slow download.
+	// m is a voter, so it waits for any learner that applies this change, or is to do so first.
 	flight := p.flight(part.Change, m.push)
-	learner := flight.learner
+	learners := flight.learners
 	if worksNowhere { // A slow learner is still a better first canary than a voter.
-		learner = cmp.Or(learner, flight.expected)
+		learners = slices.Concat(flight.expected, learners)
 	}
-	if learner != nil {
-		return wait{behindLearner, learner}
+	for _, learner := range slices.Backward(learners) {
+		if !p.skips(m, part.Change, learner.ID) {
+			return wait{behindLearner, learner}
+		}
 	}
 	return wait{}
+}
+
+// needsStageOf reports whether c cannot reboot without another change, which m's earlier stage gets first.
+func (c canary) needsStageOf(m *machine) bool {
+	cannotReboot := c.waitsToReboot && c.push == nil
+	return cannotReboot && c.stage > 0 && c.newest.Order.Precedes(m.Member, c.Member)
 }
 
 // delays reports whether m must wait for the result of the canary c, which tries the change of part.
@@ -138,10 +146,23 @@ func (p *Plan) waitForRoom(m *machine) wait {
 	switch {
 	case p.isGroupFull(m):
 		return wait{reason: groupFull}
-	case p.pool(allGroups, m.push.Number).busy >= p.batch(m.push):
+	case p.busyInBatch(m) >= p.batch(m.push):
 		return wait{reason: batchFull}
 	}
 	return wait{}
+}
+
+// busyInBatch returns how many machines fill the batch of m's push. A stage that m skips does not count.
+// In a small fleet, one script that hangs in staging would otherwise fill the whole batch.
+func (p *Plan) busyInBatch(m *machine) int {
+	busy := p.pool(allGroups, m.push.Number).busy
+	for stage := range m.stage {
+		isSkipped := func(part fleet.Part) bool { return p.rollout.Skipped(part.Change, m.newest.Order[stage]) }
+		if slices.ContainsFunc(m.attempt.Carried, isSkipped) {
+			busy -= p.busyEarly[stagePool{m.push.Number, m.order, stage}]
+		}
+	}
+	return busy
 }
 
 // waitForQuorum returns the wait of a voter whose turn has come.

@@ -120,6 +120,7 @@ type host struct {
 
 	helped
 	download
+	witness
 
 	boots     int
 	stored    fleet.Bundle
@@ -158,8 +159,8 @@ func (h *host) kind() string {
 	return strings.Join(words, " ")
 }
 
-func with[V any](old map[string]V, key string, value V) map[string]V {
-	next := map[string]V{}
+func with[K comparable, V any](old map[K]V, key K, value V) map[K]V {
+	next := map[K]V{}
 	maps.Copy(next, old)
 	next[key] = value
 	return next
@@ -197,9 +198,11 @@ type world struct {
 	plan             *planner.Plan // the latest
 
 	hosts      []*host
-	pushes     []*push         // oldest first
-	order      []string        // of the next pushes
-	wentAhead  map[change]bool // it has worked on two machines of one kind in the last stage
+	pushes     []*push          // oldest first
+	order      []string         // of the next pushes
+	skipped    map[passage]bool // by an operator
+	passed     map[passage]bool // the push worked in that stage when a newer one came
+	wentAhead  map[change]bool  // it has worked on two machines of one kind in the last stage
 	secrets    map[string]*secret
 	latest     map[string]int    // the version of each secret's last value or removal
 	flaws      map[change]string // selects the machines on which a change makes the scripts fail
@@ -391,6 +394,7 @@ func (w *world) report(reports []fleet.Report) {
 	for chunk := range slices.Chunk(reports, fleet.MaxReports) {
 		for _, r := range chunk {
 			w.note("    %s: %s %s%s", r.ID, attemptStates[r.State], r.Error, r.Unhealthy)
+			w.host(r.ID).noteReport(r)
 		}
 		w.commit(fleet.Reported(chunk, w.now))
 	}
@@ -480,6 +484,7 @@ func (w *world) start(h *host) []fleet.Report {
 		h.floors = with(h.floors, r.push.only, r.push.number)
 		h.good = new(*h.good)
 		h.good.push = r.push
+		h.ran = with(h.ran, r.push.change, true)
 		return h.end(fleet.Report{State: fleet.AttemptApplied})
 	}
 	if h.skipsReady {
@@ -504,10 +509,17 @@ func (w *world) start(h *host) []fleet.Report {
 	if upgrade := upgradeOf(h.upgrade); slices.Contains(known.Pending, upgrade) && !known.Carries(upgrade) {
 		r = r.without(h.upgrade)
 	}
+	isRequest := func(part fleet.Part) bool { return part.Kind == fleet.OfApply }
+	if slices.Contains(h.awaited, h.request) && !slices.ContainsFunc(known.Carried, isRequest) {
+		r = r.without(h.request)
+	}
 
 	r.carried = slices.DeleteFunc(r.changes(), h.good.has)
 	r.certificate = h.certificate
 	w.checkRun(h, r)
+	for _, c := range r.carried {
+		h.ran = with(h.ran, c, true)
+	}
 	if h.failed && h.last.push == r.push && len(h.last.carried) > 1 && w.isBad(h.last) {
 		h.wasSpared = h.wasSpared || slices.ContainsFunc(h.last.carried, change.isOptional)
 	}
@@ -541,10 +553,12 @@ func (w *world) finish(h *host) []fleet.Report {
 	if h.rebootDue {
 		h.boots++
 	}
+	h.wasRerun = h.wasRerun || h.saidUnhealthy
 	h.rebootDue = false
 	h.failed = h.sick || w.isBad(h.last)
 
 	if !h.failed {
+		h.wasRerun = h.wasRerun && len(w.member(h).Deployment.Carried) == 0
 		h.good, h.lostGood, h.drifted = h.last, nil, false
 		h.stoppedBy = nil // Its own answer has just worked.
 		h.install()
@@ -562,7 +576,9 @@ func (w *world) finish(h *host) []fleet.Report {
 	}
 	h.failure = report
 	h.drifted = h.drifted || w.member(h).Deployment.Repair // Root counts it as unhealthy until check passes.
-	if h.good != nil && h.matches(h.good.push.only) {      // Otherwise root cannot revert.
+	h.unreverted = h.unreverted || !w.member(h).Deployment.Repair
+	if h.good != nil && h.matches(h.good.push.only) { // Otherwise root cannot revert.
+		h.unreverted = false
 		report.Serial = h.good.push.bundle().Serial
 	}
 	return h.end(report)

@@ -32,6 +32,10 @@ func (s *Service) Pause(ctx context.Context, from api.Sender, request api.PauseR
 // Resume ends a pause, or else lets stopped changes continue despite their failures.
 // It never does both, because a canary may have failed during the pause, without the operator noticing.
 func (s *Service) Resume(ctx context.Context, from api.Sender, request api.ResumeRequest) (api.Done, error) {
+	if request.Skip != "" {
+		return s.skip(ctx, from, request)
+	}
+
 	by := from.Key.String()
 	now := time.Now().Unix()
 	v := s.node.View()
@@ -80,6 +84,27 @@ func (s *Service) Resume(ctx context.Context, from api.Sender, request api.Resum
 		return fleet.Resume(c, by, now).WithLogin(request.Login)
 	})
 	return s.change(ctx, text+" The machines that failed try again.", commands...)
+}
+
+// skip lets one change go on without one stage.
+func (s *Service) skip(ctx context.Context, from api.Sender, request api.ResumeRequest) (api.Done, error) {
+	const hint = "To see which change waits for which stage, run: pacectl rollout"
+	if request.Change == "" || len(request.With) > 0 {
+		return api.Done{}, api.Refuse("a skip is for exactly one change", hint)
+	}
+	v := s.node.View()
+	skips := s.Plan(v).SkipsNamed(request.Change, request.Skip)
+	if len(skips) == 0 {
+		reason := fmt.Sprintf("no machine after a stage %.80q lacks a change %.80q", request.Skip, request.Change)
+		return api.Done{}, api.Refuse(reason, hint)
+	}
+
+	commands := slicesx.Map(skips, func(skip fleet.Skip) fleet.Command {
+		return fleet.AddSkip(skip, from.Key.String(), time.Now().Unix()).WithLogin(request.Login)
+	})
+	text := fmt.Sprintf("%s no longer waits for the stage %s. Other changes still do. %s",
+		v.NameOfChange(skips[0].Change), request.Skip, progressHint)
+	return s.change(ctx, text, commands...)
 }
 
 // failedChangesNamed returns the changes with failures that have a name. Push #43 may be given as 43.

@@ -37,6 +37,7 @@ const (
 // The result of a change and "pacectl rollout" give the same advice.
 const (
 	UndoPurpose  = "Push a fix, or roll back"
+	skipPurpose  = "If the change is good and cannot wait, skip that stage"
 	RebootAdvice = "Each machine reboots by itself once that disturbs nobody. You can also reboot it yourself."
 )
 
@@ -189,7 +190,11 @@ func (w *watcher) printProgress(verdict *api.Verdict) {
 		w.say("stage", stage.String())
 	}
 	if verdict.Why != "" && verdict.Result() == planner.Unfinished {
-		w.sayIfQuiet("why", "waiting: "+verdict.Why+". What may help: "+w.session.Hint(verdict.Remedy))
+		line := "waiting: " + verdict.Why + ". What may help: " + w.session.Hint(verdict.Remedy)
+		if skip := verdict.SkipCommand(); skip != "" && verdict.Busy { // Otherwise the result follows soon.
+			line += ". " + skipPurpose + ": " + w.session.Hint(skip)
+		}
+		w.sayIfQuiet("why", line)
 	}
 	if len(applying) > 0 {
 		w.sayIfQuiet("waiting", "done on "+reach(verdict)+"; waiting for "+ui.List(applying))

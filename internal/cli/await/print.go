@@ -107,10 +107,6 @@ func printVerdict(s *session.Session, t *ui.Text, c Change, verdict *api.Verdict
 		t.Line("%-9s %4d  %s", string(row.outcome), verdict.Counts[row.outcome], names)
 	}
 
-	for _, group := range verdict.Untried {
-		t.Line("No machine of the group %q has tried it, although that group is in an earlier stage.", group)
-	}
-
 	failed := listed(verdict, planner.OutcomeFailed)
 	for _, m := range failed[:min(len(failed), ui.MaxFailures)] {
 		t.Line("\n%s %s", ui.Bold(m.Name), s.Hint(describeTrouble(m)))
@@ -127,6 +123,9 @@ func printVerdict(s *session.Session, t *ui.Text, c Change, verdict *api.Verdict
 	switch {
 	case verdict.Why != "":
 		t.Line("")
+		if stage := verdict.Stage; stage != nil && stage.WaitsFor != "" {
+			t.Line("It is in %s.", stage.String())
+		}
 		PrintDelay(t, "", verdict.Verdict, suggest)
 	case len(failed) > 0:
 		t.Line("\n%s", suggest("To see why", commandToExplain(failed[0])))
@@ -254,6 +253,10 @@ func PrintDelay(t *ui.Text, indent string, verdict planner.Verdict, suggest func
 	default:
 		t.Line(indent+"Waiting: %s.", verdict.Why)
 		t.Line(indent+"It continues by itself when that changes. %s", suggest("What may help", verdict.Remedy))
+	}
+
+	if skip := verdict.SkipCommand(); skip != "" {
+		t.Line(indent+"%s", suggest(skipPurpose, skip))
 	}
 }
 

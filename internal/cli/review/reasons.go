@@ -38,7 +38,6 @@ func (p Proposal) Reasons(f *session.Fleet) (reasons []string) {
 			p.repeatsFailure(push),       // The same files have failed before.
 			p.repeatsRolledBack(f, push), // The same files were rolled back on other machines.
 			p.overridesOnly(f, push),     // It replaces a push that has another --only, and other files.
-			p.leavesUntried(push),        // It takes machines out of an unfinished push with an order.
 		)
 	}
 	return reasons
@@ -73,21 +72,6 @@ func (p Proposal) overridesOnly(f *session.Fleet, push api.Pushed) []string {
 	}
 	return sentence("This replaces %s on %s, a push of other files for %s.",
 		session.DescribePush(push), ui.Count(p.Replaces(push), "machine"), f.DescribeSelector(push.Only))
-}
-
-// Say #2 is for all machines, and staging has not tried it yet. If #3 replaces it only in staging, production has
-// nobody to wait for, and is the first to run #2.
-func (p Proposal) leavesUntried(push api.Pushed) []string {
-	if len(push.Order) == 0 || push.Outcome != api.PushRollingOut {
-		return nil
-	}
-	lacking := p.Count(func(c api.PushCount) bool { return c.Target == push.Number && c.Push != push.Number })
-	others := push.Targets - p.Replaces(push)
-	if lacking == 0 || others == 0 {
-		return nil
-	}
-	return sentence("#%d goes on for %s, and no longer waits until it works on the machines of this push. "+
-		"If #%[1]d is bad, replace it on all its machines.", push.Number, ui.Count(others, "other machine"))
 }
 
 func (r *Folder) undoesFix() (reasons []string) {

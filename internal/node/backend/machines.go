@@ -172,7 +172,8 @@ func (b *Backend) memberStatus(status *membership.Status, m *fleet.Member) api.M
 	out := api.MemberStatus{
 		ID: m.ID, Key: m.Key.String(), Name: m.Name, SharedName: status.Fleet.IsSharedName(m.Name),
 		Labels: m.Labels, Role: m.Role, Self: m.ID == b.Env.ID,
-		Platform: m.Platform, Version: m.Version, Endpoints: m.Endpoints, Provisioning: provisioningText(m.Provision),
+		Platform: m.Platform, Distribution: m.Distribution, Version: m.Version,
+		Endpoints: m.Endpoints, Provisioning: provisioningText(m.Provision),
 		ProvisioningError: m.Provision.LastError,
 		Arrived:           arrived, ApprovedAt: m.ApprovedAt, ApprovedMS: ageMS(m.ApprovedAt), ApprovedBy: m.ApprovedBy,
 		Status: api.Offline, HeardMS: api.MillisecondsSince(b.Manager.LastSeen(*m)),

@@ -131,30 +131,77 @@ func TestProductionWaitsForAStagingThatIsOff(t *testing.T) {
 		s.switchOff(s.stage)
 		output := s.pushFolder(s.version("v2", ""), withOrder, 1)
 		s.wantStarts()
-		s.wantLine(s.wantExit(s.pacectl("rollout"), 0), "stage 1", s.stage.Name)
+		for _, text := range []string{output, s.wantExit(s.pacectl("rollout"), 0)} {
+			s.wantLine(text, "stage 1", s.stage.Name, "db=yes env=staging web=yes")
+			s.Contains(text, "rollout resume 2 --skip=env=staging")
+		}
 
-		s.wantExit(s.pacectl(s.suggested(output, "hold")...), 0)
+		_, err := api.Resume.Call(s.Context(), s.db.limitedLogin, api.ResumeRequest{Change: "2", Skip: "env=staging"})
+		s.Refused(err)
+		for arguments, status := range map[string]int{
+			"1 --skip=env=staging": 4, "2 --skip=env=prod": 4,
+			"--skip=env=staging": 2, "2 --skip=": 2, "2 --skip=db=yes --skip=env=staging": 2,
+		} {
+			s.wantExit(s.pacectl(strings.Fields("rollout resume "+arguments)...), status)
+		}
+		s.wait(time.Minute)
+		s.wantStarts()
+
+		s.wantExit(s.pacectl(s.suggested(output, "rollout")...), 0)
 		s.wantState(planner.UpToDate, s.db, s.web1, s.web2)
 		s.wantStarts(s.db, s.web1, s.web2)
-		s.wantLine(s.pushFolder(s.version("v3", ""), withOrder, 0), "group", "env=staging", "tried")
+		s.wantLine(s.wantExit(s.pacectl("log"), 0), "#2", "env=staging", s.db.Name)
+
+		// A rollback waits too, and its advice keeps the order for the next password.
+		s.wantExit(s.pacectl(s.suggested(s.pushFolder(s.version("v3", ""), withOrder, 1), "rollout")...), 0)
+		s.wantState(planner.UpToDate, s.db, s.web1, s.web2)
+		s.wantStarts(s.db, s.web1, s.web2)
+		output = s.wantExit(s.startRollback("2"), 1)
+		s.wantExit(s.pacectl(s.suggested(output, "rollout")...), 0)
+		s.wantState(planner.UpToDate, s.db, s.web1, s.web2)
+		s.wantStarts(s.db, s.web1, s.web2)
+		s.setPassword("second", 1)
+		s.wantStarts()
 	})
 }
 
-func TestPushAsksBeforeItTakesStagingOutOfAnUnfinishedPush(t *testing.T) {
+func TestCommandsAskBeforeTheyTakeAStageAway(t *testing.T) {
+	runWithServers(t, func(s *servers) {
+		const notConfirmed, group = 2, `db=yes env=staging web=yes"`
+		label := func(status int, args ...string) string {
+			return s.wantExit(s.pacectl(append([]string{"label", "--key=" + s.key.File}, args...)...), status)
+		}
+		s.pushFolder(s.version("v1", ""), withOrder, 0)
+
+		s.wantExit(s.startPush(s.version("v2", "")), notConfirmed)
+		s.wantExit(s.startPush(s.version("v2", ""), "--order=db=yes"), notConfirmed)
+		s.wantExit(s.startPush(s.version("v2", ""), "--only=env=staging"), 0) // Staging waits for nobody.
+
+		label(notConfirmed, s.stage.Name, "db-")
+		label(0, s.stage.Name, "cache=yes")
+		label(0, s.web1.Name, "web-")
+		s.Contains(s.wantExit(s.pacectl("remove", s.stage.Name), notConfirmed), group)
+
+		// The new machine is the last of its group in staging when it takes a web server's place.
+		s.web2.Stop()
+		s.wait(3 * time.Minute)
+		fresh := s.add(sim.Named("fresh"))
+		s.label(s.key, 0, "fresh", "env=staging", "role=mail")
+		s.Contains(s.replace(0, s.web2.ID(), fresh.ID()), `env=staging role=mail"`)
+	})
+}
+
+func TestPushForStagingDoesNotReleaseAnUnfinishedPush(t *testing.T) {
 	runWithServers(t, func(s *servers) {
 		s.pushFolder(s.version("v1", ""), withOrder, 0)
 		s.wantStarts(s.stage, s.db, s.web1, s.web2)
 		s.wantExit(s.pacectl("rollout", "pause"), 0)
 		s.pushFolder(s.version("v2", ""), withOrder, 1)
 
-		const notConfirmed = 2
-		s.wantExit(s.startPush(s.version("v3", ""), "--only=env=staging"), notConfirmed)
+		s.pushFolder(s.version("v3", ""), withOrder, 1, "--only=env=staging")
 		s.wantExit(s.pacectl("rollout", "resume"), 0)
-		s.wantState(planner.UpToDate, s.hosts...)
-		s.wantStarts(s.stage, s.db, s.web1, s.web2)
-
-		// Control: once the push is finished, there is no question.
-		s.wantExit(s.startPush(s.version("v3", ""), "--only=env=staging"), 0)
+		s.wait(15 * time.Minute)
+		s.wantStarts(s.stage)
 	})
 }
 

@@ -526,5 +526,12 @@ func (s *scenario) remedyIn(status api.FleetStatus) []string {
 			return []string{"apply", m.ID}
 		}
 	}
+
+	// An earlier stage may be empty, have another push, or have been unhealthy until a repair.
+	for _, verdict := range status.Rollout.Changes {
+		if skip := verdict.SkipCommand(); skip != "" && verdict.Progress == planner.Waiting {
+			return s.suggested(skip, "rollout")
+		}
+	}
 	return nil
 }

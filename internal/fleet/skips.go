@@ -1,0 +1,48 @@
+package fleet
+
+import (
+	"cmp"
+	"slices"
+
+	"pace-node/internal/format/selector"
+)
+
+// maxSkips limits Rollout.Skips. Beyond it, the oldest is forgotten.
+const maxSkips = 256
+
+// maxSkippedStage limits Skip.Stage: the words of a selector, and the spaces between them.
+const maxSkippedStage = selector.MaxBytes + selector.MaxWords
+
+// Skip is an operator's permission for one change to go on without one stage.
+// The change's failures in that stage stay recorded, so it may still be stopped there.
+type Skip struct {
+	Change Change `json:"change"`
+	Stage  string `json:"stage"` // its selector
+}
+
+// Skipped reports whether an operator has let c go on without a stage.
+func (r *Rollout) Skipped(c Change, stage Stage) bool {
+	return slices.ContainsFunc(r.Skips, func(s Skip) bool { return s.Change == c && s.Stage == stage.Only.String() })
+}
+
+// AddSkip records a skip.
+func AddSkip(skip Skip, by string, at int64) Command {
+	return Command{Kind: KindSkip, Change: skip.Change, Value: skip.Stage, By: by, At: at}
+}
+
+func applySkip(ch *change, c *Command) *refusal {
+	skip := Skip{Change: c.Change, Stage: c.Value}
+	if refused := cmp.Or(skip.Change.check(), checkText("stage", skip.Stage, maxSkippedStage)); refused != nil {
+		return refused
+	}
+	r := ch.editRollout()
+	if r == nil {
+		return refuse(hintRollout, "no bundle was pushed")
+	}
+
+	skips := append(without(r.Skips, func(old Skip) bool { return old == skip }), skip)
+	r.Skips = skips[max(len(skips)-maxSkips, 0):]
+	ch.endStop(r, r.stopping(func(f Failure) bool { return f.Change.Family() == skip.Change.Family() }), nil)
+	ch.audit("skip", "", ch.NameOfChange(skip.Change)+" without the stage "+skip.Stage)
+	return nil
+}

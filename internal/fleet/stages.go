@@ -1,0 +1,233 @@
+package fleet
+
+import (
+	"maps"
+	"slices"
+)
+
+// This file decides whether a change works in a stage. planner/stages.go keeps it from the later stages until then.
+//
+// A change works in a stage if it works in each group there that it is for. It works in a group if a machine there has
+// it, and most of those that have it are healthy. Why a machine lacks the change never matters. So no hold, absence,
+// resume or stop can open a stage.
+
+// Stages has the members of one view, by their stage in one order. It is not safe for concurrent use.
+type Stages struct {
+	view    *View
+	order   Order
+	members [][]*Member
+	byLabel []map[Change][]*Member // for each stage; candidates fills it
+}
+
+// Stages sorts the members into the stages of an order. v must have a rollout.
+func (v *View) Stages(order Order) *Stages {
+	count := len(order) + 1
+	s := &Stages{view: v, order: order, members: make([][]*Member, count), byLabel: make([]map[Change][]*Member, count)}
+	for m := range v.ReadMembers() {
+		stage := order.StageOf(m)
+		s.members[stage] = append(s.members[stage], m)
+	}
+	return s
+}
+
+// UnprovenGroup is a group in which a change does not work.
+type UnprovenGroup struct {
+	Name    string
+	Awaited []*Member // they lack the change, or are unhealthy with it; never empty
+}
+
+// Reach returns the first stage in which c does not work and which c may not skip, or else the last stage.
+// c may go to that stage, and no further. groups says where in that stage c does not work, unless it has no machine.
+func (s *Stages) Reach(c Change) (stage int, groups []UnprovenGroup) {
+	// An empty stage has tested nothing. But a label must be able to fill that stage.
+	needsMachine := c.Kind == OfPush || c.Kind == OfSecret
+
+	for stage := range s.order {
+		if s.view.Rollout().Skipped(c, s.order[stage]) {
+			continue
+		}
+		groups := s.unprovenGroups(c, stage)
+		if len(groups) > 0 || (needsMachine && len(s.members[stage]) == 0) {
+			return stage, groups
+		}
+	}
+	return len(s.order), nil
+}
+
+// unprovenGroups returns the groups of a stage that c is for, and in which it does not work, sorted by name.
+func (s *Stages) unprovenGroups(c Change, stage int) (groups []UnprovenGroup) {
+	lead := map[string]int{} // by group: the healthy machines with c, less the unhealthy ones
+	awaited := map[string][]*Member{}
+	for _, m := range s.candidates(c, stage) {
+		group := m.Group()
+		runs := s.view.Runs(m, c)
+		isHealthy := m.Deployment.countsAsHealthy()
+
+		switch {
+		case runs && isHealthy && m.Deployment.hasRunIn(group):
+			lead[group]++
+		case s.isFor(c, m, stage):
+			awaited[group] = append(awaited[group], m)
+			if runs && !isHealthy {
+				lead[group]--
+			}
+		}
+	}
+
+	for _, group := range slices.Sorted(maps.Keys(awaited)) {
+		if lead[group] <= 0 {
+			groups = append(groups, UnprovenGroup{Name: group, Awaited: awaited[group]})
+		}
+	}
+	return groups
+}
+
+// GroupsBeyond returns the groups that already run c in a later stage than this one, each with its latest such stage.
+func (s *Stages) GroupsBeyond(c Change, stage int) map[string]int {
+	groups := map[string]int{}
+	for later := stage + 1; later < len(s.members); later++ {
+		for _, m := range s.candidates(c, later) {
+			if !s.view.Runs(m, c) {
+				continue
+			}
+			if group := m.Group(); m.Deployment.hasRunIn(group) {
+				groups[group] = later
+			}
+		}
+	}
+	return groups
+}
+
+// candidates returns the members of a stage that c may concern.
+// Labels have an index, because thousands of machines may each get another value at once.
+func (s *Stages) candidates(c Change, stage int) []*Member {
+	if !c.setsLabel() {
+		return s.members[stage]
+	}
+
+	if s.byLabel[stage] == nil {
+		index := map[Change][]*Member{}
+		for _, m := range s.members[stage] {
+			for key, value := range m.Labels {
+				label := Change{Kind: OfLabel, Name: key, Value: value}
+				index[label] = append(index[label], m)
+			}
+		}
+		s.byLabel[stage] = index
+	}
+	return s.byLabel[stage][c]
+}
+
+func (c Change) setsLabel() bool { return c.Kind == OfLabel && c.Value != "" }
+
+// isFor reports whether m, which is one of the candidates of a stage, should show that c works.
+func (s *Stages) isFor(c Change, m *Member, stage int) bool {
+	r := s.view.Rollout()
+	newest := r.NewestFor(m)
+
+	switch {
+	case newest == nil:
+		return false
+	case c.Kind == OfPush:
+		push := r.Push(int(c.Number))
+		hasMovedOn := newest.FilesPush != push.FilesPush && stage < push.Passed && push.Order.Equal(s.order)
+		return push.Only.Selects(m) && push.RunsOn(m) && !hasMovedOn
+	case !newest.RunsOn(m):
+		return false
+	case c.Kind == OfSecret:
+		return s.view.SecretOf(c).Selects(m.ID, m.Labels)
+	}
+	return c.setsLabel() || s.view.Has(m, c) || slices.Contains(m.Deployment.Pending, c)
+}
+
+// Runs reports whether m's last success had all that c brings. m may be unhealthy.
+// Unlike Has, it accepts another push with the same files, and any removal or request that m does not lack.
+func (v *View) Runs(m *Member, c Change) bool {
+	deployment := &m.Deployment
+	switch {
+	case c.Kind == OfPush:
+		push := v.Rollout().Push(int(c.Number))
+		return push != nil && deployment.FilesPush == push.FilesPush
+	case c.Kind == OfSecret, c.setsLabel():
+		return v.Has(m, c)
+	}
+	return deployment.Push != 0 && !slices.Contains(deployment.Pending, c)
+}
+
+// countsAsHealthy reports whether the later stages may rely on the machine. After a failed revert, Serial is 0.
+func (d *Deployment) countsAsHealthy() bool {
+	return d.Unhealthy == "" && !d.WasUnhealthy && d.Serial != 0
+}
+
+// hasRunIn reports whether the machine's last success was in group, which is its present one.
+// A web server that has only just been labelled role=db proves nothing about databases.
+func (d *Deployment) hasRunIn(group string) bool {
+	if d.Clean() {
+		return d.SucceededIn == group
+	}
+	return !d.Lacks(OfLabel) // A later attempt has erased SucceededIn, but a new label would still be pending.
+}
+
+// noteRerun updates m's WasUnhealthy. Call it when an attempt has a result, before m's new health is recorded.
+//
+// Say a push leaks memory, and staging's check fails hours later. A renewal restarts the service, and check passes
+// again. Production must still not get that push.
+func (ch *change) noteRerun(r *Rollout, m *Member) {
+	switch deployment := &m.Deployment; {
+	case len(deployment.Carried) > 0:
+		deployment.WasUnhealthy = deployment.WasUnhealthy && deployment.State != AttemptApplied
+	case deployment.Unhealthy != "" && !deployment.Adopt && r.goesEarly(m):
+		deployment.WasUnhealthy = deployment.WasUnhealthy || ch.isAwaited(m)
+	}
+}
+
+// isAwaited reports whether a machine of a later stage than m's lacks a change.
+func (v *View) isAwaited(m *Member) bool {
+	for other := range v.ReadMembers() {
+		newest := v.Rollout().NewestFor(other)
+		if newest == nil || !newest.RunsOn(other) {
+			continue
+		}
+		lacksChange := other.Deployment.Push != newest.Number || len(other.Deployment.Pending) > 0
+		if lacksChange && newest.Order.Precedes(m, other) {
+			return true
+		}
+	}
+	return false
+}
+
+// goesEarly reports whether some machine's order may put m in an earlier stage. m's own push need not have that order.
+func (r *Rollout) goesEarly(m *Member) bool {
+	for i := range r.Pushes {
+		if r.Pushes[i].Order.StagesAfter(m) > 0 {
+			return true
+		}
+		if len(r.Pushes[i].Only) == 0 { // It has replaced all older pushes.
+			break
+		}
+	}
+	return false
+}
+
+// pushesBefore returns a copy of the pushes, with Passed up to date for those that lose machines to next.
+func (v *View) pushesBefore(next *Push) []Push {
+	r := v.Rollout()
+	if r == nil {
+		return nil
+	}
+
+	replacedFiles := map[int]bool{}
+	for m := range v.ReadMembers() {
+		if old := r.NewestFor(m); old != nil && next.Only.Selects(m) {
+			replacedFiles[old.FilesPush] = true
+		}
+	}
+
+	pushes := slices.Clone(r.Pushes)
+	for i, push := range pushes {
+		if replacedFiles[push.FilesPush] && len(push.Order) > 0 {
+			pushes[i].Passed, _ = v.Stages(push.Order).Reach(PushChange(push.Number))
+		}
+	}
+	return pushes
+}
