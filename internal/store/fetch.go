@@ -54,7 +54,7 @@ func (s *Store) Lacks(b fleet.Bundle) (lack Lack, _ error) {
 				continue
 			}
 			seen.add(piece)
-			if state, present := s.look(piece); !present {
+			if state, present := s.keepAndStat(piece); !present {
 				lack.Absent = append(lack.Absent, piece)
 			} else if isVoter && state != confirmed {
 				lack.unverified = append(lack.unverified, piece)
@@ -195,7 +195,7 @@ func (s *Store) download(ctx context.Context, b fleet.Bundle, lack Lack, from So
 		before := len(lack.Absent)
 		err := tryVoters(s.voters(), from.Voters, func(id string) error {
 			err := s.fetchPieces(ctx, b, lack, s.cfg.AskVoter(id))
-			for len(lack.Absent) > 0 && s.has(lack.Absent[0]) {
+			for len(lack.Absent) > 0 && s.keepIfPresent(lack.Absent[0]) {
 				lack.Absent = lack.Absent[1:]
 			}
 			return err
@@ -250,7 +250,7 @@ func (s *Store) fetchPieces(ctx context.Context, b fleet.Bundle, lack Lack, ask 
 			return err
 		}
 		defer end()
-		if s.has(piece) {
+		if s.keepIfPresent(piece) {
 			s.advance(b, int64(piece.Size))
 			return nil
 		}

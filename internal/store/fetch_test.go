@@ -87,7 +87,7 @@ func TestWrongPieceIsNeverStored(t *testing.T) {
 	b := voter.offer(file)
 
 	damage(t, voter.path(signed.PieceOf(file)))
-	if err := learner.fetch(b); !errors.Is(err, ErrNoCopy) || learner.has(signed.PieceOf(file)) {
+	if err := learner.fetch(b); !errors.Is(err, ErrNoCopy) || learner.keepIfPresent(signed.PieceOf(file)) {
 		t.Fatalf("the wrong file was accepted: %v", err)
 	}
 	if _, err := voter.Serve(Part{Piece: signed.PieceOf(file), Size: 1}); err == nil || voter.Left(b) == 0 {
@@ -229,7 +229,7 @@ func TestNeighbourCannotPlantAPiece(t *testing.T) {
 			err := learner.Fetch(t.Context(), wanted, learner.Neighbour(ask, false), 0)
 
 			isHonest := name == "honest"
-			if errors.Is(err, ErrNeighbour) == isHonest || learner.has(target) != isHonest {
+			if errors.Is(err, ErrNeighbour) == isHonest || learner.keepIfPresent(target) != isHonest {
 				t.Errorf("%s: got the error %v", name, err)
 			}
 		}

@@ -105,9 +105,9 @@ func (s *Store) isVoter() bool { return s.cfg.IsVoter != nil && s.cfg.IsVoter() 
 
 func (s *Store) path(piece signed.Piece) string { return filepath.Join(s.cfg.Dir, piece.Name()) }
 
-// look reports whether a piece's file is there, and is not known to be damaged. It does not read the file.
-// A sweep that is running leaves the piece alone from then on.
-func (s *Store) look(piece signed.Piece) (state pieceState, present bool) {
+// keepAndStat protects a piece from a sweep that is running, so that the caller can rely on the result.
+// It then reports whether the piece's file is there, and is not known to be damaged. It does not read the file.
+func (s *Store) keepAndStat(piece signed.Piece) (state pieceState, present bool) {
 	s.mu.Lock()
 	state = s.states[keyOf(piece)]
 	if s.inUse != nil {
@@ -119,8 +119,9 @@ func (s *Store) look(piece signed.Piece) (state pieceState, present bool) {
 	return state, err == nil && info.Size() == int64(piece.Size) && state != damaged
 }
 
-func (s *Store) has(piece signed.Piece) bool {
-	_, present := s.look(piece)
+// keepIfPresent is keepAndStat for a caller that does not need the state.
+func (s *Store) keepIfPresent(piece signed.Piece) bool {
+	_, present := s.keepAndStat(piece)
 	return present
 }
 
@@ -206,7 +207,7 @@ func (s *Store) MarkUnverified() {
 
 // confirm verifies and syncs a piece that is on the disk. A missing or damaged piece is no error.
 func (s *Store) confirm(piece signed.Piece) error {
-	if state, _ := s.look(piece); state != unverified { // Another bundle has it too.
+	if state, _ := s.keepAndStat(piece); state != unverified { // Another bundle has it too.
 		return nil
 	}
 	_, err := s.Read(piece)
@@ -225,7 +226,7 @@ func (s *Store) confirm(piece signed.Piece) error {
 // Put stores a piece of a bundle that the store holds. The caller has verified that data is the piece's content.
 // The error is a *durable.NoRoomError if the disk is short of space, or ErrInterrupted if the bundle was given up.
 func (s *Store) Put(b fleet.Bundle, piece signed.Piece, data []byte) error {
-	if s.has(piece) {
+	if s.keepIfPresent(piece) {
 		return nil
 	}
 	isLarge := int(piece.Size) > cut.Small.Max
@@ -301,7 +302,7 @@ func (s *Store) Serve(part Part) ([]byte, error) {
 	if err != nil {
 		return nil, err
 	}
-	if state, _ := s.look(part.Piece); state == damaged {
+	if state, _ := s.keepAndStat(part.Piece); state == damaged {
 		return nil, errNoPiece
 	}
 	return data, nil
