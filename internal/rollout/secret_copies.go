@@ -93,9 +93,9 @@ func (s *Service) signedFile(ctx context.Context, secret fleet.Secret) (string, 
 	return string(document), err
 }
 
-// CollectSecrets reads each value, and fetches those that are missing or damaged. The leader calls it before it demotes
+// RepairSecrets reads each value, and fetches those that are missing or damaged. The leader calls it before it demotes
 // a voter, which may have the only good copy. It returns the first failure.
-func (s *Service) CollectSecrets(ctx context.Context) (failure error) {
+func (s *Service) RepairSecrets(ctx context.Context) (failure error) {
 	for _, secret := range s.node.View().Secrets() {
 		if !secret.Removed() {
 			_, err := s.signedFile(ctx, secret)

@@ -170,7 +170,7 @@ func (t *Term) prepareDemotion(ctx context.Context) {
 	ctx, cancel := context.WithTimeout(ctx, membership.CallTimeout)
 	defer cancel()
 
-	if err := t.rollout.CollectSecrets(ctx); err != nil {
+	if err := t.rollout.RepairSecrets(ctx); err != nil {
 		t.manager.Env.Log.Warn("The leader lacks a secret: " + err.Error())
 	}
 }

@@ -35,8 +35,8 @@ type Finder interface {
 
 // Rollout is what a leader needs from package rollout.
 type Rollout interface {
-	// CollectSecrets copies to this machine the secrets that only other voters hold, so that a demotion loses none.
-	CollectSecrets(context.Context) error
+	// RepairSecrets copies to this machine the secrets that only other voters hold, so that a demotion loses none.
+	RepairSecrets(context.Context) error
 	// CheckResume fails if the rollout's pause must not end yet.
 	CheckResume(*fleet.View) error
 }

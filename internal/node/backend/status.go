@@ -178,9 +178,8 @@ func (b *Backend) repairFiles(ctx context.Context) {
 	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
 
-	// Both calls verify this voter's files, and fetch the missing or damaged ones from other machines.
-	_ = b.Rollout.CollectSecrets(ctx)
-	_ = b.Bundles.Collect(ctx)
+	_ = b.Rollout.RepairSecrets(ctx)
+	_ = b.Bundles.RepairRequired(ctx)
 }
 
 // LogStart logs the first lines, which name every address that the node listens on.

@@ -170,8 +170,8 @@ func (s *Store) ServePart(payload []byte) ([]byte, error) {
 	return store.Encode(data), nil
 }
 
-// Collect verifies the files of the required pushes now, and fetches those that are missing or damaged.
-func (s *Store) Collect(ctx context.Context) (failure error) {
+// RepairRequired verifies the files of the required pushes now, and fetches those that are missing or damaged.
+func (s *Store) RepairRequired(ctx context.Context) (failure error) {
 	for _, push := range s.Kept() {
 		if push.Required {
 			_, err := s.OpenFile(ctx, push.Bundle)
