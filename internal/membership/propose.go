@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"pace-node/internal/api"
+	"pace-node/internal/api/metrics"
 	"pace-node/internal/fleet"
 	"pace-node/internal/fleet/consensus"
 )
@@ -30,7 +31,9 @@ func (m *Manager) Propose(ctx context.Context, command fleet.Command) (fleet.Res
 
 	ctx, cancel := context.WithTimeout(ctx, ProposeTimeout)
 	defer cancel()
+	began := time.Now()
 	result, err := status.Replica.Raft.Apply(ctx, command)
+	m.Env.Metrics.Observe(metrics.ConsensusCommitSeconds, time.Since(began))
 
 	// The Status has a copy of the fleet's state and of who leads. Update that copy now, before the caller reads it.
 	statusIsStale := m.View() != status.Replica.View() || errors.Is(err, consensus.ErrNotLeader)

@@ -94,6 +94,8 @@ var (
 		"1 while this node leads.")
 	ConsensusCommits = counter("pace_consensus_commits_total",
 		"Entries committed while this node was a voter.")
+	ConsensusCommitSeconds = histogram("pace_consensus_commit_seconds",
+		"Time that the leader has waited for a change to commit, or to fail.")
 	// A lease is the fencing token that the leader sends with each step of provisioning.
 	LeasesRefused = counter("pace_leases_refused_total",
 		"Provisioning steps that this machine refused, because their lease had expired.")

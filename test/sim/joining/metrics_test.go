@@ -45,6 +45,7 @@ func TestMetricsFollowAJoin(t *testing.T) {
 		s.Now(c.Counts("pace_follow_snapshots_total", 1), c.Counts("pace_follow_lag", 0))
 
 		s.Equal(a.Increase("pace_consensus_commits_total", func() { s.Must(a.Write(9)) }), 1)
+		s.Equal(a.Increase("pace_consensus_commit_seconds_count", func() { s.Must(a.Write(10)) }), 1)
 		s.Soon(c.Counts("pace_fleet_revision", float64(a.View().Revision())))
 	})
 }
