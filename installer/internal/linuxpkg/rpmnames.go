@@ -7,30 +7,48 @@ import (
 	"encoding/hex"
 	"errors"
 	"fmt"
-	"strconv"
 
 	"github.com/klauspost/compress/zstd"
 )
 
-// The layout of RPM format 4.
+// An rpm of format 4 has a lead, a signature header, a main header, and a compressed cpio archive.
 const (
-	rpmLead        = 96 // obsolete bytes before the signature header
-	rpmIntro       = 16 // magic and two counts
-	rpmEntry       = 16 // tag, type, offset, count
-	rpmSize        = 1000
-	rpmSHA256      = 273
-	rpmPayloadSum  = 5092
+	rpmLead      = 96 // the size of the lead, which is obsolete
+	rpmAlignment = 8  // the main header starts at a multiple of this
+)
+
+// The tags of the values that depend on the archive.
+const (
+	rpmSize       = 1000
+	rpmSHA256     = 273
+	rpmPayloadSum = 5092
+)
+
+// The types of those values.
+const (
 	rpmInt32       = 4
 	rpmString      = 6
 	rpmStringArray = 8
-
-	cpioMagic = "070701" // SVR4's, without checksums
-	cpioHead  = 110      // magic and thirteen numbers of eight digits
-	cpioEnd   = "TRAILER!!!"
 )
 
+// rpmIntro starts a header. The entries follow, and then their data.
+type rpmIntro struct {
+	Magic    [4]byte
+	_        [4]byte
+	Entries  uint32
+	DataSize uint32
+}
+
+// rpmEntry describes the values of one tag.
+type rpmEntry struct {
+	Tag    uint32
+	Type   uint32
+	Offset uint32 // from the start of the header's data
+	Count  uint32
+}
+
 var (
-	rpmMagic = []byte{0x8e, 0xad, 0xe8, 1}
+	rpmMagic = [4]byte{0x8e, 0xad, 0xe8, 1}
 
 	// ErrRPM means that an rpm does not have nfpm's usual layout.
 	ErrRPM = errors.New("unexpected rpm layout")
@@ -43,7 +61,7 @@ func relativeNames(rpm []byte) ([]byte, error) {
 	if err != nil {
 		return nil, err
 	}
-	header, err := rpmHeader(rpm, (signature.end+7)/8*8)
+	header, err := rpmHeader(rpm, roundUp(signature.end, rpmAlignment))
 	if err != nil {
 		return nil, err
 	}
@@ -81,35 +99,44 @@ func relativeNames(rpm []byte) ([]byte, error) {
 	return append(out, packed...), nil
 }
 
-// rpmPart holds the offsets of a header.
-type rpmPart struct{ start, entries, data, end int }
+// rpmPart is a header of an rpm.
+type rpmPart struct {
+	start, data, end int // offsets in the file
+	entries          []rpmEntry
+}
 
+// rpmHeader reads the header at an offset.
 func rpmHeader(rpm []byte, start int) (*rpmPart, error) {
-	if len(rpm) < start+rpmIntro || !bytes.Equal(rpm[start:start+len(rpmMagic)], rpmMagic) {
+	rest := bytes.NewReader(rpm[min(start, len(rpm)):])
+	var intro rpmIntro
+	if err := binary.Read(rest, binary.BigEndian, &intro); err != nil || intro.Magic != rpmMagic {
 		return nil, fmt.Errorf("%w: no header at %d", ErrRPM, start)
 	}
-	entries, size := binary.BigEndian.Uint32(rpm[start+8:]), binary.BigEndian.Uint32(rpm[start+12:])
-	p := &rpmPart{start: start, entries: start + rpmIntro}
-	if uint64(entries)*rpmEntry+uint64(size) > uint64(len(rpm)-p.entries) {
+	entriesSize := int64(intro.Entries) * int64(binary.Size(rpmEntry{}))
+	if entriesSize+int64(intro.DataSize) > int64(rest.Len()) {
 		return nil, fmt.Errorf("%w: the header at %d is longer than the file", ErrRPM, start)
 	}
-	p.data = p.entries + int(entries)*rpmEntry
-	p.end = p.data + int(size)
-	return p, nil
+
+	entries := make([]rpmEntry, intro.Entries)
+	if err := binary.Read(rest, binary.BigEndian, entries); err != nil {
+		return nil, err
+	}
+	data := len(rpm) - rest.Len()
+	return &rpmPart{start: start, data: data, end: data + int(intro.DataSize), entries: entries}, nil
 }
 
 // find returns the offset of a tag's only value, and checks its type and length.
 func (p *rpmPart) find(rpm []byte, tag, kind uint32, length int) (int, error) {
-	for at := p.entries; at < p.data; at += rpmEntry {
-		number := func(i int) uint32 { return binary.BigEndian.Uint32(rpm[at+4*i:]) }
-		if number(0) != tag {
+	for _, entry := range p.entries {
+		if entry.Tag != tag {
 			continue
 		}
-		offset := uint64(number(2))
-		if number(1) != kind || number(3) != 1 || uint64(p.data)+offset+uint64(length) > uint64(p.end) {
+		fits := int64(entry.Offset)+int64(length) <= int64(p.end-p.data)
+		if entry.Type != kind || entry.Count != 1 || !fits {
 			return 0, fmt.Errorf("%w: tag %d has the wrong type", ErrRPM, tag)
 		}
-		value := p.data + int(offset)
+
+		value := p.data + int(entry.Offset)
 		if kind != rpmInt32 && bytes.IndexByte(rpm[value:p.end], 0) != length {
 			return 0, fmt.Errorf("%w: tag %d is not %d bytes long", ErrRPM, tag, length)
 		}
@@ -118,45 +145,4 @@ func (p *rpmPart) find(rpm []byte, tag, kind uint32, length int) (int, error) {
 	return 0, fmt.Errorf("%w: tag %d is missing", ErrRPM, tag)
 }
 
-// renamed prefixes each absolute name in a cpio archive with a dot.
-func renamed(archive []byte) ([]byte, error) {
-	var out bytes.Buffer
-	pad := func() {
-		for out.Len()%4 != 0 {
-			out.WriteByte(0)
-		}
-	}
-	for at := 0; ; {
-		number := func(i int) (int, error) {
-			n, err := strconv.ParseUint(string(archive[at+6+8*i:at+14+8*i]), 16, 31)
-			return int(n), err
-		}
-		if len(archive) < at+cpioHead || string(archive[at:at+len(cpioMagic)]) != cpioMagic {
-			return nil, fmt.Errorf("%w: its archive has no member at %d", ErrRPM, at)
-		}
-		size, err := number(6)
-		length, failed := number(11)
-		if err = errors.Join(err, failed); err != nil {
-			return nil, fmt.Errorf("%w: its archive at %d: %w", ErrRPM, at, err)
-		}
-		start := (at + cpioHead + length + 3) / 4 * 4
-		if length < 1 || start > len(archive) || size > len(archive)-start {
-			return nil, fmt.Errorf("%w: its archive ends within the member at %d", ErrRPM, at)
-		}
-		name := string(bytes.TrimRight(archive[at+cpioHead:at+cpioHead+length], "\x00"))
-		if len(name) > 0 && name[0] == '/' {
-			name = "." + name
-		}
-		out.Write(archive[at : at+6+8*11])
-		fmt.Fprintf(&out, "%08x", len(name)+1)
-		out.Write(archive[at+6+8*12 : at+cpioHead])
-		out.WriteString(name + "\x00")
-		pad()
-		out.Write(archive[start : start+size])
-		pad()
-		if name == cpioEnd {
-			return out.Bytes(), nil
-		}
-		at = (start + size + 3) / 4 * 4
-	}
-}
+func roundUp(n, multiple int) int { return (n + multiple - 1) / multiple * multiple }

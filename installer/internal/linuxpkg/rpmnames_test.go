@@ -23,6 +23,9 @@ func member(name, data string) string {
 	return pad(head+name+"\x00") + pad(data)
 }
 
+// firstEntry returns the offset at which a header's entries start.
+func firstEntry(header *rpmPart) int { return header.start + binary.Size(rpmIntro{}) }
+
 func TestRenamed(t *testing.T) {
 	end := member(cpioEnd, "")
 	for _, c := range []struct{ name, have, want string }{
@@ -97,7 +100,7 @@ func TestRPMNames(t *testing.T) {
 	if output, err := check("good.rpm", rpm); err != nil || strings.Count(output, ": OK") != 2 {
 		t.Errorf("rpm says %v:\n%s", err, output)
 	}
-	for what, at := range map[string]int{"header": header.entries + 8, "archive": header.end + 100} {
+	for what, at := range map[string]int{"header": firstEntry(header) + 8, "archive": header.end + 100} {
 		bad := bytes.Clone(rpm)
 		bad[at] ^= 1
 		if output, err := check(what+".rpm", bad); err == nil {
@@ -120,7 +123,7 @@ func TestRelativeNamesRefuses(t *testing.T) {
 	// without renames a tag, and short truncates its value.
 	without := func(p *rpmPart, tag uint32) []byte {
 		bad := bytes.Clone(good)
-		for at := p.entries; at < p.data; at += rpmEntry {
+		for at := firstEntry(p); at < p.data; at += binary.Size(rpmEntry{}) {
 			if binary.BigEndian.Uint32(bad[at:]) == tag {
 				binary.BigEndian.PutUint32(bad[at:], 1)
 			}
