@@ -12,7 +12,7 @@ import (
 	"pace-node/internal/fleet"
 	"pace-node/internal/format/wire"
 	"pace-node/internal/membership"
-	"pace-node/internal/node/backend"
+	"pace-node/internal/provision"
 	"pace-node/internal/transport"
 	"pace-node/internal/util/suggest"
 )
@@ -22,19 +22,25 @@ func (n *Node) serveStream(ctx context.Context, s *transport.Session, stream net
 	n.server.ServeStream(ctx, server.Peer{Key: s.Peer(), Addr: s.RemoteAddr(), Session: s}, stream)
 }
 
+// serveOwnOrder carries out an order that this machine, as the leader, gives to itself.
+func (n *Node) serveOwnOrder(ctx context.Context, payload []byte) ([]byte, error) {
+	return n.backend.Order(ctx, server.Peer{Key: n.backend.Env.Key.Public()}, payload)
+}
+
 // fleetAdapter implements the interface Node of each package that configures machines, such as rollout.
 // Those interfaces document the methods. Each id is a machine's id.
 // Beyond this file, those packages reach only what their Config gives them.
 type fleetAdapter struct {
-	manager *membership.Manager
-	backend *backend.Backend
+	manager   *membership.Manager
+	helper    *provision.CheckedHelper
+	orderSelf func(ctx context.Context, payload []byte) ([]byte, error)
 }
 
 func (a fleetAdapter) ID() string       { return a.manager.Env.ID }
 func (a fleetAdapter) Name() string     { return a.manager.Status().Name }
 func (a fleetAdapter) LeaderID() string { return a.manager.Status().Leader.ID }
-func (a fleetAdapter) UsesHelper() bool { return a.backend.Provisioner.UsesHelper() }
-func (a fleetAdapter) HasHelper() bool  { return a.backend.Provisioner.HasHelper() }
+func (a fleetAdapter) UsesHelper() bool { return a.helper.Configured() }
+func (a fleetAdapter) HasHelper() bool  { return a.helper.Usable() }
 
 func (a fleetAdapter) View() *fleet.View            { return a.manager.View() }
 func (a fleetAdapter) Describe() api.View           { return a.manager.Describe() }
@@ -101,7 +107,7 @@ func (a fleetAdapter) Dial(ctx context.Context, id string) (*transport.Session, 
 func (a fleetAdapter) Call(ctx context.Context, id string, method wire.Method, payload []byte) ([]byte, error) {
 	// The leader has no session with itself, so it serves its own orders directly.
 	if id == a.ID() && method == wire.MethodOrder {
-		return a.backend.Order(ctx, server.Peer{Key: a.manager.Env.Key.Public()}, payload)
+		return a.orderSelf(ctx, payload)
 	}
 
 	s, err := a.manager.Session(id)

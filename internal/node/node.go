@@ -8,7 +8,6 @@ import (
 	"fmt"
 	"log/slog"
 	"net"
-	"path/filepath"
 	"slices"
 	"sync"
 	"time"
@@ -18,28 +17,14 @@ import (
 	"pace-node/internal/api/server"
 	"pace-node/internal/api/socket"
 	"pace-node/internal/executor"
-	"pace-node/internal/executor/client"
 	"pace-node/internal/executor/trust"
 	"pace-node/internal/fleet"
 	"pace-node/internal/formation"
-	"pace-node/internal/jumphost"
 	"pace-node/internal/machine/config"
 	"pace-node/internal/machine/statedir"
 	"pace-node/internal/membership"
-	"pace-node/internal/membership/join"
-	"pace-node/internal/membership/leader"
-	"pace-node/internal/membership/recovery"
 	"pace-node/internal/node/backend"
-	"pace-node/internal/node/health"
-	"pace-node/internal/provision"
-	provisionagent "pace-node/internal/provision/agent"
 	"pace-node/internal/provision/helper"
-	"pace-node/internal/rollout"
-	rolloutagent "pace-node/internal/rollout/agent"
-	"pace-node/internal/rollout/bundles"
-	"pace-node/internal/rollout/labels"
-	"pace-node/internal/runs"
-	"pace-node/internal/signers"
 	"pace-node/internal/transport"
 	"pace-node/internal/util/display"
 	"pace-node/internal/util/limit"
@@ -86,7 +71,7 @@ func Start(cfg Config) (*Node, error) {
 		cfg.Failpoint = func(string) {}
 	}
 
-	n := &Node{backend: &backend.Backend{}, stopped: make(chan struct{})}
+	n := &Node{stopped: make(chan struct{})}
 	n.ctx, n.cancel = context.WithCancel(context.Background())
 	if err := n.start(cfg); err != nil {
 		n.close()
@@ -115,9 +100,7 @@ func (n *Node) start(cfg Config) error {
 			return err
 		}
 		n.onStop(func() { advertised.Close() })
-		n.backend.PublicAddr = advertised.Addr().String()
 	}
-	n.backend.ListenAddr = port.Addr().String()
 
 	var admin, limited net.Listener
 	if cfg.AdminSocket != "" {
@@ -135,7 +118,10 @@ func (n *Node) start(cfg Config) error {
 		n.onStop(func() { limited.Close() })
 	}
 
-	if err := n.openComponents(cfg, env, advertised.Addr()); err != nil {
+	if n.backend, err = n.openComponents(cfg, env, port.Addr(), advertised.Addr()); err != nil {
+		return err
+	}
+	if err := n.connect(cfg); err != nil {
 		return err
 	}
 
@@ -204,32 +190,12 @@ func (n *Node) openState(cfg Config) (env membership.Env, err error) {
 	return env, err
 }
 
-// openComponents creates all components, and connects them to each other and to the network.
-func (n *Node) openComponents(cfg Config, env membership.Env, advertised net.Addr) (err error) {
+// connect creates the server and the hub, which pass requests to the backend, and then opens the fleet's state.
+func (n *Node) connect(cfg Config) error {
 	b := n.backend
-	if b.Manager, err = membership.New(env, advertised); err != nil {
-		return err
-	}
-	n.onStop(b.Manager.Close)
-	b.Env = &b.Manager.Env
-
-	if b.Finder, err = join.New(n.ctx, b.Manager); err != nil {
-		return err
-	}
-	n.onStop(b.Finder.Close)
-
-	if err := n.openRolloutAndQueue(cfg, env); err != nil {
-		return err
-	}
-	b.Leader = leader.New(b.Manager, b.Finder, b.Rollout, b.Labels, b.Signers,
-		b.Provisioner.Lead, b.Rollout.Lead, b.Signers.Lead) // Each Lead runs for as long as this machine leads.
-	b.Recovery = recovery.New(b.Manager, b.Leader, b.Signers)
-	b.Health = health.New(b.Manager, b.Finder)
-	b.Jump = jumphost.New(b.Manager, fleetAdapter{b.Manager, b})
-
-	n.server = server.New(server.Config{Backend: b, Logger: env.Log, Metrics: env.Metrics})
+	n.server = server.New(server.Config{Backend: b, Logger: b.Env.Log, Metrics: b.Env.Metrics})
 	hub := transport.NewHub(transport.HubConfig{
-		Key: env.Key, Logger: env.Log, Dialer: cfg.Network.Dial, Proxy: cfg.Settings.Proxy,
+		Key: b.Env.Key, Logger: b.Env.Log, Dialer: cfg.Network.Dial, Proxy: cfg.Settings.Proxy,
 		LastAddress: b.Manager.LastAddress,
 		Admission:   transport.Admission{Known: b.Knows, Member: b.Manager.IsMember},
 		Serve:       n.serveStream, Closed: b.Manager.NoteClosed, Refused: b.Manager.CountRefusal,
@@ -238,81 +204,9 @@ func (n *Node) openComponents(cfg Config, env membership.Env, advertised net.Add
 	n.onStop(n.server.Close)
 	n.onStop(b.Jump.Close)
 
-	// The components above need the Manager, which in turn needs the hub, the Finder and two callbacks.
+	// The components need the Manager, which in turn needs the hub, the Finder and two callbacks.
 	// This step connects them.
 	return b.Manager.Open(n.ctx, hub, b.Finder, b.Rollout.DeleteSecrets, b.Recovery.Greeted)
-}
-
-// openRolloutAndQueue creates the components that configure machines.
-// Signers and RolloutAgent each need a component that is created later.
-// They get a function literal, which looks it up when called.
-// The fleetAdapter looks up the Provisioner in the same way, so no constructor may call UsesHelper or HasHelper.
-func (n *Node) openRolloutAndQueue(cfg Config, env membership.Env) (err error) {
-	b := n.backend
-	dir := env.Dir.Path()
-	self := fleetAdapter{b.Manager, b}
-	provisioned := filepath.Join(dir, statedir.ProvisionedDir) // has what the helper returned for this machine
-
-	// The executor runs scripts. A task may be waiting for a script, and onStop's functions run only after all tasks
-	// have ended. So close the executor as soon as the node begins to stop.
-	home := trust.Locate(dir)
-	executorClient := client.New(home, cfg.Bundles)
-	n.tasks.Go(func() {
-		<-n.ctx.Done()
-		executorClient.Close()
-	})
-
-	b.Signers = signers.New(signers.Config{
-		Node: self, Home: home, Executor: executorClient, Board: env.Board, Logger: env.Log, StateDir: dir,
-		KeysChanged: func(id string) { b.Rollout.ProbeAgain(id) },
-	})
-
-	describeMachine := func() executor.Request {
-		return executor.Request{Name: self.Name(), Provisioned: filepath.Join(provisioned, "current")}
-	}
-	b.Bundles = bundles.NewStore(bundles.Config{
-		Node: self, Dir: filepath.Join(dir, statedir.PiecesDir), Space: env.Dir.DiskSpace, Logger: env.Log,
-	})
-	b.RolloutAgent = rolloutagent.New(rolloutagent.Config{
-		Node: self, Bundles: b.Bundles, Executor: executorClient, Signers: b.Signers, Logger: env.Log,
-		HoldFile: filepath.Join(dir, statedir.HoldFile), Power: cfg.Bundles.Power,
-		Machine:           describeMachine,
-		VerifyHelperFiles: func(digest string) error { return b.ProvisionAgent.Verify(digest) },
-		Announce:          b.Manager.Refresh, // wakes KeepAnnouncing, which tells the leader
-	})
-	b.Rollout, err = rollout.New(rollout.Config{
-		Node: self, Bundles: b.Bundles, Agent: b.RolloutAgent, Signers: b.Signers, Board: env.Board, Logger: env.Log,
-		SecretsDir: filepath.Join(dir, statedir.SecretsDir),
-	})
-	if err != nil {
-		return err
-	}
-	b.Runs = runs.New(runs.Config{
-		Node: self, Dir: filepath.Join(dir, statedir.RunFoldersDir), Executor: executorClient, Signers: b.Signers,
-		Machine: describeMachine, Secrets: b.Rollout.SecretsForRun, Bundles: b.Bundles.Store, Logger: env.Log,
-	})
-
-	b.ProvisionAgent, err = provisionagent.Open(provisionagent.Config{
-		Node: self, Dir: provisioned, Always: cfg.Settings.Provision.Mode == config.ProvisionAlways,
-		Component: cfg.Settings.Provision.Component,
-		Name:      self.Name, Upgradable: b.RolloutAgent.Able, Shutdown: n.shutDown,
-		Metrics: env.Metrics, Logger: env.Log, Failpoint: cfg.Failpoint,
-	})
-	if err != nil {
-		return err
-	}
-	n.onStop(b.ProvisionAgent.Close)
-
-	b.Provisioner, err = provision.New(provision.Config{
-		Node: self, Options: cfg.Settings.Provision, Agent: b.ProvisionAgent, Rollout: b.Rollout,
-		Board: env.Board, Metrics: env.Metrics, Logger: env.Log, Failpoint: cfg.Failpoint, RunHelper: cfg.RunHelper,
-	})
-	if err != nil {
-		return err
-	}
-
-	b.Labels = &labels.Service{Node: self, Signers: b.Signers, Provisioner: b.Provisioner, Rollout: b.Rollout}
-	return nil
 }
 
 // forwardChanges tells the components about each change of this machine's status, until ctx ends.

@@ -13,6 +13,7 @@ import (
 	"sync/atomic"
 	"testing"
 	"testing/synctest"
+	"time"
 
 	"pace-node/internal/api"
 	"pace-node/internal/api/conditions"
@@ -21,6 +22,7 @@ import (
 	"pace-node/internal/format/identity"
 	"pace-node/internal/format/wire"
 	"pace-node/internal/machine/config"
+	"pace-node/internal/provision/helper"
 	"pace-node/internal/queue"
 )
 
@@ -53,10 +55,11 @@ func simulate(t *testing.T, o config.ProvisionConfig, test func(*testing.T, *tes
 		f := &testFleet{t: t, state: fleet.New(), machines: map[string]*machine{}, endTerm: func() {}}
 		log := slog.New(slog.DiscardHandler)
 		o.Workers = 1
-		f.Service = must(New(Config{
+		o.HelperTimeout = 10 * time.Second
+		f.Service = New(Config{
 			Node: f, Agent: f, Options: o, Board: conditions.NewBoard(log), Metrics: metrics.New(nil, log), Logger: log,
-			Failpoint: func(string) {},
-		}))
+			Failpoint: func(string) {}, Helper: NewCheckedHelper(must(helper.New(o))),
+		})
 		f.cfg.Metrics.SetSource(f.Measure)
 		f.apply(fleet.Create("fleet", 1, fleet.Member{ID: "leader", Key: keyOf("leader")}))
 		go f.Loop(t.Context())

@@ -59,7 +59,7 @@ func (s *Service) Lead(termCtx context.Context) {
 	}
 	s.count(metrics.ProvisionLeaderChanges)
 
-	s.checkHelper()
+	s.helper.refresh()
 	l.updateFailing() // This needs no lock, because no other goroutine has l yet.
 	s.leader.Store(l)
 	s.Changed()

@@ -142,7 +142,7 @@ func (l *leader) reprovision(id string) (string, error) {
 // dryRun runs the helper for one machine. The machine validates the answer, but does not store it.
 // local means that the command runs on the leader itself.
 func (l *leader) dryRun(ctx context.Context, id string, local bool) (*api.HelperPreview, error) {
-	if err := l.helperProblem(); errors.Is(err, helper.ErrNone) {
+	if err := l.helper.problem(); errors.Is(err, helper.ErrNone) {
 		return nil, api.Refuse("the leader has no helper", l.helperAdvice())
 	}
 	if !l.node.Connected(id) {

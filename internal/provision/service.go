@@ -62,57 +62,46 @@ type Rollout interface {
 	OutputTail(ctx context.Context, id string) (string, *api.CheckResult)
 }
 
-// Config configures a Service. Only RunHelper may be nil.
+// Config configures a Service. All fields are required.
 type Config struct {
 	Node      Node
 	Options   config.ProvisionConfig
+	Helper    *CheckedHelper
 	Agent     Agent
 	Rollout   Rollout
 	Board     *conditions.Board
 	Metrics   *metrics.Registry
 	Logger    *slog.Logger
-	Failpoint func(string)  // called at each failpoint, for crash tests
-	RunHelper helper.Runner // takes the place of the helper's process, in tests
+	Failpoint func(string) // called at each failpoint, for crash tests
 }
 
 // Service is one node's part in provisioning others. It is safe for concurrent use.
 type Service struct {
-	cfg     Config
-	node    Node
-	log     *limit.Log
-	helper  helper.Helper
-	problem atomic.Pointer[error]  // the latest result of helper.Check
-	leader  atomic.Pointer[leader] // nil unless this node leads
+	cfg    Config
+	node   Node
+	log    *limit.Log
+	helper *CheckedHelper
+	leader atomic.Pointer[leader] // nil unless this node leads
 
 	healthMu   sync.Mutex
 	withHelper map[string]bool // by id: whether a member has announced that it has a helper
 }
 
-// New returns a Service. It fails if --provision-default is invalid.
-func New(cfg Config) (*Service, error) {
+// New returns a Service.
+func New(cfg Config) *Service {
 	options := &cfg.Options
 	options.Interval = max(options.Interval, time.Minute) // the default and minimum of --provision-interval
 	options.Workers = cmp.Or(options.Workers, runtime.NumCPU())
 	options.Queue = cmp.Or(options.Queue, fleet.MaxMembers)
-	options.HelperTimeout = cmp.Or(options.HelperTimeout, 10*time.Second)
 	options.Component = cmp.Or(options.Component, wire.ComponentProvision)
 
-	answerSource, err := helper.New(*options)
-	if err != nil {
-		return nil, err
-	}
-	if cfg.RunHelper != nil {
-		answerSource.Runner = cfg.RunHelper
-	}
-	s := &Service{
+	return &Service{
 		cfg:        cfg,
 		node:       cfg.Node,
 		log:        limit.NewLog(cfg.Logger),
-		helper:     answerSource,
+		helper:     cfg.Helper,
 		withHelper: map[string]bool{},
 	}
-	s.checkHelper()
-	return s, nil
 }
 
 // Loop checks the helper once a minute until ctx ends, so that a voter warns before it becomes the leader.
@@ -122,19 +111,16 @@ func (s *Service) Loop(ctx context.Context) {
 		if !async.Sleep(ctx, time.Minute) {
 			return
 		}
-		s.checkHelper()
+		s.helper.refresh()
 		s.Changed() // A broken helper pauses the queue, and a fixed helper resumes it.
 	}
 }
 
-func (s *Service) checkHelper()         { s.problem.Store(new(s.helper.Check())) }
-func (s *Service) helperProblem() error { return *s.problem.Load() }
-
 // HasHelper reports whether this node has a usable helper or default answer.
-func (s *Service) HasHelper() bool { return s.helperProblem() == nil }
+func (s *Service) HasHelper() bool { return s.helper.Usable() }
 
 // UsesHelper reports whether this node was given a helper or a default answer, even a broken one.
-func (s *Service) UsesHelper() bool { return !errors.Is(s.helperProblem(), helper.ErrNone) }
+func (s *Service) UsesHelper() bool { return s.helper.Configured() }
 
 // paused reports whether the queue must wait: this node has no usable helper, or an operator has paused the rollout.
 func (s *Service) paused() bool {
@@ -199,7 +185,7 @@ func (s *Service) updateHealth() {
 	case leadsOthers && view.Bool(fleet.SettingProvisionPaused):
 		board.RaiseWith(paused, "The rollout is paused", "pacectl rollout resume")
 	case cannotRenew:
-		detail := fmt.Sprint("No certificate is renewed, because the leader cannot provision: ", s.helperProblem())
+		detail := fmt.Sprint("No certificate is renewed, because the leader cannot provision: ", s.helper.problem())
 		board.RaiseOn(paused, detail, lacking, setHelper)
 	case leadsOthers && problem != nil:
 		board.RaiseOn(paused, fmt.Sprint("Provisioning has stopped: ", problem), lacking, setHelper)
@@ -240,7 +226,7 @@ func (s *Service) voterProblem(view *fleet.View) error {
 	if !s.isVoter(view) {
 		return nil
 	}
-	problem := s.helperProblem()
+	problem := s.helper.problem()
 	if !errors.Is(problem, helper.ErrNone) {
 		return problem
 	}

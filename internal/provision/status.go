@@ -56,7 +56,7 @@ func (s *Service) list(view api.View) api.QueueList {
 		out.Paused = true
 		out.Why = "the rollout is paused"
 		out.By = pausedBy(state)
-	} else if problem := s.helperProblem(); view.Leads && problem != nil {
+	} else if problem := s.helper.problem(); view.Leads && problem != nil {
 		out.Paused = true
 		out.Why = problem.Error()
 	}

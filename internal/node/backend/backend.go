@@ -38,7 +38,7 @@ import (
 	"pace-node/internal/store"
 )
 
-// Backend implements server.Backend. Set all exported fields before the first request.
+// Backend implements server.Backend. It needs all of its components.
 type Backend struct {
 	Env *membership.Env
 	// Manager provides Status, which is this machine's membership, and View, which is the fleet's state.

@@ -85,9 +85,6 @@ func (s *Service) HasNews() bool {
 	return becameAble || becameSure || changedHealth || changedHold || executorStateReplaced
 }
 
-// Able reports whether this machine accepts bundles. It reads a file.
-func (s *Service) Able() bool { return s.cfg.Signers.RefusalOfAll() == "" }
-
 // CopyBundle makes this voter download a bundle, so that it can serve it.
 func (s *Service) CopyBundle(ctx context.Context, request api.CopyRequest) (api.DownloadProgress, error) {
 	owner := request.LimitedSigner
