@@ -189,7 +189,8 @@ func printSummary(f *session.Fleet, t *ui.Text, problems int) {
 		t.Line("%s", ui.Bold(self+" has not joined the fleet of its invite."))
 	case f.Summary.Machines == 1:
 		t.Line("%s It is the only machine in its fleet.", ui.Bold(self+" "+verdicts[f.Verdict.Level]))
-		if len(f.Waiting) == 0 {
+		// A machine with a problem may be alone only because it cannot join its fleet. The problem has the advice.
+		if problems == 0 && len(f.Waiting) == 0 {
 			t.Line("To add a machine, install pace-node on it. It finds this fleet and asks to join.")
 		}
 
