@@ -36,6 +36,7 @@ var logSentences = map[string]string{
 	"leave":                 "{name} left",
 	"offline":               "{name} went offline",
 	"role":                  "{name} changed role: {detail}",
+	"lead":                  "{name} was elected leader",
 	"move":                  "{name} moved to {detail}",
 	"set":                   "{detail} was set",
 	"label":                 "The labels of {name} were changed{signed}: {detail}",

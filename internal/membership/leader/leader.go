@@ -114,7 +114,9 @@ func (s *Service) lead(ctx context.Context, status *membership.Status) {
 	}
 	term.Joins = newJoins(term)
 
-	builtIn := []func(context.Context){term.Joins.loop, term.reconcileVoters, term.mergeSplits, term.dialAbsent}
+	builtIn := []func(context.Context){
+		term.auditElection, term.Joins.loop, term.reconcileVoters, term.mergeSplits, term.dialAbsent,
+	}
 	var running sync.WaitGroup
 	for _, duty := range append(builtIn, s.duties...) {
 		running.Go(func() { duty(ctx) })
@@ -227,6 +229,16 @@ func isFinal(err error) bool {
 		return false // Nobody has answered.
 	}
 	return refusal.Code != wire.CodeNotLeader && refusal.Code != wire.CodeBusy
+}
+
+// auditElection adds this term to the fleet's audit log. A fleet's only voter elects itself at each start, which is not
+// worth an entry.
+func (t *Term) auditElection(ctx context.Context) {
+	if len(t.raft.Configuration()) < 2 {
+		return
+	}
+	entry := fleet.Audit("lead", t.manager.Env.ID, "", "", time.Now().Unix())
+	_, _ = t.manager.Propose(ctx, entry) // A leader that cannot commit is replaced, and the next one adds its entry.
 }
 
 // audit adds an action that has already happened to the fleet's audit log. It ignores the end of ctx, so that the

@@ -184,3 +184,23 @@ func TestLearnersFindTheOneReachableVoter(t *testing.T) {
 		s.Soon(sim.Agree(s.Machines...))
 	})
 }
+
+func TestLogNamesEachNewLeader(t *testing.T) {
+	sim.Run(t, func(s *sim.Sim) {
+		elected := func(asked *sim.Machine) (names []string) {
+			for _, entry := range sim.Ask(asked, api.GetAudit, api.None{}).Entries {
+				if entry.Did == "lead" {
+					names = append(names, entry.Name)
+				}
+			}
+			return names
+		}
+
+		a, b, c := s.ThreeVoters()
+		s.Equal(len(elected(a)), 0) // The founder was the only voter when it began to lead.
+
+		a.Stop()
+		next := s.Leader(b, c)
+		s.Soon(func() bool { return slices.Equal(elected(b), []string{next.Name}) })
+	})
+}
