@@ -53,6 +53,7 @@ func run(ctx context.Context, binary string, check bool) error {
 		{"The next leader approves a new machine, and provisions it", d.addMachine},
 		{"Bundles: a signed push gives all four services a new page", d.push},
 		{"Bundles: a typo breaks the service on the canary, which gets its last good file back", d.pushBroken},
+		{"Bundles: you fix the typo and push again, and the fleet is healthy", d.pushFixed},
 	}
 	for i, step := range steps {
 		fmt.Printf("\n== %d. %s\n", i+1, step.title)
