@@ -187,11 +187,18 @@ func (e *Env) Listen(addr, flag string) (net.Listener, error) {
 			addr, err, flag, suggest.Command("sudo pace-node --install-service"))
 	}
 	if err != nil {
-		return nil, fmt.Errorf(
-			"cannot listen on %s: %w. Stop the program that uses the port, or choose another port with %s",
-			addr, err, flag)
+		return nil, fmt.Errorf("cannot listen on %s: %w. %s", addr, err, ListenAdvice(err, flag))
 	}
 	return listener, nil
+}
+
+// ListenAdvice says what to do about a port that cannot be opened. flags names the options that have chosen it.
+func ListenAdvice(err error, flags string) string {
+	if transport.IsAddressMissing(err) {
+		return "This machine does not have that address. Bring up its network interface first, or change " + flags +
+			". To list the addresses, run: " + suggest.Command(suggest.ShowAddresses)
+	}
+	return "If another program uses the port, stop that program. Otherwise change " + flags
 }
 
 func (e *Env) path(name string) string { return filepath.Join(e.Dir.Path(), name) }

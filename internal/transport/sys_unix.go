@@ -11,6 +11,9 @@ import (
 	"syscall"
 )
 
+// IsAddressMissing reports whether listening has failed because no interface of this machine has the address.
+func IsAddressMissing(err error) bool { return errors.Is(err, syscall.EADDRNOTAVAIL) }
+
 // WatchLinks calls changed when an interface, address or route changes, until ctx ends. changed must not block.
 func WatchLinks(ctx context.Context, changed func()) error {
 	fd, err := openRouteSocket() // The kernel announces each network change on this socket.

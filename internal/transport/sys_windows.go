@@ -2,6 +2,7 @@ package transport
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"slices"
 	"strings"
@@ -22,6 +23,9 @@ func setReuse(fd uintptr) error {
 func setRetransmitTimeout(fd uintptr, d time.Duration) error {
 	return windows.SetsockoptInt(windows.Handle(fd), windows.IPPROTO_TCP, windows.TCP_MAXRT, int(d.Seconds()))
 }
+
+// IsAddressMissing reports whether listening has failed because no interface of this machine has the address.
+func IsAddressMissing(err error) bool { return errors.Is(err, windows.WSAEADDRNOTAVAIL) }
 
 // WatchLinks calls changed when an address or a route changes, until ctx ends. changed must not block.
 // Do not call it in a loop: Go never frees a Windows callback.

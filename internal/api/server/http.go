@@ -16,7 +16,9 @@ import (
 	"pace-node/internal/api/conditions"
 	"pace-node/internal/api/metrics"
 	"pace-node/internal/formation"
+	"pace-node/internal/transport"
 	"pace-node/internal/util/async"
+	"pace-node/internal/util/suggest"
 )
 
 const (
@@ -98,9 +100,13 @@ func (h *HTTP) listen() net.Listener {
 
 func (h *HTTP) reportDown(err error) {
 	h.addr.Store("")
+	detail := fmt.Sprintf("The web page and metrics are off: cannot use --admin-listen=%s: %v", h.cfg.Addr, err)
+	if transport.IsAddressMissing(err) {
+		h.cfg.Board.RaiseWith(conditions.AdminEndpointOff, detail, suggest.Command(suggest.ShowAddresses))
+		return
+	}
 	_, port, _ := net.SplitHostPort(h.cfg.Addr) // The warning suggests a command that shows who uses this port.
-	h.cfg.Board.Raise(conditions.AdminEndpointOff,
-		fmt.Sprintf("The web page and metrics are off: cannot use --admin-listen=%s: %v", h.cfg.Addr, err), port)
+	h.cfg.Board.Raise(conditions.AdminEndpointOff, detail, port)
 }
 
 func (h *HTTP) serve(ctx context.Context, listener net.Listener) {

@@ -11,6 +11,7 @@ import (
 	"pace-node/internal/api/conditions"
 	"pace-node/internal/format/terms"
 	"pace-node/internal/format/wire"
+	"pace-node/internal/transport"
 	"pace-node/internal/util/display"
 	"pace-node/internal/util/suggest"
 )
@@ -135,7 +136,11 @@ func checkScripts(f *facts) findings {
 
 func checkPorts(f *facts) (all findings) {
 	for _, p := range f.ports {
-		if p.err != nil {
+		if transport.IsAddressMissing(p.err) {
+			detail := fmt.Sprintf("%s port %d (%s) needs the address %s, which this machine does not have",
+				strings.ToUpper(p.Proto), p.Port, p.Name, p.Bind)
+			all = append(all, found(problem, detail, suggest.ShowAddresses)...)
+		} else if p.err != nil {
 			detail := fmt.Sprintf("%s port %d (%s) is in use or unavailable: %s",
 				strings.ToUpper(p.Proto), p.Port, p.Name, cause(p.err))
 			all = append(all, found(problem, detail, suggest.ShowPort, p.PortText())...)

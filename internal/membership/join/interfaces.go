@@ -11,6 +11,7 @@ import (
 
 	"pace-node/internal/formation"
 	"pace-node/internal/machine/config"
+	"pace-node/internal/membership"
 	"pace-node/internal/transport"
 	"pace-node/internal/transport/interfaces"
 	"pace-node/internal/util/async"
@@ -53,8 +54,8 @@ func (f *Finder) openPort() error {
 
 	for _, option := range []string{"discovery", "discovery-interface", "discovery-reply-port"} {
 		if settings.Origins[option] != config.OriginDefault {
-			return fmt.Errorf("%w. Stop the program that uses the port, or change --discovery and "+
-				"--discovery-reply-port", f.portErr)
+			advice := membership.ListenAdvice(f.portErr, "--discovery or --discovery-reply-port")
+			return fmt.Errorf("%w. %s", f.portErr, advice)
 		}
 	}
 	return nil

@@ -21,15 +21,18 @@ const (
 	ShowPort   = "sudo ss -ltunp sport = :{port}"
 	SyncClock  = "sudo timedatectl set-ntp true"
 
-	ResetService = "sudo systemctl stop pace-node && sudo pace-node --reset-identity && sudo systemctl start pace-node"
+	ShowAddresses = "ip address"
+	ResetService  = "sudo systemctl stop pace-node && sudo pace-node --reset-identity && sudo systemctl start pace-node"
 )
 
 // systemCommands has the templates that differ on other systems, by GOOS and then by the Linux template.
 var systemCommands = map[string]map[string]string{
-	"darwin": {ShowPort: "sudo lsof -nP -i :{port}", SyncClock: "sudo sntp -sS time.apple.com"},
+	"darwin": {
+		ShowPort: "sudo lsof -nP -i :{port}", SyncClock: "sudo sntp -sS time.apple.com", ShowAddresses: "ifconfig",
+	},
 	"windows": {
 		ShowPort: "netstat -abno", SyncClock: "w32tm /resync", PingLarge: "ping -l 1472 {host}",
-		ShowDisk: "dir {folder}", ShowFolder: "dir {folder}",
+		ShowDisk: "dir {folder}", ShowFolder: "dir {folder}", ShowAddresses: "ipconfig",
 	},
 }
 
