@@ -6,7 +6,6 @@ import (
 	"regexp"
 	"slices"
 	"strings"
-	"unicode/utf8"
 
 	"pace-node/internal/util/display"
 	"pace-node/internal/util/slicesx"
@@ -35,9 +34,6 @@ func Red(s string) Styled { return Styled{code: "31", Text: s} }
 
 // Yellow marks a warning.
 func Yellow(s string) Styled { return Styled{code: "33", Text: s} }
-
-// Width returns the number of characters that the string has after escaping.
-func (s Styled) Width() int { return utf8.RuneCountInString(display.Sentence(s.Text)) }
 
 // paint returns s escaped for the terminal, and with its style if colour is on.
 func (t *Text) paint(s Styled) string {

@@ -18,3 +18,15 @@ func TestLineEscapesEveryKindOfArgument(t *testing.T) {
 		}
 	}
 }
+
+func TestTableAlignsWideAndCombiningCharacters(t *testing.T) {
+	var text Text
+	text.Table([][]Styled{
+		{Plain("oslo"), Plain("1")},
+		{Plain("東京"), Plain("2")},
+		{Plain("Ko\u0308ln"), Plain("3")},
+	})
+	if got, want := text.String(), "oslo  1\n東京  2\nKo\u0308ln  3\n"; got != want {
+		t.Errorf("got\n%swant\n%s", got, want)
+	}
+}
