@@ -56,7 +56,7 @@ func makePrivateDir(path string) error {
 func diskSpace(path string) (DiskSpace, error) {
 	var stat unix.Statfs_t
 	err := unix.Statfs(path, &stat)
-	unit := uint64(stat.Bsize)
+	unit := blockSize(&stat)
 	return DiskSpace{Free: uint64(stat.Bavail) * unit, Size: uint64(stat.Blocks) * unit}, err
 }
 
