@@ -221,8 +221,12 @@ func (j *job) confirm(plan overview) error {
 
 // outcome describes what has become of each host.
 func (j *job) outcome() (result overview) {
-	online := 0
+	var online, finished int
 	for _, t := range j.targets {
+		if t.member.Status == api.Online { // It may still have failed a later step, such as applying its labels.
+			online++
+		}
+
 		state := ui.Plain("online")
 		switch {
 		case t.instructions != "":
@@ -232,7 +236,7 @@ func (j *job) outcome() (result overview) {
 		case t.Problem != nil:
 			state = ui.Red("failed: " + api.FailureOf(t.Problem).Reason)
 		default:
-			online++
+			finished++
 			if !strings.EqualFold(t.member.Name, t.Name) { // Other commands know it only by that name.
 				state.Text += fmt.Sprintf(" as %.64s", display.Word(t.member.Name))
 			}
@@ -251,14 +255,15 @@ func (j *job) outcome() (result overview) {
 	}
 
 	sentence := display.Plural(online, "machine is", "machines are") + " online."
-	if online < len(j.targets) {
-		sentence = fmt.Sprintf("Online: %d of %s.", online, ui.Count(len(j.targets), "host"))
+	if finished < len(j.targets) {
+		sentence = fmt.Sprintf("Online: %d of %s. Fully set up: %d.",
+			online, ui.Count(len(j.targets), "host"), finished)
 	}
 	result.sentences = slices.Insert(result.sentences, 0, sentence)
 	if j.isInit() {
 		result.sentences = append(result.sentences, "Back up your signing key: "+j.KeyFile)
 	}
-	if j.isInit() && online == len(j.targets) && j.targets[0].Action != hostplan.Keep {
+	if j.isInit() && finished == len(j.targets) && j.targets[0].Action != hostplan.Keep {
 		result.sentences = append(result.sentences, "For a first change, run: pacectl new site")
 	}
 	return result

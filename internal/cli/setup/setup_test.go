@@ -1,11 +1,14 @@
 package setup
 
 import (
+	"errors"
 	"os"
 	"path/filepath"
 	"runtime"
+	"strings"
 	"testing"
 
+	"pace-node/internal/api"
 	"pace-node/internal/cli/hostplan"
 	"pace-node/internal/cli/workstation"
 )
@@ -55,5 +58,17 @@ func TestAHostNeverGetsAnotherProcessorsProgram(t *testing.T) {
 		if program, err := FindProgram("", arch); (err == nil) != isOwn {
 			t.Errorf("%s: got %q and %v", arch, program, err)
 		}
+	}
+}
+
+func TestAHostThatFailsAfterItHasJoinedCountsAsOnline(t *testing.T) {
+	joined := &target{member: api.MemberStatus{Status: api.Online}}
+	joined.Problem = errors.New("it has not applied its new labels")
+	unreachable := &target{}
+	unreachable.Problem = errors.New("cannot log in")
+
+	j := &job{targets: []*target{joined, unreachable}}
+	if summary := j.outcome().sentences[0]; !strings.Contains(summary, "1 of 2") {
+		t.Errorf("got %q", summary)
 	}
 }
