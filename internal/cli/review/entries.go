@@ -224,7 +224,7 @@ func (h *history) effectsOfList(p Proposal, next list.Outline, most int) Effects
 			return false
 		}
 		other, _ := h.listOf(number)
-		return len(other.Entries)+len(next.Entries)+len(other.Values)+len(next.Values) > 0
+		return !other.Empty() || !next.Empty()
 	}
 	if p.Count(func(c api.PushCount) bool { return mayDiffer(c.Push) || mayDiffer(c.Target) }) == 0 {
 		return Effects{}
@@ -245,34 +245,12 @@ func (h *history) effectsOfList(p Proposal, next list.Outline, most int) Effects
 	}
 
 	effects := r.effects(most)
-	if names := h.changedValues(p, next); len(names) > 0 {
-		effects.Lines = append(effects.Lines, "These values of pace.yaml change: "+ui.ListUpTo(names, most))
-	}
+	effects.Lines = append(effects.Lines, h.changedValues(p, next).lines(most)...)
 	if len(edited) > 0 {
 		effects.Lines = append(effects.Lines, "Somebody has edited files on "+ui.List(edited)+". A listed file is "+
 			"saved and overwritten, even if the push fails. A file that is no longer listed stays.")
 	}
 	return effects
-}
-
-// changedValues names the values in which next differs from a push that the proposal's machines have.
-// A template or a script may turn any of them into access, as with "admins: [alice, bob]".
-func (h *history) changedValues(p Proposal, next list.Outline) (names []string) {
-	for _, count := range p.Selected.Pushes {
-		present, isKnown := h.listOf(count.Push)
-		if !isKnown {
-			continue
-		}
-		for _, values := range []map[string]string{present.Values, next.Values} {
-			for name := range values {
-				if present.Values[name] != next.Values[name] {
-					names = append(names, fmt.Sprintf("%.100s", name))
-				}
-			}
-		}
-	}
-	slices.Sort(names)
-	return slices.Compact(names)
 }
 
 // OfLabels says what an edit of their labels does to the files of members. It may also move them to another push.

@@ -128,7 +128,7 @@ func listEntries(ctx context.Context, send api.Caller, push api.Pushed) (list.Ou
 			return list.Outline{}, fmt.Errorf("the leader sent an invalid list for #%d", push.Number)
 		}
 		if len(entries) == page.Total {
-			return list.Outline{Entries: entries, Values: page.Values}, nil
+			return list.Outline{Entries: entries, Values: page.Values, Machines: page.Machines}, nil
 		}
 	}
 	return list.Outline{}, ctx.Err()
