@@ -16,7 +16,7 @@ body:
     attributes:
       label: The machine's report
       description: >-
-        Run `sudo pacectl doctor --report` on the machine, and drag `pace-report.zip` here.
+        Run `sudo pacectl debug` on the machine, and drag `pace-report.zip` here.
         On Windows, use an administrator's console.
         The report holds no keys or secrets, but it has names and addresses. Read it before you publish it.
   - type: input

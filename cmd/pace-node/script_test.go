@@ -5,6 +5,7 @@ package main
 import (
 	"archive/zip"
 	"bytes"
+	"compress/gzip"
 	"context"
 	"encoding/json"
 	"errors"
@@ -65,10 +66,21 @@ func TestMain(m *testing.M) {
 		env := cli.Env{Host: bare{newHost()}, Node: withOwnAddresses, Stdout: os.Stdout, Stderr: os.Stderr}
 		os.Exit(cli.Run(context.Background(), env, os.Args[1:]))
 	}
+	// ordinary is pacectl for an account that is no administrator, on a machine with the installed service.
+	ordinary := func() {
+		args := append([]string{"pacectl"}, os.Args[1:]...)
+		os.Exit(run(besideService{bare{newHost()}}, args, os.Stdout, os.Stderr))
+	}
 	testscript.Main(m, map[string]func(){
 		"pace-node": command, "pacectl": command, "person": person, "skewed": skewed, "apart": apart,
+		"ordinary": ordinary,
 	})
 }
+
+type besideService struct{ bare }
+
+func (besideService) Installed() bool    { return true }
+func (besideService) Unprivileged() bool { return true }
 
 // withOwnAddresses asks the current node, and changes its answer so that each machine connects from 192.0.2.N.
 func withOwnAddresses(ctx context.Context, request api.Request) ([]byte, error) {
@@ -147,7 +159,7 @@ func commands(t *testing.T) map[string]func(*testscript.TestScript, bool, []stri
 		"start": start, "again": again, "term": term, "at": at, "exits": exits, "answers": answers, "await": await,
 		"capture": capture, "prints": prints, "onejson": oneJSON, "mode": mode, "conforms": conforms, "sshkey": sshKey,
 		"relay": relay, "divert": divert, "impostor": impostor, "unzip": unzip, "paste": paste,
-		"forgesigners": forgeSigners, "losesigners": loseSigners,
+		"forgesigners": forgeSigners, "losesigners": loseSigners, "freeze": freeze,
 	} {
 		all[name] = func(ts *testscript.TestScript, negated bool, args []string) {
 			if negated {
@@ -291,6 +303,11 @@ func soon(ts *testscript.TestScript, what string, done func() bool) {
 		}
 		time.Sleep(pause)
 	}
+}
+
+// freeze NAME makes a node hang for the rest of the script.
+func freeze(ts *testscript.TestScript, args []string) {
+	ts.Check(nodes(ts)[args[0]].cmd.Process.Signal(syscall.SIGSTOP))
 }
 
 // term NAME stops a node, expects status 0, and writes NAME.log.
@@ -523,7 +540,11 @@ func unzip(ts *testscript.TestScript, args []string) {
 	for _, file := range archive.File {
 		content, err := fs.ReadFile(archive, file.Name)
 		ts.Check(err)
-		all = fmt.Appendf(all, "== %s\n%s", file.Name, content)
+		if profile, err := gzip.NewReader(bytes.NewReader(content)); err == nil {
+			content, err = io.ReadAll(profile)
+			ts.Check(err)
+		}
+		all = fmt.Appendf(all, "== %s\n%s\n", file.Name, content)
 	}
 	ts.Check(os.WriteFile(ts.MkAbs(args[1]), all, 0o600))
 }

@@ -92,6 +92,8 @@ type StatusHandlers interface {
 // Operations that act on this machine alone.
 var (
 	GetFacts        = declare("facts", Local, Here, Handlers.GetFacts)
+	GetMetrics      = declare("metrics", Local, Here, Handlers.GetMetrics)
+	GetProfile      = declare("profile", Local, Here, Handlers.GetProfile)
 	GetBackupPart   = declare("backup", Local, Here, Handlers.GetBackupPart)
 	OpenDashboard   = declare("dashboard", Local, Here, Handlers.OpenDashboard)
 	Join            = declare("join", Local, Here, Handlers.Join)
@@ -106,6 +108,8 @@ var (
 // MachineHandlers answers the operations above. Package node/backend implements it.
 type MachineHandlers interface {
 	GetFacts(context.Context, Sender, None) (NodeFacts, error)
+	GetMetrics(context.Context, Sender, None) (DebugFile, error)
+	GetProfile(context.Context, Sender, ProfileRequest) (DebugFile, error)
 	GetBackupPart(context.Context, Sender, BackupRequest) (BackupPart, error)
 	OpenDashboard(context.Context, Sender, None) (Dashboard, error)
 	Join(context.Context, Sender, JoinOptions) (Done, error)

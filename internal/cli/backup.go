@@ -86,10 +86,7 @@ func backupCmd(s *session.Session) *cobra.Command {
 // remoteBackupSource gets a backup from the --via host, on which shell is root.
 func remoteBackupSource(s *session.Session, shell *rootshell.Shell) local.BackupSource {
 	export := func(out io.Writer, free int64) error {
-		script := fmt.Sprint(`PATH="$PATH:/opt/pace-node/bin" pacectl export-backup `, free) // macOS has it there.
-		for _, flag := range s.NodeFlags {
-			script += " " + host.ShellQuote(flag)
-		}
+		script := pacectlScript(s, fmt.Sprint("export-backup ", free))
 		err := shell.Stream(script, bytes.NewReader(nil), 0, out)
 		if _, refused := errors.AsType[*rootshell.ScriptError](err); refused {
 			return host.WithFix(err, "nothing was saved: "+err.Error(),

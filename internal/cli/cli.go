@@ -186,7 +186,7 @@ func rootCmd(s *session.Session) *cobra.Command {
 	group("Machines", machineCommands(s))
 	group("Configuration", configurationCommands(s))
 	group("Emergencies", emergencyCommands(s))
-	root.AddCommand(relayCmd(s), exportBackupCmd(s), importBackupCmd(s))
+	root.AddCommand(relayCmd(s), exportBackupCmd(s), importBackupCmd(s), exportDebugCmd(s))
 
 	addGlobalFlags(s, root.PersistentFlags())
 	return root
@@ -337,9 +337,9 @@ func prepare(s *session.Session, cmd *cobra.Command, words []string) error {
 		}
 	}
 	cfg, err := config.LoadClient(flags, os.LookupEnv, s.Host.StoredSettings, os.ReadFile)
-	writesReport := cmd.Name() == "doctor" && cmd.Flags().Changed(reportFlag)
+	writesReport := cmd.Name() == debugCommand || cmd.Name() == exportDebugCommand
 	if err != nil && writesReport {
-		// "doctor --report" must work with invalid settings. It reads them again, and puts the error into the report.
+		// "pacectl debug" must work with invalid settings. It reads them again, and puts the error into the report.
 		cfg = config.LoadStateDir(cmd.Flag("state-dir").Value.String(), os.LookupEnv, s.Host.StoredSettings)
 	} else if err != nil {
 		return err

@@ -21,30 +21,15 @@ func doctorCmd(s *session.Session) *cobra.Command {
 		Short: "Diagnose this machine, or the connection to another one",
 		Long: "List problems and how to fix them.\n" +
 			"The exit status is 1 if a check failed, or this account may not ask the node.\n\n" +
-			"--report writes an archive for a bug report instead, also if the node is not running.\n" +
-			"It has versions, settings, checks, firewall rules and recent logs, and no key, invite or secret.",
+			"For a bug report, run: sudo pacectl debug",
 		Args:        takes(0, 1),
 		Annotations: thisMachineOnly,
 	}
 	all := cmd.Flags().Bool("all", false, "also list the checks that passed")
-	reportFile := cmd.Flags().String(reportFlag, "", "write an archive for a bug report to `FILE`")
-	cmd.Flags().Lookup(reportFlag).NoOptDefVal = defaultReport // the file for a bare --report, without =FILE
-	cmd.MarkFlagsMutuallyExclusive("all", reportFlag)
 
 	cmd.RunE = func(_ *cobra.Command, args []string) error {
-		// After "pacectl use alder", other commands go to alder, but doctor still checks this computer. Say so.
-		state, err := workstation.Load()
-		usesOtherHost := err == nil && state.Host != ""
-		if usesOtherHost && len(args) == 0 {
-			s.UI.Note("this checks the computer that you type on; for the host in use, add --via=%s",
-				display.Argument(state.Host))
-		}
-		if *reportFile != "" && len(args) > 0 {
-			return ui.UsageError("To name the archive, write --report=FILE. For another machine, use --via=HOST.",
-				"--report describes only this machine, but got the argument %q", args[0])
-		}
-		if *reportFile != "" {
-			return writeReport(s, *reportFile)
+		if len(args) == 0 {
+			noteHostInUse(s)
 		}
 
 		otherHost := "" // empty to diagnose this machine
@@ -71,6 +56,14 @@ func doctorCmd(s *session.Session) *cobra.Command {
 		return nil
 	}
 	return cmd
+}
+
+// noteHostInUse is for a command that examines this computer, even if "pacectl use" sends other commands to a host.
+func noteHostInUse(s *session.Session) {
+	if state, err := workstation.Load(); err == nil && state.Host != "" {
+		s.UI.Note("this checks the computer that you type on; for the host in use, add --via=%s",
+			display.Argument(state.Host))
+	}
 }
 
 func printReport(s *session.Session, t *ui.Text, report api.DoctorReport, all bool) {

@@ -8,6 +8,7 @@ import (
 	"pace-node/internal/cli/session"
 	"pace-node/internal/cli/viassh"
 	"pace-node/internal/format/wire"
+	"pace-node/internal/machine/host"
 )
 
 // relayCmd is what a workstation runs on its --via host, to send requests over ssh. The relay reads each request from
@@ -30,6 +31,15 @@ func relayCmd(s *session.Session) *cobra.Command {
 		return viassh.ServeSocket(s.Ctx, node, s.UI.Stdin, s.UI.Stdout)
 	}
 	return cmd
+}
+
+// pacectlScript returns a script for a root shell, which runs a command of pacectl on the session's node.
+func pacectlScript(s *session.Session, command string) string {
+	script := `PATH="$PATH:/opt/pace-node/bin" pacectl ` + command // macOS has it there.
+	for _, flag := range s.NodeFlags {
+		script += " " + host.ShellQuote(flag)
+	}
+	return script
 }
 
 // decode reads the JSON that pacectl printed on another machine. err is the error from running that pacectl.

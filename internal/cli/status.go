@@ -29,7 +29,7 @@ const waitsHelp = "It warns about a machine that has waited for a change for a w
 
 // lookCommands returns the commands that the help lists under "Look".
 func lookCommands(s *session.Session) []*cobra.Command {
-	return []*cobra.Command{showCmd(s), queueCmd(s), logCmd(s), doctorCmd(s), dashboardCmd(s), nodeCmd(s)}
+	return []*cobra.Command{showCmd(s), queueCmd(s), logCmd(s), doctorCmd(s), debugCmd(s), dashboardCmd(s), nodeCmd(s)}
 }
 
 func statusCmd(s *session.Session) *cobra.Command {

@@ -25,9 +25,9 @@ func (s *scenario) leaveCrashReport() {
 	}
 }
 
-// writeReport checks that doctor --report can read this system's version, service manager, firewall and log.
+// writeReport checks that pacectl debug can read this system's version, service manager, firewall and log.
 func (s *scenario) writeReport() {
-	s.run(s.Target, s.pacectl, "doctor", "--report="+s.report.path)
+	s.run(s.Target, s.pacectl, "debug", s.report.path)
 	data, err := s.Target.Download(s.report.path)
 	s.check(err)
 	archive, err := zip.NewReader(bytes.NewReader(data), int64(len(data)))
@@ -48,6 +48,7 @@ func (s *scenario) writeReport() {
 
 	s.contains(files["settings.txt"], s.Seed)
 	s.contains(files["node.json"], s.id)
+	s.contains(files["goroutines.txt"], "pace-node/internal/node")
 	s.contains(files["versions.txt"], s.report.version)
 	s.contains(files["service.txt"], s.report.running)
 	if s.Wine { // It has no firewall, and keeps no Event Log.
@@ -61,7 +62,7 @@ func (s *scenario) writeReport() {
 	}
 }
 
-// report says where doctor --report writes on a system, and what that system's tools print into it.
+// report says where pacectl debug writes on a system, and what that system's tools print into it.
 type report struct {
 	path                       string
 	version, running, firewall string

@@ -5,6 +5,7 @@
 package metrics
 
 import (
+	"io"
 	"log/slog"
 	"net/http"
 	"sync"
@@ -16,6 +17,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 	"github.com/prometheus/client_golang/prometheus/collectors"
 	"github.com/prometheus/client_golang/prometheus/promhttp"
+	"github.com/prometheus/common/expfmt"
 )
 
 // Snapshot holds the values of one scrape. It is safe for concurrent use.
@@ -109,12 +111,30 @@ func (m *Registry) logUndeclared(key series) {
 
 // Handler serves the Prometheus text format. It reports errors to the scraper, with status 500.
 func (m *Registry) Handler() http.Handler {
+	// The page is small. Compressing it would cost more than the rest of a scrape, and a megabyte of memory.
+	return promhttp.HandlerFor(m.withRuntime(), promhttp.HandlerOpts{DisableCompression: true})
+}
+
+// WriteText writes the text that Handler serves.
+func (m *Registry) WriteText(w io.Writer) error {
+	families, err := m.withRuntime().Gather()
+	if err != nil {
+		return err
+	}
+	for _, family := range families {
+		if _, err := expfmt.MetricFamilyToText(w, family); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// withRuntime returns the node's metrics together with those of Go's runtime and of the process.
+func (m *Registry) withRuntime() prometheus.Gatherer {
 	registry := prometheus.NewRegistry()
 	registry.MustRegister(m, collectors.NewGoCollector())
 	registry.MustRegister(collectors.NewProcessCollector(collectors.ProcessCollectorOpts{}))
-
-	// The page is small. Compressing it would cost more than the rest of a scrape, and a megabyte of memory.
-	return promhttp.HandlerFor(registry, promhttp.HandlerOpts{DisableCompression: true})
+	return registry
 }
 
 // Describe implements prometheus.Collector. It sends nothing, so registering does not call the source.

@@ -72,6 +72,8 @@ func checkNode(f *facts) findings {
 		return passed("The node is running version " + f.node.Version)
 	case errors.Is(f.nodeErr, fs.ErrPermission) && !stopped:
 		return found(unknown, "This account is not allowed to talk to the node", doctorCommand)
+	case f.hangs():
+		return found(problem, "The node hangs. Save a report before you restart it", "sudo pacectl debug")
 	case !service.Installed:
 		return found(problem, "The node is not running, and no service is installed", installCommand)
 	case service.Running:

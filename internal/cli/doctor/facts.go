@@ -31,6 +31,9 @@ import (
 // probeTimeout limits each DNS lookup, and each request to another machine.
 const probeTimeout = 5 * time.Second
 
+// nodeTimeout is how long this machine's node may take to answer, before it counts as hanging.
+const nodeTimeout = 15 * time.Second
+
 // facts holds all that doctor has collected about this machine. The checks read nothing else.
 // It has nothing to do with the facts that a machine reports to its fleet, such as facts.os.
 type facts struct {
@@ -68,6 +71,7 @@ type port struct {
 }
 
 func (f *facts) running() bool { return f.nodeErr == nil }
+func (f *facts) hangs() bool   { return errors.Is(f.nodeErr, context.DeadlineExceeded) }
 func (f *facts) alone() bool   { return f.node.Mode == formation.Solitary.String() }
 
 // raised reports whether one of the node's own health checks currently fails.
@@ -83,9 +87,11 @@ func (f *facts) onLoopback() bool {
 func collect(ctx context.Context, m *local.Machine) *facts {
 	f := &facts{now: time.Now(), stateDir: m.Config.StateDir}
 	node := client.Local(m.AdminPaths()...)
-	f.node, f.nodeErr = api.GetNode.Call(ctx, node, api.None{})
+	asking, cancel := context.WithTimeout(ctx, nodeTimeout)
+	defer cancel()
+	f.node, f.nodeErr = api.GetNode.Call(asking, node, api.None{})
 	if f.running() {
-		f.network, _ = api.GetFacts.Call(ctx, node, api.None{}) // After an error, the checks see it empty.
+		f.network, _ = api.GetFacts.Call(asking, node, api.None{}) // After an error, the checks see it empty.
 		f.interfaces, f.route, _ = interfaces.Current(interfaces.Rules{})
 	} else {
 		f.service = m.Service(ctx)
@@ -164,8 +170,8 @@ func (f *facts) collectPorts(ctx context.Context, surfaces []config.Surface) {
 			continue
 		}
 
-		// A node that this account may not talk to still holds its ports.
-		nodeMayHoldPort := f.running() || errors.Is(f.nodeErr, fs.ErrPermission)
+		// A node that hangs, or that this account may not talk to, still holds its ports.
+		nodeMayHoldPort := f.running() || f.hangs() || errors.Is(f.nodeErr, fs.ErrPermission)
 		if !nodeMayHoldPort {
 			p.err = tryListen(ctx, surface)
 		}

@@ -15,6 +15,7 @@ import (
 	"time"
 
 	"pace-node/internal/api"
+	"pace-node/internal/api/client"
 	"pace-node/internal/cli/local"
 	"pace-node/internal/machine/config"
 	"pace-node/internal/machine/host"
@@ -26,8 +27,8 @@ import (
 
 // A report is an archive for a bug tracker, so it must hold no key, invite or secret. Two rules ensure that:
 //
-//  1. The report has only what this file and tools.go name. They name no file of the state directory, no script's
-//     output, and no process's environment or command line.
+//  1. The report has only what this file, report_node.go and tools.go name. They name no file of the state directory,
+//     no script's output, and no process's memory, environment or command line.
 //  2. All text of the report passes through redact, because a log or an error may still quote a secret.
 
 const (
@@ -37,26 +38,39 @@ const (
 
 // section is a part of a file in the report. Several sections may name the same file, and writeArchive joins them.
 type section struct {
-	file string
-	text string
+	file   string
+	text   string
+	binary bool // text is a compressed profile, which redacting would damage; see api.Profile for why it is safe
 }
 
-// WriteReport writes a zip archive that describes this machine. It works without a running node.
-// What cannot be read becomes a remark in the archive, so it fails only if w fails or ctx ends.
-func WriteReport(ctx context.Context, w io.Writer, m *local.Machine, settings config.Description) error {
+// Report describes a machine for a bug report.
+type Report struct {
+	Archive []byte   `json:"archive"` // a zip file
+	Missing []string `json:"missing"` // the files that the node has not supplied
+}
+
+// NewReport describes this machine. It also works if the node hangs, or is not running.
+// What cannot be read becomes a remark in the archive, so it fails only if ctx ends.
+func NewReport(ctx context.Context, m *local.Machine, settings config.Description) (Report, error) {
+	// Ask the node first. If it hangs, the service manager will soon restart it, and the evidence is then gone.
+	sections, missing := askNode(ctx, client.Local(m.AdminPaths()...))
+
 	secrets := m.Secrets()
 	for _, value := range settings.Secrets {
 		secrets = append(secrets, []byte(value))
 	}
 
-	sections := describeNode(collect(ctx, m), settings)
+	sections = append(sections, describeNode(collect(ctx, m), settings)...)
 	for _, tool := range toolsFor(runtime.GOOS, m.ServiceName(ctx)) {
 		sections = append(sections, tool.ask(ctx, host.Run))
 	}
 	if err := ctx.Err(); err != nil {
-		return err
+		return Report{}, err
 	}
-	return writeArchive(w, sections, secrets)
+
+	var archive bytes.Buffer
+	err := writeArchive(&archive, sections, secrets)
+	return Report{Archive: archive.Bytes(), Missing: missing}, err
 }
 
 // describeNode returns the sections that need no command of the operating system: versions, settings, the results of
@@ -130,6 +144,10 @@ func writeArchive(w io.Writer, sections []section, secrets [][]byte) error {
 	for _, s := range sections {
 		if _, seen := files[s.file]; !seen {
 			names = append(names, s.file)
+		}
+		if s.binary {
+			files[s.file] = s.text
+			continue
 		}
 		// Redact before shortening. redact recognizes an invite or a key by its start, which shorten could cut off.
 		files[s.file] += shorten(withoutSecrets(s.text, secrets))

@@ -7,8 +7,12 @@ import (
 	"encoding/json"
 	"io/fs"
 	"os/exec"
+	"slices"
 	"strings"
 	"testing"
+	"testing/synctest"
+
+	"pace-node/internal/api"
 )
 
 // What the tools of Windows and macOS print, in their own layout. Each value that must stay private contains LEAK.
@@ -81,6 +85,27 @@ func TestWithheldJSONStaysValid(t *testing.T) {
 			t.Errorf("%s became %s", line, got)
 		}
 	}
+}
+
+// After a deadlock, the status and the metrics wait for ever. The profiles show where.
+func TestReportOfADeadlockedNodeHasItsProfiles(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		node := func(ctx context.Context, request api.Request) ([]byte, error) {
+			if request.Name != api.GetProfile.Name() {
+				<-ctx.Done()
+			}
+			answer, _ := json.Marshal(api.DebugFile{Content: []byte("stacks\n")})
+			return answer, ctx.Err()
+		}
+
+		sections, missing := askNode(t.Context(), node)
+		if !slices.Equal(missing, []string{"status.json", "metrics.txt"}) {
+			t.Errorf("missing: %v", missing)
+		}
+		if got := archived(t, sections, "goroutines.txt"); got != "stacks\n" {
+			t.Errorf("goroutines.txt has %q", got)
+		}
+	})
 }
 
 // archived writes an archive, and returns one of its files.

@@ -6,7 +6,7 @@ import (
 	"pace-node/internal/executor/trust"
 )
 
-// "pacectl doctor --report" writes a zip archive. These files in it hold the output of the system's tools.
+// "pacectl debug" writes a zip archive. These files in it hold the output of the system's tools.
 const (
 	versionsFile = "versions.txt"
 	serviceFile  = "service.txt"

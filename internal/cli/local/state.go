@@ -125,7 +125,7 @@ func (m *Machine) readKey() (record statedir.Record, key identity.PrivateKey, er
 	return record, key, err
 }
 
-// Secrets returns the values that "doctor --report" must mask: this machine's private key, its proxy's password, the
+// Secrets returns the values that "pacectl debug" must mask: this machine's private key, its proxy's password, the
 // secrets that its scripts get, and on a voter all secrets of the fleet. It leaves out what this account cannot read.
 func (m *Machine) Secrets() [][]byte {
 	_, storedPassword := m.storedProxyLogin() // It may belong to a proxy that is no longer set.

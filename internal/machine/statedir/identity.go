@@ -48,7 +48,7 @@ func readKey(dir string) (identity.PrivateKey, error) {
 	return identity.NewPrivateKey(seed), nil
 }
 
-// KeyText returns the secret part of the key file, so that "pacectl doctor --report" can mask it.
+// KeyText returns the secret part of the key file, so that "pacectl debug" can mask it.
 // The result is empty if the file is unreadable.
 func KeyText(dir string) []byte {
 	data, _ := readFile(filepath.Join(dir, KeyFile), maxKeyBytes)

@@ -5,7 +5,7 @@ package remote
 const (
 	passwordFile = "/var/lib/pace-node/proxy-password"
 	// unpackReport writes the files of doctor's report to /root/report.
-	unpackReport = "cd /root && rm -rf report* && pacectl doctor --report=report.zip && " +
+	unpackReport = "cd /root && rm -rf report* && pacectl debug report.zip && " +
 		"python3 -m zipfile -e report.zip report"
 )
 
