@@ -70,6 +70,7 @@ func (j *job) prepare() (plan overview, err error) {
 	j.adopts = decided.Adopts
 	for i, step := range decided.Steps {
 		j.targets[i].Step = step
+		j.targets[i].getsFirstKey = step.Action == hostplan.Keep && len(step.Node.Trusted) == 0
 		summary := step.Summary()
 		if labels := j.targets[i].labels; len(labels) > 0 && step.Action != hostplan.Skip {
 			summary += "; label " + strings.Join(fleet.LabelWords(labels), " ")
@@ -178,10 +179,11 @@ func (j *job) consequences(status *session.Fleet) (sentences []string) {
 		sentences = append(sentences, j.firstPushes(status)...)
 	}
 
+	trustsAKey := func(t *target) bool { return len(t.Node.Trusted) > 0 }
 	switch {
 	case j.key != nil:
 		say("The hosts will run as root what you sign with %s.", j.key.Fingerprint())
-	case j.fleetID != "":
+	case j.fleetID != "" && slices.ContainsFunc(j.targets, trustsAKey):
 		say("This computer lacks that fleet's signing key. It creates a new one, which only these hosts will trust.")
 	default:
 		say("This computer creates a signing key. The hosts will run as root what you sign with it.")
@@ -190,6 +192,11 @@ func (j *job) consequences(status *session.Fleet) (sentences []string) {
 		return sentences
 	}
 
+	named := j.working(func(t *target) bool { return t.Action == hostplan.Keep })
+	if j.adopts && status != nil && status.Summary.Machines > len(named) {
+		say("This leaves out %s of that fleet. To let a machine trust the key later, run: pacectl add HOST",
+			ui.Count(status.Summary.Machines-len(named), "machine"))
+	}
 	if voters := j.working(func(t *target) bool { return t.Votes && !t.RootLogin }); len(voters) > 0 {
 		say("Your account on %s joins the group pace-admin, which manages the fleet.", ui.List(namesOf(voters)))
 	}

@@ -63,6 +63,8 @@ type target struct {
 	shell   *rootshell.Shell  // nil if the login has failed
 	program string            // the file to upload
 
+	getsFirstKey bool // it was a member that trusted no key, so its scripts see none of its labels
+
 	member       session.Member // as the voter lists it, once it is online
 	instructions string         // what to type on a host that is installed by hand
 	notes        []string       // see Start
@@ -113,6 +115,7 @@ func Run(s *session.Session, options Options, commands Commands) error {
 	}
 	each(j.working(func(t *target) bool { return t.Action == hostplan.ByHand }), j.inviteByHand)
 
+	j.offerToSignLabels()
 	j.labelMembers()
 	j.promoteVoters()
 	if j.Voters == 1 && len(j.targets) >= 3 && j.targets[0].Action != hostplan.Keep {

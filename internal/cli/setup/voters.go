@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"maps"
 	"slices"
 	"time"
 
@@ -15,6 +16,7 @@ import (
 	"pace-node/internal/fleet"
 	"pace-node/internal/machine/host"
 	"pace-node/internal/util/async"
+	"pace-node/internal/util/display"
 	"pace-node/internal/util/slicesx"
 )
 
@@ -218,10 +220,51 @@ func (j *job) promote(voters []*target) error {
 	return j.use(namesOf(voters))
 }
 
+// offerToSignLabels shows the labels that hosts have got before they trusted any key. If the operator agrees, it adds
+// them to those that labelMembers signs. --yes is not enough, because a hacked voter could have made them up.
+func (j *job) offerToSignLabels() {
+	targets := j.working(func(t *target) bool { return len(t.unsignedLabels()) > 0 })
+	words := func(t *target) string { return display.Arguments("", fleet.LabelWords(t.unsignedLabels())) }
+
+	agreed := false
+	if len(targets) > 0 && !j.Yes && j.s.UI.Interactive() {
+		for _, t := range targets {
+			j.s.UI.Note("%s has labels that are not signed: %s", t.Name, words(t))
+		}
+		agreed = j.s.UI.Agrees("Signed labels choose a machine's files and secrets. Sign these labels?")
+	}
+
+	for _, t := range targets {
+		if agreed {
+			labels := t.unsignedLabels()
+			maps.Copy(labels, t.labels)
+			t.labels = labels
+		} else {
+			t.notes = append(t.notes, "Bundles do not see the unsigned labels of "+t.Name+
+				". If they are right, run: pacectl label "+t.id()+" "+words(t))
+		}
+	}
+}
+
+// unsignedLabels returns the labels that the voter lists for a host that gets its first key.
+// It leaves out those that the command assigns anyway, and those that a terminal cannot show exactly.
+func (t *target) unsignedLabels() map[string]string {
+	if !t.getsFirstKey {
+		return nil
+	}
+	labels := maps.Clone(t.member.Labels)
+	maps.DeleteFunc(labels, func(key, value string) bool {
+		return t.labels[key] != "" || display.Sentence(key+value) != key+value
+	})
+	return labels
+}
+
 // labelMembers signs the labels for the hosts that have not got them from an invite: the first host of a new fleet,
 // and those that were members already.
 func (j *job) labelMembers() {
-	unlabeled := j.working(func(t *target) bool { return !hasLabels(t.member, t.labels) })
+	unlabeled := j.working(func(t *target) bool {
+		return !hasLabels(t.member, t.labels) || (t.getsFirstKey && len(t.labels) > 0)
+	})
 	for _, alike := range byLabels(unlabeled) {
 		j.s.UI.Progress("Labeling %s.", ui.List(namesOf(alike)))
 		err := j.commands.Label(slicesx.Map(alike, (*target).id), alike[0].labels, j.KeyFile)
