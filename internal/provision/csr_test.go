@@ -57,7 +57,7 @@ func TestCSRAsksOnlyForTheMachinesID(t *testing.T) {
 		"two common names":    {Subject: pkix.Name{ExtraNames: twoNames}},
 		"organization":        {Subject: pkix.Name{Organization: []string{"system:masters"}}},
 		"the rights of a CA":  {ExtraExtensions: extension(19, 0x30, 3, 1, 1, 0xff)},
-		"attribute":           {Attributes: microsoftExtensions},
+		"attribute":           {Attributes: microsoftExtensions}, //nolint:staticcheck // the only way to add one
 	} {
 		t.Run(name, func(t *testing.T) { equal(t, checkCSR(newCSR("a", template), "a", nil) != nil, true) })
 	}

@@ -91,7 +91,7 @@ func TestNodesAccountCannotMisleadTheTimer(t *testing.T) {
 		"link to a file of root's": "ln -sf /root/good/private.pem private.pem",
 		"endless file":             "ln -sf /dev/zero certificate.pem",
 		"another key":              "openssl ecparam -name prime256v1 -genkey -noout >private.pem",
-		"its own CA":               "openssl req -x509 -key private.pem -subj /CN=web.example.com | tee ca.pem >certificate.pem",
+		"its own CA":               "openssl req -x509 -key private.pem -subj /CN=web.example.com >certificate.pem",
 	} {
 		t.Run(name, func(t *testing.T) {
 			p.server.Use(t)
