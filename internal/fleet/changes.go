@@ -160,7 +160,9 @@ func (ch *change) request(m *Member, c Change) {
 	if r == nil {
 		return
 	}
-	if c.Kind == OfLabel { // The same label can be assigned again, and a skip was meant for the earlier command.
+	// These changes can come again weeks later, and a skip was meant only for the earlier time.
+	comesAgain := c.Kind == OfLabel || c == lateAnswer
+	if comesAgain && !slices.Contains(m.Deployment.Pending, c) {
 		r.Skips = without(r.Skips, func(skip Skip) bool { return skip.Change == c })
 	}
 

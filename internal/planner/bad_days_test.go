@@ -61,6 +61,10 @@ func TestProductionGetsOnlyWhatWorksInStaging(t *testing.T) {
 			{"push all db=yes; run; resume; run", "stage1! stage1!"},
 			{"label stage1 db-; run", "stage1"},
 		}},
+		"staging fails after a resume, and is moved to production": {servers, []step{
+			{"order env=staging; push all db=yes; run; resume; run", "stage1! stage1!"},
+			{"label stage1 env=prod; run", "stage1!"},
+		}},
 		"staging runs the push of a limited key": {servers + "order; push env=staging ok limited; run", []step{
 			{"secret a all all; run", "stage1!"},
 		}},
@@ -136,6 +140,11 @@ func TestSkipCoversOneChangeAndOneStage(t *testing.T) {
 		"the same label waits again": {servers + "away stage1; label db=yes rack=7; run", []step{
 			{"skip; run", "vdb"},
 			{"label web1 rack=7; run", ""},
+		}},
+		"the helper's next late answer waits again": {servers + "hold stage1; helper all; run", []step{
+			{"skip; run", production},
+			{"helper some; join v2 env=prod; run; elect; join web3 env=prod web=yes; run", "v2 web3"},
+			{"elect; run", ""},
 		}},
 		"a failure there stops only that stage": {moreServers + "sick s2; push all ok failures=1; run", []step{
 			{"skip; run", "db2 " + production},

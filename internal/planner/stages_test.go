@@ -250,10 +250,13 @@ func (w *world) skip(only ...string) string {
 	return ""
 }
 
+// lateAnswer is the change that the fleet makes by itself if a host has run without the helper's answer.
+var lateAnswer = change{name: "apply:helper"}
+
 // noteSkip records a skip of the change that has this name now.
 func (w *world) noteSkip(name, stage string) {
 	for _, h := range w.hosts {
-		for _, c := range w.wanted(h).changes() {
+		for _, c := range append(w.wanted(h).changes(), lateAnswer) {
 			if strings.TrimPrefix(c.name, "#") == name {
 				w.skipped = with(w.skipped, passage{c, stage}, true)
 			}
@@ -276,7 +279,7 @@ func (w *world) skips(h, other *host) bool {
 		return false
 	}
 	order := w.newestFor(h).policy.Order
-	return slices.ContainsFunc(w.lacks(h), func(c change) bool {
+	return slices.ContainsFunc(append(w.lacks(h), lateAnswer), func(c change) bool {
 		_, wasSkipped := w.skipped[passage{c, order[stageIn(order, other)].Only[0]}]
 		return wasSkipped
 	})
