@@ -15,19 +15,34 @@ import (
 type Stages struct {
 	view    *View
 	order   Order
-	members [][]*Member
-	byLabel []map[Change][]*Member // for each stage; candidates fills it
+	members [][]grouped
+	byLabel []map[Change][]grouped // for each stage; candidates fills it
+}
+
+// grouped is a member with its group, which is slow to compute.
+type grouped struct {
+	*Member
+	group string
 }
 
 // Stages sorts the members into the stages of an order. v must have a rollout.
 func (v *View) Stages(order Order) *Stages {
-	count := len(order) + 1
-	s := &Stages{view: v, order: order, members: make([][]*Member, count), byLabel: make([]map[Change][]*Member, count)}
+	s := v.EmptyStages(order)
 	for m := range v.ReadMembers() {
-		stage := order.StageOf(m)
-		s.members[stage] = append(s.members[stage], m)
+		s.Add(m, m.Group(), order.StageOf(m))
 	}
 	return s
+}
+
+// EmptyStages is Stages for a caller that knows the groups already. It must Add every member before any other use.
+func (v *View) EmptyStages(order Order) *Stages {
+	n := len(order) + 1
+	return &Stages{view: v, order: order, members: make([][]grouped, n), byLabel: make([]map[Change][]grouped, n)}
+}
+
+// Add puts a member into its stage.
+func (s *Stages) Add(m *Member, group string, stage int) {
+	s.members[stage] = append(s.members[stage], grouped{m, group})
 }
 
 // UnprovenGroup is a group in which a change does not work.
@@ -58,8 +73,8 @@ func (s *Stages) Reach(c Change) (stage int, groups []UnprovenGroup) {
 func (s *Stages) unprovenGroups(c Change, stage int) (groups []UnprovenGroup) {
 	lead := map[string]int{} // by group: the healthy machines with c, less the unhealthy ones
 	awaited := map[string][]*Member{}
-	for _, m := range s.candidates(c, stage) {
-		group := m.Group()
+	for _, candidate := range s.candidates(c, stage) {
+		m, group := candidate.Member, candidate.group
 		runs := s.view.Runs(m, c)
 		isHealthy := m.Deployment.countsAsHealthy()
 
@@ -87,11 +102,8 @@ func (s *Stages) GroupsBeyond(c Change, stage int) map[string]int {
 	groups := map[string]int{}
 	for later := stage + 1; later < len(s.members); later++ {
 		for _, m := range s.candidates(c, later) {
-			if !s.view.Runs(m, c) {
-				continue
-			}
-			if group := m.Group(); m.Deployment.hasRunIn(group) {
-				groups[group] = later
+			if s.view.Runs(m.Member, c) && m.Deployment.hasRunIn(m.group) {
+				groups[m.group] = later
 			}
 		}
 	}
@@ -100,13 +112,13 @@ func (s *Stages) GroupsBeyond(c Change, stage int) map[string]int {
 
 // candidates returns the members of a stage that c may concern.
 // Labels have an index, because thousands of machines may each get another value at once.
-func (s *Stages) candidates(c Change, stage int) []*Member {
+func (s *Stages) candidates(c Change, stage int) []grouped {
 	if !c.setsLabel() {
 		return s.members[stage]
 	}
 
 	if s.byLabel[stage] == nil {
-		index := map[Change][]*Member{}
+		index := map[Change][]grouped{}
 		for _, m := range s.members[stage] {
 			for key, value := range m.Labels {
 				label := Change{Kind: OfLabel, Name: key, Value: value}

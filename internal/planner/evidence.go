@@ -47,20 +47,19 @@ func (p *Plan) gatherEvidence(wanted map[fleet.Change]bool) {
 			secrets = append(secrets, p.view.SecretOf(c))
 		}
 	}
-	for m := range p.view.ReadMembers() {
+	for _, m := range p.roster {
 		p.readSuccesses(m, wanted, secrets)
 	}
 }
 
 // readSuccesses counts m as proof for its push, and for the wanted changes that it has. secrets has the wanted secrets.
 // m proves nothing unless it is healthy, and its last run of apply has succeeded.
-func (p *Plan) readSuccesses(m *fleet.Member, wanted map[fleet.Change]bool, secrets []*fleet.Secret) {
+func (p *Plan) readSuccesses(m listing, wanted map[fleet.Change]bool, secrets []*fleet.Secret) {
 	deployment := &m.Deployment
 	if !deployment.Clean() || deployment.Unhealthy != "" {
 		return
 	}
 
-	at := p.placeOf(m, p.rollout.NewestFor(m))
 	// SucceededIn is the group that m was in when it succeeded. A new label may have moved m to another group.
 	count := func(counts map[fleet.Change]map[groupWithFiles]int, c fleet.Change) {
 		if counts[c] == nil {
@@ -70,7 +69,7 @@ func (p *Plan) readSuccesses(m *fleet.Member, wanted map[fleet.Change]bool, secr
 	}
 	prove := func(c fleet.Change) {
 		count(p.proofs, c)
-		if at.after > 0 {
+		if m.after > 0 {
 			count(p.early, c)
 		}
 	}

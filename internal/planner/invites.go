@@ -40,12 +40,13 @@ func (p *Plan) planForInvites() *Plan {
 	for _, invite := range p.view.Invites() {
 		next := &fleet.Member{Name: invite.ID(), Role: fleet.RoleLearner, Labels: invite.Labels}
 		isUsable := invite.Active(p.facts.Now) && invite.Used < invite.Uses
-		if push := p.rollout.NewestFor(next); isUsable && push != nil {
-			future.include(next, push, next.Group())
+		if isUsable && p.rollout.NewestFor(next) != nil {
+			future.include(future.listingOf(next))
 		}
 	}
 
 	if len(future.machines) > 0 {
+		future.roster = p.roster // The evidence is that of the real machines.
 		wanted := future.wantedChanges()
 		future.gatherEvidence(wanted)
 		future.gatherStops(wanted)

@@ -123,6 +123,7 @@ type Plan struct {
 	rollout *fleet.Rollout // nil if nothing was pushed
 	facts   Facts
 
+	roster   []listing  // all members; nil in a plan from a Basis
 	machines []*machine // the voters, and the learners that may need an attempt or have one; sorted by id
 	byID     map[string]*machine
 	stages
@@ -130,6 +131,19 @@ type Plan struct {
 	stops
 	gate
 	brakes fleet.Brakes
+}
+
+// listing is a member, with what a plan computes from its labels only once.
+type listing struct {
+	*fleet.Member
+	place
+	group  string
+	newest *fleet.Push
+}
+
+func (p *Plan) listingOf(member *fleet.Member) listing {
+	newest := p.rollout.NewestFor(member)
+	return listing{Member: member, place: p.placeOf(member, newest), group: member.Group(), newest: newest}
 }
 
 // machine is a member, with what the leader knows about it.
@@ -207,31 +221,34 @@ func (p *Plan) survey() {
 	p.pools = map[poolKey]*pool{}
 	p.tiers = map[tierKey]*pool{}
 	p.brakes = fleet.Brakes{}
+	p.roster = make([]listing, 0, p.view.Len())
 	for member := range p.view.ReadMembers() {
+		listed := p.listingOf(member)
+		p.roster = append(p.roster, listed)
+
 		deployment := &member.Deployment
-		newest := p.rollout.NewestFor(member)
+		newest := listed.newest
 		contact := p.facts.Contacts[member.ID]
-		group := member.Group()
 		isOnline := contact.Answers || deployment.State == fleet.AttemptRunning
 		if isOnline {
 			p.online++
 		}
 		if newest != nil && isOnline {
-			p.pool(group, newest.Number).addOnline()
+			p.pool(listed.group, newest.Number).addOnline()
 			p.tier(member, newest.Number).addOnline()
 		}
 
 		p.brakes.Note(member)
-		p.include(member, newest, group)
+		p.include(listed)
 	}
 }
 
 // include adds a member to p.machines, unless it is a learner that needs nothing.
 // A voter is always added, because other machines may have to wait for it even if it has its target.
-func (p *Plan) include(member *fleet.Member, newest *fleet.Push, group string) {
-	if !isOnTarget(member, newest) || member.Role != fleet.RoleLearner {
-		m := &machine{Member: member, Contact: p.facts.Contacts[member.ID], group: group, newest: newest}
-		m.place = p.placeOf(member, newest)
+func (p *Plan) include(listed listing) {
+	if !isOnTarget(listed.Member, listed.newest) || listed.Role != fleet.RoleLearner {
+		m := &machine{Member: listed.Member, place: listed.place, group: listed.group, newest: listed.newest}
+		m.Contact = p.facts.Contacts[m.ID]
 		m.pending = p.view.Pending(m.Member)
 		p.machines = append(p.machines, m)
 		p.byID[m.ID] = m
@@ -273,7 +290,7 @@ func (b *Basis) For(member *fleet.Member, facts Facts) *Plan {
 	p.brakes = b.brakes
 
 	if p.rollout != nil {
-		p.include(member, p.rollout.NewestFor(member), member.Group())
+		p.include(p.listingOf(member))
 	}
 	for _, m := range p.machines {
 		p.classify(m)

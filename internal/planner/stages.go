@@ -75,7 +75,7 @@ func (p *Plan) placeOf(m *fleet.Member, newest *fleet.Push) place {
 
 // barrierFor returns the earlier stage that keeps c from m, or nil.
 func (p *Plan) barrierFor(c fleet.Change, m *machine) *barrier {
-	if m.stage == 0 {
+	if m.stage == 0 || p.view.Runs(m.Member, c) {
 		return nil
 	}
 	b := p.firstBarrier(c, m)
@@ -83,9 +83,8 @@ func (p *Plan) barrierFor(c fleet.Change, m *machine) *barrier {
 		return nil
 	}
 
-	isNothingNew := p.view.Runs(m.Member, c) || p.hasTried(m, c)
 	joinsItsGroup := m.Deployment.Push == 0 && b.beyond[m.group] >= m.stage
-	if isNothingNew || joinsItsGroup || p.isFirstByChoice(m, b) {
+	if p.hasTried(m, c) || joinsItsGroup || p.isFirstByChoice(m, b) {
 		return nil
 	}
 	return b
@@ -111,7 +110,7 @@ func (p *Plan) firstBarrier(c fleet.Change, m *machine) *barrier {
 
 	order := m.newest.Order
 	if p.members[m.order] == nil {
-		p.members[m.order] = p.view.Stages(order)
+		p.members[m.order] = p.sortIntoStages(order, m.order)
 	}
 	members := p.members[m.order]
 
@@ -121,6 +120,23 @@ func (p *Plan) firstBarrier(c fleet.Change, m *machine) *barrier {
 	}
 	p.barriers[key] = b
 	return b
+}
+
+// sortIntoStages returns all members by their stage in an order, whose place.order is number.
+func (p *Plan) sortIntoStages(order fleet.Order, number int) *fleet.Stages {
+	if p.roster == nil {
+		return p.view.Stages(order)
+	}
+
+	sorted := p.view.EmptyStages(order)
+	for _, m := range p.roster {
+		stage := m.stage
+		if m.order != number {
+			stage = order.StageOf(m.Member)
+		}
+		sorted.Add(m.Member, m.group, stage)
+	}
+	return sorted
 }
 
 // skips reports whether m gets c without regard to the machine with this id, because an operator has skipped its stage.
