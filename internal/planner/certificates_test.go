@@ -29,6 +29,10 @@ func TestWhoRenewsWhen(t *testing.T) {
 			{"days 1; run", "w1!"},
 			{"back w1; days 1; run", "w1 w2 w3"},
 		},
+		"a renewal is retried even if one failure stops a change": {
+			{"push role=web ok failures=1; run; sick w1; renew w1; run", "w1 w2 w3 w1!"},
+			{"back w1; days 1; run", "w1"},
+		},
 		"a machine that falls silent in its renewal brakes": {
 			{"renew role=web; tick; away w1; run", "w1"},
 		},

@@ -47,6 +47,8 @@ func (w *world) checkRetry(h *host, attempt fleet.Attempt) {
 	require(!h.failure.Rebooted, "(j) a machine that rebooted in its attempt does not retry", h.id)
 	isCutOff := h.failure.State == fleet.AttemptCutOff
 	require(!isCutOff || !h.voter, "(j) a voter that lost its network does not retry", h.id)
+	repeatsChange := h.failed && len(attempt.Carried) > 0 && len(w.member(h).Deployment.FailedWith) > 0
+	require(!repeatsChange || w.pushes[attempt.Push-1].policy.MaxFailures > 1, "(j) no retry at a limit of 1", h.id)
 
 	for _, failure := range w.state.View().Rollout().Failures {
 		isRetried := h.failed && slices.Contains(w.member(h).Deployment.FailedWith, failure.Change) &&

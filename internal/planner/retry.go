@@ -132,12 +132,12 @@ func (m *machine) mayRetry() bool {
 	return m.Deployment.State.Failed() && !m.isCanary() && !m.HasRiskedQuorum()
 }
 
-// hasStoppedChange reports whether m has failed with a change that a canary's or a voter's failure stops.
-// The change is then the likely cause, and a retry would break m's service again.
-// A stop by the number of failures does not count. Otherwise three transient failures would stop a lab for good.
+// hasStoppedChange reports whether m has failed with a change that a single failure stops: a canary's, a voter's, or
+// any failure if the limit is 1. The change is then the likely cause, and a retry would break m's service again.
+// A stop by several failures does not count. Otherwise three transient failures would stop a lab for good.
 func (p *Plan) hasStoppedChange(m *machine) bool {
 	return slices.ContainsFunc(m.Deployment.FailedWith, func(c fleet.Change) bool {
-		return m.carries(c) && p.decisiveFailure(c, m, m.group, m.push) != nil
+		return m.carries(c) && (m.push.MaxFailures == 1 || p.decisiveFailure(c, m, m.group, m.push) != nil)
 	})
 }
 

@@ -178,6 +178,8 @@ func TestFailuresAndRepairsShareOneSchedule(t *testing.T) {
 		want           []int
 	}{
 		"a failure":            {2, "", "sick m001; push all ok; tick", "", schedule},
+		"a limit of 1":         {2, "", "sick m001; push all ok failures=1; tick", "", []int{0}},
+		"a limit of 2":         {2, "", "sick m001; push all ok failures=2; tick", "", schedule},
 		"a failed canary":      {2, "", "sick m000; push all ok", "", []int{0}},
 		"a lost bundle":        {1, "", "", "lose m000", schedule},
 		"drift without repair": {1, "", "", "drift m000", nil},

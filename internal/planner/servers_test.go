@@ -89,7 +89,7 @@ func TestWhoStartsWhen(t *testing.T) {
 		},
 		"transient failures that reach the limit end by themselves": {
 			"join v1; join m1; join m2; join m3; push all ok; run", []step{
-				{"sick m2; push all ok failures=1; run; back m2; wait", "m1 m2! m2 m3 v1"},
+				{"sick m2; sick m3; push all ok failures=2; run; back all; wait", "m1 m2! m3! m2 m3 v1"},
 			},
 		},
 		"two web servers in two groups do not restart together": {
