@@ -67,13 +67,13 @@ type Signature struct {
 type RollbackRequest struct {
 	Number       int    `json:"number"` // of the earlier push
 	Header       []byte `json:"header"` // a newly signed header for that push's archive
-	fleet.Policy        // the new push's options, such as --canary and --soak
+	fleet.Policy        // Soak is only for the rollback itself; a limit of 0 is that of the earlier push
 }
 
-// FilesRequest selects a page of a FileList or an EntryList.
+// FilesRequest selects a page of a FileList or an EntryList, or an ArchivePart.
 type FilesRequest struct {
 	Number int `json:"number"` // of the push
-	Skip   int `json:"skip"`   // how many files the earlier pages had
+	Skip   int `json:"skip"`   // how many files, entries or bytes the earlier pages had
 }
 
 // FileList is one page of a push's files.
@@ -88,6 +88,11 @@ type EntryList struct {
 	Serial int64 `json:"serial"` // as in FileList
 	Total  int   `json:"total"`  // how many entries all pages have; 0 for a push without a list
 	list.Outline
+}
+
+// ArchivePart is a part of a push's archive.
+type ArchivePart struct {
+	Data []byte `json:"data"` // empty after the end
 }
 
 // PushPreview is the output of "pacectl push --dry-run". It compares a local folder with the push that the selected

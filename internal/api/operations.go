@@ -265,6 +265,7 @@ var (
 	GetSignature = declare("signature", Admin, OnLeader, Handlers.GetSignature)
 	ListFiles    = declare("files", Admin, OnLeader, Handlers.ListFiles)
 	ListEntries  = declare("entries", Admin, OnLeader, Handlers.ListEntries)
+	ReadArchive  = declare("archive", Admin, OnLeader, Handlers.ReadArchive)
 	GetOutput    = declare("output", Admin, OnLeader, Handlers.GetOutput)
 	Rollback     = declare("rollback", Admin, Change, Handlers.Rollback)
 )
@@ -282,6 +283,7 @@ type RolloutHandlers interface {
 	GetSignature(context.Context, Sender, PushRef) (Signature, error)
 	ListFiles(context.Context, Sender, FilesRequest) (FileList, error)
 	ListEntries(context.Context, Sender, FilesRequest) (EntryList, error)
+	ReadArchive(context.Context, Sender, FilesRequest) (ArchivePart, error)
 	GetOutput(context.Context, Sender, OutputRequest) (messages.Chunk, error)
 	Rollback(context.Context, Sender, RollbackRequest) (None, error)
 }

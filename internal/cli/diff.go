@@ -71,7 +71,7 @@ func diffFolder(s *session.Session, folder string, options diffOptions) error {
 	if err != nil {
 		return err
 	}
-	if _, err := compareListed(s, packed); err != nil {
+	if _, err := compareListed(s, packed, pack.OptionsFile); err != nil {
 		return err
 	}
 	words, err := resolveOnly(s, options.only)

@@ -249,7 +249,7 @@ func proposePacked(s *session.Session, packed *pack.Packed, words []string) (rev
 	if err != nil {
 		return review.Proposal{}, err
 	}
-	risks, err := checkListed(s, packed, only)
+	risks, err := checkListed(s, packed, only, pack.OptionsFile)
 	if err != nil {
 		return review.Proposal{}, err
 	}
@@ -296,15 +296,22 @@ func packFolder(s *session.Session, folder string, filter pack.Filter) (*pack.Pa
 		return nil, err
 	}
 
-	if packed.List != nil { // An entry with a mistyped label would silently go nowhere.
-		var labels []string
-		for _, entry := range packed.List.Entries {
-			labels = append(labels, slicesx.Filter(entry.Only, selector.IsFilter)...)
-		}
-		slices.Sort(labels)
-		s.NoteUnmatched(slices.Compact(labels), nil)
-	}
+	noteUnmatchedEntries(s, packed)
 	return packed, nil
+}
+
+// noteUnmatchedEntries notes the labels in "only" that no machine has. Such an entry would silently go nowhere.
+func noteUnmatchedEntries(s *session.Session, packed *pack.Packed) {
+	if packed.List == nil {
+		return
+	}
+
+	var labels []string
+	for _, entry := range packed.List.Entries {
+		labels = append(labels, slicesx.Filter(entry.Only, selector.IsFilter)...)
+	}
+	slices.Sort(labels)
+	s.NoteUnmatched(slices.Compact(labels), nil)
 }
 
 // packChecked makes all checks of a folder that need no fleet. If some files cannot be packed, it lists them all.

@@ -1,6 +1,6 @@
 package cli
 
-// This file compares the machines in pace.yaml with the fleet, for push and diff.
+// This file compares the machines in pace.yaml with the fleet, for push, rollback and diff.
 
 import (
 	"cmp"
@@ -22,10 +22,11 @@ import (
 )
 
 // compareListed notes where the list and the fleet disagree. It returns all members, if there is a list.
+// source names the file with the list.
 //
 // That is only a note, because people list a machine before they add it. It suggests no label command:
 // a hacked machine could take a listed name, and would then get the secrets of that name's labels.
-func compareListed(s *session.Session, packed *pack.Packed) ([]member, error) {
+func compareListed(s *session.Session, packed *pack.Packed, source string) ([]member, error) {
 	if packed.List == nil || len(packed.List.Machines) == 0 {
 		return nil, nil
 	}
@@ -45,7 +46,7 @@ func compareListed(s *session.Session, packed *pack.Packed) ([]member, error) {
 		owners[listed.Name]++
 		if has, lists := differingWords(machineOf(m), listed); has != lists {
 			differences = append(differences,
-				fmt.Sprintf("%s has %s, but %s lists %s", m.Name, has, pack.OptionsFile, lists))
+				fmt.Sprintf("%s has %s, but %s lists %s", m.Name, has, source, lists))
 		}
 	}
 
@@ -63,8 +64,8 @@ func compareListed(s *session.Session, packed *pack.Packed) ([]member, error) {
 			s.UI.Note("%s: %s", text, ui.List(names))
 		}
 	}
-	note("listed in "+pack.OptionsFile+", but not in the fleet", absent)
-	note("in the fleet, but not listed in "+pack.OptionsFile, unlisted)
+	note("listed in "+source+", but not in the fleet", absent)
+	note("in the fleet, but not listed in "+source, unlisted)
 	note("several machines have this listed name, and each gets its values", shared)
 	const most = 3
 	for _, difference := range differences[:min(len(differences), most)] {
@@ -105,9 +106,10 @@ func differingWords(actual list.Machine, listed list.Listed) (has, lists string)
 // checkListed refuses a push whose files would not render on a listed machine that it selects. If they would not
 // render on an unlisted one, that is a reason to ask first, because such a machine may become the canary.
 // It uses each machine's signed labels, as the machine will, so a list that is out of date stops no push.
-func checkListed(s *session.Session, packed *pack.Packed, only fleet.Selector) (risks []string, err error) {
-	members, err := compareListed(s, packed)
-	if err != nil || len(members) == 0 {
+// Without packed.Archive, it only calls compareListed.
+func checkListed(s *session.Session, packed *pack.Packed, only fleet.Selector, source string) ([]string, error) {
+	members, err := compareListed(s, packed, source)
+	if err != nil || len(members) == 0 || packed.Archive == nil {
 		return nil, err
 	}
 	bundle, err := render.Open(packed)
@@ -144,7 +146,7 @@ func checkListed(s *session.Session, packed *pack.Packed, only fleet.Selector) (
 	}
 	return []string{
 		"The files would not render on " + problems,
-		s.Hint(pack.OptionsFile + " does not list such a machine, and its failure can stop the push for all. " +
+		s.Hint(source + " does not list such a machine, and its failure can stop the push for all. " +
 			"List it, or run: pacectl hold " + strings.Join(slicesx.Map(failing, session.ArgOf), " ")),
 	}, nil
 }

@@ -31,7 +31,7 @@ type rollbackOptions struct {
 	policy  fleet.Policy
 	order   orderFlag
 
-	hasSoak, hasOrder bool // the flag was given
+	hasSoak, hasOrder, hasMaxFailures bool // the flag was given
 }
 
 func rollbackCmd(s *session.Session) *cobra.Command {
@@ -49,6 +49,7 @@ func rollbackCmd(s *session.Session) *cobra.Command {
 		Annotations: handlesVia,
 		RunE: func(cmd *cobra.Command, args []string) error {
 			options.hasSoak = cmd.Flags().Changed("soak")
+			options.hasMaxFailures = cmd.Flags().Changed("max-failures")
 			options.hasOrder = cmd.Flags().Changed("order")
 			typedNumber := strings.Join(args, "") // the only argument, or "" without one
 			return rollback(s, typedNumber, options)
@@ -60,9 +61,12 @@ func rollbackCmd(s *session.Session) *cobra.Command {
 	addPolicyFlags(flags, &options.policy)
 	addOrderFlag(flags, &options.order)
 	flags.Lookup("order").Usage += " (default: as in that push)"
-	soak := flags.Lookup("soak")
-	soak.DefValue = "0" // pflag leaves this default out of the help.
-	soak.Usage += " (default: as in that push)"
+	flags.Lookup("batch").Usage = "widen to at most `N` learners at once (default: as in that push)"
+	for name, usual := range map[string]string{"soak": "none", "max-failures": "as in that push"} {
+		flag := flags.Lookup(name)
+		flag.DefValue = "0" // pflag leaves this default out of the help.
+		flag.Usage += " (default: " + usual + ")"
+	}
 	flags.StringArrayVar(&options.only, "only", nil,
 		"roll back `MACHINES`: a name, LABEL=VALUE or all; may be repeated")
 	flags.BoolVar(&options.yes, "yes", false, "do not ask for confirmation")
@@ -126,12 +130,18 @@ func rollback(s *session.Session, typed string, options rollbackOptions) error {
 	}
 	proposed.Restores = number
 
-	// The earlier push's soak and order suit its files. Its canary was a choice for that day, and may be gone.
+	// The earlier push's order and limits suit its files. Its canary was a choice for that day, and may be gone.
 	if !options.hasOrder {
 		policy.Order = f.Push(number).Order
 	}
 	if !options.hasSoak {
-		policy.Soak = time.Duration(f.Push(number).SoakMS) * time.Millisecond
+		policy.Soak = 0
+	}
+	if !options.hasMaxFailures {
+		policy.MaxFailures = 0 // The leader takes the limit of the earlier push.
+	}
+	if proposed.Risks, err = checkRestored(f, number, header, policy.Order); err != nil {
+		return err
 	}
 	noteUnusedCanary(s, proposed, policy)
 	if err := confirmRollback(f, header, proposed, policy, options.yes); err != nil {
@@ -340,7 +350,9 @@ func confirmRollback(f *session.Fleet, header signed.Header, p review.Proposal, 
 	lines = append(lines, fmt.Sprintf("This rolls its files out to %s (%s) in the fleet of %s.",
 		ui.Count(p.Selected.Machines, "machine"), f.DescribeSelector(p.Only), cmp.Or(s.Via.Host, f.Name(f.Self))))
 	lines = append(lines, review.OfRollback(f, p)...)
-	lines = append(lines, "Each canary and voter must stay healthy for "+display.Span(policy.Soak)+" (--soak).")
+	if policy.Soak > 0 {
+		lines = append(lines, "Each canary and voter must stay healthy for "+display.Span(policy.Soak)+" (--soak).")
+	}
 	if len(policy.Order) > 0 {
 		lines = append(lines, "The order is "+describeOrder(f, policy.Order)+
 			". If a stage cannot go on, this command shows how to --skip it.")
@@ -351,7 +363,7 @@ func confirmRollback(f *session.Fleet, header signed.Header, p review.Proposal, 
 	}
 	lines = append(lines, dropped...)
 	lines = append(lines, "It restores no secrets or labels, and does not change your folder.")
-	lines = append(lines, p.Reasons(f)...)
+	lines = slices.Concat(lines, p.Risks, p.Reasons(f))
 	if f.Paused() {
 		lines = append(lines, "This also ends the pause.")
 	}

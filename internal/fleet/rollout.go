@@ -47,6 +47,9 @@ type Policy struct {
 	Batch       int           `json:"batch,omitempty"`  // the most learners at once; 0 means a tenth of those online
 	Repair      bool          `json:"repair,omitempty"` // rerun apply where the check script keeps failing
 	Order       Order         `json:"order,omitempty"`  // which machines get a change before the others
+
+	// RollbackSoak takes the place of Soak for a rollback itself; see Push.SoakFor.
+	RollbackSoak time.Duration `json:"rollback_soak_ns,omitempty"`
 }
 
 // AllowsCanary reports whether m may be the first machine to try the push.
@@ -122,6 +125,18 @@ func (r *Push) LimitedSigner() string {
 	return r.Signer
 }
 
+// SoakFor returns how long a canary or voter must stay healthy after an attempt with the push.
+// A rollback is urgent, and its files have soaked before. That says nothing about a secret or a label.
+func (r *Push) SoakFor(attempt *Deployment) time.Duration {
+	switch {
+	case r.Origin.Restores == 0 || !attempt.Carries(PushChange(r.Number)):
+		return r.Soak
+	case len(attempt.Carried) > 1:
+		return max(r.Soak, r.RollbackSoak)
+	}
+	return r.RollbackSoak
+}
+
 // RunsOn reports whether the bundle has a script for m's operating system.
 func (r *Push) RunsOn(m *Member) bool {
 	if m.System() == "windows" {
@@ -138,7 +153,7 @@ func (r *Push) check() *refusal {
 	if selector.IsFact(r.Canary) {
 		return refuse("Use a label or a machine.", "a fact cannot select a canary")
 	}
-	if r.Soak < 0 || r.Soak > maxSoak {
+	if min(r.Soak, r.RollbackSoak) < 0 || max(r.Soak, r.RollbackSoak) > maxSoak {
 		return refuse("Push again with another --soak.", "the soak must be between 0 and %s", maxSoak)
 	}
 	if r.Batch < 0 {

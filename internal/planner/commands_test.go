@@ -390,6 +390,7 @@ func setOption(push *fleet.Push, option string) {
 		push.MaxFailures = number
 	case "soak":
 		push.Soak = time.Duration(number) * time.Minute
+		push.RollbackSoak = push.Soak
 	case "timeout":
 		push.Timeout = time.Duration(number) * time.Minute
 	}

@@ -217,7 +217,7 @@ func Overdue(v *fleet.View, running map[string]time.Duration) (late []fleet.Memb
 		}
 		push := cmp.Or(v.Rollout().Push(deployment.AttemptPush), &fleet.Push{})
 		if deployment.IsCanary() {
-			usual = max(usual, int64((push.Timeout + push.Soak).Seconds()))
+			usual = max(usual, int64((push.Timeout + push.SoakFor(deployment)).Seconds()))
 		}
 
 		limit := 3*time.Duration(cmp.Or(usual, assumedSeconds))*time.Second + 2*time.Minute

@@ -177,8 +177,8 @@ func (l *leader) followAttemptLocked(ctx context.Context, v *fleet.View, m *flee
 	t.order.Adopt = deployment.Adopt
 	t.order.Now = deployment.SkipsReady()
 	t.order.Repair = deployment.Repair
-	if t.canaryOrVoter {
-		t.order.Soak = push.Soak // Only these machines must keep passing check for a while before they succeed.
+	if t.canaryOrVoter { // Only these machines must keep passing check for a while before they succeed.
+		t.order.Soak = push.SoakFor(deployment)
 	}
 	c.attempt = t
 	c.deferral = &deferral{} // Forget whether the machine said "not now" after its previous attempt.

@@ -184,8 +184,8 @@ func (s *Service) Rollback(ctx context.Context, from api.Sender, request api.Rol
 	pushToSelf := func(ctx context.Context, step api.PushRequest) (api.WantedPieces, error) {
 		return s.Push(ctx, from, step)
 	}
-	request.Policy.Repair = push.Repair // Keep the --repair setting of the earlier push.
-	if err := (upload.Push{File: file, Policy: request.Policy}).SendTo(ctx, pushToSelf); err != nil {
+	policy := rollbackPolicy(request.Policy, push.Policy)
+	if err := (upload.Push{File: file, Policy: policy}).SendTo(ctx, pushToSelf); err != nil {
 		return api.None{}, err
 	}
 
@@ -195,4 +195,16 @@ func (s *Service) Rollback(ctx context.Context, from api.Sender, request api.Rol
 		_, err = s.Resume(ctx, from, api.ResumeRequest{})
 	}
 	return api.None{}, err
+}
+
+// rollbackPolicy completes a rollback's options with those of the push that it restores.
+// They stay in force for later secrets and labels, so a rollback must not reset them to their defaults.
+func rollbackPolicy(asked, restored fleet.Policy) fleet.Policy {
+	policy := asked
+	policy.RollbackSoak = asked.Soak
+	policy.Soak = restored.Soak
+	policy.Repair = restored.Repair
+	policy.MaxFailures = cmp.Or(asked.MaxFailures, restored.MaxFailures)
+	policy.Batch = cmp.Or(asked.Batch, restored.Batch)
+	return policy
 }

@@ -71,6 +71,20 @@ func (s *Service) ListEntries(ctx context.Context, from api.Sender, request api.
 	return api.EntryList{Serial: push.Serial, Total: len(all.Entries), Outline: page}, nil
 }
 
+// ReadArchive returns the part of a push's archive that follows its first request.Skip bytes.
+func (s *Service) ReadArchive(ctx context.Context, _ api.Sender, request api.FilesRequest) (api.ArchivePart, error) {
+	push, err := s.openPush(ctx, request.Number)
+	if err != nil {
+		return api.ArchivePart{}, err
+	}
+	if _, err := io.Copy(io.Discard, io.LimitReader(push.archive, int64(request.Skip))); err != nil {
+		return api.ArchivePart{}, err
+	}
+
+	data, err := io.ReadAll(io.LimitReader(push.archive, wire.MaxAnswer/2)) // It grows by a third in JSON.
+	return api.ArchivePart{Data: data}, err
+}
+
 // listOf returns the list of a push, which is empty if the push has none.
 func (s *Service) listOf(ctx context.Context, push *storedPush, limitedLogin bool) (list.List, error) {
 	const maxList = 2 << 20 // bytes, for about 20,000 entries; a stolen key could otherwise fill the leader's memory

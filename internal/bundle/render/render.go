@@ -33,7 +33,7 @@ type Bundle struct {
 
 // Open reads the list of a packed folder, as a machine would.
 func Open(packed *pack.Packed) (b *Bundle, err error) {
-	b = &Bundle{lines: packed.Lines, selected: make([]bool, len(packed.Lines))}
+	b = &Bundle{lines: packed.Lines}
 	if b.contents, err = packed.Contents(); err != nil {
 		return nil, err
 	}
@@ -43,6 +43,7 @@ func Open(packed *pack.Packed) (b *Bundle, err error) {
 			return nil, err
 		}
 	}
+	b.selected = make([]bool, len(b.List.Entries))
 	b.renderer, err = templates.NewRenderer(b.List)
 	return b, err
 }

@@ -95,26 +95,6 @@ func TestRollbackNamesWhatComesBack(t *testing.T) {
 	})
 }
 
-func TestRollbackTakesTheSoakOfItsPush(t *testing.T) {
-	run(t, 1, 1, func(s *site) {
-		s.wantExit(s.startPush(v1, "--soak=5m", "--canary="+s.hosts[0].Name), 0)
-		s.wantExit(s.startPush(v2, "--soak=0"), 0)
-		s.Contains(s.signs(config.ExitUsage, "rollback", "1"), "5m")
-
-		for _, test := range []struct {
-			arguments string
-			soak      time.Duration
-		}{{"2", 0}, {"1 --soak=0", 0}, {"2 --soak=7s", 7 * time.Second}, {"1", 5 * time.Minute}} {
-			before := s.leader().View().Rollout().Newest().Number
-			s.pacectl(append(strings.Fields("rollback --yes "+test.arguments), "--key="+s.key.File)...)
-			s.until(patience, func() bool { return s.leader().View().Rollout().Newest().Number > before })
-			s.Equal(s.leader().View().Rollout().Newest().Soak, test.soak)
-			s.Equal(s.leader().View().Rollout().Newest().Canary, "")
-		}
-		s.until(2*patience, func() bool { return len(s.commands) == 0 })
-	})
-}
-
 func TestFailedRollbackNamesTheSecretsThatWereSetSince(t *testing.T) {
 	run(t, 1, 0, func(s *site) {
 		fits := true
