@@ -90,6 +90,7 @@ func setupFlags(s *session.Session, cmd *cobra.Command) (options *setup.Options,
 	return options, func(hosts []string) (err error) {
 		options.Hosts = hosts
 		if flags.Changed("labels-from") {
+			options.ListedIn = *labelsFrom
 			options.Labels, err = listedLabels(hosts, *labelsFrom)
 		} else {
 			options.Labels, err = sameLabels(hosts, *labels)

@@ -14,6 +14,7 @@ import (
 
 	"pace-node/internal/api"
 	"pace-node/internal/cli/hostplan"
+	"pace-node/internal/cli/review"
 	"pace-node/internal/cli/rootshell"
 	"pace-node/internal/cli/session"
 	"pace-node/internal/cli/signing"
@@ -234,6 +235,34 @@ func (j *job) firstPushes(status *session.Fleet) (sentences []string) {
 			format = "Push #%d is stopped, so nothing is applied yet on %s. To see why, run: pacectl rollout"
 		}
 		sentences = append(sentences, fmt.Sprintf(format, number, ui.List(hostsByPush[number])))
+		sentences = append(sentences, j.adviseToPushFirst(number, hostsByPush[number])...)
 	}
 	return sentences
+}
+
+// adviseToPushFirst returns a sentence if the folder of --labels-from lists hosts that their push does not.
+// Such a host lacks its values. If its templates then fail, that stops a good push.
+func (j *job) adviseToPushFirst(number int, hosts []string) []string {
+	if j.ListedIn == "" {
+		return nil
+	}
+	command := j.s.Hint("pacectl push " + display.Argument(j.ListedIn))
+	inDoubt := []string{fmt.Sprintf("If #%d does not list %s yet, first run: %s", number, ui.List(hosts), command)}
+	if j.isInit() { // The session does not reach that fleet yet.
+		return inDoubt
+	}
+	pushed, err := review.FetchList(j.s, number)
+	if err != nil {
+		return inDoubt
+	}
+
+	unlisted := slicesx.Filter(hosts, func(host string) bool {
+		_, isListed := pushed.Find(workstation.Machine(host))
+		return !isListed
+	})
+	if len(unlisted) == 0 {
+		return nil
+	}
+	return []string{fmt.Sprintf("#%d does not list %s, so it may fail there and stop. Push first: %s",
+		number, ui.List(unlisted), command)}
 }

@@ -27,6 +27,7 @@ type Options struct {
 	Voters    int // how many of the first hosts shall vote; 0 for add
 	KeyFile   string
 	Labels    map[string]map[string]string // for each of Hosts
+	ListedIn  string                       // the folder whose pace.yaml has those labels, or ""
 	Addresses []string                     // further ways to a voter, as host:port
 	From      string                       // a folder with the programs, or ""
 	Settings  []string                     // flags for each host's service; only --firewall-allow
