@@ -132,3 +132,21 @@ func TestCanaryWhoseExpiryHasStoppedAPushRenews(t *testing.T) {
 		s.wantInstalled("next", s.hosts...)
 	})
 }
+
+func TestBrakeHoldsBehindAStageThatIsOff(t *testing.T) {
+	runSecure(t, 1, 2, func(s *secureSite) {
+		staging := s.hosts[2]
+		s.assign(staging, "test")
+		countBroken := s.rot(s.hosts[:2]...)
+		s.switchOff(staging)
+		s.web.name = "fixed"
+		s.startPush(s.web, "--order=role=test")
+
+		s.waitUntilLeft(2 * time.Minute)
+		s.Equal(countBroken(), 1)
+		s.wantRuns("fixed", 0)
+
+		s.wantExit(s.pacectl("rollout", "resume", "2", "--skip=role=test"), 0)
+		s.keepServing(3*time.Minute, s.hosts[:2]...)
+	})
+}
