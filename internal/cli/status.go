@@ -261,10 +261,6 @@ func describeProblem(f *session.Fleet, p api.Problem) string {
 	return text
 }
 
-// voterPatience is how long a voter may be silent before pacectl suggests going on without it.
-// A shorter silence is usually a restart, or a busy machine.
-const voterPatience = time.Minute
-
 // lostVoterAdvice says how to go on without a lost voter. It returns "" for other machines, and without a leader.
 func lostVoterAdvice(f *session.Fleet, m member) string {
 	anotherLeads := !f.Leaderless() && f.Leader != nil && f.Leader.ID != m.ID
@@ -272,7 +268,7 @@ func lostVoterAdvice(f *session.Fleet, m member) string {
 	if !isOfflineVoter || !anotherLeads {
 		return ""
 	}
-	if silence, err := silenceOf(f.Session, m); err != nil || silence < voterPatience {
+	if silence, err := silenceOf(f.Session, m); err != nil || silence < planner.VoterPatience {
 		return ""
 	}
 	return "To go on without it: pacectl demote " + f.Arg(m) + ". If it is gone for good: pacectl remove " + f.Arg(m)

@@ -20,7 +20,7 @@ type advice struct {
 // adviceVerbs has the commands that the status may suggest, and whether a machine's name follows.
 // A test in package cli looks up this package's commands in the real pacectl.
 var adviceVerbs = map[string]bool{
-	"show": true, "output": true, "hold": true, "apply --now": true, "apply": true,
+	"show": true, "output": true, "hold": true, "apply --now": true, "apply": true, "demote": true,
 	"machines": false, "rollout resume": false, "push": false, "label": false, "secret set": false,
 }
 
@@ -96,7 +96,7 @@ func (w *world) followAdvice() {
 // commandFor returns what a person does with some advice, in the world's words. It is "" if that only shows details.
 func (w *world) commandFor(a advice, verdict planner.Verdict) string {
 	switch a.verb {
-	case "hold", "apply":
+	case "hold", "apply", "demote":
 		return a.verb + " " + a.machine.id
 	case "apply --now":
 		return "apply " + a.machine.id + " now"

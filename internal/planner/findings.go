@@ -290,9 +290,13 @@ func (p *Plan) explainAbsentVoter(found finding, voter *machine) finding {
 	if voter.Problem != "" {
 		return found.because(forAbsence, "pacectl show", name, "the voter %s needs a repair: %s", voter.Problem)
 	}
-	// The voter may only be busy. Once it has been away for a while, "pacectl show" says how to go on without it.
-	return found.because(forAbsence, "pacectl show", name,
-		"voters change only while all of them answer, and %s does not")
+
+	remedy := "pacectl show" // The voter may only be restarting, or its attempt may have cut it off.
+	if p.facts.LostVoters[voter.ID] && voter.status != applying {
+		remedy = "pacectl demote"
+	}
+	return found.because(forAbsence, remedy, name,
+		"voters change only while all of them answer, and %s does not. If it stays off, demote it")
 }
 
 // explainDownload names m, or its site, if its download is long.

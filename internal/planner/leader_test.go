@@ -42,6 +42,9 @@ func (w *world) facts() planner.Facts {
 		}
 
 		facts.Settling = w.now-w.electedAt <= 2*tickSeconds
+		if h.voter && h.absence == "" {
+			facts.LostVoters = with(facts.LostVoters, h.id, true)
+		}
 		if h.attempt != 0 {
 			facts.Silent[h.id] = time.Minute
 		}

@@ -48,6 +48,10 @@ import (
 const (
 	// helperWait is how long after a push other machines wait for one machine's files from the helper.
 	helperWait = 30 * time.Second
+
+	// VoterPatience is how long a voter may be silent before the status suggests going on without it.
+	// A shorter silence is usually a restart, or a busy machine.
+	VoterPatience = time.Minute
 )
 
 // Facts is what the leader knows besides the replicated state.
@@ -68,6 +72,8 @@ type Facts struct {
 	// Silent has the ids of the machines that have stopped answering during an attempt.
 	// The value is the time left until the machine counts as missing.
 	Silent map[string]time.Duration
+	// LostVoters has the ids of the voters that have been offline for VoterPatience.
+	LostVoters map[string]bool
 	// StaleEpoch has the ids of the machines that have not followed the fleet's last "pacectl recover".
 	StaleEpoch map[string]bool
 	// Clones has the ids whose key several running machines use. Those machines get no attempts.

@@ -48,6 +48,7 @@ var problemBackoff = limit.Backoff{First: time.Second, Max: 5 * time.Minute}
 // contact is the leader's memory of one machine. leader.mu guards it.
 type contact struct {
 	announced time.Time // when it last connected, or announced a change
+	seen      time.Time // when this leader last saw it connected, or began to lead
 	stale     bool      // it must be probed again
 	probing   bool
 	probed    time.Time // when the latest probe began; zero if none has since the push
@@ -88,7 +89,7 @@ type health struct{ unable, unhealthy, drift string }
 func (l *leader) contactLocked(id string) *contact {
 	if l.contacts[id] == nil {
 		// Until the machine announces itself, count it as connected since this leader's term began.
-		l.contacts[id] = &contact{announced: l.since, deferral: &deferral{}}
+		l.contacts[id] = &contact{announced: l.since, seen: l.since, deferral: &deferral{}}
 	}
 	return l.contacts[id]
 }
@@ -187,6 +188,9 @@ func (l *leader) contactMachines(ctx context.Context, v *fleet.View) {
 			c.stale = true
 		}
 		connected := l.node.Connected(m.ID)
+		if connected {
+			c.seen = time.Now()
+		}
 		c.noteHealth(m, connected)
 		l.followAttemptLocked(ctx, v, m, c)
 		if c.attempt != nil && c.attempt.state == fleet.AttemptRunning {
@@ -254,6 +258,7 @@ func (l *leader) facts(v *fleet.View) (facts planner.Facts, complete bool) {
 		Spreading:    l.spreading,
 		Usual:        l.usual,
 		Silent:       map[string]time.Duration{},
+		LostVoters:   l.lostVotersLocked(v),
 		StaleEpoch:   l.node.StaleEpoch(),
 		Clones:       l.node.Clones(),
 		Unheard:      map[string]bool{},
@@ -296,6 +301,18 @@ func (l *leader) facts(v *fleet.View) (facts planner.Facts, complete bool) {
 	awaitsReconnects := answering < v.Len() && now.Sub(l.since) < settleTime
 	facts.Settling = !complete || awaitsReconnects
 	return facts, complete
+}
+
+// lostVotersLocked returns planner.Facts.LostVoters.
+func (l *leader) lostVotersLocked(v *fleet.View) map[string]bool {
+	lost := map[string]bool{}
+	for _, voter := range v.Voters() {
+		c := l.contacts[voter.ID]
+		if c != nil && !l.node.Connected(voter.ID) && time.Since(c.seen) >= planner.VoterPatience {
+			lost[voter.ID] = true
+		}
+	}
+	return lost
 }
 
 // addFactsOf adds what the leader knows about one machine's state.

@@ -79,3 +79,22 @@ func TestRollbackMakesTheChecksOfPush(t *testing.T) {
 		s.signs(0, "rollback", "1", "--yes", "--only="+second, "--order=all")
 	})
 }
+
+func TestPushAfterAFailoverNamesTheDeadVoter(t *testing.T) {
+	run(t, 3, 0, func(s *site) {
+		replica, primary := s.hosts[1], s.hosts[2]
+		s.signs(0, "label", primary.Name, "primary=yes", "--yes")
+		s.wantExit(s.startPush(v1, "--order=primary=yes"), 0)
+		primary.Stop()
+		s.wait(90 * time.Second)
+
+		s.signs(0, "label", replica.Name, "primary=yes", "--yes", "--no-wait")
+		s.signs(0, "label", primary.Name, "primary-", "--yes", "--no-wait")
+		advice := s.wantExit(s.startPush(v2, "--order=primary=yes"), 1)
+		s.wantNoSuggestion(advice, "hold")
+		s.Contains(advice, "demote "+primary.Name)
+
+		s.wantExit(s.pacectl(s.suggested(advice, "demote")...), 0)
+		s.wantInstalled(v2.name, s.hosts[:2]...)
+	})
+}
