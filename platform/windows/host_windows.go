@@ -47,6 +47,7 @@ func New() host.Host {
 		Settings:    settings{},
 		DefaultName: serviceName,
 		DefaultDir:  s.StateDir(),
+		Program:     installedProgram(),
 		Privileged:  windows.GetCurrentProcessToken().IsElevated(),
 	}
 	return s

@@ -1,12 +1,9 @@
 package windows
 
 import (
-	"bytes"
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
-	"os"
 	"path/filepath"
 	"slices"
 	"strings"
@@ -20,7 +17,6 @@ import (
 	"golang.org/x/sys/windows/svc/mgr"
 
 	"pace-node/internal/machine/host"
-	"pace-node/internal/machine/statedir"
 )
 
 // serviceConfig must match packaging/windows/pace-node.wxs.
@@ -100,36 +96,12 @@ func (manager) Lookup(name string) (exists, ours bool) {
 
 func (manager) Query(ctx context.Context, name string) host.State {
 	return host.State{
-		Running: settledState(ctx, name) == svc.Running,
-		Start:   "sc.exe start " + name, // In PowerShell, sc means Set-Content.
-		Stop:    "sc.exe stop " + name,
-		Log:     "the Event Log, Windows Logs, Application, source " + name,
+		Running:  settledState(ctx, name) == svc.Running,
+		Outdated: host.Exists(installedProgram() + replacedSuffix),
+		Start:    "sc.exe start " + name, // In PowerShell, sc means Set-Content.
+		Stop:     "sc.exe stop " + name,
+		Log:      "the Event Log, Windows Logs, Application, source " + name,
 	}
-}
-
-func (manager) Prepare(_ context.Context, r host.Registration, report *host.Report) error {
-	const move = `Copy it to C:\Program Files\Pace, and run that copy.`
-	// A path on a share looks like \\server\share. The prefix \\?\ only marks a long path, as in \\?\C:\Pace.
-	onShare := strings.HasPrefix(r.Program, `\\`) && !strings.HasPrefix(r.Program, `\\?\`)
-	if onShare {
-		return host.WithFix(nil, r.Program+" is on a network share, and the service starts before the network", move)
-	}
-
-	// Warn if an unprivileged account can change the program, because that account could then act as LocalSystem.
-	if sid, _ := statedir.Outsider(r.Program); sid != "" {
-		report.Notef("%s can change %s, which runs as LocalSystem. %s", accountName(sid), r.Program, move)
-	}
-	return nil
-}
-
-// accountName returns the name of the account that has the security id sid. If the lookup fails, it returns sid.
-func accountName(sid string) string {
-	parsed, err := windows.StringToSid(sid)
-	if err != nil {
-		return sid
-	}
-	name, _, _, _ := parsed.LookupAccount("") // "" means this machine.
-	return cmp.Or(name, sid)
 }
 
 func (manager) Register(_ context.Context, r host.Registration, report *host.Report) error {
@@ -163,23 +135,6 @@ func (manager) Register(_ context.Context, r host.Registration, report *host.Rep
 	// Without a source, the entries are still logged, and only lack their description.
 	_ = eventlog.InstallAsEventCreate(r.Name, eventlog.Error|eventlog.Warning|eventlog.Info)
 	return nil
-}
-
-// copyToPacectl keeps a copy of the program beside it, named pacectl.exe. The msi installs that copy itself.
-func copyToPacectl(program string, report *host.Report) {
-	pacectl := filepath.Join(filepath.Dir(program), "pacectl.exe")
-	content, err := os.ReadFile(program)
-	if err == nil {
-		if old, _ := os.ReadFile(pacectl); bytes.Equal(old, content) {
-			return
-		}
-		err = os.WriteFile(pacectl, content, 0o755)
-	}
-	if err != nil {
-		report.Notef("cannot copy the program to pacectl.exe (%v). End pacectl, and run this command again", err)
-		return
-	}
-	report.Changef("copied the program to %s", pacectl)
 }
 
 // control applies an action of kardianos/service to the named service.
@@ -256,6 +211,8 @@ func (m manager) Restart(ctx context.Context, name string) error {
 	if err := m.Stop(ctx, name); err != nil {
 		return err
 	}
+	deleteReplacedProgram()
+
 	if err := control(name, "", service.Service.Start); err != nil {
 		return err
 	}
@@ -293,6 +250,7 @@ func (m manager) Unregister(ctx context.Context, name string, report *host.Repor
 		return fmt.Errorf("cannot remove the service %s: %w", name, err)
 	}
 
+	deleteReplacedProgram()
 	_ = eventlog.Remove(name)                        // The source may not exist.
 	m.OpenFirewall(ctx, host.Registration{}, report) // An empty registration removes all of pace-node's rules.
 	return nil

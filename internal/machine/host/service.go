@@ -105,6 +105,7 @@ type Service struct {
 	Settings                SettingsStore
 	DefaultName, DefaultDir string
 	BundleDir               string // where root keeps the bundles; "" if that is in the state directory
+	Program                 string // where the Manager puts the program; "" if the program runs where it is
 	Privileged              bool   // this process runs as an administrator
 }
 
@@ -148,6 +149,7 @@ func (s Service) checkAccess(name string) error {
 // Install creates or updates the service, and starts it. Repeating it changes nothing.
 func (s Service) Install(ctx context.Context, wanted Registration) (Report, error) {
 	wanted.Name = s.name(wanted.Name)
+	wanted.Program = cmp.Or(s.Program, wanted.Program)
 	wanted.StateDir = cmp.Or(wanted.StateDir, s.DefaultDir)
 	report := Report{Service: wanted.Name, StateDir: wanted.StateDir, Settings: s.Settings.String()}
 
@@ -267,7 +269,8 @@ func (s Service) OwnDirs() ([]string, error) {
 // Purge is Uninstall, but keeps nothing. It calls deleteFolders once the service has stopped.
 // The settings go afterwards, because a second try needs them to find the state directory.
 func (s Service) Purge(ctx context.Context, name string, deleteFolders func(*Report) error) (Report, error) {
-	program, _ := os.Executable()
+	self, _ := os.Executable()
+	program := cmp.Or(s.Program, self)
 	installed := s.Manager.Package()
 
 	report, err := s.unregister(ctx, name)

@@ -108,16 +108,16 @@ type grant struct {
 	rights uint32
 }
 
-// privileged reports whether sid is SYSTEM, the group Administrators, or alsoTrusted. alsoTrusted may be "".
-func privileged(sid, alsoTrusted string) bool {
-	return slices.Contains([]string{sidSystem, sidAdministrators, alsoTrusted}, sid)
+// privileged reports whether sid is SYSTEM, the group Administrators, or one of alsoTrusted.
+func privileged(sid string, alsoTrusted ...string) bool {
+	return sid == sidSystem || sid == sidAdministrators || slices.Contains(alsoTrusted, sid)
 }
 
 // outsider returns the first unprivileged account that owns the path or has any of the rights, or "".
-func (a acl) outsider(rights uint32, alsoTrusted string) string {
+func (a acl) outsider(rights uint32, alsoTrusted ...string) string {
 	// The owner can grant itself any right, so it counts as having all of them.
 	for _, g := range append([]grant{{sid: a.owner, rights: rightsAll}}, a.grants...) {
-		if g.rights&rights != 0 && !privileged(g.sid, alsoTrusted) {
+		if g.rights&rights != 0 && !privileged(g.sid, alsoTrusted...) {
 			return g.sid
 		}
 	}
@@ -130,7 +130,7 @@ func (a acl) outsider(rights uint32, alsoTrusted string) string {
 // checkPath removes that access again, because the account's programs could use it to become SYSTEM.
 func (a acl) visited() bool {
 	isFolder := a.dir && !a.link
-	isOwnFolder := isFolder && a.protected && privileged(a.owner, "")
+	isOwnFolder := isFolder && a.protected && privileged(a.owner)
 	if !isOwnFolder {
 		return false
 	}
@@ -139,7 +139,7 @@ func (a acl) visited() bool {
 	for _, g := range a.grants {
 		// The first prefix is for local and domain accounts, and the second for Entra ID.
 		isAccount := strings.HasPrefix(g.sid, "S-1-5-21-") || strings.HasPrefix(g.sid, "S-1-12-1-")
-		if !isAccount && !privileged(g.sid, "") {
+		if !isAccount && !privileged(g.sid) {
 			return false
 		}
 		if isAccount {

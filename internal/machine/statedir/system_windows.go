@@ -59,22 +59,32 @@ func makePrivateAgain(path string) error {
 }
 
 // Outsider returns an unprivileged account that can change or replace a program, or "" if there is none.
-func Outsider(program string) (string, error) {
-	// Skip the inherit-only entries, because they apply only to a folder's content, and not to the path itself.
-	file, err := readACL(program, windows.INHERIT_ONLY_ACE)
+// path is the file or folder that allows it. The program need not exist yet, but its path must be absolute.
+// The caller's account counts as privileged, because an administrator may own what she has copied to Program Files.
+func Outsider(program string) (sid, path string, err error) {
+	self, err := durable.CurrentSID()
 	if err != nil {
-		return "", fmt.Errorf("cannot read the permissions of %s: %w", program, err)
-	}
-	folder, err := readACL(filepath.Dir(program), windows.INHERIT_ONLY_ACE)
-	if err != nil {
-		return "", fmt.Errorf("cannot read the permissions of %s: %w", program, err)
+		return "", "", err
 	}
 
-	// An account can change the file itself, or replace it through its folder. TrustedInstaller counts as privileged.
-	if account := file.outsider(rightsChange, sidInstaller); account != "" {
-		return account, nil
+	for path = program; ; path = filepath.Dir(path) {
+		isDrive := path == filepath.Dir(path)
+		rights := uint32(rightsReplace)
+		if path == program {
+			rights = rightsChange
+		} else if !isDrive {
+			rights |= windows.DELETE // This right allows renaming the folder.
+		}
+
+		// Skip the inherit-only entries, because they apply only to a folder's content, and not to the path itself.
+		list, err := readACL(path, windows.INHERIT_ONLY_ACE)
+		if err != nil && !errors.Is(err, os.ErrNotExist) {
+			return "", "", fmt.Errorf("cannot read the permissions of %s: %w", path, err)
+		}
+		if sid = list.outsider(rights, sidInstaller, self); sid != "" || isDrive {
+			return sid, path, nil
+		}
 	}
-	return folder.outsider(rightsReplace, sidInstaller), nil
 }
 
 // readACL returns a path's type, owner and access list. It leaves out the entries that have one of skipFlags.

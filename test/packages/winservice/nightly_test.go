@@ -79,3 +79,31 @@ func TestUpgradeExampleWithoutAnMSI(t *testing.T) {
 	w.Copy(os.DevNull, `C:\upgrade\pace-node-1.2.3-other.msi`)
 	w.Try("cmd", "/c", `C:\upgrade\apply.cmd`).Exits(1)
 }
+
+func TestAnotherCopyReplacesOnlyAnOlderProgram(t *testing.T) {
+	const older, newer = `C:\usb\older.exe`, `C:\usb\newer.exe`
+	w := kit.BootWine(t)
+	w.Copy(kit.Prepared(t, "wine/"+kit.Old+".exe"), older)
+	w.Copy(kit.Prepared(t, "wine/"+kit.New+".exe"), newer)
+	runs := func(version string) {
+		t.Helper()
+		w.IsRegistered()
+		w.Run(kit.Pacectl, "node", "--json").Contains(`"version":"` + version + `"`)
+	}
+
+	w.Run(older, install)
+	w.Run(newer, install)
+	w.Run(newer, install).Changes("nothing")
+	w.Try(older, install, "--name=birch").Exits(1)
+	w.HasSettings().Omits("birch")
+	runs(kit.New)
+
+	// The refusal advises this way to downgrade.
+	w.Run("cmd", "/c", "ren", kit.Program, "kept.exe")
+	w.Run(older, install)
+	runs(kit.Old)
+
+	w.Install(kit.Old)
+	w.Try(newer, install).Exits(1).Contains("msi")
+	runs(kit.Old)
+}
