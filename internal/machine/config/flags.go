@@ -37,6 +37,19 @@ func (o *option) Type() string   { return cmp.Or(o.placeholder, "bool") }
 // has reports whether the option has any of the traits.
 func (o *option) has(t trait) bool { return o.traits&t != 0 }
 
+// isStored reports whether --install-service stores the option as a plain setting.
+func (o *option) isStored() bool { return !o.has(notStored | perCommand | oneShot) }
+
+// isNone reports whether text is the word "none", with which a person asks for an empty setting.
+// An empty setting counts as not set, unless empty means off.
+func (o *option) isNone(text string) bool { return o.isStored() && strings.EqualFold(text, "none") }
+
+// isRemovedBy reports whether a flag with these values asks an install to remove the stored setting.
+// An empty flag does not, because an unset shell variable must not remove a setting such as --fleet-id.
+func (o *option) isRemovedBy(values []string) bool {
+	return len(values) == 1 && o.isNone(values[0]) && !o.has(emptyIsOff)
+}
+
 // key returns the option's spelling in a source, such as --fleet-seed, PACE_FLEET_SEED or fleet_seed.
 // It returns "" if that source cannot set the option.
 func (o *option) key(in Origin) string {
@@ -119,6 +132,7 @@ An option can be set in four places. The first one wins:
   2. the environment      PACE_FLEET_SEED=a,b
   3. stored settings      the same, in /etc/default/pace-node, pace-node.env (macOS) or the registry
   4. the --config file    fleet_seed: [a, b]
+To remove a stored setting, give it the value none: --install-service --fleet-seed=none
 Write TIME as 90s, 15m or 24h.
 
 Exit status: 0 OK, 1 failed, 2 invalid usage, 4 refused, 5 no answer, 78 invalid configuration.

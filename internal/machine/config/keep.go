@@ -12,6 +12,13 @@ type ServiceSetting struct {
 	Value string
 }
 
+// Removes reports whether s takes a setting back. As the msi does, it stores an empty value, which counts as not set.
+func (s ServiceSetting) Removes() bool {
+	_, declared := declare()
+	opt := declared.find(OriginStored, s.Key)
+	return s.Value == "" && opt != nil && !opt.has(emptyIsOff)
+}
+
 // Drops reports whether s is a list that lacks an item of the setting's old value.
 func (s ServiceSetting) Drops(old string) bool {
 	_, declared := declare()
@@ -32,14 +39,20 @@ func (c *Config) ServiceSettings(absolute func(string) (string, error)) ([]Servi
 	var kept []ServiceSetting
 	_, declared := declare() // the definitions of all options
 	for _, opt := range declared.all {
-		// Skip an option that was not given as a flag, or that must not be stored as typed, such as --join.
-		// Also skip the flags that apply to one command (perCommand), or that are a command (oneShot).
 		values := c.Flags[opt.name]
-		if values == nil || opt.has(notStored|perCommand|oneShot) {
+		if values == nil || !opt.isStored() {
 			continue
 		}
+		if opt.isRemovedBy(values) && c.Origins[opt.name] == OriginFile {
+			return nil, &InvalidError{
+				Why:    "cannot remove --" + opt.name + ", because " + c.File + " sets it",
+				Remedy: "delete " + opt.key(OriginFile) + " from that file, run this again, and restart the service",
+			}
+		}
 
-		if opt.has(isPath) {
+		if opt.isNone(values[0]) {
+			values = nil
+		} else if opt.has(isPath) {
 			path, err := absolute(values[0]) // No option takes a list of paths.
 			// --provision-default also accepts JSON in place of a path. Refuse to store that JSON: it may hold secrets.
 			if opt.has(secret) && isInlineJSON(values[0]) {

@@ -132,3 +132,45 @@ func TestKeptTextReadsBackTheSame(t *testing.T) {
 		}
 	}
 }
+
+func TestNoneTakesEachSettingBack(t *testing.T) {
+	_, declared := declare()
+	for _, opt := range declared.all {
+		if opt.has(notStored | perCommand | oneShot) {
+			continue
+		}
+		t.Run(opt.name, func(t *testing.T) {
+			key := opt.key(OriginStored)
+			c := mustParse(t, sources{
+				args:   []string{"--install-service", "--" + opt.name + "=None"},
+				stored: map[string]string{key: "old"},
+			})
+			kept, err := c.ServiceSettings(func(path string) (string, error) { return path, nil })
+			if d := cmp.Diff([]ServiceSetting{{Key: key}}, kept); err != nil || d != "" {
+				t.Errorf("%v\n%s", err, d)
+			}
+		})
+	}
+}
+
+func TestNoneIsNeverASeed(t *testing.T) {
+	for _, args := range []string{
+		"--fleet-seed=none", "--install-service --fleet-seed=a,none", "--install-service --fleet-seed=",
+	} {
+		wantRefused(t, sources{args: strings.Fields(args)}, "--fleet-seed=none")
+	}
+	if c := mustParse(t, sources{stored: map[string]string{"PACE_FLEET_SEED": "none"}}); c.FleetSeeds != nil {
+		t.Errorf("the seeds are %q", c.FleetSeeds)
+	}
+}
+
+func TestNoneIsRefusedIfTheFileWouldStillSetTheOption(t *testing.T) {
+	readFile := func(string) ([]byte, error) { return []byte("name: birch"), nil }
+	c, _, err := Parse([]string{"--install-service", "--config=a.yaml", "--name=none"}, nil, nil, readFile)
+	if err != nil {
+		t.Fatal(err)
+	}
+	if kept, err := c.ServiceSettings(func(path string) (string, error) { return path, nil }); !isRefused(err) {
+		t.Errorf("kept %v, error %v", kept, err)
+	}
+}

@@ -22,8 +22,15 @@ type value struct {
 
 // Set validates one value, or one item of a list, and stores it.
 func (o *option) Set(s string) error {
+	howToRemove := "to remove the stored setting, use --install-service --" + o.name + "=none"
+	isEmpty := s == "" || o.isNone(s)
+
 	switch {
-	case s == "" && !o.has(emptyIsOff): // Only some options can be turned off with an empty value.
+	case isEmpty && o.has(emptyIsOff): // Only some options can be turned off with an empty value.
+		return o.set("")
+	case isEmpty && o.isStored():
+		return errors.New("expected a value; " + howToRemove)
+	case isEmpty:
 		return errors.New("the value is empty")
 	case len(s) > 4096:
 		return errors.New("the value is longer than 4096 bytes")

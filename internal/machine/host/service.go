@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"io/fs"
 	"os"
+	"slices"
 	"strings"
 
 	"pace-node/internal/machine/config"
@@ -14,6 +15,8 @@ import (
 
 // ErrPrivilege means that an ordinary user tried to change the service.
 var ErrPrivilege = errors.New("only an administrator can install or remove the service")
+
+const nameSetting = "PACE_SERVICE_NAME"
 
 // Manager is a service manager, such as systemd. Every method is safe to repeat.
 type Manager interface {
@@ -116,7 +119,7 @@ func (s Service) StoredSettings() (map[string]Setting, error) { return s.Setting
 // Unreadable settings also give the default. The result lacks systemd's suffix ".service".
 func (s Service) name(requested string) string {
 	stored, _ := s.Settings.Read()
-	return strings.TrimSuffix(cmp.Or(requested, stored["PACE_SERVICE_NAME"].Value, s.DefaultName), ".service")
+	return strings.TrimSuffix(cmp.Or(requested, stored[nameSetting].Value, s.DefaultName), ".service")
 }
 
 // Installed reports whether the service exists.
@@ -148,6 +151,9 @@ func (s Service) checkAccess(name string) error {
 
 // Install creates or updates the service, and starts it. Repeating it changes nothing.
 func (s Service) Install(ctx context.Context, wanted Registration) (Report, error) {
+	if removeName := (config.ServiceSetting{Key: nameSetting}); slices.Contains(wanted.Settings, removeName) {
+		wanted.Name = s.DefaultName
+	}
 	wanted.Name = s.name(wanted.Name)
 	wanted.Program = cmp.Or(s.Program, wanted.Program)
 	wanted.StateDir = cmp.Or(wanted.StateDir, s.DefaultDir)
@@ -220,29 +226,38 @@ func (s Service) store(settings []config.ServiceSetting, report *Report) error {
 		return err
 	}
 
-	var keys []string // the keys of values, in the order of settings, so that the report has a stable order
+	var set, removed []string // the keys of values, in the order of settings, so that the report has a stable order
 	values := map[string]string{}
 	for _, setting := range settings {
 		old, exists := stored[setting.Key]
-		if exists && old.Value == setting.Value {
+		if old.Value == setting.Value && (exists || setting.Removes()) {
 			continue
 		}
-		keys = append(keys, setting.Key)
 		values[setting.Key] = setting.Value
+		if setting.Removes() {
+			removed = append(removed, setting.Key)
+			continue
+		}
+		set = append(set, setting.Key)
 
 		// Warn if a list loses an item, because the administrator may have meant to add to the list.
 		if setting.Drops(old.Value) {
 			report.Notef("%s was replaced. Its old value was %q", setting.Key, old.Value)
 		}
 	}
-	if len(keys) == 0 {
+	if len(values) == 0 {
 		return nil
 	}
 
 	if err := s.Settings.Write(values); err != nil {
 		return fmt.Errorf("cannot write %s: %w", s.Settings, err)
 	}
-	report.Changef("stored %s in %s", strings.Join(keys, ", "), s.Settings)
+	if len(set) > 0 {
+		report.Changef("stored %s in %s", strings.Join(set, ", "), s.Settings)
+	}
+	if len(removed) > 0 {
+		report.Changef("removed %s from %s, so the default applies", strings.Join(removed, ", "), s.Settings)
+	}
 	return nil
 }
 

@@ -106,5 +106,9 @@ func TestSeedAtInstall(t *testing.T) {
 	// An edit overrides debconf's answer.
 	h.Run("sed -i s/10.79.0.66/10.79.0.55/ "+settings, "dpkg-reconfigure pace-node", "systemctl restart pace-node")
 	h.HasSeeds("10.79.0.55:6674")
+
+	// Nor does debconf bring back a seed that was removed.
+	h.Run("pace-node --install-service --fleet-seed=none", "dpkg-reconfigure pace-node")
+	h.Run("pace-node --print-surfaces").Field("seed").Prints("-")
 	h.Run("dpkg -P pace-node", `test -z "$(debconf-show pace-node)"`)
 }

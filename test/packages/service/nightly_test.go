@@ -44,6 +44,7 @@ func TestCustomNameAndStateDirectory(t *testing.T) {
 		"set "+unit+" to run "+program, "enabled corp-pace", "started corp-pace")
 	h.Run("stat -c '%a %U' /srv/pace /srv/pace/node-key").Prints("700 pace-node", "600 pace-node")
 	h.Try(install + " --service-name=pace-node").Exits(1).Contains("registered as corp-pace")
+	h.Try(install + " --service-name=none").Exits(1).Contains("registered as corp-pace")
 	h.Try(install + " --service-name=dbus").Exits(1)
 
 	key := bundletest.NewKey(t).File
