@@ -101,64 +101,65 @@ var loading = []struct {
 	notes   map[string]string
 	calls   []string
 	message []string
+	status  int
 }{
 	{
 		"not loaded before an upgrade", nil, // after a failed bootstrap or a manual bootout
-		[]string{bootRotate, bootNode}, []string{firstIsRunning},
+		[]string{bootRotate, bootNode}, []string{firstIsRunning}, 0,
 	},
 	{
 		"bootstrap fails twice and is good then", map[string]string{"fails.io.pace.node": "2"},
 		[]string{bootRotate, bootNode, oneSecond, bootNode, oneSecond, bootNode},
-		[]string{"try 2 to start io.pace.node failed", firstIsRunning},
+		[]string{"try 2 to start io.pace.node failed", firstIsRunning}, 0,
 	},
 	{
 		"bootstrap fails and loads all the same", map[string]string{"fails.io.pace.node": "1", "late.io.pace.node": ""},
-		[]string{bootRotate, bootNode, oneSecond}, []string{firstIsRunning},
+		[]string{bootRotate, bootNode, oneSecond}, []string{firstIsRunning}, 0,
 	},
 	{
 		"bootstrap fails for ever", map[string]string{"fails.io.pace.node": "99"},
 		slices.Concat([]string{bootRotate}, slices.Repeat([]string{bootNode, oneSecond}, 9), []string{bootNode}),
-		[]string{"could not be started after 10 tries", "sudo launchctl bootstrap system"},
+		[]string{"could not be started after 10 tries", "sudo launchctl bootstrap system"}, 1,
 	},
 	{
 		"the old one does not end", map[string]string{"loaded.io.pace.node": "state = running",
 			"stuck.io.pace.node": ""},
 		slices.Concat([]string{bootRotate, bootOutNode}, seconds(40),
 			[]string{"launchctl kickstart -k system/io.pace.node"}),
-		[]string{"did not stop within 40 seconds", firstIsRunning},
+		[]string{"did not stop within 40 seconds", firstIsRunning}, 0,
 	},
 	{
 		"the rotation does not end", map[string]string{"loaded.io.pace.node.rotate": "state = running",
 			"stuck.io.pace.node.rotate": ""},
 		slices.Concat([]string{bootOutRotate}, seconds(40),
-			[]string{"launchctl kickstart -k system/io.pace.node.rotate", bootNode}), []string{firstIsRunning},
+			[]string{"launchctl kickstart -k system/io.pace.node.rotate", bootNode}), []string{firstIsRunning}, 0,
 	},
 	{
 		"it ends right after its start", map[string]string{"crashes.io.pace.node": ""},
-		slices.Concat([]string{bootRotate, bootNode}, seconds(10)),
+		slices.Concat([]string{bootRotate, bootNode}, seconds(60)),
 		[]string{"io.pace.node is not running", "the last words of the daemon",
-			"launchctl kickstart -k system/io.pace.node"},
+			"launchctl kickstart -k system/io.pace.node"}, 1,
 	},
 	{
 		"disabled", map[string]string{"disabled": "disabled services = {\n\t\"io.pace.node.rotate\" => enabled\n" +
 			"\t\"io.pace.node\" => disabled\n}\n"},
 		[]string{bootRotate}, []string{"io.pace.node is disabled and was not started",
-			"launchctl enable system/io.pace.node"},
+			"launchctl enable system/io.pace.node"}, 0,
 	},
 	{
 		"disabled and running", map[string]string{"disabled": "\t\"io.pace.node\" => true\n",
 			"loaded.io.pace.node": "state = running"},
-		[]string{bootRotate}, []string{"io.pace.node is disabled and was not started"},
+		[]string{bootRotate}, []string{"io.pace.node is disabled and was not started"}, 0,
 	},
 	{
 		"another daemon is disabled",
 		map[string]string{"disabled": "\t\"io.pace.node2\" => disabled\n\t\"xio.pace.node\" => disabled\n" +
 			"\t\"io.pace.node\" => enabled\n"},
-		[]string{bootRotate, bootNode}, []string{firstIsRunning},
+		[]string{bootRotate, bootNode}, []string{firstIsRunning}, 0,
 	},
 	{
 		"no launchd", map[string]string{"no-launchd": ""},
-		nil, []string{"launchd is not running"},
+		nil, []string{"launchd is not running"}, 0,
 	},
 }
 
@@ -171,7 +172,7 @@ func TestLoading(t *testing.T) {
 					m.note(name, text, 0o644)
 				}
 				m.write("private/var/log/pace-node.log", "the last words of the daemon\n", 0o600)
-				log := m.postinstall()
+				log := m.postinstallExits(c.status)
 				says(t, log, c.message...)
 				m.called(slices.Concat([]string{firewallAdd, firewallOpen}, c.calls)...)
 			})

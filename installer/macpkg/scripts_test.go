@@ -82,10 +82,14 @@ bootstrap)
 		fi
 	fi
 	echo "	state = running" >"$S/loaded.$label"
-	[ ! -e "$S/crashes.$label" ] || echo "	state = spawn scheduled" >"$S/loaded.$label"
 	;;
 print-disabled) [ ! -e "$S/disabled" ] || cat "$S/disabled" ;;
 esac
+`
+
+// pacectlStub gets no answer from a node that crashes, although launchd calls that node running.
+const pacectlStub = `#!/bin/sh
+[ -e "${0%/*}/loaded.io.pace.node" ] && [ ! -e "${0%/*}/crashes.io.pace.node" ]
 `
 
 const recorderStub = `#!/bin/sh
@@ -108,6 +112,7 @@ func newMac(t *testing.T, shell []string) *mac {
 	t.Helper()
 	m := &mac{t: t, shell: shell, root: filepath.Join(t.TempDir(), "Mac HD"), stubs: t.TempDir()}
 	m.note("launchctl", launchctlStub, 0o755)
+	m.note("pacectl", pacectlStub, 0o755)
 	m.note("dseditgroup", dseditgroupStub, 0o755)
 	recorder := strings.ReplaceAll(recorderStub, "STUBS", m.stubs)
 	m.note("sleep", recorder, 0o755)
@@ -228,8 +233,14 @@ func (m *mac) run(script string, args ...string) (status int, printed string) {
 // postinstall runs that script and returns its log. The script must succeed silently.
 func (m *mac) postinstall() string {
 	m.t.Helper()
+	return m.postinstallExits(0)
+}
+
+// postinstallExits is postinstall for any exit status. Only a script that fails prints something.
+func (m *mac) postinstallExits(want int) string {
+	m.t.Helper()
 	status, printed := m.run("scripts/postinstall", "/tmp/pace-node.pkg", "/", m.root+"/", "/")
-	if status != 0 || printed != "" {
+	if status != want || (printed == "") != (want == 0) {
 		m.t.Errorf("status %d, printed %q", status, printed)
 	}
 	return m.read("private/var/log/pace-node-install.log")

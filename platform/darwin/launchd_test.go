@@ -211,3 +211,30 @@ func TestFirewallAllowIsRefused(t *testing.T) {
 		}
 	})
 }
+
+// launchd reports a daemon as running as soon as its process exists.
+func TestStartedMeansThatTheNodeAnswers(t *testing.T) {
+	for name, c := range map[string]struct {
+		answersAfter, diesAfter time.Duration
+		started                 bool
+	}{
+		"slow":  {time.Minute, time.Hour, true},
+		"dies":  {time.Hour, time.Second, false},
+		"hangs": {time.Hour, time.Hour, false},
+	} {
+		t.Run(name, func(t *testing.T) {
+			onMac(t, func(t *testing.T, m *fakeMac) {
+				start := time.Now()
+				r := host.Registration{Program: program, Answers: func(context.Context) bool {
+					m.crashes = time.Since(start) > c.diesAfter
+					return time.Since(start) > c.answersAfter
+				}}
+				for _, install := range []string{"first", "repeated"} {
+					if _, err := m.Install(t.Context(), r); (err == nil) != c.started {
+						t.Errorf("the %s install: %v", install, err)
+					}
+				}
+			})
+		})
+	}
+}

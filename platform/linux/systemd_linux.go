@@ -90,7 +90,11 @@ func (s systemd) Query(ctx context.Context, name string) host.State {
 	}
 
 	if state.Running {
-		pid, _ := s.run(ctx, "systemctl", "show", "--property=MainPID", "--value", unit(name))
+		pid, err := s.run(ctx, "systemctl", "show", "--property=MainPID", "--value", unit(name))
+		// In a chroot that shares /run, or with SYSTEMD_OFFLINE=1, systemctl ignores both questions, and succeeds.
+		state.Offline = err == nil && pid == ""
+		state.Running = !state.Offline
+
 		program, _ := os.Readlink(s.root + "/proc/" + pid + "/exe")
 		// Linux adds this suffix if the running program's file was replaced or removed, as by an upgrade.
 		state.Outdated = strings.HasSuffix(program, " (deleted)")

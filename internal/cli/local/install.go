@@ -41,6 +41,7 @@ func (m *Machine) Install(ctx context.Context) (api.ServiceChange, error) {
 // registration returns what the system's service manager needs to install the service.
 func (m *Machine) registration(ctx context.Context) (r host.Registration, err error) {
 	r = host.Registration{Name: m.Config.ServiceName, Surfaces: m.Config.Surfaces(), Allow: m.Config.FirewallAllow}
+	r.Answers = m.answers
 	if r.Program, err = os.Executable(); err != nil {
 		return r, err
 	}

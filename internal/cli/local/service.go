@@ -51,6 +51,12 @@ func (m *Machine) CheckServiceSettings() error {
 	})
 }
 
+// answers reports whether this machine's node answers on its admin socket.
+func (m *Machine) answers(ctx context.Context) bool {
+	_, err := api.GetNode.Call(ctx, client.Local(m.AdminPaths()...), api.None{})
+	return err == nil
+}
+
 // NoAnswer returns the error to show when nothing listens on the admin socket.
 func (m *Machine) NoAnswer(ctx context.Context) error {
 	failure := api.Failure{Reason: client.ErrNotRunning.Error()}

@@ -42,6 +42,7 @@ func TestInstallStoresFlagsButNotTheEnvironment(t *testing.T) {
 		{Key: "PACE_STATE_DIR", Value: dir},
 		{Key: "PACE_FIREWALL_ALLOW", Value: "10.0.0.0/8"},
 	}
+	h.installed.Answers = nil // Functions cannot be compared.
 	if diff := cmp.Diff(want, h.installed); diff != "" {
 		t.Error(diff)
 	}

@@ -9,6 +9,7 @@ import (
 	"os"
 	"slices"
 	"strings"
+	"time"
 
 	"pace-node/internal/machine/config"
 )
@@ -63,7 +64,13 @@ type Registration struct {
 	// BeforeStart has the steps that run after the service's account is created.
 	// If a step records a change, the service is restarted.
 	BeforeStart []func(*Report) error
+
+	// Answers reports whether the node answers on its admin socket. Only then does the service count as started,
+	// because some service managers know no more than that its process exists. Tests may leave it nil.
+	Answers func(context.Context) bool
 }
+
+func (r Registration) answers(ctx context.Context) bool { return r.Answers == nil || r.Answers(ctx) }
 
 // State describes the service.
 type State struct {
@@ -173,11 +180,11 @@ func (s Service) Install(ctx context.Context, wanted Registration) (Report, erro
 		return report, nil
 	}
 	needsRestart := changed || state.Outdated
-	if state.Running && !needsRestart {
+	if state.Running && !needsRestart && wanted.answers(ctx) {
 		return report, nil
 	}
 
-	if err := s.Manager.Restart(ctx, wanted.Name); err != nil {
+	if err := s.restart(ctx, wanted); err != nil {
 		return report, WithFix(err, "the service "+wanted.Name+" is installed but did not start: "+err.Error(),
 			"Fix the cause, then run this command again. For details, see: "+state.Log)
 	}
@@ -187,6 +194,28 @@ func (s Service) Install(ctx context.Context, wanted Registration) (Report, erro
 		report.Changef("started %s", wanted.Name)
 	}
 	return report, nil
+}
+
+// restart starts or restarts the service, and waits until the node answers.
+func (s Service) restart(ctx context.Context, wanted Registration) error {
+	const timeout = 90 * time.Second // as in the systemd unit
+	if err := s.Manager.Restart(ctx, wanted.Name); err != nil {
+		return err
+	}
+
+	var answers, running bool
+	Poll(ctx, timeout, func() bool {
+		answers = wanted.answers(ctx)
+		running = s.Manager.Query(ctx, wanted.Name).Running
+		return answers || !running
+	})
+	switch {
+	case !running:
+		return cmp.Or(ctx.Err(), errors.New("it exits at once"))
+	case !answers:
+		return errors.New("the node does not answer on its admin socket")
+	}
+	return nil
 }
 
 // register does the part of Install whose changes take effect only after a restart of the service.

@@ -71,6 +71,7 @@ func withoutSystemd(h *kit.Host, lines ...string) kit.Result {
 func TestImageStartsAtFirstBoot(t *testing.T) {
 	h := boot(t)
 	withoutSystemd(h, install+" --name=image").Contains("enabled pace-node", "next boot")
+	h.Run("SYSTEMD_OFFLINE=1 " + install).Contains("next boot")
 	h.Run("test ! -e /var/lib/pace-node/node-key")
 	h.ServiceIs("enabled", "inactive")
 	h.Reboot()
@@ -83,11 +84,13 @@ func TestSystemV(t *testing.T) {
 		"mkdir -p /etc/rc2.d /etc/rc0.d",
 		"mount --bind /dev/null /usr/bin/systemctl",
 		install,
-		"until pacectl node 2>&1 | grep solitary; do sleep 0.1; done",
+		"pacectl node",
 		"service pace-node status",
 		"ls -l /etc/rc2.d/S50pace-node",
 		install,
 		install+" --name=y",
+		"if "+install+" --listen=10.9.9.9:6674; then exit 1; fi",
+		install+" --listen=none",
 		uninstall,
 		"test ! -e "+script,
 		"test ! -L /etc/rc2.d/S50pace-node",
