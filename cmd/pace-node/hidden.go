@@ -3,6 +3,9 @@ package main
 import (
 	"context"
 	"io"
+	"os"
+	"os/signal"
+	"syscall"
 
 	"pace-node/internal/cli"
 	"pace-node/internal/cli/local"
@@ -36,6 +39,7 @@ func runHiddenFlag(env cli.Env, args []string) (status int, handled bool) {
 	switch args[0] {
 	case executor.RootUnitFlag:
 		// Under systemd, the node has no privileges. So a second service, the root unit, runs the bundles.
+		signal.Notify(make(chan os.Signal, 1), syscall.SIGHUP) // "pkill -HUP pace-node" must not end an attempt.
 		return executor.RootUnitMain(env.Stderr), true
 	case local.StoreProxyPasswordFlag: // from a package's installer
 		err = local.StorePackagedProxyPassword(env.Host)

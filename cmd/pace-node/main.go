@@ -117,7 +117,8 @@ type printedError struct {
 	status int
 }
 
-// exitStatus returns the service's exit status. Service managers do not restart after an invalid configuration.
+// exitStatus returns the service's exit status.
+// After an invalid configuration, systemd leaves the service stopped. launchd and Windows keep restarting it.
 func exitStatus(err error) int {
 	if printed, ok := errors.AsType[printedError](err); ok {
 		return printed.status

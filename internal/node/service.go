@@ -7,9 +7,13 @@ import (
 	"log/slog"
 	mathrand "math/rand/v2"
 	"os"
+	"os/signal"
 	"runtime"
 	"runtime/debug"
+	"syscall"
 	"time"
+
+	"golang.org/x/term"
 
 	"pace-node/internal/executor"
 	"pace-node/internal/formation"
@@ -40,6 +44,9 @@ const saveMemoryAfter = 4 * time.Second
 
 // Run runs the node until ctx ends, or the node stops by itself. Call it inside h.RunService.
 func (s Service) Run(ctx context.Context, h host.Host) error {
+	log := s.logger(h)
+	surviveHangups(ctx, log)
+
 	if os.Getenv("GOGC") == "" {
 		timer := time.AfterFunc(saveMemoryAfter, func() {
 			debug.SetGCPercent(gcPercent)
@@ -61,7 +68,7 @@ func (s Service) Run(ctx context.Context, h host.Host) error {
 		hostName = host.Name
 	}
 	n, err := Start(Config{
-		Settings: s.Settings, HostName: hostName, Logger: s.logger(h), AdminSocket: s.AdminSocket,
+		Settings: s.Settings, HostName: hostName, Logger: log, AdminSocket: s.AdminSocket,
 		State: s.State, FirstStart: s.FirstStart,
 		Network: transport.SystemNetwork{Rules: s.Settings.DiscoveryInterfaces, Loopback: s.Settings.DiscoveryLoopback},
 		Entropy: func(b []byte) { rand.Read(b) }, Random: mathrand.Float64, Failpoint: s.Failpoint,
@@ -77,6 +84,27 @@ func (s Service) Run(ctx context.Context, h host.Host) error {
 	n.notify(ctx, h) // This blocks for as long as the node should run.
 	n.Stop()
 	return n.Err()
+}
+
+// surviveHangups keeps SIGHUP from ending the node. People send it to reload a daemon, and systemd restarts no service
+// that it has ended. A node that logs to a terminal still ends when that terminal closes.
+func surviveHangups(ctx context.Context, log *slog.Logger) {
+	if term.IsTerminal(int(os.Stderr.Fd())) {
+		return
+	}
+
+	hangups := make(chan os.Signal, 1)
+	signal.Notify(hangups, syscall.SIGHUP) // With signal.Ignore, helpers and scripts would ignore the signal too.
+	go func() {
+		for {
+			select {
+			case <-hangups:
+				log.Warn("SIGHUP reloads nothing. To apply new settings, restart the service")
+			case <-ctx.Done():
+				return
+			}
+		}
+	}()
 }
 
 // useAllProcessorsAsVoter waits until this machine is a voter, and then lifts the limit of one processor for good.

@@ -15,7 +15,7 @@ const (
 	ExitNoAnswer = 5  // no node answered, or the fleet has no leader
 	ExitAltered  = 65 // a script's output was cut, or a secret in it was masked (EX_DATAERR)
 	ExitDeferred = 75 // nothing failed, but some machines will follow later (EX_TEMPFAIL)
-	ExitConfig   = 78 // invalid configuration (EX_CONFIG); the service manager does not retry
+	ExitConfig   = 78 // invalid configuration (EX_CONFIG); systemd does not retry
 )
 
 const seeHelp = "see pace-node --help"

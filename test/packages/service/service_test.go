@@ -46,9 +46,10 @@ func TestInstall(t *testing.T) {
 	h.Run(`ss -Hnltu | awk '{n = split($5, a, ":"); print $1 "/" a[n]}' | grep -vE 'udp/.{5}' | sort -u`).
 		Prints(ports...)
 
-	// Installing again does not restart the node.
+	// Neither SIGHUP nor installing again restarts the node.
 	const invocation = "systemctl show -p InvocationID --value pace-node"
 	first := h.Run(invocation).Output
+	h.Run("systemctl kill --signal=HUP pace-node")
 	h.Run(install).Changes("nothing")
 	h.Run(install + " --provision-deny='*.evil'").Changes("nothing")
 	h.Run(install + " --json").Contains(`"changed":[]`)
