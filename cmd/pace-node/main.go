@@ -55,7 +55,30 @@ func run(h host.Host, argv []string, stdout, stderr io.Writer) int {
 		return serve(env, argv[1:])
 	}
 
-	cfg, oneShot, err := config.Parse(argv[1:], os.LookupEnv, h.StoredSettings, os.ReadFile)
+	if log, ok := h.(installLog); ok && oneShot.Name == "install-service" {
+		return runLoggedInstall(env, argv[1:], log)
+	}
+	return runOneShot(env, argv[1:])
+}
+
+// installLog is implemented by the Windows host, whose installer does not show what a command prints.
+type installLog interface{ LogFailedInstall(output string) }
+
+// runLoggedInstall is runOneShot, but also writes an error to the system's log.
+func runLoggedInstall(env cli.Env, args []string, log installLog) int {
+	var printed strings.Builder
+	env.Stderr = io.MultiWriter(&printed, env.Stderr)
+
+	status := runOneShot(env, args)
+	if status != config.ExitOK && printed.Len() > 0 {
+		log.LogFailedInstall(printed.String())
+	}
+	return status
+}
+
+// runOneShot reads the settings, and runs the one-shot flag in args.
+func runOneShot(env cli.Env, args []string) int {
+	cfg, oneShot, err := config.Parse(args, os.LookupEnv, env.Host.StoredSettings, os.ReadFile)
 	if err != nil {
 		return cli.Fail(env, cfg.JSON, err)
 	}

@@ -114,6 +114,7 @@ var tables = []struct {
 		fmt.Sprintf("ApplyService\t%d\tpace_node.exe\t--install-service --service-name=PaceNode ", 18+1024+2048),
 		// The bit 8192 keeps the command line, and so the password, out of the log.
 		fmt.Sprintf("CheckProxy\t%d\t", 2+8192), fmt.Sprintf("StoreProxy\t%d\t", 18+1024+2048+8192),
+		fmt.Sprintf("CheckJoin\t%d\t", 2+8192),
 		fmt.Sprintf("UndoService\t%d\tpace_node.exe\t--uninstall-service --service-name=PaceNode\t",
 			18+1024+2048+256+64),
 		fmt.Sprintf("ForgetService\t%d\tpace_node.exe\t--uninstall-service --service-name=PaceNode\t", 18+1024+2048+64),

@@ -103,6 +103,17 @@ func (s *system) Log(level slog.Leveler, format string) slog.Handler {
 	})
 }
 
+// LogFailedInstall writes why --install-service has failed to the Event Log.
+// Windows Installer discards that command's output, and the msi's error points to this log.
+func (*system) LogFailedInstall(output string) {
+	events, err := eventlog.Open(serviceName)
+	if err != nil {
+		return
+	}
+	defer events.Close()
+	_ = events.Error(eventID, "Cannot install the service: "+invite.Redact(output)) // Every user can read that log.
+}
+
 func (s *system) RunService(run func(context.Context) error, exit func(error) int) error {
 	if !startedAsService() {
 		return host.RunUnderSignals(run)

@@ -10,6 +10,7 @@ import (
 	"strings"
 
 	"pace-node/internal/machine/config"
+	"pace-node/internal/membership/invite"
 )
 
 func main() { os.Exit(check(commandLine(), report)) }
@@ -20,6 +21,9 @@ func check(line string, logError func(string)) int {
 
 	// --check-arguments reads no environment, stored settings or files, so those three sources are nil.
 	_, _, err := config.Parse([]string{"--check-arguments", setting}, nil, nil, nil)
+	if text, isInvite := strings.CutPrefix(setting, "PACE_JOIN="); isInvite && err == nil {
+		_, err = invite.Parse(text)
+	}
 	if err == nil {
 		return config.ExitOK
 	}

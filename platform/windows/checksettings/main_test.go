@@ -31,6 +31,7 @@ func TestCheck(t *testing.T) {
 		{program + ` PACE_FLEET_SEED=a" --name="b`, config.ExitConfig, "PACE_FLEET_SEED"},
 		{program + ` PACE_FLEET_ID=0123`, config.ExitConfig, "PACE_FLEET_ID"},
 		{program + ` PACE_FLEET_SED=a`, config.ExitConfig, "PACE_FLEET_SEED"},
+		{program + ` PACE_JOIN=pace1-AAAA`, config.ExitConfig, "invite"},
 		{program + ` words`, config.ExitConfig, "words"},
 		{program, config.ExitConfig, "unexpected argument"},
 		{`"` + program, config.ExitConfig, "unexpected argument"},

@@ -14,7 +14,8 @@ const (
 	ActionFailed    = 1627 & 255
 )
 
-// Msiexec runs a silent installation (/i) or removal (/x). The result's output lists the actions that ran.
+// Msiexec runs a silent installation (/i) or removal (/x).
+// The result's output lists the actions that ran, and then the errors that they wrote to the Event Log.
 func (w *Wine) Msiexec(action, version string, properties ...string) Result {
 	w.t.Helper()
 	msi := `C:\` + version + ".msi"
@@ -26,8 +27,9 @@ func (w *Wine) Msiexec(action, version string, properties ...string) Result {
 	command := `msiexec /qn /l*v C:\msi.log ` + action + " " + msi + " " + strings.Join(properties, " ")
 	batch := "@start /wait " + command + "\r\n@exit /b %errorlevel%\r\n"
 	Must(w.t, os.WriteFile(w.path(`C:\run.bat`), []byte(batch), 0o644))
-	result := w.Try("cmd", "/c", `C:\run.bat`)
-	result.command, result.Output = command, w.Read(`C:\msi.log`).Field("Action ended").Output
+	result := w.linux("env", "WINEDEBUG=-all,err+eventlog", wineLoader, "cmd", "/c", `C:\run.bat`)
+	result.command = command
+	result.Output = w.Read(`C:\msi.log`).Field("Action ended").Output + "\n" + result.Output
 	return result
 }
 

@@ -36,7 +36,7 @@ func TestFailedInstallLeavesNothing(t *testing.T) {
 	w := kit.BootWine(t)
 	// The installer does not validate this setting, so the service fails to start.
 	w.Run("reg", "add", kit.SettingsKey, "/v", "PACE_LISTEN", "/d", "nonsense", "/f")
-	w.Msiexec("/i", kit.New, "PACE_FLEET_SEED=a.example").Exits(kit.ActionFailed)
+	w.Msiexec("/i", kit.New, "PACE_FLEET_SEED=a.example").Exits(kit.ActionFailed).Contains("PACE_LISTEN")
 	w.IsNotInstalled()
 	w.HasSettings("PACE_LISTEN=nonsense").Omits("PACE_FLEET_SEED")
 

@@ -38,6 +38,7 @@ func TestInvalidValuesChangeNothing(t *testing.T) {
 		w.Msiexec("/i", kit.New, property).Exits(kit.ActionFailed)
 		w.Try("reg", "query", kit.SettingsKey).Fails()
 	}
+	w.Msiexec("/i", kit.New, "PACE_JOIN=pace1-AAAA").Exits(kit.ActionFailed).Contains("invite").Omits("InstallFiles")
 	w.Msiexec("/i", kit.New, "PACE_PROVISION_MODE=never").Exits(kit.ConditionFailed) // The package cannot store it.
 	w.IsNotInstalled()
 
