@@ -110,6 +110,11 @@ func (l launchd) Prepare(_ context.Context, r host.Registration, report *host.Re
 	return nil
 }
 
+// CheckHelper does not advise /usr/local/bin, because Homebrew gives that folder to an ordinary user.
+func (launchd) CheckHelper(path string) error {
+	return host.RefuseHelper(host.CheckProgram(path), "/Library/Pace")
+}
+
 func (l launchd) hasAdminGroup(ctx context.Context) bool {
 	_, err := l.run(ctx, dseditgroup, "-o", "read", adminGroup)
 	return err == nil

@@ -31,6 +31,9 @@ const (
 // hiddenPath matches the folders that ProtectHome= and PrivateTmp= hide from the service.
 var hiddenPath = regexp.MustCompile(`^/(home|root|run/user|tmp|var/tmp)/`)
 
+// isHidden follows such a path in an error.
+const isHidden = " is in a folder that the service's sandbox does not see"
+
 // systemd implements host.Manager, whose methods are documented there.
 //
 // There are three units. The node's service runs without privileges. The root unit, trust.ServiceUnit, runs bundles
@@ -103,7 +106,6 @@ func (s systemd) Query(ctx context.Context, name string) host.State {
 }
 
 func (s systemd) Prepare(ctx context.Context, r host.Registration, report *host.Report) error {
-	const hidden = " is in a folder that the service's sandbox does not see"
 	link, _ := os.Readlink(s.path(unit(r.Name)))
 	switch {
 	case link == os.DevNull:
@@ -114,9 +116,9 @@ func (s systemd) Prepare(ctx context.Context, r host.Registration, report *host.
 	case s.packaged(r.Name):
 		return s.createAccount(ctx, report) // The package has brought its own program, but a purge removes its account.
 	case hiddenPath.MatchString(r.Program):
-		return host.WithFix(nil, r.Program+hidden, moveProgram)
+		return host.WithFix(nil, r.Program+isHidden, moveProgram)
 	case hiddenPath.MatchString(r.StateDir):
-		return host.WithFix(nil, r.StateDir+hidden, "Use another --state-dir.")
+		return host.WithFix(nil, r.StateDir+isHidden, "Use another --state-dir.")
 	}
 
 	if err := host.CheckProgram(r.Program); err != nil {

@@ -123,6 +123,29 @@ func copyToPacectl(program string, report *host.Report) {
 	report.Changef("copied the program to %s", pacectl)
 }
 
+func (manager) CheckHelper(path string) error {
+	target, err := filepath.EvalSymlinks(path)
+	if err != nil {
+		return err
+	}
+	err = cmp.Or(checkNotInProfile(target), checkAdministratorsOnly(path), checkAdministratorsOnly(target))
+	if err != nil {
+		return host.WithFix(err, "cannot use the helper: "+err.Error(), "Nothing was changed. Use a copy that only "+
+			"administrators own and can change, such as a new file in "+filepath.Dir(installedProgram()))
+	}
+	return nil
+}
+
+// checkNotInProfile refuses a file below C:\Users. Even in an administrator's profile, any of that account's programs
+// could replace the file, and Windows would not ask first.
+func checkNotInProfile(path string) error {
+	profiles, err := windows.KnownFolderPath(windows.FOLDERID_UserProfiles, 0)
+	if err == nil && strings.HasPrefix(strings.ToLower(path), strings.ToLower(profiles)+`\`) {
+		return fmt.Errorf("%s is in a user's folder, so that user could act as LocalSystem", path)
+	}
+	return nil
+}
+
 // checkAdministratorsOnly fails if an ordinary user can change or replace a program that the service runs.
 func checkAdministratorsOnly(program string) error {
 	sid, path, err := statedir.Outsider(program)

@@ -55,6 +55,9 @@ func (m *Machine) registration(ctx context.Context) (r host.Registration, err er
 	if r.Settings, err = m.Config.ServiceSettings(filepath.Abs); err != nil {
 		return r, err
 	}
+	if err := addHelper(&r); err != nil {
+		return r, err
+	}
 	if err := m.addProxy(&r); err != nil {
 		return r, err
 	}

@@ -14,6 +14,7 @@ import (
 	"syscall"
 
 	"pace-node/internal/format/signed"
+	"pace-node/internal/system/process"
 )
 
 // ExitNotNow is the exit status with which ready defers an attempt. It is EX_TEMPFAIL.
@@ -72,7 +73,7 @@ func CommandLine(script string) ([]string, error) {
 	system := filepath.Join(os.Getenv("SystemRoot"), "System32")
 	switch filepath.Ext(name) {
 	case ".ps1":
-		return powerShell(filepath.Join(system, "WindowsPowerShell", "v1.0", "powershell.exe"), name), nil
+		return powerShell(process.WindowsPowerShell(), name), nil
 	case ".cmd":
 		// 65001 is UTF-8. The script gets a second cmd.exe, because the first has already read the old code page.
 		cmd, chcp := filepath.Join(system, "cmd.exe"), filepath.Join(system, "chcp.com")

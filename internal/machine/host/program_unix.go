@@ -6,43 +6,71 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
+	"runtime"
+	"slices"
 	"strings"
 	"syscall"
 	"unicode"
 )
 
-// CheckProgram fails if an account other than root could replace the service's program at path.
-// There is one exception: the group of a parent folder may write to that folder.
-// The caller must resolve symbolic links first, because CheckProgram does not check where a link leads.
-func CheckProgram(path string) error {
+// adminGroups has each system's group that may write to folders of programs, besides root's own group.
+// Debian used to give /usr/local/bin to "staff", and macOS gives /Applications to "admin".
+var adminGroups = map[string]uint32{"linux": 50, "darwin": 80}
+
+// CheckProgram fails if an ordinary user could replace a program that the service runs. path must be absolute.
+// Root, and the accounts in alsoTrusted, are no ordinary users.
+func CheckProgram(path string, alsoTrusted ...int) error {
 	if strings.ContainsFunc(path, unicode.IsControl) {
 		return fmt.Errorf("the path %q contains a control character", path)
 	}
-
-	const groupWrites, anybodyWrites = 0o020, 0o002
-	if err := checkRootOnly(path, groupWrites|anybodyWrites); err != nil {
+	if _, err := os.Stat(path); err != nil { // This also rules out a loop of links.
 		return err
 	}
 
-	// Check each parent folder. Its group may write, because Debian used to give /usr/local/bin to the group "staff".
-	for path != filepath.Dir(path) {
-		path = filepath.Dir(path)
-		if err := checkRootOnly(path, anybodyWrites); err != nil {
+	for {
+		if err := checkEntry(path, alsoTrusted); err != nil || path == filepath.Dir(path) {
 			return err
 		}
+		path = filepath.Dir(path)
 	}
-	return nil
 }
 
-// checkRootOnly fails unless root owns the path, and it has none of the forbidden permissions.
-func checkRootOnly(path string, forbidden os.FileMode) error {
+// checkEntry is CheckProgram for one file, folder or link, without the folders above it.
+func checkEntry(path string, alsoTrusted []int) error {
+	if target, err := os.Readlink(path); err == nil {
+		folder, err := filepath.EvalSymlinks(filepath.Dir(path))
+		if err != nil {
+			return err
+		}
+		if !filepath.IsAbs(target) {
+			target = filepath.Join(folder, target)
+		}
+		return CheckProgram(target, alsoTrusted...)
+	}
+
 	info, err := os.Lstat(path)
 	if err != nil {
 		return err
 	}
-	ownedByRoot := info.Sys().(*syscall.Stat_t).Uid == 0
-	if !ownedByRoot || info.Mode()&forbidden != 0 {
+	owner := info.Sys().(*syscall.Stat_t)
+	trustedOwner := owner.Uid == 0 || slices.Contains(alsoTrusted, int(owner.Uid))
+	trustedGroup := owner.Gid == 0 || owner.Gid == adminGroups[runtime.GOOS]
+
+	forbidden := os.FileMode(0o022) // The group, or anybody, may write.
+	if info.IsDir() && trustedGroup {
+		forbidden = 0o002
+	}
+	if !trustedOwner || info.Mode()&forbidden != 0 {
 		return fmt.Errorf("accounts other than root can change %s, and so take over the service", path)
 	}
 	return nil
+}
+
+// RefuseHelper returns the error for a helper in the wrong place, and advises folder. It returns nil if cause is nil.
+func RefuseHelper(cause error, folder string) error {
+	if cause == nil {
+		return nil
+	}
+	return WithFix(cause, "cannot use the helper: "+cause.Error(), "Nothing was changed. Make root the helper's owner "+
+		"and only writer, and move it to a folder that only root can change, such as "+folder)
 }

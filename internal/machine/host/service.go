@@ -25,6 +25,8 @@ type Manager interface {
 	Lookup(name string) (exists, ours bool)
 	// Query describes a service. It does not set Name and Installed.
 	Query(ctx context.Context, name string) State
+	// CheckHelper fails if the service cannot use a helper's file, or if an ordinary user can replace that file.
+	CheckHelper(path string) error
 	// Prepare validates r, and creates what must exist before the settings are stored.
 	Prepare(ctx context.Context, r Registration, report *Report) error
 	// Register creates or updates the service, and enables it.
@@ -56,6 +58,9 @@ type Registration struct {
 	StateDir string                  // "" is the default
 	Settings []config.ServiceSetting // settings to add or replace
 	Surfaces []config.Surface        // ports to open in the firewall
+
+	// HelperFiles has the absolute paths of the code that a new --provision-helper runs.
+	HelperFiles []string
 
 	// Allow has the networks that may reach the ports.
 	// If it is empty, Linux gets no firewall rule, and the other systems allow every network.
@@ -228,6 +233,12 @@ func (s Service) register(ctx context.Context, wanted Registration, report *Repo
 		if _, ours := s.Manager.Lookup(other); ours && other != wanted.Name {
 			return WithFix(nil, "the service is registered as "+other+", and a machine can have only one",
 				"Use --service-name="+other+", or first uninstall that service or its package.")
+		}
+	}
+
+	for _, path := range wanted.HelperFiles {
+		if err := s.Manager.CheckHelper(path); err != nil {
+			return err
 		}
 	}
 

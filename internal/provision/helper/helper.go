@@ -10,7 +10,6 @@ import (
 	"io"
 	"os"
 	"os/exec"
-	"runtime"
 	"strings"
 	"time"
 
@@ -67,7 +66,7 @@ type Runner func(context.Context, process.Command) (process.Result, error)
 func New(options config.ProvisionConfig) (h Helper, err error) {
 	h = Helper{Runner: process.Run, timeout: options.HelperTimeout, fallback: options.Default}
 	if options.Helper != "" {
-		if h.argv, err = process.Split(options.Helper, runtime.GOOS == "windows"); err != nil {
+		if h.argv, err = split(options.Helper); err != nil {
 			return h, fmt.Errorf("--provision-helper: %w", err)
 		}
 	}
@@ -88,7 +87,7 @@ func (h Helper) Check() error {
 	}
 	if _, err := exec.LookPath(h.argv[0]); err != nil {
 		// Unwrap drops the part of LookPath's error that repeats the program's name.
-		return fmt.Errorf("the helper %q cannot be run: %w", h.argv[0], errors.Unwrap(err))
+		return fmt.Errorf("%w%s", cannotRun(h.argv[0], errors.Unwrap(err)), sandboxAdvice(h.argv[:1], ""))
 	}
 	return nil
 }
@@ -100,7 +99,7 @@ func (h Helper) readDefault() (*Answer, error) {
 	}
 	text, err := h.defaultText()
 	if err != nil {
-		return nil, fmt.Errorf("cannot read --provision-default: %w", err)
+		return nil, fmt.Errorf("cannot read --provision-default: %w%s", err, sandboxAdvice([]string{h.fallback}, ""))
 	}
 
 	parsed, err := parseAnswer(text)
@@ -131,7 +130,7 @@ func (h Helper) Run(ctx context.Context, input []byte) (*Answer, error) {
 	}
 
 	result, startErr := h.Runner(ctx, process.Command{
-		Argv: h.argv, Input: input, Timeout: h.timeout, MaxStdout: maxAnswer, MaxStderr: maxStderr,
+		Argv: withInterpreter(h.argv), Input: input, Timeout: h.timeout, MaxStdout: maxAnswer, MaxStderr: maxStderr,
 	})
 	if ctx.Err() != nil {
 		return nil, ctx.Err()
@@ -141,6 +140,7 @@ func (h Helper) Run(ctx context.Context, input []byte) (*Answer, error) {
 	// failure points into err, so this adds the helper's name and stderr to the error that is returned.
 	if failure, ok := errors.AsType[*Error](err); ok {
 		failure.text = fmt.Sprintf("the helper %q failed: %s", h.argv[0], failure.text)
+		failure.text += sandboxAdvice(h.argv, string(result.Stderr))
 		if stderr := strings.TrimSpace(redact.Keys(string(result.Stderr))); stderr != "" {
 			failure.Stderr = fmt.Sprintf("; its stderr: %q", oneLine.Replace(stderr))
 		}

@@ -2,6 +2,7 @@ package process
 
 import (
 	"errors"
+	"slices"
 	"strings"
 )
 
@@ -51,6 +52,24 @@ func Split(s string, windows bool) ([]string, error) {
 		return nil, errors.New("it names no program")
 	}
 	return words, nil
+}
+
+// Join returns a command line that Split turns into words again.
+func Join(words []string, windows bool) string {
+	quoted := make([]string, len(words))
+	for i, word := range words {
+		switch alone, _ := Split(word, windows); {
+		case slices.Equal(alone, []string{word}):
+			quoted[i] = word
+		case windows:
+			// Final backslashes go after the closing quote, which they would otherwise escape.
+			start := strings.TrimRight(word, `\`)
+			quoted[i] = `"` + strings.ReplaceAll(start, `"`, `\"`) + `"` + word[len(start):]
+		default:
+			quoted[i] = "'" + strings.ReplaceAll(word, "'", `'\''`) + "'"
+		}
+	}
+	return strings.Join(quoted, " ")
 }
 
 // escapes reports whether a backslash before next is an escape character. quote is the open quotation mark, or 0.

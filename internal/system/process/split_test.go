@@ -1,6 +1,7 @@
 package process
 
 import (
+	"slices"
 	"strings"
 	"testing"
 )
@@ -59,4 +60,14 @@ func FuzzSplit(f *testing.F) {
 			t.Fatalf("%q grew to %q", s, words)
 		}
 	})
+}
+
+func TestSplitUndoesJoin(t *testing.T) {
+	words := []string{`C:\Program Files\a.cmd`, "", `a b\`, `a\`, `"`, `\"`, "ann's", "$x", `\\host\share`}
+	for _, windows := range []bool{false, true} {
+		line := Join(words, windows)
+		if got, err := Split(line, windows); !slices.Equal(got, words) {
+			t.Errorf("%s: got %q, %v", line, got, err)
+		}
+	}
 }

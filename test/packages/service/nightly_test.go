@@ -190,3 +190,41 @@ func TestPackageTakesOverABareInstall(t *testing.T) {
 	h.Run("systemctl unmask pace-node", install, "test -e "+lowPorts, "apt-get purge -qy pace-node")
 	h.Try("find /etc /usr /run /var/lib -name '*pace-node*' -o -name pacectl; pidof pace-node").Prints()
 }
+
+func TestUnusableHelperChangesNothing(t *testing.T) {
+	h := boot(t)
+	h.Copy(kit.Root+"docs/examples/helper.sh", "/root/helper")
+	h.Run("useradd -m ann", "cd /srv", "install -d -g ann -m 775 team", "install -d -o ann anns",
+		"for to in /home/ann team anns 'my helper'; do install /root/helper \"$to\"; done",
+		"install -o ann /root/helper owned", "install -m 700 /root/helper private", "install -m 644 /root/helper text",
+		"ln -s '/srv/my helper' anns/link", "ln -s anns/link chain", "ln -s 'my helper' 'my link'")
+
+	for helper, cause := range map[string]string{
+		"/srv/missing": "/srv/missing", "/home/ann/helper": "sandbox", "sh /home/ann/helper": "sandbox",
+		"/srv/team/helper": "/srv/team,", "/srv/anns/helper": "/srv/anns,", "/srv/chain": "/srv/anns,",
+		"/srv/owned": "/srv/owned,", "/srv/private": "only root", "/srv/text": "executable",
+	} {
+		t.Log(h.Try(install + " --provision-helper='" + helper + "'").Exits(1).Contains(cause).Output)
+	}
+	h.Run("test ! -e "+settings, "test ! -e "+unit, "! id pace-node")
+
+	h.Run("cd /srv", install+" --provision-helper='./my link'")
+	h.Until("cat /var/lib/pace-node/provisioned/current/configuration.json").Contains("hello")
+
+	// A stored helper fails no upgrade.
+	h.Run("rm '/srv/my helper'", install)
+
+	// A helper with a secret need not be open to all.
+	h.Run("chgrp pace-node /srv/private", "chmod g+rX /srv/private", install+" --provision-helper=/srv/private")
+	h.Run("chown pace-node /srv/owned", "chmod 700 /srv/owned", install+" --provision-helper=/srv/owned")
+}
+
+func TestHelpersErrorNamesTheSandbox(t *testing.T) {
+	h := boot(t)
+	h.Write("/srv/helper", "#!/bin/sh", "cat /home/token")
+	h.Run("chmod 755 /srv/helper", "touch /home/token", install+" --provision-helper=/srv/helper")
+	h.Until("pacectl queue --json | grep 'exit code'").Contains("sandbox", "/etc")
+
+	h.Run("mv /srv/helper /home", "echo PACE_PROVISION_HELPER=/home/helper >>"+settings, "systemctl restart pace-node")
+	h.Until("pacectl status --json | grep 'cannot be run'").Contains("sandbox", "/etc")
+}

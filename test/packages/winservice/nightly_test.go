@@ -7,6 +7,7 @@ import (
 	"io/fs"
 	"os"
 	"regexp"
+	"strings"
 	"testing"
 
 	"pace-node/test/packages/kit"
@@ -106,4 +107,38 @@ func TestAnotherCopyReplacesOnlyAnOlderProgram(t *testing.T) {
 	w.Install(kit.Old)
 	w.Try(newer, install).Exits(1).Contains("msi")
 	runs(kit.Old)
+}
+
+func TestKindsOfHelpers(t *testing.T) {
+	const script = `@echo {"configuration":{"site":"%~1"}}` + "\r\n@rem Köln\r\n"
+	w := boot(t)
+	w.Write(`C:\tools\bin\helper.cmd`, script)
+	w.GiveToUser(`C:\tools`)
+	for helper, cause := range map[string]string{
+		`C:\tools\bin\helper.cmd`: `C:\tools,`, `C:\users\ann\helper.cmd`: "user's folder",
+		kit.ProgramDir + `\helper.sh`: "interpreter", kit.ProgramDir + `\helper.ps1`: "BOM",
+	} {
+		w.Write(helper, script)
+		t.Log(w.Try(kit.Program, install, "--provision-helper="+helper).Exits(1).Contains(cause).Output)
+	}
+	t.Log(w.Try(kit.Program, install, "--provision-helper="+kit.ProgramDir+`\helpr.cmd`).Exits(1).Output)
+	w.Try("reg", "query", kit.SettingsKey).Fails()
+
+	w.Write(kit.ProgramDir+`\helper.cmd`, script)
+	w.Run(kit.Program, install, "--provision-helper="+kit.ProgramDir+`\helper.cmd "New York"`)
+	awaitValue(t, w, "New York")
+}
+
+// Wine's powershell.exe starts, but does nothing. The acceptance test runs the script on a real Windows.
+func TestPowerShellStartsAHelper(t *testing.T) {
+	w := boot(t)
+	w.Copy(kit.Root+"docs/examples/helper.ps1", `C:\tools\helper.ps1`)
+	w.Run(kit.Program, install, `--provision-helper=C:\tools\helper.ps1`)
+	queue := kit.Poll(t, "the helper's result", func() (string, bool) {
+		output := w.Try(kit.Pacectl, "queue", "--json").Output
+		return output, strings.Contains(output, "helper.ps1")
+	})
+	if !strings.Contains(queue, "printed nothing") {
+		t.Error(queue)
+	}
 }

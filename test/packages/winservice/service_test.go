@@ -132,6 +132,37 @@ func TestInstallChangeAndRemove(t *testing.T) {
 	w.Run(kit.Program, "--print-identity").Prints(identity)
 }
 
+func TestInstallFromAUsersFolderWithAHelper(t *testing.T) {
+	const (
+		downloads = `C:\users\ann\Downloads`
+		program   = downloads + `\pace-node.exe`
+		helper    = kit.ProgramDir + `\helper.cmd`
+		script    = `@echo {"configuration":{"ntp":"ntp.example.com"}}` + "\r\n"
+	)
+	w := kit.BootWine(t)
+	w.Copy(kit.Prepared(t, "wine/"+kit.New+".exe"), program)
+	w.GiveToUser(downloads)
+	w.Write(helper, script)
+
+	w.Run(program, install, "--provision-helper="+helper)
+	w.IsRegistered()
+	w.HasRules(4, "|program="+kit.Program+"|")
+	w.Run(kit.Pacectl, "node")
+	awaitValue(t, w, "ntp.example.com")
+
+	w.Run(program, install, "--provision-helper=none").Contains("removed PACE_PROVISION_HELPER", "restarted")
+	w.HasSettings("PACE_PROVISION_HELPER=")
+}
+
+// awaitValue waits until the machine has stored a helper's answer with this value.
+func awaitValue(t *testing.T, w *kit.Wine, value string) {
+	t.Helper()
+	kit.Poll(t, value, func() (string, bool) {
+		values, _ := w.ReadFile(`C:\ProgramData\pace-node\provisioned\current\configuration.json`)
+		return string(values), strings.Contains(string(values), value)
+	})
+}
+
 func TestWindowsDiscoversLinux(t *testing.T) {
 	linux := kit.Boot(t)
 	linux.Found(kit.New)

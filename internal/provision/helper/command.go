@@ -1,0 +1,153 @@
+package helper
+
+import (
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"runtime"
+	"slices"
+	"strings"
+
+	"pace-node/internal/system/process"
+	"pace-node/internal/util/lazy"
+	"pace-node/internal/util/slicesx"
+)
+
+const onWindows = runtime.GOOS == "windows"
+
+// split returns the program and the arguments of --provision-helper. If the command starts with the path of an existing
+// file, that path needs no quotes. A shell has already removed those of "C:\Program Files\Pace\helper.cmd".
+func split(command string) ([]string, error) {
+	for end := len(command); end > 0; end = strings.LastIndex(command[:end], " ") {
+		if path := strings.TrimRight(command[:end], " "); isFile(path) {
+			return process.Split(process.Join([]string{path}, onWindows)+command[end:], onWindows)
+		}
+	}
+	return process.Split(command, onWindows)
+}
+
+func isFile(path string) bool {
+	info, err := os.Stat(path)
+	return err == nil && info.Mode().IsRegular()
+}
+
+// Located is a helper whose files exist.
+type Located struct {
+	Command string   // --provision-helper with absolute paths
+	Files   []string // the program, and its script if the program is an interpreter
+}
+
+// Locate finds the files of a command that a person has typed. The service has another working directory and PATH.
+func Locate(command string) (Located, error) {
+	argv, err := split(command)
+	if err != nil {
+		return Located{}, err
+	}
+
+	program, err := locateProgram(argv[0])
+	isMissing := errors.Is(err, exec.ErrNotFound) || errors.Is(err, fs.ErrNotExist)
+	if isMissing && len(argv) > 1 { // The other words may be the rest of the path, but also a secret.
+		return Located{}, fmt.Errorf(`the helper whose path starts with "%s" does not exist`, argv[0])
+	}
+	if err != nil {
+		return Located{}, err
+	}
+	argv[0] = program
+	files := []string{program}
+
+	if i, found := scriptArgument(argv); found {
+		if argv[i], err = filepath.Abs(argv[i]); err != nil {
+			return Located{}, err
+		}
+		if _, err := os.Stat(argv[i]); err != nil {
+			return Located{}, cannotRun(argv[i], errors.Unwrap(err))
+		}
+		files = append(files, argv[i])
+	}
+	return Located{Command: process.Join(argv, onWindows), Files: files}, nil
+}
+
+// locateProgram returns the absolute path of a program that this system can start.
+func locateProgram(name string) (path string, err error) {
+	if isFile(name) {
+		if name, err = filepath.Abs(name); err != nil {
+			return "", err
+		}
+	}
+	if path, err = exec.LookPath(name); err != nil {
+		return "", cannotRun(name, errors.Unwrap(err))
+	}
+
+	if onWindows && !slices.Contains([]string{".exe", ".com", ".cmd", ".bat", ".ps1"}, extension(path)) {
+		return "", cannotRun(path, errors.New("it is no .exe, .cmd or .ps1 file; put its interpreter before it"))
+	}
+	if problem := scriptProblem(path, nil); problem != "" {
+		return "", cannotRun(path, errors.New(problem))
+	}
+	return filepath.Abs(path)
+}
+
+func cannotRun(path string, cause error) error {
+	return fmt.Errorf(`the helper "%s" cannot be run: %w`, path, cause)
+}
+
+func extension(path string) string { return strings.ToLower(filepath.Ext(path)) }
+
+var interpreterName = lazy.Regexp(`(?i)^((ba|da|z)?sh|py|python[\d.]*|perl|ruby|php|node|pwsh|powershell)(\.exe)?$`)
+
+// scriptArgument returns the index of the script in a command such as "python3 helper.py" or "pwsh -File helper.ps1".
+func scriptArgument(argv []string) (index int, found bool) {
+	if !interpreterName().MatchString(filepath.Base(argv[0])) {
+		return 0, false
+	}
+	fileFlag := slices.IndexFunc(argv, func(word string) bool { return strings.EqualFold(word, "-File") })
+	index = max(fileFlag+1, 1)
+	return index, index < len(argv) && !strings.HasPrefix(argv[index], "-")
+}
+
+// withInterpreter returns the command that starts a helper. Windows has no #! lines, so the extension decides there.
+func withInterpreter(argv []string) []string {
+	if !onWindows {
+		return argv
+	}
+
+	switch extension(argv[0]) {
+	case ".ps1":
+		return inPowerShell(process.WindowsPowerShell(), argv)
+	case ".cmd", ".bat":
+		// Without "call", cmd.exe drops the quotes around the path if an argument has quotes too.
+		cmd := filepath.Join(os.Getenv("SystemRoot"), "System32", "cmd.exe")
+		return append([]string{cmd, "/d", "/c", "call", filepath.FromSlash(argv[0])}, argv[1:]...)
+	}
+	return argv
+}
+
+var (
+	parameterName = lazy.Regexp(`^-[A-Za-z]\w*$`)
+	singleQuote   = lazy.Regexp(`['‘’‚‛]`) // PowerShell treats these alike.
+)
+
+// inPowerShell returns the command that runs a script with its arguments. The script can read its input from $input
+// or from [Console]::In. An error goes to stderr, because stdout is for the answer.
+func inPowerShell(program string, argv []string) []string {
+	words := slicesx.Map(argv, func(word string) string {
+		if parameterName().MatchString(word) {
+			return word
+		}
+		return "'" + singleQuote().ReplaceAllString(word, "$0$0") + "'"
+	})
+	call := "& " + strings.Join(words, " ")
+
+	// The input is UTF-8, whatever the console's code page is.
+	const read = "$json = [IO.StreamReader]::new([Console]::OpenStandardInput()).ReadToEnd(); " +
+		"[Console]::SetIn([IO.StringReader]::new($json)); "
+	// Use a pipe only if the script asks for it, because a script with [CmdletBinding()] refuses a pipe.
+	usesInput := "[IO.File]::ReadAllText(" + words[0] + `) -match '[$]input\b'`
+	run := "if (" + usesInput + ") { $json | " + call + " } else { " + call + " }"
+
+	const report = "[Console]::Error.WriteLine($_.ToString()); exit 1"
+	return process.PowerShell(program, "try { "+read+run+" } catch { "+report+" }")
+}
