@@ -164,6 +164,8 @@ func TestScriptsWithEveryArgument(t *testing.T) {
 		sysd  = "booted"
 		image = "" // systemd does not run: a chroot, an image build
 		state = "state"
+
+		nextStep = "pacectl status"
 	)
 	for _, c := range []struct {
 		script, args   string
@@ -171,14 +173,14 @@ func TestScriptsWithEveryArgument(t *testing.T) {
 		status         int
 		called, output string // output is a substring
 	}{
-		{"deb/postinst", "configure", sysd, 0, enabled + reload + start, ""},
-		{"deb/postinst", "configure ''", sysd, 0, enabled + reload + start, ""},
+		{"deb/postinst", "configure", sysd, 0, enabled + reload + start, nextStep},
+		{"deb/postinst", "configure ''", sysd, 0, enabled + reload + start, nextStep},
 		{"deb/postinst", "configure", image, 0, enabled, ""},
 		{"deb/postinst", "configure 0.0.1-1", sysd, 0, enabled + reload + restart, ""},
 		{"deb/postinst", "configure 0.0.1-1", image, 0, enabled, ""},
-		{"deb/postinst", "configure 0.0.1-1", sysd + " removed", 0, enabled + reload + start, ""},
+		{"deb/postinst", "configure 0.0.1-1", sysd + " removed", 0, enabled + reload + start, nextStep},
 		{"deb/postinst", "configure 0.0.1-1", sysd + " disabled", 0, keptDisabled + reload + restart, ""},
-		{"deb/postinst", "configure", sysd + " unstartable", 0, enabled + reload + start,
+		{"deb/postinst", "configure", sysd + " unstartable", 1, enabled + reload + start,
 			"systemctl status pace-node.service"},
 		{"deb/postinst", "configure 0.0.1-1", sysd + " unstartable", 0, enabled + reload + restart, "did not restart"},
 		{"deb/postinst", "configure", sysd + " refused", 1, "", "PACE_FLEET_SEED is refused: that is bad"},
@@ -229,9 +231,9 @@ func TestScriptsWithEveryArgument(t *testing.T) {
 			"db_set pace-node/fleet-seed a.example b.example:7000; db_input low pace-node/fleet-seed", ""},
 		{"deb/config", "configure", "environment", 0, "", ""},
 
-		{"rpm/post", "1", sysd, 0, preset + "; systemctl restart pace-node.service", ""},
+		{"rpm/post", "1", sysd, 0, preset + "; systemctl restart pace-node.service", nextStep},
 		{"rpm/post", "1", sysd + " preset-disabled", 0, preset, ""},
-		{"rpm/post", "1", sysd + " unstartable", 0, preset + "; systemctl restart pace-node.service", "did not start"},
+		{"rpm/post", "1", sysd + " unstartable", 1, preset + "; systemctl restart pace-node.service", "did not start"},
 		{"rpm/post", "1", image, 0, sysusers + "; systemctl --no-reload preset pace-node.service", ""},
 		{"rpm/post", "1", sysd + " refused", 1, "systemd-sysusers pace-node.conf", "PACE_FLEET_SEED is refused"},
 		{"rpm/post", "2", sysd, 0, sysusers + "; systemctl --system daemon-reload", ""},

@@ -33,7 +33,8 @@ func allowOnly(t *testing.T, format, enable, reload, rules string) {
 	server.Run(enable)
 	before := server.Run(rules).Output
 
-	server.Run("PACE_FIREWALL_ALLOW='10.79.0.2 fd00::/8' " + install + server.Package(kit.New, format)).Omits("sudo")
+	server.Run("PACE_FIREWALL_ALLOW='10.79.0.2 fd00::/8' " + install + server.Package(kit.New, format)).
+		Omits("To open the ports")
 	server.Await("mode", "solitary")
 	client.Run(connect)
 	client.Install(kit.New)
