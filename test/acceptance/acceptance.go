@@ -74,6 +74,9 @@ func (test Test) Run(t *testing.T) {
 		t.Logf("ok: %s (%.1f s)", name, time.Since(start).Seconds())
 	}
 
+	if s.onRealWindows() {
+		step("the Event Log says why a truncated invite is refused", s.refuseTruncatedInvite)
+	}
 	step("install with a seed, an invite and a name", s.installPackage)
 	step("join and get provisioned", s.join)
 	step("a good bundle, which restarts the service", s.applyGoodBundle)
@@ -96,7 +99,16 @@ func (test Test) Run(t *testing.T) {
 		step("a member of pace-admin reaches the node, but not its files", s.useAdminGroup)
 	}
 	step("write a report", s.writeReport)
+	if filepath.Ext(test.Old) == ".pkg" {
+		step("an install fails if the node does not start", s.failToStart)
+	}
+	if s.onRealWindows() {
+		step("keep a copy of the program", s.copyProgramToUsersFolder)
+	}
 	step("uninstall", s.removePackage)
+	if s.onRealWindows() {
+		step("install that copy, with a .cmd and a .ps1 helper", s.installWithHelpers)
+	}
 }
 
 func (s *scenario) installPackage() {

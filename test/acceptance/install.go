@@ -1,0 +1,69 @@
+//go:build packages
+
+package acceptance
+
+import "pace-node/test/bundletest"
+
+// These steps need a real Mac or a real Windows. On Linux and under Wine, the package tests cover what they can.
+
+// failToStart checks that no installer believes launchd, which calls a dying daemon running.
+func (s *scenario) failToStart() {
+	s.fails(s.node, "--install-service", "--listen=192.0.2.1:6674") // No machine has this address.
+	s.fails(s.install(s.Target.Upload(s.installed), nil)...)
+
+	s.run(s.Target, s.node, "--install-service", "--listen=none")
+	s.run(s.Target, s.pacectl, "node")
+	s.run(s.Target, s.install(s.Target.Upload(s.installed), nil)...)
+}
+
+func (s *scenario) refuseTruncatedInvite() {
+	s.fails(s.install(s.Target.Upload(s.Old), []string{"PACE_JOIN=pace1-AAAA"})...)
+	s.await(s.Target, "invite", "wevtutil", "qe", "Application", "/q:*[System[Provider[@Name='PaceNode']]]")
+}
+
+// usersFolder is a folder that every user may change.
+const usersFolder = `C:\pace-usb`
+
+func (s *scenario) copyProgramToUsersFolder() {
+	s.run(s.Target, "cmd", "/c", "mkdir", usersFolder)
+	s.run(s.Target, "icacls", usersFolder, "/grant", "*S-1-5-32-545:(OI)(CI)M")
+	s.run(s.Target, "cmd", "/c", "copy", s.node, usersFolder)
+}
+
+// installWithHelpers installs without the msi. The machine founds a fleet of its own, and so runs the helper itself.
+func (s *scenario) installWithHelpers() {
+	const (
+		program = usersFolder + `\pace-node.exe`
+		folder  = `C:\Program Files\Pace Helpers`
+		values  = `C:\ProgramData\pace-node\provisioned\current\configuration.json`
+	)
+	scripts := s.Target.Upload(bundletest.Folder(s.t, map[string]string{
+		"helper.cmd": `@echo {"configuration":{"site":"%~1"}}` + "\r\n",
+		// The answer is wider than a console, and must not be wrapped.
+		"helper.ps1": "$machine = [Console]::In.ReadToEnd() | ConvertFrom-Json\r\n" +
+			"if (-not $machine.identity) { throw 'no input' }\r\n" +
+			"@{ configuration = @{ site = $args[0] * 50 } } | ConvertTo-Json\r\n",
+	}))
+	s.run(s.Target, "xcopy", "/i", scripts, folder)
+	s.run(s.Target, "xcopy", "/i", scripts, usersFolder)
+	purge := []string{program, "--uninstall-service", "--purge", "--yes"}
+	s.run(s.Target, purge...)
+
+	for _, name := range []string{`\helper.cmd`, `\helper.ps1`} {
+		s.contains(s.fails(program, "--install-service", "--provision-helper="+usersFolder+name), "can change")
+		s.run(s.Target, program, "--install-service", "--discovery=", "--provision-helper="+folder+name+` "New York"`)
+		s.contains(s.run(s.Target, "sc", "qc", "PaceNode"), s.node)
+		s.await(s.Target, "New York", "cmd", "/c", "type", values)
+		s.run(s.Target, purge...)
+	}
+}
+
+// fails runs a command on the target that must fail, and returns its output.
+func (s *scenario) fails(args ...string) string {
+	s.t.Helper()
+	output, ok := s.Target.Exec(args...)
+	if ok {
+		s.t.Fatalf("%q succeeded:\n%s", args, output)
+	}
+	return output
+}
