@@ -83,7 +83,7 @@ type Verdict struct {
 
 // SideEffect is something that a change has done on some machines, and that its lists of files do not show.
 type SideEffect struct {
-	// Kind is "discarded", "left", "replaced", "restored", "reverted", "stale", "was unhealthy" or
+	// Kind is "discarded", "left", "replaced", "restored", "reverted", "set aside", "stale", "was unhealthy" or
 	// "certificate removed".
 	Kind SideEffectKind `json:"kind"`
 	// Paths names the files. After a few groups of one kind, the last has all other machines, and no paths.
@@ -102,6 +102,7 @@ const (
 	FilesReplaced  SideEffectKind = "replaced"
 	FilesRestored  SideEffectKind = "restored"
 	FilesReverted  SideEffectKind = "reverted"
+	FilesSetAside  SideEffectKind = "set aside"
 	FilesStale     SideEffectKind = "stale"
 	WasUnhealthy   SideEffectKind = "was unhealthy"
 

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"pace-node/internal/executor/trust"
+	"pace-node/internal/files"
 	"pace-node/internal/format/messages"
 	"pace-node/internal/format/terms"
 	"pace-node/internal/system/durable"
@@ -167,6 +168,8 @@ type Options struct {
 	SpaceOf func(path string) (durable.DiskSpace, error)
 	// FilesRoot is the folder that stands for "/" in the paths of a list of files. It is empty except in tests.
 	FilesRoot string
+	// CopyLimits is the zero value except in tests, which make the limits small.
+	CopyLimits files.CopyLimits
 	// Failpoint is called before each step of placing files, where a test may crash. It may be nil.
 	Failpoint func(name string)
 

@@ -43,7 +43,7 @@ func (a *applier) openFiles(s *state, fleet string) (*files.Placer, error) {
 	if s.LastGood != nil {
 		lastGood = s.LastGood.Attempt
 	}
-	return files.Machine{Dir: a.home.Dir, Tree: tree, Flush: a.flush}.Open(fleet, lastGood)
+	return files.Machine{Dir: a.home.Dir, Tree: tree, Flush: a.flush, Limits: a.CopyLimits}.Open(fleet, lastGood)
 }
 
 // checkDestination refuses pace-node's own files, also where no installer would put them.

@@ -120,3 +120,54 @@ func TestResultNamesAFileThatAPackageHasChangedMeanwhile(t *testing.T) {
 		})
 	}
 }
+
+func TestPrivateFileOfADaemonStaysPrivateWhenItIsListedAgain(t *testing.T) {
+	s := newServerWithAlice(t)
+	s.places("from: one, to: /etc/a, owner: '54321', mode: '0600'")
+	s.overwrite("/etc/a", "data")
+	s.places()
+	s.places("from: two, to: /etc/a")
+	s.hasAccess("/etc/a", 0, 0o600)
+}
+
+func TestEditedFileLosesTheReadersThatItsEntryGave(t *testing.T) {
+	for keys, want := range map[string]holding{
+		"mode: '0644'":             {content: "edit", mode: 0o640},
+		"mode: '4755'":             {content: "edit", mode: 0o640},
+		"owner: ':54321'":          {content: "edit", mode: 0o640},
+		"mode: '0600'":             {content: "edit", mode: 0o600},
+		"mode: '0750'":             {content: "edit", mode: 0o750},
+		"mode: '0644', keep: true": {content: "edit", mode: 0o644},
+	} {
+		t.Run(keys, func(t *testing.T) {
+			s := newServerWithAlice(t)
+			s.create("/etc/a", "original", 0, 0o640)
+			s.places("from: one, to: /etc/a, " + keys)
+			s.overwrite("/etc/a", "edit")
+
+			s.rollsBack()
+			if got := readHolding(s.root + "/etc/a"); got != want {
+				t.Errorf("the path holds %v", got)
+			}
+			s.places("from: two, to: /etc/a")
+			s.hasAccess("/etc/a", 0, want.mode)
+		})
+	}
+}
+
+func TestAliceCannotHaveAnotherFileMadePrivate(t *testing.T) {
+	s := newServerWithAlice(t)
+	s.create("/etc/passwd", "users", 0, 0o644)
+	s.create("/alice/link", "original", 0, 0o600)
+	s.create("/alice/control", "original", 0, 0o600)
+	s.places("from: one, to: /alice/link, mode: '0644'", "from: one, to: /alice/control, mode: '0644'")
+	s.overwrite("/alice/control", "edit")
+	check(t, os.Remove(s.root+"/alice/link"))
+	check(t, os.Link(s.root+"/etc/passwd", s.root+"/alice/link"))
+
+	if status := s.places(); status.Drift != "/alice/link" {
+		t.Errorf("got %+v", status)
+	}
+	s.hasAccess("/etc/passwd", 0, 0o644)
+	s.hasAccess("/alice/control", 0, 0o600)
+}

@@ -13,7 +13,6 @@ import (
 	"testing"
 
 	"pace-node/internal/executor"
-	"pace-node/internal/files/ledger"
 	"pace-node/internal/format/messages"
 )
 
@@ -82,8 +81,13 @@ func TestEditWhileEarlierFilesAreWrittenIsSaved(t *testing.T) {
 func TestRevertNamesAFileWhoseOriginalWasTooLargeToSave(t *testing.T) {
 	s := newServer(t)
 	s.create("/etc/image", "", os.Geteuid(), 0o644)
-	check(t, os.Truncate(s.root+"/etc/image", ledger.MaxCopy+1))
-	if status := s.reverts(0, "from: one, to: /etc/image"); !strings.Contains(status.Failure(), "/etc/image") {
+	check(t, os.Truncate(s.root+"/etc/image", 300<<20))
+	image := s.stat(s.root + "/etc/image").Ino
+	status := s.reverts(0, "from: one, to: /etc/image")
+	if place := status.SideEffects.SetAside; place == "" || s.stat(place).Ino != image {
+		t.Errorf("the original is not set aside: %+v", status.SideEffects)
+	}
+	if !strings.Contains(status.Failure(), "/etc/image") {
 		t.Fatalf("the status hides the file: %s", status.Failure())
 	}
 }

@@ -35,6 +35,12 @@ func (f holding) writers() (writers []string) {
 	return writers
 }
 
+// isNarrower reports whether f has the content, owner and writers of old, and no further bit in its mode.
+func (f holding) isNarrower(old holding) bool {
+	isSameFile := f.content == old.content && f.uid == old.uid
+	return isSameFile && f.mode&^old.mode == 0 && slices.Equal(f.writers(), old.writers())
+}
+
 // gives reports whether an entry makes somebody a writer, in the words of holding.writers.
 func (e listed) gives(writer string) bool {
 	user, group, _ := strings.Cut(e.owner, ":")
@@ -67,14 +73,32 @@ func (h *history) checkGrants(before map[string]holding) {
 			h.expect(hasUser && hasGroup && hasMode, "%s has access from an earlier entry: %v", path, now)
 		}
 
+		h.checkStaysPrivate(path, e)
+
 		// A user's edit goes with her right, if the original can return.
 		old := h.placed[path]
-		canReturn := e.original != nothing && original.content == e.original &&
+		canReturn := !e.hasHugeOriginal && e.original != nothing && original.content == e.original &&
 			!strings.Contains(e.original, "password-") && time.Since(e.since) <= ledger.OriginalLifetime
 		if !isListed && h.intact && canReturn && !old.keep && len(old.givenWriters(before[path], original)) > 0 {
 			h.expect(now == original || slices.Contains(e.laterOriginals, now),
 				"%s must be %v again, because a user could write to it", path, original)
 		}
+	}
+}
+
+// checkStaysPrivate checks that a private original's path is open to all only while an entry names such a mode.
+func (h *history) checkStaysPrivate(path string, e *episode) {
+	const everybodyReads = 0o004
+	now, original, old := h.seen[path], h.originals[path], h.placed[path]
+	wasPrivate := original.mode != 0 && original.mode&everybodyReads == 0
+	if !wasPrivate || now.mode&everybodyReads == 0 || len(e.laterOriginals) > 0 {
+		return
+	}
+
+	if entry, isListed := h.trying[path]; isListed {
+		h.expect(entry.mode != "" || e.touched, "%s is more open than its original %v", path, original)
+	} else if old.mode == "0644" && old.kind == "file" {
+		h.expect(old.keep || !h.intact, "%s keeps the mode of its entry; its original is %v", path, original)
 	}
 }
 

@@ -70,7 +70,7 @@ func (h *history) randomEntry() listed {
 		path: h.pick(listedPaths...),
 		kind: h.pick("file", "file", "program", "template", "secret", "link", "absent"),
 		text: fmt.Sprint("ours-", h.random.IntN(3)), role: h.pick("", "", "", "", "web", "db"),
-		owner: h.pick("", "", "", "", "0", alice, ":"+alice, "7:7"), mode: h.pick("", "", "", "0640", "0777"),
+		owner: h.pick("", "", "", "", "0", alice, ":"+alice, "7:7"), mode: h.pick("", "", "", "0640", "0644", "0777"),
 		then: h.pick("", "", "reload web", "reload db", "reload web db"), keep: h.oneIn(10),
 	}
 	if os.Geteuid() != 0 {

@@ -7,7 +7,6 @@ package executor_test
 import (
 	"bytes"
 	"context"
-	"crypto/sha256"
 	"encoding/json"
 	"fmt"
 	"io"
@@ -106,14 +105,6 @@ func (h *history) checkPrediction(diff *messages.Diff) {
 	h.expect(slices.Equal(diff.Commands, h.commands), "diff has predicted %q, but %q ran", diff.Commands, h.commands)
 }
 
-func (h *history) checkNothingIsLost() {
-	for content := range h.work {
-		copies, _ := filepath.Glob(fmt.Sprintf("%s/saved/%.8x*", h.home.Dir, sha256.Sum256([]byte(content))))
-		isThere := slices.ContainsFunc(listedPaths, func(path string) bool { return h.seen[path].content == content })
-		h.expect(isThere || len(copies) > 0, "%q is lost", content)
-	}
-}
-
 // checkTarget checks the files after a success. before has the files from before the attempt.
 func (h *history) checkTarget(before map[string]holding) {
 	for _, path := range listedPaths {
@@ -129,14 +120,15 @@ func (h *history) checkTarget(before map[string]holding) {
 			h.expect(!namesMode || fmt.Sprintf("0%o", mode) == entry.mode, "%s has the mode %o", path, mode)
 			h.expect(namesMode || entry.kind != "secret" || mode == 0o600, "%s shows its secret", path)
 		case e == nil:
-			h.expect(!h.changed[path], "%s was never listed", path)
+			h.expect(!h.changed[path] && !h.narrowed[path], "%s was never listed", path)
 		case wasListed && old.keep:
-			h.expect(!h.changed[path], "%s has keep", path)
+			h.expect(!h.changed[path] && !h.narrowed[path], "%s has keep", path)
 		case wasListed && h.intact && wasEdited && old.kind != "secret":
 			mayReturn := (old.owner != "" || old.mode != "") && len(before[path].writers()) > 0 // See checkGrants.
 			isOriginal := (content == e.original && content != nothing) ||
 				slices.Contains(e.laterOriginals, h.seen[path])
-			h.expect(h.seen[path] == before[path] || (mayReturn && isOriginal), "%s was edited, and must stay", path)
+			stays := h.seen[path] == before[path] || (e.namesAccess && h.seen[path].isNarrower(before[path]))
+			h.expect(stays || (mayReturn && isOriginal), "%s was edited, and must stay", path)
 		case e.unsure:
 			h.expect(!strings.Contains(content, "password-") || strings.Contains(e.original, "password-"),
 				"%s still has a secret", path)
@@ -210,7 +202,7 @@ func (h *history) checkRevert(before map[string]holding) {
 			h.expect(content == e.original, "%s must be %q again", path, e.original)
 		default:
 			isBad := content != nothing && h.ours[content] && content != e.original
-			h.expect(!isBad, "%s was not taken back", path)
+			h.expect(!isBad || e.hasHugeOriginal, "%s was not taken back", path)
 		}
 
 		if h.changed[path] && !e.touched {
@@ -225,6 +217,9 @@ func (h *history) checkRevert(before map[string]holding) {
 func (h *history) checkTidy() {
 	check(h.t, filepath.WalkDir(h.root, func(path string, entry fs.DirEntry, err error) error {
 		name := strings.TrimPrefix(path, h.root)
+		if name == asideFolder {
+			return fs.SkipDir
+		}
 		if children, _ := os.ReadDir(path); entry.IsDir() {
 			h.expect(len(children) > 0 || slices.Contains(systemFolders, name), "the folder %s is empty", name)
 		} else {

@@ -72,6 +72,9 @@ type episode struct {
 	touched  bool // somebody else has written to the path
 	deleted  bool // somebody has deleted the file, and no attempt has placed it since
 
+	hadSecret       bool // some entry has used a secret
+	hasHugeOriginal bool // the original may be too large to come back
+
 	namesAccess bool // some entry has named an owner or a mode
 	superseded  bool // somebody else's content was at the path when an attempt succeeded in placing it
 
@@ -91,6 +94,7 @@ type history struct {
 	log    []string
 
 	lastAttempt int64
+	attempts    int // how many the history has started
 
 	role, password string
 	boots          int
@@ -99,6 +103,7 @@ type history struct {
 	broken         string // the command that fails
 	crashIn        int    // failpoints until the next crash; 0 for none
 	crash          func()
+	lastStep       string // the latest failpoint
 
 	latest    *release          // the newest push
 	successes []*release        // oldest first
@@ -113,10 +118,11 @@ type history struct {
 	created   map[string][]holding // all files that somebody else has created, by path
 	granted   map[string]bool      // the paths whose files have left the list with an owner or a mode from an entry
 	seen      map[string]holding   // at the last look
-	work      map[string]bool      // all foreign content, unless a person has overwritten it
+	work      map[string]*writing  // all foreign content, unless a person has overwritten it
 	ours      map[string]bool      // all that was ever rendered
 	changed   map[string]bool      // the paths that the running attempt has changed
 	commands  []string             // that it has run
+	narrowed  map[string]bool      // the paths that it has only made more private, which needs no command
 
 	loaded map[string]map[string]holding // the files as each service has read them, by its command
 	unit   holding                       // the unit file as systemd has read it
@@ -126,12 +132,13 @@ func newHistory(t *testing.T, seed uint64) *history {
 	h := &history{
 		machine: newMachine(t, ""), random: rand.New(rand.NewPCG(seed, 0)), root: t.TempDir(), role: "web",
 		episodes: map[string]*episode{}, originals: map[string]holding{}, seen: map[string]holding{},
-		work: map[string]bool{}, ours: map[string]bool{}, changed: map[string]bool{},
+		work: map[string]*writing{}, ours: map[string]bool{}, changed: map[string]bool{},
 		loaded: map[string]map[string]holding{}, granted: map[string]bool{}, created: map[string][]holding{},
 	}
 	h.request.Name = machineNames[0]
 	h.request.Machine = birch.Machine
 	h.options = executor.Options{Exec: h.exec, Power: h, FilesRoot: h.root, Failpoint: h.failpoint}
+	h.chooseLimits()
 	h.reboot()
 	makeSystemFolders(t, h.root)
 	h.setLabel()
@@ -261,11 +268,17 @@ func (f holding) writeTo(t *testing.T, path string) {
 // look notices what pace-node has changed. At any moment, each file must be whole.
 func (h *history) look() {
 	for _, path := range listedPaths {
+		h.noteWritingAt(path)
 		now := readHolding(h.root + path)
 		if now != h.seen[path] {
 			h.note("  %s becomes %v", path, now)
+			if h.lastStep == "narrow" {
+				h.expect(now.isNarrower(h.seen[path]), "%s was not only made more private", path)
+				h.narrowed[path] = true
+			} else {
+				h.changed[path] = true
+			}
 			h.seen[path] = now
-			h.changed[path] = true
 		}
 		isWhole := now.content == nothing || h.ours[now.content] || strings.HasPrefix(now.content, "foreign-")
 		h.expect(isWhole, "%s is not whole", path)
@@ -273,7 +286,7 @@ func (h *history) look() {
 }
 
 func (h *history) writeForeign(path string) {
-	file := holding{content: fmt.Sprint("foreign-", h.nextSerial()), uid: os.Geteuid(), gid: os.Getegid()}
+	file := holding{content: h.nextWriting(path), uid: os.Geteuid(), gid: os.Getegid()}
 	file.mode = []fs.FileMode{0o644, 0o640, 0o660, 0o755}[h.random.IntN(4)]
 	if owner := h.pick("self", "self", "group", "alice"); owner != "self" && os.Geteuid() == 0 {
 		file.gid = aliceID
@@ -285,7 +298,6 @@ func (h *history) writeForeign(path string) {
 	file.writeTo(h.t, h.root+path)
 	h.created[path] = append(h.created[path], file)
 	h.seen[path] = file
-	h.work[file.content] = true
 	if e := h.episodes[path]; e != nil {
 		e.touched = true
 		if !h.intact {
@@ -332,11 +344,10 @@ func (h *history) editAsUser() {
 		}
 
 		delete(h.work, file.content)
-		file.content = fmt.Sprint("foreign-", h.nextSerial())
+		file.content = h.nextWriting(path)
 		h.note("  a user writes %v to %s", file, path)
 		check(h.t, os.WriteFile(h.root+path, []byte(file.content), 0))
 		h.seen[path] = file
-		h.work[file.content] = true
 		e.touched = true
 		e.unsure = true
 	}
@@ -347,6 +358,7 @@ func (h *history) editAsUser() {
 
 func (h *history) failpoint(name string) {
 	h.look()
+	h.lastStep = name
 	if h.crashIn--; h.crashIn == 0 {
 		h.note("  crash before %s", name)
 		h.crash()
@@ -416,6 +428,12 @@ func (h *history) beginEpisodes() {
 		}
 		e := h.episodes[path]
 		e.command = entry.then
+		e.hadSecret = e.hadSecret || entry.kind == "secret"
+		if len(e.original) == hugeSize {
+			e.hasHugeOriginal = true
+			e.unsure = true
+			e.touched = true
+		}
 		e.namesAccess = e.namesAccess || entry.owner != "" || entry.mode != ""
 	}
 }
@@ -460,6 +478,7 @@ func (h *history) attempt(r *release) {
 		return
 	}
 
+	h.attempts++
 	h.trying = h.render(r)
 	h.broken = h.pick("", "", "", "", "", "web")
 	h.blocker = "alice is logged in" // So each reboot is deferred.
@@ -470,6 +489,7 @@ func (h *history) attempt(r *release) {
 	predicted := h.predict(r)
 
 	h.changed, h.commands, h.crashIn = map[string]bool{}, nil, 0
+	h.narrowed = map[string]bool{}
 	crashes := 0
 	if h.oneIn(2) {
 		h.crashIn = 1 + h.random.IntN(30)
@@ -525,8 +545,8 @@ func (h *history) attempt(r *release) {
 		h.succeed(r)
 	case status.Phase == messages.Failed && !status.Repair && status.RevertError == "":
 		h.checkRevert(before)
-		h.endEpisodes(h.placed)
-		h.intact = h.good != nil
+		h.endEpisodes(h.placed, h.unreverted(status)...)
+		h.intact = h.good != nil && status.Unreverted == ""
 	default:
 		h.intact = false
 		for _, e := range h.episodes {
@@ -550,8 +570,11 @@ func (h *history) succeed(r *release) {
 
 // endEpisodes forgets the paths that have left the list. After an exception to the rule of the twin, such a path starts
 // over: what it holds now is its original.
-func (h *history) endEpisodes(entries map[string]listed) {
+func (h *history) endEpisodes(entries map[string]listed, except ...string) {
 	for path, e := range h.episodes {
+		if slices.Contains(except, path) {
+			continue
+		}
 		if entry, isListed := entries[path]; isListed {
 			e.deleted = e.deleted && h.seen[path].content != entry.text
 			continue

@@ -17,6 +17,7 @@ import (
 	"pace-node/internal/executor"
 	"pace-node/internal/executor/client"
 	"pace-node/internal/executor/trust"
+	placing "pace-node/internal/files"
 	"pace-node/internal/format/messages"
 	"pace-node/test/bundletest"
 )
@@ -34,10 +35,12 @@ func placeAndRevertOnWindows(t *testing.T) {
 	key, home, shop := bundletest.NewKey(t), trust.Locate(t.TempDir()), t.TempDir()
 	must(home.Trust(t.Context(), key.Public))
 	var applyErr error
-	machine := client.New(home, executor.Options{Exec: func(context.Context, string, []string, io.Writer) error {
+	options := executor.Options{Exec: func(context.Context, string, []string, io.Writer) error {
 		defer func() { applyErr = nil }() // The previous apply succeeds.
 		return applyErr
-	}})
+	}}
+	options.CopyLimits = placing.CopyLimits{Original: 100, Edit: 100, Total: 1000, Count: 10}
+	machine := client.New(home, options)
 	defer machine.Close()
 
 	var serial int64
@@ -103,6 +106,20 @@ func placeAndRevertOnWindows(t *testing.T) {
 	time.AfterFunc(3*time.Second, func() { busy.Close() })
 	push(messages.Applied, next)
 	has("shop.ini", "next")
+
+	// The first large edit makes the folder for such files, and the second one finds it.
+	for range 2 {
+		data := strings.Repeat("data", 100)
+		must(os.WriteFile(shop+`\shop.ini`, []byte(data), 0o644))
+		place := push(messages.Applied, next).SideEffects.SetAside
+		if got, err := os.ReadFile(place); string(got) != data {
+			t.Fatalf("the large edit is not at %q: %v", place, err)
+		}
+		for os.Remove(place) == nil && filepath.Base(filepath.Dir(place)) != ".pace-node-set-aside" {
+			place = filepath.Dir(place)
+		}
+		defer os.Remove(filepath.Dir(place))
+	}
 
 	push(messages.Applied, map[string]string{"new": "a file in the place of our folder"})
 	has("shop.ini", "original")

@@ -390,9 +390,11 @@ func (a *applier) beginRevert(s *state, cause error) messages.Phase {
 		return messages.Failed
 	}
 
-	// The revert makes void what the attempt has done to the files.
+	// The revert makes void what the attempt has done to the files, but brings back none that was set aside.
 	hadCheck := s.LastGood != nil && s.LastGood.has(signed.CheckScript)
-	s.Status.SideEffects = messages.SideEffects{WasUnhealthy: hadCheck && s.Status.Unhealthy != ""}
+	s.Status.SideEffects = messages.SideEffects{
+		SetAside: s.Status.SideEffects.SetAside, WasUnhealthy: hadCheck && s.Status.Unhealthy != "",
+	}
 
 	s.Restarts = 0
 	s.RebootDue = false

@@ -17,6 +17,7 @@ func afterPlacing(a messages.SideEffects, outcome files.Outcome) messages.SideEf
 	a.Restored = appendPaths(a.Restored, outcome.Paths(ledger.Restore))
 	a.Replaced = appendPaths(a.Replaced, outcome.Paths(ledger.Replace))
 	a.Discarded = appendPaths(a.Discarded, outcome.Discarded)
+	a.SetAside = appendPaths(a.SetAside, outcome.SetAside)
 	return a
 }
 
@@ -30,6 +31,7 @@ func afterFailedCommand(a messages.SideEffects, paths []string) messages.SideEff
 func afterReverting(a messages.SideEffects, outcome files.Outcome) messages.SideEffects {
 	a.Reverted = appendPaths(a.Reverted, outcome.Paths(ledger.Add, ledger.Restore, ledger.Replace))
 	a.Discarded = appendPaths(a.Discarded, outcome.Discarded)
+	a.SetAside = appendPaths(a.SetAside, outcome.SetAside)
 	return a
 }
 

@@ -154,6 +154,9 @@ func (w *work) explain(c change, mask func([]byte) []byte) messages.FileChange {
 	if c.Edited {
 		note("somebody has changed it on the machine")
 	}
+	if c.SetsAside {
+		note("the old file is too large to copy, and is set aside")
+	}
 	notes = append(notes, warningsOf(c.Step)...)
 	notes = append(notes, describeLinks(c)...)
 	if c.Content.Kind == ledger.File && runtime.GOOS != "windows" {

@@ -20,18 +20,71 @@ import (
 const (
 	copiesDir    = "saved"   // in Machine.Dir
 	secretSuffix = ".secret" // ends the name of a copy that may hold a secret
-
-	// These limit the copies that are not the original of a placed file. The oldest go first.
-	maxCopies    = 1000
-	maxCopyBytes = 64 << 20
+	keptSuffix   = ".kept"   // ends the name of an original that has not come back; it is never pruned
 )
 
+// CopyLimits keeps users from filling root's disk with copies of their files. The sizes are in bytes.
+type CopyLimits struct {
+	Original int64 // the largest original that is copied, and so can come back
+	Edit     int64 // the largest edited file that is copied; a few larger ones would displace all other copies
+
+	// These limit the copies that may be pruned. The oldest go first.
+	Total int64
+	Count int
+}
+
+var usualLimits = CopyLimits{Original: 256 << 20, Edit: 16 << 20, Total: 64 << 20, Count: 1000}
+
 func (m Machine) copyPath(saved ledger.Copy) string {
-	name := fmt.Sprintf("%.16s", saved.SHA256)
+	path := filepath.Join(m.Dir, copiesDir, fmt.Sprintf("%.16s", saved.SHA256))
 	if saved.Secret {
-		name += secretSuffix
+		return path + secretSuffix
 	}
-	return filepath.Join(m.Dir, copiesDir, name)
+	if _, err := os.Lstat(path + keptSuffix); err == nil {
+		return path + keptSuffix
+	}
+	return path
+}
+
+// mayLast reports whether saved has a file among the copies, which may stay there for good.
+func mayLast(saved ledger.Copy) bool {
+	return saved.Kind == ledger.File && !saved.Lost && !saved.Secret
+}
+
+// keepOriginal protects the copy of an original from pruning, before the ledger forgets it.
+func (m Machine) keepOriginal(original ledger.Copy) error {
+	path := m.copyPath(original)
+	if !mayLast(original) || !m.hasCopy(original) || strings.HasSuffix(path, keptSuffix) {
+		return nil
+	}
+	if err := durable.Rename(path, path+keptSuffix); err != nil {
+		return fmt.Errorf("cannot keep the copy of an original: %w", err)
+	}
+	return nil
+}
+
+// keepFormerOriginals is keepOriginal for the files of the machine's former fleet.
+func (p *Placer) keepFormerOriginals() (err error) {
+	for _, record := range p.formerRecords {
+		if record.Original.Copy != nil && record.State != ledger.TakenBack {
+			err = errors.Join(err, p.keepOriginal(*record.Original.Copy))
+		}
+	}
+	return err
+}
+
+// countCopy lowers the room for further edits. Their copies would otherwise displace this one at the next attempt.
+func (w *work) countCopy(saved ledger.Copy) {
+	if saved.Kind != ledger.File || saved.Lost {
+		return
+	}
+	w.copies++
+	w.copiedBytes += saved.Size
+
+	w.pass.RoomForEdit = max(min(w.Limits.Edit, w.Limits.Total-w.copiedBytes), 0)
+	if w.copies >= w.Limits.Count {
+		w.pass.RoomForEdit = 0
+	}
 }
 
 // hasCopy is always true for a link, because the ledger has its target.
@@ -75,8 +128,12 @@ func (m Machine) describeCopy(saved ledger.Copy) string {
 	switch {
 	case saved.Kind == ledger.Link:
 		return fmt.Sprintf("it was a link to %q", saved.Target)
+	case saved.Aside != "":
+		return "the old file is set aside as " + saved.Aside
+	case saved.Lost && !saved.Secret:
+		return "the old file had the same content"
 	case saved.Lost:
-		return fmt.Sprintf("the old file was not saved, because it had more than %d MiB", ledger.MaxCopy>>20)
+		return fmt.Sprintf("the old file was not saved, because it had more than %d MiB", m.Limits.Original>>20)
 	}
 	return "the old file is saved as " + m.copyPath(saved)
 }
@@ -93,7 +150,8 @@ func (p *Placer) pruneCopies() {
 	var copies []fs.FileInfo
 	entries, _ := os.ReadDir(filepath.Join(p.Dir, copiesDir))
 	for _, entry := range entries {
-		if info, err := entry.Info(); err == nil && !originals[entry.Name()] {
+		stays := originals[entry.Name()] || strings.HasSuffix(entry.Name(), keptSuffix)
+		if info, err := entry.Info(); err == nil && !stays {
 			copies = append(copies, info)
 		}
 	}
@@ -101,7 +159,7 @@ func (p *Placer) pruneCopies() {
 
 	var size int64
 	for newer, info := range copies {
-		if newer < maxCopies && size+info.Size() <= maxCopyBytes {
+		if newer < p.Limits.Count && size+info.Size() <= p.Limits.Total {
 			size += info.Size()
 		} else {
 			_ = os.Remove(filepath.Join(p.Dir, copiesDir, info.Name()))

@@ -5,6 +5,7 @@
 package files
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -25,9 +26,10 @@ const ledgerFile = "placed-files.json"
 
 // Machine is where files are placed.
 type Machine struct {
-	Dir   string // root's own folder, for the ledger and the saved copies
-	Tree  disk.Tree
-	Flush func() error // writes all cached data to the disks
+	Dir    string // root's own folder, for the ledger and the saved copies
+	Tree   disk.Tree
+	Flush  func() error // writes all cached data to the disks
+	Limits CopyLimits   // the zero value stands for the usual limits
 }
 
 // Placer is a machine with its ledger. Only one Placer may change a machine at a time.
@@ -35,16 +37,20 @@ type Placer struct {
 	Machine
 	ledger   ledger.Ledger
 	isUnused bool // the saved ledger has no path
+
+	formerRecords map[string]ledger.Record // of the saved ledger, if that is from another fleet
 }
 
 // Open reads the ledger. lastGood is the number of the machine's last successful attempt, or 0.
 // Files that were placed for another fleet are forgotten, so they stay.
 func (m Machine) Open(fleet string, lastGood int64) (*Placer, error) {
+	m.Limits = cmp.Or(m.Limits, usualLimits)
 	p := &Placer{Machine: m}
 	path := filepath.Join(m.Dir, ledgerFile)
 	err := durable.ReadJSON(path, &p.ledger)
 	p.isUnused = len(p.ledger.Records) == 0 && len(p.ledger.Folders) == 0
 	if p.ledger.Records == nil || p.ledger.Fleet != fleet {
+		p.formerRecords = p.ledger.Records
 		p.ledger = ledger.Ledger{Fleet: fleet, Records: map[string]ledger.Record{}}
 	}
 	if p.ledger.Grants == nil {
@@ -59,7 +65,8 @@ func (m Machine) Open(fleet string, lastGood int64) (*Placer, error) {
 		}
 	}
 	if err != nil {
-		return nil, fmt.Errorf("cannot read %s: %w; to forget which files were placed, delete it", path, err)
+		return nil, fmt.Errorf("cannot read %s: %w; to forget which files were placed, "+
+			"move it and the folder %q beside it elsewhere", path, err, copiesDir)
 	}
 
 	p.ledger.RecordSuccess(lastGood)
@@ -87,17 +94,19 @@ type Outcome struct {
 	Obstructed []string
 	// Discarded has the paths that were taken back, although something else had changed them while they were listed.
 	Discarded []string
+	// SetAside has the new places of files that were replaced or removed, and that only a person may delete.
+	SetAside []string
 
-	writers map[string]string // by path: who can still write to a file, because an entry gave that right
+	remarks map[string]string // by path: what has become of the access that an entry gave
 }
 
 // Paths returns the paths with the first action, then those with the second, and so on. It is for people, so a
-// path may be followed by who can still write to it.
+// path may be followed by a remark, such as who can still write to it.
 func (o Outcome) Paths(actions ...ledger.Action) (paths []string) {
 	for _, action := range actions {
 		for _, change := range o.Changes {
 			if change.Action == action {
-				paths = append(paths, change.Path+inBrackets(o.writers[change.Path]))
+				paths = append(paths, change.Path+inBrackets(o.remarks[change.Path]))
 			}
 		}
 	}
@@ -116,6 +125,9 @@ func inBrackets(remark string) string {
 func (p *Placer) Place(
 	ctx context.Context, target Target, origin ledger.Origin, direction ledger.Direction, out io.Writer,
 ) (Outcome, error) {
+	if err := p.keepFormerOriginals(); err != nil {
+		return Outcome{}, err
+	}
 	if p.ledger.Attempt != origin.Attempt { // The copies that this attempt saves stay until the next one.
 		p.pruneCopies()
 	}
@@ -128,6 +140,9 @@ func (p *Placer) Place(
 //
 // With an empty target, it takes back only the files that the last successful attempt has not listed.
 func (p *Placer) Revert(ctx context.Context, target Target, origin ledger.Origin, out io.Writer) (Outcome, error) {
+	if err := p.keepFormerOriginals(); err != nil {
+		return Outcome{}, err
+	}
 	p.ledger.Attempt = 0
 	return p.newWork(ctx, target, origin, ledger.Revert, out).run()
 }

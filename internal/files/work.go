@@ -36,6 +36,10 @@ type work struct {
 	outcome Outcome
 	failed  error // the first failure
 
+	// These count the copies of edits that this work has saved.
+	copies      int
+	copiedBytes int64
+
 	// These map a path without links to the listed path that ends there, or that has it anywhere on its route.
 	endsAt, passes map[string]string
 }
@@ -46,10 +50,11 @@ func (p *Placer) newWork(
 	pass := ledger.Pass{
 		Direction: direction, Origin: origin, Now: time.Now(), Windows: runtime.GOOS == "windows",
 		Self: ledger.Owner{UID: os.Geteuid(), GID: os.Getegid()}, Systemd: p.hasSystemd(), Grants: p.ledger.Grants,
+		MaxCopy: p.Limits.Original, RoomForEdit: p.Limits.Edit,
 	}
 	return &work{
 		Placer: p, ctx: ctx, target: target, pass: pass, out: out, owners: map[string]ledger.Owner{},
-		endsAt: map[string]string{}, passes: map[string]string{}, outcome: Outcome{writers: map[string]string{}},
+		endsAt: map[string]string{}, passes: map[string]string{}, outcome: Outcome{remarks: map[string]string{}},
 	}
 }
 
@@ -136,7 +141,7 @@ type decider func(ledger.Want, disk.PathState) (ledger.Step, error)
 
 func (w *work) look(want ledger.Want) (disk.PathState, error) {
 	record := w.ledger.Records[want.Path]
-	most := max(ledger.MaxCopy, want.Size)
+	most := max(w.Limits.Original, want.Size)
 	for _, placement := range record.Placements() {
 		most = max(most, placement.Size)
 	}
@@ -229,8 +234,8 @@ func (w *work) prepare(want ledger.Want, decide decider) change {
 		if c.found, err = w.look(want); err == nil {
 			c.Step, err = decide(want, c.found)
 		}
-		if err == nil && c.Save != nil {
-			err = w.saveCopy(want.Path, *c.Save)
+		if err == nil {
+			err = w.protect(c)
 		}
 	}
 	if err != nil {
@@ -243,6 +248,28 @@ func (w *work) prepare(want ledger.Want, decide decider) change {
 		w.record(c)
 	}
 	return c
+}
+
+// protect does the parts of a decision that only keep data from being lost or read. They are safe to repeat, so the
+// ledger need not announce them.
+func (w *work) protect(c change) error {
+	if c.KeepsOriginal {
+		if err := w.keepOriginal(*c.Record.Original.Copy); err != nil {
+			return err
+		}
+	}
+	if c.Save != nil {
+		if err := w.saveCopy(c.want.Path, *c.Save); err != nil {
+			return err
+		}
+		if c.Edited {
+			w.countCopy(*c.Save)
+		}
+	}
+	if c.Narrowed != nil {
+		return w.Tree.Narrow(w.ctx, c.want.Path, c.found.Access, *c.Narrowed)
+	}
+	return nil
 }
 
 // giveUp handles a path that could not be read or changed.
@@ -271,9 +298,18 @@ func (w *work) record(c change) {
 	if c.Discards {
 		w.outcome.Discarded = append(w.outcome.Discarded, path)
 	}
+	if c.SetsAside {
+		w.outcome.SetAside = append(w.outcome.SetAside, c.Save.Aside)
+	}
+	if original := c.Record.Original; c.KeepsOriginal && original.Planted && mayLast(*original.Copy) {
+		w.outcome.SetAside = append(w.outcome.SetAside, w.copyPath(*original.Copy))
+	}
+	if c.Narrowed != nil {
+		w.outcome.remarks[path] = "it has lost the access that its entry gave"
+	}
 	if c.Grant != nil {
 		w.ledger.Grants[path] = *c.Grant
-		w.outcome.writers[path] = describeWriters(c.Writers)
+		w.outcome.remarks[path] = cmp.Or(describeWriters(c.Writers), w.outcome.remarks[path])
 	}
 
 	switch {
@@ -302,7 +338,7 @@ func (w *work) carryOut(changes []change) {
 	for i := 0; i < len(changes) && !w.stopped(); i++ {
 		// Copying large files may have taken minutes. If somebody has edited this file since, save that edit too.
 		c := &changes[i]
-		if now, err := w.look(c.want); err == nil && now.Content != c.found.Content {
+		if now, err := w.look(c.want); err != nil || now.Content != c.found.Content {
 			if *c = w.prepare(c.want, c.decide); !c.Changes() {
 				continue
 			}
@@ -311,8 +347,7 @@ func (w *work) carryOut(changes []change) {
 			}
 		}
 
-		var err error
-		if c.Record.Seen, err = w.write(*c); err != nil {
+		if err := w.changePath(c); err != nil {
 			w.giveUp(*c, err)
 			continue
 		}
@@ -350,6 +385,19 @@ func (w *work) announce(changes []change) {
 	announced.Records = records
 	announced.Unlabeled = unlabeled
 	w.saveOrFail(announced)
+}
+
+// changePath adds to c what is known only afterwards: the new file's stamp, and where the old file has gone.
+func (w *work) changePath(c *change) (err error) {
+	write := func() (err error) {
+		c.Record.Seen, err = w.write(*c)
+		return err
+	}
+	if !c.SetsAside {
+		return write()
+	}
+	c.Save.Aside, err = w.Tree.SetAside(c.want.Path, write) // For an original, c.Record has the same Copy.
+	return err
 }
 
 func (w *work) write(c change) (ledger.Seen, error) {
@@ -403,6 +451,8 @@ func (w *work) describe(c change) string {
 		return line + "; somebody had changed it, and " + w.describeCopy(*c.Save)
 	case c.Save != nil:
 		return line + "; " + w.describeCopy(*c.Save)
+	case c.KeepsOriginal:
+		return line + w.describeOriginal(c.Record)
 	}
 	return line
 }
@@ -411,6 +461,10 @@ func (w *work) describe(c change) string {
 func warningsOf(step ledger.Step) (warnings []string) {
 	if step.Discards {
 		warnings = append(warnings, "something else had changed it meanwhile; if a package did, reinstall that package")
+	}
+	if access := step.Narrowed; access != nil {
+		warnings = append(warnings, fmt.Sprintf("it loses the access that its entry gave, and gets the mode %o and "+
+			"the group %s", access.Mode, disk.GroupName(access.GID)))
 	}
 	if writers := describeWriters(step.Writers); writers != "" {
 		warnings = append(warnings, writers)
@@ -439,7 +493,7 @@ func describeWriters(writers ledger.Writers) string {
 
 func (w *work) describeOriginal(record ledger.Record) string {
 	original := record.Original.Copy
-	if original == nil || original.Lost {
+	if original == nil || (original.Lost && original.Aside == "") {
 		return ""
 	}
 	return "; " + w.describeCopy(*original)

@@ -57,6 +57,7 @@ func (s *Service) sideEffectsOf(v *fleet.View, p *planner.Plan, question planner
 		add(reported.Replaced != "" && namesReplaced, key{api.FilesReplaced, reported.Replaced})
 		add(reported.Restored != "", key{api.FilesRestored, reported.Restored})
 		add(reported.Reverted != "", key{api.FilesReverted, reported.Reverted})
+		add(reported.SetAside != "", key{api.FilesSetAside, reported.SetAside})
 		add(reported.Stale != "", key{api.FilesStale, reported.Stale})
 		add(reported.WasUnhealthy, key{kind: api.WasUnhealthy})
 	}

@@ -170,6 +170,8 @@ func printSideEffects(t *ui.Text, groups []api.SideEffect, suggest func(purpose,
 			t.Line("The originals of these files came back on %s: %s", machines, paths)
 		case api.FilesReverted:
 			t.Line("The revert brought these files back as they were on %s: %s", machines, paths)
+		case api.FilesSetAside:
+			t.Line("These old files were set aside on %s, and stay until you delete them: %s", machines, paths)
 		case api.FilesStale:
 			t.Line("The former command of these files did not succeed on %s, so a service may still use the old "+
 				"ones: %s", machines, paths)

@@ -113,6 +113,16 @@ func setAccess(file *os.File, access ledger.Access) error {
 	return unix.Fchmod(handle, access.Mode)
 }
 
+func hasOneName(info fs.FileInfo) bool { return info.Sys().(*syscall.Stat_t).Nlink == 1 }
+
+// setGroupAndMode avoids a needless chown, which would clear the file's capabilities.
+func setGroupAndMode(file *os.File, old, next ledger.Access) error {
+	if err := unix.Fchmod(int(file.Fd()), next.Mode); err != nil || old.GID == next.GID {
+		return err
+	}
+	return file.Chown(-1, next.GID)
+}
+
 // setFolderMode is for a new folder, which must still be this process's own.
 func setFolderMode(handle *os.File, mode fs.FileMode) error {
 	info, err := handle.Stat()

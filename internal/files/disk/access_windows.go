@@ -183,6 +183,10 @@ func setAccess(*os.File, ledger.Access) error    { return nil }
 func setFolderMode(*os.File, fs.FileMode) error  { return nil }
 func setLinkOwner(*os.Root, ledger.Access) error { return nil }
 
+// No entry names a group or a mode on Windows, so Narrow is never needed.
+func hasOneName(fs.FileInfo) bool                          { return true }
+func setGroupAndMode(_ *os.File, _, _ ledger.Access) error { return errors.ErrUnsupported }
+
 // stampOf returns a text that changes when the file is written or replaced, or "".
 func stampOf(file *os.File) string {
 	var info windows.ByHandleFileInformation

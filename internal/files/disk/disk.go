@@ -1,7 +1,7 @@
 // Package disk reads and replaces files as root, also in folders that other users control.
 //
 // Such a user can replace any name in her folder at any moment. So this package follows none of her links, works
-// through open folders, and never changes a file in place: it may be her hard link to /etc/shadow.
+// through open folders, and never writes to a file in place: it may be her hard link to /etc/shadow.
 // It writes a new file, gives that its owner and mode through the open handle, and renames it.
 package disk
 
@@ -276,6 +276,36 @@ func (f *folder) stamp(ctx context.Context, name string) string {
 	}
 	defer file.Close()
 	return stampOf(file)
+}
+
+// Narrow gives a file the group and the mode of next, if it still has the access old.
+// It stays the same file, because a daemon may be writing to it.
+func (t Tree) Narrow(ctx context.Context, path string, old, next ledger.Access) error {
+	parent, err := t.parentOf(path, false)
+	if err != nil {
+		return plain(err)
+	}
+	defer parent.Close()
+
+	t.Failpoint("narrow")
+	named, err := parent.Lstat(filepath.Base(path))
+	if err != nil || !named.Mode().IsRegular() {
+		return ErrOtherContent
+	}
+	file, opened, err := parent.openFile(ctx, filepath.Base(path), named)
+	if err != nil {
+		return plain(err)
+	}
+	defer file.Close()
+
+	if now, err := accessOf(file); err != nil || now != old {
+		return ErrOtherContent
+	}
+	// alice could otherwise link /etc/passwd into her folder, and have it made private.
+	if parent.shared() && (!hasOneName(named) || !hasOneName(opened)) {
+		return errors.New("it has another hard link, so its mode cannot be taken back; check it, and run chmod")
+	}
+	return plain(errors.Join(setGroupAndMode(file, old, next), file.Sync()))
 }
 
 // WriteLink atomically puts a symbolic link at path, and makes the missing folders. It uses only the owner of access.

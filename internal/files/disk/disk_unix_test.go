@@ -81,7 +81,7 @@ func (m *machine) write(path, text string) error {
 }
 
 func (m *machine) look(path string) (disk.PathState, error) {
-	return m.Look(m.t.Context(), path, ledger.Seen{}, ledger.MaxCopy)
+	return m.Look(m.t.Context(), path, ledger.Seen{}, 256<<20)
 }
 
 func (m *machine) has(path, want string) {

@@ -2,6 +2,7 @@ package disk_test
 
 import (
 	"errors"
+	"os"
 	"runtime"
 	"strings"
 	"syscall"
@@ -56,4 +57,32 @@ func TestFullAndReadOnlyDisksLeaveWholeFiles(t *testing.T) {
 
 	check(t, syscall.Mount("", m.Root+"/etc", "", syscall.MS_REMOUNT|syscall.MS_RDONLY, ""))
 	fails(syscall.EROFS, "new")
+}
+
+func TestFileIsSetAsideOnItsOwnMount(t *testing.T) {
+	for name, mount := range map[string]func(*machine){
+		"a full disk":  func(m *machine) { m.mount("tmpfs", "/etc", "tmpfs", 0, "size=4k,mode=755") },
+		"a bind mount": func(m *machine) { m.mount(m.Root+"/etc", "/etc", "", syscall.MS_BIND, "") },
+	} {
+		t.Run(name, func(t *testing.T) {
+			const path = "/etc/shop/db"
+			m := newMachine(t)
+			mount(m)
+			check(t, m.write(path, "data"))
+
+			if _, err := m.SetAside(path, func() error { return syscall.EIO }); !errors.Is(err, syscall.EIO) {
+				t.Errorf("got %v", err)
+			}
+			for _, top := range []string{"", "/etc"} {
+				if _, err := os.Lstat(m.Root + top + "/.pace-node-set-aside"); err == nil {
+					t.Errorf("the failure has left a folder in %s/", top)
+				}
+			}
+
+			place, err := m.SetAside(path, func() error { return m.Remove(t.Context(), path) })
+			check(t, err)
+			m.has(strings.TrimPrefix(place, m.Root), "data")
+			m.holdsOnly("/etc/shop")
+		})
+	}
 }

@@ -80,7 +80,7 @@ func (p Pass) accessFor(r Record, terms Terms, found Found, earlier Grant) Acces
 		if !p.remains(earlier, access) {
 			return access
 		}
-		return *cmp.Or(earlier.Before, &fresh)
+		return cmp.Or(earlier.Before, &fresh).within(access)
 	}
 
 	base := fresh
@@ -94,7 +94,7 @@ func (p Pass) accessFor(r Record, terms Terms, found Found, earlier Grant) Acces
 		if r.State != Unchanged { // The file may be the original.
 			base = withoutEarlier(base)
 		}
-	case r.Original.content().Kind == File:
+	case r.Original.content().Kind == File && !r.Original.Planted:
 		base = withoutEarlier(r.Original.Copy.Access)
 	}
 	return p.applyTerms(found.makeSafe(base), terms, found.Public)
@@ -133,6 +133,29 @@ func (p Pass) applyTerms(access Access, terms Terms, isPublic bool) Access {
 	}
 	return access
 }
+
+// within returns a without the bits that the mode of limit lacks. So a daemon's private file stays private.
+func (a Access) within(limit Access) Access {
+	if a.Mode&^limit.Mode == 0 {
+		return a
+	}
+	a.Mode = a.plainMode() & limit.Mode
+	a.ACL = ""
+	a.Inherits = false
+	return a
+}
+
+// plainMode returns a mode that gives no more access than a, for a file without an ACL.
+// With an ACL, the group's bits are only a limit for its entries, and the group itself may have no access.
+func (a Access) plainMode() uint32 {
+	if a.ACL == "" {
+		return a.Mode
+	}
+	return a.Mode &^ a.groupsExtra()
+}
+
+// groupsExtra returns the bits of the mode that give the group more than everybody has.
+func (a Access) groupsExtra() uint32 { return a.Mode & 0o070 &^ (a.Mode << 3) }
 
 // ownedBy returns a with the parts of an owner that an entry names.
 func (a Access) ownedBy(owner Owner) Access {

@@ -7,7 +7,7 @@ import (
 )
 
 func TestPlantedFilePassesNothingOn(t *testing.T) {
-	ours := entry{content: "ours"}
+	ours := entry{content: "ours", then: "run it"}
 	planted := file("ours", ledger.Access{Mode: 0o644, ACL: "hers"})
 	planted.Planted = true
 
@@ -25,6 +25,34 @@ func TestPlantedFilePassesNothingOn(t *testing.T) {
 	}
 	if m.try(ledger.Rollback, nil); m.step.Action != ledger.Remove {
 		t.Errorf("the rollback: %+v", m.step)
+	}
+}
+
+func TestPlantedFileReturnsUnlessACommandWouldRunOnIt(t *testing.T) {
+	planted := file("data", ledger.Access{Mode: 0o640, ACL: "the application's"})
+	planted.Planted = true
+
+	for name, test := range map[string]struct {
+		tried []entry
+		want  ledger.Found
+	}{
+		"no command":      {[]entry{{content: "ours"}}, file("data", planted.Access)},
+		"a command":       {[]entry{{content: "ours", then: "run it"}}, ledger.Found{}},
+		"a later command": {[]entry{{content: "ours"}, {content: "ours", then: "run it"}}, ledger.Found{}},
+	} {
+		t.Run(name, func(t *testing.T) {
+			m := newMachine(planted)
+			for _, e := range test.tried {
+				m.try(ledger.Forward, &e)
+				m.found.Planted = false
+			}
+			if m.try(ledger.Revert, nil); m.found != test.want {
+				t.Errorf("the path holds %+v", m.found)
+			}
+			if isGone := m.found.Kind == ledger.Nothing; m.step.KeepsOriginal != isGone {
+				t.Errorf("its copy lasts: %v", m.step.KeepsOriginal)
+			}
+		})
 	}
 }
 

@@ -52,6 +52,11 @@ func (p Pass) withDueCommands(r Record, path string, own Command, changes bool) 
 	return r
 }
 
+// hasCommand reports whether a command runs when the path is taken back.
+func (r Record) hasCommand() bool {
+	return len(r.Due) > 0 || slices.ContainsFunc(r.Placements(), func(p Placement) bool { return p.Then.Text != "" })
+}
+
 func without(commands []Command, text string) []Command {
 	return slices.DeleteFunc(slices.Clone(commands), func(c Command) bool { return c.Text == text })
 }

@@ -7,14 +7,9 @@ import (
 	"pace-node/internal/format/terms"
 )
 
-const (
-	// OriginalLifetime is how long after we replaced a file it comes back when its entry leaves the list.
-	// Without a limit, a dropped line would bring back an authorized_keys from two years ago.
-	OriginalLifetime = 30 * 24 * time.Hour
-	// MaxCopy is the size of the largest foreign file that is saved, in bytes.
-	// Without a limit, any user could fill the disk with a sparse file in her own folder.
-	MaxCopy = 256 << 20
-)
+// OriginalLifetime is how long after we replaced a file it comes back when its entry leaves the list.
+// Without a limit, a dropped line would bring back an authorized_keys from two years ago.
+const OriginalLifetime = 30 * 24 * time.Hour
 
 // Direction says why a machine gets a target.
 type Direction int
@@ -34,6 +29,9 @@ type Pass struct {
 	Self      Owner // the account that places the files, which is normally root
 	Systemd   bool  // systemd runs on the machine
 	Windows   bool
+
+	MaxCopy     int64 // the size of the largest foreign file that is copied, in bytes
+	RoomForEdit int64 // the same for an edited file; the caller lowers it as the copies add up
 
 	Grants map[string]Grant // see Ledger.Grants
 }
@@ -70,10 +68,25 @@ type Step struct {
 	// Grant is set if the path leaves the list, and keeps access that an entry gave. Put it into Ledger.Grants.
 	Grant   *Grant
 	Writers Writers // of such a path
+
+	// Narrowed is set for a Leave that takes access from the file. It has the file's next group and mode.
+	Narrowed *Access
+	// KeepsOriginal means that the path leaves the list without its original, whose copy must therefore last.
+	KeepsOriginal bool
+	// SetsAside means that the path's file has no copy. It must be moved to a lasting place instead of being deleted.
+	SetsAside bool
 }
 
 // Changes reports whether the step changes its path.
 func (s Step) Changes() bool { return s.Action != None && s.Action != Leave }
+
+// wouldLoseFile reports whether the step replaces content that has no copy. A secret must not stay, so it is no loss.
+func (s Step) wouldLoseFile() bool {
+	if s.Save == nil || s.Save.Secret {
+		return false
+	}
+	return s.Save.Lost && s.Save.Content != s.Content
+}
 
 // Done returns the record for the time after the step.
 func (s Step) Done() Record {
@@ -90,19 +103,17 @@ func (p Pass) Place(r Record, want Want, owner Owner, found Found) Step {
 	step := Step{Content: want.Content, Edited: r.mayHoldOurs() && !r.isOurs(found.Content)}
 
 	// Save foreign content. A file that already has our content is an original too: it must stay when the entry goes.
-	isKnown := r.State != "" && (r.isOurs(found.Content) || found.Content == r.Original.content())
+	isKnown := r.State != "" && (r.isOurs(found.Content) || r.Original.canGiveBack(found.Content))
 	switch {
 	case isKnown: // It is ours, or already saved.
 	case r.mayHoldOurs():
-		step.Save = copyOf(found, want.Secret || r.holdsSecret())
+		step.Save = p.copyOfEdit(found, want.Secret || r.holdsSecret())
 		r.Original.Superseded = true
-	case found.Planted: // It must not come back, because the entry's command would then run on it.
-		step.Save = copyOf(found, want.Secret)
-		r.Original = Original{}
 	default:
-		step.Save = copyOf(found, want.Secret)
+		step.Save = p.copyOf(found, want.Secret)
 		r.Original = Original{
 			Copy: step.Save, ReplacedAt: p.Now.Unix(), IsSecret: want.Secret && found.Content == want.Content,
+			Planted: found.Planted,
 		}
 	}
 
@@ -118,6 +129,7 @@ func (p Pass) Place(r Record, want Want, owner Owner, found Found) Step {
 		step.Access = p.accessFor(r, placement.Terms, found, p.Grants[want.Path])
 	}
 	step.Action = actionFor(found, step)
+	step.SetsAside = step.wouldLoseFile()
 
 	// Remember the entry already now. After a crash, an edit of our file must not count as the original.
 	r = p.withDueCommands(r, want.Path, placement.Then, step.Changes())
@@ -136,7 +148,21 @@ func (p Placement) equals(other Placement) bool {
 
 // TakeBack decides what happens to a path that the ledger has, and the target lacks.
 func (p Pass) TakeBack(r Record, path string, found Found) Step {
-	return p.withRemainingGrant(p.takeBack(r, path, found), path, found)
+	original := r.Original
+	if original.Planted && r.hasCommand() { // It must not come back, because the command would then run on it.
+		r.Original = Original{}
+	}
+	step := p.takeBack(r, path, found)
+	step.Record.Original = original
+	step.SetsAside = step.wouldLoseFile()
+
+	after := found.Content
+	if step.Changes() {
+		after = step.Content
+	}
+	leavesNow := r.mayHoldOurs() && (step.Record.State == Dropped || step.Record.State == TakenBack)
+	step.KeepsOriginal = leavesNow && original.Copy != nil && after != original.content()
+	return p.withRemainingGrant(step, path, found)
 }
 
 func (p Pass) takeBack(r Record, path string, found Found) Step {
@@ -154,7 +180,9 @@ func (p Pass) takeBack(r Record, path string, found Found) Step {
 	r.State = Dropped
 	whyNotRestore := p.whyNotRestore(r.Original)
 	hasGivenWriter := found.Kind == File && p.letsWrite(grantOf(r), found.Access)
-	leave := func(why string) Step { return Step{Record: r, Action: Leave, Why: why} }
+	leave := func(why string) Step {
+		return Step{Record: r, Action: Leave, Why: why, Narrowed: p.narrowed(r, found)}
+	}
 	switch {
 	case r.keeps():
 		return leave("its entry had keep")
@@ -174,7 +202,7 @@ func (p Pass) takeBack(r Record, path string, found Found) Step {
 
 	step := Step{Edited: !isOurs}
 	if !isOurs {
-		step.Save = copyOf(found, r.holdsSecret())
+		step.Save = p.copyOfEdit(found, r.holdsSecret())
 	}
 	step.Discards = step.Save != nil || r.Original.Superseded
 	if whyNotRestore == "" && r.Original.Copy != nil {
@@ -229,6 +257,8 @@ func (p Pass) whyNotRestore(original Original) string {
 	switch {
 	case original.Copy == nil:
 		return ""
+	case original.Copy.Aside != "":
+		return "its original was too large to copy"
 	case original.Copy.Lost:
 		return "there is no copy of its original"
 	case p.Direction == Revert:

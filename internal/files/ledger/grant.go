@@ -82,11 +82,49 @@ func (p Pass) remains(g Grant, access Access) bool {
 	return p.letsWrite(g, access) || (hasNewGroup && slices.ContainsFunc(g.Terms, namesGroup))
 }
 
+// narrowed returns the access of a file that stays, without the bits and the group that its entries have added to the
+// original's. It returns nil if the file's access stays as it is.
+func (p Pass) narrowed(r Record, found Found) *Access {
+	g := grantOf(r)
+	if found.Kind != File || g.Before == nil || r.keeps() {
+		return nil
+	}
+
+	now, next := found.Access, found.Access
+	allowed := g.Before.Mode
+	if now.ACL == "" {
+		allowed = g.Before.plainMode()
+	}
+	if now.UID != g.Before.UID { // The owner stays, and must still be able to use her file.
+		allowed |= 0o700
+	}
+
+	for _, terms := range g.Terms {
+		// A mode that has only made a program executable shows nothing, and the program must go on working.
+		const exposing = 0o6066
+		if added := uint32(terms.Mode) &^ allowed; terms.Mode != NotNamed && added&now.Mode&exposing != 0 {
+			next.Mode &^= added
+		}
+	}
+	namesGroup := slices.ContainsFunc(g.Terms, func(t Terms) bool { return t.Owner.GID == now.GID })
+	if namesGroup && now.GID != p.Self.GID && next.groupsExtra() != 0 {
+		next.GID = g.Before.GID
+	}
+
+	// A writer's access never goes without her content. sudo ignores her line only while she can write to the file.
+	if next == now || p.writersOf(next) != p.writersOf(now) {
+		return nil
+	}
+	return &next
+}
+
 // withRemainingGrant completes a step that takes a path back, if the path then has a file with access that we gave.
 func (p Pass) withRemainingGrant(step Step, path string, found Found) Step {
 	kind, access := found.Kind, found.Access
 	if step.Changes() {
 		kind, access = step.Content.Kind, step.Access
+	} else if step.Narrowed != nil {
+		access = *step.Narrowed
 	}
 	g := p.wholeGrantOf(step.Record, path)
 

@@ -75,6 +75,8 @@ type Original struct {
 	IsSecret bool `json:"is_secret,omitempty"`
 	// Superseded means that something else has changed the path since, such as a newer version of its package.
 	Superseded bool `json:"superseded,omitempty"`
+	// Planted is Found.Planted. Such an original passes on no access, and no command may run on it.
+	Planted bool `json:"planted,omitempty"`
 }
 
 func (o Original) content() Content {
@@ -82,6 +84,11 @@ func (o Original) content() Content {
 		return Content{}
 	}
 	return o.Copy.Content
+}
+
+// canGiveBack reports whether content is that of the original, and needs no further copy.
+func (o Original) canGiveBack(content Content) bool {
+	return content == o.content() && (o.Copy == nil || !o.Copy.Lost)
 }
 
 // isAt reports whether a path holds the original again. Its content is not enough: a user whom an entry has made the

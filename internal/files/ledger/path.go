@@ -53,18 +53,30 @@ type Version struct {
 type Copy struct {
 	Version
 	Access Access `json:"access"`
-	Lost   bool   `json:"lost,omitempty"` // the file was too large to save, or its copy is gone
+	Lost   bool   `json:"lost,omitempty"` // the file was too large to copy, or its copy is gone
+	// Aside is the new place of a file that was too large to copy.
+	Aside string `json:"aside,omitempty"`
 }
 
 // copyOf describes the copy of foreign content. It returns nil if there is no content.
 // A path that gets a secret from us may have had it before, from a script or a person.
-func copyOf(found Found, mayHaveSecret bool) *Copy {
+func (p Pass) copyOf(found Found, mayHaveSecret bool) *Copy {
 	if found.Kind == Nothing {
 		return nil
 	}
 	return &Copy{
 		Version: Version{Content: found.Content, Secret: mayHaveSecret},
 		Access:  found.makeSafe(found.Access),
-		Lost:    found.Size > MaxCopy,
+		Lost:    found.Size > p.MaxCopy,
 	}
+}
+
+// copyOfEdit is copyOf for content that is no original, so that its copy is pruned one day.
+// A file with a secret is never set aside, so it gets a copy even if that will not last.
+func (p Pass) copyOfEdit(found Found, mayHaveSecret bool) *Copy {
+	saved := p.copyOf(found, mayHaveSecret)
+	if found.Size > p.RoomForEdit && !mayHaveSecret {
+		saved.Lost = true
+	}
+	return saved
 }

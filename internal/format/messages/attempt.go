@@ -62,6 +62,8 @@ type SideEffects struct {
 
 	// Discarded has the paths that were taken back, although something else had changed them while they were listed.
 	Discarded string `json:"discarded,omitempty"`
+	// SetAside has the new places of files that were replaced or removed, and that only a person may delete.
+	SetAside string `json:"set_aside,omitempty"`
 
 	// WasUnhealthy is set for a failed attempt if the previous bundle's check was failing before it.
 	WasUnhealthy bool `json:"was_unhealthy,omitempty"`
@@ -69,7 +71,7 @@ type SideEffects struct {
 
 // Cleaned returns SideEffects from another machine with short, printable texts.
 func (a SideEffects) Cleaned() SideEffects {
-	for _, text := range []*string{&a.Left, &a.Restored, &a.Reverted, &a.Replaced, &a.Stale, &a.Discarded} {
+	for _, text := range []*string{&a.Left, &a.Restored, &a.Reverted, &a.Replaced, &a.Stale, &a.Discarded, &a.SetAside} {
 		*text = clip.Line(signed.OneLine(*text), MaxSideEffects)
 	}
 	return a

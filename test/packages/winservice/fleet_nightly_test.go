@@ -77,8 +77,8 @@ func TestPlantedFileIsReplacedAndPlantedFolderIsRefused(t *testing.T) {
 		w.GiveToUser(folder)
 	}
 	pushTo(`C:\users\eve\bin\tool.cmd`).Exits(0)
-	if _, err := w.ReadFile(planted); err == nil {
-		t.Error("the planted file has come back")
+	if _, err := w.ReadFile(planted); err != nil {
+		t.Error("no command would run on the user's file, but it has not come back")
 	}
 	t.Log(pushTo(`C:\Tools\bin\tool.cmd`).Fails().Contains(`C:\Tools belongs to`).Output)
 }
