@@ -9,14 +9,15 @@ import (
 
 var (
 	needsNoQuotes = regexp.MustCompile(`^[\pL\pN_./-][\pL\pN_./:@%+=,-]*$`)
-	// inSingleQuotes moves a quote or a backslash into double quotes. In single quotes, fish interprets backslashes.
-	inSingleQuotes = strings.NewReplacer(`'`, `'"'"'`, `\`, `'"\\"'`)
+	// singleQuote matches what ends single quotes. In PowerShell, the typographic forms do so too.
+	singleQuote = regexp.MustCompile(`['‘’‚‛]`)
 )
 
 // quoteForShell quotes s for sh, bash, zsh and fish.
 func quoteForShell(s string) string {
 	if strings.ContainsAny(s, "$`\"“”„\\!") { // Some shell interprets each of these even in double quotes.
-		return "'" + inSingleQuotes.Replace(s) + "'"
+		s = singleQuote.ReplaceAllString(s, `'"$0"'`)
+		return "'" + strings.ReplaceAll(s, `\`, `'"\\"'`) + "'" // fish interprets a backslash in single quotes.
 	}
 	return `"` + s + `"`
 }

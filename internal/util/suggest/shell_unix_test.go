@@ -30,7 +30,8 @@ func TestPastedCommandKeepsAwkwardValues(t *testing.T) {
 	want := []string{"pacectl", "secret", "set", "db"}
 	for _, value := range []string{
 		"New York", "São Paulo", "東京", "R&D", "O'Hare", `19" rack`, "$HOME", "`id`", "it's $(id)", "a;b", "a  b",
-		`C:\dir\`, `\'; id`, "*", "[ab]", "{a,b}", "~", "#1", "50%", "hi!", "<a>|(b)", "“a”", strings.Repeat("x", 250),
+		`C:\dir\`, `\'; id`, "*", "[ab]", "{a,b}", "~", "#1", "50%", "hi!", "<a>|(b)", "“a”", "$’;id",
+		strings.Repeat("x", 250),
 	} {
 		labels = append(labels, "site="+value)
 		want = append(want, "--to=site="+value)
