@@ -230,6 +230,7 @@ func TestBracketsMatchAsInGit(t *testing.T) {
 		"env/[!]]x":        {"env/-x"},
 		"env/[[]!s]":       {"env/[!s]"},
 		`env/\[!s]`:        {"env/[!s]"},
+		`env/[\d]`:         nil,
 		"env[!x]prod":      nil,
 	} {
 		t.Run(pattern, func(t *testing.T) {

@@ -29,16 +29,21 @@ func compileGlob(pattern string) (compiled glob, err error) {
 	return compiled, nil
 }
 
+// escapedLetter matches a letter or digit after a backslash, or two backslashes. In a shell, [\d] is only the letter d.
+var escapedLetter = lazy.Regexp(`\\([\pL\pN])|(\\\\)`)
+
 func tokenAsRegexp(token string) string {
 	switch {
 	case token == "*":
 		return ".*"
 	case token == "?":
 		return "."
-	case strings.HasPrefix(token, "[!"):
-		return "[^" + token[len("[!"):]
-	case strings.HasPrefix(token, "["): // Both languages write the rest of a set alike.
-		return token
+	case strings.HasPrefix(token, "["):
+		set := escapedLetter().ReplaceAllString(token, "$1$2")
+		if members, isNegated := strings.CutPrefix(set, "[!"); isNegated {
+			return "[^" + members
+		}
+		return set
 	}
 	return regexp.QuoteMeta(strings.TrimPrefix(token, `\`))
 }
