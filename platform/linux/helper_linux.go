@@ -23,7 +23,7 @@ func (s systemd) CheckHelper(path string) error {
 	}
 	for _, name := range []string{path, target} {
 		if hiddenPath.MatchString(name) {
-			return host.RefuseHelper(errors.New(name+isHidden), helperFolder)
+			return host.RefuseHelper(errors.New(name+hiddenBySandbox), helperFolder)
 		}
 	}
 
@@ -36,7 +36,8 @@ func (s systemd) CheckHelper(path string) error {
 		if isOnlyForRoot(name) {
 			quoted := display.Argument(name)
 			return host.WithFix(nil, "the helper runs as the account "+accountName+", but only root may use "+name,
-				"Nothing was changed. Once the service is installed, give that account access: "+
+				"Nothing was changed. If that account does not exist yet, first install without --provision-helper. "+
+					"Then give the account access: "+
 					"sudo chgrp "+accountName+" "+quoted+" && sudo chmod g+rX "+quoted)
 		}
 	}

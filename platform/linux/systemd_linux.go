@@ -31,8 +31,8 @@ const (
 // hiddenPath matches the folders that ProtectHome= and PrivateTmp= hide from the service.
 var hiddenPath = regexp.MustCompile(`^/(home|root|run/user|tmp|var/tmp)/`)
 
-// isHidden follows such a path in an error.
-const isHidden = " is in a folder that the service's sandbox does not see"
+// hiddenBySandbox follows such a path in an error.
+const hiddenBySandbox = " is in a folder that the service's sandbox does not see"
 
 // systemd implements host.Manager, whose methods are documented there.
 //
@@ -116,9 +116,9 @@ func (s systemd) Prepare(ctx context.Context, r host.Registration, report *host.
 	case s.packaged(r.Name):
 		return s.createAccount(ctx, report) // The package has brought its own program, but a purge removes its account.
 	case hiddenPath.MatchString(r.Program):
-		return host.WithFix(nil, r.Program+isHidden, moveProgram)
+		return host.WithFix(nil, r.Program+hiddenBySandbox, moveProgram)
 	case hiddenPath.MatchString(r.StateDir):
-		return host.WithFix(nil, r.StateDir+isHidden, "Use another --state-dir.")
+		return host.WithFix(nil, r.StateDir+hiddenBySandbox, "Use another --state-dir.")
 	}
 
 	if err := host.CheckProgram(r.Program); err != nil {

@@ -34,7 +34,7 @@ func addHelper(r *host.Registration) error {
 	return nil
 }
 
-// checkEncoding refuses a script whose letters Windows PowerShell would garble. A bundle's script gets the missing mark
+// checkEncoding refuses a script whose letters Windows PowerShell would garble. A bundle's script gets the missing BOM
 // when it is unpacked, but pace-node does not edit a helper.
 func checkEncoding(program string) error {
 	if runtime.GOOS != "windows" || !scripts.IsPowerShell(program) {

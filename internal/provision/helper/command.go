@@ -96,16 +96,33 @@ func cannotRun(path string, cause error) error {
 
 func extension(path string) string { return strings.ToLower(filepath.Ext(path)) }
 
-var interpreterName = lazy.Regexp(`(?i)^((ba|da|z)?sh|py|python[\d.]*|perl|ruby|php|node|pwsh|powershell)(\.exe)?$`)
+var (
+	interpreterName = lazy.Regexp(
+		`(?i)^((ba|da|z)?sh|py|python[\d.]*|perl|ruby|php|node|pwsh|powershell|cmd|env)(\.exe)?$`)
+	scriptName = lazy.Regexp(`(?i)^[^\s=]+\.(sh|py|pl|rb|php|js|ps1|cmd|bat)$`)
+	// interpreterOption matches words such as -u, the /c of cmd, and the NAME=VALUE of env.
+	interpreterOption = lazy.Regexp(`^(-|/\w(:|$)|\w+=)`)
+)
 
-// scriptArgument returns the index of the script in a command such as "python3 helper.py" or "pwsh -File helper.ps1".
+// scriptArgument returns the index of the script in a command such as "python3 -u helper.py" or "cmd /c helper.cmd".
+// A word after an option may be that option's value, so it counts only if it is a file, or is named like a script.
 func scriptArgument(argv []string) (index int, found bool) {
-	if !interpreterName().MatchString(filepath.Base(argv[0])) {
+	isInterpreter := func(word string) bool { return interpreterName().MatchString(filepath.Base(word)) }
+	if !isInterpreter(argv[0]) {
 		return 0, false
 	}
-	fileFlag := slices.IndexFunc(argv, func(word string) bool { return strings.EqualFold(word, "-File") })
-	index = max(fileFlag+1, 1)
-	return index, index < len(argv) && !strings.HasPrefix(argv[index], "-")
+
+	for i := 1; i < len(argv) && argv[i] != "-m"; i++ { // Python finds the module after -m itself.
+		word, previous := argv[i], argv[i-1]
+		switch {
+		case isInterpreter(word), interpreterOption().MatchString(word):
+		case isFile(word), scriptName().MatchString(word), strings.EqualFold(previous, "-File"):
+			return i, true
+		case isInterpreter(previous) && filepath.Base(previous) != "env": // env looks for a program in PATH.
+			return i, true
+		}
+	}
+	return 0, false
 }
 
 // withInterpreter returns the command that starts a helper. Windows has no #! lines, so the extension decides there.

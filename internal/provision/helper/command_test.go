@@ -31,6 +31,8 @@ func TestLocateMakesPathsAbsolute(t *testing.T) {
 		"module":          {"python.exe -m helper", []string{python, "-m", "helper"}},
 		"misspelt":        {"./my helpr.cmd", nil},
 		"misspelt script": {"python.exe helpr.py", nil},
+		"options":         {`python.exe -X utf8 "my helper.cmd"`, []string{python, "-X", "utf8", helper}},
+		"misspelt later":  {"python.exe -u helpr.py", nil},
 		"folder":          {filepath.Dir(helper), nil},
 	} {
 		t.Run(name, func(t *testing.T) {
