@@ -157,7 +157,8 @@ var (
 	HandOver    = declare("hand-over", Admin, Change, Handlers.HandOver)
 	Set         = declare("set", Admin, Change, Handlers.Set)
 
-	CheckVoter = declare("check-voter", Admin, OnLeader, Handlers.CheckVoter)
+	RemoveLearners = declare("remove-learners", Admin, Change, Handlers.RemoveLearners)
+	CheckVoter     = declare("check-voter", Admin, OnLeader, Handlers.CheckVoter)
 )
 
 // FleetHandlers answers the operations above. Package membership/leader implements it.
@@ -167,6 +168,8 @@ type FleetHandlers interface {
 	Promote(context.Context, Sender, PromoteRequest) (Done, error)
 	Demote(context.Context, Sender, MachineRef) (Done, error)
 	Remove(context.Context, Sender, MachineRef) (Done, error)
+	// RemoveLearners removes several learners in one commit. The answer has a line for each.
+	RemoveLearners(context.Context, Sender, MachineRefs) (Done, error)
 	// Withdraw takes only the sender out of the fleet, so any member may request it.
 	Withdraw(context.Context, Sender, None) (Done, error)
 	// HandOver makes another voter the leader.

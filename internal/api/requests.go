@@ -1,6 +1,8 @@
 package api
 
 import (
+	"time"
+
 	"pace-node/internal/fleet"
 	"pace-node/internal/format/identity"
 )
@@ -13,9 +15,20 @@ type MachineRef struct {
 	ID string `json:"id"`
 }
 
+// MachineRefs names several members.
+type MachineRefs struct {
+	IDs []string `json:"ids"`
+}
+
 // StaleRequest selects offline machines.
 type StaleRequest struct {
 	ForMS int64 `json:"for_ms"` // the minimum time offline
+}
+
+// SteadyAfter returns how long a learner must be online to be in StaleList.Steady.
+// After an outage, that gives the other machines behind its link the time to reconnect.
+func (r StaleRequest) SteadyAfter() time.Duration {
+	return min(time.Duration(r.ForMS)*time.Millisecond, 10*time.Minute)
 }
 
 // BackupRequest asks for one part of a backup. The fleet's state may be large, so pacectl fetches it in parts.

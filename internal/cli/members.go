@@ -23,7 +23,6 @@ import (
 	"pace-node/internal/planner"
 	"pace-node/internal/util/async"
 	"pace-node/internal/util/display"
-	"pace-node/internal/util/durations"
 	"pace-node/internal/util/slicesx"
 )
 
@@ -37,8 +36,8 @@ func yesFlag(cmd *cobra.Command) *bool {
 	return cmd.Flags().Bool("yes", false, "do not ask for confirmation")
 }
 
-// changeEach changes the members one by one, stops at the first error, and prints what was done.
-func changeEach(s *session.Session, members []member, do func(member) (*api.Done, error)) error {
+// changeEach changes members or batches one by one, stops at the first error, and prints what was done.
+func changeEach[T any](s *session.Session, members []T, do func(T) (*api.Done, error)) error {
 	var results []string
 	var revision uint64
 	for _, m := range members {
@@ -49,7 +48,7 @@ func changeEach(s *session.Session, members []member, do func(member) (*api.Done
 			}
 			return err
 		}
-		results = append(results, done.Text)
+		results = append(results, strings.Split(done.Text, "\n")...)
 		revision = done.Revision
 	}
 	return printResults(s, results, revision)
@@ -268,28 +267,30 @@ func demote(s *session.Session, words []string) error {
 func removeCmd(s *session.Session) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:        "remove MACHINES",
-		Short:      "Remove machines and revoke their keys for good",
-		Example:    "  pacectl remove hazel\n  pacectl remove --offline-for=30d",
+		Short:      "Remove machines and revoke their keys",
+		Example:    "  pacectl remove hazel\n  pacectl remove role=build --offline-for=1d",
 		SuggestFor: []string{"forget", "delete", "rm", "revoke"},
 	}
 	explainSelector(cmd)
 	yes := yesFlag(cmd)
 	offlineFor := cmd.Flags().String("offline-for", "",
-		"remove all learners that are offline for `DURATION`, at least 1m")
+		"remove only learners that are offline for `DURATION`, at least 1m")
 
 	cmd.Args = func(_ *cobra.Command, args []string) error {
-		if *offlineFor != "" {
-			return takes(0, 0)(cmd, args)
+		if cmd.Flags().Changed("offline-for") {
+			return takes(0, len(args))(cmd, args)
 		}
 		return checkNotAll(cmd, args)
 	}
 	cmd.RunE = func(_ *cobra.Command, args []string) error {
+		if cmd.Flags().Changed("offline-for") { // An empty value, as from an unset variable, must not remove them all.
+			return removeOffline(s, args, *offlineFor, *yes)
+		}
+
 		f, members, err := s.SelectMachines(args)
 		switch {
 		case err != nil:
 			return err
-		case *offlineFor != "":
-			return removeOffline(s, f, members, *offlineFor, *yes)
 		case len(members) == 1:
 			return removeOne(s, f, members[0], *yes)
 		}
@@ -311,7 +312,7 @@ func removeCmd(s *session.Session) *cobra.Command {
 }
 
 func removeOne(s *session.Session, f *session.Fleet, m member, yes bool) error {
-	explanation := "This removes " + f.Name(m) + " from the fleet and revokes its key for good."
+	explanation := "This removes " + f.Name(m) + " from the fleet and revokes its key."
 	if len(m.Labels) > 0 {
 		explanation += " It deletes its labels: " + strings.Join(labels(m), " ")
 	}
@@ -325,49 +326,8 @@ func removeOne(s *session.Session, f *session.Fleet, m member, yes bool) error {
 	return removeMachines(s, f, []member{m})
 }
 
-func removeOffline(s *session.Session, f *session.Fleet, all []member, offlineFor string, yes bool) error {
-	learners, err := offlineMachines(s, slicesx.Filter(all, session.IsLearner), offlineFor)
-	if err != nil {
-		return err
-	}
-	if len(learners) == 0 {
-		return s.UI.Done(&api.Done{Text: "No learner has been offline for " + offlineFor}, nil)
-	}
-	if err := confirmRemovals(s, f, learners, yes); err != nil {
-		return err
-	}
-
-	// The operator may have taken minutes to confirm. Keep a machine that has come back meanwhile.
-	stillOffline, err := offlineMachines(s, learners, offlineFor)
-	if err != nil {
-		return err
-	}
-	if back := len(learners) - len(stillOffline); back > 0 {
-		s.UI.Note("keeping %s that came back just now", ui.Count(back, "machine"))
-	}
-	return removeMachines(s, f, stillOffline)
-}
-
-// offlineMachines keeps the members that the leader has not seen for the typed duration.
-func offlineMachines(s *session.Session, members []member, typed string) ([]member, error) {
-	absence, err := durations.Parse(typed)
-	if err != nil || absence < time.Minute {
-		return nil, ui.UsageError("Use a minute or more, such as --offline-for=30d", "invalid duration %q", typed)
-	}
-
-	stale, err := session.Call(s, api.ListStale, api.StaleRequest{ForMS: absence.Milliseconds()})
-	if err != nil {
-		return nil, err
-	}
-	if stale.ListenedMS < absence.Milliseconds() {
-		s.UI.Note("the leader started %s and counts absences only from then", ui.Ago(stale.ListenedMS))
-	}
-
-	return slicesx.Filter(members, func(m member) bool { return slices.Contains(stale.IDs, m.ID) }), nil
-}
-
 func confirmRemovals(s *session.Session, f *session.Fleet, members []member, yes bool) error {
-	explanation := "This removes " + ui.Count(len(members), "machine") + " and revokes each key for good."
+	explanation := "This removes " + ui.Count(len(members), "machine") + " and revokes each key."
 	warnOfConfirmedKey(s, f, members)
 	for _, m := range members {
 		noteAll(s, stopsLeftBy(f, m))
@@ -388,10 +348,10 @@ func noteEffectsOfRemoval(s *session.Session, f *session.Fleet, members []member
 // removeMachines removes machines, prints their labels, and reminds the operator to change their secrets.
 func removeMachines(s *session.Session, f *session.Fleet, members []member) error {
 	var removed []member
-	err := changeEach(s, members, func(m member) (*api.Done, error) {
-		done, err := session.Call(s, api.Remove, api.MachineRef{ID: m.ID})
+	err := changeEach(s, removalBatches(members), func(batch []member) (*api.Done, error) {
+		done, err := removeBatch(s, batch)
 		if err == nil {
-			removed = append(removed, m)
+			removed = append(removed, batch...)
 		}
 		return done, err
 	})
@@ -404,6 +364,21 @@ func removeMachines(s *session.Session, f *session.Fleet, members []member) erro
 		remindOfCertificates(s, removed)
 	}
 	return err
+}
+
+// removalBatches divides members into requests. Learners go together. Each voter needs its own demotion.
+func removalBatches(members []member) [][]member {
+	batches := slices.Collect(slices.Chunk(slicesx.Filter(members, session.IsLearner), fleet.MaxRemoved))
+	voters := slices.DeleteFunc(slices.Clone(members), session.IsLearner)
+	return slices.AppendSeq(batches, slices.Chunk(voters, 1))
+}
+
+func removeBatch(s *session.Session, batch []member) (*api.Done, error) {
+	if !session.IsLearner(batch[0]) {
+		return session.Call(s, api.Remove, api.MachineRef{ID: batch[0].ID})
+	}
+	ids := slicesx.Map(batch, func(m member) string { return m.ID })
+	return session.Call(s, api.RemoveLearners, api.MachineRefs{IDs: ids})
 }
 
 // remindOfSecrets names the secrets that removed machines still have on their disks. A voter stores every secret.

@@ -270,7 +270,7 @@ func describeReplacement(
 	}
 
 	lines := []string{
-		"This removes " + f.Name(r.old) + " and revokes its key for good. It was last seen: " +
+		"This removes " + f.Name(r.old) + " and revokes its key. It was last seen: " +
 			session.LastSeen(r.old) + fromAddress(r.old) + ".",
 		"Its replacement " + f.Name(r.new) + " joined " + ui.Ago(r.new.ApprovedMS) + howJoined(log.Entries, r.new) +
 			fromAddress(r.new) + ".",

@@ -174,6 +174,7 @@ type Command struct {
 	Now       bool               `json:"now,omitempty"`     // see Deployment.SkipsReady
 	Reports   []Report           `json:"reports,omitempty"`
 	Machines  []string           `json:"machines,omitempty"` // ids
+	Lasting   []string           `json:"lasting,omitempty"`  // ids; see revocation.Lasting
 
 	Distribution string `json:"distribution,omitempty"`
 

@@ -66,7 +66,7 @@ func (v *View) Decide(
 	case !known:
 		d = v.decideNonMember(request, id, key, raft)
 	case request == RequestRemove || request == RequestLeave:
-		d = decideRemoval(&member, request == RequestLeave)
+		d = v.decideRemoval(&member, request == RequestLeave)
 	case member.Role == RoleLeaving:
 		d = v.checkNotLeaving(&member).decision()
 	case key != nil && *key != member.Key:
@@ -116,7 +116,7 @@ func (v *View) decideNonMember(request MembershipRequest, id string, key *identi
 
 // decideRemoval decides how m goes. voluntary means that m itself asks to leave, so its key is not revoked.
 // A learner goes at once. Any other member must lose its vote first.
-func decideRemoval(m *Member, voluntary bool) Decision {
+func (v *View) decideRemoval(m *Member, voluntary bool) Decision {
 	demote := Command{Kind: KindSetRole, Role: RoleLeaving, Voluntary: voluntary}
 
 	// If m is already on its way out, a second request changes nothing. So m cannot escape the revocation of its key
@@ -129,7 +129,7 @@ func decideRemoval(m *Member, voluntary bool) Decision {
 		return Decision{Command: Command{Kind: KindLeave}, Text: "has left. Its key is not revoked."}
 	case m.Role == RoleLearner:
 		text := "is removed, and its key is revoked: " + m.Key.String()
-		return Decision{Command: Command{Kind: KindRemove}, Text: text}
+		return Decision{Command: Command{Kind: KindRemove, Lasting: v.namedBySecrets(m.ID)}, Text: text}
 	case changesNothing: // There is no command to commit, but the leader still waits for the removal.
 		return Decision{Do: DoDemoteAndRemove, Text: "is already being removed."}
 	case voluntary:

@@ -39,6 +39,7 @@ func (m *Member) sharedFields() []field {
 		{14, &m.Relabeled},
 		{15, &m.Voluntary},
 		{16, &m.Details},
+		{17, &m.WasVoter},
 	}
 }
 

@@ -89,11 +89,15 @@ func (v *View) CurrentPushes() []Push {
 // checkRoom refuses a history in which the limited keys together have too many pushes. Only their own pushes can cause
 // that, so no other push is ever refused for lack of room.
 func (r *Rollout) checkRoom() *refusal {
-	if limited := without(r.Pushes, func(push Push) bool { return !push.Limited }); len(limited) > maxLimitedPushes {
+	if r.countLimitedPushes() > maxLimitedPushes {
 		return refuse("To make room, push for all machines with a key that is not limited. Then push again.",
 			"the fleet has reached its limit of %d pushes by limited keys, including removed keys", maxLimitedPushes)
 	}
 	return nil
+}
+
+func (r *Rollout) countLimitedPushes() int {
+	return len(without(r.Pushes, func(push Push) bool { return !push.Limited }))
 }
 
 // dropOldPushes keeps one owner's pushes within their limit.

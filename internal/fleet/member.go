@@ -44,6 +44,7 @@ type Member struct {
 	ApprovedBy string  // the key that approved it
 	Auto       bool    // it was auto-approved
 	Voluntary  bool    // it leaves at its own request, so its key will not be revoked
+	WasVoter   bool    // it has had another role before it became a learner
 	Details    Details // further texts that the machine announces about itself
 
 	Provision  Provision  // held by voters and by the member itself

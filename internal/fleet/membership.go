@@ -103,6 +103,7 @@ func applySetRole(ch *change, c *Command, m *Member) *refusal {
 		ch.abandonAttempt(*m)
 	}
 	ch.auditMachines("role", "", string(m.Role+" → "+c.Role), AuditMachine{ID: m.ID})
+	m.WasVoter = m.WasVoter || (m.Role != RoleLearner && c.Role == RoleLearner)
 	m.Role = c.Role
 	m.Voluntary = c.Voluntary && c.Role == RoleLeaving
 	m.move(c.Endpoints)
@@ -117,32 +118,59 @@ func Remove(id, by string, at int64) Command {
 // Leave removes a member at its own request. Its key stays valid.
 func Leave(id, by string, at int64) Command { return Command{Kind: KindLeave, ID: id, By: by, At: at} }
 
+// MaxRemoved limits the ids of RemoveLearners.
+const MaxRemoved = 256
+
+// RemoveLearners removes several learners, and revokes their keys. v must be a voter's view.
+func (v *View) RemoveLearners(ids []string, by string, at int64) Command {
+	return Command{Kind: KindRemove, Machines: ids, Lasting: v.namedBySecrets(ids...), By: by, At: at}
+}
+
 func applyRemove(ch *change, c *Command) *refusal {
-	member, ok := ch.Member(c.ID)
-	if !ok {
-		return unknownMachine(c.ID)
+	ids := slices.Compact(slices.Sorted(slices.Values(c.Machines)))
+	if len(ids) == 0 {
+		ids = []string{c.ID}
 	}
-	if member.Role == RoleVoter || member.Role == RoleVoterPending {
-		// Always refuse. The only voter cannot be demoted, so it gets a refusal with other advice.
-		name := ch.NameOf(member.ID)
-		return cmp.Or(ch.checkNotOnlyVoter(&member),
-			refuse("To demote and remove it, run: pacectl remove "+name, "%s is still a voter", name))
+	if len(ids) > MaxRemoved {
+		return refuse(hintBug, "one command removes at most %d machines", MaxRemoved)
 	}
 
-	ch.dropMember(member, c.Kind)
+	var members []Member
+	for _, id := range ids {
+		member, ok := ch.Member(id)
+		if !ok {
+			return unknownMachine(id)
+		}
+		if member.Role == RoleVoter || member.Role == RoleVoterPending {
+			// Always refuse. The only voter cannot be demoted, so it gets a refusal with other advice.
+			name := ch.NameOf(id)
+			return cmp.Or(ch.checkNotOnlyVoter(&member),
+				refuse("To demote and remove it, run: pacectl remove "+name, "%s is still a voter", name))
+		}
+		members = append(members, member)
+	}
+
+	ch.dropMembers(c.Kind, members...)
 	if c.Kind == KindRemove {
-		return ch.revoke(member.Key) // If revoke refuses, the removal is discarded too.
+		ch.revoke(members...)
 	}
 	return nil
 }
 
-// dropMember deletes a member, and logs that as a command of this kind.
-func (ch *change) dropMember(member Member, kind Kind) {
-	ch.abandonAttempt(member)
-	ch.members.delete(ch.members.get(member.ID))
-	ch.dropObsoleteChanges(member.ID) // Drop the signed label changes that only this member still needed.
+// dropMembers deletes members, and logs that as a command of this kind.
+func (ch *change) dropMembers(kind Kind, members ...Member) {
+	var ids []string
+	var logged []AuditMachine
+	for _, member := range members {
+		ch.abandonAttempt(member)
+		ch.members.delete(ch.members.get(member.ID))
+		ids = append(ids, member.ID)
+		logged = append(logged, AuditMachine{ID: member.ID, Name: member.Name})
+	}
+
+	ch.dropObsoleteChanges(ids...) // Drop the signed label changes that only these members still needed.
 	ch.result.Changed |= ChangedMembers
-	ch.auditMachines(string(kind), "", "", AuditMachine{ID: member.ID, Name: member.Name})
+	ch.auditMachines(string(kind), "", "", logged...)
 }
 
 // unknownMachine returns the refusal for an id that no member has. If the id is malformed, the refusal says that.

@@ -23,6 +23,7 @@ func commandsFor(n, variant int, attempt uint64) []Command {
 	carried := []Part{{PushChange(1), StopsAll}, {Change{Kind: OfLabel, Name: "00", Value: "secret"}, StopsNobody}}
 	return []Command{
 		admit(n), admitWithKey(n, k), Remove(id(n), by, 1), Leave(id(n), by, 1),
+		{Kind: KindRemove, Machines: []string{id(n), id(variant)}, Lasting: []string{id(n)}},
 		SetRole(id(n), Roles[variant%len(Roles)], by, 1), Recover(id(n), "r", by, 1),
 		TakeSecret("secret0", []string{id(n), id(variant)}),
 		Supersede("secret1"), SetLostRemovals(id(n), []string{"secret", text(200 * variant)}),

@@ -41,6 +41,7 @@ func applyRecover(ch *change, c *Command, m *Member) *refusal {
 			ch.abandonAttempt(other)
 		}
 		other.Role = RoleLearner
+		other.WasVoter = true
 		ch.put(other)
 	}
 
@@ -197,13 +198,14 @@ func applyTakeOver(ch *change, c *Command) *refusal {
 	// Record the secrets that the successor gets with its labels. nil says that it had none before.
 	ch.noteSecrets(&successor, nil)
 	ch.put(successor)
-	ch.dropMember(old, KindRemove)
+	ch.dropMembers(KindRemove, old)
 	ch.data.Takeover = Takeover{OldID: old.ID, NewID: successor.ID, SavedAt: int64(c.Created), Revision: ch.Revision()}
 
 	// Pause now, although the Recover command that follows pauses too.
 	// A restored voter takes a state without a pause as the operator's resume, and then trusts the old signer list.
 	ch.putSetting(SettingProvisionPaused, "true")
-	return ch.revoke(old.Key) // If revoke refuses, the changes above are discarded too.
+	ch.revoke(old)
+	return nil
 }
 
 // Supersede records that a machine has a newer value of a secret than the recovered fleet.

@@ -174,15 +174,25 @@ func applySetSecret(ch *change, c *Command) *refusal {
 	return nil
 }
 
-// forgetRemovedSecret drops the entry that was removed first, and reports whether there was one.
+// forgettableSecrets returns the entries of removed secrets that may make room.
 // An entry stays while a machine has yet to apply the removal. Without the entry, it would keep the value for ever.
-func (ch *change) forgetRemovedSecret() bool {
-	removed := without(ch.data.Secrets, func(s Secret) bool { return !s.Removed() })
-	for m := range ch.Members() {
-		removed = slices.DeleteFunc(removed, func(s Secret) bool {
-			return slices.ContainsFunc(m.Deployment.Pending, s.isAbout)
-		})
+func (v *View) forgettableSecrets() []Secret {
+	removed := without(v.data.Secrets, func(s Secret) bool { return !s.Removed() })
+	if len(removed) == 0 {
+		return nil
 	}
+
+	for m := range v.ReadMembers() {
+		for _, c := range m.Deployment.Pending {
+			removed = slices.DeleteFunc(removed, func(s Secret) bool { return s.isAbout(c) })
+		}
+	}
+	return removed
+}
+
+// forgetRemovedSecret drops the forgettable entry that was removed first, and reports whether there was one.
+func (ch *change) forgetRemovedSecret() bool {
+	removed := ch.forgettableSecrets()
 	if len(removed) == 0 {
 		return false
 	}

@@ -24,11 +24,14 @@ func AppendSignerList(signed string, keep int, replace bool, detail, by string, 
 
 // SignersFit reports whether a fleet's state has room for these versions of a signer list.
 func SignersFit(versions []string) bool {
-	size := 0
+	return len(versions) <= maxSignerLists && sizeOfSigners(versions) <= maxSignerBytes
+}
+
+func sizeOfSigners(versions []string) (size int) {
 	for _, signed := range versions {
 		size += len(encodeJSON(signed))
 	}
-	return len(versions) <= maxSignerLists && size <= maxSignerBytes
+	return size
 }
 
 func applySigners(ch *change, c *Command) *refusal {

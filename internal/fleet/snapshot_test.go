@@ -87,7 +87,7 @@ func largestMember() Member {
 	return Member{
 		text(wire.MaxID), key(1), text(MaxName),
 		labels(maxLabels, maxLabelBytes/maxLabels-2), math.MaxUint64, RoleVoterPending,
-		text(MaxPlatform), text(MaxVersion), math.MaxInt, endpoints(endpoint, endpoint), -1, digest, true, true,
+		text(MaxPlatform), text(MaxVersion), math.MaxInt, endpoints(endpoint, endpoint), -1, digest, true, true, true,
 		Details{Unknown: laterField(maxDetailsBytes)},
 		Provision{
 			word, text(MaxLastError), word, math.MaxInt, -1, -2, -3, word, digest, true, word, true, outcomes,
@@ -138,7 +138,7 @@ func TestLargestSnapshotFits(t *testing.T) {
 		name, math.MaxUint64, escaped(maxGroup), math.MaxInt, StopsAll, MaxRecordedFailures, true, digest,
 	}
 
-	shared := everythingElse + maxRevoked*size(revocation{key(1), math.MaxUint64})
+	shared := everythingElse + maxRevoked*size(revocation{key(1), math.MaxUint64, true})
 	voter := shared + maxSkips*size(Skip{failure.Change, selector[0]}) + MaxMembers*len(encodeMember(m)) +
 		maxPreApproved*size(PreApproval{name, key(1), true, escaped(MaxEndpoint), name, math.MinInt64, name}) +
 		MaxInvites*(2*maxLabelBytes+size(m.Labels)) +

@@ -15,12 +15,7 @@
 //   - The helper is an optional program on the leader, which returns one machine's settings.
 package fleet
 
-import (
-	"cmp"
-	"slices"
-
-	"pace-node/internal/format/identity"
-)
+import "cmp"
 
 // State is the state machine. It is not safe for concurrent use, but its views are. A copy is independent.
 type State struct{ view *View }
@@ -125,20 +120,6 @@ func (ch *change) putRecord(r *record) {
 		ch.result.Changed |= ChangedMembers
 	}
 	ch.members.put(r)
-}
-
-// revoke bans a key for good.
-func (ch *change) revoke(key identity.PublicKey) *refusal {
-	if len(ch.data.Revoked) >= maxRevoked {
-		return refuse("Create a new fleet and move the machines to it.",
-			"the fleet has reached its limit of %d revoked keys", maxRevoked)
-	}
-
-	r := revocation{Key: key, Revision: ch.Revision()}
-	at, _ := slices.BinarySearchFunc(ch.data.Revoked, r, compareRevocations)
-	ch.data.Revoked = splice(ch.data.Revoked, at, at, r)
-	ch.result.Changed |= ChangedRevocations
-	return nil
 }
 
 // establish notes that somebody uses this fleet. Such an established fleet never joins another fleet by itself.

@@ -1,7 +1,6 @@
 package fleet
 
 import (
-	"bytes"
 	"fmt"
 	"iter"
 	"slices"
@@ -47,13 +46,6 @@ type voterData struct {
 	LabelChanges []*LabelChange `json:"label_changes,omitempty"` // oldest first
 	Takeover     Takeover       `json:"takeover,omitzero"`
 }
-
-type revocation struct {
-	Key      identity.PublicKey `json:"key"`
-	Revision uint64             `json:"revision"`
-}
-
-func compareRevocations(a, b revocation) int { return bytes.Compare(a.Key[:], b.Key[:]) }
 
 // FleetID returns the fleet's id, or "" before the fleet exists.
 func (v *View) FleetID() string { return v.data.FleetID }

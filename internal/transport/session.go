@@ -125,6 +125,9 @@ func (s *Session) Open(ctx context.Context) (net.Conn, error) {
 	return s.mux.open(), nil
 }
 
+// Age returns how long the session has been open.
+func (s *Session) Age() time.Duration { return time.Since(s.opened) }
+
 // ping closes the session unless the peer responds in time.
 func (s *Session) ping(timeout time.Duration) {
 	stream := s.mux.open()

@@ -61,6 +61,7 @@ var (
 	ProvisioningFailing       = declare("provisioning-failing", Warning, "pacectl show {machine}")
 	StateDirLost              = declare("state-dir-lost", Alert, suggest.ShowFolder)
 	StateDirNearlyFull        = declare("state-dir-nearly-full", Warning, suggest.ShowDisk)
+	FleetNearlyFull           = declare("fleet-nearly-full", Warning, "")
 	FleetFormatNewer          = declare("fleet-format-newer", Alert, "pacectl machines")
 )
 

@@ -6,6 +6,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"strings"
 	"time"
 
 	"pace-node/internal/api"
@@ -90,6 +91,29 @@ func (s *Service) Demote(ctx context.Context, from api.Sender, r api.MachineRef)
 func (s *Service) Remove(ctx context.Context, from api.Sender, r api.MachineRef) (api.Done, error) {
 	return s.change(ctx, func(ctx context.Context, t *Term) (string, error) {
 		return t.changeMember(ctx, fleet.RequestRemove, subject{ID: r.ID}, from.Key)
+	})
+}
+
+// RemoveLearners removes learners in one commit, because every machine saves its state after each such commit.
+// A machine that is gone already is no error: its own teardown may run at the same time as a clean-up.
+func (s *Service) RemoveLearners(ctx context.Context, from api.Sender, r api.MachineRefs) (api.Done, error) {
+	return s.change(ctx, func(ctx context.Context, t *Term) (string, error) {
+		v := t.manager.View()
+		var ids, lines []string
+		for _, id := range r.IDs {
+			if m, isMember := v.Member(id); isMember {
+				ids = append(ids, id)
+				lines = append(lines, v.NameOf(id)+" is removed, and its key is revoked: "+m.Key.String())
+			} else {
+				lines = append(lines, v.LastNameOf(id)+" has just left, or was removed by somebody else.")
+			}
+		}
+
+		var err error
+		if len(ids) > 0 {
+			_, err = t.manager.Propose(ctx, v.RemoveLearners(ids, from.Key.String(), time.Now().Unix()))
+		}
+		return strings.Join(lines, "\n"), err
 	})
 }
 

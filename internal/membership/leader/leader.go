@@ -68,6 +68,7 @@ type Service struct {
 // Term is one period of leadership. It is safe for concurrent use.
 type Term struct {
 	Joins *Joins
+	Began time.Time
 
 	manager *membership.Manager
 	finder  Finder
@@ -103,6 +104,7 @@ func (s *Service) lead(ctx context.Context, status *membership.Status) {
 
 	self, _ := status.Self()
 	term := &Term{
+		Began:         time.Now(),
 		manager:       s.manager,
 		finder:        s.finder,
 		rollout:       s.rollout,

@@ -141,6 +141,9 @@ func fleetWideConditions(leader api.FleetStatus) (shared []api.ConditionStatus) 
 			condition.Detail += ". Get the key with pacectl key on the leader"
 			condition.Remedy = "sudo " + suggest.FollowKey
 			condition.RunOn = "that machine"
+		case conditions.FleetNearlyFull.ID:
+			condition.Remedy = "sudo pacectl status"
+			condition.RunOn = "the leader"
 		case conditions.VoterWithinLimit.ID:
 			condition.Remedy = "pacectl demote MACHINE"
 			condition.RunOn = ""
@@ -264,8 +267,22 @@ func (b *Backend) ListStale(_ context.Context, _ api.Sender, r api.StaleRequest)
 		if member.ID != b.Env.ID && silent >= r.ForMS {
 			out.IDs = append(out.IDs, member.ID)
 		}
+		if member.Role == fleet.RoleLearner && b.onlineFor(member) >= r.SteadyAfter() {
+			out.Steady = append(out.Steady, member.ID)
+		}
 	}
 	return out, nil
+}
+
+// onlineFor returns how long a member has been connected to this leader.
+// The time before the election does not count, because other machines had no reason to connect then.
+func (b *Backend) onlineFor(member fleet.Member) time.Duration {
+	term := b.Leader.Current()
+	session := b.Manager.Hub.ByKey(member.Key)
+	if term == nil || session == nil || !b.Manager.Online(member) {
+		return 0
+	}
+	return min(session.Age(), time.Since(term.Began))
 }
 
 // offlineMS returns for how many milliseconds a member has certainly been offline. seen is when this node last saw the

@@ -88,6 +88,7 @@ func (h *Monitor) Check() {
 		h.checkVoters(status)
 		h.checkReach(status)
 		h.checkFollowers(status)
+		h.checkLimits(status)
 	}
 	h.checked.Store(new(time.Now()))
 }
@@ -119,6 +120,26 @@ func (h *Monitor) checkDisk() {
 	}
 	detail := fmt.Sprintf("The disk is nearly full: %d MiB of %d MiB are free", space.Free>>20, space.Size>>20)
 	h.board.Set(low, conditions.StateDirNearlyFull, detail, dir.Path())
+}
+
+// checkLimits warns before a list of the fleet's state refuses entries. Other machines show the leader's warning.
+func (h *Monitor) checkLimits(status *membership.Status) {
+	if !status.Leads() {
+		h.board.Clear(conditions.FleetNearlyFull)
+		return
+	}
+
+	list := status.Fleet.FullestList(time.Now().Unix())
+	switch {
+	case list.IsFull():
+		detail := fmt.Sprintf("The fleet has reached its limit of %d %s, so %s", list.Limit, list.Unit, list.Effect)
+		h.board.RaiseWith(conditions.FleetNearlyFull, detail, list.Remedy)
+	case list.IsNearlyFull():
+		detail := fmt.Sprintf("The fleet has %d %s. At %d, %s", list.Used, list.Unit, list.Limit, list.Effect)
+		h.board.RaiseWith(conditions.FleetNearlyFull, detail, list.Remedy)
+	default:
+		h.board.Clear(conditions.FleetNearlyFull)
+	}
 }
 
 func (h *Monitor) checkIdentity(status *membership.Status) {

@@ -1,0 +1,105 @@
+package cli
+
+import (
+	"slices"
+	"time"
+
+	"pace-node/internal/api"
+	"pace-node/internal/cli/review"
+	"pace-node/internal/cli/session"
+	"pace-node/internal/cli/ui"
+	"pace-node/internal/format/selector"
+	"pace-node/internal/util/durations"
+	"pace-node/internal/util/slicesx"
+)
+
+// This file is "pacectl remove --offline-for". It runs from cron, so it keeps a machine whenever there is a doubt.
+
+func removeOffline(s *session.Session, words []string, offlineFor string, yes bool) error {
+	absence, err := durations.Parse(offlineFor)
+	if err != nil || absence < time.Minute {
+		return ui.UsageError("Use a minute or more, such as --offline-for=30d", "invalid duration %q", offlineFor)
+	}
+	if err := session.RefuseFacts(selector.Split(words...)...); err != nil {
+		return err
+	}
+	f, err := s.Fleet()
+	if err != nil {
+		return err
+	}
+
+	request := api.StaleRequest{ForMS: absence.Milliseconds()}
+	gone, err := goneLearners(s, words, request)
+	if err != nil {
+		return err
+	}
+	gone, err = keepEarlyGroups(s, f, gone)
+	if err != nil {
+		return err
+	}
+	if len(gone) == 0 {
+		return s.UI.Done(&api.Done{Text: "There is no learner to remove."}, nil)
+	}
+	if err := confirmRemovals(s, f, gone, yes); err != nil {
+		return err
+	}
+
+	// The operator may have taken minutes to confirm. Keep a machine that has come back meanwhile.
+	stale, err := session.Call(s, api.ListStale, request)
+	if err != nil {
+		return err
+	}
+	stillGone := slicesx.Filter(gone, hasIDIn(stale.IDs))
+	if back := len(gone) - len(stillGone); back > 0 {
+		s.UI.Note("keeping %s that came back just now", ui.Count(back, "machine"))
+	}
+	return removeMachines(s, f, stillGone)
+}
+
+// goneLearners returns the selected learners that have been offline for long enough.
+// With a selector, another selected learner must be online. Otherwise their link may be down, and all of them alive.
+func goneLearners(s *session.Session, words []string, request api.StaleRequest) ([]member, error) {
+	selected, err := s.Matching(words, s.List, session.AllowNone)
+	if err != nil {
+		return nil, err
+	}
+	s.NoteUnmatched(words, selected)
+
+	stale, err := session.Call(s, api.ListStale, request)
+	if err != nil {
+		return nil, err
+	}
+	if stale.ListenedMS < request.ForMS {
+		s.UI.Note("the leader started %s and counts absences only from then", ui.Ago(stale.ListenedMS))
+	}
+
+	learners := slicesx.Filter(selected, session.IsLearner)
+	gone := slicesx.Filter(learners, hasIDIn(stale.IDs))
+	linkMayBeDown := len(words) > 0 && !slices.ContainsFunc(learners, hasIDIn(stale.Steady))
+	if len(gone) > 0 && linkMayBeDown {
+		s.UI.Note("keeping %s, because a link may be down: no selected learner has been online for %s. "+
+			"If a machine is gone, run: pacectl remove MACHINE",
+			ui.Count(len(gone), "offline machine"), ui.Duration(request.SteadyAfter().Milliseconds()))
+		return nil, nil
+	}
+	return gone, nil
+}
+
+// keepEarlyGroups returns gone without one machine of each group of an earlier stage that would become empty.
+func keepEarlyGroups(s *session.Session, f *session.Fleet, gone []member) ([]member, error) {
+	last, err := review.LastOfTheirGroups(f, review.Departure{Removed: gone})
+	for _, kept := range last {
+		s.UI.Note("keeping %s, the last machine of its group in an earlier stage. "+
+			"To remove it anyway, run: pacectl remove %s", f.Name(kept), f.Arg(kept))
+		gone = slicesx.Filter(gone, func(m member) bool { return m.ID != kept.ID })
+	}
+	return gone, err
+}
+
+// hasIDIn returns a filter for the members with these ids, which must be sorted.
+func hasIDIn(ids []string) func(member) bool {
+	return func(m member) bool {
+		_, found := slices.BinarySearch(ids, m.ID)
+		return found
+	}
+}

@@ -1,0 +1,103 @@
+package rollouts
+
+import (
+	"testing"
+	"time"
+
+	"pace-node/internal/api"
+	"pace-node/internal/fleet"
+	"pace-node/internal/machine/config"
+	"pace-node/test/sim"
+)
+
+// cleanUp runs the command that a farm has in cron.
+func (s *site) cleanUp(selector string) {
+	s.Helper()
+	s.wantExit(s.pacectl("remove", selector, "--offline-for=1m", "--yes"), 0)
+}
+
+func TestCleanUpTakesOnlyMatchingLearners(t *testing.T) {
+	run(t, 3, 3, func(s *site) {
+		voter, live, dead, laptop := s.hosts[2], s.hosts[3], s.hosts[4], s.hosts[5]
+		s.cleanUp("role=build") // Nothing matches yet.
+		for _, h := range []*host{voter, live, dead} {
+			s.assign(h, "build")
+		}
+		voter.Stop()
+		laptop.Stop()
+		s.switchOff(dead)
+
+		// An unset variable must not widen the command.
+		s.wantExit(s.pacectl("remove", "role=build", "--offline-for=", "--yes"), config.ExitUsage)
+		s.wantExit(s.pacectl("remove", "", "--offline-for=1m", "--yes"), config.ExitUsage)
+
+		s.cleanUp("role=build")
+		s.Now(s.leader().Revokes(dead.Machine))
+		s.Equal(s.leader().View().Len(), len(s.hosts)-1)
+	})
+}
+
+func TestCleanUpWaitsUntilALinkHasBeenUpForAWhile(t *testing.T) {
+	run(t, 1, 2, func(s *site) {
+		voter, first, late := s.hosts[0], s.hosts[1], s.hosts[2]
+		for _, h := range s.hosts {
+			s.assign(h, "build")
+		}
+		first.Stop()
+		s.switchOff(late)
+		s.cleanUp("role=build")
+
+		s.until(patience, first.Start().Follows(voter.Machine))
+		s.cleanUp("role=build")
+		s.Now(voter.Lists(late.Machine))
+
+		s.wait(time.Minute)
+		s.cleanUp("role=build")
+		s.Now(voter.Lists(first.Machine), voter.Revokes(late.Machine))
+	})
+}
+
+func TestCleanUpKeepsOneMachineOfAnEarlyGroup(t *testing.T) {
+	run(t, 1, 3, func(s *site) {
+		voter, first, second := s.hosts[0], s.hosts[1], s.hosts[2]
+		s.assign(first, "test")
+		s.assign(second, "test")
+		s.wantExit(s.startPush(v1, "--order=role=test"), 0)
+		first.Stop()
+		s.switchOff(second)
+
+		s.cleanUp("learner")
+		s.Equal(voter.View().Len(), len(s.hosts)-1)
+		s.wantExit(s.pacectl("remove", "--offline-for=1m", "--yes"), 0)
+		s.Equal(voter.View().Len(), len(s.hosts)-1)
+	})
+}
+
+// Each learner saves its whole state after every commit that revokes a key.
+func TestLearnersAreRemovedInOneCommit(t *testing.T) {
+	run(t, 1, 3, func(s *site) {
+		s.Allow("own-key-revoked")
+		first, second, stays := s.hosts[1], s.hosts[2], s.hosts[3]
+		s.Contains(s.wantExit(s.pacectl("remove", first.Name, second.Name, "--yes"), 0), first.Name, second.Name)
+		s.Soon(stays.Revokes(first.Machine), stays.Revokes(second.Machine))
+		s.Soon(sim.Not(first.In(stays.FleetID())), sim.Not(second.In(stays.FleetID())))
+
+		firstRevision, _ := stays.View().Revoked(first.Key())
+		secondRevision, _ := stays.View().Revoked(second.Key())
+		s.Equal(firstRevision, secondRevision)
+	})
+}
+
+func TestStatusWarnsBeforeAListIsFull(t *testing.T) {
+	run(t, 1, 1, func(s *site) {
+		voter, learner := s.hosts[0], s.hosts[1]
+		for len(voter.View().Invites()) < fleet.MaxInvites*8/10+1 {
+			sim.Ask(voter.Machine, api.CreateInvite, api.InviteRequest{Seconds: 60, Uses: 1})
+		}
+		s.wait(10 * time.Second)
+		s.wantVerdict(learner, api.Warning, "fleet-nearly-full")
+
+		s.wait(2 * time.Minute)
+		s.wantExit(s.pacectl("status", "--check"), 0)
+	})
+}
