@@ -115,6 +115,18 @@ func TestFileThatCannotBeSetAsideStaysAsDrift(t *testing.T) {
 	}
 }
 
+func TestEditThatCannotBeSetAsideGetsALastingCopyIfThatFits(t *testing.T) {
+	s := newServerWithSmallLimits(t)
+	check(t, os.Symlink("etc", s.root+asideFolder))
+	s.places(seed)
+	data := padded("data", largeSize)
+	s.overwrite("/etc/db", data)
+
+	if place := s.places(seed).SideEffects.SetAside; !s.stores(data) || readHolding(place).content != data {
+		t.Errorf("the data is not at %q", place)
+	}
+}
+
 func TestEditsOfOneAttemptDoNotDisplaceEachOther(t *testing.T) {
 	for name, size := range map[string]int{"too large together": smallSize, "too many": 0} {
 		t.Run(name, func(t *testing.T) {

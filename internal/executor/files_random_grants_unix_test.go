@@ -98,7 +98,8 @@ func (h *history) checkStaysPrivate(path string, e *episode) {
 	if entry, isListed := h.trying[path]; isListed {
 		h.expect(entry.mode != "" || e.touched, "%s is more open than its original %v", path, original)
 	} else if old.mode == "0644" && old.kind == "file" {
-		h.expect(old.keep || !h.intact, "%s keeps the mode of its entry; its original is %v", path, original)
+		staysWhole := old.keep || (now.content == old.text && time.Since(e.since) > ledger.OriginalLifetime)
+		h.expect(staysWhole || !h.intact, "%s keeps the mode of its entry; its original is %v", path, original)
 	}
 }
 

@@ -155,7 +155,7 @@ func (w *work) explain(c change, mask func([]byte) []byte) messages.FileChange {
 		note("somebody has changed it on the machine")
 	}
 	if c.SetsAside {
-		note("the old file is too large to copy, and is set aside")
+		note("the old file does not fit among the saved copies, and is set aside")
 	}
 	notes = append(notes, warningsOf(c.Step)...)
 	notes = append(notes, describeLinks(c)...)

@@ -20,10 +20,10 @@ import (
 const (
 	copiesDir    = "saved"   // in Machine.Dir
 	secretSuffix = ".secret" // ends the name of a copy that may hold a secret
-	keptSuffix   = ".kept"   // ends the name of an original that has not come back; it is never pruned
+	keptSuffix   = ".kept"   // ends the name of a copy that is never pruned
 )
 
-// CopyLimits keeps users from filling root's disk with copies of their files. The sizes are in bytes.
+// CopyLimits says which files are copied, and how many copies stay. The sizes are in bytes.
 type CopyLimits struct {
 	Original int64 // the largest original that is copied, and so can come back
 	Edit     int64 // the largest edited file that is copied; a few larger ones would displace all other copies
@@ -46,28 +46,28 @@ func (m Machine) copyPath(saved ledger.Copy) string {
 	return path
 }
 
-// mayLast reports whether saved has a file among the copies, which may stay there for good.
-func mayLast(saved ledger.Copy) bool {
+// isFileWithoutSecret reports whether saved has a file among the copies, and that file can hold no secret.
+func isFileWithoutSecret(saved ledger.Copy) bool {
 	return saved.Kind == ledger.File && !saved.Lost && !saved.Secret
 }
 
-// keepOriginal protects the copy of an original from pruning, before the ledger forgets it.
-func (m Machine) keepOriginal(original ledger.Copy) error {
-	path := m.copyPath(original)
-	if !mayLast(original) || !m.hasCopy(original) || strings.HasSuffix(path, keptSuffix) {
+// keepCopy protects a copy from pruning, unless it may hold a secret.
+func (m Machine) keepCopy(saved ledger.Copy) error {
+	path := m.copyPath(saved)
+	if !isFileWithoutSecret(saved) || !m.hasCopy(saved) || strings.HasSuffix(path, keptSuffix) {
 		return nil
 	}
 	if err := durable.Rename(path, path+keptSuffix); err != nil {
-		return fmt.Errorf("cannot keep the copy of an original: %w", err)
+		return fmt.Errorf("cannot keep a saved copy: %w", err)
 	}
 	return nil
 }
 
-// keepFormerOriginals is keepOriginal for the files of the machine's former fleet.
+// keepFormerOriginals is keepCopy for the originals of the machine's former fleet.
 func (p *Placer) keepFormerOriginals() (err error) {
 	for _, record := range p.formerRecords {
 		if record.Original.Copy != nil && record.State != ledger.TakenBack {
-			err = errors.Join(err, p.keepOriginal(*record.Original.Copy))
+			err = errors.Join(err, p.keepCopy(*record.Original.Copy))
 		}
 	}
 	return err

@@ -235,7 +235,7 @@ func (w *work) prepare(want ledger.Want, decide decider) change {
 			c.Step, err = decide(want, c.found)
 		}
 		if err == nil {
-			err = w.protect(c)
+			err = w.saveAndNarrow(c)
 		}
 	}
 	if err != nil {
@@ -250,11 +250,11 @@ func (w *work) prepare(want ledger.Want, decide decider) change {
 	return c
 }
 
-// protect does the parts of a decision that only keep data from being lost or read. They are safe to repeat, so the
-// ledger need not announce them.
-func (w *work) protect(c change) error {
+// saveAndNarrow does the parts of a decision that only keep data from being lost or read.
+// They are safe to repeat, so the ledger need not announce them.
+func (w *work) saveAndNarrow(c change) error {
 	if c.KeepsOriginal {
-		if err := w.keepOriginal(*c.Record.Original.Copy); err != nil {
+		if err := w.keepCopy(*c.Record.Original.Copy); err != nil {
 			return err
 		}
 	}
@@ -301,7 +301,7 @@ func (w *work) record(c change) {
 	if c.SetsAside {
 		w.outcome.SetAside = append(w.outcome.SetAside, c.Save.Aside)
 	}
-	if original := c.Record.Original; c.KeepsOriginal && original.Planted && mayLast(*original.Copy) {
+	if original := c.Record.Original; c.KeepsOriginal && original.Planted && isFileWithoutSecret(*original.Copy) {
 		w.outcome.SetAside = append(w.outcome.SetAside, w.copyPath(*original.Copy))
 	}
 	if c.Narrowed != nil {
@@ -397,7 +397,20 @@ func (w *work) changePath(c *change) (err error) {
 		return write()
 	}
 	c.Save.Aside, err = w.Tree.SetAside(c.want.Path, write) // For an original, c.Record has the same Copy.
-	return err
+	if !errors.Is(err, disk.ErrNotSetAside) || c.Save.Size > w.Limits.Original {
+		return err
+	}
+
+	// A daemon's own volume has no folder of root's. A lasting copy is better than a failure of every push.
+	c.Save.Lost = false
+	if err := w.saveCopy(c.want.Path, *c.Save); err != nil {
+		return err
+	}
+	if err := w.keepCopy(*c.Save); err != nil {
+		return err
+	}
+	c.Save.Aside = w.copyPath(*c.Save)
+	return write()
 }
 
 func (w *work) write(c change) (ledger.Seen, error) {

@@ -19,6 +19,9 @@ import (
 // asideFolder is at the top of a file system, far from the folders that services read. Nothing prunes it.
 const asideFolder = ".pace-node-set-aside"
 
+// ErrNotSetAside means that a file could not get its second name, so nothing has changed.
+var ErrNotSetAside = errors.New("it does not fit among the saved copies, and cannot be set aside")
+
 // SetAside gives the file at path a second name, and then calls replace, which must replace or remove path.
 // Unlike a rename, that leaves no moment at which a crash finds the path empty. It returns the file's new place.
 func (t Tree) SetAside(path string, replace func() error) (place string, err error) {
@@ -32,8 +35,7 @@ func (t Tree) SetAside(path string, replace func() error) (place string, err err
 	name := filepath.Base(path)
 	place, err = t.linkAside(parent, name)
 	if err != nil {
-		return "", fmt.Errorf("it is too large to copy, and cannot be set aside: %w; "+
-			"move it away yourself, and try again", plain(err))
+		return "", fmt.Errorf("%w: %w; move it away yourself, and try again", ErrNotSetAside, plain(err))
 	}
 
 	if err := replace(); err != nil {

@@ -99,3 +99,15 @@ func TestWindowsKeepsTheReadersOfAnUnchangedSecret(t *testing.T) {
 		})
 	}
 }
+
+func TestUneditedFileKeepsItsReadersAfterItsOriginalHasExpired(t *testing.T) {
+	for content, narrows := range map[string]bool{"ours": false, "edit": true} {
+		m := newMachine(file("original", ledger.Access{Mode: 0o600}))
+		m.push(entry{content: "ours", mode: 0o644})
+		m.now = m.now.Add(31 * day)
+		m.found.Content = text(content)
+		if m.try(ledger.Forward, nil); (m.step.Narrowed != nil) != narrows {
+			t.Errorf("with the content %q: %+v", content, m.step)
+		}
+	}
+}

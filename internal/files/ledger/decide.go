@@ -265,10 +265,14 @@ func (p Pass) whyNotRestore(original Original) string {
 		return ""
 	case original.IsSecret:
 		return "its original has a secret"
-	case p.Now.Sub(time.Unix(original.ReplacedAt, 0)) > OriginalLifetime:
+	case p.hasExpired(original):
 		return "its original was replaced more than 30 days ago"
 	}
 	return ""
+}
+
+func (p Pass) hasExpired(original Original) bool {
+	return p.Now.Sub(time.Unix(original.ReplacedAt, 0)) > OriginalLifetime
 }
 
 func actionFor(found Found, step Step) Action {

@@ -89,6 +89,9 @@ func (p Pass) narrowed(r Record, found Found) *Access {
 	if found.Kind != File || g.Before == nil || r.keeps() {
 		return nil
 	}
+	if r.isOurs(found.Content) && p.hasExpired(r.Original) { // Services have come to rely on our file as it is.
+		return nil
+	}
 
 	now, next := found.Access, found.Access
 	allowed := g.Before.Mode
@@ -100,8 +103,8 @@ func (p Pass) narrowed(r Record, found Found) *Access {
 	}
 
 	for _, terms := range g.Terms {
-		// A mode that has only made a program executable shows nothing, and the program must go on working.
-		const exposing = 0o6066
+		// A mode that has only made a program executable stays, so that the program goes on working.
+		const exposing = 0o6066 // setuid, setgid, and reading or writing by others than the owner
 		if added := uint32(terms.Mode) &^ allowed; terms.Mode != NotNamed && added&now.Mode&exposing != 0 {
 			next.Mode &^= added
 		}

@@ -75,7 +75,8 @@ type Original struct {
 	IsSecret bool `json:"is_secret,omitempty"`
 	// Superseded means that something else has changed the path since, such as a newer version of its package.
 	Superseded bool `json:"superseded,omitempty"`
-	// Planted is Found.Planted. Such an original passes on no access, and no command may run on it.
+	// Planted means that a user owned the file on Windows, outside all profiles.
+	// Such an original passes on no access, and no command may run on it.
 	Planted bool `json:"planted,omitempty"`
 }
 
