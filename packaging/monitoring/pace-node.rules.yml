@@ -9,6 +9,24 @@
 groups:
   - name: pace-node
     rules:
+      # These two are the verdict of `pacectl status --check` on the leader.
+      - alert: PaceFleetCritical
+        expr: pace_problem{level="critical"} == 1
+        for: 2m
+        labels: {severity: critical}
+        annotations:
+          summary: "The fleet has a problem: {{ $labels.id }}"
+          description: "See docs/conditions.md."
+          remedy: "on {{ $labels.instance }}: pacectl status"
+      - alert: PaceFleetWarning
+        expr: pace_problem{level="warning"} == 1
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: "The fleet has a warning: {{ $labels.id }}"
+          description: "See docs/conditions.md."
+          remedy: "on {{ $labels.instance }}: pacectl status"
+      # The other rules report what that verdict cannot know.
       - alert: PaceNodeDown
         expr: up{job="pace-node"} == 0
         for: 5m
@@ -18,7 +36,7 @@ groups:
           description: "The node is stopped, the machine is offline, or the port of --admin-listen is in use."
           remedy: "on that machine: systemctl status pace-node; journalctl -u pace-node"
       - alert: PaceConditionAlert
-        expr: pace_condition{severity="alert"} == 1
+        expr: pace_condition{severity="alert"} == 1 unless on (job, instance) pace_consensus_is_leader == 1
         for: 2m
         labels: {severity: critical}
         annotations:
@@ -26,8 +44,7 @@ groups:
           description: "See docs/conditions.md."
           remedy: "on that machine: pacectl status"
       - alert: PaceConditionWarning
-        # The provisioning checks have their own alerts.
-        expr: pace_condition{severity="warning",id!~"provisioning-.*"} == 1
+        expr: pace_condition{severity="warning"} == 1 unless on (job, instance) pace_consensus_is_leader == 1
         for: 30m
         labels: {severity: warning}
         annotations:
@@ -35,21 +52,13 @@ groups:
           description: "See docs/conditions.md."
           remedy: "on that machine: pacectl status"
       - alert: PaceNobodyLeads
-        expr: sum by (job) (pace_consensus_is_leader) == 0
+        expr: sum by (job) (pace_consensus_is_leader) == 0 or absent(pace_consensus_is_leader{job="pace-node"})
         for: 2m
         labels: {severity: critical}
         annotations:
-          summary: "The fleet has no leader"
+          summary: "The fleet has no leader, or the leader is not scraped"
           description: "Nothing can change until most voters are back. Machines keep their configuration."
           remedy: "on a voter: pacectl status; if voters are lost for good, see docs/recovery.md"
-      - alert: PaceEnrollmentWaiting
-        expr: pace_enrollment_waiting > 0
-        for: 1h
-        labels: {severity: info}
-        annotations:
-          summary: "Machines are waiting for approval on {{ $labels.instance }}"
-          description: "{{ $value }} machines have asked to join. Compare their keys before you approve them."
-          remedy: "on a voter: pacectl approve"
       - alert: PaceForgedProofs
         expr: increase(pace_discovery_proofs_refused_forged_total[10m]) > 0
         labels: {severity: critical}
@@ -81,55 +90,6 @@ groups:
           remedy: "on that machine: pacectl status"
   - name: pace-node-provisioning
     rules:
-      - alert: PaceProvisioningPaused
-        expr: pace_condition{id="provisioning-paused"} == 1
-        for: 10m
-        labels: {severity: warning}
-        annotations:
-          summary: "The rollout on {{ $labels.instance }} is paused"
-          description: "Machines get no new configuration until it continues."
-          remedy: "pacectl rollout shows why; fix the cause, then run pacectl rollout resume"
-      - alert: PaceRolloutNeedsAttention
-        expr: pace_condition{id=~"rollout-stopped|configuration-failing"} == 1
-        for: 10m
-        labels: {severity: warning}
-        annotations:
-          summary: "The rollout on {{ $labels.instance }} needs attention"
-          description: "A change has stopped or cannot continue, or machines have failed, are unhealthy or are missing."
-          remedy: "pacectl rollout"
-      - alert: PaceProvisioningHelperMissing
-        expr: pace_condition{id="provisioning-helper-missing"} == 1
-        for: 10m
-        labels: {severity: warning}
-        annotations:
-          summary: "{{ $labels.instance }} has no working helper"
-          description: "This voter cannot provision machines as the leader."
-          remedy: "set the same --provision-helper on every voter"
-      - alert: PaceProvisioningFailing
-        expr: pace_condition{id="provisioning-failing"} == 1
-        for: 5m
-        labels: {severity: warning}
-        annotations:
-          summary: "Provisioning is failing"
-          description: "A machine failed three times in a row, or its retries have stopped."
-          remedy: "pacectl machines failed; pacectl show MACHINE; pacectl apply MACHINE"
-      - alert: PaceRenewalOverdue
-        expr: pace_provision_certificates{state="overdue"} > 0
-        for: 5m
-        labels: {severity: warning}
-        annotations:
-          summary: "Certificates are not renewed in time"
-          description: "The renewal is overdue on {{ $value }} online machines."
-          remedy: "pacectl status"
-      - alert: PaceCertificateExpired
-        # A machine that returns after a long time needs a moment to renew its certificate.
-        expr: pace_provision_certificate_expiry_timestamp_seconds > 0 < time()
-        for: 2m
-        labels: {severity: critical}
-        annotations:
-          summary: "An online machine uses an expired certificate"
-          description: "The first one expired on {{ $value | humanizeTimestamp }}."
-          remedy: "pacectl status"
       - alert: PaceHelperErrors
         expr: sum by (instance, reason) (increase(pace_provision_helper_errors_total[15m])) > 2
         labels: {severity: warning}

@@ -24,9 +24,6 @@ tests:
       - {series: 'pace_condition{instance="a",id="identity-cloned",severity="alert"}', values: '0x3 1x20'}
       - {series: 'pace_condition{instance="a",id="clock-skewed",severity="warning"}', values: '1x60'}
       - {series: 'pace_condition{instance="a",id="single-voter-fleet",severity="notice"}', values: '1x60'}
-      - {series: 'pace_condition{instance="a",id="provisioning-paused",severity="warning"}', values: '1x60'}
-      - {series: 'pace_condition{instance="b",id="provisioning-helper-missing",severity="warning"}', values: '1x60'}
-      - {series: 'pace_condition{instance="a",id="provisioning-failing",severity="warning"}', values: '0x10 1x50'}
     alert_rule_test:
       - {eval_time: 3m, alertname: PaceConditionAlert, exp_alerts: []}
       - eval_time: 8m
@@ -40,32 +37,6 @@ tests:
         exp_alerts:
           - exp_labels: {severity: warning, instance: a, id: clock-skewed}
             exp_annotations: {summary: "a reports clock-skewed", description: "See docs/conditions.md.", remedy: "on that machine: pacectl status"}
-      - {eval_time: 9m, alertname: PaceProvisioningPaused, exp_alerts: []}
-      - eval_time: 11m
-        alertname: PaceProvisioningPaused
-        exp_alerts:
-          - exp_labels: {severity: warning, instance: a, id: provisioning-paused}
-            exp_annotations:
-              summary: "The rollout on a is paused"
-              description: "Machines get no new configuration until it continues."
-              remedy: "pacectl rollout shows why; fix the cause, then run pacectl rollout resume"
-      - eval_time: 11m
-        alertname: PaceProvisioningHelperMissing
-        exp_alerts:
-          - exp_labels: {severity: warning, instance: b, id: provisioning-helper-missing}
-            exp_annotations:
-              summary: "b has no working helper"
-              description: "This voter cannot provision machines as the leader."
-              remedy: "set the same --provision-helper on every voter"
-      - {eval_time: 12m, alertname: PaceProvisioningFailing, exp_alerts: []}
-      - eval_time: 17m
-        alertname: PaceProvisioningFailing
-        exp_alerts:
-          - exp_labels: {severity: warning, instance: a, id: provisioning-failing}
-            exp_annotations:
-              summary: "Provisioning is failing"
-              description: "A machine failed three times in a row, or its retries have stopped."
-              remedy: "pacectl machines failed; pacectl show MACHINE; pacectl apply MACHINE"
   - name: nobody leads
     interval: 1m
     input_series:
@@ -78,28 +49,18 @@ tests:
         exp_alerts:
           - exp_labels: {severity: critical, job: pace-node}
             exp_annotations:
-              summary: "The fleet has no leader"
+              summary: "The fleet has no leader, or the leader is not scraped"
               description: "Nothing can change until most voters are back. Machines keep their configuration."
               remedy: "on a voter: pacectl status; if voters are lost for good, see docs/recovery.md"
       - {eval_time: 20m, alertname: PaceNobodyLeads, exp_alerts: []}
-  - name: enrollment and discovery
+  - name: discovery and learners
     interval: 1m
     input_series:
-      - {series: 'pace_enrollment_waiting{instance="a"}', values: '2x90'}
       - {series: 'pace_discovery_proofs_refused_forged_total{instance="a"}', values: '0x5 1x60'}
       - {series: 'pace_discovery_proofs_refused_revoked_key_total{instance="a"}', values: '0x5 1x60'}
       - {series: 'pace_follow_lag{instance="b"}', values: '0x5 3x60'}
       - {series: 'pace_leases_refused_total{instance="b"}', values: '0x5 1x60'}
     alert_rule_test:
-      - {eval_time: 59m, alertname: PaceEnrollmentWaiting, exp_alerts: []}
-      - eval_time: 61m
-        alertname: PaceEnrollmentWaiting
-        exp_alerts:
-          - exp_labels: {severity: info, instance: a}
-            exp_annotations:
-              summary: "Machines are waiting for approval on a"
-              description: "2 machines have asked to join. Compare their keys before you approve them."
-              remedy: "on a voter: pacectl approve"
       - {eval_time: 5m, alertname: PaceForgedProofs, exp_alerts: []}
       - eval_time: 7m
         alertname: PaceForgedProofs
@@ -178,28 +139,41 @@ tests:
               summary: "The queue on a is falling behind"
               description: "The oldest entry has waited 1m 40s. Entries expire after two intervals."
               remedy: "raise --provision-workers, or speed up the helper"
-  - name: certificates
+  - name: the leader's problems alert once
     interval: 1m
     input_series:
-      - {series: 'pace_provision_certificates{instance="a",state="overdue"}', values: '0x5 2x60'}
-      - {series: 'pace_provision_certificate_expiry_timestamp_seconds{instance="a"}', values: '1200x60'}
-      - {series: 'pace_provision_certificate_expiry_timestamp_seconds{instance="b"}', values: '0x60'}
+      - {series: 'pace_consensus_is_leader{instance="a"}', values: '1x60'}
+      - {series: 'pace_condition{instance="a",id="identity-cloned",severity="alert"}', values: '1x60'}
+      - {series: 'pace_problem{instance="a",id="identity-cloned",level="critical"}', values: '1x60'}
+      - {series: 'pace_problem{instance="a",id="voter-offline",level="warning"}', values: '1x20 0x40'}
     alert_rule_test:
-      - {eval_time: 5m, alertname: PaceRenewalOverdue, exp_alerts: []}
-      - eval_time: 15m
-        alertname: PaceRenewalOverdue
+      - {eval_time: 5m, alertname: PaceConditionAlert, exp_alerts: []}
+      - eval_time: 5m
+        alertname: PaceFleetCritical
         exp_alerts:
-          - exp_labels: {severity: warning, instance: a, state: overdue}
+          - exp_labels: {severity: critical, level: critical, instance: a, id: identity-cloned}
             exp_annotations:
-              summary: "Certificates are not renewed in time"
-              description: "The renewal is overdue on 2 online machines."
-              remedy: "pacectl status"
-      - {eval_time: 19m, alertname: PaceCertificateExpired, exp_alerts: []}
-      - eval_time: 25m
-        alertname: PaceCertificateExpired
+              summary: "The fleet has a problem: identity-cloned"
+              description: "See docs/conditions.md."
+              remedy: "on a: pacectl status"
+      - {eval_time: 9m, alertname: PaceFleetWarning, exp_alerts: []}
+      - eval_time: 11m
+        alertname: PaceFleetWarning
         exp_alerts:
-          - exp_labels: {severity: critical, instance: a}
+          - exp_labels: {severity: warning, level: warning, instance: a, id: voter-offline}
             exp_annotations:
-              summary: "An online machine uses an expired certificate"
-              description: "The first one expired on 1970-01-01 00:20:00 +0000 UTC."
-              remedy: "pacectl status"
+              summary: "The fleet has a warning: voter-offline"
+              description: "See docs/conditions.md."
+              remedy: "on a: pacectl status"
+      - {eval_time: 22m, alertname: PaceFleetWarning, exp_alerts: []}
+  - name: the list of targets is empty
+    interval: 1m
+    alert_rule_test:
+      - eval_time: 5m
+        alertname: PaceNobodyLeads
+        exp_alerts:
+          - exp_labels: {severity: critical, job: pace-node}
+            exp_annotations:
+              summary: "The fleet has no leader, or the leader is not scraped"
+              description: "Nothing can change until most voters are back. Machines keep their configuration."
+              remedy: "on a voter: pacectl status; if voters are lost for good, see docs/recovery.md"
