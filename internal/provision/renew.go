@@ -80,8 +80,8 @@ func (l *leader) measureCertificates(out *metrics.Snapshot) {
 	counts := map[planner.CertificateState]float64{}
 	var firstEnd int64
 
-	for m := range view.Members() {
-		inUse := view.CertificateInUse(&m)
+	for m := range view.ReadMembers() {
+		inUse := view.CertificateInUse(m)
 		if !inUse.Exists() || !l.node.Connected(m.ID) {
 			continue
 		}
