@@ -90,7 +90,9 @@ var (
 )
 
 // words lists the identifiers that are not series.
-var words = []string{"sum", "max", "rate", "increase", "by", "on", "and", "or", "unless", "absent", "histogram_quantile"}
+var words = []string{
+	"sum", "max", "rate", "increase", "by", "on", "and", "or", "unless", "absent", "histogram_quantile",
+}
 
 // Every series, label and value in the rules and the dashboard must exist.
 func TestEveryNamedSeriesExists(t *testing.T) {

@@ -15,7 +15,8 @@ func TestStatusWarnsBeforeTheInviteOfAnImageEnds(t *testing.T) {
 	sim.Run(t, func(s *sim.Sim) {
 		const week = 7 * 24 * 60 * 60
 		leader := s.Founder()
-		inv, err := invite.Parse(sim.Ask(leader, api.CreateInvite, api.InviteRequest{Seconds: week + 60, Uses: 9}).Invite)
+		request := api.InviteRequest{Seconds: week + 60, Uses: 9}
+		inv, err := invite.Parse(sim.Ask(leader, api.CreateInvite, request).Invite)
 		s.Must(err)
 		learner := s.Start(invited(inv))
 		s.Soon(learner.Follows(leader))
