@@ -20,6 +20,7 @@ import (
 	"pace-node/internal/cli/session"
 	"pace-node/internal/cli/sshconfig"
 	"pace-node/internal/cli/ui"
+	"pace-node/internal/fleet"
 	"pace-node/internal/util/slicesx"
 )
 
@@ -170,8 +171,8 @@ func scrapeAddress(m session.Member) string {
 	return host
 }
 
-// withScrapeAddress leaves out the members at whose address another machine may answer, as behind NAT.
-// Only an online machine's observed address counts, so neither a dead machine nor a claim takes a voter off the list.
+// withScrapeAddress leaves out the learners at whose address another online machine may answer, as behind NAT.
+// A voter stays even if a container on it is a machine too, because the leader exports the fleet's verdict.
 func withScrapeAddress(out *ui.Console, f *session.Fleet, members, all []session.Member) []session.Member {
 	users := map[string][]string{} // the ids of the online machines at each address
 	for _, m := range all {
@@ -185,7 +186,7 @@ func withScrapeAddress(out *ui.Console, f *session.Fleet, members, all []session
 		switch address := scrapeAddress(m); {
 		case !isPlainAddress(address):
 			out.Note("%s is left out, because it has no usable address", f.Name(m))
-		case slices.ContainsFunc(users[address], isAnother):
+		case m.Role == fleet.RoleLearner && slices.ContainsFunc(users[address], isAnother):
 			out.Note("%s is left out, because another machine connects from %s", f.Name(m), address)
 		default:
 			return true

@@ -102,8 +102,15 @@ func targets(s *sim.Sim, voter *sim.Machine) map[string]string {
 func TestNoFailureAndNoClaimHidesAVoterFromPrometheus(t *testing.T) {
 	sim.Run(t, func(s *sim.Sim) {
 		a, b, c := s.ThreeVoters()
-		a.AddLearner(func(config *node.Config) { config.Settings.Advertise = b.Addr.String() }).Stop()
+		lab := a.AddLearner(func(config *node.Config) { config.Settings.Advertise = b.Addr.String() })
+		lab.Stop()
 		want := map[string]string{a.Name: a.Addr.String(), b.Name: b.Addr.String(), c.Name: c.Addr.String()}
+
+		container := a.Connect(lab.PrivateKey(), b.Addr)
+		announcement := wire.Announce{Name: lab.Name, Format: a.Entry(lab).Format, Endpoints: sim.Endpoints(b.Addr)}
+		s.Must(container.Call(wire.MethodAnnounce, sim.JSON(announcement)))
+		s.Now(a.Sees(lab))
+		s.Equal(targets(s, b), want)
 
 		a.Crash()
 		leader := s.Leader(b, c)
