@@ -51,8 +51,8 @@ func (i Invite) ID() string { return i.Hash[:min(8, len(i.Hash))] }
 // Active reports whether the invite is neither revoked nor expired at now (Unix seconds). It may be used up.
 func (i Invite) Active(now int64) bool { return !i.Revoked && now < i.Expires }
 
-// Ended returns "has expired" or "is used up", or "" if neither is true at now (Unix seconds).
-func (i Invite) Ended(now int64) string {
+// WhyEnded returns "has expired" or "is used up", or "" if neither is true at now (Unix seconds).
+func (i Invite) WhyEnded(now int64) string {
 	switch {
 	case now >= i.Expires:
 		return "has expired"
@@ -74,8 +74,8 @@ func (v *View) InviteWarning(i Invite, now int64) string {
 	switch {
 	case i.Revoked || !isForImage:
 		return ""
-	case i.Ended(now) != "":
-		return i.Ended(now)
+	case i.WhyEnded(now) != "":
+		return i.WhyEnded(now)
 	case len(i.Voters) > 0 && len(v.InviteVoters(i)) == 0:
 		return "names no machine that is still a voter"
 	case i.Expires-now <= week:
@@ -194,8 +194,8 @@ func applyUseInvite(ch *change, c *Command) *refusal {
 		return refuse(hintNewInvite, "the fleet does not know this invite")
 	case ch.data.Invites[at].Revoked:
 		return refuse(hintNewInvite, "the invite was revoked")
-	case ch.data.Invites[at].Ended(c.At) != "":
-		return refuse(hintNewInvite, "the invite %s", ch.data.Invites[at].Ended(c.At))
+	case ch.data.Invites[at].WhyEnded(c.At) != "":
+		return refuse(hintNewInvite, "the invite %s", ch.data.Invites[at].WhyEnded(c.At))
 	}
 
 	id := ch.data.Invites[at].ID()

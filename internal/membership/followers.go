@@ -29,14 +29,15 @@ func (m *Manager) NoteAnnounced(s *transport.Session) {
 func (m *Manager) ignoresThisLeader(s *transport.Session) bool {
 	hello, _, _ := s.Hello()
 	status := m.Status()
-	// A new member has dialed in, and its Hello is from before its approval. So only a dialed machine has left.
+	// A Hello that names another fleet shows that the machine has left, but only if this leader has dialed.
+	// A new member keeps the session of its join request, whose Hello still names its former fleet.
 	hasLeft := !s.Inbound() && hello.FleetID != "" && hello.FleetID != status.FleetID
-	return (hasLeft || m.isUnknownTo(s)) && status.leadsLearner(s.Peer())
+	return (hasLeft || m.peerLacksThisVoter(s)) && status.leadsLearner(s.Peer())
 }
 
-// isUnknownTo reports whether the other end of a session does not know this machine as a voter.
+// peerLacksThisVoter reports whether the other end of a session does not know this machine as a voter.
 // It leaves out a machine that has not followed a recovery, which StaleEpoch reports.
-func (m *Manager) isUnknownTo(s *transport.Session) bool {
+func (m *Manager) peerLacksThisVoter(s *transport.Session) bool {
 	hello, _, _ := s.Hello()
 	if !hello.NotMyVoter || m.checkHello(s) != nil {
 		return false
@@ -57,7 +58,7 @@ func (status *Status) leadsLearner(key identity.PublicKey) bool {
 func (m *Manager) noteNotFollowing(sessions []*transport.Session) {
 	since := map[identity.PublicKey]time.Time{}
 	for _, s := range sessions {
-		if m.isUnknownTo(s) && m.Status().leadsLearner(s.Peer()) {
+		if m.peerLacksThisVoter(s) && m.Status().leadsLearner(s.Peer()) {
 			since[s.Peer()] = time.Now()
 		}
 	}

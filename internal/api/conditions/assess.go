@@ -280,8 +280,9 @@ func (a *assessment) addEndingInvites() {
 	for _, invite := range a.EndingInvites[:min(len(a.EndingInvites), maxNamed)] {
 		a.add(api.Problem{
 			ID: InviteEnding, Level: api.Warning, Remedy: "pacectl invite --for=DURATION --uses=N",
-			Detail: fmt.Sprintf("The invite %[1]s %[2]s. If more machines will join, give them a new one. "+
-				"Then run: pacectl invite revoke %[1]s", display.Argument(invite.ID), display.Sentence(invite.Why)),
+			Detail: fmt.Sprintf("The invite %[1]s %[2]s. To end this warning, run: pacectl invite revoke %[1]s. "+
+				"If more of your machines will join, first give them a new invite",
+				display.Argument(invite.ID), display.Sentence(invite.Why)),
 		})
 	}
 }

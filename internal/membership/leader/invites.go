@@ -185,7 +185,7 @@ func (s *Service) UseInvite(ctx context.Context, from api.Sender, r api.InviteUs
 // hasEnded reports whether the invite with this hash has expired or is used up, and is not revoked.
 func hasEnded(v *fleet.View, hash string, now int64) bool {
 	return slices.ContainsFunc(v.Invites(), func(i fleet.Invite) bool {
-		return i.Hash == hash && !i.Revoked && i.Ended(now) != ""
+		return i.Hash == hash && !i.Revoked && i.WhyEnded(now) != ""
 	})
 }
 
@@ -203,7 +203,7 @@ func (t *Term) EndingInvites() (ending []api.EndingInvite) {
 	for _, inv := range view.Invites() {
 		why := view.InviteWarning(inv, now)
 		if !inv.Revoked && t.isStillTried(inv) {
-			why = inv.Ended(now) + ", and a machine tries to join with it"
+			why = inv.WhyEnded(now) + ", and a machine tries to join with it"
 		}
 		if why != "" {
 			ending = append(ending, api.EndingInvite{ID: inv.ID(), Why: why})
