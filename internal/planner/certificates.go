@@ -107,7 +107,7 @@ func (p *Plan) considerRenewal(m *machine) {
 		p.Ask = append(p.Ask, m.ID)
 	case renewal.status == queued && p.waitOf(&renewal).reason == noWait:
 		m.renewsWith = renewal.push
-		p.consider(&renewal)
+		p.consider(new(renewal)) // The gate keeps this pointer, so only a renewal that starts is allocated.
 	}
 }
 

@@ -93,7 +93,8 @@ func TestStatusNamesTheChangeThatARenewalNeeds(t *testing.T) {
 		"a push that it has begun": {"push role=web all", "#2"},
 	} {
 		t.Run(name, func(t *testing.T) {
-			w := newWorld(certified + c.commands + "; run; days 25; run")
+			w := newWorld(certified)
+			w.starts(t, c.commands+"; run; days 25; run")
 			certificate := w.plan.CertificateOf(new(w.member(w.host("w1"))))
 			want(t, certificate.State, planner.CertificateOverdue)
 			want(t, strings.Contains(certificate.Why, c.change), true)
