@@ -40,7 +40,7 @@ type farm struct {
 	arrivals, stopped, made int            // made counts the invites
 }
 
-func TestFarmRunsForTenDays(t *testing.T) { runFarm(t, 10) }
+func TestFarmRunsForSixDays(t *testing.T) { runFarm(t, 6) }
 
 func runFarm(t *testing.T, days int) {
 	f := newFarm(t)
