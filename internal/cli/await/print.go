@@ -270,5 +270,8 @@ func Describe(c planner.Verdict) string {
 			counts = append(counts, fmt.Sprint(machines, " ", row.outcome))
 		}
 	}
+	if len(counts) == 0 { // Only a machine that has yet to join would lack it.
+		return fmt.Sprintf("%s (%s)", c.Change, c.Progress)
+	}
 	return fmt.Sprintf("%s (%s): %s", c.Change, c.Progress, strings.Join(counts, ", "))
 }

@@ -98,14 +98,18 @@ func unmatched(leaving, remaining []*fleet.Member) (ids []string) {
 	return ids
 }
 
-// standsIn reports whether other has all that makes m's group. A database that also gets cache=yes is still a database.
+// standsIn reports whether other is in m's group, or is m itself with further labels.
+// A database that also gets cache=yes is still a database.
 func standsIn(other, m *fleet.Member) bool {
+	if other.ID != m.ID {
+		return other.Group() == m.Group()
+	}
 	for key, value := range m.Labels {
 		if fleet.DecidesGroup(key, value) && other.Labels[key] != value {
 			return false
 		}
 	}
-	return other.Platform == m.Platform && other.Distribution == m.Distribution
+	return true
 }
 
 // DroppedStages returns a sentence for each push whose machines would no longer wait for one of its stages,

@@ -95,24 +95,16 @@ func (s *Service) Remove(ctx context.Context, from api.Sender, r api.MachineRef)
 }
 
 // RemoveLearners removes learners in one commit, because every machine saves its state after each such commit.
-// A machine that is gone already is no error: its own teardown may run at the same time as a clean-up.
 func (s *Service) RemoveLearners(ctx context.Context, from api.Sender, r api.MachineRefs) (api.Done, error) {
 	return s.change(ctx, func(ctx context.Context, t *Term) (string, error) {
 		v := t.manager.View()
-		var ids, lines []string
+		var lines []string
 		for _, id := range r.IDs {
-			if m, isMember := v.Member(id); isMember {
-				ids = append(ids, id)
-				lines = append(lines, v.NameOf(id)+" is removed, and its key is revoked: "+m.Key.String())
-			} else {
-				lines = append(lines, v.LastNameOf(id)+" has just left, or was removed by somebody else.")
-			}
+			m, _ := v.Member(id) // The command is refused if a machine has left meanwhile.
+			lines = append(lines, v.NameOf(id)+" is removed, and its key is revoked: "+m.Key.String())
 		}
 
-		var err error
-		if len(ids) > 0 {
-			_, err = t.manager.Propose(ctx, v.RemoveLearners(ids, from.Key.String(), time.Now().Unix()))
-		}
+		_, err := t.manager.Propose(ctx, v.RemoveLearners(r.IDs, from.Key.String(), time.Now().Unix()))
 		return strings.Join(lines, "\n"), err
 	})
 }

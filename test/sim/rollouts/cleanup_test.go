@@ -62,6 +62,7 @@ func TestCleanUpKeepsOneMachineOfAnEarlyGroup(t *testing.T) {
 		voter, first, second := s.hosts[0], s.hosts[1], s.hosts[2]
 		s.assign(first, "test")
 		s.assign(second, "test")
+		s.label(s.key, 0, s.hosts[3].Name, "role=test", "cache=yes") // It is in another group of that stage.
 		s.wantExit(s.startPush(v1, "--order=role=test"), 0)
 		first.Stop()
 		s.switchOff(second)
@@ -70,6 +71,14 @@ func TestCleanUpKeepsOneMachineOfAnEarlyGroup(t *testing.T) {
 		s.Equal(voter.View().Len(), len(s.hosts)-1)
 		s.wantExit(s.pacectl("remove", "--offline-for=1m", "--yes"), 0)
 		s.Equal(voter.View().Len(), len(s.hosts)-1)
+	})
+}
+
+func TestRemovalFailsIfTheMachineLeavesFirst(t *testing.T) {
+	run(t, 1, 1, func(s *site) {
+		learner := s.hosts[1]
+		leave := func() { s.Must(learner.Leave()) } // Its key can then no longer be revoked.
+		s.wantExit(s.confirmAfter(leave, learner.Name, "remove", learner.Name), config.ExitRefused)
 	})
 }
 
