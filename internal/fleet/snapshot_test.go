@@ -127,7 +127,7 @@ func TestLargestSnapshotFits(t *testing.T) {
 	digest, origin := escaped(maxDigest), escaped(terms.MaxOrigin)
 	push := Push{
 		Bundle{math.MinInt64, digest, math.MinInt64, math.MinInt64, math.MinInt64},
-		Policy{escaped(maxDetail), math.MinInt64, MaxRecordedFailures, math.MaxInt, true, order},
+		Policy{escaped(maxDetail), math.MinInt64, MaxRecordedFailures, math.MaxInt, true, order, math.MinInt64},
 		selector, digest,
 		Origin{Author: origin, Commit: origin, Tree: origin, Message: origin, Uncommitted: true, Restores: math.MinInt},
 		digest, false, false, true,
