@@ -91,9 +91,9 @@ function Changes() {
             <b class="name">{change.change}</b>:{' '}
             <span class={progressColours[change.progress]}>{change.progress}</span>,{' '}
             {count(lacking(change), 'machine')} to go{change.why ? `: ${sentence(change.why)}` : '.'}
-            {change.stage && ` ${describeStage(change.stage)}`}
             {change.also && ` The same stop holds back ${change.also.join(', ')}.`}
           </Reason>
+          {change.stage && <Reason>{describeStage(change.stage)}</Reason>}
           {change.why && change.progress !== 'paused' && <Skip command={change.stage?.skip} />}
         </div>
       ))}

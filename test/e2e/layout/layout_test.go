@@ -60,6 +60,22 @@ func TestPageShowsTheCertificateThatExpiresFirst(t *testing.T) {
 	b.Shows("#queue .bad", "2001")
 }
 
+func TestPageNamesTheGroupThatAChangeWaitsFor(t *testing.T) {
+	t.Parallel()
+	f, host := newExampleFleet(), lab.NewHost(t)
+	stage := &planner.Stage{
+		Number: 1, Count: 2, Machines: "env=staging", Next: "all others", WaitsFor: "build-3",
+		Group: "debian/amd64 env=staging role=db", Skip: "pacectl rollout resume 42 --skip=env=staging",
+	}
+	f.fleet.Rollout.Changes[0].Stage = stage
+	host.Serve("127.0.0.1:6690", f.page())
+
+	b := browser.New(t, host)
+	b.Open(pageAddress)
+	b.Shows("#changes", stage.Group, stage.Skip)
+	b.Fits("a change that waits for a stage")
+}
+
 func TestPageActsOnlyWhenThePersonDoes(t *testing.T) {
 	t.Parallel()
 	f, host := newExampleFleet(), lab.NewHost(t)
