@@ -54,24 +54,31 @@ type UnprovenGroup struct {
 // Reach returns the first stage in which c does not work and which c may not skip, or else the last stage.
 // c may go to that stage, and no further. groups says where in that stage c does not work, unless it has no machine.
 func (s *Stages) Reach(c Change) (stage int, groups []UnprovenGroup) {
-	// An empty stage has tested nothing. But a label must be able to fill that stage.
-	needsMachine := c.Kind == OfPush || c.Kind == OfSecret
-
 	for stage := range s.order {
 		if s.view.Rollout().Skipped(c, s.order[stage]) {
 			continue
 		}
 		groups := s.unprovenGroups(c, stage)
-		if len(groups) > 0 || (needsMachine && len(s.members[stage]) == 0) {
+		if len(groups) > 0 || s.isEmptyFor(c, stage) {
 			return stage, groups
 		}
 	}
 	return len(s.order), nil
 }
 
+// isEmptyFor reports whether c must wait because a stage has no machine that could test anything.
+// Only pushes and secrets wait, because a label must be able to fill that stage.
+func (s *Stages) isEmptyFor(c Change, stage int) bool {
+	if c.Kind == OfSecret {
+		hasPush := func(m grouped) bool { return s.view.Rollout().NewestFor(m.Member) != nil }
+		return !slices.ContainsFunc(s.members[stage], hasPush)
+	}
+	return c.Kind == OfPush && len(s.members[stage]) == 0
+}
+
 // unprovenGroups returns the groups of a stage that c is for, and in which it does not work, sorted by name.
 func (s *Stages) unprovenGroups(c Change, stage int) (groups []UnprovenGroup) {
-	lead := map[string]int{} // by group: the healthy machines with c, less the unhealthy ones
+	majority := map[string]int{} // by group: the healthy machines with c, less the unhealthy ones
 	awaited := map[string][]*Member{}
 	for _, candidate := range s.candidates(c, stage) {
 		m, group := candidate.Member, candidate.group
@@ -80,17 +87,17 @@ func (s *Stages) unprovenGroups(c Change, stage int) (groups []UnprovenGroup) {
 
 		switch {
 		case runs && isHealthy && m.Deployment.hasRunIn(group):
-			lead[group]++
+			majority[group]++
 		case s.isFor(c, m, stage):
 			awaited[group] = append(awaited[group], m)
 			if runs && !isHealthy {
-				lead[group]--
+				majority[group]--
 			}
 		}
 	}
 
 	for _, group := range slices.Sorted(maps.Keys(awaited)) {
-		if lead[group] <= 0 {
+		if majority[group] <= 0 {
 			groups = append(groups, UnprovenGroup{Name: group, Awaited: awaited[group]})
 		}
 	}
@@ -153,14 +160,15 @@ func (s *Stages) isFor(c Change, m *Member, stage int) bool {
 }
 
 // Runs reports whether m's last success had all that c brings. m may be unhealthy.
-// Unlike Has, it accepts another push with the same files, and any removal or request that m does not lack.
+// Unlike Has, it accepts another push with the same files, and any removal that m does not lack.
 func (v *View) Runs(m *Member, c Change) bool {
 	deployment := &m.Deployment
 	switch {
 	case c.Kind == OfPush:
 		push := v.Rollout().Push(int(c.Number))
 		return push != nil && deployment.FilesPush == push.FilesPush
-	case c.Kind == OfSecret, c.setsLabel():
+	case c.Kind == OfUpgrade && m.Version == c.Value: // It runs that version, however it got it.
+	case c.Kind == OfSecret, c.Kind == OfApply, c.Kind == OfUpgrade, c.setsLabel():
 		return v.Has(m, c)
 	}
 	return deployment.Push != 0 && !slices.Contains(deployment.Pending, c)
@@ -239,6 +247,9 @@ func (v *View) pushesBefore(next *Push) []Push {
 	for i, push := range pushes {
 		if replacedFiles[push.FilesPush] && len(push.Order) > 0 {
 			pushes[i].Passed, _ = v.Stages(push.Order).Reach(PushChange(push.Number))
+		}
+		if next.Origin.Restores != 0 { // A rollback passes nothing, because its reason may be a bug that check misses.
+			pushes[i].Passed = min(pushes[i].Passed, push.Passed)
 		}
 	}
 	return pushes

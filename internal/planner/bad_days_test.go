@@ -1,6 +1,10 @@
 package planner_test
 
-import "testing"
+import (
+	"testing"
+
+	"pace-node/internal/fleet"
+)
 
 // These sequences show that nothing skips a stage as a side effect. servers_test.go has their fleets.
 
@@ -36,6 +40,12 @@ func TestProductionGetsOnlyWhatWorksInStaging(t *testing.T) {
 		}},
 		"a fix for a sick staging passes nothing": {servers + beforeTheNight, []step{
 			{"drift stage1; run; resume; push env=staging ok; back env=prod; run", "stage1"},
+		}},
+		"nor does a rollback of staging": {servers + beforeTheNight, []step{
+			{"repush env=staging 2 restores=1; run; back env=prod; run", "stage1"},
+		}},
+		"an apply command needs a machine that ran it": {moreServers + "label s2 x=1; label web1 x=1; run", []step{
+			{"away s2; apply x=1; run", ""},
 		}},
 		"a renewal does not hide a failing check": {"helper all;" + servers + beforeTheNight +
 			"drift stage1; run; renew stage1; run", []step{
@@ -159,4 +169,14 @@ func TestSkipCoversOneChangeAndOneStage(t *testing.T) {
 			{"secret a all ok; run; skip secret:a; run", production},
 		}},
 	})
+}
+
+func TestStageWithoutAPushPassesNoSecret(t *testing.T) {
+	view := newWorld(newServers + "order env=staging; push env=prod ok; secret a all ok").state.View()
+	secret, _ := view.Secret("a")
+	stages := view.Stages(view.Rollout().Newest().Order)
+	for c, last := range map[fleet.Change]int{secret.Change(): 0, fleet.PushChange(1): 1} {
+		stage, _ := stages.Reach(c)
+		want(t, stage, last)
+	}
 }

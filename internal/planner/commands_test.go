@@ -38,7 +38,7 @@ import (
 //	elect    restart    recover                    a new leader; one that also reads a snapshot; after a recovery
 //
 // The options of a push are large, reboot, repair, limited, canary=WHO, batch=N, failures=N, soak=MINUTES and
-// timeout=MINUTES.
+// timeout=MINUTES. restores=N makes it a rollback.
 //
 // These troubles take WHO, and last until "back WHO":
 //
@@ -380,6 +380,8 @@ func setOption(push *fleet.Push, option string) {
 	switch name {
 	case "repair":
 		push.Repair = true
+	case "restores":
+		push.Origin.Restores = number
 	case "limited":
 		push.Limited, push.Signer = true, "ci"
 	case "canary":

@@ -86,7 +86,8 @@ func (w *world) checkOrder(h *host, attempt fleet.Attempt) {
 	for _, other := range w.hosts {
 		theirs := w.member(other).Deployment
 		sameTier := other.labels["role"] == h.labels["role"] && other.labels["env"] == h.labels["env"]
-		if sameTier && w.newestFor(other) == push {
+		// If h keeps an older push, all of its group counts. That push may be nobody's newest.
+		if sameTier && (w.newestFor(other) == push || push != w.newestFor(h)) {
 			tierSize++
 			if other.kind() == h.kind() {
 				groupSize++

@@ -155,7 +155,8 @@ func (p *Plan) findBehind(b *barrier) finding {
 	case m == nil:
 		waiting.weight = forStage
 		waiting.explain = func() explanation {
-			return explanation{why: "the earlier stage " + stage + " has no machine", remedy: "pacectl machines"}
+			why := "the earlier stage " + stage + " has no machine that could try it"
+			return explanation{why: why, remedy: "pacectl machines"}
 		}
 		return waiting
 	case m.outlook() == hasStarted, p.facts.Settling:

@@ -70,9 +70,9 @@ func (w *world) pushOf(c change) *push {
 }
 
 // leavesTrace reports whether one can tell from a machine that it has had c.
-func (c change) leavesTrace() bool {
-	return !c.isRemoval() && !c.isUpgrade() && !strings.HasPrefix(c.name, "apply:")
-}
+func (c change) leavesTrace() bool { return !c.isRemoval() && !c.isRequest() }
+
+func (c change) isRequest() bool { return c.isUpgrade() || strings.HasPrefix(c.name, "apply:") }
 
 // runs reports whether h's last success had c, or the same files.
 func (w *world) runs(h *host, c change) bool {
@@ -81,10 +81,10 @@ func (w *world) runs(h *host, c change) bool {
 		return false
 	case c.isPush():
 		return last.push.files == w.pushOf(c).files
-	case w.wanted(h).has(c):
+	case w.wanted(h).has(c), c.isRequest():
 		return last.has(c)
 	}
-	return !c.leavesTrace()
+	return c.isRemoval()
 }
 
 // testimony is what one host shows about a change.
@@ -118,12 +118,14 @@ func (w *world) bestCase(h *host, at passage) testimony {
 func (w *world) worstCase(h *host, at passage) testimony {
 	c := at.change
 	t := testimony{isFor: w.wanted(h).has(c) || (c.isPush() && h.matches(w.pushOf(c).only))}
+	t.isFor = t.isFor || (c.isRequest() && w.runs(h, c))
 	mayHaveMoved := h.last != h.good && slices.ContainsFunc(w.lacks(h), change.isLabel)
 
 	switch {
 	case !w.runs(h, c):
 	case h.saidUnhealthy, h.unreverted, h.wasRerun, h.failed && h.drifted:
 		t.vote = -1
+	case c.isRequest(): // Its next attempt erases the proof.
 	case h.reported().kind == h.kind() && !mayHaveMoved:
 		t.vote = 1
 	}
@@ -315,7 +317,12 @@ func (w *world) checkSkipsEndWaits() {
 		w.play("run")
 	}
 
-	if slices.ContainsFunc(w.hosts, (*host).isHanging) { // The status shows a script at work, and no delay.
+	// A script at work is no delay. And if a later stage's canary goes first, the advice is about that canary.
+	waitsForLaterCanary := func(h *host) bool {
+		canary := w.host(w.plan.Behind(h.id))
+		return canary != nil && w.stagesAfter(canary) < w.stagesAfter(h)
+	}
+	if slices.ContainsFunc(w.hosts, (*host).isHanging) || slices.ContainsFunc(w.hosts, waitsForLaterCanary) {
 		return
 	}
 	for _, h := range w.hosts {
