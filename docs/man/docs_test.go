@@ -9,9 +9,9 @@ import (
 	"pace-node/internal/cli"
 )
 
-// TestDocsCommands checks that docs/commands.md is current. make docs writes it.
+// TestDocsCommands checks that docs/reference/commands.md is current. make docs writes it.
 func TestDocsCommands(t *testing.T) {
-	const path = "../commands.md"
+	const path = "../reference/commands.md"
 	want := reference()
 	if os.Getenv("PACE_WRITE_DOCS") != "" {
 		if err := os.WriteFile(path, []byte(want), 0o644); err != nil {
@@ -19,7 +19,7 @@ func TestDocsCommands(t *testing.T) {
 		}
 	}
 	if got, _ := os.ReadFile(path); string(got) != want {
-		t.Error("docs/commands.md is out of date: run make docs")
+		t.Error("docs/reference/commands.md is out of date: run make docs")
 	}
 }
 

@@ -1,5 +1,5 @@
 // Command man prints a manual page, or a shell's completions for pacectl. The package builders run it.
-// Its test writes the text of the manual pages to docs/commands.md.
+// Its test writes the text of the manual pages to docs/reference/commands.md.
 package main
 
 import (

@@ -47,11 +47,7 @@ func TestCommandsInDocsExist(t *testing.T) {
 	if err := config.Help(&nodeHelp); err != nil {
 		t.Fatal(err)
 	}
-	folders := []string{
-		".", "docs", "docs/bundles", "docs/design", "docs/install", "docs/examples", "docs/recipes",
-		"packaging/monitoring",
-	}
-	for _, folder := range folders {
+	for _, folder := range []string{".", "docs", "docs/*", "packaging/monitoring"} {
 		pages, _ := filepath.Glob(filepath.Join("../..", folder, "*.md"))
 		if len(pages) == 0 {
 			t.Errorf("no pages in %s", folder)

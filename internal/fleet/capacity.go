@@ -6,7 +6,7 @@ import (
 )
 
 // This file measures the lists that refuse new entries at their limit. The other lists drop their oldest entries.
-// docs/limits.md has all of them.
+// docs/reference/limits.md has all of them.
 
 // Usage says how full one list is.
 type Usage struct {

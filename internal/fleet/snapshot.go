@@ -15,7 +15,8 @@ import (
 	"pace-node/internal/format/wire"
 )
 
-// A snapshot is the encoded state: a header, one line of JSON, and the members. docs/protocol.md has the details.
+// A snapshot is the encoded state: a header, one line of JSON, and the members.
+// docs/reference/protocol.md has the details.
 //
 // Learners hold only the shared part of the state. Likewise, each member is encoded as two strings: its shared fields,
 // which every machine holds, and its private fields, which learners do not hold of each other.
@@ -204,7 +205,7 @@ func (v *View) decodeMembers(data []byte) (err error) {
 
 // Digest returns a hash of the shared part, which is equal on voters and learners at the same revision.
 // A learner that resumes following a voter compares the two digests, to find out whether its copy has diverged.
-// docs/protocol.md lists the fields that the digest covers.
+// docs/reference/protocol.md lists the fields that the digest covers.
 //
 // Digest visits every member, so do not call it after each change.
 func (v *View) Digest() [sha256.Size]byte {

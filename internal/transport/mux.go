@@ -16,7 +16,7 @@ import (
 // Flow control keeps a slow reader from blocking other streams. A sender may have at most streamWindow unread bytes on
 // a stream. Each time the receiver has read creditStep bytes, it sends a frameCredit, which allows that many more.
 
-// frameKind is the first byte of a frame. docs/protocol.md has the format.
+// frameKind is the first byte of a frame. docs/reference/protocol.md has the format.
 type frameKind byte
 
 const (

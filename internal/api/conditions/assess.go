@@ -16,7 +16,7 @@ import (
 	"pace-node/internal/util/suggest"
 )
 
-// The kinds of problem that are not health checks. docs/conditions.md explains each one.
+// The kinds of problem that are not health checks. docs/reference/health-checks.md explains each one.
 var (
 	NotJoined       = declareProblem("not-joined")
 	NoLeader        = declareProblem("no-leader")

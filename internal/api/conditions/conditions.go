@@ -10,7 +10,7 @@ import (
 )
 
 // The conditions that a node can raise, each with its id, its severity and the command that usually helps.
-// The command is "" if there is no usual fix. docs/conditions.md explains each condition.
+// The command is "" if there is no usual fix. docs/reference/health-checks.md explains each condition.
 //
 // To pin a fleet is to name it with --fleet-id, so that the machine joins no other fleet. PinDisagrees means that
 // the machine is in a fleet that its pin does not allow.

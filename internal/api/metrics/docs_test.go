@@ -8,9 +8,9 @@ import (
 	"testing"
 )
 
-// TestDocsMetrics checks that docs/metrics.md is current. make docs writes it.
+// TestDocsMetrics checks that docs/reference/metrics.md is current. make docs writes it.
 func TestDocsMetrics(t *testing.T) {
-	const path = "../../../docs/metrics.md"
+	const path = "../../../docs/reference/metrics.md"
 	if os.Getenv("PACE_WRITE_DOCS") != "" {
 		must(t, os.WriteFile(path, []byte(metricsMarkdown()), 0o644))
 	}

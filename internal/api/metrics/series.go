@@ -181,10 +181,10 @@ var (
 )
 
 // raised has one series for each health check, which the code calls a condition. A failing health check is "raised".
-var raised = gauge("pace_condition", "1 while the health check fails. See docs/conditions.md.")
+var raised = gauge("pace_condition", "1 while the health check fails. See docs/reference/health-checks.md.")
 
 var problem = gauge("pace_problem",
-	"1 while pacectl status --check reports the problem. See docs/conditions.md. Only on the leader.")
+	"1 while pacectl status --check reports the problem. See docs/reference/health-checks.md. Only on the leader.")
 
 // Problem returns the series for a problem of the fleet's verdict.
 func Problem(p api.Problem) Gauge { return Gauge(problem.with(p.ID, string(p.Level))) }

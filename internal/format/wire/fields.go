@@ -30,7 +30,7 @@ func AppendField(dst, field []byte) []byte {
 // AppendText appends a string as a field.
 func AppendText(dst []byte, s string) []byte { return AppendField(dst, []byte(s)) }
 
-// appendFields appends one field for each value. docs/protocol.md writes this as F(a, b, …).
+// appendFields appends one field for each value. docs/reference/protocol.md writes this as F(a, b, …).
 func appendFields(dst []byte, values ...any) []byte {
 	for _, value := range values {
 		switch v := value.(type) {

@@ -8,7 +8,7 @@ import (
 	"testing"
 )
 
-// format describes a message by a valid example, in the order of docs/protocol.md.
+// format describes a message by a valid example, in the order of docs/reference/protocol.md.
 type format struct {
 	recode  func([]byte) ([]byte, error) // decodes and encodes again
 	valid   []any

@@ -125,6 +125,6 @@ func askToLeave(ctx context.Context, lead *leader.Service) error {
 		return refusal
 	}
 	return api.Busy(fmt.Sprintf("the fleet did not confirm within %s (%v)", timeout, err),
-		"Start a voter and try again. If most voters are lost, see docs/recovery.md. "+
+		"Start a voter and try again. If most voters are lost, see docs/recovery/voters.md. "+
 			"To leave without telling the fleet, run: pacectl leave --force")
 }

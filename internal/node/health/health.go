@@ -1,5 +1,5 @@
 // Package health checks this machine and its fleet, and shows the problems on the node's conditions.Board.
-// Package api/conditions declares the problems, and docs/conditions.md explains each one.
+// Package api/conditions declares the problems, and docs/reference/health-checks.md explains each one.
 // If only one component can see a problem, that component raises it, and not this package.
 //
 // The replica is this machine's copy of the fleet's state. A change of fleet or role replaces the replica.

@@ -131,7 +131,7 @@ func TestReplacingTheCAFailsNoRequest(t *testing.T) {
 // replaceCA follows the recipe, and then signs with the CA that nobody trusts any more.
 // setUpServer gives the server the trusted CAs. wantRefusal asks for a certificate, which the server must refuse.
 func (p pair) replaceCA(setUpServer, wantRefusal func()) {
-	recipe, err := os.ReadFile(kit.Root + "docs/recipes/rotate-ca.md")
+	recipe, err := os.ReadFile(kit.Root + "docs/provisioning/rotate-ca.md")
 	kit.Must(p.t, err)
 	scripts := regexp.MustCompile("(?s)```sh\n(.*?)```").FindAllStringSubmatch(string(recipe), -1)
 	step := func(number int) { // The hosts have no cfssl, so this runs outside of them.

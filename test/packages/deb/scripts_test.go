@@ -11,7 +11,7 @@ import (
 func TestScriptsInTheRootUnit(t *testing.T) {
 	h := kit.BootFleet(t, kit.New, 1, 0)[0]
 
-	t.Log("the helper of docs/helpers.md")
+	t.Log("the helper of docs/provisioning/helpers.md")
 	h.Copy(kit.Root+"docs/examples/helper.sh", "/root/helper.sh")
 	h.Run("install /root/helper.sh /usr/local/bin/helper",
 		"pace-node --install-service --provision-helper=/usr/local/bin/helper")

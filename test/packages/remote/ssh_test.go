@@ -19,7 +19,7 @@ const (
 	behindProxy = "host5"
 )
 
-// logInThroughVoter uses ssh and the programs that build on it, as docs/login.md describes.
+// logInThroughVoter uses ssh and the programs that build on it, as docs/fleet/login.md describes.
 func (w *world) logInThroughVoter() {
 	w.turnSSHOn()
 	w.onlyAdministratorsLogIn()

@@ -8,7 +8,7 @@ import (
 	"pace-node/test/packages/kit"
 )
 
-// This follows the README, and then the first example of docs/helpers.md.
+// This follows the README, docs/bundles/first-push.md, and the first example of docs/provisioning/certificates.md.
 func TestFleetWithAHelperGetsASigningKeyAndACertificate(t *testing.T) {
 	hosts := kit.BootLAN(t, 4)
 	alder, birch, cedar := hosts[1], hosts[2], hosts[3]

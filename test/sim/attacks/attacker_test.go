@@ -1,4 +1,4 @@
-// Package attacks tests the claims of docs/threat-model.md against whole nodes.
+// Package attacks tests the claims of docs/security/threat-model.md against whole nodes.
 package attacks
 
 import (
