@@ -49,7 +49,7 @@ var layers = []string{
 // pure are the packages that decide. They use no I/O, clock, randomness, log, lock or goroutine.
 var pure = []string{
 	"util/durations", "util/display", "format/terms", "format/wire", "format/identity", "format/selector", "fleet",
-	"discovery", "formation", "enrollment",
+	"util/slicesx", "discovery", "formation", "enrollment",
 	"queue", "planner/downloads", "planner", "cli/hostplan", "bundle/list", "bundle/templates", "files/ledger",
 }
 
