@@ -36,7 +36,7 @@ func checkRestored(f *session.Fleet, number int, header signed.Header, order fle
 }
 
 // describeEmptyStages returns a sentence for each stage that has lost its machines.
-// push refuses such an order. A rollback goes ahead, because the operator would otherwise drop the order in a hurry.
+// push refuses such an order. rollback accepts it, because another order would also hold for later changes.
 func describeEmptyStages(f *session.Fleet, order fleet.Order) (sentences []string, err error) {
 	if len(order) == 0 {
 		return nil, nil
@@ -50,7 +50,7 @@ func describeEmptyStages(f *session.Fleet, order fleet.Order) (sentences []strin
 		isInStage := func(m member) bool { return order.StageOf(&fleet.Member{ID: m.ID, Labels: m.Labels}) == i }
 		if !slices.ContainsFunc(members, isInStage) {
 			sentences = append(sentences, "The stage "+f.DescribeSelector(stage.Only)+
-				" has no machine now. To choose other stages, add --order.")
+				" has no machine now, so the later stages will wait. This command then shows how to --skip it.")
 		}
 	}
 	return sentences, nil

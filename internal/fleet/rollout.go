@@ -126,12 +126,14 @@ func (r *Push) LimitedSigner() string {
 }
 
 // SoakFor returns how long a canary or voter must stay healthy after an attempt with the push.
-// A rollback is urgent, and its files have soaked before. That says nothing about a secret or a label.
+// A rollback is urgent, so it has its own soak. A secret, label or upgrade that comes with it still soaks in full.
 func (r *Push) SoakFor(attempt *Deployment) time.Duration {
+	isNewInput := func(part Part) bool { return part.Kind != OfPush && part.Kind != OfApply }
+
 	switch {
 	case r.Origin.Restores == 0 || !attempt.Carries(PushChange(r.Number)):
 		return r.Soak
-	case len(attempt.Carried) > 1:
+	case slices.ContainsFunc(attempt.Carried, isNewInput):
 		return max(r.Soak, r.RollbackSoak)
 	}
 	return r.RollbackSoak

@@ -11,6 +11,11 @@ import (
 
 // This file has the second step of a renewal: a machine has stored a new certificate from the helper, and runs apply to
 // put it to use. It also describes a machine's certificate for people. fleet/certificate.go has the dates.
+//
+// The planner asks three questions about such a machine:
+//  1. May it renew at all (mayRenew, kept in m.renews)? If so, its next attempt brings the certificate along.
+//  2. Does that attempt have no change (onlyRenews)? Then it waits for a brake, but for no canary or stage.
+//  3. Does it have changes that are stuck at the gate (renewsAhead)? Then a renewal without them goes first.
 
 // mayRenew reports whether m lacks a renewal, and no stop is in its way. push is the push that m would run.
 //

@@ -26,7 +26,8 @@ func TestRollbackSoaksOnlyIfAsked(t *testing.T) {
 		s.Equal(soaks("rollback", "1"), false)
 		s.Equal(soaks("secret", "set", "password", "--to=all"), true)
 
-		s.wantExit(s.startPush(v2, "--yes"), 0)
+		s.wantExit(s.startPush(change{name: "bad", apply: fails}, "--yes"), 1)
+		s.wantExit(s.pacectl("apply", s.hosts[0].Name), 1) // The rollback's attempt carries this command too.
 		s.Equal(soaks("rollback", "3", "--soak=0"), false)
 		s.Equal(soaks("label", s.hosts[0].Name, "rack=7"), true)
 
@@ -72,7 +73,7 @@ func TestRollbackMakesTheChecksOfPush(t *testing.T) {
 		s.signs(0, "label", first, "db=retired", "--yes")
 		question := s.signs(config.ExitUsage, "rollback", "1")
 		s.wantLine(question, first, "db=retired", "#1", "db=primary")
-		s.wantLine(question, "db=replica", "no machine")
+		s.wantLine(question, "db=replica", "--skip")
 
 		s.signs(0, "label", first, "db=archive", "--yes")
 		s.wantLine(s.signs(config.ExitUsage, "rollback", "1", "--yes"), first, "db.tmpl")
