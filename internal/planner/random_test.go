@@ -22,9 +22,9 @@ const tenMachines = `
 	;join d1 env=prod role=db disk=ssd; join d2 env=prod role=db; join d3 env=staging role=db
 	;push all ok; run`
 
-// rareSequences have cases that the first sequences lack. In the first two, machines inside and outside of a key's
-// limit get a bad change in one step. In the third, a canary that waits to reboot has an endless download.
-var rareSequences = []int{19057, 22245, 24472}
+// rareSequences have cases that the first sequences lack: a renewal beside an older push, a renewal behind an endless
+// download, and two skips of requests. Any change to randomSequence gives these numbers other sequences.
+var rareSequences = []int{9757, 15009, 2773, 18117}
 
 // TestRandomSequences checks the promises in checks_test.go.
 // PACE_SEQUENCES sets how many sequences it plays, and PACE_FIRST_SEQUENCE the number of the first.

@@ -281,7 +281,7 @@ func (w *world) skips(h, other *host) bool {
 		return false
 	}
 	order := w.newestFor(h).policy.Order
-	return slices.ContainsFunc(append(w.lacks(h), lateAnswer), func(c change) bool {
+	return slices.ContainsFunc(append(w.lacks(h), h.request, lateAnswer), func(c change) bool {
 		_, wasSkipped := w.skipped[passage{c, order[stageIn(order, other)].Only[0]}]
 		return wasSkipped
 	})
