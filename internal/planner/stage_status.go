@@ -183,8 +183,8 @@ func (p *Plan) describeAwaited(m *machine, c fleet.Change) (what, remedy string)
 
 	switch {
 	case !runs && c.Kind == fleet.OfPush && c != fleet.PushChange(m.newest.Number):
-		return fmt.Sprintf("got #%d before %s had passed that stage", m.newest.Number, p.view.NameOfChange(c)),
-			"pacectl show"
+		const movedOn = "got #%d before %s had passed that stage. To end this wait, push or roll back for all stages"
+		return fmt.Sprintf(movedOn, m.newest.Number, p.view.NameOfChange(c)), "pacectl show"
 	case deployment.Hold.On:
 		return "is held", "pacectl show"
 	case !m.Answers && m.Problem == "":
