@@ -599,6 +599,7 @@ type StaleList struct {
 	ListenedMS int64    `json:"listened_ms"` // since the leader started; no absence counts as longer than this
 	IDs        []string `json:"ids"`         // sorted
 	Steady     []string `json:"steady"`      // the ids of the learners that have been online for a while, sorted
+	Blockers   []string `json:"blockers"`    // the ids of the machines whose failure holds back others, sorted
 }
 
 // Health is the answer of /healthz and /readyz.

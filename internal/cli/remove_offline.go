@@ -29,7 +29,7 @@ func removeOffline(s *session.Session, words []string, offlineFor string, yes bo
 	}
 
 	request := api.StaleRequest{ForMS: absence.Milliseconds()}
-	gone, err := goneLearners(s, words, request)
+	gone, err := goneLearners(s, f, words, request)
 	if err != nil {
 		return err
 	}
@@ -56,9 +56,9 @@ func removeOffline(s *session.Session, words []string, offlineFor string, yes bo
 	return removeMachines(s, f, stillGone)
 }
 
-// goneLearners returns the selected learners that have been offline for long enough.
+// goneLearners returns the selected learners that have been offline for long enough, and hold back no other machine.
 // With a selector, another selected learner must be online. Otherwise their link may be down, and all of them alive.
-func goneLearners(s *session.Session, words []string, request api.StaleRequest) ([]member, error) {
+func goneLearners(s *session.Session, f *session.Fleet, words []string, request api.StaleRequest) ([]member, error) {
 	selected, err := s.Matching(words, s.List, session.AllowNone)
 	if err != nil {
 		return nil, err
@@ -82,7 +82,13 @@ func goneLearners(s *session.Session, words []string, request api.StaleRequest) 
 			ui.Count(len(gone), "offline machine"), ui.Duration(request.SteadyAfter().Milliseconds()))
 		return nil, nil
 	}
-	return gone, nil
+
+	isBlocker := hasIDIn(stale.Blockers)
+	for _, kept := range slicesx.Filter(gone, isBlocker) {
+		s.UI.Note("keeping %s, because its failure holds back a change or renewals that could break other machines. "+
+			"If only that machine was at fault, run: pacectl remove %s", f.Name(kept), f.Arg(kept))
+	}
+	return slices.DeleteFunc(gone, isBlocker), nil
 }
 
 // keepEarlyGroups returns gone without one machine of each group of an earlier stage that would become empty.

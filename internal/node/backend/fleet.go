@@ -261,6 +261,7 @@ func (b *Backend) ListStale(_ context.Context, _ api.Sender, r api.StaleRequest)
 	status := b.Manager.Status()
 	// This node knows who was online only since it opened the replica.
 	out := api.StaleList{ListenedMS: time.Since(status.Replica.Opened).Milliseconds()}
+	out.Blockers = status.Fleet.Blockers()
 
 	for member := range status.Fleet.Members() {
 		silent := offlineMS(member, b.Manager.LastSeen(member), out.ListenedMS)

@@ -7,6 +7,7 @@ import (
 	"pace-node/internal/api"
 	"pace-node/internal/fleet"
 	"pace-node/internal/machine/config"
+	"pace-node/internal/planner"
 	"pace-node/test/sim"
 )
 
@@ -108,5 +109,46 @@ func TestStatusWarnsBeforeAListIsFull(t *testing.T) {
 
 		s.wait(2 * time.Minute)
 		s.wantExit(s.pacectl("status", "--check"), 0)
+	})
+}
+
+func TestCleanUpKeepsAMachineThatBrakesRenewals(t *testing.T) {
+	runSecure(t, 1, 2, func(s *secureSite) {
+		voter, broken := s.hosts[0], s.hosts[2]
+		s.rot(broken)
+		s.wantExit(s.pacectl("apply", broken.Name), 1)
+		s.switchOff(broken)
+		s.cleanUp("learner")
+		s.Now(voter.Lists(broken.Machine))
+
+		s.do(api.Hold, broken)
+		s.cleanUp("learner")
+		s.Now(voter.Revokes(broken.Machine))
+	})
+}
+
+func TestCleanUpOpensNoStage(t *testing.T) {
+	run(t, 1, 2, func(s *site) {
+		production, sound, sick := s.hosts[0], s.hosts[1], s.hosts[2]
+		s.assign(sound, "test")
+		s.assign(sick, "test")
+		s.do(api.Hold, production)
+		s.startPush(change{name: "v1", check: noDrift}, "--order=role=test")
+		s.wantState(planner.UpToDate, sound, sick)
+		s.drift(sick)
+		s.wantState(planner.Unhealthy, sick)
+		s.do(api.Release, production)
+
+		sick.Stop()
+		sick.Start() // A restart does not make it healthy.
+		s.wait(time.Minute)
+		s.switchOff(sick)
+		s.cleanUp("role=test")
+		s.wait(time.Minute)
+		s.Equal(production.installed(), "")
+
+		s.wantExit(s.pacectl("rollout", "resume", "1", "--skip=role=test"), 0)
+		s.cleanUp("role=test")
+		s.Now(production.Revokes(sick.Machine))
 	})
 }
