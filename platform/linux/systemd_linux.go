@@ -106,6 +106,13 @@ func (s systemd) Query(ctx context.Context, name string) host.State {
 }
 
 func (s systemd) Prepare(ctx context.Context, r host.Registration, report *host.Report) error {
+	for _, setting := range r.Settings {
+		isFile := setting.Key == "PACE_CONFIG" || setting.Key == "PACE_PROVISION_DEFAULT"
+		if isFile && hiddenPath.MatchString(setting.Value) {
+			return host.WithFix(nil, setting.Value+hiddenBySandbox, "Nothing was changed. Move the file to /etc.")
+		}
+	}
+
 	link, _ := os.Readlink(s.path(unit(r.Name)))
 	switch {
 	case link == os.DevNull:

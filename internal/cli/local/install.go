@@ -3,12 +3,15 @@ package local
 import (
 	"context"
 	"errors"
+	"maps"
 	"os"
 	"path/filepath"
 	"runtime"
 	"slices"
 
 	"pace-node/internal/api"
+	"pace-node/internal/api/client"
+	"pace-node/internal/api/conditions"
 	"pace-node/internal/machine/config"
 	"pace-node/internal/machine/host"
 	"pace-node/internal/membership/invite"
@@ -24,6 +27,10 @@ func (m *Machine) Install(ctx context.Context) (api.ServiceChange, error) {
 	}
 
 	outcome, err := m.host.Install(ctx, r)
+	if err == nil {
+		err = m.checkTypedSettings(ctx)
+	}
+
 	// The service does not inherit this shell's environment. Point out each PACE_ variable that thus has no effect.
 	needNoNote := []string{"PACE_JOIN", proxyVariable} // addInvite and addProxy pass these two on to the service.
 	if _, inScript := os.LookupEnv("PACE_BUNDLE"); inScript {
@@ -36,6 +43,25 @@ func (m *Machine) Install(ctx context.Context) (api.ServiceChange, error) {
 		}
 	}
 	return serviceChange(outcome, err)
+}
+
+// checkTypedSettings fails if the node runs, but reports that a flag of this command does not work.
+// A setting that was stored earlier is not checked, so that a package's upgrade never fails because of it.
+func (m *Machine) checkTypedSettings(ctx context.Context) error {
+	flags := map[string]string{conditions.PinDisagrees.ID: "fleet-id", conditions.AdminEndpointOff.ID: "admin-listen"}
+	maps.DeleteFunc(flags, func(_, flag string) bool { return m.Config.Flags[flag] == nil })
+	if len(flags) == 0 {
+		return nil
+	}
+
+	node, _ := api.GetNode.Call(ctx, client.Local(m.AdminPaths()...), api.None{}) // No node runs in an image.
+	for _, condition := range node.Conditions {
+		if flag, typed := flags[condition.ID]; typed {
+			return host.WithFix(nil, condition.Detail,
+				"The setting is stored. Fix the cause, or run this command again with another --"+flag+".")
+		}
+	}
+	return nil
 }
 
 // registration returns what the system's service manager needs to install the service.

@@ -133,6 +133,7 @@ An option can be set in four places. The first one wins:
   3. stored settings      the same, in /etc/default/pace-node, pace-node.env (macOS) or the registry
   4. the --config file    fleet_seed: [a, b]
 To remove a stored setting, give it the value none: --install-service --fleet-seed=none
+For --discovery and --admin-listen, none means off.
 Write TIME as 90s, 15m or 24h.
 
 Exit status: 0 OK, 1 failed, 2 invalid usage, 4 refused, 5 no answer, 78 invalid configuration.

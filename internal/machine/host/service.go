@@ -279,6 +279,9 @@ func (s Service) store(settings []config.ServiceSetting, report *Report) error {
 			continue
 		}
 		set = append(set, setting.Key)
+		if setting.Value == "" {
+			report.Notef("%s is now off. To turn it on, give it an address; see pace-node --help", setting.Key)
+		}
 
 		// Warn if a list loses an item, because the administrator may have meant to add to the list.
 		if setting.Drops(old.Value) {

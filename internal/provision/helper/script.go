@@ -15,7 +15,8 @@ import (
 // byteOrderMark is what Windows editors and PowerShell put at the start of UTF-8 text.
 const byteOrderMark = "\ufeff"
 
-// scriptProblem looks for a mistake in the first line of a program that has failed, and describes that mistake.
+// scriptProblem looks for a mistake in the first line of a program, and describes that mistake.
+// failure is nil if the program has not run yet.
 // It returns "" if it finds none, and always on Windows, which does not use #! lines.
 // The system reports these mistakes as "no such file" or "exec format error", which misleads people.
 func scriptProblem(program string, failure error) string {
@@ -33,6 +34,16 @@ func scriptProblem(program string, failure error) string {
 	head, _ := io.ReadAll(io.LimitReader(file, maxFirstLine))
 	line, _, _ := strings.Cut(string(head), "\n")
 	interpreter, isScript := strings.CutPrefix(line, "#!")
+	interpreter, _, _ = strings.Cut(strings.TrimSpace(strings.ReplaceAll(interpreter, "\t", " ")), " ")
+	isText := !strings.Contains(string(head), "\x00") // A zero byte means a binary file, or UTF-16 text.
+
+	if failure == nil { // Predict what the system would report.
+		if isScript {
+			_, failure = os.Stat(interpreter)
+		} else if isText {
+			failure = syscall.ENOEXEC
+		}
+	}
 
 	switch {
 	case strings.HasPrefix(line, byteOrderMark):
@@ -40,10 +51,9 @@ func scriptProblem(program string, failure error) string {
 	case isScript && strings.HasSuffix(line, "\r"):
 		return "it has Windows line endings (CRLF); convert it with dos2unix"
 	case isScript && errors.Is(failure, fs.ErrNotExist):
-		interpreter, _, _ = strings.Cut(strings.TrimSpace(interpreter), " ")
 		return "its interpreter " + strconv.Quote(interpreter) + " does not exist; install it or fix the first line"
 	case !isScript && errors.Is(failure, syscall.ENOEXEC):
-		if strings.Contains(string(head), "\x00") { // A zero byte means a binary file, or UTF-16 text.
+		if !isText {
 			return "it is neither a UTF-8 script nor a program for this system and processor"
 		}
 		return "it has no #! line; add a first line such as #!/bin/sh"

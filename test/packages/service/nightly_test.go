@@ -228,3 +228,24 @@ func TestHelpersErrorNamesTheSandbox(t *testing.T) {
 	h.Run("mv /srv/helper /home", "echo PACE_PROVISION_HELPER=/home/helper >>"+settings, "systemctl restart pace-node")
 	h.Until("pacectl status --json | grep 'cannot be run'").Contains("sandbox", "/etc")
 }
+
+func TestInstallFailsIfATypedSettingDoesNotWork(t *testing.T) {
+	const key = "H_Ta8pPB5RBwdCGBpHsGnqhFDCLiiV4Z3edwypRxREo"
+	const id = "1190bb35ff5cc5324852ff4b64f1ee70"
+	h := boot(t)
+	h.Run(install, "echo '{}' >/root/file")
+
+	for _, flag := range []string{"--config", "--provision-default"} {
+		h.Try(install + " " + flag + "=/root/file").Exits(1).Contains("sandbox")
+		h.ServiceIs("enabled", "active")
+	}
+
+	h.Try(install + " --admin-listen=10.9.9.9:6690").Exits(1).Contains("10.9.9.9:6690")
+	h.Run(install) // A stored setting fails no upgrade.
+	h.Run(install + " --admin-listen=none").Contains("off")
+
+	// A machine that is alone may pin any fleet, so give it a second member.
+	h.Until("pace-node --cluster-admit-learner=" + id + "@" + key)
+	h.Try(install + " --fleet-id=" + id + "@" + key).Exits(1).Contains("--fleet-id")
+	h.Run(install + " --fleet-id=none")
+}
