@@ -1,6 +1,7 @@
 package planner_test
 
 import (
+	"strings"
 	"testing"
 
 	"pace-node/internal/fleet"
@@ -179,4 +180,18 @@ func TestStageWithoutAPushPassesNoSecret(t *testing.T) {
 		stage, _ := stages.Reach(c)
 		want(t, stage, last)
 	}
+}
+
+// An operator who reads that the push is the obstacle may skip staging for that push, instead of for the secret.
+func TestAWaitingSecretIsNotBlamedOnAStoppedPush(t *testing.T) {
+	w := newWorld("")
+	w.starts(t, servers+"push all all; run; secret a all ok; run")
+
+	var blameTheSecret []string
+	for _, m := range w.lastVerdict().Machines {
+		if strings.Contains(m.Why, "secret:a") {
+			blameTheSecret = append(blameTheSecret, m.Name)
+		}
+	}
+	want(t, strings.Join(blameTheSecret, " "), "vdb web1 web2")
 }

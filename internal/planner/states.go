@@ -210,6 +210,13 @@ func (m *machine) stateOfAttempt() (State, string) {
 	return Unconfigured, ""
 }
 
+func (p *Plan) explainOmission(o omission) string {
+	if o.failure == nil {
+		return p.view.NameOfChange(o.change) + " waits for an earlier stage"
+	}
+	return p.view.NameOfChange(o.change) + " is stopped"
+}
+
 // stateBeforeAttempt describes a machine that is off its target, and says what it waits for.
 func (p *Plan) stateBeforeAttempt(m *machine) (State, string) {
 	deployment := &m.Deployment
@@ -225,10 +232,8 @@ func (p *Plan) stateBeforeAttempt(m *machine) (State, string) {
 		return Blocked, deployment.Unable
 	case state != Unconfigured:
 		return state, cause
-	case !due && len(m.leftOut) > 0 && m.firstLeftOut().failure == nil:
-		return Outdated, p.view.NameOfChange(m.firstLeftOut().change) + " waits for an earlier stage"
 	case !due && len(m.leftOut) > 0:
-		return Outdated, p.view.NameOfChange(m.firstLeftOut().change) + " is stopped"
+		return Outdated, p.explainOmission(m.firstLeftOut())
 	case !due && deployment.Lost():
 		return Blocked, "it keeps losing its bundle, so it waits. To end the wait, run: pacectl apply " + p.name(m.ID)
 	case m.Problem != "":

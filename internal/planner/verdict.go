@@ -302,6 +302,11 @@ func (p *Plan) describe(m *machine, changes []fleet.Change, outcome Outcome) Mac
 	if line.State, line.Why = p.stateOf(m); line.State == Applying {
 		line.Why = p.Activity(m.Member)
 	}
+	// If several changes are kept back from m, stateOf may have named one that this verdict is not about.
+	own := slices.IndexFunc(m.leftOut, func(o omission) bool { return slices.Contains(changes, o.change) })
+	if own >= 0 && line.State == Outdated && m.status == idle {
+		line.Why = p.explainOmission(m.leftOut[own])
+	}
 	if outcome == OutcomeDeferred && m.status == deferred {
 		line.Why = m.deferralReason()
 		// stateOf may have returned an earlier failure, but the hold is what delays this change.
