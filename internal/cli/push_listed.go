@@ -74,6 +74,9 @@ func compareListed(s *session.Session, packed *pack.Packed, source string) ([]me
 	if len(differences) > most {
 		s.UI.Note("the list is also wrong for %s", ui.Count(len(differences)-most, "more machine"))
 	}
+	if len(differences) > 0 {
+		s.UI.Note("a push assigns no labels. Each machine keeps its own, even while it is off, until you label it")
+	}
 	return everybody.Members, nil
 }
 
