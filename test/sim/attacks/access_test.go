@@ -21,7 +21,7 @@ const (
 		remove-learners label label-signing set-secret remove-secret secrets store-secret-file secret-file
 		run upload-folder deliver-folder add-signers survey-signers
 		queue queue-entry try-helper reapply push pause resume verdict hold release
-		signature files entries rollback`
+		signature files entries archive rollback`
 )
 
 // reaches reports whether any method takes a sender as far as the operation's decoder, which comes after all access
