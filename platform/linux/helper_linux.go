@@ -1,7 +1,9 @@
 package linux
 
 import (
+	"bytes"
 	"errors"
+	"os"
 	"path/filepath"
 	"syscall"
 
@@ -59,8 +61,14 @@ func isOnlyForRoot(path string) bool {
 	if stat.Gid != 0 {
 		others |= group
 	}
-	if owner&execute != 0 {
-		return others&execute == 0
+	needed := owner & execute
+	if needed == 0 || isScript(path) { // An interpreter must read its script.
+		needed |= read
 	}
-	return others&read == 0
+	return others&needed != needed
+}
+
+func isScript(path string) bool {
+	content, _ := os.ReadFile(path) // A folder has no content.
+	return bytes.HasPrefix(content, []byte("#!"))
 }

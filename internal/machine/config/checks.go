@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"net/netip"
+	"os"
 	"path"
 	"runtime"
 	"slices"
@@ -53,6 +54,9 @@ func checkComponent(s string) error {
 }
 
 func checkCommand(s string) error {
+	if _, err := os.Stat(s); err == nil { // An existing path counts whole, even with an apostrophe in it.
+		return nil
+	}
 	_, err := process.Split(s, runtime.GOOS == "windows")
 	return expect(err == nil, "a program and its arguments, with all quotation marks closed")
 }

@@ -197,12 +197,14 @@ func TestUnusableHelperChangesNothing(t *testing.T) {
 	h.Run("useradd -m ann", "cd /srv", "install -d -g ann -m 775 team", "install -d -o ann anns",
 		"for to in /home/ann team anns 'my helper'; do install /root/helper \"$to\"; done",
 		"install -o ann /root/helper owned", "install -m 700 /root/helper private", "install -m 644 /root/helper text",
+		"install -m 711 /root/helper unreadable", `install /root/helper "ann's"`,
 		"ln -s '/srv/my helper' anns/link", "ln -s anns/link chain", "ln -s 'my helper' 'my link'")
 
 	for helper, cause := range map[string]string{
 		"/srv/missing": "/srv/missing", "/home/ann/helper": "sandbox", "sh /home/ann/helper": "sandbox",
 		"/srv/team/helper": "/srv/team,", "/srv/anns/helper": "/srv/anns,", "/srv/chain": "/srv/anns,",
 		"/srv/owned": "/srv/owned,", "/srv/private": "only root", "/srv/text": "executable",
+		"/srv/unreadable": "only root",
 	} {
 		t.Log(h.Try(install + " --provision-helper='" + helper + "'").Exits(1).Contains(cause).Output)
 	}
@@ -216,6 +218,7 @@ func TestUnusableHelperChangesNothing(t *testing.T) {
 
 	// A helper with a secret need not be open to all.
 	h.Run("chgrp pace-node /srv/private", "chmod g+rX /srv/private", install+" --provision-helper=/srv/private")
+	h.Run(install + ` --provision-helper="/srv/ann's"`)
 	h.Run("chown pace-node /srv/owned", "chmod 700 /srv/owned", install+" --provision-helper=/srv/owned")
 }
 
