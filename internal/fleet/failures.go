@@ -43,7 +43,7 @@ type Failure struct {
 	Group     string `json:"group"`
 	FilesPush int    `json:"files,omitempty"` // Push.FilesPush of the push that the machine tried; 0 if unknown
 	Stops     Scope  `json:"stops,omitempty"`
-	Limit     int    `json:"limit"`              // how many failures stop the change; from the push that the machine tried
+	Limit     int    `json:"limit"`              // how many failures stop the change; from the attempt's push
 	Newcomer  bool   `json:"newcomer,omitempty"` // the machine was a newcomer to the push that it tried
 	// Within is set if a change other than a push, such as a secret, has failed while the machine tried a limited key's
 	// push. It is that key's fingerprint. The failure then stops only the machines of that key's pushes, because a

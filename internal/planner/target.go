@@ -13,7 +13,7 @@ import (
 //   - m.pending has the changes that m has not succeeded with yet, apart from its push. m.lacks adds that push.
 //   - m.Deployment is m's past. Push is the push of its last success, and Begun lists the pushes that it has tried.
 //     FailedWith has the changes that its last failed attempt carried.
-//   - A change is kept back from m if a failure stops it (stops.go), or an earlier stage has yet to pass it (stages.go).
+//   - A change is kept back from m if a failure stops it (stops.go), or an earlier stage has not passed it (stages.go).
 
 // omission is a change that a machine lacks, with all that keeps it back.
 type omission struct {

@@ -32,7 +32,7 @@ const (
 	// excusedProbes is how many probes in a row a machine may fail before that counts as a lasting problem.
 	// A few failures are normal after an election.
 	excusedProbes = 2
-	// excusedTimeouts is how many probes in a row may time out before that counts as a problem. The first timeout starts
+	// excusedTimeouts is how many probes in a row may time out before that is a problem. The first timeout starts
 	// a ping, which closes the session of a machine that has lost power. These probes outlast that ping.
 	excusedTimeouts = 3
 	// excusedRefusals is how many probes in a row a learner may refuse because it does not know this leader yet. With

@@ -157,7 +157,8 @@ func secondFleet(first, member Host) error {
 		fmt.Sprintf("%s would get a new fleet, but %s is in fleet %s",
 			first.Name, member.Name, display.ShortID(member.Node.FleetID)),
 		"If that fleet works, use pacectl add. If it has lost all voters, run: pacectl restore FILE --to=" +
-			display.Argument(first.Name) + ". If a voter is left, or you have no backup, see docs/recovery/voters.md. " +
+			display.Argument(first.Name) + ". " +
+			"If a voter is left, or you have no backup, see docs/recovery/voters.md. " +
 			"For a second fleet, name only hosts that are in none."}
 }
 

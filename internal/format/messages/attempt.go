@@ -71,7 +71,8 @@ type SideEffects struct {
 
 // Cleaned returns SideEffects from another machine with short, printable texts.
 func (a SideEffects) Cleaned() SideEffects {
-	for _, text := range []*string{&a.Left, &a.Restored, &a.Reverted, &a.Replaced, &a.Stale, &a.Discarded, &a.SetAside} {
+	texts := []*string{&a.Left, &a.Restored, &a.Reverted, &a.Replaced, &a.Stale, &a.Discarded, &a.SetAside}
+	for _, text := range texts {
 		*text = clip.Line(signed.OneLine(*text), MaxSideEffects)
 	}
 	return a
