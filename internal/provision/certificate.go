@@ -22,7 +22,7 @@ type issued struct {
 	renewal bool  // it replaces a certificate that is due, so apply must run
 }
 
-// discardedRenewal wraps the error of a renewal for which the CA has signed a certificate in vain.
+// discardedRenewal wraps the error of a renewal whose certificate the CA has signed, but nobody uses.
 type discardedRenewal struct {
 	error
 	timeLeft time.Duration // of the certificate that is still to be renewed
