@@ -4,6 +4,7 @@ import (
 	"net"
 	"strconv"
 	"strings"
+	"time"
 
 	"pace-node/internal/fleet"
 	"pace-node/internal/format/wire"
@@ -26,6 +27,9 @@ const DocumentVersion = 1
 
 // DefaultRaftPort is the default port of --listen-raft.
 const DefaultRaftPort = 6680
+
+// Millis converts a duration in a document, such as JoinRequest.AgeMS.
+func Millis(ms int64) time.Duration { return time.Duration(ms) * time.Millisecond }
 
 // Identity is what --print-identity prints.
 type Identity struct {

@@ -164,7 +164,7 @@ func joinRequests(s *session.Session, args []string) (*api.EnrollList, []joinReq
 
 func printRequests(s *session.Session, t *ui.Text, all *api.EnrollList, waiting []joinRequest) {
 	if all.Window.Armed {
-		t.Line("Joins are auto-approved for another %s.", ui.Duration(all.Window.LeftMS))
+		t.Line("Joins are auto-approved for another %s.", ui.Duration(api.Millis(all.Window.LeftMS)))
 	}
 	if len(waiting) == 0 {
 		t.Line("No machine is waiting to join. If you expect one, run \"pacectl status\" on it.")
@@ -175,7 +175,8 @@ func printRequests(s *session.Session, t *ui.Text, all *api.EnrollList, waiting 
 	}
 
 	t.Table(slicesx.Map(waiting, func(r joinRequest) []ui.Styled {
-		return []ui.Styled{ui.Bold(requestName(r)), ui.Dim(ui.Ago(r.AgeMS)), ui.Plain(r.Source), ui.Plain(r.Key)}
+		asked := ui.Ago(api.Millis(r.AgeMS))
+		return []ui.Styled{ui.Bold(requestName(r)), ui.Dim(asked), ui.Plain(r.Source), ui.Plain(r.Key)}
 	}), "NAME", "ASKED", "FROM", "KEY")
 	for _, r := range waiting {
 		warnAbout(t, r)
@@ -229,7 +230,8 @@ func presentRequest(out *ui.Console, request joinRequest, number, total int) {
 		fmt.Fprintf(t, "%d of %d: ", number, total)
 	}
 
-	t.Line("%s asked to join %s, from %s.", ui.Bold(requestName(request)), ui.Ago(request.AgeMS), request.Source)
+	t.Line("%s asked to join %s, from %s.",
+		ui.Bold(requestName(request)), ui.Ago(api.Millis(request.AgeMS)), request.Source)
 	warnAbout(t, request)
 	t.Line("Run \"pacectl key\" on it. It must show exactly this:")
 	t.Key(request.Key)

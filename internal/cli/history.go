@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"slices"
 	"strings"
+	"time"
 
 	"github.com/spf13/cobra"
 
@@ -30,7 +31,7 @@ func historyCmd(s *session.Session) *cobra.Command {
 		Args:              takes(0, 1),
 		ValidArgsFunction: machineCompletion(s),
 	}
-	since := addSinceFlag(cmd) // returns the earliest time to show, in Unix seconds
+	since := addSinceFlag(cmd) // returns the earliest time to show
 
 	cmd.RunE = func(_ *cobra.Command, args []string) error {
 		f, err := s.Fleet()
@@ -46,7 +47,7 @@ func historyCmd(s *session.Session) *cobra.Command {
 		if f.Leaderless() && f.View.Mode == "learner" {
 			return wire.NewError(wire.CodeNotLeader, "", "")
 		}
-		pushes := slicesx.Filter(f.Pushes(), func(push api.Pushed) bool { return push.At >= since() })
+		pushes := slicesx.Filter(f.Pushes(), func(push api.Pushed) bool { return push.At >= since().Unix() })
 		return s.UI.Print(&api.History{Pushes: pushes}, func(t *ui.Text) { printPushes(s, t, f, pushes) })
 	}
 	return cmd
@@ -64,7 +65,7 @@ func printPushes(s *session.Session, t *ui.Text, f *session.Fleet, pushes []api.
 		return []ui.Styled{
 			ui.Bold(session.PushName(push.Number)),
 			ui.Plain(f.DescribeSelector(push.Only)),
-			ui.Plain(ui.Since(push.At)),
+			ui.Plain(ui.Since(time.Unix(push.At, 0))),
 			ui.Plain(signers.Show(push.Signer, push.Author)),
 			ui.Plain(shortCommit(push.Origin)),
 			outcome(push),

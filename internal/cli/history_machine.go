@@ -20,17 +20,17 @@ import (
 	"pace-node/internal/util/slicesx"
 )
 
-// machineHistory prints the attempts, runs and holds of the machine that word names, since start in Unix seconds.
+// machineHistory prints the attempts, runs and holds of the machine that word names, since start.
 // The machine itself reports its attempts and its runs of "pacectl run". The holds come from the fleet's log.
 // That log also shows the gaps in the machine's own record, as after its disk has returned to a snapshot.
-func machineHistory(s *session.Session, f *session.Fleet, word string, start int64) error {
+func machineHistory(s *session.Session, f *session.Fleet, word string, start time.Time) error {
 	m, err := s.Find(word)
 	if err != nil {
 		return err
 	}
 
 	reader := api.OutputReader{Send: s.Send, Own: m.Self, Request: api.OutputRequest{ID: m.ID}}
-	history, err := reader.History(s.Ctx, start)
+	history, err := reader.History(s.Ctx, start.Unix())
 	if err != nil {
 		// If another machine does not answer, show what the voters know. m.Self is the node that pacectl talks to.
 		// If that node does not answer, pacectl cannot reach the voters either.
@@ -101,7 +101,7 @@ func eventRow(m member, event api.AuditEntry, signers signing.Names) []ui.Styled
 	case event.Did == "local-hold" && m.Hold == nil: // The log has no entry for the end of a local hold.
 		result = ui.Plain("ended")
 	}
-	return []ui.Styled{ui.Plain("-"), ui.Dim(dayAndTime(event.At)), ui.Plain(what), ui.Plain(by), result}
+	return []ui.Styled{ui.Plain("-"), ui.Dim(dayAndTime(time.Unix(event.At, 0))), ui.Plain(what), ui.Plain(by), result}
 }
 
 func entryRow(e messages.Entry, signers signing.Names) []ui.Styled {
@@ -119,20 +119,23 @@ func entryRow(e messages.Entry, signers signing.Names) []ui.Styled {
 	if e.Outcome == messages.OutcomeFailed {
 		result = ui.Red(e.Result)
 	}
-	return []ui.Styled{ui.Bold(strconv.FormatInt(e.Attempt, 10)), ui.Dim(dayAndTime(e.At)), ui.Plain(string(what)),
+	when := dayAndTime(time.Unix(e.At, 0))
+	return []ui.Styled{ui.Bold(strconv.FormatInt(e.Attempt, 10)), ui.Dim(when), ui.Plain(string(what)),
 		ui.Plain(cmp.Or(strings.Join(by, ", "), "-")), result}
 }
 
 // logAbout returns the log's entries about a machine, newest first.
 // It prints an error only as a note, because a history is still useful without these entries.
-func logAbout(s *session.Session, f *session.Fleet, m member, start int64) []api.AuditEntry {
+func logAbout(s *session.Session, f *session.Fleet, m member, start time.Time) []api.AuditEntry {
 	log, err := auditLog(s, f, []member{m}, start)
 	if err != nil {
 		s.UI.Note("cannot read the fleet's log: %v", err)
 		return nil
 	}
 
-	entries := slicesx.Filter(log.Entries, func(e api.AuditEntry) bool { return e.At >= start && isAbout(e, m.ID) })
+	entries := slicesx.Filter(log.Entries, func(e api.AuditEntry) bool {
+		return e.At >= start.Unix() && isAbout(e, m.ID)
+	})
 	for i := range entries {
 		// Hide the command line of a run. It may contain secrets, which only the machine's own history masks.
 		if e := &entries[i]; e.Did == "run" {
@@ -146,10 +149,10 @@ func logAbout(s *session.Session, f *session.Fleet, m member, start int64) []api
 }
 
 // historyFromVoters prints what the voters know of a machine that cannot be asked.
-func historyFromVoters(s *session.Session, f *session.Fleet, m member, start int64, why string) error {
+func historyFromVoters(s *session.Session, f *session.Fleet, m member, start time.Time, why string) error {
 	entries := logAbout(s, f, m, start)
 	for _, change := range changesFor(s, f, m) {
-		if change.At >= start {
+		if change.At >= start.Unix() {
 			entries = append(entries, change)
 		}
 	}
@@ -189,8 +192,7 @@ func changesFor(s *session.Session, f *session.Fleet, m member) (entries []api.A
 }
 
 // dayAndTime returns a local time such as "Tue 14:02". If the weekday would be ambiguous, it gives the date.
-func dayAndTime(unix int64) string {
-	at := time.Unix(unix, 0)
+func dayAndTime(at time.Time) string {
 	age := time.Since(at)
 	// Allow up to an hour in the future, because the time comes from another machine's clock.
 	isFuture := age <= -time.Hour
@@ -201,19 +203,19 @@ func dayAndTime(unix int64) string {
 	return at.Format("2006-01-02 15:04")
 }
 
-// addSinceFlag declares --since. Once the flags are parsed, start returns the earliest time to show,
-// in Unix seconds. Without --since, start returns 0.
-func addSinceFlag(cmd *cobra.Command) (start func() int64) {
-	var value sinceValue
+// addSinceFlag declares --since. Once the flags are parsed, start returns the earliest time to show.
+// Without --since, that is the Unix epoch.
+func addSinceFlag(cmd *cobra.Command) (start func() time.Time) {
+	value := sinceValue{at: time.Unix(0, 0)}
 	cmd.Flags().Var(&value, "since",
 		"show only what happened since `WHEN`: a duration such as 2h or 7d, a date or a weekday")
-	return func() int64 { return value.unix }
+	return func() time.Time { return value.at }
 }
 
 // sinceValue implements pflag.Value.
 type sinceValue struct {
 	typed string
-	unix  int64
+	at    time.Time
 }
 
 func (s *sinceValue) Type() string   { return "time" }
@@ -221,7 +223,7 @@ func (s *sinceValue) String() string { return s.typed }
 
 func (s *sinceValue) Set(text string) error {
 	at, err := parseSince(text, time.Now())
-	*s = sinceValue{typed: text, unix: at.Unix()}
+	*s = sinceValue{typed: text, at: at}
 	return err
 }
 

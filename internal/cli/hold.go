@@ -111,18 +111,18 @@ func describeState(m member) ui.Styled {
 	holdEnds := m.Hold != nil && m.Hold.LeftMS > 0
 	showsTimeLeft := m.Configuration == planner.Held && holdEnds // The time that is left replaces the state's age.
 	if m.ConfigurationMS >= time.Minute.Milliseconds() && !showsTimeLeft {
-		state.Text += " for " + ui.Duration(m.ConfigurationMS)
+		state.Text += " for " + ui.Duration(api.Millis(m.ConfigurationMS))
 	}
 
 	if m.Hold != nil && m.Configuration != planner.Held {
 		state.Text += "; held"
 	}
 	if holdEnds {
-		timeLeft := strings.Replace(ui.Duration(m.Hold.LeftMS), " ", " more ", 1) // such as "40 more minutes"
+		timeLeft := strings.Replace(ui.Duration(api.Millis(m.Hold.LeftMS)), " ", " more ", 1) // "40 more minutes"
 		state.Text += " for " + timeLeft
 	}
 	if m.Configuration == planner.Held && m.BehindMS >= time.Minute.Milliseconds() {
-		state.Text = "outdated for " + ui.Duration(m.BehindMS) + "; " + state.Text
+		state.Text = "outdated for " + ui.Duration(api.Millis(m.BehindMS)) + "; " + state.Text
 	}
 
 	if m.Drift != "" && m.Configuration == planner.UpToDate {

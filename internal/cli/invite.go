@@ -195,7 +195,7 @@ func parseAddresses(typed []string) (endpoints []string, err error) {
 // explainInvite writes to stderr, so that stdout holds only the line for an environment file.
 func explainInvite(out *ui.Console, doc api.NewInvite, uses int, lifetime time.Duration) {
 	fmt.Fprintf(out.Stderr, "\nInvite %s lets %s join within %s. Keep it secret.\n",
-		doc.ID, ui.Count(uses, "machine"), ui.Duration(lifetime.Milliseconds()))
+		doc.ID, ui.Count(uses, "machine"), ui.Duration(lifetime))
 	if doc.Key == "" {
 		fmt.Fprintln(out.Stderr, "It has no key to trust. For bundles, add --key=FILE.pub.")
 	} else {
@@ -257,7 +257,7 @@ func listInvites(s *session.Session) error {
 			return
 		}
 		t.FittedTable(slicesx.Map(doc.Invites, func(i api.InviteStatus) []ui.Styled {
-			left := ui.Duration(time.Until(time.Unix(i.Expires, 0)).Milliseconds())
+			left := ui.Duration(time.Until(time.Unix(i.Expires, 0)))
 			return []ui.Styled{ui.Bold(i.ID), ui.Plain(fmt.Sprint(i.Used, " of ", i.Uses)), ui.Plain("in " + left),
 				ui.Plain(strings.Join(fleet.LabelWords(i.Labels), " "))}
 		}), ui.Headings{

@@ -102,11 +102,11 @@ func logCmd(s *session.Session) *cobra.Command {
 			}
 		}
 
-		log.Entries = slicesx.Filter(log.Entries, func(e api.AuditEntry) bool { return e.At >= start() })
+		log.Entries = slicesx.Filter(log.Entries, func(e api.AuditEntry) bool { return e.At >= start().Unix() })
 
 		when := ui.Since
 		if *dates {
-			when = func(unix int64) string { return time.Unix(unix, 0).Format(time.DateTime) }
+			when = func(at time.Time) string { return at.Format(time.DateTime) }
 		}
 		signers := signing.FetchNames(s, f)
 		return s.UI.Print(log, func(t *ui.Text) { printLog(t, log.Entries, signers, when) })
@@ -115,9 +115,9 @@ func logCmd(s *session.Session) *cobra.Command {
 }
 
 // auditLog fetches as much of the log as this machine's administrator may read.
-// start is the earliest time of interest, in Unix seconds. auditLog does not filter by it, but prints a note if the
+// start is the earliest time of interest. auditLog does not filter by it, but prints a note if the
 // voters have dropped entries from start or later. members is for completeLog, which adds entries to the result.
-func auditLog(s *session.Session, f *session.Fleet, members []member, start int64) (*api.AuditList, error) {
+func auditLog(s *session.Session, f *session.Fleet, members []member, start time.Time) (*api.AuditList, error) {
 	log, err := session.Fetch(s, api.GetFullAudit)
 	if api.HasCode(err, wire.CodeRefusedByRule) {
 		// With --scheduler=HOST, pacectl asks the node on HOST, and authenticates with this machine's key.
@@ -141,13 +141,13 @@ func auditLog(s *session.Session, f *session.Fleet, members []member, start int6
 
 // lacksEntriesSince reports whether the voters may have dropped entries from start or later. That is so if the oldest
 // entry is from start or later, and is not the fleet's very first entry, which records its founding.
-func lacksEntriesSince(entries []api.AuditEntry, start int64) bool {
+func lacksEntriesSince(entries []api.AuditEntry, start time.Time) bool {
 	if len(entries) == 0 {
 		return false
 	}
 	oldest := entries[0]
 	isFirstEntry := oldest.Did == string(fleet.KindCreate)
-	return !isFirstEntry && oldest.At >= start
+	return !isFirstEntry && oldest.At >= start.Unix()
 }
 
 // isAbout reports whether an entry concerns the machine that word refers to.
@@ -156,12 +156,12 @@ func isAbout(e api.AuditEntry, word string) bool {
 	return selector.RefersTo(word, e.Subject, e.Name) || slices.ContainsFunc(e.Machines, named)
 }
 
-func printLog(t *ui.Text, entries []api.AuditEntry, signers signing.Names, when func(unix int64) string) {
+func printLog(t *ui.Text, entries []api.AuditEntry, signers signing.Names, when func(time.Time) string) {
 	t.Table(slicesx.Map(entries, func(e api.AuditEntry) []ui.Styled {
 		// Collapse white space, so that nobody can push a part of a command out of sight with spaces.
 		e.Detail = strings.Join(strings.Fields(cmp.Or(e.Full, e.Detail)), " ")
 		what := ui.WithLastLine(logSentence(e, signers), e.LastLine)
-		return []ui.Styled{ui.Dim(when(e.At)), ui.Plain(logSender(e)), ui.Plain(what)}
+		return []ui.Styled{ui.Dim(when(time.Unix(e.At, 0))), ui.Plain(logSender(e)), ui.Plain(what)}
 	}), "WHEN", "FROM", "WHAT")
 }
 
@@ -183,15 +183,16 @@ func completeLog(f *session.Fleet, log []api.AuditEntry, members []member) []api
 		}
 	}
 
-	add := func(did, id, name string, ageMS int64) {
-		log = append(log, api.AuditEntry{At: time.Now().Unix() - ageMS/1000, Did: did, Subject: id, Name: name})
+	add := func(did, id, name string, age time.Duration) {
+		at := time.Now().Unix() - int64(age/time.Second)
+		log = append(log, api.AuditEntry{At: at, Did: did, Subject: id, Name: name})
 	}
 	for _, request := range f.Waiting {
-		add("ask", request.ID, request.Name, request.AgeMS)
+		add("ask", request.ID, request.Name, api.Millis(request.AgeMS))
 	}
 	for _, m := range members {
 		if m.Status == api.Offline && m.HeardMS != nil {
-			add("offline", m.ID, m.Name, *m.HeardMS)
+			add("offline", m.ID, m.Name, api.Millis(*m.HeardMS))
 		}
 	}
 

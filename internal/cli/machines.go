@@ -6,6 +6,7 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+	"time"
 
 	"github.com/spf13/cobra"
 
@@ -186,7 +187,7 @@ func printMachine(s *session.Session, t *ui.Text, f *session.Fleet, details *api
 		t.Line("  %s", adviseOnVoter(f, s, "To skip the wait", "pacectl apply --now "+f.Arg(m)))
 	} else if m.Configuration == planner.Failed || m.Configuration == planner.Unhealthy {
 		if due := history.Entry.DueMS; due != nil && *due > 0 {
-			t.Line("  Next retry in %s.", ui.Duration(*due))
+			t.Line("  Next retry in %s.", ui.Duration(api.Millis(*due)))
 		}
 		t.Line("  %s", adviseOnVoter(f, s, "To try again now", "pacectl apply "+f.Arg(m)))
 	}
@@ -247,9 +248,9 @@ func describeCheck(check *api.CheckResult) ui.Styled {
 	case check == nil:
 		return ui.Plain("")
 	case check.Passed:
-		return ui.Plain("passed " + ui.Duration(check.AgeMS) + " ago")
+		return ui.Plain("passed " + ui.Duration(api.Millis(check.AgeMS)) + " ago")
 	}
-	return ui.Red("failed " + ui.Duration(check.AgeMS) + " ago")
+	return ui.Red("failed " + ui.Duration(api.Millis(check.AgeMS)) + " ago")
 }
 
 // certificateOf describes the certificate that a machine uses, and what its renewal waits for. It returns "" for none.
@@ -257,7 +258,8 @@ func certificateOf(m member) string {
 	if m.Certificate == nil {
 		return ""
 	}
-	text := describeExpiry(m.Certificate.Expires) + ", " + describeRenewal(m.Certificate.Renews)
+	text := describeExpiry(time.Unix(m.Certificate.Expires, 0)) + ", " +
+		describeRenewal(time.Unix(m.Certificate.Renews, 0))
 	return strings.TrimSuffix(text+": "+m.Certificate.Why, ": ")
 }
 
@@ -266,7 +268,7 @@ func printHistory(t *ui.Text, history *api.QueueShow) {
 		t.Section("HISTORY")
 		t.Table(slicesx.Map(history.Outcomes, func(o api.QueueOutcome) []ui.Styled {
 			result := strings.TrimSuffix(o.Outcome+": "+o.Error, ": ") // no colon if there is no error
-			return []ui.Styled{ui.Dim("  " + ui.Since(o.At)), ui.Plain(result)}
+			return []ui.Styled{ui.Dim("  " + ui.Since(time.Unix(o.At, 0))), ui.Plain(result)}
 		}))
 	}
 }

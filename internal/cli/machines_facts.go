@@ -57,7 +57,7 @@ func printFacts(t *ui.Text, m member, now time.Time) {
 
 		// This fact says that the facts script fails, or when the script last succeeded. Highlight it.
 		if at, err := time.Parse(time.RFC3339, value); err == nil {
-			value += " (" + ui.Ago(now.Sub(at).Milliseconds()) + ")"
+			value += " (" + ui.Ago(now.Sub(at)) + ")"
 		}
 		return []ui.Styled{ui.Yellow("  " + name), ui.Plain(value)}
 	}))

@@ -143,14 +143,12 @@ func quoted(s string) string {
 	return cmp.Or(s, "-")
 }
 
-func span(ms int64) string { return display.Span(time.Duration(ms) * time.Millisecond) }
-
-// heard formats the time since a machine was last heard, and appends suffix, such as " ago". nil gives "never".
-func heard(ms *int64, suffix string) string {
-	if ms == nil {
+// heard formats the optional HeardMS of a document, and appends suffix, such as " ago". nil gives "never".
+func heard(heardMS *int64, suffix string) string {
+	if heardMS == nil {
 		return "never"
 	}
-	return span(*ms) + suffix
+	return display.Span(api.Millis(*heardMS)) + suffix
 }
 
 // minutesLeft rounds up, so that it is 0 only when auto-approve has ended.
@@ -283,7 +281,8 @@ func joinRequestLines(s *session.Session, t *ui.Text, r joinRequest) {
 	if r.Decision == api.DecisionAuto { // ArmedAt is when auto-approve was turned on.
 		marks += " armed=" + time.Unix(r.ArmedAt, 0).UTC().Format(time.RFC3339)
 	}
-	t.Line("%s %d%s", words(r.Decision, r.ID, r.Name, r.Endpoint, r.Source, span(r.AgeMS)), r.Attempts, marks)
+	age := display.Span(api.Millis(r.AgeMS))
+	t.Line("%s %d%s", words(r.Decision, r.ID, r.Name, r.Endpoint, r.Source, age), r.Attempts, marks)
 	t.Line("key %s", words(r.Key))
 
 	if r.NameTakenBy != nil { // A member of the fleet already has this name.
@@ -305,7 +304,7 @@ func viewLine(view api.View) string {
 		line = fmt.Sprintf("of a %s's applied state, revision %d, %s", mode, view.Revision, viewAge(view))
 	}
 	if view.LeaderSilentMS > 0 {
-		line += ", no leader is heard since " + span(view.LeaderSilentMS)
+		line += ", no leader is heard since " + display.Span(api.Millis(view.LeaderSilentMS))
 	}
 	return line
 }
@@ -314,9 +313,9 @@ func viewLine(view api.View) string {
 func viewAge(view api.View) string {
 	switch {
 	case view.AsOfMS >= 1000: // An age below one second is not worth printing.
-		return "as of " + span(view.AsOfMS) + " ago"
+		return "as of " + display.Span(api.Millis(view.AsOfMS)) + " ago"
 	case view.LeaderSilentMS > 0:
-		return "as of " + span(view.LeaderSilentMS) + " ago"
+		return "as of " + display.Span(api.Millis(view.LeaderSilentMS)) + " ago"
 	case view.Behind > 0:
 		return fmt.Sprintf("catching up, %d entries behind", view.Behind)
 	}
@@ -324,7 +323,7 @@ func viewAge(view api.View) string {
 }
 
 func conditionLine(c api.ConditionStatus) string {
-	return words(c.Severity, c.ID) + " since " + span(c.SinceMS) + ": " + c.Detail
+	return words(c.Severity, c.ID) + " since " + display.Span(api.Millis(c.SinceMS)) + ": " + c.Detail
 }
 
 func printFleetStatus(s *session.Session) error {
@@ -354,8 +353,8 @@ func printFleetStatus(s *session.Session) error {
 
 func fleetLines(s *session.Session, t *ui.Text, status *api.FleetStatus) {
 	leader := cmp.Or(status.Leader, &api.Machine{ID: "none"})
-	t.Line("fleet %s age %s leader %s revision %d", words(status.FleetID), span(status.AgeMS), words(leader.ID),
-		status.View.Revision)
+	t.Line("fleet %s age %s leader %s revision %d", words(status.FleetID), display.Span(api.Millis(status.AgeMS)),
+		words(leader.ID), status.View.Revision)
 	t.Line("view %s", viewLine(status.View))
 	if status.View.VotersTotal > 1 {
 		t.Line("voters %d of %d heard", status.View.VotersHeard, status.View.VotersTotal)
@@ -419,7 +418,7 @@ func nodeCmd(s *session.Session) *cobra.Command {
 			return s.UI.Print(node, func(t *ui.Text) {
 				membershipLines(t, node)
 				networkLines(t, node)
-				t.Line("uptime  %s\nstate-dir  %s", span(node.UptimeMS), node.StateDir)
+				t.Line("uptime  %s\nstate-dir  %s", display.Span(api.Millis(node.UptimeMS)), node.StateDir)
 				if len(node.Conditions) == 0 {
 					t.Line("conditions  none")
 				}
@@ -455,8 +454,8 @@ func membershipLines(t *ui.Text, node *api.NodeStatus) {
 	}
 	if joining := node.Joining; joining != nil {
 		t.Line("asks  fleet %s since %s, last signed answer %s %s",
-			words(joining.FleetID, "at", joining.Endpoint), span(joining.AskedMS), words(joining.Outcome),
-			heard(joining.HeardMS, " ago"))
+			words(joining.FleetID, "at", joining.Endpoint), display.Span(api.Millis(joining.AskedMS)),
+			words(joining.Outcome), heard(joining.HeardMS, " ago"))
 	}
 }
 

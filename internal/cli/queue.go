@@ -118,7 +118,7 @@ func queueTable(f *session.Fleet, t *ui.Text, entries []api.QueueEntry, withProv
 			source := cmp.Or(queueSources[entry.FoundBy], "-")
 			row := []ui.Styled{ui.Bold(name), group.label, ui.Plain(source)}
 			if showsCertificates {
-				row = append(row, ui.Plain(describeExpiry(entry.CertificateExpires)))
+				row = append(row, ui.Plain(describeExpiry(time.Unix(entry.CertificateExpires, 0))))
 			}
 			rows = append(rows, append(row, ui.Plain(queueDetails(entry))))
 		}
@@ -130,10 +130,10 @@ func queueTable(f *session.Fleet, t *ui.Text, entries []api.QueueEntry, withProv
 	}
 }
 
-// describeExpiry says when a certificate ends. expires is in Unix seconds, or 0 if there is no certificate.
-func describeExpiry(expires int64) string {
-	switch end := time.Unix(expires, 0); {
-	case expires == 0:
+// describeExpiry says when a certificate ends.
+func describeExpiry(end time.Time) string {
+	switch {
+	case end.Unix() == 0: // A document has 0 if there is no certificate.
 		return "-"
 	case end.After(time.Now()):
 		return "until " + display.Date(end)
@@ -142,10 +142,10 @@ func describeExpiry(expires int64) string {
 	}
 }
 
-// describeRenewal says when the renewal of a certificate is due, or since when. renews is in Unix seconds.
-func describeRenewal(renews int64) string {
-	if left := time.Until(time.Unix(renews, 0)); left > 0 {
-		return "renewal in " + ui.Duration(left.Milliseconds())
+// describeRenewal says when the renewal of a certificate is due, or since when.
+func describeRenewal(renews time.Time) string {
+	if left := time.Until(renews); left > 0 {
+		return "renewal in " + ui.Duration(left)
 	}
 	return "renewal was due " + ui.Since(renews)
 }
@@ -173,11 +173,11 @@ func queueDetails(entry api.QueueEntry) string {
 	case entry.State == workqueue.StateRunning:
 		return fmt.Sprintf("step: %s, attempt %d", entry.Stage, entry.Attempt+1) // Attempt counts finished tries.
 	case entry.State == workqueue.StateConfirmed && entry.CertificateExpires != 0:
-		return describeRenewal(entry.CertificateRenews)
+		return describeRenewal(time.Unix(entry.CertificateRenews, 0))
 	case entry.State == workqueue.StateConfirmed && entry.LastSuccessMS != nil:
-		return ui.Ago(*entry.LastSuccessMS)
+		return ui.Ago(api.Millis(*entry.LastSuccessMS))
 	case entry.DueMS != nil && *entry.DueMS >= 1000: // A retry is scheduled, and is at least a second away.
-		return entry.Why + " (next retry in " + ui.Duration(*entry.DueMS) + ")"
+		return entry.Why + " (next retry in " + ui.Duration(api.Millis(*entry.DueMS)) + ")"
 	}
 	return entry.Why
 }

@@ -70,7 +70,7 @@ func goneLearners(s *session.Session, f *session.Fleet, words []string, request 
 		return nil, err
 	}
 	if stale.ListenedMS < request.ForMS {
-		s.UI.Note("the leader started %s and counts absences only from then", ui.Ago(stale.ListenedMS))
+		s.UI.Note("the leader started %s and counts absences only from then", ui.Ago(api.Millis(stale.ListenedMS)))
 	}
 
 	learners := slicesx.Filter(selected, session.IsLearner)
@@ -79,7 +79,7 @@ func goneLearners(s *session.Session, f *session.Fleet, words []string, request 
 	if len(gone) > 0 && linkMayBeDown {
 		s.UI.Note("keeping %s, because a link may be down: no selected learner has been online for %s. "+
 			"If a machine is gone, run: pacectl remove MACHINE",
-			ui.Count(len(gone), "offline machine"), ui.Duration(request.SteadyAfter().Milliseconds()))
+			ui.Count(len(gone), "offline machine"), ui.Duration(request.SteadyAfter()))
 		return nil, nil
 	}
 

@@ -225,11 +225,11 @@ func checkReplacement(s *session.Session, f *session.Fleet, r replacement) error
 
 	// A reinstalled machine can only have joined after the old one fell silent.
 	const rounding = time.Second // The time of an approval has whole seconds.
-	sinceJoin := time.Duration(r.new.ApprovedMS) * time.Millisecond
+	sinceJoin := api.Millis(r.new.ApprovedMS)
 	if sinceJoin > silence+rounding {
 		return ui.Refusal(code, "If you are sure that it is the right machine, use pacectl label and pacectl remove.",
 			"%s joined %s, but %s may still have been running %s. So it may be another machine that took the name",
-			f.Name(r.new), ui.Ago(r.new.ApprovedMS), old, ui.Ago(silence.Milliseconds()))
+			f.Name(r.new), ui.Ago(sinceJoin), old, ui.Ago(silence))
 	}
 	return nil
 }
@@ -237,7 +237,7 @@ func checkReplacement(s *session.Session, f *session.Fleet, r replacement) error
 // silenceOf returns for how long an offline machine has certainly been silent.
 func silenceOf(s *session.Session, m member) (time.Duration, error) {
 	if m.HeardMS != nil {
-		return time.Duration(*m.HeardMS) * time.Millisecond, nil
+		return api.Millis(*m.HeardMS), nil
 	}
 
 	// The leader has never heard from m, as after a restore. So m has been silent for as long as the leader has
@@ -246,7 +246,7 @@ func silenceOf(s *session.Session, m member) (time.Duration, error) {
 	if err != nil {
 		return 0, err
 	}
-	return time.Duration(stale.ListenedMS) * time.Millisecond, nil
+	return api.Millis(stale.ListenedMS), nil
 }
 
 // labelEdit returns the change that leaves the new machine with exactly the old one's labels.
@@ -272,8 +272,8 @@ func describeReplacement(
 	lines := []string{
 		"This removes " + f.Name(r.old) + " and revokes its key. It was last seen: " +
 			session.LastSeen(r.old) + fromAddress(r.old) + ".",
-		"Its replacement " + f.Name(r.new) + " joined " + ui.Ago(r.new.ApprovedMS) + howJoined(log.Entries, r.new) +
-			fromAddress(r.new) + ".",
+		"Its replacement " + f.Name(r.new) + " joined " + ui.Ago(api.Millis(r.new.ApprovedMS)) +
+			howJoined(log.Entries, r.new) + fromAddress(r.new) + ".",
 	}
 
 	relabeled := r.new

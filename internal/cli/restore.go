@@ -6,6 +6,7 @@ import (
 	"os"
 	"slices"
 	"strings"
+	"time"
 
 	"github.com/spf13/cobra"
 
@@ -109,7 +110,8 @@ func showBackup(s *session.Session, file *os.File, passphrase []byte) error {
 	err = s.UI.Print(&doc, func(t *ui.Text) {
 		pushes := slicesx.Map(doc.Pushes, func(number int) string { return fmt.Sprint("#", number) })
 		t.Line("This backup of fleet %s can be restored.", doc.FleetID)
-		t.Line("  Made      %s, on %s, by version %s", ui.Since(doc.At), cmp.Or(doc.Name, doc.ID), doc.Version)
+		t.Line("  Made      %s, on %s, by version %s",
+			ui.Since(time.Unix(doc.At, 0)), cmp.Or(doc.Name, doc.ID), doc.Version)
 		t.Line("  Machines  %d", doc.Members)
 		t.Line("  Pushes    %s", cmp.Or(strings.Join(pushes, " "), "none"))
 		t.Line("  Secrets   %s", cmp.Or(strings.Join(doc.Secrets, " "), "none"))
@@ -130,7 +132,7 @@ func confirmRestore(out *ui.Console, backup api.RestorePreview, yes bool) error 
 	name := cmp.Or(backup.Name, backup.ID)
 	machines := ui.Count(backup.Members, "machine")
 	return out.Confirm(yes, name,
-		fmt.Sprintf("This backup of %s was made %s, with %s.", name, ui.Since(backup.At), machines),
+		fmt.Sprintf("This backup of %s was made %s, with %s.", name, ui.Since(time.Unix(backup.At, 0)), machines),
 		"This machine replaces it with a new key, and becomes the fleet's only voter. Later changes are lost.",
 		"If the original machine still runs, stop it first.")
 }

@@ -340,7 +340,7 @@ func confirmRollback(f *session.Fleet, header signed.Header, p review.Proposal, 
 	// A push's serial is the time of its signing, in Unix seconds.
 	signedAt := time.Unix(header.Serial, 0).Format("2006-01-02 15:04:05 MST")
 	lines := []string{
-		fmt.Sprintf("#%d was signed %s, at %s,", p.Restores, ui.Since(header.Serial), signedAt),
+		fmt.Sprintf("#%d was signed %s, at %s,", p.Restores, ui.Since(time.Unix(header.Serial, 0)), signedAt),
 		"by " + signing.ShowSigner(name, header.Key) + ".",
 	}
 	if origin := describeOrigin(header.Origin); origin != "" {

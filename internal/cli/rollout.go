@@ -6,6 +6,7 @@ import (
 	"math/rand/v2"
 	"slices"
 	"strings"
+	"time"
 
 	"github.com/spf13/cobra"
 
@@ -119,7 +120,7 @@ func printTargets(s *session.Session, t *ui.Text, f *session.Fleet) {
 	for _, push := range f.TargetPushes() {
 		t.Line("Push #%d is for %s, and the target of %s. It is by %s, %s.",
 			push.Number, f.DescribeSelector(push.Only), ui.Count(push.Targets, "machine"),
-			signers.Show(push.Signer, push.Author), ui.Since(push.At))
+			signers.Show(push.Signer, push.Author), ui.Since(time.Unix(push.At, 0)))
 		if origin := describeOrigin(push.Origin); origin != "" {
 			t.Line("It is %s.", origin)
 		}

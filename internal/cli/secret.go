@@ -9,6 +9,7 @@ import (
 	"fmt"
 	"io"
 	"strings"
+	"time"
 
 	"github.com/spf13/cobra"
 
@@ -331,7 +332,7 @@ func listSecrets(s *session.Session) error {
 		// The column SET shows the age of the serial, which is the time of signing.
 		t.FittedTable(slicesx.Map(doc.Secrets, func(s api.SecretStatus) []ui.Styled {
 			return []ui.Styled{ui.Bold(s.Name), ui.Plain(strings.Join(s.To, " ")),
-				ui.Plain(fmt.Sprint(s.Delivered, " of ", s.Machines)), ui.Dim(ui.Since(s.Serial)),
+				ui.Plain(fmt.Sprint(s.Delivered, " of ", s.Machines)), ui.Dim(ui.Since(time.Unix(s.Serial, 0))),
 				ui.Plain(signers.Show(s.Signer, ""))}
 		}), ui.Headings{
 			Always: []string{"NAME", "TO", "DELIVERED"},

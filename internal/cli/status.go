@@ -168,7 +168,8 @@ func printSummary(f *session.Fleet, t *ui.Text, problems int) {
 	case f.Joining != nil && f.Joining.HeardMS == nil: // The fleet has not answered yet.
 		t.Line("%s", ui.Bold(self+" found a fleet at "+f.Joining.Endpoint+" and is asking to join."))
 	case f.Joining != nil:
-		t.Line("%s It asked %s. Its key is:", ui.Bold(self+" is waiting for approval."), ui.Ago(f.Joining.AskedMS))
+		t.Line("%s It asked %s. Its key is:",
+			ui.Bold(self+" is waiting for approval."), ui.Ago(api.Millis(f.Joining.AskedMS)))
 		t.Key(f.Self.Key)
 		t.Line("%s", approvalHint(f.Joining))
 
@@ -256,7 +257,7 @@ func describeProblem(f *session.Fleet, p api.Problem) string {
 		text += strings.TrimPrefix(cause(m), m.ConfigurationError)
 	}
 	if p.SinceMS >= time.Minute.Milliseconds() {
-		text += " (started " + ui.Ago(p.SinceMS) + ")"
+		text += " (started " + ui.Ago(api.Millis(p.SinceMS)) + ")"
 	}
 	return text
 }
@@ -339,6 +340,6 @@ func showDashboard(s *session.Session) error {
 			t.Line("Start this tunnel, and open the link:")
 		}
 		t.Line("  %s\n  %s\n", page.Tunnel, page.TunnelURL)
-		t.Line("You can sign in once, within %s.", ui.Duration(page.LifeMS))
+		t.Line("You can sign in once, within %s.", ui.Duration(api.Millis(page.LifeMS)))
 	})
 }

@@ -7,6 +7,7 @@ package confirmation
 import (
 	"fmt"
 	"strings"
+	"time"
 
 	"golang.org/x/crypto/ssh"
 
@@ -23,8 +24,8 @@ type restoredVoter struct {
 	voter    session.Member
 	oldID    string // of the backup's voter
 	fleet    *session.Fleet
-	savedAt  int64 // when the backup was made, in Unix seconds
-	unsigned bool  // the new voter has labels, but no label was signed for its id yet
+	savedAt  time.Time // when the backup was made
+	unsigned bool      // the new voter has labels, but no label was signed for its id yet
 }
 
 // findRestoredVoter returns nil unless the machine with this id was restored from a backup.
@@ -59,7 +60,7 @@ func findRestoredVoter(s *session.Session, id string) (*restoredVoter, error) {
 		voter:    restored,
 		oldID:    takeover.OldID,
 		fleet:    f,
-		savedAt:  takeover.SavedAt,
+		savedAt:  time.Unix(takeover.SavedAt, 0),
 		unsigned: len(restored.Labels) > 0 && neverSigned,
 	}, nil
 }

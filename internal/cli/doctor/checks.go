@@ -164,7 +164,7 @@ func checkClock(f *facts) findings {
 
 	differing := 0
 	for _, session := range f.network.Sessions {
-		ahead := time.Duration(session.ClockAheadMS) * time.Millisecond
+		ahead := api.Millis(session.ClockAheadMS)
 		if ahead.Abs() <= terms.MaxClockSkew {
 			continue
 		}

@@ -85,7 +85,7 @@ func LastSeen(m Member) string {
 	if m.Status == api.Online {
 		return "now"
 	}
-	return ui.Ago(*m.HeardMS)
+	return ui.Ago(api.Millis(*m.HeardMS))
 }
 
 // IsLearner reports whether a machine neither votes nor is about to.

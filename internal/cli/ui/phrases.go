@@ -9,9 +9,9 @@ import (
 	"pace-node/internal/util/display"
 )
 
-// Duration rounds milliseconds down to one unit: "3 days". Below two days, it uses hours: "47 hours".
-func Duration(ms int64) string {
-	d := time.Duration(max(ms, 0)) * time.Millisecond
+// Duration rounds d down to one unit: "3 days". Below two days, it uses hours: "47 hours".
+func Duration(d time.Duration) string {
+	d = max(d, 0)
 	switch {
 	case d < time.Minute:
 		return Count(int(d.Seconds()), "second")
@@ -24,16 +24,16 @@ func Duration(ms int64) string {
 	}
 }
 
-// Ago says how long ago something happened, given its age in milliseconds: "3 days ago".
-func Ago(ms int64) string {
-	if ms < 1000 {
+// Ago says how long ago something happened, given its age: "3 days ago".
+func Ago(age time.Duration) string {
+	if age < time.Second {
 		return "just now"
 	}
-	return Duration(ms) + " ago"
+	return Duration(age) + " ago"
 }
 
-// Since says how long ago a time in Unix seconds was: "3 days ago".
-func Since(unix int64) string { return Ago(time.Since(time.Unix(unix, 0)).Milliseconds()) }
+// Since says how long ago t was: "3 days ago".
+func Since(t time.Time) string { return Ago(time.Since(t)) }
 
 // Count returns a number with a regular noun: "1 machine", "3 machines".
 func Count(n int, noun string) string { return display.Plural(n, noun, noun+"s") }
