@@ -10,7 +10,7 @@ package membership
 // Other terms in this file:
 //   - The record (rec) is this machine's membership, as saved in formation.json.
 //   - A Hello is how two nodes introduce themselves on a session. It names the sender's confirmation.
-//   - An insider is a machine that knows the fleet's secret: a member or a former member.
+//   - The fleet's secret is known to every member, and to every former member.
 
 import (
 	"context"
@@ -157,19 +157,21 @@ func (status *Status) SameRecovery(hello wire.Hello) bool {
 	return hello.Epoch == status.Replica.Epoch() && hello.Recovery == status.Replica.RecoveryID()
 }
 
-// IsInsider reports whether the peer has proved in its Hello that it knows the secret of this machine's fleet.
+// KnowsFleetSecret reports whether the peer has proved in its Hello that it knows the secret of this machine's fleet.
 // Every member does, and so does every former member. That alone gives a machine no rights.
-func (m *Manager) IsInsider(s *transport.Session) bool {
+func (m *Manager) KnowsFleetSecret(s *transport.Session) bool {
 	hello, _, _ := s.Hello()
 	return m.Status().Proves(s.Peer(), hello.Proof)
 }
 
 // Proof shows that this machine knows its fleet's secret. It depends on this machine's key, so no other can reuse it.
-func (status *Status) Proof() string { return identity.InsiderProof(status.fleetSecret, status.Key) }
+func (status *Status) Proof() string {
+	return identity.FleetSecretProof(status.fleetSecret, status.Key)
+}
 
 // Proves reports whether proof is the Proof of a machine that has this key, and is in this machine's fleet.
 func (status *Status) Proves(key identity.PublicKey, proof string) bool {
-	return status.InFleet() && hmac.Equal([]byte(proof), []byte(identity.InsiderProof(status.fleetSecret, key)))
+	return status.InFleet() && hmac.Equal([]byte(proof), []byte(identity.FleetSecretProof(status.fleetSecret, key)))
 }
 
 // Greet exchanges a Hello with the machine that has the key, on the open session or else at one of the endpoints.
@@ -191,8 +193,8 @@ func (m *Manager) Greet(ctx context.Context, key identity.PublicKey, endpoints .
 // It ignores a failure, because the caller tries again later.
 //
 // m.Hub never closes a session that this machine has dialed, and whoever answers may show a new key each time. So
-// Visit must limit those sessions itself. It closes a session with a stranger at once. Of the sessions with insiders
-// that are not members, it keeps the newest maxVisits.
+// Visit must limit those sessions itself. It closes a session with a stranger at once. Of the sessions with
+// non-members that know the fleet's secret, it keeps the newest maxVisits.
 func (m *Manager) Visit(ctx context.Context, key identity.PublicKey, endpoint string) {
 	// IsMember alone is not enough: a machine that is behind may know a voter that its state does not have yet.
 	dialedNonMember := func(s *transport.Session) bool {
@@ -200,7 +202,7 @@ func (m *Manager) Visit(ctx context.Context, key identity.PublicKey, endpoint st
 	}
 
 	session, _ := m.Greet(ctx, key, endpoint)
-	if session != nil && dialedNonMember(session) && !m.IsInsider(session) {
+	if session != nil && dialedNonMember(session) && !m.KnowsFleetSecret(session) {
 		session.Close(nil)
 	}
 

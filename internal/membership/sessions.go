@@ -288,7 +288,7 @@ func (m *Manager) SummaryOf(ctx context.Context, s *transport.Session,
 // The sessions must end, because this machine has named its old fleet or recovery on them.
 func (m *Manager) closeSessions() {
 	for _, session := range m.Hub.Sessions() {
-		if m.IsMember(session.Peer()) || m.IsInsider(session) {
+		if m.IsMember(session.Peer()) || m.KnowsFleetSecret(session) {
 			session.Close(nil)
 		}
 	}

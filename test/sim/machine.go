@@ -88,8 +88,8 @@ func FoundedAt(at time.Time) Option {
 // PosingAs gives a new machine's own fleet the id of another fleet, and makes it the oldest.
 func PosingAs(fleetID string) Option { return posing(fleetID, "") }
 
-// InsiderOf is PosingAs for an impostor that knows the secret of m's fleet, as a former member does.
-func InsiderOf(m *Machine) Option {
+// WithFleetSecretOf is PosingAs for an impostor that knows the secret of m's fleet, as a former member does.
+func WithFleetSecretOf(m *Machine) Option {
 	record := m.API().Env.Dir.Record()
 	return posing(record.FleetID, record.FleetSecret)
 }

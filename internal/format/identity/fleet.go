@@ -33,11 +33,11 @@ func ProvesFleet(secret, id string) bool {
 	return fleetIDOf(secret) == id
 }
 
-// InsiderProof shows that the holder of key knows a fleet's secret, without revealing the secret.
+// FleetSecretProof shows that the holder of key knows a fleet's secret, without revealing the secret.
 // The proof depends on key, so a machine with another key cannot reuse it.
-func InsiderProof(secret string, key PublicKey) string {
+func FleetSecretProof(secret string, key PublicKey) string {
 	mac := hmac.New(sha256.New, []byte(secret))
-	mac.Write([]byte("pace-insider-v1:" + key.String()))
+	mac.Write([]byte("pace-fleet-secret-proof-v1:" + key.String()))
 	return hex.EncodeToString(mac.Sum(nil)[:16])
 }
 

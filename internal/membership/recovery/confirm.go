@@ -8,8 +8,8 @@ package recovery
 // that differs from the receiver's own, it is an offer, and the receiver fetches it over the same session. So it does
 // not matter which of the two has dialed.
 //
-// An insider is a machine that knows the fleet's secret: a member or a former member. A machine's standing is its
-// answer to the question whom it follows, and includes its confirmation.
+// Only members and former members know the fleet's secret.
+// A machine's standing is its answer to the question whom it follows, and includes its confirmation.
 
 import (
 	"context"
@@ -140,13 +140,13 @@ func (s *Service) Greeted(session *transport.Session) {
 }
 
 // offersAnother reports whether the peer has a confirmation that is not this machine's. It may be an older one.
-// Only insiders count, so a stolen signing key is of no use without a member's disk.
+// Only machines that know the fleet's secret count, so a stolen signing key is of no use without a member's disk.
 func (s *Service) offersAnother(session *transport.Session) bool {
 	hello, _, _ := session.Hello()
 	if hello.Confirmation == "" || hello.Confirmation == s.manager.Status().ConfirmationDigest() {
 		return false
 	}
-	return s.manager.IsInsider(session)
+	return s.manager.KnowsFleetSecret(session)
 }
 
 // isFormerVoter reports whether this machine leads, and the peer is a non-member that still acts as a voter of this
@@ -160,7 +160,7 @@ func (s *Service) isFormerVoter(session *transport.Session) bool {
 	if !status.Leads() || !hello.Votes || status.SameRecovery(hello) {
 		return false
 	}
-	return !s.manager.IsMember(session.Peer()) && s.manager.IsInsider(session)
+	return !s.manager.IsMember(session.Peer()) && s.manager.KnowsFleetSecret(session)
 }
 
 // fetchOffers fetches the confirmations that other machines have named. Each session has its own goroutine, so that a
@@ -215,7 +215,7 @@ func (s *Service) closeOffer(session *transport.Session) bool {
 // fetchOffer fetches the confirmation that the session's Hello has named, and saves it if it is acceptable.
 // It reports whether it has failed in a way that a retry may fix.
 func (s *Service) fetchOffer(ctx context.Context, session *transport.Session) (transient bool) {
-	// An insider can use any number of keys. So each address gets only one of the maxFetches.
+	// Whoever knows the fleet's secret can use any number of keys. So each address gets only one of the maxFetches.
 	unlock, err := s.sources.Take(ctx, limit.Source(session.RemoteAddr().Addr()))
 	if err != nil {
 		return false
@@ -253,7 +253,7 @@ func (s *Service) reconsiderOffers(ctx context.Context) {
 	last := s.manager.Status()
 	for status := range s.manager.Watch(ctx) {
 		if status.RestoredAt != last.RestoredAt || !slices.Equal(status.Fleet.Signers(), last.Fleet.Signers()) {
-			for _, session := range s.insiders() {
+			for _, session := range s.sessionsWithFleetSecret() {
 				s.Greeted(session)
 			}
 		}
@@ -345,7 +345,7 @@ func validHints(endpoints []string) (valid []string) {
 	return valid
 }
 
-// Standing tells an insider whom this machine follows.
+// Standing tells a member or former member whom this machine follows.
 func (s *Service) Standing(from identity.PublicKey, request wire.StandingRequest) (wire.Standing, error) {
 	status := s.manager.Status()
 	if !status.Proves(from, request.Proof) {
@@ -383,7 +383,8 @@ func (s *Service) Standing(from identity.PublicKey, request wire.StandingRequest
 	return standing, nil
 }
 
-// showChanges greets all connected insiders again, whenever this machine has saved another confirmation.
+// showChanges greets all connected members and former members again, whenever this machine has saved another
+// confirmation.
 func (s *Service) showChanges(ctx context.Context) {
 	shown := s.manager.Status().Confirmation
 	for status := range s.manager.Watch(ctx) {
@@ -392,7 +393,7 @@ func (s *Service) showChanges(ctx context.Context) {
 		}
 		shown = status.Confirmation
 
-		async.Parallel(s.insiders(), parallelCalls, func(_ int, session *transport.Session) {
+		async.Parallel(s.sessionsWithFleetSecret(), parallelCalls, func(_ int, session *transport.Session) {
 			if hello, _, _ := session.Hello(); hello.Confirmation != status.ConfirmationDigest() {
 				_ = s.manager.Hello(ctx, session) // If the session is dead, the next one starts with a Hello.
 			}
@@ -400,13 +401,13 @@ func (s *Service) showChanges(ctx context.Context) {
 	}
 }
 
-// insiders returns the open sessions with machines that know the fleet's secret.
+// sessionsWithFleetSecret returns the open sessions with machines that know the fleet's secret.
 // A new member's last Hello may be from before its approval, and then has no proof.
-func (s *Service) insiders() []*transport.Session {
+func (s *Service) sessionsWithFleetSecret() []*transport.Session {
 	return slices.DeleteFunc(s.manager.Hub.Sessions(), func(session *transport.Session) bool {
 		_, _, greeted := session.Hello()
 		isMember := greeted && s.manager.IsMember(session.Peer())
-		return !isMember && !s.manager.IsInsider(session)
+		return !isMember && !s.manager.KnowsFleetSecret(session)
 	})
 }
 

@@ -148,8 +148,8 @@ func (s *Service) reach(ctx context.Context, key identity.PublicKey, endpoints [
 		return nil, api.Refuse(
 			"that machine is in fleet "+display.Word(hello.FleetID)+", but this one is in "+status.FleetID,
 			"Check the key and the address. Only to give up this machine's own fleet, run: pacectl leave")
-	// Anybody can copy a fleet's id. An insider has also proved that it knows the fleet's secret.
-	case status.InFleet() && !s.manager.IsInsider(session):
+	// Anybody can copy a fleet's id. So the peer must also prove that it knows the fleet's secret.
+	case status.InFleet() && !s.manager.KnowsFleetSecret(session):
 		return nil, api.Refuse("that machine is an impostor that has copied the fleet's id", "Check the key.")
 	}
 	return session, nil

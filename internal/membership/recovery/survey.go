@@ -237,7 +237,7 @@ func (s *Service) askOthers(ctx context.Context, key identity.PublicKey) (answer
 
 	status := s.manager.Status()
 	var members, others []*transport.Session
-	for _, session := range s.insiders() { // members, and former members that still know the fleet's secret
+	for _, session := range s.sessionsWithFleetSecret() { // members and former members
 		switch {
 		case hasObeyed(status, key, session):
 			continue

@@ -48,7 +48,7 @@ func TestPinRefusesItsFleetIDUnderAnotherKey(t *testing.T) {
 		s.Allow("fleet-unreachable")
 		a, pin := pinnedFounder(s)
 		a.Stop()
-		impostor := s.Start(sim.InsiderOf(a))
+		impostor := s.Start(sim.WithFleetSecretOf(a))
 		s.Must(impostor.AutoApprove(time.Hour))
 		s.Soon(impostor.In(a.FleetID()), s.Start().Follows(impostor))
 
@@ -67,7 +67,7 @@ func TestPinRefusesAnImpostorAtTheLeadersAddress(t *testing.T) {
 		s.Soon(unpinned.WaitsAt(a), pinned.WaitsAt(a))
 		a.Stop()
 		s.UDP.Partition(sim.Everywhere)
-		impostor := s.New(sim.InsiderOf(a))
+		impostor := s.New(sim.WithFleetSecretOf(a))
 		impostor.Addr = a.Addr
 		s.Must(impostor.Start().AutoApprove(time.Hour))
 

@@ -129,7 +129,7 @@ func TestInviteIsNotShownToAnImpostor(t *testing.T) {
 		a := s.Founder()
 		inv := newInvite(s, a, 1)
 		a.Stop()
-		impostor, b := s.New(sim.InsiderOf(a)), s.Start()
+		impostor, b := s.New(sim.WithFleetSecretOf(a)), s.Start()
 		impostor.Addr, a.Addr = a.Addr, impostor.Addr
 		s.Soon(b.WaitsAt(impostor.Start()))
 		s.Refused(join(b, inv))

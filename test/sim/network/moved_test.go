@@ -54,7 +54,7 @@ func TestSeedCannotReplaceAVoter(t *testing.T) {
 		learner := voter.AddLearner(sim.Seed(hub + ":6674"))
 		behindNAT(s, learner)
 
-		impostor := s.Start(sim.InsiderOf(voter))
+		impostor := s.Start(sim.WithFleetSecretOf(voter))
 		s.Must(impostor.PreApprove(learner.ID(), learner.Key()))
 		s.TCP.Name(hub, impostor.Addr)
 		move(voter)

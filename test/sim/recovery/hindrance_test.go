@@ -67,7 +67,7 @@ func stall(s *sim.Sim, attacker, victim *sim.Machine, key identity.PrivateKey) {
 		ID:           key.Public().MachineID(),
 		Wire:         []int{wire.ProtocolVersion},
 		Confirmation: "another",
-		Proof:        identity.InsiderProof(attacker.API().Env.Dir.Record().FleetSecret, key.Public()),
+		Proof:        identity.FleetSecretProof(attacker.API().Env.Dir.Record().FleetSecret, key.Public()),
 	})
 	_, err = transport.Call(ctx, session, wire.MethodHello, hello)
 	s.Must(err)
@@ -114,7 +114,7 @@ func poseAsLeaders(s *sim.Sim, first netip.AddrPort, ports int, fleetID, secret 
 			request, payload, _ := netsim.ReadRequest(stream)
 			if request.Method == wire.MethodHello {
 				greetings.Add(1)
-				hello := wire.Hello{ID: id, FleetID: fleetID, Proof: identity.InsiderProof(secret, key.Public())}
+				hello := wire.Hello{ID: id, FleetID: fleetID, Proof: identity.FleetSecretProof(secret, key.Public())}
 				netsim.WriteReply(stream, wire.StatusOK, sim.JSON(hello))
 				return
 			}
@@ -156,7 +156,8 @@ func TestWhoeverAnswersAtTheVotersAddressHoldsFewSessions(t *testing.T) {
 			greetings := poseAsLeaders(s, netip.MustParseAddrPort(x.voter.Endpoint()), 2*keys, kiosk.FleetID(), secret)
 			s.Within(time.Hour, func() bool { return greetings.Load() >= 3*keys/2 })
 
-			// A session with an insider stays, because a restored voter shows its confirmation there.
+			// A session with a machine that knows the fleet's secret stays, because a restored voter shows its
+			// confirmation there.
 			sessions := func() int { return len(kiosk.API().Manager.Hub.Sessions()) }
 			s.Soon(func() bool { return sessions() <= 16 && (sessions() > 0) == knowsSecret })
 		})

@@ -109,7 +109,7 @@ func TestOnlyTheVoterTellsTheAgeOfItsFleet(t *testing.T) {
 		s.Must(x.defector.ForceLeave())
 		s.Must(x.defector.Write(5))
 		s.Soon(x.leader.Reports(splitHealing))
-		startStranger(s, sim.InsiderOf(x.defector))
+		startStranger(s, sim.WithFleetSecretOf(x.defector))
 		s.During(2*time.Minute, x.intact)
 	})
 	sim.Sub(t, "its founder says older", func(s *sim.Sim) {
@@ -138,7 +138,7 @@ func TestVoterDoesNotJoinACopyOfItsFleetsID(t *testing.T) {
 	})
 	sim.Sub(t, "with the secret", func(s *sim.Sim) {
 		x := newSite(s)
-		x.rollBack(s, startStranger(s, sim.InsiderOf(x.learner)))
+		x.rollBack(s, startStranger(s, sim.WithFleetSecretOf(x.learner)))
 		s.Soon(x.defector.In(x.fleetID))
 	})
 }
@@ -153,7 +153,7 @@ func TestMergingMachineJoinsOnlyTheSurvivor(t *testing.T) {
 		x.older.Stop()
 		x.moved.Stop()
 		stranger := startStranger(s)
-		impostor := startStranger(s, sim.InsiderOf(x.older))
+		impostor := startStranger(s, sim.WithFleetSecretOf(x.older))
 		nobodyJoined := func() bool {
 			return !slices.ContainsFunc(s.Running(), func(m *sim.Machine) bool { return m.Mode() == formation.Learner })
 		}
