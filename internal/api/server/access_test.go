@@ -27,13 +27,13 @@ func TestEveryMethodByEveryPeer(t *testing.T) {
 	}
 	want := map[string][5]wire.ErrorCode{}
 	for methods, codes := range map[string][5]wire.ErrorCode{
-		"Hello Redeem FleetSummary Standing": {yes, yes, yes, yes, yes},
-		"Enroll":                             {yes, yes, yes, yes, no},
-		"MemberOp":                           {join, revoked, yes, yes, yes},
-		"Follow Announce BundlePart":         {join, revoked, yes, yes, no},
-		"LocalOp SSH":                        {join, revoked, no, no, yes},
-		"AdminOp":                            {join, revoked, no, yes, yes},
-		"Order":                              {join, revoked, retry, yes, no},
+		"Hello Redeem FleetSummary RecoveryInfo": {yes, yes, yes, yes, yes},
+		"Enroll":                                 {yes, yes, yes, yes, no},
+		"MemberOp":                               {join, revoked, yes, yes, yes},
+		"Follow Announce BundlePart":             {join, revoked, yes, yes, no},
+		"LocalOp SSH":                            {join, revoked, no, no, yes},
+		"AdminOp":                                {join, revoked, no, yes, yes},
+		"Order":                                  {join, revoked, retry, yes, no},
 	} {
 		for method := range strings.FieldsSeq(methods) {
 			want[method] = codes

@@ -19,10 +19,10 @@ type Backend interface {
 
 	// Hello exchanges introductions on a connection. It stores the peer's Hello, and returns this node's Hello.
 	Hello(ctx context.Context, p Peer, h wire.Hello) (wire.Hello, error)
-	// Standing says which voters this node follows. Machines ask for that after "pacectl recover" has replaced the
+	// RecoveryInfo says which voters this node follows. Machines ask for that after "pacectl recover" has replaced the
 	// fleet's voters, to find the new ones.
 	// It must refuse a peer that has not proved that it knows the fleet's secret, which each member gets when it joins.
-	Standing(ctx context.Context, p Peer, r wire.StandingRequest) (wire.Standing, error)
+	RecoveryInfo(ctx context.Context, p Peer, r wire.RecoveryInfoRequest) (wire.RecoveryInfo, error)
 	// Enroll answers a join request. It calls send, from one goroutine, for the first answer and each later one.
 	Enroll(ctx context.Context, p Peer, r wire.EnrollRequest, send func(wire.EnrollAnswer) error) error
 	// Redeem approves the peer's key before the peer asks to join, in exchange for an invite.

@@ -26,8 +26,8 @@ func (f fakeNode) Access(Peer) (wire.Access, *wire.Error) { return f.access, f.d
 
 func (fakeNode) Hello(_ context.Context, _ Peer, h wire.Hello) (wire.Hello, error) { return h, nil }
 
-func (fakeNode) Standing(context.Context, Peer, wire.StandingRequest) (wire.Standing, error) {
-	return wire.Standing{}, nil
+func (fakeNode) RecoveryInfo(context.Context, Peer, wire.RecoveryInfoRequest) (wire.RecoveryInfo, error) {
+	return wire.RecoveryInfo{}, nil
 }
 
 func (fakeNode) Order(context.Context, Peer, []byte) ([]byte, error) {

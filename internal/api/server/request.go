@@ -83,17 +83,17 @@ type handler func(ctx context.Context, b Backend, r *request, body []byte) error
 
 // handlers has an entry for every row of wire.Methods.
 var handlers = map[wire.Method]handler{
-	wire.MethodEnroll:     handleEnroll,
-	wire.MethodFollow:     handleFollow,
-	wire.MethodSSH:        handleSSH,
-	wire.MethodBundlePart: unary(undecoded, Backend.BundlePart),
-	wire.MethodRedeem:     document(Backend.Redeem),
-	wire.MethodHello:      document(Backend.Hello),
-	wire.MethodStanding:   document(Backend.Standing),
-	wire.MethodOrder:      unary(undecoded, Backend.Order),
-	wire.MethodMemberOp:   raw(Backend.Operate),
-	wire.MethodAdminOp:    raw(Backend.Operate),
-	wire.MethodLocalOp:    raw(Backend.Operate),
+	wire.MethodEnroll:       handleEnroll,
+	wire.MethodFollow:       handleFollow,
+	wire.MethodSSH:          handleSSH,
+	wire.MethodBundlePart:   unary(undecoded, Backend.BundlePart),
+	wire.MethodRedeem:       document(Backend.Redeem),
+	wire.MethodHello:        document(Backend.Hello),
+	wire.MethodRecoveryInfo: document(Backend.RecoveryInfo),
+	wire.MethodOrder:        unary(undecoded, Backend.Order),
+	wire.MethodMemberOp:     raw(Backend.Operate),
+	wire.MethodAdminOp:      raw(Backend.Operate),
+	wire.MethodLocalOp:      raw(Backend.Operate),
 	wire.MethodAnnounce: document(func(b Backend, ctx context.Context, p Peer, a wire.Announce) ([]byte, error) {
 		return nil, b.Announce(ctx, p, a)
 	}),

@@ -41,7 +41,7 @@ type Hello struct {
 
 	// Only a machine that is in a fleet sends these.
 	Recovery     string `json:"recovery,omitempty"`     // the random id of the latest recovery
-	Confirmation string `json:"confirmation,omitempty"` // a digest of its saved confirmation; Standing has the text
+	Confirmation string `json:"confirmation,omitempty"` // a digest of its saved confirmation; see RecoveryInfo
 	Proof        string `json:"proof,omitempty"`        // proves that the sender knows the fleet's secret
 	Votes        bool   `json:"votes,omitempty"`        // the sender claims to be a voter
 	NotMyVoter   bool   `json:"not_my_voter,omitempty"` // the sender does not know the receiver as a voter
@@ -52,15 +52,15 @@ type Hello struct {
 	Cloned   bool   `json:"cloned,omitempty"` // in an answer: another running machine has the requester's key
 }
 
-// StandingRequest asks for a Standing.
-type StandingRequest struct {
+// RecoveryInfoRequest asks for a RecoveryInfo.
+type RecoveryInfoRequest struct {
 	Proof   string `json:"proof"`             // proves that the sender knows the fleet's secret
 	Signers bool   `json:"signers,omitempty"` // include the signer list
 }
 
-// Standing is a machine's answer to the question which voters it follows. Machines ask for it after a recovery.
+// RecoveryInfo is a machine's answer to the question which voters it follows. Machines ask for it after a recovery.
 // The receiver can verify only the confirmation and the signer list, which are signed. The other fields are claims.
-type Standing struct {
+type RecoveryInfo struct {
 	Confirmation string   `json:"confirmation,omitempty"` // the machine's newest, as it was signed
 	Signers      []string `json:"signers,omitempty"`      // each signed version of the signer list
 	Endpoints    []string `json:"endpoints,omitempty"`    // where the voter that Confirmation names may be

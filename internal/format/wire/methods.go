@@ -25,7 +25,7 @@ const (
 	MethodAdminOp      Method = 0x19 // a pacectl operation for administrators
 	MethodLocalOp      Method = 0x1A // a pacectl operation that no other machine may ask for
 	MethodRedeem       Method = 0x1B // a new machine uses an invite
-	MethodStanding     Method = 0x1D // asks which voters a machine follows, after the fleet was recovered
+	MethodRecoveryInfo Method = 0x1D // asks which voters a machine follows, after the fleet was recovered
 	MethodBundlePart   Method = 0x1E // downloads a part of a bundle
 	MethodFleetSummary Method = 0x1F // asks for the signed, public description of a node's fleet
 	MethodSSH          Method = 0x20 // asks for a connection to a machine's sshd
@@ -67,7 +67,7 @@ var Methods = []MethodInfo{
 	{Method: MethodLocalOp, Name: "LocalOp", Access: AccessLocal, MaxRequest: 64 << 10, MaxReply: MaxAnswer},
 	{Method: MethodRedeem, Name: "Redeem", Access: AccessAnybody, MaxRequest: 1 << 10, MaxReply: 4 << 10,
 		OncePerConnection: true},
-	{Method: MethodStanding, Name: "Standing", Access: AccessAnybody, MaxRequest: 1 << 10, MaxReply: 4 << 20},
+	{Method: MethodRecoveryInfo, Name: "RecoveryInfo", Access: AccessAnybody, MaxRequest: 1 << 10, MaxReply: 4 << 20},
 	{Method: MethodBundlePart, Name: "BundlePart", Access: AccessMember, MaxRequest: 4 << 10, MaxReply: MaxAnswer},
 	{Method: MethodFleetSummary, Name: "FleetSummary", Access: AccessAnybody, MaxRequest: 64, MaxReply: 64 << 10,
 		OncePerConnection: true},

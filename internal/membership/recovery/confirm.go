@@ -9,7 +9,7 @@ package recovery
 // not matter which of the two has dialed.
 //
 // Only members and former members know the fleet's secret.
-// A machine's standing is its answer to the question whom it follows, and includes its confirmation.
+// A machine's RecoveryInfo is its answer to the question whom it follows, and includes its confirmation.
 
 import (
 	"context"
@@ -227,14 +227,14 @@ func (s *Service) fetchOffer(ctx context.Context, session *transport.Session) (t
 	if !s.offersAnother(session) { // An earlier fetch may have brought the same one.
 		return false
 	}
-	standing, err := s.askStanding(ctx, session, wire.StandingRequest{Signers: true})
+	info, err := s.askRecoveryInfo(ctx, session, wire.RecoveryInfoRequest{Signers: true})
 	if err != nil {
 		return true
 	}
 
 	// The sender may be the confirmed voter, so the address that has just worked is the best hint.
-	hints := append([]string{session.Dialed()}, standing.Endpoints...)
-	if err = s.accept(ctx, standing.Confirmation, standing.Signers, hints); err == nil {
+	hints := append([]string{session.Dialed()}, info.Endpoints...)
+	if err = s.accept(ctx, info.Confirmation, info.Signers, hints); err == nil {
 		return false
 	}
 
@@ -268,10 +268,10 @@ type refusedError struct{ error }
 
 func (e refusedError) Unwrap() error { return e.error }
 
-func (s *Service) askStanding(ctx context.Context, session *transport.Session,
-	request wire.StandingRequest) (wire.Standing, error) {
+func (s *Service) askRecoveryInfo(ctx context.Context, session *transport.Session,
+	request wire.RecoveryInfoRequest) (wire.RecoveryInfo, error) {
 	request.Proof = s.manager.Status().Proof()
-	return membership.CallJSON[wire.Standing](ctx, session, wire.MethodStanding, request)
+	return membership.CallJSON[wire.RecoveryInfo](ctx, session, wire.MethodRecoveryInfo, request)
 }
 
 // accept saves another machine's confirmation if package succession agrees, and makes its key this machine's goal.
@@ -345,42 +345,42 @@ func validHints(endpoints []string) (valid []string) {
 	return valid
 }
 
-// Standing tells a member or former member whom this machine follows.
-func (s *Service) Standing(from identity.PublicKey, request wire.StandingRequest) (wire.Standing, error) {
+// RecoveryInfo tells a member or former member whom this machine follows.
+func (s *Service) RecoveryInfo(from identity.PublicKey, request wire.RecoveryInfoRequest) (wire.RecoveryInfo, error) {
 	status := s.manager.Status()
 	if !status.Proves(from, request.Proof) {
-		return wire.Standing{}, api.Refuse("only machines of this fleet may ask whom it follows", "")
+		return wire.RecoveryInfo{}, api.Refuse("only machines of this fleet may ask whom it follows", "")
 	}
 
-	standing := wire.Standing{
+	info := wire.RecoveryInfo{
 		Confirmation: status.Confirmation,
 		Problem:      *s.problem.Load(),
 		HasLeader:    status.HasLeader(),
 		Revision:     status.Fleet.Revision(),
 	}
 	for _, voter := range status.OtherVoters() {
-		standing.VoterEndpoints = append(standing.VoterEndpoints, voter.Endpoints.Fleet)
+		info.VoterEndpoints = append(info.VoterEndpoints, voter.Endpoints.Fleet)
 	}
 
 	// A learner that is on its way to another voter must not send anybody to its old leader.
 	settled := status.Mode == formation.Voter || status.Goal == nil
-	if standing.HasLeader && settled {
-		standing.LeaderKey = status.Leader.Key.String()
-		standing.LeaderEndpoint = status.Leader.Endpoint
+	if info.HasLeader && settled {
+		info.LeaderKey = status.Leader.Key.String()
+		info.LeaderEndpoint = status.Leader.Endpoint
 	}
 
 	if confirmed, err := readConfirmation(status.Confirmation); err == nil {
-		standing.Endpoints = validHints(s.endpointsOf(confirmed.voter))
+		info.Endpoints = validHints(s.endpointsOf(confirmed.voter))
 	}
 	if request.Signers {
 		// There are two copies of the signer list: one came with the confirmation, and one is in the fleet's state.
 		// A change of the signers normally appends a version, so take the longer copy as the newer one.
-		standing.Signers = status.Signers
-		if own := status.Fleet.Signers(); len(own) > len(standing.Signers) {
-			standing.Signers = own
+		info.Signers = status.Signers
+		if own := status.Fleet.Signers(); len(own) > len(info.Signers) {
+			info.Signers = own
 		}
 	}
-	return standing, nil
+	return info, nil
 }
 
 // showChanges greets all connected members and former members again, whenever this machine has saved another

@@ -107,12 +107,12 @@ func (s *Service) reachLeader(ctx context.Context, goal statedir.Goal) (*transpo
 		return session, nil
 	}
 
-	// The goal's standing is its own view of the fleet, which names its leader.
-	standing, err := s.askStanding(ctx, session, wire.StandingRequest{})
+	// The goal's RecoveryInfo is its own view of the fleet, which names its leader.
+	info, err := s.askRecoveryInfo(ctx, session, wire.RecoveryInfoRequest{})
 	if err != nil {
 		return nil, api.Busy("the machine with that key did not answer: "+err.Error(), "Run the command again.")
 	}
-	leader, err := identity.ParsePublicKey(standing.LeaderKey)
+	leader, err := identity.ParsePublicKey(info.LeaderKey)
 	switch {
 	case err != nil:
 		return nil, api.Refuse("the machine with that key has no leader",
@@ -122,7 +122,7 @@ func (s *Service) reachLeader(ctx context.Context, goal statedir.Goal) (*transpo
 	case leader == s.manager.Env.Key.Public():
 		return nil, errSelfLeads
 	}
-	return s.reach(ctx, leader, append(s.endpointsOf(leader), standing.LeaderEndpoint))
+	return s.reach(ctx, leader, append(s.endpointsOf(leader), info.LeaderEndpoint))
 }
 
 // reach connects to the machine with the key, and exchanges a new Hello with it. It fails unless that machine is in

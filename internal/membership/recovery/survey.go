@@ -215,7 +215,7 @@ func (s *Service) dialAbsent(ctx context.Context) {
 
 // answer is what one machine says about itself. It may lie.
 type answer struct {
-	wire.Standing
+	wire.RecoveryInfo
 	hello    wire.Hello
 	id       string // empty unless it is a member
 	name     string
@@ -271,13 +271,13 @@ func hasObeyed(status *membership.Status, key identity.PublicKey, session *trans
 // askOne returns nil if the machine has obeyed after all, or has disconnected.
 func (s *Service) askOne(ctx context.Context, status *membership.Status, key identity.PublicKey,
 	session *transport.Session) *answer {
-	var standing wire.Standing
+	var info wire.RecoveryInfo
 	err := s.manager.Hello(ctx, session)
 	if hasObeyed(status, key, session) { // Its last Hello was out of date.
 		return nil
 	}
 	if err == nil {
-		standing, err = s.askStanding(ctx, session, wire.StandingRequest{})
+		info, err = s.askRecoveryInfo(ctx, session, wire.RecoveryInfoRequest{})
 	}
 	if session.Err() != nil && err != nil {
 		return nil
@@ -286,20 +286,20 @@ func (s *Service) askOne(ctx context.Context, status *membership.Status, key ide
 	hello, _, _ := session.Hello()
 	switch {
 	case hello.FleetID != status.FleetID:
-		standing = wire.Standing{Problem: "it has left the fleet, or was removed. Remove it here too"}
+		info = wire.RecoveryInfo{Problem: "it has left the fleet, or was removed. Remove it here too"}
 	case err != nil:
-		standing = wire.Standing{Problem: "it does not answer"}
+		info = wire.RecoveryInfo{Problem: "it does not answer"}
 	}
 
-	result := &answer{Standing: standing, hello: hello, name: display.Word(hello.Name)}
+	result := &answer{RecoveryInfo: info, hello: hello, name: display.Word(hello.Name)}
 	if member, ok := status.Fleet.ByKey(session.Peer()); ok {
 		result.name = status.NameOf(member.ID)
 		result.id = member.ID
 
 		// A machine may refuse the confirmation, for example because it does not trust the signer, and report that as
 		// its Problem. It is still not behind if it is in the recovered fleet, and its leader is one of our voters.
-		isItsLeader := func(v fleet.Member) bool { return v.Key.String() == standing.LeaderKey }
-		followsAnyway := standing.Problem != "" && slices.ContainsFunc(status.Fleet.Voters(), isItsLeader)
+		isItsLeader := func(v fleet.Member) bool { return v.Key.String() == info.LeaderKey }
+		followsAnyway := info.Problem != "" && slices.ContainsFunc(status.Fleet.Voters(), isItsLeader)
 		result.isBehind = isOutside(status, key, hello) || !followsAnyway
 	}
 	return result

@@ -126,9 +126,10 @@ func (b *Backend) Hello(_ context.Context, peer server.Peer, hello wire.Hello) (
 	return own, nil
 }
 
-// Standing implements server.Backend.
-func (b *Backend) Standing(_ context.Context, peer server.Peer, r wire.StandingRequest) (wire.Standing, error) {
-	return b.Recovery.Standing(peer.Key, r)
+// RecoveryInfo implements server.Backend.
+func (b *Backend) RecoveryInfo(_ context.Context, peer server.Peer,
+	r wire.RecoveryInfoRequest) (wire.RecoveryInfo, error) {
+	return b.Recovery.RecoveryInfo(peer.Key, r)
 }
 
 // FleetSummary implements server.Backend.

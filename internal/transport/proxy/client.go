@@ -48,7 +48,7 @@ func NewClient(p Proxy, dial Dialer) *Client {
 // Dial returns a connection to target, which is host:port. Only the proxy resolves that host's name, because a site
 // with a proxy may have no DNS. Every error is an *Error.
 func (c *Client) Dial(ctx context.Context, target string) (net.Conn, error) {
-	if refusal := c.standingRefusal(); refusal != nil {
+	if refusal := c.cachedRefusal(); refusal != nil {
 		return nil, refusal
 	}
 
@@ -74,7 +74,7 @@ func (c *Client) logIn(ctx context.Context, conn net.Conn, target string) *Error
 	defer endTurn()
 
 	// The login that had the turn before may have been refused meanwhile.
-	if refusal := c.standingRefusal(); refusal != nil {
+	if refusal := c.cachedRefusal(); refusal != nil {
 		return refusal
 	}
 	timer := time.AfterFunc(c.turnLength(), endTurn)
@@ -99,8 +99,8 @@ func (c *Client) logIn(ctx context.Context, conn net.Conn, target string) *Error
 	return failure
 }
 
-// standingRefusal returns the latest refusal of a login while the wait after it lasts, and otherwise nil.
-func (c *Client) standingRefusal() *Error {
+// cachedRefusal returns the latest refusal of a login while the wait after it lasts, and otherwise nil.
+func (c *Client) cachedRefusal() *Error {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if time.Now().Before(c.retryAt) {

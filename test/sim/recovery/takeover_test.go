@@ -181,7 +181,7 @@ func TestAStrangerAtTheVotersAddressTakesNobody(t *testing.T) {
 		s.Must(impostor.Confirm(x.ops))
 		s.During(searchTime, unmoved(kiosk), saved(kiosk, ""))
 		s.Refused(kiosk.Follow(impostor, impostor.Endpoint()), "impostor")
-		s.Refused(impostor.Connect(sim.Key(1), sim.Addr(160)).Call(wire.MethodStanding, nil))
+		s.Refused(impostor.Connect(sim.Key(1), sim.Addr(160)).Call(wire.MethodRecoveryInfo, nil))
 		impostor.Crash()
 
 		s.Must(thief.Start().Confirm(x.ops)) // control

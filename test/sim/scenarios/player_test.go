@@ -55,7 +55,7 @@ func (p *player) watch(d time.Duration) {
 	for end := time.Now().Add(d); time.Now().Before(end) && p.err == nil; {
 		time.Sleep(min(time.Second, time.Until(end)))
 		p.check(p.Running())
-		p.checkStandings()
+		p.checkRecoveryStates()
 	}
 }
 

@@ -47,12 +47,12 @@ type operator struct {
 	// newest lacks a confirmation from before the latest restore or recovery. That machine may have saved it already.
 	newest map[string]confirmation
 
-	last    map[identity.PublicKey]standing // of each machine, at the previous check
-	resumed sync.Map                        // has the key of each leader that has accepted a resume
+	last    map[identity.PublicKey]recoveryState // of each machine, at the previous check
+	resumed sync.Map                             // has the key of each leader that has accepted a resume
 }
 
-// standing is whom a machine follows.
-type standing struct {
+// recoveryState says whom a machine follows.
+type recoveryState struct {
 	fleetID  string
 	recovery string
 	document string // its saved confirmation
@@ -62,7 +62,7 @@ type standing struct {
 	inherited string // the confirmation that was in that backup
 }
 
-func (p *player) standingOf(m *sim.Machine) standing {
+func (p *player) recoveryStateOf(m *sim.Machine) recoveryState {
 	status := m.API().Manager.Status()
 	before := p.operator.last[m.Key()]
 	_, member := status.Self()
@@ -73,7 +73,7 @@ func (p *player) standingOf(m *sim.Machine) standing {
 	confirmed := before.document != before.inherited
 	released := confirmed && (resumed || unpaused)
 
-	return standing{
+	return recoveryState{
 		fleetID:  status.FleetID,
 		recovery: status.Replica.RecoveryID(),
 		document: status.Confirmation,
@@ -102,7 +102,7 @@ func newOperator(t *testing.T) *operator {
 		newest:    map[string]confirmation{},
 		troubled:  map[string]bool{},
 		confirmed: map[string]bool{},
-		last:      map[identity.PublicKey]standing{},
+		last:      map[identity.PublicKey]recoveryState{},
 	}
 }
 
@@ -185,7 +185,7 @@ func (p *player) restore(m *sim.Machine, choice int) {
 
 	p.Must(m.SetDisk(nil).Restore(backup.Backup))
 	p.start(m)
-	p.operator.last[m.Key()] = standing{
+	p.operator.last[m.Key()] = recoveryState{
 		fleetID: m.FleetID(), recovery: m.View().Recovery().ID, document: backup.Record.Confirmation,
 		restored: true, inherited: backup.Record.Confirmation,
 	}
@@ -206,7 +206,7 @@ func (p *player) recover(m *sim.Machine) error {
 		return err
 	}
 	p.recovered(before, m.View())
-	p.operator.last[m.Key()] = p.standingOf(m)
+	p.operator.last[m.Key()] = p.recoveryStateOf(m)
 	p.operator.troubled[m.FleetID()] = true
 	delete(p.operator.newest, m.FleetID())
 	return nil
@@ -241,11 +241,11 @@ func (p *player) resume(leader *sim.Machine) {
 	p.send(leader, api.Resume.With(api.ResumeRequest{}), func(uint64) { p.operator.resumed.Store(key, true) })
 }
 
-// checkStandings applies the first three rules.
-func (p *player) checkStandings() {
+// checkRecoveryStates applies the first three rules.
+func (p *player) checkRecoveryStates() {
 	for _, m := range p.Running() {
 		before := p.operator.last[m.Key()]
-		now := p.standingOf(m)
+		now := p.recoveryStateOf(m)
 		p.operator.last[m.Key()] = now
 		if before.fleetID != now.fleetID {
 			continue
@@ -259,7 +259,7 @@ func (p *player) checkStandings() {
 	}
 }
 
-func (p *player) checkNewConfirmation(m *sim.Machine, before, now standing) {
+func (p *player) checkNewConfirmation(m *sim.Machine, before, now recoveryState) {
 	signers := &p.operator.signers
 	old, _ := signed.ReadConfirmation(before.document)
 	saved, _ := signed.ReadConfirmation(now.document)

@@ -12,7 +12,7 @@ import (
 )
 
 // This file gives one fleet two signers: the operator, and a colleague who is replaced from time to time. A former
-// colleague keeps her key, and attacks with the disk of any member. The rules are in checkStandings.
+// colleague keeps her key, and attacks with the disk of any member. The rules are in checkRecoveryStates.
 
 const year = 365 * 24 * 60 * 60 // seconds
 
@@ -104,7 +104,7 @@ func (p *player) steal(m *sim.Machine, choice int) {
 	if err != nil {
 		return
 	}
-	operator.last[m.Key()] = p.standingOf(m)
+	operator.last[m.Key()] = p.recoveryStateOf(m)
 
 	// Machines that have missed her removal obey her, so the operator must confirm again.
 	stolen, _ := signed.ReadConfirmation(document)
