@@ -148,9 +148,10 @@ type RecoverySurvey struct {
 	Offline    int             `json:"offline"`
 	Unapproved int             `json:"unapproved"` // join requests that wait; anybody can send one
 	Behind     []MachineBehind `json:"behind"`     // members that are connected, but do not follow
-	// Rivals are machines outside the recovered fleet that still have a leader, or that are voters with a newer state.
+	// Conflicting has the machines outside the recovered fleet that still have a leader, or that are voters with a
+	// newer state.
 	// Their fleet may be the better one to keep.
-	Rivals []Rival `json:"rivals"`
+	Conflicting []ConflictingMachine `json:"rivals"`
 
 	// pacectl adds Paused, Recovery and Stopped when the machines have followed.
 	Paused   bool              `json:"paused,omitempty"` // whether the rollout is paused
@@ -162,8 +163,8 @@ type RecoverySurvey struct {
 	Confirmations []string `json:"confirmations,omitempty"`
 }
 
-// Rival is a machine outside the recovered fleet, whose own fleet may be the better one to keep.
-type Rival struct {
+// ConflictingMachine is a machine outside the recovered fleet, whose own fleet may be the better one to keep.
+type ConflictingMachine struct {
 	Name  string `json:"name"`
 	Why   string `json:"why"`
 	Votes bool   `json:"votes,omitempty"` // it is a voter in its own fleet

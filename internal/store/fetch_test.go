@@ -237,15 +237,15 @@ func TestNeighbourCannotPlantAPiece(t *testing.T) {
 }
 
 func TestUploadsOfTwoSendersDoNotDisturbEachOther(t *testing.T) {
-	for rival, survives := range map[string]bool{"thief": true, "": false} { // The same sender is the control.
+	for otherSender, survives := range map[string]bool{"thief": true, "": false} { // The same sender is the control.
 		voter := newVoter(t)
 		mine := bundle{Tree: Cut(randomBytes(1, PartSize/2))}
 		check(t, voter.expect(mine))
 		for i := range byte(maxUploads) {
-			check(t, voter.expect(bundle{Tree: Cut([]byte{i}), owner: rival}))
+			check(t, voter.expect(bundle{Tree: Cut([]byte{i}), owner: otherSender}))
 		}
 		if got := voter.Left(mine.Bundle) == 0; got != survives {
-			t.Errorf("beside the sender %q, the upload survives: %v", rival, got)
+			t.Errorf("beside the sender %q, the upload survives: %v", otherSender, got)
 		}
 	}
 }

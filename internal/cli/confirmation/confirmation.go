@@ -92,7 +92,7 @@ func (c *Confirmer) Confirm(options Options) error {
 		return err
 	}
 	if !options.Force {
-		if survey, err = c.ruleOutRivals(survey); err != nil {
+		if survey, err = c.ruleOutConflicts(survey); err != nil {
 			return err
 		}
 	}
@@ -156,41 +156,42 @@ func checkConfirmedFleet(s *session.Session, claimed, typedID string) error {
 	})
 }
 
-// ruleOutRivals returns a survey without rivals, or refuses to confirm. A rival is a machine outside the recovered
-// fleet that still has a leader, or is a voter with a newer state. Its fleet may be the better one to keep.
+// ruleOutConflicts returns a survey without conflicting machines, or refuses to confirm. Such a machine is outside the
+// recovered fleet, and still has a leader or is a voter with a newer state. Its fleet may be the better one to keep.
 //
 // Say the voter alder is lost, and a script recovers the fleet on birch within ten seconds. The learner cedar then
 // still names alder as its leader. So a learner counts only in a second survey, after it has had time to notice such a
 // loss. A voter counts at once: it has a state to lose, and might be out of reach for the second survey.
-func (c *Confirmer) ruleOutRivals(first *api.RecoverySurvey) (*api.RecoverySurvey, error) {
-	if len(first.Rivals) == 0 {
+func (c *Confirmer) ruleOutConflicts(first *api.RecoverySurvey) (*api.RecoverySurvey, error) {
+	if len(first.Conflicting) == 0 {
 		return first, nil
 	}
-	if at := slices.IndexFunc(first.Rivals, func(r api.Rival) bool { return r.Votes }); at >= 0 {
-		return nil, refuseBecauseOf(first.Rivals[at])
+	isVoter := func(m api.ConflictingMachine) bool { return m.Votes }
+	if at := slices.IndexFunc(first.Conflicting, isVoter); at >= 0 {
+		return nil, refuseBecauseOf(first.Conflicting[at])
 	}
 
 	c.session.UI.Progress("%s still names a leader outside the recovered fleet. That may be out of date. "+
-		"Asking again in %s.", display.Word(first.Rivals[0].Name), forgetTime)
+		"Asking again in %s.", display.Word(first.Conflicting[0].Name), forgetTime)
 	if !async.Sleep(c.session.Ctx, forgetTime) {
 		return nil, c.session.Ctx.Err()
 	}
 
 	second, err := c.survey()
-	if err != nil || len(second.Rivals) == 0 {
+	if err != nil || len(second.Conflicting) == 0 {
 		return second, err
 	}
-	return nil, refuseBecauseOf(second.Rivals[0])
+	return nil, refuseBecauseOf(second.Conflicting[0])
 }
 
-func refuseBecauseOf(rival api.Rival) error {
+func refuseBecauseOf(other api.ConflictingMachine) error {
 	advice := "If that is your working fleet, keep using it. "
-	if rival.Votes {
-		advice += "If it has no leader, stop pace-node on the new voter, and run on " + display.Word(rival.Name) +
+	if other.Votes {
+		advice += "If it has no leader, stop pace-node on the new voter, and run on " + display.Word(other.Name) +
 			": sudo pacectl recover. "
 	}
 	return ui.Refusal("refused-by-rule", advice+"To give it up, or if you do not know it, add --force.",
-		"nothing was signed, because %s is outside the recovered fleet, and %s", display.Word(rival.Name), rival.Why)
+		"nothing was signed, because %s is outside the recovered fleet, and %s", display.Word(other.Name), other.Why)
 }
 
 func confirmationQuestion(survey *api.RecoverySurvey) []string {
@@ -201,8 +202,8 @@ func confirmationQuestion(survey *api.RecoverySurvey) []string {
 	if survey.TakesBack {
 		lines = []string{name + " becomes the only voter again, with the state and the secrets that it has kept."}
 	}
-	for _, rival := range survey.Rivals {
-		lines = append(lines, "  This overrules "+display.Word(rival.Name)+": "+rival.Why+".")
+	for _, other := range survey.Conflicting {
+		lines = append(lines, "  This overrules "+display.Word(other.Name)+": "+other.Why+".")
 	}
 	return append(lines, "All machines will follow it. Continue only if you took the key from that machine yourself.")
 }
@@ -337,7 +338,7 @@ func (c *Confirmer) awaitMachines() (*api.RecoverySurvey, error) {
 
 		// One survey can miss a machine whose session has just closed. So believe only two in a row that agree.
 		// If the counts keep changing, stop waiting for that after searchTime plus followTime.
-		counts := [3]int{survey.Following, len(survey.Behind), len(survey.Rivals)}
+		counts := [3]int{survey.Following, len(survey.Behind), len(survey.Conflicting)}
 		settled := counts == previous || time.Since(began) >= searchTime+followTime
 		previous = counts
 
@@ -345,7 +346,7 @@ func (c *Confirmer) awaitMachines() (*api.RecoverySurvey, error) {
 		// Wait for connected machines that do not follow yet, but only until followTime has passed.
 		hadTimeToSearch := time.Duration(survey.LeadsForMS)*time.Millisecond >= searchTime
 		mayConnect := survey.Offline > 0 && !hadTimeToSearch
-		onTheirWay := len(survey.Behind) > 0 || len(survey.Rivals) > 0 || survey.TakesBack
+		onTheirWay := len(survey.Behind) > 0 || len(survey.Conflicting) > 0 || survey.TakesBack
 		worthWaiting := mayConnect || (onTheirWay && !overdue)
 		if !worthWaiting && settled {
 			return survey, nil
@@ -403,10 +404,10 @@ func (c *Confirmer) report(survey *api.RecoverySurvey) error {
 			t.Line("%s does not follow: %s", display.Word(machine.Name),
 				cmp.Or(suggest.Advice(machine.Why), "it is still on its way"))
 		}
-		for _, rival := range survey.Rivals {
-			t.Line("%s is still outside the recovered fleet, and %s.", display.Word(rival.Name), rival.Why)
+		for _, other := range survey.Conflicting {
+			t.Line("%s is still outside the recovered fleet, and %s.", display.Word(other.Name), other.Why)
 		}
-		if len(survey.Behind) > 0 || len(survey.Rivals) > 0 {
+		if len(survey.Behind) > 0 || len(survey.Conflicting) > 0 {
 			t.Line("On a machine that does not trust your key, run: sudo pacectl recover --follow=%s", c.Voter.String())
 		}
 		if survey.Unapproved > 0 {
@@ -430,7 +431,7 @@ func (c *Confirmer) report(survey *api.RecoverySurvey) error {
 	switch {
 	case err != nil:
 		return err
-	case len(survey.Behind) > 0 || len(survey.Rivals) > 0:
+	case len(survey.Behind) > 0 || len(survey.Conflicting) > 0:
 		return ui.ExitStatus(config.ExitFailed)
 	case absent > 0 || survey.Unapproved > 0:
 		return ui.ExitStatus(config.ExitDeferred)

@@ -7,7 +7,8 @@ package recovery
 //
 //   - A machine follows if it is connected, and has switched to the recovered fleet.
 //   - A member is behind if it is connected, but has not obeyed the confirmation yet.
-//   - A rival is outside of the recovered fleet, and has a leader or a newer state. Its fleet may be the one to keep.
+//   - A machine is conflicting if it is outside of the recovered fleet, and has a leader or a newer state.
+//     Its fleet may be the one to keep.
 //
 // A machine names its confirmation and its recovery in its Hello, with which it introduces itself on a session.
 
@@ -122,14 +123,14 @@ func (s *Service) Survey(ctx context.Context, key identity.PublicKey) (api.Recov
 
 	status := s.manager.Status()
 	survey := api.RecoverySurvey{
-		V:          api.DocumentVersion,
-		FleetID:    status.FleetID,
-		Name:       status.Name,
-		TakesBack:  canTakeBack(status, key),
-		Machines:   status.Fleet.Len(),
-		LeadsForMS: time.Since(status.Replica.Opened).Milliseconds(),
-		Behind:     []api.MachineBehind{},
-		Rivals:     []api.Rival{},
+		V:           api.DocumentVersion,
+		FleetID:     status.FleetID,
+		Name:        status.Name,
+		TakesBack:   canTakeBack(status, key),
+		Machines:    status.Fleet.Len(),
+		LeadsForMS:  time.Since(status.Replica.Opened).Milliseconds(),
+		Behind:      []api.MachineBehind{},
+		Conflicting: []api.ConflictingMachine{},
 	}
 	if named, ok := status.Fleet.ByKey(key); ok {
 		survey.Name = status.NameOf(named.ID)
@@ -160,8 +161,9 @@ func (s *Service) Survey(ctx context.Context, key identity.PublicKey) (api.Recov
 			s.manager.AddFormerAddresses(validHints(answer.VoterEndpoints))
 		}
 		survey.Confirmations = appendNew(survey.Confirmations, answer.Confirmation)
-		if why := rivalry(status, key, answer); why != "" && len(survey.Rivals) < maxListed {
-			survey.Rivals = append(survey.Rivals, api.Rival{Name: answer.name, Why: why, Votes: answer.hello.Votes})
+		if why := describeConflict(status, key, answer); why != "" && len(survey.Conflicting) < maxListed {
+			survey.Conflicting = append(survey.Conflicting,
+				api.ConflictingMachine{Name: answer.name, Why: why, Votes: answer.hello.Votes})
 		}
 		if answer.isBehind && len(survey.Behind) < maxListed {
 			why := api.ClipReason(answer.Problem)
@@ -305,8 +307,8 @@ func (s *Service) askOne(ctx context.Context, status *membership.Status, key ide
 	return result
 }
 
-// rivalry says why another machine's fleet may be the better one to keep, or returns "".
-func rivalry(status *membership.Status, key identity.PublicKey, other answer) string {
+// describeConflict says why another machine's fleet may be the better one to keep, or returns "".
+func describeConflict(status *membership.Status, key identity.PublicKey, other answer) string {
 	// Find the epoch (the number of recoveries) and the revision of the state that the recovery starts from. Later
 	// changes exist only in this fleet, so they say nothing about which of the two states was newer.
 	epoch := status.Fleet.Epoch()

@@ -47,10 +47,10 @@ func TestMachineThatWasOffFollowsTheSigners(t *testing.T) {
 		chain := s.nextSigners(nil, alice, bob, false)
 		s.Must(s.publish(chain))
 		s.Equal(s.survey().PushAgain, false)
-		rival := s.nextSigners(chain, alice, bob, true)
+		fork := s.nextSigners(chain, alice, bob, true)
 		chain = s.nextSigners(chain, bob, carol, false)
 		s.Must(s.publish(chain))
-		s.Refused(s.publish(rival))
+		s.Refused(s.publish(fork))
 		s.Must(s.publish(s.nextSigners(chain, carol, alice, true)))
 
 		survey := s.survey()
