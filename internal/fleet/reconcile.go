@@ -7,7 +7,7 @@ import (
 )
 
 // Raft, the consensus library, has its own list of who votes: its configuration. A member's Role in the fleet's state
-// is the goal. The leader calls Reconcile again and again, and takes one step towards that goal each time.
+// is its desired role. The leader calls Reconcile again and again, and takes one step towards that role each time.
 //
 // In a promotion, the member opens its consensus port, and joins raft without a vote. It gets its vote once its copy of
 // raft's log has caught up.

@@ -4,8 +4,8 @@ package membership
 // recovery acts on them.
 //
 // Say the voters are lost, and the operator recovers the fleet on birch, which makes birch the only voter. The operator
-// then signs a confirmation, which names birch's key. cedar saves the confirmation, and birch's key becomes cedar's
-// goal. cedar keeps that goal until it follows birch.
+// then signs a confirmation, which names birch's key. cedar saves the confirmation, and saves birch's key as its
+// VoterToFollow. cedar keeps that until it follows birch.
 //
 // Other terms in this file:
 //   - The record (rec) is this machine's membership, as saved in formation.json.
@@ -38,11 +38,11 @@ const (
 )
 
 var (
-	errMoving      = errors.New("this machine is changing its role or fleet")
-	errGoalChanged = errors.New("a newer confirmation names another key")
+	errMoving               = errors.New("this machine is changing its role or fleet")
+	errVoterToFollowChanged = errors.New("a newer confirmation names another key")
 )
 
-// SaveSuccession lets edit change the confirmation, the goal and the related fields of the record, and saves them.
+// SaveSuccession lets edit change the confirmation, the voter to follow and related fields, and saves them.
 // It fails during a move, which may be changing the same fields.
 func (m *Manager) SaveSuccession(edit func(*statedir.Succession) error) error {
 	return m.save(func(rec *statedir.Record) error {
@@ -99,11 +99,11 @@ func noteFormerVoters(rec *statedir.Record, from *Status) {
 	rec.FormerAddresses = firstEndpoints(all, maxFormerAddresses)
 }
 
-// followRecovery records that this machine follows the key in rec.Goal, or waits for approval in that key's fleet.
+// followRecovery records that this machine follows rec.VoterToFollow, or waits for approval in that voter's fleet.
 func (m *Manager) followRecovery(rec *statedir.Record, move Move, from *Status) error {
 	// A full disk can delay a move for hours, so a newer confirmation may have arrived meanwhile.
-	if rec.Goal == nil || !slices.Contains(move.Target.Keys, rec.Goal.Key) {
-		return errGoalChanged
+	if rec.VoterToFollow == nil || !slices.Contains(move.Target.Keys, rec.VoterToFollow.Key) {
+		return errVoterToFollowChanged
 	}
 
 	if from.InFleet() {
@@ -118,17 +118,17 @@ func (m *Manager) followRecovery(rec *statedir.Record, move Move, from *Status) 
 		return err
 	}
 
-	if !rec.Unapproved { // A machine that still waits for approval keeps its goal, so that it keeps asking.
-		rec.Goal = nil
+	if !rec.Unapproved { // A machine that still waits for approval keeps the key, so that it keeps asking.
+		rec.VoterToFollow = nil
 	}
 	return nil
 }
 
 // reinstate records that this former voter leads again, with the state that it has kept.
-// It fails unless this machine still has that state, and the goal is still this machine's own key.
+// It fails unless this machine still has that state, and is itself still the voter to follow.
 func reinstate(rec *statedir.Record, from *Status) error {
-	if rec.FormerVoter == nil || rec.Goal == nil || rec.Goal.Key != from.Key {
-		return errGoalChanged
+	if rec.FormerVoter == nil || rec.VoterToFollow == nil || rec.VoterToFollow.Key != from.Key {
+		return errVoterToFollowChanged
 	}
 	startRecovery(rec, from, statedir.Recovery{Epoch: rec.FormerVoter.Epoch + 1, From: statedir.FromFormerVoter})
 	return nil
@@ -138,7 +138,7 @@ func reinstate(rec *statedir.Record, from *Status) error {
 func startRecovery(rec *statedir.Record, from *Status, recovery statedir.Recovery) {
 	noteFormerVoters(rec, from)
 	rec.Recovery = &recovery
-	rec.Goal = nil
+	rec.VoterToFollow = nil
 	rec.FormerVoter = nil
 	rec.Unapproved = false
 }

@@ -69,7 +69,7 @@ func (m *Manager) Move(ctx context.Context, move Move) error {
 	if err != nil {
 		m.publish(func(status *Status) { status.Moving = false })
 	}
-	if errors.Is(err, errGoalChanged) { // An operator has named another voter to follow, so drop this move.
+	if errors.Is(err, errVoterToFollowChanged) { // An operator has named another voter to follow, so drop this move.
 		m.Env.Board.Clear(conditions.FormationMoveRefused)
 		return nil
 	}

@@ -10,15 +10,15 @@ import (
 // membership, and is cleared when that membership ends. Package membership/succession has the rules.
 //
 // If most voters are lost, a recovery makes one machine, say birch, the only voter. The other machines do not follow
-// birch on its word. An operator signs a confirmation that names birch's key, and that key becomes their Goal.
+// birch on its word. An operator signs a confirmation that names birch's key, and they save that key as VoterToFollow.
 type Succession struct {
 	// Confirmation is the newest signed.Confirmation, or "". Signers is the fleet's list of trusted signing keys, as
 	// it arrived with that confirmation. This machine passes both on to the machines that ask for them.
 	Confirmation string   `json:"confirmation,omitempty"`
 	Signers      []string `json:"confirmation_signers,omitempty"`
 
-	// Goal is set until this machine follows the key that an operator has named.
-	Goal *Goal `json:"goal,omitempty"`
+	// VoterToFollow is set until this machine follows the key that an operator has named.
+	VoterToFollow *VoterToFollow `json:"goal,omitempty"`
 	// Unapproved says that the recovered fleet does not know this machine. The machine no longer follows its old
 	// voters, and waits until its join request is approved.
 	Unapproved bool `json:"unapproved,omitempty"`
@@ -33,9 +33,9 @@ type Succession struct {
 	RestoredAt int64 `json:"restored_at,omitempty"`
 }
 
-// Goal names the voter that this machine must follow, by that voter's machine key.
-// A signed confirmation sets the goal, or an administrator sets it by hand with "pacectl recover --follow".
-type Goal struct {
+// VoterToFollow names the voter that this machine must follow, by that voter's machine key.
+// A signed confirmation sets it, or an administrator sets it by hand with "pacectl recover --follow".
+type VoterToFollow struct {
 	Key       identity.PublicKey `json:"key"`
 	Confirmed bool               `json:"confirmed,omitempty"` // set by a confirmation, and not by hand
 	Endpoints []string           `json:"endpoints,omitempty"` // where that voter may be; only hints
@@ -49,9 +49,9 @@ type FormerVoter struct {
 
 // clone returns a deep copy.
 func (s Succession) clone() Succession {
-	if s.Goal != nil {
-		s.Goal = new(*s.Goal)
-		s.Goal.Endpoints = slices.Clone(s.Goal.Endpoints)
+	if s.VoterToFollow != nil {
+		s.VoterToFollow = new(*s.VoterToFollow)
+		s.VoterToFollow.Endpoints = slices.Clone(s.VoterToFollow.Endpoints)
 	}
 	if s.FormerVoter != nil {
 		s.FormerVoter = new(*s.FormerVoter)

@@ -373,10 +373,10 @@ func (j *Joins) sign(r enrollment.Request, a wire.EnrollAnswer) wire.EnrollAnswe
 		roster.FleetSecret = j.term.fleetSecret
 
 		// A new member treats the roster's confirmation as already carried out, and never obeys it. So include the
-		// confirmation only if this leader has carried it out, which is when Goal is nil.
+		// confirmation only if this leader has carried it out, which is when VoterToFollow is nil.
 		// Say the leader alder has an order to follow birch, but does not follow birch yet. cedar joins alder now.
 		// cedar gets no confirmation here. It fetches the confirmation later, and then follows birch too.
-		if status := j.manager.Status(); status.Goal == nil {
+		if status := j.manager.Status(); status.VoterToFollow == nil {
 			roster.Confirmation = status.Confirmation
 		}
 		a.Roster, _ = json.Marshal(roster) // It holds only strings and numbers.

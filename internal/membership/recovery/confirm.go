@@ -2,7 +2,7 @@ package recovery
 
 // This file spreads confirmations. Say the voters are lost, and the operator recovers the fleet on birch. The operator
 // then signs a confirmation, which tells all machines to follow birch's key. A machine that accepts the confirmation
-// saves it, and that key becomes the machine's goal.
+// saves it, and saves that key as its VoterToFollow.
 //
 // Two nodes introduce themselves on a session with a Hello, which names the confirmation that its sender has saved. If
 // that differs from the receiver's own, it is an offer, and the receiver fetches it over the same session. So it does
@@ -110,7 +110,7 @@ func (s *Service) Loop(ctx context.Context) {
 	tasks.Go(func() { s.reconsiderOffers(ctx) })
 	tasks.Go(func() { s.showChanges(ctx) })
 	tasks.Go(func() { s.offerToFormerVoters(ctx) })
-	s.pursueGoals(ctx)
+	s.followLoop(ctx)
 	tasks.Wait()
 }
 
@@ -274,7 +274,7 @@ func (s *Service) askRecoveryInfo(ctx context.Context, session *transport.Sessio
 	return membership.CallJSON[wire.RecoveryInfo](ctx, session, wire.MethodRecoveryInfo, request)
 }
 
-// accept saves another machine's confirmation if package succession agrees, and makes its key this machine's goal.
+// accept saves another machine's confirmation if package succession agrees, and sets VoterToFollow to its key.
 func (s *Service) accept(ctx context.Context, document string, signers, hints []string) error {
 	offered, err := readConfirmation(document)
 	if err != nil {
@@ -316,7 +316,7 @@ func (s *Service) save(c confirmation, signers, hints []string, allow func(saved
 
 		record.Confirmation = c.document
 		record.Signers = signers
-		record.Goal = &statedir.Goal{Key: c.voter, Confirmed: true, Endpoints: validHints(hints)}
+		record.VoterToFollow = &statedir.VoterToFollow{Key: c.voter, Confirmed: true, Endpoints: validHints(hints)}
 		return nil
 	})
 	if err != nil {
@@ -363,7 +363,7 @@ func (s *Service) RecoveryInfo(from identity.PublicKey, request wire.RecoveryInf
 	}
 
 	// A learner that is on its way to another voter must not send anybody to its old leader.
-	settled := status.Mode == formation.Voter || status.Goal == nil
+	settled := status.Mode == formation.Voter || status.VoterToFollow == nil
 	if info.HasLeader && settled {
 		info.LeaderKey = status.Leader.Key.String()
 		info.LeaderEndpoint = status.Leader.Endpoint

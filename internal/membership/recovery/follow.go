@@ -1,7 +1,7 @@
 package recovery
 
-// This file makes a machine follow its goal, which is the key of the voter to follow after a recovery. An operator
-// names that key in a signed confirmation, or types it into "pacectl recover --follow" on the machine itself.
+// This file makes a machine follow the voter in its VoterToFollow, after a recovery. An operator
+// names that voter's key in a signed confirmation, or types it into "pacectl recover --follow" on the machine itself.
 // The machine changes nothing until it has reached that key's fleet. So if that voter is gone, the machine keeps the
 // voters that it has.
 //
@@ -54,7 +54,7 @@ var (
 // because it accepts no confirmation. The command also helps a learner whose state a hostile voter has forged.
 //
 // If the recovered fleet does not know this member, Follow gives up the old voters anyway, and returns errUnapproved.
-// pursueGoals then waits for the approval.
+// followLoop then waits for the approval.
 func (s *Service) Follow(ctx context.Context, keyText, endpoint string) (string, error) {
 	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
@@ -73,8 +73,8 @@ func (s *Service) Follow(ctx context.Context, keyText, endpoint string) (string,
 	if old := s.manager.Hub.ByKey(key); old != nil {
 		old.Close(nil)
 	}
-	goal := statedir.Goal{Key: key, Endpoints: validHints([]string{endpoint})}
-	request, err := s.ask(ctx, goal, nil) // There is no earlier request.
+	voter := statedir.VoterToFollow{Key: key, Endpoints: validHints([]string{endpoint})}
+	request, err := s.ask(ctx, voter, nil) // There is no earlier request.
 	if err != nil {
 		return "", err
 	}
@@ -89,13 +89,13 @@ func (s *Service) Follow(ctx context.Context, keyText, endpoint string) (string,
 	}
 
 	err = s.manager.SaveSuccession(func(record *statedir.Succession) error {
-		record.Goal = &goal
+		record.VoterToFollow = &voter
 		return nil
 	})
 	if err != nil {
 		return "", api.Busy("cannot save the key: "+err.Error(), "Run the command again.")
 	}
-	if err := s.obey(ctx, status, goal, request); err != nil {
+	if err := s.obey(ctx, status, voter, request); err != nil {
 		return "", err
 	}
 	return fmt.Sprintf("This machine now follows %s, in fleet %s.", key, request.hello.FleetID), refusal
@@ -140,59 +140,62 @@ func (s *Service) allowedFleets(status *membership.Status) []string {
 	return fleets
 }
 
-// admittedBy returns the key to save as this machine's approver once it follows goalKey. The pin must allow that key.
+// admittedBy returns the key to save as this machine's approver once it follows voterKey. The pin must allow that key.
 //
 // A member keeps its approver if the pin allows it, so that the pin need not name each recovered voter. Say alder has
 // approved cedar, and birch recovers the fleet. cedar can follow birch, although its pin names only alder's key.
-func (s *Service) admittedBy(status *membership.Status, goalKey identity.PublicKey) identity.PublicKey {
+func (s *Service) admittedBy(status *membership.Status, voterKey identity.PublicKey) identity.PublicKey {
 	approver := cmp.Or(status.ApprovedBy, status.Key) // The fleet's founder counts as its own approver.
 	if status.InFleet() && s.manager.Env.Pin.Allows(status.FleetID, approver) {
 		return approver
 	}
-	return goalKey
+	return voterKey
 }
 
-// pursueGoals works on this machine's goal, whenever it has one.
-func (s *Service) pursueGoals(ctx context.Context) {
-	hasGoal := func(status *membership.Status) bool { return status.Goal != nil && status.InFleet() }
+// followLoop calls retryFollow whenever this machine has a voter to follow.
+func (s *Service) followLoop(ctx context.Context) {
+	hasVoterToFollow := func(status *membership.Status) bool { return status.VoterToFollow != nil && status.InFleet() }
 	for {
-		status, err := s.manager.Wait(ctx, hasGoal)
+		status, err := s.manager.Wait(ctx, hasVoterToFollow)
 		if err != nil {
 			return
 		}
 
-		// Stop as soon as the goal is reached, or a newer confirmation replaces it.
-		goalChanged := func(now *membership.Status) bool { return !sameGoal(now.Succession, status.Succession) }
+		// Stop as soon as this machine follows the voter, or a newer confirmation arrives.
+		voterChanged := func(now *membership.Status) bool {
+			return !sameVoterToFollow(now.Succession, status.Succession)
+		}
 		current, cancel := context.WithCancel(ctx)
 		go func() {
 			defer cancel()
-			_, _ = s.manager.Wait(current, goalChanged)
+			_, _ = s.manager.Wait(current, voterChanged)
 		}()
-		s.pursue(current, *status.Goal)
+		s.retryFollow(current, *status.VoterToFollow)
 		cancel()
 
 		s.manager.Env.Board.Clear(conditions.RecoveryUnfinished)
 	}
 }
 
-// sameGoal reports whether a and b each have a goal, and both goals come from the same command or confirmation.
-func sameGoal(a, b statedir.Succession) bool {
-	if a.Goal == nil || b.Goal == nil {
+// sameVoterToFollow reports whether a and b each have a voter to follow, from the same command or confirmation.
+func sameVoterToFollow(a, b statedir.Succession) bool {
+	if a.VoterToFollow == nil || b.VoterToFollow == nil {
 		return false
 	}
-	return a.Goal.Key == b.Goal.Key && a.Goal.Confirmed == b.Goal.Confirmed && a.Confirmation == b.Confirmation
+	return a.VoterToFollow.Key == b.VoterToFollow.Key && a.VoterToFollow.Confirmed == b.VoterToFollow.Confirmed &&
+		a.Confirmation == b.Confirmation
 }
 
-// pursuit is what the attempts at one goal share.
-type pursuit struct {
-	goal   statedir.Goal
+// followState is what the attempts to follow one voter share.
+type followState struct {
+	voter  statedir.VoterToFollow
 	joiner *enrollment.Joiner // from the last join request; the next request must return the leader's challenge
 }
 
-// pursue retries until ctx ends, which happens when the goal is reached or replaced.
-// So the loop also continues after an attempt without an error: pursueGoals then cancels ctx if the goal is gone.
-func (s *Service) pursue(ctx context.Context, goal statedir.Goal) {
-	work := &pursuit{goal: goal}
+// retryFollow retries until ctx ends, which happens when this machine follows the voter, or must follow another.
+// So the loop also continues after an attempt without an error: followLoop then cancels ctx if VoterToFollow is nil.
+func (s *Service) retryFollow(ctx context.Context, voter statedir.VoterToFollow) {
+	work := &followState{voter: voter}
 	for failures := 1; ; failures++ {
 		err := s.attempt(ctx, work)
 		if ctx.Err() != nil {
@@ -206,7 +209,7 @@ func (s *Service) pursue(ctx context.Context, goal statedir.Goal) {
 		}
 		keepsFailing := err != nil && failures > quietFailures
 		if refused || keepsFailing {
-			s.showProblem(goal, err)
+			s.showProblem(voter, err)
 		}
 		if !async.Sleep(ctx, pause) {
 			return
@@ -214,9 +217,9 @@ func (s *Service) pursue(ctx context.Context, goal statedir.Goal) {
 	}
 }
 
-func (s *Service) showProblem(goal statedir.Goal, err error) {
+func (s *Service) showProblem(voter statedir.VoterToFollow, err error) {
 	s.noteProblem(err)
-	detail := "This machine cannot follow " + goal.Key.String() + " yet: " + display.Sentence(api.ReasonOf(err))
+	detail := "This machine cannot follow " + voter.Key.String() + " yet: " + display.Sentence(api.ReasonOf(err))
 	board := s.manager.Env.Board
 	status := s.manager.Status()
 
@@ -238,25 +241,25 @@ func (s *Service) showProblem(goal statedir.Goal, err error) {
 	}
 }
 
-// attempt tries once to reach the goal. It blocks while this machine waits for approval.
-func (s *Service) attempt(ctx context.Context, work *pursuit) error {
-	goal := work.goal
+// attempt tries once to follow the voter. It blocks while this machine waits for approval.
+func (s *Service) attempt(ctx context.Context, work *followState) error {
+	voter := work.voter
 	status := s.manager.Status()
 	switch {
 	case status.Moving:
 		return errMoving
-	case canTakeBack(status, goal.Key):
+	case canTakeBack(status, voter.Key):
 		_, err := s.manager.Request(ctx, status, formation.Event{Trigger: formation.Reinstated})
 		return err
-	case goal.Key == status.Key: // The others follow this machine, which has nothing to do itself.
-		return s.dropGoal(status.Succession)
-	case goal.Confirmed && s.signerIsGone(ctx, status): // Confirmed means that the goal was signed, and not typed.
-		return s.dropGoal(status.Succession)
+	case voter.Key == status.Key: // The others follow this machine, which has nothing to do itself.
+		return s.dropVoterToFollow(status.Succession)
+	case voter.Confirmed && s.signerIsGone(ctx, status): // Confirmed means that the key was signed, and not typed.
+		return s.dropVoterToFollow(status.Succession)
 	}
 
-	request, err := s.ask(ctx, goal, work.joiner)
+	request, err := s.ask(ctx, voter, work.joiner)
 	if errors.Is(err, errSelfLeads) { // The voter to follow says that this machine is its leader.
-		return s.dropGoal(status.Succession)
+		return s.dropVoterToFollow(status.Succession)
 	}
 	if err != nil {
 		return err
@@ -267,13 +270,13 @@ func (s *Service) attempt(ctx context.Context, work *pursuit) error {
 	// If the recovered fleet does not know this machine, it takes two attempts. In the first, obey gives up the old
 	// voters and sets Unapproved. The second attempt waits here for the approval.
 	for status.Unapproved && request.outcome == wire.JoinPending {
-		s.showProblem(goal, errUnapproved)
+		s.showProblem(voter, errUnapproved)
 		if err := request.awaitAnswer(); err != nil {
 			return err
 		}
 	}
 
-	if err := s.obey(ctx, status, goal, request); err != nil {
+	if err := s.obey(ctx, status, voter, request); err != nil {
 		return err
 	}
 	return request.refusal()
@@ -298,12 +301,12 @@ func (s *Service) signerIsGone(ctx context.Context, status *membership.Status) b
 	return err == nil && trust.CheckSigner(saved) != nil
 }
 
-// dropGoal forgets this machine's goal, if it is still the goal in earlier. If a newer confirmation has replaced that
-// goal meanwhile, the new goal stays.
-func (s *Service) dropGoal(earlier statedir.Succession) error {
+// dropVoterToFollow forgets the voter to follow, if it is still the one in earlier.
+// If a newer confirmation has named a voter meanwhile, that voter stays.
+func (s *Service) dropVoterToFollow(earlier statedir.Succession) error {
 	return s.manager.SaveSuccession(func(record *statedir.Succession) error {
-		if sameGoal(*record, earlier) {
-			record.Goal = nil
+		if sameVoterToFollow(*record, earlier) {
+			record.VoterToFollow = nil
 		}
 		return nil
 	})
@@ -311,12 +314,13 @@ func (s *Service) dropGoal(earlier statedir.Succession) error {
 
 // obey acts on the leader's answer to request. As package succession decides, this machine stays as it is, becomes a
 // learner of the recovered fleet, or gives up its voters and waits for approval. status is from before the request.
-func (s *Service) obey(ctx context.Context, status *membership.Status, goal statedir.Goal, request *joinRequest) error {
+func (s *Service) obey(ctx context.Context, status *membership.Status, voter statedir.VoterToFollow,
+	request *joinRequest) error {
 	step := succession.Decide(ownPosition(status), request.position())
 
 	// "recover --follow" always gives a learner a fresh state.
 	// Its administrator may have a reason to doubt the old one.
-	typedOnLearner := !goal.Confirmed && status.Mode == formation.Learner
+	typedOnLearner := !voter.Confirmed && status.Mode == formation.Learner
 	if step == succession.Stay && typedOnLearner {
 		step = succession.Follow
 	}
@@ -324,7 +328,7 @@ func (s *Service) obey(ctx context.Context, status *membership.Status, goal stat
 	roster := request.signedRoster
 	switch step {
 	case succession.Stay:
-		return s.dropGoal(statedir.Succession{Goal: &goal, Confirmation: status.Confirmation})
+		return s.dropVoterToFollow(statedir.Succession{VoterToFollow: &voter, Confirmation: status.Confirmation})
 	case succession.Wait:
 		if status.Unapproved && status.SameRecovery(request.hello) { // it waits already
 			return nil
@@ -332,18 +336,18 @@ func (s *Service) obey(ctx context.Context, status *membership.Status, goal stat
 		roster = s.rosterWithoutSelf(status, request)
 	}
 
-	admittedBy := s.admittedBy(status, goal.Key)
+	admittedBy := s.admittedBy(status, voter.Key)
 	if !s.manager.Env.Pin.Allows(request.hello.FleetID, admittedBy) {
-		return s.refuseByPin(goal.Key)
+		return s.refuseByPin(voter.Key)
 	}
 
 	s.manager.Env.Log.Warn("Following the recovered fleet. Its state will replace this machine's copy",
-		"event", "recovery-accepted", "key", goal.Key.String(), "epoch", request.hello.Epoch)
+		"event", "recovery-accepted", "key", voter.Key.String(), "epoch", request.hello.Epoch)
 	now, err := s.manager.Request(ctx, status, formation.Event{
 		Trigger: formation.RecoveryFollowed,
 		Roster:  roster,
 		From:    admittedBy, // saved as this machine's approver
-		Target:  &formation.Target{FleetID: request.hello.FleetID, Keys: []identity.PublicKey{goal.Key}},
+		Target:  &formation.Target{FleetID: request.hello.FleetID, Keys: []identity.PublicKey{voter.Key}},
 	})
 	if err == nil && !now.SameRecovery(request.hello) { // Request has returned for a different move, which came first.
 		return errMoving

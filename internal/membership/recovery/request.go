@@ -1,8 +1,8 @@
 package recovery
 
-// After a recovery, an operator names the key of the voter to follow. That key is this machine's goal. This file
-// reaches the goal's fleet, and sends its leader a join request. If this machine is a member there, the leader approves
-// it at once. The approval has a signed roster, which is the list of voters.
+// After a recovery, an operator names the key of the voter to follow. This file reaches that voter's fleet, and sends
+// its leader a join request. If this machine is a member there, the leader approves it at once. The approval has a
+// signed roster, which is the list of voters.
 
 import (
 	"context"
@@ -21,7 +21,8 @@ import (
 	"pace-node/internal/util/display"
 )
 
-// errSelfLeads means that the goal names this machine as its leader. A machine cannot send a join request to itself.
+// errSelfLeads means that the voter to follow names this machine as its leader.
+// A machine cannot send a join request to itself.
 var errSelfLeads = api.Refuse("the machine with that key follows this one", "Run this command on the other machines.")
 
 // joinRequest is an open request, with the leader's latest answer.
@@ -42,12 +43,13 @@ type joinRequest struct {
 	roster       wire.Roster
 }
 
-// ask sends a join request to the leader of the goal's fleet, and returns after the leader's first answer.
+// ask sends a join request to the leader of the voter's fleet, and returns after the leader's first answer.
 // previous is this machine's last request, or nil. A retry repeats a random value from the leader's last answer,
 // which shows the leader that the retry is no replay.
-func (s *Service) ask(ctx context.Context, goal statedir.Goal, previous *enrollment.Joiner) (*joinRequest, error) {
+func (s *Service) ask(ctx context.Context, voter statedir.VoterToFollow,
+	previous *enrollment.Joiner) (*joinRequest, error) {
 	manager := s.manager
-	session, err := s.reachLeader(ctx, goal)
+	session, err := s.reachLeader(ctx, voter)
 	if err != nil {
 		return nil, err
 	}
@@ -95,19 +97,19 @@ func (s *Service) ask(ctx context.Context, goal statedir.Goal, previous *enrollm
 	return request, nil
 }
 
-// reachLeader returns a session with the goal, or with the leader that the goal names.
-func (s *Service) reachLeader(ctx context.Context, goal statedir.Goal) (*transport.Session, error) {
-	session, err := s.reach(ctx, goal.Key, slices.Concat(goal.Endpoints, s.endpointsOf(goal.Key)))
+// reachLeader returns a session with the voter, or with the leader that the voter names.
+func (s *Service) reachLeader(ctx context.Context, voter statedir.VoterToFollow) (*transport.Session, error) {
+	session, err := s.reach(ctx, voter.Key, slices.Concat(voter.Endpoints, s.endpointsOf(voter.Key)))
 	if err != nil {
 		return nil, err
 	}
 	if !s.manager.Status().InFleet() {
 		// To ask who leads, a machine must prove that it knows the fleet's secret. This machine is not in the fleet and
-		// lacks that secret, so it sends the request to the goal itself.
+		// lacks that secret, so it sends the request to the voter itself.
 		return session, nil
 	}
 
-	// The goal's RecoveryInfo is its own view of the fleet, which names its leader.
+	// The voter's RecoveryInfo is its own view of the fleet, which names its leader.
 	info, err := s.askRecoveryInfo(ctx, session, wire.RecoveryInfoRequest{})
 	if err != nil {
 		return nil, api.Busy("the machine with that key did not answer: "+err.Error(), "Run the command again.")
@@ -117,7 +119,7 @@ func (s *Service) reachLeader(ctx context.Context, goal statedir.Goal) (*transpo
 	case err != nil:
 		return nil, api.Refuse("the machine with that key has no leader",
 			"Use the key of the machine that you have restored or recovered.")
-	case leader == goal.Key:
+	case leader == voter.Key:
 		return session, nil
 	case leader == s.manager.Env.Key.Public():
 		return nil, errSelfLeads
@@ -162,8 +164,8 @@ func (s *Service) endpointsOf(key identity.PublicKey) (endpoints []string) {
 		return []string{status.Endpoints.Fleet}
 	}
 
-	if status.Goal != nil && status.Goal.Key == key {
-		endpoints = slices.Clone(status.Goal.Endpoints)
+	if status.VoterToFollow != nil && status.VoterToFollow.Key == key {
+		endpoints = slices.Clone(status.VoterToFollow.Endpoints)
 	}
 	// A claim is from a machine that says that it is a voter, or knows a newer recovery, contrary to our state.
 	for _, claim := range s.manager.Claims() {

@@ -281,7 +281,8 @@ func TestAWrongClockBlocksNoLaterRecovery(t *testing.T) {
 
 func saved(m *sim.Machine, confirmation string) sim.Check {
 	return func() bool {
-		return m.API().Manager.Status().Confirmation == confirmation && m.API().Manager.Status().Goal == nil
+		status := m.API().Manager.Status()
+		return status.Confirmation == confirmation && status.VoterToFollow == nil
 	}
 }
 

@@ -159,7 +159,7 @@ func unmoved(m *sim.Machine) sim.Check {
 	recovery := before.Replica.RecoveryID()
 	return func() bool {
 		now := m.API().Manager.Status()
-		return now.Replica.RecoveryID() == recovery && now.Mode == before.Mode && now.Goal == nil
+		return now.Replica.RecoveryID() == recovery && now.Mode == before.Mode && now.VoterToFollow == nil
 	}
 }
 

@@ -125,7 +125,10 @@ func TestConfirmFailsIfItsHostGetsANewerConfirmation(t *testing.T) {
 		future := gone.Confirmation(colleague, time.Now().AddDate(1, 0, 0).Unix())
 		s.Cut(sim.Around(learner))
 		s.Must(learner.API().Manager.SaveSuccession(func(saved *statedir.Succession) error {
-			*saved = statedir.Succession{Confirmation: future, Goal: &statedir.Goal{Key: gone.Key(), Confirmed: true}}
+			*saved = statedir.Succession{
+				Confirmation:  future,
+				VoterToFollow: &statedir.VoterToFollow{Key: gone.Key(), Confirmed: true},
+			}
 			return nil
 		}))
 		time.AfterFunc(10*time.Second, func() { s.TCP.Partition(nil) })

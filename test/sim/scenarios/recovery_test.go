@@ -412,5 +412,5 @@ func (p *player) isWith(leader, m *sim.Machine, document string) bool {
 	case leader.Revokes(m)():
 		return status.Unapproved
 	}
-	return status.Goal == nil && (m.Follows(leader)() || m.VotesWith(leader)())
+	return status.VoterToFollow == nil && (m.Follows(leader)() || m.VotesWith(leader)())
 }

@@ -98,7 +98,7 @@ func (p *player) steal(m *sim.Machine, choice int) {
 	err := m.API().Manager.SaveSuccession(func(saved *statedir.Succession) error {
 		saved.Confirmation = document
 		saved.Signers = versions[:version]
-		saved.Goal = nil
+		saved.VoterToFollow = nil
 		return nil
 	})
 	if err != nil {
