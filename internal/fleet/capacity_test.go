@@ -60,8 +60,8 @@ func TestNoFullListBlocksARemovalOrARestore(t *testing.T) {
 		}},
 		{"proofs", false, func(_ *testing.T, s *State) {
 			label := Part{Change: Change{Kind: OfLabel, Name: "role", Value: "db"}}
-			for n := range maxProofs + 1 {
-				s.view.Rollout().addProofs(&Deployment{Group: fmt.Sprint(n), Carried: []Part{label}})
+			for n := range maxWorked + 1 {
+				s.view.Rollout().addWorked(&Deployment{Group: fmt.Sprint(n), Carried: []Part{label}})
 			}
 		}},
 		{"label changes", false, func(_ *testing.T, s *State) {

@@ -92,9 +92,9 @@ type Deployment struct {
 	Previous  int // the last push that it had with other files than Push; while Push is 0, the one that it has lost
 
 	// What that success proves. Other machines of the group need no canary for a change that has worked here.
-	SucceededIn string // the group in which its scripts succeeded; empty if apply has run again without success
-	ProvenPush  int    // the push that the success counts for; see Attempt.PushToProve
-	Boot        int64  // identifies the boot in which it succeeded; see Report.Boot
+	SucceededIn  string // the group in which its scripts succeeded; empty if apply has run again without success
+	CreditedPush int    // the push that the success counts for; see Attempt.PushToCredit
+	Boot         int64  // identifies the boot in which it succeeded; see Report.Boot
 
 	// The certificates from the helper; see certificate.go.
 	Certificate        Certificate // of its last success
@@ -117,23 +117,23 @@ type Deployment struct {
 	Begun      []Change // the pushes that it has tried, oldest first; see noteBegun
 
 	// Its latest attempt. Attempt describes the fields that the two types share.
-	Attempt     uint64 // the revision that granted it
-	GrantedIn   string // the Recovery.ID at that revision
-	LostID      string // the machine's id for it, if a recovery has lost its grant; see LostAttempt
-	AttemptPush int
-	PushToProve int
-	Carried     []Part
-	Adopt       bool
-	Repair      bool
-	Retries     int
-	Group       string // the machine's group at the grant; its labels may change later
-	State       AttemptState
-	Error       string
-	Rebooted    bool
-	RebootDue   bool  // apply has run in this attempt or an earlier one, and its reboot was deferred
-	Interrupted bool  // only with RebootDue: a reboot cut apply short, and running apply again was deferred
-	Seconds     int64 // how long the machine worked on it; see Started for an open attempt
-	Ended       int64 // when an attempt last had a result, in Unix seconds on the leader's clock
+	Attempt      uint64 // the revision that granted it
+	GrantedIn    string // the Recovery.ID at that revision
+	LostID       string // the machine's id for it, if a recovery has lost its grant; see LostAttempt
+	AttemptPush  int
+	PushToCredit int
+	Carried      []Part
+	Adopt        bool
+	Repair       bool
+	Retries      int
+	Group        string // the machine's group at the grant; its labels may change later
+	State        AttemptState
+	Error        string
+	Rebooted     bool
+	RebootDue    bool  // apply has run in this attempt or an earlier one, and its reboot was deferred
+	Interrupted  bool  // only with RebootDue: a reboot cut apply short, and running apply again was deferred
+	Seconds      int64 // how long the machine worked on it; see Started for an open attempt
+	Ended        int64 // when an attempt last had a result, in Unix seconds on the leader's clock
 
 	// Requests from operators and from the helper, which is the program that provisions machines.
 	Retry   bool   // start at once, although the target has not changed since the last attempt
@@ -240,14 +240,14 @@ func (m *Member) System() string {
 type Attempt struct {
 	ID   string `json:"id"`
 	Push int    `json:"push"`
-	// PushToProve is the push that a success counts for: Push, or the first of several pushes in a row that give the
+	// PushToCredit is the push that a success counts for: Push, or the first of several pushes in a row that give the
 	// machine the same files. Say #2 is for staging, and #3 releases the same files to all machines.
-	// A success in staging then proves only #2, so production gets its own canary for #3.
-	PushToProve int    `json:"push_to_prove,omitempty"`
-	Carried     []Part `json:"carried,omitempty"`
-	Adopt       bool   `json:"adopt,omitempty"`   // the machine has these files, so it only records the new signature
-	Repair      bool   `json:"repair,omitempty"`  // it stays Repairable; a failure reverts nothing
-	Retries     int    `json:"retries,omitempty"` // its position in the retry schedule; 0 if it is no retry
+	// A success in staging then counts only for #2, so production gets its own canary for #3.
+	PushToCredit int    `json:"push_to_prove,omitempty"`
+	Carried      []Part `json:"carried,omitempty"`
+	Adopt        bool   `json:"adopt,omitempty"`   // the machine has these files, so it only records the new signature
+	Repair       bool   `json:"repair,omitempty"`  // it stays Repairable; a failure reverts nothing
+	Retries      int    `json:"retries,omitempty"` // its position in the retry schedule; 0 if it is no retry
 }
 
 // Grant starts attempts. after is the revision from which the leader has planned them.
@@ -297,7 +297,7 @@ func (d *Deployment) begin(attempt Attempt, revision uint64, group string) {
 	d.Attempt = revision
 	d.LostID = ""
 	d.AttemptPush = attempt.Push
-	d.PushToProve = attempt.PushToProve
+	d.PushToCredit = attempt.PushToCredit
 	d.Carried = attempt.Carried
 	d.Adopt = attempt.Adopt
 	d.Repair = attempt.Repair
@@ -535,7 +535,7 @@ func (d *Deployment) succeed(r *Rollout) {
 			d.AnswerChanged = 0
 		}
 		d.SucceededIn = d.Group
-		d.ProvenPush = d.PushToProve
+		d.CreditedPush = d.PushToCredit
 		d.Pending = without(d.Pending, d.Carries)
 		d.FailedWith = nil
 		d.BehindSince = 0

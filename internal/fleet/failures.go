@@ -111,7 +111,7 @@ func (r *Rollout) blame(m *Member) {
 	files := cmp.Or(tried, &Push{}).FilesPush
 	isNewcomer := m.isNewcomerTo(push)
 	for _, part := range deployment.Carried {
-		if isNewcomer && r.isProven(deployment, part) {
+		if isNewcomer && r.hasWorkedInGroup(deployment, part) {
 			continue
 		}
 		isEarlyLabel := part.Kind == OfLabel && part.IsCanary() && r.goesEarly(m)
@@ -195,7 +195,7 @@ func (ch *change) updateFailures(r *Rollout, m *Member, failedBefore []Change) {
 		}
 		ch.endStop(r, r.stopping(isOvercome), ChangesOf(deployment.Carried))
 		r.forget(ends)
-		r.addProofs(deployment)
+		r.addWorked(deployment)
 
 	default:
 		r.blame(m)

@@ -8,12 +8,12 @@ import "slices"
 // A newcomer is a learner that has joined after a push, and has never had a bundle. The machines that a push finds in
 // the fleet are no newcomers to it. So a fleet's first push still stops at its limit of failures.
 
-// maxProofs limits Rollout.Proofs. The oldest proof makes room, and returns with its next success.
-const maxProofs = 256
+// maxWorked limits Rollout.Worked. The oldest entry makes room, and returns with its next success.
+const maxWorked = 256
 
-// Proof says that a label or secret has once worked in a group. It outlives the group's machines.
+// WorkedIn says that a label or secret has once worked in a group. It outlives the group's machines.
 // It only decides what a newcomer's failure counts against, and never replaces a canary.
-type Proof struct {
+type WorkedIn struct {
 	Change Change `json:"change"`
 	Group  string `json:"group"`
 }
@@ -32,9 +32,9 @@ func (r *Rollout) IsFailedNewcomer(m *Member) bool {
 	return isNewcomer && len(m.Deployment.FailedWith) > 0 && !slices.ContainsFunc(r.Failures, failedAsCanary)
 }
 
-// isProven reports whether a part of a newcomer's attempt is a label or secret that has worked in its group.
+// hasWorkedInGroup reports whether a part of a newcomer's attempt is a label or secret that has worked in its group.
 // The newcomer's failure does not count against such a part, because no later push would end that stop.
-func (r *Rollout) isProven(d *Deployment, part Part) bool {
+func (r *Rollout) hasWorkedInGroup(d *Deployment, part Part) bool {
 	switch {
 	case !part.isLabelOrSecret():
 		return false
@@ -42,20 +42,21 @@ func (r *Rollout) isProven(d *Deployment, part Part) bool {
 		return true
 	}
 
-	// No machine of the group runs it now. An old proof is enough if the push's own stop protects the next machine.
+	// No machine of the group runs it now. A past success is enough if the push's own stop protects the next machine.
 	stopsPush := slices.ContainsFunc(d.Carried, func(p Part) bool { return p.Kind == OfPush && p.IsCanary() })
-	return stopsPush && slices.Contains(r.Proofs, Proof{part.Change, d.Group})
+	return stopsPush && slices.Contains(r.Worked, WorkedIn{part.Change, d.Group})
 }
 
-// addProofs records the labels and secrets of an attempt that has succeeded.
-func (r *Rollout) addProofs(d *Deployment) {
+// addWorked records the labels and secrets of an attempt that has succeeded.
+func (r *Rollout) addWorked(d *Deployment) {
 	for _, part := range d.Carried {
-		proof := Proof{part.Change, d.Group}
-		if part.isLabelOrSecret() && !slices.Contains(r.Proofs, proof) {
-			r.Proofs = append(slices.Clip(r.Proofs), proof) // Earlier views share the slice, so append must copy it.
+		success := WorkedIn{part.Change, d.Group}
+		if part.isLabelOrSecret() && !slices.Contains(r.Worked, success) {
+			// Earlier views share the slice, so append must copy it.
+			r.Worked = append(slices.Clip(r.Worked), success)
 		}
 	}
-	r.Proofs = r.Proofs[max(0, len(r.Proofs)-maxProofs):]
+	r.Worked = r.Worked[max(0, len(r.Worked)-maxWorked):]
 }
 
 // noteFirstSuccess forgets the failures of newcomers and of removed machines, with the changes that a machine of their

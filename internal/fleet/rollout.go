@@ -174,11 +174,11 @@ func (r *Push) check() *refusal {
 
 // Rollout is the pushes, and the failures of all changes. Only voters hold it.
 type Rollout struct {
-	Pushes   []Push    `json:"pushes"`             // newest first; never empty
-	Failures []Failure `json:"failures,omitempty"` // oldest first
-	Skips    []Skip    `json:"skips,omitempty"`    // oldest first
-	Proofs   []Proof   `json:"proofs,omitempty"`   // oldest first
-	Revision uint64    `json:"revision"`           // of the last edit; a grant that was planned earlier is refused
+	Pushes   []Push     `json:"pushes"`             // newest first; never empty
+	Failures []Failure  `json:"failures,omitempty"` // oldest first
+	Skips    []Skip     `json:"skips,omitempty"`    // oldest first
+	Worked   []WorkedIn `json:"proofs,omitempty"`   // oldest first
+	Revision uint64     `json:"revision"`           // of the last edit; a grant that was planned earlier is refused
 	// AnswerExpired is the latest revision at which the helper's answer for any machine became outdated.
 	// The provisioning queue, which then runs the helper again, watches this field instead of every machine.
 	AnswerExpired uint64 `json:"answer_expired,omitempty"`

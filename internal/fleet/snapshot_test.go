@@ -148,7 +148,7 @@ func TestLargestSnapshotFits(t *testing.T) {
 			math.MaxUint64, math.MinInt64, name, name, escaped(maxLogin), name, name, escaped(maxDetail), line,
 			MaxMembers, nil, MaxMembers, "", name,
 		}) +
-		2*maxAuditWeight + MaxKeptPushes*size(push) + (maxFailures+maxProofs)*size(failure)
+		2*maxAuditWeight + MaxKeptPushes*size(push) + (maxFailures+maxWorked)*size(failure)
 	m.Provision, m.Deployment = Provision{}, Deployment{}
 	learner := shared + MaxMembers*len(encodeMember(m))
 	if voter > MaxSnapshot || learner > wire.MaxSnapshot {

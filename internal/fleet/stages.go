@@ -45,20 +45,20 @@ func (s *Stages) Add(m *Member, group string, stage int) {
 	s.members[stage] = append(s.members[stage], grouped{m, group})
 }
 
-// UnprovenGroup is a group in which a change does not work.
-type UnprovenGroup struct {
+// AwaitedGroup is a group in which a change does not work. The change cannot pass the group's stage until it does.
+type AwaitedGroup struct {
 	Name    string
 	Awaited []*Member // they lack the change, or are unhealthy with it; never empty
 }
 
 // Reach returns the first stage in which c does not work and which c may not skip, or else the last stage.
 // c may go to that stage, and no further. groups says where in that stage c does not work, unless it has no machine.
-func (s *Stages) Reach(c Change) (stage int, groups []UnprovenGroup) {
+func (s *Stages) Reach(c Change) (stage int, groups []AwaitedGroup) {
 	for stage := range s.order {
 		if s.view.Rollout().Skipped(c, s.order[stage]) {
 			continue
 		}
-		groups := s.unprovenGroups(c, stage)
+		groups := s.awaitedGroups(c, stage)
 		if len(groups) > 0 || s.isEmptyFor(c, stage) {
 			return stage, groups
 		}
@@ -76,8 +76,8 @@ func (s *Stages) isEmptyFor(c Change, stage int) bool {
 	return c.Kind == OfPush && len(s.members[stage]) == 0
 }
 
-// unprovenGroups returns the groups of a stage that c is for, and in which it does not work, sorted by name.
-func (s *Stages) unprovenGroups(c Change, stage int) (groups []UnprovenGroup) {
+// awaitedGroups returns the groups of a stage that c is for, and in which it does not work, sorted by name.
+func (s *Stages) awaitedGroups(c Change, stage int) (groups []AwaitedGroup) {
 	majority := map[string]int{} // by group: the healthy machines with c, less the unhealthy ones
 	awaited := map[string][]*Member{}
 	for _, candidate := range s.candidates(c, stage) {
@@ -98,7 +98,7 @@ func (s *Stages) unprovenGroups(c Change, stage int) (groups []UnprovenGroup) {
 
 	for _, group := range slices.Sorted(maps.Keys(awaited)) {
 		if majority[group] <= 0 {
-			groups = append(groups, UnprovenGroup{Name: group, Awaited: awaited[group]})
+			groups = append(groups, AwaitedGroup{Name: group, Awaited: awaited[group]})
 		}
 	}
 	return groups

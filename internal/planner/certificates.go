@@ -104,7 +104,7 @@ func (p *Plan) renewsAhead(m *machine) bool {
 func (p *Plan) considerRenewal(m *machine) {
 	renewal := *m
 	renewal.push = p.rollout.Push(m.Deployment.Push)
-	renewal.attempt = fleet.Attempt{ID: m.ID, Push: m.Deployment.Push, PushToProve: p.pushToProve(m, renewal.push)}
+	renewal.attempt = fleet.Attempt{ID: m.ID, Push: m.Deployment.Push, PushToCredit: p.pushToCredit(m, renewal.push)}
 	p.schedule(&renewal)
 
 	switch {

@@ -518,7 +518,7 @@ func (w *world) checkPromotion() {
 		tried := slices.DeleteFunc(slices.Clone(w.hosts), func(h *host) bool {
 			return h.matches("env=staging") || !h.last.has(promoted.change)
 		})
-		proven := slices.ContainsFunc(tried, func(h *host) bool { return h.good.has(promoted.change) })
-		require(proven || len(tried) < 2, "(b) production has no canary", idsOf(tried))
+		working := slices.ContainsFunc(tried, func(h *host) bool { return h.good.has(promoted.change) })
+		require(working || len(tried) < 2, "(b) production has no canary", idsOf(tried))
 	}
 }

@@ -7,7 +7,7 @@ import (
 )
 
 // This file reads where each change works. Successes are read from the machines, and are not stored.
-// So a change stops counting as proven when its machines fail or go away.
+// So a change stops counting as working when its machines fail or go away.
 //
 // A change is wanted if some machine still lacks it.
 
@@ -29,7 +29,7 @@ type cohort struct {
 }
 
 type evidence struct {
-	proofs    map[fleet.Change]map[groupWithFiles]int // how many healthy machines have each change
+	working   map[fleet.Change]map[groupWithFiles]int // how many healthy machines have each change
 	early     map[fleet.Change]map[groupWithFiles]int // how many of those are not in the last stage
 	successes map[cohort]int                          // how many have succeeded since the family began to roll out
 }
@@ -37,7 +37,7 @@ type evidence struct {
 // gatherEvidence reads the successes of all pushes, and of the other changes that are wanted.
 func (p *Plan) gatherEvidence(wanted map[fleet.Change]bool) {
 	p.evidence = evidence{
-		proofs: map[fleet.Change]map[groupWithFiles]int{}, early: map[fleet.Change]map[groupWithFiles]int{},
+		working: map[fleet.Change]map[groupWithFiles]int{}, early: map[fleet.Change]map[groupWithFiles]int{},
 		successes: map[cohort]int{},
 	}
 
@@ -52,7 +52,8 @@ func (p *Plan) gatherEvidence(wanted map[fleet.Change]bool) {
 	}
 }
 
-// readSuccesses counts m as proof for its push, and for the wanted changes that it has. secrets has the wanted secrets.
+// readSuccesses counts the success of m for its push, and for the wanted changes that it has.
+// secrets has the wanted secrets.
 // m proves nothing unless it is healthy, and its last run of apply has succeeded.
 func (p *Plan) readSuccesses(m listing, wanted map[fleet.Change]bool, secrets []*fleet.Secret) {
 	deployment := &m.Deployment
@@ -67,29 +68,29 @@ func (p *Plan) readSuccesses(m listing, wanted map[fleet.Change]bool, secrets []
 		}
 		counts[c][groupWithFiles{deployment.SucceededIn, deployment.FilesPush}]++
 	}
-	prove := func(c fleet.Change) {
-		count(p.proofs, c)
+	credit := func(c fleet.Change) {
+		count(p.working, c)
 		if m.after > 0 {
 			count(p.early, c)
 		}
 	}
 	// Pending has the changes that m still lacks, such as a label that is assigned to m but not applied yet.
-	proveIfWanted := func(c fleet.Change) {
+	creditIfWanted := func(c fleet.Change) {
 		if wanted[c] && !slices.Contains(deployment.Pending, c) {
-			prove(c)
+			credit(c)
 		}
 	}
 
-	// ProvenPush is m's push, or an earlier push that gave m the same files.
-	prove(fleet.PushChange(deployment.ProvenPush))
-	if len(wanted) > 0 { // This only saves time: proveIfWanted would ignore every label.
+	// CreditedPush is m's push, or an earlier push that gave m the same files.
+	credit(fleet.PushChange(deployment.CreditedPush))
+	if len(wanted) > 0 { // This only saves time: creditIfWanted would ignore every label.
 		for key, value := range m.Labels {
-			proveIfWanted(fleet.Change{Kind: fleet.OfLabel, Name: key, Value: value})
+			creditIfWanted(fleet.Change{Kind: fleet.OfLabel, Name: key, Value: value})
 		}
 	}
 	for _, secret := range secrets {
 		if secret.Selects(m.ID, m.Labels) {
-			proveIfWanted(secret.Change())
+			creditIfWanted(secret.Change())
 		}
 	}
 
@@ -103,7 +104,7 @@ func (p *Plan) readSuccesses(m listing, wanted map[fleet.Change]bool, secrets []
 		setsLabel := part.Kind == fleet.OfLabel && part.Value != "" // An empty value removes the label.
 		countedAbove := part.Kind == fleet.OfPush || part.Kind == fleet.OfSecret || setsLabel
 		if !countedAbove {
-			proveIfWanted(part.Change)
+			creditIfWanted(part.Change)
 		}
 
 		// Spreading has the families that are rolling out now, each with the state's revision at which it began.
@@ -119,17 +120,17 @@ func (p *Plan) readSuccesses(m listing, wanted map[fleet.Change]bool, secrets []
 
 // works reports whether a machine of a group runs a change successfully, with the files of push.
 func (e *evidence) works(c fleet.Change, group string, push *fleet.Push) bool {
-	return e.proofs[c][groupWithFiles{group, push.FilesPush}] > 0
+	return e.working[c][groupWithFiles{group, push.FilesPush}] > 0
 }
 
 // worksSomewhere reports whether a change has passed its first canary.
-func (e *evidence) worksSomewhere(c fleet.Change) bool { return len(e.proofs[c]) > 0 }
+func (e *evidence) worksSomewhere(c fleet.Change) bool { return len(e.working[c]) > 0 }
 
 // wentAhead reports whether a change has gone beyond its canaries. That is so if it works on two machines of the last
 // stage that are in the same group, and also have the same bundle files.
 // Earlier stages do not count. Otherwise two successes in staging would let a change break each group of production.
 func (e *evidence) wentAhead(c fleet.Change) bool {
-	for where, count := range e.proofs[c] {
+	for where, count := range e.working[c] {
 		if count-e.early[c][where] > 1 {
 			return true
 		}

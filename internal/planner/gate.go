@@ -284,7 +284,7 @@ func (p *Plan) downloadAhead(m *machine) {
 	}
 
 	push := fleet.PushChange(m.push.Number)
-	if m.carries(push) && !p.worksSomewhere(m.proofOf(push)) {
+	if m.carries(push) && !p.worksSomewhere(m.changeToCredit(push)) {
 		return
 	}
 

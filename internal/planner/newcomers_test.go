@@ -50,8 +50,8 @@ func TestWhatTheLastNewMachineGets(t *testing.T) {
 		{"nor one in an early stage", "BAD; order role=build; push all ok; run; remove failed; run; GOOD", "#2"},
 
 		{"the canary of an empty pool", "remove role=build; GONE; GOOD", nothing},
-		{"labels stay proven in an empty pool", "remove role=build; restart; GONE; push all ok; run; GOOD", "#2"},
-		{"a new secret is not proven there",
+		{"labels still count in an empty pool", "remove role=build; restart; GONE; push all ok; run; GOOD", "#2"},
+		{"a new secret has not worked there",
 			"remove role=build; secret s role=build all; GONE; push all ok; run; GOOD", nothing},
 
 		{"the removed canary of a push", "push all all; run; remove failed; GOOD; GOOD", "#1"},

@@ -195,7 +195,7 @@ func New(v *fleet.View, facts Facts) *Plan {
 	}
 
 	p.survey()
-	if slices.ContainsFunc(p.machines, (*machine).isOffTarget) { // Otherwise nothing needs proof, and nobody waits.
+	if slices.ContainsFunc(p.machines, (*machine).isOffTarget) { // Otherwise no success matters, and nobody waits.
 		wanted := p.wantedChanges()
 		p.gatherEvidence(wanted)
 		p.gatherStops(wanted)
@@ -373,7 +373,7 @@ func (m *machine) canStart() bool {
 func latestAttempt(m *fleet.Member) fleet.Attempt {
 	deployment := &m.Deployment
 	return fleet.Attempt{
-		ID: m.ID, Push: deployment.AttemptPush, PushToProve: deployment.PushToProve, Carried: deployment.Carried,
+		ID: m.ID, Push: deployment.AttemptPush, PushToCredit: deployment.PushToCredit, Carried: deployment.Carried,
 		Adopt: deployment.Adopt, Repair: deployment.Repair, Retries: deployment.Retries,
 	}
 }

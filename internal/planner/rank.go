@@ -24,8 +24,8 @@ const (
 
 func (p *Plan) rankOf(m *machine) rank {
 	push := fleet.PushChange(m.push.Number)
-	// proofOf returns the push whose successes count for m. That is an earlier push if it gave m the same files.
-	pushWorksNowhere := m.carries(push) && !p.worksSomewhere(m.proofOf(push))
+	// changeToCredit returns the push whose successes count for m. That is an earlier push if it gave m the same files.
+	pushWorksNowhere := m.carries(push) && !p.worksSomewhere(m.changeToCredit(push))
 	// Say the canary alder has run apply, and had to wait for its reboot. alder then goes early, so that no second
 	// machine gets the change meanwhile. But if alder is a voter and has got another change since, it goes after the
 	// learners, because a learner must try that change first. If that voter is no longer the canary of any change, it

@@ -124,13 +124,13 @@ func (p *Plan) explainBarriers() {
 
 // chooseAwaited returns the machine to name for a wait. One machine may be enough for a group, so the one with the best
 // outlook stands for it. A group that is at work is named first, and otherwise the one with the worst outlook.
-func (p *Plan) chooseAwaited(groups []fleet.UnprovenGroup) *machine {
+func (p *Plan) chooseAwaited(groups []fleet.AwaitedGroup) *machine {
 	if len(groups) == 0 {
 		return nil
 	}
 
 	byOutlook := func(a, b *machine) int { return cmp.Compare(a.outlook(), b.outlook()) }
-	best := slicesx.Map(groups, func(group fleet.UnprovenGroup) *machine {
+	best := slicesx.Map(groups, func(group fleet.AwaitedGroup) *machine {
 		return slices.MaxFunc(slicesx.Map(group.Awaited, p.machineOf), byOutlook)
 	})
 	if m := slices.MaxFunc(best, byOutlook); m.outlook() >= startsSoon {

@@ -28,8 +28,8 @@ type barrier struct {
 	order  fleet.Order
 	stage  int
 
-	groups []fleet.UnprovenGroup // where the change does not work
-	beyond map[string]int        // see fleet.Stages.GroupsBeyond
+	groups []fleet.AwaitedGroup // where the change does not work
+	beyond map[string]int       // see fleet.Stages.GroupsBeyond
 
 	awaited *machine // the machine of the stage that explains the wait best; nil if the stage is empty
 	found   finding  // describes a machine that waits; explainBarriers sets it
@@ -95,7 +95,7 @@ func (p *Plan) isFirstByChoice(m *machine, b *barrier) bool {
 	if b.change != fleet.PushChange(m.newest.Number) || !m.isNamedBy(m.newest) {
 		return false
 	}
-	return len(b.beyond) == 0 && !p.worksSomewhere(fleet.PushChange(p.pushToProve(m, m.newest)))
+	return len(b.beyond) == 0 && !p.worksSomewhere(fleet.PushChange(p.pushToCredit(m, m.newest)))
 }
 
 // firstBarrier returns the earliest stage of m's order that c has yet to pass, or nil.

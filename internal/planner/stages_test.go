@@ -125,7 +125,7 @@ func (w *world) worstCase(h *host, at passage) testimony {
 	case !w.runs(h, c):
 	case h.saidUnhealthy, h.unreverted, h.wasRerun, h.failed && h.drifted:
 		t.vote = -1
-	case c.isRequest(): // Its next attempt erases the proof.
+	case c.isRequest(): // Its next attempt erases the success.
 	case h.reported().kind == h.kind() && !mayHaveMoved:
 		t.vote = 1
 	}

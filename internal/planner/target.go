@@ -76,7 +76,7 @@ func (p *Plan) chooseTarget(m *machine) {
 	}
 
 	m.push = push
-	m.attempt = fleet.Attempt{ID: m.ID, Push: push.Number, PushToProve: p.pushToProve(m, push)}
+	m.attempt = fleet.Attempt{ID: m.ID, Push: push.Number, PushToCredit: p.pushToCredit(m, push)}
 	m.attempt.Adopt = hasFiles && deployment.Push != push.Number && len(changes) == 0
 	for _, c := range changes {
 		m.attempt.Carried = append(m.attempt.Carried, fleet.Part{Change: c, Stops: p.scopeAsCanary(m, c)})
@@ -200,7 +200,7 @@ func (p *Plan) earlierPush(m *machine) *fleet.Push {
 
 	// Pushes are listed newest first. m refuses any that is older than one it has begun, so the search ends there.
 	begun := m.Deployment.Begun
-	var proven *fleet.Push // the newest push so far that is not kept back, and that works in m's group
+	var working *fleet.Push // the newest push so far that is not kept back, and that works in m's group
 	for i := range p.rollout.Pushes {
 		push := &p.rollout.Pushes[i]
 		c := fleet.PushChange(push.Number)
@@ -210,24 +210,24 @@ func (p *Plan) earlierPush(m *machine) *fleet.Push {
 		case slices.Contains(begun, c):
 			// If m tried this push last, m keeps it. If m tried it earlier, m returns to it only for lack of a newer
 			// push that works.
-			if proven == nil || c == begun[len(begun)-1] {
+			if working == nil || c == begun[len(begun)-1] {
 				return push
 			}
-			return proven
-		case proven == nil && !p.isKeptBack(c, m, push):
-			if p.works(fleet.PushChange(p.pushToProve(m, push)), m.group, push) {
-				proven = push
+			return working
+		case working == nil && !p.isKeptBack(c, m, push):
+			if p.works(fleet.PushChange(p.pushToCredit(m, push)), m.group, push) {
+				working = push
 			}
 		}
 	}
-	return proven
+	return working
 }
 
-// pushToProve returns the number of the push for which a success of m with push counts.
+// pushToCredit returns the number of the push for which a success of m with push counts.
 // If several pushes in a row give m the same files, that is the first of those pushes.
 // Say #2 is for staging, and #3 releases the same files to all machines.
-// A success in staging then proves only #2, so production gets its own canary for #3.
-func (p *Plan) pushToProve(m *machine, push *fleet.Push) int {
+// A success in staging then counts only for #2, so production gets its own canary for #3.
+func (p *Plan) pushToCredit(m *machine, push *fleet.Push) int {
 	first := push
 	for i := range p.rollout.Pushes {
 		older := &p.rollout.Pushes[i]
@@ -242,10 +242,10 @@ func (p *Plan) pushToProve(m *machine, push *fleet.Push) int {
 	return first.Number
 }
 
-// proofOf returns the change whose successes count for c on m.
-func (m *machine) proofOf(c fleet.Change) fleet.Change {
+// changeToCredit returns the change whose successes count for c on m.
+func (m *machine) changeToCredit(c fleet.Change) fleet.Change {
 	if c.Kind == fleet.OfPush {
-		return fleet.PushChange(m.attempt.PushToProve)
+		return fleet.PushChange(m.attempt.PushToCredit)
 	}
 	return c
 }
@@ -255,10 +255,10 @@ func (m *machine) proofOf(c fleet.Change) fleet.Change {
 //   - m's group, if c went ahead, which means that it works on two machines of some other group.
 //   - all machines otherwise.
 func (p *Plan) scopeAsCanary(m *machine, c fleet.Change) fleet.Scope {
-	switch proof := m.proofOf(c); {
-	case p.works(proof, m.group, m.push):
+	switch credited := m.changeToCredit(c); {
+	case p.works(credited, m.group, m.push):
 		return fleet.StopsNobody
-	case p.wentAhead(proof):
+	case p.wentAhead(credited):
 		return fleet.StopsGroup
 	}
 	return fleet.StopsAll

@@ -71,10 +71,11 @@ func (p *Plan) waitOf(m *machine) wait {
 func (p *Plan) waitForOrder(m *machine, part fleet.Part) wait {
 	// part.IsCanary means that the change does not work in m's group yet.
 	//
-	// proofOf returns the change under which successes are counted, which is usually the change itself. But say #2 is
-	// for staging, and #3 releases the same files to all machines. In staging, #3 brings nothing new, so successes
-	// there count for #2. A machine in staging then looks at #2, and a machine in production needs a canary for #3.
-	worksNowhere := part.IsCanary() && !p.worksSomewhere(m.proofOf(part.Change))
+	// changeToCredit returns the change under which successes are counted, which is usually the change itself.
+	// But say #2 is for staging, and #3 releases the same files to all machines.
+	// In staging, #3 brings nothing new, so successes there count for #2.
+	// A machine in staging then looks at #2, and a machine in production needs a canary for #3.
+	worksNowhere := part.IsCanary() && !p.worksSomewhere(m.changeToCredit(part.Change))
 	for _, other := range p.canaries[part.Change] {
 		if !other.delays(m, part, worksNowhere) || other.needsStageOf(m) || p.skips(m, part.Change, other.ID) {
 			continue

@@ -36,9 +36,9 @@ type neighbour struct {
 
 // neighbours are the learners of one site that have one bundle.
 type neighbours struct {
-	usable  []*neighbour
-	givenUp int
-	proven  bool // a usable one has worked before
+	usable    []*neighbour
+	givenUp   int
+	anyWorked bool // a usable one has worked before
 }
 
 func (n *neighbours) add(candidate *neighbour) {
@@ -48,12 +48,12 @@ func (n *neighbours) add(candidate *neighbour) {
 	}
 	n.usable = append(n.usable, candidate)
 	if candidate.worked {
-		n.proven = true
+		n.anyWorked = true
 	}
 }
 
 // isolated reports whether the site's machines seem unable to reach each other, as on a guest Wi-Fi.
-func (n *neighbours) isolated() bool { return n.givenUp >= isolatedAfter && !n.proven }
+func (n *neighbours) isolated() bool { return n.givenUp >= isolatedAfter && !n.anyWorked }
 
 // canHelp reports whether a machine has a neighbour left to try, even a busy one.
 // tried has the ids of the neighbours that have failed for that machine.
@@ -65,14 +65,14 @@ func (n *neighbours) canHelp(tried []string) bool {
 // choose returns the best neighbour with room that is not in tried, or nil.
 func (n *neighbours) choose(tried []string) (best *neighbour) {
 	// After a failure, a machine spends its remaining tries on neighbours that have worked for others, if it can.
-	untriedAndProven := func(other *neighbour) bool { return other.worked && !slices.Contains(tried, other.id) }
-	needsProof := len(tried) > 0 && slices.ContainsFunc(n.usable, untriedAndProven)
+	untriedAndWorked := func(other *neighbour) bool { return other.worked && !slices.Contains(tried, other.id) }
+	mustHaveWorked := len(tried) > 0 && slices.ContainsFunc(n.usable, untriedAndWorked)
 
 	for _, candidate := range n.usable {
 		if slices.Contains(tried, candidate.id) || candidate.uploads >= MaxUploads {
 			continue
 		}
-		if needsProof && !candidate.worked {
+		if mustHaveWorked && !candidate.worked {
 			continue
 		}
 		if best == nil || candidate.compare(best) < 0 {

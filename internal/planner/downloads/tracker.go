@@ -239,7 +239,7 @@ func (t *Tracker) admit(now time.Time, s *site, m Machine, request Request) *dow
 		return nil
 	}
 	d.Neighbour = neighbour.id
-	d.Compare = !sources.proven
+	d.Compare = !sources.anyWorked
 	neighbour.uploads++
 	s.local++
 	return d

@@ -203,8 +203,8 @@ func (s *scenario) isOwnCanary(t, earlier *trial, name string) bool {
 	hasLeftStaging := false
 	for _, r := range s.records {
 		for _, other := range r.trials {
-			isProof := other.bundle == change && !other.goodUntil.IsZero()
-			hasLeftStaging = hasLeftStaging || (isProof && other.labels["env"] != "staging")
+			hasWorked := other.bundle == change && !other.goodUntil.IsZero()
+			hasLeftStaging = hasLeftStaging || (hasWorked && other.labels["env"] != "staging")
 		}
 	}
 	return !s.stagingFirst[change] || earlier.labels["env"] != "staging" || hasLeftStaging
