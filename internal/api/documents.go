@@ -601,10 +601,10 @@ type MemberShow struct {
 
 // StaleList lists machines that have been offline for a while. It answers ListStale.
 type StaleList struct {
-	ListenedMS int64    `json:"listened_ms"` // since the leader started; no absence counts as longer than this
-	IDs        []string `json:"ids"`         // sorted
-	Steady     []string `json:"steady"`      // the ids of the learners that have been online for a while, sorted
-	Blockers   []string `json:"blockers"`    // the ids of the machines whose failure holds back others, sorted
+	ListenedMS   int64    `json:"listened_ms"`   // since the leader started; no absence counts as longer than this
+	IDs          []string `json:"ids"`           // sorted
+	StayedOnline []string `json:"stayed_online"` // the ids of the learners online for MinTimeOnline or longer, sorted
+	Blockers     []string `json:"blockers"`      // the ids of the machines whose failure holds back others, sorted
 }
 
 // Health is the answer of /healthz and /readyz.

@@ -25,9 +25,9 @@ type StaleRequest struct {
 	ForMS int64 `json:"for_ms"` // the minimum time offline
 }
 
-// SteadyAfter returns how long a learner must be online to be in StaleList.Steady.
+// MinTimeOnline returns how long a learner must be online to be in StaleList.StayedOnline.
 // After an outage, that gives the other machines behind its link the time to reconnect.
-func (r StaleRequest) SteadyAfter() time.Duration {
+func (r StaleRequest) MinTimeOnline() time.Duration {
 	return min(time.Duration(r.ForMS)*time.Millisecond, 10*time.Minute)
 }
 

@@ -97,14 +97,14 @@ type SideEffectKind string
 
 // The kinds.
 const (
-	FilesDiscarded SideEffectKind = "discarded"
-	FilesLeft      SideEffectKind = "left"
-	FilesReplaced  SideEffectKind = "replaced"
-	FilesRestored  SideEffectKind = "restored"
-	FilesReverted  SideEffectKind = "reverted"
-	FilesSetAside  SideEffectKind = "set aside"
-	FilesStale     SideEffectKind = "stale"
-	WasUnhealthy   SideEffectKind = "was unhealthy"
+	FilesDiscarded         SideEffectKind = "discarded"
+	FilesLeft              SideEffectKind = "left"
+	FilesReplaced          SideEffectKind = "replaced"
+	FilesRestored          SideEffectKind = "restored"
+	FilesReverted          SideEffectKind = "reverted"
+	FilesSetAside          SideEffectKind = "set aside"
+	FilesStale             SideEffectKind = "stale"
+	UnhealthyBeforeAttempt SideEffectKind = "was unhealthy"
 
 	CertificateRemoved SideEffectKind = "certificate removed" // by the helper's last answer
 )

@@ -75,11 +75,11 @@ func goneLearners(s *session.Session, f *session.Fleet, words []string, request 
 
 	learners := slicesx.Filter(selected, session.IsLearner)
 	gone := slicesx.Filter(learners, hasIDIn(stale.IDs))
-	linkMayBeDown := len(words) > 0 && !slices.ContainsFunc(learners, hasIDIn(stale.Steady))
+	linkMayBeDown := len(words) > 0 && !slices.ContainsFunc(learners, hasIDIn(stale.StayedOnline))
 	if len(gone) > 0 && linkMayBeDown {
 		s.UI.Note("keeping %s, because a link may be down: no selected learner has been online for %s. "+
 			"If a machine is gone, run: pacectl remove MACHINE",
-			ui.Count(len(gone), "offline machine"), ui.Duration(request.SteadyAfter()))
+			ui.Count(len(gone), "offline machine"), ui.Duration(request.MinTimeOnline()))
 		return nil, nil
 	}
 

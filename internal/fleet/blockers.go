@@ -45,7 +45,7 @@ func (v *View) Blockers() []string {
 
 // unhealthyWith returns the machines that count against c in the groups that c waits for.
 func (s *Stages) unhealthyWith(c Change) (unhealthy []*Member) {
-	_, groups := s.Reach(c)
+	_, groups := s.FurthestStage(c)
 	for _, group := range groups {
 		for _, m := range group.Awaited {
 			if s.view.Runs(m, c) && !m.Deployment.countsAsHealthy() {

@@ -58,6 +58,6 @@ func (d *Deployment) failsWithoutChange() bool {
 		return false
 	}
 
-	revertFailed := d.Serial == 0
+	revertFailed := !d.HasBundle()
 	return revertFailed || !slices.ContainsFunc(d.FailedWith, isNew)
 }

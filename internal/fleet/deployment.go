@@ -107,9 +107,9 @@ type Deployment struct {
 	Drift     string // names that bundle's files that somebody has changed; it never counts against a change
 	Unable    string // why the machine does not accept its next bundle, such as not trusting its key
 
-	// WasUnhealthy is set if a renewal or repair ran while check was failing, and a later stage lacked a change.
+	// UnhealthyBeforeRerun is set if a renewal or repair ran while check failed, and a later stage lacked a change.
 	// For the later stages, the machine then stays unhealthy until it succeeds with a change; see noteRerun.
-	WasUnhealthy bool
+	UnhealthyBeforeRerun bool
 
 	// What it lacks, and has tried.
 	Pending    []Change // what it lacks, apart from its push; incomplete while Push is 0, so use View.Pending
@@ -415,7 +415,7 @@ func (ch *change) recordHealth(r *Rollout, m *Member, report Report) {
 	// A failed repair no longer matters once check passes again, as when a database is back.
 	// A repair that has cut the machine off stays a failure, because check does not test the network.
 	repairFailed := deployment.Repair && deployment.State == AttemptFailed
-	hasHealthyBundle := deployment.Unhealthy == "" && deployment.Serial != 0
+	hasHealthyBundle := deployment.Unhealthy == "" && deployment.HasBundle()
 	if repairFailed && hasHealthyBundle {
 		deployment.State = AttemptApplied
 		deployment.Error = ""

@@ -358,8 +358,8 @@ func applyResume(ch *change, c *Command) *refusal {
 			m.Deployment.Retry = true
 			ch.put(m)
 		}
-		if m.Deployment.WasUnhealthy && slices.Contains(failed, m.ID) {
-			m.Deployment.WasUnhealthy = false
+		if m.Deployment.UnhealthyBeforeRerun && slices.Contains(failed, m.ID) {
+			m.Deployment.UnhealthyBeforeRerun = false
 			ch.put(m)
 		}
 	}

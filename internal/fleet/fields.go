@@ -125,7 +125,7 @@ func (m *Member) privateFields() []field {
 		{99, &m.Deployment.LostID},
 		{100, &m.Deployment.AnswerChanged},
 		{110, &m.Deployment.JoinedAfter},
-		{111, &m.Deployment.WasUnhealthy},
+		{111, &m.Deployment.UnhealthyBeforeRerun},
 	}
 }
 

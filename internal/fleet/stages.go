@@ -51,9 +51,9 @@ type AwaitedGroup struct {
 	Awaited []*Member // they lack the change, or are unhealthy with it; never empty
 }
 
-// Reach returns the first stage in which c does not work and which c may not skip, or else the last stage.
+// FurthestStage returns the first stage in which c does not work and which c may not skip, or else the last stage.
 // c may go to that stage, and no further. groups says where in that stage c does not work, unless it has no machine.
-func (s *Stages) Reach(c Change) (stage int, groups []AwaitedGroup) {
+func (s *Stages) FurthestStage(c Change) (stage int, groups []AwaitedGroup) {
 	for stage := range s.order {
 		if s.view.Rollout().Skipped(c, s.order[stage]) {
 			continue
@@ -174,9 +174,13 @@ func (v *View) Runs(m *Member, c Change) bool {
 	return deployment.Push != 0 && !slices.Contains(deployment.Pending, c)
 }
 
-// countsAsHealthy reports whether the later stages may rely on the machine. After a failed revert, Serial is 0.
+// HasBundle reports whether a bundle is in place on the machine. None is before its first success, or after a failed
+// revert, which leaves the machine between two bundles.
+func (d *Deployment) HasBundle() bool { return d.Serial != 0 }
+
+// countsAsHealthy reports whether the later stages may rely on the machine.
 func (d *Deployment) countsAsHealthy() bool {
-	return d.Unhealthy == "" && !d.WasUnhealthy && d.Serial != 0
+	return d.Unhealthy == "" && !d.UnhealthyBeforeRerun && d.HasBundle()
 }
 
 // hasRunIn reports whether the machine's last success was in group, which is its present one.
@@ -188,16 +192,16 @@ func (d *Deployment) hasRunIn(group string) bool {
 	return !d.Lacks(OfLabel) // A later attempt has erased SucceededIn, but a new label would still be pending.
 }
 
-// noteRerun updates m's WasUnhealthy. Call it when an attempt has a result, before m's new health is recorded.
+// noteRerun updates m's UnhealthyBeforeRerun. Call it when an attempt has a result, before m's new health is recorded.
 //
 // Say a push leaks memory, and staging's check fails hours later. A renewal restarts the service, and check passes
 // again. Production must still not get that push.
 func (ch *change) noteRerun(r *Rollout, m *Member) {
 	switch deployment := &m.Deployment; {
 	case len(deployment.Carried) > 0:
-		deployment.WasUnhealthy = deployment.WasUnhealthy && deployment.State != AttemptApplied
+		deployment.UnhealthyBeforeRerun = deployment.UnhealthyBeforeRerun && deployment.State != AttemptApplied
 	case deployment.Unhealthy != "" && !deployment.Adopt && r.goesEarly(m):
-		deployment.WasUnhealthy = deployment.WasUnhealthy || ch.isAwaited(m)
+		deployment.UnhealthyBeforeRerun = deployment.UnhealthyBeforeRerun || ch.isAwaited(m)
 	}
 }
 
@@ -246,7 +250,7 @@ func (v *View) pushesBefore(next *Push) []Push {
 	pushes := slices.Clone(r.Pushes)
 	for i, push := range pushes {
 		if replacedFiles[push.FilesPush] && len(push.Order) > 0 {
-			pushes[i].Passed, _ = v.Stages(push.Order).Reach(PushChange(push.Number))
+			pushes[i].Passed, _ = v.Stages(push.Order).FurthestStage(PushChange(push.Number))
 		}
 		if next.Origin.Restores != 0 { // A rollback passes nothing, because its reason may be a bug that check misses.
 			pushes[i].Passed = min(pushes[i].Passed, push.Passed)

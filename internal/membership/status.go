@@ -162,10 +162,10 @@ func (m *Manager) Wait(ctx context.Context, want func(*Status) bool) (*Status, e
 	return nil, ctx.Err()
 }
 
-// WhileLeading calls lead once for each term in which this machine leads, until ctx ends.
+// WhileLeading calls serveTerm once for each term in which this machine leads, until ctx ends.
 // Before each call, it waits until all commits of earlier leaders are applied.
-// The context that lead gets ends with the term, and lead must then return.
-func (m *Manager) WhileLeading(ctx context.Context, lead func(termCtx context.Context, status *Status)) {
+// The context that serveTerm gets ends with the term, and serveTerm must then return.
+func (m *Manager) WhileLeading(ctx context.Context, serveTerm func(termCtx context.Context, status *Status)) {
 	for status := range m.Watch(ctx) {
 		if !status.Leads() {
 			continue
@@ -180,8 +180,8 @@ func (m *Manager) WhileLeading(ctx context.Context, lead func(termCtx context.Co
 		}()
 
 		if err := status.Replica.Raft.Barrier(term); err == nil {
-			m.Refresh() // Publish the commits that Barrier has waited for, so that lead finds them in m.Status().
-			lead(term, status)
+			m.Refresh() // Publish the commits that Barrier has waited for, so that serveTerm finds them in m.Status().
+			serveTerm(term, status)
 		}
 		end()
 	}

@@ -177,7 +177,7 @@ func TestStageWithoutAPushPassesNoSecret(t *testing.T) {
 	secret, _ := view.Secret("a")
 	stages := view.Stages(view.Rollout().Newest().Order)
 	for c, last := range map[fleet.Change]int{secret.Change(): 0, fleet.PushChange(1): 1} {
-		stage, _ := stages.Reach(c)
+		stage, _ := stages.FurthestStage(c)
 		want(t, stage, last)
 	}
 }

@@ -53,7 +53,7 @@ func (p *Plan) waitsOnlyForBrake(m *machine) bool {
 // renewsBeforeRetry reports whether m renews first, and only then retries changes that it has failed with.
 // Otherwise a secret that fails on m alone, and so is never stopped, would let m's certificate expire.
 func (p *Plan) renewsBeforeRetry(m *machine, changes []fleet.Change) bool {
-	revertFailed := m.Deployment.Serial == 0 // What m has does not work either.
+	revertFailed := !m.Deployment.HasBundle() // What m has does not work either.
 	if !m.renews || revertFailed {
 		return false
 	}

@@ -94,7 +94,7 @@ func (p *Plan) find(m *machine, changes []fleet.Change) finding {
 	isPushOfAttempt := changes[0] == fleet.PushChange(deployment.AttemptPush)
 	isLatest := isPushOfAttempt || slices.ContainsFunc(changes, deployment.Carries)
 	helperFails := asksHelper && m.Provision.LastError != ""
-	isBroken := deployment.Unhealthy != "" || deployment.Serial == 0 // Without a serial, m has no working bundle.
+	isBroken := deployment.Unhealthy != "" || !deployment.HasBundle()
 	switch state, _ := p.stateOf(m); {
 	case isLatest && isBroken, helperFails && state == Failed:
 		return p.findFailed(m, changes)

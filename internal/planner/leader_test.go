@@ -372,7 +372,7 @@ func (w *world) hear(h *host) []fleet.Report {
 	case h.refusal() != known.Unable:
 		h.noteHealth(known, known.Unhealthy)
 		return []fleet.Report{{ID: h.id, Unable: h.refusal(), Unhealthy: known.Unhealthy, Drift: known.Drift}}
-	case (h.health() != known.Unhealthy || h.drift() != known.Drift) && known.Serial != 0:
+	case (h.health() != known.Unhealthy || h.drift() != known.Drift) && known.HasBundle():
 		h.noteHealth(known, h.health())
 		spreads := func(part fleet.Part) bool { return w.spreading[part.Family()] != 0 }
 		news := fleet.Report{ID: h.id, Unable: h.refusal(), Unhealthy: h.health(), Drift: h.drift()}

@@ -195,7 +195,7 @@ func (p *Plan) describeAwaited(m *machine, c fleet.Change) (what, remedy string)
 		return "has failed", "pacectl output"
 	case state != UpToDate:
 		return "cannot go on: " + cause, "pacectl show"
-	case deployment.WasUnhealthy:
+	case deployment.UnhealthyBeforeRerun:
 		return "was unhealthy until a renewal or repair. If the change was not the cause, apply it there again",
 			"pacectl apply"
 	}

@@ -115,7 +115,7 @@ func (p *Plan) firstBarrier(c fleet.Change, m *machine) *barrier {
 	members := p.members[m.order]
 
 	var b *barrier
-	if stage, groups := members.Reach(c); stage < len(order) {
+	if stage, groups := members.FurthestStage(c); stage < len(order) {
 		b = &barrier{change: c, order: order, stage: stage, groups: groups, beyond: members.GroupsBeyond(c, stage)}
 	}
 	p.barriers[key] = b

@@ -409,7 +409,7 @@ var attemptStates = map[fleet.AttemptState]string{
 
 // noteHealth ends a failed repair once check passes. A repair never reverts, so root still has the bundle.
 func (h *host) noteHealth(known *fleet.Deployment, unhealthy string) {
-	hasFailedRepair := known.Repair && known.State == fleet.AttemptFailed && known.Serial != 0
+	hasFailedRepair := known.Repair && known.State == fleet.AttemptFailed && known.HasBundle()
 	if hasFailedRepair && unhealthy == "" {
 		h.failed = false
 	}

@@ -500,7 +500,7 @@ func (l *leader) noteAnswerLocked(id string, answer api.ProbeAnswer) {
 	news := fleet.Report{ID: id, Unable: answer.Unable}
 	// Ignore the machine's health unless its bundle is from this fleet. Its check script may be from a former fleet.
 	// The bundle is from this fleet if the fleet has recorded its serial, or if the machine is applying one right now.
-	bundleIsFromThisFleet := known.Serial != 0 || known.State.Open()
+	bundleIsFromThisFleet := known.HasBundle() || known.State.Open()
 	if bundleIsFromThisFleet {
 		news.Unhealthy = answer.Unhealthy
 		news.Drift = answer.Drift

@@ -59,7 +59,7 @@ func (s *Service) sideEffectsOf(v *fleet.View, p *planner.Plan, question planner
 		add(reported.Reverted != "", key{api.FilesReverted, reported.Reverted})
 		add(reported.SetAside != "", key{api.FilesSetAside, reported.SetAside})
 		add(reported.Stale != "", key{api.FilesStale, reported.Stale})
-		add(reported.WasUnhealthy, key{kind: api.WasUnhealthy})
+		add(reported.UnhealthyBeforeAttempt, key{kind: api.UnhealthyBeforeAttempt})
 	}
 	if removed := removedCertificates(v, question); len(removed) > 0 {
 		names[key{kind: api.CertificateRemoved}] = removed

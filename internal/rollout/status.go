@@ -161,7 +161,7 @@ func describeMachine(p *planner.Plan, m *fleet.Member, out *api.MemberStatus) {
 
 	// Deployment.Push is the machine's last success. Show it only if the machine still reports a bundle.
 	// Serial is 0 if the machine has no bundle, or if its revert has failed.
-	if m.Deployment.Serial != 0 {
+	if m.Deployment.HasBundle() {
 		out.Push = m.Deployment.Push
 	}
 	if target := p.View().Rollout().NewestFor(m); target != nil {

@@ -175,7 +175,7 @@ func printSideEffects(t *ui.Text, groups []api.SideEffect, suggest func(purpose,
 		case api.FilesStale:
 			t.Line("The former command of these files did not succeed on %s, so a service may still use the old "+
 				"ones: %s", machines, paths)
-		case api.WasUnhealthy:
+		case api.UnhealthyBeforeAttempt:
 			t.Line("The check script was already failing on %s before its own attempt. "+
 				"The cause may be on another machine, also one that has this change.", machines)
 		case api.CertificateRemoved:

@@ -65,8 +65,8 @@ type SideEffects struct {
 	// SetAside has the new places of files that were replaced or removed, and that only a person may delete.
 	SetAside string `json:"set_aside,omitempty"`
 
-	// WasUnhealthy is set for a failed attempt if the previous bundle's check was failing before it.
-	WasUnhealthy bool `json:"was_unhealthy,omitempty"`
+	// UnhealthyBeforeAttempt is set for a failed attempt if the previous bundle's check was failing before it.
+	UnhealthyBeforeAttempt bool `json:"was_unhealthy,omitempty"`
 }
 
 // Cleaned returns SideEffects from another machine with short, printable texts.

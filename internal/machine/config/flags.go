@@ -40,14 +40,14 @@ func (o *option) has(t trait) bool { return o.traits&t != 0 }
 // isStored reports whether --install-service stores the option as a plain setting.
 func (o *option) isStored() bool { return !o.has(notStored | perCommand | oneShot) }
 
-// isNone reports whether text is the word "none", with which a person asks for an empty setting.
+// meansEmpty reports whether text is the word "none", with which a person asks for an empty setting.
 // An empty setting counts as not set, unless empty means off.
-func (o *option) isNone(text string) bool { return o.isStored() && strings.EqualFold(text, "none") }
+func (o *option) meansEmpty(text string) bool { return o.isStored() && strings.EqualFold(text, "none") }
 
-// isRemovedBy reports whether a flag with these values asks an install to remove the stored setting.
+// isRemovalRequest reports whether a flag with these values asks an install to remove the stored setting.
 // An empty flag does not, because an unset shell variable must not remove a setting such as --fleet-id.
-func (o *option) isRemovedBy(values []string) bool {
-	return len(values) == 1 && o.isNone(values[0]) && !o.has(emptyIsOff)
+func (o *option) isRemovalRequest(values []string) bool {
+	return len(values) == 1 && o.meansEmpty(values[0]) && !o.has(emptyIsOff)
 }
 
 // key returns the option's spelling in a source, such as --fleet-seed, PACE_FLEET_SEED or fleet_seed.

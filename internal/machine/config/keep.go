@@ -43,14 +43,14 @@ func (c *Config) ServiceSettings(absolute func(string) (string, error)) ([]Servi
 		if values == nil || !opt.isStored() {
 			continue
 		}
-		if opt.isRemovedBy(values) && c.Origins[opt.name] == OriginFile {
+		if opt.isRemovalRequest(values) && c.Origins[opt.name] == OriginFile {
 			return nil, &InvalidError{
 				Why:    "cannot remove --" + opt.name + ", because " + c.File + " sets it",
 				Remedy: "delete " + opt.key(OriginFile) + " from that file, run this again, and restart the service",
 			}
 		}
 
-		if opt.isNone(values[0]) {
+		if opt.meansEmpty(values[0]) {
 			values = nil
 		} else if opt.has(isPath) {
 			path, err := absolute(values[0]) // No option takes a list of paths.

@@ -81,7 +81,7 @@ func (l *loader) loadFlagsAndEnv(env func(string) (string, bool), forService boo
 		if opt.has(oneShot) {
 			continue
 		}
-		if values := l.config.Flags[opt.name]; values != nil && !l.removes(opt) {
+		if values := l.config.Flags[opt.name]; values != nil && !l.removesStoredSetting(opt) {
 			if err := l.apply(setting{option: opt, origin: OriginFlag, values: values}); err != nil {
 				return err
 			}
@@ -101,11 +101,11 @@ func (l *loader) loadFlagsAndEnv(env func(string) (string, bool), forService boo
 	return nil
 }
 
-// removes reports whether the command line removes an option's stored setting. The flag then sets no value, so the
-// --config file or the default applies, as it will for the service.
-func (l *loader) removes(opt *option) bool {
+// removesStoredSetting reports whether the command line removes an option's stored setting.
+// The flag then sets no value, so the --config file or the default applies, as it will for the service.
+func (l *loader) removesStoredSetting(opt *option) bool {
 	mayRemove := l.command == flagInstall || l.command == flagCheck
-	return mayRemove && opt.isRemovedBy(l.config.Flags[opt.name])
+	return mayRemove && opt.isRemovalRequest(l.config.Flags[opt.name])
 }
 
 // apply sets an option unless an earlier source has. An overridden value is still validated, because it takes
@@ -132,7 +132,7 @@ func (l *loader) apply(s setting) error {
 // applyVariable applies a variable such as PACE_LISTEN. An empty one counts as unset, unless empty means off.
 func (l *loader) applyVariable(opt *option, origin Origin, where, text string) error {
 	empty := text == "" || (opt.list && strings.TrimSpace(text) == "")
-	if (empty || opt.isNone(text)) && !opt.has(emptyIsOff) {
+	if (empty || opt.meansEmpty(text)) && !opt.has(emptyIsOff) {
 		return nil
 	}
 	return l.apply(setting{option: opt, origin: origin, where: where, values: opt.splitVariable(text)})

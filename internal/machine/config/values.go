@@ -23,7 +23,7 @@ type value struct {
 // Set validates one value, or one item of a list, and stores it.
 func (o *option) Set(s string) error {
 	howToRemove := "to remove the stored setting, use --install-service --" + o.name + "=none"
-	isEmpty := s == "" || o.isNone(s)
+	isEmpty := s == "" || o.meansEmpty(s)
 
 	switch {
 	case isEmpty && o.has(emptyIsOff): // Only some options can be turned off with an empty value.

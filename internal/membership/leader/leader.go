@@ -94,9 +94,10 @@ func New(
 }
 
 // Loop serves each term until ctx ends.
-func (s *Service) Loop(ctx context.Context) { s.manager.WhileLeading(ctx, s.lead) }
+func (s *Service) Loop(ctx context.Context) { s.manager.WhileLeading(ctx, s.serveTerm) }
 
-func (s *Service) lead(ctx context.Context, status *membership.Status) {
+// serveTerm does the leader's work for one term, which ends with ctx.
+func (s *Service) serveTerm(ctx context.Context, status *membership.Status) {
 	if status.Fleet.Len() > 1 { // A machine that is alone always leads, which is not worth a log line.
 		s.manager.Env.Log.Info(status.Name+" is now the leader",
 			"event", "leading", "fleet", status.FleetID, "term", status.Term)

@@ -90,10 +90,10 @@ type Service struct {
 }
 
 // New returns a Service that does nothing until Loop is called.
-func New(m *membership.Manager, lead *leader.Service, signers Signers) *Service {
+func New(m *membership.Manager, leaderService *leader.Service, signers Signers) *Service {
 	s := &Service{
 		manager: m,
-		leader:  lead,
+		leader:  leaderService,
 		signers: signers,
 		offers:  map[*transport.Session]async.Signal{},
 		offered: make(async.Signal, 1),

@@ -22,14 +22,15 @@ import (
 //
 // Leave deletes the fleet's secrets from this machine, except with force. Operators use force when the fleet does not
 // answer. Such a fleet may have lost its voters, so this machine may have the only copies left.
-func Leave(ctx context.Context, m *membership.Manager, lead *leader.Service, force bool) (text string, err error) {
+func Leave(ctx context.Context, m *membership.Manager, leaderService *leader.Service,
+	force bool) (text string, err error) {
 	status := m.Status()
 	// Every machine starts as a fleet of one. That fleet is "established" once somebody changes it, as with a push.
 	// Only then is there something to leave. status.Established is a saved copy of the flag in the fleet's state.
 	ownFleet := status.Mode == formation.Solitary && (status.Established || status.Fleet.Established())
 	switch {
 	case status.InFleet() || ownFleet:
-		text, err = leaveFleet(ctx, m, lead, status, force)
+		text, err = leaveFleet(ctx, m, leaderService, status, force)
 	case status.Mode == formation.Solitary && status.BoundTo == nil:
 		text = "This machine is alone, so there is no fleet to leave."
 	default:
@@ -62,7 +63,7 @@ func keptHelperAnswer(m *membership.Manager) string {
 }
 
 // leaveFleet takes this machine out of its fleet, which may be a fleet of one. It returns the text for the operator.
-func leaveFleet(ctx context.Context, m *membership.Manager, lead *leader.Service, status *membership.Status,
+func leaveFleet(ctx context.Context, m *membership.Manager, leaderService *leader.Service, status *membership.Status,
 	force bool) (string, error) {
 	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
@@ -88,7 +89,7 @@ func leaveFleet(ctx context.Context, m *membership.Manager, lead *leader.Service
 	default:
 		text += "Its key is not revoked. It will not ask to join that fleet for an hour."
 		// A machine that has left gets a new fleet id. If the id has changed by now, an error does not matter.
-		if err := askToLeave(ctx, lead); err != nil && m.Status().FleetID == status.FleetID {
+		if err := askToLeave(ctx, leaderService); err != nil && m.Status().FleetID == status.FleetID {
 			return "", err
 		}
 	}
@@ -116,8 +117,8 @@ func stopJoining(ctx context.Context, m *membership.Manager, status *membership.
 }
 
 // askToLeave asks the fleet's leader to remove this machine, without revoking the machine's key.
-func askToLeave(ctx context.Context, lead *leader.Service) error {
-	err := lead.Ask(ctx, api.Withdraw.With(api.None{}))
+func askToLeave(ctx context.Context, leaderService *leader.Service) error {
+	err := leaderService.Ask(ctx, api.Withdraw.With(api.None{}))
 	if err == nil || api.HasCode(err, wire.CodeNotMember) { // "Not a member" means that an earlier request worked.
 		return nil
 	}

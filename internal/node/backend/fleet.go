@@ -268,8 +268,8 @@ func (b *Backend) ListStale(_ context.Context, _ api.Sender, r api.StaleRequest)
 		if member.ID != b.Env.ID && silent >= r.ForMS {
 			out.IDs = append(out.IDs, member.ID)
 		}
-		if member.Role == fleet.RoleLearner && b.onlineFor(member) >= r.SteadyAfter() {
-			out.Steady = append(out.Steady, member.ID)
+		if member.Role == fleet.RoleLearner && b.onlineFor(member) >= r.MinTimeOnline() {
+			out.StayedOnline = append(out.StayedOnline, member.ID)
 		}
 	}
 	return out, nil

@@ -364,7 +364,7 @@ func (s *scenario) checkStatus() {
 		s.checkDrift(h, state, m.Deployment.Drift)
 
 		deployment := &m.Deployment
-		halfReverted := deployment.Serial == 0 && deployment.Attempt != 0
+		halfReverted := !deployment.HasBundle() && deployment.Attempt != 0
 		mayBeOutdated := s.view.Recovery().Predates(deployment.Attempt) // checkTarget still holds.
 		between := deployment.State.Open() || deployment.RebootDue || halfReverted || mayBeOutdated
 		push := r.Push(deployment.Push) // A limited key may use the same serial as another key.
