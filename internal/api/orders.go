@@ -153,7 +153,8 @@ type PrepareRequest struct {
 	Compare   bool     `json:"compare,omitempty"` // with Neighbour: also time a voter; stop if it is far faster
 	Voters    []string `json:"voters,omitempty"`  // without Neighbour: the ids of the voters to try first
 
-	// LabelChanges is as in AttemptRequest. Root copies large files only for a bundle that these labels let it run.
+	// LabelChanges is as in AttemptRequest.
+	// The executor copies large files only for a bundle that these labels let it run.
 	LabelChanges []string `json:"label_changes,omitempty"`
 }
 
@@ -161,7 +162,7 @@ type PrepareRequest struct {
 type PrepareAnswer struct {
 	// NeighbourFailed says why the neighbour did not deliver. The leader then names another source.
 	NeighbourFailed string `json:"neighbour_failed,omitempty"`
-	// MustCopy means that the download is complete, but that root must still copy the bundle's large files.
+	// MustCopy means that the download is complete, but that the executor must still copy the bundle's large files.
 	// The leader then repeats its request, which starts that copy. Meanwhile, other machines at the site can download,
 	// also from this machine.
 	MustCopy bool `json:"must_copy,omitempty"`
@@ -188,7 +189,7 @@ type AttemptRequest struct {
 	Push    int            `json:"push,omitempty"`
 	Carried []terms.Change `json:"carried,omitempty"`
 
-	// The machine verifies the signatures of the labels and secrets, in the part of pace-node that runs as root.
+	// The machine's executor verifies the signatures of the labels and secrets.
 	// LabelChanges are signed documents, oldest first.
 	LabelChanges []string              `json:"label_changes,omitempty"`
 	Secrets      messages.SecretUpdate `json:"secrets,omitzero"`

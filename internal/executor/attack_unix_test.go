@@ -134,7 +134,7 @@ func TestHostileServiceAccount(t *testing.T) {
 		send(attack)
 		m.ends(online, messages.Idle, 0)
 	}
-	// Control: the same call works with a harmless file. Root ignores the path.
+	// Control: the same call works with a harmless file. The executor ignores the path.
 	send(start(`"files":{"harmless":""},"Provisioned":"/etc"`) + good)
 	if output := m.ends(online, messages.Applied, 1).Output; output != "harmless\nsecrets\n" {
 		t.Errorf("provisioned files: %q", output)

@@ -91,7 +91,7 @@ type Request struct {
 	// nothing and Finish returns its result. Otherwise a bundle that restarts the node would run again and again.
 	AttemptID string `json:"attempt_id"`
 	// Push is the number of the push. Carried lists the changes that the attempt delivers, such as a new secret, which
-	// it lists by name. Both fields come from the leader and are not signed, so root decides nothing by them.
+	// it lists by name. Both fields come from the leader and are not signed, so the executor decides nothing by them.
 	// No script sees them.
 	Push    int            `json:"push,omitempty"`
 	Carried []terms.Change `json:"carried,omitempty"`
@@ -147,7 +147,8 @@ func (noPower) Flush() error                 { return nil }
 func (noPower) Network() []string            { return nil }
 
 // Job is a Request with the content of its provisioned folder.
-// The node reads the files and sends them, because root must never open a path that the unprivileged node controls.
+// The node reads the files and sends them, because the executor must never open a path that the unprivileged node
+// controls.
 type Job struct {
 	Request
 	Files map[string][]byte `json:"files"`

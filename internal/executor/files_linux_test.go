@@ -127,7 +127,7 @@ func TestUnchangedLargeFileIsNeitherReadNorWritten(t *testing.T) {
 		t.Error("the edited file was not read")
 	}
 
-	// A longer file cannot be ours. Reading it would let any user keep root busy with sparse files.
+	// A longer file cannot be ours. Reading it would let any user keep the executor busy with sparse files.
 	check(t, os.Truncate(s.root+"/etc/video", info.Size()+1))
 	wasUsed()
 	status, err = s.Check(t.Context())

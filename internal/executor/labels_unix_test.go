@@ -40,7 +40,7 @@ func (m labeled) signs(serial int64, selector string, changes ...string) string 
 	return m.key.Labels(m.t, change(serial, selector, changes...))
 }
 
-// sees hands root some changes, and checks what apply then sees.
+// sees hands the executor some changes, and checks what apply then sees.
 func (m labeled) sees(want string, documents ...string) executor.Status {
 	m.t.Helper()
 	m.request.LabelChanges = documents
@@ -49,7 +49,7 @@ func (m labeled) sees(want string, documents ...string) executor.Status {
 	return status
 }
 
-// The service's account, like a hacked voter, chooses all that root is given.
+// The service's account, like a hacked voter, chooses all that the executor is given.
 func TestNobodyForgesStripsOrReplaysALabel(t *testing.T) {
 	withLabels(t, func(t *testing.T, m labeled) {
 		old := m.signs(10, "db1", "role=lab")

@@ -37,7 +37,8 @@ func (a *applier) stage(ctx context.Context, request Request, offered []int, inp
 }
 
 // receiveList verifies the start of a bundle file, and returns its large files. It refuses what start refuses.
-// Otherwise a key that signs only for staging could make root parse and store its files on a production machine.
+// Otherwise a key that signs only for staging could make the executor parse and store its files on a production
+// machine.
 func (a *applier) receiveList(request Request, file io.Reader) ([]largefiles.File, error) {
 	s, _, err := a.current()
 	if err != nil {

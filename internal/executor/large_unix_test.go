@@ -191,7 +191,7 @@ func TestOnlyTrustedBundlesAreStaged(t *testing.T) {
 	altered := m.key.Push(t, fleet, 1, nil, content)
 	altered.File[bytes.Index(altered.File, []byte("\x1f\x8b"))+4] ^= 1 // gzip's date, which changes no file
 
-	// The node notices that change by itself, so also ask root directly.
+	// The node notices that change by itself, so also ask the executor directly.
 	m.stop()
 	root := executor.NewInProcess(m.home, m.options)
 	call := executor.Call{Method: executor.MethodStage, Job: executor.Job{Request: m.request}}
@@ -375,7 +375,7 @@ func TestStalledStagingBlocksNoRevertAndNoCheck(t *testing.T) {
 		defer staging.Wait()
 		defer close(release)
 		slow := m.videoPush(3, "three", files{"music": music})
-		// Root may see the first offer only after the attempt below has begun. It then asks for a second offer.
+		// The executor may see the first offer only after the attempt below has begun. It then asks for a second offer.
 		noteStall := sync.OnceFunc(func() { close(stalled) })
 		staging.Go(func() {
 			_ = m.stage(slow, func(context.Context, signed.Piece) ([]byte, error) {

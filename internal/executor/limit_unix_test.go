@@ -14,7 +14,8 @@ import (
 	"pace-node/test/bundletest"
 )
 
-// In these tests, the thief of a limited key also has the service's account or a voter, and so hands root anything.
+// In these tests, the thief of a limited key also has the service's account or a voter, and so hands the executor
+// anything.
 
 func stagingKey(t *testing.T) key {
 	ci := bundletest.NewKey(t)

@@ -23,7 +23,7 @@ func (m *machine) tracingSecrets() []byte {
 		`for name in $(ls); do echo "$name:$(cat "$name")" >>'`+m.trace+`'; done`)
 }
 
-// The service's account, like a hacked voter, chooses all that root is given.
+// The service's account, like a hacked voter, chooses all that the executor is given.
 func TestRootVerifiesEachSecret(t *testing.T) {
 	bothWays(t, func(t *testing.T, m *machine) {
 		file := m.tracingSecrets()
@@ -38,7 +38,7 @@ func TestRootVerifiesEachSecret(t *testing.T) {
 		m.applies(file)
 		m.ran("apply password:new")
 
-		// Neither an attempt without the secret nor a reboot makes root forget its serial.
+		// Neither an attempt without the secret nor a reboot makes the executor forget its serial.
 		m.request.Secrets = messages.SecretUpdate{Delete: []string{"password"}}
 		m.applies(file)
 		m.ran("apply")
@@ -145,7 +145,7 @@ func TestNoScriptGetsAWithdrawnSecret(t *testing.T) {
 		m.applies(good)
 		m.ran("good kept bobs removed check kept bobs removed") // control
 
-		// Root learns of the removal from an attempt that it refuses.
+		// The executor learns of the removal from an attempt that it refuses.
 		m.request.Secrets = messages.SecretUpdate{Signed: []string{kept, bobs, "forged"}, Delete: []string{"c"}}
 		if m.start(good) == nil {
 			t.Fatal("root accepted a forged secret")

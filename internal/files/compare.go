@@ -34,7 +34,7 @@ func (p *Placer) Drift(ctx context.Context, target Target) (paths []string) {
 	w := p.newWork(ctx, target, ledger.Origin{}, ledger.Forward, io.Discard)
 	hasRead := false
 	for _, want := range target.Wants {
-		// A longer file differs anyway. Reading it would let any user keep root busy with huge sparse files.
+		// A longer file differs anyway. Reading it would let any user keep the executor busy with huge sparse files.
 		found, err := w.Tree.Look(ctx, want.Path, p.ledger.Records[want.Path].Seen, want.Size)
 		var step ledger.Step
 		if err == nil {

@@ -26,7 +26,7 @@ const ledgerFile = "placed-files.json"
 
 // Machine is where files are placed.
 type Machine struct {
-	Dir    string // root's own folder, for the ledger and the saved copies
+	Dir    string // the executor's own folder, for the ledger and the saved copies
 	Tree   disk.Tree
 	Flush  func() error // writes all cached data to the disks
 	Limits CopyLimits   // the zero value stands for the usual limits

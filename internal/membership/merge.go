@@ -21,8 +21,8 @@ import (
 const mergeDelay = 3 * time.Second
 
 // AfterMerge tells the operator what to do after a merge. Under systemd, the part of pace-node that runs scripts as
-// root saves the fleet's id in identity.json, and refuses what is signed for another fleet. The unprivileged node
-// cannot change that file. So after a merge, the file still has the old fleet's id, until the operator removes it.
+// the executor saves the fleet's id in identity.json, and refuses what is signed for another fleet. The unprivileged
+// node cannot change that file. So after a merge, the file still has the old fleet's id, until the operator removes it.
 const AfterMerge = "Under systemd, each machine that moves in a merge is blocked until you run there: " +
 	"sudo rm /var/lib/pace-node-bundle/identity.json"
 

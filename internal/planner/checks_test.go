@@ -11,7 +11,7 @@ import (
 
 // This file has the promises of a rollout:
 //
-//	(a) Root accepts all that the leader grants.
+//	(a) The executor accepts all that the leader grants.
 //	(b) A bad change breaks one machine. Once it works somewhere, it may break one of each kind.
 //	(c) Voters apply one at a time, and nothing starts against an operator's wish.
 //	(d) Once all that is bad is replaced, the fleet heals. If that needs a person, the status names what helps.

@@ -186,7 +186,7 @@ func (p *Plan) countFailedRepairs() {
 // Overdue lists the learners that take over three times as long as their canary, plus two minutes. If the canary alder
 // took 1 minute, birch is overdue after 5 minutes. running says how long each attempt has lasted, by machine id.
 // A canary has nothing to be compared with, so its push's time limit counts instead.
-// Root may hash the push's large files before it starts the attempt, so the limit also has the time for that.
+// The executor may hash the push's large files before it starts the attempt, so the limit also has the time for that.
 // A voter is never overdue, because the other voters must wait for its result however long it takes.
 func Overdue(v *fleet.View, running map[string]time.Duration) (late []fleet.Member) {
 	if len(running) == 0 {

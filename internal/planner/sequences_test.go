@@ -260,7 +260,7 @@ func TestFixIsTriedWithTheSecretThatItsMachineHasFailedWith(t *testing.T) {
 	want(t, idsOf(w.behind()), []string{})
 }
 
-// Root may hash all large files when an attempt starts. The time of a canary does not include that.
+// The executor may hash all large files when an attempt starts. The time of a canary does not include that.
 func TestLargeFilesGiveAnAttemptMoreTime(t *testing.T) {
 	const usualLimit = 32 * time.Minute
 	for options, overdue := range map[string]int{"": 1, " large": 0} {

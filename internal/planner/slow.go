@@ -7,7 +7,7 @@ import (
 )
 
 // This file decides whose download is slow. Here, a download is all that gets a machine ready for a bundle: it queues
-// for its site's link, fetches the bundle, and lets root copy the large files.
+// for its site's link, fetches the bundle, and lets the executor copy the large files.
 //
 // A machine keeps its place in the order while it downloads. Otherwise the fastest download would choose the canary,
 // and the voters, which have the bundle first, would overtake the learners. A download is slow once it has taken

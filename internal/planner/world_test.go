@@ -124,7 +124,7 @@ type host struct {
 
 	boots     int
 	stored    fleet.Bundle
-	floors    map[string]int // root's highest serial for each selector
+	floors    map[string]int // the executor's highest serial for each selector
 	good      *run           // the last success; nil if it has none, or has lost it
 	lostGood  *run           // the success that it has lost, until it gets a label or succeeds again
 	last      *run
@@ -407,7 +407,7 @@ var attemptStates = map[fleet.AttemptState]string{
 	fleet.AttemptOverdue: "overdue", fleet.AttemptCutOff: "cut off",
 }
 
-// noteHealth ends a failed repair once check passes. A repair never reverts, so root still has the bundle.
+// noteHealth ends a failed repair once check passes. A repair never reverts, so the executor still has the bundle.
 func (h *host) noteHealth(known *fleet.Deployment, unhealthy string) {
 	hasFailedRepair := known.Repair && known.State == fleet.AttemptFailed && known.HasBundle()
 	if hasFailedRepair && unhealthy == "" {
@@ -464,7 +464,7 @@ func (h *host) end(report fleet.Report) []fleet.Report {
 	return []fleet.Report{report}
 }
 
-// start turns a grant into a run, as withInputs of package rollout does, and then as root does.
+// start turns a grant into a run, as withInputs of package rollout does, and then as the executor does.
 // It returns a report if no script runs.
 func (w *world) start(h *host) []fleet.Report {
 	h.suspended = 0
@@ -575,9 +575,9 @@ func (w *world) finish(h *host) []fleet.Report {
 		report.State = fleet.AttemptCutOff
 	}
 	h.failure = report
-	h.drifted = h.drifted || w.member(h).Deployment.Repair // Root counts it as unhealthy until check passes.
+	h.drifted = h.drifted || w.member(h).Deployment.Repair // The executor counts it as unhealthy until check passes.
 	h.unreverted = h.unreverted || !w.member(h).Deployment.Repair
-	if h.good != nil && h.matches(h.good.push.only) { // Otherwise root cannot revert.
+	if h.good != nil && h.matches(h.good.push.only) { // Otherwise the executor cannot revert.
 		h.unreverted = false
 		report.Serial = h.good.push.bundle().Serial
 	}

@@ -130,7 +130,7 @@ func (s *Store) MakeRoom(b fleet.Bundle, extra int64) (Lack, error) {
 	needed := costOfAll(lack.Absent) + extra
 
 	// A spare push takes only the room that no bundle in use needs. Once it has made room, it stays away.
-	// That room may look free, although root is about to fill it with its copy of a large file.
+	// That room may look free, although the executor is about to fill it with its copy of a large file.
 	isSparePush := self.rank > 0 && !self.Required && !self.isUploading()
 	if isSparePush && needed > 0 {
 		for _, h := range all {

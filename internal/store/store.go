@@ -2,9 +2,9 @@ package store
 
 // This file says which pieces count, and finds damage.
 //
-// A learner syncs nothing, and hashes a piece only when it arrives. That is safe, because root and the neighbours
-// verify all that they get from it. A voter's word decides whether a push is committed. So on a voter, a piece counts
-// only once this process has verified and synced it: on arrival, or by reading it from the disk.
+// A learner syncs nothing, and hashes a piece only when it arrives. That is safe, because the executor and the
+// neighbours verify all that they get from it. A voter's word decides whether a push is committed. So on a voter, a
+// piece counts only once this process has verified and synced it: on arrival, or by reading it from the disk.
 
 import (
 	"errors"

@@ -33,7 +33,8 @@ var layers = []string{
 	"provision/agent", "provision/helper", "provision",
 	"membership/invite", "membership", "membership/leader", "membership/succession", "membership/recovery",
 	"membership/join",
-	// Root's code comes after the API, the queue and joining, so that they cannot depend on it. See also usedByRoot.
+	// The executor's code comes after the API, the queue and joining, so that they cannot depend on it.
+	// See also usedByRoot.
 	"files/ledger", "files/disk", "files",
 	"executor/trust", "executor/scripts", "executor/workdir", "executor/secrets", "executor/journal",
 	"executor/largefiles", "executor/run", "executor", "executor/client",

@@ -7,7 +7,8 @@ import (
 	"testing"
 )
 
-// usedByRoot lists every package of ours that executor may import, directly or not. An audit of root covers them.
+// usedByRoot lists every package of ours that executor may import, directly or not.
+// An audit of the executor covers them.
 // So never add the fleet's state, the rules of joining, or executor/client, which is the node's side.
 var usedByRoot = []string{
 	"format/signed", "format/clip", "format/messages",

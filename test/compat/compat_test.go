@@ -101,7 +101,7 @@ func (s thawed) checkState() {
 	s.Equal(s.learner.Written(), 11)
 }
 
-// checkAppliedBundles shows that a machine remembers what it has run. Root's unit keeps that in the same files.
+// checkAppliedBundles shows that a machine remembers what it has run. The root unit keeps that in the same files.
 func (s thawed) checkAppliedBundles() {
 	if runtime.GOOS == "windows" {
 		s.recordWindowsScript()

@@ -1,7 +1,7 @@
 // Package list is the signed list of the files that a bundle places, with its values and its machines.
 //
 // People write the list under "files" in pace.yaml. "pacectl push" expands it to one Entry for each destination, and
-// puts it into the bundle as JSON. So root reads no YAML, and a rollback has the list of its own push.
+// puts it into the bundle as JSON. So the executor reads no YAML, and a rollback has the list of its own push.
 package list
 
 import (

@@ -50,7 +50,7 @@ func linuxTools(service string) []tool {
 		into(versionsFile, "cat", "/etc/os-release"),
 		into(versionsFile, "systemctl", "--version"),
 
-		// ServiceUnit and SocketUnit belong to the part of pace-node that runs bundles as root.
+		// ServiceUnit and SocketUnit belong to the executor.
 		into(serviceFile, "systemctl", "show", properties, service, trust.ServiceUnit, trust.SocketUnit),
 
 		into(firewallFile, "firewall-cmd", "--list-all"),

@@ -138,7 +138,7 @@ func (m *Machine) trustKey(ctx context.Context, inv *invite.Invite) (string, err
 }
 
 // AcceptJoinOption accepts the invite of --join before a node starts. It does nothing on a machine that is already in a
-// fleet. It also does nothing in the sandboxed service, which cannot change root's Home.
+// fleet. It also does nothing in the sandboxed service, which cannot change the executor's Home.
 //
 // The node itself reads --join too, and joins with it. So this call matters only for the invite's key and labels.
 func (m *Machine) AcceptJoinOption(ctx context.Context) error {

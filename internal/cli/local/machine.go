@@ -177,7 +177,8 @@ func (m *Machine) Reset(confirm func() error) (api.Done, error) {
 	}
 	aboutSecrets := "Any secrets are deleted."
 	err = m.withHome(secrets.DeleteAll)
-	if errors.Is(err, fs.ErrPermission) { // The service's account can reset its identity, but not delete root's files.
+	// The service's account can reset its identity, but not delete the executor's files.
+	if errors.Is(err, fs.ErrPermission) {
 		aboutSecrets = "Root keeps its copy of the secrets. To delete that, run this again with sudo."
 	} else if err != nil {
 		return api.Done{}, err
@@ -205,8 +206,9 @@ func (m *Machine) forgetIdentity() error {
 }
 
 // ForgetFleet lets this machine run the bundles of another fleet, after it has left its fleet.
-// It deletes only root's record of the machine's id and fleet: see forgetIdentity. The machine keeps its id and key.
-// It does nothing if this account may not delete root's files.
+// It deletes only the executor's record of the machine's id and fleet: see forgetIdentity.
+// The machine keeps its id and key.
+// It does nothing if this account may not delete the executor's files.
 func (m *Machine) ForgetFleet() error { return trust.Locate(m.Config.StateDir).ForgetIdentity() }
 
 // ClearLabels removes the labels of the fleet that this machine has left. Unlike forgetIdentity, it keeps the version

@@ -156,7 +156,7 @@ func (m *Machine) install(ctx context.Context, in installation) (_ api.Done, err
 		return api.Done{}, err
 	}
 
-	// The new key gives this machine a new id. The part of pace-node that runs bundles as root has saved the old id,
+	// The new key gives this machine a new id. The executor has saved the old id,
 	// and would refuse any other. So delete what it has saved.
 	if err := m.forgetIdentity(); err != nil {
 		return api.Done{}, err

@@ -73,7 +73,7 @@ func (c *Client) Start(ctx context.Context, request executor.Request, file io.Re
 }
 
 // readProvisioned returns the files that the fleet's helper has made for this machine, if any, by name.
-// The node reads them, because root must never open a path that the unprivileged node controls.
+// The node reads them, because the executor must never open a path that the unprivileged node controls.
 func readProvisioned(folder string) (map[string][]byte, error) {
 	contents := map[string][]byte{}
 	if _, err := os.Stat(folder); err == nil {
@@ -199,7 +199,7 @@ func (c *Client) AcceptedState(ctx context.Context, fleet string) (messages.Acce
 	return answer.AcceptedState, err
 }
 
-// DeleteSecrets deletes root's copies of all secrets, even those of a script that is running.
+// DeleteSecrets deletes the executor's copies of all secrets, even those of a script that is running.
 func (c *Client) DeleteSecrets(ctx context.Context) error {
 	_, err := c.backend.Do(ctx, executor.Call{Method: executor.MethodLeave}, nil)
 	if errors.Is(err, trust.ErrNoKeys) { // The root unit does not listen, so it has received none.

@@ -1,4 +1,4 @@
-// Package largefiles keeps root's copies of the large files of bundles.
+// Package largefiles keeps the executor's copies of the large files of bundles.
 //
 // A bundle's archive has only a signed list of pieces for each large file. To stage such a file is to write a copy
 // of it, from content that the node sends, before the attempt starts. That may take an hour, so it blocks nothing else.

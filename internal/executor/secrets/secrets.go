@@ -249,7 +249,7 @@ func (s Stored) delete(mustGo func(name string, terms Terms) bool) error {
 }
 
 // DeleteAll deletes the secrets of all attempts and commands, after this machine has left its fleet.
-// That includes root's own copies of files with secrets, but not the files that were placed.
+// That includes the executor's own copies of files with secrets, but not the files that were placed.
 // The executor does this at the node's request, without an operator's signature. That gives the node no new power,
 // because Update.Delete is not signed either.
 func DeleteAll(h trust.Home) error {

@@ -69,7 +69,7 @@ func (h Home) WriteJSON(name string, content any) error {
 	return durable.WriteJSON(filepath.Join(h.Dir, name), content, 0o600)
 }
 
-// removeIfAllowed deletes one of root's records. It is no error if the record is missing, or access is denied.
+// removeIfAllowed deletes one of the executor's records. It is no error if the record is missing, or access is denied.
 func removeIfAllowed(path string) error {
 	err := durable.Remove(path)
 	if errors.Is(err, fs.ErrNotExist) || errors.Is(err, fs.ErrPermission) {
@@ -78,7 +78,7 @@ func removeIfAllowed(path string) error {
 	return err
 }
 
-// Verifier checks what the node hands to root, and records what it has accepted. It is safe for concurrent use.
+// Verifier checks what the node hands to the executor, and records what it has accepted. It is safe for concurrent use.
 // A Home must not have two Verifiers at once.
 type Verifier struct {
 	Home
@@ -96,7 +96,7 @@ type Claim struct {
 	LabelChanges []string // signed documents, oldest first
 }
 
-// cannotRead returns the error for one of root's records. fix is the advice for a damaged record.
+// cannotRead returns the error for one of the executor's records. fix is the advice for a damaged record.
 // It is left out if this account just may not read the file, because deleting a good record loses data.
 func cannotRead(what string, err error, fix string) error {
 	if errors.Is(err, fs.ErrPermission) {

@@ -11,8 +11,9 @@ import (
 
 // Under systemd, the node is a service without privileges. A second service, the root unit, runs scripts for it.
 //
-// The node tells root which fleet and machine this is. A hacked node on birch could claim to be alder, and so use what
-// was signed for alder. So root records the first claim in a file, which only the administrator can change.
+// The node tells the executor which fleet and machine this is.
+// A hacked node on birch could claim to be alder, and so use what was signed for alder.
+// So the executor records the first claim in a file, which only the administrator can change.
 //
 // Without a root unit, this code runs inside the node.
 // It then keeps no record, because the node could rewrite the file.
@@ -20,13 +21,13 @@ import (
 // identityFile, in Home.Dir, holds an Identity.
 const identityFile = "identity.json"
 
-// Identity says which machine of which fleet this is. In root's record, an empty field is not known yet.
+// Identity says which machine of which fleet this is. In the executor's record, an empty field is not known yet.
 type Identity struct {
 	Fleet   string `json:"fleet"`
 	Machine string `json:"machine"`
 }
 
-// ErrIdentity means that the service names another fleet or machine than root has recorded.
+// ErrIdentity means that the service names another fleet or machine than the executor has recorded.
 var ErrIdentity = errors.New("this machine's fleet or id has changed")
 
 // keepsIdentity reports whether there is a root unit to keep the record. Only a Home with a root unit has a Socket.
@@ -34,7 +35,7 @@ func (h Home) keepsIdentity() bool { return h.Socket != "" }
 
 func (h Home) identityPath() string { return filepath.Join(h.Dir, identityFile) }
 
-// readIdentity returns root's record. If there is no file yet, it returns an empty Identity and no error.
+// readIdentity returns the executor's record. If there is no file yet, it returns an empty Identity and no error.
 func (h Home) readIdentity() (recorded Identity, err error) {
 	if err := durable.ReadJSON(h.identityPath(), &recorded); err != nil {
 		return Identity{}, cannotRead(h.identityPath(), err, "to record it again, delete it")
@@ -53,7 +54,7 @@ func (h Home) ExpectFleet(fleet string) error {
 	return h.WriteJSON(identityFile, Identity{Fleet: fleet})
 }
 
-// ForgetIdentity deletes root's record, after the administrator has changed this machine's fleet or id.
+// ForgetIdentity deletes the executor's record, after the administrator has changed this machine's fleet or id.
 // If the caller may not delete the record, it does nothing. The error of the next signed request then says what to do.
 func (h Home) ForgetIdentity() error {
 	if !h.keepsIdentity() {
@@ -62,9 +63,9 @@ func (h Home) ForgetIdentity() error {
 	return removeIfAllowed(h.identityPath())
 }
 
-// CheckIdentity returns an error unless the service's claim agrees with root's record. If the record lacks the fleet or
-// the machine, it saves the claim. So call it only after verifying that a trusted key has signed the request for the
-// claimed fleet.
+// CheckIdentity returns an error unless the service's claim agrees with the executor's record.
+// If the record lacks the fleet or the machine, it saves the claim.
+// So call it only after verifying that a trusted key has signed the request for the claimed fleet.
 func (v *Verifier) CheckIdentity(claimed Identity) error {
 	if !v.keepsIdentity() {
 		return nil

@@ -12,17 +12,17 @@ import (
 	"pace-node/internal/system/durable"
 )
 
-// Scripts choose what to do by this machine's labels. The executor runs the scripts, so the comments call it "root".
-// The node may be hacked, so root does not take the labels from the node or the fleet, but keeps its own record.
+// Scripts choose what to do by this machine's labels.
+// The node may be hacked, so the executor does not take the labels from the node or the fleet. It keeps its own record.
 // Only an invite and signed changes add to the record, and only the machine's administrator can clear it.
 //
-// Each signed change has a serial, which is a rising version number. Root remembers the serials of each label, so that
-// an old change cannot undo a newer one.
+// Each signed change has a serial, which is a rising version number.
+// The executor remembers the serials of each label, so that an old change cannot undo a newer one.
 
 // labelsFile, in Home.Dir, holds a LabelRecord.
 const labelsFile = "labels.json"
 
-// LabelRecord is all that root has accepted about this machine's labels.
+// LabelRecord is all that the executor has accepted about this machine's labels.
 type LabelRecord struct {
 	Invited map[string]string `json:"invited,omitempty"`
 	Signed  map[string]string `json:"signed,omitempty"` // these outrank Invited; "" is a removed label
@@ -45,7 +45,7 @@ func (r *LabelRecord) Assigned() map[string]string {
 
 func (h Home) labelsPath() string { return filepath.Join(h.Dir, labelsFile) }
 
-// ReadLabels returns root's record. If the file does not exist, the record is empty.
+// ReadLabels returns the executor's record. If the file does not exist, the record is empty.
 func (h Home) ReadLabels() (LabelRecord, error) {
 	record := LabelRecord{Signed: map[string]string{}, Serials: map[string]map[string]int64{}}
 	err := durable.ReadJSON(h.labelsPath(), &record)
@@ -84,7 +84,7 @@ func (h Home) ExpectLabels(fleet string, invited map[string]string) error {
 
 // ClearLabels removes the labels, after the administrator has taken this machine out of its fleet.
 // The serials stay, so that old changes cannot be replayed if it joins again.
-// If the caller may not access root's record, it does nothing.
+// If the caller may not access the executor's record, it does nothing.
 func (h Home) ClearLabels() error {
 	record, err := h.ReadLabels()
 	if errors.Is(err, fs.ErrPermission) {
@@ -102,7 +102,7 @@ func (h Home) ClearLabels() error {
 
 // ForgetLabels deletes the whole record, after the administrator has given this machine another id.
 // Unlike ClearLabels, it also deletes the serials.
-// If the caller may not access root's record, it does nothing.
+// If the caller may not access the executor's record, it does nothing.
 func (h Home) ForgetLabels() error { return removeIfAllowed(h.labelsPath()) }
 
 // AcceptLabels records the claim's signed changes, in order. It believes the fleet and the machine that the claim
@@ -127,7 +127,7 @@ func (v *Verifier) PreviewLabels(claim Claim) (messages.Labels, error) {
 	return result, err
 }
 
-// applyLabelChanges applies the claim's changes to a copy of root's record. changed is that copy, or nil if the
+// applyLabelChanges applies the claim's changes to a copy of the executor's record. changed is that copy, or nil if the
 // changes have no effect.
 func (v *Verifier) applyLabelChanges(claim Claim) (result messages.Labels, changed *LabelRecord, err error) {
 	record, err := v.ReadLabels()
@@ -169,7 +169,7 @@ func (v *Verifier) applyLabelChanges(claim Claim) (result messages.Labels, chang
 	return result, changed, nil
 }
 
-// newLabelKeys returns the keys of the labels for which change is newer than all that root has accepted.
+// newLabelKeys returns the keys of the labels for which change is newer than all that the executor has accepted.
 func (v *Verifier) newLabelKeys(r *LabelRecord, change signed.LabelChange, trusted []signed.Key) ([]string, error) {
 	var newKeys []string
 	for _, key := range change.Keys() {

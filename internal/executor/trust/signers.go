@@ -180,7 +180,8 @@ func (v *Verifier) FollowSigners(self Identity, versions []string) error {
 	if err != nil || next.same(old) {
 		return err
 	}
-	// The node claims the fleet and the machine's id in self, and may be hacked. So compare self with root's record.
+	// The node claims the fleet and the machine's id in self, and may be hacked.
+	// So compare self with the executor's record.
 	// CheckIdentity saves a first claim, so it comes only after the signatures have been verified.
 	if err := v.CheckIdentity(self); err != nil {
 		return err

@@ -31,7 +31,7 @@ type AcceptedLabel struct {
 	Serial int64  `json:"serial,omitempty"` // 0 if it is from an invite
 }
 
-// Labels describes root's record, so that the leader can compare it with the fleet's copy.
+// Labels describes the executor's record, so that the leader can compare it with the fleet's copy.
 type Labels struct {
 	Assigned map[string]string `json:"assigned,omitempty"`
 	Refusal  string            `json:"refusal,omitempty"` // why a change was last refused

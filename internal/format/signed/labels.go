@@ -12,8 +12,8 @@ import (
 	"pace-node/internal/format/terms"
 )
 
-// Labels choose what a bundle does on a machine. So an operator signs each change. On each machine, the part of
-// pace-node that runs as root verifies the signature.
+// Labels choose what a bundle does on a machine. So an operator signs each change.
+// On each machine, the executor verifies the signature.
 
 // LabelsNamespace is for a LabelChange.
 const LabelsNamespace Namespace = "pace-labels"

@@ -107,7 +107,7 @@ func PiecesOf(files []LargeFile) (pieces Pieces) {
 }
 
 // Start describes the first bytes of an archive, which are enough for LargeFiles.
-// With them alone, root can verify and copy the large files.
+// With them alone, the executor can verify and copy the large files.
 type Start struct {
 	SHA256 string `json:"sha256"`
 	Size   int64  `json:"size"`

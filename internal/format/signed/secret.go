@@ -11,7 +11,7 @@ import (
 )
 
 // Whoever can set a password or an authorized key on a machine can take it over, just as with a script. So an operator
-// signs each value. On each machine, the part of pace-node that runs as root verifies the signature.
+// signs each value. On each machine, the executor verifies the signature.
 
 // SecretNamespace marks a signature as one for a Secret, so that it is invalid for any other kind of document.
 const SecretNamespace Namespace = "pace-secret"

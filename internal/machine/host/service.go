@@ -119,7 +119,7 @@ type Service struct {
 	Manager                 Manager
 	Settings                SettingsStore
 	DefaultName, DefaultDir string
-	BundleDir               string // where root keeps the bundles; "" if that is in the state directory
+	BundleDir               string // where the executor keeps the bundles; "" if that is in the state directory
 	Program                 string // where the Manager puts the program; "" if the program runs where it is
 	Privileged              bool   // this process runs as an administrator
 }

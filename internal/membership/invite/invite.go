@@ -70,8 +70,8 @@ type Invite struct {
 	// Signers identifies one version of the fleet's list of signing keys, in hex. It is empty for none, and is ignored
 	// if Trust is empty.
 	Signers string
-	// Labels are the new machine's labels, as the operator typed them. "pacectl join" saves them in root's own files,
-	// where scripts get them from. So a hacked voter cannot choose a new machine's labels.
+	// Labels are the new machine's labels, as the operator typed them. "pacectl join" saves them in the executor's own
+	// files, where scripts get them from. So a hacked voter cannot choose a new machine's labels.
 	Labels map[string]string
 }
 
@@ -284,7 +284,8 @@ func (i *Invite) Check(rec statedir.Record, fleetID string) error {
 
 // Save stores the invite in a state directory, with mode 0600.
 // It leaves out Trust and Signers: the unprivileged service can write this file, so trust must never come from it.
-// The node reads the stored labels only to learn whether there are any. Scripts get the labels from root's own files.
+// The node reads the stored labels only to learn whether there are any.
+// Scripts get the labels from the executor's own files.
 func (i *Invite) Save(stateDir string) error {
 	stored := *i
 	stored.Trust = nil

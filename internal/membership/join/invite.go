@@ -25,8 +25,8 @@ import (
 // that request waits for an operator.
 //
 // If the invite has labels, the machine joins only if the fleet accepts the invite. "pacectl join" has already saved
-// those labels in root's files, but an operator's approval would not assign them. Scripts would then see labels that
-// the fleet does not know.
+// those labels in the executor's files, but an operator's approval would not assign them.
+// Scripts would then see labels that the fleet does not know.
 //
 // The invite names the fleet's voters, but some may have been removed since. So the machine first asks them about each
 // other (checkVoters). If alder says that birch is no longer a voter, birch is disowned: it gets neither the secret nor

@@ -206,7 +206,8 @@ func (t *Tracker) admit(now time.Time, s *site, m Machine, request Request) *dow
 	d.earlier = t.efforts[request]
 
 	// Two kinds of machine start at once, and take no place on the link or at a neighbour. One has the bundle already,
-	// and only copies its large files for root. The other is a voter, which fetches each bundle at the push anyway.
+	// and only copies its large files for the executor.
+	// The other is a voter, which fetches each bundle at the push anyway.
 	d.copies = m.Stored == request.Bundle.Digest
 	if m.Voter || d.copies {
 		return d
@@ -307,7 +308,7 @@ func (t *Tracker) ForgetMachines() {
 // Status is what the tracker knows about one machine.
 type Status struct {
 	Downloading time.Duration // for how long; 0 if it is not downloading
-	Copies      bool          // it has the bundle already, so its download only copies the large files for root
+	Copies      bool          // it has the bundle already, so its download only copies the large files for the executor
 	Left        int64         // bytes that its download still needs; 0 if unknown
 	Spent       Spent         // on the bundle that it was last asked to get
 

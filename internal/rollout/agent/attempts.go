@@ -303,7 +303,7 @@ func (s *Service) tryStart(ctx context.Context, order api.AttemptRequest) error 
 	return s.executor.Start(ctx, request, file.Reader())
 }
 
-// newRequest returns a request with all that root needs to decide whether a bundle is for this machine.
+// newRequest returns a request with all that the executor needs to decide whether a bundle is for this machine.
 func (s *Service) newRequest(labelChanges []string) executor.Request {
 	request := s.cfg.Machine()
 	request.Fleet = s.node.View().FleetID()

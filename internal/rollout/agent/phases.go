@@ -37,7 +37,7 @@ func attemptState(status executor.Status) fleet.AttemptState {
 	phase, known := phases[status.Phase]
 	switch {
 	case !known:
-		// The status comes from the process that runs scripts as root. During an upgrade, that process may be newer
+		// The status comes from the executor. During an upgrade, the executor may be newer
 		// than this node, and report a new phase. Assume that the attempt still runs.
 		return fleet.AttemptRunning
 	case phase.state == fleet.AttemptFailed && status.CutOff && status.RevertError == "":

@@ -105,7 +105,7 @@ func (s *Service) PiecesLeft(_ context.Context, b fleet.Bundle) (api.DownloadPro
 }
 
 // DownloadLeft says how many bytes the latest Prepare must still download.
-// While root copies the large files, it says how many bytes of that copy are left.
+// While the executor copies the large files, it says how many bytes of that copy are left.
 func (s *Service) DownloadLeft(context.Context, api.None) (api.DownloadProgress, error) {
 	if left := s.preparing.Load(); left != nil {
 		return api.DownloadProgress{Left: (*left)()}, nil
@@ -116,13 +116,14 @@ func (s *Service) DownloadLeft(context.Context, api.None) (api.DownloadProgress,
 // reportLeft makes DownloadLeft answer with the result of left.
 func (s *Service) reportLeft(left func() int64) { s.preparing.Store(&left) }
 
-// quickCopy is the most bytes that root copies in the same order as the download. Even a slow disk needs only a moment.
+// quickCopy is the most bytes that the executor copies in the same order as the download.
+// Even a slow disk needs only a moment.
 const quickCopy = 2 << 20
 
 // Prepare downloads a bundle, and fails if an attempt could not start now.
 // So this machine's own problems do not count as failures of the bundle.
 //
-// Root, which is package executor, must then stage the bundle's large files: it writes its own verified copy of each.
+// The executor must then stage the bundle's large files: it writes its own verified copy of each.
 // That takes minutes on a slow disk. It must not count as a part of the download, because the site's other machines
 // wait for the download. Nor must it count as a part of the attempt, which has a time limit.
 // So a long copy is a step of its own, for which the leader calls Prepare again.
@@ -151,7 +152,7 @@ func (s *Service) Prepare(ctx context.Context, request api.PrepareRequest) (api.
 	return api.PrepareAnswer{}, s.stage(ctx, request.Bundle, lacking)
 }
 
-// download makes sure that this machine has a bundle. It returns the large files that root must still copy.
+// download makes sure that this machine has a bundle. It returns the large files that the executor must still copy.
 func (s *Service) download(ctx context.Context, request api.PrepareRequest) (lacking client.Lacking, _ error) {
 	b := request.Bundle
 	s.reportLeft(func() int64 { return s.store.Left(b) })
@@ -167,7 +168,8 @@ func (s *Service) download(ctx context.Context, request api.PrepareRequest) (lac
 		return lacking, nil
 	}
 
-	// Ask root first. So nothing is downloaded that root would refuse, and the check for room covers both copies.
+	// Ask the executor first.
+	// So nothing is downloaded that the executor would refuse, and the check for room covers both copies.
 	file, err := s.store.OpenFile(ctx, b)
 	if err != nil {
 		return lacking, explainDownload("the bundle", err)
@@ -192,7 +194,7 @@ func explainDownload(what string, err error) error {
 	return fmt.Errorf("cannot download %s: %w", what, err)
 }
 
-// stage lets root copy the large files that it lacks. It first deletes the bundles that are no longer needed.
+// stage lets the executor copy the large files that it lacks. It first deletes the bundles that are no longer needed.
 func (s *Service) stage(ctx context.Context, b fleet.Bundle, lacking client.Lacking) error {
 	if err := s.store.KeepLatest(b); err != nil { // The next download tries again.
 		s.cfg.Logger.Debug("Cannot delete the pieces of old pushes", "error", err.Error())
@@ -208,7 +210,7 @@ func (s *Service) stage(ctx context.Context, b fleet.Bundle, lacking client.Lack
 		}}
 	}
 
-	// Root verifies each piece, so the store looks for damage only after root has found some.
+	// The executor verifies each piece, so the store looks for damage only after the executor has found some.
 	err := s.executor.Stage(ctx, lacking, open)
 	if errors.Is(err, signed.ErrDamaged) || errors.Is(err, fs.ErrNotExist) {
 		s.reportLeft(func() int64 { return s.store.Left(b) })

@@ -89,7 +89,7 @@ func (s *Service) Label(ctx context.Context, from api.Sender, r api.LabelRequest
 // InspectLabels validates a request. It returns the edit, and the signed change, which is nil for an unsigned request.
 //
 // These checks keep the labels in the fleet's state equal to those that the machines accept. Security does not depend
-// on them: each machine verifies the change again, as root, before a script sees the labels.
+// on them: each machine's executor verifies the change again, before a script sees the labels.
 func (s *Service) InspectLabels(ctx context.Context, r api.LabelRequest) (fleet.LabelEdit, *fleet.LabelChange, error) {
 	view := s.Node.View()
 	if r.Signed == "" && view.HasSignatures() {

@@ -1,6 +1,6 @@
 // Package durable writes files so that they survive a power cut, and reads stored JSON.
 // "Durably" means that a change is on the disk when the call returns.
-// Both the node and the code that runs as root (package executor) use this package.
+// Both the node and the executor use this package.
 package durable
 
 import (

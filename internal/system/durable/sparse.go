@@ -10,7 +10,7 @@ var zeros [4096]byte
 
 // SparseWriter fills an empty file, and leaves a hole for each block of zeros. Set the file's size afterwards.
 //
-// A huge sparse file costs alice no space. Without the holes, root's copies of such files would fill the disk.
+// A huge sparse file costs alice no space. Without the holes, the executor's copies of such files would fill the disk.
 type SparseWriter struct {
 	File   *os.File
 	offset int64

@@ -17,7 +17,7 @@ import (
 	"pace-node/test/packages/kit"
 )
 
-// attackRoot goes around the leader's checks: the service's account hands Bob's work straight to the laptop's root.
+// attackRoot goes around the leader's checks: the service's account hands Bob's work straight to the laptop's executor.
 // Each refusal must name Bob's key, so it has no other cause.
 func (l *lab) attackRoot() {
 	alice := l.alice.key()
@@ -54,7 +54,7 @@ func (l *lab) attackRoot() {
 	l.laptop.Until("ls /root/by-*").Prints("/root/by-alice")
 }
 
-// attackLabels tries to give the database another role: as a member of pace-admin, and then straight at root.
+// attackLabels tries to give the database another role: as a member of pace-admin, and then straight at the executor.
 // Bob's key is removed by now. It comes last, because its bundles are newer than the fleet's.
 func (l *lab) attackLabels() {
 	alice := l.alice.key()
@@ -73,7 +73,7 @@ func (l *lab) attackLabels() {
 	start := func(trace string, changes []string, signedSecrets ...string) kit.Result {
 		serial++
 		script := "#!/bin/sh\n" + `echo "$PACE_LABEL_role" $(cat "$PACE_PROVISIONED"/secrets/*) >` + trace +
-			"\nfalse" // After a success, root would wait for the node's network test.
+			"\nfalse" // After a success, the executor would wait for the node's network test.
 		file := alice.Bundle(l.t, node.Fleet(), serial, map[string]string{"apply": script})
 		job := executor.Request{
 			Fleet: node.Fleet(), Machine: node.ID, Name: "host3", LabelChanges: changes,
@@ -98,13 +98,13 @@ func (l *lab) attackLabels() {
 	l.laptop.Until("grep . /root/control").Prints("lab for-the-lab")
 }
 
-// attackTargets hands root the pushes that a hacked voter could choose. The laptop begins in staging.
+// attackTargets hands the executor the pushes that a hacked voter could choose. The laptop begins in staging.
 func (l *lab) attackTargets() {
 	alice := l.alice.key()
 	node := l.laptop.Node()
 	serial := time.Now().Unix() + 240
 
-	// Each script fails, because after a success root would wait for the node's network test.
+	// Each script fails, because after a success the executor would wait for the node's network test.
 	start := func(name string, serial int64, only string, job executor.Request) kit.Result {
 		l.laptop.AwaitFailedAttempt()
 		script := "#!/bin/sh\necho " + name + ` $PACE_LABEL_env $(cat "$PACE_PROVISIONED"/secrets/*) >>/root/targets` +

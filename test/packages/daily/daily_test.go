@@ -299,7 +299,7 @@ func (l *lab) replaceBobsWork() {
 	l.alice.does("pacectl run --all -- true")
 }
 
-// leaveFleet needs no sudo, because the service asks root to delete its copies of the secrets.
+// leaveFleet needs no sudo, because the service asks the executor to delete its copies of the secrets.
 func (l *lab) leaveFleet() {
 	const findSecret = "grep -rs farewell /var/lib/pace-node /var/lib/pace-node-bundle"
 	l.alice.does("echo farewell | pacectl secret set parting --to=env=prod")

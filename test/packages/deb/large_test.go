@@ -91,7 +91,7 @@ func attackLargeFiles(t *testing.T, h *kit.Host) {
 	node := h.Node()
 	h.Run("systemctl stop pace-node", "systemctl start "+trust.SocketUnit)
 
-	// The script fails, because after a success root would wait for the node's network test.
+	// The script fails, because after a success the executor would wait for the node's network test.
 	genuine := tool + "version 2"
 	files := map[string]string{"apply": "#!/bin/sh\ncp tool /root/used\nfalse", "tool": genuine}
 	bundle := string(bundletest.Key{Signer: signer}.Push(t, node.Fleet(), time.Now().Unix()+60, nil, files).File)

@@ -97,7 +97,7 @@ func (s *site) rollBack() {
 	}
 }
 
-// racer waits for root's first new file. Then it swaps its folder with a link, as fast as it can.
+// racer waits for the executor's first new file. Then it swaps its folder with a link, as fast as it can.
 const racer = `import ctypes, os, time
 libc = ctypes.CDLL(None)
 os.symlink("/etc/sudoers.d", "link")
@@ -138,7 +138,7 @@ func (s *site) attackRoot() {
 	node := s.web.Node()
 	serial := time.Now().Unix() + 60 // newer than all that the machine has
 
-	// The command fails, because after a success root would wait for the node's network test.
+	// The command fails, because after a success the executor would wait for the node's network test.
 	bundle := func(key bundletest.Key) []byte {
 		serial++
 		return key.Bundle(s.t, node.Fleet(), serial, map[string]string{

@@ -114,7 +114,8 @@ func (f *fleet) pushBrokenFirewall() {
 	f.first.Run("rm /root/site/undo")
 }
 
-// purge checks that root's process exits when idle. Its socket must close with the package, or with the last key.
+// purge checks that the executor's process exits when idle.
+// Its socket must close with the package, or with the last key.
 func (f *fleet) purge() {
 	f.second.Run("dpkg --purge pace-node")
 	f.second.Try("ls -d " + kit.RootSocket + " /etc/pace-node /var/lib/pace-node* 2>/dev/null").Prints()

@@ -27,7 +27,8 @@ func (h *Host) CallRoot(call any, file []byte) Result {
 	return h.Run("runuser -u pace-node -- python3 /srv/call.py " + RootSocket + " </root/call")
 }
 
-// AwaitFailedAttempt waits until root is idle after a failed attempt. Until then, it refuses the method "check".
+// AwaitFailedAttempt waits until the executor is idle after a failed attempt.
+// Until then, it refuses the method "check".
 func (h *Host) AwaitFailedAttempt() {
 	h.t.Helper()
 	Poll(h.t, "root to be idle", func() (string, bool) {

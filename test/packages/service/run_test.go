@@ -9,7 +9,7 @@ import (
 	"pace-node/test/packages/kit"
 )
 
-// Root runs signed commands once, and only as the machine that it has recorded.
+// The executor runs signed commands once, and only as the machine that it has recorded.
 func TestRunAsRoot(t *testing.T) {
 	const (
 		run    = "pacectl run host2 --key=/root/ops -- "
@@ -52,7 +52,7 @@ func TestRunAsRoot(t *testing.T) {
 	rejoin(reset)
 	leader.Run(run + "true")
 
-	// The service's account can take a new id, but root does not follow.
+	// The service's account can take a new id, but the executor does not follow.
 	rejoin("runuser -u pace-node -- " + reset + " --state-dir=/var/lib/pace-node")
 	leader.Run("! " + run + "true").Contains(record)
 	h.Run("rm " + record)

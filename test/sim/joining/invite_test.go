@@ -208,7 +208,7 @@ func TestSavedApprovalEndsWithItsInvite(t *testing.T) {
 	}
 }
 
-// Root has recorded the invite's labels. After a plain approval, scripts would see labels that the fleet lacks.
+// The executor has recorded the invite's labels. After a plain approval, scripts would see labels that the fleet lacks.
 func TestRefusedInviteWithLabelsIsNoJoinRequest(t *testing.T) {
 	sim.Run(t, func(s *sim.Sim) {
 		a := s.Founder()

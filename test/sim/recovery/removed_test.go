@@ -145,7 +145,7 @@ func TestARestoredVoterObeysOnlyAConfirmationFromAfterTheRestore(t *testing.T) {
 	})
 }
 
-// Root has failed to take the removal, so only the machine's copy of the fleet's state has it.
+// The executor has failed to take the removal, so only the machine's copy of the fleet's state has it.
 func TestAMachineAppliesItsOwnSignerListBeforeAnOfferedOne(t *testing.T) {
 	sim.Run(t, func(s *sim.Sim) {
 		x := newRemoval(s)

@@ -12,7 +12,7 @@ import (
 	"pace-node/test/bundletest"
 )
 
-// These tests show that root keeps staging and production apart, whatever a hacked voter orders.
+// These tests show that the executor keeps staging and production apart, whatever a hacked voter orders.
 
 func TestHackedVoterCannotRunAStagingPushInProduction(t *testing.T) {
 	runWithEnvironments(t, func(s *environments) {

@@ -18,8 +18,8 @@ import (
 	"pace-node/test/sim"
 )
 
-// rot changes root's copy of the video as a failing disk does: root's record of the file's stamp still fits.
-// hashedLongAgo makes root's last hash of the file older than a day.
+// rot changes the executor's copy of the video as a failing disk does: the file's recorded stamp still fits.
+// hashedLongAgo makes the executor's last hash of the file older than a day.
 func (h *host) rot(hashedLongAgo bool) {
 	s := h.site
 	h.Stop()

@@ -337,7 +337,7 @@ func (h *host) installed() (name string) {
 	return name
 }
 
-// onDisk returns root's record of the latest attempt.
+// onDisk returns the executor's record of the latest attempt.
 func (h *host) onDisk() executor.Status { return h.rootState().Status }
 
 type rootState struct {
@@ -346,7 +346,7 @@ type rootState struct {
 	Trying struct{ Signer string }
 }
 
-// stateFile is root's state as it was last read. A scenario reads it at each tick, and it rarely changes.
+// stateFile is the executor's state as it was last read. A scenario reads it at each tick, and it rarely changes.
 type stateFile struct {
 	data  []byte
 	state rootState

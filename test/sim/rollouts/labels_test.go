@@ -267,7 +267,7 @@ func TestLabelsAfterARestore(t *testing.T) {
 		s.assign(birch, "db")
 		s.wantRole(birch, "db")
 
-		// The voter comes back with its old state, and without root's record.
+		// The voter comes back with its old state, and without the executor's record.
 		s.Allow("fleet-recovered-elsewhere")
 		leader.Stop()
 		s.Must(os.RemoveAll(leader.Dir))

@@ -190,7 +190,7 @@ func TestVideoCrossesALinkOnceAndAChangeCostsLittle_Race(t *testing.T) {
 	})
 }
 
-// Root copies the video before the attempt, which is what brings the label that selects the machine.
+// The executor copies the video before the attempt, which is what brings the label that selects the machine.
 func TestNewLabelBringsAVideo(t *testing.T) {
 	run(t, 1, 0, func(s *site) {
 		kiosk, birch := s.addWith("role", "kiosk"), s.addWith("role", "web")
@@ -394,7 +394,7 @@ func TestPiecesThatNoKeptPushNeedsAreDeleted(t *testing.T) {
 		}
 		for _, h := range s.hosts {
 			s.until(patience, func() bool { return len(h.pieces()) == 0 })
-			s.Equal(diskUse(h) < videoSize, true) // This includes root's copies.
+			s.Equal(diskUse(h) < videoSize, true) // This includes the executor's copies.
 		}
 	})
 }

@@ -29,7 +29,7 @@ type scenario struct {
 	view       *fleet.View               // the newest that any voter has had
 	releases   map[int]fleet.Push        // all pushes that have arrived, by number
 	values     map[string]string         // of secrets, by digest
-	attempts   map[*host]executor.Status // root's record on each host, at the last tick
+	attempts   map[*host]executor.Status // the executor's record on each host, at the last tick
 	troubled   map[*host]time.Time       // when each host last had a reason to be offline
 	relabelled map[*host]time.Time       // when each host last joined, or got other labels
 

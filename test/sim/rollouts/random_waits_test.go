@@ -69,7 +69,7 @@ func (s *scenario) holdLocally(h *host, lasts time.Duration) {
 	s.note("local hold on", h.Name, lasts)
 	s.locked(func() {
 		s.heldUntil[h] = time.Now().Add(lasts)
-		s.record(h).beforeHold = h.onDisk().Attempt + 1 // The next one may be on its way from the node to root.
+		s.record(h).beforeHold = h.onDisk().Attempt + 1 // The next one may be on its way from the node to the executor.
 	})
 }
 

@@ -37,7 +37,7 @@ type trial struct {
 
 // record is what a host has run. site.mu guards it.
 type record struct {
-	trials     map[int64]*trial // by root's number of the attempt
+	trials     map[int64]*trial // by the executor's number of the attempt
 	last, good *trial           // never nil
 	role       string           // that its configuration was made for
 	failing    bool             // an attempt has failed since good
@@ -226,7 +226,7 @@ func (s *scenario) checkScripts() {
 	}
 }
 
-// checkRefusals checks that root has never had to refuse a bundle or a secret.
+// checkRefusals checks that the executor has never had to refuse a bundle or a secret.
 // After a recovery, it must refuse what is older than the data that the fleet has lost.
 func (s *scenario) checkRefusals() {
 	if s.view.Recovered() {
@@ -247,8 +247,8 @@ func (s *scenario) checkRefusals() {
 }
 
 // isAboutOvertakenPush reports whether a log line is about a push that is dated before an earlier, limited one.
-// The leader accepts such a push, and root asks for a new signature. It happens if the limited push arrives during the
-// upload, or if a workstation with a slow clock signs while no leader can tell it the time.
+// The leader accepts such a push, and the executor asks for a new signature. It happens if the limited push arrives
+// during the upload, or if a workstation with a slow clock signs while no leader can tell it the time.
 func (s *scenario) isAboutOvertakenPush(line string) bool {
 	for number, push := range s.releases {
 		if push.Limited || !strings.Contains(line, fmt.Sprintf("push #%d:", number)) {

@@ -343,7 +343,7 @@ func TestHackedVoterCannotForgeASecret(t *testing.T) {
 		s.Equal(force(messages.SecretUpdate{Signed: []string{old}}), "")
 		s.wantSeen(victim, second) // The newer value stays.
 
-		// The voter can make root delete the newer value, but not forget it.
+		// The voter can make the executor delete the newer value, but not forget it.
 		s.Contains(force(messages.SecretUpdate{Delete: []string{"password"}, Signed: []string{old}}), "password")
 		s.Equal(force(messages.SecretUpdate{Signed: []string{current}}), "") // control
 		s.wantSeen(victim, second)

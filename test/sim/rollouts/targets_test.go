@@ -296,7 +296,7 @@ func TestRemovalWaitsForAMachineThatIsLeavingTheSecret_Race(t *testing.T) {
 		s.do(api.Hold, leaving)
 		s.label(s.key, config.ExitDeferred, leaving.Name, production)
 
-		// Root still has the value, although the secret no longer selects the machine.
+		// The executor still has the value, although the secret no longer selects the machine.
 		s.Contains(s.wantExit(s.pacectl("secret", "remove", "password", "--yes"), 0), "1 of 2 machines", leaving.Name)
 	})
 }
