@@ -146,7 +146,7 @@ func lacksEntriesSince(entries []api.AuditEntry, start time.Time) bool {
 		return false
 	}
 	oldest := entries[0]
-	isFirstEntry := oldest.Did == string(fleet.KindCreate)
+	isFirstEntry := oldest.Did == fleet.ActionFound
 	return !isFirstEntry && oldest.At >= start.Unix()
 }
 

@@ -27,6 +27,14 @@ const (
 	groupGap = 10
 )
 
+// Values of AuditEntry.What that code looks for. Scripts read them in "pacectl log --json", so they must not change.
+const (
+	ActionFound     = "found"  // the fleet was founded
+	ActionForget    = "forget" // machines were removed, as by --cluster-forget
+	ActionLeave     = "leave"
+	actionLocalHold = "local-hold"
+)
+
 // AuditEntry is one line of pacectl log.
 type AuditEntry struct {
 	Revision uint64 `json:"revision"`
@@ -81,43 +89,41 @@ func (e *AuditEntry) unlisted(machines []AuditMachine) []AuditMachine {
 	return slices.DeleteFunc(slices.Clone(machines), func(m AuditMachine) bool { return listed[m] })
 }
 
-// Audit logs an action that changes nothing else. subject is a member's id, or empty.
-func Audit(what, subject, detail, by string, at int64) Command {
-	return Command{Kind: KindAudit, What: fit(what, maxWord), ID: subject, Why: fit(detail, maxDetail), By: by, At: at}
+// Audit logs an action that changes nothing else.
+type Audit struct {
+	What    string `json:"what"`
+	Subject string `json:"subject,omitempty"` // a member's id
+	Detail  string `json:"detail,omitempty"`
 }
 
-// Action is something that was done to many machines, such as a "pacectl run".
-type Action struct {
-	What, Detail string
-	// Group is the same in all requests that belong to one action, such as the batches of one "pacectl run". If it is
-	// empty, equal requests from one sender share an entry if they are at most groupGap seconds apart.
-	Group    string
-	Machines []string // ids
-	By       string   // empty if the leader has acted by itself
+func (c Audit) shortened() Payload {
+	c.What = fit(c.What, maxWord)
+	c.Detail = fit(c.Detail, maxDetail)
+	return c
 }
 
-// AuditMany logs an action. The action may arrive in several requests, which then share one entry.
-func AuditMany(a Action, at int64) Command {
-	return Command{Kind: KindAudit, What: a.What, Value: a.Group, Why: a.Detail, Machines: a.Machines, By: a.By, At: at}
-}
-
-// Audited reports whether the log already has c's entry, with all of c's machines.
-// c must come from AuditMany, which stores the group in c.Value and the detail in c.Why. The group must not be empty.
-func (v *View) Audited(c Command) bool {
-	entry := v.findGroup(c.What, c.Value, fit(c.Why, MaxAuditText))
-	return entry != nil && len(entry.unlisted(auditMachinesOf(c.Machines))) == 0
-}
-
-func auditMachinesOf(ids []string) (machines []AuditMachine) {
-	for _, id := range ids {
-		machines = append(machines, AuditMachine{ID: id})
-	}
-	return machines
-}
-
-func applyAudit(ch *change, c *Command) *refusal {
+func (c Audit) apply(ch *change) *refusal {
 	if c.What == "" {
 		return refuse(hintBug, "the audit entry names no action")
+	}
+	ch.audit(c.What, c.Subject, c.Detail)
+	return cmp.Or(checkText("action", c.What, maxWord), checkText("subject", c.Subject, wire.MaxID))
+}
+
+// AuditMany logs an action on many machines, such as a "pacectl run".
+// The action may arrive in several requests, which then share one entry.
+type AuditMany struct {
+	What   string `json:"what"`
+	Detail string `json:"detail,omitempty"`
+	// Group is the same in all requests that belong to one action, such as the batches of one "pacectl run". If it is
+	// empty, equal requests from one sender share an entry if they are at most groupGap seconds apart.
+	Group    string   `json:"group,omitempty"`
+	Machines []string `json:"machines"` // ids
+}
+
+func (c AuditMany) apply(ch *change) *refusal {
+	if c.What == "" || len(c.Machines) == 0 {
+		return refuse(hintBug, "the audit entry names no action, or no machine")
 	}
 	for _, id := range c.Machines {
 		if refused := checkID(id); refused != nil {
@@ -125,13 +131,21 @@ func applyAudit(ch *change, c *Command) *refusal {
 		}
 	}
 
-	if len(c.Machines) > 0 {
-		ch.auditMachines(c.What, c.Value, c.Why, auditMachinesOf(c.Machines)...)
-	} else {
-		ch.audit(c.What, c.ID, c.Why)
+	ch.auditMachines(c.What, c.Group, c.Detail, auditMachinesOf(c.Machines)...)
+	return cmp.Or(checkText("action", c.What, maxWord), checkText("group", c.Group, maxDigest))
+}
+
+// Audited reports whether the log already has an action's entry, with all of its machines. The action needs a Group.
+func (v *View) Audited(action AuditMany) bool {
+	entry := v.findGroup(action.What, action.Group, fit(action.Detail, MaxAuditText))
+	return entry != nil && len(entry.unlisted(auditMachinesOf(action.Machines))) == 0
+}
+
+func auditMachinesOf(ids []string) (machines []AuditMachine) {
+	for _, id := range ids {
+		machines = append(machines, AuditMachine{ID: id})
 	}
-	return cmp.Or(checkText("action", c.What, maxWord), checkText("subject", c.ID, wire.MaxID),
-		checkText("group", c.Value, maxDigest))
+	return machines
 }
 
 // audit appends to the audit log.
@@ -166,7 +180,7 @@ func (ch *change) appendAudit(entry AuditEntry) {
 
 // auditMachines logs an action on machines. If the action continues an earlier entry, that entry gets the machines,
 // and becomes the newest. Only requests with the same action and text share an entry, so a sender cannot use a group
-// to keep an action out of the log. See Action for group.
+// to keep an action out of the log. See AuditMany for group.
 //
 // A command that calls auditMachines must add no other entry, because entries are found by their revision.
 func (ch *change) auditMachines(what, group, detail string, machines ...AuditMachine) {

@@ -14,11 +14,15 @@ func entriesOf(s *State, what string) []AuditEntry {
 func TestCommandForManyMachinesTakesOneEntry(t *testing.T) {
 	const machines = 30
 	for what, command := range map[string]func(id string, at int64) Command{
-		"hold":    func(id string, at int64) Command { return SetHold(id, Hold{On: true}, "alice", at) },
-		"release": func(id string, at int64) Command { return SetHold(id, Hold{On: false}, "alice", at) },
-		"forget":  func(id string, at int64) Command { return Command{Kind: KindRemove, ID: id, By: "alice", At: at} },
+		"hold": func(id string, at int64) Command {
+			return NewCommand(SetHold{ID: id, Hold: Hold{On: true}}, "alice", at)
+		},
+		"release": func(id string, at int64) Command {
+			return NewCommand(SetHold{ID: id, Hold: Hold{On: false}}, "alice", at)
+		},
+		"forget": func(id string, at int64) Command { return NewCommand(Remove{Machines: []string{id}}, "alice", at) },
 		"apply": func(id string, at int64) Command {
-			return AuditMany(Action{What: "apply", Machines: []string{id}, By: "alice"}, at)
+			return NewCommand(AuditMany{What: "apply", Machines: []string{id}}, "alice", at)
 		},
 	} {
 		f := newFleet(t, slices.Repeat([]Role{RoleLearner}, machines+1)...)
@@ -36,9 +40,9 @@ func TestCommandForManyMachinesTakesOneEntry(t *testing.T) {
 
 func TestAuditKeepsTheOrderOfOpposingActions(t *testing.T) {
 	f := newFleet(t, RoleLearner, RoleLearner)
-	must(t, f, SetHold(id(1), Hold{On: true}, "alice", 1))
-	must(t, f, SetHold(id(1), Hold{On: false}, "alice", 1))
-	must(t, f, SetHold(id(2), Hold{On: true}, "alice", 1))
+	must(t, f, NewCommand(SetHold{ID: id(1), Hold: Hold{On: true}}, "alice", 1))
+	must(t, f, NewCommand(SetHold{ID: id(1), Hold: Hold{On: false}}, "alice", 1))
+	must(t, f, NewCommand(SetHold{ID: id(2), Hold: Hold{On: true}}, "alice", 1))
 	equal(t, len(entriesOf(f, "hold")), 2)
 }
 
@@ -47,8 +51,8 @@ func TestLongRunsDoNotFlushTheAuditLog(t *testing.T) {
 	f := newFleet(t)
 	for n := range runs {
 		text := strings.Repeat("x", MaxAuditText)
-		run := Action{What: "run", Group: fmt.Sprint(n), Detail: text, Machines: []string{id(0)}, By: "alice"}
-		must(t, f, AuditMany(run, 1))
+		run := AuditMany{What: "run", Group: fmt.Sprint(n), Detail: text, Machines: []string{id(0)}}
+		must(t, f, cmd(run))
 	}
 
 	entries := entriesOf(f, "run")

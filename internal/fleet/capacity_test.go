@@ -33,7 +33,7 @@ func TestNoFullListBlocksARemovalOrARestore(t *testing.T) {
 		{"invites", true, repeated(MaxInvites, func(n int) Command { return invite(n, 1) })},
 		{"secrets", true, repeated(MaxSecrets, func(n int) Command { return setSecret(id(n), 1, "all") })},
 		{"signer lists", true, repeated(maxSignerLists, func(n int) Command {
-			return AppendSignerList("signed", n-2, false, "", by, 1)
+			return cmd(AppendSignerList{Signed: "signed", Keep: n - 2})
 		})},
 		{"pre-approvals", true, func(_ *testing.T, s *State) {
 			for n := range maxPreApproved {
@@ -48,8 +48,8 @@ func TestNoFullListBlocksARemovalOrARestore(t *testing.T) {
 		}},
 
 		{"revoked keys", false, func(_ *testing.T, s *State) { s.FillRevocations(0) }},
-		{"pushes", false, repeated(MaxPushes, func(n int) Command { return AddPush(distinctPush(n), by, 1) })},
-		{"log", false, repeated(maxAudit, func(n int) Command { return Audit("run", "", id(n), by, 1) })},
+		{"pushes", false, repeated(MaxPushes, func(n int) Command { return cmd(AddPush{Push: distinctPush(n)}) })},
+		{"log", false, repeated(maxAudit, func(n int) Command { return cmd(Audit{What: "run", Detail: id(n)}) })},
 		{"failures", false, func(_ *testing.T, s *State) {
 			for n := range maxFailures + 1 {
 				s.view.Rollout().record(Failure{Change: PushChange(n + 2), ID: id(n)})
@@ -58,7 +58,7 @@ func TestNoFullListBlocksARemovalOrARestore(t *testing.T) {
 		{"skips", false, func(_ *testing.T, s *State) {
 			s.view.Rollout().Skips = slices.Repeat([]Skip{{PushChange(1), "env=staging"}}, maxSkips)
 		}},
-		{"proofs", false, func(_ *testing.T, s *State) {
+		{"worked", false, func(_ *testing.T, s *State) {
 			label := Part{Change: Change{Kind: OfLabel, Name: "role", Value: "db"}}
 			for n := range maxWorked + 1 {
 				s.view.Rollout().addWorked(&Deployment{Group: fmt.Sprint(n), Carried: []Part{label}})
@@ -73,18 +73,19 @@ func TestNoFullListBlocksARemovalOrARestore(t *testing.T) {
 		t.Run(c.name, func(t *testing.T) {
 			// The machine is removed during an attempt, which adds a failure too.
 			s := newFleet(t, RoleLearner)
-			must(t, s, AddPush(release(Bundle{Serial: 1}), by, 1))
+			must(t, s, cmd(AddPush{Push: release(Bundle{Serial: 1})}))
 			attempt := Attempt{ID: id(1), Push: 1, Carried: []Part{{PushChange(1), StopsAll}}}
-			must(t, s, Grant([]Attempt{attempt}, s.View().Revision()))
+			must(t, s, cmd(Grant{Attempts: []Attempt{attempt}, PlanRevision: s.View().Revision()}))
 
 			c.fill(t, s)
 			equal(t, s.View().FullestList(1).IsFull(), c.refuses)
-			must(t, s, Remove(id(1), by, 1))
+			must(t, s, remove(1))
 
 			// A backup holds a snapshot. A restore applies these commands to it, and starts from the result.
 			restored := restore(t, s.Snapshot())
 			successor := key(2 * MaxMembers)
-			must(t, restored, TakeOver(id(0), successor, 1, 1), Recover(successor.MachineID(), "recovery", by, 1))
+			must(t, restored, cmd(TakeOver{OldID: id(0), NewKey: successor, SavedAt: 1}),
+				cmd(Recover{ID: successor.MachineID(), RecoveryID: "recovery"}))
 			started := restore(t, restored.Snapshot())
 			equal(t, isRevoked(started, 0) && isRevoked(started, 1), true)
 		})
@@ -99,19 +100,20 @@ func isRevoked(s *State, n int) bool {
 func TestOldestOrdinaryRevocationMakesRoom(t *testing.T) {
 	const voter, demoted, lostVoter, named, namedInBatch, oldest, newer, last = 1, 2, 3, 4, 5, 6, 7, 8
 	s := newFleet(t, RoleLeaving, RoleVoter, RoleVoter, RoleLearner, RoleLearner, RoleLearner, RoleLearner, RoleLearner)
-	must(t, s, Remove(id(voter), by, 1), SetRole(id(demoted), RoleLearner, by, 1), Recover(id(0), "recovery", by, 1))
+	must(t, s, remove(voter), cmd(SetRole{ID: id(demoted), Role: RoleLearner}))
+	must(t, s, cmd(Recover{ID: id(0), RecoveryID: "recovery"}))
 	must(t, s, setSecret("token", 1, id(named), id(namedInBatch)))
 	learner := restore(t, s.View().SnapshotFor(id(last)))
 
 	removals := []Command{
-		s.View().Decide(RequestRemove, id(named), nil, "", by, 1).Command,
-		s.View().RemoveLearners([]string{id(demoted), id(lostVoter), id(namedInBatch)}, by, 1),
-		Remove(id(oldest), by, 1), Remove(id(newer), by, 1),
+		cmd(s.View().Decide(RequestRemove, id(named), nil, "").Payload),
+		cmd(s.View().Removal(id(demoted), id(lostVoter), id(namedInBatch))),
+		remove(oldest), remove(newer),
 	}
 	for _, replica := range []*State{s, learner} {
 		must(t, replica, removals...)
 		replica.FillRevocations(0)
-		must(t, replica, Remove(id(last), by, 1))
+		must(t, replica, remove(last))
 		for n := voter; n <= last; n++ {
 			equal(t, isRevoked(replica, n), n != oldest)
 		}
@@ -125,7 +127,7 @@ func TestLastingRevocationsMakeRoomIfNoOtherIsLeft(t *testing.T) {
 		s.view.data.Revoked[i].Lasting = true
 	}
 
-	must(t, s, s.View().RemoveLearners([]string{id(1), id(2)}, by, 1))
+	must(t, s, cmd(s.View().Removal(id(1), id(2))))
 	equal(t, isRevoked(s, 1) && isRevoked(s, 2), true)
 	equal(t, len(s.view.data.Revoked), maxRevoked)
 }

@@ -12,7 +12,7 @@ func TestRetryOfAFailedRenewal(t *testing.T) {
 		noRetry  = 500 * time.Hour // The stored certificate is due by then.
 	)
 	s := newFleet(t)
-	must(t, s, AddPush(Push{Bundle: Bundle{Serial: 1}, Unix: true, Policy: Policy{MaxFailures: 1}}, by, 1))
+	must(t, s, cmd(AddPush{Push: Push{Bundle: Bundle{Serial: 1}, Unix: true, Policy: Policy{MaxFailures: 1}}}))
 
 	for name, c := range map[string]struct {
 		role     Role

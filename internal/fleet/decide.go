@@ -25,7 +25,7 @@ type MembershipAction uint8
 
 // Actions.
 const (
-	// DoCommitOnly commits Decision.Command, if there is one. It is the zero value.
+	// DoCommitOnly commits Decision.Payload, if there is one. It is the zero value.
 	DoCommitOnly MembershipAction = iota
 	// DoRefuse commits nothing.
 	DoRefuse
@@ -39,10 +39,9 @@ const (
 // Decision is the answer to a MembershipRequest.
 type Decision struct {
 	Do      MembershipAction
-	Commit  bool // Command must be proposed
-	Command Command
-	Text    string // what happens, or why the request is refused
-	Hint    string // what to do after a refusal
+	Payload Payload // of the command to commit; nil if there is none
+	Text    string  // what happens, or why the request is refused
+	Hint    string  // what to do after a refusal
 }
 
 // Refused reports whether the request is refused.
@@ -52,10 +51,7 @@ func (r *refusal) decision() Decision { return Decision{Do: DoRefuse, Text: r.te
 
 // Decide turns an operator's request about the machine id into a command. It changes nothing.
 // key is that machine's key, and raft is the HOST:PORT at which other voters reach it. Both are optional.
-// by is the key of the sender, and at is the time in Unix seconds.
-func (v *View) Decide(
-	request MembershipRequest, id string, key *identity.PublicKey, raft, by string, at int64,
-) Decision {
+func (v *View) Decide(request MembershipRequest, id string, key *identity.PublicKey, raft string) Decision {
 	if r := cmp.Or(checkID(id), checkEndpoints(wire.Endpoints{Raft: raft})); r != nil {
 		return r.decision()
 	}
@@ -79,12 +75,8 @@ func (v *View) Decide(
 	}
 
 	d.Text = v.NameOf(id) + " " + d.Text
-	d.Commit = d.Command.Kind != ""
-	if d.Commit {
-		d.Command.ID = id
-		d.Command.By = by
-		d.Command.At = at
-		if result := v.Try(d.Command); result.Err != "" {
+	if d.Payload != nil {
+		if result := v.Try(Command{Payload: d.Payload}); result.Err != "" {
 			return Decision{Do: DoRefuse, Text: result.Err, Hint: result.Hint}
 		}
 	}
@@ -95,7 +87,7 @@ func (v *View) decideNonMember(request MembershipRequest, id string, key *identi
 	preApproved := slices.ContainsFunc(v.data.PreApproved, forID(id))
 	switch {
 	case request == RequestRemove && preApproved:
-		return Decision{Command: Command{Kind: KindUnapprove}, Text: "is no longer approved in advance."}
+		return Decision{Payload: WithdrawPreApproval{ID: id}, Text: "is no longer approved in advance."}
 	case request == RequestRemove, request == RequestLeave:
 		return unknownMachine(id).decision()
 	case key == nil && preApproved && request == RequestMakeLearner:
@@ -105,19 +97,19 @@ func (v *View) decideNonMember(request MembershipRequest, id string, key *identi
 			"%s is unknown, and approving it in advance needs its key", id).decision()
 	}
 
-	c := Command{Kind: KindPreApprove, Key: *key}
+	c := PreApprove{ID: id, Key: *key}
 	if request == RequestMakeLearner {
-		return Decision{Command: c, Text: "is approved in advance. It joins as soon as it asks."}
+		return Decision{Payload: c, Text: "is approved in advance. It joins as soon as it asks."}
 	}
 	c.Promote = true
-	c.Endpoints.Raft = raft
-	return Decision{Command: c, Text: "is approved in advance. It becomes a voter as soon as it joins."}
+	c.Raft = raft
+	return Decision{Payload: c, Text: "is approved in advance. It becomes a voter as soon as it joins."}
 }
 
 // decideRemoval decides how m goes. voluntary means that m itself asks to leave, so its key is not revoked.
 // A learner goes at once. Any other member must lose its vote first.
 func (v *View) decideRemoval(m *Member, voluntary bool) Decision {
-	demote := Command{Kind: KindSetRole, Role: RoleLeaving, Voluntary: voluntary}
+	demote := SetRole{ID: m.ID, Role: RoleLeaving, Voluntary: voluntary}
 
 	// If m is already on its way out, a second request changes nothing. So m cannot escape the revocation of its key
 	// by asking to leave. The exception: m has asked to leave, and an operator now removes m, which revokes its key.
@@ -126,43 +118,44 @@ func (v *View) decideRemoval(m *Member, voluntary bool) Decision {
 
 	switch {
 	case m.Role == RoleLearner && voluntary:
-		return Decision{Command: Command{Kind: KindLeave}, Text: "has left. Its key is not revoked."}
+		return Decision{Payload: Leave{ID: m.ID}, Text: "has left. Its key is not revoked."}
 	case m.Role == RoleLearner:
 		text := "is removed, and its key is revoked: " + m.Key.String()
-		return Decision{Command: Command{Kind: KindRemove, Lasting: v.namedBySecrets(m.ID)}, Text: text}
+		return Decision{Payload: v.Removal(m.ID), Text: text}
 	case changesNothing: // There is no command to commit, but the leader still waits for the removal.
 		return Decision{Do: DoDemoteAndRemove, Text: "is already being removed."}
 	case voluntary:
-		return Decision{Do: DoDemoteAndRemove, Command: demote, Text: "is being demoted, and will then leave."}
+		return Decision{Do: DoDemoteAndRemove, Payload: demote, Text: "is being demoted, and will then leave."}
 	default:
-		return Decision{Do: DoDemoteAndRemove, Command: demote, Text: "is being demoted, and will then be removed."}
+		return Decision{Do: DoDemoteAndRemove, Payload: demote, Text: "is being demoted, and will then be removed."}
 	}
 }
 
 func decideRole(m *Member, promote bool, raft string) Decision {
 	// A member has two endpoints: Fleet for requests, and Raft for other voters. move changes Raft if the operator gave
-	// a new one, and otherwise stays empty. If both endpoints had the same host, Fleet moves to the new host too.
-	var move Command
+	// a new one, and otherwise stays nil. If both endpoints had the same host, Fleet moves to the new host too.
+	var move Payload
+	var moved wire.Endpoints
 	if raft != "" && raft != m.Endpoints.Raft {
-		move.Kind = KindMoveEndpoint
-		move.Endpoints.Raft = raft
+		moved.Raft = raft
 		if sharesHost(m.Endpoints) {
 			colonAndPort := strings.TrimPrefix(m.Endpoints.Fleet, hostOf(m.Endpoints.Fleet))
-			move.Endpoints.Fleet = hostOf(raft) + colonAndPort
+			moved.Fleet = hostOf(raft) + colonAndPort
 		}
+		move = MoveEndpoint{ID: m.ID, Endpoints: moved}
 	}
 
 	switch {
 	case !promote && m.Role == RoleLearner:
 		return Decision{Text: "is already a learner."}
 	case !promote:
-		c := Command{Kind: KindSetRole, Role: RoleLearner}
-		return Decision{Do: DoDemote, Command: c, Text: "becomes a learner."}
+		c := SetRole{ID: m.ID, Role: RoleLearner}
+		return Decision{Do: DoDemote, Payload: c, Text: "becomes a learner."}
 	case m.Role == RoleLearner:
-		c := Command{Kind: KindSetRole, Role: RoleVoterPending, Endpoints: move.Endpoints}
-		return Decision{Command: c, Text: "becomes a voter once it has caught up."}
+		c := SetRole{ID: m.ID, Role: RoleVoterPending, Endpoints: moved}
+		return Decision{Payload: c, Text: "becomes a voter once it has caught up."}
 	case m.Role == RoleVoterPending:
-		return Decision{Command: move, Text: "is being promoted."}
+		return Decision{Payload: move, Text: "is being promoted."}
 	}
-	return Decision{Command: move, Text: "is a voter, and its address is up to date."}
+	return Decision{Payload: move, Text: "is a voter, and its address is up to date."}
 }

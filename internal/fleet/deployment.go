@@ -243,25 +243,26 @@ type Attempt struct {
 	// PushToCredit is the push that a success counts for: Push, or the first of several pushes in a row that give the
 	// machine the same files. Say #2 is for staging, and #3 releases the same files to all machines.
 	// A success in staging then counts only for #2, so production gets its own canary for #3.
-	PushToCredit int    `json:"push_to_prove,omitempty"`
+	PushToCredit int    `json:"push_to_credit,omitempty"`
 	Carried      []Part `json:"carried,omitempty"`
 	Adopt        bool   `json:"adopt,omitempty"`   // the machine has these files, so it only records the new signature
 	Repair       bool   `json:"repair,omitempty"`  // it stays Repairable; a failure reverts nothing
 	Retries      int    `json:"retries,omitempty"` // its position in the retry schedule; 0 if it is no retry
 }
 
-// Grant starts attempts. after is the revision from which the leader has planned them.
-// If the rollout has changed since that revision, the whole grant fails. A new push is the exception: it cancels only
-// the attempts of the machines that it selects. Otherwise frequent pushes for staging could keep production waiting.
-func Grant(attempts []Attempt, after uint64) Command {
-	return Command{Kind: KindGrant, Attempts: attempts, After: after}
+// Grant starts attempts.
+// If the rollout has changed since the plan, the whole grant fails. A new push is the exception: it cancels only the
+// attempts of the machines that it selects. Otherwise frequent pushes for staging could keep production waiting.
+type Grant struct {
+	Attempts     []Attempt `json:"attempts"`
+	PlanRevision uint64    `json:"plan_revision"` // the revision from which the leader has planned the attempts
 }
 
-// applyGrant checks again what may have changed since the leader planned the attempts.
-func applyGrant(ch *change, c *Command) *refusal {
+// apply checks again what may have changed since the leader planned the attempts.
+func (c Grant) apply(ch *change) *refusal {
 	// Refuse the grant if the rollout has changed since the plan. Say the leader's grant for the canary alder times
 	// out, but is still committed. A grant that was planned without alder's attempt could make birch a second canary.
-	if r := ch.Rollout(); r == nil || r.Revision > c.After || ch.Bool(SettingProvisionPaused) {
+	if r := ch.Rollout(); r == nil || r.Revision > c.PlanRevision || ch.Bool(SettingProvisionPaused) {
 		return refuse(hintRollout, "the rollout was paused, or has moved on")
 	}
 	r := ch.editRollout()
@@ -271,7 +272,7 @@ func applyGrant(ch *change, c *Command) *refusal {
 		m, ok := ch.Member(attempt.ID)
 		deployment := &m.Deployment
 		push, newest := r.Push(attempt.Push), r.NewestFor(&m)
-		pushedSincePlan := newest != nil && newest.Revision > c.After
+		pushedSincePlan := newest != nil && newest.Revision > c.PlanRevision
 		switch {
 		case pushedSincePlan: // Skip only this machine's attempt; see Grant.
 			continue
@@ -284,7 +285,7 @@ func applyGrant(ch *change, c *Command) *refusal {
 		deployment.begin(attempt, ch.Revision(), m.Group())
 		deployment.GrantedIn = ch.Recovery().ID
 		deployment.AttemptCertificate = m.Provision.Certificate
-		deployment.StateSince = c.At
+		deployment.StateSince = ch.cmd.At
 		if refused := deployment.check(); refused != nil {
 			return refused
 		}
@@ -360,16 +361,20 @@ func FitInCommand(reports []Report) int {
 	return count
 }
 
-// Reported records reports; see FitInCommand.
-func Reported(reports []Report, at int64) Command {
-	c := Command{Kind: KindReport, At: at}
-	for _, report := range reports {
-		c.Reports = append(c.Reports, report.Shortened())
+// RecordReports records what machines have reported. FitInCommand says how many reports it can hold.
+type RecordReports struct {
+	Reports []Report `json:"reports"`
+}
+
+func (c RecordReports) shortened() Payload {
+	c.Reports = slices.Clone(c.Reports)
+	for i, report := range c.Reports {
+		c.Reports[i] = report.Shortened()
 	}
 	return c
 }
 
-func applyReport(ch *change, c *Command) *refusal {
+func (c RecordReports) apply(ch *change) *refusal {
 	r := ch.editRollout()
 	if r == nil {
 		return refuse(hintRollout, "no bundle was pushed")

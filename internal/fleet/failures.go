@@ -41,7 +41,7 @@ type Failure struct {
 	ID        string `json:"id"`
 	Attempt   uint64 `json:"attempt"`
 	Group     string `json:"group"`
-	FilesPush int    `json:"files,omitempty"` // Push.FilesPush of the push that the machine tried; 0 if unknown
+	FilesPush int    `json:"files_push,omitempty"` // Push.FilesPush of the push that the machine tried; 0 if unknown
 	Stops     Scope  `json:"stops,omitempty"`
 	Limit     int    `json:"limit"`              // how many failures stop the change; from the attempt's push
 	Newcomer  bool   `json:"newcomer,omitempty"` // the machine was a newcomer to the push that it tried
@@ -333,11 +333,11 @@ func (ch *change) abandonAttempt(m Member) {
 }
 
 // Resume forgets the failures of one change. The machines that failed with it try again.
-func Resume(c Change, by string, at int64) Command {
-	return Command{Kind: KindResume, Change: c, By: by, At: at}
+type Resume struct {
+	Change Change `json:"change"`
 }
 
-func applyResume(ch *change, c *Command) *refusal {
+func (c Resume) apply(ch *change) *refusal {
 	r := ch.editRollout()
 	if r == nil {
 		return refuse(hintRollout, "no bundle was pushed")

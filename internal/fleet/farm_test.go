@@ -9,7 +9,6 @@ import (
 	"testing"
 
 	"pace-node/internal/fleet"
-	"pace-node/internal/format/wire"
 	"pace-node/internal/planner"
 )
 
@@ -68,7 +67,7 @@ func runFarm(t *testing.T, days int) {
 	if f.state, err = fleet.Restore(f.state.View().Snapshot()); err != nil {
 		t.Fatal(err)
 	}
-	f.commit(fleet.TakeOver("voter", sha256.Sum256([]byte("restored")), f.now, f.now))
+	f.commit(fleet.TakeOver{OldID: "voter", NewKey: sha256.Sum256([]byte("restored")), SavedAt: f.now})
 }
 
 func newFarm(t *testing.T) *farm {
@@ -76,7 +75,7 @@ func newFarm(t *testing.T) *farm {
 		T: t, state: fleet.New(), now: 1e9, permanent: []string{"voter"},
 		destroyed: map[string]int64{}, broken: map[string]bool{}, invites: map[string]fleet.Invite{},
 	}
-	f.commit(fleet.Create("farm", 1, fleet.Member{ID: "voter", Key: sha256.Sum256(nil)}))
+	f.commit(fleet.Create{FleetID: "farm", Created: 1, Voter: fleet.NewMember{ID: "voter", Key: sha256.Sum256(nil)}})
 	f.state.FillRevocations(arrivalsPerDay)
 
 	for _, pool := range pools {
@@ -89,10 +88,10 @@ func newFarm(t *testing.T) *farm {
 	return f
 }
 
-func (f *farm) commit(c fleet.Command) {
+func (f *farm) commit(c fleet.Payload) {
 	f.Helper()
-	if result, err := f.state.Apply(c.Encode()); err != nil || result.Err != "" {
-		f.Fatal(c.Kind, err, result.Err)
+	if result, err := f.state.Apply(fleet.Command{Payload: c, At: f.now}.Encode()); err != nil || result.Err != "" {
+		f.Fatal(c, err, result.Err)
 	}
 }
 
@@ -102,7 +101,7 @@ func (f *farm) invite(pool string) {
 		Hash: fleet.InviteHash(fmt.Append(nil, f.made)), Expires: f.now + fleet.MaxInviteSeconds,
 		Uses: 50, Labels: map[string]string{"role": pool}, // With so few uses, a year fills the list of invites.
 	}
-	f.commit(fleet.CreateInvite(f.invites[pool], "", f.now))
+	f.commit(fleet.CreateInvite{Invite: f.invites[pool]})
 }
 
 // join adds a machine. It then replaces the invite if the status warns about it, which is all that a person does.
@@ -110,14 +109,15 @@ func (f *farm) join(pool string) (id string) {
 	f.arrivals++
 	id = fmt.Sprint("m", f.arrivals)
 	key := sha256.Sum256([]byte(id))
-	f.commit(fleet.UseInvite(f.invites[pool].Hash, id, key, "", f.now))
-	f.commit(fleet.Command{Kind: fleet.KindApprove, ID: id, Key: key, At: f.now, Labels: f.invites[pool].Labels})
-	f.commit(fleet.Announce(id, wire.Announce{Name: id, Platform: "linux/amd64"}))
+	f.commit(fleet.UseInvite{Hash: f.invites[pool].Hash, ID: id, Key: key})
+	member := fleet.NewMember{ID: id, Key: key, Labels: f.invites[pool].Labels}
+	f.commit(fleet.Approve{Member: member})
+	f.commit(fleet.Announce{ID: id, Name: id, Platform: "linux/amd64"})
 
 	for _, invite := range f.state.View().Invites() {
 		if f.state.View().InviteWarning(invite, f.now) != "" {
 			f.invite(invite.Labels["role"])
-			f.commit(fleet.RevokeInvite(invite.ID(), "", f.now))
+			f.commit(fleet.RevokeInvite{InviteID: invite.ID()})
 		}
 	}
 	return id
@@ -141,13 +141,13 @@ func (f *farm) settle() (showsStop bool) {
 			return len(changes) > 0 && changes[0].Progress == planner.Stopped
 		}
 
-		f.commit(fleet.Grant(plan.Grant, v.Revision()))
+		f.commit(fleet.Grant{Attempts: plan.Grant, PlanRevision: v.Revision()})
 		for _, attempt := range plan.Grant {
 			report := fleet.Report{ID: attempt.ID, Attempt: v.Revision() + 1, State: fleet.AttemptApplied}
 			if f.broken[attempt.ID] {
 				report.State = fleet.AttemptFailed
 			}
-			f.commit(fleet.Reported([]fleet.Report{report}, f.now))
+			f.commit(fleet.RecordReports{Reports: []fleet.Report{report}})
 		}
 	}
 }
@@ -167,7 +167,7 @@ func (f *farm) wantUpToDate(ids ...string) {
 func (f *farm) push() {
 	push := fleet.Push{Bundle: fleet.Bundle{Serial: f.now}, Archive: fmt.Sprint(f.now), Unix: true}
 	push.MaxFailures = failureLimit
-	f.commit(fleet.AddPush(push, "", f.now))
+	f.commit(fleet.AddPush{Push: push})
 	f.failedInARow = map[string]int{}
 	f.settle()
 	f.wantUpToDate(f.online()...)
@@ -175,7 +175,7 @@ func (f *farm) push() {
 
 func (f *farm) setSecret() {
 	secret := fleet.Secret{Name: "token", To: []string{"all"}, Serial: f.now, Digest: strings.Repeat("a", 64)}
-	f.commit(fleet.SetSecret(secret, "", f.now))
+	f.commit(fleet.SetSecret{Secret: secret})
 	f.settle()
 	f.wantUpToDate(f.online()...)
 }
@@ -220,7 +220,7 @@ func (f *farm) cleanUp() {
 		}
 	}
 	for batch := range slices.Chunk(ids, fleet.MaxRemoved) {
-		f.commit(f.state.View().RemoveLearners(batch, "", f.now))
+		f.commit(f.state.View().Removal(batch...))
 	}
 
 	if list := f.state.View().FullestList(f.now); list.IsNearlyFull() {

@@ -3,8 +3,6 @@ package fleet
 import (
 	"bytes"
 	"testing"
-
-	"pace-node/internal/format/wire"
 )
 
 // A field may be added anywhere, because a branch may have reserved a lower number.
@@ -32,7 +30,7 @@ func TestChangesKeepUnknownFields(t *testing.T) {
 	m := member(s, 2)
 	m.Unknown = UnknownFields{Shared: encodeText(2000, "for all"), Private: encodeText(2000, "for voters")}
 	s.view.members.put(newRecord(m))
-	must(t, s, AddPush(release(Bundle{Serial: 1, Digest: "secret"}), by, 1))
+	must(t, s, cmd(AddPush{Push: release(Bundle{Serial: 1, Digest: "secret"})}))
 
 	for _, c := range commandsFor(2, 2, 0) {
 		leader, learner := restore(t, s.Snapshot()), restore(t, s.View().SnapshotFor(id(1)))
@@ -50,7 +48,7 @@ func TestUnknownDetailsReachLearners(t *testing.T) {
 	before := s.View()
 	learner := restore(t, before.SnapshotFor(id(1)))
 	details := []byte(laterField(maxDetailsBytes))
-	announce := Announce(id(2), wire.Announce{Details: details})
+	announce := cmd(Announce{ID: id(2), Details: details})
 	must(t, s, announce)
 
 	_, record := s.View().LearnerRecord(before, announce.Encode())
@@ -66,6 +64,6 @@ func TestInvalidDetailsAreRefused(t *testing.T) {
 		laterField(maxDetailsBytes + 1), encodeText(1, "\x1b"), "\x08\x01", "\x0a\x05cut",
 		encodeText(2, "b") + encodeText(1, "a"),
 	} {
-		refused(t, newFleet(t, RoleLearner), Announce(id(1), wire.Announce{Details: []byte(details)}))
+		refused(t, newFleet(t, RoleLearner), cmd(Announce{ID: id(1), Details: []byte(details)}))
 	}
 }

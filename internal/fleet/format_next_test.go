@@ -5,18 +5,16 @@ package fleet
 import (
 	"errors"
 	"testing"
-
-	"pace-node/internal/format/wire"
 )
 
 func TestNextFormatWaitsForEveryMember(t *testing.T) {
-	s, next := newFleet(t, RoleLearner), Set("format.next", "true", by, 1)
+	s, next := newFleet(t, RoleLearner), cmd(Set{Name: "format.next", Value: "true"})
 	snapshotFormat := func() byte { return s.Snapshot()[len(snapshotMagic)+3] }
 	_, err := next.EncodeFor(s.View().WriteFormat())
 	equal(t, errors.Is(err, ErrFormatHeldBack), true)
 	equal(t, s.View().OutdatedMember(), id(1))
 
-	must(t, s, Announce(id(1), wire.Announce{Format: 2}))
+	must(t, s, cmd(Announce{ID: id(1), Format: 2}))
 	_, err = next.EncodeFor(s.View().WriteFormat())
 	equal(t, err, nil)
 	equal(t, snapshotFormat(), 1)
@@ -29,7 +27,7 @@ func TestNextFormatWaitsForEveryMember(t *testing.T) {
 // The new field needs no new format, so it can be used while other machines run the earlier version.
 func TestNextFormatReadsItsNewField(t *testing.T) {
 	s := newFleet(t, RoleLearner)
-	must(t, s, Announce(id(0), wire.Announce{Format: Format, Details: OwnDetails().Encode()}))
+	must(t, s, cmd(Announce{ID: id(0), Format: Format, Details: OwnDetails().Encode()}))
 	equal(t, s.View().FormatInUse(), 1)
 	equal(t, member(restore(t, s.Snapshot()), 0).Details, Details{TestDetails: ownTestDetails})
 }

@@ -4,8 +4,6 @@ import (
 	"fmt"
 	"slices"
 	"testing"
-
-	"pace-node/internal/format/wire"
 )
 
 // pushFor pushes new files for a selector.
@@ -13,7 +11,7 @@ func pushFor(t *testing.T, s *State, only ...string) {
 	t.Helper()
 	next := release(Bundle{Serial: int64(s.View().Revision())})
 	next.Only = only
-	must(t, s, AddPush(next, by, 1))
+	must(t, s, cmd(AddPush{Push: next}))
 }
 
 // try gives machine n an attempt with the newest push that selects it, and ends that attempt.
@@ -26,8 +24,8 @@ func try(t *testing.T, s *State, n int, result AttemptState) {
 		attempt.Carried = append(attempt.Carried, Part{c, StopsAll})
 	}
 
-	granted := must(t, s, Grant([]Attempt{attempt}, s.View().Revision()))
-	must(t, s, Reported([]Report{{ID: m.ID, Attempt: granted.Revision, State: result}}, 1))
+	granted := must(t, s, cmd(Grant{Attempts: []Attempt{attempt}, PlanRevision: s.View().Revision()}))
+	must(t, s, cmd(RecordReports{Reports: []Report{{ID: m.ID, Attempt: granted.Revision, State: result}}}))
 }
 
 func keptPushes(t *testing.T, s *State) (numbers []int) {
@@ -89,7 +87,7 @@ func limitedPush(s *State, signer int) Command {
 	revision := s.View().Revision()
 	push := release(Bundle{Serial: int64(revision)})
 	push.Only, push.Limited, push.Signer = Selector{id(1), fmt.Sprint("gone", revision)}, true, fmt.Sprint("ci", signer)
-	return AddPush(push, by, 1)
+	return cmd(AddPush{Push: push})
 }
 
 // The state does not know which keys were removed, so any number of keys may have left their pushes.
@@ -102,7 +100,7 @@ func TestLimitedKeysCannotOverfillTheHistory(t *testing.T) {
 
 	// Commands would take seconds to fill the rest.
 	for r := s.view.data.Rollout; len(r.Pushes) < maxLimitedPushes-1; {
-		push := limitedPush(s, len(r.Pushes)).Push
+		push := limitedPush(s, len(r.Pushes)).Payload.(AddPush).Push
 		push.Number, push.Only = len(r.Pushes)+1, Selector{id(1), fmt.Sprint("filler", len(r.Pushes))}
 		r.Pushes = slices.Insert(r.Pushes, 0, push)
 	}
@@ -136,14 +134,14 @@ func TestChangesOfOneMachineStayWithinTheirLimit(t *testing.T) {
 
 	for n := range MaxSecrets {
 		name := fmt.Sprint("s", n)
-		must(t, s, setSecret(name, 1, "all"), setSecret(name, 2, "all"), RemoveSecret(name, by, 1))
+		must(t, s, setSecret(name, 1, "all"), setSecret(name, 2, "all"), cmd(RemoveSecret{Name: name}))
 	}
 	for n := range 2 * maxPendingLabels {
 		key := fmt.Sprintf("%s%02d", text(maxLabelKey-2), n)
 		must(t, s, label(map[string]string{key: "a"}, id(1)),
-			Label(LabelEdit{Machines: []string{id(1)}, Remove: []string{key}}, nil, nil, by, 1),
-			Reapply(id(1), Change{Kind: OfApply, Number: uint64(n)}),
-			Reapply(id(1), Change{Kind: OfUpgrade, Value: key}))
+			cmd(Label{LabelEdit: LabelEdit{Machines: []string{id(1)}, Remove: []string{key}}}),
+			cmd(Reapply{ID: id(1), Change: Change{Kind: OfApply, Number: uint64(n)}}),
+			cmd(SetUpgrade{ID: id(1), Version: key}))
 	}
 	must(t, s, label(labels(maxLabels, maxLabelBytes/maxLabels-2), id(1)))
 	try(t, s, 1, AttemptFailed)
@@ -158,8 +156,8 @@ func TestOnlyOneOfTwoPlansIsGranted(t *testing.T) {
 	s := newFleet(t, RoleLearner, RoleLearner)
 	pushFor(t, s)
 	planned := s.View().Revision()
-	must(t, s, Grant([]Attempt{{ID: id(1), Push: 1}}, planned))
-	refused(t, s, Grant([]Attempt{{ID: id(2), Push: 1}}, planned))
+	must(t, s, cmd(Grant{Attempts: []Attempt{{ID: id(1), Push: 1}}, PlanRevision: planned}))
+	refused(t, s, cmd(Grant{Attempts: []Attempt{{ID: id(2), Push: 1}}, PlanRevision: planned}))
 }
 
 // A hacked machine can claim a new group for each push of a stolen key. Each group gets its own failure.
@@ -168,13 +166,13 @@ func TestFailuresUnderALimitedKeyEndNoOtherStop(t *testing.T) {
 	pushFor(t, s)
 	try(t, s, 1, AttemptFailed)
 	edit := LabelEdit{Machines: []string{id(2)}, Assign: labels(maxLabels, 1)}
-	must(t, s, Label(edit, nil, nil, by, 1))
+	must(t, s, cmd(Label{LabelEdit: edit}))
 
 	for i := range maxFailures/maxLabels + 1 {
-		must(t, s, Announce(id(2), wire.Announce{Distribution: fmt.Sprint(i), Format: Format}))
+		must(t, s, cmd(Announce{ID: id(2), Distribution: fmt.Sprint(i), Format: Format}))
 		stolen := release(Bundle{Serial: int64(s.View().Revision())})
 		stolen.Only, stolen.Limited, stolen.Signer = Selector{id(2)}, true, "ci"
-		must(t, s, AddPush(stolen, by, 1))
+		must(t, s, cmd(AddPush{Push: stolen}))
 		try(t, s, 2, AttemptNeedsReboot)
 	}
 

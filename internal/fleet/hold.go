@@ -49,16 +49,20 @@ func (h Hold) String() string {
 }
 
 // SetHold replaces the fleet's hold on a machine. A hold that is not On releases the machine.
-func SetHold(id string, hold Hold, by string, at int64) Command {
-	c := Command{Kind: KindHold, ID: id, Hold: hold.Shortened(), By: by, At: at}
-	return c.WithLogin(hold.Login)
+type SetHold struct {
+	ID   string `json:"id"`
+	Hold Hold   `json:"hold,omitzero"`
 }
 
-// ExpireHold releases a machine whose hold has run out. It names nobody as its sender.
-func ExpireHold(id string, at int64) Command { return SetHold(id, Hold{}, "", at) }
+func (c SetHold) shortened() Payload {
+	c.Hold = c.Hold.Shortened()
+	return c
+}
 
-func applyHold(ch *change, c *Command, m *Member) *refusal {
-	m.Deployment.Hold = c.Hold.begunAt(c.At)
+func (c SetHold) apply(ch *change) *refusal { return ch.editMember(c.ID, c.edit) }
+
+func (c SetHold) edit(ch *change, m *Member) *refusal {
+	m.Deployment.Hold = c.Hold.begunAt(ch.cmd.At)
 	ch.result.Changed |= ChangedProgress
 
 	what := "hold"
@@ -69,27 +73,34 @@ func applyHold(ch *change, c *Command, m *Member) *refusal {
 	return nil
 }
 
-// ReportHold records the hold that a machine's own administrator has set, or its end.
-func ReportHold(id string, hold Hold, at int64) Command {
-	c := Command{Kind: KindLocalHold, ID: id, Hold: hold.Shortened(), At: at}
-	return c.WithLogin(hold.Login)
+// SetLocalHold records the hold that a machine's own administrator has set, or its end.
+type SetLocalHold struct {
+	ID   string `json:"id"`
+	Hold Hold   `json:"hold,omitzero"`
 }
 
-// applyLocalHold records a local hold. The audit log keeps only each machine's latest local hold.
+func (c SetLocalHold) shortened() Payload {
+	c.Hold = c.Hold.Shortened()
+	return c
+}
+
+func (c SetLocalHold) apply(ch *change) *refusal { return ch.editMember(c.ID, c.edit) }
+
+// edit records a local hold. The audit log keeps only each machine's latest local hold.
 // Otherwise one machine could push all other entries out of that log.
-func applyLocalHold(ch *change, c *Command, m *Member) *refusal {
-	m.Deployment.LocalHold = c.Hold.begunAt(c.At)
+func (c SetLocalHold) edit(ch *change, m *Member) *refusal {
+	m.Deployment.LocalHold = c.Hold.begunAt(ch.cmd.At)
 	if !c.Hold.On {
 		return nil
 	}
 
 	for entry := range ch.auditLog.backward() {
-		if entry.What == string(KindLocalHold) && entry.Subject == c.ID {
+		if entry.What == actionLocalHold && entry.Subject == c.ID {
 			ch.auditLog.delete(atRevision(entry.Revision))
 			break
 		}
 	}
-	ch.audit(string(KindLocalHold), c.ID, m.Deployment.LocalHold.Reason)
+	ch.audit(actionLocalHold, c.ID, m.Deployment.LocalHold.Reason)
 	return nil
 }
 

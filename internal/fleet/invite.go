@@ -124,27 +124,17 @@ func (v *View) stillValid(approval PreApproval, now int64) bool {
 }
 
 // CreateInvite records an invite.
-func CreateInvite(i Invite, by string, at int64) Command {
-	return Command{Kind: KindInvite, Invite: &i, By: by, At: at}
+type CreateInvite struct {
+	Invite Invite `json:"invite"`
 }
 
-// RevokeInvite ends the invite with this id. Machines that have joined with it stay.
-func RevokeInvite(id, by string, at int64) Command {
-	return Command{Kind: KindRevokeInvite, Value: id, By: by, At: at}
-}
-
-// UseInvite spends one use of the invite with this hash to pre-approve a machine. A repeat spends nothing.
-func UseInvite(hash, id string, key identity.PublicKey, by string, at int64) Command {
-	return Command{Kind: KindUseInvite, Value: hash, ID: id, Key: key, By: by, At: at}
-}
-
-func applyInvite(ch *change, c *Command) *refusal {
+func (c CreateInvite) apply(ch *change) *refusal {
 	const hashLength = 2 * sha256.Size // in hex digits
 
 	invite := c.Invite
-	now := c.At
+	now := ch.cmd.At
 	switch {
-	case invite == nil || len(invite.Hash) != hashLength || ch.inviteIndex(invite.ID()) >= 0:
+	case len(invite.Hash) != hashLength || ch.inviteIndex(invite.ID()) >= 0:
 		return refuse(hintNewInvite, "the invite's id is invalid or taken")
 	case invite.Uses < 1 || invite.Uses > MaxMembers:
 		return refuse("For example: pacectl invite --uses=10", "an invite must allow 1 to %d machines", MaxMembers)
@@ -163,17 +153,21 @@ func applyInvite(ch *change, c *Command) *refusal {
 			"the fleet has reached its limit of %d invites", MaxInvites)
 	}
 
-	stored := *invite
-	stored.Created = now
-	ch.data.Invites = append(ch.data.Invites, stored)
+	invite.Created = now
+	ch.data.Invites = append(ch.data.Invites, invite)
 	ch.dropEndedApprovals()
 	ch.establish()
 	ch.audit("invite", "", invite.ID())
 	return cmp.Or(ch.checkNotMerging(), checkLabels(invite.Labels))
 }
 
-func applyRevokeInvite(ch *change, c *Command) *refusal {
-	at := ch.inviteIndex(c.Value)
+// RevokeInvite ends an invite. Machines that have joined with it stay.
+type RevokeInvite struct {
+	InviteID string `json:"invite_id"` // see Invite.ID
+}
+
+func (c RevokeInvite) apply(ch *change) *refusal {
+	at := ch.inviteIndex(c.InviteID)
 	if at < 0 {
 		return refuse("To see the invites, run: pacectl invite list", "no invite has that id")
 	}
@@ -181,25 +175,33 @@ func applyRevokeInvite(ch *change, c *Command) *refusal {
 	ch.data.Invites = slices.Clone(ch.data.Invites)
 	ch.data.Invites[at].Revoked = true
 	ch.dropEndedApprovals()
-	ch.audit("revoke-invite", "", c.Value)
+	ch.audit("revoke-invite", "", c.InviteID)
 	return nil
 }
 
-func applyUseInvite(ch *change, c *Command) *refusal {
-	at := slices.IndexFunc(ch.data.Invites, func(i Invite) bool { return i.Hash == c.Value })
+// UseInvite spends one use of an invite to pre-approve a machine. A repeat spends nothing.
+type UseInvite struct {
+	Hash string             `json:"hash"`         // of the invite
+	ID   string             `json:"id"`           // of the machine
+	Key  identity.PublicKey `json:"key,omitzero"` // of the machine
+}
+
+func (c UseInvite) apply(ch *change) *refusal {
+	now := ch.cmd.At
+	at := slices.IndexFunc(ch.data.Invites, func(i Invite) bool { return i.Hash == c.Hash })
 	switch {
-	case ch.IsMember(c.ID, c.Key) || ch.MayJoin(c.ID, c.Key, c.At): // The machine needs no invite, so spend no use.
+	case ch.IsMember(c.ID, c.Key) || ch.MayJoin(c.ID, c.Key, now): // The machine needs no invite, so spend no use.
 		return nil
 	case at < 0:
 		return refuse(hintNewInvite, "the fleet does not know this invite")
 	case ch.data.Invites[at].Revoked:
 		return refuse(hintNewInvite, "the invite was revoked")
-	case ch.data.Invites[at].WhyEnded(c.At) != "":
-		return refuse(hintNewInvite, "the invite %s", ch.data.Invites[at].WhyEnded(c.At))
+	case ch.data.Invites[at].WhyEnded(now) != "":
+		return refuse(hintNewInvite, "the invite %s", ch.data.Invites[at].WhyEnded(now))
 	}
 
 	id := ch.data.Invites[at].ID()
-	if r := ch.preApprove(c, id); r != nil {
+	if r := ch.preApprove(PreApprove{ID: c.ID, Key: c.Key}, id); r != nil {
 		return r
 	}
 

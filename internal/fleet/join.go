@@ -9,20 +9,36 @@ import (
 )
 
 // This file has the commands that create a fleet and add machines to it.
-// A function such as Approve only builds a command.
-// Once the command is committed, its counterpart, such as applyApprove, changes the state.
-// In both, "by" is the key that acted, and "at" is the time in Unix seconds.
 
-// Create creates the fleet, with m as its only voter. created is the fleet's creation time, in Unix seconds.
-func Create(fleetID string, created uint64, m Member) Command {
-	return Command{
-		Kind: KindCreate, FleetID: fleetID, Created: created, At: m.ApprovedAt, By: m.ApprovedBy,
-		ID: m.ID, Key: m.Key, Name: m.Name,
-		Platform: m.Platform, Version: m.Version, Format: m.Format, Endpoints: m.Endpoints,
+// NewMember describes a machine that Create or Approve adds. The fields mean the same as in Member.
+type NewMember struct {
+	ID        string             `json:"id"`
+	Key       identity.PublicKey `json:"key,omitzero"`
+	Name      string             `json:"name,omitempty"`
+	Labels    map[string]string  `json:"labels,omitempty"`
+	Platform  string             `json:"platform,omitempty"`
+	Version   string             `json:"version,omitempty"`
+	Format    int                `json:"format,omitempty"`
+	Endpoints wire.Endpoints     `json:"endpoints,omitzero"`
+}
+
+// approvedIn returns the member that a command adds.
+func (n NewMember) approvedIn(c *Command, role Role) Member {
+	return Member{
+		ID: n.ID, Key: n.Key, Name: n.Name, Labels: n.Labels, Role: role,
+		Platform: n.Platform, Version: n.Version, Format: n.Format, Endpoints: n.Endpoints,
+		ApprovedAt: c.At, ApprovedBy: c.By,
 	}
 }
 
-func applyCreate(ch *change, c *Command) *refusal {
+// Create creates the fleet, with one voter.
+type Create struct {
+	FleetID string    `json:"fleet_id"`
+	Created uint64    `json:"created"` // Unix seconds
+	Voter   NewMember `json:"voter"`
+}
+
+func (c Create) apply(ch *change) *refusal {
 	if ch.FleetID() != "" {
 		return refuse("No action is needed.", "the fleet already exists")
 	}
@@ -30,35 +46,39 @@ func applyCreate(ch *change, c *Command) *refusal {
 		return refuse(hintBug, "the fleet id is missing")
 	}
 
-	m := c.newMember(RoleVoter)
+	m := c.Voter.approvedIn(ch.cmd, RoleVoter)
 	ch.data.FleetID = c.FleetID
 	ch.data.Created = c.Created
 	ch.put(m)
-	ch.audit("found", m.ID, "")
+	ch.audit(ActionFound, m.ID, "")
 	return cmp.Or(checkText("fleet id", c.FleetID, wire.MaxID), m.check())
 }
 
-func (c *Command) newMember(role Role) Member {
-	return Member{
-		ID: c.ID, Key: c.Key, Name: c.Name, Labels: c.Labels, Role: role,
-		Platform: c.Platform, Version: c.Version, Format: c.Format, Endpoints: c.Endpoints,
-		ApprovedAt: c.At, ApprovedBy: c.By, Auto: c.Auto,
-	}
+// Approve adds an approved machine.
+type Approve struct {
+	Member  NewMember `json:"member"`
+	Auto    bool      `json:"auto,omitempty"`    // nobody has compared the machine's key
+	Promote bool      `json:"promote,omitempty"` // the machine joins as a pending voter, and not as a learner
+
+	// LabelChange is the signed form of Member.Labels, if an operator has signed them. Learners do not get it.
+	LabelChange *LabelChange `json:"label_change,omitempty"`
 }
 
-// Approve adds an approved machine. auto means that nobody compared its key.
-// format is the newest version of the state's commands and rules that the machine can read.
-// The machine reports its own name, platform and version. Approve shortens them, and replaces control characters.
-func Approve(id string, key identity.PublicKey, name, platform, version string, e wire.Endpoints, format int,
-	by string, at int64, auto bool) Command {
-	return Command{
-		Kind: KindApprove, ID: id, Key: key, Endpoints: e, Format: format, By: by, At: at, Auto: auto,
-		Name: fit(name, MaxName), Platform: fit(platform, MaxPlatform), Version: fit(version, MaxVersion),
-	}
+func (c Approve) shortened() Payload {
+	c.Member.Name = fit(c.Member.Name, MaxName)
+	c.Member.Platform = fit(c.Member.Platform, MaxPlatform)
+	c.Member.Version = fit(c.Member.Version, MaxVersion)
+	return c
 }
 
-func applyApprove(ch *change, c *Command) *refusal {
-	member := c.newMember(RoleLearner)
+func (c Approve) redacted() Payload {
+	c.LabelChange = nil
+	return c
+}
+
+func (c Approve) apply(ch *change) *refusal {
+	member := c.Member.approvedIn(ch.cmd, RoleLearner)
+	member.Auto = c.Auto
 	member.Awaited = true // until its first connection
 	if c.Promote {
 		member.Role = RoleVoterPending
@@ -159,14 +179,23 @@ func (v *View) PreApprovedKey(key identity.PublicKey) bool {
 	return slices.ContainsFunc(v.data.PreApproved, func(p PreApproval) bool { return p.Key == key })
 }
 
-func applyPreApprove(ch *change, c *Command) *refusal {
+// PreApprove approves a machine before it asks to join. The fields mean the same as in PreApproval.
+type PreApprove struct {
+	ID      string             `json:"id"`
+	Key     identity.PublicKey `json:"key,omitzero"`
+	Promote bool               `json:"promote,omitempty"`
+	Raft    string             `json:"raft,omitempty"`
+}
+
+func (c PreApprove) apply(ch *change) *refusal {
 	ch.audit("pre-approve", c.ID, c.Key.String())
 	return ch.preApprove(c, "")
 }
 
 // preApprove records a pre-approval for the machine in c. inviteID is "" if an operator has approved the machine.
-func (ch *change) preApprove(c *Command, inviteID string) *refusal {
-	r := cmp.Or(checkID(c.ID), ch.checkNotMerging(), ch.checkKeyFree(c.ID, c.Key), checkEndpoints(c.Endpoints))
+func (ch *change) preApprove(c PreApprove, inviteID string) *refusal {
+	r := cmp.Or(checkID(c.ID), ch.checkNotMerging(), ch.checkKeyFree(c.ID, c.Key),
+		checkEndpoints(wire.Endpoints{Raft: c.Raft}))
 	if r != nil {
 		return r
 	}
@@ -184,14 +213,19 @@ func (ch *change) preApprove(c *Command, inviteID string) *refusal {
 
 	// Clip makes append copy the slice, because earlier views of the state still share it.
 	ch.data.PreApproved = append(slices.Clip(ch.data.PreApproved), PreApproval{
-		ID: c.ID, Key: c.Key, Promote: c.Promote, Raft: c.Endpoints.Raft, By: c.By, At: c.At, Invite: inviteID,
+		ID: c.ID, Key: c.Key, Promote: c.Promote, Raft: c.Raft, By: ch.cmd.By, At: ch.cmd.At, Invite: inviteID,
 	})
 	ch.result.Changed |= ChangedOther
 	ch.establish()
 	return nil
 }
 
-func applyUnapprove(ch *change, c *Command) *refusal {
+// WithdrawPreApproval ends all pre-approvals of one machine's id.
+type WithdrawPreApproval struct {
+	ID string `json:"id"`
+}
+
+func (c WithdrawPreApproval) apply(ch *change) *refusal {
 	if !ch.dropPreApprovals(forID(c.ID)) { // there was none
 		return refuse("To see the join requests, run: pacectl approve --list",
 			"no machine with the id %q is approved in advance", clip(c.ID))

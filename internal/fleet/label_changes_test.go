@@ -8,7 +8,7 @@ import (
 )
 
 func label(assign map[string]string, ids ...string) Command {
-	return Label(LabelEdit{Machines: ids, Assign: assign}, nil, nil, by, 1)
+	return cmd(Label{LabelEdit: LabelEdit{Machines: ids, Assign: assign}})
 }
 
 // signedLabel returns the command for words such as "role=db backup=daily", which stand for the signed text.
@@ -26,7 +26,7 @@ func signedLabel(words string, ids ...string) Command {
 		}
 	}
 	change.Writes = edit.Keys()
-	return Label(edit, change, nil, by, 1)
+	return cmd(Label{LabelEdit: edit, LabelChange: change})
 }
 
 func keptFor(s *State, n int) (texts []string) {
@@ -43,7 +43,7 @@ func TestOnlyNeededLabelChangesAreKept(t *testing.T) {
 	equal(t, keptFor(s, 1), []string{"role=db", "role? backup=daily", "role=web"})
 	equal(t, keptFor(s, 2), []string{"role=old"})
 
-	must(t, s, signedLabel("backup-", id(1)), Remove(id(2), by, 1))
+	must(t, s, signedLabel("backup-", id(1)), remove(2))
 	equal(t, keptFor(s, 1), []string{"role=web", "backup-"})
 	equal(t, len(s.View().data.LabelChanges), 2)
 

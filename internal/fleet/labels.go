@@ -11,26 +11,23 @@ import (
 // MaxLabeled is how many machines one command can label.
 const MaxLabeled = 256
 
-// Label returns the command that applies edit to Member.Labels.
-//
-// signed is the same edit with an operator's signature. Each machine keeps its own copy of its labels, and changes that
-// copy only for a signed edit. signed is nil in a fleet without a signing key.
-//
-// again has the ids of machines that are not known to have accepted their labels. They get another attempt, which
-// delivers the signed change, even if Member.Labels stays the same.
-func Label(edit LabelEdit, signed *LabelChange, again []string, by string, at int64) Command {
-	c := Command{
-		Kind: KindLabel, Machines: edit.Machines, Labels: edit.Assign, Unassign: edit.Remove,
-		LabelChange: signed, Again: again, By: by, At: at,
-	}
-	if signed != nil {
-		c.Signer = signed.Signer
-	}
-	return c
+// Label edits the Labels of up to MaxLabeled members. Learners get only the LabelEdit.
+type Label struct {
+	LabelEdit
+
+	// LabelChange is the same edit with an operator's signature. Each machine keeps its own copy of its labels, and
+	// changes that copy only for a signed edit. LabelChange is nil in a fleet without a signing key.
+	LabelChange *LabelChange `json:"label_change,omitempty"`
+
+	// ResendTo has the ids of machines that are not known to have accepted their labels. They get another attempt,
+	// which delivers the signed change, even if Member.Labels stays the same.
+	ResendTo []string `json:"resend_to,omitempty"`
 }
 
-func applyLabel(ch *change, c *Command) *refusal {
-	if len(c.Machines) == 0 || len(c.Machines) > MaxLabeled || len(c.Unassign) > maxLabels {
+func (c Label) redacted() Payload { return Label{LabelEdit: c.LabelEdit} }
+
+func (c Label) apply(ch *change) *refusal {
+	if len(c.Machines) == 0 || len(c.Machines) > MaxLabeled || len(c.Remove) > maxLabels {
 		return refuse("Split the command.", "a command labels 1 to %d machines, and removes at most %d labels",
 			MaxLabeled, maxLabels)
 	}
@@ -41,10 +38,10 @@ func applyLabel(ch *change, c *Command) *refusal {
 		if !ok {
 			return unknownMachine(id)
 		}
-		if ch.relabel(&m, c) {
+		if ch.relabel(&m, c.LabelEdit) {
 			changed = append(changed, AuditMachine{ID: id})
-		} else if slices.Contains(c.Again, id) {
-			ch.requestLabels(&m, append(sortedKeys(c.Labels), c.Unassign...))
+		} else if slices.Contains(c.ResendTo, id) {
+			ch.requestLabels(&m, c.Keys())
 			if m.Deployment.State.Failed() { // Its target is the same as before, so ask for the retry explicitly.
 				m.Deployment.Retry = true
 			}
@@ -57,14 +54,14 @@ func applyLabel(ch *change, c *Command) *refusal {
 
 	ch.keepLabelChange(c.LabelChange, c.Machines) // The leader sends the signed change with the machines' attempts.
 	if len(changed) > 0 {
-		ch.auditMachines("label", "", describeLabeling(c), changed...)
+		ch.auditMachines("label", "", c.auditText(), changed...)
 	}
 	return nil
 }
 
-// relabel gives m the labels of a command, and reports whether that has changed any.
-func (ch *change) relabel(m *Member, c *Command) bool {
-	labels := LabelEdit{Assign: c.Labels, Remove: c.Unassign}.AppliedTo(m.Labels)
+// relabel edits the labels of m, and reports whether that has changed any.
+func (ch *change) relabel(m *Member, edit LabelEdit) bool {
+	labels := edit.AppliedTo(m.Labels)
 	if maps.Equal(labels, m.Labels) {
 		return false
 	}
@@ -74,17 +71,15 @@ func (ch *change) relabel(m *Member, c *Command) bool {
 	m.Relabeled = ch.Revision()
 	oldSecrets := ch.SecretsFor(m.ID, old)
 	ch.noteSecrets(m, oldSecrets)
-	editedKeys := append(sortedKeys(c.Labels), c.Unassign...)
 	isUnchanged := func(key string) bool { return old[key] == labels[key] }
-	ch.requestLabels(m, without(editedKeys, isUnchanged))
+	ch.requestLabels(m, without(edit.Keys(), isUnchanged))
 	ch.establish()
 	return true
 }
 
-// describeLabeling returns the audit log's text for a command that labels machines.
-func describeLabeling(c *Command) string {
-	words := LabelWords(c.Labels)
-	for _, key := range c.Unassign {
+func (c Label) auditText() string {
+	words := LabelWords(c.Assign)
+	for _, key := range c.Remove {
 		words = append(words, key+"-") // "env-" means that the label env is removed.
 	}
 

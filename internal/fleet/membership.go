@@ -12,16 +12,29 @@ import (
 // A member has two endpoints, each a HOST:PORT. At Endpoints.Fleet, the member takes requests.
 // At Endpoints.Raft, the consensus endpoint, a voter takes raft's connections from the other voters.
 
-// Announce records a member's description of itself.
-func Announce(id string, a wire.Announce) Command {
-	return Command{
-		Kind: KindAnnounce, ID: id, Name: a.Name,
-		Platform: a.Platform, Version: a.Version, Format: a.Format, Endpoints: a.Endpoints, Details: a.Details,
-		Distribution: fit(a.Distribution, maxWord),
+// Announce records a member's description of itself. The fields mean the same as in Member.
+type Announce struct {
+	ID           string         `json:"id"`
+	Name         string         `json:"name,omitempty"`
+	Platform     string         `json:"platform,omitempty"`
+	Distribution string         `json:"distribution,omitempty"`
+	Version      string         `json:"version,omitempty"`
+	Format       int            `json:"format,omitempty"`
+	Endpoints    wire.Endpoints `json:"endpoints,omitzero"`
+	Details      []byte         `json:"details,omitempty"` // see Details.Encode
+}
+
+// AnnounceOf returns those parts of a member's announcement that the state stores.
+func AnnounceOf(id string, a wire.Announce) Announce {
+	return Announce{
+		ID: id, Name: a.Name, Platform: a.Platform, Distribution: fit(a.Distribution, maxWord),
+		Version: a.Version, Format: a.Format, Endpoints: a.Endpoints, Details: a.Details,
 	}
 }
 
-func applyAnnounce(_ *change, c *Command, m *Member) *refusal {
+func (c Announce) apply(ch *change) *refusal { return ch.editMember(c.ID, c.edit) }
+
+func (c Announce) edit(_ *change, m *Member) *refusal {
 	details, ok := decodeDetails(string(c.Details))
 	if !ok {
 		return refuse(hintBug, "the machine's details are invalid, or longer than %d bytes", maxDetailsBytes)
@@ -60,7 +73,15 @@ func hostOf(endpoint string) string { return endpoint[:max(0, strings.LastIndexB
 // sharesHost reports whether both endpoints have the same host.
 func sharesHost(e wire.Endpoints) bool { return e.Fleet != "" && hostOf(e.Fleet) == hostOf(e.Raft) }
 
-func applyMoveEndpoint(ch *change, c *Command, m *Member) *refusal {
+// MoveEndpoint changes a member's endpoints at an operator's request.
+type MoveEndpoint struct {
+	ID        string         `json:"id"`
+	Endpoints wire.Endpoints `json:"endpoints,omitzero"` // an empty endpoint stays as it is
+}
+
+func (c MoveEndpoint) apply(ch *change) *refusal { return ch.editMember(c.ID, c.edit) }
+
+func (c MoveEndpoint) edit(ch *change, m *Member) *refusal {
 	m.move(c.Endpoints)
 	ch.audit("move", m.ID, m.Endpoints.Fleet+" "+m.Endpoints.Raft)
 	return checkEndpoints(m.Endpoints)
@@ -71,11 +92,6 @@ func (m *Member) move(to wire.Endpoints) {
 	m.Endpoints = wire.Endpoints{Fleet: cmp.Or(to.Fleet, m.Endpoints.Fleet), Raft: cmp.Or(to.Raft, m.Endpoints.Raft)}
 }
 
-// SetRole changes a member's role.
-func SetRole(id string, role Role, by string, at int64) Command {
-	return Command{Kind: KindSetRole, ID: id, Role: role, By: by, At: at}
-}
-
 // nextRoles lists the allowed changes of role. A leaving member never comes back.
 var nextRoles = map[Role][]Role{
 	RoleLearner:      {RoleVoterPending, RoleVoter},
@@ -83,7 +99,17 @@ var nextRoles = map[Role][]Role{
 	RoleVoter:        {RoleLearner, RoleLeaving},
 }
 
-func applySetRole(ch *change, c *Command, m *Member) *refusal {
+// SetRole changes a member's role.
+type SetRole struct {
+	ID        string         `json:"id"`
+	Role      Role           `json:"role"`
+	Voluntary bool           `json:"voluntary,omitempty"` // with RoleLeaving: the member leaves at its own request
+	Endpoints wire.Endpoints `json:"endpoints,omitzero"`  // an empty endpoint stays as it is
+}
+
+func (c SetRole) apply(ch *change) *refusal { return ch.editMember(c.ID, c.edit) }
+
+func (c SetRole) edit(ch *change, m *Member) *refusal {
 	// Voluntary means that a member leaves at its own request, and keeps its key valid. It can change while the role
 	// stays the same: birch asks to leave, and an operator then removes birch, which must revoke the key.
 	if m.Role == c.Role && m.Voluntary == c.Voluntary {
@@ -110,55 +136,74 @@ func applySetRole(ch *change, c *Command, m *Member) *refusal {
 	return nil
 }
 
-// Remove removes a member and revokes its key.
-func Remove(id, by string, at int64) Command {
-	return Command{Kind: KindRemove, ID: id, By: by, At: at}
-}
-
-// Leave removes a member at its own request. Its key stays valid.
-func Leave(id, by string, at int64) Command { return Command{Kind: KindLeave, ID: id, By: by, At: at} }
-
-// MaxRemoved limits the ids of RemoveLearners.
+// MaxRemoved limits Remove.Machines.
 const MaxRemoved = 256
 
-// RemoveLearners removes several learners, and revokes their keys. v must be a voter's view.
-func (v *View) RemoveLearners(ids []string, by string, at int64) Command {
-	return Command{Kind: KindRemove, Machines: ids, Lasting: v.namedBySecrets(ids...), By: by, At: at}
+// Remove removes members that do not vote, and revokes their keys. To fill it in, use View.Removal.
+type Remove struct {
+	Machines []string `json:"machines"` // ids
+
+	// NamedBySecrets has those of the ids that a secret's selector names; see revocation.Lasting.
+	// Learners hold no secrets, so the command must tell them.
+	NamedBySecrets []string `json:"named_by_secrets,omitempty"`
 }
 
-func applyRemove(ch *change, c *Command) *refusal {
+// Removal returns the payload that removes these members. v must be a voter's view.
+func (v *View) Removal(ids ...string) Remove {
+	return Remove{Machines: ids, NamedBySecrets: v.namedBySecrets(ids)}
+}
+
+func (c Remove) apply(ch *change) *refusal {
 	ids := slices.Compact(slices.Sorted(slices.Values(c.Machines)))
-	if len(ids) == 0 {
-		ids = []string{c.ID}
-	}
-	if len(ids) > MaxRemoved {
-		return refuse(hintBug, "one command removes at most %d machines", MaxRemoved)
+	if len(ids) == 0 || len(ids) > MaxRemoved {
+		return refuse(hintBug, "one command removes 1 to %d machines", MaxRemoved)
 	}
 
 	var members []Member
 	for _, id := range ids {
-		member, ok := ch.Member(id)
-		if !ok {
-			return unknownMachine(id)
-		}
-		if member.Role == RoleVoter || member.Role == RoleVoterPending {
-			// Always refuse. The only voter cannot be demoted, so it gets a refusal with other advice.
-			name := ch.NameOf(id)
-			return cmp.Or(ch.checkNotOnlyVoter(&member),
-				refuse("To demote and remove it, run: pacectl remove "+name, "%s is still a voter", name))
+		member, refused := ch.removableMember(id)
+		if refused != nil {
+			return refused
 		}
 		members = append(members, member)
 	}
 
-	ch.dropMembers(c.Kind, members...)
-	if c.Kind == KindRemove {
-		ch.revoke(members...)
-	}
+	ch.dropMembers(ActionForget, members...)
+	ch.revoke(members, c.NamedBySecrets)
 	return nil
 }
 
-// dropMembers deletes members, and logs that as a command of this kind.
-func (ch *change) dropMembers(kind Kind, members ...Member) {
+// Leave removes a member that does not vote, at its own request. Its key stays valid.
+type Leave struct {
+	ID string `json:"id"`
+}
+
+func (c Leave) apply(ch *change) *refusal {
+	member, refused := ch.removableMember(c.ID)
+	if refused != nil {
+		return refused
+	}
+	ch.dropMembers(ActionLeave, member)
+	return nil
+}
+
+// removableMember returns the member with this id. It refuses a member that must be demoted first.
+func (v *View) removableMember(id string) (Member, *refusal) {
+	member, ok := v.Member(id)
+	if !ok {
+		return Member{}, unknownMachine(id)
+	}
+	if member.Role == RoleVoter || member.Role == RoleVoterPending {
+		// Always refuse. The only voter cannot be demoted, so it gets a refusal with other advice.
+		name := v.NameOf(id)
+		return Member{}, cmp.Or(v.checkNotOnlyVoter(&member),
+			refuse("To demote and remove it, run: pacectl remove "+name, "%s is still a voter", name))
+	}
+	return member, nil
+}
+
+// dropMembers deletes members, and logs that under the name action.
+func (ch *change) dropMembers(action string, members ...Member) {
 	var ids []string
 	var logged []AuditMachine
 	for _, member := range members {
@@ -170,7 +215,7 @@ func (ch *change) dropMembers(kind Kind, members ...Member) {
 
 	ch.dropObsoleteChanges(ids...) // Drop the signed label changes that only these members still needed.
 	ch.result.Changed |= ChangedMembers
-	ch.auditMachines(string(kind), "", "", logged...)
+	ch.auditMachines(action, "", "", logged...)
 }
 
 // unknownMachine returns the refusal for an id that no member has. If the id is malformed, the refusal says that.

@@ -56,15 +56,12 @@ func CheckOrder(fleetID string, findMember func(id string) (Member, bool), o *wi
 	return ""
 }
 
-// MergeInto returns the command that commits an encoded merge order.
-// For the audit log, by is the key of the machine that asks, and at is the time in Unix seconds.
-func MergeInto(order []byte, by string, at int64) Command {
-	return Command{Kind: KindMergeInto, Order: order, By: by, At: at}
+// MergeInto validates a merge order, and stores it. The audit log calls a merge "dissolve-into".
+type MergeInto struct {
+	Order []byte `json:"order"` // an encoded wire.MergeOrder
 }
 
-// applyMergeInto validates the order of a MergeInto command, and stores the order in the fleet's state.
-// The audit log calls a merge "dissolve-into".
-func applyMergeInto(ch *change, c *Command) *refusal {
+func (c MergeInto) apply(ch *change) *refusal {
 	order, err := wire.DecodeMergeOrder(c.Order)
 	if err != nil {
 		return refuse("Upgrade the leader.", "cannot read the merge order")

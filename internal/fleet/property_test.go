@@ -21,33 +21,62 @@ func commandsFor(n, variant int, attempt uint64) []Command {
 	limited := release(Bundle{Serial: int64(2 + variant), Digest: "secret"})
 	limited.Only = Selector{id(n)}
 	carried := []Part{{PushChange(1), StopsAll}, {Change{Kind: OfLabel, Name: "00", Value: "secret"}, StopsNobody}}
-	return []Command{
-		admit(n), admitWithKey(n, k), Remove(id(n), by, 1), Leave(id(n), by, 1),
-		{Kind: KindRemove, Machines: []string{id(n), id(variant)}, Lasting: []string{id(n)}},
-		SetRole(id(n), Roles[variant%len(Roles)], by, 1), Recover(id(n), "r", by, 1),
-		TakeSecret("secret0", []string{id(n), id(variant)}),
-		Supersede("secret1"), SetLostRemovals(id(n), []string{"secret", text(200 * variant)}),
-		Announce(id(n), wire.Announce{Name: text(50 * variant), Format: variant}),
-		Announce(id(n), wire.Announce{Details: []byte(encodeText(2000, text(50*variant)))}),
-		{Kind: KindMoveEndpoint, ID: id(n), Endpoints: endpoints(fmt.Sprint("h:", variant), "")},
-		Set(SettingPerSource, fmt.Sprint(variant), by, 1), ProvisionUpdate(id(n), provision),
-		preApprove(id(n), k, true, "secret", 1), {Kind: KindUnapprove, ID: id(n)}, Audit("secret", "", "", by, 1),
-		invite(0, 1), useInvite(0, n, 1), RevokeInvite(invite(0, 1).Invite.ID(), by, 1),
-		AddPush(release(bundle), by, 1), AddPush(limited, by, 1),
-		Grant([]Attempt{{ID: id(n), Push: 1, Carried: carried}, {ID: id(variant), Push: 1}}, attempt),
-		Reported([]Report{{ID: id(n), Attempt: attempt, State: AttemptState(variant)}}, 1),
-		Announce(id(n), wire.Announce{Distribution: text(50 * variant)}),
-		Reported([]Report{
-			{ID: id(n), Attempt: attempt, State: AttemptFailed, Error: text(variant % 2), Unable: "secret"},
-		}, 1),
-		Resume(PushChange(1), by, 1), SetHold(id(n), Hold{On: variant == 0}, by, 1),
-		ReportHold(id(n), Hold{On: variant == 0}, 1),
-		urgently(Reapply(id(n), Change{Kind: OfUpgrade, Value: "secret"})),
-		Label(LabelEdit{Machines: []string{id(n), id(variant)}, Assign: labels(3*variant, 1), Remove: []string{"00"}},
-			&LabelChange{Signed: "secret", Writes: []string{"00"}}, []string{id(n)}, by, 1),
-		setSecret(fmt.Sprint("secret", variant%2), int64(variant), id(n), "01=x"), RemoveSecret("secret0", by, 1),
-		dissolve("fleet", "other", k, n, 0),
+	both := []string{id(n), id(variant)}
+	signedLabels := &LabelChange{Signed: "secret", Writes: []string{"00"}}
+
+	commands := []Command{
+		admit(n), admitWithKey(n, k), invite(0, 1), useInvite(0, n, 1), dissolve("fleet", "other", k, n, 0),
+		setSecret(fmt.Sprint("secret", variant%2), int64(variant), id(n), "01=x"),
+		NewCommand(PreApprove{ID: id(n), Key: k, Promote: true}, "secret", 1),
 	}
+	for _, payload := range []Payload{
+		Approve{Member: NewMember{ID: id(n), Key: key(n), Labels: labels(1, 1)}, LabelChange: signedLabels},
+		Remove{Machines: []string{id(n)}},
+		Remove{Machines: both, NamedBySecrets: []string{id(n)}},
+		Leave{ID: id(n)},
+		SetRole{ID: id(n), Role: Roles[variant%len(Roles)]},
+		Announce{ID: id(n), Name: text(50 * variant), Format: variant},
+		Announce{ID: id(n), Details: []byte(encodeText(2000, text(50*variant)))},
+		AnnounceOf(id(n), wire.Announce{Distribution: text(50 * variant)}),
+		MoveEndpoint{ID: id(n), Endpoints: endpoints(fmt.Sprint("h:", variant), "")},
+		Label{
+			LabelEdit:   LabelEdit{Machines: both, Assign: labels(3*variant, 1), Remove: []string{"00"}},
+			LabelChange: signedLabels,
+			ResendTo:    []string{id(n)},
+		},
+		WithdrawPreApproval{ID: id(n)},
+		RevokeInvite{InviteID: inviteHash(0)[:8]},
+
+		Set{Name: SettingPerSource, Value: fmt.Sprint(variant)},
+		AppendSignerList{Signed: id(n), Keep: variant - 1, Replace: n == 0},
+		SetProvision{ID: id(n), Provision: provision},
+		Audit{What: "secret"},
+		AuditMany{What: "secret", Machines: both},
+
+		Recover{ID: id(n), RecoveryID: "r"},
+		TakeOver{OldID: id(n), NewKey: key(10 + variant)},
+		TakeSecret{Name: "secret0", Machines: both},
+		SupersedeSecret{Name: "secret1"},
+		SetLostRemovals{ID: id(n), Fingerprints: []string{"secret", text(200 * variant)}},
+
+		AddPush{Push: release(bundle)},
+		AddPush{Push: limited},
+		Grant{Attempts: []Attempt{{ID: id(n), Push: 1, Carried: carried}, {ID: id(variant), Push: 1}}},
+		RecordReports{Reports: []Report{{ID: id(n), Attempt: attempt, State: AttemptState(variant)}}},
+		RecordReports{Reports: []Report{
+			{ID: id(n), Attempt: attempt, State: AttemptFailed, Error: text(variant % 2), Unable: "secret"},
+		}},
+		Resume{Change: PushChange(1)},
+		AddSkip{Skip: Skip{Change: PushChange(1), Stage: "env=secret"}},
+		SetHold{ID: id(n), Hold: Hold{On: variant == 0}},
+		SetLocalHold{ID: id(n), Hold: Hold{On: variant == 0}},
+		Reapply{ID: id(n), Change: Change{Kind: OfApply, Name: "secret"}, SkipReady: true},
+		SetUpgrade{ID: id(n), Version: "secret"},
+		RemoveSecret{Name: "secret0"},
+	} {
+		commands = append(commands, cmd(payload))
+	}
+	return commands
 }
 
 // applyEverywhere applies a command to the leader, a restarted voter and learner 1, and checks that they agree.
@@ -92,14 +121,16 @@ func TestReplicasAgree(t *testing.T) {
 		for range 50 {
 			n, variant := rapid.IntRange(0, 5).Draw(t, "machine"), rapid.IntRange(0, 7).Draw(t, "variant")
 			c := rapid.SampledFrom(commandsFor(n, variant, member(leader, n).Deployment.Attempt)).Draw(t, "command")
-			if c.Kind == KindGrant {
-				c.After = leader.View().Revision()
+			if grant, ok := c.Payload.(Grant); ok {
+				grant.PlanRevision = leader.View().Revision()
+				c.Payload = grant
 			}
 			applyEverywhere(t, leader, learner, c.Encode())
 
 			sent, _ := ForLearners(c.Encode())
 			visible := append(leader.View().SnapshotFor(id(1)), sent...)
-			if bytes.Contains(visible, []byte("secret")) || bytes.Contains(visible, []byte(invite(0, 1).Invite.Hash)) {
+			visible = bytes.ReplaceAll(visible, []byte(`"named_by_secrets"`), nil) // only the name of a field
+			if bytes.Contains(visible, []byte("secret")) || bytes.Contains(visible, []byte(inviteHash(0))) {
 				t.Fatalf("the learner sees %q", visible)
 			}
 		}
@@ -110,8 +141,15 @@ func FuzzApply(f *testing.F) {
 	for _, c := range commandsFor(1, 2, 0) {
 		f.Add(c.Encode())
 	}
+	for _, k := range kinds { // A hostile leader may leave out every field.
+		f.Add(cmd(k.payload).Encode())
+	}
+	// The voters refuse this name, so the learner must not get a shortened one.
+	longName := Approve{Member: NewMember{ID: id(2), Key: key(2), Name: text(MaxName + 1)}}
+	f.Add(Command{V: 1, Payload: longName}.encodeUnchanged())
+
 	start := newFleet(f, RoleLearner)
-	must(f, start, invite(0, 1), AddPush(release(Bundle{Serial: 1, Digest: "secret"}), by, 1))
+	must(f, start, invite(0, 1), cmd(AddPush{Push: release(Bundle{Serial: 1, Digest: "secret"})}))
 	f.Fuzz(func(t *testing.T, command []byte) {
 		applyEverywhere(t, new(*start), restore(t, start.View().SnapshotFor(id(1))), command)
 	})
@@ -134,7 +172,7 @@ func TestFullFleet(t *testing.T) {
 	isRemoved := func(n int) bool { return n%1000 == 7 || n/500 == 5 }
 	for n := range MaxMembers {
 		if isRemoved(n) {
-			must(t, s, Leave(id(n), by, 1))
+			must(t, s, cmd(Leave{ID: id(n)}))
 			removed++
 		}
 	}
@@ -144,7 +182,7 @@ func TestFullFleet(t *testing.T) {
 		equal(t, v.Len(), MaxMembers-removed)
 		for n := 1; n < MaxMembers; n++ {
 			_, byKey := v.ByKey(key(n))
-			byName := len(slices.Collect(v.Named(admit(n).Name))) == 1
+			byName := len(slices.Collect(v.Named(fmt.Sprint("pc", n)))) == 1
 			if want := !isRemoved(n); byKey != want || byName != want || v.IsMember(id(n), key(n)) != want {
 				t.Fatalf("the indexes are wrong about machine %d", n)
 			}
@@ -155,8 +193,8 @@ func TestFullFleet(t *testing.T) {
 func BenchmarkApply(b *testing.B) {
 	for _, size := range []int{1000, 10000} {
 		s := largeFleet(b, size)
-		for _, c := range []Command{admit(size), ProvisionUpdate(id(1), Provision{Attempts: 1})} {
-			b.Run(fmt.Sprint(c.Kind, "/", size), func(b *testing.B) {
+		for _, c := range []Command{admit(size), cmd(SetProvision{ID: id(1), Provision: Provision{Attempts: 1}})} {
+			b.Run(fmt.Sprint(c.Kind(), "/", size), func(b *testing.B) {
 				encoded := c.Encode()
 				for b.Loop() {
 					new(*s).Apply(encoded)
@@ -175,9 +213,4 @@ func BenchmarkRestore(b *testing.B) {
 
 func release(b Bundle) Push {
 	return Push{Bundle: b, Policy: Policy{MaxFailures: 3}, Archive: fmt.Sprint(b.Serial), Unix: true}
-}
-
-func urgently(c Command) Command {
-	c.Now = true
-	return c
 }

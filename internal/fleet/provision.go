@@ -24,9 +24,9 @@ type Provision struct {
 	Asked    bool              `json:"asked,omitempty"`
 	Outcomes []ProvisionResult `json:"outcomes,omitempty"` // oldest first
 	// The next two fields are values of Member.HelperRevision. That number rises when the helper must be asked again,
-	// for example after the machine's labels have changed. Despite their JSON names, the fields hold no labels.
-	HelperRevision      uint64 `json:"labels,omitempty"`       // for the last answer that the machine has received
-	TriedHelperRevision uint64 `json:"tried_labels,omitempty"` // for the last attempt
+	// for example after the machine's labels have changed.
+	HelperRevision      uint64 `json:"helper_revision,omitempty"`       // for the last delivered answer
+	TriedHelperRevision uint64 `json:"tried_helper_revision,omitempty"` // for the last attempt
 
 	// The next three fields describe the last answer that the machine has received.
 	Certificate        Certificate `json:"certificate,omitzero"`
@@ -51,8 +51,8 @@ type ProvisionResult struct {
 	Error  string `json:"error,omitempty"`
 }
 
-// ProvisionUpdate replaces a member's record. It shortens the texts, and keeps the newest MaxOutcomes outcomes.
-func ProvisionUpdate(id string, p Provision) Command {
+// Shortened returns p as the state stores it: with texts within their limits, and the newest MaxOutcomes outcomes.
+func (p Provision) Shortened() Provision {
 	p.Stage = fit(p.Stage, maxWord)
 	p.ErrorKind = fit(p.ErrorKind, maxWord)
 	p.LastError = fit(p.LastError, MaxLastError)
@@ -66,23 +66,33 @@ func ProvisionUpdate(id string, p Provision) Command {
 			Error:  fit(o.Error, MaxOutcomeError),
 		}
 	}
-	return Command{Kind: KindProvision, ID: id, Provision: &p}
+	return p
 }
 
-func applyProvision(ch *change, c *Command, m *Member) *refusal {
-	if c.Provision == nil {
-		return refuse(hintBug, "the provisioning record is missing")
-	}
+// SetProvision replaces a member's provisioning record. That member gets the command too, even if it is a learner.
+type SetProvision struct {
+	ID        string    `json:"id"`
+	Provision Provision `json:"provision"`
+}
+
+func (c SetProvision) shortened() Payload {
+	c.Provision = c.Provision.Shortened()
+	return c
+}
+
+func (c SetProvision) apply(ch *change) *refusal { return ch.editMember(c.ID, c.edit) }
+
+func (c SetProvision) edit(ch *change, m *Member) *refusal {
 	if c.Provision.ConfigDigest != m.Provision.ConfigDigest {
 		m.Deployment.AnswerChanged = ch.Revision()
 	}
-	if m.hasMissed(c.Provision) {
+	if m.hasMissed(&c.Provision) {
 		ch.applyWithLateAnswer(m)
 	}
 	if c.Provision.LastSuccess != m.Provision.LastSuccess {
-		ch.noteAnswer(m, c.Provision)
+		ch.noteAnswer(m, &c.Provision)
 	}
-	m.Provision = *c.Provision
+	m.Provision = c.Provision
 	ch.result.Changed |= ChangedProgress
 	// It is safe to validate after the assignment, because a refusal discards all of the command's changes.
 	return m.Provision.check()

@@ -5,44 +5,53 @@ import "slices"
 // This file records the requests to run apply again: an operator's "pacectl apply", and an upgrade that the helper
 // asks for.
 
-// Reapply asks a machine to apply again. c is of the kind OfApply or OfUpgrade.
-// To skip the bundle's ready script, set the command's Now.
-func Reapply(id string, c Change) Command {
-	c.Value = fit(c.Value, MaxVersion)
-	return Command{Kind: KindReapply, ID: id, Change: c}
+// Reapply asks a machine to apply its bundle again.
+type Reapply struct {
+	ID        string `json:"id"`
+	Change    Change `json:"change"`               // of the kind OfApply
+	SkipReady bool   `json:"skip_ready,omitempty"` // the flag --now: do not run the bundle's ready script
 }
 
-// WithdrawUpgrade records that the helper no longer asks a machine for another version.
-func WithdrawUpgrade(id string, at int64) Command {
-	return Command{Kind: KindReapply, ID: id, Change: Change{Kind: OfUpgrade}, At: at}
-}
+func (c Reapply) apply(ch *change) *refusal { return ch.editMember(c.ID, c.edit) }
 
-func applyReapply(ch *change, c *Command, m *Member) *refusal {
-	switch c.Change.Kind {
-	case OfUpgrade:
-		ch.setUpgrade(m, c.Change)
-	case OfApply:
-		if m.Deployment.Lacks(OfUpgrade) {
-			// An upgrade is pending, but the operator may just have taken it out of the helper.
-			// So ask the helper again.
-			ch.expireAnswer(m)
-		} else {
-			// Forget the last upgrade. If it has had no effect, the helper can then ask for the same version again.
-			m.Deployment.Upgrade = ""
-		}
-		ch.request(m, c.Change)
-		ch.skipReady(m, c.Change, c.Now)
-	default:
+func (c Reapply) edit(ch *change, m *Member) *refusal {
+	if c.Change.Kind != OfApply {
 		return refuse(hintBug, "the change is no request to apply")
 	}
+
+	if m.Deployment.Lacks(OfUpgrade) {
+		// An upgrade is pending, but the operator may just have taken it out of the helper. So ask the helper again.
+		ch.expireAnswer(m)
+	} else {
+		// Forget the last upgrade. If it has had no effect, the helper can then ask for the same version again.
+		m.Deployment.Upgrade = ""
+	}
+	ch.request(m, c.Change)
+	ch.skipReady(m, c.Change, c.SkipReady)
 	return c.Change.check()
 }
 
-// setUpgrade replaces the version that the helper wants on m. An upgrade without a version only withdraws the last one.
-func (ch *change) setUpgrade(m *Member, upgrade Change) {
+// SetUpgrade replaces the version of pace-node that the helper wants on a machine.
+type SetUpgrade struct {
+	ID      string `json:"id"`
+	Version string `json:"version,omitempty"` // if empty, the last upgrade is only withdrawn
+}
+
+func (c SetUpgrade) shortened() Payload {
+	c.Version = fit(c.Version, MaxVersion)
+	return c
+}
+
+func (c SetUpgrade) apply(ch *change) *refusal { return ch.editMember(c.ID, c.edit) }
+
+func (c SetUpgrade) edit(ch *change, m *Member) *refusal {
+	upgrade := Change{Kind: OfUpgrade, Value: c.Version}
+	if refused := upgrade.check(); refused != nil {
+		return refused
+	}
 	r := ch.editRollout()
 	if r == nil {
-		return
+		return nil
 	}
 
 	earlier := Change{Kind: OfUpgrade, Value: m.Deployment.Upgrade}
@@ -55,6 +64,7 @@ func (ch *change) setUpgrade(m *Member, upgrade Change) {
 	if earlier != upgrade {
 		ch.dropFailuresIfUnwanted(r, earlier, m.ID)
 	}
+	return nil
 }
 
 // skipReady notes that c, which m has just been asked to apply, came with --now. It does nothing unless now is set.

@@ -27,12 +27,12 @@ const (
 
 // PromotionReport is a member's own report on its promotion.
 type PromotionReport struct {
-	Open            bool   `json:"open"`            // its consensus port is open
-	Error           string `json:"error,omitempty"` // why the port is not open
-	Endpoint        string `json:"endpoint"`        // of that port
-	RaftRevision    uint64 `json:"counted"`         // its revision in raft's log
-	LearnerRevision uint64 `json:"followed"`        // its revision as a learner
-	Complete        bool   `json:"complete"`        // it runs as a voter, and knows the leader
+	Open            bool   `json:"open"`             // its consensus port is open
+	Error           string `json:"error,omitempty"`  // why the port is not open
+	Endpoint        string `json:"endpoint"`         // of that port
+	RaftRevision    uint64 `json:"raft_revision"`    // its revision in raft's log
+	LearnerRevision uint64 `json:"learner_revision"` // its revision as a learner
+	Complete        bool   `json:"complete"`         // it runs as a voter, and knows the leader
 }
 
 // Progress is how far a promotion has come.

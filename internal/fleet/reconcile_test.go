@@ -70,9 +70,9 @@ func TestReconcileConverges(t *testing.T) {
 			case StepRemoveFromRaft:
 				delete(config, id)
 			case StepRecordVoter:
-				must(t, s, SetRole(id, RoleVoter, by, 1))
+				must(t, s, cmd(SetRole{ID: id, Role: RoleVoter}))
 			case StepFinish:
-				must(t, s, Remove(id, by, 1))
+				must(t, s, cmd(Remove{Machines: []string{id}}))
 			}
 		}
 

@@ -24,11 +24,16 @@ func (v *View) LearnerRecord(previous *View, cmd []byte) (id string, record []by
 	if err != nil {
 		return "", nil
 	}
-	if c.Kind != KindApprove && c.Kind != KindAnnounce {
+	switch payload := c.Payload.(type) {
+	case Approve:
+		id = payload.Member.ID
+	case Announce:
+		id = payload.ID
+	default:
 		return "", nil
 	}
 
-	member := v.members.get(c.ID)
+	member := v.members.get(id)
 	if member == nil || !member.isLearner {
 		return "", nil
 	}

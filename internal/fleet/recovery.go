@@ -27,12 +27,15 @@ func (v *View) Recovered() bool { return v.data.Recovery.Revision != 0 }
 // Predates reports whether a revision is from before the recovery. It is false if there was none.
 func (r Recovery) Predates(revision uint64) bool { return revision < r.Revision }
 
-// Recover starts the next recovery epoch, in which the member id is the only voter. random becomes the Recovery.ID.
-func Recover(id, random, by string, at int64) Command {
-	return Command{Kind: KindRecover, ID: id, Value: random, By: by, At: at}
+// Recover starts the next recovery epoch, in which one member is the only voter.
+type Recover struct {
+	ID         string `json:"id"`          // of that member
+	RecoveryID string `json:"recovery_id"` // see Recovery.ID
 }
 
-func applyRecover(ch *change, c *Command, m *Member) *refusal {
+func (c Recover) apply(ch *change) *refusal { return ch.editMember(c.ID, c.edit) }
+
+func (c Recover) edit(ch *change, m *Member) *refusal {
 	// Demote all voters. m becomes a voter again below. Collect them first, because put changes the list.
 	for _, other := range slices.Collect(membersOf(ch.members.nonLearners.all())) {
 		// A lost voter may have been running a change, and that change may have cut it off the network.
@@ -57,7 +60,7 @@ func applyRecover(ch *change, c *Command, m *Member) *refusal {
 	m.Role = RoleVoter
 	m.Awaited = false
 	ch.data.Epoch++
-	ch.data.Recovery = Recovery{ID: c.Value, Revision: ch.Revision()}
+	ch.data.Recovery = Recovery{ID: c.RecoveryID, Revision: ch.Revision()}
 
 	// Cancel any order to merge into another fleet.
 	ch.merging = nil
@@ -71,7 +74,7 @@ func applyRecover(ch *change, c *Command, m *Member) *refusal {
 	ch.putSetting(SettingProvisionPaused, "true")
 
 	ch.audit("recover", m.ID, "")
-	return checkText("recovery id", c.Value, maxDigest)
+	return checkText("recovery id", c.RecoveryID, maxDigest)
 }
 
 // RecoveredSincePush reports whether the fleet was recovered after its latest push.
@@ -167,24 +170,25 @@ func (v *View) RecoveredFrom() uint64 {
 	return first - 1
 }
 
-// TakeOver gives the place of the voter oldID to a new machine with this key, and revokes the old key.
+// TakeOver gives the place of a voter to a new machine, and revokes the old voter's key.
 // A restore applies it to a backup's state, so that the backup needs no private key.
-func TakeOver(oldID string, key identity.PublicKey, savedAt, at int64) Command {
-	// This kind of command uses the field Created to carry savedAt.
-	return Command{Kind: KindTakeOver, ID: oldID, Key: key, Created: uint64(max(savedAt, 0)), By: key.String(), At: at}
+type TakeOver struct {
+	OldID   string             `json:"old_id"`
+	NewKey  identity.PublicKey `json:"new_key,omitzero"`
+	SavedAt int64              `json:"saved_at"` // when the backup was made, in Unix seconds
 }
 
-func applyTakeOver(ch *change, c *Command) *refusal {
-	old, ok := ch.Member(c.ID)
+func (c TakeOver) apply(ch *change) *refusal {
+	old, ok := ch.Member(c.OldID)
 	if !ok {
-		return unknownMachine(c.ID)
+		return unknownMachine(c.OldID)
 	}
 
 	// The successor inherits the old voter's labels, but only in the fleet's state. Its scripts see the labels once an
 	// operator has signed them for the new id.
 	// The successor announces its own name, system and addresses when it starts.
 	successor := Member{
-		ID: c.Key.MachineID(), Key: c.Key, Role: RoleVoter, ApprovedAt: c.At, ApprovedBy: c.By,
+		ID: c.NewKey.MachineID(), Key: c.NewKey, Role: RoleVoter, ApprovedAt: ch.cmd.At, ApprovedBy: ch.cmd.By,
 		Name: old.Name, Labels: old.Labels, Platform: old.Platform, Version: old.Version, Format: old.Format,
 	}
 	successor.Deployment.Hold = old.Deployment.Hold // If the old voter was on hold, so is the successor.
@@ -198,21 +202,23 @@ func applyTakeOver(ch *change, c *Command) *refusal {
 	// Record the secrets that the successor gets with its labels. nil says that it had none before.
 	ch.noteSecrets(&successor, nil)
 	ch.put(successor)
-	ch.dropMembers(KindRemove, old)
-	ch.data.Takeover = Takeover{OldID: old.ID, NewID: successor.ID, SavedAt: int64(c.Created), Revision: ch.Revision()}
+	ch.dropMembers(ActionForget, old)
+	ch.data.Takeover = Takeover{OldID: old.ID, NewID: successor.ID, SavedAt: max(c.SavedAt, 0), Revision: ch.Revision()}
 
 	// Pause now, although the Recover command that follows pauses too.
 	// A restored voter takes a state without a pause as the operator's resume, and then trusts the old signer list.
 	ch.putSetting(SettingProvisionPaused, "true")
-	ch.revoke(old)
+	ch.revoke([]Member{old}, nil)
 	return nil
 }
 
-// Supersede records that a machine has a newer value of a secret than the recovered fleet.
+// SupersedeSecret records that a machine has a newer value of a secret than the recovered fleet.
 // From then on, no machine gets the fleet's outdated value.
-func Supersede(name string) Command { return Command{Kind: KindSupersede, Name: name} }
+type SupersedeSecret struct {
+	Name string `json:"name"`
+}
 
-func applySupersede(ch *change, c *Command) *refusal {
+func (c SupersedeSecret) apply(ch *change) *refusal {
 	at, known := ch.secretIndex(c.Name)
 	if !known || !ch.Recovery().Predates(ch.data.Secrets[at].Revision) {
 		return refuse(hintSecrets, "the secret is unknown, or was changed after the recovery")
@@ -229,11 +235,12 @@ const MaxTaken = 256
 
 // TakeSecret makes machines delete a value of a secret that the state did not know them to have, because a recovery
 // has lost that value. It skips each machine for which Secret.Overlooks is false.
-func TakeSecret(name string, ids []string) Command {
-	return Command{Kind: KindTakeSecret, Name: name, Machines: ids}
+type TakeSecret struct {
+	Name     string   `json:"name"`
+	Machines []string `json:"machines"` // ids
 }
 
-func applyTakeSecret(ch *change, c *Command) *refusal {
+func (c TakeSecret) apply(ch *change) *refusal {
 	if len(c.Machines) > MaxTaken {
 		return refuse(hintBug, "one command takes a secret from at most %d machines", MaxTaken)
 	}
@@ -251,16 +258,19 @@ func applyTakeSecret(ch *change, c *Command) *refusal {
 	return nil
 }
 
-// SetLostRemovals records which signers the member id knows as removed, although the recovered signer list does not.
+// SetLostRemovals records which signers a member knows as removed, although the recovered signer list does not.
 //
 // The member may lie. So each member has its own MaxLostRemovals places, and its report ends with its membership.
 // An entry stays after the signer list has got that removal, so compare it with the list.
-func SetLostRemovals(id string, fingerprints []string) Command {
-	return Command{Kind: KindLostRemovals, ID: id, Value: strings.Join(fingerprints, " ")}
+type SetLostRemovals struct {
+	ID           string   `json:"id"`
+	Fingerprints []string `json:"fingerprints,omitempty"`
 }
 
-func applyLostRemovals(ch *change, c *Command, m *Member) *refusal {
-	m.LostRemovals = c.Value
+func (c SetLostRemovals) apply(ch *change) *refusal { return ch.editMember(c.ID, c.edit) }
+
+func (c SetLostRemovals) edit(ch *change, m *Member) *refusal {
+	m.LostRemovals = strings.Join(c.Fingerprints, " ")
 	ch.result.Changed |= ChangedOther
 	return m.check()
 }

@@ -32,8 +32,8 @@ func compareWorth(a, b revocation) int {
 	return -1
 }
 
-// revoke bans the keys of members.
-func (ch *change) revoke(members ...Member) {
+// revoke bans the keys of members. See Remove for namedBySecrets.
+func (ch *change) revoke(members []Member, namedBySecrets []string) {
 	revoked := slices.Clone(ch.data.Revoked)
 	if excess := len(revoked) + len(members) - maxRevoked; excess > 0 {
 		lastDropped := slices.SortedFunc(slices.Values(revoked), compareWorth)[excess-1]
@@ -41,7 +41,7 @@ func (ch *change) revoke(members ...Member) {
 	}
 
 	for _, m := range members {
-		lasting := m.Role != RoleLearner || m.WasVoter || slices.Contains(ch.cmd.Lasting, m.ID)
+		lasting := m.Role != RoleLearner || m.WasVoter || slices.Contains(namedBySecrets, m.ID)
 		r := revocation{Key: m.Key, Revision: ch.Revision(), Lasting: lasting}
 		at, _ := slices.BinarySearchFunc(revoked, r, compareRevocations)
 		revoked = slices.Insert(revoked, at, r)
@@ -51,8 +51,7 @@ func (ch *change) revoke(members ...Member) {
 }
 
 // namedBySecrets returns the ids that are in the selector of any secret.
-// Learners hold no secrets, so the leader puts the result into Command.Lasting.
-func (v *View) namedBySecrets(ids ...string) (named []string) {
+func (v *View) namedBySecrets(ids []string) (named []string) {
 	for _, id := range ids {
 		if slices.ContainsFunc(v.data.Secrets, func(s Secret) bool { return slices.Contains(s.To, id) }) {
 			named = append(named, id)

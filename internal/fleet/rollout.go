@@ -106,10 +106,10 @@ type Push struct {
 
 	Timeout time.Duration `json:"timeout_ns,omitempty"` // for its apply script
 
-	// applyPush sets these three.
-	Number    int    `json:"number"`   // counts the fleet's pushes
-	FilesPush int    `json:"files"`    // the Number of the first push with the same Archive
-	Revision  uint64 `json:"revision"` // of its command
+	// AddPush sets these three.
+	Number    int    `json:"number"`     // counts the fleet's pushes
+	FilesPush int    `json:"files_push"` // the Number of the first push with the same Archive
+	Revision  uint64 `json:"revision"`   // of its command
 
 	// Passed is how many stages of Order it had passed when a newer push last took some of its machines.
 	// Those machines need not run it any more. Otherwise each push for staging would keep this one from production.
@@ -177,7 +177,7 @@ type Rollout struct {
 	Pushes   []Push     `json:"pushes"`             // newest first; never empty
 	Failures []Failure  `json:"failures,omitempty"` // oldest first
 	Skips    []Skip     `json:"skips,omitempty"`    // oldest first
-	Worked   []WorkedIn `json:"proofs,omitempty"`   // oldest first
+	Worked   []WorkedIn `json:"worked,omitempty"`   // oldest first
 	Revision uint64     `json:"revision"`           // of the last edit; a grant that was planned earlier is refused
 	// AnswerExpired is the latest revision at which the helper's answer for any machine became outdated.
 	// The provisioning queue, which then runs the helper again, watches this field instead of every machine.
@@ -256,19 +256,19 @@ func (ch *change) editRollout() *Rollout {
 	return ch.data.Rollout
 }
 
-// AddPush adds a push.
-func AddPush(push Push, by string, at int64) Command {
-	return Command{Kind: KindPush, Push: push, By: by, At: at}.SignedBy(push.Signer)
+// AddPush adds a push, and gives it the next number.
+type AddPush struct {
+	Push Push `json:"push"`
 }
 
-func applyPush(ch *change, c *Command) *refusal {
+func (c AddPush) apply(ch *change) *refusal {
 	push := c.Push
 	if r := push.check(); r != nil {
 		return r
 	}
 
 	// Copy the rollout. Unlike editRollout, keep its Revision, because a new Revision refuses all planned grants.
-	// A push for birch must not cancel a grant for cedar. applyGrant skips the machines that the new push selects.
+	// A push for birch must not cancel a grant for cedar. Grant skips the machines that the new push selects.
 	r := &Rollout{}
 	if old := ch.Rollout(); old != nil {
 		*r = *old
@@ -277,7 +277,7 @@ func applyPush(ch *change, c *Command) *refusal {
 
 	// The serial must rise. But a serial is a time, so ignore a last serial that is in the future: one push from a
 	// workstation with a wrong clock must not block all later pushes.
-	if last := r.NewestBinding(push.Signer); push.Serial <= last.Serial && !terms.InFuture(last.Serial, c.At) {
+	if last := r.NewestBinding(push.Signer); push.Serial <= last.Serial && !terms.InFuture(last.Serial, ch.cmd.At) {
 		return refuse("Another push came first. To see it, run: pacectl history",
 			"the bundle is not newer than the fleet's")
 	}

@@ -136,15 +136,16 @@ func (v *View) anyMemberGets(secret *Secret) bool {
 }
 
 // SetSecret adds or replaces a secret.
-func SetSecret(secret Secret, by string, at int64) Command {
-	return Command{Kind: KindSetSecret, Secret: &secret, By: by, At: at}.SignedBy(secret.Signer)
+type SetSecret struct {
+	Secret    Secret `json:"secret"`
+	SkipReady bool   `json:"skip_ready,omitempty"` // the flag --now: do not run the bundle's ready script
 }
 
-func applySetSecret(ch *change, c *Command) *refusal {
-	if c.Secret == nil || c.Secret.Removed() {
+func (c SetSecret) apply(ch *change) *refusal {
+	if c.Secret.Removed() {
 		return refuse(hintBug, "the secret is missing")
 	}
-	secret := *c.Secret
+	secret := c.Secret
 	old, known := ch.Secret(secret.Name)
 	if secret.Recipients == "" && slices.Equal(secret.To, old.To) { // The old signature still fits the selector.
 		secret.Recipients = old.Recipients
@@ -156,7 +157,7 @@ func applySetSecret(ch *change, c *Command) *refusal {
 	case len(secret.To) == 0:
 		return refuse("Say which machines get it, such as --to=role=db.", "the secret selects no machine")
 	// The serial must rise. But an old serial from the future, signed under a wrong clock, must not block new values.
-	case secret.Serial <= old.Serial && !terms.InFuture(old.Serial, c.At):
+	case secret.Serial <= old.Serial && !terms.InFuture(old.Serial, ch.cmd.At):
 		return refuse("Somebody else has just set it. "+hintSecrets,
 			"the value is not newer than the fleet's")
 	}
@@ -168,7 +169,7 @@ func applySetSecret(ch *change, c *Command) *refusal {
 		}
 	}
 
-	ch.putSecret(old, secret, c.Now)
+	ch.putSecret(old, secret, c.SkipReady)
 	ch.establish()
 	ch.audit("set-secret", "", secret.Name+", for "+strings.Join(secret.To, " "))
 	return nil
@@ -204,11 +205,11 @@ func (ch *change) forgetRemovedSecret() bool {
 }
 
 // RemoveSecret takes a secret away from all machines.
-func RemoveSecret(name, by string, at int64) Command {
-	return Command{Kind: KindRemoveSecret, Name: name, By: by, At: at}
+type RemoveSecret struct {
+	Name string `json:"name"`
 }
 
-func applyRemoveSecret(ch *change, c *Command) *refusal {
+func (c RemoveSecret) apply(ch *change) *refusal {
 	old, _ := ch.Secret(c.Name)
 	if old.Removed() {
 		return refuse(hintSecrets, "no secret has that name")

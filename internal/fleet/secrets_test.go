@@ -7,7 +7,7 @@ import (
 )
 
 func setSecret(name string, serial int64, to ...string) Command {
-	return SetSecret(Secret{Name: name, To: to, Serial: serial, Digest: strings.Repeat("a", maxDigest)}, by, 1)
+	return cmd(SetSecret{Secret: Secret{Name: name, To: to, Serial: serial, Digest: strings.Repeat("a", maxDigest)}})
 }
 
 func TestWhatASecretSelects(t *testing.T) {
@@ -46,17 +46,17 @@ func TestOnlyAffectedMachinesGetAChangeOfSecrets(t *testing.T) {
 	equal(t, affected(), []string{id(1)})
 	must(t, s, setSecret("a", 3, id(2)))
 	equal(t, affected(), []string{id(1), id(2)})
-	must(t, s, RemoveSecret("a", by, 1))
+	must(t, s, cmd(RemoveSecret{Name: "a"}))
 	equal(t, affected(), []string{id(2)})
 }
 
 func TestInvalidSecretsAreRefused(t *testing.T) {
 	s := newFleet(t)
-	must(t, s, setSecret("a", 5, "x=y"), setSecret("gone", 5, "x=y"), RemoveSecret("gone", by, 1))
+	must(t, s, setSecret("a", 5, "x=y"), setSecret("gone", 5, "x=y"), cmd(RemoveSecret{Name: "gone"}))
 
-	path := setSecret("b", 1, "x=y")
+	path := setSecret("b", 1, "x=y").Payload.(SetSecret)
 	path.Secret.Digest = strings.Repeat("../", 20) + "keys"
-	refused(t, s, path, Command{Kind: KindSetSecret}, RemoveSecret("gone", by, 1), RemoveSecret("never", by, 1),
+	refused(t, s, cmd(path), cmd(SetSecret{}), cmd(RemoveSecret{Name: "gone"}), cmd(RemoveSecret{Name: "never"}),
 		setSecret("a", 5, "x=y"), setSecret("gone", 5, "x=y"), setSecret("gone", 6), setSecret("b", 1),
 		setSecret("b", 1, "online"),
 		setSecret("b", 1, "no id"), setSecret("b", 1, "=y"), setSecret("b", 1, LabelWords(labels(33, 1))...))
@@ -73,7 +73,7 @@ func TestRemovedSecretsMakeRoom(t *testing.T) {
 	refused(t, s, setSecret("new", 1, "x=y"))
 
 	must(t, s, setSecret("s1", 2, "x=y"),
-		RemoveSecret("s7", by, 1), RemoveSecret("s3", by, 1), setSecret("new", 1, "x=y"))
+		cmd(RemoveSecret{Name: "s7"}), cmd(RemoveSecret{Name: "s3"}), setSecret("new", 1, "x=y"))
 	restored := restore(t, s.Snapshot()).View()
 	_, first := restored.Secret("s7")
 	_, second := restored.Secret("s3")
@@ -90,7 +90,7 @@ func TestRemovedSecretStaysUntilItsMachinesHaveDeletedIt(t *testing.T) {
 		must(t, s, setSecret(fmt.Sprint("s", n), 1, "x=y"))
 	}
 
-	must(t, s, RemoveSecret("leaked", by, 1))
+	must(t, s, cmd(RemoveSecret{Name: "leaked"}))
 	refused(t, s, setSecret("new", 1, "x=y"))
 	try(t, s, 1, AttemptApplied)
 	must(t, s, setSecret("new", 1, "x=y"))

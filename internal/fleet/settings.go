@@ -88,12 +88,13 @@ func CheckSetting(name, value string) error {
 	return nil
 }
 
-// Set changes a setting. An empty value restores the default.
-func Set(name, value, by string, at int64) Command {
-	return Command{Kind: KindSet, Name: name, Value: value, By: by, At: at}
+// Set changes a setting.
+type Set struct {
+	Name  string `json:"name"`
+	Value string `json:"value,omitempty"` // empty for the default
 }
 
-func applySet(ch *change, c *Command) *refusal {
+func (c Set) apply(ch *change) *refusal {
 	value, r := normalizeSetting(c.Name, c.Value)
 	if r != nil {
 		return r

@@ -13,15 +13,6 @@ const (
 // Signers returns every signed version of the signer list, oldest first. Read only.
 func (v *View) Signers() []string { return v.data.Signers }
 
-// AppendSignerList keeps the first keep versions of the signer list, and appends signed as the next one.
-// The command is refused if that would drop a version, unless replace is set. detail is for the audit log.
-func AppendSignerList(signed string, keep int, replace bool, detail, by string, at int64) Command {
-	return Command{
-		Kind: KindSigners, Value: signed, After: uint64(keep), Replace: replace,
-		Why: fit(detail, maxDetail), By: by, At: at,
-	}
-}
-
 // SignersFit reports whether a fleet's state has room for these versions of a signer list.
 func SignersFit(versions []string) bool {
 	return len(versions) <= maxSignerLists && sizeOfSigners(versions) <= maxSignerBytes
@@ -34,14 +25,29 @@ func sizeOfSigners(versions []string) (size int) {
 	return size
 }
 
-func applySigners(ch *change, c *Command) *refusal {
-	stored := uint64(len(ch.data.Signers))
-	keep := c.After // how many of the stored versions stay
-	dropsVersions := keep < stored
-	if keep > stored || (dropsVersions && !c.Replace) {
+// AppendSignerList keeps the first versions of the signer list, and appends the next one.
+type AppendSignerList struct {
+	Signed  string `json:"signed"`            // the next version
+	Keep    int    `json:"keep"`              // how many of the stored versions stay
+	Replace bool   `json:"replace,omitempty"` // allows Keep to drop versions
+	Detail  string `json:"detail,omitempty"`  // for the audit log
+}
+
+func (c AppendSignerList) shortened() Payload {
+	c.Detail = fit(c.Detail, maxDetail)
+	return c
+}
+
+func (c AppendSignerList) apply(ch *change) *refusal {
+	if c.Keep < 0 {
+		return refuse(hintBug, "the number of signer lists to keep is negative")
+	}
+	stored := len(ch.data.Signers)
+	dropsVersions := c.Keep < stored
+	if c.Keep > stored || (dropsVersions && !c.Replace) {
 		return refuse("Run the command again.", "somebody else has just changed the signers")
 	}
-	ch.data.Signers = slices.Concat(ch.data.Signers[:keep], []string{c.Value})
+	ch.data.Signers = slices.Concat(ch.data.Signers[:c.Keep], []string{c.Signed})
 
 	if !SignersFit(ch.data.Signers) {
 		return refuse("Change the keys on each machine, with pacectl trust. Or move the machines to a new fleet.",
@@ -49,6 +55,6 @@ func applySigners(ch *change, c *Command) *refusal {
 	}
 
 	ch.establish()
-	ch.audit("signers", "", c.Why)
+	ch.audit("signers", "", c.Detail)
 	return nil
 }

@@ -26,12 +26,12 @@ func (r *Rollout) Skipped(c Change, stage Stage) bool {
 }
 
 // AddSkip records a skip.
-func AddSkip(skip Skip, by string, at int64) Command {
-	return Command{Kind: KindSkip, Change: skip.Change, Value: skip.Stage, By: by, At: at}
+type AddSkip struct {
+	Skip Skip `json:"skip"`
 }
 
-func applySkip(ch *change, c *Command) *refusal {
-	skip := Skip{Change: c.Change, Stage: c.Value}
+func (c AddSkip) apply(ch *change) *refusal {
+	skip := c.Skip
 	if refused := cmp.Or(skip.Change.check(), checkText("stage", skip.Stage, maxSkippedStage)); refused != nil {
 		return refused
 	}

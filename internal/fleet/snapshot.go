@@ -50,7 +50,7 @@ var listLimits = map[string]int{
 	"pushes": MaxKeptPushes, "only": selector.MaxWords, "order": selector.MaxWords, "failures": maxFailures,
 	"skips": maxSkips, "secrets": MaxSecrets, "to": selector.MaxWords,
 	"label_changes": maxLabelChanges, "writes": maxChangeKeys, "reads": maxChangeKeys,
-	"audit": maxAudit, "machines": MaxMembers, "proofs": maxWorked,
+	"audit": maxAudit, "machines": MaxMembers, "worked": maxWorked,
 }
 
 // maxFields limits every other JSON object.

@@ -218,12 +218,12 @@ func TestEveryListIsRestoredAtItsLimit(t *testing.T) {
 }
 
 func TestInviteWithTooManyVotersIsRefused(t *testing.T) {
-	s, c := newFleet(t), invite(1, 1)
+	s, c := newFleet(t), invite(1, 1).Payload.(CreateInvite)
 	c.Invite.Voters = slices.Repeat([]identity.PublicKey{key(1)}, listLimits["voters"]+1)
-	refused(t, s, c)
+	refused(t, s, cmd(c))
 
 	c.Invite.Voters = c.Invite.Voters[1:]
-	must(t, s, c)
+	must(t, s, cmd(c))
 	restore(t, s.Snapshot())
 }
 
@@ -256,7 +256,7 @@ func TestForgedSnapshotsAreRefusedCheaply(t *testing.T) {
 	}
 	one, million := encode(1, 1, ""), "["+strings.Repeat("{},", 1e6)+"{}]}"
 	restore(t, withHeader("{}\n"+one+encode(2, 2, "")))
-	order := string(encodeJSON(dissolve("fleet", "other", key(9), 0, 0).Order))
+	order := string(encodeJSON(dissolve("fleet", "other", key(9), 0, 0).Payload.(MergeInto).Order))
 
 	for name, body := range map[string]string{
 		"same id":       "{}\n" + one + encode(1, 2, ""),
@@ -267,10 +267,10 @@ func TestForgedSnapshotsAreRefusedCheaply(t *testing.T) {
 		"many outcomes": "{}\n" + encodeMember(Member{Provision: Provision{Outcomes: make([]ProvisionResult, 1e6)}}),
 		"many fields":   "{}\n" + framed(manyFields(1e6), ""),
 		"long list":     `{"revoked":` + million,
-		"escaped name":  `{"cluster":"\"","AUD\u0049T":` + million,
+		"escaped name":  `{"fleet_id":"\"","AUD\u0049T":` + million,
 		"null entry":    `{"audit":[null]}`,
 		"setting":       `{"settings":{"enrollment.per-source":"0"}}`,
-		"foreign order": `{"cluster":"third","order":` + order + `}`,
+		"foreign order": `{"fleet_id":"third","order":` + order + `}`,
 	} {
 		snapshot := withHeader(body)
 		var before, after runtime.MemStats
@@ -319,7 +319,7 @@ func TestMembersHaveOnlyOneEncoding(t *testing.T) {
 
 func FuzzRestore(f *testing.F) {
 	s := newFleet(f, RoleLearner)
-	must(f, s, invite(1, 1), Set(SettingPerSource, "9", by, 1), dissolve("fleet", "other", key(9), 0, 0))
+	must(f, s, invite(1, 1), cmd(Set{Name: SettingPerSource, Value: "9"}), dissolve("fleet", "other", key(9), 0, 0))
 	f.Add(string(s.Snapshot()[headerSize:]))
 	f.Add("{}\n" + encodeMember(largestMember()))
 	f.Fuzz(func(t *testing.T, body string) {

@@ -70,7 +70,7 @@ func (s *State) Apply(encoded []byte) (Result, error) {
 	base.data.Format = max(base.data.Format, c.V)
 
 	ch := change{View: new(base), cmd: &c, result: Result{Revision: base.data.Revision}}
-	if r := ch.apply(&c); r != nil {
+	if r := ch.apply(); r != nil {
 		s.view = new(base)
 		return Result{Revision: base.data.Revision, Err: r.text, Hint: r.hint}, nil
 	}
@@ -101,11 +101,28 @@ type change struct {
 	result Result
 }
 
-func (ch *change) apply(c *Command) *refusal {
-	if ch.FleetID() == "" && c.Kind != KindCreate && c.Kind != KindEmpty {
-		return refuse(hintBug, "the fleet does not exist yet")
+func (ch *change) apply() *refusal {
+	switch ch.cmd.Payload.(type) {
+	case Create, empty: // These need no fleet.
+	default:
+		if ch.FleetID() == "" {
+			return refuse(hintBug, "the fleet does not exist yet")
+		}
 	}
-	return cmp.Or(checkText("acting key", c.By, maxDigest), kinds[c.Kind].apply(ch, c))
+	return cmp.Or(checkText("acting key", ch.cmd.By, maxDigest), ch.cmd.Payload.apply(ch))
+}
+
+// editMember calls edit with a copy of a member. If edit does not refuse the command, the copy replaces the member.
+func (ch *change) editMember(id string, edit func(*change, *Member) *refusal) *refusal {
+	m, ok := ch.Member(id)
+	if !ok {
+		return unknownMachine(id)
+	}
+	if r := edit(ch, &m); r != nil {
+		return r
+	}
+	ch.put(m)
+	return nil
 }
 
 // put adds or replaces a member.

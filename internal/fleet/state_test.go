@@ -16,6 +16,9 @@ import (
 
 const by = "operator"
 
+// cmd returns a command whose sender and time do not matter.
+func cmd(payload Payload) Command { return NewCommand(payload, by, 1) }
+
 // Machine n has the id id(n) and the key key(n). Machine 0 creates the fleet.
 func id(n int) string { return fmt.Sprint("n", n) }
 
@@ -32,18 +35,24 @@ func endpoints(fc, raft string) wire.Endpoints { return wire.Endpoints{Fleet: fc
 
 func admit(n int) Command { return admitWithKey(n, key(n)) }
 
-func admitWithKey(n int, k identity.PublicKey) Command {
-	return Approve(id(n), k, fmt.Sprint("pc", n), "linux/amd64", "1.0", endpoints("a:1", "a:2"), 1, by, 1, false)
+func admitWithKey(n int, k identity.PublicKey) Command { return cmd(Approve{Member: newMember(n, k)}) }
+
+func remove(n int) Command { return cmd(Remove{Machines: []string{id(n)}}) }
+
+func newMember(n int, k identity.PublicKey) NewMember {
+	return NewMember{
+		ID: id(n), Key: k, Name: fmt.Sprint("pc", n),
+		Platform: "linux/amd64", Version: "1.0", Format: 1, Endpoints: endpoints("a:1", "a:2"),
+	}
 }
 
 // newFleet returns a fleet with voter 0, in which machines 1, 2 and so on have the given roles.
 func newFleet(t testing.TB, roles ...Role) *State {
 	s := New()
-	must(t, s, Create("fleet", 1, Member{ID: id(0), Key: key(0), Format: Format}))
+	must(t, s, cmd(Create{FleetID: "fleet", Created: 1, Voter: NewMember{ID: id(0), Key: key(0), Format: Format}}))
 	for i, role := range roles {
-		c := admit(i + 1)
-		c.Promote = role != RoleLearner
-		must(t, s, c, SetRole(c.ID, role, by, 1))
+		m := newMember(i+1, key(i+1))
+		must(t, s, cmd(Approve{Member: m, Promote: role != RoleLearner}), cmd(SetRole{ID: m.ID, Role: role}))
 	}
 	return s
 }
@@ -64,12 +73,17 @@ func must(t testing.TB, s *State, commands ...Command) (r Result) {
 func refused(t *testing.T, s *State, commands ...Command) {
 	t.Helper()
 	for _, c := range commands {
-		want := *s
-		_, _ = want.Skip(1, nil)
-		r, err := s.Apply(c.Encode())
-		if err != nil || r.Err == "" || r.Hint == "" || r.Changed != 0 || !slices.Equal(s.Snapshot(), want.Snapshot()) {
-			t.Fatalf("%s: want a clean refusal, got %v, %+v", c.Encode(), err, r)
-		}
+		refusedEncoded(t, s, c.Encode())
+	}
+}
+
+func refusedEncoded(t *testing.T, s *State, command []byte) {
+	t.Helper()
+	want := *s
+	_, _ = want.Skip(1, nil)
+	r, err := s.Apply(command)
+	if err != nil || r.Err == "" || r.Hint == "" || r.Changed != 0 || !slices.Equal(s.Snapshot(), want.Snapshot()) {
+		t.Fatalf("%s: want a clean refusal, got %v, %+v", command, err, r)
 	}
 }
 
@@ -92,9 +106,10 @@ func member(s *State, n int) Member {
 }
 
 func TestFleetIsCreatedOnce(t *testing.T) {
-	m := Member{ID: id(1), Key: key(1)}
-	refused(t, New(), admit(1), Create("", 1, m), Create("fleet", 1, Member{ID: "no-key"}))
-	refused(t, newFleet(t), Create("other", 1, m))
+	m := NewMember{ID: id(1), Key: key(1)}
+	refused(t, New(), admit(1), cmd(Create{Created: 1, Voter: m}),
+		cmd(Create{FleetID: "fleet", Created: 1, Voter: NewMember{ID: "no-key"}}))
+	refused(t, newFleet(t), cmd(Create{FleetID: "other", Created: 1, Voter: m}))
 }
 
 func TestApproval(t *testing.T) {
@@ -109,31 +124,30 @@ func TestApproval(t *testing.T) {
 
 func TestRemovalRevokesButLeavingDoesNot(t *testing.T) {
 	s := newFleet(t, RoleLearner, RoleLearner)
-	r := must(t, s, Leave(id(1), by, 1), admit(1), Remove(id(1), by, 1))
+	r := must(t, s, cmd(Leave{ID: id(1)}), admit(1), remove(1))
 	equal(t, r.Changed.Has(ChangedMembers|ChangedRevocations), true)
-	refused(t, s, admit(1), admitWithKey(7, key(1)), preApprove("x", key(1), false, by, 1))
+	refused(t, s, admit(1), admitWithKey(7, key(1)), cmd(PreApprove{ID: "x", Key: key(1)}))
 }
 
 func TestNoApprovalReplacesAKey(t *testing.T) {
 	s := newFleet(t, RoleLearner, RoleVoter)
-	auto := admitWithKey(1, key(8))
-	auto.Auto = true
+	auto := cmd(Approve{Member: newMember(1, key(8)), Auto: true})
 	refused(t, s, auto, admitWithKey(1, key(8)), admitWithKey(2, key(8)))
-	must(t, s, Remove(id(1), by, 1), admitWithKey(1, key(8)))
+	must(t, s, remove(1), admitWithKey(1, key(8)))
 }
 
 func TestVotersAreDemotedBeforeRemoval(t *testing.T) {
 	s := newFleet(t, RoleVoter, RoleVoterPending)
-	refused(t, s, Remove(id(1), by, 1), Leave(id(2), by, 1), SetRole(id(1), "king", by, 1))
-	must(t, s, SetRole(id(1), RoleLeaving, by, 1))
-	refused(t, s, SetRole(id(1), RoleVoter, by, 1), SetRole(id(0), RoleLearner, by, 1))
-	must(t, s, Remove(id(1), by, 1))
+	refused(t, s, remove(1), cmd(Leave{ID: id(2)}), cmd(SetRole{ID: id(1), Role: "king"}))
+	must(t, s, cmd(SetRole{ID: id(1), Role: RoleLeaving}))
+	refused(t, s, cmd(SetRole{ID: id(1), Role: RoleVoter}), cmd(SetRole{ID: id(0), Role: RoleLearner}))
+	must(t, s, remove(1))
 }
 
 func TestDecide(t *testing.T) {
 	const learner, pending, voter, leaving, preApproved, unknown = 1, 2, 3, 4, 5, 6
 	s := newFleet(t, RoleLearner, RoleVoterPending, RoleVoter, RoleLeaving)
-	must(t, s, preApprove(id(preApproved), key(preApproved), false, by, 1), admit(7), Remove(id(7), by, 1))
+	must(t, s, cmd(PreApprove{ID: id(preApproved), Key: key(preApproved)}), admit(7), remove(7))
 	requests := []MembershipRequest{RequestMakeLearner, RequestMakeVoter, RequestRemove, RequestLeave}
 	for _, c := range []struct {
 		s       *State
@@ -141,7 +155,7 @@ func TestDecide(t *testing.T) {
 		key     *identity.PublicKey
 		want    string // for each request: the new role or the command, "-" for no change, or "refused"
 	}{
-		{s, learner, nil, "- voter-pending forget leave"},
+		{s, learner, nil, "- voter-pending remove leave"},
 		{s, learner, new(key(learner)), "- voter-pending"},
 		{s, learner, new(key(9)), "refused refused"},
 		{s, learner, new(key(7)), "refused refused"},
@@ -157,30 +171,30 @@ func TestDecide(t *testing.T) {
 		{newFleet(t), 0, new(key(9)), "refused refused"},
 	} {
 		for i, want := range strings.Fields(c.want) {
-			d := c.s.View().Decide(requests[i], id(c.machine), c.key, "b:3", by, 1)
-			got := string(d.Command.Kind)
-			switch {
+			d := c.s.View().Decide(requests[i], id(c.machine), c.key, "b:3")
+			got := cmd(d.Payload).Kind()
+			switch setRole, setsRole := d.Payload.(SetRole); {
 			case d.Refused():
 				got = "refused"
-			case !d.Commit:
+			case d.Payload == nil:
 				got = "-"
-			case d.Command.Kind == KindSetRole:
-				got = string(d.Command.Role)
+			case setsRole:
+				got = string(setRole.Role)
 			}
 			if got != want {
 				t.Errorf("machine %d, request %d: got %s (%s), want %s", c.machine, i, got, d.Text, want)
 			}
 		}
 	}
-	must(t, s, s.View().Decide(RequestMakeVoter, id(learner), nil, "b:3", by, 1).Command)
+	must(t, s, cmd(s.View().Decide(RequestMakeVoter, id(learner), nil, "b:3").Payload))
 	equal(t, member(s, learner).Endpoints, endpoints("b:1", "b:3"))
 }
 
 func TestLeavingDoesNotEscapeRevocation(t *testing.T) {
 	s := newFleet(t, RoleVoter)
 	for i, request := range []MembershipRequest{RequestLeave, RequestRemove, RequestLeave} {
-		if d := s.View().Decide(request, id(1), nil, "", by, 1); d.Commit {
-			must(t, s, d.Command)
+		if d := s.View().Decide(request, id(1), nil, ""); d.Payload != nil {
+			must(t, s, cmd(d.Payload))
 		}
 		equal(t, member(s, 1).Voluntary, i == 0)
 	}
@@ -188,11 +202,11 @@ func TestLeavingDoesNotEscapeRevocation(t *testing.T) {
 
 func TestWhatEstablishesAFleet(t *testing.T) {
 	for _, c := range []Command{
-		admit(1), preApprove(id(1), key(1), false, by, 1), Set(SettingPerSource, "9", by, 1),
-		invite(1, 1), AddPush(release(Bundle{Serial: 1}), by, 1),
+		admit(1), cmd(PreApprove{ID: id(1), Key: key(1)}), cmd(Set{Name: SettingPerSource, Value: "9"}),
+		invite(1, 1), cmd(AddPush{Push: release(Bundle{Serial: 1})}),
 	} {
 		s := newFleet(t)
-		must(t, s, Announce(id(0), wire.Announce{}), Audit("retry", "", "", by, 1))
+		must(t, s, cmd(Announce{ID: id(0)}), cmd(Audit{What: "retry"}))
 		equal(t, s.View().Established(), false)
 		must(t, s, c)
 		equal(t, s.View().Established(), true)
@@ -201,22 +215,24 @@ func TestWhatEstablishesAFleet(t *testing.T) {
 
 func TestPreApprovalIsForOneJoin(t *testing.T) {
 	s := newFleet(t)
-	must(t, s, preApprove(id(1), key(1), false, by, 1), preApprove(id(1), key(2), false, by, 1))
+	must(t, s, cmd(PreApprove{ID: id(1), Key: key(1)}), cmd(PreApprove{ID: id(1), Key: key(2)}))
 	equal(t, s.View().MayJoin(id(1), key(2), 1), true)
 	equal(t, s.View().MayJoin(id(1), key(3), 1), false)
 	must(t, s, admit(1))
 	equal(t, s.View().PreApprovedKey(key(1)), false)
 	equal(t, s.View().MayJoin(id(1), key(2), 1), false)
-	refused(t, s, preApprove(id(1), key(3), false, by, 1))
+	refused(t, s, cmd(PreApprove{ID: id(1), Key: key(3)}))
 }
+
+func inviteHash(n int) string { return InviteHash([]byte(id(n))) }
 
 // invite creates invite n, which allows two machines for ten seconds.
 func invite(n int, at int64) Command {
-	return CreateInvite(Invite{Hash: InviteHash([]byte(id(n))), Expires: at + 10, Uses: 2}, by, at)
+	return NewCommand(CreateInvite{Invite: Invite{Hash: inviteHash(n), Expires: at + 10, Uses: 2}}, by, at)
 }
 
 func useInvite(n, machine int, at int64) Command {
-	return UseInvite(invite(n, 0).Invite.Hash, id(machine), key(machine), by, at)
+	return NewCommand(UseInvite{Hash: inviteHash(n), ID: id(machine), Key: key(machine)}, by, at)
 }
 
 func TestInviteWarning(t *testing.T) {
@@ -240,11 +256,11 @@ func TestInviteWarning(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			const created = 1000 * day
 			s := newFleet(t)
-			create := invite(0, created)
-			create.Invite.Expires = created + c.lasts*day
-			create.Invite.Uses = c.uses
-			create.Invite.Voters = []identity.PublicKey{key(c.voter)}
-			must(t, s, create)
+			image := Invite{
+				Hash: inviteHash(0), Expires: created + c.lasts*day, Uses: c.uses,
+				Voters: []identity.PublicKey{key(c.voter)},
+			}
+			must(t, s, NewCommand(CreateInvite{Invite: image}, by, created))
 			for machine := range c.used {
 				must(t, s, useInvite(0, machine+1, created))
 			}
@@ -262,7 +278,7 @@ func TestInvites(t *testing.T) {
 	equal(t, s.View().MayJoin(id(1), key(1), 10), true)
 	equal(t, s.View().MayJoin(id(1), key(1), 11), false)
 
-	must(t, s, useInvite(1, 3, 1), RevokeInvite(invite(1, 1).Invite.ID(), by, 1))
+	must(t, s, useInvite(1, 3, 1), cmd(RevokeInvite{InviteID: inviteHash(1)[:8]}))
 	equal(t, s.View().PreApprovedKey(key(3)), false)
 	refused(t, s, useInvite(1, 4, 1))
 
@@ -277,36 +293,37 @@ func TestInvites(t *testing.T) {
 func TestRecoveryFromALearnerAwaitsNobody(t *testing.T) {
 	learner := newFleet(t, RoleLearner, RoleLearner)
 	equal(t, member(learner, 2).Awaited, true)
-	must(t, learner, Recover(id(1), "r", by, 1))
+	must(t, learner, cmd(Recover{ID: id(1), RecoveryID: "r"}))
 	equal(t, member(learner, 1).Awaited, false)
 	equal(t, member(learner, 2).Awaited, false)
 }
 
 func TestRecover(t *testing.T) {
 	s := newFleet(t, RoleLearner, RoleVoter, RoleLeaving)
-	must(t, s, invite(1, 1), useInvite(1, 5, 1), dissolve("fleet", "other", key(9), 0, 0), Recover(id(1), "r", by, 1))
+	must(t, s, invite(1, 1), useInvite(1, 5, 1), dissolve("fleet", "other", key(9), 0, 0))
+	must(t, s, cmd(Recover{ID: id(1), RecoveryID: "r"}))
 	equal(t, s.View().Epoch(), 1)
 	equal(t, s.View().Voters(), []Member{member(s, 1)})
 	equal(t, s.View().CountRole(RoleLearner), 3)
 	equal(t, s.View().Merging(), nil)
-	refused(t, s, useInvite(1, 5, 1), Recover("unknown", "r", by, 1))
+	refused(t, s, useInvite(1, 5, 1), cmd(Recover{ID: "unknown", RecoveryID: "r"}))
 }
 
 func dissolve(from, into string, leaderKey identity.PublicKey, claimedSigner, signer int) Command {
 	order := SignMerge(from, into, "leader", leaderKey, "h:1", id(claimedSigner), private(signer))
-	return MergeInto(order.Append(nil), by, 1)
+	return cmd(MergeInto{Order: order.Append(nil)})
 }
 
 func TestDissolveNeedsAVotersSignature(t *testing.T) {
 	s := newFleet(t, RoleLearner)
-	refused(t, s, MergeInto(nil, by, 1),
+	refused(t, s, cmd(MergeInto{}),
 		dissolve("third", "other", key(9), 0, 0),
 		dissolve("fleet", "fleet", key(9), 0, 0),
 		dissolve("fleet", "other", identity.PublicKey{}, 0, 0),
 		dissolve("fleet", "other", key(9), 1, 1),
 		dissolve("fleet", "other", key(9), 0, 1))
 	must(t, s, dissolve("fleet", "other", key(9), 0, 0))
-	refused(t, s, admit(2), preApprove(id(2), key(2), false, by, 1), invite(1, 1))
+	refused(t, s, admit(2), cmd(PreApprove{ID: id(2), Key: key(2)}), invite(1, 1))
 	equal(t, restore(t, s.View().SnapshotFor(id(1))).View().Merging().Survivor, "other")
 }
 
@@ -323,8 +340,8 @@ func TestAnnouncedEndpoints(t *testing.T) {
 		{RoleVoter, endpoints("a:1", "x:2"), endpoints("b:1", "b:2"), endpoints("a:1", "x:2")},
 	} {
 		s := newFleet(t, c.role)
-		announce := Announce(id(1), wire.Announce{Endpoints: c.announced})
-		must(t, s, Command{Kind: KindMoveEndpoint, ID: id(1), Endpoints: c.old}, announce)
+		announce := cmd(Announce{ID: id(1), Endpoints: c.announced})
+		must(t, s, Command{Payload: MoveEndpoint{ID: id(1), Endpoints: c.old}}, announce)
 		equal(t, member(s, 1).Endpoints, c.want)
 		equal(t, must(t, s, announce).Changed, 0)
 	}
@@ -336,7 +353,7 @@ func TestInvalidDescriptionsAreRefused(t *testing.T) {
 		{Name: long}, {Name: "a\x1b[2J"}, {Platform: long}, {Version: long}, {Format: -1},
 		{Endpoints: endpoints("nowhere", "")}, {Endpoints: endpoints("", text(MaxEndpoint)+":1")},
 	} {
-		refused(t, s, Announce(id(0), a))
+		refused(t, s, cmd(AnnounceOf(id(0), a)))
 	}
 	for _, invalid := range []map[string]string{labels(maxLabels+1, 1), labels(2, 300), {"a b": "1"}, {"a": "\n"}} {
 		refused(t, s, label(invalid, id(0)))
@@ -345,8 +362,9 @@ func TestInvalidDescriptionsAreRefused(t *testing.T) {
 		{LastError: long + long}, {Outcomes: []ProvisionResult{{Error: "\x1b"}}},
 		{Outcomes: make([]ProvisionResult, MaxOutcomes+1)},
 	} {
-		refused(t, s, Command{Kind: KindProvision, ID: id(0), Provision: &p})
-		must(t, s, ProvisionUpdate(id(0), p))
+		unshortened := Command{V: 1, Payload: SetProvision{ID: id(0), Provision: p}}
+		refusedEncoded(t, s, unshortened.encodeUnchanged())
+		must(t, s, cmd(SetProvision{ID: id(0), Provision: p}))
 	}
 }
 
@@ -354,17 +372,17 @@ func TestNameOfIsSafeToPaste(t *testing.T) {
 	s := newFleet(t, RoleLearner, RoleLearner)
 	equal(t, s.View().NameOf(id(1)), "pc1")
 	for _, name := range []string{"", "pc2", id(2), "--all", "all", "failed", "$(reboot)"} {
-		must(t, s, Announce(id(1), wire.Announce{Name: name}))
+		must(t, s, cmd(Announce{ID: id(1), Name: name}))
 		equal(t, s.View().NameOf(id(1)), id(1))
 	}
 }
 
 func TestSettings(t *testing.T) {
 	s := newFleet(t)
-	refused(t, s, Set("colour", "", by, 1), Set(SettingProvisionPaused, "1", by, 1),
-		Set(SettingPerSource, "0", by, 1), Set(SettingPerSource, "65", by, 1))
+	refused(t, s, cmd(Set{Name: "colour"}), cmd(Set{Name: SettingProvisionPaused, Value: "1"}),
+		cmd(Set{Name: SettingPerSource, Value: "0"}), cmd(Set{Name: SettingPerSource, Value: "65"}))
 	for value, want := range map[string]int{"007": 7, "64": 64, "04": 4, "": 4} {
-		must(t, s, Set(SettingPerSource, "9", by, 1), Set(SettingPerSource, value, by, 1))
+		must(t, s, cmd(Set{Name: SettingPerSource, Value: "9"}), cmd(Set{Name: SettingPerSource, Value: value}))
 		equal(t, s.View().Number(SettingPerSource), want)
 		equal(t, s.View().SettingSet(SettingPerSource), want != 4)
 	}
@@ -373,7 +391,7 @@ func TestSettings(t *testing.T) {
 func TestAuditKeepsTheNewest(t *testing.T) {
 	s := newFleet(t)
 	for i := range 2 * maxAudit {
-		must(t, s, Audit("retry", "", "", by, int64(i)))
+		must(t, s, NewCommand(Audit{What: "retry"}, by, int64(i)))
 	}
 	log := restore(t, s.Snapshot()).View().Audit()
 	equal(t, len(log), maxAudit)
@@ -389,7 +407,9 @@ func TestUnreadableCommandsChangeNothing(t *testing.T) {
 		ErrFormatNewer: {`{"v":9,"kind":"empty"}`, `{"kind":{},"key":"new layout","v":9}`},
 		ErrMalformed: {
 			``, `[]`, `{"kind":"empty"}`, `{"v":1,"kind":"new"}`, `{"v":1,"kind":"empty","new":1}`,
-			`{"v":1,"kind":"empty"}x`, `{"v":1,"kind":"empty","why":"` + text(MaxCommand) + `"}`,
+			`{"v":1,"kind":"empty"}x`, `{"v":1,"kind":"empty","by":"` + text(MaxCommand) + `"}`,
+			`{"v":1,"kind":"leave","payload":[]}`,
+			`{"v":1,"kind":"leave","payload":{"id":"n0","role":"voter"}}`, // a field of another kind
 		},
 	} {
 		for _, c := range commands {
@@ -403,11 +423,6 @@ func TestUnreadableCommandsChangeNothing(t *testing.T) {
 func TestOlderMemberHoldsTheFormatBack(t *testing.T) {
 	s := newFleet(t, RoleLearner)
 	equal(t, s.View().OutdatedMember(), "")
-	must(t, s, Announce(id(0), wire.Announce{Format: 9}))
+	must(t, s, cmd(Announce{ID: id(0), Format: 9}))
 	equal(t, s.View().OutdatedMember(), id(1))
-}
-
-// preApprove approves a machine before it asks to join. If promote is set, it then becomes a voter.
-func preApprove(id string, key identity.PublicKey, promote bool, by string, at int64) Command {
-	return Command{Kind: KindPreApprove, ID: id, Key: key, Promote: promote, By: by, At: at}
 }

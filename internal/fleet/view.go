@@ -23,7 +23,7 @@ type View struct {
 
 // fleetData is the part of a view that a snapshot encodes directly, with these JSON names.
 type fleetData struct {
-	FleetID     string            `json:"cluster"`
+	FleetID     string            `json:"fleet_id"`
 	Created     uint64            `json:"created"`
 	Epoch       uint64            `json:"epoch"`
 	Revision    uint64            `json:"revision"`

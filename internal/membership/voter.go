@@ -70,7 +70,7 @@ func (r *Replica) openVoter(rec statedir.Record) error {
 	// Let raft create the fleet only if nobody has used the fleet yet. If the store of an established fleet were lost,
 	// creating the fleet again would forget its revoked keys.
 	if !rec.Established {
-		cfg.Bootstrap = &consensus.Bootstrap{Created: rec.Created, Member: manager.asFounder(listener.Addr().String())}
+		cfg.Bootstrap = &consensus.Bootstrap{Created: rec.Created, Voter: manager.asFounder(listener.Addr().String())}
 	}
 
 	r.Raft, err = r.openPort(listener, cfg)
@@ -78,18 +78,15 @@ func (r *Replica) openVoter(rec statedir.Record) error {
 }
 
 // asFounder returns this machine as the first member of a new fleet.
-func (m *Manager) asFounder(raftAddr string) fleet.Member {
-	return fleet.Member{
-		ID:         m.Env.ID,
-		Key:        m.Env.Key.Public(),
-		Name:       m.Status().Name,
-		Role:       fleet.RoleVoter,
-		Platform:   version.Platform(),
-		Version:    version.Version,
-		Format:     fleet.Format,
-		Endpoints:  m.address.endpoints(raftAddr),
-		ApprovedAt: time.Now().Unix(),
-		ApprovedBy: m.Env.Key.Public().String(),
+func (m *Manager) asFounder(raftAddr string) fleet.NewMember {
+	return fleet.NewMember{
+		ID:        m.Env.ID,
+		Key:       m.Env.Key.Public(),
+		Name:      m.Status().Name,
+		Platform:  version.Platform(),
+		Version:   version.Version,
+		Format:    fleet.Format,
+		Endpoints: m.address.endpoints(raftAddr),
 	}
 }
 

@@ -11,7 +11,6 @@ import (
 	"time"
 
 	"pace-node/internal/fleet"
-	"pace-node/internal/format/wire"
 	"pace-node/internal/planner"
 	"pace-node/internal/planner/downloads"
 )
@@ -113,7 +112,7 @@ func (w *world) do(command string, args []string) {
 		w.skip(args...)
 	case "pause", "unpause":
 		w.paused = command == "pause"
-		w.commit(fleet.Set(fleet.SettingProvisionPaused, fmt.Sprint(w.paused), "", w.now))
+		w.commit(fleet.Set{Name: fleet.SettingProvisionPaused, Value: fmt.Sprint(w.paused)})
 	case "join":
 		w.join(args[0], args[1:])
 	case "tick", "grant":
@@ -211,7 +210,7 @@ func (w *world) happenTo(h *host, command string) {
 			}
 			h.voter = command == "promote"
 			role := map[bool]fleet.Role{true: fleet.RoleVoter, false: fleet.RoleLearner}[h.voter]
-			w.commit(fleet.SetRole(h.id, role, "", w.now))
+			w.commit(fleet.SetRole{ID: h.id, Role: role})
 		}
 	case "drift":
 		h.drifted = h.good != nil
@@ -236,7 +235,7 @@ func (w *world) happenTo(h *host, command string) {
 		}
 	case "hold", "release":
 		h.held = command == "hold"
-		w.commit(fleet.SetHold(h.id, fleet.Hold{On: h.held}, "", w.now))
+		w.commit(fleet.SetHold{ID: h.id, Hold: fleet.Hold{On: h.held}})
 		if h.held && (h.attempt != 0 || h.rebootDue) { // The operator lets another machine take over.
 			w.excuse(h, nil)
 		}
@@ -245,7 +244,7 @@ func (w *world) happenTo(h *host, command string) {
 			if h.attempt != 0 || h.rebootDue {
 				w.suspect(h)
 			}
-			w.commit(fleet.Remove(h.id, "", w.now))
+			w.commit(fleet.Remove{Machines: []string{h.id}})
 			w.hosts = slices.DeleteFunc(w.hosts, func(other *host) bool { return other == h })
 		}
 	default:
@@ -277,7 +276,7 @@ func (w *world) recoverFleet() {
 		h.voter = h.id == w.leader
 	}
 
-	w.commit(fleet.Recover(w.leader, fmt.Sprint(w.now), "", w.now))
+	w.commit(fleet.Recover{ID: w.leader, RecoveryID: fmt.Sprint(w.now)})
 	w.paused = true
 }
 
@@ -285,9 +284,9 @@ func (w *world) recoverFleet() {
 const bystander = "x1"
 
 func (w *world) addBystander() {
-	w.commit(fleet.Command{Kind: fleet.KindApprove, ID: bystander, Key: sha256.Sum256([]byte(bystander))})
-	w.commit(fleet.Announce(bystander, wire.Announce{Name: bystander, Platform: "windows/amd64"}))
-	w.commit(fleet.ProvisionUpdate(bystander, fleet.Provision{Exempt: true}))
+	w.commit(fleet.Approve{Member: fleet.NewMember{ID: bystander, Key: sha256.Sum256([]byte(bystander))}})
+	w.commit(fleet.Announce{ID: bystander, Name: bystander, Platform: "windows/amd64"})
+	w.commit(fleet.SetProvision{ID: bystander, Provision: fleet.Provision{Exempt: true}})
 }
 
 // lose takes h's bundle away. The removals and requests that it has had are not repeated.
@@ -310,14 +309,16 @@ func (w *world) join(id string, labels []string) {
 		h.labels[key] = value
 	}
 
-	c := fleet.Command{Kind: fleet.KindApprove, ID: id, Key: sha256.Sum256([]byte(id)), Labels: h.labels}
+	member := fleet.NewMember{ID: id, Key: sha256.Sum256([]byte(id)), Labels: h.labels}
 	if w.leader == "" {
-		c.Kind, c.FleetID, w.leader = fleet.KindCreate, "fleet", id
+		w.leader = id
+		w.commit(fleet.Create{FleetID: "fleet", Voter: member})
+	} else {
+		w.commit(fleet.Approve{Member: member})
 	}
-	w.commit(c)
-	w.commit(fleet.Announce(id, wire.Announce{Name: id, Platform: "linux/amd64"}))
+	w.commit(fleet.Announce{ID: id, Name: id, Platform: "linux/amd64"})
 	if h.voter {
-		w.commit(fleet.SetRole(id, fleet.RoleVoter, "", w.now))
+		w.commit(fleet.SetRole{ID: id, Role: fleet.RoleVoter})
 	}
 	w.hosts = append(w.hosts, h)
 }
@@ -352,7 +353,7 @@ func (w *world) push(p *push, flaw string, options []string) {
 	}
 
 	w.notePassed(p)
-	w.commit(fleet.AddPush(release, "", w.now))
+	w.commit(fleet.AddPush{Push: release})
 	w.pushes = append(w.pushes, p)
 	w.flaws[p.change] = flaw
 	if !p.limited {
@@ -413,13 +414,11 @@ func (w *world) setSecret(name, to, flaw string, now bool) {
 	switch {
 	case to != "":
 		stored := fleet.Secret{Name: name, To: []string{to}, Serial: int64(w.serial), Digest: strings.Repeat("a", 64)}
-		command := fleet.SetSecret(stored, "", w.now)
-		command.Now = now
-		w.commit(command)
+		w.commit(fleet.SetSecret{Secret: stored, SkipReady: now})
 		w.secrets[name] = value
 		w.flaws[value.change] = flaw
 	case old != nil:
-		w.commit(fleet.RemoveSecret(name, "", w.now))
+		w.commit(fleet.RemoveSecret{Name: name})
 		delete(w.secrets, name)
 		w.flaws[removal] = flaw
 	default:
@@ -497,7 +496,7 @@ func (w *world) label(hosts []*host, key, value string) {
 		if value == "" {
 			edit = fleet.LabelEdit{Machines: chunk, Remove: []string{key}}
 		}
-		w.commit(fleet.Label(edit, nil, nil, "", w.now))
+		w.commit(fleet.Label{LabelEdit: edit})
 	}
 	for _, h := range hosts {
 		h.labels = with(h.labels, key, value)
@@ -534,9 +533,7 @@ func (w *world) apply(hosts []*host, now bool) {
 	c := change{name: w.state.View().NameOfChange(request)}
 	for _, h := range hosts {
 		w.askHelper(h)
-		command := fleet.Reapply(h.id, request)
-		command.Now = now
-		w.commit(command)
+		w.commit(fleet.Reapply{ID: h.id, Change: request, SkipReady: now})
 		h.request = c
 		h.noteLatest(c, now)
 	}
@@ -563,7 +560,7 @@ func (w *world) resume(names ...string) {
 		require(at >= 0, "(d) the resume that the status names is refused", name)
 
 		w.note("  resume %s", name)
-		w.commit(fleet.Resume(failures[at].Change, "", w.now))
+		w.commit(fleet.Resume{Change: failures[at].Change})
 		maps.DeleteFunc(w.victims, func(c change, _ []victim) bool { return c.name == name })
 	}
 }

@@ -196,7 +196,7 @@ func (w *world) askHelper(h *host) {
 	if w.leaderHasHelper() {
 		record := w.member(h).Provision
 		record.Asked, record.Due = true, 0
-		w.commit(fleet.ProvisionUpdate(h.id, record))
+		w.commit(fleet.SetProvision{ID: h.id, Provision: record})
 	}
 }
 
@@ -222,7 +222,7 @@ func (w *world) runHelper() (moves bool) {
 		before := w.state.View().Revision()
 		if record := w.answer(h, &m); !reflect.DeepEqual(record, old) {
 			w.note("    helper for %s: %s", h.id, queue.LastOutcome(record))
-			w.commit(fleet.ProvisionUpdate(h.id, record))
+			w.commit(fleet.SetProvision{ID: h.id, Provision: record})
 			h.helperTicks = 0
 		}
 		moves = moves || w.state.View().Revision() != before
@@ -247,13 +247,13 @@ func (w *world) answer(h *host, m *fleet.Member) fleet.Provision {
 		outcome, record.LastError = queue.Error, "cannot upgrade"
 	case wantsUpgrade:
 		if m.Deployment.Upgrade != upgradeOf(h.wish).Value && !h.held {
-			w.commit(fleet.Reapply(h.id, upgradeOf(h.wish)))
+			w.commit(fleet.SetUpgrade{ID: h.id, Version: upgradeOf(h.wish).Value})
 			w.setUpgrade(h, h.wish)
 			h.urgent = change{}
 		}
 	default:
 		if h.upgrade.name != "" {
-			w.commit(fleet.WithdrawUpgrade(h.id, w.now))
+			w.commit(fleet.SetUpgrade{ID: h.id})
 		}
 		w.setUpgrade(h, change{})
 		h.hasAnswer = true
@@ -351,7 +351,7 @@ func (w *world) hear(h *host) []fleet.Report {
 
 	h.silentFor, h.unheard = 0, false
 	if h.heldLocally != known.LocalHold.On {
-		w.commit(fleet.ReportHold(h.id, fleet.Hold{On: h.heldLocally}, w.now))
+		w.commit(fleet.SetLocalHold{ID: h.id, Hold: fleet.Hold{On: h.heldLocally}})
 	}
 
 	switch {

@@ -87,11 +87,11 @@ func TestStatusShowsTheStopThatAnInviteWouldMeet(t *testing.T) {
 			invite := fleet.Invite{
 				Hash: fleet.InviteHash(nil), Expires: w.now + 3600, Uses: 1, Labels: map[string]string{"role": c.role},
 			}
-			w.commit(fleet.CreateInvite(invite, "", w.now))
+			w.commit(fleet.CreateInvite{Invite: invite})
 			want(t, len(w.resumable()) > 0, c.stopped)
 
 			revoked := w.clone()
-			revoked.commit(fleet.RevokeInvite(invite.ID(), "", w.now))
+			revoked.commit(fleet.RevokeInvite{InviteID: invite.ID()})
 			want(t, len(revoked.resumable()), 0)
 
 			guarded(t, func() {

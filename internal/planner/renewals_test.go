@@ -45,7 +45,7 @@ func (w *world) renew(h *host) bool {
 	record.Certificate = fleet.Certificate{Expires: h.certificate, Renews: w.now + certificateDue}
 	record.LastSuccess = h.certificate
 	record.Renewal = true
-	w.commit(fleet.ProvisionUpdate(h.id, record))
+	w.commit(fleet.SetProvision{ID: h.id, Provision: record})
 	return true
 }
 

@@ -113,7 +113,7 @@ func TestRequestsThatArriveOneByOneShareACanary(t *testing.T) {
 	w := fleetOf(20, "")
 	w.play("sick all")
 	for _, h := range w.hosts[1:] {
-		w.commit(fleet.Reapply(h.id, fleet.Change{Kind: fleet.OfApply, Number: 1}))
+		w.commit(fleet.Reapply{ID: h.id, Change: fleet.Change{Kind: fleet.OfApply, Number: 1}})
 		w.tick(true)
 	}
 	want(t, w.failures(), 1)
@@ -127,7 +127,7 @@ func TestFailedApplyDoesNotStopTheNextCommand(t *testing.T) {
 func TestEachDistributionAndProcessorHasACanary(t *testing.T) {
 	w := fleetOf(39, "")
 	for id, system := range map[string][2]string{"m001": {"linux/arm64", ""}, "m002": {"linux/amd64", "fedora"}} {
-		w.commit(fleet.Command{Kind: fleet.KindAnnounce, ID: id, Platform: system[0], Distribution: system[1]})
+		w.commit(fleet.Announce{ID: id, Platform: system[0], Distribution: system[1]})
 	}
 	want(t, w.wavesOf(t, "push all ok; run")[:3], []int{1, 2, 2})
 }

@@ -244,7 +244,7 @@ func (w *world) skip(only ...string) string {
 		skips := plan.SkipsNamed(name, stage)
 		require(len(skips) > 0, "(i) the skip that the status names is refused", command)
 		for _, skip := range skips {
-			w.commit(fleet.AddSkip(skip, "", w.now))
+			w.commit(fleet.AddSkip{Skip: skip})
 		}
 		w.noteSkip(name, stage)
 		return command

@@ -243,15 +243,15 @@ func (w *world) note(format string, args ...any) {
 }
 
 // try commits a command, and returns why it was refused, or "".
-func (w *world) try(c fleet.Command) string {
-	result, err := w.state.Apply(c.Encode())
+func (w *world) try(c fleet.Payload) string {
+	result, err := w.state.Apply(fleet.Command{Payload: c, At: w.now}.Encode())
 	require(err == nil, "a command is unreadable", err)
 	return result.Err
 }
 
-func (w *world) commit(c fleet.Command) {
+func (w *world) commit(c fleet.Payload) {
 	refusal := w.try(c)
-	require(refusal == "", "a command is refused", c.Kind, refusal)
+	require(refusal == "", "a command is refused", c, refusal)
 }
 
 func (w *world) host(id string) *host {
@@ -347,7 +347,7 @@ func (w *world) tick(prompt bool) (moves bool) {
 	downloads := w.stepDownloads()
 	moves = len(reports)+len(overdue) > 0 || downloads || w.plan.Facts().Settling
 	if len(w.plan.Grant) > 0 {
-		w.commit(fleet.Grant(w.plan.Grant, w.state.View().Revision()))
+		w.commit(fleet.Grant{Attempts: w.plan.Grant, PlanRevision: w.state.View().Revision()})
 		w.noteGoingAhead()
 	}
 
@@ -396,7 +396,7 @@ func (w *world) report(reports []fleet.Report) {
 			w.note("    %s: %s %s%s", r.ID, attemptStates[r.State], r.Error, r.Unhealthy)
 			w.host(r.ID).noteReport(r)
 		}
-		w.commit(fleet.Reported(chunk, w.now))
+		w.commit(fleet.RecordReports{Reports: chunk})
 	}
 }
 

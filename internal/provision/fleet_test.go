@@ -61,7 +61,8 @@ func simulate(t *testing.T, o config.ProvisionConfig, test func(*testing.T, *tes
 			Failpoint: func(string) {}, Helper: NewCheckedHelper(must(helper.New(o))),
 		})
 		f.cfg.Metrics.SetSource(f.Measure)
-		f.apply(fleet.Create("fleet", 1, fleet.Member{ID: "leader", Key: keyOf("leader")}))
+		member := fleet.NewMember{ID: "leader", Key: keyOf("leader")}
+		f.apply(fleet.Command{Payload: fleet.Create{FleetID: "fleet", Created: 1, Voter: member}})
 		go f.Loop(t.Context())
 		f.elect()
 		test(t, f)
@@ -152,8 +153,8 @@ func (f *testFleet) join(id string) {
 	f.mu.Lock()
 	f.machines[id] = &machine{request: newCSR(id, x509.CertificateRequest{})}
 	f.mu.Unlock()
-	f.apply(fleet.Approve(id, keyOf(id), "", "", "", wire.Endpoints{}, 1, "", 1, false))
-	f.apply(fleet.Announce(id, wire.Announce{Format: 1}))
+	f.apply(fleet.Command{Payload: fleet.Approve{Member: fleet.NewMember{ID: id, Key: keyOf(id), Format: 1}}, At: 1})
+	f.apply(fleet.Command{Payload: fleet.Announce{ID: id, Format: 1}})
 }
 
 // fail replaces a machine's faults with one.

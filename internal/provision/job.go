@@ -272,7 +272,8 @@ func (j *activeJob) withdrawUpgrade() error {
 	if j.member.Deployment.Upgrade == "" {
 		return nil
 	}
-	if err := j.node.Propose(j.ctx, fleet.WithdrawUpgrade(j.member.ID, time.Now().Unix())); err != nil {
+	withdrawal := fleet.SetUpgrade{ID: j.member.ID}
+	if err := j.node.Propose(j.ctx, fleet.Command{Payload: withdrawal, At: time.Now().Unix()}); err != nil {
 		return fmt.Errorf("cannot withdraw its upgrade: %v", err) // Not wrapped; see upgrade.
 	}
 	return nil

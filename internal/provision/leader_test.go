@@ -175,12 +175,12 @@ func TestPause(t *testing.T) {
 		f.announce("busy")
 		f.announce("queued")
 		commit := func(c fleet.Command) { equal(t, f.cfg.Node.Propose(t.Context(), c), nil) }
-		commit(fleet.Set(fleet.SettingProvisionPaused, "true", "", 1))
+		commit(fleet.Command{Payload: fleet.Set{Name: fleet.SettingProvisionPaused, Value: "true"}, At: 1})
 		f.announce("late")
 		f.fail("busy", "", nil)
 		time.Sleep(time.Hour)
 		f.metrics("paused 1", "discover_cycles_total 1", `refused_total{reason="paused"} 1`, "provisioned_total 0")
-		commit(fleet.Set(fleet.SettingProvisionPaused, "false", "", 1))
+		commit(fleet.Command{Payload: fleet.Set{Name: fleet.SettingProvisionPaused, Value: "false"}, At: 1})
 		f.metrics("paused 0", "provisioned_total 3")
 	})
 }
@@ -209,8 +209,8 @@ func TestRemovedMachineIsNotConfigured(t *testing.T) {
 			f.fail("running", "inventory", errHang)
 			f.announce(id)
 		}
-		f.apply(fleet.Remove("running", "", 1))
-		f.apply(fleet.Remove("waiting", "", 1))
+		f.apply(fleet.Command{Payload: fleet.Remove{Machines: []string{"running"}}, At: 1})
+		f.apply(fleet.Command{Payload: fleet.Remove{Machines: []string{"waiting"}}, At: 1})
 		f.metrics("waiting_nodes 0")
 		time.Sleep(time.Hour)
 		f.metrics(`rpc_seconds_count{rpc="inventory"} 1`)

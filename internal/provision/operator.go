@@ -63,7 +63,7 @@ func (s *Service) leaderFor(ctx context.Context, id string) (*leader, fleet.Memb
 // audit writes an action that has already happened to the fleet's audit log.
 // It ignores the cancellation of ctx, so that the sender cannot hide the action by closing its request.
 func (s *Service) audit(ctx context.Context, from api.Sender, what, id string) {
-	entry := fleet.AuditMany(fleet.Action{What: what, Machines: []string{id}, By: from.Key.String()}, time.Now().Unix())
+	entry := fleet.NewCommand(fleet.AuditMany{What: what, Machines: []string{id}}, from.Key.String(), time.Now().Unix())
 	if err := s.node.Propose(context.WithoutCancel(ctx), entry); err != nil {
 		s.cfg.Logger.Warn("Cannot record an action. It will be missing from pacectl log", "error", err.Error())
 	}

@@ -158,7 +158,7 @@ func (l *leader) commit(id string) error {
 		return l.node.NotLeader()
 	}
 	defer unlock()
-	return l.node.Propose(l.termCtx, fleet.ProvisionUpdate(id, l.record(id)))
+	return l.node.Propose(l.termCtx, fleet.Command{Payload: fleet.SetProvision{ID: id, Provision: l.record(id)}})
 }
 
 func (l *leader) record(id string) fleet.Provision {

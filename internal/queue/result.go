@@ -171,8 +171,7 @@ func (m *machine) recordAttempt(now time.Time, result Result) {
 	}
 	record.Outcomes = append(slices.Clip(record.Outcomes), outcome)
 
-	// fleet.ProvisionUpdate cuts the texts and the history to the state's limits. Keep what it would commit.
-	m.record = *fleet.ProvisionUpdate(m.id, record).Provision
+	m.record = record.Shortened() // Keep only what a commit would store.
 }
 
 func (r Result) errorKind() string {

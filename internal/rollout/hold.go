@@ -25,7 +25,8 @@ func (s *Service) Hold(ctx context.Context, from api.Sender, request api.HoldReq
 	}
 	// The leader must notice a time limit, to end the hold. Before the first push, a commit alone does not wake it.
 	defer s.wakeLeader.Send()
-	return s.change(ctx, text, fleet.SetHold(request.ID, hold, from.Key.String(), time.Now().Unix()))
+	command := fleet.NewCommand(fleet.SetHold{ID: request.ID, Hold: hold}, from.Key.String(), time.Now().Unix())
+	return s.change(ctx, text, command.WithLogin(hold.Login))
 }
 
 // Release ends a Hold. The answer says if the machine still takes no bundle for another reason.
@@ -42,9 +43,9 @@ func (s *Service) Release(ctx context.Context, from api.Sender, request api.Hold
 	if known && !m.Deployment.Hold.On {
 		return s.change(ctx, "The fleet does not hold "+name+"."+obstacle) // Without a command, this commits nothing.
 	}
-	// A Hold that is not On releases the machine. Login names the operator for the audit log.
-	release := fleet.SetHold(request.ID, fleet.Hold{Login: request.Login}, from.Key.String(), time.Now().Unix())
-	return s.change(ctx, name+" is released."+obstacle, release)
+	// SetHold without a hold releases the machine.
+	release := fleet.NewCommand(fleet.SetHold{ID: request.ID}, from.Key.String(), time.Now().Unix())
+	return s.change(ctx, name+" is released."+obstacle, release.WithLogin(request.Login))
 }
 
 // updateHolds ends the holds whose time is up, and records the local holds that machines have reported.
@@ -58,7 +59,7 @@ func (l *leader) updateHolds(ctx context.Context) (willEnd bool, err error) {
 	for m := range l.node.View().ReadMembers() {
 		hold := m.Deployment.Hold
 		if hold.At(now) != hold { // At returns an empty hold once the time is up.
-			commands = append(commands, fleet.ExpireHold(m.ID, now))
+			commands = append(commands, fleet.Command{Payload: fleet.SetHold{ID: m.ID}, At: now})
 		}
 		willEnd = willEnd || hold.Until != 0
 
@@ -70,7 +71,8 @@ func (l *leader) updateHolds(ctx context.Context) (willEnd bool, err error) {
 			local = c.hold
 		}
 		if local != recorded {
-			commands = append(commands, fleet.ReportHold(m.ID, local, now))
+			command := fleet.Command{Payload: fleet.SetLocalHold{ID: m.ID, Hold: local}, At: now}
+			commands = append(commands, command.WithLogin(local.Login))
 		}
 	}
 	l.mu.Unlock()

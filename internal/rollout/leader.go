@@ -217,9 +217,8 @@ func (l *leader) grant(ctx context.Context, planned *planner.Plan) error {
 	if len(attempts) == 0 {
 		return nil
 	}
-	command := fleet.Grant(attempts, v.Revision())
-	command.At = time.Now().Unix()
-	if err := l.node.Propose(ctx, command); err != nil {
+	grant := fleet.Grant{Attempts: attempts, PlanRevision: v.Revision()}
+	if err := l.node.Propose(ctx, fleet.Command{Payload: grant, At: time.Now().Unix()}); err != nil {
 		return err
 	}
 
@@ -267,7 +266,8 @@ func (l *leader) commitReports(ctx context.Context) error {
 
 	for rest := reports; len(rest) > 0; {
 		count := fleet.FitInCommand(rest)
-		if err := l.node.Propose(ctx, fleet.Reported(rest[:count], time.Now().Unix())); err != nil {
+		batch := fleet.RecordReports{Reports: rest[:count]}
+		if err := l.node.Propose(ctx, fleet.Command{Payload: batch, At: time.Now().Unix()}); err != nil {
 			return err
 		}
 		rest = rest[count:]

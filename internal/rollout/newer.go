@@ -325,7 +325,7 @@ func (l *leader) markSupersededSecrets(ctx context.Context) error {
 		if isWithheld || len(holders[newerItem{api.NewerSecret, secret.Name}]) == 0 {
 			continue
 		}
-		if err := l.node.Propose(ctx, fleet.Supersede(secret.Name)); err != nil {
+		if err := l.node.Propose(ctx, fleet.Command{Payload: fleet.SupersedeSecret{Name: secret.Name}}); err != nil {
 			return err
 		}
 	}
@@ -364,7 +364,8 @@ func (l *leader) takeLeftoverSecrets(ctx context.Context) error {
 
 	for name, ids := range holders {
 		for chunk := range slices.Chunk(ids, fleet.MaxTaken) {
-			if err := l.node.Propose(ctx, fleet.TakeSecret(name, chunk)); err != nil {
+			take := fleet.TakeSecret{Name: name, Machines: chunk}
+			if err := l.node.Propose(ctx, fleet.Command{Payload: take}); err != nil {
 				return err
 			}
 		}
@@ -387,7 +388,8 @@ func (l *leader) saveLostRemovals(ctx context.Context) error {
 		if alreadySaved := lostRemovals(list, &m, nil); len(lost) == len(alreadySaved) {
 			continue
 		}
-		if err := l.node.Propose(ctx, fleet.SetLostRemovals(m.ID, lost)); err != nil {
+		removals := fleet.SetLostRemovals{ID: m.ID, Fingerprints: lost}
+		if err := l.node.Propose(ctx, fleet.Command{Payload: removals}); err != nil {
 			return err
 		}
 	}

@@ -24,7 +24,8 @@ func (s *Service) Pause(ctx context.Context, from api.Sender, request api.PauseR
 		return api.Done{}, api.Refuse("the rollout is already paused", progressHint)
 	}
 
-	pause := fleet.Set(fleet.SettingProvisionPaused, "true", from.Key.String(), time.Now().Unix())
+	set := fleet.Set{Name: fleet.SettingProvisionPaused, Value: "true"}
+	pause := fleet.NewCommand(set, from.Key.String(), time.Now().Unix())
 	pause = pause.WithLogin(request.Login)
 	return s.change(ctx, "The rollout is paused. Running steps will finish.", pause)
 }
@@ -51,7 +52,8 @@ func (s *Service) Resume(ctx context.Context, from api.Sender, request api.Resum
 			text = "The pause has ended, but failures still stop " + allStopped + ". " + progressHint
 		}
 		text += s.recoveryWarning(v)
-		return s.change(ctx, text, fleet.Set(fleet.SettingProvisionPaused, "false", by, now).WithLogin(request.Login))
+		set := fleet.Set{Name: fleet.SettingProvisionPaused, Value: "false"}
+		return s.change(ctx, text, fleet.NewCommand(set, by, now).WithLogin(request.Login))
 	}
 
 	names := append([]string{request.Change}, request.With...)
@@ -81,7 +83,7 @@ func (s *Service) Resume(ctx context.Context, from api.Sender, request api.Resum
 		text = strings.Join(resumed, ", ") + " continue despite their failures."
 	}
 	commands := slicesx.Map(changes, func(c fleet.Change) fleet.Command {
-		return fleet.Resume(c, by, now).WithLogin(request.Login)
+		return fleet.NewCommand(fleet.Resume{Change: c}, by, now).WithLogin(request.Login)
 	})
 	return s.change(ctx, text+" The machines that failed try again.", commands...)
 }
@@ -100,7 +102,8 @@ func (s *Service) skip(ctx context.Context, from api.Sender, request api.ResumeR
 	}
 
 	commands := slicesx.Map(skips, func(skip fleet.Skip) fleet.Command {
-		return fleet.AddSkip(skip, from.Key.String(), time.Now().Unix()).WithLogin(request.Login)
+		add := fleet.AddSkip{Skip: skip}
+		return fleet.NewCommand(add, from.Key.String(), time.Now().Unix()).WithLogin(request.Login)
 	})
 	text := fmt.Sprintf("%s no longer waits for the stage %s. Other changes still do. %s",
 		v.NameOfChange(skips[0].Change), request.Skip, progressHint)
@@ -153,13 +156,11 @@ func (s *Service) Reapply(ctx context.Context, m fleet.Member, request api.Apply
 	if change.Name != "" && !display.Pasteable(change.Name) {
 		return api.Refuse("the command's name is invalid", "Check that pacectl and the node have the same version.")
 	}
-	command := fleet.Reapply(m.ID, change)
-	command.Now = request.Now
-	return s.request(ctx, m, command)
+	return s.request(ctx, m, fleet.Reapply{ID: m.ID, Change: change, SkipReady: request.Now})
 }
 
 // request commits a command that makes m apply its bundle again. It refuses if m would get no attempt.
-func (s *Service) request(ctx context.Context, m fleet.Member, command fleet.Command) error {
+func (s *Service) request(ctx context.Context, m fleet.Member, payload fleet.Payload) error {
 	v := s.node.View()
 	name := s.name(m.ID)
 
@@ -177,8 +178,7 @@ func (s *Service) request(ctx context.Context, m fleet.Member, command fleet.Com
 	}
 
 	s.ForgetProblem(m.ID)
-	command.At = time.Now().Unix()
-	return s.node.Propose(ctx, command)
+	return s.node.Propose(ctx, fleet.Command{Payload: payload, At: time.Now().Unix()})
 }
 
 // Upgrade has a machine apply its bundle with $PACE_UPGRADE set, so that the bundle installs this version of pace-node.
@@ -194,7 +194,7 @@ func (s *Service) Upgrade(ctx context.Context, id, version string) (requested bo
 	case deployment.Unable != "": // The machine accepts no bundle, and Unable says why.
 		return false, errors.New(deployment.Unable)
 	case deployment.Upgrade != version: // This version was not requested yet.
-		return true, s.request(ctx, m, fleet.Reapply(m.ID, upgrade))
+		return true, s.request(ctx, m, fleet.SetUpgrade{ID: m.ID, Version: version})
 	case deployment.Lacks(fleet.OfUpgrade) && !upgradeFailed: // The earlier request is still on its way.
 		return false, nil
 	}

@@ -177,7 +177,7 @@ func (s *Service) advance(
 			return none, err
 		}
 	}
-	if err := s.node.Propose(ctx, fleet.AddPush(push, from.Key.String(), time.Now().Unix())); err != nil {
+	if err := s.node.Propose(ctx, pushCommand(push, from)); err != nil {
 		return none, err
 	}
 	// The push may fix a problem of the selected machines, so end their backoff.
@@ -271,7 +271,7 @@ func (s *Service) checkAllowed(ctx context.Context, push fleet.Push, from api.Se
 	if err := s.cfg.Signers.CheckSelector(push.Signer, push.Only); err != nil {
 		return err
 	}
-	command := fleet.AddPush(push, from.Key.String(), time.Now().Unix())
+	command := pushCommand(push, from)
 	if trial := s.node.View().Try(command); trial.Err != "" { // This applies the command to a copy of the state.
 		return api.Refuse(trial.Err, trial.Hint)
 	}
@@ -343,4 +343,8 @@ func (s *Service) readHeader(content io.Reader) (signed.Header, error) {
 func (s *Service) followsEarlierPush(serial int64) bool {
 	earlier := s.node.View().Rollout().PushWithSerial(serial - 1)
 	return earlier != nil && !earlier.Limited
+}
+
+func pushCommand(push fleet.Push, from api.Sender) fleet.Command {
+	return fleet.NewCommand(fleet.AddPush{Push: push}, from.Key.String(), time.Now().Unix()).SignedBy(push.Signer)
 }

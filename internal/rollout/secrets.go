@@ -28,8 +28,8 @@ func (s *Service) SetSecret(ctx context.Context, from api.Sender, r api.SecretRe
 		return api.Done{}, err
 	}
 
-	command := fleet.SetSecret(secret, from.Key.String(), time.Now().Unix())
-	command.Now = r.Now // With --now, the machines skip the bundle's ready script.
+	set := fleet.SetSecret{Secret: secret, SkipReady: r.Now}
+	command := fleet.NewCommand(set, from.Key.String(), time.Now().Unix()).SignedBy(secret.Signer)
 	// Try is a dry run. It finds a refusal before any voter has stored the value.
 	if trial := s.node.View().Try(command); trial.Err != "" {
 		return api.Done{}, api.Refuse(trial.Err, trial.Hint)
@@ -88,7 +88,7 @@ func (s *Service) inspectSecret(r api.SecretRequest) (fleet.Secret, error) {
 
 // RemoveSecret has the voters and the machines delete a secret.
 func (s *Service) RemoveSecret(ctx context.Context, from api.Sender, r api.SecretRef) (api.Done, error) {
-	command := fleet.RemoveSecret(r.Name, from.Key.String(), time.Now().Unix())
+	command := fleet.NewCommand(fleet.RemoveSecret{Name: r.Name}, from.Key.String(), time.Now().Unix())
 	if trial := s.node.View().Try(command); trial.Err != "" {
 		return api.Done{}, api.Refuse(trial.Err, trial.Hint)
 	}

@@ -38,8 +38,8 @@ func (l *leader) logStops(ctx context.Context, v *fleet.View, changes []planner.
 			continue
 		}
 		detail := strings.Join(verdict.ResumeAll(), ", ") + ": " + verdict.Why
-		action := fleet.Action{What: "stop", Group: group, Detail: detail, Machines: []string{failure.ID}}
-		entry := fleet.AuditMany(action, time.Now().Unix())
+		action := fleet.AuditMany{What: "stop", Group: group, Detail: detail, Machines: []string{failure.ID}}
+		entry := fleet.Command{Payload: action, At: time.Now().Unix()}
 		if err := l.node.Propose(ctx, entry); err != nil {
 			return err
 		}

@@ -217,12 +217,11 @@ func (s *Service) record(ctx context.Context, from api.Sender, run signedRun, re
 	}
 
 	group := run.Digest(run.signer) // All requests of one run have the same group, so they share one entry.
-	action := fleet.Action{What: "run", Group: group, Detail: text, Machines: machines, By: from.Key.String()}
-	entry := fleet.AuditMany(action, time.Now().Unix()).SignedBy(run.signer)
-	if len(machines) == 0 || s.node.View().Audited(entry) {
+	action := fleet.AuditMany{What: "run", Group: group, Detail: text, Machines: machines}
+	if len(machines) == 0 || s.node.View().Audited(action) {
 		return nil
 	}
-	return s.node.Propose(ctx, entry)
+	return s.node.Propose(ctx, fleet.NewCommand(action, from.Key.String(), time.Now().Unix()).SignedBy(run.signer))
 }
 
 // describe returns the whole command as one line. Control characters are escaped.

@@ -418,7 +418,8 @@ func (s *Service) AddSigners(ctx context.Context, from api.Sender, request api.S
 
 	changes := list.Changes(chain[:after].Latest())
 	detail := fmt.Sprintf("version %d: %s", list.Number, strings.Join(changes, ", "))
-	add := fleet.AppendSignerList(request.Signed, after, replace, detail, from.Key.String(), time.Now().Unix())
+	appendList := fleet.AppendSignerList{Signed: request.Signed, Keep: after, Replace: replace, Detail: detail}
+	add := fleet.NewCommand(appendList, from.Key.String(), time.Now().Unix())
 	add = add.SignedBy(list.Signer)
 	return api.None{}, s.node.Propose(ctx, add)
 }

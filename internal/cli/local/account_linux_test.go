@@ -81,7 +81,8 @@ func TestRootUsesStateAsServiceAccount(t *testing.T) {
 		must(t, err)
 		restored, err := fleet.Restore(state.State)
 		must(t, err)
-		_, err = restored.Apply(fleet.TakeOver(restored.View().Voters()[0].ID, key.Public(), 1, 1).Encode())
+		takeOver := fleet.TakeOver{OldID: restored.View().Voters()[0].ID, NewKey: key.Public(), SavedAt: 1}
+		_, err = restored.Apply(fleet.Command{Payload: takeOver, At: 1}.Encode())
 		must(t, err)
 
 		running := api.BackupState{State: restored.View().Snapshot()}

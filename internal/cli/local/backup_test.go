@@ -42,9 +42,10 @@ func founded(t *testing.T) (m *Machine, f api.BackupState) {
 		t.Fatal(err)
 	}
 	state := fleet.New()
-	founder := fleet.Member{ID: r.NodeID, Key: key.Public(), Name: "alder", Role: fleet.RoleVoter, Format: 1,
+	founder := fleet.NewMember{ID: r.NodeID, Key: key.Public(), Name: "alder", Format: 1,
 		Endpoints: wire.Endpoints{Fleet: "10.0.0.1:6674"}}
-	if res, err := state.Apply(fleet.Create(r.FleetID, r.Created, founder).Encode()); err != nil || res.Err != "" {
+	create := fleet.Create{FleetID: r.FleetID, Created: r.Created, Voter: founder}
+	if res, err := state.Apply(fleet.Command{Payload: create}.Encode()); err != nil || res.Err != "" {
 		t.Fatal(err, res.Err)
 	}
 	v := state.View()

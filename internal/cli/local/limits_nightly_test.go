@@ -20,19 +20,19 @@ func TestOldAndFullFleetIsRestored(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	commit := func(c fleet.Command) {
-		if result, err := state.Apply(c.Encode()); err != nil || result.Err != "" {
-			t.Fatal(c.Kind, err, result.Err)
+	commit := func(c fleet.Payload) {
+		if result, err := state.Apply(fleet.Command{Payload: c, At: 1}.Encode()); err != nil || result.Err != "" {
+			t.Fatal(c, err, result.Err)
 		}
 	}
 
 	var ids []string
 	for n := 0; !state.View().IsFull(); n++ {
 		id := fmt.Sprint("m", n)
-		commit(fleet.Command{Kind: fleet.KindApprove, ID: id, Key: sha256.Sum256([]byte(id))})
+		commit(fleet.Approve{Member: fleet.NewMember{ID: id, Key: sha256.Sum256([]byte(id))}})
 		ids = append(ids, id)
 		if n < removals && len(ids) == fleet.MaxRemoved {
-			commit(state.View().RemoveLearners(ids, "", 1))
+			commit(state.View().Removal(ids...))
 			ids = nil
 		}
 	}

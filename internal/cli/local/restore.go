@@ -195,7 +195,8 @@ func NewRestoration(backup *statedir.Backup, start statedir.FirstStart) (*Restor
 	start.Entropy(seed[:])
 	key := identity.NewPrivateKey(seed)
 	// TakeOver gives the old voter's place to the new key, and revokes the old key. backup.At is the backup's time.
-	result, err := state.Apply(fleet.TakeOver(backup.Record.NodeID, key.Public(), backup.At, start.Now.Unix()).Encode())
+	takeOver := fleet.TakeOver{OldID: backup.Record.NodeID, NewKey: key.Public(), SavedAt: backup.At}
+	result, err := state.Apply(fleet.NewCommand(takeOver, key.Public().String(), start.Now.Unix()).Encode())
 	if err != nil {
 		return nil, err
 	}

@@ -47,7 +47,7 @@ const (
 // Bootstrap describes a new fleet of one.
 type Bootstrap struct {
 	Created uint64 // Unix seconds
-	Member  fleet.Member
+	Voter   fleet.NewMember
 }
 
 // Config holds the arguments of Open.
@@ -247,11 +247,14 @@ func (c *Consensus) leadAlone(ctx context.Context) error {
 		return damaged(c.cfg.path(logFile), errors.New("it contains no fleet"))
 	case empty:
 		const foundingFailpoint = "found" // as in "to found a fleet"
-		return c.applyFirst(ctx, foundingFailpoint, fleet.Create(c.cfg.FleetID, bootstrap.Created, bootstrap.Member))
+		create := fleet.Create{FleetID: c.cfg.FleetID, Created: bootstrap.Created, Voter: bootstrap.Voter}
+		command := fleet.NewCommand(create, create.Voter.Key.String(), time.Now().Unix())
+		return c.applyFirst(ctx, foundingFailpoint, command)
 	case view.Epoch()+1 < c.cfg.Epoch: // A recovery raises the epoch by exactly one.
 		return fmt.Errorf("cannot recover from epoch %d to epoch %d", view.Epoch(), c.cfg.Epoch)
 	case view.Epoch() < c.cfg.Epoch:
-		command := fleet.Recover(c.cfg.NodeID, c.cfg.RecoveryID, c.cfg.RecoveredBy, time.Now().Unix())
+		recovery := fleet.Recover{ID: c.cfg.NodeID, RecoveryID: c.cfg.RecoveryID}
+		command := fleet.NewCommand(recovery, c.cfg.RecoveredBy, time.Now().Unix())
 		return c.applyFirst(ctx, "recover.entry", command)
 	}
 	return nil

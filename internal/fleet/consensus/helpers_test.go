@@ -14,8 +14,8 @@ import (
 )
 
 var (
-	founder = fleet.Member{ID: "n-a", Key: identity.NewPrivateKey([32]byte{1}).Public(), Format: fleet.Format}
-	change  = fleet.Audit("test", "x", "", "", 0)
+	founder = fleet.NewMember{ID: "n-a", Key: identity.NewPrivateKey([32]byte{1}).Public(), Format: fleet.Format}
+	change  = fleet.Command{Payload: fleet.Audit{What: "test", Subject: "x"}}
 )
 
 // network connects voters in memory.
@@ -94,7 +94,7 @@ func (q *testFleet) path(id, name string) string { return filepath.Join(q.dir, i
 func (q *testFleet) tryStart(id string, options ...func(*Config)) error {
 	cfg := Config{Dir: q.path(id, ""), NodeID: id, FleetID: "office", Layer: q.network.listen(id), NoSync: true}
 	if id == founder.ID {
-		cfg.Bootstrap = &Bootstrap{Created: 1, Member: founder}
+		cfg.Bootstrap = &Bootstrap{Created: 1, Voter: founder}
 	}
 	for _, option := range options {
 		option(&cfg)

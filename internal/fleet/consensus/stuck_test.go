@@ -190,7 +190,8 @@ func TestVoterGetsASnapshotOverAThinLink(t *testing.T) {
 	simulate(t, func(q *testFleet) {
 		a := q.start("n-a")
 		for range trailingLogs + 40 {
-			_, err := a.Apply(q.Context(), fleet.Audit("test", "x", strings.Repeat("x", 250), "", 0))
+			audit := fleet.Audit{What: "test", Subject: "x", Detail: strings.Repeat("x", 250)}
+			_, err := a.Apply(q.Context(), fleet.Command{Payload: audit})
 			q.must(err)
 		}
 		q.must(a.raft.Snapshot().Error())

@@ -115,7 +115,7 @@ func TestHostileSnapshotsAreRefused(t *testing.T) {
 	}
 	withThief(t, func(h thief) {
 		other := fleet.New()
-		found := fleet.Create("other", 1, founder)
+		found := fleet.Command{Payload: fleet.Create{FleetID: "other", Created: 1, Voter: founder}}
 		_, err := other.Apply(found.Encode())
 		h.q.must(err)
 		huge := &io.LimitedReader{R: rand.NewChaCha8([32]byte{}), N: 600 << 20}

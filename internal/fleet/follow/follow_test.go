@@ -50,8 +50,8 @@ func TestHiddenCommitsSharePushes(t *testing.T) {
 	})
 }
 
-func announce(id, name string) fleet.Command {
-	return fleet.Announce(id, wire.Announce{Name: name, Format: 1})
+func announce(id, name string) fleet.Payload {
+	return fleet.Announce{ID: id, Name: name, Format: 1}
 }
 
 func TestJoinsInABurstSharePushes(t *testing.T) {
@@ -108,11 +108,12 @@ func TestSnapshotOfSeveralChunks(t *testing.T) {
 	simulate(t, 1, func(q *testFleet, l *Learner) {
 		q.stop()
 		for i := range 1100 {
-			command := approve(fmt.Sprint(i))
-			command.Labels = map[string]string{"room": strings.Repeat("x", 500)}
-			command.Name = strings.Repeat("x", fleet.MaxName)
-			command.Endpoints.Fleet = strings.Repeat("x", 250) + ":1"
-			q.apply(command)
+			id := fmt.Sprint(i)
+			q.apply(fleet.Approve{Member: fleet.NewMember{
+				ID: id, Key: key(id), Name: strings.Repeat("x", fleet.MaxName),
+				Labels:    map[string]string{"room": strings.Repeat("x", 500)},
+				Endpoints: wire.Endpoints{Fleet: strings.Repeat("x", 250) + ":1"},
+			}})
 		}
 		q.wantCurrent(q.start("0"), 0, 1)
 		q.wantCurrent(q.start("self"), 0, 0) // The same in batches of commands.
@@ -144,7 +145,7 @@ func TestCatchUpAfterAnAbsence(t *testing.T) {
 	for missed, snapshots := range map[int]uint64{0: 0, 3: 0, backlogEntries + 1: 1} {
 		simulate(t, 1, func(q *testFleet, l *Learner) {
 			q.stop()
-			q.apply(slices.Repeat([]fleet.Command{provision("v0")}, missed)...)
+			q.apply(slices.Repeat([]fleet.Payload{provision("v0")}, missed)...)
 			q.wantCurrent(q.start("self"), 0, snapshots)
 		})
 	}
@@ -184,7 +185,9 @@ func TestLearnerSwitchesVoters(t *testing.T) {
 		"closed":     func(q *testFleet) { q.v0.Close() },
 		"silent":     func(q *testFleet) { q.v0.mute.Store(true) },
 		"leaderless": func(q *testFleet) { q.v0.leaderless.Store(true) },
-		"demoted":    func(q *testFleet) { q.apply(fleet.SetRole("v0", fleet.RoleLearner, "", 1)) },
+		"demoted": func(q *testFleet) {
+			q.apply(fleet.SetRole{ID: "v0", Role: fleet.RoleLearner})
+		},
 	} {
 		simulate(t, 3, func(q *testFleet, l *Learner) {
 			q.voters["v1"].down.Store(true)
@@ -248,8 +251,8 @@ func TestNewLeaderIsAnUpdate(t *testing.T) {
 }
 
 func TestRemoval(t *testing.T) {
-	for revoked, command := range map[bool]fleet.Command{
-		true: fleet.Remove("self", "", 1), false: fleet.Leave("self", "", 1),
+	for revoked, command := range map[bool]fleet.Payload{
+		true: fleet.Remove{Machines: []string{"self"}}, false: fleet.Leave{ID: "self"},
 	} {
 		simulate(t, 1, func(q *testFleet, _ *Learner) {
 			q.apply(command)
@@ -275,7 +278,7 @@ func TestRemovedLearnerGetsNoLaterCommit(t *testing.T) {
 	var got []byte
 	q.must(f.Loop(t.Context(), func(pushes ...[]byte) error {
 		if got == nil {
-			q.apply(approve("earlier"), fleet.Remove("self", "", 1), approve("later"))
+			q.apply(approve("earlier"), fleet.Remove{Machines: []string{"self"}}, approve("later"))
 		}
 		got = append(got, slices.Concat(pushes...)...)
 		return nil
@@ -290,7 +293,7 @@ func TestRemovedLearnerGetsNoLaterCommit(t *testing.T) {
 
 func TestRecoveryIsNotFollowed(t *testing.T) {
 	simulate(t, 1, func(q *testFleet, l *Learner) {
-		q.apply(fleet.Recover("v0", "r", "", 1))
+		q.apply(fleet.Recover{ID: "v0", RecoveryID: "r"})
 		if time.Sleep(time.Minute); l.Epoch() != 0 || l.Status().Following != "" {
 			q.Errorf("epoch %d, %+v", l.Epoch(), l.Status())
 		}
@@ -305,22 +308,24 @@ func commandPush(previous uint64, command []byte) []byte {
 func hostilePushes() [][]byte {
 	snapshot := func(id string, skip uint64) []byte {
 		state := fleet.New()
-		_, _ = state.Apply(fleet.Create(id, 1, fleet.Member{ID: "v0", Key: key("v0")}).Encode())
+		member := fleet.NewMember{ID: "v0", Key: key("v0")}
+		_, _ = state.Apply(encode(fleet.Create{FleetID: id, Created: 1, Voter: member}))
 		_, _ = state.Skip(skip, nil)
 		return newSnapshot(state.View(), "").pushes()[0]
 	}
-	records := func(edit func([]byte) []byte, c fleet.Command) []byte {
+	records := func(edit func([]byte) []byte, c fleet.Payload) []byte {
 		state := fleet.New()
-		_, _ = state.Apply(fleet.Create("office", 1, fleet.Member{ID: "x", Key: key("x")}).Encode())
-		_, _ = state.Apply(fleet.Set(fleet.SettingPerSource, "7", "", 1).Encode())
+		member := fleet.NewMember{ID: "x", Key: key("x")}
+		_, _ = state.Apply(encode(fleet.Create{FleetID: "office", Created: 1, Voter: member}))
+		_, _ = state.Apply(encode(fleet.Set{Name: fleet.SettingPerSource, Value: "7"}))
 		previous := state.View()
-		_, _ = state.Apply(c.Encode())
-		_, record := state.View().LearnerRecord(previous, c.Encode())
+		_, _ = state.Apply(encode(c))
+		_, record := state.View().LearnerRecord(previous, encode(c))
 		return (&wire.CommandPush{Prev: 2, Revision: 3, Records: edit(record)}).Append(nil)
 	}
-	withKey := func(id, owner string) fleet.Command {
+	withKey := func(id, owner string) fleet.Payload {
 		c := approve(id)
-		c.Key = key(owner)
+		c.Member.Key = key(owner)
 		return c
 	}
 	return [][]byte{
@@ -334,8 +339,8 @@ func hostilePushes() [][]byte {
 		snapshot("office", 0),
 		snapshot("other", 9),
 		commandPush(2, []byte("junk")),
-		commandPush(2, fleet.Recover("v0", "r", "", 1).Encode()),
-		commandPush(3, approve("gap").Encode()),
+		commandPush(2, encode(fleet.Recover{ID: "v0", RecoveryID: "r"})),
+		commandPush(3, encode(approve("gap"))),
 		(&wire.CommandPush{Prev: 2, Revision: 1}).Append(nil),
 		(&wire.SnapshotChunk{Count: 1, Bytes: []byte("junk")}).Append(nil),
 		(&wire.Heartbeat{FleetID: "other", LeaderID: "x"}).Append(nil),
@@ -394,7 +399,7 @@ func TestNewerFormatFreezesTheState(t *testing.T) {
 
 func TestWhenTheCacheIsSaved(t *testing.T) {
 	simulate(t, 2, func(q *testFleet, l *Learner) {
-		check := func(command fleet.Command, wait time.Duration, want bool) {
+		check := func(command fleet.Payload, wait time.Duration, want bool) {
 			q.Helper()
 			q.apply(command)
 			q.wantCurrent(l, wait, 1)
@@ -404,13 +409,13 @@ func TestWhenTheCacheIsSaved(t *testing.T) {
 		}
 		check(approve("a"), HeartbeatEvery, false)
 		check(approve("b"), saveEvery, true)
-		check(fleet.Remove("a", "", 1), 0, true)
-		check(fleet.SetRole("v1", fleet.RoleLearner, "", 1), 0, true)
+		check(fleet.Remove{Machines: []string{"a"}}, 0, true)
+		check(fleet.SetRole{ID: "v1", Role: fleet.RoleLearner}, 0, true)
 		check(provision("self"), time.Hour, false)
 
 		blocker := filepath.Join(l.cfg.Dir, snapshotFile+".new")
 		q.must(os.Mkdir(blocker, 0o700))
-		check(fleet.Remove("b", "", 1), 0, false)
+		check(fleet.Remove{Machines: []string{"b"}}, 0, false)
 		q.must(os.Remove(blocker))
 		check(provision("self"), 2*saveEvery, true)
 
@@ -445,7 +450,7 @@ func TestOpenRefuses(t *testing.T) {
 func TestCacheFromBeforeARecoveryIsIgnored(t *testing.T) {
 	simulate(t, 1, func(q *testFleet, l *Learner) {
 		q.stop()
-		q.apply(fleet.Recover("v0", "r", "", 1))
+		q.apply(fleet.Recover{ID: "v0", RecoveryID: "r"})
 		cfg := l.cfg
 		cfg.Roster, _ = json.Marshal(q.v0.state.View().Roster("self"))
 		q.configs["self"] = cfg

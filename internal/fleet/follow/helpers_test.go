@@ -23,12 +23,14 @@ func key(id string) identity.PublicKey {
 	return identity.NewPrivateKey(seed).Public()
 }
 
-func approve(id string) fleet.Command {
-	return fleet.Approve(id, key(id), "", "", "", wire.Endpoints{}, 1, "", 1, false)
+func encode(payload fleet.Payload) []byte { return fleet.Command{Payload: payload, At: 1}.Encode() }
+
+func approve(id string) fleet.Approve {
+	return fleet.Approve{Member: fleet.NewMember{ID: id, Key: key(id), Format: 1}}
 }
 
-func provision(id string) fleet.Command {
-	return fleet.ProvisionUpdate(id, fleet.Provision{LastError: "private"})
+func provision(id string) fleet.Payload {
+	return fleet.SetProvision{ID: id, Provision: fleet.Provision{LastError: "private"}}
 }
 
 // testVoter is a state with its Source.
@@ -41,14 +43,14 @@ type testVoter struct {
 	stream                 atomic.Pointer[testStream] // the latest
 }
 
-func (v *testVoter) apply(commands ...fleet.Command) {
+func (v *testVoter) apply(commands ...fleet.Payload) {
 	v.t.Helper()
 	for _, c := range commands {
-		result, err := v.state.Apply(c.Encode())
+		result, err := v.state.Apply(encode(c))
 		if err != nil || result.Err != "" {
 			v.t.Fatal(err, result.Err)
 		}
-		v.Publish(c.Encode(), v.state.View(), result)
+		v.Publish(encode(c), v.state.View(), result)
 	}
 }
 
@@ -112,7 +114,8 @@ type testFleet struct {
 
 func newTestFleet(t testing.TB, voters int) *testFleet {
 	q := &testFleet{TB: t, voters: map[string]*testVoter{}, configs: map[string]LearnerConfig{}}
-	history := []fleet.Command{fleet.Create("office", 1, fleet.Member{ID: "v0", Key: key("v0")}), approve("self")}
+	member := fleet.NewMember{ID: "v0", Key: key("v0")}
+	history := []fleet.Payload{fleet.Create{FleetID: "office", Created: 1, Voter: member}, approve("self")}
 	for i := range voters {
 		id, v := fmt.Sprint("v", i), &testVoter{t: t, state: *fleet.New()}
 		v.Source = NewSource(SourceConfig{
@@ -128,7 +131,7 @@ func newTestFleet(t testing.TB, voters int) *testFleet {
 		t.Cleanup(v.Close)
 		if q.voters[id] = v; i > 0 {
 			history = append(history, approve(id),
-				fleet.SetRole(id, fleet.RoleVoterPending, "", 1), fleet.SetRole(id, fleet.RoleVoter, "", 1))
+				fleet.SetRole{ID: id, Role: fleet.RoleVoterPending}, fleet.SetRole{ID: id, Role: fleet.RoleVoter})
 		}
 	}
 	q.v0 = q.voters["v0"]
@@ -144,7 +147,7 @@ func simulate(t *testing.T, voters int, test func(*testFleet, *Learner)) {
 	})
 }
 
-func (q *testFleet) apply(commands ...fleet.Command) {
+func (q *testFleet) apply(commands ...fleet.Payload) {
 	for _, v := range q.voters {
 		v.apply(commands...)
 	}

@@ -18,7 +18,7 @@ type Succession struct {
 	Signers      []string `json:"confirmation_signers,omitempty"`
 
 	// VoterToFollow is set until this machine follows the key that an operator has named.
-	VoterToFollow *VoterToFollow `json:"goal,omitempty"`
+	VoterToFollow *VoterToFollow `json:"voter_to_follow,omitempty"`
 	// Unapproved says that the recovered fleet does not know this machine. The machine no longer follows its old
 	// voters, and waits until its join request is approved.
 	Unapproved bool `json:"unapproved,omitempty"`

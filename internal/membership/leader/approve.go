@@ -291,7 +291,8 @@ func (j *Joins) startAutoApprove(ctx context.Context, seconds uint64, by identit
 	}
 
 	// Auto-approve lets strangers in, so it does not start without an entry in the audit log.
-	entry := fleet.Audit("window", "", display.Span(duration), by.String(), time.Now().Unix())
+	audit := fleet.Audit{What: "window", Detail: display.Span(duration)}
+	entry := fleet.NewCommand(audit, by.String(), time.Now().Unix())
 	if _, err := j.manager.Propose(ctx, entry); err != nil {
 		return "", err
 	}

@@ -61,7 +61,8 @@ func (s *Service) Set(ctx context.Context, from api.Sender, r api.SetRequest) (a
 	}
 
 	text := fmt.Sprintf("%s is now %s.", r.Name, cmp.Or(r.Value, "at its default"))
-	return s.commit(ctx, fleet.Set(r.Name, r.Value, from.Key.String(), time.Now().Unix()), text)
+	set := fleet.Set{Name: r.Name, Value: r.Value}
+	return s.commit(ctx, fleet.NewCommand(set, from.Key.String(), time.Now().Unix()), text)
 }
 
 // MakeLearner approves a new machine in advance, or demotes a voter.
@@ -104,7 +105,7 @@ func (s *Service) RemoveLearners(ctx context.Context, from api.Sender, r api.Mac
 			lines = append(lines, v.NameOf(id)+" is removed, and its key is revoked: "+m.Key.String())
 		}
 
-		_, err := t.manager.Propose(ctx, v.RemoveLearners(r.IDs, from.Key.String(), time.Now().Unix()))
+		_, err := t.manager.Propose(ctx, fleet.NewCommand(v.Removal(r.IDs...), from.Key.String(), time.Now().Unix()))
 		return strings.Join(lines, "\n"), err
 	})
 }
@@ -145,7 +146,7 @@ func (t *Term) changeMember(ctx context.Context, request fleet.MembershipRequest
 	}
 
 	status := t.manager.Status()
-	decision := status.Fleet.Decide(request, r.ID, key, r.Endpoint, by.String(), time.Now().Unix())
+	decision := status.Fleet.Decide(request, r.ID, key, r.Endpoint)
 	losesVote := decision.Do == fleet.DoDemote || decision.Do == fleet.DoDemoteAndRemove
 	switch {
 	case decision.Refused():
@@ -153,11 +154,12 @@ func (t *Term) changeMember(ctx context.Context, request fleet.MembershipRequest
 	case r.ID == t.manager.Env.ID && losesVote:
 		// The leader never demotes itself. It hands over, and redirects the client to the new leader, which does that.
 		return "", t.stepDown(ctx)
-	case decision.Commit:
+	case decision.Payload != nil:
 		if losesVote {
 			t.prepareDemotion(ctx)
 		}
-		if _, err := t.manager.Propose(ctx, decision.Command); err != nil {
+		command := fleet.NewCommand(decision.Payload, by.String(), time.Now().Unix())
+		if _, err := t.manager.Propose(ctx, command); err != nil {
 			return "", err
 		}
 	}
@@ -254,7 +256,7 @@ func (t *Term) Announce(ctx context.Context, id string, a wire.Announce) error {
 		return api.Busy("this machine announces changes too often", "Try again in a second.")
 	}
 
-	_, err := t.manager.Propose(ctx, fleet.Announce(id, a))
+	_, err := t.manager.Propose(ctx, fleet.Command{Payload: fleet.AnnounceOf(id, a)})
 	return err
 }
 
@@ -265,8 +267,8 @@ func isAnnounced(m fleet.Member, a wire.Announce) bool {
 	}
 
 	sameDescription := m.Name == a.Name && bytes.Equal(m.Details.Encode(), a.Details)
-	// fleet.Announce may shorten the distribution's name, so compare with the name that it would store.
-	samePlatform := m.Platform == a.Platform && m.Distribution == fleet.Announce(m.ID, a).Distribution
+	// fleet.AnnounceOf may shorten the distribution's name, so compare with the name that it would store.
+	samePlatform := m.Platform == a.Platform && m.Distribution == fleet.AnnounceOf(m.ID, a).Distribution
 	sameBuild := m.Version == a.Version && m.Format == a.Format
 	// An announcement without a consensus endpoint does not count as a change of that endpoint.
 	sameRaft := a.Endpoints.Raft == "" || m.Endpoints.Raft == a.Endpoints.Raft

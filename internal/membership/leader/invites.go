@@ -36,7 +36,7 @@ func (s *Service) CreateInvite(ctx context.Context, from api.Sender, r api.Invit
 	record := fleet.Invite{Hash: fleet.InviteHash(inv.Secret[:]), Expires: now + r.Seconds, Uses: r.Uses}
 	record.Labels = r.Labels
 	record.Voters = inv.Keys()
-	_, err := s.manager.Propose(ctx, fleet.CreateInvite(record, from.Key.String(), now))
+	_, err := s.manager.Propose(ctx, fleet.NewCommand(fleet.CreateInvite{Invite: record}, from.Key.String(), now))
 
 	// Also list the secrets that the invite's machines would get. If Propose has failed, its error is returned below.
 	granted := s.manager.View().SecretsForLabels(r.Labels)
@@ -86,7 +86,8 @@ func (s *Service) Redeem(ctx context.Context, key identity.PublicKey, r wire.Red
 	hash := fleet.InviteHash(r.Secret)
 	leaderAhead, _ := status.Replica.ClockOffset()
 	leaderNow := time.Now().Add(leaderAhead).Unix()
-	trial := status.Fleet.Try(fleet.UseInvite(hash, r.ID, key, "", leaderNow)) // A trial needs no author.
+	payload := fleet.UseInvite{Hash: hash, ID: r.ID, Key: key}
+	trial := status.Fleet.Try(fleet.Command{Payload: payload, At: leaderNow}) // A trial needs no author.
 	use := api.UseInvite.With(api.InviteUse{Hash: hash, ID: r.ID, Key: key})
 	if trial.Err != "" && r.ID == key.MachineID() && hasEnded(status.Fleet, hash, leaderNow) {
 		_ = s.Ask(ctx, use) // The leader refuses too, and warns. If this fails, the machine's next try repeats it.
@@ -170,7 +171,8 @@ func inviteWarning(before *fleet.View, id string) (warning string) {
 // The leader's clock decides whether the invite has expired.
 func (s *Service) UseInvite(ctx context.Context, from api.Sender, r api.InviteUse) (api.Done, error) {
 	view := s.manager.View()
-	command := fleet.UseInvite(r.Hash, r.ID, r.Key, from.Key.String(), time.Now().Unix())
+	use := fleet.UseInvite{Hash: r.Hash, ID: r.ID, Key: r.Key}
+	command := fleet.NewCommand(use, from.Key.String(), time.Now().Unix())
 	trial := view.Try(command) // A machine retries for ever, so keep refused commands out of raft's log.
 	if trial.Err == "" {
 		return s.commit(ctx, command, "")
@@ -222,6 +224,6 @@ func (t *Term) isStillTried(inv fleet.Invite) bool {
 
 // RevokeInvite ends an invite before it expires.
 func (s *Service) RevokeInvite(ctx context.Context, from api.Sender, r api.InviteRef) (api.Done, error) {
-	return s.commit(ctx, fleet.RevokeInvite(r.ID, from.Key.String(), time.Now().Unix()),
+	return s.commit(ctx, fleet.NewCommand(fleet.RevokeInvite{InviteID: r.ID}, from.Key.String(), time.Now().Unix()),
 		"The invite is revoked. Machines that joined with it stay in the fleet.")
 }

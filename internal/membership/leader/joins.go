@@ -162,7 +162,7 @@ func (j *Joins) loop(ctx context.Context) {
 	defer j.update(func(time.Time) {}) // The term is over by then, so update redirects the open streams.
 
 	isRemoval := func(entry fleet.AuditEntry) bool {
-		return entry.What == string(fleet.KindRemove) || entry.What == string(fleet.KindLeave)
+		return entry.What == fleet.ActionForget || entry.What == fleet.ActionLeave
 	}
 	before := j.manager.View()
 	for status := range j.manager.Watch(ctx) {
@@ -410,15 +410,21 @@ func (j *Joins) addMember(ctx context.Context, row enrollment.Row, auto bool) (e
 		endpoints.Raft = cmp.Or(preApproval.Raft, row.RaftEndpoint)
 	}
 
-	command := fleet.Approve(row.ID, row.Key, row.Name, row.Platform, row.Version, endpoints, row.Format,
-		j.manager.Env.Key.Public().String(), time.Now().Unix(), auto)
-	command.Promote = preApproval.Promote
-	command.Labels = v.InviteLabels(row.ID, row.Key, command.At)
+	now := time.Now().Unix()
+	approve := fleet.Approve{
+		Member: fleet.NewMember{
+			ID: row.ID, Key: row.Key, Name: row.Name, Labels: v.InviteLabels(row.ID, row.Key, now),
+			Platform: row.Platform, Version: row.Version, Format: row.Format, Endpoints: endpoints,
+		},
+		Auto:    auto,
+		Promote: preApproval.Promote,
+	}
 	stored, _ := j.labels.Load(row.Key)
 	if labels, ok := stored.(firstLabels); ok {
-		command.Labels = labels.assigned
-		command.LabelChange = labels.signed
+		approve.Member.Labels = labels.assigned
+		approve.LabelChange = labels.signed
 	}
+	command := fleet.NewCommand(approve, j.manager.Env.Key.Public().String(), now)
 
 	// Try the command on a copy of the state first. Otherwise, in a fleet that has reached its limit of machines, each
 	// retry would write a refused command to raft's log.

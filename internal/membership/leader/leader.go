@@ -240,14 +240,14 @@ func (t *Term) auditElection(ctx context.Context) {
 	if len(t.raft.Configuration()) < 2 {
 		return
 	}
-	entry := fleet.Audit("lead", t.manager.Env.ID, "", "", time.Now().Unix())
+	entry := fleet.Command{Payload: fleet.Audit{What: "lead", Subject: t.manager.Env.ID}, At: time.Now().Unix()}
 	_, _ = t.manager.Propose(ctx, entry) // A leader that cannot commit is replaced, and the next one adds its entry.
 }
 
 // audit adds an action that has already happened to the fleet's audit log. It ignores the end of ctx, so that the
 // sender cannot avoid the entry by closing its request.
 func (t *Term) audit(ctx context.Context, what, subject, detail string, by identity.PublicKey) {
-	entry := fleet.Audit(what, subject, detail, by.String(), time.Now().Unix())
+	entry := fleet.NewCommand(fleet.Audit{What: what, Subject: subject, Detail: detail}, by.String(), time.Now().Unix())
 	if _, err := t.manager.Propose(context.WithoutCancel(ctx), entry); err != nil {
 		t.manager.Env.Log.Warn("Cannot record an action. It will be missing from pacectl log",
 			"what", what, "error", err.Error())

@@ -50,7 +50,8 @@ func (t *Term) promoteLearner(ctx context.Context, learner fleet.Member, request
 	}
 
 	// The consensus port does not work, so undo the promotion that changeMember has started.
-	withdrawal := fleet.SetRole(learner.ID, fleet.RoleLearner, by.String(), time.Now().Unix())
+	setRole := fleet.SetRole{ID: learner.ID, Role: fleet.RoleLearner}
+	withdrawal := fleet.NewCommand(setRole, by.String(), time.Now().Unix())
 	if _, err := t.manager.Propose(ctx, withdrawal); err != nil {
 		return "", err
 	}

@@ -77,7 +77,7 @@ func (t *Term) orderMerge(ctx context.Context, announced formation.Fleet) error 
 	status := manager.Status()
 	order := fleet.SignMerge(status.FleetID, other.FleetID, leader.ID, key, leader.Endpoint,
 		manager.Env.ID, manager.Env.Key)
-	command := fleet.MergeInto(order.Append(nil), status.Key.String(), time.Now().Unix())
+	command := fleet.NewCommand(fleet.MergeInto{Order: order.Append(nil)}, status.Key.String(), time.Now().Unix())
 	if _, err := manager.Propose(ctx, command); err != nil {
 		return err
 	}

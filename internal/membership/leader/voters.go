@@ -123,8 +123,8 @@ func (t *Term) takeStep(ctx context.Context, step fleet.ReconcileStep, id string
 
 	by := t.manager.Env.Key.Public().String()
 	now := time.Now().Unix()
-	commit := func(c fleet.Command) error {
-		_, err := t.manager.Propose(ctx, c)
+	commit := func(payload fleet.Payload) error {
+		_, err := t.manager.Propose(ctx, fleet.NewCommand(payload, by, now))
 		return err
 	}
 
@@ -134,9 +134,9 @@ func (t *Term) takeStep(ctx context.Context, step fleet.ReconcileStep, id string
 	case fleet.StepMakeVoter:
 		return "has caught up", t.raft.AddVoter(ctx, id)
 	case fleet.StepRecordVoter:
-		return "is now a voter", commit(fleet.SetRole(id, fleet.RoleVoter, by, now))
+		return "is now a voter", commit(fleet.SetRole{ID: id, Role: fleet.RoleVoter})
 	case fleet.StepWithdraw:
-		return "stays a learner: its promotion timed out", commit(fleet.SetRole(id, fleet.RoleLearner, by, now))
+		return "stays a learner: its promotion timed out", commit(fleet.SetRole{ID: id, Role: fleet.RoleLearner})
 	case fleet.StepHandOver: // This leader must stop voting. The next leader removes it from raft.
 		return "handed over leadership", t.manager.HandOverToAny(ctx)
 	case fleet.StepRemoveFromRaft:
@@ -145,9 +145,9 @@ func (t *Term) takeStep(ctx context.Context, step fleet.ReconcileStep, id string
 
 	// The step is StepFinish, which takes a former voter out of the fleet.
 	if member, _ := t.raft.View().Member(id); member.Voluntary {
-		return "has left the fleet", commit(fleet.Leave(id, by, now))
+		return "has left the fleet", commit(fleet.Leave{ID: id})
 	}
-	return "was removed from the fleet", commit(fleet.Remove(id, by, now))
+	return "was removed from the fleet", commit(fleet.Remove{Machines: []string{id}})
 }
 
 // showStalled warns about the promotions that began at least stalledAfter ago.

@@ -45,13 +45,13 @@ func setup(t *testing.T) *machine {
 	return m
 }
 
-func (m *machine) join(fleetID string, more ...fleet.Command) {
+func (m *machine) join(fleetID string, more ...fleet.Payload) {
 	s := fleet.New()
-	for _, c := range append([]fleet.Command{
-		fleet.Create(fleetID, 1, fleet.Member{ID: "voter", Key: keyOf("voter")}),
-		fleet.Approve("m", keyOf("m"), "", "", "", wire.Endpoints{}, 1, "", 1, false),
+	for _, c := range append([]fleet.Payload{
+		fleet.Create{FleetID: fleetID, Created: 1, Voter: fleet.NewMember{ID: "voter", Key: keyOf("voter")}},
+		fleet.Approve{Member: fleet.NewMember{ID: "m", Key: keyOf("m"), Format: 1}},
 	}, more...) {
-		equal(m.t, must(s.Apply(c.Encode())).Err, "")
+		equal(m.t, must(s.Apply(fleet.Command{Payload: c, At: 1}.Encode())).Err, "")
 	}
 	m.view = s.View()
 }
@@ -202,7 +202,7 @@ func TestStepNeedsAValidLease(t *testing.T) {
 		"control":             func() {},
 		"no lease":            func() { lease = "" },
 		"another fleet":       func() { m.join("second") },
-		"another epoch":       func() { m.join("first", fleet.Command{Kind: fleet.KindRecover, ID: "voter"}) },
+		"another epoch":       func() { m.join("first", fleet.Recover{ID: "voter"}) },
 		"overtaken":           func() { m.install(body("newer")) },
 		"from before a start": func() { m.restart() },
 		"mode never":          func() { m.refusal = "never" },

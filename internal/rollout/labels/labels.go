@@ -66,7 +66,11 @@ func (s *Service) Label(ctx context.Context, from api.Sender, r api.LabelRequest
 	// same. An unsigned change is never sent again.
 	needsNoResend := func(id string) bool { return change == nil || s.Rollout.HasLabels(id) }
 	sendAgain := slices.DeleteFunc(slices.Clone(edit.Machines), needsNoResend)
-	command := fleet.Label(edit, change, sendAgain, from.Key.String(), time.Now().Unix())
+	label := fleet.Label{LabelEdit: edit, LabelChange: change, ResendTo: sendAgain}
+	command := fleet.NewCommand(label, from.Key.String(), time.Now().Unix())
+	if change != nil {
+		command = command.SignedBy(change.Signer)
+	}
 	if trial := before.Try(command); trial.Err != "" { // A dry run keeps a refused command out of raft's log.
 		return api.Labeled{}, api.Refuse(trial.Err, trial.Hint)
 	}

@@ -132,23 +132,24 @@ func TestFleetRefusesFactsInPlaceOfLabels(t *testing.T) {
 		leader := s.Founder()
 		digest := strings.Repeat("a", 64)
 		edit := fleet.LabelEdit{Machines: []string{leader.ID()}, Assign: map[string]string{"os": "linux"}}
-		_, err := leader.Propose(s.Context(), fleet.Label(edit, nil, nil, "", 1))
+		_, err := leader.Propose(s.Context(), fleet.Command{Payload: fleet.Label{LabelEdit: edit}, At: 1})
 		s.Must(err)
 
 		for name, command := range map[string]func(key string) fleet.Command{
 			"label": func(key string) fleet.Command {
 				edit := fleet.LabelEdit{Machines: []string{leader.ID()}, Assign: map[string]string{key: "linux"}}
-				return fleet.Label(edit, nil, nil, "", 1)
+				return fleet.Command{Payload: fleet.Label{LabelEdit: edit}, At: 1}
 			},
 			"push": func(key string) fleet.Command {
-				return fleet.AddPush(release(digest, fleet.Selector{leader.ID(), key + "=linux"}, ""), "", 1)
+				add := fleet.AddPush{Push: release(digest, fleet.Selector{leader.ID(), key + "=linux"}, "")}
+				return fleet.Command{Payload: add, At: 1}
 			},
 			"canary": func(key string) fleet.Command {
-				return fleet.AddPush(release(digest, nil, key+"=linux"), "", 1)
+				return fleet.Command{Payload: fleet.AddPush{Push: release(digest, nil, key+"=linux")}, At: 1}
 			},
 			"secret": func(key string) fleet.Command {
 				secret := fleet.Secret{Name: "token", To: []string{key + "=linux"}, Serial: 1, Digest: digest}
-				return fleet.Command{Kind: fleet.KindSetSecret, Secret: &secret}
+				return fleet.Command{Payload: fleet.SetSecret{Secret: secret}}
 			},
 		} {
 			if control := leader.View().Try(command("os")); control.Err != "" {

@@ -33,8 +33,8 @@ func TestLeaderCannotSetAHelper(t *testing.T) {
 		s.Refused(leader.Do(api.Set.With(api.SetRequest{Name: "provision.profile", Value: profile})))
 
 		// A hostile leader skips that check and writes to the log.
-		leader.Propose(s.Context(), fleet.Set("provision.profile", profile, leader.ID(), 1))
-		leader.Propose(s.Context(), fleet.Set(fleet.SettingPerSource, "9", leader.ID(), 1))
+		leader.Propose(s.Context(), fleet.Command{Payload: fleet.Set{Name: "provision.profile", Value: profile}})
+		leader.Propose(s.Context(), fleet.Command{Payload: fleet.Set{Name: fleet.SettingPerSource, Value: "9"}})
 		leader.HandOver(victim)
 		s.During(70*time.Second, sim.Not(ran))
 		s.Equal(victim.Written(), 9)

@@ -16,8 +16,12 @@ func TestMachineSaysThatTheFleetIsFull(t *testing.T) {
 		leader, gone := s.Pair()
 		gone.Stop()
 		for i := range fleet.MaxMembers - 2 {
-			_, err := leader.Propose(s.Context(), fleet.Approve(sim.ID(i), sim.Key(i).Public(), fmt.Sprint("pc-", i),
-				"", "", sim.Endpoints(gone.Addr), fleet.Format, leader.Key().String(), time.Now().Unix(), false))
+			member := fleet.NewMember{
+				ID: sim.ID(i), Key: sim.Key(i).Public(), Name: fmt.Sprint("pc-", i),
+				Endpoints: sim.Endpoints(gone.Addr), Format: fleet.Format,
+			}
+			approve := fleet.Approve{Member: member}
+			_, err := leader.Propose(s.Context(), fleet.NewCommand(approve, leader.Key().String(), time.Now().Unix()))
 			s.Must(err)
 		}
 

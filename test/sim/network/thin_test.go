@@ -6,7 +6,6 @@ import (
 	"testing"
 
 	"pace-node/internal/fleet"
-	"pace-node/internal/format/wire"
 	"pace-node/test/netsim"
 	"pace-node/test/sim"
 )
@@ -15,10 +14,12 @@ func TestLearnerGetsALargeStateOverAThinLink(t *testing.T) {
 	sim.Run(t, func(s *sim.Sim) {
 		leader := s.Founder()
 		for i := range 300 {
-			approve := fleet.Approve(sim.ID(i), sim.Key(i).Public(), strings.Repeat("x", fleet.MaxName), "", "",
-				wire.Endpoints{}, fleet.Format, "", 0, false)
-			approve.Labels = map[string]string{"room": strings.Repeat("x", 500)}
-			_, err := leader.Propose(s.Context(), approve)
+			member := fleet.NewMember{
+				ID: sim.ID(i), Key: sim.Key(i).Public(),
+				Name: strings.Repeat("x", fleet.MaxName), Format: fleet.Format,
+				Labels: map[string]string{"room": strings.Repeat("x", 500)},
+			}
+			_, err := leader.Propose(s.Context(), fleet.Command{Payload: fleet.Approve{Member: member}})
 			s.Must(err)
 		}
 

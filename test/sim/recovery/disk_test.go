@@ -122,7 +122,8 @@ func TestMergeOrderDuringADelayedPromotion(t *testing.T) {
 
 		there := sim.Endpoints(sim.Addr(100)).Fleet
 		order := fleet.SignMerge(old, survivor, survivor, sim.Key(1).Public(), there, a.ID(), a.PrivateKey())
-		_, err := a.Propose(s.Context(), fleet.MergeInto(order.Append(nil), a.Key().String(), time.Now().Unix()))
+		merge := fleet.MergeInto{Order: order.Append(nil)}
+		_, err := a.Propose(s.Context(), fleet.NewCommand(merge, a.Key().String(), time.Now().Unix()))
 		s.Must(err)
 		unblock()
 		s.Within(2*time.Minute, sim.Not(b.In(old)))

@@ -24,8 +24,12 @@ func TestDeadMachinesDoNotDelayARestoreAtANewAddress(t *testing.T) {
 		isDead := map[netip.Addr]bool{}
 		for i := 1000; i < 1395; i++ {
 			isDead[sim.Addr(i)] = true
-			_, err := x.voter.Propose(s.Context(), fleet.Approve(sim.ID(i), sim.Key(i).Public(), fmt.Sprint("pc-", i),
-				"", "", sim.Endpoints(sim.Addr(i)), fleet.Format, x.voter.Key().String(), time.Now().Unix(), false))
+			member := fleet.NewMember{
+				ID: sim.ID(i), Key: sim.Key(i).Public(), Name: fmt.Sprint("pc-", i),
+				Endpoints: sim.Endpoints(sim.Addr(i)), Format: fleet.Format,
+			}
+			approve := fleet.Approve{Member: member}
+			_, err := x.voter.Propose(s.Context(), fleet.NewCommand(approve, x.voter.Key().String(), time.Now().Unix()))
 			s.Must(err)
 		}
 		s.Cut(func(a, b netip.Addr) bool { return isDead[a] || isDead[b] })

@@ -152,8 +152,12 @@ func TestOlderFleetTakesBackItsOwnMembers(t *testing.T) {
 	sim.Run(t, func(s *sim.Sim) {
 		x := newSplit(s)
 		m := x.leader.Entry(x.learner)
-		_, err := x.older.Propose(s.Context(), fleet.Approve(
-			m.ID, m.Key, m.Name, m.Platform, m.Version, m.Endpoints, fleet.Format, x.older.Key().String(), 1, false))
+		member := fleet.NewMember{
+			ID: m.ID, Key: m.Key, Name: m.Name, Platform: m.Platform,
+			Version: m.Version, Endpoints: m.Endpoints, Format: fleet.Format,
+		}
+		approve := fleet.Approve{Member: member}
+		_, err := x.older.Propose(s.Context(), fleet.NewCommand(approve, x.older.Key().String(), 1))
 		s.Must(err)
 		s.Heal()
 		s.Within(2*time.Minute, x.learner.Follows(x.older), x.leader.WaitsAt(x.older))
@@ -168,7 +172,8 @@ func TestDissolvingFleetApprovesNobody(t *testing.T) {
 		s.Soon(joiner.WaitsAt(x.leader))
 		s.Cut(sim.Around(x.older, x.moved, x.learner)) // The leader waits for this learner, but not for ever.
 		order := x.order(x.newerID, x.older.FleetID(), x.leader)
-		_, err := x.leader.Propose(s.Context(), fleet.MergeInto(order.Append(nil), x.leader.Key().String(), 1))
+		merge := fleet.MergeInto{Order: order.Append(nil)}
+		_, err := x.leader.Propose(s.Context(), fleet.NewCommand(merge, x.leader.Key().String(), 1))
 		s.Must(err)
 
 		s.Within(time.Second, sim.Not(joiner.WaitsAt(x.leader)))

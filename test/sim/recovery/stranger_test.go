@@ -69,7 +69,8 @@ func TestFleetDoesNotFollowAVoterThatTrustedOnFirstUse(t *testing.T) {
 			second := startStranger(s)
 			s.Cut(sim.Around(defector, stranger, second))
 			order := split{older: second}.order(stranger.FleetID(), second.FleetID(), stranger)
-			_, err := stranger.Propose(s.Context(), fleet.MergeInto(order.Append(nil), stranger.Key().String(), 1))
+			merge := fleet.MergeInto{Order: order.Append(nil)}
+			_, err := stranger.Propose(s.Context(), fleet.NewCommand(merge, stranger.Key().String(), 1))
 			s.Must(err)
 			s.Soon(defector.Follows(second))
 		},

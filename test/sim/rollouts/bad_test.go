@@ -285,10 +285,10 @@ func TestServiceThatCrashesLaterStopsAtTheCanary(t *testing.T) {
 // setPlatform makes the fleet believe that h runs another system.
 func (s *site) setPlatform(h *host, platform string) {
 	m := s.leader().Entry(h.Machine)
-	_, err := s.leader().Propose(s.Context(), fleet.Command{
-		Kind: fleet.KindAnnounce, ID: m.ID, Name: m.Name, Platform: platform,
+	_, err := s.leader().Propose(s.Context(), fleet.Command{Payload: fleet.Announce{
+		ID: m.ID, Name: m.Name, Platform: platform,
 		Version: m.Version, Format: m.Format, Endpoints: m.Endpoints,
-	})
+	}})
 	s.Must(err)
 }
 
@@ -382,7 +382,7 @@ func TestStaleReportDoesNotEndTheCurrentAttempt(t *testing.T) {
 		// A leader repeats its reports after a commit that timed out.
 		s.push(change{name: "bad", apply: fails})
 		s.waitForStart("bad", 1)
-		_, err := s.leader().Propose(s.Context(), fleet.Reported(stale, 1))
+		_, err := s.leader().Propose(s.Context(), fleet.Command{Payload: fleet.RecordReports{Reports: stale}, At: 1})
 		s.Must(err)
 		s.wantRuns("bad", 1)
 	})

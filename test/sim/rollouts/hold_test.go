@@ -77,7 +77,8 @@ func TestLocalHoldStopsAnOrderThatIsOnItsWay(t *testing.T) {
 		s.wantState(planner.UpToDate, s.hosts[0])
 
 		v := s.leader().View()
-		grant := fleet.Grant([]fleet.Attempt{{ID: held.ID(), Push: 2}}, v.Revision())
+		payload := fleet.Grant{Attempts: []fleet.Attempt{{ID: held.ID(), Push: 2}}, PlanRevision: v.Revision()}
+		grant := fleet.Command{Payload: payload}
 		_, err := s.leader().Propose(s.Context(), grant)
 		s.Must(err)
 		s.wait(time.Minute)

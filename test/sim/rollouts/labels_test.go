@@ -17,7 +17,6 @@ import (
 	"pace-node/internal/executor/trust"
 	"pace-node/internal/fleet"
 	"pace-node/internal/format/signed"
-	"pace-node/internal/format/wire"
 	"pace-node/internal/machine/config"
 	"pace-node/internal/planner"
 	"pace-node/test/bundletest"
@@ -220,7 +219,8 @@ func TestHackedVoterAndAdminGroupChooseNoRole(t *testing.T) {
 		for _, document := range []string{"", forged, old, misled} {
 			for _, edit := range []fleet.LabelEdit{toLab, strip} {
 				change := &fleet.LabelChange{Signed: document, Writes: edit.Keys()}
-				_, err := leader.API().Manager.Propose(s.Context(), fleet.Label(edit, change, nil, "", 1))
+				label := fleet.Label{LabelEdit: edit, LabelChange: change}
+				_, err := leader.API().Manager.Propose(s.Context(), fleet.Command{Payload: label, At: 1})
 				s.Must(err)
 				s.wantRole(db, "db")
 			}
@@ -321,7 +321,8 @@ func TestOneCommandLabelsAThousandMachines(t *testing.T) {
 		leader := s.leader()
 		for i := range 999 {
 			key := sim.Key(1000 + i).Public()
-			approve := fleet.Approve(key.MachineID(), key, fmt.Sprint(i), "", "", wire.Endpoints{}, 1, "", 1, false)
+			member := fleet.NewMember{ID: key.MachineID(), Key: key, Name: fmt.Sprint(i), Format: 1}
+			approve := fleet.Command{Payload: fleet.Approve{Member: member}, At: 1}
 			_, err := leader.API().Manager.Propose(s.Context(), approve)
 			s.Must(err)
 		}
@@ -353,7 +354,8 @@ func TestWorkstationSignsNoSelectorThatAVoterNames(t *testing.T) {
 			secret.To = []string{"all"}
 			secret.Recipients = recipients
 			secret.Serial++
-			_, err := leader.API().Manager.Propose(s.Context(), fleet.SetSecret(secret, "", time.Now().Unix()))
+			set := fleet.SetSecret{Secret: secret}
+			_, err := leader.API().Manager.Propose(s.Context(), fleet.Command{Payload: set, At: time.Now().Unix()})
 			s.Must(err)
 		}
 		set(0, "--to=role=db")

@@ -61,7 +61,7 @@ func TestOlderMachinesAreBlockedAndDoNotFailThePush(t *testing.T) {
 		push := fleet.Push{Bundle: bundles.Identify(file), Policy: s.policy, Signer: header.Key, Archive: header.SHA256}
 		push.Serial, push.Unix, push.Windows = header.Serial, true, true
 		leader.plant(file)
-		_, err := leader.Propose(s.Context(), fleet.AddPush(push, "", time.Now().Unix()))
+		_, err := leader.Propose(s.Context(), fleet.Command{Payload: fleet.AddPush{Push: push}, At: time.Now().Unix()})
 		s.Must(err)
 
 		for _, h := range s.hosts {

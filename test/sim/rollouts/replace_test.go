@@ -137,7 +137,8 @@ func TestReplaceShowsEveryLabelThatItSigns(t *testing.T) {
 
 		// A hacked voter claims that both machines have the label already, so that it looks like no change.
 		forged := fleet.LabelEdit{Machines: []string{old.ID(), fresh.ID()}, Assign: map[string]string{"role": "db"}}
-		_, err := alder.Propose(s.Context(), fleet.Label(forged, &fleet.LabelChange{Writes: forged.Keys()}, nil, "", 1))
+		label := fleet.Label{LabelEdit: forged, LabelChange: &fleet.LabelChange{Writes: forged.Keys()}}
+		_, err := alder.Propose(s.Context(), fleet.Command{Payload: label, At: 1})
 		s.Must(err)
 		s.wantRole(fresh, "")
 

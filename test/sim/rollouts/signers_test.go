@@ -88,7 +88,8 @@ func TestLeaderCannotAddASigner(t *testing.T) {
 		victim := s.hosts[1]
 		hacker := bundletest.NewKey(t)
 		tries := func(chain signed.Chain) string {
-			replace := fleet.AppendSignerList(chain.Latest().Signed, 0, true, "", "", 1)
+			appendList := fleet.AppendSignerList{Signed: chain.Latest().Signed, Keep: 0, Replace: true}
+			replace := fleet.Command{Payload: appendList, At: 1}
 			_, err := s.leader().API().Manager.Propose(s.Context(), replace)
 			s.Must(err)
 			s.wait(2 * time.Minute)

@@ -43,8 +43,9 @@ func TestFormerLeaderGivesNoOrdersForAStrangersFleet(t *testing.T) {
 
 			// As a voter, the stranger can forge any history. Beacons have told it the victim's key.
 			defector.plant(file)
-			claim := fleet.Command{Kind: fleet.KindApprove, ID: victim.ID(), Key: victim.Key(), Format: fleet.Format}
-			for _, command := range []fleet.Command{claim, fleet.AddPush(release, "", 1)} {
+			member := fleet.NewMember{ID: victim.ID(), Key: victim.Key(), Format: fleet.Format}
+			claim := fleet.Command{Payload: fleet.Approve{Member: member}}
+			for _, command := range []fleet.Command{claim, {Payload: fleet.AddPush{Push: release}, At: 1}} {
 				_, err := defector.Propose(s.Context(), command)
 				s.Must(err)
 			}

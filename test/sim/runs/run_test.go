@@ -419,7 +419,8 @@ func TestFormerLeaderPassesOnNoRunForAStrangersFleet(t *testing.T) {
 		s.Must(defector.ForceLeave())
 		s.Within(time.Minute, defector.Follows(stranger))
 		stranger.HandOver(stranger.MakeVoter(defector))
-		claim := fleet.Command{Kind: fleet.KindApprove, ID: victim.ID(), Key: victim.Key(), Format: fleet.Format}
+		member := fleet.NewMember{ID: victim.ID(), Key: victim.Key(), Format: fleet.Format}
+		claim := fleet.Command{Payload: fleet.Approve{Member: member}}
 		_, err := defector.Propose(s.Context(), claim)
 		s.Must(err)
 		s.Within(time.Minute, func() bool { return defector.StatusOf(victim).Status == api.Online })

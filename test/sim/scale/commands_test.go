@@ -38,7 +38,7 @@ func (v *voter) fill() {
 		for i := first; i < min(first+fleet.MaxLabeled, v.learners); i++ {
 			edit.Machines = append(edit.Machines, learnerID(i))
 		}
-		_, err := v.Propose(v.tb.Context(), fleet.Label(edit, nil, nil, "", 1))
+		_, err := v.Propose(v.tb.Context(), fleet.Command{Payload: fleet.Label{LabelEdit: edit}, At: 1})
 		check(v.tb, err)
 	}
 

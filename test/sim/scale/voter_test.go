@@ -53,9 +53,13 @@ func startVoter(tb testing.TB, learners int, mode string) *voter {
 
 	for i := range learners {
 		name := fmt.Sprint("pc-", i)
-		_, err := n.API().Manager.Propose(tb.Context(), fleet.Approve(learnerID(i), learnerKey(i).Public(), name,
-			version.Platform(), version.Version, wire.Endpoints{Fleet: "10.1.0.1:6674"}, fleet.Format,
-			n.API().Manager.Status().Key.String(), time.Now().Unix(), false))
+		member := fleet.NewMember{
+			ID: learnerID(i), Key: learnerKey(i).Public(), Name: name, Platform: version.Platform(),
+			Version: version.Version, Endpoints: wire.Endpoints{Fleet: "10.1.0.1:6674"}, Format: fleet.Format,
+		}
+		approve := fleet.Approve{Member: member}
+		command := fleet.NewCommand(approve, n.API().Manager.Status().Key.String(), time.Now().Unix())
+		_, err := n.API().Manager.Propose(tb.Context(), command)
 		check(tb, err)
 	}
 	return &voter{Node: sim.Node{Node: n}, tb: tb, learners: learners}
@@ -109,7 +113,7 @@ func (v *voter) awaitRevision(want uint64) {
 func (v *voter) commit() time.Duration {
 	began := time.Now()
 	announce := wire.Announce{Name: "x", Version: fmt.Sprint(v.View().Revision()), Format: fleet.Format}
-	result, err := v.Propose(v.tb.Context(), fleet.Announce(learnerID(0), announce))
+	result, err := v.Propose(v.tb.Context(), fleet.Command{Payload: fleet.AnnounceOf(learnerID(0), announce)})
 	check(v.tb, err)
 	v.awaitRevision(result.Revision)
 	return time.Since(began)

@@ -86,8 +86,9 @@ func TestOfflineLearnerIsNotPromoted(t *testing.T) {
 // promoteUnchecked starts a promotion as if the learner's ports had worked until a moment ago.
 func promoteUnchecked(s *sim.Sim, leader, learner *sim.Machine) {
 	s.Helper()
-	command := fleet.SetRole(learner.ID(), fleet.RoleVoterPending, leader.Key().String(), time.Now().Unix())
-	command.Endpoints.Raft = learner.RaftEndpoint()
+	setRole := fleet.SetRole{ID: learner.ID(), Role: fleet.RoleVoterPending}
+	setRole.Endpoints.Raft = learner.RaftEndpoint()
+	command := fleet.NewCommand(setRole, leader.Key().String(), time.Now().Unix())
 	_, err := leader.Propose(s.Context(), command)
 	s.Must(err)
 }
