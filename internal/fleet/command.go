@@ -23,7 +23,7 @@ var (
 // Command is one change to the state. Its Payload says what changes, and the other fields say who asked, and when.
 type Command struct {
 	V  int    `json:"v"`            // the format; set by Encode
-	At int64  `json:"at,omitempty"` // the leader's clock, in Unix seconds
+	At int64  `json:"at,omitempty"` // the leader's clock, in Unix seconds; if 0, the leader fills it in
 	By string `json:"by,omitempty"` // the key that acted; empty if the leader acts by itself
 
 	Signer string `json:"signer,omitempty"` // see SignedBy

@@ -15,7 +15,7 @@ import (
 // ProposeTimeout limits a change that needs a majority of the voters.
 const ProposeTimeout = 30 * time.Second
 
-// Propose commits a command, which only the leader can do.
+// Propose commits a command, which only the leader can do. A command without a time gets the present time.
 // After success, m.Status includes the change.
 // An error that an operator can fix is a *wire.Error with a hint.
 func (m *Manager) Propose(ctx context.Context, command fleet.Command) (fleet.Result, error) {
@@ -32,6 +32,9 @@ func (m *Manager) Propose(ctx context.Context, command fleet.Command) (fleet.Res
 	ctx, cancel := context.WithTimeout(ctx, ProposeTimeout)
 	defer cancel()
 	began := time.Now()
+	if command.At == 0 { // Any change of a member may begin a wait, whose start the state must record.
+		command.At = began.Unix()
+	}
 	result, err := status.Replica.Raft.Apply(ctx, command)
 	m.Env.Metrics.Observe(metrics.ConsensusCommitSeconds, time.Since(began))
 

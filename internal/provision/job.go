@@ -273,7 +273,7 @@ func (j *activeJob) withdrawUpgrade() error {
 		return nil
 	}
 	withdrawal := fleet.SetUpgrade{ID: j.member.ID}
-	if err := j.node.Propose(j.ctx, fleet.Command{Payload: withdrawal, At: time.Now().Unix()}); err != nil {
+	if err := j.node.Propose(j.ctx, fleet.Command{Payload: withdrawal}); err != nil {
 		return fmt.Errorf("cannot withdraw its upgrade: %v", err) // Not wrapped; see upgrade.
 	}
 	return nil

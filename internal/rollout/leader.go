@@ -218,7 +218,7 @@ func (l *leader) grant(ctx context.Context, planned *planner.Plan) error {
 		return nil
 	}
 	grant := fleet.Grant{Attempts: attempts, PlanRevision: v.Revision()}
-	if err := l.node.Propose(ctx, fleet.Command{Payload: grant, At: time.Now().Unix()}); err != nil {
+	if err := l.node.Propose(ctx, fleet.Command{Payload: grant}); err != nil {
 		return err
 	}
 
@@ -267,7 +267,7 @@ func (l *leader) commitReports(ctx context.Context) error {
 	for rest := reports; len(rest) > 0; {
 		count := fleet.FitInCommand(rest)
 		batch := fleet.RecordReports{Reports: rest[:count]}
-		if err := l.node.Propose(ctx, fleet.Command{Payload: batch, At: time.Now().Unix()}); err != nil {
+		if err := l.node.Propose(ctx, fleet.Command{Payload: batch}); err != nil {
 			return err
 		}
 		rest = rest[count:]

@@ -178,7 +178,7 @@ func (s *Service) request(ctx context.Context, m fleet.Member, payload fleet.Pay
 	}
 
 	s.ForgetProblem(m.ID)
-	return s.node.Propose(ctx, fleet.Command{Payload: payload, At: time.Now().Unix()})
+	return s.node.Propose(ctx, fleet.Command{Payload: payload})
 }
 
 // Upgrade has a machine apply its bundle with $PACE_UPGRADE set, so that the bundle installs this version of pace-node.

@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"slices"
 	"strings"
-	"time"
 
 	"pace-node/internal/fleet"
 	"pace-node/internal/planner"
@@ -39,7 +38,7 @@ func (l *leader) logStops(ctx context.Context, v *fleet.View, changes []planner.
 		}
 		detail := strings.Join(verdict.ResumeAll(), ", ") + ": " + verdict.Why
 		action := fleet.AuditMany{What: "stop", Group: group, Detail: detail, Machines: []string{failure.ID}}
-		entry := fleet.Command{Payload: action, At: time.Now().Unix()}
+		entry := fleet.Command{Payload: action}
 		if err := l.node.Propose(ctx, entry); err != nil {
 			return err
 		}

@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"pace-node/internal/api"
+	"pace-node/internal/api/conditions"
 	"pace-node/internal/cli"
 	"pace-node/internal/executor/trust"
 	"pace-node/internal/fleet"
@@ -425,5 +426,25 @@ func TestLabelIsAppliedAgainWhenTheHelpersAnswerArrivesLate(t *testing.T) {
 		s.WriteFile(answer, `{"configuration":{"port":"5432"}}`)
 		labelWithoutHelper("db")
 		s.Equal(s.seenBy(birch, "PACE_LABEL_role"), []string{"web", "db", "db"})
+	})
+}
+
+// No operator's command starts this wait: the leader asks for the second apply by itself.
+func TestLongWaitWithALateAnswerWarns(t *testing.T) {
+	run(t, 1, 1, func(s *site) {
+		alder, birch := s.hosts[0], s.hosts[1]
+		answer := s.useHelper()
+		s.rollOut(v1)
+		s.wantExit(s.pacectl("set", fleet.SettingWaitWarning+"=1"), 0)
+		alder.Restart(alder.configure)
+		s.until(patience, alder.Leads)
+		s.assign(birch, "db")
+		s.wantRole(birch, "db")
+		s.wantExit(s.pacectl("hold", birch.Name), 0)
+
+		s.WriteFile(answer, `{"configuration":{"port":"5432"}}`)
+		alder.Restart(alder.configure, sim.DefaultAnswer(answer))
+		s.wait(65 * time.Minute)
+		s.wantVerdict(birch, api.Warning, conditions.WaitTooLong.ID)
 	})
 }
