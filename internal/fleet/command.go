@@ -87,9 +87,10 @@ func (c Command) EncodeFor(format int) ([]byte, error) {
 			c.Kind(), c.since(), format, ErrFormatHeldBack)
 	}
 
+	// A committed command that cannot be decoded stops every voter, such as one with an invalid key.
 	b := c.Encode()
-	if c.Kind() == "" || len(b) > MaxCommand {
-		return nil, fmt.Errorf("%w: payload %T, %d bytes", ErrMalformed, c.Payload, len(b))
+	if _, err := DecodeCommand(b); err != nil {
+		return nil, fmt.Errorf("cannot commit %T: %w", c.Payload, err)
 	}
 	return b, nil
 }

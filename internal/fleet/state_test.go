@@ -420,6 +420,20 @@ func TestUnreadableCommandsChangeNothing(t *testing.T) {
 	}
 }
 
+func TestUnreadableCommandsAreNotCommitted(t *testing.T) {
+	for name, payload := range map[string]Payload{
+		"no payload":     nil,
+		"a pointer":      &Leave{ID: id(1)},
+		"too large":      Leave{ID: text(MaxCommand)},
+		"an invalid key": CreateInvite{Invite: Invite{Voters: make([]identity.PublicKey, 1)}},
+	} {
+		t.Run(name, func(t *testing.T) {
+			_, err := cmd(payload).EncodeFor(Format)
+			equal(t, errors.Is(err, ErrMalformed), true)
+		})
+	}
+}
+
 func TestOlderMemberHoldsTheFormatBack(t *testing.T) {
 	s := newFleet(t, RoleLearner)
 	equal(t, s.View().OutdatedMember(), "")
