@@ -43,6 +43,7 @@ var logSentences = map[string]string{
 	"set-secret":            "A secret was set: {detail}{signed}",
 	"remove-secret":         "The secret {detail} was removed",
 	"recover":               "{name} recovered the fleet",
+	"dissolve-into":         "The fleet began to merge into the fleet {detail}",
 	"signers":               "The signers changed{signed}: {detail}",
 	"push":                  "A push{signed}: {detail}",
 	"stop":                  "A change stopped: {detail}",

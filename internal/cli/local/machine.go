@@ -179,7 +179,7 @@ func (m *Machine) Reset(confirm func() error) (api.Done, error) {
 	err = m.withHome(secrets.DeleteAll)
 	// The service's account can reset its identity, but not delete the executor's files.
 	if errors.Is(err, fs.ErrPermission) {
-		aboutSecrets = "Root keeps its copy of the secrets. To delete that, run this again with sudo."
+		aboutSecrets = "The executor keeps its copy of the secrets. To delete that, run this again with sudo."
 	} else if err != nil {
 		return api.Done{}, err
 	}
