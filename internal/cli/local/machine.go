@@ -187,8 +187,9 @@ func (m *Machine) Reset(confirm func() error) (api.Done, error) {
 	if archive == "" {
 		return api.Done{Text: "There is no identity to reset. " + aboutSecrets}, nil
 	}
+	aboutKeys := "\nAny trusted signing keys stay. To list them, run: " + suggest.Command("sudo pacectl trust")
 	archived := "The old identity is archived in " + quotePath(archive) + "."
-	return api.Done{Text: archived + " " + aboutSecrets + " The next start creates a new identity."}, nil
+	return api.Done{Text: archived + " " + aboutSecrets + " The next start creates a new identity." + aboutKeys}, nil
 }
 
 // forgetIdentity prepares this machine for a new id, and deletes the labels of the earlier id.
