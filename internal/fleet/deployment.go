@@ -340,25 +340,33 @@ type Report struct {
 
 // Shortened returns the report with its texts as the state stores them.
 func (r Report) Shortened() Report {
-	// These three share one limit, so that MaxReports fit in a command.
+	// These three share one limit, so that many reports fit in a command.
 	r.LastLine = fit(r.LastLine, maxLastLine)
 	r.Drift = fit(r.Drift, maxDrift)
 	r.Error = fit(r.Error, MaxLastError-len(r.LastLine)-len(r.Drift))
 
 	r.Unable = fit(r.Unable, MaxOutcomeError)
 	r.Unhealthy = fit(r.Unhealthy, maxDetail)
+	if r.Lost != nil {
+		r.Lost = new(*r.Lost)
+		r.Lost.ID = fit(r.Lost.ID, maxDetail)
+	}
 	return r
 }
 
-// FitInCommand returns how many of the first reports one command can hold.
-// The changes of a lost attempt may be long, so such a report gets a command of its own.
+// FitInCommand returns how many of the first reports one command can hold. A single report always fits.
 func FitInCommand(reports []Report) int {
-	count := min(len(reports), MaxReports)
-	isLong := func(r Report) bool { return r.Lost != nil && len(r.Lost.Carried) > 0 }
-	if at := slices.IndexFunc(reports[:count], isLong); at >= 0 {
-		return max(at, 1)
+	const envelope = 1 << 10 // more than the rest of the command takes, in bytes
+
+	reports = reports[:min(len(reports), MaxReports)]
+	size := envelope
+	for i, report := range reports {
+		size += len(encodeJSON(report.Shortened())) + len(",")
+		if size > MaxCommand {
+			return max(i, 1)
+		}
 	}
-	return count
+	return len(reports)
 }
 
 // RecordReports records what machines have reported. FitInCommand says how many reports it can hold.

@@ -434,6 +434,18 @@ func TestUnreadableCommandsAreNotCommitted(t *testing.T) {
 	}
 }
 
+// The leader plans nothing until its reports are committed, so no text from a machine may prevent that commit.
+func TestLongestReportsFitInCommands(t *testing.T) {
+	long := strings.Repeat(`"`, MaxCommand) // JSON doubles each of these.
+	report := Report{
+		ID: text(wire.MaxID), Error: long, LastLine: long, Drift: long, Unable: long, Unhealthy: long,
+		Lost: &LostAttempt{ID: long},
+	}
+	reports := slices.Repeat([]Report{report}, MaxReports)
+	_, err := cmd(RecordReports{Reports: reports[:FitInCommand(reports)]}).EncodeFor(Format)
+	equal(t, err, nil)
+}
+
 func TestOlderMemberHoldsTheFormatBack(t *testing.T) {
 	s := newFleet(t, RoleLearner)
 	equal(t, s.View().OutdatedMember(), "")
