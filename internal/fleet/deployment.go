@@ -401,6 +401,9 @@ func (c RecordReports) apply(ch *change) *refusal {
 			ch.recordHealth(r, &m, report)
 		case report.Attempt != deployment.Attempt: // The report is about an earlier attempt.
 		case report.Lost != nil:
+			if refused := PushChange(report.Lost.Push).check(); refused != nil {
+				return refused
+			}
 			ch.recordLostAttempt(r, &m, report)
 		case report.State == AttemptApplied && deployment.LostID != "" && unfinished:
 			ch.dismissLostAttempt(r, &m, report)

@@ -143,6 +143,11 @@ func (c CreateInvite) apply(ch *change) *refusal {
 	case len(invite.Voters) > maxInviteVoters:
 		return refuse(hintBug, "an invite names at most %d voters", maxInviteVoters)
 	}
+	for _, key := range invite.Voters {
+		if refused := checkKey(key); refused != nil {
+			return refused
+		}
+	}
 
 	ch.data.Invites = slices.Clone(ch.data.Invites) // Earlier views share the slice, so never write to it in place.
 	if len(ch.data.Invites) >= MaxInvites {

@@ -148,7 +148,14 @@ func FuzzApply(f *testing.F) {
 	longName := Approve{Member: NewMember{ID: id(2), Key: key(2), Name: text(MaxName + 1)}}
 	f.Add(Command{V: 1, Payload: longName}.encodeUnchanged())
 
+	// If these two were accepted, no snapshot could be read any more.
+	f.Add(fmt.Appendf(nil, `{"kind":"create-invite","v":1,"payload":{"invite":{"hash":%q,%s}}}`,
+		inviteHash(1), `"expires":9,"uses":1,"voters":[null]`))
+	lost := &LostAttempt{Push: -1, Carried: []Change{PushChange(1)}}
+	f.Add(cmd(RecordReports{Reports: []Report{{ID: id(1), State: AttemptFailed, Lost: lost}}}).Encode())
+
 	start := newFleet(f, RoleLearner)
+	must(f, start, cmd(Recover{ID: id(0), RecoveryID: "r"}), cmd(Set{Name: SettingProvisionPaused}))
 	must(f, start, invite(0, 1), cmd(AddPush{Push: release(Bundle{Serial: 1, Digest: "secret"})}))
 	f.Fuzz(func(t *testing.T, command []byte) {
 		applyEverywhere(t, new(*start), restore(t, start.View().SnapshotFor(id(1))), command)
