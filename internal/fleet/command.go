@@ -24,7 +24,7 @@ var (
 type Command struct {
 	V  int    `json:"v"`            // the format; set by Encode
 	At int64  `json:"at,omitempty"` // the leader's clock, in Unix seconds; if 0, the leader fills it in
-	By string `json:"by,omitempty"` // the key that acted; empty if the leader acts by itself
+	By string `json:"by,omitempty"` // the key that acted; may be empty if no operator has asked
 
 	Signer string `json:"signer,omitempty"` // see SignedBy
 	Login  string `json:"login,omitempty"`  // see WithLogin
@@ -52,7 +52,7 @@ func (c Command) WithLogin(login string) Command {
 	return c
 }
 
-// since returns the oldest format that can express c. A new kind or field needs a case here.
+// since returns the oldest format that can express c. A new kind or field must raise the result.
 // So far, only a setting can need a later format than 1.
 func (c Command) since() int {
 	if set, ok := c.Payload.(Set); ok {
@@ -87,7 +87,7 @@ func (c Command) EncodeFor(format int) ([]byte, error) {
 			c.Kind(), c.since(), format, ErrFormatHeldBack)
 	}
 
-	// A committed command that cannot be decoded stops every voter, such as one with an invalid key.
+	// A committed command that cannot be decoded would stop every voter. An invalid key, for example, only encodes.
 	b := c.Encode()
 	if _, err := DecodeCommand(b); err != nil {
 		return nil, fmt.Errorf("cannot commit %T: %w", c.Payload, err)

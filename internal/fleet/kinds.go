@@ -6,7 +6,7 @@ import (
 )
 
 // Each kind of command has a struct for its payload, such as Approve. The struct lies beside its rules, in the file of
-// its topic. To add a kind, write the struct and its apply method, list it in kinds, and add a case to Command.since.
+// its topic. To add a kind, write the struct and its apply method, list it in kinds, and extend Command.since.
 
 // Payload is what a Command carries. It is a value of one of the types in kinds, and never a pointer.
 type Payload interface {
@@ -52,7 +52,7 @@ var kinds = []kind{
 	{"merge-into", MergeInto{}, toAll},
 	{"append-signer-list", AppendSignerList{}, toAll},
 
-	{"set-provision", SetProvision{}, toVoters},
+	{"set-provision", SetProvision{}, toVoters}, // and to the member that it is about
 	{"audit", Audit{}, toVoters},
 	{"audit-many", AuditMany{}, toVoters},
 	{"pre-approve", PreApprove{}, toVoters},

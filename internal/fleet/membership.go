@@ -139,12 +139,12 @@ func (c SetRole) edit(ch *change, m *Member) *refusal {
 // MaxRemoved limits Remove.Machines.
 const MaxRemoved = 256
 
-// Remove removes members that do not vote, and revokes their keys. To fill it in, use View.Removal.
+// Remove removes members that do not vote, and revokes their keys. For learners, use View.Removal.
 type Remove struct {
 	Machines []string `json:"machines"` // ids
 
 	// NamedBySecrets has those of the ids that a secret's selector names; see revocation.Lasting.
-	// Learners hold no secrets, so the command must tell them.
+	// Learners hold no secrets, so the command must tell them. A former voter's revocation lasts anyway.
 	NamedBySecrets []string `json:"named_by_secrets,omitempty"`
 }
 

@@ -92,7 +92,7 @@ func (s *State) Skip(n uint64, records []byte) (Changed, error) {
 }
 
 // putLearner adds a learner, or replaces its shared fields.
-// It validates m much as the commands KindApprove and KindAnnounce would, because the record stands for them.
+// It validates m much as the commands Approve and Announce would, because the record stands for them.
 func (ch *change) putLearner(m *Member, shared string) *refusal {
 	if r := m.check(); r != nil {
 		return r

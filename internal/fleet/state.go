@@ -78,7 +78,7 @@ func (s *State) Apply(encoded []byte) (Result, error) {
 	return ch.result, nil
 }
 
-// Try returns the result that c would have now, and changes nothing.
+// Try returns the result that c would have at the time c.At, and changes nothing.
 // The leader calls Try before it commits a command, to keep refused commands out of raft's log.
 func (v *View) Try(c Command) Result {
 	result, err := (&State{v}).Apply(c.Encode())
