@@ -187,7 +187,7 @@ func (m *Machine) Reset(confirm func() error) (api.Done, error) {
 	if archive == "" {
 		return api.Done{Text: "There is no identity to reset. " + aboutSecrets}, nil
 	}
-	aboutKeys := "\nAny trusted signing keys stay. To list them, run: " + suggest.Command("sudo pacectl trust")
+	aboutKeys := " Any trusted signing keys stay. To list them, run: " + suggest.Command("sudo pacectl trust")
 	archived := "The old identity is archived in " + quotePath(archive) + "."
 	return api.Done{Text: archived + " " + aboutSecrets + " The next start creates a new identity." + aboutKeys}, nil
 }
