@@ -8,6 +8,7 @@ import (
 	"net/http/httptest"
 	"strings"
 	"testing"
+	"time"
 
 	"pace-node/internal/api"
 	"pace-node/internal/fleet"
@@ -20,6 +21,10 @@ func TestCommandsInTheLargestFleet(t *testing.T) {
 	const small = 100 << 10 // bytes, where all machines together have 60 MB
 	v := startVoter(t, fleet.MaxMembers-1, "auto")
 	v.fill()
+	// The health checks notice the full fleet in the background. If they never do, the table below fails.
+	for end := time.Now().Add(time.Minute); v.pacectl("status", "--check").status == 0 && time.Now().Before(end); {
+		time.Sleep(100 * time.Millisecond)
+	}
 
 	for _, c := range []struct {
 		command string
@@ -29,7 +34,7 @@ func TestCommandsInTheLargestFleet(t *testing.T) {
 	}{
 		{command: "status", want: "10240 machines, 1 online"},
 		{command: "status --json", want: `"machines":10240`},
-		{command: "status --check", want: "OK"},
+		{command: "status --check", status: 1, want: "10240"},
 		{command: "status --check learner voter", status: 2, want: "pc-4 and 10234 more"},
 		{command: "show PC-7", want: "a100"},
 		{command: "show " + learnerID(10_000), want: "pc-10000 is offline"},
@@ -58,7 +63,7 @@ func TestCommandsInTheLargestFleet(t *testing.T) {
 
 	page := web.New(web.Config{Node: v.API().AsAdmin, Logger: slog.New(slog.DiscardHandler)})
 	for path, want := range map[string]string{
-		"/api/state":                             `"level":"ok"`,
+		"/api/state":                             `"level":"warning"`,
 		"/api/machines?first=30&labels":          `"machines":10240`,
 		"/api/machines?first=30&search=pc-10001": learnerID(10_001),
 		"/api/machines?id=" + learnerID(7):       `"pc-7"`,
