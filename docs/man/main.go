@@ -20,7 +20,7 @@ const exitStatuses = `0   success
 2   invalid usage
 3   diff has found differences
 4   the fleet refused
-5   no answer, or no leader
+5   no answer, or no leader; a change that was sent may still take effect
 65  a script's output was cut, or run has masked a secret in it
 75  nothing failed, but machines still wait for the change
 78  invalid configuration
