@@ -15,7 +15,7 @@ import (
 func LoadKey(out *ui.Console, file string) (ssh.Signer, error) {
 	key, err := sshkey.LoadSigner(file, nil) // nil: ask for a passphrase on the terminal
 	if err != nil {
-		return nil, ui.UsageError("Name your ssh key with --key=FILE, or create one with ssh-keygen.", "%v", err)
+		return nil, ui.UsageError(missingKeyHint, "%v", err)
 	}
 
 	if file == "" { // The key comes from ~/.ssh or from the agent. ssh uses both for logins, so always warn.
@@ -25,6 +25,11 @@ func LoadKey(out *ui.Console, file string) (ssh.Signer, error) {
 	}
 	return key, nil
 }
+
+// missingKeyHint puts the existing key first, because machines refuse a new key until an administrator trusts it.
+const missingKeyHint = "Name a key that the machines trust, with --key=FILE. " +
+	"If you set up the fleet with pacectl init, repeat this command on that computer, without sudo. " +
+	"If the fleet has no signing key yet, see: pacectl init --help"
 
 const loginKeyWarning = "this is your ssh login key, so any host that you reach with ssh -A could sign with it. " +
 	"Use a separate key for signing: ssh-keygen -t ed25519 -f ops"
