@@ -272,14 +272,13 @@ test-wine: ## run the quick tests of "make test" for Windows, under Wine (needs 
 
 # GitHub uses the live database, and fails if it cannot. Elsewhere, a snapshot from the module proxy also works offline.
 VULNDB ?= $(if $(GITHUB_ACTIONS),live,v0.0.0-20261105234957-e22db6528018)
+VULN_SNAPSHOT = $(if $(filter live,$(VULNDB)),,golang.org/x/vulndb@$(VULNDB))
+VULN_FLAGS    = $(if $(VULN_SNAPSHOT),-db file://$$(go env GOMODCACHE)/$(VULN_SNAPSHOT)/data/osv)
 vuln: ## check for known vulnerabilities, also in the installed Go; VULNDB=live uses today's database
 	go -C tools build -o ../build/tools/govulncheck golang.org/x/vuln/cmd/govulncheck
-ifeq ($(VULNDB),live)
-	build/tools/govulncheck ./cmd/...
-else
-	go -C tools mod download golang.org/x/vulndb@$(VULNDB)
-	build/tools/govulncheck -db file://$$(go env GOMODCACHE)/golang.org/x/vulndb@$(VULNDB)/data/osv ./cmd/...
-endif
+	$(if $(VULN_SNAPSHOT),go -C tools mod download $(VULN_SNAPSHOT))
+	build/tools/govulncheck $(VULN_FLAGS) ./cmd/...
+	build/tools/govulncheck $(VULN_FLAGS) -C installer ./cmd/...
 
 clean: ## delete the build output
 	rm -rf build

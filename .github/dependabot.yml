@@ -5,6 +5,8 @@ updates:
     directories: [/, /installer, /tools]
     schedule: { interval: monthly }
     groups:
+      # These must match each other: raft 1.8.0 does not build with raft-boltdb 2.3.1. Apart, they block no other update.
+      hashicorp: { patterns: ["github.com/hashicorp/*", "github.com/armon/go-metrics"] }
       go: { patterns: ["*"] }
   - package-ecosystem: npm
     directories: [/web, /test/axe]
