@@ -24,6 +24,7 @@ import (
 	"pace-node/internal/machine/config"
 	"pace-node/internal/provision/helper"
 	"pace-node/internal/queue"
+	"pace-node/test/callsite"
 )
 
 const goodAnswer = `{"configuration":{"password":"SECRET"}}`
@@ -210,6 +211,6 @@ func must[T any](v T, err error) T {
 func equal[T comparable](t *testing.T, got, want T) {
 	t.Helper()
 	if got != want {
-		t.Fatalf("got %v, want %v", got, want)
+		t.Fatalf("%s is %v, want %v", callsite.Argument(0, 2), got, want)
 	}
 }

@@ -6,6 +6,7 @@ import (
 
 	"pace-node/internal/fleet"
 	"pace-node/internal/format/wire"
+	"pace-node/test/callsite"
 )
 
 var (
@@ -30,7 +31,7 @@ func setup(t *testing.T) *fixture {
 func equal[T comparable](t *testing.T, got, want T) {
 	t.Helper()
 	if got != want {
-		t.Fatalf("got %v, want %v", got, want)
+		t.Fatalf("%s is %v, want %v", callsite.Argument(0, 2), got, want)
 	}
 }
 

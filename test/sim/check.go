@@ -10,6 +10,7 @@ import (
 	"pace-node/internal/fleet"
 	"pace-node/internal/formation"
 	"pace-node/internal/util/suggest"
+	"pace-node/test/callsite"
 )
 
 // A Check reports whether something is true at the moment of the call.
@@ -34,13 +35,19 @@ func pause(start time.Time, limit time.Duration) {
 // Within waits until all checks are true at once. It ends the test if that takes longer than limit.
 func (s *Sim) Within(limit time.Duration, checks ...Check) {
 	s.Helper()
+	s.await(limit, checks)
+}
+
+// await is the body of Within, Now and Soon. Its failure quotes the check from the call of one of them.
+func (s *Sim) await(limit time.Duration, checks []Check) {
+	s.Helper()
 	for start := time.Now(); ; pause(start, limit) {
 		failed := firstFalse(checks)
 		if failed == 0 {
 			return
 		}
 		if time.Since(start) >= limit {
-			s.Fatalf("check %d is false after %s", failed, limit)
+			s.Fatalf("%s is false after %s", callsite.Argument(1, len(checks)-failed+1), limit)
 		}
 	}
 }
@@ -48,13 +55,13 @@ func (s *Sim) Within(limit time.Duration, checks ...Check) {
 // Now ends the test unless all checks are true.
 func (s *Sim) Now(checks ...Check) {
 	s.Helper()
-	s.Within(0, checks...)
+	s.await(0, checks)
 }
 
 // Soon is Within one minute.
 func (s *Sim) Soon(checks ...Check) {
 	s.Helper()
-	s.Within(time.Minute, checks...)
+	s.await(time.Minute, checks)
 }
 
 // During ends the test unless all checks stay true for the duration.
@@ -62,7 +69,7 @@ func (s *Sim) During(duration time.Duration, checks ...Check) {
 	s.Helper()
 	for start := time.Now(); time.Since(start) < duration; pause(start, duration) {
 		if failed := firstFalse(checks); failed > 0 {
-			s.Fatalf("check %d became false after %s", failed, time.Since(start))
+			s.Fatalf("%s became false after %s", callsite.Argument(0, len(checks)-failed+1), time.Since(start))
 		}
 	}
 }

@@ -22,6 +22,7 @@ import (
 	"go.uber.org/goleak"
 
 	"pace-node/internal/format/wire"
+	"pace-node/test/callsite"
 	"pace-node/test/netsim"
 )
 
@@ -145,7 +146,7 @@ func (s *Sim) Must(err error) {
 func (s *Sim) Equal(got, want any) {
 	s.Helper()
 	if fmt.Sprint(got) != fmt.Sprint(want) {
-		s.Errorf("got %v, want %v", got, want)
+		s.Errorf("%s is %v, want %v", callsite.Argument(0, 2), got, want)
 	}
 }
 

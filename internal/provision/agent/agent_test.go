@@ -20,6 +20,7 @@ import (
 	"pace-node/internal/fleet"
 	"pace-node/internal/format/identity"
 	"pace-node/internal/format/wire"
+	"pace-node/test/callsite"
 )
 
 func keyOf(id string) identity.PublicKey { return identity.NewPrivateKey([32]byte{id[0]}).Public() }
@@ -114,7 +115,7 @@ func must[T any](v T, err error) T {
 func equal[T comparable](t *testing.T, got, want T) {
 	t.Helper()
 	if got != want {
-		t.Fatalf("got %v, want %v", got, want)
+		t.Fatalf("%s is %v, want %v", callsite.Argument(0, 2), got, want)
 	}
 }
 
