@@ -23,7 +23,7 @@ export function Approve({ join }) {
   return (
     <Dialog id="approve" title={<>Let <bdi>{name}</bdi> join?</>}>
       <p>Only if <bdi>{name}</bdi> itself shows the same key. On that machine, run:</p>
-      <Command text="pacectl key" />
+      <Command text={join.platform?.startsWith('windows/') ? 'pacectl key' : 'sudo pacectl key'} />
       <h3>It must show exactly this</h3>
       <p class="groups">{keyGroups(join.key).map((group) => <span>{group}</span>)}</p>
       <p class="muted small">
