@@ -15,7 +15,7 @@ LINUX        := linux-amd64 linux-arm64 linux-arm
 PLATFORMS    := $(LINUX) windows-amd64 windows-arm64 darwin-amd64 darwin-arm64
 LINT         := $(CURDIR)/build/tools/golangci-lint
 
-.PHONY: help install uninstall build $(PLATFORMS) test repeat race race-real race-sim race-all cover lint vet e2e test-arm page bench-page screenshots demo demo-check bench sim fuzz figures figures-check freeze docs clean vuln packages reproducible deb rpm msi pkg pacectl release rename-module acceptance lint-packages test-installer test-packages test-wine
+.PHONY: help install uninstall build $(PLATFORMS) test test-all repeat race race-real race-sim race-all cover lint vet e2e test-arm page bench-page screenshots demo demo-check bench sim fuzz figures figures-check freeze docs clean vuln packages reproducible deb rpm msi pkg pacectl release rename-module acceptance lint-packages test-installer test-packages test-wine
 
 help: ## list the targets
 	@grep -hE '^[a-z][a-z0-9-]*:.*## ' $(MAKEFILE_LIST) | sort | awk 'BEGIN {FS = ":.*## "}; {printf "  make %-15s %s\n", $$1, $$2}'
@@ -71,16 +71,22 @@ TAGS =
 # The slowest package starts first, so that it does not run alone at the end.
 ALL_TESTS = -tags '$(TAGS)' ./test/sim/rollouts ./...
 
-test: ## run the tests that need no root; TAGS=nightly adds the slow ones
-	test/run.sh -vet=off -timeout 30m $(ALL_TESTS)
+# FULL=yes adds what -short leaves out: most simulations and scripts, and the random searches.
+FULL =
+
+test: ## run the quick tests of every package
+	test/run.sh -vet=off -timeout 30m $(if $(FULL)$(TAGS),,-short) $(ALL_TESTS)
+
+test-all: ## run all tests that need no root; TAGS=nightly adds the slowest variations
+	$(MAKE) test FULL=yes
 
 # Twice as many packages as processors run at once, because most flaky tests fail only under load.
 TIMES ?= 20
-repeat: ## run the tests of "make test" TIMES times under load, to find flaky ones
+repeat: ## run the tests of "make test-all" TIMES times under load, to find flaky ones
 	test/run.sh -vet=off -count=$(TIMES) -p $$((2 * $$(getconf _NPROCESSORS_ONLN))) -timeout 0 $(ALL_TESTS)
 
 # With more than one processor, the race detector itself can crash in testing/synctest (golang/go#78156).
-# It finds races on one processor too. Each random scenario runs one seed here, and its other seeds in "make test".
+# It finds races on one processor too. Each random scenario runs one seed here, and its other seeds in test-all.
 # Go's cryptography is not watched: its arithmetic shares no memory, and would take half of the time.
 RACE = PACE_SIM_SEEDS=1 CGO_ENABLED=1 test/run.sh -vet=off -race -gcflags='crypto/internal/fips140/...=-race=false' \
 	-cpu 1 -timeout 30m
@@ -102,7 +108,7 @@ race-real:
 race-sim:
 	$(RACE) -run '_Race$$' $(call folders_with,^func Test.*_Race,./test/sim)
 
-race-all: ## run all of "make test TAGS=nightly" with the race detector; slow
+race-all: ## run all of "make test-all TAGS=nightly" with the race detector; slow
 	$(RACE) -timeout 3h -tags nightly ./...
 
 # Every test counts for every package, because the simulator tests most of them.
@@ -266,7 +272,7 @@ test-packages: ## test the packages under systemd and Wine; TOPIC=deb runs one f
 
 # Simulations of whole nodes are slow under Wine, so only those run that depend on the system.
 # To run another: test/packages/wine/unit.sh ./test/sim/runs
-test-wine: ## run the quick tests of "make test" for Windows, under Wine (needs root)
+test-wine: ## run the unit tests for Windows, under Wine (needs root)
 	test/packages/wine/unit.sh $$(GOOS=windows go list ./... | grep -vE '/test/(sim|compat)')
 	test/packages/wine/unit.sh ./test/compat ./test/sim/rollouts -run 'TestEarlierVersions|Advice|Advise'
 

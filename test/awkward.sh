@@ -1,12 +1,12 @@
 #!/usr/bin/env bash
-# Runs `make test demo-check` on a copy of this checkout, with settings that a newcomer may have, all at once:
+# Runs `make test-all demo-check` on a copy of this checkout, with settings that a newcomer may have, all at once:
 # an ordinary user, a folder in PATH that cannot be read, a space in the checkout's path, no .git, umask 077, and a
 # TMPDIR of 60 characters. Go's test cache is not used. Started by root, it runs as nobody, and needs Linux.
 #
 # To run something else there, name it: test/awkward.sh go test ./cmd/pace-node -run TestScripts/run
 set -euo pipefail
 cd "$(dirname "$0")/.."
-[ $# -gt 0 ] || set -- make --keep-going test demo-check
+[ $# -gt 0 ] || set -- make --keep-going test-all demo-check
 
 umask 077
 parent=${TMPDIR:-/tmp}

@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Runs `make test` on Linux, with what most often breaks a test on a Mac: bash as sh, a long TMPDIR behind a link,
+# Runs `make test-all` on Linux, with what most often breaks a test on a Mac: bash as sh, a long TMPDIR behind a link,
 # and none of the programs that macOS lacks. The other programs are still GNU's, and Go still builds for Linux.
 # It needs root, changes only a private mount namespace, and runs the tests as nobody, without Go's test cache.
 #
@@ -13,7 +13,7 @@ missing='setsid timeout flock getent ip ss nft systemctl journalctl loginctl sys
 
 # The script starts itself again in a new mount namespace. Only there may it go on.
 if [ "${PACE_LIKE_MACOS_PARENT:-}" != $PPID ]; then
-  [ $# -gt 0 ] || set -- make test
+  [ $# -gt 0 ] || set -- make test-all
   top=$(mktemp -d /tmp/pace-XXXXXX)
   trap 'rm -rf "$top"' EXIT
   PACE_LIKE_MACOS_PARENT=$$ unshare --mount --propagation private "$0" "$top" "$@"

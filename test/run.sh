@@ -6,8 +6,13 @@ here=$(dirname "$0")
 events=$(mktemp)
 trap 'rm -f "$events"' EXIT
 
+# -short asks the slow tests to skip, so their skips are neither listed nor checked. "make test-all" does both.
+short=
+[[ " $* " != *" -short "* ]] || short=yes
+
 gotestsum=$(CGO_ENABLED=0 go -C "$here/../tools" tool -n gotestsum)
-"$gotestsum" --format=pkgname --format-icons=text --format-hide-empty-pkg --jsonfile="$events" -- "$@"
+"$gotestsum" --format=pkgname --format-icons=text --format-hide-empty-pkg --jsonfile="$events" \
+  ${short:+--hide-summary=skipped} -- "$@"
 
 # tests prints "package.Test" for each test with the given result.
 tests() {
@@ -19,8 +24,7 @@ if [ -z "$(tests pass)" ]; then
   exit 1
 fi
 
-# -short asks the slow tests to skip. "make test" runs the same tests without it, and checks their skips.
-if [[ " $* " == *" -short "* ]]; then
+if [ -n "$short" ]; then
   exit 0
 fi
 

@@ -32,7 +32,7 @@ jobs:
       # Each night, the simulator tries seeds that no earlier night has tried.
       - run: make ${{ matrix.target }} SEEDS=200 FIRST_SEED=$((GITHUB_RUN_NUMBER * 1000))
 
-  # make test and make demo-check must also pass with a newcomer's settings. The script lists them.
+  # make test-all and make demo-check must also pass with a newcomer's settings. The script lists them.
   awkward:
     runs-on: ubuntu-24.04
     timeout-minutes: 60

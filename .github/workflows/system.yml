@@ -45,7 +45,7 @@ jobs:
         timeout-minutes: 10
       # With CI set, a skipped test fails. That is for the nightly jobs, which are root and have every tool.
       - id: test
-        run: env -u CI make test SHELL=bash
+        run: env -u CI make test FULL=yes SHELL=bash
         continue-on-error: ${{ inputs.optional }}
         timeout-minutes: 60
 

@@ -107,7 +107,7 @@ func TestScripts(t *testing.T) {
 		t.Fatalf("%v\n%s", err, out)
 	}
 	testscript.Run(t, testscript.Params{
-		Dir: "testdata/script",
+		Files: scriptFiles(t),
 		Setup: func(env *testscript.Env) error {
 			port, err := freePort()
 			env.Setenv("BEACONS", strconv.Itoa(port))
@@ -125,6 +125,24 @@ func TestScripts(t *testing.T) {
 		Condition:          condition,
 		RequireUniqueNames: true,
 	})
+}
+
+// scriptFiles returns all scripts. With -short, it returns a few that take real processes through the main job.
+func scriptFiles(t *testing.T) []string {
+	patterns := []string{"*"}
+	if testing.Short() {
+		patterns = []string{"identity", "enroll", "queue", "push"}
+	}
+
+	var files []string
+	for _, pattern := range patterns {
+		found, _ := filepath.Glob(filepath.Join("testdata", "script", pattern+".txtar"))
+		if len(found) == 0 {
+			t.Fatalf("no script matches %q", pattern)
+		}
+		files = append(files, found...)
+	}
+	return files
 }
 
 // condition adds [race], which holds under the race detector, and [nightly], which holds with that build tag.

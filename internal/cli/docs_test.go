@@ -41,7 +41,7 @@ var documentedCommand = regexp.MustCompile("(?m)(?:^|\\$ |`)(?:sudo )?(?:build/)
 
 func TestCommandsInDocsExist(t *testing.T) {
 	if testing.Short() {
-		t.Skip("slow with the race detector")
+		t.Skip("slow; make test-all runs it")
 	}
 	var nodeHelp strings.Builder
 	if err := config.Help(&nodeHelp); err != nil {

@@ -21,7 +21,7 @@ import (
 // so a new suggestion is checked wherever it is written.
 func TestSuggestedCommandsExist(t *testing.T) {
 	if testing.Short() {
-		t.Skip("slow with the race detector")
+		t.Skip("slow; make test-all runs it")
 	}
 	var nodeHelp strings.Builder
 	if err := config.Help(&nodeHelp); err != nil {

@@ -225,7 +225,7 @@ func TestOutputOfARunAppearsAtOnceAndOutlastsACrash(t *testing.T) {
 
 func TestStandardOutputIsCutAtItsLimitAndDeletedOnceRead(t *testing.T) {
 	if testing.Short() {
-		t.Skip("slow with the race detector")
+		t.Skip("slow; make test-all runs it")
 	}
 	m := newMachine(t, "")
 	order := m.order(m.command("much", fmt.Sprint("head -c ", run.MaxStdout+5, " /dev/zero")))

@@ -33,7 +33,7 @@ import (
 // TestRandomFileHistories plays PACE_SEQUENCES histories, from PACE_FIRST_SEQUENCE on.
 func TestRandomFileHistories(t *testing.T) {
 	if testing.Short() {
-		t.Skip("slow with the race detector")
+		t.Skip("slow; make test-all runs it")
 	}
 	first, _ := strconv.Atoi(os.Getenv("PACE_FIRST_SEQUENCE"))
 	count, err := strconv.Atoi(os.Getenv("PACE_SEQUENCES"))

@@ -134,7 +134,7 @@ func TestTailShowsTheFailingCheck(t *testing.T) {
 
 func TestLongLogKeepsItsStartAndEnd(t *testing.T) {
 	if testing.Short() {
-		t.Skip("slow with the race detector")
+		t.Skip("slow; make test-all runs it")
 	}
 	everyWay(t, func(t *testing.T, m *machine) {
 		const flood = 12_000_000

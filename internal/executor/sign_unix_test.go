@@ -26,7 +26,7 @@ import (
 
 func TestSignaturesWorkWithOpenSSH(t *testing.T) {
 	if testing.Short() {
-		t.Skip("slow with the race detector")
+		t.Skip("slow; make test-all runs it")
 	}
 	if _, err := exec.LookPath("ssh-keygen"); err != nil {
 		t.Skip("needs ssh-keygen")
@@ -65,7 +65,7 @@ func TestSignaturesWorkWithOpenSSH(t *testing.T) {
 
 func TestDefaultKeyWithPassphraseOrAgent(t *testing.T) {
 	if testing.Short() {
-		t.Skip("slow with the race detector")
+		t.Skip("slow; make test-all runs it")
 	}
 	private, err := rsa.GenerateKey(rand.Reader, 2048)
 	check(t, err)

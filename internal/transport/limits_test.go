@@ -131,7 +131,7 @@ func TestUnknownKeyIsToldThatThereIsNoRoom(t *testing.T) {
 
 func TestThousandMachinesJoinFromOneAddress(t *testing.T) {
 	if testing.Short() {
-		t.Skip("slow with the race detector")
+		t.Skip("slow; make test-all runs it")
 	}
 	simulate(t, func(l *lab) {
 		const count = 1000
@@ -272,7 +272,7 @@ func TestProtocolViolationsEndTheSession(t *testing.T) {
 
 func TestOneKeyCannotFillMemory(t *testing.T) {
 	if testing.Short() {
-		t.Skip("slow with the race detector")
+		t.Skip("slow; make test-all runs it")
 	}
 	work := wire.AppendRequest(nil, wire.MethodOrder, make([]byte, 4<<20))
 	for name, request := range map[string][]byte{

@@ -6,6 +6,7 @@ package sim
 
 import (
 	"errors"
+	"flag"
 	"fmt"
 	"os"
 	"runtime"
@@ -46,7 +47,13 @@ type Sim struct {
 }
 
 // Main runs a package's tests and checks that they leave no goroutine behind.
+// With -short and without -run, as in "make test", it runs only the tests whose names end in _Quick.
 func Main(m *testing.M) {
+	flag.Parse()
+	if run := flag.Lookup("test.run").Value; testing.Short() && run.String() == "" {
+		run.Set("_Quick$")
+	}
+
 	// Virtual time advances only while all goroutines wait, so a second processor mostly spins.
 	runtime.GOMAXPROCS(1)
 	debug.SetGCPercent(400)

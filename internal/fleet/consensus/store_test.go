@@ -132,7 +132,7 @@ func TestDamagedPagesDoNotPanic(t *testing.T) {
 
 func TestFlippedBitsInPageHeadersDoNotPanic(t *testing.T) {
 	if testing.Short() {
-		t.Skip("slow with the race detector")
+		t.Skip("slow; make test-all runs it")
 	}
 	simulate(t, func(q *testFleet) {
 		q.fillStore()

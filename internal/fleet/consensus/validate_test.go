@@ -111,7 +111,7 @@ func TestHostileEntriesAreRefused(t *testing.T) {
 
 func TestHostileSnapshotsAreRefused(t *testing.T) {
 	if testing.Short() {
-		t.Skip("slow with the race detector")
+		t.Skip("slow; make test-all runs it")
 	}
 	withThief(t, func(h thief) {
 		other := fleet.New()

@@ -71,7 +71,7 @@ func readStream(stream []byte) (*Backup, error) {
 
 func TestBackupEncryption(t *testing.T) {
 	if testing.Short() {
-		t.Skip("slow with the race detector")
+		t.Skip("slow; make test-all runs it")
 	}
 	path := newPath(t)
 	must(t, WriteBackup(path, CheckBackupPath, []byte(words), writeExample))

@@ -125,7 +125,7 @@ func TestRecordSurvivesRestart(t *testing.T) {
 
 func TestSaveRefusesInvalidRecords(t *testing.T) {
 	if testing.Short() {
-		t.Skip("slow with the race detector")
+		t.Skip("slow; make test-all runs it")
 	}
 	d := start(t, newPath(t))
 	before := files(t, d.path)

@@ -14,7 +14,7 @@ import (
 	"pace-node/test/sim"
 )
 
-func TestRecordedDatagramsProveNothing(t *testing.T) {
+func TestRecordedDatagramsProveNothing_Quick(t *testing.T) {
 	sim.Run(t, func(s *sim.Sim) {
 		a, b, x := attack(s)
 		time.Sleep(2 * time.Minute)

@@ -62,7 +62,7 @@ func TestLeaderCannotReplaceTheProgram(t *testing.T) {
 }
 
 // On macOS and Windows the trusted keys are in the state directory, next to the files that a leader writes.
-func TestLeaderCannotPlantATrustedKey(t *testing.T) {
+func TestLeaderCannotPlantATrustedKey_Quick(t *testing.T) {
 	sim.Run(t, func(s *sim.Sim) {
 		leader, victim := s.Pair()
 		home, key := trust.Locate(victim.Dir), bundletest.NewKey(s.T).Public

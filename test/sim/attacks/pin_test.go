@@ -28,7 +28,7 @@ func refuses(s *sim.Sim, m, other *sim.Machine, reported string) {
 	s.During(time.Minute, sim.Not(m.Is(formation.Learner)), func() bool { return other.RequestOf(m).ID == "" })
 }
 
-func TestPinRefusesAnOlderFleet(t *testing.T) {
+func TestPinRefusesAnOlderFleet_Quick(t *testing.T) {
 	sim.Run(t, func(s *sim.Sim) {
 		foreign := s.Start(sim.FoundedAt(sim.LongAgo))
 		s.Must(foreign.AutoApprove(time.Hour))

@@ -75,7 +75,7 @@ func TestOneIPv6NetworkIsOneSource(t *testing.T) {
 	})
 }
 
-func TestStolenKeyIsUselessOnceRevoked(t *testing.T) {
+func TestStolenKeyIsUselessOnceRevoked_Quick(t *testing.T) {
 	for _, how := range []string{"learner removed", "voter removed"} {
 		sim.Sub(t, how, func(s *sim.Sim) {
 			a := s.Founder()

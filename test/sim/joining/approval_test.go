@@ -27,7 +27,7 @@ func waiting(s *sim.Sim, options ...sim.Option) (leader, joiner *sim.Machine) {
 	return leader, joiner
 }
 
-func TestApprovalArrivesAtOnce(t *testing.T) {
+func TestApprovalArrivesAtOnce_Quick(t *testing.T) {
 	sim.Run(t, func(s *sim.Sim) {
 		a, b := waiting(s)
 		own := b.FleetID()
@@ -146,7 +146,7 @@ func TestRequestSurvivesRestarts(t *testing.T) {
 	})
 }
 
-func TestAutoApprove(t *testing.T) {
+func TestAutoApprove_Quick(t *testing.T) {
 	sim.Run(t, func(s *sim.Sim) {
 		const open = "enrollment-window-open"
 		a, b := waiting(s)

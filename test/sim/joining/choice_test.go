@@ -22,7 +22,7 @@ import (
 
 func TestMain(m *testing.M) { sim.Main(m) }
 
-func TestBestFleetIsChosenInOneStep(t *testing.T) {
+func TestBestFleetIsChosenInOneStep_Quick(t *testing.T) {
 	sim.Run(t, func(s *sim.Sim) {
 		s.Cut(sim.Everywhere)
 		oldest, established, newest, joiner := s.Founder(), s.Founder(), s.Founder(), s.New()
@@ -187,7 +187,7 @@ func TestJoinerDoesNotFollowIntoAFleetThatRejectedIt(t *testing.T) {
 	})
 }
 
-func TestEstablishedFleetsDoNotYield(t *testing.T) {
+func TestEstablishedFleetsDoNotYield_Quick(t *testing.T) {
 	sim.Run(t, func(s *sim.Sim) {
 		const foreign = "foreign-fleet-visible"
 		a, b := s.Pair()

@@ -74,7 +74,7 @@ func TestJoinSucceedsIfTheMachineHasJustJoined(t *testing.T) {
 	})
 }
 
-func TestInviteSurvivesRestartsAndLeavesNoSecret(t *testing.T) {
+func TestInviteSurvivesRestartsAndLeavesNoSecret_Quick(t *testing.T) {
 	sim.Run(t, func(s *sim.Sim) {
 		s.UDP.Partition(sim.Everywhere)
 		a := s.Founder()

@@ -26,7 +26,7 @@ func TestLeaveWithdrawsAJoinRequestForAnHour(t *testing.T) {
 	})
 }
 
-func TestLearnerLeavesAndMayReturn(t *testing.T) {
+func TestLearnerLeavesAndMayReturn_Quick(t *testing.T) {
 	sim.Run(t, func(s *sim.Sim) {
 		a, b := s.Pair()
 		s.Must(b.Leave())

@@ -195,7 +195,7 @@ func TestJoinRequestHasTheCurrentAddress(t *testing.T) {
 	})
 }
 
-func TestVotersMoveWhileRunning(t *testing.T) {
+func TestVotersMoveWhileRunning_Quick(t *testing.T) {
 	for name, moving := range map[string][]int{"follower": {1}, "leader": {0}, "all": {0, 1, 2}} {
 		sim.Sub(t, name, func(s *sim.Sim) {
 			a, linkA := newRoaming(s)

@@ -18,7 +18,7 @@ import (
 
 func TestMain(m *testing.M) { sim.Main(m) }
 
-func TestSeedIsPreferredToBeacons(t *testing.T) {
+func TestSeedIsPreferredToBeacons_Quick(t *testing.T) {
 	// The joiner hears only the beacons of lan. Its seed is unreachable until seedUp.
 	run := func(name string, f func(s *sim.Sim, lan, seed, joiner *sim.Machine)) {
 		sim.Sub(t, name, func(s *sim.Sim) {
@@ -152,7 +152,7 @@ func (d *dns) LookupSRV(_ context.Context, service, proto string) (string, []tra
 	return "corp.test", d.records, nil
 }
 
-func TestSeedFromDNS(t *testing.T) {
+func TestSeedFromDNS_Quick(t *testing.T) {
 	sim.Run(t, func(s *sim.Sim) {
 		s.UDP.Partition(sim.Everywhere)
 		site := &dns{records: []transport.SRV{{Target: "gone.test.", Port: 6674}, {Target: "fleet.test.", Port: 6674}}}

@@ -19,7 +19,7 @@ func logged(s *sim.Sim, parts ...string) sim.Check {
 	return func() bool { return len(s.Log.Lines(parts...)) > 0 }
 }
 
-func TestComponentSelectsEventsAndDiscoveryFindsTheRest(t *testing.T) {
+func TestComponentSelectsEventsAndDiscoveryFindsTheRest_Quick(t *testing.T) {
 	sim.Run(t, func(s *sim.Sim) {
 		kiosk := func(c *node.Config) { c.Settings.Provision.Component = "kiosk" }
 		leader := s.Founder(sim.Provisioner, kiosk)

@@ -22,7 +22,7 @@ const (
 	bom         = "\ufeff"
 )
 
-func TestFailingHelperIsReportedAndRetried(t *testing.T) {
+func TestFailingHelperIsReportedAndRetried_Quick(t *testing.T) {
 	sim.Run(t, func(s *sim.Sim) {
 		helper := s.Script(shebang + printAnswer)
 		a, b := s.Pair(sim.Helper(helper))

@@ -21,7 +21,7 @@ const (
 	paused      = "provisioning-paused"
 )
 
-func TestEachMachineIsProvisionedOnceAndAtOnce(t *testing.T) {
+func TestEachMachineIsProvisionedOnceAndAtOnce_Quick(t *testing.T) {
 	sim.Run(t, func(s *sim.Sim) {
 		a := s.Founder(sim.Provisioner)
 		plain, selfProvisioned := s.Start(), s.Start(sim.Provisioner)

@@ -9,7 +9,7 @@ import (
 	"pace-node/test/sim"
 )
 
-func TestRestoreOnAnotherMachine(t *testing.T) {
+func TestRestoreOnAnotherMachine_Quick(t *testing.T) {
 	sim.Run(t, func(s *sim.Sim) {
 		s.Allow(recoveredElsewhere)
 		a, learner := s.Pair()

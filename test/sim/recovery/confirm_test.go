@@ -15,7 +15,7 @@ import (
 	"pace-node/test/sim"
 )
 
-func TestOneSignatureBringsTheFleetBack(t *testing.T) {
+func TestOneSignatureBringsTheFleetBack_Quick(t *testing.T) {
 	sim.Run(t, func(s *sim.Sim) {
 		x := newShops(s)
 		old := x.voter

@@ -55,7 +55,7 @@ func (x split) order(from, into string, signer *sim.Machine) wire.MergeOrder {
 	return fleet.SignMerge(from, into, older.ID(), older.Key(), older.Endpoint(), signer.ID(), signer.PrivateKey())
 }
 
-func TestNewerFleetDissolvesIntoTheOlder(t *testing.T) {
+func TestNewerFleetDissolvesIntoTheOlder_Quick(t *testing.T) {
 	sim.Run(t, func(s *sim.Sim) {
 		x := newSplit(s)
 		s.Heal()

@@ -18,7 +18,7 @@ import (
 
 // These tests show that a bad change stops at its canary.
 
-func TestFailedCanaryStopsTheRollout(t *testing.T) {
+func TestFailedCanaryStopsTheRollout_Quick(t *testing.T) {
 	run(t, 1, 2, func(s *site) {
 		s.rollOut(v1)
 		canary := s.hosts[2]

@@ -26,7 +26,7 @@ func (s *secureSite) follow(problem api.Problem) *command {
 	return s.startCommand(where, cli.Env{}, words[1:]...)
 }
 
-func TestCertificatesRenewThemselves(t *testing.T) {
+func TestCertificatesRenewThemselves_Quick(t *testing.T) {
 	runSecure(t, 1, 1, func(s *secureSite) {
 		birch := s.hosts[1]
 		s.locked(func() { s.ca.lifetime = 200 * time.Second })

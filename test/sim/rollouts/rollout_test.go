@@ -29,7 +29,7 @@ func waves(runs []scriptRun) (sizes []int) {
 	return sizes
 }
 
-func TestOrderOfMachines(t *testing.T) {
+func TestOrderOfMachines_Quick(t *testing.T) {
 	run(t, 3, 9, func(s *site) {
 		absent := s.hosts[2]
 		s.Must(s.leader().Do(api.Pause.With(api.PauseRequest{})))

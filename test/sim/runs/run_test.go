@@ -198,7 +198,7 @@ func TestEachMachineHasAResult_Race(t *testing.T) {
 	})
 }
 
-func TestHangingCommandTimesOut(t *testing.T) {
+func TestHangingCommandTimesOut_Quick(t *testing.T) {
 	run(t, 1, 1, func(s *site) {
 		s.takes = 24 * time.Hour
 		job := s.job()
@@ -242,7 +242,7 @@ func TestBatchesOutlastTheSignatureAndStopAfterAFailure(t *testing.T) {
 	})
 }
 
-func TestLeaderChangeRunsNothingTwice(t *testing.T) {
+func TestLeaderChangeRunsNothingTwice_Quick(t *testing.T) {
 	// The leader dies before its first answer, or while pacectl watches. Its own command is last in the second batch.
 	for _, after := range []time.Duration{500 * time.Millisecond, 5 * time.Second} {
 		run(t, 3, 1, func(s *site) {

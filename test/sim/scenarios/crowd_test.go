@@ -49,7 +49,7 @@ func TestThirtyMachinesStartTogether(t *testing.T) {
 	})
 }
 
-func TestPendingMachinesSettleOnOneFleet(t *testing.T) {
+func TestPendingMachinesSettleOnOneFleet_Quick(t *testing.T) {
 	seeded(t, 4, func(s *sim.Sim, random *rand.Rand) {
 		for range 5 {
 			s.Start()

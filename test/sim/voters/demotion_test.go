@@ -24,7 +24,7 @@ func writesAlone(s *sim.Sim, leader *sim.Machine) {
 	s.Must(leader.Write(50))
 }
 
-func TestDemotion(t *testing.T) {
+func TestDemotion_Quick(t *testing.T) {
 	sim.Run(t, func(s *sim.Sim) {
 		a, b, c := s.ThreeVoters()
 		revision := c.View().Revision()

@@ -38,7 +38,7 @@ func TestStoppingLeaderHandsOver_Race(t *testing.T) {
 	})
 }
 
-func TestLeaderThatIsCutOffCommitsNothing(t *testing.T) {
+func TestLeaderThatIsCutOffCommitsNothing_Quick(t *testing.T) {
 	sim.Run(t, func(s *sim.Sim) {
 		a, b, c := s.ThreeVoters()
 		s.Cut(sim.Around(a))
