@@ -112,7 +112,7 @@ const (
 // ResumeRequest names a stopped change.
 type ResumeRequest struct {
 	// Change is the argument of "pacectl rollout resume", as planner.Verdict.Resume gives it.
-	// It may be empty to end a pause, or if there is only one stop.
+	// If it is empty, the request only ends a pause.
 	Change string   `json:"change,omitempty"`
 	With   []string `json:"with,omitempty"`  // more changes, as planner.Verdict.ResumeWith gives them
 	Skip   string   `json:"skip,omitempty"`  // a stage without which Change goes on; its failures then stay

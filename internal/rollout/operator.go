@@ -30,44 +30,18 @@ func (s *Service) Pause(ctx context.Context, from api.Sender, request api.PauseR
 	return s.change(ctx, "The rollout is paused. Running steps will finish.", pause)
 }
 
-// Resume ends a pause, or else lets stopped changes continue despite their failures.
-// It never does both, because a canary may have failed during the pause, without the operator noticing.
+// Resume lets the named changes continue despite their failures. Without a name, it only ends a pause.
+// A canary may have failed without the operator noticing, and a repeated command must not spread that change.
 func (s *Service) Resume(ctx context.Context, from api.Sender, request api.ResumeRequest) (api.Done, error) {
-	if request.Skip != "" {
-		return s.skip(ctx, from, request)
-	}
-
-	by := from.Key.String()
-	now := time.Now().Unix()
-	v := s.node.View()
-	stops := stopsOf(s.Plan(v))
-	allStopped := strings.Join(slices.Concat(stops...), ", ")
-
-	if v.Bool(fleet.SettingProvisionPaused) && request.Change == "" {
-		if err := s.CheckResume(v); err != nil {
-			return api.Done{}, err
-		}
-		text := "The rollout is resumed."
-		if len(stops) > 0 {
-			text = "The pause has ended, but failures still stop " + allStopped + ". " + progressHint
-		}
-		text += s.recoveryWarning(v)
-		set := fleet.Set{Name: fleet.SettingProvisionPaused, Value: "false"}
-		return s.change(ctx, text, fleet.NewCommand(set, by, now).WithLogin(request.Login))
-	}
-
-	names := append([]string{request.Change}, request.With...)
 	switch {
-	case request.Change != "": // The operator has named the changes.
-	case len(stops) == 0:
-		return api.Done{}, api.Refuse("nothing is paused or stopped", progressHint)
-	case len(stops) > 1:
-		return api.Done{}, api.Refuse("several changes are stopped: "+allStopped,
-			"Choose, as in: "+planner.ResumeCommand(stops[0]...))
-	default:
-		names = stops[0]
+	case request.Skip != "":
+		return s.skip(ctx, from, request)
+	case request.Change == "":
+		return s.endPause(ctx, from, request.Login)
 	}
 
+	v := s.node.View()
+	names := append([]string{request.Change}, request.With...)
 	var changes []fleet.Change
 	for _, name := range names {
 		named := failedChangesNamed(v, name)
@@ -83,9 +57,32 @@ func (s *Service) Resume(ctx context.Context, from api.Sender, request api.Resum
 		text = strings.Join(resumed, ", ") + " continue despite their failures."
 	}
 	commands := slicesx.Map(changes, func(c fleet.Change) fleet.Command {
-		return fleet.NewCommand(fleet.Resume{Change: c}, by, now).WithLogin(request.Login)
+		return fleet.NewCommand(fleet.Resume{Change: c}, from.Key.String(), time.Now().Unix()).WithLogin(request.Login)
 	})
 	return s.change(ctx, text+" The machines that failed try again.", commands...)
+}
+
+func (s *Service) endPause(ctx context.Context, from api.Sender, login string) (api.Done, error) {
+	v := s.node.View()
+	stopped := strings.Join(stoppedChanges(s.Plan(v)), ", ")
+	switch isPaused := v.Bool(fleet.SettingProvisionPaused); {
+	case !isPaused && stopped == "":
+		return api.Done{}, api.Refuse("nothing is paused or stopped", progressHint)
+	case !isPaused:
+		return api.Done{}, api.Refuse("nothing is paused, but failures stop "+stopped,
+			"To see why, and the command that resumes a change by its name, run: pacectl rollout")
+	}
+	if err := s.CheckResume(v); err != nil {
+		return api.Done{}, err
+	}
+
+	text := "The rollout is resumed."
+	if stopped != "" {
+		text = "The pause has ended, but failures still stop " + stopped + ". " + progressHint
+	}
+	set := fleet.Set{Name: fleet.SettingProvisionPaused, Value: "false"}
+	command := fleet.NewCommand(set, from.Key.String(), time.Now().Unix()).WithLogin(login)
+	return s.change(ctx, text+s.recoveryWarning(v), command)
 }
 
 // skip lets one change go on without one stage.
@@ -122,16 +119,14 @@ func failedChangesNamed(v *fleet.View, name string) (changes []fleet.Change) {
 	return changes
 }
 
-// stopsOf returns, for each stop, the names of the changes that "pacectl rollout resume" needs to end it.
-// A change that only waits for another stopped change is not listed.
-func stopsOf(p *planner.Plan) (stops [][]string) {
-	for _, verdict := range planner.FoldStops(p.Changes()) {
-		isListed := func(names []string) bool { return slices.Equal(names, verdict.ResumeAll()) }
-		if verdict.Resume != "" && !slices.ContainsFunc(stops, isListed) {
-			stops = append(stops, verdict.ResumeAll())
+// stoppedChanges names the changes that failures have stopped. It leaves out those that only wait for such a change.
+func stoppedChanges(p *planner.Plan) (names []string) {
+	for _, verdict := range p.Changes() {
+		if verdict.Resume != "" && !slices.Contains(names, verdict.Resume) {
+			names = append(names, verdict.Resume)
 		}
 	}
-	return stops
+	return names
 }
 
 // change commits commands in order, and answers with text.

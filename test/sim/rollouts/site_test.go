@@ -172,7 +172,15 @@ func (s *site) resume() {
 	if leader := s.leader(); leader.API().Manager.CheckRestoreConfirmed() != nil {
 		s.Must(leader.Confirm(s.key))
 	}
-	s.Must(s.leader().Do(api.Resume.With(api.ResumeRequest{})))
+	var request api.ResumeRequest
+	if !s.leader().View().Bool(fleet.SettingProvisionPaused) {
+		for _, verdict := range planner.FoldStops(s.leader().Fleet().Rollout.Changes) {
+			if verdict.Resume != "" {
+				request = api.ResumeRequest{Change: verdict.Resume, With: verdict.ResumeWith}
+			}
+		}
+	}
+	s.Must(s.leader().Do(api.Resume.With(request)))
 }
 
 // wait lets time pass, and hosts reboot.

@@ -120,7 +120,7 @@ func TestResumeStaysInTheSelection(t *testing.T) {
 		s.wantRuns("bad", 1)
 
 		// The canary tries again, and then the other machine.
-		s.wantExit(s.pacectl("rollout", "resume"), 0)
+		s.wantExit(s.pacectl("rollout", "resume", "2"), 0)
 		s.wantRuns("bad", 3)
 		s.wantProgress(planner.Stopped)
 		s.wantInstalled("v1", append(s.prod, s.voter)...)
