@@ -184,6 +184,9 @@ type AttemptRequest struct {
 	Soak      time.Duration  `json:"soak_ns,omitempty"` // how long check must keep passing
 	Seen      messages.Phase `json:"seen,omitempty"`    // the phase that the leader knows; answer when it changes
 
+	// RolledBack asks the machine to fail the attempt, instead of running check again. Only OrderWatch reads it.
+	RolledBack bool `json:"rolled_back,omitempty"`
+
 	// Push is the number of the bundle's push, and Carried lists the changes that the attempt delivers.
 	// Neither is signed, so the machine only shows them, and repeats them in its Progress.
 	Push    int            `json:"push,omitempty"`

@@ -116,6 +116,8 @@ type applier struct {
 	confirmations   chan confirmation
 	unsaved         atomic.Bool // saving state has failed; the root unit must not exit until a retry succeeds
 
+	abandoned atomic.Int64 // the Status.Attempt that must not run check again; see abandon
+
 	staging chan struct{} // a lock with a timeout: it has an element while stage runs
 
 	mu      sync.Mutex
@@ -305,6 +307,17 @@ func (a *applier) confirm(c confirmation) error {
 	default:
 		return ErrBusy
 	}
+}
+
+// abandon makes an attempt fail where it would repeat check. A running script finishes first.
+// It needs no signature, because the node can fail any attempt anyway, by not confirming the network.
+// Nothing is saved, because the leader repeats its order until the attempt ends.
+func (a *applier) abandon(attemptID string) error {
+	s, _, err := a.current()
+	if err == nil && s.Status.AttemptID == attemptID {
+		a.abandoned.Store(s.Status.Attempt)
+	}
+	return err
 }
 
 // check runs the check script of the last good bundle once, and records whether the machine is healthy.

@@ -348,11 +348,20 @@ func (a *applier) awaitHealthy(s *state) error {
 			return err
 		}
 		a.publishCheckLine(lastLineOf(err))
-		if !async.Sleep(a.ctx, checkGap) {
+		if err := a.awaitNextCheck(s, checkGap); err != nil {
 			s.Status.addOutput(signed.CheckScript, output)
 			return err
 		}
 	}
+}
+
+// awaitNextCheck waits between two runs of check. It fails if the attempt is abandoned, or the applier closes.
+func (a *applier) awaitNextCheck(s *state, gap time.Duration) error {
+	async.Sleep(a.ctx, gap)
+	if a.abandoned.Load() == s.Status.Attempt {
+		return errors.New("the push was rolled back")
+	}
+	return a.ctx.Err()
 }
 
 // publishCheckLine shows what a failing check has printed last, until the next phase is published.
@@ -367,8 +376,9 @@ func (a *applier) publishCheckLine(line string) {
 // soak repeats check until the soak time is over. One failure is enough, because a crashing service comes and goes.
 func (a *applier) soak(s *state) error {
 	for began := time.Now(); time.Since(began) < s.Soak; {
-		// If the applier closes during the sleep, runScript fails at once, which ends the loop.
-		async.Sleep(a.ctx, min(checkGap, s.Soak-time.Since(began)))
+		if err := a.awaitNextCheck(s, min(checkGap, s.Soak-time.Since(began))); err != nil {
+			return err
+		}
 
 		if output, err := a.runScript(s.Trying, signed.CheckScript, noReboot); err != nil {
 			s.Status.addOutput(signed.CheckScript, output)

@@ -81,6 +81,7 @@ const (
 	MethodOutput        Method = "output"   // read what scripts and commands have printed
 	MethodWait          Method = "wait"     // wait until an attempt has left a phase
 	MethodConfirm       Method = "confirm"  // report whether the node's network test has passed
+	MethodAbandon       Method = "abandon"  // fail an attempt whose push was rolled back
 	MethodCheck         Method = "check"    // run the check script
 	MethodFacts         Method = "facts"    // run the facts script
 	MethodAcceptedState Method = "holdings" // list the push, secrets and labels that the machine has accepted
@@ -290,6 +291,8 @@ func (a *applier) dispatch(ctx context.Context, request Call, file io.Reader) (a
 		err = a.start(request.Job, file)
 	case MethodConfirm:
 		err = a.confirm(confirmation{Attempt: request.Attempt, Phase: request.Phase, Problem: request.Problem})
+	case MethodAbandon:
+		err = a.abandon(request.Job.AttemptID)
 	case MethodCheck:
 		a.runs.RemoveUnusedStdout() // Checks come regularly, so they also delete the old output of commands.
 		a.largeFiles.RemoveOldStaged()

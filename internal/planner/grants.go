@@ -7,7 +7,7 @@ import (
 	"pace-node/internal/fleet"
 )
 
-// This file decides whether a planned attempt is out of date, because time passes before its machine starts.
+// This file decides whether an attempt is out of date, because commands arrive between its plan and its result.
 
 // StillGranted returns those of p.Grant that the planner also grants in v, which is p's state or a later one.
 func (p *Plan) StillGranted(v *fleet.View) (attempts []fleet.Attempt) {
@@ -25,6 +25,29 @@ func (p *Plan) StillGranted(v *fleet.View) (attempts []fleet.Attempt) {
 		}
 	}
 	return attempts
+}
+
+// IsRolledBack reports whether m's open attempt brings a push that a rollback to other files has since replaced.
+// The operator has then rejected that push, so m reverts as if check had failed. An ordinary push rejects nothing.
+// A held machine stays as it is, because somebody may be looking for the fault there.
+func IsRolledBack(v *fleet.View, m *fleet.Member) bool {
+	deployment := &m.Deployment
+	tried := v.Rollout().Push(deployment.AttemptPush)
+	isHeld := deployment.Hold.On || deployment.LocalHold.On
+	if isHeld || tried == nil || !deployment.Carries(fleet.PushChange(tried.Number)) {
+		return false
+	}
+
+	// The rollback need not be the newest push, because a fix may follow it at once.
+	for _, later := range v.Rollout().Pushes { // newest first
+		isRollbackSince := later.Origin.Restores != 0 && later.Revision > deployment.Attempt
+		// A limited key must not fail another key's push. That would stop machines outside its limit.
+		mayReject := !later.Limited || later.Signer == tried.Signer
+		if isRollbackSince && mayReject && later.Only.Selects(m) {
+			return later.FilesPush != tried.FilesPush
+		}
+	}
+	return false
 }
 
 // MayStart reports whether m's latest attempt should still start, if m has not started it yet.

@@ -238,6 +238,7 @@ func (l *leader) follow(ctx context.Context, t *attempt) {
 		}
 
 		order, request := api.OrderWatch, t.order
+		request.RolledBack = planner.IsRolledBack(v, &m)
 		t.withdrawn = !planner.MayStart(v, &m)
 		if !t.started && !t.withdrawn && t.obstacle == "" { // Otherwise, only ask how the attempt is going.
 			if complete, err := l.withInputs(ctx, t.order, v, &m); err != nil {

@@ -73,6 +73,11 @@ func (s *Service) Apply(ctx context.Context, request api.AttemptRequest) (api.Pr
 // If the attempt is unknown, WatchAttempt records it as not started. A delayed Apply for it then starts nothing either,
 // so the answer "not started" stays true.
 func (s *Service) WatchAttempt(ctx context.Context, request api.AttemptRequest) (api.Progress, error) {
+	if request.RolledBack {
+		call, cancel := context.WithTimeout(ctx, time.Second) // A slow executor must not make this machine look silent.
+		defer cancel()
+		_ = s.executor.Abandon(call, request.AttemptID) // The leader repeats its order until the attempt ends.
+	}
 	return s.answerAttempt(ctx, request, watchOnly)
 }
 
