@@ -36,7 +36,7 @@ func awaitPush(s *session.Session, before *session.Fleet, p review.Proposal, ser
 
 	question := planner.Question{Push: serial, Signer: ssh.FingerprintSHA256(key)}
 	c := await.Change{Question: question, Headline: headline, Undo: undoCommand(before, p)}
-	if p.Restores != 0 || c.Undo == "" {
+	if c.Undo == "" {
 		proposed := api.Pushed{Archive: p.Archive, Only: p.Only}
 		proposed.Restores = p.Restores
 		c.Causes = func() []string { return likelyCauses(before, proposed) }
@@ -45,17 +45,18 @@ func awaitPush(s *session.Session, before *session.Fleet, p review.Proposal, ser
 }
 
 // undoCommand returns the command that gives a proposal's machines back what they have now.
-// It returns "" if they have nothing, or only the proposal's own files.
+// It returns "" for a rollback, and if they have nothing, or only the proposal's own files.
 func undoCommand(f *session.Fleet, p review.Proposal) string {
 	had := slicesx.Filter(p.Selected.Pushes, func(c api.PushCount) bool { return c.Push != 0 })
 	hasOtherFiles := func(c api.PushCount) bool { return f.Push(c.Push).Archive != p.Archive }
-	if !slices.ContainsFunc(had, hasOtherFiles) {
+	if p.Restores != 0 || !slices.ContainsFunc(had, hasOtherFiles) {
 		return ""
 	}
 
 	current := f.Push(had[0].Push)
 	haveDifferentPushes := slices.ContainsFunc(had, func(c api.PushCount) bool { return c.Push != current.Number })
-	if current.Number == 0 || haveDifferentPushes {
+	mayBeBad := current.Outcome == api.PushStopped || rollbackOf(f, current, p.Only) != 0
+	if current.Number == 0 || haveDifferentPushes || mayBeBad {
 		return "pacectl rollback" // It lists the choices.
 	}
 	proposedPush := api.Pushed{Only: p.Only} // rollbackCommand reads only the selector of the push to replace.

@@ -42,6 +42,7 @@ func rollbackCmd(s *session.Session) *cobra.Command {
 		Long: "Sign the files of an earlier push again, and roll them out like a new push.\n" +
 			"They go to the machines that the earlier push was for, unless you add --only.\n" +
 			"Without a number, give the newest push's machines what they had. If that is unclear, list the choices.\n" +
+			"To undo a rollback, you must give a number.\n" +
 			"Your key, or another of the fleet's signers, must have signed that push for this fleet.",
 		Example:     "  pacectl rollback\n  pacectl rollback 41 --only=env=prod --soak=5s",
 		SuggestFor:  []string{"revert", "undo"},
@@ -210,25 +211,53 @@ func pushNumber(s *session.Session, f *session.Fleet, typed string, only []strin
 	var choices []string
 	for _, push := range targets {
 		earlier := predecessorsOf(f, push)
-		onlyChoice := len(targets) == 1 && len(earlier) == 1
+		onlyChoice := len(targets) == 1 && len(earlier) == 1 && isSafeChoice(push, earlier[0])
 		if onlyChoice && undoesOnlyNewest(f, push, earlier[0]) {
 			return earlier[0].Number, nil
 		}
 		for _, before := range earlier {
-			choices = append(choices, fmt.Sprintf("To replace %s with %s, run: %s",
-				session.DescribePush(push), session.DescribePush(before), rollbackCommand(f, push, before)))
+			choices = append(choices, describeChoice(f, push, before))
 		}
 	}
 
-	if len(choices) == 0 {
-		return 0, ui.Refusal("refused-by-rule", historyHint, "the machines had no good push before, so name one")
+	return 0, refuseToChoose(s, targets, choices)
+}
+
+// refuseToChoose explains why a rollback needs a number. targets has the machines' pushes, newest first.
+func refuseToChoose(s *session.Session, targets []api.Pushed, choices []string) error {
+	reason := "it is unclear which push the machines should get"
+	if len(targets) > 0 && targets[0].Restores != 0 {
+		reason = fmt.Sprintf("#%d is already a rollback to #%d", targets[0].Number, targets[0].Restores)
+	} else if len(choices) == 0 {
+		reason = "the machines had no other files before"
 	}
+	if len(choices) == 0 {
+		hint := "To see the progress, run: pacectl rollout. For another push, give its number. " + historyHint
+		return ui.Refusal("refused-by-rule", hint, "nothing was signed, because %s", reason)
+	}
+
 	hint := strings.Join(choices, "\n")
 	if !s.UI.JSON {
 		fmt.Fprintln(s.UI.Stderr, strings.Join(slicesx.Map(slicesx.Map(choices, s.Hint), display.Sentence), "\n"))
-		hint = "Choose one of the commands above. None of them restores a secret or a label. " + historyHint
+		hint = "If you need one of the commands above, run it. None of them restores a secret or a label. " + historyHint
 	}
-	return 0, ui.Refusal("ambiguous", hint, "nothing was signed, because the machines have, or had, different pushes")
+	return ui.Refusal("ambiguous", hint, "nothing was signed, because %s", reason)
+}
+
+// describeChoice returns a sentence with the command that replaces push with the earlier push named before.
+func describeChoice(f *session.Fleet, push, before api.Pushed) string {
+	earlier := session.DescribePush(before)
+	if before.Failed > 0 {
+		earlier += ", which has failed on " + ui.Count(before.Failed, "machine")
+	}
+	return fmt.Sprintf("To replace %s with %s, run: %s",
+		session.DescribePush(push), earlier, rollbackCommand(f, push, before))
+}
+
+// isSafeChoice reports whether the machines of push have run the push named before, and no failure has stopped it.
+// Only the operator knows whether a stopped push is good: it may have failed in staging, and run well in production.
+func isSafeChoice(push, before api.Pushed) bool {
+	return slices.Contains(push.Before, before.Number) && before.Outcome != api.PushStopped
 }
 
 // undoesOnlyNewest reports whether push is the newest push, and a rollback to the earlier push named before would undo
@@ -242,14 +271,17 @@ func undoesOnlyNewest(f *session.Fleet, push, before api.Pushed) bool {
 	return len(before.Only) == 0 || slices.Equal(before.Only, push.Only)
 }
 
-// predecessorsOf returns the pushes that a push's machines had before, newest first, and without repeats.
-// It leaves out stopped pushes, and pushes with the same files as push. It keeps a push that failed on only a few
-// machines. Otherwise a few broken machines would rule out every earlier push.
+// predecessorsOf returns the pushes that could undo a push, newest first. Each has other files than that push.
+// They are the pushes that its machines had before, but never one that was rolled back. So a rollback has none.
 func predecessorsOf(f *session.Fleet, push api.Pushed) []api.Pushed {
+	if push.Restores != 0 {
+		return nil
+	}
+	numbers := slicesx.Map(push.Before, func(had int) int { return cmp.Or(rollbackOf(f, f.Push(had), push.Only), had) })
+
 	seen := map[string]bool{}
 	return slicesx.Filter(f.Pushes(), func(before api.Pushed) bool {
-		cameBefore := slices.Contains(push.Before, before.Number) && before.Number < push.Number
-		if !cameBefore || before.Outcome == api.PushStopped {
+		if !slices.Contains(numbers, before.Number) || before.Number >= push.Number {
 			return false
 		}
 
@@ -260,6 +292,24 @@ func predecessorsOf(f *session.Fleet, push api.Pushed) []api.Pushed {
 		seen[filesAndSelector] = true
 		return true
 	})
+}
+
+// rollbackOf returns the number of the rollback that has rejected a push for some machines, or 0.
+// The machines still run that push if the rollback has stopped, or waits for a stage.
+func rollbackOf(f *session.Fleet, push api.Pushed, machines fleet.Selector) int {
+	for _, later := range f.Pushes() { // newest first
+		isLaterRollback := later.Restores != 0 && later.Number > push.Number
+		isForThem := len(later.Only) == 0 || slices.Equal(later.Only, push.Only) || slices.Equal(later.Only, machines)
+		mayReject := !later.Limited || later.Signer == push.Signer
+		if !isLaterRollback || !isForThem || !mayReject {
+			continue
+		}
+		if later.Restores < push.Number && later.Archive != push.Archive {
+			return later.Number
+		}
+		break
+	}
+	return 0
 }
 
 // likelyCauses says what has changed on the machines of a failed push, since an earlier push of its files worked.

@@ -53,7 +53,7 @@ func resumeCmd(s *session.Session) *cobra.Command {
 		Long: "End a pause, or continue a change that failures have stopped. The machines that failed try again.\n" +
 			"CHANGE is a push's number, KEY=VALUE, secret:NAME or apply:MACHINES.\n" +
 			"The removal of a label is KEY-, and the removal of a secret is secret:NAME-.\n" +
-			"You need it only for --skip, or if there are several stops. \"pacectl rollout\" lists them.",
+			"Without CHANGE, this only ends a pause. \"pacectl rollout\" lists the stopped changes.",
 		Example: "  pacectl rollout resume\n  pacectl rollout resume secret:db-password\n" +
 			"  pacectl rollout resume 42 --skip=env=staging",
 	}
@@ -238,14 +238,12 @@ func printChanges(s *session.Session, t *ui.Text, f *session.Fleet, changes []pl
 			continue
 		}
 		push := f.Pushes()[at]
-		canRollBack := len(predecessorsOf(f, push)) > 0
-		if push.Restores != 0 || !canRollBack {
-			for _, cause := range likelyCauses(f, push) {
-				t.Line("    %s", cause)
-			}
-		}
-		if canRollBack {
+		if len(predecessorsOf(f, push)) > 0 {
 			t.Line("    %s", suggest(await.UndoPurpose, "pacectl rollback"))
+			continue
+		}
+		for _, cause := range likelyCauses(f, push) {
+			t.Line("    %s", cause)
 		}
 	}
 }

@@ -147,11 +147,11 @@ func TestExampleRollsBack(t *testing.T) {
 	s.wantVersion(kit.Old)
 
 	// Once the fleet has stored a change in the new format, the old version is a bad one.
-	s.voter.Run(rollback)
+	s.voter.Run(rollback + " 3")
 	s.wantVersion(kit.Next)
 	s.voter.Until("pacectl set format.next=true")
 	s.canary.Until(`pacectl status --json | grep -q '"format.next","value":"true"'`)
-	s.voter.Try(rollback).Exits(1)
+	s.voter.Try(rollback + " 2").Exits(1)
 	s.wantVersion(kit.Next)
 
 	// A bad version may also write a bad unit.

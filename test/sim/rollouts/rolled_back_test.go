@@ -1,0 +1,206 @@
+package rollouts
+
+import (
+	"testing"
+	"time"
+
+	"pace-node/internal/api"
+	"pace-node/internal/planner"
+)
+
+// A rollback fails the attempts that still test the push that it replaces. Nothing else ends a soak.
+// Typing a rollback or a resume twice makes nothing worse.
+
+// subtle is a bad change that passes its check.
+var subtle = change{name: "subtle", check: func(*host) error { return nil }}
+
+// soakSubtle starts a soak of half an hour, and returns its canary.
+func (s *site) soakSubtle() *host {
+	s.policy.Soak = 30 * time.Minute
+	s.push(subtle)
+	s.policy.Soak = 0
+	canary := s.waitForStart(subtle.name, 1)
+	s.wait(time.Minute)
+	return canary
+}
+
+func (s *site) wantStillSoaking(canary *host) {
+	s.Helper()
+	if m, _ := s.leader().View().Member(canary.ID()); !m.Deployment.State.Open() {
+		s.Fatalf("the attempt of %s has ended: %s", canary.Name, m.Deployment.Error)
+	}
+	s.Equal(canary.installed(), subtle.name)
+}
+
+func TestRollbackEndsASoak(t *testing.T) {
+	runWithEnvironments(t, func(s *environments) {
+		s.soakSubtle()
+		s.wantExit(s.startRollback(), 0)
+		s.wantInstalled("v1", s.hosts...)
+		s.wantRuns("v1", 5+2) // The canary reverts, and applies the rollback.
+		s.wantRuns(subtle.name, 1)
+	})
+}
+
+func TestRollbackOfOnlyTheCanaryStopsThePush(t *testing.T) {
+	runWithEnvironments(t, func(s *environments) {
+		s.wantExit(s.startRollback("1", "--only="+s.soakSubtle().Name), 0)
+		s.wantProgress(planner.Stopped)
+		s.wantRuns(subtle.name, 1)
+	})
+}
+
+func TestRollbackThatWaitsStillRevertsTheCanary(t *testing.T) {
+	runWithEnvironments(t, func(s *environments) {
+		s.rollOut(v2)
+		canary := s.soakSubtle()
+		s.switchOff(s.prod[1])
+		s.wantExit(s.startRollback("1", "--order="+s.prod[1].Name), 1)
+		s.wait(time.Minute)
+		s.Equal(canary.installed(), "v2")
+	})
+}
+
+func TestRollbackThatFailsDoesNotRevertToTheCutPush(t *testing.T) {
+	run(t, 1, 1, func(s *site) {
+		broken := false
+		s.rollOut(change{name: "old", apply: failsIf(func(*host) bool { return broken })})
+		s.rollOut(v2)
+		canary := s.soakSubtle()
+		s.locked(func() { broken = true })
+		s.wantExit(s.startRollback("1", "--canary="+canary.Name), 1)
+		s.wantRuns(subtle.name, 1)
+		s.Equal(canary.installed(), "v2")
+	})
+}
+
+func TestRollbackLosesNoSecretOrLabelOfTheCutAttempt(t *testing.T) {
+	runWithEnvironments(t, func(s *environments) {
+		s.wantExit(s.pacectl("rollout", "pause"), 0)
+		s.wantExit(s.startSecret(first, "--all"), 1)
+		s.label(s.key, 0, "--no-wait", s.staged[0].Name, s.staged[1].Name, "rack=7")
+		s.policy.Soak = 30 * time.Minute
+		s.push(subtle)
+		s.resume()
+		s.wait(time.Minute)
+
+		s.wantExit(s.startRollback("1"), 0)
+		s.wantInstalled("v1", s.hosts...)
+		s.wantProgress(planner.Done)
+	})
+}
+
+func TestRollbackIsTheOnlyEndOfASoak(t *testing.T) {
+	for name, act := range map[string]func(*site, *host){
+		"a fix":           func(s *site, _ *host) { s.push(v2) },
+		"the same files":  func(s *site, _ *host) { s.push(subtle) },
+		"back to itself":  func(s *site, _ *host) { s.startRollback("2") },
+		"another machine": func(s *site, _ *host) { s.startRollback("1", "--only="+s.hosts[0].Name) },
+		"held":            func(s *site, canary *host) { s.do(api.Hold, canary); s.startRollback("1") },
+	} {
+		t.Run(name, func(t *testing.T) {
+			run(t, 1, 1, func(s *site) {
+				s.rollOut(v1)
+				canary := s.soakSubtle()
+				act(s, canary)
+				s.wait(time.Minute)
+				s.Equal(s.leader().View().Rollout().Newest().Number, 3)
+				s.wantStillSoaking(canary)
+			})
+		})
+	}
+}
+
+func TestRollbackEndsTheWaitForCheck(t *testing.T) {
+	run(t, 1, 1, func(s *site) {
+		s.rollOut(v1)
+		s.startPush(change{name: "down", check: fails}, "--check-timeout=30m")
+		s.waitForStart("down", 1)
+		s.wantExit(s.startRollback("1"), 0)
+		s.wantInstalled("v1", s.hosts...)
+	})
+}
+
+func TestRollbackOfALimitedKeyFailsNoOtherKeysPush(t *testing.T) {
+	runWithPipeline(t, func(s *pipeline) {
+		s.wantExit(s.pushJob(v2, "--only="+staging), 0)
+		s.policy.Canary = s.staged[0].ID()
+		canary := s.soakSubtle()
+		s.pacectl("rollback", "2", "--yes", "--key="+s.ci.File)
+		s.wait(time.Minute)
+		s.Equal(s.voter.View().Rollout().Newest().Origin.Restores, 2)
+		s.wantStillSoaking(canary)
+	})
+}
+
+func TestRollbackLetsApplyFinishAndOutlastsTheFix(t *testing.T) {
+	run(t, 1, 1, func(s *site) {
+		s.rollOut(v1)
+		canary := s.hosts[1]
+		canary.slowDown(2 * time.Minute)
+		s.startPush(subtle, "--soak=30m")
+		s.waitForStart(subtle.name, 1)
+		canary.slowDown(applyTime)
+
+		s.startRollback()
+		s.until(patience, func() bool { return s.leader().View().Rollout().Newest().Number == 3 })
+		s.wait(time.Second)
+		s.push(v2)
+		s.wait(time.Minute)
+		s.Equal(s.status(canary).Configuration, planner.Applying)
+		s.wantRuns("v1", 2)
+		s.wantInstalled("v2", s.hosts...)
+	})
+}
+
+func TestRollbackTypedTwiceChangesNothing(t *testing.T) {
+	run(t, 1, 1, func(s *site) {
+		s.rollOut(v1)
+		s.rollOut(subtle)
+		s.wantExit(s.startRollback(), 0)
+		s.wantNoSuggestion(s.wantExit(s.startRollback(), 4), "rollback")
+		s.wantInstalled("v1", s.hosts...)
+
+		s.wantExit(s.startRollback("2"), 0) // control
+		s.wantInstalled(subtle.name, s.hosts...)
+	})
+}
+
+func TestRollbackThatStopsNeverLeadsBackToTheBadPush(t *testing.T) {
+	run(t, 1, 1, func(s *site) {
+		broken := false
+		s.rollOut(change{name: "old", apply: failsIf(func(*host) bool { return broken })})
+		s.rollOut(subtle)
+		s.locked(func() { broken = true })
+		s.wantNoSuggestion(s.wantExit(s.startRollback(), 1), "rollback")
+		s.wantNoSuggestion(s.wantExit(s.pacectl("rollout"), 0), "rollback")
+
+		// All machines still run #2 when the fix fails too.
+		afterFix := s.wantExit(s.startPush(change{name: "bad fix", apply: fails}, "--yes"), 1)
+		choices := s.wantExit(s.startRollback(s.suggested(afterFix, "rollback")[1:]...), 4)
+		s.Equal(suggestions(choices, "rollback"), [][]string{{"rollback", "3"}})
+	})
+}
+
+func TestRollbackOffersAPushThatFailedOnlyInStaging(t *testing.T) {
+	runWithServers(t, func(s *servers) {
+		s.pushFolder(s.version("v1", ""), withOrder, 0)
+		for _, number := range []string{"2", "3"} {
+			s.pushFolder(s.version("v"+number, staging), withOrder, 1)
+			s.wantExit(s.pacectl("rollout", "resume", number, "--skip="+staging), 0)
+			s.wantInstalled("v"+number, s.db, s.web1, s.web2)
+		}
+		choices := s.wantExit(s.startRollback(), 4)
+		s.Equal(suggestions(choices, "rollback"), [][]string{{"rollback", "2"}, {"rollback", "1"}})
+	})
+}
+
+func TestResumeTypedTwiceOnlyEndsThePause(t *testing.T) {
+	run(t, 1, 2, func(s *site) {
+		s.wantExit(s.startPush(change{name: "bad", apply: fails}), 1)
+		s.wantExit(s.pacectl("rollout", "pause"), 0)
+		s.wantExit(s.pacectl("rollout", "resume"), 0)
+		s.Contains(s.wantExit(s.pacectl("rollout", "resume"), 4), "#1")
+		s.wantRuns("bad", 1)
+	})
+}
