@@ -147,7 +147,7 @@ build/axe/axe.min.js: test/axe/package.json test/axe/package-lock.json
 
 e2e: build/pace-node-next build/pace-node-crash build/pace-node-clock build/tools/helper-go
 e2e: build/pace-node build/axe/axe.min.js ## run the network, browser and crash tests (needs root, dnsmasq, tinyproxy, chromium and npm)
-	test/run.sh -tags formatnext -run TestNextFormat ./internal/fleet
+	test/run.sh -tags formatnext -run 'TestNextFormat|TestFrozen' ./internal/fleet
 	test/run.sh -vet=off -tags formatnext -run 'TestEarlierVersions/./^(state|backup)$$' ./test/compat
 	test/run.sh -vet=off -count=1 -tags 'e2e,$(TAGS)' -p 1 -parallel 32 ./test/e2e/... ./test/crash
 
@@ -198,6 +198,7 @@ figures-check: build/pace-node ## run each kind of measurement once, at a tiny s
 
 freeze: ## write test data that all later versions must read; set VERSION=1.2.3
 	go test -count=1 -vet=off -run '^TestThisVersion$$' ./test/compat -freeze='$(VERSION)'
+	go test -count=1 -vet=off -run '^TestFrozen' ./internal/fleet ./internal/api -freeze='$(VERSION)'
 
 DOCS := ./docs/man ./internal/api/metrics ./docs/schema ./packaging/monitoring
 docs: ## regenerate the command reference, the list of metrics and the schemas

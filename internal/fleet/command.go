@@ -63,12 +63,20 @@ func (c Command) since() int {
 	return 1
 }
 
+// changedRules has the format in which a limit or rule of a kind has last changed, by the kind's name.
+// The leader writes that kind in that format once every member can read it. That raises View.FormatInUse, which a
+// changed rule must ask. Until then, all versions follow the old rule. docs/design/state.md has the steps.
+var changedRules = map[string]int{}
+
 // Encode returns the command as JSON, in the oldest possible format. It shortens free texts; see shortener.
-func (c Command) Encode() []byte {
+func (c Command) Encode() []byte { return c.encode(1) }
+
+// encode is Encode for a fleet whose members can all read a format. It asks for changed rules up to that format.
+func (c Command) encode(readable int) []byte {
 	if payload, ok := c.Payload.(shortener); ok {
 		c.Payload = payload.shortened()
 	}
-	c.V = c.since()
+	c.V = max(c.since(), min(changedRules[c.Kind()], readable))
 	return c.encodeUnchanged()
 }
 
@@ -88,7 +96,7 @@ func (c Command) EncodeFor(format int) ([]byte, error) {
 	}
 
 	// A committed command that cannot be decoded would stop every voter. An invalid key, for example, only encodes.
-	b := c.Encode()
+	b := c.encode(format)
 	if _, err := DecodeCommand(b); err != nil {
 		return nil, fmt.Errorf("cannot commit %T: %w", c.Payload, err)
 	}
@@ -133,6 +141,16 @@ func DecodeCommand(b []byte) (Command, error) {
 // EmptyCommand returns a command that only adds 1 to the revision. Learners get it in place of a command that they may
 // not see.
 func EmptyCommand(format int) []byte { return fmt.Appendf(nil, `{"v":%d,"kind":"empty"}`, format) }
+
+// IsEmptyCommand reports whether cmd is an EmptyCommand, in any format that this version reads.
+func IsEmptyCommand(cmd []byte) bool {
+	for format := 1; format <= Format; format++ {
+		if bytes.Equal(cmd, EmptyCommand(format)) {
+			return true
+		}
+	}
+	return false
+}
 
 // ForLearners returns in others what learners receive for cmd. subject is empty, or the id of the one learner that
 // receives cmd itself. If cmd cannot be decoded, its audience is unknown, so all learners get an empty command.

@@ -3,7 +3,8 @@
 package fleet
 
 // Format is the newest format of commands and snapshots that this build reads.
-// Raise it with any change to a command, a rule or a limit. docs/design/state.md has the steps.
+// A change to a command, a rule or a limit needs a new one, and must leave the older formats as they are.
+// docs/design/state.md has the steps.
 const Format = 1
 
 // The declarations below are empty placeholders. With the build tag formatnext, format_next.go replaces this file and

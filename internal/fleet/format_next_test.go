@@ -31,3 +31,21 @@ func TestNextFormatReadsItsNewField(t *testing.T) {
 	equal(t, s.View().FormatInUse(), 1)
 	equal(t, member(restore(t, s.Snapshot()), 0).Details, Details{TestDetails: ownTestDetails})
 }
+
+func TestNextFormatChangesARuleOnlyOnceEveryMemberCanFollow(t *testing.T) {
+	changedRules["audit"] = 2
+	defer delete(changedRules, "audit")
+	s := newFleet(t, RoleLearner)
+	formatAfter := func(payload Payload) int {
+		encoded, err := cmd(payload).EncodeFor(s.View().WriteFormat())
+		equal(t, err, nil)
+		_, err = s.Apply(encoded)
+		equal(t, err, nil)
+		return s.View().FormatInUse()
+	}
+
+	equal(t, formatAfter(Audit{What: "run"}), 1)
+	must(t, s, cmd(Announce{ID: id(1), Format: 2}))
+	equal(t, formatAfter(SetHold{ID: id(1)}), 1) // The upgrade can still be rolled back.
+	equal(t, formatAfter(Audit{What: "run"}), 2)
+}

@@ -12,7 +12,7 @@ import (
 )
 
 // The limits in this file are rules of the fleet's state, and all machines must enforce the same rules.
-// So changing any limit needs a new Format, which is the version of those rules.
+// So never edit a released limit. A new value applies only from a new Format on; see changedRules.
 
 // Limits of lists. With all lists and texts at their limits, the encoded state still fits into MaxSnapshot.
 const (

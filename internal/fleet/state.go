@@ -65,7 +65,7 @@ func (s *State) Apply(encoded []byte) (Result, error) {
 	// base is the next state if a rule refuses the command. The command works on a copy of base.
 	base := *s.view
 	base.data.Revision++
-	// c.V is the oldest format version that can express this command. The state records the newest format so far,
+	// c.V is the format that this command needs. The state records the newest format so far,
 	// because a machine that joins must be able to read that format. So a later, simpler command must not lower it.
 	base.data.Format = max(base.data.Format, c.V)
 
@@ -81,7 +81,7 @@ func (s *State) Apply(encoded []byte) (Result, error) {
 // Try returns the result that c would have at the time c.At, and changes nothing.
 // The leader calls Try before it commits a command, to keep refused commands out of raft's log.
 func (v *View) Try(c Command) Result {
-	result, err := (&State{v}).Apply(c.Encode())
+	result, err := (&State{v}).Apply(c.encode(v.WriteFormat()))
 	if err != nil {
 		result.Err = err.Error()
 	}

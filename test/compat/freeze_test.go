@@ -3,7 +3,6 @@ package compat
 import (
 	"context"
 	"encoding/json"
-	"flag"
 	"io"
 	"os"
 	"path/filepath"
@@ -26,29 +25,28 @@ import (
 	"pace-node/internal/system/process"
 	"pace-node/internal/util/version"
 	"pace-node/test/bundletest"
+	"pace-node/test/compat/frozen"
 	"pace-node/test/sim"
 )
 
-var freezeAs = flag.String("freeze", "", "keep this version's data in testdata/`VERSION`")
-
 // TestThisVersion writes a version's folder and reads it again. With -freeze, it keeps the folder if that worked.
 func TestThisVersion(t *testing.T) {
-	kept := filepath.Join("testdata", *freezeAs)
-	if *freezeAs != "" {
-		if !regexp.MustCompile(`^\d+\.\d+\.\d+$`).MatchString(*freezeAs) {
-			t.Fatalf("%q is not a release's version; run: make freeze VERSION=1.2.3", *freezeAs)
+	kept := filepath.Join("testdata", *frozen.Version)
+	if *frozen.Version != "" {
+		if !regexp.MustCompile(`^\d+\.\d+\.\d+$`).MatchString(*frozen.Version) {
+			t.Fatalf("%q is not a release's version; run: make freeze VERSION=1.2.3", *frozen.Version)
 		}
 		if _, err := os.Lstat(kept); err == nil {
 			t.Fatalf("test/compat/%s exists; if that version is tagged, use a new one, and otherwise delete it", kept)
 		}
-		version.Version = *freezeAs
+		version.Version = *frozen.Version
 	}
 
 	folder := t.TempDir()
 	sim.Run(t, func(base *sim.Sim) { newSite(base, folder).freeze() })
 	checkFolder(t, folder)
 
-	if *freezeAs != "" && !t.Failed() {
+	if *frozen.Version != "" && !t.Failed() {
 		if err := os.CopyFS(kept, os.DirFS(folder)); err != nil {
 			t.Fatal(err, os.RemoveAll(kept))
 		}

@@ -1,7 +1,6 @@
 package follow
 
 import (
-	"bytes"
 	"cmp"
 	"slices"
 	"sync"
@@ -186,10 +185,10 @@ func (e *entry) encode(command []byte, previous, view *fleet.View, result fleet.
 		e.private = push.Append(nil)
 	}
 
-	// The commit is hidden if the other learners would get only an empty command in the first data format, 1.
-	// A command for one learner is hidden in any format, unless it changes the member list.
+	// The commit is hidden if the other learners would get only an empty command.
+	// A command for one learner is hidden too, unless it changes the member list.
 	onlyForSubject := subject != "" && !result.Changed.Has(fleet.ChangedMembers)
-	onlyForVoters := bytes.Equal(public, fleet.EmptyCommand(1))
+	onlyForVoters := fleet.IsEmptyCommand(public)
 	hidden := onlyForSubject || onlyForVoters
 	raisesFormat := view.FormatInUse() != previous.FormatInUse()
 	if !hidden || raisesFormat { // Learners must apply a command in a new data format, to raise their format too.
