@@ -40,8 +40,8 @@ func (op *operation) openToLimited() bool {
 func Limit(payload []byte) ([]byte, error) {
 	document, attachment := SplitPayload(payload)
 	request := envelope[json.RawMessage]{Request: []byte("{}")} // The default, if the payload has no "request".
-	if err := json.Unmarshal(document, &request); err != nil {
-		return nil, Malformed("operation", err)
+	if err := DecodeStrictly("operation", document, &request); err != nil {
+		return nil, err
 	}
 	// An unknown operation passes here. The node refuses it later, as unsupported.
 	if op := declared[request.Op]; op != nil && !op.openToLimited() {
@@ -49,12 +49,10 @@ func Limit(payload []byte) ([]byte, error) {
 	}
 
 	request.Limited = true
+	request.Forward = IsForLeader(payload)
 	marked, err := json.Marshal(request)
 	if err != nil {
 		return nil, err
-	}
-	if IsForLeader(payload) { // Encoding the request again has dropped its "forward" mark, so put that back.
-		marked = Request{Payload: marked}.ForLeader().Payload
 	}
 	return JoinPayload(marked, attachment), nil
 }

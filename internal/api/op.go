@@ -11,6 +11,7 @@ import (
 	"pace-node/internal/format/identity"
 	"pace-node/internal/format/wire"
 	"pace-node/internal/transport"
+	"pace-node/internal/util/version"
 )
 
 // An operation is a named request that a node answers, such as "approve". operations.go declares them all.
@@ -124,6 +125,7 @@ func JoinPayload(document, attachment []byte) []byte {
 
 // envelope is the JSON in the payload of a Request.
 type envelope[In any] struct {
+	Forward bool   `json:"forward,omitempty"` // see ForLeader; it must be the first field
 	Op      string `json:"op"`
 	Request In     `json:"request"`
 	Limited bool   `json:"limited,omitempty"` // it comes from a limited login; Limit sets this
@@ -147,13 +149,54 @@ func (op *operation) encode(in any) Request {
 // decode undoes encode, and returns a pointer to the request.
 func (op *operation) decode(body json.RawMessage, attachment []byte) (in any, _ error) {
 	in = op.newRequest()
-	if err := wire.DecodeInto(body, in); err != nil {
-		return nil, Malformed(op.name, err)
+	decode := DecodeStrictly
+	if op.isBetweenNodes() {
+		decode = decodeTolerantly
 	}
+	if err := decode(op.name, body, in); err != nil {
+		return nil, err
+	}
+
 	if carrier, ok := in.(attacher); ok {
 		*carrier.attachment() = attachment
 	}
 	return in, nil
+}
+
+// isBetweenNodes reports whether only nodes request op, and never pacectl. Such a request may have unknown fields,
+// because a fleet that mixes versions must keep working by itself.
+func (op *operation) isBetweenNodes() bool {
+	switch op.name {
+	case "report-facts", "copy-facts", "promotion", "roster", "dial-back", "withdraw", "use-invite",
+		"store-secret-file", "secret-file":
+		return true
+	}
+	return false
+}
+
+func decodeTolerantly(name string, document []byte, pointer any) error {
+	if err := wire.DecodeInto(document, pointer); err != nil {
+		return Malformed(name, err)
+	}
+	return nil
+}
+
+// DecodeStrictly decodes a request of pacectl, and refuses it if it has an unknown field. name is for the error.
+// That field may be a later version's --dry-run. In a query, it may be a filter for the machines to remove.
+func DecodeStrictly(name string, document []byte, pointer any) error {
+	if err := decodeTolerantly(name, document, pointer); err != nil {
+		return err
+	}
+
+	decoder := json.NewDecoder(bytes.NewReader(document))
+	decoder.DisallowUnknownFields()
+	if err := decoder.Decode(pointer); err != nil {
+		return Refuse(
+			fmt.Sprintf("the node runs version %s, and does not know an option of this %s request (%.100v)",
+				version.Version, name, err),
+			"Upgrade that node and all voters, and try again. To see their versions, run: pacectl machines")
+	}
+	return nil
 }
 
 // forwardPrefix starts the payload of a request that is marked with ForLeader. It replaces the opening brace of the
@@ -224,8 +267,8 @@ func (op *operation) call(ctx context.Context, send Caller, in, out any) error {
 func (h Handlers) Serve(ctx context.Context, from Sender, method wire.Method, payload []byte) ([]byte, error) {
 	document, attachment := SplitPayload(payload)
 	request := envelope[json.RawMessage]{Request: []byte("{}")} // A payload may omit "request".
-	if err := json.Unmarshal(document, &request); err != nil {
-		return nil, Malformed(method.String(), err)
+	if err := DecodeStrictly(method.String(), document, &request); err != nil {
+		return nil, err
 	}
 
 	// Only the method was authorized, so it must not carry an operation of another level.

@@ -193,10 +193,10 @@ func handleFollow(ctx context.Context, b Backend, r *request, body []byte) error
 	return nil
 }
 
-func handleSSH(ctx context.Context, b Backend, r *request, body []byte) error {
-	in, err := wire.DecodeDocument[wire.SSHRequest](body)
-	if err != nil {
-		return api.Malformed(r.method.Name, err)
+func handleSSH(ctx context.Context, b Backend, r *request, body []byte) (err error) {
+	var in wire.SSHRequest
+	if err := api.DecodeStrictly(r.method.Name, body, &in); err != nil {
+		return err
 	}
 	r.carry, err = b.SSH(ctx, r.peer, in)
 	return err
