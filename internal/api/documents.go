@@ -95,6 +95,9 @@ type FleetStatus struct {
 	Rollout *Rollout `json:"rollout,omitempty"`
 	// EndingInvites has the invites to replace. Only GetOverview on a voter sets it, if the leader answers.
 	EndingInvites []EndingInvite `json:"ending_invites,omitempty"`
+	// TooOldToJoin has the ids of the invites with which a machine tries to join whose version is too old.
+	// Only GetOverview on a voter sets it, if the leader answers.
+	TooOldToJoin []string `json:"too_old_to_join,omitempty"`
 	// UnusedSecrets names the secrets that select no machine. Only GetOverview on a voter sets it.
 	UnusedSecrets []string `json:"unused_secrets,omitempty"`
 	// OrphanedSecrets has the secrets that a removed key has signed. Only GetOverview on a voter sets it.

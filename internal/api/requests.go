@@ -128,9 +128,10 @@ type InviteRef struct {
 
 // InviteUse tells the leader which machine has shown an invite's secret to a voter.
 type InviteUse struct {
-	Hash string             `json:"hash"` // of the secret
-	ID   string             `json:"id"`
-	Key  identity.PublicKey `json:"key"`
+	Hash   string             `json:"hash"` // of the secret
+	ID     string             `json:"id"`
+	Key    identity.PublicKey `json:"key"`
+	Format int                `json:"format"` // the newest format of the fleet's state that the machine can read
 }
 
 // SetRequest changes a setting of the fleet.

@@ -21,6 +21,7 @@ var (
 	NotJoined       = declareProblem("not-joined")
 	NoLeader        = declareProblem("no-leader")
 	InviteEnding    = declareProblem("invite-ending")
+	TooOldToJoin    = declareProblem("too-old-to-join")
 	NoResults       = declareProblem("no-results")
 	VoterOffline    = declareProblem("voter-offline")
 	Unselected      = declareProblem("unselected")
@@ -86,6 +87,7 @@ func Assess(status *api.FleetStatus, nameOf func(id string) string) api.Assessme
 	a.addHelperWarnings()
 	a.addHealthChecks(hasTroubledMachines)
 	a.addEndingInvites()
+	a.addTooOldToJoin()
 	a.addWarnings()
 
 	slices.SortStableFunc(a.problems, func(x, y api.Problem) int {
@@ -283,6 +285,16 @@ func (a *assessment) addEndingInvites() {
 			Detail: fmt.Sprintf("The invite %[1]s %[2]s. To end this warning, run: pacectl invite revoke %[1]s. "+
 				"If more of your machines will join, first give them a new invite",
 				display.Argument(invite.ID), display.Sentence(invite.Why)),
+		})
+	}
+}
+
+func (a *assessment) addTooOldToJoin() {
+	for _, invite := range a.TooOldToJoin[:min(len(a.TooOldToJoin), maxNamed)] {
+		a.add(api.Problem{
+			ID: TooOldToJoin, Level: api.Warning, Remedy: "pacectl machines",
+			Detail: "A machine cannot join with the invite " + display.Word(invite) + ", because its version is " +
+				"too old. Upgrade that machine, and its image, to the version that the fleet runs",
 		})
 	}
 }

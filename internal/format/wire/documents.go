@@ -129,6 +129,7 @@ type RedeemRequest struct {
 	Fleet  string `json:"fleet"`
 	ID     string `json:"id"` // of the joining machine
 	Secret []byte `json:"secret"`
+	Format int    `json:"format,omitempty"` // as in Hello; required with Secret
 
 	// Voters has the voters' keys from the invite. If it is set, the request has no Secret and redeems nothing.
 	// It only asks which of those keys no longer belong to a voter; see RedeemAnswer.NotVoters.

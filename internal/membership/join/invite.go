@@ -8,6 +8,7 @@ import (
 
 	"pace-node/internal/api"
 	"pace-node/internal/api/conditions"
+	"pace-node/internal/fleet"
 	"pace-node/internal/format/identity"
 	"pace-node/internal/format/wire"
 	"pace-node/internal/formation"
@@ -218,6 +219,13 @@ func (f *Finder) tryInvite(ctx context.Context, inv *invite.Invite) (problem err
 			f.manager.Env.Board.RaiseWith(conditions.InviteFailed, "Cannot use the invite: "+errCopy.Text,
 				suggest.Command(suggest.ResetService))
 			return
+		case api.HasCode(err, wire.CodeNewerFormat):
+			const why = "this version of pace-node is too old for the fleet"
+			const advice = "Upgrade this machine, and its image. It then joins with the same invite"
+			problem = api.Refuse("cannot use the invite: "+why, advice+".")
+			f.manager.Env.Board.RaiseWith(conditions.InviteFailed, "Cannot use the invite: "+why+". "+advice,
+				"pace-node --version")
+			return
 		case answer == nil: // No voter has answered. An invite names at least one voter, so err is set.
 			problem = api.Busy("cannot use the invite yet: "+display.Sentence(err.Error()),
 				"the node keeps trying. To give up, run: pacectl leave")
@@ -255,7 +263,7 @@ func (f *Finder) askVoters(ctx context.Context, inv *invite.Invite,
 	check voterCheck) (refusal *redemption, failure error) {
 	for _, endpoint := range check.endpoints {
 		answer, err := f.redeem(ctx, inv, endpoint, check)
-		if errors.Is(err, errCopy) {
+		if errors.Is(err, errCopy) || api.HasCode(err, wire.CodeNewerFormat) { // No other voter would approve.
 			return nil, err
 		}
 
@@ -286,7 +294,7 @@ func (f *Finder) redeem(ctx context.Context, inv *invite.Invite, endpoint string
 	}
 
 	answer, err := membership.CallJSON[wire.RedeemAnswer](ctx, session, wire.MethodRedeem,
-		wire.RedeemRequest{Fleet: inv.Fleet, ID: f.manager.Env.ID, Secret: inv.Secret[:]})
+		wire.RedeemRequest{Fleet: inv.Fleet, ID: f.manager.Env.ID, Secret: inv.Secret[:], Format: fleet.Format})
 	if err != nil {
 		return nil, err
 	}

@@ -88,7 +88,7 @@ func (s *Service) Redeem(ctx context.Context, key identity.PublicKey, r wire.Red
 	leaderNow := time.Now().Add(leaderAhead).Unix()
 	payload := fleet.UseInvite{Hash: hash, ID: r.ID, Key: key}
 	trial := status.Fleet.Try(fleet.Command{Payload: payload, At: leaderNow}) // A trial needs no author.
-	use := api.UseInvite.With(api.InviteUse{Hash: hash, ID: r.ID, Key: key})
+	use := api.UseInvite.With(api.InviteUse{Hash: hash, ID: r.ID, Key: key, Format: r.Format})
 	if trial.Err != "" && r.ID == key.MachineID() && hasEnded(status.Fleet, hash, leaderNow) {
 		_ = s.Ask(ctx, use) // The leader refuses too, and warns. If this fails, the machine's next try repeats it.
 	}
@@ -174,14 +174,26 @@ func (s *Service) UseInvite(ctx context.Context, from api.Sender, r api.InviteUs
 	use := fleet.UseInvite{Hash: r.Hash, ID: r.ID, Key: r.Key}
 	command := fleet.NewCommand(use, from.Key.String(), time.Now().Unix())
 	trial := view.Try(command) // A machine retries for ever, so keep refused commands out of raft's log.
-	if trial.Err == "" {
-		return s.commit(ctx, command, "")
+	if trial.Err != "" {
+		if hasEnded(view, r.Hash, command.At) {
+			s.noteRefusedUse(r)
+		}
+		return api.Done{}, api.Refuse(trial.Err, trial.Hint)
 	}
 
-	if term := s.Current(); term != nil && hasEnded(view, r.Hash, command.At) {
+	spendsUse := trial.Changed != 0
+	if spendsUse && r.Format < view.FormatInUse() { // The machine's join request would be refused.
+		s.noteRefusedUse(r)
+		return api.Done{}, wire.NewError(wire.CodeNewerFormat, "", "")
+	}
+	return s.commit(ctx, command, "")
+}
+
+// noteRefusedUse makes status warn. The invite must be genuine, or any stranger could cause that warning.
+func (s *Service) noteRefusedUse(r api.InviteUse) {
+	if term := s.Current(); term != nil {
 		term.refusedUses.Store(r.Hash, refusedUse{key: r.Key, at: time.Now()})
 	}
-	return api.Done{}, api.Refuse(trial.Err, trial.Hint)
 }
 
 // hasEnded reports whether the invite with this hash has expired or is used up, and is not revoked.
@@ -191,7 +203,7 @@ func hasEnded(v *fleet.View, hash string, now int64) bool {
 	})
 }
 
-// refusedUse is a machine's try to join with an invite that has ended.
+// refusedUse is a machine's try to join with an invite that has ended, or with a version that is too old.
 type refusedUse struct {
 	key identity.PublicKey
 	at  time.Time
@@ -204,7 +216,7 @@ func (t *Term) EndingInvites() (ending []api.EndingInvite) {
 	now := time.Now().Unix()
 	for _, inv := range view.Invites() {
 		why := view.InviteWarning(inv, now)
-		if !inv.Revoked && t.isStillTried(inv) {
+		if hasEnded(view, inv.Hash, now) && t.isStillTried(inv) {
 			why = inv.WhyEnded(now) + ", and a machine tries to join with it"
 		}
 		if why != "" {
@@ -212,6 +224,18 @@ func (t *Term) EndingInvites() (ending []api.EndingInvite) {
 		}
 	}
 	return ending
+}
+
+// TooOldToJoin returns the ids of the open invites with which a machine keeps failing to join.
+// Only a version that is too old makes the leader note a refused use of an open invite.
+func (t *Term) TooOldToJoin() (invites []string) {
+	for _, inv := range t.manager.View().Invites() {
+		isOpen := !inv.Revoked && inv.WhyEnded(time.Now().Unix()) == ""
+		if isOpen && t.isStillTried(inv) {
+			invites = append(invites, inv.ID())
+		}
+	}
+	return invites
 }
 
 // isStillTried reports whether an invite was refused recently, to a machine that has not joined since.

@@ -79,7 +79,7 @@ type Term struct {
 	fleetSecret   string // sent with each approval; the fleet's id is its hash, so it proves that id
 	firstEndpoint string // this machine's endpoint when the term began; dialAbsent watches for a change
 
-	refusedUses sync.Map // the latest refusedUse of each ended invite, by its hash
+	refusedUses sync.Map // the latest refusedUse of each genuine invite, by its hash
 
 	mu        sync.Mutex
 	announced map[string]limit.Bucket // by member id; limits how often a member changes its own entry

@@ -78,6 +78,7 @@ func (b *Backend) GetOverview(ctx context.Context, from api.Sender, _ api.None) 
 		out.Recovery = leader.Recovery
 		out.Waiting = leader.Waiting
 		out.EndingInvites = leader.EndingInvites
+		out.TooOldToJoin = leader.TooOldToJoin
 		out.Conditions = append(out.Conditions, fleetWideConditions(leader)...)
 	} else {
 		out.Rollout = rollout.Describe(b.Rollout.Plan(status.Fleet))
@@ -99,6 +100,7 @@ func (b *Backend) GetOverview(ctx context.Context, from api.Sender, _ api.None) 
 			return r.Decision != api.DecisionWaiting
 		})
 		out.EndingInvites = term.EndingInvites()
+		out.TooOldToJoin = term.TooOldToJoin()
 	}
 	if from.Local && !from.Limited {
 		out.UnusedSecrets = status.Fleet.UnusedSecrets()

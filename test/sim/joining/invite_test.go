@@ -15,6 +15,7 @@ import (
 
 	"pace-node/internal/api"
 	"pace-node/internal/api/server"
+	"pace-node/internal/fleet"
 	"pace-node/internal/format/identity"
 	"pace-node/internal/format/wire"
 	"pace-node/internal/formation"
@@ -51,9 +52,44 @@ func hasNoInvite(m *sim.Machine) sim.Check {
 
 // redeems reports whether a voter approves an id and a key for the invite's secret.
 func redeems(voter *sim.Machine, inv *invite.Invite, id string, key identity.PublicKey) bool {
-	request := wire.RedeemRequest{Fleet: inv.Fleet, ID: id, Secret: inv.Secret[:]}
+	request := wire.RedeemRequest{Fleet: inv.Fleet, ID: id, Secret: inv.Secret[:], Format: fleet.Format}
 	answer, err := voter.API().Redeem(context.Background(), server.Peer{Key: key}, request)
 	return err == nil && answer.Refused == ""
+}
+
+func TestOldVersionSpendsNoUseOfAnInvite(t *testing.T) {
+	sim.Run(t, func(s *sim.Sim) {
+		leader := s.Founder()
+		voter := leader.AddVoter()
+		s.UDP.Partition(sim.Everywhere)
+		inv := newInvite(s, leader, 1)
+		machine := s.Start()
+		redeemAsOldVersion := func(secret []byte) error {
+			request := wire.RedeemRequest{Fleet: inv.Fleet, ID: machine.ID(), Secret: secret}
+			request.Format = leader.API().Manager.View().FormatInUse() - 1
+			_, err := voter.API().Redeem(s.Context(), server.Peer{Key: machine.Key()}, request)
+			return err
+		}
+		warns := voter.HasProblem("too-old-to-join")
+		time.Sleep(time.Second) // The other voter learns of the invite.
+
+		s.Must(redeemAsOldVersion([]byte("guessed")))
+		if warns() {
+			s.Errorf("a stranger has caused a warning")
+		}
+
+		for range 2 {
+			if err := redeemAsOldVersion(inv.Secret[:]); !api.HasCode(err, wire.CodeNewerFormat) {
+				s.Errorf("the old version is not told to upgrade; the error is %v", err)
+			}
+		}
+		s.Equal(leader.API().Manager.View().Invites()[0].Used, 0)
+		s.Soon(warns)
+		s.Equal(len(sim.Ask(voter, api.GetOverview, api.None{}).EndingInvites), 0)
+
+		s.Must(join(machine, inv)) // It was upgraded.
+		s.Soon(machine.Follows(leader), func() bool { return !warns() })
+	})
 }
 
 // A machine deletes its stored invite when it joins. That may happen after pacectl join has stored one, and before it
