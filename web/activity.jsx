@@ -11,7 +11,8 @@ const aboutMachine = {
   'pre-approve': 'was approved in advance',
   'withdraw-pre-approval': 'is no longer approved in advance',
   reject: 'was rejected',
-  forget: 'was removed',
+  create: 'founded the fleet',
+  remove: 'was removed',
   leave: 'left the fleet',
   move: 'changed its address',
   recover: 'recovered the fleet',
@@ -53,7 +54,7 @@ function describe({ did, detail = '', subject = '', name, count = 1, machines = 
     case 'queue-resume': return 'The rollout was resumed';
     case 'invite': return 'An invite was created';
     case 'revoke-invite': return 'An invite was revoked';
-    case 'window': return `Automatic approval: ${detail}`;
+    case 'set-auto-approve': return `Automatic approval: ${detail}`;
     case 'established': return null;
     default: return <>{capital(did.replaceAll('-', ' '))}: {who} {detail}</>;
   }

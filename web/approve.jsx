@@ -4,7 +4,7 @@ import { Command, Dialog, Icon } from './parts.jsx';
 import { act, canChange, go, joinLink, store } from './store.js';
 
 const warnings = (join) => [
-  join.name_of && 'A machine in the fleet already has this name.',
+  join.name_taken_by && 'A machine in the fleet already has this name.',
   join.address_differs && `It claims a different address: ${join.endpoint}.`,
 ].filter(Boolean);
 

@@ -117,11 +117,11 @@ const autoApproval = ({ node }) => node.auto_approve.armed && {
 
 const raised = (node, id) => node.conditions?.some((check) => check.id === id);
 
-const ownRequest = ({ node }) => node.asks?.heard_ms != null && !raised(node, 'join-failing') && {
+const ownRequest = ({ node }) => node.joining?.heard_ms != null && !raised(node, 'join-failing') && {
   id: 'pending',
   icon: 'join',
   title: `${node.name} is waiting to join another fleet`,
-  text: <>On {node.asks.leader_name || node.asks.endpoint}, run: <code>pacectl approve</code></>,
+  text: <>On {node.joining.leader_name || node.joining.endpoint}, run: <code>pacectl approve</code></>,
   action: <Copy text="pacectl approve">Copy command</Copy>,
 };
 

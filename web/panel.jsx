@@ -138,7 +138,7 @@ export function Panel({ machine }) {
     Version: machine.version,
     Platform: platform(machine.platform),
     System: machine.system,
-    Address: machine.endpoints.fc,
+    Address: machine.endpoints.fleet,
     ID: <code>{id}</code>,
     Key: <code class="key">{keyGroups(machine.key).map((group) => <><span>{group}</span> </>)}</code>,
   };

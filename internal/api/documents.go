@@ -80,7 +80,7 @@ type FleetStatus struct {
 	Settings   []Setting         `json:"settings"`
 	Conditions []ConditionStatus `json:"conditions"`        // worst first
 	Waiting    []JoinRequest     `json:"waiting,omitempty"` // join requests; from GetOverview on voters
-	Joining    *PendingJoin      `json:"asks,omitempty"`    // this machine's own join request; from GetOverview
+	Joining    *PendingJoin      `json:"joining,omitempty"` // this machine's own join request; from GetOverview
 	// Self is the node that answers. Its fields about bundles, such as Configuration and Push, are not set.
 	Self MemberStatus `json:"self"`
 	// Summary counts all machines. Only GetOverview sets it.

@@ -24,7 +24,7 @@ const (
 type EnrollList struct {
 	V       int           `json:"v"`
 	FleetID string        `json:"cluster"`
-	Window  AutoApprove   `json:"window"` // whether requests are auto-approved now
+	Window  AutoApprove   `json:"auto_approve"` // whether requests are auto-approved now
 	Rows    []JoinRequest `json:"rows"`
 	Full    bool          `json:"full,omitempty"` // a new request must replace a waiting one, or is refused
 }
@@ -45,7 +45,7 @@ type JoinRequest struct {
 	// AddressDiffers is set if the endpoint and the source disagree.
 	AddressDiffers bool `json:"address_differs,omitempty"`
 	// NameTakenBy is the member that has the same name.
-	NameTakenBy *NameClash `json:"name_of,omitempty"`
+	NameTakenBy *NameClash `json:"name_taken_by,omitempty"`
 	// ArmedAt is when auto-approve was turned on, if it approved this request. Unix seconds.
 	ArmedAt int64 `json:"armed_at,omitempty"`
 	// Approve is the command that approves a waiting request. Only --enroll-list sets it.

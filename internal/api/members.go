@@ -64,12 +64,12 @@ type MemberStatus struct {
 	HelperDeferring bool `json:"helper_deferring,omitempty"`
 
 	Endpoints  wire.Endpoints `json:"endpoints"`
-	HeardMS    *int64         `json:"heard_ms"`           // since it was last online; null: unknown
-	Self       bool           `json:"self,omitempty"`     // the node that answers
-	Arrived    bool           `json:"arrived"`            // it has connected since approval; learners always say true
-	ApprovedAt int64          `json:"admitted,omitempty"` // Unix seconds
-	ApprovedBy string         `json:"admitted_by,omitempty"`
-	ApprovedMS int64          `json:"admitted_ms,omitempty"` // since its approval, if known
+	HeardMS    *int64         `json:"heard_ms"`              // since it was last online; null: unknown
+	Self       bool           `json:"self,omitempty"`        // the node that answers
+	Arrived    bool           `json:"arrived"`               // it has connected since approval; always true on learners
+	ApprovedAt int64          `json:"approved_at,omitempty"` // Unix seconds
+	ApprovedBy string         `json:"approved_by,omitempty"`
+	ApprovedMS int64          `json:"approved_ms,omitempty"` // since its approval, if known
 	Status     Presence       `json:"status"`                // online, offline or unknown
 	// Unreachable says why the node that answers has no connection to this voter. The leader never sets it.
 	Unreachable string `json:"unreachable,omitempty"`
@@ -82,7 +82,7 @@ type MemberStatus struct {
 	// Facts are what the machine reports about itself. Only administrators get them.
 	Facts wire.Facts `json:"facts,omitempty"`
 	// PromoteCommand is the command that promotes a learner. Only --cluster-status sets it.
-	PromoteCommand string `json:"admit,omitempty"`
+	PromoteCommand string `json:"promote_command,omitempty"`
 	// Configuration is "up to date", "outdated", "applying", "failed", "unhealthy", "missing", "needs reboot",
 	// "blocked", "deferred", "held" or "skipped". It covers bundles and helpers.
 	// It is empty if nothing configures the machine.

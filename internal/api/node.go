@@ -72,7 +72,7 @@ type NodeStatus struct {
 	Voters    int          `json:"voters"`
 	Learners  int          `json:"learners"`
 	Window    AutoApprove  `json:"auto_approve"`
-	Joining   *PendingJoin `json:"asks,omitempty"` // while pending
+	Joining   *PendingJoin `json:"joining,omitempty"` // while pending
 	Endpoints Endpoints    `json:"endpoints"`
 
 	Discovery  DiscoveryStatus   `json:"discovery"`

@@ -224,7 +224,7 @@ type Progress struct {
 	Name      string             `json:"name,omitempty"`       // the name that its scripts see
 
 	// SideEffects is only set once the attempt has ended.
-	SideEffects messages.SideEffects `json:"aftermath,omitzero"`
+	SideEffects messages.SideEffects `json:"side_effects,omitzero"`
 
 	// LatestID is only set if the attempt has not started. It is the id of the latest attempt that has.
 	LatestID string `json:"latest_id,omitempty"`

@@ -30,7 +30,7 @@ type RecoverySurvey struct {
 	// Conflicting has the machines outside the recovered fleet that still have a leader, or that are voters with a
 	// newer state.
 	// Their fleet may be the better one to keep.
-	Conflicting []ConflictingMachine `json:"rivals"`
+	Conflicting []ConflictingMachine `json:"conflicting"`
 
 	// pacectl adds Paused, Recovery and Stopped when the machines have followed.
 	Paused   bool              `json:"paused,omitempty"` // whether the rollout is paused

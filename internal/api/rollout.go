@@ -78,7 +78,7 @@ type Verdict struct {
 	Tag string `json:"tag,omitempty"` // a checksum of the verdict, which shows whether it has changed
 
 	// SideEffects is what the machines say about their attempts with the change. It is not in the fleet's state.
-	SideEffects []SideEffect `json:"aftermath,omitempty"`
+	SideEffects []SideEffect `json:"side_effects,omitempty"`
 }
 
 // SideEffect is something that a change has done on some machines, and that its lists of files do not show.

@@ -21,8 +21,8 @@ import (
 // logSentences has a sentence for each action in the audit log. {name} stands for the entry's machines, and {detail}
 // for its detail. {signed} names the entry's signer, if it has one. {was} is "was", or "were" for several machines.
 var logSentences = map[string]string{
-	"found":                 "{name} founded the fleet",
-	"ask":                   "{name} asked to join",
+	"create":                "{name} founded the fleet",
+	"join-request":          "{name} asked to join",
 	"approve":               "{name} {was} approved",
 	"approve-auto":          "{name} {was} auto-approved",
 	"pre-approve":           "{name} {was} approved in advance",
@@ -31,8 +31,8 @@ var logSentences = map[string]string{
 	"use-invite":            "{name} used invite {detail}",
 	"withdraw-pre-approval": "The approval of {name} was withdrawn",
 	"reject":                "{name} {was} rejected",
-	"window":                "Auto-approve was set to {detail}",
-	"forget":                "{name} {was} removed",
+	"set-auto-approve":      "Auto-approve was set to {detail}",
+	"remove":                "{name} {was} removed",
 	"leave":                 "{name} left",
 	"offline":               "{name} went offline",
 	"role":                  "{name} changed role: {detail}",
@@ -43,7 +43,7 @@ var logSentences = map[string]string{
 	"set-secret":            "A secret was set: {detail}{signed}",
 	"remove-secret":         "The secret {detail} was removed",
 	"recover":               "{name} recovered the fleet",
-	"dissolve-into":         "The fleet began to merge into the fleet {detail}",
+	"merge-into":            "The fleet began to merge into the fleet {detail}",
 	"signers":               "The signers changed{signed}: {detail}",
 	"push":                  "A push{signed}: {detail}",
 	"stop":                  "A change stopped: {detail}",
@@ -147,7 +147,7 @@ func lacksEntriesSince(entries []api.AuditEntry, start time.Time) bool {
 		return false
 	}
 	oldest := entries[0]
-	isFirstEntry := oldest.Did == fleet.ActionFound
+	isFirstEntry := oldest.Did == fleet.ActionCreate
 	return !isFirstEntry && oldest.At >= start.Unix()
 }
 
@@ -189,7 +189,7 @@ func completeLog(f *session.Fleet, log []api.AuditEntry, members []member) []api
 		log = append(log, api.AuditEntry{At: at, Did: did, Subject: id, Name: name})
 	}
 	for _, request := range f.Waiting {
-		add("ask", request.ID, request.Name, api.Millis(request.AgeMS))
+		add("join-request", request.ID, request.Name, api.Millis(request.AgeMS))
 	}
 	for _, m := range members {
 		if m.Status == api.Offline && m.HeardMS != nil {

@@ -60,7 +60,7 @@ type Status struct {
 	// may no longer run here.
 	Unreverted string `json:"unreverted,omitempty"`
 
-	SideEffects messages.SideEffects `json:"aftermath,omitzero"`
+	SideEffects messages.SideEffects `json:"side_effects,omitzero"`
 
 	HasFacts bool `json:"has_facts,omitempty"` // Client.Facts has a script to run
 

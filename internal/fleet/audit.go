@@ -29,8 +29,8 @@ const (
 
 // Values of AuditEntry.What that code looks for. Scripts read them in "pacectl log --json", so they must not change.
 const (
-	ActionFound     = "found"  // the fleet was founded
-	ActionForget    = "forget" // machines were removed, as by --cluster-forget
+	ActionCreate    = "create" // the fleet was founded
+	ActionRemove    = "remove" // machines were removed, as by --cluster-forget
 	ActionLeave     = "leave"
 	actionLocalHold = "local-hold"
 )

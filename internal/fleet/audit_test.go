@@ -20,7 +20,7 @@ func TestCommandForManyMachinesTakesOneEntry(t *testing.T) {
 		"release": func(id string, at int64) Command {
 			return NewCommand(SetHold{ID: id, Hold: Hold{On: false}}, "alice", at)
 		},
-		"forget": func(id string, at int64) Command { return NewCommand(Remove{Machines: []string{id}}, "alice", at) },
+		"remove": func(id string, at int64) Command { return NewCommand(Remove{Machines: []string{id}}, "alice", at) },
 		"apply": func(id string, at int64) Command {
 			return NewCommand(AuditMany{What: "apply", Machines: []string{id}}, "alice", at)
 		},

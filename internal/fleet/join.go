@@ -50,7 +50,7 @@ func (c Create) apply(ch *change) *refusal {
 	ch.data.FleetID = c.FleetID
 	ch.data.Created = c.Created
 	ch.put(m)
-	ch.audit(ActionFound, m.ID, "")
+	ch.audit(ActionCreate, m.ID, "")
 	return cmp.Or(checkText("fleet id", c.FleetID, wire.MaxID), m.check())
 }
 

@@ -168,7 +168,7 @@ func (c Remove) apply(ch *change) *refusal {
 		members = append(members, member)
 	}
 
-	ch.dropMembers(ActionForget, members...)
+	ch.dropMembers(ActionRemove, members...)
 	ch.revoke(members, c.NamedBySecrets)
 	return nil
 }

@@ -56,7 +56,7 @@ func CheckOrder(fleetID string, findMember func(id string) (Member, bool), o *wi
 	return ""
 }
 
-// MergeInto validates a merge order, and stores it. The audit log calls a merge "dissolve-into".
+// MergeInto validates a merge order, and stores it.
 type MergeInto struct {
 	Order []byte `json:"order"` // an encoded wire.MergeOrder
 }
@@ -72,7 +72,7 @@ func (c MergeInto) apply(ch *change) *refusal {
 
 	ch.merging = &Merge{MergeOrder: order, Raw: c.Order, Revision: ch.Revision()}
 	ch.result.Changed |= ChangedMerging
-	ch.audit("dissolve-into", order.LeaderID, order.Survivor+" at "+order.LeaderEndpoint)
+	ch.audit("merge-into", order.LeaderID, order.Survivor+" at "+order.LeaderEndpoint)
 	return nil
 }
 

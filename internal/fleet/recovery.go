@@ -202,7 +202,7 @@ func (c TakeOver) apply(ch *change) *refusal {
 	// Record the secrets that the successor gets with its labels. nil says that it had none before.
 	ch.noteSecrets(&successor, nil)
 	ch.put(successor)
-	ch.dropMembers(ActionForget, old)
+	ch.dropMembers(ActionRemove, old)
 	ch.data.Takeover = Takeover{OldID: old.ID, NewID: successor.ID, SavedAt: max(c.SavedAt, 0), Revision: ch.Revision()}
 
 	// Pause now, although the Recover command that follows pauses too.

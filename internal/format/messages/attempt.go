@@ -66,7 +66,7 @@ type SideEffects struct {
 	SetAside string `json:"set_aside,omitempty"`
 
 	// UnhealthyBeforeAttempt is set for a failed attempt if the previous bundle's check was failing before it.
-	UnhealthyBeforeAttempt bool `json:"was_unhealthy,omitempty"`
+	UnhealthyBeforeAttempt bool `json:"unhealthy_before_attempt,omitempty"`
 }
 
 // Cleaned returns SideEffects from another machine with short, printable texts.

@@ -20,7 +20,7 @@ import (
 
 // Endpoints holds the host:port of a node's two TCP ports: Fleet for requests, and Raft for consensus.
 type Endpoints struct {
-	Fleet string `json:"fc"`
+	Fleet string `json:"fleet"`
 	Raft  string `json:"raft,omitempty"` // voters only
 }
 
@@ -103,8 +103,8 @@ type RosterMember struct {
 	Name       string    `json:"name,omitempty"`
 	Role       string    `json:"role"`
 	Endpoints  Endpoints `json:"endpoints"`
-	ApprovedAt int64     `json:"admitted"` // Unix seconds
-	ApprovedBy string    `json:"admitted_by,omitempty"`
+	ApprovedAt int64     `json:"approved_at"` // Unix seconds
+	ApprovedBy string    `json:"approved_by,omitempty"`
 }
 
 // Roster lists a fleet's voters and one member, the receiver. An approved machine needs it to fetch the fleet's state.

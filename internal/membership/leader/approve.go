@@ -156,7 +156,7 @@ func (s *Service) StartAutoApprove(ctx context.Context, from api.Sender, r api.A
 func (s *Service) StopAutoApprove(ctx context.Context, from api.Sender, _ api.None) (api.Done, error) {
 	return s.changeJoins(ctx, func(j *Joins) (string, error) {
 		j.update(j.list.StopAutoApprove)
-		j.term.audit(ctx, "window", "", "off", from.Key) // The audit log calls auto-approve "window".
+		j.term.audit(ctx, "set-auto-approve", "", "off", from.Key)
 		return "Auto-approve is off.", nil
 	})
 }
@@ -291,7 +291,7 @@ func (j *Joins) startAutoApprove(ctx context.Context, seconds uint64, by identit
 	}
 
 	// Auto-approve lets strangers in, so it does not start without an entry in the audit log.
-	audit := fleet.Audit{What: "window", Detail: display.Span(duration)}
+	audit := fleet.Audit{What: "set-auto-approve", Detail: display.Span(duration)}
 	entry := fleet.NewCommand(audit, by.String(), time.Now().Unix())
 	if _, err := j.manager.Propose(ctx, entry); err != nil {
 		return "", err

@@ -162,7 +162,7 @@ func (j *Joins) loop(ctx context.Context) {
 	defer j.update(func(time.Time) {}) // The term is over by then, so update redirects the open streams.
 
 	isRemoval := func(entry fleet.AuditEntry) bool {
-		return entry.What == fleet.ActionForget || entry.What == fleet.ActionLeave
+		return entry.What == fleet.ActionRemove || entry.What == fleet.ActionLeave
 	}
 	before := j.manager.View()
 	for status := range j.manager.Watch(ctx) {
