@@ -284,6 +284,31 @@ func (b *Backend) forward(ctx context.Context, r api.Request) ([]byte, error) {
 	return answer, err
 }
 
+// callLeader forwards a request of the web page or of pacectl, under this machine's key.
+func (b *Backend) callLeader(ctx context.Context, r api.Request) ([]byte, error) {
+	status := b.Manager.Status()
+	// This node gets such a request after it has redirected the sender. If it has become the leader since then, there
+	// is no other machine to forward to. NotLeader then redirects the sender again.
+	if status.Leader.ID == "" || status.Leads() {
+		return nil, b.Manager.NotLeader()
+	}
+
+	cannotReach := func(err error) error {
+		return api.Busy("cannot reach the leader: "+err.Error(), "For details, run: pacectl status")
+	}
+	// Fail at once if no session with the leader is open, or if two machines use the leader's key.
+	if _, err := b.Manager.Session(status.Leader.ID); err != nil {
+		return nil, cannotReach(err)
+	}
+	leader, _ := status.Fleet.Member(status.Leader.ID)
+	// Unlike Session, this refuses a leader that has left for another fleet.
+	session, err := b.Manager.Connect(ctx, leader)
+	if err != nil {
+		return nil, cannotReach(err)
+	}
+	return api.Over(session)(ctx, r)
+}
+
 // AsAdmin is an api.Caller that asks this node as its own administrator.
 func (b *Backend) AsAdmin(ctx context.Context, r api.Request) ([]byte, error) {
 	return b.Operate(ctx, server.Peer{Local: true}, r.Method, r.Payload)
