@@ -43,64 +43,87 @@ func (a bundles) Diff(ctx context.Context, cmd signed.Command, w *run.Workspace)
 	return messages.RunResult{State: messages.RunSucceeded, ExitCode: new(0), Output: encodeDiff(diff)}
 }
 
+// compare returns what a push of the command's folder would change on this machine.
 func (a *applier) compare(ctx context.Context, cmd signed.Command, w *run.Workspace) (messages.Diff, error) {
-	s, _, err := a.current()
-	switch {
-	case err != nil:
+	s, err := a.stateToCompare(w)
+	if err != nil {
 		return messages.Diff{}, err
-	case s.Status.Phase.Running():
-		return messages.Diff{}, errors.New("it is applying a bundle; try again afterwards")
-	case w.RefusedSecret != nil: // An attempt would not start either.
-		return messages.Diff{}, w.RefusedSecret
 	}
-
 	folder, err := w.UnpackFolder(workdir.SkipLargeFiles)
 	if err != nil {
 		return messages.Diff{}, err
 	}
-	hasList := scripts.FirstFile(folder, signed.FileList) != ""
-	hasApply := scripts.Find(folder, signed.ApplyScript, runtime.GOOS) != ""
-	diff := messages.Diff{Changes: []messages.FileChange{}}
-	if !hasList && !hasApply { // The push would skip this machine.
-		return diff, nil
-	}
 
 	var target files.Target
-	if hasList {
+	switch {
+	case scripts.FirstFile(folder, signed.FileList) != "":
 		if target, err = s.renderFiles(w.Dir, w.Claim, w.Labels); err != nil {
 			return messages.Diff{}, err
 		}
+	case !hasScript(folder, signed.ApplyScript): // The push would skip this machine.
+		return messages.Diff{}, nil
 	}
-	placer, err := a.openFiles(&s, cmd.Fleet)
+	diff, err := a.compareFiles(ctx, &s, cmd.Fleet, target)
 	if err != nil {
 		return messages.Diff{}, err
 	}
+
+	current := s.lastGoodOf(cmd.Fleet)
+	diff.Current = current.SHA256 == cmd.Folder.SHA256 && s.hasOnlyLastGood()
+	if !diff.Current {
+		diff.Scripts = changedScripts(folder, current)
+		diff.RunsScripts = hasScript(folder, signed.ApplyScript) || hasScript(folder, signed.BeforeFilesScript)
+	}
+	return diff, nil
+}
+
+// stateToCompare returns the machine's state, or why no attempt could start from it now.
+func (a *applier) stateToCompare(w *run.Workspace) (state, error) {
+	s, _, err := a.current()
+	switch {
+	case err != nil:
+		return s, err
+	case s.Status.Phase.Running():
+		return s, errors.New("it is applying a bundle; try again afterwards")
+	}
+	return s, w.RefusedSecret
+}
+
+// compareFiles returns the changes and commands that would bring the machine's files to target. It hides secrets.
+func (a *applier) compareFiles(
+	ctx context.Context, s *state, fleet string, target files.Target,
+) (messages.Diff, error) {
+	placer, err := a.openFiles(s, fleet)
+	if err != nil {
+		return messages.Diff{}, err
+	}
+
 	held := secrets.Held(a.home)
 	mask := func(text []byte) []byte { return redact.MaskFrom([]byte(redact.Keys(string(text))), 0, held) }
 	changes, commands, err := placer.Compare(ctx, target, mask)
-	if err != nil {
-		return messages.Diff{}, err
-	}
-	diff.Changes = append(diff.Changes, changes...)
-	diff.Commands = commands
+	return messages.Diff{Changes: changes, Commands: commands}, err
+}
 
-	var current unpacked
-	if s.LastGood != nil && s.LastGood.Fleet == cmd.Fleet {
-		current = *s.LastGood
+// lastGoodOf returns the last good bundle if it came from this fleet, and otherwise the zero value.
+func (s *state) lastGoodOf(fleet string) unpacked {
+	if s.LastGood == nil || s.LastGood.Fleet != fleet {
+		return unpacked{}
 	}
-	diff.Current = current.SHA256 == cmd.Folder.SHA256 && s.hasOnlyLastGood()
-	if diff.Current {
-		return diff, nil
-	}
+	return *s.LastGood
+}
+
+// changedScripts names the scripts in folder that differ from those of the current bundle.
+// A script that is a large file was not sent, so it counts as different.
+func changedScripts(folder string, current unpacked) (names []string) {
 	for _, name := range signed.ScriptNames {
-		// A script that is a large file was not sent, so it counts as different.
 		if scripts.Digest(scripts.Find(folder, name, runtime.GOOS)) != current.ScriptDigests[name] {
-			diff.Scripts = append(diff.Scripts, name)
+			names = append(names, name)
 		}
 	}
-	diff.RunsScripts = hasApply || scripts.Find(folder, signed.BeforeFilesScript, runtime.GOOS) != ""
-	return diff, nil
+	return names
 }
+
+func hasScript(folder, name string) bool { return scripts.Find(folder, name, runtime.GOOS) != "" }
 
 // encodeDiff returns JSON that fits into the output of a command. It drops the lines of changes first, and then
 // changes.
