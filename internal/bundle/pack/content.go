@@ -46,16 +46,16 @@ var errVaultPassword = errors.New("it looks like an Ansible vault's password, an
 // checkContent returns why a file must not be in a bundle, or nil.
 // A private key in a samplePath is allowed, but is recorded for a note to the operator.
 // If the file is an ansible.cfg, checkContent records the password files that it names, for checkVaultPasswords.
-func (p *packer) checkContent(name string, content []byte) error {
+func (f *loadedFolder) checkContent(name string, content []byte) error {
 	if path.Base(name) == "ansible.cfg" {
-		files := vaultFilesInConfig(filepath.Join(p.folder, path.Dir(name)), content)
-		p.addVaultPasswords(slices.DeleteFunc(files, p.isOutside))
+		files := vaultFilesInConfig(filepath.Join(f.folder, path.Dir(name)), content)
+		f.addVaultPasswords(slices.DeleteFunc(files, f.isOutside))
 	}
 
 	hasKey := pemKey().Match(content) || ageKey().Match(content) || puttyKey.Match(content)
 	switch {
 	case hasKey && samplePath().MatchString(name):
-		p.sampleKeys = append(p.sampleKeys, name)
+		f.sampleKeys = append(f.sampleKeys, name)
 	case hasKey:
 		return errors.New("it holds a private key, and every machine can read a bundle; " +
 			"move it elsewhere, or leave it out with --exclude")
@@ -65,15 +65,15 @@ func (p *packer) checkContent(name string, content []byte) error {
 
 // isOutside reports whether an absolute path is outside of the packed folder, or does not exist.
 //
-// It asks p.root, which never accesses anything outside of the folder.
+// It asks f.root, which never accesses anything outside of the folder.
 // A hostile ansible.cfg could name /net/HOST/$TOKEN or \\HOST\$TOKEN. Variables in the path are expanded, so looking
 // there would send the operator's $TOKEN to that host.
-func (p *packer) isOutside(file string) bool {
-	name, err := filepath.Rel(p.folder, file)
+func (f *openedFolder) isOutside(file string) bool {
+	name, err := filepath.Rel(f.folder, file)
 	if err != nil {
 		return true
 	}
-	_, err = p.root.Stat(name)
+	_, err = f.root.Stat(name)
 	return err != nil
 }
 
@@ -100,11 +100,11 @@ func vaultFiles(dir, value string) []string {
 }
 
 // addVaultPasswords records the files that these absolute paths lead to.
-func (p *packer) addVaultPasswords(files []string) {
+func (f *loadedFolder) addVaultPasswords(files []string) {
 	for _, file := range files {
 		if target, err := filepath.EvalSymlinks(file); err == nil {
-			name, _ := filepath.Rel(p.folder, target) // A name outside the folder matches no entry.
-			p.vaultPasswords = append(p.vaultPasswords, filepath.ToSlash(name))
+			name, _ := filepath.Rel(f.folder, target) // A name outside the folder matches no entry.
+			f.vaultPasswords = append(f.vaultPasswords, filepath.ToSlash(name))
 		}
 	}
 }
@@ -125,13 +125,13 @@ func expandAnsiblePath(dir, file string) string {
 
 // checkVaultPasswords refuses the files that hold a vault's password.
 // It accepts a program, because Ansible runs that to fetch the password from elsewhere.
-func (p *packer) checkVaultPasswords() {
+func (f *loadedFolder) checkVaultPasswords() {
 	// Find the password files that the operator's own variables and settings name.
 	// A variable may hold a relative path. Ansible may run in the packed folder or in the working directory: try both.
 	workingDir, _ := os.Getwd() // Without it, only paths relative to the folder are found.
 	for _, variable := range []string{"ANSIBLE_VAULT_PASSWORD_FILE", "ANSIBLE_VAULT_IDENTITY_LIST"} {
-		p.addVaultPasswords(vaultFiles(p.folder, os.Getenv(variable)))
-		p.addVaultPasswords(vaultFiles(workingDir, os.Getenv(variable)))
+		f.addVaultPasswords(vaultFiles(f.folder, os.Getenv(variable)))
+		f.addVaultPasswords(vaultFiles(workingDir, os.Getenv(variable)))
 	}
 	for _, name := range []string{"$ANSIBLE_CONFIG", "~/.ansible.cfg", "/etc/ansible/ansible.cfg"} {
 		file := expandAnsiblePath(workingDir, name)
@@ -139,20 +139,20 @@ func (p *packer) checkVaultPasswords() {
 			continue // The path may lead through a link that is in git, and a commit could point that link anywhere.
 		}
 		if config, err := os.ReadFile(file); err == nil {
-			p.addVaultPasswords(vaultFilesInConfig(filepath.Dir(file), config))
+			f.addVaultPasswords(vaultFilesInConfig(filepath.Dir(file), config))
 		}
 	}
 
-	for _, entry := range p.entries {
-		// p.startable holds the result of isProgram for every regular file that was read.
-		isExecutable, isFile := p.startable[entry.Name]
+	for _, entry := range f.entries {
+		// f.startable holds the result of isProgram for every regular file that was read.
+		isExecutable, isFile := f.startable[entry.Name]
 		if !isFile || isExecutable {
 			continue
 		}
 
 		hasUsualName := vaultPasswordName().MatchString(entry.Name) && !samplePath().MatchString(entry.Name)
-		if hasUsualName || slices.Contains(p.vaultPasswords, entry.Name) {
-			p.refuse(entry.Name, errVaultPassword)
+		if hasUsualName || slices.Contains(f.vaultPasswords, entry.Name) {
+			f.refuse(entry.Name, errVaultPassword)
 		}
 	}
 }

@@ -13,7 +13,7 @@ import (
 
 // Filter changes which files are packed. Its patterns are those of a shell. If both lists match, Exclude wins.
 type Filter struct {
-	// Exclude has the patterns of paths to leave out. See packer.matches.
+	// Exclude has the patterns of paths to leave out. See matcher.matches.
 	Exclude []string
 	// Include has the patterns of paths to pack with all that they contain, even if git ignores them.
 	// They are relative to the folder.
@@ -51,21 +51,38 @@ func (f Filter) clean() (cleaned Filter, err error) {
 	return cleaned, nil
 }
 
-// applyFilter decides whether a path stays out of the archive. p.Forced lists the paths that git ignores, but
+// matcher applies a Filter to one folder, and records which patterns have matched.
+type matcher struct {
+	Filter
+	typed    string          // the folder as the operator named it, with forward slashes
+	excluded map[string]bool // the patterns of Exclude that have matched
+	included map[string]bool // the patterns of Include that have matched
+}
+
+func newMatcher(filter Filter, folder string) (*matcher, error) {
+	cleaned, err := filter.clean()
+	if err != nil {
+		return nil, err
+	}
+	typed := path.Clean(filepath.ToSlash(folder))
+	return &matcher{Filter: cleaned, typed: typed, excluded: map[string]bool{}, included: map[string]bool{}}, nil
+}
+
+// applyFilter decides whether a path stays out of the archive. f.forced lists the paths that git ignores, but
 // that Include keeps in. applyFilter adds the path to that list, unless a parent folder is listed already.
 //
 // It always tries both lists of patterns, and records each match. A pattern that never matches is reported later.
-func (p *packer) applyFilter(name string, isFolder bool) (leaveOut bool) {
-	match := p.matchInclude(name)
-	excluded := p.matchExclude(name)
-	gitIgnores := within(p.git.ignored, name)
+func (f *walkedFolder) applyFilter(name string, isFolder bool) (leaveOut bool) {
+	match := f.filter.matchInclude(name)
+	excluded := f.filter.matchExclude(name)
+	gitIgnores := within(f.git.ignored, name)
 
 	switch {
 	case excluded:
 		return true
 	case match == includesPath:
-		if gitIgnores && !p.isInForced(name) {
-			p.Forced = append(p.Forced, name)
+		if gitIgnores && !f.isInForced(name) {
+			f.forced = append(f.forced, name)
 		}
 		return false
 	case match == mayIncludeChild && isFolder:
@@ -74,10 +91,10 @@ func (p *packer) applyFilter(name string, isFolder bool) (leaveOut bool) {
 	return gitIgnores
 }
 
-// isInForced reports whether a parent of name is in Forced. The walk is depth first, so only the last entry of Forced
+// isInForced reports whether a parent of name is in forced. The walk is depth first, so only the last entry of forced
 // can be such a parent.
-func (p *packer) isInForced(name string) bool {
-	return len(p.Forced) > 0 && strings.HasPrefix(name, p.Forced[len(p.Forced)-1]+"/")
+func (f *walkedFolder) isInForced(name string) bool {
+	return len(f.forced) > 0 && strings.HasPrefix(name, f.forced[len(f.forced)-1]+"/")
 }
 
 // includeMatch says what Filter.Include means for one path.
@@ -91,16 +108,16 @@ const (
 )
 
 // matchInclude compares a path with all patterns of Include, and records those that match.
-func (p *packer) matchInclude(name string) includeMatch {
+func (m *matcher) matchInclude(name string) includeMatch {
 	best := includesNothing
 	parts := strings.Split(name, "/")
-	for _, pattern := range p.filter.Include {
-		wanted := p.filter.globs[pattern]
+	for _, pattern := range m.Include {
+		wanted := m.globs[pattern]
 		matches := wanted.startsLike(parts)
 
 		switch {
 		case matches && len(parts) >= len(wanted):
-			p.included[pattern] = true
+			m.included[pattern] = true
 			best = includesPath
 		case matches:
 			best = max(best, mayIncludeChild)
@@ -112,15 +129,15 @@ func (p *packer) matchInclude(name string) includeMatch {
 // checkIncluded refuses each pattern of Include that has matched nothing. Include is for files that git ignores,
 // such as downloaded Ansible roles. A fresh clone lacks those files, so its bundle would be incomplete.
 // Exclude wins here too, so an operator can go on without those files.
-func (p *packer) checkIncluded() {
-	for _, pattern := range p.filter.Include {
+func (f *walkedFolder) checkIncluded() {
+	for _, pattern := range f.filter.Include {
 		switch {
-		case p.included[pattern]:
-		case !p.matchExcludeWithParents(pattern):
-			p.refuse(pattern, fmt.Errorf("it is to be included, but the folder has no such path; "+
+		case f.filter.included[pattern]:
+		case !f.filter.matchExcludeWithParents(pattern):
+			f.refuse(pattern, fmt.Errorf("it is to be included, but the folder has no such path; "+
 				"download it first, or go on without it by adding %s", excludeFlag(pattern)))
-		case !p.forRun:
-			p.note("machines that get this push will lose %s, because it is excluded", pattern)
+		case !f.forRun:
+			f.note("machines that get this push will lose %s, because it is excluded", pattern)
 		}
 	}
 }
@@ -135,10 +152,10 @@ func excludeFlag(name string) string {
 }
 
 // matchExclude compares a path with all patterns of Exclude, and records those that match.
-func (p *packer) matchExclude(name string) (excluded bool) {
-	for _, pattern := range p.filter.Exclude {
-		if p.matches(pattern, name) {
-			p.matched[pattern] = true
+func (m *matcher) matchExclude(name string) (excluded bool) {
+	for _, pattern := range m.Exclude {
+		if m.matches(pattern, name) {
+			m.excluded[pattern] = true
 			excluded = true
 		}
 	}
@@ -148,15 +165,25 @@ func (p *packer) matchExclude(name string) (excluded bool) {
 // matches follows two rules of .gitignore: a pattern without a slash matches in every folder, and one that
 // starts with a slash only at the top. A pattern may also start with the packed folder's name, as a shell completes it.
 // So in "pacectl push site", the patterns notes.txt, /notes.txt and site/notes.txt all match the name notes.txt.
-func (p *packer) matches(pattern, name string) bool {
-	wanted, parts := p.filter.globs[pattern], strings.Split(name, "/")
+func (m *matcher) matches(pattern, name string) bool {
+	wanted, parts := m.globs[pattern], strings.Split(name, "/")
 	if !strings.Contains(pattern, "/") {
 		return wanted.matches(parts[len(parts)-1:])
 	}
 
 	inFolder := wanted
-	if rest, found := strings.CutPrefix(pattern, p.typed+"/"); found { // p.typed is "site" in the example.
+	if rest, found := strings.CutPrefix(pattern, m.typed+"/"); found { // m.typed is "site" in the example.
 		inFolder = wanted[len(wanted)-len(strings.Split(rest, "/")):]
 	}
 	return wanted.matches(parts) || inFolder.matches(parts)
+}
+
+// matchExcludeWithParents calls matchExclude for a path and then for its parents, until one is excluded.
+func (m *matcher) matchExcludeWithParents(name string) (excluded bool) {
+	for ; name != "."; name = path.Dir(name) {
+		if m.matchExclude(name) {
+			return true
+		}
+	}
+	return false
 }

@@ -37,9 +37,9 @@ type place struct {
 // isLarge reports whether the archive gets the list of an entry's pieces, instead of its content.
 // A PowerShell script is never a large file, because a machine stores those exactly as they were signed.
 // Nor is a template, because "pacectl diff" needs its content.
-func (p *packer) isLarge(entry *tar.Header) bool {
-	isTemplate := p.hasList && strings.HasSuffix(entry.Name, list.TemplateSuffix)
-	if p.forRun || isTemplate || powerShellFile.MatchString(entry.Name) {
+func (f *checkedFolder) isLarge(entry *tar.Header) bool {
+	isTemplate := f.hasList() && strings.HasSuffix(entry.Name, list.TemplateSuffix)
+	if f.forRun || isTemplate || powerShellFile.MatchString(entry.Name) {
 		return false
 	}
 	return entry.Size > signed.MaxSmallFile
@@ -60,14 +60,14 @@ func openRegular(root *os.Root, name string) (*os.File, error) {
 }
 
 // cut checks the start of a large file, and returns the encoded list of its pieces. It reads the file once.
-func (p *packer) cut(entry *tar.Header, file *os.File) ([]byte, error) {
+func (f *loadedFolder) cut(entry *tar.Header, file *os.File, report afterPiece) ([]byte, error) {
 	start := make([]byte, min(entry.Size, checkedSize))
 	if _, err := io.ReadFull(file, start); errors.Is(err, io.EOF) || errors.Is(err, io.ErrUnexpectedEOF) {
 		return nil, errChangedWhilePacking
 	} else if err != nil {
 		return nil, err
 	}
-	if err := p.inspect(entry, start); err != nil {
+	if err := f.inspect(entry, start); err != nil {
 		return nil, err
 	}
 
@@ -75,24 +75,19 @@ func (p *packer) cut(entry *tar.Header, file *os.File) ([]byte, error) {
 	var offset int64
 	content := io.LimitReader(io.MultiReader(bytes.NewReader(start), file), entry.Size+1) // One more shows growth.
 	sum := sha256.New()
-	if p.hasList {
+	if f.hasList() {
 		content = io.TeeReader(content, sum)
 	}
 	err := cut.Large.Cut(content, func(piece signed.Piece) error {
 		pieces = append(pieces, piece)
-		p.places[piece] = place{name: entry.Name, offset: offset}
+		f.places[piece] = place{name: entry.Name, offset: offset}
 		offset += int64(piece.Size)
-
-		p.uncut -= int64(piece.Size)
-		if p.progress != nil {
-			p.progress(p.uncut)
-		}
-		return p.ctx.Err()
+		return report(int64(piece.Size))
 	})
 	if err == nil && offset != entry.Size {
 		err = errChangedWhilePacking
 	}
-	p.large[entry.Name] = list.Large{SHA256: fmt.Sprintf("%x", sum.Sum(nil)), Size: entry.Size}
+	f.large[entry.Name] = list.Large{SHA256: fmt.Sprintf("%x", sum.Sum(nil)), Size: entry.Size}
 	return pieces.Encode(), err
 }
 

@@ -33,98 +33,115 @@ var (
 	ourAction = lazy.Regexp(`\{\{-? *(\.Values\.|\.Labels\.|secret )`)
 )
 
-// readList reads the list in OptionsFile, as people have written it. p.hasList says whether there is one.
-func (p *packer) readList() {
-	if p.forRun {
-		return
+// readList returns the list in OptionsFile, as people have written it. Without a list, the result has no Keys.
+func (f *openedFolder) readList() (written paceyaml.List) {
+	if f.forRun {
+		return written
 	}
-	data, err := p.root.ReadFile(OptionsFile)
+	data, err := f.root.ReadFile(OptionsFile)
 	if errors.Is(err, fs.ErrNotExist) {
-		return
+		return written
 	}
-	if err != nil {
-		p.refuse(OptionsFile, err)
-	} else if p.written, err = paceyaml.ReadList(data); err != nil {
-		p.obstacles = append(p.obstacles, paceyaml.Explain(OptionsFile, err))
-	}
-	if err != nil {
-		p.written.Keys = []string{"files"} // Do not also complain that there is no apply.
-	}
-	p.hasList = len(p.written.Keys) > 0
-	p.typos = p.written.Typos()
 
-	// These decide which systems the files must suit.
-	for _, entry := range p.written.Files {
-		p.scripts.Windows = p.scripts.Windows || list.IsWindowsPath(entry.To)
-		p.scripts.Unix = p.scripts.Unix || !list.IsWindowsPath(entry.To)
+	if err != nil {
+		f.refuse(OptionsFile, err)
+	} else if written, err = paceyaml.ReadList(data); err != nil {
+		f.obstacles = append(f.obstacles, paceyaml.Explain(OptionsFile, err))
 	}
+	if err != nil {
+		written.Keys = []string{"files"} // Do not also complain that there is no apply.
+	}
+	return written
 }
 
-func (p *packer) listsFiles() bool { return slices.Contains(p.written.Keys, "files") }
+// expandedList has the values for Packed.List and Packed.Lines.
+type expandedList struct {
+	list  *list.List
+	lines []int
+}
 
-// expandList returns the list with one entry for each destination. Call it after all files were read.
-func (p *packer) expandList() list.List {
-	expanded := list.List{Entries: []list.Entry{}, Values: p.written.Values, Machines: p.written.Machines}
-	if err := p.checkValues(expanded); err != nil {
-		p.refuse(OptionsFile, err)
-		return expanded
+// expander turns written entries into signed ones.
+type expander struct {
+	*loadedFolder
+	renderer *templates.Renderer               // checks the templates
+	findID   func(name string) (string, error) // may be nil; see Operator.FindID
+	listSize int64                             // about the bytes of the entries with from, so far
+}
+
+// expandList returns the list with one entry for each destination. It returns the zero value if there is no list.
+func expandList(f *loadedFolder, findID func(name string) (string, error)) expandedList {
+	if !f.hasList() {
+		return expandedList{}
+	}
+	files := &list.List{Entries: []list.Entry{}, Values: f.written.Values, Machines: f.written.Machines}
+	renderer, err := checkedRenderer(*files)
+	if err != nil {
+		f.refuse(OptionsFile, err)
+		return expandedList{}
+	}
+	f.reviewValues()
+
+	var lines []int
+	e := &expander{loadedFolder: f, renderer: renderer, findID: findID}
+	byName := f.entriesByName()
+	for _, written := range f.written.Files {
+		entries, err := e.expandEntry(written, byName)
+		if err != nil {
+			f.refuse(fmt.Sprint(OptionsFile, " line ", written.Line), err)
+		}
+		if e.listSize > maxList { // That was just refused.
+			return expandedList{}
+		}
+		files.Entries = append(files.Entries, entries...)
+		lines = append(lines, slices.Repeat([]int{written.Line}, len(entries))...)
+	}
+	return expandedList{files, lines}
+}
+
+// reviewValues notes the values in OptionsFile that probably do not work as intended.
+func (f *loadedFolder) reviewValues() {
+	if written, _ := json.Marshal(f.written); ourAction().Match(written) {
+		f.note("%s is no template, so {{ }} stays as it is in its values and commands", OptionsFile)
 	}
 
-	if written, _ := json.Marshal(p.written); ourAction().Match(written) {
-		p.note("%s is no template, so {{ }} stays as it is in its values and commands", OptionsFile)
+	for _, written := range f.written.Files {
+		f.dropMentionedTypos([]byte(written.Then))
 	}
-
-	for _, written := range p.written.Files {
-		p.dropMentionedTypos([]byte(written.Then))
-	}
-	for _, typo := range p.typos {
-		p.note("%s gives %s the value %s, which nothing mentions; did you mean %s?",
+	for _, typo := range f.typos {
+		f.note("%s gives %s the value %s, which nothing mentions; did you mean %s?",
 			OptionsFile, typo.Machine, typo.Name, typo.Shared)
 	}
-
-	byName := p.entriesByName()
-	for _, written := range p.written.Files {
-		entries, err := p.expandEntry(written, byName)
-		if err != nil {
-			p.refuse(fmt.Sprint(OptionsFile, " line ", written.Line), err)
-		}
-		if p.listSize > maxList {
-			return list.List{}
-		}
-		expanded.Entries = append(expanded.Entries, entries...)
-		p.Lines = append(p.Lines, slices.Repeat([]int{written.Line}, len(entries))...)
-	}
-	return expanded
 }
 
-func (p *packer) dropMentionedTypos(text []byte) {
-	p.typos = slices.DeleteFunc(p.typos, func(typo paceyaml.Typo) bool { return typo.Mention.Match(text) })
+func (f *loadedFolder) dropMentionedTypos(text []byte) {
+	f.typos = slices.DeleteFunc(f.typos, func(typo paceyaml.Typo) bool { return typo.Mention.Match(text) })
 }
 
-// checkValues sets p.renderer, and checks that the scripts of every machine can get its values.
-func (p *packer) checkValues(l list.List) (err error) {
-	if p.renderer, err = templates.NewRenderer(l); err != nil {
-		return err
+// checkedRenderer returns the renderer for a list, if the scripts of every machine can get its values.
+func checkedRenderer(l list.List) (*templates.Renderer, error) {
+	renderer, err := templates.NewRenderer(l)
+	if err != nil {
+		return nil, err
 	}
-	if _, err := p.renderer.Variables(""); err != nil {
-		return err
+	if _, err := renderer.Variables(""); err != nil {
+		return nil, err
 	}
 	for _, m := range l.Machines {
 		if m.Values == nil {
 			continue
 		}
-		if _, err := p.renderer.Variables(m.Name); err != nil {
-			return fmt.Errorf("for %s, %w", m.Name, err)
+		if _, err := renderer.Variables(m.Name); err != nil {
+			return nil, fmt.Errorf("for %s, %w", m.Name, err)
 		}
 	}
-	return nil
+	return renderer, nil
 }
 
-func (p *packer) expandEntry(written paceyaml.FileEntry, byName map[string]*tar.Header) ([]list.Entry, error) {
+func (e *expander) expandEntry(written paceyaml.FileEntry, byName map[string]*tar.Header) ([]list.Entry, error) {
 	if written.To == "" { // The files of a folder would otherwise go to /.
 		return nil, errors.New("it needs to, such as: {from: motd, to: /etc/motd}")
 	}
-	only, err := p.resolveOnly(written.Only)
+	only, err := e.resolveOnly(written.Only)
 	if err != nil {
 		return nil, fmt.Errorf("invalid only: %w", err)
 	}
@@ -155,7 +172,7 @@ func (p *packer) expandEntry(written paceyaml.FileEntry, byName map[string]*tar.
 	// Each name is a file of the bundle, and each destination is where it goes.
 	var names, destinations []string
 	if source.Typeflag == tar.TypeDir {
-		for _, entry := range p.entries {
+		for _, entry := range e.entries {
 			inside, isInside := strings.CutPrefix(entry.Name, source.Name+"/")
 			if isInside && entry.Typeflag != tar.TypeDir {
 				names = append(names, entry.Name)
@@ -175,7 +192,7 @@ func (p *packer) expandEntry(written paceyaml.FileEntry, byName map[string]*tar.
 
 	const bytesPerEntry = 200
 	each := bytesPerEntry + len(written.To+written.Owner+written.Then+strings.Join(only, " ")) + len(written.Values)
-	if p.listSize += int64(len(names)) * int64(each); p.listSize > maxList {
+	if e.listSize += int64(len(names)) * int64(each); e.listSize > maxList {
 		return nil, errors.New("the list is too large; use shared values, or put long commands into a script")
 	}
 
@@ -190,7 +207,7 @@ func (p *packer) expandEntry(written paceyaml.FileEntry, byName map[string]*tar.
 			return nil, fmt.Errorf("%s and %s both go to %s", other, name, entry.To)
 		}
 		sources[entry.To] = name
-		if err := p.describeSource(&entry, name, written.Values, byName); err != nil {
+		if err := e.describeSource(&entry, name, written.Values, byName); err != nil {
 			return nil, err
 		}
 		entries = append(entries, entry)
@@ -198,14 +215,14 @@ func (p *packer) expandEntry(written paceyaml.FileEntry, byName map[string]*tar.
 
 	hasTemplate := slices.ContainsFunc(entries, func(entry list.Entry) bool { return entry.Template })
 	if written.Values != nil && !hasTemplate {
-		p.note("%s line %d has values, but no template; a template's name ends in %s",
+		e.note("%s line %d has values, but no template; a template's name ends in %s",
 			OptionsFile, written.Line, list.TemplateSuffix)
 	}
 	return entries, nil
 }
 
 // describeSource completes an entry for the bundle's file name, and checks both.
-func (p *packer) describeSource(
+func (e *expander) describeSource(
 	entry *list.Entry, name string, values json.RawMessage, byName map[string]*tar.Header,
 ) error {
 	file := resolve(byName, name)
@@ -214,7 +231,7 @@ func (p *packer) describeSource(
 	}
 	entry.From = file.Name
 	entry.Executable = file.Mode&0o100 != 0
-	entry.Large = p.large[file.Name]
+	entry.Large = e.large[file.Name]
 	entry.Template = strings.HasSuffix(name, list.TemplateSuffix)
 	if err := entry.Check(); err != nil {
 		return fmt.Errorf("cannot place %s: %w", entry.To, err)
@@ -222,40 +239,33 @@ func (p *packer) describeSource(
 	if !entry.Template {
 		const jinjaSuffix = ".j2"
 		meantAsTemplate := strings.HasSuffix(name, jinjaSuffix) && !strings.HasSuffix(entry.To, jinjaSuffix)
-		if p.untreated[file.Name] || meantAsTemplate {
-			p.noteOnce(name + " is placed as it is, with its {{ }}; a template's name ends in " + list.TemplateSuffix)
+		if e.untreated[file.Name] || meantAsTemplate {
+			e.noteOnce(name + " is placed as it is, with its {{ }}; a template's name ends in " + list.TemplateSuffix)
 		}
 		return nil
 	}
 
 	entry.Values = values
-	text, isRead := p.templates[file.Name]
+	text, isRead := e.templates[file.Name]
 	if !isRead {
 		return fmt.Errorf("%s must be a readable file whose own name ends in %s", file.Name, list.TemplateSuffix)
 	}
 	if jinjaTag().Match(text) {
-		p.noteOnce(file.Name + " has a tag of Jinja, such as {% if %}, which is placed as it is")
+		e.noteOnce(file.Name + " has a tag of Jinja, such as {% if %}, which is placed as it is")
 	}
-	if err := p.renderer.Check(*entry, text); err != nil {
+	if err := e.renderer.Check(*entry, text); err != nil {
 		return err
 	}
 
-	entry.Secrets = p.renderer.SecretsOf(*entry)
-	if p.listSize += int64(len(strings.Join(entry.Secrets, `","`))); p.listSize > maxList {
+	entry.Secrets = e.renderer.SecretsOf(*entry)
+	if e.listSize += int64(len(strings.Join(entry.Secrets, `","`))); e.listSize > maxList {
 		return errors.New("the list is too large, because its templates name too many secrets")
 	}
 	return nil
 }
 
-// noteOnce adds a note about a file, which several entries may name.
-func (p *packer) noteOnce(note string) {
-	if !slices.Contains(p.Notes, note) {
-		p.note("%s", note)
-	}
-}
-
 // resolveOnly returns a selector that a machine can evaluate with its id and its signed labels.
-func (p *packer) resolveOnly(words []string) (only []string, err error) {
+func (e *expander) resolveOnly(words []string) (only []string, err error) {
 	hasLabel := false
 	for _, word := range words {
 		switch selector.KindOf(word) {
@@ -267,8 +277,8 @@ func (p *packer) resolveOnly(words []string) (only []string, err error) {
 			only = append(only, word)
 		case selector.Name:
 			id := word
-			if p.findID != nil {
-				if id, err = p.findID(word); err != nil {
+			if e.findID != nil {
+				if id, err = e.findID(word); err != nil {
 					return nil, err
 				}
 			}

@@ -37,7 +37,7 @@ var (
 	errCRLF          = errors.New("it has Windows line endings (CRLF); save it with Unix line endings (LF)")
 )
 
-// review is what the packer remembers of the files' content.
+// review is what load remembers of the files' content.
 type review struct {
 	startable   map[string]bool // for each regular file: whether Linux or macOS can start it
 	scriptText  []byte          // the content of the bundle's scripts, such as apply, joined together
@@ -48,19 +48,19 @@ type review struct {
 	vaultPasswords []string // the password files that Ansible's settings name; some may be outside the folder
 }
 
-// reviewFile returns why a file would not work on the machines, or nil. It records its other findings in p.review.
-func (p *packer) reviewFile(name string, content []byte) error {
+// reviewFile returns why a file would not work on the machines, or nil. It records its other findings in f.review.
+func (f *loadedFolder) reviewFile(name string, content []byte) error {
 	hasMark := bytes.HasPrefix(content, []byte(utf8Mark)) || bytes.HasPrefix(content, []byte(utf16Mark))
 	isText := bytes.IndexByte(content, 0) < 0 // UTF-16 usually has NUL bytes too, so it counts as binary.
 	hasCRLF := isText && bytes.Contains(content, []byte("\r\n"))
 	hasShebang := bytes.HasPrefix(bytes.TrimPrefix(content, []byte(utf8Mark)), []byte("#!"))
 	isScript := signed.IsScript(name) || hasShebang || path.Ext(name) == ".sh"
 	// If the bundle has an apply script for Linux and macOS, those systems may read any of its files.
-	forUnix := p.scripts.Unix || signed.IsScript(name)
+	forUnix := f.systems.Unix || signed.IsScript(name)
 
-	p.startable[name] = isProgram(content)
+	f.startable[name] = isProgram(content)
 	if signed.IsScript(name) {
-		p.scriptText = append(p.scriptText, content...)
+		f.scriptText = append(f.scriptText, content...)
 	}
 
 	if bytes.HasPrefix(content, []byte(lfsStart)) {
@@ -80,74 +80,73 @@ func (p *packer) reviewFile(name string, content []byte) error {
 		return nil
 	}
 	// .gitattributes may ask for Windows line endings on purpose, but a script would not run with them.
-	if p.git.wantsCRLF[name] && !isScript {
+	if f.git.wantsCRLF[name] && !isScript {
 		return nil
 	}
 
 	switch {
-	case hasCRLF && p.git.converted[name]:
-		p.converted = append(p.converted, name)
+	case hasCRLF && f.git.converted[name]:
+		f.converted = append(f.converted, name)
 	case hasMark && isScript:
 		return errByteOrderMark
 	case hasCRLF && isScript:
 		return errCRLF
 	case hasCRLF || (hasMark && isText):
-		p.windowsText = append(p.windowsText, name)
+		f.windowsText = append(f.windowsText, name)
 	}
 	return nil
 }
 
-// reviewEntries reports the findings in p.review, and checks the links and the scripts' names.
-// p.refuse records an error that keeps the folder from being packed. p.note only records a message for the operator.
-// It must run after reviewFile has seen every file.
-func (p *packer) reviewEntries() {
-	if len(p.converted) > 0 {
-		p.refuse(several(p.converted), errors.New("committed with LF, but CRLF in this checkout; "+
+// reviewEntries reports the findings in f.review, and checks the links and the scripts' names.
+// f.refuse records an error that keeps the folder from being packed. f.note only records a message for the operator.
+func (f *loadedFolder) reviewEntries() {
+	if len(f.converted) > 0 {
+		f.refuse(several(f.converted), errors.New("committed with LF, but CRLF in this checkout; "+
 			`commit a .gitattributes with the line "* text=auto eol=lf", and clone the repository again`))
 	}
-	if len(p.windowsText) > 0 {
-		p.note("%s will reach Linux and macOS with Windows line endings or a byte order mark", several(p.windowsText))
+	if len(f.windowsText) > 0 {
+		f.note("%s will reach Linux and macOS with Windows line endings or a byte order mark", several(f.windowsText))
 	}
-	if len(p.sampleKeys) > 0 {
-		p.note("every machine can read the sample private keys in %s", several(p.sampleKeys))
+	if len(f.sampleKeys) > 0 {
+		f.note("every machine can read the sample private keys in %s", several(f.sampleKeys))
 	}
 
-	p.checkVaultPasswords()
+	f.checkVaultPasswords()
 
-	byName := p.entriesByName()
-	for _, entry := range p.entries {
+	byName := f.entriesByName()
+	for _, entry := range f.entries {
 		target := resolve(byName, entry.Name)
 		looksLikeScript := entry.Typeflag == tar.TypeReg && scriptLookalike.MatchString(entry.Name)
 		switch {
 		case signed.IsScript(entry.Name) && entry.Typeflag != tar.TypeDir:
-			p.reviewScript(entry.Name, target)
+			f.reviewScript(entry.Name, target)
 		case target == nil:
-			p.note("%s links to %s, which is not in the bundle", entry.Name, entry.Linkname)
-		case looksLikeScript && !p.mentioned(entry.Name): // A script that mentions the file probably calls it.
-			p.note("%s never runs; name it before-files, apply, check or undo, with .ps1 or .cmd for Windows",
+			f.note("%s links to %s, which is not in the bundle", entry.Name, entry.Linkname)
+		case looksLikeScript && !f.mentioned(entry.Name): // A script that mentions the file probably calls it.
+			f.note("%s never runs; name it before-files, apply, check or undo, with .ps1 or .cmd for Windows",
 				entry.Name)
 		}
 	}
 }
 
 // reviewScript checks that Linux and macOS can start a script such as apply. target is that file, after any links.
-func (p *packer) reviewScript(name string, target *tar.Header) {
+func (f *loadedFolder) reviewScript(name string, target *tar.Header) {
 	switch {
 	case target == nil:
-		p.refuse(name, errors.New("it links to a file that is not in the bundle"))
-	case target.Mode&0o100 == 0: // The packer makes a script itself executable, so this can only be a link's target.
-		p.refuse(name, fmt.Errorf("it links to %s, which is not executable", target.Name))
-	case !p.startable[target.Name]: // The folder is still packed, and the caller decides whether to refuse it.
-		p.NoInterpreter = append(p.NoInterpreter, name+": it names no interpreter; add a first line such as #!/bin/sh")
+		f.refuse(name, errors.New("it links to a file that is not in the bundle"))
+	case target.Mode&0o100 == 0: // modeOf makes a script itself executable, so this can only be a link's target.
+		f.refuse(name, fmt.Errorf("it links to %s, which is not executable", target.Name))
+	case !f.startable[target.Name]: // The folder is still packed, and the caller decides whether to refuse it.
+		f.noInterpreter = append(f.noInterpreter, name+": it names no interpreter; add a first line such as #!/bin/sh")
 	}
 }
 
 // mentioned reports whether one of the bundle's scripts, such as apply, contains a file's name.
-func (p *packer) mentioned(name string) bool { return bytes.Contains(p.scriptText, []byte(name)) }
+func (f *loadedFolder) mentioned(name string) bool { return bytes.Contains(f.scriptText, []byte(name)) }
 
-func (p *packer) entriesByName() map[string]*tar.Header {
+func (f *walkedFolder) entriesByName() map[string]*tar.Header {
 	byName := map[string]*tar.Header{".": {Typeflag: tar.TypeDir, Name: "."}}
-	for _, entry := range p.entries {
+	for _, entry := range f.entries {
 		byName[entry.Name] = entry
 	}
 	return byName
