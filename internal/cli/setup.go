@@ -32,7 +32,7 @@ func initCmd(s *session.Session) *cobra.Command {
 		Example:     "  pacectl init alder birch cedar\n  pacectl init admin@192.0.2.1 birch cedar --voters=3",
 		Annotations: thisMachineOrVia, // So the command ignores the host that "pacectl use" has saved.
 	}
-	options, run := setupFlags(s, cmd)
+	options, run := setupFlags(s, cmd, setup.Init)
 	cmd.Flags().IntVar(&options.Voters, "voters", 1, "make the first `N` hosts voters: 1, 3 or 5")
 	cmd.Flags().StringVar(&options.KeyFile, "key", "", "sign with the ssh key in `FILE` (default: create one)")
 
@@ -58,7 +58,7 @@ func addCmd(s *session.Session) *cobra.Command {
 		Example:     "  pacectl add --label=role=db elm fir\n  pacectl add --labels-from=site web3",
 		Annotations: handlesVia,
 	}
-	options, run := setupFlags(s, cmd)
+	options, run := setupFlags(s, cmd, setup.Add)
 	addKeyFlag(cmd.Flags(), &options.KeyFile)
 	cmd.Flags().Lookup("key").Usage = "make the hosts trust the ssh key in `FILE` (default: from pacectl init or use)"
 
@@ -72,8 +72,10 @@ func addCmd(s *session.Session) *cobra.Command {
 	return cmd
 }
 
-// setupFlags declares the flags that init and add share. run checks them, and does the work.
-func setupFlags(s *session.Session, cmd *cobra.Command) (options *setup.Options, run func(hosts []string) error) {
+// setupFlags declares the flags that init and add share. run checks them, and calls work.
+func setupFlags(
+	s *session.Session, cmd *cobra.Command, work func(*session.Session, setup.Options, setup.Commands) error,
+) (options *setup.Options, run func(hosts []string) error) {
 	cmd.Args = takes(1, math.MaxInt)
 	options = &setup.Options{}
 	flags := cmd.Flags()
@@ -109,7 +111,7 @@ func setupFlags(s *session.Session, cmd *cobra.Command) (options *setup.Options,
 		if _, _, err := config.Parse(install, nil, nil, nil); err != nil {
 			return err
 		}
-		return setup.Run(s, *options, setupCommands(s, options))
+		return work(s, *options, setupCommands(s, options))
 	}
 }
 

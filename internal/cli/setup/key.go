@@ -190,7 +190,7 @@ func (j *job) trust(t *target) error {
 func (j *job) offerToRemoveOldKeys() {
 	var others []string
 	trustedBy := map[string][]*target{}
-	for _, t := range j.working(func(t *target) bool { return j.isInit() && !t.Node.SignerList }) {
+	for _, t := range j.working(func(t *target) bool { return !t.Node.SignerList }) {
 		for _, fingerprint := range t.Node.Trusted {
 			if fingerprint == j.key.Fingerprint() {
 				continue

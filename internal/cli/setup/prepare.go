@@ -1,6 +1,6 @@
 package setup
 
-// This file has all that happens before the operator agrees. It changes no host.
+// This file has the steps that init and add share before the operator agrees. They change no host.
 
 import (
 	"bytes"
@@ -14,46 +14,19 @@ import (
 
 	"pace-node/internal/api"
 	"pace-node/internal/cli/hostplan"
-	"pace-node/internal/cli/review"
 	"pace-node/internal/cli/rootshell"
 	"pace-node/internal/cli/session"
-	"pace-node/internal/cli/signing"
 	"pace-node/internal/cli/ui"
 	"pace-node/internal/cli/viassh"
 	"pace-node/internal/cli/workstation"
 	"pace-node/internal/fleet"
-	"pace-node/internal/format/wire"
 	"pace-node/internal/util/display"
 	"pace-node/internal/util/slicesx"
 )
 
-// prepare looks at the fleet and the hosts, decides what to do, and returns the plan for the operator to read.
-func (j *job) prepare() (plan overview, err error) {
-	if err := j.loadNamedKey(); err != nil {
-		return plan, err
-	}
-
-	var status *session.Fleet // nil if the fleet is new, or does not answer
-	if !j.isInit() {
-		if status, err = signing.KnownFleet(j.s); err != nil {
-			return plan, err
-		}
-		j.fleetID = status.FleetID
-		if err := j.chooseSigners(); err != nil {
-			return plan, err
-		}
-	}
-
-	if err := j.lookAtHosts(); err != nil {
-		return plan, err
-	}
-	if first := j.targets[0]; j.isInit() && first.Node.FleetID != "" {
-		if err := j.loadFleetKey(first); err != nil {
-			return plan, err
-		}
-		status = statusOn(first.shell)
-	}
-
+// decide chooses what to do with each host, and returns the plan for the operator to read.
+// The sentences of that plan are its warnings.
+func (j *job) decide() (plan overview, err error) {
 	request := hostplan.Request{Voters: j.Voters, FleetID: j.fleetID, OpensFirewall: len(j.Settings) > 0}
 	request.Hosts = slicesx.Map(j.targets, func(t *target) hostplan.Host { return t.Host })
 	if j.key != nil {
@@ -78,14 +51,14 @@ func (j *job) prepare() (plan overview, err error) {
 		}
 		plan.rows = append(plan.rows, []ui.Styled{ui.Bold(step.Name), ui.Plain(step.Platform()), ui.Plain(summary)})
 	}
-	plan.sentences = slices.Concat(j.consequences(status), decided.Warnings())
+	plan.sentences = decided.Warnings()
 	return plan, nil
 }
 
-// lookAtHosts logs in to each host, becomes root, and collects its facts.
-func (j *job) lookAtHosts() error {
-	// Log in to one host at a time, because ssh may ask about a host key, or for a password.
-	for i, name := range j.Hosts {
+// logIn adds a target for each host. A failed login is that target's problem, so only an interruption is an error.
+// It logs in to one host at a time, because ssh may ask about a host key, or for a password.
+func (j *job) logIn(hosts []string) error {
+	for _, name := range hosts {
 		t := &target{labels: j.Labels[name]}
 		t.Name = name
 		j.targets = append(j.targets, t)
@@ -95,12 +68,15 @@ func (j *job) lookAtHosts() error {
 			t.Facts = hostplan.Facts{OS: hostplan.Windows, System: "Windows"}
 			t.Problem = nil
 		}
-		foundsFleet := i == 0 && j.isInit()
-		if t.Problem != nil && (foundsFleet || j.s.Ctx.Err() != nil) {
+		if t.Problem != nil && j.s.Ctx.Err() != nil {
 			return t.Problem
 		}
 	}
+	return nil
+}
 
+// lookAtHosts collects the facts that need no root, and finds the program for each empty host.
+func (j *job) lookAtHosts() {
 	each(j.working(func(t *target) bool { return t.shell != nil }), func(t *target) (err error) {
 		t.Facts, err = Look(t.shell)
 		isEmpty := !t.HasProgram && !t.HasState
@@ -110,12 +86,10 @@ func (j *job) lookAtHosts() error {
 		}
 		return err
 	})
+}
 
-	// Do not ask for passwords that nothing will use.
-	if first := j.targets[0]; j.isInit() && first.Problem != nil {
-		return notFinished(first.Name, first.Problem)
-	}
-
+// lookAtNodes becomes root on each Linux host, which may ask for passwords, and describes the node that runs there.
+func (j *job) lookAtNodes() error {
 	linux := j.working(func(t *target) bool { return t.OS == hostplan.Linux && t.Systemd })
 	shells := slicesx.Map(linux, func(t *target) *rootshell.Shell { return t.shell })
 	for i, err := range rootshell.BecomeRoot(j.s.UI, shells) {
@@ -154,16 +128,6 @@ func runsWindows(ctx context.Context, name string) bool {
 	return bytes.Contains(version, []byte("Microsoft Windows"))
 }
 
-// statusOn returns the fleet's status as a host's node reports it, or nil if that node does not answer.
-func statusOn(shell *rootshell.Shell) *session.Fleet {
-	output, _ := shell.Run("pacectl status --json", "") // The exit status also reports the fleet's health.
-	status, err := wire.DecodeDocument[api.FleetStatus](output)
-	if err != nil || status.FleetID == "" {
-		return nil
-	}
-	return &session.Fleet{FleetStatus: &status}
-}
-
 // consequences returns what the plan does besides installing, in sentences. status may be nil.
 func (j *job) consequences(status *session.Fleet) (sentences []string) {
 	say := func(format string, args ...any) { sentences = append(sentences, fmt.Sprintf(format, args...)) }
@@ -188,33 +152,6 @@ func (j *job) consequences(status *session.Fleet) (sentences []string) {
 		say("This computer lacks that fleet's signing key. It creates a new one, which only these hosts will trust.")
 	default:
 		say("This computer creates a signing key. The hosts will run as root what you sign with it.")
-	}
-	if !j.isInit() {
-		return sentences
-	}
-
-	named := j.working(func(t *target) bool { return t.Action == hostplan.Keep })
-	if j.adopts && status != nil && status.Summary.Machines > len(named) {
-		say("This leaves out %s of that fleet. To let a machine trust the key later, run: pacectl add HOST",
-			ui.Count(status.Summary.Machines-len(named), "machine"))
-	}
-	if voters := j.working(func(t *target) bool { return t.Votes && !t.RootLogin }); len(voters) > 0 {
-		say("Your account on %s joins the group pace-admin, which manages the fleet.", ui.List(namesOf(voters)))
-	}
-	state, err := workstation.Load()
-	if err != nil {
-		return sentences
-	}
-
-	// The voter of a new fleet may be the reinstalled voter of a fleet for which this workstation still has a key.
-	first := j.targets[0]
-	former := state.Hosts[workstation.Machine(first.Name)]
-	if j.fleetID == "" && state.Fleets[former].Key != "" {
-		say("%s was a voter of fleet %s. To bring that fleet back instead, use pacectl restore.",
-			first.Name, display.ShortID(former))
-	}
-	if state.Host != "" && state.Hosts[workstation.Machine(state.Host)] != first.Node.FleetID {
-		say("Your commands will go to this fleet, and no longer to the fleet of %s.", state.Host)
 	}
 	return sentences
 }
@@ -248,10 +185,7 @@ func (j *job) adviseToPushFirst(number int, hosts []string) []string {
 	}
 	command := j.s.Hint("pacectl push " + display.Argument(j.ListedIn))
 	inDoubt := []string{fmt.Sprintf("If #%d does not list %s yet, first run: %s", number, ui.List(hosts), command)}
-	if j.isInit() { // The session does not reach that fleet yet.
-		return inDoubt
-	}
-	pushed, err := review.FetchList(j.s, number)
+	pushed, err := j.fetchList(number)
 	if err != nil {
 		return inDoubt
 	}

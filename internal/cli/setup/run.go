@@ -10,6 +10,7 @@ import (
 
 	"pace-node/internal/api"
 	"pace-node/internal/api/conditions"
+	"pace-node/internal/bundle/list"
 	"pace-node/internal/cli/hostplan"
 	"pace-node/internal/cli/rootshell"
 	"pace-node/internal/cli/session"
@@ -42,12 +43,15 @@ type Commands struct {
 	Promote     func(ids []string) error
 }
 
-// job is one run of init or add.
+// job is one run of init or add. Each step first checks what a host has already, so the same command finishes the job
+// after any interruption.
 type job struct {
 	s *session.Session
 	Options
 	commands Commands
 	targets  []*target
+
+	fetchList func(push int) (list.List, error) // asks the fleet for the list of a push
 
 	fleetID string      // "" until the first host has founded its fleet
 	key     *signed.Key // nil until init has created it
@@ -74,59 +78,29 @@ type target struct {
 // id returns the machine's id. It derives from the key that the host has proved, so no host or voter can choose it.
 func (t *target) id() string { return t.Node.Key.MachineID() }
 
-// Run looks at the hosts, shows a plan, and carries it out. Each step first checks what a host has already, so the same
-// command finishes the job after any interruption.
-func Run(s *session.Session, options Options, commands Commands) error {
-	j := &job{s: s, Options: options, commands: commands}
-	defer j.logOut()
+// endsWithPlan reports whether the command only shows its plan: in a dry run, or if every host has a problem.
+func (j *job) endsWithPlan() bool { return j.DryRun || len(j.working(anyTarget)) == 0 }
 
-	summary, err := j.prepare()
-	if err != nil {
-		return err
-	}
-	if j.DryRun || !slices.ContainsFunc(j.targets, func(t *target) bool { return t.Problem == nil }) {
-		return j.report(summary)
-	}
-	if err := j.confirm(summary); err != nil {
-		return err
-	}
-	passphrase, err := j.askPassphrase()
-	if err != nil {
-		return err
-	}
-
-	var first *target
-	if j.isInit() {
-		first = j.targets[0]
-		if err := j.setUpFirst(first, passphrase); err != nil {
-			return notFinished(first.Name, err)
-		}
-	}
-
+// joinAndLabel brings the targets into the fleet, and gives all hosts their labels.
+func (j *job) joinAndLabel(targets []*target) error {
 	for _, alike := range byLabels(j.working(anyTarget)) {
-		if err := commands.ConfirmJoin(ui.List(namesOf(alike)), alike[0].labels); err != nil {
+		if err := j.commands.ConfirmJoin(ui.List(namesOf(alike)), alike[0].labels); err != nil {
 			return err
 		}
 	}
-	j.sshAddress = sshAddressOf(s.Ctx, s.Via.Host)
-	joining := j.working(func(t *target) bool { return t != first && t.Action != hostplan.ByHand })
+
+	j.sshAddress = sshAddressOf(j.s.Ctx, j.s.Via.Host)
+	joining := slicesx.Filter(targets, func(t *target) bool { return t.Problem == nil && t.Action != hostplan.ByHand })
 	if len(joining) > 0 {
-		s.UI.Progress("Setting up %s.", ui.List(namesOf(joining)))
+		j.s.UI.Progress("Setting up %s.", ui.List(namesOf(joining)))
 		each(joining, j.join)
 	}
 	each(j.working(func(t *target) bool { return t.Action == hostplan.ByHand }), j.inviteByHand)
 
 	j.offerToSignLabels()
 	j.labelMembers()
-	j.promoteVoters()
-	if j.Voters == 1 && len(j.targets) >= 3 && j.targets[0].Action != hostplan.Keep {
-		j.s.UI.Note("the fleet depends on its only voter. To get three, run this command again with --voters=3")
-	}
-	j.offerToRemoveOldKeys()
-	return j.report(j.outcome())
+	return nil
 }
-
-func (j *job) isInit() bool { return j.Voters > 0 }
 
 func (j *job) logOut() {
 	async.Parallel(j.targets, rootshell.AtOnce, func(_ int, t *target) {
@@ -264,12 +238,6 @@ func (j *job) outcome() (result overview) {
 			online, ui.Count(len(j.targets), "host"), finished)
 	}
 	result.sentences = slices.Insert(result.sentences, 0, sentence)
-	if j.isInit() {
-		result.sentences = append(result.sentences, "Back up your signing key: "+j.KeyFile)
-	}
-	if j.isInit() && finished == len(j.targets) && j.targets[0].Action != hostplan.Keep {
-		result.sentences = append(result.sentences, "For a first change, run: pacectl new site")
-	}
 	return result
 }
 
