@@ -83,7 +83,7 @@ func TestLaterFormatsAreRefused(t *testing.T) {
 }
 
 // A machine whose upgrade was reverted must start again, although the later version has added a field to its record.
-func TestAddedFieldInRecordIsIgnored(t *testing.T) {
+func TestAddedFieldInRecordIsIgnored_Quick(t *testing.T) {
 	sim.Run(t, func(base *sim.Sim) {
 		s := thaw(base, filepath.Join("testdata", "0.1.0"))
 		path := s.learner.Path(statedir.RecordFile)
