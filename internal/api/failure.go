@@ -121,6 +121,8 @@ func refusalOf(e *wire.Error) Failure {
 		// The node is busy, or its copy of the fleet's state is not up to date. That is transient, and no refusal.
 		failure.Exit = config.ExitNoAnswer
 		failure.Remedy = "Try again in a few seconds."
+	case wire.CodeFoundsFleet: // as for any other missing confirmation
+		failure.Exit = config.ExitUsage
 	case wire.CodeNotLeader:
 		failure.Exit = config.ExitNoAnswer
 		failure.Reason = "the fleet has no leader at the moment"

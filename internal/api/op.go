@@ -129,6 +129,7 @@ type envelope[In any] struct {
 	Op      string `json:"op"`
 	Request In     `json:"request"`
 	Limited bool   `json:"limited,omitempty"` // it comes from a limited login; Limit sets this
+	Marks
 }
 
 // With encodes a request. Use Call instead if you need the decoded answer.
@@ -290,6 +291,12 @@ func (h Handlers) Serve(ctx context.Context, from Sender, method wire.Method, pa
 	if err := h.CheckRoute(ctx, op.route); err != nil {
 		return nil, err
 	}
+	if op.establishes() && !request.FoundsFleet {
+		if err := h.CheckFounding(ctx); err != nil {
+			return nil, err
+		}
+	}
+
 	answer, err := op.serve(ctx, &h, from, in)
 	if err != nil {
 		return nil, err

@@ -39,6 +39,8 @@ type Handlers struct {
 	// CheckRoute returns nil if this machine may answer an operation with that route now.
 	// Otherwise it returns a redirect to the leader, or a refusal.
 	CheckRoute func(context.Context, Route) error
+	// CheckFounding fails if a change would found a fleet, although this machine was told to join another one.
+	CheckFounding func(context.Context) error
 }
 
 // Operations that describe this machine and its fleet.

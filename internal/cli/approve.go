@@ -11,6 +11,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"pace-node/internal/api"
+	"pace-node/internal/api/conditions"
 	"pace-node/internal/cli/limited"
 	"pace-node/internal/cli/review"
 	"pace-node/internal/cli/session"
@@ -35,7 +36,11 @@ func joinCommands(s *session.Session) []*cobra.Command {
 
 func requestName(r joinRequest) string { return cmp.Or(r.Name, r.ID) }
 
-func approvalHint(joining *api.PendingJoin) string {
+// approvalHint returns the next step for a machine that waits for approval. raised are its health checks.
+func approvalHint(joining *api.PendingJoin, raised []api.ConditionStatus) string {
+	if conditions.SeedFailing.In(raised) {
+		return "Its seed does not answer, so it may have asked the wrong fleet. Fix the seed before you approve it."
+	}
 	return "On " + display.Word(cmp.Or(joining.LeaderName, hostOf(joining.Endpoint))) + ", run: pacectl approve"
 }
 
@@ -58,7 +63,7 @@ func keyCmd(s *session.Session) *cobra.Command {
 				// HeardMS is the time since the leader's last answer to this machine's join request, or nil.
 				leaderAnswered := node.Joining != nil && node.Joining.HeardMS != nil
 				if leaderAnswered && !joinFails(node.Conditions) { // No health check says that joining fails.
-					t.Line("It is waiting for approval. %s", approvalHint(node.Joining))
+					t.Line("It is waiting for approval. %s", approvalHint(node.Joining, node.Conditions))
 				}
 			})
 		},
@@ -169,7 +174,7 @@ func printRequests(s *session.Session, t *ui.Text, all *api.EnrollList, waiting 
 	if len(waiting) == 0 {
 		t.Line("No machine is waiting to join. If you expect one, run \"pacectl status\" on it.")
 		if node, err := session.Fetch(s, api.GetNode); err == nil && node.Joining != nil {
-			t.Line("This machine has itself asked to join. %s", approvalHint(node.Joining))
+			t.Line("This machine has itself asked to join. %s", approvalHint(node.Joining, node.Conditions))
 		}
 		return
 	}

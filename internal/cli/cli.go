@@ -92,6 +92,7 @@ func Run(ctx context.Context, env Env, args []string) int {
 			return err
 		}
 		parsed = true
+		s.Yes, _ = cmd.Flags().GetBool("yes") // false for a command without that flag
 		if printsFixedText(cmd) {
 			return refuseGlobalFlags(cmd)
 		}

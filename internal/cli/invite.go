@@ -124,7 +124,8 @@ func createInvite(s *session.Session, options inviteOptions) error {
 	}
 
 	// A signing key may be limited to some labels. If these labels give such a key more machines or secrets, ask first.
-	if err := limited.ConfirmJoin(s, "each machine that joins", request.Labels, options.yes); err != nil {
+	confirmed := options.yes || s.ReachedVia != "" // A workstation has asked before it runs this command on its host.
+	if err := limited.ConfirmJoin(s, "each machine that joins", request.Labels, confirmed); err != nil {
 		return err
 	}
 	created, err := requestInvite(s, request)
@@ -212,6 +213,17 @@ func requestInvite(s *session.Session, request api.InviteRequest) (*api.NewInvit
 		return session.Call(s, api.CreateInvite, request)
 	}
 
+	created, err := inviteOnHost(s, request)
+	if !session.WouldFoundFleet(err) {
+		return created, err
+	}
+	if err := s.ConfirmFounding(err); err != nil {
+		return nil, err
+	}
+	return inviteOnHost(s, request)
+}
+
+func inviteOnHost(s *session.Session, request api.InviteRequest) (*api.NewInvite, error) {
 	// Capture the host's output instead of printing it. A hacked host could print an invite that trusts its own key.
 	var out, messages bytes.Buffer
 	link := s.Via.Copy()
@@ -220,7 +232,9 @@ func requestInvite(s *session.Session, request api.InviteRequest) (*api.NewInvit
 	for _, label := range fleet.LabelWords(request.Labels) {
 		args = append(args, "--label="+label)
 	}
-	args = append(args, "--yes") // The operator has already confirmed on the workstation.
+	if s.Marks.FoundsFleet {
+		args = append(args, "--yes")
+	}
 	err := link.Run(s.Ctx, &out, args...)
 
 	doc, err := decode[api.NewInvite](out.Bytes(), err)

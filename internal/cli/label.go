@@ -276,4 +276,4 @@ func overwrittenLabels(f *session.Fleet, members []member, assign map[string]str
 }
 
 // yesToGainsUsage is the help for --yes in the commands that give labels to a joining machine.
-const yesToGainsUsage = "assign the labels even if that gives a limited key more"
+const yesToGainsUsage = "do not ask, even if that founds a separate fleet, or gives a limited key more"

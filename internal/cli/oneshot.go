@@ -30,6 +30,7 @@ import (
 func RunFlag(ctx context.Context, env Env, cfg config.Config, call config.OneShot) int {
 	s := newSession(ctx, env)
 	s.UI.Script = true
+	s.Yes = cfg.Yes
 
 	// Only the --enroll-… and --cluster-… flags can be sent to another machine.
 	actsLocally := !strings.HasPrefix(call.Name, "enroll-") && !strings.HasPrefix(call.Name, "cluster-")

@@ -171,7 +171,7 @@ func printSummary(f *session.Fleet, t *ui.Text, problems int) {
 		t.Line("%s It asked %s. Its key is:",
 			ui.Bold(self+" is waiting for approval."), ui.Ago(api.Millis(f.Joining.AskedMS)))
 		t.Key(f.Self.Key)
-		t.Line("%s", approvalHint(f.Joining))
+		t.Line("%s", approvalHint(f.Joining, f.Conditions))
 
 	case f.Leaderless() && f.Self.ID == "":
 		// After a recovery, this machine has left its old voters, and the new voter has not approved it yet.

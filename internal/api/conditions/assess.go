@@ -89,6 +89,7 @@ func Assess(status *api.FleetStatus, nameOf func(id string) string) api.Assessme
 	a.addEndingInvites()
 	a.addTooOldToJoin()
 	a.addWarnings()
+	a.addJoinRequests()
 
 	slices.SortStableFunc(a.problems, func(x, y api.Problem) int {
 		return cmp.Compare(x.Level, y.Level) // "critical" sorts before "warning".
@@ -368,13 +369,28 @@ func (a *assessment) addWarnings() {
 		warn(NeverConfigured, "Deferred and never configured: "+list(unconfigured.First, unconfigured.Count, name),
 			"pacectl apply --now "+name(unconfigured.First[0]))
 	}
+}
 
-	if len(a.Waiting) > 0 {
-		verb := " want to join"
-		if len(a.Waiting) == 1 {
-			verb = " wants to join"
-		}
-		requester := func(r api.JoinRequest) string { return display.Word(cmp.Or(r.Name, r.ID)) }
-		warn(EnrollmentRequestsWaiting.ID, list(a.Waiting, len(a.Waiting), requester)+verb, "pacectl approve")
+func (a *assessment) addJoinRequests() {
+	if len(a.Waiting) == 0 {
+		return
 	}
+
+	verb := " want to join"
+	if len(a.Waiting) == 1 {
+		verb = " wants to join"
+	}
+	requester := func(r api.JoinRequest) string { return display.Word(cmp.Or(r.Name, r.ID)) }
+	problem := api.Problem{ID: EnrollmentRequestsWaiting.ID, Level: api.Warning,
+		Detail: list(a.Waiting, len(a.Waiting), requester) + verb}
+
+	switch {
+	case SeedFailing.In(a.Conditions):
+		problem.Detail += ". Fix the seed first, because an approval here founds a separate fleet"
+	case InviteFailed.In(a.Conditions):
+		problem.Detail += ". Fix this machine's invite first, because an approval here founds a separate fleet"
+	default:
+		problem.Remedy = "pacectl approve"
+	}
+	a.add(problem)
 }

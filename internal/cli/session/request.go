@@ -4,6 +4,7 @@ import (
 	"context"
 
 	"pace-node/internal/api"
+	"pace-node/internal/format/wire"
 )
 
 // Call sends one request to the session's node, and returns the decoded answer.
@@ -23,6 +24,42 @@ func Fetch[Out any](s *Session, op api.Op[api.None, Out]) (*Out, error) {
 // Send sends a request over ssh if the command has a --via host, and otherwise directly. It is an api.Caller.
 // It connects at the first request. ctx limits only this request, and an ssh connection lasts as long as s.Ctx.
 func (s *Session) Send(ctx context.Context, request api.Request) ([]byte, error) {
+	answer, err := s.sendOnce(ctx, request)
+	if !WouldFoundFleet(err) {
+		return answer, err
+	}
+
+	if err := s.ConfirmFounding(err); err != nil {
+		return nil, err
+	}
+	return s.sendOnce(ctx, request)
+}
+
+// WouldFoundFleet reports whether the node has refused a change that would found a separate fleet.
+func WouldFoundFleet(err error) bool {
+	return err != nil && api.FailureOf(err).Code == wire.CodeFoundsFleet.String()
+}
+
+// ConfirmFounding asks whether to go ahead after the node's refusal. Without a terminal or --yes, it returns that
+// refusal. The word to type is not "yes", because "pacectl approve" has just asked for that.
+func (s *Session) ConfirmFounding(refusal error) error {
+	if !s.Yes && !s.UI.Interactive() {
+		return refusal
+	}
+
+	// The node's own text is left out, because a hacked host could put an invite of its own there.
+	s.UI.Note("this machine has not joined the fleet of its seed or invite. " +
+		"This change founds a separate fleet, which joins no other by itself")
+	advice := s.Hint("To see why this machine has not joined, press Enter, and run: pacectl status")
+	if err := s.UI.Confirm(s.Yes, "separate", advice); err != nil {
+		return err
+	}
+	s.Marks.FoundsFleet = true
+	return nil
+}
+
+func (s *Session) sendOnce(ctx context.Context, request api.Request) ([]byte, error) {
+	request = request.Marked(s.Marks)
 	if s.Via.Host != "" {
 		return s.Via.Caller(s.Ctx)(ctx, request)
 	}

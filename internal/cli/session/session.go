@@ -42,6 +42,9 @@ type Session struct {
 	// saved for the host's fleet, or with the account's usual ssh key.
 	KeyTyped bool
 
+	Yes   bool      // the user has typed --yes
+	Marks api.Marks // go with each request for a change
+
 	// Only tests set these.
 	Node       api.Caller        // replaces the admin socket
 	Failpoint  func(name string) // crashes between the steps of a write

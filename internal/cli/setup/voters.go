@@ -39,7 +39,7 @@ systemctl daemon-reload
 systemctl restart pace-node`
 
 	// Any change establishes a fleet. An invite that nobody sees, and that expires at once, has no other effect.
-	establishFleet = "pacectl invite --for=1s >/dev/null"
+	establishFleet = "pacectl invite --for=1s --yes >/dev/null"
 )
 
 // setUpFirst makes init's first host the voter of an established fleet, and points the session at it.

@@ -31,6 +31,7 @@ const (
 	CodeNewerFormat
 	CodeMerged // the fleet has merged into another; text carries the signed MergeOrder
 	CodeKeyInUse
+	CodeFoundsFleet // the change would found a separate fleet, and needs confirmation
 )
 
 // CodeInfo describes an error code.
@@ -134,6 +135,12 @@ var Codes = []CodeInfo{
 		Code: CodeKeyInUse, Name: "key-in-use",
 		Text: "another running machine has the same key, so one of them is a copy",
 		Hint: "On the copy, stop the node and run: pace-node --reset-identity",
+	},
+	{
+		Code: CodeFoundsFleet, Name: "founds-fleet",
+		Text: "this change would found a separate fleet",
+		Hint: "To see why this machine has not joined, run: pacectl status. " +
+			"If you want a separate fleet, found it first: pacectl invite --for=1s --yes",
 	},
 }
 

@@ -189,7 +189,7 @@ func (o *options) declareCommands(c *Config) {
 	o.oneShot("print-surfaces", nil, "print the ports and sockets that the node opens")
 	o.oneShot("check-arguments", nil, "only validate flags and PACE_NAME=VALUE arguments")
 	o.oneShot("reset-identity", nil, "archive the identity; the next start creates one")
-	o.add("yes", boolean(&c.Yes), "with --reset-identity or --purge: do not ask first", perCommand)
+	o.add("yes", boolean(&c.Yes), "do not ask before a reset, a purge, or founding a separate fleet", perCommand)
 	o.oneShot("cluster-status", nil, "print the fleet's machines, settings and warnings")
 	// The specification fixes the name --scheduler. The flag only chooses the machine that gets the command.
 	o.add("scheduler=HOST[:PORT]", typed(&c.Scheduler, formation.ParseSeed),

@@ -327,6 +327,22 @@ func (f *Finder) Settling() bool {
 	return f.formation.Settling(time.Now())
 }
 
+// WhyStranded says why this machine is alone although it was told where its fleet is, or returns "".
+func (f *Finder) WhyStranded() string {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+
+	switch seed := f.formation.SilentSeed(); {
+	case f.manager.Status().State() != wire.StateSolitary:
+		return ""
+	case f.stopInvite != nil:
+		return "this machine has not joined the fleet of its invite"
+	case seed != "":
+		return "the seed " + seed + " does not answer"
+	}
+	return ""
+}
+
 // SplitVoters returns the summaries of this fleet's voters that now announce an older fleet. Such a voter suggests that
 // the machines have ended up in two fleets, which may have to merge.
 func (f *Finder) SplitVoters() []formation.Fleet {

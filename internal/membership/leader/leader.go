@@ -28,6 +28,8 @@ import (
 type Finder interface {
 	// Settling reports whether this machine has just started, and is still looking for an existing fleet.
 	Settling() bool
+	// WhyStranded says why this machine is alone although it was told where its fleet is, or returns "".
+	WhyStranded() string
 	// SplitVoters returns the other fleets that voters of this fleet say they are in.
 	// Such a voter is listed in two fleets, so one fleet may have split in two. See Term.mergeSplits.
 	SplitVoters() []formation.Fleet
@@ -178,6 +180,21 @@ func (s *Service) CheckRoute(ctx context.Context, route api.Route) error {
 	return nil
 }
 
+// CheckFounding fails while this machine cannot join the fleet of its seeds or its invite.
+// A change would establish its own fleet, and the other fleet would never hear of this machine.
+func (s *Service) CheckFounding(ctx context.Context) error {
+	if s.manager.View().Established() || s.finder.WhyStranded() == "" {
+		return nil
+	}
+
+	s.awaitSettled(ctx) // Just after a start, the seeds have had no time to answer.
+	if why := s.finder.WhyStranded(); why != "" {
+		return wire.NewError(wire.CodeFoundsFleet,
+			why+", so this change founds a separate fleet, which joins no other by itself", "")
+	}
+	return s.CheckRoute(ctx, api.Change) // This machine may have asked to join during the wait.
+}
+
 // Ask sends one of this package's operations to the leader, which may be this machine.
 // It retries until a leader answers or ctx ends.
 // Only the leader's refusal is a *wire.Error. After another error, the change may still take effect.
@@ -202,7 +219,7 @@ func (s *Service) Ask(ctx context.Context, r api.Request) error {
 
 // askOnce tries this machine and then each other voter, until one of them gives a final answer.
 func (s *Service) askOnce(ctx context.Context, status *membership.Status, r api.Request) error {
-	self := api.Handlers{JoinHandlers: s, FleetHandlers: s, CheckRoute: s.CheckRoute}
+	self := api.Handlers{JoinHandlers: s, FleetHandlers: s, CheckRoute: s.CheckRoute, CheckFounding: s.CheckFounding}
 	_, err := self.Serve(ctx, api.Sender{Key: status.Key}, r.Method, r.Payload)
 
 	for _, voter := range status.OtherVoters() {

@@ -269,6 +269,7 @@ func (b *Backend) Operate(
 		RunHandlers:        b.Runs,
 		SignerHandlers:     b.Signers,
 		CheckRoute:         b.Leader.CheckRoute,
+		CheckFounding:      b.Leader.CheckFounding,
 	}
 	return handlers.Serve(ctx, from, method, payload)
 }

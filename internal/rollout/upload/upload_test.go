@@ -64,7 +64,8 @@ func (l *leader) send(ctx context.Context, request api.Request) ([]byte, error) 
 	}
 	time.Sleep(10 * time.Millisecond)
 	anyRoute := func(context.Context, api.Route) error { return nil }
-	handlers := api.Handlers{RolloutHandlers: l, CheckRoute: anyRoute}
+	established := func(context.Context) error { return nil }
+	handlers := api.Handlers{RolloutHandlers: l, CheckRoute: anyRoute, CheckFounding: established}
 	return handlers.Serve(ctx, api.Sender{}, request.Method, request.Payload)
 }
 

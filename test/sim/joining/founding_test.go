@@ -1,0 +1,114 @@
+package joining
+
+import (
+	"strings"
+	"testing"
+	"time"
+
+	"pace-node/internal/api"
+	"pace-node/internal/cli"
+	"pace-node/internal/machine/config"
+	"pace-node/internal/node"
+	"pace-node/test/sim"
+)
+
+// operator runs the real pacectl.
+type operator struct {
+	*sim.Sim
+	node  api.Caller
+	types string // the answers to questions; without any, there is no terminal
+}
+
+func operatorOn(s *sim.Sim, m *sim.Machine) operator { return operator{Sim: s, node: m.API().AsAdmin} }
+
+// run checks a command's exit status, and returns all its output.
+func (o operator) run(want int, args ...string) string {
+	o.Helper()
+	var out strings.Builder
+	env := cli.Env{Host: sim.Workstation{}, Node: o.node, Stdin: strings.NewReader(o.types), Stdout: &out, Stderr: &out}
+	env.Terminal.Interactive = o.types != ""
+	if status := cli.Run(o.Context(), env, append(args, "--state-dir="+o.TempDir())); status != want {
+		o.Errorf("pacectl %v exited with %d, want %d:\n%s", args, status, want, &out)
+	}
+	return out.String()
+}
+
+// cutOffBranch starts two machines that cannot reach their seed hq. The second one asks the first.
+func cutOffBranch(s *sim.Sim) (hq, first, second *sim.Machine) {
+	hq = s.Founder()
+	s.Cut(sim.Around(hq))
+	first = s.Start(sim.Seed(hq.Endpoint()))
+	time.Sleep(2 * time.Second)
+	second = s.Start(sim.Seed(hq.Endpoint()))
+	s.Within(time.Minute, second.WaitsAt(first))
+	return hq, first, second
+}
+
+func TestSilentSeedLeadsToNoSecondFleet(t *testing.T) {
+	sim.Run(t, func(s *sim.Sim) {
+		hq, first, second := cutOffBranch(s)
+		onFirst, onSecond := operatorOn(s, first), operatorOn(s, second)
+		for _, advice := range []string{onFirst.run(0, "status"), onSecond.run(0, "status"), onSecond.run(0, "key")} {
+			if strings.Contains(advice, " approve\n") {
+				s.Errorf("the advice founds a second fleet:\n%s", advice)
+			}
+		}
+
+		for range 2 {
+			onFirst.run(config.ExitUsage, "approve", "--key="+second.Key().String())
+			onFirst.run(config.ExitUsage, "approve", "--all-for=1h")
+			onFirst.run(config.ExitUsage, "invite")
+			onFirst.run(config.ExitUsage, "label", first.Name, "role=web")
+			onFirst.run(config.ExitUsage, "rollout", "pause")
+		}
+		onFirst.run(0, "reject", "--all")
+
+		// The web page sends its requests without pacectl.
+		s.Refused(first.Write(7), hq.Endpoint())
+		s.Refused(first.PreApprove(sim.ID(0), sim.Key(0).Public()), hq.Endpoint())
+
+		first.Restart()
+		s.Soon(first.Leads)
+		s.Refused(first.Write(7), hq.Endpoint()) // The first try of the seed has not timed out yet.
+
+		s.Heal()
+		s.Within(time.Minute, first.WaitsAt(hq), second.WaitsAt(hq))
+	})
+}
+
+func TestSeparateFleetIsFoundedAfterConfirmation(t *testing.T) {
+	sim.Run(t, func(s *sim.Sim) {
+		_, first, second := cutOffBranch(s)
+		approve := []string{"approve", "--key=" + second.Key().String()}
+		alice := operatorOn(s, first)
+
+		alice.types = "yes\n" // as she has just answered for the key
+		alice.run(config.ExitUsage, approve...)
+		alice.types = "separate\n"
+		alice.run(0, approve...)
+		s.Soon(second.Follows(first))
+		s.Must(first.Write(7))
+	})
+}
+
+func TestMachineThatIsItsOwnSeedFoundsAtOnce(t *testing.T) {
+	sim.Run(t, func(s *sim.Sim) {
+		absent, hq := s.New(), s.New()
+		hq.Start(func(c *node.Config) { c.Settings.FleetSeeds = []string{absent.Endpoint(), hq.Endpoint()} })
+		s.Soon(hq.Leads)
+		s.Must(hq.Write(7))
+	})
+}
+
+func TestInvitedMachineFoundsNoFleetWhileItsVoterIsOff(t *testing.T) {
+	sim.Run(t, func(s *sim.Sim) {
+		hq := s.Founder()
+		invite := sim.InvitedBy(hq)
+		hq.Stop()
+		joiner := s.Start(invite)
+		s.Within(time.Minute, joiner.Reports("invite-failed"))
+
+		operatorOn(s, joiner).run(config.ExitUsage, "label", joiner.Name, "role=web")
+		s.Within(2*time.Minute, joiner.Follows(hq.Start()))
+	})
+}
