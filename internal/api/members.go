@@ -169,4 +169,5 @@ type StaleList struct {
 	IDs          []string `json:"ids"`           // sorted
 	StayedOnline []string `json:"stayed_online"` // the ids of the learners online for MinTimeOnline or longer, sorted
 	Blockers     []string `json:"blockers"`      // the ids of the machines whose failure holds back others, sorted
+	Held         []string `json:"held"`          // the ids of the machines that the fleet holds, sorted
 }

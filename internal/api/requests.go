@@ -22,7 +22,7 @@ type MachineRefs struct {
 
 // StaleRequest selects offline machines.
 type StaleRequest struct {
-	ForMS int64 `json:"for_ms"` // the minimum time offline
+	ForMS int64 `json:"for_ms"` // the minimum time offline; 0 if only StaleList.ListenedMS is needed
 }
 
 // MinTimeOnline returns how long a learner must be online to be in StaleList.StayedOnline.

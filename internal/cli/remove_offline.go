@@ -44,7 +44,7 @@ func removeOffline(s *session.Session, words []string, offlineFor string, yes bo
 		return err
 	}
 
-	// The operator may have taken minutes to confirm. Keep a machine that has come back meanwhile.
+	// The operator may have taken minutes to confirm. Keep a machine that has come back, or was held, meanwhile.
 	stale, err := session.Call(s, api.ListStale, request)
 	if err != nil {
 		return err
@@ -53,7 +53,7 @@ func removeOffline(s *session.Session, words []string, offlineFor string, yes bo
 	if back := len(gone) - len(stillGone); back > 0 {
 		s.UI.Note("keeping %s that came back just now", ui.Count(back, "machine"))
 	}
-	return removeMachines(s, f, stillGone)
+	return removeMachines(s, f, keepHeld(s, f, stillGone, stale))
 }
 
 // goneLearners returns the selected learners that have been offline for long enough, and hold back no other machine.
@@ -88,7 +88,17 @@ func goneLearners(s *session.Session, f *session.Fleet, words []string, request 
 		s.UI.Note("keeping %s, because its failure holds back a change or renewals that could break other machines. "+
 			"If only that machine was at fault, run: pacectl remove %s", f.Name(kept), f.Arg(kept))
 	}
-	return slices.DeleteFunc(gone, isBlocker), nil
+	return keepHeld(s, f, slices.DeleteFunc(gone, isBlocker), stale), nil
+}
+
+// keepHeld returns gone without the machines that the fleet holds. A hold on the machine itself does not count,
+// because a stolen machine could use it to stay a member.
+func keepHeld(s *session.Session, f *session.Fleet, gone []member, stale *api.StaleList) []member {
+	isHeld := hasIDIn(stale.Held)
+	for _, kept := range slicesx.Filter(gone, isHeld) {
+		s.UI.Note("keeping %s, because it is held. If it is gone, run: pacectl remove %s", f.Name(kept), f.Arg(kept))
+	}
+	return slices.DeleteFunc(gone, isHeld)
 }
 
 // keepEarlyGroups returns gone without one machine of each group of an earlier stage that would become empty.

@@ -241,8 +241,8 @@ func silenceOf(s *session.Session, m member) (time.Duration, error) {
 	}
 
 	// The leader has never heard from m, as after a restore. So m has been silent for as long as the leader has
-	// listened. Only that time is needed from the answer, and it does not depend on ForMS.
-	stale, err := session.Call(s, api.ListStale, api.StaleRequest{ForMS: time.Minute.Milliseconds()})
+	// listened. Only that time is needed from the answer.
+	stale, err := session.Call(s, api.ListStale, api.StaleRequest{})
 	if err != nil {
 		return 0, err
 	}

@@ -225,6 +225,26 @@ func (b *Backend) copyFacts(
 	return versions
 }
 
+// copyLastSeen asks each connected voter when it last saw each machine, because a learner may reach only some voters.
+// The regular copies leave out the machines whose facts have not changed.
+func (b *Backend) copyLastSeen(ctx context.Context) error {
+	ctx, cancel := context.WithTimeout(ctx, membership.CallTimeout)
+	defer cancel()
+
+	for _, s := range b.Manager.VoterSessions() {
+		began := time.Now()
+		list, err := api.ReadFacts(ctx, client.Node(s, "a voter"), api.FactsQuery{})
+		isGone := s.Err() != nil || api.HasCode(err, wire.CodeNotMember) // It is offline now, or has left by force.
+		if err != nil && !isGone {
+			voter, _ := b.Manager.View().ByKey(s.Peer())
+			return api.Busy("the voter "+b.Manager.Status().NameOf(voter.ID)+" has not said which machines it sees",
+				"Try again in two minutes. To check the voters, run: pacectl status")
+		}
+		b.mergeFacts(list.Machines, began)
+	}
+	return nil
+}
+
 // factsFile is the content of statedir.FactsFile.
 type factsFile struct {
 	Fleet    string             `json:"fleet"`

@@ -258,8 +258,17 @@ func (b *Backend) ListInvites(context.Context, api.Sender, api.None) (api.Invite
 	return out, nil
 }
 
-// ListStale returns the members that have been offline for a while, as far as this leader can tell.
-func (b *Backend) ListStale(_ context.Context, _ api.Sender, r api.StaleRequest) (api.StaleList, error) {
+// ListStale returns the members that have been offline for a while, as far as the connected voters can tell.
+func (b *Backend) ListStale(ctx context.Context, from api.Sender, r api.StaleRequest) (api.StaleList, error) {
+	// Asking the voters is costly, so it needs a sender that may remove machines.
+	sender, _ := b.Manager.View().ByKey(from.Key)
+	mayRemove := !from.Limited && (from.Local || sender.Role == fleet.RoleVoter)
+	if mayRemove && r.ForMS > 0 {
+		if err := b.copyLastSeen(ctx); err != nil {
+			return api.StaleList{}, err
+		}
+	}
+
 	status := b.Manager.Status()
 	// This node knows who was online only since it opened the replica.
 	out := api.StaleList{ListenedMS: time.Since(status.Replica.Opened).Milliseconds()}
@@ -269,6 +278,9 @@ func (b *Backend) ListStale(_ context.Context, _ api.Sender, r api.StaleRequest)
 		silent := offlineMS(member, b.Manager.LastSeen(member), out.ListenedMS)
 		if member.ID != b.Env.ID && silent >= r.ForMS {
 			out.IDs = append(out.IDs, member.ID)
+		}
+		if member.Deployment.Hold.At(time.Now().Unix()).On {
+			out.Held = append(out.Held, member.ID)
 		}
 		if member.Role == fleet.RoleLearner && b.onlineFor(member) >= r.MinTimeOnline() {
 			out.StayedOnline = append(out.StayedOnline, member.ID)

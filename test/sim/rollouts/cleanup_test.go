@@ -114,16 +114,13 @@ func TestStatusWarnsBeforeAListIsFull(t *testing.T) {
 
 func TestCleanUpKeepsAMachineThatBrakesRenewals(t *testing.T) {
 	runSecure(t, 1, 2, func(s *secureSite) {
-		voter, broken := s.hosts[0], s.hosts[2]
+		voter, sound, broken := s.hosts[0], s.hosts[1], s.hosts[2]
 		s.rot(broken)
 		s.wantExit(s.pacectl("apply", broken.Name), 1)
 		s.switchOff(broken)
-		s.cleanUp("learner")
-		s.Now(voter.Lists(broken.Machine))
-
-		s.do(api.Hold, broken)
-		s.cleanUp("learner")
-		s.Now(voter.Revokes(broken.Machine))
+		s.switchOff(sound)
+		s.wantExit(s.pacectl("remove", "--offline-for=1m", "--yes"), 0)
+		s.Now(voter.Lists(broken.Machine), voter.Revokes(sound.Machine))
 	})
 }
 

@@ -1,0 +1,40 @@
+package joining
+
+import (
+	"testing"
+	"time"
+
+	"pace-node/test/sim"
+)
+
+func TestCleanUpKeepsAMachineThatAnotherVoterSees(t *testing.T) {
+	sim.Run(t, func(s *sim.Sim) {
+		a, b, c := s.ThreeVoters()
+		live, dead := a.AddLearner(), a.AddLearner()
+		dead.Stop()
+		s.Cut(sim.Between(live, c))
+		time.Sleep(5 * time.Minute)
+		a.HandOver(c)
+		b.Stop()
+
+		operatorOn(s, c).run(0, "remove", "--offline-for=2m", "--yes")
+		s.Now(c.Lists(live), c.Revokes(dead))
+	})
+}
+
+func TestCleanUpKeepsAMachineUntilItsHoldEnds(t *testing.T) {
+	sim.Run(t, func(s *sim.Sim) {
+		voter, held := s.Pair()
+		cron := operatorOn(s, voter)
+		cron.run(0, "hold", held.Name, "--for=3m")
+		held.Stop()
+
+		time.Sleep(2 * time.Minute)
+		s.Contains(cron.run(0, "remove", "--offline-for=1m", "--yes"), held.Name)
+		s.Now(voter.Lists(held))
+
+		time.Sleep(2 * time.Minute)
+		cron.run(0, "remove", "--offline-for=1m", "--yes")
+		s.Now(voter.Revokes(held))
+	})
+}
