@@ -54,7 +54,7 @@ func inviteCmd(s *session.Session) *cobra.Command {
 	flags.StringVar(&options.lasts, "for", "24h", "expire after `DURATION`, from 1s to 365d")
 	flags.IntVar(&options.uses, "uses", 1, "let `N` machines join")
 	flags.StringVar(&options.keyFile, "key", "",
-		"make the machines trust the SSH key in `FILE`, besides the fleet's signers")
+		"make the machines trust the SSH key in `FILE`, besides the fleet's signers; default: your saved key")
 	flags.StringArrayVar(&options.labels, "label", nil, "assign the label `KEY=VALUE` to the machines; may be repeated")
 	flags.StringArrayVar(&options.addresses, "address", nil,
 		"add `HOST[:PORT]` as a way to a voter; machines keep a DNS name as a seed; may be repeated")
@@ -121,6 +121,8 @@ func createInvite(s *session.Session, options inviteOptions) error {
 		// That is safe here, because the operator has named the key, so the host's claim does not choose it.
 		s.KeyTyped = true
 		trust = &key
+	} else if trust, err = savedKeyToTrust(s); err != nil {
+		return err
 	}
 
 	// A signing key may be limited to some labels. If these labels give such a key more machines or secrets, ask first.
@@ -174,6 +176,26 @@ func createInvite(s *session.Session, options inviteOptions) error {
 			suggest.Advice("sudo pacectl join INVITE"))
 	}
 	return err
+}
+
+// savedKeyToTrust returns the key that "pacectl use" has saved for the host's fleet, or nil.
+// In a fleet with a signer list it returns nil, because the list may have removed that key.
+func savedKeyToTrust(s *session.Session) (*signed.Key, error) {
+	file, err := savedKeyFile(s)
+	if err != nil || file == "" {
+		return nil, err
+	}
+	signers, err := session.Fetch(s, api.GetSigners)
+	if err != nil || len(signers.Versions) > 0 {
+		return nil, err
+	}
+
+	key, err := sshkey.LoadKey(file)
+	if err != nil {
+		return nil, ui.UsageError("Name your signing key with --key=FILE.", "%v", err)
+	}
+	s.UI.Note("using your saved signing key, %s", file)
+	return &key, nil
 }
 
 // parseAddresses returns the values of --address as host:port.

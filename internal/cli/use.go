@@ -244,12 +244,24 @@ func useRememberedKey(s *session.Session, cmd *cobra.Command) error {
 		return nil // Keys are remembered only for a fleet that is reached over ssh.
 	}
 
-	state, err := workstation.Load()
+	file, err := savedKeyFile(s)
 	if err != nil {
 		return err
 	}
+	return flag.Value.Set(file)
+}
+
+// savedKeyFile returns the key file that "pacectl use --key" has saved for the host's fleet, or "".
+func savedKeyFile(s *session.Session) (string, error) {
+	if s.Via.Host == "" {
+		return "", nil
+	}
+	state, err := workstation.Load()
+	if err != nil {
+		return "", err
+	}
 	fleetID := state.Hosts[workstation.Machine(s.Via.Host)]
-	return flag.Value.Set(state.Fleets[fleetID].Key)
+	return state.Fleets[fleetID].Key, nil
 }
 
 // environmentNamesNode reports whether PACE_STATE_DIR leads to a node, as in the demo's shell.
