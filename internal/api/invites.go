@@ -35,6 +35,8 @@ type NewInvite struct {
 	Key    string `json:"key,omitempty"`  // fingerprint of the key to trust
 	List   string `json:"list,omitempty"` // which version of the fleet's list of signers to trust, by id
 
+	Addresses []string `json:"addresses,omitempty"` // where a new machine looks for a voter
+
 	Expires int64    `json:"expires"`           // Unix seconds, by the leader's clock
 	Secrets []string `json:"secrets,omitempty"` // names of the secrets that the invite's labels select now
 }

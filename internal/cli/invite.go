@@ -139,6 +139,7 @@ func createInvite(s *session.Session, options inviteOptions) error {
 		return err
 	}
 	inv.AddAddresses(addresses)
+	doc.Addresses = slicesx.Map(inv.Voters, func(voter invite.Voter) string { return voter.Endpoint })
 	doc.Expires = created.Expires
 
 	// The leader has added the lifetime to its own clock, so the expiry shows what that clock said.
@@ -219,6 +220,8 @@ func parseAddresses(typed []string) (endpoints []string, err error) {
 func explainInvite(out *ui.Console, doc api.NewInvite, uses int, lifetime time.Duration) {
 	fmt.Fprintf(out.Stderr, "\nInvite %s lets %s join within %s. Keep it secret.\n",
 		doc.ID, ui.Count(uses, "machine"), ui.Duration(lifetime))
+	fmt.Fprintln(out.Stderr, "Addresses of the voters:", words(doc.Addresses...))
+	fmt.Fprintln(out.Stderr, "If the machines reach none of them, as behind NAT, add --address=HOST.")
 	if doc.Key == "" {
 		fmt.Fprintln(out.Stderr, "It has no key to trust. For bundles, add --key=FILE.pub.")
 	} else {

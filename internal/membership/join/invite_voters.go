@@ -195,8 +195,14 @@ func compareReplies(replies []voterReply) (check voterCheck, failure error) {
 	return check, nil
 }
 
+// voterError explains a failed request. Unless the voter itself has answered, the invite's address may be the cause.
 func voterError(endpoint string, err error) error {
-	return fmt.Errorf("voter at %s: %s", endpoint, ExplainDial(endpoint, err))
+	why := ExplainDial(endpoint, err)
+	if _, answered := errors.AsType[*wire.Error](err); !answered {
+		why += ". If this machine needs another address, as with NAT, get a new invite from a voter: " +
+			"sudo pacectl invite --address=HOST"
+	}
+	return fmt.Errorf("voter at %s: %s", endpoint, why)
 }
 
 // dialInviteVoter connects to endpoint, and fails unless the machine there proves a key of the invite.
