@@ -139,6 +139,8 @@ func promote(s *session.Session, f *session.Fleet, members []member, address str
 		return err
 	}
 
+	noteOlderPinsAndInvites(s, members)
+
 	// members and f are from before the promotion. Give advice only if this command has promoted a learner.
 	// newVoters also has the members that an earlier command began to promote. IsLearner is false for those.
 	if !slices.ContainsFunc(members, session.IsLearner) {

@@ -82,8 +82,8 @@ func (p *Pin) HasKey(key identity.PublicKey) bool {
 
 func (p *Pin) isFor(fleet string) bool { return p != nil && p.FleetID == fleet }
 
-// with returns a copy of p with more keys, up to MaxPinKeys.
-func (p *Pin) with(keys ...identity.PublicKey) *Pin {
+// With returns a copy of p with more keys, up to MaxPinKeys.
+func (p *Pin) With(keys ...identity.PublicKey) *Pin {
 	wider := &Pin{FleetID: p.FleetID, Keys: slices.Clone(p.Keys)}
 	for _, key := range keys {
 		if !wider.HasKey(key) && len(wider.Keys) < MaxPinKeys {
@@ -126,7 +126,7 @@ func (m *FSM) updatePin() {
 	m.pin = m.own.BoundTo
 	if target := m.own.Target; target != nil && m.pin.Allows(target.FleetID, target.Keys...) {
 		// The line above has dropped the keys that pinNextLeader added. The target has them too, so add them again.
-		m.pin = m.pin.with(target.Keys...)
+		m.pin = m.pin.With(target.Keys...)
 	}
 }
 
@@ -137,7 +137,7 @@ func (m *FSM) pinNextLeader(seen Fleet) {
 		return
 	}
 	if seen.Leader.HasKey && m.pin.Allows(seen.FleetID, seen.SenderKey) {
-		m.pin = m.pin.with(seen.Leader.Key)
+		m.pin = m.pin.With(seen.Leader.Key)
 	}
 }
 

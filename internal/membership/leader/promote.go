@@ -23,6 +23,8 @@ const portOpenTimeout = 5 * time.Second
 const unreachableHint = "A voter must be online, and accept connections on TCP ports 6674 and 6680. " +
 	"Open or forward both, or promote a machine that is not behind NAT. For another address, add --address=HOST:PORT."
 
+const olderPinsAdvice = " Older invites and values of --fleet-id lack this voter, so replace them for new machines."
+
 // promoteLearner starts a promotion, unless the leader cannot connect to the learner.
 // request holds the learner's id and its consensus endpoint. by is the key of the machine that sent the request.
 // The result is a sentence for the operator.
@@ -46,7 +48,7 @@ func (t *Term) promoteLearner(ctx context.Context, learner fleet.Member, request
 	current, _ := t.manager.View().Member(learner.ID)
 	stillPending := current.Role == fleet.RoleVoterPending // Otherwise it votes already, or is no longer meant to.
 	if problem == "" || !stillPending {
-		return text, nil
+		return text + olderPinsAdvice, nil
 	}
 
 	// The consensus port does not work, so undo the promotion that changeMember has started.
