@@ -213,6 +213,7 @@ func (m *Manager) OwnHello(to identity.PublicKey) wire.Hello {
 		hello.Proof = status.Proof()                     // shows that this machine knows the fleet's secret
 		hello.Votes = status.Mode == formation.Voter
 		hello.NotMyVoter = !status.Replica.isVoter(to)
+		hello.PinDisagrees = !hello.NotMyVoter && m.PinDisagrees()
 	}
 	if m.IsMember(to) {
 		hello.Revision = status.Fleet.Revision()

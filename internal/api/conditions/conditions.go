@@ -30,6 +30,7 @@ var (
 	InviteExposed             = declare("invite-exposed", Warning, "sudo pacectl join INVITE")
 	OwnKeyRevoked             = declare("own-key-revoked", Alert, suggest.ResetService)
 	PinDisagrees              = declare("pin-disagrees", Alert, "pacectl node")
+	MachinePinWrong           = declare("machine-pin-wrong", Warning, "sudo pacectl status")
 	FleetUnreachable          = declare("fleet-unreachable", Alert, "pacectl recover")
 	FleetRecoveredElsewhere   = declare("fleet-recovered-elsewhere", Alert, "pacectl machines")
 	RecoveryUnfinished        = declare("recovery-unfinished", Warning, "sudo pacectl doctor")

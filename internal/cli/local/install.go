@@ -58,7 +58,8 @@ func (m *Machine) checkTypedSettings(ctx context.Context) error {
 	for _, condition := range node.Conditions {
 		if flag, typed := flags[condition.ID]; typed {
 			return host.WithFix(nil, condition.Detail,
-				"The setting is stored. Fix the cause, or run this command again with another --"+flag+".")
+				"The setting is stored. Fix the cause, or run this command again with another --"+flag+". "+
+					"For the next step, run: pacectl status")
 		}
 	}
 	return nil

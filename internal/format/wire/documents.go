@@ -40,11 +40,12 @@ type Hello struct {
 	Seen      string    `json:"seen,omitempty"`     // in an answer: the address that the request came from
 
 	// Only a machine that is in a fleet sends these.
-	Recovery     string `json:"recovery,omitempty"`     // the random id of the latest recovery
-	Confirmation string `json:"confirmation,omitempty"` // a digest of its saved confirmation; see RecoveryInfo
-	Proof        string `json:"proof,omitempty"`        // proves that the sender knows the fleet's secret
-	Votes        bool   `json:"votes,omitempty"`        // the sender claims to be a voter
-	NotMyVoter   bool   `json:"not_my_voter,omitempty"` // the sender does not know the receiver as a voter
+	Recovery     string `json:"recovery,omitempty"`      // the random id of the latest recovery
+	Confirmation string `json:"confirmation,omitempty"`  // a digest of its saved confirmation; see RecoveryInfo
+	Proof        string `json:"proof,omitempty"`         // proves that the sender knows the fleet's secret
+	Votes        bool   `json:"votes,omitempty"`         // the sender claims to be a voter
+	NotMyVoter   bool   `json:"not_my_voter,omitempty"`  // the sender does not know the receiver as a voter
+	PinDisagrees bool   `json:"pin_disagrees,omitempty"` // the sender takes no work, because of its --fleet-id
 
 	// Instance is random, and new at each start. Two sessions with one key but different instances may come from a
 	// cloned machine.

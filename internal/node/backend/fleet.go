@@ -143,6 +143,9 @@ func fleetWideConditions(leader api.FleetStatus) (shared []api.ConditionStatus) 
 			condition.Detail += ". Get the key with pacectl key on the leader"
 			condition.Remedy = "sudo " + suggest.FollowKey
 			condition.RunOn = "that machine"
+		case conditions.MachinePinWrong.ID:
+			condition.Remedy = suggest.Advice(conditions.MachinePinWrong.Remedy)
+			condition.RunOn = "that machine"
 		case conditions.FleetNearlyFull.ID:
 			condition.Remedy = "sudo pacectl status"
 			condition.RunOn = "the leader"

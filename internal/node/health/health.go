@@ -9,6 +9,7 @@ import (
 	"cmp"
 	"context"
 	"fmt"
+	"maps"
 	"slices"
 	"strings"
 	"sync"
@@ -82,6 +83,8 @@ func (h *Monitor) Check() {
 		othersAskToJoin := h.board.Raised(conditions.EnrollmentRequestsWaiting)
 		h.finder.CheckHealth(status, othersAskToJoin)
 		h.checkIdentity(status)
+		h.checkOwnPin(status)
+		h.checkOtherPins(status)
 		h.checkReplica(status)
 		h.checkBacklog(status.Replica)
 		h.checkClock(status)
@@ -145,8 +148,6 @@ func (h *Monitor) checkLimits(status *membership.Status) {
 func (h *Monitor) checkIdentity(status *membership.Status) {
 	h.board.Set(len(status.RevokedIn) > 0, conditions.OwnKeyRevoked, "This machine was removed from fleet "+
 		strings.Join(status.RevokedIn, ", ")+" and needs a new identity to join it again")
-	h.board.Set(h.manager.PinDisagrees(), conditions.PinDisagrees,
-		"This machine takes no work, because --fleet-id does not match its fleet "+display.Word(status.FleetID))
 
 	// Each pair is two connections from different running nodes that have the same key.
 	for _, pair := range h.manager.Hub.Duplicates() {
@@ -154,6 +155,53 @@ func (h *Monitor) checkIdentity(status *membership.Status) {
 		h.board.RaiseBriefly(conditions.IdentityCloned, fmt.Sprintf("Two machines use the key of %s: %s and %s",
 			status.NameOf(member.ID), pair[0].RemoteAddr(), pair[1].RemoteAddr()))
 	}
+}
+
+// checkOwnPin says what --fleet-id lacks. The missing key may be an impostor's, so the advice is to verify it first.
+func (h *Monitor) checkOwnPin(status *membership.Status) {
+	const takesNoWork = "This machine takes no work, because --fleet-id "
+	switch {
+	case !h.manager.PinDisagrees():
+		h.board.Clear(conditions.PinDisagrees)
+	case h.manager.Env.Pin.FleetID != status.FleetID:
+		h.board.Raise(conditions.PinDisagrees, takesNoWork+"does not match its fleet "+display.Word(status.FleetID))
+	case status.ApprovedBy.IsZero() || status.ApprovedBy == status.Key:
+		h.board.Raise(conditions.PinDisagrees, takesNoWork+"lacks its own key, with which it founded the fleet. "+
+			"Add a comma and "+status.Key.String())
+	default:
+		h.board.RaiseOn(conditions.PinDisagrees, takesNoWork+"lacks the key that approved it: "+
+			status.ApprovedBy.String()+". Add that key after a comma, but only if your voter shows it as approved_by",
+			"a voter", "sudo pacectl machines "+display.Argument(h.manager.Env.ID)+" --json")
+	}
+}
+
+// checkOtherPins reports, on the leader, the connected members whose --fleet-id keeps them from taking work.
+func (h *Monitor) checkOtherPins(status *membership.Status) {
+	if !status.Leads() {
+		h.board.Clear(conditions.MachinePinWrong)
+		return
+	}
+
+	names := map[string]bool{} // A machine may have several sessions.
+	for _, session := range h.manager.Hub.Sessions() {
+		if hello, _, _ := session.Hello(); !hello.PinDisagrees {
+			continue
+		}
+		if member, isMember := status.Fleet.ByKey(session.Peer()); isMember {
+			names[status.NameOf(member.ID)] = true
+		}
+	}
+	if len(names) == 0 {
+		h.board.Clear(conditions.MachinePinWrong)
+		return
+	}
+
+	name := slices.Sorted(maps.Keys(names))[0]
+	detail := name + " takes no work, because its --fleet-id does not match this fleet"
+	if len(names) > 1 {
+		detail += fmt.Sprintf(". That is also true of %d more", len(names)-1)
+	}
+	h.board.RaiseOn(conditions.MachinePinWrong, detail, name, conditions.MachinePinWrong.Remedy)
 }
 
 func (h *Monitor) checkReplica(status *membership.Status) {

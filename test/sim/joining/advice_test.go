@@ -1,0 +1,65 @@
+package joining
+
+import (
+	"regexp"
+	"testing"
+	"time"
+
+	"pace-node/internal/api"
+	"pace-node/internal/node"
+	"pace-node/test/sim"
+)
+
+func TestInviteWorksWithTheAdvisedAddress(t *testing.T) {
+	sim.Run(t, func(s *sim.Sim) {
+		const wrong = "10.77.0.200"
+		s.UDP.Partition(sim.Everywhere)
+		voter := s.Founder(func(c *node.Config) { c.Settings.Advertise = wrong })
+		joinWith := func(printed string) sim.Option {
+			return func(c *node.Config) { c.Settings.Join = regexp.MustCompile(`pace1-\S+`).FindString(printed) }
+		}
+
+		printed := operatorOn(s, voter).run(0, "invite")
+		s.Contains(printed, wrong)
+		joiner := s.Start(joinWith(printed))
+		s.Within(time.Minute, joiner.Reports("invite-failed", "invite --address"))
+
+		joiner.Restart(joinWith(operatorOn(s, voter).run(0, "invite", "--address="+voter.Endpoint())))
+		s.Within(time.Minute, joiner.Follows(voter))
+	})
+}
+
+func TestPinFromPromoteWorksWithoutTheFounder(t *testing.T) {
+	sim.Run(t, func(s *sim.Sim) {
+		a, b := s.Pair()
+		c := a.AddLearner()
+		older := newInvite(s, a, 1)
+		printed := operatorOn(s, a).run(0, "promote", b.Name, c.Name)
+		s.Contains(printed, older.ID(), a.Status().FleetID)
+
+		pin := regexp.MustCompile(`\w{32}@\S+`).FindString(printed)
+		a.Stop()
+		s.Leader(b, c).AddLearner(func(c *node.Config) { c.Settings.FleetID = pin })
+	})
+}
+
+func TestPinWithoutTheApproverIsReportedOnBothSides(t *testing.T) {
+	sim.Run(t, func(s *sim.Sim) {
+		s.Allow("pin-disagrees")
+		approver, member := s.Pair()
+		leader := approver.AddVoter(sim.Provisioner)
+		s.Must(approver.Demote(approver))
+		s.Soon(approver.Follows(leader), member.Follows(leader))
+
+		member.Restart(sim.Pin(leader.FleetID(), leader.Key()))
+		s.Soon(member.Follows(leader))
+		missing := approver.Key().String()
+		s.Contains(operatorOn(s, member).run(0, "status"), missing, "pacectl machines "+member.ID()+" --json")
+		s.Contains(operatorOn(s, leader).run(0, "machines", member.ID(), "--json"), `"approved_by":"`+missing)
+		s.Soon(leader.HasProblem("machine-pin-wrong", member.Name), approver.HasProblem("machine-pin-wrong"))
+
+		member.Restart(sim.Pin(leader.FleetID(), leader.Key(), approver.Key()))
+		s.Soon(member.ProvisionedBy(leader))
+		s.Equal(sim.Ask(leader, api.GetOverview, api.None{}).Verdict.Level, api.OK)
+	})
+}
