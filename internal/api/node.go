@@ -10,6 +10,8 @@ type Identity struct {
 	Host         string `json:"host"`       // advertised, without a port
 	RaftPort     int    `json:"raft_port"`
 	ClusterAdmit string `json:"cluster_admit"` // ID=ADDRESS@KEY, the value for --cluster-admit
+
+	ClusterAdmitLearner string `json:"cluster_admit_learner"` // ID@KEY, the value for --cluster-admit-learner
 }
 
 // Surfaces is what --print-surfaces prints: the ports and sockets that the node opens.

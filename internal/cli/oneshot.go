@@ -169,6 +169,7 @@ func printIdentity(s *session.Session) error {
 	if err != nil {
 		return err
 	}
+	identity.ClusterAdmitLearner = identity.NodeID + "@" + identity.PublicKey
 	identity.RaftPort = cmp.Or(identity.RaftPort, api.DefaultRaftPort)
 	if identity.Host != "" {
 		address := net.JoinHostPort(identity.Host, strconv.Itoa(identity.RaftPort))
@@ -179,6 +180,7 @@ func printIdentity(s *session.Session) error {
 		t.Line("node-id %s", identity.NodeID)
 		t.Line("public-key %s", identity.PublicKey)
 		t.Line("cluster-admit %s", words(identity.ClusterAdmit))
+		t.Line("cluster-admit-learner %s", words(identity.ClusterAdmitLearner))
 	})
 }
 

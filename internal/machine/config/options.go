@@ -146,7 +146,8 @@ func (o *options) declareEnrollment(c *Config) {
 	// --print-identity also prints the line "cluster-admit ID=HOST:PORT@KEY". That is the value for --cluster-admit,
 	// with which an operator makes this machine a voter.
 	o.oneShot("print-identity", nil,
-		"print this machine's id and key, creating them if needed; its cluster-admit line makes the machine a voter")
+		"print this machine's id and key, creating them if needed; its cluster-admit-learner line approves the "+
+			"machine, and its cluster-admit line also makes it a voter")
 	o.oneShot("enroll-list", nil, "list join requests")
 	o.oneShot("enroll-approve=ID@KEY", checkIDAndKey, "approve a join request; compare the key first")
 	o.oneShot("enroll-reject=ID@KEY", checkIDAndKey, "reject a join request")
