@@ -148,7 +148,7 @@ type AuditEntry struct {
 	Revision uint64 `json:"revision"`
 	Subject  string `json:"subject,omitempty"` // the affected machine's id
 	ByName   string `json:"by_name,omitempty"` // the acting machine's current name
-	Login    string `json:"login,omitempty"`   // the account behind a hold, pause or resume; not verified
+	Login    string `json:"login,omitempty"`   // the account behind the command; not verified
 	Name     string `json:"name,omitempty"`    // the affected machine's current name
 	// LastLine is what a failed script printed last. Only administrators get it.
 	LastLine string `json:"last_line,omitempty"`

@@ -7,6 +7,8 @@ import (
 
 // Marks are what an operator's program can add to the request for any change.
 type Marks struct {
+	// Login is the operator's account, for the audit log. Nobody verifies it.
+	Login string `json:"login,omitempty"`
 	// FoundsFleet confirms that the change may found a separate fleet. It answers wire.CodeFoundsFleet.
 	FoundsFleet bool `json:"founds_fleet,omitempty"`
 }

@@ -49,6 +49,16 @@ type Sender struct {
 	Local bool               // this machine's own administrator
 	// Limited marks a limited login, here or on the sending machine. It gets no script's output, and no join requests.
 	Limited bool
+	Login   string // see Marks
+}
+
+type senderKey struct{}
+
+// SenderOf returns who has requested the operation that ctx belongs to. It is zero outside of an operation.
+// It is only for the audit log. To decide on access, use the handler's parameter.
+func SenderOf(ctx context.Context) Sender {
+	from, _ := ctx.Value(senderKey{}).(Sender)
+	return from
 }
 
 // Op is an operation that takes an In and answers with an Out.
@@ -297,7 +307,8 @@ func (h Handlers) Serve(ctx context.Context, from Sender, method wire.Method, pa
 		}
 	}
 
-	answer, err := op.serve(ctx, &h, from, in)
+	from.Login = request.Login
+	answer, err := op.serve(context.WithValue(ctx, senderKey{}, from), &h, from, in)
 	if err != nil {
 		return nil, err
 	}

@@ -58,7 +58,7 @@ type Env struct {
 // newSession returns the session for one command.
 func newSession(ctx context.Context, env Env) *session.Session {
 	s := &session.Session{
-		Ctx: ctx, Host: env.Host, ScopeOf: scopeOf,
+		Ctx: ctx, Host: env.Host, ScopeOf: scopeOf, Marks: api.Marks{Login: login()},
 		Via:     viassh.Link{Stderr: env.Stderr, OnScreen: env.Terminal.OnScreen},
 		Signals: env.Signals, Node: env.Node, Failpoint: env.Failpoint, ClockError: env.ClockError,
 	}

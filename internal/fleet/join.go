@@ -60,6 +60,10 @@ type Approve struct {
 	Auto    bool      `json:"auto,omitempty"`    // nobody has compared the machine's key
 	Promote bool      `json:"promote,omitempty"` // the machine joins as a pending voter, and not as a learner
 
+	// Sender is the key of the machine where an operator has approved, for the audit log. It may be empty.
+	// Command.By is always the leader's key, because the leader signs the approval, and a pin needs that key.
+	Sender string `json:"sender,omitempty"`
+
 	// LabelChange is the signed form of Member.Labels, if an operator has signed them. Learners do not get it.
 	LabelChange *LabelChange `json:"label_change,omitempty"`
 }
@@ -114,12 +118,13 @@ func (c Approve) apply(ch *change) *refusal {
 	// If the approval assigns labels, keep their signed document, so that the machine can verify them.
 	ch.keepLabelChange(c.LabelChange, []string{member.ID})
 	ch.establish()
+
+	entry := AuditEntry{What: "approve", Subject: member.ID, Detail: fit(member.Name, maxDetail), By: c.Sender}
 	if member.Auto {
-		ch.audit("approve-auto", member.ID, member.Name)
-	} else {
-		ch.audit("approve", member.ID, member.Name)
+		entry.What = "approve-auto"
 	}
-	return nil
+	ch.appendAudit(entry)
+	return checkText("sending key", c.Sender, maxDigest)
 }
 
 // IsFull reports whether the fleet has no room for another machine.

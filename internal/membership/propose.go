@@ -16,7 +16,7 @@ import (
 const ProposeTimeout = 30 * time.Second
 
 // Propose commits a command, which only the leader can do. A command without a time gets the present time.
-// After success, m.Status includes the change.
+// An operator's command gets the login of its request. After success, m.Status includes the change.
 // An error that an operator can fix is a *wire.Error with a hint.
 func (m *Manager) Propose(ctx context.Context, command fleet.Command) (fleet.Result, error) {
 	status := m.Status()
@@ -34,6 +34,9 @@ func (m *Manager) Propose(ctx context.Context, command fleet.Command) (fleet.Res
 	began := time.Now()
 	if command.At == 0 { // Any change of a member may begin a wait, whose start the state must record.
 		command.At = began.Unix()
+	}
+	if command.By != "" && command.Login == "" {
+		command = command.WithLogin(api.SenderOf(ctx).Login)
 	}
 	result, err := status.Replica.Raft.Apply(ctx, command)
 	m.Env.Metrics.Observe(metrics.ConsensusCommitSeconds, time.Since(began))

@@ -80,7 +80,7 @@ func (s *Service) ListJoins(ctx context.Context, _ api.Sender, _ api.None) (api.
 }
 
 // Approve approves a join request.
-func (s *Service) Approve(ctx context.Context, _ api.Sender, r api.JoinRef) (api.Done, error) {
+func (s *Service) Approve(ctx context.Context, from api.Sender, r api.JoinRef) (api.Done, error) {
 	// A machine that has approved another one never joins another fleet by itself. So if several machines start
 	// together, an approval that comes too early could leave them in two fleets.
 	if !s.awaitSettled(ctx) {
@@ -91,6 +91,7 @@ func (s *Service) Approve(ctx context.Context, _ api.Sender, r api.JoinRef) (api
 
 	signer := "" // the key that has signed the labels, or "" if there are no signed labels
 	done, err := s.changeJoins(ctx, func(j *Joins) (string, error) {
+		details := approval{from: from}
 		if r.Labels != nil {
 			edit, change, err := s.labels.InspectLabels(ctx, *r.Labels)
 			if err != nil {
@@ -99,11 +100,12 @@ func (s *Service) Approve(ctx context.Context, _ api.Sender, r api.JoinRef) (api
 			if change != nil {
 				signer = change.Signer
 			}
-			// Store the labels for addMember. They cannot be an argument: the machine may repeat its join request right
-			// now, and that request may be the one that adds the member.
-			j.labels.Store(r.Key, firstLabels{assigned: edit.Assign, signed: change})
-			defer j.labels.Delete(r.Key)
+			details.labels = edit.Assign
+			details.signed = change
 		}
+
+		j.approvals.Store(r.Key, details)
+		defer j.approvals.Delete(r.Key)
 		return j.approve(ctx, r.ID, r.Key)
 	})
 	if err != nil {
@@ -136,10 +138,11 @@ func (s *Service) awaitSettled(ctx context.Context) bool {
 	return true
 }
 
-// firstLabels are assigned in the same command that adds a member, so its first apply has them.
-type firstLabels struct {
-	assigned map[string]string
-	signed   *fleet.LabelChange
+// approval is what an operator's decision adds to the command that adds a member.
+type approval struct {
+	from   api.Sender
+	labels map[string]string // so that the machine's first apply has them; may be nil
+	signed *fleet.LabelChange
 }
 
 // Reject refuses a join request.

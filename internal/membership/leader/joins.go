@@ -39,10 +39,9 @@ type Joins struct {
 	// waiting is the set of keys that wait for a decision. It is atomic, so that transport.Hub can read it without
 	// taking mu while the hub holds its own lock.
 	waiting atomic.Pointer[map[identity.PublicKey]bool]
-	// labels maps the key of a machine that an operator is approving right now to the labels that come with the
-	// approval, as a firstLabels. They cannot be an argument of addMember: the machine may repeat its request at that
-	// moment, and that request may be the one that calls addMember.
-	labels sync.Map
+	// approvals maps the key of a machine that an operator is approving right now to that approval. It cannot be an
+	// argument of addMember: the machine may repeat its request at that moment, and that request may call addMember.
+	approvals sync.Map
 
 	mu      sync.Mutex
 	list    *enrollment.List
@@ -419,12 +418,17 @@ func (j *Joins) addMember(ctx context.Context, row enrollment.Row, auto bool) (e
 		Auto:    auto,
 		Promote: preApproval.Promote,
 	}
-	stored, _ := j.labels.Load(row.Key)
-	if labels, ok := stored.(firstLabels); ok {
-		approve.Member.Labels = labels.assigned
-		approve.LabelChange = labels.signed
+	stored, _ := j.approvals.Load(row.Key)
+	details, _ := stored.(approval)
+	if details.labels != nil {
+		approve.Member.Labels = details.labels
+		approve.LabelChange = details.signed
 	}
-	command := fleet.NewCommand(approve, j.manager.Env.Key.Public().String(), now)
+	from := cmp.Or(details.from, api.SenderOf(ctx)) // The start of auto-approve adds the waiting machines too.
+	if !from.Key.IsZero() {
+		approve.Sender = from.Key.String()
+	}
+	command := fleet.NewCommand(approve, j.manager.Env.Key.Public().String(), now).WithLogin(from.Login)
 
 	// Try the command on a copy of the state first. Otherwise, in a fleet that has reached its limit of machines, each
 	// retry would write a refused command to raft's log.

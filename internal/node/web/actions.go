@@ -54,32 +54,35 @@ func (p *Page) serveAction(w http.ResponseWriter, r *http.Request) {
 // act makes one change. The page can request no other operations than these.
 func (p *Page) act(ctx context.Context, action string, body actionBody) (api.Done, error) {
 	fleet := &client.Client{Node: p.cfg.Node, DialLeader: p.dialLeader}
+	send := func(ctx context.Context, request api.Request) ([]byte, error) {
+		return fleet.Send(ctx, request.Marked(api.Marks{Login: login}))
+	}
 	member := api.MachineRef{ID: body.ID}
 
 	switch action {
 	case "approve":
-		return decide(ctx, fleet.Send, api.Approve, body)
+		return decide(ctx, send, api.Approve, body)
 	case "reject":
-		return decide(ctx, fleet.Send, api.Reject, body)
+		return decide(ctx, send, api.Reject, body)
 	case "stop-auto-approve":
-		return api.StopAutoApprove.Call(ctx, fleet.Send, api.None{})
+		return api.StopAutoApprove.Call(ctx, send, api.None{})
 	case "promote":
-		return api.Promote.Call(ctx, fleet.Send, api.PromoteRequest{ID: body.ID})
+		return api.Promote.Call(ctx, send, api.PromoteRequest{ID: body.ID})
 	case "demote":
-		return api.Demote.Call(ctx, fleet.Send, member)
+		return api.Demote.Call(ctx, send, member)
 	case "remove":
-		return api.Remove.Call(ctx, fleet.Send, member)
+		return api.Remove.Call(ctx, send, member)
 	case "pause":
-		return api.Pause.Call(ctx, fleet.Send, api.PauseRequest{Login: login})
+		return api.Pause.Call(ctx, send, api.PauseRequest{Login: login})
 	case "resume":
-		return api.Resume.Call(ctx, fleet.Send, api.ResumeRequest{Change: body.Change, With: body.With, Login: login})
+		return api.Resume.Call(ctx, send, api.ResumeRequest{Change: body.Change, With: body.With, Login: login})
 	case "hold":
 		hold := api.HoldRequest{ID: body.ID, ForMS: body.ForMS, Reason: body.Reason, Login: login}
-		return api.Hold.Call(ctx, fleet.Send, hold)
+		return api.Hold.Call(ctx, send, hold)
 	case "release":
-		return api.Release.Call(ctx, fleet.Send, api.HoldRequest{ID: body.ID, Login: login})
+		return api.Release.Call(ctx, send, api.HoldRequest{ID: body.ID, Login: login})
 	case "reprovision": // the same operation as "pacectl apply"
-		return api.Reapply.Call(ctx, fleet.Send, api.ApplyRequest{ID: body.ID})
+		return api.Reapply.Call(ctx, send, api.ApplyRequest{ID: body.ID})
 	}
 	return api.Done{}, fmt.Errorf("unknown action %q; reload the page", action)
 }
