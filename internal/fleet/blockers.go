@@ -48,7 +48,7 @@ func (s *Stages) unhealthyWith(c Change) (unhealthy []*Member) {
 	_, groups := s.FurthestStage(c)
 	for _, group := range groups {
 		for _, m := range group.Awaited {
-			if s.view.Runs(m, c) && !m.Deployment.countsAsHealthy() {
+			if s.view.Runs(m, c) && !m.Deployment.countsAsHealthyWith(c) {
 				unhealthy = append(unhealthy, m)
 			}
 		}

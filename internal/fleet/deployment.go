@@ -107,8 +107,8 @@ type Deployment struct {
 	Drift     string // names that bundle's files that somebody has changed; it never counts against a change
 	Unable    string // why the machine does not accept its next bundle, such as not trusting its key
 
-	// UnhealthyBeforeRerun is set if a renewal or repair ran while check failed, and a later stage lacked a change.
-	// For the later stages, the machine then stays unhealthy until it succeeds with a change; see noteRerun.
+	// UnhealthyBeforeRerun is set if the scripts ran again while check failed, and a later stage lacked a change.
+	// For the later stages, the machine then stays unhealthy until a push or apply succeeds; see noteRerun.
 	UnhealthyBeforeRerun bool
 
 	// What it lacks, and has tried.

@@ -83,7 +83,7 @@ func (s *Stages) awaitedGroups(c Change, stage int) (groups []AwaitedGroup) {
 	for _, candidate := range s.candidates(c, stage) {
 		m, group := candidate.Member, candidate.group
 		runs := s.view.Runs(m, c)
-		isHealthy := m.Deployment.countsAsHealthy()
+		isHealthy := m.Deployment.countsAsHealthyWith(c)
 
 		switch {
 		case runs && isHealthy && m.Deployment.hasRunIn(group):
@@ -178,9 +178,13 @@ func (v *View) Runs(m *Member, c Change) bool {
 // revert, which leaves the machine between two bundles.
 func (d *Deployment) HasBundle() bool { return d.Serial != 0 }
 
-// countsAsHealthy reports whether the later stages may rely on the machine.
-func (d *Deployment) countsAsHealthy() bool {
-	return d.Unhealthy == "" && !d.UnhealthyBeforeRerun && d.HasBundle()
+// countsAsHealthyWith reports whether the later stages may rely on the machine's result with c.
+// A success with a secret or label says nothing new about a push. But it counts for the other changes, because half of
+// the fleet must not be left with an old password.
+func (d *Deployment) countsAsHealthyWith(c Change) bool {
+	hasNewSuccess := c.Kind != OfPush && d.State == AttemptApplied && len(d.Carried) > 0
+	isInDoubt := d.UnhealthyBeforeRerun && !hasNewSuccess
+	return d.Unhealthy == "" && !isInDoubt && d.HasBundle()
 }
 
 // hasRunIn reports whether the machine's last success was in group, which is its present one.
@@ -194,25 +198,29 @@ func (d *Deployment) hasRunIn(group string) bool {
 
 // noteRerun updates m's UnhealthyBeforeRerun. Call it when an attempt has a result, before m's new health is recorded.
 //
-// Say a push leaks memory, and staging's check fails hours later. A renewal restarts the service, and check passes
-// again. Production must still not get that push.
+// Say a push leaks memory, and staging's check fails hours later. A renewal or a secret restarts the service, and check
+// passes again. Production must still not get that push, until a push or an apply command succeeds in staging.
 func (ch *change) noteRerun(r *Rollout, m *Member) {
+	testsFiles := func(part Part) bool { return part.Kind == OfPush || part.Kind == OfApply }
+
 	switch deployment := &m.Deployment; {
-	case len(deployment.Carried) > 0:
-		deployment.UnhealthyBeforeRerun = deployment.UnhealthyBeforeRerun && deployment.State != AttemptApplied
+	case deployment.State == AttemptApplied && slices.ContainsFunc(deployment.Carried, testsFiles):
+		deployment.UnhealthyBeforeRerun = false
 	case deployment.Unhealthy != "" && !deployment.Adopt && r.goesEarly(m):
 		deployment.UnhealthyBeforeRerun = deployment.UnhealthyBeforeRerun || ch.isAwaited(m)
 	}
 }
 
-// isAwaited reports whether a machine of a later stage than m's lacks a change.
+// isAwaited reports whether a machine of a later stage than m's lacks a change that m runs.
 func (v *View) isAwaited(m *Member) bool {
+	runs := func(c Change) bool { return v.Runs(m, c) }
 	for other := range v.ReadMembers() {
 		newest := v.Rollout().NewestFor(other)
 		if newest == nil || !newest.RunsOn(other) {
 			continue
 		}
-		lacksChange := other.Deployment.Push != newest.Number || len(other.Deployment.Pending) > 0
+		lacksPush := other.Deployment.Push != newest.Number && runs(PushChange(newest.Number))
+		lacksChange := lacksPush || slices.ContainsFunc(other.Deployment.Pending, runs)
 		if lacksChange && newest.Order.Precedes(m, other) {
 			return true
 		}

@@ -196,7 +196,7 @@ func (p *Plan) describeAwaited(m *machine, c fleet.Change) (what, remedy string)
 	case state != UpToDate:
 		return "cannot go on: " + cause, "pacectl show"
 	case deployment.UnhealthyBeforeRerun:
-		return "was unhealthy until a renewal or repair. If the change was not the cause, apply it there again",
+		return "was unhealthy until its scripts ran again. If the change was not the cause, apply it there again",
 			"pacectl apply"
 	}
 	return "has not run the change in its present group", "pacectl apply"

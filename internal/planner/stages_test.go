@@ -44,7 +44,7 @@ type passage struct {
 type witness struct {
 	saidUnhealthy bool
 	unreverted    bool            // it has failed, and could not return to its last success
-	wasRerun      bool            // it has run its scripts while unhealthy, and has succeeded with no change since
+	wasRerun      bool            // it has run its scripts while unhealthy, and no push or apply has succeeded since
 	unreported    *run            // the success that it has lost, until it has said so
 	ran           map[change]bool // each change that it has ever got
 	awaited       []change        // what earlier stages may have kept from its latest grant

@@ -558,7 +558,8 @@ func (w *world) finish(h *host) []fleet.Report {
 	h.failed = h.sick || w.isBad(h.last)
 
 	if !h.failed {
-		h.wasRerun = h.wasRerun && len(w.member(h).Deployment.Carried) == 0
+		testsFiles := func(part fleet.Part) bool { return part.Kind == fleet.OfPush || part.Kind == fleet.OfApply }
+		h.wasRerun = h.wasRerun && !slices.ContainsFunc(w.member(h).Deployment.Carried, testsFiles)
 		h.good, h.lostGood, h.drifted = h.last, nil, false
 		h.stoppedBy = nil // Its own answer has just worked.
 		h.install()
