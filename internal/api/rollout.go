@@ -115,7 +115,7 @@ type ResumeRequest struct {
 	// If it is empty, the request only ends a pause.
 	Change string   `json:"change,omitempty"`
 	With   []string `json:"with,omitempty"`  // more changes, as planner.Verdict.ResumeWith gives them
-	Skip   string   `json:"skip,omitempty"`  // a stage without which Change goes on; its failures then stay
+	Skip   []string `json:"skip,omitempty"`  // stages without which Change goes on; its failures then stay
 	Login  string   `json:"login,omitempty"` // the operator's account, for the log; not verified
 }
 

@@ -57,19 +57,16 @@ func resumeCmd(s *session.Session) *cobra.Command {
 		Example: "  pacectl rollout resume\n  pacectl rollout resume secret:db-password\n" +
 			"  pacectl rollout resume 42 --skip=env=staging",
 	}
-	stages := cmd.Flags().StringArray("skip", nil, "only let CHANGE go on without one `STAGE` of the order")
+	stages := cmd.Flags().StringArray("skip", nil, "only let CHANGE go on without `STAGE`; may be repeated")
 
 	cmd.RunE = func(_ *cobra.Command, args []string) error {
-		request := api.ResumeRequest{Login: login()}
+		request := api.ResumeRequest{Skip: *stages, Login: login()}
 		if len(args) > 0 {
 			request.Change, request.With = args[0], args[1:]
 		}
-		if len(*stages) > 0 {
-			request.Skip = (*stages)[0]
-			if request.Skip == "" || len(*stages) > 1 || len(args) != 1 {
-				return ui.UsageError("To see which change waits for which stage, run: pacectl rollout",
-					"--skip takes one change and one stage")
-			}
+		if slices.Contains(*stages, "") || (len(*stages) > 0 && len(args) != 1) {
+			return ui.UsageError("To see which change waits for which stage, run: pacectl rollout",
+				"--skip needs one change, and a stage")
 		}
 		return s.UI.Done(session.Call(s, api.Resume, request))
 	}

@@ -54,7 +54,12 @@ type AwaitedGroup struct {
 // FurthestStage returns the first stage in which c does not work and which c may not skip, or else the last stage.
 // c may go to that stage, and no further. groups says where in that stage c does not work, unless it has no machine.
 func (s *Stages) FurthestStage(c Change) (stage int, groups []AwaitedGroup) {
-	for stage := range s.order {
+	return s.FurthestStageFrom(c, 0)
+}
+
+// FurthestStageFrom is FurthestStage for a change that has got past all stages before first.
+func (s *Stages) FurthestStageFrom(c Change, first int) (stage int, groups []AwaitedGroup) {
+	for stage := first; stage < len(s.order); stage++ {
 		if s.view.Rollout().Skipped(c, s.order[stage]) {
 			continue
 		}

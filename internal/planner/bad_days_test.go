@@ -144,8 +144,8 @@ func TestSkipCoversOneChangeAndOneStage(t *testing.T) {
 			{"skip secret:a; run", production},
 			{"secret a all ok; run", ""},
 		}},
-		"other stages still count": {servers + "hold db=yes; push all ok; run", []step{
-			{"skip; restart; run", ""},
+		"other stages still count": {servers + "hold stage1; push all ok; run", []step{
+			{"skip; hold vdb; restart; run", ""},
 			{"skip; run", "web1 web2"},
 		}},
 		"the same label waits again": {servers + "away stage1; label db=yes rack=7; run", []step{

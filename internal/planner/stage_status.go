@@ -22,7 +22,7 @@ type Stage struct {
 	Next     string `json:"next,omitempty"`      // the Machines of the first such stage
 	Group    string `json:"group,omitempty"`     // a group of this stage that is awaited; none if the stage is empty
 	WaitsFor string `json:"waits_for,omitempty"` // the name of a machine of that group
-	Skip     string `json:"skip,omitempty"`      // the command that lets the change go on without this stage
+	Skip     string `json:"skip,omitempty"`      // the command that skips this stage, and later ones that are stuck
 }
 
 // String returns a text such as `stage 1 of 3 (env=staging); the next (db=yes) waits for stage1 in the group "…"`.
@@ -39,6 +39,7 @@ type turn struct {
 	current *machine // of the earliest stage that is not done, and waits for no other stage; may be nil
 	next    *machine // of the earliest stage that waits for another; may be nil
 	barrier *barrier // what next waits for
+	last    int      // the latest stage that waits for barrier
 }
 
 // add counts a machine that the change is for.
@@ -49,9 +50,15 @@ func (t *turn) add(m *machine, found finding) {
 	case m.order == 0 || found.progress == Done:
 	case found.barrier != nil && isBefore(t.next):
 		t.next = m
+		if t.barrier != found.barrier {
+			t.last = 0
+		}
 		t.barrier = found.barrier
 	case found.barrier == nil && isBefore(t.current):
 		t.current = m
+	}
+	if found.barrier == t.barrier {
+		t.last = max(t.last, m.stage)
 	}
 }
 
@@ -71,6 +78,11 @@ func (p *Plan) describeTurn(t turn) *Stage {
 	stage := p.describeStage(b.order, b.stage)
 	stage.Next = p.view.NameOfStage(b.order, t.next.stage)
 	stage.Skip = ResumeCommand(p.view.NameOfChange(b.change)) + " --skip=" + display.Argument(stage.Machines)
+	for _, later := range b.stuck {
+		if later < t.last {
+			stage.Skip += " --skip=" + display.Argument(p.view.NameOfStage(b.order, later))
+		}
+	}
 	if b.awaited != nil {
 		stage.Group = b.awaited.Group()
 		stage.WaitsFor = p.name(b.awaited.ID)
@@ -114,12 +126,37 @@ func (m *machine) outlook() outlook {
 
 // explainBarriers gives each barrier its reason. Call it after the gate has considered all machines.
 func (p *Plan) explainBarriers() {
-	for _, b := range p.barriers {
+	for key, b := range p.barriers {
 		if b != nil {
 			b.awaited = p.chooseAwaited(b.groups)
 			b.found = p.findBehind(b)
+			b.stuck = p.stuckStages(b, p.members[key.order])
 		}
 	}
+}
+
+// stuckStages returns the stages after b that are empty, or have a group in which no machine can start b's push.
+// Other changes are skipped one stage at a time, because a password that skips its database takes the site down.
+func (p *Plan) stuckStages(b *barrier, members *fleet.Stages) (stuck []int) {
+	if b.change.Kind != fleet.OfPush || p.facts.Settling {
+		return nil
+	}
+	canStart := func(member *fleet.Member) bool {
+		m := p.machineOf(member)
+		isHeld := m.Deployment.Hold.On || m.Deployment.LocalHold.On
+		waitsForVoter := !m.isLearner() && p.absentVoter != nil
+		return m.Answers && !isHeld && !waitsForVoter
+	}
+	isStuck := func(group fleet.AwaitedGroup) bool { return !slices.ContainsFunc(group.Awaited, canStart) }
+
+	stage, groups := members.FurthestStageFrom(b.change, b.stage+1)
+	for stage < len(b.order) {
+		if len(groups) == 0 || slices.ContainsFunc(groups, isStuck) {
+			stuck = append(stuck, stage)
+		}
+		stage, groups = members.FurthestStageFrom(b.change, stage+1)
+	}
+	return stuck
 }
 
 // chooseAwaited returns the machine to name for a wait. One machine may be enough for a group, so the one with the best

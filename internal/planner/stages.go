@@ -33,6 +33,7 @@ type barrier struct {
 
 	awaited *machine // the machine of the stage that explains the wait best; nil if the stage is empty
 	found   finding  // describes a machine that waits; explainBarriers sets it
+	stuck   []int    // the later stages at which the change is known to wait next; explainBarriers sets it
 }
 
 // barrierKey names a change, and a place.order.

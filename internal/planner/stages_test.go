@@ -240,13 +240,15 @@ func (w *world) skip(only ...string) string {
 		}
 
 		w.note("  %s", command)
-		name, stage, _ := strings.Cut(strings.TrimPrefix(command, "pacectl rollout resume "), " --skip=")
-		skips := plan.SkipsNamed(name, stage)
-		require(len(skips) > 0, "(i) the skip that the status names is refused", command)
-		for _, skip := range skips {
-			w.commit(fleet.AddSkip{Skip: skip})
+		name, stages, _ := strings.Cut(strings.TrimPrefix(command, "pacectl rollout resume "), " --skip=")
+		for stage := range strings.SplitSeq(stages, " --skip=") {
+			skips := plan.SkipsNamed(name, stage)
+			require(len(skips) > 0, "(i) the skip that the status names is refused", command)
+			for _, skip := range skips {
+				w.commit(fleet.AddSkip{Skip: skip})
+			}
+			w.noteSkip(name, stage)
 		}
-		w.noteSkip(name, stage)
 		return command
 	}
 	return ""

@@ -34,7 +34,7 @@ func (s *Service) Pause(ctx context.Context, from api.Sender, request api.PauseR
 // A canary may have failed without the operator noticing, and a repeated command must not spread that change.
 func (s *Service) Resume(ctx context.Context, from api.Sender, request api.ResumeRequest) (api.Done, error) {
 	switch {
-	case request.Skip != "":
+	case len(request.Skip) > 0:
 		return s.skip(ctx, from, request)
 	case request.Change == "":
 		return s.endPause(ctx, from, request.Login)
@@ -85,26 +85,42 @@ func (s *Service) endPause(ctx context.Context, from api.Sender, login string) (
 	return s.change(ctx, text+s.recoveryWarning(v), command)
 }
 
-// skip lets one change go on without one stage.
+// skip lets one change go on without some stages. If the change then still waits, the answer says so.
 func (s *Service) skip(ctx context.Context, from api.Sender, request api.ResumeRequest) (api.Done, error) {
 	const hint = "To see which change waits for which stage, run: pacectl rollout"
 	if request.Change == "" || len(request.With) > 0 {
 		return api.Done{}, api.Refuse("a skip is for exactly one change", hint)
 	}
 	v := s.node.View()
-	skips := s.Plan(v).SkipsNamed(request.Change, request.Skip)
-	if len(skips) == 0 {
-		reason := fmt.Sprintf("no machine after a stage %.80q lacks a change %.80q", request.Skip, request.Change)
-		return api.Done{}, api.Refuse(reason, hint)
+	plan := s.Plan(v)
+	var skips []fleet.Skip
+	for _, stage := range request.Skip {
+		named := plan.SkipsNamed(request.Change, stage)
+		if len(named) == 0 {
+			reason := fmt.Sprintf("no machine after a stage %.80q lacks a change %.80q", stage, request.Change)
+			return api.Done{}, api.Refuse(reason, hint)
+		}
+		skips = append(skips, named...)
 	}
 
 	commands := slicesx.Map(skips, func(skip fleet.Skip) fleet.Command {
 		add := fleet.AddSkip{Skip: skip}
 		return fleet.NewCommand(add, from.Key.String(), time.Now().Unix()).WithLogin(request.Login)
 	})
-	text := fmt.Sprintf("%s no longer waits for the stage %s. Other changes still do. %s",
-		v.NameOfChange(skips[0].Change), request.Skip, progressHint)
-	return s.change(ctx, text, commands...)
+	name := v.NameOfChange(skips[0].Change)
+	text := fmt.Sprintf("%s no longer waits for %s. Other changes still do. ", name, strings.Join(request.Skip, " or "))
+	done, err := s.change(ctx, text, commands...)
+	if err != nil {
+		return api.Done{}, err
+	}
+
+	for _, verdict := range s.Plan(s.node.View()).Changes() {
+		if verdict.Change == name && verdict.Progress == planner.Waiting {
+			done.Text += "Some machines still wait: " + verdict.Why + ". "
+		}
+	}
+	done.Text += progressHint
+	return done, nil
 }
 
 // failedChangesNamed returns the changes with failures that have a name. Push #43 may be given as 43.

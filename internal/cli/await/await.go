@@ -191,10 +191,15 @@ func (w *watcher) printProgress(verdict *api.Verdict) {
 	}
 	if verdict.Why != "" && verdict.Result() == planner.Unfinished {
 		line := "waiting: " + verdict.Why + ". What may help: " + w.session.Hint(verdict.Remedy)
-		if skip := verdict.SkipCommand(); skip != "" && verdict.Busy { // Otherwise the result follows soon.
+		skip := verdict.SkipCommand()
+		if skip != "" {
 			line += ". " + skipPurpose + ": " + w.session.Hint(skip)
 		}
-		w.sayIfQuiet("why", line)
+		if skip != "" && verdict.Progress == planner.Waiting { // The stage needs a person, perhaps during an outage.
+			w.say("why", line)
+		} else {
+			w.sayIfQuiet("why", line)
+		}
 	}
 	if len(applying) > 0 {
 		w.sayIfQuiet("waiting", "done on "+reach(verdict)+"; waiting for "+ui.List(applying))

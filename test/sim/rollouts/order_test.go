@@ -136,11 +136,12 @@ func TestProductionWaitsForAStagingThatIsOff(t *testing.T) {
 			s.Contains(text, "rollout resume 2 --skip=env=staging")
 		}
 
-		_, err := api.Resume.Call(s.Context(), s.db.limitedLogin, api.ResumeRequest{Change: "2", Skip: "env=staging"})
+		skip := api.ResumeRequest{Change: "2", Skip: []string{staging}}
+		_, err := api.Resume.Call(s.Context(), s.db.limitedLogin, skip)
 		s.Refused(err)
 		for arguments, status := range map[string]int{
 			"1 --skip=env=staging": 4, "2 --skip=env=prod": 4,
-			"--skip=env=staging": 2, "2 --skip=": 2, "2 --skip=db=yes --skip=env=staging": 2,
+			"--skip=env=staging": 2, "2 --skip=": 2, "2 --skip=env=staging --skip=db=no": 4,
 		} {
 			s.wantExit(s.pacectl(strings.Fields("rollout resume "+arguments)...), status)
 		}
