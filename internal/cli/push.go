@@ -176,7 +176,7 @@ func pushFolder(s *session.Session, folder string, options pushOptions) error {
 	if err != nil {
 		return err
 	}
-	if policy.Order, err = options.order.resolveInFleet(s); err != nil {
+	if policy.Order, err = options.order.resolveInFleet(f); err != nil {
 		return err
 	}
 	proposed, err := proposePacked(s, packed, options.only)
@@ -426,7 +426,7 @@ func previewPush(s *session.Session, folder string, packed *pack.Packed, options
 	if _, err := resolveCanary(s, options.policy); err != nil { // Only to report an invalid --canary.
 		return err
 	}
-	order, err := options.order.resolveInFleet(s)
+	order, err := options.order.resolveInFleet(f)
 	if err != nil {
 		return err
 	}

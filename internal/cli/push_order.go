@@ -76,7 +76,10 @@ func (o *orderFlag) Set(text string) error {
 
 // resolve returns the order with ids in place of names. It refuses a stage that none of the machines would be in,
 // because the machines that were meant would silently go last.
-func (o *orderFlag) resolve(machines []list.Machine, findID func(name string) (string, error)) (fleet.Order, error) {
+// A stage that is just as empty in one of the current pushes is no typo. It has lost its machines, so the push waits.
+func (o *orderFlag) resolve(
+	machines []list.Machine, findID func(name string) (string, error), current []api.Pushed,
+) (fleet.Order, error) {
 	refuse := func(format string, args ...any) (fleet.Order, error) {
 		where := "--order"
 		if o.source != "" {
@@ -98,32 +101,42 @@ func (o *orderFlag) resolve(machines []list.Machine, findID func(name string) (s
 			}
 			words[i] = id
 		}
+		order = append(order, fleet.Stage{Only: words})
+
+		isEmptyIn := func(push api.Pushed) bool {
+			at := slices.IndexFunc(push.Order, func(known fleet.Stage) bool { return slices.Equal(known.Only, words) })
+			return at >= 0 && isEmptyStage(push.Order, at, machines)
+		}
+		if slices.ContainsFunc(current, isEmptyIn) {
+			continue
+		}
 		if unmatched := render.Unmatched(words, machines); unmatched != "" {
 			return refuse("no machine matches %s", unmatched)
 		}
-
-		order = append(order, fleet.Stage{Only: words})
-		isInStage := func(m list.Machine) bool {
-			return order.StageOf(&fleet.Member{ID: m.ID, Labels: m.Labels}) == stage
-		}
-		if !slices.ContainsFunc(machines, isInStage) {
+		if isEmptyStage(order, stage, machines) {
 			return refuse("all machines with %s are in an earlier stage already", typed.Only)
 		}
 	}
 	return order, nil
 }
 
+func isEmptyStage(order fleet.Order, stage int, machines []list.Machine) bool {
+	return !slices.ContainsFunc(machines, func(m list.Machine) bool {
+		return order.StageOf(&fleet.Member{ID: m.ID, Labels: m.Labels}) == stage
+	})
+}
+
 // resolveInFleet returns the order for the leader.
-func (o *orderFlag) resolveInFleet(s *session.Session) (fleet.Order, error) {
+func (o *orderFlag) resolveInFleet(f *session.Fleet) (fleet.Order, error) {
 	if len(o.typed) == 0 {
 		return nil, nil
 	}
-	everybody, err := s.List(api.MachineQuery{})
+	everybody, err := f.Session.List(api.MachineQuery{})
 	if err != nil {
 		return nil, err
 	}
 
-	order, err := o.resolve(slicesx.Map(everybody.Members, machineOf), idFinder(s))
+	order, err := o.resolve(slicesx.Map(everybody.Members, machineOf), idFinder(f.Session), f.TargetPushes())
 	if err != nil {
 		return nil, ui.Refusal("unknown-machine", "Nothing was pushed. Compare the order with the labels in: "+
 			"pacectl machines", "%v", err)

@@ -100,7 +100,7 @@ func renderFolder(s *session.Session, folder string, options renderOptions) erro
 	if len(listed) > 0 {
 		known := slices.Concat(listed, machines)
 		found.add("", bundle.CheckOnly(known))
-		if _, err := push.order.resolve(known, findID); err != nil {
+		if _, err := push.order.resolve(known, findID, nil); err != nil {
 			found.add("", []string{err.Error()})
 		}
 		noteSharedCanaries(s.UI, packed, slicesx.Map(listed, func(m list.Machine) fleet.Member {

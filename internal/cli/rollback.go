@@ -87,7 +87,7 @@ func rollback(s *session.Session, typed string, options rollbackOptions) error {
 	if err != nil {
 		return err
 	}
-	if policy.Order, err = options.order.resolveInFleet(s); err != nil {
+	if policy.Order, err = options.order.resolveInFleet(f); err != nil {
 		return err
 	}
 	only, err := resolveOnly(s, options.only)

@@ -5,7 +5,6 @@ package cli
 
 import (
 	"fmt"
-	"slices"
 
 	"pace-node/internal/api"
 	"pace-node/internal/bundle/pack"
@@ -13,6 +12,7 @@ import (
 	"pace-node/internal/cli/session"
 	"pace-node/internal/fleet"
 	"pace-node/internal/format/signed"
+	"pace-node/internal/util/slicesx"
 )
 
 // checkRestored returns the risks of a rollback to a push. header is that push's, with the rollback's selector.
@@ -36,7 +36,7 @@ func checkRestored(f *session.Fleet, number int, header signed.Header, order fle
 }
 
 // describeEmptyStages returns a sentence for each stage that has lost its machines.
-// push refuses such an order. rollback accepts it, because another order would also hold for later changes.
+// A rollback keeps such a stage, because another order would also hold for later changes.
 func describeEmptyStages(f *session.Fleet, order fleet.Order) (sentences []string, err error) {
 	if len(order) == 0 {
 		return nil, nil
@@ -46,9 +46,9 @@ func describeEmptyStages(f *session.Fleet, order fleet.Order) (sentences []strin
 		return nil, err
 	}
 
+	machines := slicesx.Map(members, machineOf)
 	for i, stage := range order {
-		isInStage := func(m member) bool { return order.StageOf(&fleet.Member{ID: m.ID, Labels: m.Labels}) == i }
-		if !slices.ContainsFunc(members, isInStage) {
+		if isEmptyStage(order, i, machines) {
 			sentences = append(sentences, "The stage "+f.DescribeSelector(stage.Only)+
 				" has no machine now, so the later stages will wait. This command then shows how to --skip it.")
 		}

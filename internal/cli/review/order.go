@@ -27,11 +27,36 @@ type Departure struct {
 // EmptiedGroups returns a sentence for each group of an earlier stage that d leaves without a machine.
 func EmptiedGroups(f *session.Fleet, d Departure) ([]string, error) {
 	last, err := LastOfTheirGroups(f, d)
+	if err != nil || len(last) == 0 {
+		return nil, err
+	}
+	members, err := f.Session.AllMembers()
+	if err != nil {
+		return nil, err
+	}
+
+	remaining := d.appliedTo(members)
 	return slicesx.Map(last, func(m session.Member) string {
-		return fmt.Sprintf("Without %s, an earlier stage has no machine of the group %q. "+
-			"Later stages may then get changes that this group has not passed, also those that wait now.",
-			f.Name(m), recordOf(m).Group())
-	}), err
+		effect := "Later stages may then get changes that this group has not passed, also those that wait now."
+		if stage := emptiedStage(f, recordOf(m), remaining); stage != nil {
+			effect = "The stage " + f.DescribeSelector(stage) + " is then empty. " +
+				"Each push and secret waits there until you add a machine, or run the --skip that it prints."
+		}
+		return fmt.Sprintf("Without %s, an earlier stage has no machine of the group %q. %s",
+			f.Name(m), recordOf(m).Group(), effect)
+	}), nil
+}
+
+// emptiedStage returns the selector of an earlier stage that has m, but none of the remaining machines, or nil.
+func emptiedStage(f *session.Fleet, m *fleet.Member, remaining []*fleet.Member) fleet.Selector {
+	for _, push := range f.TargetPushes() {
+		stage := push.Order.StageOf(m)
+		isInStage := func(other *fleet.Member) bool { return push.Order.StageOf(other) == stage }
+		if stage < len(push.Order) && !slices.ContainsFunc(remaining, isInStage) {
+			return push.Order[stage].Only
+		}
+	}
+	return nil
 }
 
 // LastOfTheirGroups returns one of d's machines for each group of an earlier stage that d leaves without a machine.
