@@ -8,6 +8,7 @@ import (
 	"cmp"
 	"fmt"
 	"io"
+	"slices"
 	"strings"
 	"time"
 
@@ -93,7 +94,7 @@ func setSecretCmd(s *session.Session) *cobra.Command {
 	flags.BoolVar(&options.all, "all", false, "select every machine, like --to=all")
 	cmd.MarkFlagsMutuallyExclusive("to", "all")
 	flags.BoolVar(&options.now, "now", false, nowUsage)
-	flags.BoolVar(&options.yes, "yes", false, "set it even if a machine loses it, or a limited key can then read it")
+	flags.BoolVar(&options.yes, "yes", false, "do not ask for confirmation")
 	addKeyFlag(flags, &options.keyFile)
 	return cmd
 }
@@ -127,10 +128,8 @@ func setSecret(s *session.Session, name string, options secretOptions) error {
 		return err
 	}
 	keepsRecipients := len(options.to) == 0
-	if !keepsRecipients {
-		if err := confirmRecipients(f, known, api.SecretStatus{Name: name, To: options.to}, options.yes); err != nil {
-			return err
-		}
+	if err := confirmSecret(f, known, api.SecretStatus{Name: name, To: options.to}, options.yes); err != nil {
+		return err
 	}
 	serial, err := signing.SerialAfter(s, f, serialsToPass(known, name)...)
 	if err != nil {
@@ -178,22 +177,38 @@ func setSecret(s *session.Session, name string, options secretOptions) error {
 	return await.Result(s, await.Change{Question: question, Headline: headline})
 }
 
-// confirmRecipients says who gets a secret. It asks first if a machine loses it, or a limited key could read it.
-func confirmRecipients(f *session.Fleet, known *api.SecretList, secret api.SecretStatus, yes bool) error {
-	s := f.Session
+// reviewRecipients says who gets a secret. It returns a risk if a machine loses it, or a limited key could read it.
+func reviewRecipients(f *session.Fleet, known *api.SecretList, secret api.SecretStatus, yes bool) ([]string, error) {
 	effects, err := review.OfSecret(f, known.Secrets, secret.Name, secret.To)
 	if err != nil {
-		return err
+		return nil, err
 	}
 	for _, line := range effects.Lines {
-		s.UI.Progress("%s", line)
+		f.Session.UI.Progress("%s", line)
 	}
-	gains, err := limited.SecretQuestions(s, secret, yes)
+	gains, err := limited.SecretQuestions(f.Session, secret, yes)
+	return append(effects.Risks, gains...), err
+}
+
+// confirmSecret asks if a new value or its recipients have a risk. secret.To is empty if the recipients stay.
+func confirmSecret(f *session.Fleet, known *api.SecretList, secret api.SecretStatus, yes bool) (err error) {
+	s := f.Session
+	hasSameName := func(old api.SecretStatus) bool { return old.Name == secret.Name }
+
+	var risks []string
+	if len(secret.To) > 0 {
+		if risks, err = reviewRecipients(f, known, secret, yes); err != nil {
+			return err
+		}
+	} else if at := slices.IndexFunc(known.Secrets, hasSameName); at >= 0 {
+		secret.To = known.Secrets[at].To
+	}
+	split, err := review.SplitBySecret(f, secret.To)
 	if err != nil {
 		return err
 	}
 
-	risks := append(effects.Risks, gains...)
+	risks = append(risks, split...)
 	if len(risks) == 0 {
 		return nil
 	}
