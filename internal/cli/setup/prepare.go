@@ -158,21 +158,17 @@ func (j *job) consequences(status *session.Fleet) (sentences []string) {
 
 // firstPushes says what the new machines will apply, in sentences.
 func (j *job) firstPushes(status *session.Fleet) (sentences []string) {
-	// A machine gets only the newest push that selects it, even if that push is stopped.
-	hostsByPush := map[int][]string{}
+	// A machine's target is the newest push that selects it, even if that push is stopped.
+	hostsByPush := map[int][]*target{}
 	for _, t := range j.working(func(t *target) bool { return t.Action != hostplan.Keep }) {
 		if pushes := status.PushesFor(session.Member{Labels: t.labels}); len(pushes) > 0 {
-			hostsByPush[pushes[0].Number] = append(hostsByPush[pushes[0].Number], t.Name)
+			hostsByPush[pushes[0].Number] = append(hostsByPush[pushes[0].Number], t)
 		}
 	}
 
 	for _, number := range slices.Sorted(maps.Keys(hostsByPush)) {
-		format := "Push #%d goes to %s at once."
-		if status.Push(number).Outcome == api.PushStopped {
-			format = "Push #%d is stopped, so nothing is applied yet on %s. To see why, run: pacectl rollout"
-		}
-		sentences = append(sentences, fmt.Sprintf(format, number, ui.List(hostsByPush[number])))
-		sentences = append(sentences, j.adviseToPushFirst(number, hostsByPush[number])...)
+		sentences = append(sentences, describeFirstPush(status, status.Push(number), hostsByPush[number])...)
+		sentences = append(sentences, j.adviseToPushFirst(number, namesOf(hostsByPush[number]))...)
 	}
 	return sentences
 }
