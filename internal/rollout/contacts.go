@@ -497,6 +497,14 @@ func (l *leader) noteAnswerLocked(id string, answer api.ProbeAnswer) {
 	m, _ := v.Member(id)
 	known := &m.Deployment
 
+	// A probe can overtake the result of an attempt that has made the machine healthy. Leave that news to the result.
+	// Otherwise the machine would seem to have recovered by itself; see fleet.Deployment.UnhealthyBeforeRerun.
+	successIsDue := known.State.Open() && answer.AttemptID == attemptID(v, known) &&
+		answer.State == fleet.AttemptApplied
+	if successIsDue && known.Unhealthy != "" && answer.Unhealthy == "" {
+		return
+	}
+
 	news := fleet.Report{ID: id, Unable: answer.Unable}
 	// Ignore the machine's health unless its bundle is from this fleet. Its check script may be from a former fleet.
 	// The bundle is from this fleet if the fleet has recorded its serial, or if the machine is applying one right now.
