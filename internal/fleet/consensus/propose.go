@@ -90,6 +90,18 @@ func (c *Consensus) reconfigure(ctx context.Context, start func() raft.Future) e
 	return c.call(ctx, start)
 }
 
+// RollCall commits an empty entry, and returns a function that reports whether a voter has stored that entry by now.
+// A voter that has stored it can help to commit the next one: its consensus port and its disk have just worked.
+func (c *Consensus) RollCall(ctx context.Context) (answered func(id string) bool, err error) {
+	began := time.Now()
+	index := c.raft.LastIndex() + 1
+
+	if err := c.call(ctx, func() raft.Future { return c.raft.Barrier(timeLeft(ctx)) }); err != nil {
+		return nil, err
+	}
+	return func(id string) bool { return id == c.cfg.NodeID || c.transport.keepsUp(id, began, index) }, nil
+}
+
 // TransferToAny hands leadership to any voter that has the whole log.
 func (c *Consensus) TransferToAny(ctx context.Context) error { return c.Transfer(ctx, "") }
 

@@ -41,7 +41,7 @@ func (t *transport) AppendEntries(
 			return err
 		}
 		if err == nil && answer.Success {
-			// Remember how far the voter's log reaches. A leadership transfer uses that to choose a successor.
+			// Remember how far the voter's log reaches. Transfer and RollCall use that.
 			t.accepted.Store(string(id), acceptance{at: time.Now(), index: r.PrevLogEntry + uint64(len(r.Entries))})
 		}
 

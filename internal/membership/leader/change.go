@@ -147,21 +147,16 @@ func (t *Term) changeMember(ctx context.Context, request fleet.MembershipRequest
 
 	status := t.manager.Status()
 	decision := status.Fleet.Decide(request, r.ID, key, r.Endpoint)
-	losesVote := decision.Do == fleet.DoDemote || decision.Do == fleet.DoDemoteAndRemove
-	switch {
-	case decision.Refused():
-		return "", api.Refuse(decision.Text, decision.Hint)
-	case r.ID == t.manager.Env.ID && losesVote:
-		// The leader never demotes itself. It hands over, and redirects the client to the new leader, which does that.
-		return "", t.stepDown(ctx)
-	case decision.Payload != nil:
-		if losesVote {
-			t.prepareDemotion(ctx)
-		}
-		command := fleet.NewCommand(decision.Payload, by.String(), time.Now().Unix())
-		if _, err := t.manager.Propose(ctx, command); err != nil {
-			return "", err
-		}
+	losesVote := endsVote(decision)
+
+	var err error
+	if losesVote {
+		err = t.takeVote(ctx, request, r.ID, by)
+	} else {
+		err = t.carryOut(ctx, decision, by)
+	}
+	if err != nil {
+		return "", err
 	}
 
 	// An invite lists the voters through which a new machine may join. So warn about the invites that list this voter.
@@ -180,6 +175,18 @@ func (t *Term) changeMember(ctx context.Context, request fleet.MembershipRequest
 		text = status.NameOf(r.ID) + " has left. Its key is not revoked."
 	}
 	return text + warning, t.awaitRemoval(ctx, r.ID)
+}
+
+// carryOut returns a decision's refusal, or commits its command, if it has one.
+func (t *Term) carryOut(ctx context.Context, decision fleet.Decision, by identity.PublicKey) error {
+	if decision.Refused() {
+		return api.Refuse(decision.Text, decision.Hint)
+	}
+	if decision.Payload == nil {
+		return nil
+	}
+	_, err := t.manager.Propose(ctx, fleet.NewCommand(decision.Payload, by.String(), time.Now().Unix()))
+	return err
 }
 
 // prepareDemotion copies to the leader the secrets that only other voters hold, so that the demotion loses none.

@@ -83,6 +83,8 @@ type Term struct {
 
 	refusedUses sync.Map // the latest refusedUse of each genuine invite, by its hash
 
+	demoting async.KeyedLock[struct{}] // makes takeVote handle one voter at a time
+
 	mu        sync.Mutex
 	announced map[string]limit.Bucket // by member id; limits how often a member changes its own entry
 }

@@ -86,6 +86,8 @@ func (p *player) do(st step) {
 		p.fixDisks()
 	case st.action == "restore":
 		p.restore(m, st.number)
+	case st.action == "drop-voters":
+		p.dropVoters(st)
 	case m.Running():
 		p.doOnMachine(st, m, other)
 	}

@@ -1,0 +1,79 @@
+package voters
+
+import (
+	"net/netip"
+	"sync"
+	"testing"
+	"time"
+
+	"pace-node/test/sim"
+)
+
+// wantWorkingFleet checks that one of the machines leads and commits, after raft has had time to drop a voter.
+func wantWorkingFleet(s *sim.Sim, among ...*sim.Machine) {
+	s.Helper()
+	time.Sleep(5 * time.Second)
+	s.Must(s.Leader(among...).Write(7))
+}
+
+func TestVoterThatTheMajorityNeedsKeepsItsVote(t *testing.T) {
+	for name, lose := range map[string]func(*sim.Sim, *sim.Machine){
+		"stopped":       func(_ *sim.Sim, m *sim.Machine) { m.Stop() },
+		"just crashed":  func(_ *sim.Sim, m *sim.Machine) { m.Crash() },
+		"left by force": func(s *sim.Sim, m *sim.Machine) { s.Must(m.ForceLeave()) },
+		"full disk":     func(_ *sim.Sim, m *sim.Machine) { m.BreakDisk(sim.LogFull) },
+		"blocked consensus port": func(s *sim.Sim, m *sim.Machine) {
+			s.TCP.Firewall(func(_ netip.Addr, to netip.AddrPort) bool { return to.String() == m.RaftEndpoint() })
+			m.Restart()
+			s.Soon(s.Machines[0].Sees(m))
+		},
+	} {
+		sim.Sub(t, name, func(s *sim.Sim) {
+			s.Allow("consensus-leader-silent", "consensus-store-unwritable")
+			a, b, lost := s.ThreeVoters()
+			lose(s, lost)
+
+			advice := "pacectl demote " + lost.Name
+			for _, needed := range []*sim.Machine{b, a} {
+				s.Refused(a.Demote(needed), advice)
+				s.Refused(a.Remove(needed), advice)
+				s.Refused(needed.Leave(), advice)
+			}
+			wantWorkingFleet(s, a)
+
+			s.Must(a.Demote(lost))
+			s.Must(b.Leave())
+			wantWorkingFleet(s, a)
+		})
+	}
+}
+
+// Either demotion alone leaves two of three voters. Both would leave one of two.
+func TestTwoDemotionsAtOnceKeepTheMajority(t *testing.T) {
+	sim.Run(t, func(s *sim.Sim) {
+		a, b, c := s.ThreeVoters()
+		a.AddVoter().Stop()
+
+		var commands sync.WaitGroup
+		commands.Go(func() { _ = a.Demote(b) })
+		commands.Go(func() { _ = a.Demote(c) })
+		commands.Wait()
+		wantWorkingFleet(s, a)
+		s.Equal(len(a.View().Voters()), 3)
+	})
+}
+
+func TestFiveVotersRemoveAHackedOneWhileAnotherIsDead(t *testing.T) {
+	sim.Run(t, func(s *sim.Sim) {
+		hacked, a, b := s.ThreeVoters()
+		c, dead := hacked.AddVoter(), hacked.AddVoter()
+		dead.Crash()
+		hacked.Crash()
+		s.Leader(a, b, c)
+
+		s.Refused(a.Remove(c), dead.Name, hacked.Name)
+		s.Must(a.Remove(hacked))
+		wantWorkingFleet(s, a, b, c)
+		s.Now(a.Revokes(hacked))
+	})
+}
