@@ -100,8 +100,8 @@ func New(env Env, listen net.Addr) (*Manager, error) {
 
 	m := &Manager{Env: env, instance: rand.Text(), saving: make(chan struct{}, 1)}
 	m.address.init(env.Settings, listen)
-	m.peers.init(rec.Remembered)          // the voters' endpoints, as last saved
-	m.peers.inviteSeeds.Store(&rec.Seeds) // the endpoints from the invite that have a DNS name
+	m.peers.init(rec.Remembered, rec.Reached) // the voters' endpoints, as last saved
+	m.peers.inviteSeeds.Store(&rec.Seeds)     // the endpoints from the invite that have a DNS name
 	status := &Status{Name: m.name(), changed: make(chan struct{})}
 	status.adopt(rec, own)
 	m.status.Store(status)

@@ -168,6 +168,7 @@ func (m *Manager) applyMove(rec *statedir.Record, move Move, from *Status) error
 	case formation.Left, formation.Removed:
 		rec.BoundTo = nil
 		rec.Remembered = nil
+		rec.Reached = nil
 		rec.Seeds = nil
 		m.createFleet(rec)
 	case formation.MergedInto:
@@ -251,7 +252,7 @@ func (m *Manager) enterFleet(rec *statedir.Record, fleetID string, move Move) er
 	listedAsMember := roster.Self.Role != ""
 	rec.Unapproved = move.Transition.On == formation.RecoveryFollowed && !listedAsMember
 
-	rec.Remembered = m.peers.toRemember(fleet.VotersOf(roster))
+	m.peers.remember(rec, fleet.VotersOf(roster))
 	rec.RevokedIn = slices.DeleteFunc(rec.RevokedIn, func(id string) bool { return id == fleetID })
 	if rec.OldFleetID == fleetID { // An operator has undone a merge.
 		rec.Order = nil

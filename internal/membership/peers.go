@@ -14,6 +14,7 @@ import (
 	"pace-node/internal/format/identity"
 	"pace-node/internal/format/wire"
 	"pace-node/internal/formation"
+	"pace-node/internal/machine/statedir"
 	"pace-node/internal/transport"
 	"pace-node/internal/util/async"
 )
@@ -65,9 +66,10 @@ type VoterClaim struct {
 	seen     time.Time
 }
 
-func (c *peerCache) init(remembered []string) {
+func (c *peerCache) init(remembered []string, reached map[identity.PublicKey]string) {
 	c.remembered = remembered
 	c.dialed = map[identity.PublicKey]string{}
+	maps.Copy(c.dialed, reached)
 	c.lastSeen = map[identity.PublicKey]time.Time{}
 	c.staleEpoch = map[identity.PublicKey]bool{}
 	c.announced = map[identity.PublicKey]string{}
@@ -233,14 +235,6 @@ func (m *Manager) EndpointsOf(member fleet.Member) []string {
 	if source.IsValid() {
 		all = append(all, formation.AtSource(proven.Fleet, source))
 	}
-
-	// The saved endpoints do not say which voter each belongs to. Try those at which no machine has answered yet.
-	taken := slices.Collect(maps.Values(cache.dialed))
-	for _, known := range cache.remembered {
-		if !slices.Contains(taken, known) {
-			all = append(all, known)
-		}
-	}
 	return firstEndpoints(all, maxDials)
 }
 
@@ -268,33 +262,43 @@ func (m *Manager) RouteToLeader(status *Status) string {
 func (m *Manager) raftEndpointsOf(voter fleet.Member) []string {
 	proven, _ := m.finder.Lookup(voter.ID)
 	fleetEndpoints := m.EndpointsOf(voter)
+	var announced string
 	if session := m.Hub.ByKey(voter.Key); session != nil {
 		hello, _, _ := session.Hello()
 		fleetEndpoints = slices.Insert(fleetEndpoints, 0, session.RemoteAddr().String(), hello.Endpoints.Fleet)
+		announced = hello.Endpoints.Raft
 	}
+
+	// The state gets a new port only through a leader, and no beacon crosses a router. So the Hello's port counts too.
+	port := raftPortOf(cmp.Or(proven.Raft, announced, voter.Endpoints.Raft))
 
 	// A host that has the voter's fleet port probably has its consensus port too.
 	all := []string{proven.Raft, voter.Endpoints.Raft}
-	port := raftPortOf(cmp.Or(all...))
-	for _, fleetEndpoint := range fleetEndpoints {
-		all = append(all, endpoint(hostOf(fleetEndpoint), port))
+	for _, known := range append([]string{voter.Endpoints.Raft}, fleetEndpoints...) {
+		all = append(all, endpoint(hostOf(known), port))
 	}
 	return firstEndpoints(all, maxDials)
 }
 
-// toRemember returns the endpoints at which the next start should look for these voters.
-func (c *peerCache) toRemember(voters []fleet.Member) []string {
+// remember puts into rec where the next start should look for these voters.
+func (c *peerCache) remember(rec *statedir.Record, voters []fleet.Member) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 
 	var all, older []string
+	rec.Reached = map[identity.PublicKey]string{}
 	for _, voter := range voters {
 		all = append(all, c.dialed[voter.Key], voter.Endpoints.Fleet)
 		if c.dialed[voter.Key] == "" { // Not reached yet, so keep the older endpoints: one may still work.
 			older = c.remembered
+		} else {
+			rec.Reached[voter.Key] = c.dialed[voter.Key]
 		}
 	}
-	return firstEndpoints(append(all, older...), formation.MaxRemembered)
+	rec.Remembered = firstEndpoints(append(all, older...), formation.MaxRemembered)
+	if len(rec.Reached) == 0 {
+		rec.Reached = nil // An empty map would count as a change of the record.
+	}
 }
 
 // firstEndpoints returns the first n endpoints that are valid and distinct.

@@ -80,7 +80,7 @@ func (m *Manager) keepRecord(ctx context.Context) {
 				return v.ID == m.Env.ID
 			})
 			if len(others) > 0 {
-				rec.Remembered = m.peers.toRemember(others)
+				m.peers.remember(rec, others)
 			}
 			rec.Resolved = m.resolvedNames(rec)
 			if status.Mode == formation.Learner {

@@ -71,7 +71,7 @@ func (r *Replica) search(ctx context.Context) {
 		}
 	}
 	// FormerAddresses are where the voters were before a recovery. firstEndpoints drops empty and repeated endpoints.
-	endpoints = firstEndpoints(append(endpoints, status.FormerAddresses...), maxSearched)
+	endpoints = firstEndpoints(slices.Concat(endpoints, manager.peers.remembered, status.FormerAddresses), maxSearched)
 
 	// The first round asks the endpoints from above. Each further round asks the leaders that the last round has named.
 	asked := 0

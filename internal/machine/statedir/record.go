@@ -51,6 +51,8 @@ type Record struct {
 
 	// Seeds are the invite's endpoints that have a DNS name. Unlike Remembered, they stay when the voters change.
 	Seeds []string `json:"seeds,omitempty"`
+	// Reached has the endpoint that last worked for each voter, such as a DNS name or a port forward.
+	Reached map[identity.PublicKey]string `json:"reached,omitempty"`
 	// Resolved has the address at which each DNS name in Remembered last worked, for a start while DNS is down.
 	Resolved map[string]netip.AddrPort `json:"resolved,omitempty"`
 	// FleetID is the hash of FleetSecret. The fleet shows the secret to a joining machine, to prove that it has not
@@ -211,6 +213,7 @@ func (r Record) clone() Record {
 	r.Rejections = slices.Clone(r.Rejections)
 	r.RevokedIn = slices.Clone(r.RevokedIn)
 	r.Remembered = slices.Clone(r.Remembered)
+	r.Reached = maps.Clone(r.Reached)
 	r.Resolved = maps.Clone(r.Resolved)
 	r.Seeds = slices.Clone(r.Seeds)
 	r.Order = slices.Clone(r.Order)
