@@ -42,6 +42,7 @@ var checks = []struct {
 	{name: "disk", run: checkDisk, conditions: topic{
 		conditions.StateDirNearlyFull, conditions.ConsensusStoreUnwritable,
 	}},
+	{name: "set-aside", run: checkSetAside},
 	{name: "scripts", run: checkScripts},
 	{name: "ports", run: checkPorts, conditions: topic{conditions.AdminEndpointOff}},
 	{name: "interfaces", run: checkInterfaces, conditions: topic{
@@ -120,6 +121,15 @@ func checkDisk(f *facts) findings {
 		return found(problem, "The disk is nearly full: "+free, suggest.ShowDisk, f.stateDir)
 	}
 	return passed("The disk has enough space: " + free)
+}
+
+// checkSetAside suggests no command, because such a file may be the only copy of somebody's data.
+func checkSetAside(f *facts) (all findings) {
+	for _, place := range f.setAside {
+		detail := "Pushes have set old files aside in " + place.String() + ". They stay until you delete them"
+		all = append(all, found(notice, detail, "")...)
+	}
+	return all
 }
 
 // checkScripts finds a mount option, such as noexec, that keeps every bundle from running. On a machine that trusts no

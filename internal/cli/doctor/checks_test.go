@@ -11,6 +11,7 @@ import (
 
 	"pace-node/internal/api"
 	"pace-node/internal/api/client"
+	"pace-node/internal/files"
 	"pace-node/internal/format/wire"
 	"pace-node/internal/transport/interfaces"
 )
@@ -40,6 +41,7 @@ func TestLocalChecks(t *testing.T) {
 		{"node unknown", func() { f.nodeErr = fs.ErrPermission }},
 		{"state-directory problem", func() { f.state.Err = fs.ErrInvalid }},
 		{"disk problem", func() { f.state.DiskSpace.Free = 0; raise("state-dir-nearly-full", "warning") }},
+		{"set-aside notice", func() { f.setAside = []files.AsidePlace{{Size: 1}} }},
 		{"ports problem", func() { f.ports = []port{{err: fs.ErrExist}} }},
 		{"interfaces warning", func() { f.node.Discovery.Interfaces[0].Name = "docker0" }},
 		{"", func() { f.node.Discovery.Interfaces[0].Name, f.node.Mode = "docker0", "learner" }},

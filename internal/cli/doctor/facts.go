@@ -20,6 +20,7 @@ import (
 	"pace-node/internal/cli/local"
 	"pace-node/internal/executor/trust"
 	"pace-node/internal/executor/workdir"
+	"pace-node/internal/files"
 	"pace-node/internal/formation"
 	"pace-node/internal/machine/config"
 	"pace-node/internal/machine/host"
@@ -51,6 +52,8 @@ type facts struct {
 	stateDir string
 	state    statedir.Health
 	stateErr error // why the state directory could not be checked
+
+	setAside []files.AsidePlace
 
 	mountErr  error // why scripts cannot run
 	trustsKey bool  // the machine trusts at least one signing key
@@ -103,6 +106,7 @@ func collect(ctx context.Context, m *local.Machine) *facts {
 	keys, _ := home.Keys()
 	f.trustsKey = len(keys) > 0
 	f.mountErr = workdir.CheckMount(home.Dir)
+	f.setAside = files.FindSetAside(statedir.MountPoints(), home.Dir)
 	// Origins says where each setting came from. An invite in this process's environment is not in the settings.
 	settingsHoldInvite := m.Config.Join != "" && m.Config.Origins["join"] != config.OriginEnv
 	// RootUnit means that the node is the sandboxed systemd service, whose settings every account can read.

@@ -22,6 +22,8 @@ type Purge struct {
 	Folders []statedir.Folder
 	Placed  []string // the files that pushes have placed; they stay
 
+	SetAside []files.AsidePlace
+
 	Record         statedir.Record // zero if no node has run, or if its identity is unreadable
 	HoldsVoterData bool
 
@@ -52,6 +54,7 @@ func (m *Machine) PlanPurge() (p Purge, err error) {
 		p.Folders = append(p.Folders, statedir.Folder{Path: own})
 	}
 
+	var homes []string
 	for _, folder := range p.Folders {
 		if err := folder.Check(); err != nil {
 			return p, err
@@ -63,12 +66,15 @@ func (m *Machine) PlanPurge() (p Purge, err error) {
 		}
 
 		// The root unit has a folder of its own for bundles. Any other node has one in its state directory.
-		for _, home := range []string{folder.Path, filepath.Join(folder.Path, statedir.BundleDir)} {
-			placed, err := files.PlacedPaths(home)
-			p.Placed = append(p.Placed, placed...)
-			p.unreadable = errors.Join(p.unreadable, err)
-		}
+		homes = append(homes, folder.Path, filepath.Join(folder.Path, statedir.BundleDir))
 	}
+
+	for _, home := range homes {
+		placed, err := files.PlacedPaths(home)
+		p.Placed = append(p.Placed, placed...)
+		p.unreadable = errors.Join(p.unreadable, err)
+	}
+	p.SetAside = files.FindSetAside(statedir.MountPoints(), homes...)
 
 	err = p.Machine.withState(func(statedir.Options) error {
 		p.Record, _, _ = statedir.Peek(dir) // A damaged identity must not prevent a purge.

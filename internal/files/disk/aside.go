@@ -16,8 +16,8 @@ import (
 	"pace-node/internal/system/durable"
 )
 
-// asideFolder is at the top of a file system, far from the folders that services read. Nothing prunes it.
-const asideFolder = ".pace-node-set-aside"
+// AsideFolder is at the top of a file system, far from the folders that services read. Nothing prunes it.
+const AsideFolder = ".pace-node-set-aside"
 
 // ErrNotSetAside means that a file could not get its second name, so nothing has changed.
 var ErrNotSetAside = errors.New("it does not fit among the saved copies, and cannot be set aside")
@@ -62,9 +62,9 @@ func (t Tree) linkAside(parent *folder, name string) (place string, err error) {
 	return place, err
 }
 
-// linkBelow links a file of parent into the asideFolder of topPath. The link's path has the time and the file's path.
+// linkBelow links a file of parent into the AsideFolder of topPath. The link's path has the time and the file's path.
 func (t Tree) linkBelow(topPath string, parent *folder, name string) (place string, err error) {
-	top, err := t.parentOf(filepath.Join(topPath, asideFolder), false)
+	top, err := t.parentOf(filepath.Join(topPath, AsideFolder), false)
 	if err != nil {
 		return "", err
 	}
@@ -77,7 +77,7 @@ func (t Tree) linkBelow(topPath string, parent *folder, name string) (place stri
 	if err != nil {
 		return "", err
 	}
-	to := filepath.Join(asideFolder, time.Now().UTC().Format("20060102-150405-")+rand.Text()[:8], from)
+	to := filepath.Join(AsideFolder, time.Now().UTC().Format("20060102-150405-")+rand.Text()[:8], from)
 	place = t.Locate(filepath.Join(topPath, to))
 
 	err = top.MkdirAll(filepath.Dir(to), 0o700)
@@ -107,7 +107,7 @@ func (f *folder) hasSameFile(name, place string) bool {
 // removeAside removes a second name that is not needed, and the folders that this leaves empty.
 func removeAside(place string) {
 	_ = os.Remove(place)
-	for filepath.Base(place) != asideFolder {
+	for filepath.Base(place) != AsideFolder {
 		place = filepath.Dir(place)
 		_ = os.Remove(place)
 	}

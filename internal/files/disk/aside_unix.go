@@ -10,7 +10,7 @@ import (
 	"syscall"
 )
 
-// makeAsideFolder makes sure that f has an asideFolder for the files of source, which no user can enter or swap.
+// makeAsideFolder makes sure that f has an AsideFolder for the files of source, which no user can enter or swap.
 func (f *folder) makeAsideFolder(source *folder) error {
 	here, hereErr := f.Stat(".")
 	there, thereErr := source.Stat(".")
@@ -24,15 +24,15 @@ func (f *folder) makeAsideFolder(source *folder) error {
 		return fmt.Errorf("others than root can change %s", f.path)
 	}
 
-	if err := f.Mkdir(asideFolder, 0o700); err != nil && !errors.Is(err, fs.ErrExist) {
+	if err := f.Mkdir(AsideFolder, 0o700); err != nil && !errors.Is(err, fs.ErrExist) {
 		return err
 	}
-	info, err := f.Lstat(asideFolder)
+	info, err := f.Lstat(AsideFolder)
 	if err != nil {
 		return err
 	}
 	if !info.IsDir() || !ownedByRoot(info) || info.Mode()&0o077 != 0 {
-		return fmt.Errorf("%s is not a folder of root's with mode 700", filepath.Join(f.path, asideFolder))
+		return fmt.Errorf("%s is not a folder of root's with mode 700", filepath.Join(f.path, AsideFolder))
 	}
 	return nil
 }

@@ -11,14 +11,14 @@ import (
 	"pace-node/internal/system/durable"
 )
 
-// makeAsideFolder makes sure that f has an asideFolder that no user owns.
+// makeAsideFolder makes sure that f has an AsideFolder that no user owns.
 // No junction is followed, so all folders of a path are on one drive.
 func (f *folder) makeAsideFolder(*folder) error {
 	var sddl string // An ordinary user's own node must not lock itself out.
 	if f.isGuarded() {
 		sddl = "O:BA" + durable.PrivateAccess
 	}
-	created, err := f.create(asideFolder, sddl, windows.FILE_GENERIC_READ, windows.FILE_DIRECTORY_FILE)
+	created, err := f.create(AsideFolder, sddl, windows.FILE_GENERIC_READ, windows.FILE_DIRECTORY_FILE)
 	if err == nil {
 		return created.Close()
 	}
@@ -26,14 +26,14 @@ func (f *folder) makeAsideFolder(*folder) error {
 		return err
 	}
 
-	info, err := f.Lstat(asideFolder)
+	info, err := f.Lstat(AsideFolder)
 	if err != nil {
 		return err
 	}
 	if info.Mode().Type() != fs.ModeDir {
-		return fmt.Errorf("%s is not a plain folder", filepath.Join(f.path, asideFolder))
+		return fmt.Errorf("%s is not a plain folder", filepath.Join(f.path, AsideFolder))
 	}
-	existing, err := f.enter(asideFolder, info) // This checks the owner.
+	existing, err := f.enter(AsideFolder, info) // This checks the owner.
 	if err != nil {
 		return err
 	}

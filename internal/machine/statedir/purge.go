@@ -137,7 +137,7 @@ func (f Folder) checkMounts() error {
 	if err != nil {
 		return err
 	}
-	for _, mount := range mountPoints() {
+	for _, mount := range MountPoints() {
 		if mount == path || strings.HasPrefix(mount, path+"/") {
 			return host.WithFix(ErrUnsafe, "something is mounted at "+mount+", and a purge deletes nothing in a mount",
 				"Stop the service. If the files there are pace-node's, delete them. "+
