@@ -43,6 +43,8 @@ func runHiddenFlag(env cli.Env, args []string) (status int, handled bool) {
 		return executor.RootUnitMain(env.Stderr), true
 	case local.StoreProxyPasswordFlag: // from a package's installer
 		err = local.StorePackagedProxyPassword(env.Host)
+	case cli.WarnOfRemovalFlag:
+		cli.WarnOfRemoval(env)
 	case local.DescribeFlag: // from "pacectl init" and "pacectl add", over ssh
 		err = local.Describe(context.Background(), env.Host, env.Stdin, env.Stdout)
 	default:

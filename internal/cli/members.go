@@ -248,7 +248,7 @@ func demoteCmd(s *session.Session) *cobra.Command {
 
 // demote names the secrets that the voters have stored. A later remove would name only those of a learner.
 func demote(s *session.Session, words []string) error {
-	_, members, err := s.SelectMachines(words)
+	f, members, err := s.SelectMachines(words)
 	if err != nil {
 		return err
 	}
@@ -257,7 +257,7 @@ func demote(s *session.Session, words []string) error {
 		stored = session.SecretsOn(all.Secrets, slices.DeleteFunc(slices.Clone(members), session.IsLearner))
 	}
 
-	err = changeEach(s, members, func(m member) (*api.Done, error) {
+	err = changeEach(s, inDemotionOrder(f, members), func(m member) (*api.Done, error) {
 		return session.Call(s, api.Demote, api.MachineRef{ID: m.ID})
 	})
 	if err == nil && len(stored) > 0 {
@@ -350,7 +350,7 @@ func noteEffectsOfRemoval(s *session.Session, f *session.Fleet, members []member
 // removeMachines removes machines, prints their labels, and reminds the operator to change their secrets.
 func removeMachines(s *session.Session, f *session.Fleet, members []member) error {
 	var removed []member
-	err := changeEach(s, removalBatches(members), func(batch []member) (*api.Done, error) {
+	err := changeEach(s, removalBatches(inDemotionOrder(f, members)), func(batch []member) (*api.Done, error) {
 		done, err := removeBatch(s, batch)
 		if err == nil {
 			removed = append(removed, batch...)
@@ -427,7 +427,11 @@ func leaveCmd(s *session.Session) *cobra.Command {
 		explanation += " The files that pushes have placed stay, also those with a secret."
 		onlyWithdraws := node.Joining != nil // Withdrawing a join request needs no confirmation.
 		lines := append([]string{explanation}, lastCopyWarning(node)...)
-		if err := s.UI.Confirm(*yes || onlyWithdraws, node.Name, lines...); err != nil {
+		var lost loss
+		if *force {
+			lost = lossOfVote(node)
+		}
+		if err := lost.confirm(s, *yes || onlyWithdraws, node.Name, lines...); err != nil {
 			return err
 		}
 		done, err := session.Call(s, api.Leave, api.LeaveOptions{Force: *force})

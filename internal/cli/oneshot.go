@@ -81,13 +81,7 @@ func runFlag(s *session.Session, name, arg string) error {
 	case "print-surfaces":
 		return printSurfaces(s)
 	case "reset-identity":
-		done, err := s.Machine.Reset(func() error {
-			return s.UI.Confirm(s.Machine.Config.Yes, "reset",
-				"This machine is or was a voter. A reset deletes its secrets and bundles, and gives up its state.",
-				"If no other voter is left, that is the last copy. To keep it, start the node again, and see "+
-					"docs/recovery/voters.md",
-				"If it has followed a recovery by mistake, start it again, and run: pacectl status")
-		})
+		done, err := s.Machine.Reset(func() error { return lossByReset.confirm(s, s.Machine.Config.Yes, "reset") })
 		return s.UI.Done(&done, err)
 	case "install-service":
 		change, err := s.Machine.Install(s.Ctx)

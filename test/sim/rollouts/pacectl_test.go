@@ -9,6 +9,7 @@ import (
 
 	"pace-node/internal/api"
 	"pace-node/internal/cli"
+	"pace-node/internal/machine/config"
 	"pace-node/test/bundletest"
 	"pace-node/test/sim"
 )
@@ -35,14 +36,23 @@ func (s *site) startCommand(via *host, env cli.Env, args ...string) *command {
 	env.Node = c.send
 	env.Stdout = &c.stdout
 	env.Stderr = &c.stderr
-	args = append(args, "--state-dir="+s.TempDir())
+	endOfFlags := slices.Index(slices.Concat(args, []string{"--"}), "--")
+	args = slices.Concat(args[:endOfFlags], []string{"--state-dir=" + s.TempDir()}, args[endOfFlags:])
 
 	s.commands = append(s.commands, c)
 	go func() {
 		defer close(c.exited)
-		c.status = cli.Run(s.Context(), env, args)
+		c.status = runProgram(s.Context(), env, args)
 	}()
 	return c
+}
+
+// runProgram runs pace-node if args have one of its one-shot flags, such as --cluster-forget, and otherwise pacectl.
+func runProgram(ctx context.Context, env cli.Env, args []string) int {
+	if settings, flag, err := config.Parse(args, nil, nil, nil); err == nil && flag.Name != "" {
+		return cli.RunFlag(ctx, env, settings, flag)
+	}
+	return cli.Run(ctx, env, args)
 }
 
 // pacectl starts a command on the leader.

@@ -1,0 +1,106 @@
+package cli
+
+// This file is about commands that take a voter from its fleet. The leader refuses demote, remove and leave if the
+// fleet would lose its majority. A purge and "leave --force" must work without a leader, so they only warn.
+
+import (
+	"context"
+	"fmt"
+	"os"
+	"slices"
+	"time"
+
+	"pace-node/internal/api"
+	"pace-node/internal/cli/session"
+	"pace-node/internal/cli/ui"
+	"pace-node/internal/formation"
+	"pace-node/internal/machine/config"
+)
+
+// inDemotionOrder puts offline members first, because the majority needs the others until those have lost their votes.
+// The machine that takes the command comes last, because it may send no further request once it is no voter.
+func inDemotionOrder(f *session.Fleet, members []member) []member {
+	var offline, online, self []member
+	for _, m := range members {
+		switch {
+		case m.ID == f.Self.ID:
+			self = append(self, m)
+		case m.Status == api.Online:
+			online = append(online, m)
+		default:
+			offline = append(offline, m)
+		}
+	}
+	return slices.Concat(offline, online, self)
+}
+
+// loss is what a command destroys. Both fields hold sentences.
+type loss struct {
+	what    []string
+	toAvoid []string // what to run before the command
+}
+
+// confirm is ui.Console.Confirm, but also explains the loss. With yes, it still says what is lost.
+func (l loss) confirm(s *session.Session, yes bool, word string, explanation ...string) error {
+	if yes {
+		noteAll(s, l.what)
+	}
+	return s.UI.Confirm(yes, word, slices.Concat(explanation, l.what, l.toAvoid)...)
+}
+
+// lossByReset is for --reset-identity. The node is stopped then, so nothing is known about the other voters.
+var lossByReset = loss{
+	what: []string{"This machine is or was a voter. A reset deletes its secrets and bundles, and gives up its state."},
+	toAvoid: []string{
+		"If no other voter is left, that is the last copy. To keep it, start the node again, and see " +
+			"docs/recovery/voters.md",
+		"If it has followed a recovery by mistake, start it again, and run: pacectl status",
+	},
+}
+
+// lossOfVote says what a fleet loses if this node goes without telling it. For a learner, that is nothing.
+func lossOfVote(node *api.NodeStatus) loss {
+	if node.Mode != formation.Voter.String() {
+		return loss{}
+	}
+
+	total := node.View.VotersTotal
+	if total <= 1 {
+		return loss{what: []string{"This machine is the only voter, so its fleet takes no more changes without it."}}
+	}
+
+	majority := total/2 + 1
+	othersOnline := node.View.VotersHeard - 1
+	effect := fmt.Sprintf("The fleet goes on while %s work. It counts this voter as offline until you remove it.",
+		ui.Count(majority, "other voter"))
+	if othersOnline < majority {
+		effect = "Too few other voters are online, so the fleet takes no more changes. " +
+			"If no voter comes back, see docs/recovery/voters.md"
+	}
+	return loss{
+		what:    []string{fmt.Sprintf("This machine is one of the %d voters of its fleet.", total), effect},
+		toAvoid: []string{"To avoid that, first run: sudo pacectl leave"},
+	}
+}
+
+// WarnOfRemovalFlag runs WarnOfRemoval. The deb and the rpm use it before they stop the service for a removal.
+const WarnOfRemovalFlag = "--warn-of-removal"
+
+// WarnOfRemoval prints what the fleet loses if the service stops for good.
+// It prints nothing if the node does not answer soon, because nothing may hold up the removal of a package.
+func WarnOfRemoval(env Env) {
+	ctx, cancel := context.WithTimeout(context.Background(), 5*time.Second)
+	defer cancel()
+
+	s := newSession(ctx, env)
+	if err := s.Configure(config.LoadStateDir("", os.LookupEnv, env.Host.StoredSettings), true); err != nil {
+		return
+	}
+	node, err := session.Fetch(s, api.GetNode)
+	if err != nil {
+		return
+	}
+	for _, sentence := range lossOfVote(node).what {
+		fmt.Fprintln(env.Stderr, "pace-node:", sentence)
+	}
+}
