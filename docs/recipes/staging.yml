@@ -8,6 +8,7 @@ on:
 permissions:
   contents: read
 
+# One push at a time. Each waits for its rollout, so the next cannot overtake it.
 concurrency: staging
 
 jobs:

@@ -30,23 +30,24 @@ type finding struct {
 
 // explanation is a reason for a delay. Verdict describes its fields.
 type explanation struct {
-	why, remedy, resume string
-	failure             *fleet.Failure // goes with resume
-	replaces            bool
+	why, remedy, resume, hold string
+	failure                   *fleet.Failure // goes with resume
+	replaces                  bool
 }
 
 // weight ranks the reasons for a delay. Later values weigh more.
 type weight uint8
 
 const (
-	forDeferral  weight = iota + 1 // a canary's ready script or the helper says "not now"
-	forPerson                      // a canary keeps other machines waiting until somebody acts
-	forDelay                       // a machine is slow or silent during its download or attempt
-	forAbsence                     // a canary or voter is offline, or cannot start
-	forStage                       // a machine of an earlier stage cannot go on
-	forPause                       // an operator has paused the rollout
-	forOtherStop                   // the machine needs another change too, which is stopped
-	forStop                        // this change is stopped
+	forDeferral      weight = iota + 1 // a canary's ready script or the helper says "not now"
+	forPerson                          // a canary keeps other machines waiting until somebody acts
+	forDelay                           // a machine is slow or silent during its download or attempt
+	forAbsence                         // a canary or voter is offline, or cannot start
+	forEarlierCanary                   // machines wait for the canary of an earlier change
+	forStage                           // a machine of an earlier stage cannot go on
+	forPause                           // an operator has paused the rollout
+	forOtherStop                       // the machine needs another change too, which is stopped
+	forStop                            // this change is stopped
 )
 
 // because returns f with a reason, which is about the machine with this name.
@@ -214,7 +215,7 @@ func (p *Plan) findApplying(m *machine, inAttempt bool) finding {
 		return found.because(forDelay, remedy, name,
 			"%s does not answer, and counts as missing in %s"+revertsIfLockedOut, untilMissing.Round(time.Second))
 	case !inAttempt && !m.attempt.Adopt: // An attempt with Adopt runs no script, so it is no delay.
-		return found.because(forDelay, "pacectl output", name, "%s is still busy with an earlier change")
+		return p.findBusy(found, m)
 	}
 	return found
 }
@@ -223,7 +224,11 @@ func (p *Plan) findApplying(m *machine, inAttempt bool) finding {
 // Say cedar waits for birch, and birch waits for the canary alder. Then cedar's reason is about alder.
 func (p *Plan) findQueued(m *machine) finding {
 	found := p.pending()
-	first, waitReason := m.firstInLine() // first is m itself if m waits for no machine.
+	first, waitReason := m.firstInLine()            // first is m itself if m waits for no machine.
+	holdHelps := m.isLearner() || first.isLearner() // A voter waits even for a voter that is held.
+	if waitReason == behindEarlierCanary && holdHelps && !p.facts.Settling {
+		return p.findBehindEarlierCanary(first)
+	}
 	// Name no machine during a pause, while the first machine is applying, or while machines reconnect to a new leader.
 	if found.progress == Paused || first.Deployment.State == fleet.AttemptRunning || p.facts.Settling {
 		return found
@@ -267,7 +272,8 @@ func (m *machine) cannotDownload() bool {
 	return m.Problem != "" && !m.hasBundle() && m.Downloading < LongDownload
 }
 
-// WaitingCanary explains a canary that keeps other machines waiting for a person. It returns "" if there is none.
+// WaitingCanary explains a canary that keeps other machines waiting for a person, or through push after push.
+// It returns "" if there is none.
 func (p *Plan) WaitingCanary() (why, remedy string) {
 	for _, m := range p.machines {
 		var found finding
@@ -281,8 +287,13 @@ func (p *Plan) WaitingCanary() (why, remedy string) {
 			e := found.explain()
 			return e.why, e.remedy
 		}
+		if why == "" && p.staysBehind(m, found) {
+			why = fmt.Sprintf("%s has missed at least %d pushes in a row. Let #%d finish before you push again",
+				p.name(m.ID), missedPushesWarning, m.newest.Number)
+			remedy = "pacectl rollout"
+		}
 	}
-	return "", ""
+	return why, remedy
 }
 
 func (p *Plan) explainAbsentVoter(found finding, voter *machine) finding {

@@ -35,6 +35,8 @@ type gate struct {
 	chosen     map[int]*machine     // by push: one that the operator has chosen as the first canary
 	retrying   map[poolKey]*machine // by group and push: one that retries an attempt; other retries wait for it
 
+	earlierCanaries map[fleet.Change][]earlierCanary // by the newer change; see overlaps.go
+
 	busyVoter   *machine // a voter that applies, or is about to
 	absentVoter *machine // a voter that does not answer
 	online      int      // how many machines answer or apply
@@ -94,6 +96,7 @@ func (p *Plan) admit() {
 	p.busyStages = map[busyKey]*barrier{}
 	p.busyEarly = map[stagePool]int{}
 	p.canaries = map[fleet.Change][]canary{}
+	p.earlierCanaries = map[fleet.Change][]earlierCanary{}
 	p.chosen = map[int]*machine{}
 	p.retrying = map[poolKey]*machine{}
 	p.Spreading = map[fleet.Change]uint64{}
@@ -109,6 +112,7 @@ func (p *Plan) admit() {
 		}
 		p.noteQuorumRisk(m)
 		p.noteOpenAttempt(m)
+		p.keepPlace(m)
 		p.noteAwaitedCanary(m)
 		p.noteStage(m)
 	}

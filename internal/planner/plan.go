@@ -24,6 +24,7 @@
 //  2. A machine's target is the newest push that selects it, with its labels and secrets (target.go).
 //  3. Every change passes one gate: canaries, then more and more learners, then the voters one at a time (gate.go).
 //     rank.go has the order, slow.go says who loses its place in it, and evidence.go reads where a change works.
+//     A busy machine keeps its place under a newer change (overlaps.go).
 //  4. A machine gets a change only while it works in each group of the earlier stages (stages.go).
 //  5. A failed canary or voter stops that change, and so do a few other machines (stops.go).
 //  6. A stopped change is left out, and other changes go on (target.go).

@@ -94,9 +94,9 @@ func (p *Plan) describeStage(order fleet.Order, stage int) *Stage {
 	return &Stage{Number: stage + 1, Count: len(order) + 1, Machines: p.view.NameOfStage(order, stage)}
 }
 
-// waitsForLaterCanary reports whether a later stage's canary goes before m, as after --canary.
+// waitsForLaterCanary reports whether a later stage's canary goes before m, as after a skip.
 func (m *machine) waitsForLaterCanary() bool {
-	waitsForCanary := m.wait.reason == behindChosen || m.wait.reason == behindCanary
+	waitsForCanary := m.wait.reason == behindCanary || m.wait.reason == behindEarlierCanary
 	return waitsForCanary && m.wait.behind.after < m.after
 }
 

@@ -59,6 +59,9 @@ type Verdict struct {
 	Progress Progress `json:"progress"`
 	Why      string   `json:"why,omitempty"`    // what has stopped it, or what it waits for
 	Remedy   string   `json:"remedy,omitempty"` // the command that helps with Why
+	// Hold is the command that holds the machine in Why. It is the second choice, because another machine then takes
+	// the risk. A stopped change still needs its resume.
+	Hold string `json:"hold,omitempty"`
 	// Replaces is set if Remedy is a command that replaces the stopped change, such as "pacectl push FOLDER".
 	// The operator must then fill in the words in capitals.
 	Replaces bool `json:"replaces,omitempty"`
@@ -366,6 +369,7 @@ func (v *Verdict) note(found finding) {
 		v.weight = found.weight
 		e := found.explain()
 		v.Why, v.Remedy, v.Replaces, v.Resume = e.why, e.remedy, e.replaces, e.resume
+		v.Hold = e.hold
 		if v.failure = e.failure; v.failure != nil {
 			v.StoppedBy = v.failure.ID
 		}
@@ -421,4 +425,12 @@ func (v *Verdict) SkipCommand() string {
 		return ""
 	}
 	return v.Stage.Skip
+}
+
+// HoldPurpose returns the words that introduce v.Hold.
+func (v *Verdict) HoldPurpose() string {
+	if v.Resume != "" {
+		return "If only that machine is at fault, hold it before you resume"
+	}
+	return "To try the change on another machine instead"
 }

@@ -22,10 +22,11 @@ const (
 	noWait reason = iota
 
 	// The order of one change.
-	behindStage   // an earlier stage is still busy
-	behindCanary  // a canary applies, is about to, or waits to reboot
-	behindChosen  // the operator has chosen another machine as the first canary
-	behindLearner // voters follow the learners
+	behindStage         // an earlier stage is still busy
+	behindCanary        // a canary applies, is about to, or waits to reboot
+	behindEarlierCanary // the canary of an earlier change has no result yet
+	behindChosen        // the operator has chosen another machine as the first canary
+	behindLearner       // voters follow the learners
 
 	// The quorum.
 	behindVoter // another voter applies, or does not answer
@@ -84,6 +85,9 @@ func (p *Plan) waitForOrder(m *machine, part fleet.Part) wait {
 		if p.rollout.Heeds(m.Member, other.limitedSigner) {
 			return wait{behindCanary, other.machine}
 		}
+	}
+	if other := p.earlierCanaryFor(m, part.Change, worksNowhere); other != nil && part.IsCanary() {
+		return wait{behindEarlierCanary, other}
 	}
 
 	// If the push's --canary names another machine, that machine tries the push first.
@@ -182,7 +186,7 @@ func (p *Plan) waitForQuorum() wait {
 // endsSoon reports whether the wait is for no particular machine, or for a machine that applies or is queued itself.
 // Other waits can take hours, such as the wait for a canary that has yet to reboot.
 func (w wait) endsSoon() bool {
-	return w.behind == nil || w.behind.status == applying || w.behind.status == queued
+	return w.behind == nil || w.behind.Deployment.State == fleet.AttemptRunning || w.behind.status == queued
 }
 
 // firstInLine follows the waits from m to their end. Say cedar waits for birch, and birch waits for alder.

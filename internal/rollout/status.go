@@ -241,6 +241,9 @@ func (s *Service) showHealth(p *planner.Plan, changes []planner.Verdict) {
 		if worst.Replaces { // The remedy is a command that replaces the stopped change, such as a new push.
 			detail += ". Replace the change. Only if it is good, resume it"
 		}
+		if worst.Hold != "" {
+			detail += ". " + worst.HoldPurpose() + ": " + worst.Hold
+		}
 		s.cfg.Board.RaiseWith(conditions.RolloutStopped, detail, worst.Remedy)
 	} else {
 		s.cfg.Board.Clear(conditions.RolloutStopped)

@@ -191,6 +191,9 @@ func (w *watcher) printProgress(verdict *api.Verdict) {
 	}
 	if verdict.Why != "" && verdict.Result() == planner.Unfinished {
 		line := "waiting: " + verdict.Why + ". What may help: " + w.session.Hint(verdict.Remedy)
+		if verdict.Hold != "" {
+			line += ". " + verdict.HoldPurpose() + ": " + w.session.Hint(verdict.Hold)
+		}
 		skip := verdict.SkipCommand()
 		if skip != "" {
 			line += ". " + skipPurpose + ": " + w.session.Hint(skip)

@@ -226,6 +226,12 @@ func PrintDelay(t *ui.Text, indent string, verdict planner.Verdict, suggest func
 		return
 	}
 
+	printHold := func() {
+		if verdict.Hold != "" {
+			t.Line(indent+"%s", suggest(verdict.HoldPurpose(), verdict.Hold))
+		}
+	}
+
 	resume := planner.ResumeCommand(verdict.ResumeAll()...)
 	switch {
 	case verdict.Resume != "": // The change is stopped. Resume is the argument for "pacectl rollout resume".
@@ -242,6 +248,7 @@ func PrintDelay(t *ui.Text, indent string, verdict planner.Verdict, suggest func
 			command := "pacectl secret set " + display.Argument(name)
 			t.Line(indent+"%s", suggest("If the value is wrong, set the right one", command))
 		}
+		printHold()
 		purpose := "If the change is good, retry it now, also on other machines"
 		if len(verdict.ResumeWith) > 0 {
 			purpose = "If these changes are good, retry them now, also on other machines"
@@ -255,6 +262,7 @@ func PrintDelay(t *ui.Text, indent string, verdict planner.Verdict, suggest func
 	default:
 		t.Line(indent+"Waiting: %s.", verdict.Why)
 		t.Line(indent+"It continues by itself when that changes. %s", suggest("What may help", verdict.Remedy))
+		printHold()
 	}
 
 	if skip := verdict.SkipCommand(); skip != "" {

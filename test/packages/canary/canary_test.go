@@ -167,8 +167,9 @@ func (s *site) pushPowerOff() {
 	s.wantUntouched("poweroff", s.hosts[0], s.hosts[2])
 }
 
-// pushBrokenBoot also shows that a new push does not wait for the dead canary of the last one.
+// pushBrokenBoot also shows that a hold lets a new push pass the dead canary of the last one.
 func (s *site) pushBrokenBoot() {
+	s.workstation.Run("pacectl hold host2")
 	s.newBundle("boot", "systemctl set-default poweroff.target", "shutdown -r +1")
 	s.pushAndLeave("--canary=host3")
 

@@ -18,15 +18,19 @@ import (
 
 // These tests show that a good change arrives by itself.
 
-func TestNewPushDoesNotWaitForAVanishedLearner(t *testing.T) {
+func TestNewPushWaitsForAVanishedCanaryUntilTheAdvisedHold(t *testing.T) {
 	run(t, 1, 2, func(s *site) {
 		s.push(v1)
 		s.Cut(sim.Around(s.waitForStart("v1", 1).Machine))
 
-		s.push(v2)
+		advice := s.wantExit(s.startPush(v2), 1)
+		s.wantRuns("v2", 0)
+
+		s.wantExit(s.pacectl(s.suggested(advice, "hold")...), 0)
 		s.until(time.Second, func() bool { return len(s.runsOf("v2")) > 0 })
 		s.wantProgress(planner.Done)
 		s.Heal()
+		s.do(api.Release, s.runsOf("v1")[0].host)
 		s.wantState(planner.UpToDate, s.hosts...)
 	})
 }
