@@ -61,15 +61,22 @@ func resolveOnly(s *session.Session, words []string) (only fleet.Selector, err e
 	return slices.Compact(only), err
 }
 
-// noteUnusedCanary prints a note if --canary names none of the push's machines.
+// noteUnusedCanary prints a note if --canary names none of the push's machines, or none in its first stage.
 func noteUnusedCanary(s *session.Session, p review.Proposal, policy fleet.Policy) {
-	if policy.Canary == "" || len(p.Only) == 0 {
+	if policy.Canary == "" {
 		return
 	}
-	canaries, err := s.List(api.MachineQuery{Filters: []string{policy.Canary}})
-	getsPush := func(m member) bool { return session.Selects(p.Only, m) }
-	if err == nil && !slices.ContainsFunc(canaries.Members, getsPush) {
+	named, err := s.List(api.MachineQuery{Filters: []string{policy.Canary}})
+	if err != nil {
+		return
+	}
+
+	canaries := slicesx.Filter(named.Members, func(m member) bool { return session.Selects(p.Only, m) })
+	isInFirstStage := func(m member) bool { return len(policy.Order) == 0 || session.Selects(policy.Order[0].Only, m) }
+	if len(canaries) == 0 {
 		s.UI.Note("the canary is not among this push's machines, so any of them may go first")
+	} else if !slices.ContainsFunc(canaries, isInFirstStage) {
+		s.UI.Note("--canary does not override the order, so this push's machines in earlier stages go first")
 	}
 }
 

@@ -45,6 +45,7 @@ type Failure struct {
 	Stops     Scope  `json:"stops,omitempty"`
 	Limit     int    `json:"limit"`              // how many failures stop the change; from the attempt's push
 	Newcomer  bool   `json:"newcomer,omitempty"` // the machine was a newcomer to the push that it tried
+	Repeated  bool   `json:"repeated,omitempty"` // the machine had failed before, with no success since
 	// Within is set if a change other than a push, such as a secret, has failed while the machine tried a limited key's
 	// push. It is that key's fingerprint. The failure then stops only the machines of that key's pushes, because a
 	// thief with the key could push a script that fails on purpose. See Rollout.Heeds.
@@ -80,7 +81,7 @@ func (v *View) HeedsFailure(m *Member, f *Failure) bool {
 
 // wasAlreadyBroken reports whether m's latest attempt still carries the cause of m's previous failure.
 // The cause is a change that m's failure counts against. If there is none, as after a resume, it is all changes of
-// the failed attempt together. But a canary of an earlier stage that fails after a resume stops its changes again.
+// the failed attempt together. But a canary that fails after a resume stops its changes again.
 //
 // Say alder fails with #2, and then with #2 and a new secret. #2 explains that, so the secret goes on.
 // If alder next fails with #3 and that secret, nothing explains it, and #3 must stop.
@@ -91,18 +92,18 @@ func (r *Rollout) wasAlreadyBroken(m *Member) bool {
 		return isCause && deployment.Carries(f.Change)
 	}
 	carriesAll := len(deployment.FailedWith) > 0 && len(without(deployment.FailedWith, deployment.Carries)) == 0
-	isEarlyCanary := deployment.IsCanary() && r.goesEarly(m)
-	return (carriesAll && !isEarlyCanary) || slices.ContainsFunc(r.Failures, isCarriedCause)
+	return (carriesAll && !deployment.IsCanary()) || slices.ContainsFunc(r.Failures, isCarriedCause)
 }
 
 // blame records the failure of m's latest attempt against each change that it carried.
 // If m was broken already, it records only the labels that m was the canary of in an earlier stage.
 // Otherwise correcting a bad label in staging alone would release it to production.
 func (r *Rollout) blame(m *Member) {
-	if r.IsFailedNewcomer(m) {
+	deployment := &m.Deployment
+	isResumedCanary := deployment.IsCanary() && slices.Equal(deployment.FailedWith, ChangesOf(deployment.Carried))
+	if r.isFailedNewcomer(m) && !isResumedCanary {
 		return
 	}
-	deployment := &m.Deployment
 	wasBroken := r.wasAlreadyBroken(m)
 
 	// If the voters no longer keep the attempt's push, the newest push stands in for it.
@@ -121,7 +122,7 @@ func (r *Rollout) blame(m *Member) {
 
 		failure := Failure{
 			Change: part.Change, ID: m.ID, Attempt: deployment.Attempt, Group: deployment.Group, Newcomer: isNewcomer,
-			FilesPush: files, Stops: scopeOf(m, part), Limit: push.MaxFailures,
+			FilesPush: files, Stops: scopeOf(m, part), Limit: push.MaxFailures, Repeated: len(deployment.FailedWith) > 0,
 		}
 		if part.Kind != OfPush {
 			failure.Within = push.LimitedSigner()
@@ -300,8 +301,15 @@ func (ch *change) dropOldFailures(r *Rollout) {
 		kind := f.Change.Kind
 		isKeptSecret := kind == OfSecret && ch.SecretOf(f.Change).Name != ""
 		newMachinesGetIt := kind == OfPush || kind == OfLabel || isKeptSecret
-		return !newMachinesGetIt && !pending[f.Change]
+		return !newMachinesGetIt && !pending[f.Change] && !ch.isLatestResult(f)
 	})
+}
+
+// isLatestResult reports whether f explains the present state of its machine. Such a failure outlives its change,
+// because it decides whether that machine is the canary of the replacement.
+func (v *View) isLatestResult(f Failure) bool {
+	m, _ := v.Member(f.ID)
+	return m.Deployment.Carries(f.Change) || slices.Contains(m.Deployment.FailedWith, f.Change)
 }
 
 // dropFailuresIfUnwanted forgets the failures of a request that was just withdrawn from the machine with this id.

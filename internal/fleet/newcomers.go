@@ -24,9 +24,9 @@ func (m *Member) isNewcomerTo(push *Push) bool {
 
 func (c Change) isLabelOrSecret() bool { return c.Kind == OfLabel || c.Kind == OfSecret }
 
-// IsFailedNewcomer reports whether m is a newcomer that has failed, and not as a canary. The machine itself is then the
+// isFailedNewcomer reports whether m is a newcomer that has failed, and not as a canary. The machine itself is then the
 // likely cause, so its failures say nothing about later changes.
-func (r *Rollout) IsFailedNewcomer(m *Member) bool {
+func (r *Rollout) isFailedNewcomer(m *Member) bool {
 	isNewcomer := m.Role == RoleLearner && m.Deployment.JoinedAfter != 0
 	failedAsCanary := func(f Failure) bool { return f.ID == m.ID && f.Stops != StopsNobody }
 	return isNewcomer && len(m.Deployment.FailedWith) > 0 && !slices.ContainsFunc(r.Failures, failedAsCanary)

@@ -269,7 +269,7 @@ func (ch *change) putSecret(old, secret Secret, now bool) {
 
 	// The rollout's failures with the old value are obsolete too.
 	if r := ch.editRollout(); r != nil {
-		r.forget(func(f Failure) bool { return old.isAbout(f.Change) })
+		r.forget(func(f Failure) bool { return old.isAbout(f.Change) && !ch.isLatestResult(f) })
 	}
 }
 

@@ -135,7 +135,7 @@ func TestLargestSnapshotFits(t *testing.T) {
 	}
 	failure := Failure{
 		Change{OfLabel, MaxChangeNumber, escaped(maxLabelKey), escaped(maxLabelBytes)},
-		name, math.MaxUint64, escaped(maxGroup), math.MaxInt, StopsAll, MaxRecordedFailures, true, digest,
+		name, math.MaxUint64, escaped(maxGroup), math.MaxInt, StopsAll, MaxRecordedFailures, true, true, digest,
 	}
 
 	shared := everythingElse + maxRevoked*size(revocation{key(1), math.MaxUint64, true})

@@ -94,8 +94,8 @@ func TestProductionGetsOnlyWhatWorksInStaging(t *testing.T) {
 		"a bad label is corrected under a limited key": {servers + "order; push env=staging ok limited; run", []step{
 			{"label all x=bad; run; label stage1 x=fine; run", "stage1! stage1"},
 		}},
-		"--canary sends only one machine ahead": {servers + "away stage1", []step{
-			{"push all ok canary=env=prod; run; drift web1; run", "web1"},
+		"--canary sends no machine ahead": {servers + "away stage1", []step{
+			{"push all ok canary=env=prod; run", ""},
 		}},
 		"a hotfix in another group lets no reinstalled machine pass": {servers, []step{
 			{"away stage1; push web1 db=yes; run; repush all 1; run; lose vdb; run", "web1 vdb"},
@@ -131,8 +131,8 @@ func TestStagesDelayNothingWithoutAReason(t *testing.T) {
 			{"push all all; run; join web3 env=prod web=yes; run", "stage1! web3"},
 		}},
 		"staging does not wait for a canary whose reboot waits for staging": {servers, []step{
-			{"inuse web1; push all ok reboot canary=web1; run", "web1"},
-			{"label all rack=7; back web1; run", "stage1 vdb web1 web2"},
+			{"inuse web1; hold db=yes; hold web2; push all ok reboot; run; skip; run; skip; run", "web1"},
+			{"release all; label all rack=7; back web1; run", "stage1 vdb web1 web2"},
 		}},
 	})
 }

@@ -163,14 +163,14 @@ func (w *world) checkTurn(h *host, push *push) {
 
 		switch {
 		case h.matches(push.policy.Canary), w.skips(h, other):
-		case w.stagesAfter(h) > w.stagesAfter(other) && !(isFirst && other.matches(push.policy.Canary)):
+		case w.stagesAfter(h) > w.stagesAfter(other):
 		case isFirst && other.matches(push.policy.Canary):
 			require(false, "(j) --canary names the first canary", h.id)
 		case w.plan.Behind(other.id) != "": // It waits for a canary of its own group.
 		case h.voter && !other.voter && w.lacksUsualTime(push) && other.spent.Waited >= planner.LongDownload:
 		case h.voter && !other.voter:
 			require(false, "(j) voters follow the learners", h.id, other.id)
-		case h.id == w.leader:
+		case h.id == w.leader && !h.failed && !h.drifted: // A leader that a change has broken is the next canary.
 			require(false, "(j) the leader is last", other.id)
 		}
 	}

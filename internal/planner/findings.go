@@ -381,6 +381,11 @@ func (p *Plan) explainStop(m *machine, failure *fleet.Failure) explanation {
 			"If that is the cause, fix the helper and run pacectl apply " + p.name(failure.ID)
 	}
 
+	// A machine that fails again and again may be at fault itself. It stays the canary until somebody holds it.
+	if failure.Repeated && failed.Deployment.State.Failed() && !failed.Deployment.Hold.On {
+		e.hold = "pacectl hold " + p.name(failure.ID)
+	}
+
 	// Suggest resuming if the failed machine was removed. Usually the machine was at fault, and not the change.
 	if !isMember {
 		e.why += ". Resume the change, unless it has broken that machine"

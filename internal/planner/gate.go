@@ -198,9 +198,17 @@ func (p *Plan) noteAwaitedCanary(m *machine) {
 	}
 	push := m.newest.Number
 	willTryIt := m.status == applying || m.carries(fleet.PushChange(push))
-	if willTryIt && (p.chosen[push] == nil || m.isLearner()) { // If --canary names several machines, prefer a learner.
+	if willTryIt && m.isBetterChoiceThan(p.chosen[push]) {
 		p.chosen[push] = m
 	}
+}
+
+// isBetterChoiceThan compares two machines that --canary names: by stage, and then learners first. other may be nil.
+func (m *machine) isBetterChoiceThan(other *machine) bool {
+	if other != nil && m.stage == other.stage {
+		return m.isLearner()
+	}
+	return other == nil || m.stage < other.stage
 }
 
 // isNamedBy reports whether the --canary of a push names m. push may be nil.

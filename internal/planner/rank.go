@@ -2,6 +2,7 @@ package planner
 
 import (
 	"cmp"
+	"slices"
 
 	"pace-node/internal/fleet"
 )
@@ -13,9 +14,9 @@ import (
 type rank uint8
 
 const (
-	chosenCanary    rank = iota // --canary names it, and its push works nowhere yet
-	resumingCanary              // it has run apply as a canary, and had to wait for its reboot
-	resumingLearner             // the same, but it has a new change that earlier stages try first
+	resumingCanary  rank = iota // it has run apply as a canary, and had to wait for its reboot
+	chosenCanary                // --canary names it, and its push works nowhere yet
+	resumingLearner             // like resumingCanary, but it has a new change that earlier stages try first
 	canaryLearner               // one of its changes does not work in its group yet
 	otherLearner
 	resumingVoter // a voter that waited for its reboot as a canary, but has a new change that learners try first
@@ -33,10 +34,10 @@ func (p *Plan) rankOf(m *machine) rank {
 	resumes := m.Deployment.IsWaitingCanary() && (m.isLearner() || m.isCanary())
 
 	switch {
-	case pushWorksNowhere && m.isNamedBy(m.push):
-		return chosenCanary
 	case resumes && m.repeatsLastAttempt():
 		return resumingCanary
+	case pushWorksNowhere && m.isNamedBy(m.push):
+		return chosenCanary
 	case resumes && m.isLearner():
 		return resumingLearner
 	case m.isLearner() && m.isCanary():
@@ -49,11 +50,9 @@ func (p *Plan) rankOf(m *machine) rank {
 	return otherVoter
 }
 
-// precedesStages reports whether m, which is queued, goes before all stages. That is so for the operator's choice of a
-// canary, and for a canary that waits to reboot, and has passed the gate with all of its changes before.
-func (m *machine) precedesStages() bool {
-	return m.rank == chosenCanary || m.rank == resumingCanary
-}
+// precedesStages reports whether m, which is queued, goes before all stages.
+// That is so for a canary that waits to reboot, and has passed the gate with all of its changes before.
+func (m *machine) precedesStages() bool { return m.rank == resumingCanary }
 
 // compare orders the queued machines by stage, and then by rank.
 // Within a rank, the better choice for a canary goes first.
@@ -78,18 +77,16 @@ func (p *Plan) compare(a, b *machine) int {
 		return 1
 	}
 
-	// A machine that has failed may still be damaged. If it goes first, a second bad push breaks no second machine.
-	// isBlamed means that the machine's latest attempt counts as a failure of some change.
-	hasFailed := func(m *machine) bool { return len(m.Deployment.FailedWith) > 0 || p.isBlamed(m) }
 	return cmp.Or(
 		prefer((*machine).isLearner),
 		// The stages can still differ if both machines precede them.
 		cmp.Compare(b.after, a.after),
-		prefer(func(m *machine) bool { return m.ID != p.facts.Leader }), // Its restart causes an election.
 		prefer(func(m *machine) bool { return m.attempt.Retries == 0 }), // The attempt is not a retry.
-		// A machine that has never worked would prove nothing by failing again.
-		prefer(func(m *machine) bool { return !p.rollout.IsFailedNewcomer(m.Member) }),
-		prefer(hasFailed),
+		// If it goes first, a second bad push breaks no second machine.
+		prefer(p.isBrokenByChange),
+		prefer(func(m *machine) bool { return m.ID != p.facts.Leader }), // Its restart causes an election.
+		// Any other failure is probably the machine's own. As a canary, that machine would stop each good change.
+		prefer(func(m *machine) bool { return len(m.Deployment.FailedWith) == 0 && !p.isBlamed(m) }),
 		// A bad certificate should not count against a change.
 		prefer(func(m *machine) bool { return !m.renews }),
 		prefer(func(m *machine) bool { return m.Problem == "" && !p.needsHelper(m) }), // Nothing delays its start.
@@ -98,4 +95,19 @@ func (p *Plan) compare(a, b *machine) int {
 		prefer(func(m *machine) bool { return m.CanReboot }),
 		cmp.Compare(b.Connected, a.Connected), // The machine that has been connected longest goes first.
 	)
+}
+
+// isBrokenByChange reports whether m has failed or turned unhealthy with a change that is stopped, or just resumed.
+func (p *Plan) isBrokenByChange(m *machine) bool {
+	deployment := &m.Deployment
+	if len(deployment.FailedWith) == 0 {
+		return p.isBlamed(m) && p.stopsAny(m, fleet.ChangesOf(deployment.Carried))
+	}
+	return deployment.Retry || p.stopsAny(m, deployment.FailedWith)
+}
+
+// stopsAny reports whether one of the changes is stopped in the group of m's latest attempt.
+func (p *Plan) stopsAny(m *machine, changes []fleet.Change) bool {
+	isStopped := func(c fleet.Change) bool { return p.stopper(c, m, m.Deployment.Group, nil) != nil }
+	return slices.ContainsFunc(changes, isStopped)
 }

@@ -141,10 +141,6 @@ func TestWhoStartsWhen(t *testing.T) {
 			{"inuse stage1; push all db=yes reboot; run", "s2 stage1 s3"},
 			{"back stage1; run", "stage1!"},
 		}},
-		"it holds them even if --canary has gone first": {moreServers, []step{
-			{"inuse stage1; push all db=yes reboot canary=web2; run", "web2 s2 stage1 s3"},
-			{"back stage1; run", "stage1!"},
-		}},
 		"so does a canary that somebody must reboot": {moreServers, []step{
 			{"noreboot stage1; push all ok reboot; run", "s2 stage1 s3"},
 			{"back stage1; run", "db2 vdb web1 web2"},
@@ -185,17 +181,17 @@ func TestWhoStartsWhen(t *testing.T) {
 			{"push all env=prod; run; secret a db2 ok; run", "s2 stage1 s3 db2! db2!"},
 			{"push all env=prod; run", "s2 stage1 s3 db2!"},
 		}},
-		"--canary overrides the order for its push, and not for later changes": {servers, []step{
-			{"push all ok canary=web2; run", "web2 stage1 vdb web1"},
+		"--canary goes first only in its own stage": {servers, []step{
+			{"push all ok canary=web2; run", "stage1 vdb web2 web1"},
 			{"secret a all ok; run", "stage1 vdb web2 web1"},
 		}},
 		"a stage that is still busy with an earlier push goes first with the next": {moreServers, []step{
 			{"hang stage1; push stage1 ok; run", "stage1"},
-			{"push all db=yes; run", "s2 s3"},
-			{"back stage1; run", "stage1!"},
+			{"push all db=yes; run", ""},
+			{"back stage1; run", "s2 stage1!"},
 		}},
-		"long downloads keep the order after a chosen canary": {tenMachines, []step{
-			{"order role=ctl; push all ok large canary=env=staging; run", "d3 v2 v3 v1 w1 d1 w2 d2 w3 w4"},
+		"long downloads keep the order with a chosen canary": {tenMachines, []step{
+			{"order role=ctl; push all ok large canary=env=staging; run", "v2 v3 v1 d3 w1 d1 w2 d2 w3 w4"},
 		}},
 		"a skip of a silent canary lets the changes go on that it has not run": {servers, []step{
 			{"inuse stage1; push stage1 ok reboot; run; away stage1; hold stage1", "stage1"},
@@ -255,13 +251,6 @@ func TestVerdictSaysWhichStageRuns(t *testing.T) {
 	}
 	w.play("run")
 	want(t, w.lastVerdict().Stage == nil, true)
-}
-
-func TestVerdictNamesNoStageWhileAChosenCanaryGoesFirst(t *testing.T) {
-	w := newWorld(servers + "push all ok canary=web2; tick")
-	want(t, w.lastVerdict().Stage == nil, true)
-	w.play("tick")
-	want(t, w.lastVerdict().Stage.Number, 1)
 }
 
 func TestVerdictSaysInWhichStageAChangeHasStopped(t *testing.T) {

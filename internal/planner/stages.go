@@ -85,18 +85,10 @@ func (p *Plan) barrierFor(c fleet.Change, m *machine) *barrier {
 	}
 
 	joinsItsGroup := m.Deployment.Push == 0 && b.beyond[m.group] >= m.stage
-	if p.hasTried(m, c) || joinsItsGroup || p.isFirstByChoice(m, b) {
+	if p.hasTried(m, c) || joinsItsGroup {
 		return nil
 	}
 	return b
-}
-
-// isFirstByChoice reports whether --canary sends m ahead of b. That holds only for the first machine with the push.
-func (p *Plan) isFirstByChoice(m *machine, b *barrier) bool {
-	if b.change != fleet.PushChange(m.newest.Number) || !m.isNamedBy(m.newest) {
-		return false
-	}
-	return len(b.beyond) == 0 && !p.worksSomewhere(fleet.PushChange(p.pushToCredit(m, m.newest)))
 }
 
 // firstBarrier returns the earliest stage of m's order that c has yet to pass, or nil.

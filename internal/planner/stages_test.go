@@ -197,20 +197,19 @@ func (w *world) checkStages(h *host, attempt fleet.Attempt) {
 
 	for _, c := range append(w.wanted(h).inputs, push.change) {
 		if isCarried(c) && !h.ran[c] {
-			w.checkFirstGrant(h, c, push)
+			w.checkFirstGrant(h, c)
 		}
 	}
 }
 
 // checkFirstGrant checks that h may get c, which it has never run.
-func (w *world) checkFirstGrant(h *host, c change, push *push) {
+func (w *world) checkFirstGrant(h *host, c change) {
 	order := w.newestFor(h).policy.Order
-	isChosen := h.matches(push.policy.Canary)
 	hasSameFiles := c.isPush() && w.runs(h, c)
 	joinsItsKind := h.good == nil && slices.ContainsFunc(w.hosts, func(other *host) bool {
 		return other.kind() == h.kind() && stageIn(order, other) >= w.stageOf(h) && w.runs(other, c)
 	})
-	if (isChosen && c.isPush()) || hasSameFiles {
+	if hasSameFiles {
 		return
 	}
 
@@ -224,7 +223,7 @@ func (w *world) checkFirstGrant(h *host, c change, push *push) {
 		for _, earlier := range w.hostsOf(order, stage) {
 			appliesIt := w.isWorking(earlier) && earlier.started && slices.Contains(earlier.last.carried, c)
 			if appliesIt && w.haveSameOrder(h, earlier) && !earlier.last.push.limited {
-				require(isChosen || w.runs(earlier, c), "(p) two stages apply a change at once", h.id, earlier.id, c)
+				require(w.runs(earlier, c), "(p) two stages apply a change at once", h.id, earlier.id, c)
 			}
 		}
 	}

@@ -90,9 +90,10 @@ func (p *Plan) waitForOrder(m *machine, part fleet.Part) wait {
 		return wait{behindEarlierCanary, other}
 	}
 
-	// If the push's --canary names another machine, that machine tries the push first.
+	// If the push's --canary names another machine, that machine tries the push first, unless its stage is later.
 	if part.Kind == fleet.OfPush && worksNowhere && !m.isNamedBy(m.push) {
-		if chosen := p.chosen[m.push.Number]; chosen != nil && !p.skips(m, part.Change, chosen.ID) {
+		chosen := p.chosen[m.push.Number]
+		if chosen != nil && chosen.stage <= m.stage && !p.skips(m, part.Change, chosen.ID) {
 			return wait{behindChosen, chosen}
 		}
 	}

@@ -119,9 +119,9 @@ func TestResumeStaysInTheSelection(t *testing.T) {
 		s.wantExit(s.startPush(change{name: "bad", apply: fails}, "--only="+staging), 1)
 		s.wantRuns("bad", 1)
 
-		// The canary tries again, and then the other machine.
+		// Only the canary tries again.
 		s.wantExit(s.pacectl("rollout", "resume", "2"), 0)
-		s.wantRuns("bad", 3)
+		s.wantRuns("bad", 2)
 		s.wantProgress(planner.Stopped)
 		s.wantInstalled("v1", append(s.prod, s.voter)...)
 	})
