@@ -109,6 +109,8 @@ type MemberStatus struct {
 	NearlyListed string `json:"nearly_listed,omitempty"`
 	// RebootDeferred is set if the machine "needs reboot", and will reboot by itself once that disturbs nobody.
 	RebootDeferred bool `json:"reboot_deferred,omitempty"`
+	// MayBeAsleep is set if the machine is "missing", but nothing suggests that a change has broken it.
+	MayBeAsleep bool `json:"may_be_asleep,omitempty"`
 	// Deferral is set if an unhealthy or drifted machine is also deferred. It is the reason that the machine gives.
 	Deferral string `json:"deferral,omitempty"`
 	// BundleFailed is set if the bundle, and not the helper, is why the machine is failed or unhealthy.

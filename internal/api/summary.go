@@ -34,6 +34,8 @@ type Summary struct {
 
 	// Troubled has the machines that need attention, by the state of their configuration, such as "failed".
 	Troubled map[planner.State]Group `json:"troubled,omitempty"`
+	// MayBeAsleep has the machines with that field of MemberStatus. Troubled leaves them out.
+	MayBeAsleep Group `json:"may_be_asleep,omitzero"`
 	// Unselected has the machines that no push selects.
 	Unselected Group `json:"unselected,omitzero"`
 	// NeverConfigured has the deferred machines that have no push yet, and wait for their ready script.
@@ -139,7 +141,9 @@ func Summarize(members []*MemberStatus) Summary {
 		if m.Configuration != planner.Unconfigured {
 			s.Configuration[m.Configuration]++
 		}
-		if m.NeedsAttention() {
+		if m.MayBeAsleep {
+			s.MayBeAsleep.add(m)
+		} else if m.NeedsAttention() {
 			group := s.Troubled[m.Configuration]
 			group.add(m)
 			s.Troubled[m.Configuration] = group

@@ -116,6 +116,9 @@ func (p *Plan) StateOf(member *fleet.Member) (state State, cause string) {
 }
 
 func (p *Plan) stateOf(m *machine) (state State, cause string) {
+	if hold := m.Deployment.Hold; hold.On && p.MayBeAsleep(m.ID) {
+		return Held, hold.String() + ". It stopped answering after it got the bundle"
+	}
 	if state, cause = m.stateOfAttempt(); state != Unconfigured {
 		return state, cause
 	}
@@ -342,6 +345,19 @@ func (p *Plan) Target(member *fleet.Member) *fleet.Push {
 // RebootsLater reports whether m, which has this state, will reboot by itself. It then needs no attention.
 func RebootsLater(state State, m *fleet.Member) bool {
 	return state == NeedsReboot && m.Deployment.RebootDue
+}
+
+// MayBeAsleep reports whether a machine is missing, although nothing suggests that a change has broken it.
+// That is usual for a laptop, so it is only a warning. The attempt still counts as a failure.
+func (p *Plan) MayBeAsleep(id string) bool {
+	m := p.byID[id]
+	if m == nil || m.Deployment.State != fleet.AttemptMissing || !m.isLearner() {
+		return false
+	}
+
+	deployment := &m.Deployment
+	looksBroken := deployment.IsCanary() || deployment.Rebooted || deployment.Unhealthy != ""
+	return !looksBroken && p.faultOf(m) == "" && !p.stopsAny(m, fleet.ChangesOf(deployment.Carried))
 }
 
 // Activity says what a machine that is Applying does now.

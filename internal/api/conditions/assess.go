@@ -24,6 +24,7 @@ var (
 	TooOldToJoin    = declareProblem("too-old-to-join")
 	NoResults       = declareProblem("no-results")
 	VoterOffline    = declareProblem("voter-offline")
+	LearnerMissing  = declareProblem("learner-missing")
 	Unselected      = declareProblem("unselected")
 	NeverConfigured = declareProblem("never-configured")
 	NearlyListed    = declareProblem("nearly-listed")
@@ -326,6 +327,12 @@ func (a *assessment) addWarnings() {
 			problem.RunOn = "" // The voter may be fine, so run the doctor on this machine.
 		}
 		a.add(problem)
+	}
+
+	if asleep := a.Summary.MayBeAsleep; len(asleep.First) > 0 {
+		warn(LearnerMissing, list(asleep.First, asleep.Count, name)+" stopped answering during an attempt. "+
+			"A machine that only sleeps goes on when it wakes. A hold ends this warning, but needs a release later",
+			"pacectl hold "+name(asleep.First[0]))
 	}
 
 	// The summary has the names of the machines that show no push. Warn only if the rollout counts such machines too.
