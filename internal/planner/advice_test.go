@@ -21,7 +21,7 @@ type advice struct {
 // A test in package cli looks up this package's commands in the real pacectl.
 var adviceVerbs = map[string]bool{
 	"show": true, "output": true, "hold": true, "apply --now": true, "apply": true, "demote": true,
-	"machines": false, "rollout resume": false, "push": false, "label": false, "secret set": false,
+	"machines": false, "rollout resume": false, "push": false, "label": false, "secret set": false, "rollback": false,
 }
 
 func (w *world) parseAdvice(command string) advice {
@@ -50,6 +50,10 @@ func (w *world) checkAdvice() {
 		require((verdict.Why == "") == (verdict.Remedy == ""), "(i) a delay has no suggested command", verdict.Why)
 		if verdict.Remedy == "" {
 			continue
+		}
+
+		if verdict.Hold != "" {
+			require(!w.parseAdvice(verdict.Hold).machine.held, "(i) the status suggests a hold on a held machine")
 		}
 
 		switch a := w.parseAdvice(verdict.Remedy); {

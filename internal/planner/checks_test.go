@@ -27,6 +27,8 @@ import (
 //	(n) A stop keeps from a machine only what may break it.
 //	(o) A renewed certificate reaches every sound machine, and retries no stopped change; see renewals_test.go.
 //	(p) A machine gets a change only while it works in the earlier stages; see stages_test.go.
+//	(q) A bad change that is repeated takes no second canary, and a rollback ends it; see incidents_test.go.
+//	(r) A good push reaches the healthy machines beside a broken learner, at worst after the advised hold.
 
 // limit is how many failed machines stop a change.
 const limit = 3

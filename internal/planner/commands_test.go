@@ -17,6 +17,8 @@ import (
 // FLAW is ok, all, or a label that decides a machine's kind, such as role=db, env=prod or web=yes.
 //
 //	push WHO FLAW [OPTION…]                        repush WHO N [OPTION…]    the files of the Nth last push
+//	rollback [NUMBER]                              replaces the last push, by default with the one before it
+//	badrelease SEED    brokenlearner SEED          the incidents of incidents_test.go
 //	order [WHO…]                                   the order of the pushes from now on
 //	secret NAME WHO FLAW [now]                     unsecret NAME FLAW
 //	label WHO KEY=VALUE                            label WHO KEY-    "x=bad…" and "disk-" make scripts fail
@@ -81,6 +83,8 @@ func (w *world) do(command string, args []string) {
 		old := w.pushes[max(len(w.pushes)-back, 0)]
 		p := &push{only: args[0], files: old.files, reboots: old.reboots, large: old.large}
 		w.push(p, w.flaws[old.change], args[2:])
+	case "rollback":
+		w.rollBack(args)
 	case "order":
 		w.order = args
 	case "secret":
@@ -135,6 +139,12 @@ func (w *world) do(command string, args []string) {
 		for _, h := range w.hosts {
 			h.wish = change{}
 		}
+	case "badrelease":
+		seed, _ := strconv.ParseUint(args[0], 10, 64)
+		w.checkBadRelease(newDice(seed))
+	case "brokenlearner":
+		seed, _ := strconv.ParseUint(args[0], 10, 64)
+		w.checkBrokenLearner(newDice(seed))
 	case "check":
 		endings[args[0]](w)
 	default:

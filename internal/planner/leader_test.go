@@ -66,7 +66,8 @@ func (w *world) facts() planner.Facts {
 func (w *world) contactWith(h *host) planner.Contact {
 	contact := planner.Contact{
 		Answers: true, CanReboot: !h.cannotReboot, InUse: h.inUse, Has: h.stored,
-		InApply: h.attempt != 0 && h.started, DeferralEnded: !h.notReady && !(h.rebootDue && h.inUse),
+		InApply:       h.attempt != 0 && h.started && !h.isSoaking(),
+		DeferralEnded: !h.notReady && !(h.rebootDue && h.inUse),
 	}
 	if h.boots == 0 {
 		contact.Connected = time.Hour
@@ -334,6 +335,10 @@ func (w *world) checkUpgradesEnd() {
 	}
 }
 
+const soakTicks = 5
+
+func (h *host) isSoaking() bool { return h.soaks && h.ticksLeft <= soakTicks && !h.hangs }
+
 // hear returns what the leader learns from h in one tick, as package rollout would report it.
 func (w *world) hear(h *host) []fleet.Report {
 	m := w.member(h)
@@ -361,7 +366,7 @@ func (w *world) hear(h *host) []fleet.Report {
 		if !h.hangs {
 			h.ticksLeft--
 		}
-		if h.ticksLeft == 0 {
+		if h.ticksLeft == 0 || (h.isSoaking() && planner.IsRolledBack(w.state.View(), &m)) {
 			return w.finish(h)
 		}
 		if known.State == fleet.AttemptMissing {

@@ -35,6 +35,10 @@ func TestRandomSequences(t *testing.T) {
 		t.Fatal("PACE_SEQUENCES:", err)
 	}
 
+	if testing.Short() {
+		count = min(count, 40)
+	}
+
 	start := newWorld(tenMachines)
 	start.seen = map[string]bool{}
 	var reported []string
@@ -200,5 +204,6 @@ func randomSequence(seed uint64) (commands []string) {
 		commands = append(commands, choices[random.IntN(len(choices))])
 	}
 	commands = withRenewals(random, commands)
-	return append(commands, "check "+pick("healing healing urgent urgent advice advice promotion skips"))
+	commands = append(commands, "check "+pick("healing healing urgent urgent advice advice promotion skips"))
+	return withIncidents(seed, commands)
 }

@@ -136,6 +136,7 @@ type host struct {
 	attempt    uint64 // 0 unless one is open
 	started    bool
 	ticksLeft  int
+	soaks      bool // the last soakTicks of its attempt are a soak
 	grantedAt  int64
 	grantedAs  string // its kind at that time
 	silentFor  int    // ticks
@@ -534,6 +535,9 @@ func (w *world) start(h *host) []fleet.Report {
 	if h.slow {
 		h.ticksLeft = 3
 	}
+	if h.soaks = r.push.policy.Soak > 0 && (h.voter || known.IsCanary()) && !h.rebootDue; h.soaks {
+		h.ticksLeft += soakTicks
+	}
 	return nil
 }
 
@@ -555,7 +559,8 @@ func (w *world) finish(h *host) []fleet.Report {
 	}
 	h.wasRerun = h.wasRerun || h.saidUnhealthy
 	h.rebootDue = false
-	h.failed = h.sick || w.isBad(h.last)
+	wasCut := h.ticksLeft > 0 // by a rollback
+	h.failed = h.sick || wasCut || w.isBad(h.last)
 
 	if !h.failed {
 		testsFiles := func(part fleet.Part) bool { return part.Kind == fleet.OfPush || part.Kind == fleet.OfApply }
@@ -565,7 +570,7 @@ func (w *world) finish(h *host) []fleet.Report {
 		h.install()
 		return h.end(report)
 	}
-	h.wasTroubled = h.wasTroubled || h.sick
+	h.wasTroubled = h.wasTroubled || h.sick || wasCut
 	w.noteFailure(h)
 	if w.onFailure != nil {
 		w.onFailure(h)
