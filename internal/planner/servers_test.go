@@ -204,6 +204,10 @@ func TestWhoStartsWhen(t *testing.T) {
 			{"away stage1; push all ok; run; renew all; run", "vdb web1 web2"},
 			{"back stage1; run", "stage1 vdb web1 web2"},
 		}},
+		"the next stage waits for the last wave of a stage": {moreServers, []step{
+			{"order env=staging; hang s3; push all ok batch=5; run", "s2 stage1 s3"},
+			{"back s3; run", "db2+web1 web2 vdb"},
+		}},
 		"a laptop that is off delays nobody": {moreServers, []step{
 			{"away s3; push all ok; run", "s2 stage1 db2 vdb web1 web2"},
 		}},
