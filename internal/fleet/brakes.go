@@ -54,7 +54,7 @@ func (d *Deployment) failsWithoutChange() bool {
 		return true
 	case d.Clean(), d.Push == 0:
 		return false
-	case d.RebootDue, d.State == AttemptNeedsReboot: // It is unfinished, and has not failed.
+	case d.HalfApplied, d.State == AttemptNeedsReboot: // It is unfinished, and has not failed.
 		return false
 	}
 

@@ -61,7 +61,8 @@ func TestNoFullListBlocksARemovalOrARestore(t *testing.T) {
 		{"worked", false, func(_ *testing.T, s *State) {
 			label := Part{Change: Change{Kind: OfLabel, Name: "role", Value: "db"}}
 			for n := range maxWorked + 1 {
-				s.view.Rollout().addWorked(&Deployment{Group: fmt.Sprint(n), Carried: []Part{label}})
+				attempt := LatestAttempt{Group: fmt.Sprint(n), Carried: []Part{label}}
+				s.view.Rollout().addWorked(&Deployment{LatestAttempt: attempt})
 			}
 		}},
 		{"label changes", false, func(_ *testing.T, s *State) {

@@ -33,7 +33,8 @@ func TestRetryOfAFailedRenewal(t *testing.T) {
 			m.Provision.Certificate = Certificate{Renews: failedAt + 500*hour, Expires: failedAt + 700*hour}
 			m.Deployment = Deployment{
 				Certificate:     Certificate{Renews: failedAt - 100*hour, Expires: failedAt + c.left},
-				RenewalRevision: 10, Attempt: 11, Retries: 5, State: c.state, Rebooted: c.rebooted, Ended: failedAt,
+				RenewalRevision: 10, Attempt: 11, Retries: 5, Ended: failedAt,
+				LatestAttempt: LatestAttempt{State: c.state, Rebooted: c.rebooted},
 			}
 
 			wait := time.Duration(s.View().CertificateToRenew(&m).Renews-failedAt) * time.Second

@@ -84,76 +84,99 @@ func (p Part) check() *refusal {
 }
 
 // Deployment is one machine's bundle, health and latest attempt. Only voters hold it. Its slices are read-only.
-// Pushes are given by their numbers. List a new field in fields.go too.
+// Pushes are given by their numbers, and times in Unix seconds on the leader's clock.
+// List a new field in fields.go too.
+//
+// The planner's random sequences check that these always hold:
+//
+//  1. Without a Push, all of LastSuccess is zero. FilesPush and CreditedPush never exceed Push.
+//  2. While State is NoAttempt, all of LatestAttempt is zero. Any other State has an Attempt.
+//  3. Only an open attempt is Started. An attempt with Adopt carries nothing.
+//  4. A Clean machine has no FailedWith, and is not HalfApplied. Only a HalfApplied one is Interrupted.
+//  5. Begun has only pushes, and Pending has none.
+//  6. UnhealthySince is set exactly while Unhealthy is.
 type Deployment struct {
-	// Its last success.
-	Push      int // 0 if it never had one, or has lost its bundle
-	FilesPush int // the number of the first push that had the same files as Push
-	Previous  int // the last push that it had with other files than Push; while Push is 0, the one that it has lost
+	// A machine that loses its bundle loses these four parts; see forgetBundle.
+	LastSuccess
+	SinceSuccess
+	Health
+	LatestAttempt
 
-	// What that success proves. Other machines of the group need no canary for a change that has worked here.
-	SucceededIn  string // the group in which its scripts succeeded; empty if apply has run again without success
-	CreditedPush int    // the push that the success counts for; see Attempt.PushToCredit
-	Boot         int64  // identifies the boot in which it succeeded; see Report.Boot
+	// Its history.
+	Previous    int      // the last push that it had with other files than it has now
+	Begun       []Change // the pushes that it has tried, oldest first; see noteBegun
+	Attempt     uint64   // the revision that granted its latest attempt
+	GrantedIn   string   // the Recovery.ID at that revision
+	AttemptPush int      // the push of that attempt
+	Retries     int      // that attempt's position in the retry schedule
+	Ended       int64    // when an attempt last had a result
+	JoinedAfter int      // the fleet's newest push when it joined; 0 once it has had a bundle
 
-	// The certificates from the helper; see certificate.go.
+	// The certificates from the helper, which is the program that provisions machines; see certificate.go.
 	Certificate        Certificate // of its last success
 	AttemptCertificate Certificate // of its latest attempt
 	RenewalRevision    uint64      // when it has stored a renewed one; 0 once apply has succeeded with that
 
-	// What it reports.
-	Serial    int64  // the signed version number of its bundle; 0 if it has none, or reverting failed
-	Unhealthy string // why that bundle's check script fails
-	Drift     string // names that bundle's files that somebody has changed; it never counts against a change
-	Unable    string // why the machine does not accept its next bundle, such as not trusting its key
+	// Requests from operators and from the helper.
+	Pending        []Change // what it lacks, apart from its push; incomplete while Push is 0, so use View.Pending
+	DueNow         bool     // start at once, although the target has not changed since the last attempt
+	Urgent         Change   // its latest change, if that came with --now and has no result yet; see SkipsReady
+	Upgrade        string   // the version of pace-node that the helper wants apply to install
+	SecretsChanged uint64   // the revision at which its secrets last changed
+	AnswerExpired  uint64   // the revision at which the helper's answer last expired; see HelperRevision
+
+	// What keeps it from starting.
+	Unable    string // why it does not accept its next bundle, such as not trusting its key
+	Hold      Hold   // from the fleet: grant no attempts
+	LocalHold Hold   // from the machine's own administrator, as last reported; its Until is by the machine's clock
+}
+
+// LastSuccess is the last attempt that has succeeded on a machine, and what that proves for the rest of its group.
+type LastSuccess struct {
+	Push         int    // 0 if it never had one, or has lost its bundle
+	FilesPush    int    // the number of the first push that had the same files as Push
+	SucceededIn  string // the group in which its scripts succeeded; empty if apply has run again without success
+	CreditedPush int    // the push that the success counts for; see Attempt.PushToCredit
+	Boot         int64  // identifies the boot in which it succeeded; see Report.Boot
+}
+
+// SinceSuccess is what has happened on a machine that only its next success settles. It may span several attempts.
+type SinceSuccess struct {
+	FailedWith    []Change // what its last failed attempt carried
+	HalfApplied   bool     // apply has begun, and the machine has deferred the rest, which is usually a reboot
+	Interrupted   bool     // that rest is to run apply again, because a reboot has cut it short
+	AnswerChanged uint64   // the revision at which the helper's answer last changed; 0 once apply has succeeded with it
+	BehindSince   int64    // since when it lacks a change; further changes do not renew that
+}
+
+// Health is what a machine reports about the bundle that it has in place.
+type Health struct {
+	Serial         int64  // the signed version number of that bundle; 0 if it has none, or reverting failed
+	Drift          string // names that bundle's files that somebody has changed; it never counts against a change
+	Unhealthy      string // why that bundle's check script fails
+	UnhealthySince int64
 
 	// UnhealthyBeforeRerun is set if the scripts ran again while check failed, and a later stage lacked a change.
 	// For the later stages, the machine then stays unhealthy until a push or apply succeeds; see noteRerun.
 	UnhealthyBeforeRerun bool
+}
 
-	// What it lacks, and has tried.
-	Pending    []Change // what it lacks, apart from its push; incomplete while Push is 0, so use View.Pending
-	FailedWith []Change // what its last failed attempt carried, until one succeeds
-	Begun      []Change // the pushes that it has tried, oldest first; see noteBegun
-
-	// Its latest attempt. Attempt describes the fields that the two types share.
-	Attempt      uint64 // the revision that granted it
-	GrantedIn    string // the Recovery.ID at that revision
-	LostID       string // the machine's id for it, if a recovery has lost its grant; see LostAttempt
-	AttemptPush  int
+// LatestAttempt is the content and progress of a machine's latest attempt. Each grant replaces all of it.
+// The type Attempt describes the fields that the two share.
+type LatestAttempt struct {
 	PushToCredit int
 	Carried      []Part
 	Adopt        bool
 	Repair       bool
-	Retries      int
 	Group        string // the machine's group at the grant; its labels may change later
-	State        AttemptState
-	Error        string
-	Rebooted     bool
-	RebootDue    bool  // apply has run in this attempt or an earlier one, and its reboot was deferred
-	Interrupted  bool  // only with RebootDue: a reboot cut apply short, and running apply again was deferred
-	Seconds      int64 // how long the machine worked on it; see Started for an open attempt
-	Ended        int64 // when an attempt last had a result, in Unix seconds on the leader's clock
+	LostID       string // the machine's id for it, if a recovery has lost its grant; see LostAttempt
 
-	// Requests from operators and from the helper, which is the program that provisions machines.
-	Retry   bool   // start at once, although the target has not changed since the last attempt
-	Urgent  Change // the machine's latest change, if that came with --now and has no result yet; see SkipsReady
-	Upgrade string // the version of pace-node that the helper wants apply to install
-	Secrets uint64 // the revision at which its secrets last changed
-
-	AnswerExpired uint64 // the revision at which the helper's answer last expired; see HelperRevision
-	AnswerChanged uint64 // the revision at which that answer last changed; 0 once apply has succeeded with it
-
-	Hold      Hold // from the fleet: grant no attempts
-	LocalHold Hold // from the machine's own administrator, as last reported; its Until is by the machine's clock
-
-	// Unix seconds on the leader's clock, or 0.
-	StateSince     int64 // when State last changed
-	BehindSince    int64 // since when it lacks a change; further changes do not renew that
-	UnhealthySince int64
-
-	// JoinedAfter is the fleet's newest push when the machine joined. It is 0 once the machine has had a bundle.
-	JoinedAfter int
+	State      AttemptState
+	StateSince int64  // when State last changed
+	Error      string // why it has failed, is deferred, or has not started
+	Started    bool   // it is open, and its scripts are known to have started
+	Rebooted   bool   // the machine has rebooted in it, or is about to
+	Seconds    int64  // how long the machine has worked on it, as last reported
 }
 
 func (d *Deployment) succeeded() bool { return d.State == AttemptApplied && d.Unhealthy == "" }
@@ -196,17 +219,13 @@ func (d *Deployment) IsCanary() bool { return slices.ContainsFunc(d.Carried, Par
 
 // IsWaitingCanary reports whether the machine has run apply as a canary, and waits to reboot.
 func (d *Deployment) IsWaitingCanary() bool {
-	return d.IsCanary() && d.RebootDue && d.State.Postponed()
+	return d.IsCanary() && d.HalfApplied && d.State.Postponed()
 }
 
 // AwaitsReboot reports whether the latest attempt continues by itself if somebody reboots the machine.
 func (d *Deployment) AwaitsReboot() bool {
-	return d.State == AttemptNeedsReboot || (d.State == AttemptDeferred && d.RebootDue)
+	return d.State == AttemptNeedsReboot || (d.State == AttemptDeferred && d.HalfApplied)
 }
-
-// Started reports whether the scripts of an open attempt are known to have started.
-// The leader records 0 Seconds until they have, and at least 1 from then on.
-func (d *Deployment) Started() bool { return d.Rebooted || d.Seconds > 0 }
 
 func (d *Deployment) check() *refusal {
 	knownState := d.State >= NoAttempt && d.State <= AttemptDeferred
@@ -296,296 +315,13 @@ func (c Grant) apply(ch *change) *refusal {
 
 func (d *Deployment) begin(attempt Attempt, revision uint64, group string) {
 	d.Attempt = revision
-	d.LostID = ""
 	d.AttemptPush = attempt.Push
-	d.PushToCredit = attempt.PushToCredit
-	d.Carried = attempt.Carried
-	d.Adopt = attempt.Adopt
-	d.Repair = attempt.Repair
 	d.Retries = attempt.Retries
-	d.Group = group
+	d.LatestAttempt = LatestAttempt{
+		PushToCredit: attempt.PushToCredit, Carried: attempt.Carried, Adopt: attempt.Adopt, Repair: attempt.Repair,
+		Group: group, State: AttemptRunning,
+	}
 
-	d.State = AttemptRunning
-	d.Error = ""
 	d.Unable = ""
-	d.Rebooted = false
-	d.Seconds = 0
-	d.Retry = false
+	d.DueNow = false
 }
-
-// Report is what the leader has learned about one machine. Its fields update the Deployment's fields of the same name.
-type Report struct {
-	ID        string `json:"id"`
-	Unable    string `json:"unable,omitempty"` // ignored unless Attempt is 0
-	Unhealthy string `json:"unhealthy,omitempty"`
-	Drift     string `json:"drift,omitempty"` // ignored unless Attempt is 0, or the attempt has succeeded
-	// Spreading says that a change of the machine's latest attempt is still on its way to other machines.
-	// Only during that time does a check script that starts to fail count as a failure of the attempt.
-	Spreading bool `json:"spreading,omitempty"`
-
-	Attempt     uint64       `json:"attempt,omitempty"` // 0 if the report is not about an attempt
-	State       AttemptState `json:"state,omitempty"`   // NoAttempt if the machine has lost its bundle
-	Error       string       `json:"error,omitempty"`
-	Serial      int64        `json:"serial,omitempty"` // the bundle that a failed machine is left with
-	Rebooted    bool         `json:"rebooted,omitempty"`
-	RebootDue   bool         `json:"reboot_due,omitempty"`
-	Seconds     int64        `json:"seconds,omitempty"`
-	Boot        int64        `json:"boot,omitempty"` // differs after each boot of the machine; 0 if unknown
-	Interrupted bool         `json:"interrupted,omitempty"`
-	LastLine    string       `json:"last_line,omitempty"` // of the script that caused Error; only for the audit log
-
-	// Lost is set if the machine has had a later attempt than Attempt. The other fields then describe that later one.
-	Lost *LostAttempt `json:"lost,omitempty"`
-}
-
-// Shortened returns the report with its texts as the state stores them.
-func (r Report) Shortened() Report {
-	// These three share one limit, so that many reports fit in a command.
-	r.LastLine = fit(r.LastLine, maxLastLine)
-	r.Drift = fit(r.Drift, maxDrift)
-	r.Error = fit(r.Error, MaxLastError-len(r.LastLine)-len(r.Drift))
-
-	r.Unable = fit(r.Unable, MaxOutcomeError)
-	r.Unhealthy = fit(r.Unhealthy, maxDetail)
-	if r.Lost != nil {
-		r.Lost = new(*r.Lost)
-		r.Lost.ID = fit(r.Lost.ID, maxDetail)
-	}
-	return r
-}
-
-// FitInCommand returns how many of the first reports one command can hold. A single report always fits.
-func FitInCommand(reports []Report) int {
-	const envelope = 1 << 10 // more than the rest of the command takes, in bytes
-
-	reports = reports[:min(len(reports), MaxReports)]
-	size := envelope
-	for i, report := range reports {
-		size += len(encodeJSON(report.Shortened())) + len(",")
-		if size > MaxCommand {
-			return max(i, 1)
-		}
-	}
-	return len(reports)
-}
-
-// RecordReports records what machines have reported. FitInCommand says how many reports it can hold.
-type RecordReports struct {
-	Reports []Report `json:"reports"`
-}
-
-func (c RecordReports) shortened() Payload {
-	c.Reports = slices.Clone(c.Reports)
-	for i, report := range c.Reports {
-		c.Reports[i] = report.Shortened()
-	}
-	return c
-}
-
-func (c RecordReports) apply(ch *change) *refusal {
-	r := ch.editRollout()
-	if r == nil {
-		return refuse(hintRollout, "no bundle was pushed")
-	}
-
-	for _, report := range c.Reports {
-		m, ok := ch.Member(report.ID)
-		if !ok {
-			continue
-		}
-
-		deployment := &m.Deployment
-		unfinished := deployment.State.Open() || deployment.AwaitsReboot()
-		switch {
-		case report.Attempt == 0 && report.Lost == nil:
-			ch.recordHealth(r, &m, report)
-		case report.Attempt != deployment.Attempt: // The report is about an earlier attempt.
-		case report.Lost != nil:
-			if refused := PushChange(report.Lost.Push).check(); refused != nil {
-				return refused
-			}
-			ch.recordLostAttempt(r, &m, report)
-		case report.State == AttemptApplied && deployment.LostID != "" && unfinished:
-			ch.dismissLostAttempt(r, &m, report)
-		case report.State == NoAttempt && deployment.AtRest():
-			ch.recordLoss(&m, report.Boot)
-		case report.State != NoAttempt && unfinished:
-			ch.advanceAttempt(r, &m, report)
-		}
-		if refused := deployment.check(); refused != nil {
-			return refused
-		}
-		ch.put(m)
-	}
-	return nil
-}
-
-// recordHealth records a report that is not about an attempt.
-func (ch *change) recordHealth(r *Rollout, m *Member, report Report) {
-	deployment := &m.Deployment
-	hadSucceeded := deployment.succeeded()
-	deployment.Unable = report.Unable
-	deployment.Unhealthy = report.Unhealthy
-	deployment.Drift = report.Drift
-
-	// A failed repair no longer matters once check passes again, as when a database is back.
-	// A repair that has cut the machine off stays a failure, because check does not test the network.
-	repairFailed := deployment.Repair && deployment.State == AttemptFailed
-	hasHealthyBundle := deployment.Unhealthy == "" && deployment.HasBundle()
-	if repairFailed && hasHealthyBundle {
-		deployment.State = AttemptApplied
-		deployment.Error = ""
-		deployment.SucceededIn = deployment.Group
-	}
-
-	recovered := !hadSucceeded && deployment.succeeded()
-	turnedUnhealthy := hadSucceeded && !deployment.succeeded()
-	if recovered || (turnedUnhealthy && report.Spreading) {
-		var failedBefore []Change // It stays empty, because it matters only when an attempt ends.
-		ch.updateFailures(r, m, failedBefore)
-	}
-}
-
-// advanceAttempt records a report about m's latest attempt, which has not finished before.
-func (ch *change) advanceAttempt(r *Rollout, m *Member, report Report) {
-	deployment := &m.Deployment
-	failedBefore := deployment.FailedWith
-	isNews := report.State != deployment.State
-	if isNews {
-		deployment.StateSince = ch.cmd.At
-	}
-	deployment.State = report.State
-	deployment.Error = report.Error
-	deployment.Rebooted = deployment.Rebooted || report.Rebooted
-	deployment.Seconds = report.Seconds
-
-	hasResult := !report.State.Open() && !report.State.Postponed()
-	waitsToReboot := report.State == AttemptDeferred && report.RebootDue
-	if hasResult || waitsToReboot {
-		deployment.noteBegun(r, deployment.AttemptPush)
-		deployment.RebootDue = waitsToReboot
-		deployment.Interrupted = waitsToReboot && report.Interrupted
-		if waitsToReboot {
-			deployment.Rebooted = false // The machine had announced a reboot, but then deferred it.
-		}
-	}
-	if hasResult {
-		ch.noteRerun(r, m)
-		deployment.Ended = ch.cmd.At
-		if deployment.SkipsReady() { // A retry may come hours later, so it asks ready.
-			deployment.Urgent = Change{}
-		}
-	}
-	if report.State == AttemptApplied {
-		deployment.Unhealthy = report.Unhealthy
-		deployment.Drift = report.Drift
-		deployment.Boot = report.Boot
-		if isFirst := deployment.Push == 0 && deployment.Previous == 0; isFirst && deployment.succeeded() {
-			ch.noteFirstSuccess(r, deployment)
-		}
-		deployment.succeed(r)
-	} else if hasResult || waitsToReboot {
-		deployment.SucceededIn = "" // Scripts may have changed the machine, so its last success no longer counts.
-	}
-
-	// A repeated report must not bring back a failure that an operator has dismissed with "rollout resume".
-	// An attempt with Adopt runs no script, so it neither causes nor ends a failure.
-	if isNews && !deployment.Adopt {
-		ch.updateFailures(r, m, failedBefore)
-	}
-
-	switch {
-	case report.State.Failed() && deployment.Repair:
-		deployment.Unhealthy = cmp.Or(report.Unhealthy, deployment.Unhealthy)
-		ch.auditWithLine("repair-failed", m.ID, report.Error, report.LastLine)
-	case report.State.Failed():
-		deployment.Serial = report.Serial
-		deployment.FailedWith = ChangesOf(deployment.Carried)
-		ch.auditWithLine("apply-failed", m.ID, report.Error, report.LastLine)
-	case report.State == AttemptApplied && deployment.Repair:
-		ch.audit("repair", m.ID, "")
-	}
-}
-
-// ChangesOf returns the change of each part.
-func ChangesOf(parts []Part) (changes []Change) {
-	for _, part := range parts {
-		changes = append(changes, part.Change)
-	}
-	return changes
-}
-
-// noteBegun adds a push to Begun. A machine refuses a push that is older than one that it has tried,
-// so the leader must know those pushes.
-//
-// It drops an older push if the latest push selects all of that push's machines. Say birch has tried #42 for env=prod,
-// and now tries #43 for all machines. #43 selects birch whatever its labels are, so Begun needs only #43.
-func (d *Deployment) noteBegun(r *Rollout, number int) {
-	tried := r.Push(number)
-	isObsolete := func(c Change) bool {
-		old := r.Push(int(c.Number))
-		if old == nil { // The voters no longer keep that push.
-			return true
-		}
-		return tried != nil && old.Number <= tried.Number && tried.Only.covers(old.Only)
-	}
-	d.Begun = append(without(d.Begun, isObsolete), PushChange(number))
-	d.Begun = d.Begun[max(0, len(d.Begun)-maxBegun):]
-}
-
-// succeed records that the machine has all that its latest attempt carried.
-func (d *Deployment) succeed(r *Rollout) {
-	// The voters keep a limited number of pushes. After very many pushes during one attempt, its own push may be gone.
-	push := cmp.Or(r.Push(d.AttemptPush), &Push{})
-	if push.FilesPush != d.FilesPush {
-		d.Previous = d.Push
-	}
-	d.Push = d.AttemptPush
-	d.FilesPush = push.FilesPush
-	d.Serial = push.Serial
-	d.JoinedAfter = 0
-
-	// A machine that only adopts a new signature runs no script, so it proves nothing new.
-	if !d.Adopt {
-		if d.Attempt > d.AnswerChanged {
-			d.AnswerChanged = 0
-		}
-		d.SucceededIn = d.Group
-		d.CreditedPush = d.PushToCredit
-		d.Pending = without(d.Pending, d.Carries)
-		d.FailedWith = nil
-		d.BehindSince = 0
-		d.Certificate = d.AttemptCertificate
-		if d.AttemptRenews() {
-			d.RenewalRevision = 0
-		}
-	}
-}
-
-// forgetBundle makes the machine one that has no bundle. Its hold, requests, retries and recorded failures stay.
-// So does its certificate, which a web server may still use.
-func (d *Deployment) forgetBundle() {
-	*d = Deployment{
-		Previous: cmp.Or(d.Push, d.Previous), Unable: d.Unable, Pending: d.Pending, Begun: d.Begun,
-		Attempt: d.Attempt, GrantedIn: d.GrantedIn, AttemptPush: d.AttemptPush, Retries: d.Retries, Ended: d.Ended,
-		Urgent: d.Urgent, Upgrade: d.Upgrade, Secrets: d.Secrets, AnswerExpired: d.AnswerExpired,
-		Hold: d.Hold, LocalHold: d.LocalHold, Certificate: d.Certificate, RenewalRevision: d.RenewalRevision,
-	}
-}
-
-// recordLoss records that m has lost its bundle. boot is the Report.Boot with which it has reported that.
-func (ch *change) recordLoss(m *Member, boot int64) {
-	old := m.Deployment
-	m.Deployment.forgetBundle()
-
-	// Some disks return to an image at each boot, as on a lab PC. Such a machine may apply again at once.
-	// But if it rebooted during the attempt, apply itself may cause the loss, and retrying at once would loop.
-	// The machine then waits for the retry schedule.
-	bootedSince := old.Boot != 0 && boot != 0 && boot != old.Boot
-	m.Deployment.Retry = bootedSince && old.State == AttemptApplied && !old.Rebooted
-
-	ch.audit("bundle-lost", m.ID, "")
-}
-
-// OptedOut is the Deployment.Unable of a machine that refuses bundles on purpose. Any other value is a fault.
-const OptedOut = "it runs with --provision-mode=never"

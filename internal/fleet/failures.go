@@ -363,7 +363,7 @@ func (c Resume) apply(ch *change) *refusal {
 	r.forget(isResumed)
 	for m := range ch.Members() {
 		if slices.Contains(m.Deployment.FailedWith, c.Change) {
-			m.Deployment.Retry = true
+			m.Deployment.DueNow = true
 			ch.put(m)
 		}
 		if m.Deployment.UnhealthyBeforeRerun && slices.Contains(failed, m.ID) {

@@ -74,10 +74,10 @@ func (m *Member) privateFields() []field {
 		{26, &m.Deployment.Seconds},
 		{27, &m.Deployment.Upgrade},
 		{28, &m.Deployment.Hold.On},
-		{29, &m.Deployment.Secrets},
+		{29, &m.Deployment.SecretsChanged},
 		{30, &m.Awaited},
 		{31, &m.Distribution},
-		{33, &m.Deployment.RebootDue},
+		{33, &m.Deployment.HalfApplied},
 		{34, &m.Deployment.Push},
 		{35, &m.Deployment.FilesPush},
 		{36, &m.Deployment.Previous},
@@ -91,7 +91,7 @@ func (m *Member) privateFields() []field {
 		{44, &m.Deployment.Repair},
 		{45, &m.Deployment.Retries},
 		{46, &m.Deployment.Ended},
-		{47, &m.Deployment.Retry},
+		{47, &m.Deployment.DueNow},
 		{50, &m.Provision.Certificate.Expires},
 		{51, &m.Provision.Certificate.Renews},
 		{52, &m.Provision.Renewal},
@@ -126,6 +126,7 @@ func (m *Member) privateFields() []field {
 		{100, &m.Deployment.AnswerChanged},
 		{110, &m.Deployment.JoinedAfter},
 		{111, &m.Deployment.UnhealthyBeforeRerun},
+		{112, &m.Deployment.Started},
 	}
 }
 

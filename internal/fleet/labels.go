@@ -43,7 +43,7 @@ func (c Label) apply(ch *change) *refusal {
 		} else if slices.Contains(c.ResendTo, id) {
 			ch.requestLabels(&m, c.Keys())
 			if m.Deployment.State.Failed() { // Its target is the same as before, so ask for the retry explicitly.
-				m.Deployment.Retry = true
+				m.Deployment.DueNow = true
 			}
 		}
 		if r := checkLabels(m.Labels); r != nil {

@@ -146,7 +146,7 @@ func (ch *change) dismissLostAttempt(r *Rollout, m *Member, report Report) {
 	}
 
 	deployment.forgetBundle()
-	deployment.Retry = true // The machine is not the cause, so it need not wait for the retry schedule.
+	deployment.DueNow = true // The machine is not the cause, so it need not wait for the retry schedule.
 }
 
 // Takeover describes the latest restore: which new machine has taken the place of the backup's voter.
@@ -251,7 +251,7 @@ func (c TakeSecret) apply(ch *change) *refusal {
 		if !isMember || !secret.Overlooks(&m) {
 			continue
 		}
-		m.Deployment.Secrets = secret.Revision
+		m.Deployment.SecretsChanged = secret.Revision
 		ch.request(&m, Change{Kind: OfSecretRemoval, Number: secret.Revision})
 		ch.put(m)
 	}

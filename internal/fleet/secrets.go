@@ -56,7 +56,7 @@ func (s *Secret) Selects(id string, labels map[string]string) bool {
 // If m has a value anyway, no attempt is due that would delete it.
 // It is false before m's first attempt, which deletes every secret that does not select m.
 func (s *Secret) Overlooks(m *Member) bool {
-	return m.Deployment.Attempt != 0 && m.Deployment.Secrets < s.Revision && !s.Selects(m.ID, m.Labels)
+	return m.Deployment.Attempt != 0 && m.Deployment.SecretsChanged < s.Revision && !s.Selects(m.ID, m.Labels)
 }
 
 func (s *Secret) check() *refusal {
@@ -254,7 +254,7 @@ func (ch *change) putSecret(old, secret Secret, now bool) {
 			continue
 		}
 
-		m.Deployment.Secrets = ch.Revision()
+		m.Deployment.SecretsChanged = ch.Revision()
 		m.withdraw(old.isAbout) // A pending change for the old value is obsolete.
 		c := secret.Change()
 		if !gets {
@@ -283,7 +283,7 @@ func (ch *change) noteSecrets(m *Member, before []string) {
 			continue
 		}
 
-		m.Deployment.Secrets = ch.Revision()
+		m.Deployment.SecretsChanged = ch.Revision()
 		m.withdraw(secret.isAbout)
 		if gets && m.Deployment.Attempt != 0 { // Before its first attempt, all of its secrets count as pending anyway.
 			ch.request(m, secret.Change())

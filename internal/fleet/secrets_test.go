@@ -29,7 +29,7 @@ func TestOnlyAffectedMachinesGetAChangeOfSecrets(t *testing.T) {
 	var seen uint64
 	affected := func() (ids []string) {
 		for m := range s.View().Members() {
-			if m.Deployment.Secrets > seen {
+			if m.Deployment.SecretsChanged > seen {
 				ids = append(ids, m.ID)
 			}
 		}

@@ -95,7 +95,7 @@ func (p *Plan) renewsAhead(m *machine) bool {
 	}
 
 	deployment := &m.Deployment
-	isAmidChange := len(deployment.Carried) > 0 && (deployment.RebootDue || deployment.AwaitsReboot())
+	isAmidChange := len(deployment.Carried) > 0 && (deployment.HalfApplied || deployment.AwaitsReboot())
 	return !isAmidChange && len(p.neededToRenew(m)) == 0
 }
 

@@ -48,6 +48,7 @@ func (w *world) checkRootAccepts(h *host, p *push, adopts bool) {
 func (w *world) checkBasis() {
 	basis := w.plan.Basis()
 	for m := range basis.View.Members() {
+		checkDeployment(&m)
 		single := basis.For(&m, w.plan.Facts())
 		state, cause := single.StateOf(&m)
 		wantState, wantCause := w.plan.StateOf(&m)

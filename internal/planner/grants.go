@@ -65,8 +65,8 @@ func MayStart(v *fleet.View, m *fleet.Member) bool {
 	newest := v.Rollout().NewestFor(m)
 	pushedSince := newest == nil || newest.Revision > deployment.Attempt // nil: no push selects m any more
 
-	// Relabeled and Secrets are the revisions at which m's labels and m's secrets last changed.
-	changedSince := max(m.Relabeled, deployment.Secrets) > deployment.Attempt
+	// Relabeled and SecretsChanged are the revisions at which m's labels and m's secrets last changed.
+	changedSince := max(m.Relabeled, deployment.SecretsChanged) > deployment.Attempt
 
 	// deployment.Upgrade is the version of pace-node that m should install now. If an operator has changed that since
 	// the grant, the attempt still carries the version that m was to install before.

@@ -103,7 +103,7 @@ func (p *Plan) isBrokenByChange(m *machine) bool {
 	if len(deployment.FailedWith) == 0 {
 		return p.isBlamed(m) && p.stopsAny(m, fleet.ChangesOf(deployment.Carried))
 	}
-	return deployment.Retry || p.stopsAny(m, deployment.FailedWith)
+	return deployment.DueNow || p.stopsAny(m, deployment.FailedWith)
 }
 
 // stopsAny reports whether one of the changes is stopped in the group of m's latest attempt.

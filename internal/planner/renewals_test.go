@@ -114,7 +114,7 @@ func (w *world) checkCanaryStaysStopped(h *host, attempt fleet.Attempt) {
 	m, _ := view.Member(h.id)
 	before := &m.Deployment
 	repeats := attempt.Push == before.AttemptPush && slices.Equal(attempt.Carried, before.Carried)
-	if !repeats || !before.State.Failed() || before.Retry || !before.IsCanary() {
+	if !repeats || !before.State.Failed() || before.DueNow || !before.IsCanary() {
 		return
 	}
 

@@ -70,9 +70,9 @@ func (p *Plan) timingOf(m *machine) timing {
 		due, retries := p.scheduled(m)
 		return timing{due: due, repair: true, retries: retries}
 
-	case deployment.Lost() && hasNothingNew && !deployment.Retry:
+	case deployment.Lost() && hasNothingNew && !deployment.DueNow:
 		// m has lost its bundle. apply itself may be the cause, so follow the schedule instead of looping.
-		// deployment.Retry skips the schedule. It is set, for example, if the disk returned to an image at a boot.
+		// deployment.DueNow skips the schedule. It is set, for example, if the disk returned to an image at a boot.
 		due, retries := p.scheduled(m)
 		return timing{due: due, retries: retries}
 

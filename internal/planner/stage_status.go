@@ -203,7 +203,7 @@ func (p *Plan) findBehind(b *barrier) finding {
 		return because(waiting, forStage, remedy, what)
 
 	// Within a stage, a hold would end the next two waits. But a later stage waits for a held machine too.
-	case m.status == deferred && (m.Deployment.LocalHold.On || m.Deployment.RebootDue):
+	case m.status == deferred && (m.Deployment.LocalHold.On || m.Deployment.HalfApplied):
 		notNow := finding{outcome: OutcomeDeferred, progress: NotNow}
 		return because(notNow, forPerson, "pacectl show", "waits: "+m.deferralReason())
 	case m.Downloading >= LongDownload && p.isSlow(m):

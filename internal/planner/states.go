@@ -243,7 +243,7 @@ func (p *Plan) stateBeforeAttempt(m *machine) (State, string) {
 		return Blocked, m.Problem
 	case deployment.State == fleet.AttemptNotStarted && m.repeatsLastAttempt():
 		return Blocked, deployment.Error
-	case isDeferred && deployment.RebootDue && !deployment.Interrupted:
+	case isDeferred && deployment.HalfApplied && !deployment.Interrupted:
 		return NeedsReboot, m.deferralReason()
 	case isDeferred:
 		return Deferred, m.deferralReason()
@@ -344,7 +344,7 @@ func (p *Plan) Target(member *fleet.Member) *fleet.Push {
 
 // RebootsLater reports whether m, which has this state, will reboot by itself. It then needs no attention.
 func RebootsLater(state State, m *fleet.Member) bool {
-	return state == NeedsReboot && m.Deployment.RebootDue
+	return state == NeedsReboot && m.Deployment.HalfApplied
 }
 
 // MayBeAsleep reports whether a machine is missing, although nothing suggests that a change has broken it.

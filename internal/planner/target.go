@@ -171,7 +171,7 @@ func (p *Plan) hasTried(m *machine, c fleet.Change) bool {
 // m has neither succeeded nor failed with that push yet.
 func (m *machine) awaitsFirstReboot() bool {
 	deployment := &m.Deployment
-	if !deployment.RebootDue || len(deployment.Begun) == 0 {
+	if !deployment.HalfApplied || len(deployment.Begun) == 0 {
 		return false
 	}
 	last := deployment.Begun[len(deployment.Begun)-1] // the newest push that m has tried
@@ -277,7 +277,7 @@ func (m *machine) repeatsLastAttempt() bool {
 	deployment := &m.Deployment
 	differs := func(part fleet.Part) bool { return !deployment.Carries(part.Change) }
 	sameChanges := len(m.attempt.Carried) == len(deployment.Carried) && !slices.ContainsFunc(m.attempt.Carried, differs)
-	// Retry asks for a new attempt although the target has not changed, as after "pacectl rollout resume".
-	startsAfresh := deployment.State == fleet.AttemptApplied || deployment.Retry
+	// DueNow asks for a new attempt although the target has not changed, as after "pacectl rollout resume".
+	startsAfresh := deployment.State == fleet.AttemptApplied || deployment.DueNow
 	return m.attempt.Push == deployment.AttemptPush && sameChanges && !startsAfresh
 }

@@ -273,7 +273,7 @@ func (p *Plan) concerns(q Question, changes []fleet.Change, m *machine) (concern
 	case q.Secret != "":
 		secret, _ := p.view.Secret(q.Secret)
 		// This also finds a machine that the command has taken the secret from.
-		changedItsSecrets := secret.Revision != 0 && deployment.Secrets == secret.Revision
+		changedItsSecrets := secret.Revision != 0 && deployment.SecretsChanged == secret.Revision
 		return involved || changedItsSecrets || secret.Selects(m.ID, m.Labels), secret.Revision > q.Revision
 	case q.Apply != 0:
 		// Before the first push, p.rollout is nil and there is no script to run. An apply command then only runs the

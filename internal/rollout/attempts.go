@@ -121,7 +121,7 @@ func reportLostAttempt(v *fleet.View, m *fleet.Member, answer api.Progress) flee
 		ID: m.ID, Attempt: m.Deployment.Attempt, Lost: lost,
 		State: answer.State, Error: answer.Error, LastLine: answer.ErrorLine, Unhealthy: answer.Unhealthy,
 		Serial: answer.Serial, Rebooted: answer.Rebooted, RebootDue: answer.RebootDue, Interrupted: answer.Interrupted,
-		Seconds: min(max(answer.Seconds, 1), maxSeconds), // Its scripts have started; see Deployment.Started.
+		Started: true, Seconds: min(max(answer.Seconds, 0), maxSeconds),
 	}
 }
 
@@ -161,7 +161,7 @@ func (l *leader) followAttemptLocked(ctx context.Context, v *fleet.View, m *flee
 		number:        deployment.Attempt,
 		began:         time.Now(),
 		state:         deployment.State,
-		started:       deployment.Started(),
+		started:       deployment.Started,
 		canaryOrVoter: deployment.IsCanary() || m.Role != fleet.RoleLearner,
 		rebooted:      deployment.Rebooted,
 		heard:         time.Now(),
@@ -313,8 +313,8 @@ func (l *leader) noteProgress(t *attempt, news api.Progress, err error) (ended b
 
 		// c.fail starts a backoff. An attempt that was merely withdrawn needs none. An obstacle needs none if the
 		// machine's secrets have changed since the grant, because that may have fixed the obstacle.
-		// Deployment.Secrets and t.number are both revisions of the fleet's state.
-		obstacleRemains := t.obstacle != "" && m.Deployment.Secrets < t.number
+		// Deployment.SecretsChanged and t.number are both revisions of the fleet's state.
+		obstacleRemains := t.obstacle != "" && m.Deployment.SecretsChanged < t.number
 		shouldHaveStarted := !t.withdrawn && planner.MayStart(v, &m)
 		if obstacleRemains || shouldHaveStarted {
 			c.fail(news.Error)
@@ -364,14 +364,10 @@ func (l *leader) advanceLocked(t *attempt, news api.Progress) {
 	t.state = news.State
 	t.rebooted = t.rebooted || news.Rebooted
 
-	// In the fleet's state, more than 0 seconds means that the scripts have started. So report at least 1 from then on.
-	var seconds int64
-	if t.started || !t.state.Open() {
-		seconds = min(max(news.Seconds, 1), maxSeconds)
-	}
 	report := fleet.Report{
 		ID: t.id, Attempt: t.number, State: news.State, Error: news.Error, Serial: news.Serial,
-		Unhealthy: news.Unhealthy, Rebooted: t.rebooted, Seconds: seconds, LastLine: news.ErrorLine,
+		Unhealthy: news.Unhealthy, Rebooted: t.rebooted, LastLine: news.ErrorLine,
+		Started: t.started, Seconds: min(max(news.Seconds, 0), maxSeconds),
 		RebootDue: news.RebootDue, Interrupted: news.Interrupted, Boot: news.Boot,
 	}
 	if news.State == fleet.AttemptApplied { // In any other report, it would only take room from the error.

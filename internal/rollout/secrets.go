@@ -108,7 +108,7 @@ func (s *Service) changeSecrets(ctx context.Context, command fleet.Command, text
 	}
 
 	for m := range s.node.View().Members() {
-		if m.Deployment.Secrets > before { // That is the revision at which m's secrets last changed.
+		if m.Deployment.SecretsChanged > before { // That is the revision at which m's secrets last changed.
 			s.ForgetProblem(m.ID)
 		}
 	}

@@ -366,7 +366,7 @@ func (s *scenario) checkStatus() {
 		deployment := &m.Deployment
 		halfReverted := !deployment.HasBundle() && deployment.Attempt != 0
 		mayBeOutdated := s.view.Recovery().Predates(deployment.Attempt) // checkTarget still holds.
-		between := deployment.State.Open() || deployment.RebootDue || halfReverted || mayBeOutdated
+		between := deployment.State.Open() || deployment.HalfApplied || halfReverted || mayBeOutdated
 		push := r.Push(deployment.Push) // A limited key may use the same serial as another key.
 		if push == nil || push.Serial != deployment.Serial {
 			push = cmp.Or(r.PushWithSerial(deployment.Serial), &fleet.Push{})
