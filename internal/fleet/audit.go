@@ -102,11 +102,11 @@ func (c Audit) shortened() Payload {
 	return c
 }
 
-func (c Audit) apply(ch *change) *refusal {
+func (c Audit) apply(tx *transaction) *refusal {
 	if c.What == "" {
 		return refuse(hintBug, "the audit entry names no action")
 	}
-	ch.audit(c.What, c.Subject, c.Detail)
+	tx.audit(c.What, c.Subject, c.Detail)
 	return cmp.Or(checkText("action", c.What, maxWord), checkText("subject", c.Subject, wire.MaxID))
 }
 
@@ -121,7 +121,7 @@ type AuditMany struct {
 	Machines []string `json:"machines"` // ids
 }
 
-func (c AuditMany) apply(ch *change) *refusal {
+func (c AuditMany) apply(tx *transaction) *refusal {
 	if c.What == "" || len(c.Machines) == 0 {
 		return refuse(hintBug, "the audit entry names no action, or no machine")
 	}
@@ -131,7 +131,7 @@ func (c AuditMany) apply(ch *change) *refusal {
 		}
 	}
 
-	ch.auditMachines(c.What, c.Group, c.Detail, auditMachinesOf(c.Machines)...)
+	tx.auditMachines(c.What, c.Group, c.Detail, auditMachinesOf(c.Machines)...)
 	return cmp.Or(checkText("action", c.What, maxWord), checkText("group", c.Group, maxDigest))
 }
 
@@ -149,33 +149,35 @@ func auditMachinesOf(ids []string) (machines []AuditMachine) {
 }
 
 // audit appends to the audit log.
-func (ch *change) audit(what, subject, detail string) { ch.auditWithLine(what, subject, detail, "") }
+func (tx *transaction) audit(what, subject, detail string) {
+	tx.auditWithLine(what, subject, detail, "")
+}
 
 // auditWithLine appends an entry for the failure of a script, with the last line that the script printed.
-func (ch *change) auditWithLine(what, subject, detail, lastLine string) {
-	ch.appendAudit(AuditEntry{
+func (tx *transaction) auditWithLine(what, subject, detail, lastLine string) {
+	tx.appendAudit(AuditEntry{
 		What: what, Subject: subject, Detail: fit(detail, maxDetail), LastLine: fit(lastLine, maxLastLine),
 	})
 }
 
 // appendAudit makes entry the newest one, and drops the oldest if the log is full.
-func (ch *change) appendAudit(entry AuditEntry) {
-	entry.Revision = ch.Revision()
-	entry.At = ch.cmd.At
-	entry.By = cmp.Or(entry.By, ch.cmd.By)
-	entry.Signer = fit(ch.cmd.Signer, maxDigest)
-	entry.Login = fit(ch.cmd.Login, maxLogin)
+func (tx *transaction) appendAudit(entry AuditEntry) {
+	entry.Revision = tx.Revision()
+	entry.At = tx.cmd.At
+	entry.By = cmp.Or(entry.By, tx.cmd.By)
+	entry.Signer = fit(tx.cmd.Signer, maxDigest)
+	entry.Login = fit(tx.cmd.Login, maxLogin)
 
 	// The log finds a position by calling a function on its entries. 0 means "this entry matches", and -1 means
 	// "look further on". delete removes only the first match, so a function that matches everything finds the oldest
 	// entry. A function that always says "further on" finds the end of the log.
 	oldest := func(*AuditEntry) int { return 0 }
 	afterLast := func(*AuditEntry) int { return -1 }
-	if ch.auditLog.size >= maxAudit {
-		ch.auditLog.delete(oldest)
+	if tx.auditLog.size >= maxAudit {
+		tx.auditLog.delete(oldest)
 	}
-	ch.auditLog.put(afterLast, &entry)
-	ch.result.Changed |= ChangedOther
+	tx.auditLog.put(afterLast, &entry)
+	tx.result.Changed |= ChangedOther
 }
 
 // auditMachines logs an action on machines. If the action continues an earlier entry, that entry gets the machines,
@@ -183,7 +185,7 @@ func (ch *change) appendAudit(entry AuditEntry) {
 // to keep an action out of the log. See AuditMany for group.
 //
 // A command that calls auditMachines must add no other entry, because entries are found by their revision.
-func (ch *change) auditMachines(what, group, detail string, machines ...AuditMachine) {
+func (tx *transaction) auditMachines(what, group, detail string, machines ...AuditMachine) {
 	text := fit(detail, MaxAuditText)
 	entry := AuditEntry{What: what, Group: group, Detail: summarize(text)}
 	if entry.Detail != text {
@@ -192,14 +194,14 @@ func (ch *change) auditMachines(what, group, detail string, machines ...AuditMac
 
 	var earlier *AuditEntry
 	if group != "" {
-		earlier = ch.findGroup(what, group, text)
+		earlier = tx.findGroup(what, group, text)
 	} else {
-		earlier = ch.findRecent(what, text, machines)
+		earlier = tx.findRecent(what, text, machines)
 	}
 	if earlier != nil {
 		entry = *earlier
 		machines = earlier.unlisted(machines)
-		ch.auditLog.delete(atRevision(earlier.Revision))
+		tx.auditLog.delete(atRevision(earlier.Revision))
 	}
 
 	entry.Machines = slices.Concat(entry.Machines, machines)
@@ -209,8 +211,8 @@ func (ch *change) auditMachines(what, group, detail string, machines ...AuditMac
 	if entry.Count == 1 {
 		entry.Subject = entry.Machines[0].ID
 	}
-	ch.appendAudit(entry)
-	ch.limitAuditWeight()
+	tx.appendAudit(entry)
+	tx.limitAuditWeight()
 }
 
 func atRevision(revision uint64) locator[AuditEntry] {
@@ -238,14 +240,14 @@ func (v *View) findGroup(what, group, text string) *AuditEntry {
 
 // findRecent returns the entry that the current command continues, or nil. Only the newest entry with a sender counts.
 // The command continues that entry if it is the same action by the same sender, a moment later, on other machines.
-func (ch *change) findRecent(what, text string, machines []AuditMachine) *AuditEntry {
-	for entry := range ch.auditLog.backward() {
+func (tx *transaction) findRecent(what, text string, machines []AuditMachine) *AuditEntry {
+	for entry := range tx.auditLog.backward() {
 		if entry.By == "" { // The leader has added it by itself, such as for a failed script.
 			continue
 		}
 
-		recent := entry.At <= ch.cmd.At && ch.cmd.At-entry.At <= groupGap
-		sameSender := entry.By == ch.cmd.By && entry.Signer == ch.cmd.Signer && entry.Login == ch.cmd.Login
+		recent := entry.At <= tx.cmd.At && tx.cmd.At-entry.At <= groupGap
+		sameSender := entry.By == tx.cmd.By && entry.Signer == tx.cmd.Signer && entry.Login == tx.cmd.Login
 		if !recent || !sameSender {
 			return nil
 		}
@@ -272,10 +274,10 @@ func summarize(text string) string {
 }
 
 // limitAuditWeight removes Machines and Full from the oldest entries, until the others are within maxAuditWeight.
-func (ch *change) limitAuditWeight() {
+func (tx *transaction) limitAuditWeight() {
 	var tooHeavy []AuditEntry
 	total := 0
-	for entry := range ch.auditLog.backward() {
+	for entry := range tx.auditLog.backward() {
 		weight := entry.weight()
 		total += weight
 		overBudget := total > maxAuditWeight && weight > 0
@@ -289,6 +291,6 @@ func (ch *change) limitAuditWeight() {
 		entry.Machines = nil
 		entry.Added = 0
 		entry.Full = ""
-		ch.auditLog.put(atRevision(entry.Revision), &entry)
+		tx.auditLog.put(atRevision(entry.Revision), &entry)
 	}
 }

@@ -115,7 +115,7 @@ func (d *Deployment) LacksRenewal() bool { return d.RenewalRevision != 0 }
 func (d *Deployment) AttemptRenews() bool { return d.LacksRenewal() && d.Attempt > d.RenewalRevision }
 
 // noteAnswer records what a new answer from the helper means for apply. next is the record that has this answer.
-func (ch *change) noteAnswer(m *Member, next *Provision) {
+func (tx *transaction) noteAnswer(m *Member, next *Provision) {
 	deployment := &m.Deployment
 	if deployment.Attempt == 0 { // Its first attempt reads the new answer anyway.
 		return
@@ -124,6 +124,6 @@ func (ch *change) noteAnswer(m *Member, next *Provision) {
 	// An attempt that has no result yet may read either answer, so count the certificate that is due first.
 	deployment.AttemptCertificate = firstDue(deployment.AttemptCertificate, next.Certificate)
 	if next.Renewal {
-		deployment.RenewalRevision = ch.Revision()
+		deployment.RenewalRevision = tx.Revision()
 	}
 }

@@ -11,9 +11,8 @@ import (
 
 // This file defines the changes that roll out, and records which changes each machine has yet to apply.
 //
-// Do not confuse Change with the unexported type change, which builds the next state while one command is applied.
 // A "request" is a Change that only asks to run apply again: OfApply or OfUpgrade.
-// The method change.request is not limited to those: it adds a Change of any kind to a machine's pending changes.
+// The method transaction.request is not limited to those: it adds a Change of any kind to a machine's pending changes.
 
 // Change is one thing that machines must apply. Successes and failures belong to changes. See terms.Change.
 type Change terms.Change
@@ -155,8 +154,8 @@ func (v *View) Has(m *Member, c Change) bool {
 
 // request adds c to m's pending changes, in place of those that c replaces. It does nothing without a rollout:
 // before the first push there is nothing to apply, and learners hold no rollout.
-func (ch *change) request(m *Member, c Change) {
-	r := ch.editRollout()
+func (tx *transaction) request(m *Member, c Change) {
+	r := tx.editRollout()
 	if r == nil {
 		return
 	}

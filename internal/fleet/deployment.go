@@ -12,9 +12,6 @@ import (
 // The leader grants an attempt with one command, and later records the machine's reports with other commands.
 // A machine "lacks" the changes that it has not succeeded with yet.
 // An attempt "carries" those of them that it tries to apply.
-//
-// Two types have similar names. A Change is what machines apply, such as a push or a label.
-// A change, always named ch, is the edit that one command makes to the fleet's state.
 
 // The most reports, and the most granted attempts, that one command may hold.
 const (
@@ -278,17 +275,17 @@ type Grant struct {
 }
 
 // apply checks again what may have changed since the leader planned the attempts.
-func (c Grant) apply(ch *change) *refusal {
+func (c Grant) apply(tx *transaction) *refusal {
 	// Refuse the grant if the rollout has changed since the plan. Say the leader's grant for the canary alder times
 	// out, but is still committed. A grant that was planned without alder's attempt could make birch a second canary.
-	if r := ch.Rollout(); r == nil || r.Revision > c.PlanRevision || ch.Bool(SettingProvisionPaused) {
+	if r := tx.Rollout(); r == nil || r.Revision > c.PlanRevision || tx.Bool(SettingProvisionPaused) {
 		return refuse(hintRollout, "the rollout was paused, or has moved on")
 	}
-	r := ch.editRollout()
+	r := tx.editRollout()
 
 	// If one attempt is refused, none is granted.
 	for _, attempt := range c.Attempts {
-		m, ok := ch.Member(attempt.ID)
+		m, ok := tx.Member(attempt.ID)
 		deployment := &m.Deployment
 		push, newest := r.Push(attempt.Push), r.NewestFor(&m)
 		pushedSincePlan := newest != nil && newest.Revision > c.PlanRevision
@@ -301,14 +298,14 @@ func (c Grant) apply(ch *change) *refusal {
 			return refuse(hintRollout, "the push is not for %s", clip(attempt.ID))
 		}
 
-		deployment.begin(attempt, ch.Revision(), m.Group())
-		deployment.GrantedIn = ch.Recovery().ID
+		deployment.begin(attempt, tx.Revision(), m.Group())
+		deployment.GrantedIn = tx.Recovery().ID
 		deployment.AttemptCertificate = m.Provision.Certificate
-		deployment.StateSince = ch.cmd.At
+		deployment.StateSince = tx.cmd.At
 		if refused := deployment.check(); refused != nil {
 			return refused
 		}
-		ch.put(m)
+		tx.put(m)
 	}
 	return nil
 }

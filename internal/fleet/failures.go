@@ -12,8 +12,6 @@ import (
 // A "request" is a change that only asks to run apply again: OfApply or OfUpgrade.
 // A family is all values of one label, which share one limit of failures. Any other change is a family by itself.
 // The helper's answer gives a machine files that apply may read.
-//
-// The receiver ch is not a Change. Its type, change, is the fleet's next state, which one command is building.
 
 const (
 	// MaxRecordedFailures limits the failures that are recorded for one change, and so Policy.MaxFailures.
@@ -122,7 +120,8 @@ func (r *Rollout) blame(m *Member) {
 
 		failure := Failure{
 			Change: part.Change, ID: m.ID, Attempt: deployment.Attempt, Group: deployment.Group, Newcomer: isNewcomer,
-			FilesPush: files, Stops: scopeOf(m, part), Limit: push.MaxFailures, Repeated: len(deployment.FailedWith) > 0,
+			FilesPush: files, Stops: scopeOf(m, part), Limit: push.MaxFailures,
+			Repeated: len(deployment.FailedWith) > 0,
 		}
 		if part.Kind != OfPush {
 			failure.Within = push.LimitedSigner()
@@ -179,22 +178,22 @@ func (r *Rollout) record(failure Failure) {
 
 // updateFailures records what m's latest attempt, which has just changed its state, says about its changes.
 // failedBefore is what m's previous attempt has failed with.
-func (ch *change) updateFailures(r *Rollout, m *Member, failedBefore []Change) {
+func (tx *transaction) updateFailures(r *Rollout, m *Member, failedBefore []Change) {
 	switch deployment := &m.Deployment; {
 	case deployment.State == AttemptRunning: // There is no result yet, so nothing changes.
 
 	case deployment.State.Postponed(): // The attempt was deferred, or has not started.
-		ch.voidFailures(r, m)
+		tx.voidFailures(r, m)
 
 	case deployment.succeeded():
-		ends := func(f Failure) bool { return ch.successEnds(m, f) }
+		ends := func(f Failure) bool { return tx.successEnds(m, f) }
 		// m may also have succeeded with a fix in place of the failed change. Say alder failed with push #2, and now
 		// succeeds with #3. The failure of #2 stays recorded. But the machines that have waited now go on with #3, so
 		// endStop must cover them too.
 		isOvercome := func(f Failure) bool {
 			return ends(f) || (f.ID == m.ID && slices.Contains(failedBefore, f.Change))
 		}
-		ch.endStop(r, r.stopping(isOvercome), ChangesOf(deployment.Carried))
+		tx.endStop(r, r.stopping(isOvercome), ChangesOf(deployment.Carried))
 		r.forget(ends)
 		r.addWorked(deployment)
 
@@ -205,14 +204,14 @@ func (ch *change) updateFailures(r *Rollout, m *Member, failedBefore []Change) {
 
 // voidFailures is for an attempt that ends without a result. It may have counted as a failure while m was missing or
 // slow.
-func (ch *change) voidFailures(r *Rollout, m *Member) {
+func (tx *transaction) voidFailures(r *Rollout, m *Member) {
 	isVoid := func(f Failure) bool { return f.ID == m.ID && f.Attempt == m.Deployment.Attempt }
-	ch.endStop(r, r.stopping(isVoid), nil)
+	tx.endStop(r, r.stopping(isVoid), nil)
 	r.forget(isVoid)
 }
 
 // successEnds reports whether the success of m's latest attempt ends a failure.
-func (ch *change) successEnds(m *Member, f Failure) bool {
+func (tx *transaction) successEnds(m *Member, f Failure) bool {
 	deployment := &m.Deployment
 	switch {
 	case f.ID != m.ID:
@@ -226,7 +225,7 @@ func (ch *change) successEnds(m *Member, f Failure) bool {
 	case f.Change.Kind == OfApply: // "pacectl apply" only asks to run the scripts, so any other change fulfils it.
 		return !deployment.Adopt
 	}
-	return deployment.Carries(f.Change) || ch.Has(m, f.Change)
+	return deployment.Carries(f.Change) || tx.Has(m, f.Change)
 }
 
 // stopping returns the failures that match, and that may keep machines waiting: by themselves, or through a limit.
@@ -258,7 +257,7 @@ func (r *Rollout) reachesLimit(family Change) bool {
 //
 // No canary tests the helper's answer, so the answer may be the cause. Say alder failed as a canary, and succeeded once
 // somebody had fixed the helper. birch has waited meanwhile, and still has an answer from the broken helper.
-func (ch *change) endStop(r *Rollout, failures []Failure, fix []Change) {
+func (tx *transaction) endStop(r *Rollout, failures []Failure, fix []Change) {
 	if len(failures) == 0 {
 		return
 	}
@@ -270,14 +269,14 @@ func (ch *change) endStop(r *Rollout, failures []Failure, fix []Change) {
 		goesOn[c.Family()] = true
 	}
 
-	for m := range ch.Members() {
+	for m := range tx.Members() {
 		newest := r.NewestFor(&m)
 		lacksPush := newest != nil && newest.Number != m.Deployment.Push && goesOn[PushChange(newest.Number)]
-		lacksOther := slices.ContainsFunc(ch.Pending(&m), func(c Change) bool { return goesOn[c.Family()] })
-		heeds := slices.ContainsFunc(failures, func(f Failure) bool { return ch.HeedsFailure(&m, &f) })
+		lacksOther := slices.ContainsFunc(tx.Pending(&m), func(c Change) bool { return goesOn[c.Family()] })
+		heeds := slices.ContainsFunc(failures, func(f Failure) bool { return tx.HeedsFailure(&m, &f) })
 		if heeds && (lacksPush || lacksOther) {
-			ch.expireAnswer(&m)
-			ch.put(m)
+			tx.expireAnswer(&m)
+			tx.put(m)
 		}
 	}
 }
@@ -289,9 +288,9 @@ func (r *Rollout) forget(matches func(Failure) bool) {
 // dropOldFailures forgets the failures of changes that no machine can get any more: replaced secrets, removals of
 // secrets and requests, once no machine lacks them. Failures of pushes, labels and current secrets stay, because a
 // machine that joins later may get those changes.
-func (ch *change) dropOldFailures(r *Rollout) {
+func (tx *transaction) dropOldFailures(r *Rollout) {
 	pending := map[Change]bool{}
-	for m := range ch.Members() {
+	for m := range tx.Members() {
 		for _, c := range m.Deployment.Pending {
 			pending[c] = true
 		}
@@ -299,9 +298,9 @@ func (ch *change) dropOldFailures(r *Rollout) {
 
 	r.forget(func(f Failure) bool {
 		kind := f.Change.Kind
-		isKeptSecret := kind == OfSecret && ch.SecretOf(f.Change).Name != ""
+		isKeptSecret := kind == OfSecret && tx.SecretOf(f.Change).Name != ""
 		newMachinesGetIt := kind == OfPush || kind == OfLabel || isKeptSecret
-		return !newMachinesGetIt && !pending[f.Change] && !ch.isLatestResult(f)
+		return !newMachinesGetIt && !pending[f.Change] && !tx.isLatestResult(f)
 	})
 }
 
@@ -314,13 +313,13 @@ func (v *View) isLatestResult(f Failure) bool {
 
 // dropFailuresIfUnwanted forgets the failures of a request that was just withdrawn from the machine with this id.
 // The failures stay if any other machine still has to carry out the request.
-func (ch *change) dropFailuresIfUnwanted(r *Rollout, request Change, id string) {
+func (tx *transaction) dropFailuresIfUnwanted(r *Rollout, request Change, id string) {
 	isAgainstIt := func(f Failure) bool { return f.Change == request }
 	if !slices.ContainsFunc(r.Failures, isAgainstIt) {
 		return
 	}
 
-	for m := range ch.Members() {
+	for m := range tx.Members() {
 		if m.ID != id && slices.Contains(m.Deployment.Pending, request) {
 			return
 		}
@@ -330,12 +329,12 @@ func (ch *change) dropFailuresIfUnwanted(r *Rollout, request Change, id string) 
 
 // abandonAttempt counts m's running attempt as if m had stopped answering. Call it before m is removed or demoted.
 // The change may have cut m off the network, so it must not go to the next machine.
-func (ch *change) abandonAttempt(m Member) {
+func (tx *transaction) abandonAttempt(m Member) {
 	awaitsResult := m.Deployment.State == AttemptRunning || m.Deployment.IsWaitingCanary()
 	if !awaitsResult { // updateFailures has already counted the other states.
 		return
 	}
-	if r := ch.editRollout(); r != nil {
+	if r := tx.editRollout(); r != nil {
 		r.blame(&m)
 	}
 }
@@ -345,8 +344,8 @@ type Resume struct {
 	Change Change `json:"change"`
 }
 
-func (c Resume) apply(ch *change) *refusal {
-	r := ch.editRollout()
+func (c Resume) apply(tx *transaction) *refusal {
+	r := tx.editRollout()
 	if r == nil {
 		return refuse(hintRollout, "no bundle was pushed")
 	}
@@ -359,18 +358,18 @@ func (c Resume) apply(ch *change) *refusal {
 		}
 	}
 
-	ch.endStop(r, r.stopping(isResumed), nil)
+	tx.endStop(r, r.stopping(isResumed), nil)
 	r.forget(isResumed)
-	for m := range ch.Members() {
+	for m := range tx.Members() {
 		if slices.Contains(m.Deployment.FailedWith, c.Change) {
 			m.Deployment.DueNow = true
-			ch.put(m)
+			tx.put(m)
 		}
 		if m.Deployment.UnhealthyBeforeRerun && slices.Contains(failed, m.ID) {
 			m.Deployment.UnhealthyBeforeRerun = false
-			ch.put(m)
+			tx.put(m)
 		}
 	}
-	ch.audit("resume", "", ch.NameOfChange(c.Change))
+	tx.audit("resume", "", tx.NameOfChange(c.Change))
 	return c.Change.check()
 }

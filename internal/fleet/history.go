@@ -103,14 +103,14 @@ func (r *Rollout) countLimitedPushes() int {
 // dropOldPushes keeps one owner's pushes within their limit.
 // owner is the fingerprint of the key that signed the new push, if that key is limited. All other keys together are the
 // one owner "". Among the owner's pushes, those that are needed least go first.
-func (ch *change) dropOldPushes(r *Rollout, owner string) {
+func (tx *transaction) dropOldPushes(r *Rollout, owner string) {
 	if len(r.Pushes) <= MaxHistory {
 		return
 	}
 
-	needs := ch.NeededPushes()
+	needs := tx.NeededPushes()
 	targets := map[int]int{} // how many machines each push is the newest for
-	for m := range ch.Members() {
+	for m := range tx.Members() {
 		if target := r.NewestFor(&m); target != nil {
 			targets[target.Number]++
 		}

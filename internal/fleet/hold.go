@@ -59,17 +59,17 @@ func (c SetHold) shortened() Payload {
 	return c
 }
 
-func (c SetHold) apply(ch *change) *refusal { return ch.editMember(c.ID, c.edit) }
+func (c SetHold) apply(tx *transaction) *refusal { return tx.editMember(c.ID, c.edit) }
 
-func (c SetHold) edit(ch *change, m *Member) *refusal {
-	m.Deployment.Hold = c.Hold.begunAt(ch.cmd.At)
-	ch.result.Changed |= ChangedProgress
+func (c SetHold) edit(tx *transaction, m *Member) *refusal {
+	m.Deployment.Hold = c.Hold.begunAt(tx.cmd.At)
+	tx.result.Changed |= ChangedProgress
 
 	what := "hold"
 	if !c.Hold.On {
 		what = "release"
 	}
-	ch.auditMachines(what, "", m.Deployment.Hold.Reason, AuditMachine{ID: c.ID})
+	tx.auditMachines(what, "", m.Deployment.Hold.Reason, AuditMachine{ID: c.ID})
 	return nil
 }
 
@@ -84,23 +84,23 @@ func (c SetLocalHold) shortened() Payload {
 	return c
 }
 
-func (c SetLocalHold) apply(ch *change) *refusal { return ch.editMember(c.ID, c.edit) }
+func (c SetLocalHold) apply(tx *transaction) *refusal { return tx.editMember(c.ID, c.edit) }
 
 // edit records a local hold. The audit log keeps only each machine's latest local hold.
 // Otherwise one machine could push all other entries out of that log.
-func (c SetLocalHold) edit(ch *change, m *Member) *refusal {
-	m.Deployment.LocalHold = c.Hold.begunAt(ch.cmd.At)
+func (c SetLocalHold) edit(tx *transaction, m *Member) *refusal {
+	m.Deployment.LocalHold = c.Hold.begunAt(tx.cmd.At)
 	if !c.Hold.On {
 		return nil
 	}
 
-	for entry := range ch.auditLog.backward() {
+	for entry := range tx.auditLog.backward() {
 		if entry.What == actionLocalHold && entry.Subject == c.ID {
-			ch.auditLog.delete(atRevision(entry.Revision))
+			tx.auditLog.delete(atRevision(entry.Revision))
 			break
 		}
 	}
-	ch.audit(actionLocalHold, c.ID, m.Deployment.LocalHold.Reason)
+	tx.audit(actionLocalHold, c.ID, m.Deployment.LocalHold.Reason)
 	return nil
 }
 
@@ -122,19 +122,19 @@ func (d *Deployment) ShownHold() (hold Hold, local bool) {
 }
 
 // noteTimes updates m's BehindSince and UnhealthySince, and reports whether it has changed them.
-func (ch *change) noteTimes(m *Member) (changed bool) {
+func (tx *transaction) noteTimes(m *Member) (changed bool) {
 	// note keeps the time at which a condition began, or sets it to now. If the condition is over, the time becomes 0.
 	note := func(since *int64, lasts bool) {
 		old := *since
 		*since = 0
 		if lasts {
-			*since = cmp.Or(old, ch.cmd.At)
+			*since = cmp.Or(old, tx.cmd.At)
 		}
 		changed = changed || *since != old
 	}
 
 	deployment := &m.Deployment
-	target := ch.Rollout().NewestFor(m)
+	target := tx.Rollout().NewestFor(m)
 	isBehind := false
 	if target != nil && target.RunsOn(m) { // A push that has no script for m's system does not make m behind.
 		lacksPush := deployment.Push != target.Number

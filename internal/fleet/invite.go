@@ -128,13 +128,13 @@ type CreateInvite struct {
 	Invite Invite `json:"invite"`
 }
 
-func (c CreateInvite) apply(ch *change) *refusal {
+func (c CreateInvite) apply(tx *transaction) *refusal {
 	const hashLength = 2 * sha256.Size // in hex digits
 
 	invite := c.Invite
-	now := ch.cmd.At
+	now := tx.cmd.At
 	switch {
-	case len(invite.Hash) != hashLength || ch.inviteIndex(invite.ID()) >= 0:
+	case len(invite.Hash) != hashLength || tx.inviteIndex(invite.ID()) >= 0:
 		return refuse(hintNewInvite, "the invite's id is invalid or taken")
 	case invite.Uses < 1 || invite.Uses > MaxMembers:
 		return refuse("For example: pacectl invite --uses=10", "an invite must allow 1 to %d machines", MaxMembers)
@@ -149,21 +149,21 @@ func (c CreateInvite) apply(ch *change) *refusal {
 		}
 	}
 
-	ch.data.Invites = slices.Clone(ch.data.Invites) // Earlier views share the slice, so never write to it in place.
-	if len(ch.data.Invites) >= MaxInvites {
-		ch.data.Invites = slices.DeleteFunc(ch.data.Invites, func(old Invite) bool { return !old.Active(now) })
+	tx.data.Invites = slices.Clone(tx.data.Invites) // Earlier views share the slice, so never write to it in place.
+	if len(tx.data.Invites) >= MaxInvites {
+		tx.data.Invites = slices.DeleteFunc(tx.data.Invites, func(old Invite) bool { return !old.Active(now) })
 	}
-	if len(ch.data.Invites) >= MaxInvites {
+	if len(tx.data.Invites) >= MaxInvites {
 		return refuse("Revoke some. To see them, run: pacectl invite list",
 			"the fleet has reached its limit of %d invites", MaxInvites)
 	}
 
 	invite.Created = now
-	ch.data.Invites = append(ch.data.Invites, invite)
-	ch.dropEndedApprovals()
-	ch.establish()
-	ch.audit("invite", "", invite.ID())
-	return cmp.Or(ch.checkNotMerging(), checkLabels(invite.Labels))
+	tx.data.Invites = append(tx.data.Invites, invite)
+	tx.dropEndedApprovals()
+	tx.establish()
+	tx.audit("invite", "", invite.ID())
+	return cmp.Or(tx.checkNotMerging(), checkLabels(invite.Labels))
 }
 
 // RevokeInvite ends an invite. Machines that have joined with it stay.
@@ -171,16 +171,16 @@ type RevokeInvite struct {
 	InviteID string `json:"invite_id"` // see Invite.ID
 }
 
-func (c RevokeInvite) apply(ch *change) *refusal {
-	at := ch.inviteIndex(c.InviteID)
+func (c RevokeInvite) apply(tx *transaction) *refusal {
+	at := tx.inviteIndex(c.InviteID)
 	if at < 0 {
 		return refuse("To see the invites, run: pacectl invite list", "no invite has that id")
 	}
 
-	ch.data.Invites = slices.Clone(ch.data.Invites)
-	ch.data.Invites[at].Revoked = true
-	ch.dropEndedApprovals()
-	ch.audit("revoke-invite", "", c.InviteID)
+	tx.data.Invites = slices.Clone(tx.data.Invites)
+	tx.data.Invites[at].Revoked = true
+	tx.dropEndedApprovals()
+	tx.audit("revoke-invite", "", c.InviteID)
 	return nil
 }
 
@@ -191,32 +191,32 @@ type UseInvite struct {
 	Key  identity.PublicKey `json:"key,omitzero"` // of the machine
 }
 
-func (c UseInvite) apply(ch *change) *refusal {
-	now := ch.cmd.At
-	at := slices.IndexFunc(ch.data.Invites, func(i Invite) bool { return i.Hash == c.Hash })
+func (c UseInvite) apply(tx *transaction) *refusal {
+	now := tx.cmd.At
+	at := slices.IndexFunc(tx.data.Invites, func(i Invite) bool { return i.Hash == c.Hash })
 	switch {
-	case ch.IsMember(c.ID, c.Key) || ch.MayJoin(c.ID, c.Key, now): // The machine needs no invite, so spend no use.
+	case tx.IsMember(c.ID, c.Key) || tx.MayJoin(c.ID, c.Key, now): // The machine needs no invite, so spend no use.
 		return nil
 	case at < 0:
 		return refuse(hintNewInvite, "the fleet does not know this invite")
-	case ch.data.Invites[at].Revoked:
+	case tx.data.Invites[at].Revoked:
 		return refuse(hintNewInvite, "the invite was revoked")
-	case ch.data.Invites[at].WhyEnded(now) != "":
-		return refuse(hintNewInvite, "the invite %s", ch.data.Invites[at].WhyEnded(now))
+	case tx.data.Invites[at].WhyEnded(now) != "":
+		return refuse(hintNewInvite, "the invite %s", tx.data.Invites[at].WhyEnded(now))
 	}
 
-	id := ch.data.Invites[at].ID()
-	if r := ch.preApprove(PreApprove{ID: c.ID, Key: c.Key}, id); r != nil {
+	id := tx.data.Invites[at].ID()
+	if r := tx.preApprove(PreApprove{ID: c.ID, Key: c.Key}, id); r != nil {
 		return r
 	}
 
-	ch.data.Invites = slices.Clone(ch.data.Invites)
-	ch.data.Invites[at].Used++
-	ch.audit("use-invite", c.ID, id)
+	tx.data.Invites = slices.Clone(tx.data.Invites)
+	tx.data.Invites[at].Used++
+	tx.audit("use-invite", c.ID, id)
 	return nil
 }
 
 // dropEndedApprovals removes the pre-approvals of invites that have ended.
-func (ch *change) dropEndedApprovals() {
-	ch.dropPreApprovals(func(p PreApproval) bool { return !ch.stillValid(p, ch.cmd.At) })
+func (tx *transaction) dropEndedApprovals() {
+	tx.dropPreApprovals(func(p PreApproval) bool { return !tx.stillValid(p, tx.cmd.At) })
 }

@@ -38,19 +38,19 @@ type Create struct {
 	Voter   NewMember `json:"voter"`
 }
 
-func (c Create) apply(ch *change) *refusal {
-	if ch.FleetID() != "" {
+func (c Create) apply(tx *transaction) *refusal {
+	if tx.FleetID() != "" {
 		return refuse("No action is needed.", "the fleet already exists")
 	}
 	if c.FleetID == "" {
 		return refuse(hintBug, "the fleet id is missing")
 	}
 
-	m := c.Voter.approvedIn(ch.cmd, RoleVoter)
-	ch.data.FleetID = c.FleetID
-	ch.data.Created = c.Created
-	ch.put(m)
-	ch.audit(ActionCreate, m.ID, "")
+	m := c.Voter.approvedIn(tx.cmd, RoleVoter)
+	tx.data.FleetID = c.FleetID
+	tx.data.Created = c.Created
+	tx.put(m)
+	tx.audit(ActionCreate, m.ID, "")
 	return cmp.Or(checkText("fleet id", c.FleetID, wire.MaxID), m.check())
 }
 
@@ -80,50 +80,50 @@ func (c Approve) redacted() Payload {
 	return c
 }
 
-func (c Approve) apply(ch *change) *refusal {
-	member := c.Member.approvedIn(ch.cmd, RoleLearner)
+func (c Approve) apply(tx *transaction) *refusal {
+	member := c.Member.approvedIn(tx.cmd, RoleLearner)
 	member.Auto = c.Auto
 	member.Awaited = true // until its first connection
 	if c.Promote {
 		member.Role = RoleVoterPending
 	}
 	// While this fleet merges into another fleet, it approves nobody, because a new member would be left behind.
-	if r := cmp.Or(member.check(), ch.checkNotMerging(), ch.checkKeyFree(member.ID, member.Key)); r != nil {
+	if r := cmp.Or(member.check(), tx.checkNotMerging(), tx.checkKeyFree(member.ID, member.Key)); r != nil {
 		return r
 	}
-	if newestReadable := member.reads(); newestReadable < ch.FormatInUse() {
+	if newestReadable := member.reads(); newestReadable < tx.FormatInUse() {
 		return refuse("Upgrade that machine first.",
-			"the machine reads format %d, this fleet uses %d", member.reads(), ch.FormatInUse())
+			"the machine reads format %d, this fleet uses %d", member.reads(), tx.FormatInUse())
 	}
 	// The pre-approval is used up, even if the machine is already a member. A refusal below undoes this step.
-	ch.dropPreApprovals(forMachine(member.ID, member.Key))
+	tx.dropPreApprovals(forMachine(member.ID, member.Key))
 
-	old := ch.members.get(member.ID)
+	old := tx.members.get(member.ID)
 	switch {
-	case old == nil && ch.IsFull():
+	case old == nil && tx.IsFull():
 		return refuse("Remove machines that are gone. To find them, run: pacectl machines offline",
 			"the fleet has reached its limit of %d machines", MaxMembers)
 	case old == nil: // It is new, and there is room.
 	case old.key() == member.Key: // It is a member already.
 		return nil
 	default:
-		return ch.idTaken(member.ID)
+		return tx.idTaken(member.ID)
 	}
 
-	if r := ch.Rollout(); r != nil {
+	if r := tx.Rollout(); r != nil {
 		member.Deployment.JoinedAfter = r.Newest().Number
 	}
-	ch.noteSecrets(&member, nil) // Record the secrets that select the machine. It had none before.
-	ch.put(member)
+	tx.noteSecrets(&member, nil) // Record the secrets that select the machine. It had none before.
+	tx.put(member)
 	// If the approval assigns labels, keep their signed document, so that the machine can verify them.
-	ch.keepLabelChange(c.LabelChange, []string{member.ID})
-	ch.establish()
+	tx.keepLabelChange(c.LabelChange, []string{member.ID})
+	tx.establish()
 
 	entry := AuditEntry{What: "approve", Subject: member.ID, Detail: fit(member.Name, maxDetail), By: c.Sender}
 	if member.Auto {
 		entry.What = "approve-auto"
 	}
-	ch.appendAudit(entry)
+	tx.appendAudit(entry)
 	return checkText("sending key", c.Sender, maxDigest)
 }
 
@@ -192,36 +192,36 @@ type PreApprove struct {
 	Raft    string             `json:"raft,omitempty"`
 }
 
-func (c PreApprove) apply(ch *change) *refusal {
-	ch.audit("pre-approve", c.ID, c.Key.String())
-	return ch.preApprove(c, "")
+func (c PreApprove) apply(tx *transaction) *refusal {
+	tx.audit("pre-approve", c.ID, c.Key.String())
+	return tx.preApprove(c, "")
 }
 
 // preApprove records a pre-approval for the machine in c. inviteID is "" if an operator has approved the machine.
-func (ch *change) preApprove(c PreApprove, inviteID string) *refusal {
-	r := cmp.Or(checkID(c.ID), ch.checkNotMerging(), ch.checkKeyFree(c.ID, c.Key),
+func (tx *transaction) preApprove(c PreApprove, inviteID string) *refusal {
+	r := cmp.Or(checkID(c.ID), tx.checkNotMerging(), tx.checkKeyFree(c.ID, c.Key),
 		checkEndpoints(wire.Endpoints{Raft: c.Raft}))
 	if r != nil {
 		return r
 	}
-	if ch.members.get(c.ID) != nil {
-		return refuse("For details, run: pacectl show "+ch.NameOf(c.ID), "%s is already a member", ch.NameOf(c.ID))
+	if tx.members.get(c.ID) != nil {
+		return refuse("For details, run: pacectl show "+tx.NameOf(c.ID), "%s is already a member", tx.NameOf(c.ID))
 	}
 
 	// Drop the machine's earlier pre-approval first, so that renewing it also works at the limit.
 	// A refusal undoes this step.
-	ch.dropPreApprovals(forMachine(c.ID, c.Key))
-	if len(ch.data.PreApproved) >= maxPreApproved {
+	tx.dropPreApprovals(forMachine(c.ID, c.Key))
+	if len(tx.data.PreApproved) >= maxPreApproved {
 		return refuse("Wait for them to join, or withdraw some: pace-node --cluster-forget=ID",
 			"%d machines are approved in advance, which is the limit", maxPreApproved)
 	}
 
 	// Clip makes append copy the slice, because earlier views of the state still share it.
-	ch.data.PreApproved = append(slices.Clip(ch.data.PreApproved), PreApproval{
-		ID: c.ID, Key: c.Key, Promote: c.Promote, Raft: c.Raft, By: ch.cmd.By, At: ch.cmd.At, Invite: inviteID,
+	tx.data.PreApproved = append(slices.Clip(tx.data.PreApproved), PreApproval{
+		ID: c.ID, Key: c.Key, Promote: c.Promote, Raft: c.Raft, By: tx.cmd.By, At: tx.cmd.At, Invite: inviteID,
 	})
-	ch.result.Changed |= ChangedOther
-	ch.establish()
+	tx.result.Changed |= ChangedOther
+	tx.establish()
 	return nil
 }
 
@@ -230,21 +230,21 @@ type WithdrawPreApproval struct {
 	ID string `json:"id"`
 }
 
-func (c WithdrawPreApproval) apply(ch *change) *refusal {
-	if !ch.dropPreApprovals(forID(c.ID)) { // there was none
+func (c WithdrawPreApproval) apply(tx *transaction) *refusal {
+	if !tx.dropPreApprovals(forID(c.ID)) { // there was none
 		return refuse("To see the join requests, run: pacectl approve --list",
 			"no machine with the id %q is approved in advance", clip(c.ID))
 	}
-	ch.audit("withdraw-pre-approval", c.ID, "")
+	tx.audit("withdraw-pre-approval", c.ID, "")
 	return nil
 }
 
 // dropPreApprovals removes the matching pre-approvals, and reports whether there were any.
-func (ch *change) dropPreApprovals(match func(PreApproval) bool) bool {
-	if !slices.ContainsFunc(ch.data.PreApproved, match) {
+func (tx *transaction) dropPreApprovals(match func(PreApproval) bool) bool {
+	if !slices.ContainsFunc(tx.data.PreApproved, match) {
 		return false
 	}
-	ch.data.PreApproved = slices.DeleteFunc(slices.Clone(ch.data.PreApproved), match)
-	ch.result.Changed |= ChangedOther
+	tx.data.PreApproved = slices.DeleteFunc(slices.Clone(tx.data.PreApproved), match)
+	tx.result.Changed |= ChangedOther
 	return true
 }

@@ -11,7 +11,7 @@ import (
 // Payload is what a Command carries. It is a value of one of the types in kinds, and never a pointer.
 type Payload interface {
 	// apply carries out the command on the next state, or returns why a rule refuses the command.
-	apply(*change) *refusal
+	apply(*transaction) *refusal
 }
 
 // shortener is a payload with free texts, such as a script's error. A long text must not get the command refused.
@@ -105,4 +105,4 @@ func decodePayload(name string, encoded []byte) (Payload, error) {
 // empty changes nothing; see EmptyCommand.
 type empty struct{}
 
-func (empty) apply(*change) *refusal { return nil }
+func (empty) apply(*transaction) *refusal { return nil }

@@ -90,7 +90,7 @@ func (v *View) LabelSigners(id string) map[string]string {
 }
 
 // keepLabelChange stores a change for some members, and drops what it makes obsolete. signed may be nil.
-func (ch *change) keepLabelChange(signed *LabelChange, ids []string) {
+func (tx *transaction) keepLabelChange(signed *LabelChange, ids []string) {
 	if signed == nil {
 		return
 	}
@@ -102,26 +102,26 @@ func (ch *change) keepLabelChange(signed *LabelChange, ids []string) {
 		return
 	}
 
-	ch.data.LabelChanges = append(slices.Clip(ch.data.LabelChanges), &added)
-	ch.dropObsoleteChanges(added.Machines...)
-	ch.result.Changed |= ChangedOther
+	tx.data.LabelChanges = append(slices.Clip(tx.data.LabelChanges), &added)
+	tx.dropObsoleteChanges(added.Machines...)
+	tx.result.Changed |= ChangedOther
 
 	// Keep as many of the newest changes as the limits allow.
 	size := 0
-	for i, labelChange := range slices.Backward(ch.data.LabelChanges) {
+	for i, labelChange := range slices.Backward(tx.data.LabelChanges) {
 		size += labelChange.Size
-		if size > maxLabelChangeBytes || len(ch.data.LabelChanges)-i > maxLabelChanges {
-			ch.data.LabelChanges = ch.data.LabelChanges[i+1:]
+		if size > maxLabelChangeBytes || len(tx.data.LabelChanges)-i > maxLabelChanges {
+			tx.data.LabelChanges = tx.data.LabelChanges[i+1:]
 			break
 		}
 	}
 }
 
 // dropObsoleteChanges takes machines out of the changes that they no longer need, and drops those that nobody needs.
-func (ch *change) dropObsoleteChanges(ids ...string) {
+func (tx *transaction) dropObsoleteChanges(ids ...string) {
 	obsoleteFor := map[*LabelChange][]string{}
 	for _, id := range ids {
-		for _, labelChange := range ch.obsoleteChanges(id) {
+		for _, labelChange := range tx.obsoleteChanges(id) {
 			obsoleteFor[labelChange] = append(obsoleteFor[labelChange], id)
 		}
 	}
@@ -130,7 +130,7 @@ func (ch *change) dropObsoleteChanges(ids ...string) {
 	}
 
 	var kept []*LabelChange
-	for _, labelChange := range ch.data.LabelChanges {
+	for _, labelChange := range tx.data.LabelChanges {
 		if gone := obsoleteFor[labelChange]; len(gone) > 0 {
 			labelChange = new(*labelChange)
 			labelChange.Machines = slices.DeleteFunc(slices.Clone(labelChange.Machines), func(id string) bool {
@@ -141,7 +141,7 @@ func (ch *change) dropObsoleteChanges(ids ...string) {
 			kept = append(kept, labelChange)
 		}
 	}
-	ch.data.LabelChanges = kept
+	tx.data.LabelChanges = kept
 }
 
 // obsoleteChanges returns the changes that a machine does not need. It needs the last change of each label.

@@ -26,7 +26,7 @@ type Label struct {
 
 func (c Label) redacted() Payload { return Label{LabelEdit: c.LabelEdit} }
 
-func (c Label) apply(ch *change) *refusal {
+func (c Label) apply(tx *transaction) *refusal {
 	if len(c.Machines) == 0 || len(c.Machines) > MaxLabeled || len(c.Remove) > maxLabels {
 		return refuse("Split the command.", "a command labels 1 to %d machines, and removes at most %d labels",
 			MaxLabeled, maxLabels)
@@ -34,14 +34,14 @@ func (c Label) apply(ch *change) *refusal {
 
 	var changed []AuditMachine
 	for _, id := range c.Machines {
-		m, ok := ch.Member(id)
+		m, ok := tx.Member(id)
 		if !ok {
 			return unknownMachine(id)
 		}
-		if ch.relabel(&m, c.LabelEdit) {
+		if tx.relabel(&m, c.LabelEdit) {
 			changed = append(changed, AuditMachine{ID: id})
 		} else if slices.Contains(c.ResendTo, id) {
-			ch.requestLabels(&m, c.Keys())
+			tx.requestLabels(&m, c.Keys())
 			if m.Deployment.State.Failed() { // Its target is the same as before, so ask for the retry explicitly.
 				m.Deployment.DueNow = true
 			}
@@ -49,18 +49,18 @@ func (c Label) apply(ch *change) *refusal {
 		if r := checkLabels(m.Labels); r != nil {
 			return r
 		}
-		ch.put(m)
+		tx.put(m)
 	}
 
-	ch.keepLabelChange(c.LabelChange, c.Machines) // The leader sends the signed change with the machines' attempts.
+	tx.keepLabelChange(c.LabelChange, c.Machines) // The leader sends the signed change with the machines' attempts.
 	if len(changed) > 0 {
-		ch.auditMachines("label", "", c.auditText(), changed...)
+		tx.auditMachines("label", "", c.auditText(), changed...)
 	}
 	return nil
 }
 
 // relabel edits the labels of m, and reports whether that has changed any.
-func (ch *change) relabel(m *Member, edit LabelEdit) bool {
+func (tx *transaction) relabel(m *Member, edit LabelEdit) bool {
 	labels := edit.AppliedTo(m.Labels)
 	if maps.Equal(labels, m.Labels) {
 		return false
@@ -68,12 +68,12 @@ func (ch *change) relabel(m *Member, edit LabelEdit) bool {
 
 	old := m.Labels
 	m.Labels = labels
-	m.Relabeled = ch.Revision()
-	oldSecrets := ch.SecretsFor(m.ID, old)
-	ch.noteSecrets(m, oldSecrets)
+	m.Relabeled = tx.Revision()
+	oldSecrets := tx.SecretsFor(m.ID, old)
+	tx.noteSecrets(m, oldSecrets)
 	isUnchanged := func(key string) bool { return old[key] == labels[key] }
-	ch.requestLabels(m, without(edit.Keys(), isUnchanged))
-	ch.establish()
+	tx.requestLabels(m, without(edit.Keys(), isUnchanged))
+	tx.establish()
 	return true
 }
 
@@ -91,9 +91,9 @@ func (c Label) auditText() string {
 
 // requestLabels adds a pending change to m for each of these label keys, so that m applies the label's present value.
 // An empty value means that the label was removed.
-func (ch *change) requestLabels(m *Member, keys []string) {
+func (tx *transaction) requestLabels(m *Member, keys []string) {
 	for _, key := range keys {
-		ch.request(m, Change{Kind: OfLabel, Name: fit(key, maxLabelKey), Value: m.Labels[key]})
+		tx.request(m, Change{Kind: OfLabel, Name: fit(key, maxLabelKey), Value: m.Labels[key]})
 	}
 }
 

@@ -32,9 +32,9 @@ func AnnounceOf(id string, a wire.Announce) Announce {
 	}
 }
 
-func (c Announce) apply(ch *change) *refusal { return ch.editMember(c.ID, c.edit) }
+func (c Announce) apply(tx *transaction) *refusal { return tx.editMember(c.ID, c.edit) }
 
-func (c Announce) edit(_ *change, m *Member) *refusal {
+func (c Announce) edit(_ *transaction, m *Member) *refusal {
 	details, ok := decodeDetails(string(c.Details))
 	if !ok {
 		return refuse(hintBug, "the machine's details are invalid, or longer than %d bytes", maxDetailsBytes)
@@ -79,11 +79,11 @@ type MoveEndpoint struct {
 	Endpoints wire.Endpoints `json:"endpoints,omitzero"` // an empty endpoint stays as it is
 }
 
-func (c MoveEndpoint) apply(ch *change) *refusal { return ch.editMember(c.ID, c.edit) }
+func (c MoveEndpoint) apply(tx *transaction) *refusal { return tx.editMember(c.ID, c.edit) }
 
-func (c MoveEndpoint) edit(ch *change, m *Member) *refusal {
+func (c MoveEndpoint) edit(tx *transaction, m *Member) *refusal {
 	m.move(c.Endpoints)
-	ch.audit("move", m.ID, m.Endpoints.Fleet+" "+m.Endpoints.Raft)
+	tx.audit("move", m.ID, m.Endpoints.Fleet+" "+m.Endpoints.Raft)
 	return checkEndpoints(m.Endpoints)
 }
 
@@ -107,28 +107,28 @@ type SetRole struct {
 	Endpoints wire.Endpoints `json:"endpoints,omitzero"`  // an empty endpoint stays as it is
 }
 
-func (c SetRole) apply(ch *change) *refusal { return ch.editMember(c.ID, c.edit) }
+func (c SetRole) apply(tx *transaction) *refusal { return tx.editMember(c.ID, c.edit) }
 
-func (c SetRole) edit(ch *change, m *Member) *refusal {
+func (c SetRole) edit(tx *transaction, m *Member) *refusal {
 	// Voluntary means that a member leaves at its own request, and keeps its key valid. It can change while the role
 	// stays the same: birch asks to leave, and an operator then removes birch, which must revoke the key.
 	if m.Role == c.Role && m.Voluntary == c.Voluntary {
 		return nil
 	}
 	if m.Role != c.Role && !slices.Contains(nextRoles[m.Role], c.Role) {
-		return refuse("For details, run: pacectl show "+ch.NameOf(m.ID),
+		return refuse("For details, run: pacectl show "+tx.NameOf(m.ID),
 			"a %s cannot become a %q", m.Role, clip(string(c.Role)))
 	}
-	if r := cmp.Or(ch.checkNotOnlyVoter(m), checkEndpoints(c.Endpoints)); r != nil {
+	if r := cmp.Or(tx.checkNotOnlyVoter(m), checkEndpoints(c.Endpoints)); r != nil {
 		return r
 	}
 
 	if m.Role == RoleVoter && c.Role == RoleLearner {
 		// If m has a running attempt, count it as failed. The attempt may have cut m off from the network, so its push,
 		// secret or label must not go on to the next machine.
-		ch.abandonAttempt(*m)
+		tx.abandonAttempt(*m)
 	}
-	ch.auditMachines("role", "", string(m.Role+" → "+c.Role), AuditMachine{ID: m.ID})
+	tx.auditMachines("role", "", string(m.Role+" → "+c.Role), AuditMachine{ID: m.ID})
 	m.WasVoter = m.WasVoter || (m.Role != RoleLearner && c.Role == RoleLearner)
 	m.Role = c.Role
 	m.Voluntary = c.Voluntary && c.Role == RoleLeaving
@@ -153,7 +153,7 @@ func (v *View) Removal(ids ...string) Remove {
 	return Remove{Machines: ids, NamedBySecrets: v.namedBySecrets(ids)}
 }
 
-func (c Remove) apply(ch *change) *refusal {
+func (c Remove) apply(tx *transaction) *refusal {
 	ids := slices.Compact(slices.Sorted(slices.Values(c.Machines)))
 	if len(ids) == 0 || len(ids) > MaxRemoved {
 		return refuse(hintBug, "one command removes 1 to %d machines", MaxRemoved)
@@ -161,15 +161,15 @@ func (c Remove) apply(ch *change) *refusal {
 
 	var members []Member
 	for _, id := range ids {
-		member, refused := ch.removableMember(id)
+		member, refused := tx.removableMember(id)
 		if refused != nil {
 			return refused
 		}
 		members = append(members, member)
 	}
 
-	ch.dropMembers(ActionRemove, members...)
-	ch.revoke(members, c.NamedBySecrets)
+	tx.dropMembers(ActionRemove, members...)
+	tx.revoke(members, c.NamedBySecrets)
 	return nil
 }
 
@@ -178,12 +178,12 @@ type Leave struct {
 	ID string `json:"id"`
 }
 
-func (c Leave) apply(ch *change) *refusal {
-	member, refused := ch.removableMember(c.ID)
+func (c Leave) apply(tx *transaction) *refusal {
+	member, refused := tx.removableMember(c.ID)
 	if refused != nil {
 		return refused
 	}
-	ch.dropMembers(ActionLeave, member)
+	tx.dropMembers(ActionLeave, member)
 	return nil
 }
 
@@ -203,19 +203,19 @@ func (v *View) removableMember(id string) (Member, *refusal) {
 }
 
 // dropMembers deletes members, and logs that under the name action.
-func (ch *change) dropMembers(action string, members ...Member) {
+func (tx *transaction) dropMembers(action string, members ...Member) {
 	var ids []string
 	var logged []AuditMachine
 	for _, member := range members {
-		ch.abandonAttempt(member)
-		ch.members.delete(ch.members.get(member.ID))
+		tx.abandonAttempt(member)
+		tx.members.delete(tx.members.get(member.ID))
 		ids = append(ids, member.ID)
 		logged = append(logged, AuditMachine{ID: member.ID, Name: member.Name})
 	}
 
-	ch.dropObsoleteChanges(ids...) // Drop the signed label changes that only these members still needed.
-	ch.result.Changed |= ChangedMembers
-	ch.auditMachines(action, "", "", logged...)
+	tx.dropObsoleteChanges(ids...) // Drop the signed label changes that only these members still needed.
+	tx.result.Changed |= ChangedMembers
+	tx.auditMachines(action, "", "", logged...)
 }
 
 // unknownMachine returns the refusal for an id that no member has. If the id is malformed, the refusal says that.

@@ -61,18 +61,18 @@ type MergeInto struct {
 	Order []byte `json:"order"` // an encoded wire.MergeOrder
 }
 
-func (c MergeInto) apply(ch *change) *refusal {
+func (c MergeInto) apply(tx *transaction) *refusal {
 	order, err := wire.DecodeMergeOrder(c.Order)
 	if err != nil {
 		return refuse("Upgrade the leader.", "cannot read the merge order")
 	}
-	if reason := CheckOrder(ch.FleetID(), ch.Member, &order); reason != "" {
+	if reason := CheckOrder(tx.FleetID(), tx.Member, &order); reason != "" {
 		return refuse("For details, run: pacectl status", "invalid merge order: %s", reason)
 	}
 
-	ch.merging = &Merge{MergeOrder: order, Raw: c.Order, Revision: ch.Revision()}
-	ch.result.Changed |= ChangedMerging
-	ch.audit("merge-into", order.LeaderID, order.Survivor+" at "+order.LeaderEndpoint)
+	tx.merging = &Merge{MergeOrder: order, Raw: c.Order, Revision: tx.Revision()}
+	tx.result.Changed |= ChangedMerging
+	tx.audit("merge-into", order.LeaderID, order.Survivor+" at "+order.LeaderEndpoint)
 	return nil
 }
 

@@ -61,12 +61,12 @@ func (r *Rollout) addWorked(d *Deployment) {
 
 // noteFirstSuccess forgets the failures of newcomers and of removed machines, with the changes that a machine of their
 // group has just applied from scratch. A canary's or voter's failure stays.
-func (ch *change) noteFirstSuccess(r *Rollout, d *Deployment) {
+func (tx *transaction) noteFirstSuccess(r *Rollout, d *Deployment) {
 	ends := func(f Failure) bool {
 		isAlike := f.Group == d.Group && d.Carries(f.Change)
-		isNewOrGone := f.Newcomer || ch.members.get(f.ID) == nil
+		isNewOrGone := f.Newcomer || tx.members.get(f.ID) == nil
 		return isAlike && isNewOrGone && f.Stops == StopsNobody
 	}
-	ch.endStop(r, r.stopping(ends), nil)
+	tx.endStop(r, r.stopping(ends), nil)
 	r.forget(ends)
 }

@@ -80,20 +80,20 @@ func (c SetProvision) shortened() Payload {
 	return c
 }
 
-func (c SetProvision) apply(ch *change) *refusal { return ch.editMember(c.ID, c.edit) }
+func (c SetProvision) apply(tx *transaction) *refusal { return tx.editMember(c.ID, c.edit) }
 
-func (c SetProvision) edit(ch *change, m *Member) *refusal {
+func (c SetProvision) edit(tx *transaction, m *Member) *refusal {
 	if c.Provision.ConfigDigest != m.Provision.ConfigDigest {
-		m.Deployment.AnswerChanged = ch.Revision()
+		m.Deployment.AnswerChanged = tx.Revision()
 	}
 	if m.hasMissed(&c.Provision) {
-		ch.applyWithLateAnswer(m)
+		tx.applyWithLateAnswer(m)
 	}
 	if c.Provision.LastSuccess != m.Provision.LastSuccess {
-		ch.noteAnswer(m, &c.Provision)
+		tx.noteAnswer(m, &c.Provision)
 	}
 	m.Provision = c.Provision
-	ch.result.Changed |= ChangedProgress
+	tx.result.Changed |= ChangedProgress
 	// It is safe to validate after the assignment, because a refusal discards all of the command's changes.
 	return m.Provision.check()
 }
@@ -115,16 +115,16 @@ func (m *Member) hasMissed(next *Provision) bool {
 }
 
 // applyWithLateAnswer asks m to apply again. An attempt that is running now lacks the answer, and does not count.
-func (ch *change) applyWithLateAnswer(m *Member) {
+func (tx *transaction) applyWithLateAnswer(m *Member) {
 	deployment := &m.Deployment
-	if ch.editRollout() == nil {
+	if tx.editRollout() == nil {
 		return
 	}
 
 	deployment.Carried = without(deployment.Carried, func(part Part) bool { return part.Kind == OfApply })
 	// If an operator's "pacectl apply" is pending, keep that request, because the operator may wait for its result.
 	if !deployment.Lacks(OfApply) {
-		ch.request(m, lateAnswer)
+		tx.request(m, lateAnswer)
 	}
 }
 

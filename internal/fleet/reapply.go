@@ -12,22 +12,22 @@ type Reapply struct {
 	SkipReady bool   `json:"skip_ready,omitempty"` // the flag --now: do not run the bundle's ready script
 }
 
-func (c Reapply) apply(ch *change) *refusal { return ch.editMember(c.ID, c.edit) }
+func (c Reapply) apply(tx *transaction) *refusal { return tx.editMember(c.ID, c.edit) }
 
-func (c Reapply) edit(ch *change, m *Member) *refusal {
+func (c Reapply) edit(tx *transaction, m *Member) *refusal {
 	if c.Change.Kind != OfApply {
 		return refuse(hintBug, "the change is no request to apply")
 	}
 
 	if m.Deployment.Lacks(OfUpgrade) {
 		// An upgrade is pending, but the operator may just have taken it out of the helper. So ask the helper again.
-		ch.expireAnswer(m)
+		tx.expireAnswer(m)
 	} else {
 		// Forget the last upgrade. If it has had no effect, the helper can then ask for the same version again.
 		m.Deployment.Upgrade = ""
 	}
-	ch.request(m, c.Change)
-	ch.skipReady(m, c.Change, c.SkipReady)
+	tx.request(m, c.Change)
+	tx.skipReady(m, c.Change, c.SkipReady)
 	return c.Change.check()
 }
 
@@ -42,14 +42,14 @@ func (c SetUpgrade) shortened() Payload {
 	return c
 }
 
-func (c SetUpgrade) apply(ch *change) *refusal { return ch.editMember(c.ID, c.edit) }
+func (c SetUpgrade) apply(tx *transaction) *refusal { return tx.editMember(c.ID, c.edit) }
 
-func (c SetUpgrade) edit(ch *change, m *Member) *refusal {
+func (c SetUpgrade) edit(tx *transaction, m *Member) *refusal {
 	upgrade := Change{Kind: OfUpgrade, Value: c.Version}
 	if refused := upgrade.check(); refused != nil {
 		return refused
 	}
-	r := ch.editRollout()
+	r := tx.editRollout()
 	if r == nil {
 		return nil
 	}
@@ -58,17 +58,17 @@ func (c SetUpgrade) edit(ch *change, m *Member) *refusal {
 	m.Deployment.Upgrade = upgrade.Value
 	m.withdraw(upgrade.replaces) // Drop any earlier upgrade from m's pending changes.
 	if upgrade.Value != "" {
-		ch.request(m, upgrade)
+		tx.request(m, upgrade)
 	}
 	// Forget the failures of the earlier upgrade, unless another machine still lacks that upgrade.
 	if earlier != upgrade {
-		ch.dropFailuresIfUnwanted(r, earlier, m.ID)
+		tx.dropFailuresIfUnwanted(r, earlier, m.ID)
 	}
 	return nil
 }
 
 // skipReady notes that c, which m has just been asked to apply, came with --now. It does nothing unless now is set.
-func (ch *change) skipReady(m *Member, c Change, now bool) {
+func (tx *transaction) skipReady(m *Member, c Change, now bool) {
 	if now && slices.Contains(m.Deployment.Pending, c) {
 		m.Deployment.Urgent = c
 	}
@@ -76,9 +76,9 @@ func (ch *change) skipReady(m *Member, c Change, now bool) {
 
 // expireAnswer marks the helper's last answer for m as outdated, so the leader runs the helper again before m's next
 // attempt. The fleet must have a rollout.
-func (ch *change) expireAnswer(m *Member) {
-	m.Deployment.AnswerExpired = ch.Revision()
-	ch.editRollout().AnswerExpired = ch.Revision()
+func (tx *transaction) expireAnswer(m *Member) {
+	m.Deployment.AnswerExpired = tx.Revision()
+	tx.editRollout().AnswerExpired = tx.Revision()
 }
 
 // HelperRevision returns the revision of the latest event after which the helper must be asked about m again.

@@ -59,13 +59,13 @@ func (d fleetData) shared() fleetData {
 // the members in records, which holds LearnerRecord's results for those commands, one after the other.
 // It returns the parts of the state that have changed. After an error, nothing has changed.
 func (s *State) Skip(n uint64, records []byte) (Changed, error) {
-	ch := change{View: new(*s.view)}
-	ch.data.Revision += n
+	tx := transaction{View: new(*s.view)}
+	tx.data.Revision += n
 
 	if len(records) > 0 { // Without a batch, each record would copy parts of the three indexes again.
-		ch.members.byID.beginBatch()
-		ch.members.byKey.beginBatch()
-		ch.members.byName.beginBatch()
+		tx.members.byID.beginBatch()
+		tx.members.byKey.beginBatch()
+		tx.members.byName.beginBatch()
 	}
 
 	// fields has pointers into m, so decodeFields fills in m. The loop reuses both for all records.
@@ -79,41 +79,41 @@ func (s *State) Skip(n uint64, records []byte) (Changed, error) {
 		if !ok || d.failed {
 			return 0, fmt.Errorf("%w: a learner's record is invalid", ErrMalformed)
 		}
-		if r := ch.putLearner(&m, shared); r != nil {
+		if r := tx.putLearner(&m, shared); r != nil {
 			return 0, fmt.Errorf("%w: %s", ErrMalformed, r.text)
 		}
 	}
 
-	ch.members.byID.endBatch()
-	ch.members.byKey.endBatch()
-	ch.members.byName.endBatch()
-	s.view = ch.View
-	return ch.result.Changed, nil
+	tx.members.byID.endBatch()
+	tx.members.byKey.endBatch()
+	tx.members.byName.endBatch()
+	s.view = tx.View
+	return tx.result.Changed, nil
 }
 
 // putLearner adds a learner, or replaces its shared fields.
 // It validates m much as the commands Approve and Announce would, because the record stands for them.
-func (ch *change) putLearner(m *Member, shared string) *refusal {
+func (tx *transaction) putLearner(m *Member, shared string) *refusal {
 	if r := m.check(); r != nil {
 		return r
 	}
 
-	old := ch.members.get(m.ID)
+	old := tx.members.get(m.ID)
 	private := "" // the encoded fields that learners do not hold of each other
 	switch {
 	case m.Role != RoleLearner || (old != nil && !old.isLearner):
 		return refuse(hintBug, "%s is not a learner", m.ID)
 	case old != nil && old.key() != m.Key:
-		return ch.idTaken(m.ID)
+		return tx.idTaken(m.ID)
 	case old != nil: // Keep the fields that the record does not have, such as this learner's own Provision.
 		private = old.encodePrivate()
-	case ch.Len() >= MaxMembers:
+	case tx.Len() >= MaxMembers:
 		return refuse(hintBug, "the fleet has too many machines")
 	default: // The learner is new.
-		if r := ch.checkKeyFree(m.ID, m.Key); r != nil {
+		if r := tx.checkKeyFree(m.ID, m.Key); r != nil {
 			return r
 		}
 	}
-	ch.putRecord(encodedRecord(m, shared, private))
+	tx.putRecord(encodedRecord(m, shared, private))
 	return nil
 }

@@ -33,47 +33,47 @@ type Recover struct {
 	RecoveryID string `json:"recovery_id"` // see Recovery.ID
 }
 
-func (c Recover) apply(ch *change) *refusal { return ch.editMember(c.ID, c.edit) }
+func (c Recover) apply(tx *transaction) *refusal { return tx.editMember(c.ID, c.edit) }
 
-func (c Recover) edit(ch *change, m *Member) *refusal {
+func (c Recover) edit(tx *transaction, m *Member) *refusal {
 	// Demote all voters. m becomes a voter again below. Collect them first, because put changes the list.
-	for _, other := range slices.Collect(membersOf(ch.members.nonLearners.all())) {
+	for _, other := range slices.Collect(membersOf(tx.members.nonLearners.all())) {
 		// A lost voter may have been running a change, and that change may have cut it off the network.
 		// So count its attempt as unanswered, which keeps the change from going to the next machine.
 		if other.ID != m.ID {
-			ch.abandonAttempt(other)
+			tx.abandonAttempt(other)
 		}
 		other.Role = RoleLearner
 		other.WasVoter = true
-		ch.put(other)
+		tx.put(other)
 	}
 
 	// Awaited marks a member that has not connected since its approval. The state may come from a learner, which hears
 	// of approvals but not of first connections. So clear Awaited, or members would seem never to have connected.
-	for _, other := range slices.Collect(ch.Members()) {
+	for _, other := range slices.Collect(tx.Members()) {
 		if other.Awaited {
 			other.Awaited = false
-			ch.put(other)
+			tx.put(other)
 		}
 	}
 
 	m.Role = RoleVoter
 	m.Awaited = false
-	ch.data.Epoch++
-	ch.data.Recovery = Recovery{ID: c.RecoveryID, Revision: ch.Revision()}
+	tx.data.Epoch++
+	tx.data.Recovery = Recovery{ID: c.RecoveryID, Revision: tx.Revision()}
 
 	// Cancel any order to merge into another fleet.
-	ch.merging = nil
+	tx.merging = nil
 
 	// An old backup must not bring back a revoked or used invite. So drop all invites, and the approvals that they gave
 	// in advance.
-	ch.data.Invites = nil
-	ch.dropEndedApprovals()
+	tx.data.Invites = nil
+	tx.dropEndedApprovals()
 
 	// Removed machines, old secrets and old labels may be back. So nothing rolls out until an operator has looked.
-	ch.putSetting(SettingProvisionPaused, "true")
+	tx.putSetting(SettingProvisionPaused, "true")
 
-	ch.audit("recover", m.ID, "")
+	tx.audit("recover", m.ID, "")
 	return checkText("recovery id", c.RecoveryID, maxDigest)
 }
 
@@ -97,14 +97,14 @@ type LostAttempt struct {
 
 // recordLostAttempt makes report.Lost the latest attempt of m.
 // The attempt gets the recovery's revision as its number, so each machine can report only one for each recovery.
-func (ch *change) recordLostAttempt(r *Rollout, m *Member, report Report) {
+func (tx *transaction) recordLostAttempt(r *Rollout, m *Member, report Report) {
 	deployment := &m.Deployment
-	if !ch.Recovery().Predates(deployment.Attempt) {
+	if !tx.Recovery().Predates(deployment.Attempt) {
 		return
 	}
-	ch.audit("attempts-lost", m.ID, "")
+	tx.audit("attempts-lost", m.ID, "")
 	if deployment.State.Open() { // The machine no longer knows the result of that attempt.
-		ch.voidFailures(r, m)
+		tx.voidFailures(r, m)
 	}
 
 	if report.Serial != deployment.Serial { // It has succeeded with another bundle, or has none.
@@ -120,24 +120,24 @@ func (ch *change) recordLostAttempt(r *Rollout, m *Member, report Report) {
 		attempt.Carried = append(attempt.Carried, Part{Change: c, Stops: StopsAll})
 	}
 	unable := deployment.Unable
-	deployment.begin(attempt, ch.Recovery().Revision, m.Group())
+	deployment.begin(attempt, tx.Recovery().Revision, m.Group())
 	deployment.Unable = unable // That is about its next attempt.
 	deployment.LostID = fit(report.Lost.ID, maxDetail)
-	deployment.StateSince = ch.cmd.At
+	deployment.StateSince = tx.cmd.At
 	deployment.SucceededIn = ""
 
 	if report.State == AttemptApplied || len(attempt.Carried) == 0 {
-		ch.dismissLostAttempt(r, m, report)
+		tx.dismissLostAttempt(r, m, report)
 		return
 	}
-	ch.advanceAttempt(r, m, report)
+	tx.advanceAttempt(r, m, report)
 }
 
 // dismissLostAttempt is for a lost attempt that has succeeded, or that concerns no other machine.
 // m then applies its whole target again.
-func (ch *change) dismissLostAttempt(r *Rollout, m *Member, report Report) {
+func (tx *transaction) dismissLostAttempt(r *Rollout, m *Member, report Report) {
 	deployment := &m.Deployment
-	ch.voidFailures(r, m)
+	tx.voidFailures(r, m)
 	if report.Unhealthy != "" {
 		r.blame(m)
 	}
@@ -178,8 +178,8 @@ type TakeOver struct {
 	SavedAt int64              `json:"saved_at"` // when the backup was made, in Unix seconds
 }
 
-func (c TakeOver) apply(ch *change) *refusal {
-	old, ok := ch.Member(c.OldID)
+func (c TakeOver) apply(tx *transaction) *refusal {
+	old, ok := tx.Member(c.OldID)
 	if !ok {
 		return unknownMachine(c.OldID)
 	}
@@ -188,27 +188,27 @@ func (c TakeOver) apply(ch *change) *refusal {
 	// operator has signed them for the new id.
 	// The successor announces its own name, system and addresses when it starts.
 	successor := Member{
-		ID: c.NewKey.MachineID(), Key: c.NewKey, Role: RoleVoter, ApprovedAt: ch.cmd.At, ApprovedBy: ch.cmd.By,
+		ID: c.NewKey.MachineID(), Key: c.NewKey, Role: RoleVoter, ApprovedAt: tx.cmd.At, ApprovedBy: tx.cmd.By,
 		Name: old.Name, Labels: old.Labels, Platform: old.Platform, Version: old.Version, Format: old.Format,
 	}
 	successor.Deployment.Hold = old.Deployment.Hold // If the old voter was on hold, so is the successor.
-	if ch.members.get(successor.ID) != nil {
-		return ch.idTaken(successor.ID)
+	if tx.members.get(successor.ID) != nil {
+		return tx.idTaken(successor.ID)
 	}
-	if r := cmp.Or(successor.check(), ch.checkKeyFree(successor.ID, successor.Key)); r != nil {
+	if r := cmp.Or(successor.check(), tx.checkKeyFree(successor.ID, successor.Key)); r != nil {
 		return r
 	}
 
 	// Record the secrets that the successor gets with its labels. nil says that it had none before.
-	ch.noteSecrets(&successor, nil)
-	ch.put(successor)
-	ch.dropMembers(ActionRemove, old)
-	ch.data.Takeover = Takeover{OldID: old.ID, NewID: successor.ID, SavedAt: max(c.SavedAt, 0), Revision: ch.Revision()}
+	tx.noteSecrets(&successor, nil)
+	tx.put(successor)
+	tx.dropMembers(ActionRemove, old)
+	tx.data.Takeover = Takeover{OldID: old.ID, NewID: successor.ID, SavedAt: max(c.SavedAt, 0), Revision: tx.Revision()}
 
 	// Pause now, although the Recover command that follows pauses too.
 	// A restored voter takes a state without a pause as the operator's resume, and then trusts the old signer list.
-	ch.putSetting(SettingProvisionPaused, "true")
-	ch.revoke([]Member{old}, nil)
+	tx.putSetting(SettingProvisionPaused, "true")
+	tx.revoke([]Member{old}, nil)
 	return nil
 }
 
@@ -218,15 +218,15 @@ type SupersedeSecret struct {
 	Name string `json:"name"`
 }
 
-func (c SupersedeSecret) apply(ch *change) *refusal {
-	at, known := ch.secretIndex(c.Name)
-	if !known || !ch.Recovery().Predates(ch.data.Secrets[at].Revision) {
+func (c SupersedeSecret) apply(tx *transaction) *refusal {
+	at, known := tx.secretIndex(c.Name)
+	if !known || !tx.Recovery().Predates(tx.data.Secrets[at].Revision) {
 		return refuse(hintSecrets, "the secret is unknown, or was changed after the recovery")
 	}
 
-	ch.data.Secrets = slices.Clone(ch.data.Secrets) // Earlier views share the slice, and must not change.
-	ch.data.Secrets[at].Superseded = true
-	ch.result.Changed |= ChangedOther
+	tx.data.Secrets = slices.Clone(tx.data.Secrets) // Earlier views share the slice, and must not change.
+	tx.data.Secrets[at].Superseded = true
+	tx.result.Changed |= ChangedOther
 	return nil
 }
 
@@ -240,20 +240,20 @@ type TakeSecret struct {
 	Machines []string `json:"machines"` // ids
 }
 
-func (c TakeSecret) apply(ch *change) *refusal {
+func (c TakeSecret) apply(tx *transaction) *refusal {
 	if len(c.Machines) > MaxTaken {
 		return refuse(hintBug, "one command takes a secret from at most %d machines", MaxTaken)
 	}
 
-	secret, _ := ch.Secret(c.Name)
+	secret, _ := tx.Secret(c.Name)
 	for _, id := range c.Machines {
-		m, isMember := ch.Member(id)
+		m, isMember := tx.Member(id)
 		if !isMember || !secret.Overlooks(&m) {
 			continue
 		}
 		m.Deployment.SecretsChanged = secret.Revision
-		ch.request(&m, Change{Kind: OfSecretRemoval, Number: secret.Revision})
-		ch.put(m)
+		tx.request(&m, Change{Kind: OfSecretRemoval, Number: secret.Revision})
+		tx.put(m)
 	}
 	return nil
 }
@@ -267,10 +267,10 @@ type SetLostRemovals struct {
 	Fingerprints []string `json:"fingerprints,omitempty"`
 }
 
-func (c SetLostRemovals) apply(ch *change) *refusal { return ch.editMember(c.ID, c.edit) }
+func (c SetLostRemovals) apply(tx *transaction) *refusal { return tx.editMember(c.ID, c.edit) }
 
-func (c SetLostRemovals) edit(ch *change, m *Member) *refusal {
+func (c SetLostRemovals) edit(tx *transaction, m *Member) *refusal {
 	m.LostRemovals = strings.Join(c.Fingerprints, " ")
-	ch.result.Changed |= ChangedOther
+	tx.result.Changed |= ChangedOther
 	return m.check()
 }

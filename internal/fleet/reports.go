@@ -77,14 +77,14 @@ func (c RecordReports) shortened() Payload {
 	return c
 }
 
-func (c RecordReports) apply(ch *change) *refusal {
-	r := ch.editRollout()
+func (c RecordReports) apply(tx *transaction) *refusal {
+	r := tx.editRollout()
 	if r == nil {
 		return refuse(hintRollout, "no bundle was pushed")
 	}
 
 	for _, report := range c.Reports {
-		m, ok := ch.Member(report.ID)
+		m, ok := tx.Member(report.ID)
 		if !ok {
 			continue
 		}
@@ -93,30 +93,30 @@ func (c RecordReports) apply(ch *change) *refusal {
 		unfinished := deployment.State.Open() || deployment.AwaitsReboot()
 		switch {
 		case report.Attempt == 0 && report.Lost == nil:
-			ch.recordHealth(r, &m, report)
+			tx.recordHealth(r, &m, report)
 		case report.Attempt != deployment.Attempt: // The report is about an earlier attempt.
 		case report.Lost != nil:
 			if refused := PushChange(report.Lost.Push).check(); refused != nil {
 				return refused
 			}
-			ch.recordLostAttempt(r, &m, report)
+			tx.recordLostAttempt(r, &m, report)
 		case report.State == AttemptApplied && deployment.LostID != "" && unfinished:
-			ch.dismissLostAttempt(r, &m, report)
+			tx.dismissLostAttempt(r, &m, report)
 		case report.State == NoAttempt && deployment.AtRest():
-			ch.recordLoss(&m, report.Boot)
+			tx.recordLoss(&m, report.Boot)
 		case report.State != NoAttempt && unfinished:
-			ch.advanceAttempt(r, &m, report)
+			tx.advanceAttempt(r, &m, report)
 		}
 		if refused := deployment.check(); refused != nil {
 			return refused
 		}
-		ch.put(m)
+		tx.put(m)
 	}
 	return nil
 }
 
 // recordHealth records a report that is not about an attempt.
-func (ch *change) recordHealth(r *Rollout, m *Member, report Report) {
+func (tx *transaction) recordHealth(r *Rollout, m *Member, report Report) {
 	deployment := &m.Deployment
 	hadSucceeded := deployment.succeeded()
 	deployment.Unable = report.Unable
@@ -137,17 +137,17 @@ func (ch *change) recordHealth(r *Rollout, m *Member, report Report) {
 	turnedUnhealthy := hadSucceeded && !deployment.succeeded()
 	if recovered || (turnedUnhealthy && report.Spreading) {
 		var failedBefore []Change // It stays empty, because it matters only when an attempt ends.
-		ch.updateFailures(r, m, failedBefore)
+		tx.updateFailures(r, m, failedBefore)
 	}
 }
 
 // advanceAttempt records a report about m's latest attempt, which has not finished before.
-func (ch *change) advanceAttempt(r *Rollout, m *Member, report Report) {
+func (tx *transaction) advanceAttempt(r *Rollout, m *Member, report Report) {
 	deployment := &m.Deployment
 	failedBefore := deployment.FailedWith
 	isNews := report.State != deployment.State
 	if isNews {
-		deployment.StateSince = ch.cmd.At
+		deployment.StateSince = tx.cmd.At
 	}
 	deployment.State = report.State
 	deployment.Error = report.Error
@@ -166,8 +166,8 @@ func (ch *change) advanceAttempt(r *Rollout, m *Member, report Report) {
 		}
 	}
 	if hasResult {
-		ch.noteRerun(r, m)
-		deployment.Ended = ch.cmd.At
+		tx.noteRerun(r, m)
+		deployment.Ended = tx.cmd.At
 		if deployment.SkipsReady() { // A retry may come hours later, so it asks ready.
 			deployment.Urgent = Change{}
 		}
@@ -177,7 +177,7 @@ func (ch *change) advanceAttempt(r *Rollout, m *Member, report Report) {
 		deployment.Drift = report.Drift
 		deployment.Boot = report.Boot
 		if isFirst := deployment.Push == 0 && deployment.Previous == 0; isFirst && deployment.succeeded() {
-			ch.noteFirstSuccess(r, deployment)
+			tx.noteFirstSuccess(r, deployment)
 		}
 		deployment.succeed(r)
 	} else if hasResult || waitsToReboot {
@@ -187,19 +187,19 @@ func (ch *change) advanceAttempt(r *Rollout, m *Member, report Report) {
 	// A repeated report must not bring back a failure that an operator has dismissed with "rollout resume".
 	// An attempt with Adopt runs no script, so it neither causes nor ends a failure.
 	if isNews && !deployment.Adopt {
-		ch.updateFailures(r, m, failedBefore)
+		tx.updateFailures(r, m, failedBefore)
 	}
 
 	switch {
 	case report.State.Failed() && deployment.Repair:
 		deployment.Unhealthy = cmp.Or(report.Unhealthy, deployment.Unhealthy)
-		ch.auditWithLine("repair-failed", m.ID, report.Error, report.LastLine)
+		tx.auditWithLine("repair-failed", m.ID, report.Error, report.LastLine)
 	case report.State.Failed():
 		deployment.Serial = report.Serial
 		deployment.FailedWith = ChangesOf(deployment.Carried)
-		ch.auditWithLine("apply-failed", m.ID, report.Error, report.LastLine)
+		tx.auditWithLine("apply-failed", m.ID, report.Error, report.LastLine)
 	case report.State == AttemptApplied && deployment.Repair:
-		ch.audit("repair", m.ID, "")
+		tx.audit("repair", m.ID, "")
 	}
 }
 
@@ -272,7 +272,7 @@ func (d *Deployment) forgetBundle() {
 }
 
 // recordLoss records that m has lost its bundle. boot is the Report.Boot with which it has reported that.
-func (ch *change) recordLoss(m *Member, boot int64) {
+func (tx *transaction) recordLoss(m *Member, boot int64) {
 	old := m.Deployment
 	m.Deployment.forgetBundle()
 
@@ -282,7 +282,7 @@ func (ch *change) recordLoss(m *Member, boot int64) {
 	bootedSince := old.Boot != 0 && boot != 0 && boot != old.Boot
 	m.Deployment.DueNow = bootedSince && old.State == AttemptApplied && !old.Rebooted
 
-	ch.audit("bundle-lost", m.ID, "")
+	tx.audit("bundle-lost", m.ID, "")
 }
 
 // OptedOut is the Deployment.Unable of a machine that refuses bundles on purpose. Any other value is a fault.

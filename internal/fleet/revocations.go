@@ -33,8 +33,8 @@ func compareWorth(a, b revocation) int {
 }
 
 // revoke bans the keys of members. See Remove for namedBySecrets.
-func (ch *change) revoke(members []Member, namedBySecrets []string) {
-	revoked := slices.Clone(ch.data.Revoked)
+func (tx *transaction) revoke(members []Member, namedBySecrets []string) {
+	revoked := slices.Clone(tx.data.Revoked)
 	if excess := len(revoked) + len(members) - maxRevoked; excess > 0 {
 		lastDropped := slices.SortedFunc(slices.Values(revoked), compareWorth)[excess-1]
 		revoked = slices.DeleteFunc(revoked, func(r revocation) bool { return compareWorth(r, lastDropped) <= 0 })
@@ -42,12 +42,12 @@ func (ch *change) revoke(members []Member, namedBySecrets []string) {
 
 	for _, m := range members {
 		lasting := m.Role != RoleLearner || m.WasVoter || slices.Contains(namedBySecrets, m.ID)
-		r := revocation{Key: m.Key, Revision: ch.Revision(), Lasting: lasting}
+		r := revocation{Key: m.Key, Revision: tx.Revision(), Lasting: lasting}
 		at, _ := slices.BinarySearchFunc(revoked, r, compareRevocations)
 		revoked = slices.Insert(revoked, at, r)
 	}
-	ch.data.Revoked = revoked
-	ch.result.Changed |= ChangedRevocations
+	tx.data.Revoked = revoked
+	tx.result.Changed |= ChangedRevocations
 }
 
 // namedBySecrets returns the ids that are in the selector of any secret.

@@ -240,20 +240,20 @@ func (v *View) Rollout() *Rollout { return v.data.Rollout }
 
 // editRollout returns the writable rollout, or nil if nothing was pushed.
 // Earlier views still share Pushes and Skips. So assign a new slice, and never write to their elements.
-func (ch *change) editRollout() *Rollout {
-	old := ch.data.Rollout
+func (tx *transaction) editRollout() *Rollout {
+	old := tx.data.Rollout
 	if old == nil {
 		return nil
 	}
 
-	ch.result.Changed |= ChangedProgress
-	if old.Revision != ch.Revision() { // This is the command's first edit, so copy what earlier views share.
+	tx.result.Changed |= ChangedProgress
+	if old.Revision != tx.Revision() { // This is the command's first edit, so copy what earlier views share.
 		next := *old
 		next.Failures = slices.Clone(old.Failures)
-		next.Revision = ch.Revision()
-		ch.data.Rollout = &next
+		next.Revision = tx.Revision()
+		tx.data.Rollout = &next
 	}
-	return ch.data.Rollout
+	return tx.data.Rollout
 }
 
 // AddPush adds a push, and gives it the next number.
@@ -261,7 +261,7 @@ type AddPush struct {
 	Push Push `json:"push"`
 }
 
-func (c AddPush) apply(ch *change) *refusal {
+func (c AddPush) apply(tx *transaction) *refusal {
 	push := c.Push
 	if r := push.check(); r != nil {
 		return r
@@ -270,14 +270,14 @@ func (c AddPush) apply(ch *change) *refusal {
 	// Copy the rollout. Unlike editRollout, keep its Revision, because a new Revision refuses all planned grants.
 	// A push for birch must not cancel a grant for cedar. Grant skips the machines that the new push selects.
 	r := &Rollout{}
-	if old := ch.Rollout(); old != nil {
+	if old := tx.Rollout(); old != nil {
 		*r = *old
 		r.Failures = slices.Clone(old.Failures)
 	}
 
 	// The serial must rise. But a serial is a time, so ignore a last serial that is in the future: one push from a
 	// workstation with a wrong clock must not block all later pushes.
-	if last := r.NewestBinding(push.Signer); push.Serial <= last.Serial && !terms.InFuture(last.Serial, ch.cmd.At) {
+	if last := r.NewestBinding(push.Signer); push.Serial <= last.Serial && !terms.InFuture(last.Serial, tx.cmd.At) {
 		return refuse("Another push came first. To see it, run: pacectl history",
 			"the bundle is not newer than the fleet's")
 	}
@@ -287,47 +287,47 @@ func (c AddPush) apply(ch *change) *refusal {
 	if len(r.Pushes) > 0 {
 		push.Number = r.Newest().Number + 1
 	}
-	push.Revision = ch.Revision()
+	push.Revision = tx.Revision()
 	push.FilesPush = push.Number
 	if same := r.find(func(old *Push) bool { return old.Archive == push.Archive }); same != nil {
 		push.FilesPush = same.FilesPush
 	}
-	if refused := ch.aimAt(&push); refused != nil {
+	if refused := tx.aimAt(&push); refused != nil {
 		return refused
 	}
 
-	r.Pushes = append([]Push{push}, ch.pushesBefore(&push)...)
-	ch.data.Rollout = r
-	ch.result.Changed |= ChangedProgress
-	ch.dropOldPushes(r, push.LimitedSigner())
+	r.Pushes = append([]Push{push}, tx.pushesBefore(&push)...)
+	tx.data.Rollout = r
+	tx.result.Changed |= ChangedProgress
+	tx.dropOldPushes(r, push.LimitedSigner())
 	if refused := r.checkRoom(); refused != nil {
 		return refused
 	}
-	ch.dropOldFailures(r)
+	tx.dropOldFailures(r)
 	// Record since when each machine has lacked a change. For the machines of the new push, that may begin now.
-	for m := range ch.Members() {
-		if ch.noteTimes(&m) {
-			ch.put(m)
+	for m := range tx.Members() {
+		if tx.noteTimes(&m) {
+			tx.put(m)
 		}
 	}
-	ch.establish()
+	tx.establish()
 
-	detail := ch.NameOfChange(PushChange(push.Number))
+	detail := tx.NameOfChange(PushChange(push.Number))
 	if restores := push.Origin.Restores; restores != 0 {
 		detail += fmt.Sprintf(", a rollback to #%d", restores)
 	}
 	if len(push.Only) > 0 {
 		detail += ", only for " + push.Only.String()
 	}
-	ch.audit("push", "", detail)
+	tx.audit("push", "", detail)
 	return nil
 }
 
 // aimAt clears Deployment.Unable and Deployment.Urgent for the machines that a new push selects, because both were
 // about an earlier push. It refuses a push that no machine could run.
-func (ch *change) aimAt(push *Push) *refusal {
+func (tx *transaction) aimAt(push *Push) *refusal {
 	var selects, runs bool
-	for m := range ch.Members() {
+	for m := range tx.Members() {
 		if !push.Only.Selects(&m) {
 			continue
 		}
@@ -339,12 +339,12 @@ func (ch *change) aimAt(push *Push) *refusal {
 		// OptedOut stays, because such a machine refuses all bundles on purpose.
 		if deployment.Unable != "" && deployment.Unable != OptedOut {
 			deployment.Unable = ""
-			ch.put(m)
+			tx.put(m)
 		}
 		// Urgent comes from --now, which skips the ready script. The operator chose that before this bundle existed.
 		if deployment.Urgent != (Change{}) {
 			deployment.Urgent = Change{}
-			ch.put(m)
+			tx.put(m)
 		}
 	}
 

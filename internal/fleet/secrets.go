@@ -141,12 +141,12 @@ type SetSecret struct {
 	SkipReady bool   `json:"skip_ready,omitempty"` // the flag --now: do not run the bundle's ready script
 }
 
-func (c SetSecret) apply(ch *change) *refusal {
+func (c SetSecret) apply(tx *transaction) *refusal {
 	if c.Secret.Removed() {
 		return refuse(hintBug, "the secret is missing")
 	}
 	secret := c.Secret
-	old, known := ch.Secret(secret.Name)
+	old, known := tx.Secret(secret.Name)
 	if secret.Recipients == "" && slices.Equal(secret.To, old.To) { // The old signature still fits the selector.
 		secret.Recipients = old.Recipients
 	}
@@ -157,21 +157,21 @@ func (c SetSecret) apply(ch *change) *refusal {
 	case len(secret.To) == 0:
 		return refuse("Say which machines get it, such as --to=role=db.", "the secret selects no machine")
 	// The serial must rise. But an old serial from the future, signed under a wrong clock, must not block new values.
-	case secret.Serial <= old.Serial && !terms.InFuture(old.Serial, ch.cmd.At):
+	case secret.Serial <= old.Serial && !terms.InFuture(old.Serial, tx.cmd.At):
 		return refuse("Somebody else has just set it. "+hintSecrets,
 			"the value is not newer than the fleet's")
 	}
 
-	if !known && len(ch.data.Secrets) >= MaxSecrets {
-		if !ch.forgetRemovedSecret() { // none could make room
+	if !known && len(tx.data.Secrets) >= MaxSecrets {
+		if !tx.forgetRemovedSecret() { // none could make room
 			return refuse("Remove some, and let their machines apply that. "+hintSecrets,
 				"the fleet has reached its limit of %d secrets", MaxSecrets)
 		}
 	}
 
-	ch.putSecret(old, secret, c.SkipReady)
-	ch.establish()
-	ch.audit("set-secret", "", secret.Name+", for "+strings.Join(secret.To, " "))
+	tx.putSecret(old, secret, c.SkipReady)
+	tx.establish()
+	tx.audit("set-secret", "", secret.Name+", for "+strings.Join(secret.To, " "))
 	return nil
 }
 
@@ -192,15 +192,15 @@ func (v *View) forgettableSecrets() []Secret {
 }
 
 // forgetRemovedSecret drops the forgettable entry that was removed first, and reports whether there was one.
-func (ch *change) forgetRemovedSecret() bool {
-	removed := ch.forgettableSecrets()
+func (tx *transaction) forgetRemovedSecret() bool {
+	removed := tx.forgettableSecrets()
 	if len(removed) == 0 {
 		return false
 	}
 
 	oldest := slices.MinFunc(removed, func(a, b Secret) int { return cmp.Compare(a.Revision, b.Revision) })
-	at, _ := ch.secretIndex(oldest.Name)
-	ch.data.Secrets = slices.Delete(slices.Clone(ch.data.Secrets), at, at+1)
+	at, _ := tx.secretIndex(oldest.Name)
+	tx.data.Secrets = slices.Delete(slices.Clone(tx.data.Secrets), at, at+1)
 	return true
 }
 
@@ -209,29 +209,29 @@ type RemoveSecret struct {
 	Name string `json:"name"`
 }
 
-func (c RemoveSecret) apply(ch *change) *refusal {
-	old, _ := ch.Secret(c.Name)
+func (c RemoveSecret) apply(tx *transaction) *refusal {
+	old, _ := tx.Secret(c.Name)
 	if old.Removed() {
 		return refuse(hintSecrets, "no secret has that name")
 	}
 
 	removed := Secret{Name: old.Name, Serial: old.Serial, Signer: old.Signer} // Without a Digest, it counts as removed.
 	// A removal has no --now, so the machines still run the bundle's ready script.
-	ch.putSecret(old, removed, false)
-	ch.audit("remove-secret", "", old.Name)
+	tx.putSecret(old, removed, false)
+	tx.audit("remove-secret", "", old.Name)
 	return nil
 }
 
 // putSecret stores a secret. Each machine that gets it, or got the old one, becomes outdated.
 // now is the flag --now: those machines skip the bundle's ready script.
-func (ch *change) putSecret(old, secret Secret, now bool) {
-	secret.Revision = ch.Revision()
-	at, known := ch.secretIndex(secret.Name)
-	ch.data.Secrets = slices.Clone(ch.data.Secrets)
+func (tx *transaction) putSecret(old, secret Secret, now bool) {
+	secret.Revision = tx.Revision()
+	at, known := tx.secretIndex(secret.Name)
+	tx.data.Secrets = slices.Clone(tx.data.Secrets)
 	if known {
-		ch.data.Secrets[at] = secret
+		tx.data.Secrets[at] = secret
 	} else {
-		ch.data.Secrets = slices.Insert(ch.data.Secrets, at, secret)
+		tx.data.Secrets = slices.Insert(tx.data.Secrets, at, secret)
 	}
 
 	// A machine that old does not select may still have the secret. Two kinds of pending change show that:
@@ -247,46 +247,46 @@ func (ch *change) putSecret(old, secret Secret, now bool) {
 		return !slices.Equal(old.To, secret.To) && slices.ContainsFunc(old.To, usesLabel)
 	}
 
-	for m := range ch.Members() {
+	for m := range tx.Members() {
 		had := old.Selects(m.ID, m.Labels) || slices.ContainsFunc(m.Deployment.Pending, mayStillHave)
 		gets := secret.Selects(m.ID, m.Labels)
 		if !had && !gets {
 			continue
 		}
 
-		m.Deployment.SecretsChanged = ch.Revision()
+		m.Deployment.SecretsChanged = tx.Revision()
 		m.withdraw(old.isAbout) // A pending change for the old value is obsolete.
 		c := secret.Change()
 		if !gets {
 			c.Kind = OfSecretRemoval
 		}
 		if gets || m.Deployment.Attempt != 0 { // A machine that never had an attempt has no value to remove.
-			ch.request(&m, c)
-			ch.skipReady(&m, c, now)
+			tx.request(&m, c)
+			tx.skipReady(&m, c, now)
 		}
-		ch.put(m)
+		tx.put(m)
 	}
 
 	// The rollout's failures with the old value are obsolete too.
-	if r := ch.editRollout(); r != nil {
-		r.forget(func(f Failure) bool { return old.isAbout(f.Change) && !ch.isLatestResult(f) })
+	if r := tx.editRollout(); r != nil {
+		r.forget(func(f Failure) bool { return old.isAbout(f.Change) && !tx.isLatestResult(f) })
 	}
 }
 
 // noteSecrets records which secrets m has gained or lost, for example by joining or through new labels.
 // before names the secrets that m got until now. On a learner, the state lists no secrets, so this does nothing.
-func (ch *change) noteSecrets(m *Member, before []string) {
-	for _, secret := range ch.data.Secrets {
+func (tx *transaction) noteSecrets(m *Member, before []string) {
+	for _, secret := range tx.data.Secrets {
 		gets := secret.Selects(m.ID, m.Labels)
 		had := slices.Contains(before, secret.Name)
 		if gets == had {
 			continue
 		}
 
-		m.Deployment.SecretsChanged = ch.Revision()
+		m.Deployment.SecretsChanged = tx.Revision()
 		m.withdraw(secret.isAbout)
 		if gets && m.Deployment.Attempt != 0 { // Before its first attempt, all of its secrets count as pending anyway.
-			ch.request(m, secret.Change())
+			tx.request(m, secret.Change())
 		}
 	}
 }

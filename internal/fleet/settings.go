@@ -94,32 +94,32 @@ type Set struct {
 	Value string `json:"value,omitempty"` // empty for the default
 }
 
-func (c Set) apply(ch *change) *refusal {
+func (c Set) apply(tx *transaction) *refusal {
 	value, r := normalizeSetting(c.Name, c.Value)
 	if r != nil {
 		return r
 	}
 
-	ch.putSetting(c.Name, value)
-	ch.establish()
+	tx.putSetting(c.Name, value)
+	tx.establish()
 	// Pausing and resuming have their own actions in the audit log.
 	switch {
 	case c.Name != SettingProvisionPaused:
-		ch.audit("set", "", c.Name+"="+value)
-	case ch.Bool(SettingProvisionPaused):
-		ch.audit("queue-pause", "", "")
+		tx.audit("set", "", c.Name+"="+value)
+	case tx.Bool(SettingProvisionPaused):
+		tx.audit("queue-pause", "", "")
 	default:
-		ch.audit("queue-resume", "", "")
+		tx.audit("queue-resume", "", "")
 	}
 	return nil
 }
 
 // putSetting stores a value from normalizeSetting.
-func (ch *change) putSetting(name, value string) {
-	ch.data.Settings = maps.Collect(maps.All(ch.data.Settings)) // Unlike maps.Clone, this never returns nil.
-	ch.data.Settings[name] = value
+func (tx *transaction) putSetting(name, value string) {
+	tx.data.Settings = maps.Collect(maps.All(tx.data.Settings)) // Unlike maps.Clone, this never returns nil.
+	tx.data.Settings[name] = value
 	if value == "" {
-		delete(ch.data.Settings, name)
+		delete(tx.data.Settings, name)
 	}
 }
 

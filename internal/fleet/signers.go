@@ -38,23 +38,23 @@ func (c AppendSignerList) shortened() Payload {
 	return c
 }
 
-func (c AppendSignerList) apply(ch *change) *refusal {
+func (c AppendSignerList) apply(tx *transaction) *refusal {
 	if c.Keep < 0 {
 		return refuse(hintBug, "the number of signer lists to keep is negative")
 	}
-	stored := len(ch.data.Signers)
+	stored := len(tx.data.Signers)
 	dropsVersions := c.Keep < stored
 	if c.Keep > stored || (dropsVersions && !c.Replace) {
 		return refuse("Run the command again.", "somebody else has just changed the signers")
 	}
-	ch.data.Signers = slices.Concat(ch.data.Signers[:c.Keep], []string{c.Signed})
+	tx.data.Signers = slices.Concat(tx.data.Signers[:c.Keep], []string{c.Signed})
 
-	if !SignersFit(ch.data.Signers) {
+	if !SignersFit(tx.data.Signers) {
 		return refuse("Change the keys on each machine, with pacectl trust. Or move the machines to a new fleet.",
 			"the signer list has been changed too often")
 	}
 
-	ch.establish()
-	ch.audit("signers", "", c.Detail)
+	tx.establish()
+	tx.audit("signers", "", c.Detail)
 	return nil
 }

@@ -30,19 +30,19 @@ type AddSkip struct {
 	Skip Skip `json:"skip"`
 }
 
-func (c AddSkip) apply(ch *change) *refusal {
+func (c AddSkip) apply(tx *transaction) *refusal {
 	skip := c.Skip
 	if refused := cmp.Or(skip.Change.check(), checkText("stage", skip.Stage, maxSkippedStage)); refused != nil {
 		return refused
 	}
-	r := ch.editRollout()
+	r := tx.editRollout()
 	if r == nil {
 		return refuse(hintRollout, "no bundle was pushed")
 	}
 
 	skips := append(without(r.Skips, func(old Skip) bool { return old == skip }), skip)
 	r.Skips = skips[max(len(skips)-maxSkips, 0):]
-	ch.endStop(r, r.stopping(func(f Failure) bool { return f.Change.Family() == skip.Change.Family() }), nil)
-	ch.audit("skip", "", ch.NameOfChange(skip.Change)+" without the stage "+skip.Stage)
+	tx.endStop(r, r.stopping(func(f Failure) bool { return f.Change.Family() == skip.Change.Family() }), nil)
+	tx.audit("skip", "", tx.NameOfChange(skip.Change)+" without the stage "+skip.Stage)
 	return nil
 }

@@ -205,14 +205,14 @@ func (d *Deployment) hasRunIn(group string) bool {
 //
 // Say a push leaks memory, and staging's check fails hours later. A renewal or a secret restarts the service, and check
 // passes again. Production must still not get that push, until a push or an apply command succeeds in staging.
-func (ch *change) noteRerun(r *Rollout, m *Member) {
+func (tx *transaction) noteRerun(r *Rollout, m *Member) {
 	testsFiles := func(part Part) bool { return part.Kind == OfPush || part.Kind == OfApply }
 
 	switch deployment := &m.Deployment; {
 	case deployment.State == AttemptApplied && slices.ContainsFunc(deployment.Carried, testsFiles):
 		deployment.UnhealthyBeforeRerun = false
 	case deployment.Unhealthy != "" && !deployment.Adopt && r.goesEarly(m):
-		deployment.UnhealthyBeforeRerun = deployment.UnhealthyBeforeRerun || ch.isAwaited(m)
+		deployment.UnhealthyBeforeRerun = deployment.UnhealthyBeforeRerun || tx.isAwaited(m)
 	}
 }
 

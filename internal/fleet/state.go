@@ -69,13 +69,13 @@ func (s *State) Apply(encoded []byte) (Result, error) {
 	// because a machine that joins must be able to read that format. So a later, simpler command must not lower it.
 	base.data.Format = max(base.data.Format, c.V)
 
-	ch := change{View: new(base), cmd: &c, result: Result{Revision: base.data.Revision}}
-	if r := ch.apply(); r != nil {
+	tx := transaction{View: new(base), cmd: &c, result: Result{Revision: base.data.Revision}}
+	if r := tx.apply(); r != nil {
 		s.view = new(base)
 		return Result{Revision: base.data.Revision, Err: r.text, Hint: r.hint}, nil
 	}
-	s.view = ch.View
-	return ch.result, nil
+	s.view = tx.View
+	return tx.result, nil
 }
 
 // Try returns the result that c would have at the time c.At, and changes nothing.
@@ -93,56 +93,57 @@ func ComparePosition(epochA, revisionA, epochB, revisionB uint64) int {
 	return cmp.Or(cmp.Compare(epochA, epochB), cmp.Compare(revisionA, revisionB))
 }
 
-// change builds the next view. A refusal discards it, so a command may write before it has finished its checks.
+// transaction builds the next view while one command is applied.
+// A refusal discards it, so a command may write before it has finished its checks.
 // The view shares its slices, maps and pointers with published views: clone them before writing.
-type change struct {
+type transaction struct {
 	*View
 	cmd    *Command
 	result Result
 }
 
-func (ch *change) apply() *refusal {
-	switch ch.cmd.Payload.(type) {
+func (tx *transaction) apply() *refusal {
+	switch tx.cmd.Payload.(type) {
 	case Create, empty: // These need no fleet.
 	default:
-		if ch.FleetID() == "" {
+		if tx.FleetID() == "" {
 			return refuse(hintBug, "the fleet does not exist yet")
 		}
 	}
-	return cmp.Or(checkText("acting key", ch.cmd.By, maxDigest), ch.cmd.Payload.apply(ch))
+	return cmp.Or(checkText("acting key", tx.cmd.By, maxDigest), tx.cmd.Payload.apply(tx))
 }
 
 // editMember calls edit with a copy of a member. If edit does not refuse the command, the copy replaces the member.
-func (ch *change) editMember(id string, edit func(*change, *Member) *refusal) *refusal {
-	m, ok := ch.Member(id)
+func (tx *transaction) editMember(id string, edit func(*transaction, *Member) *refusal) *refusal {
+	m, ok := tx.Member(id)
 	if !ok {
 		return unknownMachine(id)
 	}
-	if r := edit(ch, &m); r != nil {
+	if r := edit(tx, &m); r != nil {
 		return r
 	}
-	ch.put(m)
+	tx.put(m)
 	return nil
 }
 
 // put adds or replaces a member.
-func (ch *change) put(m Member) {
-	ch.noteTimes(&m)
-	ch.putRecord(newRecord(m))
+func (tx *transaction) put(m Member) {
+	tx.noteTimes(&m)
+	tx.putRecord(newRecord(m))
 }
 
-func (ch *change) putRecord(r *record) {
-	old := ch.members.get(r.id)
+func (tx *transaction) putRecord(r *record) {
+	old := tx.members.get(r.id)
 	if old == nil || old.shared != r.shared {
-		ch.result.Changed |= ChangedMembers
+		tx.result.Changed |= ChangedMembers
 	}
-	ch.members.put(r)
+	tx.members.put(r)
 }
 
 // establish notes that somebody uses this fleet. Such an established fleet never joins another fleet by itself.
-func (ch *change) establish() {
-	if !ch.data.Established {
-		ch.data.Established = true
-		ch.result.Changed |= ChangedOther
+func (tx *transaction) establish() {
+	if !tx.data.Established {
+		tx.data.Established = true
+		tx.result.Changed |= ChangedOther
 	}
 }
