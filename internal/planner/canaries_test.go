@@ -18,6 +18,9 @@ func TestWhichFailedMachineIsTheNextCanary(t *testing.T) {
 		"so does one whose secret was replaced": {webServers, []step{
 			{"secret a w2 all; run; secret a all all; push all ok; run", "w2! w2!"},
 		}},
+		"so does one whose upgrade was replaced": {"helper all;" + webServers, []step{
+			{"upgrade all all; run; upgrade all all; run", "w1! w1!"},
+		}},
 		"a resumed canary stops the change again, until it is held": {webServers + "sick w1", []step{
 			{"push all ok; run; resume; run; resume; run", "w1! w1! w1!"},
 			{"hold w1; run", ""},

@@ -103,7 +103,11 @@ func (p *Plan) isBrokenByChange(m *machine) bool {
 	if len(deployment.FailedWith) == 0 {
 		return p.isBlamed(m) && p.stopsAny(m, fleet.ChangesOf(deployment.Carried))
 	}
-	return deployment.DueNow || p.stopsAny(m, deployment.FailedWith)
+
+	// The record of a canary's failure may be gone, as after the helper has replaced an upgrade.
+	hadWorked := func(part fleet.Part) bool { return !part.IsCanary() }
+	triedAllFirst := deployment.IsCanary() && !slices.ContainsFunc(deployment.Carried, hadWorked)
+	return triedAllFirst || deployment.DueNow || p.stopsAny(m, deployment.FailedWith)
 }
 
 // stopsAny reports whether one of the changes is stopped in the group of m's latest attempt.
