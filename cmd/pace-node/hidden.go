@@ -2,6 +2,7 @@ package main
 
 import (
 	"context"
+	"fmt"
 	"io"
 	"os"
 	"os/signal"
@@ -11,6 +12,7 @@ import (
 	"pace-node/internal/cli/local"
 	"pace-node/internal/executor"
 	"pace-node/internal/machine/config"
+	"pace-node/internal/machine/host"
 	"pace-node/internal/system/process"
 )
 
@@ -41,6 +43,11 @@ func runHiddenFlag(env cli.Env, args []string) (status int, handled bool) {
 		// Under systemd, the node has no privileges. So a second service, the root unit, runs the bundles.
 		signal.Notify(make(chan os.Signal, 1), syscall.SIGHUP) // "pkill -HUP pace-node" must not end an attempt.
 		return executor.RootUnitMain(env.Stderr), true
+	case host.RestartFlag: // from --install-service, which quotes the error in its own
+		if err := env.Host.RestartService(context.Background()); err != nil {
+			fmt.Fprintln(env.Stderr, err)
+			return config.ExitFailed, true
+		}
 	case local.StoreProxyPasswordFlag: // from a package's installer
 		err = local.StorePackagedProxyPassword(env.Host)
 	case cli.WarnOfRemovalFlag:

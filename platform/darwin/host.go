@@ -45,6 +45,8 @@ func New() host.Host {
 		DefaultName: serviceName,
 		DefaultDir:  stateDir,
 		Privileged:  os.Geteuid() == 0,
+
+		DetachRestart: true,
 	}}
 }
 

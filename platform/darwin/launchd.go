@@ -149,7 +149,7 @@ func (l launchd) Register(ctx context.Context, r host.Registration, report *host
 	}
 
 	report.Changef("set %s to run %s", l.plist(r.Name), r.Program)
-	return l.Stop(ctx, r.Name) // Unload the daemon, because launchd reads the new plist only when it loads it.
+	return nil
 }
 
 func (l launchd) OpenFirewall(ctx context.Context, r host.Registration, report *host.Report) {
@@ -173,6 +173,11 @@ func (l launchd) updateFirewall(ctx context.Context, name, action string, report
 }
 
 func (l launchd) Restart(ctx context.Context, name string) (err error) {
+	// Unload the daemon, because launchd reads a changed plist only when it loads it.
+	if err := l.Stop(ctx, name); err != nil {
+		return err
+	}
+
 	// Retry, because loading a daemon (bootstrap) fails for a while after it was unloaded (bootout).
 	host.Poll(ctx, startTimeout, func() bool {
 		if loaded, _ := l.inspect(ctx, name); loaded {

@@ -108,7 +108,7 @@ func TestInstallWithoutAPackage(t *testing.T) {
 	onMac(t, func(t *testing.T, m *fakeMac) {
 		m.expect(m.install(), "bootstrap")
 		m.expect(m.install(), "")
-		m.expect(m.install(config.ServiceSetting{Key: "PACE_NAME", Value: "x"}), "kickstart")
+		m.expect(m.install(config.ServiceSetting{Key: "PACE_NAME", Value: "x"}), "bootout bootstrap")
 		host.UpdateFile(m.plist, plistMark+"an older version", 0o644)
 		m.expect(m.install(), "bootout bootstrap")
 
@@ -123,6 +123,20 @@ func TestInstallWithoutAPackage(t *testing.T) {
 		m.expect(m.uninstall(), "")
 		if m.Installed() || m.allowed[program] {
 			t.Error("the plist or the firewall entry remains")
+		}
+	})
+}
+
+// Stopping the daemon ends a command of pacectl run. Only the restart has a process that survives that.
+func TestDaemonRunsUntilTheRestart(t *testing.T) {
+	onMac(t, func(t *testing.T, m *fakeMac) {
+		m.expect(m.install(), "bootstrap")
+		host.UpdateFile(m.plist, plistMark+"an older version", 0o644)
+
+		refuse := func(*host.Report) error { return errors.New("a wrong invite") }
+		r := host.Registration{Program: program, BeforeStart: []func(*host.Report) error{refuse}}
+		if _, err := m.Install(t.Context(), r); err == nil || !m.loaded {
+			t.Errorf("got %v after %q", err, m.actions)
 		}
 	})
 }

@@ -53,6 +53,8 @@ func New() host.Host {
 		DefaultDir:  stateDir,
 		BundleDir:   trust.RootDir,
 		Privileged:  os.Geteuid() == 0,
+
+		DetachRestart: !hasSystemd,
 	}}
 }
 

@@ -49,6 +49,8 @@ func New() host.Host {
 		DefaultDir:  s.StateDir(),
 		Program:     installedProgram(),
 		Privileged:  windows.GetCurrentProcessToken().IsElevated(),
+
+		DetachRestart: true,
 	}
 	return s
 }

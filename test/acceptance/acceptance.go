@@ -94,6 +94,9 @@ func (test Test) Run(t *testing.T) {
 	} else {
 		step("a bundle that upgrades pace-node", s.upgrade)
 	}
+	if s.onRealWindows() || filepath.Ext(test.Old) == ".pkg" {
+		step("a command changes a setting, and the service restarts", s.changeSettingInARun)
+	}
 	step("survive a kill", s.surviveKill)
 	if s.joinAdmins != nil {
 		step("a member of pace-admin reaches the node, but not its files", s.useAdminGroup)

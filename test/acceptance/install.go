@@ -16,6 +16,16 @@ func (s *scenario) failToStart() {
 	s.run(s.Target, s.install(s.Target.Upload(s.installed), nil)...)
 }
 
+func (s *scenario) changeSettingInARun() {
+	for _, name := range []string{"third-name", "second-name"} {
+		rename := s.command([]string{"pace-node", "--install-service", "--name=" + name})
+		s.await(s.Leader, "2 online", "status")
+		s.Leader.Exec(rename...) // The restart ends the command, so its result is unknown.
+		s.await(s.Leader, `"name":"`+name+`"`, "show", s.id, "--json")
+		s.await(s.Leader, "changed nothing", rename...)
+	}
+}
+
 func (s *scenario) refuseTruncatedInvite() {
 	s.fails(s.install(s.Target.Upload(s.Old), []string{"PACE_JOIN=pace1-AAAA"})...)
 	s.await(s.Target, "invite", "wevtutil", "qe", "Application", "/q:*[System[Provider[@Name='PaceNode']]]")

@@ -31,6 +31,7 @@ type Host interface {
 	Installed() bool
 	State(ctx context.Context) (State, error)
 	Install(ctx context.Context, r Registration) (Report, error)
+	RestartService(ctx context.Context) error
 	Uninstall(ctx context.Context, name string) (Report, error)
 	OwnDirs() ([]string, error)
 	Purge(ctx context.Context, name string, deleteFolders func(*Report) error) (Report, error)

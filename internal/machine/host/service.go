@@ -29,7 +29,7 @@ type Manager interface {
 	CheckHelper(path string) error
 	// Prepare validates r, and creates what must exist before the settings are stored.
 	Prepare(ctx context.Context, r Registration, report *Report) error
-	// Register creates or updates the service, and enables it.
+	// Register creates or updates the service, and enables it. It leaves a running service running.
 	Register(ctx context.Context, r Registration, report *Report) error
 	// OpenFirewall reports failures as notes, because a policy may manage the firewall.
 	OpenFirewall(ctx context.Context, r Registration, report *Report)
@@ -122,6 +122,9 @@ type Service struct {
 	BundleDir               string // where the executor keeps the bundles; "" if that is in the state directory
 	Program                 string // where the Manager puts the program; "" if the program runs where it is
 	Privileged              bool   // this process runs as an administrator
+
+	// DetachRestart is for a Manager whose restart has two steps, a stop and a start. See restartDetached.
+	DetachRestart bool
 }
 
 // StoredSettings returns the service's settings by their PACE_ names.
@@ -190,6 +193,10 @@ func (s Service) Install(ctx context.Context, wanted Registration) (Report, erro
 	}
 
 	if err := s.restart(ctx, wanted); err != nil {
+		if ctx.Err() != nil {
+			return report, WithFix(err, "this command was ended while the service "+wanted.Name+" was restarting",
+				"The settings are stored. To check that the service runs, run this command again.")
+		}
 		return report, WithFix(err, "the service "+wanted.Name+" is installed but did not start: "+err.Error(),
 			"Fix the cause, then run this command again. For details, see: "+state.Log)
 	}
@@ -204,7 +211,13 @@ func (s Service) Install(ctx context.Context, wanted Registration) (Report, erro
 // restart starts or restarts the service, and waits until the node answers.
 func (s Service) restart(ctx context.Context, wanted Registration) error {
 	const timeout = 90 * time.Second // as in the systemd unit
-	if err := s.Manager.Restart(ctx, wanted.Name); err != nil {
+	var err error
+	if s.DetachRestart {
+		err = s.restartDetached(ctx)
+	} else {
+		err = s.Manager.Restart(ctx, wanted.Name)
+	}
+	if err != nil {
 		return err
 	}
 

@@ -152,6 +152,16 @@ func (w *Wine) Run(args ...string) Result {
 	return w.Try(args...).Exits(0)
 }
 
+// Until repeats a Windows program until it succeeds and prints a text.
+func (w *Wine) Until(text string, args ...string) (result Result) {
+	w.t.Helper()
+	Poll(w.t, strings.Join(args, " ")+": "+text, func() (string, bool) {
+		result = w.Try(args...)
+		return result.Output, result.Status == 0 && strings.Contains(result.Output, text)
+	})
+	return result
+}
+
 // Start runs a Windows program in the background.
 func (w *Wine) Start(args ...string) {
 	w.t.Helper()
@@ -167,13 +177,9 @@ func (w *Wine) Reboot() {
 }
 
 // AwaitService waits until a service has a state, and returns the output of sc query.
-func (w *Wine) AwaitService(name, state string) (result Result) {
+func (w *Wine) AwaitService(name, state string) Result {
 	w.t.Helper()
-	Poll(w.t, name+" "+state, func() (string, bool) {
-		result = w.Try("sc", "query", name)
-		return result.Output, result.Status == 0 && strings.Contains(result.Output, state)
-	})
-	return result
+	return w.Until(state, "sc", "query", name)
 }
 
 // StopService stops the node's service, and returns the output of sc query.

@@ -102,6 +102,20 @@ func TestSystemV(t *testing.T) {
 		"changed nothing", "restarted pace-node", "stopped pace-node", "removed "+script)
 }
 
+func TestRunChangesASettingUnderSystemV(t *testing.T) {
+	h := boot(t)
+	key := bundletest.NewKey(t).File
+	h.Copy(key, "/root/ops")
+	h.Copy(key+".pub", "/root/ops.pub")
+	withoutSystemd(h,
+		"mount --bind /dev/null /usr/bin/systemctl",
+		install,
+		"pacectl trust /root/ops.pub",
+		"pacectl run --all --key=/root/ops -- "+install+" --name=birch || :", // The restart ends the command.
+		"timeout 60 sh -c 'until pacectl node 2>&1 | grep birch; do sleep 1; done'",
+	)
+}
+
 // The real cloud-init runs our example at boot: on a plain system, and on an image that has the package.
 func TestCloudInit(t *testing.T) {
 	const seed = "/var/lib/cloud/seed/nocloud/"

@@ -82,3 +82,13 @@ func TestPlantedFileIsReplacedAndPlantedFolderIsRefused(t *testing.T) {
 	}
 	t.Log(pushTo(`C:\Tools\bin\tool.cmd`).Fails().Contains(`C:\Tools belongs to`).Output)
 }
+
+func TestRunChangesASetting(t *testing.T) {
+	w := boot(t)
+	found(t, w)
+	rename := []string{kit.Pacectl, "run", "--all", signWithOps, "--", "pace-node", install, "--name=birch"}
+
+	t.Log(w.Try(rename...).Output) // The restart ends the command, so its result is unknown.
+	w.Until(`"name":"birch"`, kit.Pacectl, "node", "--json")
+	w.Until("changed nothing", rename...)
+}
