@@ -125,12 +125,13 @@ func runNode(ctx context.Context, env cli.Env, args []string) error {
 
 	// Service.Run, in node/service.go, calls node.Start, and waits until the node stops.
 	return node.Service{
-		Settings:    machine.Config,
-		State:       state,
-		FirstStart:  machine.FirstStart(),
-		AdminSocket: machine.AdminSocket(),
-		Stderr:      env.Stderr,
-		Failpoint:   machine.Failpoint,
+		Settings:     machine.Config,
+		State:        state,
+		FirstStart:   machine.FirstStart(),
+		AdminSocket:  machine.AdminSocket(),
+		Stderr:       env.Stderr,
+		FileWarnings: machine.FileWarnings(),
+		Failpoint:    machine.Failpoint,
 	}.Run(ctx, env.Host)
 }
 

@@ -33,6 +33,8 @@ type Service struct {
 	AdminSocket string
 	Stderr      io.Writer
 	Failpoint   func(string) // called at each failpoint; may be nil
+
+	FileWarnings []string // about the files that Settings name; Run logs them
 }
 
 // gcPercent is the default for GOGC. A node allocates little, so collecting early saves memory at almost no cost.
@@ -46,6 +48,9 @@ const saveMemoryAfter = 4 * time.Second
 func (s Service) Run(ctx context.Context, h host.Host) error {
 	log := s.logger(h)
 	surviveHangups(ctx, log)
+	for _, warning := range s.FileWarnings {
+		log.Warn("A setting names an unsafe or unusable file", "error", warning)
+	}
 
 	if os.Getenv("GOGC") == "" {
 		timer := time.AfterFunc(saveMemoryAfter, func() {

@@ -110,9 +110,9 @@ func (l launchd) Prepare(_ context.Context, r host.Registration, report *host.Re
 	return nil
 }
 
-// CheckHelper does not advise /usr/local/bin, because Homebrew gives that folder to an ordinary user.
-func (launchd) CheckHelper(path string) error {
-	return host.RefuseHelper(host.CheckProgram(path), "/Library/Pace")
+// CheckFile does not advise /usr/local/bin, because Homebrew gives that folder to an ordinary user.
+func (launchd) CheckFile(path string) error {
+	return host.RefuseFile(host.CheckProgram(path), path, "/Library/Pace")
 }
 
 func (l launchd) hasAdminGroup(ctx context.Context) bool {

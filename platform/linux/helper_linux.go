@@ -11,34 +11,34 @@ import (
 	"pace-node/internal/util/display"
 )
 
-// helperFolder is where errors advise to put a helper.
-const helperFolder = "/usr/local/bin"
+// safeFolders is where errors advise to put the service's files.
+const safeFolders = "/etc or /usr/local/bin"
 
-func (initScript) CheckHelper(path string) error {
-	return host.RefuseHelper(host.CheckProgram(path), helperFolder)
+func (initScript) CheckFile(path string) error {
+	return host.RefuseFile(host.CheckProgram(path), path, safeFolders)
 }
 
-func (s systemd) CheckHelper(path string) error {
+func (s systemd) CheckFile(path string) error {
 	target, err := filepath.EvalSymlinks(path)
 	if err != nil {
 		return err
 	}
 	for _, name := range []string{path, target} {
 		if hiddenPath.MatchString(name) {
-			return host.RefuseHelper(errors.New(name+hiddenBySandbox), helperFolder)
+			return host.RefuseFile(errors.New(name+hiddenBySandbox), path, safeFolders)
 		}
 	}
 
-	serviceUID, _, _ := s.account() // The helper runs as that account, so the account may own it.
+	serviceUID, _, _ := s.account() // The service runs as that account, so the account may own the file.
 	if err := host.CheckProgram(path, serviceUID); err != nil {
-		return host.RefuseHelper(err, helperFolder)
+		return host.RefuseFile(err, path, safeFolders)
 	}
 
 	for name := target; name != "/"; name = filepath.Dir(name) {
 		if isOnlyForRoot(name) {
 			quoted := display.Argument(name)
-			return host.WithFix(nil, "the helper runs as the account "+accountName+", but only root may use "+name,
-				"Nothing was changed. If that account does not exist yet, first install without --provision-helper. "+
+			return host.WithFix(nil, "the service runs as the account "+accountName+", but only root may use "+name,
+				"If that account does not exist yet, first install without this file. "+
 					"Then give the account access: "+
 					"sudo chgrp "+accountName+" "+quoted+" && sudo chmod g+rX "+quoted)
 		}

@@ -123,15 +123,15 @@ func copyToPacectl(program string, report *host.Report) {
 	report.Changef("copied the program to %s", pacectl)
 }
 
-func (manager) CheckHelper(path string) error {
+func (manager) CheckFile(path string) error {
 	target, err := filepath.EvalSymlinks(path)
 	if err != nil {
 		return err
 	}
 	err = cmp.Or(checkNotInProfile(target), checkAdministratorsOnly(path), checkAdministratorsOnly(target))
 	if err != nil {
-		return host.WithFix(err, "cannot use the helper: "+err.Error(), "Nothing was changed. Use a copy that only "+
-			"administrators own and can change, such as a new file in "+filepath.Dir(installedProgram()))
+		return host.WithFix(err, err.Error(), "Use a copy of "+path+" that only administrators own and can change, "+
+			"such as a new file in "+filepath.Dir(installedProgram()))
 	}
 	return nil
 }

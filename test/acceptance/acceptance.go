@@ -96,6 +96,7 @@ func (test Test) Run(t *testing.T) {
 	}
 	if s.onRealWindows() || filepath.Ext(test.Old) == ".pkg" {
 		step("a command changes a setting, and the service restarts", s.changeSettingInARun)
+		step("an install refuses a --config that a user can change", s.refuseUsersConfig)
 	}
 	step("survive a kill", s.surviveKill)
 	if s.joinAdmins != nil {

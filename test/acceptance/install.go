@@ -2,7 +2,11 @@
 
 package acceptance
 
-import "pace-node/test/bundletest"
+import (
+	"path/filepath"
+
+	"pace-node/test/bundletest"
+)
 
 // These steps need a real Mac or a real Windows. On Linux and under Wine, the package tests cover what they can.
 
@@ -24,6 +28,16 @@ func (s *scenario) changeSettingInARun() {
 		s.await(s.Leader, `"name":"`+name+`"`, "show", s.id, "--json")
 		s.await(s.Leader, "changed nothing", rename...)
 	}
+}
+
+func (s *scenario) refuseUsersConfig() {
+	file := s.Target.Upload(bundletest.Folder(s.t, map[string]string{"node.yaml": "{}"})) + "/node.yaml"
+	if s.onRealWindows() {
+		s.run(s.Target, "icacls", filepath.Clean(file), "/grant", "*S-1-5-32-545:M")
+	} else {
+		s.run(s.Target, "chown", "_www", file)
+	}
+	s.contains(s.fails(s.node, "--install-service", "--config="+file), "can change")
 }
 
 func (s *scenario) refuseTruncatedInvite() {

@@ -30,7 +30,6 @@ func addHelper(r *host.Registration) error {
 	}
 
 	r.Settings[i].Value = located.Command
-	r.HelperFiles = located.Files
 	return nil
 }
 

@@ -28,6 +28,7 @@ func (m *Machine) Install(ctx context.Context) (api.ServiceChange, error) {
 
 	outcome, err := m.host.Install(ctx, r)
 	if err == nil {
+		outcome.Notes = append(outcome.Notes, m.FileWarnings()...)
 		err = m.checkTypedSettings(ctx)
 	}
 
@@ -69,6 +70,7 @@ func (m *Machine) checkTypedSettings(ctx context.Context) error {
 func (m *Machine) registration(ctx context.Context) (r host.Registration, err error) {
 	r = host.Registration{Name: m.Config.ServiceName, Surfaces: m.Config.Surfaces(), Allow: m.Config.FirewallAllow}
 	r.Answers = m.answers
+	r.Files = m.typedFiles()
 	if r.Program, err = os.Executable(); err != nil {
 		return r, err
 	}

@@ -30,6 +30,7 @@ type Host interface {
 	StoredSettings() (map[string]Setting, error)
 	Installed() bool
 	State(ctx context.Context) (State, error)
+	CheckFile(path string) error
 	Install(ctx context.Context, r Registration) (Report, error)
 	RestartService(ctx context.Context) error
 	Uninstall(ctx context.Context, name string) (Report, error)

@@ -66,11 +66,12 @@ func checkEntry(path string, alsoTrusted []int) error {
 	return nil
 }
 
-// RefuseHelper returns the error for a helper in the wrong place, and advises folder. It returns nil if cause is nil.
-func RefuseHelper(cause error, folder string) error {
+// RefuseFile returns the error for a file of the service that is in the wrong place, and advises folder.
+// It returns nil if cause is nil.
+func RefuseFile(cause error, path, folder string) error {
 	if cause == nil {
 		return nil
 	}
-	return WithFix(cause, "cannot use the helper: "+cause.Error(), "Nothing was changed. Make root the helper's owner "+
-		"and only writer, and move it to a folder that only root can change, such as "+folder)
+	return WithFix(cause, cause.Error(), "Make root the owner and only writer of "+path+
+		", and keep it in a folder that only root can change, such as "+folder)
 }

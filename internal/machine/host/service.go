@@ -25,8 +25,8 @@ type Manager interface {
 	Lookup(name string) (exists, ours bool)
 	// Query describes a service. It does not set Name and Installed.
 	Query(ctx context.Context, name string) State
-	// CheckHelper fails if the service cannot use a helper's file, or if an ordinary user can replace that file.
-	CheckHelper(path string) error
+	// CheckFile fails if the service cannot use a file, or if an ordinary user can replace that file.
+	CheckFile(path string) error
 	// Prepare validates r, and creates what must exist before the settings are stored.
 	Prepare(ctx context.Context, r Registration, report *Report) error
 	// Register creates or updates the service, and enables it. It leaves a running service running.
@@ -59,8 +59,8 @@ type Registration struct {
 	Settings []config.ServiceSetting // settings to add or replace
 	Surfaces []config.Surface        // ports to open in the firewall
 
-	// HelperFiles has the absolute paths of the code that a new --provision-helper runs.
-	HelperFiles []string
+	// Files has the absolute paths of the new settings' files, such as a helper. They must pass CheckFile.
+	Files []string
 
 	// Allow has the networks that may reach the ports.
 	// If it is empty, Linux gets no firewall rule, and the other systems allow every network.
@@ -151,6 +151,9 @@ func (s Service) State(ctx context.Context) (State, error) {
 	state.Installed = s.Installed()
 	return state, ctx.Err()
 }
+
+// CheckFile fails if the service cannot use a file, or if an ordinary user can replace that file.
+func (s Service) CheckFile(path string) error { return s.Manager.CheckFile(path) }
 
 // checkAccess requires an administrator, and protects services that another tool installed.
 func (s Service) checkAccess(name string) error {
@@ -249,8 +252,9 @@ func (s Service) register(ctx context.Context, wanted Registration, report *Repo
 		}
 	}
 
-	for _, path := range wanted.HelperFiles {
-		if err := s.Manager.CheckHelper(path); err != nil {
+	for _, path := range wanted.Files {
+		if err := s.CheckFile(path); err != nil {
+			report.Notef("nothing was changed")
 			return err
 		}
 	}

@@ -236,6 +236,25 @@ func TestUnusableHelperChangesNothing(t *testing.T) {
 	h.Run("chown pace-node /srv/owned", "chmod 700 /srv/owned", install+" --provision-helper=/srv/owned")
 }
 
+func TestUsersFileIsRefusedButStopsNoService(t *testing.T) {
+	h := boot(t)
+	h.Write("/srv/anns", "{}")
+	h.Write("/srv/helper.yaml", "provision_helper: sh /srv/anns")
+	h.Write("/srv/default.yaml", "provision_default: /srv/anns")
+	h.Run("useradd ann", "chown ann /srv/anns", "chmod 644 /srv/*")
+
+	for _, flag := range []string{
+		"--config=anns", "--provision-default=anns", "--config=helper.yaml", "--config=default.yaml",
+	} {
+		t.Log(h.Try("cd /srv", install+" "+flag).Exits(1).Contains("/srv/anns,").Output)
+	}
+	h.Run("test ! -e "+settings, "test ! -e "+unit)
+
+	h.Run("chown root /srv/anns", install+" --config=/srv/anns", "journalctl -u pace-node").Omits("/srv/anns,")
+	h.Run("chown ann /srv/anns", install+" --name=birch").Field("note").Contains("/srv/anns,")
+	h.Until("journalctl -u pace-node | grep /srv/anns,")
+}
+
 func TestHelpersErrorNamesTheSandbox(t *testing.T) {
 	h := boot(t)
 	h.Write("/srv/helper", "#!/bin/sh", "cat /home/token")

@@ -142,3 +142,19 @@ func TestPowerShellStartsAHelper(t *testing.T) {
 		t.Error(queue)
 	}
 }
+
+func TestUsersConfigIsRefusedButStopsNoService(t *testing.T) {
+	const ours = kit.ProgramDir + `\node.yaml`
+	w := boot(t)
+	for _, file := range []string{`C:\users\ann\node.yaml`, `C:\tools\node.yaml`} {
+		w.Write(file, "name: birch")
+		w.GiveToUser(file)
+		t.Log(w.Try(kit.Program, install, "--config="+file).Exits(1).Contains(file).Output)
+	}
+	w.Try("reg", "query", kit.SettingsKey).Fails()
+
+	w.Write(ours, "name: birch")
+	w.Run(kit.Program, install, "--config="+ours).Omits(ours)
+	w.GiveToUser(ours)
+	w.Run(kit.Program, install, "--log-level=debug").Field("note").Contains(ours)
+}

@@ -1,0 +1,72 @@
+package local
+
+import (
+	"os"
+	"path/filepath"
+
+	"pace-node/internal/machine/config"
+	"pace-node/internal/provision/helper"
+)
+
+// Whoever can change the --config file or the helper can run code as the service. The file of --provision-default gives
+// every machine its values. So an install refuses such a file if an ordinary user can replace it.
+// A file from an earlier install only causes a warning, so that neither an upgrade nor a boot fails because of it.
+
+// fileOptions are the options that name such files.
+var fileOptions = []string{"config", "provision-helper", "provision-default"}
+
+// filesOf returns the absolute paths of the existing files that one of fileOptions names.
+func (m *Machine) filesOf(option string) []string {
+	name := m.Config.File
+	switch option {
+	case "provision-default":
+		name = m.Config.Provision.Default
+	case "provision-helper":
+		if m.Config.Provision.Helper == "" {
+			return nil
+		}
+		located, _ := helper.Locate(m.Config.Provision.Helper) // A health check reports a missing helper.
+		return located.Files
+	}
+
+	if _, err := os.Stat(name); err != nil {
+		return nil
+	}
+	path, _ := filepath.Abs(name)
+	return []string{path}
+}
+
+// isTyped reports whether this command sets an option, with its flag or with a typed --config.
+func (m *Machine) isTyped(option string) bool {
+	origin := m.Config.Origins[option]
+	if origin == config.OriginFile {
+		origin = m.Config.Origins["config"]
+	}
+	return origin == config.OriginFlag
+}
+
+// typedFiles returns the files that this command gives to the service.
+func (m *Machine) typedFiles() (paths []string) {
+	for _, option := range fileOptions {
+		if m.isTyped(option) {
+			paths = append(paths, m.filesOf(option)...)
+		}
+	}
+	return paths
+}
+
+// FileWarnings returns a warning for each file of the service's settings that an install would refuse.
+func (m *Machine) FileWarnings() (warnings []string) {
+	if m.host.Unprivileged() || !m.host.Installed() {
+		return nil // A node that is no service may use its user's files.
+	}
+
+	for _, option := range fileOptions {
+		for _, path := range m.filesOf(option) {
+			if err := m.host.CheckFile(path); err != nil {
+				warnings = append(warnings, "--"+option+": "+err.Error())
+			}
+		}
+	}
+	return warnings
+}
