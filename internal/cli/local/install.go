@@ -28,7 +28,7 @@ func (m *Machine) Install(ctx context.Context) (api.ServiceChange, error) {
 
 	outcome, err := m.host.Install(ctx, r)
 	if err == nil {
-		outcome.Notes = append(outcome.Notes, m.FileWarnings()...)
+		outcome.Notes = slices.Concat(outcome.Notes, m.Config.RemovalNotes(), m.FileWarnings())
 		err = m.checkTypedSettings(ctx)
 	}
 

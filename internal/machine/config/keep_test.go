@@ -149,6 +149,9 @@ func TestNoneTakesEachSettingBack(t *testing.T) {
 			if d := cmp.Diff([]ServiceSetting{{Key: key}}, kept); err != nil || d != "" {
 				t.Errorf("%v\n%s", err, d)
 			}
+			if text := c.describeDefault(opt); !opt.has(emptyIsOff) && (text == "" || text == "0") {
+				t.Error("the install cannot say what applies now; add this option to defaultMeanings")
+			}
 		})
 	}
 }

@@ -316,7 +316,7 @@ func (s Service) store(settings []config.ServiceSetting, report *Report) error {
 		report.Changef("stored %s in %s", strings.Join(set, ", "), s.Settings)
 	}
 	if len(removed) > 0 {
-		report.Changef("removed %s from %s, so the default applies", strings.Join(removed, ", "), s.Settings)
+		report.Changef("removed %s from %s", strings.Join(removed, ", "), s.Settings)
 	}
 	return nil
 }

@@ -150,7 +150,8 @@ func TestInstallFromAUsersFolderWithAHelper(t *testing.T) {
 	w.Run(kit.Pacectl, "node")
 	awaitValue(t, w, "ntp.example.com")
 
-	w.Run(program, install, "--provision-helper=none").Contains("removed PACE_PROVISION_HELPER", "restarted")
+	w.Run(program, install, "--provision-helper=none", "--provision-mode=none", "--firewall-allow=none").
+		Contains("removed PACE_PROVISION_HELPER", "restarted", "auto", "all addresses")
 	w.HasSettings("PACE_PROVISION_HELPER=")
 }
 
