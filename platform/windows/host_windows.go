@@ -51,6 +51,8 @@ func New() host.Host {
 		Privileged:  windows.GetCurrentProcessToken().IsElevated(),
 
 		DetachRestart: true,
+		// PowerShell does not run a quoted path by itself. With "cmd /c", the line works in both shells.
+		StatusCommand: `cmd /c "` + filepath.Join(filepath.Dir(installedProgram()), "pacectl.exe") + `" status`,
 	}
 	return s
 }

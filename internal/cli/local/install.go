@@ -29,6 +29,10 @@ func (m *Machine) Install(ctx context.Context) (api.ServiceChange, error) {
 	outcome, err := m.host.Install(ctx, r)
 	if err == nil {
 		outcome.Notes = slices.Concat(outcome.Notes, m.Config.RemovalNotes(), m.FileWarnings())
+		if m.isTyped("provision-helper") || m.isTyped("provision-default") {
+			outcome.Notef("machines that already have values keep them. To replace those, " +
+				"give every voter this setting, and then run: sudo pacectl apply --all")
+		}
 		err = m.checkTypedSettings(ctx)
 	}
 

@@ -125,6 +125,8 @@ type Service struct {
 
 	// DetachRestart is for a Manager whose restart has two steps, a stop and a start. See restartDetached.
 	DetachRestart bool
+	// StatusCommand is how to run "pacectl status", on a system whose install leaves pacectl outside of PATH.
+	StatusCommand string
 }
 
 // StoredSettings returns the service's settings by their PACE_ names.
@@ -201,12 +203,16 @@ func (s Service) Install(ctx context.Context, wanted Registration) (Report, erro
 				"The settings are stored. To check that the service runs, run this command again.")
 		}
 		return report, WithFix(err, "the service "+wanted.Name+" is installed but did not start: "+err.Error(),
-			"Fix the cause, then run this command again. For details, see: "+state.Log)
+			"Fix the cause, then run this command again. Its flags are stored: to remove one, give it the value none. "+
+				"For details, see: "+state.Log)
 	}
 	if state.Running {
 		report.Changef("restarted %s", wanted.Name)
 	} else {
 		report.Changef("started %s", wanted.Name)
+		if s.StatusCommand != "" {
+			report.Notef("to see this machine's fleet and the next step, run: %s", s.StatusCommand)
+		}
 	}
 	return report, nil
 }
