@@ -5,6 +5,8 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"maps"
+	"slices"
 	"time"
 	"unicode/utf8"
 
@@ -85,6 +87,9 @@ func parseAnswer(text []byte) (*Answer, error) {
 	if syntax, ok := errors.AsType[*json.SyntaxError](err); ok {
 		return nil, errorf(reasonOutput, "the answer is not one JSON document: see byte %d", syntax.Offset)
 	}
+	if err := requireStrings(text); err != nil {
+		return nil, err
+	}
 	if wrong, ok := errors.AsType[*json.UnmarshalTypeError](err); ok && wrong.Field != "" {
 		return nil, errorf(reasonInvalid, "%q has a value of the wrong type; expected a %s",
 			wrong.Field, wrong.Type.Kind())
@@ -96,7 +101,7 @@ func parseAnswer(text []byte) (*Answer, error) {
 	if err := parsed.validate(); err != nil {
 		return nil, err
 	}
-	return parsed, refuseNulls(text)
+	return parsed, nil
 }
 
 // validate checks the rules that the field types cannot express.
@@ -118,29 +123,38 @@ func (a *Answer) validate() error {
 	return nil
 }
 
-// refuseNulls returns an error if the answer has a null in place of a string.
-// The decoder would turn that into an empty string, but it usually means that a lookup in the helper has failed.
-func refuseNulls(text []byte) error {
-	var nullable struct {
-		Configuration  map[string]*string
-		ActionPolicies map[string]*string `json:"action_policies"`
-		OPAPolicies    map[string]*string `json:"opa_policies"`
+// requireStrings returns an error that names a key whose value is not a string. The decoder's own error lacks the key.
+// The decoder would also turn null into an empty string, but null usually means that a lookup in the helper has failed.
+func requireStrings(text []byte) error {
+	var untyped struct {
+		Configuration  map[string]any
+		ActionPolicies map[string]any `json:"action_policies"`
+		OPAPolicies    map[string]any `json:"opa_policies"`
 		Pace           struct {
-			Files map[string]struct{ Text *string }
+			Files map[string]struct{ Text, Mode any }
 		}
 	}
-	_ = json.Unmarshal(text, &nullable) // parseAnswer has checked the types.
+	_ = json.Unmarshal(text, &untyped) // parseAnswer reports the other wrong types.
 
-	for _, values := range []map[string]*string{nullable.Configuration, nullable.ActionPolicies, nullable.OPAPolicies} {
-		for name, value := range values {
-			if value == nil {
+	for _, values := range []map[string]any{untyped.Configuration, untyped.ActionPolicies, untyped.OPAPolicies} {
+		for _, name := range slices.Sorted(maps.Keys(values)) {
+			switch values[name].(type) {
+			case string:
+			case nil:
 				return errorf(reasonInvalid, "the value of %.128q is null; expected a string", name)
+			default:
+				return errorf(reasonInvalid, "the value of %.128q must be a string; put it in quotes", name)
 			}
 		}
 	}
-	for name, file := range nullable.Pace.Files {
-		if file.Text == nil {
-			return errorf(reasonInvalid, `the file %.128q has no "text"`, name)
+
+	for _, name := range slices.Sorted(maps.Keys(untyped.Pace.Files)) {
+		file := untyped.Pace.Files[name]
+		if _, isString := file.Text.(string); !isString {
+			return errorf(reasonInvalid, `the file %.128q needs a "text" that is a string`, name)
+		}
+		if _, isString := file.Mode.(string); !isString && file.Mode != nil {
+			return errorf(reasonInvalid, `the "mode" of the file %.128q must be a string, such as "0640"`, name)
 		}
 	}
 	return nil

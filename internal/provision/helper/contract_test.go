@@ -73,6 +73,22 @@ func TestParseAnswer(t *testing.T) {
 	}
 }
 
+func TestWrongTypeNamesTheKeyButNotTheValue(t *testing.T) {
+	for _, text := range []string{
+		`{"configuration":{"a":"b","port":8080}}`,
+		`{"configuration":{"port":["8080"]}}`,
+		`{"configuration":{"a":"b"},"opa_policies":{"port":true}}`,
+		`{"configuration":{"a":"b"},"pace":{"files":{"port":"8080"}}}`,
+		`{"configuration":{"a":"b"},"pace":{"files":{"port":{"text":8080}}}}`,
+		`{"configuration":{"a":"b"},"pace":{"files":{"port":{"text":"8080","mode":420}}}}`,
+	} {
+		_, err := parseAnswer([]byte(text))
+		if got := fmt.Sprint(err); !strings.Contains(got, `"port"`) || strings.Contains(got, "8080") {
+			t.Errorf("%s: %v", text, err)
+		}
+	}
+}
+
 func FuzzParseAnswer(f *testing.F) {
 	f.Add([]byte(goodAnswer))
 	f.Add([]byte(`{"defer":true,"server_claims":{},"pace":{"retry_after":1e99,"files":{"a":{"text":"b"}}}}`))
