@@ -1,6 +1,7 @@
 package windows
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -251,7 +252,14 @@ func (m manager) Unregister(ctx context.Context, name string, report *host.Repor
 	}
 
 	deleteReplacedProgram()
-	_ = eventlog.Remove(name)                        // The source may not exist.
+	_ = eventlog.Remove(name) // The source may not exist.
+
+	// The rules belong to the machine's service. If that has another name, it still needs them.
+	stored, _ := settings{}.Read()
+	owner := cmp.Or(stored["PACE_SERVICE_NAME"].Value, serviceName)
+	if _, ours := m.Lookup(owner); ours && !strings.EqualFold(owner, name) {
+		return nil
+	}
 	m.OpenFirewall(ctx, host.Registration{}, report) // An empty registration removes all of pace-node's rules.
 	return nil
 }

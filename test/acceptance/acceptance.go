@@ -112,6 +112,7 @@ func (test Test) Run(t *testing.T) {
 	step("uninstall", s.removePackage)
 	if s.onRealWindows() {
 		step("install that copy, with a .cmd and a .ps1 helper", s.installWithHelpers)
+		step("a failed msi keeps a service that has no package", s.failOverBareInstall)
 	}
 }
 

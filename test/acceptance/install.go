@@ -82,6 +82,23 @@ func (s *scenario) installWithHelpers() {
 	}
 }
 
+// failOverBareInstall makes the msi fail after it has replaced the program. Wine cannot roll that back.
+func (s *scenario) failOverBareInstall() {
+	const program = usersFolder + `\pace-node.exe`
+	s.run(s.Target, program, "--install-service", "--discovery=")
+
+	// The msi does not validate a stored setting before it begins.
+	s.run(s.Target, "reg", "add", `HKLM\Software\Pace\Node`, "/v", "PACE_LOG_LEVEL", "/d", "nonsense", "/f")
+	s.fails(s.install(s.Target.Upload(s.New), nil)...)
+	for _, probe := range s.probes {
+		s.run(s.Target, probe...)
+	}
+
+	s.run(s.Target, s.node, "--install-service", "--log-level=none")
+	s.awaitVersion(s.version)
+	s.run(s.Target, program, "--uninstall-service", "--purge", "--yes")
+}
+
 // fails runs a command on the target that must fail, and returns its output.
 func (s *scenario) fails(args ...string) string {
 	s.t.Helper()

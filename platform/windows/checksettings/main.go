@@ -17,19 +17,43 @@ func main() { os.Exit(check(commandLine(), report)) }
 
 // check validates the setting in a command line and returns the exit status. It passes any error to logError.
 func check(line string, logError func(string)) int {
-	setting := argument(line)
+	settings := splitPin(argument(line))
 
 	// --check-arguments reads no environment, stored settings or files, so those three sources are nil.
-	_, _, err := config.Parse([]string{"--check-arguments", setting}, nil, nil, nil)
-	if text, isInvite := strings.CutPrefix(setting, "PACE_JOIN="); isInvite && err == nil {
-		_, err = invite.Parse(text)
+	cfg, _, err := config.Parse(append([]string{"--check-arguments"}, settings...), nil, nil, nil)
+	if err != nil {
+		err = fmt.Errorf("%w\nTo test a setting, run for example: "+
+			"pace-node --check-arguments PACE_FLEET_SEED=host.example:6674", err)
+	} else if cfg.Join != "" {
+		err = checkInvite(cfg)
 	}
-	if err == nil {
-		return config.ExitOK
+	if err != nil {
+		logError("Cannot install, and nothing was changed: " + err.Error())
+		return config.ExitConfig
 	}
-	logError(fmt.Sprintf("Cannot install, and nothing was changed: %s\nTo test a setting, run for example: "+
-		"pace-node --check-arguments PACE_FLEET_SEED=host.example:6674", err))
-	return config.ExitConfig
+	return config.ExitOK
+}
+
+// checkInvite refuses an invite that the install would refuse later, after it has stopped the service.
+func checkInvite(cfg config.Config) error {
+	inv, err := invite.Parse(cfg.Join)
+	if err != nil {
+		return err
+	}
+
+	if err := inv.Check(currentRecord(), cfg.FleetID); err != nil {
+		return fmt.Errorf("%w\nIf this machine has no pacectl, first install without PACE_JOIN", err)
+	}
+	return nil
+}
+
+// splitPin separates an invite from the pin that the package appends to it. Any other setting stays whole.
+func splitPin(setting string) []string {
+	at := strings.LastIndex(setting, " PACE_FLEET_ID=")
+	if at < 0 || !strings.HasPrefix(setting, "PACE_JOIN=") {
+		return []string{setting}
+	}
+	return []string{setting[:at], setting[at+1:]}
 }
 
 // argument returns the command line without the program's name. That name is in quotes, or ends at the first blank.

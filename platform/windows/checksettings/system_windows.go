@@ -1,8 +1,15 @@
 package main
 
 import (
+	"cmp"
+	"os"
+
 	"golang.org/x/sys/windows"
 	"golang.org/x/sys/windows/svc/eventlog"
+
+	"pace-node/internal/machine/config"
+	"pace-node/internal/machine/statedir"
+	platform "pace-node/platform/windows"
 )
 
 const (
@@ -21,4 +28,13 @@ func report(text string) {
 	}
 	defer log.Close()
 	_ = log.Error(eventID, text)
+}
+
+// currentRecord says which fleet this machine is in. It is empty on a new machine, and also if this process lacks the
+// rights to read it. The install itself checks the invite again.
+func currentRecord() statedir.Record {
+	system := platform.New()
+	cfg, _, _ := config.Parse(nil, nil, system.StoredSettings, os.ReadFile)
+	record, _, _ := statedir.Peek(cmp.Or(cfg.StateDir, system.StateDir()))
+	return record
 }

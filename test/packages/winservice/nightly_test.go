@@ -21,6 +21,7 @@ func TestCustomNameAndErrors(t *testing.T) {
 	w.Try(kit.Program, install, "--service-name=PaceNode").Exits(1).Contains("registered as Corp.Pace", "remedy: ")
 	w.Try(kit.Program, install, "--service-name=Eventlog").Exits(1).Contains("Eventlog already exists")
 	w.Try(kit.Program, install, "--firewall-allow=0.0.0.0/0").Exits(78).Contains("--firewall-allow")
+	w.Run(kit.Program, uninstall, "--service-name=PaceNode").Changes("nothing") // as the msi does after a failure
 	w.Run(kit.Program, uninstall).Field("service").Prints("Corp.Pace")
 
 	// If the port is in use, the error points to the event log.
