@@ -195,7 +195,7 @@ func (w *watcher) printProgress(verdict *api.Verdict) {
 			line += ". " + verdict.HoldPurpose() + ": " + w.session.Hint(verdict.Hold)
 		}
 		skip := verdict.SkipCommand()
-		if skip != "" {
+		if skip != "" && verdict.Resume == "" { // The result of a stopped change names its resume first.
 			line += ". " + skipPurpose + ": " + w.session.Hint(skip)
 		}
 		if skip != "" && verdict.Progress == planner.Waiting { // The stage needs a person, perhaps during an outage.
