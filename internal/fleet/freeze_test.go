@@ -350,6 +350,7 @@ func (r *recorder) report(m Member) Payload {
 		ID: m.ID, Attempt: deployment.Attempt, Serial: pick(r, deployment.Serial, 1), Boot: pick[int64](r, 1, 2),
 		State:     pick(r, AttemptApplied, AttemptApplied, AttemptFailed, anyState),
 		Unhealthy: pick(r, "", "", "down"), Spreading: pick(r, false, true), RebootDue: pick(r, false, true),
+		Started: pick(r, false, true),
 	}
 
 	switch {
