@@ -84,7 +84,6 @@ var contents = []row{
 	{packaging, "pace-node.yaml", "/etc/pace-node/pace-node.yaml", kindConfig, 0o644, ""},
 	{packaging, "firewalld/pace-node.xml", "/usr/lib/firewalld/services/pace-node.xml", kindFile, 0o644, ""},
 	{packaging, "ufw/pace-node", "/etc/ufw/applications.d/pace-node", kindConfig, 0o644, ""},
-	{packaging, "nftables/pace-node.nft", "/usr/share/pace-node/pace-node.nft", kindFile, 0o644, ""},
 	{packaging, "nftables/pace-node-ports.nft", "/usr/share/pace-node/pace-node-ports.nft", kindFile, 0o644, ""},
 	{generated, "pacectl.bash", "/usr/share/bash-completion/completions/pacectl", kindFile, 0o644, ""},
 	{generated, "pacectl.zsh", "/usr/share/zsh/vendor-completions/_pacectl", kindFile, 0o644, "deb"},

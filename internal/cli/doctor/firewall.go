@@ -106,7 +106,7 @@ func detectFirewall(ctx context.Context, goos, program string, ports []port, run
 	ruleset, _ := run(ctx, "nft", "-j", "list", "ruleset")
 	if chain := droppingChain(ruleset); chain != nil {
 		rules, _ := run(ctx, "nft", append([]string{"list", "chain"}, chain...)...)
-		// The packaged pace-node.nft accepts all traffic to the service, on any port.
+		// A rule for the service's control group accepts its traffic on any port.
 		acceptsService := regexp.MustCompile(`/pace-node\.service.* accept`).MatchString(rules)
 		return result(nftables, func(p port) bool {
 			return acceptsService || p.inRule(rules, `(?:`+p.Proto+`|th) dport (\{.*?\}|\S+).* accept`)

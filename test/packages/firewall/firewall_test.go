@@ -61,21 +61,26 @@ func TestFirewallAllowWithUFW(t *testing.T) {
 	allowOnly(t, "deb", enable, "ufw reload", "ufw status")
 }
 
+// nft loads all of a ruleset or nothing. So an error in an included file would leave the host without a firewall.
 func TestNftables(t *testing.T) {
 	server, client := boot(t)
 	load := func(rule string) {
 		server.Write("/root/rules", "flush ruleset", "table inet t {", "chain c {",
 			"type filter hook input priority filter; policy drop;",
 			"ct state established,related accept", rule, "}", "}")
-		// nft expects cgroup v2 at /sys/fs/cgroup, where these hosts have v1.
-		server.Run("unshare -m sh -c 'mount --bind /sys/fs/cgroup/unified /sys/fs/cgroup; nft -f /root/rules'")
+		server.Run("nft -f /root/rules")
 	}
-
 	load("")
 	client.Try(connect).Fails()
-	for _, file := range []string{"pace-node.nft", "pace-node-ports.nft"} {
-		load(`include "/usr/share/pace-node/` + file + `"`)
-		client.Until(connect)
-		client.Try("ping -c1 -W0.3 10.79.0.1").Exits(1)
-	}
+
+	// At a boot, the rules load before the service starts.
+	advised := server.Run(`grep -ho 'include ".*"' /usr/share/pace-node/*.nft`).Output
+	server.Run("systemctl stop pace-node")
+	load(advised)
+	server.Run("systemctl start pace-node")
+	client.Until(connect)
+
+	server.Run("dpkg -r pace-node")
+	load(advised)
+	client.Try("ping -c1 -W0.3 10.79.0.1").Exits(1)
 }
