@@ -155,6 +155,30 @@ func TestPackagedUnitIsEnabledNotShadowed(t *testing.T) {
 	m.refuses(r, "unmask")
 }
 
+func TestReplacedAndMaskedUnitsStay(t *testing.T) {
+	const (
+		replaced = unitDir + "pace-node-bundle.service"
+		masked   = unitDir + "pace-node-bundle.socket"
+		ownText  = "[Service]\nExecStart=/opt/audited\n"
+	)
+	m := newLinux(t)
+	m.write(replaced, ownText)
+	m.link(masked, os.DevNull)
+	checkAfter := func(step string) {
+		if text, _ := os.ReadFile(m.root + replaced); string(text) != ownText {
+			t.Errorf("the %s changed the administrator's unit to %.50q", step, text)
+		}
+		if target, _ := os.Readlink(m.root + masked); target != os.DevNull {
+			t.Errorf("the %s unmasked the socket", step)
+		}
+	}
+
+	m.install(host.Registration{}, "daemon-reload enable restart")
+	checkAfter("install")
+	m.uninstall("stop disable daemon-reload")
+	checkAfter("uninstall")
+}
+
 func TestUnsafeInstallsAreRefused(t *testing.T) {
 	m := newLinux(t)
 	m.refuses(host.Registration{Program: "/home/a/pace-node"}, "sandbox")
