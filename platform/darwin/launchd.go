@@ -82,6 +82,10 @@ func (l launchd) Query(ctx context.Context, name string) host.State {
 		state.Offline = err != nil
 		state.Start = "sudo launchctl bootstrap system " + l.plist(name)
 	}
+	if l.disabled(ctx, name) {
+		state.Disabled = true
+		state.Start = "sudo launchctl enable system/" + name + " && " + state.Start
+	}
 	return state
 }
 

@@ -24,6 +24,9 @@ const (
 	fileMark = "# Written by pace-node --install-service."
 	unitDir  = "/etc/systemd/system/"
 
+	// unfinishedInstall exists after a package's first install has failed. See packaging/linux/begin-install.
+	unfinishedInstall = configDir + "/unfinished-install"
+
 	// moveProgram is the advice for a program file that the service cannot or must not run.
 	moveProgram = "Run a copy that only root can change: sudo install -m 755 pace-node /usr/bin/pace-node"
 )
@@ -74,6 +77,11 @@ func (s systemd) enabled(ctx context.Context, name string) bool {
 	return s.systemctl(ctx, "is-enabled", unit(name)) == nil
 }
 
+func (s systemd) masked(name string) bool {
+	link, _ := os.Readlink(s.path(unit(name)))
+	return link == os.DevNull
+}
+
 func (s systemd) Lookup(name string) (exists, ours bool) {
 	exists = s.packaged(name) || host.Exists(s.path(unit(name)))
 
@@ -90,6 +98,14 @@ func (s systemd) Query(ctx context.Context, name string) host.State {
 		Start:   "sudo systemctl start " + name,
 		Stop:    "sudo systemctl stop " + name,
 		Log:     "journalctl -u " + name + " -n 20",
+	}
+
+	if !s.enabled(ctx, name) {
+		state.Disabled = true
+		state.Start = "sudo systemctl enable --now " + name
+	}
+	if s.masked(name) {
+		state.Start = "sudo systemctl unmask " + name + " && " + state.Start
 	}
 
 	if state.Running {
@@ -113,9 +129,8 @@ func (s systemd) Prepare(ctx context.Context, r host.Registration, report *host.
 		}
 	}
 
-	link, _ := os.Readlink(s.path(unit(r.Name)))
 	switch {
-	case link == os.DevNull:
+	case s.masked(r.Name):
 		return host.WithFix(nil, unit(r.Name)+" is masked", "To allow it to run: sudo systemctl unmask "+unit(r.Name))
 	case s.packaged(r.Name) && r.StateDir != stateDir:
 		return host.WithFix(nil, "the package's unit can only write to "+stateDir,
@@ -352,6 +367,11 @@ func (s systemd) OpenFirewall(ctx context.Context, r host.Registration, report *
 func (s systemd) Unregister(ctx context.Context, name string, report *host.Report) error {
 	if exists, _ := s.Lookup(name); !exists {
 		return nil
+	}
+
+	// With this file, the package's next upgrade would enable the service again.
+	if err := report.Delete(s.root + unfinishedInstall); err != nil {
+		return err
 	}
 
 	// A registration without networks and ports removes the firewall rules, and the right to low ports.

@@ -32,7 +32,7 @@ fail() {
 echo "== shellcheck"
 shellcheck -x -e SC1091,SC2119 -s sh packaging/linux/firewall-hint packaging/linux/store-settings \
 	packaging/linux/take-over packaging/linux/deb/config packaging/linux/deb/p* packaging/linux/rpm/* \
-	test/acceptance/*.sh test/packages/*.sh test/packages/wine/*.sh ||
+	packaging/linux/begin-install test/acceptance/*.sh test/packages/*.sh test/packages/wine/*.sh ||
 	fail "shellcheck failed"
 shellcheck -s bash -e SC2207 test/packages/kit/hosts.sh installer/release/*.sh .ci/tools || fail "shellcheck failed"
 

@@ -68,7 +68,11 @@ func checkNode(f *facts) findings {
 	// If the service is stopped, pacectl looks for the socket in the state directory, which only root may enter.
 	// A permission error is then not the real problem.
 	stopped := service.Installed && !service.Running
+	disabled := service.Installed && service.Disabled
 	switch {
+	case f.running() && disabled:
+		detail := "The node is running, but the service " + service.Name + " is disabled, and will not start at a boot"
+		return found(warning, detail, service.Start)
 	case f.running():
 		return passed("The node is running version " + f.node.Version)
 	case errors.Is(f.nodeErr, fs.ErrPermission) && !stopped:
@@ -80,6 +84,9 @@ func checkNode(f *facts) findings {
 	case service.Running:
 		detail := "The service " + service.Name + " is running but does not answer: " + f.nodeErr.Error()
 		return found(problem, detail, service.Log)
+	case disabled:
+		return found(problem, "The service "+service.Name+" is disabled. If its install has failed, "+
+			"install it again with your settings. Otherwise enable it", service.Start)
 	default:
 		return found(problem, "The service "+service.Name+" is not running", service.Start)
 	}

@@ -39,6 +39,7 @@ func TestLocalChecks(t *testing.T) {
 		{"", func() {}},
 		{"node problem", func() { f.nodeErr = client.ErrNotRunning }},
 		{"node unknown", func() { f.nodeErr = fs.ErrPermission }},
+		{"node warning", func() { f.service.Installed, f.service.Disabled = true, true }},
 		{"state-directory problem", func() { f.state.Err = fs.ErrInvalid }},
 		{"disk problem", func() { f.state.DiskSpace.Free = 0; raise("state-dir-nearly-full", "warning") }},
 		{"set-aside notice", func() { f.setAside = []files.AsidePlace{{Size: 1}} }},

@@ -43,7 +43,7 @@ type facts struct {
 	node    api.NodeStatus
 	network api.NodeFacts // the beacons and connections that the node has seen
 	nodeErr error         // why the node does not answer
-	service host.State    // set only if the node does not answer
+	service host.State    // empty if --state-dir names another node
 
 	settingsErr   error // why the service cannot load its settings; set only if the node does not answer
 	inviteExposed bool  // settings that every account can read hold an invite
@@ -88,7 +88,7 @@ func (f *facts) onLoopback() bool {
 }
 
 func collect(ctx context.Context, m *local.Machine) *facts {
-	f := &facts{now: time.Now(), stateDir: m.Config.StateDir}
+	f := &facts{now: time.Now(), stateDir: m.Config.StateDir, service: m.Service(ctx)}
 	node := client.Local(m.AdminPaths()...)
 	asking, cancel := context.WithTimeout(ctx, nodeTimeout)
 	defer cancel()
@@ -97,7 +97,6 @@ func collect(ctx context.Context, m *local.Machine) *facts {
 		f.network, _ = api.GetFacts.Call(asking, node, api.None{}) // After an error, the checks see it empty.
 		f.interfaces, f.route, _ = interfaces.Current(interfaces.Rules{})
 	} else {
-		f.service = m.Service(ctx)
 		f.settingsErr = m.CheckServiceSettings()
 	}
 

@@ -81,6 +81,7 @@ func (r Registration) answers(ctx context.Context) bool { return r.Answers == ni
 type State struct {
 	Name               string
 	Installed, Running bool
+	Disabled           bool   // it does not start at a boot; Start then also enables it
 	Outdated           bool   // the running program was replaced on disk
 	Offline            bool   // the service manager is not running, as in an image build
 	Start, Stop, Log   string // commands to suggest
