@@ -79,7 +79,8 @@ func (s systemd) Purge(ctx context.Context, name string, report *host.Report) er
 func (s systemd) purgeSettings(report *host.Report) error {
 	deleted := []string{
 		trust.RootKeysFile, configDir + "/" + terms.KeyHistoryFile, configDir + "/" + terms.SignersFile,
-		settingsFile + ".rpmsave", optionsFile + ".rpmsave", unitDir + foundingDropIn,
+		settingsFile + ".rpmsave", optionsFile + ".rpmsave", settingsFile + ".rpmnew", optionsFile + ".rpmnew",
+		unitDir + foundingDropIn,
 	}
 	var errs []error
 	for _, path := range deleted {

@@ -47,7 +47,7 @@ esac
 // moved lists the paths that are redirected to the temporary folder.
 var moved = []string{"/etc/default", "/etc/pace-node", "/run/systemd/system", "/var/lib/", "/usr/libexec/pace-node",
 	"/usr/share/debconf", "/usr/bin/pace-node", "/usr/bin/.pace-node", "/etc/systemd/system", "/proc/self/mountinfo",
-	"/usr/bin/pacectl", "/usr/share/pace-node", "/etc/needrestart"}
+	"/usr/bin/pacectl", "/usr/share/pace-node", "/etc/needrestart", "/etc/ufw"}
 
 // scratch simulates a machine in a temporary folder.
 type scratch struct {
@@ -68,6 +68,8 @@ func newScratch(t *testing.T) *scratch {
 	s.write("usr/libexec/pace-node/begin-install", s.moved(packaged(t, "begin-install")))
 	s.write("usr/libexec/pace-node/take-over", s.moved(packaged(t, "take-over")))
 	s.write("usr/share/pace-node/pace-node.default", packaged(t, "pace-node.default"))
+	s.write("usr/share/pace-node/pace-node.yaml", packaged(t, "pace-node.yaml"))
+	s.write("usr/share/pace-node/pace-node.ufw", packaged(t, "ufw/pace-node"))
 	s.write("usr/libexec/pace-node/firewall-hint", packaged(t, "firewall-hint"))
 	for _, name := range []string{"firewall-cmd", "ufw", "nft", "iptables"} {
 		s.write("fake/"+name, "#!/bin/sh\nexit 1\n")

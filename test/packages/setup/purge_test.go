@@ -66,7 +66,7 @@ var onlyInAPackage = map[string]string{
 
 	`/etc/default/pace-node|setting PACE_CONFIG|/etc/pace-node/pace-node.yaml`: "the package adds commented samples",
 	`/usr/lib/sysusers.d/pace-node.conf`:                                       "init creates the same accounts itself",
-	`/usr/libexec/pace-node.*|/usr/share/pace-node(/pace-node.default)?`:       "only the package's scripts use them",
+	`/usr/libexec/pace-node.*|/usr/share/pace-node(/pace-node\.\w+)?`:          "only the package's scripts use them",
 
 	`/etc/ufw/applications.d/pace-node|/usr/lib/firewalld/services/pace-node.xml|/usr/share/pace-node/.*nft`: "" +
 		"these name the ports for rules by hand; --firewall-allow and doctor need none of them",
