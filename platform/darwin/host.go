@@ -46,8 +46,16 @@ func New() host.Host {
 		DefaultDir:  stateDir,
 		Privileged:  os.Geteuid() == 0,
 
-		DetachRestart: true,
+		DetachRestart:   true,
+		DefaultSettings: launchd{}.defaultSettings,
 	}}
+}
+
+func (l launchd) defaultSettings() map[string]string {
+	if l.Package() == (host.Package{}) {
+		return nil
+	}
+	return map[string]string{"PACE_STATE_DIR": stateDir, "PACE_DISCOVERY_REPLY_PORT": host.PackagedReplyPort}
 }
 
 func (s system) Unprivileged() bool { return !s.Privileged }
@@ -76,7 +84,7 @@ func (s system) StoredSettings() (map[string]host.Setting, error) {
 		}
 	}
 
-	settings, err := s.Settings.Read()
+	settings, err := s.Service.StoredSettings()
 	if errors.Is(err, fs.ErrPermission) && s.Unprivileged() {
 		return nil, nil // Only root can open the folder, and a user's own node does not need it.
 	}

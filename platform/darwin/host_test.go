@@ -111,3 +111,16 @@ func TestPlantedSettingsAreRefused(t *testing.T) {
 		}
 	}
 }
+
+func TestPackageFixesTheReplyPortWithoutASetting(t *testing.T) {
+	manager := launchd{root: t.TempDir()}
+	if _, err := host.UpdateFile(manager.root+packagedProgram+"-uninstall", "", 0o755); err != nil {
+		t.Fatal(err)
+	}
+	file := host.EnvFile{Path: manager.root + "/pace-node.env"}
+	mac := system{Service: host.Service{Settings: file, DefaultSettings: manager.defaultSettings}}
+
+	if got, _, err := config.Parse(nil, nil, mac.StoredSettings, nil); err != nil || got.DiscoveryReplyPort != 6682 {
+		t.Errorf("reply port %d, %v", got.DiscoveryReplyPort, err)
+	}
+}

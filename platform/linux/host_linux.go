@@ -2,7 +2,9 @@ package linux
 
 import (
 	"context"
+	"errors"
 	"fmt"
+	"io/fs"
 	"log/slog"
 	"os"
 	"os/user"
@@ -54,8 +56,22 @@ func New() host.Host {
 		BundleDir:   trust.RootDir,
 		Privileged:  os.Geteuid() == 0,
 
-		DetachRestart: !hasSystemd,
+		DetachRestart:   !hasSystemd,
+		DefaultSettings: systemd{}.defaultSettings,
 	}}
+}
+
+// defaultSettings only looks at files, so it also works without systemd.
+func (s systemd) defaultSettings() map[string]string {
+	defaults := map[string]string{"PACE_STATE_DIR": stateDir}
+	if s.Package() != (host.Package{}) {
+		defaults["PACE_DISCOVERY_REPLY_PORT"] = host.PackagedReplyPort
+	}
+	// A file that cannot be read must cause an error, because it may hold a pin.
+	if _, err := os.Lstat(s.root + optionsFile); !errors.Is(err, fs.ErrNotExist) {
+		defaults["PACE_CONFIG"] = s.root + optionsFile
+	}
+	return defaults
 }
 
 // findTool returns the path of a system tool, or "". It ignores PATH, which whoever starts pace-node controls.

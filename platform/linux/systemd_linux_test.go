@@ -215,3 +215,38 @@ func TestImageBuildStartsNothing(t *testing.T) {
 	m.install(host.Registration{}, "enable")
 	m.uninstall("disable")
 }
+
+func TestDefaultsHoldUntilASettingReplacesThem(t *testing.T) {
+	const storedPort, yamlPort = "PACE_DISCOVERY_REPLY_PORT=7001", "discovery_reply_port: 7002"
+	for name, c := range map[string]struct {
+		bare                bool
+		stored, yaml, flags string
+		want                uint16
+	}{
+		"another setting":   {stored: "PACE_NAME=birch", want: 6682},
+		"a stored port":     {stored: storedPort, yaml: yamlPort, want: 7001},
+		"any port":          {stored: "PACE_DISCOVERY_REPLY_PORT=0", want: 0},
+		"a port in YAML":    {yaml: yamlPort, want: 7002},
+		"another YAML file": {stored: "PACE_CONFIG=/dev/null", yaml: yamlPort, want: 6682},
+		"a removed port":    {stored: storedPort, flags: "--install-service --discovery-reply-port=none", want: 6682},
+		"the same node":     {flags: "--state-dir=" + stateDir + "/", want: 6682},
+		"another node":      {yaml: yamlPort, flags: "--state-dir=/srv/other", want: 0},
+		"no package":        {bare: true, want: 0},
+		"only YAML":         {bare: true, yaml: yamlPort, want: 7002},
+	} {
+		m := newLinux(t)
+		m.DefaultSettings = systemd{root: m.root}.defaultSettings
+		m.write(settingsFile, c.stored)
+		if !c.bare {
+			m.write("/usr/lib/systemd/system/pace-node.service", "")
+		}
+		if c.yaml != "" {
+			m.write(optionsFile, c.yaml)
+		}
+
+		got, _, err := config.Parse(strings.Fields(c.flags), nil, m.StoredSettings, os.ReadFile)
+		if err != nil || got.DiscoveryReplyPort != c.want {
+			t.Errorf("%s: the reply port is %d, want %d; %v", name, got.DiscoveryReplyPort, c.want, err)
+		}
+	}
+}

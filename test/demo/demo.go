@@ -173,7 +173,7 @@ func (d *demo) start(machine string, flags ...string) {
 func (d *demo) loopbackFlags(machine string) []string {
 	flags := []string{
 		"--name=" + machine, fmt.Sprint("--discovery=:", d.beaconPort), "--discovery-loopback",
-		"--discovery-reply-port=0", // An installed package sets a fixed port, which only one node can bind.
+		"--discovery-reply-port=0", // An installed service may have stored a port, which only one node can bind.
 	}
 	for _, option := range []string{"listen", "listen-raft", "admin-listen"} {
 		flags = append(flags, fmt.Sprintf("--%s=127.0.0.1:%d", option, d.freePort()))

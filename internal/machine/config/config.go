@@ -26,5 +26,8 @@ type OneShot struct {
 const DefaultAdminPort = "6690"
 
 // Stored is one of the settings that are saved for the service, as --install-service does.
-// Where is its location, such as "/etc/default/pace-node line 3".
-type Stored = struct{ Value, Where string }
+type Stored struct {
+	Value   string
+	Where   string // the location of Value, such as "/etc/default/pace-node line 3"
+	Default string // what the service uses on this machine if no source sets the option
+}

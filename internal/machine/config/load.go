@@ -1,9 +1,11 @@
 package config
 
 import (
+	"cmp"
 	"errors"
 	"io/fs"
 	"maps"
+	"path/filepath"
 	"slices"
 	"strings"
 )
@@ -17,6 +19,7 @@ type loader struct {
 	command   string             // the name of the one-shot flag, or "" for the node
 	arguments []string           // the command line's arguments that are not flags
 	applied   map[string]setting // by option name
+	stored    map[string]Stored
 }
 
 func newLoader() *loader {
@@ -60,6 +63,10 @@ func (l *loader) load(env func(string) (string, bool), stored func() (map[string
 			return err
 		}
 	}
+
+	if err := l.applyServiceDefault("PACE_CONFIG"); err != nil {
+		return err
+	}
 	if name := l.config.File; name != "" && readFile != nil {
 		data, err := readFile(name)
 		if errors.Is(err, fs.ErrPermission) {
@@ -73,7 +80,29 @@ func (l *loader) load(env func(string) (string, bool), stored func() (map[string
 		}
 	}
 
+	if err := l.applyServiceDefault("PACE_DISCOVERY_REPLY_PORT"); err != nil {
+		return err
+	}
 	return l.checkCombinations()
+}
+
+// applyServiceDefault applies a setting's Stored.Default, unless a source has set the option.
+// Another node on the same machine gets no such default, because two nodes cannot share a port.
+func (l *loader) applyServiceDefault(key string) error {
+	opt := l.options.find(OriginStored, key)
+	if _, isSet := l.applied[opt.name]; isSet || l.isAnotherNode() {
+		return nil
+	}
+	return l.applyVariable(opt, OriginStored, "the service's default", l.stored[key].Default)
+}
+
+// isAnotherNode reports whether --state-dir names a node other than the service. In an install, it moves the service.
+func (l *loader) isAnotherNode() bool {
+	if l.config.Origins["state-dir"] != OriginFlag || l.command == flagInstall {
+		return false
+	}
+	serviceDir := l.stored["PACE_STATE_DIR"]
+	return filepath.Clean(l.config.StateDir) != cmp.Or(serviceDir.Value, serviceDir.Default)
 }
 
 func (l *loader) loadFlagsAndEnv(env func(string) (string, bool), forService bool) error {
@@ -176,6 +205,7 @@ func (l *loader) loadStored(read func() (map[string]Stored, error), flagsReplace
 	if err != nil {
 		return unreadable(err)
 	}
+	l.stored = stored
 
 	for _, key := range slices.Sorted(maps.Keys(stored)) {
 		if !strings.HasPrefix(key, "PACE_") {

@@ -126,7 +126,7 @@ func TestConfigFileNamedByEnvironmentOrStore(t *testing.T) {
 				if c.stored == "" {
 					return nil, nil
 				}
-				return map[string]Stored{"PACE_CONFIG": {c.stored, "registry"}}, nil
+				return map[string]Stored{"PACE_CONFIG": {Value: c.stored, Where: "registry"}}, nil
 			}, read)
 		if err != nil || got.Name != "from-file" || got.File != fileName {
 			t.Errorf("%+v: %v, name %q", c, err, got.Name)

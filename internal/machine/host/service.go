@@ -17,6 +17,9 @@ import (
 // ErrPrivilege means that an ordinary user tried to change the service.
 var ErrPrivilege = errors.New("only an administrator can install or remove the service")
 
+// PackagedReplyPort is a package's default for --discovery-reply-port. It is fixed so that firewall rules can name it.
+const PackagedReplyPort = "6682"
+
 const nameSetting = "PACE_SERVICE_NAME"
 
 // Manager is a service manager, such as systemd. Every method is safe to repeat.
@@ -128,10 +131,25 @@ type Service struct {
 	DetachRestart bool
 	// StatusCommand is how to run "pacectl status", on a system whose install leaves pacectl outside of PATH.
 	StatusCommand string
+	// DefaultSettings returns each Setting.Default by its PACE_ name. It may be nil.
+	DefaultSettings func() map[string]string
 }
 
 // StoredSettings returns the service's settings by their PACE_ names.
-func (s Service) StoredSettings() (map[string]Setting, error) { return s.Settings.Read() }
+// The defaults are in no file, so they also hold if an administrator replaces the settings file.
+func (s Service) StoredSettings() (map[string]Setting, error) {
+	settings, err := s.Settings.Read()
+	if err != nil || s.DefaultSettings == nil {
+		return settings, err
+	}
+
+	for key, value := range s.DefaultSettings() {
+		setting := settings[key]
+		setting.Default = value
+		settings[key] = setting
+	}
+	return settings, nil
+}
 
 // name returns the service's name. If requested is "", that is the name in the stored settings, or else the default.
 // Unreadable settings also give the default. The result lacks systemd's suffix ".service".

@@ -64,9 +64,10 @@ var onlyInAPackage = map[string]string{
 	`/(etc|usr/lib)/systemd/system/(multi-user.target.wants/)?pace-node.*`: "the same units have other paths",
 	`/etc/needrestart/conf.d/pace-node(-bare)?.conf`:                       "the same rule has another name",
 
-	`/etc/default/pace-node|setting PACE_CONFIG|/etc/pace-node/pace-node.yaml`: "the package adds commented samples",
-	`/usr/lib/sysusers.d/pace-node.conf`:                                       "init creates the same accounts itself",
-	`/usr/libexec/pace-node.*|/usr/share/pace-node(/pace-node\.\w+)?`:          "only the package's scripts use them",
+	`/etc/default/pace-node|/etc/pace-node/pace-node.yaml`:            "the package adds commented samples",
+	`setting PACE_DISCOVERY_REPLY_PORT`:                               "it is the package's default",
+	`/usr/lib/sysusers.d/pace-node.conf`:                              "init creates the same accounts itself",
+	`/usr/libexec/pace-node.*|/usr/share/pace-node(/pace-node\.\w+)?`: "only the package's scripts use them",
 
 	`/etc/ufw/applications.d/pace-node|/usr/lib/firewalld/services/pace-node.xml|/usr/share/pace-node/.*nft`: "" +
 		"these name the ports for rules by hand; --firewall-allow and doctor need none of them",
