@@ -5,11 +5,13 @@ import (
 	"fmt"
 	"io"
 	"os"
+	"path/filepath"
 	"slices"
 	"strings"
 
 	"pace-node/internal/machine/config"
 	"pace-node/internal/machine/host"
+	"pace-node/packaging"
 )
 
 // rulesFile lists the rules that pace-node has added, one per line. No other rule is ever removed.
@@ -208,15 +210,34 @@ func (f firewall) record(rules []rule) error {
 	return err
 }
 
+// keepFirewalldProfile lets the package's profile outlast the package, if a zone or a policy still names it.
+// Without that profile, firewalld would ignore all of the administrator's rules at its next start.
+func keepFirewalldProfile(report *host.Report) {
+	const kept = "/etc/firewalld/services/pace-node.xml"
+	files, _ := filepath.Glob("/etc/firewalld/*/*.xml")
+	namesProfile := func(file string) bool { return host.FileContains(file, `="pace-node"`) }
+	if host.Exists(kept) || !slices.ContainsFunc(files, namesProfile) {
+		return
+	}
+
+	if _, err := host.UpdateFile(kept, packaging.Linux("firewalld/pace-node.xml"), 0o644); err != nil {
+		report.Notef("cannot write %s: %v. Remove the service pace-node from firewalld's zones", kept, err)
+		return
+	}
+	report.Notef("your rules for firewalld still name the service pace-node, so its ports stay listed in %s", kept)
+}
+
 // RunPackageFlag runs --open-firewall or --close-firewall, which only the scripts of the deb and rpm packages use.
 // For any other flag, it does nothing and returns false.
 // The scripts cannot use --install-service, because that would start a service that the administrator has disabled.
 func (s system) RunPackageFlag(flag string, stderr io.Writer) bool {
+	var report host.Report
 	r := host.Registration{Name: serviceName}
 	switch flag {
 	case "--close-firewall":
 		// r stays without networks, so OpenFirewall removes all rules. Do not read the settings, because invalid
 		// settings must not keep a port open.
+		keepFirewalldProfile(&report)
 	case "--open-firewall":
 		// Read only the stored settings: no arguments, and no environment.
 		settings, _, err := config.Parse(nil, nil, s.StoredSettings, os.ReadFile)
@@ -230,7 +251,6 @@ func (s system) RunPackageFlag(flag string, stderr io.Writer) bool {
 		return false
 	}
 
-	var report host.Report
 	s.Manager.OpenFirewall(context.Background(), r, &report)
 
 	// The systemd unit needs a capability to listen on a port below 1024. Grant it if r has such a port, and otherwise

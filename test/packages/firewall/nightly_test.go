@@ -22,6 +22,11 @@ func TestFirewalld(t *testing.T) {
 	server.Run("firewall-cmd --info-service=pace-node").Contains("6674/tcp 6680/tcp 6681/udp 6682/udp")
 	server.Run("firewall-cmd --permanent --add-service=pace-node", "firewall-cmd --reload")
 	join(server, client)
+
+	// The zone still names the package's service. The administrator's other rules must load even so.
+	server.Run("firewall-cmd --permanent --add-port=2222/tcp", "systemctl stop firewalld")
+	server.Run("dpkg -P pace-node", "systemctl start firewalld")
+	server.Run("firewall-cmd --state", "nft list ruleset").Contains("dport 2222")
 }
 
 func TestUFW(t *testing.T) {
@@ -31,6 +36,8 @@ func TestUFW(t *testing.T) {
 	client.Try(connect).Fails()
 	server.Run("ufw allow from 10.79.0.0/24 to any app pace-node")
 	join(server, client)
+
+	server.Run("ufw allow 2222/tcp", "dpkg -P pace-node", "ufw reload", "iptables -S").Contains("--dport 2222")
 }
 
 func TestFirewallAllowWithFirewalld(t *testing.T) {
