@@ -43,7 +43,7 @@ func runHiddenFlag(env cli.Env, args []string) (status int, handled bool) {
 		// Under systemd, the node has no privileges. So a second service, the root unit, runs the bundles.
 		signal.Notify(make(chan os.Signal, 1), syscall.SIGHUP) // "pkill -HUP pace-node" must not end an attempt.
 		return executor.RootUnitMain(env.Stderr), true
-	case host.RestartFlag: // from --install-service, which quotes the error in its own
+	case host.RestartFlag: // from --install-service, which reads the error from stderr
 		if err := env.Host.RestartService(context.Background()); err != nil {
 			fmt.Fprintln(env.Stderr, err)
 			return config.ExitFailed, true

@@ -76,7 +76,7 @@ func (o *orderFlag) Set(text string) error {
 
 // resolve returns the order with ids in place of names. It refuses a stage that none of the machines would be in,
 // because the machines that were meant would silently go last.
-// A stage that is just as empty in one of the current pushes is no typo. It has lost its machines, so the push waits.
+// It accepts an empty stage that a current push has too. That stage is no typo, but has lost its machines.
 func (o *orderFlag) resolve(
 	machines []list.Machine, findID func(name string) (string, error), current []api.Pushed,
 ) (fleet.Order, error) {

@@ -10,8 +10,8 @@ import (
 // This file has the rule for a change that comes before an earlier one is done: a busy machine keeps its place.
 //
 // Say alder is the canary of #2 when #3 comes. #3 probably has the faults of #2, so birch goes on waiting for alder.
-// Nobody waits if alder is held, or if #3 is not for alder. The batch stays with #2, because one script that hangs
-// would otherwise fill the batch of every push.
+// Nobody waits if alder is held, or if #3 is not for alder. alder counts only against the --batch of #2.
+// Otherwise one script that hangs would fill the batch of every later push.
 
 // missedPushesWarning is how many pushes in a row an online machine misses before the status warns.
 const missedPushesWarning = 3
@@ -37,7 +37,7 @@ func (p *Plan) keepPlace(m *machine) {
 	}
 
 	// A canary that has gone silent keeps its place too. Otherwise each push of a bad firewall would lock out one more
-	// machine. A resume ends the blame, and so this wait.
+	// machine. A resume dismisses the canary's failure, and so ends this wait.
 	isLate := m.runsScripts() && p.isBlamed(m)
 	mayHaveRebooted := deployment.IsWaitingCanary() && !m.Answers
 	if isRunning || isLate || mayHaveRebooted {
@@ -70,7 +70,7 @@ func (p *Plan) earlierCanaryFor(m *machine, c fleet.Change, worksNowhere bool) *
 	return nil
 }
 
-// protects reports whether a wait for c may keep a fault from m.
+// protects reports whether m is safer if it waits for the result of the canary c.
 // That is not so if m has already run the earlier change, or rolls back to other files.
 func (p *Plan) protects(c earlierCanary, m *machine) bool {
 	deployment := &m.Deployment
@@ -122,7 +122,7 @@ func (p *Plan) findBehindEarlierCanary(canary *machine) finding {
 	return found
 }
 
-// staysBehind reports whether pushes come so fast that m, whose finding is given, never has its turn.
+// staysBehind reports whether pushes come so fast that m never starts an attempt. found describes m.
 // Only the pushes since m has connected count, so a laptop that returns causes no warning.
 func (p *Plan) staysBehind(m *machine, found finding) bool {
 	if found.progress != Rolling || !m.canStart() || m.attempt.Adopt {

@@ -82,7 +82,7 @@ func (p *Plan) compare(a, b *machine) int {
 		// The stages can still differ if both machines precede them.
 		cmp.Compare(b.after, a.after),
 		prefer(func(m *machine) bool { return m.attempt.Retries == 0 }), // The attempt is not a retry.
-		// If it goes first, a second bad push breaks no second machine.
+		// If a machine that is broken already goes first, a second bad push breaks no second machine.
 		prefer(p.isBrokenByChange),
 		prefer(func(m *machine) bool { return m.ID != p.facts.Leader }), // Its restart causes an election.
 		// Any other failure is probably the machine's own. As a canary, that machine would stop each good change.
