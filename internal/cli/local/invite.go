@@ -179,6 +179,9 @@ func (m *Machine) addInvite(ctx context.Context, r *host.Registration) error {
 	if err != nil {
 		return err
 	}
+	if err := m.checkInviteIfRunning(ctx, inv); err != nil {
+		return err
+	}
 
 	r.BeforeStart = append(r.BeforeStart, func(outcome *host.Report) error {
 		notice, err := m.AcceptInvite(ctx, inv)
@@ -192,4 +195,15 @@ func (m *Machine) addInvite(ctx context.Context, r *host.Registration) error {
 		return nil
 	})
 	return nil
+}
+
+// checkInviteIfRunning refuses another fleet's invite before an install changes the settings of a running service.
+// Otherwise a second try would find those settings stored, and would not restart the service.
+func (m *Machine) checkInviteIfRunning(ctx context.Context, inv *invite.Invite) error {
+	if service, err := m.host.State(ctx); err != nil || !service.Running {
+		return err
+	}
+
+	record, _, _ := m.readKey() // AcceptInvite reports a state that cannot be read.
+	return inv.Check(record, m.Config.FleetID)
 }
