@@ -71,7 +71,7 @@ func lossOfVote(node *api.NodeStatus) loss {
 
 	majority := total/2 + 1
 	othersOnline := node.View.VotersHeard - 1
-	effect := fmt.Sprintf("The fleet goes on while %s work. It counts this voter as offline until you remove it.",
+	effect := fmt.Sprintf("The fleet goes on while %s work. Remove this voter, even if it still shows as online.",
 		ui.Count(majority, "other voter"))
 	if othersOnline < majority {
 		effect = "Too few other voters are online, so the fleet takes no more changes. " +
