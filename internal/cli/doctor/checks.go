@@ -225,6 +225,8 @@ func checkFleet(f *facts) findings {
 	switch {
 	case !f.running():
 		return nil
+	case join != nil && conditions.SeedFailing.In(f.node.Conditions):
+		return found(notice, "This machine may have asked the wrong fleet. Fix the seed before you approve it", "")
 	case join != nil && join.LeaderName != "": // The leader has answered the join request. Approve on that machine.
 		return found(notice, "This machine is waiting for approval", "pacectl approve").
 			on(display.Word(join.LeaderName))

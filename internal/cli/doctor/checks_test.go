@@ -79,6 +79,17 @@ func TestLocalChecks(t *testing.T) {
 	}
 }
 
+func TestNoApprovalIsAdvisedWhileTheSeedFails(t *testing.T) {
+	var f facts
+	f.node.Joining = &api.PendingJoin{LeaderName: "alder"}
+	f.node.Conditions = []api.ConditionStatus{{ID: "seed-failing", Severity: "warning"}}
+	for _, finding := range examine(&f).Findings {
+		if strings.Contains(finding.Remedy, "approve") {
+			t.Errorf("the advice founds a second fleet: %+v", finding)
+		}
+	}
+}
+
 // test/e2e covers the remote checks that need a network.
 func TestRemoteChecks(t *testing.T) {
 	listener, err := net.Listen("tcp", "127.0.0.1:0")

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"pace-node/internal/api"
+	"pace-node/internal/api/conditions"
 	"pace-node/internal/enrollment"
 	"pace-node/internal/format/identity"
 	"pace-node/internal/format/wire"
@@ -266,8 +267,11 @@ func (a attempt) takeAnswer(session *transport.Session, payload []byte) (wire.Jo
 	hasInvite := finder.stopInvite != nil
 	needsPerson := answer.Outcome == wire.JoinPending && !hasInvite
 	if needsPerson && a.request.answered.IsZero() {
-		finder.manager.Env.Log.Info(
-			"Waiting for approval. On "+display.Word(a.request.leaderName)+", run: pacectl approve",
+		advice := "On " + display.Word(a.request.leaderName) + ", run: pacectl approve"
+		if finder.manager.Env.Board.Raised(conditions.SeedFailing) {
+			advice = "This may be the wrong fleet, so fix the seed first"
+		}
+		finder.manager.Env.Log.Info("Waiting for approval. "+advice,
 			"event", "waiting", "key", finder.manager.Env.Key.Public().String())
 	}
 	if answer.Outcome == wire.JoinApproved {

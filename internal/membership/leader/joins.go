@@ -130,8 +130,14 @@ func (j *Joins) publishWaiting(now time.Time) {
 func (j *Joins) showConditions(now time.Time) {
 	board := j.manager.Env.Board
 	count := j.list.Waiting()
-	board.Set(count > 0, conditions.EnrollmentRequestsWaiting,
-		display.Plural(count, "machine wants", "machines want")+" to join")
+	detail := display.Plural(count, "machine wants", "machines want") + " to join"
+	foundsSeparateFleet := board.Raised(conditions.SeedFailing) || board.Raised(conditions.InviteFailed)
+	if count > 0 && foundsSeparateFleet {
+		board.RaiseWith(conditions.EnrollmentRequestsWaiting, detail, "pacectl status") // It says what to fix first.
+	} else {
+		board.Set(count > 0, conditions.EnrollmentRequestsWaiting, detail)
+	}
+
 	board.Set(j.list.Full(), conditions.EnrollmentListFull,
 		"The list of join requests is full, so requests from the busiest addresses are dropped")
 

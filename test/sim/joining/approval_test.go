@@ -210,10 +210,11 @@ func TestNameFollowsTheHostName(t *testing.T) {
 	})
 }
 
+func logTo(log *sim.Log) sim.Option {
+	return func(c *node.Config) { c.Logger = slog.New(host.NewStderr(log, slog.LevelInfo, "text")) }
+}
+
 func TestLogOfAJoinIsShortAndPlain(t *testing.T) {
-	logTo := func(log *sim.Log) sim.Option {
-		return func(c *node.Config) { c.Logger = slog.New(host.NewStderr(log, slog.LevelInfo, "text")) }
-	}
 	for name, option := range map[string]sim.Option{"defaults": sim.Defaults, "own helper": sim.Provisioner} {
 		sim.Sub(t, name, func(s *sim.Sim) {
 			var leaderLog, joinerLog sim.Log

@@ -34,24 +34,29 @@ func (o operator) run(want int, args ...string) string {
 }
 
 // cutOffBranch starts two machines that cannot reach their seed hq. The second one asks the first.
-func cutOffBranch(s *sim.Sim) (hq, first, second *sim.Machine) {
+func cutOffBranch(s *sim.Sim, options ...sim.Option) (hq, first, second *sim.Machine) {
 	hq = s.Founder()
 	s.Cut(sim.Around(hq))
-	first = s.Start(sim.Seed(hq.Endpoint()))
+	options = append(options, sim.Seed(hq.Endpoint()))
+	first = s.Start(options...)
 	time.Sleep(2 * time.Second)
-	second = s.Start(sim.Seed(hq.Endpoint()))
+	second = s.Start(options...)
 	s.Within(time.Minute, second.WaitsAt(first))
 	return hq, first, second
 }
 
 func TestSilentSeedLeadsToNoSecondFleet(t *testing.T) {
 	sim.Run(t, func(s *sim.Sim) {
-		hq, first, second := cutOffBranch(s)
+		var log sim.Log
+		hq, first, second := cutOffBranch(s, logTo(&log))
 		onFirst, onSecond := operatorOn(s, first), operatorOn(s, second)
 		for _, advice := range []string{onFirst.run(0, "status"), onSecond.run(0, "status"), onSecond.run(0, "key")} {
 			if strings.Contains(advice, " approve\n") {
 				s.Errorf("the advice founds a second fleet:\n%s", advice)
 			}
+		}
+		if lines := log.Lines("pacectl approve"); len(lines) > 0 {
+			s.Errorf("the log's advice founds a second fleet: %q", lines)
 		}
 
 		for range 2 {
