@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"io"
 	"slices"
+	"time"
 
 	"pace-node/internal/api"
 	"pace-node/internal/fleet"
@@ -185,7 +186,11 @@ func (s *Service) Rollback(ctx context.Context, from api.Sender, request api.Rol
 		return s.Push(ctx, from, step)
 	}
 	policy := rollbackPolicy(request.Policy, push.Policy)
+	before := s.node.View().Rollout()
 	if err := (upload.Push{File: file, Policy: policy}).SendTo(ctx, pushToSelf); err != nil {
+		return api.None{}, err
+	}
+	if err := s.keepSkips(ctx, from, before); err != nil {
 		return api.None{}, err
 	}
 
@@ -195,6 +200,28 @@ func (s *Service) Rollback(ctx context.Context, from api.Sender, request api.Rol
 		_, err = s.Resume(ctx, from, api.ResumeRequest{})
 	}
 	return api.None{}, err
+}
+
+// keepSkips gives a new rollback the skips of the rollback that it repeats. before is the rollout without the new one.
+// Otherwise, typing a rollback again would halt it halfway. A limited key cannot skip, so it keeps no skip either.
+func (s *Service) keepSkips(ctx context.Context, from api.Sender, before *fleet.Rollout) error {
+	first, second := before.Newest(), s.node.View().Rollout().Newest()
+	areRollbacks := first.Origin.Restores != 0 && second.Origin.Restores != 0
+	repeats := areRollbacks && first.Archive == second.Archive && slices.Equal(first.Only, second.Only)
+	if !repeats || second.Limited {
+		return nil
+	}
+
+	for _, stage := range second.Order {
+		if !before.Skipped(fleet.PushChange(first.Number), stage) {
+			continue
+		}
+		add := fleet.AddSkip{Skip: fleet.Skip{Change: fleet.PushChange(second.Number), Stage: stage.Only.String()}}
+		if err := s.node.Propose(ctx, fleet.NewCommand(add, from.Key.String(), time.Now().Unix())); err != nil {
+			return err
+		}
+	}
+	return nil
 }
 
 // rollbackPolicy completes a rollback's options with those of the push that it restores.

@@ -120,3 +120,22 @@ func TestRestartOfAnUnhealthyStageReleasesNoPush(t *testing.T) {
 		})
 	}
 }
+
+func TestRepeatedRollbackKeepsItsSkip(t *testing.T) {
+	runWithTiers(t, 1, func(s *tiers) {
+		for _, version := range []change{v1, v2, subtle} {
+			s.wantExit(s.startPush(version, "--order=role=replica"), 0)
+		}
+		s.switchOff(s.replica)
+		skip := s.suggested(s.wantExit(s.startRollback("2"), 1), "rollout")
+		s.do(api.Hold, s.app) // So the rollback is unfinished when it is repeated.
+		s.wantExit(s.pacectl(skip...), 0)
+
+		s.wantExit(s.startRollback("2"), 0)
+		s.do(api.Release, s.app)
+		s.wantInstalled("v2", s.primary, s.app)
+
+		s.wantExit(s.startRollback("1"), 1) // Other files need their own skip.
+		s.wantRuns("v1", 4)
+	})
+}
