@@ -249,9 +249,29 @@ func describeChoice(f *session.Fleet, push, before api.Pushed) string {
 	earlier := session.DescribePush(before)
 	if before.Failed > 0 {
 		earlier += ", which has failed on " + ui.Count(before.Failed, "machine")
+	} else if names := failedBehind(f, push, before); len(names) > 0 {
+		earlier += ", which may be bad too (it never worked on " + ui.ListUpTo(names, ui.FewNames) + ")"
 	}
 	return fmt.Sprintf("To replace %s with %s, run: %s",
 		session.DescribePush(push), earlier, rollbackCommand(f, push, before))
+}
+
+// failedBehind names the failed machines of push whose last success is older than the files of the push named before.
+// Say #2 is bad, and #3 replaces it before it reaches birch. birch fails only with #3, so #2 has no failure.
+func failedBehind(f *session.Fleet, push, before api.Pushed) (names []string) {
+	failed, err := f.Session.List(api.MachineQuery{Filters: []string{"failed"}})
+	if err != nil {
+		return nil // The choices are still useful without this warning.
+	}
+
+	for _, m := range failed.Members {
+		isOlder := m.Push != 0 && m.Push < cmp.Or(before.Restores, before.Number)
+		isBehind := isOlder && f.Push(m.Push).Archive != before.Archive
+		if isBehind && m.Target == push.Number && session.Selects(before.Only, m) {
+			names = append(names, m.Name)
+		}
+	}
+	return names
 }
 
 // isSafeChoice reports whether the machines of push have run the push named before, and no failure has stopped it.

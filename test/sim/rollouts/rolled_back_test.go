@@ -1,6 +1,7 @@
 package rollouts
 
 import (
+	"strings"
 	"testing"
 	"time"
 
@@ -202,5 +203,21 @@ func TestResumeTypedTwiceOnlyEndsThePause(t *testing.T) {
 		s.wantExit(s.pacectl("rollout", "resume"), 0)
 		s.Contains(s.wantExit(s.pacectl("rollout", "resume"), 4), "#1")
 		s.wantRuns("bad", 1)
+	})
+}
+
+func TestRollbackWarnsOfAChoiceThatTheFailedMachineNeverRan(t *testing.T) {
+	runWithServers(t, func(s *servers) {
+		s.pushFolder(s.version("v1", ""), withOrder, 0)
+		s.do(api.Hold, s.db)
+		s.pushFolder(s.version("bad", production), withOrder, 1)
+		s.pushFolder(s.version("still bad", production), withOrder, 1)
+		s.do(api.Release, s.db)
+		s.wantState(planner.Failed, s.db)
+
+		bad, good, _ := strings.Cut(s.wantExit(s.startRollback(), 4), "rollback 2")
+		s.Contains(bad, "on "+s.db.Name)
+		s.Contains(good, "rollback 1")
+		s.omits(good, "on "+s.db.Name)
 	})
 }
