@@ -272,6 +272,9 @@ func TestScriptsGetPlainValues(t *testing.T) {
 }
 
 func TestEveryTemplateEnds(t *testing.T) {
+	if testing.Short() {
+		t.Skip("slow; make test-all runs it")
+	}
 	expectResults(t, map[string]string{`{{ range 300 }}{{ range 300 }}{{ $x := . }}{{ end }}{{ end }}`: ""})
 
 	doubled := func(times int, action string) string {
