@@ -35,6 +35,7 @@ var (
 	FleetRecoveredElsewhere   = declare("fleet-recovered-elsewhere", Alert, "pacectl machines")
 	RecoveryUnfinished        = declare("recovery-unfinished", Warning, "sudo pacectl doctor")
 	MachineNotFollowing       = declare("machine-not-following", Warning, "")
+	VoterNotVoting            = declare("voter-not-voting", Warning, "sudo pacectl doctor")
 	FormerVoter               = declare("former-voter", Notice, "")
 	FormationMoveRefused      = declare("formation-move-refused", Alert, suggest.ShowDisk)
 	ConsensusLeaderSilent     = declare("consensus-leader-silent", Alert, "sudo pacectl doctor")

@@ -102,6 +102,12 @@ func (c *Consensus) RollCall(ctx context.Context) (answered func(id string) bool
 	return func(id string) bool { return id == c.cfg.NodeID || c.transport.keepsUp(id, began, index) }, nil
 }
 
+// AnsweredSince reports whether a voter has accepted this leader's log after the given time.
+// Raft asks each voter several times a second, also while the fleet is idle.
+func (c *Consensus) AnsweredSince(id string, since time.Time) bool {
+	return id == c.cfg.NodeID || c.transport.keepsUp(id, since, 0)
+}
+
 // TransferToAny hands leadership to any voter that has the whole log.
 func (c *Consensus) TransferToAny(ctx context.Context) error { return c.Transfer(ctx, "") }
 

@@ -146,6 +146,9 @@ func fleetWideConditions(leader api.FleetStatus) (shared []api.ConditionStatus) 
 		case conditions.MachinePinWrong.ID:
 			condition.Remedy = suggest.Advice(conditions.MachinePinWrong.Remedy)
 			condition.RunOn = "that machine"
+		case conditions.VoterNotVoting.ID:
+			condition.Remedy = suggest.Advice(conditions.VoterNotVoting.Remedy)
+			condition.RunOn = "that machine"
 		case conditions.FleetNearlyFull.ID:
 			condition.Remedy = "sudo pacectl status"
 			condition.RunOn = "the leader"

@@ -47,6 +47,8 @@ type Monitor struct {
 
 	mu          sync.Mutex
 	behindSince time.Time // zero while this machine is up to date
+
+	voterNodes map[string]voterNode // by machine id; empty unless this machine leads
 }
 
 // New returns a Monitor that has not checked anything yet.
@@ -89,6 +91,7 @@ func (h *Monitor) Check() {
 		h.checkBacklog(status.Replica)
 		h.checkClock(status)
 		h.checkVoters(status)
+		h.checkVotes(status)
 		h.checkReach(status)
 		h.checkFollowers(status)
 		h.checkLimits(status)

@@ -6,6 +6,7 @@ import (
 	"testing"
 	"time"
 
+	"pace-node/internal/api"
 	"pace-node/test/sim"
 )
 
@@ -46,6 +47,35 @@ func TestVoterThatTheMajorityNeedsKeepsItsVote(t *testing.T) {
 			wantWorkingFleet(s, a)
 		})
 	}
+}
+
+func TestStatusWarnsOfAVoterThatOnlySeemsToVote(t *testing.T) {
+	isOK := func(m *sim.Machine) sim.Check {
+		return func() bool { return sim.Ask(m, api.GetOverview, api.None{}).Verdict.Level == api.OK }
+	}
+
+	sim.Sub(t, "left by force", func(s *sim.Sim) {
+		a, b, gone := s.ThreeVoters()
+		s.During(time.Minute, isOK(a))
+
+		s.Must(gone.ForceLeave())
+		time.Sleep(2 * time.Minute)
+		s.During(3*time.Minute, sim.Not(isOK(a)), sim.Not(isOK(b)))
+		s.Must(a.Demote(gone))
+		s.Soon(a.Clears("voter-not-voting"))
+	})
+
+	sim.Sub(t, "blocked consensus port", func(s *sim.Sim) {
+		s.Allow("consensus-leader-silent")
+		a, _, blocked := s.ThreeVoters()
+		port := blocked.RaftEndpoint()
+		s.TCP.Firewall(func(_ netip.Addr, to netip.AddrPort) bool { return to.String() == port })
+		blocked.Restart()
+		s.Within(2*time.Minute, a.HasProblem("voter-not-voting", blocked.Name))
+
+		s.TCP.Firewall(nil)
+		s.Soon(isOK(a))
+	})
 }
 
 // Either demotion alone leaves two of three voters. Both would leave one of two.
