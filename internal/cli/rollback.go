@@ -239,7 +239,8 @@ func refuseToChoose(s *session.Session, targets []api.Pushed, choices []string) 
 	hint := strings.Join(choices, "\n")
 	if !s.UI.JSON {
 		fmt.Fprintln(s.UI.Stderr, strings.Join(slicesx.Map(slicesx.Map(choices, s.Hint), display.Sentence), "\n"))
-		hint = "If you need one of the commands above, run it. None of them restores a secret or a label. " + historyHint
+		hint = "If you need one of the commands above, run it. None of them restores a secret or a label. " +
+			historyHint
 	}
 	return ui.Refusal("ambiguous", hint, "nothing was signed, because %s", reason)
 }
