@@ -278,7 +278,7 @@ var (
 // RolloutHandlers answers the operations above. Package rollout implements it.
 type RolloutHandlers interface {
 	Push(context.Context, Sender, PushRequest) (WantedPieces, error)
-	Pause(context.Context, Sender, PauseRequest) (Done, error)
+	Pause(context.Context, Sender, None) (Done, error)
 	Resume(context.Context, Sender, ResumeRequest) (Done, error)
 	// GetVerdict says how far the change from one command, such as a push, has rolled out.
 	GetVerdict(context.Context, Sender, VerdictRequest) (Verdict, error)

@@ -152,8 +152,3 @@ type PromoteRequest struct {
 	Key      string `json:"key,omitempty"`      // needed unless it is a member
 	Endpoint string `json:"endpoint,omitempty"` // of its consensus port; may be empty for a learner
 }
-
-// PauseRequest says who pauses the rollout.
-type PauseRequest struct {
-	Login string `json:"login,omitempty"` // for the log; not verified
-}

@@ -114,9 +114,8 @@ type ResumeRequest struct {
 	// Change is the argument of "pacectl rollout resume", as planner.Verdict.Resume gives it.
 	// If it is empty, the request only ends a pause.
 	Change string   `json:"change,omitempty"`
-	With   []string `json:"with,omitempty"`  // more changes, as planner.Verdict.ResumeWith gives them
-	Skip   []string `json:"skip,omitempty"`  // stages without which Change goes on; its failures then stay
-	Login  string   `json:"login,omitempty"` // the operator's account, for the log; not verified
+	With   []string `json:"with,omitempty"` // more changes, as planner.Verdict.ResumeWith gives them
+	Skip   []string `json:"skip,omitempty"` // stages without which Change goes on; its failures then stay
 }
 
 // HoldRequest holds or releases a machine.
@@ -124,7 +123,7 @@ type HoldRequest struct {
 	ID     string `json:"id,omitempty"`     // the machine; empty if a machine holds itself, with HoldHere
 	ForMS  int64  `json:"for_ms,omitempty"` // 0 means until it is released
 	Reason string `json:"reason,omitempty"`
-	Login  string `json:"login,omitempty"` // the operator's account; not verified
+	Login  string `json:"login,omitempty"` // the account that the hold shows as its author; not verified
 }
 
 // Hold returns the hold that the request asks for, starting now. It refuses a long reason or a negative duration.

@@ -62,7 +62,7 @@ func releaseCmd(s *session.Session) *cobra.Command {
 		if actsOnThisMachine(cmd) {
 			return s.UI.Done(session.Fetch(s, api.ReleaseHere))
 		}
-		return changeHolds(s, api.Release, api.HoldRequest{Login: login()}, args)
+		return changeHolds(s, api.Release, api.HoldRequest{}, args)
 	}
 	return cmd
 }

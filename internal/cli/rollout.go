@@ -37,7 +37,7 @@ func rolloutCmd(s *session.Session) *cobra.Command {
 		RunE:  func(*cobra.Command, []string) error { return showRollout(s) },
 	}
 	pause := func(*cobra.Command, []string) error {
-		return s.UI.Done(session.Call(s, api.Pause, api.PauseRequest{Login: login()}))
+		return s.UI.Done(session.Fetch(s, api.Pause))
 	}
 	cmd.AddCommand(
 		&cobra.Command{Use: "pause", Short: "Configure no more machines", Args: takes(0, 0), RunE: pause},
@@ -60,7 +60,7 @@ func resumeCmd(s *session.Session) *cobra.Command {
 	stages := cmd.Flags().StringArray("skip", nil, "only let CHANGE go on without `STAGE`; may be repeated")
 
 	cmd.RunE = func(_ *cobra.Command, args []string) error {
-		request := api.ResumeRequest{Skip: *stages, Login: login()}
+		request := api.ResumeRequest{Skip: *stages}
 		if len(args) > 0 {
 			request.Change, request.With = args[0], args[1:]
 		}

@@ -45,7 +45,7 @@ func (s *Service) Release(ctx context.Context, from api.Sender, request api.Hold
 	}
 	// SetHold without a hold releases the machine.
 	release := fleet.NewCommand(fleet.SetHold{ID: request.ID}, from.Key.String(), time.Now().Unix())
-	return s.change(ctx, name+" is released."+obstacle, release.WithLogin(request.Login))
+	return s.change(ctx, name+" is released."+obstacle, release)
 }
 
 // updateHolds ends the holds whose time is up, and records the local holds that machines have reported.

@@ -19,14 +19,13 @@ import (
 const progressHint = "To see the progress, run: pacectl rollout"
 
 // Pause stops new attempts to apply a bundle. The provisioning queue obeys the same setting.
-func (s *Service) Pause(ctx context.Context, from api.Sender, request api.PauseRequest) (api.Done, error) {
+func (s *Service) Pause(ctx context.Context, from api.Sender, _ api.None) (api.Done, error) {
 	if s.node.View().Bool(fleet.SettingProvisionPaused) {
 		return api.Done{}, api.Refuse("the rollout is already paused", progressHint)
 	}
 
 	set := fleet.Set{Name: fleet.SettingProvisionPaused, Value: "true"}
 	pause := fleet.NewCommand(set, from.Key.String(), time.Now().Unix())
-	pause = pause.WithLogin(request.Login)
 	return s.change(ctx, "The rollout is paused. Running steps will finish.", pause)
 }
 
@@ -37,7 +36,7 @@ func (s *Service) Resume(ctx context.Context, from api.Sender, request api.Resum
 	case len(request.Skip) > 0:
 		return s.skip(ctx, from, request)
 	case request.Change == "":
-		return s.endPause(ctx, from, request.Login)
+		return s.endPause(ctx, from)
 	}
 
 	v := s.node.View()
@@ -57,12 +56,12 @@ func (s *Service) Resume(ctx context.Context, from api.Sender, request api.Resum
 		text = strings.Join(resumed, ", ") + " continue despite their failures."
 	}
 	commands := slicesx.Map(changes, func(c fleet.Change) fleet.Command {
-		return fleet.NewCommand(fleet.Resume{Change: c}, from.Key.String(), time.Now().Unix()).WithLogin(request.Login)
+		return fleet.NewCommand(fleet.Resume{Change: c}, from.Key.String(), time.Now().Unix())
 	})
 	return s.change(ctx, text+" The machines that failed try again.", commands...)
 }
 
-func (s *Service) endPause(ctx context.Context, from api.Sender, login string) (api.Done, error) {
+func (s *Service) endPause(ctx context.Context, from api.Sender) (api.Done, error) {
 	v := s.node.View()
 	stopped := strings.Join(stoppedChanges(s.Plan(v)), ", ")
 	switch isPaused := v.Bool(fleet.SettingProvisionPaused); {
@@ -81,7 +80,7 @@ func (s *Service) endPause(ctx context.Context, from api.Sender, login string) (
 		text = "The pause has ended, but failures still stop " + stopped + ". " + progressHint
 	}
 	set := fleet.Set{Name: fleet.SettingProvisionPaused, Value: "false"}
-	command := fleet.NewCommand(set, from.Key.String(), time.Now().Unix()).WithLogin(login)
+	command := fleet.NewCommand(set, from.Key.String(), time.Now().Unix())
 	return s.change(ctx, text+s.recoveryWarning(v), command)
 }
 
@@ -105,7 +104,7 @@ func (s *Service) skip(ctx context.Context, from api.Sender, request api.ResumeR
 
 	commands := slicesx.Map(skips, func(skip fleet.Skip) fleet.Command {
 		add := fleet.AddSkip{Skip: skip}
-		return fleet.NewCommand(add, from.Key.String(), time.Now().Unix()).WithLogin(request.Login)
+		return fleet.NewCommand(add, from.Key.String(), time.Now().Unix())
 	})
 	name := v.NameOfChange(skips[0].Change)
 	text := fmt.Sprintf("%s no longer waits for %s. Other changes still do. ", name, strings.Join(request.Skip, " or "))

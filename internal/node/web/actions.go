@@ -73,14 +73,14 @@ func (p *Page) act(ctx context.Context, action string, body actionBody) (api.Don
 	case "remove":
 		return api.Remove.Call(ctx, send, member)
 	case "pause":
-		return api.Pause.Call(ctx, send, api.PauseRequest{Login: login})
+		return api.Pause.Call(ctx, send, api.None{})
 	case "resume":
-		return api.Resume.Call(ctx, send, api.ResumeRequest{Change: body.Change, With: body.With, Login: login})
+		return api.Resume.Call(ctx, send, api.ResumeRequest{Change: body.Change, With: body.With})
 	case "hold":
 		hold := api.HoldRequest{ID: body.ID, ForMS: body.ForMS, Reason: body.Reason, Login: login}
 		return api.Hold.Call(ctx, send, hold)
 	case "release":
-		return api.Release.Call(ctx, send, api.HoldRequest{ID: body.ID, Login: login})
+		return api.Release.Call(ctx, send, api.HoldRequest{ID: body.ID})
 	case "reprovision": // the same operation as "pacectl apply"
 		return api.Reapply.Call(ctx, send, api.ApplyRequest{ID: body.ID})
 	}

@@ -160,7 +160,7 @@ func TestJoinerFollowsAFleetThatYields(t *testing.T) {
 		s.Refused(a.Approve(b), oldest.Endpoint())
 		s.Refused(a.AutoApprove(time.Minute), oldest.Endpoint())
 		s.Refused(a.PreApprove(b.ID(), b.Key()), oldest.Endpoint())
-		s.Refused(a.Do(api.Pause.With(api.PauseRequest{})))
+		s.Refused(a.Do(api.Pause.With(api.None{})))
 		oldest.Enroll(b)
 		oldest.Enroll(a)
 	})

@@ -8,7 +8,7 @@ import (
 	"pace-node/test/sim"
 )
 
-func TestLogNamesWhoChangedTheMembers(t *testing.T) {
+func TestLogNamesWhoChangedTheFleet(t *testing.T) {
 	t.Setenv("SUDO_USER", "alice")
 	sim.Run(t, func(s *sim.Sim) {
 		leader, voter, _ := s.ThreeVoters()
@@ -23,6 +23,10 @@ func TestLogNamesWhoChangedTheMembers(t *testing.T) {
 		alice.run(0, "promote", joiner.Name)
 		alice.run(0, "demote", joiner.Name)
 		alice.run(0, "invite")
+		alice.run(0, "rollout", "pause")
+		alice.run(0, "rollout", "resume")
+		alice.run(0, "hold", joiner.Name)
+		alice.run(0, "release", joiner.Name)
 
 		var actions []string
 		for _, entry := range sim.Ask(leader, api.GetAudit, api.None{}).Entries {
@@ -30,6 +34,6 @@ func TestLogNamesWhoChangedTheMembers(t *testing.T) {
 				actions = append(actions, entry.Did)
 			}
 		}
-		s.Equal(actions, []string{"approve", "role", "role", "invite"})
+		s.Equal(actions, []string{"approve", "role", "role", "invite", "queue-pause", "queue-resume", "hold", "release"})
 	})
 }

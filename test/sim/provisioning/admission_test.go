@@ -93,7 +93,7 @@ func TestStartAndSkippedRoundsAreLogged(t *testing.T) {
 		leader := s.Founder(sim.Provisioner)
 		s.Soon(logged(s, "level=INFO", "event=startup", "component=provisioner"))
 
-		s.Must(leader.Do(api.Pause.With(api.PauseRequest{})))
+		s.Must(leader.Do(api.Pause.With(api.None{})))
 		s.Within(2*time.Minute, logged(s, "level=INFO", "event=discovery-skipped"))
 	})
 }

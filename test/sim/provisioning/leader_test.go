@@ -23,7 +23,7 @@ func TestNextLeaderFinishesTheQueue_Race(t *testing.T) {
 				s.TCP.Partition(sim.Around(a))
 			}
 		}))
-		s.Must(a.Do(api.Pause.With(api.PauseRequest{})))
+		s.Must(a.Do(api.Pause.With(api.None{})))
 		b, c := a.AddVoter(sim.Provisioner), a.AddVoter(sim.Provisioner)
 		for range 4 {
 			a.AddLearner()

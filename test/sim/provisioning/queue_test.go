@@ -86,8 +86,8 @@ func TestModesAlwaysAndNever(t *testing.T) {
 func TestPauseSurvivesARestart(t *testing.T) {
 	sim.Run(t, func(s *sim.Sim) {
 		a := s.Founder(sim.Provisioner)
-		s.Must(a.Do(api.Pause.With(api.PauseRequest{})))
-		s.Refused(a.Do(api.Pause.With(api.PauseRequest{})))
+		s.Must(a.Do(api.Pause.With(api.None{})))
+		s.Refused(a.Do(api.Pause.With(api.None{})))
 		a.Restart()
 		b := a.AddLearner()
 		s.During(5*time.Minute, func() bool { return b.Manifest() == "" && a.QueueList().Paused })
@@ -103,7 +103,7 @@ func TestPauseShowsWho(t *testing.T) {
 	sim.Run(t, func(s *sim.Sim) {
 		a := s.Founder(sim.Provisioner)
 		b := a.AddVoter(sim.Provisioner)
-		_, err := a.API().AsAdmin(s.Context(), api.Pause.With(api.PauseRequest{}))
+		_, err := a.API().AsAdmin(s.Context(), api.Pause.With(api.None{}))
 		s.Must(err)
 		a.HandOver(b)
 		s.Soon(b.Reports(paused))

@@ -38,7 +38,7 @@ func TestFailedCanaryStopsTheRollout_Quick(t *testing.T) {
 		// Neither a late joiner nor "pacectl apply" spreads the bad bundle. Nor does the end of a pause.
 		s.add()
 		s.reapply(s.hosts[1])
-		s.Must(s.leader().Do(api.Pause.With(api.PauseRequest{})))
+		s.Must(s.leader().Do(api.Pause.With(api.None{})))
 		s.resume()
 		s.wantRuns("v1", 6)
 		s.wantRuns("bad", 1)
@@ -363,7 +363,7 @@ func TestOldBundleDoesNotProveTheNewOne(t *testing.T) {
 		s.waitForStart("v1", 1)
 
 		// The old bundle succeeds after the push, and before the new canary is chosen.
-		s.Must(s.leader().Do(api.Pause.With(api.PauseRequest{})))
+		s.Must(s.leader().Do(api.Pause.With(api.None{})))
 		s.push(change{name: "bad", apply: fails})
 		s.Soon(func() bool { return s.status(s.hosts[1]).Push == 1 })
 		s.resume()

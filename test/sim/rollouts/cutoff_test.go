@@ -31,7 +31,7 @@ func (s *site) wantNoAdviceToRecover(voter *host, cause string) {
 
 	status := s.startCommand(voter, cli.Env{}, "status")
 	s.until(patience, status.hasExited)
-	refusal := voter.Do(api.Pause.With(api.PauseRequest{}))
+	refusal := voter.Do(api.Pause.With(api.None{}))
 	s.Equal(s.Refused(refusal), wire.CodeNotLeader)
 
 	for _, advice := range []string{status.stdout.String(), refusal.Error()} {

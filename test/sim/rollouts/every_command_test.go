@@ -287,7 +287,7 @@ func (s *drill) pauseAfterStop() {
 	s.addLearner()
 	s.push(change{name: "bad", apply: fails})
 	s.wantProgress(planner.Stopped)
-	s.Must(s.lead().Do(api.Pause.With(api.PauseRequest{})))
+	s.Must(s.lead().Do(api.Pause.With(api.None{})))
 }
 
 func (s *drill) holdTarget() { s.do(api.Hold, s.hosts[1]) }

@@ -125,7 +125,7 @@ func TestDriftIsAWarningThatStopsNothing(t *testing.T) {
 		s.policy.Soak = time.Minute
 		s.push(shop("v2"))
 		s.Equal(s.waitForStart("v2", 1).Name, edited.Name)
-		s.Must(s.leader().Do(api.Pause.With(api.PauseRequest{})))
+		s.Must(s.leader().Do(api.Pause.With(api.None{})))
 		edited.edit(motd, "Hacked")
 		s.wantState(planner.UpToDate, edited)
 		s.wantDrift(edited, motd)

@@ -140,7 +140,7 @@ func (s *renewalScenario) beginFault(lasts time.Duration) {
 			return untilAdvised
 		}},
 		{"pause", func() func() {
-			_ = s.leader().Do(api.Pause.With(api.PauseRequest{}))
+			_ = s.leader().Do(api.Pause.With(api.None{}))
 			return untilAdvised
 		}},
 		{"bad push", func() func() {

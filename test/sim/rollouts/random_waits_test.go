@@ -21,7 +21,7 @@ func (s *scenario) pauseRandom() {
 		return
 	}
 	s.note("pause")
-	_ = s.leader().Do(api.Pause.With(api.PauseRequest{})) // It may take effect although it fails.
+	_ = s.leader().Do(api.Pause.With(api.None{})) // It may take effect although it fails.
 	s.pausedUntil = time.Now().Add(oneOf[time.Duration](s, 5, 15, 30) * time.Second)
 }
 

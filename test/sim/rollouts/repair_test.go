@@ -116,7 +116,7 @@ func TestLeaderCannotKeepANewBundleFromReverting(t *testing.T) {
 		broken := false
 		current := change{name: "v1", apply: failsIf(func(*host) bool { return broken })}
 		s.rollOut(current)
-		s.Must(s.leader().Do(api.Pause.With(api.PauseRequest{})))
+		s.Must(s.leader().Do(api.Pause.With(api.None{})))
 		s.push(change{name: "bad", apply: fails})
 		rollout := h.View().Rollout()
 

@@ -32,7 +32,7 @@ func waves(runs []scriptRun) (sizes []int) {
 func TestOrderOfMachines_Quick(t *testing.T) {
 	run(t, 3, 9, func(s *site) {
 		absent := s.hosts[2]
-		s.Must(s.leader().Do(api.Pause.With(api.PauseRequest{})))
+		s.Must(s.leader().Do(api.Pause.With(api.None{})))
 		s.push(v1)
 		s.wantRuns("v1", 0)
 

@@ -168,7 +168,7 @@ func TestRollbackStaysOnThePushesMachinesAndHasACanary(t *testing.T) {
 
 		// It also ends a pause.
 		s.locked(func() { broken = false })
-		s.Must(s.leader().Do(api.Pause.With(api.PauseRequest{})))
+		s.Must(s.leader().Do(api.Pause.With(api.None{})))
 		s.wantExit(s.startRollback("2"), 0)
 		s.wantInstalled("old", s.staged...)
 		s.wantRuns("v1", 5)

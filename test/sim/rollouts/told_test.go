@@ -88,7 +88,7 @@ func TestRollbackNamesWhatComesBack(t *testing.T) {
 		s.omits(s.wantLine(question, "values", "operators"), "greeting")
 
 		// The machine still has #2, although its target has the files of #1 and one more.
-		s.Must(s.leader().Do(api.Pause.With(api.PauseRequest{})))
+		s.Must(s.leader().Do(api.Pause.With(api.None{})))
 		first["more"] = "more"
 		s.pushFiles(1, first, "--yes")
 		s.wantLine(s.signs(config.ExitUsage, "rollback", "1"), "#2", "admins/bob")

@@ -72,7 +72,7 @@ func TestFailureThatARecoveryHasLostStillStopsItsChange(t *testing.T) {
 			run(t, 1, 1, func(s *site) {
 				alder, birch := s.hosts[0], s.hosts[1]
 				s.rollOut(change{name: "picky", apply: failsWithPassword})
-				s.Must(alder.Do(api.Pause.With(api.PauseRequest{})))
+				s.Must(alder.Do(api.Pause.With(api.None{})))
 				canary := birch
 				if test.canaryIsNew {
 					canary = s.add()
@@ -121,7 +121,7 @@ func TestLostCanaryThatIsUnhealthyStopsItsPush(t *testing.T) {
 		alder, birch := s.hosts[0], s.hosts[1]
 		s.rollOut(v1)
 		s.do(api.Hold, alder)
-		s.Must(alder.Do(api.Pause.With(api.PauseRequest{})))
+		s.Must(alder.Do(api.Pause.With(api.None{})))
 		s.push(change{name: "leaky", check: failsIf(func(h *host) bool { return time.Since(h.since) > time.Minute })})
 		backup := alder.Backup()
 		s.resume()
@@ -139,7 +139,7 @@ func TestLostSuccessKeepsItsPushDuringAStop(t *testing.T) {
 		alder, birch, cedar := s.hosts[0], s.hosts[1], s.hosts[2]
 		s.rollOut(v1)
 		s.do(api.Hold, alder)
-		s.Must(alder.Do(api.Pause.With(api.PauseRequest{})))
+		s.Must(alder.Do(api.Pause.With(api.None{})))
 		s.policy.Canary = birch.ID()
 		s.push(change{name: "picky", apply: failsOn(cedar)})
 		backup := alder.Backup()

@@ -241,7 +241,7 @@ func TestCommandsWaitForTheApplyThatTheyCause(t *testing.T) {
 
 		s.locked(func() { broken = false })
 		s.wantExit(start(commands[0]), 0)
-		s.Must(s.leader().Do(api.Pause.With(api.PauseRequest{})))
+		s.Must(s.leader().Do(api.Pause.With(api.None{})))
 		s.wantExit(start(set), 1)
 		s.label(s.key, 1, db.Name, "role=db")
 	})

@@ -165,7 +165,7 @@ func (p *player) doOnLeader(st step, leader, m *sim.Machine) {
 	case "write":
 		p.background(func() { leader.Write(1 + st.number) })
 	case "pause":
-		p.background(func() { leader.Do(api.Pause.With(api.PauseRequest{})) })
+		p.background(func() { leader.Do(api.Pause.With(api.None{})) })
 	case "resume":
 		p.resume(leader)
 	case "reprovision":
