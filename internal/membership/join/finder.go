@@ -327,18 +327,21 @@ func (f *Finder) Settling() bool {
 	return f.formation.Settling(time.Now())
 }
 
-// WhyStranded says why this machine is alone although it was told where its fleet is, or returns "".
+// WhyStranded says why this machine is alone although it was told which fleet to join, or returns "".
 func (f *Finder) WhyStranded() string {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 
+	status, pin := f.manager.Status(), f.manager.Env.Pin
 	switch seed := f.formation.SilentSeed(); {
-	case f.manager.Status().State() != wire.StateSolitary:
+	case status.State() != wire.StateSolitary:
 		return ""
 	case f.stopInvite != nil:
 		return "this machine has not joined the fleet of its invite"
 	case seed != "":
 		return "the seed " + seed + " does not answer"
+	case pin != nil && pin.FleetID != status.FleetID:
+		return "this machine has not joined the fleet of its --fleet-id"
 	}
 	return ""
 }

@@ -28,7 +28,7 @@ import (
 type Finder interface {
 	// Settling reports whether this machine has just started, and is still looking for an existing fleet.
 	Settling() bool
-	// WhyStranded says why this machine is alone although it was told where its fleet is, or returns "".
+	// WhyStranded says why this machine is alone although it was told which fleet to join, or returns "".
 	WhyStranded() string
 	// SplitVoters returns the other fleets that voters of this fleet say they are in.
 	// Such a voter is listed in two fleets, so one fleet may have split in two. See Term.mergeSplits.
@@ -182,7 +182,7 @@ func (s *Service) CheckRoute(ctx context.Context, route api.Route) error {
 	return nil
 }
 
-// CheckFounding fails while this machine cannot join the fleet of its seeds or its invite.
+// CheckFounding fails while this machine cannot join the fleet of its seeds, its invite or its pin.
 // A change would establish its own fleet, and the other fleet would never hear of this machine.
 func (s *Service) CheckFounding(ctx context.Context) error {
 	if s.manager.View().Established() || s.finder.WhyStranded() == "" {

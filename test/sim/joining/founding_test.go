@@ -117,3 +117,19 @@ func TestInvitedMachineFoundsNoFleetWhileItsVoterIsOff(t *testing.T) {
 		s.Within(2*time.Minute, joiner.Follows(hq.Start()))
 	})
 }
+
+func TestPinnedMachineFoundsNoFleetWhileItsVoterIsOff(t *testing.T) {
+	sim.Run(t, func(s *sim.Sim) {
+		hq := s.Founder()
+		pin := sim.Pin(hq.FleetID(), hq.Key())
+		hq.Stop()
+		joiner := s.Start(pin)
+		s.Soon(joiner.Leads)
+
+		operatorOn(s, joiner).run(config.ExitUsage, "label", joiner.Name, "role=web")
+
+		hq.Restart(pin) // The pin names hq's own fleet, so hq needs no confirmation.
+		s.Within(time.Minute, joiner.WaitsAt(hq))
+		hq.Enroll(joiner)
+	})
+}
