@@ -15,7 +15,7 @@ type BackupState struct {
 // that voter.
 type RecoverySurvey struct {
 	V       int    `json:"v"`
-	FleetID string `json:"fleet"`
+	FleetID string `json:"cluster"`
 	Name    string `json:"name"` // of the voter
 	// TakesBack says that the confirmation undoes an earlier recovery. Say the voter alder has followed birch's
 	// recovery by mistake, and is now a learner. Confirming alder's key makes alder a voter again, with its old state.
