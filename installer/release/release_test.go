@@ -53,10 +53,12 @@ func (f folder) write(name, text string) {
 	}
 }
 
-// stubProject has a changelog, and a Makefile whose targets write one small file each. The target in $BROKEN fails.
+// stubProject has a changelog, frozen data, and a Makefile whose targets write one small file each.
+// The target in $BROKEN fails.
 func stubProject(t *testing.T) folder {
 	f := folder{t, t.TempDir()}
 	f.write("CHANGELOG.md", "## Unreleased\nlater\n## 1.2.3 - 2026-01-02\n### Fixes\nfinal\n## 1.2.3-rc1\ncandidate\n")
+	f.run("mkdir -p test/compat/testdata/1.2.{3,4}")
 	f.write("Makefile", `deb rpm msi pkg pacectl:
 	mkdir -p $(DIST) && echo $@ | tee '$(DIST)/$(SYSTEM)_$(subst -,~,$(VERSION)).$@' >$(DIST)/SHA256SUMS
 	test $@ != '$(BROKEN)'
@@ -90,6 +92,7 @@ func TestOnlyAPreviewMayFailToBuild(t *testing.T) {
 		`BROKEN=rpm "$SCRIPTS/build.sh" 1.2.3`,
 		`"$SCRIPTS/build.sh" 1.2.4`, // It has no entry.
 		`"$SCRIPTS/build.sh" Unreleased`,
+		`rm -r test/compat/testdata && "$SCRIPTS/build.sh" 1.2.3`,
 	} {
 		if output, ok := f.try(command); ok {
 			t.Errorf("%s succeeded:\n%s", command, output)

@@ -34,4 +34,4 @@ git diff --name-only -z '*.go' | xargs -0r sed -Ei -e '/^.{105}/!b' \
 	-e "s#(, |\()([\"\`][^\"\`]*$new)#\1\n\2#"
 git diff --name-only -z '*.go' | xargs -0r gofmt -w
 
-echo "The module is now $new. Run make test lint, and commit the changes."
+echo "The module is now $new. Run make test-all lint, and commit the changes."
