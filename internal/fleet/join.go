@@ -231,7 +231,8 @@ type WithdrawPreApproval struct {
 }
 
 func (c WithdrawPreApproval) apply(tx *transaction) *refusal {
-	if !tx.dropPreApprovals(forID(c.ID)) { // there was none
+	dropped := tx.dropPreApprovals(forID(c.ID))
+	if !dropped {
 		return refuse("To see the join requests, run: pacectl approve --list",
 			"no machine with the id %q is approved in advance", clip(c.ID))
 	}

@@ -163,7 +163,8 @@ func (c SetSecret) apply(tx *transaction) *refusal {
 	}
 
 	if !known && len(tx.data.Secrets) >= MaxSecrets {
-		if !tx.forgetRemovedSecret() { // none could make room
+		madeRoom := tx.forgetRemovedSecret()
+		if !madeRoom {
 			return refuse("Remove some, and let their machines apply that. "+hintSecrets,
 				"the fleet has reached its limit of %d secrets", MaxSecrets)
 		}

@@ -116,7 +116,13 @@ func finish(f *loadedFolder, expanded expandedList) (*Packed, error) {
 	}
 
 	// A file that git status does not watch may differ from the commit, or be absent, as in a sparse checkout.
-	unwatched := slices.DeleteFunc(slices.Clone(f.git.unwatched), f.filter.matchExcludeWithParents)
+	var unwatched []string
+	for _, name := range f.git.unwatched {
+		excluded := f.filter.matchExcludeWithParents(name) // also marks the pattern as used, for noteSurprises
+		if !excluded {
+			unwatched = append(unwatched, name)
+		}
+	}
 	origin := f.origin
 	origin.Uncommitted = origin.Uncommitted || len(unwatched) > 0
 	absent := f.absentOf(unwatched)
