@@ -169,14 +169,17 @@ func TestDeadlines(t *testing.T) {
 func TestCommandsNeverGuessTheKey(t *testing.T) {
 	l := newLeader()
 	row := l.ask(1).Row
-	for i, step := range []struct{ got, want error }{
-		{errOf(l.Approve(l.now, idOf(2), keyOf(1))), ErrNoRow},
-		{errOf(l.Approve(l.now, idOf(1), keyOf(2))), ErrOtherKey},
-		{errOf(l.Approve(l.now, idOf(1), keyOf(1))), nil},
-		{errOf(l.Reject(l.now, idOf(1), nil)), ErrDecided},
+	for _, step := range []struct {
+		name      string
+		got, want error
+	}{
+		{"approving an unknown id", errOf(l.Approve(l.now, idOf(2), keyOf(1))), ErrNoRow},
+		{"approving another key", errOf(l.Approve(l.now, idOf(1), keyOf(2))), ErrOtherKey},
+		{"approving the right key", errOf(l.Approve(l.now, idOf(1), keyOf(1))), nil},
+		{"rejecting after the approval", errOf(l.Reject(l.now, idOf(1), nil)), ErrDecided},
 	} {
 		if !errors.Is(step.got, step.want) {
-			t.Errorf("step %d: got %v, want %v", i, step.got, step.want)
+			t.Errorf("%s: got %v, want %v", step.name, step.got, step.want)
 		}
 	}
 	l.Failed(l.now, row)

@@ -74,7 +74,7 @@ func TestLocalChecks(t *testing.T) {
 		f.interfaces = []interfaces.Choice{{Addr: netip.MustParsePrefix("10.1.0.2/16")}}
 		c.change()
 		if got := failures(examine(&f).Findings); got != c.want {
-			t.Errorf("case %d: %q, want %q", i, got, c.want)
+			t.Errorf("doctor finds %q, want %q, for the facts of row %d:\n%+v", got, c.want, i+1, f)
 		}
 	}
 }
