@@ -66,6 +66,7 @@ $(PLATFORMS):
 		-o build/$@/pace-node$(if $(findstring windows,$@),.exe) ./cmd/pace-node
 
 # TAGS=nightly adds the slow tests that have this build tag, to test, repeat, cover, e2e and test-packages.
+# It implies FULL=yes.
 TAGS =
 
 # The slowest package starts first, so that it does not run alone at the end.

@@ -95,7 +95,7 @@ type FleetStatus struct {
 	Rollout *Rollout `json:"rollout,omitempty"`
 	// EndingInvites has the invites to replace. Only GetOverview on a voter sets it, if the leader answers.
 	EndingInvites []EndingInvite `json:"ending_invites,omitempty"`
-	// TooOldToJoin has the ids of the invites with which a machine tries to join whose version is too old.
+	// TooOldToJoin has the ids of the invites that machines with too old a version have tried to use.
 	// Only GetOverview on a voter sets it, if the leader answers.
 	TooOldToJoin []string `json:"too_old_to_join,omitempty"`
 	// UnusedSecrets names the secrets that select no machine. Only GetOverview on a voter sets it.

@@ -193,7 +193,7 @@ func decodeTolerantly(name string, document []byte, pointer any) error {
 }
 
 // DecodeStrictly decodes a request of pacectl, and refuses it if it has an unknown field. name is for the error.
-// That field may be a later version's --dry-run. In a query, it may be a filter for the machines to remove.
+// Ignoring the field is unsafe: it may be a later version's --dry-run, or a filter for the machines to remove.
 func DecodeStrictly(name string, document []byte, pointer any) error {
 	if err := decodeTolerantly(name, document, pointer); err != nil {
 		return err

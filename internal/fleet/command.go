@@ -63,7 +63,7 @@ func (c Command) since() int {
 	return 1
 }
 
-// changedRules has the format in which a limit or rule of a kind has last changed, by the kind's name.
+// changedRules maps a command's kind to the format that last changed one of its limits or rules.
 // The leader writes that kind in that format once every member can read it. That raises View.FormatInUse, which a
 // changed rule must ask. Until then, all versions follow the old rule. docs/design/state.md has the steps.
 var changedRules = map[string]int{}
@@ -71,7 +71,8 @@ var changedRules = map[string]int{}
 // Encode returns the command as JSON, in the oldest possible format. It shortens free texts; see shortener.
 func (c Command) Encode() []byte { return c.encode(1) }
 
-// encode is Encode for a fleet whose members can all read a format. It asks for changed rules up to that format.
+// encode is Encode, but uses the kind's format from changedRules, up to readable.
+// readable is the newest format that all members can read.
 func (c Command) encode(readable int) []byte {
 	if payload, ok := c.Payload.(shortener); ok {
 		c.Payload = payload.shortened()

@@ -112,7 +112,7 @@ type Deployment struct {
 	// The certificates from the helper, which is the program that provisions machines; see certificate.go.
 	Certificate        Certificate // of its last success
 	AttemptCertificate Certificate // of its latest attempt
-	RenewalRevision    uint64      // when it has stored a renewed one; 0 once apply has succeeded with that
+	RenewalRevision    uint64      // the revision at which it stored a renewed one; 0 once apply succeeds with it
 
 	// Requests from operators and from the helper.
 	Pending        []Change // what it lacks, apart from its push; incomplete while Push is 0, so use View.Pending
@@ -137,11 +137,11 @@ type LastSuccess struct {
 	Boot         int64  // identifies the boot in which it succeeded; see Report.Boot
 }
 
-// SinceSuccess is what has happened on a machine that only its next success settles. It may span several attempts.
+// SinceSuccess records what has happened since a machine's last successful attempt. The next success clears it.
 type SinceSuccess struct {
 	FailedWith    []Change // what its last failed attempt carried
 	HalfApplied   bool     // apply has begun, and the machine has deferred the rest, which is usually a reboot
-	Interrupted   bool     // that rest is to run apply again, because a reboot has cut it short
+	Interrupted   bool     // a reboot has interrupted apply, so the deferred work is to run apply again
 	AnswerChanged uint64   // the revision at which the helper's answer last changed; 0 once apply has succeeded with it
 	BehindSince   int64    // since when it lacks a change; further changes do not renew that
 }

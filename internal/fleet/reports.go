@@ -258,8 +258,8 @@ func (d *Deployment) succeed(r *Rollout) {
 	}
 }
 
-// forgetBundle makes the machine one that has no bundle. Whatever it does not name stays, such as holds and requests.
-// So does the certificate, which a web server may still use.
+// forgetBundle records that the machine has no bundle. It keeps all other fields, such as holds and requests.
+// It also keeps the certificate, which a web server may still use.
 func (d *Deployment) forgetBundle() {
 	d.Previous = cmp.Or(d.Push, d.Previous)
 	d.LastSuccess = LastSuccess{}

@@ -331,7 +331,7 @@ func (a *assessment) addWarnings() {
 
 	if asleep := a.Summary.MayBeAsleep; len(asleep.First) > 0 {
 		warn(LearnerMissing, list(asleep.First, asleep.Count, name)+" stopped answering during an attempt. "+
-			"A machine that only sleeps goes on when it wakes. A hold ends this warning, but needs a release later",
+			"A machine that only sleeps goes on when it wakes. A hold ends this warning. Release it when it is back",
 			"pacectl hold "+name(asleep.First[0]))
 	}
 

@@ -22,7 +22,7 @@ type loadedFolder struct {
 	places  map[signed.Piece]place // for Packed.ReadPiece
 
 	// For the list of files.
-	typos     []paceyaml.Typo       // that no file mentions
+	typos     []paceyaml.Typo       // possible typos in pace.yaml: names that no file mentions
 	templates map[string][]byte     // the content of each template, by name
 	untreated map[string]bool       // the files that look like templates, but are none
 	large     map[string]list.Large // by name

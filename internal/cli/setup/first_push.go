@@ -41,10 +41,11 @@ func delayOf(status *session.Fleet, push api.Pushed, stage int) string {
 	}
 
 	for _, verdict := range status.Rollout.Changes {
-		turn := verdict.Stage
-		waitsEarlier := turn != nil && turn.Next != "" && turn.Number <= stage // Number counts from 1, stage from 0.
+		current := verdict.Stage
+		// Number counts from 1, and stage from 0.
+		waitsEarlier := current != nil && current.Next != "" && current.Number <= stage
 		if verdict.Change == session.PushName(push.Number) && waitsEarlier {
-			return "waits for the stage " + turn.Machines
+			return "waits for the stage " + current.Machines
 		}
 	}
 	if stage > 0 && push.Machines == 0 { // The leader names no stage while no member waits behind it.
