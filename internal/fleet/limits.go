@@ -12,7 +12,7 @@ import (
 )
 
 // The limits in this file are rules of the fleet's state, and all machines must enforce the same rules.
-// So never edit a released limit. A new value applies only from a new Format on; see changedRules.
+// So a command may use a new value only from a new Format on. docs/design/state.md has the steps.
 
 // Limits of lists. With all lists and texts at their limits, the encoded state still fits into MaxSnapshot.
 const (
