@@ -243,7 +243,8 @@ func (t *Term) isStillTried(inv fleet.Invite) bool {
 	const recently = 5 * time.Minute // A machine retries every minute.
 	stored, _ := t.refusedUses.Load(inv.Hash)
 	use, found := stored.(refusedUse)
-	return found && time.Since(use.at) < recently && !t.manager.IsMember(use.key)
+	_, wasRemoved := t.manager.View().Revoked(use.key)
+	return found && time.Since(use.at) < recently && !t.manager.IsMember(use.key) && !wasRemoved
 }
 
 // RevokeInvite ends an invite before it expires.
