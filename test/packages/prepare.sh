@@ -4,6 +4,9 @@
 # The first two stay in the user's cache folder, so that a new checkout need not build them again.
 set -eu
 
+# The Makefile's settings, so that the builds below reuse its compiled packages.
+export CGO_ENABLED=0 GOFLAGS="${GOFLAGS:-} -trimpath"
+
 include=systemd,systemd-sysv,dbus,iproute2,iputils-ping,nftables,procps,rpm,ufw,firewalld,libnss-myhostname
 include=$include,openssh-server,openssh-client,git,python3,cloud-init,curl,rsync,tinyproxy-bin,sudo,nginx-light
 suite=bookworm
@@ -56,7 +59,7 @@ dpkg-deb -R "$work"/0.0.2/*.deb "$work/unpacked"
 make -s linux-arm64 # for an ARM host of pacectl add
 ln -sfn ../linux-arm64 "$work/linux-arm64"
 
-go test -c -tags packages -o "$work/acceptance" ./test/acceptance
+go test -c -vet=off -tags packages -o "$work/acceptance" ./test/acceptance
 
 wait $windows
 windows=
