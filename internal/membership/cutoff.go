@@ -9,11 +9,14 @@ import (
 
 // CutOff explains why this voter hears no leader, although enough voters are running. It returns "" in all other cases.
 // If CutOff returns an explanation, never suggest "pacectl recover". A recovery would split the fleet in two, when only
-// a firewall or a disk needs a fix.
+// a firewall, a disk or an old version needs a fix.
 func (m *Manager) CutOff() string {
 	status := m.Status()
 	if status.Mode != formation.Voter || status.Replica.LeaderSilence() < 2*ElectionTime {
 		return ""
+	}
+	if status.Replica.NeedsUpgrade() {
+		return "This voter cannot read the fleet's newer data format. Upgrade pace-node on this machine"
 	}
 	ports := fmt.Sprintf("TCP ports %v and %v", portOf(status.Replica.RaftAddr()), portOf(status.Endpoints.Fleet))
 

@@ -47,6 +47,7 @@ var (
 	IdentityCloned            = declare("identity-cloned", Alert, suggest.ResetService).on("the copy")
 	PeersNeverAuthenticated   = declare("peers-never-authenticated", Warning, "sudo pacectl doctor")
 	DiscoveryNoInterface      = declare("discovery-no-interface", Warning, suggest.SetSeed)
+	MachineTooOld             = declare("machine-too-old", Warning, "pacectl machines")
 	MixedNodeVersions         = declare("mixed-node-versions", Notice, "pacectl machines")
 	AdminEndpointOff          = declare("admin-endpoint-off", Warning, suggest.ShowPort)
 	RolloutStopped            = declare("rollout-stopped", Warning, "pacectl rollout")

@@ -89,6 +89,9 @@ func explainRefusal(refusal *wire.Error, otherMachine string) explanation {
 		return explanation{why: "it has no leader", remedy: "sudo pacectl status", runOn: otherMachine}
 	case wire.CodeKeyInUse:
 		return explanation{why: errCopy.Text, remedy: suggest.Command(suggest.ResetService)}
+	case wire.CodeNewerFormat:
+		why := "this version of pace-node is too old for the fleet. Upgrade this machine, and its image"
+		return explanation{why: why, remedy: "pace-node --version"}
 	case wire.CodeSourceFull: // Here and in the next case, approving the waiting requests makes room for this one.
 		why := "it has reached its limit of join requests from this network"
 		return explanation{why: why, remedy: "sudo pacectl approve", runOn: otherMachine}

@@ -224,7 +224,13 @@ func (h *Monitor) checkReplica(status *membership.Status) {
 	outdatedID := status.Fleet.OutdatedMember()
 	h.board.Set(replica.NeedsUpgrade(), conditions.FleetFormatNewer,
 		"Upgrade pace-node on this machine: the fleet uses a newer data format")
-	h.board.Set(outdatedID != "", conditions.MixedNodeVersions,
+	// A machine that was downgraded while it was off may be unable to read what the fleet has stored since.
+	// A new member's Format is 0 until it has announced itself.
+	outdated, _ := status.Fleet.Member(outdatedID)
+	tooOld := status.Mode == formation.Voter && outdated.Format > 0 && outdated.Format < status.Fleet.FormatInUse()
+	h.board.Set(tooOld, conditions.MachineTooOld,
+		status.NameOf(outdatedID)+" gets no changes, because its version is too old. Upgrade pace-node there")
+	h.board.Set(outdatedID != "" && !tooOld, conditions.MixedNodeVersions,
 		"An older version of pace-node runs on "+status.NameOf(outdatedID))
 }
 

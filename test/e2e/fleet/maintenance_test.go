@@ -6,6 +6,7 @@ import (
 	"bytes"
 	"context"
 	"path/filepath"
+	"strings"
 	"testing"
 
 	"pace-node/internal/api"
@@ -61,6 +62,48 @@ func TestRollingUpgrade(t *testing.T) {
 	cedar.FailsToStart("format")
 	cedar.Binary = next
 	alder.Commit(cedar.Start())
+}
+
+// Machines that were downgraded while they were off still start, because their own state has the old format.
+func TestOldVersionsAreToldToUpgrade(t *testing.T) {
+	t.Parallel()
+	current, next := lab.Built("pace-node"), lab.Built("pace-node-next")
+	lan := lab.NewLAN(t)
+	upgraded := func(name string) *lab.Node {
+		n := lan.Host().Node(name)
+		n.Binary = next
+		return n
+	}
+	voters := lab.Voters(upgraded("alder"), upgraded("birch"), upgraded("cedar"))
+	alder, cedar := voters[0], voters[2]
+	learner := upgraded("dogwood").Join(alder)
+
+	for _, n := range []*lab.Node{cedar, learner} {
+		n.Stop()
+		n.Binary = current
+	}
+	alder.Retry("set", "format.next=true")
+
+	learner.Start().Raises("fleet-format-newer")
+	alder.Raises("machine-too-old")
+
+	cedar.Start()
+	newcomer := lan.Host().Node("elm").Start()
+	lab.Until(t, "elm is told to upgrade", func() (bool, any) {
+		status, _ := newcomer.Try("status")
+		return strings.Contains(status, "Upgrade"), status
+	})
+	lab.Until(t, "a change on cedar fails with the advice to upgrade", func() (bool, any) {
+		output, err := cedar.Try("rollout", "pause")
+		return err != nil && strings.Contains(output+err.Error(), "Upgrade"), err
+	})
+
+	for _, n := range []*lab.Node{cedar, learner} {
+		n.Stop()
+		n.Binary = next
+		alder.Commit(n.Start())
+	}
+	alder.Clears("machine-too-old")
 }
 
 // The next version adds a field to a machine's record. The fleet uses it at once, whichever version leads.
