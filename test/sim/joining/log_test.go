@@ -34,6 +34,7 @@ func TestLogNamesWhoChangedTheFleet(t *testing.T) {
 				actions = append(actions, entry.Did)
 			}
 		}
-		s.Equal(actions, []string{"approve", "role", "role", "invite", "queue-pause", "queue-resume", "hold", "release"})
+		want := []string{"approve", "role", "role", "invite", "queue-pause", "queue-resume", "hold", "release"}
+		s.Equal(actions, want)
 	})
 }
