@@ -40,6 +40,9 @@ type NoAnswerError struct {
 func (e *NoAnswerError) Error() string { return e.Where + " does not answer: " + e.Err.Error() }
 func (e *NoAnswerError) Unwrap() error { return e.Err }
 
+// ErrUnreadableAnswer means that an answer came, but does not decode. The node may be of a later version.
+var ErrUnreadableAnswer = errors.New("cannot read the node's answer")
+
 // UnsentError wraps the error of a request that has certainly not reached a node that could act on it.
 type UnsentError struct{ Err error }
 
@@ -96,6 +99,8 @@ func plainFailure(err error) Failure {
 		failure.Code = CodeNoAnswer
 		failure.Remedy = diagnoseHint
 		failure.Exit = config.ExitNoAnswer
+	case errors.Is(err, ErrUnreadableAnswer):
+		failure.Remedy = "If the node is newer than this pacectl, upgrade pacectl."
 	case errors.Is(err, fs.ErrPermission):
 		failure.Remedy = suggest.AsAdministrator() + "."
 	default:

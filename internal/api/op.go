@@ -269,7 +269,7 @@ func (op *operation) call(ctx context.Context, send Caller, in, out any) error {
 		return err
 	}
 	if err := wire.DecodeInto(answer, out); err != nil {
-		return fmt.Errorf("cannot read the node's answer: %w", err)
+		return fmt.Errorf("%w: %w", ErrUnreadableAnswer, err)
 	}
 	return nil
 }

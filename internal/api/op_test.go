@@ -5,9 +5,13 @@ import (
 	"errors"
 	"fmt"
 	"reflect"
+	"slices"
 	"testing"
 
 	"pace-node/internal/format/wire"
+	"pace-node/internal/planner"
+	"pace-node/internal/queue"
+	"pace-node/internal/util/slicesx"
 	"pace-node/test/compat/frozen"
 )
 
@@ -66,4 +70,25 @@ func TestFrozenRequests(t *testing.T) {
 
 	record := func(*testing.T) []string { return fields.Names() }
 	frozen.Check(t, "requests.json.gz", record, func(t *testing.T, released []string) { fields.Compare(t, released) })
+}
+
+// Every version refuses an answer with a word that it does not know. So no version may add or remove a word.
+func TestFrozenWords(t *testing.T) {
+	words := map[string][]string{
+		"api.Presence":     presenceNames,
+		"planner.Outcome":  slicesx.Map(planner.Outcomes, func(o planner.Outcome) string { return string(o) }),
+		"planner.Progress": planner.ProgressNames,
+		"planner.State":    planner.StateNames,
+		"queue.State":      queue.StateNames,
+	}
+
+	record := func(*testing.T) map[string][]string { return words }
+	frozen.Check(t, "words.json.gz", record, func(t *testing.T, released map[string][]string) {
+		for name, known := range released {
+			if !slices.Equal(slices.Sorted(slices.Values(words[name])), slices.Sorted(slices.Values(known))) {
+				t.Errorf("%s has the words %q, but this release has %q. Keep the words, and add a field instead.",
+					name, words[name], known)
+			}
+		}
+	})
 }

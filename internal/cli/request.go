@@ -5,6 +5,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"pace-node/internal/api"
 	"pace-node/internal/cli/session"
 	"pace-node/internal/cli/viassh"
 	"pace-node/internal/format/wire"
@@ -50,7 +51,7 @@ func decode[T any](answer []byte, err error) (*T, error) {
 	}
 	doc, err := wire.DecodeDocument[T](answer)
 	if err != nil {
-		return nil, fmt.Errorf("cannot read the node's answer: %w", err)
+		return nil, fmt.Errorf("%w: %w", api.ErrUnreadableAnswer, err)
 	}
 	return &doc, nil
 }

@@ -2,6 +2,7 @@ package planner
 
 import (
 	"cmp"
+	"fmt"
 	"maps"
 	"slices"
 	"strings"
@@ -52,6 +53,21 @@ const (
 	OutcomeSkipped   Outcome = "skipped"  // it has no bundle to apply
 	OutcomeReplaced  Outcome = "replaced" // a later command has replaced the change on it
 )
+
+// Outcomes lists every Outcome.
+var Outcomes = []Outcome{
+	OutcomeApplied, OutcomeUnchanged, OutcomePending, OutcomeDeferred, OutcomeFailed,
+	OutcomeStopped, OutcomeOffline, OutcomeHeld, OutcomeSkipped, OutcomeReplaced,
+}
+
+// UnmarshalText refuses an unknown outcome, because a later version may use that word for a failure.
+func (o *Outcome) UnmarshalText(text []byte) error {
+	if !slices.Contains(Outcomes, Outcome(text)) {
+		return fmt.Errorf("unknown outcome %.32q", text)
+	}
+	*o = Outcome(text)
+	return nil
+}
 
 // Verdict says where a change stands.
 type Verdict struct {

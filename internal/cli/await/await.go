@@ -6,6 +6,7 @@
 package await
 
 import (
+	"errors"
 	"fmt"
 	"io"
 	"strings"
@@ -123,8 +124,9 @@ func (w *watcher) nextVerdict(request api.VerdictRequest) (*api.Verdict, error) 
 			delete(w.lastByTopic, "host") // If the host falls silent again, say so again.
 			return verdict, nil
 		}
-		// Do not retry after a refusal. For example, the voter that this command talks to may have been demoted.
-		if api.FailureOf(err).Code == wire.CodeRefusedByRule.String() {
+		// Do not retry if the same answer would come again. For example, the voter that this command talks to may have
+		// been demoted, or upgraded to a version whose answer this pacectl cannot read.
+		if api.FailureOf(err).Code == wire.CodeRefusedByRule.String() || errors.Is(err, api.ErrUnreadableAnswer) {
 			return nil, &api.Failure{Code: "interrupted", Exit: config.ExitFailed, Remedy: remedy,
 				Reason: "the rollout continues, but this command cannot wait for it: " + api.ReasonOf(err)}
 		}
