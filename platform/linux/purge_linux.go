@@ -80,7 +80,7 @@ func (s systemd) purgeSettings(report *host.Report) error {
 	deleted := []string{
 		trust.RootKeysFile, configDir + "/" + terms.KeyHistoryFile, configDir + "/" + terms.SignersFile,
 		settingsFile + ".rpmsave", optionsFile + ".rpmsave", settingsFile + ".rpmnew", optionsFile + ".rpmnew",
-		unitDir + foundingDropIn,
+		unitDir + foundingDropIn, unfinishedInstall, unprovenSettings,
 	}
 	var errs []error
 	for _, path := range deleted {

@@ -24,9 +24,6 @@ const (
 	fileMark = "# Written by pace-node --install-service."
 	unitDir  = "/etc/systemd/system/"
 
-	// unfinishedInstall exists after a package's first install has failed. See packaging/linux/begin-install.
-	unfinishedInstall = configDir + "/unfinished-install"
-
 	// moveProgram is the advice for a program file that the service cannot or must not run.
 	moveProgram = "Run a copy that only root can change: sudo install -m 755 pace-node /usr/bin/pace-node"
 )
@@ -369,9 +366,12 @@ func (s systemd) Unregister(ctx context.Context, name string, report *host.Repor
 		return nil
 	}
 
-	// With this file, the package's next upgrade would enable the service again.
-	if err := report.Delete(s.root + unfinishedInstall); err != nil {
-		return err
+	// After a failed install, the package's next upgrade would enable the service again.
+	// But a record that demands a pin stays, because it keeps the service off.
+	if !s.failedTryHadPin() {
+		if err := s.forgetFailedInstall(report); err != nil {
+			return err
+		}
 	}
 
 	// A registration without networks and ports removes the firewall rules, and the right to low ports.

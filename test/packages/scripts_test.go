@@ -64,7 +64,6 @@ func newScratch(t *testing.T) *scratch {
 	s.write("usr/share/debconf/confmodule", debconf)
 	s.write("usr/bin/pace-node", program)
 	s.write("usr/libexec/pace-node/store-settings", s.moved(packaged(t, "store-settings")))
-	s.write("fail/systemctl-is-failed", "")
 	s.write("usr/libexec/pace-node/begin-install", s.moved(packaged(t, "begin-install")))
 	s.write("usr/libexec/pace-node/take-over", s.moved(packaged(t, "take-over")))
 	s.write("usr/share/pace-node/pace-node.default", packaged(t, "pace-node.default"))
@@ -187,7 +186,7 @@ func TestScriptsWithEveryArgument(t *testing.T) {
 		{"deb/postinst", "configure", sysd + " unstartable", 1, enabled + reload + start,
 			"systemctl status pace-node.service"},
 		{"deb/postinst", "configure 0.0.1-1", sysd + " unstartable", 0, enabled + reload + restart, "did not restart"},
-		{"deb/postinst", "configure", sysd + " refused", 1, "", "PACE_FLEET_SEED is refused: that is bad"},
+		{"deb/postinst", "configure", sysd + " refused", 1, sysusers, "PACE_FLEET_SEED is refused: that is bad"},
 		{"deb/postinst", "abort-upgrade 0.0.2-1", sysd, 0, "", ""},
 		{"deb/postinst", "abort-remove", sysd, 0, start[2:], ""},
 		{"deb/postinst", "abort-remove", image, 0, "", ""},
@@ -240,8 +239,8 @@ func TestScriptsWithEveryArgument(t *testing.T) {
 		{"rpm/post", "1", sysd + " unstartable", 1, preset + "; systemctl restart pace-node.service", "did not start"},
 		{"rpm/post", "1", image, 0, sysusers + "; systemctl --no-reload preset pace-node.service", ""},
 		{"rpm/post", "1", sysd + " refused", 1, "systemd-sysusers pace-node.conf", "PACE_FLEET_SEED is refused"},
-		{"rpm/post", "2", sysd, 0, sysusers + reload + "; systemctl --quiet is-failed pace-node.service", ""},
-		{"rpm/post", "3", sysd, 0, sysusers + reload + "; systemctl --quiet is-failed pace-node.service", ""},
+		{"rpm/post", "2", sysd, 0, sysusers + reload, ""},
+		{"rpm/post", "3", sysd, 0, sysusers + reload, ""},
 		{"rpm/post", "2", image, 0, "systemd-sysusers pace-node.conf", ""},
 		{"rpm/preun", "0", sysd, 0, "systemctl --no-reload disable --now pace-node.service pace-node-bundle.socket",
 			""},

@@ -3,6 +3,7 @@
 package packages
 
 import (
+	"os"
 	"strings"
 	"testing"
 )
@@ -15,14 +16,13 @@ echo "systemctl $*" >>"$SCRATCH/log"
 case "$*" in
 *preset*) : >"$SCRATCH/enabled" ;;
 *is-enabled*) [ -e "$SCRATCH/enabled" ] ;;
-*is-failed*) false ;;
 esac
 `
 	formats := []struct{ script, first, again, upgrade, enable string }{
 		{"deb/postinst", "configure", "configure", "configure 0.0.1-1", "helper enable"},
 		{"rpm/post", "1", "2", "2", "preset"},
 	}
-	// Each try has its variables. Only the last try may succeed.
+	// Each try has its variables. Only the last try may start the service.
 	for name, tries := range map[string][]string{
 		"a corrected seed":    {"PACE_FLEET_SEED=bad", "PACE_FLEET_SEED=bad", "PACE_FLEET_SEED=alder"},
 		"a dropped seed":      {"PACE_FLEET_SEED=bad", ""},
@@ -41,7 +41,9 @@ esac
 				status, called, output := s.run(format.script, strings.Fields(variables), argument)
 				last := i == len(tries)-1
 				enables, starts := strings.Contains(called, format.enable), strings.Contains(called, " restart")
-				if (status == 0) != last || enables != last || starts != last {
+				repeatedByApt := format.script == "deb/postinst" && variables == ""
+				succeeds := last || repeatedByApt
+				if (status == 0) != succeeds || enables != last || starts != last {
 					t.Errorf("%s, %s, try %d: status %d, enables %v, starts %v\n%s",
 						format.script, name, i+1, status, enables, starts, output)
 				}
@@ -53,5 +55,60 @@ esac
 				t.Errorf("%s, %s: a later upgrade has status %d, and calls %s", format.script, name, status, called)
 			}
 		}
+	}
+}
+
+// unstartable returns a machine whose service does not start.
+func unstartable(t *testing.T) *scratch {
+	s := newScratch(t)
+	s.write(booted, "")
+	s.write("fail/deb-systemd-invoke-restart", "")
+	s.write("fail/systemctl-restart", "")
+	return s
+}
+
+func TestFailedStartDoesNotFailLaterRunsOfApt(t *testing.T) {
+	s := unstartable(t)
+	for i, try := range []struct {
+		variables string
+		status    int
+	}{{"", 1}, {"", 0}, {"PACE_NAME=birch", 1}, {"PACE_BUNDLE=1 PACE_NAME=birch", 0}} {
+		status, _, output := s.run("deb/postinst", strings.Fields(try.variables), "configure")
+		if status != try.status || !strings.Contains(output, "dpkg -i") {
+			t.Errorf("try %d: status %d\n%s", i+1, status, output)
+		}
+	}
+}
+
+func TestCorrectionReplacesOnlyWhatAFailedTryHasStored(t *testing.T) {
+	const file = "etc/default/pace-node"
+	for script, arguments := range map[string][]string{
+		"deb/postinst": {"configure", "configure 0.0.1-1"}, "rpm/post": {"1", "2"},
+	} {
+		s := unstartable(t)
+		retry := func(variables string, want ...string) {
+			t.Helper()
+			_, _, output := s.run(script, strings.Fields(variables), strings.Fields(arguments[1])...)
+			for _, line := range want {
+				if !strings.Contains(s.read(file), line+"\n") {
+					t.Errorf("%s with %s: the settings lack %s\n%s%s", script, variables, line, s.read(file), output)
+				}
+			}
+		}
+		s.write(file, "PACE_NAME=\"mine\"\n")
+		s.run(script, strings.Fields("PACE_NAME=mine PACE_FLEET_ID=typo PACE_LISTEN=:1 PACE_SSH_PORT=1"), arguments[0])
+
+		retry("PACE_NAME=other PACE_FLEET_ID=a@b PACE_SSH_PORT=2", `PACE_NAME="mine"`, `PACE_FLEET_ID="a@b"`)
+		retry("PACE_NAME=none PACE_FLEET_ID= PACE_LISTEN=none",
+			`PACE_NAME="mine"`, `PACE_FLEET_ID="a@b"`, `PACE_LISTEN=""`)
+
+		// An edit stays, even if an earlier try had the same value.
+		s.write(file, strings.Replace(s.read(file), `PACE_SSH_PORT="2"`, `PACE_SSH_PORT="1"`, 1))
+		retry("PACE_SSH_PORT=3", `PACE_SSH_PORT="1"`)
+
+		// Once the service has started, all values stay.
+		os.RemoveAll(s.dir + "/fail")
+		retry("PACE_LISTEN=:2", `PACE_LISTEN=":2"`)
+		retry("PACE_LISTEN=:3", `PACE_LISTEN=":2"`)
 	}
 }

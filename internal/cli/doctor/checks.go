@@ -70,6 +70,8 @@ func checkNode(f *facts) findings {
 	stopped := service.Installed && !service.Running
 	disabled := service.Installed && service.Disabled
 	switch {
+	case service.Unfinished != nil:
+		return found(problem, service.Unfinished.Explanation(), service.Unfinished.Command)
 	case f.running() && disabled:
 		detail := "The node is running, but the service " + service.Name + " is disabled, and will not start at a boot"
 		return found(warning, detail, service.Start)
@@ -85,8 +87,7 @@ func checkNode(f *facts) findings {
 		detail := "The service " + service.Name + " is running but does not answer: " + f.nodeErr.Error()
 		return found(problem, detail, service.Log)
 	case disabled:
-		return found(problem, "The service "+service.Name+" is disabled. If its install has failed, "+
-			"install it again with your settings. Otherwise enable it", service.Start)
+		return found(problem, "The service "+service.Name+" is disabled", service.Start)
 	default:
 		return found(problem, "The service "+service.Name+" is not running", service.Start)
 	}

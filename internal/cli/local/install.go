@@ -25,6 +25,11 @@ func (m *Machine) Install(ctx context.Context) (api.ServiceChange, error) {
 	if err != nil {
 		return api.ServiceChange{}, err
 	}
+	if !m.host.Unprivileged() { // The host tells an ordinary user to use sudo.
+		if err := m.checkPinIsKept(ctx); err != nil {
+			return api.ServiceChange{}, err
+		}
+	}
 
 	outcome, err := m.host.Install(ctx, r)
 	if err == nil {

@@ -23,10 +23,14 @@ func (m *Machine) Service(ctx context.Context) host.State {
 
 	ctx, cancel := context.WithTimeout(ctx, 2*time.Second)
 	defer cancel()
-	if state, err := m.host.State(ctx); err == nil {
-		return state
+	state, err := m.host.State(ctx)
+	if err != nil {
+		return host.State{}
 	}
-	return host.State{}
+	if !m.mustFinishInstall(state) {
+		state.Unfinished = nil
+	}
+	return state
 }
 
 // ServiceName returns the name that the OS service has, or would have if it were installed.
@@ -69,6 +73,8 @@ func (m *Machine) NoAnswer(ctx context.Context) error {
 	switch {
 	case needsRootErr != nil:
 		failure = api.FailureOf(needsRootErr)
+	case service.Unfinished != nil:
+		failure.Remedy = service.Unfinished.Advice()
 	case !service.Installed:
 		failure.Remedy = "To set up a fleet from here, run: pacectl init HOSTS. " +
 			"To manage one from here, run: pacectl use HOST. If a node is running, check --state-dir. " +

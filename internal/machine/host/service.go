@@ -88,7 +88,27 @@ type State struct {
 	Outdated           bool   // the running program was replaced on disk
 	Offline            bool   // the service manager is not running, as in an image build
 	Start, Stop, Log   string // commands to suggest
+
+	Unfinished *UnfinishedInstall // nil unless the package's first install has failed
 }
+
+// UnfinishedInstall describes a package's first install that has failed.
+type UnfinishedInstall struct {
+	Command string // finishes the install; it has the placeholder SETTINGS
+	HadPin  bool   // a try had a pin or an invite, which may not be stored
+}
+
+// Explanation says what is wrong, and how to fill in Command.
+func (u UnfinishedInstall) Explanation() string {
+	text := "The package's install is not finished. Repeat it with all your PACE_ variables in place of SETTINGS"
+	if u.HadPin {
+		text += ", including PACE_FLEET_ID or PACE_JOIN"
+	}
+	return text
+}
+
+// Advice returns the explanation with the command.
+func (u UnfinishedInstall) Advice() string { return u.Explanation() + ". Run: " + u.Command }
 
 // Report reports what Install or Uninstall did, even after a failure.
 type Report struct {

@@ -16,6 +16,8 @@ func TestMain(m *testing.M) { kit.Main(m) }
 const (
 	settings = "/etc/default/pace-node"
 	options  = "/etc/pace-node/pace-node.yaml"
+
+	laterAptRun = "apt-get -qy install"
 )
 
 // installCommands has the command for each format. Debian's rpm does not see Debian's packages, so it needs --nodeps.
@@ -35,7 +37,7 @@ func advisedCommand(t *testing.T, failed kit.Result, variables, file string) str
 	if command == "" {
 		t.Fatalf("the install advises no command:\n%s", failed.Output)
 	}
-	return strings.NewReplacer("SETTINGS", variables, "FILE.rpm", "--nodeps "+file).Replace(command)
+	return strings.NewReplacer("SETTINGS", variables, "FILE.deb", file, "FILE.rpm", "--nodeps "+file).Replace(command)
 }
 
 // joinsAfterReboot checks that the service starts by itself, and asks the leader.
@@ -72,6 +74,7 @@ func TestPackageAfterADamagedInvite(t *testing.T) {
 			h.ServiceIs("disabled", "inactive")
 
 			// An unattended upgrade runs the package's script without any variable.
+			h.Run(laterAptRun, "dpkg --audit >/root/audit", "test ! -s /root/audit")
 			failed = h.Try(advisedCommand(t, failed, "", file))
 			h.ServiceIs("disabled", "inactive")
 
@@ -92,12 +95,75 @@ func TestPackageAfterAFailedStart(t *testing.T) {
 			file := h.Package(kit.New, format)
 			h.Write(options, "nmae: birch")
 			failed := h.Try(install + file)
+			h.Run(laterAptRun)
 
 			h.Write(options, "name: birch")
 			h.Run(advisedCommand(t, failed, "", file))
 			h.ServiceIs("enabled", "active")
 		})
 	}
+}
+
+func TestAdviceKeepsThePinOfAFailedInstall(t *testing.T) {
+	for format, install := range installCommands {
+		t.Run(format, func(t *testing.T) {
+			leader, h := bootBesideFleet(t)
+			file, pin := h.Package(kit.New, format), leader.Node().FleetID
+			h.Try("PACE_FLEET_ID=" + pin + " PACE_FLEET_SEED=https://10.79.0.1 " + install + file)
+
+			corrected := "PACE_FLEET_ID=" + pin + " PACE_FLEET_SEED=10.79.0.1"
+			advice := advisedCommand(t, h.Try("pacectl status"), corrected, file)
+			for _, command := range []string{
+				"pacectl doctor", "runuser -u nobody -- pacectl status", "pace-node --install-service",
+			} {
+				result := h.Try(command).Fails().Omits("systemctl")
+				t.Log(result.Output)
+				if other := advisedCommand(t, result, corrected, file); other != advice {
+					t.Errorf("%s advises %s, but status advises %s", command, other, advice)
+				}
+			}
+			h.Run("pace-node --uninstall-service", laterAptRun)
+			h.ServiceIs("disabled", "inactive")
+
+			h.Run(advice)
+			h.Await("fleet_pin", pin)
+			joinsAfterReboot(leader, h)
+		})
+	}
+}
+
+// "pacectl add" stores its invite in the same way.
+func TestStoredInviteFinishesAFailedInstall(t *testing.T) {
+	leader, h := bootBesideFleet(t)
+	h.Try("PACE_JOIN=pace1-cut PACE_FLEET_SEED=https://alder dpkg -i " + h.Package(kit.New, "deb")).Fails()
+
+	h.Run(leader.Invite()+" pacectl join --no-wait", "pace-node --install-service", laterAptRun)
+	h.Await("mode", "learner")
+	h.ServiceIs("enabled", "active")
+}
+
+func TestPackageAfterAStoredTypo(t *testing.T) {
+	for format, install := range installCommands {
+		t.Run(format, func(t *testing.T) {
+			h := kit.Boot(t)
+			file := h.Package(kit.New, format)
+			h.Try("PACE_LISTEN=10.9.9.9:6674 " + install + file)
+			h.Run(laterAptRun)
+
+			h.Run(advisedCommand(t, h.Try("pacectl status"), "PACE_LISTEN=10.79.0.1:6674", file))
+			h.Await("listen", "10.79.0.1:6674")
+		})
+	}
+}
+
+func TestMemberIsNotToldToFinishItsInstall(t *testing.T) {
+	leader, h := bootBesideFleet(t)
+	h.Try(leader.Invite() + " PACE_LISTEN=10.9.9.9:6674 dpkg -i " + h.Package(kit.New, "deb")).Fails()
+	h.Run("sed -i /^PACE_LISTEN=/d "+settings, "systemctl restart pace-node")
+	h.Await("mode", "learner")
+
+	h.Try("pacectl doctor").Omits("dpkg")
+	h.Try("systemctl stop pace-node", "pacectl status").Contains("sudo systemctl start pace-node")
 }
 
 func TestInstallServiceAfterFailures(t *testing.T) {

@@ -1,0 +1,54 @@
+package linux
+
+import (
+	"context"
+	"errors"
+	"os"
+
+	"pace-node/internal/machine/host"
+)
+
+// A package's first install leaves these records if it fails. packaging/linux/begin-install explains them.
+const (
+	unfinishedInstall = configDir + "/unfinished-install"
+	unprovenSettings  = configDir + "/unproven-settings"
+)
+
+// State adds what a failed install of the package has recorded.
+func (s system) State(ctx context.Context) (host.State, error) {
+	state, err := s.Service.State(ctx)
+	state.Unfinished = systemd{}.unfinished()
+	return state, err
+}
+
+// Install also finishes a failed install of the package.
+func (s system) Install(ctx context.Context, r host.Registration) (host.Report, error) {
+	report, err := s.Service.Install(ctx, r)
+	if err == nil {
+		err = systemd{}.forgetFailedInstall(&report)
+	}
+	return report, err
+}
+
+// unfinished only looks at files, so it also works without systemd.
+func (s systemd) unfinished() *host.UnfinishedInstall {
+	hasRecord := host.Exists(s.root+unfinishedInstall) || host.Exists(s.root+unprovenSettings)
+	if !hasRecord || !s.packaged(serviceName) {
+		return nil
+	}
+
+	command := "sudo SETTINGS rpm --reinstall FILE.rpm"
+	if host.Exists(s.root + debList) {
+		command = "sudo SETTINGS dpkg -i FILE.deb" // apt would skip a version that is installed.
+	}
+	return &host.UnfinishedInstall{Command: command, HadPin: s.failedTryHadPin()}
+}
+
+func (s systemd) failedTryHadPin() bool {
+	info, err := os.Stat(s.root + unfinishedInstall)
+	return err == nil && info.Size() > 0
+}
+
+func (s systemd) forgetFailedInstall(report *host.Report) error {
+	return errors.Join(report.Delete(s.root+unfinishedInstall), report.Delete(s.root+unprovenSettings))
+}
