@@ -120,8 +120,14 @@ func runNode(ctx context.Context, env cli.Env, args []string) error {
 	machine.Config.Proxy = machine.Proxy()
 
 	// Child processes must not inherit these secrets.
-	os.Unsetenv("PACE_JOIN")
-	os.Unsetenv("PACE_PROXY")
+	originalEnv := hideVariables("PACE_JOIN", "PACE_PROXY")
+	settingsChanged := func() (bool, error) {
+		current, _, err := config.Parse(args, originalEnv, env.Host.StoredSettings, os.ReadFile)
+		if err != nil {
+			return false, err
+		}
+		return local.SettingsChanged(env.Host, cfg, current, machine.Config.Proxy), nil
+	}
 
 	// Service.Run, in node/service.go, calls node.Start, and waits until the node stops.
 	return node.Service{
@@ -132,7 +138,27 @@ func runNode(ctx context.Context, env cli.Env, args []string) error {
 		Stderr:       env.Stderr,
 		FileWarnings: machine.FileWarnings(),
 		Failpoint:    machine.Failpoint,
+
+		SettingsChanged: settingsChanged,
 	}.Run(ctx, env.Host)
+}
+
+// hideVariables removes variables from the environment. It returns a function like os.LookupEnv that still finds them.
+func hideVariables(names ...string) func(string) (string, bool) {
+	hidden := map[string]string{}
+	for _, name := range names {
+		if value, isSet := os.LookupEnv(name); isSet {
+			hidden[name] = value
+		}
+		os.Unsetenv(name)
+	}
+
+	return func(name string) (string, bool) {
+		if value, isHidden := hidden[name]; isHidden {
+			return value, true
+		}
+		return os.LookupEnv(name)
+	}
 }
 
 // printedError is an error that has been printed already. The service manager still needs it, and its exit status.

@@ -85,7 +85,7 @@ type NodeStatus struct {
 	Conditions []ConditionStatus `json:"conditions"`
 }
 
-// NodeFacts is what the node has seen of its network. It answers GetFacts.
+// NodeFacts is what the node has seen of its network and its settings. It answers GetFacts.
 type NodeFacts struct {
 	BeaconsSent  uint64         `json:"beacons_sent"`
 	BeaconsHeard uint64         `json:"beacons_heard"`
@@ -93,6 +93,10 @@ type NodeFacts struct {
 	Sessions     []SessionFacts `json:"sessions"` // only those whose other end has introduced itself with Hello
 	// Unreachable has a sentence for each voter that this node has failed to connect to.
 	Unreachable []string `json:"unreachable,omitempty"`
+
+	Surfaces        []SurfaceRow `json:"surfaces,omitempty"`         // the ports in the settings that it has loaded
+	SettingsChanged bool         `json:"settings_changed,omitempty"` // a restart would load other values
+	SettingsError   string       `json:"settings_error,omitempty"`   // why a restart could not load the settings
 }
 
 // BeaconSource is an address that sends beacons.

@@ -44,6 +44,9 @@ type Env struct {
 	Pin      *formation.Pin // the fleet and keys that --fleet-id allows; nil allows every fleet
 	Started  time.Time
 
+	// SettingsChanged reports whether a restart would load other settings. It may be nil.
+	SettingsChanged func() (bool, error)
+
 	Log     *slog.Logger
 	Limited *limit.Log        // for lines that may repeat often
 	Board   *conditions.Board // holds the results of the health checks

@@ -43,6 +43,9 @@ type Config struct {
 	Random      func() float64      // in [0, 1), for jitter
 	Bundles     executor.Options    // the zero value never reboots
 
+	// SettingsChanged reports whether a restart would load other settings. It may be nil.
+	SettingsChanged func() (bool, error)
+
 	// For tests.
 	Failpoint func(name string) // called at each named place where a crash test may stop the node
 	NoSync    bool
@@ -162,7 +165,7 @@ func (n *Node) openState(cfg Config) (env membership.Env, err error) {
 		board.Raise(conditions.InviteExposed, conditions.InviteExposedDetail)
 	}
 	env = membership.Env{
-		Settings: cfg.Settings, Started: time.Now(),
+		Settings: cfg.Settings, SettingsChanged: cfg.SettingsChanged, Started: time.Now(),
 		Log: log, Limited: limit.NewLog(log), Board: board, Metrics: metrics.New(board, log),
 		Network: cfg.Network, HostName: cfg.HostName, Entropy: cfg.Entropy, Random: cfg.Random,
 		Failpoint: cfg.Failpoint, NoSync: cfg.NoSync, DiskError: cfg.State.DiskError,

@@ -35,6 +35,9 @@ type Service struct {
 	Failpoint   func(string) // called at each failpoint; may be nil
 
 	FileWarnings []string // about the files that Settings name; Run logs them
+
+	// SettingsChanged reports whether a restart would load other settings. It may be nil.
+	SettingsChanged func() (bool, error)
 }
 
 // gcPercent is the default for GOGC. A node allocates little, so collecting early saves memory at almost no cost.
@@ -74,7 +77,7 @@ func (s Service) Run(ctx context.Context, h host.Host) error {
 	}
 	n, err := Start(Config{
 		Settings: s.Settings, HostName: hostName, Logger: log, AdminSocket: s.AdminSocket,
-		State: s.State, FirstStart: s.FirstStart,
+		State: s.State, FirstStart: s.FirstStart, SettingsChanged: s.SettingsChanged,
 		Network: transport.SystemNetwork{Rules: s.Settings.DiscoveryInterfaces, Loopback: s.Settings.DiscoveryLoopback},
 		Entropy: func(b []byte) { rand.Read(b) }, Random: mathrand.Float64, Failpoint: s.Failpoint,
 		Bundles: executor.Options{Power: power.System{}},

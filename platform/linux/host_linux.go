@@ -98,6 +98,9 @@ func runTool(ctx context.Context, name string, args ...string) (string, error) {
 
 func (system) StateDir() string { return stateDir }
 
+// SettingsFile returns the file with the stored settings.
+func (system) SettingsFile() string { return settingsFile }
+
 func (system) UserStateDir() string {
 	if xdg := os.Getenv("XDG_STATE_HOME"); filepath.IsAbs(xdg) {
 		return filepath.Join(xdg, "pace-node")

@@ -215,10 +215,19 @@ func (s systemd) allowLowPorts(ctx context.Context, r host.Registration, report 
 	isLow := func(surface config.Surface) bool { return surface.Port > 0 && surface.Port < 1024 }
 
 	if slices.ContainsFunc(r.Surfaces, isLow) {
-		if changed, err := host.UpdateFile(path, lowPortsDropIn, 0o644); !changed {
-			return err // nil if the file was up to date
+		changed, err := host.UpdateFile(path, lowPortsDropIn, 0o644)
+		if err != nil {
+			return err
 		}
-		report.Changef("allowed ports below 1024 in %s", path)
+		if changed {
+			report.Changef("allowed ports below 1024 in %s", path)
+		}
+
+		// An interrupted install may have written the file, and not told systemd.
+		loaded, _ := s.run(ctx, "systemctl", "show", "--property=AmbientCapabilities", "--value", unit(r.Name))
+		if !changed && loaded != "" {
+			return nil
+		}
 		return s.reload(ctx)
 	}
 

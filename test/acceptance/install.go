@@ -12,6 +12,8 @@ import (
 
 // failToStart checks that no installer believes launchd, which calls a dying daemon running.
 func (s *scenario) failToStart() {
+	s.run(s.Target, s.node, "--uninstall-service") // Beside a running node, the address would not be stored.
+
 	s.fails(s.node, "--install-service", "--listen=192.0.2.1:6674") // No machine has this address.
 	s.fails(s.install(s.Target.Upload(s.installed), nil)...)
 

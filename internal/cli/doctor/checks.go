@@ -36,6 +36,7 @@ var checks = []struct {
 }{
 	{name: "node", run: checkNode},
 	{name: "settings", run: checkSettings, conditions: topic{conditions.InviteExposed}},
+	{name: "settings-files", run: checkSettingsFiles},
 	{name: "state-directory", run: checkState, conditions: topic{
 		conditions.StateDirLost, conditions.FormationMoveRefused,
 	}},
@@ -102,6 +103,15 @@ func checkSettings(f *facts) findings {
 		return found(problem, conditions.InviteExposedDetail, conditions.InviteExposed.Remedy)
 	}
 	return nil
+}
+
+func checkSettingsFiles(f *facts) (all findings) {
+	for _, err := range f.unsafeFiles {
+		failure := api.FailureOf(err)
+		detail := "The service has an unsafe or unusable file: " + failure.Reason
+		all = append(all, found(warning, detail, failure.Remedy)...)
+	}
+	return all
 }
 
 func checkState(f *facts) findings {

@@ -25,10 +25,8 @@ func (m *Machine) Install(ctx context.Context) (api.ServiceChange, error) {
 	if err != nil {
 		return api.ServiceChange{}, err
 	}
-	if !m.host.Unprivileged() { // The host tells an ordinary user to use sudo.
-		if err := m.checkPinIsKept(ctx); err != nil {
-			return api.ServiceChange{}, err
-		}
+	if err := m.checkBeforeInstall(ctx); err != nil {
+		return api.ServiceChange{}, err
 	}
 
 	outcome, err := m.host.Install(ctx, r)
@@ -55,6 +53,22 @@ func (m *Machine) Install(ctx context.Context) (api.ServiceChange, error) {
 	return serviceChange(outcome, err)
 }
 
+// checkBeforeInstall refuses an install that would drop a pin, or leave a running node down.
+func (m *Machine) checkBeforeInstall(ctx context.Context) error {
+	if m.host.Unprivileged() {
+		return nil // The host tells an ordinary user to use sudo.
+	}
+	service, err := m.host.State(ctx)
+	if err != nil {
+		return err
+	}
+
+	if err := m.checkPinIsKept(service); err != nil {
+		return err
+	}
+	return m.checkNewPorts(ctx, service)
+}
+
 // checkTypedSettings fails if the node runs, but reports that a flag of this command does not work.
 // A setting that was stored earlier is not checked, so that a package's upgrade never fails because of it.
 func (m *Machine) checkTypedSettings(ctx context.Context) error {
@@ -79,6 +93,7 @@ func (m *Machine) checkTypedSettings(ctx context.Context) error {
 func (m *Machine) registration(ctx context.Context) (r host.Registration, err error) {
 	r = host.Registration{Name: m.Config.ServiceName, Surfaces: m.Config.Surfaces(), Allow: m.Config.FirewallAllow}
 	r.Answers = m.answers
+	r.UsesStoredSettings = m.usesStoredSettings
 	r.Files = m.typedFiles()
 	if r.Program, err = os.Executable(); err != nil {
 		return r, err

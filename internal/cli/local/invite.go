@@ -198,7 +198,6 @@ func (m *Machine) addInvite(ctx context.Context, r *host.Registration) error {
 }
 
 // checkInviteIfRunning refuses another fleet's invite before an install changes the settings of a running service.
-// Otherwise a second try would find those settings stored, and would not restart the service.
 func (m *Machine) checkInviteIfRunning(ctx context.Context, inv *invite.Invite) error {
 	if service, err := m.host.State(ctx); err != nil || !service.Running {
 		return err

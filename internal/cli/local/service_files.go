@@ -1,10 +1,12 @@
 package local
 
 import (
+	"fmt"
 	"os"
 	"path/filepath"
 
 	"pace-node/internal/machine/config"
+	"pace-node/internal/machine/host"
 	"pace-node/internal/provision/helper"
 )
 
@@ -61,12 +63,30 @@ func (m *Machine) FileWarnings() (warnings []string) {
 		return nil // A node that is no service may use its user's files.
 	}
 
+	for _, err := range m.CheckServiceFiles() {
+		warnings = append(warnings, err.Error())
+	}
+	return warnings
+}
+
+// settingsInFile is implemented by the Linux host. macOS refuses to read an unsafe settings file, and Windows has none.
+type settingsInFile interface{ SettingsFile() string }
+
+// CheckServiceFiles returns an error for each unsafe or unusable file that holds settings, or that a setting names.
+// It skips the files that this account cannot see.
+func (m *Machine) CheckServiceFiles() (errs []error) {
+	if h, ok := m.host.(settingsInFile); ok && host.Exists(h.SettingsFile()) {
+		if err := m.host.CheckFile(h.SettingsFile()); err != nil {
+			errs = append(errs, err)
+		}
+	}
+
 	for _, option := range fileOptions {
 		for _, path := range m.filesOf(option) {
 			if err := m.host.CheckFile(path); err != nil {
-				warnings = append(warnings, "--"+option+": "+err.Error())
+				errs = append(errs, fmt.Errorf("--%s: %w", option, err))
 			}
 		}
 	}
-	return warnings
+	return errs
 }

@@ -21,6 +21,7 @@ type fakeService struct {
 }
 
 func (s *fakeService) State(context.Context) (host.State, error) { return s.state, nil }
+func (s *fakeService) AdminSocket(string) string                 { return "" }
 
 func (s *fakeService) Install(_ context.Context, r host.Registration) (host.Report, error) {
 	s.installed = r
@@ -43,6 +44,7 @@ func TestInstallStoresFlagsButNotTheEnvironment(t *testing.T) {
 		{Key: "PACE_FIREWALL_ALLOW", Value: "10.0.0.0/8"},
 	}
 	h.installed.Answers = nil // Functions cannot be compared.
+	h.installed.UsesStoredSettings = nil
 	if diff := cmp.Diff(want, h.installed); diff != "" {
 		t.Error(diff)
 	}

@@ -4,7 +4,6 @@ package local
 // then drop the others, such as the pin. So the advice is to finish the install.
 
 import (
-	"context"
 	"errors"
 	"os"
 
@@ -28,11 +27,7 @@ func (m *Machine) mustFinishInstall(service host.State) bool {
 }
 
 // checkPinIsKept refuses to enable a service that would ask any fleet, if a failed install had a pin or an invite.
-func (m *Machine) checkPinIsKept(ctx context.Context) error {
-	service, err := m.host.State(ctx)
-	if err != nil {
-		return err
-	}
+func (m *Machine) checkPinIsKept(service host.State) error {
 	if !m.mustFinishInstall(service) || !service.Unfinished.HadPin {
 		return nil
 	}
@@ -42,8 +37,7 @@ func (m *Machine) checkPinIsKept(ctx context.Context) error {
 		return nil
 	}
 	return host.WithFix(nil, "the package's failed install had a pin or an invite, and this command has neither",
-		"Nothing was changed, because this machine could join any fleet. To allow that, use --fleet-id=none. "+
-			service.Unfinished.Advice())
+		"Nothing was changed, because this machine could join any fleet. "+service.Unfinished.Advice())
 }
 
 // hasInvite reports whether the node will have an invite after this install.

@@ -3,6 +3,7 @@
 package host
 
 import (
+	"errors"
 	"fmt"
 	"os"
 	"path/filepath"
@@ -11,6 +12,8 @@ import (
 	"strings"
 	"syscall"
 	"unicode"
+
+	"pace-node/internal/util/display"
 )
 
 // adminGroups has each system's group that may write to folders of programs, besides root's own group.
@@ -61,9 +64,16 @@ func checkEntry(path string, alsoTrusted []int) error {
 		forbidden = 0o002
 	}
 	if !trustedOwner || info.Mode()&forbidden != 0 {
-		return fmt.Errorf("accounts other than root can change %s, and so take over the service", path)
+		return changeableError(path)
 	}
 	return nil
+}
+
+// changeableError is the path of a file or folder that an ordinary user can change.
+type changeableError string
+
+func (path changeableError) Error() string {
+	return "accounts other than root can change " + string(path) + ", and so take over the service"
 }
 
 // RefuseFile returns the error for a file of the service that is in the wrong place, and advises folder.
@@ -71,6 +81,13 @@ func checkEntry(path string, alsoTrusted []int) error {
 func RefuseFile(cause error, path, folder string) error {
 	if cause == nil {
 		return nil
+	}
+
+	inSafeFolder := CheckProgram(filepath.Dir(path)) == nil
+	if errors.Is(cause, changeableError(path)) && inSafeFolder {
+		quoted := display.Argument(path)
+		return WithFix(cause, cause.Error()+". Check its content, and give it to root",
+			"sudo chown root "+quoted+" && sudo chmod go-w "+quoted)
 	}
 	return WithFix(cause, cause.Error(), "Make root the owner and only writer of "+path+
 		", and keep it in a folder that only root can change, such as "+folder)

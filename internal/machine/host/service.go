@@ -76,6 +76,16 @@ type Registration struct {
 	// Answers reports whether the node answers on its admin socket. Only then does the service count as started,
 	// because some service managers know no more than that its process exists. Tests may leave it nil.
 	Answers func(context.Context) bool
+	// UsesStoredSettings asks the running node. The answer is false after an edit by hand, or after an install that
+	// was interrupted before its restart. An error means that the node would not start again. Tests may leave it nil.
+	UsesStoredSettings func(context.Context) (bool, error)
+}
+
+func (r Registration) usesStoredSettings(ctx context.Context) (bool, error) {
+	if r.UsesStoredSettings == nil {
+		return r.answers(ctx), nil
+	}
+	return r.UsesStoredSettings(ctx)
 }
 
 func (r Registration) answers(ctx context.Context) bool { return r.Answers == nil || r.Answers(ctx) }
@@ -222,17 +232,22 @@ func (s Service) Install(ctx context.Context, wanted Registration) (Report, erro
 		return report, err
 	}
 
-	// Count the changes before opening the firewall, because firewall changes need no restart.
-	changed := len(report.Changes) > 0
+	// Decide before opening the firewall, because firewall changes need no restart.
+	state := s.Manager.Query(ctx, wanted.Name)
+	upToDate := state.Running && !state.Outdated && len(report.Changes) == 0
+	if upToDate {
+		var err error
+		if upToDate, err = wanted.usesStoredSettings(ctx); err != nil {
+			return report, err
+		}
+	}
 	s.Manager.OpenFirewall(ctx, wanted, &report)
 
-	state := s.Manager.Query(ctx, wanted.Name)
 	if state.Offline {
 		report.Notef("the service manager is not running, so the service starts at the next boot")
 		return report, nil
 	}
-	needsRestart := changed || state.Outdated
-	if state.Running && !needsRestart && wanted.answers(ctx) {
+	if upToDate {
 		return report, nil
 	}
 

@@ -104,7 +104,7 @@ func (b *Backend) nodeStatus() api.NodeStatus {
 	return out
 }
 
-// GetFacts returns what this node has seen of its network, for pacectl doctor.
+// GetFacts returns what this node has seen of its network and its settings, for doctor and --install-service.
 // These are not the facts that select machines.
 func (b *Backend) GetFacts(context.Context, api.Sender, api.None) (api.NodeFacts, error) {
 	out := api.NodeFacts{Heard: []api.BeaconSource{}, Sessions: []api.SessionFacts{}}
@@ -134,7 +134,23 @@ func (b *Backend) GetFacts(context.Context, api.Sender, api.None) (api.NodeFacts
 	}
 
 	b.Finder.Facts(&out) // Add what discovery has heard.
+	b.addSettings(&out)
 	return out, nil
+}
+
+func (b *Backend) addSettings(out *api.NodeFacts) {
+	for _, surface := range b.Env.Settings.Surfaces() {
+		out.Surfaces = append(out.Surfaces, api.SurfaceRow(surface))
+	}
+	if b.Env.SettingsChanged == nil {
+		return
+	}
+
+	changed, err := b.Env.SettingsChanged()
+	out.SettingsChanged = changed
+	if err != nil {
+		out.SettingsError = err.Error()
+	}
 }
 
 // backupPartSize stays well below the limit of a frame, even in base64.

@@ -21,6 +21,10 @@ func TestErrors(t *testing.T) {
 	h.Run(install)
 	before := h.Node()
 
+	h.Try(install + " --listen=10.9.9.9:6674").Exits(1).Contains("10.9.9.9")
+	h.ServiceIs("enabled", "active")
+	h.Run("systemctl stop pace-node")
+
 	// If systemd restarted the failed service first, the second install would report "restarted".
 	h.Override("pace-node", "RestartSec=1h")
 	h.Try(install+" --listen=10.9.9.9:6674").Exits(1).Contains("did not start", "10.9.9.9:6674")
@@ -89,6 +93,7 @@ func TestSystemV(t *testing.T) {
 		"ls -l /etc/rc2.d/S50pace-node",
 		install,
 		install+" --name=y",
+		"service pace-node stop",
 		"if "+install+" --listen=10.9.9.9:6674; then exit 1; fi",
 		install+" --listen=none",
 		uninstall,
@@ -276,6 +281,7 @@ func TestInstallFailsIfATypedSettingDoesNotWork(t *testing.T) {
 		h.ServiceIs("enabled", "active")
 	}
 
+	h.Run("systemctl stop pace-node") // Beside a running node, the address would not be stored.
 	h.Try(install + " --admin-listen=10.9.9.9:6690").Exits(1).Contains("10.9.9.9:6690")
 	h.Run(install) // A stored setting fails no upgrade.
 	h.Run(install + " --admin-listen=none").Contains("off")

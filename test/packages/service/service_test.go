@@ -47,7 +47,6 @@ func TestInstall(t *testing.T) {
 		Prints(ports...)
 
 	// Neither SIGHUP nor installing again restarts the node.
-	const invocation = "systemctl show -p InvocationID --value pace-node"
 	first := h.Run(invocation).Output
 	h.Run("systemctl kill --signal=HUP pace-node")
 	h.Run(install).Changes("nothing")

@@ -1,0 +1,43 @@
+package local
+
+// Only the running node can tell whether a restart would change its settings. No other process knows what it has
+// loaded, or which variables the service manager has given it.
+
+import (
+	"context"
+	"reflect"
+
+	"pace-node/internal/api"
+	"pace-node/internal/api/client"
+	"pace-node/internal/machine/config"
+	"pace-node/internal/machine/host"
+	"pace-node/internal/transport/proxy"
+)
+
+// SettingsChanged reports whether current has other values than loaded, with which this node has started.
+// inUse is the node's proxy, with its stored password.
+func SettingsChanged(h host.Host, loaded, current config.Config, inUse proxy.Proxy) bool {
+	if !reflect.DeepEqual(valuesForNode(loaded), valuesForNode(current)) {
+		return true
+	}
+	return New(h, loaded).Proxy() != inUse
+}
+
+// valuesForNode leaves out where the values come from, and what only an install uses.
+func valuesForNode(c config.Config) config.Config {
+	c.Origins = nil
+	c.File = ""
+	c.FirewallAllow = nil
+	return c
+}
+
+// usesStoredSettings reports whether the node answers, and would have the same settings after a restart.
+// It fails if the node would not start again.
+func (m *Machine) usesStoredSettings(ctx context.Context) (bool, error) {
+	facts, err := api.GetFacts.Call(ctx, client.Local(m.AdminPaths()...), api.None{})
+	if facts.SettingsError != "" {
+		return false, host.WithFix(nil, "the service cannot load its new settings: "+facts.SettingsError,
+			"The node still runs with its old settings. Fix the cause, then run this command again.")
+	}
+	return err == nil && !facts.SettingsChanged, nil
+}

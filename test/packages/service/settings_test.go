@@ -1,0 +1,79 @@
+//go:build linux && packages
+
+package service
+
+import (
+	"regexp"
+	"strings"
+	"testing"
+)
+
+const (
+	invocation = "systemctl show -p InvocationID --value pace-node"
+	options    = "/etc/pace-node/pace-node.yaml"
+)
+
+func TestChangedSettings(t *testing.T) {
+	h := boot(t)
+	h.Override("pace-node", "Environment=PACE_NAME=from-drop-in")
+	h.Run(install)
+	step := func(name string, run func(t *testing.T)) {
+		t.Run(name, func(t *testing.T) {
+			h.Use(t)
+			h.Run("rm -f "+settings+" "+options, "systemctl restart pace-node")
+			run(t)
+		})
+	}
+
+	step("an edit is put to use", func(*testing.T) {
+		h.Write(settings, "PACE_LISTEN_PUBLIC=:8443")
+		h.Run("touch -d 2020-01-01 "+settings, install).Changes("restarted pace-node")
+		h.Run("ss -Hltn").Contains(":8443")
+
+		// The same values restart nothing, wherever they are written.
+		h.Write(settings, "PACE_LOG_LEVEL=info")
+		h.Write(options, "listen_public: ':8443'")
+		h.Run(install).Changes("nothing")
+
+		h.Write(options, "proxy: bob@10.79.0.9:3128")
+		h.Try("chmod 600 "+options, install).Exits(1)
+		h.Run("chmod 644 "+options, install).Changes("restarted pace-node")
+
+		// Like an interrupted command, this one stores a password, and restarts nothing.
+		h.Run("SYSTEMD_OFFLINE=1 " + install + " --proxy=bob:sesame@10.79.0.9:3128")
+		h.Run(install).Changes("restarted pace-node")
+		h.Run(install).Changes("nothing")
+
+		h.Run("SYSTEMD_OFFLINE=1 "+install+" --listen-public=:444", install, "ss -Hltn | grep :444")
+	})
+
+	step("a port in use is refused", func(t *testing.T) {
+		h.Run("systemd-run systemd-socket-activate --listen=127.0.0.1:443 true")
+		h.Until("ss -Hltn | grep :443")
+		before := h.Run(invocation).Output
+
+		h.Try(install + " --listen-public=:443").Exits(1)
+		h.Run("test ! -e " + settings)
+		h.Write(settings, "PACE_LISTEN_PUBLIC=:443")
+		refusal := h.Try(install).Exits(1).Output
+		t.Log(refusal)
+		h.Run(invocation).Prints(before)
+
+		advice := regexp.MustCompile(`sudo pace-node .*?PORT`).FindString(refusal)
+		h.Run(strings.Replace(advice, "PORT", "8443", 1), "ss -Hltn | grep :8443")
+
+		// The node's own ports are free for it, but only on the addresses where it has them.
+		h.Run(install + " --listen=10.79.0.1:8443 --listen-public=10.79.0.1:443")
+		h.Try(install + " --listen-public=:443").Exits(1)
+		h.Run(install + " --listen=:8443")
+	})
+
+	step("doctor finds a user's settings", func(t *testing.T) {
+		for _, file := range []string{options, settings} {
+			report := h.Try("touch "+file, "chown nobody "+file, "pacectl doctor").Contains(file).Output
+			t.Log(report)
+			h.Run(regexp.MustCompile(`sudo chown .*`).FindString(report))
+			h.Try("pacectl doctor").Omits(file)
+		}
+	})
+}
