@@ -140,13 +140,13 @@ func (j *activeJob) provision() (queue.Result, error) {
 	return j.configure(reply.Body())
 }
 
-// shutDown stops the machine's node, but only if the machine or an operator has asked for this job.
-// The leader also asks the helper by itself, as at a renewal. A helper with an empty inventory would then stop one node
-// after another, and they would look like laptops that are off.
+// shutDown stops the machine's node, but only if the machine asks for values.
+// A renewal, a label or "pacectl apply" may run the helper for every machine. A helper with an empty inventory would
+// then stop all nodes, and each would need a login.
 func (j *activeJob) shutDown(reason string) (queue.Result, error) {
-	if !j.status.Wants && !j.isCommanded() {
-		return queue.Result{}, fmt.Errorf("the helper answers shutdown (%.80q), but the node keeps running. "+
-			"To accept this answer, run: pacectl apply %s", reason, j.name(j.member.ID))
+	if !j.status.Wants {
+		return queue.Result{}, fmt.Errorf("the helper answers shutdown (%.80q), but the node has its values and "+
+			"keeps running. Check the helper's inventory. The leader retries by itself", reason)
 	}
 	_, err := step(j, api.OrderShutdown, wire.ShutdownBody{Msg: reason})
 	return queue.Result{Outcome: queue.ShutDown}, err

@@ -166,20 +166,6 @@ func TestShutdown(t *testing.T) {
 	})
 }
 
-func TestShutdownOfAWorkingMachineNeedsApply(t *testing.T) {
-	simulate(t, config.ProvisionConfig{Default: `{"shutdown":true}`}, func(t *testing.T, f *testFleet) {
-		f.join("a")
-		f.mu.Lock()
-		f.machines["a"].digest = strings.Repeat("0", 64) // It has values, and asks for none.
-		f.mu.Unlock()
-		f.announce("a")
-		f.metrics("shutdowns_total 0")
-
-		do(f, f.Reapply, api.ApplyRequest{ID: "a"})
-		f.metrics("shutdowns_total 1")
-	})
-}
-
 func TestPause(t *testing.T) {
 	simulate(t, withDefault, func(t *testing.T, f *testFleet) {
 		for _, id := range []string{"busy", "queued", "late"} {

@@ -93,3 +93,27 @@ func TestRemoveSaysHowLongCertificatesStayValid(t *testing.T) {
 		s.Contains(s.wantExit(s.pacectl("remove", birch.Name, "--yes"), 0), display.Date(longest.NotAfter))
 	})
 }
+
+func TestEmptyInventoryStopsNoWorkingNode(t *testing.T) {
+	runSecure(t, 1, 1, func(s *secureSite) {
+		failsUntilFixed := func(command func() string) {
+			s.locked(func() { s.ca.shutsDown = true })
+			output := command()
+			s.wait(time.Minute)
+			s.Now(s.hosts[0].Counts("pace_provision_shutdowns_total", 0))
+			s.Contains(output, "inventory")
+			s.omits(output, "pacectl apply", "pacectl remove")
+
+			s.locked(func() { s.ca.shutsDown = false })
+			s.wantOK()
+		}
+		apply := func() string { return s.wantExit(s.pacectl("apply", "--all"), 1) }
+
+		failsUntilFixed(apply)
+		failsUntilFixed(func() string { return s.signs(1, "label", "--all", "row=7", "--yes") })
+
+		s.rollOut(s.web)
+		failsUntilFixed(apply)
+		failsUntilFixed(func() string { return s.signs(1, "label", "--all", "row=8", "--yes") })
+	})
+}
