@@ -38,10 +38,11 @@ func requestName(r joinRequest) string { return cmp.Or(r.Name, r.ID) }
 
 // approvalHint returns the next step for a machine that waits for approval. raised are its health checks.
 func approvalHint(joining *api.PendingJoin, raised []api.ConditionStatus) string {
+	leader := display.Word(cmp.Or(joining.LeaderName, hostOf(joining.Endpoint)))
 	if conditions.SeedFailing.In(raised) {
-		return "Its seed does not answer, so it may have asked the wrong fleet. Fix the seed before you approve it."
+		return conditions.AskedWithoutSeed(leader) + "."
 	}
-	return "On " + display.Word(cmp.Or(joining.LeaderName, hostOf(joining.Endpoint))) + ", run: pacectl approve"
+	return "On " + leader + ", run: pacectl approve"
 }
 
 func keyCmd(s *session.Session) *cobra.Command {

@@ -249,7 +249,7 @@ func (m *FSM) Settling(now time.Time) bool {
 		return false
 	}
 
-	listening := now.Sub(m.choice.began) < SettleAfter || !m.typedSeedsTried()
+	listening := now.Sub(m.choice.began) < SettleAfter || !m.typedSeedsTried() || m.FindingSeeds()
 	changingMode := m.moves.running != nil // for example, from solitary to pending
 	return listening || changingMode || m.bestCandidate() != nil
 }

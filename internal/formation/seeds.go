@@ -64,6 +64,7 @@ type seeds struct {
 
 	srvAt      time.Time // when the next DNS lookup is due
 	srvRunning bool
+	srvTried   bool // a lookup has answered or failed
 	srvFailed  bool
 }
 
@@ -131,6 +132,40 @@ func (m *FSM) Seeds() (out []SeedStatus) {
 		out = append(out, s.SeedStatus)
 	}
 	return out
+}
+
+// silent returns the seeds that say which fleet to join, if none of them has answered. Those are the typed seeds, or
+// without any, the seeds from DNS. A seed that is this machine itself counts as one that answers.
+func (s *seeds) silent() []*seed {
+	deciding := slices.DeleteFunc(slices.Clone(s.list.all), func(entry *seed) bool { return !entry.typed })
+	if len(deciding) == 0 {
+		for _, endpoint := range s.byOrigin[OriginSRV] {
+			if entry := s.list.find(endpoint); entry != nil {
+				deciding = append(deciding, entry)
+			}
+		}
+	}
+
+	answers := func(entry *seed) bool { return entry.tried && entry.Problem != LogSeedFailed }
+	if slices.ContainsFunc(deciding, answers) {
+		return nil
+	}
+	return deciding
+}
+
+// SilentSeed returns the first of the seeds that say which fleet to join, if none of them answers. Otherwise it is "".
+func (m *FSM) SilentSeed() string {
+	if silent := m.seeds.silent(); len(silent) > 0 {
+		return silent[0].Endpoint
+	}
+	return ""
+}
+
+// FindingSeeds reports whether it is too early to rely on SilentSeed: the first DNS lookup is still running, or one of
+// the silent seeds has not been tried yet.
+func (m *FSM) FindingSeeds() bool {
+	awaitsDNS := m.seeds.srvRunning && !m.seeds.srvTried
+	return awaitsDNS || slices.ContainsFunc(m.seeds.silent(), func(s *seed) bool { return !s.tried })
 }
 
 // addReferral polls a leader for as long as other machines name it. A full list drops its oldest entry.
@@ -306,5 +341,6 @@ func (m *FSM) handleSRV(result Event) {
 		m.log(LogSRVFailed, result.Endpoint, OriginSRV, result.Err)
 	}
 	m.seeds.srvRunning = false
+	m.seeds.srvTried = true
 	m.seeds.srvFailed = result.Err != ""
 }

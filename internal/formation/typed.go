@@ -38,17 +38,6 @@ func (m *FSM) typedSeedsTried() bool {
 	return !m.anyTypedSeed(func(s *seed) bool { return !s.tried })
 }
 
-// SilentSeed returns the first typed seed if none of them answers, and otherwise "".
-// A seed that is this machine itself counts as one that answers.
-func (m *FSM) SilentSeed() string {
-	answers := func(s *seed) bool { return s.tried && s.Problem != LogSeedFailed }
-	typed := first(m.seeds.list.all, func(s *seed) bool { return s.typed })
-	if typed == nil || m.anyTypedSeed(answers) {
-		return ""
-	}
-	return typed.Endpoint
-}
-
 // resolveTypedSeeds updates the answer of each typed seed that has led to the fetched summary seen.
 // Say the seed birch is pending, and has asked alder. Then the summaries of both birch and alder update birch's answer.
 func (m *FSM) resolveTypedSeeds(seen Fleet) {

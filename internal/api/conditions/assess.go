@@ -378,6 +378,13 @@ func (a *assessment) addWarnings() {
 	}
 }
 
+// AskedWithoutSeed is the advice for a machine that has asked leader while no seed answers. leader must be safe to
+// print. It may be the seed after all, because many routers let no machine reach their public address from inside.
+func AskedWithoutSeed(leader string) string {
+	return "The seed does not answer, so this machine may have asked the wrong fleet. " +
+		"If " + leader + " is the seed, run pacectl approve there. Otherwise fix the seed first"
+}
+
 func (a *assessment) addJoinRequests() {
 	if len(a.Waiting) == 0 {
 		return
@@ -393,7 +400,8 @@ func (a *assessment) addJoinRequests() {
 
 	switch {
 	case SeedFailing.In(a.Conditions):
-		problem.Detail += ". Fix the seed first, because an approval here founds a separate fleet"
+		problem.Detail += ". If this machine is the seed, run pacectl approve and confirm. " +
+			"Otherwise fix the seed first, because an approval here founds a separate fleet"
 	case InviteFailed.In(a.Conditions):
 		problem.Detail += ". Fix this machine's invite first, because an approval here founds a separate fleet"
 	default:

@@ -1,6 +1,7 @@
 package doctor
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"io/fs"
@@ -237,7 +238,7 @@ func checkFleet(f *facts) findings {
 	case !f.running():
 		return nil
 	case join != nil && conditions.SeedFailing.In(f.node.Conditions):
-		return found(notice, "This machine may have asked the wrong fleet. Fix the seed before you approve it", "")
+		return found(notice, conditions.AskedWithoutSeed(display.Word(cmp.Or(join.LeaderName, join.Endpoint))), "")
 	case join != nil && join.LeaderName != "": // The leader has answered the join request. Approve on that machine.
 		return found(notice, "This machine is waiting for approval", "pacectl approve").
 			on(display.Word(join.LeaderName))

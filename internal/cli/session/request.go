@@ -50,7 +50,8 @@ func (s *Session) ConfirmFounding(refusal error) error {
 	// The node's own text is left out, because a hacked host could put an invite of its own there.
 	s.UI.Note("this machine has not joined the fleet of its seed, invite or --fleet-id. " +
 		"This change founds a separate fleet, which joins no other by itself")
-	advice := s.Hint("To see why this machine has not joined, press Enter, and run: pacectl status")
+	advice := s.Hint("If this machine is the seed, confirm. " +
+		"Otherwise press Enter, and see why it has not joined: pacectl status")
 	if err := s.UI.Confirm(s.Yes, "separate", advice); err != nil {
 		return err
 	}

@@ -342,6 +342,8 @@ func (f *Finder) WhyStranded() string {
 		return "the seed " + seed + " does not answer"
 	case pin != nil && pin.FleetID != status.FleetID:
 		return "this machine has not joined the fleet of its --fleet-id"
+	case f.formation.FindingSeeds():
+		return "DNS has not answered for seeds yet"
 	}
 	return ""
 }

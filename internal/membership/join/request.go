@@ -269,7 +269,7 @@ func (a attempt) takeAnswer(session *transport.Session, payload []byte) (wire.Jo
 	if needsPerson && a.request.answered.IsZero() {
 		advice := "On " + display.Word(a.request.leaderName) + ", run: pacectl approve"
 		if finder.manager.Env.Board.Raised(conditions.SeedFailing) {
-			advice = "This may be the wrong fleet, so fix the seed first"
+			advice = "The seed does not answer, so this may be the wrong fleet. First run: pacectl status"
 		}
 		finder.manager.Env.Log.Info("Waiting for approval. "+advice,
 			"event", "waiting", "key", finder.manager.Env.Key.Public().String())

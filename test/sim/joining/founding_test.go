@@ -1,14 +1,18 @@
 package joining
 
 import (
+	"context"
+	"regexp"
 	"strings"
 	"testing"
 	"time"
 
 	"pace-node/internal/api"
 	"pace-node/internal/cli"
+	"pace-node/internal/fleet"
 	"pace-node/internal/machine/config"
 	"pace-node/internal/node"
+	"pace-node/internal/transport"
 	"pace-node/test/sim"
 )
 
@@ -131,5 +135,91 @@ func TestPinnedMachineFoundsNoFleetWhileItsVoterIsOff(t *testing.T) {
 		hq.Restart(pin) // The pin names hq's own fleet, so hq needs no confirmation.
 		s.Within(time.Minute, joiner.WaitsAt(hq))
 		hq.Enroll(joiner)
+	})
+}
+
+// slowDNS is a network whose SRV records take a second to arrive.
+type slowDNS struct {
+	transport.Network
+	records []transport.SRV
+}
+
+func (d slowDNS) LookupSRV(context.Context, string, string) (string, []transport.SRV, error) {
+	time.Sleep(time.Second)
+	return "corp.test", d.records, nil
+}
+
+func seedsInDNS(s *sim.Sim, seeds ...*sim.Machine) sim.Option {
+	var records []transport.SRV
+	for i, m := range seeds {
+		s.TCP.Name(m.Name+".test", m.Addr)
+		records = append(records, transport.SRV{Target: m.Name + ".test.", Port: 6674, Priority: uint16(i)})
+	}
+	return func(c *node.Config) { c.Network = slowDNS{c.Network, records} }
+}
+
+func TestSilentSeedFromDNSLeadsToNoSecondFleet(t *testing.T) {
+	sim.Run(t, func(s *sim.Sim) {
+		hq := s.Founder()
+		s.Must(hq.Write(7))
+		s.Cut(sim.Around(hq))
+		first := s.Start(seedsInDNS(s, hq))
+		time.Sleep(2 * time.Second)
+		second := s.Start(seedsInDNS(s, hq))
+		s.Within(time.Minute, second.WaitsAt(first))
+		operatorOn(s, first).run(config.ExitUsage, "approve", "--key="+second.Key().String())
+
+		first.Restart()
+		s.Soon(first.Leads)
+		s.Refused(first.Write(7), hq.Name+".test") // DNS has not answered yet.
+
+		s.Heal()
+		s.Within(2*time.Minute, first.WaitsAt(hq), second.WaitsAt(hq))
+	})
+}
+
+func TestDNSLetsTheFirstMachineFoundItsFleet(t *testing.T) {
+	sim.Sub(t, "no records", func(s *sim.Sim) {
+		hq := s.Start(seedsInDNS(s))
+		s.Soon(hq.Leads)
+		s.Must(hq.Write(7))
+	})
+	sim.Sub(t, "it is the last of five seeds", func(s *sim.Sim) {
+		hq := s.New()
+		s.Soon(hq.Start(seedsInDNS(s, s.New(), s.New(), s.New(), s.New(), hq)).Leads)
+		s.Must(hq.Write(7))
+	})
+}
+
+// Many routers do not let a machine reach its own public address.
+func TestSeedThatCannotReachItselfIsToldToConfirm(t *testing.T) {
+	commandForSeed := func(s *sim.Sim, output string) []string {
+		s.Helper()
+		advice := regexp.MustCompile(`is the seed[^.]*pacectl (?:'?--state-dir\S+ )?(\w+(?: --\S+)*)`)
+		found := advice.FindStringSubmatch(strings.Join(strings.Fields(output), " "))
+		if found == nil {
+			s.Fatalf("there is no advice for the seed:\n%s", output)
+		}
+		return strings.Fields(found[1])
+	}
+
+	sim.Sub(t, "at a terminal", func(s *sim.Sim) {
+		_, first, second := cutOffBranch(s)
+		alice := operatorOn(s, first)
+		command := commandForSeed(s, alice.run(0, "status"))
+		s.Equal(commandForSeed(s, operatorOn(s, second).run(0, "status"))[0], command[0])
+
+		alice.types = "yes\nseparate\n"
+		alice.run(0, command...)
+		s.Soon(second.Follows(first), first.Healthy, second.Healthy)
+	})
+	sim.Sub(t, "in a script", func(s *sim.Sim) {
+		_, first, _ := cutOffBranch(s)
+		script := operatorOn(s, first)
+		set := []string{"set", fleet.SettingWaitWarning + "=48"}
+
+		script.run(0, commandForSeed(s, script.run(config.ExitUsage, set...))...)
+		script.run(0, set...)
+		s.Soon(first.Clears("seed-failing"))
 	})
 }
