@@ -19,7 +19,7 @@ type half struct {
 	fin  bool // the writer closed
 	dead bool // the reader closed: what is written goes nowhere
 
-	inTransit int // how many bytes at the end of buf are still crossing a Link
+	inTransit int // how many bytes at the end of buf have not arrived yet
 }
 
 func newHalf(mu *sync.Mutex) *half {
@@ -161,7 +161,7 @@ func (c *streamConn) Write(b []byte) (int, error) {
 		if room := min(c.net.buffer-len(c.out.buf), len(b)-n); room > 0 {
 			c.out.buf = append(c.out.buf, b[n:n+room]...)
 			n += room
-			c.crossLink(room)
+			c.transmit(room)
 			c.out.cond.Broadcast()
 			continue
 		}
@@ -181,8 +181,10 @@ func (c *streamConn) Close() error {
 		return nil
 	}
 	c.fail(net.ErrClosed)
-	c.out.fin, c.in.dead = true, true
-	c.in.buf = nil
+	c.onArrival(0, func() {
+		c.out.fin, c.in.dead = true, true
+		c.in.buf = nil
+	})
 	c.in.cond.Broadcast()
 	c.out.cond.Broadcast()
 	return nil
@@ -192,7 +194,7 @@ func (c *streamConn) Close() error {
 func (c *streamConn) CloseWrite() error {
 	c.net.mu.Lock()
 	defer c.net.mu.Unlock()
-	c.out.fin = true
+	c.onArrival(0, func() { c.out.fin = true })
 	c.out.cond.Broadcast()
 	return nil
 }

@@ -32,27 +32,63 @@ func (n *Net) SetSpeed(l *Link, bytesPerSecond int) {
 	l.BytesPerSecond = bytesPerSecond
 }
 
-// crossLink delays the size bytes that were just written, if their path has a link. The caller holds net.mu.
-func (c *streamConn) crossLink(size int) {
+// SetRoundTrips gives each path the fixed round trip that f returns; nil removes all delays. f must be symmetric.
+// A later dial takes one round trip. Later writes, and the end of a stream, arrive after half of one.
+func (n *Net) SetRoundTrips(f func(a, b netip.Addr) time.Duration) {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	n.roundTrips = f
+}
+
+// roundTrip returns the round trip between two addresses. The caller holds mu.
+func (n *Net) roundTrip(a, b netip.Addr) time.Duration {
+	if n.roundTrips == nil || a == b {
+		return 0
+	}
+	return n.roundTrips(a, b)
+}
+
+// transmit delays the size bytes that were just written. The caller holds net.mu.
+func (c *streamConn) transmit(size int) {
+	queued := c.enterLink(size)
+	c.out.inTransit += size
+	c.onArrival(queued, func() { c.out.inTransit -= size })
+}
+
+// enterLink queues size bytes on their path's link, if it has one, and returns how long they stay there.
+// The caller holds net.mu.
+func (c *streamConn) enterLink(size int) time.Duration {
 	if c.net.route == nil {
-		return
+		return 0
 	}
 	link := c.net.route(c.local.Addr(), c.remote.Addr())
 	if link == nil {
-		return
+		return 0
 	}
 	link.carried.Add(int64(size))
 	if link.BytesPerSecond == 0 {
-		return
+		return 0
 	}
 
 	delay := max(time.Until(link.freeAt), 0) + time.Duration(size)*time.Second/time.Duration(link.BytesPerSecond)
 	link.freeAt = time.Now().Add(delay)
-	c.out.inTransit += size
+	return delay
+}
+
+// onArrival calls arrive when a packet reaches the peer, after the time queued and half a round trip.
+// The caller holds net.mu, and so does arrive.
+func (c *streamConn) onArrival(queued time.Duration, arrive func()) {
+	delay := queued + c.net.roundTrip(c.local.Addr(), c.remote.Addr())/2
+	if delay == 0 {
+		arrive()
+		return
+	}
+
 	time.AfterFunc(delay, func() {
 		c.net.mu.Lock()
 		defer c.net.mu.Unlock()
-		c.out.inTransit -= size
+		arrive()
+		c.in.cond.Broadcast()
 		c.out.cond.Broadcast()
 	})
 }

@@ -10,6 +10,9 @@ import (
 	"os"
 	"sync"
 	"syscall"
+	"time"
+
+	"pace-node/internal/util/async"
 )
 
 const (
@@ -35,6 +38,8 @@ type Net struct {
 	port      uint16
 	dials     uint64
 	buffer    int // see SetBuffer
+
+	roundTrips func(a, b netip.Addr) time.Duration
 }
 
 // NewNet returns a network without partitions.
@@ -207,7 +212,12 @@ func (n *Net) Dialer(from netip.Addr) func(ctx context.Context, network, addr st
 		}
 		n.mu.Lock()
 		n.dials++
+		roundTrip := n.roundTrip(from, to.Addr())
 		n.mu.Unlock()
+		if roundTrip > 0 {
+			async.Sleep(ctx, roundTrip)
+		}
+
 		for {
 			if err := ctx.Err(); err != nil {
 				return nil, opError("dial", netip.AddrPort{}, to, err)

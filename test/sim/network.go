@@ -6,6 +6,7 @@ import (
 	"net/netip"
 	"strings"
 	"syscall"
+	"time"
 
 	"pace-node/internal/format/wire"
 	"pace-node/internal/transport"
@@ -70,6 +71,16 @@ func (s *Sim) Cut(p Partition) {
 
 // Heal ends all partitions.
 func (s *Sim) Heal() { s.Cut(nil) }
+
+// Delay gives the TCP connections across p this round trip, and all others none.
+func (s *Sim) Delay(p Partition, roundTrip time.Duration) {
+	s.TCP.SetRoundTrips(func(a, b netip.Addr) time.Duration {
+		if p(a, b) {
+			return roundTrip
+		}
+		return 0
+	})
+}
 
 // LoseAddress takes m's address away until GetAddress. Call it before Start for a network that comes up late.
 func (m *Machine) LoseAddress() *Machine {
