@@ -70,6 +70,7 @@ func promoteCmd(s *session.Session) *cobra.Command {
 		Long: "Make machines voters. Choose machines that stay on.\n" +
 			"Three voters survive the loss of one. Two voters survive the loss of none.\n" +
 			"The leader refuses a machine that it cannot connect to, such as one behind NAT.\n" +
+			"It also refuses a machine whose round trip is over 800 ms.\n" +
 			"The exit status is 1 if a machine does not vote within a minute.",
 		Example: "  pacectl promote core-2 core-3\n  pacectl promote core-2 --leader",
 	}
@@ -116,19 +117,21 @@ func promote(s *session.Session, f *session.Fleet, members []member, address str
 	if handOver {
 		return handOverTo(s, f, members[0])
 	}
+
+	// Promote one at a time. Over a slow link, a promotion may cost an election, which would interrupt the next one.
 	var revision uint64
 	for i, m := range members {
 		done, err := session.Call(s, api.Promote, api.PromoteRequest{ID: m.ID, Endpoint: address})
+		if err == nil {
+			err = awaitVoter(s, f, m)
+		}
 		if err != nil {
 			if i > 0 {
-				s.UI.Note("requested before the error: %s", ui.List(slicesx.Map(members[:i], f.Name)))
+				s.UI.Note("promoted before the error: %s", ui.List(slicesx.Map(members[:i], f.Name)))
 			}
 			return err
 		}
 		revision = done.Revision
-	}
-	if err := awaitVoters(s, f, members); err != nil {
-		return err
 	}
 
 	// The members are voters now, so this call only prints a sentence for each.
@@ -157,19 +160,12 @@ func promote(s *session.Session, f *session.Fleet, members []member, address str
 	return nil
 }
 
-// awaitVoters waits until the promoted members vote. Until then, the fleet does not survive the loss of another voter.
-func awaitVoters(s *session.Session, f *session.Fleet, members []member) error {
+// awaitVoter waits until a promoted member votes. Until then, the fleet does not survive the loss of another voter.
+func awaitVoter(s *session.Session, f *session.Fleet, m member) error {
 	const timeout = time.Minute
 
 	for began := time.Now(); time.Since(began) < timeout; {
-		var waiting []member
-		for _, m := range members {
-			if _, err := session.Call(s, api.CheckVoter, api.MachineRef{ID: m.ID}); err != nil {
-				waiting = append(waiting, m)
-			}
-		}
-		members = waiting
-		if len(members) == 0 {
+		if _, err := session.Call(s, api.CheckVoter, api.MachineRef{ID: m.ID}); err == nil {
 			return nil
 		}
 		if !async.Sleep(s.Ctx, await.Poll) {
@@ -178,14 +174,14 @@ func awaitVoters(s *session.Session, f *session.Fleet, members []member) error {
 	}
 
 	return &api.Failure{Code: "promotion-stalled", Exit: config.ExitFailed,
-		Reason: "not working as a voter yet: " + ui.List(slicesx.Map(members, f.Name)) + ". The leader keeps trying",
+		Reason: "not working as a voter yet: " + f.Name(m) + ". The leader keeps trying",
 		Remedy: "Check that the machine is online and that TCP port 6680 is open. For details, run: pacectl status"}
 }
 
 // handOverTo asks the leader to hand leadership to the voter m, and waits until m leads.
 // The handover starts an election, which another voter may win. In that case handOverTo returns an error.
 func handOverTo(s *session.Session, f *session.Fleet, m member) error {
-	const timeout = 10 * time.Second
+	const timeout = 20 * time.Second // enough for an election between continents
 
 	done, err := session.Call(s, api.HandOver, api.MachineRef{ID: m.ID})
 	if err != nil {

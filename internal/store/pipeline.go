@@ -25,7 +25,7 @@ const (
 	minWindow   = 8 << 10
 
 	// A transfer lets the queue on its link delay a request by about this much.
-	// A leader gives up its role after 400 ms without an answer from the other voters, so a voter must be more careful.
+	// Raft's heartbeats and commits wait in the same queue, so a voter must be more careful.
 	queueDelay      = time.Second
 	voterQueueDelay = 150 * time.Millisecond
 )

@@ -56,7 +56,7 @@ func crowd(size int) measurement {
 	}
 	var watchRows []row
 	if size == 1000 {
-		watchRows = idleRows("leader-of-1000", 1, 0, 0)
+		watchRows = idleRows("leader-of-1000", 1, 0)
 	}
 
 	rows := slices.Concat([]row{{join, seconds, 20}}, provisionRows, watchRows)

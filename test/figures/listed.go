@@ -152,8 +152,8 @@ func (r *run) statAll(patterns ...string) map[string]fs.FileInfo {
 // idleWithFiles watches a learner with 1,000 placed files, and one without any. A machine looks for drift every five
 // minutes, so each period has exactly one look. The first look after a push reads all files, and later ones do not.
 var idleWithFiles = measurement{
-	rows: slices.Concat(idleRows("files-idle-first", 0.05, 5, 10), idleRows("files-idle", 0.05, 5, 10),
-		idleRows("files-idle-none", 0.05, 5, 10)),
+	rows: slices.Concat(idleRows("files-idle-first", 0.05, 10), idleRows("files-idle", 0.05, 10),
+		idleRows("files-idle-none", 0.05, 10)),
 	rounds: 1, background: true,
 	measure: func(r *run) {
 		host, site := lab.NewHost(r), lab.TempDir(r)

@@ -26,7 +26,7 @@ func (m *Machine) doOnLeader(r api.Request) error {
 	for start := time.Now(); ; time.Sleep(50 * time.Millisecond) {
 		err := m.Do(r)
 		refusal, ok := errors.AsType[*wire.Error](err)
-		if !ok || refusal.Code != wire.CodeNotLeader || time.Since(start) > 10*time.Second {
+		if !ok || refusal.Code != wire.CodeNotLeader || time.Since(start) > 20*time.Second {
 			return err
 		}
 		for _, other := range m.sim.Running() {

@@ -33,7 +33,17 @@ const (
 type promotion struct {
 	began    time.Time
 	report   *fleet.PromotionReport // nil if the learner did not answer
+	tooFar   bool
 	timedOut bool
+}
+
+// progress treats a learner that is too far like one that does not answer, so that it gets no vote.
+// The command that promotes cannot check that for a machine that is approved as a voter before it joins.
+func (p *promotion) progress() fleet.Progress {
+	if p.tooFar {
+		return fleet.ProgressOf(nil, time.Since(p.began))
+	}
+	return fleet.ProgressOf(p.report, time.Since(p.began))
 }
 
 // reconcileVoters makes raft's list of servers follow the roles in the fleet's state, one change at a time.
@@ -99,9 +109,10 @@ func (t *Term) askProgress(ctx context.Context, in fleet.ReconcileInput,
 		learner, _ := in.View.Member(id)
 		if report, err := membership.AskStatus(ctx, t.manager, learner, api.GetPromotion, api.None{}); err == nil {
 			current.report = &report
+			current.tooFar = t.isTooFar(ctx, id)
 		}
 		promotions[id] = current
-		progress[id] = fleet.ProgressOf(current.report, time.Since(current.began))
+		progress[id] = current.progress()
 	}
 
 	// Forget the promotions that have ended. One that timed out stays for a while, to explain why.
@@ -166,7 +177,11 @@ func (t *Term) showStalled(promotions map[string]*promotion) {
 			detail = "The promotion timed out, so " + name + " stays a learner: "
 		}
 		learner, _ := status.Fleet.Member(id)
-		details = append(details, detail+whyStalled(learner, current.report))
+		why := whyStalled(learner, current.report)
+		if current.tooFar {
+			why = tooFarReason
+		}
+		details = append(details, detail+why)
 		names = append(names, name)
 	}
 

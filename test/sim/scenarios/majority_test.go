@@ -15,8 +15,8 @@ import (
 //   - Without a further fault, a fleet that worked before demote, remove or leave also works afterwards.
 //   - A fleet that works can always demote or remove a voter that is off.
 
-// calmTime is long enough for a refusal and an election.
-const calmTime = 15 * time.Second
+// calmTime is long enough for a refusal and an election, also on slow links.
+const calmTime = 30 * time.Second
 
 // dropVoters demotes or removes the voters among two machines at once, or makes them leave. No fault begins meanwhile.
 func (p *player) dropVoters(st step) {
@@ -91,6 +91,7 @@ func drawOutage(seed uint64) scenario {
 		after(3*time.Second, "promote", 0, i)
 	}
 
+	after(5*time.Second, "delay", random.IntN(voters), random.IntN(voters))
 	faults := []string{"stop", "crash", "cut", "break-disk"}
 	for _, i := range random.Perm(voters)[:(voters-1)/2] {
 		after(5*time.Second, faults[random.IntN(len(faults))], i, i)

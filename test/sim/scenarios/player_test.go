@@ -20,6 +20,7 @@ type player struct {
 	*checker
 	commands sync.WaitGroup
 	site     site
+	links    slowLinks
 	operator *operator
 }
 
@@ -28,6 +29,7 @@ func play(t *testing.T, sc scenario) (err error) {
 	sim.Run(t, func(s *sim.Sim) {
 		s.Allow("") // any alert
 		p := &player{Sim: s, checker: newChecker(), operator: newOperator(s.T)}
+		s.TCP.SetRoundTrips(p.links.roundTrip)
 		defer p.commands.Wait()
 		start := time.Now()
 		for _, st := range sc {
@@ -68,6 +70,8 @@ func (p *player) do(st step) {
 		p.Heal()
 	case st.action == "loss":
 		p.setLoss(lossy(5 * st.number))
+	case st.action == "delay": // puts a machine on a slow link, which stays when the faults end
+		p.links.slowDown(m.Addr, roundTrips[st.number%len(roundTrips)])
 	case st.action == "route":
 		p.route()
 	case st.action == "start":

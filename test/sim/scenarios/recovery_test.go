@@ -29,7 +29,7 @@ import (
 // recoveryWeights are like weights. A crashed voter returns with the next "start".
 var recoveryWeights = map[string]int{
 	"start": 24, "crash": 6, "cut": 6, "heal": 10, "approve": 12, "promote": 12, "demote": 3, "remove": 3, "leave": 2,
-	"write": 4, "break-disk": 2, "fix-disks": 4, "route": 1,
+	"write": 4, "break-disk": 2, "fix-disks": 4, "route": 1, "delay": 4,
 	"back-up": 8, "crash-voters": 6, "destroy-voters": 4, "restore": 6, "try-recover": 20, "confirm": 20,
 	"replace-colleague": 10, "steal": 8, "resume": 4,
 }

@@ -62,7 +62,7 @@ func parse(t *testing.T, text string) (sc scenario) {
 // weights are the relative frequencies of random actions. Actions that can end a quorum for good are in
 // recoveryWeights.
 var weights = map[string]int{
-	"start": 30, "crash": 14, "stop": 8, "cut": 8, "heal": 12, "loss": 4,
+	"start": 30, "crash": 14, "stop": 8, "cut": 8, "heal": 12, "loss": 4, "delay": 8,
 	"approve": 40, "reject": 3, "auto-approve": 5, "pre-approve": 8, "pre-approve-voter": 4,
 	"promote": 30, "demote": 8, "remove": 8, "leave": 7, "write": 3, "pause": 2, "resume": 2, "reprovision": 11,
 	"route": 1, "move": 4, "move-voters": 2, "late-address": 4, "break-disk": 4, "fix-disks": 6, "drop-voters": 4,
