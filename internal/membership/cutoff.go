@@ -30,7 +30,7 @@ func (m *Manager) CutOff() string {
 		return elsewhere + ", but it does not reach this voter. Open this machine's " + ports + " to the other voters"
 	}
 
-	if m.VotersOnline() > len(status.Fleet.Voters())/2 {
+	if m.VotersOnline() > len(status.QuorumVoters())/2 {
 		return "Enough voters are online, but they elect no leader. Check their disks, and their " + ports
 	}
 	return ""

@@ -225,7 +225,7 @@ func (m *Manager) Describe() api.View {
 		Leads:        status.Leads(),
 		Epoch:        status.Fleet.Epoch(),
 		Revision:     status.Fleet.Revision(),
-		VotersTotal:  len(status.Fleet.Voters()),
+		VotersTotal:  len(status.QuorumVoters()),
 		VotersHeard:  m.VotersOnline(),
 		Behind:       status.Replica.Behind(),
 		AsOfMS:       status.Replica.Age().Milliseconds(),

@@ -77,7 +77,7 @@ func (m *Manager) explainFailure(status *Status, err error) error {
 			"Check the result before you try again: pacectl status")
 	case errors.Is(err, consensus.ErrTimeout):
 		return api.Busy(fmt.Sprintf("no majority of the fleet's %d voters answered within %s; "+
-			"the change may still take effect", len(status.Fleet.Voters()), ProposeTimeout), QuorumHint)
+			"the change may still take effect", len(m.Status().QuorumVoters()), ProposeTimeout), QuorumHint)
 	}
 	return err
 }

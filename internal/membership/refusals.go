@@ -21,7 +21,7 @@ const QuorumHint = "Start the other voters. " +
 func (m *Manager) NotLeader() *wire.Error {
 	status := m.Status()
 	silence := status.Replica.LeaderSilence() // how long this machine has not heard from a leader
-	voters := len(status.Fleet.Voters())
+	voters := len(status.QuorumVoters())
 
 	var hint string
 	cutOff := m.CutOff() // why this voter hears no leader although enough voters are running, or ""
@@ -55,7 +55,7 @@ func (m *Manager) cannotWrite(err error) *wire.Error {
 
 // VotersOnline counts the voters that this machine reaches, including itself.
 func (m *Manager) VotersOnline() (count int) {
-	for _, voter := range m.View().Voters() {
+	for _, voter := range m.Status().QuorumVoters() {
 		if m.Online(voter) {
 			count++
 		}

@@ -49,6 +49,8 @@ type Status struct {
 	Replica   *Replica
 	Moving    bool // this machine is changing its role or fleet, so Replica is being replaced
 
+	HasKnownLeader bool // Leader was set at some time since this node started
+
 	fleetSecret  string // every member gets it when it joins, and proves with it that it is or was a member
 	confirmedKey string // the key of the voter that an operator last confirmed, with "pacectl recover --confirm"
 
@@ -111,6 +113,26 @@ func (status *Status) OtherVoters() (voters []fleet.Member) {
 		case status.Leader.ID:
 			voters = slices.Insert(voters, 0, voter)
 		default:
+			voters = append(voters, voter)
+		}
+	}
+	return voters
+}
+
+// QuorumVoters returns the machines of which an election needs more than half.
+//
+// A leader keeps raft's voters the same as the voters in the fleet's state. Without a leader they may differ for good,
+// and then only raft's list counts. Say birch is lost during its promotion, just after raft has given it a vote.
+// The state has alder as the only voter, but alder cannot lead without birch. A learner knows only the state.
+func (status *Status) QuorumVoters() (voters []fleet.Member) {
+	if status.Replica.Raft == nil || status.HasLeader() {
+		return status.Fleet.Voters()
+	}
+
+	for id, inRaft := range status.Replica.Raft.Configuration() {
+		if inRaft == fleet.RaftVoter {
+			voter, _ := status.Replica.Member(id)
+			voter.ID = id // A voter that is behind may know only the id.
 			voters = append(voters, voter)
 		}
 	}
@@ -216,6 +238,9 @@ func (m *Manager) publish(edit func(*Status)) {
 	}
 	if next.Leads() { // Replica.leader returns only the term in this case, so fill in this machine as the leader.
 		next.Leader = Leader{ID: m.Env.ID, Key: next.Key, Endpoint: m.address.leaderEndpoint(&next)}
+	}
+	if next.Leader.ID != "" {
+		next.HasKnownLeader = true
 	}
 
 	m.status.Store(&next)

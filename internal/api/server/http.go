@@ -33,6 +33,8 @@ type HealthFacts struct {
 	LeaderID  string        // "" if unknown
 	Leader    string        // the leader's host:port
 	SilentFor time.Duration // since a leader was heard; 0 on the leader
+
+	AwaitsFirstLeader bool // the node has known no leader since its start
 }
 
 // HTTPConfig configures the server of --admin-listen. Every field is required.
@@ -154,6 +156,9 @@ func (h *HTTP) health(w http.ResponseWriter, r *http.Request) {
 		problem = "the event loop is stuck"
 	case r.URL.Path == "/readyz" && inFleet && facts.SilentFor >= silentNotReady:
 		problem = "no leader has been heard for 90 s"
+	case r.URL.Path == "/readyz" && facts.Mode == formation.Voter && facts.AwaitsFirstLeader:
+		// A rolling restart stops the next voter once this one is ready, so this one must be back in the majority.
+		problem = "this voter has known no leader since its start"
 	}
 
 	w.Header().Set("Content-Type", "application/json")

@@ -225,9 +225,11 @@ func checkVoters(f *facts) findings {
 		return nil
 	case view.CutOff != "": // Enough voters are online, but this voter hears no leader. The text says why.
 		return found(problem, "This voter hears no leader. "+view.CutOff, "")
-	case leaderless && !hasQuorum: // With a quorum, the voters can elect a leader, so the check passes.
+	case leaderless && !hasQuorum:
 		return found(problem, "Only "+count+". Start the others, and check the network. If they have moved, "+
 			"set --fleet-seed. If they are lost for good, see the recovery guide", "pacectl doctor {voter}")
+	case view.LeaderSilentMS > 0: // The silence is longer than a normal election.
+		return found(warning, count+", but this machine hears no leader", doctorCommand).on("a voter")
 	}
 	return passed(count)
 }

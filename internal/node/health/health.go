@@ -73,6 +73,7 @@ func (h *Monitor) Facts() server.HealthFacts {
 	return server.HealthFacts{
 		Alive: time.Since(*h.checked.Load()) < stuckAfter, Mode: status.Mode,
 		LeaderID: status.Leader.ID, Leader: status.Leader.Endpoint, SilentFor: status.Replica.LeaderSilence(),
+		AwaitsFirstLeader: !status.HasKnownLeader,
 	}
 }
 

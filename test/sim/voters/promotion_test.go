@@ -143,6 +143,32 @@ func TestNextLeaderFinishesAPromotion_Race(t *testing.T) {
 	}
 }
 
+func TestOnlyVoterRecoversFromALearnerThatWasLostDuringItsPromotion(t *testing.T) {
+	sim.Run(t, func(s *sim.Sim) {
+		a, lost := s.Pair()
+		bystander := a.AddLearner()
+		s.Delay(sim.Around(lost), 100*time.Millisecond)
+		promoteUnchecked(s, a, lost)
+		raft := a.API().Manager.Status().Replica.Raft
+		for began := time.Now(); raft.Configuration()[lost.ID()] != fleet.RaftVoter; time.Sleep(time.Millisecond) {
+			s.Now(func() bool { return time.Since(began) < time.Minute })
+		}
+		lost.Crash()
+
+		time.Sleep(2 * time.Minute)
+		s.Equal(a.Entry(lost).Role, fleet.RoleVoterPending)
+		s.Equal(a.Status().View.VotersTotal, 2)
+		s.Refused(bystander.Recover(), a.Name) // Only a voter knows who has a vote in raft.
+		s.Refused(a.Write(5), "pacectl recover")
+		s.Must(a.Recover())
+		wantWorkingFleet(s, a)
+
+		s.Must(lost.Start().Follow(a, ""))
+		s.Soon(lost.Follows(a))
+		a.MakeVoter(lost)
+	})
+}
+
 func TestAdviceNeverLeadsToTwoVoters(t *testing.T) {
 	sim.Run(t, func(s *sim.Sim) {
 		const one, two = "single-voter-fleet", "two-voter-fleet"
