@@ -254,8 +254,10 @@ func (p *Plan) findQueued(m *machine) finding {
 	case first.status == deferred:
 		return notNow.because(forDeferral, skipWait, p.name(first.ID),
 			"the canary %s is not ready: %s", first.deferralReason())
-	case waitReason == behindVoter, !first.isLearner() && (first.status == applying || !first.Answers):
+	case waitReason == behindVoter && first.status != queued,
+		!first.isLearner() && (first.status == applying || !first.Answers):
 		// A voter is absent. A running attempt was handled above, so "applying" here means missing or overdue.
+		// A voter that is queued and answers is not absent: this plan has just granted its attempt.
 		return p.explainAbsentVoter(waiting, first)
 	case first.status != queued, first != m && first.cannotDownload():
 		return waiting.because(forAbsence, "pacectl show", p.name(first.ID),

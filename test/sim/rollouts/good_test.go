@@ -235,3 +235,17 @@ func TestSystemWithoutAScriptIsSkipped(t *testing.T) {
 		s.Now(s.leader().Healthy)
 	})
 }
+
+func TestGoodPushesLogNoWarning(t *testing.T) {
+	for _, learners := range []int{0, 2} {
+		run(t, 3, learners, func(s *site) {
+			s.Delay(sim.Everywhere, 10*time.Millisecond)
+			s.wait(time.Minute) // A new leader suspects nobody at first.
+			earlier := len(s.Log.Lines("level=WARN"))
+
+			s.rollOut(v1)
+			s.rollOut(v2)
+			s.Equal(s.Log.Lines("level=WARN")[earlier:], []string{})
+		})
+	}
+}
