@@ -83,8 +83,8 @@ type Verdict struct {
 
 // SideEffect is something that a change has done on some machines, and that its lists of files do not show.
 type SideEffect struct {
-	// Kind is "discarded", "left", "replaced", "restored", "reverted", "set aside", "stale", "was unhealthy" or
-	// "certificate removed".
+	// Kind is "discarded", "left", "replaced", "restored", "reverted", "set aside", "stale", "was unhealthy",
+	// "lockout untested" or "certificate removed".
 	Kind SideEffectKind `json:"kind"`
 	// Paths names the files. After a few groups of one kind, the last has all other machines, and no paths.
 	Paths    string   `json:"paths,omitempty"`
@@ -105,6 +105,7 @@ const (
 	FilesSetAside          SideEffectKind = "set aside"
 	FilesStale             SideEffectKind = "stale"
 	UnhealthyBeforeAttempt SideEffectKind = "was unhealthy"
+	LockoutUntested        SideEffectKind = "lockout untested"
 
 	CertificateRemoved SideEffectKind = "certificate removed" // by the helper's last answer
 )

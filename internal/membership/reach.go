@@ -2,10 +2,11 @@ package membership
 
 import (
 	"context"
-	"slices"
+	"sync/atomic"
 
 	"pace-node/internal/fleet"
 	"pace-node/internal/formation"
+	"pace-node/internal/util/async"
 )
 
 // This file tests the two TCP ports that a voter must keep open. The fleet port takes sessions from all machines. The
@@ -21,19 +22,26 @@ func (m *Manager) ReachesFleetPort(ctx context.Context, id string) bool {
 	return m.connectsToAny(ctx, member, m.EndpointsOf(member))
 }
 
-// ReachesFleetPortAt is like ReachesFleetPort, but first tries an endpoint that the fleet may not know yet.
+// ReachesFleetPortAt is like ReachesFleetPort, but also tries an endpoint that the fleet may not know yet.
 func (m *Manager) ReachesFleetPortAt(ctx context.Context, member fleet.Member, first string) bool {
 	endpoints := append([]string{first}, m.EndpointsOf(member)...)
 	endpoints = firstEndpoints(endpoints, maxDials) // Drop invalid and repeated ones, and keep at most maxDials.
 	return m.connectsToAny(ctx, member, endpoints)
 }
 
+// connectsToAny tries all endpoints at once, so that it ends within formation.DialTimeout.
 func (m *Manager) connectsToAny(ctx context.Context, member fleet.Member, endpoints []string) bool {
-	return slices.ContainsFunc(endpoints, func(endpoint string) bool {
-		ctx, cancel := context.WithTimeout(ctx, formation.DialTimeout)
-		defer cancel()
-		return m.Hub.TryConnect(ctx, endpoint, member.Key) == nil
+	ctx, cancel := context.WithTimeout(ctx, formation.DialTimeout)
+	defer cancel()
+
+	var connected atomic.Bool
+	async.Parallel(endpoints, len(endpoints), func(_ int, endpoint string) {
+		if err := m.Hub.TryConnect(ctx, endpoint, member.Key); err == nil {
+			connected.Store(true)
+			cancel()
+		}
 	})
+	return connected.Load()
 }
 
 // ReachesRaftPort reports whether another voter's consensus port accepts a new connection. It returns false if this

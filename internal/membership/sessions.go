@@ -116,7 +116,7 @@ func (m *Manager) Dial(ctx context.Context, key identity.PublicKey, endpoints []
 	var failures []DialFailure
 	lastErr := errors.New("its address is unknown")
 	for i, address := range endpoints {
-		// Give up quickly while other endpoints are left to try. Only the last endpoint gets the long timeout.
+		// Give up sooner while other endpoints are left to try.
 		timeout := formation.DialTimeout
 		if i == len(endpoints)-1 {
 			timeout = CallTimeout

@@ -31,7 +31,7 @@ import (
 // All steps except helper and confirm are orders, which are the leader's requests to one machine.
 
 const (
-	queryTimeout     = 2 * time.Second
+	queryTimeout     = 4 * time.Second // two round trips of a congested mobile link, and a margin
 	stepTimeout      = 10 * time.Second
 	configureTimeout = 30 * time.Second
 	maxErrorText     = 4096 // characters; a machine writes its own errors

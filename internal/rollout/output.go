@@ -14,7 +14,7 @@ const (
 	// outputTimeout leaves a slow link the time for one piece of output.
 	outputTimeout = 20 * time.Second
 	// tailTimeout is short, because "pacectl show" must also work for a machine that does not answer.
-	tailTimeout = 1500 * time.Millisecond
+	tailTimeout = 2500 * time.Millisecond
 	// maxTail limits what a hacked machine can add to "pacectl show", in bytes.
 	maxTail = 16 << 10
 )

@@ -27,7 +27,7 @@ import (
 	"pace-node/internal/machine/config"
 )
 
-const dialTimeout = 5 * time.Second
+const dialTimeout = 10 * time.Second
 
 // maxLocalRequests is how many requests one command has open at this machine's node. An upload sends many at once.
 // The node allows a limited login only eight, and two pipelines may share that login.

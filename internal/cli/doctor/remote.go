@@ -25,6 +25,9 @@ import (
 	"pace-node/internal/util/suggest"
 )
 
+// slowFailure is half of the time after which another node gives up a handshake.
+const slowFailure = 2500 * time.Millisecond
+
 // remote checks the connection to another machine, for "pacectl doctor HOST".
 //
 // Each check returns findings. found(verdict, detail, command, args...) creates one, with a command for the operator
@@ -175,7 +178,7 @@ func (r *remote) checkIdentity(ctx context.Context) findings {
 	switch {
 	case isForeign:
 		return found(problem, "No connection: "+foreign.Error(), "")
-	case err != nil && time.Since(started) > probeTimeout/2:
+	case err != nil && time.Since(started) > slowFailure:
 		// Count any slow failure as a stall. The other machine may time out first, and then err is no timeout error.
 		return found(problem, "The connection opens, then stalls. If large packets are lost, lower the MTU",
 			suggest.PingLarge, r.host)
@@ -226,13 +229,8 @@ func (r *remote) checkVersion() findings {
 }
 
 func (r *remote) checkUDP(ctx context.Context) findings {
-	for range 3 { // A UDP packet may get lost.
-		if ctx.Err() != nil {
-			break
-		}
-		if answersBeacon(net.JoinHostPort(r.host, "6681")) {
-			return passed("UDP port 6681 answers")
-		}
+	if answersBeacon(ctx, net.JoinHostPort(r.host, "6681")) {
+		return passed("UDP port 6681 answers")
 	}
 	return found(notice, "UDP port 6681 does not answer, so joining needs a seed or an invite",
 		doctorCommand).on(r.host)
@@ -240,7 +238,7 @@ func (r *remote) checkUDP(ctx context.Context) findings {
 
 // answersBeacon sends a discovery beacon for a made-up fleet, and reports whether the machine replies with a challenge.
 // The challenge is never answered, so the machine does not act on the beacon.
-func answersBeacon(address string) bool {
+func answersBeacon(ctx context.Context, address string) bool {
 	to, err := net.ResolveUDPAddr("udp4", address)
 	if err != nil {
 		return false
@@ -257,10 +255,16 @@ func answersBeacon(address string) bool {
 		State: wire.StateSolitary, Created: uint64(time.Now().Unix()),
 	})
 
-	conn.SetDeadline(time.Now().Add(time.Second))
-	_, _ = conn.WriteToUDP(wire.EncodeBeacon(summary), to) // After a failure, the read times out.
-	_, from, err := conn.ReadFromUDP(make([]byte, 2048))
-	return err == nil && from.IP.Equal(to.IP)
+	// A packet may get lost. All tries use one socket, so that a late answer on a slow link counts too.
+	for try := 0; try < 3 && ctx.Err() == nil; try++ {
+		conn.SetDeadline(time.Now().Add(time.Second))
+		_, _ = conn.WriteToUDP(wire.EncodeBeacon(summary), to) // After a failure, the read times out.
+		_, from, err := conn.ReadFromUDP(make([]byte, 2048))
+		if err == nil && from.IP.Equal(to.IP) {
+			return true
+		}
+	}
+	return false
 }
 
 // checkConsensus checks the port on which voters talk to each other. Of the address that the other machine reports, it

@@ -67,6 +67,8 @@ type SideEffects struct {
 
 	// UnhealthyBeforeAttempt is set for a failed attempt if the previous bundle's check was failing before it.
 	UnhealthyBeforeAttempt bool `json:"unhealthy_before_attempt,omitempty"`
+	// LockoutUntested is set if new connections did not work before apply, so that they were not tested after it.
+	LockoutUntested bool `json:"lockout_untested,omitempty"`
 }
 
 // Cleaned returns SideEffects from another machine with short, printable texts.

@@ -7,11 +7,11 @@ import (
 	"fmt"
 	"slices"
 	"sync"
-	"time"
 
 	"pace-node/internal/api"
 	"pace-node/internal/format/identity"
 	"pace-node/internal/format/wire"
+	"pace-node/internal/formation"
 	"pace-node/internal/membership"
 	"pace-node/internal/membership/invite"
 	"pace-node/internal/transport"
@@ -22,7 +22,7 @@ import (
 // If alder says that birch is not, birch is disowned: it gets neither the invite's secret nor a join request.
 
 // voterCheckTimeout limits how long a machine that does not answer can delay a join.
-const voterCheckTimeout = 5 * time.Second
+const voterCheckTimeout = formation.DialTimeout
 
 // maxAskedKeys is how many keys askWhoVotes can ask about at once. A wire.MethodRedeem request has at most 1 KiB.
 const maxAskedKeys = 15

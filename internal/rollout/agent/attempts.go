@@ -459,6 +459,9 @@ func (s *Service) progressOf(status executor.Status) api.Progress {
 	if !status.Phase.Running() {
 		progress.SideEffects = status.SideEffects
 	}
+	if status.Phase == messages.Applied || status.Phase == messages.NeedsReboot {
+		progress.SideEffects.LockoutUntested = paths(status.Baseline).has(lockoutUntested)
+	}
 	if status.Phase == messages.NeedsReboot || status.Phase == messages.Deferred {
 		progress.Error = status.Error
 	}

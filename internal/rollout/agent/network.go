@@ -21,7 +21,7 @@ import (
 // the consensus port, with Raft.
 
 const (
-	// dialBackTimeout covers a machine that tries several addresses, and times out on each.
+	// dialBackTimeout covers a machine that tries both ports, and times out on each.
 	dialBackTimeout = 30 * time.Second
 	// catchUpTimeout is how long this voter may take to reach another voter's revision of the fleet's state.
 	// It is half of probeTimeout in package rollout, which is how long the leader waits for a machine's quick answer.
@@ -41,6 +41,9 @@ const (
 	pathRaftOut                    // this machine can connect to another's consensus port
 	pathRaftIn                     // another machine can connect to this machine's consensus port
 	pathCaughtUp                   // this voter receives the commits that the other machine has
+
+	// lockoutUntested is not a path. It marks a baseline that lacks a new connection that the machine's role needs.
+	lockoutUntested
 
 	// These are the paths that each role needs. A learner only dials out. A fleet's only voter is dialed by its
 	// learners, and has no other voter to replicate to.
@@ -70,9 +73,10 @@ func (p paths) problem() error {
 	return errors.New("it did not catch up with the other voters")
 }
 
-// baseline returns the paths that must work after the next apply.
+// baseline returns the paths that must work after the next apply. It adds lockoutUntested if they prove too little.
 func (s *Service) baseline(ctx context.Context) (paths, error) {
-	working, err := s.measureNetwork(ctx)
+	testers, wanted := s.testers()
+	working, err := s.measureNetwork(ctx, testers, wanted)
 	if err != nil {
 		return 0, err
 	}
@@ -86,14 +90,18 @@ func (s *Service) baseline(ctx context.Context) (paths, error) {
 	// Skip that if no other machine answers now, because then those paths cannot be tested.
 	mayBeDamaged := last.Phase != messages.Applied && last.Fleet == s.node.View().FleetID()
 	if mayBeDamaged && working.has(pathSession) {
-		working |= paths(last.Baseline)
+		working |= paths(last.Baseline) &^ lockoutUntested
+	}
+
+	missing := wanted &^ working
+	if missing.has(pathFleetOut | pathFleetIn) {
+		working |= lockoutUntested
 	}
 	return working, nil
 }
 
-// measureNetwork returns the paths that work now.
-func (s *Service) measureNetwork(ctx context.Context) (paths, error) {
-	testers, wanted := s.testers()
+// measureNetwork returns the wanted paths that work now.
+func (s *Service) measureNetwork(ctx context.Context, testers []string, wanted paths) (paths, error) {
 	working := s.tryPaths(ctx, testers, wanted)
 
 	// A path that fails here is not tested after apply. To rule out a short outage, retry until no new path works.
