@@ -106,34 +106,44 @@ func (f *Finder) checkInvite(inv *invite.Invite) error {
 	return inv.Check(f.manager.Env.Dir.Record(), f.manager.Env.Settings.FleetID)
 }
 
+// resumeInvite continues with the stored invite after a start.
 func (f *Finder) resumeInvite() {
-	if inv, _ := invite.Load(f.manager.Env.Dir.Path()); inv != nil { // storeInvite has reported any error.
-		f.useInvite(inv)
-	}
+	inv, _ := invite.Load(f.manager.Env.Dir.Path()) // storeInvite has reported any error.
+	f.update(func() {
+		// If "pacectl join" came first, it waits for the result of its own attempt. Do not cancel that attempt.
+		if inv != nil && f.stopInvite == nil {
+			f.startRedeeming(inv)
+		}
+	})
 }
 
 // useInvite replaces the current invite. The channel receives the result of the first attempt.
-func (f *Finder) useInvite(inv *invite.Invite) <-chan error {
-	first := make(chan error, 1)
-	f.update(func() {
-		if f.stopInvite != nil {
-			f.stopInvite()
-		}
-		ctx, cancel := context.WithCancel(f.ctx)
-		f.stopInvite = cancel
-		if f.request != nil {
-			// The leader may have found this machine's key on another machine. Allow a new join request, because the
-			// operator may have switched that copy off.
-			f.request.copied = false
-		}
+func (f *Finder) useInvite(inv *invite.Invite) (first <-chan error) {
+	f.update(func() { first = f.startRedeeming(inv) })
+	return first
+}
 
-		f.unconfirmed = keysToConfirm(inv)
-		f.needsInvite = len(inv.Labels) > 0
-		f.formation.Invite(inv.Pin(), noSeed, notApproved)
-		// Invite only stores the pin, and formation acts only on an event. A tick makes it act on the pin now.
-		f.step(formation.Event{Kind: formation.EvTick})
-		f.tasks.Go(func() { f.keepRedeeming(ctx, inv, first) })
-	})
+// startRedeeming is useInvite for a caller that holds f.mu.
+func (f *Finder) startRedeeming(inv *invite.Invite) <-chan error {
+	if f.stopInvite != nil {
+		f.stopInvite()
+	}
+	ctx, cancel := context.WithCancel(f.ctx)
+	f.stopInvite = cancel
+	if f.request != nil {
+		// The leader may have found this machine's key on another machine. Allow a new join request, because the
+		// operator may have switched that copy off.
+		f.request.copied = false
+	}
+
+	f.unconfirmed = keysToConfirm(inv)
+	f.needsInvite = len(inv.Labels) > 0
+	f.formation.Invite(inv.Pin(), noSeed, notApproved)
+	// Invite only stores the pin, and formation acts only on an event. A tick makes it act on the pin now.
+	f.step(formation.Event{Kind: formation.EvTick})
+
+	first := make(chan error, 1)
+	f.tasks.Go(func() { f.keepRedeeming(ctx, inv, first) })
 	return first
 }
 
