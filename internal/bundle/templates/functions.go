@@ -202,13 +202,14 @@ func (b *budget) quoteJSON(value any) (string, error) {
 	return b.made(strings.TrimSuffix(out.String(), "\n"))
 }
 
-// quoteShell returns a value as one word of sh.
+// quoteShell returns a value as one word of sh. systemd's EnvironmentFile= reads the same value.
+// An apostrophe goes into double quotes, because after a backslash, systemd takes all further quotes as text.
 func (b *budget) quoteShell(value any) (string, error) {
 	text, err := textOf(value)
 	if err != nil {
 		return "", err
 	}
-	return b.made("'" + strings.ReplaceAll(text, "'", `'\''`) + "'")
+	return b.made("'" + strings.ReplaceAll(text, "'", `'"'"'`) + "'")
 }
 
 func (b *budget) join(separator, list any) (string, error) {

@@ -86,7 +86,7 @@ func TestTemplates(t *testing.T) {
 
 		`{{ secret "password" }}`:         `a&b"c\d$e'f`,
 		`{{ secret "password" | json }}`:  `"a&b\"c\\d$e'f"`,
-		`{{ secret "password" | shell }}`: `'a&b"c\d$e'\''f'`,
+		`{{ secret "password" | shell }}`: `'a&b"c\d$e'"'"'f'`,
 		``:                                "",
 		`{{ secret "key" }}`:              "one\ntwo\n",
 	})

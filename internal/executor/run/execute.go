@@ -21,7 +21,7 @@ import (
 )
 
 // maskMargin is how much more output is read than kept, so that a secret is masked even if the cut goes through it.
-const maskMargin = 2 * signed.MaxSecret
+const maskMargin = redact.MaxGrowth * signed.MaxSecret
 
 const interrupted = "the machine or its node stopped during the command"
 

@@ -5,14 +5,22 @@ import (
 	"bytes"
 	"encoding/json"
 	"io"
+	"net/url"
 	"slices"
 	"strings"
+	"text/template"
 )
 
 const (
 	// minMasked is the length of the shortest text that is masked, in bytes. Shorter ones occur in any output.
 	minMasked = 8
 	maskText  = "[secret]"
+	// maxQuotedTwice is the length of the longest value that is also masked after two quoting functions, in bytes.
+	// That covers passwords and tokens. A large key would have megabytes of such forms.
+	maxQuotedTwice = 1 << 10
+
+	// MaxGrowth is how many times longer a quoting function can make a value. For example, js turns = into \u003D.
+	MaxGrowth = 6
 )
 
 // Masker replaces secret values in a stream. The result does not depend on how the stream is split into writes.
@@ -33,16 +41,44 @@ func NewMasker(to io.Writer, values [][]byte) *Masker {
 	m := &Masker{To: to, texts: map[string][][]byte{}}
 	for _, value := range values {
 		for _, text := range printedForms(string(value)) {
-			if len(text) >= minMasked {
-				m.texts[text[:minMasked]] = append(m.texts[text[:minMasked]], []byte(text))
-			}
+			m.texts[text[:minMasked]] = append(m.texts[text[:minMasked]], []byte(text))
 		}
 	}
 	return m
 }
 
-// printedForms returns the ways in which a script may print a value without encoding it.
+// printedForms returns the texts to mask for a value. Each has at least minMasked bytes.
 func printedForms(value string) []string {
+	forms := slices.DeleteFunc(plainForms(value), func(form string) bool { return len(form) < minMasked })
+	forms = withQuoted(forms)
+	if len(value) <= maxQuotedTwice { // for example, JSON in a shell variable
+		forms = withQuoted(forms)
+	}
+	return forms
+}
+
+// escapers has what each quoting function of templates does to a text, without the quotes around it.
+// None makes a text shorter.
+var escapers = []func(string) string{
+	strings.NewReplacer("'", `'"'"'`).Replace, // shell
+	strings.NewReplacer("'", `'\''`).Replace,  // not a function, but the trace of bash -x
+	escapeForJSON, url.QueryEscape, template.HTMLEscapeString, template.JSEscapeString,
+}
+
+// withQuoted returns texts, and all that the escapers make of them, without duplicates.
+func withQuoted(texts []string) []string {
+	forms := slices.Clone(texts)
+	for _, text := range texts {
+		for _, escape := range escapers {
+			forms = append(forms, escape(text))
+		}
+	}
+	slices.Sort(forms)
+	return slices.Compact(forms)
+}
+
+// plainForms returns the ways in which a script may print a value without quoting it.
+func plainForms(value string) []string {
 	trimmed := strings.TrimSpace(value)
 	if len(trimmed) < minMasked { // Too short to mask, but with its white space the value may be long enough.
 		return []string{value}
@@ -52,8 +88,6 @@ func printedForms(value string) []string {
 		trimmed,
 		strings.ReplaceAll(trimmed, "\n", "\r\n"),  // on Windows
 		strings.Join(strings.Fields(trimmed), " "), // as an unquoted shell variable
-		strings.ReplaceAll(trimmed, "'", `'\''`),   // in the trace of bash -x, and from a template's function shell
-		escapeForJSON(trimmed),
 	}
 
 	// Mask each line of the value by itself too.

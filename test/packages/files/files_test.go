@@ -18,7 +18,7 @@ import (
 func TestMain(m *testing.M) { kit.Main(m) }
 
 const (
-	password = `a&b"c\d$e'f`
+	password = `'a&b"c\d$e''f %h #Grüße\`
 	visit    = "curl -fsS localhost:8080"
 	list     = `files:
   - from: nginx/
@@ -73,6 +73,7 @@ func (s *site) pushSite() {
 	s.web.Run(visit).Prints("host3")
 	s.db.Run("cd /etc/shop", "cat plain", `. ./shell`, `printf '%s\n' "$PASSWORD"`,
 		`python3 -c 'import json; print(json.load(open("json"))["password"])'`).Prints(password, password, password)
+	s.db.Run("systemd-run --quiet --wait --pipe -p EnvironmentFile=/etc/shop/shell printenv PASSWORD").Prints(password)
 	s.db.Run("stat -c '%a %U' /etc/shop /etc/shop/plain", "ls /etc/nginx/conf.d").Prints("755 root", "600 root")
 }
 
