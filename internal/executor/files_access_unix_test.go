@@ -145,3 +145,42 @@ func TestFormerCommandThatHangsLeavesTheTargetItsTime(t *testing.T) {
 	}
 	s.ran("web hang hang web")
 }
+
+func TestFileThatWasTakenFromAliceDoesNotReturnToHer(t *testing.T) {
+	const plain, secret = "from: one, to: /etc/a", "from: secret.tmpl, to: /etc/a"
+	for name, test := range map[string]struct {
+		first   string
+		chown   int
+		between func(*server)
+		want    int
+	}{
+		"control":         {first: plain, chown: aliceID, want: aliceID},
+		"to root":         {first: plain},
+		"to another user": {first: plain, chown: 7},
+		"a named group":   {first: plain + ", owner: ':7'"},
+		"a failed push":   {first: plain, between: func(s *server) { s.reverts(1, secret) }},
+		"another owner":   {first: plain, between: func(s *server) { s.places(plain + ", owner: '7'") }},
+		"absent":          {first: plain, between: func(s *server) { s.places("absent: true, to: /etc/a") }},
+		"given back": {first: plain, want: aliceID, between: func(s *server) {
+			s.places(plain)
+			check(s.t, os.Chown(s.root+"/etc/a", aliceID, -1))
+		}},
+	} {
+		t.Run(name, func(t *testing.T) {
+			s := newServerWithAlice(t)
+			s.create("/etc/a", "hers", aliceID, 0o777|fs.ModeSetuid)
+			s.places(test.first)
+			check(t, os.Chown(s.root+"/etc/a", test.chown, -1))
+			if test.between != nil {
+				test.between(s)
+			}
+
+			s.places(secret)
+			s.hasAccess("/etc/a", test.want, 0o600)
+			if test.want == 0 { // The mode that she has prepared must not reach a file of root's.
+				s.places(plain)
+				s.hasAccess("/etc/a", 0, 0o755)
+			}
+		})
+	}
+}

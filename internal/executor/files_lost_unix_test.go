@@ -13,6 +13,7 @@ import (
 	"testing"
 
 	"pace-node/internal/executor"
+	"pace-node/internal/executor/secrets"
 	placing "pace-node/internal/files"
 )
 
@@ -183,5 +184,28 @@ func TestFileWithASecretIsNeverSetAside(t *testing.T) {
 	s.overwrite("/etc/a", edit)
 	if s.stores(edit) {
 		t.Error("the secret stays")
+	}
+}
+
+func TestOriginalOfAFileWithASecretOutlastsTheFleet(t *testing.T) {
+	for _, size := range []int{largeSize, hugeSize} {
+		s := newServerWithSmallLimits(t)
+		original := padded("made by hand", size)
+		s.create("/etc/a", original, os.Geteuid(), 0o644)
+		s.places("from: secret.tmpl, to: /etc/a")
+
+		check(t, secrets.DeleteAll(s.home))
+		s.request = executor.Request{Fleet: "other", Machine: birch.Machine}
+		s.applies(s.key.Bundle(t, "other", 9, files{"apply": s.script("apply")}))
+		if !contentsBelow(s.root, s.home.Dir+"/saved")[original] {
+			t.Errorf("the original of %d bytes is lost", size)
+		}
+
+		copies, _ := filepath.Glob(s.home.Dir + "/saved/*")
+		for _, path := range copies {
+			if saved := readHolding(path); saved.mode != 0o600 {
+				t.Errorf("others can read %v", saved)
+			}
+		}
 	}
 }

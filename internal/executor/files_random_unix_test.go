@@ -49,6 +49,7 @@ func TestRandomFileHistories(t *testing.T) {
 					h.step()
 				}
 				h.compareWithTwin()
+				h.leave()
 			})
 		})
 	}
@@ -75,6 +76,7 @@ type episode struct {
 	hadSecret       bool // some entry has used a secret
 	hasHugeOriginal bool // the original may be too large to come back
 
+	isRoots     bool // an administrator has taken the file from its user
 	namesAccess bool // some entry has named an owner or a mode
 	superseded  bool // somebody else's content was at the path when an attempt succeeded in placing it
 
@@ -181,7 +183,7 @@ func (h *history) nextSerial() int64 {
 }
 
 func (h *history) step() {
-	switch h.pick("push", "push", "push", "push", "push", "push", "rollback", "rollback", "git revert",
+	switch h.pick("push", "push", "push", "push", "push", "push", "rollback", "rollback", "git revert", "chown",
 		"label", "secret", "repair", "edit", "edit", "user's edit", "user's edit", "upgrade", "rename", "wait") {
 	case "push":
 		h.latest = h.sign(h.nextList(), h.pick("ok", "ok", "ok", "fail", "fail", "reboot"), false)
@@ -189,6 +191,8 @@ func (h *history) step() {
 		h.latest = h.sign(h.earlierList(), h.pick("ok", "ok", "ok", "fail"), true)
 	case "git revert":
 		h.latest = h.sign(h.earlierList(), "ok", false)
+	case "chown":
+		h.latest = h.sign(h.chownToRoot(), h.pick("ok", "ok", "ok", "fail"), false)
 	case "label":
 		h.role = h.pick("web", "db")
 		h.setLabel()
@@ -315,6 +319,7 @@ func (h *history) removeForeign(path string) {
 	if e := h.episodes[path]; e != nil {
 		e.unsure = true
 		e.deleted = true
+		e.isRoots = false
 		e.touched = e.touched || !h.intact // Half of an attempt may have brought the original back.
 	} else {
 		delete(h.originals, path)
@@ -549,7 +554,8 @@ func (h *history) attempt(r *release) {
 		h.intact = h.good != nil && status.Unreverted == ""
 	default:
 		h.intact = false
-		for _, e := range h.episodes {
+		for path, e := range h.episodes {
+			e.isRoots = e.isRoots && h.seen[path].content != e.original // An original returns with its owner.
 			e.unsure = true
 			e.last = ""
 		}

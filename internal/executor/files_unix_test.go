@@ -259,11 +259,10 @@ func TestLeavingDeletesRootsCopiesOfSecrets(t *testing.T) {
 		return paths
 	}
 
-	// A script has written the secret to these files, before they were listed.
+	// A script has written the secret to this file, before it was listed.
 	s.create("/etc/same", "swordfish", os.Geteuid(), 0o600)
-	s.create("/etc/similar", "password = swordfish", os.Geteuid(), 0o600)
 	entries := []string{
-		"from: secret.tmpl, to: /etc/same", "from: secret.tmpl, to: /etc/similar",
+		"from: secret.tmpl, to: /etc/same",
 		"from: secret.tmpl, to: /etc/edited, then: cat " + s.root + "/etc/edited",
 	}
 	s.places(entries...)

@@ -70,20 +70,9 @@ func (t Terms) outdates(earlier Terms) bool {
 // pass it on. eve could otherwise read a secret, because a push that was rolled back had given her the file.
 // On Windows, an original does not pass on users' rights to write either.
 func (p Pass) accessFor(r Record, terms Terms, found Found, earlier Grant) Access {
-	fresh := Access{UID: p.Self.UID, GID: p.Self.GID, Mode: 0o644, Inherits: true}
-	if terms.Executable {
-		fresh.Mode = 0o755
-	}
 	isOutdated := func(old Placement) bool { return terms.outdates(old.Terms) }
-	withoutEarlier := func(access Access) Access {
-		access.ACL, access.SafeACL = cmp.Or(access.SafeACL, access.ACL), ""
-		if !p.remains(earlier, access) {
-			return access
-		}
-		return cmp.Or(earlier.Before, &fresh).within(access)
-	}
 
-	base := fresh
+	base := p.freshAccess(terms)
 	switch {
 	case terms.Secret && found.Shared: // alice must not get the secret by creating the file first.
 		base.Label = found.Access.Label
@@ -92,12 +81,30 @@ func (p Pass) accessFor(r Record, terms Terms, found Found, earlier Grant) Acces
 	case found.Kind == File && !found.Planted && !slices.ContainsFunc(r.Placements(), isOutdated):
 		base = found.Access
 		if r.State != Unchanged { // The file may be the original.
-			base = withoutEarlier(base)
+			base = p.withoutEarlier(base, terms, earlier)
 		}
 	case r.Original.content().Kind == File && !r.Original.Planted:
-		base = withoutEarlier(r.Original.Copy.Access)
+		base = p.inherited(r.Original, terms, earlier)
 	}
 	return p.applyTerms(found.makeSafe(base), terms, found.Public)
+}
+
+// freshAccess returns the base for a file that has no original.
+func (p Pass) freshAccess(terms Terms) Access {
+	fresh := Access{UID: p.Self.UID, GID: p.Self.GID, Mode: 0o644, Inherits: true}
+	if terms.Executable {
+		fresh.Mode = 0o755
+	}
+	return fresh
+}
+
+// withoutEarlier returns an original's access without an earlier grant; see accessFor.
+func (p Pass) withoutEarlier(access Access, terms Terms, earlier Grant) Access {
+	access.ACL, access.SafeACL = cmp.Or(access.SafeACL, access.ACL), ""
+	if !p.remains(earlier, access) {
+		return access
+	}
+	return cmp.Or(earlier.Before, new(p.freshAccess(terms))).within(access)
 }
 
 // keepsACL reports whether the path holds what the last good attempt has left there for the same entry, on Windows.

@@ -111,3 +111,20 @@ func TestUneditedFileKeepsItsReadersAfterItsOriginalHasExpired(t *testing.T) {
 		}
 	}
 }
+
+func TestRemovedReaderDoesNotGetALaterSecret(t *testing.T) {
+	original := ledger.Access{GID: 7, Mode: 0o640, ACL: "eve reads"}
+	for name, byHand := range map[string]ledger.Access{
+		"control": original,
+		"chgrp":   {Mode: 0o640, ACL: "eve reads"},
+		"setfacl": {GID: 7, Mode: 0o640},
+	} {
+		m := newMachine(file("original", original))
+		m.push(entry{content: "ours"})
+		m.found.Access = byHand
+		m.push(entry{content: "secret", secret: true, mode: 0o640})
+		if m.found.Access != byHand {
+			t.Errorf("%s: the secret has %+v", name, m.found.Access)
+		}
+	}
+}

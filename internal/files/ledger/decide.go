@@ -100,6 +100,7 @@ func (s Step) Done() Record {
 // Place decides how a path gets what an entry wants. owner is the entry's, in numbers. found must not be Other.
 func (p Pass) Place(r Record, want Want, owner Owner, found Found) Step {
 	r = p.noteGoodAccess(r, found)
+	r.Original.Revoked = p.revokedOf(r, found, p.Grants[want.Path])
 	step := Step{Content: want.Content, Edited: r.mayHoldOurs() && !r.isOurs(found.Content)}
 
 	// Save foreign content. A file that already has our content is an original too: it must stay when the entry goes.
@@ -110,11 +111,10 @@ func (p Pass) Place(r Record, want Want, owner Owner, found Found) Step {
 		step.Save = p.copyOfEdit(found, want.Secret || r.holdsSecret())
 		r.Original.Superseded = true
 	default:
-		step.Save = p.copyOf(found, want.Secret)
-		r.Original = Original{
-			Copy: step.Save, ReplacedAt: p.Now.Unix(), IsSecret: want.Secret && found.Content == want.Content,
-			Planted: found.Planted,
-		}
+		// An original that differs from our file is somebody's work. Its copy must last, whatever it holds.
+		isSecret := want.Secret && found.Content == want.Content
+		step.Save = p.copyOf(found, isSecret)
+		r.Original = Original{Copy: step.Save, ReplacedAt: p.Now.Unix(), IsSecret: isSecret, Planted: found.Planted}
 	}
 
 	// Compare the path with the entry.

@@ -78,6 +78,8 @@ type Original struct {
 	// Planted means that a user owned the file on Windows, outside all profiles.
 	// Such an original passes on no access, and no command may run on it.
 	Planted bool `json:"planted,omitempty"`
+	// Revoked has the parts of its access that the listed file no longer inherits.
+	Revoked Revoked `json:"revoked,omitzero"`
 }
 
 func (o Original) content() Content {

@@ -59,7 +59,7 @@ type Copy struct {
 }
 
 // copyOf describes the copy of foreign content. It returns nil if there is no content.
-// A path that gets a secret from us may have had it before, from a script or a person.
+// With mayHaveSecret, the copy is deleted when the machine leaves its fleet.
 func (p Pass) copyOf(found Found, mayHaveSecret bool) *Copy {
 	if found.Kind == Nothing {
 		return nil
