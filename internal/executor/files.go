@@ -191,7 +191,7 @@ func (a *applier) revertFiles(s *state, open func() (*files.Placer, error), hasP
 	// that command start over, and restart this process for ever.
 	commands := placer.DueCommands(target, a.originOf(bundle))
 	if survivor := a.indexOfScript(commands, pending); survivor > 0 {
-		err = cmp.Or(err, fmt.Errorf("the command %q has failed", clip.Line(commands[0].Text, maxMessage)))
+		err = cmp.Or(err, fmt.Errorf("%s has failed", nameOfCommand(commands[0])))
 		commands = commands[survivor:]
 	}
 	for _, command := range commands {
@@ -263,11 +263,20 @@ func (a *applier) runDue(
 // errCannotWriteCommand is no failure of a command, so even a former command stays due after it.
 var errCannotWriteCommand = errors.New("cannot write its script")
 
+// nameOfCommand names a command for an error. Every machine of the fleet may read an error, and a command may hold
+// a password. So only the attempt's output has the text of an entry's command.
+func nameOfCommand(command ledger.DueCommand) string {
+	if command.Role == ledger.Reload {
+		return command.Text
+	}
+	return "the command for " + clip.Line(command.Path, maxMessage)
+}
+
 // runCommand runs a command as a script, so that it has the same limits, and may restart this process too.
 func (a *applier) runCommand(
 	s *state, command ledger.DueCommand, b *unpacked, timeout, spent time.Duration,
 ) (string, error) {
-	name := fmt.Sprintf("the command %q", clip.Line(command.Text, maxMessage))
+	name := nameOfCommand(command)
 	out := journal.NewRecorder(a.journal.LogOf(s.Status.Attempt).Open(messages.StepThen), secrets.Held(a.home))
 	defer out.Section.Close()
 	fmt.Fprintf(out.Section, "$ %s\n", strings.TrimSpace(command.Text)) // Past the recorder, so it is no "last line".

@@ -310,7 +310,7 @@ func TestCommandThatRestartsTheNodeRunsOnce(t *testing.T) {
 	check(t, os.WriteFile(broken, nil, 0o600))
 	check(t, s.start(s.list(s.key, nil, entries("two")...)))
 	restart()
-	if status := s.ends(online, messages.Failed, 0); !strings.Contains(status.RevertError, "echo first") {
+	if status := s.ends(online, messages.Failed, 0); !strings.Contains(status.RevertError, "/etc/a") {
 		t.Errorf("got %+v", status)
 	}
 	s.ran("before first first restart last before first apply")
@@ -318,7 +318,7 @@ func TestCommandThatRestartsTheNodeRunsOnce(t *testing.T) {
 
 func TestStepsOfApplyingShareOneTimeout(t *testing.T) {
 	for timeout, want := range map[time.Duration]string{
-		15 * time.Second: `the command "reload" timed out`, 25 * time.Second: "apply timed out", 35 * time.Second: "",
+		15 * time.Second: "the command for /etc/a timed out", 25 * time.Second: "apply timed out", 35 * time.Second: "",
 	} {
 		synctest.Test(t, func(t *testing.T) {
 			s := newServer(t)

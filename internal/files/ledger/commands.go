@@ -3,6 +3,7 @@ package ledger
 // This file decides which commands run after paths have changed, and in which order.
 
 import (
+	"cmp"
 	"slices"
 	"time"
 )
@@ -79,6 +80,7 @@ const (
 type DueCommand struct {
 	Command
 	Role Role
+	Path string // the first path for which it is due; empty for Reload
 }
 
 // DueCommands returns each due command once. The former commands come first, so that those of the target have the last
@@ -100,19 +102,20 @@ func (l *Ledger) DueCommands(wants []Want, origin Origin, isInstalled func(unit 
 	}
 
 	var commands []DueCommand
-	isDue := map[string]bool{}
+	dueFor := map[string]string{} // the first path, by command
 	for _, path := range paths {
 		for _, command := range l.Records[path].Due {
-			if !isDue[command.Text] && !isListed[command.Text] {
-				commands = append(commands, DueCommand{Command: command, Role: Former})
+			if dueFor[command.Text] == "" && !isListed[command.Text] {
+				commands = append(commands, DueCommand{Command: command, Role: Former, Path: path})
 			}
-			isDue[command.Text] = true
+			dueFor[command.Text] = cmp.Or(dueFor[command.Text], path)
 		}
 	}
 	for _, want := range wants {
-		if isDue[want.Then] {
-			delete(isDue, want.Then)
-			commands = append(commands, DueCommand{Command: Command{Text: want.Then, Origin: origin}, Role: Listed})
+		if path, isDue := dueFor[want.Then]; isDue {
+			delete(dueFor, want.Then)
+			command := Command{Text: want.Then, Origin: origin}
+			commands = append(commands, DueCommand{Command: command, Role: Listed, Path: path})
 		}
 	}
 	return l.withReload(commands, wants, isInstalled)

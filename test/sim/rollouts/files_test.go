@@ -15,6 +15,7 @@ import (
 	"pace-node/internal/cli"
 	"pace-node/internal/files/disk"
 	"pace-node/internal/planner"
+	"pace-node/test/sim"
 )
 
 // The tests of package executor cover how files are placed. These cover what the fleet makes of them.
@@ -214,5 +215,22 @@ func TestFileStaysDriftedUntilItsCommandHasSucceeded(t *testing.T) {
 
 		s.locked(func() { serviceIsDown = false })
 		s.until(repairTime, func() bool { return s.status(h).Drift == "" })
+	})
+}
+
+func TestOnlyAdministratorsReadTheTextOfAFailedCommand(t *testing.T) {
+	run(t, 1, 0, func(s *site) {
+		h := s.hosts[0]
+		bad := shop("hunter2") // The name is a part of its command.
+		bad.reload = fails
+		s.wantExit(s.startPush(bad, "--message=bad"), 1)
+		s.Contains(s.wantState(planner.Failed, h), shopConf)
+
+		public := sim.JSON([]any{
+			sim.Ask(h.Machine, api.GetOverview, api.None{}), sim.Ask(h.Machine, api.GetAudit, api.None{}),
+			sim.Ask(h.Machine, api.ListMachines, api.MachineQuery{}),
+		})
+		s.omits(string(public), "hunter2")
+		s.Contains(s.wantExit(s.pacectl("output", h.Name), 0), "reload hunter2")
 	})
 }
