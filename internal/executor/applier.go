@@ -510,6 +510,7 @@ func (a *applier) adopt(s state, header signed.Header, floor string, request Req
 		Unhealthy: last.Unhealthy, UnhealthyLine: last.UnhealthyLine, HasFiles: last.HasFiles, Drift: last.Drift,
 	}
 	s.Status.HasFacts = s.hasFacts()
+	s.Status.CheckTimeout = s.checkTimeout()
 
 	// The adoption gets a journal entry with a number of its own, although Status.Attempt keeps the old number.
 	number := a.journal.Reserve(last.Attempt)

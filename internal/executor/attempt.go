@@ -51,6 +51,8 @@ type Status struct {
 	Current   int64  `json:"current"`   // serial of the last bundle that succeeded; 0 if reverting to it failed
 	HasCheck  bool   `json:"has_check"` // Client.Check has a script to run
 	Unhealthy string `json:"unhealthy"` // why that script fails
+	// CheckTimeout is the time limit for check and ready between attempts. 0 means the default.
+	CheckTimeout time.Duration `json:"check_timeout_ns,omitempty"`
 
 	HasFiles bool `json:"has_files,omitempty"` // Client.Check has placed files to compare
 	// Drift names the files that differ from what the last successful attempt has placed, and those that a user has

@@ -197,6 +197,17 @@ func (s *state) enter(phase messages.Phase) {
 		s.Status.HasFiles = isIntact && (s.LastGood.Files || s.Status.Drift != "")
 	}
 	s.Status.HasFacts = s.hasFacts()
+	s.Status.CheckTimeout = s.checkTimeout()
+}
+
+// checkTimeout returns the longer time limit of the last good bundle's check, and of a deferred bundle's ready.
+func (s *state) checkTimeout() (longest time.Duration) {
+	for _, b := range []*unpacked{s.LastGood, s.Trying} {
+		if b != nil {
+			longest = max(longest, b.CheckTimeout)
+		}
+	}
+	return longest
 }
 
 // hasOnlyLastGood reports whether the machine has its last good bundle, and no parts of a later one.

@@ -73,6 +73,8 @@ type Service struct {
 	boot        int64                // a checksum of the boot id, or 0 if unknown; set before loaded is closed
 	factsResult executor.FactsResult // the latest; only for the goroutine of Loop
 
+	hangs atomic.Bool // a call to the executor is overdue; see unlessItHangs
+
 	preparing atomic.Pointer[func() int64] // says how many bytes the latest download or copy still needs
 
 	localHold  atomic.Pointer[fleet.Hold]

@@ -185,10 +185,10 @@ func (s *Service) Loop(ctx context.Context) {
 		case answer := <-s.questions:
 			// "" means that the attempt may start. An error also gives "". The leader then starts an attempt, which
 			// reports the problem.
-			reason, _ := s.executor.Deferral(ctx)
+			reason, _ := unlessItHangs(ctx, s, status, s.executor.Deferral)
 			answer <- reason
 		case <-checks.C:
-			if status.HasCheck || status.HasFiles {
+			if status.HasCheck || status.HasFiles || !s.seemsHealthy() {
 				status = s.check(ctx, status)
 			}
 			if s.HasNews() {
@@ -204,7 +204,7 @@ func (s *Service) Loop(ctx context.Context) {
 func (s *Service) checkBefore(ctx context.Context, order api.AttemptRequest, last executor.Status) {
 	mayRevert := !order.Adopt && !order.Repair
 	if mayRevert && last.HasCheck && s.seemsHealthy() {
-		_, _ = s.executor.Check(ctx) // The result is a part of the attempt's status.
+		_, _ = unlessItHangs(ctx, s, last, s.executor.Check) // The result is a part of the attempt's status.
 	}
 }
 
@@ -254,6 +254,9 @@ func (s *Service) adviseLabels(missing *list.UnlabeledError) string {
 func (s *Service) start(ctx context.Context, order api.AttemptRequest) error {
 	if why := s.cfg.Signers.RefusalOfAll(); why != "" {
 		return errors.New(why)
+	}
+	if s.hangs.Load() {
+		return errHangs
 	}
 	err := s.tryStart(ctx, order)
 	if !errors.Is(err, largefiles.ErrNotStaged) {
@@ -377,9 +380,10 @@ func (s *Service) observe(status executor.Status, err error) {
 
 // check runs the check script once, and returns the status of the latest attempt. last is the status before that.
 func (s *Service) check(ctx context.Context, last executor.Status) executor.Status {
-	status, err := s.executor.Check(ctx)
+	status, err := unlessItHangs(ctx, s, last, s.executor.Check)
 	switch {
 	case ctx.Err() != nil: // The node is stopping, which says nothing about the machine's health.
+	case errors.Is(err, errHangs): // The machine is unhealthy already.
 	case err != nil:
 		s.setHealth("cannot run check: "+err.Error(), "")
 	case status.AttemptID != last.AttemptID || status.Phase != last.Phase:
@@ -456,6 +460,10 @@ func (s *Service) progressOf(status executor.Status) api.Progress {
 		UnhealthyLine: status.UnhealthyLine,
 	}
 
+	if s.hangs.Load() { // The executor has only the result of an earlier check.
+		progress.Unhealthy = errHangs.Error()
+		progress.UnhealthyLine = ""
+	}
 	if !status.Phase.Running() {
 		progress.SideEffects = status.SideEffects
 	}

@@ -39,7 +39,7 @@ func (s *Service) collectFacts(ctx context.Context, status executor.Status) {
 	var result executor.FactsResult
 	if status.HasFacts {
 		var err error
-		if result, err = s.executor.Facts(ctx); err != nil {
+		if result, err = unlessItHangs(ctx, s, status, s.executor.Facts); err != nil {
 			// The executor itself has failed or is busy, so use this node's copy of the executor's last result.
 			result = s.factsResult
 			result.Error = "cannot run facts: " + err.Error()

@@ -131,6 +131,9 @@ func (s *Service) Prepare(ctx context.Context, request api.PrepareRequest) (api.
 	if why := s.cfg.Signers.RefusalOfAll(); why != "" {
 		return api.PrepareAnswer{}, errors.New(why)
 	}
+	if s.hangs.Load() {
+		return api.PrepareAnswer{}, errHangs
+	}
 	status, err := s.executor.Status(ctx)
 	if err != nil {
 		return api.PrepareAnswer{}, err

@@ -1,0 +1,87 @@
+package rollouts
+
+import (
+	"testing"
+	"time"
+
+	"pace-node/internal/api"
+	"pace-node/internal/planner"
+	"pace-node/test/sim"
+)
+
+// hang makes a script of h block like a dead mount, which no timeout interrupts. That lasts until end is called.
+func (s *site) hang(h *host, script string) (end func()) {
+	hangs := true
+	s.locked(func() {
+		s.onScript = func(running *host, name string, _ change) {
+			for hangs && running == h && name == script {
+				s.mu.Unlock()
+				time.Sleep(time.Second)
+				s.mu.Lock()
+			}
+		}
+	})
+	return func() { s.locked(func() { hangs = false }) }
+}
+
+func (s *site) isOK() bool {
+	return sim.Ask(s.leader().Machine, api.GetOverview, api.None{}).Verdict.Level == "ok"
+}
+
+var watched = change{name: "watched", check: failsOn(), facts: func() string { return "" }}
+
+func TestMachineIsUnhealthyWhileItsCheckCannotEnd(t *testing.T) {
+	for _, script := range []string{"check", "facts"} {
+		t.Run(script, func(t *testing.T) {
+			run(t, 1, 0, func(s *site) {
+				h := s.hosts[0]
+				s.rollOut(watched)
+				end := s.hang(h, script)
+				defer end()
+
+				s.wait(17 * time.Minute)
+				s.Equal(s.status(h).Configuration, planner.Unhealthy)
+				s.wait(6 * time.Minute)
+				s.Equal(s.isOK(), false)
+
+				end()
+				s.wait(driftTime)
+				s.Equal(s.isOK(), true)
+			})
+		})
+	}
+}
+
+func TestPushDoesNotHideACheckThatHangs(t *testing.T) {
+	for name, delay := range map[string]time.Duration{"before the attempt": 0, "periodic": driftTime} {
+		t.Run(name, func(t *testing.T) {
+			run(t, 1, 1, func(s *site) {
+				h := s.hosts[1]
+				s.rollOut(watched)
+				end := s.hang(h, "check")
+				defer end()
+
+				s.wait(delay)
+				s.push(v2)
+				s.wait(12 * time.Minute)
+				s.Equal(s.isOK(), false)
+				s.Equal(s.status(h).Unhealthy != "", true)
+
+				end()
+				s.wantState(planner.UpToDate, s.hosts...)
+				s.wantInstalled("v2", s.hosts...)
+			})
+		})
+	}
+}
+
+func TestSlowCheckMayUseItsWholeTimeout(t *testing.T) {
+	run(t, 1, 0, func(s *site) {
+		s.wantExit(s.startPush(watched, "--check-timeout=20m"), 0)
+		end := s.hang(s.hosts[0], "check")
+		defer end()
+
+		s.wait(20 * time.Minute)
+		s.Equal(s.isOK(), true)
+	})
+}
