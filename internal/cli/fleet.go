@@ -7,6 +7,7 @@ import (
 	"pace-node/internal/cli/session"
 	"pace-node/internal/cli/ui"
 	"pace-node/internal/fleet"
+	"pace-node/internal/planner"
 	"pace-node/internal/util/display"
 	"pace-node/internal/util/slicesx"
 )
@@ -20,6 +21,17 @@ func cause(m member) string {
 		why += ". It is also deferred: " + m.Deferral
 	}
 	return why
+}
+
+// causeWithHints is cause with the flags that our own suggestions need.
+func causeWithHints(s *session.Session, m member) string {
+	// The reason for these waits comes from the ready script, the helper or a person.
+	givesOwnReason := m.Configuration == planner.Deferred || m.RebootDeferred
+	showsHold := m.Configuration == planner.Held && m.Hold != nil
+	if !givesOwnReason && !showsHold {
+		m.ConfigurationError = s.HintInError(m.ConfigurationError)
+	}
+	return cause(m)
 }
 
 // activityOf says what m does now, or returns "". If m waits for check to pass, it adds what check printed last.

@@ -45,3 +45,11 @@ func TestSuggestedCommandsWorkFromAWorkstation(t *testing.T) {
 		t.Errorf("a system command over ssh is %q", got)
 	}
 }
+
+func TestOnlyOurOwnCommandsInAnErrorGetFlags(t *testing.T) {
+	s := &session.Session{ScopeOf: scopeOf, Via: viassh.Link{Host: "alder"}}
+	const quote = `the helper says "a \" broke pacectl status". Run: `
+	if got := s.HintInError(quote + "pacectl rollout"); got != quote+"pacectl --via=alder rollout" {
+		t.Errorf("got %q", got)
+	}
+}

@@ -177,7 +177,7 @@ func printMachine(s *session.Session, t *ui.Text, f *session.Fleet, details *api
 		t.Line("%s", s.Hint(advice))
 	}
 	if m.ConfigurationError != "" {
-		t.Line("\n  Configuration %s: %s", configuration(m.Configuration), s.Hint(cause(m)))
+		t.Line("\n  Configuration %s: %s", configuration(m.Configuration), causeWithHints(s, m))
 	}
 	if m.Hold != nil { // Suggest no "pacectl apply", because a held machine starts no attempt.
 		t.Line("  It applies nothing until its hold ends.")

@@ -191,7 +191,7 @@ func printRollout(s *session.Session, t *ui.Text, f *session.Fleet) {
 	}
 
 	for _, m := range explained {
-		t.Line("\n%s %s: %s", ui.Bold(f.Name(m)), describeState(m), s.Hint(cause(m)))
+		t.Line("\n%s %s: %s", ui.Bold(f.Name(m)), describeState(m), causeWithHints(s, m))
 	}
 	if f.Rollout != nil {
 		printSites(t, f.Rollout.Sites)

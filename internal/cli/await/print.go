@@ -38,12 +38,12 @@ func hasSeveralGroups(verdict *api.Verdict) bool {
 }
 
 // describeTrouble says why a machine lacks a change: "failed: apply exited with status 1. Last line: …".
-func describeTrouble(m planner.MachineVerdict) string {
+func describeTrouble(s *session.Session, m planner.MachineVerdict) string {
 	state := string(m.Outcome)
 	if m.State.NeedsAttention() {
 		state = m.State.String()
 	}
-	return strings.TrimSuffix(state+": "+ui.WithLastLine(m.Why, m.LastLine), ": ")
+	return strings.TrimSuffix(state+": "+ui.WithLastLine(s.HintInError(m.Why), m.LastLine), ": ")
 }
 
 // reach says how many of its machines have a change: "3 of 4 machines".
@@ -109,7 +109,7 @@ func printVerdict(s *session.Session, t *ui.Text, c Change, verdict *api.Verdict
 
 	failed := listed(verdict, planner.OutcomeFailed)
 	for _, m := range failed[:min(len(failed), ui.MaxFailures)] {
-		t.Line("\n%s %s", ui.Bold(m.Name), s.Hint(describeTrouble(m)))
+		t.Line("\n%s %s", ui.Bold(m.Name), describeTrouble(s, m))
 	}
 
 	suggest := func(purpose, command string) string { return purpose + ": " + s.Hint(command) }

@@ -33,7 +33,7 @@ const (
 )
 
 // Hint returns advice with the flags that its commands need. Advice that starts with sudo is a command for the
-// node's machine.
+// node's machine. Never pass text from a script or a helper.
 func (s *Session) Hint(advice string) string {
 	if strings.HasPrefix(advice, "sudo ") {
 		return s.Remedy("", advice)
@@ -51,6 +51,20 @@ func (s *Session) Hint(advice string) string {
 		return s.invocation(name, strings.HasPrefix(flags, " --fleet")) + " " + name + flags
 	})
 	return suggest.Advice(advice)
+}
+
+// quotedOrNot splits a text into the parts that %q has made, and those between them. A long text may be cut in a quote.
+var quotedOrNot = regexp.MustCompile(`"(\\.|[^"])*"?|[^"]+`)
+
+// HintInError is Hint for a machine's error. That may quote a helper, whose words must stay as they are.
+// Add a script's last line only afterwards.
+func (s *Session) HintInError(text string) string {
+	return quotedOrNot.ReplaceAllStringFunc(text, func(part string) string {
+		if strings.HasPrefix(part, `"`) {
+			return part
+		}
+		return s.Hint(part)
+	})
 }
 
 // withNodeHost replaces --via=THIS-HOST with the name by which ssh reaches the node's machine.

@@ -70,3 +70,33 @@ func TestOnlyVotersReadTheLastLineOfAFailingCheck(t *testing.T) {
 		s.Equal(lastLineOf(learner, leader), "")
 	})
 }
+
+// Our own suggestions get flags such as --state-dir. What a script or a helper says is no suggestion of ours.
+func TestCommandsInTheTextOfAScriptOrHelperStayAsTheyAre(t *testing.T) {
+	const said = "/usr/bin/pacectl status failed, and pacectl doctor too"
+	for name, start := range map[string]func(*site) *command{
+		"apply": func(s *site) *command { return s.startPush(change{name: "v1", apply: fails, prints: said}) },
+		"ready": func(s *site) *command {
+			s.setJob(said, s.hosts...)
+			return s.startPush(change{name: "v1", ready: whenIdle})
+		},
+		"helper": func(s *site) *command {
+			s.WriteFile(s.useHelper(), `{"defer":true,"msg":"`+said+`"}`)
+			return s.pacectl("apply", "--all")
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			run(t, 1, 0, func(s *site) {
+				wantQuote := func(c *command) {
+					s.Helper()
+					s.until(patience, c.hasExited)
+					s.Contains(c.stdout.String(), said)
+					s.omits(strings.ReplaceAll(c.stdout.String(), said, ""), "/usr/bin/")
+				}
+				wantQuote(start(s))
+				wantQuote(s.pacectl("rollout"))
+				wantQuote(s.pacectl("show", s.hosts[0].Name))
+			})
+		})
+	}
+}
