@@ -1,11 +1,11 @@
 // The side panel with one machine's details.
-import { useState } from 'preact/hooks';
+import { useEffect, useState } from 'preact/hooks';
 import { auditEvents, Timeline } from './activity.jsx';
 import { ago, capital, describeHold, duration, keyGroups, lastSeen, platform, timeLeft, withWait } from './format.js';
 import { Journal } from './journal.jsx';
 import { Output } from './output.jsx';
 import { Action, Dialog } from './parts.jsx';
-import { act, canChange, describeSelector, go, loadMachineDetails, store } from './store.js';
+import { act, canChange, describeSelector, fetchRemovalWarnings, go, loadMachineDetails, store } from './store.js';
 
 const questions = {
   remove: (name) => ({
@@ -27,6 +27,10 @@ const questions = {
 
 function Confirm({ action, machine, onClose }) {
   const { title, text, button } = questions[action](machine.name);
+  const [warnings, setWarnings] = useState(action === 'remove' ? null : []); // null until the node has answered
+  useEffect(() => {
+    if (action === 'remove') fetchRemovalWarnings(machine.id).then(setWarnings);
+  }, [action, machine.id]);
   async function confirm() {
     const { route } = store;
     if (!await act(action, { id: machine.id })) return;
@@ -36,9 +40,10 @@ function Confirm({ action, machine, onClose }) {
   return (
     <Dialog id="confirm" title={title} onClose={onClose}>
       <p>{text}</p>
+      {warnings?.map((warning) => <p class="warn" role="alert">{warning}</p>)}
       <p class="row actions">
         <button onClick={onClose}>Cancel</button>
-        <button name="confirm" class={`primary ${action}`} onClick={confirm}>{button}</button>
+        {warnings && <button name="confirm" class={`primary ${action}`} onClick={confirm}>{button}</button>}
       </p>
     </Dialog>
   );

@@ -190,6 +190,16 @@ export async function loadMachineDetails() {
   if (answer?.data && route === store.route) update({ runs: { ...answer.data, loaded: Date.now() } });
 }
 
+// fetchRemovalWarnings returns what the user must read before removing a machine.
+export async function fetchRemovalWarnings(id) {
+  try {
+    const { data } = await request('GET', `removal?id=${encodeURIComponent(id)}`, { token: sessionToken() });
+    return data.warnings ?? [];
+  } catch (error) {
+    return [`It is unknown whether a later stage waits for this machine. ${error.message}`];
+  }
+}
+
 // say shows a message. An error stays until it is dismissed.
 export function say(text, failed = false) {
   const message = { text, failed };

@@ -148,7 +148,7 @@ func labelMachines(s *session.Session, args []string, options labelOptions) erro
 	if err != nil {
 		return err
 	}
-	emptied, err := review.EmptiedGroups(f, review.Departure{Relabeled: members, Edit: edit})
+	emptied, err := review.EmptiedGroups(f, api.Departure{Relabeled: members, Edit: edit})
 	if err != nil {
 		return err
 	}

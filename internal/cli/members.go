@@ -338,7 +338,7 @@ func confirmRemovals(s *session.Session, f *session.Fleet, members []member, yes
 
 // noteEffectsOfRemoval names the files that stay on members, and the earlier groups that lose their last machine.
 func noteEffectsOfRemoval(s *session.Session, f *session.Fleet, members []member) error {
-	emptied, err := review.EmptiedGroups(f, review.Departure{Removed: members})
+	emptied, err := review.EmptiedGroups(f, api.Departure{Removed: members})
 	noteAll(s, append(review.OfRemoval(f, members), emptied...))
 	return err
 }
@@ -426,6 +426,8 @@ func leaveCmd(s *session.Session) *cobra.Command {
 		var lost loss
 		if *force {
 			lost = lossOfVote(node)
+		} else { // With --force, the fleet still lists the machine, so later stages keep waiting.
+			lost.what = groupsEmptiedByLeaving(s, node)
 		}
 		if err := lost.confirm(s, *yes || onlyWithdraws, node.Name, lines...); err != nil {
 			return err
@@ -449,6 +451,23 @@ func leaveCmd(s *session.Session) *cobra.Command {
 		return printResults(s, strings.Split(done.Text, "\n"), done.Revision)
 	}
 	return cmd
+}
+
+// groupsEmptiedByLeaving returns the warning of remove for this machine. An error must not keep it from leaving.
+func groupsEmptiedByLeaving(s *session.Session, node *api.NodeStatus) []string {
+	if node.Mode != formation.Voter.String() && node.Mode != formation.Learner.String() {
+		return nil
+	}
+
+	var warnings []string
+	f, self, err := s.SelectMachines([]string{node.NodeID})
+	if err == nil {
+		warnings, err = review.EmptiedGroups(f, api.Departure{Removed: self})
+	}
+	if err != nil {
+		s.UI.Note("cannot tell whether a later stage waits for this machine: %s", api.FailureOf(err).Reason)
+	}
+	return warnings
 }
 
 // lastCopyWarning says how to keep the fleet, if a machine that is about to leave may have its only copy.

@@ -103,7 +103,7 @@ func keepHeld(s *session.Session, f *session.Fleet, gone []member, stale *api.St
 
 // keepEarlyGroups returns gone without one machine of each group of an earlier stage that would become empty.
 func keepEarlyGroups(s *session.Session, f *session.Fleet, gone []member) ([]member, error) {
-	last, err := review.LastOfTheirGroups(f, review.Departure{Removed: gone})
+	last, err := review.LastOfTheirGroups(f, api.Departure{Removed: gone})
 	for _, kept := range last {
 		s.UI.Note("keeping %s, the last machine of its group in an earlier stage. "+
 			"To remove it anyway, run: pacectl remove %s", f.Name(kept), f.Arg(kept))

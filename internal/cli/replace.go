@@ -139,7 +139,7 @@ func confirmReplacement(
 	if err != nil {
 		return err
 	}
-	departure := review.Departure{Removed: []member{r.old}, Relabeled: []member{r.new}, Edit: r.labelEdit()}
+	departure := api.Departure{Removed: []member{r.old}, Relabeled: []member{r.new}, Edit: r.labelEdit()}
 	emptied, err := review.EmptiedGroups(f, departure)
 	if err != nil {
 		return err

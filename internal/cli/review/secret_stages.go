@@ -57,7 +57,7 @@ func isAvailable(m session.Member) bool { return m.Status != api.Offline && m.Ho
 // splitAt returns the warning about one stage, or nil.
 func (d delivery) splitAt(order fleet.Order, stage int) []string {
 	f := d.fleet
-	isInStage := func(m session.Member) bool { return order.StageOf(recordOf(m)) == stage }
+	isInStage := func(m session.Member) bool { return order.StageOf(m.Record()) == stage }
 	stuck := d.inStuckGroups(slicesx.Filter(d.recipients, isInStage))
 	cause := "which has no machine"
 	if len(stuck) > 0 {
@@ -68,7 +68,7 @@ func (d delivery) splitAt(order fleet.Order, stage int) []string {
 
 	var ahead, behind []string
 	for _, m := range slicesx.Filter(d.recipients, isAvailable) {
-		if f.Push(m.Target).Order.Equal(order) && order.StageOf(recordOf(m)) > stage {
+		if f.Push(m.Target).Order.Equal(order) && order.StageOf(m.Record()) > stage {
 			behind = append(behind, f.Name(m))
 		} else if !slices.Contains(stuck, f.Name(m)) {
 			ahead = append(ahead, f.Name(m))
@@ -90,9 +90,9 @@ func (d delivery) inStuckGroups(members []session.Member) []string {
 	canStart := map[string]bool{} // by group
 	for _, m := range members {
 		if isAvailable(m) && (m.Role == fleet.RoleLearner || !d.lacksVoter) {
-			canStart[recordOf(m).Group()] = true
+			canStart[m.Record().Group()] = true
 		}
 	}
-	isStuck := func(m session.Member) bool { return !canStart[recordOf(m).Group()] }
+	isStuck := func(m session.Member) bool { return !canStart[m.Record().Group()] }
 	return slicesx.Map(slicesx.Filter(members, isStuck), d.fleet.Name)
 }

@@ -6,6 +6,7 @@ import (
 	"strconv"
 
 	"pace-node/internal/api"
+	"pace-node/internal/util/slicesx"
 )
 
 // serveMachines answers with an api.Listing. Every local account may read it.
@@ -25,6 +26,34 @@ func (p *Page) serveMachines(w http.ResponseWriter, r *http.Request) {
 func (p *Page) serveFacts(w http.ResponseWriter, r *http.Request) {
 	query := api.MachineQuery{Names: []string{r.FormValue("id")}, Facts: []string{api.AllFacts}}
 	p.serveList(w, r, api.ListFullMachines.With(query))
+}
+
+// serveRemoval answers with the warnings that the user must read before removing the machine ?id=.
+func (p *Page) serveRemoval(w http.ResponseWriter, r *http.Request) {
+	ctx, cancel := context.WithTimeout(r.Context(), readTimeout)
+	defer cancel()
+
+	warnings, err := p.removalWarnings(ctx, r.FormValue("id"))
+	if err != nil {
+		fail(w, http.StatusServiceUnavailable, err)
+		return
+	}
+	writeJSON(w, map[string][]string{"warnings": warnings})
+}
+
+func (p *Page) removalWarnings(ctx context.Context, id string) ([]string, error) {
+	status, err := api.GetOverview.Call(ctx, p.cfg.Node, api.None{})
+	if err != nil {
+		return nil, err
+	}
+	all, err := api.ReadMachines(ctx, p.cfg.Node, api.ListMachines, api.MachineQuery{})
+	if err != nil {
+		return nil, err
+	}
+
+	removed := slicesx.Filter(all.Members, func(m api.MemberStatus) bool { return m.ID == id })
+	name := func(m api.MemberStatus) string { return m.Name }
+	return api.Departure{Removed: removed}.EmptiedGroups(&status, all.Members, name), nil
 }
 
 // serveList sends request to the node, and answers with the node's JSON unchanged.

@@ -74,6 +74,7 @@ func New(cfg Config) *Page {
 	p.mux.HandleFunc("GET /api/facts", p.signedIn(p.serveFacts))
 	p.mux.HandleFunc("GET /api/output", p.signedIn(p.serveOutput))
 	p.mux.HandleFunc("GET /api/history", p.signedIn(p.serveHistory))
+	p.mux.HandleFunc("GET /api/removal", p.signedIn(p.serveRemoval))
 	p.mux.HandleFunc("POST /api/session", p.signIn)
 	p.mux.HandleFunc("DELETE /api/session", p.signOut)
 	p.mux.HandleFunc("POST /api/actions/{action}", p.signedIn(p.serveAction))

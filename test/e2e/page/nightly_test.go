@@ -7,6 +7,7 @@ import (
 
 	"github.com/chromedp/chromedp/kb"
 
+	"pace-node/test/bundletest"
 	"pace-node/test/lab"
 	"pace-node/test/lab/browser"
 )
@@ -70,4 +71,25 @@ func TestPageManagesMachinesByKeyboard(t *testing.T) {
 	b.Shows("#view-only")
 	b.Open(link)
 	b.Shows("#refused")
+}
+
+func TestPageWarnsBeforeItRemovesAnEarlierStage(t *testing.T) {
+	t.Parallel()
+	lan := lab.NewLAN(t)
+	alder := lan.Host().Node("alder").Found()
+	birch := lan.Host().Node("birch").Join(alder)
+	key := bundletest.NewKey(t)
+	alder.Run("trust", key.File+".pub")
+	birch.Run("trust", key.File+".pub")
+	site := t.TempDir()
+	lab.Script(t, site+"/apply", "true")
+	alder.Run("push", site, "--key="+key.File, "--order=birch", "--soak=0", "--yes")
+
+	b := browser.New(t, alder.Host)
+	b.Open(dashboard(t, alder))
+	b.Activate(rowOf(birch.Status().ID))
+	b.Activate("[name=remove]")
+	b.Shows("#confirm .warn", "birch", "--skip")
+	b.Activate("[name=confirm]")
+	b.Counts("#confirm", 0)
 }
