@@ -48,7 +48,8 @@ func (j *activeJob) checkCertificate(body wire.ConfigureBody) (issued, error) {
 
 	// Only a command takes a certificate away. Otherwise a broken helper would end the renewals, and nobody would know.
 	if body.Certificate == "" {
-		if last.Exists() && !j.isCommanded() {
+		hasCertificate := last.Exists() || j.status.Certified // After a recovery, only the machine may know.
+		if hasCertificate && !j.isCommanded() {
 			return issued{}, errors.New("the helper's answer has no certificate, so the last one stays. " + accept)
 		}
 		return issued{}, nil
@@ -70,8 +71,11 @@ func (j *activeJob) checkCertificate(body wire.ConfigureBody) (issued, error) {
 }
 
 // isCommanded reports whether an operator has caused the job, with "pacectl apply" or a label.
+// A label from before a recovery does not count, because the recovered state may only lack the answer for it.
 func (j *activeJob) isCommanded() bool {
-	return j.member.Provision.Asked || j.member.Relabeled > j.member.Provision.HelperRevision
+	m := &j.member
+	hasNewLabel := m.Relabeled > m.Provision.HelperRevision && !j.view.Recovery().Predates(m.Relabeled)
+	return m.Provision.Asked || hasNewLabel
 }
 
 // hasOtherReason reports whether the job has another reason than a renewal, such as a command or damaged files.

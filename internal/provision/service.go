@@ -85,6 +85,7 @@ type Service struct {
 
 	healthMu   sync.Mutex
 	withHelper map[string]bool // by id: whether a member has announced that it has a helper
+	certified  map[string]bool // the ids of the machines whose last announcement showed a certificate
 }
 
 // New returns a Service.
@@ -101,6 +102,7 @@ func New(cfg Config) *Service {
 		log:        limit.NewLog(cfg.Logger),
 		helper:     cfg.Helper,
 		withHelper: map[string]bool{},
+		certified:  map[string]bool{},
 	}
 }
 
@@ -137,21 +139,47 @@ func (s *Service) Changed() {
 
 // Announced handles the message that a member sends when it connects or changes. It never blocks.
 func (s *Service) Announced(id string, event wire.Announce) {
-	// Ignore this node's own announcement. It knows its own helper, and a discovery round asks its own machine too.
-	if id == s.node.ID() {
+	s.noteAnnouncement(id, event)
+	s.updateHealth()
+	if id == s.node.ID() { // A discovery round asks this node's own machine.
 		return
 	}
-
-	s.healthMu.Lock()
-	s.withHelper[id] = event.Provisions
-	s.healthMu.Unlock()
-	s.updateHealth()
 
 	// Each startup event carries its machine's --provision-component, and the leader queues only events that have the
 	// same value as its own. A discovery round still finds the other machines.
 	if l := s.leader.Load(); l != nil && event.Agent.Component == s.cfg.Options.Component {
 		l.found(queue.Request{ID: id, Source: queue.SourceEvent}, event.Agent)
 	}
+}
+
+// noteAnnouncement keeps what the health checks need from a member's announcement.
+func (s *Service) noteAnnouncement(id string, event wire.Announce) {
+	s.healthMu.Lock()
+	defer s.healthMu.Unlock()
+
+	if id != s.node.ID() { // This node knows its own helper.
+		s.withHelper[id] = event.Provisions
+	}
+	if event.Agent.Certified {
+		s.certified[id] = true
+	} else {
+		delete(s.certified, id)
+	}
+}
+
+// hasForgottenCertificates reports whether a member of a recovered fleet has announced a certificate.
+// The state of a learner or of an old backup does not list such certificates. Without a recovery, the state lists all
+// of them, so a member's word does not count. The caller holds healthMu.
+func (s *Service) hasForgottenCertificates(view *fleet.View) bool {
+	if !view.Recovered() {
+		return false
+	}
+	for id := range s.certified {
+		if _, isMember := view.Member(id); isMember {
+			return true
+		}
+	}
+	return false
 }
 
 // updateHealth raises or clears the health checks that say why machines are not provisioned.
@@ -180,11 +208,11 @@ func (s *Service) updateHealth() {
 	// has other machines, or certificates that need renewing.
 	l := s.leader.Load()
 	leadsOthers := l != nil && view.Len() > 1
-	cannotRenew := l != nil && l.hasCertificates.Load() && !s.HasHelper()
+	mustRenew := l != nil && (l.hasCertificates.Load() || s.hasForgottenCertificates(view))
 	switch {
 	case leadsOthers && view.Bool(fleet.SettingProvisionPaused):
 		board.RaiseWith(paused, "The rollout is paused", "pacectl rollout resume")
-	case cannotRenew:
+	case mustRenew && !s.HasHelper():
 		detail := fmt.Sprint("No certificate is renewed, because the leader cannot provision: ", s.helper.problem())
 		board.RaiseOn(paused, detail, lacking, setHelper)
 	case leadsOthers && problem != nil:

@@ -311,7 +311,8 @@ func (r *Restoration) nextSteps() []string {
 		"     Give this machine that address, or point such a name to it.",
 		"     The old voter's service had these settings: " + cmp.Or(display.Arguments("", r.settings()), "none"),
 		"  2. A backup has no trusted keys. Add yours: pacectl trust FILE.pub",
-		"  3. Start pace-node.",
+		"  3. Start pace-node. If the old voter had a helper, set it with --provision-helper.",
+		"     A backup has no helper, and no certificate is renewed without one.",
 		"  4. On your workstation, run: pacectl recover --confirm=" + key +
 			" --via=THIS-HOST --fleet-id=" + r.saved.FleetID(),
 		"     On a machine that trusts no key, also run: sudo pacectl recover --follow=" + key,

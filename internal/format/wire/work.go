@@ -22,6 +22,7 @@ type QueryAnswer struct {
 	BootID       string `json:"boot_id,omitempty"`       // 32 hex digits, new at each start
 	ConfigDigest string `json:"config_digest,omitempty"` // empty without a usable configuration
 	Busy         bool   `json:"busy,omitempty"`          // it is writing a configuration
+	Certified    bool   `json:"certified,omitempty"`     // its configuration has a certificate from this fleet
 
 	// Lease is a random token that the leader must send with each step. The machine chooses a new one at each start,
 	// with each configuration, and when it changes its fleet or its fleet is recovered. A delayed request then has an

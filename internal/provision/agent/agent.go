@@ -117,6 +117,7 @@ func (a *Agent) Status() wire.QueryAnswer {
 	defer a.mu.Unlock()
 	status := wire.QueryAnswer{
 		Component: a.cfg.Component, BootID: a.bootID, ConfigDigest: a.current.Digest, Busy: a.writing,
+		Certified: a.current.FleetID == fleetID && a.current.hasCertificate(),
 	}
 	if refusal != "" {
 		status.Exempt = true

@@ -11,6 +11,7 @@ import (
 	"path"
 	"path/filepath"
 	"runtime"
+	"slices"
 
 	"pace-node/internal/system/durable"
 )
@@ -62,6 +63,13 @@ func (m manifest) digest() string {
 		text = fmt.Appendf(text, "%s %s %s\n", f.SHA256, f.Mode, f.Path)
 	}
 	return hash(text)
+}
+
+// certificateFile is the path of the machine's certificate in a configuration.
+const certificateFile = "ssl/certificate.pem"
+
+func (m manifest) hasCertificate() bool {
+	return slices.ContainsFunc(m.Files, func(f manifestEntry) bool { return f.Path == certificateFile })
 }
 
 func hash(data []byte) string { return fmt.Sprintf("%x", sha256.Sum256(data)) }

@@ -54,7 +54,7 @@ func tlsFiles(body *wire.ConfigureBody) (files []file, _ error) {
 		return nil, errors.New(`"key" must be one unencrypted PEM key that matches the first certificate`)
 	}
 	return append(files,
-		file{path: "ssl/certificate.pem", mode: publicMode, text: body.Certificate},
+		file{path: certificateFile, mode: publicMode, text: body.Certificate},
 		file{path: keyFile, mode: secretMode, text: body.Key},
 	), nil
 }

@@ -1,0 +1,87 @@
+package rollouts
+
+import (
+	"testing"
+	"time"
+
+	"pace-node/internal/api"
+	"pace-node/test/sim"
+)
+
+// This file has recoveries whose state knows nothing of the machines' certificates.
+
+// restoreFromBeforeTheHelper gives all machines a certificate, and then restores an earlier backup without the helper.
+func restoreFromBeforeTheHelper(base *site) *secureSite {
+	voter := base.hosts[0]
+	backup := voter.Backup()
+	s := newSecureSite(base)
+	s.restart(voter)
+	s.restore(backup, s.hosts[1:]...)
+	s.resume()
+	return s
+}
+
+// wantWarningUntilTheHelperIsSet follows the status's advice, after which h must get new certificates.
+func (s *secureSite) wantWarningUntilTheHelperIsSet(voter, h *host) {
+	s.Helper()
+	for range 2 {
+		s.wait(time.Minute)
+		s.wantVerdict(voter, api.Warning, "provisioning-paused")
+		s.wantLine(s.typeOn(voter, 0, "status"), voter.Name, "--provision-helper=")
+		s.restart(voter)
+	}
+
+	// A wrong helper must not end the warning by removing the certificate.
+	s.restart(voter, sim.Provisioner)
+	s.wait(time.Minute)
+	s.Now(func() bool { return s.stored(h) != nil && s.verdict().Level != api.OK })
+
+	s.restart(voter, s.withHelper)
+	s.wait(lifetime)
+	s.Equal(s.stored(h).NotAfter.After(time.Now()), true)
+	s.wantOK()
+}
+
+func TestRestoreFromBeforeTheHelperWarnsOfCertificates(t *testing.T) {
+	run(t, 1, 1, func(base *site) {
+		s := restoreFromBeforeTheHelper(base)
+		s.wantWarningUntilTheHelperIsSet(s.hosts[0], s.hosts[1])
+	})
+}
+
+func TestRecoveryOnALearnerWithoutACertificateWarnsOfTheOthers(t *testing.T) {
+	runSecure(t, 1, 2, func(s *secureSite) {
+		s.Allow("") // A fleet that has lost its voter has reason to warn.
+		alder, birch, cedar := s.hosts[0], s.hosts[1], s.hosts[2]
+		s.locked(func() { s.ca.omits = true })
+		s.wantExit(s.pacectl("apply", birch.Name), 0)
+		s.locked(func() { s.ca.omits = false })
+
+		s.signs(0, "label", cedar.Name, "tls-name=shop", "--yes")
+		alder.Stop()
+		s.wait(2 * time.Minute)
+		s.Must(birch.Recover())
+		s.Must(cedar.Follow(birch.Machine, birch.Endpoint()))
+		s.until(patience, cedar.Follows(birch.Machine))
+		s.Must(birch.Remove(alder.Machine))
+		s.resume()
+		s.wantWarningUntilTheHelperIsSet(birch, cedar)
+	})
+}
+
+func TestOnlyACommandRemovesACertificateThatARecoveryForgot(t *testing.T) {
+	run(t, 1, 1, func(base *site) {
+		s := restoreFromBeforeTheHelper(base)
+		alder, birch := s.hosts[0], s.hosts[1]
+		s.restart(alder, sim.Provisioner)
+		s.wait(time.Minute)
+		s.Equal(s.stored(birch) != nil, true)
+		s.Contains(s.typeOn(alder, 0, "show", birch.Name), "apply "+birch.Name)
+		s.typeOn(alder, 0, "apply", birch.Name)
+
+		// Control: values without a certificate need no helper.
+		s.restart(alder)
+		s.wait(time.Minute)
+		s.wantVerdict(alder, api.OK, "")
+	})
+}
