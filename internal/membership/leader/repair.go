@@ -22,6 +22,8 @@ const (
 	mergeRetry = time.Minute
 	// dialPause is the pause between two rounds of dialing absent members.
 	dialPause = 30 * time.Second
+	// extraDialPause is added to dialPause while this leader knows no reason why members would miss it.
+	extraDialPause = 90 * time.Second
 )
 
 // mergeSplits orders this fleet to merge into an older fleet, if one of this fleet's voters says that it is in the
@@ -103,22 +105,27 @@ func (t *Term) askSplitVoter(ctx context.Context, voter formation.Fleet) (format
 
 // dialAbsent connects to the members that cannot find this leader by themselves. They dial only the voters and
 // addresses that they know, so they would never hear of a recovery, or of this machine's new address.
-// dialAbsent waits for one of those two events, and then keeps dialing until ctx ends.
+// It dials at once after one of those two events. Otherwise it dials slowly, because the address may have changed in an
+// earlier term, while a member was off.
 func (t *Term) dialAbsent(ctx context.Context) {
-	needed := func(status *membership.Status) bool {
+	isUrgent := func(status *membership.Status) bool {
 		self, _ := status.Self()
 		recovered := status.Fleet.Epoch() > 0 // The epoch counts the fleet's recoveries from a lost majority.
 		// firstEndpoint is the address that this machine had when it became the leader.
 		addressChanged := status.InFleet() && self.Endpoints.Fleet != t.firstEndpoint
 		return recovered || addressChanged
 	}
-	if _, err := t.manager.Wait(ctx, needed); err != nil {
-		return
-	}
 
 	var calls sync.WaitGroup
 	defer calls.Wait()
-	for ctx.Err() == nil {
+	for {
+		pause, cancel := context.WithTimeout(ctx, extraDialPause)
+		_, _ = t.manager.Wait(pause, isUrgent) // A timeout starts a round too.
+		cancel()
+		if ctx.Err() != nil {
+			return
+		}
+
 		for member := range t.manager.View().Members() {
 			if member.ID == t.manager.Env.ID || t.manager.Follows(member) {
 				continue

@@ -5,6 +5,7 @@ import (
 	"testing"
 	"time"
 
+	"pace-node/internal/api"
 	"pace-node/internal/transport"
 	"pace-node/test/sim"
 )
@@ -75,6 +76,48 @@ func TestMovedLeaderCallsMachinesWithoutASeed(t *testing.T) {
 
 		move(voter)
 		s.Soon(learner.Follows(voter), knowsAt(learner, voter, voter.Endpoint()))
+	})
+}
+
+func TestMovedLeaderKeepsCallingAfterARestart(t *testing.T) {
+	sim.Run(t, func(s *sim.Sim) {
+		s.Allow("fleet-unreachable")
+		s.UDP.Partition(sim.Everywhere)
+		voter := s.Founder()
+		learner := s.Start(sim.InvitedBy(voter))
+		s.Soon(learner.Follows(voter))
+
+		learner.Stop()
+		move(voter)
+		s.Soon(knowsAt(voter, voter, voter.Endpoint()))
+		voter.Restart()
+		before := s.TCP.Dials()
+		time.Sleep(20 * time.Minute)
+		s.Now(func() bool { return s.TCP.Dials()-before <= 10 })
+
+		s.Within(3*time.Minute, learner.Start().Follows(voter), knowsAt(learner, voter, voter.Endpoint()))
+	})
+}
+
+func TestCallsDisturbNoMachineOutsideTheFleet(t *testing.T) {
+	sim.Run(t, func(s *sim.Sim) {
+		s.UDP.Partition(sim.Everywhere)
+		voter, other := s.Founder(), s.Founder()
+		left, gone := s.Start(sim.InvitedBy(voter)), s.Start(sim.InvitedBy(voter))
+		s.Soon(left.Follows(voter), gone.Follows(voter))
+
+		// One machine joins another fleet unnoticed. A stranger gets the address of the second.
+		voter.Stop()
+		s.Must(left.ForceLeave())
+		left.Restart(sim.InvitedBy(other))
+		s.Within(time.Minute, left.Follows(other))
+		gone.Stop()
+		stranger := s.New()
+		stranger.Addr = gone.Addr
+		s.Soon(stranger.Start(sim.InvitedBy(other)).Follows(other), voter.Start().Leads)
+
+		s.During(6*time.Minute, left.Healthy, stranger.Healthy, voter.Healthy,
+			sim.Not(shows(voter, left, api.Online)), sim.Not(shows(voter, gone, api.Online)))
 	})
 }
 
