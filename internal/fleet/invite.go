@@ -5,6 +5,7 @@ import (
 	"crypto/sha256"
 	"encoding/hex"
 	"fmt"
+	"maps"
 	"slices"
 
 	"pace-node/internal/format/identity"
@@ -194,8 +195,13 @@ type UseInvite struct {
 func (c UseInvite) apply(tx *transaction) *refusal {
 	now := tx.cmd.At
 	at := slices.IndexFunc(tx.data.Invites, func(i Invite) bool { return i.Hash == c.Hash })
+
+	// The machine has recorded this invite's labels for its scripts. So an earlier pre-approval is enough only if it
+	// assigns the same labels.
+	changesLabels := at >= 0 && !maps.Equal(tx.data.Invites[at].Labels, tx.InviteLabels(c.ID, c.Key, now))
+	isApproved := tx.MayJoin(c.ID, c.Key, now) && !changesLabels
 	switch {
-	case tx.IsMember(c.ID, c.Key) || tx.MayJoin(c.ID, c.Key, now): // The machine needs no invite, so spend no use.
+	case tx.IsMember(c.ID, c.Key) || isApproved: // The machine needs no invite, so spend no use.
 		return nil
 	case at < 0:
 		return refuse(hintNewInvite, "the fleet does not know this invite")
@@ -206,7 +212,9 @@ func (c UseInvite) apply(tx *transaction) *refusal {
 	}
 
 	id := tx.data.Invites[at].ID()
-	if r := tx.preApprove(PreApprove{ID: c.ID, Key: c.Key}, id); r != nil {
+	earlier, _ := tx.PreApproval(c.ID, c.Key)
+	approval := PreApprove{ID: c.ID, Key: c.Key, Promote: earlier.Promote, Raft: earlier.Raft}
+	if r := tx.preApprove(approval, id); r != nil {
 		return r
 	}
 

@@ -235,6 +235,19 @@ func useInvite(n, machine int, at int64) Command {
 	return NewCommand(UseInvite{Hash: inviteHash(n), ID: id(machine), Key: key(machine)}, by, at)
 }
 
+func TestApprovalInAdvanceTakesTheLabelsOfTheLatestInvite(t *testing.T) {
+	s := newFleet(t)
+	must(t, s, cmd(PreApprove{ID: id(1), Key: key(1), Promote: true}), invite(0, 1), useInvite(0, 1, 1))
+	equal(t, s.View().Invites()[0].Used, 0) // An invite without labels adds nothing.
+
+	for i, role := range []string{"web", "db"} {
+		labeled := Invite{Hash: inviteHash(i + 1), Expires: 10, Uses: 1, Labels: map[string]string{"role": role}}
+		must(t, s, cmd(CreateInvite{Invite: labeled}), useInvite(i+1, 1, 1), useInvite(i+1, 1, 1))
+		equal(t, s.View().InviteLabels(id(1), key(1), 1)["role"], role)
+		equal(t, s.View().PreApprovals()[0].Promote, true)
+	}
+}
+
 func TestInviteWarning(t *testing.T) {
 	const day = 24 * 60 * 60
 	for name, c := range map[string]struct {

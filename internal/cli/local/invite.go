@@ -18,11 +18,13 @@ import (
 	"golang.org/x/crypto/ssh"
 
 	"pace-node/internal/executor/trust"
+	"pace-node/internal/fleet"
 	"pace-node/internal/format/signed"
 	"pace-node/internal/machine/config"
 	"pace-node/internal/machine/host"
 	"pace-node/internal/machine/statedir"
 	"pace-node/internal/membership/invite"
+	"pace-node/internal/util/display"
 )
 
 // AcceptInvite trusts the invite's key and stores the invite for the node, which need not be running.
@@ -36,9 +38,11 @@ func (m *Machine) AcceptInvite(ctx context.Context, inv *invite.Invite) (notice 
 
 	// Check the invite first. If it does not fit this machine, the machine must not trust its key.
 	var isMember bool
+	var id string
 	err = m.withState(func(opt statedir.Options) error {
 		record, _, err := statedir.Peek(dir)
 		isMember = record.Established // The machine is in a fleet for good, and no longer looks for another.
+		id = record.NodeID
 		if errors.Is(err, statedir.ErrEmpty) {
 			err = createStateDir(dir, opt)
 		}
@@ -55,9 +59,12 @@ func (m *Machine) AcceptInvite(ctx context.Context, inv *invite.Invite) (notice 
 	if err := trust.Locate(dir).ExpectFleet(inv.Fleet); err != nil {
 		return "", err
 	}
-	recorded, err := m.recordLabels(inv, isMember)
-	if err != nil {
-		return "", err
+	// The voters ignore the labels of a member's invite, and scripts must see the same labels as the voters.
+	if !isMember {
+		err := m.withHome(func(home trust.Home) error { return home.ExpectLabels(inv.Fleet, inv.Labels) })
+		if err != nil {
+			return "", err
+		}
 	}
 	if len(inv.Trust) > 0 {
 		if notice, err = m.trustKey(ctx, inv); err != nil {
@@ -65,30 +72,12 @@ func (m *Machine) AcceptInvite(ctx context.Context, inv *invite.Invite) (notice 
 		}
 	}
 
-	if !recorded && len(inv.Labels) > 0 {
+	if isMember && len(inv.Labels) > 0 {
 		notice = strings.TrimSpace(notice + "\nThis machine is already a member, so the invite assigns no labels. " +
-			"To assign them, use pacectl label on your workstation.")
+			"To assign them, run on your workstation: pacectl label " + display.Argument(id) + " " +
+			display.Arguments("", fleet.LabelWords(inv.Labels)))
 	}
 	return notice, m.withState(func(statedir.Options) error { return inv.Save(dir) })
-}
-
-// recordLabels stores the invite's labels in the Home, where scripts get them from. A member that already trusts a key
-// keeps its labels, and recorded is then false. The voters also ignore the labels of a member's second invite, and the
-// labels in the Home must match the voters' labels.
-func (m *Machine) recordLabels(inv *invite.Invite, isMember bool) (recorded bool, err error) {
-	err = m.withHome(func(home trust.Home) error {
-		keys, err := home.Keys()
-		if err != nil {
-			return err
-		}
-		if isMember && len(keys) > 0 {
-			return nil
-		}
-
-		recorded = true
-		return home.ExpectLabels(inv.Fleet, inv.Labels)
-	})
-	return recorded, err
 }
 
 // withHome calls f with this machine's trusted keys and records, as the account that owns them.

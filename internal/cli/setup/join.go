@@ -52,7 +52,7 @@ func (j *job) join(t *target) (err error) {
 
 	labels := t.labels
 	if t.Action == hostplan.Keep {
-		// Trust the key first. A member that trusts no key would replace its labels by those of the invite.
+		// An invite gives a member no labels. labelMembers signs them later, so the host must trust the key.
 		labels = nil
 		if err := j.trust(t); err != nil {
 			return err
