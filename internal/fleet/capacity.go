@@ -24,7 +24,7 @@ func (u Usage) IsNearlyFull() bool { return 5*u.Used >= 4*u.Limit }
 
 // FullestList returns the list that is closest to its limit at now (Unix seconds). Only voters hold all lists.
 func (v *View) FullestList(now int64) Usage {
-	invites := len(without(v.data.Invites, func(i Invite) bool { return !i.Active(now) }))
+	invites := len(without(v.data.Invites, func(i Invite) bool { return !v.needsInvite(i, now) }))
 	secrets := len(v.data.Secrets) - len(v.forgettableSecrets())
 	limitedPushes := cmp.Or(v.Rollout(), &Rollout{}).countLimitedPushes()
 	const signersAreFixed, showSigners = "the signers cannot change", "pacectl trust --fleet"

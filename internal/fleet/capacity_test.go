@@ -93,6 +93,30 @@ func TestNoFullListBlocksARemovalOrARestore(t *testing.T) {
 	}
 }
 
+func TestSpentInvitesMakeRoomOldestFirst(t *testing.T) {
+	const ofImage, pending, halfUsed, firstSpent, extra = 0, 1, 2, 3, 10
+	create := func(n, uses int) Command {
+		return cmd(CreateInvite{Invite: Invite{Hash: inviteHash(n), Expires: MaxInviteSeconds, Uses: uses}})
+	}
+	s := newFleet(t)
+	must(t, s, create(ofImage, 2), useInvite(ofImage, 1, 1), admit(1), useInvite(ofImage, 2, 1), admit(2))
+	must(t, s, create(pending, 1), useInvite(pending, 3, 1))
+	must(t, s, create(halfUsed, 2), useInvite(halfUsed, 4, 1), admit(4))
+
+	for n := firstSpent; n < MaxInvites+extra; n++ {
+		must(t, s, create(n, 1), useInvite(n, 100+n, 1), admit(100+n))
+		equal(t, s.View().FullestList(1).IsNearlyFull(), false)
+	}
+
+	invites := s.View().Invites()
+	equal(t, len(invites), MaxInvites)
+	for i, n := range []int{ofImage, pending, halfUsed, firstSpent + extra} {
+		equal(t, invites[i].Hash, inviteHash(n))
+	}
+	equal(t, s.View().MayJoin(id(3), key(3), 1), true)
+	refused(t, s, useInvite(firstSpent, 5, 1))
+}
+
 func isRevoked(s *State, n int) bool {
 	_, revoked := s.View().Revoked(key(n))
 	return revoked

@@ -15,7 +15,7 @@ import (
 // key may join as soon as it asks. An operator can also create a pre-approval by hand.
 
 const (
-	// MaxInvites is how many invites are stored. Expired and revoked ones are deleted only to make room for new ones.
+	// MaxInvites is how many invites are stored. Expired, revoked and spent ones are deleted only to make room.
 	MaxInvites = 256
 	// maxInviteVoters limits Invite.Voters. The leader names fewer.
 	maxInviteVoters = 16
@@ -67,6 +67,7 @@ func (i Invite) WhyEnded(now int64) string {
 //
 // It warns only about an invite that looks like that of an image: it lasts more than a week, it is for several
 // machines, and a machine has used it. Other invites are meant to run out.
+// That rule is part of the state's format, because it decides which invites CreateInvite may delete.
 func (v *View) InviteWarning(i Invite, now int64) string {
 	const week = 7 * 24 * 60 * 60
 	isForImage := i.Expires-i.Created > week && i.Uses > 1 && i.Used > 0
@@ -85,6 +86,16 @@ func (v *View) InviteWarning(i Invite, now int64) string {
 		return fmt.Sprintf("has %d of %d uses left", usesLeft, i.Uses)
 	}
 	return ""
+}
+
+// needsInvite reports whether an invite counts towards MaxInvites. One that is used up counts only while a machine has
+// yet to join with it, or while status warns about it.
+func (v *View) needsInvite(i Invite, now int64) bool {
+	if !i.Active(now) {
+		return false
+	}
+	isPending := func(approval PreApproval) bool { return approval.Invite == i.ID() }
+	return i.Used < i.Uses || v.InviteWarning(i, now) != "" || slices.ContainsFunc(v.data.PreApproved, isPending)
 }
 
 // Invites returns all invites, oldest first.
@@ -155,8 +166,12 @@ func (c CreateInvite) apply(tx *transaction) *refusal {
 		tx.data.Invites = slices.DeleteFunc(tx.data.Invites, func(old Invite) bool { return !old.Active(now) })
 	}
 	if len(tx.data.Invites) >= MaxInvites {
-		return refuse("Revoke some. To see them, run: pacectl invite list",
-			"the fleet has reached its limit of %d invites", MaxInvites)
+		oldest := slices.IndexFunc(tx.data.Invites, func(old Invite) bool { return !tx.needsInvite(old, now) })
+		if oldest < 0 {
+			return refuse("Revoke some. To see them, run: pacectl invite list",
+				"the fleet has reached its limit of %d invites", MaxInvites)
+		}
+		tx.data.Invites = slices.Delete(tx.data.Invites, oldest, oldest+1)
 	}
 
 	invite.Created = now
