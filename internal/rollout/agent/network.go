@@ -3,14 +3,18 @@ package agent
 import (
 	"context"
 	"errors"
+	"fmt"
 	"math/rand/v2"
+	"net"
 	"time"
 
 	"pace-node/internal/api"
 	"pace-node/internal/fleet"
 	"pace-node/internal/format/messages"
+	"pace-node/internal/format/wire"
 	"pace-node/internal/store"
 	"pace-node/internal/util/async"
+	"pace-node/internal/util/suggest"
 )
 
 // A new firewall rule usually spares open connections, so its harm would show only at the next restart. A machine
@@ -55,22 +59,33 @@ const (
 func (p paths) has(path paths) bool { return p&path != 0 }
 
 // problem takes p as a set of broken paths, and returns an error for the most basic one. It is nil if p is empty.
-func (p paths) problem() error {
+// own has the addresses at which other machines dial this one.
+func (p paths) problem(own wire.Endpoints) error {
 	switch {
 	case p == 0:
 		return nil
 	case p.has(pathSession):
 		return errors.New("no other machine answered")
 	case p.has(pathFleetOut):
-		return errors.New("it could not open a new connection to a voter")
+		return errors.New("it could not open a new connection to a voter. Check its firewall")
 	case p.has(pathFleetIn):
-		return errors.New("no new connection reached its fleet port")
+		return closedPort("fleet port", own.Fleet)
 	case p.has(pathRaftOut):
-		return errors.New("it could not open a new connection to a voter's consensus port")
+		return errors.New("it could not open a new connection to a voter's consensus port. Check its firewall")
 	case p.has(pathRaftIn):
-		return errors.New("no new connection reached its consensus port")
+		return closedPort("consensus port", own.Raft)
 	}
 	return errors.New("it did not catch up with the other voters")
+}
+
+// closedPort returns the error for a port of this machine that no other machine can connect to.
+// The command is in quotes, because more text may follow the error.
+func closedPort(name, endpoint string) error {
+	if _, port, err := net.SplitHostPort(endpoint); err == nil {
+		name += " " + port + "/tcp"
+	}
+	return fmt.Errorf("no new connection reached its %s. Run %q there to check its firewall",
+		name, suggest.Command("sudo pacectl doctor"))
 }
 
 // baseline returns the paths that must work after the next apply. It adds lockoutUntested if they prove too little.
@@ -125,7 +140,8 @@ func (s *Service) testNetwork(ctx context.Context, baseline uint8) error {
 	testers, wanted := s.testers()
 	wanted &= paths(baseline)
 	broken := wanted &^ s.tryPaths(ctx, testers, wanted)
-	return broken.problem()
+	self, _ := s.node.View().Member(s.node.ID())
+	return broken.problem(self.Endpoints)
 }
 
 // testers returns the machines that can test this one, and the paths that its role needs.

@@ -2,6 +2,7 @@ package rollouts
 
 import (
 	"bytes"
+	"fmt"
 	"net/netip"
 	"os"
 	"slices"
@@ -163,7 +164,8 @@ func TestFirewallStopsAtTheFirstVoter(t *testing.T) {
 			s.push(s.firewall(test.ports...))
 			voter := s.waitForStart("firewall", 2)
 			s.Contains(s.wantProgress(planner.Stopped), voter.Name)
-			s.Contains(s.wantState(planner.Failed, voter), "new connection", "reverted")
+			port := fmt.Sprint(test.ports[0], "/tcp")
+			s.Contains(s.wantState(planner.Failed, voter), "new connection", port, "pacectl doctor", "reverted")
 			s.wantRuns("firewall", 2)
 		})
 	}
