@@ -120,6 +120,7 @@ func (s *renewalScenario) beginFault(lasts time.Duration) {
 		}},
 		{"outage of the helper", func() func() { return toggle(&s.ca.down) }},
 		{"answers with a wrong name", func() func() { return toggle(&s.ca.wrongName) }},
+		{"an empty inventory", func() func() { return toggle(&s.ca.shutsDown) }},
 		{"deferrals", func() func() { return toggle(&s.ca.defers) }},
 		{"certificates that gain no time", func() func() {
 			usual := s.ca.lifetime
