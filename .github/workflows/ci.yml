@@ -53,7 +53,7 @@ jobs:
         env:
           WINDOWS: ${{ needs.windows.outputs.passed == 'true' && 'windows' || '' }}
           MACOS: ${{ needs.macos.outputs.passed == 'true' && 'darwin' || '' }}
-      - uses: actions/upload-artifact@v4
+      - uses: actions/upload-artifact@v7
         with:
           name: release
           path: build/release
@@ -68,7 +68,7 @@ jobs:
     permissions:
       contents: write
     steps:
-      - uses: actions/download-artifact@v5
+      - uses: actions/download-artifact@v8
         with:
           name: release
       - run: >-

@@ -69,7 +69,7 @@ jobs:
         run: make acceptance FORMAT="$FORMAT" ARCH=${{ inputs.arch }}
         continue-on-error: ${{ inputs.optional }}
         timeout-minutes: 40
-      - uses: actions/upload-artifact@v4
+      - uses: actions/upload-artifact@v7
         continue-on-error: ${{ inputs.optional }}
         with:
           name: acceptance-${{ inputs.format }}
@@ -85,7 +85,7 @@ jobs:
     outputs:
       passed: ${{ steps.test.outcome == 'success' }}
     steps:
-      - uses: actions/download-artifact@v5
+      - uses: actions/download-artifact@v8
         continue-on-error: ${{ inputs.optional }}
         with:
           name: acceptance-${{ inputs.format }}
@@ -131,7 +131,7 @@ jobs:
           Get-ChildItem $env:TEMP, $env:SystemRoot\Temp, $env:SystemRoot\SystemTemp -Filter MSI*.log |
             Copy-Item -Destination logs
       - if: always()
-        uses: actions/upload-artifact@v4
+        uses: actions/upload-artifact@v7
         continue-on-error: ${{ inputs.optional }}
         with:
           name: logs-${{ inputs.format }}
