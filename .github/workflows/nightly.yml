@@ -44,6 +44,25 @@ jobs:
           check-latest: true
       - run: test/awkward.sh
 
+  # For each change, these systems run only the quick tests.
+  test-all:
+    runs-on: ${{ matrix.runner }}
+    timeout-minutes: 300
+    strategy:
+      fail-fast: false
+      matrix:
+        runner: [windows-latest, macos-latest]
+    steps:
+      - run: git config --global core.autocrlf false
+      - uses: actions/checkout@v5
+      - uses: actions/setup-go@v6
+        with:
+          go-version: 1.26.x
+          check-latest: true
+      - if: runner.os == 'Windows'
+        run: choco install make --no-progress
+      - run: env -u CI make test FULL=yes SHELL=bash
+
   # These need root and the tools, because a skipped test fails.
   system:
     name: ${{ matrix.target }}

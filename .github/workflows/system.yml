@@ -44,8 +44,9 @@ jobs:
         continue-on-error: ${{ inputs.optional }}
         timeout-minutes: 10
       # With CI set, a skipped test fails. That is for the nightly jobs, which are root and have every tool.
+      # Windows and macOS have no /dev/shm, which makes the simulations slow. They run the full set in nightly.yml.
       - id: test
-        run: env -u CI make test FULL=yes SHELL=bash
+        run: env -u CI make test ${{ runner.os == 'Linux' && 'FULL=yes' || '' }} SHELL=bash
         continue-on-error: ${{ inputs.optional }}
         timeout-minutes: 60
 
