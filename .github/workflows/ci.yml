@@ -67,10 +67,17 @@ jobs:
     timeout-minutes: 15
     permissions:
       contents: write
+      id-token: write
+      attestations: write
     steps:
       - uses: actions/download-artifact@v8
         with:
           name: release
+      # Most of GitHub's plans attest only for public repositories. A private one still gets its release.
+      - uses: actions/attest-build-provenance@v4
+        continue-on-error: ${{ github.event.repository.private }}
+        with:
+          subject-path: files/*
       - run: >-
           gh release create "$GITHUB_REF_NAME" --verify-tag --prerelease="$PRERELEASE"
           --title="pace-node ${GITHUB_REF_NAME#v}" --notes-file=notes.md files/*
