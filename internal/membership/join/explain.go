@@ -18,6 +18,11 @@ var errCopy = wire.NewError(wire.CodeKeyInUse,
 	"another running machine has this machine's key, probably because both come from one image",
 	"On the copy, create a new key and then join again: "+suggest.Command(suggest.ResetService))
 
+// errRemoved means that the invite's fleet has revoked this machine's key.
+var errRemoved = wire.NewError(wire.CodeRefusedByRule,
+	"this machine was removed from the fleet, so its key cannot join any more",
+	"Create a new key and then join again: "+suggest.Command(suggest.ResetService))
+
 // explanation is the likely cause of a failure, and what to do about it.
 type explanation struct {
 	why    string
@@ -37,8 +42,8 @@ func explainFailure(endpoint, name string, err error) explanation {
 	}
 	otherMachine := display.Word(name)
 
-	if errors.Is(err, errNeedsInvite) {
-		return explanation{why: err.Error(), remedy: suggest.Command("sudo pacectl join NEW-INVITE")}
+	if errors.Is(err, errNeedsInvite) { // The health check InviteFailed knows why, and has the advice.
+		return explanation{why: err.Error()}
 	}
 	if byProxy, ok := errors.AsType[*proxy.Error](err); ok {
 		return explanation{why: byProxy.Error(), remedy: suggest.Command("sudo pacectl doctor {host}", endpoint)}

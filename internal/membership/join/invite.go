@@ -229,6 +229,11 @@ func (f *Finder) tryInvite(ctx context.Context, inv *invite.Invite) (problem err
 			f.manager.Env.Board.RaiseWith(conditions.InviteFailed, "Cannot use the invite: "+errCopy.Text,
 				suggest.Command(suggest.ResetService))
 			return
+		case api.HasCode(err, wire.CodeRevoked):
+			problem = errRemoved
+			f.manager.Env.Board.RaiseWith(conditions.InviteFailed, "Cannot use the invite: "+errRemoved.Text,
+				suggest.Command(suggest.ResetService))
+			return
 		case api.HasCode(err, wire.CodeNewerFormat):
 			const why = "this version of pace-node is too old for the fleet"
 			const advice = "Upgrade this machine, and its image. It then joins with the same invite"
@@ -273,8 +278,8 @@ func (f *Finder) askVoters(ctx context.Context, inv *invite.Invite,
 	check voterCheck) (refusal *redemption, failure error) {
 	for _, endpoint := range check.endpoints {
 		answer, err := f.redeem(ctx, inv, endpoint, check)
-		if errors.Is(err, errCopy) || api.HasCode(err, wire.CodeNewerFormat) { // No other voter would approve.
-			return nil, err
+		if errors.Is(err, errCopy) || api.HasCode(err, wire.CodeNewerFormat, wire.CodeRevoked) {
+			return nil, err // No other voter would approve.
 		}
 
 		switch {

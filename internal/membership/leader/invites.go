@@ -3,6 +3,7 @@ package leader
 import (
 	"context"
 	"errors"
+	"fmt"
 	"slices"
 	"strings"
 	"time"
@@ -76,6 +77,10 @@ func (s *Service) Redeem(ctx context.Context, key identity.PublicKey, r wire.Red
 	case status.Mode == formation.Learner:
 		answer.Refused = "the invite names a machine that is no longer a voter"
 		return answer, nil
+	}
+	// This is no refusal of the invite, because neither another invite nor an approval would help.
+	if revision, revoked := status.Fleet.Revoked(key); revoked {
+		return answer, wire.NewError(wire.CodeRevoked, fmt.Sprint(revision), api.ResetHint)
 	}
 
 	ctx, cancel := context.WithTimeout(ctx, forwardTimeout)

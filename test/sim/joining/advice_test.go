@@ -63,3 +63,27 @@ func TestPinWithoutTheApproverIsReportedOnBothSides(t *testing.T) {
 		s.Equal(sim.Ask(leader, api.GetOverview, api.None{}).Verdict.Level, api.OK)
 	})
 }
+
+// No invite and no approval lets a revoked key join, even if the machine has not heard of its removal.
+func TestRemovedMachineIsOnlyToldToReset(t *testing.T) {
+	for _, how := range []string{"while online", "after a forced leave"} {
+		t.Run(how, func(t *testing.T) {
+			sim.Run(t, func(s *sim.Sim) {
+				s.Allow("own-key-revoked")
+				voter, removed := s.Pair()
+				if how == "after a forced leave" {
+					s.Must(removed.Do(api.Leave.With(api.LeaveOptions{Force: true})))
+				}
+				operatorOn(s, voter).run(0, "remove", removed.ID(), "--yes")
+				time.Sleep(10 * time.Second)
+
+				inv := newInvite(s, voter, 1)
+				s.Contains(api.FailureOf(join(removed, inv)).Remedy, "--reset-identity")
+				for _, check := range sim.Ask(removed, api.GetNode, api.None{}).Conditions {
+					s.Contains(check.Remedy, "--reset-identity")
+				}
+				s.Soon(s.Start(invited(inv)).Follows(voter)) // The invite has kept its only use.
+			})
+		})
+	}
+}
