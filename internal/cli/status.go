@@ -110,7 +110,7 @@ func addLastLines(s *session.Session, f *session.Fleet) {
 
 func printStatus(s *session.Session, t *ui.Text, f *session.Fleet) {
 	problems, notes := problemsOf(f)
-	printSummary(f, t, len(problems))
+	printSummary(s, f, t, len(problems))
 	if len(problems) > 0 {
 		t.Section("NEEDS ATTENTION")
 		printProblems(s, t, problems)
@@ -158,7 +158,7 @@ func printFirstReason(f *session.Fleet, t *ui.Text, what string, waiting api.Wai
 func joinFails(raised []api.ConditionStatus) bool { return conditions.JoinFailing.In(raised) }
 
 // printSummary adds the first lines of the status, which say whether the fleet is working.
-func printSummary(f *session.Fleet, t *ui.Text, problems int) {
+func printSummary(s *session.Session, f *session.Fleet, t *ui.Text, problems int) {
 	self := f.Name(f.Self)
 	attention := ""
 	if problems > 0 {
@@ -196,6 +196,9 @@ func printSummary(f *session.Fleet, t *ui.Text, problems int) {
 		// A machine with a problem may be alone only because it cannot join its fleet. The problem has the advice.
 		if problems == 0 && len(f.Waiting) == 0 {
 			t.Line("To add a machine, install pace-node on it. It finds this fleet and asks to join.")
+			// A machine whose installer did not get its invite looks just like the first machine of a fleet.
+			t.Line("If this machine is new, and should join an existing fleet, give it an invite from that fleet:")
+			t.Line("  %s", s.Remedy("", suggest.Join))
 		}
 
 	default:

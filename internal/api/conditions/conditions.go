@@ -16,7 +16,7 @@ import (
 // the machine is in a fleet that its pin does not allow.
 var (
 	JoinFailing               = declare("join-failing", Warning, "")
-	JoinRejected              = declare("join-rejected", Warning, "sudo pacectl join INVITE")
+	JoinRejected              = declare("join-rejected", Warning, suggest.Join)
 	SeedFailing               = declare("seed-failing", Warning, "")
 	BeaconsFailing            = declare("beacons-failing", Warning, "sudo pacectl doctor")
 	NobodyHeard               = declare("nobody-heard", Notice, "sudo pacectl doctor")

@@ -48,8 +48,8 @@ func TestLocalChecks(t *testing.T) {
 		{"", func() { f.node.Discovery.Interfaces[0].Name, f.node.Mode = "docker0", "learner" }},
 		{"", func() { f.node.Discovery.Interfaces, f.node.Mode = nil, "learner" }},
 		{"discovery problem", func() { f.network.Heard = []api.BeaconSource{{Address: "10.2.0.1"}} }},
-		{"discovery notice", func() { raise("nobody-heard", "notice") }},
-		{"firewall warning, discovery notice", func() {
+		{"discovery notice, discovery notice, discovery notice", func() { raise("nobody-heard", "notice") }},
+		{"firewall warning, discovery notice, discovery notice, discovery notice", func() {
 			f.firewall = firewall{kind: "ufw", closed: []port{{}}}
 			raise("nobody-heard", "notice")
 		}},

@@ -123,9 +123,10 @@ func fromCondition(c api.ConditionStatus) findings {
 	switch {
 	case conditions.NobodyHeard.Is(c): // Discovery hears no other machine.
 		// The usual advice is to run doctor here, which the user is doing. So suggest doctor on the other machine.
-		c.Remedy = doctorCommand
-		c.RunOn = "the other machine"
-		c.Detail += ". Across a router, start the node with --fleet-seed=HOST"
+		return slices.Concat(
+			found(notice, "If this machine is new, and should join an existing fleet, give it an invite", suggest.Join),
+			found(notice, "Or name a machine of that fleet as a seed", suggest.SetSeed),
+			found(notice, c.Detail, doctorCommand).on("the other machine"))
 	case c.Remedy == suggest.Command(doctorCommand) && c.RunOn == "": // The user is already running doctor here.
 		c.Remedy = ""
 	case conditions.JoinFailing.Is(c), conditions.SeedFailing.Is(c), conditions.StateDirNearlyFull.Is(c),

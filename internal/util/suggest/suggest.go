@@ -13,6 +13,7 @@ import (
 // Templates for Command, as typed on Linux.
 const (
 	FollowKey  = "pacectl recover --follow=KEY"
+	Join       = "sudo pacectl join INVITE"
 	PingLarge  = "ping -c 3 -s 1472 {host}"
 	SetHelper  = "sudo pace-node --install-service --provision-helper=PATH"
 	SetSeed    = "sudo pace-node --install-service --fleet-seed=HOST"
