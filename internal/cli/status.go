@@ -222,6 +222,8 @@ func problemsOf(f *session.Fleet) (problems, notes []problem) {
 			continue
 		case p.ID == conditions.EnrollmentRequestsWaiting.ID:
 			item.label = ui.Bold("JOIN")
+		case p.ID == conditions.SeedFailing.ID:
+			item.otherwise = "If the seed is wrong, run on " + f.Name(f.Self) + ": " + suggest.SetSeed
 		case p.ID == conditions.VoterOffline:
 			item.otherwise = lostVoterAdvice(f, session.WithID(f.Summary.OfflineVoters.First, p.Machine))
 		case p.Level == api.Critical:

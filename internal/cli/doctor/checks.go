@@ -226,8 +226,9 @@ func checkVoters(f *facts) findings {
 	case view.CutOff != "": // Enough voters are online, but this voter hears no leader. The text says why.
 		return found(problem, "This voter hears no leader. "+view.CutOff, "")
 	case leaderless && !hasQuorum:
-		return found(problem, "Only "+count+". Start the others, and check the network. If they have moved, "+
-			"set --fleet-seed. If they are lost for good, see the recovery guide", "pacectl doctor {voter}")
+		silent := found(problem, "Only "+count+". Start the others, and check the network. "+
+			"If they are lost for good, see the recovery guide", "pacectl doctor {voter}")
+		return append(silent, found(notice, "If the voters have new addresses, name one", suggest.SetSeed)...)
 	case view.LeaderSilentMS > 0: // The silence is longer than a normal election.
 		return found(warning, count+", but this machine hears no leader", doctorCommand).on("a voter")
 	}

@@ -62,7 +62,7 @@ func TestLocalChecks(t *testing.T) {
 		{"nat notice", func() { f.network.Sessions = nat }},
 		{"", func() { f.network.Sessions, f.node.Endpoints.Proxy = nat, "http://192.0.2.1:3128" }},
 		{"", func() { f.network.Sessions, f.node.Endpoints.Advertised = nat, "192.0.2.1:1" }},
-		{"voters problem", func() { f.node.View = api.View{VotersHeard: 1, VotersTotal: 2} }},
+		{"voters problem, voters notice", func() { f.node.View = api.View{VotersHeard: 1, VotersTotal: 2} }},
 		{"fleet notice", func() { f.node.Joining = waiting }},
 		{"fleet problem", func() { f.node.Joining = waiting; raise("join-failing", "warning") }},
 		{"fleet warning", func() { raise("of-a-later-version", "warning") }},

@@ -129,8 +129,10 @@ func fromCondition(c api.ConditionStatus) findings {
 			found(notice, c.Detail, doctorCommand).on("the other machine"))
 	case c.Remedy == suggest.Command(doctorCommand) && c.RunOn == "": // The user is already running doctor here.
 		c.Remedy = ""
-	case conditions.JoinFailing.Is(c), conditions.SeedFailing.Is(c), conditions.StateDirNearlyFull.Is(c),
-		conditions.InviteExposed.Is(c):
+	case conditions.SeedFailing.Is(c):
+		return slices.Concat(found(problem, c.Detail, c.Remedy).on(c.RunOn),
+			found(notice, "If the seed is wrong, correct it", suggest.SetSeed))
+	case conditions.JoinFailing.Is(c), conditions.StateDirNearlyFull.Is(c), conditions.InviteExposed.Is(c):
 		verdict = problem
 	}
 	return found(cmp.Or(verdict, unknown), c.Detail, c.Remedy).on(c.RunOn)

@@ -104,7 +104,7 @@ func (r *remote) runChecks(ctx context.Context) findings {
 
 func (r *remote) checkName(ctx context.Context) findings {
 	if _, err := net.DefaultResolver.LookupHost(ctx, r.host); err != nil {
-		return found(problem, "Name not found: "+err.Error(), "nslookup {host}", r.host)
+		return found(problem, "Name not found: "+err.Error(), suggest.LookUp, r.host)
 	}
 	return passed("The address is known")
 }

@@ -23,6 +23,12 @@ var errRemoved = wire.NewError(wire.CodeRefusedByRule,
 	"this machine was removed from the fleet, so its key cannot join any more",
 	"Create a new key and then join again: "+suggest.Command(suggest.ResetService))
 
+// errNoAddress means that this machine cannot send a join request, because each request needs its sender's address.
+var errNoAddress = errors.New("this machine has no address to advertise, because its interfaces are " +
+	"point-to-point links, or --discovery-interface excludes them")
+
+const advertiseFlag = "--advertise=OWN-ADDRESS"
+
 // explanation is the likely cause of a failure, and what to do about it.
 type explanation struct {
 	why    string
@@ -45,6 +51,9 @@ func explainFailure(endpoint, name string, err error) explanation {
 	if errors.Is(err, errNeedsInvite) { // The health check InviteFailed knows why, and has the advice.
 		return explanation{why: err.Error()}
 	}
+	if errors.Is(err, errNoAddress) {
+		return explanation{why: err.Error(), remedy: "sudo pace-node --install-service " + advertiseFlag}
+	}
 	if byProxy, ok := errors.AsType[*proxy.Error](err); ok {
 		return explanation{why: byProxy.Error(), remedy: suggest.Command("sudo pacectl doctor {host}", endpoint)}
 	}
@@ -60,7 +69,7 @@ func explainFailure(endpoint, name string, err error) explanation {
 		if lookup.IsNotFound {
 			why = "name not found"
 		}
-		return explanation{why: why, remedy: suggest.Command("nslookup {host}", host)}
+		return explanation{why: why, remedy: suggest.Command(suggest.LookUp, host)}
 	}
 
 	if call, ok := errors.AsType[*net.OpError](err); ok && call.Op == "dial" {

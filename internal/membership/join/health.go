@@ -15,6 +15,7 @@ import (
 	"pace-node/internal/membership"
 	"pace-node/internal/transport/interfaces"
 	"pace-node/internal/util/display"
+	"pace-node/internal/util/suggest"
 )
 
 // This file has the health checks about finding and joining a fleet. CheckHealth takes f.mu. All other methods expect
@@ -115,8 +116,12 @@ func (f *Finder) checkInterfaces(status *membership.Status, searching bool) {
 	case searching && f.portErr != nil:
 		f.manager.Env.Board.Raise(id, "Discovery could not start: "+f.portErr.Error())
 	case searching && unusable:
-		f.manager.Env.Board.Raise(id,
-			"Discovery needs a network interface with IPv4 broadcast ("+f.explainSkipped()+")")
+		detail := "Discovery needs a network interface with IPv4 broadcast (" + f.explainSkipped() + ")"
+		remedy := suggest.SetSeed
+		if status.Endpoints.Fleet == "" && interfaceHasAddress { // A seed alone would lead to errNoAddress.
+			remedy += " " + advertiseFlag
+		}
+		f.manager.Env.Board.RaiseWith(id, detail, remedy)
 	case unusable && offline:
 		f.manager.Env.Board.RaiseWith(id, "This machine has no network address", "") // no command to suggest
 	default:

@@ -227,6 +227,10 @@ func (a attempt) prepare(ctx context.Context, session *transport.Session) (paylo
 		return nil, err
 	}
 
+	if manager.Status().Endpoints.Fleet == "" {
+		return nil, errNoAddress
+	}
+
 	// A machine that is not the leader redirects the request to its leader, whose key the target may not list.
 	// A machine with such a key must first sign a summary, which says which fleet it is in.
 	//

@@ -14,6 +14,7 @@ import (
 const (
 	FollowKey  = "pacectl recover --follow=KEY"
 	Join       = "sudo pacectl join INVITE"
+	LookUp     = "getent hosts {host}"
 	PingLarge  = "ping -c 3 -s 1472 {host}"
 	SetHelper  = "sudo pace-node --install-service --provision-helper=PATH"
 	SetSeed    = "sudo pace-node --install-service --fleet-seed=HOST"
@@ -30,10 +31,11 @@ const (
 var systemCommands = map[string]map[string]string{
 	"darwin": {
 		ShowPort: "sudo lsof -nP -i :{port}", SyncClock: "sudo sntp -sS time.apple.com", ShowAddresses: "ifconfig",
+		LookUp: "nslookup {host}",
 	},
 	"windows": {
 		ShowPort: "netstat -abno", SyncClock: "w32tm /resync", PingLarge: "ping -l 1472 {host}",
-		ShowDisk: "dir {folder}", ShowFolder: "dir {folder}", ShowAddresses: "ipconfig",
+		ShowDisk: "dir {folder}", ShowFolder: "dir {folder}", ShowAddresses: "ipconfig", LookUp: "nslookup {host}",
 	},
 }
 
