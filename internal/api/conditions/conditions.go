@@ -29,7 +29,7 @@ var (
 	InviteFailed              = declare("invite-failed", Warning, "sudo pacectl join NEW-INVITE")
 	InviteExposed             = declare("invite-exposed", Warning, "sudo pacectl join INVITE")
 	OwnKeyRevoked             = declare("own-key-revoked", Alert, suggest.ResetService)
-	PinDisagrees              = declare("pin-disagrees", Alert, "pacectl node")
+	PinDisagrees              = declare("pin-disagrees", Alert, suggest.SetPin)
 	MachinePinWrong           = declare("machine-pin-wrong", Warning, "sudo pacectl status")
 	FleetUnreachable          = declare("fleet-unreachable", Alert, "pacectl recover")
 	FleetRecoveredElsewhere   = declare("fleet-recovered-elsewhere", Alert, "pacectl machines")

@@ -33,6 +33,7 @@ import (
 	"pace-node/internal/formation"
 	"pace-node/internal/machine/statedir"
 	"pace-node/internal/system/durable"
+	"pace-node/internal/util/suggest"
 )
 
 const (
@@ -268,7 +269,8 @@ func (i *Invite) Pin() *formation.Pin { return &formation.Pin{FleetID: i.Fleet, 
 func (i *Invite) Check(rec statedir.Record, fleetID string) error {
 	if pinned, _, _ := strings.Cut(fleetID, "@"); pinned != "" && pinned != i.Fleet {
 		return wire.NewError(wire.CodeRefusedByRule, "the invite is for another fleet than --fleet-id allows",
-			"remove PACE_FLEET_ID from this machine's settings and restart the node")
+			"Check that the invite is from your fleet. "+suggest.CopyPin+
+				". Store it, and then join again: "+suggest.Command(suggest.SetPin))
 	}
 	// A machine is established once it has joined a fleet, or once somebody has changed its own fleet of one.
 	if !rec.Established || rec.FleetID == i.Fleet {

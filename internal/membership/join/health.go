@@ -55,6 +55,7 @@ type foreignFleet struct {
 	condition *conditions.Condition
 	detail    string
 	separate  bool // both fleets are in use, so neither joins the other by itself
+	unasked   bool // this machine looks for a fleet, and only its pin keeps it from asking this one
 }
 
 // CheckHealth updates the health checks. asked is true if other machines have asked to join this machine's fleet.
@@ -249,19 +250,24 @@ func (f *Finder) checkSeeds() {
 func (f *Finder) showForeign() {
 	for _, condition := range []*conditions.Condition{conditions.ForeignFleetVisible, conditions.FleetSplitHealing} {
 		var details []string
-		var separate bool
+		var separate, unasked bool
 		for _, other := range f.health.foreign {
 			if other.condition == condition {
 				details = append(details, other.detail)
 				separate = separate || other.separate
+				unasked = unasked || other.unasked
 			}
 		}
 		slices.Sort(details)
 
-		if separate {
+		switch {
+		case separate:
 			f.manager.Env.Board.RaiseOn(condition, strings.Join(append(details, separateAdvice), ". "),
 				"each machine that should move", "sudo pacectl leave")
-		} else {
+		case unasked && f.manager.Env.Settings.FleetID != "": // An invite is a pin too, but cannot be mistyped.
+			detail := strings.Join(append(details, suggest.CopyPin), ". ")
+			f.manager.Env.Board.RaiseWith(condition, detail, suggest.SetPin)
+		default:
 			f.manager.Env.Board.Set(len(details) > 0, condition, strings.Join(details, ". "))
 		}
 	}
@@ -285,7 +291,8 @@ func describeForeign(warning formation.Action, status *membership.Status) foreig
 		return foreignFleet{condition: conditions.FleetSplitHealing, detail: detail}
 	}
 	separate := warning.Why == formation.WhyNeitherYields
-	return foreignFleet{condition: conditions.ForeignFleetVisible, detail: detail, separate: separate}
+	unasked := !separate && !status.Established
+	return foreignFleet{condition: conditions.ForeignFleetVisible, detail: detail, separate: separate, unasked: unasked}
 }
 
 // explainForeign completes a sentence that starts with the other fleet.

@@ -168,7 +168,8 @@ func (h *Monitor) checkOwnPin(status *membership.Status) {
 	case !h.manager.PinDisagrees():
 		h.board.Clear(conditions.PinDisagrees)
 	case h.manager.Env.Pin.FleetID != status.FleetID:
-		h.board.Raise(conditions.PinDisagrees, takesNoWork+"does not match its fleet "+display.Word(status.FleetID))
+		h.board.Raise(conditions.PinDisagrees, takesNoWork+"does not match its fleet "+display.Word(status.FleetID)+
+			`. If that is the wrong fleet, see "pacectl leave --help". `+suggest.CopyPin)
 	case status.ApprovedBy.IsZero() || status.ApprovedBy == status.Key:
 		h.board.Raise(conditions.PinDisagrees, takesNoWork+"lacks its own key, with which it founded the fleet. "+
 			"Add a comma and "+status.Key.String())

@@ -17,6 +17,7 @@ const (
 	LookUp     = "getent hosts {host}"
 	PingLarge  = "ping -c 3 -s 1472 {host}"
 	SetHelper  = "sudo pace-node --install-service --provision-helper=PATH"
+	SetPin     = "sudo pace-node --install-service --fleet-id=ID@KEY"
 	SetSeed    = "sudo pace-node --install-service --fleet-seed=HOST"
 	ShowDisk   = "df -h {folder}"
 	ShowFolder = "ls -ld {folder}"
@@ -26,6 +27,9 @@ const (
 	ShowAddresses = "ip address"
 	ResetService  = "sudo systemctl stop pace-node && sudo pace-node --reset-identity && sudo systemctl start pace-node"
 )
+
+// CopyPin introduces SetPin. No advice fills in the pin, because the fleet that a machine sees may be a stranger's.
+const CopyPin = `If --fleet-id is wrong, copy the right one from "pacectl node" on your own voter`
 
 // systemCommands has the templates that differ on other systems, by GOOS and then by the Linux template.
 var systemCommands = map[string]map[string]string{
