@@ -162,7 +162,8 @@ func (n *Node) openState(cfg Config) (env membership.Env, err error) {
 	// Warn about an invite in the settings of the systemd service, because every account can read those settings.
 	// RootUnit identifies that service: only there does a second unit, which runs as root, run the bundles.
 	if cfg.Settings.Join != "" && trust.Locate(cfg.Settings.StateDir).RootUnit {
-		board.Raise(conditions.InviteExposed, conditions.InviteExposedDetail)
+		remedy := conditions.InviteExposedRemedy(cfg.Settings.Origins["join"] == config.OriginStored)
+		board.RaiseWith(conditions.InviteExposed, conditions.InviteExposedDetail, remedy)
 	}
 	env = membership.Env{
 		Settings: cfg.Settings, SettingsChanged: cfg.SettingsChanged, Started: time.Now(),

@@ -27,7 +27,7 @@ var (
 	EnrollmentListFull        = declare("enrollment-list-full", Warning, "pacectl approve --list")
 	EnrollmentRequestsWaiting = declare("enrollment-requests-waiting", Notice, "pacectl approve")
 	InviteFailed              = declare("invite-failed", Warning, "sudo pacectl join NEW-INVITE")
-	InviteExposed             = declare("invite-exposed", Warning, "sudo pacectl join INVITE")
+	InviteExposed             = declare("invite-exposed", Warning, "")
 	OwnKeyRevoked             = declare("own-key-revoked", Alert, suggest.ResetService)
 	PinDisagrees              = declare("pin-disagrees", Alert, suggest.SetPin)
 	MachinePinWrong           = declare("machine-pin-wrong", Warning, "sudo pacectl status")
@@ -71,6 +71,16 @@ var (
 // InviteExposedDetail explains InviteExposed. The doctor also reports it for a node that has not read the setting yet.
 const InviteExposedDetail = "PACE_JOIN is in the service's settings. Every account can read it there, and the " +
 	"service cannot trust the invite's key. Delete that setting, restart the service, and join as root"
+
+// InviteExposedRemedy returns the fix for InviteExposed. isStored says that the invite is in /etc/default/pace-node.
+// From a YAML file or a unit's drop-in, the administrator must first delete it by hand.
+func InviteExposedRemedy(isStored bool) string {
+	const rejoin = "sudo systemctl restart pace-node && " + suggest.Join
+	if isStored {
+		return "sudo sed -i --follow-symlinks /PACE_JOIN/d /etc/default/pace-node && " + rejoin
+	}
+	return rejoin
+}
 
 // Severity of a condition.
 type Severity uint8

@@ -88,6 +88,9 @@ func checkNode(f *facts) findings {
 	case service.Running:
 		detail := "The service " + service.Name + " is running but does not answer: " + f.nodeErr.Error()
 		return found(problem, detail, service.Log)
+	case f.settingsErr != nil || f.state.Err != nil: // As a warning, this comes after the problem that is its cause.
+		detail := "The service " + service.Name + " is not running. Start it after the fix above"
+		return found(warning, detail, service.Start)
 	case disabled:
 		return found(problem, "The service "+service.Name+" is disabled", service.Start)
 	default:
@@ -101,7 +104,7 @@ func checkSettings(f *facts) findings {
 		failure := api.FailureOf(f.settingsErr)
 		return found(problem, "The service cannot start: "+failure.Reason, failure.Remedy)
 	case f.inviteExposed:
-		return found(problem, conditions.InviteExposedDetail, conditions.InviteExposed.Remedy)
+		return found(problem, conditions.InviteExposedDetail, conditions.InviteExposedRemedy(f.inviteStored))
 	}
 	return nil
 }

@@ -81,6 +81,8 @@ func (m *Machine) NoAnswer(ctx context.Context) error {
 			"To make this machine a node, run: " + suggest.Command("sudo pace-node --install-service")
 	case service.Running:
 		failure.Remedy = "The service is running but does not answer. Check its log: " + service.Log
+	case m.cannotStart():
+		failure.Remedy = "It cannot start. To see why, run: " + suggest.Command("sudo pacectl doctor")
 	default:
 		failure.Remedy = "Start it with: " + service.Start
 	}
@@ -88,6 +90,12 @@ func (m *Machine) NoAnswer(ctx context.Context) error {
 	failure.Code = api.CodeNoAnswer
 	failure.Exit = config.ExitNoAnswer
 	return &failure
+}
+
+// cannotStart reports whether the service would refuse its state or its settings, as far as this account can see.
+func (m *Machine) cannotStart() bool {
+	state, _ := m.ExamineState() // After an error, state shows no problem.
+	return state.Err != nil || m.CheckServiceSettings() != nil
 }
 
 // stopHint says what to do when a command needs the node to be stopped.
