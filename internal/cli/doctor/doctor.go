@@ -85,7 +85,7 @@ func examine(f *facts) api.DoctorReport {
 	fromNode := map[string]findings{} // what the node reports, by the name of doctor's check
 	for _, c := range f.node.Conditions {
 		checkName := checkFor(c)
-		fromNode[checkName] = append(fromNode[checkName], fromCondition(c)...)
+		fromNode[checkName] = append(fromNode[checkName], fromCondition(f, c)...)
 	}
 
 	var all findings
@@ -118,15 +118,19 @@ var verdicts = map[string]string{
 }
 
 // fromCondition turns a health check into a finding. Some become more severe, because the user is looking for a fault.
-func fromCondition(c api.ConditionStatus) findings {
+func fromCondition(f *facts, c api.ConditionStatus) findings {
 	verdict := verdicts[c.Severity]
 	switch {
 	case conditions.NobodyHeard.Is(c): // Discovery hears no other machine.
 		// The usual advice is to run doctor here, which the user is doing. So suggest doctor on the other machine.
+		onOther := found(notice, c.Detail, doctorCommand).on("the other machine")
+		if f.state.Established {
+			return onOther
+		}
 		return slices.Concat(
 			found(notice, "If this machine is new, and should join an existing fleet, give it an invite", suggest.Join),
 			found(notice, "Or name a machine of that fleet as a seed", suggest.SetSeed),
-			found(notice, c.Detail, doctorCommand).on("the other machine"))
+			onOther)
 	case c.Remedy == suggest.Command(doctorCommand) && c.RunOn == "": // The user is already running doctor here.
 		c.Remedy = ""
 	case conditions.SeedFailing.Is(c):

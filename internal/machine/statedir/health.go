@@ -56,16 +56,19 @@ type Health struct {
 	Denied    bool              // this account may not look
 	Err       error             // why a node would refuse to start
 	DiskSpace durable.DiskSpace // of the nearest folder that exists
+
+	Established bool // the machine is in a fleet for good
 }
 
 // Examine checks a state directory as a node would, but does not lock or change it.
 func Examine(path string) Health {
-	_, _, err := Peek(path) // Peek reads the record and the key. Only its error matters here.
+	record, _, err := Peek(path) // Peek also checks the key.
 	health := Health{Absent: errors.Is(err, ErrEmpty), Denied: errors.Is(err, fs.ErrPermission)}
 	if !health.Absent && !health.Denied {
 		health.Err = err
 	}
 
+	health.Established = record.Established
 	health.DiskSpace, _ = durable.SpaceOf(path)
 	return health
 }

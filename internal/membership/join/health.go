@@ -150,7 +150,7 @@ func (f *Finder) explainSkipped() string {
 func (f *Finder) checkHeard(searching bool) {
 	silent := time.Since(f.manager.Env.Started) >= nobodyHeardAfter &&
 		f.exchange.Count(discovery.CountProofsVerified) == 0
-	detail := "No other machine was heard. To join a fleet across a router, this machine needs an invite or a seed. " +
+	detail := "No other machine was heard. Across a router, a new machine needs an invite or a seed. " +
 		"If you expect a machine in this network, check the firewall and the netmask"
 	if f.exchange.Count(discovery.CountBeaconsHeard) > 0 {
 		detail = "Another machine was heard but does not answer. Check the firewall on both"
