@@ -339,7 +339,11 @@ func joinFleet(s *session.Session, typed string, noWait bool) error {
 	}
 	inv, err := invite.Parse(typed)
 	if err != nil {
-		return ui.UsageError("To create an invite, run this on a voter: sudo pacectl invite", "%v", err)
+		hint := `Try again with the whole invite. If you have lost it, "pacectl invite" on a voter creates another.`
+		if typed == "" {
+			hint = "To create an invite, run this on a voter: sudo pacectl invite"
+		}
+		return ui.UsageError(hint, "%v", err)
 	}
 
 	if s.Via.Host != "" {
