@@ -12,6 +12,7 @@ import (
 	"pace-node/internal/api/conditions"
 	"pace-node/internal/format/terms"
 	"pace-node/internal/format/wire"
+	"pace-node/internal/formation"
 	"pace-node/internal/transport"
 	"pace-node/internal/util/display"
 	"pace-node/internal/util/suggest"
@@ -229,13 +230,24 @@ func checkVoters(f *facts) findings {
 	case view.CutOff != "": // Enough voters are online, but this voter hears no leader. The text says why.
 		return found(problem, "This voter hears no leader. "+view.CutOff, "")
 	case leaderless && !hasQuorum:
-		silent := found(problem, "Only "+count+". Start the others, and check the network. "+
-			"If they are lost for good, see the recovery guide", "pacectl doctor {voter}")
-		return append(silent, found(notice, "If the voters have new addresses, name one", suggest.SetSeed)...)
+		return adviseWithoutMajority(f, count)
 	case view.LeaderSilentMS > 0: // The silence is longer than a normal election.
 		return found(warning, count+", but this machine hears no leader", doctorCommand).on("a voter")
 	}
 	return passed(count)
+}
+
+// adviseWithoutMajority lists the harmless steps first. count says how many voters answer.
+func adviseWithoutMajority(f *facts, count string) findings {
+	steps := found(problem, "Only "+count+". Start the others, and check the network. "+
+		"If they are lost for good, see the recovery guide", "pacectl doctor {voter}")
+	steps = append(steps, found(notice, "If the voters have new addresses, name one", suggest.SetSeed)...)
+
+	if f.node.Mode != formation.Voter.String() {
+		return steps // A recovery on a learner loses the bundles and secrets, which a voter or a backup may have.
+	}
+	return append(steps, found(notice, "Only if the missing voters are lost for good, make this machine the only voter",
+		"sudo pacectl recover")...)
 }
 
 func checkFleet(f *facts) findings {

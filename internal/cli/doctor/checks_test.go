@@ -90,6 +90,25 @@ func TestNoApprovalIsAdvisedWhileTheSeedFails(t *testing.T) {
 	}
 }
 
+// A learner has no bundles or secrets, so a recovery there may lose more than one from a voter or a backup.
+func TestRecoveryIsTheLastAdviceAndOnlyOnAVoter(t *testing.T) {
+	var f facts
+	f.node.View = api.View{VotersHeard: 1, VotersTotal: 2}
+	advisesRecovery := func() bool {
+		all := checkVoters(&f)
+		return strings.Contains(all[len(all)-1].Remedy, "pacectl recover")
+	}
+
+	f.node.Mode = "voter"
+	if !advisesRecovery() {
+		t.Error("a voter without a majority is not told how to recover")
+	}
+	f.node.Mode = "learner"
+	if advisesRecovery() {
+		t.Error("a learner is told to recover")
+	}
+}
+
 // test/e2e covers the remote checks that need a network.
 func TestRemoteChecks(t *testing.T) {
 	listener, err := net.Listen("tcp", "127.0.0.1:0")
