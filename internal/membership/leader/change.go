@@ -235,6 +235,9 @@ func (t *Term) transfer(ctx context.Context, id string) error {
 	if id == t.manager.Env.ID {
 		return api.Refuse(status.NameOf(id)+" is already the leader", "To see the leader, run: pacectl status")
 	}
+	if err := t.checkNearEnoughToLead(ctx, id); err != nil {
+		return err
+	}
 
 	err := t.manager.HandOver(ctx, id)
 	switch {

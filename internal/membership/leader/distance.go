@@ -75,6 +75,28 @@ func (t *Term) checkNearMajorityWithout(ctx context.Context, id string, voters, 
 			display.Arguments("", farNames))
 }
 
+// checkNearEnoughToLead fails if the voter id is too far, while most voters are near this leader.
+// If most are too far, this leader's own link may be the slow one, and a handover is the cure.
+func (t *Term) checkNearEnoughToLead(ctx context.Context, id string) error {
+	if !t.isTooFar(ctx, id) {
+		return nil
+	}
+
+	status := t.manager.Status()
+	voters := status.Fleet.Voters()
+	var near int
+	for _, voter := range voters {
+		if voter.ID != id && t.manager.Online(voter) && !t.isTooFar(ctx, voter.ID) {
+			near++
+		}
+	}
+	if 2*near <= len(voters) {
+		return nil
+	}
+	return api.Refuse(status.NameOf(id)+" cannot lead, because "+tooFarReason,
+		"If the link is only busy, try again later. Otherwise choose another voter.")
+}
+
 // without returns a copy of ids that lacks id.
 func without(ids []string, id string) []string {
 	return slices.DeleteFunc(slices.Clone(ids), func(other string) bool { return other == id })

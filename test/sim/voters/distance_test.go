@@ -96,6 +96,20 @@ func TestMajorityNeverComesToDependOnAVoterThatIsTooFar(t *testing.T) {
 	})
 }
 
+func TestLeadershipStaysWithTheNearMajority(t *testing.T) {
+	sim.Run(t, func(s *sim.Sim) {
+		a, b, far := s.ThreeVoters()
+		s.Delay(sim.Around(far), overTheLimit)
+		s.Refused(a.Do(api.HandOver.With(api.MachineRef{ID: far.ID()})), "round trip")
+		s.Now(a.Leads)
+
+		// To a leader whose own link is slow, all voters are too far. It must still be able to hand over.
+		s.Delay(sim.Around(far), 0)
+		s.Delay(sim.Around(a), overTheLimit)
+		a.HandOver(b)
+	})
+}
+
 // Otherwise each of the two demotions would be refused, with the advice to make the other one first.
 func TestVotersThatAreAllTooFarCanBeDemoted(t *testing.T) {
 	sim.Run(t, func(s *sim.Sim) {
