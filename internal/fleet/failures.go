@@ -83,26 +83,47 @@ func (v *View) HeedsFailure(m *Member, f *Failure) bool {
 //
 // Say alder fails with #2, and then with #2 and a new secret. #2 explains that, so the secret goes on.
 // If alder next fails with #3 and that secret, nothing explains it, and #3 must stop.
-func (r *Rollout) wasAlreadyBroken(m *Member) bool {
+func (tx *transaction) wasAlreadyBroken(r *Rollout, m *Member) bool {
 	deployment := &m.Deployment
+	onlyPushExplains := tx.awaitsFirstBundle(m)
 	isCarriedCause := func(f Failure) bool {
 		isCause := f.ID == m.ID && slices.Contains(deployment.FailedWith, f.Change)
-		return isCause && deployment.Carries(f.Change)
+		explains := f.Change.Kind == OfPush || !onlyPushExplains
+		return isCause && explains && deployment.Carries(f.Change)
 	}
 	carriesAll := len(deployment.FailedWith) > 0 && len(without(deployment.FailedWith, deployment.Carries)) == 0
 	return (carriesAll && !deployment.IsCanary()) || slices.ContainsFunc(r.Failures, isCarriedCause)
 }
 
+// awaitsFirstBundle reports whether m belongs to a new fleet, and has never had a bundle.
+// Each attempt there carries all of m's labels and secrets. If those explained a failure, each try of a bad first
+// bundle would reach one more machine, which has nothing to revert to.
+//
+// It is false for a machine that has joined a working fleet, because its bad label must not stop a good push.
+func (v *View) awaitsFirstBundle(m *Member) bool {
+	hasHadBundle := func(m *Member) bool { return m.Deployment.Push != 0 || m.Deployment.Previous != 0 }
+	if m.Deployment.JoinedAfter == 0 {
+		return !hasHadBundle(m)
+	}
+
+	for other := range v.ReadMembers() {
+		if hasHadBundle(other) {
+			return false
+		}
+	}
+	return true
+}
+
 // blame records the failure of m's latest attempt against each change that it carried.
 // If m was broken already, it records only the labels that m was the canary of in an earlier stage.
 // Otherwise correcting a bad label in staging alone would release it to production.
-func (r *Rollout) blame(m *Member) {
+func (tx *transaction) blame(r *Rollout, m *Member) {
 	deployment := &m.Deployment
 	isResumedCanary := deployment.IsCanary() && slices.Equal(deployment.FailedWith, ChangesOf(deployment.Carried))
 	if r.isFailedNewcomer(m) && !isResumedCanary {
 		return
 	}
-	wasBroken := r.wasAlreadyBroken(m)
+	wasBroken := tx.wasAlreadyBroken(r, m)
 
 	// If the voters no longer keep the attempt's push, the newest push stands in for it.
 	tried := r.Push(deployment.AttemptPush)
@@ -198,7 +219,7 @@ func (tx *transaction) updateFailures(r *Rollout, m *Member, failedBefore []Chan
 		r.addWorked(deployment)
 
 	default:
-		r.blame(m)
+		tx.blame(r, m)
 	}
 }
 
@@ -335,7 +356,7 @@ func (tx *transaction) abandonAttempt(m Member) {
 		return
 	}
 	if r := tx.editRollout(); r != nil {
-		r.blame(&m)
+		tx.blame(r, &m)
 	}
 }
 

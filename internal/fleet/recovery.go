@@ -139,7 +139,7 @@ func (tx *transaction) dismissLostAttempt(r *Rollout, m *Member, report Report) 
 	deployment := &m.Deployment
 	tx.voidFailures(r, m)
 	if report.Unhealthy != "" {
-		r.blame(m)
+		tx.blame(r, m)
 	}
 	if report.State == AttemptApplied && deployment.AttemptPush != 0 {
 		deployment.noteBegun(r, deployment.AttemptPush)

@@ -184,10 +184,10 @@ func (v *View) Runs(m *Member, c Change) bool {
 func (d *Deployment) HasBundle() bool { return d.Serial != 0 }
 
 // countsAsHealthyWith reports whether the later stages may rely on the machine's result with c.
-// A success with a secret or label says nothing new about a push. But it counts for the other changes, because half of
-// the fleet must not be left with an old password.
+// A success with a secret or label says nothing new about the changes that the machine was unhealthy with.
+// But it counts for that secret or label, because half of the fleet must not be left with an old password.
 func (d *Deployment) countsAsHealthyWith(c Change) bool {
-	hasNewSuccess := c.Kind != OfPush && d.State == AttemptApplied && len(d.Carried) > 0
+	hasNewSuccess := c.Kind != OfPush && d.State == AttemptApplied && d.Carries(c)
 	isInDoubt := d.UnhealthyBeforeRerun && !hasNewSuccess
 	return d.Unhealthy == "" && !isInDoubt && d.HasBundle()
 }
