@@ -123,6 +123,8 @@ type MemberStatus struct {
 	// Push is the number of the last push that succeeded on the machine.
 	// It is absent if no push has succeeded, if the machine has lost its bundle, or if reverting to it has failed.
 	Push int `json:"push,omitempty"`
+	// Trying is the number of the push that the machine's running attempt brings. It is absent if there is none.
+	Trying int `json:"trying,omitempty"`
 	// Target is the number of the newest push that selects the machine. It is absent if none does.
 	Target int `json:"target,omitempty"`
 }

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/spf13/cobra"
+	"golang.org/x/crypto/ssh"
 
 	"pace-node/internal/api"
 	"pace-node/internal/cli/await"
@@ -144,6 +145,11 @@ func rollback(s *session.Session, typed string, options rollbackOptions) error {
 	if proposed.Risks, err = checkRestored(f, number, header, policy.Order); err != nil {
 		return err
 	}
+	ended, err := describeEndedAttempts(f, header, ssh.FingerprintSHA256(key.PublicKey()))
+	if err != nil {
+		return err
+	}
+	proposed.Risks = append(proposed.Risks, ended...)
 	noteUnusedCanary(s, proposed, policy)
 	if err := confirmRollback(f, header, proposed, policy, options.yes); err != nil {
 		return err

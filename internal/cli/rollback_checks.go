@@ -5,11 +5,15 @@ package cli
 
 import (
 	"fmt"
+	"slices"
+	"strings"
 
 	"pace-node/internal/api"
 	"pace-node/internal/bundle/pack"
 	"pace-node/internal/cli/review"
 	"pace-node/internal/cli/session"
+	"pace-node/internal/cli/signing"
+	"pace-node/internal/cli/ui"
 	"pace-node/internal/fleet"
 	"pace-node/internal/format/signed"
 	"pace-node/internal/util/slicesx"
@@ -33,6 +37,40 @@ func checkRestored(f *session.Fleet, number int, header signed.Header, order fle
 		return nil, err
 	}
 	return append(risks, unrendered...), noteSharedCanariesInFleet(s, packed, header.Only)
+}
+
+// describeEndedAttempts names the machines whose attempts a rollback ends, and says how to spare them.
+// It follows planner.IsRolledBack. signer is the fingerprint of the key that signs the rollback.
+func describeEndedAttempts(f *session.Fleet, header signed.Header, signer string) (sentences []string, err error) {
+	known, err := signing.KnownSigners(f.Session, f.FleetID)
+	if err != nil {
+		return nil, err
+	}
+	isLimited := slices.ContainsFunc(known.Keys, func(key signed.Key) bool {
+		return key.Fingerprint() == signer && len(key.Only) > 0
+	})
+
+	busy, err := f.Session.List(api.MachineQuery{Filters: []string{"applying", "missing", "blocked"}})
+	if err != nil {
+		return nil, err
+	}
+	ended := slicesx.Filter(busy.Members, func(m member) bool {
+		tried := f.Push(m.Trying)
+		mayReject := !isLimited || tried.Signer == signer
+		isRejected := tried.Number != 0 && tried.Archive != header.SHA256 && mayReject
+		return isRejected && m.Hold == nil && session.Selects(header.Only, m)
+	})
+	if len(ended) == 0 {
+		return nil, nil
+	}
+
+	names := ui.List(slicesx.Map(ended, func(m member) string { return nameWithActivity(f, m) }))
+	hold := "pacectl hold " + strings.Join(slicesx.Map(ended, f.Arg), " ")
+	return []string{
+		"This ends the attempt on " + names + ".",
+		"Such a machine reverts after apply, without waiting for check. If it has rebooted, it may reboot again.",
+		"To let an attempt finish, answer no, hold its machine, and roll back again: " + f.Session.Hint(hold),
+	}, nil
 }
 
 // describeEmptyStages returns a sentence for each stage that has lost its machines.

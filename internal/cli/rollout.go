@@ -195,6 +195,11 @@ func printRollout(s *session.Session, t *ui.Text, f *session.Fleet) {
 	}
 	if f.Rollout != nil {
 		printSites(t, f.Rollout.Sites)
+		for _, c := range f.Rollout.Changes {
+			if c.Release != "" {
+				t.Line("\n%s", adviseOnVoter(f, s, await.ReleasePurpose, c.Release))
+			}
+		}
 	}
 	if changes := changesOf(f); len(changes) > 0 {
 		t.Section("CHANGES")

@@ -20,7 +20,7 @@ type advice struct {
 // adviceVerbs has the commands that the status may suggest, and whether a machine's name follows.
 // A test in package cli looks up this package's commands in the real pacectl.
 var adviceVerbs = map[string]bool{
-	"show": true, "output": true, "hold": true, "apply --now": true, "apply": true, "demote": true,
+	"show": true, "output": true, "hold": true, "apply --now": true, "apply": true, "demote": true, "release": true,
 	"machines": false, "rollout resume": false, "push": false, "label": false, "secret set": false, "rollback": false,
 }
 
@@ -44,6 +44,11 @@ func (w *world) parseAdvice(command string) advice {
 func (w *world) checkAdvice() {
 	if _, remedy := w.plan.WaitingCanary(); remedy != "" {
 		w.parseAdvice(remedy)
+	}
+
+	if _, remedy := w.plan.StuckRollback(); strings.HasPrefix(remedy, "pacectl release") {
+		h := w.parseAdvice(remedy).machine
+		require(h.held && h.attempt == 0, "(i) the status suggests releasing a machine that is busy or free", h.id)
 	}
 
 	for _, verdict := range w.plan.Changes() {

@@ -89,7 +89,7 @@ func (p *Plan) renewsAhead(m *machine) bool {
 	}
 
 	first, _ := m.firstInLine()
-	isMoving := first.status == applying || (first.status == queued && !p.isSlow(first))
+	isMoving := first.Deployment.State == fleet.AttemptRunning || (first.status == queued && !p.isSlow(first))
 	if isMoving && !p.view.CertificateInUse(m.Member).EndsSoon(p.facts.Now) {
 		return false
 	}

@@ -70,14 +70,15 @@ func (w *world) push(p *push, flaw string, options []string) {
 	})
 }
 
-// rollBack gives the machines of the last push the files of an earlier push. args may have its number.
+// rollBack gives the machines of the last push the files of an earlier push. args may have its number, and options.
 func (w *world) rollBack(args []string) {
 	last := w.pushes[len(w.pushes)-1]
 	number := max(last.number-1, 1)
 	if len(args) > 0 {
 		number, _ = strconv.Atoi(args[0])
+		args = args[1:]
 	}
-	w.play(fmt.Sprintf("repush %s %d restores=%d", last.only, last.number-number+1, number))
+	w.play(fmt.Sprintf("repush %s %d restores=%d %s", last.only, last.number-number+1, number, strings.Join(args, " ")))
 }
 
 // staging is the limit of the key "ci".

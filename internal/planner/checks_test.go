@@ -29,6 +29,7 @@ import (
 //	(p) A machine gets a change only while it works in the earlier stages; see stages_test.go.
 //	(q) A bad change that is repeated takes no second canary, and a rollback ends it; see incidents_test.go.
 //	(r) A good push reaches the healthy machines beside a broken learner, at worst after the advised hold.
+//	(s) An operator who only obeys the printed advice gets past one troubled machine; see operator_test.go.
 
 // limit is how many failed machines stop a change.
 const limit = 3

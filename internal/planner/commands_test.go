@@ -17,7 +17,7 @@ import (
 // FLAW is ok, all, or a label that decides a machine's kind, such as role=db, env=prod or web=yes.
 //
 //	push WHO FLAW [OPTION…]                        repush WHO N [OPTION…]    the files of the Nth last push
-//	rollback [NUMBER]                              replaces the last push, by default with the one before it
+//	rollback [NUMBER [OPTION…]]                    replaces the last push, by default with the one before it
 //	badrelease SEED    brokenlearner SEED          the incidents of incidents_test.go
 //	order [WHO…]                                   the order of the pushes from now on
 //	secret NAME WHO FLAW [now]                     unsecret NAME FLAW
@@ -33,7 +33,7 @@ import (
 //	upgrade WHO FLAW    noupgrade                  the helper asks for a new version, or no longer does
 //	renew WHO                                      the helper renews the certificate
 //	tick    grant    run    wait                   one tick; one with late orders; until rest; the same for a day
-//	ticks N    days N                              several ticks; the clock jumps ahead
+//	ticks N    minutes N    days N                 several ticks; the clock jumps ahead
 //	elect    restart    recover                    a new leader; one that also reads a snapshot; after a recovery
 //
 // The options of a push are large, reboot, repair, limited, canary=WHO, batch=N, failures=N, soak=MINUTES and
@@ -43,7 +43,7 @@ import (
 //
 //	away, clone, stale, deaf       it is offline; shares its key; has not followed a recovery; refuses this leader
 //	fulldisk, untrusting, optout   it cannot start, or takes no bundles on purpose
-//	slow, hang                     apply and the helper take long; apply never ends
+//	slow, hang, freeze             apply and the helper take long; apply runs until its timeout; it never ends
 //	thinlink, trickle              downloads take far longer than usual; they report progress, and never end
 //	sick, cutoff, drift            apply fails; apply cuts it off the network; check fails
 //	edit                           somebody changes a placed file
@@ -116,6 +116,9 @@ func (w *world) do(command string, args []string) {
 		for range count {
 			w.tick(true)
 		}
+	case "minutes":
+		count, _ := strconv.Atoi(args[0])
+		w.now += int64(count) * 60
 	case "days":
 		count, _ := strconv.Atoi(args[0])
 		w.now += int64(count) * day
@@ -177,8 +180,9 @@ func (w *world) happenTo(h *host, command string) {
 		w.renew(h)
 	case "localhold":
 		h.heldLocally = true
-	case "hang":
+	case "hang", "freeze":
 		h.hangs = true
+		h.frozen = command == "freeze"
 	case "thinlink":
 		h.thinLink = true
 	case "trickle":

@@ -23,6 +23,7 @@ type finding struct {
 	progress Progress // what that means for the change as a whole
 	busy     bool     // work for this machine is in progress, such as a script or a download
 	barrier  *barrier // the earlier stage that the machine waits for; may be nil
+	release  string   // the machine's name, if only its hold keeps a rejected push there
 
 	weight  weight             // of the reason for a delay; 0 if there is no reason to show
 	explain func() explanation // builds that reason, only for the finding that weighs most; nil if weight is 0
@@ -85,6 +86,8 @@ func (p *Plan) find(m *machine, changes []fleet.Change) finding {
 		return p.findLacking(m, lacking)
 	case asksHelper && p.facts.awaitsHelper(m.Member) && !p.keepsLastAnswer(m):
 		return p.findWaiting(m)
+	case kind == fleet.OfPush && len(lacking) > 0 && p.needsRelease(m):
+		return finding{outcome: OutcomeHeld, release: p.name(m.ID)}
 	case held && (len(lacking) > 0 || p.facts.Unheard[m.ID]):
 		return finding{outcome: OutcomeHeld}
 	case len(lacking) > 0, !hasBundleToRun && !asksHelper: // m has no bundle that runs on it.
@@ -214,6 +217,8 @@ func (p *Plan) findApplying(m *machine, inAttempt bool) finding {
 		}
 		return found.because(forDelay, remedy, name,
 			"%s does not answer, and counts as missing in %s"+revertsIfLockedOut, untilMissing.Round(time.Second))
+	case m.lacksRollback() && !m.runsRejectedFiles() && p.seemsToHang(m):
+		return p.findHangingRollback(found, m)
 	case !inAttempt && !m.attempt.Adopt: // An attempt with Adopt runs no script, so it is no delay.
 		return p.findBusy(found, m)
 	}
@@ -383,8 +388,13 @@ func (p *Plan) explainStop(m *machine, failure *fleet.Failure) explanation {
 			"If that is the cause, fix the helper and run pacectl apply " + p.name(failure.ID)
 	}
 
-	// A machine that fails again and again may be at fault itself. It stays the canary until somebody holds it.
-	if failure.Repeated && failed.Deployment.State.Failed() && !failed.Deployment.Hold.On {
+	// A machine may be at fault itself if it fails again and again, or is the only one to fail a rollback.
+	// It stays the canary until somebody holds it.
+	mayBeAtFault := failure.Repeated
+	if c := failure.Change; c.Kind == fleet.OfPush {
+		mayBeAtFault = mayBeAtFault || p.troublesOnly(p.rollout.Push(int(c.Number)), failure.ID)
+	}
+	if mayBeAtFault && hasFailedOrRetries(&failed.Deployment) && !failed.Deployment.Hold.On {
 		e.hold = "pacectl hold " + p.name(failure.ID)
 	}
 
@@ -404,6 +414,12 @@ func (p *Plan) explainStop(m *machine, failure *fleet.Failure) explanation {
 		e.remedy = ResumeCommand(e.resume)
 	}
 	return e
+}
+
+// hasFailedOrRetries reports whether a machine has failed, and tries nothing new.
+func hasFailedOrRetries(deployment *fleet.Deployment) bool {
+	hasSameChanges := slices.Equal(deployment.FailedWith, fleet.ChangesOf(deployment.Carried))
+	return deployment.State.Failed() || (deployment.State == fleet.AttemptRunning && hasSameChanges)
 }
 
 // replaceCommand returns the command that replaces a change which m waits for. It is "" if no command does.

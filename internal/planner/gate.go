@@ -162,8 +162,11 @@ func (p *Plan) noteOpenAttempt(m *machine) {
 }
 
 // skippedByHold reports whether an operator's hold lets other machines go ahead of m's open attempt.
-func (m *machine) skippedByHold() bool {
-	if !m.Deployment.Hold.On || !m.isLearner() {
+func (m *machine) skippedByHold() bool { return m.Deployment.Hold.On && m.canBeSkipped() }
+
+// canBeSkipped reports whether a hold would let other machines go ahead of m's open attempt.
+func (m *machine) canBeSkipped() bool {
+	if !m.isLearner() {
 		return false
 	}
 	// A canary is skipped only while it answers and apply still runs. Otherwise the change may have broken it.

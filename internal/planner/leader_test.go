@@ -1,6 +1,7 @@
 package planner_test
 
 import (
+	"cmp"
 	"fmt"
 	"iter"
 	"reflect"
@@ -9,6 +10,7 @@ import (
 	"time"
 
 	"pace-node/internal/fleet"
+	"pace-node/internal/format/signed"
 	"pace-node/internal/planner"
 	"pace-node/internal/planner/downloads"
 	"pace-node/internal/queue"
@@ -80,6 +82,7 @@ func (w *world) contactWith(h *host) planner.Contact {
 	}
 	if contact.InApply {
 		contact.Activity = "running apply"
+		contact.InPhase = w.since(h.grantedAt)
 	}
 	if h.problem == "fulldisk" {
 		contact.Has = fleet.Bundle{}
@@ -339,6 +342,12 @@ const soakTicks = 5
 
 func (h *host) isSoaking() bool { return h.soaks && h.ticksLeft <= soakTicks && !h.hangs }
 
+// timesOut reports whether the executor ends the script of h, which has started.
+func (w *world) timesOut(h *host) bool {
+	push := cmp.Or(w.state.View().Rollout().Push(h.last.push.number), &fleet.Push{})
+	return h.hangs && !h.frozen && w.since(h.grantedAt) >= cmp.Or(push.Timeout, signed.DefaultTimeout)
+}
+
 // hear returns what the leader learns from h in one tick, as package rollout would report it.
 func (w *world) hear(h *host) []fleet.Report {
 	m := w.member(h)
@@ -365,6 +374,10 @@ func (w *world) hear(h *host) []fleet.Report {
 	case h.attempt != 0:
 		if !h.hangs {
 			h.ticksLeft--
+		}
+		if w.timesOut(h) {
+			h.rebootDue = false
+			return w.finish(h)
 		}
 		if h.ticksLeft == 0 || (h.isSoaking() && planner.IsRolledBack(w.state.View(), &m)) {
 			return w.finish(h)

@@ -12,6 +12,8 @@ import (
 // Say alder is the canary of #2 when #3 comes. #3 probably has the faults of #2, so birch goes on waiting for alder.
 // Nobody waits if alder is held, or if #3 is not for alder. alder counts only against the --batch of #2.
 // Otherwise one script that hangs would fill the batch of every later push.
+//
+// If #3 is a rollback to other files, alder has no place in it. The service may be down already, so birch goes on.
 
 // missedPushesWarning is how many pushes in a row an online machine misses before the status warns.
 const missedPushesWarning = 3
@@ -31,7 +33,8 @@ func (p *Plan) keepPlace(m *machine) {
 	}
 
 	isRunning := m.runsScripts() && deployment.State == fleet.AttemptRunning
-	if push := m.newest.Number; isRunning && push != m.poolPush() { // reserve has counted m for allPushes.
+	takesPlace := isRunning && !m.runsRejectedFiles()
+	if push := m.newest.Number; takesPlace && push != m.poolPush() { // reserve has counted m for allPushes.
 		p.pool(deployment.Group, push).busy++
 		p.tier(m.Member, push).busy++
 	}
@@ -81,8 +84,7 @@ func (p *Plan) protects(c earlierCanary, m *machine) bool {
 		return !p.view.Has(m.Member, c.tries)
 	}
 
-	rollsBack := m.push.Origin.Restores != 0 && c.push != nil && m.push.FilesPush != c.push.FilesPush
-	return !rollsBack && deployment.Push < int(c.tries.Number)
+	return !rollsBack(m.push, c.push) && deployment.Push < int(c.tries.Number)
 }
 
 // findBusy adds the reason for a machine that must finish another attempt first.
@@ -91,8 +93,9 @@ func (p *Plan) findBusy(found finding, m *machine) finding {
 	name := p.name(m.ID)
 	triesReplacedPush := m.push != nil && m.push != m.newest && m.carries(fleet.PushChange(m.push.Number))
 	canRevert := triesReplacedPush && m.Deployment.Push != 0 && !m.InApply
-	if !canRevert || m.push.Origin.Restores != 0 || m.newest.Origin.Restores != 0 {
-		return found.because(forDelay, "pacectl output", name, "%s is still busy with an earlier change")
+	if !canRevert || isRollback(m.push) || isRollback(m.newest) {
+		return found.because(forDelay, "pacectl output", name,
+			"%s is still busy with an earlier change%s", m.activityNote())
 	}
 
 	found.weight = forDelay
@@ -101,6 +104,15 @@ func (p *Plan) findBusy(found finding, m *machine) finding {
 		return explanation{why: fmt.Sprintf(why, name, m.push.Number), remedy: "pacectl rollback"}
 	}
 	return found
+}
+
+// activityNote returns what the machine does, for the end of a sentence. It leaves out a soak, whose countdown would
+// make a waiting command repeat that sentence.
+func (c Contact) activityNote() string {
+	if c.Activity == "" || c.InPhase == 0 {
+		return ""
+	}
+	return " (" + c.Activity + ")"
 }
 
 // findBehindEarlierCanary describes a machine that waits for the canary of an earlier change.
@@ -113,10 +125,21 @@ func (p *Plan) findBehindEarlierCanary(canary *machine) finding {
 	}
 
 	found.weight = forEarlierCanary
+
+	// A soak or a revert ends by itself. A hold would keep the fix, and any rollback, from this machine.
+	isPastApply := canary.Deployment.State == fleet.AttemptRunning && canary.Answers && !canary.InApply
+	if isPastApply && !p.seemsToHang(canary) {
+		return found
+	}
+	return p.withHold(found, canary)
+}
+
+// withHold adds a hold on m as the second choice. found must have a reason.
+func (p *Plan) withHold(found finding, m *machine) finding {
 	explain := found.explain
 	found.explain = func() explanation {
 		e := explain()
-		e.hold = "pacectl hold " + p.name(canary.ID)
+		e.hold = "pacectl hold " + p.name(m.ID)
 		return e
 	}
 	return found

@@ -26,7 +26,7 @@ func TestBusyMachineKeepsItsPlace(t *testing.T) {
 		"two values of a label":  {wideBatch + "label all x=bad1; run; label all x=bad2; run", "d1"},
 		"two apply commands":     {wideBatch + "apply all; run; apply all; run", "d1"},
 		"a canary that is gone":  {badPush + "away d1; run;" + badPush, "d1"},
-		"an overdue canary":      {badPush + "wait;" + badPush, "d1"},
+		"an overdue canary":      {badPush + "freeze d1; wait; push all all; run", "d1"},
 		"half of a group":        {"away w1; hang w3; push role=web ok; run; hang all; push role=web ok; run", "w3"},
 		"a repeated rollback":    {wideBatch + "repush all 2 restores=1; run; repush all 1 restores=1; run", "d1"},
 

@@ -33,7 +33,7 @@
 //     waits for no stuck change (certificates.go). If it fails, its group's other renewals wait (fleet.Brakes).
 //
 // docs/design/planner.md has the reasons, and examples. Start reading at New.
-// states.go describes one machine, and verdict.go one change.
+// states.go describes one machine, verdict.go one change, and rollbacks.go a rollback that is stuck.
 package planner
 
 import (
@@ -100,6 +100,7 @@ type Contact struct {
 	StaleEpoch bool          // Problem is that it keeps refusing this leader, as after a recovery
 	Activity   string        // what its open attempt is doing
 	InApply    bool          // its open attempt was running the apply script when it last answered
+	InPhase    time.Duration // how long its open attempt has been in one phase, such as apply; 0 during a soak
 
 	RepairableFor time.Duration // how long it has been unhealthy or drifted, as far as this leader has seen
 

@@ -63,8 +63,11 @@ func (p *pool) addOnline() {
 func (p *pool) addBusy(m *machine) {
 	p.busy++
 	p.whole.busy++
-	p.whole.hasRenewal = p.whole.hasRenewal || m.onlyRenews()
+	p.whole.hasRenewal = p.whole.hasRenewal || m.countsAsRenewal()
 }
+
+// countsAsRenewal is false for a renewal with rejected files, because that takes no place from the rollback.
+func (m *machine) countsAsRenewal() bool { return m.onlyRenews() && !m.runsRejectedFiles() }
 
 func (p *pool) isHalfBusy() bool { return p.busy >= max(p.online/2, 1) }
 
@@ -84,7 +87,7 @@ func (g *gate) isGroupFull(m *machine) bool {
 // poolPush returns the push in whose pools m's attempt counts. For a renewal, that is the push for which m counts as
 // online. Otherwise a large group would renew one machine at a time while its newest push is stuck.
 func (m *machine) poolPush() int {
-	if m.onlyRenews() && m.newest != nil {
+	if m.countsAsRenewal() && m.newest != nil {
 		return m.newest.Number
 	}
 	return m.attempt.Push

@@ -26,23 +26,28 @@ const tenMachines = `
 // download, and two skips of requests. Any change to randomSequence gives these numbers other sequences.
 var rareSequences = []int{9757, 15009, 2773, 18117}
 
-// TestRandomSequences checks the promises in checks_test.go.
-// PACE_SEQUENCES sets how many sequences it plays, and PACE_FIRST_SEQUENCE the number of the first.
-func TestRandomSequences(t *testing.T) {
-	const usualSequences = 600
+const usualSequences = 600
+
+// sequencesToPlay reads PACE_FIRST_SEQUENCE and PACE_SEQUENCES.
+func sequencesToPlay(t *testing.T) (first, count int) {
 	count, err := strconv.Atoi(cmp.Or(os.Getenv("PACE_SEQUENCES"), fmt.Sprint(usualSequences)))
 	if err != nil {
 		t.Fatal("PACE_SEQUENCES:", err)
 	}
-
 	if testing.Short() {
 		count = min(count, 40)
 	}
 
+	first, _ = strconv.Atoi(os.Getenv("PACE_FIRST_SEQUENCE"))
+	return first, count
+}
+
+// TestRandomSequences checks the promises in checks_test.go.
+func TestRandomSequences(t *testing.T) {
+	first, count := sequencesToPlay(t)
 	start := newWorld(tenMachines)
 	start.seen = map[string]bool{}
 	var reported []string
-	first, _ := strconv.Atoi(os.Getenv("PACE_FIRST_SEQUENCE"))
 	var seeds []int
 	for seed := first; seed < first+count; seed++ {
 		seeds = append(seeds, seed)
@@ -147,6 +152,7 @@ func randomSequence(seed uint64) (commands []string) {
 		label = pick(label + " " + label + " " + label + " " + pick("db=yes db=no db- web=true cache=yes"))
 		option := pick("    reboot reboot repair repair canary=w2 canary=d1 canary=v2 canary=env=staging")
 		option2 := "batch=3 batch=5 failures=1 failures=2 soak=5 timeout=60"
+		hang := []string{"hang", "freeze"}[i%2]
 
 		choices := []string{"tick", "run"}
 		kind := 0
@@ -171,7 +177,7 @@ func randomSequence(seed uint64) (commands []string) {
 		add(1, "run;", pick("hold release away remove reboot localhold"), "busy")
 		add(2, pick("away away hold localhold"), who)
 		add(2, pick("slow notready notready"), who)
-		add(1, pick("thinlink thinlink trickle trickle hang"), who)
+		add(1, pick("thinlink thinlink trickle trickle "+hang), who)
 		add(1, pick("clone stale deaf fulldisk untrusting optout"), who)
 		add(2, pick("sick sick cutoff drift edit edit lose"), who)
 		add(1, "push", some, "ok repair; run;", pick("drift edit"), who, ";", pick("sick slow notready"), who)

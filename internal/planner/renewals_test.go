@@ -126,7 +126,7 @@ func (w *world) checkCanaryStaysStopped(h *host, attempt fleet.Attempt) {
 
 // checkRenewals is called when nothing moves any more.
 func (w *world) checkRenewals() {
-	isInTheWay := func(h *host) bool { return h.attempt != 0 || (h.voter && h.away) }
+	isInTheWay := func(h *host) bool { return h.isHanging() || (h.voter && h.away) }
 	if w.paused || slices.ContainsFunc(w.hosts, isInTheWay) {
 		return
 	}
@@ -139,7 +139,10 @@ func (w *world) checkRenewals() {
 
 		keepsItsPush := h.matches(h.good.push.only) && h.last.push.number <= h.good.push.number
 		isNeeded := func(c change) bool { return w.isEssential(h, c) || (c.isPush() && !keepsItsPush) }
-		mayBrake := func(other *host) bool { return other.failed && !other.held && other.grantedAs == h.kind() }
+		mayBrake := func(other *host) bool {
+			hasFailedOrVanished := other.failed || other.attempt != 0
+			return hasFailedOrVanished && !other.held && other.grantedAs == h.kind()
+		}
 		isBraked := slices.ContainsFunc(w.hosts, mayBrake) && !w.isInAHurry(h)
 		if isBraked || slices.ContainsFunc(w.lacks(h), isNeeded) {
 			continue

@@ -153,7 +153,7 @@ func TestSequences(t *testing.T) {
 		"a hold replaces a canary that hangs, and otherwise it counts as failed": {
 			{"hang d1; push all ok; run", "waits; #1: " + all},
 			{"hold d1; run", "succeeds; #1: d1; #2: v1 v2 v3 w1 w2 w3 w4 d2 d3"},
-			{"back d1; release d1; run; hang d1; push all ok; wait", "fails; #2: " + all},
+			{"back d1; release d1; run; freeze d1; push all ok; wait", "fails; #2: " + all},
 			{"back d1; run", "succeeds; #3: " + all},
 		},
 		"a local hold does not replace a chosen canary": {

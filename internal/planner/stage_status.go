@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"fmt"
 	"slices"
+	"strings"
 
 	"pace-node/internal/fleet"
 	"pace-node/internal/util/display"
@@ -23,6 +24,8 @@ type Stage struct {
 	Group    string `json:"group,omitempty"`     // a group of this stage that is awaited; none if the stage is empty
 	WaitsFor string `json:"waits_for,omitempty"` // the name of a machine of that group
 	Skip     string `json:"skip,omitempty"`      // the command that skips this stage, and later ones that are stuck
+	// LeavesBehind names the machines of those stages that lack the change, such as "app1, app2, app3 and 4 more".
+	LeavesBehind string `json:"leaves_behind,omitempty"`
 }
 
 // String returns a text such as `stage 1 of 3 (env=staging); the next (db=yes) waits for stage1 in the group "…"`.
@@ -78,16 +81,41 @@ func (p *Plan) describeTurn(t turn) *Stage {
 	stage := p.describeStage(b.order, b.stage)
 	stage.Next = p.view.NameOfStage(b.order, t.next.stage)
 	stage.Skip = ResumeCommand(p.view.NameOfChange(b.change)) + " --skip=" + display.Argument(stage.Machines)
+	skips := []fleet.Skip{{Change: b.change, Stage: b.order[b.stage].Only.String()}}
 	for _, later := range b.stuck {
 		if later < t.last {
 			stage.Skip += " --skip=" + display.Argument(p.view.NameOfStage(b.order, later))
+			skips = append(skips, fleet.Skip{Change: b.change, Stage: b.order[later].Only.String()})
 		}
 	}
+	stage.LeavesBehind = p.LeftBehind(skips)
+
 	if b.awaited != nil {
 		stage.Group = b.awaited.Group()
 		stage.WaitsFor = p.name(b.awaited.ID)
 	}
 	return stage
+}
+
+// LeftBehind names a few of the machines that are in a skipped stage, and lack its change. It returns "" for none.
+func (p *Plan) LeftBehind(skips []fleet.Skip) string {
+	const maxNamed = 3
+
+	behind := slicesx.Filter(p.machines, func(m *machine) bool {
+		return m.after > 0 && m.newest.RunsOn(m.Member) && slices.ContainsFunc(skips, func(skip fleet.Skip) bool {
+			return !m.has(skip.Change) && m.newest.Order[m.stage].Only.String() == skip.Stage
+		})
+	})
+	names := slicesx.Map(behind[:min(len(behind), maxNamed)], func(m *machine) string { return p.name(m.ID) })
+	slices.SortFunc(names, display.CompareNames)
+
+	if len(behind) > maxNamed {
+		names = append(names, fmt.Sprint(len(behind)-maxNamed, " more"))
+	}
+	if last := len(names) - 1; last > 0 {
+		return strings.Join(names[:last], ", ") + " and " + names[last]
+	}
+	return strings.Join(names, "")
 }
 
 func (p *Plan) describeStage(order fleet.Order, stage int) *Stage {
@@ -112,7 +140,7 @@ const (
 
 func (m *machine) outlook() outlook {
 	switch {
-	case m.Deployment.State == fleet.AttemptRunning:
+	case m.Deployment.State == fleet.AttemptRunning && !m.skippedByHold():
 		return hasStarted
 	case len(m.attempt.Carried) == 0: // A renewal or a repair proves nothing.
 		return needsPerson

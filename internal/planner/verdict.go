@@ -78,6 +78,9 @@ type Verdict struct {
 	// Hold is the command that holds the machine in Why. It is the second choice, because another machine then takes
 	// the risk. A stopped change still needs its resume.
 	Hold string `json:"hold,omitempty"`
+	// Release is the command that releases the held machines which keep a push that was rolled back. It names at
+	// most 16 machines.
+	Release string `json:"release,omitempty"`
 	// Replaces is set if Remedy is a command that replaces the stopped change, such as "pacectl push FOLDER".
 	// The operator must then fill in the words in capitals.
 	Replaces bool `json:"replaces,omitempty"`
@@ -98,9 +101,10 @@ type Verdict struct {
 	// Machines has the canaries and voters that got it, and some machines of each other outcome.
 	Machines []MachineVerdict `json:"machines,omitempty"`
 
-	weight  weight         // how important the reason in Why is; a more important reason replaces it
-	failure *fleet.Failure // goes with Resume
-	turn    turn           // becomes Stage
+	weight   weight         // how important the reason in Why is; a more important reason replaces it
+	failure  *fleet.Failure // goes with Resume
+	turn     turn           // becomes Stage
+	released int            // how many machines Release names
 }
 
 // MachineVerdict says what has become of a change on one machine.
@@ -375,6 +379,11 @@ func (v *Verdict) add(m *machine, found finding) {
 	v.turn.add(m, found)
 	v.Counts[found.outcome]++
 	v.note(found)
+
+	if found.release != "" && v.released < maxListed {
+		v.Release = cmp.Or(v.Release, "pacectl release") + " " + found.release
+		v.released++
+	}
 }
 
 // note adds the progress and the reason of a finding. The verdict keeps only the most important reason.
@@ -441,6 +450,15 @@ func (v *Verdict) SkipCommand() string {
 		return ""
 	}
 	return v.Stage.Skip
+}
+
+// SkipPurpose returns the words that introduce v.SkipCommand, which must not be empty.
+func (v *Verdict) SkipPurpose() string {
+	const purpose = "If the change is good and cannot wait, skip that stage"
+	if v.Stage.LeavesBehind == "" {
+		return purpose
+	}
+	return purpose + ", which leaves " + v.Stage.LeavesBehind + " behind"
 }
 
 // HoldPurpose returns the words that introduce v.Hold.

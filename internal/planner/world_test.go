@@ -109,7 +109,8 @@ type host struct {
 	notReady, inUse, held     bool // inUse defers a reboot
 	heldLocally               bool
 	cannotReboot              bool
-	hangs                     bool   // its apply does not end
+	hangs                     bool   // its apply does not end by itself
+	frozen                    bool   // nor does the timeout end it, as on a dead mount
 	losesNetwork              bool   // that is how it is sick
 	absence                   string // why it is away, if the leader knows: clone, stale or deaf
 	problem                   string // why it cannot start: fulldisk, untrusting or optout
@@ -559,7 +560,7 @@ func (w *world) finish(h *host) []fleet.Report {
 	}
 	h.wasRerun = h.wasRerun || h.saidUnhealthy
 	h.rebootDue = false
-	wasCut := h.ticksLeft > 0 // by a rollback
+	wasCut := h.ticksLeft > 0 // by a rollback, or by its timeout
 	h.failed = h.sick || wasCut || w.isBad(h.last)
 
 	if !h.failed {

@@ -39,10 +39,11 @@ const (
 // attempt is an open attempt that a goroutine follows. Only that goroutine uses withdrawn and obstacle.
 // leader.mu guards the other fields that change.
 type attempt struct {
-	id     string // the machine's id
-	number uint64 // the revision of the fleet's state that granted it
-	began  time.Time
-	order  api.AttemptRequest
+	id      string // the machine's id
+	number  uint64 // the revision of the fleet's state that granted it
+	began   time.Time
+	order   api.AttemptRequest
+	timeout time.Duration // of its apply script
 	// canaryOrVoter is set for a canary or a voter. One failure on such a machine is enough to stop the change.
 	canaryOrVoter bool
 
@@ -165,8 +166,10 @@ func (l *leader) followAttemptLocked(ctx context.Context, v *fleet.View, m *flee
 		canaryOrVoter: deployment.IsCanary() || m.Role != fleet.RoleLearner,
 		rebooted:      deployment.Rebooted,
 		heard:         time.Now(),
+		phaseBegan:    time.Now(),
 	}
 	push := cmp.Or(v.Rollout().Push(deployment.AttemptPush), &fleet.Push{}) // empty if the state lacks that push
+	t.timeout = push.Timeout
 	t.order.Bundle = push.Bundle
 	t.order.Push = deployment.AttemptPush
 	t.order.Carried = describeCarried(v, deployment.Carried)
@@ -393,6 +396,12 @@ func (t *attempt) activity(now time.Time) string {
 	if t.order.Seen == messages.Soaking {
 		left := max(t.order.Soak-now.Sub(t.phaseBegan), 0)
 		return fmt.Sprintf("%s, %s left", activity, left.Round(time.Second))
+	}
+
+	// The timeout may come sooner, because a new leader has not seen the script start.
+	spent := now.Sub(t.phaseBegan).Truncate(time.Minute)
+	if t.order.Seen == messages.Applying && spent > 0 && spent < t.timeout {
+		return activity + ", times out within " + display.Span(t.timeout-spent)
 	}
 
 	// A firewall rule often spares the open connection, so the machine still answers while its test keeps failing.

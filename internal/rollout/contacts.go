@@ -363,6 +363,9 @@ func (c *contact) describe(now time.Time, download downloads.Status) planner.Con
 	if c.attempt != nil {
 		out.Activity = c.attempt.activity(now)
 		out.InApply = c.attempt.order.Seen == messages.Applying
+		if c.attempt.order.Seen != messages.Soaking {
+			out.InPhase = now.Sub(c.attempt.phaseBegan)
+		}
 	}
 	return out
 }

@@ -108,6 +108,9 @@ func (s *Service) skip(ctx context.Context, from api.Sender, request api.ResumeR
 	})
 	name := v.NameOfChange(skips[0].Change)
 	text := fmt.Sprintf("%s no longer waits for %s. Other changes still do. ", name, strings.Join(request.Skip, " or "))
+	if names := plan.LeftBehind(skips); names != "" {
+		text += "The skip does not bring it to " + names + ". "
+	}
 	done, err := s.change(ctx, text, commands...)
 	if err != nil {
 		return api.Done{}, err

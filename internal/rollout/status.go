@@ -165,6 +165,9 @@ func describeMachine(p *planner.Plan, m *fleet.Member, out *api.MemberStatus) {
 	if m.Deployment.HasBundle() {
 		out.Push = m.Deployment.Push
 	}
+	if tried := m.Deployment.AttemptPush; m.Deployment.State.Open() && m.Deployment.Carries(fleet.PushChange(tried)) {
+		out.Trying = tried
+	}
 	if target := p.View().Rollout().NewestFor(m); target != nil {
 		out.Target = target.Number
 	}
@@ -296,6 +299,11 @@ func (s *Service) showWaits(p *planner.Plan) {
 		s.cfg.Board.RaiseWith(conditions.CanaryWaiting, "Machines cannot go ahead: "+why, remedy)
 	} else {
 		s.cfg.Board.Clear(conditions.CanaryWaiting)
+	}
+
+	if why, remedy := p.StuckRollback(); why != "" {
+		s.cfg.Board.RaiseWith(conditions.WaitTooLong, why, remedy)
+		return
 	}
 
 	count := 0

@@ -37,9 +37,9 @@ const (
 
 // The result of a change and "pacectl rollout" give the same advice.
 const (
-	UndoPurpose  = "Push a fix, or roll back"
-	skipPurpose  = "If the change is good and cannot wait, skip that stage"
-	RebootAdvice = "Each machine reboots by itself once that disturbs nobody. You can also reboot it yourself."
+	UndoPurpose    = "Push a fix, or roll back"
+	ReleasePurpose = "Held machines keep the push that was rolled back. To replace it there too"
+	RebootAdvice   = "Each machine reboots by itself once that disturbs nobody. You can also reboot it yourself."
 )
 
 // Change is what a command waits for, and how it words the result.
@@ -191,6 +191,9 @@ func (w *watcher) printProgress(verdict *api.Verdict) {
 		w.stage = stage.Number
 		w.say("stage", stage.String())
 	}
+	if verdict.Release != "" && verdict.Why != "" && verdict.Result() == planner.Unfinished {
+		w.say("release", ReleasePurpose+": "+w.session.Hint(verdict.Release))
+	}
 	if verdict.Why != "" && verdict.Result() == planner.Unfinished {
 		line := "waiting: " + verdict.Why + ". What may help: " + w.session.Hint(verdict.Remedy)
 		if verdict.Hold != "" {
@@ -198,7 +201,7 @@ func (w *watcher) printProgress(verdict *api.Verdict) {
 		}
 		skip := verdict.SkipCommand()
 		if skip != "" && verdict.Resume == "" { // The result of a stopped change names its resume first.
-			line += ". " + skipPurpose + ": " + w.session.Hint(skip)
+			line += ". " + verdict.SkipPurpose() + ": " + w.session.Hint(skip)
 		}
 		if skip != "" && verdict.Progress == planner.Waiting { // The stage needs a person, perhaps during an outage.
 			w.say("why", line)

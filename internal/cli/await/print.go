@@ -114,6 +114,9 @@ func printVerdict(s *session.Session, t *ui.Text, c Change, verdict *api.Verdict
 
 	suggest := func(purpose, command string) string { return purpose + ": " + s.Hint(command) }
 	printSideEffects(t, verdict.SideEffects, suggest)
+	if verdict.Release != "" {
+		t.Line("\n%s", suggest(ReleasePurpose, verdict.Release))
+	}
 
 	deferred := listed(verdict, planner.OutcomeDeferred)
 	// --now skips only the ready script. It ends no local hold, and hurries no reboot.
@@ -252,9 +255,9 @@ func PrintDelay(t *ui.Text, indent string, verdict planner.Verdict, suggest func
 			t.Line(indent+"%s", suggest("If the value is wrong, set the right one", command))
 		}
 		printHold()
-		purpose := "If the change is good, retry it now, also on other machines"
+		purpose := "If the change is good, resume it"
 		if len(verdict.ResumeWith) > 0 {
-			purpose = "If these changes are good, retry them now, also on other machines"
+			purpose = "If these changes are good, resume them"
 		}
 		if isRemoval {
 			purpose += ` (the final "-" means removal)`
@@ -269,7 +272,7 @@ func PrintDelay(t *ui.Text, indent string, verdict planner.Verdict, suggest func
 	}
 
 	if skip := verdict.SkipCommand(); skip != "" {
-		t.Line(indent+"%s", suggest(skipPurpose, skip))
+		t.Line(indent+"%s", suggest(verdict.SkipPurpose(), skip))
 	}
 }
 

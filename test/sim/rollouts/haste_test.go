@@ -18,32 +18,18 @@ func withCheck(name string) change {
 }
 
 func TestFixThatWaitsForASoakHasAdvice(t *testing.T) {
-	for verb, installed := range map[string]string{"rollback": v1.name, "hold": v2.name} {
-		t.Run(verb, func(t *testing.T) {
-			run(t, 1, 2, func(s *site) {
-				s.rollOut(v1)
-				s.policy.Soak = time.Hour
-				s.push(withCheck("flawed"))
-				s.waitForStart("flawed", 1)
-				s.policy.Soak = 0
-				s.push(v2)
-				s.wantRuns(v2.name, 0)
+	run(t, 1, 2, func(s *site) {
+		s.rollOut(v1)
+		s.soakSubtle()
+		s.push(v2)
+		s.wantRuns(v2.name, 0)
+		s.wantNoSuggestion(s.advice(), "hold") // The canary would keep the bad push.
 
-				for _, command := range []string{"status", "rollout"} {
-					advice := s.wantExit(s.pacectl(command), 0)
-					s.suggested(advice, "rollback")
-					s.suggested(advice, "hold")
-				}
-
-				command := s.suggested(s.wantExit(s.pacectl("rollout"), 0), verb)
-				if verb == "rollback" {
-					command = append(command, "--yes", "--key="+s.key.File)
-				}
-				s.wantExit(s.pacectl(command...), 0)
-				s.wantInstalled(installed, s.hosts[0], s.hosts[2])
-			})
-		})
-	}
+		command := s.suggested(s.wantExit(s.pacectl("rollout"), 0), "rollback")
+		s.Equal(s.suggested(s.wantExit(s.pacectl("status"), 0), "rollback"), command)
+		s.signs(0, append(command, "--yes")...)
+		s.wantInstalled(v1.name, s.hosts...)
+	})
 }
 
 func TestStatusWarnsIfPushesReachOnlyTheCanary(t *testing.T) {
