@@ -49,3 +49,28 @@ func TestRollbackDuringASoakEndsTheErrors(t *testing.T) {
 	operator.Run("uniq /root/answers").Prints("200", "404", "200")
 	s.wantUntouched("bad", operator)
 }
+
+// A bad release is on both servers, and a hasty fix hangs on the first.
+func TestRollbackReachesTheSecondServerWhileAScriptHangs(t *testing.T) {
+	s := newSite(t, 1, 2)
+	operator, servers := s.workstation, s.hosts[1:]
+	operator.Run("pacectl label learner role=app --key=/root/ops --yes")
+	for _, release := range []string{"good", "bad"} {
+		s.newBundle(release, "echo "+release+" >/root/release")
+		operator.Run(kit.PushSite)
+	}
+
+	s.newBundle("hasty", "until test -e /root/go-on; do sleep 1; done")
+	s.pushAndLeave("--canary=" + servers[0].Node().ID)
+	servers[0].Until("test -e /root/hasty")
+
+	operator.Run("systemd-run --quiet pacectl rollback 1 --key=/root/ops --yes")
+	servers[1].Until("grep -x good /root/release")
+	operator.Until("grep -x good /root/release")
+	servers[0].Run("cat /root/release").Prints("bad")
+	s.wantUntouched("hasty", operator, servers[1])
+
+	servers[0].Run("touch /root/go-on")
+	operator.AwaitMachines(3, "configuration", "up to date")
+	servers[0].Run("cat /root/release").Prints("good")
+}
