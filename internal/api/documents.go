@@ -120,6 +120,10 @@ type OrphanedSecret struct {
 // Leaderless reports whether the node that answers has no contact with a leader.
 func (f *FleetStatus) Leaderless() bool { return f.Leader == nil || f.View.LeaderSilentMS > 0 }
 
+// LacksResults reports whether the status says nothing about pushes and attempts.
+// A learner does not store those, so it needs the leader's answer. Only that sets LeaderClockMS.
+func (f *FleetStatus) LacksResults() bool { return f.View.Mode == "learner" && f.LeaderClockMS == 0 }
+
 // ConditionStatus is a health check that has something to report.
 type ConditionStatus struct {
 	ID       string `json:"id"`

@@ -2,6 +2,7 @@ package cli
 
 import (
 	"cmp"
+	"errors"
 	"fmt"
 	"slices"
 	"strings"
@@ -461,6 +462,9 @@ func groupsEmptiedByLeaving(s *session.Session, node *api.NodeStatus) []string {
 
 	var warnings []string
 	f, self, err := s.SelectMachines([]string{node.NodeID})
+	if err == nil && f.LacksResults() { // The leader may be back in time to let the machine leave.
+		err = errors.New("the leader has not answered")
+	}
 	if err == nil {
 		warnings, err = review.EmptiedGroups(f, api.Departure{Removed: self})
 	}

@@ -71,13 +71,11 @@ type assessment struct {
 // nameOf turns a machine's id into a word that selects only that machine.
 func Assess(status *api.FleetStatus, nameOf func(id string) string) api.Assessment {
 	a := &assessment{FleetStatus: status, nameOf: nameOf}
-	// A learner does not store the results of attempts, so it needs the leader's answer. Only that sets LeaderClockMS.
-	lacksResults := a.View.Mode == "learner" && a.LeaderClockMS == 0
 	if a.Joining != nil {
 		a.add(api.Problem{ID: NotJoined, Level: api.Warning, Detail: "This machine has not joined its fleet yet"})
 	} else if a.Leaderless() {
 		a.add(api.Problem{ID: NoLeader, Level: api.Critical, Detail: "This machine cannot reach a leader"})
-	} else if lacksResults {
+	} else if a.LacksResults() {
 		a.add(api.Problem{ID: NoResults, Level: api.Warning, Remedy: "pacectl status",
 			Detail: "The leader has not answered in time, so the state of the machines is unknown"})
 	}

@@ -23,6 +23,15 @@ func TestLeaveWarnsBeforeItEmptiesAGroupOfAnEarlierStage(t *testing.T) {
 	})
 }
 
+func TestLeaveWarnsIfItCannotAskTheLeaderAboutStages(t *testing.T) {
+	runWithServers(t, func(s *servers) {
+		s.pushFolder(s.version("v1", ""), withOrder, 0)
+		s.db.Stop()
+
+		s.Contains(s.typeOn(s.stage, config.ExitUsage, "leave"), "later stage")
+	})
+}
+
 func TestPageWarnsBeforeItEmptiesAGroupOfAnEarlierStage(t *testing.T) {
 	runWithServers(t, func(s *servers) {
 		s.pushFolder(s.version("v1", ""), withOrder, 0)
