@@ -305,6 +305,12 @@ func (s *Service) showWaits(p *planner.Plan) {
 		s.cfg.Board.RaiseWith(conditions.WaitTooLong, why, remedy)
 		return
 	}
+	if id := hungVoter(p); id != "" {
+		detail := "The attempt on " + s.name(id) + " takes far longer than its timeout. " +
+			"Look for a disk or a network mount that does not answer there"
+		s.cfg.Board.RaiseWith(conditions.WaitTooLong, detail, "pacectl show "+s.name(id))
+		return
+	}
 
 	count := 0
 	var oldest int64
@@ -328,6 +334,28 @@ func (s *Service) showWaits(p *planner.Plan) {
 	}
 	detail := display.Plural(count, "machine has", "machines have") + " waited too long. " + example
 	s.cfg.Board.Set(count > 0, conditions.WaitTooLong, detail)
+}
+
+// hungVoter returns the id of a voter whose attempt has far outlasted its time limits, or "".
+// No timeout interrupts a mount that does not answer. A learner then becomes overdue, but a voter never does.
+func hungVoter(p *planner.Plan) string {
+	const leastUsual = 10 * time.Minute // for the steps with their own limits, such as a reboot
+
+	for _, m := range p.View().Voters() {
+		deployment := &m.Deployment
+		if deployment.State != fleet.AttemptRunning {
+			continue
+		}
+
+		usual := leastUsual
+		if push := p.View().Rollout().Push(deployment.AttemptPush); push != nil {
+			usual = max(usual, push.Timeout+push.SoakFor(deployment))
+		}
+		if time.Duration(p.Facts().Now-deployment.StateSince)*time.Second > 3*usual {
+			return m.ID
+		}
+	}
+	return ""
 }
 
 func (s *Service) clearHealth() {

@@ -85,3 +85,22 @@ func TestSlowCheckMayUseItsWholeTimeout(t *testing.T) {
 		s.Equal(s.isOK(), true)
 	})
 }
+
+func TestStatusWarnsOfAVoterWhoseAttemptCannotEnd(t *testing.T) {
+	run(t, 1, 0, func(s *site) {
+		h := s.hosts[0]
+		end := s.hang(h, "apply")
+		defer end()
+
+		s.push(v2)
+		s.wait(time.Hour) // An honest apply and its revert may take that long.
+		s.Equal(s.isOK(), true)
+		s.wait(45 * time.Minute)
+		s.Equal(s.isOK(), false)
+
+		end()
+		s.wait(time.Minute)
+		s.rollOut(watched)
+		s.Equal(s.isOK(), true)
+	})
+}
