@@ -118,21 +118,24 @@ func promote(s *session.Session, f *session.Fleet, members []member, address str
 	if handOver {
 		return handOverTo(s, f, members[0])
 	}
-
-	// Promote one at a time. Over a slow link, a promotion may cost an election, which would interrupt the next one.
 	var revision uint64
 	for i, m := range members {
-		done, err := session.Call(s, api.Promote, api.PromoteRequest{ID: m.ID, Endpoint: address})
-		if err == nil {
-			err = awaitVoter(s, f, m)
+		request := api.PromoteRequest{ID: m.ID, Endpoint: address}
+		done, err := session.Call(s, api.Promote, request)
+		if i > 0 && api.HasCode(err, wire.CodeBusy) {
+			// Over a slow link, the previous promotion may cost an election. A repeated request does no harm.
+			done, err = session.Call(s, api.Promote, request)
 		}
 		if err != nil {
 			if i > 0 {
-				s.UI.Note("promoted before the error: %s", ui.List(slicesx.Map(members[:i], f.Name)))
+				s.UI.Note("requested before the error: %s", ui.List(slicesx.Map(members[:i], f.Name)))
 			}
 			return err
 		}
 		revision = done.Revision
+	}
+	if err := awaitVoters(s, f, members); err != nil {
+		return err
 	}
 
 	// The members are voters now, so this call only prints a sentence for each.
@@ -161,12 +164,19 @@ func promote(s *session.Session, f *session.Fleet, members []member, address str
 	return nil
 }
 
-// awaitVoter waits until a promoted member votes. Until then, the fleet does not survive the loss of another voter.
-func awaitVoter(s *session.Session, f *session.Fleet, m member) error {
+// awaitVoters waits until the promoted members vote. Until then, the fleet does not survive the loss of another voter.
+func awaitVoters(s *session.Session, f *session.Fleet, members []member) error {
 	const timeout = time.Minute
 
 	for began := time.Now(); time.Since(began) < timeout; {
-		if _, err := session.Call(s, api.CheckVoter, api.MachineRef{ID: m.ID}); err == nil {
+		var waiting []member
+		for _, m := range members {
+			if _, err := session.Call(s, api.CheckVoter, api.MachineRef{ID: m.ID}); err != nil {
+				waiting = append(waiting, m)
+			}
+		}
+		members = waiting
+		if len(members) == 0 {
 			return nil
 		}
 		if !async.Sleep(s.Ctx, await.Poll) {
@@ -175,7 +185,7 @@ func awaitVoter(s *session.Session, f *session.Fleet, m member) error {
 	}
 
 	return &api.Failure{Code: "promotion-stalled", Exit: config.ExitFailed,
-		Reason: "not working as a voter yet: " + f.Name(m) + ". The leader keeps trying",
+		Reason: "not working as a voter yet: " + ui.List(slicesx.Map(members, f.Name)) + ". The leader keeps trying",
 		Remedy: "Check that the machine is online and that TCP port 6680 is open. For details, run: pacectl status"}
 }
 
