@@ -58,6 +58,7 @@ type transport struct {
 	redial    redialer      // decides whether to keep retrying a call to an unreachable voter
 	diskHangs func() bool   // reports whether a write to this voter's store is stuck
 	accepted  sync.Map      // the latest acceptance of each voter, by id
+	lastNear  sync.Map      // when each voter last answered a heartbeat within MaxRoundTrip, by id
 }
 
 func newTransport(cfg *Config, v *validator, logger hclog.Logger) *transport {

@@ -7,6 +7,7 @@ import (
 
 	"pace-node/internal/api"
 	"pace-node/internal/fleet"
+	"pace-node/internal/formation"
 	"pace-node/test/sim"
 )
 
@@ -119,4 +120,21 @@ func TestVotersThatAreAllTooFarCanBeDemoted(t *testing.T) {
 		s.Must(a.Demote(c))
 		wantWorkingFleet(s, a)
 	})
+}
+
+func TestStatusWarnsOfAVoterWhoseLinkHasBecomeTooSlow(t *testing.T) {
+	for name, index := range map[string]int{"the leader": 0, "another voter": 2} {
+		sim.Sub(t, name, func(s *sim.Sim) {
+			a, b, _ := s.ThreeVoters()
+			far := s.Machines[index]
+			s.Delay(sim.Around(far), statedLimit)
+			s.During(3*time.Minute, a.Healthy)
+
+			s.Delay(sim.Around(far), overTheLimit)
+			s.Within(3*time.Minute, a.HasProblem("voter-not-voting", "pacectl demote "+far.Name))
+			s.Must(a.Demote(far))
+			s.Soon(far.Is(formation.Learner), a.Clears("voter-not-voting"), b.Clears("voter-not-voting"))
+			wantWorkingFleet(s, s.Machines...)
+		})
+	}
 }
