@@ -10,7 +10,7 @@ import (
 
 // The service is enabled and started by the first try that succeeds, and by no other.
 func TestSecondTryFinishesTheInstall(t *testing.T) {
-	const pacectl = "#!/bin/sh\n! grep -q bad\n"
+	const pacectl = "#!/bin/sh\ngrep -q good\n"
 	const systemctl = `#!/bin/sh
 echo "systemctl $*" >>"$SCRATCH/log"
 case "$*" in
@@ -29,6 +29,7 @@ esac
 		"a corrected invite":  {"PACE_JOIN=bad", "", "PACE_JOIN=good"},
 		"a forgotten pin":     {"PACE_FLEET_ID=a@b PACE_NAME=bad", "PACE_NAME=birch", "PACE_FLEET_ID=a@b"},
 		"a pin that is ended": {"PACE_FLEET_ID=bad", "", "PACE_FLEET_ID=none"},
+		"a pin for an invite": {"PACE_JOIN=bad", "PACE_JOIN=none", "", "PACE_JOIN=none PACE_FLEET_ID=a@b"},
 	} {
 		for _, format := range formats {
 			s := newScratch(t)
