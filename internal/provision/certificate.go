@@ -71,7 +71,7 @@ func (j *activeJob) checkCertificate(body wire.ConfigureBody) (issued, error) {
 }
 
 // isCommanded reports whether an operator has caused the job, with "pacectl apply" or a label.
-// A label from before a recovery does not count, because the recovered state may only lack the answer for it.
+// A label from before a recovery does not count. The helper may have handled it, and the recovery lost that record.
 func (j *activeJob) isCommanded() bool {
 	m := &j.member
 	hasNewLabel := m.Relabeled > m.Provision.HelperRevision && !j.view.Recovery().Predates(m.Relabeled)

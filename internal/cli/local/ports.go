@@ -51,7 +51,7 @@ func (m *Machine) checkNewPorts(ctx context.Context, service host.State) error {
 
 	for _, wanted := range m.Config.Surfaces() {
 		if slices.Contains(facts.Surfaces, api.SurfaceRow(wanted)) {
-			continue // The node has started with this setting, so it must not fail an upgrade.
+			continue // This setting is unchanged, and an old conflict must not fail an upgrade.
 		}
 		if err := tryListenBeside(ctx, wanted, held); err != nil {
 			return refusePort(wanted, err)
@@ -77,7 +77,7 @@ func tryListenBeside(ctx context.Context, wanted config.Surface, held []config.S
 		return TryListen(ctx, wanted)
 	}
 	if !onAllAddresses(wanted) || onAllAddresses(held[i]) {
-		wanted.Port = 0 // Only the address is in doubt.
+		wanted.Port = 0 // The node holds this port, so test only that the address exists.
 		return TryListen(ctx, wanted)
 	}
 
