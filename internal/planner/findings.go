@@ -388,11 +388,11 @@ func (p *Plan) explainStop(m *machine, failure *fleet.Failure) explanation {
 			"If that is the cause, fix the helper and run pacectl apply " + p.name(failure.ID)
 	}
 
-	// A machine may be at fault itself if it fails again and again, or is the only one to fail a rollback.
-	// It stays the canary until somebody holds it.
+	// A failed machine stays the canary until somebody holds it, so suggest that if it may be at fault itself.
+	// With a new change, it must fail again and again. With a rollback, it must be the only machine that fails.
 	mayBeAtFault := failure.Repeated
-	if c := failure.Change; c.Kind == fleet.OfPush {
-		mayBeAtFault = mayBeAtFault || p.troublesOnly(p.rollout.Push(int(c.Number)), failure.ID)
+	if c := failure.Change; c.Kind == fleet.OfPush && isRollback(p.rollout.Push(int(c.Number))) {
+		mayBeAtFault = p.troublesOnly(p.rollout.Push(int(c.Number)), failure.ID)
 	}
 	if mayBeAtFault && hasFailedOrRetries(&failed.Deployment) && !failed.Deployment.Hold.On {
 		e.hold = "pacectl hold " + p.name(failure.ID)

@@ -16,7 +16,7 @@ import (
 const (
 	// rollbackPatience is the least time without progress after which the status warns of a rollback.
 	rollbackPatience = 5 * time.Minute
-	// rejectedPatience takes its place for the apply script of a rejected push, whose result nobody needs.
+	// rejectedPatience replaces rollbackPatience while a rejected push runs apply, because nobody needs that result.
 	rejectedPatience = time.Minute
 )
 

@@ -93,6 +93,11 @@ func TestHoldsDoNotSpreadABadRollback(t *testing.T) {
 			w.starts(t, "hold app1;"+next+"; run; minutes 6; run")
 			want(t, w.lastVerdict().Remedy, "pacectl output app2")
 			want(t, w.lastVerdict().Hold, "")
+
+			if next == "resume" { // A second failure of app2 is no reason to blame it either.
+				w.starts(t, "resume; run")
+				want(t, w.lastVerdict().Hold, "")
+			}
 		})
 	}
 }
