@@ -248,6 +248,10 @@ func (s *Service) showHealth(p *planner.Plan, changes []planner.Verdict) {
 		if worst.Hold != "" {
 			detail += ". " + worst.HoldPurpose() + ": " + worst.Hold
 		}
+		if failed, _ := v.Member(worst.StoppedBy); failed.Deployment.Hold.On && worst.Resume != "" {
+			detail += ". It is held. If only that machine is at fault, go on without it: " +
+				planner.ResumeCommand(worst.ResumeAll()...)
+		}
 		s.cfg.Board.RaiseWith(conditions.RolloutStopped, detail, worst.Remedy)
 	} else {
 		s.cfg.Board.Clear(conditions.RolloutStopped)

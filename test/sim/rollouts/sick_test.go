@@ -97,7 +97,7 @@ func TestRollbackPassesASickMachineAsAdvised(t *testing.T) {
 		s.wantLine(output, "--skip", app1.Name, app2.Name)
 		beforeResume, _, _ := strings.Cut(output, " resume 3")
 		s.obey(beforeResume, "hold")
-		s.obey(output, "rollout")
+		s.obey(s.wantExit(s.pacectl("status"), 0), "rollout")
 		s.wantInstalled(good.name, app2, s.leader())
 
 		s.wantVerdict(app2, api.Warning, app1.Name)
