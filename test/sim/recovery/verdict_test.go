@@ -37,10 +37,11 @@ func TestAVoterWithoutALeaderCannotBeConfirmed(t *testing.T) {
 // A learner believes in a lost leader for some seconds. That must not stop an operator or a script that is quick.
 func TestConfirmWorksRightAfterTheLeaderIsLost(t *testing.T) {
 	for name, lose := range map[string]func(x *shops) (heir *sim.Machine){
-		"a learner restarts and recovers": func(x *shops) *sim.Machine {
+		"a learner that was cut off recovers": func(x *shops) *sim.Machine {
 			heir := x.addLearner(x.voter)
+			x.TCP.Partition(sim.Between(heir, x.voter))
+			time.Sleep(time.Minute)
 			x.voter.Crash()
-			heir.Restart()
 			x.Must(heir.Recover())
 			return heir
 		},
