@@ -182,8 +182,8 @@ func printSideEffects(t *ui.Text, groups []api.SideEffect, suggest func(purpose,
 			t.Line("The check script was already failing on %s before its own attempt. "+
 				"The cause may be on another machine, also one that has this change.", machines)
 		case api.LockoutUntested:
-			t.Line("A lockout was not tested on %s, because no new connection with the fleet worked before the change. "+
-				"If the change touches the firewall or the network, check them there.", machines)
+			t.Line("A lockout was not tested on %s, because no new connection with the fleet worked before "+
+				"the change. If it touches the firewall or the network, check them there.", machines)
 		case api.CertificateRemoved:
 			t.Line("%s the helper's answer has removed the certificate of %s.", ui.Yellow("Warning:"), machines)
 			t.Line("If that is a mistake, fix the helper on each voter, and run pacectl apply for those machines.")

@@ -29,14 +29,14 @@ func unlessItHangs[T any](
 	}
 
 	var result T
-	ended := make(chan error)
+	var err error
+	ended := make(chan struct{})
 	go func() {
-		var err error
+		defer close(ended)
 		result, err = call(ctx)
-		ended <- err
 	}()
 	select {
-	case err := <-ended:
+	case <-ended:
 		return result, err
 	case <-time.After(cmp.Or(last.CheckTimeout, signed.DefaultCheckTimeout) + hangMargin):
 	}
