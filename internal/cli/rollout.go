@@ -2,6 +2,7 @@ package cli
 
 import (
 	"cmp"
+	"fmt"
 	"maps"
 	"math/rand/v2"
 	"slices"
@@ -115,16 +116,24 @@ func showRollout(s *session.Session) error {
 func printTargets(s *session.Session, t *ui.Text, f *session.Fleet) {
 	signers := signing.FetchNames(s, f)
 	for _, push := range f.TargetPushes() {
-		t.Line("Push #%d is for %s, and the target of %s. It is by %s, %s.",
-			push.Number, f.DescribeSelector(push.Only), ui.Count(push.Targets, "machine"),
+		t.Line("Push #%d targets %s. Pushed by %s, %s.", push.Number, describeTargets(f, push),
 			signers.Show(push.Signer, push.Author), ui.Since(time.Unix(push.At, 0)))
 		if origin := describeOrigin(push.Origin); origin != "" {
-			t.Line("It is %s.", origin)
+			t.Line("  Description: %s", origin)
 		}
 		if len(push.Order) > 0 {
-			t.Line("Its order is %s.", describeOrder(f, push.Order))
+			t.Line("  Order: %s", describeOrder(f, push.Order))
 		}
 	}
+}
+
+// describeTargets returns a phrase such as "all machines (5)" or "2 machines (selector: env=staging)".
+// A push may target fewer machines than it selects, for example because a newer push selects some of them too.
+func describeTargets(f *session.Fleet, push api.Pushed) string {
+	if len(push.Only) == 0 && push.Targets == len(f.Members) {
+		return fmt.Sprintf("all machines (%d)", push.Targets)
+	}
+	return fmt.Sprintf("%s (selector: %s)", ui.Count(push.Targets, "machine"), f.DescribeSelector(push.Only))
 }
 
 // machinesInState returns those of f.Members whose configuration is in a state.
