@@ -99,7 +99,7 @@ function toFleet({ now, node, fleet, audit, queue }, named, labels) {
     changes: fleet.rollout?.changes ?? [],
     targets: fleet.rollout?.history?.filter((push) => push.targets > 0) ?? [],
     paused: fleet.rollout?.progress === 'paused'
-      || fleet.settings?.some((s) => s.name === 'provision.paused' && s.value === 'true'),
+      || fleet.settings?.some((s) => s.name === 'rollout.paused' && s.value === 'true'),
     // Only voters store this, so a learner must have heard from the leader.
     unconfigured: fleet.view.mode === 'learner' && !fleet.leader_clock_ms ? 'unknown' : 'not configured',
     joins: fleet.waiting ?? [],

@@ -278,7 +278,7 @@ type Grant struct {
 func (c Grant) apply(tx *transaction) *refusal {
 	// Refuse the grant if the rollout has changed since the plan. Say the leader's grant for the canary alder times
 	// out, but is still committed. A grant that was planned without alder's attempt could make birch a second canary.
-	if r := tx.Rollout(); r == nil || r.Revision > c.PlanRevision || tx.Bool(SettingProvisionPaused) {
+	if r := tx.Rollout(); r == nil || r.Revision > c.PlanRevision || tx.Bool(SettingRolloutPaused) {
 		return refuse(hintRollout, "the rollout was paused, or has moved on")
 	}
 	r := tx.editRollout()

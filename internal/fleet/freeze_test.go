@@ -129,7 +129,7 @@ func (r *recorder) fill(name string, limit int, command func(n int) Command) {
 // tryExamples tries every kind of command, in a recovered fleet that has something for each kind to change.
 func (r *recorder) tryExamples() {
 	r.commit(cmd(empty{}), setSecret("secret0", 1, "all"), setSecret("secret1", 1, id(1)))
-	r.commit(cmd(Recover{ID: id(0), RecoveryID: "r"}), cmd(Set{Name: SettingProvisionPaused}))
+	r.commit(cmd(Recover{ID: id(0), RecoveryID: "r"}), cmd(Set{Name: SettingRolloutPaused}))
 	r.commit(invite(0, 1), cmd(PreApprove{ID: id(3), Key: key(3)}))
 	r.commit(cmd(r.grant(member(r.state, 1))))
 
@@ -281,8 +281,8 @@ func (r *recorder) randomPayload() Payload {
 		return pick(r, commandsFor(n, r.random.IntN(8), m.Deployment.Attempt)...).Payload
 	case !isMember:
 		return currentMember(n).Payload
-	case r.state.View().Bool(SettingProvisionPaused):
-		return Set{Name: SettingProvisionPaused}
+	case r.state.View().Bool(SettingRolloutPaused):
+		return Set{Name: SettingRolloutPaused}
 	case chance < 20:
 		return r.push()
 	case chance < 38:

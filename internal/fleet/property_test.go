@@ -155,7 +155,7 @@ func FuzzApply(f *testing.F) {
 	f.Add(cmd(RecordReports{Reports: []Report{{ID: id(1), State: AttemptFailed, Lost: lost}}}).Encode())
 
 	start := newFleet(f, RoleLearner)
-	must(f, start, cmd(Recover{ID: id(0), RecoveryID: "r"}), cmd(Set{Name: SettingProvisionPaused}))
+	must(f, start, cmd(Recover{ID: id(0), RecoveryID: "r"}), cmd(Set{Name: SettingRolloutPaused}))
 	must(f, start, invite(0, 1), cmd(AddPush{Push: release(Bundle{Serial: 1, Digest: "secret"})}))
 	f.Fuzz(func(t *testing.T, command []byte) {
 		applyEverywhere(t, new(*start), restore(t, start.View().SnapshotFor(id(1))), command)

@@ -12,9 +12,9 @@ import (
 
 // Names of the settings.
 const (
-	SettingPerSource       = "enrollment.per-source"
-	SettingProvisionPaused = "provision.paused" // pauses both the rollout and the provisioning queue
-	SettingWaitWarning     = "rollout.warn-after-hours"
+	SettingPerSource     = "enrollment.per-source"
+	SettingRolloutPaused = "rollout.paused"
+	SettingWaitWarning   = "rollout.warn-after-hours"
 )
 
 // SettingInfo describes a setting.
@@ -31,8 +31,8 @@ type SettingInfo struct {
 var Settings = append([]SettingInfo{
 	{Name: SettingPerSource, Default: "4", Min: 1, Max: 64, Since: 1,
 		Help: "how many join requests from one network may wait"},
-	{Name: SettingProvisionPaused, Default: "false", Since: 1,
-		Help: "whether the rollout is paused"},
+	{Name: SettingRolloutPaused, Default: "false", Since: 1,
+		Help: "whether the rollout is paused, including the provisioning queue"},
 	{Name: SettingWaitWarning, Default: "168", Min: 1, Max: 365 * 24, Since: 1,
 		Help: "status warns once a machine has waited this long for a change"},
 }, testSettings...) // testSettings is empty, except with the build tag formatnext.
@@ -104,9 +104,9 @@ func (c Set) apply(tx *transaction) *refusal {
 	tx.establish()
 	// Pausing and resuming have their own actions in the audit log.
 	switch {
-	case c.Name != SettingProvisionPaused:
+	case c.Name != SettingRolloutPaused:
 		tx.audit("set", "", c.Name+"="+value)
-	case tx.Bool(SettingProvisionPaused):
+	case tx.Bool(SettingRolloutPaused):
 		tx.audit("queue-pause", "", "")
 	default:
 		tx.audit("queue-resume", "", "")

@@ -392,7 +392,7 @@ func TestNameOfIsSafeToPaste(t *testing.T) {
 
 func TestSettings(t *testing.T) {
 	s := newFleet(t)
-	refused(t, s, cmd(Set{Name: "colour"}), cmd(Set{Name: SettingProvisionPaused, Value: "1"}),
+	refused(t, s, cmd(Set{Name: "colour"}), cmd(Set{Name: SettingRolloutPaused, Value: "1"}),
 		cmd(Set{Name: SettingPerSource, Value: "0"}), cmd(Set{Name: SettingPerSource, Value: "65"}))
 	for value, want := range map[string]int{"007": 7, "64": 64, "04": 4, "": 4} {
 		must(t, s, cmd(Set{Name: SettingPerSource, Value: "9"}), cmd(Set{Name: SettingPerSource, Value: value}))

@@ -211,7 +211,7 @@ func (p *Plan) renewalObstacle(m *machine) (Obstacle, string) {
 	brake := p.brakeOn(m)
 
 	switch {
-	case p.view.Bool(fleet.SettingProvisionPaused):
+	case p.view.Bool(fleet.SettingRolloutPaused):
 		return ObstaclePause, "the rollout is paused"
 	case provision.Exempt:
 		return ObstacleExempt, "it takes no work from the fleet"

@@ -106,7 +106,7 @@ func (w *world) do(command string, args []string) {
 		w.skip(args...)
 	case "pause", "unpause":
 		w.paused = command == "pause"
-		w.commit(fleet.Set{Name: fleet.SettingProvisionPaused, Value: fmt.Sprint(w.paused)})
+		w.commit(fleet.Set{Name: fleet.SettingRolloutPaused, Value: fmt.Sprint(w.paused)})
 	case "join":
 		w.join(args[0], args[1:])
 	case "tick", "grant":

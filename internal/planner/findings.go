@@ -191,7 +191,7 @@ func (p *Plan) findWaiting(m *machine) finding {
 // pending describes a machine that will get the change, and for which work is in progress.
 // While the rollout is paused, the finding has the pause as its reason, and is never busy.
 func (p *Plan) pending() finding {
-	if !p.view.Bool(fleet.SettingProvisionPaused) {
+	if !p.view.Bool(fleet.SettingRolloutPaused) {
 		return finding{outcome: OutcomePending, progress: Rolling, busy: true}
 	}
 

@@ -116,7 +116,7 @@ func (p *Plan) admit() {
 		p.noteAwaitedCanary(m)
 		p.noteStage(m)
 	}
-	if p.view.Bool(fleet.SettingProvisionPaused) { // Despite its name, this setting pauses the whole rollout.
+	if p.view.Bool(fleet.SettingRolloutPaused) {
 		return
 	}
 

@@ -188,7 +188,7 @@ func (p *Plan) isOnItsWay(m *machine) bool {
 		return false
 	case m.Deployment.State == fleet.AttemptRunning:
 		return !p.seemsToHang(m)
-	case m.status != queued || p.view.Bool(fleet.SettingProvisionPaused):
+	case m.status != queued || p.view.Bool(fleet.SettingRolloutPaused):
 		return false
 	}
 

@@ -249,7 +249,7 @@ func (p *Plan) stateBeforeAttempt(m *machine) (State, string) {
 		return Deferred, m.deferralReason()
 	case m.Downloading >= LongDownload:
 		return Outdated, "it is " + m.describeDownload()
-	case p.view.Bool(fleet.SettingProvisionPaused):
+	case p.view.Bool(fleet.SettingRolloutPaused):
 		return Outdated, "the rollout is paused"
 	case absent:
 		return Outdated, "it does not answer"

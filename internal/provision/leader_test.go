@@ -175,12 +175,12 @@ func TestPause(t *testing.T) {
 		f.announce("busy")
 		f.announce("queued")
 		commit := func(c fleet.Command) { equal(t, f.cfg.Node.Propose(t.Context(), c), nil) }
-		commit(fleet.Command{Payload: fleet.Set{Name: fleet.SettingProvisionPaused, Value: "true"}, At: 1})
+		commit(fleet.Command{Payload: fleet.Set{Name: fleet.SettingRolloutPaused, Value: "true"}, At: 1})
 		f.announce("late")
 		f.fail("busy", "", nil)
 		time.Sleep(time.Hour)
 		f.metrics("paused 1", "discover_cycles_total 1", `refused_total{reason="paused"} 1`, "provisioned_total 0")
-		commit(fleet.Command{Payload: fleet.Set{Name: fleet.SettingProvisionPaused, Value: "false"}, At: 1})
+		commit(fleet.Command{Payload: fleet.Set{Name: fleet.SettingRolloutPaused, Value: "false"}, At: 1})
 		f.metrics("paused 0", "provisioned_total 3")
 	})
 }

@@ -126,7 +126,7 @@ func (s *Service) UsesHelper() bool { return s.helper.Configured() }
 
 // paused reports whether the queue must wait: this node has no usable helper, or an operator has paused the rollout.
 func (s *Service) paused() bool {
-	return !s.HasHelper() || s.node.View().Bool(fleet.SettingProvisionPaused)
+	return !s.HasHelper() || s.node.View().Bool(fleet.SettingRolloutPaused)
 }
 
 // Changed updates the queue and the health checks after the fleet's state or the helper has changed. It never blocks.
@@ -210,7 +210,7 @@ func (s *Service) updateHealth() {
 	leadsOthers := l != nil && view.Len() > 1
 	mustRenew := l != nil && (l.hasCertificates.Load() || s.hasForgottenCertificates(view))
 	switch {
-	case leadsOthers && view.Bool(fleet.SettingProvisionPaused):
+	case leadsOthers && view.Bool(fleet.SettingRolloutPaused):
 		board.RaiseWith(paused, "The rollout is paused", "pacectl rollout resume")
 	case mustRenew && !s.HasHelper():
 		detail := fmt.Sprint("No certificate is renewed, because the leader cannot provision: ", s.helper.problem())

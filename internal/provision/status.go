@@ -52,7 +52,7 @@ func (s *Service) list(view api.View) api.QueueList {
 
 	// The queue counts as paused after "pacectl rollout pause". It also does while the leader can neither run the
 	// helper nor read the default answer that stands in for a helper.
-	if state.Bool(fleet.SettingProvisionPaused) {
+	if state.Bool(fleet.SettingRolloutPaused) {
 		out.Paused = true
 		out.Why = "the rollout is paused"
 		out.By = pausedBy(state)

@@ -196,7 +196,7 @@ func (s *Service) Rollback(ctx context.Context, from api.Sender, request api.Rol
 
 	// End a pause, because it would also hold back the rollback. Do that only after the push has replaced the bad one,
 	// so that the bad push does not spread in between.
-	if s.node.View().Bool(fleet.SettingProvisionPaused) {
+	if s.node.View().Bool(fleet.SettingRolloutPaused) {
 		_, err = s.Resume(ctx, from, api.ResumeRequest{})
 	}
 	return api.None{}, err

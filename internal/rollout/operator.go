@@ -20,11 +20,11 @@ const progressHint = "To see the progress, run: pacectl rollout"
 
 // Pause stops new attempts to apply a bundle. The provisioning queue obeys the same setting.
 func (s *Service) Pause(ctx context.Context, from api.Sender, _ api.None) (api.Done, error) {
-	if s.node.View().Bool(fleet.SettingProvisionPaused) {
+	if s.node.View().Bool(fleet.SettingRolloutPaused) {
 		return api.Done{}, api.Refuse("the rollout is already paused", progressHint)
 	}
 
-	set := fleet.Set{Name: fleet.SettingProvisionPaused, Value: "true"}
+	set := fleet.Set{Name: fleet.SettingRolloutPaused, Value: "true"}
 	pause := fleet.NewCommand(set, from.Key.String(), time.Now().Unix())
 	return s.change(ctx, "The rollout is paused. Running steps will finish.", pause)
 }
@@ -64,7 +64,7 @@ func (s *Service) Resume(ctx context.Context, from api.Sender, request api.Resum
 func (s *Service) endPause(ctx context.Context, from api.Sender) (api.Done, error) {
 	v := s.node.View()
 	stopped := strings.Join(stoppedChanges(s.Plan(v)), ", ")
-	switch isPaused := v.Bool(fleet.SettingProvisionPaused); {
+	switch isPaused := v.Bool(fleet.SettingRolloutPaused); {
 	case !isPaused && stopped == "":
 		return api.Done{}, api.Refuse("nothing is paused or stopped", progressHint)
 	case !isPaused:
@@ -79,7 +79,7 @@ func (s *Service) endPause(ctx context.Context, from api.Sender) (api.Done, erro
 	if stopped != "" {
 		text = "The pause has ended, but failures still stop " + stopped + ". " + progressHint
 	}
-	set := fleet.Set{Name: fleet.SettingProvisionPaused, Value: "false"}
+	set := fleet.Set{Name: fleet.SettingRolloutPaused, Value: "false"}
 	command := fleet.NewCommand(set, from.Key.String(), time.Now().Unix())
 	return s.change(ctx, text+s.recoveryWarning(v), command)
 }
@@ -182,7 +182,7 @@ func (s *Service) request(ctx context.Context, m fleet.Member, payload fleet.Pay
 		return api.Refuse("no bundle was pushed", "To push one, run: pacectl push FOLDER")
 	case m.Deployment.Hold.On:
 		return api.Refuse(name+" is held", "To release it, run: pacectl release "+name)
-	case v.Bool(fleet.SettingProvisionPaused):
+	case v.Bool(fleet.SettingRolloutPaused):
 		return api.Refuse("the rollout is paused", "To resume it, run: pacectl rollout resume")
 	case push == nil:
 		return api.Refuse("no push selects "+name, "To see what each push is for, run: pacectl history")

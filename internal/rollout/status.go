@@ -96,7 +96,7 @@ func Describe(p *planner.Plan) *api.Rollout {
 // worstOf returns the verdict that stands for the whole rollout.
 func worstOf(v *fleet.View, changes []planner.Verdict) planner.Verdict {
 	switch {
-	case v.Bool(fleet.SettingProvisionPaused): // Despite its name, this setting pauses the whole rollout.
+	case v.Bool(fleet.SettingRolloutPaused):
 		return planner.Verdict{
 			Progress: planner.Paused, Why: "the rollout is paused", Remedy: "pacectl rollout resume",
 		}

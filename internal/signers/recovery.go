@@ -28,7 +28,7 @@ func (s *Service) endRestoreIfResumed(v *fleet.View) error {
 	}
 
 	// A machine that waits for approval has an empty state, which is not paused either.
-	if _, isMember := v.Member(s.node.ID()); !isMember || v.Bool(fleet.SettingProvisionPaused) {
+	if _, isMember := v.Member(s.node.ID()); !isMember || v.Bool(fleet.SettingRolloutPaused) {
 		return nil
 	}
 	// This machine refuses to resume before it is confirmed, but another voter may lead by now.

@@ -43,7 +43,7 @@ func (f *Fleet) TargetPushes() []api.Pushed {
 
 // Paused reports whether an operator has paused the rollout.
 func (f *Fleet) Paused() bool {
-	return slices.Contains(f.Settings, api.Setting{Name: fleet.SettingProvisionPaused, Value: "true"})
+	return slices.Contains(f.Settings, api.Setting{Name: fleet.SettingRolloutPaused, Value: "true"})
 }
 
 // SelectorWords returns a push's selector as one would type it, with names for ids.

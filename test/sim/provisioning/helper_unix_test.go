@@ -128,7 +128,7 @@ func TestSecretsStayPrivate(t *testing.T) {
 		s.WriteFile(fallback, `secret-default {"configuration":`)
 
 		var public, dryRuns string
-		for _, name := range []string{"provision.paused", "enrollment.per-source", "token"} {
+		for _, name := range []string{"rollout.paused", "enrollment.per-source", "token"} {
 			public += fmt.Sprint(leader.Do(api.Set.With(api.SetRequest{Name: name, Value: "secret-setting"})))
 		}
 		for _, script := range []string{

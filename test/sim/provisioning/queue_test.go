@@ -114,7 +114,7 @@ func TestPauseShowsWho(t *testing.T) {
 		s.Must(b.Do(api.Resume.With(api.ResumeRequest{})))
 		s.Soon(b.Clears(paused))
 		s.Equal(b.QueueList().By, nil)
-		s.Must(b.Do(api.Set.With(api.SetRequest{Name: fleet.SettingProvisionPaused, Value: "true"})))
+		s.Must(b.Do(api.Set.With(api.SetRequest{Name: fleet.SettingRolloutPaused, Value: "true"})))
 		s.Soon(b.Reports(paused))
 	})
 }

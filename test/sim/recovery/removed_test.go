@@ -224,7 +224,7 @@ func TestALostRemovalIsNamedAndKeepsThePause(t *testing.T) {
 		voter := x.restoreAt(x.voter.Addr, x.backup)
 		s.Contains(x.mustConfirm(config.ExitDeferred, voter), x.mallory.Public.Fingerprint(), "trust --fleet")
 		s.Refused(voter.Resume(), x.mallory.Public.Fingerprint())
-		endPause := api.SetRequest{Name: fleet.SettingProvisionPaused, Value: "false"}
+		endPause := api.SetRequest{Name: fleet.SettingRolloutPaused, Value: "false"}
 		s.Refused(voter.Do(api.Set.With(endPause)), x.mallory.Public.Fingerprint())
 
 		x.thief.Start()
@@ -245,7 +245,7 @@ func TestARestoredVoterResumesOnlyOnceItIsConfirmed(t *testing.T) {
 		x.thief.Stop()
 		voter := x.restoreAt(x.voter.Addr, x.backup)
 		s.Refused(voter.Resume(), "--confirm="+voter.Key().String())
-		endPause := api.SetRequest{Name: fleet.SettingProvisionPaused, Value: "false"}
+		endPause := api.SetRequest{Name: fleet.SettingRolloutPaused, Value: "false"}
 		s.Refused(voter.Do(api.Set.With(endPause)), "--confirm")
 
 		// Another leader cannot end the restore either.

@@ -314,7 +314,7 @@ func learnerRuns(name string) func(*drill) bool {
 func (s *drill) targetHasLeft() bool  { return s.hosts[1].FleetID() != s.fleetID }
 func (s *drill) nobodyWaits() bool    { return !s.hosts[3].WaitsAt(s.lead().Machine)() }
 func (s *drill) autoApproves() bool   { return s.lead().Requests().Window.Armed }
-func (s *drill) isPaused() bool       { return s.lead().View().Bool(fleet.SettingProvisionPaused) }
+func (s *drill) isPaused() bool       { return s.lead().View().Bool(fleet.SettingRolloutPaused) }
 func (s *drill) onlyPauseEnded() bool { return !s.isPaused() && len(s.runsOf("bad")) == 1 }
 func (s *drill) isHeld() bool         { return s.status(s.hosts[1]).Hold != nil }
 

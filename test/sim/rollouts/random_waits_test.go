@@ -33,7 +33,7 @@ func (s *scenario) endPause() {
 		return
 	}
 
-	if !leader.View().Bool(fleet.SettingProvisionPaused) {
+	if !leader.View().Bool(fleet.SettingRolloutPaused) {
 		s.pausedUntil = time.Time{}
 		return
 	}

@@ -173,7 +173,7 @@ func (s *site) resume() {
 		s.Must(leader.Confirm(s.key))
 	}
 	var request api.ResumeRequest
-	if !s.leader().View().Bool(fleet.SettingProvisionPaused) {
+	if !s.leader().View().Bool(fleet.SettingRolloutPaused) {
 		for _, verdict := range planner.FoldStops(s.leader().Fleet().Rollout.Changes) {
 			if verdict.Resume != "" {
 				request = api.ResumeRequest{Change: verdict.Resume, With: verdict.ResumeWith}

@@ -66,7 +66,7 @@ func (p *player) recoveryStateOf(m *sim.Machine) recoveryState {
 	status := m.API().Manager.Status()
 	before := p.operator.last[m.Key()]
 	_, member := status.Self()
-	unpaused := member && !status.Fleet.Bool(fleet.SettingProvisionPaused)
+	unpaused := member && !status.Fleet.Bool(fleet.SettingRolloutPaused)
 
 	// A voter may be resumed, and give up its state, between two checks. So its state alone does not tell.
 	_, resumed := p.operator.resumed.Load(m.Key())
