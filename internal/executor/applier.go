@@ -122,10 +122,23 @@ type applier struct {
 
 	mu      sync.Mutex
 	loaded  bool
+	loadErr error
 	state   state
 	changed chan struct{} // closed and replaced when state changes
 }
 
+// openApplier returns the applier of home, and resumes an unfinished attempt in the background. So it may run scripts.
+// A damaged state file is no error here, because "pacectl run" must still work, for example to repair that file.
+func openApplier(home trust.Home, options Options) *applier {
+	a := newApplier(home, options)
+	a.largeFiles.RemoveOldStaged()
+	if err := a.loadAndResume(); err != nil {
+		a.Log.Error("Cannot run bundles", "error", err)
+	}
+	return a
+}
+
+// newApplier connects the parts of an applier. It starts nothing.
 func newApplier(home trust.Home, options Options) *applier {
 	options.ApplyTimeout = cmp.Or(options.ApplyTimeout, signed.DefaultTimeout)
 	options.ConfirmTimeout = cmp.Or(options.ConfirmTimeout, DefaultConfirmTimeout)
@@ -168,7 +181,6 @@ func newApplier(home trust.Home, options Options) *applier {
 	a.largeFiles = largefiles.Open(largefiles.Config{
 		Dir: home.Dir, Log: a.Log, SpaceOf: a.SpaceOf, Flush: a.flush, StayAwake: a.Power.StayAwake,
 	})
-	a.largeFiles.RemoveOldStaged()
 	return a
 }
 
@@ -187,17 +199,25 @@ func (a *applier) path(attempt int64, name string) string {
 }
 
 // current returns the state, and a channel that is closed when the state changes.
-// The first call has side effects: it loads the state from disk, and resumes an unfinished attempt.
 func (a *applier) current() (state, <-chan struct{}, error) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
+	return a.state, a.changed, a.loadErr
+}
+
+// loadAndResume reads the state file, and continues an unfinished attempt in the background.
+// Once it has succeeded, further calls do nothing.
+func (a *applier) loadAndResume() error {
+	a.mu.Lock()
+	defer a.mu.Unlock()
 	if a.loaded {
-		return a.state, a.changed, nil
+		return nil
 	}
 
 	s, err := a.load()
+	a.loadErr = err
 	if err != nil {
-		return state{}, nil, err
+		return err
 	}
 	a.state = s
 	a.loaded = true
@@ -215,7 +235,7 @@ func (a *applier) current() (state, <-chan struct{}, error) {
 		a.saveOrLog(s)
 		a.launchLocked(s)
 	}
-	return a.state, a.changed, nil
+	return nil
 }
 
 func (a *applier) load() (state, error) {

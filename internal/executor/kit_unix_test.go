@@ -83,7 +83,7 @@ func (m *machine) reboot() {
 			}
 		})
 	}
-	m.Client = client.New(m.home, m.options)
+	m.Client = client.Open(m.home, m.options)
 	m.stop = func() {
 		m.Close()
 		cancel()

@@ -170,7 +170,7 @@ func runRootUnit(log *slog.Logger) error {
 // serve resumes an interrupted attempt and answers calls. It returns when ctx ends or it has nothing to do.
 // systemd keeps the socket open and starts the program again, in its newest version, for the next call.
 func serve(ctx context.Context, listener *net.UnixListener, home trust.Home, o Options, idle time.Duration) error {
-	a := newApplier(home, o)
+	a := openApplier(home, o)
 	defer a.close()
 	var handlers sync.WaitGroup
 	// On return, cancel runs first and closes the connections. So the handlers end before the applier is closed.
@@ -178,11 +178,6 @@ func serve(ctx context.Context, listener *net.UnixListener, home trust.Home, o O
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	context.AfterFunc(ctx, func() { listener.Close() })
-
-	// The first call of current resumes an interrupted attempt.
-	if _, _, err := a.current(); err != nil {
-		a.Log.Error("Cannot run bundles", "error", err) // keep serving, so that callers see the error
-	}
 
 	openCalls := make(chan struct{}, maxConnections) // one element for each running handler
 	for {
@@ -284,6 +279,12 @@ func (r patientReader) Read(p []byte) (int, error) {
 
 // dispatch runs a call's method. file is the bundle or the archive that follows the call.
 func (a *applier) dispatch(ctx context.Context, request Call, file io.Reader) (answer Reply, err error) {
+	// The administrator may have repaired or deleted a damaged state file, which must work without a restart.
+	// If the file is still damaged, the methods that need the state report that.
+	if _, _, damage := a.current(); damage != nil {
+		_ = a.loadAndResume()
+	}
+
 	switch request.Method {
 	case MethodStage:
 		answer.Lacking, err = a.stage(ctx, request.Job.Request, request.Offered, file)
@@ -323,9 +324,10 @@ func (a *applier) dispatch(ctx context.Context, request Call, file io.Reader) (a
 // InProcess answers the same calls inside the node, on a machine without a root unit.
 type InProcess struct{ applier *applier }
 
-// NewInProcess returns the executor for home. Only one executor may use a Home at a time.
-func NewInProcess(home trust.Home, o Options) InProcess {
-	return InProcess{applier: newApplier(home, o)}
+// OpenInProcess returns the executor for home, and resumes an unfinished attempt in the background.
+// Only one executor may use a Home at a time.
+func OpenInProcess(home trust.Home, o Options) InProcess {
+	return InProcess{applier: openApplier(home, o)}
 }
 
 // Do answers one call.

@@ -103,7 +103,7 @@ func (n *Node) openRolloutAndQueue(cfg Config, env membership.Env, self fleetAda
 	// The executor runs scripts. A task may be waiting for a script, and onStop's functions run only after all tasks
 	// have ended. So close the executor as soon as the node begins to stop.
 	home := trust.Locate(dir)
-	executorClient := client.New(home, cfg.Bundles)
+	executorClient := client.Open(home, cfg.Bundles)
 	n.tasks.Go(func() {
 		<-n.ctx.Done()
 		executorClient.Close()

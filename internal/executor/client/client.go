@@ -38,13 +38,14 @@ type Client struct {
 	backend backend
 }
 
-// New returns the Client for home, which is where this machine keeps its trusted keys and unpacked bundles.
+// Open returns the Client for home, which is where this machine keeps its trusted keys and unpacked bundles.
+// Without a root unit, Open also resumes an unfinished attempt in the background.
 // A Home must not have two Clients at once.
-func New(home trust.Home, o executor.Options) *Client {
+func Open(home trust.Home, o executor.Options) *Client {
 	if home.Socket != "" { // there is a root unit
 		return &Client{home: home, backend: socketClient{home: home}}
 	}
-	return &Client{home: home, backend: executor.NewInProcess(home, o)}
+	return &Client{home: home, backend: executor.OpenInProcess(home, o)}
 }
 
 // CanReboot reports whether this machine reboots when a bundle asks for it.
