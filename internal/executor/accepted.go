@@ -10,7 +10,7 @@ import (
 
 // acceptedState reads the saved state and labels. It leaves out what another fleet has signed.
 func (a *applier) acceptedState(fleet string) (messages.AcceptedState, error) {
-	s, _, err := a.current()
+	s, err := a.store.current()
 	if err != nil {
 		return messages.AcceptedState{}, err
 	}

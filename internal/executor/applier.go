@@ -20,7 +20,6 @@ import (
 	"pace-node/internal/executor/largefiles"
 	"pace-node/internal/executor/run"
 	"pace-node/internal/executor/scripts"
-	"pace-node/internal/executor/secrets"
 	"pace-node/internal/executor/trust"
 	"pace-node/internal/executor/workdir"
 	"pace-node/internal/format/clip"
@@ -41,62 +40,6 @@ var (
 	ErrCannotAdopt = errors.New("this machine must run the bundle's scripts")
 )
 
-// stateFile, in Home.Dir, holds the state. Beside it is one folder for each attempt, named by its number.
-const stateFile = "state.json"
-
-// unpacked is a verified bundle on disk.
-type unpacked struct {
-	signed.Header
-	Signer  string   `json:"signer"` // Header.Key, which JSON leaves out
-	Floor   string   `json:"floor"`  // not a bundle, but the name of the signer's list in state.Floors
-	Attempt int64    `json:"attempt"`
-	Machine string   `json:"machine"`          // id
-	Name    string   `json:"name,omitempty"`   // see Request.Name
-	Env     []string `json:"env"`              // without the labels
-	Push    int      `json:"push,omitempty"`   // see Request.Push
-	Inputs  string   `json:"inputs,omitempty"` // a digest of all that apply gets; see inputsOf
-
-	Secrets       map[string]secrets.Terms `json:"secrets,omitempty"`        // by name
-	ScriptDigests map[string]string        `json:"script_digests,omitempty"` // as unpacked, by the script's name
-	HasLargeFiles bool                     `json:"has_large_files,omitempty"`
-}
-
-// has reports whether the bundle had a script when it was unpacked.
-func (b *unpacked) has(script string) bool { return b.ScriptDigests[script] != "" }
-
-// state is saved before each phase that would start over after a reboot.
-type state struct {
-	Status   Status       `json:"status"`
-	Floors   trust.Floors `json:"floors"` // the bundles that the machine has begun to apply
-	LastGood *unpacked    `json:"good"`   // the last bundle that succeeded
-	// Entry is the journal's entry for the attempt in Status. The journal gets the result only when the next attempt
-	// starts. Entry is empty after adopt, which writes a complete entry to the journal at once.
-	Entry messages.Entry `json:"entry,omitzero"`
-
-	Secrets secrets.Serials `json:"secrets,omitempty"`
-	// RebootDue is set if a script has asked for a reboot, and the machine has not rebooted since.
-	// The next attempt inherits RebootDue, because its apply may find nothing left to do, and so not ask again.
-	RebootDue bool `json:"reboot_due,omitempty"`
-	// DriftStamps is a digest of the stamps that the placed files had when Status.Drift was found.
-	// Each attempt clears it.
-	DriftStamps string `json:"drift_stamps,omitempty"`
-
-	// The rest is about the unfinished attempt.
-	Trying          *unpacked      `json:"trying"`
-	Soak            time.Duration  `json:"soak"`
-	Now             bool           `json:"now"`              // see Request.Now
-	Restarts        int            `json:"restarts"`         // unplanned restarts; a revert resets the count
-	Boot            string         `json:"boot"`             // the id of the system's current boot
-	EarlierShutdown string         `json:"earlier_shutdown"` // scheduled before the attempt, so not by a script
-	RebootOrdered   bool           `json:"reboot_ordered"`   // the current phase has ordered a reboot
-	RebootForced    bool           `json:"reboot_forced"`    // a script insists on rebooting, even over somebody's work
-	RebootedForward bool           `json:"rebooted_forward"` // apply asked for a reboot, and it has happened
-	Network         []string       `json:"network"`          // what was up before the attempt, such as "eth0 IPv4"
-	Interrupted     messages.Phase `json:"interrupted"`      // the phase to resume after Reconnecting
-	Worked          time.Duration  `json:"worked"`           // Status.Seconds, before rounding
-	CountedUntil    time.Time      `json:"counted_until"`    // Worked includes the time up to here
-}
-
 // applier verifies and runs bundles, in the node or in the root unit.
 // It trusts neither the node nor the fleet, so it treats every argument of its methods as hostile.
 type applier struct {
@@ -107,6 +50,7 @@ type applier struct {
 	cancel  context.CancelFunc
 	running sync.WaitGroup
 
+	store      *stateStore
 	verifier   *trust.Verifier
 	journal    journal.Journal
 	largeFiles *largefiles.Copies
@@ -114,17 +58,13 @@ type applier struct {
 
 	betweenAttempts sync.Mutex // held during start and check
 	confirmations   chan confirmation
-	unsaved         atomic.Bool // saving state has failed; the root unit must not exit until a retry succeeds
 
 	abandoned atomic.Int64 // the Status.Attempt that must not run check again; see abandon
 
 	staging chan struct{} // a lock with a timeout: it has an element while stage runs
 
-	mu      sync.Mutex
-	loaded  bool
-	loadErr error
-	state   state
-	changed chan struct{} // closed and replaced when state changes
+	loading sync.Mutex // held during loadAndResume, so that an attempt is resumed only once
+	closing sync.Mutex // see close
 }
 
 // openApplier returns the applier of home, and resumes an unfinished attempt in the background. So it may run scripts.
@@ -132,6 +72,8 @@ type applier struct {
 func openApplier(home trust.Home, options Options) *applier {
 	a := newApplier(home, options)
 	a.largeFiles.RemoveOldStaged()
+	a.running.Go(func() { a.store.retrySaves(a.ctx) })
+
 	if err := a.loadAndResume(); err != nil {
 		a.Log.Error("Cannot run bundles", "error", err)
 	}
@@ -154,7 +96,7 @@ func newApplier(home trust.Home, options Options) *applier {
 		journal:       journal.Journal{Home: home, Log: options.Log},
 		confirmations: make(chan confirmation, 1),
 		staging:       make(chan struct{}, 1),
-		changed:       make(chan struct{}),
+		store:         newStateStore(home.Dir, options.Log),
 	}
 	if a.SpaceOf == nil {
 		a.SpaceOf = durable.SpaceOf
@@ -186,10 +128,10 @@ func newApplier(home trust.Home, options Options) *applier {
 
 // close cancels the running work, and waits for it to end.
 func (a *applier) close() {
-	// Cancel under the lock, so that launchLocked cannot start an attempt after Wait has begun.
-	a.mu.Lock()
+	// Cancel under the lock, so that runInBackground cannot start an attempt after Wait has begun.
+	a.closing.Lock()
 	a.cancel()
-	a.mu.Unlock()
+	a.closing.Unlock()
 	a.running.Wait()
 	a.runs.Close()
 }
@@ -198,87 +140,47 @@ func (a *applier) path(attempt int64, name string) string {
 	return filepath.Join(a.home.Dir, strconv.FormatInt(attempt, 10), name)
 }
 
-// current returns the state, and a channel that is closed when the state changes.
-func (a *applier) current() (state, <-chan struct{}, error) {
-	a.mu.Lock()
-	defer a.mu.Unlock()
-	return a.state, a.changed, a.loadErr
-}
-
 // loadAndResume reads the state file, and continues an unfinished attempt in the background.
 // Once it has succeeded, further calls do nothing.
 func (a *applier) loadAndResume() error {
-	a.mu.Lock()
-	defer a.mu.Unlock()
-	if a.loaded {
+	a.loading.Lock()
+	defer a.loading.Unlock()
+	if a.store.isLoaded() {
 		return nil
 	}
 
-	s, err := a.load()
-	a.loadErr = err
+	s, err := a.store.load()
 	if err != nil {
 		return err
 	}
-	a.state = s
-	a.loaded = true
-
-	// Do not resume a deferred attempt, unless the reboot that it waited for has happened. The leader keeps asking a
-	// deferred machine, and under systemd each question starts this process.
-	// Resuming would write to the disk each time.
 	boot := a.Power.BootID()
-	stillDeferred := s.Status.Phase == messages.Deferred && (!s.awaitsReboot() || s.Boot == boot)
-	if s.Trying != nil && !stillDeferred {
-		// A script survives a restart of this process. The slot is the folder that keeps track of such a script.
-		// Pending returns the script's name if it still runs, or if nobody has collected its result.
-		scriptSurvived := a.slot().Pending() != ""
-		s.resume(boot, scriptSurvived)
-		a.saveOrLog(s)
-		a.launchLocked(s)
+	if !s.mustResume(boot) {
+		a.store.publish(s)
+		return nil
 	}
+
+	// A script survives a restart of this process. The slot is the folder that keeps track of such a script.
+	// Pending returns the script's name if it still runs, or if nobody has collected its result.
+	scriptSurvived := a.slot().Pending() != ""
+	s.resume(boot, scriptSurvived)
+	a.store.saveEventually(s)
+	a.publishAndLog(s)
+	a.runInBackground(s)
 	return nil
 }
 
-func (a *applier) load() (state, error) {
-	var s state
-	path := filepath.Join(a.home.Dir, stateFile)
-	err := durable.ReadJSON(path, &s)
-	isUnfinished := s.Status.Phase.Running() || s.Status.Phase == messages.Deferred
-	if err == nil && isUnfinished && s.Trying == nil {
-		err = errors.New("the running bundle is missing")
+// runInBackground runs the remaining phases of s, if there are any. After close, the next process runs them.
+func (a *applier) runInBackground(s state) {
+	a.closing.Lock()
+	defer a.closing.Unlock()
+	if a.ctx.Err() == nil && s.Status.Phase.Running() {
+		a.running.Go(func() { a.runPhases(s) })
 	}
-
-	// Starting empty would accept old bundles again, so only the administrator may delete the file.
-	if err != nil {
-		return state{}, fmt.Errorf("cannot read %s: %w; to forget earlier bundles, delete it", path, err)
-	}
-	return s, nil
 }
 
-func (a *applier) save(s state) error {
-	return durable.WriteJSON(filepath.Join(a.home.Dir, stateFile), s, 0o600)
-}
-
-// saveOrLog saves s, and reports whether that worked. It only logs a failure, because the attempt must continue:
-// a bundle that has filled the disk still has to be reverted.
-func (a *applier) saveOrLog(s state) bool {
-	err := a.save(s)
-	if err != nil {
-		a.Log.Error("Cannot save the bundle's progress", "error", err)
-	}
-	return err == nil
-}
-
-func (a *applier) publish(s state) {
-	a.mu.Lock()
-	defer a.mu.Unlock()
-	a.publishLocked(s)
-}
-
-// publishLocked makes s the current state, and wakes all who wait for a change. The caller holds a.mu.
-func (a *applier) publishLocked(s state) {
-	a.state = s
-	close(a.changed)
-	a.changed = make(chan struct{})
+// publishAndLog publishes a state whose status is news to the administrator.
+func (a *applier) publishAndLog(s state) {
+	a.store.publish(s)
 
 	attributes := []any{"push", s.Status.Push, "attempt", s.Status.Attempt}
 	if s.Status.Error != "" {
@@ -287,19 +189,11 @@ func (a *applier) publishLocked(s state) {
 	a.Log.Info("Bundle "+string(s.Status.Phase), attributes...)
 }
 
-// launchLocked publishes s, and runs its phases in the background. The caller holds a.mu.
-func (a *applier) launchLocked(s state) {
-	a.publishLocked(s)
-	if a.ctx.Err() == nil {
-		a.running.Go(func() { a.run(s) })
-	}
-}
-
 // wait returns the status once attempt has left phase, or the last line of a failing check differs from seenLine.
 // For a phase that is not Running, it returns at once.
 func (a *applier) wait(ctx context.Context, attempt int64, phase messages.Phase, seenLine string) (Status, error) {
 	for {
-		s, changed, err := a.current()
+		s, changed, err := a.store.watch()
 		if err != nil {
 			return s.Status, err
 		}
@@ -333,7 +227,7 @@ func (a *applier) confirm(c confirmation) error {
 // It needs no signature, because the node can fail any attempt anyway, by not confirming the network.
 // Nothing is saved, because the leader repeats its order until the attempt ends.
 func (a *applier) abandon(attemptID string) error {
-	s, _, err := a.current()
+	s, err := a.store.current()
 	if err == nil && s.Status.AttemptID == attemptID {
 		a.abandoned.Store(s.Status.Attempt)
 	}
@@ -349,7 +243,7 @@ func (a *applier) check() (Status, error) {
 	}
 	defer a.betweenAttempts.Unlock()
 
-	s, _, err := a.current()
+	s, err := a.store.current()
 	hasSomethingToCheck := s.Status.HasCheck || s.Status.HasFiles
 	if err != nil || !hasSomethingToCheck || s.LastGood == nil {
 		return s.Status, err
@@ -384,13 +278,11 @@ func (a *applier) check() (Status, error) {
 	hasNewStatus := isHealthy != wasHealthy || drift != s.Status.Drift
 	s.Status.Drift = drift
 	s.DriftStamps = stamps
-	a.saveOrLog(s)
+	a.store.saveEventually(s)
 	if hasNewStatus {
-		a.publish(s)
+		a.publishAndLog(s)
 	} else {
-		a.mu.Lock()
-		a.state = s
-		a.mu.Unlock()
+		a.store.publish(s)
 	}
 	return s.Status, nil
 }
@@ -402,7 +294,7 @@ func (a *applier) start(j Job, file io.Reader) error {
 	}
 	defer a.betweenAttempts.Unlock()
 
-	old, _, err := a.current()
+	old, err := a.store.current()
 	repeatsAttempt := j.AttemptID != "" && j.AttemptID == old.Status.AttemptID && j.Fleet == old.Status.Fleet
 	switch {
 	case err != nil:
@@ -548,15 +440,12 @@ func (a *applier) adopt(s state, header signed.Header, floor string, request Req
 
 // launch saves the first state of an attempt, and runs it in the background.
 func (a *applier) launch(s state) error {
-	// saveAgain may still be retrying to save the previous attempt. Save under the lock, so that it cannot overwrite s.
-	a.mu.Lock()
-	defer a.mu.Unlock()
 	s.CountedUntil = time.Now()
-	if err := a.save(s); err != nil {
+	if err := a.store.save(s); err != nil {
 		return err
 	}
-	a.unsaved.Store(false)
-	a.launchLocked(s)
+	a.publishAndLog(s)
+	a.runInBackground(s)
 	return nil
 }
 

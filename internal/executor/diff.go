@@ -24,7 +24,7 @@ import (
 type bundles struct{ *applier }
 
 func (a bundles) Current(fleet string) (run.Bundle, error) {
-	s, _, err := a.current()
+	s, err := a.store.current()
 	bundle := run.Bundle{LatestAttempt: s.Status.Attempt, Secrets: a.secretsOf(s.LastGood), SeenSecrets: s.Secrets}
 	if s.Status.Fleet == fleet {
 		bundle.Serial = s.Status.Current
@@ -79,7 +79,7 @@ func (a *applier) compare(ctx context.Context, cmd signed.Command, w *run.Worksp
 
 // stateToCompare returns the machine's state, or why no attempt could start from it now.
 func (a *applier) stateToCompare(w *run.Workspace) (state, error) {
-	s, _, err := a.current()
+	s, err := a.store.current()
 	switch {
 	case err != nil:
 		return s, err

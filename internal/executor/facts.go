@@ -43,7 +43,7 @@ func (a *applier) facts() (FactsResult, error) {
 	}
 	defer a.betweenAttempts.Unlock()
 
-	s, _, err := a.current()
+	s, err := a.store.current()
 	if err != nil || !s.hasFacts() {
 		return FactsResult{}, err
 	}

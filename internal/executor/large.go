@@ -40,7 +40,7 @@ func (a *applier) stage(ctx context.Context, request Request, offered []int, inp
 // Otherwise a key that signs only for staging could make the executor parse and store its files on a production
 // machine.
 func (a *applier) receiveList(request Request, file io.Reader) ([]largefiles.File, error) {
-	s, _, err := a.current()
+	s, err := a.store.current()
 	if err != nil {
 		return nil, err
 	}

@@ -13,7 +13,7 @@ import (
 // output answers a query with a list of entries, the end of the latest output, or the next piece of a log.
 func (a *applier) output(query messages.OutputQuery) (messages.Chunk, error) {
 	// The phase is read first. So if the attempt has ended, the log is complete.
-	s, _, err := a.current()
+	s, err := a.store.current()
 	switch {
 	case query.List: // A damaged state must not hide the runs that try to repair it.
 		return messages.Chunk{Entries: a.listEntries(s, query), DroppedUntil: a.journal.DroppedUntil(query.Fleet)}, nil

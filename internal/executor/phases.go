@@ -31,27 +31,11 @@ const (
 	maxRestarts = 3
 	// checkGap is the wait between two runs of check, while a machine has not succeeded yet.
 	checkGap = 2 * time.Second
-	// saveRetry is the wait between retries to save an attempt's result, while the disk is full.
-	saveRetry = 5 * time.Second
 	// maxDowntime is the most that one restart adds to Status.Seconds. A machine may be off, or its clock may be wrong.
 	maxDowntime = time.Hour
 )
 
-// run takes s through its phases. If the applier is closed, the current phase stays on disk for the next start.
-func (a *applier) run(s state) {
-	if s.Status.Phase.Running() {
-		a.runPhases(s)
-	}
-
-	// If the result could not be saved, as on a full disk, keep trying.
-	for a.unsaved.Load() {
-		if !async.Sleep(a.ctx, saveRetry) {
-			return
-		}
-		a.saveAgain()
-	}
-}
-
+// runPhases takes s through its phases. If the applier is closed, the current phase stays on disk for the next start.
 func (a *applier) runPhases(s state) {
 	allowSleep := a.Power.StayAwake()
 	defer allowSleep()
@@ -72,9 +56,9 @@ func (a *applier) runPhases(s state) {
 
 		// After a restart, these phases start over with Confirming. So the disk needs to have only that phase.
 		followsConfirming := next == messages.Checking || next == messages.Soaking || next == messages.Reconfirming
-		saved := next == messages.Applied || (followsConfirming && !a.unsaved.Load()) // saveSuccess has saved Applied.
-		if !saved {
-			saved = a.saveOrLog(s)
+		isOnDisk := next == messages.Applied || (followsConfirming && !a.store.hasUnsaved()) // See saveSuccess.
+		if !isOnDisk {
+			a.store.saveEventually(s)
 		}
 		if !next.Running() { // Clean up even if saving failed: the failed bundle's folder may have filled the disk.
 			a.removeUnusedFolders(s)
@@ -83,8 +67,7 @@ func (a *applier) runPhases(s state) {
 			// The new bundle has no facts script, so drop the old script's output.
 			a.forgetFacts()
 		}
-		a.unsaved.Store(!saved) // If the last phase is not on disk, run retries saving it.
-		a.publish(s)
+		a.publishAndLog(s)
 	}
 }
 
@@ -97,22 +80,10 @@ func (a *applier) saveSuccess(s state) error {
 	}
 
 	s.enter(messages.Applied)
-	if err := a.save(s); err != nil {
+	if err := a.store.save(s); err != nil {
 		return fmt.Errorf("the result could not be saved: %w", err)
 	}
 	return nil
-}
-
-// saveAgain retries saving an attempt's result, unless the next attempt has started.
-func (a *applier) saveAgain() {
-	a.mu.Lock()
-	defer a.mu.Unlock()
-	if !a.unsaved.Load() || a.state.Status.Phase.Running() {
-		return
-	}
-	if err := a.save(a.state); err == nil {
-		a.unsaved.Store(false)
-	}
 }
 
 // runPhase does the work of the current phase, and returns the next one.
@@ -162,133 +133,6 @@ func (a *applier) isDeleted(b *unpacked) bool {
 		return err != nil
 	}
 	return a.scriptPath(b, signed.ApplyScript) == ""
-}
-
-// enter moves s to a phase.
-func (s *state) enter(phase messages.Phase) {
-	s.Status.Phase = phase
-	s.RebootOrdered = false
-	s.Status.Error = clip.Error(s.Status.Error)
-
-	if phase == messages.Rebooting || phase == messages.RebootingToRevert {
-		s.RebootDue = true
-	}
-	if phase == messages.Applying || phase == messages.Reverting {
-		// Status.Interrupted says that a reboot has left a bundle half applied. The scripts now finish or undo it.
-		// That flag is not s.Interrupted, which is the phase to resume after Reconnecting.
-		s.Status.Interrupted = false
-		s.Status.Drift = "" // The files are placed again.
-	}
-	if phase == messages.Applied {
-		s.LastGood = s.Trying
-		s.Status.Current = s.LastGood.Serial
-		s.Status.Unhealthy = ""
-		s.Status.UnhealthyLine = ""
-	}
-	if phase == messages.Applied || phase == messages.Failed {
-		s.Trying = nil
-	}
-	if phase == messages.Applied || phase == messages.Failed || phase == messages.Deferred {
-		// Run the last good bundle's check only if no later bundle is partly applied. That check would report the later
-		// bundle's changes as a fault.
-		isIntact := s.hasOnlyLastGood() && s.LastGood != nil
-		s.Status.HasCheck = isIntact && s.LastGood.has(signed.CheckScript)
-		// Even a bundle without a list has drift, if a user has kept it from taking a file back.
-		s.Status.HasFiles = isIntact && (s.LastGood.Files || s.Status.Drift != "")
-	}
-	s.Status.HasFacts = s.hasFacts()
-	s.Status.CheckTimeout = s.checkTimeout()
-}
-
-// checkTimeout returns the longer time limit of the last good bundle's check, and of a deferred bundle's ready.
-func (s *state) checkTimeout() (longest time.Duration) {
-	for _, b := range []*unpacked{s.LastGood, s.Trying} {
-		if b != nil {
-			longest = max(longest, b.CheckTimeout)
-		}
-	}
-	return longest
-}
-
-// hasOnlyLastGood reports whether the machine has its last good bundle, and no parts of a later one.
-func (s *state) hasOnlyLastGood() bool {
-	return s.Status.Current != 0 && !s.RebootDue && !s.Status.Interrupted
-}
-
-// countWork adds to the time that the attempt has taken.
-func (s *state) countWork(took time.Duration) {
-	s.Worked += max(took, 0)
-	s.CountedUntil = time.Now()
-	s.Status.Seconds = int64(s.Worked.Round(time.Second) / time.Second)
-}
-
-// resume decides where an unfinished attempt continues after this process has restarted. boot is the boot's id.
-// scriptSurvived means that a script kept running during the restart, so the script need not start over.
-func (s *state) resume(boot string, scriptSurvived bool) {
-	if s.Status.Phase.Running() {
-		s.countWork(min(time.Since(s.CountedUntil), maxDowntime))
-	}
-	s.CountedUntil = time.Now()
-
-	// apply has not begun, and the change may have been stopped or replaced meanwhile. So wait for a new attempt.
-	if s.Status.BeforeApply {
-		s.Status.Error = "the machine or its node restarted before apply began"
-		s.enter(messages.Deferred)
-		return
-	}
-
-	rebooted := boot != s.Boot
-	awaitedReboot := s.awaitsReboot()
-	if rebooted {
-		s.Boot = boot
-		s.RebootDue = false
-		s.Status.Rebooted = true
-	}
-
-	if rebooted && awaitedReboot {
-		s.RebootedForward = true // The reboot that apply asked for has happened, so a revert will need one too.
-		s.Status.Error = ""
-		s.enter(messages.Confirming)
-		return
-	}
-
-	wasReconnecting := s.Status.Phase == messages.Reconnecting
-	if wasReconnecting {
-		s.enter(s.Interrupted)
-	}
-
-	// After a boot, go back to Asking, which runs the ready script, unless the operator gave --now. The earlier answer
-	// may be out of date: ready may allow changes only at night, and a power cut may have lasted until noon.
-	// apply may or may not have begun, because the phase Applying is saved before the script starts.
-	if rebooted && s.Status.Phase == messages.Applying && !s.Now {
-		s.enter(messages.Asking)
-	}
-
-	switch s.Status.Phase {
-	case messages.Rebooting, messages.NeedsReboot:
-		// Only this process has restarted. The reboot is still due, so the phase stays.
-	case messages.RebootingToRevert:
-		if rebooted {
-			s.enter(messages.Failed)
-		}
-	case messages.Asking, messages.Applying, messages.Reverting:
-		if !scriptSurvived && !wasReconnecting { // No script runs while the machine waits for its network.
-			s.Restarts++
-		}
-
-		// After a boot, wait for the network before the script starts over. If only this process has restarted during
-		// that wait, go on waiting. But a second boot ends the wait: a watchdog may keep rebooting a machine that has
-		// no network before the wait is over.
-		startsWaiting := rebooted && !wasReconnecting
-		keepsWaiting := wasReconnecting && !rebooted
-		if startsWaiting || keepsWaiting {
-			s.Interrupted = s.Status.Phase
-			s.enter(messages.Reconnecting)
-		}
-	default: // What was verified before the restart may no longer be true.
-		s.Restarts++
-		s.enter(messages.Confirming)
-	}
 }
 
 // apply is the work of the phase Applying.
@@ -377,11 +221,9 @@ func (a *applier) awaitNextCheck(s *state, gap time.Duration) error {
 
 // publishCheckLine shows what a failing check has printed last, until the next phase is published.
 func (a *applier) publishCheckLine(line string) {
-	a.mu.Lock()
-	defer a.mu.Unlock()
-	a.state.Status.ErrorLine = line
-	close(a.changed)
-	a.changed = make(chan struct{})
+	s, _ := a.store.current() // Scripts run only after the state was loaded.
+	s.Status.ErrorLine = line
+	a.store.publish(s)
 }
 
 // soak repeats check until the soak time is over. One failure is enough, because a crashing service comes and goes.
@@ -471,7 +313,7 @@ func (a *applier) revert(s *state) (messages.Phase, error) {
 		if err != nil {
 			status.addOutput(signed.UndoScript, output)
 			status.failToRevert(err)
-			a.saveOrLog(*s)
+			a.store.saveEventually(*s)
 		}
 
 		// undo may have restarted the network, which the previous apply may need.

@@ -66,7 +66,7 @@ func (a *applier) deferral() (string, error) {
 	}
 	defer a.betweenAttempts.Unlock()
 
-	s, _, err := a.current()
+	s, err := a.store.current()
 	if err != nil || s.Status.Phase != messages.Deferred {
 		return "", err
 	}

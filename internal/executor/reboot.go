@@ -141,7 +141,7 @@ func (a *applier) reboot(s *state) error {
 	}
 
 	s.RebootOrdered = true
-	if err := a.save(*s); err != nil {
+	if err := a.store.save(*s); err != nil {
 		return err
 	}
 

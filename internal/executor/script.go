@@ -133,7 +133,7 @@ func (a *applier) runScriptSince(began time.Time, bundle *unpacked, name string,
 		name: name, script: script, env: env, out: out, timeout: timeout, spent: spent, rebootAttempt: rebootAttempt,
 	})
 	if name == signed.CheckScript && a.ctx.Err() == nil { // An interrupted check proves nothing.
-		s, _, _ := a.current()
+		s, _ := a.store.current()
 		a.journal.LogOf(s.Status.Attempt).NoteCheck(err == nil)
 	}
 	return output, err
@@ -141,7 +141,7 @@ func (a *applier) runScriptSince(began time.Time, bundle *unpacked, name string,
 
 // record starts recording a script of b, in the log of the last attempt.
 func (a *applier) record(b *unpacked, name string) *journal.Recorder {
-	s, _, _ := a.current() // Scripts run only after the state was loaded.
+	s, _ := a.store.current() // Scripts run only after the state was loaded.
 
 	step := messages.Step(name)
 	switch {

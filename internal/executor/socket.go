@@ -198,7 +198,7 @@ func serve(ctx context.Context, listener *net.UnixListener, home trust.Home, o O
 			return err
 		case len(openCalls) == 0 && a.runs.IsIdle():
 			// No call has come for a while. Exit, unless an attempt is running or its state is not on disk yet.
-			if s, _, _ := a.current(); !s.Status.Phase.Running() && !a.unsaved.Load() {
+			if s, _ := a.store.current(); !s.Status.Phase.Running() && !a.store.hasUnsaved() {
 				return nil
 			}
 		}
@@ -208,7 +208,7 @@ func serve(ctx context.Context, listener *net.UnixListener, home trust.Home, o O
 // awaitScriptAtShutdown gives a script that ends with "systemctl reboot" the time to exit.
 // Otherwise the script would start over after the boot, and reboot again.
 func (a *applier) awaitScriptAtShutdown() {
-	s, _, _ := a.current()
+	s, _ := a.store.current()
 	inScript := s.Status.Phase == messages.Applying || s.Status.Phase == messages.Reverting
 	if !inScript || !a.scriptShutsDown(&s) {
 		return
@@ -281,7 +281,7 @@ func (r patientReader) Read(p []byte) (int, error) {
 func (a *applier) dispatch(ctx context.Context, request Call, file io.Reader) (answer Reply, err error) {
 	// The administrator may have repaired or deleted a damaged state file, which must work without a restart.
 	// If the file is still damaged, the methods that need the state report that.
-	if _, _, damage := a.current(); damage != nil {
+	if !a.store.isLoaded() {
 		_ = a.loadAndResume()
 	}
 

@@ -1,0 +1,204 @@
+package executor
+
+// This file defines the state, and how it moves from phase to phase. store.go keeps it.
+
+import (
+	"time"
+
+	"pace-node/internal/executor/secrets"
+	"pace-node/internal/executor/trust"
+	"pace-node/internal/format/clip"
+	"pace-node/internal/format/messages"
+	"pace-node/internal/format/signed"
+)
+
+// unpacked is a verified bundle on disk.
+type unpacked struct {
+	signed.Header
+	Signer  string   `json:"signer"` // Header.Key, which JSON leaves out
+	Floor   string   `json:"floor"`  // not a bundle, but the name of the signer's list in state.Floors
+	Attempt int64    `json:"attempt"`
+	Machine string   `json:"machine"`          // id
+	Name    string   `json:"name,omitempty"`   // see Request.Name
+	Env     []string `json:"env"`              // without the labels
+	Push    int      `json:"push,omitempty"`   // see Request.Push
+	Inputs  string   `json:"inputs,omitempty"` // a digest of all that apply gets; see inputsOf
+
+	Secrets       map[string]secrets.Terms `json:"secrets,omitempty"`        // by name
+	ScriptDigests map[string]string        `json:"script_digests,omitempty"` // as unpacked, by the script's name
+	HasLargeFiles bool                     `json:"has_large_files,omitempty"`
+}
+
+// has reports whether the bundle had a script when it was unpacked.
+func (b *unpacked) has(script string) bool { return b.ScriptDigests[script] != "" }
+
+// state is saved before each phase that would start over after a reboot.
+type state struct {
+	Status   Status       `json:"status"`
+	Floors   trust.Floors `json:"floors"` // the bundles that the machine has begun to apply
+	LastGood *unpacked    `json:"good"`   // the last bundle that succeeded
+	// Entry is the journal's entry for the attempt in Status. The journal gets the result only when the next attempt
+	// starts. Entry is empty after adopt, which writes a complete entry to the journal at once.
+	Entry messages.Entry `json:"entry,omitzero"`
+
+	Secrets secrets.Serials `json:"secrets,omitempty"`
+	// RebootDue is set if a script has asked for a reboot, and the machine has not rebooted since.
+	// The next attempt inherits RebootDue, because its apply may find nothing left to do, and so not ask again.
+	RebootDue bool `json:"reboot_due,omitempty"`
+	// DriftStamps is a digest of the stamps that the placed files had when Status.Drift was found.
+	// Each attempt clears it.
+	DriftStamps string `json:"drift_stamps,omitempty"`
+
+	// The rest is about the unfinished attempt.
+	Trying          *unpacked      `json:"trying"`
+	Soak            time.Duration  `json:"soak"`
+	Now             bool           `json:"now"`              // see Request.Now
+	Restarts        int            `json:"restarts"`         // unplanned restarts; a revert resets the count
+	Boot            string         `json:"boot"`             // the id of the system's current boot
+	EarlierShutdown string         `json:"earlier_shutdown"` // scheduled before the attempt, so not by a script
+	RebootOrdered   bool           `json:"reboot_ordered"`   // the current phase has ordered a reboot
+	RebootForced    bool           `json:"reboot_forced"`    // a script insists on rebooting, even over somebody's work
+	RebootedForward bool           `json:"rebooted_forward"` // apply asked for a reboot, and it has happened
+	Network         []string       `json:"network"`          // what was up before the attempt, such as "eth0 IPv4"
+	Interrupted     messages.Phase `json:"interrupted"`      // the phase to resume after Reconnecting
+	Worked          time.Duration  `json:"worked"`           // Status.Seconds, before rounding
+	CountedUntil    time.Time      `json:"counted_until"`    // Worked includes the time up to here
+}
+
+// enter moves s to a phase.
+func (s *state) enter(phase messages.Phase) {
+	s.Status.Phase = phase
+	s.RebootOrdered = false
+	s.Status.Error = clip.Error(s.Status.Error)
+
+	if phase == messages.Rebooting || phase == messages.RebootingToRevert {
+		s.RebootDue = true
+	}
+	if phase == messages.Applying || phase == messages.Reverting {
+		// Status.Interrupted says that a reboot has left a bundle half applied. The scripts now finish or undo it.
+		// That flag is not s.Interrupted, which is the phase to resume after Reconnecting.
+		s.Status.Interrupted = false
+		s.Status.Drift = "" // The files are placed again.
+	}
+	if phase == messages.Applied {
+		s.LastGood = s.Trying
+		s.Status.Current = s.LastGood.Serial
+		s.Status.Unhealthy = ""
+		s.Status.UnhealthyLine = ""
+	}
+	if phase == messages.Applied || phase == messages.Failed {
+		s.Trying = nil
+	}
+	if phase == messages.Applied || phase == messages.Failed || phase == messages.Deferred {
+		// Run the last good bundle's check only if no later bundle is partly applied. That check would report the later
+		// bundle's changes as a fault.
+		isIntact := s.hasOnlyLastGood() && s.LastGood != nil
+		s.Status.HasCheck = isIntact && s.LastGood.has(signed.CheckScript)
+		// Even a bundle without a list has drift, if a user has kept it from taking a file back.
+		s.Status.HasFiles = isIntact && (s.LastGood.Files || s.Status.Drift != "")
+	}
+	s.Status.HasFacts = s.hasFacts()
+	s.Status.CheckTimeout = s.checkTimeout()
+}
+
+// checkTimeout returns the longer time limit of the last good bundle's check, and of a deferred bundle's ready.
+func (s *state) checkTimeout() (longest time.Duration) {
+	for _, b := range []*unpacked{s.LastGood, s.Trying} {
+		if b != nil {
+			longest = max(longest, b.CheckTimeout)
+		}
+	}
+	return longest
+}
+
+// hasOnlyLastGood reports whether the machine has its last good bundle, and no parts of a later one.
+func (s *state) hasOnlyLastGood() bool {
+	return s.Status.Current != 0 && !s.RebootDue && !s.Status.Interrupted
+}
+
+// countWork adds to the time that the attempt has taken.
+func (s *state) countWork(took time.Duration) {
+	s.Worked += max(took, 0)
+	s.CountedUntil = time.Now()
+	s.Status.Seconds = int64(s.Worked.Round(time.Second) / time.Second)
+}
+
+// resume decides where an unfinished attempt continues after this process has restarted. boot is the boot's id.
+// scriptSurvived means that a script kept running during the restart, so the script need not start over.
+func (s *state) resume(boot string, scriptSurvived bool) {
+	if s.Status.Phase.Running() {
+		s.countWork(min(time.Since(s.CountedUntil), maxDowntime))
+	}
+	s.CountedUntil = time.Now()
+
+	// apply has not begun, and the change may have been stopped or replaced meanwhile. So wait for a new attempt.
+	if s.Status.BeforeApply {
+		s.Status.Error = "the machine or its node restarted before apply began"
+		s.enter(messages.Deferred)
+		return
+	}
+
+	rebooted := boot != s.Boot
+	awaitedReboot := s.awaitsReboot()
+	if rebooted {
+		s.Boot = boot
+		s.RebootDue = false
+		s.Status.Rebooted = true
+	}
+
+	if rebooted && awaitedReboot {
+		s.RebootedForward = true // The reboot that apply asked for has happened, so a revert will need one too.
+		s.Status.Error = ""
+		s.enter(messages.Confirming)
+		return
+	}
+
+	wasReconnecting := s.Status.Phase == messages.Reconnecting
+	if wasReconnecting {
+		s.enter(s.Interrupted)
+	}
+
+	// After a boot, go back to Asking, which runs the ready script, unless the operator gave --now. The earlier answer
+	// may be out of date: ready may allow changes only at night, and a power cut may have lasted until noon.
+	// apply may or may not have begun, because the phase Applying is saved before the script starts.
+	if rebooted && s.Status.Phase == messages.Applying && !s.Now {
+		s.enter(messages.Asking)
+	}
+
+	switch s.Status.Phase {
+	case messages.Rebooting, messages.NeedsReboot:
+		// Only this process has restarted. The reboot is still due, so the phase stays.
+	case messages.RebootingToRevert:
+		if rebooted {
+			s.enter(messages.Failed)
+		}
+	case messages.Asking, messages.Applying, messages.Reverting:
+		if !scriptSurvived && !wasReconnecting { // No script runs while the machine waits for its network.
+			s.Restarts++
+		}
+
+		// After a boot, wait for the network before the script starts over. If only this process has restarted during
+		// that wait, go on waiting. But a second boot ends the wait: a watchdog may keep rebooting a machine that has
+		// no network before the wait is over.
+		startsWaiting := rebooted && !wasReconnecting
+		keepsWaiting := wasReconnecting && !rebooted
+		if startsWaiting || keepsWaiting {
+			s.Interrupted = s.Status.Phase
+			s.enter(messages.Reconnecting)
+		}
+	default: // What was verified before the restart may no longer be true.
+		s.Restarts++
+		s.enter(messages.Confirming)
+	}
+}
+
+// mustResume reports whether a process that has just started must continue the attempt. boot is the boot's id.
+//
+// A deferred attempt continues only if the reboot that it waited for has happened. The leader keeps asking a deferred
+// machine, and under systemd each question starts this process. Resuming would write to the disk each time.
+func (s *state) mustResume(boot string) bool {
+	if s.Status.Phase == messages.Deferred {
+		return s.awaitsReboot() && s.Boot != boot
+	}
+	return s.Trying != nil
+}
