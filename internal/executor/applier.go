@@ -4,24 +4,17 @@ import (
 	"cmp"
 	"context"
 	"errors"
-	"fmt"
-	"io"
-	"io/fs"
 	"log/slog"
 	"os"
 	"path/filepath"
 	"strconv"
 	"sync"
 	"sync/atomic"
-	"time"
 
-	"pace-node/internal/bundle/list"
 	"pace-node/internal/executor/journal"
 	"pace-node/internal/executor/largefiles"
 	"pace-node/internal/executor/run"
-	"pace-node/internal/executor/scripts"
 	"pace-node/internal/executor/trust"
-	"pace-node/internal/executor/workdir"
 	"pace-node/internal/format/clip"
 	"pace-node/internal/format/messages"
 	"pace-node/internal/format/signed"
@@ -29,7 +22,8 @@ import (
 	"pace-node/internal/system/process"
 )
 
-// This file verifies a bundle, starts its attempt, and keeps the attempt's state on disk. phases.go runs the scripts.
+// This file opens and closes the applier, and answers the calls about an attempt that has begun.
+// start.go begins an attempt, and phases.go takes it to its end.
 //
 // Under systemd, this code runs in the root unit: a second service, which runs scripts as root for the unprivileged
 // node. Elsewhere it runs inside the node.
@@ -285,231 +279,4 @@ func (a *applier) check() (Status, error) {
 		a.store.publish(s)
 	}
 	return s.Status, nil
-}
-
-// start verifies and unpacks the bundle in file, and begins an attempt in the background.
-func (a *applier) start(j Job, file io.Reader) error {
-	if !a.betweenAttempts.TryLock() {
-		return ErrBusy
-	}
-	defer a.betweenAttempts.Unlock()
-
-	old, err := a.store.current()
-	repeatsAttempt := j.AttemptID != "" && j.AttemptID == old.Status.AttemptID && j.Fleet == old.Status.Fleet
-	switch {
-	case err != nil:
-		return err
-	case repeatsAttempt: // This attempt has already started. See Request.AttemptID.
-		return nil
-	case old.Status.Phase.Running():
-		return ErrBusy
-	}
-
-	header, err := signed.ReadHeader(file)
-	if err != nil {
-		return err
-	}
-	labels, floor, err := a.verifier.AuthorizeBundle(old.Floors, header, j.claim(), a.verifier.AcceptLabels)
-	if err != nil {
-		return err
-	}
-
-	// Delete removed secrets first, so that they are gone even if this attempt cannot start.
-	for _, earlier := range []*unpacked{old.LastGood, old.Trying} {
-		if err := a.secretsOf(earlier).Withdraw(a.home, j.Secrets); err != nil {
-			return fmt.Errorf("cannot delete a removed secret: %w", err)
-		}
-	}
-
-	if j.Adopt {
-		return a.adopt(old, header, floor, j.Request)
-	}
-
-	// A file system that is mounted with noexec is the machine's own problem. Refuse before the attempt begins, so that
-	// it does not count as a failure of the bundle.
-	if err := workdir.CheckMount(a.home.Dir); err != nil {
-		return err
-	}
-
-	// The previous attempt may have run apply, and then deferred its reboot. If apply would get the same inputs now,
-	// continue with that reboot, and do not run apply again.
-	inputs := inputsOf(header, j, old.LastGood)
-	hasDeferredReboot := old.Status.Phase == messages.Deferred && old.awaitsReboot()
-	if hasDeferredReboot && old.Trying.Inputs == inputs {
-		return a.launch(a.continueDeferred(old, j.Request))
-	}
-
-	attempt := a.journal.Reserve(old.Status.Attempt)
-	large, err := a.receive(attempt, header, file, j)
-	if err != nil {
-		a.journal.Remove(attempt)
-		a.largeFiles.RemoveAll(a.path(attempt, ""))
-		return err
-	}
-
-	s := a.newAttempt(old, attempt, header, floor, j.Request)
-	s.Status.Labels = labels
-	s.Trying.Inputs = inputs
-	s.Trying.HasLargeFiles = len(large) > 0
-	err = a.receiveSecrets(&s, j.Request)
-	if err == nil {
-		err = a.enterFirstPhase(&s, j.Request)
-	}
-	if err == nil {
-		err = a.syncAttempt(attempt, large)
-	}
-	if err == nil {
-		a.largeFiles.DropStaged() // The attempt's folder has them now. Those of another bundle are outdated.
-		if len(large) > 0 {
-			err = a.largeFiles.Save() // Before any script runs, the disk must know which files are shared.
-		}
-	}
-	if err != nil {
-		a.journal.Remove(attempt)
-		a.largeFiles.RemoveAll(a.path(attempt, ""))
-		return err
-	}
-
-	s.Entry = a.describeAttempt(s, j.Carried)
-	if s.Status.Error != "" {
-		s.enter(messages.Failed)
-	}
-	entry := journal.StoredEntry{Entry: s.Entry, Fleet: j.Fleet}
-	a.closeLatest(old)
-	a.journal.MakeRoomFor(entry, attempt)
-	a.journal.WritePlaceholder(entry)
-	if s.Status.Phase == messages.Failed { // A template has failed, so no script will print why.
-		section := a.journal.LogOf(attempt).Open(messages.StepFiles)
-		section.Finish(errors.New(s.Status.Error))
-		section.Close()
-	}
-	if err := a.launch(s); err != nil {
-		a.journal.Remove(attempt)
-		return err
-	}
-	if s.Status.Phase == messages.Failed {
-		a.removeUnusedFolders(s)
-	}
-	return nil
-}
-
-// adopt accepts a new push that has the same files as the last good bundle. It only gives that bundle the new signed
-// header, and runs no script. So the number, the output and the labels of the last attempt stay.
-func (a *applier) adopt(s state, header signed.Header, floor string, request Request) error {
-	switch {
-	case s.LastGood == nil || s.LastGood.Fleet != header.Fleet || s.LastGood.SHA256 != header.SHA256:
-		return fmt.Errorf("%w, because it has other files", ErrCannotAdopt)
-	case !s.hasOnlyLastGood():
-		return fmt.Errorf("%w, because it has parts of a later attempt", ErrCannotAdopt)
-	}
-
-	old := s
-	good := *s.LastGood
-	good.Push = request.Push
-	good.Header = header
-	good.Signer = header.Key
-	good.Machine = request.Machine
-	s.LastGood = &good
-	s.Trying = nil
-	s.Floors = s.Floors.Begun(floor, header, time.Now())
-
-	last := s.Status
-	s.Entry = messages.Entry{}
-	s.Status = Status{
-		Phase: messages.Applied, AttemptID: request.AttemptID, Baseline: request.Baseline,
-		Fleet: header.Fleet, Serial: header.Serial, Current: header.Serial, HasCheck: good.has(signed.CheckScript),
-		Attempt: last.Attempt, Output: last.Output, Labels: last.Labels, Name: good.Name, Push: request.Push,
-		Unhealthy: last.Unhealthy, UnhealthyLine: last.UnhealthyLine, HasFiles: last.HasFiles, Drift: last.Drift,
-	}
-	s.Status.HasFacts = s.hasFacts()
-	s.Status.CheckTimeout = s.checkTimeout()
-
-	// The adoption gets a journal entry with a number of its own, although Status.Attempt keeps the old number.
-	number := a.journal.Reserve(last.Attempt)
-	entryToKeep := last.Attempt // The journal may drop old entries to make room, but not the last attempt's.
-	a.closeLatest(old)
-	a.journal.Add(a.describeAdoption(number, &good), entryToKeep)
-	if err := a.launch(s); err != nil {
-		a.journal.Remove(number)
-		return err
-	}
-	a.removeUnusedFolders(s)
-	a.largeFiles.DropStaged()
-	return nil
-}
-
-// launch saves the first state of an attempt, and runs it in the background.
-func (a *applier) launch(s state) error {
-	s.CountedUntil = time.Now()
-	if err := a.store.save(s); err != nil {
-		return err
-	}
-	a.publishAndLog(s)
-	a.runInBackground(s)
-	return nil
-}
-
-// newAttempt returns the state in which an unpacked bundle starts.
-func (a *applier) newAttempt(old state, attempt int64, header signed.Header, floor string, request Request) state {
-	s := state{
-		Status: Status{
-			Phase: messages.Asking, BeforeApply: true, Attempt: attempt, Fleet: header.Fleet, Serial: header.Serial,
-			AttemptID: request.AttemptID, Baseline: request.Baseline, Push: request.Push, Name: request.Name,
-			Carried: request.Carried[:min(len(request.Carried), MaxCarried)],
-		},
-		Floors:          old.Floors,
-		Secrets:         old.Secrets,
-		LastGood:        old.LastGood,
-		Trying:          &unpacked{Header: header, Signer: header.Key, Attempt: attempt, Machine: request.Machine},
-		Soak:            min(request.Soak, MaxSoak),
-		Now:             request.Now,
-		Boot:            a.Power.BootID(),
-		EarlierShutdown: a.Power.Shutdown(),
-		Network:         a.Power.Network(),
-	}
-	s.Trying.Floor = floor
-	s.Trying.Name = request.Name
-	s.Trying.Env = scripts.UnsignedVariables(request.Name, request.Upgrade)
-	s.Trying.ScriptDigests = a.scriptDigests(s.Trying)
-	s.Trying.Push = request.Push
-
-	s.RebootDue = old.RebootDue && old.Boot == s.Boot
-	// Status.Interrupted means that a reboot has left a bundle half applied. That stays true until apply runs again.
-	s.Status.Interrupted = old.Status.Interrupted
-
-	// The machine never reverts to a bundle of another fleet, so such a bundle does not count as the previous one.
-	if s.LastGood != nil && s.LastGood.Fleet == header.Fleet {
-		s.Status.Current = old.Status.Current
-		s.Status.PreviousPush = s.LastGood.Push
-		s.Status.Unhealthy = old.Status.Unhealthy
-		s.Status.UnhealthyLine = old.Status.UnhealthyLine
-		s.Status.Drift = old.Status.Drift
-		s.Status.Repair = request.Repair && s.LastGood.SHA256 == header.SHA256
-	}
-	return s
-}
-
-// enterFirstPhase renders the templates of a new attempt, and skips the phase Asking if there is nothing to ask.
-// A template's failure is the bundle's fault, so it goes into Status.Error.
-// The machine's own problems are returned: an error of its disk, and missing labels.
-func (a *applier) enterFirstPhase(s *state, request Request) error {
-	if s.Trying.Files {
-		target, err := s.renderFiles(a.path(s.Trying.Attempt, ""), request.claim(), s.Status.Labels.Assigned)
-		_, isDiskError := errors.AsType[*fs.PathError](err)
-		_, lacksLabels := errors.AsType[*list.UnlabeledError](err)
-		if isDiskError || lacksLabels {
-			return err
-		}
-		if err != nil {
-			s.Status.Error = err.Error()
-			return nil
-		}
-		s.Trying.Env = append(s.Trying.Env, target.Variables...)
-	}
-
-	if request.Now || a.scriptPath(s.Trying, signed.ReadyScript) == "" {
-		s.beginApply()
-		s.enter(messages.Applying)
-	}
-	return nil
 }

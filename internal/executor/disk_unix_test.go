@@ -85,3 +85,39 @@ func TestRevertedBundleDoesNotSucceedFromAnOldRecord(t *testing.T) {
 	m.reboot()
 	m.ends(online, messages.Failed, 0)
 }
+
+func TestAttemptThatCannotBeRecordedLeavesNoFolder(t *testing.T) {
+	m := newMachine(t, "")
+	m.applies(m.bundle(1, "good"))
+	record := filepath.Join(m.home.Dir, "state.json")
+	check(t, os.Remove(record))
+	check(t, os.Mkdir(record, 0o700))
+
+	if m.start(m.bundle(2, "unrecorded")) == nil {
+		t.Fatal("the attempt has started without a record")
+	}
+	if folders, _ := filepath.Glob(filepath.Join(m.home.Dir, "*", "bundle")); len(folders) != 1 {
+		t.Errorf("got %v, want only the folder of the good bundle", folders)
+	}
+
+	check(t, os.Remove(record))
+	m.applies(m.bundle(2, "again"))
+	m.ran("good again")
+}
+
+func TestCommandRepairsADamagedState(t *testing.T) {
+	bothWays(t, func(t *testing.T, m *machine) {
+		m.request.Machine = birch.Machine
+		m.applies(m.bundle(1, "first"))
+		record := filepath.Join(m.home.Dir, "state.json")
+		check(t, os.Truncate(record, 10))
+		m.reboot()
+		if _, err := m.Status(t.Context()); err == nil {
+			t.Fatal("the damage is not reported")
+		}
+
+		m.obeys(m.order(m.command("repair", "rm '"+record+"'")), birch, messages.RunSucceeded)
+		m.applies(m.bundle(2, "second"))
+		m.ran("first repair second")
+	})
+}

@@ -1,6 +1,7 @@
 package executor
 
 import (
+	"errors"
 	"fmt"
 	"slices"
 	"strings"
@@ -90,6 +91,19 @@ func (s *state) latestEntry() (entry journal.StoredEntry, found bool) {
 func (a *applier) closeLatest(old state) {
 	if ended, found := old.latestEntry(); found {
 		a.journal.Write(ended)
+	}
+}
+
+// openEntry adds the new attempt in s to the journal.
+func (a *applier) openEntry(s state) {
+	entry := journal.StoredEntry{Entry: s.Entry, Fleet: s.Status.Fleet}
+	a.journal.MakeRoomFor(entry, s.Status.Attempt)
+	a.journal.WritePlaceholder(entry)
+
+	if s.Status.Phase == messages.Failed { // A template has failed, so no script will print why.
+		section := a.journal.LogOf(s.Status.Attempt).Open(messages.StepFiles)
+		section.Finish(errors.New(s.Status.Error))
+		section.Close()
 	}
 }
 
