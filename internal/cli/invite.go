@@ -93,35 +93,18 @@ func revokeInvites(s *session.Session, ids []string) error {
 	return s.UI.Done(&result, failure)
 }
 
+// createInvite asks the leader for an invite, adds what the operator has chosen, and prints it.
 func createInvite(s *session.Session, options inviteOptions) error {
-	lifetime, err := durations.Parse(options.lasts)
+	request, err := options.request()
 	if err != nil {
-		return ui.UsageError("Give a duration, such as --for=7d", "invalid --for: %v", err)
-	}
-
-	request := api.InviteRequest{Seconds: int64(lifetime.Seconds()), Uses: options.uses}
-	if request.Labels, err = parseLabels(options.labels); err != nil {
 		return err
 	}
-
 	addresses, err := parseAddresses(options.addresses)
 	if err != nil {
 		return err
 	}
-
-	var doc api.NewInvite
-	var trust *signed.Key
-	if options.keyFile != "" {
-		key, err := sshkey.LoadKey(options.keyFile)
-		if err != nil {
-			return ui.UsageError("Name a public SSH key, such as --key=ops.pub", "%v", err)
-		}
-		signing.WarnIfLoginKey(s.UI, key)
-		// With KeyTyped, signing.CheckViaHost accepts a new --via host that claims to be in a known fleet.
-		// That is safe here, because the operator has named the key, so the host's claim does not choose it.
-		s.KeyTyped = true
-		trust = &key
-	} else if trust, err = savedKeyToTrust(s); err != nil {
+	trust, err := chooseKeyToTrust(s, options.keyFile)
+	if err != nil {
 		return err
 	}
 
@@ -134,32 +117,52 @@ func createInvite(s *session.Session, options inviteOptions) error {
 	if err != nil {
 		return err
 	}
-	inv, err := invite.Parse(created.Invite)
+	// The leader has added the lifetime to its own clock, so the expiry shows what that clock said.
+	warnOfLeaderClock(s, time.Unix(created.Expires-request.Seconds, 0))
+
+	doc, err := completeInvite(s, created, request.Labels, addresses, trust)
 	if err != nil {
 		return err
+	}
+	return printInvite(s, request, doc)
+}
+
+// request returns the part of the flags that the leader needs.
+func (options inviteOptions) request() (api.InviteRequest, error) {
+	lifetime, err := durations.Parse(options.lasts)
+	if err != nil {
+		return api.InviteRequest{}, ui.UsageError("Give a duration, such as --for=7d", "invalid --for: %v", err)
+	}
+
+	labels, err := parseLabels(options.labels)
+	return api.InviteRequest{Seconds: int64(lifetime.Seconds()), Uses: options.uses, Labels: labels}, err
+}
+
+// completeInvite adds the operator's labels, addresses and key to the invite that the leader has created.
+func completeInvite(s *session.Session, created *api.NewInvite, labels map[string]string, addresses []string,
+	trust *signed.Key,
+) (doc api.NewInvite, err error) {
+	inv, err := invite.Parse(created.Invite)
+	if err != nil {
+		return doc, err
 	}
 	inv.AddAddresses(addresses)
 	doc.Addresses = slicesx.Map(inv.Voters, func(voter invite.Voter) string { return voter.Endpoint })
 	doc.Expires = created.Expires
 
-	// The leader has added the lifetime to its own clock, so the expiry shows what that clock said.
-	leaderTime := time.Unix(doc.Expires-request.Seconds, 0)
-	if ahead := leaderTime.Sub(s.Now()); ahead.Abs() > terms.MaxClockSkew {
-		s.UI.Note("%s. If you correct the leader's clock, the invite's lifetime changes",
-			signing.DescribeClocks(s, ahead))
-	}
-
 	// These are the names of the secrets that a new machine would get. They come from a voter, so keep only valid
 	// names.
 	doc.Secrets = slicesx.Filter(created.Secrets, func(name string) bool { return terms.CheckSecretName(name) == nil })
+
 	// The fleet's signers are the signing keys that all its machines trust. doc.List is the id of this workstation's
 	// version of that list, or "" if it has none. Without --key, trust becomes one of those signers.
-	if trust, doc.List, err = signing.InviteSigners(s, inv.Fleet, trust); err != nil {
-		return err
+	trust, doc.List, err = signing.InviteSigners(s, inv.Fleet, trust)
+	if err != nil {
+		return doc, err
 	}
 
 	// Always overwrite the invite's labels, signers and key, because a hacked voter could have put its own there.
-	inv.Labels = request.Labels
+	inv.Labels = labels
 	inv.Signers = doc.List
 	inv.Trust = nil
 	if trust != nil {
@@ -168,15 +171,43 @@ func createInvite(s *session.Session, options inviteOptions) error {
 	}
 	doc.Invite = inv.Encode()
 	doc.ID = inv.ID()
+	return doc, nil
+}
 
-	err = s.UI.Print(&doc, func(t *ui.Text) { t.Line("PACE_JOIN=%s", doc.Invite) })
+func warnOfLeaderClock(s *session.Session, leaderTime time.Time) {
+	if ahead := leaderTime.Sub(s.Now()); ahead.Abs() > terms.MaxClockSkew {
+		s.UI.Note("%s. If you correct the leader's clock, the invite's lifetime changes",
+			signing.DescribeClocks(s, ahead))
+	}
+}
+
+func printInvite(s *session.Session, request api.InviteRequest, doc api.NewInvite) error {
+	err := s.UI.Print(&doc, func(t *ui.Text) { t.Line("PACE_JOIN=%s", doc.Invite) })
 	if !s.UI.JSON {
-		explainInvite(s.UI, doc, options.uses, lifetime)
+		explainInvite(s.UI, doc, request.Uses, time.Duration(request.Seconds)*time.Second)
 		explainGrants(s.UI, request, doc.Secrets)
 		fmt.Fprintln(s.UI.Stderr, "On a new machine, set PACE_JOIN when you install, or run:",
 			suggest.Advice("sudo pacectl join INVITE"))
 	}
 	return err
+}
+
+// chooseKeyToTrust loads the key of --key, or else the saved key. It returns nil if there is neither.
+func chooseKeyToTrust(s *session.Session, keyFile string) (*signed.Key, error) {
+	if keyFile == "" {
+		return savedKeyToTrust(s)
+	}
+
+	key, err := sshkey.LoadKey(keyFile)
+	if err != nil {
+		return nil, ui.UsageError("Name a public SSH key, such as --key=ops.pub", "%v", err)
+	}
+	signing.WarnIfLoginKey(s.UI, key)
+
+	// With KeyTyped, signing.CheckViaHost accepts a new --via host that claims to be in a known fleet.
+	// That is safe here, because the operator has named the key, so the host's claim does not choose it.
+	s.KeyTyped = true
+	return &key, nil
 }
 
 // savedKeyToTrust returns the key that "pacectl use" has saved for the host's fleet, or nil.
