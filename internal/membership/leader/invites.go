@@ -221,7 +221,7 @@ func (t *Term) EndingInvites() (ending []api.EndingInvite) {
 	now := time.Now().Unix()
 	for _, inv := range view.Invites() {
 		why := view.InviteWarning(inv, now)
-		if hasEnded(view, inv.Hash, now) && t.isStillTried(inv) {
+		if hasEnded(view, inv.Hash, now) && t.hasFailingJoin(inv) {
 			why = inv.WhyEnded(now) + ", and a machine tries to join with it"
 		}
 		if why != "" {
@@ -236,20 +236,25 @@ func (t *Term) EndingInvites() (ending []api.EndingInvite) {
 func (t *Term) TooOldToJoin() (invites []string) {
 	for _, inv := range t.manager.View().Invites() {
 		isOpen := !inv.Revoked && inv.WhyEnded(time.Now().Unix()) == ""
-		if isOpen && t.isStillTried(inv) {
+		if isOpen && t.hasFailingJoin(inv) {
 			invites = append(invites, inv.ID())
 		}
 	}
 	return invites
 }
 
-// isStillTried reports whether an invite was refused recently, to a machine that has not joined since.
-func (t *Term) isStillTried(inv fleet.Invite) bool {
+// hasFailingJoin reports whether a machine has recently failed to join with an invite, and has not joined since.
+func (t *Term) hasFailingJoin(inv fleet.Invite) bool {
 	const recently = 5 * time.Minute // A machine retries every minute.
 	stored, _ := t.refusedUses.Load(inv.Hash)
 	use, found := stored.(refusedUse)
+	if !found || time.Since(use.at) >= recently {
+		return false
+	}
+
 	_, wasRemoved := t.manager.View().Revoked(use.key)
-	return found && time.Since(use.at) < recently && !t.manager.IsMember(use.key) && !wasRemoved
+	hasJoinedSince := t.manager.IsMember(use.key) || wasRemoved
+	return !hasJoinedSince
 }
 
 // RevokeInvite ends an invite before it expires.
