@@ -38,10 +38,10 @@ func (r *Renderer) functions() template.FuncMap {
 	}
 }
 
-// missing is what maybe returns for a key that a mapping lacks. Only default accepts it.
+// missing is what lookup returns for a key that a mapping lacks. Only default accepts it.
 type missing struct{}
 
-var notAMapping = slip{
+var notAMapping = functionError{
 	reason: "a name follows a value that is no mapping", advice: "inside range and with, write $.Values and $.Labels",
 }
 
@@ -59,21 +59,22 @@ func index(value, key any, more ...any) (any, error) {
 	}
 
 	for _, key := range append([]any{key}, more...) {
-		item, err := maybe(value, key)
+		item, err := lookup(value, key)
 		if err != nil {
 			return nil, err
 		}
 		if item == (missing{}) {
 			const advice = "set it, or use default"
-			return nil, slip{reason: "nothing is set for the key", value: fmt.Sprint(key), advice: advice}
+			return nil, functionError{reason: "nothing is set for the key", value: fmt.Sprint(key), advice: advice}
 		}
 		value = item
 	}
 	return value, nil
 }
 
-// maybe is index for the value of default. A mapping may lack a key, but a list and a machine may not.
-func maybe(value any, keys ...any) (any, error) {
+// lookup is like index, but returns missing if a mapping lacks a key, so that default can replace the value.
+// An unknown item of a list, or an unknown field of a machine, is still an error.
+func lookup(value any, keys ...any) (any, error) {
 	for _, key := range keys {
 		name, err := textOf(key)
 		if err != nil {
@@ -88,12 +89,12 @@ func maybe(value any, keys ...any) (any, error) {
 			}
 		case machineData:
 			if value = container[name]; value == nil {
-				return nil, slip{reason: "there is no field", value: name, advice: machineFields}
+				return nil, functionError{reason: "there is no field", value: name, advice: machineFields}
 			}
 		case []any:
 			position, isNumber := wholeNumber(key)
 			if !isNumber || position < 0 || position >= int64(len(container)) {
-				return nil, slip{reason: "the list has no item", value: name}
+				return nil, functionError{reason: "the list has no item", value: name}
 			}
 			value = container[position]
 		default:
@@ -142,8 +143,8 @@ func kindOf(value any) string {
 	return "nothing"
 }
 
-func wrongType(want string, got any) slip {
-	return slip{reason: "expected " + want + ", but got " + kindOf(got)}
+func wrongType(want string, got any) functionError {
+	return functionError{reason: "expected " + want + ", but got " + kindOf(got)}
 }
 
 // texts pays for arguments that must be texts, and returns them.
@@ -182,7 +183,7 @@ func listOf(texts []string) []any {
 	return items
 }
 
-var errNoText = slip{reason: "this value is not UTF-8 text"}
+var errNoText = functionError{reason: "this value is not UTF-8 text"}
 
 // quoteJSON returns a value in JSON, which is valid YAML too. A string gets its quotes.
 func (b *budget) quoteJSON(value any) (string, error) {
@@ -199,7 +200,7 @@ func (b *budget) quoteJSON(value any) (string, error) {
 	if err := encoder.Encode(value); err != nil {
 		return "", err
 	}
-	return b.made(strings.TrimSuffix(out.String(), "\n"))
+	return b.payForResult(strings.TrimSuffix(out.String(), "\n"))
 }
 
 // quoteShell returns a value as one word of sh. systemd's EnvironmentFile= reads the same value.
@@ -209,7 +210,7 @@ func (b *budget) quoteShell(value any) (string, error) {
 	if err != nil {
 		return "", err
 	}
-	return b.made("'" + strings.ReplaceAll(text, "'", `'"'"'`) + "'")
+	return b.payForResult("'" + strings.ReplaceAll(text, "'", `'"'"'`) + "'")
 }
 
 func (b *budget) join(separator, list any) (string, error) {
@@ -224,7 +225,7 @@ func (b *budget) join(separator, list any) (string, error) {
 	if err := b.spend(int64(len(items)), int64(len(between))); err != nil {
 		return "", err
 	}
-	return b.made(strings.Join(items, between))
+	return b.payForResult(strings.Join(items, between))
 }
 
 func (b *budget) splitList(separator, text any) ([]any, error) {
@@ -269,18 +270,18 @@ func (b *budget) replace(old, replacement, text any) (string, error) {
 		return "", err
 	}
 	if texts[0] == "" {
-		return "", slip{reason: "the text to replace is empty"}
+		return "", functionError{reason: "the text to replace is empty"}
 	}
 	if err := b.spend(int64(strings.Count(texts[2], texts[0])), int64(len(texts[1]))); err != nil {
 		return "", err
 	}
-	return b.made(strings.ReplaceAll(texts[2], texts[0], texts[1]))
+	return b.payForResult(strings.ReplaceAll(texts[2], texts[0], texts[1]))
 }
 
 func (b *budget) indent(spaces, text any) (string, error) {
 	width, isNumber := wholeNumber(spaces)
 	if !isNumber || width < 0 {
-		return "", slip{reason: "expected the number of spaces, and then the text"}
+		return "", functionError{reason: "expected the number of spaces, and then the text"}
 	}
 	texts, err := b.texts(text)
 	if err != nil {
@@ -290,7 +291,7 @@ func (b *budget) indent(spaces, text any) (string, error) {
 		return "", err
 	}
 	margin := strings.Repeat(" ", int(width))
-	return b.made(margin + strings.ReplaceAll(texts[0], "\n", "\n"+margin))
+	return b.payForResult(margin + strings.ReplaceAll(texts[0], "\n", "\n"+margin))
 }
 
 // changing returns a template function that turns one text into another.
@@ -303,7 +304,7 @@ func (b *budget) changing(change func(string) string) func(any) (string, error) 
 		if !utf8.ValidString(texts[0]) {
 			return "", errNoText
 		}
-		return b.made(change(texts[0]))
+		return b.payForResult(change(texts[0]))
 	}
 }
 
@@ -327,14 +328,14 @@ func calculating(operation func(result, x, y *big.Int) *big.Int) func(any, any, 
 			case i == 0:
 				result.SetInt64(n)
 			case !operation(result, result, big.NewInt(n)).IsInt64():
-				return 0, slip{reason: "the result is too large"}
+				return 0, functionError{reason: "the result is too large"}
 			}
 		}
 		return result.Int64(), nil
 	}
 }
 
-var differentTypes = slip{
+var differentTypes = functionError{
 	reason: "it compares values of different types", advice: "a label, and a number with a fraction, count as texts",
 }
 
@@ -377,7 +378,7 @@ func (b *budget) printing(format func(...any) string) func(...any) (string, erro
 		if err := b.printable(values); err != nil {
 			return "", err
 		}
-		return b.made(format(values...))
+		return b.payForResult(format(values...))
 	}
 }
 
@@ -389,7 +390,10 @@ func (b *budget) printf(format string, values ...any) (string, error) {
 	if err := b.printable(append([]any{format}, values...)); err != nil {
 		return "", err
 	}
-	wrong := slip{reason: "the format does not fit its values", advice: "write one %v for each value, and %% for %"}
+	wrong := functionError{
+		reason: "the format does not fit its values",
+		advice: "write one %v for each value, and %% for %",
+	}
 
 	if err := b.spend(int64(strings.Count(format, "%")), 8*bytesPerItem); err != nil {
 		return "", err
@@ -412,5 +416,5 @@ func (b *budget) printf(format string, values ...any) (string, error) {
 			return "", wrong
 		}
 	}
-	return b.made(fmt.Sprintf(format, values...))
+	return b.payForResult(fmt.Sprintf(format, values...))
 }

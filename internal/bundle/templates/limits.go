@@ -23,9 +23,11 @@ const (
 
 var (
 	errLongResult   = fmt.Errorf("a template's result has more than %d MiB", maxRendered>>20)
-	errTooManyBytes = slip{reason: fmt.Sprintf("the template handles more than %d MiB of text", maxHandled>>20)}
-	errTooManySteps = slip{reason: "the template takes too many steps", advice: "shorten its loops"}
-	errTooDeep      = slip{reason: "the template is nested too deeply, or calls itself without end"}
+	errTooManyBytes = functionError{
+		reason: fmt.Sprintf("the template handles more than %d MiB of text", maxHandled>>20),
+	}
+	errTooManySteps = functionError{reason: "the template takes too many steps", advice: "shorten its loops"}
+	errTooDeep      = functionError{reason: "the template is nested too deeply, or calls itself without end"}
 )
 
 // LimitError is the error of a running template that has reached one of the limits.
@@ -67,8 +69,8 @@ func (b *budget) read(values ...any) error {
 	return nil
 }
 
-// made pays for the result of a function, and returns it.
-func (b *budget) made(text string) (string, error) {
+// payForResult charges the budget for the result of a function, and returns that result.
+func (b *budget) payForResult(text string) (string, error) {
 	b.longest = max(b.longest, len(text))
 	return text, b.spend(1, int64(len(text)))
 }

@@ -3,7 +3,7 @@ package templates
 // This file changes a parsed template where Go's own rules do not fit, by adding calls of our functions:
 //
 //	{{ .Values.hosts }}               {{ .Values.hosts | _print }}                    a list is no text
-//	{{ .Labels.zone | default "a" }}  {{ _maybe .Labels "zone" | default "a" }}       Go would fail before default
+//	{{ .Labels.zone | default "a" }}  {{ _lookup .Labels "zone" | default "a" }}      Go would fail before default
 //	{{ range .Values.hosts }}         {{ range .Values.hosts | _loop STEPS }}         see budget
 //	{{ define "x" }}…{{ end }}        {{ _enter STEPS DEPTH }}…{{ _leave DEPTH }}     see budget
 //
@@ -65,7 +65,9 @@ type scope struct {
 
 // rewrite adds its functions only after the parser has run, so the source cannot call them to evade the budget.
 func (t *prepared) rewrite(b *budget) error {
-	t.Funcs(template.FuncMap{"_print": textOf, "_maybe": maybe, "_loop": b.loop, "_enter": b.enter, "_leave": b.leave})
+	t.Funcs(template.FuncMap{
+		"_print": textOf, "_lookup": lookup, "_loop": b.loop, "_enter": b.enter, "_leave": b.leave,
+	})
 	w := rewriter{prepared: t, called: map[string]bool{t.Name(): true}}
 	w.variableSteps = int64(1 + strings.Count(t.source, ":=")/32)
 
@@ -229,7 +231,7 @@ func (w *rewriter) checkLiterals(command *parse.CommandNode, s scope) {
 // forgive rewrites the value of default, so that the last name of its path may be missing, or any key of its index.
 func (w *rewriter) forgive(command *parse.CommandNode, s scope) {
 	if functionOf(command) == "index" {
-		command.Args[0] = parse.NewIdentifier("_maybe").SetPos(command.Pos)
+		command.Args[0] = parse.NewIdentifier("_lookup").SetPos(command.Pos)
 	}
 	if len(command.Args) > 1 {
 		return
@@ -271,7 +273,7 @@ func (w *rewriter) forgive(command *parse.CommandNode, s scope) {
 	default:
 		return
 	}
-	command.Args = call(at, "_maybe", start, quoted(at, names[len(names)-1])).Args
+	command.Args = call(at, "_lookup", start, quoted(at, names[len(names)-1])).Args
 }
 
 // functionOf returns the name of the function that a command calls, or "".

@@ -149,7 +149,7 @@ func hasPath(value any, names []string) bool {
 // secret is the template function of that name.
 func (r *Renderer) secret(name string) (string, error) {
 	if terms.CheckSecretName(name) != nil {
-		return "", slip{reason: "no secret can have this name", value: name}
+		return "", functionError{reason: "no secret can have this name", value: name}
 	}
 	if r.current.secrets == nil { // A placeholder is one word, so that most formats accept it.
 		r.current.usedSecret = true
@@ -159,10 +159,10 @@ func (r *Renderer) secret(name string) (string, error) {
 	value, found := r.current.secrets(name)
 	if !found {
 		const advice = "to see who gets that, run: pacectl secret list"
-		return "", slip{reason: "it has no secret", value: name, advice: advice}
+		return "", functionError{reason: "it has no secret", value: name, advice: advice}
 	}
 	r.current.usedSecret = true
-	return r.current.made(withoutLineEnd(string(value)))
+	return r.current.payForResult(withoutLineEnd(string(value)))
 }
 
 // withoutLineEnd drops the line break after one line of text. Editors and echo add one, which is not a part of the
@@ -177,16 +177,16 @@ func withoutLineEnd(value string) string {
 	return value
 }
 
-// slip is the error of a function that a template calls. Only value may come from the template's data.
-type slip struct{ reason, value, advice string }
+// functionError is the error of a function that a template calls. Only value may come from the template's data.
+type functionError struct{ reason, value, advice string }
 
-func (s slip) Error() string {
-	text := s.reason
-	if s.value != "" {
-		text += fmt.Sprintf(" %.80q", s.value)
+func (e functionError) Error() string {
+	text := e.reason
+	if e.value != "" {
+		text += fmt.Sprintf(" %.80q", e.value)
 	}
-	if s.advice != "" {
-		text += "; " + s.advice
+	if e.advice != "" {
+		text += "; " + e.advice
 	}
 	return text
 }
@@ -219,7 +219,7 @@ func (t *prepared) explain(err error, failed *rendering) error {
 	at := t.position(line, column)
 	location := t.locate(at)
 
-	ours, isOurs := errors.AsType[slip](err)
+	ours, isOurs := errors.AsType[functionError](err)
 	switch {
 	case isOurs && usedSecret:
 		ours.value = ""

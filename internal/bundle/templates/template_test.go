@@ -126,7 +126,7 @@ func TestDefaultForgivesOnlyTheLastName(t *testing.T) {
 	)
 }
 
-func TestASlipIsNoContent(t *testing.T) {
+func TestAMistakeIsNoContent(t *testing.T) {
 	expectErrors(t,
 		`.Values.hosts`, `.Labels`, `shell .Values.hosts`, `print .Values.hosts`, `urlquery .Labels`,
 		`printf "%s" .Values.port`, `printf "%d" .Name`, `printf "%s:%s" .Name`, `printf "%s" .Name .OS`,
@@ -134,7 +134,7 @@ func TestASlipIsNoContent(t *testing.T) {
 	)
 }
 
-func TestPushFindsSlipsInEveryBranch(t *testing.T) {
+func TestPushFindsMistakesInEveryBranch(t *testing.T) {
 	for _, text := range []string{
 		`{{ if .Values.off }}{{ .Lables.env }}{{ end }}`,
 		`{{ .Lables.env | default "dev" }}`,

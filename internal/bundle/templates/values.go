@@ -50,7 +50,7 @@ func (r *Renderer) machines(arguments ...any) ([]any, error) {
 // selectListed returns the listed machines that the arguments of the function machines select.
 func selectListed(l list.List, texts []string) (selected []list.Listed, err error) {
 	if len(l.Machines) == 0 {
-		return nil, slip{reason: "pace.yaml lists no machines"}
+		return nil, functionError{reason: "pace.yaml lists no machines"}
 	}
 
 	// The list tells a name after a label, as in "role=web lb1", from a value with a space, as in "site=New York".
@@ -60,7 +60,7 @@ func selectListed(l list.List, texts []string) (selected []list.Listed, err erro
 	}
 	for i, word := range words {
 		if !knows(l, word) {
-			return nil, slip{reason: "no machine in pace.yaml has the label or name", value: word}
+			return nil, functionError{reason: "no machine in pace.yaml has the label or name", value: word}
 		}
 		if _, isName := l.Find(word); isName && word != selector.AllWord {
 			words[i] = list.IDOfName(word)
@@ -73,7 +73,7 @@ func selectListed(l list.List, texts []string) (selected []list.Listed, err erro
 		}
 	}
 	if len(selected) == 0 {
-		return nil, slip{reason: "no machine in pace.yaml matches", value: strings.Join(texts, " ")}
+		return nil, functionError{reason: "no machine in pace.yaml matches", value: strings.Join(texts, " ")}
 	}
 	return selected, nil
 }
@@ -140,7 +140,7 @@ func decodeValues(encoded json.RawMessage) (mapping, error) {
 	return values, nil
 }
 
-var errInvalidValues = slip{reason: "the values are not a mapping"}
+var errInvalidValues = functionError{reason: "the values are not a mapping"}
 
 func withIntegers(value any) any {
 	switch value := value.(type) {
