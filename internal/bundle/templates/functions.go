@@ -15,6 +15,7 @@ import (
 	"text/template"
 	"unicode/utf8"
 
+	"pace-node/internal/util/display"
 	"pace-node/internal/util/lazy"
 )
 
@@ -204,13 +205,12 @@ func (b *budget) quoteJSON(value any) (string, error) {
 }
 
 // quoteShell returns a value as one word of sh. systemd's EnvironmentFile= reads the same value.
-// An apostrophe goes into double quotes, because after a backslash, systemd takes all further quotes as text.
 func (b *budget) quoteShell(value any) (string, error) {
 	text, err := textOf(value)
 	if err != nil {
 		return "", err
 	}
-	return b.payForResult("'" + strings.ReplaceAll(text, "'", `'"'"'`) + "'")
+	return b.payForResult(display.SingleQuote(text))
 }
 
 func (b *budget) join(separator, list any) (string, error) {

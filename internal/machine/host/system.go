@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"pace-node/internal/system/durable"
+	"pace-node/internal/util/display"
 )
 
 // Runner is a function like Run. Code that takes a Runner can be tested without the system's tools.
@@ -82,5 +83,5 @@ func ShellQuote(s string) string {
 	if shellWord.MatchString(s) {
 		return s
 	}
-	return "'" + strings.ReplaceAll(s, "'", `'\''`) + "'"
+	return display.SingleQuote(s)
 }

@@ -4,6 +4,8 @@ import (
 	"errors"
 	"slices"
 	"strings"
+
+	"pace-node/internal/util/display"
 )
 
 // Split splits a command line into words, with the quoting rules of a POSIX shell. It expands nothing.
@@ -66,7 +68,7 @@ func Join(words []string, windows bool) string {
 			start := strings.TrimRight(word, `\`)
 			quoted[i] = `"` + strings.ReplaceAll(start, `"`, `\"`) + `"` + word[len(start):]
 		default:
-			quoted[i] = "'" + strings.ReplaceAll(word, "'", `'\''`) + "'"
+			quoted[i] = display.SingleQuote(word)
 		}
 	}
 	return strings.Join(quoted, " ")

@@ -25,3 +25,11 @@ func Arguments(prefix string, words []string) string {
 	}
 	return strings.Join(quoted, " ")
 }
+
+// SingleQuote returns s in single quotes, as one word for a POSIX shell. systemd's EnvironmentFile= reads the same
+// value. For a command that a person will paste into any shell, use Argument.
+func SingleQuote(s string) string { return "'" + EscapeApostrophes(s) + "'" }
+
+// EscapeApostrophes is SingleQuote without the quotes around s.
+// An apostrophe goes into double quotes, because after a backslash, systemd takes all further quotes as text.
+func EscapeApostrophes(s string) string { return strings.ReplaceAll(s, "'", `'"'"'`) }

@@ -9,6 +9,8 @@ import (
 	"slices"
 	"strings"
 	"text/template"
+
+	"pace-node/internal/util/display"
 )
 
 const (
@@ -60,8 +62,8 @@ func printedForms(value string) []string {
 // escapers has what each quoting function of templates does to a text, without the quotes around it.
 // None makes a text shorter.
 var escapers = []func(string) string{
-	strings.NewReplacer("'", `'"'"'`).Replace, // shell
-	strings.NewReplacer("'", `'\''`).Replace,  // not a function, but the trace of bash -x
+	display.EscapeApostrophes,                // shell
+	strings.NewReplacer("'", `'\''`).Replace, // not a function, but the trace of bash -x
 	escapeForJSON, url.QueryEscape, template.HTMLEscapeString, template.JSEscapeString,
 }
 

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"pace-node/internal/machine/config"
+	"pace-node/internal/util/display"
 	"pace-node/test/packages/kit"
 )
 
@@ -76,7 +77,7 @@ type person struct {
 // try types a command in the person's home folder. With -v, the test prints a transcript.
 func (p person) try(command string) kit.Result {
 	p.t.Helper()
-	result := p.workstation.Try("runuser -l " + p.name + " -c '" + strings.ReplaceAll(command, "'", `'\''`) + "'")
+	result := p.workstation.Try("runuser -l " + p.name + " -c " + display.SingleQuote(command))
 	p.t.Logf("%s$ %s\n%s", p.name, command, result.Output)
 	return result
 }

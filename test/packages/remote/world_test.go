@@ -8,6 +8,7 @@ import (
 	"strings"
 	"testing"
 
+	"pace-node/internal/util/display"
 	"pace-node/test/packages/kit"
 )
 
@@ -116,7 +117,7 @@ cat version >>/root/applied`
 // try types a command in Alice's home folder on the workstation. With -v, the test prints a transcript.
 func (w *world) try(command string) kit.Result {
 	w.t.Helper()
-	result := w.workstation.Try("runuser -l alice -c '" + strings.ReplaceAll(command, "'", `'\''`) + "'")
+	result := w.workstation.Try("runuser -l alice -c " + display.SingleQuote(command))
 	w.t.Logf("$ %s\n%s", command, result.Output)
 	return result
 }

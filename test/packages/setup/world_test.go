@@ -10,6 +10,7 @@ import (
 	"strings"
 	"testing"
 
+	"pace-node/internal/util/display"
 	"pace-node/test/packages/kit"
 )
 
@@ -33,7 +34,7 @@ func newWorkstation(t *testing.T, h *kit.Host) workstation {
 // try types a command in Alice's home folder. With -v, the test prints a transcript.
 func (w workstation) try(command string) kit.Result {
 	w.t.Helper()
-	result := w.Try("runuser -l alice -c '" + strings.ReplaceAll(command, "'", `'\''`) + "'")
+	result := w.Try("runuser -l alice -c " + display.SingleQuote(command))
 	w.t.Logf("$ %s\n%s", command, result.Output)
 	return result
 }
