@@ -17,7 +17,6 @@ var installed = strings.Fields(`
 	40755 ./Library
 	40755 ./Library/LaunchDaemons
 	100644 ./Library/LaunchDaemons/io.pace.node.plist
-	100644 ./Library/LaunchDaemons/io.pace.node.rotate.plist
 	40755 ./opt
 	40755 ./opt/pace-node
 	40755 ./opt/pace-node/bin
@@ -26,7 +25,6 @@ var installed = strings.Fields(`
 	120755 ./opt/pace-node/bin/pacectl>pace-node
 	40755 ./opt/pace-node/libexec
 	100644 ./opt/pace-node/libexec/launchd.sh
-	100755 ./opt/pace-node/libexec/rotate-log
 	40755 ./opt/pace-node/share
 	100644 ./opt/pace-node/share/LICENSE
 	40755 ./opt/pace-node/share/man
@@ -247,7 +245,7 @@ func TestOpenDetectsChanges(t *testing.T) {
 		"no info":        {info, gone, "PackageInfo"},
 		"no description": {"Distribution", gone, "Distribution"},
 		"no license":     {"Resources/LICENSE", gone, `shows "LICENSE"`},
-		"files":          {info, swap(`numberOfFiles="26"`, `numberOfFiles="27"`), "counts 27 files"},
+		"files":          {info, swap(`numberOfFiles="24"`, `numberOfFiles="25"`), "counts 25 files"},
 		"size":           {info, swap(`installKBytes="`, `installKBytes="1`), "KiB"},
 		"identifier":     {info, swap(Label, "io.pace.other"), "installs"},
 		"location":       {info, swap(`location="/"`, `location="/tmp"`), "installs"},

@@ -29,16 +29,6 @@ var daemonPlists = map[string]map[string]any{
 		"StandardOutPath":   "/var/log/pace-node.log",
 		"StandardErrorPath": "/var/log/pace-node.log",
 	},
-	"io.pace.node.rotate.plist": {
-		"Label":            "io.pace.node.rotate",
-		"ProgramArguments": []any{"/opt/pace-node/libexec/rotate-log"},
-		"UserName":         "root",
-		"GroupName":        "wheel",
-		"Umask":            int64(0o077),
-		"StartInterval":    int64(3600),
-		"ProcessType":      "Background",
-		"LowPriorityIO":    true,
-	},
 }
 
 func TestDaemonPlists(t *testing.T) {

@@ -15,8 +15,8 @@ func TestFirstInstall(t *testing.T) {
 	shells(t, func(t *testing.T, shell []string) {
 		m := newMac(t, shell)
 		log := m.postinstall()
-		says(t, log, "io.pace.node.rotate is loaded", "io.pace.node is loaded", firstIsRunning)
-		m.called(firewallAdd, firewallOpen, bootRotate, bootNode)
+		says(t, log, "io.pace.node is loaded", firstIsRunning)
+		m.called(firewallAdd, firewallOpen, bootNode)
 		if m.perm(stateFolder) != fs.ModeDir|0o700 || m.perm(settingsFile) != 0o600 {
 			t.Errorf("modes %v, %v", m.perm(stateFolder), m.perm(settingsFile))
 		}
@@ -58,14 +58,11 @@ func TestUpgrade(t *testing.T) {
 		m.calls()
 		m.write(stateFolder+"/node-key", "the key", 0o600)
 		m.write(settingsFile, "PACE_FLEET_SEED=\"10.1.2.3 [::1]:6674\"\n", 0o640)
-		for _, label := range []string{"io.pace.node", "io.pace.node.rotate"} {
-			m.note("slow."+label, "3", 0o644) // stays loaded for three more queries
-		}
+		m.note("slow.io.pace.node", "3", 0o644) // stays loaded for three more queries
 		m.lay(m.root)
 		log := m.postinstall()
 		says(t, log, "already exists and was kept", firstIsRunning)
-		m.called(slices.Concat([]string{firewallAdd, firewallOpen, bootOutRotate}, seconds(3),
-			[]string{bootRotate, bootOutNode}, seconds(3), []string{bootNode})...)
+		m.called(slices.Concat([]string{firewallAdd, firewallOpen, bootOutNode}, seconds(3), []string{bootNode})...)
 		if m.read(stateFolder+"/node-key") != "the key" ||
 			m.read(settingsFile) != "PACE_FLEET_SEED=\"10.1.2.3 [::1]:6674\"\n" || m.perm(settingsFile) != 0o640 {
 			t.Errorf("state and settings changed: %q, %v", m.read(settingsFile), m.perm(settingsFile))
@@ -105,57 +102,51 @@ var loading = []struct {
 }{
 	{
 		"not loaded before an upgrade", nil, // after a failed bootstrap or a manual bootout
-		[]string{bootRotate, bootNode}, []string{firstIsRunning}, 0,
+		[]string{bootNode}, []string{firstIsRunning}, 0,
 	},
 	{
 		"bootstrap fails twice and is good then", map[string]string{"fails.io.pace.node": "2"},
-		[]string{bootRotate, bootNode, oneSecond, bootNode, oneSecond, bootNode},
+		[]string{bootNode, oneSecond, bootNode, oneSecond, bootNode},
 		[]string{"try 2 to start io.pace.node failed", firstIsRunning}, 0,
 	},
 	{
 		"bootstrap fails and loads all the same", map[string]string{"fails.io.pace.node": "1", "late.io.pace.node": ""},
-		[]string{bootRotate, bootNode, oneSecond}, []string{firstIsRunning}, 0,
+		[]string{bootNode, oneSecond}, []string{firstIsRunning}, 0,
 	},
 	{
 		"bootstrap fails for ever", map[string]string{"fails.io.pace.node": "99"},
-		slices.Concat([]string{bootRotate}, slices.Repeat([]string{bootNode, oneSecond}, 9), []string{bootNode}),
+		slices.Concat(slices.Repeat([]string{bootNode, oneSecond}, 9), []string{bootNode}),
 		[]string{"could not be started after 10 tries", "sudo launchctl bootstrap system"}, 1,
 	},
 	{
 		"the old one does not end", map[string]string{"loaded.io.pace.node": "state = running",
 			"stuck.io.pace.node": ""},
-		slices.Concat([]string{bootRotate, bootOutNode}, seconds(40),
+		slices.Concat([]string{bootOutNode}, seconds(40),
 			[]string{"launchctl kickstart -k system/io.pace.node"}),
 		[]string{"did not stop within 40 seconds", firstIsRunning}, 0,
 	},
 	{
-		"the rotation does not end", map[string]string{"loaded.io.pace.node.rotate": "state = running",
-			"stuck.io.pace.node.rotate": ""},
-		slices.Concat([]string{bootOutRotate}, seconds(40),
-			[]string{"launchctl kickstart -k system/io.pace.node.rotate", bootNode}), []string{firstIsRunning}, 0,
-	},
-	{
 		"it ends right after its start", map[string]string{"crashes.io.pace.node": ""},
-		slices.Concat([]string{bootRotate, bootNode}, seconds(60)),
+		slices.Concat([]string{bootNode}, seconds(60)),
 		[]string{"io.pace.node is not running", "the last words of the daemon",
 			"launchctl kickstart -k system/io.pace.node"}, 1,
 	},
 	{
-		"disabled", map[string]string{"disabled": "disabled services = {\n\t\"io.pace.node.rotate\" => enabled\n" +
+		"disabled", map[string]string{"disabled": "disabled services = {\n\t\"io.pace.node.other\" => enabled\n" +
 			"\t\"io.pace.node\" => disabled\n}\n"},
-		[]string{bootRotate}, []string{"io.pace.node is disabled and was not started",
+		nil, []string{"io.pace.node is disabled and was not started",
 			"launchctl enable system/io.pace.node"}, 0,
 	},
 	{
 		"disabled and running", map[string]string{"disabled": "\t\"io.pace.node\" => true\n",
 			"loaded.io.pace.node": "state = running"},
-		[]string{bootRotate}, []string{"io.pace.node is disabled and was not started"}, 0,
+		nil, []string{"io.pace.node is disabled and was not started"}, 0,
 	},
 	{
 		"another daemon is disabled",
 		map[string]string{"disabled": "\t\"io.pace.node2\" => disabled\n\t\"xio.pace.node\" => disabled\n" +
 			"\t\"io.pace.node\" => enabled\n"},
-		[]string{bootRotate, bootNode}, []string{firstIsRunning}, 0,
+		[]string{bootNode}, []string{firstIsRunning}, 0,
 	},
 	{
 		"no launchd", map[string]string{"no-launchd": ""},
@@ -313,7 +304,7 @@ func TestFirewallRefuses(t *testing.T) {
 		m := newMac(t, shell)
 		m.note("socketfilterfw.fails", "", 0o644) // as when an MDM manages the firewall
 		says(t, m.postinstall(), "cannot configure the application firewall. Run: sudo", firstIsRunning)
-		m.called(firewallAdd, firewallOpen, bootRotate, bootNode)
+		m.called(firewallAdd, firewallOpen, bootNode)
 	})
 }
 

@@ -272,13 +272,10 @@ func (m *mac) called(want ...string) {
 
 const (
 	plistOfNode    = "/Library/LaunchDaemons/io.pace.node.plist"
-	plistOfRotate  = "/Library/LaunchDaemons/io.pace.node.rotate.plist"
 	firewallAdd    = "socketfilterfw --add /opt/pace-node/bin/pace-node"
 	firewallOpen   = "socketfilterfw --unblockapp /opt/pace-node/bin/pace-node"
 	bootOutNode    = "launchctl bootout system/io.pace.node"
-	bootOutRotate  = "launchctl bootout system/io.pace.node.rotate"
 	bootNode       = "launchctl bootstrap system " + plistOfNode
-	bootRotate     = "launchctl bootstrap system " + plistOfRotate
 	stateFolder    = "Library/Application Support/pace-node"
 	settingsFile   = stateFolder + "/pace-node.env"
 	oneSecond      = "sleep 1"

@@ -12,7 +12,6 @@ import (
 	"strings"
 	"sync"
 	"syscall"
-	"time"
 
 	"github.com/kardianos/service"
 
@@ -28,7 +27,6 @@ const (
 	packagedProgram = "/opt/pace-node/bin/pace-node"
 	adminGroup      = "pace-admin"
 	logFile         = "/var/log/pace-node.log"
-	maxLogSize      = 10 << 20
 )
 
 // system implements host.Host, whose methods are documented there.
@@ -115,14 +113,13 @@ func checkSettingsFile(file string) error {
 	return nil
 }
 
-// RunService runs the node. As a daemon, it also rotates the log, unless the package has installed the launchd job
-// io.pace.node.rotate for that.
+// RunService runs the node. As a daemon, it also rotates the log.
 func (s system) RunService(run func(context.Context) error, _ func(error) int) error {
 	if service.Interactive() { // launchd has not started this process.
 		return host.RunUnderSignals(run)
 	}
-	if s.Privileged && !host.Exists(launchd{}.plist(serviceName+".rotate")) {
-		go rotateLogHourly()
+	if s.Privileged {
+		startLogRotation(logFile)
 	}
 	return runDaemon(run)
 }
@@ -156,25 +153,3 @@ func (d *daemon) Start(service.Service) error {
 
 // Stop has nothing to stop, because the library calls it only after RunWait has returned. It passes on run's result.
 func (d *daemon) Stop(service.Service) error { return d.err }
-
-func rotateLogHourly() {
-	for {
-		if err := rotateLog(logFile); err != nil {
-			fmt.Fprintln(os.Stderr, "pace-node: cannot rotate the log:", err)
-		}
-		time.Sleep(time.Hour)
-	}
-}
-
-// rotateLog copies a large log to PATH.0, and truncates it. Renaming would not work, because launchd keeps the file
-// open. The log is truncated even if the copy fails, as on a full disk.
-func rotateLog(path string) error {
-	if info, err := os.Lstat(path); err != nil || info.Size() <= maxLogSize {
-		return nil
-	}
-	data, err := os.ReadFile(path)
-	if err != nil {
-		return err
-	}
-	return errors.Join(os.WriteFile(path+".0", data, 0o600), os.Truncate(path, 0))
-}

@@ -3,7 +3,6 @@
 package darwin
 
 import (
-	"bytes"
 	"context"
 	"encoding/xml"
 	"errors"
@@ -74,7 +73,7 @@ func (m *fakeMac) run(_ context.Context, tool string, args ...string) (out strin
 	case action == "print":
 		return "state = running", nil
 	case action == "print-disabled":
-		return fmt.Sprintf(`"io.pace.node.rotate" => disabled "io.pace.node" => %v`, m.disabled), nil
+		return fmt.Sprintf(`"io.pace.node.other" => disabled "io.pace.node" => %v`, m.disabled), nil
 	case action == "enable", action == "disable":
 		m.disabled = action == "disable"
 	case action == "bootstrap":
@@ -204,16 +203,6 @@ func TestInstallFailures(t *testing.T) {
 			t.Error("a daemon that does not start or stop was not reported")
 		}
 	})
-}
-
-func TestOnlyALargeLogIsRotated(t *testing.T) {
-	for size, rotated := range map[int]bool{1: false, maxLogSize + 1: true} {
-		path := t.TempDir() + "/log"
-		err := errors.Join(os.WriteFile(path, bytes.Repeat([]byte("x"), size), 0o600), rotateLog(path))
-		if err != nil || host.FileContains(path, "x") == rotated || host.FileContains(path+".0", "x") != rotated {
-			t.Errorf("size %d: %v", size, err)
-		}
-	}
 }
 
 // Accepting the networks would open the program to all of them.

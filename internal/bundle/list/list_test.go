@@ -27,16 +27,16 @@ func TestTheLaterEntryWinsOnItsMachines(t *testing.T) {
 
 func TestInstalledFilesAreOursOnEachSystem(t *testing.T) {
 	for destination, want := range map[string]error{
-		`C:\Program Files\Pace\pacectl.exe`:                list.ErrOurs,
-		`D:\program files\PACE\version.dll`:                list.ErrOurs,
-		`C:\PROGRA~1\Pace\pace-node.exe`:                   list.ErrOurs,
-		`C:\ProgramData\pace-node\trusted-keys`:            list.ErrOurs,
-		"/Library/LaunchDaemons/io.pace.node.plist":        list.ErrOurs,
-		"/Library/LaunchDaemons/io.pace.node.rotate.plist": list.ErrOurs,
-		"/etc/manpaths.d/io.pace.node":                     list.ErrOurs,
-		`C:\Program Files\Pacemaker\a.ini`:                 nil,
-		`C:\ProgramData\pace-hello.txt`:                    nil,
-		"/Library/LaunchDaemons/com.example.shop.plist":    nil,
+		`C:\Program Files\Pace\pacectl.exe`:               list.ErrOurs,
+		`D:\program files\PACE\version.dll`:               list.ErrOurs,
+		`C:\PROGRA~1\Pace\pace-node.exe`:                  list.ErrOurs,
+		`C:\ProgramData\pace-node\trusted-keys`:           list.ErrOurs,
+		"/Library/LaunchDaemons/io.pace.node.plist":       list.ErrOurs,
+		"/Library/LaunchDaemons/io.pace.node.other.plist": list.ErrOurs,
+		"/etc/manpaths.d/io.pace.node":                    list.ErrOurs,
+		`C:\Program Files\Pacemaker\a.ini`:                nil,
+		`C:\ProgramData\pace-hello.txt`:                   nil,
+		"/Library/LaunchDaemons/com.example.shop.plist":   nil,
 	} {
 		t.Run(destination, func(t *testing.T) {
 			if got := list.CheckNotOurs(destination); got != want {
