@@ -2,11 +2,7 @@
 
 package acceptance
 
-import (
-	"path/filepath"
-
-	"pace-node/test/bundletest"
-)
+import "pace-node/test/bundletest"
 
 // These steps need a real Mac or a real Windows. On Linux and under Wine, the package tests cover what they can.
 
@@ -32,14 +28,34 @@ func (s *scenario) changeSettingInARun() {
 	}
 }
 
+// refuseUsersConfig offers one file twice, and changes only who may write to it.
+// The file must be in a safe folder, because a user's folder or a temporary one is refused anyway.
 func (s *scenario) refuseUsersConfig() {
-	file := s.Target.Upload(bundletest.Folder(s.t, map[string]string{"node.yaml": "{}"})) + "/node.yaml"
+	source := s.Target.Upload(bundletest.Folder(s.t, map[string]string{"node.yaml": "{}"}))
+
+	var file string
+	var protect []string
 	if s.onRealWindows() {
-		s.run(s.Target, "icacls", filepath.Clean(file), "/grant", "*S-1-5-32-545:M")
+		const folder = `C:\Program Files\Pace Settings`
+		file = folder + `\node.yaml`
+		s.run(s.Target, "xcopy", "/i", source, folder) // The copy inherits the access list of Program Files.
+		s.run(s.Target, "icacls", file, "/grant", usersGroup+":M")
+		protect = []string{"icacls", file, "/reset"}
 	} else {
-		s.run(s.Target, "chown", "_www", file)
+		const folder = "/Library/Pace"
+		file = folder + "/node.yaml"
+		s.run(s.Target, "install", "-d", "-m", "755", folder)
+		s.run(s.Target, "install", "-m", "644", "-o", "_www", source+"/node.yaml", file)
+		protect = []string{"chown", "root", file}
 	}
-	s.contains(s.fails(s.node, "--install-service", "--config="+file), "can change")
+
+	install := []string{s.node, "--install-service", "--config=" + file}
+	s.contains(s.fails(install...), "can change "+file)
+
+	// Control: the same file is accepted once only administrators can change it.
+	s.run(s.Target, protect...)
+	s.run(s.Target, install...)
+	s.run(s.Target, s.node, "--install-service", "--config=none")
 }
 
 func (s *scenario) refuseTruncatedInvite() {
@@ -47,12 +63,15 @@ func (s *scenario) refuseTruncatedInvite() {
 	s.await(s.Target, "invite", "wevtutil", "qe", "Application", "/q:*[System[Provider[@Name='PaceNode']]]")
 }
 
+// usersGroup names the group Users for icacls, in every language.
+const usersGroup = "*S-1-5-32-545"
+
 // usersFolder is a folder that every user may change.
 const usersFolder = `C:\pace-usb`
 
 func (s *scenario) copyProgramToUsersFolder() {
 	s.run(s.Target, "cmd", "/c", "mkdir", usersFolder)
-	s.run(s.Target, "icacls", usersFolder, "/grant", "*S-1-5-32-545:(OI)(CI)M")
+	s.run(s.Target, "icacls", usersFolder, "/grant", usersGroup+":(OI)(CI)M")
 	s.run(s.Target, "cmd", "/c", "copy", s.node, usersFolder)
 }
 
