@@ -10,6 +10,7 @@ require (
 	github.com/klauspost/compress v1.21.0
 	github.com/rs/zerolog v1.35.1
 	github.com/tc-hib/winres v0.3.1
+	howett.net/plist v1.0.1
 )
 
 require (

@@ -10,6 +10,8 @@ import (
 	"strconv"
 	"strings"
 	"time"
+
+	"howett.net/plist"
 )
 
 // Label is the daemon's, the package's and the receipt's name.
@@ -209,20 +211,24 @@ func checkDaemons(files []Entry) error {
 		if !isPlist {
 			continue
 		}
-		value, err := ReadPlist(e.Data)
-		if err != nil {
-			return fmt.Errorf("%w: %s: %w", ErrPlan, e.Path, err)
+
+		var daemon struct {
+			Label            string
+			ProgramArguments []string
 		}
-		dict, _ := value.(map[string]any)
-		args, _ := dict["ProgramArguments"].([]any)
+		format, err := plist.Unmarshal(e.Data, &daemon)
+		args := daemon.ProgramArguments
 		switch {
-		case dict["Label"] != label:
-			return fmt.Errorf("%w: %s has the label %v", ErrPlan, e.Path, dict["Label"])
+		case err != nil:
+			return fmt.Errorf("%w: %s: %w: %w", ErrPlan, e.Path, ErrFormat, err)
+		case format != plist.XMLFormat: // The program reads and adapts this file as XML text.
+			return fmt.Errorf("%w: %s is not XML", ErrPlan, e.Path)
+		case daemon.Label != label:
+			return fmt.Errorf("%w: %s has the label %s", ErrPlan, e.Path, daemon.Label)
 		case len(args) == 0:
 			return fmt.Errorf("%w: %s starts nothing", ErrPlan, e.Path)
-		}
-		if program, _ := args[0].(string); !programs[program] {
-			return fmt.Errorf("%w: %s starts %v, which is not a program in the payload", ErrPlan, e.Path, args[0])
+		case !programs[args[0]]:
+			return fmt.Errorf("%w: %s starts %s, which is not a program in the payload", ErrPlan, e.Path, args[0])
 		}
 	}
 	return nil

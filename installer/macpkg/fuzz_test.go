@@ -5,7 +5,6 @@ import (
 	"compress/zlib"
 	"crypto/sha1"
 	"encoding/binary"
-	"io/fs"
 	"reflect"
 	"regexp"
 	"slices"
@@ -104,17 +103,6 @@ func readXar(t *testing.T, b []byte) {
 		}
 		seen[m.Path] = true
 	}
-}
-
-func FuzzReadPlist(f *testing.F) {
-	for name := range daemonPlists {
-		text, err := fs.ReadFile(data, name)
-		if err != nil {
-			f.Fatal(err)
-		}
-		f.Add(text)
-	}
-	f.Fuzz(func(t *testing.T, b []byte) { ReadPlist(b) })
 }
 
 func FuzzInspect(f *testing.F) {

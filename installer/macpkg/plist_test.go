@@ -2,14 +2,14 @@ package macpkg
 
 import (
 	"encoding/json"
-	"errors"
 	"io/fs"
 	"os"
 	"os/exec"
 	"path/filepath"
 	"reflect"
-	"strings"
 	"testing"
+
+	"howett.net/plist"
 )
 
 // daemonPlists holds the expected values.
@@ -19,12 +19,12 @@ var daemonPlists = map[string]map[string]any{
 		"ProgramArguments":  []any{"/opt/pace-node/bin/pace-node"},
 		"UserName":          "root",
 		"GroupName":         "wheel",
-		"Umask":             int64(0o077),
+		"Umask":             uint64(0o077),
 		"WorkingDirectory":  "/",
 		"RunAtLoad":         true,
 		"KeepAlive":         map[string]any{"SuccessfulExit": false},
-		"ThrottleInterval":  int64(10),
-		"ExitTimeOut":       int64(20),
+		"ThrottleInterval":  uint64(10),
+		"ExitTimeOut":       uint64(20),
 		"ProcessType":       "Standard",
 		"StandardOutPath":   "/var/log/pace-node.log",
 		"StandardErrorPath": "/var/log/pace-node.log",
@@ -41,7 +41,7 @@ func TestDaemonPlists(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		if got, err := ReadPlist(text); err != nil || !reflect.DeepEqual(got, any(want)) {
+		if got, err := readPlist(text); err != nil || !reflect.DeepEqual(got, any(want)) {
 			t.Errorf("%s: %v\n%v", name, got, err)
 		}
 	}
@@ -77,34 +77,14 @@ func TestPlistsWithExternalTools(t *testing.T) {
 			if err != nil || output != "" {
 				t.Fatalf("%s: %s, %v", name, output, err)
 			}
-			if got, err := ReadPlist(text); err != nil || !reflect.DeepEqual(got, any(daemonPlists[name])) {
+			if got, err := readPlist(text); err != nil || !reflect.DeepEqual(got, any(daemonPlists[name])) {
 				t.Errorf("%s: %v, %v", name, got, err)
 			}
 		}
 	})
 }
 
-func TestPlistRefuses(t *testing.T) {
-	const head, tail = `<?xml version="1.0"?><plist version="1.0">`, `</plist>`
-	for text, message := range map[string]string{
-		"":                     "EOF",
-		"<html></html>":        "begin with <plist>",
-		head + tail:            "is empty",
-		head + "<dict>" + tail: "syntax error",
-		head + "<dict><string>a</string></dict>" + tail:                              "where a key is expected",
-		head + "<dict><key>a</key></dict>" + tail:                                    "has no value",
-		head + "<dict><key>a</key><true/><key>a</key><true/></dict>" + tail:          "is duplicated",
-		head + "<dict>text</dict>" + tail:                                            "text outside",
-		head + "<integer>1x</integer>" + tail:                                        "the integer",
-		head + "<date>2026-01-01T00:00:00Z</date>" + tail:                            "<date> is unsupported",
-		head + "<true>no</true>" + tail:                                              "<true> with text",
-		head + "<string>a<b/></string>" + tail:                                       "inside text",
-		head + "<true/><true/>" + tail:                                               "follows the value",
-		head + "<true/>" + tail + "x":                                                "follows </plist>",
-		head + strings.Repeat("<array>", 40) + strings.Repeat("</array>", 40) + tail: "nested",
-	} {
-		if _, err := ReadPlist([]byte(text)); !errors.Is(err, ErrFormat) || !strings.Contains(err.Error(), message) {
-			t.Errorf("%q: %v", text, err)
-		}
-	}
+func readPlist(text []byte) (value any, err error) {
+	_, err = plist.Unmarshal(text, &value)
+	return value, err
 }
