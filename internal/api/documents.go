@@ -4,6 +4,7 @@ import (
 	"time"
 
 	"pace-node/internal/fleet"
+	"pace-node/internal/formation"
 )
 
 // Documents are the JSON values that a node answers with, and that commands print with --json.
@@ -42,11 +43,11 @@ type Machine struct {
 
 // View says how current the answering node's information is.
 type View struct {
-	Mode     string `json:"mode"` // solitary, pending, learner, voter
-	Leads    bool   `json:"leads"`
-	Epoch    uint64 `json:"epoch"`
-	Revision uint64 `json:"revision"`
-	AsOfMS   int64  `json:"as_of_ms"` // age of the information; 0 on the leader
+	Mode     formation.Mode `json:"mode"` // solitary, pending, learner, voter
+	Leads    bool           `json:"leads"`
+	Epoch    uint64         `json:"epoch"`
+	Revision uint64         `json:"revision"`
+	AsOfMS   int64          `json:"as_of_ms"` // age of the information; 0 on the leader
 	// LeaderSilentMS is the time without a leader, or 0.
 	LeaderSilentMS int64 `json:"leader_silent_ms"`
 	VotersHeard    int   `json:"voters_heard"` // including this node
@@ -122,7 +123,9 @@ func (f *FleetStatus) Leaderless() bool { return f.Leader == nil || f.View.Leade
 
 // LacksResults reports whether the status says nothing about pushes and attempts.
 // A learner does not store those, so it needs the leader's answer. Only that sets LeaderClockMS.
-func (f *FleetStatus) LacksResults() bool { return f.View.Mode == "learner" && f.LeaderClockMS == 0 }
+func (f *FleetStatus) LacksResults() bool {
+	return f.View.Mode == formation.Learner && f.LeaderClockMS == 0
+}
 
 // ConditionStatus is a health check that has something to report.
 type ConditionStatus struct {

@@ -1,5 +1,7 @@
 package api
 
+import "pace-node/internal/formation"
+
 // This file has the documents in which a node describes itself.
 
 // Identity is what --print-identity prints.
@@ -61,21 +63,21 @@ type DiscoveryStatus struct {
 
 // NodeStatus is the answer of GetNode.
 type NodeStatus struct {
-	V         int          `json:"v"`
-	Version   string       `json:"version"`
-	Mode      string       `json:"mode"`
-	NodeID    string       `json:"node_id"`
-	Name      string       `json:"name"`
-	PublicKey string       `json:"public_key"`
-	FleetID   string       `json:"fleet_id"`  // the value for --fleet-id; "" if no voter is known
-	FleetPin  string       `json:"fleet_pin"` // this machine's own --fleet-id; "" if it has none
-	Leader    *Machine     `json:"leader"`    // null if no leader is heard
-	View      View         `json:"view"`
-	Voters    int          `json:"voters"`
-	Learners  int          `json:"learners"`
-	Window    AutoApprove  `json:"auto_approve"`
-	Joining   *PendingJoin `json:"joining,omitempty"` // while pending
-	Endpoints Endpoints    `json:"endpoints"`
+	V         int            `json:"v"`
+	Version   string         `json:"version"`
+	Mode      formation.Mode `json:"mode"`
+	NodeID    string         `json:"node_id"`
+	Name      string         `json:"name"`
+	PublicKey string         `json:"public_key"`
+	FleetID   string         `json:"fleet_id"`  // the value for --fleet-id; "" if no voter is known
+	FleetPin  string         `json:"fleet_pin"` // this machine's own --fleet-id; "" if it has none
+	Leader    *Machine       `json:"leader"`    // null if no leader is heard
+	View      View           `json:"view"`
+	Voters    int            `json:"voters"`
+	Learners  int            `json:"learners"`
+	Window    AutoApprove    `json:"auto_approve"`
+	Joining   *PendingJoin   `json:"joining,omitempty"` // while pending
+	Endpoints Endpoints      `json:"endpoints"`
 
 	Discovery  DiscoveryStatus   `json:"discovery"`
 	Peers      PeersStatus       `json:"peers"`
@@ -142,10 +144,10 @@ type PeersStatus struct {
 
 // Health is the answer of /healthz and /readyz.
 type Health struct {
-	V        int    `json:"v"`
-	Status   string `json:"status"` // ok, or why not
-	Mode     string `json:"mode"`
-	LeaderID string `json:"leader_id"`
-	Leader   string `json:"leader"` // host:port
-	SilentMS int64  `json:"leader_silent_ms"`
+	V        int            `json:"v"`
+	Status   string         `json:"status"` // ok, or why not
+	Mode     formation.Mode `json:"mode"`
+	LeaderID string         `json:"leader_id"`
+	Leader   string         `json:"leader"` // host:port
+	SilentMS int64          `json:"leader_silent_ms"`
 }

@@ -15,6 +15,7 @@ import (
 	"pace-node/internal/cli/ui"
 	"pace-node/internal/fleet"
 	"pace-node/internal/format/wire"
+	"pace-node/internal/formation"
 	"pace-node/internal/util/display"
 	"pace-node/internal/util/slicesx"
 )
@@ -44,7 +45,7 @@ func historyCmd(s *session.Session) *cobra.Command {
 
 		// Only voters store the history, so a learner without a leader has none to show.
 		// With an empty text and hint, the error is printed as "the fleet has no leader at the moment".
-		if f.Leaderless() && f.View.Mode == "learner" {
+		if f.Leaderless() && f.View.Mode == formation.Learner {
 			return wire.NewError(wire.CodeNotLeader, "", "")
 		}
 		pushes := slicesx.Filter(f.Pushes(), func(push api.Pushed) bool { return push.At >= since().Unix() })

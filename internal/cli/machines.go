@@ -16,6 +16,7 @@ import (
 	"pace-node/internal/cli/session"
 	"pace-node/internal/cli/ui"
 	"pace-node/internal/format/wire"
+	"pace-node/internal/formation"
 	"pace-node/internal/machine/config"
 	"pace-node/internal/planner"
 	"pace-node/internal/util/display"
@@ -275,7 +276,7 @@ func printHistory(t *ui.Text, history *api.QueueShow) {
 
 // adviseOnVoter suggests a command that only voters may run. On a learner, it says where to run it.
 func adviseOnVoter(f *session.Fleet, s *session.Session, purpose, command string) string {
-	if f.View.Mode == "learner" && f.Leader != nil {
+	if f.View.Mode == formation.Learner && f.Leader != nil {
 		return purpose + ", run on " + display.Word(f.Leader.Name) + ": " + command
 	}
 	return purpose + ": " + s.Hint(command)

@@ -424,7 +424,7 @@ func leaveCmd(s *session.Session) *cobra.Command {
 		}
 
 		explanation := "This takes " + node.Name + " out of its fleet. To come back, it needs a new approval."
-		if node.Mode == formation.Solitary.String() {
+		if node.Mode == formation.Solitary {
 			explanation = "This discards the labels, invites, secrets and bundles of the fleet that " + node.Name +
 				" is alone in. It then looks for another fleet."
 		}
@@ -466,7 +466,7 @@ func leaveCmd(s *session.Session) *cobra.Command {
 
 // groupsEmptiedByLeaving returns the warning of remove for this machine. An error must not keep it from leaving.
 func groupsEmptiedByLeaving(s *session.Session, node *api.NodeStatus) []string {
-	if node.Mode != formation.Voter.String() && node.Mode != formation.Learner.String() {
+	if node.Mode != formation.Voter && node.Mode != formation.Learner {
 		return nil
 	}
 
@@ -487,13 +487,13 @@ func groupsEmptiedByLeaving(s *session.Session, node *api.NodeStatus) []string {
 // lastCopyWarning says how to keep the fleet, if a machine that is about to leave may have its only copy.
 func lastCopyWarning(node *api.NodeStatus) []string {
 	const lastCopy = "It may have the last copy of the fleet. "
-	inFleet := node.Mode == formation.Voter.String() || node.Mode == formation.Learner.String()
+	inFleet := node.Mode == formation.Voter || node.Mode == formation.Learner
 	switch {
 	case node.View.FormerVoter:
 		return []string{"It gives up the state that it has kept from its time as a voter. See: sudo pacectl status"}
 	case inFleet && (node.Leader == nil || node.View.LeaderSilentMS > 0):
 		return []string{lastCopy + "If most voters are lost, do not leave, but run: sudo pacectl recover"}
-	case node.Mode != formation.Learner.String() && node.Voters <= 1:
+	case node.Mode != formation.Learner && node.Voters <= 1:
 		return []string{lastCopy + "To keep one, first run: sudo pacectl backup FILE"}
 	}
 	return nil

@@ -297,7 +297,7 @@ func joinRequestLines(s *session.Session, t *ui.Text, r joinRequest) {
 func viewLine(view api.View) string {
 	line := "of the leader itself, current"
 	if !view.Leads {
-		mode := words(view.Mode)
+		mode := words(view.Mode.String())
 		line = fmt.Sprintf("of a %s's applied state, revision %d, %s", mode, view.Revision, viewAge(view))
 	}
 	if view.LeaderSilentMS > 0 {

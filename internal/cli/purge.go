@@ -52,7 +52,7 @@ func purge(s *session.Session) error {
 
 // isVoter is also true for a machine that is alone in a fleet that somebody has used.
 func isVoter(record statedir.Record) bool {
-	return record.Mode == formation.Voter.String() || (record.Mode == formation.Solitary.String() && record.Established)
+	return record.Mode == formation.Voter || (record.Mode == formation.Solitary && record.Established)
 }
 
 // fleetLoss says what the fleet loses by a purge of this machine. node may be nil.

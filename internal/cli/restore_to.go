@@ -173,7 +173,7 @@ func (r *remoteRestore) askOldVoters() (survivors []string, err error) {
 		cancel()
 
 		fleetID, _, _ := strings.Cut(node.FleetID, "@") // node.FleetID has the form of --fleet-id: ID@KEYS.
-		if err != nil || fleetID != r.contents.FleetID || node.Mode == formation.Learner.String() {
+		if err != nil || fleetID != r.contents.FleetID || node.Mode == formation.Learner {
 			continue
 		}
 		if node.Leader != nil && node.View.LeaderSilentMS == 0 && !r.force {

@@ -19,6 +19,7 @@ import (
 	"pace-node/internal/cli/ui"
 	"pace-node/internal/fleet"
 	"pace-node/internal/format/selector"
+	"pace-node/internal/formation"
 	"pace-node/internal/machine/config"
 	"pace-node/internal/planner"
 	"pace-node/internal/util/display"
@@ -101,7 +102,7 @@ func showRollout(s *session.Session) error {
 		switch {
 		case f.Rollout != nil:
 			printTargets(s, t, f)
-		case f.Leaderless() && f.View.Mode == "learner":
+		case f.Leaderless() && f.View.Mode == formation.Learner:
 			// Only voters store the rollout. So a learner without a leader cannot tell whether anything was pushed.
 			return
 		default:

@@ -60,7 +60,7 @@ var lossByReset = loss{
 
 // lossOfVote says what a fleet loses if this machine goes, but stays listed. For a learner, that is nothing.
 func lossOfVote(node *api.NodeStatus) loss {
-	if node.Mode != formation.Voter.String() {
+	if node.Mode != formation.Voter {
 		return loss{}
 	}
 

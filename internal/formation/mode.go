@@ -7,32 +7,22 @@ import (
 	"pace-node/internal/format/wire"
 )
 
-// Mode is a machine's relation to its fleet.
-type Mode uint8
+// Mode is a machine's relation to its fleet. Its values appear in JSON, in metrics and on disk, so they must not
+// change.
+type Mode string
 
 // The four modes.
 const (
-	Solitary Mode = iota + 1 // runs its own fleet of one
-	Pending                  // runs its own fleet of one, and has asked to join another
-	Learner                  // follows a fleet
-	Voter                    // counts towards a fleet's quorum
+	Solitary Mode = "solitary" // runs its own fleet of one
+	Pending  Mode = "pending"  // runs its own fleet of one, and has asked to join another
+	Learner  Mode = "learner"  // follows a fleet
+	Voter    Mode = "voter"    // counts towards a fleet's quorum
 )
 
-// ModeNames lists the names of all modes in order.
-var ModeNames = []string{"solitary", "pending", "learner", "voter"}
+// Modes lists all modes.
+var Modes = []Mode{Solitary, Pending, Learner, Voter}
 
-func (m Mode) String() string {
-	if m < Solitary || m > Voter {
-		return "unknown"
-	}
-	return ModeNames[m-Solitary]
-}
-
-// ParseMode is the inverse of String.
-func ParseMode(name string) (Mode, bool) {
-	i := slices.Index(ModeNames, name)
-	return Mode(i + 1), i >= 0
-}
+func (m Mode) String() string { return string(m) }
 
 // Own is this machine's membership, as saved in the state directory.
 type Own struct {

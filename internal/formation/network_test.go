@@ -213,7 +213,7 @@ func TestRandomEventsKeepTheInvariants(t *testing.T) {
 		random := rand.New(rand.NewPCG(uint64(seed), 2))
 		pick := func() int { return 2 + random.IntN(4) }
 		pin, now := []*Pin{nil, pinOf(2, 2, 3)}[seed%2], start
-		m := New(Config{Own: ownOf(self, Solitary+Mode(pick()-2)), Pin: pin, Seeds: []Seed{typed(pick())}}, now)
+		m := New(Config{Own: ownOf(self, Modes[pick()-2]), Pin: pin, Seeds: []Seed{typed(pick())}}, now)
 		var move *Action
 		for range 300 {
 			now = now.Add(time.Millisecond << random.IntN(18))

@@ -221,7 +221,7 @@ func (m *Manager) RefusesWork() string {
 func (m *Manager) Describe() api.View {
 	status := m.Status()
 	view := api.View{
-		Mode:         status.Mode.String(),
+		Mode:         status.Mode,
 		Leads:        status.Leads(),
 		Epoch:        status.Fleet.Epoch(),
 		Revision:     status.Fleet.Revision(),

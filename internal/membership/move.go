@@ -185,7 +185,7 @@ func (m *Manager) applyMove(rec *statedir.Record, move Move, from *Status) error
 // setMode records what every move changes, whatever its reason.
 func setMode(rec *statedir.Record, move Move) {
 	to := move.Transition.To
-	rec.Mode = to.String()
+	rec.Mode = to
 	rec.Target = nil
 	switch to {
 	case formation.Pending:

@@ -167,13 +167,12 @@ func (m *Manager) Redirect(target *formation.Target) {
 // ownOf converts the saved record to the form that package formation uses.
 // The result's Chosen is true if this machine founded its fleet, or joined it by --fleet-id or an invite.
 func ownOf(rec statedir.Record, key identity.PublicKey) (own formation.Own, err error) {
-	mode, ok := formation.ParseMode(rec.Mode)
-	if !ok {
+	if !slices.Contains(formation.Modes, rec.Mode) {
 		return own, fmt.Errorf("the formation record has the mode %q, which this version does not know", rec.Mode)
 	}
 
 	own = formation.Own{
-		Mode:        mode,
+		Mode:        rec.Mode,
 		NodeID:      rec.NodeID,
 		Key:         key,
 		Target:      rec.Target,

@@ -56,7 +56,7 @@ func (m *Manager) openReplica(ctx context.Context) (*Replica, error) {
 	replica.ctx, replica.stop = context.WithCancel(ctx)
 
 	open := replica.openVoter
-	if rec.Mode == formation.Learner.String() {
+	if rec.Mode == formation.Learner {
 		open = replica.openLearner
 	}
 	if err := open(rec); err != nil {

@@ -8,6 +8,7 @@ import (
 	"pace-node/internal/api"
 	"pace-node/internal/fleet"
 	"pace-node/internal/format/identity"
+	"pace-node/internal/formation"
 	"pace-node/internal/queue"
 	"pace-node/internal/util/display"
 )
@@ -35,7 +36,7 @@ func (s *Service) ShowQueue(ctx context.Context, _ api.Sender, r api.MachineRef)
 func (s *Service) askLeader(ctx context.Context, r api.Request) ([]byte, error) {
 	leader := s.node.LeaderID()
 	anotherLeads := leader != "" && leader != s.node.ID()
-	if s.node.Describe().Mode != "voter" || !anotherLeads {
+	if s.node.Describe().Mode != formation.Voter || !anotherLeads {
 		return nil, errors.New("there is no leader to ask")
 	}
 
@@ -65,7 +66,7 @@ func (s *Service) list(view api.View) api.QueueList {
 		out.Why += " (" + display.Word(cmp.Or(by.ByName, by.By)) + ")"
 	}
 
-	if view.Mode == "learner" {
+	if view.Mode == formation.Learner {
 		where := "a voter"
 		if leader := s.node.LeaderID(); leader != "" {
 			where = s.name(leader)
@@ -76,7 +77,7 @@ func (s *Service) list(view api.View) api.QueueList {
 	for member := range state.Members() {
 		entry := s.entry(member)
 		hasStatus := entry.State != queue.StateNone || entry.Why != ""
-		isKnownHere := view.Mode != "learner" || member.ID == s.node.ID()
+		isKnownHere := view.Mode != formation.Learner || member.ID == s.node.ID()
 		if hasStatus && isKnownHere {
 			out.Entries = append(out.Entries, entry)
 		}
@@ -90,7 +91,7 @@ func (s *Service) show(ctx context.Context, view api.View, id string) (api.Queue
 	switch {
 	case !isMember:
 		return api.QueueShow{}, notMember(id)
-	case view.Mode == "learner" && !isSelf:
+	case view.Mode == formation.Learner && !isSelf:
 		return api.QueueShow{}, api.Refuse(learnerNote, "Run this on a voter. To find one, run: pacectl machines")
 	}
 

@@ -132,7 +132,7 @@ func (s *Service) neededSecrets() *store.Needs {
 	// A learner deletes all values. But the role in the fleet's state is not enough to tell: a voter that is starting
 	// may replay log entries from when it was a learner. So the node must also be running as a learner.
 	self, _ := view.Member(s.node.ID())
-	if self.Role == fleet.RoleLearner && status.Mode == formation.Learner.String() {
+	if self.Role == fleet.RoleLearner && status.Mode == formation.Learner {
 		return &store.Needs{Cutoff: time.Now()}
 	}
 

@@ -4,22 +4,13 @@ import (
 	"os"
 	"path/filepath"
 	"regexp"
-	"slices"
 	"testing"
-
-	"pace-node/internal/fleet"
-	"pace-node/internal/formation"
 )
 
 var comparedWord = regexp.MustCompile(`\.(Role|Mode) [!=]= "([^"]+)"`)
 
-// A role and a mode are text in documents, so the compiler accepts any literal in a comparison.
-func TestComparedWordsExist(t *testing.T) {
-	words := map[string][]string{"Mode": formation.ModeNames}
-	for _, role := range fleet.Roles {
-		words["Role"] = append(words["Role"], string(role))
-	}
-
+// Roles and modes are types of string, so the compiler accepts any literal in a comparison, even a misspelled one.
+func TestRolesAndModesAreComparedWithConstants(t *testing.T) {
 	for _, name := range layers {
 		pkg := load(t, name)
 		for _, file := range pkg.GoFiles {
@@ -28,10 +19,8 @@ func TestComparedWordsExist(t *testing.T) {
 				t.Fatal(err)
 			}
 
-			for _, match := range comparedWord.FindAllStringSubmatch(string(source), -1) {
-				if !slices.Contains(words[match[1]], match[2]) {
-					t.Errorf("%s/%s has an unknown word in %s: use a constant", name, file, match[0])
-				}
+			for _, match := range comparedWord.FindAllString(string(source), -1) {
+				t.Errorf("%s/%s has a literal in %s: use a constant", name, file, match)
 			}
 		}
 	}

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"pace-node/internal/api"
+	"pace-node/internal/formation"
 	"pace-node/internal/queue"
 )
 
@@ -92,7 +93,7 @@ func (d *demo) approve(machines ...string) {
 		d.require(strings.Contains(requests, key), "no join request has the key of %s", name)
 
 		d.show(d.leader, 0, "approve", name, "--key="+key)
-		d.awaitMode(name, "learner")
+		d.awaitMode(name, formation.Learner)
 	}
 }
 
@@ -120,7 +121,7 @@ func (d *demo) provision() {
 func (d *demo) killLeader() {
 	d.show("alder", 0, "promote", "birch", "cedar")
 	for _, name := range joiners {
-		d.awaitMode(name, "voter")
+		d.awaitMode(name, formation.Voter)
 	}
 
 	d.kill("alder")
@@ -143,7 +144,7 @@ func (d *demo) addMachine() {
 	d.showPages(firstPage, "dogwood")
 
 	d.start("alder", withHelper)
-	d.awaitMode("alder", "voter")
+	d.awaitMode("alder", formation.Voter)
 	fmt.Println("alder is back in the fleet.")
 }
 
@@ -167,10 +168,10 @@ func (d *demo) awaitRequests(machines []string) {
 	}
 }
 
-// awaitMode waits until a machine is a "learner" or a "voter", and knows a leader.
+// awaitMode waits until a machine is a learner or a voter, and knows a leader.
 // Any leader will do, because a busy computer can cause another election.
-func (d *demo) awaitMode(name, mode string) {
-	d.await(name+" to be a "+mode, func() bool {
+func (d *demo) awaitMode(name string, mode formation.Mode) {
+	d.await(name+" to be a "+mode.String(), func() bool {
 		status := d.node(name)
 		return status.Mode == mode && status.Leader != nil
 	})

@@ -59,7 +59,7 @@ func Helper(command string) Option {
 }
 
 // ProvisionMode sets --provision-mode.
-func ProvisionMode(mode string) Option {
+func ProvisionMode(mode config.ProvisionMode) Option {
 	return func(c *node.Config) { c.Settings.Provision.Mode = mode }
 }
 
@@ -230,7 +230,7 @@ func (m *Machine) config() node.Config {
 			StateDir: m.Dir, Name: m.Name, Listen: ":6674", ListenRaft: ":6680", Discovery: ":6681",
 			Provision: config.ProvisionConfig{
 				Interval: time.Minute, Workers: 2, Queue: 1000, HelperTimeout: 10 * time.Second,
-				Component: wire.ComponentProvision, Mode: "auto",
+				Component: wire.ComponentProvision, Mode: config.ProvisionAuto,
 			},
 		},
 		Logger:  slog.New(handler).With("on", m.Name),

@@ -11,6 +11,7 @@ import (
 	"pace-node/internal/planner"
 	"pace-node/internal/queue"
 	"pace-node/internal/transport"
+	"pace-node/internal/util/slicesx"
 )
 
 // ReasonNoRequest is the reason in RequestsRefused for a client that did not send a complete request in time.
@@ -45,7 +46,7 @@ var (
 		"Other fleets that were verified recently.")
 	FormationMode = gauge("pace_formation_mode",
 		"1 for the mode that this node is in.").
-		by("mode", formation.ModeNames)
+		by("mode", slicesx.Map(formation.Modes, formation.Mode.String))
 	EnrollmentWaiting = gauge("pace_enrollment_waiting",
 		"Join requests that wait for approval.")
 	EnrollmentRequestsRefused = counter("pace_enrollment_requests_refused_total",

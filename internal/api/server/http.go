@@ -166,7 +166,7 @@ func (h *HTTP) health(w http.ResponseWriter, r *http.Request) {
 		w.WriteHeader(http.StatusServiceUnavailable)
 	}
 	_ = json.NewEncoder(w).Encode(api.Health{
-		V: api.DocumentVersion, Status: cmp.Or(problem, "ok"), Mode: facts.Mode.String(),
+		V: api.DocumentVersion, Status: cmp.Or(problem, "ok"), Mode: facts.Mode,
 		LeaderID: facts.LeaderID, Leader: facts.Leader, SilentMS: facts.SilentFor.Milliseconds(),
 	})
 }

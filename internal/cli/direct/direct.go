@@ -178,7 +178,7 @@ func (l *Link) refuseLearner(ctx context.Context, request api.Request) error {
 	// This call cannot lead back here, because a node always answers GetNode itself, and never redirects it.
 	node, err := api.GetNode.Call(ctx, l.Send, api.None{})
 	isLocal := l.Machine.Config.Scheduler == ""
-	localLearner := err == nil && isLocal && node.Mode == formation.Learner.String()
+	localLearner := err == nil && isLocal && node.Mode == formation.Learner
 	needsVoter := request.Method != wire.MethodMemberOp // MemberOp has the operations that learners may request too.
 	if !localLearner || !needsVoter {
 		return nil

@@ -243,7 +243,7 @@ func adviseWithoutMajority(f *facts, count string) findings {
 		"If they are lost for good, see the recovery guide", "pacectl doctor {voter}")
 	steps = append(steps, found(notice, "If the voters have new addresses, name one", suggest.SetSeed)...)
 
-	if f.node.Mode != formation.Voter.String() {
+	if f.node.Mode != formation.Voter {
 		return steps // A recovery on a learner loses the bundles and secrets, which a voter or a backup may have.
 	}
 	return append(steps, found(notice, "Only if the missing voters are lost for good, make this machine the only voter",

@@ -292,7 +292,7 @@ func checkFirewall(f *facts) findings {
 	// If the node hears beacons, but no machine ever proves its key, something probably drops the replies.
 	blocked := f.raised(conditions.PeersNeverAuthenticated)
 	// Only voters use the consensus port, and only among themselves.
-	isVoter := f.node.Mode == formation.Voter.String()
+	isVoter := f.node.Mode == formation.Voter
 	closed := slices.DeleteFunc(slices.Clone(f.firewall.closed), func(p port) bool {
 		return p.Name == config.SurfaceRaft && (!isVoter || f.node.Voters < 2)
 	})

@@ -283,7 +283,7 @@ func (r *remote) checkConsensus(ctx context.Context) findings {
 	}
 
 	detail := "The consensus port " + address + " is unreachable: " + cause(err)
-	if r.local.Mode != formation.Voter.String() {
+	if r.local.Mode != formation.Voter {
 		return found(notice, detail+". This machine needs it only to become a voter", "")
 	}
 	return found(warning, detail, doctorCommand).on(r.host)

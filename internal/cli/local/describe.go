@@ -61,9 +61,9 @@ func Describe(ctx context.Context, h host.Host, stdin io.Reader, stdout io.Write
 		node.Proof = proof[:]
 		node.FleetID = record.FleetID
 		node.Established = record.Established
-		node.Learner = record.Mode == formation.Learner.String()
+		node.Learner = record.Mode == formation.Learner
 		node.RevokedIn = record.RevokedIn
-		node.Pending = record.Mode == formation.Pending.String()
+		node.Pending = record.Mode == formation.Pending
 	}
 	return json.NewEncoder(stdout).Encode(node)
 }

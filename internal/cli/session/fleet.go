@@ -9,6 +9,7 @@ import (
 	"pace-node/internal/cli/ui"
 	"pace-node/internal/fleet"
 	"pace-node/internal/format/selector"
+	"pace-node/internal/formation"
 	"pace-node/internal/util/display"
 )
 
@@ -94,7 +95,7 @@ func IsLearner(m Member) bool { return m.Role == fleet.RoleLearner }
 // FleetOnVoter fetches the fleet, and fails if a learner answers.
 func (s *Session) FleetOnVoter() (*Fleet, error) {
 	f, err := s.Fleet()
-	if err != nil || f.View.Mode != "learner" {
+	if err != nil || f.View.Mode != formation.Learner {
 		return f, err
 	}
 

@@ -78,7 +78,7 @@ func (l *Link) probeHost(ctx context.Context) (hasLeader bool, err error) {
 	switch {
 	case fleetID != l.FleetID:
 		return false, fmt.Errorf("it is no longer in fleet %s", l.FleetID)
-	case node.Mode == formation.Learner.String():
+	case node.Mode == formation.Learner:
 		return false, fmt.Errorf("it is no longer a voter of fleet %s", l.FleetID)
 	}
 	// A node may still name a leader that it no longer hears. LeaderSilentMS is then above 0.

@@ -52,11 +52,14 @@ type Config struct {
 	Flags   map[string][]string // the values on the command line, by option name
 }
 
+// ProvisionMode says when a machine asks to be provisioned.
+type ProvisionMode string
+
 // The values of --provision-mode.
 const (
-	ProvisionAuto   = "auto"
-	ProvisionAlways = "always"
-	ProvisionNever  = "never"
+	ProvisionAuto   ProvisionMode = "auto"
+	ProvisionAlways ProvisionMode = "always"
+	ProvisionNever  ProvisionMode = "never"
 )
 
 // ProvisionConfig holds the --provision-* options.
@@ -66,9 +69,9 @@ type ProvisionConfig struct {
 	Queue         int // the work queue's capacity; 0 = room for a whole fleet; only simulations set it
 	Helper        string
 	HelperTimeout time.Duration
-	Default       string   // a helper's answer in JSON, or the path of one; "" = none
-	Component     string   // a name in each startup event; the leader ignores an event unless the name is its own
-	Mode          string   // auto, always or never
+	Default       string // a helper's answer in JSON, or the path of one; "" = none
+	Component     string // a name in each startup event; the leader ignores an event unless the name is its own
+	Mode          ProvisionMode
 	Deny          []string // patterns of certificate names to refuse, in addition to the built-in ones
 }
 

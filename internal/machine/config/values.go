@@ -10,6 +10,7 @@ import (
 
 	"pace-node/internal/format/wire"
 	"pace-node/internal/util/durations"
+	"pace-node/internal/util/slicesx"
 )
 
 // value binds an option to a field of Config.
@@ -66,9 +67,10 @@ func text(field *string, check func(string) error) value {
 	})
 }
 
-func choice(field *string, choices ...string) value {
-	return text(field, func(s string) error {
-		return expect(slices.Contains(choices, s), "one of "+strings.Join(choices, ", "))
+func choice[T ~string](field *T, choices ...T) value {
+	names := slicesx.Map(choices, func(c T) string { return string(c) })
+	return typed(field, func(s string) (T, error) {
+		return T(s), expect(s == "" || slices.Contains(names, s), "one of "+strings.Join(names, ", "))
 	})
 }
 

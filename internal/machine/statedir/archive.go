@@ -11,6 +11,7 @@ import (
 	"strings"
 
 	"pace-node/internal/format/terms"
+	"pace-node/internal/formation"
 	"pace-node/internal/machine/host"
 	"pace-node/internal/system/durable"
 )
@@ -99,7 +100,7 @@ func (d *Dir) Archive(fleetID string, names ...string) (string, error) {
 func HoldsVoterData(path string) bool {
 	secrets, _ := os.ReadDir(filepath.Join(path, SecretsDir))
 	record, _ := readRecord(path) // If it is damaged, only the other two count.
-	return record.Mode == "voter" || len(secrets) > 0 || exists(filepath.Join(path, FormerVoterDir))
+	return record.Mode == formation.Voter || len(secrets) > 0 || exists(filepath.Join(path, FormerVoterDir))
 }
 
 // Reset archives this machine's identity, even a damaged one, so that the next start creates a new one.

@@ -242,7 +242,7 @@ func (d *Dir) createIdentity(firstStart FirstStart) (Record, identity.PrivateKey
 	firstStart.Entropy(fleetSeed[:])
 	record := Record{
 		Format: RecordFormat, NodeID: key.Public().MachineID(), PublicKey: key.Public().String(),
-		Mode: formation.Solitary.String(), Created: CreationTime(firstStart.Now),
+		Mode: formation.Solitary, Created: CreationTime(firstStart.Now),
 	}
 	record.FleetID, record.FleetSecret = identity.NewFleet(fleetSeed)
 	return record, key, d.save(record)

@@ -35,7 +35,7 @@ type Record struct {
 	Format      int               `json:"format"`
 	NodeID      string            `json:"node_id"`
 	PublicKey   string            `json:"public_key"`
-	Mode        string            `json:"mode"`                  // solitary, pending, learner or voter
+	Mode        formation.Mode    `json:"mode"`
 	FleetID     string            `json:"cluster"`               // the fleet's id
 	Created     uint64            `json:"created"`               // the fleet's creation time, in Unix seconds
 	Established bool              `json:"established"`           // the fleet no longer asks to join others
@@ -88,8 +88,8 @@ type Recovery struct {
 
 // Values of Recovery.From.
 const (
-	FromLearner = "learner"
-	FromVoter   = "voter"
+	FromLearner = string(formation.Learner)
+	FromVoter   = string(formation.Voter)
 	FromBackup  = "backup"
 
 	FromFormerVoter = "former-voter" // the state that this learner kept in FormerVoterDir when it was a voter
@@ -107,10 +107,10 @@ func (r *Record) validate() error {
 	check("format", r.Format >= 1 && r.Format <= RecordFormat)
 	check("node_id", terms.ValidGeneratedID(r.NodeID))
 	check("public_key", validKey(r.PublicKey))
-	check("mode", slices.Contains(formation.ModeNames, r.Mode))
+	check("mode", slices.Contains(formation.Modes, r.Mode))
 	check("cluster", terms.ValidGeneratedID(r.FleetID))
 	hasTarget := r.Target != nil
-	isPending := r.Mode == formation.Pending.String()
+	isPending := r.Mode == formation.Pending
 	check("target", hasTarget == isPending)
 	check("rejections", all(r.Rejections, func(rejection Rejection) bool {
 		return validFleetID(rejection.FleetID) && rejection.Until >= 0
@@ -131,7 +131,7 @@ func (r *Record) validate() error {
 		check("joined.roster", len(joined.Roster) == 0 || json.Valid(joined.Roster))
 	}
 	if r.Recovery != nil { // A recovery makes this machine the only voter, and the first recovery has epoch 1.
-		check("recovery", r.Mode == formation.Voter.String() && r.Recovery.Epoch > 0)
+		check("recovery", r.Mode == formation.Voter && r.Recovery.Epoch > 0)
 		sources := []string{FromLearner, FromVoter, FromBackup, FromFormerVoter}
 		check("recovery.from", slices.Contains(sources, r.Recovery.From))
 	}

@@ -6,6 +6,7 @@ import (
 	"os"
 
 	"pace-node/internal/format/identity"
+	"pace-node/internal/formation"
 	"pace-node/internal/machine/host"
 	"pace-node/internal/system/durable"
 )
@@ -14,9 +15,9 @@ import (
 func Restorable(r Record) error {
 	const fix = "Run this on a voter. To find one, run: pacectl machines"
 	switch {
-	case r.Mode == "learner":
+	case r.Mode == formation.Learner:
 		return host.WithFix(ErrBackup, "this machine is a learner, and only a voter can be backed up", fix)
-	case r.Mode != "voter" && !r.Established: // The machine that created a fleet counts once that fleet is established.
+	case r.Mode != formation.Voter && !r.Established: // A fleet's founder counts once that fleet is established.
 		return host.WithFix(ErrBackup, "this machine is alone, and only a voter can be backed up", fix)
 	}
 	return nil
@@ -48,7 +49,7 @@ func (s *Staging) begin(size int64) error {
 	if err != nil && !errors.Is(err, ErrEmpty) {
 		return err
 	}
-	if old.Established || old.Mode == "learner" || old.Mode == "voter" {
+	if old.Established || old.Mode == formation.Learner || old.Mode == formation.Voter {
 		return host.WithFix(ErrEstablished, "this machine is in the fleet "+old.FleetID,
 			"Restore on an empty machine. If this is the last voter, keep its newer state: start it, and run "+
 				"pacectl recover. Only to give up its state and its role, run pace-node --reset-identity first.")
@@ -105,7 +106,7 @@ func (d *Dir) stage(backup *Backup, key identity.PrivateKey, build func(dir stri
 	record.PublicKey = key.Public().String()
 	record.Joined = nil    // Nobody has approved this key, just as on the machine that created the fleet.
 	record.RevokedIn = nil // No fleet has revoked the new key.
-	record.Mode = "voter"
+	record.Mode = formation.Voter
 	record.Established = true
 
 	// Drop what the backed-up voter had not finished: joining a fleet, following a recovery, or archiving old stores.

@@ -278,7 +278,7 @@ func (i *Invite) Check(rec statedir.Record, fleetID string) error {
 	}
 
 	hint := "leave that fleet first: pacectl leave"
-	if rec.Mode == formation.Solitary.String() {
+	if rec.Mode == formation.Solitary {
 		hint = "a change on this machine made it a fleet of its own. To discard that fleet, run: pacectl leave"
 	}
 	return wire.NewError(wire.CodeRefusedByRule, "this machine is already in another fleet", hint)

@@ -77,7 +77,7 @@ func (b *Backend) nodeStatus() api.NodeStatus {
 	out := api.NodeStatus{
 		V: api.DocumentVersion, Version: version.Version, NodeID: b.Env.ID,
 		Name: status.Name, PublicKey: status.Key.String(),
-		Mode: status.Mode.String(), FleetID: fleetIDForOthers, FleetPin: pinnedTo,
+		Mode: status.Mode, FleetID: fleetIDForOthers, FleetPin: pinnedTo,
 		Leader: leaderOf(status),
 		Voters: len(status.Fleet.Voters()), Learners: status.Fleet.CountRole(fleet.RoleLearner),
 		View:     b.Manager.Describe(),
