@@ -72,19 +72,36 @@ func newCopier() *copier {
 	return c
 }
 
-// latestOf returns a bundle's latest download, or nil. isBusy says whether the download of any bundle is running.
-func (c *copier) latestOf(b fleet.Bundle) (_ *download, isBusy bool) {
+// latestOf returns a bundle's latest download, or nil.
+func (c *copier) latestOf(b fleet.Bundle) *download {
 	b.Serial = 0
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	maps.DeleteFunc(c.latest, func(_ fleet.Bundle, d *download) bool {
-		isBusy = isBusy || !d.hasEnded()
-		return d.hasEnded() && time.Since(d.ended) > 2*spareBackoff.Max
-	})
-	return c.latest[b], isBusy
+	return c.latest[b]
 }
 
-// start returns a bundle's running download, and starts one if there is none.
+// isBusy reports whether the download of any bundle is running.
+func (c *copier) isBusy() bool {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	for _, d := range c.latest {
+		if !d.hasEnded() {
+			return true
+		}
+	}
+	return false
+}
+
+// forgetOldDownloads drops the downloads that ended so long ago that no backoff depends on them.
+func (c *copier) forgetOldDownloads() {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	maps.DeleteFunc(c.latest, func(_ fleet.Bundle, d *download) bool {
+		return d.hasEnded() && time.Since(d.ended) > 2*spareBackoff.Max
+	})
+}
+
+// start starts a bundle's download unless one is running, and returns the running one.
 func (s *Store) start(b fleet.Bundle) *download {
 	b.Serial = 0
 	c := s.copier
@@ -132,7 +149,7 @@ func (s *Store) Copy(ctx context.Context, request api.CopyRequest, owner string)
 	}
 
 	// A download may have succeeded since the leader's last question. Another one could take too long again.
-	if d, _ := s.copier.latestOf(b); d != nil && d.hasJustSucceeded() && s.Left(b) == 0 {
+	if d := s.copier.latestOf(b); d != nil && d.hasJustSucceeded() && s.Left(b) == 0 {
 		return 0, nil
 	}
 
@@ -190,14 +207,17 @@ func (s *Store) Loop(ctx context.Context) {
 	}
 }
 
-// pass returns when the next pass is due, if nothing else happens.
+// pass starts the downloads that are due, and deletes old pushes.
+// It returns when the next pass is due, if nothing else happens.
 func (s *Store) pass() (gap time.Duration) {
+	s.copier.forgetOldDownloads()
+
 	gap = idlePassGap
 	for _, push := range s.Kept() {
 		if s.Left(push.Bundle) == 0 {
 			continue
 		}
-		d, isBusy := s.copier.latestOf(push.Bundle)
+		d := s.copier.latestOf(push.Bundle)
 		backoff := spareBackoff
 		if push.Required {
 			backoff = requiredBackoff
@@ -210,7 +230,7 @@ func (s *Store) pass() (gap time.Duration) {
 		switch {
 		case wait > 0:
 			gap = min(gap, wait)
-		case push.Required || !isBusy: // A new voter would otherwise fetch its whole history at once.
+		case push.Required || !s.copier.isBusy(): // A new voter would otherwise fetch its whole history at once.
 			s.start(push.Bundle)
 		}
 	}
