@@ -36,6 +36,8 @@ func (a *applier) execute(ctx context.Context, script string, env []string, out 
 	if err != nil {
 		return err
 	}
+	process.AwaitForks() // The script may have just been unpacked.
+
 	command := process.Command{
 		Argv:        argv,
 		Dir:         filepath.Dir(script),

@@ -7,7 +7,6 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
-	"syscall"
 
 	"pace-node/internal/executor/scripts"
 	"pace-node/internal/executor/secrets"
@@ -17,6 +16,7 @@ import (
 	"pace-node/internal/format/messages"
 	"pace-node/internal/format/signed"
 	"pace-node/internal/system/durable"
+	"pace-node/internal/system/process"
 )
 
 // This file gives a signed command what a bundle's apply gets: the same variables, provisioned files and secrets.
@@ -134,10 +134,7 @@ func (w *Workspace) UnpackFolder(allowLarge bool) (string, error) {
 		return "", err
 	}
 
-	// A child that was forked during unpacking holds a file open for writing until it calls exec. Running that file
-	// would fail meanwhile (go.dev/issue/22315). Taking ForkLock waits for such forks.
-	syscall.ForkLock.RLock()
-	defer syscall.ForkLock.RUnlock()
+	process.AwaitForks()
 	return w.path(workdir.FilesDir), os.MkdirAll(w.path(workdir.FilesDir), 0o755) // An empty archive creates no folder.
 }
 

@@ -11,7 +11,6 @@ import (
 	"os"
 	"path/filepath"
 	"strings"
-	"syscall"
 
 	"pace-node/internal/format/signed"
 	"pace-node/internal/system/process"
@@ -79,12 +78,6 @@ func CommandLine(script string) ([]string, error) {
 		cmd, chcp := filepath.Join(system, "cmd.exe"), filepath.Join(system, "chcp.com")
 		return []string{cmd, "/d", "/c", chcp + " 65001 >nul & " + cmd + ` /d /c .\` + name}, nil
 	}
-
-	// Another goroutine may have forked a child while the script was being unpacked. That child holds the script open
-	// for writing until it calls exec, and running the script would fail meanwhile (go.dev/issue/22315).
-	// Taking ForkLock waits for such forks. Only the wait matters: the lock protects nothing below.
-	syscall.ForkLock.RLock()
-	defer syscall.ForkLock.RUnlock()
 
 	// The service's own umask may be 077, which would hide every file that the script installs.
 	return []string{"/bin/sh", "-c", `umask 022 && exec "$0"`, script}, checkInterpreter(script)

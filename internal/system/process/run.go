@@ -13,6 +13,7 @@ import (
 	"os"
 	"os/exec"
 	"slices"
+	"syscall"
 	"time"
 
 	"pace-node/internal/util/async"
@@ -224,4 +225,12 @@ func (t *tail) Write(p []byte) (int, error) {
 	t.data = append(t.data, p...)
 	t.data = t.data[max(len(t.data)-t.limit, 0):]
 	return len(p), nil
+}
+
+// AwaitForks waits for the forks that other goroutines have begun. Call it between writing a program and running it.
+// A child that was forked during the write holds the file open for writing until it calls exec. Running the file would
+// fail meanwhile (go.dev/issue/22315).
+func AwaitForks() {
+	syscall.ForkLock.RLock() // Each fork holds this lock for writing.
+	defer syscall.ForkLock.RUnlock()
 }
