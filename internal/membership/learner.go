@@ -4,6 +4,7 @@ import (
 	"context"
 	"encoding/json"
 	"errors"
+	"fmt"
 	"time"
 
 	"pace-node/internal/api"
@@ -27,13 +28,13 @@ const PromotionPoll = 200 * time.Millisecond
 // openLearner opens the learner's store. rec is this machine's saved membership. Its roster is the list of voters that
 // the learner trusts until it has the fleet's state.
 func (r *Replica) openLearner(rec statedir.Record) (err error) {
-	errNoVoters := errors.New("the formation record names no voters; restore the state directory from a backup")
+	const advice = "restore the state directory from a backup"
 	if rec.Joined == nil {
-		return errNoVoters
+		return errors.New("the formation record names no voters; " + advice)
 	}
 	var roster wire.Roster
 	if err := json.Unmarshal(rec.Joined.Roster, &roster); err != nil {
-		return errNoVoters
+		return fmt.Errorf("cannot read the voters in the formation record: %w; %s", err, advice)
 	}
 	r.roster.Store(&roster)
 

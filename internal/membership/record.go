@@ -130,7 +130,7 @@ func (m *Manager) LastAddress(key identity.PublicKey, endpoint string) netip.Add
 func updateRoster(joined *statedir.Joined, status *Status) {
 	var saved wire.Roster
 	if json.Unmarshal(joined.Roster, &saved) != nil {
-		return
+		return // This cannot happen: openLearner has decoded the roster, and no learner starts with an invalid one.
 	}
 
 	current := status.Fleet.Roster(status.NodeID)
