@@ -1,6 +1,9 @@
 package fleet
 
 import (
+	"cmp"
+	"errors"
+	"fmt"
 	"maps"
 	"slices"
 
@@ -137,11 +140,11 @@ func encodePart(part Part) string {
 	return string(data)
 }
 
-func decodeParts(data string) (parts []Part, ok bool) {
+func decodeParts(data string) (parts []Part, err error) {
 	d := decoder{data: data}
 	for d.more() {
 		if len(parts) >= maxChanges {
-			return parts, false
+			return nil, fmt.Errorf("there are more than %d changes", maxChanges)
 		}
 		head := d.varint()
 		part := Part{Stops: Scope((head >> kindBits) % (1 << scopeBits))}
@@ -151,19 +154,36 @@ func decodeParts(data string) (parts []Part, ok bool) {
 			part.Name = d.text()
 			part.Value = d.text()
 		}
-		d.require(part.check() == nil)
+		if r := part.check(); r != nil {
+			d.fail(errors.New(r.text))
+		}
 		parts = append(parts, part)
 	}
-	return parts, !d.failed
+	return parts, d.err
+}
+
+// decodeChanges decodes changes, which are stored as parts without Stops.
+func decodeChanges(data string) ([]Change, error) {
+	parts, err := decodeParts(data)
+	if err != nil {
+		return nil, err
+	}
+	if slices.ContainsFunc(parts, Part.IsCanary) { // IsCanary reports whether Stops is set.
+		return nil, errors.New("a change must have no scope here")
+	}
+	return ChangesOf(parts), nil
 }
 
 // decodeFields sets the fields that data has. It returns the other fields of data, still encoded.
 // Those come from a later version. Data with more than maxUnknownBytes of them is invalid.
 // Decoded texts share data's memory.
-func decodeFields(data string, fields []field) (unknown string, ok bool) {
+func decodeFields(data string, fields []field) (unknown string, err error) {
 	d := decoder{data: data}
 	for d.more() {
 		found := d.field()
+		if d.err != nil {
+			return "", d.err
+		}
 		for len(fields) > 0 && fields[0].number < found.number {
 			fields = fields[1:]
 		}
@@ -171,14 +191,16 @@ func decodeFields(data string, fields []field) (unknown string, ok bool) {
 		isKnown := len(fields) > 0 && fields[0].number == found.number
 		switch {
 		case isKnown:
-			d.require(found.decodeTo(fields[0].value))
+			if err := found.decodeTo(fields[0].value); err != nil {
+				return "", fmt.Errorf("field %d: %w", found.number, err)
+			}
 		case len(unknown)+len(found.encoded) > maxUnknownBytes:
-			return unknown, false
+			return "", fmt.Errorf("the unknown fields have more than %d bytes", maxUnknownBytes)
 		default:
 			unknown += found.encoded
 		}
 	}
-	return unknown, !d.failed
+	return unknown, nil
 }
 
 // rawField is one field as it arrived. It has either a varint or a text.
@@ -190,100 +212,124 @@ type rawField struct {
 	encoded string // the whole field, with its number
 }
 
-// decodeTo stores f's value, and reports whether it has the right type and is valid for that type.
-func (f *rawField) decodeTo(target any) (ok bool) {
+var errWrongType = errors.New("the value has the wrong type")
+
+// decodeTo stores f's value. It fails if the value has another type than target, or is invalid for that type.
+func (f *rawField) decodeTo(target any) error {
+	if f.kind == protowire.VarintType {
+		return decodeVarintTo(target, f.varint)
+	}
+	return decodeTextTo(target, f.text)
+}
+
+func decodeVarintTo(target any, varint uint64) error {
 	switch target := target.(type) {
 	case *int:
-		*target = int(f.varint)
-		return f.kind == protowire.VarintType
+		*target = int(varint)
 	case *int64:
-		*target = int64(f.varint)
-		return f.kind == protowire.VarintType
+		*target = int64(varint)
 	case *uint64:
-		*target = f.varint
-		return f.kind == protowire.VarintType
-	case *bool: // False is never encoded, because empty fields are left out.
-		*target = true
-		return f.varint == 1
-	case *string:
-		*target = f.text
-		ok = true
-	case *identity.PublicKey:
-		copy(target[:], f.text)
-		ok = len(f.text) == len(target)
-	case *map[string]string:
-		*target, ok = decodeLabels(f.text)
-	case *[]ProvisionResult:
-		*target, ok = decodeOutcomes(f.text)
-	case *Change: // A Change is stored as a Part without Stops. IsCanary reports whether Stops is set.
-		parts, valid := decodeParts(f.text)
-		ok = valid && len(parts) == 1 && !parts[0].IsCanary()
-		if ok {
-			*target = parts[0].Change
+		*target = varint
+	case *bool:
+		if varint != 1 { // False is never encoded, because empty fields are left out.
+			return errors.New("a boolean must be 1")
 		}
-	case *[]Change:
-		parts, valid := decodeParts(f.text)
-		*target = ChangesOf(parts)
-		ok = valid && !slices.ContainsFunc(parts, Part.IsCanary)
-	case *[]Part:
-		*target, ok = decodeParts(f.text)
-	case *Details:
-		*target, ok = decodeDetails(f.text)
+		*target = true
+	default:
+		return errWrongType
 	}
-	return ok && f.kind == protowire.BytesType
+	return nil
+}
+
+func decodeTextTo(target any, text string) (err error) {
+	switch target := target.(type) {
+	case *string:
+		*target = text
+	case *identity.PublicKey:
+		if len(text) != len(target) {
+			return fmt.Errorf("a key has %d bytes instead of %d", len(text), len(target))
+		}
+		copy(target[:], text)
+	case *map[string]string:
+		*target, err = decodeLabels(text)
+	case *[]ProvisionResult:
+		*target, err = decodeOutcomes(text)
+	case *Change:
+		changes, err := decodeChanges(text)
+		if err != nil {
+			return err
+		}
+		if len(changes) != 1 {
+			return fmt.Errorf("there are %d changes instead of one", len(changes))
+		}
+		*target = changes[0]
+	case *[]Change:
+		*target, err = decodeChanges(text)
+	case *[]Part:
+		*target, err = decodeParts(text)
+	case *Details:
+		*target, err = decodeDetails(text)
+	default:
+		return errWrongType
+	}
+	return err
 }
 
 // decodeLabels requires rising keys, so that none is empty or repeated.
-func decodeLabels(data string) (labels map[string]string, ok bool) {
+func decodeLabels(data string) (labels map[string]string, err error) {
 	labels = map[string]string{}
 	previous := ""
 	d := decoder{data: data}
 	for d.more() {
 		if len(labels) >= maxLabels {
-			return labels, false
+			return nil, fmt.Errorf("there are more than %d labels", maxLabels)
 		}
 		key := d.text()
 		labels[key] = d.text()
-		d.require(key > previous)
+		d.require(key > previous, "a label's key is empty, repeated or out of order")
 		previous = key
 	}
-	return labels, !d.failed
+	return labels, d.err
 }
 
 // decodeOutcomes refuses unknown fields, unlike the decoding of a member. Each update replaces all of a member's
 // outcomes, so unknown fields would be lost. A new field therefore needs a new Format, the version of the state.
-func decodeOutcomes(data string) (outcomes []ProvisionResult, ok bool) {
+func decodeOutcomes(data string) (outcomes []ProvisionResult, err error) {
 	d := decoder{data: data}
 	for d.more() {
 		if len(outcomes) >= MaxOutcomes {
-			return outcomes, false
+			return nil, fmt.Errorf("there are more than %d outcomes", MaxOutcomes)
 		}
 		outcomes = append(outcomes, ProvisionResult{})
-		unknown, valid := decodeFields(d.text(), outcomes[len(outcomes)-1].fields())
-		d.require(valid && unknown == "")
+		unknown, err := decodeFields(d.text(), outcomes[len(outcomes)-1].fields())
+		if err != nil {
+			return nil, fmt.Errorf("outcome %d: %w", len(outcomes), err)
+		}
+		d.require(unknown == "", "an outcome has an unknown field")
 	}
-	return outcomes, !d.failed
+	return outcomes, d.err
 }
 
-// decoder reads varints, texts and fields. It allocates nothing. After a failure, every read returns a zero value.
+// decoder reads varints, texts and fields. It allocates nothing for valid data.
+// After a failure, every read returns a zero value.
 type decoder struct {
 	data     string
 	previous protowire.Number // of the last field
-	failed   bool
+	err      error            // the first failure
 }
 
 func (d *decoder) more() bool { return len(d.data) > 0 }
 
 // fail marks the data as invalid, and skips the rest of it.
-func (d *decoder) fail() {
-	d.failed = true
+func (d *decoder) fail(err error) {
+	d.err = cmp.Or(d.err, err)
 	d.data = ""
 }
 
-// require fails the decoder unless ok is true.
-func (d *decoder) require(ok bool) {
+// require fails the decoder with the given problem, unless ok is true.
+func (d *decoder) require(ok bool, problem string) {
 	if !ok {
-		d.fail()
+		d.fail(errors.New(problem))
 	}
 }
 
@@ -291,7 +337,7 @@ func (d *decoder) require(ok bool) {
 func (d *decoder) varint() uint64 {
 	n, size := protowire.ConsumeVarint([]byte(d.data))
 	if size != protowire.SizeVarint(n) { // After an error, size is negative.
-		d.fail()
+		d.fail(errors.New("a number is truncated, or not in its shortest form"))
 		return 0
 	}
 	d.data = d.data[size:]
@@ -302,7 +348,7 @@ func (d *decoder) varint() uint64 {
 func (d *decoder) text() string {
 	size := d.varint()
 	if size > uint64(len(d.data)) {
-		d.fail()
+		d.fail(errors.New("a text is truncated"))
 		return ""
 	}
 	text := d.data[:size]
@@ -322,7 +368,8 @@ func (d *decoder) field() (f rawField) {
 	default: // It has no value, so it is refused below.
 	}
 
-	d.require(f.number > d.previous && (f.varint != 0 || f.text != ""))
+	d.require(f.number > d.previous, "a field is repeated or out of order")
+	d.require(f.varint != 0 || f.text != "", "a field is empty, or has an unknown type")
 	d.previous = f.number
 	f.encoded = start[:len(start)-len(d.data)]
 	return f

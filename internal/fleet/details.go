@@ -1,6 +1,8 @@
 package fleet
 
 import (
+	"fmt"
+
 	"google.golang.org/protobuf/encoding/protowire"
 
 	"pace-node/internal/format/wire"
@@ -30,23 +32,23 @@ func (d Details) Encode() []byte {
 
 // decodeDetails is the inverse of Encode. Every version must agree on which input is valid, because all machines must
 // refuse the same commands. So the loop validates all details alike, whether this version knows them or not.
-func decodeDetails(encoded string) (details Details, ok bool) {
+func decodeDetails(encoded string) (details Details, err error) {
 	if encoded == "" {
-		return Details{}, true
+		return Details{}, nil
 	}
 	if len(encoded) > maxDetailsBytes {
-		return Details{}, false
+		return Details{}, fmt.Errorf("the details have more than %d bytes", maxDetailsBytes)
 	}
 
 	for d := (decoder{data: encoded}); d.more(); {
 		detail := d.field()
-		if d.failed {
-			return Details{}, false
+		if d.err != nil {
+			return Details{}, d.err
 		}
 		if detail.kind != protowire.BytesType || !wire.ValidText(detail.text) {
-			return Details{}, false
+			return Details{}, fmt.Errorf("detail %d is not valid text", detail.number)
 		}
 	}
-	details.Unknown, ok = decodeFields(encoded, details.fields())
-	return details, ok
+	details.Unknown, err = decodeFields(encoded, details.fields())
+	return details, err
 }

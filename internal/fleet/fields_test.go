@@ -12,8 +12,8 @@ func TestAddedFieldIsReadAndKept(t *testing.T) {
 	next := []field{{1, &first}, {2, &added}, {3, &last}}
 	rewrite := func(data []byte, fields []field, edit func()) []byte {
 		first, added, last = "", "", ""
-		unknown, ok := decodeFields(string(data), fields)
-		equal(t, ok, true)
+		unknown, err := decodeFields(string(data), fields)
+		equal(t, err, nil)
 		edit()
 		return appendFields(nil, fields, unknown)
 	}
@@ -65,5 +65,27 @@ func TestInvalidDetailsAreRefused(t *testing.T) {
 		encodeText(2, "b") + encodeText(1, "a"),
 	} {
 		refused(t, newFleet(t, RoleLearner), cmd(Announce{ID: id(1), Details: []byte(details)}))
+	}
+}
+
+func TestDifferentDamageGivesDifferentErrors(t *testing.T) {
+	seen := map[string]string{}
+	for damage, shared := range map[string]string{
+		"a truncated id":     "\x0a\x05a",
+		"an empty id":        "\x0a\x00",
+		"two ids":            "\x0a\x01a\x0a\x01b",
+		"a number as the id": "\x08\x01",
+		"a short key":        "\x12\x01k",
+		"no role":            "\x0a\x01a",
+	} {
+		const noPrivateFields = "\x00"
+		err := new(View).decodeMembers(append([]byte{byte(len(shared))}, shared+noPrivateFields...))
+		if err == nil {
+			t.Fatalf("a member with %s is accepted", damage)
+		}
+		if other, isSeen := seen[err.Error()]; isSeen {
+			t.Errorf("%s and %s both give: %v", damage, other, err)
+		}
+		seen[err.Error()] = damage
 	}
 }

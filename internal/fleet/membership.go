@@ -35,9 +35,9 @@ func AnnounceOf(id string, a wire.Announce) Announce {
 func (c Announce) apply(tx *transaction) *refusal { return tx.editMember(c.ID, c.edit) }
 
 func (c Announce) edit(_ *transaction, m *Member) *refusal {
-	details, ok := decodeDetails(string(c.Details))
-	if !ok {
-		return refuse(hintBug, "the machine's details are invalid, or longer than %d bytes", maxDetailsBytes)
+	details, err := decodeDetails(string(c.Details))
+	if err != nil {
+		return refuse(hintBug, "the machine's details are invalid: %v", err)
 	}
 
 	m.Details = details

@@ -1,6 +1,7 @@
 package fleet
 
 import (
+	"cmp"
 	"fmt"
 	"reflect"
 
@@ -75,9 +76,9 @@ func (s *State) Skip(n uint64, records []byte) (Changed, error) {
 	for d.more() {
 		m = Member{}
 		shared := d.text()
-		_, ok := decodeFields(shared, fields)
-		if !ok || d.failed {
-			return 0, fmt.Errorf("%w: a learner's record is invalid", ErrMalformed)
+		_, fieldsErr := decodeFields(shared, fields)
+		if err := cmp.Or(d.err, fieldsErr); err != nil {
+			return 0, fmt.Errorf("%w: a learner's record is invalid: %w", ErrMalformed, err)
 		}
 		if r := tx.putLearner(&m, shared); r != nil {
 			return 0, fmt.Errorf("%w: %s", ErrMalformed, r.text)

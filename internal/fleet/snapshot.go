@@ -189,12 +189,14 @@ func (v *View) decodeMembers(data []byte) (err error) {
 		shared := d.text()
 		private := d.text()
 		// Only validate here. The record keeps both strings whole, so the fields that this build does not know survive.
-		_, sharedOK := decodeFields(shared, sharedFields)
-		_, privateOK := decodeFields(private, privateFields)
+		_, sharedErr := decodeFields(shared, sharedFields)
+		_, privateErr := decodeFields(private, privateFields)
 
-		decoded := sharedOK && privateOK && !d.failed
-		if !decoded || cmp.Or(m.check(), m.Provision.check(), m.Deployment.check()) != nil {
-			return fmt.Errorf("member %d is invalid", len(records))
+		if err := cmp.Or(d.err, sharedErr, privateErr); err != nil {
+			return fmt.Errorf("member %d is invalid: %w", len(records), err)
+		}
+		if r := cmp.Or(m.check(), m.Provision.check(), m.Deployment.check()); r != nil {
+			return fmt.Errorf("member %d is invalid: %s", len(records), r.text)
 		}
 		records = append(records, encodedRecord(&m, shared, private))
 	}
