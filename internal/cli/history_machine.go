@@ -14,6 +14,7 @@ import (
 	"pace-node/internal/cli/session"
 	"pace-node/internal/cli/signing"
 	"pace-node/internal/cli/ui"
+	"pace-node/internal/fleet"
 	"pace-node/internal/format/messages"
 	"pace-node/internal/machine/config"
 	"pace-node/internal/util/durations"
@@ -50,7 +51,7 @@ func machineHistory(s *session.Session, f *session.Fleet, word string, start tim
 		recorded[entry.Run] = true
 	}
 	history.Log = slicesx.Filter(logAbout(s, f, m, start), func(e api.AuditEntry) bool {
-		lacksRun := e.Did == "run" && !recorded[e.Run] && e.At > history.DroppedUntil
+		lacksRun := e.Did == fleet.ActionRun && !recorded[e.Run] && e.At > history.DroppedUntil
 		return lacksRun || e.Did == "bundle-lost" || holdEvents[e.Did] != ""
 	})
 	signers := signing.FetchNames(s, f)
@@ -91,7 +92,7 @@ func eventRow(m member, event api.AuditEntry, signers signing.Names) []ui.Styled
 	result := ui.Plain("-")
 
 	switch {
-	case event.Did == "run":
+	case event.Did == fleet.ActionRun:
 		what = "run: see pacectl log"
 		by = signers.Show(event.Signer, signers.AuthorOf(event.Signer))
 		result = ui.Yellow("no record on the machine: lost, or never started")
@@ -138,7 +139,7 @@ func logAbout(s *session.Session, f *session.Fleet, m member, start time.Time) [
 	})
 	for i := range entries {
 		// Hide the command line of a run. It may contain secrets, which only the machine's own history masks.
-		if e := &entries[i]; e.Did == "run" {
+		if e := &entries[i]; e.Did == fleet.ActionRun {
 			e.What = ""
 			e.Detail = ""
 			e.Full = ""

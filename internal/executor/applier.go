@@ -20,6 +20,7 @@ import (
 	"pace-node/internal/format/signed"
 	"pace-node/internal/system/durable"
 	"pace-node/internal/system/process"
+	"pace-node/internal/util/redact"
 )
 
 // This file opens and closes the applier, and answers the calls about an attempt that has begun.
@@ -178,7 +179,7 @@ func (a *applier) publishAndLog(s state) {
 
 	attributes := []any{"push", s.Status.Push, "attempt", s.Status.Attempt}
 	if s.Status.Error != "" {
-		attributes = append(attributes, "error", s.Status.Error, "output", s.Status.Output)
+		attributes = append(attributes, "error", s.Status.Error, redact.AttrOutput, s.Status.Output)
 	}
 	a.Log.Info("Bundle "+string(s.Status.Phase), attributes...)
 }

@@ -31,6 +31,7 @@ const (
 const (
 	ActionCreate    = "create" // the fleet was founded
 	ActionRemove    = "remove" // machines were removed, as by --cluster-forget
+	ActionRun       = "run"    // its detail is the command, which may hold a password
 	ActionLeave     = "leave"
 	actionLocalHold = "local-hold"
 )

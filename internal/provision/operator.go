@@ -3,6 +3,7 @@ package provision
 import (
 	"context"
 	"errors"
+	"fmt"
 	"time"
 
 	"pace-node/internal/api"
@@ -156,10 +157,12 @@ func (l *leader) dryRun(ctx context.Context, id string, local bool) (*api.Helper
 
 	// The helper's stderr may hold secrets, so only a command that runs on the leader itself shows it.
 	text := classify(err).Error
-	if failure, ok := errors.AsType[*helper.Error](err); ok && local {
-		text += failure.Stderr
-	} else if ok && failure.Stderr != "" {
-		text += "; to see its output, run this command on the leader"
+	if failure, ok := errors.AsType[*helper.Error](err); ok && failure.Stderr != "" {
+		if local {
+			text += fmt.Sprintf("; its stderr: %q", failure.Stderr)
+		} else {
+			text += "; to see its output, run this command on the leader"
+		}
 	}
 	return nil, api.Refuse(text, "Nothing was changed. Fix this, then run: pacectl apply "+l.name(id)+" --dry-run")
 }

@@ -10,6 +10,7 @@ import (
 	"pace-node/internal/queue"
 	"pace-node/internal/util/async"
 	"pace-node/internal/util/display"
+	"pace-node/internal/util/redact"
 )
 
 // This file empties the work queue. A job is one machine's turn, and passes two limits.
@@ -213,9 +214,8 @@ func (l *leader) report(job queue.Job, j *activeJob, result queue.Result) {
 			l.count(metrics.ProvisionUnreachable)
 		}
 		name := l.name(job.ID)
-		cause := result.Error + j.stderr
-		l.log.Warn("failed "+job.ID, "Cannot configure "+name+": "+cause+". For details, run: pacectl show "+name,
-			"event", "provision-failed", "id", job.ID, "stage", result.Stage, "error", cause,
-			"attempt", job.Record.Attempts+1)
+		l.log.Warn("failed "+job.ID, "Cannot configure "+name+": "+result.Error+". For details, run: pacectl show "+name,
+			"event", "provision-failed", "id", job.ID, "stage", result.Stage, "error", result.Error,
+			"attempt", job.Record.Attempts+1, redact.AttrStderr, j.stderr)
 	}
 }

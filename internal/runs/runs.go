@@ -217,7 +217,7 @@ func (s *Service) record(ctx context.Context, from api.Sender, run signedRun, re
 	}
 
 	group := run.Digest(run.signer) // All requests of one run have the same group, so they share one entry.
-	action := fleet.AuditMany{What: "run", Group: group, Detail: text, Machines: machines}
+	action := fleet.AuditMany{What: fleet.ActionRun, Group: group, Detail: text, Machines: machines}
 	if len(machines) == 0 || s.node.View().Audited(action) {
 		return nil
 	}

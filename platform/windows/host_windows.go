@@ -19,6 +19,7 @@ import (
 	"pace-node/internal/machine/host"
 	"pace-node/internal/machine/statedir"
 	"pace-node/internal/membership/invite"
+	"pace-node/internal/util/redact"
 )
 
 const (
@@ -96,7 +97,7 @@ func (s *system) Log(level slog.Leveler, format string) slog.Handler {
 		return nil
 	}
 	return host.NewLog(level, format, func(l host.Line) error {
-		text := host.WithoutScriptOutput(l.Full()) // Every user can read the Application log.
+		text := redact.LoggedOutput(l.Full()) // Every user can read the Application log.
 		switch l.Level {
 		case slog.LevelError:
 			return s.events.Error(eventID, text)

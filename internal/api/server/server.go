@@ -260,14 +260,17 @@ func (s *Server) refuse(r *request, err error) {
 		refusal = api.Refuse(err.Error(), "")
 	}
 
-	from := "admin socket"
-	if !r.peer.Local {
-		from = fmt.Sprint(r.peer.Key, " at ", r.peer.Addr)
+	// An answer to this machine's administrator may quote private text, such as the helper's stderr. So log only its
+	// code. The administrator sees the text anyway.
+	attributes := []any{"verb", r.method.Name, "reason", refusal.Code.String()}
+	if r.peer.Local {
+		attributes = append(attributes, "peer", "admin socket")
+	} else {
+		from := fmt.Sprint(r.peer.Key, " at ", r.peer.Addr)
+		attributes = append(attributes, "peer", from, "text", display.Sentence(refusal.Reason()))
 	}
 	s.cfg.Metrics.Add(metrics.RequestsRefused.With(refusal.Code.String()), 1)
-	s.cfg.Logger.Debug("Request refused",
-		"verb", r.method.Name, "peer", from, "reason", refusal.Code.String(), "text",
-		display.Sentence(refusal.Reason()))
+	s.cfg.Logger.Debug("Request refused", attributes...)
 
 	_ = r.write(wire.StatusError, refusal.Append(nil)) // There is nobody left to tell about a failure.
 }

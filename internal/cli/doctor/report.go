@@ -9,7 +9,6 @@ import (
 	"fmt"
 	"io"
 	"os/exec"
-	"regexp"
 	"runtime"
 	"strings"
 	"time"
@@ -175,11 +174,6 @@ func shorten(text string) string {
 	return fmt.Sprintf("%s\n[%d bytes are left out]\n%s", text[:half], len(text)-2*half, text[len(text)-half:])
 }
 
-// typedCommand matches the rest of a log line from where it quotes a command of "pacectl run".
-// The command's arguments may hold a password. The systemd unit that runs commands as root logs "command=...", and a
-// voter logs "Audit: run ...".
-var typedCommand = regexp.MustCompile(`(\bcommand=|\bAudit: run\b).*`)
-
 // withoutSecrets removes private keys, the given secrets, invites, passwords in URLs, typed commands and the output of
 // scripts from a text.
 func withoutSecrets(text string, secrets [][]byte) string {
@@ -194,8 +188,8 @@ func withoutSecrets(text string, secrets [][]byte) string {
 
 	var redacted strings.Builder
 	for line := range strings.Lines(masked.String()) {
-		line = host.WithoutScriptOutput(strings.TrimSuffix(line, "\n"))
-		redacted.WriteString(typedCommand.ReplaceAllString(line, "$1 [withheld]") + "\n")
+		line = redact.LoggedOutput(strings.TrimSuffix(line, "\n"))
+		redacted.WriteString(redact.LoggedCommand(line) + "\n")
 	}
 	return redacted.String()
 }

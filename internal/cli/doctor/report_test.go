@@ -79,7 +79,8 @@ func TestReportFromTheToolsOfWindowsAndMacOS(t *testing.T) {
 func TestWithheldJSONStaysValid(t *testing.T) {
 	for _, line := range []string{
 		`{"msg":"Configuration of #4 failed","last_line":"a \"LEAK\"","event":"bundle-failed"}`,
-		`{"msg":"Cannot configure birch: exit code 1; its stderr: \"LEAK\"","error":"LEAK"}`,
+		`{"msg":"Cannot configure birch: exit code 1","stderr":"LEAK","count":1}`,
+		`{"msg":"Audit: run","event":"audit","command":"login LEAK output=LEAK"}`,
 	} {
 		if got := withoutSecrets(line, nil); !json.Valid([]byte(got)) || strings.Contains(got, "LEAK") {
 			t.Errorf("%s became %s", line, got)

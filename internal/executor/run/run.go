@@ -24,6 +24,7 @@ import (
 	"pace-node/internal/format/signed"
 	"pace-node/internal/system/process"
 	"pace-node/internal/util/async"
+	"pace-node/internal/util/redact"
 )
 
 // Config configures a Service.
@@ -250,7 +251,8 @@ func (s *Service) findOrStart(job Job, archive io.Reader) (*execution, messages.
 		w.remove()
 		return nil, RefuseCommand(err.Error())
 	}
-	s.cfg.Log.Info("Running a signed command", "event", "run", "command", fmt.Sprintf("%q", cmd.Argv), "signer", signer)
+	s.cfg.Log.Info("Running a signed command", "event", "run", "signer", signer,
+		redact.AttrCommand, fmt.Sprintf("%q", cmd.Argv))
 	return started, messages.RunResult{}
 }
 

@@ -16,13 +16,14 @@ import (
 
 	"golang.org/x/term"
 
-	"pace-node/internal/util/lazy"
+	"pace-node/internal/util/redact"
+	"pace-node/internal/util/slicesx"
 )
 
 // Line is one log record as text. Nothing in it can end a line or control a terminal.
 //
 // A field named "event" gives a record a stable name for scripts. It also marks the message as complete, which means
-// that people can understand it without the other fields.
+// that people can understand it without the other fields, apart from private text: see Short.
 type Line struct {
 	Time    time.Time
 	Level   slog.Level
@@ -52,33 +53,19 @@ func (l Line) Full() string {
 	return b.String()
 }
 
-// Short returns only the message if the record has an "event" field. For other records, and whenever debug logging is
-// on, it returns the same text as Full.
+// Short is like Full, but if the record has an "event" field, it keeps only the fields that continue the message.
+// While debug logging is on, it keeps all fields.
 func (l Line) Short() string {
 	if l.complete {
-		return l.Message
+		l.Fields = slicesx.Filter(l.Fields, Field.continuesMessage)
 	}
 	return l.Full()
 }
 
-// scriptOutput matches where a log line starts to quote the output of a bundle's script or of the provisioning helper.
-// That is at the fields last_line and output, as text or as JSON, or at "; its stderr: " in the helper's error.
-// cmd/pace-node/testdata/script/report.txtar checks the pattern against real logs.
-var scriptOutput = lazy.Regexp(`\b(last_line|output)(=|":")|; its stderr: `)
-
-// WithoutScriptOutput cuts a log line where it starts to quote a script or a helper. That output may hold a password,
-// so only administrators may read it. A line of JSON stays valid.
-func WithoutScriptOutput(line string) string {
-	found := scriptOutput().FindStringIndex(line)
-	if found == nil {
-		return line
-	}
-
-	line = line[:found[1]] + "[withheld]"
-	if strings.HasPrefix(line, "{") {
-		line += `"}` // The cut has removed the end of the string and of the object.
-	}
-	return line
+// continuesMessage reports whether people need f to understand the message.
+// Such text is a field only because it is private, so that package redact can find it.
+func (f Field) continuesMessage() bool {
+	return f.Value != "" && (f.Key == redact.AttrStderr || f.Key == redact.AttrCommand)
 }
 
 // NewLog returns a handler that passes each record to write, one at a time.

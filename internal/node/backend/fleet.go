@@ -225,7 +225,7 @@ func (b *Backend) GetFullAudit(ctx context.Context, from api.Sender, _ api.None)
 
 		// The two types use What differently. e.What is the action, such as approve, and the API calls that Did.
 		var run string
-		if e.What == "run" { // Other entries have a group too, such as a stop.
+		if e.What == fleet.ActionRun { // Other entries have a group too, such as a stop.
 			run = e.Group
 		}
 		out.Entries = append(out.Entries, api.AuditEntry{

@@ -40,7 +40,7 @@ var ErrNone = errors.New("there is no helper: set --provision-helper or --provis
 type Error struct {
 	Reason string // a label of the metric
 	text   string
-	Stderr string // quotes the helper's stderr; append it to text only for administrators
+	Stderr string // the helper's stderr on one line; only for administrators
 }
 
 func (e *Error) Error() string { return e.text }
@@ -141,9 +141,7 @@ func (h Helper) Run(ctx context.Context, input []byte) (*Answer, error) {
 	if failure, ok := errors.AsType[*Error](err); ok {
 		failure.text = fmt.Sprintf("the helper %q failed: %s", h.argv[0], failure.text)
 		failure.text += sandboxAdvice(h.argv, string(result.Stderr))
-		if stderr := strings.TrimSpace(redact.Keys(string(result.Stderr))); stderr != "" {
-			failure.Stderr = fmt.Sprintf("; its stderr: %q", oneLine.Replace(stderr))
-		}
+		failure.Stderr = oneLine.Replace(strings.TrimSpace(redact.Keys(string(result.Stderr))))
 	}
 	return parsed, err
 }

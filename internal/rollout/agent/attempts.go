@@ -17,6 +17,7 @@ import (
 	"pace-node/internal/util/async"
 	"pace-node/internal/util/display"
 	"pace-node/internal/util/limit"
+	"pace-node/internal/util/redact"
 	"pace-node/internal/util/slicesx"
 )
 
@@ -338,7 +339,8 @@ func (s *Service) finish(ctx context.Context) executor.Status {
 	case messages.NeedsReboot:
 		s.cfg.Logger.Warn(name+" needs a reboot: "+status.Error, "event", "bundle-needs-reboot")
 	case messages.Failed:
-		s.cfg.Logger.Warn(name+" failed: "+status.Failure(), "event", "bundle-failed", "last_line", status.ErrorLine)
+		s.cfg.Logger.Warn(name+" failed: "+status.Failure(), "event", "bundle-failed",
+			redact.AttrLastLine, status.ErrorLine)
 	default:
 	}
 	return status
@@ -429,7 +431,8 @@ func (s *Service) setHealth(unhealthy, lastLine string) {
 	case "":
 		s.cfg.Logger.Info("This machine is healthy again", "event", "check-passed")
 	default:
-		s.cfg.Logger.Warn("This machine is unhealthy: "+unhealthy, "event", "check-failed", "last_line", lastLine)
+		s.cfg.Logger.Warn("This machine is unhealthy: "+unhealthy, "event", "check-failed",
+			redact.AttrLastLine, lastLine)
 	}
 	s.progress.Unhealthy = unhealthy
 	s.progress.UnhealthyLine = lastLine

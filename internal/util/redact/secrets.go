@@ -1,4 +1,5 @@
 // Package redact hides the values of secrets, and private keys, in what scripts and helpers print.
+// It also names the log attributes that hold private text, and withholds them.
 package redact
 
 import (
