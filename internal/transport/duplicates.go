@@ -140,11 +140,9 @@ func (s *Session) Duplicate() bool {
 }
 
 // Duplicates returns two sessions, older first, for each key that several running nodes use.
-// It also forgets the keys whose marked sessions have all ended.
 func (h *Hub) Duplicates() (pairs [][2]*Session) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	h.cloned = slices.DeleteFunc(h.cloned, func(p *peer) bool { return len(p.clones()) == 0 })
 	for _, p := range h.cloned {
 		if clones := p.clones(); len(clones) > 1 {
 			pairs = append(pairs, [2]*Session(clones)) // The conversion takes the first two, which are the oldest.

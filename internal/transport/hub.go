@@ -326,4 +326,5 @@ func (h *Hub) unregister(session *Session) {
 	if len(session.peer.sessions) == 0 {
 		delete(h.peers, session.key)
 	}
+	h.cloned = slices.DeleteFunc(h.cloned, func(p *peer) bool { return len(p.clones()) == 0 })
 }
