@@ -71,7 +71,11 @@ func (a *applier) compare(ctx context.Context, cmd signed.Command, w *run.Worksp
 	current := s.lastGoodOf(cmd.Fleet)
 	diff.Current = current.SHA256 == cmd.Folder.SHA256 && s.hasOnlyLastGood()
 	if !diff.Current {
-		diff.Scripts = changedScripts(folder, current)
+		digests, err := scripts.Digests(folder, runtime.GOOS)
+		if err != nil {
+			return messages.Diff{}, err
+		}
+		diff.Scripts = changedScripts(digests, current)
 		diff.RunsScripts = hasScript(folder, signed.ApplyScript) || hasScript(folder, signed.BeforeFilesScript)
 	}
 	return diff, nil
@@ -112,11 +116,11 @@ func (s *state) lastGoodOf(fleet string) unpacked {
 	return *s.LastGood
 }
 
-// changedScripts names the scripts in folder that differ from those of the current bundle.
+// changedScripts names the scripts whose digests differ from those of the current bundle.
 // A script that is a large file was not sent, so it counts as different.
-func changedScripts(folder string, current unpacked) (names []string) {
+func changedScripts(digests map[string]string, current unpacked) (names []string) {
 	for _, name := range signed.ScriptNames {
-		if scripts.Digest(scripts.Find(folder, name, runtime.GOOS)) != current.ScriptDigests[name] {
+		if digests[name] != current.ScriptDigests[name] {
 			names = append(names, name)
 		}
 	}

@@ -26,18 +26,6 @@ func (a *applier) scriptPath(b *unpacked, name string) string {
 	return scripts.Find(a.path(b.Attempt, workdir.FilesDir), name, runtime.GOOS)
 }
 
-// scriptDigests returns the digest of each script that b has, by name. runScript later refuses a script that differs.
-// The bundle's other files get no digest, because a script may change the files in its own folder.
-func (a *applier) scriptDigests(b *unpacked) map[string]string {
-	digests := map[string]string{}
-	for _, name := range signed.ScriptNames {
-		if script := a.scriptPath(b, name); script != "" {
-			digests[name] = scripts.Digest(script)
-		}
-	}
-	return digests
-}
-
 // mayRun returns the variables for a script of a bundle. It fails if the bundle's signer is no longer trusted, or if
 // the bundle is no longer for this machine.
 func (a *applier) mayRun(bundle *unpacked) (env []string, err error) {
@@ -100,9 +88,11 @@ func (a *applier) runScriptSince(began time.Time, bundle *unpacked, name string,
 		return "", fmt.Errorf("%s is missing from %s", name, a.path(bundle.Attempt, workdir.FilesDir))
 	case script == "":
 		return "", nil
-	case wasUnpacked && scripts.Digest(script) != bundle.ScriptDigests[name]:
+	case wasUnpacked:
 		// A damaged script must not run. One that was cut short could exit with 0, and so look like a success.
-		return "", fmt.Errorf("%s was not run, because %s has changed since it was unpacked", name, script)
+		if err := scripts.Verify(script, bundle.ScriptDigests[name]); err != nil {
+			return "", fmt.Errorf("%s was not run, because %w", name, err)
+		}
 	}
 	env, err := a.mayRun(bundle)
 	if err != nil {

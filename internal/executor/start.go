@@ -8,6 +8,7 @@ import (
 	"fmt"
 	"io"
 	"io/fs"
+	"runtime"
 	"time"
 
 	"pace-node/internal/bundle/list"
@@ -114,8 +115,14 @@ func (a *applier) prepare(old state, attempt int64, bundle authorizedBundle, j J
 		return state{}, err
 	}
 
+	digests, err := scripts.Digests(a.path(attempt, workdir.FilesDir), runtime.GOOS)
+	if err != nil {
+		return state{}, err
+	}
+
 	s := a.newAttempt(old, attempt, bundle, j.Request)
 	s.Trying.Inputs = inputsOf(bundle.header, j, old.LastGood)
+	s.Trying.ScriptDigests = digests
 	s.Trying.HasLargeFiles = len(large) > 0
 	if err := a.receiveSecrets(&s, j.Request); err != nil {
 		return state{}, err
@@ -225,7 +232,6 @@ func (a *applier) newAttempt(old state, attempt int64, bundle authorizedBundle, 
 	s.Trying.Floor = bundle.floor
 	s.Trying.Name = request.Name
 	s.Trying.Env = scripts.UnsignedVariables(request.Name, request.Upgrade)
-	s.Trying.ScriptDigests = a.scriptDigests(s.Trying)
 	s.Trying.Push = request.Push
 
 	s.RebootDue = old.RebootDue && old.Boot == s.Boot

@@ -48,19 +48,50 @@ func OnlyLooks(name string) bool {
 		strings.HasPrefix(name, signed.FactsScript)
 }
 
-// Digest returns a file's SHA-256 in hex, or "" if the file cannot be read.
-func Digest(path string) string {
+// Digests returns the digest of each script that a bundle's folder has for an operating system, by name.
+// The bundle's other files get no digest, because a script may change the files in its own folder.
+func Digests(folder, goos string) (map[string]string, error) {
+	digests := map[string]string{}
+	for _, name := range signed.ScriptNames {
+		script := Find(folder, name, goos)
+		if script == "" {
+			continue
+		}
+
+		digest, err := digestOf(script)
+		if err != nil {
+			return nil, fmt.Errorf("cannot read the script %s: %w", name, err)
+		}
+		digests[name] = digest
+	}
+	return digests, nil
+}
+
+// Verify fails unless a script still has the digest that Digests has returned for it.
+func Verify(script, want string) error {
+	digest, err := digestOf(script)
+	if err != nil {
+		return fmt.Errorf("it cannot be read: %w", err)
+	}
+	if digest != want {
+		return fmt.Errorf("%s has changed since it was unpacked", script)
+	}
+	return nil
+}
+
+// digestOf returns a file's SHA-256 in hex.
+func digestOf(path string) (string, error) {
 	file, err := os.Open(path)
 	if err != nil {
-		return ""
+		return "", err
 	}
 	defer file.Close()
 
 	sum := sha256.New()
 	if _, err := io.Copy(sum, file); err != nil {
-		return ""
+		return "", err
 	}
-	return fmt.Sprintf("%x", sum.Sum(nil))
+	return fmt.Sprintf("%x", sum.Sum(nil)), nil
 }
 
 var errNoInterpreter = errors.New(
