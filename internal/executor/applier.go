@@ -46,6 +46,7 @@ type applier struct {
 	running sync.WaitGroup
 
 	store      *stateStore
+	history    history
 	verifier   *trust.Verifier
 	journal    journal.Journal
 	largeFiles *largefiles.Copies
@@ -118,6 +119,7 @@ func newApplier(home trust.Home, options Options) *applier {
 	a.largeFiles = largefiles.Open(largefiles.Config{
 		Dir: home.Dir, Log: a.Log, SpaceOf: a.SpaceOf, Flush: a.flush, StayAwake: a.Power.StayAwake,
 	})
+	a.history = history{home: home, journal: a.journal, store: a.store, runs: a.runs}
 	return a
 }
 

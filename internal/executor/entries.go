@@ -8,6 +8,8 @@ import (
 	"time"
 
 	"pace-node/internal/executor/journal"
+	"pace-node/internal/executor/run"
+	"pace-node/internal/executor/trust"
 	"pace-node/internal/format/clip"
 	"pace-node/internal/format/messages"
 	"pace-node/internal/format/signed"
@@ -16,6 +18,15 @@ import (
 
 // This file writes the texts of the journal, which is the history that "pacectl history" shows. The journal has one
 // entry for each attempt, and one for each run: a command from "pacectl run".
+
+// history writes the journal's entries for attempts, and answers questions about them.
+// It runs nothing, and only reads the state.
+type history struct {
+	home    trust.Home
+	journal journal.Journal
+	store   *stateStore
+	runs    *run.Service
+}
 
 // MaxCarried limits Request.Carried. More changes would not fit into the text of a messages.Entry anyway.
 const MaxCarried = 32
@@ -88,20 +99,20 @@ func (s *state) latestEntry() (entry journal.StoredEntry, found bool) {
 
 // closeLatest copies the previous attempt's result from old to the journal.
 // The latest attempt's result is kept only in the state, which the caller is about to replace.
-func (a *applier) closeLatest(old state) {
+func (h history) closeLatest(old state) {
 	if ended, found := old.latestEntry(); found {
-		a.journal.Write(ended)
+		h.journal.Write(ended)
 	}
 }
 
 // openEntry adds the new attempt in s to the journal.
-func (a *applier) openEntry(s state) {
+func (h history) openEntry(s state) {
 	entry := journal.StoredEntry{Entry: s.Entry, Fleet: s.Status.Fleet}
-	a.journal.MakeRoomFor(entry, s.Status.Attempt)
-	a.journal.WritePlaceholder(entry)
+	h.journal.MakeRoomFor(entry, s.Status.Attempt)
+	h.journal.WritePlaceholder(entry)
 
 	if s.Status.Phase == messages.Failed { // A template has failed, so no script will print why.
-		section := a.journal.LogOf(s.Status.Attempt).Open(messages.StepFiles)
+		section := h.journal.LogOf(s.Status.Attempt).Open(messages.StepFiles)
 		section.Finish(errors.New(s.Status.Error))
 		section.Close()
 	}
@@ -112,11 +123,11 @@ func (a *applier) openEntry(s state) {
 //
 // The carried changes come from the leader, and are not signed.
 // So the entry names only the secrets and labels that this machine has verified itself, with their real signers.
-func (a *applier) describeAttempt(s state, carried []terms.Change) messages.Entry {
+func (h history) describeAttempt(s state, carried []terms.Change) messages.Entry {
 	bundle := s.Trying
 	// If one of these files is unreadable, the entry only says less. The attempt does not fail because of that.
-	keys, _ := a.home.Keys()
-	labels, _ := a.home.ReadLabels()
+	keys, _ := h.home.Keys()
+	labels, _ := h.home.ReadLabels()
 
 	var words, signers []string
 	add := func(word, signer string) {
@@ -162,15 +173,15 @@ func (a *applier) describeAttempt(s state, carried []terms.Change) messages.Entr
 	return messages.Entry{
 		Attempt: bundle.Attempt, At: time.Now().Unix(), Push: bundle.Push,
 		What:    messages.CleanWhat(strings.Join(words, "; ")),
-		Signers: a.journal.NameSigners(signers...), Outcome: messages.OutcomeUnknown, Result: "its result is lost",
+		Signers: h.journal.NameSigners(signers...), Outcome: messages.OutcomeUnknown, Result: "its result is lost",
 	}
 }
 
 // describeAdoption returns the entry of a push that has the files which the machine already runs.
-func (a *applier) describeAdoption(number int64, b *unpacked) journal.StoredEntry {
+func (h history) describeAdoption(number int64, b *unpacked) journal.StoredEntry {
 	return journal.StoredEntry{Fleet: b.Fleet, Entry: messages.Entry{
 		Attempt: number, At: time.Now().Unix(), What: describePush(b), Push: b.Push,
-		Signers: a.journal.NameSigners(b.Signer),
+		Signers: h.journal.NameSigners(b.Signer),
 		Outcome: messages.OutcomeSucceeded, Result: "same files, so no script ran",
 	}}
 }

@@ -11,33 +11,33 @@ import (
 // This file reads the journal for "pacectl history" and "pacectl output". It adds what only the running process knows.
 
 // output answers a query with a list of entries, the end of the latest output, or the next piece of a log.
-func (a *applier) output(query messages.OutputQuery) (messages.Chunk, error) {
+func (h history) output(query messages.OutputQuery) (messages.Chunk, error) {
 	// The phase is read first. So if the attempt has ended, the log is complete.
-	s, err := a.store.current()
+	s, err := h.store.current()
 	switch {
 	case query.List: // A damaged state must not hide the runs that try to repair it.
-		return messages.Chunk{Entries: a.listEntries(s, query), DroppedUntil: a.journal.DroppedUntil(query.Fleet)}, nil
+		return messages.Chunk{Entries: h.listEntries(s, query), DroppedUntil: h.journal.DroppedUntil(query.Fleet)}, nil
 	case err != nil && query.Attempt == 0: // Only the state knows which attempt is the last one.
 		return messages.Chunk{}, err
 	case query.Tail && s.Status.Fleet == query.Fleet: // Never show the status of an attempt for another fleet.
 		return messages.Chunk{
-			Text: []byte(a.outputTail(s.Status)), Check: a.journal.LogOf(s.Status.Attempt).LastCheck(),
+			Text: []byte(h.outputTail(s.Status)), Check: h.journal.LogOf(s.Status.Attempt).LastCheck(),
 		}, nil
 	}
 
 	// Find the entry, and how far its attempt or run is.
-	entry, found := a.findEntry(s, query.Fleet, cmp.Or(query.Attempt, s.Status.Attempt))
+	entry, found := h.findEntry(s, query.Fleet, cmp.Or(query.Attempt, s.Status.Attempt))
 	if !found {
 		return messages.Chunk{}, nil
 	}
 	phase := messages.Idle
 	if entry.RunID != "" {
-		phase = a.phaseOfRun(entry)
+		phase = h.phaseOfRun(entry)
 	} else if entry.Attempt == s.Entry.Attempt {
 		phase = s.Status.Phase
 	}
 
-	piece, err := a.journal.LogOf(entry.Attempt).Read(query.From, phase.Running())
+	piece, err := h.journal.LogOf(entry.Attempt).Read(query.From, phase.Running())
 	if err != nil {
 		return messages.Chunk{}, err
 	}
@@ -49,29 +49,29 @@ func (a *applier) output(query messages.OutputQuery) (messages.Chunk, error) {
 
 // findEntry returns an entry of a fleet. s is this machine's saved state. The latest attempt's entry comes from s,
 // and not from the journal, so that the history agrees with the status even after a crash.
-func (a *applier) findEntry(s state, fleet string, number int64) (journal.StoredEntry, bool) {
+func (h history) findEntry(s state, fleet string, number int64) (journal.StoredEntry, bool) {
 	entry, found := s.latestEntry()
 	if !found || entry.Attempt != number {
-		entry, found = a.journal.Read(number)
+		entry, found = h.journal.Read(number)
 	}
 	return entry, found && entry.Fleet == fleet
 }
 
 // listEntries returns as many entries as fit into one answer (a Chunk), newest first.
 // To get the next page, the caller sets query.Attempt to the lowest number that it has.
-func (a *applier) listEntries(s state, query messages.OutputQuery) (entries []messages.Entry) {
+func (h history) listEntries(s state, query messages.OutputQuery) (entries []messages.Entry) {
 	size := 0
-	for _, number := range a.journal.Numbers() {
+	for _, number := range h.journal.Numbers() {
 		if query.Attempt != 0 && number >= query.Attempt {
 			continue
 		}
-		stored, found := a.findEntry(s, query.Fleet, number)
+		stored, found := h.findEntry(s, query.Fleet, number)
 		if !found || stored.At < query.Since {
 			continue
 		}
 
 		if stored.RunID != "" {
-			stored.Outcome, stored.Result = a.runs.ResultOf(stored).Outcome()
+			stored.Outcome, stored.Result = h.runs.ResultOf(stored).Outcome()
 		}
 		if stored.IsDiff && stored.Outcome == messages.OutcomeSucceeded {
 			stored.Result = "compared; nothing was changed"
@@ -88,8 +88,8 @@ func (a *applier) listEntries(s state, query messages.OutputQuery) (entries []me
 }
 
 // phaseOfRun returns the phase that is sent with a run's output, in Chunk.Phase. Idle means that the run has a result.
-func (a *applier) phaseOfRun(entry journal.StoredEntry) messages.Phase {
-	switch a.runs.ResultOf(entry).State {
+func (h history) phaseOfRun(entry journal.StoredEntry) messages.Phase {
+	switch h.runs.ResultOf(entry).State {
 	case messages.RunRunning:
 		return messages.Executing
 	case messages.RunLost:
@@ -101,13 +101,13 @@ func (a *applier) phaseOfRun(entry journal.StoredEntry) messages.Phase {
 
 // outputTail returns the end of the output that explains a status.
 // If only the periodic check fails, it returns that check's output.
-func (a *applier) outputTail(status Status) string {
+func (h history) outputTail(status Status) string {
 	onlyCheckFails := status.Unhealthy != "" && (status.Phase == messages.Applied || status.Phase == messages.Deferred)
 	if !onlyCheckFails {
 		return status.Output
 	}
 
-	if text, found := a.journal.LogOf(status.Attempt).Tail(messages.StepLatestCheck); found {
+	if text, found := h.journal.LogOf(status.Attempt).Tail(messages.StepLatestCheck); found {
 		return "--- the latest check ---\n" + text
 	}
 	return status.Output

@@ -305,7 +305,7 @@ func (a *applier) dispatch(ctx context.Context, request Call, file io.Reader) (a
 	case MethodDeferral:
 		answer.Deferral, err = a.deferral()
 	case MethodOutput:
-		answer.Chunk, err = a.output(request.Output)
+		answer.Chunk, err = a.history.output(request.Output)
 	case MethodCommand:
 		answer.Command, err = a.runs.Answer(ctx, request.Command, file)
 	case MethodSigners:

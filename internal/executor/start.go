@@ -102,8 +102,8 @@ func (a *applier) prepareAndLaunch(old state, bundle authorizedBundle, j Job, ar
 	if err != nil {
 		return err
 	}
-	a.closeLatest(old)
-	a.openEntry(s)
+	a.history.closeLatest(old)
+	a.history.openEntry(s)
 	return a.launch(s)
 }
 
@@ -142,7 +142,7 @@ func (a *applier) prepare(old state, attempt int64, bundle authorizedBundle, j J
 		}
 	}
 
-	s.Entry = a.describeAttempt(s, j.Carried)
+	s.Entry = a.history.describeAttempt(s, j.Carried)
 	if s.Status.Error != "" {
 		s.enter(messages.Failed)
 	}
@@ -199,8 +199,8 @@ func (a *applier) adopt(s state, bundle authorizedBundle, request Request) error
 	// The adoption gets a journal entry with a number of its own, although Status.Attempt keeps the old number.
 	number := a.journal.Reserve(last.Attempt)
 	entryToKeep := last.Attempt // The journal may drop old entries to make room, but not the last attempt's.
-	a.closeLatest(old)
-	a.journal.Add(a.describeAdoption(number, &good), entryToKeep)
+	a.history.closeLatest(old)
+	a.journal.Add(a.history.describeAdoption(number, &good), entryToKeep)
 	if err := a.launch(s); err != nil {
 		a.journal.Remove(number)
 		return err
