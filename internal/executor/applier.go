@@ -6,8 +6,6 @@ import (
 	"errors"
 	"log/slog"
 	"os"
-	"path/filepath"
-	"strconv"
 	"sync"
 	"sync/atomic"
 
@@ -47,6 +45,7 @@ type applier struct {
 
 	store      *stateStore
 	history    history
+	folders    attemptFolders
 	verifier   *trust.Verifier
 	journal    journal.Journal
 	largeFiles *largefiles.Copies
@@ -119,6 +118,7 @@ func newApplier(home trust.Home, options Options) *applier {
 	a.largeFiles = largefiles.Open(largefiles.Config{
 		Dir: home.Dir, Log: a.Log, SpaceOf: a.SpaceOf, Flush: a.flush, StayAwake: a.Power.StayAwake,
 	})
+	a.folders = attemptFolders{dir: home.Dir, largeFiles: a.largeFiles}
 	a.history = history{home: home, journal: a.journal, store: a.store, runs: a.runs}
 	return a
 }
@@ -131,10 +131,6 @@ func (a *applier) close() {
 	a.closing.Unlock()
 	a.running.Wait()
 	a.runs.Close()
-}
-
-func (a *applier) path(attempt int64, name string) string {
-	return filepath.Join(a.home.Dir, strconv.FormatInt(attempt, 10), name)
 }
 
 // loadAndResume reads the state file, and continues an unfinished attempt in the background.

@@ -15,7 +15,7 @@
 //   - socket.go: the root unit's entry point, and every request that it accepts
 //   - package trust: the trusted keys, this machine's fleet, id and labels, and whether a bundle is for this machine
 //   - applier.go, state.go and store.go: what is remembered, and how an attempt resumes after a restart
-//   - start.go, receive.go, and packages workdir, secrets and largefiles: what is verified before a bundle starts
+//   - start.go, folders.go, and packages workdir, secrets and largefiles: what is verified before a bundle starts
 //   - phases.go, ready.go, reboot.go, script.go, execute.go, and package scripts: running, rebooting and reverting
 //   - files.go, and package files: placing the files that a bundle lists
 //   - package run, and diff.go: signed commands

@@ -76,14 +76,6 @@ func (s *state) renderFiles(dir string, claim trust.Claim, labels map[string]str
 	return files.Render(dir, machine, func(name string) ([]byte, bool) { return secrets.Read(dir, name) })
 }
 
-// targetOf returns the files of a bundle, as its attempt has rendered them.
-func (a *applier) targetOf(b *unpacked) (files.Target, error) {
-	if !b.Files {
-		return files.Target{}, nil
-	}
-	return files.Load(a.path(b.Attempt, ""))
-}
-
 func (a *applier) originOf(b *unpacked) ledger.Origin {
 	return ledger.Origin{Attempt: b.Attempt, Signer: b.Signer, Only: b.Only, Timeout: a.timeoutOf(b)}
 }
@@ -102,7 +94,7 @@ func (a *applier) applyFiles(s *state, began *time.Time) error {
 	b := s.Trying
 	// A script may have restarted this process, and has survived that. Do not repeat the steps before that script.
 	pending := a.slot().Pending()
-	if pending != "" && pending == a.scriptPath(b, signed.ApplyScript) {
+	if pending != "" && pending == a.folders.scriptPath(b, signed.ApplyScript) {
 		return nil
 	}
 	if !a.isCommandScript(pending) {
@@ -117,7 +109,7 @@ func (a *applier) applyFiles(s *state, began *time.Time) error {
 	if err != nil || (!b.Files && placer.IsUnused()) {
 		return err
 	}
-	target, err := a.targetOf(b)
+	target, err := a.folders.targetOf(b)
 	if err != nil {
 		return err
 	}
@@ -174,7 +166,7 @@ func (a *applier) revertFiles(s *state, open func() (*files.Placer, error), hasP
 	if hasPrevious {
 		if _, refusal := a.mayRun(s.LastGood); refusal == nil {
 			bundle = s.LastGood
-			target, err = a.targetOf(s.LastGood)
+			target, err = a.folders.targetOf(s.LastGood)
 		}
 	}
 
@@ -371,7 +363,7 @@ func (a *applier) findDrift(s *state) (drift, stamps string) {
 	if _, err := a.mayRun(s.LastGood); err != nil { // The bundle is no longer for this machine.
 		return "", ""
 	}
-	target, err := a.targetOf(s.LastGood)
+	target, err := a.folders.targetOf(s.LastGood)
 	if err != nil {
 		return clip.Error(err.Error()), ""
 	}

@@ -61,7 +61,7 @@ func (a *applier) runPhases(s state) {
 			a.store.saveEventually(s)
 		}
 		if !next.Running() { // Clean up even if saving failed: the failed bundle's folder may have filled the disk.
-			a.removeUnusedFolders(s)
+			a.folders.removeUnused(s)
 		}
 		if next == messages.Applied && !s.hasFacts() {
 			// The new bundle has no facts script, so drop the old script's output.
@@ -106,7 +106,7 @@ func (a *applier) runPhase(s *state) (messages.Phase, error) {
 		return a.apply(s)
 	case phase == messages.Rebooting:
 		return a.rebootForward(s)
-	case phase == messages.Confirming && s.Restarts > 0 && a.isDeleted(s.Trying):
+	case phase == messages.Confirming && s.Restarts > 0 && a.folders.isDeleted(s.Trying):
 		// The saved phase may be out of date: the machine may have reverted, and deleted the bundle's folder, while a
 		// full disk kept it from saving that.
 		return messages.Idle, errors.New("the folder of its bundle is gone")
@@ -126,15 +126,6 @@ func (a *applier) runPhase(s *state) (messages.Phase, error) {
 	}
 }
 
-// isDeleted reports whether the folder of a bundle has lost its list of files, or else its apply.
-func (a *applier) isDeleted(b *unpacked) bool {
-	if b.Files {
-		_, err := a.targetOf(b)
-		return err != nil
-	}
-	return a.scriptPath(b, signed.ApplyScript) == ""
-}
-
 // apply is the work of the phase Applying.
 func (a *applier) apply(s *state) (messages.Phase, error) {
 	began := time.Now()
@@ -149,7 +140,7 @@ func (a *applier) apply(s *state) (messages.Phase, error) {
 	}
 
 	// A reboot follows if an earlier attempt still needs one, if apply asks for one, or if apply has begun a shutdown.
-	if s.RebootDue || a.rebootRequested(s) || a.scriptShutsDown(s) {
+	if s.RebootDue || a.folders.rebootRequested(s) || a.scriptShutsDown(s) {
 		return messages.Rebooting, nil
 	}
 	return messages.Confirming, nil
@@ -162,7 +153,7 @@ func (a *applier) runAndFlush(b *unpacked, name string, attempt int64, began tim
 	output, err := a.runScriptSince(began, b, name, attempt)
 
 	interrupted := err != nil && a.ctx.Err() != nil
-	if interrupted || a.scriptPath(b, name) == "" { // Without such a script, nothing has run that needs a flush.
+	if interrupted || a.folders.scriptPath(b, name) == "" { // Without such a script, nothing has run that needs a flush.
 		return output, err
 	}
 	if flushErr := a.flush(); flushErr != nil && err == nil {
@@ -261,7 +252,7 @@ func (a *applier) beginRevert(s *state, cause error) messages.Phase {
 
 	s.Restarts = 0
 	s.RebootDue = false
-	_ = os.RemoveAll(a.path(s.Status.Attempt, workdir.RebootFile)) // At worst, the machine reboots without need.
+	_ = os.RemoveAll(a.folders.path(s.Status.Attempt, workdir.RebootFile)) // At worst, the machine reboots without need.
 	return messages.Reverting
 }
 
@@ -275,7 +266,7 @@ func (a *applier) revert(s *state) (messages.Phase, error) {
 
 	// Never revert to a bundle of a fleet that this machine has left.
 	hasPrevious := s.LastGood != nil && s.LastGood.Fleet == s.Trying.Fleet
-	hasUndo := a.scriptPath(s.Trying, signed.UndoScript) != ""
+	hasUndo := a.folders.scriptPath(s.Trying, signed.UndoScript) != ""
 	canRevert := hasPrevious || hasUndo || s.Trying.Files
 	status.Reverted = canRevert && status.RevertError == "" // This revert may already have failed before a restart.
 
@@ -304,7 +295,7 @@ func (a *applier) revert(s *state) (messages.Phase, error) {
 	}
 
 	// undo runs before the previous bundle's scripts. So if one of those has survived a restart of the node, skip undo.
-	undone := hasPrevious && pending != "" && filepath.Dir(pending) == a.path(s.LastGood.Attempt, workdir.FilesDir)
+	undone := hasPrevious && pending != "" && filepath.Dir(pending) == a.folders.path(s.LastGood.Attempt, workdir.FilesDir)
 	if !undone {
 		output, err := a.runAndFlush(s.Trying, signed.UndoScript, status.Attempt, time.Now())
 		if a.ctx.Err() != nil {
@@ -340,7 +331,7 @@ func (a *applier) revert(s *state) (messages.Phase, error) {
 
 	// If applying needed a reboot, so does reverting. But never reboot after a revert that has failed, because a
 	// half-reverted machine may not boot at all.
-	needsReboot := status.Reverted && (s.RebootedForward || a.rebootRequested(s))
+	needsReboot := status.Reverted && (s.RebootedForward || a.folders.rebootRequested(s))
 	switch {
 	case status.RevertError != "":
 		return messages.Failed, a.ctx.Err() // If this process is stopping, the error keeps Failed from being saved.

@@ -6,11 +6,8 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
-	"os"
-	"slices"
 	"time"
 
-	"pace-node/internal/executor/workdir"
 	"pace-node/internal/format/messages"
 	"pace-node/internal/format/signed"
 	"pace-node/internal/util/async"
@@ -36,29 +33,6 @@ type blockedError string
 
 func (e blockedError) Error() string { return string(e) }
 
-// requestReboot creates $PACE_REBOOT. It keeps what a script has written there.
-func (a *applier) requestReboot(attempt int64) error {
-	file, err := os.OpenFile(a.path(attempt, workdir.RebootFile), os.O_WRONLY|os.O_CREATE, 0o600)
-	if err != nil {
-		return err
-	}
-	return file.Close()
-}
-
-func (a *applier) rebootRequested(s *state) bool {
-	_, err := os.Lstat(a.path(s.Status.Attempt, workdir.RebootFile))
-	return err == nil
-}
-
-// rebootForced reports whether a script has written "force" to $PACE_REBOOT.
-func (a *applier) rebootForced(s *state) bool {
-	content, _ := os.ReadFile(a.path(s.Status.Attempt, workdir.RebootFile))
-
-	// Only the letters count, because PowerShell 5.1 writes UTF-16 with a byte order mark.
-	letters := slices.DeleteFunc(content, func(b byte) bool { return b < 'A' || b > 'z' })
-	return string(letters) == "force"
-}
-
 // scriptShutsDown reports whether a shutdown was started or scheduled since the attempt began.
 func (a *applier) scriptShutsDown(s *state) bool {
 	shutdown := a.Power.Shutdown()
@@ -67,7 +41,7 @@ func (a *applier) scriptShutsDown(s *state) bool {
 
 // blocker describes the work that the attempt's reboot must wait for, or returns "".
 func (a *applier) blocker(s *state) string {
-	if s.RebootForced || a.rebootForced(s) {
+	if s.RebootForced || a.folders.rebootForced(s) {
 		return ""
 	}
 	if !a.Power.CanReboot() { // Waiting would not help. With no blocker, Power.Reboot is called, and reports the error.
@@ -108,7 +82,7 @@ func (a *applier) rebootForward(s *state) (messages.Phase, error) {
 // reboot waits for the system to stop this process. It always returns an error, which says why that did not happen.
 func (a *applier) reboot(s *state) error {
 	if !s.RebootForced { // Keep the script's "force" in the state, which survives a restart.
-		s.RebootForced = a.rebootForced(s)
+		s.RebootForced = a.folders.rebootForced(s)
 	}
 
 	// If a script has scheduled a shutdown itself, wait for that shutdown in place of ordering one.

@@ -5,7 +5,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"runtime"
 	"time"
 
 	"pace-node/internal/executor/journal"
@@ -21,10 +20,6 @@ import (
 
 // noReboot is a value for runScript's parameter rebootAttempt. It means that the script may not request a reboot.
 const noReboot = 0
-
-func (a *applier) scriptPath(b *unpacked, name string) string {
-	return scripts.Find(a.path(b.Attempt, workdir.FilesDir), name, runtime.GOOS)
-}
 
 // mayRun returns the variables for a script of a bundle. It fails if the bundle's signer is no longer trusted, or if
 // the bundle is no longer for this machine.
@@ -49,7 +44,7 @@ func (a *applier) environment(bundle *unpacked) ([]string, error) {
 		return nil, err
 	}
 	assigned := record.Assigned()
-	if err := a.secretsOf(bundle).WithdrawUnselected(assigned); err != nil {
+	if err := a.folders.secretsOf(bundle).WithdrawUnselected(assigned); err != nil {
 		return nil, fmt.Errorf("cannot delete a secret of the machine's earlier labels: %w", err)
 	}
 	if err := a.verifier.CheckLimit(bundle.Signer, assigned); err != nil {
@@ -59,7 +54,7 @@ func (a *applier) environment(bundle *unpacked) ([]string, error) {
 		return nil, err
 	}
 
-	return scripts.Variables(bundle.Env, assigned, bundle.Serial, a.path(bundle.Attempt, workdir.ProvisionedDir)), nil
+	return scripts.Variables(bundle.Env, assigned, bundle.Serial, a.folders.path(bundle.Attempt, workdir.ProvisionedDir)), nil
 }
 
 // timeoutOf returns how long a bundle may take to change the machine.
@@ -80,12 +75,12 @@ func (a *applier) runScriptSince(began time.Time, bundle *unpacked, name string,
 	}
 
 	// Verify that the script is the one that was unpacked, and that its signer is still trusted.
-	script := a.scriptPath(bundle, name)
+	script := a.folders.scriptPath(bundle, name)
 	wasUnpacked := bundle.has(name)
 	mustExist := wasUnpacked || (name == signed.ApplyScript && !bundle.Files) // All other scripts are optional.
 	switch {
 	case script == "" && mustExist:
-		return "", fmt.Errorf("%s is missing from %s", name, a.path(bundle.Attempt, workdir.FilesDir))
+		return "", fmt.Errorf("%s is missing from %s", name, a.folders.path(bundle.Attempt, workdir.FilesDir))
 	case script == "":
 		return "", nil
 	case wasUnpacked:
@@ -153,7 +148,7 @@ func (a *applier) record(b *unpacked, name string) *journal.Recorder {
 // isPending reports whether this script of b still runs, or has a result that nobody has collected.
 // A script survives a restart of this process, so an earlier process may have started it.
 func (a *applier) isPending(b *unpacked, name string) bool {
-	return a.slot().Pending() == a.scriptPath(b, name)
+	return a.slot().Pending() == a.folders.scriptPath(b, name)
 }
 
 // invocation is one start of a verified script.
@@ -172,7 +167,7 @@ type invocation struct {
 func (a *applier) invoke(call invocation) (string, error) {
 	name, out, timeout, rebootAttempt := call.name, call.out, call.timeout, call.rebootAttempt
 	if rebootAttempt != noReboot {
-		call.env = append(call.env, "PACE_REBOOT="+a.path(rebootAttempt, workdir.RebootFile))
+		call.env = append(call.env, "PACE_REBOOT="+a.folders.path(rebootAttempt, workdir.RebootFile))
 	}
 
 	// A script may keep running while the node restarts. The time that it has already run counts towards its timeout.
@@ -189,7 +184,7 @@ func (a *applier) invoke(call invocation) (string, error) {
 	switch exit, exited := errors.AsType[scripts.ExitError](err); {
 	case err == nil: // The script has succeeded.
 	case scripts.AsksForReboot(err) && rebootAttempt != noReboot:
-		err = a.requestReboot(rebootAttempt)
+		err = a.folders.requestReboot(rebootAttempt)
 	case a.ctx.Err() != nil:
 		err = fmt.Errorf("%s was interrupted", name)
 	case ctx.Err() != nil:

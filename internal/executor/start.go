@@ -13,6 +13,7 @@ import (
 
 	"pace-node/internal/bundle/list"
 	"pace-node/internal/executor/scripts"
+	"pace-node/internal/executor/secrets"
 	"pace-node/internal/executor/workdir"
 	"pace-node/internal/format/messages"
 	"pace-node/internal/format/signed"
@@ -50,7 +51,7 @@ func (a *applier) start(j Job, file io.Reader) error {
 
 	// Delete removed secrets first, so that they are gone even if this attempt cannot start.
 	for _, earlier := range []*unpacked{old.LastGood, old.Trying} {
-		if err := a.secretsOf(earlier).Withdraw(a.home, j.Secrets); err != nil {
+		if err := a.folders.secretsOf(earlier).Withdraw(a.home, j.Secrets); err != nil {
 			return fmt.Errorf("cannot delete a removed secret: %w", err)
 		}
 	}
@@ -94,7 +95,7 @@ func (a *applier) prepareAndLaunch(old state, bundle authorizedBundle, j Job, ar
 	defer func() {
 		if err != nil {
 			a.journal.Remove(attempt)
-			a.largeFiles.RemoveAll(a.path(attempt, ""))
+			a.largeFiles.RemoveAll(a.folders.path(attempt, ""))
 		}
 	}()
 
@@ -110,12 +111,12 @@ func (a *applier) prepareAndLaunch(old state, bundle authorizedBundle, j Job, ar
 // prepare fills the folder of a new attempt, writes it to the disk, and returns the attempt's first state.
 // If a template of the bundle fails, that state is already Failed.
 func (a *applier) prepare(old state, attempt int64, bundle authorizedBundle, j Job, archive io.Reader) (state, error) {
-	large, err := a.receive(attempt, bundle.header, archive, j)
+	large, err := a.folders.receive(a.ctx, attempt, bundle.header, archive, j)
 	if err != nil {
 		return state{}, err
 	}
 
-	digests, err := scripts.Digests(a.path(attempt, workdir.FilesDir), runtime.GOOS)
+	digests, err := scripts.Digests(a.folders.path(attempt, workdir.FilesDir), runtime.GOOS)
 	if err != nil {
 		return state{}, err
 	}
@@ -130,7 +131,7 @@ func (a *applier) prepare(old state, attempt int64, bundle authorizedBundle, j J
 	if err := a.enterFirstPhase(&s, j.Request); err != nil {
 		return state{}, err
 	}
-	if err := a.syncAttempt(attempt, large); err != nil {
+	if err := a.folders.syncAttempt(attempt, large); err != nil {
 		return state{}, err
 	}
 
@@ -159,7 +160,7 @@ func (a *applier) launch(s state) error {
 	if s.Status.Phase.Running() {
 		a.runInBackground(s)
 	} else { // The push was adopted, or a template has failed.
-		a.removeUnusedFolders(s)
+		a.folders.removeUnused(s)
 	}
 	return nil
 }
@@ -255,7 +256,7 @@ func (a *applier) newAttempt(old state, attempt int64, bundle authorizedBundle, 
 // The machine's own problems are returned: an error of its disk, and missing labels.
 func (a *applier) enterFirstPhase(s *state, request Request) error {
 	if s.Trying.Files {
-		target, err := s.renderFiles(a.path(s.Trying.Attempt, ""), request.claim(), s.Status.Labels.Assigned)
+		target, err := s.renderFiles(a.folders.path(s.Trying.Attempt, ""), request.claim(), s.Status.Labels.Assigned)
 		_, isDiskError := errors.AsType[*fs.PathError](err)
 		_, lacksLabels := errors.AsType[*list.UnlabeledError](err)
 		if isDiskError || lacksLabels {
@@ -268,9 +269,29 @@ func (a *applier) enterFirstPhase(s *state, request Request) error {
 		s.Trying.Env = append(s.Trying.Env, target.Variables...)
 	}
 
-	if request.Now || a.scriptPath(s.Trying, signed.ReadyScript) == "" {
+	if request.Now || a.folders.scriptPath(s.Trying, signed.ReadyScript) == "" {
 		s.beginApply()
 		s.enter(messages.Applying)
 	}
+	return nil
+}
+
+// receiveSecrets adds the secrets to the folder of the attempt in s, and records them.
+// One bad secret stops the attempt, because apply must not miss a value.
+func (a *applier) receiveSecrets(s *state, request Request) error {
+	given, err := secrets.Give(a.verifier, a.folders.path(s.Trying.Attempt, ""), secrets.Request{
+		Identity: request.claim().Identity, Labels: s.Status.Labels.Assigned, Update: request.Secrets,
+		LastGood: a.folders.secretsOf(s.LastGood), Seen: s.Secrets,
+	})
+	if err != nil {
+		return err
+	}
+	if len(given.Refused) > 0 {
+		return given.Refused[0]
+	}
+
+	s.Secrets = s.Secrets.MergedWith(given.Serials)
+	s.Trying.Secrets = given.Terms
+	s.Status.ReplacesSecret = given.Replaces
 	return nil
 }

@@ -1,0 +1,166 @@
+package executor
+
+import (
+	"context"
+	"fmt"
+	"io"
+	"os"
+	"path/filepath"
+	"runtime"
+	"slices"
+	"strconv"
+
+	"pace-node/internal/executor/largefiles"
+	"pace-node/internal/executor/scripts"
+	"pace-node/internal/executor/secrets"
+	"pace-node/internal/executor/trust"
+	"pace-node/internal/executor/workdir"
+	"pace-node/internal/files"
+	"pace-node/internal/format/signed"
+	"pace-node/internal/system/durable"
+)
+
+// attemptFolders creates, reads and deletes the folders of attempts. Package workdir names what is in each.
+type attemptFolders struct {
+	dir        string // Home.Dir
+	largeFiles *largefiles.Copies
+}
+
+// path returns the path of a file in the folder of an attempt, or of that folder if name is "".
+func (f attemptFolders) path(attempt int64, name string) string {
+	return filepath.Join(f.dir, strconv.FormatInt(attempt, 10), name)
+}
+
+// receive fills the folder of an attempt, and returns the bundle's large files.
+// It copies the archive to a file, verifies it while copying, and only then unpacks that file.
+// So it never parses bytes that the signature does not cover.
+func (f attemptFolders) receive(
+	ctx context.Context, attempt int64, h signed.Header, file io.Reader, j Job,
+) ([]largefiles.File, error) {
+	if err := durable.MakeFolder(f.dir); err != nil {
+		return nil, err
+	}
+	if err := os.RemoveAll(f.path(attempt, "")); err != nil {
+		return nil, err
+	}
+	if err := os.MkdirAll(f.path(attempt, workdir.ProvisionedDir), 0o700); err != nil {
+		return nil, err
+	}
+
+	archive, err := os.Create(f.path(attempt, workdir.ArchiveFile))
+	if err != nil {
+		return nil, err
+	}
+	defer os.Remove(archive.Name())
+	defer archive.Close()
+	if err := h.CopyArchive(archive, file); err != nil {
+		return nil, err
+	}
+
+	listed, err := signed.LargeFiles(io.NewSectionReader(archive, 0, h.Size))
+	if err != nil {
+		return nil, err
+	}
+	large, err := largefiles.Describe(listed)
+	if err != nil {
+		return nil, err
+	}
+	if err := f.largeFiles.Place(ctx, attempt, large, j.maxHashAge()); err != nil {
+		return nil, err
+	}
+	folder := f.path(attempt, workdir.FilesDir)
+	if err := workdir.Unpack(io.NewSectionReader(archive, 0, h.Size), folder, workdir.SkipLargeFiles); err != nil {
+		return nil, err
+	}
+
+	hasList := scripts.FirstFile(folder, signed.FileList) != ""
+	if hasList != h.Files {
+		return nil, fmt.Errorf("%w: its header and its archive disagree about the list of files", signed.ErrDamaged)
+	}
+	if !h.Files && scripts.Find(folder, signed.ApplyScript, runtime.GOOS) == "" {
+		return nil, fmt.Errorf("the bundle has no script for %s; add apply, or for Windows apply.ps1", runtime.GOOS)
+	}
+
+	return large, workdir.WriteProvisioned(f.path(attempt, workdir.ProvisionedDir), j.Files)
+}
+
+// secretsOf describes the secrets in the folder of a bundle, which may be nil.
+func (f attemptFolders) secretsOf(b *unpacked) secrets.Stored {
+	if b == nil {
+		return secrets.Stored{}
+	}
+	identity := trust.Identity{Fleet: b.Fleet, Machine: b.Machine}
+	return secrets.Stored{Dir: f.path(b.Attempt, ""), Identity: identity, Terms: b.Secrets}
+}
+
+// syncAttempt makes the folder of a new attempt survive a power cut. Its large files were synced when they were staged.
+func (f attemptFolders) syncAttempt(attempt int64, large []largefiles.File) error {
+	alreadySynced := map[string]bool{}
+	for _, file := range large {
+		alreadySynced[filepath.Join(f.dir, file.PathIn(attempt))] = true
+	}
+	return workdir.Sync(f.path(attempt, ""), alreadySynced)
+}
+
+// removeUnused deletes the folders of all attempts that s no longer needs.
+// It ignores errors, because the next attempt calls it again.
+func (f attemptFolders) removeUnused(s state) {
+	var unused []string
+	entries, _ := os.ReadDir(f.dir)
+	for _, entry := range entries {
+		attempt, err := strconv.ParseInt(entry.Name(), 10, 64)
+		if err != nil {
+			continue // It is not the folder of an attempt.
+		}
+
+		holds := func(b *unpacked) bool { return b != nil && b.Attempt == attempt }
+		if !holds(s.LastGood) && !holds(s.Trying) {
+			unused = append(unused, filepath.Join(f.dir, entry.Name()))
+		}
+	}
+	f.largeFiles.RemoveAll(unused...)
+}
+
+func (f attemptFolders) scriptPath(b *unpacked, name string) string {
+	return scripts.Find(f.path(b.Attempt, workdir.FilesDir), name, runtime.GOOS)
+}
+
+// targetOf returns the files of a bundle, as its attempt has rendered them.
+func (f attemptFolders) targetOf(b *unpacked) (files.Target, error) {
+	if !b.Files {
+		return files.Target{}, nil
+	}
+	return files.Load(f.path(b.Attempt, ""))
+}
+
+// isDeleted reports whether the folder of a bundle has lost its list of files, or else its apply.
+func (f attemptFolders) isDeleted(b *unpacked) bool {
+	if b.Files {
+		_, err := f.targetOf(b)
+		return err != nil
+	}
+	return f.scriptPath(b, signed.ApplyScript) == ""
+}
+
+// requestReboot creates $PACE_REBOOT. It keeps what a script has written there.
+func (f attemptFolders) requestReboot(attempt int64) error {
+	file, err := os.OpenFile(f.path(attempt, workdir.RebootFile), os.O_WRONLY|os.O_CREATE, 0o600)
+	if err != nil {
+		return err
+	}
+	return file.Close()
+}
+
+func (f attemptFolders) rebootRequested(s *state) bool {
+	_, err := os.Lstat(f.path(s.Status.Attempt, workdir.RebootFile))
+	return err == nil
+}
+
+// rebootForced reports whether a script has written "force" to $PACE_REBOOT.
+func (f attemptFolders) rebootForced(s *state) bool {
+	content, _ := os.ReadFile(f.path(s.Status.Attempt, workdir.RebootFile))
+
+	// Only the letters count, because PowerShell 5.1 writes UTF-16 with a byte order mark.
+	letters := slices.DeleteFunc(content, func(b byte) bool { return b < 'A' || b > 'z' })
+	return string(letters) == "force"
+}
