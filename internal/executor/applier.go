@@ -46,6 +46,7 @@ type applier struct {
 	store      *stateStore
 	history    history
 	folders    attemptFolders
+	runner     *scriptRunner
 	verifier   *trust.Verifier
 	journal    journal.Journal
 	largeFiles *largefiles.Copies
@@ -99,9 +100,6 @@ func newApplier(home trust.Home, options Options) *applier {
 	if a.RunProcess == nil {
 		a.RunProcess = process.Run
 	}
-	if a.Exec == nil {
-		a.Exec = a.execute
-	}
 	if a.Failpoint == nil {
 		a.Failpoint = func(string) {}
 	}
@@ -120,6 +118,15 @@ func newApplier(home trust.Home, options Options) *applier {
 	})
 	a.folders = attemptFolders{dir: home.Dir, largeFiles: a.largeFiles}
 	a.history = history{home: home, journal: a.journal, store: a.store, runs: a.runs}
+
+	a.runner = &scriptRunner{
+		ctx: a.ctx, home: home, verifier: a.verifier, store: a.store,
+		folders: a.folders, largeFiles: a.largeFiles, journal: a.journal,
+		exec: a.Exec, bootID: a.Power.BootID, applyTimeout: a.ApplyTimeout, ownCgroup: a.ownCgroup,
+	}
+	if a.runner.exec == nil {
+		a.runner.exec = a.runner.execute
+	}
 	return a
 }
 
@@ -154,7 +161,7 @@ func (a *applier) loadAndResume() error {
 
 	// A script survives a restart of this process. The slot is the folder that keeps track of such a script.
 	// Pending returns the script's name if it still runs, or if nobody has collected its result.
-	scriptSurvived := a.slot().Pending() != ""
+	scriptSurvived := a.runner.slot().Pending() != ""
 	s.resume(boot, scriptSurvived)
 	a.store.saveEventually(s)
 	a.publishAndLog(s)
@@ -245,7 +252,7 @@ func (a *applier) check() (Status, error) {
 	// trust.ErrNotSelected means that the machine's labels have changed, and the bundle is no longer for this machine.
 	// The script has not run then, and the machine counts as healthy.
 	unhealthy := ""
-	_, checkErr := a.runScript(s.LastGood, signed.CheckScript, noReboot)
+	_, checkErr := a.runner.runScript(s.LastGood, signed.CheckScript, noReboot)
 	if checkErr != nil && !errors.Is(checkErr, trust.ErrNotSelected) {
 		unhealthy = clip.Error(checkErr.Error())
 	}

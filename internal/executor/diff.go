@@ -25,7 +25,9 @@ type bundles struct{ *applier }
 
 func (a bundles) Current(fleet string) (run.Bundle, error) {
 	s, err := a.store.current()
-	bundle := run.Bundle{LatestAttempt: s.Status.Attempt, Secrets: a.folders.secretsOf(s.LastGood), SeenSecrets: s.Secrets}
+	bundle := run.Bundle{
+		LatestAttempt: s.Status.Attempt, Secrets: a.folders.secretsOf(s.LastGood), SeenSecrets: s.Secrets,
+	}
 	if s.Status.Fleet == fleet {
 		bundle.Serial = s.Status.Current
 	}

@@ -2,16 +2,21 @@ package executor
 
 import (
 	"context"
+	"crypto/sha256"
 	"errors"
 	"fmt"
 	"io"
 	"math"
+	"os"
 	"path/filepath"
+	"runtime"
+	"slices"
 	"strings"
 
 	"pace-node/internal/executor/journal"
 	"pace-node/internal/executor/scripts"
 	"pace-node/internal/executor/workdir"
+	"pace-node/internal/files/ledger"
 	"pace-node/internal/format/signed"
 	"pace-node/internal/system/process"
 )
@@ -21,15 +26,15 @@ const slotDir = "running"
 
 // slot returns the process.Slot, which runs a script so that it survives a restart of this process.
 // The next process can then collect the script's result. The slot identifies the script by its path.
-func (a *applier) slot() process.Slot {
-	return process.Slot{Dir: filepath.Join(a.home.Dir, slotDir), Boot: a.Power.BootID()}
+func (r *scriptRunner) slot() process.Slot {
+	return process.Slot{Dir: filepath.Join(r.home.Dir, slotDir), Boot: r.bootID()}
 }
 
 // execute runs a script in its folder. Processes that the script leaves in the background are killed after a few
 // seconds. If that happens to apply or undo, the script counts as failed, because its work is unfinished.
 // If the node stops, apply and undo keep running, and the same call in the next node returns their result.
-func (a *applier) execute(ctx context.Context, script string, env []string, out io.Writer) error {
-	if err := workdir.CheckMount(a.home.Dir); err != nil {
+func (r *scriptRunner) execute(ctx context.Context, script string, env []string, out io.Writer) error {
+	if err := workdir.CheckMount(r.home.Dir); err != nil {
 		return err
 	}
 	argv, err := scripts.CommandLine(script)
@@ -47,7 +52,7 @@ func (a *applier) execute(ctx context.Context, script string, env []string, out 
 		Log:         out,
 
 		ReportLeftovers: true,
-		ReportDaemons:   a.ownCgroup, // In a shared cgroup, other programs would look like the script's daemons.
+		ReportDaemons:   r.ownCgroup, // In a shared cgroup, other programs would look like the script's daemons.
 	}
 
 	// Only the standard output of the facts script counts. Otherwise a warning would be read as an invalid fact.
@@ -62,10 +67,10 @@ func (a *applier) execute(ctx context.Context, script string, env []string, out 
 	// check, ready and facts need no slot either: after a restart, an old result would prove nothing.
 	var result process.Result
 	isReadOnly := scripts.OnlyLooks(filepath.Base(script))
-	if a.home.RootUnit || isReadOnly {
+	if r.home.RootUnit || isReadOnly {
 		result, err = process.Run(ctx, command)
 	} else {
-		result, err = a.slot().Run(ctx, script, command)
+		result, err = r.slot().Run(ctx, script, command)
 	}
 	if err != nil {
 		return err
@@ -89,4 +94,43 @@ func (a *applier) execute(ctx context.Context, script string, env []string, out 
 	}
 	fmt.Fprint(out, scripts.LeftoverNotice(result))
 	return result.Exit // nil, or the exit status that asks for a reboot
+}
+
+// thenDir, in Home.Dir, holds the running command of a list as a script.
+const thenDir = "then"
+
+// commandScriptPath depends on a command's text, because the path identifies a running script after a restart.
+func (r *scriptRunner) commandScriptPath(text string) string {
+	script := filepath.Join(r.home.Dir, thenDir, fmt.Sprintf("%.8x", sha256.Sum256([]byte(text))), "then")
+	if runtime.GOOS == "windows" {
+		script += ".ps1"
+	}
+	return script
+}
+
+// indexOfScript returns the index of the command that runs as script, or -1.
+func (r *scriptRunner) indexOfScript(commands []ledger.DueCommand, script string) int {
+	return slices.IndexFunc(commands, func(c ledger.DueCommand) bool { return r.commandScriptPath(c.Text) == script })
+}
+
+// writeCommandScript returns the path of a script that runs text.
+func (r *scriptRunner) writeCommandScript(text string) (string, error) {
+	script := r.commandScriptPath(text)
+	folder := filepath.Dir(script)
+	content := []byte("#!/bin/sh -e\n" + text + "\n")
+	if runtime.GOOS == "windows" {
+		content = scripts.MarkAsUTF8([]byte(text + "\n"))
+	}
+	if r.slot().Pending() == script {
+		return script, nil
+	}
+
+	if err := errors.Join(os.RemoveAll(folder), os.MkdirAll(folder, 0o700)); err != nil {
+		return "", err
+	}
+	return script, os.WriteFile(script, content, 0o700)
+}
+
+func (r *scriptRunner) isCommandScript(path string) bool {
+	return strings.HasPrefix(path, filepath.Join(r.home.Dir, thenDir)+string(filepath.Separator))
 }

@@ -33,9 +33,6 @@ import (
 	"pace-node/internal/format/signed"
 )
 
-// thenDir, in Home.Dir, holds the running command of a list as a script.
-const thenDir = "then"
-
 // openFiles reads which files this machine has placed for a fleet.
 func (a *applier) openFiles(s *state, fleet string) (*files.Placer, error) {
 	tree := disk.Tree{Root: a.FilesRoot, Allows: a.checkDestination, Failpoint: a.Failpoint}
@@ -77,7 +74,7 @@ func (s *state) renderFiles(dir string, claim trust.Claim, labels map[string]str
 }
 
 func (a *applier) originOf(b *unpacked) ledger.Origin {
-	return ledger.Origin{Attempt: b.Attempt, Signer: b.Signer, Only: b.Only, Timeout: a.timeoutOf(b)}
+	return ledger.Origin{Attempt: b.Attempt, Signer: b.Signer, Only: b.Only, Timeout: a.runner.timeoutOf(b)}
 }
 
 // direction comes from the signed header, so only an operator can make former commands run.
@@ -93,11 +90,11 @@ func (b *unpacked) direction() ledger.Direction {
 func (a *applier) applyFiles(s *state, began *time.Time) error {
 	b := s.Trying
 	// A script may have restarted this process, and has survived that. Do not repeat the steps before that script.
-	pending := a.slot().Pending()
+	pending := a.runner.slot().Pending()
 	if pending != "" && pending == a.folders.scriptPath(b, signed.ApplyScript) {
 		return nil
 	}
-	if !a.isCommandScript(pending) {
+	if !a.runner.isCommandScript(pending) {
 		output, err := a.runAndFlush(b, signed.BeforeFilesScript, b.Attempt, *began)
 		s.Status.appendOutput(output)
 		if err != nil {
@@ -113,11 +110,11 @@ func (a *applier) applyFiles(s *state, began *time.Time) error {
 	if err != nil {
 		return err
 	}
-	if _, err := a.mayRun(b); err != nil {
+	if _, err := a.runner.mayRun(b); err != nil {
 		return fmt.Errorf("its files were not placed: %w", err)
 	}
 
-	timeout := a.timeoutOf(b)
+	timeout := a.runner.timeoutOf(b)
 	ctx, cancel := context.WithDeadline(a.ctx, began.Add(timeout))
 	defer cancel()
 	outcome, output, err := a.recordFiles(s, messages.StepFiles, func(out *journal.Recorder) (files.Outcome, error) {
@@ -135,7 +132,7 @@ func (a *applier) applyFiles(s *state, began *time.Time) error {
 
 	// Collect a command that has survived a restart first. Any other would displace it, and it would start over.
 	commands := placer.DueCommands(target, a.originOf(b))
-	if survivor := a.indexOfScript(commands, pending); survivor > 0 {
+	if survivor := a.runner.indexOfScript(commands, pending); survivor > 0 {
 		commands = slices.Concat(commands[survivor:survivor+1], commands[:survivor], commands[survivor+1:])
 	}
 	for _, command := range commands {
@@ -158,13 +155,13 @@ func (a *applier) revertFiles(s *state, open func() (*files.Placer, error), hasP
 	if err != nil || placer.IsUnused() {
 		return err
 	}
-	pending := a.slot().Pending()
+	pending := a.runner.slot().Pending()
 
 	// If the previous bundle may not run here any more, its files may not be placed either.
 	bundle := s.Trying
 	var target files.Target
 	if hasPrevious {
-		if _, refusal := a.mayRun(s.LastGood); refusal == nil {
+		if _, refusal := a.runner.mayRun(s.LastGood); refusal == nil {
 			bundle = s.LastGood
 			target, err = a.folders.targetOf(s.LastGood)
 		}
@@ -182,7 +179,7 @@ func (a *applier) revertFiles(s *state, open func() (*files.Placer, error), hasP
 	// If a command has restarted this process, the due commands before it have failed. Running them again would make
 	// that command start over, and restart this process for ever.
 	commands := placer.DueCommands(target, a.originOf(bundle))
-	if survivor := a.indexOfScript(commands, pending); survivor > 0 {
+	if survivor := a.runner.indexOfScript(commands, pending); survivor > 0 {
 		err = cmp.Or(err, fmt.Errorf("%s has failed", nameOfCommand(commands[0])))
 		commands = commands[survivor:]
 	}
@@ -226,7 +223,7 @@ func (a *applier) runDue(
 	if err := a.ctx.Err(); err != nil { // The previous command may still run, and may have stopped this process.
 		return "", err
 	}
-	timeout, spent := a.timeoutOf(b), time.Since(*began)
+	timeout, spent := a.runner.timeoutOf(b), time.Since(*began)
 	if command.Role == ledger.Former {
 		defer func(start time.Time) { *began = began.Add(time.Since(start)) }(time.Now())
 		timeout, spent = command.Timeout, 0
@@ -276,7 +273,7 @@ func (a *applier) runCommand(
 	env, err := a.mayRunCommand(s, command, b)
 	var script string
 	if err == nil {
-		if script, err = a.writeCommandScript(command.Text); err != nil {
+		if script, err = a.runner.writeCommandScript(command.Text); err != nil {
 			err = fmt.Errorf("%w: %w", errCannotWriteCommand, err)
 		}
 	}
@@ -286,11 +283,11 @@ func (a *applier) runCommand(
 		return "", err
 	}
 
-	output, err := a.invoke(invocation{
+	output, err := a.runner.invoke(invocation{
 		name: name, script: script, env: env, out: out,
 		timeout: timeout, spent: spent, rebootAttempt: s.Status.Attempt,
 	})
-	if a.slot().Pending() != script {
+	if a.runner.slot().Pending() != script {
 		_ = os.RemoveAll(filepath.Join(a.home.Dir, thenDir)) // The next command replaces what stays.
 	}
 
@@ -315,43 +312,7 @@ func (a *applier) mayRunCommand(s *state, command ledger.DueCommand, b *unpacked
 	if s.LastGood != nil && s.LastGood.Attempt == command.Attempt { // Another key may have signed the same files since.
 		author.Signer, author.Only = s.LastGood.Signer, s.LastGood.Only
 	}
-	return a.mayRun(&author)
-}
-
-// commandScriptPath depends on a command's text, because the path identifies a running script after a restart.
-func (a *applier) commandScriptPath(text string) string {
-	script := filepath.Join(a.home.Dir, thenDir, fmt.Sprintf("%.8x", sha256.Sum256([]byte(text))), "then")
-	if runtime.GOOS == "windows" {
-		script += ".ps1"
-	}
-	return script
-}
-
-// indexOfScript returns the index of the command that runs as script, or -1.
-func (a *applier) indexOfScript(commands []ledger.DueCommand, script string) int {
-	return slices.IndexFunc(commands, func(c ledger.DueCommand) bool { return a.commandScriptPath(c.Text) == script })
-}
-
-// writeCommandScript returns the path of a script that runs text.
-func (a *applier) writeCommandScript(text string) (string, error) {
-	script := a.commandScriptPath(text)
-	folder := filepath.Dir(script)
-	content := []byte("#!/bin/sh -e\n" + text + "\n")
-	if runtime.GOOS == "windows" {
-		content = scripts.MarkAsUTF8([]byte(text + "\n"))
-	}
-	if a.slot().Pending() == script {
-		return script, nil
-	}
-
-	if err := errors.Join(os.RemoveAll(folder), os.MkdirAll(folder, 0o700)); err != nil {
-		return "", err
-	}
-	return script, os.WriteFile(script, content, 0o700)
-}
-
-func (a *applier) isCommandScript(path string) bool {
-	return strings.HasPrefix(path, filepath.Join(a.home.Dir, thenDir)+string(filepath.Separator))
+	return a.runner.mayRun(&author)
 }
 
 // findDrift names the files that differ from what the last good attempt has placed, or returns "".
@@ -360,7 +321,7 @@ func (a *applier) findDrift(s *state) (drift, stamps string) {
 	if !s.Status.HasFiles {
 		return "", ""
 	}
-	if _, err := a.mayRun(s.LastGood); err != nil { // The bundle is no longer for this machine.
+	if _, err := a.runner.mayRun(s.LastGood); err != nil { // The bundle is no longer for this machine.
 		return "", ""
 	}
 	target, err := a.folders.targetOf(s.LastGood)

@@ -18,7 +18,7 @@ import (
 	"pace-node/internal/util/async"
 )
 
-// This file takes an attempt through its phases, which attempt.go lists. The state is saved between phases, so that
+// This file takes an attempt through its phases, which messages.Phase lists. The state is saved between phases, so that
 // the attempt can continue after a restart. In a state, Trying is the attempt's bundle, and LastGood is the last bundle
 // that succeeded.
 //
@@ -150,10 +150,10 @@ func (a *applier) apply(s *state) (messages.Phase, error) {
 // power cut cannot lose the work of a saved phase. It flushes after a failed script too, because undo needs its work.
 // The script's timeout counts from began.
 func (a *applier) runAndFlush(b *unpacked, name string, attempt int64, began time.Time) (string, error) {
-	output, err := a.runScriptSince(began, b, name, attempt)
+	output, err := a.runner.runScriptSince(began, b, name, attempt)
 
 	interrupted := err != nil && a.ctx.Err() != nil
-	if interrupted || a.folders.scriptPath(b, name) == "" { // Without such a script, nothing has run that needs a flush.
+	if interrupted || a.folders.scriptPath(b, name) == "" { // If nothing has run, no flush is needed.
 		return output, err
 	}
 	if flushErr := a.flush(); flushErr != nil && err == nil {
@@ -179,7 +179,7 @@ func (a *applier) awaitHealthy(s *state) error {
 		// After a reboot, check may fail only because the network is not back yet. Such a run does not count towards
 		// the timeout of check, for up to networkTimeout.
 		awaitsNetwork := s.Status.Rebooted && time.Now().Before(networkDue) && len(a.missingNetwork(s)) > 0
-		output, err := a.runScript(s.Trying, signed.CheckScript, noReboot)
+		output, err := a.runner.runScript(s.Trying, signed.CheckScript, noReboot)
 		if err == nil {
 			return nil
 		}
@@ -224,7 +224,7 @@ func (a *applier) soak(s *state) error {
 			return err
 		}
 
-		if output, err := a.runScript(s.Trying, signed.CheckScript, noReboot); err != nil {
+		if output, err := a.runner.runScript(s.Trying, signed.CheckScript, noReboot); err != nil {
 			s.Status.addOutput(signed.CheckScript, output)
 			return fmt.Errorf("after %s, %w", time.Since(began).Round(time.Second), err)
 		}
@@ -252,7 +252,8 @@ func (a *applier) beginRevert(s *state, cause error) messages.Phase {
 
 	s.Restarts = 0
 	s.RebootDue = false
-	_ = os.RemoveAll(a.folders.path(s.Status.Attempt, workdir.RebootFile)) // At worst, the machine reboots without need.
+	// If this fails, the machine at worst reboots without need.
+	_ = os.RemoveAll(a.folders.path(s.Status.Attempt, workdir.RebootFile))
 	return messages.Reverting
 }
 
@@ -273,10 +274,10 @@ func (a *applier) revert(s *state) (messages.Phase, error) {
 	// The files come first. If that fails, they get a second try after the scripts that may remove the cause: on
 	// Windows, before-files may stop the service that has a file open.
 	// If a later script has survived a restart of the node, the first try is over, and only the second is left.
-	pending := a.slot().Pending() // the script that still runs, or whose result is not collected yet
+	pending := a.runner.slot().Pending() // the script that still runs, or whose result is not collected yet
 	openFiles := sync.OnceValues(func() (*files.Placer, error) { return a.openFiles(s, s.Trying.Fleet) })
 	var filesErr error
-	mustRetry := pending != "" && !a.isCommandScript(pending)
+	mustRetry := pending != "" && !a.runner.isCommandScript(pending)
 	if !mustRetry {
 		filesErr = a.revertFiles(s, openFiles, hasPrevious)
 		isObstructed := status.Drift != ""
@@ -295,7 +296,7 @@ func (a *applier) revert(s *state) (messages.Phase, error) {
 	}
 
 	// undo runs before the previous bundle's scripts. So if one of those has survived a restart of the node, skip undo.
-	undone := hasPrevious && pending != "" && filepath.Dir(pending) == a.folders.path(s.LastGood.Attempt, workdir.FilesDir)
+	undone := hasPrevious && filepath.Dir(pending) == a.folders.path(s.LastGood.Attempt, workdir.FilesDir)
 	if !undone {
 		output, err := a.runAndFlush(s.Trying, signed.UndoScript, status.Attempt, time.Now())
 		if a.ctx.Err() != nil {
@@ -325,7 +326,8 @@ func (a *applier) revert(s *state) (messages.Phase, error) {
 			status.failToRevert(cmp.Or(filesErr, fmt.Errorf("the previous %w", err)))
 		}
 	}
-	if retryFiles(); filesErr != nil {
+	retryFiles()
+	if filesErr != nil {
 		status.failToRevert(filesErr)
 	}
 
@@ -346,12 +348,12 @@ func (a *applier) revert(s *state) (messages.Phase, error) {
 // It calls between after before-files.
 func (a *applier) runPrevious(s *state, between func()) (string, error) {
 	previous := s.LastGood
-	if _, err := a.mayRun(previous); err != nil {
+	if _, err := a.runner.mayRun(previous); err != nil {
 		return "", fmt.Errorf("bundle was not applied: %w", err)
 	}
 
 	began := time.Now()
-	applySurvived := previous.has(signed.ApplyScript) && a.isPending(previous, signed.ApplyScript)
+	applySurvived := previous.has(signed.ApplyScript) && a.runner.isPending(previous, signed.ApplyScript)
 	if !applySurvived {
 		if output, err := a.runAndFlush(previous, signed.BeforeFilesScript, s.Status.Attempt, began); err != nil {
 			return output, err

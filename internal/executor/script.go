@@ -5,9 +5,11 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"io"
 	"time"
 
 	"pace-node/internal/executor/journal"
+	"pace-node/internal/executor/largefiles"
 	"pace-node/internal/executor/scripts"
 	"pace-node/internal/executor/secrets"
 	"pace-node/internal/executor/trust"
@@ -18,16 +20,34 @@ import (
 	"pace-node/internal/util/redact"
 )
 
+// scriptRunner runs one script of a bundle, and records its output. Every script of an attempt starts in its method
+// invoke, after mayRun has verified the signer again. It only reads the state: the applier decides what runs when.
+type scriptRunner struct {
+	ctx        context.Context // ends when this process stops
+	home       trust.Home
+	verifier   *trust.Verifier
+	store      *stateStore
+	folders    attemptFolders
+	largeFiles *largefiles.Copies
+	journal    journal.Journal
+
+	// These come from Options.
+	exec         func(ctx context.Context, script string, env []string, out io.Writer) error
+	bootID       func() string
+	applyTimeout time.Duration
+	ownCgroup    bool
+}
+
 // noReboot is a value for runScript's parameter rebootAttempt. It means that the script may not request a reboot.
 const noReboot = 0
 
 // mayRun returns the variables for a script of a bundle. It fails if the bundle's signer is no longer trusted, or if
 // the bundle is no longer for this machine.
-func (a *applier) mayRun(bundle *unpacked) (env []string, err error) {
-	if _, err := a.verifier.CheckKey(bundle.Signer); err != nil {
+func (r *scriptRunner) mayRun(bundle *unpacked) (env []string, err error) {
+	if _, err := r.verifier.CheckKey(bundle.Signer); err != nil {
 		return nil, err
 	}
-	return a.environment(bundle)
+	return r.environment(bundle)
 }
 
 // environment returns the variables for a script of a bundle.
@@ -38,49 +58,52 @@ func (a *applier) mayRun(bundle *unpacked) (env []string, err error) {
 // role=db (trust.Verifier.CheckLimit).
 //
 // It reads the labels only once, because a signed command may change them at any moment.
-func (a *applier) environment(bundle *unpacked) ([]string, error) {
-	record, err := a.home.ReadLabels()
+func (r *scriptRunner) environment(bundle *unpacked) ([]string, error) {
+	record, err := r.home.ReadLabels()
 	if err != nil {
 		return nil, err
 	}
 	assigned := record.Assigned()
-	if err := a.folders.secretsOf(bundle).WithdrawUnselected(assigned); err != nil {
+	if err := r.folders.secretsOf(bundle).WithdrawUnselected(assigned); err != nil {
 		return nil, fmt.Errorf("cannot delete a secret of the machine's earlier labels: %w", err)
 	}
-	if err := a.verifier.CheckLimit(bundle.Signer, assigned); err != nil {
+	if err := r.verifier.CheckLimit(bundle.Signer, assigned); err != nil {
 		return nil, err
 	}
 	if err := trust.CheckSelector(bundle.Header, bundle.Machine, assigned); err != nil {
 		return nil, err
 	}
 
-	return scripts.Variables(bundle.Env, assigned, bundle.Serial, a.folders.path(bundle.Attempt, workdir.ProvisionedDir)), nil
+	provisioned := r.folders.path(bundle.Attempt, workdir.ProvisionedDir)
+	return scripts.Variables(bundle.Env, assigned, bundle.Serial, provisioned), nil
 }
 
 // timeoutOf returns how long a bundle may take to change the machine.
-func (a *applier) timeoutOf(bundle *unpacked) time.Duration {
-	return cmp.Or(bundle.Timeout, a.ApplyTimeout)
+func (r *scriptRunner) timeoutOf(bundle *unpacked) time.Duration {
+	return cmp.Or(bundle.Timeout, r.applyTimeout)
 }
 
 // runScript runs a script of a bundle, if the bundle has it. It returns the end of the output. The error starts with
 // the script's name. rebootAttempt is the attempt for which the script may request a reboot, or noReboot.
-func (a *applier) runScript(bundle *unpacked, name string, rebootAttempt int64) (string, error) {
-	return a.runScriptSince(time.Now(), bundle, name, rebootAttempt)
+func (r *scriptRunner) runScript(bundle *unpacked, name string, rebootAttempt int64) (string, error) {
+	return r.runScriptSince(time.Now(), bundle, name, rebootAttempt)
 }
 
 // runScriptSince is runScript for a script that shares its timeout with the steps before it, which have begun at began.
-func (a *applier) runScriptSince(began time.Time, bundle *unpacked, name string, rebootAttempt int64) (string, error) {
-	if err := a.ctx.Err(); err != nil {
+func (r *scriptRunner) runScriptSince(
+	began time.Time, bundle *unpacked, name string, rebootAttempt int64,
+) (string, error) {
+	if err := r.ctx.Err(); err != nil {
 		return "", err
 	}
 
 	// Verify that the script is the one that was unpacked, and that its signer is still trusted.
-	script := a.folders.scriptPath(bundle, name)
+	script := r.folders.scriptPath(bundle, name)
 	wasUnpacked := bundle.has(name)
 	mustExist := wasUnpacked || (name == signed.ApplyScript && !bundle.Files) // All other scripts are optional.
 	switch {
 	case script == "" && mustExist:
-		return "", fmt.Errorf("%s is missing from %s", name, a.folders.path(bundle.Attempt, workdir.FilesDir))
+		return "", fmt.Errorf("%s is missing from %s", name, r.folders.path(bundle.Attempt, workdir.FilesDir))
 	case script == "":
 		return "", nil
 	case wasUnpacked:
@@ -89,7 +112,7 @@ func (a *applier) runScriptSince(began time.Time, bundle *unpacked, name string,
 			return "", fmt.Errorf("%s was not run, because %w", name, err)
 		}
 	}
-	env, err := a.mayRun(bundle)
+	env, err := r.mayRun(bundle)
 	if err != nil {
 		return "", fmt.Errorf("%s was not run: %w", name, err)
 	}
@@ -98,13 +121,13 @@ func (a *applier) runScriptSince(began time.Time, bundle *unpacked, name string,
 	isRevert := rebootAttempt != noReboot && rebootAttempt != bundle.Attempt
 	spent := time.Since(began) // Copying a large file again does not count towards the timeout.
 
-	if bundle.HasLargeFiles && !a.isPending(bundle, name) { // A script that has survived a restart uses its files.
-		if err := a.largeFiles.Claim(a.ctx, bundle.Attempt, isRevert); err != nil {
+	if bundle.HasLargeFiles && !r.isPending(bundle, name) { // A script that has survived a restart uses its files.
+		if err := r.largeFiles.Claim(r.ctx, bundle.Attempt, isRevert); err != nil {
 			return "", fmt.Errorf("%s was not run: %w", name, err)
 		}
 	}
 
-	timeout := a.timeoutOf(bundle)
+	timeout := r.timeoutOf(bundle)
 	if scripts.OnlyLooks(name) {
 		timeout = cmp.Or(bundle.CheckTimeout, signed.DefaultCheckTimeout)
 	}
@@ -112,21 +135,21 @@ func (a *applier) runScriptSince(began time.Time, bundle *unpacked, name string,
 		timeout = factsTimeout
 	}
 
-	out := a.record(bundle, name)
+	out := r.record(bundle, name)
 	defer out.Section.Close()
-	output, err := a.invoke(invocation{
+	output, err := r.invoke(invocation{
 		name: name, script: script, env: env, out: out, timeout: timeout, spent: spent, rebootAttempt: rebootAttempt,
 	})
-	if name == signed.CheckScript && a.ctx.Err() == nil { // An interrupted check proves nothing.
-		s, _ := a.store.current()
-		a.journal.LogOf(s.Status.Attempt).NoteCheck(err == nil)
+	if name == signed.CheckScript && r.ctx.Err() == nil { // An interrupted check proves nothing.
+		s, _ := r.store.current()
+		r.journal.LogOf(s.Status.Attempt).NoteCheck(err == nil)
 	}
 	return output, err
 }
 
 // record starts recording a script of b, in the log of the last attempt.
-func (a *applier) record(b *unpacked, name string) *journal.Recorder {
-	s, _ := a.store.current() // Scripts run only after the state was loaded.
+func (r *scriptRunner) record(b *unpacked, name string) *journal.Recorder {
+	s, _ := r.store.current() // Scripts run only after the state was loaded.
 
 	step := messages.Step(name)
 	switch {
@@ -138,17 +161,17 @@ func (a *applier) record(b *unpacked, name string) *journal.Recorder {
 		step = messages.StepLatestCheck
 	}
 
-	log := a.journal.LogOf(s.Status.Attempt)
-	if a.isPending(b, name) { // The script has kept running while this process restarted.
-		return journal.NewRecorder(log.Resume(step), secrets.Held(a.home))
+	log := r.journal.LogOf(s.Status.Attempt)
+	if r.isPending(b, name) { // The script has kept running while this process restarted.
+		return journal.NewRecorder(log.Resume(step), secrets.Held(r.home))
 	}
-	return journal.NewRecorder(log.Open(step), secrets.Held(a.home))
+	return journal.NewRecorder(log.Open(step), secrets.Held(r.home))
 }
 
 // isPending reports whether this script of b still runs, or has a result that nobody has collected.
 // A script survives a restart of this process, so an earlier process may have started it.
-func (a *applier) isPending(b *unpacked, name string) bool {
-	return a.slot().Pending() == a.folders.scriptPath(b, name)
+func (r *scriptRunner) isPending(b *unpacked, name string) bool {
+	return r.slot().Pending() == r.folders.scriptPath(b, name)
 }
 
 // invocation is one start of a verified script.
@@ -163,20 +186,20 @@ type invocation struct {
 }
 
 // invoke runs a script, and returns what runScript returns.
-// Two contexts can end the script: a.ctx ends when this process stops, and ctx also ends at the script's timeout.
-func (a *applier) invoke(call invocation) (string, error) {
+// Two contexts can end the script: r.ctx ends when this process stops, and ctx also ends at the script's timeout.
+func (r *scriptRunner) invoke(call invocation) (string, error) {
 	name, out, timeout, rebootAttempt := call.name, call.out, call.timeout, call.rebootAttempt
 	if rebootAttempt != noReboot {
-		call.env = append(call.env, "PACE_REBOOT="+a.folders.path(rebootAttempt, workdir.RebootFile))
+		call.env = append(call.env, "PACE_REBOOT="+r.folders.path(rebootAttempt, workdir.RebootFile))
 	}
 
 	// A script may keep running while the node restarts. The time that it has already run counts towards its timeout.
-	ctx, cancel := context.WithTimeout(a.ctx, timeout-call.spent-a.slot().Spent(call.script))
+	ctx, cancel := context.WithTimeout(r.ctx, timeout-call.spent-r.slot().Spent(call.script))
 	defer cancel()
 
-	err := a.Exec(ctx, call.script, call.env, out) // Exec is a.execute, except in tests.
-	if a.ctx.Err() != nil && a.slot().Pending() == call.script {
-		return "", a.ctx.Err() // The node is stopping, but the script runs on. After the restart, its log continues.
+	err := r.exec(ctx, call.script, call.env, out) // exec is r.execute, except in tests.
+	if r.ctx.Err() != nil && r.slot().Pending() == call.script {
+		return "", r.ctx.Err() // The node is stopping, but the script runs on. After the restart, its log continues.
 	}
 	out.Flush()
 
@@ -184,8 +207,8 @@ func (a *applier) invoke(call invocation) (string, error) {
 	switch exit, exited := errors.AsType[scripts.ExitError](err); {
 	case err == nil: // The script has succeeded.
 	case scripts.AsksForReboot(err) && rebootAttempt != noReboot:
-		err = a.folders.requestReboot(rebootAttempt)
-	case a.ctx.Err() != nil:
+		err = r.folders.requestReboot(rebootAttempt)
+	case r.ctx.Err() != nil:
 		err = fmt.Errorf("%s was interrupted", name)
 	case ctx.Err() != nil:
 		err = fmt.Errorf("%s timed out after %s", name, timeout)
