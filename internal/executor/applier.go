@@ -63,19 +63,6 @@ type applier struct {
 	closing sync.Mutex // see close
 }
 
-// openApplier returns the applier of home, and resumes an unfinished attempt in the background. So it may run scripts.
-// A damaged state file is no error here, because "pacectl run" must still work, for example to repair that file.
-func openApplier(home trust.Home, options Options) *applier {
-	a := newApplier(home, options)
-	a.largeFiles.RemoveOldStaged()
-	a.running.Go(func() { a.store.retrySaves(a.ctx) })
-
-	if err := a.loadAndResume(); err != nil {
-		a.Log.Error("Cannot run bundles", "error", err)
-	}
-	return a
-}
-
 // newApplier connects the parts of an applier. It starts nothing.
 func newApplier(home trust.Home, options Options) *applier {
 	options.ApplyTimeout = cmp.Or(options.ApplyTimeout, signed.DefaultTimeout)
@@ -116,6 +103,7 @@ func newApplier(home trust.Home, options Options) *applier {
 	a.largeFiles = largefiles.Open(largefiles.Config{
 		Dir: home.Dir, Log: a.Log, SpaceOf: a.SpaceOf, Flush: a.flush, StayAwake: a.Power.StayAwake,
 	})
+	a.largeFiles.RemoveOldStaged()
 	a.folders = attemptFolders{dir: home.Dir, largeFiles: a.largeFiles}
 	a.history = history{home: home, journal: a.journal, store: a.store, runs: a.runs}
 
@@ -132,12 +120,20 @@ func newApplier(home trust.Home, options Options) *applier {
 
 // close cancels the running work, and waits for it to end.
 func (a *applier) close() {
-	// Cancel under the lock, so that runInBackground cannot start an attempt after Wait has begun.
+	// Cancel under the lock, so that inBackground cannot start an attempt after Wait has begun.
 	a.closing.Lock()
 	a.cancel()
 	a.closing.Unlock()
 	a.running.Wait()
 	a.runs.Close()
+}
+
+// resume continues an unfinished attempt in the background, so it may run scripts. Each process calls it at its start.
+// It only logs a damaged state file, because "pacectl run" must still work, for example to repair that file.
+func (a *applier) resume() {
+	if err := a.loadAndResume(); err != nil {
+		a.Log.Error("Cannot run bundles", "error", err)
+	}
 }
 
 // loadAndResume reads the state file, and continues an unfinished attempt in the background.
@@ -153,6 +149,8 @@ func (a *applier) loadAndResume() error {
 	if err != nil {
 		return err
 	}
+	a.inBackground(func() { a.store.retrySaves(a.ctx) })
+
 	boot := a.Power.BootID()
 	if !s.mustResume(boot) {
 		a.store.publish(s)
@@ -165,16 +163,18 @@ func (a *applier) loadAndResume() error {
 	s.resume(boot, scriptSurvived)
 	a.store.saveEventually(s)
 	a.publishAndLog(s)
-	a.runInBackground(s)
+	if s.Status.Phase.Running() {
+		a.inBackground(func() { a.runPhases(s) })
+	}
 	return nil
 }
 
-// runInBackground runs the remaining phases of s, if there are any. After close, the next process runs them.
-func (a *applier) runInBackground(s state) {
+// inBackground starts work that close waits for. After close, it does nothing.
+func (a *applier) inBackground(work func()) {
 	a.closing.Lock()
 	defer a.closing.Unlock()
-	if a.ctx.Err() == nil && s.Status.Phase.Running() {
-		a.running.Go(func() { a.runPhases(s) })
+	if a.ctx.Err() == nil {
+		a.running.Go(work)
 	}
 }
 

@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"pace-node/internal/executor"
+	"pace-node/internal/executor/client"
 	"pace-node/internal/format/messages"
 )
 
@@ -120,4 +121,24 @@ func TestCommandRepairsADamagedState(t *testing.T) {
 		m.applies(m.bundle(2, "second"))
 		m.ran("first repair second")
 	})
+}
+
+func TestNodeThatFailsToStartDoesNotFailItsAttempt(t *testing.T) {
+	m := newMachine(t, "")
+	check(t, m.start(m.bundle(1, "good")))
+	ctx, stopWaiting := context.WithCancel(t.Context())
+	defer stopWaiting()
+	m.Finish(ctx, offline, func(status executor.Status) {
+		if status.Phase == messages.Confirming {
+			stopWaiting()
+		}
+	})
+	m.stop()
+
+	for range 5 {
+		client.New(m.home, m.options).Close()
+	}
+	m.reboot()
+	m.ends(online, messages.Applied, 1)
+	m.ran("good")
 }

@@ -40,7 +40,7 @@ func placeAndRevertOnWindows(t *testing.T) {
 		return applyErr
 	}}
 	options.CopyLimits = placing.CopyLimits{Original: 100, Edit: 100, Total: 1000, Count: 10}
-	machine := client.Open(home, options)
+	machine := client.New(home, options)
 	defer machine.Close()
 
 	var serial int64

@@ -83,7 +83,8 @@ func (m *machine) reboot() {
 			}
 		})
 	}
-	m.Client = client.Open(m.home, m.options)
+	m.Client = client.New(m.home, m.options)
+	m.Resume()
 	m.stop = func() {
 		m.Close()
 		cancel()

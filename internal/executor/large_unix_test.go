@@ -174,7 +174,7 @@ func TestStagingStopsAtTheSignedSize(t *testing.T) {
 	push := m.videoPush(1, "one", nil)
 	m.stop()
 
-	root := executor.OpenInProcess(m.home, m.options)
+	root := executor.NewInProcess(m.home, m.options)
 	call := executor.Call{Method: executor.MethodStage, Job: executor.Job{Request: m.request}, Offered: []int{0}}
 	endless := io.MultiReader(bytes.NewReader(startOf(t, push.File)), strings.NewReader(video), rand.Reader)
 	_, err := root.Do(t.Context(), call, endless)
@@ -193,7 +193,7 @@ func TestOnlyTrustedBundlesAreStaged(t *testing.T) {
 
 	// The node notices that change by itself, so also ask the executor directly.
 	m.stop()
-	root := executor.OpenInProcess(m.home, m.options)
+	root := executor.NewInProcess(m.home, m.options)
 	call := executor.Call{Method: executor.MethodStage, Job: executor.Job{Request: m.request}}
 	if _, err := root.Do(t.Context(), call, bytes.NewReader(altered.File)); !errors.Is(err, signed.ErrDamaged) {
 		t.Errorf("root has read an altered archive: %v", err)

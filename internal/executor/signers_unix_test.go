@@ -53,7 +53,7 @@ func (m *machine) rejects(what, fleet string, versions []string) {
 	if m.FollowSigners(m.t.Context(), in(fleet), versions) == nil {
 		m.t.Fatalf("%s was accepted", what)
 	}
-	root := executor.OpenInProcess(m.home, m.options)
+	root := executor.NewInProcess(m.home, m.options)
 	defer root.Close()
 	call := executor.Call{Method: executor.MethodSigners, Self: in(fleet), Signers: versions}
 	_, _ = root.Do(m.t.Context(), call, nil) // The caller checks the keys.

@@ -170,7 +170,7 @@ func runRootUnit(log *slog.Logger) error {
 // serve resumes an interrupted attempt and answers calls. It returns when ctx ends or it has nothing to do.
 // systemd keeps the socket open and starts the program again, in its newest version, for the next call.
 func serve(ctx context.Context, listener *net.UnixListener, home trust.Home, o Options, idle time.Duration) error {
-	a := openApplier(home, o)
+	a := newApplier(home, o)
 	defer a.close()
 	var handlers sync.WaitGroup
 	// On return, cancel runs first and closes the connections. So the handlers end before the applier is closed.
@@ -178,6 +178,8 @@ func serve(ctx context.Context, listener *net.UnixListener, home trust.Home, o O
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	context.AfterFunc(ctx, func() { listener.Close() })
+
+	a.resume()
 
 	openCalls := make(chan struct{}, maxConnections) // one element for each running handler
 	for {
@@ -279,7 +281,7 @@ func (r patientReader) Read(p []byte) (int, error) {
 
 // dispatch runs a call's method. file is the bundle or the archive that follows the call.
 func (a *applier) dispatch(ctx context.Context, request Call, file io.Reader) (answer Reply, err error) {
-	// The administrator may have repaired or deleted a damaged state file, which must work without a restart.
+	// Until the state is loaded, each call tries again, so a repaired or deleted state file needs no restart.
 	// If the file is still damaged, the methods that need the state report that.
 	if !a.store.isLoaded() {
 		_ = a.loadAndResume()
@@ -324,11 +326,13 @@ func (a *applier) dispatch(ctx context.Context, request Call, file io.Reader) (a
 // InProcess answers the same calls inside the node, on a machine without a root unit.
 type InProcess struct{ applier *applier }
 
-// OpenInProcess returns the executor for home, and resumes an unfinished attempt in the background.
-// Only one executor may use a Home at a time.
-func OpenInProcess(home trust.Home, o Options) InProcess {
-	return InProcess{applier: openApplier(home, o)}
+// NewInProcess returns the executor for home. Call Resume next. Only one executor may use a Home at a time.
+func NewInProcess(home trust.Home, o Options) InProcess {
+	return InProcess{applier: newApplier(home, o)}
 }
+
+// Resume loads the state, and continues an unfinished attempt in the background.
+func (p InProcess) Resume() { p.applier.resume() }
 
 // Do answers one call.
 func (p InProcess) Do(ctx context.Context, request Call, file io.Reader) (Reply, error) {

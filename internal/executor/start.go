@@ -158,7 +158,7 @@ func (a *applier) launch(s state) error {
 	}
 	a.publishAndLog(s)
 	if s.Status.Phase.Running() {
-		a.runInBackground(s)
+		a.inBackground(func() { a.runPhases(s) })
 	} else { // The push was adopted, or a template has failed.
 		a.folders.removeUnused(s)
 	}

@@ -103,16 +103,16 @@ func (n *Node) openRolloutAndQueue(cfg Config, env membership.Env, self fleetAda
 	// The executor runs scripts. A task may be waiting for a script, and onStop's functions run only after all tasks
 	// have ended. So close the executor as soon as the node begins to stop.
 	home := trust.Locate(dir)
-	executorClient := client.Open(home, cfg.Bundles)
+	n.executor = client.New(home, cfg.Bundles)
 	n.tasks.Go(func() {
 		<-n.ctx.Done()
-		executorClient.Close()
+		n.executor.Close()
 	})
 
 	// Rollouts need the signer list, which in turn notifies them while this machine leads.
 	var rollouts *rollout.Service
 	signerList := signers.New(signers.Config{
-		Node: self, Home: home, Executor: executorClient, Board: env.Board, Logger: env.Log, StateDir: dir,
+		Node: self, Home: home, Executor: n.executor, Board: env.Board, Logger: env.Log, StateDir: dir,
 		KeysChanged: func(id string) { rollouts.ProbeAgain(id) },
 	})
 
@@ -135,7 +135,7 @@ func (n *Node) openRolloutAndQueue(cfg Config, env membership.Env, self fleetAda
 		Node: self, Dir: filepath.Join(dir, statedir.PiecesDir), Space: env.Dir.DiskSpace, Logger: env.Log,
 	})
 	rolloutAgent := rolloutagent.New(rolloutagent.Config{
-		Node: self, Bundles: store, Executor: executorClient, Signers: signerList, Logger: env.Log,
+		Node: self, Bundles: store, Executor: n.executor, Signers: signerList, Logger: env.Log,
 		HoldFile: filepath.Join(dir, statedir.HoldFile), Power: cfg.Bundles.Power,
 		Machine:           describeMachine,
 		VerifyHelperFiles: provisionAgent.Verify,
@@ -150,7 +150,7 @@ func (n *Node) openRolloutAndQueue(cfg Config, env membership.Env, self fleetAda
 	}
 
 	commands := runs.New(runs.Config{
-		Node: self, Dir: filepath.Join(dir, statedir.RunFoldersDir), Executor: executorClient, Signers: signerList,
+		Node: self, Dir: filepath.Join(dir, statedir.RunFoldersDir), Executor: n.executor, Signers: signerList,
 		Machine: describeMachine, Secrets: rollouts.SecretsForRun, Bundles: store.Store, Logger: env.Log,
 	})
 	provisioner := provision.New(provision.Config{

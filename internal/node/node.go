@@ -17,6 +17,7 @@ import (
 	"pace-node/internal/api/server"
 	"pace-node/internal/api/socket"
 	"pace-node/internal/executor"
+	"pace-node/internal/executor/client"
 	"pace-node/internal/executor/trust"
 	"pace-node/internal/fleet"
 	"pace-node/internal/formation"
@@ -54,8 +55,9 @@ type Config struct {
 
 // Node is one running node. It is safe for concurrent use.
 type Node struct {
-	backend *backend.Backend // holds the components
-	server  *server.Server
+	backend  *backend.Backend // holds the components
+	executor *client.Client
+	server   *server.Server
 
 	ctx     context.Context // ends when the node stops
 	cancel  context.CancelFunc
@@ -132,6 +134,7 @@ func (n *Node) start(cfg Config) error {
 	stopHTTP := b.StartHTTP()
 	n.onStop(stopHTTP)
 	b.LogStart(cfg.AdminSocket)
+	n.executor.Resume() // The start can no longer fail.
 
 	for _, loop := range []func(context.Context){
 		b.Manager.Loop, b.Finder.Loop, b.Leader.Loop, b.Recovery.Loop, b.Signers.Loop, b.Rollout.Loop, b.Runs.Loop,

@@ -109,7 +109,7 @@ func (s thawed) checkAppliedBundles() {
 	s.learner.Start().Stop()
 	fleetID := s.learner.FleetID()
 
-	root := client.Open(trust.Locate(s.learner.Dir), executor.Options{})
+	root := client.New(trust.Locate(s.learner.Dir), executor.Options{})
 	older := s.key.Bundle(s.T, fleetID, 1, bundleFiles("older"))
 	refusal := root.Start(s.Context(), executor.Request{Fleet: fleetID}, bytes.NewReader(older))
 	result, err := root.Command(s.Context(), messages.RunOrder{ID: commandID}, executor.Request{}, nil)

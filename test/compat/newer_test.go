@@ -74,7 +74,7 @@ func TestLaterFormatsAreRefused(t *testing.T) {
 	run("applied bundles", func(s *site) {
 		home := trust.Locate(s.learner.Dir)
 		s.keepsLaterFile(filepath.Join(home.Dir, "state.json"), func() error {
-			root := client.Open(home, executor.Options{})
+			root := client.New(home, executor.Options{})
 			defer root.Close()
 			return root.Start(s.Context(), executor.Request{}, bytes.NewReader(s.read(bundleFile)))
 		})

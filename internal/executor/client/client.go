@@ -28,6 +28,7 @@ import (
 // backend is an executor in this process, or a client of the root unit.
 type backend interface {
 	Do(ctx context.Context, request executor.Call, file io.Reader) (executor.Reply, error)
+	Resume()
 	CanReboot() bool
 	Close()
 }
@@ -38,15 +39,18 @@ type Client struct {
 	backend backend
 }
 
-// Open returns the Client for home, which is where this machine keeps its trusted keys and unpacked bundles.
-// Without a root unit, Open also resumes an unfinished attempt in the background.
+// New returns the Client for home, which is where this machine keeps its trusted keys and unpacked bundles.
 // A Home must not have two Clients at once.
-func Open(home trust.Home, o executor.Options) *Client {
+func New(home trust.Home, o executor.Options) *Client {
 	if home.Socket != "" { // there is a root unit
 		return &Client{home: home, backend: socketClient{home: home}}
 	}
-	return &Client{home: home, backend: executor.OpenInProcess(home, o)}
+	return &Client{home: home, backend: executor.NewInProcess(home, o)}
 }
+
+// Resume continues an unfinished attempt in the background, so it may run scripts.
+// Call it only once the node has started. Resuming counts as a restart, and three restarts fail the attempt.
+func (c *Client) Resume() { c.backend.Resume() }
 
 // CanReboot reports whether this machine reboots when a bundle asks for it.
 func (c *Client) CanReboot() bool { return c.backend.CanReboot() }

@@ -85,3 +85,6 @@ func (c socketClient) Do(ctx context.Context, request executor.Call, file io.Rea
 	}
 	return reply, nil
 }
+
+// Resume does nothing, because the root unit resumes its attempt when systemd starts it.
+func (socketClient) Resume() {}
