@@ -161,7 +161,7 @@ func (a *applier) loadAndResume() error {
 	// Pending returns the script's name if it still runs, or if nobody has collected its result.
 	scriptSurvived := a.runner.slot().Pending() != ""
 	s.resume(boot, scriptSurvived)
-	a.store.saveEventually(s)
+	a.store.saveOrRetry(s)
 	a.publishAndLog(s)
 	if s.Status.Phase.Running() {
 		a.inBackground(func() { a.runPhases(s) })
@@ -278,7 +278,7 @@ func (a *applier) check() (Status, error) {
 	hasNewStatus := isHealthy != wasHealthy || drift != s.Status.Drift
 	s.Status.Drift = drift
 	s.DriftStamps = stamps
-	a.store.saveEventually(s)
+	a.store.saveOrRetry(s)
 	if hasNewStatus {
 		a.publishAndLog(s)
 	} else {

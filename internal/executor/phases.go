@@ -56,9 +56,9 @@ func (a *applier) runPhases(s state) {
 
 		// After a restart, these phases start over with Confirming. So the disk needs to have only that phase.
 		followsConfirming := next == messages.Checking || next == messages.Soaking || next == messages.Reconfirming
-		isOnDisk := next == messages.Applied || (followsConfirming && !a.store.hasUnsaved()) // See saveSuccess.
-		if !isOnDisk {
-			a.store.saveEventually(s)
+		needsSave := !followsConfirming || a.store.hasUnsaved()
+		if needsSave && next != messages.Applied { // saveSuccess has saved Applied.
+			a.store.saveOrRetry(s)
 		}
 		if !next.Running() { // Clean up even if saving failed: the failed bundle's folder may have filled the disk.
 			a.folders.removeUnused(s)
@@ -305,7 +305,7 @@ func (a *applier) revert(s *state) (messages.Phase, error) {
 		if err != nil {
 			status.addOutput(signed.UndoScript, output)
 			status.failToRevert(err)
-			a.store.saveEventually(*s)
+			a.store.saveOrRetry(*s)
 		}
 
 		// undo may have restarted the network, which the previous apply may need.

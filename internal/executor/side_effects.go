@@ -52,6 +52,6 @@ func appendPaths(text string, paths []string) string {
 func (a *applier) noteSideEffects(s *state, sideEffects messages.SideEffects) {
 	if sideEffects != s.Status.SideEffects {
 		s.Status.SideEffects = sideEffects
-		a.store.saveEventually(*s)
+		a.store.saveOrRetry(*s)
 	}
 }

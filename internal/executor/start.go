@@ -159,7 +159,7 @@ func (a *applier) launch(s state) error {
 	a.publishAndLog(s)
 	if s.Status.Phase.Running() {
 		a.inBackground(func() { a.runPhases(s) })
-	} else { // The push was adopted, or a template has failed.
+	} else { // The push was adopted, or a template has failed. No phase will run, so clean up here.
 		a.folders.removeUnused(s)
 	}
 	return nil

@@ -23,12 +23,13 @@ var errNotLoaded = errors.New("the state is not loaded yet")
 
 // stateStore owns the state: no other code reads or writes its file. It runs no script, and is safe for concurrent use.
 //
-// A writer takes a copy, changes it, saves it, and then publishes it to the readers. There is one writer at a time:
-// the running attempt, or else the holder of applier.betweenAttempts. Copies share their maps and pointers, so a writer
-// must replace those, and never change what they hold.
+// A writer takes a copy, changes it, saves it, and then publishes it to the readers. Progress that a restart would
+// repeat is published without saving. There is one writer at a time: first applier.loadAndResume, and then the running
+// attempt or the holder of applier.betweenAttempts. Copies share their maps and pointers, so a writer must replace
+// those, and never change what they hold.
 //
 // There are two ways to save. Use save if the next step must not happen without a record, such as a reboot.
-// Use saveEventually if the work must go on anyway: a bundle that has filled the disk still has to be reverted.
+// Use saveOrRetry if the work must go on anyway: a bundle that has filled the disk still has to be reverted.
 type stateStore struct {
 	path string
 	log  *slog.Logger
@@ -39,7 +40,7 @@ type stateStore struct {
 	changed   chan struct{} // closed and replaced by publish
 
 	writing  sync.Mutex    // guards the file and unsaved
-	unsaved  *state        // what saveEventually has yet to write, or nil
+	unsaved  *state        // what saveOrRetry has yet to write, or nil
 	retryDue chan struct{} // wakes retrySaves
 }
 
@@ -109,8 +110,8 @@ func (st *stateStore) save(s state) error {
 	return st.writeLocked(s)
 }
 
-// saveEventually saves s now. If that fails, retrySaves keeps trying until s or a later state is on disk.
-func (st *stateStore) saveEventually(s state) {
+// saveOrRetry saves s now. If that fails, retrySaves keeps trying until s or a later state is on disk.
+func (st *stateStore) saveOrRetry(s state) {
 	st.writing.Lock()
 	defer st.writing.Unlock()
 	err := st.writeLocked(s)
@@ -126,14 +127,14 @@ func (st *stateStore) saveEventually(s state) {
 	}
 }
 
-// hasUnsaved reports whether a state that was given to saveEventually would be lost if this process ended.
+// hasUnsaved reports whether a state that was given to saveOrRetry would be lost if this process ended.
 func (st *stateStore) hasUnsaved() bool {
 	st.writing.Lock()
 	defer st.writing.Unlock()
 	return st.unsaved != nil
 }
 
-// retrySaves writes what saveEventually could not write. It returns when ctx ends.
+// retrySaves writes what saveOrRetry could not write. It returns when ctx ends.
 func (st *stateStore) retrySaves(ctx context.Context) {
 	for {
 		var retry <-chan time.Time // Without a timer, an idle process never wakes up.

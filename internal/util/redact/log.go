@@ -8,7 +8,7 @@ import (
 )
 
 // The log attributes for text that may hold a password. Log such text only as a string under one of these names, and
-// never in a message or an error. Put it last, because withholding it cuts off the rest of the line.
+// never in a message or an error. Put it last, because the attributes after it are withheld too.
 const (
 	AttrOutput   = "output"    // the end of a script's output
 	AttrLastLine = "last_line" // the line of that output that names the error
