@@ -154,6 +154,9 @@ func (a *applier) prepare(old state, attempt int64, bundle authorizedBundle, j J
 func (a *applier) launch(s state) error {
 	s.CountedUntil = time.Now()
 	if err := a.store.save(s); err != nil {
+		// A save can fail after it has replaced the file. A restart must not resume an attempt that was refused.
+		previous, _ := a.store.current()
+		a.store.saveOrRetry(previous)
 		return err
 	}
 	a.publishAndLog(s)
