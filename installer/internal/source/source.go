@@ -32,8 +32,8 @@ func Git(root string, args ...string) (string, error) {
 
 // LinkerFlags returns the flags for a stripped, reproducible program that knows its version.
 func LinkerFlags(version string) string {
-	const setVersion = "pace-node/internal/util/version.Version="
-	return "-s -w -buildid= -X " + setVersion + version
+	const pkg = "pace-node/internal/util/version"
+	return "-s -w -buildid= -X " + pkg + ".Version=" + version
 }
 
 // Date returns SOURCE_DATE_EPOCH, or else the date of the last commit.
