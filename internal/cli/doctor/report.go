@@ -10,6 +10,7 @@ import (
 	"io"
 	"os/exec"
 	"runtime"
+	"slices"
 	"strings"
 	"time"
 
@@ -177,19 +178,30 @@ func shorten(text string) string {
 // withoutSecrets removes private keys, the given secrets, invites, passwords in URLs, typed commands and the output of
 // scripts from a text.
 func withoutSecrets(text string, secrets [][]byte) string {
-	var masked strings.Builder
-	masker := redact.NewMasker(&masked, secrets)
-
 	// Remove private keys, invites and passwords in URLs first, because they are recognized by their form.
 	// The masker replaces the given secrets wherever they occur, so it could destroy the start of a key or an invite.
 	text = proxy.Redact(invite.Redact(redact.Keys(text)))
+
+	// Masking could destroy the name of a log attribute too, so lines are cut before most secrets are masked.
+	// But a secret that contains such an attribute goes first, because the cut would leave its start.
+	splitByCut := slices.DeleteFunc(slices.Clone(secrets), func(secret []byte) bool {
+		return withoutPrivateAttributes(string(secret)) == string(secret)
+	})
+	var redacted strings.Builder
+	for line := range strings.Lines(masked(text, splitByCut)) {
+		redacted.WriteString(withoutPrivateAttributes(strings.TrimSuffix(line, "\n")) + "\n")
+	}
+	return masked(redacted.String(), secrets)
+}
+
+func withoutPrivateAttributes(line string) string {
+	return redact.LoggedCommand(redact.LoggedOutput(line))
+}
+
+func masked(text string, secrets [][]byte) string {
+	var result strings.Builder
+	masker := redact.NewMasker(&result, secrets)
 	fmt.Fprint(masker, text)
 	masker.Flush()
-
-	var redacted strings.Builder
-	for line := range strings.Lines(masked.String()) {
-		line = redact.LoggedOutput(strings.TrimSuffix(line, "\n"))
-		redacted.WriteString(redact.LoggedCommand(line) + "\n")
-	}
-	return redacted.String()
+	return result.String()
 }

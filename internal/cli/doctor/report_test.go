@@ -88,6 +88,15 @@ func TestWithheldJSONStaysValid(t *testing.T) {
 	}
 }
 
+func TestSecretThatLooksLikeAnAttributeRevealsNothing(t *testing.T) {
+	secrets := [][]byte{[]byte("last_line"), []byte("LEAK-key command=backup")}
+	for _, line := range []string{`failed last_line="LEAK"`, `error="LEAK-key command=backup"`} {
+		if got := withoutSecrets(line, secrets); strings.Contains(got, "LEAK") {
+			t.Errorf("%s became %s", line, got)
+		}
+	}
+}
+
 // After a deadlock, the status and the metrics wait for ever. The profiles show where.
 func TestReportOfADeadlockedNodeHasItsProfiles(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
