@@ -15,7 +15,7 @@ LINUX        := linux-amd64 linux-arm64 linux-arm
 PLATFORMS    := $(LINUX) windows-amd64 windows-arm64 darwin-amd64 darwin-arm64
 LINT         := $(CURDIR)/build/tools/golangci-lint
 
-.PHONY: help install uninstall build $(PLATFORMS) test test-all repeat race race-real race-sim race-all cover lint vet e2e test-arm page bench-page screenshots demo demo-check bench sim fuzz figures figures-check freeze docs clean vuln packages reproducible deb rpm msi pkg pacectl release rename-module acceptance lint-packages test-installer test-packages test-wine
+.PHONY: help install uninstall build $(PLATFORMS) test test-all repeat race race-real race-sim race-all cover lint vet e2e endurance test-arm page bench-page screenshots demo demo-check bench sim fuzz figures figures-check freeze docs clean vuln packages reproducible deb rpm msi pkg pacectl release rename-module acceptance lint-packages test-installer test-packages test-wine
 
 help: ## list the targets
 	@grep -hE '^[a-z][a-z0-9-]*:.*## ' $(MAKEFILE_LIST) | sort | awk 'BEGIN {FS = ":.*## "}; {printf "  make %-15s %s\n", $$1, $$2}'
@@ -151,6 +151,11 @@ e2e: build/pace-node build/axe/axe.min.js ## run the network, browser and crash 
 	test/run.sh -tags formatnext -run 'TestNextFormat|TestFrozen' ./internal/fleet
 	test/run.sh -vet=off -tags formatnext -run 'TestEarlierVersions/./^(state|backup)$$' ./test/compat
 	test/run.sh -vet=off -count=1 -tags 'e2e,$(TAGS)' -p 1 -parallel 32 ./test/e2e/... ./test/crash
+
+# Each step of the test has its own timeout, so go test needs none.
+DURATION ?= 10m
+endurance: build/pace-node ## keep five real nodes busy for DURATION (10m), and look for leaks (needs root, python3 and openssl)
+	go test -vet=off -count=1 -v -timeout 0 -tags e2e ./test/endurance -duration='$(DURATION)'
 
 test-arm: build/pace-node linux-arm64 linux-arm ## let the ARM builds join a fleet and apply a bundle (needs root and qemu-user-static)
 	test/run.sh -vet=off -count=1 -tags e2e ./test/arm
