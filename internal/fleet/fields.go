@@ -127,6 +127,7 @@ func (m *Member) privateFields() []field {
 		{110, &m.Deployment.JoinedAfter},
 		{111, &m.Deployment.UnhealthyBeforeRerun},
 		{112, &m.Deployment.Started},
+		{113, &m.ForgottenCertificate},
 	}
 }
 

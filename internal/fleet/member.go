@@ -54,6 +54,9 @@ type Member struct {
 	Distribution string
 	// LostRemovals has the fingerprints of signers, separated by spaces. See SetLostRemovals. It is held by voters.
 	LostRemovals string
+	// ForgottenCertificate is set if the machine has announced a certificate whose record a recovery has lost.
+	// The helper's next answer clears it. It is reliable only on voters.
+	ForgottenCertificate bool
 
 	Unknown UnknownFields
 }

@@ -22,6 +22,8 @@ type Announce struct {
 	Format       int            `json:"format,omitempty"`
 	Endpoints    wire.Endpoints `json:"endpoints,omitzero"`
 	Details      []byte         `json:"details,omitempty"` // see Details.Encode
+
+	ForgottenCertificate bool `json:"forgotten_certificate,omitempty"` // see Member
 }
 
 // AnnounceOf returns those parts of a member's announcement that the state stores.
@@ -45,6 +47,7 @@ func (c Announce) edit(_ *transaction, m *Member) *refusal {
 	m.Awaited = false // The machine has now connected since its approval.
 	m.Platform = c.Platform
 	m.Distribution = c.Distribution
+	m.ForgottenCertificate = c.ForgottenCertificate
 	m.Version = c.Version
 	m.Format = c.Format
 

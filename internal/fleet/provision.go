@@ -91,6 +91,7 @@ func (c SetProvision) edit(tx *transaction, m *Member) *refusal {
 	}
 	if c.Provision.LastSuccess != m.Provision.LastSuccess {
 		tx.noteAnswer(m, &c.Provision)
+		m.ForgottenCertificate = false
 	}
 	m.Provision = c.Provision
 	tx.result.Changed |= ChangedProgress

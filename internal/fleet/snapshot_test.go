@@ -108,7 +108,7 @@ func largestMember() Member {
 			Hold{true, text(MaxHoldReason), text(maxLogin), -10, -11},
 			Hold{true, text(MaxHoldReason), text(maxLogin), -12, -13},
 		},
-		true, word, text(MaxLostRemovals * maxDigest),
+		true, word, text(MaxLostRemovals * maxDigest), true,
 		UnknownFields{laterField(maxUnknownBytes), laterField(maxUnknownBytes)},
 	}
 }

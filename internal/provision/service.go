@@ -85,7 +85,6 @@ type Service struct {
 
 	healthMu   sync.Mutex
 	withHelper map[string]bool // by id: whether a member has announced that it has a helper
-	certified  map[string]bool // the ids of the machines whose last announcement showed a certificate
 }
 
 // New returns a Service.
@@ -102,7 +101,6 @@ func New(cfg Config) *Service {
 		log:        limit.NewLog(cfg.Logger),
 		helper:     cfg.Helper,
 		withHelper: map[string]bool{},
-		certified:  map[string]bool{},
 	}
 }
 
@@ -160,22 +158,15 @@ func (s *Service) noteAnnouncement(id string, event wire.Announce) {
 	if id != s.node.ID() { // This node knows its own helper.
 		s.withHelper[id] = event.Provisions
 	}
-	if event.Agent.Certified {
-		s.certified[id] = true
-	} else {
-		delete(s.certified, id)
-	}
 }
 
-// hasForgottenCertificates reports whether a member of a recovered fleet has announced a certificate.
-// The state of a learner or of an old backup does not list such certificates. Without a recovery, the state lists all
-// of them, so a member's word does not count. The caller holds healthMu.
-func (s *Service) hasForgottenCertificates(view *fleet.View) bool {
-	if !view.Recovered() {
+// hasForgottenCertificates reports whether a member has a certificate that the recovered state does not list.
+func hasForgottenCertificates(view *fleet.View) bool {
+	if !view.Recovered() { // Most fleets need not read their members.
 		return false
 	}
-	for id := range s.certified {
-		if _, isMember := view.Member(id); isMember {
+	for m := range view.ReadMembers() {
+		if m.ForgottenCertificate {
 			return true
 		}
 	}
@@ -208,7 +199,7 @@ func (s *Service) updateHealth() {
 	// has other machines, or certificates that need renewing.
 	l := s.leader.Load()
 	leadsOthers := l != nil && view.Len() > 1
-	mustRenew := l != nil && (l.hasCertificates.Load() || s.hasForgottenCertificates(view))
+	mustRenew := l != nil && (l.hasCertificates.Load() || hasForgottenCertificates(view))
 	switch {
 	case leadsOthers && view.Bool(fleet.SettingRolloutPaused):
 		board.RaiseWith(paused, "The rollout is paused", "pacectl rollout resume")

@@ -253,7 +253,13 @@ func (t *Term) transfer(ctx context.Context, id string) error {
 // Announce commits what a member says about itself, such as its name, version and addresses. It does nothing if the
 // fleet's state already says the same.
 func (t *Term) Announce(ctx context.Context, id string, a wire.Announce) error {
-	if member, _ := t.manager.View().Member(id); isAnnounced(member, a) {
+	view := t.manager.View()
+	member, _ := view.Member(id)
+	announce := fleet.AnnounceOf(id, a)
+
+	// Without a recovery, the state lists all certificates, so a member's word does not count.
+	announce.ForgottenCertificate = view.Recovered() && a.Agent.Certified && !member.Provision.Certificate.Exists()
+	if isAnnounced(member, announce) {
 		return nil
 	}
 
@@ -266,22 +272,22 @@ func (t *Term) Announce(ctx context.Context, id string, a wire.Announce) error {
 		return api.Busy("this machine announces changes too often", "Try again in a second.")
 	}
 
-	_, err := t.manager.Propose(ctx, fleet.Command{Payload: fleet.AnnounceOf(id, a)})
+	_, err := t.manager.Propose(ctx, fleet.Command{Payload: announce})
 	return err
 }
 
 // isAnnounced reports whether the member's entry already says what the announcement says.
-func isAnnounced(m fleet.Member, a wire.Announce) bool {
+func isAnnounced(m fleet.Member, a fleet.Announce) bool {
 	if m.Awaited {
 		return false // The first announcement is always committed, because it shows that the machine has arrived.
 	}
 
 	sameDescription := m.Name == a.Name && bytes.Equal(m.Details.Encode(), a.Details)
-	// fleet.AnnounceOf may shorten the distribution's name, so compare with the name that it would store.
-	samePlatform := m.Platform == a.Platform && m.Distribution == fleet.AnnounceOf(m.ID, a).Distribution
+	samePlatform := m.Platform == a.Platform && m.Distribution == a.Distribution
 	sameBuild := m.Version == a.Version && m.Format == a.Format
 	// An announcement without a consensus endpoint does not count as a change of that endpoint.
 	sameRaft := a.Endpoints.Raft == "" || m.Endpoints.Raft == a.Endpoints.Raft
 	sameEndpoints := sameRaft && m.Endpoints.Fleet == a.Endpoints.Fleet
-	return sameDescription && samePlatform && sameBuild && sameEndpoints
+	sameMachine := sameDescription && samePlatform && sameBuild
+	return sameMachine && sameEndpoints && m.ForgottenCertificate == a.ForgottenCertificate
 }

@@ -85,3 +85,26 @@ func TestOnlyACommandRemovesACertificateThatARecoveryForgot(t *testing.T) {
 		s.wantVerdict(alder, api.OK, "")
 	})
 }
+
+func TestWarningOfCertificatesOutlastsARestartWhileTheirMachinesAreOff(t *testing.T) {
+	run(t, 1, 1, func(base *site) {
+		s := restoreFromBeforeTheHelper(base)
+		alder, birch := s.hosts[0], s.hosts[1]
+		restartAlone := func() {
+			s.wait(time.Minute)
+			birch.Stop()
+			s.restart(alder)
+			s.wait(time.Minute)
+		}
+		restartAlone()
+		s.wantLine(s.typeOn(alder, 0, "status"), alder.Name, "--provision-helper=")
+
+		// Control: a certificate that a command has removed needs no helper.
+		s.restart(birch)
+		s.restart(alder, sim.Provisioner)
+		s.wait(time.Minute)
+		s.typeOn(alder, 0, "apply", birch.Name)
+		restartAlone()
+		s.wantVerdict(alder, api.OK, "")
+	})
+}
