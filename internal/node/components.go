@@ -137,6 +137,7 @@ func (n *Node) openRolloutAndQueue(cfg Config, env membership.Env, self fleetAda
 	rolloutAgent := rolloutagent.New(rolloutagent.Config{
 		Node: self, Bundles: store, Executor: n.executor, Signers: signerList, Logger: env.Log,
 		HoldFile: filepath.Join(dir, statedir.HoldFile), Power: cfg.Bundles.Power,
+		HangFile:          filepath.Join(dir, statedir.HangFile),
 		Machine:           describeMachine,
 		VerifyHelperFiles: provisionAgent.Verify,
 		Announce:          self.manager.Refresh, // wakes KeepAnnouncing, which tells the leader

@@ -35,6 +35,7 @@ const (
 	ProvisionedDir = "provisioned"    // the helper's answer for this machine
 	PiecesDir      = "pieces"         // the bundles, as pieces; see package store; never archived
 	HoldFile       = "hold"           // the hold that this machine's own administrator has set
+	HangFile       = "check-hangs"    // exists while the bundle's health check hangs
 	RunFoldersDir  = "run-folders"    // the archives of "pacectl run --folder", until their commands start
 	SecretsDir     = "secrets"        // a voter's signed secrets, by digest; never archived
 	FactsFile      = "facts.json"     // a voter's copy of the machines' facts, and when it last saw them

@@ -19,7 +19,7 @@ import (
 // entries lists all that a node keeps in its state directory.
 var entries = []string{
 	LockFile, KeyFile, RecordFile, ArchiveDir, SocketFile, ConsensusDir, FollowDir, ProvisionedDir, PiecesDir, HoldFile,
-	RunFoldersDir, SecretsDir, FactsFile, RecoveredDir, FormerVoterDir, EnvFile, InviteFile, ProxyFile,
+	HangFile, RunFoldersDir, SecretsDir, FactsFile, RecoveredDir, FormerVoterDir, EnvFile, InviteFile, ProxyFile,
 	TrustedKeysFile, KeyHistoryFile, SignersFile, BundleDir, journalFile, stagingDir, "lost+found",
 }
 

@@ -45,6 +45,7 @@ type Config struct {
 	Signers  *signers.Service
 	Logger   *slog.Logger
 	HoldFile string         // where the local hold is kept
+	HangFile string         // exists while a call to the executor hangs
 	Power    executor.Power // may be nil
 
 	// Machine returns the start of a request for the executor. It sets only Name, which is this machine's name, and
@@ -73,7 +74,8 @@ type Service struct {
 	boot        int64                // a checksum of the boot id, or 0 if unknown; set before loaded is closed
 	factsResult executor.FactsResult // the latest; only for the goroutine of Loop
 
-	hangs atomic.Bool // a call to the executor is overdue; see unlessItHangs
+	overdue atomic.Bool // a call of this process to the executor is overdue; see unlessItHangs
+	hangs   atomic.Bool // the same, but it outlasts a restart; see setHangs
 
 	preparing atomic.Pointer[func() int64] // says how many bytes the latest download or copy still needs
 
@@ -106,6 +108,7 @@ func New(cfg Config) *Service {
 		changed:   make(chan struct{}),
 	}
 	s.loadHold()
+	s.loadHang()
 	return s
 }
 

@@ -172,6 +172,10 @@ func (s *Service) Loop(ctx context.Context) {
 	}
 
 	s.collectFacts(ctx, status)
+	if s.hangs.Load() { // A call hung before the restart, and a reboot may have fixed that.
+		status = s.check(ctx, status)
+		s.cfg.Announce()
+	}
 
 	checks := time.NewTicker(checkInterval)
 	defer checks.Stop()
@@ -383,6 +387,10 @@ func (s *Service) observe(status executor.Status, err error) {
 // check runs the check script once, and returns the status of the latest attempt. last is the status before that.
 func (s *Service) check(ctx context.Context, last executor.Status) executor.Status {
 	status, err := unlessItHangs(ctx, s, last, s.executor.Check)
+	if err == nil && ctx.Err() == nil {
+		s.setHangs(false)
+	}
+
 	switch {
 	case ctx.Err() != nil: // The node is stopping, which says nothing about the machine's health.
 	case errors.Is(err, errHangs): // The machine is unhealthy already.

@@ -104,3 +104,33 @@ func TestStatusWarnsOfAVoterWhoseAttemptCannotEnd(t *testing.T) {
 		s.Equal(s.isOK(), true)
 	})
 }
+
+func TestRestartDoesNotHideACheckThatHangs(t *testing.T) {
+	for name, delay := range map[string]time.Duration{"reported": 17 * time.Minute, "not reported yet": driftTime} {
+		t.Run(name, func(t *testing.T) {
+			run(t, 1, 0, func(s *site) {
+				h := s.hosts[0]
+				s.rollOut(watched)
+				end := s.hang(h, "check")
+				defer s.wait(time.Minute) // The calls that the stopped nodes have left behind must end.
+				defer end()
+				s.wait(delay)
+
+				for range 2 {
+					began := time.Now()
+					h.Restart(h.configure)
+					s.Equal(time.Since(began) < time.Minute, true)
+					s.wait(time.Minute)
+					s.Equal(s.status(h).Configuration, planner.Unhealthy)
+				}
+
+				// A reboot that brings the mount back needs no periodic check.
+				h.Stop()
+				end()
+				h.Restart(h.configure)
+				s.wait(time.Minute)
+				s.Equal(s.isOK(), true)
+			})
+		})
+	}
+}
