@@ -7,6 +7,7 @@ package executor_test
 import (
 	"io/fs"
 	"os"
+	"strings"
 	"testing"
 	"time"
 
@@ -181,6 +182,43 @@ func TestFileThatWasTakenFromAliceDoesNotReturnToHer(t *testing.T) {
 				s.places(plain)
 				s.hasAccess("/etc/a", 0, 0o755)
 			}
+		})
+	}
+}
+
+func TestSecretDoesNotGoToAnOwnerWhoMayHaveLostTheFile(t *testing.T) {
+	const plain, secret, other = "from: one, to: /etc/a", "from: secret.tmpl, to: /etc/a", "from: one, to: /etc/b"
+	for steps, want := range map[string]int{
+		"plain drop secret":                  aliceID, // The first three are controls.
+		"plain delete plain":                 aliceID,
+		"plain chown delete named":           aliceID,
+		"plain chown delete secret":          0,
+		"secret chown delete secret":         0,
+		"plain chown delete plain secret":    0,
+		"secret chown delete drop secret":    0,
+		"plain chown drop secret":            0,
+		"secret chown secret drop secret":    0,
+		"plain chown drop plain secret":      0,
+		"plain chown drop plain drop secret": 0,
+	} {
+		t.Run(steps, func(t *testing.T) {
+			s := newServerWithAlice(t)
+			s.create("/etc/a", "hers", aliceID, 0o600)
+			entries := map[string]string{
+				"plain": plain, "secret": secret, "named": secret + ", owner: '54321'", "drop": other,
+			}
+
+			for step := range strings.FieldsSeq(steps) {
+				switch step {
+				case "chown":
+					check(t, os.Chown(s.root+"/etc/a", 0, 0))
+				case "delete":
+					check(t, os.Remove(s.root+"/etc/a"))
+				default:
+					s.places(entries[step])
+				}
+			}
+			s.hasAccess("/etc/a", want, 0o600)
 		})
 	}
 }

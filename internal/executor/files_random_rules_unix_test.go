@@ -47,6 +47,9 @@ func (h *history) compareWithTwin() {
 	for _, path := range listedPaths {
 		if e := h.episodes[path]; e == nil || (!e.touched && !e.deleted) {
 			want := readHolding(root + path)
+			if h.tampered[path] && h.placed[path].kind == "secret" { // It may go to root instead.
+				want.uid, want.gid = min(want.uid, h.seen[path].uid), min(want.gid, h.seen[path].gid)
+			}
 			if h.granted[path] { // The twin takes that access for the original's own. checkGrants covers the path.
 				want.uid, want.gid, want.mode = h.seen[path].uid, h.seen[path].gid, h.seen[path].mode
 			}

@@ -48,6 +48,7 @@ func (h *history) chownToRoot() []listed {
 		e.touched = true
 		e.unsure = true
 		e.isRoots = true
+		h.tampered[entry.path] = true
 		entries[i].kind = h.pick("secret", "secret", "secret", "absent")
 	}
 	return entries

@@ -118,6 +118,7 @@ type history struct {
 	episodes  map[string]*episode
 	originals map[string]holding   // what each path would hold without pace-node
 	created   map[string][]holding // all files that somebody else has created, by path
+	tampered  map[string]bool      // the paths whose listed files somebody has deleted, replaced or given to root
 	granted   map[string]bool      // the paths whose files have left the list with an owner or a mode from an entry
 	seen      map[string]holding   // at the last look
 	work      map[string]*writing  // all foreign content, unless a person has overwritten it
@@ -136,6 +137,7 @@ func newHistory(t *testing.T, seed uint64) *history {
 		episodes: map[string]*episode{}, originals: map[string]holding{}, seen: map[string]holding{},
 		work: map[string]*writing{}, ours: map[string]bool{}, changed: map[string]bool{},
 		loaded: map[string]map[string]holding{}, granted: map[string]bool{}, created: map[string][]holding{},
+		tampered: map[string]bool{},
 	}
 	h.request.Name = machineNames[0]
 	h.request.Machine = birch.Machine
@@ -319,6 +321,7 @@ func (h *history) removeForeign(path string) {
 	if e := h.episodes[path]; e != nil {
 		e.unsure = true
 		e.deleted = true
+		h.tampered[path] = true
 		e.isRoots = false
 		e.touched = e.touched || !h.intact // Half of an attempt may have brought the original back.
 	} else {

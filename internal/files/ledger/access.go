@@ -81,7 +81,7 @@ func (p Pass) accessFor(r Record, terms Terms, found Found, earlier Grant) Acces
 	case found.Kind == File && !found.Planted && !slices.ContainsFunc(r.Placements(), isOutdated):
 		base = found.Access
 		if r.State != Unchanged { // The file may be the original.
-			base = p.withoutEarlier(base, terms, earlier)
+			base = p.withoutDistrusted(p.withoutEarlier(base, terms, earlier), r.Original, terms)
 		}
 	case r.Original.content().Kind == File && !r.Original.Planted:
 		base = p.inherited(r.Original, terms, earlier)

@@ -65,7 +65,8 @@ type Step struct {
 
 	// Discards means that the path returns to its original, although something else has changed it meanwhile.
 	Discards bool
-	// Grant is set if the path leaves the list, and keeps access that an entry gave. Put it into Ledger.Grants.
+	// Grant is set if the path leaves the list, and keeps access that an entry gave, or that is distrusted.
+	// Put it into Ledger.Grants.
 	Grant   *Grant
 	Writers Writers // of such a path
 
@@ -101,6 +102,7 @@ func (s Step) Done() Record {
 func (p Pass) Place(r Record, want Want, owner Owner, found Found) Step {
 	r = p.noteGoodAccess(r, found)
 	r.Original.Revoked = p.revokedOf(r, found, p.Grants[want.Path])
+	r.Original.Distrusted = p.distrusts(r, found, false) || p.Grants[want.Path].Distrusted
 	step := Step{Content: want.Content, Edited: r.mayHoldOurs() && !r.isOurs(found.Content)}
 
 	// Save foreign content. A file that already has our content is an original too: it must stay when the entry goes.
@@ -114,7 +116,10 @@ func (p Pass) Place(r Record, want Want, owner Owner, found Found) Step {
 		// An original that differs from our file is somebody's work. Its copy must last, whatever it holds.
 		isSecret := want.Secret && found.Content == want.Content
 		step.Save = p.copyOf(found, isSecret)
-		r.Original = Original{Copy: step.Save, ReplacedAt: p.Now.Unix(), IsSecret: isSecret, Planted: found.Planted}
+		r.Original = Original{
+			Copy: step.Save, ReplacedAt: p.Now.Unix(), IsSecret: isSecret, Planted: found.Planted,
+			Distrusted: r.Original.Distrusted,
+		}
 	}
 
 	// Compare the path with the entry.
@@ -153,6 +158,8 @@ func (p Pass) TakeBack(r Record, path string, found Found) Step {
 		r.Original = Original{}
 	}
 	step := p.takeBack(r, path, found)
+	undoesRevocation := step.Action == Restore && p.revokedOf(r, found, p.Grants[path]) != Revoked{}
+	original.Distrusted = p.distrusts(r, found, undoesRevocation)
 	step.Record.Original = original
 	step.SetsAside = step.wouldLoseFile()
 

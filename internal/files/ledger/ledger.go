@@ -10,7 +10,8 @@ type Ledger struct {
 	Fleet   string            `json:"fleet"`             // the id of the fleet whose bundles have listed the paths
 	Records map[string]Record `json:"records"`           // by path
 	Folders []string          `json:"folders,omitempty"` // that we have made
-	// Grants has the paths whose files have stayed with access that an entry gave. It outlasts their records.
+	// Grants has the paths whose files have stayed with access that an entry gave, or that is distrusted.
+	// It outlasts their records.
 	Grants map[string]Grant `json:"grants,omitempty"`
 	// Attempt has changed the records last, and is not known to have succeeded. It is 0 if there is no such attempt.
 	Attempt int64 `json:"attempt,omitempty"`
@@ -80,6 +81,8 @@ type Original struct {
 	Planted bool `json:"planted,omitempty"`
 	// Revoked has the parts of its access that the listed file no longer inherits.
 	Revoked Revoked `json:"revoked,omitzero"`
+	// Distrusted means that its users may have lost the file, so a secret does not go to them; see Pass.distrusts.
+	Distrusted bool `json:"distrusted,omitempty"`
 }
 
 func (o Original) content() Content {

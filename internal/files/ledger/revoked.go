@@ -13,7 +13,8 @@ type Revoked struct {
 // inherited returns the access that an original passes on to a listed file. The original must be a file.
 func (p Pass) inherited(original Original, terms Terms, earlier Grant) Access {
 	access := p.withoutEarlier(original.Copy.Access, terms, earlier)
-	if original.Revoked.User && access.UID != p.Self.UID { // What she has prepared goes too, as in applyTerms.
+	if original.Revoked.User && access.UID != p.Self.UID {
+		// The former owner chose the mode and the ACL. A file of root's must not keep those, such as a setuid bit.
 		access = Access{UID: p.Self.UID, GID: access.GID, Mode: access.plainMode() & 0o755, Label: access.Label}
 	}
 	if original.Revoked.Group {
@@ -23,7 +24,33 @@ func (p Pass) inherited(original Original, terms Terms, earlier Grant) Access {
 		access.Mode = access.plainMode()
 		access.ACL = ""
 	}
-	return access
+	return p.withoutDistrusted(access, original, terms)
+}
+
+// withoutDistrusted returns access without its user, group and ACL, for a secret whose original is distrusted.
+// Other files keep those, because a service must be able to read its repaired settings.
+func (p Pass) withoutDistrusted(access Access, original Original, terms Terms) Access {
+	if !terms.Secret || !original.Distrusted {
+		return access
+	}
+	return Access{UID: p.Self.UID, GID: p.Self.GID, Mode: access.Mode, Label: access.Label}
+}
+
+// distrusts returns the next value of r.Original.Distrusted. It covers the two cases that Revoked cannot:
+//   - Somebody has deleted the listed file, so nothing shows whether a chown came first.
+//   - The original returns with access that was revoked, which undoesRevocation says.
+func (p Pass) distrusts(r Record, found Found, undoesRevocation bool) bool {
+	if r.Original.Distrusted {
+		return true
+	}
+	if p.Windows || r.Original.content().Kind != File {
+		return false
+	}
+
+	access := r.Original.Copy.Access
+	hasUsers := access.UID != p.Self.UID || access.GID != p.Self.GID || access.ACL != ""
+	isDeleted := r.mayHoldOurs() && found.Kind != File && !r.isOurs(found.Content)
+	return hasUsers && (isDeleted || undoesRevocation)
 }
 
 // revokedOf returns the next value of r.Original.Revoked. Only access that none of our entries explains changes that.
