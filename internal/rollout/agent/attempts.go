@@ -394,6 +394,8 @@ func (s *Service) check(ctx context.Context, last executor.Status) executor.Stat
 	switch {
 	case ctx.Err() != nil: // The node is stopping, which says nothing about the machine's health.
 	case errors.Is(err, errHangs): // The machine is unhealthy already.
+	case errors.Is(err, executor.ErrBusy) && s.hangs.Load(): // The root unit is still in the call that hangs.
+		s.setHealth(errHangs.Error(), "")
 	case err != nil:
 		s.setHealth("cannot run check: "+err.Error(), "")
 	case status.AttemptID != last.AttemptID || status.Phase != last.Phase:
