@@ -189,13 +189,14 @@ func TestFileThatWasTakenFromAliceDoesNotReturnToHer(t *testing.T) {
 func TestSecretDoesNotGoToAnOwnerWhoMayHaveLostTheFile(t *testing.T) {
 	const plain, secret, other = "from: one, to: /etc/a", "from: secret.tmpl, to: /etc/a", "from: one, to: /etc/b"
 	for steps, want := range map[string]int{
-		"plain drop secret":                  aliceID, // The first three are controls.
+		"plain drop secret":                  aliceID, // The first four are controls.
+		"secret delete secret":               aliceID,
 		"plain delete plain":                 aliceID,
 		"plain chown delete named":           aliceID,
 		"plain chown delete secret":          0,
-		"secret chown delete secret":         0,
+		"secret chown secret delete secret":  0,
 		"plain chown delete plain secret":    0,
-		"secret chown delete drop secret":    0,
+		"plain chown delete drop secret":     0,
 		"plain chown drop secret":            0,
 		"secret chown secret drop secret":    0,
 		"plain chown drop plain secret":      0,

@@ -81,7 +81,8 @@ type Original struct {
 	Planted bool `json:"planted,omitempty"`
 	// Revoked has the parts of its access that the listed file no longer inherits.
 	Revoked Revoked `json:"revoked,omitzero"`
-	// Distrusted means that its users may have lost the file, so a secret does not go to them; see Pass.distrusts.
+	// Distrusted means that an administrator may have revoked its access, so no secret inherits that access.
+	// See Pass.distrusts.
 	Distrusted bool `json:"distrusted,omitempty"`
 }
 

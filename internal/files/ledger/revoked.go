@@ -37,7 +37,8 @@ func (p Pass) withoutDistrusted(access Access, original Original, terms Terms) A
 }
 
 // distrusts returns the next value of r.Original.Distrusted. It covers the two cases that Revoked cannot:
-//   - Somebody has deleted the listed file, so nothing shows whether a chown came first.
+//   - Somebody has deleted the listed file before it got a secret, so nothing shows whether a chown came first.
+//     A file that already had a secret returns to its users, because a service must be able to read its repaired key.
 //   - The original returns with access that was revoked, which undoesRevocation says.
 func (p Pass) distrusts(r Record, found Found, undoesRevocation bool) bool {
 	if r.Original.Distrusted {
@@ -50,7 +51,8 @@ func (p Pass) distrusts(r Record, found Found, undoesRevocation bool) bool {
 	access := r.Original.Copy.Access
 	hasUsers := access.UID != p.Self.UID || access.GID != p.Self.GID || access.ACL != ""
 	isDeleted := r.mayHoldOurs() && found.Kind != File && !r.isOurs(found.Content)
-	return hasUsers && (isDeleted || undoesRevocation)
+	mayHideRevocation := isDeleted && !r.holdsSecret()
+	return hasUsers && (mayHideRevocation || undoesRevocation)
 }
 
 // revokedOf returns the next value of r.Original.Revoked. Only access that none of our entries explains changes that.
