@@ -254,6 +254,11 @@ func PrintDelay(t *ui.Text, indent string, verdict planner.Verdict, suggest func
 			command := "pacectl secret set " + display.Argument(name)
 			t.Line(indent+"%s", suggest("If the value is wrong, set the right one", command))
 		}
+		key, _, hasValue := strings.Cut(verdict.Resume, "=")
+		isLabel := hasValue && !strings.HasPrefix(key, "apply:")
+		if isLabel && !verdict.Replaces {
+			t.Line(indent+"If the label %s is wrong, correct it on all machines that have it.", verdict.Resume)
+		}
 		printHold()
 		purpose := "If the change is good, resume it"
 		if len(verdict.ResumeWith) > 0 {
