@@ -257,7 +257,7 @@ func (t *Term) Announce(ctx context.Context, id string, a wire.Announce) error {
 	member, _ := view.Member(id)
 	announce := fleet.AnnounceOf(id, a)
 
-	// Without a recovery, the state lists all certificates, so a member's word does not count.
+	// Without a recovery, the state lists all certificates, so ignore what the machine reports.
 	announce.ForgottenCertificate = view.Recovered() && a.Agent.Certified && !member.Provision.Certificate.Exists()
 	if isAnnounced(member, announce) {
 		return nil
