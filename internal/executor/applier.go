@@ -125,6 +125,7 @@ func (a *applier) close() {
 	a.cancel()
 	a.closing.Unlock()
 	a.running.Wait()
+	a.store.writeUnsaved() // The disk may have room again.
 	a.runs.Close()
 }
 

@@ -142,3 +142,21 @@ func TestNodeThatFailsToStartDoesNotFailItsAttempt(t *testing.T) {
 	m.ends(online, messages.Applied, 1)
 	m.ran("good")
 }
+
+func TestStopSavesAResultThatAFullDiskHasDelayed(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		m := newMachine(t, "")
+		record := filepath.Join(m.home.Dir, "state.json")
+		m.options.Exec = func(context.Context, string, []string, io.Writer) error {
+			check(t, os.Remove(record))
+			return os.Mkdir(record, 0o700)
+		}
+		m.reboot()
+		check(t, m.start(m.bundle(1, "fills the disk")))
+		m.ends(online, messages.Failed, 0)
+
+		check(t, os.Remove(record))
+		m.reboot()
+		m.ends(online, messages.Failed, 0)
+	})
+}

@@ -152,11 +152,12 @@ func (st *stateStore) retrySaves(ctx context.Context) {
 	}
 }
 
+// writeUnsaved tries once to write what saveOrRetry could not write.
 func (st *stateStore) writeUnsaved() {
 	st.writing.Lock()
 	defer st.writing.Unlock()
 	if st.unsaved != nil {
-		_ = st.writeLocked(*st.unsaved) // The first failure was logged, and another retry follows.
+		_ = st.writeLocked(*st.unsaved) // The first failure was logged.
 	}
 }
 
