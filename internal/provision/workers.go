@@ -214,7 +214,8 @@ func (l *leader) report(job queue.Job, j *activeJob, result queue.Result) {
 			l.count(metrics.ProvisionUnreachable)
 		}
 		name := l.name(job.ID)
-		l.log.Warn("failed "+job.ID, "Cannot configure "+name+": "+result.Error+". For details, run: pacectl show "+name,
+		l.log.Warn("failed "+job.ID,
+			"Cannot configure "+name+": "+result.Error+". For details, run: pacectl show "+name,
 			"event", "provision-failed", "id", job.ID, "stage", result.Stage, "error", result.Error,
 			"attempt", job.Record.Attempts+1, redact.AttrStderr, j.stderr)
 	}
