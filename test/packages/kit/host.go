@@ -201,8 +201,12 @@ func (h *Host) Package(version, format string) string {
 func (h *Host) Download(packages ...string) {
 	h.t.Helper()
 	Exec(h.t, nil, "cp", "--remove-destination", "/etc/resolv.conf", "/etc/hosts", h.Path("/etc")).Exits(0)
-	Exec(h.t, nil, "chroot", h.Path(""), "sh", "-ec",
-		"apt-get -q update; apt-get -qy install --download-only --reinstall "+strings.Join(packages, " ")).Exits(0)
+
+	// Linux shares the processors between sessions, and each service of each host is one. In the session that all tests
+	// share, apt would need minutes to unpack its lists.
+	Exec(h.t, nil, "setsid", "--wait", "chroot", h.Path(""), "sh", "-ec",
+		"apt-get -q update -o Acquire::Languages=none; "+
+			"apt-get -qy install --download-only --reinstall "+strings.Join(packages, " ")).Exits(0)
 }
 
 // Install installs the deb of a version, with settings in the environment.

@@ -23,7 +23,7 @@ const (
 )
 
 // timeout bounds each command and each wait. It is generous, so that a busy machine fails no test.
-const timeout = 3 * time.Minute
+const timeout = 6 * time.Minute
 
 // Root is the repository's root, relative to a test package.
 const Root = "../../../"
