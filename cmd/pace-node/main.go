@@ -113,6 +113,10 @@ func runNode(ctx context.Context, env cli.Env, args []string) error {
 		return err
 	}
 
+	if err := machine.CheckPinBeforeStart(); err != nil {
+		cli.Fail(env, cfg.JSON, err)
+		return printedError{error: err, status: config.ExitConfig} // A restart would not help.
+	}
 	if err := machine.AcceptJoinOption(ctx); err != nil {
 		return &config.InvalidError{Where: "--join", Why: err.Error()}
 	}

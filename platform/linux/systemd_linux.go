@@ -377,7 +377,7 @@ func (s systemd) Unregister(ctx context.Context, name string, report *host.Repor
 
 	// After a failed install, the package's next upgrade would enable the service again.
 	// But a record that demands a pin stays while it keeps the service off.
-	if !s.failedTryHadPin() || s.enabled(ctx, name) {
+	if !s.isOffForPin(ctx, name) {
 		if err := s.forgetFailedInstall(report); err != nil {
 			return err
 		}

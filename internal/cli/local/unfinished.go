@@ -6,6 +6,7 @@ package local
 import (
 	"errors"
 	"os"
+	"path/filepath"
 
 	"pace-node/internal/machine/host"
 	"pace-node/internal/machine/statedir"
@@ -21,7 +22,7 @@ func (m *Machine) mustFinishInstall(service host.State) bool {
 
 	record, _, err := m.readKey()
 	if errors.Is(err, ErrSudo) { // This account cannot see whether the machine is a member.
-		return service.Disabled && !service.Running
+		return !service.Running && (service.Disabled || service.Unfinished.HadPin)
 	}
 	return !record.Established
 }
@@ -32,15 +33,38 @@ func (m *Machine) checkPinIsKept(service host.State) error {
 		return nil
 	}
 
-	hasPin := m.Config.FleetID != "" || m.Config.Flags["fleet-id"] != nil // The flag may say "none".
-	if hasPin || m.hasInvite() {
+	if m.hasPin() || m.hasInvite() {
 		return nil
 	}
 	return host.WithFix(nil, "the package's failed install had a pin or an invite, and this command has neither",
 		"Nothing was changed, because this machine could join any fleet. "+service.Unfinished.Advice())
 }
 
-// hasInvite reports whether the node will have an invite after this install.
+// CheckPinBeforeStart refuses to start a node that would ask any fleet, if a failed install had a pin or an invite.
+// That install has left the service disabled, but a person or a tool such as Ansible may enable it anyway.
+// A member always starts, because it asks no other fleet.
+func (m *Machine) CheckPinBeforeStart() error {
+	keeper, keepsPins := m.host.(host.PinKeeper)
+	isService := filepath.Clean(m.Config.StateDir) == m.host.StateDir() // The package's unit allows no other directory.
+	if !keepsPins || !isService {
+		return nil
+	}
+	install := keeper.InstallAwaitingPin()
+	if install == nil || m.hasPin() || m.hasInvite() {
+		return nil
+	}
+
+	if record, _, _ := m.readKey(); record.Established {
+		return nil
+	}
+	return host.WithFix(nil, "cannot start without the pin or the invite of the package's failed install, "+
+		"because this machine could join any fleet", install.Advice())
+}
+
+// hasPin reports whether the settings pin a fleet. The flag --fleet-id=none counts too, as the choice to do without.
+func (m *Machine) hasPin() bool { return m.Config.FleetID != "" || m.Config.Flags["fleet-id"] != nil }
+
+// hasInvite reports whether the node will have an invite when it starts.
 func (m *Machine) hasInvite() bool {
 	if m.Config.Join != "" || os.Getenv("PACE_JOIN") != "" {
 		return true

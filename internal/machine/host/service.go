@@ -108,6 +108,12 @@ type UnfinishedInstall struct {
 	HadPin  bool   // a try had a pin or an invite, which may not be stored
 }
 
+// PinKeeper is a Host whose package records that a failed install had a pin or an invite.
+type PinKeeper interface {
+	// InstallAwaitingPin returns that install, or nil if there is none. It does not ask the service manager.
+	InstallAwaitingPin() *UnfinishedInstall
+}
+
 // Explanation says what is wrong, and how to fill in Command.
 func (u UnfinishedInstall) Explanation() string {
 	text := "The package's install is not finished. Repeat it with all your PACE_ variables in place of SETTINGS"
