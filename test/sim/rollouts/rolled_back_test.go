@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"pace-node/internal/api"
+	"pace-node/internal/machine/config"
 	"pace-node/internal/planner"
 )
 
@@ -219,5 +220,26 @@ func TestRollbackWarnsOfAChoiceThatTheFailedMachineNeverRan(t *testing.T) {
 		s.Contains(bad, "on "+s.db.Name)
 		s.Contains(good, "rollback 1")
 		s.omits(good, "on "+s.db.Name)
+	})
+}
+
+func TestFailureBeforeTheRollbackDoesNotHideTheAdviceToHold(t *testing.T) {
+	run(t, 1, 3, func(s *site) {
+		web1, web2, web3 := s.hosts[1], s.hosts[2], s.hosts[3]
+		s.label(s.key, 0, web1.Name, web2.Name, web3.Name, "role=web")
+		sick := web3
+		good := change{name: "good", apply: failsIf(func(h *host) bool { return h == sick })}
+		s.wantExit(s.startPush(good, "--max-failures=2"), config.ExitFailed)
+		s.do(api.Hold, web3)
+		s.wantInstalled(good.name, web1, web2, s.leader())
+		s.wantExit(s.startPush(subtle), 0)
+
+		s.locked(func() { sick = web1 })
+		output := s.wantExit(s.startRollback("1", "--canary="+web1.Name), config.ExitFailed)
+		s.Equal(s.suggested(output, "hold"), []string{"hold", web1.Name})
+
+		s.obey(output, "hold")
+		s.obey(output, "rollout")
+		s.wantInstalled(good.name, web2, s.leader())
 	})
 }
