@@ -38,3 +38,18 @@ func TestCleanUpKeepsAMachineUntilItsHoldEnds(t *testing.T) {
 		s.Now(voter.Revokes(held))
 	})
 }
+
+// The leader keeps calling the machine that has left, and that machine answers from its new fleet.
+func TestCleanUpRemovesAMachineThatHasLeftButStaysOn(t *testing.T) {
+	sim.Run(t, func(s *sim.Sim) {
+		voter, stays := s.Pair()
+		left := voter.AddLearner()
+		s.Cut(sim.Around(left))
+		s.Must(left.ForceLeave())
+		s.Heal()
+
+		time.Sleep(10 * time.Minute)
+		operatorOn(s, voter).run(0, "remove", "--offline-for=5m", "--yes")
+		s.Now(voter.Lists(stays), voter.Revokes(left))
+	})
+}
