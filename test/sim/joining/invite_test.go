@@ -326,3 +326,23 @@ func TestMemberStartsAlthoughItCannotStoreItsInvite(t *testing.T) {
 		s.Soon(member.Follows(leader))
 	})
 }
+
+// The length of an election is random, so the test has several rounds.
+func TestJoinWaitsForAnElection(t *testing.T) {
+	for round := range 5 {
+		sim.Sub(t, fmt.Sprint(round), func(s *sim.Sim) {
+			leader, b, c := s.ThreeVoters()
+			s.UDP.Partition(sim.Everywhere)
+			joiner := s.Start()
+			inv := newInvite(s, leader, 1)
+			s.Soon(sim.Agree(leader, b, c))
+
+			// Crash returns only when the node has stopped, which takes seconds of the election.
+			joined := make(chan error)
+			time.AfterFunc(time.Millisecond, func() { joined <- join(joiner, inv) })
+			leader.Crash()
+			s.Must(<-joined)
+			s.Now(joiner.In(inv.Fleet))
+		})
+	}
+}
