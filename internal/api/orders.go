@@ -66,7 +66,7 @@ type Step[Body any] struct {
 // OrderSSH makes a machine connect its sshd to the sender, for one login.
 var OrderSSH = declareOrder("ssh", fromAnyVoter, OrderHandlers.OpenTunnel)
 
-// SSHOrders is implemented in jump.
+// SSHOrders is implemented in jumphost.
 type SSHOrders interface {
 	OpenTunnel(context.Context, SSHOrder) (SSHAnswer, error)
 }
