@@ -75,8 +75,11 @@ ALL_TESTS = -tags '$(TAGS)' ./test/sim/rollouts ./...
 # FULL=yes adds what -short leaves out: most simulations and scripts, and the random searches.
 FULL =
 
+# TEST_TIMEOUT limits each package in test and test-all.
+TEST_TIMEOUT = 30m
+
 test: ## run the quick tests of every package
-	test/run.sh -vet=off -timeout 30m $(if $(FULL)$(TAGS),,-short) $(ALL_TESTS)
+	test/run.sh -vet=off -timeout $(TEST_TIMEOUT) $(if $(FULL)$(TAGS),,-short) $(ALL_TESTS)
 
 test-all: ## run all tests that need no root; TAGS=nightly adds the slowest variations
 	$(MAKE) test FULL=yes

@@ -61,7 +61,8 @@ jobs:
           check-latest: true
       - if: runner.os == 'Windows'
         run: choco install make --no-progress
-      - run: env -u CI make test FULL=yes SHELL=bash
+      # The timeout is shorter than the job's, so that a hung test can print its stacks.
+      - run: env -u CI make test FULL=yes TEST_TIMEOUT=240m SHELL=bash
 
   # These need root and the tools, because a skipped test fails.
   system:
