@@ -42,8 +42,6 @@ type Finder struct {
 	tasks sync.WaitGroup
 	wake  async.Signal // tells Loop that the next deadline may have changed
 
-	retryInvite async.Signal // ends the pause between two attempts to redeem the invite
-
 	// mu guards the rest. Its holder never waits for a disk or another machine; it starts a task for that.
 	mu         sync.Mutex
 	exchange   *discovery.Exchange
@@ -53,16 +51,9 @@ type Finder struct {
 	replacing  *membership.Replica // the replica that this move replaces, if any
 	summary    wire.Summary        // what this machine's beacons announce
 	interfaces []interfaces.Choice
-	request    *request           // the last join request, or nil
-	stopInvite context.CancelFunc // nil without an invite
-	health     observations       // recent results, for the health checks
-
-	// An invite lists the keys of the voters at the time when it was created. unconfirmed has those that may no longer
-	// belong to a voter. This machine sends them no join request.
-	unconfirmed []identity.PublicKey
-	// needsInvite is set while the invite has labels and the fleet has not accepted it. No join request is sent
-	// meanwhile, because a manual approval would not assign those labels.
-	needsInvite bool
+	request    *request     // the last join request, or nil
+	invite     *inviteState // never nil, even without an invite
+	health     observations // recent results, for the health checks
 }
 
 // New opens the discovery sockets and reads a stored invite. The Finder's tasks end with ctx. Call Close after that.
@@ -73,12 +64,12 @@ func New(ctx context.Context, m *membership.Manager) (*Finder, error) {
 	}
 
 	f := &Finder{
-		manager:     m,
-		ctx:         ctx,
-		wake:        make(async.Signal, 1),
-		retryInvite: make(async.Signal, 1),
-		formation:   formation.New(cfg, time.Now()),
-		health:      observations{foreign: map[string]foreignFleet{}},
+		manager:   m,
+		ctx:       ctx,
+		wake:      make(async.Signal, 1),
+		invite:    newInviteState(),
+		formation: formation.New(cfg, time.Now()),
+		health:    observations{foreign: map[string]foreignFleet{}},
 	}
 	f.exchange = discovery.New(discovery.Config{
 		Key:        m.Env.Key,
@@ -227,7 +218,7 @@ func (f *Finder) sync() {
 	}
 	// status.Established is the same flag, as saved on disk. This machine now stays in its fleet, and needs no invite.
 	if status.Established {
-		f.dropInvite()
+		f.finishInvite()
 	}
 	// A solitary machine that has approved another machine must become the voter of their fleet.
 	if !status.InFleet() && status.Fleet.Len() > 1 {
@@ -336,7 +327,7 @@ func (f *Finder) WhyStranded() string {
 	switch seed := f.formation.SilentSeed(); {
 	case status.State() != wire.StateSolitary:
 		return ""
-	case f.stopInvite != nil:
+	case f.invite.redeeming():
 		return "this machine has not joined the fleet of its invite"
 	case seed != "":
 		return "the seed " + seed + " does not answer"

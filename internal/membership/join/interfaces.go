@@ -99,7 +99,7 @@ func (f *Finder) useNewAddress() {
 	f.manager.Hub.NetworkChanged()
 	f.exchange.Search(time.Now())
 	f.step(formation.Event{Kind: formation.EvNewAddress})
-	f.retryInvite.Send()
+	f.invite.retryNow()
 }
 
 // readInterfaces stores this machine's current interfaces and addresses, and reports whether an address is new.

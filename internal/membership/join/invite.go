@@ -1,8 +1,6 @@
 package join
 
 import (
-	"context"
-
 	"pace-node/internal/api"
 	"pace-node/internal/api/conditions"
 	"pace-node/internal/formation"
@@ -12,17 +10,13 @@ import (
 // An invite pins this machine to one fleet: package formation, which sends the join requests, then accepts only that
 // fleet and its voters' keys. The machine first redeems the invite. It sends the invite's secret to a voter, and the
 // fleet approves the machine's key in advance. Then the machine sends a normal join request. If the invite is refused,
-// that request waits for an operator.
+// that request waits for an operator. But if the refused invite has labels, the machine sends no request.
 //
-// If the invite has labels, the machine joins only if the fleet accepts the invite. "pacectl join" has already saved
-// those labels in the executor's files, but an operator's approval would not assign them.
-// Scripts would then see labels that the fleet does not know.
-//
-// The invite names the fleet's voters, but some may have been removed since. So the machine first asks them about each
-// other (checkVoters). If alder says that birch is no longer a voter, birch is disowned: it gets neither the secret nor
-// a join request. f.unconfirmed holds the keys that are disowned, or not checked yet.
-//
-// A copy is another running machine with this machine's key, usually from the same disk image. It causes errCopy.
+// This file starts and ends the use of an invite. The other parts are:
+//   - invite_state.go: which join requests the invite forbids meanwhile.
+//   - invite_voters.go: which of the invite's voters to trust.
+//   - invite_redeem.go: the task that redeems the invite.
+//   - invite_command.go: what "pacectl join" waits for, and answers.
 
 // Arguments of formation's Invite method, while no voter has answered.
 const (
@@ -71,11 +65,16 @@ func (f *Finder) storeInvite() error {
 		}
 	}
 
-	f.unconfirmed = keysToConfirm(inv)
-	f.needsInvite = len(inv.Labels) > 0 // With labels, send no join request until the fleet accepts the invite.
 	// Set the pin before Loop starts. Otherwise formation could resume a join request to another fleet.
-	f.formation.Invite(inv.Pin(), noSeed, notApproved)
+	f.pinInvite(inv)
 	return nil
+}
+
+// pinInvite limits this machine's join requests to those that inv allows before any voter has answered.
+// Once New has returned, the caller must hold f.mu.
+func (f *Finder) pinInvite(inv *invite.Invite) {
+	f.invite.restrict(inv)
+	f.formation.Invite(inv.Pin(), noSeed, notApproved)
 }
 
 // checkInvite fails if --fleet-id names another fleet than the invite, or if this machine is in another fleet.
@@ -88,7 +87,7 @@ func (f *Finder) resumeInvite() {
 	inv, _ := invite.Load(f.manager.Env.Dir.Path()) // storeInvite has reported any error.
 	f.update(func() {
 		// If "pacectl join" came first, it waits for the result of its own attempt. Do not cancel that attempt.
-		if inv != nil && f.stopInvite == nil {
+		if inv != nil && !f.invite.redeeming() {
 			f.startRedeeming(inv)
 		}
 	})
@@ -102,31 +101,25 @@ func (f *Finder) useInvite(inv *invite.Invite) (first <-chan error) {
 
 // startRedeeming is useInvite for a caller that holds f.mu.
 func (f *Finder) startRedeeming(inv *invite.Invite) <-chan error {
-	if f.stopInvite != nil {
-		f.stopInvite()
-	}
-	ctx, cancel := context.WithCancel(f.ctx)
-	f.stopInvite = cancel
+	ctx := f.invite.start(f.ctx)
 	if f.request != nil {
 		// The leader may have found this machine's key on another machine. Allow a new join request, because the
 		// operator may have switched that copy off.
 		f.request.copied = false
 	}
 
-	f.unconfirmed = keysToConfirm(inv)
-	f.needsInvite = len(inv.Labels) > 0
-	f.formation.Invite(inv.Pin(), noSeed, notApproved)
-	// Invite only stores the pin, and formation acts only on an event. A tick makes it act on the pin now.
-	f.step(formation.Event{Kind: formation.EvTick})
+	f.pinInvite(inv)
+	f.step(formation.Event{Kind: formation.EvTick}) // Make formation act on the pin now.
 
 	first := make(chan error, 1)
 	f.tasks.Go(func() { f.keepRedeeming(ctx, inv, first) })
 	return first
 }
 
-// DropInvite deletes the invite, and reports whether there was one. After an error, the invite is still in use.
+// DropInvite gives up the invite for "pacectl leave", and reports whether there was one.
+// After an error, the invite is still in use.
 func (f *Finder) DropInvite() (had bool, err error) {
-	f.update(func() { had = f.stopInvite != nil })
+	f.update(func() { had = f.invite.redeeming() })
 	if !had {
 		return false, nil
 	}
@@ -140,9 +133,10 @@ func (f *Finder) DropInvite() (had bool, err error) {
 	return true, nil
 }
 
-// dropInvite stops redeeming the invite, and deletes it. The caller holds f.mu.
-func (f *Finder) dropInvite() {
-	if f.stopInvite == nil {
+// finishInvite ends the invite of a machine that is now in a fleet. The caller holds f.mu.
+// Unlike DropInvite, it need not wait until the file is deleted, because such a machine joins no other fleet.
+func (f *Finder) finishInvite() {
+	if !f.invite.redeeming() {
 		return
 	}
 
@@ -157,14 +151,11 @@ func (f *Finder) dropInvite() {
 
 // stopRedeeming forgets the invite, if there is one. The caller holds f.mu.
 func (f *Finder) stopRedeeming() {
-	if f.stopInvite == nil {
+	if !f.invite.redeeming() {
 		return
 	}
 
-	f.stopInvite()
-	f.stopInvite = nil
-	f.unconfirmed = nil
-	f.needsInvite = false
+	f.invite.stop()
 	f.formation.Invite(nil, noSeed, notApproved) // A nil pin ends the invite.
 	f.manager.Env.Board.Clear(conditions.InviteFailed)
 }

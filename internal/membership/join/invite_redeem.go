@@ -37,7 +37,7 @@ func (f *Finder) keepRedeeming(ctx context.Context, inv *invite.Invite, first ch
 	for attempts := 1; ; attempts++ {
 		select {
 		case <-time.After(redeemRetry.Delay(attempts)):
-		case <-f.retryInvite:
+		case <-f.invite.retryRequested():
 			attempts = 0
 		case <-ctx.Done():
 			return
@@ -59,7 +59,7 @@ func (f *Finder) tryInvite(ctx context.Context, inv *invite.Invite) (problem err
 			return
 		}
 
-		f.unconfirmed = check.disowned
+		f.invite.noteVoters(check)
 		switch {
 		case errors.Is(err, errCopy):
 			problem = errCopy
@@ -84,7 +84,7 @@ func (f *Finder) tryInvite(ctx context.Context, inv *invite.Invite) (problem err
 			f.manager.Env.Board.RaiseWith(conditions.InviteFailed, "Cannot use the invite yet: "+err.Error(),
 				suggest.Command("pacectl doctor {host}", inv.Voters[0].Endpoint))
 			return
-		case answer.refused != "" && f.needsInvite:
+		case answer.refused != "" && f.invite.hasPendingLabels():
 			why := answer.refused + ", and its labels come only with a valid invite"
 			problem = api.Refuse(why, "create a new one on a voter: sudo pacectl invite")
 			f.manager.Env.Board.Raise(conditions.InviteFailed, "The invite was refused: "+why)
@@ -95,7 +95,7 @@ func (f *Finder) tryInvite(ctx context.Context, inv *invite.Invite) (problem err
 			problem = api.Refuse(why, "on a voter, run sudo pacectl approve, or create a new one: sudo pacectl invite")
 			f.manager.Env.Board.Raise(conditions.InviteFailed, "The invite was refused: "+why)
 		default:
-			f.needsInvite = false
+			f.invite.noteAccepted()
 			f.manager.Env.Board.Clear(conditions.InviteFailed)
 		}
 

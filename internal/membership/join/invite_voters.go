@@ -225,22 +225,9 @@ func (f *Finder) dialInviteVoter(ctx context.Context, inv *invite.Invite, endpoi
 	return nil, err
 }
 
-// checkConfirmed decides whether this machine may send a join request to the machine with key.
-//
-// It fails if the invite names key, but key may no longer belong to a voter. Otherwise a node that runs from a former
-// voter's old disk could approve this machine, even without the invite's secret.
-//
-// If the invite has labels, checkConfirmed fails for every key until the fleet has accepted the invite.
-// Otherwise an operator could approve the join request by hand, which would not assign those labels.
+// checkConfirmed fails if this machine's invite forbids a join request to the machine with key.
 func (f *Finder) checkConfirmed(key identity.PublicKey) error {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	if slices.Contains(f.unconfirmed, key) {
-		f.retryInvite.Send() // Discovery may have found this voter at a new address.
-		return errUnconfirmed
-	}
-	if f.needsInvite {
-		return errNeedsInvite
-	}
-	return nil
+	return f.invite.checkRequest(key)
 }

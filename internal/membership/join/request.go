@@ -267,9 +267,7 @@ func (a attempt) takeAnswer(session *transport.Session, payload []byte) (wire.Jo
 		return 0, err
 	}
 
-	// stopInvite cancels the task that redeems an invite, so it is set only while this machine has an invite.
-	hasInvite := finder.stopInvite != nil
-	needsPerson := answer.Outcome == wire.JoinPending && !hasInvite
+	needsPerson := answer.Outcome == wire.JoinPending && !finder.invite.redeeming()
 	if needsPerson && a.request.answered.IsZero() {
 		advice := "On " + display.Word(a.request.leaderName) + ", run: pacectl approve"
 		if finder.manager.Env.Board.Raised(conditions.SeedFailing) {
