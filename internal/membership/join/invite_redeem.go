@@ -56,57 +56,101 @@ func (f *Finder) tryInvite(ctx context.Context, inv *invite.Invite) (problem err
 
 	f.update(func() {
 		if ctx.Err() != nil {
-			return
+			return // The invite was dropped or replaced meanwhile.
 		}
 
 		f.invite.noteVoters(check)
-		switch {
-		case errors.Is(err, errCopy):
-			problem = errCopy
-			f.manager.Env.Board.RaiseWith(conditions.InviteFailed, "Cannot use the invite: "+errCopy.Text,
-				suggest.Command(suggest.ResetService))
-			return
-		case api.HasCode(err, wire.CodeRevoked):
-			problem = errRemoved
-			f.manager.Env.Board.RaiseWith(conditions.InviteFailed, "Cannot use the invite: "+errRemoved.Text,
-				suggest.Command(suggest.ResetService))
-			return
-		case api.HasCode(err, wire.CodeNewerFormat):
-			const why = "this version of pace-node is too old for the fleet"
-			const advice = "Upgrade this machine, and its image. It then joins with the same invite"
-			problem = api.Refuse("cannot use the invite: "+why, advice+".")
-			f.manager.Env.Board.RaiseWith(conditions.InviteFailed, "Cannot use the invite: "+why+". "+advice,
-				"pace-node --version")
-			return
-		case answer == nil: // No voter has answered. An invite names at least one voter, so err is set.
-			problem = api.Busy("cannot use the invite yet: "+display.Sentence(err.Error()),
-				"the node keeps trying. To give up, run: pacectl leave")
-			f.manager.Env.Board.RaiseWith(conditions.InviteFailed, "Cannot use the invite yet: "+err.Error(),
-				suggest.Command("pacectl doctor {host}", inv.Voters[0].Endpoint))
-			return
-		case answer.refused != "" && f.invite.hasPendingLabels():
-			why := answer.refused + ", and its labels come only with a valid invite"
-			problem = api.Refuse(why, "create a new one on a voter: sudo pacectl invite")
-			f.manager.Env.Board.Raise(conditions.InviteFailed, "The invite was refused: "+why)
-			return
-		case answer.refused != "":
-			// Do not return here. The machine still sends a join request, which an operator can approve.
-			why := answer.refused + ", so this machine needs approval to join"
-			problem = api.Refuse(why, "on a voter, run sudo pacectl approve, or create a new one: sudo pacectl invite")
-			f.manager.Env.Board.Raise(conditions.InviteFailed, "The invite was refused: "+why)
-		default:
+		outcome := explainRedemption(inv, answer, err, f.invite.hasPendingLabels())
+		problem = outcome.problem
+		approved := problem == nil
+		if approved {
 			f.invite.noteAccepted()
 			f.manager.Env.Board.Clear(conditions.InviteFailed)
+		} else {
+			f.manager.Env.Board.RaiseWith(conditions.InviteFailed, outcome.warning, outcome.remedy)
 		}
 
-		pin := inv.Pin()
-		pin.Keys = append(pin.Keys, answer.leader) // A voter of the invite vouches for the leader.
-		pin.Keys = slices.DeleteFunc(pin.Keys, check.disowns)
-		approved := problem == nil
-		f.formation.Invite(pin, answer.endpoint, approved)
-		f.step(formation.Event{Kind: formation.EvTick}) // Make formation contact that voter now.
+		if outcome.sendRequest {
+			f.formation.Invite(confirmedPin(inv, answer.leader, check), answer.endpoint, approved)
+			f.step(formation.Event{Kind: formation.EvTick}) // Make formation contact that voter now.
+		}
 	})
 	return problem
+}
+
+// confirmedPin returns the invite's pin without the disowned keys. It adds leader, for whom a voter has vouched.
+func confirmedPin(inv *invite.Invite, leader identity.PublicKey, check voterCheck) *formation.Pin {
+	pin := inv.Pin()
+	pin.Keys = append(pin.Keys, leader)
+	pin.Keys = slices.DeleteFunc(pin.Keys, check.disowns)
+	return pin
+}
+
+// inviteOutcome is what follows from one attempt to redeem the invite.
+type inviteOutcome struct {
+	problem     error  // for "pacectl join", with its advice; nil if this machine is approved
+	warning     string // the same problem, as the health check shows it
+	remedy      string // the command that the health check suggests
+	sendRequest bool   // go on with a join request, through the voter that has answered
+}
+
+// explainRedemption turns a voter's answer into its problem and advice. If answer is nil, err says why.
+func explainRedemption(inv *invite.Invite, answer *redemption, err error, labelsPending bool) inviteOutcome {
+	switch {
+	case errors.Is(err, errCopy):
+		return needsNewKey(errCopy)
+
+	case api.HasCode(err, wire.CodeRevoked):
+		return needsNewKey(errRemoved)
+
+	case api.HasCode(err, wire.CodeNewerFormat):
+		const why = "this version of pace-node is too old for the fleet"
+		const advice = "Upgrade this machine, and its image. It then joins with the same invite"
+		return inviteOutcome{
+			problem: api.Refuse("cannot use the invite: "+why, advice+"."),
+			warning: "Cannot use the invite: " + why + ". " + advice,
+			remedy:  "pace-node --version",
+		}
+
+	case answer == nil: // No voter has answered. An invite names at least one voter, so err is set.
+		return inviteOutcome{
+			problem: api.Busy("cannot use the invite yet: "+display.Sentence(err.Error()),
+				"the node keeps trying. To give up, run: pacectl leave"),
+			warning: "Cannot use the invite yet: " + err.Error(),
+			remedy:  suggest.Command("pacectl doctor {host}", inv.Voters[0].Endpoint),
+		}
+
+	case answer.refused != "" && labelsPending:
+		return inviteRefused(answer.refused+", and its labels come only with a valid invite",
+			"create a new one on a voter: sudo pacectl invite")
+
+	case answer.refused != "":
+		outcome := inviteRefused(answer.refused+", so this machine needs approval to join",
+			"on a voter, run sudo pacectl approve, or create a new one: sudo pacectl invite")
+		outcome.sendRequest = true // An operator can still approve this machine.
+		return outcome
+
+	default: // This machine is approved.
+		return inviteOutcome{sendRequest: true}
+	}
+}
+
+// needsNewKey is the outcome if this machine's key cannot join with any invite.
+func needsNewKey(problem *wire.Error) inviteOutcome {
+	return inviteOutcome{
+		problem: problem,
+		warning: "Cannot use the invite: " + problem.Text,
+		remedy:  suggest.Command(suggest.ResetService),
+	}
+}
+
+// inviteRefused is the outcome if a voter refuses the invite itself, for example because it has expired.
+func inviteRefused(why, advice string) inviteOutcome {
+	return inviteOutcome{
+		problem: api.Refuse(why, advice),
+		warning: "The invite was refused: " + why,
+		remedy:  suggest.Command(conditions.InviteFailed.Remedy),
+	}
 }
 
 // askVoters redeems the invite at one voter after the other, until one approves. One refusal is not final, because that
