@@ -1,6 +1,7 @@
 package join
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"time"
@@ -20,18 +21,25 @@ const joinTimeout = 25 * time.Second
 func (f *Finder) Join(ctx context.Context, sent string, wait bool) (string, error) {
 	dir := f.manager.Env.Dir.Path()
 	inv, err := invite.Load(dir)
-	joinedBefore := f.manager.Status().Established
-	if inv == nil && joinedBefore {
+	isMember := f.manager.Status().Established
+	if inv == nil && isMember {
 		inv, err = invite.Parse(sent)
 	}
-	if inv == nil {
-		if err == nil {
-			err = errors.New("no invite is stored in " + dir)
-		}
-		return "", err
-	}
 
-	if f.checkInvite(inv) == nil && !joinedBefore {
+	switch {
+	case inv == nil:
+		return "", cmp.Or(err, errors.New("no invite is stored in "+dir))
+	case isMember:
+		return f.joinAsMember(ctx, inv, wait)
+	default:
+		return f.joinAsNewMachine(ctx, inv, wait)
+	}
+}
+
+// joinAsNewMachine is Join for a machine that is in no fleet yet.
+func (f *Finder) joinAsNewMachine(ctx context.Context, inv *invite.Invite, wait bool) (string, error) {
+	if usable := f.checkInvite(inv) == nil; usable {
+		// Both returns keep the invite, because the node goes on trying it.
 		first := f.useInvite(inv)
 		if !wait {
 			return "The invite is stored, but the fleet may still refuse it. To check, run: pacectl status", nil
@@ -41,34 +49,54 @@ func (f *Finder) Join(ctx context.Context, sent string, wait bool) (string, erro
 		}
 	}
 
-	// The returns above keep the invite, because the node goes on trying it. From here on, the machine is in a fleet
-	// or cannot use the invite, so the invite is no longer needed.
-	removeErr := invite.Remove(dir)
+	// The machine is now in a fleet, or cannot use the invite. Either way, the invite is no longer needed.
+	removeErr := invite.Remove(f.manager.Env.Dir.Path())
 
 	// This second check reports an invite that was not usable above. It also fails if somebody has changed this
 	// machine's own fleet of one during awaitJoin, because the machine then stays in that fleet.
 	if err := f.checkInvite(inv); err != nil {
 		return "", err
 	}
-	if joinedBefore && len(inv.Names()) > 0 {
-		f.manager.KeepSeeds(inv.Names())
-	}
+
 	if wait {
 		if err := f.awaitLeader(ctx); err != nil {
 			return "", err
 		}
 	}
+	return f.joinedMessage(), removeErr
+}
 
-	// A machine that had already joined did not redeem the invite, so it has skipped these checks.
-	if wait && joinedBefore {
-		if err := f.checkNotCopied(ctx, inv); err != nil {
-			return "", err
-		}
-		if err := f.checkOwnVoters(ctx, inv); err != nil {
+// joinAsMember is Join for a machine that is already in a fleet. It does not redeem the invite.
+// It checks that the invite is for that fleet, and saves the invite's DNS names, to find the fleet again later.
+func (f *Finder) joinAsMember(ctx context.Context, inv *invite.Invite, wait bool) (string, error) {
+	removeErr := invite.Remove(f.manager.Env.Dir.Path())
+	if err := f.checkInvite(inv); err != nil {
+		return "", err
+	}
+
+	if names := inv.Names(); len(names) > 0 {
+		f.manager.KeepSeeds(names)
+	}
+
+	if wait {
+		if err := f.verifyMembership(ctx, inv); err != nil {
 			return "", err
 		}
 	}
-	return f.manager.Status().Name + " has joined the fleet.", removeErr
+	return f.joinedMessage(), removeErr
+}
+
+func (f *Finder) joinedMessage() string { return f.manager.Status().Name + " has joined the fleet." }
+
+// verifyMembership waits for the leader. It then runs the checks that a new machine passes while it redeems an invite.
+func (f *Finder) verifyMembership(ctx context.Context, inv *invite.Invite) error {
+	if err := f.awaitLeader(ctx); err != nil {
+		return err
+	}
+	if err := f.checkNotCopied(ctx, inv); err != nil {
+		return err
+	}
+	return f.checkOwnVoters(ctx, inv)
 }
 
 // checkNotCopied returns errCopy if another running machine has this machine's key.
