@@ -205,11 +205,19 @@ func (r *run) sleep(d time.Duration) { time.Sleep(d / time.Duration(r.size(1, 10
 
 // poll is lab.Until at a fixed interval, which sets the precision of a measurement.
 func (r *run) poll(what string, interval time.Duration, done func() bool) {
-	for deadline := time.Now().Add(lab.Timeout); !done(); time.Sleep(interval) {
+	if !happensWithin(lab.Timeout, interval, done) {
+		r.Fatalf("timeout waiting until %s", what)
+	}
+}
+
+// happensWithin polls a condition, and reports whether it was met before the timeout.
+func happensWithin(timeout, interval time.Duration, done func() bool) bool {
+	for deadline := time.Now().Add(timeout); !done(); time.Sleep(interval) {
 		if time.Now().After(deadline) {
-			r.Fatalf("timeout waiting until %s", what)
+			return false
 		}
 	}
+	return true
 }
 
 // node prepares a node of this checkout.

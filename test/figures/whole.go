@@ -63,6 +63,8 @@ type growingFleet struct {
 	key     string // all machines trust it
 	crowds  []int  // process ids
 	size    int    // the number of learners
+
+	voterFlags []string
 }
 
 func (r *run) newGrowingFleet() *growingFleet {
@@ -70,7 +72,8 @@ func (r *run) newGrowingFleet() *growingFleet {
 	f := &growingFleet{r: r, program: r.compileCrowd(), dir: lab.TempDir(r), key: host.Dir + "/key"}
 	host.Run("ssh-keygen", "-q", "-t", "ed25519", "-N", "", "-f", f.key)
 
-	f.leader = r.node(host, "alder", r.helperFlag(host), "--provision-workers=32").Start()
+	f.voterFlags = []string{r.helperFlag(host), "--provision-workers=32"}
+	f.leader = r.node(host, "alder", f.voterFlags...).Start()
 	f.leader.Run("trust", f.key+".pub")
 	return f
 }
@@ -79,6 +82,17 @@ func (r *run) newGrowingFleet() *growingFleet {
 func (f *growingFleet) grow(count int) time.Duration {
 	began := time.Now()
 	f.leader.Retry("--enroll-auto-approve=1h")
+	f.startCrowd(count)
+
+	f.r.awaitMetric(f.leader, learnerCount, f.size, time.Second)
+	f.r.awaitMetric(f.leader, "pace_provision_provisioned_total", f.size+1, time.Second) // with the voter
+	took := time.Since(began)
+	f.r.Logf("%d machines use %.1f GB; the last %d took %s", f.size, f.memory()/1e9, count, took.Round(time.Second))
+	return took
+}
+
+// startCrowd starts more learners, and returns at once.
+func (f *growingFleet) startCrowd(count int) {
 	cmd := lab.Command(f.program, "-dir", f.dir, "-seed", f.leader.Endpoint, "-trust", f.leader.Dir+"/trusted-keys",
 		"-first", strconv.Itoa(f.size), "-count", strconv.Itoa(count))
 	cmd.Env = append(cmd.Env, "GOGC=40") // as in the service
@@ -86,12 +100,6 @@ func (f *growingFleet) grow(count int) time.Duration {
 	f.leader.Host.Background(cmd)
 	f.crowds = append(f.crowds, cmd.Process.Pid)
 	f.size += count
-
-	f.r.awaitMetric(f.leader, learnerCount, f.size, time.Second)
-	f.r.awaitMetric(f.leader, "pace_provision_provisioned_total", f.size+1, time.Second) // with the voter
-	took := time.Since(began)
-	f.r.Logf("%d machines use %.1f GB; the last %d took %s", f.size, f.memory()/1e9, count, took.Round(time.Second))
-	return took
 }
 
 // memory returns the bytes that all nodes use.
