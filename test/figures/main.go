@@ -48,6 +48,7 @@ type options struct {
 
 	backupMegabytes int
 	wholeNodes      int
+	votersLearners  int
 }
 
 func main() {
@@ -59,6 +60,7 @@ func main() {
 	flag.BoolVar(&o.quick, "quick", false, "use tiny sizes and times, only to check that everything runs")
 	flag.IntVar(&o.backupMegabytes, "backup-megabytes", 150, "back up and restore a file of `N` MB")
 	flag.IntVar(&o.wholeNodes, "whole-nodes", 5000, "grow the fleet of the rows whole-* to at most `N` machines")
+	flag.IntVar(&o.votersLearners, "voters-learners", 1000, "give the fleet of the rows voters-* `N` learners")
 	flag.Parse()
 
 	lab.Timeout = 12 * time.Minute

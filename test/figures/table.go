@@ -33,6 +33,7 @@ var (
 	copies     = unit{"copies", 1}
 	fileCount  = unit{"files", 1}
 	machines   = unit{"machines", 1}
+	terms      = unit{"terms", 1}
 	ofCopyTime = unit{"of the time for one copy each", 1}
 	ofSCPTime  = unit{"of scp's time", 1}
 	ofTCPTime  = unit{"of the TCP copy's time", 1}
@@ -66,7 +67,7 @@ func measurements() []measurement {
 		largeCosts, rollbackTraffic, lineBesideSmallFiles, backupCosts,
 		runAgainstSSH, loginAgainstJump, runOnMany,
 		crowd(100), crowd(400), crowd(1000), learners(1000), learners(5000), learners(10000), commands,
-		wholeFleet,
+		wholeFleet, largeFailover,
 	}
 }
 
