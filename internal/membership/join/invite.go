@@ -30,36 +30,26 @@ const (
 func (f *Finder) storeInvite() error {
 	dir := f.manager.Env.Dir
 	option := f.manager.Env.Settings.Join
-	inv, readErr := invite.Load(dir.Path())
+	inv, err := invite.Load(dir.Path())
 	if option != "" {
-		inv, readErr = invite.Parse(option)
-	}
-
-	// An established machine is already in a fleet, and needs no invite. So neither a damaged invite nor a full disk
-	// may keep its node from starting.
-	established := dir.Record().Established
-	if inv == nil && readErr == nil {
-		return nil // There is no invite.
-	}
-	if readErr != nil && !established {
-		return readErr
-	}
-
-	whyUnusable := readErr
-	if readErr == nil {
-		whyUnusable = f.checkInvite(inv)
-	}
-	if whyUnusable != nil {
-		f.manager.Env.Log.Warn("Ignoring the invite", "error", whyUnusable.Error())
+		inv, err = invite.Parse(option)
 	}
 
 	switch {
-	case established:
-		_ = invite.Remove(dir.Path()) // The next start tries again.
+	case inv == nil && err == nil:
+		return nil // There is no invite.
+	case dir.Record().Established:
+		f.discardMemberInvite(inv, err)
 		return nil
-	case whyUnusable != nil: // The invite is for another fleet than --fleet-id allows.
+	case err != nil:
+		return err
+	}
+
+	if err := f.checkInvite(inv); err != nil { // The invite is for another fleet than --fleet-id allows.
+		f.logIgnoredInvite(err)
 		return invite.Remove(dir.Path())
-	case option != "":
+	}
+	if option != "" {
 		if err := inv.Save(dir.Path()); err != nil {
 			return err
 		}
@@ -68,6 +58,21 @@ func (f *Finder) storeInvite() error {
 	// Set the pin before Loop starts. Otherwise formation could resume a join request to another fleet.
 	f.pinInvite(inv)
 	return nil
+}
+
+// discardMemberInvite is storeInvite for a machine that is already in a fleet, and needs no invite.
+// It cannot fail, because neither a damaged invite nor a full disk may keep such a node from starting.
+func (f *Finder) discardMemberInvite(inv *invite.Invite, readErr error) {
+	if readErr != nil {
+		f.logIgnoredInvite(readErr)
+	} else if err := f.checkInvite(inv); err != nil {
+		f.logIgnoredInvite(err)
+	}
+	_ = invite.Remove(f.manager.Env.Dir.Path()) // The next start tries again.
+}
+
+func (f *Finder) logIgnoredInvite(why error) {
+	f.manager.Env.Log.Warn("Ignoring the invite", "error", why.Error())
 }
 
 // pinInvite limits this machine's join requests to those that inv allows before any voter has answered.
