@@ -216,12 +216,26 @@ func awaitLabels(s *session.Session, f *session.Fleet, done labeling) error {
 		s.UI.Progress("%s", s.Hint(sentence)) // Hint adds flags such as --via to any command in the sentence.
 	}
 
-	return await.Result(s, await.Change{Question: done.question, Headline: func(_ *api.Verdict, reach string) []string {
+	headline := func(verdict *api.Verdict, reach string) []string {
 		if f.Rollout == nil {
-			return []string{"Recorded for " + reach + ". No bundle was pushed yet, so no script runs."}
+			return labelsRecorded(verdict)
 		}
 		return []string{"Applied on " + reach + "."}
-	}})
+	}
+	return await.Result(s, await.Change{Question: done.question, Headline: headline})
+}
+
+// labelsRecorded is the headline in a fleet without a bundle. The fleet has recorded the labels of all machines,
+// so a machine can lack only the helper's values.
+func labelsRecorded(verdict *api.Verdict) []string {
+	lines := []string{"The labels are recorded. No bundle was pushed yet, so no script runs."}
+
+	lacking := []planner.Outcome{planner.OutcomeFailed, planner.OutcomePending, planner.OutcomeDeferred,
+		planner.OutcomeOffline, planner.OutcomeHeld}
+	if slices.ContainsFunc(lacking, func(outcome planner.Outcome) bool { return verdict.Counts[outcome] > 0 }) {
+		lines = append(lines, "Any new values will follow when these machines can be configured:")
+	}
+	return lines
 }
 
 // movedMachines returns sentences that say which members would get another push as their target because of an edit.
