@@ -106,14 +106,38 @@ func (s *Session) Pick(word string, members []Member) (Member, error) {
 		return Member{}, Ambiguous(word, found)
 	}
 
+	return Member{}, ui.Refusal("unknown-machine", s.hintForUnknown(word), "there is no machine %q", word)
+}
+
+// hintForUnknown returns the advice for a word that refers to no member.
+func (s *Session) hintForUnknown(word string) string {
+	if strings.HasPrefix(word, selector.FactPrefix) {
+		return "A fact selects only as facts.NAME=VALUE. To compare values, run: pacectl machines --columns=NAME"
+	}
+
 	hint := "To list the machines, run: pacectl machines"
+	separator := ". "
 	if similar := s.similar(word); len(similar) > 0 {
 		hint = "Did you mean " + strings.Join(similar[:min(len(similar), 3)], " or ") + "?"
+		separator = " "
 	}
-	if strings.HasPrefix(word, selector.FactPrefix) {
-		hint = "A fact selects only as facts.NAME=VALUE. To compare values, run: pacectl machines --columns=NAME"
+
+	// Keep the first advice, because a stranger can ask to join under a name that is a likely typo.
+	if s.waitsForApproval(word) {
+		hint += separator + "A machine that calls itself " + display.Word(word) + " is waiting for approval. " +
+			"To compare its key, run: pacectl approve"
 	}
-	return Member{}, ui.Refusal("unknown-machine", hint, "there is no machine %q", word)
+	return hint
+}
+
+// waitsForApproval reports whether word refers to a join request that this user may see.
+// It reads the fleet's status, because api.ListJoins would wait for a leader.
+func (s *Session) waitsForApproval(word string) bool {
+	f, err := s.Fleet()
+	if err != nil {
+		return false
+	}
+	return slices.ContainsFunc(f.Waiting, func(r api.JoinRequest) bool { return selector.RefersTo(word, r.ID, r.Name) })
 }
 
 // Ambiguous is the error for a word that refers to several members.

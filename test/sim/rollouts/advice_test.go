@@ -47,6 +47,29 @@ func (s *site) wantNoSuggestion(text, verb string) {
 	}
 }
 
+func TestNamingAWaitingMachineLeadsToItsKey(t *testing.T) {
+	run(t, 1, 1, func(s *site) {
+		leader, learner := s.hosts[0], s.hosts[1]
+		joiner := s.Start()
+		s.Soon(joiner.WaitsAt(leader.Machine))
+
+		for _, command := range [][]string{{"show", joiner.Name}, {"label", joiner.Name, "role=db"}} {
+			advice := s.suggested(s.typeOn(leader, config.ExitRefused, command...), "approve")
+			s.Contains(s.typeOn(leader, 0, advice...), joiner.Key().String())
+		}
+		s.wantNoSuggestion(s.typeOn(leader, config.ExitRefused, "show", "nobody"), "approve")
+
+		// Neither a limited login nor a learner may read the join requests.
+		show := s.pacectl("show", joiner.Name)
+		show.limited = true
+		s.wantNoSuggestion(s.wantExit(show, config.ExitRefused), "approve")
+		s.wantNoSuggestion(s.typeOn(learner, config.ExitRefused, "show", joiner.Name), "approve")
+
+		s.Must(leader.Reject(joiner.ID()))
+		s.wantNoSuggestion(s.typeOn(leader, config.ExitRefused, "show", joiner.Name), "approve")
+	})
+}
+
 func TestFailedRollbackIsNotAdvisedAgain(t *testing.T) {
 	run(t, 1, 1, func(s *site) {
 		canary := s.hosts[1]
