@@ -459,7 +459,13 @@ func leaveCmd(s *session.Session) *cobra.Command {
 		if forgetErr != nil {
 			return forgetErr
 		}
-		return printResults(s, strings.Split(done.Text, "\n"), done.Revision)
+
+		results := strings.Split(done.Text, "\n")
+		originals := s.Machine.DescribeSavedOriginals()
+		if originals != "" && !*force && !onlyWithdraws {
+			results = append(results, originals)
+		}
+		return printResults(s, results, done.Revision)
 	}
 	return cmd
 }

@@ -167,9 +167,12 @@ func (p *Placer) pruneCopies() {
 	}
 }
 
+// CopiesFolder returns the folder of the saved copies. dir is Machine.Dir.
+func CopiesFolder(dir string) string { return filepath.Join(dir, copiesDir) }
+
 // DeleteSecretCopies deletes the saved copies that may hold a secret. dir is Machine.Dir.
 func DeleteSecretCopies(dir string) (err error) {
-	folder := filepath.Join(dir, copiesDir)
+	folder := CopiesFolder(dir)
 	entries, _ := os.ReadDir(folder)
 	for _, entry := range entries {
 		if strings.HasSuffix(entry.Name(), secretSuffix) {

@@ -20,6 +20,7 @@ import (
 	"pace-node/internal/api/socket"
 	"pace-node/internal/executor/secrets"
 	"pace-node/internal/executor/trust"
+	"pace-node/internal/files"
 	"pace-node/internal/format/identity"
 	"pace-node/internal/machine/config"
 	"pace-node/internal/machine/host"
@@ -175,13 +176,16 @@ func (m *Machine) Reset(confirm func() error) (api.Done, error) {
 	if err := m.forgetIdentity(); err != nil {
 		return api.Done{}, err
 	}
-	aboutSecrets := "Any secrets are deleted."
+	aboutSecrets := "Any secrets are deleted, but not the files that pushes have placed."
 	err = m.withHome(secrets.DeleteAll)
 	// The service's account can reset its identity, but not delete the executor's files.
 	if errors.Is(err, fs.ErrPermission) {
 		aboutSecrets = "The executor keeps its copy of the secrets. To delete that, run this again with sudo."
 	} else if err != nil {
 		return api.Done{}, err
+	}
+	if originals := m.DescribeSavedOriginals(); originals != "" {
+		aboutSecrets += " " + originals
 	}
 
 	if archive == "" {
@@ -190,6 +194,16 @@ func (m *Machine) Reset(confirm func() error) (api.Done, error) {
 	aboutKeys := " Any trusted signing keys stay. To list them, run: " + suggest.Command("sudo pacectl trust")
 	archived := "The old identity is archived in " + quotePath(archive) + "."
 	return api.Done{Text: archived + " " + aboutSecrets + " The next start creates a new identity." + aboutKeys}, nil
+}
+
+// DescribeSavedOriginals says where the files are that pushes have replaced. It returns "" if there are none.
+// They outlast the secrets, although a template may have replaced a hand-made file that had the same password.
+func (m *Machine) DescribeSavedOriginals() string {
+	folder := files.CopiesFolder(trust.Locate(m.Config.StateDir).Dir)
+	if _, err := os.Stat(folder); errors.Is(err, fs.ErrNotExist) { // After another error, the folder may exist.
+		return ""
+	}
+	return "The saved originals of placed files may hold passwords too. They stay in " + quotePath(folder) + "."
 }
 
 // forgetIdentity prepares this machine for a new id, and deletes the labels of the earlier id.

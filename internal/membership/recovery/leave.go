@@ -49,7 +49,9 @@ func Leave(ctx context.Context, m *membership.Manager, leaderService *leader.Ser
 		return "", api.Busy("this machine is in no fleet now, but cannot delete its secrets: "+err.Error(),
 			"To try again, run: pacectl leave")
 	}
-	return text + "\nAny secrets are deleted, but not the copies that scripts have made." + keptHelperAnswer(m), nil
+	text += "\nAny secrets are deleted, but not the copies that scripts have made, " +
+		"or the files that pushes have placed."
+	return text + keptHelperAnswer(m), nil
 }
 
 // keptHelperAnswer returns a line that says where the answer of the provisioning helper is stored, or "" if there is
